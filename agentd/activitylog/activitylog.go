@@ -6,7 +6,7 @@
 // # Invariants
 //
 //   - The record has no input, output or value of a variable. Arguments reach only the file, and no log.
-//   - The file never exceeds wire.MaxActivityRecord. A full file is replaced by its newer three quarters, with a rename.
+//   - The file never exceeds wire.MaxActivityRecordBytes. A full file is replaced by its newer three quarters, with a rename.
 //   - A line that a crash has cut off damages no other line. Lines are not flushed, so a power cut can lose the last ones.
 //   - A failure to record stops no work, because users need sessions to repair a full disk. Syslog still gets its line.
 //
@@ -87,7 +87,7 @@ func truncateName(name string) string {
 // ActorOf returns the person of WithActor, or an unknown one.
 func ActorOf(ctx context.Context) wire.Actor {
 	by, _ := ctx.Value(actorKey{}).(wire.Actor)
-	by.Source = cmp.Or(by.Source, wire.SourceUnknown)
+	by.NameSource = cmp.Or(by.NameSource, wire.SourceUnknown)
 	return by
 }
 
@@ -104,7 +104,7 @@ func (r *Recorder) Add(ctx context.Context, a wire.Activity) {
 	if r == nil {
 		return
 	}
-	a.At = wire.Time{Time: time.Now()}
+	a.StartedAt = wire.Time{Time: time.Now()}
 	a.By = ActorOf(ctx)
 	r.appendActivity(a)
 	r.sendToSyslog(a)
@@ -137,7 +137,7 @@ func (r *Recorder) markIfNotRecent(key string) bool {
 
 // AddEnd records how an activity has ended, and reports whether the line is written. "exit" can be nil.
 func (r *Recorder) AddEnd(id string, at time.Time, result string, exit *int) bool {
-	return r != nil && r.appendActivity(wire.Activity{ID: id, EndedAt: wire.Time{Time: at}, Result: result, Exit: exit})
+	return r != nil && r.appendActivity(wire.Activity{SessionOrCopyID: id, EndedAt: wire.Time{Time: at}, Result: result, ExitCode: exit})
 }
 
 func (r *Recorder) appendActivity(a wire.Activity) bool {
@@ -176,8 +176,8 @@ func (r *Recorder) appendLine(line []byte) error {
 		line = append([]byte{'\n'}, line...)
 	}
 
-	if size+int64(len(line)) > wire.MaxActivityRecord {
-		const kept = wire.MaxActivityRecord / 4 * 3
+	if size+int64(len(line)) > wire.MaxActivityRecordBytes {
+		const kept = wire.MaxActivityRecordBytes / 4 * 3
 		return r.replaceFile(io.MultiReader(io.NewSectionReader(f, size-kept, kept), bytes.NewReader(line)))
 	}
 
@@ -210,8 +210,8 @@ func (r *Recorder) sendToSyslog(a wire.Activity) {
 	}
 	defer conn.Close()
 	conn.SetWriteDeadline(time.Now().Add(syslogTimeout))
-	fmt.Fprintf(conn, "<%d>%s fleet-agent[%d]: %s id=%s person=%q source=%s\n", authprivInfo, a.At.Format(time.Stamp), os.Getpid(),
-		a.Kind, cmp.Or(a.ID, "-"), cmp.Or(a.By.Name, a.By.Key), a.By.Source)
+	fmt.Fprintf(conn, "<%d>%s fleet-agent[%d]: %s id=%s person=%q source=%s\n", authprivInfo, a.StartedAt.Format(time.Stamp), os.Getpid(),
+		a.Kind, cmp.Or(a.SessionOrCopyID, "-"), cmp.Or(a.By.Name, a.By.KeyFingerprint), a.By.NameSource)
 }
 
 // WriteSince copies the lines from a time on to w, and skips damaged ones. It always copies the oldest activity, which shows
@@ -230,7 +230,7 @@ func (r *Recorder) WriteSince(w io.Writer, since time.Time) error {
 	}
 	defer f.Close()
 
-	lines := bufio.NewReaderSize(io.LimitReader(f, wire.MaxActivityRecord), wire.MaxActivityLine)
+	lines := bufio.NewReaderSize(io.LimitReader(f, wire.MaxActivityRecordBytes), wire.MaxActivityLineBytes)
 	hasOldest := false
 	for {
 		line, err := lines.ReadSlice('\n')
@@ -242,7 +242,7 @@ func (r *Recorder) WriteSince(w io.Writer, since time.Time) error {
 		case err != nil:
 			return err
 		case json.Unmarshal(line, &a) != nil:
-		case !hasOldest || !a.At.Before(since) || !a.EndedAt.Before(since):
+		case !hasOldest || !a.StartedAt.Before(since) || !a.EndedAt.Before(since):
 			hasOldest = hasOldest || a.Kind != ""
 			if _, err := w.Write(line); err != nil {
 				return err

@@ -30,13 +30,13 @@ func linesSince(t *testing.T, r *Recorder, since time.Time) string {
 
 func TestFullRecordLosesOldestLines(t *testing.T) {
 	line := `{"kind":"session","argv":["` + strings.Repeat("x", 8000) + "\"]}\n"
-	r := recordWith(t, "{\"kind\":\"oldest\"}\n"+strings.Repeat(line, wire.MaxActivityRecord/len(line)))
+	r := recordWith(t, "{\"kind\":\"oldest\"}\n"+strings.Repeat(line, wire.MaxActivityRecordBytes/len(line)))
 	r.Add(t.Context(), wire.Activity{Kind: "newest", Argv: []string{line}})
 	got := linesSince(t, r, time.Time{})
-	if strings.Contains(got, "oldest") || !strings.Contains(got, "newest") || len(got) < wire.MaxActivityRecord/2 {
+	if strings.Contains(got, "oldest") || !strings.Contains(got, "newest") || len(got) < wire.MaxActivityRecordBytes/2 {
 		t.Errorf("the record has %d bytes, and begins with %.40s", len(got), got)
 	}
-	if info, err := os.Stat(r.Path); err != nil || info.Mode() != 0o600 || info.Size() > wire.MaxActivityRecord {
+	if info, err := os.Stat(r.Path); err != nil || info.Mode() != 0o600 || info.Size() > wire.MaxActivityRecordBytes {
 		t.Errorf("the file is %+v: %v", info, err)
 	}
 }
@@ -56,7 +56,7 @@ func TestRepeatsAreRecordedOnceForEachPerson(t *testing.T) {
 
 func FuzzDamageHidesNoLaterLine(f *testing.F) {
 	f.Add(`{"kind":"sess`)
-	f.Add(strings.Repeat("\x00", 2*wire.MaxActivityLine))
+	f.Add(strings.Repeat("\x00", 2*wire.MaxActivityLineBytes))
 	f.Fuzz(func(t *testing.T, damage string) {
 		r := recordWith(t, damage)
 		r.Add(t.Context(), wire.Activity{Kind: "later"})

@@ -146,7 +146,7 @@ type Agent struct {
 	servedLoopbackAddr    atomic.Pointer[string]       // address on which the loopback port is served
 	handingOver           atomic.Bool                  // the socket files must stay, because the next agentd process will use them
 
-	bootCount          int64                  // see wire.CheckBody.Boots
+	bootCount          int64                  // see wire.CheckBody.BootCount
 	volatileDiskReason atomic.Pointer[string] // the last result of volatile.Reason; never nil after setUp
 	planeSawDiskReset  atomic.Bool            // the plane has seen that a boot undid changes to the data directory
 

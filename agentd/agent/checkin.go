@@ -93,28 +93,28 @@ func (c *checkInLoop) stopAndReport(log hclog.Logger, reason string) {
 
 // checkInBody returns the content of a check-in. It reads only memory, never the disk (R17).
 func (a *Agent) checkInBody() wire.CheckBody {
-	b := wire.CheckBody{BootID: hostshutdown.BootID(), Boots: a.bootCount, Name: a.hostname, Version: a.Version, OS: runtime.GOOS, Arch: runtime.GOARCH,
-		Scope: a.serviceRecord.Scope, ServiceManager: a.serviceRecord.Manager, Answers: wire.AgentFeatures, Proxy: a.usesProxy()}
+	b := wire.CheckBody{BootID: hostshutdown.BootID(), BootCount: a.bootCount, HostName: a.hostname, AgentVersion: a.Version, OS: runtime.GOOS, Arch: runtime.GOARCH,
+		InstallScope: a.serviceRecord.InstallScope, ServiceManager: a.serviceRecord.Manager, FeatureAnswers: wire.AgentFeatures, UsesProxy: a.usesProxy()}
 
 	// Read the acknowledgements (EchoedRequests) before the probe results. Otherwise a check-in could acknowledge a probe
 	// request but carry results from before that request.
-	b.EchoedRequests.Probe, b.EchoedRequests.Logs = a.probeRequests.lastAnsweredStamp.Load(), a.logRequests.lastAnsweredStamp.Load()
+	b.EchoedRequests.ProbeRequestedAt, b.EchoedRequests.LogsRequestedAt = a.probeRequests.lastAnsweredStamp.Load(), a.logRequests.lastAnsweredStamp.Load()
 	b.Capacity = a.capacity.LastRounded()
 	b.Facts = a.facts.Last() // after the capacity: to the plane, a capacity without facts means that there are none
 	b.Releases = BuildReleaseReport(a.releases, a.healthChecks)
 	b.FormerReleases = a.releases.ReleasesOfFormerID()
-	b.FormerID = a.releases.FormerMachineID()
-	b.Plugins = a.vendorPlugins[:min(len(a.vendorPlugins), wire.MaxPlugins)]
-	b.Readiness, b.OwnBlockerCodes = a.readinessProbes.CheckInReport()
+	b.FormerMachineID = a.releases.FormerMachineID()
+	b.VendorPlugins = a.vendorPlugins[:min(len(a.vendorPlugins), wire.MaxPlugins)]
+	b.Readiness, b.AgentOwnBlockerCodes = a.readinessProbes.CheckInReport()
 	signers := a.signerReport.Load()
-	b.Signers, b.SignerKinds = signers.fingerprints, signers.kinds
+	b.SignerFingerprints, b.SignerKinds = signers.fingerprints, signers.kinds
 
 	st := a.credentials.Status()
-	if b.HaveMaterial = st.StatementVersions; st.GateVersion > 0 {
-		if b.HaveMaterial == nil {
-			b.HaveMaterial = map[string]int64{}
+	if b.HaveMaterialVersions = st.StatementVersions; st.GateVersion > 0 {
+		if b.HaveMaterialVersions == nil {
+			b.HaveMaterialVersions = map[string]int64{}
 		}
-		b.HaveMaterial[wire.MaterialGate] = st.GateVersion
+		b.HaveMaterialVersions[wire.MaterialGate] = st.GateVersion
 	}
 
 	return b
@@ -130,11 +130,11 @@ func (a *Agent) checkInSoon() {
 // onCheckInAccepted hands the plane's log and probe requests to their goroutines, and tells the order runner
 // whether orders are waiting. It does not block.
 func (a *Agent) onCheckInAccepted(answer *wire.CheckAnswer) {
-	if answer.DiskForgot && !a.planeSawDiskReset.Swap(true) {
+	if answer.DiskForgotBoot && !a.planeSawDiskReset.Swap(true) {
 		a.readinessProbes.ProbeSoon()
 	}
-	a.logRequests.setPending(answer.Requests.Logs, answer.Requests.LogLines)
-	a.probeRequests.setPending(answer.Requests.Probe, 0)
+	a.logRequests.setPending(answer.Requests.LogsRequestedAt, answer.Requests.LogLines)
+	a.probeRequests.setPending(answer.Requests.ProbeRequestedAt, 0)
 	if r := a.orderRunner.Load(); r != nil {
 		r.OnCheckIn(answer.OrdersWaiting)
 	}
@@ -145,7 +145,7 @@ func (a *Agent) refreshAndMeasure() (wire.Capacity, error) {
 	a.resolveReleaseAttempts()
 	before := a.facts.Last()
 	a.facts.Collect()
-	if after := a.facts.Last(); wire.SessionCountsOf(after) != wire.SessionCountsOf(before) || wire.SessionNoticesOf(after) != wire.SessionNoticesOf(before) {
+	if after := a.facts.Last(); wire.SessionCountsFromFacts(after) != wire.SessionCountsFromFacts(before) || wire.SessionNoticeCount(after) != wire.SessionNoticeCount(before) {
 		a.checkInSoon()
 	}
 

@@ -23,7 +23,7 @@ func TestFirstCheckInReportsSigners(t *testing.T) {
 	}
 	defer a.sessions.Close()
 
-	if b := a.checkInBody(); len(b.Signers) != 1 || b.SignerKinds.Incomplete {
-		t.Errorf("want a complete report with one key, got %v and %+v", b.Signers, b.SignerKinds)
+	if b := a.checkInBody(); len(b.SignerFingerprints) != 1 || b.SignerKinds.Incomplete {
+		t.Errorf("want a complete report with one key, got %v and %+v", b.SignerFingerprints, b.SignerKinds)
 	}
 }

@@ -31,7 +31,7 @@ func (d *depotUseTracker) recordOrderStart(id string, o *wire.Order) {
 	var use depotUse
 	switch {
 	case o.Relay != nil:
-		use = depotUse{depot: depot.Location{URL: o.Relay.Place.URL, Pin: o.Relay.Place.Pin}, isRelay: true}
+		use = depotUse{depot: depot.Location{URL: o.Relay.Place.DepotURL, Pin: o.Relay.Place.DepotPin}, isRelay: true}
 	case o.Depot != nil:
 		use = depotUse{depot: depot.Location{URL: o.Depot.URL, Pin: o.Depot.Pin}}
 	default:

@@ -16,7 +16,7 @@ import (
 // the witness: such a directory gives each boot the same number. agentd looks itself and not in a probe, because the
 // answer to its first check-in can already ask for a rotation.
 
-// recordBoot records this boot, and returns wire.CheckBody.Boots.
+// recordBoot records this boot, and returns wire.CheckBody.BootCount.
 func recordBoot(data, boot string) int64 {
 	if boot == "" {
 		return 0

@@ -14,7 +14,7 @@ import (
 
 // underSystemd reports whether systemd has started this process, in the given scope.
 func (a *Agent) underSystemd(scope string) bool {
-	return a.serviceRecord.Manager == "systemd" && a.serviceRecord.Scope == scope && a.Getenv("INVOCATION_ID") != ""
+	return a.serviceRecord.Manager == "systemd" && a.serviceRecord.InstallScope == scope && a.Getenv("INVOCATION_ID") != ""
 }
 
 // RestartIfGroupsChanged reports whether this process is about to exit to pick up changed groups. If so, the caller must

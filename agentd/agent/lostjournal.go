@@ -12,7 +12,7 @@ import (
 )
 
 // A new journal of orders has a new key, so the machine refuses all orders until people know that key. It announces the
-// key in a blocker, in a form that the plane cannot forge (order.AudienceKey.Announcement).
+// key in a blocker, in a form that the plane cannot forge (order.AudienceKey.RenewalAnnouncement).
 
 // journalKeyRecord is the content of the file that shows whether the journal was replaced.
 type journalKeyRecord struct {
@@ -93,8 +93,8 @@ func (a *Agent) lostJournalBlocker() *wire.Blocker {
 
 	b := &wire.Blocker{Code: wire.OrderJournalLost, Severity: wire.SeverityBlock,
 		Detail: "the machine lost its order journal, and rejects orders from any workstation that does not have its new encryption key" +
-			r.Gate.AudienceKey.SignatureSuffix(a.signingKey(), a.credentials.MachineID()),
-		Remedy: "run fleet host audience MACHINE " + r.Gate.AudienceKey.Announcement() + " and submit an order"}
+			r.Gate.AudienceKey.RenewalSignatureSuffix(a.signingKey(), a.credentials.MachineID()),
+		Remedy: "run fleet host audience MACHINE " + r.Gate.AudienceKey.RenewalAnnouncement() + " and submit an order"}
 
 	if r.Journal.HasNeverHeldOrder() {
 		return b

@@ -25,21 +25,21 @@ type oneTimeKeyFile struct {
 }
 
 // AdoptOneTimeKey lets the machine accept the orders for the one-time key of its admission. It returns the machine's own keys.
-func AdoptOneTimeKey(data string, admission *join.Admission, own orderformat.AudienceKey) (join.Keys, error) {
-	oneTime := admission.OneTime
+func AdoptOneTimeKey(data string, admission *join.Admission, own orderformat.AudienceKey) (join.PublicKeys, error) {
+	oneTime := admission.OneTimeKeys
 	public, err := oneTime.Public()
 	if err != nil {
-		return join.Keys{}, err
+		return join.PublicKeys{}, err
 	}
 
 	keys, err := EnsurePublicKeys(data, own)
 	if err != nil {
-		return join.Keys{}, err
+		return join.PublicKeys{}, err
 	}
 
 	// The machine's clock cannot date the join: it may be in 1970 now, and be set before the orders arrive.
 	until := wire.Time{Time: admission.ExpiresAt.Add(wire.MaxOrderLifetime + 24*time.Hour)}
-	content, err := json.Marshal(oneTimeKeyFile{public.AudienceKey.String(), oneTime.Key.Reveal(), own.String(), until})
+	content, err := json.Marshal(oneTimeKeyFile{public.AudienceKey.String(), oneTime.DecryptionKey.Reveal(), own.String(), until})
 	if err == nil {
 		err = durable.WriteFile(filepath.Join(data, agentpath.OneTimeKeyFile), content, 0o600)
 	}
@@ -48,15 +48,15 @@ func AdoptOneTimeKey(data string, admission *join.Admission, own orderformat.Aud
 }
 
 // EnsurePublicKeys returns the public keys of a machine with this audience and key. It creates the signing key if there is none.
-func EnsurePublicKeys(data string, own orderformat.AudienceKey) (join.Keys, error) {
+func EnsurePublicKeys(data string, own orderformat.AudienceKey) (join.PublicKeys, error) {
 	if err := ensureSigningKey(data); err != nil {
-		return join.Keys{}, err
+		return join.PublicKeys{}, err
 	}
 	signing, err := LoadSigningKey(data)
 	if err != nil {
-		return join.Keys{}, err
+		return join.PublicKeys{}, err
 	}
-	return join.Keys{AudienceKey: own, SigningKey: signing.Public()}, nil
+	return join.PublicKeys{AudienceKey: own, SigningKey: signing.Public()}, nil
 }
 
 // readOneTimeKey returns the public and the private part of the one-time key, or a nil key. It removes a key that has expired.
@@ -74,7 +74,7 @@ func readOneTimeKey(data string, own orderformat.AudienceKey, now time.Time) (or
 	}
 
 	at, addressErr := orderformat.ParseAudienceKey(kept.AudienceKey)
-	key, keyErr := orderformat.ParseKey(secret.FromString(kept.PrivateKey))
+	key, keyErr := orderformat.ParseDecryptionKey(secret.FromString(kept.PrivateKey))
 	if addressErr != nil || keyErr != nil || kept.OwnAudienceKey != own.String() {
 		return orderformat.AudienceKey{}, nil
 	}

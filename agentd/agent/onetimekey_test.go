@@ -15,7 +15,7 @@ import (
 
 // The admission is from the machine's future, as on a board that has booted in 1970.
 func TestOneTimeKeyOutlastsSettingOfClock(t *testing.T) { // R7
-	oneTime, err := join.NewOneTime()
+	oneTime, err := join.NewOneTimeKeys()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -26,7 +26,7 @@ func TestOneTimeKeyOutlastsSettingOfClock(t *testing.T) { // R7
 	}
 
 	trueTime := time.Now().AddDate(50, 0, 0)
-	if _, err := AdoptOneTimeKey(data, &join.Admission{ExpiresAt: trueTime.Add(time.Hour), OneTime: oneTime}, own); err != nil {
+	if _, err := AdoptOneTimeKey(data, &join.Admission{ExpiresAt: trueTime.Add(time.Hour), OneTimeKeys: oneTime}, own); err != nil {
 		t.Fatal(err)
 	}
 

@@ -198,10 +198,10 @@ func (a *Agent) orderBlockerCode() string {
 		if b.Severity != wire.SeverityBlock || !wire.BlocksOrders(b.Code) {
 			continue
 		}
-		if !wire.YieldsToRepair(b.Code) {
+		if !wire.IsBypassedByRepair(b.Code) {
 			return b.Code
 		}
-		if wire.IsVendorCode(b.Code) {
+		if wire.IsVendorBlockerCode(b.Code) {
 			vendorHolds = cmp.Or(vendorHolds, b.Code)
 		} else {
 			holds = cmp.Or(holds, b.Code)

@@ -67,12 +67,12 @@ func (s *orderSessions) startByKind(ctx context.Context, o *wire.Order, id strin
 func (s *orderSessions) startCommandSession(ctx context.Context, o *wire.Order, id string, begin func(wire.SessionRequest) error) (err error) {
 	var each []byte
 	if o.Each != nil {
-		if each, err = s.decryptPerMachineFile(o.Each.Sealed); err != nil {
+		if each, err = s.decryptPerMachineFile(o.Each.SealedArchive); err != nil {
 			return &order.NotStartedError{State: wire.OrderRefused, Code: wire.OrderEachUnreadable}
 		}
 	}
 
-	req := wire.SessionRequest{ID: id, Dir: o.Dir, Workspace: o.Workspace, Stdin: len(o.Input) > 0, Env: map[string]string{}}
+	req := wire.SessionRequest{ID: id, Dir: o.Dir, Workspace: o.Workspace, OpenStdin: len(o.Input) > 0, Env: map[string]string{}}
 	for _, arg := range o.Argv {
 		req.Argv = append(req.Argv, string(arg))
 	}

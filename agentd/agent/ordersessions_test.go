@@ -55,7 +55,7 @@ func TestRelayLastsAtMostEightHours(t *testing.T) { // R50
 		t.Log(s.startByKind(t.Context(), o, wire.NewSessionID(), nil))
 		config := readJSON[shim.Config](t, s.sessions.ShimPath+".json")
 
-		var plan wire.RelayPlan
+		var plan wire.RelayProcessConfig
 		if err := json.Unmarshal(config.FixedInput, &plan); err != nil || plan.Lifetime != want || config.TimeoutS != want.Seconds()+60 {
 			t.Errorf("asked for %v: got %v, a timeout of %v s, error %v", asked, plan.Lifetime, config.TimeoutS, err)
 		}
@@ -71,8 +71,8 @@ type oneOrder struct {
 	started chan context.Context
 }
 
-func (*oneOrder) IsIdle() bool                              { return true }
-func (*oneOrder) Open(sealed []byte) (_, _ []byte, _ error) { return sealed, nil, nil }
+func (*oneOrder) IsIdle() bool                                           { return true }
+func (*oneOrder) DecryptSignedText(sealed []byte) (_, _ []byte, _ error) { return sealed, nil, nil }
 
 func (o *oneOrder) ClaimOrder(context.Context, wire.OrderClaim) (*wire.OrderOffer, error) {
 	return &o.offer, nil
@@ -97,12 +97,12 @@ func contextSignedBy(t *testing.T, by wire.Signer) (ctx context.Context) {
 		o.SignedAt.Time = time.Now()
 		o.ExpiresAt.Time = time.Now().Add(time.Hour)
 
-		text, err := o.SignedText()
+		text, err := o.TextToSign()
 		if err != nil {
 			t.Fatal(err)
 		}
 
-		one := &oneOrder{offer: wire.OrderOffer{ID: o.ID, Sealed: text}, started: make(chan context.Context, 1)}
+		one := &oneOrder{offer: wire.OrderOffer{OrderID: o.ID, SealedOrder: text}, started: make(chan context.Context, 1)}
 		r := &order.Runner{Journal: j, Sessions: one, Now: time.Now, Log: hclog.NewNullLogger()}
 		r.Dial = func() (order.PlaneClient, error) { return one, nil }
 		r.BlockerCode = func() string { return "" }
@@ -125,7 +125,7 @@ type carriedFetch struct {
 }
 
 func TestFetchOfLimitedKeyStartsInsideFence(t *testing.T) { // R37
-	limited := &wire.SignerLimits{FetchDirs: []string{"/var/log"}, Scripts: []wire.AllowedScript{{Name: "job", SHA256: wire.ScriptDigest([]byte("true"))}}}
+	limited := &wire.SignerLimits{FetchDirs: []string{"/var/log"}, AllowedScripts: []wire.AllowedScript{{Name: "job", SHA256: wire.ScriptDigest([]byte("true"))}}}
 	for _, limits := range []*wire.SignerLimits{nil, limited} {
 		s, id := sessionsWithoutHost(t), wire.NewSessionID()
 		// As a repair, it does not wait for a shutdown that is scheduled on this computer.

@@ -51,7 +51,7 @@ func TestNewProcessDecidesWhetherPlaneIsReachable(t *testing.T) { // R47
 		l.Init()
 		a.checkInLoop.Store(l)
 		writeAgent(t, a.programDir, exit)
-		if err := a.VerifyReachable(t.Context(), wire.OrderReach{}); (err == nil) != want {
+		if err := a.VerifyReachable(t.Context(), wire.ReachabilityRequest{}); (err == nil) != want {
 			t.Errorf("exit %d: got %v", exit, err)
 		}
 	}

@@ -28,7 +28,7 @@ const (
 // that has these facts, and nothing suggests that a write would fail.
 func (a *Agent) writeProbeFacts() {
 	defer debug.FreeOSMemory() // agentd is idle most of the time
-	facts := wire.AgentFacts{Schema: wire.SchemaAgentFacts, CredentialError: cmp.Or(a.credentials.Status().WriteProblem, a.certs.Status().WriteProblem)}
+	facts := wire.AgentFacts{Schema: wire.SchemaAgentFacts, CredentialWriteError: cmp.Or(a.credentials.Status().WriteProblem, a.certs.Status().WriteProblem)}
 	if l := a.checkInLoop.Load(); l != nil {
 		if off := l.ClockOffset(); off != nil {
 			facts.ClockOffsetMS = new(float64(off.Microseconds()) / 1000)

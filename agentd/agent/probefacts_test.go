@@ -18,7 +18,7 @@ func TestOnlyChangedFactsNeedWrite(t *testing.T) {
 		"never measured":   {unmeasured, wire.AgentFacts{Schema: "s"}, true},
 		"first answer":     {unmeasured, wire.AgentFacts{Schema: "s", ClockOffsetMS: new(0.0)}, false},
 		"clock has moved":  {measured, wire.AgentFacts{Schema: "s", ClockOffsetMS: new(1500.0)}, false},
-		"credential error": {unmeasured, wire.AgentFacts{Schema: "s", CredentialError: "full"}, false},
+		"credential error": {unmeasured, wire.AgentFacts{Schema: "s", CredentialWriteError: "full"}, false},
 		"damaged file":     {`{"schema":`, wire.AgentFacts{Schema: "s"}, false},
 	} {
 		path := t.TempDir() + "/facts.json"

@@ -35,13 +35,13 @@ const (
 )
 
 // VerifyReachable implements api.Agent.
-func (a *Agent) VerifyReachable(ctx context.Context, to wire.OrderReach) error {
+func (a *Agent) VerifyReachable(ctx context.Context, to wire.ReachabilityRequest) error {
 	loop := a.checkInLoop.Load()
 	if loop == nil || a.stoppedByUser.Load() {
 		return errors.New("the agent is stopped")
 	}
-	if to.Depot != "" {
-		return a.reachInNewProcess(ctx, to.Depot, to.Pin, a.clockLagBehindPlane().String())
+	if to.DepotURL != "" {
+		return a.reachInNewProcess(ctx, to.DepotURL, to.DepotPin, a.clockLagBehindPlane().String())
 	}
 
 	a.repairFiles() // a start repairs damaged files too
@@ -88,16 +88,16 @@ func (a *Agent) reachInNewProcess(ctx context.Context, depotArgs ...string) erro
 
 // ReachWithStoredConfig returns nil if an agent that started now in this data directory would get an answer from the plane, or from
 // the depot that `to` names. It changes no file.
-func ReachWithStoredConfig(ctx context.Context, data string, to wire.OrderReach, clockLag time.Duration) error {
+func ReachWithStoredConfig(ctx context.Context, data string, to wire.ReachabilityRequest, clockLag time.Duration) error {
 	if err := installation.CheckPrivate(data); err != nil {
 		return fmt.Errorf("the agent could not restart: %w", err)
 	}
 	via := newProxySource(data).Current()
 	store := credential.Open(credential.Dir(data))
-	if to.Depot == "" {
+	if to.DepotURL == "" {
 		return checkin.VerifyReachable(ctx, store, certificate.Open(credential.Dir(data), store.MachineID), via)
 	}
-	return reachDepot(ctx, depot.Location{URL: to.Depot, Pin: to.Pin}, routeToDepot(store, via, func() time.Duration { return clockLag }))
+	return reachDepot(ctx, depot.Location{URL: to.DepotURL, Pin: to.DepotPin}, routeToDepot(store, via, func() time.Duration { return clockLag }))
 }
 
 // reachDepot returns nil if the depot responds at all.

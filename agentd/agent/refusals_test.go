@@ -13,7 +13,7 @@ import (
 )
 
 func TestOneTimeKeyRequiresOriginalJournalAndExpires(t *testing.T) { // R7
-	oneTime, err := join.NewOneTime()
+	oneTime, err := join.NewOneTimeKeys()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -24,7 +24,7 @@ func TestOneTimeKeyRequiresOriginalJournalAndExpires(t *testing.T) { // R7
 	}
 
 	expiry := time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
-	_, err = AdoptOneTimeKey(data, &join.Admission{ExpiresAt: expiry, OneTime: oneTime}, own)
+	_, err = AdoptOneTimeKey(data, &join.Admission{ExpiresAt: expiry, OneTimeKeys: oneTime}, own)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -35,20 +35,20 @@ func (s *orderSessions) startRelay(ctx context.Context, o *wire.Order, id string
 	}
 
 	route := s.depotRoute()
-	plan, err := json.Marshal(wire.RelayPlan{OrderRelay: *o.Relay, Lifetime: lifetime, Signer: signer, DataDir: dirs.Data, RuntimeDir: dirs.Runtime,
-		KeySeed: seed.Reveal(), Audience: o.Audience, Proxy: route.Proxy.URL.Reveal(), NoProxy: route.Proxy.NoProxy, ProxyRoots: route.ProxyRootsPEM})
+	plan, err := json.Marshal(wire.RelayProcessConfig{OrderRelay: *o.Relay, Lifetime: lifetime, SignerFingerprint: signer, DataDir: dirs.Data, RuntimeDir: dirs.Runtime,
+		SigningKeySeed: seed.Reveal(), Audience: o.Audience, Proxy: route.Proxy.URL.Reveal(), NoProxy: route.Proxy.NoProxy, ProxyRoots: route.ProxyRootsPEM})
 	if err != nil {
 		return err
 	}
 
 	program := filepath.Join(filepath.Dir(s.sessions.ShimPath), artifact.Plugins)
-	request := wire.SessionRequest{ID: id, Argv: []string{program, wire.RelayVerb}, Dir: "/", Stdin: true}
+	request := wire.SessionRequest{ID: id, Argv: []string{program, wire.RelaySubcommand}, Dir: "/", OpenStdin: true}
 	return toNotStartedError(s.sessions.CreateForOrder(ctx, request, session.Order{
 		ID:           o.ID,
 		Stdin:        plan,
 		Timeout:      lifetime + relayGrace,
 		Repair:       true,
-		Relay:        &session.Relay{HolderSessionID: id, SignerFingerprint: signer, Person: cmp.Or(o.Relay.Person, signer)},
+		Relay:        &session.Relay{HolderSessionID: id, SignerFingerprint: signer, Person: cmp.Or(o.Relay.SigningPerson, signer)},
 		BeforeCreate: begin,
 	}))
 }

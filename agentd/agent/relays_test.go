@@ -35,10 +35,10 @@ func testRelayedSessionEnds(t *testing.T, event func(*Agent)) {
 	for _, state := range []string{"trusted", "removed", "restricted", "cancelled"} {
 		a, key := agentWithSigner(t)
 		other, _ := ssh.NewPublicKey(make(ed25519.PublicKey, ed25519.PublicKeySize))
-		guest := signerfile.FullSigner(other)
+		guest := signerfile.FullAccessSigner(other)
 		guest.OrdersOnly = state == "restricted"
 		if state != "removed" {
-			if _, err := signers.AddOrUpdate(a.Dirs.Data, []wire.Signer{signerfile.FullSigner(key.PublicKey()), guest}, signers.LocalChangeNumber); err != nil {
+			if _, err := signers.AddOrUpdate(a.Dirs.Data, []wire.Signer{signerfile.FullAccessSigner(key.PublicKey()), guest}, signers.LocalChangeNumber); err != nil {
 				t.Fatal(err)
 			}
 		}

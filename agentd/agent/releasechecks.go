@@ -29,7 +29,7 @@ func releaseCheckName(v release.Version) string { return "release/" + v.String()
 
 // authorFingerprint returns the fingerprint of the key that wrote the work of an order.
 func authorFingerprint(o *wire.Order, signer wire.Signer) string {
-	return cmp.Or(o.Author(), signer.Fingerprint)
+	return cmp.Or(o.AuthorFingerprint(), signer.Fingerprint)
 }
 
 // healthScriptFor returns the check that stays after an order, or nil.

@@ -131,7 +131,7 @@ func BuildReleaseReport(releases *release.Keeper, checks *health.Keeper) []wire.
 	reported := []wire.MachineRelease{}
 	for _, v := range current {
 		reported = append(reported, wire.MachineRelease{ReleaseMark: v.ReleaseMark, Unhealthy: v.CheckedByScript && checks.IsFailingRepeatedly(releaseCheckName(v)),
-			Entry: v.EntryNumber, CheckStopped: checks.IsCheckStopped(releaseCheckName(v)), CheckUnbound: v.CheckedByScript && !v.CheckBoundToAuthor})
+			EachEntryNumber: v.EntryNumber, HealthCheckStopped: checks.IsCheckStopped(releaseCheckName(v)), CheckUnboundToAuthor: v.CheckedByScript && !v.CheckBoundToAuthor})
 	}
 	return reported
 }

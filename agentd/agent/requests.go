@@ -134,7 +134,7 @@ func (a *Agent) uploadLog(ctx context.Context, request time.Time, lines []byte) 
 		return errors.New("a user stopped this agent")
 	}
 
-	packed, truncated := logtext.Pack(logfile.RedactPaths(lines))
+	packed, truncated := logtext.CompressTail(logfile.RedactPaths(lines))
 	c, cred, err := a.checkInLoop.Load().NewDedicatedClient()
 	if err != nil {
 		return err

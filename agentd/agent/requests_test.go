@@ -50,7 +50,7 @@ func (p *logPlane) RoundTrip(r *http.Request) (_ *http.Response, err error) {
 		p.packed, err = io.ReadAll(r.Body)
 	}
 	w := httptest.NewRecorder()
-	json.NewEncoder(w).Encode(wire.CheckAnswer{Machine: p.machine, Generation: 7, PlaneTime: time.Now()})
+	json.NewEncoder(w).Encode(wire.CheckAnswer{MachineID: p.machine, CredentialGeneration: 7, PlaneTime: time.Now()})
 	return w.Result(), err
 }
 
@@ -58,8 +58,8 @@ func TestUploadedLogHasNoPaths(t *testing.T) { // R39
 	synctest.Test(t, func(t *testing.T) {
 		p := &logPlane{machine: wire.NewMachineID()}
 		l := &checkin.Loop{Credentials: credential.Open(credential.Dir(t.TempDir())), Log: hclog.NewNullLogger()}
-		doc := &wire.Credential{Schema: wire.SchemaCredential, Machine: p.machine, Generation: 7,
-			Secret: secret.New("fm_").Reveal(), Plane: wire.CredentialPlane{URL: "https://p.example", RootsPEM: "system"}}
+		doc := &wire.Credential{Schema: wire.SchemaCredential, MachineID: p.machine, Generation: 7,
+			Secret: secret.New("fm_").Reveal(), Plane: wire.PlaneEndpoint{URL: "https://p.example", RootsPEM: "system"}}
 		if _, err := l.Credentials.Install(doc, false); err != nil {
 			t.Fatal(err)
 		}
@@ -78,7 +78,7 @@ func TestUploadedLogHasNoPaths(t *testing.T) { // R39
 			t.Fatal(err)
 		}
 
-		if got, err := logtext.Unpack(p.packed); string(got) != "open [path]: denied\n" {
+		if got, err := logtext.Decompress(p.packed); string(got) != "open [path]: denied\n" {
 			t.Errorf("got %q, error %v", got, err)
 		}
 	})

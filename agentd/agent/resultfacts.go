@@ -27,7 +27,7 @@ func (p factsReportingPlane) ReportOrder(ctx context.Context, id string, r wire.
 		r.Releases = BuildReleaseReport(p.agent.releases, p.agent.healthChecks)
 		facts, _ := json.Marshal(r.Facts)
 		releases, _ := json.Marshal(r.Releases)
-		if len(facts)+len(releases) > wire.MaxReportedFacts {
+		if len(facts)+len(releases) > wire.MaxReportedFactsBytes {
 			r.Facts = nil
 			p.agent.checkInSoon()
 		}
@@ -40,7 +40,7 @@ func (p factsReportingPlane) ReportOrder(ctx context.Context, id string, r wire.
 func (a *Agent) addWarningAndDownload(r *wire.OrderReport, id string) {
 	e, known := a.orderRunner.Load().Journal.Lookup(order.JournalKey{MachineID: a.credentials.MachineID(), OrderID: id})
 	if known && e.SessionID != "" {
-		r.Warning = a.sessions.OrderWarning(e.SessionID)
-		r.Download = a.sessions.FinalDownloadStatus(e.SessionID)
+		r.WarningOrCause = a.sessions.OrderWarning(e.SessionID)
+		r.DownloadProgress = a.sessions.FinalDownloadStatus(e.SessionID)
 	}
 }

@@ -40,7 +40,7 @@ func agentWithSigner(t *testing.T) (*Agent, ssh.Signer) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, err = signers.AddOrUpdate(a.Dirs.Data, []wire.Signer{signerfile.FullSigner(key.PublicKey())}, signers.LocalChangeNumber)
+	_, err = signers.AddOrUpdate(a.Dirs.Data, []wire.Signer{signerfile.FullAccessSigner(key.PublicKey())}, signers.LocalChangeNumber)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -86,14 +86,14 @@ func agentInTeam(t *testing.T) (*Agent, *teamlist.SignedList) {
 		t.Fatal(err)
 	}
 
-	list := teamlist.List{Team: rand.Text(), Number: 1, Key: teamKey.Recipient().String()}
-	list.Members = []teamlist.Member{{Name: "dana", Admin: true, Keys: []string{signerfile.FullSigner(key.PublicKey()).Key}}}
+	list := teamlist.List{TeamID: rand.Text(), VersionNumber: 1, TeamAgeKey: teamKey.Recipient().String()}
+	list.Members = []teamlist.Member{{Name: "dana", Admin: true, Keys: []string{signerfile.FullAccessSigner(key.PublicKey()).PublicKey}}}
 	first, err := teamlist.SignList(list, memberKey{key})
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	stored := teamlist.Update{First: first.Digest, Head: first.Digest, Lists: []teamlist.File{first.File}}
+	stored := teamlist.Update{FirstListDigest: first.Digest, HeadDigest: first.Digest, Lists: []teamlist.SignedFile{first.File}}
 	if err := os.WriteFile(filepath.Join(a.Dirs.Data, agentpath.TeamChainFile), stored.Format(), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -104,11 +104,11 @@ func agentInTeam(t *testing.T) (*Agent, *teamlist.SignedList) {
 func TestOrderIsRejectedIfItsMemberListIsMissing(t *testing.T) { // R49
 	a, first := agentInTeam(t)
 	for head, want := range map[teamlist.Digest]string{
-		first.Digest:                    "",
-		teamlist.File("later").Digest(): wire.OrderListsMissing,
-		"malformed":                     wire.OrderUnreadable,
+		first.Digest: "",
+		teamlist.SignedFile("later").TextDigest(): wire.OrderListsMissing,
+		"malformed": wire.OrderUnreadable,
 	} {
-		sent := teamlist.Update{First: first.Digest, Head: head}
+		sent := teamlist.Update{FirstListDigest: first.Digest, HeadDigest: head}
 		if err := a.memberListApplier(t.Context())(sent.Format(), func() bool { return true }); refusalCode(err) != want {
 			t.Errorf("list %s: got %v, want code %q", head, err, want)
 		}
@@ -120,7 +120,7 @@ func TestMachineSignsItsListTogetherWithItsSigners(t *testing.T) { // R49
 	key, _ := machinekey.Derive(secret.FromString("seed"), "one")
 	id := wire.NewMachineID()
 	fingerprints, kinds, err := BuildSignerReport(a.Dirs.Data, t.TempDir(), id, func() *machinekey.Key { return key })
-	if err != nil || len(fingerprints) != 1 || kinds.Team.ListDigest != string(first.Digest) {
+	if err != nil || len(fingerprints) != 1 || kinds.TeamReport.MemberListDigest != string(first.Digest) {
 		t.Fatalf("got %v, %+v, error %v", fingerprints, kinds, err)
 	}
 
@@ -129,8 +129,8 @@ func TestMachineSignsItsListTogetherWithItsSigners(t *testing.T) { // R49
 		"restricted": {{Fingerprint: fingerprints[0], Kind: wire.SignerLimited}},
 		"hidden":     nil,
 	} {
-		report := wire.MachineSigners{Team: kinds.Team, Signers: reported}
-		err := key.Public().Verify(machinekey.Signers, id, report.SignedText(), kinds.Team.Signature)
+		report := wire.MachineSigners{TeamReport: kinds.TeamReport, Signers: reported}
+		err := key.Public().Verify(machinekey.Signers, id, report.TextToSign(), kinds.TeamReport.Signature)
 		if (err == nil) != (name == "unchanged") {
 			t.Errorf("%s: got %v", name, err)
 		}

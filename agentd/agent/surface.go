@@ -174,21 +174,21 @@ func (a *Agent) awaitSocketFileRemoval(ctx context.Context) {
 func (a *Agent) Identity() wire.Identity {
 	st := a.credentials.Status()
 	id := wire.Identity{Schema: wire.SchemaIdentity, ForwardsToHosts: true,
-		Machine: st.MachineID, Account: a.Account.Name, UID: a.Account.UID,
-		Host: a.hostname, Plane: st.PlaneURL, Credential: st.State, Generation: st.Generation,
-		OrderAudience: OrderAudience(a.Dirs.Data), OrderRecipient: a.orderEncryptionKey(), Version: a.Version}
+		MachineID: st.MachineID, OSAccount: a.Account.Name, UID: a.Account.UID,
+		Hostname: a.hostname, PlaneURL: st.PlaneURL, CredentialState: st.State, CredentialGeneration: st.Generation,
+		OrderAudience: OrderAudience(a.Dirs.Data), OrderRecipientKey: a.orderEncryptionKey(), AgentVersion: a.Version}
 	id.SigningKey = a.publicSigningKey() // after the recipient, which is known only once the key is
 	if st.LastAcceptance != nil {
-		row := &wire.IdentityRow{Machine: st.LastAcceptance.MachineID, ConfirmedAt: wire.Time{Time: st.LastAcceptance.ConfirmedAt}, AgeS: time.Since(st.LastAcceptance.ConfirmedAt).Seconds()}
-		row.FirstCheck = !a.stoppedByUser.Load() // the socket can open before the loop exists
+		row := &wire.ConfirmedRecord{MachineID: st.LastAcceptance.MachineID, ConfirmedAt: wire.Time{Time: st.LastAcceptance.ConfirmedAt}, AgeS: time.Since(st.LastAcceptance.ConfirmedAt).Seconds()}
+		row.FirstCheckInPending = !a.stoppedByUser.Load() // the socket can open before the loop exists
 		if l := a.checkInLoop.Load(); l != nil {
-			row.FirstCheck = l.IsFirstCheckInPending() // before Fresh, because the check-in can end in between
+			row.FirstCheckInPending = l.IsFirstCheckInPending() // before Fresh, because the check-in can end in between
 			row.Fresh = l.HasRecentCheckIn()
 			if age, ok := l.LastAcceptedAge(); ok {
 				row.AgeS = age.Seconds()
 			}
 		}
-		id.Row = row
+		id.ConfirmedRow = row
 	}
 
 	return id
@@ -198,18 +198,18 @@ func (a *Agent) Identity() wire.Identity {
 func (a *Agent) Status() wire.AgentStatus {
 	st := a.credentials.Status()
 	s := wire.AgentStatus{Schema: wire.SchemaAgent, State: "running", StopLatched: a.stoppedByUser.Load(), Machine: st.MachineID,
-		Version: a.Version, PID: os.Getpid(), StartedAt: wire.TimeOf(a.startedAt), Plane: st.PlaneURL, Credential: st.State,
-		Generation: st.Generation, Sessions: a.sessions.RunningCount(), Draining: a.draining.Load(),
-		DataDir: a.Dirs.Data, Socket: filepath.Join(a.Dirs.Runtime, agentpath.AgentSocket)}
+		Version: a.Version, PID: os.Getpid(), StartedAt: wire.TimeOrNil(a.startedAt), PlaneURL: st.PlaneURL, CredentialState: st.State,
+		CredentialGeneration: st.Generation, ActiveSessions: a.sessions.RunningCount(), Draining: a.draining.Load(),
+		DataDir: a.Dirs.Data, SocketPath: filepath.Join(a.Dirs.Runtime, agentpath.AgentSocket)}
 
 	if at := a.servedLoopbackAddr.Load(); at != nil {
-		s.Listen = *at
+		s.ListenAddr = *at
 	}
 
 	cert := a.certs.Status()
 	s.CredentialKind = cert.CredentialKind
 	if cert.Expires != nil {
-		s.ExpiresAt = wire.TimeOf(*cert.Expires)
+		s.CertExpiresAt = wire.TimeOrNil(*cert.Expires)
 	}
 
 	switch {
@@ -220,17 +220,17 @@ func (a *Agent) Status() wire.AgentStatus {
 	}
 
 	if dir, id := filepath.Split(a.programDir); filepath.Base(dir) == agentpath.VersionsDir {
-		s.Artifact = id
+		s.ArtifactHash = id
 	}
 
 	s.Blockers, s.Probed = a.readinessProbes.Blockers()
 	s.FailedProbes = a.readinessProbes.FailedProbes()
 	if l := a.checkInLoop.Load(); l != nil {
-		s.LastCheck = l.LastResult()
+		s.LastCheckIn = l.LastResult()
 	}
 
 	if now, known := a.planeTime(); known {
-		s.PlaneTime = wire.TimeOf(now)
+		s.PlaneTime = wire.TimeOrNil(now)
 	}
 
 	return s
@@ -410,5 +410,5 @@ func (a *Agent) ReloadKeepingConnection() {
 // idlesWhenStopped reports whether agentd must stay alive but idle after a stop, because its service manager
 // would restart it if it exited.
 func (a *Agent) idlesWhenStopped() bool {
-	return a.serviceRecord.StayWhenStopped || stopfile.StopLatch(a.Dirs).Temporary()
+	return a.serviceRecord.StayIdleWhenStopped || stopfile.StopLatch(a.Dirs).Temporary()
 }

@@ -48,7 +48,7 @@ func (a *Agent) stopsAtLogoutBlocker() *wire.Blocker {
 // mayLackLingering is a cheap test that spares other machines the wait for the first run of the probes.
 func (a *Agent) mayLackLingering() bool {
 	_, probed := a.readinessProbes.Blockers()
-	if probed || a.serviceRecord.Scope != agentpath.ScopeUser || !slices.Contains(a.serviceRecord.Needs, needLinger) {
+	if probed || a.serviceRecord.InstallScope != agentpath.ScopeUser || !slices.Contains(a.serviceRecord.PersistenceNeeds, needLinger) {
 		return false
 	}
 	return !a.hasLingering()
@@ -76,7 +76,7 @@ func (a *Agent) recordUnattendedStart() {
 func (a *Agent) wouldStayDownAfterReboot() bool {
 	blockers, _ := a.readinessProbes.Blockers()
 	boot, err := durable.ReadPrivate(filepath.Join(a.Dirs.Data, agentpath.LastUnattendedBootFile), 256)
-	return staysDownAfterReboot(blockers, a.serviceRecord.Needs, err == nil && string(boot) == hostshutdown.BootID())
+	return staysDownAfterReboot(blockers, a.serviceRecord.PersistenceNeeds, err == nil && string(boot) == hostshutdown.BootID())
 }
 
 // staysDownAfterReboot implements wouldStayDownAfterReboot. The probes do not know every way to start the agent, such as rc.local, so an

@@ -37,9 +37,9 @@ func (a *Agent) memberListApplier(ctx context.Context) func([]byte, func() bool)
 		changed, err := signers.ApplyDelivery(ctx, a.Dirs.Data, signers.TeamListDelivery{Update: update, IsFromFullSigner: byFullSigner, UpdateAuthorizedKeys: logins})
 		if changed {
 			after, _ := signers.ListReadable(a.Dirs.Data)
-			list := wire.Actor{Name: "team list " + update.Head.Short(), Source: wire.SourceSignature}
+			list := wire.Actor{Name: "team list " + update.HeadDigest.Short(), NameSource: wire.SourceSignature}
 			a.sessions.Activity.AddSignerChanges(activitylog.WithActor(ctx, list), before, after)
-			a.Log.Info("an order has changed the team's keys", "list", update.Head.Short())
+			a.Log.Info("an order has changed the team's keys", "list", update.HeadDigest.Short())
 			a.refreshSignerReport() // detectOwnBlockers reports an error
 		}
 		if errors.Is(err, teamlist.ErrGap) {
@@ -66,21 +66,21 @@ func BuildSignerReport(data, home, machine string, signingKey func() *machinekey
 	}
 
 	var former []string
-	for _, f := range inForce.Head.Former {
+	for _, f := range inForce.CurrentList.FormerKeys {
 		former = append(former, f.Fingerprint)
 	}
 
 	logins, err := authorizedkeys.PresentFingerprints(authorizedkeys.Path(home), former)
 	kinds.Incomplete = kinds.Incomplete || err != nil || len(logins) > wire.MaxReportedSigners
-	kinds.Team = &wire.TeamReport{Identity: string(inForce.Head.TeamDigest()), ListDigest: string(inForce.Head.Digest), Number: inForce.Head.Number,
-		Logins: logins[:min(len(logins), wire.MaxReportedSigners)]}
-	said := wire.MachineSigners{Incomplete: kinds.Incomplete, Team: kinds.Team}
+	kinds.TeamReport = &wire.TeamReport{TeamIdentity: string(inForce.CurrentList.FirstListDigest()), MemberListDigest: string(inForce.CurrentList.Digest), ListNumber: inForce.CurrentList.VersionNumber,
+		FormerKeyLogins: logins[:min(len(logins), wire.MaxReportedSigners)]}
+	said := wire.MachineSigners{Incomplete: kinds.Incomplete, TeamReport: kinds.TeamReport}
 	for _, f := range fingerprints {
 		said.Signers = append(said.Signers, wire.ReportedSigner{Fingerprint: f, Kind: kinds.KindOf(f)})
 	}
 
 	if key := signingKey(); key != nil {
-		kinds.Team.Signature, _ = key.Sign(machinekey.Signers, machine, said.SignedText()) // without it, the list is unconfirmed
+		kinds.TeamReport.Signature, _ = key.Sign(machinekey.Signers, machine, said.TextToSign()) // without it, the list is unconfirmed
 	}
 
 	return fingerprints, kinds, unreadable

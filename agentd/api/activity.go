@@ -21,17 +21,17 @@ func (s *Server) actorForNewToken(r *http.Request, stated wire.Actor) wire.Actor
 	}
 
 	if user := r.Header.Get(wire.HeaderSudoUser); user != "" {
-		stated = wire.Actor{Name: user, Source: wire.SourceSudo}
+		stated = wire.Actor{Name: user, NameSource: wire.SourceSudo}
 	}
 
 	switch {
 	case stated.Name == "":
 		return wire.Actor{}
-	case stated.Source == wire.SourceSudo && os.Geteuid() == 0:
-		return wire.Actor{Name: stated.Name, Source: wire.SourceSudo}
+	case stated.NameSource == wire.SourceSudo && os.Geteuid() == 0:
+		return wire.Actor{Name: stated.Name, NameSource: wire.SourceSudo}
 	}
 
-	return wire.Actor{Name: stated.Name, Source: wire.SourceClaimed}
+	return wire.Actor{Name: stated.Name, NameSource: wire.SourceClaimed}
 }
 
 // newActivity describes an activity that is not a session.
@@ -54,7 +54,7 @@ func (s *Server) recordUnlessRecent(r *http.Request, a wire.Activity, err error)
 // recordAttach records that a person can now type into another person's session.
 func (s *Server) recordAttach(r *http.Request, id string) {
 	if by, isOrder := s.Sessions.StartedBy(id); !isOrder && by != activitylog.ActorOf(r.Context()) {
-		s.recordUnlessRecent(r, wire.Activity{ID: id, Kind: wire.ActivityAttach}, nil)
+		s.recordUnlessRecent(r, wire.Activity{SessionOrCopyID: id, Kind: wire.ActivityAttach}, nil)
 	}
 }
 

@@ -71,10 +71,10 @@ type Agent interface {
 	HealthCheckResults() wire.HealthChecks
 	// ClaimOrdersNow asks the plane for orders now. It returns the session of the named order, or "".
 	ClaimOrdersNow(ctx context.Context, order string) (session string)
-	// PreventOrderStart keeps an order from starting: see wire.OrderCancel.
+	// PreventOrderStart keeps an order from starting: see wire.OrderCancelNotice.
 	PreventOrderStart(order string, at time.Time) error
 	// VerifyReachable returns nil if the plane or the depot has answered a new process: see wire.PathOrderReach.
-	VerifyReachable(ctx context.Context, to wire.OrderReach) error
+	VerifyReachable(ctx context.Context, to wire.ReachabilityRequest) error
 	ReloadCredentialsAndProxy()
 	// ReloadKeepingConnection is like ReloadCredentialsAndProxy for changes that do not affect the connection to the plane, which stays open.
 	ReloadKeepingConnection()
@@ -93,7 +93,7 @@ type Server struct {
 	// RestartIfGroupsChanged reports whether agentd is about to restart to pick up the account's new groups (see
 	// agent.Agent.RestartIfGroupsChanged). It can be nil.
 	RestartIfGroupsChanged func(ctx context.Context, ask bool) bool
-	// LogoutWarning returns the text of wire.HeaderWarning, or "". It can be nil.
+	// LogoutWarning returns the text of wire.HeaderLogoutWarning, or "". It can be nil.
 	LogoutWarning func(ctx context.Context) string
 
 	openForwards     atomic.Int32 // open forwarded connections

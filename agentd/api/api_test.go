@@ -26,21 +26,21 @@ import (
 
 type fakeAgent struct{ stopped string }
 
-func (*fakeAgent) Identity() wire.Identity                                { return wire.Identity{Schema: wire.SchemaIdentity} }
-func (*fakeAgent) Status() wire.AgentStatus                               { return wire.AgentStatus{Schema: wire.SchemaAgent} }
-func (a *fakeAgent) Stop(reason string) error                             { a.stopped = reason; return nil }
-func (*fakeAgent) Start() error                                           { return nil }
-func (*fakeAgent) Restart() error                                         { return nil }
-func (*fakeAgent) StartUpdateTrial(string, time.Duration) error           { return nil }
-func (*fakeAgent) SetDraining(bool) error                                 { return nil }
-func (*fakeAgent) Draining() bool                                         { return false }
-func (*fakeAgent) HealthCheckResults() wire.HealthChecks                  { return wire.HealthChecks{} }
-func (*fakeAgent) RunProbes(context.Context) error                        { return nil }
-func (*fakeAgent) VerifyReachable(context.Context, wire.OrderReach) error { return nil }
-func (*fakeAgent) PreventOrderStart(string, time.Time) error              { return nil }
-func (*fakeAgent) ClaimOrdersNow(context.Context, string) string          { return "" }
-func (*fakeAgent) ReloadKeepingConnection()                               {}
-func (*fakeAgent) ReloadCredentialsAndProxy()                             {}
+func (*fakeAgent) Identity() wire.Identity                                         { return wire.Identity{Schema: wire.SchemaIdentity} }
+func (*fakeAgent) Status() wire.AgentStatus                                        { return wire.AgentStatus{Schema: wire.SchemaAgent} }
+func (a *fakeAgent) Stop(reason string) error                                      { a.stopped = reason; return nil }
+func (*fakeAgent) Start() error                                                    { return nil }
+func (*fakeAgent) Restart() error                                                  { return nil }
+func (*fakeAgent) StartUpdateTrial(string, time.Duration) error                    { return nil }
+func (*fakeAgent) SetDraining(bool) error                                          { return nil }
+func (*fakeAgent) Draining() bool                                                  { return false }
+func (*fakeAgent) HealthCheckResults() wire.HealthChecks                           { return wire.HealthChecks{} }
+func (*fakeAgent) RunProbes(context.Context) error                                 { return nil }
+func (*fakeAgent) VerifyReachable(context.Context, wire.ReachabilityRequest) error { return nil }
+func (*fakeAgent) PreventOrderStart(string, time.Time) error                       { return nil }
+func (*fakeAgent) ClaimOrdersNow(context.Context, string) string                   { return "" }
+func (*fakeAgent) ReloadKeepingConnection()                                        {}
+func (*fakeAgent) ReloadCredentialsAndProxy()                                      {}
 
 func newTestServer(t testing.TB) (*Server, *fakeAgent) {
 	a := &fakeAgent{}

@@ -20,18 +20,18 @@ func (s *Server) serveIdentity(w http.ResponseWriter, _ *http.Request) error {
 
 func (s *Server) serveStatus(w http.ResponseWriter, _ *http.Request) error {
 	st := s.Agent.Status()
-	st.Forwards, st.Copies, st.Workspaces = int(s.openForwards.Load()), s.copies.count()+s.fileRequests.count(), s.Workspaces.LockedCount()
+	st.ActiveForwards, st.ActiveCopies, st.BusyWorkspaces = int(s.openForwards.Load()), s.copies.count()+s.fileRequests.count(), s.Workspaces.LockedCount()
 	return writeJSON(w, st)
 }
 
 func (s *Server) mintToken(w http.ResponseWriter, r *http.Request) error {
-	var req wire.TokenMint
+	var req wire.MintTokenRequest
 	if err := decodeJSONBody(w, r, &req); err != nil {
 		return err
 	}
 
-	if req.Workspace != "" {
-		if _, err := s.Workspaces.Get(req.Workspace); err != nil {
+	if req.OnlyWorkspace != "" {
+		if _, err := s.Workspaces.Get(req.OnlyWorkspace); err != nil {
 			return err
 		}
 	}
@@ -40,23 +40,23 @@ func (s *Server) mintToken(w http.ResponseWriter, r *http.Request) error {
 		return newStatusError(http.StatusBadRequest, wire.CodeBadRequest, fmt.Sprintf("invalid token lifetime (limit %v)", token.MaxLifetime))
 	}
 
-	if req.Login != nil {
-		if err := login.Validate(req.Login); err != nil {
+	if req.LoginEnv != nil {
+		if err := login.Validate(req.LoginEnv); err != nil {
 			return newStatusError(http.StatusBadRequest, wire.CodeBadRequest, err.Error())
 		}
 	}
 
-	if s.restartIfGroupsChanged(r, req.Login != nil) {
+	if s.restartIfGroupsChanged(r, req.LoginEnv != nil) {
 		return newStatusError(http.StatusServiceUnavailable, wire.CodeBusy, "the agent is restarting because the account's groups have changed")
 	}
 
-	grant := token.Grant{Workspace: req.Workspace, LoginEnv: req.Login, RelaySessionID: r.Header.Get(wire.HeaderRelay), MintedBy: s.actorForNewToken(r, req.By)}
+	grant := token.Grant{Workspace: req.OnlyWorkspace, LoginEnv: req.LoginEnv, RelaySessionID: r.Header.Get(wire.HeaderRelay), MintedBy: s.actorForNewToken(r, req.By)}
 	if grant.RelaySessionID != "" { // a relay has no SSH login, so it gets the one that orders have
 		grant.LoginEnv, _ = login.Load(s.Sessions.Dirs().Data) // the start of the relay has logged the error
 	}
 
 	t, until := s.Tokens.Mint(time.Duration(req.LifetimeS*float64(time.Second)), grant)
-	writeJSON(w, wire.TokenMinted{Token: t.Reveal(), ExpiresAt: wire.Time{Time: until}})
+	writeJSON(w, wire.MintTokenAnswer{Token: t.Reveal(), ExpiresAt: wire.Time{Time: until}})
 	s.Sessions.PrestartHost() // the client is likely to start a session next
 	return nil
 }
@@ -115,20 +115,20 @@ func (s *Server) serveUpdate(w http.ResponseWriter, r *http.Request) error {
 	if err := decodeJSONBody(w, r, &req); err != nil {
 		return err
 	}
-	if !(req.WithinS >= 0 && req.WithinS <= maxTrialTimeout.Seconds()) {
+	if !(req.CheckInWithinS >= 0 && req.CheckInWithinS <= maxTrialTimeout.Seconds()) {
 		return newStatusError(http.StatusBadRequest, wire.CodeBadRequest,
 			fmt.Sprintf("the timeout for the new version's first check-in must be between 0 and %v", maxTrialTimeout))
 	}
-	if !req.BesideSessions && s.Sessions.RunningCount()+s.Workspaces.LockedCount() > 0 {
+	if !req.AllowBesideSessions && s.Sessions.RunningCount()+s.Workspaces.LockedCount() > 0 {
 		return newStatusError(http.StatusConflict, wire.CodeDeferred, "the update is deferred because sessions are running or workspaces are being prepared")
 	}
 
-	err := s.Agent.StartUpdateTrial(req.Artifact, time.Duration(req.WithinS*float64(time.Second)))
+	err := s.Agent.StartUpdateTrial(req.ArtifactHash, time.Duration(req.CheckInWithinS*float64(time.Second)))
 	if why, refused := errors.AsType[*wire.Refusal](err); refused {
 		return newStatusError(http.StatusConflict, why.Code, err.Error())
 	}
 	if err != nil {
-		return newStatusError(http.StatusConflict, wire.CodeNoVersion, err.Error())
+		return newStatusError(http.StatusConflict, wire.CodeVersionNotInstalled, err.Error())
 	}
 
 	return writeJSON(w, s.Agent.Status())
@@ -144,24 +144,24 @@ func (s *Server) serveHealthResults(w http.ResponseWriter, _ *http.Request) erro
 	return writeJSON(w, s.Agent.HealthCheckResults())
 }
 
-// pickupTimeout is how long a client waits for its order to start (see wire.OrderPickup).
+// pickupTimeout is how long a client waits for its order to start (see wire.OrderPickupRequest).
 const pickupTimeout = 5 * time.Second
 
 func (s *Server) claimOrdersNow(w http.ResponseWriter, r *http.Request) error {
-	var req wire.OrderPickup
+	var req wire.OrderPickupRequest
 	if err := decodeJSONBody(w, r, &req); err != nil {
 		return err
 	}
-	if req.Order != "" && !wire.IsOrderID(req.Order) {
+	if req.AwaitOrderID != "" && !wire.IsOrderID(req.AwaitOrderID) {
 		return newStatusError(http.StatusBadRequest, wire.CodeBadRequest, "malformed order ID")
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), pickupTimeout)
 	defer cancel()
-	return writeJSON(w, wire.OrderPickedUp{Session: s.Agent.ClaimOrdersNow(ctx, req.Order)})
+	return writeJSON(w, wire.OrderPickupAnswer{SessionID: s.Agent.ClaimOrdersNow(ctx, req.AwaitOrderID)})
 }
 
 func (s *Server) preventOrderStart(w http.ResponseWriter, r *http.Request) error {
-	var req wire.OrderCancel
+	var req wire.OrderCancelNotice
 	if err := decodeJSONBody(w, r, &req); err != nil {
 		return err
 	}
@@ -170,11 +170,11 @@ func (s *Server) preventOrderStart(w http.ResponseWriter, r *http.Request) error
 	if at := s.Agent.Status().PlaneTime; at != nil && at.After(now) { // neither clock alone may make the machine refuse a cancel
 		now = at.Time
 	}
-	if !wire.IsOrderID(req.Order) || req.At.IsZero() || req.At.Sub(now) > wire.MaxOrderClockAhead {
+	if !wire.IsOrderID(req.OrderID) || req.CancelledAt.IsZero() || req.CancelledAt.Sub(now) > wire.MaxOrderClockAhead {
 		return newStatusError(http.StatusBadRequest, wire.CodeBadRequest, "malformed order ID or time")
 	}
 
-	if err := s.Agent.PreventOrderStart(req.Order, req.At.Time); err != nil {
+	if err := s.Agent.PreventOrderStart(req.OrderID, req.CancelledAt.Time); err != nil {
 		return newStatusError(http.StatusServiceUnavailable, wire.CodeCannotTell, err.Error())
 	}
 
@@ -182,7 +182,7 @@ func (s *Server) preventOrderStart(w http.ResponseWriter, r *http.Request) error
 }
 
 func (s *Server) verifyReachable(w http.ResponseWriter, r *http.Request) error {
-	var to wire.OrderReach
+	var to wire.ReachabilityRequest
 	if err := decodeJSONBody(w, r, &to); err != nil {
 		return err
 	}
@@ -230,7 +230,7 @@ func (s *Server) serveLogs(w http.ResponseWriter, r *http.Request) error {
 
 	after := r.URL.Query().Get("after")
 	if after != "" {
-		w.Header().Set(wire.HeaderAfter, "1")
+		w.Header().Set(wire.HeaderLogsAfter, "1")
 	}
 
 	rc := http.NewResponseController(w)

@@ -31,7 +31,7 @@ func (a *scopeTest) mintWith(r *http.Request, status int) secret.Text {
 	a.t.Helper()
 	w := httptest.NewRecorder()
 	a.s.MintSocketServer().Handler.ServeHTTP(w, r)
-	var minted wire.TokenMinted
+	var minted wire.MintTokenAnswer
 	if err := json.Unmarshal(w.Body.Bytes(), &minted); err != nil || w.Code != status {
 		a.t.Fatalf("got status %d, error %v; want %d", w.Code, err, status)
 	}
@@ -42,17 +42,17 @@ func TestMintedTokenHasRequestedLimits(t *testing.T) { // R31, R33
 	a := newScopeTest(t)
 	t.Cleanup(a.s.Sessions.Close) // minting prepares a session host in the background
 
-	mint := func(req wire.TokenMint, status int) secret.Text {
+	mint := func(req wire.MintTokenRequest, status int) secret.Text {
 		t.Helper()
 		body, _ := json.Marshal(req)
 		return a.mintWith(httptest.NewRequest("POST", wire.PathTokens, bytes.NewReader(body)), status)
 	}
 
 	const week = 7 * 24 * 60 * 60
-	mint(wire.TokenMint{LifetimeS: week + 1}, http.StatusBadRequest)
-	mint(wire.TokenMint{LifetimeS: -1}, http.StatusBadRequest)
-	mint(wire.TokenMint{Workspace: "missing"}, http.StatusNotFound)
-	if grant, _ := a.s.Tokens.Check(mint(wire.TokenMint{LifetimeS: week, Workspace: "mine"}, http.StatusOK)); grant.Workspace != "mine" {
+	mint(wire.MintTokenRequest{LifetimeS: week + 1}, http.StatusBadRequest)
+	mint(wire.MintTokenRequest{LifetimeS: -1}, http.StatusBadRequest)
+	mint(wire.MintTokenRequest{OnlyWorkspace: "missing"}, http.StatusNotFound)
+	if grant, _ := a.s.Tokens.Check(mint(wire.MintTokenRequest{LifetimeS: week, OnlyWorkspace: "mine"}, http.StatusOK)); grant.Workspace != "mine" {
 		t.Errorf("got scope %q, want mine", grant.Workspace)
 	}
 }

@@ -36,22 +36,22 @@ func beginCopyActivity(ctx context.Context, log *activitylog.Recorder, req wire.
 	}
 
 	switch {
-	case req.Group == nil && dst == nil:
+	case req.SourceGroup == nil && dst == nil:
 		c.pathByItem[""] = string(req.Path)
-	case req.Group == nil:
-		c.pathByItem[""] = dst.Path()
+	case req.SourceGroup == nil:
+		c.pathByItem[""] = dst.DisplayPath()
 	case dst == nil:
-		for _, m := range req.Group.Members {
-			c.pathByItem[string(m.Name)] = string(m.Path)
+		for _, m := range req.SourceGroup.Members {
+			c.pathByItem[string(m.DestName)] = string(m.SourcePath)
 		}
 	default:
-		c.groupDestinationDir = dst.ItemPath("")
-		for _, m := range req.Group.Members {
-			c.pathByItem[string(m.Name)] = dst.ItemPath(string(m.Name))
+		c.groupDestinationDir = dst.ItemDisplayPath("")
+		for _, m := range req.SourceGroup.Members {
+			c.pathByItem[string(m.DestName)] = dst.ItemDisplayPath(string(m.DestName))
 		}
 	}
 
-	if req.Group == nil {
+	if req.SourceGroup == nil {
 		c.recordItemState("", filecopy.ItemBegun)
 	}
 	return c
@@ -61,9 +61,9 @@ func beginCopyActivity(ctx context.Context, log *activitylog.Recorder, req wire.
 func (c *copyActivity) ensureEntry(name string) *copyActivityEntry {
 	if c.openEntries[name] == nil {
 		a := newActivity(wire.ActivityCopy, c.direction, c.pathByItem[name])
-		a.ID = "c_" + strings.TrimPrefix(wire.NewSessionID(), "s_") // all attempts of a copy have the same req.ID
+		a.SessionOrCopyID = "c_" + strings.TrimPrefix(wire.NewSessionID(), "s_") // all attempts of a copy have the same req.ID
 		c.recorder.Add(c.actorCtx, a)
-		c.openEntries[name] = &copyActivityEntry{activityID: a.ID}
+		c.openEntries[name] = &copyActivityEntry{activityID: a.SessionOrCopyID}
 	}
 	return c.openEntries[name]
 }

@@ -15,11 +15,11 @@ import (
 func TestInterruptedGroupRecordsEachItemsResult(t *testing.T) {
 	group := &wire.TreeGroup{}
 	for _, name := range []wire.Bytes{"arrived", "missing", "interrupted", "unsent"} {
-		group.Members = append(group.Members, wire.TreeMember{Name: name, Path: "/" + name})
+		group.Members = append(group.Members, wire.TreeMember{DestName: name, SourcePath: "/" + name})
 	}
 
 	log := &activitylog.Recorder{Path: t.TempDir() + "/activity"}
-	record := beginCopyActivity(t.Context(), log, wire.TreeRequest{Op: wire.TreeSend, Group: group}, nil)
+	record := beginCopyActivity(t.Context(), log, wire.TreeRequest{Op: wire.TreeSend, SourceGroup: group}, nil)
 	record.recordItemState("arrived", filecopy.ItemBegun)
 	record.recordItemState("missing", filecopy.ItemRefused)
 	record.recordItemState("interrupted", filecopy.ItemBegun)
@@ -37,9 +37,9 @@ func TestInterruptedGroupRecordsEachItemsResult(t *testing.T) {
 			t.Fatal(err)
 		}
 		if a.Argv != nil {
-			paths[a.ID] = a.Argv[1]
+			paths[a.SessionOrCopyID] = a.Argv[1]
 		}
-		got[paths[a.ID]] += a.Result
+		got[paths[a.SessionOrCopyID]] += a.Result
 	}
 
 	if want := map[string]string{"/arrived": "ok", "/missing": "failed", "/interrupted": "failed"}; !maps.Equal(got, want) {

@@ -80,17 +80,17 @@ func listFiles(w http.ResponseWriter, c *fileRequest, f *files.Files, p string) 
 	begun := false
 	err := f.List(p, func(i *wire.FileInfo) error {
 		begun = true
-		return enc.Encode(wire.FileLine{File: i})
+		return enc.Encode(wire.DirListingLine{File: i})
 	})
 
 	switch {
 	case err == nil:
-		enc.Encode(wire.FileLine{End: true})
+		enc.Encode(wire.DirListingLine{End: true})
 	case !begun:
 		return err
 	default:
 		_, d := errorResponse(err)
-		enc.Encode(wire.FileLine{Error: &d})
+		enc.Encode(wire.DirListingLine{Error: &d})
 	}
 
 	return nil
@@ -111,8 +111,8 @@ func sendFile(w http.ResponseWriter, r *http.Request, c *fileRequest, f *files.F
 
 	whole := io.NewSectionReader(file, 0, i.Size)
 	if r.Header.Get("Range") != "" { // a range needs the true size, which stat does not report in /proc and /sys
-		if whole, err = filecopy.ContentReader(file, string(i.Path)); err != nil {
-			return wire.FileRefusal(err, string(i.Path))
+		if whole, err = filecopy.TrueSizeReader(file, string(i.Path)); err != nil {
+			return wire.RefusalFromFileError(err, string(i.Path))
 		}
 	}
 

@@ -20,9 +20,9 @@ const (
 )
 
 // withPrepareOutput returns the context for preparing the request's workspace. If the client sent
-// wire.HeaderPrepare, the prepare script's output is streamed to the client.
+// wire.HeaderPrepareOutput, the prepare script's output is streamed to the client.
 func withPrepareOutput(w http.ResponseWriter, r *http.Request) context.Context {
-	if r.Header.Get(wire.HeaderPrepare) == "" {
+	if r.Header.Get(wire.HeaderPrepareOutput) == "" {
 		return r.Context()
 	}
 	out := interimResponseWriter{w}
@@ -45,7 +45,7 @@ func (i interimResponseWriter) send(piece []byte) {
 	conn := http.NewResponseController(i.w)
 	conn.SetWriteDeadline(time.Now().Add(prepareWriteTimeout))
 	defer conn.SetWriteDeadline(time.Time{})
-	i.w.Header().Set(wire.HeaderPrepare, base64.StdEncoding.EncodeToString(piece))
+	i.w.Header().Set(wire.HeaderPrepareOutput, base64.StdEncoding.EncodeToString(piece))
 	i.w.WriteHeader(http.StatusProcessing)
-	i.w.Header().Del(wire.HeaderPrepare)
+	i.w.Header().Del(wire.HeaderPrepareOutput)
 }

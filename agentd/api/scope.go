@@ -42,7 +42,7 @@ func (s *Server) filesForToken(r *http.Request) (f *files.Files, release func(),
 		return nil, nil, &wire.Refusal{Code: wire.CodeNotFound, Msg: err.Error()}
 	}
 
-	tree, err := files.Confine(append([]string{ws.Path}, ws.Binds...)...)
+	tree, err := files.Confine(append([]string{ws.Path}, ws.BindDirs...)...)
 	if err != nil {
 		return nil, nil, err
 	}

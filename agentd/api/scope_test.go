@@ -52,7 +52,7 @@ func newScopeTest(t *testing.T) *scopeTest {
 	}
 
 	for _, name := range []string{"mine", "other"} {
-		if _, err := s.Workspaces.Create(t.Context(), wire.WorkspaceRequest{Name: name, Binds: []string{a.bound, dir + "/none"}}); err != nil {
+		if _, err := s.Workspaces.Create(t.Context(), wire.WorkspaceRequest{Name: name, BindDirs: []string{a.bound, dir + "/none"}}); err != nil {
 			t.Fatal(err)
 		}
 		a.put(dir+"/workspaces/"+name+"/file", name)

@@ -35,7 +35,7 @@ func (s *Server) listSessions(w http.ResponseWriter, r *http.Request) error {
 		}
 	}
 
-	return writeJSON(w, wire.Sessions{Schema: wire.SchemaSessions, Sessions: own, HasNames: true})
+	return writeJSON(w, wire.Sessions{Schema: wire.SchemaSessions, Sessions: own, HasNameSupport: true})
 }
 
 // redactSession returns the part of a session that the caller may see. It hides the command's arguments from
@@ -126,7 +126,7 @@ func (s *Server) createSession(w http.ResponseWriter, r *http.Request) error {
 			s.Logger.Warn("cannot reach the session host of a new session", "session", id, "error", err)
 			return sessionStatusError(session.ErrHostStateUnknown)
 		}
-		return s.upgradeToStream(w, r, id, host, req.FirstBytes)
+		return s.upgradeToStream(w, r, id, host, req.FirstStreamBytes)
 	}
 
 	one, err := s.Sessions.Get(r.Context(), id)
@@ -142,7 +142,7 @@ func (s *Server) addLogoutWarning(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if text := s.LogoutWarning(r.Context()); text != "" {
-		w.Header().Set(wire.HeaderWarning, url.PathEscape(text))
+		w.Header().Set(wire.HeaderLogoutWarning, url.PathEscape(text))
 	}
 }
 
@@ -177,7 +177,7 @@ func (s *Server) signalSession(w http.ResponseWriter, r *http.Request) error {
 		return sessionStatusError(err)
 	}
 
-	s.recordActivity(r, wire.Activity{ID: id, Kind: wire.ActivitySignal, Argv: []string{strings.ToUpper(req.Signal)}}, nil)
+	s.recordActivity(r, wire.Activity{SessionOrCopyID: id, Kind: wire.ActivitySignal, Argv: []string{strings.ToUpper(req.Signal)}}, nil)
 	s.Logger.Info("session signalled", "session", id, "signal", strings.ToUpper(req.Signal))
 	one, err := s.Sessions.Get(r.Context(), id)
 	if err != nil {
@@ -261,9 +261,9 @@ func (s *Server) upgradeToStream(w http.ResponseWriter, request *http.Request, i
 
 	nc.SetDeadline(time.Now().Add(headerTimeout))
 	io.WriteString(rw, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: "+wire.UpgradeSession+
-		"\r\n"+wire.HeaderSession+": "+id+"\r\n"+wire.HeaderFirst+": "+strconv.Itoa(len(first))+"\r\n")
-	if warning := w.Header().Get(wire.HeaderWarning); warning != "" {
-		io.WriteString(rw, wire.HeaderWarning+": "+warning+"\r\n")
+		"\r\n"+wire.HeaderSession+": "+id+"\r\n"+wire.HeaderFirstBytes+": "+strconv.Itoa(len(first))+"\r\n")
+	if warning := w.Header().Get(wire.HeaderLogoutWarning); warning != "" {
+		io.WriteString(rw, wire.HeaderLogoutWarning+": "+warning+"\r\n")
 	}
 
 	io.WriteString(rw, "\r\n")

@@ -34,7 +34,7 @@ func TestWorkDefersUpdateButNotRollback(t *testing.T) { // R4
 			t.Cleanup(leave)
 		}
 
-		body, _ := json.Marshal(wire.UpdateRequest{BesideSessions: c.rollback})
+		body, _ := json.Marshal(wire.UpdateRequest{AllowBesideSessions: c.rollback})
 		w := a.ask(a.all, "POST", wire.PathUpdate, string(body))
 		if strings.Contains(w.Body.String(), wire.CodeDeferred) != c.deferred {
 			t.Errorf("%s: got status %d, %s", name, w.Code, w.Body)

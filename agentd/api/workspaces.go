@@ -20,7 +20,7 @@ func (s *Server) listWorkspaces(w http.ResponseWriter, r *http.Request) error {
 	}
 
 	for i := range list {
-		list[i].Schema, list[i].Sessions = "", running[list[i].Name]
+		list[i].Schema, list[i].RunningSessions = "", running[list[i].Name]
 	}
 
 	kept := s.Workspaces.ListKept()
@@ -28,7 +28,7 @@ func (s *Server) listWorkspaces(w http.ResponseWriter, r *http.Request) error {
 		s.Workspaces.FillUsage(r.Context(), list, kept)
 	}
 
-	return writeJSON(w, wire.Workspaces{Schema: wire.SchemaWorkspaces, Workspaces: list, Kept: kept})
+	return writeJSON(w, wire.Workspaces{Schema: wire.SchemaWorkspaces, Workspaces: list, KeptAfterRemoval: kept})
 }
 
 func (s *Server) showWorkspace(w http.ResponseWriter, r *http.Request) error {
@@ -39,7 +39,7 @@ func (s *Server) showWorkspace(w http.ResponseWriter, r *http.Request) error {
 
 	one, err := s.Workspaces.Get(name)
 	if err == nil {
-		one.Sessions, err = s.countRunningSessions(name)
+		one.RunningSessions, err = s.countRunningSessions(name)
 	}
 	if err != nil {
 		return err
@@ -62,7 +62,7 @@ func (s *Server) createWorkspace(w http.ResponseWriter, r *http.Request) error {
 }
 
 func (s *Server) removeWorkspace(w http.ResponseWriter, r *http.Request) error {
-	var req wire.WorkspaceRemoval
+	var req wire.RemoveWorkspaceRequest
 	if err := decodeJSONBody(w, r, &req); err != nil {
 		return err
 	}
@@ -94,12 +94,12 @@ func (s *Server) deleteKeptWorkspace(w http.ResponseWriter, r *http.Request, kep
 }
 
 func (s *Server) cleanWorkspace(w http.ResponseWriter, r *http.Request) error {
-	var req wire.WorkspaceRemoval
+	var req wire.RemoveWorkspaceRequest
 	if err := decodeJSONBody(w, r, &req); err != nil {
 		return err
 	}
 	name := r.PathValue("name")
-	kept, err := s.Workspaces.RunCleanupScript(r.Context(), name, req.Env, func() (int, error) { return s.Sessions.CountUsingWorkspace(name) })
+	kept, err := s.Workspaces.RunCleanupScript(r.Context(), name, req.CleanupEnv, func() (int, error) { return s.Sessions.CountUsingWorkspace(name) })
 	s.recordActivity(r, newActivity(wire.ActivityFile, "clean-workspace", name), err)
 	if err != nil {
 		return err

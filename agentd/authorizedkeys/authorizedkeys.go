@@ -87,7 +87,7 @@ func rewriteBlock(content string, list signerfile.TeamList, create bool) (string
 			ends++
 			outside = &after
 		case begins > ends:
-		case slices.Contains(list.RemovedKeys, fingerprint):
+		case slices.Contains(list.RemovedFingerprints, fingerprint):
 			former = append(former, fingerprint)
 		default:
 			*outside = append(*outside, strings.TrimSuffix(line, "\n")+"\n")
@@ -101,7 +101,7 @@ func rewriteBlock(content string, list signerfile.TeamList, create bool) (string
 		return content, SyncResult{RemainingFormerKeys: former}, nil
 	}
 
-	keys := signerfile.FormatPlain(signerfile.OfKind(list.Keys, wire.SignerFull))
+	keys := signerfile.FormatWithoutLimits(signerfile.OfKind(list.Signers, wire.SignerFull))
 	text := strings.Join(before, "") + beginMarker + "\n" + string(keys) + endMarker + "\n" + strings.Join(after, "")
 	return text, SyncResult{Changed: text != content}, nil
 }

@@ -20,7 +20,7 @@ const (
 
 // teamList has dana and a limited job. ira has left.
 func teamList(t testing.TB) signerfile.TeamList {
-	list, err := signerfile.ParseTeam([]byte("# fleet-team T 1\n# authorized-keys\n# former " + fingerprintOf(ira) + "\n" + dana + `command="true" ` + job))
+	list, err := signerfile.ParseTeamList([]byte("# fleet-team T 1\n# authorized-keys\n# former " + fingerprintOf(ira) + "\n" + dana + `command="true" ` + job))
 	if err != nil {
 		t.Fatal(err)
 	}

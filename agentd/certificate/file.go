@@ -125,7 +125,7 @@ func decode(b []byte) (*KeyPair, error) {
 
 	// An older agentd may have stored a certificate that fails the current validation. In that case, keep only
 	// the key, so that the machine requests a new certificate.
-	if n, err := h.withCertificate(wire.CertificateAnswer{Machine: f.MachineID, Chain: f.Chain, URL: f.ListenerURL, IssuedAt: f.IssuedAt}, f.IssuingPlane); err == nil {
+	if n, err := h.withCertificate(wire.CertificateAnswer{MachineID: f.MachineID, ChainPEM: f.Chain, MTLSURL: f.ListenerURL, IssuedAt: f.IssuedAt}, f.IssuingPlane); err == nil {
 		return n, nil
 	}
 
@@ -139,12 +139,12 @@ func decode(b []byte) (*KeyPair, error) {
 // The issuer of the certificate is not checked here, because the plane's listener checks it at
 // every connection (R27).
 func (h *KeyPair) withCertificate(a wire.CertificateAnswer, plane string) (*KeyPair, error) {
-	if len(a.Chain) > maxChainText {
+	if len(a.ChainPEM) > maxChainText {
 		return nil, errors.New("the plane returned a certificate chain that is too long")
 	}
 
 	var c tls.Certificate
-	for rest := []byte(a.Chain); ; {
+	for rest := []byte(a.ChainPEM); ; {
 		var block *pem.Block
 		if block, rest = pem.Decode(rest); block == nil {
 			break
@@ -163,11 +163,11 @@ func (h *KeyPair) withCertificate(a wire.CertificateAnswer, plane string) (*KeyP
 	if err != nil {
 		return nil, errors.New("the plane returned a malformed certificate")
 	}
-	if a.Machine != h.MachineID || !h.key.PublicKey.Equal(leaf.PublicKey) {
+	if a.MachineID != h.MachineID || !h.key.PublicKey.Equal(leaf.PublicKey) {
 		return nil, errors.New("the plane returned a certificate for another key or machine")
 	}
 
-	if _, err := wire.NormalizePlaneURL(a.URL); err != nil || len(a.URL) > maxURL {
+	if _, err := wire.NormalizePlaneURL(a.MTLSURL); err != nil || len(a.MTLSURL) > maxURL {
 		return nil, errors.New("the plane's response has no valid mutual TLS URL")
 	}
 	if a.IssuedAt.Before(leaf.NotBefore) || !a.IssuedAt.Before(leaf.NotAfter) {
@@ -176,7 +176,7 @@ func (h *KeyPair) withCertificate(a wire.CertificateAnswer, plane string) (*KeyP
 
 	c.PrivateKey, c.Leaf = h.key, leaf
 	n := *h
-	n.chainPEM, n.MTLSListenerURL, n.IssuingPlaneURL, n.IssuedAt, n.Expires, n.TLSCert = a.Chain, a.URL, plane, a.IssuedAt.UTC(), leaf.NotAfter.UTC(), &c
+	n.chainPEM, n.MTLSListenerURL, n.IssuingPlaneURL, n.IssuedAt, n.Expires, n.TLSCert = a.ChainPEM, a.MTLSURL, plane, a.IssuedAt.UTC(), leaf.NotAfter.UTC(), &c
 	if last := n.IssuedAt.Add(maxLifetime); last.Before(n.Expires) {
 		n.Expires = last
 	}

@@ -113,8 +113,8 @@ func (a authority) answer(t testing.TB, h *KeyPair, from time.Time, lifetime tim
 		t.Fatal(err)
 	}
 
-	return wire.CertificateAnswer{Machine: machine, Chain: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})),
-		URL: "https://plane.example:9443", IssuedAt: from, ExpiresAt: from.Add(lifetime)}
+	return wire.CertificateAnswer{MachineID: machine, ChainPEM: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})),
+		MTLSURL: "https://plane.example:9443", IssuedAt: from, ExpiresAt: from.Add(lifetime)}
 }
 
 // plane is the plane's record of one machine, with the keys that it accepts.
@@ -261,15 +261,15 @@ func TestCertificateForAnotherKeyIsRefused(t *testing.T) {
 	good := a.answer(t, h, now, time.Hour)
 	for name, bad := range map[string]wire.CertificateAnswer{
 		"another key":     a.answer(t, &KeyPair{MachineID: machine, key: other}, now, time.Hour),
-		"another machine": {Machine: "m_bbbbbbbbbbbbbbbbbbbbbbbbbb", Chain: good.Chain, URL: good.URL, IssuedAt: good.IssuedAt, ExpiresAt: good.ExpiresAt},
-		"no chain":        {Machine: machine, URL: good.URL, IssuedAt: good.IssuedAt, ExpiresAt: good.ExpiresAt},
-		"no place":        {Machine: machine, Chain: good.Chain, URL: "http://plane.example", IssuedAt: good.IssuedAt, ExpiresAt: good.ExpiresAt},
-		"no life":         {Machine: machine, Chain: good.Chain, URL: good.URL, IssuedAt: good.ExpiresAt, ExpiresAt: good.IssuedAt},
-		"a late issue":    {Machine: machine, Chain: good.Chain, URL: good.URL, IssuedAt: now.AddDate(99, 0, 0), ExpiresAt: now.AddDate(100, 0, 0)},
+		"another machine": {MachineID: "m_bbbbbbbbbbbbbbbbbbbbbbbbbb", ChainPEM: good.ChainPEM, MTLSURL: good.MTLSURL, IssuedAt: good.IssuedAt, ExpiresAt: good.ExpiresAt},
+		"no chain":        {MachineID: machine, MTLSURL: good.MTLSURL, IssuedAt: good.IssuedAt, ExpiresAt: good.ExpiresAt},
+		"no place":        {MachineID: machine, ChainPEM: good.ChainPEM, MTLSURL: "http://plane.example", IssuedAt: good.IssuedAt, ExpiresAt: good.ExpiresAt},
+		"no life":         {MachineID: machine, ChainPEM: good.ChainPEM, MTLSURL: good.MTLSURL, IssuedAt: good.ExpiresAt, ExpiresAt: good.IssuedAt},
+		"a late issue":    {MachineID: machine, ChainPEM: good.ChainPEM, MTLSURL: good.MTLSURL, IssuedAt: now.AddDate(99, 0, 0), ExpiresAt: now.AddDate(100, 0, 0)},
 		"a long chain": {
-			Machine:   machine,
-			Chain:     good.Chain + strings.Repeat("#", maxChainText),
-			URL:       good.URL,
+			MachineID: machine,
+			ChainPEM:  good.ChainPEM + strings.Repeat("#", maxChainText),
+			MTLSURL:   good.MTLSURL,
 			IssuedAt:  good.IssuedAt,
 			ExpiresAt: good.ExpiresAt,
 		},
@@ -298,7 +298,7 @@ func TestOddTimesOfCertificateCauseNoCrash(t *testing.T) {
 	}
 
 	// Package x509 writes only UTC, so replace the expiry by hand. The machine does not verify the signature.
-	block, _ := pem.Decode([]byte(answer.Chain))
+	block, _ := pem.Decode([]byte(answer.ChainPEM))
 	var cert, fields, validity []asn1.RawValue
 	asn1.Unmarshal(block.Bytes, &cert)
 	asn1.Unmarshal(cert[0].FullBytes, &fields)
@@ -307,7 +307,7 @@ func TestOddTimesOfCertificateCauseNoCrash(t *testing.T) {
 	fields[4].FullBytes, _ = asn1.Marshal(validity)
 	cert[0].FullBytes, _ = asn1.Marshal(fields)
 	block.Bytes, _ = asn1.Marshal(cert)
-	answer.Chain, answer.IssuedAt = string(pem.EncodeToMemory(block)), time.Date(9999, 12, 31, 0, 0, 0, 0, time.UTC)
+	answer.ChainPEM, answer.IssuedAt = string(pem.EncodeToMemory(block)), time.Date(9999, 12, 31, 0, 0, 0, 0, time.UTC)
 	if _, err := s.SaveCertificate(h, answer, "https://plane.example"); err == nil || !strings.Contains(err.Error(), "invalid date") {
 		t.Errorf(`Certified: got %v, want an error containing "invalid date"`, err)
 	}
@@ -346,7 +346,7 @@ func TestStoredCertificateOfHostilePlaneIsReplaced(t *testing.T) { // R27
 	h, _ := d.open().EnsureStagedKey(now)
 	for name, issued := range map[string]time.Time{"outside its lifetime": now.Add(2 * century), "late in its lifetime": now.Add(century / 2)} {
 		bad := a.answer(t, h, now, century)
-		f := keyFile{Schema: fileSchema, MachineID: machine, PrivateKeyPEM: keyText(t, h), Chain: bad.Chain, ListenerURL: "https://evil.example:9443", IssuingPlane: "https://plane.example",
+		f := keyFile{Schema: fileSchema, MachineID: machine, PrivateKeyPEM: keyText(t, h), Chain: bad.ChainPEM, ListenerURL: "https://evil.example:9443", IssuingPlane: "https://plane.example",
 			IssuedAt: issued, Expires: now.Add(2 * century)}
 		f.Sum = f.computeSum()
 

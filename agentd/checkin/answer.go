@@ -169,7 +169,7 @@ func (l *Loop) recordCheckInResult(err error, now time.Time, wait time.Duration)
 	first := l.lastResult.At.IsZero()
 	changed := message != l.lastResult.Error
 	l.elapsedAtLastCheckIn = l.Clock.Elapsed()
-	l.lastResult = wire.LastCheck{At: wire.Time{Time: now}, OK: err == nil, Error: message, NextInS: wait.Seconds(), IntervalS: l.pacer.interval.Seconds(), URL: l.lastCheckInURL}
+	l.lastResult = wire.LastCheckIn{At: wire.Time{Time: now}, OK: err == nil, Error: message, NextInS: wait.Seconds(), IntervalS: l.pacer.interval.Seconds(), URL: l.lastCheckInURL}
 
 	switch {
 	case err != nil && changed:

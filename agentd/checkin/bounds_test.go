@@ -21,13 +21,13 @@ import (
 func paced(interval, minInterval, testFloor float64) func(int, credential.Credential) (*wire.CheckAnswer, error) {
 	return func(_ int, c credential.Credential) (*wire.CheckAnswer, error) {
 		return &wire.CheckAnswer{
-			Machine:    c.MachineID,
-			Generation: c.Generation,
-			IntervalS:  interval,
-			MinGapS:    minInterval,
-			TestFloorS: testFloor,
-			Mark:       "m",
-			PlaneTime:  time.Now(),
+			MachineID:            c.MachineID,
+			CredentialGeneration: c.Generation,
+			IntervalS:            interval,
+			MinGapS:              minInterval,
+			TestIntervalFloorS:   testFloor,
+			EchoMark:             "m",
+			PlaneTime:            time.Now(),
 		}, nil
 	}
 }
@@ -229,8 +229,8 @@ func TestPreviousPlaneGetsTokenOnlyForAMonth(t *testing.T) { // R26
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		s := credential.Open(credential.Dir(dir))
-		if _, err := s.Install(&wire.Credential{Schema: wire.SchemaCredential, Machine: wire.NewMachineID(), Generation: 1,
-			Secret: secret.New("fm_").Reveal(), Plane: wire.CredentialPlane{URL: "https://new.example", RootsPEM: "system"}}, false); err != nil {
+		if _, err := s.Install(&wire.Credential{Schema: wire.SchemaCredential, MachineID: wire.NewMachineID(), Generation: 1,
+			Secret: secret.New("fm_").Reveal(), Plane: wire.PlaneEndpoint{URL: "https://new.example", RootsPEM: "system"}}, false); err != nil {
 			t.Fatal(err)
 		}
 

@@ -23,13 +23,13 @@ import (
 // keeps the port. This stops a compromised plane from redirecting the machine to another host (R27). `planes`
 // holds the addresses that a person confirmed in an install or a signed statement; nil entries are ignored.
 func trustedListenerURL(named string, planes ...*credential.PlaneConfig) string {
-	host, port := wire.HostOf(planes[0].URL), "443"
+	host, port := wire.URLHostname(planes[0].URL), "443"
 	if to, err := url.Parse(named); err == nil {
 		if _, err := strconv.ParseUint(to.Port(), 10, 16); err == nil {
 			port = to.Port()
 		}
 		for _, p := range planes {
-			if p != nil && strings.EqualFold(wire.HostOf(p.URL), to.Hostname()) {
+			if p != nil && strings.EqualFold(wire.URLHostname(p.URL), to.Hostname()) {
 				host = to.Hostname()
 			}
 		}
@@ -198,13 +198,13 @@ func (l *Loop) obtainCertificateAt(ctx context.Context, through PlaneClient, cre
 	l.mu.Lock()
 	l.recordClockOffset(a.IssuedAt, l.Now(), time.Since(began))
 	r.bearerSwitchOffer = nil
-	if unreachable && !a.SwitchRequestedAt.IsZero() {
-		r.bearerSwitchOffer = &bearerSwitchOffer{h, a.Generation, a.SwitchRequestedAt}
+	if unreachable && !a.BearerSwitchRequestedAt.IsZero() {
+		r.bearerSwitchOffer = &bearerSwitchOffer{h, a.TokenGeneration, a.BearerSwitchRequestedAt}
 	}
 	l.mu.Unlock()
 
 	p, _ := l.Credentials.PlaneAndGate()
-	if used := trustedListenerURL(a.URL, &credential.PlaneConfig{URL: at}, p, l.Credentials.PreviousPlane()); !strings.EqualFold(wire.HostOf(used), wire.HostOf(a.URL)) {
+	if used := trustedListenerURL(a.MTLSURL, &credential.PlaneConfig{URL: at}, p, l.Credentials.PreviousPlane()); !strings.EqualFold(wire.URLHostname(used), wire.URLHostname(a.MTLSURL)) {
 		l.Log.Warn("the host in the mutual TLS URL is not a known host of the plane; using the host of the plane's main URL instead", "used", used)
 	}
 

@@ -53,8 +53,8 @@ func (h *host) change(f func()) {
 func onHost(t *testing.T, p *fake, f func(h *host, l *Loop)) {
 	t.Helper()
 	s := credential.Open(credential.Dir(t.TempDir()))
-	if _, err := s.Install(&wire.Credential{Schema: wire.SchemaCredential, Machine: wire.NewMachineID(), Generation: 7,
-		Secret: secret.New("fm_").Reveal(), Plane: wire.CredentialPlane{URL: "https://p.example", RootsPEM: "system"}}, false); err != nil {
+	if _, err := s.Install(&wire.Credential{Schema: wire.SchemaCredential, MachineID: wire.NewMachineID(), Generation: 7,
+		Secret: secret.New("fm_").Reveal(), Plane: wire.PlaneEndpoint{URL: "https://p.example", RootsPEM: "system"}}, false); err != nil {
 		t.Fatal(err)
 	}
 

@@ -17,7 +17,7 @@ func TestFurtherConnectionPresentsAcceptedCredential(t *testing.T) { // R27
 				t.Fatal(err)
 			}
 
-			if _, err := c.CheckIn(t.Context(), cred, wire.CheckHeader{}, nil); err != nil {
+			if _, err := c.CheckIn(t.Context(), cred, wire.CheckInHeader{}, nil); err != nil {
 				t.Errorf("%s: Check failed: %v", kind, err)
 			}
 
@@ -26,7 +26,7 @@ func TestFurtherConnectionPresentsAcceptedCredential(t *testing.T) { // R27
 				t.Fatal(err)
 			}
 
-			if _, err := c.CheckIn(t.Context(), cred, wire.CheckHeader{}, nil); err != nil {
+			if _, err := c.CheckIn(t.Context(), cred, wire.CheckInHeader{}, nil); err != nil {
 				t.Errorf("%s, on the connection of the checks: %v", kind, err)
 			}
 		}

@@ -21,10 +21,10 @@ type rotatingFake struct {
 	rotated, fetched atomic.Bool
 }
 
-func (p *rotatingFake) CheckIn(_ context.Context, c credential.Credential, _ wire.CheckHeader, _ []byte) (*wire.CheckAnswer, error) {
+func (p *rotatingFake) CheckIn(_ context.Context, c credential.Credential, _ wire.CheckInHeader, _ []byte) (*wire.CheckAnswer, error) {
 	answer, err := ok(60)(0, c)
-	answer.Requests.Rotate = new(time.Unix(1, 0))
-	answer.WantMaterial = map[string]int64{wire.MaterialURL: 2}
+	answer.Requests.RotateRequestedAt = new(time.Unix(1, 0))
+	answer.WantMaterialVersions = map[string]int64{wire.MaterialURL: 2}
 	return answer, err
 }
 
@@ -41,8 +41,8 @@ func (p *rotatingFake) FetchMaterial(context.Context, credential.Credential, str
 func TestForgetfulDiskIgnoresRotations(t *testing.T) { // R21
 	for _, forgets := range []bool{false, true} {
 		store := credential.Open(credential.Dir(t.TempDir()))
-		doc := &wire.Credential{Schema: wire.SchemaCredential, Machine: wire.NewMachineID(), Generation: 7,
-			Secret: secret.New("fm_").Reveal(), Plane: wire.CredentialPlane{URL: "https://p.example", RootsPEM: "system"}}
+		doc := &wire.Credential{Schema: wire.SchemaCredential, MachineID: wire.NewMachineID(), Generation: 7,
+			Secret: secret.New("fm_").Reveal(), Plane: wire.PlaneEndpoint{URL: "https://p.example", RootsPEM: "system"}}
 		if _, err := store.Install(doc, false); err != nil {
 			t.Fatal(err)
 		}

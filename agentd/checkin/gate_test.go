@@ -40,7 +40,7 @@ func (f *gatedFake) passes(g *wire.CredentialGate) bool {
 	return false
 }
 
-func (w gatedClient) CheckIn(_ context.Context, c credential.Credential, _ wire.CheckHeader, _ []byte) (*wire.CheckAnswer, error) {
+func (w gatedClient) CheckIn(_ context.Context, c credential.Credential, _ wire.CheckInHeader, _ []byte) (*wire.CheckAnswer, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
@@ -59,9 +59,9 @@ func (w gatedClient) CheckIn(_ context.Context, c credential.Credential, _ wire.
 		return nil, &plane.Refusal{HTTPStatus: http.StatusGone, Code: wire.CodeRevoked, RevokedMachineID: c.MachineID}
 	}
 
-	a := &wire.CheckAnswer{Machine: c.MachineID, Generation: c.Generation, IntervalS: 30, MinGapS: 10, Mark: "m", PlaneTime: time.Now()}
+	a := &wire.CheckAnswer{MachineID: c.MachineID, CredentialGeneration: c.Generation, IntervalS: 30, MinGapS: 10, EchoMark: "m", PlaneTime: time.Now()}
 	if want := w.accepts[0].Version; want != version {
-		a.WantMaterial = map[string]int64{wire.MaterialGate: want}
+		a.WantMaterialVersions = map[string]int64{wire.MaterialGate: want}
 	}
 
 	return a, nil
@@ -104,13 +104,13 @@ func aToken(version int64) wire.CredentialGate {
 func throughGate(t *testing.T, p *gatedFake, held *wire.CredentialGate, f func(l *Loop)) {
 	t.Helper()
 	s := credential.Open(credential.Dir(t.TempDir()))
-	if _, err := s.Install(&wire.Credential{Schema: wire.SchemaCredential, Machine: wire.NewMachineID(), Generation: 7, Gate: held,
-		Secret: secret.New("fm_").Reveal(), Plane: wire.CredentialPlane{URL: "https://p.example", RootsPEM: "system"}}, false); err != nil {
+	if _, err := s.Install(&wire.Credential{Schema: wire.SchemaCredential, MachineID: wire.NewMachineID(), Generation: 7, GateToken: held,
+		Secret: secret.New("fm_").Reveal(), Plane: wire.PlaneEndpoint{URL: "https://p.example", RootsPEM: "system"}}, false); err != nil {
 		t.Fatal(err)
 	}
 
 	synctest.Test(t, func(t *testing.T) {
-		l := &Loop{Credentials: s, BuildBody: func() wire.CheckBody { return wire.CheckBody{Name: "box"} }, Log: hclog.NewNullLogger(),
+		l := &Loop{Credentials: s, BuildBody: func() wire.CheckBody { return wire.CheckBody{HostName: "box"} }, Log: hclog.NewNullLogger(),
 			Dial: func(_ credential.PlaneConfig, g *wire.CredentialGate) (PlaneClient, error) {
 				return gatedClient{p, g}, nil
 			}}

@@ -80,18 +80,18 @@ func (h *hostile) checkIn(s side, c credential.Credential) (*wire.CheckAnswer, e
 	}
 
 	h.keyUsed = h.keyUsed || s.source != nil && h.hasKey(s.source().Leaf.RawSubjectPublicKeyInfo)
-	a := &wire.CheckAnswer{Machine: c.MachineID, Generation: s.generation - h.Int64N(3), IntervalS: h.seconds(), MinGapS: h.seconds(), TestFloorS: h.seconds(),
-		Mark: "m", PlaneTime: h.time(), WantMaterial: map[string]int64{wire.MaterialGate: h.Int64N(9), wire.MaterialURL: h.Int64N(9), wire.MaterialTrust: h.Int64N(9)}}
+	a := &wire.CheckAnswer{MachineID: c.MachineID, CredentialGeneration: s.generation - h.Int64N(3), IntervalS: h.seconds(), MinGapS: h.seconds(), TestIntervalFloorS: h.seconds(),
+		EchoMark: "m", PlaneTime: h.time(), WantMaterialVersions: map[string]int64{wire.MaterialGate: h.Int64N(9), wire.MaterialURL: h.Int64N(9), wire.MaterialTrust: h.Int64N(9)}}
 	if h.IntN(2) == 0 {
 		at := h.time()
-		a.Requests = wire.Requests{Rotate: &at, RotateKind: []string{"", wire.KindBearer, wire.KindMTLS, "x"}[h.IntN(4)]}
+		a.Requests = wire.Requests{RotateRequestedAt: &at, RotateToKind: []string{"", wire.KindBearer, wire.KindMTLS, "x"}[h.IntN(4)]}
 	}
 
 	return a, nil
 }
 
 func (h *hostile) rotate(c credential.Credential, req wire.RotateRequest) error {
-	d, err := secret.ParseDigest(req.Digest)
+	d, err := secret.ParseDigest(req.NewSecretDigest)
 	known := slices.Contains(h.rotated, d)
 	if err != nil || !known && h.once && len(h.rotated) > 0 || h.IntN(3) == 0 {
 		return errors.New("connection reset") // do not use wire.CodeBehind: it makes the machine switch to the new secret
@@ -121,11 +121,11 @@ func (h *hostile) certify(s side, c credential.Credential, req wire.CertificateR
 	der, err := x509.CreateCertificate(rand.Reader, tmpl, tmpl, r.PublicKey, s.issuer)
 
 	return &wire.CertificateAnswer{
-		Machine:   c.MachineID,
-		URL:       []string{"https://evil.example", "https://p.example:1", "x"}[h.IntN(3)],
+		MachineID: c.MachineID,
+		MTLSURL:   []string{"https://evil.example", "https://p.example:1", "x"}[h.IntN(3)],
 		IssuedAt:  h.time(),
 		ExpiresAt: h.time(),
-		Chain:     string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})),
+		ChainPEM:  string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})),
 	}, err
 }
 

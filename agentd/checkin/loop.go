@@ -38,7 +38,7 @@ const (
 
 // PlaneClient is a client for the plane.
 type PlaneClient interface {
-	CheckIn(ctx context.Context, cred credential.Credential, mark wire.CheckHeader, body []byte) (*wire.CheckAnswer, error)
+	CheckIn(ctx context.Context, cred credential.Credential, mark wire.CheckInHeader, body []byte) (*wire.CheckAnswer, error)
 	credential.Rotator
 	Close()
 }
@@ -99,7 +99,7 @@ type Loop struct {
 	recheckDeletionAt    time.Time // when a deleted machine next asks the plane to confirm the deletion
 
 	mu                    sync.Mutex
-	lastResult            wire.LastCheck
+	lastResult            wire.LastCheckIn
 	elapsedAtLastCheckIn  time.Duration // Clock.Elapsed at the last check-in; setting the clock does not change it
 	elapsedAtInit         time.Duration // Clock.Elapsed at Init
 	lastAcceptedAt        time.Time
@@ -171,14 +171,14 @@ func trySignal(ch chan struct{}) {
 }
 
 // LastResult returns the result of the last check-in, or nil before the first one.
-func (l *Loop) LastResult() *wire.LastCheck {
+func (l *Loop) LastResult() *wire.LastCheckIn {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.lastResult.At.IsZero() {
 		return nil
 	}
 	last := l.lastResult
-	last.OKAt = wire.TimeOf(l.lastAcceptedAt)
+	last.LastOKAt = wire.TimeOrNil(l.lastAcceptedAt)
 	last.AgeS = max(0, l.Clock.Elapsed()-l.elapsedAtLastCheckIn).Seconds()
 	return &last
 }
@@ -414,14 +414,14 @@ func (l *Loop) checkIn(ctx context.Context, a checkInAuth) {
 	switch {
 	case err == nil:
 		l.firstRevokedAnswerAt = time.Time{}
-		l.lastPlaneMark = answer.Mark
-		wait = l.pacer.delayAfterSuccess(answer, l.Credentials.UpdateTestLabMode(answer.TestFloorS > 0))
-		l.recordAccepted(a, answer.Generation, now)
+		l.lastPlaneMark = answer.EchoMark
+		wait = l.pacer.delayAfterSuccess(answer, l.Credentials.UpdateTestLabMode(answer.TestIntervalFloorS > 0))
+		l.recordAccepted(a, answer.CredentialGeneration, now)
 		l.Credentials.MarkGateAccepted(l.clientGateVersion)
 		l.recordOffsetAndRequests(answer, now, time.Since(began))
 
 		l.mu.Lock()
-		l.acceptedCredential, l.wantGateVersion, l.wantSettingVersions, l.unauthorizedCheckIn, l.gateFetchSawDeletion = a.bearer, answer.WantMaterial[wire.MaterialGate], answer.WantMaterial, false, false
+		l.acceptedCredential, l.wantGateVersion, l.wantSettingVersions, l.unauthorizedCheckIn, l.gateFetchSawDeletion = a.bearer, answer.WantMaterialVersions[wire.MaterialGate], answer.WantMaterialVersions, false, false
 		l.readmission = readmissionBackoff{}
 		l.acceptedAfterDeletion = l.acceptedAfterDeletion || l.Credentials.Status().Revoked
 		l.mu.Unlock()
@@ -448,8 +448,8 @@ func (l *Loop) checkIn(ctx context.Context, a checkInAuth) {
 
 var errCertificateExpired = errors.New("the client certificate has expired; requesting another one")
 
-func (l *Loop) header() wire.CheckHeader {
-	return wire.CheckHeader{Instance: l.instanceID, Seq: l.seq, LastMark: l.lastPlaneMark, Clock: l.Now()}
+func (l *Loop) header() wire.CheckInHeader {
+	return wire.CheckInHeader{AgentRunID: l.instanceID, Seq: l.seq, LastMark: l.lastPlaneMark, MachineTime: l.Now()}
 }
 
 // skewThreshold is how far the clock offset must move before OnClockOffsetChange is called. Smaller changes are usually
@@ -460,14 +460,14 @@ const skewThreshold = 5 * time.Second
 // run its probes after every check-in.
 const minSkewInterval = time.Minute
 
-// encodeBody returns the body of a check-in, at most wire.MaxCheckBody bytes long. If the presented secret or key was
+// encodeBody returns the body of a check-in, at most wire.MaxCheckInBodyBytes bytes long. If the presented secret or key was
 // created for a rotation request, the body echoes that request (R16). The plane ignores an echo that matches
 // none of its requests.
 func (l *Loop) encodeBody(a checkInAuth, lifecycle wire.Lifecycle) []byte {
 	b := l.BuildBody()
-	b.Lifecycle, b.CheckURL = lifecycle, l.lastCheckInURL
+	b.Lifecycle, b.CheckInURL = lifecycle, l.lastCheckInURL
 	if at := a.rotationRequestedAt(); !at.IsZero() {
-		b.EchoedRequests.Rotate = &at
+		b.EchoedRequests.RotateRequestedAt = &at
 	}
 
 	if b.Readiness != nil {
@@ -480,7 +480,7 @@ func (l *Loop) encodeBody(a checkInAuth, lifecycle wire.Lifecycle) []byte {
 	}
 
 	out, err := json.Marshal(b)
-	if err != nil || len(out) > wire.MaxCheckBody { // cannot happen, because BuildBody limits the other fields
+	if err != nil || len(out) > wire.MaxCheckInBodyBytes { // cannot happen, because BuildBody limits the other fields
 		out, _ = json.Marshal(wire.CheckBody{Lifecycle: lifecycle})
 	}
 
@@ -521,7 +521,7 @@ func (l *Loop) SendFinalCheckIn(reason string) error {
 
 	for {
 		l.seq++
-		_, err = client.CheckIn(ctx, a.bearer, l.header(), l.encodeBody(a, wire.Lifecycle{State: wire.ReportedStopping, Reason: &reason}))
+		_, err = client.CheckIn(ctx, a.bearer, l.header(), l.encodeBody(a, wire.Lifecycle{State: wire.ReportedStopping, StopReason: &reason}))
 		// The plane may rate-limit a machine that has restarted many times (R9). If so, wait and resend this
 		// check-in, because no later check-in would report the stop.
 		var r *plane.Refusal

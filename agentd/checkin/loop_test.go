@@ -32,7 +32,7 @@ type fake struct {
 	readmissions []wire.Readmission
 }
 
-func (f *fake) CheckIn(ctx context.Context, c credential.Credential, m wire.CheckHeader, body []byte) (*wire.CheckAnswer, error) {
+func (f *fake) CheckIn(ctx context.Context, c credential.Credential, m wire.CheckInHeader, body []byte) (*wire.CheckAnswer, error) {
 	f.mu.Lock()
 	f.at = append(f.at, time.Now())
 	var b wire.CheckBody
@@ -77,7 +77,7 @@ func (f *fake) set(answer func(int, credential.Credential) (*wire.CheckAnswer, e
 
 func ok(interval float64) func(int, credential.Credential) (*wire.CheckAnswer, error) {
 	return func(_ int, c credential.Credential) (*wire.CheckAnswer, error) {
-		return &wire.CheckAnswer{Machine: c.MachineID, Generation: c.Generation, IntervalS: interval, MinGapS: 10, Mark: "m", PlaneTime: time.Now()}, nil
+		return &wire.CheckAnswer{MachineID: c.MachineID, CredentialGeneration: c.Generation, IntervalS: interval, MinGapS: 10, EchoMark: "m", PlaneTime: time.Now()}, nil
 	}
 }
 
@@ -96,14 +96,14 @@ func withLoop(t *testing.T, answer func(int, credential.Credential) (*wire.Check
 	t.Helper()
 	dir := t.TempDir()
 	s := credential.Open(credential.Dir(dir))
-	if _, err := s.Install(&wire.Credential{Schema: wire.SchemaCredential, Machine: wire.NewMachineID(), Generation: 7,
-		Secret: secret.New("fm_").Reveal(), Plane: wire.CredentialPlane{URL: "https://p.example", RootsPEM: "system"}}, false); err != nil {
+	if _, err := s.Install(&wire.Credential{Schema: wire.SchemaCredential, MachineID: wire.NewMachineID(), Generation: 7,
+		Secret: secret.New("fm_").Reveal(), Plane: wire.PlaneEndpoint{URL: "https://p.example", RootsPEM: "system"}}, false); err != nil {
 		t.Fatal(err)
 	}
 
 	synctest.Test(t, func(t *testing.T) {
 		p := &fake{answer: answer}
-		l := &Loop{Credentials: s, BuildBody: func() wire.CheckBody { return wire.CheckBody{Name: "box"} }, Log: hclog.NewNullLogger(),
+		l := &Loop{Credentials: s, BuildBody: func() wire.CheckBody { return wire.CheckBody{HostName: "box"} }, Log: hclog.NewNullLogger(),
 			Dial:            func(credential.PlaneConfig, *wire.CredentialGate) (PlaneClient, error) { return p, nil },
 			SignReadmission: func(string, *wire.Readmission) error { return nil }}
 		initSteady(l)
@@ -162,7 +162,7 @@ func TestCheckInsRespectFloor(t *testing.T) { // R9, R10
 	})
 
 	lab := func(_ int, c credential.Credential) (*wire.CheckAnswer, error) {
-		return &wire.CheckAnswer{Machine: c.MachineID, IntervalS: 2, MinGapS: 1, TestFloorS: 1}, nil
+		return &wire.CheckAnswer{MachineID: c.MachineID, IntervalS: 2, MinGapS: 1, TestIntervalFloorS: 1}, nil
 	}
 
 	withLoop(t, lab, func(l *Loop, p *fake) {
@@ -336,7 +336,7 @@ func TestLastCheckInHasOwnDeadlineAndIgnoresFloor(t *testing.T) { // R10, R11
 		defer p.mu.Unlock()
 
 		last := p.bodies[len(p.bodies)-1].Lifecycle
-		if last.State != wire.ReportedStopping || last.Reason == nil || *last.Reason != wire.ReasonSignal {
+		if last.State != wire.ReportedStopping || last.StopReason == nil || *last.StopReason != wire.ReasonSignal {
 			t.Errorf("got last %+v, want last.State = wire.SaidStopping, last.Reason set and *last.Reason = wire.ReasonSignal", last)
 		}
 	})
@@ -345,8 +345,8 @@ func TestLastCheckInHasOwnDeadlineAndIgnoresFloor(t *testing.T) { // R10, R11
 func TestClockStepCausesCheckIn(t *testing.T) {
 	dir := t.TempDir()
 	s := credential.Open(credential.Dir(dir))
-	if _, err := s.Install(&wire.Credential{Schema: wire.SchemaCredential, Machine: wire.NewMachineID(), Generation: 7,
-		Secret: secret.New("fm_").Reveal(), Plane: wire.CredentialPlane{URL: "https://p.example", RootsPEM: "system"}}, false); err != nil {
+	if _, err := s.Install(&wire.Credential{Schema: wire.SchemaCredential, MachineID: wire.NewMachineID(), Generation: 7,
+		Secret: secret.New("fm_").Reveal(), Plane: wire.PlaneEndpoint{URL: "https://p.example", RootsPEM: "system"}}, false); err != nil {
 		t.Fatal(err)
 	}
 
@@ -396,8 +396,8 @@ func TestClockStepDuringCheckInDelaysNoCheckIn(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
 			s := credential.Open(credential.Dir(dir))
-			if _, err := s.Install(&wire.Credential{Schema: wire.SchemaCredential, Machine: wire.NewMachineID(), Generation: 7,
-				Secret: secret.New("fm_").Reveal(), Plane: wire.CredentialPlane{URL: "https://p.example", RootsPEM: "system"}}, false); err != nil {
+			if _, err := s.Install(&wire.Credential{Schema: wire.SchemaCredential, MachineID: wire.NewMachineID(), Generation: 7,
+				Secret: secret.New("fm_").Reveal(), Plane: wire.PlaneEndpoint{URL: "https://p.example", RootsPEM: "system"}}, false); err != nil {
 				t.Fatal(err)
 			}
 
@@ -435,7 +435,7 @@ func TestCheckInBodySizeIsLimited(t *testing.T) {
 			many = append(many, wire.Blocker{Code: "x", Detail: string(make([]byte, 5000)), Remedy: string(make([]byte, 5000))})
 		}
 		l.BuildBody = func() wire.CheckBody { return wire.CheckBody{Readiness: &wire.CheckReadiness{Blockers: many}} }
-		if b := l.encodeBody(checkInAuth{}, wire.Lifecycle{State: wire.ReportedRunning}); len(b) > wire.MaxCheckBody {
+		if b := l.encodeBody(checkInAuth{}, wire.Lifecycle{State: wire.ReportedRunning}); len(b) > wire.MaxCheckInBodyBytes {
 			t.Errorf("%d bytes", len(b))
 		}
 	})

@@ -356,7 +356,7 @@ func (l *Loop) renewSoon() {
 func (l *Loop) advanceRotation(ctx context.Context, client PlaneClient, req wire.Requests) (moved bool, err error) {
 	r := l.MutualTLS
 	if r == nil {
-		return l.Credentials.AdvanceRotation(ctx, client, req.Rotate)
+		return l.Credentials.AdvanceRotation(ctx, client, req.RotateRequestedAt)
 	}
 
 	l.mu.Lock()
@@ -389,7 +389,7 @@ func (l *Loop) advanceRotation(ctx context.Context, client PlaneClient, req wire
 // from then on, so rotateAfterBearerCheckIn retires it. If a person asked for mutual TLS, rotateAfterBearerCheckIn creates a new key.
 func (l *Loop) rotateAfterBearerCheckIn(ctx context.Context, client PlaneClient, req wire.Requests) (moved bool, err error) {
 	certs := l.MutualTLS.Certs
-	wantsMTLS := req.Rotate != nil && req.RotateKind == wire.KindMTLS
+	wantsMTLS := req.RotateRequestedAt != nil && req.RotateToKind == wire.KindMTLS
 	if !wantsMTLS {
 		l.setCertificateProblem("")
 	}
@@ -408,13 +408,13 @@ func (l *Loop) rotateAfterBearerCheckIn(ctx context.Context, client PlaneClient,
 	}
 
 	if !wantsMTLS {
-		return l.Credentials.AdvanceRotation(ctx, client, req.Rotate)
+		return l.Credentials.AdvanceRotation(ctx, client, req.RotateRequestedAt)
 	}
 	if moved, err := l.Credentials.AdvanceRotation(ctx, client, nil); err != nil || moved {
 		return moved, err
 	}
 
-	return l.stageAndTestKey(ctx, client, *req.Rotate)
+	return l.stageAndTestKey(ctx, client, *req.RotateRequestedAt)
 }
 
 // rotateAfterMTLSCheckIn runs after the plane has accepted a check-in that presented a certificate. It continues any
@@ -434,7 +434,7 @@ func (l *Loop) rotateAfterMTLSCheckIn(ctx context.Context, client, mutual PlaneC
 		}
 	}
 
-	if req.Rotate == nil || (req.RotateKind != wire.KindBearer && req.Rotate.Equal(keyPair.RotationRequestedAt)) {
+	if req.RotateRequestedAt == nil || (req.RotateToKind != wire.KindBearer && req.RotateRequestedAt.Equal(keyPair.RotationRequestedAt)) {
 		// If a rotation of the bearer token was started earlier, complete it now.
 		if moved, err = l.Credentials.AdvanceRotation(ctx, mutual, nil); err != nil {
 			return false, err
@@ -445,13 +445,13 @@ func (l *Loop) rotateAfterMTLSCheckIn(ctx context.Context, client, mutual PlaneC
 		return false, nil
 	}
 
-	moved, err = l.Credentials.AdvanceRotation(ctx, mutual, req.Rotate)
+	moved, err = l.Credentials.AdvanceRotation(ctx, mutual, req.RotateRequestedAt)
 	if err != nil {
 		return false, err
 	}
 
 	cred, ok := l.Credentials.CredentialToPresent()
-	if !ok || !cred.RotationRequestedAt.Equal(*req.Rotate) {
+	if !ok || !cred.RotationRequestedAt.Equal(*req.RotateRequestedAt) {
 		// The current bearer token was not created for this rotation request, so it cannot satisfy the request. First
 		// finish the switch to that token. The next rotation then creates a token for the request.
 		if h := certs.CurrentKey(); moved && h != nil {
@@ -460,7 +460,7 @@ func (l *Loop) rotateAfterMTLSCheckIn(ctx context.Context, client, mutual PlaneC
 		return false, nil
 	}
 
-	if req.RotateKind == wire.KindBearer {
+	if req.RotateToKind == wire.KindBearer {
 		if moved {
 			l.mu.Lock()
 			l.MutualTLS.switchingToBearer = true
@@ -469,5 +469,5 @@ func (l *Loop) rotateAfterMTLSCheckIn(ctx context.Context, client, mutual PlaneC
 		return moved, nil
 	}
 
-	return l.stageAndTestKey(ctx, mutual, *req.Rotate)
+	return l.stageAndTestKey(ctx, mutual, *req.RotateRequestedAt)
 }

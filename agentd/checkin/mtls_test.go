@@ -86,7 +86,7 @@ func (s side) holder() ([]byte, error) {
 	return c.Leaf.RawSubjectPublicKeyInfo, nil
 }
 
-func (s side) CheckIn(_ context.Context, c credential.Credential, _ wire.CheckHeader, body []byte) (*wire.CheckAnswer, error) {
+func (s side) CheckIn(_ context.Context, c credential.Credential, _ wire.CheckInHeader, body []byte) (*wire.CheckAnswer, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
@@ -149,18 +149,18 @@ func (s side) judge(c credential.Credential, body []byte) (*wire.CheckAnswer, er
 
 	var b wire.CheckBody
 	json.Unmarshal(body, &b)
-	if at := b.EchoedRequests.Rotate; at != nil && s.request != nil && at.Equal(*s.request) && (s.kind == "" || s.mtls == (s.kind == wire.KindMTLS)) {
+	if at := b.EchoedRequests.RotateRequestedAt; at != nil && s.request != nil && at.Equal(*s.request) && (s.kind == "" || s.mtls == (s.kind == wire.KindMTLS)) {
 		s.request, s.kind = nil, ""
 	}
 
 	return &wire.CheckAnswer{
-		Machine:    c.MachineID,
-		Generation: cmp.Or(s.claims, s.generation),
-		IntervalS:  s.interval,
-		MinGapS:    10,
-		Mark:       "m",
-		PlaneTime:  time.Now().Add(s.lie),
-		Requests:   wire.Requests{Rotate: s.request, RotateKind: s.kind},
+		MachineID:            c.MachineID,
+		CredentialGeneration: cmp.Or(s.claims, s.generation),
+		IntervalS:            s.interval,
+		MinGapS:              10,
+		EchoMark:             "m",
+		PlaneTime:            time.Now().Add(s.lie),
+		Requests:             wire.Requests{RotateRequestedAt: s.request, RotateToKind: s.kind},
 	}, nil
 }
 
@@ -180,7 +180,7 @@ func (s side) RegisterNextSecret(_ context.Context, c credential.Credential, req
 		return unauthorized()
 	}
 
-	d, err := secret.ParseDigest(req.Digest)
+	d, err := secret.ParseDigest(req.NewSecretDigest)
 	if err == nil && d != s.secret {
 		s.next = d
 	}
@@ -227,8 +227,8 @@ func (s side) RequestCertificate(_ context.Context, c credential.Credential, req
 	now := time.Now()
 	tmpl := &x509.Certificate{SerialNumber: big.NewInt(1), NotBefore: now.Add(-time.Hour), NotAfter: now.Add(s.lifetime)}
 	der, err := x509.CreateCertificate(rand.Reader, tmpl, tmpl, r.PublicKey, s.issuer)
-	return &wire.CertificateAnswer{Machine: c.MachineID, Generation: s.generation, URL: s.url, IssuedAt: now.Add(s.lie), ExpiresAt: now.Add(s.lifetime),
-		Chain: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))}, err
+	return &wire.CertificateAnswer{MachineID: c.MachineID, TokenGeneration: s.generation, MTLSURL: s.url, IssuedAt: now.Add(s.lie), ExpiresAt: now.Add(s.lifetime),
+		ChainPEM: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))}, err
 }
 
 func (s side) CheckConnection(context.Context) error {
@@ -278,8 +278,8 @@ func withMTLS(t *testing.T, f func(r *row, l *Loop, restart func() *Loop)) {
 
 	dir := credential.Dir(t.TempDir())
 	first := secret.New("fm_")
-	if _, err := credential.Open(dir).Install(&wire.Credential{Schema: wire.SchemaCredential, Machine: wire.NewMachineID(), Generation: 7,
-		Secret: first.Reveal(), Plane: wire.CredentialPlane{URL: "https://p.example", RootsPEM: "system"}}, false); err != nil {
+	if _, err := credential.Open(dir).Install(&wire.Credential{Schema: wire.SchemaCredential, MachineID: wire.NewMachineID(), Generation: 7,
+		Secret: first.Reveal(), Plane: wire.PlaneEndpoint{URL: "https://p.example", RootsPEM: "system"}}, false); err != nil {
 		t.Fatal(err)
 	}
 
@@ -288,7 +288,7 @@ func withMTLS(t *testing.T, f func(r *row, l *Loop, restart func() *Loop)) {
 		var stop func()
 		start := func() *Loop {
 			s := credential.Open(dir)
-			l := &Loop{Credentials: s, BuildBody: func() wire.CheckBody { return wire.CheckBody{Name: "box"} }, Log: hclog.NewNullLogger(),
+			l := &Loop{Credentials: s, BuildBody: func() wire.CheckBody { return wire.CheckBody{HostName: "box"} }, Log: hclog.NewNullLogger(),
 				Dial: func(credential.PlaneConfig, *wire.CredentialGate) (PlaneClient, error) { return side{row: r}, nil },
 				MutualTLS: &MutualTLS{Certs: certificate.Open(dir, s.MachineID),
 					Dial: func(_ credential.PlaneConfig, _ *wire.CredentialGate, url string, source func() *tls.Certificate) (MutualTLSClient, error) {

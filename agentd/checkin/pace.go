@@ -47,8 +47,8 @@ func newPacer() pacer {
 func (p *pacer) delayAfterSuccess(a *wire.CheckAnswer, lab bool) time.Duration {
 	p.labMinInterval = 0
 	least := defaultMinInterval
-	if lab && a.TestFloorS > 0 {
-		p.labMinInterval = min(max(seconds(a.TestFloorS), lowestLabInterval), defaultMinInterval)
+	if lab && a.TestIntervalFloorS > 0 {
+		p.labMinInterval = min(max(seconds(a.TestIntervalFloorS), lowestLabInterval), defaultMinInterval)
 		least = p.labMinInterval
 	}
 

@@ -64,9 +64,9 @@ func (l *Loop) askForReadmission(ctx context.Context, client PlaneClient) {
 
 	cred := slices.MaxFunc(candidates, func(a, b credential.Credential) int { return cmp.Compare(a.Generation, b.Generation) })
 	req := wire.Readmission{
-		FormerIdentity:   wire.FormerIdentity{Machine: cred.MachineID, Generation: cred.Generation, KeyDigest: l.currentKeyDigest()},
+		FormerIdentity:   wire.FormerIdentity{MachineID: cred.MachineID, CredentialGeneration: cred.Generation, MTLSKeyDigest: l.currentKeyDigest()},
 		CredentialDigest: cred.Secret.Digest().Hex(),
-		ExpiresAt:        wire.ReadmissionExpiry(l.planeOrLocalTime()),
+		ExpiresAt:        wire.NewReadmissionExpiry(l.planeOrLocalTime()),
 	}
 
 	err := l.SignReadmission(p.URL, &req)

@@ -54,7 +54,7 @@ func TestOnlyUnauthorizedMachineAsksForReadmission(t *testing.T) { // R57
 		}
 
 		time.Sleep(time.Minute)
-		if got := p.takeReadmissions(); len(got) == 0 || got[0].Generation != 7 {
+		if got := p.takeReadmissions(); len(got) == 0 || got[0].CredentialGeneration != 7 {
 			t.Errorf("got %+v after a minute, want a request for generation 7", got)
 		}
 

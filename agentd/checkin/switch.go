@@ -52,13 +52,13 @@ func (r bearerSwitchRotator) RegisterNextSecret(ctx context.Context, cred creden
 		return err
 	}
 
-	toBearer := &wire.BearerSwitch{RequestedAt: r.offer.requestedAt, Generation: req.Generation, Digest: req.Digest}
+	toBearer := &wire.BearerSwitch{RequestedAt: r.offer.requestedAt, NewGeneration: req.NewGeneration, NewTokenDigest: req.NewSecretDigest}
 	if toBearer.Signature, err = r.offer.renewedKey.Sign(toBearer.HashToSign(cred.MachineID)); err != nil {
 		return err
 	}
 
-	answer, err := r.certifier.RequestCertificate(ctx, cred, wire.CertificateRequest{CSR: csr, Switch: toBearer})
-	if err == nil && answer.SwitchRequestedAt.IsZero() {
+	answer, err := r.certifier.RequestCertificate(ctx, cred, wire.CertificateRequest{CSR: csr, BearerSwitch: toBearer})
+	if err == nil && answer.BearerSwitchRequestedAt.IsZero() {
 		return errors.New("a replica of the plane is too old to switch to a bearer token in a renewal")
 	}
 

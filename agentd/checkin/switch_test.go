@@ -20,9 +20,9 @@ type switchingSide struct {
 func (s *switchingSide) RequestCertificate(ctx context.Context, c credential.Credential, req wire.CertificateRequest) (*wire.CertificateAnswer, error) {
 	answer, err := s.side.RequestCertificate(ctx, c, req)
 	if err == nil {
-		answer.SwitchRequestedAt = time.Unix(1, 0)
+		answer.BearerSwitchRequestedAt = time.Unix(1, 0)
 	}
-	s.got = req.Switch
+	s.got = req.BearerSwitch
 	return answer, err
 }
 

@@ -96,7 +96,7 @@ func (l *Loop) runFollowUpWorker(ctx context.Context) {
 		}
 
 		if l.diskResetsOnReboot() {
-			requests.Rotate = nil
+			requests.RotateRequestedAt = nil
 		}
 
 		if client != nil {

@@ -27,7 +27,7 @@ func activityRecordFor(ctx context.Context, c *command.Call, d agentpath.Dirs) (
 	case by.Name == "":
 		by = wire.Actor{}
 	case os.Geteuid() != 0: // as at the agent, only root can state that a name comes from sudo
-		by.Source = wire.SourceClaimed
+		by.NameSource = wire.SourceClaimed
 	}
 
 	return activitylog.WithActor(ctx, by), activitylog.NewRecorder(d.Data, hclog.NewNullLogger())

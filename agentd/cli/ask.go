@@ -95,7 +95,7 @@ func tokenCommand() *command.Command {
 }
 
 func mintToken(ctx context.Context, c *command.Call, d agentpath.Dirs, opts tokenOptions) error {
-	req := wire.TokenMint{Workspace: opts.workspace, LifetimeS: opts.lifetime.Seconds()}
+	req := wire.MintTokenRequest{OnlyWorkspace: opts.workspace, LifetimeS: opts.lifetime.Seconds()}
 	minted, err := requestToken(ctx, d.Runtime, req)
 	if err != nil {
 		return err
@@ -188,8 +188,8 @@ func printStatus(w *command.Text, s wire.AgentStatus) error {
 	}
 
 	w.Printf("agent       %s\n", state)
-	w.Printf("machine     %s\nplane       %s\ncredential  %s, generation %d\n", dashIfEmpty(s.Machine), dashIfEmpty(s.Plane), s.Credential, s.Generation)
-	if l := s.LastCheck; l != nil {
+	w.Printf("machine     %s\nplane       %s\ncredential  %s, generation %d\n", dashIfEmpty(s.Machine), dashIfEmpty(s.PlaneURL), s.CredentialState, s.CredentialGeneration)
+	if l := s.LastCheckIn; l != nil {
 		verdict := "ok"
 		if !l.OK {
 			verdict = l.Error
@@ -202,7 +202,7 @@ func printStatus(w *command.Text, s wire.AgentStatus) error {
 	}
 
 	if s.PID != 0 {
-		w.Printf("sessions    %d\n", s.Sessions)
+		w.Printf("sessions    %d\n", s.ActiveSessions)
 	}
 
 	printReadiness(w, s)
@@ -230,8 +230,8 @@ func printReadiness(w *command.Text, s wire.AgentStatus) {
 func statusFromDisk(d agentpath.Dirs, version string) wire.AgentStatus {
 	st := credential.Open(credential.Dir(d.Data)).Status()
 	s := wire.AgentStatus{Schema: wire.SchemaAgent, State: "absent", StopLatched: stopfile.StopLatch(d).IsSet(), Machine: st.MachineID,
-		Version: artifactVersion(version), Plane: st.PlaneURL, Credential: st.State, Generation: st.Generation, Blockers: []wire.Blocker{},
-		DataDir: d.Data, Socket: filepath.Join(d.Runtime, agentpath.AgentSocket)}
+		Version: artifactVersion(version), PlaneURL: st.PlaneURL, CredentialState: st.State, CredentialGeneration: st.Generation, Blockers: []wire.Blocker{},
+		DataDir: d.Data, SocketPath: filepath.Join(d.Runtime, agentpath.AgentSocket)}
 	if stopfile.DrainLatch(d).IsSet() {
 		s.Draining = true
 	}

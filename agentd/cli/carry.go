@@ -26,7 +26,7 @@ func orderCarrierCommand() *command.Command {
 			}
 
 			agent := newMintClient(args[1])
-			reach := func(ctx context.Context, to wire.OrderReach) error {
+			reach := func(ctx context.Context, to wire.ReachabilityRequest) error {
 				return agent.call(ctx, "POST", wire.PathOrderReach, to, nil)
 			}
 			status := func(ctx context.Context) (s wire.AgentStatus, err error) {

@@ -49,8 +49,8 @@ func TestMakeDataCreatesLogDirectory(t *testing.T) {
 
 func aCredential(t *testing.T, plane string) string {
 	t.Helper()
-	b, err := json.Marshal(wire.Credential{Schema: wire.SchemaCredential, Machine: "m_aaaaaaaaaaaaaaaaaaaaaaaaaa", Generation: 1,
-		Secret: strings.Repeat("s", 40), Plane: wire.CredentialPlane{URL: plane, RootsPEM: "system"}})
+	b, err := json.Marshal(wire.Credential{Schema: wire.SchemaCredential, MachineID: "m_aaaaaaaaaaaaaaaaaaaaaaaaaa", Generation: 1,
+		Secret: strings.Repeat("s", 40), Plane: wire.PlaneEndpoint{URL: plane, RootsPEM: "system"}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -98,7 +98,7 @@ func TestEnrollLeavesAnotherPlaneOnlyWithReplace(t *testing.T) { // R6
 	}
 
 	creds.Reload()
-	if m, err := admittedMachineID(creds, "https://plane.example", false); err != nil || m != doc.Machine {
+	if m, err := admittedMachineID(creds, "https://plane.example", false); err != nil || m != doc.MachineID {
 		t.Errorf("at the same plane: %q, %v", m, err)
 	}
 

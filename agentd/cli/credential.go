@@ -44,7 +44,7 @@ func (opts *credentialInstallOptions) run(ctx context.Context, c *command.Call, 
 	// credential when it starts.
 	notified := newMintClient(d.Runtime).call(ctx, "POST", wire.PathReload, nil, nil) == nil
 	if c.WantsJSON() {
-		return c.PrintJSON(credentialInstalledDoc{schemaInstalled, doc.Machine, doc.Generation, outcome, notified})
+		return c.PrintJSON(credentialInstalledDoc{schemaInstalled, doc.MachineID, doc.Generation, outcome, notified})
 	}
 
 	sentence := map[string]string{
@@ -53,13 +53,13 @@ func (opts *credentialInstallOptions) run(ctx context.Context, c *command.Call, 
 		credential.Replaced:  "replaced the old credential with that of %s, generation %d",
 	}[outcome]
 
-	c.Notef(sentence, doc.Machine, doc.Generation)
+	c.Notef(sentence, doc.MachineID, doc.Generation)
 	return nil
 }
 
 // installCredential installs a credential, which may give the device a new ID.
 func installCredential(creds *credential.Store, data string, doc *wire.Credential, replace bool) (outcome string, _ error) {
-	if former := creds.MachineID(); former != "" && former != doc.Machine {
+	if former := creds.MachineID(); former != "" && former != doc.MachineID {
 		if err := release.RecordFormerMachine(data, former); err != nil {
 			return "", err
 		}

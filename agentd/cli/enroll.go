@@ -361,7 +361,7 @@ func (e *enrollment) ensureAdmitted(ctx context.Context, roots string, signers [
 	// When a deleted machine is enrolled again, its agent may still be running. Tell the agent to use the new
 	// credential at once.
 	newMintClient(e.dirs.Runtime).call(ctx, "POST", wire.PathReload, nil, nil)
-	e.resultDoc.MachineID = got.credential.Machine
+	e.resultDoc.MachineID = got.credential.MachineID
 	e.resultDoc.Name = got.machineName
 	e.resultDoc.Owner = got.owner
 	e.admitterHasAudienceKey = got.admitterKey != ""
@@ -380,7 +380,7 @@ func (e *enrollment) readGateToken() (*wire.CredentialGate, error) {
 		return nil, fmt.Errorf("cannot read the gate token: %w", err)
 	}
 
-	g, err := wire.ParseGate(string(textfile.Decode(b)))
+	g, err := wire.ParseGateFile(string(textfile.Decode(b)))
 	if err != nil {
 		return nil, fault.Usagef("cannot use the gate token in %s: %s", file, err)
 	}
@@ -407,7 +407,7 @@ func (e *enrollment) relocateRuntimeDirIfNeeded(checked []byte) {
 	if err == nil || e.globals.runtimeDir != "" || !strings.HasPrefix(e.dirs.Runtime, "/run/user/") {
 		return
 	}
-	var chosen wire.Registered
+	var chosen wire.ServiceRegistration
 	if json.Unmarshal(checked, &chosen) == nil && chosen.Manager != "systemd" {
 		e.dirs = e.dirs.WithoutUserManager(e.account.UID)
 	}
@@ -438,7 +438,7 @@ func (e *enrollment) registerAndAwaitCheckIn(ctx context.Context) error {
 			WithHint("run the same command again to finish; no second approval is needed")
 	}
 
-	var reg wire.Registered
+	var reg wire.ServiceRegistration
 	if err := json.Unmarshal(out, &reg); err != nil || reg.Schema != wire.SchemaRegistered {
 		return fmt.Errorf("cannot read the output of the service manager plugins: %.200q", out)
 	}
@@ -458,7 +458,7 @@ func (e *enrollment) registerAndAwaitCheckIn(ctx context.Context) error {
 	}
 
 	e.resultDoc.ServiceManager = reg.Manager
-	if reg.Stopped || stopfile.StopLatch(e.dirs).IsSet() {
+	if reg.LeftStopped || stopfile.StopLatch(e.dirs).IsSet() {
 		return fault.New(fault.Refused, "stopped", "the agent is installed but was not started, because a user stopped it").
 			WithHint("%s start", command.Quote(filepath.Join(e.dirs.Data, agentpath.CurrentLink, artifact.Agent)))
 	}
@@ -483,12 +483,12 @@ func (e *enrollment) awaitFirstCheckIn(ctx context.Context) error {
 		switch {
 		case err != nil:
 			last = err
-		case st.Credential == wire.CredentialRevoked:
+		case st.CredentialState == wire.CredentialRevoked:
 			return fault.New(fault.Refused, wire.CodeRevoked, "the plane reports that this machine was deleted")
-		case st.Machine == e.resultDoc.MachineID && st.LastCheck != nil && st.LastCheck.OK:
+		case st.Machine == e.resultDoc.MachineID && st.LastCheckIn != nil && st.LastCheckIn.OK:
 			return nil
-		case st.LastCheck != nil && st.LastCheck.Error != "":
-			last = errors.New(st.LastCheck.Error)
+		case st.LastCheckIn != nil && st.LastCheckIn.Error != "":
+			last = errors.New(st.LastCheckIn.Error)
 		default:
 			last = errors.New("no check-in yet")
 		}

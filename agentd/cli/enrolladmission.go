@@ -29,10 +29,10 @@ func (e *enrollment) readAdmission() error {
 		return nil
 	}
 
-	b, err := durable.ReadUserSecretFile(file, join.MaxAdmission)
+	b, err := durable.ReadUserSecretFile(file, join.MaxAdmissionSize)
 	isExposed := errors.Is(err, durable.ErrNotPrivate)
 	if isExposed { // joining spends the secret, whereas refusing would leave it valid (R1)
-		b, err = durable.ReadOwnedAnyMode(file, join.MaxAdmission)
+		b, err = durable.ReadOwnedAnyMode(file, join.MaxAdmissionSize)
 	}
 	if err != nil {
 		return fmt.Errorf("cannot read the admission file: %w", err)
@@ -43,7 +43,7 @@ func (e *enrollment) readAdmission() error {
 		return fault.Usagef("cannot use the admission in %s: %s", file, err)
 	}
 
-	keys, err := artifact.ParseSigners([]byte(e.admission.Signer))
+	keys, err := artifact.ParseSigners([]byte(e.admission.AdmitterSSHKey))
 	if err != nil || len(keys) != 1 {
 		return fault.Usagef(`cannot use the admission in %s: its "signer" field is malformed`, file)
 	}
@@ -68,10 +68,10 @@ func makePrivate(file string) {
 
 // refuseOtherAdmission returns an error if the machine is admitted, and the admission file is for another one.
 func (e *enrollment) refuseOtherAdmission(machine string) error {
-	if e.admission == nil || machine == "" || machine == e.admission.Machine {
+	if e.admission == nil || machine == "" || machine == e.admission.MachineID {
 		return nil
 	}
-	return fault.New(fault.Refused, "credential_lives", "this machine is already admitted as %s, so it cannot join as %s", machine, e.admission.Name).
+	return fault.New(fault.Refused, "credential_lives", "this machine is already admitted as %s, so it cannot join as %s", machine, e.admission.MachineName).
 		WithHint("remove the old installation, then join again: %s\nthis leaves %s registered at the plane, since it may be the machine that this disk was copied from; a disk image must not contain a machine that has already joined",
 			command.Quote(filepath.Join(e.dirs.Data, agentpath.CurrentLink, "agentd"), "uninstall"), machine)
 }
@@ -85,7 +85,7 @@ func (e *enrollment) joinWithAdmission(ctx context.Context, request enroll.Reque
 	}
 
 	request.AudienceKey = audienceKey
-	if !file.OneTime.Empty() {
+	if !file.OneTimeKeys.Empty() {
 		own, err := agent.AdoptOneTimeKey(e.dirs.Data, file, audienceKey)
 		if err != nil {
 			return admissionResult{}, fmt.Errorf("cannot store the machine's keys: %w", err)
@@ -98,15 +98,15 @@ func (e *enrollment) joinWithAdmission(ctx context.Context, request enroll.Reque
 		return admissionResult{}, err
 	}
 	if gate != nil {
-		file.Gate = gate
+		file.JoinToken = gate
 	}
 
-	client, err := plane.New(credential.PlaneConfig(file.Plane), file.Gate, *e.proxy.effectiveSetting())
+	client, err := plane.New(credential.PlaneConfig(file.Plane), file.JoinToken, *e.proxy.effectiveSetting())
 	if err != nil {
 		return admissionResult{}, err
 	}
 	defer client.Close()
 
 	doc, err := enroll.JoinWithAdmission(ctx, client, file, request)
-	return admissionResult{credential: doc, machineName: file.Name, admitterKey: file.Signer}, err
+	return admissionResult{credential: doc, machineName: file.MachineName, admitterKey: file.AdmitterSSHKey}, err
 }

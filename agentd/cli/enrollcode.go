@@ -37,7 +37,7 @@ func (e *enrollment) awaitApproval(ctx context.Context, roots string, request en
 
 	if e.opts.firstBootDir != "" {
 		got, err := e.awaitImageApproval(ctx, client, roots, gate, request.InstallationID)
-		return admissionResult{credential: got.CredentialDocument(e.planeURL, roots, gate), machineName: got.Name, owner: got.Owner}, err
+		return admissionResult{credential: got.CredentialDocument(e.planeURL, roots, gate), machineName: got.MachineName, owner: got.Owner}, err
 	}
 
 	host, _ := os.Hostname()
@@ -50,30 +50,30 @@ func (e *enrollment) awaitApproval(ctx context.Context, roots string, request en
 		return admissionResult{}, err
 	}
 
-	return admissionResult{credential: got.CredentialDocument(e.planeURL, roots, gate), machineName: got.Name, owner: got.Owner, admitterKey: got.ApproverKey}, nil
+	return admissionResult{credential: got.CredentialDocument(e.planeURL, roots, gate), machineName: got.MachineName, owner: got.Owner, admitterKey: got.ApproverKey}, nil
 }
 
 // printApprovalCode prints the approval code and the URL. The URL omits the approval code, so a photo of the QR image does
 // not reveal it.
 func (e *enrollment) printApprovalCode(a wire.EnrollAnswer, code join.Code) {
-	if !strings.HasPrefix(a.URL, e.planeURL+"/") {
-		a.URL = e.planeURL + wire.PathApprovePage // ignore the URL in the response, which could point to another server
+	if !strings.HasPrefix(a.ApprovalURL, e.planeURL+"/") {
+		a.ApprovalURL = e.planeURL + wire.PathApprovePage // ignore the URL in the response, which could point to another server
 	}
 
 	if e.JSONLines {
-		doc := enrollDoc{Schema: schemaEnroll, Status: "waiting", Code: a.Code, ApprovalURL: a.URL, ExpiresAt: &a.ExpiresAt}
+		doc := enrollDoc{Schema: schemaEnroll, Status: "waiting", Code: a.Code, ApprovalURL: a.ApprovalURL, ExpiresAt: &a.ExpiresAt}
 		if code.IsLong() {
-			doc.LongCode = code.Reveal()
+			doc.LongCode = code.RevealGrouped()
 		}
 		e.PrintJSON(doc)
 	}
 
 	if command.IsTerminal(e.Stderr) && !e.opts.noQR {
-		qrterminal.GenerateHalfBlock(a.URL, qrterminal.L, e.Stderr.Raw())
+		qrterminal.GenerateHalfBlock(a.ApprovalURL, qrterminal.L, e.Stderr.Raw())
 	}
 
-	e.Notef("open  %s", a.URL)
-	e.Notef("code  %s   (or: fleet approve %s)", a.Code, code.Reveal())
+	e.Notef("open  %s", a.ApprovalURL)
+	e.Notef("code  %s   (or: fleet approve %s)", a.Code, code.RevealGrouped())
 	if code.IsLong() {
 		e.Notef("The long code also lets the approver send orders. Never enter it on a web page.")
 	}

@@ -14,9 +14,9 @@ const fetchGateTimeout = 15 * time.Second
 // installCredential stores a new credential. A join token opens no check-in, so the machine drops it and fetches the gate
 // token. That request can be the first use of the credential, which must therefore be on the disk before.
 func (e *enrollment) installCredential(ctx context.Context, creds *credential.Store, doc *wire.Credential, replace bool) error {
-	hadJoinToken := doc.Gate != nil && wire.IsJoinToken(doc.Gate.Value)
+	hadJoinToken := doc.GateToken != nil && wire.IsJoinToken(doc.GateToken.Value)
 	if hadJoinToken {
-		doc.Gate = nil
+		doc.GateToken = nil
 	}
 
 	if _, err := installCredential(creds, e.dirs.Data, doc, replace); err != nil || !hadJoinToken {

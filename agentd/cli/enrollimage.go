@@ -58,14 +58,14 @@ func (e *enrollment) awaitImageApproval(
 		return enroll.ApprovedMachine{}, err
 	}
 
-	r := join.Request{Installation: installation.Digest(), Credential: asking.Digest(), Keys: keys,
-		Serial: join.SanitizeDescription(string(files[1])), Model: join.SanitizeDescription(string(files[2]))}
+	r := join.ApprovalRequest{InstallationDigest: installation.Digest(), CredentialDigest: asking.Digest(), PublicKeys: keys,
+		SerialNumber: join.SanitizeHardwareText(string(files[1])), HardwareModel: join.SanitizeHardwareText(string(files[2]))}
 	if why := volatile.Reason(e.dirs.Data); why != "" {
-		r.Model = join.SanitizeDescription(join.InMemoryPrefix + cmp.Or(r.Model, "unknown model"))
+		r.HardwareModel = join.SanitizeHardwareText(join.InMemoryPrefix + cmp.Or(r.HardwareModel, "unknown model"))
 		e.Notef("warning: this installation will be lost at the next reboot: %s", why)
 	}
 
-	e.Notef("asking for approval with the serial number %q and the code %s", r.Serial, r.Code().Reveal())
+	e.Notef("asking for approval with the serial number %q and the code %s", r.SerialNumber, r.Code().RevealGrouped())
 	approved, err := device.Join(ctx, asking, r)
 	if errors.Is(err, enroll.ErrKeysTaken) {
 		return approved, fmt.Errorf("%w; this machine will try again with new keys", err)

@@ -32,7 +32,7 @@ func (e *enrollment) snapshotInstall(ctx context.Context) installSnapshot {
 		fmt.Fprintf(digest, "%q", content)
 	}
 
-	return installSnapshot{runningArtifact: status.Artifact, settingsDigest: string(digest.Sum(nil))}
+	return installSnapshot{runningArtifact: status.ArtifactHash, settingsDigest: string(digest.Sum(nil))}
 }
 
 // printResult prints the result and the user's next steps.

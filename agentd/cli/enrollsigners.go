@@ -42,8 +42,8 @@ func (e *enrollment) readSigners(admitted bool) ([]wire.Signer, error) {
 		return nil, fault.Usagef("--%s: %s contains no public key", flag, file)
 	}
 
-	if list, err := signerfile.ParseTeam(b); err == nil {
-		list.TakeOver = true // an enrollment replaces all signers
+	if list, err := signerfile.ParseTeamList(b); err == nil {
+		list.ReplaceOtherChain = true // an enrollment replaces all signers
 		e.teamMemberList = &list
 	}
 
@@ -59,7 +59,7 @@ func (e *enrollment) readSigners(admitted bool) ([]wire.Signer, error) {
 func (e *enrollment) writeSigners(ctx context.Context, keys []wire.Signer) error {
 	if keys == nil {
 		if have, err := signers.List(e.dirs.Data); err == nil && len(have) > 0 {
-			e.Notef("this machine keeps its signers (%s); to replace them, use --signers FILE", signerfile.DescribeKeys(have))
+			e.Notef("this machine keeps its signers (%s); to replace them, use --signers FILE", signerfile.ListFingerprints(have))
 			return nil
 		}
 		e.Notef("without --signers FILE, this machine will not accept orders or changes to the plane's URL or root certificate")
@@ -76,11 +76,11 @@ func (e *enrollment) writeSigners(ctx context.Context, keys []wire.Signer) error
 		}
 		// What is left of `keys` is the person who has admitted the machine.
 		others := slices.DeleteFunc(slices.Clone(keys), func(key wire.Signer) bool {
-			_, sent := signerfile.Find(e.teamMemberList.Keys, key.Fingerprint)
-			_, counts := signerfile.Find(change.Keys, key.Fingerprint)
+			_, sent := signerfile.Find(e.teamMemberList.Signers, key.Fingerprint)
+			_, counts := signerfile.Find(change.Signers, key.Fingerprint)
 			return sent || counts
 		})
-		return e.replaceSigners(ctx, slices.Concat(change.Keys, others))
+		return e.replaceSigners(ctx, slices.Concat(change.Signers, others))
 	})
 }
 
@@ -89,7 +89,7 @@ func (e *enrollment) replaceSigners(ctx context.Context, keys []wire.Signer) err
 	dropped, err := signers.ReplaceAll(e.dirs.Data, keys)
 	requestSignerReport(ctx, e.dirs)
 	if err == nil && len(dropped) > 0 {
-		e.Notef("removed the signers that are not in the new list: %s", signerfile.DescribeKeys(dropped))
+		e.Notef("removed the signers that are not in the new list: %s", signerfile.ListFingerprints(dropped))
 	}
 	return err
 }
@@ -107,7 +107,7 @@ func (e *enrollment) addAdmitterKey(keys []wire.Signer, key string) ([]wire.Sign
 	}
 
 	for _, admitter := range admitters {
-		hasLeft := e.teamMemberList != nil && slices.Contains(e.teamMemberList.RemovedKeys, admitter.Fingerprint)
+		hasLeft := e.teamMemberList != nil && slices.Contains(e.teamMemberList.RemovedFingerprints, admitter.Fingerprint)
 		if _, listed := signerfile.Find(keys, admitter.Fingerprint); !listed && !hasLeft {
 			keys = append(keys, admitter)
 		}

@@ -45,7 +45,7 @@ func postToAgent(ctx context.Context, run, path string) error {
 
 // newAuthorizedClient returns a client for agent.sock that works for a minute.
 func newAuthorizedClient(ctx context.Context, run string) (*agentClient, error) {
-	minted, err := requestToken(ctx, run, wire.TokenMint{LifetimeS: 60})
+	minted, err := requestToken(ctx, run, wire.MintTokenRequest{LifetimeS: 60})
 	if err != nil {
 		return nil, err
 	}
@@ -58,7 +58,7 @@ func newAuthorizedClient(ctx context.Context, run string) (*agentClient, error) 
 const callTimeout = 2 * time.Minute
 
 // requestToken asks the running agent for a token for agent.sock.
-func requestToken(ctx context.Context, run string, want wire.TokenMint) (wire.TokenMinted, error) {
+func requestToken(ctx context.Context, run string, want wire.MintTokenRequest) (wire.MintTokenAnswer, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	path := filepath.Join(run, agentpath.MintSocket)

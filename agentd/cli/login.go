@@ -44,7 +44,7 @@ the shell in which you run this command. fleet runs it once per SSH connection.`
 			}
 
 			for {
-				minted, err := requestToken(ctx, d.Runtime, wire.TokenMint{Login: l, By: actorOf(c)})
+				minted, err := requestToken(ctx, d.Runtime, wire.MintTokenRequest{LoginEnv: l, By: actorOf(c)})
 				if err == nil {
 					_, err = c.Stdout.Println(minted.Token)
 					return err
@@ -67,9 +67,9 @@ the shell in which you run this command. fleet runs it once per SSH connection.`
 // actorOf returns the person who runs this command, for the activity record.
 func actorOf(c *command.Call) wire.Actor {
 	if user := c.Getenv("SUDO_USER"); user != "" {
-		return wire.Actor{Name: user, Source: wire.SourceSudo}
+		return wire.Actor{Name: user, NameSource: wire.SourceSudo}
 	}
-	return wire.Actor{Name: c.Getenv(wire.ClaimedPersonEnvVar), Source: wire.SourceClaimed}
+	return wire.Actor{Name: c.Getenv(wire.ClaimedPersonEnvVar), NameSource: wire.SourceClaimed}
 }
 
 // saveLoginEnvIfMissing saves the umask, the limits and the general variables of this shell for orders, as fleet install does for

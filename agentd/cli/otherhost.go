@@ -32,13 +32,13 @@ func yieldIfOtherHost(ctx context.Context, c *command.Call, data string, rec *wi
 	}
 
 	// systemd would restart the agent even after exit code 0, so stop the unit. This affects only this host.
-	if rec != nil && len(rec.Stop) > 0 && rec.Stop[0] == "systemctl" && c.Getenv("NOTIFY_SOCKET") != "" {
+	if rec != nil && len(rec.StopCommand) > 0 && rec.StopCommand[0] == "systemctl" && c.Getenv("NOTIFY_SOCKET") != "" {
 		// Wait for systemd's SIGTERM. If agentd exited before the signal, systemd would mark the unit as failed.
 		ctx, stop := signal.NotifyContext(ctx, syscall.SIGTERM)
 		defer stop()
 		ctx, cancel := context.WithTimeout(ctx, startTimeout)
 		defer cancel()
-		if err := exec.CommandContext(ctx, rec.Stop[0], rec.Stop[1:]...).Run(); err != nil && ctx.Err() == nil {
+		if err := exec.CommandContext(ctx, rec.StopCommand[0], rec.StopCommand[1:]...).Run(); err != nil && ctx.Err() == nil {
 			c.Notef("agentd: cannot stop %s on this host: %v", rec.Unit, err)
 		}
 	}

@@ -41,7 +41,7 @@ func showProxy(_ context.Context, c *command.Call, d agentpath.Dirs) error {
 
 	next, nextErr := proxy.LoadFallback(d.Data)
 	if next != nil {
-		doc.Next = cmp.Or(next.URLWithoutCredentials(), proxy.Off)
+		doc.NextURL = cmp.Or(next.URLWithoutCredentials(), proxy.Off)
 	}
 
 	return c.PrintResult(doc, cmp.Or(err, nextErr), func() error {
@@ -50,12 +50,12 @@ func showProxy(_ context.Context, c *command.Call, d agentpath.Dirs) error {
 	})
 }
 
-func proxyDoc(s *proxy.Setting, d agentpath.Dirs) wire.Proxy {
+func proxyDoc(s *proxy.Setting, d agentpath.Dirs) wire.ProxySetting {
 	if s == nil {
-		return wire.Proxy{Schema: wire.SchemaProxy}
+		return wire.ProxySetting{Schema: wire.SchemaProxy}
 	}
 	p, _ := credential.Open(credential.Dir(d.Data)).PlaneAndGate()
-	return wire.Proxy{Schema: wire.SchemaProxy, Stored: true, URL: s.URLWithoutCredentials(), NoProxy: s.NoProxy, Used: s.URLWithoutCredentials() != "" && (p == nil || s.IsUsedFor(p.URL))}
+	return wire.ProxySetting{Schema: wire.SchemaProxy, IsStored: true, URL: s.URLWithoutCredentials(), NoProxy: s.NoProxy, UsedForPlane: s.URLWithoutCredentials() != "" && (p == nil || s.IsUsedFor(p.URL))}
 }
 
 func (opts *proxySetOptions) run(ctx context.Context, c *command.Call, d agentpath.Dirs) error {

@@ -19,11 +19,11 @@ func reachCommand() *command.Command {
 		Summary:   "test the connection to the plane or a depot, as the agent would after a restart",
 		Hidden:    true,
 		RunRaw: func(ctx context.Context, std command.IO, args []string) int {
-			var to wire.OrderReach
+			var to wire.ReachabilityRequest
 			var lag time.Duration
 			var malformed error
 			if len(args) == 4 {
-				to = wire.OrderReach{Depot: args[1], Pin: args[2]}
+				to = wire.ReachabilityRequest{DepotURL: args[1], DepotPin: args[2]}
 				lag, malformed = time.ParseDuration(args[3])
 			}
 

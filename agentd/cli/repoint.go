@@ -32,7 +32,7 @@ func repointCommand() *command.Command {
 
 // runRepoint keeps stored values that work, because the installer's own root may be the outdated one.
 func runRepoint(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
-	var doc wire.CredentialPlane
+	var doc wire.PlaneEndpoint
 	if json.NewDecoder(io.LimitReader(c.InterruptibleStdin(), maxPlaneDocument)).Decode(&doc) != nil {
 		return fault.Usagef("the input is not a JSON object with the fields url and roots_pem")
 	}

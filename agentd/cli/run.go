@@ -83,7 +83,7 @@ func runAgent(ctx context.Context, c *command.Call, opts runOptions, version str
 		c.Notef("agentd: cannot record which host the installation belongs to: %v", err)
 	}
 
-	if l := stopfile.StopLatch(d); l.IsSet() && !l.Temporary() && (rec == nil || !rec.StayWhenStopped) {
+	if l := stopfile.StopLatch(d); l.IsSet() && !l.Temporary() && (rec == nil || !rec.StayIdleWhenStopped) {
 		c.Notef("agentd: a user stopped this agent; run `agentd start` to start it again")
 		return nil
 	}

@@ -68,7 +68,7 @@ func listSigners(_ context.Context, c *command.Call, d agentpath.Dirs) error {
 			case wire.SignerOrdersOnly:
 				rights = "orders only"
 			case wire.SignerLimited:
-				rights = printable.Line(signerfile.Describe(s))
+				rights = printable.Line(signerfile.DescribeRightsAndScope(s))
 			}
 			c.Stdout.Println(strings.TrimRight(fmt.Sprintf("%s  %-11s  %s", s.Fingerprint, rights, printable.Line(s.Comment)), " "))
 		}

@@ -8,7 +8,7 @@ import (
 
 func TestKeyForOtherMachinesIsNotCalledAdded(t *testing.T) {
 	on := func(address string) *wire.SignerLimits {
-		return &wire.SignerLimits{OnMachines: []string{wire.MachineTag(address)}}
+		return &wire.SignerLimits{OnMachineTags: []string{wire.MachineTagFromAudience(address)}}
 	}
 	got := signersValidFor("here", []wire.Signer{{Comment: "dana"}, {Comment: "stu", Limits: on("there")}, {Comment: "ira", Limits: on("here")}})
 	if len(got) != 2 || got[1].Comment != "ira" {

@@ -51,7 +51,7 @@ func (opts *signersSyncOptions) run(ctx context.Context, c *command.Call) error 
 		return fmt.Errorf("cannot read the member list: %w", err)
 	}
 
-	list, err := signerfile.ParseTeam(text)
+	list, err := signerfile.ParseTeamList(text)
 	if err != nil {
 		return fmt.Errorf("cannot read the member list: %w", err)
 	}
@@ -82,7 +82,7 @@ func (opts *signersSyncOptions) run(ctx context.Context, c *command.Call) error 
 
 // signersValidFor leaves out the keys that are limited to other machines than the one with this audience and key, which can be unknown.
 func signersValidFor(address string, keys []wire.Signer) []wire.Signer {
-	return slices.DeleteFunc(keys, func(key wire.Signer) bool { return address != "" && !key.IsValidOn(address) })
+	return slices.DeleteFunc(keys, func(key wire.Signer) bool { return address != "" && !key.IsValidOnMachine(address) })
 }
 
 func printSignerChanges(c *command.Call, verb string, keys []wire.Signer) {
@@ -130,7 +130,7 @@ func printMemberListChain(_ context.Context, c *command.Call, d agentpath.Dirs) 
 // printMemberListPin prints nothing if the machine has no chain.
 func printMemberListPin(_ context.Context, c *command.Call, d agentpath.Dirs) (err error) {
 	if inForce := signers.ReadTeamChain(d.Data); inForce != nil {
-		_, err = c.Stdout.Println(string(inForce.Head.Digest))
+		_, err = c.Stdout.Println(string(inForce.CurrentList.Digest))
 	}
 	return err
 }

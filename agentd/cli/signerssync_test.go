@@ -28,7 +28,7 @@ func TestHintForFormerKeyDoesNotLoop(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		_, err := syncAuthorizedKeys(data, path, signerfile.TeamList{RemovedKeys: []string{ssh.FingerprintSHA256(key)}})
+		_, err := syncAuthorizedKeys(data, path, signerfile.TeamList{RemovedFingerprints: []string{ssh.FingerprintSHA256(key)}})
 		if err == nil || !strings.Contains(fault.Of(err).Hint, want) {
 			t.Errorf("%s: got %#v, want a hint with %q", marker, err, want)
 		}

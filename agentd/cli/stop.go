@@ -61,7 +61,7 @@ func stopAgent(ctx context.Context, c *command.Call, d agentpath.Dirs, version s
 	// An agent that has just started may not answer requests yet. It will still find the latch and exit, so
 	// wait even if the request failed.
 	rec, _ := installation.ReadServiceRecord(d.Data)
-	if (rec == nil || !rec.StayWhenStopped) && !stopfile.StopLatch(d).Temporary() && !awaitAgentExit(ctx, d.Data, exitTimeout) {
+	if (rec == nil || !rec.StayIdleWhenStopped) && !stopfile.StopLatch(d).Temporary() && !awaitAgentExit(ctx, d.Data, exitTimeout) {
 		return fault.New(fault.NotYet, "not_stopped", "the agent has not exited yet; once it exits, it will stay stopped")
 	}
 
@@ -182,8 +182,8 @@ func serviceStartArgv(ctx context.Context, d agentpath.Dirs) []string {
 	if err != nil {
 		return nil
 	}
-	if len(rec.Start) > 0 {
-		return rec.Start
+	if len(rec.StartCommand) > 0 {
+		return rec.StartCommand
 	}
 
 	dir, err := programDir()

@@ -113,10 +113,10 @@ func (o *updateMonitor) run(ctx context.Context, timeout time.Duration) error {
 			o.log.Warn("the new version exited during its trial", "left", o.trialArtifactID[:12])
 			return nil // the next start runs the version that `current` names
 		case err != nil: // the agent does not answer yet
-		case st.Artifact == o.trialArtifactID && st.LastCheck != nil && st.LastCheck.OK:
+		case st.ArtifactHash == o.trialArtifactID && st.LastCheckIn != nil && st.LastCheckIn.OK:
 			o.log.Info("the new version has checked in", "artifact", o.trialArtifactID[:12])
 			return commitVersion(o.dirs.Data, o.trialArtifactID)
-		case st.Artifact != o.trialArtifactID:
+		case st.ArtifactHash != o.trialArtifactID:
 			o.log.Warn("the new version exited, and another version is running", "left", o.trialArtifactID[:12], "runs", st.Version)
 			return nil
 		}
@@ -141,7 +141,7 @@ func (o *updateMonitor) rollBack(ctx context.Context) error {
 	o.mintClient.call(ctx, "POST", wire.PathRestart, nil, nil) // ignore the error: the loop below checks whether the agent restarted
 	for ctx.Err() == nil {
 		var st wire.AgentStatus
-		if o.mintClient.call(ctx, "GET", wire.PathStatus, nil, &st) == nil && st.Artifact != o.trialArtifactID {
+		if o.mintClient.call(ctx, "GET", wire.PathStatus, nil, &st) == nil && st.ArtifactHash != o.trialArtifactID {
 			return nil
 		}
 		select {

@@ -21,7 +21,7 @@ type agentOnTrial struct{ status wire.AgentStatus }
 
 func (a *agentOnTrial) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.URL.Path == wire.PathRestart {
-		a.status.Artifact = "old"
+		a.status.ArtifactHash = "old"
 	}
 	w := httptest.NewRecorder()
 	err := json.NewEncoder(w).Encode(a.status)
@@ -31,11 +31,11 @@ func (a *agentOnTrial) RoundTrip(r *http.Request) (*http.Response, error) {
 func TestVersionBecomesCurrentOnlyAfterCheckIn(t *testing.T) { // R4
 	next := strings.Repeat("a", 64)
 	for name, c := range map[string]struct {
-		last *wire.LastCheck
+		last *wire.LastCheckIn
 		want string
 	}{
-		"checked in":      {&wire.LastCheck{OK: true}, next},
-		"failed check-in": {new(wire.LastCheck), "old"},
+		"checked in":      {&wire.LastCheckIn{OK: true}, next},
+		"failed check-in": {new(wire.LastCheckIn), "old"},
 		"no check-in":     {nil, "old"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -44,15 +44,15 @@ func TestVersionBecomesCurrentOnlyAfterCheckIn(t *testing.T) { // R4
 				t.Fatal(err)
 			}
 
-			a := &agentOnTrial{wire.AgentStatus{Artifact: next, LastCheck: c.last}}
+			a := &agentOnTrial{wire.AgentStatus{ArtifactHash: next, LastCheckIn: c.last}}
 			o := &updateMonitor{dirs: dirs, trialArtifactID: next, log: hclog.NewNullLogger(), mintClient: &agentClient{http: &http.Client{Transport: a}}}
 			if err := o.run(t.Context(), trialTimeout); err != nil {
 				t.Fatal(err)
 			}
 
 			current, _ := os.Readlink(filepath.Join(dirs.Data, agentpath.CurrentLink))
-			if filepath.Base(current) != c.want || a.status.Artifact != c.want {
-				t.Errorf("%s: %s is current and %s runs, want %s", name, current, a.status.Artifact, c.want)
+			if filepath.Base(current) != c.want || a.status.ArtifactHash != c.want {
+				t.Errorf("%s: %s is current and %s runs, want %s", name, current, a.status.ArtifactHash, c.want)
 			}
 		})
 	}

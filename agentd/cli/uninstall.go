@@ -180,7 +180,7 @@ func (readOnlyJournal) Replace([]byte) error { return errors.ErrUnsupported }
 // printRemainingTeamKeys names the keys that fleet has written into an authorized_keys file. They outlast the agent.
 func printRemainingTeamKeys(c *command.Call, file string) {
 	content, _ := artifact.ReadFileLimited(file, maxKeyFile) // most machines have no such keys
-	if _, names := signerfile.WithoutTeamLogins(string(content), nil); len(names) > 0 {
+	if _, names := signerfile.StripTeamAuthorizedKeys(string(content), nil); len(names) > 0 {
 		c.Notef("warning: %s still contains the keys of %s; to remove them, delete the fleet team block from that file", file, strings.Join(names, ", "))
 	}
 }

@@ -66,7 +66,7 @@ func (opts *updateOptions) run(ctx context.Context, c *command.Call, d agentpath
 	doc, err := runMaintenance(ctx, c, d, args...)
 	return c.PrintResult(doc, err, func() error {
 		words := "updated to"
-		if !slices.ContainsFunc(doc.Steps, func(s wire.Step) bool { return s.Name == "restart" }) {
+		if !slices.ContainsFunc(doc.Steps, func(s wire.InstallStep) bool { return s.Name == "restart" }) {
 			words = "already runs"
 		}
 		_, err := c.Stdout.Println(words, artifact.Contents{AgentVersion: doc.Artifact.Version, Plugins: doc.Artifact.Plugins}.String())
@@ -131,7 +131,7 @@ func (e *enrollment) reconcileRunningVersion(ctx context.Context, b *enroll.Bund
 		return err
 	}
 
-	if st.Artifact == b.ArtifactID {
+	if st.ArtifactHash == b.ArtifactID {
 		if servicestate.Read(e.dirs.Data).OutdatedWarning == nil {
 			return nil
 		}

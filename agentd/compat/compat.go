@@ -29,7 +29,7 @@ func ContinueThenKill(job StoppingSession, deadline time.Time) {
 	}
 }
 
-// HoldsIgnoredCache remembers that the plane ignores wire.OrderClaim.Holds. A machine that cannot start orders must not ask
+// HoldsIgnoredCache remembers that the plane ignores wire.OrderClaim.HoldReason. A machine that cannot start orders must not ask
 // such a plane, which would hand it one. The zero value assumes a plane that listens.
 //
 // It serves the planed of 1edeeb83.

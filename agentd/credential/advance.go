@@ -52,7 +52,7 @@ func (s *Store) rotateFrom(ctx context.Context, r Rotator, acc *Credential, requ
 
 	// An install may replace the files while this request is in flight, so check afterwards that the store still
 	// holds `target`.
-	err = r.RegisterNextSecret(ctx, *acc, wire.RotateRequest{Generation: target.Generation, Digest: target.Secret.Digest().Hex()})
+	err = r.RegisterNextSecret(ctx, *acc, wire.RotateRequest{NewGeneration: target.Generation, NewSecretDigest: target.Secret.Digest().Hex()})
 	var b BehindError
 	if err != nil && !(errors.As(err, &b) && b.IsCredentialBehind()) {
 		return false, err

@@ -64,7 +64,7 @@ func (g *gateTokenState) selectToken(v *wire.CredentialGate) {
 func (s *Store) readGateTokens() (g gateTokenState, err error) {
 	b, err := s.fs.Read(gateNextFile)
 	if err == nil {
-		if v, err := wire.ParseGate(string(b)); err == nil {
+		if v, err := wire.ParseGateFile(string(b)); err == nil {
 			g.next = &v
 		}
 	} else if !errors.Is(err, fs.ErrNotExist) {
@@ -78,7 +78,7 @@ func (s *Store) readGateTokens() (g gateTokenState, err error) {
 		return g, err
 	}
 
-	v, err := wire.ParseGate(string(b))
+	v, err := wire.ParseGateFile(string(b))
 	if err != nil {
 		return g, errDamaged
 	}
@@ -261,7 +261,7 @@ func (s *Store) promoteGateIfAccepted() error {
 	// Another process may have replaced the file, so compare its content with the accepted token.
 	b, err := s.fs.Read(gateNextFile)
 	if err == nil {
-		v, perr := wire.ParseGate(string(b))
+		v, perr := wire.ParseGateFile(string(b))
 		if perr != nil || v != *n {
 			err = errors.New("another process replaced it")
 		}

@@ -63,7 +63,7 @@ func gatedStore(t *testing.T, loaded *wire.CredentialGate) (s *Store, fs *fullDi
 	fs = &fullDir{Dir: Dir(dir)}
 	s = Open(fs)
 	doc := testDoc()
-	doc.Gate = loaded
+	doc.GateToken = loaded
 	if _, err := s.Install(doc, false); err != nil {
 		t.Fatal(err)
 	}
@@ -82,7 +82,7 @@ func versionIn(t *testing.T, dir, name string) int64 {
 		t.Fatal(err)
 	}
 
-	v, err := wire.ParseGate(string(b))
+	v, err := wire.ParseGateFile(string(b))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -294,7 +294,7 @@ func TestInstallDropsStagedGateToken(t *testing.T) { // R6, R26
 	}
 
 	doc := testDoc()
-	doc.Gate = gateOf(4)
+	doc.GateToken = gateOf(4)
 	if _, err := s.Install(doc, true); err != nil {
 		t.Fatal(err)
 	}

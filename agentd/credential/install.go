@@ -45,13 +45,13 @@ func checkDocument(doc *wire.Credential) error {
 	switch {
 	case doc.Schema != wire.SchemaCredential:
 		return fmt.Errorf("its schema is not %s", wire.SchemaCredential)
-	case !wire.IsMachineID(doc.Machine):
+	case !wire.IsMachineID(doc.MachineID):
 		return errors.New("it contains no valid machine ID")
 	case doc.Generation < 1:
 		return errors.New("its generation is not positive")
 	case len(s) < 32 || len(s) > 256 || !isHeaderSafe(s):
 		return errors.New("its secret is malformed")
-	case doc.Gate != nil && doc.Gate.Check() != nil:
+	case doc.GateToken != nil && doc.GateToken.Check() != nil:
 		return errors.New("its gate token is malformed")
 	}
 
@@ -68,7 +68,7 @@ func isHeaderSafe(s string) bool {
 	return true
 }
 
-func checkPlane(p wire.CredentialPlane) error {
+func checkPlane(p wire.PlaneEndpoint) error {
 	u, err := url.Parse(p.URL)
 	isHTTPS := err == nil && u.Scheme == "https" && u.Host != ""
 	if !isHTTPS || u.User != nil || u.RawQuery != "" || u.Fragment != "" {
@@ -117,7 +117,7 @@ func (s *Store) Install(doc *wire.Credential, force bool) (outcome string, err e
 		return "", err
 	}
 
-	c := &Credential{MachineID: doc.Machine, Generation: doc.Generation, Secret: secret.FromString(doc.Secret)}
+	c := &Credential{MachineID: doc.MachineID, Generation: doc.Generation, Secret: secret.FromString(doc.Secret)}
 	old := newestCredential(loaded)
 	proven := record != nil && !revoked
 
@@ -250,11 +250,11 @@ func (s *Store) writePlaneAndGate(doc *wire.Credential) error {
 	if err := s.fs.Remove(PreviousPlaneFile); err != nil {
 		return err
 	}
-	if doc.Gate == nil {
+	if doc.GateToken == nil {
 		return errors.Join(s.fs.Remove(gateNextFile), s.fs.Remove(GateFile))
 	}
 
-	if err := ReplaceAndVerify(s.fs, GateFile, []byte(doc.Gate.FileContent())); err != nil {
+	if err := ReplaceAndVerify(s.fs, GateFile, []byte(doc.GateToken.FileContent())); err != nil {
 		return err
 	}
 

@@ -204,13 +204,13 @@ func TestDeletedStagedSecretIsRestored(t *testing.T) { // R21
 func TestInstallByAnotherProcessIsKept(t *testing.T) { // R6
 	for name, change := range map[string]func(*wire.Credential){
 		"the same machine, anew": func(*wire.Credential) {},
-		"another machine":        func(doc *wire.Credential) { doc.Machine = wire.NewMachineID() },
+		"another machine":        func(doc *wire.Credential) { doc.MachineID = wire.NewMachineID() },
 	} {
 		d, s, p := rotatedOnce(t)
 		c, _ := s.CredentialToPresent()
 		s.MarkAccepted(c, time.Now())
 		doc := testDoc()
-		doc.Machine = c.MachineID
+		doc.MachineID = c.MachineID
 		change(doc)
 		if _, err := Open(d).Install(doc, true); err != nil {
 			t.Fatal(err)

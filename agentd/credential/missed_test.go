@@ -24,7 +24,7 @@ func TestRootsThatWereMissedAtThePreviousURLAreAccepted(t *testing.T) { // R26
 		t.Error("the roots that were signed before the move are refused:", err)
 	}
 
-	for name, st := range map[string]wire.Statement{
+	for name, st := range map[string]wire.MaterialStatement{
 		"roots for another URL":            trusting(2, rootPEM(t, true), urlC),
 		"system roots for another URL":     trusting(2, wire.SystemRoots, urlC),
 		"a new URL for the previous plane": movedTo(3, urlC, urlA),

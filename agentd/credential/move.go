@@ -92,9 +92,9 @@ func (p *PlaneConfig) StatementVersion(kind string) int64 {
 
 // alreadyReflects reports whether p already contains the URL or root certificates of the statement st. It ignores extra
 // roots in p, such as retired ones that an install stored. Applying st removes the extra roots.
-func (p *PlaneConfig) alreadyReflects(st *wire.Statement) bool {
+func (p *PlaneConfig) alreadyReflects(st *wire.MaterialStatement) bool {
 	if st.Kind == wire.MaterialURL {
-		return st.URL == canonicalURL(p.URL)
+		return st.NewURL == canonicalURL(p.URL)
 	}
 	if st.RootsPEM == wire.SystemRoots {
 		return false // any plane can have a public certificate, so this value identifies none
@@ -160,14 +160,14 @@ func (s *Store) verifiedConfigFrom(p PlaneConfig, m *wire.Material) (PlaneConfig
 		return p, err
 	case st.Kind != m.Kind || st.Version != m.Version:
 		return p, errors.New("the statement does not match the requested kind or version")
-	case !slices.Contains(st.Planes, canonicalURL(p.URL)) && !p.alreadyReflects(st) && !s.isMissedRootsStatement(p, st):
+	case !slices.Contains(st.PlaneURLs, canonicalURL(p.URL)) && !p.alreadyReflects(st) && !s.isMissedRootsStatement(p, st):
 		return p, errOtherPlane
 	case st.Version <= p.StatementVersion(st.Kind):
 		return p, errStatementNotNewer
 	}
 
 	if st.Kind == wire.MaterialURL {
-		p.URL, p.URLVersion = st.URL, st.Version
+		p.URL, p.URLVersion = st.NewURL, st.Version
 	} else {
 		if err := checkRoots(st.RootsPEM); err != nil {
 			return p, err

@@ -56,7 +56,7 @@ func rootPEM(t testing.TB, isCA bool) string {
 	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))
 }
 
-func signed(t testing.TB, by ssh.Signer, namespace string, st wire.Statement) *wire.Material {
+func signed(t testing.TB, by ssh.Signer, namespace string, st wire.MaterialStatement) *wire.Material {
 	t.Helper()
 	st.Schema = wire.SchemaStatement
 	st.SignedAt = wire.HashedTime{Time: time.Unix(1, 0).UTC()}
@@ -74,12 +74,12 @@ func signed(t testing.TB, by ssh.Signer, namespace string, st wire.Statement) *w
 	return &wire.Material{Schema: wire.SchemaMaterial, Kind: st.Kind, Version: st.Version, Value: string(b), Signature: string(sig)}
 }
 
-func movedTo(version int64, url string, from ...string) wire.Statement {
-	return wire.Statement{Kind: wire.MaterialURL, Version: version, Planes: from, URL: url}
+func movedTo(version int64, url string, from ...string) wire.MaterialStatement {
+	return wire.MaterialStatement{Kind: wire.MaterialURL, Version: version, PlaneURLs: from, NewURL: url}
 }
 
-func trusting(version int64, roots string, planes ...string) wire.Statement {
-	return wire.Statement{Kind: wire.MaterialTrust, Version: version, Planes: planes, RootsPEM: roots}
+func trusting(version int64, roots string, planes ...string) wire.MaterialStatement {
+	return wire.MaterialStatement{Kind: wire.MaterialTrust, Version: version, PlaneURLs: planes, RootsPEM: roots}
 }
 
 // statements is a plane that distributes the given statements, by kind.
@@ -182,7 +182,7 @@ func TestInvalidStatementsChangeNothing(t *testing.T) { // R26, R37
 	dana, gone := signer(t), signer(t)
 	roots := rootPEM(t, true)
 	good := movedTo(2, urlB, urlA)
-	sign := func(st wire.Statement) *wire.Material { return signed(t, dana, wire.NamespaceMaterial, st) }
+	sign := func(st wire.MaterialStatement) *wire.Material { return signed(t, dana, wire.NamespaceMaterial, st) }
 	altered := sign(good)
 	altered.Value = strings.Replace(altered.Value, "b.example", "c.example", 1)
 	renumbered := sign(good)
@@ -257,7 +257,7 @@ func TestInvalidStatementsChangeNothing(t *testing.T) { // R26, R37
 
 	t.Run("replayed", func(t *testing.T) {
 		s, _ := movable(t, dana)
-		for _, st := range []wire.Statement{good, movedTo(3, urlA, urlA, urlB)} {
+		for _, st := range []wire.MaterialStatement{good, movedTo(3, urlA, urlA, urlB)} {
 			if moved, err := s.stageAndTestStatement(t.Context(), sign(st), works, currentPlane); !moved || err != nil {
 				t.Fatalf("move: got moved %v, error %v; want moved = true and no error", moved, err)
 			}
@@ -489,7 +489,7 @@ func TestPlaneOnDiskAlwaysWorked(t *testing.T) { // R21, R26
 				case 1:
 					namespace = wire.NamespaceLogin
 				case 2:
-					st.Planes = []string{"https://other.example"}
+					st.PlaneURLs = []string{"https://other.example"}
 				default:
 				}
 
@@ -497,8 +497,8 @@ func TestPlaneOnDiskAlwaysWorked(t *testing.T) { // R21, R26
 				if by == dana && namespace == wire.NamespaceMaterial {
 					// A statement for another plane must never lead to a test of its URL or roots. The machine may
 					// accept such a statement only if it already uses that URL or those roots, which needs no test.
-					rightful[m.Value] = len(st.Planes) > 1
-					said[kind][version] = st.Value()
+					rightful[m.Value] = len(st.PlaneURLs) > 1
+					said[kind][version] = st.URLOrRoots()
 				}
 
 				if old := plane[kind]; old == nil || rapid.Bool().Draw(r, "hands out") {

@@ -40,7 +40,7 @@ func parsePlane(b []byte) (*PlaneConfig, error) {
 	if err := json.Unmarshal(bytes.TrimSpace(b), &p); err != nil {
 		return nil, err
 	}
-	if err := checkPlane(wire.CredentialPlane(p)); err != nil {
+	if err := checkPlane(wire.PlaneEndpoint(p)); err != nil {
 		return nil, err
 	}
 	out := PlaneConfig(p)
@@ -98,21 +98,21 @@ const clockSlack = time.Hour
 // isMissedRootsStatement reports whether st changes the roots, and was signed for the machine's previous URL before the
 // machine moved on to p. Such a statement cannot name the later URL. A machine that takes the URL first, for example
 // because its trial of the roots has failed once, would otherwise refuse the roots for ever.
-func (s *Store) isMissedRootsStatement(p PlaneConfig, st *wire.Statement) bool {
+func (s *Store) isMissedRootsStatement(p PlaneConfig, st *wire.MaterialStatement) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if st.Kind != wire.MaterialTrust || s.previousPlane == nil || s.previousPlane.RootsPEM != p.RootsPEM {
 		return false
 	}
 	signedBefore := s.planeReplacedAt.IsZero() || st.SignedAt.Before(s.planeReplacedAt.Add(clockSlack)) // an older agent records no time
-	return signedBefore && slices.Contains(st.Planes, canonicalURL(s.previousPlane.URL))
+	return signedBefore && slices.Contains(st.PlaneURLs, canonicalURL(s.previousPlane.URL))
 }
 
 // ReplaceURLAndRoots replaces the plane's URL and roots, and keeps the credential. It is for an installer, whose word counts as
 // much as a signed statement. The versions stay, so that no older statement becomes acceptable again.
 func (s *Store) ReplaceURLAndRoots(url, rootsPEM string) error {
 	next := PlaneConfig{URL: url, RootsPEM: rootsPEM}
-	if err := checkPlane(wire.CredentialPlane(next)); err != nil {
+	if err := checkPlane(wire.PlaneEndpoint(next)); err != nil {
 		return err
 	}
 

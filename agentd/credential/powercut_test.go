@@ -21,7 +21,7 @@ func TestCredentialIsFlushed(t *testing.T) { // R20, R21, R26
 
 func TestEachStepFlushesTheDirectory(t *testing.T) { // R21, R26
 	doc := testDoc()
-	staged := &Credential{MachineID: doc.Machine, Generation: 2, Secret: secret.New("fm_")}
+	staged := &Credential{MachineID: doc.MachineID, Generation: 2, Secret: secret.New("fm_")}
 	for _, c := range []struct {
 		name string
 		step func(s *Store) error

@@ -198,10 +198,10 @@ func (p *server) RegisterNextSecret(_ context.Context, c Credential, req wire.Ro
 	if code := p.use(c.Secret.Digest()); code != "" {
 		return refusal(code)
 	}
-	if req.Generation != p.gen+1 {
+	if req.NewGeneration != p.gen+1 {
 		return errors.New("bad request")
 	}
-	p.next, _ = secret.ParseDigest(req.Digest)
+	p.next, _ = secret.ParseDigest(req.NewSecretDigest)
 	if p.lose {
 		return errors.New("connection reset")
 	}
@@ -222,8 +222,8 @@ func (p *server) accepts(m map[string]*inode) bool {
 }
 
 func testDoc() *wire.Credential {
-	return &wire.Credential{Schema: wire.SchemaCredential, Machine: wire.NewMachineID(), Generation: 1, Secret: secret.New("fm_").Reveal(),
-		Plane: wire.CredentialPlane{URL: "https://plane.example", RootsPEM: "system"}}
+	return &wire.Credential{Schema: wire.SchemaCredential, MachineID: wire.NewMachineID(), Generation: 1, Secret: secret.New("fm_").Reveal(),
+		Plane: wire.PlaneEndpoint{URL: "https://plane.example", RootsPEM: "system"}}
 }
 
 func TestDiskAlwaysHoldsAcceptedCredential(t *testing.T) { // R20, R21
@@ -480,8 +480,8 @@ func TestInstallNeverReplacesWorkingCredential(t *testing.T) { // R6
 	}{
 		{"an earlier generation", func(c *wire.Credential) { c.Generation = 1 }, ""},
 		{"another of the same", func(*wire.Credential) {}, ""},
-		{"another plane's", func(c *wire.Credential) { c.Machine, c.Plane.URL = wire.NewMachineID(), "https://other.example" }, ""},
-		{"a new record, the same plane", func(c *wire.Credential) { c.Machine, c.Generation = wire.NewMachineID(), 1 }, Replaced},
+		{"another plane's", func(c *wire.Credential) { c.MachineID, c.Plane.URL = wire.NewMachineID(), "https://other.example" }, ""},
+		{"a new record, the same plane", func(c *wire.Credential) { c.MachineID, c.Generation = wire.NewMachineID(), 1 }, Replaced},
 	} {
 		s, doc := proven(3)
 		if got, err := s.Install(doc, false); got != Unchanged || err != nil {
@@ -509,7 +509,7 @@ func TestInstallNeverReplacesWorkingCredential(t *testing.T) { // R6
 		t.Fatal("not revoked")
 	}
 
-	if got, err := s.Install(other(doc, func(c *wire.Credential) { c.Machine = wire.NewMachineID() }), false); got != Replaced ||
+	if got, err := s.Install(other(doc, func(c *wire.Credential) { c.MachineID = wire.NewMachineID() }), false); got != Replaced ||
 		err != nil || s.Status().Revoked {
 		t.Fatalf("Install: got %v, error %v, %v; want the credential replaced and not revoked", got, err, s.Status())
 	}
@@ -525,7 +525,7 @@ func FuzzReadDocument(f *testing.F) {
 			}
 			return
 		}
-		c := &Credential{MachineID: doc.Machine, Generation: doc.Generation, Secret: secret.FromString(doc.Secret)}
+		c := &Credential{MachineID: doc.MachineID, Generation: doc.Generation, Secret: secret.FromString(doc.Secret)}
 		if back, err := decode(encode(c)); err != nil || !back.equal(c) {
 			t.Fatal("an accepted document does not survive the disk", err)
 		}

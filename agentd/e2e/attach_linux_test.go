@@ -24,7 +24,7 @@ func TestSeveralClientsFollowOneSession(t *testing.T) { // R34
 	m, _, _ := installed(t)
 	m.start()
 
-	s, err := m.client().CreateSession(ctx(t), wire.SessionRequest{Argv: []string{"sh", "-c", "echo begun; while read l; do echo got $l; done; exit 7"}, Stdin: true})
+	s, err := m.client().CreateSession(ctx(t), wire.SessionRequest{Argv: []string{"sh", "-c", "echo begun; while read l; do echo got $l; done; exit 7"}, OpenStdin: true})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -164,7 +164,7 @@ func TestAttachRepeatsNoTerminalQueryAndLeavesCleanLine(t *testing.T) { // R34
 	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
-	s, err := m.client().CreateSession(ctx(t), wire.SessionRequest{PTY: &wire.PTY{Term: "xterm", Rows: 24, Cols: 80}, Stdin: true,
+	s, err := m.client().CreateSession(ctx(t), wire.SessionRequest{PTY: &wire.PTY{Term: "xterm", Rows: 24, Cols: 80}, OpenStdin: true,
 		Argv: []string{"sh", "-c", `stty -echo; printf 'old\033[6n;'; read line; printf 'new\033[6n;'; read line`}})
 	if err != nil {
 		t.Fatal(err)

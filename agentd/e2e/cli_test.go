@@ -277,7 +277,7 @@ func TestRestartStopAndStartCommands(t *testing.T) { // R29
 	t.Parallel()
 	m, p, _ := installed(t)
 	b, _ := json.Marshal(wire.ServiceRecord{Schema: wire.SchemaService, Manager: "plain",
-		Start: []string{
+		StartCommand: []string{
 			"sh",
 			"-c",
 			fmt.Sprintf("nohup %s/current/agentd run --data %s --runtime %s >/dev/null 2>&1 & echo $! >%s/pid", m.data, m.data, m.run, m.root),

@@ -61,8 +61,8 @@ func TestClockOffByOneDayOnlyCausesWarning(t *testing.T) { // R22, R27, R30
 				}
 			}
 
-			s := m.waitForStatus("an ok credential", func(s wire.AgentStatus) bool { return s.Credential == wire.CredentialOK })
-			if s.Machine != doc.Machine || s.LastCheck == nil || !s.LastCheck.OK || !m.running() {
+			s := m.waitForStatus("an ok credential", func(s wire.AgentStatus) bool { return s.CredentialState == wire.CredentialOK })
+			if s.Machine != doc.MachineID || s.LastCheckIn == nil || !s.LastCheckIn.OK || !m.running() {
 				t.Errorf("status: got %+v, want a running agent with a successful check-in", s)
 			}
 		})
@@ -84,7 +84,7 @@ func TestInvalidCertificateTimeKeepsCredential(t *testing.T) { // R22
 
 	m.start()
 	m.waitForStatus("an error that mentions the clock", func(s wire.AgentStatus) bool {
-		return s.LastCheck != nil && !s.LastCheck.OK && strings.Contains(s.LastCheck.Error, "clock")
+		return s.LastCheckIn != nil && !s.LastCheckIn.OK && strings.Contains(s.LastCheckIn.Error, "clock")
 	})
 	if after, err := os.ReadFile(m.data + "/credential"); err != nil || string(before) != string(after) || !m.running() || len(p.Seen()) > 0 {
 		t.Errorf("%v, running %t, %d requests", err, m.running(), len(p.Seen()))

@@ -90,7 +90,7 @@ func TestSlowClientsWithoutTokenDoNotBlockLoopbackPort(t *testing.T) { // R24
 	m.start()
 	p.Await(t, "a check", isCheckIn)
 	var port string
-	m.waitForStatus("the loopback port", func(s wire.AgentStatus) bool { port = s.Listen; return port != "" })
+	m.waitForStatus("the loopback port", func(s wire.AgentStatus) bool { port = s.ListenAddr; return port != "" })
 	checkBesideSlowClients(t, port, strings.TrimSpace(m.must("", "token")), 1100)
 
 	tok := strings.Repeat("0123456789abcdef", 4)
@@ -107,13 +107,13 @@ func TestSlowClientsWithoutTokenDoNotBlockLoopbackPort(t *testing.T) { // R24
 		w.Close()
 	}()
 
-	var doc wire.Forward
+	var doc wire.PortForward
 	if err := json.NewDecoder(r).Decode(&doc); err != nil {
 		t.Fatal(err)
 	}
 
 	go io.Copy(io.Discard, r) // this goroutine ends when the command exits
-	checkBesideSlowClients(t, doc.Listen, tok, 600)
+	checkBesideSlowClients(t, doc.ListenAddr, tok, 600)
 	if _, err := m.client().Signal(ctx(t), s.ID, "KILL"); err != nil {
 		t.Fatal(err)
 	}

@@ -76,7 +76,7 @@ func TestCopyCommand(t *testing.T) {
 	}
 
 	out, _, exit := m.fleet("", "cp", "-r", "--json", "box:"+dir+"/src", dir+"/t3")
-	var doc wire.Copy
+	var doc wire.CopyResult
 	if err := json.Unmarshal([]byte(out), &doc); err != nil || exit != 0 || doc.Files != 3 ||
 		doc.Directories != 3 || doc.Symlinks != 1 || doc.Bytes != 3000004 {
 		t.Errorf("exit %d: %v: %s", exit, err, out)
@@ -119,8 +119,8 @@ func TestCopyContinuesAfterLostConnections(t *testing.T) {
 		}
 
 		out, errOut, exit := m.fleetOver(dialer, "", strings.Fields("cp -r --json "+strings.ReplaceAll(x.args, "DIR", dir))...)
-		var doc wire.Copy
-		if err := json.Unmarshal([]byte(out), &doc); err != nil || exit != 0 || doc.Files != 302 || doc.KeptBytes == 0 {
+		var doc wire.CopyResult
+		if err := json.Unmarshal([]byte(out), &doc); err != nil || exit != 0 || doc.Files != 302 || doc.KeptFromResumeBytes == 0 {
 			t.Fatalf("%s: exit %d: %v: %s%s", x.args, exit, err, out, errOut)
 		}
 		if len(dialer.after) != 0 {

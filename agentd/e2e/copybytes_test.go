@@ -74,8 +74,8 @@ func TestCopyCompressesAndSkipsExistingFiles(t *testing.T) {
 			t.Helper()
 			dialer := &countingDialer{cliTarget: cliTarget{m}}
 			out, errOut, exit := m.fleetOver(dialer, "", strings.Fields("cp -r --json "+strings.ReplaceAll(route.args, "DIR", dir))...)
-			var doc wire.Copy
-			if err := json.Unmarshal([]byte(out), &doc); err != nil || exit != 0 || doc.Files != 42 || doc.KeptBytes != 0 {
+			var doc wire.CopyResult
+			if err := json.Unmarshal([]byte(out), &doc); err != nil || exit != 0 || doc.Files != 42 || doc.KeptFromResumeBytes != 0 {
 				t.Fatalf("%s: exit %d: %s%s", route.args, exit, out, errOut)
 			}
 			sh("diff -r src " + route.to)

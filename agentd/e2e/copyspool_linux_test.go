@@ -108,7 +108,7 @@ func TestReconnectedCopyOmitsFlushedSources(t *testing.T) {
 			args := strings.ReplaceAll("cp -r --json @job @early @tree @link @large @late ", "@", c.from+dir+"/") + c.to + dir + "/spool"
 			out, errOut, exit := m.fleetOver(&spoolDialer{cliTarget{m}, broken, consume, c.losesConfirmation}, "", strings.Fields(args)...)
 
-			var doc wire.Copy
+			var doc wire.CopyResult
 			if err := json.NewDecoder(strings.NewReader(out)).Decode(&doc); err != nil || exit != 3 {
 				t.Fatalf("got exit %d, want 3: %v: %s%s", exit, err, out, errOut)
 			}

@@ -44,19 +44,21 @@ func TestInstalledSecretIsReplacedAfterFirstCheckIn(t *testing.T) { // R1, R20
 		}
 	}
 
-	if first.Mark.Seq != 1 || first.Mark.LastMark != "" || first.Body.Version != "1.2.3" ||
+	if first.Mark.Seq != 1 || first.Mark.LastMark != "" || first.Body.AgentVersion != "1.2.3" ||
 		first.Body.Readiness != nil || first.Body.Lifecycle.State != wire.ReportedRunning {
 		t.Fatalf("first check-in: got %+v, want sequence 1, no mark, version 1.2.3, running and no readiness", first)
 	}
 
 	p.Await(t, "an echoed mark", func(s seen) bool { return s.Mark.Seq == 3 && s.Mark.LastMark == "m2" }) // R28
-	s := m.waitForStatus("an ok credential", func(s wire.AgentStatus) bool { return s.Credential == wire.CredentialOK && s.Generation == 2 })
-	if s.Machine != doc.Machine || s.LastCheck == nil || !s.LastCheck.OK || s.Plane != p.URL {
+	s := m.waitForStatus("an ok credential", func(s wire.AgentStatus) bool {
+		return s.CredentialState == wire.CredentialOK && s.CredentialGeneration == 2
+	})
+	if s.Machine != doc.MachineID || s.LastCheckIn == nil || !s.LastCheckIn.OK || s.PlaneURL != p.URL {
 		t.Fatalf("status: got %+v, want a successful check-in at the plane", s)
 	}
 
 	id, err := m.client().Identity(ctx(t))
-	if err != nil || id.Row == nil || !id.Row.Fresh || id.Row.Machine != doc.Machine || len(id.OrderAudience) != 64 {
+	if err != nil || id.ConfirmedRow == nil || !id.ConfirmedRow.Fresh || id.ConfirmedRow.MachineID != doc.MachineID || len(id.OrderAudience) != 64 {
 		t.Fatalf("Identity: got %+v, error %v; want a fresh record of this machine and an order audience", id, err)
 	}
 }
@@ -69,11 +71,11 @@ func TestRequestedRotationHappensOnce(t *testing.T) { // R16
 	want := time.Now().UTC().Truncate(time.Millisecond)
 
 	p.Lock()
-	p.Requests.Rotate = &want
+	p.Requests.RotateRequestedAt = &want
 	p.Unlock()
 
 	p.Await(t, "the echo", func(s seen) bool {
-		return s.Body.EchoedRequests.Rotate != nil && s.Body.EchoedRequests.Rotate.Equal(want) && s.Generation == 3
+		return s.Body.EchoedRequests.RotateRequestedAt != nil && s.Body.EchoedRequests.RotateRequestedAt.Equal(want) && s.Generation == 3
 	})
 	m.kill() // after the restart, only the credential file shows that the request was answered
 	n := len(p.Seen())
@@ -104,7 +106,7 @@ func TestDeletedMachineStopsCheckingInUntilReinstalled(t *testing.T) { // R22, R
 	p.Unlock()
 
 	s := m.waitForStatus("revoked", func(s wire.AgentStatus) bool { return s.State == "revoked" })
-	if s.Credential != wire.CredentialRevoked || !m.running() {
+	if s.CredentialState != wire.CredentialRevoked || !m.running() {
 		t.Fatalf("status: got %+v, want a running agent with a revoked credential", s)
 	}
 
@@ -136,7 +138,7 @@ func TestDeletedMachineStopsCheckingInUntilReinstalled(t *testing.T) { // R22, R
 	p2, doc2 := fakeplane.Start(t)
 	m.install(doc2)
 	p2.Await(t, "a check of the new machine", isCheckIn)
-	m.waitForStatus("the new machine", func(s wire.AgentStatus) bool { return s.State == "running" && s.Machine == doc2.Machine })
+	m.waitForStatus("the new machine", func(s wire.AgentStatus) bool { return s.State == "running" && s.Machine == doc2.MachineID })
 }
 
 func TestBadResponsesDoNotChangeCredential(t *testing.T) { // R22
@@ -222,15 +224,17 @@ func TestAgentRecoversFromLostResponses(t *testing.T) { // R19, R22
 	p.Unlock()
 
 	p.Await(t, "lost answers", func(seen) bool { return len(p.Seen()) > n+3 })
-	m.waitForStatus("a failed check", func(s wire.AgentStatus) bool { return s.LastCheck != nil && !s.LastCheck.OK && s.LastCheck.Error != "" })
-	if c := m.status().Credential; c != wire.CredentialOK {
+	m.waitForStatus("a failed check", func(s wire.AgentStatus) bool {
+		return s.LastCheckIn != nil && !s.LastCheckIn.OK && s.LastCheckIn.Error != ""
+	})
+	if c := m.status().CredentialState; c != wire.CredentialOK {
 		t.Fatalf("credential is %s after a lost response", c)
 	}
 
 	p.Lock()
 	p.LoseAnswers = false
 	p.Unlock()
-	m.waitForStatus("a good check", func(s wire.AgentStatus) bool { return s.LastCheck.OK && s.Machine == doc.Machine })
+	m.waitForStatus("a good check", func(s wire.AgentStatus) bool { return s.LastCheckIn.OK && s.Machine == doc.MachineID })
 }
 
 func TestDamagedCredentialIsReportedAndKept(t *testing.T) { // R21
@@ -242,7 +246,7 @@ func TestDamagedCredentialIsReportedAndKept(t *testing.T) { // R21
 
 	m.start()
 	s := m.waitForStatus("the blocker for the damaged file", func(s wire.AgentStatus) bool {
-		return s.Credential == wire.CredentialMissing && len(s.Blockers) > 0
+		return s.CredentialState == wire.CredentialMissing && len(s.Blockers) > 0
 	})
 	if s.Blockers[0].Code != "credential_damaged" || !m.running() {
 		t.Fatalf("status: got %+v, want a running agent with the blocker credential_damaged", s)

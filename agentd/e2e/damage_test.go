@@ -54,7 +54,7 @@ func (m *machine) startAndAwaitCheckIn(codes ...string) wire.AgentStatus {
 	m.start()
 	return m.waitForStatus("a check and the blockers "+strings.Join(codes, ", "), func(s wire.AgentStatus) bool {
 		lacks := func(code string) bool { return !reports(s, code) }
-		return s.Probed && s.LastCheck != nil && s.LastCheck.OK && !slices.ContainsFunc(codes, lacks)
+		return s.Probed && s.LastCheckIn != nil && s.LastCheckIn.OK && !slices.ContainsFunc(codes, lacks)
 	})
 }
 
@@ -200,7 +200,7 @@ func TestRunningAgentWritesDamagedJournalAgain(t *testing.T) { // R38
 		client := m.client()
 		m.waitFor("the journal", func() bool {
 			id, err := client.Identity(ctx(t))
-			return err == nil && id.OrderRecipient != ""
+			return err == nil && id.OrderRecipientKey != ""
 		})
 
 		want := m.stored("orders")

@@ -218,12 +218,12 @@ func TestWorkspaceIsRemovedFromFullDisk(t *testing.T) {
 	_, doc := fakeplane.Start(t)
 	m.install(doc)
 	m.start()
-	if _, err := m.client().CreateWorkspace(ctx(t), wire.WorkspaceRequest{Name: "big", Cleanup: "echo ran >" + m.root + "/cleanup"}); err != nil {
+	if _, err := m.client().CreateWorkspace(ctx(t), wire.WorkspaceRequest{Name: "big", CleanupScript: "echo ran >" + m.root + "/cleanup"}); err != nil {
 		t.Fatal(err)
 	}
 
 	m.fill()
-	if _, err := m.client().RemoveWorkspace(ctx(t), "big", wire.WorkspaceRemoval{}); err != nil || read(t, m.root+"/cleanup") != "ran\n" {
+	if _, err := m.client().RemoveWorkspace(ctx(t), "big", wire.RemoveWorkspaceRequest{}); err != nil || read(t, m.root+"/cleanup") != "ran\n" {
 		t.Errorf("the removal failed, or ran no script: %v", err)
 	}
 }

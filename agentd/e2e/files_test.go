@@ -99,7 +99,7 @@ func TestFileCommands(t *testing.T) {
 	}
 
 	out, _, _ = front("", "ls", "box:"+dir, "--json")
-	var list wire.Files
+	var list wire.DirListing
 	if err := json.Unmarshal([]byte(out), &list); err != nil || list.Schema != wire.SchemaFiles || len(list.Files) != 5 || list.Machine != "m_x" {
 		t.Errorf("file listing: got error %v, list %+v; want 5 files of machine m_x", err, list)
 	}

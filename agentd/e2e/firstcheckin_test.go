@@ -22,15 +22,15 @@ func TestIdentitySaysThatFirstCheckInIsUnderWay(t *testing.T) { // R5
 	m.start()
 	client := m.client()
 	id, err := client.Identity(ctx(t))
-	checkInEnded := m.status().LastCheck != nil // on a slow computer, it can time out
+	checkInEnded := m.status().LastCheckIn != nil // on a slow computer, it can time out
 	release()
-	if err != nil || id.Row.Fresh || !id.Row.FirstCheck && !checkInEnded {
+	if err != nil || id.ConfirmedRow.Fresh || !id.ConfirmedRow.FirstCheckInPending && !checkInEnded {
 		t.Fatalf("got %+v, error %v; want a stale record with the first check-in under way", id, err)
 	}
 
-	m.waitForStatus("the end of the check", func(s wire.AgentStatus) bool { return s.LastCheck != nil })
+	m.waitForStatus("the end of the check", func(s wire.AgentStatus) bool { return s.LastCheckIn != nil })
 	id, err = client.Identity(ctx(t))
-	if err != nil || id.Row.FirstCheck {
+	if err != nil || id.ConfirmedRow.FirstCheckInPending {
 		t.Errorf("Identity: got %+v, error %v; want id.Row.FirstCheck = false and no error", id, err)
 	}
 }

@@ -51,16 +51,16 @@ func TestForwardToAgentNeedsCallersToken(t *testing.T) { // R24, R31
 		w.Close()
 		ended <- exit
 	}()
-	var doc wire.Forward
+	var doc wire.PortForward
 	if err := json.NewDecoder(r).Decode(&doc); err != nil || doc.Target != "agent" || strings.Contains(fmt.Sprint(doc), tok) {
 		t.Fatalf("forward description: got doc %+v, error %v; want the target agent and no token", doc, err)
 	}
 	go io.Copy(io.Discard, r) // this goroutine ends when the command exits
-	checkTokenRequired(t, doc.Listen, tok)
+	checkTokenRequired(t, doc.ListenAddr, tok)
 
 	// The forwarded port accepts only the token that was passed to `fleet forward`, and the agent's socket accepts
 	// only tokens that the agent created.
-	if resp, err := getStatus("tcp", doc.Listen, strings.TrimSpace(m.must("", "token")), nil); err != nil || resp.StatusCode != 401 {
+	if resp, err := getStatus("tcp", doc.ListenAddr, strings.TrimSpace(m.must("", "token")), nil); err != nil || resp.StatusCode != 401 {
 		t.Errorf("getStatus: got resp %v, error %v; want status 401 and no error", resp, err)
 	}
 	if resp, err := getStatus("unix", m.run+"/agent.sock", tok, nil); err != nil || resp.StatusCode != 401 {
@@ -69,7 +69,7 @@ func TestForwardToAgentNeedsCallersToken(t *testing.T) { // R24, R31
 
 	call := func(method, path, body string) *http.Response {
 		t.Helper()
-		req, err := http.NewRequestWithContext(ctx(t), method, "http://"+doc.Listen+path, strings.NewReader(body))
+		req, err := http.NewRequestWithContext(ctx(t), method, "http://"+doc.ListenAddr+path, strings.NewReader(body))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -100,7 +100,7 @@ func TestForwardToAgentNeedsCallersToken(t *testing.T) { // R24, R31
 	// A checksum in a trailer is passed on and verified.
 	for sum, want := range map[string]int{fmt.Sprintf("%x", sha256.Sum256([]byte("whole"))): 2, strings.Repeat("0", 64): 4} {
 		req, err := http.NewRequestWithContext(ctx(t), "PUT",
-			"http://"+doc.Listen+wire.PathFiles+url.PathEscape(m.root+"/file"), io.MultiReader(strings.NewReader("whole")))
+			"http://"+doc.ListenAddr+wire.PathFiles+url.PathEscape(m.root+"/file"), io.MultiReader(strings.NewReader("whole")))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -119,7 +119,7 @@ func TestForwardToAgentNeedsCallersToken(t *testing.T) { // R24, R31
 	}
 
 	// Upgraded connections work too.
-	c, err := net.Dial("tcp", doc.Listen)
+	c, err := net.Dial("tcp", doc.ListenAddr)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -127,7 +127,7 @@ func TestForwardToAgentNeedsCallersToken(t *testing.T) { // R24, R31
 
 	c.SetDeadline(time.Now().Add(time.Minute))
 	fmt.Fprintf(c, "GET %s?to=%d HTTP/1.1\r\nHost: %s\r\nAuthorization: Bearer %s\r\nConnection: Upgrade\r\nUpgrade: %s\r\n\r\n",
-		wire.PathForward, echo, doc.Listen, tok, wire.UpgradeForward)
+		wire.PathForward, echo, doc.ListenAddr, tok, wire.UpgradeForward)
 	in := bufio.NewReader(c)
 	resp, err := http.ReadResponse(in, nil)
 	if err != nil || resp.StatusCode != http.StatusSwitchingProtocols {
@@ -153,7 +153,7 @@ func TestForwardToAgentNeedsCallersToken(t *testing.T) { // R24, R31
 		t.Fatal("the forward is still running after its session has ended")
 	}
 
-	if c, err := net.Dial("tcp", doc.Listen); err == nil {
+	if c, err := net.Dial("tcp", doc.ListenAddr); err == nil {
 		c.Close()
 		t.Error("the port is still open")
 	}

@@ -171,15 +171,15 @@ func TestForwardEndsWithItsSession(t *testing.T) {
 		ended <- end{words, exit}
 	}()
 
-	var doc wire.Forward
-	if err := json.NewDecoder(r).Decode(&doc); err != nil || doc.Port == 0 {
+	var doc wire.PortForward
+	if err := json.NewDecoder(r).Decode(&doc); err != nil || doc.ListenPort == 0 {
 		t.Fatalf("Decode: got doc %+v, error %v; want doc.Port other than 0 and no error", doc, err)
 	}
 
 	go io.Copy(io.Discard, r) // this goroutine ends when the command exits
 	conns := make([]*net.TCPConn, 300)
 	for i := range conns {
-		c, err := net.Dial("tcp", doc.Listen)
+		c, err := net.Dial("tcp", doc.ListenAddr)
 		if err != nil {
 			t.Fatalf(`Dial("tcp", doc.Listen) failed: %v, %v`, i, err)
 		}
@@ -218,7 +218,7 @@ func TestForwardEndsWithItsSession(t *testing.T) {
 		}
 	}
 
-	if c, err := net.Dial("tcp", doc.Listen); err == nil {
+	if c, err := net.Dial("tcp", doc.ListenAddr); err == nil {
 		c.Close()
 		t.Error("the port is still open")
 	}

@@ -39,13 +39,13 @@ func TestHostilePlaneCannotRedirectCheckIns(t *testing.T) { // R27
 
 		checkIns.Add(1)
 		json.NewEncoder(w).Encode(wire.CheckAnswer{
-			Machine:    doc.Machine,
-			Generation: 2,
-			IntervalS:  1,
-			MinGapS:    0.1,
-			TestFloorS: 0.1,
-			Mark:       "m",
-			PlaneTime:  time.Now(),
+			MachineID:            doc.MachineID,
+			CredentialGeneration: 2,
+			IntervalS:            1,
+			MinGapS:              0.1,
+			TestIntervalFloorS:   0.1,
+			EchoMark:             "m",
+			PlaneTime:            time.Now(),
 		})
 	}))
 
@@ -68,7 +68,7 @@ func TestHostilePlaneCannotRedirectCheckIns(t *testing.T) { // R27
 
 	now := time.Now()
 	p.Lock()
-	p.Requests = wire.Requests{Rotate: &now, RotateKind: wire.KindMTLS}
+	p.Requests = wire.Requests{RotateRequestedAt: &now, RotateToKind: wire.KindMTLS}
 
 	p.Answer = func(w http.ResponseWriter, r *http.Request) bool {
 		if r.URL.Path != wire.PathCertificate {
@@ -93,18 +93,18 @@ func TestHostilePlaneCannotRedirectCheckIns(t *testing.T) { // R27
 			return false
 		}
 
-		json.NewEncoder(w).Encode(wire.CertificateAnswer{Machine: doc.Machine, Generation: 2, URL: "https://localhost:" + at.Port(),
-			Chain: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})), IssuedAt: time.Now(), ExpiresAt: tmpl.NotAfter})
+		json.NewEncoder(w).Encode(wire.CertificateAnswer{MachineID: doc.MachineID, TokenGeneration: 2, MTLSURL: "https://localhost:" + at.Port(),
+			ChainPEM: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})), IssuedAt: time.Now(), ExpiresAt: tmpl.NotAfter})
 		return true
 	}
 	p.Unlock()
 
 	m.start()
 	s := m.waitForStatus("checks over mutual TLS", func(s wire.AgentStatus) bool {
-		return checkIns.Load() > 1 && s.CredentialKind == wire.KindMTLS && s.LastCheck != nil && s.LastCheck.OK
+		return checkIns.Load() > 1 && s.CredentialKind == wire.KindMTLS && s.LastCheckIn != nil && s.LastCheckIn.OK
 	})
-	if s.LastCheck.URL != mutual.URL || s.ExpiresAt == nil || s.ExpiresAt.After(now.Add(49*time.Hour)) {
-		t.Errorf("checks go to %s until %v, want %s for two days at most", s.LastCheck.URL, s.ExpiresAt, mutual.URL)
+	if s.LastCheckIn.URL != mutual.URL || s.CertExpiresAt == nil || s.CertExpiresAt.After(now.Add(49*time.Hour)) {
+		t.Errorf("checks go to %s until %v, want %s for two days at most", s.LastCheckIn.URL, s.CertExpiresAt, mutual.URL)
 	}
 
 	if out := m.must("", "status"); !strings.Contains(out, " at "+mutual.URL+": ok") {

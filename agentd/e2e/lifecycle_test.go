@@ -40,16 +40,16 @@ func lastCheckIn(t *testing.T, p *fakeplane.Plane) (last seen) {
 
 // isFromLaterRun matches the check-ins of every run of agentd except the first, which has sent `first`.
 func isFromLaterRun(first seen) func(seen) bool {
-	return func(s seen) bool { return s.Path == wire.PathCheckIn && s.Mark.Instance != first.Mark.Instance }
+	return func(s seen) bool { return s.Path == wire.PathCheckIn && s.Mark.AgentRunID != first.Mark.AgentRunID }
 }
 
 func TestOnlyStartRemovesLatch(t *testing.T) { // R11, R12, R29
 	t.Parallel()
 	m, p, _ := installed(t)
-	svc := wire.ServiceRecord{Schema: wire.SchemaService, Scope: "user", Manager: "plain", DataDir: m.data, RuntimeDir: m.run,
+	svc := wire.ServiceRecord{Schema: wire.SchemaService, InstallScope: "user", Manager: "plain", DataDir: m.data, RuntimeDir: m.run,
 		// The first run of this command only creates the directory "ignored" and starts nothing. This simulates a
 		// service manager that has not yet noticed that the agent has exited.
-		Start: []string{
+		StartCommand: []string{
 			"sh",
 			"-c",
 			fmt.Sprintf("mkdir %[3]s/ignored && exit; nohup %[1]s/current/agentd run --data %[1]s --runtime %[2]s >/dev/null 2>&1 & echo $! >%[3]s/pid",
@@ -79,7 +79,7 @@ func TestOnlyStartRemovesLatch(t *testing.T) { // R11, R12, R29
 	}
 
 	last := lastCheckIn(t, p)
-	if r := last.Body.Lifecycle.Reason; last.Body.Lifecycle.State != wire.ReportedStopping || r == nil || *r != wire.ReasonPerson {
+	if r := last.Body.Lifecycle.StopReason; last.Body.Lifecycle.State != wire.ReportedStopping || r == nil || *r != wire.ReasonPerson {
 		t.Fatalf("the last check says %+v", last.Body.Lifecycle)
 	}
 
@@ -152,7 +152,7 @@ func TestStopDuringStartupWorks(t *testing.T) { // R11, R29
 	}
 
 	p.Await(t, "a person's stop", func(s seen) bool {
-		return s.Body.Lifecycle.State == wire.ReportedStopping && s.Body.Lifecycle.Reason != nil && *s.Body.Lifecycle.Reason == wire.ReasonPerson
+		return s.Body.Lifecycle.State == wire.ReportedStopping && s.Body.Lifecycle.StopReason != nil && *s.Body.Lifecycle.StopReason == wire.ReasonPerson
 	})
 }
 
@@ -162,7 +162,7 @@ func TestStartUnlessStoppedKeepsLatch(t *testing.T) { // R29
 
 	// Simulate a person who stops the agent while it is being started.
 	b, _ := json.Marshal(wire.ServiceRecord{Schema: wire.SchemaService, Manager: "plain",
-		Start: []string{"sh", "-c", fmt.Sprintf("a='%s/current/agentd'; d='--data %s --runtime %s'; $a stop $d; $a run $d", m.data, m.data, m.run)}})
+		StartCommand: []string{"sh", "-c", fmt.Sprintf("a='%s/current/agentd'; d='--data %s --runtime %s'; $a stop $d; $a run $d", m.data, m.data, m.run)}})
 	if err := os.WriteFile(m.data+"/service.json", b, 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -180,7 +180,7 @@ func TestStartUnlessStoppedKeepsLatch(t *testing.T) { // R29
 func TestStoppedAgentThatStaysUpSendsNoCheckIns(t *testing.T) { // R29
 	t.Parallel()
 	m, p, _ := installed(t)
-	b, _ := json.Marshal(wire.ServiceRecord{Schema: wire.SchemaService, Manager: "respawn", StayWhenStopped: true})
+	b, _ := json.Marshal(wire.ServiceRecord{Schema: wire.SchemaService, Manager: "respawn", StayIdleWhenStopped: true})
 	if err := os.WriteFile(m.data+"/service.json", b, 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -245,7 +245,7 @@ func TestLastCheckInContainsReasonOfStop(t *testing.T) { // R11
 		if exit := m.terminate(); exit != 0 {
 			t.Fatalf("exit %d", exit)
 		}
-		if l := lastCheckIn(t, p).Body.Lifecycle; l.Reason == nil || *l.Reason != reason {
+		if l := lastCheckIn(t, p).Body.Lifecycle; l.StopReason == nil || *l.StopReason != reason {
 			t.Fatalf("%+v, want %s", l, reason)
 		}
 	}
@@ -257,7 +257,7 @@ func TestRestartKeepsProcessAndSessions(t *testing.T) { // R29, R34
 	m.start()
 	first := p.Await(t, "generation 2", isRotated)
 	c := m.client()
-	s, err := c.CreateSession(ctx(t), wire.SessionRequest{Argv: []string{"cat"}, Stdin: true})
+	s, err := c.CreateSession(ctx(t), wire.SessionRequest{Argv: []string{"cat"}, OpenStdin: true})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -267,9 +267,9 @@ func TestRestartKeepsProcessAndSessions(t *testing.T) { // R29, R34
 	}
 
 	p.Await(t, "the restart", func(s seen) bool {
-		return s.Body.Lifecycle.Reason != nil && *s.Body.Lifecycle.Reason == wire.ReasonRestart
+		return s.Body.Lifecycle.StopReason != nil && *s.Body.Lifecycle.StopReason == wire.ReasonRestart
 	})
-	p.Await(t, "a check of another instance", func(s seen) bool { return isCheckIn(s) && s.Mark.Instance != first.Mark.Instance })
+	p.Await(t, "a check of another instance", func(s seen) bool { return isCheckIn(s) && s.Mark.AgentRunID != first.Mark.AgentRunID })
 	if !m.running() {
 		t.Fatal("the process ended")
 	}
@@ -364,7 +364,7 @@ func TestConnectionsSucceedDuringRestart(t *testing.T) { // R4, R29
 	m.start()
 	p.Await(t, "a check", isCheckIn)
 	var port string
-	m.waitForStatus("the loopback port", func(s wire.AgentStatus) bool { port = s.Listen; return port != "" })
+	m.waitForStatus("the loopback port", func(s wire.AgentStatus) bool { port = s.ListenAddr; return port != "" })
 
 	stop := make(chan struct{})
 	var asked, kept atomic.Int64
@@ -431,7 +431,7 @@ func TestConnectionsSucceedDuringRestart(t *testing.T) { // R4, R29
 		t.Errorf("%d requests and %d delayed requests", asked.Load(), kept.Load())
 	}
 
-	m.waitForStatus("the same port", func(s wire.AgentStatus) bool { return s.Listen == port })
+	m.waitForStatus("the same port", func(s wire.AgentStatus) bool { return s.ListenAddr == port })
 	// The restarts must not leak file descriptors.
 	m.waitFor("at most 12 open sockets", func() bool {
 		fds, err := os.ReadDir(fmt.Sprintf("/proc/%d/fd", m.cmd.Process.Pid))

@@ -23,7 +23,7 @@ func TestLoopbackPortNeedsToken(t *testing.T) { // R24, R31
 	m.start()
 	p.Await(t, "a check", isCheckIn)
 	var port string
-	m.waitForStatus("the loopback port", func(s wire.AgentStatus) bool { port = s.Listen; return port != "" })
+	m.waitForStatus("the loopback port", func(s wire.AgentStatus) bool { port = s.ListenAddr; return port != "" })
 	checkTokenRequired(t, port, strings.TrimSpace(m.must("", "token")))
 }
 
@@ -127,7 +127,7 @@ func TestAgentRefusesOtherListenAddresses(t *testing.T) {
 	m.waitForStatus("the finding", func(s wire.AgentStatus) bool {
 		for _, b := range s.Blockers {
 			if b.Code == "listener_unusable" && strings.Contains(b.Detail, "0.0.0.0") {
-				return s.Listen == ""
+				return s.ListenAddr == ""
 			}
 		}
 		return false

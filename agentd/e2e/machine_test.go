@@ -309,7 +309,7 @@ func (m *machine) Token(ctx context.Context, _ bool) (secret.Text, error) {
 	}
 	defer resp.Body.Close()
 
-	var minted wire.TokenMinted
+	var minted wire.MintTokenAnswer
 	err = json.NewDecoder(resp.Body).Decode(&minted)
 	return secret.FromString(minted.Token), err
 }

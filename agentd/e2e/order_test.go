@@ -45,19 +45,19 @@ func (p *orderPlane) answerOrders(w http.ResponseWriter, r *http.Request) bool {
 
 	var answer any = wire.OrderLease{LeaseS: 300}
 	if id == "claim" {
-		offer := wire.OrderOffer{NextS: 900}
+		offer := wire.OrderOffer{NextClaimS: 900}
 		if len(p.queue) > 0 {
 			offer, p.queue = p.queue[0], p.queue[1:]
 		}
 		p.OrdersWaiting = len(p.queue) > 0
 		offer.SupportsBatches = p.batches
-		offer.More, answer = p.OrdersWaiting, offer
+		offer.MoreWaiting, answer = p.OrdersWaiting, offer
 	} else if id, ok := strings.CutSuffix(id, "/state"); ok {
 		var report wire.OrderReport
 		json.NewDecoder(r.Body).Decode(&report)
 		said := strings.TrimSpace(id + " " + report.State + " " + report.Code)
-		if report.Exit != nil {
-			said += fmt.Sprint(" ", *report.Exit)
+		if report.ExitCode != nil {
+			said += fmt.Sprint(" ", *report.ExitCode)
 			p.releases = report.Releases
 		}
 		p.reports = append(p.reports, said)
@@ -124,7 +124,7 @@ func (m *machine) signed(p *orderPlane, a orderformat.AudienceKey, key ssh.Signe
 		change(o)
 	}
 
-	text, err := o.SignedText()
+	text, err := o.TextToSign()
 	if err != nil {
 		m.t.Fatal(err)
 	}
@@ -145,14 +145,14 @@ func (m *machine) sealed(a orderformat.AudienceKey, o *wire.Order, text, signatu
 	if err != nil {
 		m.t.Fatal(err)
 	}
-	return wire.OrderOffer{ID: o.ID, ClaimNumber: 1, Sealed: s.Sealed}
+	return wire.OrderOffer{OrderID: o.ID, ClaimNumber: 1, SealedOrder: s.SealedOrder}
 }
 
 func TestOrderRunsAsSession(t *testing.T) { // R36, R38
 	t.Parallel()
 	m, p, key := withOrders(t)
 	a := m.orderAudienceKey()
-	if id, err := m.client().Identity(ctx(t)); err != nil || id.OrderAudience != a.Audience || id.OrderRecipient != a.EncryptionKey {
+	if id, err := m.client().Identity(ctx(t)); err != nil || id.OrderAudience != a.Audience || id.OrderRecipientKey != a.EncryptionKey {
 		t.Errorf("the socket names another address: %+v, %v", id, err)
 	}
 
@@ -179,7 +179,7 @@ func TestOrderRunsAsSession(t *testing.T) { // R36, R38
 	}
 
 	for _, s := range all.Sessions {
-		if s.Order != "input" {
+		if s.OrderID != "input" {
 			continue
 		}
 		if len(s.Argv) != 3 {
@@ -214,11 +214,11 @@ func TestHostilePlaneStartsOnlyWhatWasSigned(t *testing.T) { // R37, R38
 		return m.signed(p, a, key, id, script(id), change)
 	}
 	altered := good
-	altered.ID, altered.Sealed = "altered", slices.Clone(good.Sealed)
-	altered.Sealed[len(altered.Sealed)-20] ^= 1
+	altered.OrderID, altered.SealedOrder = "altered", slices.Clone(good.SealedOrder)
+	altered.SealedOrder[len(altered.SealedOrder)-20] ^= 1
 
 	renamed := good
-	renamed.ID = "renamed"
+	renamed.OrderID = "renamed"
 	o := &wire.Order{ID: "unsigned", Machine: p.Machine}
 	signature, _ := artifact.Sign([]byte("another text"), key, wire.NamespaceOrder)
 
@@ -242,7 +242,7 @@ func TestHostilePlaneStartsOnlyWhatWasSigned(t *testing.T) { // R37, R38
 	p.send(altered, renamed, good, good)
 	m.waitFor("the answers of the machine", func() bool {
 		for code, offer := range hostile {
-			if !p.hasReceived(offer.ID + " refused " + code) {
+			if !p.hasReceived(offer.OrderID + " refused " + code) {
 				return false
 			}
 		}
@@ -309,7 +309,7 @@ func TestNothingRunsBesideOrderThatMustRunAlone(t *testing.T) { // R38
 	if _, err := m.client().Signal(ctx(t), s.ID, "KILL"); err != nil {
 		t.Fatal(err)
 	}
-	m.waitForStatus("the end of the session", func(s wire.AgentStatus) bool { return s.Sessions == 0 })
+	m.waitForStatus("the end of the session", func(s wire.AgentStatus) bool { return s.ActiveSessions == 0 })
 	p.send(alone)
 	m.waitFor("the start of the order", func() bool { return p.hasReceived("upgrade running") })
 	m.awaitSessionOf(t, "upgrade")

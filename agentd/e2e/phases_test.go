@@ -266,7 +266,7 @@ func TestVersionWithoutPhasesIsRefusedUntilOrderEnds(t *testing.T) { // R47
 
 	c.send("touch began; until test -e go; do sleep 0.1; done", "true", "true", nil)
 	c.awaitFile("began")
-	if _, err := c.client().SwitchVersion(ctx(t), wire.UpdateRequest{Artifact: version, BesideSessions: true}); err == nil ||
+	if _, err := c.client().SwitchVersion(ctx(t), wire.UpdateRequest{ArtifactHash: version, AllowBesideSessions: true}); err == nil ||
 		!strings.Contains(err.Error(), "a multi-phase order is still in progress") {
 		t.Errorf("the rollback returns %v", err)
 	}
@@ -278,8 +278,8 @@ func TestVersionWithoutPhasesIsRefusedUntilOrderEnds(t *testing.T) { // R47
 func (m *machine) signedStop(p *orderPlane, key ssh.Signer, id string, at time.Time) wire.SealedStop {
 	m.t.Helper()
 	a := m.orderAudienceKey()
-	stop := &wire.OrderStop{Schema: wire.SchemaStopText, Order: id, Machine: p.Machine, Audience: a.Audience, SignedAt: wire.HashedTime{Time: at}}
-	text, err := stop.SignedText()
+	stop := &wire.OrderStop{Schema: wire.SchemaStopText, OrderID: id, Machine: p.Machine, Audience: a.Audience, SignedAt: wire.HashedTime{Time: at}}
+	text, err := stop.TextToSign()
 	if err != nil {
 		m.t.Fatal(err)
 	}

@@ -160,7 +160,7 @@ func (c change) each(guarded bool, paths ...string) func(*wire.Order) {
 	archive.Close()
 	w.Close()
 	return func(o *wire.Order) {
-		o.Each = &wire.OrderEach{Name: "kiosk", Digest: "digest", Sealed: sealed.Bytes()}
+		o.Each = &wire.PerMachineFile{Name: "kiosk", Digest: "digest", SealedArchive: sealed.Bytes()}
 		o.GuardFiles = guarded
 	}
 }
@@ -180,7 +180,7 @@ func TestMachineGetsItsEntry(t *testing.T) { // R51
 
 	c.runs("more", "true", c.each(false, "kiosk", "other"), "done 125")
 	c.runs("foreign", "true", func(o *wire.Order) {
-		o.Each = &wire.OrderEach{Name: "kiosk", Digest: "digest", Sealed: []byte("for another machine")}
+		o.Each = &wire.PerMachineFile{Name: "kiosk", Digest: "digest", SealedArchive: []byte("for another machine")}
 	}, "refused each_unreadable")
 }
 

@@ -24,7 +24,7 @@ func askForLog(p *fakeplane.Plane) {
 	p.Lock()
 	defer p.Unlock()
 	now := time.Now()
-	p.Requests.Logs = &now
+	p.Requests.LogsRequestedAt = &now
 }
 
 // nextCheckIns waits for n more check-ins, and returns them.
@@ -58,9 +58,9 @@ func TestLogIsUploadedOnce(t *testing.T) { // R16
 		case 2:
 			<-r.Context().Done()
 		default:
-			lines, _ := logtext.Unpack(packed)
+			lines, _ := logtext.Decompress(packed)
 			text.Store(string(lines))
-			json.NewEncoder(w).Encode(wire.LogReceipt{Machine: id, Stored: true})
+			json.NewEncoder(w).Encode(wire.LogReceipt{MachineID: id, Stored: true})
 		}
 
 		return true
@@ -77,7 +77,7 @@ func TestLogIsUploadedOnce(t *testing.T) { // R16
 	for range 2 {
 		m.kill()
 		m.start()
-		run = p.Await(t, "the echo of a new run", func(s seen) bool { return s.Body.EchoedRequests.Logs != nil && s.Mark.Instance != run }).Mark.Instance
+		run = p.Await(t, "the echo of a new run", func(s seen) bool { return s.Body.EchoedRequests.LogsRequestedAt != nil && s.Mark.AgentRunID != run }).Mark.AgentRunID
 	}
 
 	nextCheckIns(t, p, 2)
@@ -118,7 +118,7 @@ func TestCheckInsGoOnWhileLogHangs(t *testing.T) { // R17
 
 func awaitReason(t *testing.T, p *fakeplane.Plane, reason string) {
 	t.Helper()
-	p.Await(t, "the reason "+reason, func(s seen) bool { return s.Body.Lifecycle.Reason != nil && *s.Body.Lifecycle.Reason == reason })
+	p.Await(t, "the reason "+reason, func(s seen) bool { return s.Body.Lifecycle.StopReason != nil && *s.Body.Lifecycle.StopReason == reason })
 }
 
 func TestHandoffAndDeletionHaveTheirReasons(t *testing.T) { // R11

@@ -65,14 +65,14 @@ func TestUnusualCommandsEndNormally(t *testing.T) { // R34
 			var out bytes.Buffer
 			_, exit, err := c.RunSession(ctx(t), wire.SessionRequest{Argv: []string{"sh", "-c", x.script}, Env: x.env},
 				agentclient.Attachment{Stdin: x.stdin, Stdout: &out})
-			if err != nil || exit.Code != x.code || exit.HostGone || out.String() != x.out {
+			if err != nil || exit.Code != x.code || exit.SessionHostGone || out.String() != x.out {
 				t.Errorf("Run: got exit %+v, error %v, output %.100q; want the exit code and output of this case", exit, err, out.String())
 			}
 		})
 	}
 }
 
-// If a command does not read its input, the client stops sending once frame.MaxWindow bytes are unacknowledged.
+// If a command does not read its input, the client stops sending once frame.MaxInputWindow bytes are unacknowledged.
 func TestUnreadInputIsLimited(t *testing.T) { // R34
 	t.Parallel()
 	m, _, _ := installed(t)
@@ -178,7 +178,7 @@ func TestBackgroundProcessDoesNotKeepSessionOpen(t *testing.T) { // R34
 	} else {
 		defer syscall.Kill(pid, syscall.SIGKILL)
 	}
-	if err != nil || exit.Code != 3 || exit.HostGone {
+	if err != nil || exit.Code != 3 || exit.SessionHostGone {
 		t.Errorf("got exit %+v, error %v; want exit code 3, exit.Gone = false and no error", exit, err)
 	}
 }
@@ -193,7 +193,7 @@ func TestOutputOnDiskIsLimited(t *testing.T) { // R34
 	const limit, size = 4 << 20, 200 << 20
 	s, err := c.CreateSession(ctx(t), wire.SessionRequest{
 		Argv:  []string{"head", "-c", fmt.Sprint(size), "/dev/zero"},
-		Spool: &wire.SpoolPolicy{LimitBytes: limit, Policy: wire.SpoolDropOldest},
+		Spool: &wire.SpoolPolicy{LimitBytes: limit, OverflowPolicy: wire.SpoolDropOldest},
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -230,7 +230,7 @@ func TestExitReportsResourceUsageAndCoreDump(t *testing.T) { // R34
 		Argv: []string{"sh", "-c", "ulimit -c unlimited; i=0; while [ $i -lt 20000 ]; do i=$((i+1)); done; kill -SEGV $$"},
 		Dir:  m.root,
 	}, agentclient.Attachment{})
-	if err != nil || exit.Signal != "SEGV" || exit.Code != 139 || exit.UserS+exit.SystemS <= 0 || exit.MaxRSS <= 0 {
+	if err != nil || exit.Signal != "SEGV" || exit.Code != 139 || exit.UserCPUS+exit.SystemCPUS <= 0 || exit.MaxRSS <= 0 {
 		t.Fatalf("Run: got exit %+v, error %v; want SIGSEGV, code 139 and resource usage", exit, err)
 	}
 

@@ -57,7 +57,7 @@ func TestKilledSessionHostLeavesWorkspaceUsable(t *testing.T) { // R34
 		t.Errorf(`Run: got exit %+v, error %v, output %q; want exit code 0, output "work\n" and no error`, exit, err, out.String())
 	}
 
-	if _, err := c.RemoveWorkspace(ctx(t), "task", wire.WorkspaceRemoval{}); err != nil {
+	if _, err := c.RemoveWorkspace(ctx(t), "task", wire.RemoveWorkspaceRequest{}); err != nil {
 		t.Error(err)
 	}
 
@@ -127,7 +127,7 @@ func TestUnclearSessionIsNotTreatedAsGone(t *testing.T) { // R34
 	if _, err := c.Signal(ctx(t), s.ID, "TERM"); !refusedWith(err, wire.CodeCannotTell) {
 		t.Errorf("signal: %v", err)
 	}
-	if _, err := c.RemoveWorkspace(ctx(t), "task", wire.WorkspaceRemoval{}); !refusedWith(err, wire.CodeWorkspaceBusy) {
+	if _, err := c.RemoveWorkspace(ctx(t), "task", wire.RemoveWorkspaceRequest{}); !refusedWith(err, wire.CodeWorkspaceBusy) {
 		t.Errorf("remove workspace: %v", err)
 	}
 

@@ -114,7 +114,7 @@ func TestLargeOutputSurvivesLostConnections(t *testing.T) { // R34
 	slices.Sort(got.kills)
 	got.kill = func() { m.kill(); m.start() }
 	s, err := m.client().CreateSession(ctx, wire.SessionRequest{Argv: []string{exe}, Env: map[string]string{streamEnv: fmt.Sprint(size)},
-		Spool: &wire.SpoolPolicy{Policy: wire.SpoolBlock}})
+		Spool: &wire.SpoolPolicy{OverflowPolicy: wire.SpoolBlock}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -145,7 +145,7 @@ func TestLargeOutputSurvivesLostConnections(t *testing.T) { // R34
 		e, _, err := c.Attach(ctx, s.ID, got.at, a)
 		if err == nil {
 			exit = *e
-			if e.Code != 0 || e.HostGone {
+			if e.Code != 0 || e.SessionHostGone {
 				t.Errorf("%+v (seed %d)", *e, seed)
 			}
 			break

@@ -62,7 +62,7 @@ func TestSessionReturnsOutputAndExit(t *testing.T) { // R34
 		if err != nil {
 			t.Fatalf("%.80v: Run failed: %.200v", x.argv, err)
 		}
-		if exit.Code != x.code || exit.Signal != x.signal || out.String() != x.out || errOut.String() != x.errOut || exit.HostGone {
+		if exit.Code != x.code || exit.Signal != x.signal || out.String() != x.out || errOut.String() != x.errOut || exit.SessionHostGone {
 			t.Errorf("%v: exit %+v, %d bytes out, stderr %q", x.argv, exit, out.Len(), errOut.String())
 		}
 
@@ -79,10 +79,10 @@ func TestRequestMayContainBeginningOfStream(t *testing.T) { // R34
 	m, _, _ := installed(t)
 	m.start()
 	want := bytes.Repeat([]byte("0123456789abcdef"), 1000)
-	first := frame.AppendJSON(nil, frame.Attach, frame.AttachRequest{WriterID: "w"})
+	first := frame.AppendJSON(nil, frame.Attach, frame.AttachRequest{InputWriterID: "w"})
 	first = frame.AppendData(first, frame.Stdin, 0, want)
 
-	s, err := m.client().StartSessionStream(ctx(t), wire.SessionRequest{Argv: []string{"cat"}, Stdin: true, FirstBytes: first})
+	s, err := m.client().StartSessionStream(ctx(t), wire.SessionRequest{Argv: []string{"cat"}, OpenStdin: true, FirstStreamBytes: first})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -320,7 +320,7 @@ func TestSessionOfKilledHostIsGone(t *testing.T) { // R34
 
 	var out bytes.Buffer
 	exit, _, err := c.Attach(ctx(t), s.ID, 0, agentclient.Attachment{Stdout: &out})
-	if err != nil || !exit.HostGone || out.String() != "begun\n" {
+	if err != nil || !exit.SessionHostGone || out.String() != "begun\n" {
 		t.Fatalf(`Attach: got exit %+v, error %v, output %q; want exit.Gone = true, output "begun\n" and no error`, exit, err, out.String())
 	}
 }
@@ -437,9 +437,9 @@ func TestInvalidSessionRequestsAreRefused(t *testing.T) {
 
 	c := m.client()
 	for _, req := range []wire.SessionRequest{
-		{}, {Argv: []string{""}}, {Argv: []string{"a\x00b"}}, {Shell: true, Argv: []string{"x"}},
+		{}, {Argv: []string{""}}, {Argv: []string{"a\x00b"}}, {LoginShell: true, Argv: []string{"x"}},
 		{Argv: []string{"true"}, Env: map[string]string{"A=B": "x"}}, {Argv: []string{"true"}, Env: map[string]string{"": "x"}},
-		{Argv: []string{"true"}, Spool: &wire.SpoolPolicy{Policy: "forget"}}, {Argv: []string{"true"}, PTY: &wire.PTY{Term: "../x"}},
+		{Argv: []string{"true"}, Spool: &wire.SpoolPolicy{OverflowPolicy: "forget"}}, {Argv: []string{"true"}, PTY: &wire.PTY{Term: "../x"}},
 		{Argv: []string{"true", strings.Repeat("x", 2<<20)}},
 	} {
 		if _, err := c.CreateSession(ctx(t), req); fault.Of(err).ExitStatus != fault.Usage {

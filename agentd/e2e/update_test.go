@@ -75,7 +75,7 @@ func TestUpdateIsAcceptedAfterFirstCheckIn(t *testing.T) { // R4, R29
 	next := m.addVersion("a", "")
 	m.writeHeld(next)
 	for _, bad := range []string{"", "../v", strings.Repeat("A", 64), strings.Repeat("c", 64)} {
-		if _, err := m.client().SwitchVersion(ctx(t), wire.UpdateRequest{Artifact: bad}); fault.Of(err) == nil || fault.Of(err).Code != wire.CodeNoVersion {
+		if _, err := m.client().SwitchVersion(ctx(t), wire.UpdateRequest{ArtifactHash: bad}); fault.Of(err) == nil || fault.Of(err).Code != wire.CodeVersionNotInstalled {
 			t.Errorf("an update to %q: %v", bad, err)
 		}
 	}
@@ -85,13 +85,13 @@ func TestUpdateIsAcceptedAfterFirstCheckIn(t *testing.T) { // R4, R29
 		t.Fatal(err)
 	}
 
-	if _, err := m.client().SwitchVersion(ctx(t), wire.UpdateRequest{Artifact: next}); fault.Of(err) == nil || fault.Of(err).Code != wire.CodeDeferred {
+	if _, err := m.client().SwitchVersion(ctx(t), wire.UpdateRequest{ArtifactHash: next}); fault.Of(err) == nil || fault.Of(err).Code != wire.CodeDeferred {
 		t.Errorf("an update while a session runs: %v", err)
 	}
 	if _, err := m.client().Signal(ctx(t), s.ID, "KILL"); err != nil {
 		t.Fatal(err)
 	}
-	m.waitForStatus("the session's end", func(s wire.AgentStatus) bool { return s.Sessions == 0 })
+	m.waitForStatus("the session's end", func(s wire.AgentStatus) bool { return s.ActiveSessions == 0 })
 
 	// Before the first successful check-in, the previous version remains current, and a reboot
 	// would start it.
@@ -107,11 +107,13 @@ func TestUpdateIsAcceptedAfterFirstCheckIn(t *testing.T) { // R4, R29
 	}
 	p.Unlock()
 
-	if _, err := m.client().SwitchVersion(ctx(t), wire.UpdateRequest{Artifact: next}); err != nil {
+	if _, err := m.client().SwitchVersion(ctx(t), wire.UpdateRequest{ArtifactHash: next}); err != nil {
 		t.Fatal(err)
 	}
 
-	m.waitForStatus("the new version", func(s wire.AgentStatus) bool { return s.Artifact == next && s.LastCheck != nil && !s.LastCheck.OK })
+	m.waitForStatus("the new version", func(s wire.AgentStatus) bool {
+		return s.ArtifactHash == next && s.LastCheckIn != nil && !s.LastCheckIn.OK
+	})
 	if to, _ := os.Readlink(m.data + "/current"); to != "v" || m.readHeld() != next {
 		t.Errorf("before the first check: current is %q, held is %q", to, m.readHeld())
 	}
@@ -141,14 +143,14 @@ func TestUpdateWithoutCheckInIsRolledBack(t *testing.T) { // R4
 	var known string
 	for _, s := range p.Seen() {
 		if isCheckIn(s) {
-			known = s.Mark.Instance
+			known = s.Mark.AgentRunID
 		}
 	}
 
 	p.Lock()
 	p.Answer = func(w http.ResponseWriter, r *http.Request) bool {
-		mark, err := wire.ParseCheckHeader(r.Header.Get(wire.HeaderCheckIn))
-		if err != nil || mark.Instance == known || rolledBack() {
+		mark, err := wire.ParseCheckInHeader(r.Header.Get(wire.HeaderCheckIn))
+		if err != nil || mark.AgentRunID == known || rolledBack() {
 			return false
 		}
 		w.WriteHeader(http.StatusServiceUnavailable)
@@ -156,13 +158,13 @@ func TestUpdateWithoutCheckInIsRolledBack(t *testing.T) { // R4
 	}
 	p.Unlock()
 
-	if _, err := m.client().SwitchVersion(ctx(t), wire.UpdateRequest{Artifact: mute, WithinS: 2}); err != nil {
+	if _, err := m.client().SwitchVersion(ctx(t), wire.UpdateRequest{ArtifactHash: mute, CheckInWithinS: 2}); err != nil {
 		t.Fatal(err)
 	}
 
 	m.waitFor("the rollback", rolledBack)
 	m.waitForStatus("the former version", func(s wire.AgentStatus) bool {
-		return s.Artifact == before.Artifact && s.StartedAt.After(before.StartedAt.Time) && s.LastCheck != nil && s.LastCheck.OK
+		return s.ArtifactHash == before.ArtifactHash && s.StartedAt.After(before.StartedAt.Time) && s.LastCheckIn != nil && s.LastCheckIn.OK
 	})
 	if to, _ := os.Readlink(m.data + "/current"); to != "v" || m.readHeld() != mute {
 		t.Errorf("after the rollback: current is %q, held is %q", to, m.readHeld())
@@ -181,9 +183,9 @@ func TestUpdateThatDoesNotRunIsRolledBack(t *testing.T) { // R4
 
 		// Only the version that hangs reaches its time limit. For the others, a short limit could end just after
 		// the old version has started, and the update monitor would then restart agentd during the next update.
-		req := wire.UpdateRequest{Artifact: id}
+		req := wire.UpdateRequest{ArtifactHash: id}
 		if digit == "f" {
-			req.WithinS = 1
+			req.CheckInWithinS = 1
 		}
 
 		if _, err := m.client().SwitchVersion(ctx(t), req); err != nil {
@@ -196,7 +198,7 @@ func TestUpdateThatDoesNotRunIsRolledBack(t *testing.T) { // R4
 		}
 
 		m.waitForStatus("the former version", func(s wire.AgentStatus) bool {
-			return s.Artifact == before.Artifact && s.StartedAt != nil && s.StartedAt.After(before.StartedAt.Time)
+			return s.ArtifactHash == before.ArtifactHash && s.StartedAt != nil && s.StartedAt.After(before.StartedAt.Time)
 		})
 		m.waitFor("the overseer's decision", func() bool { return strings.Contains(read(t, m.data+"/log/agentd.log"), "left="+id[:12]) })
 		if to, _ := os.Readlink(m.data + "/current"); to != "v" {
@@ -212,7 +214,7 @@ func TestUpdateMonitorEndsWhenAgentExitsDuringTrial(t *testing.T) { // R4
 	p.Await(t, "a check", isCheckIn)
 
 	id := m.addVersion("d", "#!/bin/sh\nexit 0\n")
-	if _, err := m.client().SwitchVersion(ctx(t), wire.UpdateRequest{Artifact: id, WithinS: 600}); err != nil {
+	if _, err := m.client().SwitchVersion(ctx(t), wire.UpdateRequest{ArtifactHash: id, CheckInWithinS: 600}); err != nil {
 		t.Fatal(err)
 	}
 

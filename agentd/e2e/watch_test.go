@@ -36,11 +36,11 @@ func TestWatchCommand(t *testing.T) { // R35
 	var got []string
 	act := writerFunc(func(p []byte) (int, error) {
 		var ev wire.WatchEvent
-		if err := json.Unmarshal(p, &ev); err != nil || ev.Schema != wire.SchemaWatch || ev.Machine != "m_x" || ev.Token == "" {
+		if err := json.Unmarshal(p, &ev); err != nil || ev.Schema != wire.SchemaWatch || ev.Machine != "m_x" || ev.ResumeToken == "" {
 			return 0, fmt.Errorf("%w: %s", err, p)
 		}
 
-		line := ev.Event + " " + string(ev.From) + " " + string(ev.Path)
+		line := ev.Event + " " + string(ev.FromPath) + " " + string(ev.Path)
 		got = append(got, strings.TrimSpace(line))
 		switch line {
 		case "ready  ":

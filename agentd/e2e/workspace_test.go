@@ -19,7 +19,7 @@ import (
 // often the script has started, and proceed() lets it continue.
 func (m *machine) createBlockedWorkspace(t *testing.T) (started func() int, proceed func()) {
 	t.Helper()
-	ws, err := m.client().CreateWorkspace(ctx(t), wire.WorkspaceRequest{Name: "task", Prepare: "echo x >>began; echo >gate"})
+	ws, err := m.client().CreateWorkspace(ctx(t), wire.WorkspaceRequest{Name: "task", PrepareScript: "echo x >>began; echo >gate"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -88,11 +88,11 @@ func TestPreparingDefersUpdates(t *testing.T) { // R4
 	}()
 
 	m.waitFor("the script", func() bool { return started() == 1 })
-	if s := m.status(); s.Workspaces != 1 || s.Sessions != 0 {
-		t.Errorf("%d workspaces, %d sessions", s.Workspaces, s.Sessions)
+	if s := m.status(); s.BusyWorkspaces != 1 || s.ActiveSessions != 0 {
+		t.Errorf("%d workspaces, %d sessions", s.BusyWorkspaces, s.ActiveSessions)
 	}
 
-	if _, err := m.client().SwitchVersion(ctx(t), wire.UpdateRequest{Artifact: m.addVersion("a", "")}); fault.Of(err) == nil ||
+	if _, err := m.client().SwitchVersion(ctx(t), wire.UpdateRequest{ArtifactHash: m.addVersion("a", "")}); fault.Of(err) == nil ||
 		fault.Of(err).Code != wire.CodeDeferred {
 		t.Errorf("an update during the preparation: %v", err)
 	}
@@ -105,8 +105,8 @@ func TestPreparingDefersUpdates(t *testing.T) { // R4
 		t.Errorf("a session on a draining machine: %v", err)
 	}
 
-	if s := m.status(); s.Workspaces != 0 || s.Sessions != 0 {
-		t.Errorf("%d workspaces, %d sessions", s.Workspaces, s.Sessions)
+	if s := m.status(); s.BusyWorkspaces != 0 || s.ActiveSessions != 0 {
+		t.Errorf("%d workspaces, %d sessions", s.BusyWorkspaces, s.ActiveSessions)
 	}
 }
 
@@ -123,7 +123,7 @@ func TestRemovingWorkspaceDeletesItsSessions(t *testing.T) { // R33
 	}
 
 	reader, err := c.StartSessionStream(ctx(t), wire.SessionRequest{Workspace: "task", Argv: []string{"head", "-c", "4194304", "/dev/zero"},
-		FirstBytes: frame.AppendJSON(nil, frame.Attach, frame.AttachRequest{})})
+		FirstStreamBytes: frame.AppendJSON(nil, frame.Attach, frame.AttachRequest{})})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -136,13 +136,13 @@ func TestRemovingWorkspaceDeletesItsSessions(t *testing.T) { // R33
 
 	removed := make(chan error, 1)
 	go func() {
-		_, err := c.RemoveWorkspace(ctx(t), "task", wire.WorkspaceRemoval{})
+		_, err := c.RemoveWorkspace(ctx(t), "task", wire.RemoveWorkspaceRequest{})
 		removed <- err
 	}()
 
 	// The removal waits while the session host is still sending output. It can finish at once if all output fits into
 	// the connection's buffers.
-	m.waitFor("the removal to begin or end", func() bool { return len(removed) == 1 || m.status().Workspaces == 1 })
+	m.waitFor("the removal to begin or end", func() bool { return len(removed) == 1 || m.status().BusyWorkspaces == 1 })
 	reader.Close()
 	if err := <-removed; err != nil {
 		t.Error(err)

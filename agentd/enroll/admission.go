@@ -26,16 +26,16 @@ const joinTimeout = 5 * time.Minute
 // be repeated. Request.Report and Request.ShowCode are not used.
 func JoinWithAdmission(ctx context.Context, p *plane.Client, file *join.Admission, r Request) (*wire.Credential, error) {
 	sealed, err := file.SealAudienceKey(r.AudienceKey)
-	if !file.OneTime.Empty() {
-		sealed, err = file.OneTime.SealKeys(file.Machine, join.Keys{AudienceKey: r.AudienceKey, SigningKey: r.SigningKey})
+	if !file.OneTimeKeys.Empty() {
+		sealed, err = file.OneTimeKeys.SignAndSealKeys(file.MachineID, join.PublicKeys{AudienceKey: r.AudienceKey, SigningKey: r.SigningKey})
 	}
 	if err != nil {
 		return nil, fmt.Errorf("cannot encrypt the machine's keys: %w", err)
 	}
 
 	own := secret.New("fm_")
-	first := credential.Credential{MachineID: file.Machine, Generation: 1, Secret: file.Credential}
-	request := wire.RotateRequest{Generation: 2, Digest: own.Digest().Hex(),
+	first := credential.Credential{MachineID: file.MachineID, Generation: 1, Secret: file.InitialCredential}
+	request := wire.RotateRequest{NewGeneration: 2, NewSecretDigest: own.Digest().Hex(),
 		Join: &wire.Joining{InstallationDigest: r.InstallationID.Digest().Hex(), SealedAudienceKey: sealed}}
 
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
@@ -45,8 +45,8 @@ func JoinWithAdmission(ctx context.Context, p *plane.Client, file *join.Admissio
 	for tries := 0; ; tries++ {
 		failure := p.RegisterNextSecret(ctx, first, request)
 		if failure == nil {
-			return &wire.Credential{Schema: wire.SchemaCredential, Machine: file.Machine, Generation: request.Generation, Secret: own.Reveal(),
-				Plane: file.Plane, Gate: file.Gate}, nil
+			return &wire.Credential{Schema: wire.SchemaCredential, MachineID: file.MachineID, Generation: request.NewGeneration, Secret: own.Reveal(),
+				Plane: file.Plane, GateToken: file.JoinToken}, nil
 		}
 
 		if err := explainPermanentFailure(failure, file); err != nil {
@@ -81,25 +81,25 @@ func explainPermanentFailure(failure error, file *join.Admission) error {
 		return nil
 	}
 
-	rebuilt := "if you rebuilt this host: " + printable.ShellCommand("fleet", "admit", file.Name, "--replace")
+	rebuilt := "if you rebuilt this host: " + printable.ShellCommand("fleet", "admit", file.MachineName, "--replace")
 	switch {
 	case r.Code == wire.CodeBehind:
-		return fault.New(fault.Refused, "admission_used", "the admission of %s was already used", file.Name).
+		return fault.New(fault.Refused, "admission_used", "the admission of %s was already used", file.MachineName).
 			WithHint("each machine needs its own file from fleet admit; if you do not recognize the machine that used this one, run: fleet delete %s\n%s",
-				file.Machine, rebuilt)
+				file.MachineID, rebuilt)
 	case r.Code == wire.CodeRevoked:
-		return fault.New(fault.Refused, "admission_deleted", "the admission of %s was deleted", file.Name).
+		return fault.New(fault.Refused, "admission_deleted", "the admission of %s was deleted", file.MachineName).
 			WithHint("create a new admission file with fleet admit")
 	case r.Code == wire.CodeUnauthorized:
 		return fault.New(fault.Refused, "admission_refused",
-			"the plane refused the admission of %s: it has expired, was used, or has an outdated gate token", file.Name).
+			"the plane refused the admission of %s: it has expired, was used, or has an outdated gate token", file.MachineName).
 			WithHint("the file's expiry time is %s; run fleet show %s to see its state\n%s",
-				file.ExpiresAt.Local().Format(time.DateTime), file.Machine, rebuilt)
+				file.ExpiresAt.Local().Format(time.DateTime), file.MachineID, rebuilt)
 	case r.HTTPStatus == http.StatusConflict:
-		return fault.New(fault.Refused, "admission_refused", "cannot join as %s: this installation is already registered as another machine", file.Name).
+		return fault.New(fault.Refused, "admission_refused", "cannot join as %s: this installation is already registered as another machine", file.MachineName).
 			WithHint("delete that record; if this machine is a copy of that one, build the disk image without the agent's data directory")
 	case r.HTTPStatus == http.StatusBadRequest:
-		return fault.New(fault.Refused, "admission_refused", "the plane refused the admission of %s: %w", file.Name, failure)
+		return fault.New(fault.Refused, "admission_refused", "the plane refused the admission of %s: %w", file.MachineName, failure)
 	}
 
 	return nil

@@ -35,8 +35,8 @@ func TestUnreachablePlaneGetsHintWhileJoinRetries(t *testing.T) {
 		}
 	}
 
-	admission := &join.Admission{Credential: secret.New("fm_")}
-	if admission.OneTime, err = join.NewOneTime(); err != nil {
+	admission := &join.Admission{InitialCredential: secret.New("fm_")}
+	if admission.OneTimeKeys, err = join.NewOneTimeKeys(); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := JoinWithAdmission(ctx, client, admission, request); !errors.Is(err, context.Canceled) {

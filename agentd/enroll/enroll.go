@@ -73,9 +73,9 @@ func AwaitApproval(ctx context.Context, p planeclient.Enroller, r Request) (Appr
 
 	request.ShowCode = func(a wire.EnrollAnswer) {
 		var shown join.Code
-		shown.Short, _ = wire.NormalizeCode(a.Code)
+		shown.LookupPart, _ = wire.NormalizeEnrollCode(a.Code)
 		if a.KeepsAudienceKey && request.SealedAudienceKey != nil {
-			shown.Secret = code.Secret
+			shown.SecretPart = code.SecretPart
 		}
 		r.ShowCode(a, shown)
 	}
@@ -89,11 +89,11 @@ func AwaitApproval(ctx context.Context, p planeclient.Enroller, r Request) (Appr
 	}
 
 	approved := ApprovedMachine{EnrollPollAnswer: got, Secret: cred}
-	if len(got.SealedSigner) == 0 {
+	if len(got.SealedSignerKey) == 0 {
 		return approved, nil
 	}
 
-	approved.ApproverKey, err = code.OpenSigner(got.SealedSigner)
+	approved.ApproverKey, err = code.OpenApproverKey(got.SealedSignerKey)
 	if err != nil {
 		r.Noticef("not adding the approver's key, as sent by the plane, to the signers: %s", err)
 	}
@@ -107,9 +107,9 @@ var errGateTokenRequired = fault.New(fault.Refused, wire.CodeUnauthorized, "the 
 // CredentialDocument returns the credential in the form that credential.Store.Install accepts. `gate` is the gate token
 // that the enrollment presented, or nil.
 func (a ApprovedMachine) CredentialDocument(planeURL, rootsPEM string, gate *wire.CredentialGate) *wire.Credential {
-	return &wire.Credential{Schema: wire.SchemaCredential, Machine: a.Machine, Generation: a.Generation, Secret: a.Secret.Reveal(),
-		Plane: wire.CredentialPlane{URL: planeURL, RootsPEM: rootsPEM}, Gate: gate}
+	return &wire.Credential{Schema: wire.SchemaCredential, MachineID: a.MachineID, Generation: a.CredentialGeneration, Secret: a.Secret.Reveal(),
+		Plane: wire.PlaneEndpoint{URL: planeURL, RootsPEM: rootsPEM}, GateToken: gate}
 }
 
 // String returns the name and ID of the machine, and never the secret.
-func (a ApprovedMachine) String() string { return fmt.Sprintf("%s (%s)", a.Name, a.Machine) }
+func (a ApprovedMachine) String() string { return fmt.Sprintf("%s (%s)", a.MachineName, a.MachineID) }

@@ -38,12 +38,12 @@ type fakePlane struct {
 
 func (p *fakePlane) Enroll(_ context.Context, r wire.EnrollRequest) (wire.EnrollAnswer, error) {
 	p.asked = r
-	return wire.EnrollAnswer{Code: "ABCD-EFGH", URL: "https://plane/approve", ExpiresS: 600, PollS: 5}, nil
+	return wire.EnrollAnswer{Code: "ABCD-EFGH", ApprovalURL: "https://plane/approve", ExpiresS: 600, PollIntervalS: 5}, nil
 }
 
 func (p *fakePlane) PollEnroll(_ context.Context, poll secret.Text) (wire.EnrollPollAnswer, error) {
 	p.at = append(p.at, time.Now())
-	p.badPoll = p.badPoll || poll.Digest().Hex() != p.asked.PollDigest
+	p.badPoll = p.badPoll || poll.Digest().Hex() != p.asked.PollSecretDigest
 	f := p.polls[0]
 	if len(p.polls) > 1 {
 		p.polls = p.polls[1:]
@@ -55,7 +55,7 @@ func waits() (wire.EnrollPollAnswer, error) {
 	return wire.EnrollPollAnswer{Status: wire.EnrollWaiting}, nil
 }
 func yes() (wire.EnrollPollAnswer, error) {
-	return wire.EnrollPollAnswer{Status: wire.EnrollApproved, Machine: id, Generation: 1, Name: "box"}, nil
+	return wire.EnrollPollAnswer{Status: wire.EnrollApproved, MachineID: id, CredentialGeneration: 1, MachineName: "box"}, nil
 }
 func over() (wire.EnrollPollAnswer, error) {
 	return wire.EnrollPollAnswer{}, fault.New(fault.NeedPerson, wire.CodeUnauthorized, "no such request")
@@ -75,10 +75,10 @@ func TestApprovalIsCollectedWithPollSecret(t *testing.T) { // R7
 	synctest.Test(t, func(t *testing.T) {
 		p := &fakePlane{polls: []func() (wire.EnrollPollAnswer, error){waits, lost, lost, waits, yes}}
 		a, said, err := await(t.Context(), p)
-		if err != nil || a.Machine != id || a.Secret.Digest().Hex() != p.asked.CredentialDigest || p.badPoll {
+		if err != nil || a.MachineID != id || a.Secret.Digest().Hex() != p.asked.CredentialDigest || p.badPoll {
 			t.Fatalf("await(p): got %+v, error %v; want approval for this machine and its secret", a, err)
 		}
-		if p.asked.PollDigest == p.asked.CredentialDigest || strings.Contains(fmt.Sprintf("%+v %s", a, said), a.Secret.Reveal()) {
+		if p.asked.PollSecretDigest == p.asked.CredentialDigest || strings.Contains(fmt.Sprintf("%+v %s", a, said), a.Secret.Reveal()) {
 			t.Error("a secret is shown")
 		}
 		if strings.Count(said, "trying again") != 1 {
@@ -91,8 +91,8 @@ func TestApprovalIsCollectedWithPollSecret(t *testing.T) { // R7
 			}
 		}
 
-		if doc := a.CredentialDocument("https://plane", "system", nil); doc.Secret != a.Secret.Reveal() || doc.Machine != id || doc.Generation != 1 {
-			t.Errorf("Document: got %+v, want the approved machine and secret at generation 1", doc.Machine)
+		if doc := a.CredentialDocument("https://plane", "system", nil); doc.Secret != a.Secret.Reveal() || doc.MachineID != id || doc.Generation != 1 {
+			t.Errorf("Document: got %+v, want the approved machine and secret at generation 1", doc.MachineID)
 		}
 	})
 }

@@ -69,7 +69,7 @@ func (c ImageEnrollment) EnsureRequestSecret() (secret.Text, error) {
 
 // Join waits for the approval, and makes it this device's own. "asking" is the result of EnsureRequestSecret. Join returns at the
 // first failure, because the caller tries again. After ErrKeysTaken, the next try has new keys.
-func (c ImageEnrollment) Join(ctx context.Context, asking secret.Text, r join.Request) (ApprovedMachine, error) {
+func (c ImageEnrollment) Join(ctx context.Context, asking secret.Text, r join.ApprovalRequest) (ApprovedMachine, error) {
 	var got ApprovedMachine
 	a, err := c.loadOrAwaitApproval(ctx, asking, r)
 	if err == nil {
@@ -82,7 +82,7 @@ func (c ImageEnrollment) Join(ctx context.Context, asking secret.Text, r join.Re
 }
 
 // loadOrAwaitApproval returns the stored approval, or waits for one and stores it.
-func (c ImageEnrollment) loadOrAwaitApproval(ctx context.Context, asking secret.Text, r join.Request) (a storedApproval, err error) {
+func (c ImageEnrollment) loadOrAwaitApproval(ctx context.Context, asking secret.Text, r join.ApprovalRequest) (a storedApproval, err error) {
 	if err := durable.ReadJSON(c.approvalFile(), &a); err != nil || a.OwnSecret != "" {
 		return a, err
 	}
@@ -100,27 +100,27 @@ func (c ImageEnrollment) loadOrAwaitApproval(ctx context.Context, asking secret.
 }
 
 // awaitApproval repeats a request until a person has approved it.
-func (c ImageEnrollment) awaitApproval(ctx context.Context, asking secret.Text, r join.Request) (got wire.EnrollPollAnswer, err error) {
-	sealed, err := c.ImageKey.SealRequest(r)
+func (c ImageEnrollment) awaitApproval(ctx context.Context, asking secret.Text, r join.ApprovalRequest) (got wire.EnrollPollAnswer, err error) {
+	sealed, err := c.ImageKey.SignAndSealRequest(r)
 	if err != nil {
 		return got, err
 	}
 
 	for end := time.Now().Add(imageRequestTimeout); time.Now().Before(end); {
-		got, err = c.Plane.RequestImageEnrollment(ctx, asking, wire.ImageRequest{InstallationDigest: r.Installation.Hex(), Sealed: sealed, MakesNewKeys: true})
+		got, err = c.Plane.RequestImageEnrollment(ctx, asking, wire.ImageRequest{InstallationDigest: r.InstallationDigest.Hex(), SealedIdentity: sealed, CanMakeNewKeys: true})
 		switch {
 		case err != nil:
 			return got, err
 		case got.Status == wire.EnrollTaken:
 			return got, ErrKeysTaken
-		case got.Status == wire.EnrollApproved && wire.IsMachineID(got.Machine) && got.Generation > 0:
+		case got.Status == wire.EnrollApproved && wire.IsMachineID(got.MachineID) && got.CredentialGeneration > 0:
 			return got, nil
 		}
 
 		select {
 		case <-ctx.Done():
 			return got, ctx.Err()
-		case <-time.After(time.Duration(min(max(got.PollS, 1), 60)) * time.Second):
+		case <-time.After(time.Duration(min(max(got.PollIntervalS, 1), 60)) * time.Second):
 		}
 	}
 
@@ -129,9 +129,9 @@ func (c ImageEnrollment) awaitApproval(ctx context.Context, asking secret.Text, 
 
 // rotateToOwnSecret stages the device's own secret, and repeats the request with that secret, whose first use ends the rotation.
 func (c ImageEnrollment) rotateToOwnSecret(ctx context.Context, asking secret.Text, a storedApproval) (ApprovedMachine, error) {
-	shared := credential.Credential{MachineID: a.Answer.Machine, Generation: a.Answer.Generation, Secret: asking}
+	shared := credential.Credential{MachineID: a.Answer.MachineID, Generation: a.Answer.CredentialGeneration, Secret: asking}
 	own := credential.Credential{MachineID: shared.MachineID, Generation: shared.Generation + 1, Secret: secret.FromString(a.OwnSecret)}
-	request := wire.RotateRequest{Generation: own.Generation, Digest: own.Secret.Digest().Hex()}
+	request := wire.RotateRequest{NewGeneration: own.Generation, NewSecretDigest: own.Secret.Digest().Hex()}
 	err := c.Rotator.RegisterNextSecret(ctx, shared, request)
 	rotated := refusalCode(err) == wire.CodeBehind // by another device, or by an earlier try of this one
 	if err == nil || rotated {
@@ -147,7 +147,7 @@ func (c ImageEnrollment) rotateToOwnSecret(ctx context.Context, asking secret.Te
 		return ApprovedMachine{}, err
 	}
 
-	a.Answer.Generation = own.Generation
+	a.Answer.CredentialGeneration = own.Generation
 	return ApprovedMachine{EnrollPollAnswer: a.Answer, Secret: own.Secret}, nil
 }
 

@@ -26,7 +26,7 @@ func (p *approvingPlane) RequestImageEnrollment(_ context.Context, asking secret
 	if asking.Digest().Hex() != p.current {
 		return wire.EnrollPollAnswer{Status: wire.EnrollTaken}, nil
 	}
-	return wire.EnrollPollAnswer{Status: wire.EnrollApproved, Machine: wire.NewMachineID(), Generation: 1}, nil
+	return wire.EnrollPollAnswer{Status: wire.EnrollApproved, MachineID: wire.NewMachineID(), CredentialGeneration: 1}, nil
 }
 
 func (p *approvingPlane) RegisterNextSecret(_ context.Context, by credential.Credential, r wire.RotateRequest) error {
@@ -38,7 +38,7 @@ func (p *approvingPlane) RegisterNextSecret(_ context.Context, by credential.Cre
 		p.current = p.next
 		p.next = ""
 	case p.current:
-		p.next = r.Digest
+		p.next = r.NewSecretDigest
 	default:
 		return &plane.Refusal{Code: wire.CodeUnauthorized}
 	}
@@ -62,7 +62,7 @@ func TestOneApprovalAdmitsOneDevice(t *testing.T) { // R7
 		p := &approvingPlane{current: sharedSecret.Digest().Hex()}
 		copies := []ImageEnrollment{bootedCopy(t, p), bootedCopy(t, p)}
 		results := make([]error, len(copies))
-		try := func(i int) { _, results[i] = copies[i].Join(t.Context(), sharedSecret, join.Request{}) }
+		try := func(i int) { _, results[i] = copies[i].Join(t.Context(), sharedSecret, join.ApprovalRequest{}) }
 
 		p.after = func(rotation int) error {
 			if rotation == twinAfter {
@@ -103,13 +103,13 @@ func TestCopyKeepsApprovalAfterLostAnswer(t *testing.T) { // R6
 		}}
 
 		c := bootedCopy(t, p)
-		if _, err := c.Join(t.Context(), sharedSecret, join.Request{}); !errors.Is(err, os.ErrDeadlineExceeded) {
+		if _, err := c.Join(t.Context(), sharedSecret, join.ApprovalRequest{}); !errors.Is(err, os.ErrDeadlineExceeded) {
 			t.Fatalf("answer %d: got %v", lost, err)
 		}
 
-		got, err := c.Join(t.Context(), sharedSecret, join.Request{})
-		if err != nil || got.Generation != 2 || got.Secret.Digest().Hex() != p.current {
-			t.Errorf("answer %d: got generation %d, %v", lost, got.Generation, err)
+		got, err := c.Join(t.Context(), sharedSecret, join.ApprovalRequest{})
+		if err != nil || got.CredentialGeneration != 2 || got.Secret.Digest().Hex() != p.current {
+			t.Errorf("answer %d: got generation %d, %v", lost, got.CredentialGeneration, err)
 		}
 	}
 }

@@ -22,7 +22,7 @@ func (p *sealingPlane) Enroll(_ context.Context, r wire.EnrollRequest) (wire.Enr
 }
 
 func (p *sealingPlane) PollEnroll(context.Context, secret.Text) (wire.EnrollPollAnswer, error) {
-	return wire.EnrollPollAnswer{Status: wire.EnrollApproved, Machine: id, Generation: 1, SealedSigner: p.sealedSigner}, nil
+	return wire.EnrollPollAnswer{Status: wire.EnrollApproved, MachineID: id, CredentialGeneration: 1, SealedSignerKey: p.sealedSigner}, nil
 }
 
 func TestOnlyReaderOfLongCodeBecomesSigner(t *testing.T) { // R7, R37
@@ -38,10 +38,10 @@ func TestOnlyReaderOfLongCodeBecomesSigner(t *testing.T) { // R7, R37
 		synctest.Test(t, func(t *testing.T) {
 			p := &sealingPlane{old: c.old}
 			show := func(_ wire.EnrollAnswer, code join.Code) {
-				if code.IsLong() == c.old || code.Short != "ABCDEFGH" {
-					t.Errorf("%s: the machine shows %s", name, code.Reveal())
+				if code.IsLong() == c.old || code.LookupPart != "ABCDEFGH" {
+					t.Errorf("%s: the machine shows %s", name, code.RevealGrouped())
 				}
-				p.sealedSigner, _ = c.seals(code).SealSigner("key")
+				p.sealedSigner, _ = c.seals(code).SealApproverKey("key")
 			}
 
 			got, err := AwaitApproval(t.Context(), p, Request{

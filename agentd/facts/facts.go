@@ -94,7 +94,7 @@ func (r *Collector) Collect() {
 	if facts[wire.FactReportSessions] == "yes" {
 		counts, notices := r.CountSessions()
 		facts[wire.FactSessionsWaiting] = strconv.Itoa(counts.Waiting)
-		facts[wire.FactSessionsUnread] = strconv.Itoa(counts.Unread)
+		facts[wire.FactSessionsUnread] = strconv.Itoa(counts.FinishedUnread)
 		facts[wire.FactSessionNotices] = strconv.FormatUint(notices, 10)
 	}
 

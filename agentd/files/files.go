@@ -180,7 +180,7 @@ func (f *Files) describe(at string, st fs.FileInfo) *wire.FileInfo {
 
 	if i.Type == wire.FileSymlink {
 		if to, err := f.Tree.Readlink(at); err == nil {
-			i.Target = wire.Bytes(to)
+			i.LinkTarget = wire.Bytes(to)
 		}
 	}
 
@@ -420,5 +420,5 @@ func toRefusal(err error, at string) error {
 	if err == nil {
 		return nil
 	}
-	return wire.FileRefusal(err, at)
+	return wire.RefusalFromFileError(err, at)
 }

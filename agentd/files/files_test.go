@@ -382,7 +382,7 @@ func TestListReturnsEveryEntry(t *testing.T) {
 	got := map[string]string{}
 	if err := f.List("", func(i *wire.FileInfo) error {
 		got[string(i.Name)] = i.Type
-		if string(i.Path) != dir+"/"+string(i.Name) || i.Type == wire.FileSymlink && i.Target != "nowhere" {
+		if string(i.Path) != dir+"/"+string(i.Name) || i.Type == wire.FileSymlink && i.LinkTarget != "nowhere" {
 			t.Errorf("List entry: got %+v, want its full path and, for a link, its target", i)
 		}
 		return nil

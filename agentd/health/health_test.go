@@ -164,7 +164,7 @@ func TestOtherFilesAreSkippedWithAReason(t *testing.T) {
 		m.after(3*time.Minute, "gone")
 		results := m.Results()
 		for _, r := range results[1:] {
-			if r.State != wire.HealthSkipped || r.Reason == "" || len(results) != 5 {
+			if r.State != wire.HealthSkipped || r.NoExitCodeReason == "" || len(results) != 5 {
 				t.Errorf("%+v among %d files", r, len(results))
 			}
 		}
@@ -196,7 +196,7 @@ func TestLinkIsFollowedAtItsTurn(t *testing.T) {
 		m.after(10 * time.Minute)
 		var got []string
 		for _, r := range m.Results() {
-			got = append(got, fmt.Sprint(r.Name, " ", r.State, " ", r.At != nil))
+			got = append(got, fmt.Sprint(r.Name, " ", r.State, " ", r.LastRunAt != nil))
 		}
 		want := []string{"program ok true", "to-directory skipped false", "to-program ok true", "to-text skipped false"}
 		if !slices.Equal(got, want) {

@@ -14,7 +14,7 @@ const loginDefsFile = "/etc/login.defs"
 // hasFirstBootUmask reports whether a stored login has the umask of the first-boot service of release 4181a42f, which no
 // person has chosen. That service runs as root, and its agentd stores no SHELL. Every other way stores one, except for
 // agentd enroll up to that release, so root's own umask 077 in such an enrollment is taken for the service's too.
-func hasFirstBootUmask(l *wire.SSHLogin, uid int) bool {
+func hasFirstBootUmask(l *wire.SSHLoginEnv, uid int) bool {
 	hasShell := slices.ContainsFunc(l.Env, func(kv wire.Bytes) bool { return strings.HasPrefix(string(kv), "SHELL=") })
 	return uid == 0 && l.Umask == 0o077 && !hasShell
 }

@@ -17,7 +17,7 @@ func TestOnlyUmaskOfFirstBootIsReplaced(t *testing.T) {
 		"another account":         {0o077, 1000, "PATH=/bin", false},
 		"the umask of a standard": {0o027, 0, "PATH=/bin", false},
 	} {
-		l := &wire.SSHLogin{Umask: c.umask, Env: []wire.Bytes{wire.Bytes(c.variable)}}
+		l := &wire.SSHLoginEnv{Umask: c.umask, Env: []wire.Bytes{wire.Bytes(c.variable)}}
 		if got := hasFirstBootUmask(l, c.uid); got != c.want {
 			t.Errorf("%s: got %v", name, got)
 		}

@@ -22,10 +22,10 @@ const (
 )
 
 // InheritedLimits returns the resource limits that a child of this process inherits.
-func InheritedLimits(ctx context.Context) []wire.Limit { return inheritedLimitsFrom(ctx, 0) }
+func InheritedLimits(ctx context.Context) []wire.ResourceLimit { return inheritedLimitsFrom(ctx, 0) }
 
 // inheritedLimitsFrom is like InheritedLimits. "shell" is the ID of the process from which this one has its limits, or 0.
-func inheritedLimitsFrom(ctx context.Context, shell int) (all []wire.Limit) {
+func inheritedLimitsFrom(ctx context.Context, shell int) (all []wire.ResourceLimit) {
 	for resource := range numResources {
 		var l syscall.Rlimit
 		if syscall.Getrlimit(resource, &l) != nil {
@@ -36,7 +36,7 @@ func inheritedLimitsFrom(ctx context.Context, shell int) (all []wire.Limit) {
 				l.Cur = n
 			}
 		}
-		all = append(all, wire.Limit{Resource: resource, Soft: l.Cur, Hard: l.Max})
+		all = append(all, wire.ResourceLimit{Resource: resource, Soft: l.Cur, Hard: l.Max})
 	}
 
 	return all
@@ -69,12 +69,12 @@ func commandOutput(ctx context.Context, program string, args ...string) string {
 // LimitComparer compares a login's resource limits with those of this process. The zero value is ready to use.
 type LimitComparer struct {
 	once          sync.Once
-	processLimits []wire.Limit
+	processLimits []wire.ResourceLimit
 }
 
 // LimitsToSet returns the resource limits that a child process must set to match the login stored in ctx. They are
 // capped at this process's hard limits, which the child cannot raise.
-func (c *LimitComparer) LimitsToSet(ctx context.Context) (changes []wire.Limit) {
+func (c *LimitComparer) LimitsToSet(ctx context.Context) (changes []wire.ResourceLimit) {
 	l := fromContext(ctx)
 	if l == nil {
 		return nil

@@ -71,22 +71,22 @@ func InitialEnviron(pid int) []string {
 }
 
 // Capture returns this process's umask and limits, and the variables from env and from environment.d(5).
-func Capture(ctx context.Context, home string, env []string) *wire.SSHLogin {
+func Capture(ctx context.Context, home string, env []string) *wire.SSHLoginEnv {
 	return capture(home, env, InheritedLimits(ctx))
 }
 
 // CaptureFromParent is like Capture, with the InitialEnviron variables of the shell that has started this process.
-func CaptureFromParent(ctx context.Context, home string, shell int) *wire.SSHLogin {
+func CaptureFromParent(ctx context.Context, home string, shell int) *wire.SSHLoginEnv {
 	return CaptureWithParentLimits(ctx, home, InitialEnviron(shell), shell)
 }
 
 // CaptureWithParentLimits is like Capture, but starts no process if it can read the limits of "shell", which has started this process.
-func CaptureWithParentLimits(ctx context.Context, home string, env []string, shell int) *wire.SSHLogin {
+func CaptureWithParentLimits(ctx context.Context, home string, env []string, shell int) *wire.SSHLoginEnv {
 	return capture(home, env, inheritedLimitsFrom(ctx, shell))
 }
 
-func capture(home string, env []string, limits []wire.Limit) *wire.SSHLogin {
-	l := &wire.SSHLogin{Umask: syscall.Umask(0o077), Limits: limits}
+func capture(home string, env []string, limits []wire.ResourceLimit) *wire.SSHLoginEnv {
+	l := &wire.SSHLoginEnv{Umask: syscall.Umask(0o077), Limits: limits}
 	syscall.Umask(l.Umask)
 	for _, kv := range addEnvironmentD(env, "/etc/environment.d", filepath.Join(home, ".config/environment.d")) {
 		if k, v, ok := strings.Cut(kv, "="); ok && isInherited(k, v) {
@@ -97,7 +97,7 @@ func capture(home string, env []string, limits []wire.Limit) *wire.SSHLogin {
 }
 
 // Validate returns an error if the login's variables, umask or limits are malformed or too large.
-func Validate(l *wire.SSHLogin) error {
+func Validate(l *wire.SSHLoginEnv) error {
 	size := 0
 	for _, kv := range l.Env {
 		if strings.IndexByte(string(kv), '=') < 1 || strings.ContainsRune(string(kv), 0) {
@@ -117,7 +117,7 @@ func Validate(l *wire.SSHLogin) error {
 }
 
 // Save saves the login's variables, umask and limits in the data directory. Orders run with these settings.
-func Save(data string, l *wire.SSHLogin) error {
+func Save(data string, l *wire.SSHLoginEnv) error {
 	if err := Validate(l); err != nil {
 		return err
 	}
@@ -129,7 +129,7 @@ func Save(data string, l *wire.SSHLogin) error {
 }
 
 // Load returns the login settings saved by Save, or nil if none were saved.
-func Load(data string) (*wire.SSHLogin, error) {
+func Load(data string) (*wire.SSHLoginEnv, error) {
 	b, err := durable.ReadPrivate(filepath.Join(data, agentpath.LoginEnvFile), 8*maxEnv)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
@@ -138,7 +138,7 @@ func Load(data string) (*wire.SSHLogin, error) {
 		return nil, err
 	}
 
-	var l wire.SSHLogin
+	var l wire.SSHLoginEnv
 	if json.Unmarshal(b, &l) != nil || Validate(&l) != nil {
 		return nil, fmt.Errorf("%s is damaged", agentpath.LoginEnvFile)
 	}
@@ -152,12 +152,12 @@ func Load(data string) (*wire.SSHLogin, error) {
 type contextKey struct{}
 
 // NewContext returns a context that carries the login l, which may be nil.
-func NewContext(ctx context.Context, l *wire.SSHLogin) context.Context {
+func NewContext(ctx context.Context, l *wire.SSHLoginEnv) context.Context {
 	return context.WithValue(ctx, contextKey{}, l)
 }
 
-func fromContext(ctx context.Context) *wire.SSHLogin {
-	l, _ := ctx.Value(contextKey{}).(*wire.SSHLogin)
+func fromContext(ctx context.Context) *wire.SSHLoginEnv {
+	l, _ := ctx.Value(contextKey{}).(*wire.SSHLoginEnv)
 	return l
 }
 

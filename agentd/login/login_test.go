@@ -15,7 +15,7 @@ import (
 )
 
 func TestPathKeepsDirectoriesOfService(t *testing.T) {
-	ctx := NewContext(t.Context(), &wire.SSHLogin{Env: []wire.Bytes{"PATH=/opt/bin:/bin"}})
+	ctx := NewContext(t.Context(), &wire.SSHLoginEnv{Env: []wire.Bytes{"PATH=/opt/bin:/bin"}})
 	if got := lookupEnv(MergeEnviron(ctx, []string{"PATH=/sbin:/bin"}), "PATH"); got != "/opt/bin:/bin:/sbin" {
 		t.Errorf("PATH is %s", got)
 	}
@@ -23,7 +23,7 @@ func TestPathKeepsDirectoriesOfService(t *testing.T) {
 
 func TestLocaleOfServiceDoesNotOverrideLogin(t *testing.T) {
 	for kv, want := range map[wire.Bytes]string{"LANG=fr_FR.UTF-8": "", "A=b": "POSIXde"} {
-		env := MergeEnviron(NewContext(t.Context(), &wire.SSHLogin{Env: []wire.Bytes{kv}}), []string{"LC_ALL=POSIX", "LANGUAGE=de"})
+		env := MergeEnviron(NewContext(t.Context(), &wire.SSHLoginEnv{Env: []wire.Bytes{kv}}), []string{"LC_ALL=POSIX", "LANGUAGE=de"})
 		if got := lookupEnv(env, "LC_ALL") + lookupEnv(env, "LANGUAGE"); got != want {
 			t.Errorf("with %s, the session has %q", kv, env)
 		}
@@ -43,18 +43,18 @@ func TestOwnRuntimeDirectoryOfLoginIsPassedOn(t *testing.T) {
 
 func TestLimitsChangeOnlyWhereTheyCan(t *testing.T) {
 	var limits LimitComparer
-	if got := limits.LimitsToSet(NewContext(t.Context(), &wire.SSHLogin{Limits: InheritedLimits(t.Context())})); got != nil {
+	if got := limits.LimitsToSet(NewContext(t.Context(), &wire.SSHLoginEnv{Limits: InheritedLimits(t.Context())})); got != nil {
 		t.Errorf("equal limits need the changes %v", got)
 	}
-	limits.processLimits = []wire.Limit{{Resource: syscall.RLIMIT_NOFILE, Soft: 10, Hard: 20}}
-	got := limits.LimitsToSet(NewContext(t.Context(), &wire.SSHLogin{Limits: []wire.Limit{{Resource: syscall.RLIMIT_NOFILE, Soft: 30, Hard: 40}, {Resource: 99}}}))
-	if want := []wire.Limit{{Resource: syscall.RLIMIT_NOFILE, Soft: 20, Hard: 20}}; !reflect.DeepEqual(got, want) {
+	limits.processLimits = []wire.ResourceLimit{{Resource: syscall.RLIMIT_NOFILE, Soft: 10, Hard: 20}}
+	got := limits.LimitsToSet(NewContext(t.Context(), &wire.SSHLoginEnv{Limits: []wire.ResourceLimit{{Resource: syscall.RLIMIT_NOFILE, Soft: 30, Hard: 40}, {Resource: 99}}}))
+	if want := []wire.ResourceLimit{{Resource: syscall.RLIMIT_NOFILE, Soft: 20, Hard: 20}}; !reflect.DeepEqual(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 }
 
 func TestKeptLoginHasEveryByte(t *testing.T) {
-	dir, want := t.TempDir(), &wire.SSHLogin{Env: []wire.Bytes{"A=\xff\n"}, Umask: 0o27}
+	dir, want := t.TempDir(), &wire.SSHLoginEnv{Env: []wire.Bytes{"A=\xff\n"}, Umask: 0o27}
 	if got, err := Load(dir); got != nil || err != nil {
 		t.Errorf("without a file: %v, %v", got, err)
 	}

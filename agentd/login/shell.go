@@ -16,7 +16,7 @@ const systemEnvironmentFile = "/etc/environment"
 // CaptureGeneralVariables is like Capture, but for a shell in which a person has worked. Such a shell can hold secrets, and variables
 // of a terminal or a desktop. CaptureGeneralVariables therefore takes only the search path, the locale, the time zone, and the
 // variables that the system gives to every login.
-func CaptureGeneralVariables(ctx context.Context, home string, env []string) *wire.SSHLogin {
+func CaptureGeneralVariables(ctx context.Context, home string, env []string) *wire.SSHLoginEnv {
 	return Capture(ctx, home, filterGeneralVariables(env, readSystemFile(systemEnvironmentFile)))
 }
 

@@ -27,14 +27,14 @@ type Verifier func(namespace string, message, signature []byte) (wire.Signer, er
 
 // Opener decrypts orders.
 type Opener interface {
-	Open(sealed []byte) (text, signature []byte, err error)
+	DecryptSignedText(sealed []byte) (text, signature []byte, err error)
 	Decrypt(sealed []byte) ([]byte, error)
 }
 
 // Provenance is what the machine knows of an admitted order besides its text.
 type Provenance struct {
 	wire.Signer
-	Ticket orderformat.Ticket
+	Ticket orderformat.ResultTicket
 }
 
 // OpenAndVerify decrypts and verifies an order, and applies the limits of its signer, except for the time limit. `id` is the
@@ -55,17 +55,17 @@ func (g *Gate) OpenAndVerify(id string, sealed []byte) (*wire.Order, Provenance,
 		return nil, Provenance{}, refusedError(wire.OrderNotForMachine)
 	case o.Recipient != g.AudienceKey.EncryptionKey:
 		return nil, Provenance{}, refusedError(wire.OrderJournalLost)
-	case !by.IsValidOn(audience):
+	case !by.IsValidOnMachine(audience):
 		return nil, Provenance{}, refusedError(wire.OrderNotAllowed)
 	}
 
-	ticket, err := g.AudienceKey.Ticket(o, opened) // before applySignerLimits changes the order
+	ticket, err := g.AudienceKey.ResultTicket(o, opened) // before applySignerLimits changes the order
 	if err != nil {
 		return nil, Provenance{}, refusedError(wire.OrderUnreadable)
 	}
 
 	if _, message, err := orderformat.ParseLeaf(opened); err == nil {
-		ticket.Evidence = orderformat.Evidence(message, by.Fingerprint, o)
+		ticket.EvidenceDigest = orderformat.EvidenceDigest(message, by.Fingerprint, o)
 	}
 	if err := applySignerLimits(o, by); err != nil {
 		return nil, Provenance{}, err
@@ -84,7 +84,7 @@ func (g *Gate) OpenAndVerifyStop(id string, sealed []byte) (*wire.OrderStop, wir
 
 	s, err := wire.ParseOrderStop(text)
 	switch {
-	case err != nil, s.Order != id:
+	case err != nil, s.OrderID != id:
 		return nil, by, refusedError(wire.OrderUnreadable)
 	case s.Machine != g.MachineID() || s.Audience != g.AudienceKey.Audience:
 		return nil, by, refusedError(wire.OrderNotForMachine)
@@ -93,7 +93,7 @@ func (g *Gate) OpenAndVerifyStop(id string, sealed []byte) (*wire.OrderStop, wir
 	return s, by, nil
 }
 
-// DecryptPerMachineFile decrypts a wire.OrderEach. It can be sealed for the one-time key although its order is not.
+// DecryptPerMachineFile decrypts a wire.PerMachineFile. It can be sealed for the one-time key although its order is not.
 func (g *Gate) DecryptPerMachineFile(sealed []byte) ([]byte, error) {
 	archive, err := g.Decrypter.Decrypt(sealed)
 	if err == nil || g.OneTimeKey == nil {
@@ -117,7 +117,7 @@ func (g *Gate) withMatchingKey(sealed []byte) *Gate {
 		return g
 	}
 
-	if _, _, err := other.Decrypter.Open(sealed); err != nil {
+	if _, _, err := other.Decrypter.DecryptSignedText(sealed); err != nil {
 		return g
 	}
 
@@ -126,7 +126,7 @@ func (g *Gate) withMatchingKey(sealed []byte) *Gate {
 
 // decryptAndVerify decrypts a text, and returns it if a signer has signed it, alone or as a leaf of a batch's hash tree.
 func (g *Gate) decryptAndVerify(sealed []byte) (text, opened []byte, by wire.Signer, err error) {
-	opened, signature, err := g.Decrypter.Open(sealed)
+	opened, signature, err := g.Decrypter.DecryptSignedText(sealed)
 	if err != nil {
 		return nil, nil, by, refusedError(wire.OrderUnreadable)
 	}

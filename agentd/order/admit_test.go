@@ -31,7 +31,7 @@ func bootedWorld(t *testing.T) *world {
 
 func keyOn(machineAudience string) wire.Signer {
 	key := limitedKey("ci")
-	key.Limits.OnMachines = []string{wire.MachineTag(machineAudience)}
+	key.Limits.OnMachineTags = []string{wire.MachineTagFromAudience(machineAudience)}
 	return key
 }
 
@@ -53,7 +53,7 @@ func TestGateAdmitsOnlyOrdersForThisMachine(t *testing.T) { // R37, R46
 		w.signer = c.by
 		o := w.newOrder("a", time.Hour)
 		c.change(o)
-		text, err := o.SignedText()
+		text, err := o.TextToSign()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -73,8 +73,8 @@ func TestGateAdmitsOnlyStopsForThisOrder(t *testing.T) { // R43
 		"other machine":  {"a", wire.NewMachineID(), audience, refusedError(wire.OrderNotForMachine)},
 		"other audience": {"a", thisMachine, "another", refusedError(wire.OrderNotForMachine)},
 	} {
-		stop := wire.OrderStop{Schema: wire.SchemaStopText, Order: c.id, Machine: c.machine, Audience: c.audience, SignedAt: wire.HashedTime{Time: w.now}}
-		text, err := stop.SignedText()
+		stop := wire.OrderStop{Schema: wire.SchemaStopText, OrderID: c.id, Machine: c.machine, Audience: c.audience, SignedAt: wire.HashedTime{Time: w.now}}
+		text, err := stop.TextToSign()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -126,7 +126,7 @@ func TestSignedByAcceptsOnlyListedKeyForSamePurpose(t *testing.T) { // R37
 		t.Fatal(err)
 	}
 
-	listed := []wire.Signer{signerfile.FullSigner(key.PublicKey())}
+	listed := []wire.Signer{signerfile.FullAccessSigner(key.PublicKey())}
 	listed[0].OrdersOnly = true
 	for name, c := range map[string]struct {
 		signers          []wire.Signer
@@ -151,9 +151,9 @@ func TestSignedByAcceptsOnlyListedKeyForSamePurpose(t *testing.T) { // R37
 
 func relayUntil(until time.Time) func(*wire.Order) {
 	return func(o *wire.Order) {
-		o.Argv, o.Repair = []wire.Exact{wire.RelayVerb}, true
-		place := wire.RelayPlace{URL: "https://depot.example", Pin: "pin", Name: "name", Token: "token"}
-		o.Relay = &wire.OrderRelay{Place: place, Key: "key", Authority: make([]byte, 32), Until: wire.HashedTime{Time: until}}
+		o.Argv, o.Repair = []wire.Exact{wire.RelaySubcommand}, true
+		place := wire.RelayPlace{DepotURL: "https://depot.example", DepotPin: "pin", Name: "name", Token: "token"}
+		o.Relay = &wire.OrderRelay{Place: place, AuthorizedKey: "key", AuthoritySeed: make([]byte, 32), Until: wire.HashedTime{Time: until}}
 	}
 }
 
@@ -177,7 +177,7 @@ func TestRelayRequiresFullAccess(t *testing.T) { // R50
 		b.expect(b.hand("full", relay), "full running")
 		b.signer = wire.Signer{OrdersOnly: true}
 		b.expect(b.hand("orders", relay), "orders refused not_allowed")
-		b.signer = wire.Signer{Limits: &wire.SignerLimits{Until: wire.Time{Time: until}}}
+		b.signer = wire.Signer{Limits: &wire.SignerLimits{ValidUntil: wire.Time{Time: until}}}
 		b.expect(b.hand("expiring", relay), "expiring refused not_allowed")
 		b.signer, off = wire.Signer{}, true
 		b.expect(b.hand("off", relay), "off refused meetings_off")

@@ -14,17 +14,17 @@ func CheckAuthor(signers func() ([]wire.Signer, error), audience, fingerprint st
 	switch {
 	case !found && unreadable != nil:
 		return waitingError(wire.OrderSignersUnreadable)
-	case !found, author.IsViewOnly(), !author.IsValidOn(audience), release != nil && !author.MayPublish(release.Name):
+	case !found, author.IsViewOnly(), !author.IsValidOnMachine(audience), release != nil && !author.MayPublish(release.Name):
 		return refusedError(wire.OrderAuthorEnded)
-	case author.Limits == nil || author.Limits.Until.IsZero():
+	case author.Limits == nil || author.Limits.ValidUntil.IsZero():
 		return nil
 	}
-	return now.checkBefore(author.Limits.Until.Time, wire.OrderAuthorEnded)
+	return now.checkBefore(author.Limits.ValidUntil.Time, wire.OrderAuthorEnded)
 }
 
 func (r *Runner) checkAuthor(o *wire.Order) error {
-	if o.Author() == "" {
+	if o.AuthorFingerprint() == "" {
 		return nil
 	}
-	return CheckAuthor(r.Signers, r.Gate.AudienceKey.Audience, o.Author(), o.Release, r.clocks())
+	return CheckAuthor(r.Signers, r.Gate.AudienceKey.Audience, o.AuthorFingerprint(), o.Release, r.clocks())
 }

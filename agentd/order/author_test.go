@@ -13,7 +13,7 @@ func TestWorkEndsWithItsAuthor(t *testing.T) { // R51
 	now := time.Now()
 	ended := refusedError(wire.OrderAuthorEnded)
 	job := func(release string, until time.Time) []wire.Signer {
-		return []wire.Signer{{Fingerprint: "ci", Limits: &wire.SignerLimits{Releases: []string{release}, Until: wire.Time{Time: until}}}}
+		return []wire.Signer{{Fingerprint: "ci", Limits: &wire.SignerLimits{PublishableReleases: []string{release}, ValidUntil: wire.Time{Time: until}}}}
 	}
 
 	for name, c := range map[string]struct {

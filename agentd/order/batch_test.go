@@ -37,11 +37,11 @@ func (b bench) offer(offer wire.OrderOffer) []string {
 func (b bench) hand(id string, change func(*wire.Order)) []string {
 	o := b.newOrder(id, time.Hour)
 	change(o)
-	text, err := o.SignedText()
+	text, err := o.TextToSign()
 	if err != nil {
 		b.Fatal(err)
 	}
-	return b.offer(wire.OrderOffer{ID: id, Sealed: b.signInBatch(text)})
+	return b.offer(wire.OrderOffer{OrderID: id, SealedOrder: b.signInBatch(text)})
 }
 
 func (b bench) stop(s wire.SealedStop) []string {
@@ -172,7 +172,7 @@ func TestStopNeedsSignatureForThisOrder(t *testing.T) { // R37
 	onBench(t, func(b bench) {
 		b.hand("a", ordinary)
 		b.expect(b.stop(b.signStop(otherMachine, "a")), "receipt a wrong_machine")
-		b.expect(b.stop(wire.SealedStop{Order: "a", Sealed: b.signStop(thisMachine, "b").Sealed}), "receipt a order_unreadable")
+		b.expect(b.stop(wire.SealedStop{OrderID: "a", Sealed: b.signStop(thisMachine, "b").Sealed}), "receipt a order_unreadable")
 		b.now = b.now.Add(-40 * 24 * time.Hour)
 		old := b.signStop(thisMachine, "a")
 		b.now = b.now.Add(40 * 24 * time.Hour)
@@ -240,7 +240,7 @@ func TestPickUpReturnsSessionOfOrder(t *testing.T) {
 	onBench(t, func(b bench) {
 		b.r.OnCheckIn(false)
 		synctest.Wait()
-		b.plane.queue = []wire.OrderOffer{{ID: "a", Sealed: b.sign(b.newOrder("a", time.Hour))}}
+		b.plane.queue = []wire.OrderOffer{{OrderID: "a", SealedOrder: b.sign(b.newOrder("a", time.Hour))}}
 		began := time.Now()
 		session := b.r.ClaimNow(context.Background(), "a")
 		missing := b.r.ClaimNow(context.Background(), "b")

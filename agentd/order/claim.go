@@ -16,7 +16,7 @@ type workload struct {
 	orderCount           int
 	repairCount          int             // how many of them have wire.Order.Repair
 	relayCount           int             // these do not count as orders
-	orderIDs             []string        // the IDs of these orders, for wire.OrderClaim.HaveOrders
+	orderIDs             []string        // the IDs of these orders, for wire.OrderClaim.HaveClaimedOrders
 	busyWorkspaceDigests map[string]bool // digests of the workspaces in use; a workspace runs one order at a time
 	hasExclusive         bool            // one of these orders allows no other work to run alongside it
 	// `hasUnreportedRefusal` is true if an order failed to start and the plane has not been told yet.
@@ -71,7 +71,7 @@ func (r *Runner) workload() workload {
 func (r *Runner) holdReason(b workload) string {
 	code := r.BlockerCode()
 	switch {
-	case code != "" && !wire.IsVendorCode(code):
+	case code != "" && !wire.IsVendorBlockerCode(code):
 		return code
 	case b.hasExclusive:
 		return wire.CodeOrderAlone
@@ -99,7 +99,7 @@ func (r *Runner) shouldClaim() bool {
 	switch holds := r.holdReason(r.workload()); {
 	case holds == "":
 		return true
-	case wire.IsVendorCode(holds):
+	case wire.IsVendorBlockerCode(holds):
 		return wanted || holds != lastSentHolds
 	case oldPlane, holds == wire.OrderNotProbed && time.Since(r.startedAt) < probeGrace:
 		return false
@@ -119,23 +119,23 @@ func (r *Runner) claim(ctx context.Context, p PlaneClient) error {
 
 	r.ordersMayBeWaiting.Store(false) // clear it before the request, so that a check-in can set it again during the request
 	request := wire.OrderClaim{
-		HaveOrders:      b.orderIDs,
-		BusyWorkspaces:  slices.Sorted(maps.Keys(b.busyWorkspaceDigests)),
-		Idle:            b.orderCount == 0 && r.Sessions.IsIdle(),
-		Stopped:         r.takeStopReceipts(),
-		SupportsRecalls: true,
+		HaveClaimedOrders:    b.orderIDs,
+		BusyWorkspaceDigests: slices.Sorted(maps.Keys(b.busyWorkspaceDigests)),
+		MachineIdle:          b.orderCount == 0 && r.Sessions.IsIdle(),
+		StopReceipts:         r.takeStopReceipts(),
+		SupportsRecalls:      true,
 	}
 
 	holds := r.holdReason(b)
-	if wire.IsVendorCode(holds) {
-		request.VendorHolds = holds
+	if wire.IsVendorBlockerCode(holds) {
+		request.VendorHoldReason = holds
 	} else {
-		request.Holds = holds
+		request.HoldReason = holds
 	}
 
 	shift, _ := r.localTimeShift()
-	request.DayShiftS = int32(shift / time.Second)
-	if request.Holds == "" { // so the plane's time is known, and the disk has room
+	request.TimeOfDayShiftS = int32(shift / time.Second)
+	if request.HoldReason == "" { // so the plane's time is known, and the disk has room
 		r.Journal.Prune(r.clocks().Earliest())
 	}
 
@@ -156,7 +156,7 @@ func (r *Runner) claim(ctx context.Context, p PlaneClient) error {
 
 	r.verifyAndApplyStops(ctx, offer.Stops)
 	r.queueRecallAnswers(offer.Recalls)
-	if wire.IsOrderID(offer.ID) && r.startOrRefuseOffer(ctx, offer) && offer.More {
+	if wire.IsOrderID(offer.OrderID) && r.startOrRefuseOffer(ctx, offer) && offer.MoreWaiting {
 		r.ordersMayBeWaiting.Store(true)
 	}
 
@@ -166,10 +166,10 @@ func (r *Runner) claim(ctx context.Context, p PlaneClient) error {
 // pollDelay returns how long the machine waits after this offer before it asks again by itself.
 func pollDelay(offer *wire.OrderOffer) time.Duration {
 	switch {
-	case offer.SupportsBatches && offer.NextS > 0 && offer.NextS < minPollDelay.Seconds():
-		return clampSeconds(offer.NextS, minBatchPollDelay, minPollDelay)
-	case wire.IsOrderID(offer.ID): // the plane may ignore the report about this order, and offer it again
-		return clampSeconds(offer.NextS, minPollDelay, maxPollDelay)
+	case offer.SupportsBatches && offer.NextClaimS > 0 && offer.NextClaimS < minPollDelay.Seconds():
+		return clampSeconds(offer.NextClaimS, minBatchPollDelay, minPollDelay)
+	case wire.IsOrderID(offer.OrderID): // the plane may ignore the report about this order, and offer it again
+		return clampSeconds(offer.NextClaimS, minPollDelay, maxPollDelay)
 	}
 	return never // an idle machine does not poll; a check-in says when orders are waiting
 }
@@ -178,10 +178,10 @@ func pollDelay(offer *wire.OrderOffer) time.Duration {
 // start. It returns false if the order is postponed. The caller then stops claiming orders, because the
 // next ones might be postponed for the same reason.
 func (r *Runner) startOrRefuseOffer(ctx context.Context, offer *wire.OrderOffer) bool {
-	o, by, err := r.Gate.OpenAndVerify(offer.ID, offer.Sealed)
+	o, by, err := r.Gate.OpenAndVerify(offer.OrderID, offer.SealedOrder)
 	if err != nil {
 		r.warnOnChange("the plane sent an order that this machine does not accept", err)
-		return r.queueNotStartedReport(offer.ID, offer.ClaimNumber, err)
+		return r.queueNotStartedReport(offer.OrderID, offer.ClaimNumber, err)
 	}
 
 	n := JournalKey{o.Machine, o.ID}
@@ -225,9 +225,9 @@ func (r *Runner) checkBlockers(o *wire.Order) error {
 	switch {
 	case code == "", o.Relay != nil:
 		return nil
-	case o.Repair && wire.YieldsToRepair(code):
+	case o.Repair && wire.IsBypassedByRepair(code):
 		return nil
-	case o.IsUpkeep() && wire.IsVendorCode(code):
+	case o.IsAgentUpkeep() && wire.IsVendorBlockerCode(code):
 		return nil
 	}
 	return waitingError(code)

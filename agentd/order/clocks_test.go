@@ -54,7 +54,7 @@ func TestBothClocksJudgeOrder(t *testing.T) { // R37, R43
 				b.ahead, b.planeAhead = c.machine, c.plane
 				b.signer.OrdersOnly = c.ordersOnly
 				if c.keyEndsIn != 0 {
-					b.signer.Limits = &wire.SignerLimits{Until: wire.Time{Time: b.now.Add(c.keyEndsIn)}}
+					b.signer.Limits = &wire.SignerLimits{ValidUntil: wire.Time{Time: b.now.Add(c.keyEndsIn)}}
 				}
 				b.expect(b.hand("a", c.order), "a "+c.want)
 				if started := b.sessionOf("a") != nil; started != (c.want == "running") {

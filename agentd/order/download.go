@@ -24,7 +24,7 @@ func (r *Runner) recordDownloadProgress(n JournalKey, d wire.OrderDownload) {
 	delete(r.leaseRenewAt, n)
 }
 
-// reportedDownload returns the value for wire.OrderReport.Download.
+// reportedDownload returns the value for wire.OrderReport.DownloadProgress.
 func (p progress) reportedDownload() *wire.OrderDownload {
 	if p.phase != wire.PhaseDownload || p.download.SizeBytes == 0 {
 		return nil

@@ -13,7 +13,7 @@ func TestKeyMustOutlastPreparation(t *testing.T) { // R37, R51
 	for _, asAuthor := range []bool{false, true} {
 		for lifetime, want := range map[time.Duration]bool{3 * time.Hour: true, time.Hour: false} {
 			onBench(t, func(b bench) {
-				key := wire.Signer{Fingerprint: "ci", Limits: &wire.SignerLimits{Until: wire.Time{Time: b.now.Add(lifetime)}}}
+				key := wire.Signer{Fingerprint: "ci", Limits: &wire.SignerLimits{ValidUntil: wire.Time{Time: b.now.Add(lifetime)}}}
 				b.r.Sessions = slowStart{b.world} // takes two hours
 				b.r.Signers = func() ([]wire.Signer, error) { return []wire.Signer{key}, nil }
 				change := func(o *wire.Order) { o.Env = map[string]wire.Exact{wire.AuthorEnvVar: "ci"} }

@@ -42,7 +42,7 @@ type JournalFile interface {
 type Journal struct {
 	file JournalFile
 
-	privateKey    secret.Text // the private key (orderformat.Key) as text; to save memory, it is parsed only when an order arrives
+	privateKey    secret.Text // the private key (orderformat.DecryptionKey) as text; to save memory, it is parsed only when an order arrives
 	encryptionKey string
 
 	mu                sync.Mutex
@@ -82,14 +82,14 @@ type JournalEntry struct {
 	RunsAlone       bool   `json:"alone,omitempty"`     // see excludesOthers
 	Replaces        string `json:"replaces,omitempty"`
 	// Released agents ignore the next six fields, and drop them when they write the journal.
-	Code          string             `json:"code,omitempty"`  // why the order was cut off or refused
-	FailedPhase   string             `json:"phase,omitempty"` // the phase in which it has failed
-	Repair        bool               `json:"repair,omitempty"`
-	Relay         bool               `json:"meeting,omitempty"`
-	LimitedSigner string             `json:"signer,omitempty"` // the fingerprint of the key, if it may end only its own orders
-	Ticket        orderformat.Ticket `json:"ticket,omitzero"`
-	SignedAt      wire.Time          `json:"signed_at"`
-	ExpiresAt     wire.Time          `json:"expires_at"`
+	Code          string                   `json:"code,omitempty"`  // why the order was cut off or refused
+	FailedPhase   string                   `json:"phase,omitempty"` // the phase in which it has failed
+	Repair        bool                     `json:"repair,omitempty"`
+	Relay         bool                     `json:"meeting,omitempty"`
+	LimitedSigner string                   `json:"signer,omitempty"` // the fingerprint of the key, if it may end only its own orders
+	Ticket        orderformat.ResultTicket `json:"ticket,omitzero"`
+	SignedAt      wire.Time                `json:"signed_at"`
+	ExpiresAt     wire.Time                `json:"expires_at"`
 }
 
 // journalDocument is the content of the file.
@@ -134,7 +134,7 @@ func Open(f JournalFile) (_ *Journal, created bool, err error) {
 		return nil, false, fmt.Errorf("cannot read the order journal: %w", err)
 	}
 
-	key, err := orderformat.NewKey()
+	key, err := orderformat.NewDecryptionKey()
 	if err != nil {
 		return nil, false, err
 	}
@@ -209,18 +209,18 @@ func (j *Journal) HasNeverHeldOrder() bool {
 // EncryptionKey returns the public key for encrypting orders to this machine.
 func (j *Journal) EncryptionKey() string { return j.encryptionKey }
 
-// Open implements Opener.
-func (j *Journal) Open(sealed []byte) (text, signature []byte, err error) {
-	key, err := orderformat.ParseKey(j.privateKey)
+// DecryptSignedText implements Opener.
+func (j *Journal) DecryptSignedText(sealed []byte) (text, signature []byte, err error) {
+	key, err := orderformat.ParseDecryptionKey(j.privateKey)
 	if err != nil {
 		return nil, nil, err
 	}
-	return key.Open(sealed)
+	return key.DecryptSignedText(sealed)
 }
 
 // Decrypt implements Opener.
 func (j *Journal) Decrypt(sealed []byte) ([]byte, error) {
-	key, err := orderformat.ParseKey(j.privateKey)
+	key, err := orderformat.ParseDecryptionKey(j.privateKey)
 	if err != nil {
 		return nil, err
 	}
@@ -383,7 +383,7 @@ func (j *Journal) RecordEnd(n JournalKey, how Result) error {
 // The entry lasts as long as that of the latest order which the stop covers. If the write fails, the next SaveIfChanged retries
 // it.
 func (j *Journal) ForbidStart(s *wire.OrderStop) error {
-	n := JournalKey{s.Machine, s.Order}
+	n := JournalKey{s.Machine, s.OrderID}
 	latest := s.SignedAt.Add(wire.MaxOrderClockAhead)
 
 	j.mu.Lock()

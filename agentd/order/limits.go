@@ -5,22 +5,22 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// applySignerLimits returns a NotStartedError error unless the signer may give this order, and then applies orderformat.ApplyLimits.
+// applySignerLimits returns a NotStartedError error unless the signer may give this order, and then applies orderformat.RewriteForLimitedKey.
 func applySignerLimits(o *wire.Order, by wire.Signer) error {
-	if orderformat.CheckLimits(by, o) != nil {
+	if orderformat.CheckSignerLimits(by, o) != nil {
 		return refusedError(wire.OrderNotAllowed)
 	}
-	orderformat.ApplyLimits(by, o)
+	orderformat.RewriteForLimitedKey(by, o)
 	return nil
 }
 
 // checkSignerExpiry returns a NotStartedError error if the signer's time has run out. The time in the order does not count, because
 // the signer chooses it.
 func checkSignerExpiry(by wire.Signer, now Clocks) error {
-	if by.Limits == nil || by.Limits.Until.IsZero() {
+	if by.Limits == nil || by.Limits.ValidUntil.IsZero() {
 		return nil
 	}
-	return now.checkBefore(by.Limits.Until.Time, wire.OrderSignerExpired)
+	return now.checkBefore(by.Limits.ValidUntil.Time, wire.OrderSignerExpired)
 }
 
 // fingerprintIfLimited returns the value of JournalEntry.LimitedSigner for an order of this signer.

@@ -13,8 +13,8 @@ var allowedScript = []byte("echo hello\n")
 
 func limitedKey(fingerprint string) wire.Signer {
 	return wire.Signer{Fingerprint: fingerprint, OrdersOnly: true, Limits: &wire.SignerLimits{
-		Commands: [][]string{{"true"}, {"df", "-h"}},
-		Scripts:  []wire.AllowedScript{{SHA256: wire.ScriptDigest(allowedScript), Name: "hello.sh"}},
+		AllowedCommands: [][]string{{"true"}, {"df", "-h"}},
+		AllowedScripts:  []wire.AllowedScript{{SHA256: wire.ScriptDigest(allowedScript), Name: "hello.sh"}},
 	}}
 }
 
@@ -121,7 +121,7 @@ func TestLimitedKeyCannotEndAnotherKeysPreparation(t *testing.T) { // R37
 
 func TestKeyEndsAtItsTime(t *testing.T) { // R37
 	onBench(t, func(b bench) {
-		b.signer = wire.Signer{Limits: &wire.SignerLimits{Until: wire.Time{Time: b.now.Add(10 * time.Minute)}}}
+		b.signer = wire.Signer{Limits: &wire.SignerLimits{ValidUntil: wire.Time{Time: b.now.Add(10 * time.Minute)}}}
 		b.expect(b.hand("early", ordinary), "early running")
 		b.now = b.now.Add(10 * time.Minute)
 		b.expect(b.hand("late", ordinary), "late refused signer_expired")

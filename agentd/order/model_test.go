@@ -152,7 +152,7 @@ func (w *world) Start(_ context.Context, o *wire.Order, id string, begin func() 
 		w.fail("order %s started twice", o.ID)
 	}
 
-	text, err := o.SignedText()
+	text, err := o.TextToSign()
 	if err != nil || !w.signed[string(text)] || o.Machine != thisMachine || o.Recipient != w.r.Gate.AudienceKey.EncryptionKey {
 		w.fail("an order started that nobody signed for this machine: %+v", o)
 	}
@@ -195,32 +195,32 @@ func (w *world) Stop(_ context.Context, id string, at time.Time) error {
 
 // signStop signs a stop for an order as a signer of the machine, and encrypts it.
 func (w *world) signStop(machine, id string) wire.SealedStop {
-	stop := wire.OrderStop{Schema: wire.SchemaStopText, Order: id, Machine: machine, Audience: audience, SignedAt: wire.HashedTime{Time: w.now}}
-	text, err := stop.SignedText()
+	stop := wire.OrderStop{Schema: wire.SchemaStopText, OrderID: id, Machine: machine, Audience: audience, SignedAt: wire.HashedTime{Time: w.now}}
+	text, err := stop.TextToSign()
 	if err != nil {
 		w.Fatal(err)
 	}
 	w.stopSigned[id] = w.stopSigned[id] || machine == thisMachine
-	return wire.SealedStop{Order: id, Sealed: w.signInBatch(text)}
+	return wire.SealedStop{OrderID: id, Sealed: w.signInBatch(text)}
 }
 
 // signInBatch signs a text together with another one, and encrypts it.
 func (w *world) signInBatch(text []byte) (sealed []byte) {
-	b, err := orderformat.NewBatch([][]byte{[]byte("another text"), text})
+	b, err := orderformat.NewBatchTree([][]byte{[]byte("another text"), text})
 	if err != nil {
 		w.Fatal(err)
 	}
 	w.signed[string(text)] = true
 	w.signed[string(b.MessageToSign())] = true
-	sealed, _ = json.Marshal(sealedOrder{w.r.Gate.AudienceKey.EncryptionKey, b.Leaf(1), b.MessageToSign()})
+	sealed, _ = json.Marshal(sealedOrder{w.r.Gate.AudienceKey.EncryptionKey, b.LeafWithProof(1), b.MessageToSign()})
 	return sealed
 }
 
 func (w *world) IsIdle() bool { return true }
 
-// Open implements Opener. The test does not really encrypt orders: it wraps them in a sealedOrder, and Open succeeds
+// DecryptSignedText implements Opener. The test does not really encrypt orders: it wraps them in a sealedOrder, and DecryptSignedText succeeds
 // only if sealedOrder.For is the machine's current public key.
-func (w *world) Open(sealed []byte) (text, signature []byte, err error) {
+func (w *world) DecryptSignedText(sealed []byte) (text, signature []byte, err error) {
 	var s sealedOrder
 	if json.Unmarshal(sealed, &s) != nil || s.For != w.r.Gate.AudienceKey.EncryptionKey {
 		return nil, nil, orderformat.ErrUnreadable
@@ -235,7 +235,7 @@ type sealedOrder struct {
 
 // sign signs an order as a signer of the machine, and encrypts it.
 func (w *world) sign(o *wire.Order) (sealed []byte) {
-	text, err := o.SignedText()
+	text, err := o.TextToSign()
 	if err != nil {
 		w.Fatal(err)
 	}

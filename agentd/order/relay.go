@@ -32,6 +32,6 @@ func SignerOf(ctx context.Context) wire.Signer {
 }
 
 func withSigner(ctx context.Context, by wire.Signer) context.Context {
-	ctx = activitylog.WithActor(ctx, wire.Actor{Name: by.Comment, Source: wire.SourceSignature, Key: by.Fingerprint})
+	ctx = activitylog.WithActor(ctx, wire.Actor{Name: by.Comment, NameSource: wire.SourceSignature, KeyFingerprint: by.Fingerprint})
 	return context.WithValue(ctx, signerKey{}, by)
 }

@@ -9,7 +9,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// maxRenewAfter limits wire.OrderLease.RenewS.
+// maxRenewAfter limits wire.OrderLease.RenewAfterS.
 const maxRenewAfter = 6 * time.Hour
 
 // notStartedReport is the report about an order that did not start.
@@ -63,29 +63,29 @@ func (r *Runner) sendReports(ctx context.Context, p PlaneClient) error {
 // reportResult reports how an order has ended. It asks about a shutdown only now, because a result that is reported
 // after the reboot must not make the plane wait for another one.
 func (r *Runner) reportResult(ctx context.Context, p PlaneClient, n JournalKey, e JournalEntry) error {
-	report := wire.OrderReport{State: e.State, Exit: e.Exit, Code: e.Code, Phase: e.FailedPhase, Proof: r.signResult(n, e)}
+	report := wire.OrderReport{State: e.State, ExitCode: e.Exit, Code: e.Code, Phase: e.FailedPhase, ResultProof: r.signResult(n, e)}
 	report.ShutdownPending = e.State != wire.OrderRefused && r.ShutdownPending != nil && r.ShutdownPending()
 	lease, err := p.ReportOrder(ctx, n.OrderID, report)
 	if err != nil && !isPermanentRejection(err) {
 		return err
 	}
 	r.Journal.SetResultConfirmed(n, true) // if the write fails and agentd restarts, agentd reports the result again
-	if err == nil && lease.CheckInS > 0 && r.RequestCheckIn != nil {
-		r.checkInAfter(clampSeconds(lease.CheckInS, 0, minPollDelay))
+	if err == nil && lease.CheckInAfterS > 0 && r.RequestCheckIn != nil {
+		r.checkInAfter(clampSeconds(lease.CheckInAfterS, 0, minPollDelay))
 	}
 	return nil
 }
 
 // signResult signs the result of an order that is done (R48). An order that an older agent has started has no ticket.
 func (r *Runner) signResult(n JournalKey, e JournalEntry) wire.ResultProof {
-	if e.Exit == nil || e.Ticket.Digest == "" || r.SigningKey == nil {
+	if e.Exit == nil || e.Ticket.ContentDigest == "" || r.SigningKey == nil {
 		return wire.ResultProof{}
 	}
 	key := r.SigningKey()
 	if key == nil {
 		return wire.ResultProof{}
 	}
-	proof, err := orderformat.Result{Machine: n.MachineID, Order: n.OrderID, Exit: *e.Exit}.Prove(key, e.Ticket)
+	proof, err := orderformat.Result{MachineID: n.MachineID, OrderID: n.OrderID, ExitStatus: *e.Exit}.SignProof(key, e.Ticket)
 	r.warnOnChange("cannot sign the result of an order", err)
 	return proof
 }
@@ -108,7 +108,7 @@ func (r *Runner) reportRunning(ctx context.Context, p PlaneClient, n JournalKey)
 
 	r.mu.Lock()
 	_, alreadySent := r.leaseRenewAt[n]
-	report := wire.OrderReport{State: wire.OrderRunning, Phase: r.progress[n].phase, Download: r.progress[n].reportedDownload()}
+	report := wire.OrderReport{State: wire.OrderRunning, Phase: r.progress[n].phase, DownloadProgress: r.progress[n].reportedDownload()}
 	if r.progress[n].hasUnkillableProcesses {
 		report.Code = wire.OrderSurvivors
 	}
@@ -123,8 +123,8 @@ func (r *Runner) reportRunning(ctx context.Context, p PlaneClient, n JournalKey)
 	}
 
 	after := maxPollDelay // time until the next renewal if the plane does not know the order or considers it finished
-	if err == nil && lease.RenewS > 0 {
-		after = clampSeconds(lease.RenewS, sessionPollInterval, maxRenewAfter)
+	if err == nil && lease.RenewAfterS > 0 {
+		after = clampSeconds(lease.RenewAfterS, sessionPollInterval, maxRenewAfter)
 	} else if err == nil && lease.LeaseS > 0 {
 		after = clampSeconds(lease.LeaseS/3, sessionPollInterval, maxPollDelay)
 	} else if err != nil && !isPermanentRejection(err) {

@@ -34,7 +34,7 @@ const (
 	minPollDelay = time.Minute
 	maxPollDelay = time.Hour
 	// minBatchPollDelay replaces minPollDelay for a plane that knows batches.
-	minBatchPollDelay = wire.MinNextS * time.Second
+	minBatchPollDelay = wire.MinNextClaimS * time.Second
 	// probeGrace is how long after its start agentd does not report that the probes hold the orders.
 	probeGrace = time.Minute
 	never      = math.MaxInt64
@@ -95,7 +95,7 @@ type Runner struct {
 	Signers  func() ([]wire.Signer, error) // as for NewVerifier
 	// BlockerCode returns the code of a blocker that prevents orders from starting, or "" if orders can start.
 	// While the plane's time is unknown, BlockerCode must return a code. If several apply, it must prefer one
-	// for which wire.YieldsToRepair is false.
+	// for which wire.IsBypassedByRepair is false.
 	BlockerCode func() string
 	Now         func() time.Time // the wall clock
 	Log         hclog.Logger
@@ -136,7 +136,7 @@ type Runner struct {
 	downloadReportedAt time.Time                    // see recordDownloadProgress
 	pendingStops       map[JournalKey]pendingStop   // verified stops that are not carried out yet
 	stopReceipts       []wire.StopReceipt           // for the next claim
-	lastSentHoldReason string                       // wire.OrderClaim.Holds of the last claim
+	lastSentHoldReason string                       // wire.OrderClaim.HoldReason of the last claim
 	lastSentTimeShift  time.Duration                // likewise for DayShiftS
 	planeIgnoresHolds  compat.HoldsIgnoredCache
 	checkInTimer       *time.Timer // calls RequestCheckIn; nil until the plane has asked for that

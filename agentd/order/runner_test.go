@@ -45,28 +45,28 @@ func (p *recorder) take() []string {
 }
 
 func (p *recorder) ClaimOrder(_ context.Context, c wire.OrderClaim) (*wire.OrderOffer, error) {
-	if err := p.note("claim have %d", len(c.HaveOrders)); err != nil {
+	if err := p.note("claim have %d", len(c.HaveClaimedOrders)); err != nil {
 		return nil, err
 	}
 
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
-	if p.batches && c.Holds != "" {
-		p.said = append(p.said, "holds "+c.Holds)
+	if p.batches && c.HoldReason != "" {
+		p.said = append(p.said, "holds "+c.HoldReason)
 	}
 
-	for _, receipt := range c.Stopped {
-		p.said = append(p.said, strings.TrimSpace("receipt "+receipt.Order+" "+receipt.RefusedReason))
+	for _, receipt := range c.StopReceipts {
+		p.said = append(p.said, strings.TrimSpace("receipt "+receipt.OrderID+" "+receipt.RefusedReason))
 	}
 
 	if len(p.queue) == 0 {
-		return &wire.OrderOffer{NextS: cmp.Or(p.nextS, 900), SupportsBatches: p.batches}, nil
+		return &wire.OrderOffer{NextClaimS: cmp.Or(p.nextS, 900), SupportsBatches: p.batches}, nil
 	}
 
 	offer := p.queue[0]
 	p.queue = p.queue[1:]
-	offer.More, offer.SupportsBatches = len(p.queue) > 0, p.batches
+	offer.MoreWaiting, offer.SupportsBatches = len(p.queue) > 0, p.batches
 	return &offer, nil
 }
 
@@ -79,13 +79,13 @@ func (p *recorder) ReportOrder(_ context.Context, id string, r wire.OrderReport)
 	if p.batches && r.Code != "" {
 		text += " " + r.Code
 	}
-	if p.batches && r.Exit != nil {
-		text += fmt.Sprint(" ", *r.Exit)
+	if p.batches && r.ExitCode != nil {
+		text += fmt.Sprint(" ", *r.ExitCode)
 	}
 	if r.ShutdownPending {
 		text += " before a shutdown"
 	}
-	return &wire.OrderLease{LeaseS: 300, CheckInS: p.checkInS}, p.note("%s", text)
+	return &wire.OrderLease{LeaseS: 300, CheckInAfterS: p.checkInS}, p.note("%s", text)
 }
 
 // running starts a Runner. The caller must be in a synctest bubble. The returned function hands(ID…) adds new orders
@@ -110,7 +110,7 @@ func running(t *testing.T) (w *world, p *recorder, hands func(ids ...string)) {
 
 	return w, p, func(ids ...string) {
 		for _, id := range ids {
-			p.queue = append(p.queue, wire.OrderOffer{ID: id, Sealed: w.sign(w.newOrder(id, time.Hour))})
+			p.queue = append(p.queue, wire.OrderOffer{OrderID: id, SealedOrder: w.sign(w.newOrder(id, time.Hour))})
 		}
 	}
 }
@@ -225,7 +225,7 @@ func TestFailedStartIsReportedBeforeNextClaim(t *testing.T) { // R38
 	w.rng = nil
 	w.boot()
 	for _, id := range []string{"a", "b", "c"} {
-		p.queue = append(p.queue, wire.OrderOffer{ID: id, Sealed: w.sign(w.newOrder(id, time.Hour))})
+		p.queue = append(p.queue, wire.OrderOffer{OrderID: id, SealedOrder: w.sign(w.newOrder(id, time.Hour))})
 	}
 
 	// Every start of an order fails. To control when it fails, the test delays each start until the next start begins

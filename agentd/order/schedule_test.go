@@ -94,7 +94,7 @@ func (p *honestPlane) ClaimOrder(_ context.Context, c wire.OrderClaim) (*wire.Or
 		o := p.find(queue[i].ID)
 		o.Claim(p.now)
 		p.note("the plane hands out %s", o.ID)
-		offer = wire.OrderOffer{ID: o.ID, ClaimNumber: o.Claims, Sealed: p.sealed[o.ID], More: true}
+		offer = wire.OrderOffer{OrderID: o.ID, ClaimNumber: o.Claims, SealedOrder: p.sealed[o.ID], MoreWaiting: true}
 	})
 
 	return &offer, err
@@ -130,7 +130,7 @@ func (p *honestPlane) submit(id string) {
 	}
 
 	p.note("submit %s, alone %t, workspace %q, expires %v", id, o.Alone, o.Workspace, o.ExpiresAt)
-	s := &wire.OrderSubmission{Machine: thisMachine, ID: id, Alone: o.Alone, WorkspaceDigest: workspaceDigest, ExpiresAt: wire.Time(o.ExpiresAt)}
+	s := &wire.OrderSubmission{MachineID: thisMachine, ID: id, Alone: o.Alone, WorkspaceDigest: workspaceDigest, ExpiresAt: wire.Time(o.ExpiresAt)}
 	p.orders, p.sealed[id] = append(p.orders, order.New(s, person, "dana", p.now)), sealed
 }
 
@@ -203,7 +203,7 @@ func (p *honestPlane) agree() {
 		}
 
 		switch state := o.StateAt(p.now); {
-		case !wire.OrderEnded(state):
+		case !wire.IsEndedOrderState(state):
 			p.fail("%s is still %s", o.ID, state)
 		case state == wire.OrderDone:
 			if ran == nil || o.Exit == nil || ran.exit != *o.Exit {
@@ -233,18 +233,18 @@ func (p *hostilePlane) ClaimOrder(context.Context, wire.OrderClaim) (*wire.Order
 	offer := p.sealed[p.rng.IntN(len(p.sealed))]
 	switch p.rng.IntN(6) {
 	case 0: // send the order under the ID of another one
-		offer.ID = p.sealed[p.rng.IntN(len(p.sealed))].ID
+		offer.OrderID = p.sealed[p.rng.IntN(len(p.sealed))].OrderID
 	case 1: // encrypt the order again, with the machine's current key
 		var s sealedOrder
-		json.Unmarshal(offer.Sealed, &s)
+		json.Unmarshal(offer.SealedOrder, &s)
 		s.For = p.r.Gate.AudienceKey.EncryptionKey
-		offer.Sealed, _ = json.Marshal(s)
+		offer.SealedOrder, _ = json.Marshal(s)
 	}
 
-	offer.More, offer.SupportsBatches = true, true
+	offer.MoreWaiting, offer.SupportsBatches = true, true
 	if len(p.stops) > 0 && p.chance(20) { // send a stop or an order as the stop of any order
-		sealed := [][]byte{p.stops[p.rng.IntN(len(p.stops))].Sealed, offer.Sealed}[p.rng.IntN(2)]
-		offer.Stops = []wire.SealedStop{{Order: p.sealed[p.rng.IntN(len(p.sealed))].ID, Sealed: sealed}}
+		sealed := [][]byte{p.stops[p.rng.IntN(len(p.stops))].Sealed, offer.SealedOrder}[p.rng.IntN(2)]
+		offer.Stops = []wire.SealedStop{{OrderID: p.sealed[p.rng.IntN(len(p.sealed))].OrderID, Sealed: sealed}}
 	}
 
 	return &offer, nil
@@ -268,7 +268,7 @@ func (p *hostilePlane) collect() {
 		o.Machine = otherMachine
 	case 1:
 		o.Argv = []wire.Exact{"forged"} // valid except for its signature
-		text, _ := o.SignedText()
+		text, _ := o.TextToSign()
 		sealed, _ = json.Marshal(sealedOrder{o.Recipient, text, text})
 	case 2:
 		o.Replaces = "nightly"
@@ -279,7 +279,7 @@ func (p *hostilePlane) collect() {
 	if sealed == nil {
 		sealed = p.sign(o)
 	}
-	p.sealed = append(p.sealed, wire.OrderOffer{ID: o.ID, Sealed: sealed})
+	p.sealed = append(p.sealed, wire.OrderOffer{OrderID: o.ID, SealedOrder: sealed})
 }
 
 // The hostile plane can also lie about the time, alone or to match the machine's wrong

@@ -24,13 +24,13 @@ var errStopped = errors.New("a user stopped the order")
 // verifyAndApplyStops verifies the stops of an offer, and carries out as many as it can.
 func (r *Runner) verifyAndApplyStops(ctx context.Context, stops []wire.SealedStop) {
 	for _, sealed := range stops[:min(len(stops), wire.MaxStops)] {
-		if !wire.IsOrderID(sealed.Order) {
+		if !wire.IsOrderID(sealed.OrderID) {
 			continue
 		}
 
 		digest := sha256.Sum256(sealed.Sealed)
-		receipt := wire.StopReceipt{Order: sealed.Order, Digest: hex.EncodeToString(digest[:])}
-		stop, by, err := r.Gate.OpenAndVerifyStop(sealed.Order, sealed.Sealed)
+		receipt := wire.StopReceipt{OrderID: sealed.OrderID, SealedStopDigest: hex.EncodeToString(digest[:])}
+		stop, by, err := r.Gate.OpenAndVerifyStop(sealed.OrderID, sealed.Sealed)
 		err = cmp.Or(err, checkSignerExpiry(by, r.clocks()))
 		if why, isRefused := errors.AsType[*NotStartedError](err); isRefused {
 			r.warnOnChange("the plane sent a request to stop an order that this machine does not accept", errors.New(why.Code))
@@ -41,7 +41,7 @@ func (r *Runner) verifyAndApplyStops(ctx context.Context, stops []wire.SealedSto
 
 		r.mu.Lock()
 		if len(r.pendingStops) < maxRunning+maxRepairs+wire.MaxStops {
-			r.pendingStops[JournalKey{stop.Machine, stop.Order}] = pendingStop{stop, by, receipt}
+			r.pendingStops[JournalKey{stop.Machine, stop.OrderID}] = pendingStop{stop, by, receipt}
 		}
 		r.mu.Unlock()
 	}

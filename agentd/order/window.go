@@ -22,7 +22,7 @@ func (r *Runner) checkWindow(o *wire.Order) error {
 	return waitingError(wire.OrderOutsideWindow)
 }
 
-// localTimeShift returns the value for wire.OrderClaim.DayShiftS, and whether the last claim had another one. It ignores a
+// localTimeShift returns the value for wire.OrderClaim.TimeOfDayShiftS, and whether the last claim had another one. It ignores a
 // change below clockSkewThreshold, so that a drifting clock causes neither claims nor writes at the plane.
 func (r *Runner) localTimeShift() (shift time.Duration, changed bool) {
 	_, zone := r.localNow().Zone()

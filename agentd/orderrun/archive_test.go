@@ -93,7 +93,7 @@ func TestPatchMustProduceArchiveOfOrder(t *testing.T) { // R53
 		offer.BaseSHA256 = digest(c.base)
 		s := &archiveSource{
 			carrier:     &carrier{shimPath: dir + "/agentd-shim"},
-			files:       &wire.OrderFiles{SizeBytes: int64(len(signed)), SHA256: digest(signed)},
+			files:       &wire.OrderFiles{SizeBytes: int64(len(signed)), ArchiveSHA256: digest(signed)},
 			client:      client,
 			downloadDir: t.TempDir(),
 			onProgress:  func(wire.OrderDownload) {},

@@ -19,7 +19,7 @@ func (h *carrier) clockLagBehindPlane(ctx context.Context) time.Duration {
 		switch {
 		case err == nil && s.PlaneTime != nil:
 			return max(0, time.Until(s.PlaneTime.Time))
-		case err != nil, s.LastCheck != nil, s.StopLatched, sleep(ctx, time.Second) != nil:
+		case err != nil, s.LastCheckIn != nil, s.StopLatched, sleep(ctx, time.Second) != nil:
 			return 0
 		}
 	}

@@ -46,7 +46,7 @@ func bringEntry(t *testing.T, entries string, guarded bool) error {
 	h := new(carrier)
 	h.Dir = t.TempDir()
 	name := strings.FieldsFunc(entries, func(r rune) bool { return strings.ContainsRune("/> ", r) })[0]
-	o := &wire.Order{GuardFiles: guarded, Phases: new(wire.OrderPhases), Each: &wire.OrderEach{Name: wire.Exact(name)}}
+	o := &wire.Order{GuardFiles: guarded, Phases: new(wire.OrderPhases), Each: &wire.PerMachineFile{Name: wire.Exact(name)}}
 	text := EncodePlan(o, PlanOptions{PerMachineArchive: archiveOf(t, entries)})
 	if err := errors.Join(json.Unmarshal(text, &h.plan), os.MkdirAll(filepath.Join(h.Dir, shim.PhasesDir), 0o700)); err != nil {
 		t.Fatal(err)
@@ -89,7 +89,7 @@ func TestGuardRemovesWorkingDirectoryFromSearchPaths(t *testing.T) { // R37
 
 func TestArchiveMustMatchHashInOrder(t *testing.T) { // R39, R53
 	signed := archiveOf(t, "signed")
-	files := &wire.OrderFiles{SizeBytes: int64(len(signed)), SHA256: fmt.Sprintf("%x", sha256.Sum256(signed))}
+	files := &wire.OrderFiles{SizeBytes: int64(len(signed)), ArchiveSHA256: fmt.Sprintf("%x", sha256.Sum256(signed))}
 	s := &archiveSource{files: files, downloadDir: t.TempDir(), releaseName: "till"}
 	for entries, want := range map[string]bool{"signed": true, "other": false} {
 		archive := archiveOf(t, entries)
@@ -106,7 +106,7 @@ func TestArchiveMustMatchHashInOrder(t *testing.T) { // R39, R53
 
 func TestKeysAreCheckedAgainAfterDownload(t *testing.T) { // R51
 	public, _ := ssh.NewPublicKey(make(ed25519.PublicKey, ed25519.PublicKeySize))
-	key, data := signerfile.FullSigner(public), t.TempDir()
+	key, data := signerfile.FullAccessSigner(public), t.TempDir()
 	if _, err := signers.AddOrUpdate(data, []wire.Signer{key}, signers.LocalChangeNumber); err != nil {
 		t.Fatal(err)
 	}

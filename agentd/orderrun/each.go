@@ -16,7 +16,7 @@ import (
 // entryDir has the machine's entry until it is known to be nothing else.
 const entryDir = shim.PhasesDir + "/.entry"
 
-// perMachineFile is a decrypted wire.OrderEach.
+// perMachineFile is a decrypted wire.PerMachineFile.
 type perMachineFile struct {
 	Name    wire.Exact `json:"name"`
 	Archive []byte     `json:"archive"`

@@ -62,11 +62,11 @@ func (f *FetchFence) resolveAndOpen(path string) (*os.File, error) {
 	}
 
 	for _, dir := range f.AllowedBelow {
-		isAbove := func(other string) bool { return other != dir && signerfile.IsBelow(dir, other) }
+		isAbove := func(other string) bool { return other != dir && signerfile.IsAtOrBelow(dir, other) }
 		if slices.ContainsFunc(f.AllowedBelow, isAbove) { // it could be a symlink out of the other directory
 			continue
 		}
-		if top, err := resolveOwnSymlinks(dir); err == nil && signerfile.IsBelow(resolved, top) {
+		if top, err := resolveOwnSymlinks(dir); err == nil && signerfile.IsAtOrBelow(resolved, top) {
 			return f.openResolved(resolved)
 		}
 	}

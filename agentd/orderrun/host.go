@@ -243,7 +243,7 @@ func (h *carrier) reachDepot(ctx context.Context) error {
 	if h.plan.DepotURL == "" {
 		return nil
 	}
-	return h.ReachViaAgent(ctx, wire.OrderReach{Depot: h.plan.DepotURL, Pin: h.plan.DepotPin})
+	return h.ReachViaAgent(ctx, wire.ReachabilityRequest{DepotURL: h.plan.DepotURL, DepotPin: h.plan.DepotPin})
 }
 
 func (h *carrier) reboot(ctx context.Context, despiteInhibitors bool) error {
@@ -255,7 +255,7 @@ func (h *carrier) lastStepResult(step string) (shim.Result, bool) {
 }
 func (h *carrier) clearStepResult(step string) { h.shimStep(step).RemoveResult() }
 func (h *carrier) reportAndReachPlane(ctx context.Context) error {
-	return h.ReachViaAgent(ctx, wire.OrderReach{})
+	return h.ReachViaAgent(ctx, wire.ReachabilityRequest{})
 }
 func (h *carrier) shutdownPending() bool       { return hostshutdown.IsPending(time.Now()) }
 func (h *carrier) shutdownUnderway() bool      { return hostshutdown.IsUnderway(time.Now()) }

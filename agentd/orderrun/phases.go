@@ -69,7 +69,7 @@ type phaseState struct {
 	UnplannedBoots int    `json:"boots,omitempty"`  // the unplanned boots during this verification and its soak
 	FailedPhase    string `json:"failed,omitempty"` // the phase that has failed first
 	FailureExit    int    `json:"exit,omitempty"`   // the exit code for that failure
-	FailureCause   string `json:"cause,omitempty"`  // see wire.OrderRecord.Cause
+	FailureCause   string `json:"cause,omitempty"`  // see wire.OrderRecord.VerifyFailureCause
 }
 
 // phaseRunner takes an order through its phases.

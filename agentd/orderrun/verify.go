@@ -33,7 +33,7 @@ var (
 	errRebooted         = errors.New("the machine rebooted")
 )
 
-// failureCause returns the wire.OrderRecord.Cause of a failure, or "" if the phase says enough.
+// failureCause returns the wire.OrderRecord.VerifyFailureCause of a failure, or "" if the phase says enough.
 func failureCause(failure error) string {
 	switch {
 	case errors.Is(failure, errPlaneUnreachable):

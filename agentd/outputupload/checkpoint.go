@@ -68,7 +68,7 @@ func (t *Checkpoint) isQuotaNearlyUsed() bool {
 // whether there is an object to send. The first object is sent even if it is empty, to show that more will come.
 func (t *Checkpoint) chooseNextSpan(oldest, end int64, ended bool) bool {
 	next := t.NextSpan
-	counted := t.Depot.Puts != nil // the order has only depot.MaxOutputPuts objects
+	counted := t.Depot.PresignedPuts != nil // the order has only depot.MaxOutputPuts objects
 	if t.isQuotaNearlyUsed() || (counted && next.ObjectNumber >= depot.MaxOutputPuts-1) {
 		if !ended {
 			return false

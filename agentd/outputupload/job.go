@@ -100,7 +100,7 @@ func (j *job) upload(ctx context.Context) error {
 			retries.Reset()
 			delay = min(max(time.Since(began)/j.pollIntervalDivisor(), minPollInterval), maxPollInterval)
 			continue
-		case j.PlaneNow().After(j.checkpoint.Depot.Until.Time):
+		case j.PlaneNow().After(j.checkpoint.Depot.ValidUntil.Time):
 			return fmt.Errorf("%w: %w", errStorageExpired, err)
 		case !failing:
 			j.Log.Warn("cannot upload the output of an order; trying again", "order", j.checkpoint.OrderID, "error", err)
@@ -121,7 +121,7 @@ func (j *job) upload(ctx context.Context) error {
 
 // pollIntervalDivisor makes the polls rarer for an order that has a fixed number of objects.
 func (j *job) pollIntervalDivisor() time.Duration {
-	if j.checkpoint.Depot.Puts != nil {
+	if j.checkpoint.Depot.PresignedPuts != nil {
 		return 4
 	}
 	return 20

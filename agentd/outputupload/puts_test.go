@@ -13,7 +13,7 @@ func TestOutputEndsWithinPresignedObjects(t *testing.T) {
 		whole   bool
 	}{"a line at each look": {80, true}, "20 MiB": {20 << 20 / 1000, true}, "too much": {1 << 20, false}} {
 		var checkpoint Checkpoint
-		checkpoint.Depot.Puts = new(wire.DepotPuts)
+		checkpoint.Depot.PresignedPuts = new(wire.DepotPuts)
 		var end, sent int64
 		for poll := 1; !checkpoint.NextSpan.Last; poll++ {
 			end = int64(min(poll, 1000)) * c.perPoll

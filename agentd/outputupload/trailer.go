@@ -18,7 +18,7 @@ func (j *job) sendStdoutSizeTrailer(ctx context.Context) {
 
 	trailer := t.depotObject(depot.StreamOutput, t.NextSpan.ObjectNumber+1)
 	mayHaveGaps := exit.LostBytes > 0 || t.isQuotaNearlyUsed()
-	hasSlot := t.Depot.Puts == nil || trailer.SequenceNumber < depot.MaxOutputPuts
+	hasSlot := t.Depot.PresignedPuts == nil || trailer.SequenceNumber < depot.MaxOutputPuts
 	if !mayHaveGaps || !hasSlot {
 		return
 	}

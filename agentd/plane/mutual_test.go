@@ -43,7 +43,7 @@ func TestBusyConnectionIsNotReusedAfterCertificateChanges(t *testing.T) { // R20
 		case <-release:
 		case <-t.Context().Done():
 		}
-		json.NewEncoder(w).Encode(wire.CheckAnswer{Generation: r.TLS.PeerCertificates[0].SerialNumber.Int64()})
+		json.NewEncoder(w).Encode(wire.CheckAnswer{CredentialGeneration: r.TLS.PeerCertificates[0].SerialNumber.Int64()})
 	}))
 
 	server.TLS = &tls.Config{ClientAuth: tls.RequireAnyClientCert, VerifyConnection: func(tls.ConnectionState) error {
@@ -85,8 +85,8 @@ func TestBusyConnectionIsNotReusedAfterCertificateChanges(t *testing.T) { // R20
 			if err := <-done; err != nil {
 				t.Fatal(err)
 			}
-			if answer.Generation != want {
-				t.Errorf("the check presented certificate %d, want %d", answer.Generation, want)
+			if answer.CredentialGeneration != want {
+				t.Errorf("the check presented certificate %d, want %d", answer.CredentialGeneration, want)
 			}
 		}
 	}

@@ -17,14 +17,14 @@ func TestOnlyClaimMayHaveLongAnswer(t *testing.T) { // R17
 	o := OrderClient{connect(t, p), cred(doc)}
 	sealed := bytes.Repeat([]byte{7}, wire.MaxSealedOrder)
 	p.Answer = func(w http.ResponseWriter, r *http.Request) bool {
-		b, _ := json.Marshal(wire.OrderOffer{ID: "large", Sealed: sealed})
+		b, _ := json.Marshal(wire.OrderOffer{OrderID: "large", SealedOrder: sealed})
 		w.Write(b)
 		return true
 	}
 
 	offer, err := o.ClaimOrder(t.Context(), wire.OrderClaim{})
-	if err != nil || !bytes.Equal(offer.Sealed, sealed) {
-		t.Errorf("%d bytes, %v", len(offer.Sealed), err)
+	if err != nil || !bytes.Equal(offer.SealedOrder, sealed) {
+		t.Errorf("%d bytes, %v", len(offer.SealedOrder), err)
 	}
 
 	if _, err := o.RenewOrder(t.Context(), "large"); err == nil {

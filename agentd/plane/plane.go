@@ -137,7 +137,7 @@ func dial(ctx context.Context, network, addr string) (net.Conn, error) {
 	d := net.Dialer{Timeout: connectTimeout, KeepAliveConfig: net.KeepAliveConfig{Enable: false}, KeepAlive: -1}
 	c, err := dialer.FromContextOr(&d)(ctx, network, addr)
 	if err != nil {
-		if hint := macprivacy.NetworkHint(runtime.GOOS, err); hint != "" {
+		if hint := macprivacy.LocalNetworkHint(runtime.GOOS, err); hint != "" {
 			err = fmt.Errorf("%w (%s)", err, hint)
 		}
 		return nil, err
@@ -179,7 +179,7 @@ func (r *Refusal) Error() string {
 func (r *Refusal) IsCredentialBehind() bool { return r.Code == wire.CodeBehind }
 
 // CheckIn sends one check-in.
-func (c *Client) CheckIn(ctx context.Context, cred credential.Credential, mark wire.CheckHeader, body []byte) (*wire.CheckAnswer, error) {
+func (c *Client) CheckIn(ctx context.Context, cred credential.Credential, mark wire.CheckInHeader, body []byte) (*wire.CheckAnswer, error) {
 	answer, err := c.sendCheckIn(ctx, cred, mark, body)
 	if err != nil {
 		return nil, err
@@ -193,11 +193,11 @@ func (c *Client) CheckIn(ctx context.Context, cred credential.Credential, mark w
 // validateAndSanitize validates the plane's response to a check-in. It returns an error if the response is for another
 // machine. A malformed interval, request or `Mark` field is merely cleared, because the machine can work without it.
 func validateAndSanitize(a *wire.CheckAnswer, machine string) error {
-	if a.Machine != machine {
+	if a.MachineID != machine {
 		return &Refusal{HTTPStatus: http.StatusOK, Message: "the response is for another machine"}
 	}
 
-	for _, v := range []*float64{&a.IntervalS, &a.MinGapS, &a.TestFloorS} {
+	for _, v := range []*float64{&a.IntervalS, &a.MinGapS, &a.TestIntervalFloorS} {
 		if math.IsNaN(*v) || *v < 0 || *v > 30*24*3600 {
 			*v = 0
 		}
@@ -205,7 +205,7 @@ func validateAndSanitize(a *wire.CheckAnswer, machine string) error {
 
 	// Drop the plane's request for a rotation, logs or a probe if its time cannot be encoded as JSON, because the
 	// machine must store that time and send it back. The time package can parse some times that it cannot encode.
-	for _, at := range []**time.Time{&a.Requests.Rotate, &a.Requests.Logs, &a.Requests.Probe} {
+	for _, at := range []**time.Time{&a.Requests.RotateRequestedAt, &a.Requests.LogsRequestedAt, &a.Requests.ProbeRequestedAt} {
 		if _, err := json.Marshal(*at); err != nil {
 			*at = nil
 		}
@@ -213,8 +213,8 @@ func validateAndSanitize(a *wire.CheckAnswer, machine string) error {
 
 	// The machine repeats a.Mark in a header of its next check-in. With a malformed mark, net/http
 	// might refuse to send that check-in.
-	if h, err := wire.ParseCheckHeader("instance=x; seq=1; mark=" + a.Mark); err != nil || h.LastMark != a.Mark {
-		a.Mark = ""
+	if h, err := wire.ParseCheckInHeader("instance=x; seq=1; mark=" + a.EchoMark); err != nil || h.LastMark != a.EchoMark {
+		a.EchoMark = ""
 	}
 
 	return nil
@@ -232,7 +232,7 @@ func (c *Client) RegisterNextSecret(ctx context.Context, cred credential.Credent
 	if err := c.post(ctx, wire.PathRotate, cred, "", body, &answer); err != nil {
 		return err
 	}
-	if answer.Machine != cred.MachineID || answer.Generation != req.Generation {
+	if answer.MachineID != cred.MachineID || answer.NewGeneration != req.NewGeneration {
 		return &Refusal{HTTPStatus: http.StatusOK, Message: "the response is for another machine or another credential generation"}
 	}
 	if req.Join != nil && !answer.Joined {
@@ -274,12 +274,12 @@ func (c *Client) RequestCertificate(ctx context.Context, cred credential.Credent
 	if err := c.post(ctx, wire.PathCertificate, cred, "", body, &answer); err != nil {
 		return nil, err
 	}
-	if answer.Machine != cred.MachineID {
+	if answer.MachineID != cred.MachineID {
 		return nil, &Refusal{HTTPStatus: http.StatusOK, Message: "the response is for another machine"}
 	}
 
-	if _, err := json.Marshal(answer.SwitchRequestedAt); err != nil { // as in validateAndSanitize
-		answer.SwitchRequestedAt = time.Time{}
+	if _, err := json.Marshal(answer.BearerSwitchRequestedAt); err != nil { // as in validateAndSanitize
+		answer.BearerSwitchRequestedAt = time.Time{}
 	}
 
 	return &answer, nil
@@ -339,7 +339,7 @@ func (c *Client) do(ctx context.Context, method, path string, cred credential.Cr
 	client, limit := *c.http, wire.MaxAnswerBytes
 	switch route, _, _ := strings.Cut(path, "?"); route {
 	case wire.PathOrderClaim:
-		client.Timeout, limit = claimTimeout, wire.MaxOrderAnswer
+		client.Timeout, limit = claimTimeout, wire.MaxOrderOfferBytes
 	case wire.PathLogUpload:
 		client.Timeout = uploadTimeout
 		req.Header.Set("Content-Type", "application/gzip")
@@ -439,7 +439,7 @@ func parseRefusal(status int, header http.Header, body []byte) *Refusal {
 	agreed := map[string]int{wire.CodeUnauthorized: 401, wire.CodeBehind: 409, wire.CodeRevoked: 410}
 	switch code := doc.Error.Code; {
 	case code == wire.CodeNotFound && status == http.StatusNotFound:
-		r.notFound, r.CurrentMaterialVersions = true, doc.Error.WantMaterial
+		r.notFound, r.CurrentMaterialVersions = true, doc.Error.WantMaterialVersions
 	case code == wire.CodeBadRequest && status == http.StatusBadRequest:
 		r.badRequest = true
 	case agreed[code] == status:

@@ -34,10 +34,10 @@ func connect(t *testing.T, p *fakeplane.Plane) *Client {
 }
 
 func cred(doc wire.Credential) credential.Credential {
-	return credential.Credential{MachineID: doc.Machine, Generation: doc.Generation, Secret: secret.FromString(doc.Secret)}
+	return credential.Credential{MachineID: doc.MachineID, Generation: doc.Generation, Secret: secret.FromString(doc.Secret)}
 }
 
-var mark = wire.CheckHeader{Instance: "x", Seq: 1, Clock: time.Unix(0, 0)}
+var mark = wire.CheckInHeader{AgentRunID: "x", Seq: 1, MachineTime: time.Unix(0, 0)}
 
 func TestOnlyThePlanesRootsAreTrusted(t *testing.T) { // R22
 	p, doc := fakeplane.Start(t)
@@ -141,7 +141,7 @@ func TestRequestWithUnusableTimeIsIgnored(t *testing.T) { // R16
 	p, doc := fakeplane.Start(t)
 	p.Answer = func(w http.ResponseWriter, r *http.Request) bool {
 		const at = `"2026-01-02T03:04:05+24:00"`
-		io.WriteString(w, `{"machine":"`+doc.Machine+`","requests":{"rotate":`+at+`,"logs":`+at+`,"probe":`+at+`}}`)
+		io.WriteString(w, `{"machine":"`+doc.MachineID+`","requests":{"rotate":`+at+`,"logs":`+at+`,"probe":`+at+`}}`)
 		return true
 	}
 	a, err := connect(t, p).CheckIn(t.Context(), cred(doc), mark, []byte("{}"))
@@ -150,14 +150,14 @@ func TestRequestWithUnusableTimeIsIgnored(t *testing.T) { // R16
 	}
 }
 
-// The machine echoes CheckAnswer.Mark in a header of its next check-in. If the client kept one of the marks below,
+// The machine echoes CheckAnswer.EchoMark in a header of its next check-in. If the client kept one of the marks below,
 // net/http would refuse to send that check-in.
 func TestHostileMarkDoesNotPreventNextCheckIn(t *testing.T) { // R28
 	p, doc := fakeplane.Start(t)
 	c := connect(t, p)
 	for _, hostile := range []string{"a; x=\n", "a;clock=\x1b[2J", strings.Repeat("a", 33), "é"} {
 		p.Answer = func(w http.ResponseWriter, r *http.Request) bool {
-			json.NewEncoder(w).Encode(wire.CheckAnswer{Machine: doc.Machine, Mark: hostile})
+			json.NewEncoder(w).Encode(wire.CheckAnswer{MachineID: doc.MachineID, EchoMark: hostile})
 			return true
 		}
 
@@ -167,8 +167,8 @@ func TestHostileMarkDoesNotPreventNextCheckIn(t *testing.T) { // R28
 		}
 
 		next := mark
-		next.LastMark = a.Mark
-		if _, err := c.CheckIn(t.Context(), cred(doc), next, []byte("{}")); err != nil || a.Mark != "" {
+		next.LastMark = a.EchoMark
+		if _, err := c.CheckIn(t.Context(), cred(doc), next, []byte("{}")); err != nil || a.EchoMark != "" {
 			t.Errorf("after the mark %q: %v", hostile, err)
 		}
 	}

@@ -24,7 +24,7 @@ func TestOnlyNewConnectionAddsReceiptToShortCheckIn(t *testing.T) { // R45
 		if r.Header.Get(wire.HeaderReceipt) != "" {
 			w.Header().Set(wire.HeaderReceipt, issued)
 		}
-		json.NewEncoder(w).Encode(wire.CheckAnswer{Machine: machine, SupportsShort: true})
+		json.NewEncoder(w).Encode(wire.CheckAnswer{MachineID: machine, SupportsShortForm: true})
 	}))
 	defer server.Close()
 
@@ -34,7 +34,7 @@ func TestOnlyNewConnectionAddsReceiptToShortCheckIn(t *testing.T) { // R45
 
 	check := func(when string, want ...string) {
 		t.Helper()
-		if _, err := client.CheckIn(t.Context(), credential.Credential{MachineID: machine}, wire.CheckHeader{Instance: "a", Seq: 1}, nil); err != nil {
+		if _, err := client.CheckIn(t.Context(), credential.Credential{MachineID: machine}, wire.CheckInHeader{AgentRunID: "a", Seq: 1}, nil); err != nil {
 			t.Fatal(err)
 		}
 

@@ -43,7 +43,7 @@ func TestResponseMustMatchRequest(t *testing.T) { // R20, R22, R26, R27
 		_, errs["check"] = client.CheckIn(t.Context(), own, mark, []byte("{}"))
 		_, errs["certify"] = client.RequestCertificate(t.Context(), own, wire.CertificateRequest{})
 		_, _, errs["material"] = client.FetchMaterial(t.Context(), own, "gate", 3)
-		errs["rotate"] = client.RegisterNextSecret(t.Context(), own, wire.RotateRequest{Generation: 2, Join: new(wire.Joining)})
+		errs["rotate"] = client.RegisterNextSecret(t.Context(), own, wire.RotateRequest{NewGeneration: 2, Join: new(wire.Joining)})
 		for call, err := range errs {
 			if (err != nil) != strings.Contains(c.refused, call) {
 				t.Errorf("%s with %q instead of %q: got %v", call, c.to, c.from, err)

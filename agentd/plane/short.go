@@ -19,19 +19,19 @@ const fullCheckInsAfterFailure = 10
 // errSendFull means that the plane needs the full check-in.
 var errSendFull = errors.New("the plane requested a full check-in")
 
-// shortForm decides which check-ins are sent as a wire.ShortCheck (R45). A wrong decision costs one request, because
+// shortForm decides which check-ins are sent as a wire.ShortCheckIn (R45). A wrong decision costs one request, because
 // the plane compares the digest itself.
 type shortForm struct {
 	isConnOpen atomic.Bool // the last response left its connection open
 
 	mu                 sync.Mutex
-	planeSupportsShort bool             // the last check-in was accepted, by a plane that knows the short form
-	lastBodyDigest     wire.ShortDigest // of that check-in
-	fullCheckInsLeft   int              // how many more check-ins are sent in full
+	planeSupportsShort bool                 // the last check-in was accepted, by a plane that knows the short form
+	lastBodyDigest     wire.ShortBodyDigest // of that check-in
+	fullCheckInsLeft   int                  // how many more check-ins are sent in full
 }
 
 // shouldUse reports whether to try the short form for a check-in with this body.
-func (s *shortForm) shouldUse(body wire.ShortDigest) bool {
+func (s *shortForm) shouldUse(body wire.ShortBodyDigest) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.fullCheckInsLeft > 0 {
@@ -48,7 +48,7 @@ func (s *shortForm) suspendAfterFailure() {
 }
 
 // recordOutcome records the outcome of a check-in in either form.
-func (s *shortForm) recordOutcome(body wire.ShortDigest, offered bool) {
+func (s *shortForm) recordOutcome(body wire.ShortBodyDigest, offered bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.lastBodyDigest, s.planeSupportsShort = body, offered
@@ -56,12 +56,12 @@ func (s *shortForm) recordOutcome(body wire.ShortDigest, offered bool) {
 
 // sendCheckIn sends a check-in in the short form if it can. It sends the full check-in at once if the short one gets an
 // answer that neither accepts it, nor judges the credential, nor asks the machine to wait.
-func (c *Client) sendCheckIn(ctx context.Context, cred credential.Credential, mark wire.CheckHeader, body []byte) (answer wire.CheckAnswer, err error) {
-	digest := wire.NewShortDigest(body)
-	defer func() { c.shortForm.recordOutcome(digest, err == nil && answer.SupportsShort) }()
+func (c *Client) sendCheckIn(ctx context.Context, cred credential.Credential, mark wire.CheckInHeader, body []byte) (answer wire.CheckAnswer, err error) {
+	digest := wire.NewShortBodyDigest(body)
+	defer func() { c.shortForm.recordOutcome(digest, err == nil && answer.SupportsShortForm) }()
 
 	if c.shortForm.shouldUse(digest) {
-		answer, err = c.sendShort(ctx, cred, wire.ShortCheck{Header: mark, BodyDigest: digest})
+		answer, err = c.sendShort(ctx, cred, wire.ShortCheckIn{Header: mark, BodyDigest: digest})
 		if err == nil {
 			return answer, nil
 		}
@@ -74,16 +74,16 @@ func (c *Client) sendCheckIn(ctx context.Context, cred credential.Credential, ma
 		}
 	}
 
-	mark.SupportsShort = true
+	mark.SupportsShortForm = true
 	answer = wire.CheckAnswer{}
 	err = c.post(ctx, wire.PathCheckIn, cred, mark.String(), body, &answer)
 	return answer, err
 }
 
-func (c *Client) sendShort(ctx context.Context, cred credential.Credential, checkIn wire.ShortCheck) (answer wire.CheckAnswer, err error) {
+func (c *Client) sendShort(ctx context.Context, cred credential.Credential, checkIn wire.ShortCheckIn) (answer wire.CheckAnswer, err error) {
 	var reconnected atomic.Bool
 	trace := &httptrace.ClientTrace{GotConn: func(conn httptrace.GotConnInfo) { reconnected.Store(!conn.Reused) }}
-	req, err := c.newRequest(httptrace.WithClientTrace(ctx, trace), http.MethodPost, wire.PathCheckIn, cred, checkIn.Bytes())
+	req, err := c.newRequest(httptrace.WithClientTrace(ctx, trace), http.MethodPost, wire.PathCheckIn, cred, checkIn.Encode())
 	if err != nil {
 		return answer, err
 	}
@@ -106,7 +106,7 @@ func (c *Client) sendShort(ctx context.Context, cred credential.Credential, chec
 	case http.StatusResetContent:
 		return answer, errSendFull
 	case http.StatusNoContent:
-		answer, err = wire.ParseShortAnswer(got.header.Get(wire.HeaderCheckIn), cred.MachineID)
+		answer, err = wire.ParseShortCheckInAnswer(got.header.Get(wire.HeaderCheckIn), cred.MachineID)
 		if err != nil {
 			return answer, &Refusal{HTTPStatus: got.status, Message: err.Error()}
 		}

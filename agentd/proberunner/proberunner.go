@@ -147,7 +147,7 @@ func gatherFacts(data string) (sdk.Facts, string, error) {
 		return f, "", err
 	}
 
-	f.Scope, f.ServiceManager, f.ServiceNeeds = sdk.Scope(service.Scope), service.Manager, service.Needs
+	f.Scope, f.ServiceManager, f.ServiceNeeds = sdk.Scope(service.InstallScope), service.Manager, service.PersistenceNeeds
 	if f.ServiceNeeds == nil {
 		f.ServiceNeeds = legacyServiceNeeds[service.Manager]
 	}
@@ -160,7 +160,7 @@ func gatherFacts(data string) (sdk.Facts, string, error) {
 		return f, "", err
 	}
 
-	f.CredentialWriteError = known.CredentialError
+	f.CredentialWriteError = known.CredentialWriteError
 	if known.ClockOffsetMS != nil {
 		// The document stores the plane's clock minus the machine's clock. Negate that value, because ClockOffset is
 		// the machine's clock minus the plane's.
@@ -201,8 +201,8 @@ func readDocument(path, want string, schema *string, v any) error {
 
 // RunProbes runs every probe in the catalog once. If a probe cannot run, the result contains the reason, because
 // a machine must not look ready if one of its probes did not run.
-func RunProbes(ctx context.Context, c *plugin.Catalog, builtIn BuiltInProbes, h sdk.Host, probeTimeout time.Duration) (wire.Findings, error) {
-	doc := wire.Findings{Schema: wire.SchemaFindings, Probes: []wire.ProbeFindings{}}
+func RunProbes(ctx context.Context, c *plugin.Catalog, builtIn BuiltInProbes, h sdk.Host, probeTimeout time.Duration) (wire.ProbeResults, error) {
+	doc := wire.ProbeResults{Schema: wire.SchemaFindings, Probes: []wire.ProbeResult{}}
 	found, _, err := c.Discover()
 	if err != nil {
 		return doc, err
@@ -213,7 +213,7 @@ func RunProbes(ctx context.Context, c *plugin.Catalog, builtIn BuiltInProbes, h 
 			continue
 		}
 
-		p := wire.ProbeFindings{Name: f.Name, Findings: []wire.Blocker{}}
+		p := wire.ProbeResult{Name: f.Name, Findings: []wire.Blocker{}}
 		got, err := runProbe(ctx, c, f, builtIn[f.Name], h, probeTimeout)
 		if err != nil {
 			p.Error = err.Error()
@@ -290,7 +290,7 @@ func runBuiltIn(ctx context.Context, probe sdk.Probe, h sdk.Host) ([]sdk.Finding
 }
 
 // printFindings writes the findings as human-readable text.
-func printFindings(w io.Writer, doc wire.Findings) error {
+func printFindings(w io.Writer, doc wire.ProbeResults) error {
 	for _, p := range doc.Probes {
 		if !p.OK {
 			if _, err := fmt.Fprintf(w, "%s: failed: %s\n", p.Name, strings.ReplaceAll(p.Error, "\n", "\n  ")); err != nil {

@@ -37,7 +37,7 @@ func versionDir(t testing.TB) string {
 	return d
 }
 
-func probe(t testing.TB, dir, data string, args ...string) (wire.Findings, *exec.Cmd, error) {
+func probe(t testing.TB, dir, data string, args ...string) (wire.ProbeResults, *exec.Cmd, error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
@@ -48,10 +48,10 @@ func probe(t testing.TB, dir, data string, args ...string) (wire.Findings, *exec
 
 	out, err := cmd.Output()
 	if err != nil {
-		return wire.Findings{}, cmd, fmt.Errorf("%w: %s", err, stderr.String())
+		return wire.ProbeResults{}, cmd, fmt.Errorf("%w: %s", err, stderr.String())
 	}
 
-	var doc wire.Findings
+	var doc wire.ProbeResults
 	if err := json.Unmarshal(out, &doc); err != nil {
 		t.Fatalf("json.Unmarshal(out, &doc) failed: %v, output %s", err, out)
 	}
@@ -78,8 +78,8 @@ func TestRunsProbesInDirectoryOfExecutable(t *testing.T) { // R30, R40
 	}
 
 	offset := -75000.0 // the plane's clock minus the machine's clock, in milliseconds
-	put("service.json", wire.ServiceRecord{Schema: wire.SchemaService, Scope: "user", Manager: "launchd", Account: "dana", RuntimeDir: runtime})
-	put("facts.json", wire.AgentFacts{Schema: wire.SchemaAgentFacts, ClockOffsetMS: &offset, CredentialError: "disk quota exceeded"})
+	put("service.json", wire.ServiceRecord{Schema: wire.SchemaService, InstallScope: "user", Manager: "launchd", Account: "dana", RuntimeDir: runtime})
+	put("facts.json", wire.AgentFacts{Schema: wire.SchemaAgentFacts, ClockOffsetMS: &offset, CredentialWriteError: "disk quota exceeded"})
 
 	doc, _, err := probe(t, dir, data)
 	if err != nil {
@@ -112,8 +112,8 @@ func TestRunsProbesInDirectoryOfExecutable(t *testing.T) { // R30, R40
 	}
 
 	t.Run("needs in the service record are checked", func(t *testing.T) {
-		put("service.json", wire.ServiceRecord{Schema: wire.SchemaService, Scope: "user", Manager: "runit", Account: "dana", RuntimeDir: runtime,
-			Needs: []string{sdk.NeedLogin}})
+		put("service.json", wire.ServiceRecord{Schema: wire.SchemaService, InstallScope: "user", Manager: "runit", Account: "dana", RuntimeDir: runtime,
+			PersistenceNeeds: []string{sdk.NeedLogin}})
 		doc, _, err := probe(t, dir, data)
 		if err != nil || !slices.ContainsFunc(doc.Probes[0].Findings, func(b wire.Blocker) bool { return b.Code == "login_bound_service" }) {
 			t.Errorf("probe(dir, data): got doc %+v, error %v; want the finding login_bound_service", doc, err)

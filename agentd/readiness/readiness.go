@@ -325,7 +325,7 @@ func (k *Keeper) Blockers() ([]wire.Blocker, bool) {
 }
 
 // execProbes runs agentd-probes and parses its output.
-func (k *Keeper) execProbes(ctx context.Context) (*wire.Findings, error) {
+func (k *Keeper) execProbes(ctx context.Context) (*wire.ProbeResults, error) {
 	if _, err := os.Stat(k.ProbesProgram); err != nil {
 		return nil, errors.New("agentd-probes is missing")
 	}
@@ -371,8 +371,8 @@ func (k *Keeper) logOutputIfNew(output []byte) {
 	}
 }
 
-func parseFindings(b []byte) (*wire.Findings, error) {
-	var doc wire.Findings
+func parseFindings(b []byte) (*wire.ProbeResults, error) {
+	var doc wire.ProbeResults
 	if err := json.Unmarshal(b, &doc); err != nil || doc.Schema != wire.SchemaFindings {
 		return nil, errors.New("the output of agentd-probes is not a " + wire.SchemaFindings + " document")
 	}

@@ -16,7 +16,7 @@ func vendorBlockers(byProbe map[string][]wire.Blocker) map[string][]wire.Blocker
 	blocks := map[string][]wire.Blocker{}
 	for name, found := range byProbe {
 		for _, b := range found {
-			if b.Blocks() && wire.IsVendorCode(b.Code) {
+			if b.Blocks() && wire.IsVendorBlockerCode(b.Code) {
 				blocks[name] = append(blocks[name], b)
 			}
 		}

@@ -75,12 +75,12 @@ func TestGatewayGetsTokenForItsLogin(t *testing.T) {
 	}
 	defer listener.Close()
 
-	asked := make(chan wire.TokenMint, 1)
+	asked := make(chan wire.MintTokenRequest, 1)
 	go http.Serve(listener, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		var request wire.TokenMint
+		var request wire.MintTokenRequest
 		json.NewDecoder(r.Body).Decode(&request)
 		asked <- request
-		json.NewEncoder(w).Encode(wire.TokenMinted{Token: "fa_token"})
+		json.NewEncoder(w).Encode(wire.MintTokenAnswer{Token: "fa_token"})
 	}))
 
 	granted, token, err := gateway.SendRequest(wire.GatewayLogin, true, nil)
@@ -89,10 +89,10 @@ func TestGatewayGetsTokenForItsLogin(t *testing.T) {
 	}
 
 	request := <-asked
-	if request.By != (wire.Actor{Name: "mo", Source: wire.SourceSudo}) {
+	if request.By != (wire.Actor{Name: "mo", NameSource: wire.SourceSudo}) {
 		t.Errorf("the person is %+v", request.By)
 	}
-	if !slices.ContainsFunc(request.Login.Env, func(kv wire.Bytes) bool { return string(kv) == "PATH=/usr/bin:/sbin" }) {
+	if !slices.ContainsFunc(request.LoginEnv.Env, func(kv wire.Bytes) bool { return string(kv) == "PATH=/usr/bin:/sbin" }) {
 		t.Error("the login lacks the safe PATH")
 	}
 }

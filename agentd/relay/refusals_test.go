@@ -18,7 +18,7 @@ import (
 )
 
 func TestRelayEndsWithItsPermission(t *testing.T) { // R50
-	key, other := signerfile.FullSigner(newKey().PublicKey()), signerfile.FullSigner(newKey().PublicKey())
+	key, other := signerfile.FullAccessSigner(newKey().PublicKey()), signerfile.FullAccessSigner(newKey().PublicKey())
 	restricted := key
 	restricted.OrdersOnly = true
 
@@ -39,7 +39,7 @@ func TestRelayEndsWithItsPermission(t *testing.T) { // R50
 			t.Fatal(err)
 		}
 		// Without a lifetime, the relay ends immediately, with exit code 0 unless the machine objects.
-		m := &relay{host: &host{plan: wire.RelayPlan{DataDir: data, RuntimeDir: t.TempDir(), Signer: key.Fingerprint}}}
+		m := &relay{host: &host{plan: wire.RelayProcessConfig{DataDir: data, RuntimeDir: t.TempDir(), SignerFingerprint: key.Fingerprint}}}
 		if end := m.awaitExitReason(t.Context()).(*exitReason); end.code != c.want {
 			t.Errorf("%s: got exit code %d (%v), want %d", name, end.code, end, c.want)
 		}

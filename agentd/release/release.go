@@ -191,7 +191,7 @@ func (k *Keeper) ReserveAttempt(o *wire.Order, session string, now time.Time) er
 	has := k.state.Current[mark.Name]
 	_, busy := k.state.Attempts[mark.Name]
 	switch {
-	case max(mark.Number, o.Each.Number()) > now.Add(wire.MaxOrderClockAhead).UnixMilli():
+	case max(mark.Number, o.Each.EntryNumber()) > now.Add(wire.MaxOrderClockAhead).UnixMilli():
 		return ErrFutureVersion
 	case mark.Number < has.Number:
 		return ErrOlderVersion
@@ -199,13 +199,13 @@ func (k *Keeper) ReserveAttempt(o *wire.Order, session string, now time.Time) er
 		return ErrBusy
 	case mark.Number == has.Number && mark.IsRemoval() == has.IsRemoval() && o.Env[wire.ReinstallEnvVar] == "":
 		return ErrAlreadyCurrent
-	case o.Each != nil && o.Each.Number() < has.EntryNumber:
+	case o.Each != nil && o.Each.EntryNumber() < has.EntryNumber:
 		return ErrEntryOlder
 	case !mark.IsRemoval() && has.IsRemoval() && k.projectedReleaseCount() >= wire.MaxReleases:
 		return ErrTooManyReleases
 	}
 
-	attempt := Version{ReleaseMark: mark, InstallSessionID: session, EntryNumber: max(o.Each.Number(), has.EntryNumber)}
+	attempt := Version{ReleaseMark: mark, InstallSessionID: session, EntryNumber: max(o.Each.EntryNumber(), has.EntryNumber)}
 	attempt.EntryUnnumbered = o.Each != nil && attempt.EntryNumber == 0
 	if mark.IsRemoval() && mark.Number > has.Number { // the team has forgotten all entries
 		attempt.EntryNumber = 0

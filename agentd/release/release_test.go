@@ -110,7 +110,7 @@ func TestMachineRepeatsAndLeavesButTakesNoEarlierEntry(t *testing.T) { // R51
 		}
 
 		if c.entry != 0 {
-			o.Each = wire.OrderEach{Digest: "digest"}.WithNumber(c.entry)
+			o.Each = wire.PerMachineFile{Digest: "digest"}.WithEntryNumber(c.entry)
 		}
 
 		k := newKeeper(dir)
@@ -129,7 +129,7 @@ func TestNewIDForgetsOnlyVersionsWithPerMachineFiles(t *testing.T) { // R51
 	dir := t.TempDir()
 	k := newKeeper(dir)
 	installSecret := func(number int64) error {
-		o := &wire.Order{Release: &wire.ReleaseMark{Name: "vpn", Version: "v1", Number: number}, Each: &wire.OrderEach{Digest: fmt.Sprint(number, ".x")}}
+		o := &wire.Order{Release: &wire.ReleaseMark{Name: "vpn", Version: "v1", Number: number}, Each: &wire.PerMachineFile{Digest: fmt.Sprint(number, ".x")}}
 		err := k.ReserveAttempt(o, wire.NewSessionID(), time.Now())
 		k.ClearStartingMark("vpn")
 		return errors.Join(err, k.ResolveAttempts(succeeded))
@@ -175,7 +175,7 @@ func TestNewIDForgetsUnnumberedFilesAndRunningOrders(t *testing.T) { // R51
 	} {
 		dir := t.TempDir()
 		k := newKeeper(dir)
-		o := &wire.Order{Release: &wire.ReleaseMark{Name: "vpn", Version: "v1", Number: 5}, Each: &wire.OrderEach{Digest: c.digest}}
+		o := &wire.Order{Release: &wire.ReleaseMark{Name: "vpn", Version: "v1", Number: 5}, Each: &wire.PerMachineFile{Digest: c.digest}}
 		err := errors.Join(k.ReserveAttempt(o, wire.NewSessionID(), time.Now()), k.RecordAttempt("vpn", nil))
 		k.ClearStartingMark("vpn")
 		err = errors.Join(err, k.ResolveAttempts(func(string) Outcome { return c.outcome }), RecordFormerMachine(dir, "m_a"))

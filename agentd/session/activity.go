@@ -19,7 +19,7 @@ const endRecordedFile = "end-recorded"
 
 // logStartActivity comes before the start, because the command may end the agent.
 func (m *Manager) logStartActivity(ctx context.Context, r record) {
-	a := wire.Activity{ID: r.ID, Kind: wire.ActivitySession, Order: r.OrderID, Argv: r.Argv, ArgvCut: r.ArgvCut}
+	a := wire.Activity{SessionOrCopyID: r.ID, Kind: wire.ActivitySession, OrderID: r.OrderID, Argv: r.Argv, ArgvCut: r.ArgvCut}
 	switch {
 	case r.isRelayProcess():
 		a.Kind = wire.ActivityRelay

@@ -82,7 +82,7 @@ func (m *Manager) create(ctx context.Context, req wire.SessionRequest, o Order) 
 		}
 	}
 
-	if err := m.checkCanStart(id, o, req.BesideOrder, others); err != nil {
+	if err := m.checkCanStart(id, o, req.BesideExclusiveOrder, others); err != nil {
 		return "", err
 	}
 
@@ -91,7 +91,7 @@ func (m *Manager) create(ctx context.Context, req wire.SessionRequest, o Order) 
 		HostToken: token.Reveal(), AcceptsHandover: true, OrderID: o.ID, RunsAlone: o.RunsAlone && !o.Repair, Relay: relay, StartedBy: activitylog.ActorOf(ctx)}
 	rec.HostMarksRead = true
 	rec.Name = req.Name
-	rec.HangUpOnDisconnect = req.HangUp
+	rec.HangUpOnDisconnect = req.HangUpOnDisconnect
 	rec.Argv, rec.ArgvCut = truncateArgv(req.Argv, maxShownArgv)
 	rec.extraFiles = map[string][]byte{shim.UploadFile: o.UploadCheckpoint, shim.CarryFile: o.CarrierPlan}
 	cfg.FixedInput, cfg.Script = o.Stdin, o.Script

@@ -88,7 +88,7 @@ func (m *Manager) OrderWarning(id string) string {
 	return result.Warning
 }
 
-// FinalDownloadStatus returns wire.OrderRecord.Downloaded for the session of an order that has ended.
+// FinalDownloadStatus returns wire.OrderRecord.DownloadedTotal for the session of an order that has ended.
 func (m *Manager) FinalDownloadStatus(id string) *wire.OrderDownload {
 	if d := shim.ReadDownloadStatus(m.dirOf(id), shim.DownloadedFile); d.SizeBytes > 0 {
 		return &d

@@ -67,7 +67,7 @@ func (a *agent) start(o Order, argv ...string) string {
 	a.t.Helper()
 	id := wire.NewSessionID()
 	o.ID = "order"
-	if err := a.CreateForOrder(a.t.Context(), wire.SessionRequest{ID: id, Argv: argv, Stdin: len(o.Stdin) > 0}, o); err != nil {
+	if err := a.CreateForOrder(a.t.Context(), wire.SessionRequest{ID: id, Argv: argv, OpenStdin: len(o.Stdin) > 0}, o); err != nil {
 		a.t.Fatal(err)
 	}
 	return id
@@ -235,7 +235,7 @@ func TestScriptRunsWithItsInterpreter(t *testing.T) {
 			id := a.start(Order{Script: []byte(c.script), Stdin: []byte("input")}, "dir/up.sh", "one")
 			a.want(id, c.exit, "")
 			s, err := a.Get(t.Context(), id)
-			if err != nil || !strings.Contains(s.Exit.Error, c.words) || strings.Join(s.Argv, " ") != "dir/up.sh one" {
+			if err != nil || !strings.Contains(s.Exit.StartError, c.words) || strings.Join(s.Argv, " ") != "dir/up.sh one" {
 				t.Errorf("Get: got %+v, Exit %+v, error %v; want the script's own argv and the expected error", s, s.Exit, err)
 			}
 			if shim.HasMarker(a.dirOf(id), shim.ScriptDir) {

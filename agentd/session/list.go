@@ -46,7 +46,7 @@ func (m *Manager) List(ctx context.Context) ([]wire.Session, error) {
 			ended[id], out[i] = e, e.session
 			out[i].Machine = machine // the cached machine ID is stale if the machine was admitted again
 			out[i].OwnedByCaller = belongsTo(&e.session, caller)
-			out[i].Unread = e.session.Unread && m.isUnread(id)
+			out[i].EndedUnread = e.session.EndedUnread && m.isUnread(id)
 			continue
 		}
 

@@ -171,18 +171,18 @@ func (m *Manager) Get(ctx context.Context, id string) (*wire.Session, error) {
 	s.CutOffReason, s.HasSurvivors = o.CutOffCause, o.HasUnkillableProcesses && s.State == wire.SessionRunning
 	s.OwnedByCaller = belongsTo(s, m.callingUserName(ctx))
 	hasEnded := s.State == wire.SessionExited || s.State == wire.SessionGone
-	s.Unread = r.HostMarksRead && hasEnded && s.CutOffReason != wire.OrderKilled && m.isUnread(id) // a killed session is no news to its user
+	s.EndedUnread = r.HostMarksRead && hasEnded && s.CutOffReason != wire.OrderKilled && m.isUnread(id) // a killed session is no news to its user
 	return s, nil
 }
 
 func (m *Manager) describe(ctx context.Context, r *record) *wire.Session {
 	dir := m.dirOf(r.ID)
-	s := &wire.Session{Schema: wire.SchemaSession, ID: r.ID, Machine: m.MachineID(), Host: m.Hostname, Workspace: r.Workspace,
-		By: r.StartedBy, Order: r.OrderID, Argv0: r.Argv0, Argv: r.Argv, ArgvCut: r.ArgvCut, StartedAt: r.StartedAt, PTY: r.PTY, State: wire.SessionRunning}
+	s := &wire.Session{Schema: wire.SchemaSession, ID: r.ID, Machine: m.MachineID(), Hostname: m.Hostname, Workspace: r.Workspace,
+		StartedBy: r.StartedBy, OrderID: r.OrderID, Argv0: r.Argv0, Argv: r.Argv, ArgvCut: r.ArgvCut, StartedAt: r.StartedAt, PTY: r.PTY, State: wire.SessionRunning}
 	s.Name = r.Name
-	s.HangUp = r.HangUpOnDisconnect
+	s.HangUpOnDisconnect = r.HangUpOnDisconnect
 	if r.Relay != nil {
-		s.Person = r.Relay.Person
+		s.RelayPerson = r.Relay.Person
 	}
 
 	if e, err := shim.ReadExit(dir); err == nil {
@@ -217,7 +217,7 @@ func (m *Manager) describe(ctx context.Context, r *record) *wire.Session {
 // with an older host counts as running until its exit record is written.
 func applyInfo(s *wire.Session, info *frame.InfoAnswer) {
 	s.PID = info.PID
-	s.Clients = info.Clients
+	s.AttachedClients = info.Clients
 	s.LostBytes = info.LostBytes
 	s.SessionStatus = info.SessionStatus
 	if info.Exit != nil {

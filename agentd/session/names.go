@@ -22,7 +22,7 @@ func (m *Manager) callingUserName(ctx context.Context) string {
 }
 
 func belongsTo(s *wire.Session, caller string) bool {
-	return s.Order == "" && cmp.Or(s.Person, s.By.Name) == caller
+	return s.OrderID == "" && cmp.Or(s.RelayPerson, s.StartedBy.Name) == caller
 }
 
 // checkNameIsFree returns ErrNameTaken if a session of the caller has the name and may be running.

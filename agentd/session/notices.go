@@ -34,15 +34,15 @@ func (m *Manager) CountNeedingAttention(ctx context.Context) (counts wire.Sessio
 	seen := map[[2]string]bool{}
 	var current []string
 	for _, s := range all {
-		key := [2]string{cmp.Or(s.Person, s.By.Name), s.Name}
+		key := [2]string{cmp.Or(s.RelayPerson, s.StartedBy.Name), s.Name}
 		switch {
 		case s.Name == "", seen[key]:
-		case s.WaitingS > 0 && s.WaitingS < alertThreshold.Seconds():
+		case s.AlertWaitingS > 0 && s.AlertWaitingS < alertThreshold.Seconds():
 		case s.Alert != "":
 			counts.Waiting++
 			current = append(current, s.ID+" waiting")
-		case s.Unread:
-			counts.Unread++
+		case s.EndedUnread:
+			counts.FinishedUnread++
 			current = append(current, s.ID+" unread")
 		}
 

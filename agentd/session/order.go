@@ -15,7 +15,7 @@ import (
 // Order holds the extra settings, beyond wire.SessionRequest, for a session that runs an order.
 type Order struct {
 	ID      string
-	Stdin   []byte        // the command's standard input; requires wire.SessionRequest.Stdin
+	Stdin   []byte        // the command's standard input; requires wire.SessionRequest.OpenStdin
 	Timeout time.Duration // the command's time limit, or 0 for no limit
 	// RunsAlone means that no other session is allowed to run at the same time.
 	RunsAlone bool

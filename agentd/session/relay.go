@@ -12,7 +12,7 @@ import (
 type Relay struct {
 	HolderSessionID   string `json:"session"` // the session that holds the relay
 	SignerFingerprint string `json:"signer"`  // the fingerprint of the key that has asked for it
-	Person            string `json:"person"`  // see wire.Session.Person
+	Person            string `json:"person"`  // see wire.Session.RelayPerson
 }
 
 type relayKey struct{}

@@ -25,11 +25,11 @@ func (m *Manager) buildConfig(ctx context.Context, req wire.SessionRequest) (*sh
 	bad := func(format string, args ...any) (*shim.Config, string, error) {
 		return nil, "", &RequestError{fmt.Sprintf(format, args...)}
 	}
-	cfg := &shim.Config{Argv: req.Argv, Cwd: m.Account.Home, Umask: login.Umask(ctx, m.Umask), HasStdin: req.Stdin || req.PTY != nil, PTY: req.PTY,
-		OutputLimitBytes: defaultOutputLimit, DropOldestOutput: !req.Attached, HangUpOnDisconnect: req.HangUp, ResourceLimits: m.resourceLimits.LimitsToSet(ctx)}
-	hasPolicy := req.Spool != nil && req.Spool.Policy != ""
-	cfg.StartsAttached = req.Attached
-	cfg.BlockOnlyWhileFollowed = req.Attached && !req.HangUp && !hasPolicy
+	cfg := &shim.Config{Argv: req.Argv, Cwd: m.Account.Home, Umask: login.Umask(ctx, m.Umask), HasStdin: req.OpenStdin || req.PTY != nil, PTY: req.PTY,
+		OutputLimitBytes: defaultOutputLimit, DropOldestOutput: !req.StartsAttached, HangUpOnDisconnect: req.HangUpOnDisconnect, ResourceLimits: m.resourceLimits.LimitsToSet(ctx)}
+	hasPolicy := req.Spool != nil && req.Spool.OverflowPolicy != ""
+	cfg.StartsAttached = req.StartsAttached
+	cfg.BlockOnlyWhileFollowed = req.StartsAttached && !req.HangUpOnDisconnect && !hasPolicy
 	if req.Name != "" {
 		if err := wire.CheckSessionName(req.Name); err != nil {
 			return bad("%s", err)
@@ -37,9 +37,9 @@ func (m *Manager) buildConfig(ctx context.Context, req wire.SessionRequest) (*sh
 	}
 
 	switch {
-	case req.Shell && len(req.Argv) > 0:
+	case req.LoginShell && len(req.Argv) > 0:
 		return bad("a request cannot specify both argv and the login shell")
-	case req.Shell:
+	case req.LoginShell:
 	case len(req.Argv) == 0 || req.Argv[0] == "":
 		return bad("argv is empty")
 	case len(req.Argv) > maxArgs:
@@ -60,7 +60,7 @@ func (m *Manager) buildConfig(ctx context.Context, req wire.SessionRequest) (*sh
 		env[k] = v
 	}
 
-	if req.Shell {
+	if req.LoginShell {
 		// The leading dash makes the shell a login shell.
 		cfg.ProgramPath, cfg.Argv = env["SHELL"], []string{"-" + filepath.Base(env["SHELL"])}
 	}
@@ -104,14 +104,14 @@ func (m *Manager) buildConfig(ctx context.Context, req wire.SessionRequest) (*sh
 	}
 
 	if p := req.Spool; p != nil {
-		switch p.Policy {
+		switch p.OverflowPolicy {
 		case "":
 		case wire.SpoolBlock:
 			cfg.DropOldestOutput = false
 		case wire.SpoolDropOldest:
 			cfg.DropOldestOutput = true
 		default:
-			return bad("invalid spool policy %q: use %s or %s", p.Policy, wire.SpoolBlock, wire.SpoolDropOldest)
+			return bad("invalid spool policy %q: use %s or %s", p.OverflowPolicy, wire.SpoolBlock, wire.SpoolDropOldest)
 		}
 
 		if p.LimitBytes < 0 || p.LimitBytes > maxOutputLimit {

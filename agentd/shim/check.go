@@ -73,8 +73,8 @@ func (c HealthCheckJob) Run(ctx context.Context, cmd *exec.Cmd) (exit wire.Sessi
 	switch {
 	case err != nil:
 		return exit, fmt.Errorf("agentd-shim terminated with %v", cmd.ProcessState)
-	case exit.Error != "":
-		return exit, errors.New(exit.Error)
+	case exit.StartError != "":
+		return exit, errors.New(exit.StartError)
 	}
 
 	return exit, nil

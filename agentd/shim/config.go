@@ -44,7 +44,7 @@ type Config struct {
 	// BlockOnlyWhileFollowed pauses the command at the limit only for a pipe or a file: see readers.go.
 	BlockOnlyWhileFollowed bool `json:"while_followed,omitempty"`
 
-	ResourceLimits []wire.Limit `json:"limits,omitempty"` // the resource limits that differ from the inherited ones
+	ResourceLimits []wire.ResourceLimit `json:"limits,omitempty"` // the resource limits that differ from the inherited ones
 
 	FixedInput  []byte  `json:"input,omitempty"`     // the whole input of the command; clients cannot send more
 	Script      []byte  `json:"script,omitempty"`    // the script to run; Argv then holds its name and arguments

@@ -160,7 +160,7 @@ func (c *conn) attach(a frame.AttachRequest) (st outputspool.State, from int64, 
 	}
 
 	st = s.spool.State()
-	from = a.From
+	from = a.FromOffset
 	if from < 0 || from > st.EndOffset {
 		from = st.EndOffset
 	}
@@ -172,7 +172,7 @@ func (c *conn) attach(a frame.AttachRequest) (st outputspool.State, from int64, 
 	c.dropOwedReplies(from, st.EndOffset) // the client strips the queries from missed output
 	s.stopHangUpTimer()
 	c.attachRequest = a
-	c.sendState.skipAhead = skipAheadState{needsRedraw: a.Redraw}
+	c.sendState.skipAhead = skipAheadState{needsRedraw: a.RequestRedraw}
 	s.trackReaderAttach(a)
 	c.ackedOffset.Store(from)
 	c.attached.Store(true)
@@ -182,11 +182,11 @@ func (c *conn) attach(a frame.AttachRequest) (st outputspool.State, from int64, 
 
 // claimInput sets c.writer. The caller holds session.mu.
 func (c *conn) claimInput(a frame.AttachRequest) (err error) {
-	if c.session.input == nil || a.WriterID == "" {
+	if c.session.input == nil || a.InputWriterID == "" {
 		return nil
 	}
-	c.inputWriter, c.inputOffsetAtAttach, err = c.session.input.claimWriter(a.WriterID, c)
-	if err == nil && !a.Reconnect {
+	c.inputWriter, c.inputOffsetAtAttach, err = c.session.input.claimWriter(a.InputWriterID, c)
+	if err == nil && !a.IsReconnect {
 		c.markUserActive()
 	}
 	return err
@@ -202,20 +202,20 @@ func (c *conn) serveAttached(r *frame.Reader, a frame.AttachRequest) {
 
 	c.session.updateSpoolRetention()
 	answer := frame.AttachedAnswer{
-		Session:      c.session.cfg.ID,
-		State:        c.session.basicInfo().State,
-		OldestOffset: st.OldestOffset,
-		EndOffset:    st.EndOffset,
-		PTY:          c.session.cfg.PTY != nil,
-		AckEvery:     c.session.spool.AckIntervalBytes(),
+		SessionID:     c.session.cfg.ID,
+		State:         c.session.basicInfo().State,
+		OldestOffset:  st.OldestOffset,
+		EndOffset:     st.EndOffset,
+		HasPTY:        c.session.cfg.PTY != nil,
+		AckEveryBytes: c.session.spool.AckIntervalBytes(),
 	}
 
-	answer.Window = frame.MaxWindow
-	answer.ConfirmExit = a.ConfirmsReceipt
-	answer.PlainText = a.PlainText
+	answer.InputWindowBytes = frame.MaxInputWindow
+	answer.WantsExitConfirmation = a.ConfirmsReceipt
+	answer.PlainText = a.WantPlainText
 	answer.TimesOutput = true
-	if a.Tail {
-		answer.AckEvery = frame.MaxData
+	if a.TailOnly {
+		answer.AckEveryBytes = frame.MaxData
 	}
 
 	answer.AcceptsInput = c.session.input != nil && c.session.input.stdin != nil
@@ -225,7 +225,7 @@ func (c *conn) serveAttached(r *frame.Reader, a frame.AttachRequest) {
 	}
 
 	c.windowSize = windowSize{a.Rows, a.Cols}
-	if !a.Reconnect || c.session.attachedCount() == 1 {
+	if !a.IsReconnect || c.session.attachedCount() == 1 {
 		c.session.terminal.resize(c.windowSize)
 	}
 
@@ -342,7 +342,7 @@ func (c *conn) receiveLoop(r *frame.Reader, w *inputWriter) error {
 // isStaleTerminal reports whether a user's terminal has been gone for longer than any stall, while the program printed.
 // Keys from such a connection can arrive long after the client has given it up.
 func (c *conn) isStaleTerminal(lastReceivedAt time.Time) bool {
-	isWindow := c.session.terminal != nil && c.attachRequest.Terminal && c.attachRequest.WriterID != ""
+	isWindow := c.session.terminal != nil && c.attachRequest.OutputToTerminal && c.attachRequest.InputWriterID != ""
 	isOverdue := c.attachRequest.ConfirmsReceipt && time.Since(lastReceivedAt) > frame.HeartbeatInterval+frame.MaxStall
 	return isWindow && isOverdue && c.session.lastOutputAt.Load() > lastReceivedAt.UnixNano() && !c.session.hasExited()
 }
@@ -356,10 +356,10 @@ func (c *conn) recordOutputAck(offset int64) {
 	c.ackedOffset.Store(offset)
 	c.session.lastDeliveryAt.Store(time.Now().UnixNano())
 	c.session.updateSpoolRetention()
-	if c.attachRequest.Tail {
+	if c.attachRequest.TailOnly {
 		c.wakeSender()
 	}
-	if c.attachRequest.Terminal && c.reconnectTimeout() == 0 {
+	if c.attachRequest.OutputToTerminal && c.reconnectTimeout() == 0 {
 		c.session.terminal.clearLastKeystroke()
 	}
 }
@@ -398,7 +398,7 @@ func (c *conn) acknowledgeInput(consumed int64) {
 	}
 	c.mu.Lock()
 	c.inputBytesConsumed = max(c.inputBytesConsumed, consumed)
-	due := c.inputBytesConsumed-c.inputBytesAcked >= frame.Window/4
+	due := c.inputBytesConsumed-c.inputBytesAcked >= frame.DefaultInputWindow/4
 	c.mu.Unlock()
 	if due {
 		c.wakeSender()

@@ -77,7 +77,7 @@ func endedByShutdown(dir, cause string, exit frame.ExitStatus) bool {
 	if cause = cmp.Or(ReadCutOff(dir), cause); cause != "" {
 		return cause == wire.OrderShutDown
 	}
-	return exit.HostGone || exit.Signal != ""
+	return exit.SessionHostGone || exit.Signal != ""
 }
 
 // CreateMarker creates an empty file in a session's directory. An existing file keeps its modification time.

@@ -270,7 +270,7 @@ func frameTypeOf(stream byte) frame.Type {
 
 func appendChunk(b []byte, chunk outputspool.Chunk) []byte {
 	if chunk.Data == nil {
-		return frame.AppendLost(b, chunk.Offset, chunk.LostEndOffset)
+		return frame.AppendLostRange(b, chunk.Offset, chunk.LostEndOffset)
 	}
 	return frame.AppendData(b, frameTypeOf(chunk.Stream), chunk.Offset, chunk.Data)
 }

@@ -236,7 +236,7 @@ func TestExitReachesClientThatStillAcknowledges(t *testing.T) { // R34
 		}
 	}
 
-	s.exit = &frame.ExitStatus{EndOffset: total}
+	s.exit = &frame.ExitStatus{OutputEndOffset: total}
 	close(s.exited)
 	s.serve(far)
 	if _, err := near.Write(frame.AppendJSON(frame.Append(nil, frame.Hello, []byte("fx_t")), frame.Attach, frame.AttachRequest{})); err != nil {

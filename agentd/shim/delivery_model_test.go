@@ -289,7 +289,7 @@ func (h *machine) follow(ctx context.Context, f follower) (*received, error) {
 		}
 
 		s.from = at - int64(len(s.got))
-		if exit.Code != 3 || exit.EndOffset != at {
+		if exit.Code != 3 || exit.OutputEndOffset != at {
 			err = fmt.Errorf("a client ends at %d with %+v", at, exit)
 		}
 

@@ -29,7 +29,7 @@ func TestClientConnectionIsHandedOver(t *testing.T) { // R34
 	}
 	defer client0.Close()
 
-	read := frame.AppendJSON(nil, frame.Attach, frame.AttachRequest{WriterID: "w"})
+	read := frame.AppendJSON(nil, frame.Attach, frame.AttachRequest{InputWriterID: "w"})
 	read = frame.AppendData(read, frame.Stdin, 0, []byte("one\n"))
 	from := h.dial().(*net.UnixConn)
 	defer from.Close()

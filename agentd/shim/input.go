@@ -138,8 +138,8 @@ func (in *input) enqueue(w *inputWriter, c *conn, offset int64, data []byte, eof
 		data = data[skip:]
 	}
 
-	if w.receivedBytes+int64(len(data))-w.consumedBytes > frame.MaxWindow {
-		return fmt.Errorf("%w: more than %d bytes of unread input", frame.ErrMalformed, frame.MaxWindow)
+	if w.receivedBytes+int64(len(data))-w.consumedBytes > frame.MaxInputWindow {
+		return fmt.Errorf("%w: more than %d bytes of unread input", frame.ErrMalformed, frame.MaxInputWindow)
 	}
 
 	w.receivedBytes += int64(len(data))

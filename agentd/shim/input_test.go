@@ -91,14 +91,14 @@ func TestReconnectedWriterLearnsWhatWasRead(t *testing.T) { // R34
 		t.Fatal(err)
 	}
 
-	w.receivedBytes, w.consumedBytes = frame.Window, frame.Window-1 // the writer does not know yet what was read
+	w.receivedBytes, w.consumedBytes = frame.DefaultInputWindow, frame.DefaultInputWindow-1 // the writer does not know yet what was read
 	in.releaseWriter(w, before)
 	c := newTestConn()
-	if _, at, err := in.claimWriter("one", c); err != nil || at != frame.Window {
+	if _, at, err := in.claimWriter("one", c); err != nil || at != frame.DefaultInputWindow {
 		t.Fatalf(`claim("one", c): got %v, error %v; want at frame.Window and no error`, at, err)
 	}
 
-	for _, taken := range []int64{frame.Window - 1, frame.Window} {
+	for _, taken := range []int64{frame.DefaultInputWindow - 1, frame.DefaultInputWindow} {
 		c.acknowledgeInput(taken)
 		if b, _ := c.appendPendingControl(nil); !bytes.Equal(b, frame.AppendOffset(nil, frame.StdinAck, taken)) {
 			t.Errorf("got %q, want an acknowledgement of %d bytes", b, taken)

@@ -278,8 +278,8 @@ func exitOf(status syscall.WaitStatus, usage *syscall.Rusage) wire.SessionExit {
 		e.CoreDumped = status.CoreDump()
 	}
 
-	e.UserS = time.Duration(usage.Utime.Nano()).Seconds()
-	e.SystemS = time.Duration(usage.Stime.Nano()).Seconds()
+	e.UserCPUS = time.Duration(usage.Utime.Nano()).Seconds()
+	e.SystemCPUS = time.Duration(usage.Stime.Nano()).Seconds()
 	if runtime.GOOS != "darwin" {
 		e.MaxRSS *= 1024 // all systems except darwin report kilobytes
 	}

@@ -16,7 +16,7 @@ import (
 const limitsArg = "--limits"
 
 // withLimits changes cmd so that its program runs under the given resource limits.
-func withLimits(cmd *exec.Cmd, limits []wire.Limit) error {
+func withLimits(cmd *exec.Cmd, limits []wire.ResourceLimit) error {
 	if len(limits) == 0 {
 		return nil
 	}
@@ -32,7 +32,7 @@ func withLimits(cmd *exec.Cmd, limits []wire.Limit) error {
 // execLimited applies the limits that withLimits encoded in `text`, and then executes the program. It returns
 // only on failure.
 func execLimited(text, program string, argv []string) (exit int) {
-	var limits []wire.Limit
+	var limits []wire.ResourceLimit
 	err := json.Unmarshal([]byte(text), &limits)
 	for _, l := range limits {
 		if err == nil {

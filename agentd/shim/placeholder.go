@@ -148,7 +148,7 @@ func placeholderMain(args []string) (exit int) {
 		plan.FailureExit = new(startFailureExit(plan.execute()))
 	}
 
-	fmt.Fprintln(os.Stderr, "fleet:", plan.FailureExit.Error)
+	fmt.Fprintln(os.Stderr, "fleet:", plan.FailureExit.StartError)
 	return plan.FailureExit.Code
 }
 

@@ -229,7 +229,7 @@ func (h *sessionHost) waitFor(what string, is func() bool) {
 func TestQuietSessionNoticesThatClientsLeft(t *testing.T) { // R34
 	h := startSession(t, nil, "sleep", "1000")
 	for range 150 {
-		h.attached(frame.AttachRequest{From: -1}).Close()
+		h.attached(frame.AttachRequest{FromOffset: -1}).Close()
 	}
 
 	h.waitFor("no client is left", func() bool { return h.clients() == 0 })
@@ -248,7 +248,7 @@ func TestQuietSessionNoticesThatClientsLeft(t *testing.T) { // R34
 // It must not write to a new directory at the same path, which could belong to another account.
 func TestSessionEndsAfterDirectoryIsRemoved(t *testing.T) {
 	h := startSession(t, func(c *shim.Config) { c.HasStdin, c.OutputLimitBytes = true, 1 }, "sh", "-c", "read x; head -c 4000000 /dev/zero; exit 3")
-	c := h.attached(frame.AttachRequest{WriterID: "w"})
+	c := h.attached(frame.AttachRequest{InputWriterID: "w"})
 	defer c.Close()
 
 	if err := errors.Join(os.RemoveAll(h.cfg.SessionDir), os.MkdirAll(h.cfg.SessionDir+"/"+shim.SpoolDir, 0o700)); err != nil {
@@ -265,7 +265,7 @@ func TestSessionEndsAfterDirectoryIsRemoved(t *testing.T) {
 		}
 		var exit frame.ExitStatus
 		if kind == frame.Exit {
-			if err := frame.ParseJSON(p, &exit); err != nil || exit.Code != 3 || exit.EndOffset != 4_000_000 {
+			if err := frame.ParseJSON(p, &exit); err != nil || exit.Code != 3 || exit.OutputEndOffset != 4_000_000 {
 				t.Errorf("ParseJSON: got exit %+v, error %v; want exit code 3, exit.End = 4_000_000 and no error", exit, err)
 			}
 			break
@@ -301,7 +301,7 @@ func TestReplayReportsOutputLostToFullDisk(t *testing.T) {
 		shim.Replay(far, frame.NewReader(far), "s_1", dir)
 	}()
 
-	if _, err := near.Write(frame.AppendJSON(nil, frame.Attach, frame.AttachRequest{From: 40})); err != nil {
+	if _, err := near.Write(frame.AppendJSON(nil, frame.Attach, frame.AttachRequest{FromOffset: 40})); err != nil {
 		t.Fatal(err)
 	}
 
@@ -310,7 +310,7 @@ func TestReplayReportsOutputLostToFullDisk(t *testing.T) {
 		t.Errorf("Next: got kind %c, %s, error %v; want an attached frame that ends at 100", kind, p, err)
 	}
 
-	if kind, p, err := c.Next(); err != nil || kind != frame.Lost || !bytes.Equal(p, frame.AppendLost(nil, 40, 100)[5:]) {
+	if kind, p, err := c.Next(); err != nil || kind != frame.Lost || !bytes.Equal(p, frame.AppendLostRange(nil, 40, 100)[5:]) {
 		t.Errorf("Next: got kind %c, %x, error %v; want a frame that reports bytes 40 to 100 as lost", kind, p, err)
 	}
 	if kind, p, err := c.Next(); err != nil || kind != frame.Exit || !strings.Contains(string(p), `"code":4`) {
@@ -322,10 +322,10 @@ func TestSessionWithTooManyClientsCanBeSignalled(t *testing.T) {
 	h := startSession(t, nil, "sleep", "1000")
 	var all []client
 	for range 64 {
-		all = append(all, h.attached(frame.AttachRequest{From: -1}))
+		all = append(all, h.attached(frame.AttachRequest{FromOffset: -1}))
 	}
 
-	c, kind, p := h.attach(frame.AttachRequest{From: -1})
+	c, kind, p := h.attach(frame.AttachRequest{FromOffset: -1})
 	c.Close()
 	if kind != frame.Error || !strings.Contains(string(p), wire.CodeBusy) || !strings.Contains(string(p), "limit 64") {
 		t.Fatalf("one client too many: got kind %c, %s; want a busy error that names the limit of 64", kind, p)
@@ -367,7 +367,7 @@ func TestReconnectedClientReplacesDeadConnection(t *testing.T) { // R34
 	}()
 
 	out, exit := h.attached(frame.AttachRequest{ClientID: "one"}).followed(t)
-	if len(out) != total || exit.Code != 0 || exit.EndOffset != total {
+	if len(out) != total || exit.Code != 0 || exit.OutputEndOffset != total {
 		t.Errorf("%d bytes, %+v", len(out), exit)
 	}
 
@@ -383,7 +383,7 @@ func TestReconnectedClientReplacesDeadConnection(t *testing.T) { // R34
 func TestBackgroundJobDoesNotKeepSessionOpen(t *testing.T) {
 	h := startSession(t, func(c *shim.Config) { c.PTY, c.HasStdin = &wire.PTY{Term: "dumb", Rows: 24, Cols: 80}, true },
 		"sh", "-c", `trap "" HUP; read x; sleep 1000 & echo "job $!."; exit 3`)
-	c := h.attached(frame.AttachRequest{WriterID: "w", ClientID: "w"})
+	c := h.attached(frame.AttachRequest{InputWriterID: "w", ClientID: "w"})
 	if _, err := c.Write(frame.AppendOffset(nil, frame.StdinEOF, 0)); err != nil {
 		t.Fatal(err)
 	}
@@ -412,7 +412,7 @@ func TestBackgroundJobDoesNotKeepSessionOpen(t *testing.T) {
 func TestResizeReachesTerminal(t *testing.T) {
 	h := startSession(t, func(c *shim.Config) { c.PTY, c.HasStdin = &wire.PTY{Term: "dumb", Rows: 24, Cols: 80}, true },
 		"sh", "-c", `trap 'stty size; exit' WINCH; stty size; while :; do sleep 0.05; done`)
-	c := h.attached(frame.AttachRequest{WriterID: "w"})
+	c := h.attached(frame.AttachRequest{InputWriterID: "w"})
 	defer c.Close()
 
 	resized := false

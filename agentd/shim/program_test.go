@@ -37,7 +37,7 @@ func TestExecutableFilesStartAsInAShell(t *testing.T) {
 			if err != nil || frame.ParseJSON(record, &exit) != nil {
 				t.Fatalf("exit record: got record %s, error %v; want valid JSON", record, err)
 			}
-			if exit.Code != c.code || !strings.Contains(exit.Error, c.cause) {
+			if exit.Code != c.code || !strings.Contains(exit.StartError, c.cause) {
 				t.Errorf("got record %s, want exit code %v and exit.Error containing %q", record, c.code, c.cause)
 			}
 		})
@@ -73,7 +73,7 @@ func TestHangUpClosesInputAndOutput(t *testing.T) {
 			nc := h.dial()
 			defer nc.Close()
 
-			frames := frame.AppendJSON(nil, frame.Attach, frame.AttachRequest{ClientID: "c", WriterID: "w"})
+			frames := frame.AppendJSON(nil, frame.Attach, frame.AttachRequest{ClientID: "c", InputWriterID: "w"})
 			if _, err := nc.Write(frame.AppendOffset(frames, frame.Ack, math.MaxInt64)); err != nil {
 				t.Fatal(err)
 			}

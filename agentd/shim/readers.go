@@ -45,11 +45,11 @@ func (s *firstPipeReader) stopReconnectTimer() {
 
 // trackReaderAttach records that a client has attached. The caller holds the mutex.
 func (s *session) trackReaderAttach(a frame.AttachRequest) {
-	continues := s.firstPipeReader.reconnectTimer != nil && (a.ClientID == s.firstPipeReader.clientID || a.From >= s.firstPipeReader.ackedOffset)
+	continues := s.firstPipeReader.reconnectTimer != nil && (a.ClientID == s.firstPipeReader.clientID || a.FromOffset >= s.firstPipeReader.ackedOffset)
 	switch {
-	case a.Terminal && !s.firstPipeReader.isSet:
+	case a.OutputToTerminal && !s.firstPipeReader.isSet:
 		s.firstPipeReader.stopReconnectTimer()
-	case a.Terminal:
+	case a.OutputToTerminal:
 	case !s.firstPipeReader.isSet, continues:
 		s.firstPipeReader.setClient(a.ClientID)
 	}
@@ -58,7 +58,7 @@ func (s *session) trackReaderAttach(a frame.AttachRequest) {
 // trackReaderDetach records that an attached client has disconnected. The caller holds the mutex.
 func (s *session) trackReaderDetach(c *conn) {
 	switch {
-	case c.attachRequest.Terminal, !s.firstPipeReader.isSet, c.attachRequest.ClientID != s.firstPipeReader.clientID, s.exit != nil:
+	case c.attachRequest.OutputToTerminal, !s.firstPipeReader.isSet, c.attachRequest.ClientID != s.firstPipeReader.clientID, s.exit != nil:
 	case c.reconnectTimeout() == 0, c.missedHeartbeat.Load():
 		s.firstPipeReader.isSet = false
 	default:
@@ -100,7 +100,7 @@ func (s *session) updateSpoolRetention() {
 			continue
 		}
 		acked = min(acked, c.ackedOffset.Load())
-		if !c.attachRequest.Terminal && !c.missedHeartbeat.Load() {
+		if !c.attachRequest.OutputToTerminal && !c.missedHeartbeat.Load() {
 			held = min(held, c.ackedOffset.Load())
 		}
 	}

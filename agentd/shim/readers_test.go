@@ -39,7 +39,7 @@ func (s *session) print(t *testing.T, text string) {
 
 func TestCommandWaitsOnlyForPipes(t *testing.T) { // R34
 	pipe := &frame.AttachRequest{ClientID: "pipe", ConfirmsReceipt: true}
-	window := &frame.AttachRequest{ClientID: "window", ConfirmsReceipt: true, Terminal: true, Tail: true}
+	window := &frame.AttachRequest{ClientID: "window", ConfirmsReceipt: true, OutputToTerminal: true, TailOnly: true}
 	silent := func(net.Conn) {}
 	lost := func(nc net.Conn) { nc.Close() }
 	leaves := func(nc net.Conn) {
@@ -104,7 +104,7 @@ func TestTerminalGetsModesAndTail(t *testing.T) { // R34
 			dir := t.TempDir()
 			synctest.Test(t, func(t *testing.T) {
 				s := newFollowedSession(t, dir)
-				request := frame.AttachRequest{Terminal: true, Tail: true}
+				request := frame.AttachRequest{OutputToTerminal: true, TailOnly: true}
 				nc, r := s.attachWith(t, request)
 
 				// The sender must be blocked on the client before the flood, or it picks a tail from the middle.
@@ -115,13 +115,13 @@ func TestTerminalGetsModesAndTail(t *testing.T) { // R34
 				limit := 2*tailWindow + tailSize
 				if returns {
 					nc.Close()
-					request.Redraw = true
+					request.RequestRedraw = true
 					nc, r = s.attachWith(t, request)
 					limit = tailSize
 				}
 				defer nc.Close()
 
-				var gap frame.Skipped
+				var gap frame.SkippedOutput
 				var tail []byte
 				total := 0
 				for !bytes.HasSuffix(tail, []byte("end")) {
@@ -138,8 +138,8 @@ func TestTerminalGetsModesAndTail(t *testing.T) { // R34
 					}
 				}
 
-				if total > limit || gap.Modes != modes || !bytes.HasPrefix(tail, []byte(line)) {
-					t.Errorf("got %d bytes, the modes %q, and a tail that begins with %.20q", total, gap.Modes, tail)
+				if total > limit || gap.ModeSequences != modes || !bytes.HasPrefix(tail, []byte(line)) {
+					t.Errorf("got %d bytes, the modes %q, and a tail that begins with %.20q", total, gap.ModeSequences, tail)
 				}
 
 				synctest.Wait()
@@ -255,7 +255,7 @@ func newEndingSession(t *testing.T, size int) *session {
 }
 
 func TestTailDoesNotCountAsAllOutput(t *testing.T) { // R34
-	window := frame.AttachRequest{Terminal: true, Tail: true, Redraw: true}
+	window := frame.AttachRequest{OutputToTerminal: true, TailOnly: true, RequestRedraw: true}
 	for name, c := range map[string]struct {
 		request frame.AttachRequest
 		size    int
@@ -264,7 +264,7 @@ func TestTailDoesNotCountAsAllOutput(t *testing.T) { // R34
 		"a pipe":          {frame.AttachRequest{}, tailSize + 1, true},
 		"short output":    {window, tailSize, true},
 		"long output":     {window, tailSize + 1, false},
-		"only new output": {frame.AttachRequest{From: -1}, 1, false},
+		"only new output": {frame.AttachRequest{FromOffset: -1}, 1, false},
 	} {
 		for way, receive := range clientsOfEnd {
 			s := newEndingSession(t, c.size)

@@ -50,7 +50,7 @@ func (s *session) chooseAnswerer(q terminalQuery) {
 			continue
 		}
 		windows = append(windows, c)
-		canAnswer := c.attachRequest.Terminal && c.attachRequest.Rows > 0 && !c.userAway.Load() // neither its output nor its input is a pipe
+		canAnswer := c.attachRequest.OutputToTerminal && c.attachRequest.Rows > 0 && !c.userAway.Load() // neither its output nor its input is a pipe
 		if canAnswer && (answerer == nil || c.inputWriter.replyFilter.userActiveAt.After(answerer.inputWriter.replyFilter.userActiveAt)) {
 			answerer = c
 		}

@@ -22,14 +22,14 @@ type replyingWindow struct {
 
 func (x *standInTest) openTerminal(name string) *replyingWindow {
 	time.Sleep(time.Second)
-	request := frame.AttachRequest{WriterID: name, ClientID: name, Terminal: true, Rows: 24, Cols: 80}
+	request := frame.AttachRequest{InputWriterID: name, ClientID: name, OutputToTerminal: true, Rows: 24, Cols: 80}
 	return &replyingWindow{x: x, request: request, nc: x.window(request)}
 }
 
 func (w *replyingWindow) reconnect(from int64) {
 	time.Sleep(time.Second)
-	w.request.Reconnect = true
-	w.request.From = from
+	w.request.IsReconnect = true
+	w.request.FromOffset = from
 	w.nc = w.x.window(w.request)
 }
 
@@ -39,7 +39,7 @@ func (w *replyingWindow) sends(input, want string) {
 	time.Sleep(time.Millisecond)
 	w.nc.Write(frame.AppendData(nil, frame.Stdin, w.sent, []byte(input)))
 	w.sent += int64(len(input))
-	w.x.expect("input from "+w.request.WriterID, want)
+	w.x.expect("input from "+w.request.InputWriterID, want)
 }
 
 func TestEachQueryGetsOneReply(t *testing.T) { // R34
@@ -92,7 +92,7 @@ func TestWhichWindowAnswers(t *testing.T) { // R34
 		},
 		"not a script": func(x *standInTest, _, laptop *replyingWindow) {
 			time.Sleep(time.Second)
-			x.window(frame.AttachRequest{Terminal: true})
+			x.window(frame.AttachRequest{OutputToTerminal: true})
 			x.print(x.t, askCursor)
 			laptop.sends(shiftF3, shiftF3)
 		},
@@ -133,7 +133,7 @@ func TestWhichWindowAnswers(t *testing.T) { // R34
 		},
 		"a query within a transcript is not owed": func(x *standInTest, desktop, _ *replyingWindow) {
 			x.print(x.t, askCursor)
-			c := &conn{session: x.session, inputWriter: x.input.writers["desktop"], attachRequest: frame.AttachRequest{Transcript: true}}
+			c := &conn{session: x.session, inputWriter: x.input.writers["desktop"], attachRequest: frame.AttachRequest{WantTranscript: true}}
 			c.sendState.lock = make(chan struct{}, 1)
 			c.appendTranscript(nil, 0, 1)
 			desktop.sends(shiftF3, shiftF3)

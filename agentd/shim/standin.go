@@ -58,17 +58,17 @@ func (s *session) adoptTerminal(t *terminal) {
 
 // isInteractive reports whether a client may have a terminal. `fleet attach --detach` sends input, but shows no output.
 func (c *conn) isInteractive() bool {
-	return c.attached.Load() && c.attachRequest.WriterID != "" && (c.attachRequest.Rows > 0 || c.attachRequest.From >= 0)
+	return c.attached.Load() && c.attachRequest.InputWriterID != "" && (c.attachRequest.Rows > 0 || c.attachRequest.FromOffset >= 0)
 }
 
 // setLiveOutputStart records where a new client's live output begins. The caller holds session.mu.
 func (s *session) setLiveOutputStart(c *conn, end int64) {
 	c.liveOutputStart = end
-	if s.terminalStandIn.awaitsFirstClient && !c.attachRequest.Reconnect { // it strips no queries
+	if s.terminalStandIn.awaitsFirstClient && !c.attachRequest.IsReconnect { // it strips no queries
 		c.liveOutputStart = 0
 	}
 	s.terminalStandIn.awaitsFirstClient = false
-	if c.isInteractive() && !c.attachRequest.Reconnect {
+	if c.isInteractive() && !c.attachRequest.IsReconnect {
 		s.terminalStandIn.lostFocus = false
 	}
 	s.reportFocusChange()

@@ -44,7 +44,7 @@ func (x *standInTest) expect(when, want string) {
 
 // window attaches a user's terminal, which answers nothing and sends no heartbeat.
 func (x *standInTest) window(request frame.AttachRequest) net.Conn {
-	request.WriterID = cmp.Or(request.WriterID, "user")
+	request.InputWriterID = cmp.Or(request.InputWriterID, "user")
 	request.ConfirmsReceipt = true
 	nc, _ := x.attachWith(x.t, request)
 	go io.Copy(io.Discard, nc)
@@ -82,7 +82,7 @@ func TestFocusFollowsUser(t *testing.T) {
 		x.expect("without focus reports", "")
 		x.print(x.t, "\x1b[?2004;1004h")
 		x.expect("after enabling reports while detached", ansi.FocusOut)
-		script := x.window(frame.AttachRequest{From: -1})
+		script := x.window(frame.AttachRequest{FromOffset: -1})
 		script.Close()
 		x.expect("after a script attached", "")
 
@@ -96,7 +96,7 @@ func TestFocusFollowsUser(t *testing.T) {
 		x.expect("after the user switched windows", ansi.FocusOut)
 		nc.Close()
 		x.expect("after the connection dropped", ansi.FocusOut)
-		x.window(frame.AttachRequest{Reconnect: true})
+		x.window(frame.AttachRequest{IsReconnect: true})
 		x.expect("after a background window reconnected", ansi.FocusOut)
 	})
 }
@@ -131,13 +131,13 @@ func TestReattachResizesOnlyIfTranscriptMayFallShort(t *testing.T) {
 	}{
 		"less -X":         {"line\r\n:", frame.AttachRequest{}, false},
 		"full screen":     {"\x1b[?1049h", frame.AttachRequest{}, true},
-		"only new output": {"line\r\n:", frame.AttachRequest{From: -1}, true},
+		"only new output": {"line\r\n:", frame.AttachRequest{FromOffset: -1}, true},
 	} {
 		withStandIn(t, false, func(x *standInTest) {
 			x.print(x.t, c.output)
-			c.request.Tail = true
-			c.request.Redraw = true
-			c.request.Transcript = true
+			c.request.TailOnly = true
+			c.request.RequestRedraw = true
+			c.request.WantTranscript = true
 			x.window(c.request)
 			if x.terminal.shrunkForRedraw != c.want {
 				x.t.Errorf("%s: resized: %t, want %t", name, x.terminal.shrunkForRedraw, c.want)
@@ -149,7 +149,7 @@ func TestReattachResizesOnlyIfTranscriptMayFallShort(t *testing.T) {
 func TestShortSessionStartsAtTopOfWindow(t *testing.T) {
 	withStandIn(t, false, func(x *standInTest) {
 		x.print(x.t, "Push?\r\n> ")
-		nc, r := x.attachWith(x.t, frame.AttachRequest{Tail: true, Transcript: true, Rows: 24, Cols: 80})
+		nc, r := x.attachWith(x.t, frame.AttachRequest{TailOnly: true, WantTranscript: true, Rows: 24, Cols: 80})
 		defer nc.Close()
 
 		window := ansi.NewScreen(24, 80)

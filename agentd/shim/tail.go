@@ -6,7 +6,7 @@ import (
 	"fleet.example/fleet/core/text/ansi"
 )
 
-// A client with AttachRequest.Tail shows the output to a person, who wants to see the present. The invariant: at most
+// A client with AttachRequest.TailOnly shows the output to a person, who wants to see the present. The invariant: at most
 // maxLag plus two windows of output lie between such a client and the program. A Skip frame announces each gap.
 const (
 	// tailSize is the most old output that a client gets after a gap, in bytes.
@@ -28,46 +28,46 @@ type skipAheadState struct {
 // sendWindowIsFull reports whether the client must acknowledge output before it gets more.
 func (c *conn) sendWindowIsFull() bool {
 	o := &c.sendState
-	return c.attachRequest.Tail && o.cursor.Offset()-max(c.ackedOffset.Load(), o.skipAhead.lastGapEnd) >= tailWindow && !c.session.hasExited()
+	return c.attachRequest.TailOnly && o.cursor.Offset()-max(c.ackedOffset.Load(), o.skipAhead.lastGapEnd) >= tailWindow && !c.session.hasExited()
 }
 
 // skipIfBehind moves a client that is far behind to the tail, and then appends a Skip frame to b.
 func (c *conn) skipIfBehind(b []byte) []byte {
 	o := &c.sendState
 	gapInFlight := c.ackedOffset.Load() < o.skipAhead.lastGapEnd && !c.session.hasExited()
-	if !c.attachRequest.Tail || gapInFlight || c.sendWindowIsFull() {
+	if !c.attachRequest.TailOnly || gapInFlight || c.sendWindowIsFull() {
 		return b
 	}
 
 	allowed := int64(maxLag)
-	if !o.skipAhead.lagChecked && c.attachRequest.Redraw { // the person returns
+	if !o.skipAhead.lagChecked && c.attachRequest.RequestRedraw { // the person returns
 		allowed = tailSize
 	}
 
 	o.skipAhead.lagChecked = true
 	end := c.session.spool.State().EndOffset
-	skip := frame.Skipped{From: o.cursor.Offset()}
-	if end-skip.From <= allowed {
+	skip := frame.SkippedOutput{FromOffset: o.cursor.Offset()}
+	if end-skip.FromOffset <= allowed {
 		return b
 	}
 
 	if c.session.terminal != nil {
 		start := c.session.terminal.oldestTailCheckpoint()
-		skip.To = start.offset
-		skip.Modes = string(start.modes.RestoreSequences())
+		skip.ToOffset = start.offset
+		skip.ModeSequences = string(start.modes.RestoreSequences())
 	} else {
-		skip.To = nextSafeStartOffset(c.session.spool.Cursor(end - tailSize))
+		skip.ToOffset = nextSafeStartOffset(c.session.spool.Cursor(end - tailSize))
 	}
 
-	if skip.To <= skip.From {
+	if skip.ToOffset <= skip.FromOffset {
 		return b
 	}
 
 	o.cursor.Close()
-	o.cursor = c.session.spool.Cursor(skip.To)
-	c.dropOwedReplies(skip.From, skip.To)
-	o.skipAhead.lastGapEnd = skip.To
-	o.skipAhead.untranscribedGapEnd = skip.To
+	o.cursor = c.session.spool.Cursor(skip.ToOffset)
+	c.dropOwedReplies(skip.FromOffset, skip.ToOffset)
+	o.skipAhead.lastGapEnd = skip.ToOffset
+	o.skipAhead.untranscribedGapEnd = skip.ToOffset
 	o.skipAhead.needsRedraw = true
 	return frame.AppendJSON(b, frame.Skip, skip)
 }

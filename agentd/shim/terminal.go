@@ -223,7 +223,7 @@ func (t *terminal) foregroundStatus() (status wire.SessionStatus) {
 
 	group := t.foregroundGroup()
 	if group > 0 {
-		status.Program = processName(group)
+		status.ForegroundProgram = processName(group)
 	}
 
 	t.mu.Lock()
@@ -231,7 +231,7 @@ func (t *terminal) foregroundStatus() (status wire.SessionStatus) {
 
 	status.Alert = t.escapeTracker.LastAlert
 	if status.Alert != "" {
-		status.WaitingS = time.Since(t.alertedAt).Seconds()
+		status.AlertWaitingS = time.Since(t.alertedAt).Seconds()
 	}
 	if group == t.titleProcessGroup { // the title of a shell's prompt does not describe the command that runs now
 		status.Title = t.escapeTracker.Title

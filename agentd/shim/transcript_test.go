@@ -155,7 +155,7 @@ func TestLongTranscriptIsCompressedForClientsThatAsk(t *testing.T) {
 				}
 				got, _ = io.ReadAll(flate.NewReader(bytes.NewReader(got)))
 			}
-			if skip.Deflated != c.deflated || !bytes.Equal(got, c.text) {
+			if skip.TranscriptDeflated != c.deflated || !bytes.Equal(got, c.text) {
 				t.Errorf("got %+v and %d bytes, want deflated = %t and the same %d bytes", skip, len(got), c.deflated, len(c.text))
 			}
 		})

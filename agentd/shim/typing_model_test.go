@@ -371,10 +371,10 @@ func (m *typingRun) Token(context.Context, bool) (secret.Text, error) {
 	return secret.FromString("fa_t"), nil
 }
 
-func (m *typingRun) ConnState(context.Context) wire.ConnState {
+func (m *typingRun) ConnState(context.Context) wire.SSHConnState {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return wire.ConnState{AbandonedAt: m.abandonedAt}
+	return wire.SSHConnState{LastAbandonedAt: m.abandonedAt}
 }
 
 func (m *typingRun) Dial(context.Context) (net.Conn, error) {

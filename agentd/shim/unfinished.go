@@ -133,7 +133,7 @@ type Result struct {
 	CauseCode   string `json:"c,omitempty"` // why it was cut off, or a code such as wire.OrderUndone
 	FailedPhase string `json:"p,omitempty"` // the phase in which an order has failed first
 	StartFailed bool   `json:"u,omitempty"` // the program could not be started
-	Warning     string `json:"w,omitempty"` // see wire.OrderReport.Warning
+	Warning     string `json:"w,omitempty"` // see wire.OrderReport.WarningOrCause
 }
 
 // Write stores the result durably. An earlier result stays.

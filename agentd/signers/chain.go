@@ -22,12 +22,12 @@ import (
 
 // ReadTeamChain returns the team's lists that the machine holds, or nil. A damaged file counts as none, so that a full signer
 // can replace it.
-func ReadTeamChain(data string) *teamlist.InForce {
+func ReadTeamChain(data string) *teamlist.Membership {
 	text, err := durable.ReadPrivate(filepath.Join(data, agentpath.TeamChainFile), teamlist.MaxUpdate)
 	if err != nil {
 		return nil
 	}
-	inForce, _ := teamlist.Load(text)
+	inForce, _ := teamlist.LoadMembership(text)
 	return inForce
 }
 
@@ -66,12 +66,12 @@ func stageListUpdate(ctx context.Context, data string, step teamlist.Update) err
 	if inForce == nil {
 		return nil
 	}
-	staged, _ := inForce.Stage(step, readStagedLists(data))
+	staged, _ := inForce.StageStep(step, readStagedLists(data))
 	return storeStaged(data, staged)
 }
 
 // storeChain deletes the file if "inForce" is nil. A new list ends the staged ones.
-func storeChain(data string, before, inForce *teamlist.InForce) (err error) {
+func storeChain(data string, before, inForce *teamlist.Membership) (err error) {
 	file := filepath.Join(data, agentpath.TeamChainFile)
 	if inForce != nil {
 		err = reserve.WriteFile(file, inForce.InitialUpdate().Format())
@@ -82,7 +82,7 @@ func storeChain(data string, before, inForce *teamlist.InForce) (err error) {
 		return fmt.Errorf("cannot store the team's member lists: %w", err)
 	}
 
-	if before != nil && inForce != nil && before.Head.Digest != inForce.Head.Digest {
+	if before != nil && inForce != nil && before.CurrentList.Digest != inForce.CurrentList.Digest {
 		os.Remove(filepath.Join(data, agentpath.StagedTeamListsFile)) // a file that stays grants nothing
 	}
 
@@ -103,7 +103,7 @@ type TeamListDelivery struct {
 //
 // Unlike a sync, it leaves alone the keys whose rights the update does not change.
 func ApplyDelivery(ctx context.Context, data string, d TeamListDelivery) (changed bool, err error) {
-	if d.StepTo != "" {
+	if d.StepEndDigest != "" {
 		return false, stageListUpdate(ctx, data, d.Update)
 	}
 	if _, got, err := d.nextInForce(data); got == nil {
@@ -122,14 +122,14 @@ func ApplyDelivery(ctx context.Context, data string, d TeamListDelivery) (change
 	}
 
 	have, err := List(data)
-	if err != nil || !listAdminsStillTrusted(have, before, got.InForce) {
+	if err != nil || !listAdminsStillTrusted(have, before, got.Membership) {
 		return false, err
 	}
 
-	unrecorded := errors.Join(recordListNumber(data, got.List), recordFutureRemovals(data, got.InForce.Head.Former))
+	unrecorded := errors.Join(recordListNumber(data, got.TeamList), recordFutureRemovals(data, got.Membership.CurrentList.FormerKeys))
 	change := teamListChangeOf(data, before, *got)
 	news := change.TeamList
-	news.Keys = changedKeys(have, before, got.InForce)
+	news.Signers = changedKeys(have, before, got.Membership)
 	if _, _, err := SyncWithTeamList(data, news, false, LocalChangeNumber); err != nil {
 		return true, err
 	}
@@ -139,19 +139,19 @@ func ApplyDelivery(ctx context.Context, data string, d TeamListDelivery) (change
 		return true, err
 	}
 
-	logins.Keys = slices.DeleteFunc(slices.Clone(logins.Keys), func(key wire.Signer) bool { return !hasFullSigner(have, key.Fingerprint) })
-	return true, errors.Join(d.UpdateAuthorizedKeys(logins), unrecorded, storeChain(data, before, got.InForce))
+	logins.Signers = slices.DeleteFunc(slices.Clone(logins.Signers), func(key wire.Signer) bool { return !hasFullSigner(have, key.Fingerprint) })
+	return true, errors.Join(d.UpdateAuthorizedKeys(logins), unrecorded, storeChain(data, before, got.Membership))
 }
 
 // nextInForce returns what the machine holds, and what it would hold. The latter is nil if the delivery changes nothing.
-func (d TeamListDelivery) nextInForce(data string) (before *teamlist.InForce, got *teamlist.Received, err error) {
+func (d TeamListDelivery) nextInForce(data string) (before *teamlist.Membership, got *teamlist.SyncResult, err error) {
 	records := readTeamRecords(data)
-	var next *teamlist.InForce
+	var next *teamlist.Membership
 	switch before = ReadTeamChain(data); {
 	case before != nil:
-		next, err = before.Apply(d.Update, readStagedLists(data))
+		next, err = before.WithUpdate(d.Update, readStagedLists(data))
 	case len(records) > 0 && d.IsFromFullSigner():
-		next, _ = teamlist.FromFirstUpdate(d.Update) // without its first list, the chain may be another team's
+		next, _ = teamlist.FromTrustedUpdate(d.Update) // without its first list, the chain may be another team's
 	}
 	if errors.Is(err, teamlist.ErrGap) {
 		return nil, nil, err
@@ -161,18 +161,18 @@ func (d TeamListDelivery) nextInForce(data string) (before *teamlist.InForce, go
 		return nil, nil, nil
 	}
 
-	list := next.FlatList(next.UpdateSince(next.Head.Digest))
-	last, inTeam := records[list.Team]
+	list := next.TeamListWithUpdate(next.UpdateSince(next.CurrentList.Digest))
+	last, inTeam := records[list.TeamID]
 	if before == nil {
 		// An order never brings a machine into a team. It only follows the team's upgrade, or repairs a lost file.
-		if !inTeam || list.CheckFollows(last) != nil {
+		if !inTeam || list.CheckNotOlderThan(last) != nil {
 			return nil, nil, nil
 		}
-	} else if last.Number > list.Number || (next.Head.Digest == before.Head.Digest && slices.EqualFunc(before.Keys, next.Keys, sameKey)) {
+	} else if last.VersionNumber > list.Version || (next.CurrentList.Digest == before.CurrentList.Digest && slices.EqualFunc(before.Keys, next.Keys, sameKey)) {
 		return nil, nil, nil
 	}
 
-	return before, &teamlist.Received{InForce: next, List: list}, nil
+	return before, &teamlist.SyncResult{Membership: next, TeamList: list}, nil
 }
 
 func sameKey(a, b teamlist.Key) bool { return a.Fingerprint == b.Fingerprint && a.SameRights(b.Signer) }
@@ -184,11 +184,11 @@ func hasFullSigner(keys []wire.Signer, fingerprint string) bool {
 
 // listAdminsStillTrusted returns false if a new list comes from an administrator whom somebody has taken off this machine. That
 // administrator must not come back with a list of her own.
-func listAdminsStillTrusted(have []wire.Signer, before, next *teamlist.InForce) bool {
-	if before == nil || hasFullSigner(have, next.Head.Signer) {
+func listAdminsStillTrusted(have []wire.Signer, before, next *teamlist.Membership) bool {
+	if before == nil || hasFullSigner(have, next.CurrentList.SignerFingerprint) {
 		return true
 	}
-	return !slices.ContainsFunc(next.SignersSince(before), func(signer string) bool {
+	return !slices.ContainsFunc(next.ListSignersSince(before), func(signer string) bool {
 		was, known := teamlist.FindKey(before.Keys, signer)
 		return known && was.Kind() == wire.SignerFull && !hasFullSigner(have, signer)
 	})
@@ -196,7 +196,7 @@ func listAdminsStillTrusted(have []wire.Signer, before, next *teamlist.InForce) 
 
 // changedKeys returns the keys that are new or have other rights. It leaves out a key that the machine lacks, if the key
 // that has added it was taken off this machine or narrowed there.
-func changedKeys(have []wire.Signer, before, next *teamlist.InForce) (keys []wire.Signer) {
+func changedKeys(have []wire.Signer, before, next *teamlist.Membership) (keys []wire.Signer) {
 	for _, key := range next.Keys {
 		if before != nil && slices.ContainsFunc(before.Keys, func(was teamlist.Key) bool { return sameKey(was, key) }) {
 			continue

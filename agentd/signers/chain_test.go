@@ -42,22 +42,22 @@ func (p person) Sign(message []byte, namespace string) ([]byte, error) {
 	return artifact.Sign(message, p.signer(), namespace)
 }
 
-func (p person) key() wire.Signer { return signerfile.FullSigner(p.signer().PublicKey()) }
+func (p person) key() wire.Signer { return signerfile.FullAccessSigner(p.signer().PublicKey()) }
 
 const dana, ada, mo, thief, zed person = "dana", "ada", "mo", "thief", "zed"
 
 // checkout is one computer's copy of a team.
 type checkout struct {
 	lists     []*teamlist.SignedList
-	additions []teamlist.File
+	additions []teamlist.SignedFile
 }
 
 // newCheckout returns a team whose administrators are dana and ada, and whose member is mo.
 func newCheckout() checkout {
 	//lint:ignore SA1019 released programs accept only X25519 keys
-	list := teamlist.List{Team: rand.Text(), Number: 1, Key: must(age.GenerateX25519Identity()).Recipient().String()}
+	list := teamlist.List{TeamID: rand.Text(), VersionNumber: 1, TeamAgeKey: must(age.GenerateX25519Identity()).Recipient().String()}
 	for _, p := range []person{dana, ada, mo} {
-		list.Members = append(list.Members, teamlist.Member{Name: string(p), Admin: p != mo, Keys: []string{p.key().Key}})
+		list.Members = append(list.Members, teamlist.Member{Name: string(p), Admin: p != mo, Keys: []string{p.key().PublicKey}})
 	}
 	return checkout{lists: []*teamlist.SignedList{must(teamlist.SignList(list, dana))}}
 }
@@ -66,7 +66,7 @@ func (c checkout) head() *teamlist.SignedList { return c.lists[len(c.lists)-1] }
 
 func (c checkout) edit(by person, change func(*teamlist.Roster)) checkout {
 	list := c.head().List
-	list.Previous = nil
+	list.PreviousDigests = nil
 	list.Roster = list.Roster.Clone()
 	change(&list.Roster)
 	c.lists = append(slices.Clone(c.lists), must(teamlist.SignList(list, by, c.head())))
@@ -75,33 +75,33 @@ func (c checkout) edit(by person, change func(*teamlist.Roster)) checkout {
 
 func adding(p person) func(*teamlist.Roster) {
 	return func(r *teamlist.Roster) {
-		r.Members = append(r.Members, teamlist.Member{Name: string(p), Keys: []string{p.key().Key}})
+		r.Members = append(r.Members, teamlist.Member{Name: string(p), Keys: []string{p.key().PublicKey}})
 	}
 }
 
 func removing(p person) func(*teamlist.Roster) {
 	return func(r *teamlist.Roster) {
 		r.Members = slices.DeleteFunc(r.Members, func(m teamlist.Member) bool { return m.Name == string(p) })
-		r.Former = append(r.Former, teamlist.FormerKey{Name: string(p), Fingerprint: p.key().Fingerprint, At: time.Now().UTC()})
+		r.FormerKeys = append(r.FormerKeys, teamlist.FormerKey{MemberName: string(p), Fingerprint: p.key().Fingerprint, RemovedAt: time.Now().UTC()})
 	}
 }
 
 func (c checkout) addKey(by, added person) checkout {
-	c.additions = append(slices.Clone(c.additions), must(teamlist.SignAddition(teamlist.KindKey, added.key().Key, c.head().Digest, by)))
+	c.additions = append(slices.Clone(c.additions), must(teamlist.SignAddition(teamlist.KindKey, added.key().PublicKey, c.head().Digest, by)))
 	return c
 }
 
-func (c checkout) inForce() *teamlist.InForce {
-	u := teamlist.Update{First: c.lists[0].Digest, Head: c.head().Digest, Additions: c.additions}
+func (c checkout) inForce() *teamlist.Membership {
+	u := teamlist.Update{FirstListDigest: c.lists[0].Digest, HeadDigest: c.head().Digest, Additions: c.additions}
 	for _, s := range c.lists {
 		u.Lists = append(u.Lists, s.File)
 	}
-	return must(teamlist.FromFirstUpdate(u))
+	return must(teamlist.FromTrustedUpdate(u))
 }
 
 func (c checkout) list() signerfile.TeamList {
 	inForce := c.inForce()
-	return inForce.FlatList(inForce.InitialUpdate())
+	return inForce.TeamListWithUpdate(inForce.InitialUpdate())
 }
 
 // newChainMachine returns a machine that has only the keys of the checkout.
@@ -136,7 +136,7 @@ func (m *teamMachine) hasFull(want ...person) {
 }
 
 func TestAddedKeyGoesWithItsOrigin(t *testing.T) { // R49
-	narrowing := func(r *teamlist.Roster) { r.Member("mo").Keys = []string{`command="true" ` + mo.key().Key} }
+	narrowing := func(r *teamlist.Roster) { r.Member("mo").Keys = []string{`command="true" ` + mo.key().PublicKey} }
 	for _, change := range []func(*teamlist.Roster){removing(mo), narrowing} {
 		c := newCheckout()
 		stolen := c.addKey(mo, thief).addKey(thief, zed)
@@ -170,7 +170,7 @@ func TestSyncThatLaterListOvertookKeepsThatList(t *testing.T) { // R49
 		t.Errorf("an order that was current when it was signed: %v", err)
 	}
 	m.hasFull(dana, ada, mo, zed)
-	if got := ReadTeamChain(m.data).Head.Digest; got != later.head().Digest {
+	if got := ReadTeamChain(m.data).CurrentList.Digest; got != later.head().Digest {
 		t.Errorf("the machine has gone back to the list %s", got)
 	}
 }
@@ -181,18 +181,18 @@ func TestSyncAcceptsOnlyDescendants(t *testing.T) { // R49
 	m := newChainMachine(t, c)
 	fork := first.edit(ada, adding(thief)).edit(ada, adding(zed)).list()
 	flat := c.list()
-	flat.Chain = nil
+	flat.ChainUpdateText = nil
 	m.syncs(first.list(), signerfile.ErrOlderList)
 	m.syncs(fork, teamlist.ErrFork)
 	m.syncs(newCheckout().list(), teamlist.ErrOtherTeam)
 	m.syncs(flat, teamlist.ErrUnchained)
 	padded := c.list()
-	padded.Keys = append(padded.Keys, thief.key())
+	padded.Signers = append(padded.Signers, thief.key())
 	m.syncs(padded, nil)
 	m.hasFull(dana, mo)
 
 	other := newCheckout().edit(ada, func(r *teamlist.Roster) { r.Members = r.Members[1:2] }).list()
-	other.TakeOver = true
+	other.ReplaceOtherChain = true
 	m.syncs(other, nil)
 	m.hasFull(ada)
 }
@@ -243,7 +243,7 @@ func TestSlowClockLetsNoDelayedOrderUndoRemoval(t *testing.T) { // R37, R49
 	m := newChainMachine(t, c)
 	c = c.edit(dana, func(r *teamlist.Roster) {
 		removing(mo)(r)
-		r.Former[0].At = removedAt
+		r.FormerKeys[0].RemovedAt = removedAt
 	})
 
 	m.gets(c.inForce().InitialUpdate(), true, nil)
@@ -255,14 +255,14 @@ func TestSlowClockLetsNoDelayedOrderUndoRemoval(t *testing.T) { // R37, R49
 }
 
 func TestKeyThatOlderAgentTookFromLimitedKeyEnds(t *testing.T) { // R46
-	c := newCheckout().edit(dana, func(r *teamlist.Roster) { r.Member("mo").Keys = []string{`command="true" ` + mo.key().Key} })
+	c := newCheckout().edit(dana, func(r *teamlist.Roster) { r.Member("mo").Keys = []string{`command="true" ` + mo.key().PublicKey} })
 	m := newChainMachine(t, c)
 	stored := c.inForce().UpdateSince("")
 	stored.Additions = c.addKey(mo, zed).additions
 	if err := os.WriteFile(filepath.Join(m.data, agentpath.TeamChainFile), stored.Format(), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	must(AddOrUpdate(m.data, []wire.Signer{must(teamlist.ParseKey(`command="true" ` + zed.key().Key))}, LocalChangeNumber))
+	must(AddOrUpdate(m.data, []wire.Signer{must(teamlist.ParseSignerLine(`command="true" ` + zed.key().PublicKey))}, LocalChangeNumber))
 	m.gets(c.edit(dana, removing(mo)).inForce().UpdateSince(""), false, nil)
 	m.accepts(dana.key(), ada.key())
 }

@@ -98,7 +98,9 @@ func storeKeys(data string, keys []wire.Signer) error {
 	for _, l := range signersFiles {
 		want := signerfile.OfKind(keys, l.kind)
 		have, err := l.read(data)
-		same := func(a, b wire.Signer) bool { return a.Key == b.Key && a.Comment == b.Comment && a.SameRights(b) }
+		same := func(a, b wire.Signer) bool {
+			return a.PublicKey == b.PublicKey && a.Comment == b.Comment && a.SameRights(b)
+		}
 		if err == nil && slices.EqualFunc(have, want, same) {
 			continue
 		}

@@ -71,7 +71,7 @@ func TestListShowsWidestRightThatAnAgentGrants(t *testing.T) {
 	writeList(t, data, agentpath.SignersFile, `command="id" `+edited+"\n"+both)
 
 	all, err := List(data)
-	if err != nil || len(all) != 2 || all[0].Key != both || all[0].Kind() != wire.SignerFull || all[1].Kind() != wire.SignerLimited {
+	if err != nil || len(all) != 2 || all[0].PublicKey != both || all[0].Kind() != wire.SignerFull || all[1].Kind() != wire.SignerLimited {
 		t.Errorf("List: got all %+v, error %v; want a full signer, then a limited one", all, err)
 	}
 

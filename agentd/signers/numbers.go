@@ -89,10 +89,10 @@ func recordFutureRemovals(data string, former []teamlist.FormerKey) error {
 	var fingerprints []string
 	latest := time.Time{}
 	for _, key := range former {
-		if key.At.After(time.Now()) {
+		if key.RemovedAt.After(time.Now()) {
 			fingerprints = append(fingerprints, key.Fingerprint)
-			if key.At.After(latest) {
-				latest = key.At
+			if key.RemovedAt.After(latest) {
+				latest = key.RemovedAt
 			}
 		}
 	}

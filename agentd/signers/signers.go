@@ -87,7 +87,7 @@ func (l signersFile) format(keys []wire.Signer) ([]byte, error) {
 	for _, s := range keys {
 		format := signerfile.Format
 		if s.Kind() == wire.SignerOrdersOnly && l.kind == wire.SignerOrdersOnly {
-			format = signerfile.FormatPlain
+			format = signerfile.FormatWithoutLimits
 		}
 		text = append(text, format([]wire.Signer{s})...)
 	}
@@ -159,10 +159,10 @@ func SummarizeForCheckIn(keys []wire.Signer) (fingerprints []string, kinds *wire
 		fingerprints = append(fingerprints, s.Fingerprint)
 		switch s.Kind() {
 		case wire.SignerOrdersOnly:
-			kinds.OrdersOnly = append(kinds.OrdersOnly, s.Fingerprint)
+			kinds.OrdersOnlyKeys = append(kinds.OrdersOnlyKeys, s.Fingerprint)
 		case wire.SignerLimited:
-			kinds.Limited = append(kinds.Limited, s.Fingerprint)
-			kinds.AddExpiry(s.Fingerprint, s.Limits.Until)
+			kinds.LimitedKeys = append(kinds.LimitedKeys, s.Fingerprint)
+			kinds.AddExpiry(s.Fingerprint, s.Limits.ValidUntil)
 		}
 	}
 

@@ -32,29 +32,29 @@ type TeamListChange struct {
 // AuthorizedKeysList returns the list for authorized_keys, where an administrator can keep a former key.
 func (c TeamListChange) AuthorizedKeysList() signerfile.TeamList {
 	list := c.TeamList
-	list.RemovedKeys = slices.DeleteFunc(slices.Clone(list.RemovedKeys), func(f string) bool { return slices.Contains(c.keptLoginKeys, f) })
+	list.RemovedFingerprints = slices.DeleteFunc(slices.Clone(list.RemovedFingerprints), func(f string) bool { return slices.Contains(c.keptLoginKeys, f) })
 	return list
 }
 
-func teamListChangeOf(data string, before *teamlist.InForce, got teamlist.Received) TeamListChange {
-	c := TeamListChange{TeamList: got.List}
-	if got.InForce != nil {
-		c.keptLoginKeys = got.InForce.Head.Kept
+func teamListChangeOf(data string, before *teamlist.Membership, got teamlist.SyncResult) TeamListChange {
+	c := TeamListChange{TeamList: got.TeamList}
+	if got.Membership != nil {
+		c.keptLoginKeys = got.Membership.CurrentList.KeptOutsideKeys
 	}
 	if before == nil {
 		return c
 	}
 
 	for _, key := range before.Keys {
-		if !hasKey(c.Keys, key.Fingerprint) && !slices.Contains(c.RemovedKeys, key.Fingerprint) {
-			c.RemovedKeys = append(c.RemovedKeys, key.Fingerprint)
+		if !hasKey(c.Signers, key.Fingerprint) && !slices.Contains(c.RemovedFingerprints, key.Fingerprint) {
+			c.RemovedFingerprints = append(c.RemovedFingerprints, key.Fingerprint)
 		}
 	}
 
 	have, _ := ListReadable(data) // Sync reports the error
-	for _, fingerprint := range before.InvalidatedKeys {
-		if !hasKey(c.Keys, fingerprint) && !hasFullSigner(have, fingerprint) {
-			c.RemovedKeys = append(c.RemovedKeys, fingerprint)
+	for _, fingerprint := range before.KeysFromLimitedSigners {
+		if !hasKey(c.Signers, fingerprint) && !hasFullSigner(have, fingerprint) {
+			c.RemovedFingerprints = append(c.RemovedFingerprints, fingerprint)
 		}
 	}
 
@@ -74,23 +74,23 @@ func AcceptTeamList(ctx context.Context, data string, sent signerfile.TeamList, 
 	defer unlock()
 
 	before := ReadTeamChain(data)
-	last := readTeamRecords(data)[sent.Team]
-	got, err := teamlist.Receive(before, readStagedLists(data), last, sent)
+	last := readTeamRecords(data)[sent.TeamID]
+	got, err := teamlist.VerifyReceivedList(before, readStagedLists(data), last, sent)
 	if errors.Is(err, signerfile.ErrOlderList) && before != nil && chainStoredAfter(data, number) {
-		inForce := before.FlatList(before.UpdateSince(before.Head.Digest))
+		inForce := before.TeamListWithUpdate(before.UpdateSince(before.CurrentList.Digest))
 		inForce.SyncAuthorizedKeys = sent.SyncAuthorizedKeys
-		got, err = teamlist.Receive(before, nil, last, inForce)
+		got, err = teamlist.VerifyReceivedList(before, nil, last, inForce)
 	}
 	if err != nil {
 		return fmt.Errorf("the machine rejected the member list because %w", err)
 	}
 
-	if got.IsStep {
+	if got.OnlyStaged {
 		return storeStaged(data, got.Staged)
 	}
 
-	unrecorded := recordListNumber(data, got.List) // the keys change even without the record
-	return errors.Join(change(teamListChangeOf(data, before, got)), unrecorded, storeChain(data, before, got.InForce))
+	unrecorded := recordListNumber(data, got.TeamList) // the keys change even without the record
+	return errors.Join(change(teamListChangeOf(data, before, got)), unrecorded, storeChain(data, before, got.Membership))
 }
 
 // lockTeam keeps apart two orders that arrive together.
@@ -114,16 +114,16 @@ func lockTeam(ctx context.Context, data string) (unlock func() error, err error)
 
 // readTeamRecords returns the record of each team, by its ID. A damaged file counts as empty, because it must not prevent a
 // removal. The record of removals still refuses a delayed order.
-func readTeamRecords(data string) (records map[string]signerfile.TeamRecord) {
+func readTeamRecords(data string) (records map[string]signerfile.LastSeenList) {
 	if durable.ReadJSON(filepath.Join(data, agentpath.TeamListNumberFile), &records) != nil || records == nil {
-		return map[string]signerfile.TeamRecord{}
+		return map[string]signerfile.LastSeenList{}
 	}
 	return records
 }
 
 func recordListNumber(data string, list signerfile.TeamList) error {
 	records := readTeamRecords(data)
-	records[list.Team] = list.Record()
+	records[list.TeamID] = list.AsLastSeen()
 	text, err := json.Marshal(records)
 	if err != nil {
 		return err
@@ -142,7 +142,7 @@ func SyncWithTeamList(data string, list signerfile.TeamList, exact bool, number 
 	}
 
 	var failures []error
-	for _, key := range list.Keys {
+	for _, key := range list.Signers {
 		if was, found := signerfile.Find(have, key.Fingerprint); found && was.SameRights(key) {
 			continue
 		}
@@ -155,13 +155,13 @@ func SyncWithTeamList(data string, list signerfile.TeamList, exact bool, number 
 		return added, nil, err
 	}
 
-	unwanted := slices.Clone(list.RemovedKeys) // the removal is recorded also for a key that the machine does not have yet
+	unwanted := slices.Clone(list.RemovedFingerprints) // the removal is recorded also for a key that the machine does not have yet
 	fullRemains := false
 	for _, s := range have {
 		switch {
-		case slices.Contains(list.RemovedKeys, s.Fingerprint):
+		case slices.Contains(list.RemovedFingerprints, s.Fingerprint):
 			removed = append(removed, s)
-		case exact && !hasKey(list.Keys, s.Fingerprint):
+		case exact && !hasKey(list.Signers, s.Fingerprint):
 			removed = append(removed, s)
 			unwanted = append(unwanted, s.Fingerprint)
 		case s.Kind() == wire.SignerFull:

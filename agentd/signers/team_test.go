@@ -22,7 +22,7 @@ type teamMachine struct {
 func newTeamMachine(t *testing.T) *teamMachine {
 	signer := func(seed string) wire.Signer {
 		_, public := key(t, seed)
-		return signerfile.FullSigner(public)
+		return signerfile.FullAccessSigner(public)
 	}
 	m := &teamMachine{t: t, data: t.TempDir(), dana: signer("d"), ira: signer("i"), outsider: signer("o")}
 	if _, err := AddOrUpdate(m.data, []wire.Signer{m.ira, m.outsider}, LocalChangeNumber); err != nil {
@@ -32,7 +32,7 @@ func newTeamMachine(t *testing.T) *teamMachine {
 }
 
 func (m *teamMachine) withoutIra(number int64) signerfile.TeamList {
-	return signerfile.TeamList{Team: "T", Number: number, Keys: []wire.Signer{m.dana}, RemovedKeys: []string{m.ira.Fingerprint}}
+	return signerfile.TeamList{TeamID: "T", Version: number, Signers: []wire.Signer{m.dana}, RemovedFingerprints: []string{m.ira.Fingerprint}}
 }
 
 func (m *teamMachine) sync(list signerfile.TeamList, exact bool, number ChangeNumber) error {
@@ -45,8 +45,8 @@ func (m *teamMachine) sync(list signerfile.TeamList, exact bool, number ChangeNu
 func (m *teamMachine) accepts(want ...wire.Signer) {
 	m.t.Helper()
 	got, err := List(m.data)
-	if err != nil || !slices.EqualFunc(got, want, func(a, b wire.Signer) bool { return a.Key == b.Key }) {
-		m.t.Errorf("want %s, got %s: %v", signerfile.DescribeKeys(want), signerfile.DescribeKeys(got), err)
+	if err != nil || !slices.EqualFunc(got, want, func(a, b wire.Signer) bool { return a.PublicKey == b.PublicKey }) {
+		m.t.Errorf("want %s, got %s: %v", signerfile.ListFingerprints(want), signerfile.ListFingerprints(got), err)
 	}
 }
 
@@ -65,7 +65,7 @@ func TestSyncKeepsOtherSignersUnlessAsked(t *testing.T) { // R46
 func TestSyncRefusesOlderList(t *testing.T) { // R46
 	m := newTeamMachine(t)
 	m.sync(m.withoutIra(3), false, 100)
-	older := signerfile.TeamList{Team: "T", Number: 2, Keys: []wire.Signer{m.dana, m.ira}}
+	older := signerfile.TeamList{TeamID: "T", Version: 2, Signers: []wire.Signer{m.dana, m.ira}}
 	if err := m.sync(older, false, LocalChangeNumber); !errors.Is(err, signerfile.ErrOlderList) {
 		t.Errorf("want a refusal, got %v", err)
 	}
@@ -106,15 +106,15 @@ func TestDamagedNumberOfListDoesNotKeepFormerKey(t *testing.T) { // R46
 func TestRivalListBringsNoKeyBack(t *testing.T) { // R46
 	m := newTeamMachine(t)
 	m.sync(m.withoutIra(3), false, LocalChangeNumber)
-	rival := signerfile.TeamList{Team: "T", Keys: []wire.Signer{m.dana, m.ira}}
-	for _, rival.Number = range []int64{3, 4} {
+	rival := signerfile.TeamList{TeamID: "T", Signers: []wire.Signer{m.dana, m.ira}}
+	for _, rival.Version = range []int64{3, 4} {
 		if err := m.sync(rival, false, LocalChangeNumber); !errors.Is(err, signerfile.ErrOlderList) {
-			t.Errorf("list %d: want a refusal, got %v", rival.Number, err)
+			t.Errorf("list %d: want a refusal, got %v", rival.Version, err)
 		}
 	}
 
 	m.accepts(m.outsider, m.dana)
-	rival.ReaddedKeys = []string{m.ira.Fingerprint}
+	rival.ReaddedFingerprints = []string{m.ira.Fingerprint}
 	if err := m.sync(rival, false, LocalChangeNumber); err != nil {
 		t.Error(err)
 	}

@@ -37,9 +37,9 @@ type entry struct {
 
 // Grant holds the scope and the login environment of a token.
 type Grant struct {
-	Workspace      string         // the workspace to which the token is limited, or "" for no limit
-	LoginEnv       *wire.SSHLogin // may be nil; read-only
-	RelaySessionID string         // the session of the relay over which the token was created, or ""
+	Workspace      string            // the workspace to which the token is limited, or "" for no limit
+	LoginEnv       *wire.SSHLoginEnv // may be nil; read-only
+	RelaySessionID string            // the session of the relay over which the token was created, or ""
 	MintedBy       wire.Actor
 }
 

@@ -82,7 +82,7 @@ func (e *eventQueue) append(ctx context.Context, ev wire.WatchEvent) (waited boo
 	}
 	defer e.mu.Unlock()
 
-	ev.Token = e.watchID + "." + strconv.FormatUint(e.oldestSeq+uint64(len(e.encodedEvents)), 10)
+	ev.ResumeToken = e.watchID + "." + strconv.FormatUint(e.oldestSeq+uint64(len(e.encodedEvents)), 10)
 	line, err := json.Marshal(ev)
 	if err != nil {
 		return waited, err

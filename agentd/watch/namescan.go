@@ -64,7 +64,7 @@ func fsnotifyError(err error, path string) error {
 		}
 	case errors.Is(err, fs.ErrPermission):
 		return &wire.Refusal{Code: wire.CodeForbidden, Msg: fmt.Sprintf("the account does not have permission to read %s", path),
-			Hint: macprivacy.FileHint(runtime.GOOS, err, path)}
+			Hint: macprivacy.FullDiskAccessHint(runtime.GOOS, err, path)}
 	}
 
 	return &wire.Refusal{Code: wire.CodeInternal, Msg: fmt.Sprintf("cannot watch %s: %v", path, err)}
@@ -149,7 +149,7 @@ func (l *fsnotifyScan) handleListedEntry(at string, dir bool) error {
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, syscall.ENOTDIR):
 		return nil
 	case errors.Is(err, fs.ErrPermission):
-		return l.report(wire.WatchEvent{Event: wire.WatchUnwatched, Path: l.relativePath(at), Directory: true, Reason: wire.UnwatchedForbidden})
+		return l.report(wire.WatchEvent{Event: wire.WatchUnwatched, Path: l.relativePath(at), IsDirectory: true, Reason: wire.UnwatchedForbidden})
 	case err != nil:
 		return fsnotifyError(err, at)
 	}
@@ -166,7 +166,7 @@ func (l *fsnotifyScan) reportEntry(event, at string, dir bool) error {
 	if filepath.Dir(at) == l.target.Path && !l.target.includesTopLevel(filepath.Base(at)) {
 		return nil
 	}
-	return l.report(wire.WatchEvent{Event: event, Path: l.relativePath(at), Directory: dir})
+	return l.report(wire.WatchEvent{Event: event, Path: l.relativePath(at), IsDirectory: dir})
 }
 
 func (l *fsnotifyScan) handleEvent(ev fsnotify.Event) error {
@@ -176,7 +176,7 @@ func (l *fsnotifyScan) handleEvent(ev fsnotify.Event) error {
 		case ev.Has(fsnotify.Remove), ev.Has(fsnotify.Rename):
 			return goneError(l.target)
 		case ev.Has(fsnotify.Chmod) && l.target.OnlyEntryName == "":
-			return l.report(wire.WatchEvent{Event: wire.WatchAttributes, Directory: true})
+			return l.report(wire.WatchEvent{Event: wire.WatchAttributes, IsDirectory: true})
 		}
 		return nil
 	}

@@ -86,7 +86,7 @@ func (l *inotifyScan) handleNotice(ctx context.Context, x inotifyNotice) error {
 		return nil
 	case x.name == "":
 		if n == l.root && x.mask&unix.IN_ATTRIB != 0 && l.target.OnlyEntryName == "" {
-			return l.report(wire.WatchEvent{Event: wire.WatchAttributes, Directory: true})
+			return l.report(wire.WatchEvent{Event: wire.WatchAttributes, IsDirectory: true})
 		}
 		return nil // the watch of the parent directory reports the same change
 	}
@@ -128,7 +128,7 @@ func (l *inotifyScan) reportEntry(event string, n *dirNode, name string, dir boo
 	if n == l.root && !l.target.includesTopLevel(name) {
 		return nil
 	}
-	return l.report(wire.WatchEvent{Event: event, Path: wire.Bytes(n.entryPath(name)), Directory: dir})
+	return l.report(wire.WatchEvent{Event: event, Path: wire.Bytes(n.entryPath(name)), IsDirectory: dir})
 }
 
 // handleAdded reports a new entry of a directory, unless a listing has already reported it (`known`). In
@@ -251,7 +251,7 @@ func (l *inotifyScan) handleRenamed(n *dirNode, name string, to *dirNode, toName
 	var err error
 	switch {
 	case seen && seenTo:
-		err = l.report(wire.WatchEvent{Event: wire.WatchRenamed, From: wire.Bytes(n.entryPath(name)), Path: wire.Bytes(to.entryPath(toName)), Directory: dir})
+		err = l.report(wire.WatchEvent{Event: wire.WatchRenamed, FromPath: wire.Bytes(n.entryPath(name)), Path: wire.Bytes(to.entryPath(toName)), IsDirectory: dir})
 	case seen:
 		err = l.reportEntry(wire.WatchRemoved, n, name, dir)
 	case seenTo:

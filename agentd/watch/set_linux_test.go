@@ -97,7 +97,7 @@ func TestReaderResumesWatch(t *testing.T) { // R35
 	s := newSet(t)
 	f := startWatch(t, s, Target{Path: dir})
 	must(t, os.Mkdir(dir+"/a", 0o700), os.Mkdir(dir+"/b", 0o700), os.Mkdir(dir+"/c", 0o700))
-	token := f.next().Token
+	token := f.next().ResumeToken
 	f.want("created b/") // the client resumes from the token before this event, so it must get the event again
 	f.r.Close()
 	must(t, os.Mkdir(dir+"/d", 0o700))

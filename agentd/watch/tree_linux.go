@@ -293,7 +293,7 @@ func (l *inotifyScan) handleWatchError(n *dirNode, err error) error {
 	}
 
 	n.reportedUnwatchable = true
-	return l.report(wire.WatchEvent{Event: wire.WatchUnwatched, Path: wire.Bytes(n.relativePath()), Directory: true, Reason: reason})
+	return l.report(wire.WatchEvent{Event: wire.WatchUnwatched, Path: wire.Bytes(n.relativePath()), IsDirectory: true, Reason: reason})
 }
 
 // maxListed limits how many names from one directory listing are kept in node.listedNames.
@@ -361,7 +361,7 @@ func (l *inotifyScan) handleListedEntry(n *dirNode, e entry) error {
 	if (l.listedEventType == wire.WatchExists && !l.target.ReportExisting) || (n == l.root && !l.target.includesTopLevel(e.name)) {
 		return nil
 	}
-	return l.report(wire.WatchEvent{Event: l.listedEventType, Path: wire.Bytes(n.entryPath(e.name)), Directory: e.isDir})
+	return l.report(wire.WatchEvent{Event: l.listedEventType, Path: wire.Bytes(n.entryPath(e.name)), IsDirectory: e.isDir})
 }
 
 // entry is a directory entry, as returned by getdents64(2).

@@ -314,7 +314,7 @@ func (t *reporter) report(ev wire.WatchEvent) error {
 // reportReady tells the client that it will get all changes from now on.
 func (t *reporter) reportReady() error {
 	t.sentReady = true
-	return t.report(wire.WatchEvent{Event: wire.WatchReady, Root: wire.Bytes(t.target.Path)})
+	return t.report(wire.WatchEvent{Event: wire.WatchReady, WatchedRoot: wire.Bytes(t.target.Path)})
 }
 
 // includesTopLevel reports whether the watch covers the top-level entry with the given name.

@@ -69,13 +69,13 @@ func (f *follower) next() wire.WatchEvent {
 
 func describe(ev wire.WatchEvent) string {
 	s := ev.Event
-	for _, word := range []string{string(ev.From), string(ev.Path), ev.Reason} {
+	for _, word := range []string{string(ev.FromPath), string(ev.Path), ev.Reason} {
 		if word != "" {
 			s += " " + word
 		}
 	}
 
-	if ev.Directory {
+	if ev.IsDirectory {
 		s += "/"
 	}
 	if ev.Error != nil {
@@ -92,19 +92,19 @@ type replica struct {
 }
 
 func (r *replica) apply(ev wire.WatchEvent) {
-	path, from := string(ev.Path), string(ev.From)
+	path, from := string(ev.Path), string(ev.FromPath)
 	switch ev.Event {
 	case wire.WatchOverflow:
 		r.entries, r.lost = map[string]bool{}, r.lost+1
 	case wire.WatchExists, wire.WatchCreated:
-		if was, there := r.entries[path]; there && was && !ev.Directory {
+		if was, there := r.entries[path]; there && was && !ev.IsDirectory {
 			r.remove(path)
 		}
-		r.entries[path] = ev.Directory
+		r.entries[path] = ev.IsDirectory
 	case wire.WatchRemoved:
 		r.remove(path)
 	case wire.WatchRenamed:
-		moved := map[string]bool{path: ev.Directory}
+		moved := map[string]bool{path: ev.IsDirectory}
 		for p, dir := range r.entries {
 			if rest, below := strings.CutPrefix(p, from+"/"); below {
 				moved[path+"/"+rest] = dir

@@ -67,7 +67,7 @@ func (m *Manager) loadIfUnused(ctx context.Context, name string, countSessions f
 // the workspace. If there are any, Remove changes nothing and returns an error. Remove calls
 // forgetSessions() to delete the stored sessions before it deletes the record.
 func (m *Manager) Remove(
-	ctx context.Context, name string, req wire.WorkspaceRemoval, countSessions func() (int, error), forgetSessions func() error,
+	ctx context.Context, name string, req wire.RemoveWorkspaceRequest, countSessions func() (int, error), forgetSessions func() error,
 ) (*wire.WorkspaceRemoved, error) {
 	h := m.retainLockEntry(name)
 	defer m.releaseLockEntry(name, h)
@@ -87,12 +87,12 @@ func (m *Manager) Remove(
 			return nil, fmt.Errorf("cannot run the workspace's cleanup script: %w", err)
 		}
 		if err == nil && r.CleanupScript != "" {
-			tail, err := m.runWorkspaceScript(ctx, r, "cleanup", r.CleanupScript, req.Env)
+			tail, err := m.runWorkspaceScript(ctx, r, "cleanup", r.CleanupScript, req.CleanupEnv)
 			if ctx.Err() != nil {
 				return nil, ctx.Err() // the client has disconnected and would not learn the result
 			}
 			if err != nil {
-				done.CleanupError, done.CleanupTail = err.Error(), tail
+				done.CleanupError, done.CleanupOutputTail = err.Error(), tail
 				m.Log.Warn("cleanup failed", "workspace", name) // omit the error, because it can contain paths (R39)
 			}
 		}
@@ -103,7 +103,7 @@ func (m *Manager) Remove(
 		}
 	}
 
-	if !req.Discard {
+	if !req.DiscardUnsaved {
 		done.Unsaved = m.findUnsaved(ctx, r)
 	}
 	if ctx.Err() != nil {
@@ -123,7 +123,7 @@ func (m *Manager) Remove(
 	if err := forgetSessions(); err != nil {
 		return nil, fmt.Errorf("cannot remove the workspace's sessions: %w", err)
 	}
-	if done.Kept, err = m.deleteOrKeepRecord(r, keptName); err != nil {
+	if done.KeptDir, err = m.deleteOrKeepRecord(r, keptName); err != nil {
 		return nil, fmt.Errorf("cannot remove the workspace record: %w", err)
 	}
 

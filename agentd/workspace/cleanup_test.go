@@ -13,7 +13,7 @@ import (
 
 func TestCleanRunsTheScriptAndKeepsTheFiles(t *testing.T) {
 	w := newTestManager(t)
-	path := w.create(wire.WorkspaceRequest{Name: "a", Cleanup: "mkdir cleaned"}).Path
+	path := w.create(wire.WorkspaceRequest{Name: "a", CleanupScript: "mkdir cleaned"}).Path
 	clean := func(sessions int) error {
 		_, err := w.RunCleanupScript(t.Context(), "a", nil, func() (int, error) { return sessions, nil })
 		return err
@@ -51,13 +51,13 @@ func TestUnsavedCountsWorkThatOnlyTheWorkspaceHas(t *testing.T) {
 	expect()
 	w.sh(`cd workspaces/a && touch new && cd lib && git checkout -q -b topic && git commit -q --allow-empty -m mine &&
 		git checkout -q main && echo three >file && git stash -q`)
-	expect(wire.UnsavedCheckout{Path: path, Uncommitted: 1}, wire.UnsavedCheckout{Path: path + "/lib", Unpushed: 1, Stashes: 1})
+	expect(wire.UnsavedCheckout{Path: path, UncommittedFiles: 1}, wire.UnsavedCheckout{Path: path + "/lib", UnpushedCommits: 1, Stashes: 1})
 }
 
 func TestBackgroundProcessOfAScriptCanWrite(t *testing.T) {
 	w := newTestManager(t)
 	const server = `(until [ -e go ]; do [ -d "$FLEET_WORKSPACE_PATH" ] || exit; sleep 0.05; done; echo log && touch alive) &`
-	path := w.create(wire.WorkspaceRequest{Name: "a", Prepare: server}).Path
+	path := w.create(wire.WorkspaceRequest{Name: "a", PrepareScript: server}).Path
 	if err := w.enter("a"); err != nil {
 		t.Fatal(err)
 	}

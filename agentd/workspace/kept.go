@@ -114,7 +114,7 @@ func (m *Manager) loadKept(keptName string) (*wire.KeptWorkspace, error) {
 		return nil, err
 	}
 
-	return &wire.KeptWorkspace{Name: keptName, Path: r.Path, Until: wire.Time{Time: info.ModTime().Add(retention).UTC()}}, nil
+	return &wire.KeptWorkspace{Name: keptName, Path: r.Path, KeptUntil: wire.Time{Time: info.ModTime().Add(retention).UTC()}}, nil
 }
 
 // ListKept lists the directories that were moved aside and are still there, the oldest first. The result is not nil.
@@ -135,7 +135,7 @@ func (m *Manager) keptRecords() []wire.KeptWorkspace {
 			all = append(all, *kept)
 		}
 	}
-	slices.SortFunc(all, func(a, b wire.KeptWorkspace) int { return a.Until.Compare(b.Until.Time) })
+	slices.SortFunc(all, func(a, b wire.KeptWorkspace) int { return a.KeptUntil.Compare(b.KeptUntil.Time) })
 	return all
 }
 
@@ -168,7 +168,7 @@ func (m *Manager) SweepKeptLoop(ctx context.Context) {
 
 func (m *Manager) sweepKept(ctx context.Context, now time.Time, diskOf func(path string) diskSpace) {
 	for _, kept := range m.keptRecords() {
-		age := retention - kept.Until.Sub(now)
+		age := retention - kept.KeptUntil.Sub(now)
 		isDue := age >= retention
 		if !isDue && age >= diskOf(kept.Path).keptRetention() {
 			isDue = m.measureUsage(ctx, wire.Workspace{Name: kept.Name, Path: kept.Path}).SizeBytes >= minSizeToFree
@@ -200,5 +200,5 @@ func (d diskSpace) keptRetention() time.Duration {
 
 // shortenExpiryIfDiskLow moves Until forward if the disk is low already.
 func shortenExpiryIfDiskLow(kept *wire.KeptWorkspace) {
-	kept.Until.Time = kept.Until.Add(diskOf(kept.Path).keptRetention() - retention)
+	kept.KeptUntil.Time = kept.KeptUntil.Add(diskOf(kept.Path).keptRetention() - retention)
 }

@@ -10,7 +10,7 @@ import (
 
 func (w *testManager) removeOrKeep(name string) *wire.WorkspaceRemoved {
 	w.t.Helper()
-	done, err := w.Remove(w.t.Context(), name, wire.WorkspaceRemoval{}, func() (int, error) { return 0, nil }, func() error { return nil })
+	done, err := w.Remove(w.t.Context(), name, wire.RemoveWorkspaceRequest{}, func() (int, error) { return 0, nil }, func() error { return nil })
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -51,10 +51,10 @@ func TestRemoveKeepsWorkThatExistsNowhereElse(t *testing.T) {
 		"damaged":            {"rm .git/HEAD", "", true},
 		"no-git":             {"rm -rf .git lib", "", true},
 	} {
-		path := w.create(wire.WorkspaceRequest{Name: name, Repos: []wire.WorkspaceRepo{{URL: w.repo}}, Cleanup: c.cleanup}).Path
+		path := w.create(wire.WorkspaceRequest{Name: name, Repos: []wire.WorkspaceRepo{{URL: w.repo}}, CleanupScript: c.cleanup}).Path
 		w.sh("cd " + path + " && " + c.work)
 		done := w.removeOrKeep(name)
-		if kept := done.Kept != nil && exists(done.Kept.Path+"/file"); kept != c.kept || exists(path) {
+		if kept := done.KeptDir != nil && exists(done.KeptDir.Path+"/file"); kept != c.kept || exists(path) {
 			t.Errorf("%s: Remove: got %+v, want the workspace gone and only unsaved work kept", name, done)
 		}
 	}
@@ -62,7 +62,7 @@ func TestRemoveKeepsWorkThatExistsNowhereElse(t *testing.T) {
 	w.sh("git -C outer status && git -C workspaces/.worktree@*/deep/er/w status")
 	w.create(wire.WorkspaceRequest{Name: "two", Repos: []wire.WorkspaceRepo{{URL: w.repo}, {URL: w.repo, Branch: "other", Dir: "api"}}})
 	w.sh("rm -rf workspaces/two/api/.git")
-	if w.removeOrKeep("two").Kept == nil {
+	if w.removeOrKeep("two").KeptDir == nil {
 		t.Error("the files of a former checkout are gone")
 	}
 }
@@ -71,7 +71,7 @@ func TestInterruptedRemovalStillListsTheWork(t *testing.T) {
 	w := newTestManager(t)
 	for range 2 {
 		w.sh("touch " + w.create(wire.WorkspaceRequest{Name: "a"}).Path + "/notes")
-		w.Remove(t.Context(), "a", wire.WorkspaceRemoval{}, func() (int, error) { return 0, nil }, func() error { return errors.New("stopped") })
+		w.Remove(t.Context(), "a", wire.RemoveWorkspaceRequest{}, func() (int, error) { return 0, nil }, func() error { return errors.New("stopped") })
 		w.removeOrKeep("a")
 	}
 
@@ -80,7 +80,7 @@ func TestInterruptedRemovalStillListsTheWork(t *testing.T) {
 		t.Fatalf("Kept: got %+v, want 2 entries", kept)
 	}
 
-	if _, err := w.Create(t.Context(), wire.WorkspaceRequest{Name: "b", Root: kept[0].Path}); code(err) != wire.CodeConflict {
+	if _, err := w.Create(t.Context(), wire.WorkspaceRequest{Name: "b", RootDir: kept[0].Path}); code(err) != wire.CodeConflict {
 		t.Errorf("a workspace inside kept work: %v", err)
 	}
 	if err := w.DeleteKept(kept[0].Name); err != nil || exists(kept[0].Path) || !exists(kept[1].Path+"/notes") {
@@ -108,7 +108,7 @@ func TestKeptWorkGoesWhenItIsOldOrTheDiskIsLow(t *testing.T) {
 		"unknown-disk": {"2000000", 2 * day, diskSpace{}, true},
 	} {
 		w.sh("head -c " + c.size + " /dev/urandom >" + w.create(wire.WorkspaceRequest{Name: name}).Path + "/notes")
-		kept := w.removeOrKeep(name).Kept
+		kept := w.removeOrKeep(name).KeptDir
 		w.sweepKept(t.Context(), time.Now().Add(c.age), func(string) diskSpace { return c.disk })
 		if exists(kept.Path) != c.stays {
 			t.Errorf("%s: want stays = %v", name, c.stays)

@@ -10,7 +10,7 @@ func TestWorkspaceMovesWithDataDirectory(t *testing.T) {
 	w := newTestManager(t)
 	w.Dir = w.dir + "/old/data/workspaces"
 	w.create(wire.WorkspaceRequest{Name: "usual"})
-	w.create(wire.WorkspaceRequest{Name: "rooted", Root: w.dir + "/root"})
+	w.create(wire.WorkspaceRequest{Name: "rooted", RootDir: w.dir + "/root"})
 	w.sh("mv old new; mkdir new/data/workspaces/rooted")
 	w.Dir = w.dir + "/new/data/workspaces"
 	for name, want := range map[string]string{"usual": w.Dir + "/usual", "rooted": w.dir + "/root/rooted"} {

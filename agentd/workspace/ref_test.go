@@ -54,9 +54,9 @@ func TestCheckoutIsWhatWasAskedFor(t *testing.T) {
 		"missing-request": {"pull/8/head", "", "", "cannot check out"},
 	} {
 		got, err := w.Create(t.Context(), wire.WorkspaceRequest{
-			Name:  name,
-			Base:  c.base,
-			Repos: []wire.WorkspaceRepo{{URL: "file://" + w.repo, Branch: c.ref}},
+			Name:    name,
+			BaseRef: c.base,
+			Repos:   []wire.WorkspaceRepo{{URL: "file://" + w.repo, Branch: c.ref}},
 		})
 		if err != nil {
 			if c.want != "" || !strings.Contains(err.Error(), c.says) || exists(w.Dir+"/"+name) {
@@ -66,11 +66,11 @@ func TestCheckoutIsWhatWasAskedFor(t *testing.T) {
 		}
 
 		has := w.sh("cd " + got.Path + " && echo $(cat file; git branch --show-current; git rev-parse --abbrev-ref @{u} 2>/dev/null)")
-		if has != c.want || !strings.Contains(strings.Join(got.Notes, "\n"), c.says) {
-			t.Errorf("%s: has %q, and says %q", name, has, got.Notes)
+		if has != c.want || !strings.Contains(strings.Join(got.CheckoutNotes, "\n"), c.says) {
+			t.Errorf("%s: has %q, and says %q", name, has, got.CheckoutNotes)
 		}
 
-		if done := w.removeOrKeep(name); done.Kept != nil {
+		if done := w.removeOrKeep(name); done.KeptDir != nil {
 			t.Errorf("%s: a new checkout has the work %+v", name, done.Unsaved)
 		}
 	}
@@ -81,7 +81,7 @@ func TestSubmodulesAreClonedOrNamed(t *testing.T) {
 	repos := []wire.WorkspaceRepo{{URL: w.repo}}
 	w.create(wire.WorkspaceRequest{Name: "a", Repos: repos})
 	w.sh("git -C workspaces/a/lib ls-files --error-unmatch file && mv lib.git away")
-	notes := w.create(wire.WorkspaceRequest{Name: "b", Repos: repos}).Notes
+	notes := w.create(wire.WorkspaceRequest{Name: "b", Repos: repos}).CheckoutNotes
 	_, retry, _ := strings.Cut(strings.Join(notes, ""), "MACHINE -- ")
 	w.sh("mv away lib.git && " + retry + " && test -e workspaces/b/lib/file")
 }
@@ -130,7 +130,7 @@ func TestFirstLineChoosesTheInterpreter(t *testing.T) {
 		"program":     {"#!/usr/bin/env cat\nexit 1\n", "", ""},
 		"missing":     {"#!/no/python\n", "", wire.CodeToolMissing},
 	} {
-		w.create(wire.WorkspaceRequest{Name: name, Prepare: c.script, Cleanup: c.script, Shell: c.shell})
+		w.create(wire.WorkspaceRequest{Name: name, PrepareScript: c.script, CleanupScript: c.script, ScriptShell: c.shell})
 		_, cleanErr := w.RunCleanupScript(t.Context(), name, nil, func() (int, error) { return 0, nil })
 		if err := w.enter(name); code(err) != c.code || code(cleanErr) != c.code {
 			t.Errorf("%s: %v, %v", name, err, cleanErr)

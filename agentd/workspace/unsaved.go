@@ -66,14 +66,14 @@ func (m *Manager) findUnsaved(ctx context.Context, r *record) []wire.UnsavedChec
 		}
 	}
 
-	add(wire.UnsavedCheckout{Path: r.Path, Files: in.nonGitFileCount}, in.err)
+	add(wire.UnsavedCheckout{Path: r.Path, FilesOutsideCheckouts: in.nonGitFileCount}, in.err)
 	g, noGit := m.newGit(ctx, r, map[string]string{"GIT_OPTIONAL_LOCKS": "0"})
 	counted := map[string]bool{}
 	for i, dir := range append(in.checkouts, in.bareGitDirs...) {
 		found := wire.UnsavedCheckout{Path: dir}
 		err := noGit
 		if err == nil && i < len(in.checkouts) {
-			found.Uncommitted, err = g.countChanges(ctx, dir)
+			found.UncommittedFiles, err = g.countChanges(ctx, dir)
 		}
 		if err == nil && i == len(in.checkouts) { // the repository of a removed submodule names a directory that is gone
 			g.env = append(g.env, "GIT_WORK_TREE=.")
@@ -196,7 +196,7 @@ func (g *gitRunner) countUnpushedAndStashes(ctx context.Context, found *wire.Uns
 		return fmt.Errorf("git rev-list failed: %w%s", err, formatTail(tail))
 	}
 
-	found.Unpushed, err = strconv.Atoi(strings.TrimSpace(out))
+	found.UnpushedCommits, err = strconv.Atoi(strings.TrimSpace(out))
 	return cmp.Or(doubt, err)
 }
 

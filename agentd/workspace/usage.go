@@ -62,7 +62,7 @@ func (m *Manager) measureUsage(ctx context.Context, w wire.Workspace) *wire.Work
 	counted := map[uint64]bool{}
 	filepath.WalkDir(realPath(w.Path), func(_ string, d fs.DirEntry, err error) error {
 		if ctx.Err() != nil {
-			u.Partial = true
+			u.PartialScan = true
 			return fs.SkipAll
 		}
 
@@ -71,7 +71,7 @@ func (m *Manager) measureUsage(ctx context.Context, w wire.Workspace) *wire.Work
 			info, err = d.Info()
 		}
 		if err != nil {
-			u.Partial = u.Partial || !errors.Is(err, fs.ErrNotExist)
+			u.PartialScan = u.PartialScan || !errors.Is(err, fs.ErrNotExist)
 			return nil
 		}
 
@@ -96,10 +96,10 @@ func (m *Manager) measureUsage(ctx context.Context, w wire.Workspace) *wire.Work
 		return nil
 	})
 
-	if w.Sessions > 0 {
+	if w.RunningSessions > 0 {
 		used = time.Now()
 	}
 
-	u.UsedAt, u.IdleS = wire.Time{Time: used.UTC()}, max(0, time.Since(used).Truncate(time.Second).Seconds())
+	u.LastUsedAt, u.IdleS = wire.Time{Time: used.UTC()}, max(0, time.Since(used).Truncate(time.Second).Seconds())
 	return &u
 }

@@ -213,8 +213,8 @@ func (r *record) copyScriptsFrom(from *record) {
 }
 
 func (r *record) describe() *wire.Workspace {
-	return &wire.Workspace{Schema: wire.SchemaWorkspace, Name: r.Name, Path: r.Path, Repos: r.Repos, Binds: r.BindDirs, Shell: r.ScriptShell,
-		HasPrepare: r.PrepareScript != "", HasCleanup: r.CleanupScript != "", CreatedAt: r.CreatedAt, Removing: r.CleanedForRemoval}
+	return &wire.Workspace{Schema: wire.SchemaWorkspace, Name: r.Name, Path: r.Path, Repos: r.Repos, BindDirs: r.BindDirs, ScriptShell: r.ScriptShell,
+		HasPrepareScript: r.PrepareScript != "", HasCleanupScript: r.CleanupScript != "", CreatedAt: r.CreatedAt, Removing: r.CleanedForRemoval}
 }
 
 // Get describes one workspace. If there is none, the error is a wire.Refusal with the code
@@ -300,7 +300,7 @@ func (m *Manager) Create(ctx context.Context, req wire.WorkspaceRequest) (*wire.
 	}
 
 	created := r.describe()
-	if created.Notes, err = m.ensureCheckouts(ctx, r, req.Env, req.HostKeys); err != nil {
+	if created.CheckoutNotes, err = m.ensureCheckouts(ctx, r, req.GitEnv, req.RepoHostKeys); err != nil {
 		return nil, errors.Join(err, rmtree.Remove(r.Path), durable.Remove(m.recordPath(r.Name)))
 	}
 
@@ -325,7 +325,7 @@ func (m *Manager) update(ctx context.Context, stored, wanted *record, req wire.W
 	}
 
 	updated := r.describe()
-	if updated.Notes, err = m.ensureCheckouts(ctx, &r, req.Env, req.HostKeys); err != nil {
+	if updated.CheckoutNotes, err = m.ensureCheckouts(ctx, &r, req.GitEnv, req.RepoHostKeys); err != nil {
 		return nil, err
 	}
 
@@ -417,11 +417,11 @@ func (m *Manager) parseRequest(req wire.WorkspaceRequest) (*record, error) {
 	}
 
 	root := m.Dir
-	if req.Root != "" {
-		root = filepath.Clean(m.Account.ExpandHome(req.Root))
+	if req.RootDir != "" {
+		root = filepath.Clean(m.Account.ExpandHome(req.RootDir))
 	}
 
-	shell := m.Account.ExpandHome(req.Shell)
+	shell := m.Account.ExpandHome(req.ScriptShell)
 	if shell == "" {
 		shell = m.Account.Shell
 	}
@@ -431,25 +431,25 @@ func (m *Manager) parseRequest(req wire.WorkspaceRequest) (*record, error) {
 		Path:                   filepath.Join(root, req.Name),
 		Repos:                  slices.Clone(req.Repos),
 		BindDirs:               []string{},
-		PrepareScript:          req.Prepare,
-		CleanupScript:          req.Cleanup,
+		PrepareScript:          req.PrepareScript,
+		CleanupScript:          req.CleanupScript,
 		ScriptShell:            shell,
-		InterpreterByFirstLine: req.Shell == "",
-		BaseRef:                req.Base,
-		ScriptTimeoutS:         req.TimeoutS,
+		InterpreterByFirstLine: req.ScriptShell == "",
+		BaseRef:                req.BaseRef,
+		ScriptTimeoutS:         req.ScriptTimeoutS,
 		CreatedAt:              wire.Time{Time: time.Now().UTC()},
 	}
 
 	switch {
-	case strings.ContainsRune(req.Root+req.Shell, 0):
+	case strings.ContainsRune(req.RootDir+req.ScriptShell, 0):
 		return bad("a path must not contain a NUL byte")
 	case !filepath.IsAbs(root) || !filepath.IsAbs(shell):
 		return bad("root and shell must be absolute paths")
-	case len(req.Prepare) > maxScript || len(req.Cleanup) > maxScript:
+	case len(req.PrepareScript) > maxScript || len(req.CleanupScript) > maxScript:
 		return bad("a script is too long (limit %d bytes)", maxScript)
-	case math.IsNaN(req.TimeoutS) || req.TimeoutS < 0 || req.TimeoutS > maxTimeout.Seconds():
+	case math.IsNaN(req.ScriptTimeoutS) || req.ScriptTimeoutS < 0 || req.ScriptTimeoutS > maxTimeout.Seconds():
 		return bad("invalid script timeout (limit %v)", maxTimeout)
-	case len(req.Repos) > maxRepos || len(req.Binds) > maxBinds:
+	case len(req.Repos) > maxRepos || len(req.BindDirs) > maxBinds:
 		return bad("a workspace can have at most %d repositories and %d bound directories", maxRepos, maxBinds)
 	}
 
@@ -457,7 +457,7 @@ func (m *Manager) parseRequest(req wire.WorkspaceRequest) (*record, error) {
 		r.ScriptTimeoutS = defaultTimeout.Seconds()
 	}
 
-	for _, b := range req.Binds {
+	for _, b := range req.BindDirs {
 		b = m.Account.ExpandHome(b)
 		if !filepath.IsAbs(b) || strings.ContainsRune(b, 0) {
 			return bad("a bound directory must have an absolute path")

@@ -97,7 +97,7 @@ func (w *testManager) enter(name string) error {
 }
 
 func (w *testManager) remove(name string) (*wire.WorkspaceRemoved, error) {
-	return w.Remove(w.t.Context(), name, wire.WorkspaceRemoval{Discard: true}, func() (int, error) { return 0, nil }, func() error { return nil })
+	return w.Remove(w.t.Context(), name, wire.RemoveWorkspaceRequest{DiscardUnsaved: true}, func() (int, error) { return 0, nil }, func() error { return nil })
 }
 
 func code(err error) string {
@@ -131,7 +131,7 @@ func TestCreateKeepsInheritedSetgid(t *testing.T) {
 	tier.NeedLinux(t) // on macOS, new directories do not inherit the bit
 	w := newTestManager(t)
 	w.sh("mkdir team && chmod 2770 team") // new files inherit the directory's group
-	got := w.create(wire.WorkspaceRequest{Name: "shared", Root: w.dir + "/team", Repos: []wire.WorkspaceRepo{{URL: w.repo}}})
+	got := w.create(wire.WorkspaceRequest{Name: "shared", RootDir: w.dir + "/team", Repos: []wire.WorkspaceRepo{{URL: w.repo}}})
 	w.checkMode(got.Path, os.ModeDir|os.ModeSetgid|0o700)
 }
 
@@ -188,7 +188,7 @@ func TestUserNameInURLIsIgnored(t *testing.T) {
 
 func TestEnterRefusesChangedCheckout(t *testing.T) {
 	w := newTestManager(t)
-	req := wire.WorkspaceRequest{Name: "task", Repos: []wire.WorkspaceRepo{{URL: w.repo}}, Prepare: "echo ran >>$FLEET_WORKSPACE_PATH/../ran"}
+	req := wire.WorkspaceRequest{Name: "task", Repos: []wire.WorkspaceRepo{{URL: w.repo}}, PrepareScript: "echo ran >>$FLEET_WORKSPACE_PATH/../ran"}
 	path := w.create(req).Path
 	for name, c := range map[string]struct{ damage, mend, code, says string }{
 		"another origin": {"git -C " + path + " remote set-url origin https://elsewhere.example/x",
@@ -221,7 +221,7 @@ func TestPrepareRunsBeforeEachSession(t *testing.T) {
 	tier.NeedLinux(t)
 	w := newTestManager(t)
 	w.create(wire.WorkspaceRequest{Name: "task", Repos: []wire.WorkspaceRepo{{URL: w.repo, Branch: "other"}},
-		Prepare: `echo "$FLEET_WORKSPACE|$FLEET_BRANCH|$FLEET_REPO|$SECRET|$(pwd)|$(umask)" >>ran; tr '\0' ' ' </proc/$$/cmdline >words`})
+		PrepareScript: `echo "$FLEET_WORKSPACE|$FLEET_BRANCH|$FLEET_REPO|$SECRET|$(pwd)|$(umask)" >>ran; tr '\0' ' ' </proc/$$/cmdline >words`})
 
 	for range 2 {
 		_, leave, err := w.LockAndPrepare(t.Context(), "task", map[string]string{"SECRET": "s3cret"}, notStarted)
@@ -247,7 +247,7 @@ func TestPrepareRunsBeforeEachSession(t *testing.T) {
 
 func TestFailedPrepareStartsNothing(t *testing.T) {
 	w := newTestManager(t)
-	w.create(wire.WorkspaceRequest{Name: "bad", Prepare: "yes | head -c 100000; echo the reason >&2; exit 3"})
+	w.create(wire.WorkspaceRequest{Name: "bad", PrepareScript: "yes | head -c 100000; echo the reason >&2; exit 3"})
 	err := w.enter("bad")
 	if code(err) != wire.CodeWorkspaceFailed || !strings.Contains(err.Error(), "exit status 3") ||
 		!strings.HasSuffix(err.Error(), "the reason") || len(err.Error()) > 2*maxTail {
@@ -259,7 +259,7 @@ func TestFailedPrepareStartsNothing(t *testing.T) {
 		if limit > 60 {
 			t.Fatal("the script does not start")
 		}
-		ws := w.create(wire.WorkspaceRequest{Name: "slow", Prepare: "echo waiting; echo >printed; sleep 1000 & sleep 1000", TimeoutS: limit})
+		ws := w.create(wire.WorkspaceRequest{Name: "slow", PrepareScript: "echo waiting; echo >printed; sleep 1000 & sleep 1000", ScriptTimeoutS: limit})
 		err := w.enter("slow")
 		_, missing := os.Stat(filepath.Join(ws.Path, "printed"))
 		printed = missing == nil
@@ -269,14 +269,14 @@ func TestFailedPrepareStartsNothing(t *testing.T) {
 	}
 
 	// A background process of the script neither delays the start nor makes it fail.
-	w.create(wire.WorkspaceRequest{Name: "behind", Prepare: "sleep 1000 & echo $! >pid"})
+	w.create(wire.WorkspaceRequest{Name: "behind", PrepareScript: "sleep 1000 & echo $! >pid"})
 	if err := w.enter("behind"); err != nil {
 		t.Error(err)
 	}
 
 	w.sh("kill $(cat workspaces/behind/pid)")
 	ctx, cancel := context.WithCancel(t.Context())
-	w.create(wire.WorkspaceRequest{Name: "left", Prepare: "touch begun; sleep 1000"})
+	w.create(wire.WorkspaceRequest{Name: "left", PrepareScript: "touch begun; sleep 1000"})
 
 	go func() {
 		for ctx.Err() == nil {
@@ -310,7 +310,7 @@ func TestFailedCreateLeavesNothing(t *testing.T) {
 
 	// An existing directory can contain a person's files, so Create refuses it and keeps them.
 	w.sh("mkdir -p elsewhere/task && echo mine >elsewhere/task/file")
-	if _, err := w.Create(t.Context(), wire.WorkspaceRequest{Name: "task", Root: w.dir + "/elsewhere"}); code(err) != wire.CodeExists {
+	if _, err := w.Create(t.Context(), wire.WorkspaceRequest{Name: "task", RootDir: w.dir + "/elsewhere"}); code(err) != wire.CodeExists {
 		t.Errorf("Create: got %v, want code wire.CodeExists", err)
 	}
 
@@ -318,10 +318,10 @@ func TestFailedCreateLeavesNothing(t *testing.T) {
 		t.Errorf(`sh("cat elsewhere/task/file"): got %q, want "mine"`, s)
 	}
 
-	first := wire.WorkspaceRequest{Name: "task", Root: w.dir + "/roots/a"}
+	first := wire.WorkspaceRequest{Name: "task", RootDir: w.dir + "/roots/a"}
 	w.create(first)
 	w.create(first)
-	first.Root = w.dir + "/roots/b"
+	first.RootDir = w.dir + "/roots/b"
 	if _, err := w.Create(t.Context(), first); code(err) != wire.CodeExists {
 		t.Errorf("with another root: %v", err)
 	}
@@ -335,9 +335,9 @@ func TestFailedCreateLeavesNothing(t *testing.T) {
 	}
 
 	if _, err := w.Create(t.Context(), wire.WorkspaceRequest{
-		Name:    "toolless",
-		Repos:   []wire.WorkspaceRepo{{URL: w.repo}},
-		Prepare: "touch " + w.dir + "/ran",
+		Name:          "toolless",
+		Repos:         []wire.WorkspaceRepo{{URL: w.repo}},
+		PrepareScript: "touch " + w.dir + "/ran",
 	}); code(err) != wire.CodeToolMissing || !strings.Contains(err.Error(), "git") {
 		t.Errorf(`Create: got %v, want code wire.CodeToolMissing and an error containing "git"`, err)
 	}
@@ -347,10 +347,10 @@ func TestFailedCreateLeavesNothing(t *testing.T) {
 // the outer one could also read those files.
 func TestWorkspacesCannotOverlap(t *testing.T) {
 	w := newTestManager(t)
-	outer := w.create(wire.WorkspaceRequest{Name: "outer", Root: w.dir + "/roots/a"}).Path
+	outer := w.create(wire.WorkspaceRequest{Name: "outer", RootDir: w.dir + "/roots/a"}).Path
 	w.sh("ln -s roots/a/outer link")
 	for _, root := range []string{outer, outer + "/new/dir", w.dir + "/link", w.dir + "/link/new", w.dir + "/roots/../link"} {
-		if _, err := w.Create(t.Context(), wire.WorkspaceRequest{Name: "inner", Root: root}); code(err) != wire.CodeConflict {
+		if _, err := w.Create(t.Context(), wire.WorkspaceRequest{Name: "inner", RootDir: root}); code(err) != wire.CodeConflict {
 			t.Errorf("in %s: %v", root, err)
 		}
 	}
@@ -360,10 +360,10 @@ func TestWorkspacesCannotOverlap(t *testing.T) {
 	}
 
 	w.sh("rm -r roots") // deleted by hand; the record still exists
-	if _, err := w.Create(t.Context(), wire.WorkspaceRequest{Name: "roots", Root: w.dir}); code(err) != wire.CodeConflict {
+	if _, err := w.Create(t.Context(), wire.WorkspaceRequest{Name: "roots", RootDir: w.dir}); code(err) != wire.CodeConflict {
 		t.Errorf("around: %v", err)
 	}
-	w.create(wire.WorkspaceRequest{Name: "outer-2", Root: w.dir + "/roots/a"}) // beside the other workspace, not in it
+	w.create(wire.WorkspaceRequest{Name: "outer-2", RootDir: w.dir + "/roots/a"}) // beside the other workspace, not in it
 }
 
 // If the record of a workspace cannot be read, its path is unknown, and every new workspace could overlap
@@ -417,12 +417,12 @@ func TestFIFOInCheckoutDoesNotBlock(t *testing.T) {
 // The prepare script runs only if the shell exists. If the workspace has repositories, git must exist too.
 func TestMissingToolIsReportedBeforePrepare(t *testing.T) {
 	w := newTestManager(t)
-	w.create(wire.WorkspaceRequest{Name: "shell", Shell: w.dir + "/no-such-shell", Prepare: "touch " + w.dir + "/ran"})
+	w.create(wire.WorkspaceRequest{Name: "shell", ScriptShell: w.dir + "/no-such-shell", PrepareScript: "touch " + w.dir + "/ran"})
 	if err := w.enter("shell"); code(err) != wire.CodeToolMissing || !strings.Contains(err.Error(), "no-such-shell") {
 		t.Errorf(`enter("shell"): got %v, want code wire.CodeToolMissing and an error containing "no-such-shell"`, err)
 	}
 
-	w.create(wire.WorkspaceRequest{Name: "git", Repos: []wire.WorkspaceRepo{{URL: w.repo}}, Prepare: "touch " + w.dir + "/ran"})
+	w.create(wire.WorkspaceRequest{Name: "git", Repos: []wire.WorkspaceRepo{{URL: w.repo}}, PrepareScript: "touch " + w.dir + "/ran"})
 	w.Getenv = func(k string) string { return map[string]string{"PATH": w.dir}[k] }
 	if err := w.enter("git"); code(err) != wire.CodeToolMissing || !strings.Contains(err.Error(), "git") {
 		t.Errorf(`enter("git"): got %v, want code wire.CodeToolMissing and an error containing "git"`, err)
@@ -436,14 +436,14 @@ func TestMissingToolIsReportedBeforePrepare(t *testing.T) {
 // Creating the workspace again with other scripts replaces them.
 func TestCreateUpdatesScripts(t *testing.T) {
 	w := newTestManager(t)
-	req := wire.WorkspaceRequest{Name: "task", Repos: []wire.WorkspaceRepo{{URL: w.repo}}, Prepare: "exit 3"}
+	req := wire.WorkspaceRequest{Name: "task", Repos: []wire.WorkspaceRepo{{URL: w.repo}}, PrepareScript: "exit 3"}
 	w.create(req)
 	w.sh("touch workspaces/task/work")
 	if err := w.enter("task"); code(err) != wire.CodeWorkspaceFailed {
 		t.Errorf(`enter("task"): got %v, want code wire.CodeWorkspaceFailed`, err)
 	}
 
-	req.Prepare = "test -e work"
+	req.PrepareScript = "test -e work"
 	w.create(req)
 	if err := w.enter("task"); err != nil {
 		t.Error(err)
@@ -458,9 +458,9 @@ func TestCreateUpdatesScripts(t *testing.T) {
 func TestRemoveRunsCleanupOnceAndDeletesWorkspace(t *testing.T) {
 	w := newTestManager(t)
 	w.create(wire.WorkspaceRequest{
-		Name:    "task",
-		Repos:   []wire.WorkspaceRepo{{URL: w.repo}},
-		Cleanup: "echo $FLEET_WORKSPACE >>" + w.dir + "/cleaned; echo cannot; exit 4",
+		Name:          "task",
+		Repos:         []wire.WorkspaceRepo{{URL: w.repo}},
+		CleanupScript: "echo $FLEET_WORKSPACE >>" + w.dir + "/cleaned; echo cannot; exit 4",
 	})
 
 	w.sh("cd workspaces/task && mkdir -p closed/deep && touch closed/deep/file && chmod 0 closed/deep && chmod 500 closed")
@@ -474,7 +474,7 @@ func TestRemoveRunsCleanupOnceAndDeletesWorkspace(t *testing.T) {
 
 	leave()
 	leave()
-	if _, err := w.Remove(t.Context(), "task", wire.WorkspaceRemoval{Discard: true}, func() (int, error) {
+	if _, err := w.Remove(t.Context(), "task", wire.RemoveWorkspaceRequest{DiscardUnsaved: true}, func() (int, error) {
 		return 1, nil
 	}, nil); code(err) != wire.CodeWorkspaceBusy {
 		t.Errorf("removed while a session runs: %v", err)
@@ -482,7 +482,7 @@ func TestRemoveRunsCleanupOnceAndDeletesWorkspace(t *testing.T) {
 
 	// An interrupted removal continues without running the cleanup script again.
 	stopped := errors.New("stopped")
-	if _, err := w.Remove(t.Context(), "task", wire.WorkspaceRemoval{Discard: true}, func() (int, error) {
+	if _, err := w.Remove(t.Context(), "task", wire.RemoveWorkspaceRequest{DiscardUnsaved: true}, func() (int, error) {
 		return 0, nil
 	}, func() error { return stopped }); !errors.Is(err, stopped) {
 		t.Errorf("Remove: got %v, want error %v", err, stopped)
@@ -507,7 +507,7 @@ func TestRemoveRunsCleanupOnceAndDeletesWorkspace(t *testing.T) {
 		t.Errorf(`remove("task"): got %v, want code wire.CodeWorkspaceMissing`, err)
 	}
 
-	w.create(wire.WorkspaceRequest{Name: "hidden", Cleanup: "touch $OLDPWD/cleaned"})
+	w.create(wire.WorkspaceRequest{Name: "hidden", CleanupScript: "touch $OLDPWD/cleaned"})
 	w.sh("cd workspaces && mv hidden aside && ln -s hidden hidden") // `hidden` is now a symlink to itself
 	if _, err := w.remove("hidden"); err == nil {
 		t.Error("a workspace that cannot be examined was removed without its cleanup script")
@@ -518,12 +518,12 @@ func TestRemoveRunsCleanupOnceAndDeletesWorkspace(t *testing.T) {
 		t.Error(err)
 	}
 
-	w.create(wire.WorkspaceRequest{Name: "loud", Cleanup: "echo cannot; exit 4"})
-	if done, err := w.remove("loud"); err != nil || done.CleanupError != "exit status 4" || done.CleanupTail != "cannot\n" {
+	w.create(wire.WorkspaceRequest{Name: "loud", CleanupScript: "echo cannot; exit 4"})
+	if done, err := w.remove("loud"); err != nil || done.CleanupError != "exit status 4" || done.CleanupOutputTail != "cannot\n" {
 		t.Errorf(`remove("loud"): got done %+v, error %v; want done.Cleanup = "exit status 4", done.Tail = "cannot\n" and no error`, done, err)
 	}
 
-	w.create(wire.WorkspaceRequest{Name: "stuck", Cleanup: "sleep 1000", TimeoutS: 0.2})
+	w.create(wire.WorkspaceRequest{Name: "stuck", CleanupScript: "sleep 1000", ScriptTimeoutS: 0.2})
 	if done, err := w.remove("stuck"); err != nil || !strings.Contains(done.CleanupError, "timeout") {
 		t.Errorf(`remove("stuck"): got done %+v, error %v; want done.Cleanup containing "timeout" and no error`, done, err)
 	}
@@ -531,7 +531,7 @@ func TestRemoveRunsCleanupOnceAndDeletesWorkspace(t *testing.T) {
 
 func TestPrepareRunsForOneSessionAtATime(t *testing.T) {
 	w := newTestManager(t)
-	w.create(wire.WorkspaceRequest{Name: "task", Prepare: "mkdir alone && rmdir alone && echo x >>ran"})
+	w.create(wire.WorkspaceRequest{Name: "task", PrepareScript: "mkdir alone && rmdir alone && echo x >>ran"})
 	var wg sync.WaitGroup
 	for range 6 {
 		wg.Go(func() {
@@ -573,11 +573,11 @@ func TestInvalidRequestsAreRefused(t *testing.T) {
 		"name":          {Name: "../x"},
 		"dot":           {Name: ".records"},
 		"empty":         {},
-		"root":          {Name: "x", Root: "relative"},
-		"bind":          {Name: "x", Binds: []string{"relative"}},
-		"shell":         {Name: "x", Shell: "sh"},
-		"zero":          {Name: "x", Root: "/a\x00b"},
-		"time":          {Name: "x", TimeoutS: -1},
+		"root":          {Name: "x", RootDir: "relative"},
+		"bind":          {Name: "x", BindDirs: []string{"relative"}},
+		"shell":         {Name: "x", ScriptShell: "sh"},
+		"zero":          {Name: "x", RootDir: "/a\x00b"},
+		"time":          {Name: "x", ScriptTimeoutS: -1},
 		"first's place": {Name: "x", Repos: []wire.WorkspaceRepo{{URL: w.repo, Dir: "d"}}},
 		"twice":         {Name: "x", Repos: []wire.WorkspaceRepo{{URL: w.repo}, {URL: w.repo, Dir: "d"}, {URL: w.repo, Dir: "d"}}},
 	} {

@@ -59,13 +59,13 @@ func dispatch(args []string, version string, stdout, stderr io.Writer) int {
 		return maintain.Main(args[2:], version, stdout, stderr)
 	}
 
-	if name == firstparty.Program && len(args) == 2 && args[1] == wire.RelayVerb {
+	if name == firstparty.Program && len(args) == 2 && args[1] == wire.RelaySubcommand {
 		return relay.Main(os.Stdin, stderr, os.Getenv("FLEET_SESSION"))
 	}
-	if name == firstparty.Program && len(args) == 3 && args[1] == wire.PatchVerb {
+	if name == firstparty.Program && len(args) == 3 && args[1] == wire.PatchSubcommand {
 		return patch.Main(args[2], os.Stdin, stdout, stderr)
 	}
-	if name == firstparty.Program && len(args) == 4 && args[1] == wire.GatewayVerb {
+	if name == firstparty.Program && len(args) == 4 && args[1] == wire.GatewaySubcommand {
 		return relay.GatewayMain(os.Stdin, stdout, stderr, args[2], args[3])
 	}
 

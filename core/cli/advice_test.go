@@ -35,8 +35,8 @@ func everythingWrong(caller advice.Caller, host string) *advice.Facts {
 		Rotations: map[string]wire.MaterialRotation{wire.MaterialTrust: {Stragglers: []wire.RotationStraggler{{Machine: troubledID}}}},
 	}
 
-	f.Overview = wire.Overview{Rollback: &wire.Rollback{}, CannotWrite: true, CannotNotify: true, LowDisk: &wire.LowDisk{},
-		GateReverted: true, UndoneRotations: []string{wire.MaterialGate, wire.MaterialURL, wire.MaterialTrust},
+	f.Overview = wire.Overview{StoreRollback: &wire.Rollback{}, CannotWriteStore: true, CannotNotify: true, LowDisk: &wire.LowDisk{},
+		GateFileReverted: true, UndoneRotations: []string{wire.MaterialGate, wire.MaterialURL, wire.MaterialTrust},
 		Backup: &wire.BackupState{Overdue: true}, GateRefused: &wire.GateRefused{}, Stragglers: map[string]int{wire.MaterialTrust: 1},
 		PausedBatches: []wire.Batch{{ID: "patch", Submitter: "dana"}}, FailedOrders: 1,
 		FailedBatches: []wire.FailedBatch{{Submitter: "dana", ID: "backup", Count: 1, EndedAt: wire.Time{Time: f.Now}, FirstMachines: box}},

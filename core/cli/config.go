@@ -53,7 +53,7 @@ func runConfig(c *factory.Call, opts configOptions) error {
 	}
 
 	if c.WantsJSON() {
-		return command.PrintJSONList(c.Call, wire.Config{Schema: wire.SchemaConfig, Settings: settings, Files: c.Factory.Dirs.ConfigFiles()}, settings)
+		return command.PrintJSONList(c.Call, wire.Config{Schema: wire.SchemaConfig, Settings: settings, SearchedFiles: c.Factory.Dirs.ConfigFiles()}, settings)
 	}
 	if oneKey {
 		_, err := c.Stdout.Println(settings[0].Value)
@@ -61,7 +61,7 @@ func runConfig(c *factory.Call, opts configOptions) error {
 	}
 	rows := [][]string{{"KEY", "VALUE", "SOURCE"}}
 	for _, s := range settings {
-		rows = append(rows, []string{s.Key, cmp.Or(s.Value, "-"), strings.TrimSpace(s.Source + " " + s.From)})
+		rows = append(rows, []string{s.Key, cmp.Or(s.Value, "-"), strings.TrimSpace(s.SourceKind + " " + s.FromName)})
 	}
 	return c.PrintTable(rows)
 }

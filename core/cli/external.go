@@ -75,7 +75,7 @@ func externalEnviron(c *factory.Call) ([]string, error) {
 
 	env := os.Environ()
 	for _, s := range settings {
-		if s.Variable == "" || s.Source == wire.SettingDefault {
+		if s.EnvVariable == "" || s.SourceKind == wire.SettingDefault {
 			continue
 		}
 		if s.Key == "token_file" && s.Value != "" { // the program may change its working directory
@@ -83,8 +83,8 @@ func externalEnviron(c *factory.Call) ([]string, error) {
 				return nil, err
 			}
 		}
-		env = slices.DeleteFunc(env, func(kv string) bool { return strings.HasPrefix(kv, s.Variable+"=") })
-		env = append(env, s.Variable+"="+s.Value)
+		env = slices.DeleteFunc(env, func(kv string) bool { return strings.HasPrefix(kv, s.EnvVariable+"=") })
+		env = append(env, s.EnvVariable+"="+s.Value)
 	}
 
 	return env, nil

@@ -120,10 +120,10 @@ func TestNoCommandPrintsControlCharactersOfHosts(t *testing.T) {
 
 	roots := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: plane.Certificate().Raw})
 	p, err := localstate.DirsOf(getenv).SaveLogin(t.Context(), plane.URL, string(roots), "SHA256:x", wire.LoginAnswer{
-		Token:     "fs_x",
-		Person:    "dana",
-		Role:      "owner",
-		ExpiresAt: wire.Time{Time: time.Now().Add(time.Hour)},
+		SessionToken: "fs_x",
+		Person:       "dana",
+		Role:         "owner",
+		ExpiresAt:    wire.Time{Time: time.Now().Add(time.Hour)},
 	})
 	if err == nil {
 		err = p.Links().Save(t.Context(), localstate.Link{MachineID: evilID, MachineName: "box", Host: "u@127.0.0.1", SSHArgs: []string{"-p", port, "-i", dir + "/key"}})

@@ -128,7 +128,7 @@ func TestErrorIsTextOrJSON(t *testing.T) {
 		}
 		if d := cmp.Diff(wire.CLIError{
 			Schema: "fleet.error/v1",
-			Error:  wire.CLIErrorDetail{Code: "not_found", Message: "no such thing", Hint: "look elsewhere", Exit: 5},
+			Error:  wire.CLIErrorDetail{Code: "not_found", Message: "no such thing", Hint: "look elsewhere", ExitCode: 5},
 		}, doc); d != "" {
 			t.Errorf(`Diff: got %q, want ""`, d)
 		}

@@ -7,7 +7,7 @@ import (
 )
 
 // WithJSONDone gives --json to a command that has no document of its own. With that flag, the command's text goes to
-// standard error, and a success prints wire.Done.
+// standard error, and a success prints wire.CommandDone.
 func WithJSONDone(cmd *Command) *Command {
 	run := cmd.Run
 	cmd.Flags = JSONFlags(false).With(cmd.Flags...)
@@ -20,7 +20,7 @@ func WithJSONDone(cmd *Command) *Command {
 		if err := run(ctx, &asNotes); err != nil {
 			return err
 		}
-		return c.PrintJSON(wire.Done{Schema: wire.SchemaDone, Command: fullName(c.invocation.commandPath)})
+		return c.PrintJSON(wire.CommandDone{Schema: wire.SchemaDone, Command: fullName(c.invocation.commandPath)})
 	}
 
 	return cmd

@@ -152,7 +152,7 @@ type builtInReservation struct {
 func (r *builtInReservation) Until() time.Time { return r.expiresAt }
 
 func (r *builtInReservation) Grant(slot Slot, _ ...string) (wire.DepotGrant, error) {
-	return wire.DepotGrant{URL: r.client.url, Pin: r.client.pin, Token: r.signed.SlotWriteToken(slot).Reveal(), Until: wire.HashedTime{Time: r.expiresAt}}, nil
+	return wire.DepotGrant{URL: r.client.url, Pin: r.client.pin, Token: r.signed.SlotWriteToken(slot).Reveal(), ValidUntil: wire.HashedTime{Time: r.expiresAt}}, nil
 }
 
 func (r *builtInReservation) ObjectURL(o Object) (string, error) { return PathObjects + o.Name(), nil }

@@ -45,7 +45,7 @@ func TestObjectIsBoundToMachineOrderAndPosition(t *testing.T) { // R39
 
 func TestKeptFilesMustMatchSignedHash(t *testing.T) { // R53
 	for content, want := range map[string]error{"signed": nil, "other": ErrWrongFiles} {
-		files := &ShelfArchive{OrderFiles: wire.OrderFiles{SHA256: sha256Hex([]byte("signed"))}, ObjectMACs: []string{"mac"}}
+		files := &ShelfArchive{OrderFiles: wire.OrderFiles{ArchiveSHA256: sha256Hex([]byte("signed"))}, ObjectMACs: []string{"mac"}}
 		r := &pieceReader{archive: files, archiveHash: sha256.New(), fetch: func(int) ([]byte, error) { return []byte(content), nil }}
 		if _, err := io.ReadAll(r); !errors.Is(err, want) {
 			t.Errorf("%s content: got %v, want %v", content, err, want)
@@ -59,7 +59,7 @@ func TestReceivedFilesMustBeThoseOfOrder(t *testing.T) { // R39
 		t.Fatal(err)
 	}
 
-	files := wire.OrderFiles{Secret: "secret", Key: key.Secret().Reveal(), Index: "/index", SizeBytes: 5}
+	files := wire.OrderFiles{SlotSecret: "secret", DecryptionKey: key.Secret().Reveal(), IndexPath: "/index", SizeBytes: 5}
 	seal := func(stream string) []byte {
 		data, err := Object{filesSlot(&files), stream, 0}.Seal([]string{key.PublicKey()}, []byte("text\n"), true)
 		if err != nil {

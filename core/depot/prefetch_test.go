@@ -34,7 +34,7 @@ func newTestArchive(t *testing.T, objects, size int) *testArchive {
 
 	a := &testArchive{content: make([]byte, objects*size)}
 	rand.Read(a.content)
-	a.offer.Files = wire.OrderFiles{Secret: "secret", Key: key.Secret().Reveal(), SizeBytes: int64(len(a.content))}
+	a.offer.Files = wire.OrderFiles{SlotSecret: "secret", DecryptionKey: key.Secret().Reveal(), SizeBytes: int64(len(a.content))}
 	for n := range objects {
 		data, err := Object{filesSlot(&a.offer.Files), StreamFiles, n}.Seal([]string{key.PublicKey()}, a.content[n*size:][:size], n == objects-1)
 		if err != nil {

@@ -29,13 +29,13 @@ func PresignedPutCount(stream string) int {
 
 // putPresigned sends an object to its presigned URL.
 func (w *SlotWriter) putPresigned(ctx context.Context, o Object, data []byte) error {
-	puts := w.grant.Puts
-	signatures := puts.Signatures[o.Stream]
+	puts := w.grant.PresignedPuts
+	signatures := puts.SignaturesByStream[o.Stream]
 	end := (o.SequenceNumber + 1) * sha256.Size
 	if end > len(signatures) {
 		return &Refusal{http.StatusRequestEntityTooLarge, "the order has used up its reserved storage"}
 	}
-	objectURL := puts.Path + o.Name() + "?" + puts.Query + "&" + S3SignatureParameter + "=" + hex.EncodeToString(signatures[end-sha256.Size:end])
+	objectURL := puts.PathPrefix + o.Name() + "?" + puts.Query + "&" + S3SignatureParameter + "=" + hex.EncodeToString(signatures[end-sha256.Size:end])
 	_, err := w.sendNonResumable(ctx, request{method: http.MethodPut, path: objectURL, bodyParts: [][]byte{data}})
 	return err
 }

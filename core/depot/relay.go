@@ -63,7 +63,7 @@ func (b BuiltIn) ReserveRelays(ctx context.Context, need ReserveOptions) (RelayR
 func (r RelayReservation) NewPlace() (person, machine wire.RelayPlace) {
 	name := rand.Text()
 	of := func(p RelayParty) wire.RelayPlace {
-		return wire.RelayPlace{URL: r.client.url, Pin: r.client.pin, Name: name, Token: r.signed.tokenForScope(RelayTokenScope(name, p)).Reveal()}
+		return wire.RelayPlace{DepotURL: r.client.url, DepotPin: r.client.pin, Name: name, Token: r.signed.tokenForScope(RelayTokenScope(name, p)).Reveal()}
 	}
 	return of(PartyPerson), of(PartyMachine)
 }
@@ -83,7 +83,7 @@ func (u upgradedConn) Read(p []byte) (int, error) { return u.body.Read(p) }
 
 // DialRelay connects a party to its place.
 func DialRelay(ctx context.Context, place wire.RelayPlace, as RelayParty, route Route) (*PendingRelay, error) {
-	c := NewClient(place.URL, place.Pin, route)
+	c := NewClient(place.DepotURL, place.DepotPin, route)
 	defer c.Close()
 	return c.dialRelay(ctx, place.Name, as, secret.FromString(place.Token))
 }

@@ -13,7 +13,7 @@ import (
 // RenewOrderFiles returns what an order in a new reservation must say about the files that UploadOrderFiles has uploaded, or ErrObjectNotFound. It
 // uploads at most an index, because the URLs of a bucket end with their reservation.
 func RenewOrderFiles(ctx context.Context, storage Storage, reservation Reservation, route Route, files wire.OrderFiles) (*wire.OrderFiles, error) {
-	key, err := ParseAgeKey(secret.FromString(files.Key))
+	key, err := ParseAgeKey(secret.FromString(files.DecryptionKey))
 	if err != nil {
 		return nil, err
 	}
@@ -28,7 +28,7 @@ func RenewOrderFiles(ctx context.Context, storage Storage, reservation Reservati
 		return nil, ErrWrongFiles
 	}
 
-	if objectURL, err := reservation.ObjectURL(first); err != nil || objectURL == files.Index {
+	if objectURL, err := reservation.ObjectURL(first); err != nil || objectURL == files.IndexPath {
 		return &files, err
 	}
 
@@ -59,7 +59,7 @@ func uploadNewIndex(ctx context.Context, reservation Reservation, route Route, f
 
 	files.IndexSHA256 = sha256Hex(data)
 	object := Object{RandomSlot(), StreamIndex, 0} // an object never changes, so each index needs a slot of its own
-	if files.Index, err = reservation.ObjectURL(object); err != nil {
+	if files.IndexPath, err = reservation.ObjectURL(object); err != nil {
 		return nil, err
 	}
 

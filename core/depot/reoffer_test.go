@@ -34,7 +34,7 @@ func sealTwice(t *testing.T, stream, text string) (files wire.OrderFiles, signed
 		t.Fatal(err)
 	}
 
-	files = wire.OrderFiles{Secret: "secret", Key: key.Secret().Reveal()}
+	files = wire.OrderFiles{SlotSecret: "secret", DecryptionKey: key.Secret().Reveal()}
 	object := Object{filesSlot(&files), stream, 0}
 	signed, signedErr := object.Seal([]string{key.PublicKey()}, []byte(text), true)
 
@@ -60,7 +60,7 @@ func TestOnlySignedIndexIsOfferedAgain(t *testing.T) { // R52
 
 func TestKeptPieceMustHaveSignedMAC(t *testing.T) { // R53
 	files, signed, other := sealTwice(t, StreamFiles, "text")
-	files.SHA256 = sha256Hex([]byte("text"))
+	files.ArchiveSHA256 = sha256Hex([]byte("text"))
 	kept := &ShelfArchive{OrderFiles: files, ObjectMACs: []string{trailingMACHex(signed)}}
 	for want, stored := range map[error][]byte{nil: signed, ErrWrongFiles: other} {
 		if _, err := io.ReadAll(kept.Open(t.Context(), fixedShelf{data: stored})); !errors.Is(err, want) {

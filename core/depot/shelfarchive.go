@@ -45,7 +45,7 @@ func UploadArchive(ctx context.Context, shelf Shelf, reservation Reservation, pr
 		return new(ShelfArchive), err
 	}
 
-	k := &ShelfArchive{OrderFiles: wire.OrderFiles{Secret: rand.Text(), Key: key.Secret().Reveal()}, Prefix: prefix}
+	k := &ShelfArchive{OrderFiles: wire.OrderFiles{SlotSecret: rand.Text(), DecryptionKey: key.Secret().Reveal()}, Prefix: prefix}
 	slot := filesSlot(&k.OrderFiles)
 	var uploads errgroup.Group // a failure cancels no other upload, which could then arrive after the caller's cleanup
 	uploads.SetLimit(maxParallelPieces)
@@ -79,7 +79,7 @@ func UploadArchive(ctx context.Context, shelf Shelf, reservation Reservation, pr
 
 // UploadIndex uploads an index with URLs to the archive and its patches, and returns what an order must say about it.
 func (k *ShelfArchive) UploadIndex(ctx context.Context, shelf Shelf, reservation Reservation, route Route, patches []*ShelfPatch) (*wire.OrderFiles, error) {
-	key, err := ParseAgeKey(secret.FromString(k.Key))
+	key, err := ParseAgeKey(secret.FromString(k.DecryptionKey))
 	if err != nil {
 		return nil, err
 	}
@@ -116,7 +116,7 @@ func (k *ShelfArchive) newOffer(shelf Shelf, reservation Reservation) (*ArchiveO
 // Open returns the archive. The reader verifies each object, and at the end the digest that machines trust for a patch.
 func (k *ShelfArchive) Open(ctx context.Context, shelf Shelf) io.Reader {
 	return &pieceReader{archive: k, archiveHash: sha256.New(), fetch: func(number int) ([]byte, error) {
-		key, err := ParseAgeKey(secret.FromString(k.Key))
+		key, err := ParseAgeKey(secret.FromString(k.DecryptionKey))
 		if err != nil {
 			return nil, err
 		}
@@ -148,7 +148,7 @@ func (r *pieceReader) Read(p []byte) (int, error) {
 			return 0, err
 		}
 	}
-	if r.nextPiece == len(r.archive.ObjectMACs) && hex.EncodeToString(r.archiveHash.Sum(nil)) != r.archive.SHA256 {
+	if r.nextPiece == len(r.archive.ObjectMACs) && hex.EncodeToString(r.archiveHash.Sum(nil)) != r.archive.ArchiveSHA256 {
 		return 0, ErrWrongFiles
 	}
 	return r.unread.Read(p)

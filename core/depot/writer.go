@@ -36,10 +36,10 @@ func newSharedWriter(reservation Reservation, grant *wire.DepotGrant, route Rout
 
 // Put stores an object. It is safe to repeat. With the same bytes, the built-in depot continues where it was cut off.
 func (w *SlotWriter) Put(ctx context.Context, o Object, data []byte) error {
-	if w.grant.Puts != nil {
+	if w.grant.PresignedPuts != nil {
 		return w.putPresigned(ctx, o, data)
 	}
-	if w.grant.Form != nil {
+	if w.grant.S3Form != nil {
 		return w.postForm(ctx, o, data)
 	}
 
@@ -65,10 +65,10 @@ func (w *SlotWriter) ReplaceOutput(ctx context.Context, slot Slot, data []byte) 
 
 // postForm sends an object as a form. S3 ignores the fields after the file.
 func (w *SlotWriter) postForm(ctx context.Context, o Object, data []byte) error {
-	form := w.grant.Form
+	form := w.grant.S3Form
 	var text bytes.Buffer // a write to it cannot fail
 	parts := multipart.NewWriter(&text)
-	parts.WriteField("key", form.Prefix+o.Name())
+	parts.WriteField("key", form.KeyPrefix+o.Name())
 	for name, value := range form.Fields {
 		parts.WriteField(name, value)
 	}

@@ -49,7 +49,7 @@ func (op *installer) admit(ctx context.Context) (bool, string, error) {
 	fresh := secret.New("fm_")
 	request := wire.AdmitRequest{
 		InstallationDigest: op.inst.InstallationID.Digest().Hex(), CredentialDigest: fresh.Digest().Hex(),
-		Name: cmp.Or(op.opts.MachineName, op.opts.NameFromHost()), Labels: op.opts.Labels, Scope: op.inst.Scope, ServiceManager: op.inst.ManagerName(),
+		MachineName: cmp.Or(op.opts.MachineName, op.opts.NameFromHost()), Labels: op.opts.Labels, InstallScope: op.inst.Scope, ServiceManager: op.inst.ManagerName(),
 	}
 
 	a, err := op.env.Plane.Admit(ctx, request)
@@ -57,7 +57,7 @@ func (op *installer) admit(ctx context.Context) (bool, string, error) {
 	// matching credential. Replace that record.
 	fromOtherPlane := was.MachineID != "" && was.PlaneURL != op.env.PlaneURL
 
-	hasOldRecord := err == nil && a.Status == wire.AdmitLiving && was.MachineID != a.Machine
+	hasOldRecord := err == nil && a.Status == wire.AdmitAlreadyActive && was.MachineID != a.Machine
 	if op.opts.ReplacePlane && fromOtherPlane && hasOldRecord {
 		if _, err := op.env.Plane.Delete(ctx, a.Machine); err != nil {
 			return false, "", err
@@ -74,7 +74,7 @@ func (op *installer) admit(ctx context.Context) (bool, string, error) {
 		op.oldPlaneURL = was.PlaneURL
 	}
 
-	if a.Status != wire.AdmitLiving {
+	if a.Status != wire.AdmitAlreadyActive {
 		op.newCredential = fresh
 		return false, a.Machine, op.env.Links.QueueFirstLabelsForTeam(a.Machine, op.opts.Labels)
 	}

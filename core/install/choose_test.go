@@ -14,8 +14,8 @@ import (
 
 // installerOver returns an install of version 2.0.0 on a busy machine that has this version and these plugins.
 func installerOver(t *testing.T, version string, plugins ...string) *installer {
-	agent := identified{id: wire.Identity{UID: 1000, Row: &wire.IdentityRow{Machine: "m_1"}}}
-	agent.status.Sessions = 1
+	agent := identified{id: wire.Identity{UID: 1000, ConfirmedRow: &wire.ConfirmedRecord{MachineID: "m_1"}}}
+	agent.status.ActiveSessions = 1
 	op := installerOf(t, toShell{toAgent: toAgent{agent: agent}})
 	op.inst.Facts.GOOS, op.inst.Facts.GOARCH = "linux", "amd64"
 	op.env.ArtifactComposer, _ = stockOf(t, op.inst.Facts, "2.0.0")

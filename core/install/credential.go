@@ -73,9 +73,9 @@ func (op *installer) deliverCredential(ctx context.Context) (bool, string, error
 		return repaired == "", strings.TrimSuffix(cmp.Or(repaired, "the machine has a working credential")+"; "+note, "; "), err
 	}
 
-	doc, err := json.Marshal(wire.Credential{Schema: wire.SchemaCredential, Machine: op.inst.MachineID,
-		Generation: op.admission.Generation, Secret: op.newCredential.Reveal(),
-		Plane: wire.CredentialPlane{URL: op.env.PlaneURL, RootsPEM: op.env.PlaneRootsPEM}, Gate: op.admission.Gate})
+	doc, err := json.Marshal(wire.Credential{Schema: wire.SchemaCredential, MachineID: op.inst.MachineID,
+		Generation: op.admission.CredentialGeneration, Secret: op.newCredential.Reveal(),
+		Plane: wire.PlaneEndpoint{URL: op.env.PlaneURL, RootsPEM: op.env.PlaneRootsPEM}, GateToken: op.admission.GateToken})
 	if err != nil {
 		return false, "", err
 	}
@@ -99,7 +99,7 @@ func (op *installer) deliverCredential(ctx context.Context) (bool, string, error
 // repairPlaneAddress gives an admitted machine the plane's URL and roots, if it cannot reach the plane with its own. It returns a
 // note if the machine has changed them.
 func (op *installer) repairPlaneAddress(ctx context.Context) (note string, err error) {
-	doc, err := json.Marshal(wire.CredentialPlane{URL: op.env.PlaneURL, RootsPEM: op.env.PlaneRootsPEM})
+	doc, err := json.Marshal(wire.PlaneEndpoint{URL: op.env.PlaneURL, RootsPEM: op.env.PlaneRootsPEM})
 	if err != nil {
 		return "", err
 	}

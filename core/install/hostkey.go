@@ -14,7 +14,7 @@ import (
 type firstContact struct {
 	conn                *ownedSSH
 	hostKeyConfirmation ssh.HostKeyOptions
-	result              *wire.Install
+	result              *wire.InstallResult
 }
 
 func (c firstContact) connect(ctx context.Context) (bool, string, error) {
@@ -27,7 +27,7 @@ func (c firstContact) connect(ctx context.Context) (bool, string, error) {
 
 func (c firstContact) confirmHostKey(ctx context.Context) (bool, string, error) {
 	if c.conn.WasPinned {
-		c.result.Matched.HostKey = true
+		c.result.IdentityMatched.HostKeyMatchesPin = true
 		return true, "pinned", nil
 	}
 
@@ -40,34 +40,34 @@ func (c firstContact) confirmHostKey(ctx context.Context) (bool, string, error) 
 		return false, "", err
 	}
 
-	c.result.Matched.HostKey = true
+	c.result.IdentityMatched.HostKeyMatchesPin = true
 	return false, "confirmed by " + by, c.conn.becomeRootIfNeeded(ctx)
 }
 
 // recordLoginInResult notes in the result document that the account has logged in, and which key the host has shown.
-func recordLoginInResult(doc *wire.Install, conn *ssh.Conn) {
+func recordLoginInResult(doc *wire.InstallResult, conn *ssh.Conn) {
 	doc.HostKey = hostKeyToWire(conn.SeenHostKey())
-	doc.Matched.Account = true
+	doc.IdentityMatched.AccountAuthenticated = true
 }
 
 // hostKeyToWire converts a host key and its supporting evidence, such as a known_hosts match, for --json output.
 func hostKeyToWire(m hostkey.SeenKey) *wire.HostKey {
 	k := hostkey.UnwrapCertificate(m.Key)
-	d := &wire.HostKey{Type: k.Type(), Fingerprint: gossh.FingerprintSHA256(k), Evidence: []wire.KeyEvidence{}}
+	d := &wire.HostKey{Type: k.Type(), Fingerprint: gossh.FingerprintSHA256(k), KnownHostsEvidence: []wire.KnownHostsLine{}}
 	for _, e := range m.KnownHostsEvidence {
-		d.Evidence = append(d.Evidence, wire.KeyEvidence{Kind: e.Kind, File: e.File, Line: e.Line, Expected: e.ExpectedFingerprint})
+		d.KnownHostsEvidence = append(d.KnownHostsEvidence, wire.KnownHostsLine{Kind: e.Kind, File: e.File, Line: e.Line, ExpectedFingerprint: e.ExpectedFingerprint})
 	}
 	return d
 }
 
 // jumpHostToWire describes a jump host, its key and how the key was confirmed, for --json output.
 func jumpHostToWire(m hostkey.SeenKey, by string, err error) wire.JumpHost {
-	d := wire.JumpHost{Host: m.DisplayAddress, HostKey: hostKeyToWire(m), ConfirmedBy: by}
+	d := wire.JumpHost{Host: m.DisplayAddress, HostKey: hostKeyToWire(m), KeyConfirmedBy: by}
 	switch {
 	case err != nil:
-		d.ConfirmedBy = ""
+		d.KeyConfirmedBy = ""
 	case by == "":
-		d.ConfirmedBy = "pinned"
+		d.KeyConfirmedBy = "pinned"
 	}
 	return d
 }

@@ -46,11 +46,11 @@ type installer struct {
 
 // Install installs agentd on a machine and links the machine. Even on error, it returns a document that lists
 // the steps taken.
-func (e *Env) Install(ctx context.Context, o Options) (*wire.Install, error) {
+func (e *Env) Install(ctx context.Context, o Options) (*wire.InstallResult, error) {
 	env := *e
 	p := env.NewStepRunner(o.Host)
 	env.OnJumpHostKey = func(m hostkey.SeenKey, by string, err error) {
-		p.Result.Jumps = append(p.Result.Jumps, jumpHostToWire(m, by, err))
+		p.Result.JumpHosts = append(p.Result.JumpHosts, jumpHostToWire(m, by, err))
 		if e.OnJumpHostKey != nil {
 			e.OnJumpHostKey(m, by, err)
 		}
@@ -180,7 +180,7 @@ func (op *installer) awaitCheckInAndCommit(ctx context.Context) (bool, string, e
 		op.inst.PruneVersions(ctx)
 	}
 
-	return false, "generation " + fmt.Sprint(id.Generation) + op.inst.BackgroundBlockersNote(ctx) + op.inst.VolatileDiskNote(ctx), nil
+	return false, "generation " + fmt.Sprint(id.CredentialGeneration) + op.inst.BackgroundBlockersNote(ctx) + op.inst.VolatileDiskNote(ctx), nil
 }
 
 // verifyIdentityAndLink verifies the machine's identity, and then stores the link. The SSH account, the pinned host key and
@@ -203,7 +203,7 @@ func (op *installer) verifyIdentityAndLink(ctx context.Context) (bool, string, e
 		return false, "", fault.New(fault.NotYet, "not_present", "the plane reports that %s is %s", row.ID, row.Presence)
 	}
 
-	op.runner.Result.Matched.PlaneRow = true
+	op.runner.Result.IdentityMatched.PlaneRowConfirmed = true
 	op.runner.Result.Machine = &row
 	if err := op.env.saveAudienceAndKey(id); err != nil {
 		return false, "", err

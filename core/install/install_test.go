@@ -36,11 +36,11 @@ func (busy) Sessions(context.Context) (*wire.Sessions, error) {
 // TestInstallDefersUpdateWhileBusy checks that an install, like an update, does not replace the
 // running version while sessions or workspaces are in use.
 func TestInstallDefersUpdateWhileBusy(t *testing.T) { // R4
-	for what, status := range map[string]wire.AgentStatus{"1 session": {Sessions: 1}, "a workspace": {Workspaces: 1}} {
+	for what, status := range map[string]wire.AgentStatus{"1 session": {ActiveSessions: 1}, "a workspace": {BusyWorkspaces: 1}} {
 		inst := new(steps.Deps).NewInstallation(toAgent{agent: busy{status: status}}, new(hostshell.Facts), agentpath.ScopeUser, agentpath.Dirs{})
 		inst.DiskState.CurrentVersion = "old"
 		op := &installer{
-			runner:          &steps.StepRunner{Result: &wire.Install{Artifact: &wire.InstallArtifact{}}},
+			runner:          &steps.StepRunner{Result: &wire.InstallResult{Artifact: &wire.InstallArtifact{}}},
 			inst:            inst,
 			artifact:        &artifact.Artifact{ID: "new", Manifest: &artifact.Manifest{Version: "2"}},
 			targetVersionID: "new",

@@ -110,7 +110,7 @@ func (m *linkedMachine) findInstallation(ctx context.Context, conn sshConnection
 		return false, "", ssh.UnconfirmedHostKeyError(login)
 	}
 
-	m.runner.Result.Matched.HostKey = true
+	m.runner.Result.IdentityMatched.HostKeyMatchesPin = true
 	host, err := m.env.newInstallationFinder(ctx, conn, m.link)
 	if err != nil {
 		return false, "", err
@@ -130,7 +130,7 @@ func (m *linkedMachine) verifyIdentity(ctx context.Context) (id wire.Identity, e
 			return false, "", err
 		}
 		m.inst.MachineID = m.link.MachineID
-		m.runner.Result.Matched.PlaneRow = true
+		m.runner.Result.IdentityMatched.PlaneRowConfirmed = true
 		return false, m.link.MachineID, m.env.saveAudienceAndKey(id)
 	})
 
@@ -185,6 +185,6 @@ func (m *linkedMachine) saveVersionInLink(ctx context.Context, id string) error 
 
 // saveAudienceAndKey saves, on the workstation, the audience and key that identify this machine in signed orders.
 func (e *Env) saveAudienceAndKey(id wire.Identity) error {
-	err := e.Links.LearnAudienceKey(id.Row.Machine, id)
+	err := e.Links.LearnAudienceKey(id.ConfirmedRow.MachineID, id)
 	return err
 }

@@ -40,7 +40,7 @@ func (p planeOfOne) Machine(_ context.Context, id string) (wire.Machine, error) 
 }
 
 func (p planeOfOne) Admit(context.Context, wire.AdmitRequest) (wire.AdmitAnswer, error) {
-	return wire.AdmitAnswer{Machine: p.row.ID, Status: wire.AdmitLiving}, nil
+	return wire.AdmitAnswer{Machine: p.row.ID, Status: wire.AdmitAlreadyActive}, nil
 }
 
 // countedLinks counts what a workstation would store.
@@ -65,7 +65,7 @@ func (l *countedLinks) LearnAudienceKey(string, wire.Identity) error {
 func installerOf(t *testing.T, conn steps.Connection) *installer {
 	env := &Env{Links: new(countedLinks), Plane: planeOfOne{row: wire.Machine{ID: "m_1", Presence: wire.Present}}}
 	env.Progressf = t.Logf
-	env.OnStep = func(wire.Step) {}
+	env.OnStep = func(wire.InstallStep) {}
 	inst := env.NewInstallation(conn, &hostshell.Facts{UID: 1000}, agentpath.ScopeUser, agentpath.Dirs{Data: t.TempDir()})
 	inst.MachineID = "m_1"
 	inst.ServiceRecord = new(wire.ServiceRecord)
@@ -80,9 +80,9 @@ func linkedOf(op *installer) *linkedMachine {
 
 func TestNothingIsStoredWithoutMatch(t *testing.T) { // R5
 	for want, id := range map[string]wire.Identity{
-		"":                 {UID: 1000, Row: &wire.IdentityRow{Machine: "m_1"}},
-		"account_mismatch": {UID: 1001, Row: &wire.IdentityRow{Machine: "m_1"}},
-		"row_mismatch":     {UID: 1000, Row: &wire.IdentityRow{Machine: "m_2"}},
+		"":                 {UID: 1000, ConfirmedRow: &wire.ConfirmedRecord{MachineID: "m_1"}},
+		"account_mismatch": {UID: 1001, ConfirmedRow: &wire.ConfirmedRecord{MachineID: "m_1"}},
+		"row_mismatch":     {UID: 1000, ConfirmedRow: &wire.ConfirmedRecord{MachineID: "m_2"}},
 	} {
 		op := installerOf(t, toAgent{agent: identified{id: id}})
 		if _, _, err := op.verifyIdentityAndLink(t.Context()); fault.CodeOf(err) != want {

@@ -109,7 +109,7 @@ func (c *ownedSSH) reconnectAndRelock(ctx context.Context, data string, holder [
 			break
 		}
 
-		if f := fault.Of(err); f.ExitStatus != fault.Unreachable || wire.IsLoginRefusal(f.Code) || time.Now().After(end) {
+		if f := fault.Of(err); f.ExitStatus != fault.Unreachable || wire.IsSSHOrSudoRefusal(f.Code) || time.Now().After(end) {
 			return nil, err
 		}
 

@@ -11,7 +11,7 @@ import (
 // Rollback returns to the version before the last update. Unlike Update, it does not wait for sessions to end,
 // because the current version may be broken and sessions survive the restart (R34). If agentd does not answer,
 // Rollback identifies the machine by its credential file, and restarts agentd through the service manager.
-func (e *Env) Rollback(ctx context.Context, l sshlink.Link) (*wire.Install, error) {
+func (e *Env) Rollback(ctx context.Context, l sshlink.Link) (*wire.InstallResult, error) {
 	m := e.newLinkedMachine(l)
 	doc := m.runner.Result
 	disconnect, err := m.connect(ctx, openToChange)

@@ -183,7 +183,7 @@ func (op *installer) needsCredentialReload(ctx context.Context) bool {
 		return false
 	}
 	st, err := op.inst.AgentStatus(ctx)
-	return err == nil && (st.Credential == wire.CredentialMissing || st.Credential == wire.CredentialBehind)
+	return err == nil && (st.CredentialState == wire.CredentialMissing || st.CredentialState == wire.CredentialBehind)
 }
 
 // saveLinkForStopped creates the missing link for a stopped machine, so that `fleet start` can reach it. This is safe

@@ -57,7 +57,7 @@ func (op *installer) installSigners(ctx context.Context) (note string, err error
 
 	narrowed := op.listSigners(ctx, agentpath.OrderSignersFile, agentpath.LimitedSignersFile)
 	if len(narrowed) > 0 {
-		note = strings.TrimPrefix(note+"; removed the signers "+signerfile.DescribeKeys(narrowed), "; ")
+		note = strings.TrimPrefix(note+"; removed the signers "+signerfile.ListFingerprints(narrowed), "; ")
 	}
 
 	return note, op.writeSigners(ctx, keys, nil, nil)
@@ -65,10 +65,10 @@ func (op *installer) installSigners(ctx context.Context) (note string, err error
 
 // installTeamSigners gives a new machine the team's signers, and the person's key if the team does not know it.
 func (op *installer) installTeamSigners(ctx context.Context, list signerfile.TeamList) (note string, err error) {
-	keys := slices.Clone(list.Keys)
+	keys := slices.Clone(list.Signers)
 	own, _, _ := signerfile.Parse([]byte(op.env.LoginPublicKey)) // without a login, there is no key
 	for _, key := range own {
-		if _, listed := signerfile.Find(keys, key.Fingerprint); !listed && !slices.Contains(list.RemovedKeys, key.Fingerprint) {
+		if _, listed := signerfile.Find(keys, key.Fingerprint); !listed && !slices.Contains(list.RemovedFingerprints, key.Fingerprint) {
 			keys = append(keys, key)
 		}
 	}
@@ -77,7 +77,7 @@ func (op *installer) installTeamSigners(ctx context.Context, list signerfile.Tea
 		return "", err
 	}
 
-	list.TakeOver = true // the signers of a former team have just been replaced
+	list.ReplaceOtherChain = true // the signers of a former team have just been replaced
 	// agentd records the list, and writes authorized_keys. An older agent lacks the command.
 	res, err := op.inst.RemoteShell.RunScript(ctx, withSecretStdin(hostshell.Script{Args: []string{op.inst.Dirs.Data, op.targetVersionID},
 		Body: `exec "$1/versions/$2/agentd" signers sync --data "$1"`}, list.Format()))
@@ -96,14 +96,14 @@ func (op *installer) installTeamSigners(ctx context.Context, list signerfile.Tea
 // hasAcceptedList reports whether the machine has accepted the list.
 func (op *installer) hasAcceptedList(ctx context.Context, list signerfile.TeamList) bool {
 	text, _ := op.readDataFile(ctx, agentpath.TeamListNumberFile) // a file that cannot be read has no record
-	var records map[string]signerfile.TeamRecord
-	return json.Unmarshal(text, &records) == nil && records[list.Team].Number == list.Number
+	var records map[string]signerfile.LastSeenList
+	return json.Unmarshal(text, &records) == nil && records[list.TeamID].VersionNumber == list.Version
 }
 
 // addFirstSigner gives the person's key all rights on a machine without a full signer, unless somebody has narrowed it.
 func (op *installer) addFirstSigner(ctx context.Context, own []byte) (note string, err error) {
 	narrowed := op.listSigners(ctx, agentpath.OrderSignersFile, agentpath.LimitedSignersFile)
-	if slices.ContainsFunc(narrowed, func(s wire.Signer) bool { return s.Key == op.env.LoginPublicKey }) {
+	if slices.ContainsFunc(narrowed, func(s wire.Signer) bool { return s.PublicKey == op.env.LoginPublicKey }) {
 		return "your key keeps its limits; to give it full access, use fleet signers add", nil
 	}
 	return "", op.writeSignerFile(ctx, agentpath.SignersFile, own)
@@ -119,11 +119,11 @@ func (op *installer) replaceSigners(ctx context.Context, keys []wire.Signer) (no
 
 	var notes []string
 	if len(dropped) > 0 {
-		notes = append(notes, "removed the signers that are not in the member list: "+signerfile.DescribeKeys(dropped))
+		notes = append(notes, "removed the signers that are not in the member list: "+signerfile.ListFingerprints(dropped))
 	}
 
-	full := signerfile.FormatPlain(signerfile.OfKind(keys, wire.SignerFull))
-	ordersOnly := signerfile.FormatPlain(signerfile.OfKind(keys, wire.SignerOrdersOnly))
+	full := signerfile.FormatWithoutLimits(signerfile.OfKind(keys, wire.SignerFull))
+	ordersOnly := signerfile.FormatWithoutLimits(signerfile.OfKind(keys, wire.SignerOrdersOnly))
 	limited := signerfile.Format(signerfile.OfKind(keys, wire.SignerLimited))
 	if err := op.writeSigners(ctx, full, ordersOnly, limited); err != nil {
 		return "", err
@@ -197,11 +197,11 @@ func defaultSignerList(have []byte, own string, admits bool) (keys []byte, note 
 	if err == nil && len(list) == 0 {
 		return keys, ""
 	}
-	if slices.ContainsFunc(list, func(s wire.Signer) bool { return s.Key == own }) {
+	if slices.ContainsFunc(list, func(s wire.Signer) bool { return s.PublicKey == own }) {
 		return nil, ""
 	}
 
-	whose := signerfile.DescribeKeys(list)
+	whose := signerfile.ListFingerprints(list)
 	if err != nil {
 		whose = err.Error()
 	}

@@ -27,8 +27,8 @@ type ProbeRunner func(ctx context.Context, h *hostshell.PluginHost) (map[string]
 
 // TestHost checks whether an install would succeed. It changes nothing and pins nothing. Before the host key is
 // confirmed, it runs only fleet's built-in probes and the commands that plugins have declared in advance (R2).
-func (e *Env) TestHost(ctx context.Context, hostArg string, flags sshconfig.Flags, by ssh.HostKeyOptions, scope string, probes ProbeRunner) (*wire.Test, error) {
-	doc := &wire.Test{Schema: wire.SchemaTest, Host: hostArg, Steps: []wire.Step{}}
+func (e *Env) TestHost(ctx context.Context, hostArg string, flags sshconfig.Flags, by ssh.HostKeyOptions, scope string, probes ProbeRunner) (*wire.InstallTestResult, error) {
+	doc := &wire.InstallTestResult{Schema: wire.SchemaTest, SSHHost: hostArg, Steps: []wire.InstallStep{}}
 	own := *e
 	t := &hostTester{Env: &own, result: doc, jumpKeyCheckStart: time.Now()}
 	own.OnJumpHostKey = t.recordJumpHost
@@ -90,13 +90,13 @@ func (e *Env) TestHost(ctx context.Context, hostArg string, flags sshconfig.Flag
 // hostTester collects the results of Env.TestHost, step by step.
 type hostTester struct {
 	*Env
-	result            *wire.Test
+	result            *wire.InstallTestResult
 	account           string
 	jumpKeyCheckStart time.Time // start time of the next "jump-host-key" step
 }
 
 func (t *hostTester) addStep(name, status string, begin time.Time, detail, remedy string) {
-	s := wire.Step{Name: name, Status: status, MS: time.Since(begin).Milliseconds(), Detail: detail, Remedy: remedy}
+	s := wire.InstallStep{Name: name, Status: status, DurationMS: time.Since(begin).Milliseconds(), Detail: detail, Remedy: remedy}
 	t.result.Steps = append(t.result.Steps, s)
 	t.OnStep(s)
 }
@@ -112,11 +112,11 @@ func (t *hostTester) recordJumpHost(m hostkey.SeenKey, by string, err error) {
 	begin := t.jumpKeyCheckStart
 	t.jumpKeyCheckStart = time.Now()
 	d := jumpHostToWire(m, by, err)
-	t.result.Jumps = append(t.result.Jumps, d)
+	t.result.JumpHosts = append(t.result.JumpHosts, d)
 
 	detail := m.DisplayAddress + ": " + d.HostKey.Type + " " + d.HostKey.Fingerprint
 	if err == nil {
-		detail += ", " + d.ConfirmedBy
+		detail += ", " + d.KeyConfirmedBy
 	}
 
 	for _, ev := range m.KnownHostsEvidence {
@@ -135,8 +135,8 @@ func (t *hostTester) testConnect(ctx context.Context, hostArg string, flags sshc
 	begin := time.Now()
 	by.SkipPinning = true // do not save the host key
 	conn, err := t.Connect(ctx, hostArg, flags, &by)
-	if n := len(t.result.Jumps); err != nil && n > 0 && t.result.Jumps[n-1].ConfirmedBy == "" {
-		t.addStep("connect", wire.StepFailed, begin, "not tried, because jump host "+t.result.Jumps[n-1].Host+" failed", "")
+	if n := len(t.result.JumpHosts); err != nil && n > 0 && t.result.JumpHosts[n-1].KeyConfirmedBy == "" {
+		t.addStep("connect", wire.StepFailed, begin, "not tried, because jump host "+t.result.JumpHosts[n-1].Host+" failed", "")
 		return nil, err
 	}
 	if err != nil {
@@ -145,7 +145,7 @@ func (t *hostTester) testConnect(ctx context.Context, hostArg string, flags sshc
 	}
 
 	t.addStep("connect", wire.StepOK, begin, conn.Config.String(), "")
-	t.result.HostKey, t.result.Pinned = hostKeyToWire(conn.SeenHostKey()), conn.WasPinned
+	t.result.HostKey, t.result.HostKeyPinned = hostKeyToWire(conn.SeenHostKey()), conn.WasPinned
 	detail := t.result.HostKey.Type + " " + t.result.HostKey.Fingerprint
 	if conn.WasPinned {
 		t.addStep("host-key", wire.StepOK, begin, detail+", pinned", "")

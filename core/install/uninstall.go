@@ -21,7 +21,7 @@ type uninstaller struct {
 // Uninstall stops agentd, removes the service, deletes the machine record, removes the
 // files and removes the link. After an interruption, it can be run again. It refuses if
 // the machine has workspaces or running sessions, unless AcceptLostWork is set.
-func (e *Env) Uninstall(ctx context.Context, l sshlink.Link) (*wire.Install, error) {
+func (e *Env) Uninstall(ctx context.Context, l sshlink.Link) (*wire.InstallResult, error) {
 	op := &uninstaller{linkedMachine: e.newLinkedMachine(l)}
 	disconnect, err := op.connect(ctx, op.openInstallation)
 	switch {

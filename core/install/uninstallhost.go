@@ -30,7 +30,7 @@ type hostUninstaller struct {
 
 // UninstallHost is like Uninstall, but takes an SSH destination. It needs neither a link nor a machine record,
 // so Env.Plane and Env.Links can be nil. It uses only the options Host, SSH, Sudo, Confirm, Scope, UninstallOnlyID and IgnoreMissingAgent.
-func (e *Env) UninstallHost(ctx context.Context, o Options) (*wire.Install, error) {
+func (e *Env) UninstallHost(ctx context.Context, o Options) (*wire.InstallResult, error) {
 	p := e.NewStepRunner(o.Host)
 	op := &hostUninstaller{env: e, conn: e.newOwnedSSH(o.Host, o.SSHFlags), onlyScope: o.Scope, ignoreMissing: o.IgnoreMissingAgent, requiredMachineID: o.UninstallOnlyID}
 	op.conn.sudo = o.Sudo
@@ -174,7 +174,7 @@ func (op *hostUninstaller) whyRecordStays(ctx context.Context, was steps.Admissi
 	}
 
 	id, _, err := op.inst.IdentityOrWhyUnconfirmed(ctx)
-	checksIn := err == nil && id.Row != nil && id.Row.Fresh
+	checksIn := err == nil && id.ConfirmedRow != nil && id.ConfirmedRow.Fresh
 	if row.CloneSuspected || (IsReportedRunning(row) && !checksIn) {
 		return "a copy of this machine appears to be running on another host; if there is no copy, run: fleet delete " + was.MachineID
 	}
@@ -185,5 +185,5 @@ func (op *hostUninstaller) whyRecordStays(ctx context.Context, was steps.Admissi
 // IsReportedRunning reports whether the plane has heard from the machine recently, and the agent said that it was
 // running.
 func IsReportedRunning(m wire.Machine) bool {
-	return m.Presence == wire.Present && m.Lifecycle.SaidState != nil && *m.Lifecycle.SaidState == wire.ReportedRunning
+	return m.Presence == wire.Present && m.Lifecycle.LastSaidState != nil && *m.Lifecycle.LastSaidState == wire.ReportedRunning
 }

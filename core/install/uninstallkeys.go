@@ -29,7 +29,7 @@ func (e *Env) reportOrRemoveKeys(ctx context.Context, p *steps.StepRunner, host 
 	}
 
 	own := e.ownKeyFingerprints()
-	rest, names := signerfile.WithoutTeamLogins(string(content), own)
+	rest, names := signerfile.StripTeamAuthorizedKeys(string(content), own)
 	if len(names) == 0 {
 		return nil
 	}

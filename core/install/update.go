@@ -17,7 +17,7 @@ import (
 // Update installs the workstation's agent and plugins on a machine. The old version is kept for Rollback, and is
 // restored automatically if the new version fails to complete a check-in. If agentd does not answer, Update
 // identifies the machine by its credential file, and restarts agentd through the service manager.
-func (e *Env) Update(ctx context.Context, l sshlink.Link) (*wire.Install, error) {
+func (e *Env) Update(ctx context.Context, l sshlink.Link) (*wire.InstallResult, error) {
 	m := e.newLinkedMachine(l)
 	disconnect, err := m.connect(ctx, openToChange)
 	if err != nil {
@@ -28,7 +28,7 @@ func (e *Env) Update(ctx context.Context, l sshlink.Link) (*wire.Install, error)
 	return e.updateConnected(ctx, m)
 }
 
-func (e *Env) updateConnected(ctx context.Context, m *linkedMachine) (*wire.Install, error) {
+func (e *Env) updateConnected(ctx context.Context, m *linkedMachine) (*wire.InstallResult, error) {
 	doc := m.runner.Result
 	update := steps.NewRequestedUpdate
 	if _, err := m.verifyIdentity(ctx); err != nil {
@@ -69,7 +69,7 @@ var ErrNoNewerVersion = errors.New("there is no newer version for the machine")
 // AutoUpdateOverConn performs an automatic update over an existing connection, which it leaves open (R4). It installs
 // only a newer version, and never one that failed or was rolled back. Unlike a manual update, an automatic
 // update is also deferred while forwards or copies are active. It adds, changes and removes no plugin.
-func (e *Env) AutoUpdateOverConn(ctx context.Context, conn *ssh.Conn, l sshlink.Link, runs string) (*wire.Install, error) {
+func (e *Env) AutoUpdateOverConn(ctx context.Context, conn *ssh.Conn, l sshlink.Link, runs string) (*wire.InstallResult, error) {
 	facts, err := conn.CollectFacts(ctx)
 	if err != nil {
 		return nil, err
@@ -108,7 +108,7 @@ func (e *Env) AutoUpdateOverConn(ctx context.Context, conn *ssh.Conn, l sshlink.
 		return doc, err
 	// Defer the update while the plane does not answer, because only a successful check can show that the new version
 	// works.
-	case !id.Row.Fresh:
+	case !id.ConfirmedRow.Fresh:
 		return doc, fault.New(fault.NotYet, wire.CodeDeferred, "the update is deferred because the machine cannot check in with the plane")
 	case !artifact.Newer(art.Manifest.Version, st.Version):
 		return doc, ErrNoNewerVersion

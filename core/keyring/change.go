@@ -16,7 +16,7 @@ import (
 
 // SignRightsChange signs a request that changes rights at the plane, and returns the value for wire.HeaderSignature. The
 // nonce comes from the plane. With "touch", a security key signs.
-func SignRightsChange(c *command.Call, p *localstate.Plane, nonce string, change wire.Change, touch bool) (string, error) {
+func SignRightsChange(c *command.Call, p *localstate.Plane, nonce string, change wire.AccessChange, touch bool) (string, error) {
 	if strings.ContainsFunc(change.Method+change.Path+nonce, unprintable) {
 		return "", fault.Usagef("cannot sign: the request or the plane's nonce contains an unprintable character")
 	}
@@ -27,7 +27,7 @@ func SignRightsChange(c *command.Call, p *localstate.Plane, nonce string, change
 	}
 	defer done()
 
-	sig, err := sshsig.Sign(bytes.NewReader(wire.ChangeMessage(nonce, p.URL(), change)), key, sshsig.HashSHA512, wire.NamespaceChange)
+	sig, err := sshsig.Sign(bytes.NewReader(wire.ChangeTextToSign(nonce, p.URL(), change)), key, sshsig.HashSHA512, wire.NamespaceChange)
 	if err != nil {
 		return "", fmt.Errorf("signing with the key %s failed: %w", ssh.FingerprintSHA256(key.PublicKey()), err)
 	}

@@ -31,7 +31,7 @@ func SignStatement(c *command.Call, p *localstate.Plane, file string, text []byt
 	}
 	defer done()
 
-	what := "the plane is at " + st.Value()
+	what := "the plane is at " + st.URLOrRoots()
 	if st.RootsPEM == wire.SystemRoots {
 		what = "the plane has a public certificate, verified by each machine's system roots"
 	} else if st.Kind == wire.MaterialTrust {
@@ -43,7 +43,7 @@ func SignStatement(c *command.Call, p *localstate.Plane, file string, text []byt
 	}
 
 	c.Notef("using the key %s to sign the statement that %s (version %d, for the machines that reach the plane at %s)",
-		ssh.FingerprintSHA256(key.PublicKey()), what, st.Version, strings.Join(st.Planes, ", "))
+		ssh.FingerprintSHA256(key.PublicKey()), what, st.Version, strings.Join(st.PlaneURLs, ", "))
 	sig, err := artifact.Sign(text, key, wire.NamespaceMaterial)
 	return string(sig), err
 }

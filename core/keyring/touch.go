@@ -31,7 +31,7 @@ func (t TouchAdmitter) Admit(ctx context.Context, r wire.AdmitRequest) (wire.Adm
 	if !IsTouchRequired(err) {
 		return a, err
 	}
-	if r.Touch, err = SignAdmitWithTouch(ctx, t.Call, t.Plane, t.Client, wire.AdmitSubject(r.InstallationDigest, r.CredentialDigest)); err != nil {
+	if r.TouchProof, err = SignAdmitWithTouch(ctx, t.Call, t.Plane, t.Client, wire.AdmitTouchSubject(r.InstallationDigest, r.CredentialDigest)); err != nil {
 		return a, err
 	}
 	return t.Client.Admit(ctx, r)
@@ -100,7 +100,7 @@ func SignAdmitWithTouch(ctx context.Context, c *command.Call, p *localstate.Plan
 
 	pub := key.PublicKey()
 	c.Notef("touch your security key %s", ssh.FingerprintSHA256(pub))
-	sig, err := artifact.Sign(wire.AdmitMessage(ch.Nonce, client.URL(), subject), key, wire.NamespaceAdmit)
+	sig, err := artifact.Sign(wire.AdmitTextToSign(ch.Nonce, client.URL(), subject), key, wire.NamespaceAdmit)
 	if err != nil {
 		return nil, fmt.Errorf("signing with the security key failed: %w", err)
 	}

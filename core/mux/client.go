@@ -203,7 +203,7 @@ func (s *Client) exchange(conn net.Conn, h Hello, route RouteFunc) (*Answer, err
 			}
 		case a.Error != nil:
 			e := a.Error
-			return nil, &fault.Error{Code: e.Code, ExitStatus: e.Exit, Msg: e.Message, Hint: e.Hint}
+			return nil, &fault.Error{Code: e.Code, ExitStatus: e.ExitCode, Msg: e.Message, Hint: e.Hint}
 		default:
 			return &a, nil
 		}

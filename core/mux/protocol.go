@@ -80,7 +80,7 @@ type Hello struct {
 	HelperStderr io.Writer `json:"-"`
 
 	// RelayPass replaces the SSH configuration if the machine is reached at a depot. Key is then the name of its place.
-	RelayPass *wire.RelayPass `json:"meeting,omitempty"`
+	RelayPass *wire.RelayClientPass `json:"meeting,omitempty"`
 
 	// UpdatesPolicy is the value of --updates. Artifacts names an additional directory to search for artifacts.
 	UpdatesPolicy     string `json:"updates,omitempty"`
@@ -103,8 +103,8 @@ type Answer struct {
 	AgentToken  string               `json:"token,omitempty"`
 	AgentStatus *wire.AgentStatus    `json:"status,omitempty"`
 	Warning     string               `json:"warning,omitempty"`
-	MuxStatus   *wire.Mux            `json:"mux,omitempty"`
-	ConnState   wire.ConnState       `json:"state,omitzero"`
+	MuxStatus   *wire.MuxStatus      `json:"mux,omitempty"`
+	ConnState   wire.SSHConnState    `json:"state,omitzero"`
 }
 
 // Build identifies the version of a fleet-host program.
@@ -184,5 +184,5 @@ func ErrorToWire(err error) *wire.CLIErrorDetail {
 		return nil
 	}
 	f := fault.Of(err)
-	return &wire.CLIErrorDetail{Code: f.Code, Message: f.Msg, Hint: f.Hint, Exit: f.ExitStatus}
+	return &wire.CLIErrorDetail{Code: f.Code, Message: f.Msg, Hint: f.Hint, ExitCode: f.ExitStatus}
 }

@@ -229,8 +229,8 @@ func (a *AgentdDialer) agentDownError() error {
 
 // MintToken returns a new API token. If a workspace is given, the token is limited to that workspace.
 func (a *AgentdDialer) MintToken(ctx context.Context, workspace string) (secret.Text, error) {
-	var minted wire.TokenMinted
-	err := a.pipelineMintRequests(ctx, mintSocketRequest{http.MethodPost, wire.PathTokens, wire.TokenMint{Workspace: workspace}, &minted})
+	var minted wire.MintTokenAnswer
+	err := a.pipelineMintRequests(ctx, mintSocketRequest{http.MethodPost, wire.PathTokens, wire.MintTokenRequest{OnlyWorkspace: workspace}, &minted})
 	return secret.FromString(minted.Token), err
 }
 
@@ -238,8 +238,8 @@ func (a *AgentdDialer) MintToken(ctx context.Context, workspace string) (secret.
 // once, so that they take one round trip.
 func (a *AgentdDialer) MintAndIdentify(ctx context.Context) (secret.Text, *wire.Identity, error) {
 	var id wire.Identity
-	request := wire.TokenMint{By: wire.Actor{Name: a.ClaimedPerson, Source: wire.SourceClaimed}}
-	var minted wire.TokenMinted
+	request := wire.MintTokenRequest{By: wire.Actor{Name: a.ClaimedPerson, NameSource: wire.SourceClaimed}}
+	var minted wire.MintTokenAnswer
 	err := a.pipelineMintRequests(ctx, mintSocketRequest{http.MethodGet, wire.PathIdentity, nil, &id}, mintSocketRequest{http.MethodPost, wire.PathTokens, request, &minted})
 	return secret.FromString(minted.Token), &id, err
 }
@@ -315,7 +315,7 @@ func (a *AgentdDialer) pipelineMintRequests(ctx context.Context, calls ...mintSo
 			return lost(err)
 		}
 
-		minted, mints := c.responseBody.(*wire.TokenMinted)
+		minted, mints := c.responseBody.(*wire.MintTokenAnswer)
 		if resp.StatusCode/100 != 2 || json.Unmarshal(b, c.responseBody) != nil || (mints && minted.Token == "") {
 			return fault.New(fault.Refused, "no_token", "the agent at %s refused to create a token: %s", a.conn.Config, resp.Status)
 		}

@@ -273,7 +273,7 @@ func unreachableError(c *sshconfig.Config, err error) error {
 	}
 
 	f := fault.New(fault.Unreachable, "unreachable", "cannot reach %s: %w", c, err)
-	f.Hint = macprivacy.NetworkHint(runtime.GOOS, err)
+	f.Hint = macprivacy.LocalNetworkHint(runtime.GOOS, err)
 	return f
 }
 

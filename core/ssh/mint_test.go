@@ -58,7 +58,7 @@ func TestTokenAndIdentityTakeOneRoundTrip(t *testing.T) { // R5
 	served := serveMint(t, dir, 2,
 		"HTTP/1.1 200 OK\r\nContent-Length: 17\r\n\r\n{\"machine\":\"m_1\"}HTTP/1.1 200 OK\r\nContent-Length: 13\r\n\r\n{\"token\":\"t\"}")
 	tok, id, err := fleetssh.NewAgentdDialer(c, agentpath.Dirs{Runtime: dir}, "", t.Logf).MintAndIdentify(t.Context())
-	if err := errors.Join(err, <-served); err != nil || tok.Reveal() != "t" || id.Machine != "m_1" {
+	if err := errors.Join(err, <-served); err != nil || tok.Reveal() != "t" || id.MachineID != "m_1" {
 		t.Errorf("MintAndIdentify: got %+v, error %v; want the token and machine m_1", id, err)
 	}
 }

@@ -24,9 +24,9 @@ const (
 )
 
 // DialRelay logs in over the stream that join() returns. The connection has only channels to the agent.
-func DialRelay(ctx context.Context, m *wire.RelayPass, join func(context.Context, *wire.RelayPass) (net.Conn, error)) (*Conn, error) {
-	authority, err := ssh.NewPublicKey(ed25519.PublicKey(m.Authority))
-	if err != nil || len(m.Seed) != ed25519.SeedSize {
+func DialRelay(ctx context.Context, m *wire.RelayClientPass, join func(context.Context, *wire.RelayClientPass) (net.Conn, error)) (*Conn, error) {
+	authority, err := ssh.NewPublicKey(ed25519.PublicKey(m.AuthorityPublicKey))
+	if err != nil || len(m.LoginKeySeed) != ed25519.SeedSize {
 		return nil, errors.New("the keys for the relayed connection are corrupt")
 	}
 	stream, err := join(ctx, m)
@@ -36,18 +36,18 @@ func DialRelay(ctx context.Context, m *wire.RelayPass, join func(context.Context
 	return logInAtRelay(ctx, stream, m, authority)
 }
 
-func logInAtRelay(ctx context.Context, stream net.Conn, m *wire.RelayPass, authority ssh.PublicKey) (*Conn, error) {
-	c := &Conn{WasPinned: true, relayMachineName: m.Name, rawStream: stream, activity: &activityConn{Conn: stream}, notef: func(string, ...any) {},
-		Config: &sshconfig.Config{HostName: m.Name, ServerAliveInterval: relayKeepaliveInterval}, closeCalled: make(chan struct{})}
-	signer, err := ssh.NewSignerFromKey(ed25519.NewKeyFromSeed(m.Seed))
+func logInAtRelay(ctx context.Context, stream net.Conn, m *wire.RelayClientPass, authority ssh.PublicKey) (*Conn, error) {
+	c := &Conn{WasPinned: true, relayMachineName: m.MachineName, rawStream: stream, activity: &activityConn{Conn: stream}, notef: func(string, ...any) {},
+		Config: &sshconfig.Config{HostName: m.MachineName, ServerAliveInterval: relayKeepaliveInterval}, closeCalled: make(chan struct{})}
+	signer, err := ssh.NewSignerFromKey(ed25519.NewKeyFromSeed(m.LoginKeySeed))
 	if err != nil {
 		return nil, err
 	}
 
-	errOtherKey := fault.New(fault.HostKey, "host_key_changed", "the other end of the relayed connection does not have the signing key of %s", m.Name).
+	errOtherKey := fault.New(fault.HostKey, "host_key_changed", "the other end of the relayed connection does not have the signing key of %s", m.MachineName).
 		WithHint("fleet did not send anything; the depot may be compromised\nif the machine has a new key, record it again; see fleet help host audience")
 	conf := &ssh.ClientConfig{
-		User:              wire.RelayVerb,
+		User:              wire.RelaySubcommand,
 		Auth:              []ssh.AuthMethod{ssh.PublicKeys(signer)},
 		ClientVersion:     "SSH-2.0-fleet",
 		HostKeyAlgorithms: []string{ssh.CertAlgoED25519v01},
@@ -70,7 +70,7 @@ func logInAtRelay(ctx context.Context, stream net.Conn, m *wire.RelayPass, autho
 	stop := context.AfterFunc(limited, func() { stream.Close() })
 	stream.SetDeadline(time.Now().Add(relayKeyExchangeTimeout))
 	timed := &rttConn{Conn: newBufferedConn(c.activity)}
-	conn, channels, requests, err := ssh.NewClientConn(timed, m.Name, conf) // it closes the stream after an error
+	conn, channels, requests, err := ssh.NewClientConn(timed, m.MachineName, conf) // it closes the stream after an error
 	stop()
 
 	switch {
@@ -79,7 +79,7 @@ func logInAtRelay(ctx context.Context, stream net.Conn, m *wire.RelayPass, autho
 	case err != nil && errors.Is(ctx.Err(), context.Canceled):
 		return nil, ctx.Err()
 	case err != nil:
-		return nil, fault.New(fault.Unreachable, wire.CodeNotAtDepot, "%s is not responding through the depot: %w", m.Name, err)
+		return nil, fault.New(fault.Unreachable, wire.CodeNotAtDepot, "%s is not responding through the depot: %w", m.MachineName, err)
 	}
 
 	c.client = ssh.NewClient(conn, channels, requests)
@@ -93,7 +93,7 @@ func isValidRelayHostKey(key, authority ssh.PublicKey, recorded string) bool {
 	if !isCert || cert.CertType != ssh.HostCert || !bytes.Equal(cert.SignatureKey.Marshal(), authority.Marshal()) {
 		return false
 	}
-	if new(ssh.CertChecker).CheckCert(wire.RelayVerb, cert) != nil {
+	if new(ssh.CertChecker).CheckCert(wire.RelaySubcommand, cert) != nil {
 		return false
 	}
 	return recorded == "" || recorded == string(bytes.TrimSpace(ssh.MarshalAuthorizedKey(cert.Key)))

@@ -36,7 +36,7 @@ func TestDepotCannotAnswerInPlaceOfMachine(t *testing.T) { // R50
 			cert := &ssh.Certificate{
 				Key:             c.key.PublicKey(),
 				CertType:        ssh.HostCert,
-				ValidPrincipals: []string{wire.RelayVerb},
+				ValidPrincipals: []string{wire.RelaySubcommand},
 				ValidBefore:     ssh.CertTimeInfinity,
 			}
 
@@ -64,7 +64,7 @@ func TestDepotCannotAnswerInPlaceOfMachine(t *testing.T) { // R50
 				t.Fatal(err)
 			}
 
-			pass := &wire.RelayPass{Name: "kiosk", Seed: make([]byte, ed25519.SeedSize), HostKey: c.recorded}
+			pass := &wire.RelayClientPass{MachineName: "kiosk", LoginKeySeed: make([]byte, ed25519.SeedSize), HostKey: c.recorded}
 			conn, err := logInAtRelay(t.Context(), stream, pass, authority.PublicKey())
 			if err == nil {
 				defer conn.Close()

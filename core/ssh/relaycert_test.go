@@ -21,7 +21,7 @@ func TestRelayHostKeyRequiresValidCertificate(t *testing.T) { // R50
 		kind uint32
 		flip byte
 	}{"valid": {ssh.HostCert, 0}, "user certificate": {ssh.UserCert, 0}, "bad signature": {ssh.HostCert, 1}} {
-		cert := &ssh.Certificate{Key: public, CertType: c.kind, ValidPrincipals: []string{wire.RelayVerb}, ValidBefore: ssh.CertTimeInfinity}
+		cert := &ssh.Certificate{Key: public, CertType: c.kind, ValidPrincipals: []string{wire.RelaySubcommand}, ValidBefore: ssh.CertTimeInfinity}
 		if err := cert.SignCert(rand.Reader, authority); err != nil {
 			t.Fatal(err)
 		}

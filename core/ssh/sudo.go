@@ -79,7 +79,7 @@ func (c *Conn) BecomeRoot(ctx context.Context, password *wire.SudoPassword) erro
 	if err := c.checkHostKeyConfirmed(); err != nil || c.UsesSudo() {
 		return err
 	}
-	if password != nil && password.HostKey != c.HostKeyFingerprint() {
+	if password != nil && password.HostKeyFingerprint != c.HostKeyFingerprint() {
 		return fault.New(fault.HostKey, "host_key_changed", "the host key of %s is not the one you approved to receive your sudo password", c.Config)
 	}
 
@@ -221,7 +221,7 @@ const gatewayScript = `found=none
 for p in "$1/current/fleet-plugins" "$1"/versions/*/fleet-plugins; do
   [ -x "$p" ] || continue
   found=old
-  "$p" ` + wire.GatewayVerb + ` "$2" "$sudo_path"
+  "$p" ` + wire.GatewaySubcommand + ` "$2" "$sudo_path"
   case $? in 1|126|127) ;; *) exit ;; esac
 done
 echo "$found"`
@@ -292,7 +292,7 @@ func (c *Conn) noGatewayError(answer string) error {
 func (c *Conn) logInAtGateway(sh *shell) error {
 	// The gateway has a new key each time. The outer connection has authenticated the host.
 	conf := &ssh.ClientConfig{User: "root", ClientVersion: "SSH-2.0-fleet", HostKeyCallback: ssh.InsecureIgnoreHostKey()}
-	conn, channels, requests, err := ssh.NewClientConn(&shellConn{shell: sh}, wire.GatewayVerb, conf)
+	conn, channels, requests, err := ssh.NewClientConn(&shellConn{shell: sh}, wire.GatewaySubcommand, conf)
 	if err != nil {
 		return err
 	}

@@ -42,7 +42,7 @@ func TestMessagesOfSudoRSAreUnderstood(t *testing.T) {
 			conn := operator(t, s).confirmed(t)
 			var password *wire.SudoPassword
 			if c.password != "" {
-				password = &wire.SudoPassword{Text: []byte(c.password), HostKey: conn.HostKeyFingerprint()}
+				password = &wire.SudoPassword{Text: []byte(c.password), HostKeyFingerprint: conn.HostKeyFingerprint()}
 			}
 
 			err := conn.BecomeRoot(t.Context(), password)

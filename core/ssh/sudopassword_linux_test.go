@@ -15,12 +15,12 @@ func TestSudoPasswordGoesOnlyToApprovedHost(t *testing.T) { // R5
 	}
 
 	conn := operator(t, server(t, "SetEnv HOME="+dir+" PATH="+dir+":/usr/bin:/bin")).confirmed(t)
-	password := &wire.SudoPassword{Text: []byte("right"), HostKey: "SHA256:other"}
+	password := &wire.SudoPassword{Text: []byte("right"), HostKeyFingerprint: "SHA256:other"}
 	if err := conn.BecomeRoot(t.Context(), password); fault.CodeOf(err) != "host_key_changed" {
 		t.Errorf("password for another host: got %v, want host_key_changed", err)
 	}
 
-	password.HostKey = conn.HostKeyFingerprint()
+	password.HostKeyFingerprint = conn.HostKeyFingerprint()
 	if err := conn.BecomeRoot(t.Context(), password); err != nil {
 		t.Fatal(err)
 	}

@@ -48,7 +48,7 @@ func passesRouteLimits(rt *Route, p store.Principal) bool {
 func (a *API) setAccess(c *call, req wire.AccessRequest) error {
 	limited := req.Role == wire.RoleLimited
 	switch {
-	case !limited && !wire.IsRole(req.Role):
+	case !limited && !wire.IsAssignableRole(req.Role):
 		return badRequestf("role must be owner, operator, member or limited, not %.64q", req.Role)
 	case len(req.Keys) == 0 || len(req.Keys) > store.MaxKeys:
 		return badRequestf(`"keys" must have 1 to %d elements`, store.MaxKeys)
@@ -62,16 +62,16 @@ func (a *API) setAccess(c *call, req wire.AccessRequest) error {
 		if err != nil {
 			return err
 		}
-		if !limited && (k.ViewOnly || len(k.Releases)+len(k.Machines) > 0 || !k.Until.IsZero()) {
+		if !limited && (k.ViewOnly || len(k.PublishableReleases)+len(k.ReleaseMachineIDs) > 0 || !k.ValidUntil.IsZero()) {
 			return badRequestf(`"until", "view", "releases" and "machines" require the limited role`)
 		}
 
-		if year := k.Until.UTC().Year(); year < 1 || year > 9999 {
+		if year := k.ValidUntil.UTC().Year(); year < 1 || year > 9999 {
 			return badRequestf(`"until" is out of range`)
 		}
 
-		change.Access = append(change.Access, store.AccessKey{Fingerprint: key.Fingerprint, Key: key.AuthorizedKey, Until: k.Until.Time, View: k.ViewOnly,
-			Publishes: machine.PublishScope{Releases: k.Releases, Machines: k.Machines}})
+		change.Access = append(change.Access, store.AccessKey{Fingerprint: key.Fingerprint, Key: key.AuthorizedKey, Until: k.ValidUntil.Time, View: k.ViewOnly,
+			Publishes: machine.PublishScope{Releases: k.PublishableReleases, Machines: k.ReleaseMachineIDs}})
 	}
 
 	return a.changePerson(c, change, wire.PersonRoleSet)

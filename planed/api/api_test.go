@@ -482,7 +482,7 @@ func TestBadInputIsExplained(t *testing.T) {
 		}
 	}
 
-	if rec := w.checkIn(w.id, w.key, "instance=a; seq=3", strings.Repeat("x", wire.MaxCheckBody+1)); rec.Code != 413 {
+	if rec := w.checkIn(w.id, w.key, "instance=a; seq=3", strings.Repeat("x", wire.MaxCheckInBodyBytes+1)); rec.Code != 413 {
 		t.Errorf("check: got status %v, want 413", rec.Code)
 	}
 }
@@ -522,7 +522,7 @@ func TestCheckInAnswerContainsTestFloor(t *testing.T) { // R9
 	rec := w.checkIn(w.id, w.key, "instance=a; seq=1", "{}")
 	var a wire.CheckAnswer
 	must(t, json.Unmarshal(rec.Body.Bytes(), &a))
-	if a.TestFloorS != 0.5 || a.MinGapS != 0.5 || a.IntervalS != 2 {
+	if a.TestIntervalFloorS != 0.5 || a.MinGapS != 0.5 || a.IntervalS != 2 {
 		t.Fatalf("got %+v, want TestFloorS = 0.5, MinGapS = 0.5 and IntervalS = 2", a)
 	}
 }

@@ -22,11 +22,11 @@ const (
 )
 
 func checkBatch(s *wire.BatchSubmission) error {
-	numbers := []int{s.Size, s.Round, s.Pacing.Canary, s.Pacing.Parallel, s.Pacing.MaxFailed}
+	numbers := []int{s.Size, s.RetryRound, s.Pacing.Canary, s.Pacing.Parallel, s.Pacing.MaxFailed}
 	switch {
-	case !wire.IsOrderID(s.ID):
-		return badRequestf("%.64q is not a batch ID", s.ID)
-	case s.Submitter != "" && wire.CheckName(s.Submitter) != nil:
+	case !wire.IsOrderID(s.BatchID):
+		return badRequestf("%.64q is not a batch ID", s.BatchID)
+	case s.OriginalSubmitter != "" && wire.CheckName(s.OriginalSubmitter) != nil:
 		return badRequestf("submitter: %s", wire.ErrName)
 	case slices.Min(numbers) < 0 || slices.Max(numbers) > maxBatchValue:
 		return badRequestf(`"size", "round" and the fields of "pacing" must be between 0 and %d`, maxBatchValue)
@@ -81,7 +81,7 @@ func (a *API) submitBatch(c *call, s wire.BatchSubmission) error {
 	did, err := a.Store.SubmitBatch(c.ctx(), &s, c.requester(), now)
 	if errors.Is(err, order.ErrPacing) || errors.Is(err, order.ErrRound) {
 		return &httpError{http.StatusConflict, wire.ErrorDetail{Code: wire.CodeConflict, Message: err.Error(),
-			Hint: "see the batch with fleet order show " + s.ID + ", or choose another ID"}}
+			Hint: "see the batch with fleet order show " + s.BatchID + ", or choose another ID"}}
 	}
 	if errors.Is(err, order.ErrNotYours) && c.requester().IsLimited {
 		return errLimited
@@ -91,13 +91,13 @@ func (a *API) submitBatch(c *call, s wire.BatchSubmission) error {
 			Hint: "an owner of the plane can run: fleet person role " + c.principal.Person + " operator"}}
 	}
 	if err != nil {
-		return wrapBatchNotFound(err, s.Submitter, s.ID)
+		return wrapBatchNotFound(err, s.OriginalSubmitter, s.BatchID)
 	}
 
 	for i, r := range did {
 		switch {
 		case r.Err != nil:
-			did[i].Err = wrapOrderError(r.Err, s.Orders[i].Machine, s.Orders[i].ID)
+			did[i].Err = wrapOrderError(r.Err, s.Orders[i].MachineID, s.Orders[i].ID)
 		case !r.AlreadyStored:
 			a.metrics.orders.submitted.Inc()
 		}
@@ -220,10 +220,10 @@ func (a *API) cancelBatch(c *call) error {
 
 func checkStop(s wire.SealedStop) error {
 	switch {
-	case !wire.IsMachineID(s.Machine):
-		return badRequestf("%.64q is not a machine ID", s.Machine)
-	case !wire.IsOrderID(s.Order):
-		return badRequestf("%.64q is not an order ID", s.Order)
+	case !wire.IsMachineID(s.MachineID):
+		return badRequestf("%.64q is not a machine ID", s.MachineID)
+	case !wire.IsOrderID(s.OrderID):
+		return badRequestf("%.64q is not an order ID", s.OrderID)
 	case !bytes.HasPrefix(s.Sealed, sealedPrefix):
 		return badRequestf(`"sealed" must be encrypted with age`)
 	case len(s.Sealed) > wire.MaxSealedStop:
@@ -256,7 +256,7 @@ func (a *API) stopOrders(c *call, s wire.StopSubmissions) error {
 	for i, r := range did {
 		switch {
 		case r.Err != nil:
-			did[i].Err = errNoOrder(s.Stops[i].Machine, s.Stops[i].Order)
+			did[i].Err = errNoOrder(s.Stops[i].MachineID, s.Stops[i].OrderID)
 		case r.Order.IsHeldByMachine():
 			a.metrics.orders.stops.Inc()
 		}
@@ -268,19 +268,19 @@ func (a *API) stopOrders(c *call, s wire.StopSubmissions) error {
 
 // getOrderSupport handles POST /v1/orders/support.
 func (a *API) getOrderSupport(c *call, req wire.OrderSupportRequest) error {
-	if len(req.Machines) > wire.MaxOrderSupportMachines {
+	if len(req.MachineIDs) > wire.MaxOrderSupportMachines {
 		return badRequestf(`"machines" can have at most %d elements`, wire.MaxOrderSupportMachines)
 	}
 
-	for _, id := range req.Machines {
+	for _, id := range req.MachineIDs {
 		if !wire.IsMachineID(id) {
 			return badRequestf("%.64q is not a machine ID", id)
 		}
 	}
 
 	lacking := map[string][]string{}
-	out := wire.OrderSupport{UTCOffsets: map[string][]string{}}
-	for part := range slices.Chunk(req.Machines, ordersPageSize) { // a row can take 64 KB
+	out := wire.OrderSupport{MachinesByUTCOffset: map[string][]string{}}
+	for part := range slices.Chunk(req.MachineIDs, ordersPageSize) { // a row can take 64 KB
 		rows, err := a.Store.MachinesByID(c.ctx(), part)
 		if err != nil {
 			return err
@@ -289,10 +289,10 @@ func (a *API) getOrderSupport(c *call, req wire.OrderSupportRequest) error {
 		for _, id := range part {
 			if r := rows[id]; r != nil && r.Reported.Facts[wire.FactUTCOffset] != "" {
 				offset := r.Reported.Facts[wire.FactUTCOffset]
-				out.UTCOffsets[offset] = append(out.UTCOffsets[offset], id)
+				out.MachinesByUTCOffset[offset] = append(out.MachinesByUTCOffset[offset], id)
 			}
 			for _, feature := range wire.OrderFeatures {
-				if r := rows[id]; r == nil || !slices.Contains(r.Reported.Answers, feature) {
+				if r := rows[id]; r == nil || !slices.Contains(r.Reported.FeatureAnswers, feature) {
 					lacking[feature] = append(lacking[feature], id)
 				}
 			}

@@ -15,7 +15,7 @@ import (
 )
 
 func (w *world) batchFor(id string, machines ...string) wire.BatchSubmission {
-	s := wire.BatchSubmission{ID: id, Size: len(machines)}
+	s := wire.BatchSubmission{BatchID: id, Size: len(machines)}
 	for _, m := range machines {
 		s.Orders = append(s.Orders, *submission(m, id, w.clock.Now().Add(time.Hour)))
 	}
@@ -44,9 +44,9 @@ func TestBatchIsSubmittedReadStoppedAndCancelled(t *testing.T) {
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
 	w.checkInAsNewAgent("")
 	unknown := wire.NewMachineID()
-	support := answer[wire.OrderSupport](w, "token:order", "POST", wire.PathOrderSupport, wire.OrderSupportRequest{Machines: []string{w.id, w.mine, unknown}})
-	if !slices.Equal(support.OlderAgents, []string{w.mine, unknown}) {
-		t.Errorf("the older agents are %q", support.OlderAgents)
+	support := answer[wire.OrderSupport](w, "token:order", "POST", wire.PathOrderSupport, wire.OrderSupportRequest{MachineIDs: []string{w.id, w.mine, unknown}})
+	if !slices.Equal(support.OlderAgentMachines, []string{w.mine, unknown}) {
+		t.Errorf("the older agents are %q", support.OlderAgentMachines)
 	}
 
 	sub := w.batchFor("up", w.id, unknown, w.mine)
@@ -57,8 +57,8 @@ func TestBatchIsSubmittedReadStoppedAndCancelled(t *testing.T) {
 		t.Errorf("%+v, %+v, %+v", results[0].Order, results[1].Error, results[2].Order)
 	}
 
-	if offer := answer[wire.OrderOffer](w, "machine", "POST", wire.PathOrderClaim, wire.OrderClaim{}); offer.ID != "up" ||
-		!offer.SupportsBatches || offer.NextS != wire.MinNextS {
+	if offer := answer[wire.OrderOffer](w, "machine", "POST", wire.PathOrderClaim, wire.OrderClaim{}); offer.OrderID != "up" ||
+		!offer.SupportsBatches || offer.NextClaimS != wire.MinNextClaimS {
 		t.Errorf(`got offer %+v, want offer.ID = "up", offer.Batches = true and offer.NextS = wire.MinNextS`, offer)
 	}
 
@@ -83,20 +83,20 @@ func TestBatchIsSubmittedReadStoppedAndCancelled(t *testing.T) {
 	}
 
 	stops := wire.StopSubmissions{
-		Stops: []wire.SealedStop{{Machine: w.id, Order: "none", Sealed: sealedPrefix}, {Machine: w.id, Order: "up", Sealed: sealedPrefix}},
+		Stops: []wire.SealedStop{{MachineID: w.id, OrderID: "none", Sealed: sealedPrefix}, {MachineID: w.id, OrderID: "up", Sealed: sealedPrefix}},
 	}
 	results = answer[wire.StopsSubmitted](w, "owner", "POST", wire.PathOrderStops, stops).Results
 	if results[0].Error.Code != wire.CodeNotFound || results[1].Order.StopStatus != wire.StopSent {
 		t.Errorf("got %+v, %+v; want results[0].Error.Code = wire.CodeNotFound and results[1].Order.Stop = wire.StopSent", results[0].Error, results[1].Order)
 	}
 
-	if offer := answer[wire.OrderOffer](w, "machine", "POST", wire.PathOrderClaim, wire.OrderClaim{HaveOrders: []string{"up"}}); len(offer.Stops) != 1 {
+	if offer := answer[wire.OrderOffer](w, "machine", "POST", wire.PathOrderClaim, wire.OrderClaim{HaveClaimedOrders: []string{"up"}}); len(offer.Stops) != 1 {
 		t.Errorf("offer = %+v, want 1 entry in offer.Stops", offer)
 	}
 
 	answer[wire.OrderLease](w, "machine", "POST", "/v1/orders/up/state",
-		wire.OrderReport{State: wire.OrderDone, Code: wire.OrderStopped, Exit: new(wire.ExitCutOff)})
-	if b := answer[wire.Batch](w, "owner", "GET", wire.PathBatches+"/owner/up", nil); b.State != wire.BatchCancelled || b.Counts.Exits[wire.ExitCutOff] != 1 {
+		wire.OrderReport{State: wire.OrderDone, Code: wire.OrderStopped, ExitCode: new(wire.ExitCutOff)})
+	if b := answer[wire.Batch](w, "owner", "GET", wire.PathBatches+"/owner/up", nil); b.State != wire.BatchCancelled || b.Counts.ByExitCode[wire.ExitCutOff] != 1 {
 		t.Errorf("batch: got %+v, want it canceled with one order cut off", b)
 	}
 
@@ -108,13 +108,13 @@ func TestBatchIsSubmittedReadStoppedAndCancelled(t *testing.T) {
 func TestBadBatchIsRefusedWhole(t *testing.T) {
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
 	for words, change := range map[string]func(*wire.BatchSubmission){
-		"not a batch ID":     func(s *wire.BatchSubmission) { s.ID = "a/b" },
+		"not a batch ID":     func(s *wire.BatchSubmission) { s.BatchID = "a/b" },
 		"between 0 and":      func(s *wire.BatchSubmission) { s.Pacing.Parallel = -1 },
 		"1 to 250 elements":  func(s *wire.BatchSubmission) { s.Orders = slices.Repeat(s.Orders, wire.MaxOrdersPerRequest) },
-		"encrypted with age": func(s *wire.BatchSubmission) { s.Orders[1].Sealed = []byte("rm -rf /") },
+		"encrypted with age": func(s *wire.BatchSubmission) { s.Orders[1].SealedOrder = []byte("rm -rf /") },
 		"cannot wait":        func(s *wire.BatchSubmission) { s.Orders[1].Repair, s.Orders[1].Alone = true, true },
 		"not_before":         func(s *wire.BatchSubmission) { s.Orders[1].NotBefore = s.Orders[1].ExpiresAt },
-		"does not follow":    func(s *wire.BatchSubmission) { s.Round = 1 },
+		"does not follow":    func(s *wire.BatchSubmission) { s.RetryRound = 1 },
 	} {
 		sub := w.batchFor("up", w.id, w.mine)
 		change(&sub)
@@ -155,18 +155,18 @@ func TestOverviewNamesMachinesWithStuckOrders(t *testing.T) {
 		w.clock.Advance(time.Second)
 		w.checkInAsNewAgent(blockers)
 		doc := answer[wire.Overview](w, who, "GET", wire.PathOverview, nil)
-		if doc.StuckOrders != want || len(doc.Stuck) != want || want > 0 && doc.Stuck[0].ID != w.id {
-			t.Errorf("%d machines are stuck, want %d: %+v", doc.StuckOrders, want, doc.Stuck)
+		if doc.StuckOrderMachines != want || len(doc.Stuck) != want || want > 0 && doc.Stuck[0].ID != w.id {
+			t.Errorf("%d machines are stuck, want %d: %+v", doc.StuckOrderMachines, want, doc.Stuck)
 		}
 	}
 
 	answer[wire.BatchSubmitted](w, "owner", "POST", wire.PathBatches, w.batchFor("first", w.id, w.mine))
 	stuck("owner", full, 0)
-	w.clock.Advance(wire.StuckAfter)
+	w.clock.Advance(wire.OrderStuckAfter)
 	stuck("owner", full, 1)
 	stuck("member", full, 0)
 	stuck("owner", "", 0)
-	answer[wire.OrderOffer](w, "machine", "POST", wire.PathOrderClaim, wire.OrderClaim{Holds: wire.OrderNotProbed})
+	answer[wire.OrderOffer](w, "machine", "POST", wire.PathOrderClaim, wire.OrderClaim{HoldReason: wire.OrderNotProbed})
 	stuck("owner", "", 1)
 	answer[wire.OrderOffer](w, "machine", "POST", wire.PathOrderClaim, wire.OrderClaim{})
 	stuck("owner", "", 0)
@@ -189,10 +189,10 @@ func FuzzOrderBodies(f *testing.F) {
 	paced.Pacing = wire.Pacing{Canary: 1, MaxFailed: 2}
 	paced.Orders[0].InTurn = true
 
-	for _, seed := range []any{paced, wire.OrderClaim{}, wire.OrderSupportRequest{Machines: []string{w.id}},
-		wire.StopSubmissions{Stops: []wire.SealedStop{{Machine: w.id, Order: "up", Sealed: sealedPrefix}}},
-		wire.OrderClaim{HaveOrders: []string{"up"}, Holds: "\x1b", Stopped: []wire.StopReceipt{{Order: "up", RefusedReason: wire.StopSent}}},
-		wire.OrderReport{State: wire.OrderDone, Code: "\x00", Exit: new(0)}} {
+	for _, seed := range []any{paced, wire.OrderClaim{}, wire.OrderSupportRequest{MachineIDs: []string{w.id}},
+		wire.StopSubmissions{Stops: []wire.SealedStop{{MachineID: w.id, OrderID: "up", Sealed: sealedPrefix}}},
+		wire.OrderClaim{HaveClaimedOrders: []string{"up"}, HoldReason: "\x1b", StopReceipts: []wire.StopReceipt{{OrderID: "up", RefusedReason: wire.StopSent}}},
+		wire.OrderReport{State: wire.OrderDone, Code: "\x00", ExitCode: new(0)}} {
 		body, err := json.Marshal(seed)
 		must(f, err)
 		f.Add(strings.ReplaceAll(strings.ReplaceAll(string(body), w.id, "ONE"), w.mine, "TWO"))

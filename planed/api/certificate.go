@@ -53,7 +53,7 @@ func (a *API) issueCertificate(c *call) error {
 	}
 
 	id, bearer := machineBearer(c.r)
-	toBearer, err := verifySwitch(req.Switch, asked, id)
+	toBearer, err := verifySwitch(req.BearerSwitch, asked, id)
 	if err != nil {
 		return err
 	}
@@ -92,8 +92,8 @@ func (a *API) issueCertificate(c *call) error {
 	}
 
 	a.metrics.certificates.issued.Inc()
-	return c.respond(wire.CertificateAnswer{Machine: id, Generation: did.Generation, Chain: chain, URL: a.MTLSURL,
-		IssuedAt: now.UTC(), ExpiresAt: leaf.NotAfter.UTC(), SwitchRequestedAt: did.SwitchRequestedAt})
+	return c.respond(wire.CertificateAnswer{MachineID: id, TokenGeneration: did.Generation, ChainPEM: chain, MTLSURL: a.MTLSURL,
+		IssuedAt: now.UTC(), ExpiresAt: leaf.NotAfter.UTC(), BearerSwitchRequestedAt: did.SwitchRequestedAt})
 }
 
 // verifySwitch checks that the key of the request signed the switch, which can be nil.
@@ -101,14 +101,14 @@ func verifySwitch(s *wire.BearerSwitch, key ca.CertRequest, id string) (*machine
 	if s == nil {
 		return nil, nil
 	}
-	next, err := parseDigest("switch.digest", s.Digest)
+	next, err := parseDigest("switch.digest", s.NewTokenDigest)
 	if err != nil {
 		return nil, err
 	}
 	if !ecdsa.VerifyASN1(key.PublicKey, s.HashToSign(id), s.Signature) {
 		return nil, badRequestf("the switch is not signed by the key of the certificate request")
 	}
-	return &machine.BearerSwitch{RequestedAt: s.RequestedAt, Generation: s.Generation, Digest: next}, nil
+	return &machine.BearerSwitch{RequestedAt: s.RequestedAt, Generation: s.NewGeneration, Digest: next}, nil
 }
 
 // getTrustBundle handles GET /v1/spiffe/bundle.

@@ -96,7 +96,7 @@ func TestMachineMovesOnlyToRequestedCredentialKind(t *testing.T) { // R16, R27
 	}
 
 	up := ask(wire.KindMTLS)
-	if up.Requests.RotateKind == nil || *up.Requests.RotateKind != wire.KindMTLS {
+	if up.Requests.RotateToKind == nil || *up.Requests.RotateToKind != wire.KindMTLS {
 		t.Errorf("ask(wire.KindMTLS): got %+v, want up.Requests.RotateKind set and *up.Requests.RotateKind = wire.KindMTLS", up.Requests)
 	}
 
@@ -108,12 +108,12 @@ func TestMachineMovesOnlyToRequestedCredentialKind(t *testing.T) { // R16, R27
 	}
 
 	_, a := checkIn(`{"lifecycle":{"state":"running"},"name":"b"}`)
-	if a.Requests.RotateKind != wire.KindMTLS || a.Requests.Rotate == nil {
+	if a.Requests.RotateToKind != wire.KindMTLS || a.Requests.RotateRequestedAt == nil {
 		t.Fatalf("check: got %+v, want Requests.RotateKind = wire.KindMTLS and Requests.Rotate set", a.Requests)
 	}
 
-	echo, _ := json.Marshal(wire.CheckBody{Lifecycle: wire.Lifecycle{State: "running"}, EchoedRequests: wire.Requests{Rotate: a.Requests.Rotate}})
-	if _, a = checkIn(string(echo)); a.Requests.Rotate == nil {
+	echo, _ := json.Marshal(wire.CheckBody{Lifecycle: wire.Lifecycle{State: "running"}, EchoedRequests: wire.Requests{RotateRequestedAt: a.Requests.RotateRequestedAt}})
+	if _, a = checkIn(string(echo)); a.Requests.RotateRequestedAt == nil {
 		t.Error("a check with the bearer secret cleared the request to move")
 	}
 
@@ -122,7 +122,7 @@ func TestMachineMovesOnlyToRequestedCredentialKind(t *testing.T) { // R16, R27
 	}
 
 	down := ask(wire.KindBearer)
-	if !down.Requests.Rotate.After(up.Requests.Rotate.Time) || *down.Requests.RotateKind != wire.KindBearer {
+	if !down.Requests.Rotate.After(up.Requests.Rotate.Time) || *down.Requests.RotateToKind != wire.KindBearer {
 		t.Errorf("ask(wire.KindBearer): got %+v, want a newer request for a bearer credential", down.Requests)
 	}
 
@@ -169,7 +169,7 @@ func TestMetricsCountCertificatesByExpiry(t *testing.T) {
 	if did, err := w.store.CheckIn(t.Context(), store.CheckIn{
 		Machine: w.id,
 		CheckIn: machine.CheckIn{Presented: machine.PresentedCredential{Digest: key, IsKey: true}, At: w.clock.Now(),
-			Header: wire.CheckHeader{Instance: "a", Seq: 1}},
+			Header: wire.CheckInHeader{AgentRunID: "a", Seq: 1}},
 		Body: func() (*wire.CheckBody, error) { return &wire.CheckBody{}, nil },
 	}); err != nil || did.Validity != machinecred.Next {
 		t.Fatalf("Check: got did %v, error %v; want did.Standing = %v and no error", did, err, machinecred.Next)

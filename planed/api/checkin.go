@@ -97,7 +97,7 @@ func (a *API) handleCheckIn(c *call) error {
 		return a.checkValidity(c, did.Validity, id)
 	}
 
-	a.metrics.observeClockSkew(checkIn.Header.Clock, now)
+	a.metrics.observeClockSkew(checkIn.Header.MachineTime, now)
 	c.setReceiptHeader()
 
 	did.HasOrders = did.HasOrders && a.shouldAnnounceOrder(c.ctx(), id, now)
@@ -109,7 +109,7 @@ func (a *API) handleCheckIn(c *call) error {
 
 	if checkIn.IsShort && !a.needsFullAnswer(c, &did) {
 		pace := wire.ShortIntervalFields(interval, a.Policy.MinInterval(), a.Policy.TestFloor)
-		writeShortAnswer(c, wire.ShortAnswer{Machine: id, Generation: did.Generation, Mark: checkIn.NextMarkBytes(), PlaneTime: now, IntervalFields: pace})
+		writeShortAnswer(c, wire.ShortCheckInAnswer{MachineID: id, CredentialGeneration: did.Generation, EchoMark: checkIn.NextMarkBytes(), PlaneTime: now, IntervalFields: pace})
 		return nil
 	}
 
@@ -135,7 +135,7 @@ func (a *API) handleCheckIn(c *call) error {
 	if did.DiskForgot {
 		b = append(b, `,"disk_forgot":true`...)
 	}
-	if checkIn.Header.SupportsShort {
+	if checkIn.Header.SupportsShortForm {
 		b = append(b, `,"short":true`...)
 	}
 
@@ -171,7 +171,7 @@ func (a *API) checkValidity(c *call, s machinecred.Validity, id string) error {
 func readCheckIn(c *call) (machine.CheckIn, error) {
 	marks := c.r.Header[wire.HeaderCheckIn]
 	if len(marks) == 0 {
-		if short, err := wire.ParseShortCheck(c.body); err == nil {
+		if short, err := wire.ParseShortCheckIn(c.body); err == nil {
 			return machine.CheckIn{Header: short.Header, BodyDigest: machine.DigestOfShort(short.BodyDigest), IsShort: true}, nil
 		}
 	}
@@ -180,7 +180,7 @@ func readCheckIn(c *call) (machine.CheckIn, error) {
 		return machine.CheckIn{}, badRequestf("the request must have exactly one %s header", wire.HeaderCheckIn)
 	}
 
-	mark, err := wire.ParseCheckHeader(marks[0])
+	mark, err := wire.ParseCheckInHeader(marks[0])
 	if err != nil {
 		return machine.CheckIn{}, badRequestf("%s", err)
 	}
@@ -188,13 +188,13 @@ func readCheckIn(c *call) (machine.CheckIn, error) {
 	return machine.CheckIn{Header: mark, BodyDigest: machine.DigestBody(c.body)}, nil
 }
 
-// needsFullAnswer reports whether the answer to a check-in has anything that a wire.ShortAnswer cannot hold.
+// needsFullAnswer reports whether the answer to a check-in has anything that a wire.ShortCheckInAnswer cannot hold.
 func (a *API) needsFullAnswer(c *call, did *store.CheckInResult) bool {
 	return did.HasOrders || did.DiskForgot || did.Asked != (machine.PendingRequests{}) || len(a.appendWantedVersions(c.answerBuf[:0], c.gateUse.Version, did.Versions)) > 0
 }
 
-func writeShortAnswer(c *call, answer wire.ShortAnswer) {
-	c.answerBuf = answer.Append(c.answerBuf[:0])
+func writeShortAnswer(c *call, answer wire.ShortCheckInAnswer) {
+	c.answerBuf = answer.AppendHeaderValue(c.answerBuf[:0])
 	h := c.w.Header()
 	h[wire.HeaderCheckIn] = []string{string(c.answerBuf)}
 	h["Date"] = nil // net/http then sends none
@@ -297,7 +297,7 @@ func (a *API) rotateCredential(c *call) error {
 		return err
 	}
 
-	digest, err := secret.ParseDigest(req.Digest)
+	digest, err := secret.ParseDigest(req.NewSecretDigest)
 	if err != nil {
 		return badRequestf("%s", err)
 	}
@@ -309,7 +309,7 @@ func (a *API) rotateCredential(c *call) error {
 
 	id, by := a.identifyMachine(c.r)
 	did, err := a.Store.Rotate(c.ctx(), store.Rotation{
-		Machine: id, Presented: by, Generation: req.Generation, Digest: digest, Join: join, At: a.Now(), MinInterval: a.Policy.MinInterval(),
+		Machine: id, Presented: by, Generation: req.NewGeneration, Digest: digest, Join: join, At: a.Now(), MinInterval: a.Policy.MinInterval(),
 	})
 	if did.Validity == machinecred.Next {
 		a.metrics.rotationsConfirmed.Inc()
@@ -326,7 +326,7 @@ func (a *API) rotateCredential(c *call) error {
 		return err
 	}
 
-	return c.respond(wire.RotateAnswer{Machine: id, Generation: req.Generation, Joined: did.Joined})
+	return c.respond(wire.RotateAnswer{MachineID: id, NewGeneration: req.NewGeneration, Joined: did.Joined})
 }
 
 // parseJoining checks RotateRequest.Join, which can be nil.

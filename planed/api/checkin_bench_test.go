@@ -160,11 +160,11 @@ func benchmarkCheckIn(b *testing.B, g *gatetoken.Gate, token string, orders int,
 
 	if short {
 		delete(req.Header, wire.HeaderCheckIn)
-		checkIn := wire.ShortCheck{Header: wire.CheckHeader{Instance: "a", LastMark: "abcdefgh", Clock: time.Now()}, BodyDigest: wire.NewShortDigest(body)}
+		checkIn := wire.ShortCheckIn{Header: wire.CheckInHeader{AgentRunID: "a", LastMark: "abcdefgh", MachineTime: time.Now()}, BodyDigest: wire.NewShortBodyDigest(body)}
 		send = func(w http.ResponseWriter) {
 			seq++
 			checkIn.Header.Seq = seq
-			line := checkIn.Bytes()
+			line := checkIn.Encode()
 			req.Body, req.ContentLength = readOnce{bytes.NewReader(line)}, int64(len(line))
 			h.ServeHTTP(w, req)
 		}

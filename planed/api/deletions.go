@@ -11,11 +11,11 @@ import (
 // deleteMachines handles POST /v1/deletions. Each deletion is authorized, audited and charged to the quota separately.
 // The deletions run concurrently, so that the store commits them together.
 func (a *API) deleteMachines(c *call, req wire.DeletionsRequest) error {
-	if len(req.Machines) > wire.MaxDeletions || slices.ContainsFunc(req.Machines, func(id string) bool { return !wire.IsMachineID(id) }) {
+	if len(req.MachineIDs) > wire.MaxDeletions || slices.ContainsFunc(req.MachineIDs, func(id string) bool { return !wire.IsMachineID(id) }) {
 		return badRequestf("machines must be a list of at most %d machine IDs", wire.MaxDeletions)
 	}
 
-	unpaid := max(0, len(req.Machines)-requestCost(c.body))
+	unpaid := max(0, len(req.MachineIDs)-requestCost(c.body))
 	if wait := a.quota.charge(unpaid, a.Store.CountMachines(), changeAccounts(c.credentialDigest, c.principal)); wait > 0 {
 		return &rateLimitError{wait, "rate limit exceeded: too many changes from this login session, key or user"}
 	}
@@ -26,9 +26,9 @@ func (a *API) deleteMachines(c *call, req wire.DeletionsRequest) error {
 		return err
 	}
 
-	deleted := make([]wire.DeleteAnswer, len(req.Machines))
+	deleted := make([]wire.DeleteAnswer, len(req.MachineIDs))
 	var group sync.WaitGroup
-	for i, id := range req.Machines {
+	for i, id := range req.MachineIDs {
 		group.Go(func() {
 			if r, err := a.Store.Edit(c.ctx(), id, store.Change{By: c.requester(), At: a.Now(), Delete: true}); err == nil {
 				deleted[i] = wire.DeleteAnswer{Machine: r.ID, Name: r.Name, At: wire.Time{Time: r.Deleted.At}}

@@ -43,7 +43,7 @@ func (a *API) enroll(c *call) error {
 	if r.Credential, err = parseDigest("credential_digest", req.CredentialDigest); err != nil {
 		return err
 	}
-	if r.Poll, err = parseDigest("poll_digest", req.PollDigest); err != nil {
+	if r.Poll, err = parseDigest("poll_digest", req.PollSecretDigest); err != nil {
 		return err
 	}
 	if r.Poll == r.Credential {
@@ -62,8 +62,8 @@ func (a *API) enroll(c *call) error {
 		return err
 	}
 
-	return c.respond(wire.EnrollAnswer{Code: wire.FormatCode(code), URL: a.currentURL() + wire.PathApprovePage, KeepsAudienceKey: len(r.SealedAudienceKey) > 0,
-		ExpiresAt: wire.Time{Time: r.ExpiresAt}, ExpiresS: enroll.RequestLifetime.Seconds(), PollS: enroll.PollInterval.Seconds()})
+	return c.respond(wire.EnrollAnswer{Code: wire.FormatEnrollCode(code), ApprovalURL: a.currentURL() + wire.PathApprovePage, KeepsAudienceKey: len(r.SealedAudienceKey) > 0,
+		ExpiresAt: wire.Time{Time: r.ExpiresAt}, ExpiresS: enroll.RequestLifetime.Seconds(), PollIntervalS: enroll.PollInterval.Seconds()})
 }
 
 // pollEnrollment handles POST /v1/enroll/poll. It returns the same 401 whether the enrollment is expired, denied, already
@@ -81,11 +81,11 @@ func (a *API) pollEnrollment(c *call) error {
 	case err != nil:
 		return err
 	case p.Machine == "":
-		return c.respond(wire.EnrollPollAnswer{Status: wire.EnrollWaiting, PollS: enroll.PollInterval.Seconds()})
+		return c.respond(wire.EnrollPollAnswer{Status: wire.EnrollWaiting, PollIntervalS: enroll.PollInterval.Seconds()})
 	}
 
-	return c.respond(wire.EnrollPollAnswer{Status: wire.EnrollApproved, Machine: p.Machine, Generation: p.Generation, Name: p.Name, Owner: p.Owner,
-		SealedSigner: p.SealedSigner})
+	return c.respond(wire.EnrollPollAnswer{Status: wire.EnrollApproved, MachineID: p.Machine, CredentialGeneration: p.Generation, MachineName: p.Name, Owner: p.Owner,
+		SealedSignerKey: p.SealedSigner})
 }
 
 // errNoCode is the answer to any code that matches no waiting machine.
@@ -116,15 +116,15 @@ func (a *API) lookAtEnrollment(c *call, req wire.CodeRequest) error {
 	if err != nil {
 		return enrollCodeError(err)
 	}
-	return c.respond(wire.Enrollment{Schema: wire.SchemaEnrollment, Code: wire.FormatCode(normal), Unproven: true, Report: r.Report,
+	return c.respond(wire.Enrollment{Schema: wire.SchemaEnrollment, Code: wire.FormatEnrollCode(normal), Unproven: true, Report: r.Report,
 		RequestedAt: wire.Time{Time: r.At}, ExpiresAt: wire.Time{Time: r.ExpiresAt}, SealedAudienceKey: r.SealedAudienceKey})
 }
 
 // approveEnrollment handles POST /v1/enrollments/approve.
 func (a *API) approveEnrollment(c *call, req wire.CodeRequest) error {
 	d, normal, _ := enroll.DigestCode(req.Code)
-	if req.Name != "" {
-		if err := checkName(req.Name); err != nil {
+	if req.MachineName != "" {
+		if err := checkName(req.MachineName); err != nil {
 			return err
 		}
 	}
@@ -132,22 +132,22 @@ func (a *API) approveEnrollment(c *call, req wire.CodeRequest) error {
 	if err := checkLabels(req.Labels, nil); err != nil {
 		return err
 	}
-	if len(req.SealedSigner) > wire.MaxSealedSigner {
+	if len(req.SealedSignerKey) > wire.MaxSealedSigner {
 		return badRequestf("sealed_signer is longer than %d bytes", wire.MaxSealedSigner)
 	}
 
-	by, err := a.verifyTouch(c, req.Touch, wire.ApproveSubject(normal))
+	by, err := a.verifyTouch(c, req.TouchProof, wire.ApproveTouchSubject(normal))
 	if err != nil {
 		return err
 	}
 
-	return a.decideEnrollment(c, store.Decision{By: by, Code: d, Approve: true, Name: req.Name, Labels: req.Labels, SealedSigner: req.SealedSigner})
+	return a.decideEnrollment(c, store.Decision{By: by, Code: d, Approve: true, Name: req.MachineName, Labels: req.Labels, SealedSigner: req.SealedSignerKey})
 }
 
 // denyEnrollment handles POST /v1/enrollments/deny.
 func (a *API) denyEnrollment(c *call, req wire.CodeRequest) error {
 	d, _, _ := enroll.DigestCode(req.Code)
-	if req.Name != "" || len(req.Labels) > 0 || req.Touch != nil || req.SealedSigner != nil {
+	if req.MachineName != "" || len(req.Labels) > 0 || req.TouchProof != nil || req.SealedSignerKey != nil {
 		return badRequestf("a denial must contain only the code")
 	}
 	return a.decideEnrollment(c, store.Decision{By: c.requester(), Code: d})
@@ -176,6 +176,6 @@ func (a *API) createWebLink(c *call) error {
 	if err := a.Store.CreateLink(c.ctx(), c.requester(), c.principal.Key, link.Digest(), now, now.Add(webLinkLifetime)); err != nil {
 		return err
 	}
-	return c.respond(wire.WebLink{Schema: wire.SchemaWebLink, URL: a.currentURL() + wire.PathSignInPage + "?link=" + link.Reveal(),
-		PagesURL: a.PagesURL, ExpiresAt: wire.Time{Time: now.Add(webLinkLifetime)}})
+	return c.respond(wire.WebLink{Schema: wire.SchemaWebLink, SignInURL: a.currentURL() + wire.PathSignInPage + "?link=" + link.Reveal(),
+		AltPagesURL: a.PagesURL, ExpiresAt: wire.Time{Time: now.Add(webLinkLifetime)}})
 }

@@ -38,8 +38,8 @@ func (w *world) enroll(installation secret.Text, report string) waiting {
 
 	var a wire.EnrollAnswer
 	must(w.t, json.Unmarshal(rec.Body.Bytes(), &a))
-	if strings.Contains(a.URL, strings.ReplaceAll(a.Code, "-", "")[:4]) {
-		w.t.Fatal("the URL contains the code", a.URL) // R7
+	if strings.Contains(a.ApprovalURL, strings.ReplaceAll(a.Code, "-", "")[:4]) {
+		w.t.Fatal("the URL contains the code", a.ApprovalURL) // R7
 	}
 
 	m.code = a.Code
@@ -73,7 +73,7 @@ func (w *world) deadCodes() map[string]waiting {
 
 	w.enroll(replaced.installation, aReport)
 	out["expired"], out["used"], out["refused"], out["replaced"] = expired, used, refused, replaced
-	out["unknown"] = waiting{code: wire.FormatCode(enroll.NewCode()), poll: secret.New("fp_")}
+	out["unknown"] = waiting{code: wire.FormatEnrollCode(enroll.NewCode()), poll: secret.New("fp_")}
 	return out
 }
 
@@ -201,18 +201,18 @@ func TestApproveRequiresTouch(t *testing.T) {
 		t.Fatalf("request to PathEnrollmentApprove: got status %v, body %v; want status 403 and body containing wire.CodeTouchRequired", rec.Code, rec.Body)
 	}
 
-	normal, _ := wire.NormalizeCode(m.code)
+	normal, _ := wire.NormalizeEnrollCode(m.code)
 	approve := func(subject string) int {
-		touch := w.touch(key, wire.NamespaceAdmit, func(n string) []byte { return wire.AdmitMessage(n, w.api.URL, subject) })
-		b, err := json.Marshal(wire.CodeRequest{Code: m.code, Touch: touch})
+		touch := w.touch(key, wire.NamespaceAdmit, func(n string) []byte { return wire.AdmitTextToSign(n, w.api.URL, subject) })
+		b, err := json.Marshal(wire.CodeRequest{Code: m.code, TouchProof: touch})
 		must(t, err)
 		return w.do("POST", wire.PathEnrollmentApprove, w.creds["member"], string(b)).Code
 	}
 
-	if got := approve(wire.ApproveSubject("00000000")); got != http.StatusForbidden {
+	if got := approve(wire.ApproveTouchSubject("00000000")); got != http.StatusForbidden {
 		t.Fatal("a touch for another code:", got)
 	}
-	if got := approve(wire.ApproveSubject(normal)); got != http.StatusOK {
+	if got := approve(wire.ApproveTouchSubject(normal)); got != http.StatusOK {
 		t.Fatalf("approve: got %v, want status 200", got)
 	}
 }

@@ -6,13 +6,13 @@ import (
 
 // listEvents handles POST /v1/events.
 func (a *API) listEvents(c *call, req wire.EventsRequest) error {
-	if len(req.Machines) > wire.MaxPage {
-		return badRequestf("too many machines (limit %d)", wire.MaxPage)
+	if len(req.MachineIDs) > wire.MaxPageSize {
+		return badRequestf("too many machines (limit %d)", wire.MaxPageSize)
 	}
-	for _, id := range req.Machines {
+	for _, id := range req.MachineIDs {
 		if !wire.IsMachineID(id) {
 			return badRequestf("%.64q is not a machine ID", id)
 		}
 	}
-	return c.respondOrFail(a.Store.Events(c.ctx(), req.Machines, req.Since.Time, a.Now()))
+	return c.respondOrFail(a.Store.Events(c.ctx(), req.MachineIDs, req.Since.Time, a.Now()))
 }

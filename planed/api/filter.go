@@ -67,8 +67,8 @@ func (f *machineFilter) parsePage(limit, after string) (err error) {
 	if f.match != "" {
 		return errors.New(`cannot use "match" with "limit" or "after"`)
 	}
-	if f.limit, err = strconv.Atoi(limit); err != nil || f.limit < 1 || f.limit > wire.MaxPage {
-		return fmt.Errorf("limit must be from 1 to %d", wire.MaxPage)
+	if f.limit, err = strconv.Atoi(limit); err != nil || f.limit < 1 || f.limit > wire.MaxPageSize {
+		return fmt.Errorf("limit must be from 1 to %d", wire.MaxPageSize)
 	}
 
 	var ok bool

@@ -120,7 +120,7 @@ func (a *API) getMaterial(c *call) error {
 	case m.Value == "":
 		return gone
 	case m.Version != version:
-		gone.detail.WantMaterial = map[string]int64{m.Kind: m.Version}
+		gone.detail.WantMaterialVersions = map[string]int64{m.Kind: m.Version}
 		return gone
 	}
 

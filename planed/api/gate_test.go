@@ -42,7 +42,7 @@ func valueIn(t testing.TB, file string) string {
 	t.Helper()
 	b, err := os.ReadFile(file)
 	must(t, err)
-	v, err := wire.ParseGate(string(b))
+	v, err := wire.ParseGateFile(string(b))
 	must(t, err)
 	return v.Value
 }
@@ -163,7 +163,7 @@ func TestFetchMaterialWithoutGateToken(t *testing.T) { // R26
 		rec = w.do("GET", path(version), w.creds["machine"], "")
 		var e wire.Error
 		if rec.Code != http.StatusNotFound || json.Unmarshal(rec.Body.Bytes(), &e) != nil ||
-			e.Error.WantMaterial[wire.MaterialGate] != 1 || strings.Contains(rec.Body.String(), old) {
+			e.Error.WantMaterialVersions[wire.MaterialGate] != 1 || strings.Contains(rec.Body.String(), old) {
 			t.Errorf("version %s: %d %s", version, rec.Code, rec.Body)
 		}
 	}
@@ -228,7 +228,7 @@ func TestRotationWaitsForStragglersUntilExcluded(t *testing.T) { // R26
 	w.rotation(wire.RotationStart)
 	e.RunPass(t.Context())
 	doc := w.status()
-	if doc.Step != wire.StepRoll || doc.From != 1 || doc.To != 2 || doc.Machines != (wire.RotationMachines{All: 2}) || len(doc.Stragglers) != 2 {
+	if doc.Step != wire.StepRoll || doc.FromVersion != 1 || doc.ToVersion != 2 || doc.MachineCounts != (wire.RotationMachines{All: 2}) || len(doc.Stragglers) != 2 {
 		t.Fatalf("status: got %+v, want a roll from 1 to 2 with both machines straggling", doc)
 	}
 
@@ -252,14 +252,14 @@ func TestRotationWaitsForStragglersUntilExcluded(t *testing.T) { // R26
 	e.RunPass(t.Context())
 
 	doc = w.status()
-	if doc.Step != wire.StepRoll || doc.Machines != (wire.RotationMachines{All: 2, Moved: 1}) || doc.Uses.Count != 4 {
+	if doc.Step != wire.StepRoll || doc.MachineCounts != (wire.RotationMachines{All: 2, Moved: 1}) || doc.OldVersionUses.Count != 4 {
 		t.Fatalf("status: got %+v, want a roll with 1 of 2 machines moved and 4 uses", doc)
 	}
-	if len(doc.Stragglers) != 2 || doc.Stragglers[0].Machine != mine || doc.Stragglers[1].Endpoint != wire.PathCheckIn || doc.Stragglers[1].Uses != 2 {
+	if len(doc.Stragglers) != 2 || doc.Stragglers[0].Machine != mine || doc.Stragglers[1].Endpoint != wire.PathCheckIn || doc.Stragglers[1].OldVersionUses != 2 {
 		t.Fatalf("stragglers: got %+v, want the member's machine and 2 uses of the check-in route", doc.Stragglers)
 	}
 
-	if doc = w.rotation(wire.RotationLeave, mine); doc.Machines.LeftBehind != 1 || !doc.Stragglers[0].LeftBehind {
+	if doc = w.rotation(wire.RotationLeave, mine); doc.MachineCounts.LeftBehind != 1 || !doc.Stragglers[0].LeftBehind {
 		t.Fatalf("rotation(wire.RotationLeave, mine): got %+v, want doc.Machines.Left = 1 and doc.Stragglers[0].Left = true", doc)
 	}
 
@@ -278,7 +278,7 @@ func TestRotationWaitsForStragglersUntilExcluded(t *testing.T) { // R26
 		t.Fatalf("rotation: got %+v, want it done", w.status())
 	}
 
-	if doc = w.status(); doc.Version != 2 || doc.ProvedAt == nil || len(doc.LeaveBehind) != 2 {
+	if doc = w.status(); doc.Version != 2 || doc.RefusalProvedAt == nil || len(doc.LeaveBehind) != 2 {
 		t.Fatalf("status: got %+v, want doc.Version = 2, doc.ProvedAt set and 2 entries in doc.Leave", doc)
 	}
 	if rec := w.through(old, w.creds["machine"], "4"); rec.Code != http.StatusUnauthorized {
@@ -348,7 +348,7 @@ func TestAdmitReturnsGateToken(t *testing.T) { // R26
 		if rec.Code != http.StatusOK || json.Unmarshal(rec.Body.Bytes(), &a) != nil {
 			t.Fatalf("admission: got status %v, body %v; want status 200 and JSON", rec.Code, rec.Body)
 		}
-		return a.Gate
+		return a.GateToken
 	}
 
 	if g := admit(); g == nil || g.Version != 1 || g.Value != old {

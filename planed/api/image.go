@@ -20,8 +20,8 @@ func (a *API) enrollImage(c *call) error {
 	if err := decodeLenient(c.body, &req); err != nil {
 		return err
 	}
-	if len(req.Sealed) == 0 || len(req.Sealed) > wire.MaxSealedRequest {
-		return badRequestf("sealed must be 1 to %d bytes long", wire.MaxSealedRequest)
+	if len(req.SealedIdentity) == 0 || len(req.SealedIdentity) > wire.MaxSealedImageRequest {
+		return badRequestf("sealed must be 1 to %d bytes long", wire.MaxSealedImageRequest)
 	}
 
 	installation, err := parseDigest("installation_digest", req.InstallationDigest)
@@ -33,13 +33,13 @@ func (a *API) enrollImage(c *call) error {
 	if err != nil {
 		return err
 	}
-	if m.HasOtherCredential && req.MakesNewKeys {
+	if m.HasOtherCredential && req.CanMakeNewKeys {
 		return c.respond(wire.EnrollPollAnswer{Status: wire.EnrollTaken})
 	}
 
 	now := a.Now()
 	unknown := secret.New("").Digest() // no code and no poll secret finds the request
-	r := enroll.Request{Installation: installation, Credential: credential.Digest(), Poll: unknown, SealedRequest: req.Sealed,
+	r := enroll.Request{Installation: installation, Credential: credential.Digest(), Poll: unknown, SealedRequest: req.SealedIdentity,
 		At: now, ExpiresAt: now.Add(enroll.ImageRequestLifetime), From: a.loginLimiter.NetworkDigest(c.r.RemoteAddr)}
 	if m.Machine != "" {
 		// The earlier request would be listed again after the machine's first rotation. An expired one replaces it.
@@ -47,14 +47,14 @@ func (a *API) enrollImage(c *call) error {
 		if err := a.Store.Enroll(c.ctx(), unknown, r); err != nil && !errors.Is(err, store.ErrEnrollmentsFull) {
 			return err
 		}
-		return c.respond(wire.EnrollPollAnswer{Status: wire.EnrollApproved, Machine: m.Machine, Generation: m.Generation, Name: m.Name, Owner: m.Owner})
+		return c.respond(wire.EnrollPollAnswer{Status: wire.EnrollApproved, MachineID: m.Machine, CredentialGeneration: m.Generation, MachineName: m.Name, Owner: m.Owner})
 	}
 
 	if err := a.Store.Enroll(c.ctx(), unknown, r); err != nil {
 		return err
 	}
 
-	return c.respond(wire.EnrollPollAnswer{Status: wire.EnrollWaiting, PollS: enroll.PollInterval.Seconds()})
+	return c.respond(wire.EnrollPollAnswer{Status: wire.EnrollWaiting, PollIntervalS: enroll.PollInterval.Seconds()})
 }
 
 // listImageRequests handles GET /v1/enrollments/images.
@@ -63,9 +63,9 @@ func (a *API) listImageRequests(c *call) error {
 	if err != nil {
 		return err
 	}
-	answer := wire.ImageRequests{Sealed: make([][]byte, len(requests)), Gated: a.currentGateToken() != nil, JoinTokens: a.Replica.PeersSupport(wire.FeatureJoinTokens)}
+	answer := wire.ImageRequests{SealedIdentities: make([][]byte, len(requests)), IsGated: a.currentGateToken() != nil, AcceptsJoinTokens: a.Replica.PeersSupport(wire.FeatureJoinTokens)}
 	for i, r := range requests {
-		answer.Sealed[i] = r.SealedRequest
+		answer.SealedIdentities[i] = r.SealedRequest
 	}
 	return c.respond(answer)
 }

@@ -16,7 +16,7 @@ func TestCopyOfImageIsNotAdmittedByAsking(t *testing.T) { // R7, R8
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
 	ask := func(size, status int, words string) {
 		t.Helper()
-		body, err := json.Marshal(wire.ImageRequest{InstallationDigest: secret.New("").Digest().Hex(), Sealed: make([]byte, size)})
+		body, err := json.Marshal(wire.ImageRequest{InstallationDigest: secret.New("").Digest().Hex(), SealedIdentity: make([]byte, size)})
 		must(t, err)
 		if rec := w.do("POST", wire.PathEnrollImage, secret.New("fm_").Reveal(), string(body)); rec.Code != status ||
 			!strings.Contains(rec.Body.String(), words) {
@@ -25,11 +25,11 @@ func TestCopyOfImageIsNotAdmittedByAsking(t *testing.T) { // R7, R8
 	}
 
 	ask(0, http.StatusBadRequest, "sealed")
-	ask(wire.MaxSealedRequest+1, http.StatusBadRequest, "sealed")
-	ask(wire.MaxSealedRequest, http.StatusOK, `"waiting"`)
+	ask(wire.MaxSealedImageRequest+1, http.StatusBadRequest, "sealed")
+	ask(wire.MaxSealedImageRequest, http.StatusOK, `"waiting"`)
 	var list wire.ImageRequests
 	must(t, json.Unmarshal(w.do("GET", wire.PathImageRequests, w.creds["owner"], "").Body.Bytes(), &list))
-	if len(list.Sealed) != 1 || list.Gated {
+	if len(list.SealedIdentities) != 1 || list.IsGated {
 		t.Errorf("got %+v", list)
 	}
 }

@@ -26,7 +26,7 @@ func TestLabelChoosesInterval(t *testing.T) { // R9
 		if s.short(running).Code == http.StatusResetContent {
 			s.full()
 		}
-		a, err := wire.ParseShortAnswer(s.short(running).Header().Get(wire.HeaderCheckIn), w.id)
+		a, err := wire.ParseShortCheckInAnswer(s.short(running).Header().Get(wire.HeaderCheckIn), w.id)
 		if shown := s.machine().IntervalS; err != nil || a.IntervalS != step.want || shown != step.want {
 			t.Errorf("%s: the machine is told %g s, and people see %g s, want %g s: %v", step.change, a.IntervalS, shown, step.want, err)
 		}

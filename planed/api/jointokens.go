@@ -8,7 +8,7 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// maxImageKey limits wire.ImageTokenRequest.Key, in bytes.
+// maxImageKey limits wire.ImageTokenRequest.ImagePublicKey, in bytes.
 const maxImageKey = 128
 
 // acceptsJoinToken reports whether a value of the gate's header is a join token that opens this route (R26).
@@ -39,7 +39,7 @@ func (a *API) admissionToken(req wire.AdmitRequest) (secret.Digest, error) {
 	if req.JoinTokenDigest == "" || !a.Replica.PeersSupport(wire.FeatureJoinTokens) {
 		return secret.Digest{}, nil
 	}
-	if req.ExpiresS == 0 {
+	if req.AdmissionExpiresS == 0 {
 		return secret.Digest{}, badRequestf("join_token_digest needs expires_s")
 	}
 	return parseDigest("join_token_digest", req.JoinTokenDigest)
@@ -49,24 +49,24 @@ func (a *API) admissionToken(req wire.AdmitRequest) (secret.Digest, error) {
 func (a *API) listJoinTokens(c *call) error {
 	all, err := a.Store.JoinTokens(c.ctx(), a.Now())
 	if a.Gate == nil {
-		delete(all.ReplacedAt, wire.MaterialGate)
+		delete(all.MaterialReplacedAt, wire.MaterialGate)
 	}
 	return c.respondOrFail(all, err)
 }
 
 // addImageToken handles POST /v1/join-tokens. It needs no touch, because the token admits nothing.
 func (a *API) addImageToken(c *call, req wire.ImageTokenRequest) error {
-	d, err := parseDigest("digest", req.Digest)
+	d, err := parseDigest("digest", req.TokenDigest)
 	if err != nil {
 		return err
 	}
-	if err := wire.CheckName(req.Name); err != nil {
+	if err := wire.CheckName(req.ImageName); err != nil {
 		return badRequestf("name: %s", err)
 	}
-	if len(req.Key) > maxImageKey {
+	if len(req.ImagePublicKey) > maxImageKey {
 		return badRequestf("key is longer than %d bytes", maxImageKey)
 	}
-	return c.respondOrFail(struct{}{}, a.Store.AddImageToken(c.ctx(), d, req.Name, req.Key, c.requester(), a.Now()))
+	return c.respondOrFail(struct{}{}, a.Store.AddImageToken(c.ctx(), d, req.ImageName, req.ImagePublicKey, c.requester(), a.Now()))
 }
 
 // revokeImageToken handles DELETE /v1/join-tokens/{digest}.

@@ -56,7 +56,7 @@ func TestJoinTokenOfAdmissionServesOneMachineUntilItExpires(t *testing.T) { // R
 	rec := w.do("POST", wire.PathMachines, w.creds["member"], admitBody(credential, `60,"join_token_digest":"`+token.Digest().Hex()+`"`))
 	var answer wire.AdmitAnswer
 	must(t, json.Unmarshal(rec.Body.Bytes(), &answer))
-	if !answer.JoinToken || answer.Gate != nil {
+	if !answer.JoinTokenAccepted || answer.GateToken != nil {
 		t.Fatalf("want a join token in place of the gate token, got %s", rec.Body)
 	}
 

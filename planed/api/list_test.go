@@ -108,7 +108,7 @@ func TestNamesAreCompletedAndResolved(t *testing.T) {
 
 func TestPlaneFindsMachinesWithLaterList(t *testing.T) { // R46
 	w := listWorld(t, 3, nil)
-	body, err := json.Marshal(wire.CheckBody{Lifecycle: wire.Lifecycle{State: "running"}, SignerKinds: &wire.SignerKinds{Team: &wire.TeamReport{Number: 5}}})
+	body, err := json.Marshal(wire.CheckBody{Lifecycle: wire.Lifecycle{State: "running"}, SignerKinds: &wire.SignerKinds{TeamReport: &wire.TeamReport{ListNumber: 5}}})
 	must(t, err)
 	w.checkIn(w.id, w.key, "instance=a; seq=1", string(body))
 
@@ -133,7 +133,7 @@ func TestBadListRequestsAreRefused(t *testing.T) {
 		}
 	}
 
-	longest := strings.Repeat(`,"`+strings.Repeat("x", 63)+`"`, wire.MaxResolve)[1:]
+	longest := strings.Repeat(`,"`+strings.Repeat("x", 63)+`"`, wire.MaxResolveNames)[1:]
 	for words, want := range map[string]int{`""`: 400, `"a b"`: 400, longest: 200, longest + `,"a"`: 400} {
 		if rec := w.do("POST", wire.PathResolve, w.creds["owner"], `{"words":[`+words+`]}`); rec.Code != want {
 			t.Errorf("%.20s: POST PathResolve: got status %d, body %s; want status %v", words, rec.Code, rec.Body, want)

@@ -36,11 +36,11 @@ func (a *API) storeLog(c *call) (wire.LogReceipt, error) {
 
 	did, err := a.Store.UploadLog(c.ctx(), store.LogUpload{MachineRequest: from, RequestedAt: request,
 		Content: func() ([]byte, bool, error) {
-			text, err := logtext.Unpack(c.body)
+			text, err := logtext.Decompress(c.body)
 			if err != nil {
 				return nil, false, badRequestf("%s", err)
 			}
-			packed, truncated := logtext.Pack([]byte(redact.Addresses(string(text)))) // R18
+			packed, truncated := logtext.CompressTail([]byte(redact.Addresses(string(text)))) // R18
 			return packed, truncated || q.Get("truncated") == "true", nil
 		}})
 	if err != nil {
@@ -48,7 +48,7 @@ func (a *API) storeLog(c *call) (wire.LogReceipt, error) {
 	}
 
 	a.attributeRetiringUse(c, from.Machine, did.Validity)
-	return wire.LogReceipt{Machine: from.Machine, Stored: did.Stored}, validityError(did.Validity, from.Machine)
+	return wire.LogReceipt{MachineID: from.Machine, Stored: did.Stored}, validityError(did.Validity, from.Machine)
 }
 
 // getUploadedLog handles GET /v1/machines/{id}/log.
@@ -63,8 +63,8 @@ func (a *API) getUploadedLog(c *call) error {
 		return wrapMachineNotFound(err, id)
 	}
 
-	text, err := logtext.Unpack(log.Packed)
-	return c.respondOrFail(wire.Log{Schema: wire.SchemaLog, Machine: id, RequestedAt: wire.Time{Time: log.RequestedAt},
+	text, err := logtext.Decompress(log.Packed)
+	return c.respondOrFail(wire.Log{Schema: wire.SchemaLog, MachineID: id, RequestedAt: wire.Time{Time: log.RequestedAt},
 		UploadedAt: wire.Time{Time: log.UploadedAt}, ExpiresAt: wire.Time{Time: log.UploadedAt.Add(wire.LogLifetime)},
 		Truncated: log.Truncated, Text: string(text)}, err)
 }

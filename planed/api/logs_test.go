@@ -16,8 +16,8 @@ func TestBadUploadsLeaveRequestOpen(t *testing.T) { // R16, R18
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
 	at := wire.PathMachines + "/" + w.id
 	w.do("POST", at+"/requests", w.creds["token:logs"], `{"kind":"logs","lines":7}`)
-	good, _ := logtext.Pack([]byte("2026-01-02T03:04:05.000Z cannot reach 192.0.2.1:443\n"))
-	full, _ := logtext.Pack([]byte(strings.Repeat("\n", wire.MaxLogBytes)))
+	good, _ := logtext.CompressTail([]byte("2026-01-02T03:04:05.000Z cannot reach 192.0.2.1:443\n"))
+	full, _ := logtext.CompressTail([]byte(strings.Repeat("\n", wire.MaxLogBytes)))
 
 	const request = "2026-01-02T03:04:05Z"
 	for i, c := range []struct {

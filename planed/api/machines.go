@@ -66,8 +66,8 @@ func (a *API) admitMachine(c *call, req wire.AdmitRequest) error {
 		return badRequestf("a digest in the request is the SHA-256 of an empty secret") // R24
 	}
 
-	if req.Name != "" {
-		if err := checkName(req.Name); err != nil {
+	if req.MachineName != "" {
+		if err := checkName(req.MachineName); err != nil {
 			return err
 		}
 	}
@@ -75,20 +75,20 @@ func (a *API) admitMachine(c *call, req wire.AdmitRequest) error {
 	if err := checkLabels(req.Labels, nil); err != nil {
 		return err
 	}
-	if req.Scope != "" && req.Scope != "user" && req.Scope != "system" {
-		return badRequestf("scope must be user or system, not %.64q", req.Scope)
+	if req.InstallScope != "" && req.InstallScope != "user" && req.InstallScope != "system" {
+		return badRequestf("scope must be user or system, not %.64q", req.InstallScope)
 	}
 	if req.ServiceManager != "" && wire.CheckName(req.ServiceManager) != nil {
 		return badRequestf("service_manager: %s", wire.ErrName)
 	}
 
-	if req.ExpiresS < 0 || req.ExpiresS > wire.MaxAdmissionLifetime.Seconds() {
+	if req.AdmissionExpiresS < 0 || req.AdmissionExpiresS > wire.MaxAdmissionLifetime.Seconds() {
 		return badRequestf("expires_s must be from 0 to %.0f", wire.MaxAdmissionLifetime.Seconds())
 	}
 
 	var expires time.Time
-	if req.ExpiresS > 0 {
-		expires = a.Now().Add(time.Duration(req.ExpiresS * float64(time.Second)))
+	if req.AdmissionExpiresS > 0 {
+		expires = a.Now().Add(time.Duration(req.AdmissionExpiresS * float64(time.Second)))
 	}
 
 	joinToken, err := a.admissionToken(req)
@@ -100,28 +100,28 @@ func (a *API) admitMachine(c *call, req wire.AdmitRequest) error {
 	if err != nil {
 		return err
 	}
-	if again != nil && req.ExpiresS != 0 {
+	if again != nil && req.AdmissionExpiresS != 0 {
 		return badRequestf("cannot use again with expires_s")
 	}
 
-	by, err := a.verifyTouch(c, req.Touch, wire.AdmitSubject(inst.Hex(), cred.Hex()))
+	by, err := a.verifyTouch(c, req.TouchProof, wire.AdmitTouchSubject(inst.Hex(), cred.Hex()))
 	if err != nil {
 		return err
 	}
 
 	did, err := a.Store.Admit(c.ctx(), machine.Admission{
-		By: by, Installation: inst, Credential: cred, Name: req.Name, Labels: req.Labels,
-		Scope: req.Scope, ServiceManager: req.ServiceManager, ExpiresAt: expires, JoinToken: joinToken, FormerIdentity: again,
+		By: by, Installation: inst, Credential: cred, Name: req.MachineName, Labels: req.Labels,
+		Scope: req.InstallScope, ServiceManager: req.ServiceManager, ExpiresAt: expires, JoinToken: joinToken, FormerIdentity: again,
 	}, a.Now())
 	if err != nil {
 		return err
 	}
 
 	r := did.Row
-	answer := wire.AdmitAnswer{Machine: r.ID, Generation: r.Credential.Generation, Status: admissionOutcomeName(did.Outcome), Name: r.Name, Owner: r.Owner}
-	answer.JoinToken = !joinToken.IsZero() && did.Outcome == machinecred.AdmitNew
-	if !answer.JoinToken {
-		answer.Gate = a.currentGateToken()
+	answer := wire.AdmitAnswer{Machine: r.ID, CredentialGeneration: r.Credential.Generation, Status: admissionOutcomeName(did.Outcome), MachineName: r.Name, Owner: r.Owner}
+	answer.JoinTokenAccepted = !joinToken.IsZero() && did.Outcome == machinecred.AdmitNew
+	if !answer.JoinTokenAccepted {
+		answer.GateToken = a.currentGateToken()
 	}
 
 	return c.respond(answer)
@@ -136,7 +136,7 @@ func admissionOutcomeName(o machinecred.AdmitOutcome) string {
 	case machinecred.AdmitUnchanged:
 		return wire.AdmitSame
 	default:
-		return wire.AdmitLiving
+		return wire.AdmitAlreadyActive
 	}
 }
 
@@ -210,17 +210,17 @@ func (a *API) renameMachine(c *call, req wire.RenameRequest) error {
 
 // transferMachine handles POST /v1/machines/{id}/transfer.
 func (a *API) transferMachine(c *call, req wire.TransferRequest) error {
-	if err := wire.CheckName(req.To); err != nil {
+	if err := wire.CheckName(req.ToOwner); err != nil {
 		return badRequestf("to: %s", err)
 	}
-	return a.editAndRespond(c, store.Change{Transfer: &req.To, KeepOrders: req.KeepOrders})
+	return a.editAndRespond(c, store.Change{Transfer: &req.ToOwner, KeepOrders: req.KeepWaitingOrders})
 }
 
 func (a *API) labelMachine(c *call, req wire.LabelRequest) error {
-	if err := checkLabels(req.Set, req.Remove); err != nil {
+	if err := checkLabels(req.Set, req.RemoveKeys); err != nil {
 		return err
 	}
-	return a.editAndRespond(c, store.Change{Label: &store.LabelChange{Set: req.Set, Remove: req.Remove}})
+	return a.editAndRespond(c, store.Change{Label: &store.LabelChange{Set: req.Set, Remove: req.RemoveKeys}})
 }
 
 // maxOlderThan is the maximum value of the request field "older_than_s".
@@ -238,15 +238,15 @@ func (a *API) addMachineRequest(c *call, req wire.AskRequest) error {
 	if c.principal.Kind == "token" && !mayUseRoute(&Route{Caller: Scoped, Scopes: []string{scope}}, c.principal) {
 		return errForbidden
 	}
-	if req.Lines < 0 || req.Lines > wire.MaxLogLines {
+	if req.LogLines < 0 || req.LogLines > wire.MaxLogLines {
 		return badRequestf("lines must be from 0 to %d", wire.MaxLogLines)
 	}
 
-	if req.Lines > 0 && req.Kind != wire.RequestLogs {
+	if req.LogLines > 0 && req.Kind != wire.RequestLogs {
 		return badRequestf(`"lines" can be used only if "kind" is "logs"`)
 	}
 
-	older := req.OlderThanS
+	older := req.RotateOlderThanS
 	if !(older >= 0 && older <= maxOlderThan.Seconds()) {
 		return badRequestf("older_than_s must be from 0 to %g", maxOlderThan.Seconds())
 	}
@@ -265,6 +265,6 @@ func (a *API) addMachineRequest(c *call, req wire.AskRequest) error {
 	}
 
 	return a.editAndRespond(c, store.Change{
-		Request: &machine.Request{Kind: req.Kind, LogLines: req.Lines, OlderThan: time.Duration(older * float64(time.Second)), CredentialKind: kind},
+		Request: &machine.Request{Kind: req.Kind, LogLines: req.LogLines, OlderThan: time.Duration(older * float64(time.Second)), CredentialKind: kind},
 	})
 }

@@ -55,8 +55,8 @@ func (c *machineStatsCollector) Collect(ch chan<- prometheus.Metric) {
 	}
 
 	for desc, counts := range map[*prometheus.Desc]map[string]int{
-		presenceDesc: {wire.Present: n.Present, wire.Absent: n.Absent, wire.Never: n.Never},
-		stateDesc:    {"accepting": n.Accepting, "blocked": n.Blocked, "stopped": n.Stopped, "clone_suspected": n.Clones, "silent": n.Silent},
+		presenceDesc: {wire.Present: n.Present, wire.Absent: n.Absent, wire.Never: n.NeverCheckedIn},
+		stateDesc:    {"accepting": n.Accepting, "blocked": n.Blocked, "stopped": n.Stopped, "clone_suspected": n.SuspectedClones, "silent": n.Silent},
 		blockerDesc:  n.Blockers,
 	} {
 		for label, count := range counts {

@@ -60,7 +60,7 @@ func TestRefusalsAreCountedByCode(t *testing.T) { // R22
 func TestClockSkewIsMeasuredForAcceptedCheckIns(t *testing.T) { // R18, R27
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
 	at := func(off time.Duration) string {
-		return wire.CheckHeader{Instance: "a", Seq: 1, Clock: w.clock.Now().Add(off)}.String()
+		return wire.CheckInHeader{AgentRunID: "a", Seq: 1, MachineTime: w.clock.Now().Add(off)}.String()
 	}
 	for _, off := range []time.Duration{0, 10 * time.Minute, -10 * time.Minute, 24 * time.Hour, -24 * time.Hour, 87600 * time.Hour, -87600 * time.Hour} {
 		if rec := w.checkIn(w.id, w.key, at(off), `{}`); rec.Code != http.StatusOK {

@@ -77,14 +77,14 @@ func (a *API) findByName(ctx context.Context, sel *store.Selection, word string,
 	return keys, false, err
 }
 
-// maxResolveBody is the body size limit for POST /v1/resolve. It fits wire.MaxResolve names of maximum length.
+// maxResolveBody is the body size limit for POST /v1/resolve. It fits wire.MaxResolveNames names of maximum length.
 const maxResolveBody = 700 << 10
 
 // resolveNames handles POST /v1/resolve. It does not resolve ID prefixes, because each would need a search of the
 // whole index.
 func (a *API) resolveNames(c *call, req wire.ResolveRequest) error {
-	if len(req.Words) > wire.MaxResolve {
-		return badRequestf(`"words" must have at most %d elements`, wire.MaxResolve)
+	if len(req.Words) > wire.MaxResolveNames {
+		return badRequestf(`"words" must have at most %d elements`, wire.MaxResolveNames)
 	}
 
 	above := c.r.URL.Query().Get("list_above")
@@ -106,7 +106,7 @@ func (a *API) resolveNames(c *call, req wire.ResolveRequest) error {
 	}
 
 	number, err := strconv.ParseInt(above, 10, 64)
-	if above != "" && (err != nil || !req.Signers) {
+	if above != "" && (err != nil || !req.IncludeSigners) {
 		return badRequestf(`"list_above" must be a number and requires "signers"`)
 	}
 
@@ -115,16 +115,16 @@ func (a *API) resolveNames(c *call, req wire.ResolveRequest) error {
 			var sel store.Selection
 			keys := []wire.MachineSortKey{{ID: word}}
 			if !wire.IsMachineID(word) {
-				keys, _, err = a.findByName(c.ctx(), &sel, word, !wire.HasMachineIDPrefix(word), 2)
+				keys, _, err = a.findByName(c.ctx(), &sel, word, !wire.MayBeMachineIDPrefix(word), 2)
 			}
 			if err == nil && len(keys) == 1 {
 				err = a.Store.ReadMachines(c.ctx(), sel, keys, func(r *machine.Row) error {
 					found := wire.ResolvedWord{Word: word, Machine: a.machineView(r)}
-					if req.Signers {
+					if req.IncludeSigners {
 						found.Signers = r.ReportedSigners()
-						found.Signers.AgeS = found.Machine.LastCheckAgeS
+						found.Signers.CheckInAgeS = found.Machine.LastCheckAgeS
 					}
-					if above != "" && (found.Signers.Team == nil || found.Signers.Team.Number <= number) {
+					if above != "" && (found.Signers.TeamReport == nil || found.Signers.TeamReport.ListNumber <= number) {
 						return nil
 					}
 					return add(found)
@@ -160,7 +160,7 @@ func (c *call) writeCompletions(find func(ctx context.Context, prefix string, li
 	if err := parseQuery(c.r.URL.Query(), map[string]*string{"prefix": &prefix}); err != nil {
 		return badRequestf("%s", err)
 	}
-	words, err := find(c.ctx(), prefix, wire.MaxPage+1)
-	first := slices.Compact(words[:min(len(words), wire.MaxPage)])
-	return c.respondOrFail(wire.Words{Schema: wire.SchemaWords, More: len(words) > wire.MaxPage, Words: append([]string{}, first...)}, err)
+	words, err := find(c.ctx(), prefix, wire.MaxPageSize+1)
+	first := slices.Compact(words[:min(len(words), wire.MaxPageSize)])
+	return c.respondOrFail(wire.Words{Schema: wire.SchemaWords, More: len(words) > wire.MaxPageSize, Words: append([]string{}, first...)}, err)
 }

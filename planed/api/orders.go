@@ -28,21 +28,21 @@ func isDigest(s string) bool {
 
 func checkSubmission(s *wire.OrderSubmission, now time.Time) error {
 	switch {
-	case !wire.IsMachineID(s.Machine):
-		return badRequestf("%.64q is not a machine ID", s.Machine)
+	case !wire.IsMachineID(s.MachineID):
+		return badRequestf("%.64q is not a machine ID", s.MachineID)
 	case !wire.IsOrderID(s.ID):
 		return badRequestf("%.64q is not an order ID", s.ID)
-	case !isDigest(s.ContentDigest), s.Replaces != "" && !isDigest(s.Replaces), s.WorkspaceDigest != "" && !isDigest(s.WorkspaceDigest):
+	case !isDigest(s.ContentDigest), s.ReplacesDigest != "" && !isDigest(s.ReplacesDigest), s.WorkspaceDigest != "" && !isDigest(s.WorkspaceDigest):
 		return badRequestf(`"content", "replaces" and "lane" must have 64 hexadecimal digits`)
-	case !bytes.HasPrefix(s.Sealed, sealedPrefix):
+	case !bytes.HasPrefix(s.SealedOrder, sealedPrefix):
 		return badRequestf(`"sealed" must be encrypted with age`)
-	case len(s.Sealed) > wire.MaxSealedOrder:
-		return badRequestf("the encrypted order is %d bytes long (limit %d)", len(s.Sealed), wire.MaxSealedOrder)
-	case !s.Basis.WithinLimits():
+	case len(s.SealedOrder) > wire.MaxSealedOrder:
+		return badRequestf("the encrypted order is %d bytes long (limit %d)", len(s.SealedOrder), wire.MaxSealedOrder)
+	case !s.ReleaseBasis.WithinSizeLimit():
 		return badRequestf(`the order's "basis" is too long`)
 	case s.Window.Check() != nil:
 		return badRequestf(`"window" must have the form 02:00-04:00`)
-	case s.Relay && !s.Repair:
+	case s.IsRelay && !s.Repair:
 		return badRequestf(`"meeting" requires "repair"`)
 	case s.Repair && (s.Alone || s.InTurn):
 		return badRequestf("a repair order cannot wait for other orders")
@@ -71,7 +71,7 @@ func (a *API) submitOrder(c *call, s wire.OrderSubmission) error {
 
 	o, created, err := a.Store.SubmitOrder(c.ctx(), &s, c.requester(), now)
 	if err != nil {
-		return wrapOrderError(err, s.Machine, s.ID)
+		return wrapOrderError(err, s.MachineID, s.ID)
 	}
 	if created {
 		a.metrics.orders.submitted.Inc()
@@ -265,7 +265,7 @@ func (a *API) cancelOrder(c *call) error {
 		return err
 	}
 
-	var req wire.OrderCancellation
+	var req wire.CancelOrderOptions
 	var code string
 	if json.Unmarshal(c.body, &req) == nil && req.Outdated { // the route accepts any body
 		code = wire.OrderOutdated
@@ -285,12 +285,12 @@ func (a *API) cancelOrder(c *call) error {
 // dismissOrders handles POST /v1/orders/dismissals.
 func (a *API) dismissOrders(c *call, d wire.Dismissal) error {
 	switch {
-	case d.All && d.Submitter+d.Batch != "":
+	case d.All && d.Submitter+d.BatchID != "":
 		return badRequestf(`cannot use "all" with "submitter" or "batch"`)
-	case !d.All && (wire.CheckName(d.Submitter) != nil || !wire.IsOrderID(d.Batch)):
+	case !d.All && (wire.CheckName(d.Submitter) != nil || !wire.IsOrderID(d.BatchID)):
 		return badRequestf(`without "all", "submitter" must be a user name and "batch" a batch ID`)
-	case d.Machine != "" && !wire.IsMachineID(d.Machine):
-		return badRequestf("%.64q is not a machine ID", d.Machine)
+	case d.MachineID != "" && !wire.IsMachineID(d.MachineID):
+		return badRequestf("%.64q is not a machine ID", d.MachineID)
 	}
 	n, err := a.Store.DismissOrders(c.ctx(), d, c.requester(), a.Now())
 	return c.respondOrFail(wire.Dismissed{Schema: wire.SchemaDismissed, Orders: n}, err)
@@ -324,7 +324,7 @@ func (a *API) machineRequest(c *call) store.MachineRequest {
 	return store.MachineRequest{Machine: id, Presented: by, At: a.Now(), MinInterval: a.Policy.MinInterval(), Interval: a.Policy.CurrentInterval()}
 }
 
-// maxClaimListLen is the maximum length of OrderClaim.HaveOrders, and also of OrderClaim.BusyWorkspaces.
+// maxClaimListLen is the maximum length of OrderClaim.HaveClaimedOrders, and also of OrderClaim.BusyWorkspaceDigests.
 const maxClaimListLen = 64
 
 // claimOrder handles POST /v1/orders/claim.
@@ -333,10 +333,10 @@ func (a *API) claimOrder(c *call) error {
 	if err := decodeLenient(c.body, &req); err != nil {
 		return err
 	}
-	if len(req.HaveOrders) > maxClaimListLen || len(req.BusyWorkspaces) > maxClaimListLen {
+	if len(req.HaveClaimedOrders) > maxClaimListLen || len(req.BusyWorkspaceDigests) > maxClaimListLen {
 		return badRequestf(`"have" and "busy" can have at most %d elements`, maxClaimListLen)
 	}
-	if len(req.Stopped) > wire.MaxStops {
+	if len(req.StopReceipts) > wire.MaxStops {
 		return badRequestf(`"stopped" can have at most %d elements`, wire.MaxStops)
 	}
 
@@ -356,17 +356,17 @@ func (a *API) claimOrder(c *call) error {
 	}
 
 	c.needsFreshReceipt = did.NeedsReceipt
-	out := wire.OrderOffer{More: did.HasMore, NextS: did.NextPollIn.Seconds(), SupportsBatches: true, Stops: did.Stops, Recalls: did.Recalls}
+	out := wire.OrderOffer{MoreWaiting: did.HasMore, NextClaimS: did.NextPollIn.Seconds(), SupportsBatches: true, Stops: did.Stops, Recalls: did.Recalls}
 	if did.Order == nil && len(did.Stops) == 0 {
 		a.metrics.orders.emptyClaims.Inc()
 	}
 
 	if o := did.Order; o != nil {
 		a.metrics.orders.claimed.Inc()
-		out.ID = o.ID
+		out.OrderID = o.ID
 		out.ClaimNumber = o.Claims
 		out.WorkspaceDigest = o.WorkspaceDigest
-		out.Sealed = did.Sealed
+		out.SealedOrder = did.Sealed
 		out.LeaseS = order.Lease.Seconds()
 	}
 
@@ -389,7 +389,7 @@ func (a *API) reportOrder(c *call) error {
 			return badRequestf("a report with the state %s needs a code", r.State)
 		}
 	case wire.OrderDone:
-		if r.Exit == nil {
+		if r.ExitCode == nil {
 			return badRequestf("a report with the state %s needs an exit code", r.State)
 		}
 	case wire.OrderRunning, wire.OrderInterrupted:
@@ -402,7 +402,7 @@ func (a *API) reportOrder(c *call) error {
 
 func (a *API) applyOrderReport(c *call, r *wire.OrderReport) error {
 	if r != nil && !a.Replica.PeersSupport(wire.FeatureProofs) { // see features
-		r.Proof = wire.ResultProof{}
+		r.ResultProof = wire.ResultProof{}
 	}
 
 	id := c.r.PathValue("id")
@@ -428,10 +428,10 @@ func (a *API) applyOrderReport(c *call, r *wire.OrderReport) error {
 		}
 		if !o.Ended() && o.State != wire.OrderWaiting {
 			out.LeaseS = order.Lease.Seconds()
-			out.RenewS = o.RenewalInterval(did.Interval).Seconds()
+			out.RenewAfterS = o.RenewalInterval(did.Interval).Seconds()
 		}
 		if left := o.Extra.Return.UpAt.Sub(from.At); left > 0 {
-			out.CheckInS = left.Seconds()
+			out.CheckInAfterS = left.Seconds()
 		}
 	}
 

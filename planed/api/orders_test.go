@@ -19,8 +19,8 @@ import (
 )
 
 func submission(machine, id string, expires time.Time) *wire.OrderSubmission {
-	return &wire.OrderSubmission{Machine: machine, ID: id, ContentDigest: secret.FromString(id).Digest().Hex(), ExpiresAt: wire.Time{Time: expires},
-		Sealed: append(append([]byte{}, sealedPrefix...), id...)}
+	return &wire.OrderSubmission{MachineID: machine, ID: id, ContentDigest: secret.FromString(id).Digest().Hex(), ExpiresAt: wire.Time{Time: expires},
+		SealedOrder: append(append([]byte{}, sealedPrefix...), id...)}
 }
 
 // as sends body as JSON, with the credential w.creds[principal]. It decodes a successful answer into out.
@@ -74,7 +74,7 @@ func TestOrderTravelsToMachineAndBack(t *testing.T) { // R36, R38, R39
 	var offer wire.OrderOffer
 	for range 2 { // the first answer was lost, so the request is repeated
 		if code := w.as("machine", "POST", wire.PathOrderClaim, wire.OrderClaim{}, &offer); code != http.StatusOK ||
-			offer.ID != "one" || string(offer.Sealed) != string(sub.Sealed) || offer.LeaseS <= 0 {
+			offer.OrderID != "one" || string(offer.SealedOrder) != string(sub.SealedOrder) || offer.LeaseS <= 0 {
 			t.Fatalf("POST PathOrderClaim: got status %v, offer %v; want status 200 and order one, unchanged, with a lease", code, offer)
 		}
 	}
@@ -84,8 +84,8 @@ func TestOrderTravelsToMachineAndBack(t *testing.T) { // R36, R38, R39
 	}
 
 	offer = wire.OrderOffer{}
-	if code := w.as("machine", "POST", wire.PathOrderClaim, wire.OrderClaim{HaveOrders: []string{"one"}}, &offer); code != http.StatusOK ||
-		offer.ID != "" || offer.NextS <= 0 {
+	if code := w.as("machine", "POST", wire.PathOrderClaim, wire.OrderClaim{HaveClaimedOrders: []string{"one"}}, &offer); code != http.StatusOK ||
+		offer.OrderID != "" || offer.NextClaimS <= 0 {
 		t.Errorf("POST PathOrderClaim: got status %v, offer %v; want status 200, empty offer.ID and offer.NextS above 0", code, offer)
 	}
 
@@ -122,7 +122,7 @@ func TestOrderTravelsToMachineAndBack(t *testing.T) { // R36, R38, R39
 
 	exit := 3
 	for range 2 {
-		if l := report(wire.OrderReport{State: wire.OrderDone, Exit: &exit}); l.LeaseS != 0 {
+		if l := report(wire.OrderReport{State: wire.OrderDone, ExitCode: &exit}); l.LeaseS != 0 {
 			t.Errorf("report: got %+v, want LeaseS = 0", l)
 		}
 	}
@@ -191,7 +191,7 @@ func TestLockNamesMachinesThatAcceptTheKey(t *testing.T) { // R37
 	if code := w.as("owner", "POST", wire.PathPersons+"/member/lock", nil, &did); code != http.StatusOK {
 		t.Fatalf("POST request: got status %v, want status 200", code)
 	}
-	if did.CancelledOrders != 1 || did.Machines != 1 || !slices.Equal(did.SignerOn, []wire.SignerOn{{Machine: w.id, Key: key}}) {
+	if did.CancelledOrders != 1 || did.StillOwnedMachines != 1 || !slices.Equal(did.StillSignerOn, []wire.SignerOn{{Machine: w.id, KeyFingerprint: key}}) {
 		t.Errorf("lock: got %+v, want 1 order and the 1 machine that accepts the key", did)
 	}
 }
@@ -203,7 +203,7 @@ func TestUpdatedPlaneReadsNewFieldsOfKnownBody(t *testing.T) {
 	body := `{"lifecycle":{"state":"running"},"signers":["SHA256:` + base64.RawStdEncoding.EncodeToString(make([]byte, 32)) + `"]}`
 	sum := sha256.Sum256([]byte(body))
 	_, err := w.store.CheckIn(t.Context(), store.CheckIn{Machine: w.id, CheckIn: machine.CheckIn{Presented: machine.Bearer(w.key.Digest()),
-		Header: wire.CheckHeader{Instance: "a", Seq: 1}, BodyDigest: [16]byte(sum[:16]), At: w.clock.Now()}, // an older planed computes the digest without bodyFormat
+		Header: wire.CheckInHeader{AgentRunID: "a", Seq: 1}, BodyDigest: [16]byte(sum[:16]), At: w.clock.Now()}, // an older planed computes the digest without bodyFormat
 		Body: func() (*wire.CheckBody, error) {
 			return &wire.CheckBody{Lifecycle: wire.Lifecycle{State: wire.ReportedRunning}}, nil
 		}})

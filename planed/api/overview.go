@@ -31,13 +31,13 @@ func (a *API) NotifierOverview(ctx context.Context) (wire.Overview, error) {
 
 // buildOverview returns the facts about the server, with further parts.
 func (a *API) buildOverview(ctx context.Context, by machine.Requester, parts ...func(context.Context, machine.Requester, *wire.Overview) error) (wire.Overview, error) {
-	doc := wire.Overview{Schema: wire.SchemaOverview, GateRefused: a.recentGateRefusals(), CannotWrite: a.Store.Stats().WriteError != ""}
+	doc := wire.Overview{Schema: wire.SchemaOverview, GateRefused: a.recentGateRefusals(), CannotWriteStore: a.Store.Stats().WriteError != ""}
 	if a.AddHostFacts != nil {
 		a.AddHostFacts(&doc)
 	}
 
 	if b := doc.Backup; b != nil {
-		b.Overdue = b.At == nil || b.BeforeRotation || a.Now().Sub(b.At.Time).Abs() > wire.BackupOverdueAfter
+		b.Overdue = b.At == nil || b.TakenBeforeRotation || a.Now().Sub(b.At.Time).Abs() > wire.BackupOverdueAfter
 	}
 
 	for _, add := range append(parts, a.addExpiringKeys, a.addRollback) {
@@ -73,11 +73,11 @@ func (a *API) addMachines(ctx context.Context, by machine.Requester, doc *wire.O
 		case wire.ConcernBlocked:
 			doc.Blocked = concern.FirstMachines
 		case wire.ConcernClone:
-			doc.Clones = concern.FirstMachines
+			doc.SuspectedClones = concern.FirstMachines
 		case wire.ConcernNever:
-			doc.Never = concern.FirstMachines
+			doc.NeverCheckedIn = concern.FirstMachines
 		case wire.ConcernStuck:
-			doc.StuckOrders, doc.Stuck = concern.Count, concern.FirstMachines
+			doc.StuckOrderMachines, doc.Stuck = concern.Count, concern.FirstMachines
 		}
 	}
 
@@ -128,7 +128,7 @@ func (a *API) addSessions(ctx context.Context, _ machine.Requester, doc *wire.Ov
 	found, err := a.Store.FindMachines(ctx, selection, wire.MachineSortKey{}, wire.MaxMachineSessions)
 	for _, key := range found {
 		if row, err := a.Store.Machine(ctx, key.ID); err == nil { // it may have been deleted just now
-			doc.Sessions = append(doc.Sessions, wire.MachineSessions{Name: key.Name, ID: key.ID, Counts: wire.SessionCountsOf(row.Reported.Facts)})
+			doc.Sessions = append(doc.Sessions, wire.MachineSessions{Name: key.Name, ID: key.ID, Counts: wire.SessionCountsFromFacts(row.Reported.Facts)})
 		}
 	}
 	return err

@@ -16,18 +16,18 @@ import (
 // other people's tokens.
 func (c *call) personView(p store.PersonInfo) wire.Person {
 	v := wire.Person{
-		Name: p.Name, Role: p.Role, Locked: !p.LockedAt.IsZero(), LockedAt: wire.TimeOf(p.LockedAt), LockedBy: p.LockedBy,
-		CreatedAt: wire.Time{Time: p.CreatedAt}, LastLogin: wire.TimeOf(p.LastLogin), Sessions: p.Sessions,
-		Keys: make([]wire.PersonKey, 0, len(p.Keys)), Tokens: p.Tokens,
+		Name: p.Name, Role: p.Role, Locked: !p.LockedAt.IsZero(), LockedAt: wire.TimeOrNil(p.LockedAt), LockedBy: p.LockedBy,
+		CreatedAt: wire.Time{Time: p.CreatedAt}, LastLogin: wire.TimeOrNil(p.LastLogin), Sessions: p.Sessions,
+		Keys: make([]wire.PersonKey, 0, len(p.Keys)), TokenNames: p.Tokens,
 	}
-	if v.Tokens == nil || (!c.requester().IsOwner && p.Name != c.principal.Person) {
-		v.Tokens = []string{}
+	if v.TokenNames == nil || (!c.requester().IsOwner && p.Name != c.principal.Person) {
+		v.TokenNames = []string{}
 	}
 
 	for _, k := range p.Keys {
 		kind, _, _ := strings.Cut(k.Key, " ")
 		v.Keys = append(v.Keys, wire.PersonKey{Fingerprint: k.Fingerprint, Type: kind,
-			AddedAt: wire.Time{Time: k.AddedAt}, LastUsed: wire.TimeOf(k.LastUsed), VouchesAt: wire.TimeOf(k.VouchesAt), AddedWith: k.AddedWith})
+			AddedAt: wire.Time{Time: k.AddedAt}, LastUsed: wire.TimeOrNil(k.LastUsed), CanVouchAt: wire.TimeOrNil(k.VouchesAt), AddedWithKeys: k.AddedWith})
 	}
 
 	return v
@@ -105,20 +105,20 @@ func (a *API) unlockPerson(c *call) error {
 // unlockSince handles POST /v1/persons/{name}/unlock-since. It is separate from the plain unlock route, because
 // older planes ignore that route's body and would unlock the person without removing any keys.
 func (a *API) unlockSince(c *call, req wire.UnlockRequest) error {
-	if req.Since.IsZero() {
+	if req.RemoveKeysSince.IsZero() {
 		return badRequestf(`"since" is missing`)
 	}
-	if req.Since.After(a.Now().Add(time.Minute)) {
+	if req.RemoveKeysSince.After(a.Now().Add(time.Minute)) {
 		return badRequestf(`the time in "since" is in the future`)
 	}
 	if len(req.KeepKeys) > store.MaxKeys {
 		return badRequestf(`"keep" must contain at most %d fingerprints`, store.MaxKeys)
 	}
-	return a.changePerson(c, store.PersonChange{Unlock: true, RevokeSince: req.Since.Time, KeepKeys: req.KeepKeys}, wire.PersonUnlocked)
+	return a.changePerson(c, store.PersonChange{Unlock: true, RevokeSince: req.RemoveKeysSince.Time, KeepKeys: req.KeepKeys}, wire.PersonUnlocked)
 }
 
 func checkRole(role string) error {
-	if !wire.IsRole(role) {
+	if !wire.IsAssignableRole(role) {
 		return badRequestf("role must be owner, operator or member, not %.64q", role)
 	}
 	return nil
@@ -171,7 +171,7 @@ func (a *API) changePerson(c *call, ch store.PersonChange, word string) error {
 	}
 
 	out := wire.PersonChanged{Schema: wire.SchemaPersonChanged, Name: name, Change: word,
-		EndedSessions: did.Sessions, RevokedTokens: did.Tokens, Invitations: did.Invitations, RemovedKeys: did.Keys}
+		EndedSessions: did.Sessions, RevokedTokens: did.Tokens, RevokedInvitations: did.Invitations, RemovedKeys: did.Keys}
 	if out.RevokedTokens == nil {
 		out.RevokedTokens = []string{}
 	}
@@ -185,7 +185,7 @@ func (a *API) changePerson(c *call, ch store.PersonChange, word string) error {
 	return c.respondOrFail(out, err)
 }
 
-// maxSignerOn is the maximum length of PersonChanged.SignerOn.
+// maxSignerOn is the maximum length of PersonChanged.StillSignerOn.
 const maxSignerOn = 1000
 
 // addRemainingAccess adds two facts to the response "out": how many machines a locked or removed person still owns, and
@@ -193,16 +193,16 @@ const maxSignerOn = 1000
 func (a *API) addRemainingAccess(c *call, person string, keys []string, out *wire.PersonChanged) error {
 	return a.Store.EachMachine(c.ctx(), func(r *machine.Row) error {
 		if r.Owner == person && (out.Change == wire.PersonLocked || out.Change == wire.PersonRemoved) {
-			out.Machines++
+			out.StillOwnedMachines++
 		}
 
 		for _, key := range r.Reported.Signers {
 			switch {
 			case !slices.Contains(keys, key):
-			case len(out.SignerOn) == maxSignerOn:
-				out.MoreSignerOn++
+			case len(out.StillSignerOn) == maxSignerOn:
+				out.MoreSignerOnCount++
 			default:
-				out.SignerOn = append(out.SignerOn, wire.SignerOn{Machine: r.ID, Name: r.Name, Key: key})
+				out.StillSignerOn = append(out.StillSignerOn, wire.SignerOn{Machine: r.ID, MachineName: r.Name, KeyFingerprint: key})
 			}
 		}
 

@@ -140,10 +140,10 @@ func TestAdmitRequiresTouch(t *testing.T) { // R8
 		w.giveKey("member", others)
 		w.clock.Advance(rightschange.NewKeyWaitPeriod)
 		inst, cred := secret.New("").Digest().Hex(), secret.New("fm_").Digest().Hex()
-		subject := func(n string) []byte { return wire.AdmitMessage(n, w.api.URL, wire.AdmitSubject(inst, cred)) }
+		subject := func(n string) []byte { return wire.AdmitTextToSign(n, w.api.URL, wire.AdmitTouchSubject(inst, cred)) }
 
 		admit := func(touch *wire.Touch) (int, string) {
-			b, err := json.Marshal(wire.AdmitRequest{InstallationDigest: inst, CredentialDigest: cred, Touch: touch})
+			b, err := json.Marshal(wire.AdmitRequest{InstallationDigest: inst, CredentialDigest: cred, TouchProof: touch})
 			must(t, err)
 			rec := w.do("POST", wire.PathMachines, w.creds["owner"], string(b))
 			return rec.Code, rec.Body.String()
@@ -156,12 +156,12 @@ func TestAdmitRequiresTouch(t *testing.T) { // R8
 			"another's key":  w.touch(others, wire.NamespaceAdmit, subject),
 			"an unknown key": w.touch(newSK(t, kind, 1), wire.NamespaceAdmit, subject),
 			"another machine": w.touch(good, wire.NamespaceAdmit, func(n string) []byte {
-				return wire.AdmitMessage(n, w.api.URL, wire.AdmitSubject(cred, inst))
+				return wire.AdmitTextToSign(n, w.api.URL, wire.AdmitTouchSubject(cred, inst))
 			}),
 			"another plane": w.touch(good, wire.NamespaceAdmit, func(n string) []byte {
-				return wire.AdmitMessage(n, "https://other.example", wire.AdmitSubject(inst, cred))
+				return wire.AdmitTextToSign(n, "https://other.example", wire.AdmitTouchSubject(inst, cred))
 			}),
-			"a login":         w.touch(good, wire.NamespaceLogin, func(n string) []byte { return wire.LoginMessage(n, w.api.URL) }),
+			"a login":         w.touch(good, wire.NamespaceLogin, func(n string) []byte { return wire.LoginTextToSign(n, w.api.URL) }),
 			"another purpose": w.touch(good, wire.NamespaceOrder, subject),
 			"no nonce of ours": func() *wire.Touch {
 				x := w.touch(good, wire.NamespaceAdmit, subject)

@@ -32,7 +32,7 @@ func (g *problemGauges) Collect(ch chan<- prometheus.Metric) {
 		return
 	}
 	for _, kind := range alertkind.Kinds {
-		count := kind.Count(&doc, g.api.Now())
+		count := kind.CountAffected(&doc, g.api.Now())
 		ch <- prometheus.MustNewConstMetric(problemsDesc, prometheus.GaugeValue, float64(count), kind.Name, kind.Severity())
 	}
 }

@@ -100,7 +100,7 @@ func TestNewSessionsDoNotBringUnlimitedChanges(t *testing.T) {
 		var a wire.LoginAnswer
 		rec := w.do("POST", wire.PathLogin, "", w.loginRequest(k))
 		must(t, json.Unmarshal(rec.Body.Bytes(), &a))
-		return a.Token, rec.Code
+		return a.SessionToken, rec.Code
 	}
 
 	rename := func(session string) int {

@@ -75,7 +75,7 @@ func (a *API) listReadmissions(c *call) error {
 		return errForbidden
 	}
 	requests, err := a.Store.Readmissions(c.ctx(), a.Now())
-	return c.respondOrFail(wire.Readmissions{Requests: append([]wire.Readmission{}, requests...), Crowded: len(requests) >= enroll.PendingAfterEviction}, err)
+	return c.respondOrFail(wire.Readmissions{Requests: append([]wire.Readmission{}, requests...), QueueCrowded: len(requests) >= enroll.PendingAfterEviction}, err)
 }
 
 // parseFormerIdentity validates f, which can be nil. If the plane no longer has mutual TLS, the machine gets its bearer token back.
@@ -83,15 +83,15 @@ func (a *API) parseFormerIdentity(f *wire.FormerIdentity) (_ *machine.FormerIden
 	switch {
 	case f == nil:
 		return nil, nil
-	case !wire.IsMachineID(f.Machine):
-		return nil, badRequestf("%.64q is not a machine ID", f.Machine)
-	case f.Generation < 1 || f.Generation > math.MaxInt32:
+	case !wire.IsMachineID(f.MachineID):
+		return nil, badRequestf("%.64q is not a machine ID", f.MachineID)
+	case f.CredentialGeneration < 1 || f.CredentialGeneration > math.MaxInt32:
 		return nil, badRequestf("generation must be from 1 to %d", math.MaxInt32)
 	}
 
-	identity := &machine.FormerIdentity{ID: f.Machine, Generation: f.Generation}
-	if f.KeyDigest != "" {
-		identity.Key, err = parseDigest("key_digest", f.KeyDigest)
+	identity := &machine.FormerIdentity{ID: f.MachineID, Generation: f.CredentialGeneration}
+	if f.MTLSKeyDigest != "" {
+		identity.Key, err = parseDigest("key_digest", f.MTLSKeyDigest)
 	}
 	if a.MTLSURL == "" {
 		identity.Key = secret.Digest{}

@@ -16,8 +16,8 @@ import (
 )
 
 func (w *world) askAgain(id string, credential secret.Text, change func(*wire.Readmission)) *httptest.ResponseRecorder {
-	req := wire.Readmission{FormerIdentity: wire.FormerIdentity{Machine: id, Generation: 2}, CredentialDigest: credential.Digest().Hex(),
-		InstallationDigest: secret.FromString("disk").Digest().Hex(), ExpiresAt: wire.ReadmissionExpiry(w.clock.Now()), Signature: make([]byte, ed25519.SignatureSize)}
+	req := wire.Readmission{FormerIdentity: wire.FormerIdentity{MachineID: id, CredentialGeneration: 2}, CredentialDigest: credential.Digest().Hex(),
+		InstallationDigest: secret.FromString("disk").Digest().Hex(), ExpiresAt: wire.NewReadmissionExpiry(w.clock.Now()), Signature: make([]byte, ed25519.SignatureSize)}
 	if change != nil {
 		change(&req)
 	}
@@ -37,7 +37,7 @@ func TestReadmissionsGetSameAnswerWithoutGateToken(t *testing.T) { // R22, R57
 		"repeated":           w.askAgain(forgotten, own, nil),
 		"a copy of the disk": w.askAgain(forgotten, secret.New("fm_"), nil),
 		"another signature":  w.askAgain(forgotten, own, func(r *wire.Readmission) { r.Signature[0]++ }),
-		"another TLS key":    w.askAgain(forgotten, own, func(r *wire.Readmission) { r.KeyDigest = own.Digest().Hex() }),
+		"another TLS key":    w.askAgain(forgotten, own, func(r *wire.Readmission) { r.MTLSKeyDigest = own.Digest().Hex() }),
 		"joined":             w.askAgain(w.id, w.key, nil),
 		"deleted":            w.askAgain(w.mine, own, nil),
 	} {
@@ -48,7 +48,7 @@ func TestReadmissionsGetSameAnswerWithoutGateToken(t *testing.T) { // R22, R57
 
 	var list wire.Readmissions
 	must(t, json.Unmarshal(w.do("GET", wire.PathReadmissions, w.creds["owner"], "").Body.Bytes(), &list))
-	if len(list.Requests) != 6 || list.Crowded {
+	if len(list.Requests) != 6 || list.QueueCrowded {
 		t.Errorf("got %+v, want 6 requests, because only an identical one may replace another", list)
 	}
 
@@ -59,7 +59,7 @@ func TestReadmissionsGetSameAnswerWithoutGateToken(t *testing.T) { // R22, R57
 	}
 
 	must(t, json.Unmarshal(w.do("GET", wire.PathReadmissions, w.creds["owner"], "").Body.Bytes(), &list))
-	if !list.Crowded {
+	if !list.QueueCrowded {
 		t.Error("the plane does not report its evictions")
 	}
 }
@@ -68,10 +68,10 @@ func TestMalformedReadmissionIsRefused(t *testing.T) { // R57
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
 	for name, change := range map[string]func(*wire.Readmission){
 		"no credential":   func(r *wire.Readmission) { r.CredentialDigest = "" },
-		"bad ID":          func(r *wire.Readmission) { r.Machine = "kiosk" },
-		"no generation":   func(r *wire.Readmission) { r.Generation = 0 },
+		"bad ID":          func(r *wire.Readmission) { r.MachineID = "kiosk" },
+		"no generation":   func(r *wire.Readmission) { r.CredentialGeneration = 0 },
 		"no installation": func(r *wire.Readmission) { r.InstallationDigest = "" },
-		"bad key":         func(r *wire.Readmission) { r.KeyDigest = "x" },
+		"bad key":         func(r *wire.Readmission) { r.MTLSKeyDigest = "x" },
 		"long signature":  func(r *wire.Readmission) { r.Signature = append(r.Signature, 0) },
 		"no expiry":       func(r *wire.Readmission) { r.ExpiresAt = wire.Time{} },
 	} {
@@ -86,7 +86,7 @@ func TestReadmittedMachineKeepsMutualTLSIfPlaneHasIt(t *testing.T) { // R27, R57
 	for listener, want := range map[string]int{"https://plane.example:9443": http.StatusUnauthorized, "": http.StatusOK} {
 		w.api.MTLSURL = listener
 		credential := secret.New("fm_")
-		again := &wire.FormerIdentity{Machine: wire.NewMachineID(), Generation: 3, KeyDigest: secret.New("").Digest().Hex()}
+		again := &wire.FormerIdentity{MachineID: wire.NewMachineID(), CredentialGeneration: 3, MTLSKeyDigest: secret.New("").Digest().Hex()}
 		body, err := json.Marshal(wire.AdmitRequest{InstallationDigest: secret.New("").Digest().Hex(), CredentialDigest: credential.Digest().Hex(), AgainAs: again})
 		must(t, err)
 
@@ -95,7 +95,7 @@ func TestReadmittedMachineKeepsMutualTLSIfPlaneHasIt(t *testing.T) { // R27, R57
 				t.Fatalf("got %d %s, want status %d", rec.Code, rec.Body, status)
 			}
 		}
-		if rec := w.checkIn(again.Machine, credential, "instance=a; seq=1", `{"lifecycle":{"state":"running"}}`); rec.Code != want {
+		if rec := w.checkIn(again.MachineID, credential, "instance=a; seq=1", `{"lifecycle":{"state":"running"}}`); rec.Code != want {
 			t.Errorf("with the listener %q, the bearer token gets %d, want %d", listener, rec.Code, want)
 		}
 	}
@@ -103,14 +103,14 @@ func TestReadmittedMachineKeepsMutualTLSIfPlaneHasIt(t *testing.T) { // R27, R57
 
 func TestReadmittedMachineIsNotReportedAsNew(t *testing.T) { // R57
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
-	again := &wire.FormerIdentity{Machine: wire.NewMachineID(), Generation: 1}
+	again := &wire.FormerIdentity{MachineID: wire.NewMachineID(), CredentialGeneration: 1}
 	body, err := json.Marshal(wire.AdmitRequest{InstallationDigest: secret.New("").Digest().Hex(), CredentialDigest: secret.New("").Digest().Hex(), AgainAs: again})
 	must(t, err)
 	w.do("POST", wire.PathMachines, w.creds["owner"], string(body))
 
 	var report wire.ReleaseReport
 	must(t, json.Unmarshal(w.do("GET", wire.PathReleases, w.creds["owner"], "").Body.Bytes(), &report))
-	i := slices.IndexFunc(report.Machines, func(m wire.ReleaseMachine) bool { return m.ID == again.Machine })
+	i := slices.IndexFunc(report.Machines, func(m wire.ReleaseMachine) bool { return m.ID == again.MachineID })
 	if i < 0 {
 		t.Fatalf("the report lacks the machine: %+v", report)
 	}

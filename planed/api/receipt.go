@@ -46,7 +46,7 @@ func (a *API) checkForRollback(ctx context.Context) error {
 func (a *API) addRollback(ctx context.Context, _ machine.Requester, doc *wire.Overview) error {
 	timeline, err := a.Store.Timeline(ctx)
 	if r := timeline.Rollback; r != nil {
-		doc.Rollback = &wire.Rollback{NoticedAt: wire.Time{Time: r.NoticedAt}, HasLog: len(r.Logs) > 0}
+		doc.StoreRollback = &wire.Rollback{NoticedAt: wire.Time{Time: r.NoticedAt}, HasAuditLogCopy: len(r.Logs) > 0}
 	}
 	return err
 }

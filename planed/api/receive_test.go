@@ -211,7 +211,7 @@ func TestLargestRequestsFit(t *testing.T) {
 	must(t, err)
 	url := "https://" + strings.Repeat("a", 253) + ":65535"
 	nonce := w64(w64("nonce"))
-	sig, err := sshsig.Sign(strings.NewReader(string(wire.LoginMessage(nonce, url))), hugeKey{pub}, sshsig.HashSHA512, wire.NamespaceLogin)
+	sig, err := sshsig.Sign(strings.NewReader(string(wire.LoginTextToSign(nonce, url))), hugeKey{pub}, sshsig.HashSHA512, wire.NamespaceLogin)
 	must(t, err)
 
 	digest := secret.New("").Digest().Hex()
@@ -221,13 +221,13 @@ func TestLargestRequestsFit(t *testing.T) {
 		body any
 	}{
 		"login": {loginBody, wire.LoginRequest{
-			Nonce:     nonce,
-			URL:       url,
-			PublicKey: string(ssh.MarshalAuthorizedKey(pub)),
-			Signature: string(sshsig.Armor(sig)),
-			Invite:    w64(""),
+			Nonce:            nonce,
+			PlaneURL:         url,
+			PublicKey:        string(ssh.MarshalAuthorizedKey(pub)),
+			Signature:        string(sshsig.Armor(sig)),
+			InvitationSecret: w64(""),
 		}},
-		"enroll": {enrollBody, wire.EnrollRequest{InstallationDigest: digest, CredentialDigest: digest, PollDigest: digest,
+		"enroll": {enrollBody, wire.EnrollRequest{InstallationDigest: digest, CredentialDigest: digest, PollSecretDigest: digest,
 			Report: wire.EnrollReport{Host: word, Account: word, OS: word, Arch: word, Version: word, Scope: word, ServiceManager: word}}},
 	} {
 		b, err := json.Marshal(c.body)

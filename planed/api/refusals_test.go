@@ -52,7 +52,7 @@ func (w *world) sessionOf(key ssh.Signer) string {
 	w.expect("login", rec, http.StatusOK)
 	var session wire.LoginAnswer
 	must(w.t, json.Unmarshal(rec.Body.Bytes(), &session))
-	return session.Token
+	return session.SessionToken
 }
 
 func TestPermissionsStartAndExpireOnTime(t *testing.T) { // R7, R8
@@ -82,7 +82,7 @@ func TestPermissionsStartAndExpireOnTime(t *testing.T) { // R7, R8
 		}},
 		"code": {10 * time.Minute, http.StatusOK, http.StatusNotFound, func(w *world) request {
 			random := func() string { return secret.New("").Digest().Hex() }
-			asked := wire.EnrollRequest{InstallationDigest: random(), CredentialDigest: random(), PollDigest: random()}
+			asked := wire.EnrollRequest{InstallationDigest: random(), CredentialDigest: random(), PollSecretDigest: random()}
 			body := `{"code":"` + answer[wire.EnrollAnswer](w, "nobody", "POST", wire.PathEnroll, asked).Code + `"}`
 			return func() *httptest.ResponseRecorder {
 				return w.do("POST", wire.PathEnrollmentLook, w.creds["owner"], body)
@@ -123,9 +123,9 @@ func TestRestoredPlaneServesOnlyMachinesAndInvitedKey(t *testing.T) { // R54
 	w := newWorld(t, machine.Policy{Interval: time.Minute})
 	former, invited := w.newUser("mo", wire.RoleOwner), newSoftKey(t)
 	invite := secret.New("fi_")
-	w.api.RestoreMark = restoremark.Open(t.TempDir())
-	must(t, w.api.RestoreMark.Set(restoremark.State{Digest: invite.Digest().Hex()}))
-	answer[wire.RestoreState](w, "nobody", "POST", wire.PathRestore, wire.RestoreClaim{Invite: invite.Reveal(), PublicKey: authorized(invited), Name: "dana"})
+	w.api.RestoreMark = restoremark.ForDataDir(t.TempDir())
+	must(t, w.api.RestoreMark.Set(restoremark.State{SecretDigest: invite.Digest().Hex()}))
+	answer[wire.RestoreState](w, "nobody", "POST", wire.PathRestore, wire.RestoreClaim{InviteSecret: invite.Reveal(), PublicKey: authorized(invited), PersonName: "dana"})
 
 	session := w.sessionOf(invited)
 	w.expect("machine", w.checkIn(w.id, w.key, "instance=a; seq=1", "{}"), http.StatusOK)
@@ -182,7 +182,7 @@ func TestOnlyCurrentCertificateIdentifiesMTLSMachine(t *testing.T) { // R27
 	w.checkIn(w.id, w.key, "instance=a; seq=1", "{}")
 	answer[wire.Machine](w, "owner", "POST", wire.PathMachines+"/"+w.id+"/requests", wire.AskRequest{Kind: "rotate", CredentialKind: wire.KindMTLS})
 	own := wire.CertificateRequest{CSR: aRequest(t)}
-	leaf, err := ca.DecodeCert([]byte(answer[wire.CertificateAnswer](w, "machine", "POST", wire.PathCertificate, own).Chain))
+	leaf, err := ca.DecodeCert([]byte(answer[wire.CertificateAnswer](w, "machine", "POST", wire.PathCertificate, own).ChainPEM))
 	must(t, err)
 	if now := w.clock.Now(); now.Sub(leaf.NotBefore) != time.Hour || leaf.NotAfter.Sub(now) != 8*time.Hour {
 		t.Errorf("a certificate issued at %v is valid from %v to %v", now, leaf.NotBefore, leaf.NotAfter)
@@ -249,7 +249,7 @@ func TestReceiptRevealsLostChange(t *testing.T) { // R55
 
 	for w, want := range map[*world]bool{current: false, behind: true} {
 		w.do("GET", wire.PathWhoami, w.creds["owner"], "", wire.HeaderReceipt, after)
-		if got := answer[wire.Overview](w, "owner", "GET", wire.PathOverview, nil).Rollback; (got != nil) != want {
+		if got := answer[wire.Overview](w, "owner", "GET", wire.PathOverview, nil).StoreRollback; (got != nil) != want {
 			t.Errorf("got rollback %+v, want one: %t", got, want)
 		}
 	}

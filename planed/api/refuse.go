@@ -61,7 +61,7 @@ func (a *API) errorResponse(err error) (int, wire.ErrorDetail) {
 	case errors.As(err, &r):
 		return r.status, r.detail
 	case errors.As(err, &gone):
-		return http.StatusGone, wire.ErrorDetail{Code: wire.CodeDeleted, Message: gone.Error(), Deleted: gone.Deleted}
+		return http.StatusGone, wire.ErrorDetail{Code: wire.CodeDeleted, Message: gone.Error(), DeletedMachine: gone.Deleted}
 	case errors.As(err, &limited), errors.As(err, &often):
 		return http.StatusTooManyRequests, detail(wire.CodeBusy)
 	case errors.Is(err, store.ErrNotFound), errors.Is(err, store.ErrNoPerson), errors.Is(err, store.ErrNoLog):

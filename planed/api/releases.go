@@ -18,11 +18,11 @@ func (a *API) listReleases(c *call) error {
 	}
 
 	report := wire.ReleaseReport{Latest: order.HighestMarks(found.Releases, found.Orders, now), Machines: []wire.ReleaseMachine{}}
-	report.Promotions = order.Promotions(found.Releases)
+	report.GoodPromotions = order.Promotions(found.Releases)
 	report.SupportsRings = a.Replica.PeersSupport(wire.FeatureRings)
-	report.SupportsBases = a.Replica.PeersSupport(wire.FeatureBases)
-	report.SupportsSwaps = a.Replica.PeersSupport(wire.FeatureSwaps)
-	report.LeftFailing = found.LeftFailing
+	report.SupportsOrderBases = a.Replica.PeersSupport(wire.FeatureBases)
+	report.SupportsMachineSwaps = a.Replica.PeersSupport(wire.FeatureSwaps)
+	report.VersionsLeftFailing = found.LeftFailing
 
 	orders := map[string][]*order.Order{}
 	for _, o := range found.Orders {
@@ -36,10 +36,10 @@ func (a *API) listReleases(c *call) error {
 			entry.Admission = &wire.ReleaseAdmission{ExpiresAt: m.Admission.ExpiresAt, Expired: m.Admission.Expired}
 		}
 		entry.FormerReleases = r.Reported.Former
-		entry.FormerID = r.Reported.FormerID
+		entry.FormerMachineID = r.Reported.FormerID
 		entry.Orders = order.ViewMissingVersionOrders(orders[m.ID], &m, now, opened)
-		entry.RepeatOrders = order.ViewReinstallOrders(orders[m.ID], &m, now, opened)
-		entry.SupportsRings = slices.Contains(r.Reported.Answers, wire.FeatureRings)
+		entry.RepeatInstallOrders = order.ViewReinstallOrders(orders[m.ID], &m, now, opened)
+		entry.SupportsRings = slices.Contains(r.Reported.FeatureAnswers, wire.FeatureRings)
 		report.Machines = append(report.Machines, entry)
 		return nil
 	})

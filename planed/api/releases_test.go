@@ -25,7 +25,7 @@ import (
 // versionBatch returns a batch that brings a version to the machines.
 func versionBatch(mark wire.ReleaseMark, now time.Time, machines ...string) *wire.BatchSubmission {
 	id := mark.Name + "-" + mark.Version
-	batch := &wire.BatchSubmission{ID: id, Size: len(machines), About: &wire.BatchAbout{Kind: wire.KindRelease, All: true, Release: &mark}}
+	batch := &wire.BatchSubmission{BatchID: id, Size: len(machines), About: &wire.BatchAbout{Kind: wire.KindRelease, All: true, Release: &mark}}
 	for _, m := range machines {
 		batch.Orders = append(batch.Orders, *submission(m, id, now.Add(time.Hour)))
 	}
@@ -137,7 +137,7 @@ func benchmarkReleaseReport(b *testing.B, s storetest.Importer, machines int) {
 	for _, box := range boxes {
 		ids = append(ids, box.ID)
 		_, err := s.CheckIn(ctx, store.CheckIn{Machine: box.ID, Body: func() (*wire.CheckBody, error) { return &wire.CheckBody{Releases: versions}, nil },
-			CheckIn: machine.CheckIn{Presented: box.Request().Presented, Header: wire.CheckHeader{Instance: "i", Seq: 1}, BodyDigest: [16]byte{1}, At: now}})
+			CheckIn: machine.CheckIn{Presented: box.Request().Presented, Header: wire.CheckInHeader{AgentRunID: "i", Seq: 1}, BodyDigest: [16]byte{1}, At: now}})
 		must(b, err)
 	}
 	measure("current", releases, 0)

@@ -48,8 +48,8 @@ func TestSignatureWorksOnceAcrossReplicas(t *testing.T) { // R37
 
 		const body = `{"name":"new","role":"member"}`
 		signature := a.sign(key, "POST", wire.PathPersons, body)
-		w.expect("first change", b.do("POST", wire.PathPersons, session.Token, body, wire.HeaderSignature, signature), http.StatusOK)
-		w.expect("change on the other replica", a.do("POST", wire.PathPersons, session.Token, body, wire.HeaderSignature, signature), http.StatusForbidden)
+		w.expect("first change", b.do("POST", wire.PathPersons, session.SessionToken, body, wire.HeaderSignature, signature), http.StatusOK)
+		w.expect("change on the other replica", a.do("POST", wire.PathPersons, session.SessionToken, body, wire.HeaderSignature, signature), http.StatusForbidden)
 	})
 }
 

@@ -26,7 +26,7 @@ var closedWhileRestored = []string{
 
 // checkRestoredKey refuses a key that a restored plane does not serve (R54).
 func (a *API) checkRestoredKey(fingerprint string) error {
-	err := a.RestoreMark.CheckKey(fingerprint)
+	err := a.RestoreMark.CheckKeyAdmitted(fingerprint)
 	if errors.Is(err, restoremark.ErrRestored) {
 		return errRestored
 	}
@@ -43,7 +43,7 @@ func (a *API) checkRestored(rt *Route, who store.Principal) error {
 
 // claimRestore handles POST /v1/restore.
 func (a *API) claimRestore(c *call, req wire.RestoreClaim) error {
-	if err := wire.CheckName(req.Name); err != nil {
+	if err := wire.CheckName(req.PersonName); err != nil {
 		return badRequestf("name: %s", err)
 	}
 
@@ -57,7 +57,7 @@ func (a *API) claimRestore(c *call, req wire.RestoreClaim) error {
 		return err
 	}
 
-	state, err := a.RestoreMark.AdmitKey(secret.FromString(req.Invite), public)
+	state, err := a.RestoreMark.AdmitKey(secret.FromString(req.InviteSecret), public)
 	if errors.Is(err, restoremark.ErrWrongSecret) {
 		return a.refuseLogin(c, &httpError{http.StatusForbidden, wire.ErrorDetail{Code: wire.CodeForbidden, Message: err.Error()}}, key.Fingerprint)
 	}
@@ -65,12 +65,12 @@ func (a *API) claimRestore(c *call, req wire.RestoreClaim) error {
 		return c.respondOrFail(wire.RestoreState{}, err)
 	}
 
-	raised, err := a.makeOwner(c.ctx(), req.Name, store.AccessKey{Fingerprint: key.Fingerprint, Key: key.AuthorizedKey})
+	raised, err := a.makeOwner(c.ctx(), req.PersonName, store.AccessKey{Fingerprint: key.Fingerprint, Key: key.AuthorizedKey})
 	return c.respondOrFail(wire.RestoreState{
-		Restored: true,
-		BackupAt: wire.Time{Time: state.BackupAt},
-		AgeS:     a.Now().Sub(state.RestoredAt).Seconds(),
-		Raised:   raised,
+		Restored:      true,
+		BackupAt:      wire.Time{Time: state.BackupAt},
+		RestoreAgeS:   a.Now().Sub(state.RestoredAt).Seconds(),
+		RaisedToOwner: raised,
 	}, err)
 }
 
@@ -111,11 +111,11 @@ func ownerChanges(persons []store.PersonInfo, name string, key store.AccessKey) 
 			continue
 		}
 
-		raised = &wire.RaisedPerson{Name: name, Role: p.Role, Tokens: p.Tokens}
+		raised = &wire.RaisedPerson{Name: name, FormerRole: p.Role, RevokedTokens: p.Tokens}
 		for _, other := range p.Keys {
 			if other.Fingerprint != key.Fingerprint {
 				changes = append(changes, store.PersonChange{Name: name, RemoveKey: other.Fingerprint})
-				raised.Keys = append(raised.Keys, other.Fingerprint)
+				raised.RemovedKeys = append(raised.RemovedKeys, other.Fingerprint)
 			}
 		}
 

@@ -19,8 +19,8 @@ import (
 func TestRestoredPlaneRefusesEveryRightOfTheBackup(t *testing.T) { // R54
 	w := newWorld(t, machine.Policy{Interval: time.Minute})
 	invite := secret.New("fi_")
-	w.api.RestoreMark = restoremark.Open(t.TempDir())
-	must(t, w.api.RestoreMark.Set(restoremark.State{Digest: invite.Digest().Hex()}))
+	w.api.RestoreMark = restoremark.ForDataDir(t.TempDir())
+	must(t, w.api.RestoreMark.Set(restoremark.State{SecretDigest: invite.Digest().Hex()}))
 	for _, rt := range Routes {
 		for who, bearer := range w.creds {
 			if rt.Caller.handlerAuthenticates() || bearer == "" {
@@ -35,7 +35,7 @@ func TestRestoredPlaneRefusesEveryRightOfTheBackup(t *testing.T) { // R54
 
 	key := authorized(newSK(t, ssh.KeyAlgoSKED25519, 1))
 	claim := func(invite string) int {
-		text, err := json.Marshal(wire.RestoreClaim{Invite: invite, PublicKey: key, Name: "member"})
+		text, err := json.Marshal(wire.RestoreClaim{InviteSecret: invite, PublicKey: key, PersonName: "member"})
 		must(t, err)
 		return w.do("POST", wire.PathRestore, "", string(text)).Code
 	}
@@ -53,7 +53,7 @@ func TestBackupIsOverdueAfterThreeDays(t *testing.T) {
 	w := newWorld(t, machine.Policy{Interval: time.Minute})
 	now := w.clock.Now()
 	for at, want := range map[time.Time]bool{now.Add(-72 * time.Hour): false, now.Add(-73 * time.Hour): true, {}: true, now.AddDate(1, 0, 0): true} {
-		w.api.AddHostFacts = func(doc *wire.Overview) { doc.Backup = &wire.BackupState{At: wire.TimeOf(at)} }
+		w.api.AddHostFacts = func(doc *wire.Overview) { doc.Backup = &wire.BackupState{At: wire.TimeOrNil(at)} }
 		if got := answer[wire.Overview](w, "owner", "GET", wire.PathOverview, nil).Backup; got.Overdue != want || (got.At == nil) != at.IsZero() {
 			t.Errorf("%s: got %+v", at, got)
 		}

@@ -104,7 +104,7 @@ func TestMachineRotatesCredentialOnRequest(t *testing.T) { // R16, R20
 	}
 	show := w.do("GET", wire.PathMachines+"/"+w.id, w.creds["owner"], "")
 	if err := json.Unmarshal(show.Body.Bytes(), &m); err != nil || m.Credential.BehindAt == nil ||
-		m.Credential.StagedAt != nil || !m.Credential.IssuedAt.Equal(w.clock.Now()) {
+		m.Credential.NextStagedAt != nil || !m.Credential.IssuedAt.Equal(w.clock.Now()) {
 		t.Fatalf("machine: got %v, want a credential issued now, marked as behind, with nothing staged", show.Body)
 	}
 }

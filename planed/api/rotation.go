@@ -136,10 +136,10 @@ func (a *API) parseRotationChange(c *call, kind string, req wire.RotationRequest
 	switch req.Action {
 	case wire.RotationStart:
 		b := rotation.StartRequest{By: by, Drill: req.Drill, Duration: defaultDrillDuration, Signing: signing}
-		if req.DrillS != 0 {
-			b.Duration = time.Duration(req.DrillS * float64(time.Second))
+		if req.MaxDrillS != 0 {
+			b.Duration = time.Duration(req.MaxDrillS * float64(time.Second))
 		}
-		if b.Duration <= 0 || b.Duration > maxDrillDuration || (req.DrillS != 0 && !req.Drill) {
+		if b.Duration <= 0 || b.Duration > maxDrillDuration || (req.MaxDrillS != 0 && !req.Drill) {
 			return nil, badRequestf("drill_s sets the length of a drill: it requires drill=true and must be at most %d seconds", int(maxDrillDuration.Seconds()))
 		}
 
@@ -190,8 +190,8 @@ func (a *API) checkLeaveArg(ctx context.Context, who string) error {
 func (a *API) rotationView(ctx context.Context, e *rotation.Engine, s rotation.State) (wire.MaterialRotation, error) {
 	now := a.Now()
 	doc := wire.MaterialRotation{Schema: wire.SchemaMaterialRotation, Kind: e.Kind, State: wire.RotationIdle, Version: s.Version,
-		Target: s.TargetVersion(), Retiring: s.RetiringVersion(), Problem: e.Problem(),
-		LeaveBehind: []string{}, Stragglers: []wire.RotationStraggler{}, Missed: []wire.RotationStraggler{}, Replicas: []wire.RotationReplica{}}
+		TargetVersion: s.TargetVersion(), RetiringVersion: s.RetiringVersion(), Problem: e.Problem(),
+		LeaveBehind: []string{}, Stragglers: []wire.RotationStraggler{}, MissedDrill: []wire.RotationStraggler{}, Replicas: []wire.RotationReplica{}}
 
 	tally, err := a.Store.TallyMachines(ctx, e.Kind, s.HasTargetValue, s.Excluded())
 	if err != nil {
@@ -203,24 +203,24 @@ func (a *API) rotationView(ctx context.Context, e *rotation.Engine, s rotation.S
 		return doc, err
 	}
 
-	doc.Machines = wire.RotationMachines{All: tally.Total, Moved: tally.Moved, LeftBehind: tally.Excluded}
+	doc.MachineCounts = wire.RotationMachines{All: tally.Total, Moved: tally.Moved, LeftBehind: tally.Excluded}
 	f := rotation.Facts{MachinesBehind: tally.Behind, LastUseAt: tally.LastUseAt, TrackedSince: a.Store.UsesTrackedSince(), QuietPeriod: e.QuietPeriod()}
-	doc.Uses = wire.RotationUses{Count: tally.RetiringUses, NeededS: e.QuietPeriod().Seconds()}
+	doc.OldVersionUses = wire.RotationUses{Count: tally.RetiringUses, NeededFlatS: e.QuietPeriod().Seconds()}
 	for _, c := range callers {
-		doc.Uses.Count += c.Uses
+		doc.OldVersionUses.Count += c.Uses
 		if !s.IsExcluded(c.Path) && c.LastUseAt.After(f.LastUseAt) {
 			f.LastUseAt = c.LastUseAt
 		}
 	}
 
-	doc.Uses.LastAt = wire.TimeOf(f.LastUseAt)
+	doc.OldVersionUses.LastUsedAt = wire.TimeOrNil(f.LastUseAt)
 	replicas, err := a.Store.ReplicaReports(ctx, e.Kind, now.Add(-rotation.ReplicaTTL))
 	if err != nil {
 		return doc, err
 	}
 
 	for _, r := range replicas {
-		doc.Replicas = append(doc.Replicas, wire.RotationReplica{ID: r.ID, Versions: r.Versions, At: wire.Time{Time: r.At}})
+		doc.Replicas = append(doc.Replicas, wire.RotationReplica{ID: r.ID, AcceptedVersions: r.Versions, ReportedAt: wire.Time{Time: r.At}})
 	}
 
 	if e.Kind != wire.MaterialGate {
@@ -236,8 +236,8 @@ func (a *API) rotationView(ctx context.Context, e *rotation.Engine, s rotation.S
 		return doc, nil
 	}
 
-	doc.State, doc.From, doc.To, doc.By, doc.Drill, doc.RollingBack = r.Outcome, r.From, r.To, r.StartedBy, r.Drill, r.RollingBack
-	doc.StartedAt, doc.StepAt, doc.ProvedAt, doc.EndedAt = wire.TimeOf(r.StartedAt), wire.TimeOf(r.StepStartedAt), wire.TimeOf(r.ProvedAt), wire.TimeOf(r.EndedAt)
+	doc.State, doc.FromVersion, doc.ToVersion, doc.StartedBy, doc.Drill, doc.RollingBack = r.Outcome, r.From, r.To, r.StartedBy, r.Drill, r.RollingBack
+	doc.StartedAt, doc.StepStartedAt, doc.RefusalProvedAt, doc.EndedAt = wire.TimeOrNil(r.StartedAt), wire.TimeOrNil(r.StepStartedAt), wire.TimeOrNil(r.ProvedAt), wire.TimeOrNil(r.EndedAt)
 	doc.LeaveBehind = append(doc.LeaveBehind, r.Excluded...)
 	if !s.Running() {
 		return doc, a.addDrillMisses(ctx, &doc, r.Stragglers)
@@ -245,7 +245,7 @@ func (a *API) rotationView(ctx context.Context, e *rotation.Engine, s rotation.S
 
 	doc.State, doc.Step = wire.RotationRunning, r.Step
 	quiet := now.Sub(s.UnusedSince(f))
-	doc.Uses.FlatS = max(0, quiet.Round(time.Millisecond).Seconds())
+	doc.OldVersionUses.FlatForS = max(0, quiet.Round(time.Millisecond).Seconds())
 
 	recent := now.Add(-e.QuietPeriod())
 	if err := a.addStragglers(ctx, &doc, s, recent); err != nil {
@@ -254,7 +254,7 @@ func (a *API) rotationView(ctx context.Context, e *rotation.Engine, s rotation.S
 
 	for _, c := range callers {
 		if c.LastUseAt.After(recent) {
-			doc.Stragglers = append(doc.Stragglers, wire.RotationStraggler{Endpoint: c.Path, Uses: c.Uses, LastUsed: wire.TimeOf(c.LastUseAt), LeftBehind: s.IsExcluded(c.Path)})
+			doc.Stragglers = append(doc.Stragglers, wire.RotationStraggler{Endpoint: c.Path, OldVersionUses: c.Uses, LastUsed: wire.TimeOrNil(c.LastUseAt), LeftBehind: s.IsExcluded(c.Path)})
 		}
 	}
 
@@ -298,15 +298,15 @@ func (a *API) addStragglers(ctx context.Context, doc *wire.MaterialRotation, s r
 
 func (a *API) stragglerView(kind string, r *machine.Row, left bool) wire.RotationStraggler {
 	m, uses := a.machineView(r), r.RetiringUsesOf(kind)
-	return wire.RotationStraggler{Machine: m.ID, Name: m.Name, Presence: m.Presence, LastCheck: m.LastCheck, Version: r.MaterialVersion(kind),
-		Uses: uses.Count, LastUsed: wire.TimeOf(uses.LastAt), LeftBehind: left}
+	return wire.RotationStraggler{Machine: m.ID, Name: m.Name, Presence: m.Presence, LastCheckIn: m.LastCheck, Version: r.MaterialVersion(kind),
+		OldVersionUses: uses.Count, LastUsed: wire.TimeOrNil(uses.LastAt), LeftBehind: left}
 }
 
 // addDrillMisses lists the machines and API paths that kept using the old gate token during a drill.
 func (a *API) addDrillMisses(ctx context.Context, doc *wire.MaterialRotation, names []string) error {
 	for _, who := range names {
 		if strings.HasPrefix(who, "/") {
-			doc.Missed = append(doc.Missed, wire.RotationStraggler{Endpoint: who})
+			doc.MissedDrill = append(doc.MissedDrill, wire.RotationStraggler{Endpoint: who})
 			continue
 		}
 
@@ -319,7 +319,7 @@ func (a *API) addDrillMisses(ctx context.Context, doc *wire.MaterialRotation, na
 			return err
 		}
 
-		doc.Missed = append(doc.Missed, a.stragglerView(doc.Kind, r, false))
+		doc.MissedDrill = append(doc.MissedDrill, a.stragglerView(doc.Kind, r, false))
 	}
 
 	return nil

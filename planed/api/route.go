@@ -62,7 +62,7 @@ var Routes = []Route{
 	{"GET", wire.PathHealthz, Public, nil, 0, (*API).healthz},
 	{"GET", wire.PathVersion, Public, nil, 0, (*API).getVersion},
 
-	{"POST", wire.PathCheckIn, Machine, nil, wire.MaxCheckBody, (*API).handleCheckIn},
+	{"POST", wire.PathCheckIn, Machine, nil, wire.MaxCheckInBodyBytes, (*API).handleCheckIn},
 	{"POST", wire.PathRotate, Machine, nil, smallBody, (*API).rotateCredential},
 	{"POST", wire.PathLogUpload, Machine, nil, wire.MaxLogBytes, (*API).uploadLog},
 	{"GET", wire.PathMaterial + "/{kind}/{version}", UngatedMachine, nil, 0, (*API).getMaterial},
@@ -110,7 +110,7 @@ var Routes = []Route{
 	{"GET", wire.PathRotations + "/{kind}", Scoped, readScope, 0, (*API).getRotation},
 	{"POST", wire.PathRotations + "/{kind}", Scoped, []string{wire.ScopeRotate}, adminBody, (*API).controlRotation},
 
-	{"POST", wire.PathOrders, Scoped, orderScope, wire.MaxOrderAnswer, withJSONBody((*API).submitOrder)},
+	{"POST", wire.PathOrders, Scoped, orderScope, wire.MaxOrderOfferBytes, withJSONBody((*API).submitOrder)},
 	{"GET", wire.PathOrders, Scoped, readOrderScope, 0, (*API).listOrders},
 	{"GET", wire.PathOrders + "/{machine}/{id}", Scoped, readOrderScope, 0, (*API).getOrder},
 	{"POST", wire.PathOrders + "/{machine}/{id}/cancel", Scoped, orderScope, smallBody, (*API).cancelOrder},
@@ -170,7 +170,7 @@ func (a *API) handler(serves func(*Route) bool, pages map[string]http.Handler) h
 		}
 
 		h := a.routeHandler(rt)
-		if wire.IsCompressible(rt.Method, rt.Path) {
+		if wire.IsResponseCompressible(rt.Method, rt.Path) {
 			h = compress(h)
 		}
 

@@ -15,11 +15,11 @@ import (
 // shortSender is one run of agentd. It sends the body "running".
 type shortSender struct {
 	w      *world
-	header wire.CheckHeader
+	header wire.CheckInHeader
 }
 
 func newShortSender(w *world) *shortSender {
-	s := &shortSender{w, wire.CheckHeader{Instance: "a", Seq: 1, SupportsShort: true}}
+	s := &shortSender{w, wire.CheckInHeader{AgentRunID: "a", Seq: 1, SupportsShortForm: true}}
 	s.full()
 	return s
 }
@@ -27,20 +27,20 @@ func newShortSender(w *world) *shortSender {
 func (s *shortSender) full() {
 	rec := s.w.checkIn(s.w.id, s.w.key, s.header.String(), running)
 	var a wire.CheckAnswer
-	if json.Unmarshal(rec.Body.Bytes(), &a) != nil || !a.SupportsShort {
+	if json.Unmarshal(rec.Body.Bytes(), &a) != nil || !a.SupportsShortForm {
 		s.w.t.Fatalf("the full check got %d: %s", rec.Code, rec.Body)
 	}
-	s.header.LastMark = a.Mark
+	s.header.LastMark = a.EchoMark
 }
 
 func (s *shortSender) short(body string) *httptest.ResponseRecorder {
 	s.w.clock.Advance(30 * time.Second)
 	s.header.Seq++
-	s.header.Clock = s.w.clock.Now()
-	checkIn := wire.ShortCheck{Header: s.header, BodyDigest: wire.NewShortDigest([]byte(body))}
-	rec := s.w.do("POST", wire.PathCheckIn, s.w.id+"."+s.w.key.Reveal(), string(checkIn.Bytes()))
-	if a, err := wire.ParseShortAnswer(rec.Header().Get(wire.HeaderCheckIn), s.w.id); err == nil {
-		s.header.LastMark = a.Mark
+	s.header.MachineTime = s.w.clock.Now()
+	checkIn := wire.ShortCheckIn{Header: s.header, BodyDigest: wire.NewShortBodyDigest([]byte(body))}
+	rec := s.w.do("POST", wire.PathCheckIn, s.w.id+"."+s.w.key.Reveal(), string(checkIn.Encode()))
+	if a, err := wire.ParseShortCheckInAnswer(rec.Header().Get(wire.HeaderCheckIn), s.w.id); err == nil {
+		s.header.LastMark = a.EchoMark
 	}
 	return rec
 }
@@ -56,8 +56,8 @@ func TestShortCheckInCountsAsCheckIn(t *testing.T) { // R9, R45
 	w := newWorld(t, thirtySeconds)
 	s := newShortSender(w)
 	rec := s.short(running)
-	a, err := wire.ParseShortAnswer(rec.Header().Get(wire.HeaderCheckIn), w.id)
-	if rec.Code != http.StatusNoContent || err != nil || a.Generation != 1 || a.IntervalS != 30 || a.MinGapS != 10 || !a.PlaneTime.Equal(w.clock.Now()) {
+	a, err := wire.ParseShortCheckInAnswer(rec.Header().Get(wire.HeaderCheckIn), w.id)
+	if rec.Code != http.StatusNoContent || err != nil || a.CredentialGeneration != 1 || a.IntervalS != 30 || a.MinGapS != 10 || !a.PlaneTime.Equal(w.clock.Now()) {
 		t.Fatalf("status %d, answer %+v: %v", rec.Code, a, err)
 	}
 	if last := s.machine().LastCheck; !last.Equal(w.clock.Now()) {
@@ -79,7 +79,7 @@ func TestPlaneAsksForFullCheckIn(t *testing.T) { // R45
 	if rec := s.short("{}"); rec.Code != http.StatusResetContent {
 		t.Errorf("another body: status %d", rec.Code)
 	}
-	s.header.Instance = "b"
+	s.header.AgentRunID = "b"
 	if rec := s.short(running); rec.Code != http.StatusResetContent {
 		t.Errorf("another run of agentd: status %d", rec.Code)
 	}

@@ -48,7 +48,7 @@ func (a *API) isOwnURL(at string) bool {
 	}
 
 	return at == a.MTLSURL || slices.ContainsFunc(own, func(plane string) bool {
-		listener, err := wire.NormalizePlaneURL("https://" + net.JoinHostPort(wire.HostOf(plane), cmp.Or(mtls.Port(), "443")))
+		listener, err := wire.NormalizePlaneURL("https://" + net.JoinHostPort(wire.URLHostname(plane), cmp.Or(mtls.Port(), "443")))
 		return err == nil && at == listener
 	})
 }
@@ -143,7 +143,7 @@ func (a *API) parseSigning(c *call, kind string, req wire.RotationRequest) (*rot
 	return &signing, err
 }
 
-func (a *API) checkStatement(s rotation.State, st *wire.Statement) error {
+func (a *API) checkStatement(s rotation.State, st *wire.MaterialStatement) error {
 	if st.Kind == wire.MaterialURL {
 		return a.SignedURL.CheckRotation(st)
 	}
@@ -170,12 +170,12 @@ func (a *API) highestReportedVersion(ctx context.Context, kind string) (high int
 func (a *API) addSigningInputs(doc *wire.MaterialRotation, s rotation.State, reported int64) {
 	value := func(g rotation.SignedStatement) string {
 		if st, _, err := signedconfig.ParseStatement(doc.Kind, g); err == nil {
-			return st.Value()
+			return st.URLOrRoots()
 		}
 		return ""
 	}
 
-	doc.NextVersion, doc.Planes = max(s.HighestVersion, reported)+1, a.ownURLs()
+	doc.NextVersion, doc.PlaneURLs = max(s.HighestVersion, reported)+1, a.ownURLs()
 	doc.Value = a.storedMaterial(doc.Kind, s)
 	if r := s.Run; r != nil {
 		doc.FromValue, doc.ToValue = value(r.FromSigned), value(r.ToSigned)

@@ -33,9 +33,9 @@ func (w *world) newUser(name, role string) ssh.Signer {
 func TestStatementRequiresOwnersSignature(t *testing.T) { // R26
 	w := newWorld(t, machine.Policy{})
 	owner, member := w.newUser("dana", wire.RoleOwner), w.newUser("mo", wire.RoleMember)
-	text, err := json.Marshal(wire.Statement{
+	text, err := json.Marshal(wire.MaterialStatement{
 		Schema: wire.SchemaStatement, Kind: wire.MaterialURL, Version: 2,
-		Planes: []string{w.api.URL}, URL: "https://new.example", SignedAt: wire.HashedTime{Time: w.clock.Now()},
+		PlaneURLs: []string{w.api.URL}, NewURL: "https://new.example", SignedAt: wire.HashedTime{Time: w.clock.Now()},
 	})
 
 	must(t, err)
@@ -75,7 +75,7 @@ func TestTokenAsksOnlyWithinItsScope(t *testing.T) { // R8
 		for _, scope := range []string{wire.ScopeRead, wire.ScopeRotate, wire.ScopeLogs} {
 			c := &call{principal: store.Principal{Kind: "token", Scopes: []string{scope}}}
 			// The invalid line count stops a permitted request before it changes anything.
-			if err := w.api.addMachineRequest(c, wire.AskRequest{Kind: kind, Lines: -1}); errors.Is(err, errForbidden) == (scope == needed) {
+			if err := w.api.addMachineRequest(c, wire.AskRequest{Kind: kind, LogLines: -1}); errors.Is(err, errForbidden) == (scope == needed) {
 				t.Errorf("%s with scope %s: got %v", kind, scope, err)
 			}
 		}

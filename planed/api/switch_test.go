@@ -15,15 +15,15 @@ import (
 func TestRecordedSwitchCannotBeAltered(t *testing.T) { // R27
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	must(t, err)
-	signed := wire.BearerSwitch{RequestedAt: time.Now(), Generation: 3, Digest: secret.FromString("new").Digest().Hex()}
+	signed := wire.BearerSwitch{RequestedAt: time.Now(), NewGeneration: 3, NewTokenDigest: secret.FromString("new").Digest().Hex()}
 	signed.Signature, err = ecdsa.SignASN1(rand.Reader, key, signed.HashToSign("m_1"))
 	must(t, err)
 
 	for name, alter := range map[string]func(s *wire.BearerSwitch, id *string){
 		"":           func(*wire.BearerSwitch, *string) {},
-		"digest":     func(s *wire.BearerSwitch, _ *string) { s.Digest = secret.FromString("thief").Digest().Hex() },
+		"digest":     func(s *wire.BearerSwitch, _ *string) { s.NewTokenDigest = secret.FromString("thief").Digest().Hex() },
 		"request":    func(s *wire.BearerSwitch, _ *string) { s.RequestedAt = s.RequestedAt.Add(time.Millisecond) },
-		"generation": func(s *wire.BearerSwitch, _ *string) { s.Generation++ },
+		"generation": func(s *wire.BearerSwitch, _ *string) { s.NewGeneration++ },
 		"signature":  func(s *wire.BearerSwitch, _ *string) { s.Signature = nil },
 		"machine":    func(_ *wire.BearerSwitch, id *string) { *id = "m_2" },
 	} {

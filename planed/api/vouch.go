@@ -28,7 +28,7 @@ func (a *API) verifySignedChange(c *call) (machine.Requester, error) {
 	}
 
 	path := c.r.URL.EscapedPath()
-	s, err := a.loginVerifier.VerifyChange(given, wire.ChangeOf(c.r.Method, path, c.body), path)
+	s, err := a.loginVerifier.VerifyChange(given, wire.NewAccessChange(c.r.Method, path, c.body), path)
 	if err == nil {
 		err = a.checkSigningKey(c, s)
 	}

@@ -40,7 +40,7 @@ func (w *world) nonce() string {
 func (w *world) sign(k ssh.Signer, method, path, body string) string {
 	w.t.Helper()
 	nonce := w.nonce()
-	sig, err := sshsig.Sign(bytes.NewReader(wire.ChangeMessage(nonce, w.api.URL, wire.ChangeOf(method, path, []byte(body)))),
+	sig, err := sshsig.Sign(bytes.NewReader(wire.ChangeTextToSign(nonce, w.api.URL, wire.NewAccessChange(method, path, []byte(body)))),
 		k, sshsig.HashSHA512, wire.NamespaceChange)
 	must(w.t, err)
 	return wire.ChangeSignature{Nonce: nonce, Signature: sig.Marshal()}.String()
@@ -50,9 +50,9 @@ func (w *world) sign(k ssh.Signer, method, path, body string) string {
 func (w *world) loginRequest(k ssh.Signer) string {
 	w.t.Helper()
 	nonce := w.nonce()
-	sig, err := sshsig.Sign(bytes.NewReader(wire.LoginMessage(nonce, w.api.URL)), k, sshsig.HashSHA512, wire.NamespaceLogin)
+	sig, err := sshsig.Sign(bytes.NewReader(wire.LoginTextToSign(nonce, w.api.URL)), k, sshsig.HashSHA512, wire.NamespaceLogin)
 	must(w.t, err)
-	b, err := json.Marshal(wire.LoginRequest{Nonce: nonce, URL: w.api.URL, PublicKey: authorized(k), Signature: string(sshsig.Armor(sig))})
+	b, err := json.Marshal(wire.LoginRequest{Nonce: nonce, PlaneURL: w.api.URL, PublicKey: authorized(k), Signature: string(sshsig.Armor(sig))})
 	must(w.t, err)
 	return string(b)
 }
@@ -242,7 +242,7 @@ func TestChangesOfRightsRequireTouch(t *testing.T) {
 	for k, want := range map[ssh.Signer]int{soft: http.StatusForbidden, hard: http.StatusOK} {
 		var a wire.LoginAnswer
 		must(t, json.Unmarshal(w.do("POST", wire.PathLogin, "", w.loginRequest(k)).Body.Bytes(), &a))
-		if rec := w.do("POST", wire.PathPersons, a.Token, `{"name":"new","role":"owner"}`); rec.Code != want {
+		if rec := w.do("POST", wire.PathPersons, a.SessionToken, `{"name":"new","role":"owner"}`); rec.Code != want {
 			t.Errorf("after a login with %s: %d %s", k.PublicKey().Type(), rec.Code, rec.Body)
 		}
 	}
@@ -294,8 +294,8 @@ func TestMembersSeeOnlyTheirOwnTokens(t *testing.T) {
 		for _, p := range all.Persons {
 			var one wire.Person
 			must(t, json.Unmarshal(w.do("GET", wire.PathPersons+"/"+p.Name, w.creds[who], "").Body.Bytes(), &one))
-			if (len(p.Tokens) > 0) != want[p.Name] || len(one.Tokens) != len(p.Tokens) || p.Tokens == nil {
-				t.Errorf("%s sees the tokens %v and %v of %s", who, p.Tokens, one.Tokens, p.Name)
+			if (len(p.TokenNames) > 0) != want[p.Name] || len(one.TokenNames) != len(p.TokenNames) || p.TokenNames == nil {
+				t.Errorf("%s sees the tokens %v and %v of %s", who, p.TokenNames, one.TokenNames, p.Name)
 			}
 		}
 	}

@@ -21,14 +21,14 @@ import (
 
 // IndexedKinds lists the concerns that the index of machines can find, the most urgent first.
 var IndexedKinds = slices.DeleteFunc(slices.Clone(alertkind.Kinds), func(k alertkind.Kind) bool {
-	return k.Machines == nil || k.Name == wire.ConcernStuck
+	return k.MachineConcern == nil || k.Name == wire.ConcernStuck
 })
 
 // Candidates selects the machines that can have a concern of IndexedKinds, unless RemainingGrace or ShouldHaveRestarted excuses them. The caller sets the
 // policy and the time.
 func Candidates(kind string) store.Selection {
-	m := alertkind.ByName(kind).Machines
-	return store.Selection{Presence: m.Presence, Lifecycle: m.Lifecycle, Readiness: m.Readiness, Blocker: m.Blocker, CloneSuspected: m.Clone}
+	m := alertkind.ByName(kind).MachineConcern
+	return store.Selection{Presence: m.PresenceFilter, Lifecycle: m.LifecycleFilter, Readiness: m.ReadinessFilter, Blocker: m.BlockerFilter, CloneSuspected: m.OnlyClones}
 }
 
 // DiskIsLow reports whether the store's disk needs attention. All sizes are in bytes. The warning comes while there is still room

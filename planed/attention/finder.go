@@ -39,11 +39,11 @@ func (s Finder) withPolicyAndTime(sel store.Selection) store.Selection {
 // stats must count all machines.
 func (s Finder) Concerns(ctx context.Context, lists store.Lists, stats store.MachineStats, names int) ([]wire.Concern, error) {
 	inState := map[string]int{wire.ConcernSilent: stats.Silent, wire.ConcernDown: stats.Stopped, wire.ConcernBlocked: stats.Blocked,
-		wire.ConcernClone: stats.Clones, wire.ConcernNever: stats.Never}
+		wire.ConcernClone: stats.SuspectedClones, wire.ConcernNever: stats.NeverCheckedIn}
 	concerns := []wire.Concern{}
 	for _, kind := range IndexedKinds {
 		atMost := inState[kind.Name]
-		if code := kind.Machines.Blocker; code != "" {
+		if code := kind.MachineConcern.BlockerFilter; code != "" {
 			atMost = stats.Blockers[code]
 		}
 		if atMost == 0 {
@@ -160,7 +160,7 @@ func (s Finder) StuckMachines(ctx context.Context) ([]wire.MachineSortKey, error
 
 // EachFailure calls visit() for each failed order that needs attention, the latest first.
 func (s Finder) EachFailure(ctx context.Context, visit func(*order.Order)) error {
-	filter := store.OrderFilter{Unresolved: true, Limit: wire.MaxPage, Now: s.Now}
+	filter := store.OrderFilter{Unresolved: true, Limit: wire.MaxPageSize, Now: s.Now}
 	for {
 		page, next, err := s.Orders.Orders(ctx, filter, s.By)
 		for _, o := range page {
@@ -191,11 +191,11 @@ func (s Finder) FailedBatches(ctx context.Context, from MachineStore) (orders in
 		if i < 0 {
 			i = len(batches)
 			batches = append(batches, wire.FailedBatch{
-				Submitter:    o.Submitter,
-				ID:           o.BatchOrID(),
-				SingleOrders: o.Extra.Batch == "",
-				Kind:         o.Extra.Kind,
-				Release:      o.Extra.Release,
+				Submitter:      o.Submitter,
+				ID:             o.BatchOrID(),
+				IsSingleOrders: o.Extra.Batch == "",
+				Kind:           o.Extra.Kind,
+				Release:        o.Extra.Release,
 			})
 		}
 
@@ -206,11 +206,11 @@ func (s Finder) FailedBatches(ctx context.Context, from MachineStore) (orders in
 			b.NotAllowed++
 		}
 		if o.LacksFiles {
-			b.LackFiles++
+			b.LackFetchedFiles++
 		}
 
 		if o.IsVoided() {
-			b.Voided++
+			b.VoidedByRestore++
 		}
 		if o.Retrying {
 			b.Retrying++

@@ -64,7 +64,7 @@ func TestOnlyUnexcusedMachinesNeedAttention(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		checkIn := machine.CheckIn{Presented: machine.Bearer(key), Header: wire.CheckHeader{Instance: "i", Seq: 1}, BodyDigest: [16]byte{1}, At: m.at}
+		checkIn := machine.CheckIn{Presented: machine.Bearer(key), Header: wire.CheckInHeader{AgentRunID: "i", Seq: 1}, BodyDigest: [16]byte{1}, At: m.at}
 		if _, err := s.CheckIn(ctx, store.CheckIn{
 			Machine: admitted.Row.ID,
 			CheckIn: checkIn,

@@ -31,12 +31,12 @@ func NextEntry(head wire.AuditHead, e Event) wire.AuditEntry {
 	entry := wire.AuditEntry{
 		Seq: head.Seq + 1,
 		// The hash covers the wire format, which has a precision of milliseconds.
-		At:      wire.HashedTime{Time: e.At.UTC().Truncate(time.Millisecond)},
-		Actor:   e.Actor,
-		Action:  e.Action,
-		Subject: e.Subject,
-		Detail:  e.Detail,
-		Prev:    head.Hash,
+		At:       wire.HashedTime{Time: e.At.UTC().Truncate(time.Millisecond)},
+		Actor:    e.Actor,
+		Action:   e.Action,
+		Subject:  e.Subject,
+		Detail:   e.Detail,
+		PrevHash: head.Hash,
 	}
 
 	entry.Hash, _ = entry.ComputeHash() // Sum fails only if Prev is not a hash, which cannot happen here
@@ -53,9 +53,9 @@ func VerifyNext(head wire.AuditHead, e wire.AuditEntry) (wire.AuditHead, error) 
 	switch {
 	case e.Seq != head.Seq+1:
 		return head, fmt.Errorf("audit entries are missing or in the wrong order: entry %d follows entry %d", e.Seq, head.Seq)
-	case e.Prev != head.Hash:
+	case e.PrevHash != head.Hash:
 		return head, fmt.Errorf("audit entry %d does not continue the chain: its \"prev\" field is %s, but the hash of entry %d is %s",
-			e.Seq, e.Prev, head.Seq, head.Hash)
+			e.Seq, e.PrevHash, head.Seq, head.Hash)
 	case !ok || e.Hash != sum:
 		return head, fmt.Errorf("audit entry %d was altered: its content does not match its hash", e.Seq)
 	}

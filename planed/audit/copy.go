@@ -62,7 +62,7 @@ func VerifyCopy(r io.Reader, want func(wire.AuditEntry) bool) (c VerifiedRange, 
 		}
 		if c.First == 0 {
 			if c.First = e.Seq; e.Seq > 1 { // the log was pruned before it was copied, so start the chain at this entry's Prev
-				head = wire.AuditHead{Seq: e.Seq - 1, Hash: e.Prev}
+				head = wire.AuditHead{Seq: e.Seq - 1, Hash: e.PrevHash}
 			}
 		}
 		head, err = VerifyNext(head, e)

@@ -204,7 +204,7 @@ func (s *Sink) isContinuedBy(log wire.Audit) bool {
 	case log.Head.Seq == s.lastCopied.Seq:
 		return log.Head.Hash == s.lastCopied.Hash
 	}
-	return len(log.Entries) == 0 || log.Entries[0].Seq > s.lastCopied.Seq+1 || log.Entries[0].Prev == s.lastCopied.Hash
+	return len(log.Entries) == 0 || log.Entries[0].Seq > s.lastCopied.Seq+1 || log.Entries[0].PrevHash == s.lastCopied.Hash
 }
 
 // StartOver sets the file aside, so that Run copies the whole log to a new one. Other sinks continue with the entry at head.
@@ -232,7 +232,7 @@ func (s *Sink) writeEntries(entries []wire.AuditEntry) error {
 	}
 
 	for _, e := range entries {
-		if s.lastCopied.Hash != "" && e.Prev != s.lastCopied.Hash && s.path != "" {
+		if s.lastCopied.Hash != "" && e.PrevHash != s.lastCopied.Hash && s.path != "" {
 			return fmt.Errorf("entry %d of the audit log does not follow entry %d in the --audit-sink file; move that file away and restart planed",
 				e.Seq, s.lastCopied.Seq)
 		}

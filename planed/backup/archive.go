@@ -111,8 +111,8 @@ func Open(file io.ReaderAt, size int64, key recoverykey.Key) (*Archive, error) {
 	if err != nil {
 		return nil, fault.New(fault.Refused, "backup_altered", "it is truncated, damaged or forged: %w", err).WithHint("copy it again, or use another backup")
 	}
-	if pin != key.Pin { // the message lacks the file's own pin, which a person would only copy
-		return nil, fault.New(fault.Refused, "other_root", "it was not signed by the plane with the pin %s", key.Pin).
+	if pin != key.PlaneCAPin { // the message lacks the file's own pin, which a person would only copy
+		return nil, fault.New(fault.Refused, "other_root", "it was not signed by the plane with the pin %s", key.PlaneCAPin).
 			WithHint("if the plane's root certificate has been replaced since, pass the new root's pin with --ca-pin")
 	}
 

@@ -40,7 +40,7 @@ func newAuthority() *ca.Authority {
 
 func newBackup(t testing.TB, a *ca.Authority, key recoverykey.Key, content string) *bytes.Reader {
 	var file bytes.Buffer
-	w := must(NewWriter(&file, key.Recipient))
+	w := must(NewWriter(&file, key.AgeRecipient))
 	err := errors.Join(w.Add("plane/ab", []byte(content)), w.Finish(func(digest string) ([]byte, error) { return Sign(a, digest) }))
 	if err != nil {
 		t.Fatal(err)
@@ -77,7 +77,7 @@ func TestBackupIsCompressed(t *testing.T) {
 func encrypt(key recoverykey.Key, plain []byte) []byte {
 	var file bytes.Buffer
 	//lint:ignore SA1019 released programs accept only X25519 keys
-	w := must(age.Encrypt(&file, must(age.ParseX25519Recipient(key.Recipient))))
+	w := must(age.Encrypt(&file, must(age.ParseX25519Recipient(key.AgeRecipient))))
 	must(w.Write(plain))
 	w.Close()
 	return file.Bytes()
@@ -132,7 +132,7 @@ func TestPartCannotLeaveItsDirectory(t *testing.T) {
 		{Name: "../host/etc/x"}, {Name: "/etc/x"}, {Name: "a/../../x"}, {Name: "."},
 		{Name: "x", Typeflag: tar.TypeSymlink, Linkname: "/etc"}, {Name: "x", Typeflag: tar.TypeLink, Linkname: "y"}, {Name: "x", Typeflag: tar.TypeFifo},
 	} {
-		w := must(NewWriter(io.Discard, must(recoverykey.New("")).Recipient))
+		w := must(NewWriter(io.Discard, must(recoverykey.New("")).AgeRecipient))
 		if w.AddPart("plane", bytes.NewReader(entry(h))) == nil {
 			t.Errorf("took %+v", h)
 		}

@@ -122,7 +122,7 @@ func NewRoot(key crypto.Signer, now time.Time) (*x509.Certificate, error) {
 	return issue(&x509.Certificate{
 		SerialNumber: newSerial(),
 		// The random number distinguishes two roots in programs that show only the subject.
-		Subject:               pkix.Name{CommonName: cahint.OwnRootPrefix + hex.EncodeToString(newSerial().Bytes()[:4])},
+		Subject:               pkix.Name{CommonName: cahint.PlaneRootNamePrefix + hex.EncodeToString(newSerial().Bytes()[:4])},
 		NotBefore:             now.Add(-backdate),
 		NotAfter:              now.Add(rootLifetime),
 		BasicConstraintsValid: true, IsCA: true, MaxPathLen: 1,
@@ -211,9 +211,9 @@ func (s *Authority) ServerCertificate() (*tls.Certificate, error) {
 	return leaf, nil
 }
 
-// MatchesHint reports whether a client that sends this hint (cahint.ForKeyID) can verify ServerCertificate.
+// MatchesHint reports whether a client that sends this hint (cahint.ALPNForKeyID) can verify ServerCertificate.
 func (s *Authority) MatchesHint(hint string) bool {
-	issuedByIt := func(c *x509.Certificate) bool { return cahint.ForKeyID(c.AuthorityKeyId) == hint }
+	issuedByIt := func(c *x509.Certificate) bool { return cahint.ALPNForKeyID(c.AuthorityKeyId) == hint }
 	return hint == cahint.Any || issuedByIt(s.Intermediate) || slices.ContainsFunc(s.CrossCerts, issuedByIt)
 }
 

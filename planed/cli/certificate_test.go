@@ -172,8 +172,8 @@ func TestPagesHaveSecondNameWithOwnCertificate(t *testing.T) {
 	const pages = "https://pages.example.org"
 	p := newPlane(t, "--pages-url", pages, "--pages-tls-cert", filepath.Join(dir, "cert"), "--pages-tls-key", filepath.Join(dir, "key"))
 	link, err := p.owner().CreateSignInLink(t.Context()) // this client trusts only the plane's root
-	if err != nil || link.PagesURL != pages {
-		t.Fatalf("got %+v, %v", link.PagesURL, err)
+	if err != nil || link.AltPagesURL != pages {
+		t.Fatalf("got %+v, %v", link.AltPagesURL, err)
 	}
 
 	renewed := t.TempDir()
@@ -188,7 +188,7 @@ func TestPagesHaveSecondNameWithOwnCertificate(t *testing.T) {
 	jar, _ := cookiejar.New(nil)
 	browser := http.Client{Jar: jar, Transport: &http.Transport{DisableKeepAlives: true,
 		TLSClientConfig: &tls.Config{RootCAs: roots, ServerName: "pages.example.org"}}}
-	resp, err := browser.Get(link.URL)
+	resp, err := browser.Get(link.SignInURL)
 	succeed(t, err)
 
 	page, _ := io.ReadAll(resp.Body)

@@ -22,7 +22,7 @@ func valueOf(t *testing.T, file string) wire.CredentialGate {
 	if err != nil {
 		t.Fatal(err)
 	}
-	g, err := wire.ParseGate(string(b))
+	g, err := wire.ParseGateFile(string(b))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -67,7 +67,7 @@ func runInit(ctx context.Context, c *command.Call, opts initOptions) error {
 		return err
 	}
 	if c.WantsJSON() {
-		return c.PrintJSON(wire.Plane{Schema: wire.SchemaPlane, URL: url, CAPin: made.Plane.CAPin, InviteFile: made.InvitationPath})
+		return c.PrintJSON(wire.PlaneInitResult{Schema: wire.SchemaPlane, URL: url, CAPin: made.Plane.CAPin, InviteFile: made.InvitationPath})
 	}
 
 	c.Stdout.Printf("url         %s\nca_pin      %s\ninvite_file %s\nroot_key    %s\n", url, made.Plane.CAPin, made.InvitationPath, made.RootKeyPath)

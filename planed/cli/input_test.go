@@ -97,7 +97,7 @@ func TestInvalidInvitationsGetSameAnswer(t *testing.T) { // R8
 
 	p.start()
 	words := map[string]string{}
-	for name, invite := range map[string]string{"expired": inv.Invitation, "used": p.invite, "unknown": secret.New("fi_").Reveal()} {
+	for name, invite := range map[string]string{"expired": inv.InvitationSecret, "used": p.invite, "unknown": secret.New("fi_").Reveal()} {
 		_, err := p.login(newKey(t), invite)
 		f := fault.Of(err)
 		if f == nil || f.ExitStatus != fault.NeedPerson {
@@ -154,7 +154,7 @@ func (p *plane) session(t *testing.T, key ssh.Signer) secret.Text {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return secret.FromString(a.Token)
+	return secret.FromString(a.SessionToken)
 }
 
 // personPost sends a person's request with exactly this body.
@@ -198,9 +198,9 @@ func TestIncompleteAndLargeBodiesAreRefused(t *testing.T) {
 		"cut off chunk":        {"Transfer-Encoding: chunked\r\n", "ff\r\n" + dialIfRunning[:40], ""},
 		"cut off document":     {"Content-Length: 40\r\n", dialIfRunning[:40], "400"},
 		"said to be oversized": {"Content-Length: 99999999999\r\n", "", "413"},
-		"oversized":            {fmt.Sprintf("Content-Length: %d\r\n", wire.MaxCheckBody+1), strings.Repeat(" ", wire.MaxCheckBody+1), "413"},
+		"oversized":            {fmt.Sprintf("Content-Length: %d\r\n", wire.MaxCheckInBodyBytes+1), strings.Repeat(" ", wire.MaxCheckInBodyBytes+1), "413"},
 		"oversized chunks": {"Transfer-Encoding: chunked\r\n",
-			strings.Repeat(fmt.Sprintf("%x\r\n%s\r\n", 4096, strings.Repeat(" ", 4096)), wire.MaxCheckBody/4096+2) + "0\r\n\r\n", "413"},
+			strings.Repeat(fmt.Sprintf("%x\r\n%s\r\n", 4096, strings.Repeat(" ", 4096)), wire.MaxCheckInBodyBytes/4096+2) + "0\r\n\r\n", "413"},
 		"deep": {fmt.Sprintf("Content-Length: %d\r\n", 20000), `{"later":` + strings.Repeat("[", 20000-9), "400"},
 	} {
 		conn, err := tls.Dial("tcp", strings.TrimPrefix(p.url, "https://"),
@@ -212,7 +212,7 @@ func TestIncompleteAndLargeBodiesAreRefused(t *testing.T) {
 		_ = conn.SetDeadline(time.Now().Add(20 * time.Second))
 		b.seq++
 		fmt.Fprintf(conn, "POST %s HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer %s.%s\r\n%s: %s\r\n%s\r\n",
-			wire.PathCheckIn, b.id, b.secret.Reveal(), wire.HeaderCheckIn, wire.CheckHeader{Instance: b.instance, Seq: b.seq, Clock: time.Now()}, v.head)
+			wire.PathCheckIn, b.id, b.secret.Reveal(), wire.HeaderCheckIn, wire.CheckInHeader{AgentRunID: b.instance, Seq: b.seq, MachineTime: time.Now()}, v.head)
 		io.WriteString(conn, v.body) // ignore the error: the plane can refuse the request before it has read everything
 		if v.status == "" {
 			_ = conn.CloseWrite()

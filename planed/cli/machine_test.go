@@ -29,13 +29,13 @@ func TestMachineFromAdmissionToDeletion(t *testing.T) { // R5, R14, R23
 	ctx := t.Context()
 
 	b := p.newBox()
-	if a := b.admit(owner, ""); a.Status != wire.AdmitNew || a.Generation != 1 || a.Owner != "dana" {
+	if a := b.admit(owner, ""); a.Status != wire.AdmitNew || a.CredentialGeneration != 1 || a.Owner != "dana" {
 		t.Fatalf(`admit(owner, ""): got %+v, want Status = wire.AdmitNew, Generation = 1 and Owner = "dana"`, a)
 	}
 	if m, err := owner.Machine(ctx, b.id); err != nil || m.Presence != wire.Never || m.Lifecycle.State != wire.LifecycleNever || m.Accepting {
 		t.Fatalf("Machine: got %+v, error %v; want a machine that has never checked in and accepts no work", m, err)
 	}
-	if a := b.mustCheckIn(dialIfRunning); a.Machine != b.id || a.Generation != 1 || a.IntervalS != 30 || a.MinGapS != 10 || a.Mark == "" || a.TestFloorS != 0 {
+	if a := b.mustCheckIn(dialIfRunning); a.MachineID != b.id || a.CredentialGeneration != 1 || a.IntervalS != 30 || a.MinGapS != 10 || a.EchoMark == "" || a.TestIntervalFloorS != 0 {
 		t.Fatalf("mustCheck(running): got %+v, want this machine at generation 1, with a mark and the default intervals", a)
 	}
 	m, err := owner.Machine(ctx, b.id)
@@ -51,12 +51,12 @@ func TestMachineFromAdmissionToDeletion(t *testing.T) { // R5, R14, R23
 		t.Fatal(err)
 	}
 	for sel, n := range map[string]int{"": 1, "env=prod": 1, "env!=prod": 0, "env=prod,zone!=a": 1, "zone=a": 0} {
-		if l, err := owner.Machines(ctx, wire.MachineFilter{Selector: sel}); err != nil || len(l.Machines) != n {
+		if l, err := owner.Machines(ctx, wire.MachineFilter{LabelSelector: sel}); err != nil || len(l.Machines) != n {
 			t.Errorf("selector %q: %d machines, %v", sel, len(l.Machines), err)
 		}
 	}
 	for _, match := range []string{b.id, "web-1", "web", b.id[:6]} {
-		if l, err := owner.Machines(ctx, wire.MachineFilter{Match: match}); err != nil || len(l.Machines) != 1 {
+		if l, err := owner.Machines(ctx, wire.MachineFilter{MatchNameOrID: match}); err != nil || len(l.Machines) != 1 {
 			t.Errorf("match %q: %+v, %v", match, l, err)
 		}
 	}
@@ -65,7 +65,7 @@ func TestMachineFromAdmissionToDeletion(t *testing.T) { // R5, R14, R23
 	// credential has been used (R6).
 	old := b.secret
 	b.secret = secret.New("fm_")
-	if a := b.admit(owner, ""); a.Status != wire.AdmitLiving {
+	if a := b.admit(owner, ""); a.Status != wire.AdmitAlreadyActive {
 		t.Fatalf(`admit(owner, ""): got %+v, want Status = wire.AdmitLiving`, a)
 	}
 	if status, _, _ := b.checkIn(dialIfRunning); status != http.StatusUnauthorized {
@@ -93,7 +93,7 @@ func TestMachineFromAdmissionToDeletion(t *testing.T) { // R5, R14, R23
 
 	_, err = owner.Machine(ctx, b.id)
 	var gone *planeclient.MachineDeletedError
-	if !errors.As(err, &gone) || exitOf(err) != fault.NotFound || gone.Deleted.By != "person:dana" || gone.Deleted.LastPresented == nil {
+	if !errors.As(err, &gone) || exitOf(err) != fault.NotFound || gone.Deleted.By != "person:dana" || gone.Deleted.CredentialLastPresented == nil {
 		t.Fatalf("deleted machine: got %v, want a record of dana's deletion and its last request", err)
 	}
 

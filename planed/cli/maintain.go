@@ -70,7 +70,7 @@ func statusCommand() *command.Command {
 			defer cancel()
 
 			s, err := client.Status(ctx)
-			if closed := restoremark.Open(dir).CheckKey(""); closed != nil {
+			if closed := restoremark.ForDataDir(dir).CheckKeyAdmitted(""); closed != nil {
 				c.Notef("planed: warning: %s\n%s", closed, command.Paragraph{Text: wire.RestoredHint})
 			}
 
@@ -88,7 +88,7 @@ func printStatus(out *command.Text, s admin.Status) error {
 	}
 
 	line("url", "%s", s.URL)
-	line("version", "%s, pid %d, since %s", s.Version, s.PID, s.StartedAt.Display())
+	line("version", "%s, pid %d, since %s", s.Version, s.PID, s.StartedAt.DisplayLocal())
 	if s.CAPin != "" {
 		line("ca_pin", "%s", s.CAPin)
 	}
@@ -116,7 +116,7 @@ func printStatus(out *command.Text, s admin.Status) error {
 			line("gate_problem", "%s", g.Problem)
 		}
 		if g.RefusedSince != nil {
-			line("gate_refused", "%d requests since %s; machines with the wrong gate token appear absent", g.Refused, g.RefusedSince.Display())
+			line("gate_refused", "%d requests since %s; machines with the wrong gate token appear absent", g.Refused, g.RefusedSince.DisplayLocal())
 		}
 	}
 
@@ -148,7 +148,7 @@ func printStatus(out *command.Text, s admin.Status) error {
 		for _, kind := range slices.Sorted(maps.Keys(r.Accepts)) {
 			accepts += fmt.Sprintf(", %s %v", kind, r.Accepts[kind])
 		}
-		line("replica", "%s: %s, version %s%s, reported %s", name, r.State, r.Version, accepts, r.ReportedAt.Display())
+		line("replica", "%s: %s, version %s%s, reported %s", name, r.State, r.Version, accepts, r.ReportedAt.DisplayLocal())
 		for _, words := range r.Waiting {
 			line("", "  waits for %s", words)
 		}
@@ -308,7 +308,7 @@ func printRestored(out *command.Text, r *restore.Report) error {
 func printRestoreReport(r *restore.Report, line func(subject, format string, args ...any)) {
 	age := "made at an unknown time"
 	if r.AgeS != nil {
-		age = "made " + r.BackupAt.Display()
+		age = "made " + r.BackupAt.DisplayLocal()
 		if *r.AgeS >= 0 { // a negative age means that the clock was set back
 			age += fmt.Sprintf(", %s ago", time.Duration(*r.AgeS*float64(time.Second)).Round(time.Second))
 		}
@@ -332,7 +332,7 @@ func printLosses(r *restore.Report, line func(subject, format string, args ...an
 		line("replayed", "nothing, so machines and tokens that were deleted after the backup work again, and users who were locked after it are unlocked")
 		line("undone", "any rotation after the backup; if a credential, gate token or root had leaked, it is valid again, so repeat its fleet rotate")
 	} else {
-		line("replayed", "%d audit entries, up to entry %d of %s", p.Entries, p.Until.Seq, p.At.Display())
+		line("replayed", "%d audit entries, up to entry %d of %s", p.Entries, p.Until.Seq, p.At.DisplayLocal())
 		for _, part := range []struct {
 			name  string
 			words []string
@@ -439,7 +439,7 @@ func recoverCommand() *command.Command {
 					}
 
 					for _, k := range r.Keys {
-						c.Notef("This key can still log in as %s: %s, added at %s", r.Owner, k.Fingerprint, k.AddedAt.Display())
+						c.Notef("This key can still log in as %s: %s, added at %s", r.Owner, k.Fingerprint, k.AddedAt.DisplayLocal())
 					}
 
 					if len(r.OtherOwners) > 0 {

@@ -108,10 +108,10 @@ func (m *mtlsBox) certify(key *ecdsa.PrivateKey, over *tls.Certificate) (int, st
 		if err := json.Unmarshal(out, &a); err != nil {
 			t.Fatal(err)
 		}
-		m.key, m.chain = key, a.Chain
-		m.cert = pair(t, a.Chain, key)
-		if a.URL != m.mtls {
-			t.Errorf("the certificate is for %s", a.URL)
+		m.key, m.chain = key, a.ChainPEM
+		m.cert = pair(t, a.ChainPEM, key)
+		if a.MTLSURL != m.mtls {
+			t.Errorf("the certificate is for %s", a.MTLSURL)
 		}
 	}
 
@@ -158,7 +158,7 @@ func (m *mtlsBox) send(via *http.Client, path, body, auth string) (int, []byte, 
 	}
 
 	m.seq++
-	req.Header.Set(wire.HeaderCheckIn, wire.CheckHeader{Instance: m.instance, Seq: m.seq, Clock: time.Now()}.String())
+	req.Header.Set(wire.HeaderCheckIn, wire.CheckInHeader{AgentRunID: m.instance, Seq: m.seq, MachineTime: time.Now()}.String())
 	resp, err := via.Do(req)
 	if err != nil {
 		return 0, nil, err

@@ -72,7 +72,7 @@ func (k *killed) try() (int, error) {
 				k.current, k.next = k.next, secret.Text{}
 				k.generation++
 			}
-			k.answered = max(k.answered, a.Generation)
+			k.answered = max(k.answered, a.CredentialGeneration)
 		}
 
 		return status, nil
@@ -129,7 +129,7 @@ func TestKilledPlaneKeepsAnsweredChanges(t *testing.T) { // R6, R20, R23
 						k.next = secret.New("fm_")
 					}
 
-					body, _ := json.Marshal(wire.RotateRequest{Generation: k.generation + 1, Digest: k.next.Digest().Hex()})
+					body, _ := json.Marshal(wire.RotateRequest{NewGeneration: k.generation + 1, NewSecretDigest: k.next.Digest().Hex()})
 					if status, _, err := k.post(wire.PathRotate, k.current, string(body)); err != nil {
 						return
 					} else if status != http.StatusOK && status != http.StatusConflict {
@@ -182,7 +182,7 @@ func TestKilledPlaneKeepsAnsweredChanges(t *testing.T) { // R6, R20, R23
 			// Admitting the installation again creates no second machine and
 			// replaces nothing.
 			if a, err := owner.Admit(t.Context(), wire.AdmitRequest{InstallationDigest: k.installation.Digest().Hex(),
-				CredentialDigest: secret.New("fm_").Digest().Hex()}); err != nil || a.Machine != k.id || a.Status != wire.AdmitLiving {
+				CredentialDigest: secret.New("fm_").Digest().Hex()}); err != nil || a.Machine != k.id || a.Status != wire.AdmitAlreadyActive {
 				t.Fatalf("Admit: got %+v, error %v; want Machine = %v, Status = wire.AdmitLiving and no error", a, err, k.id)
 			}
 		}

@@ -36,13 +36,13 @@ func (p pagesOptions) apply(o *server.Options) error {
 		return nil
 	}
 
-	host := wire.HostOf(url)
+	host := wire.URLHostname(url)
 	if net.ParseIP(host) != nil {
 		return fault.Usagef("--pages-tls-cert requires a host name in --pages-url, because browsers do not send IP addresses in the TLS handshake")
 	}
 
 	for _, own := range append([]string{o.Plane.URL}, o.Plane.Former...) {
-		if wire.HostOf(own) == host {
+		if wire.URLHostname(own) == host {
 			return fault.Usagef("cannot use --pages-tls-cert: --pages-url has the same host as the plane URL %s", own)
 		}
 	}

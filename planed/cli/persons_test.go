@@ -57,7 +57,7 @@ func TestAdmissionNeedsTouchWithRequireTouch(t *testing.T) { // R8
 		t.Fatal(err)
 	}
 
-	req := wire.AdmitRequest{InstallationDigest: secret.New("").Digest().Hex(), CredentialDigest: secret.New("fm_").Digest().Hex(), Name: "box"}
+	req := wire.AdmitRequest{InstallationDigest: secret.New("").Digest().Hex(), CredentialDigest: secret.New("fm_").Digest().Hex(), MachineName: "box"}
 	_, err = owner.Admit(t.Context(), req)
 	if f := fault.Of(err); f == nil || f.Code != wire.CodeTouchRequired || f.ExitStatus != fault.Refused || !strings.Contains(f.Hint, "ssh-agent") {
 		t.Fatalf(`Admit: got %+v, want a fault with code wire.CodeTouchRequired, exit fault.Refused and hint containing "ssh-agent"`, f)
@@ -68,13 +68,13 @@ func TestAdmissionNeedsTouchWithRequireTouch(t *testing.T) { // R8
 		t.Fatal(err)
 	}
 
-	msg := wire.AdmitMessage(ch.Nonce, owner.URL(), wire.AdmitSubject(req.InstallationDigest, req.CredentialDigest))
+	msg := wire.AdmitTextToSign(ch.Nonce, owner.URL(), wire.AdmitTouchSubject(req.InstallationDigest, req.CredentialDigest))
 	sig, err := sshsig.Sign(strings.NewReader(string(msg)), key, sshsig.HashSHA512, wire.NamespaceAdmit)
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	req.Touch = &wire.Touch{Nonce: ch.Nonce, PublicKey: string(ssh.MarshalAuthorizedKey(key.PublicKey())), Signature: string(sshsig.Armor(sig))}
+	req.TouchProof = &wire.Touch{Nonce: ch.Nonce, PublicKey: string(ssh.MarshalAuthorizedKey(key.PublicKey())), Signature: string(sshsig.Armor(sig))}
 	if a, err := owner.Admit(t.Context(), req); err != nil || a.Status != wire.AdmitNew {
 		t.Fatalf("Admit: got %+v, error %v; want Status = wire.AdmitNew and no error", a, err)
 	}
@@ -93,7 +93,7 @@ func TestInvitationWithKeyOfAnotherPersonIsExplained(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		return inv.Invitation
+		return inv.InvitationSecret
 	}
 
 	if _, err := p.login(key, invite("mo")); err != nil {
@@ -136,7 +136,7 @@ func TestRecoverOwnerDoesNotUnlock(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	ola, err := p.login(newKey(t), inv.Invitation)
+	ola, err := p.login(newKey(t), inv.InvitationSecret)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -98,7 +98,7 @@ func initPlane(t *testing.T, dir string, flags ...string) *plane {
 		t.Fatalf("planed init: got exit %v, stderr %q; want exit 0", exit, errOut)
 	}
 
-	var doc wire.Plane
+	var doc wire.PlaneInitResult
 	if err := json.Unmarshal([]byte(out), &doc); err != nil {
 		t.Fatal(err)
 	}
@@ -207,11 +207,11 @@ func newKey(t *testing.T) ssh.Signer {
 // signed returns a login request that is signed with the key.
 func signed(t *testing.T, key ssh.Signer, nonce, url string) wire.LoginRequest {
 	t.Helper()
-	sig, err := sshsig.Sign(bytes.NewReader(wire.LoginMessage(nonce, url)), key, sshsig.HashSHA512, wire.NamespaceLogin)
+	sig, err := sshsig.Sign(bytes.NewReader(wire.LoginTextToSign(nonce, url)), key, sshsig.HashSHA512, wire.NamespaceLogin)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return wire.LoginRequest{Nonce: nonce, URL: url, PublicKey: string(ssh.MarshalAuthorizedKey(key.PublicKey())), Signature: string(sshsig.Armor(sig))}
+	return wire.LoginRequest{Nonce: nonce, PlaneURL: url, PublicKey: string(ssh.MarshalAuthorizedKey(key.PublicKey())), Signature: string(sshsig.Armor(sig))}
 }
 
 // login opens a session and returns its client.
@@ -224,13 +224,13 @@ func (p *plane) login(key ssh.Signer, invite string) (*planeclient.Client, error
 	}
 
 	req := signed(p.t, key, ch.Nonce, c.URL())
-	req.Invite = invite
+	req.InvitationSecret = invite
 	a, err := c.Login(p.t.Context(), req)
 	if err != nil {
 		return nil, err
 	}
 
-	return p.client(secret.FromString(a.Token)), nil
+	return p.client(secret.FromString(a.SessionToken)), nil
 }
 
 func (p *plane) owner() *planeclient.Client {
@@ -270,7 +270,7 @@ func (p *plane) newBox() *box {
 func (b *box) admit(c *planeclient.Client, name string) wire.AdmitAnswer {
 	b.p.t.Helper()
 	a, err := c.Admit(b.p.t.Context(), wire.AdmitRequest{
-		InstallationDigest: b.installation.Digest().Hex(), CredentialDigest: b.secret.Digest().Hex(), Name: name,
+		InstallationDigest: b.installation.Digest().Hex(), CredentialDigest: b.secret.Digest().Hex(), MachineName: name,
 	})
 	if err != nil {
 		b.p.t.Fatal(err)
@@ -288,7 +288,7 @@ func (b *box) post(path string, s secret.Text, body string) (int, []byte, error)
 
 	req.Header.Set("Authorization", "Bearer "+b.id+"."+s.Reveal())
 	b.seq++
-	req.Header.Set(wire.HeaderCheckIn, wire.CheckHeader{Instance: b.instance, Seq: b.seq, LastMark: b.mark, Clock: time.Now()}.String())
+	req.Header.Set(wire.HeaderCheckIn, wire.CheckInHeader{AgentRunID: b.instance, Seq: b.seq, LastMark: b.mark, MachineTime: time.Now()}.String())
 	if b.receipt != "" {
 		req.Header.Set(wire.HeaderReceipt, b.receipt)
 	}
@@ -319,7 +319,7 @@ func (b *box) checkIn(body string) (int, wire.CheckAnswer, wire.Error) {
 	var e wire.Error
 	if status == http.StatusOK {
 		err = json.Unmarshal(out, &a)
-		b.mark = a.Mark
+		b.mark = a.EchoMark
 	} else {
 		err = json.Unmarshal(out, &e)
 	}

@@ -93,7 +93,7 @@ func restoreAndReplay(t *testing.T, p *plane) {
 	}
 
 	mo := newKey(t)
-	if _, err := p.login(mo, inv.Invitation); err != nil {
+	if _, err := p.login(mo, inv.InvitationSecret); err != nil {
 		t.Fatal(err)
 	}
 
@@ -186,7 +186,7 @@ func restoreAndReplay(t *testing.T, p *plane) {
 		t.Error("a locked person logs in:", err)
 	}
 
-	if _, err := p.login(newKey(t), waiting.Invitation); err == nil || fault.Of(err).ExitStatus != fault.NeedPerson {
+	if _, err := p.login(newKey(t), waiting.InvitationSecret); err == nil || fault.Of(err).ExitStatus != fault.NeedPerson {
 		t.Errorf("login with an old invitation: got %v, want exit fault.NeedPerson", err)
 	}
 }
@@ -201,7 +201,7 @@ func TestRestoreRepeatsLoweredRole(t *testing.T) {
 	}
 
 	key := newKey(t)
-	if _, err := p.login(key, invited.Invitation); err != nil {
+	if _, err := p.login(key, invited.InvitationSecret); err != nil {
 		t.Fatal(err)
 	}
 
@@ -284,18 +284,18 @@ func TestRestoreKeepsRemovedPersonOutAfterNameIsReused(t *testing.T) { // R23
 	join := func(name string, key ssh.Signer) {
 		inv, err := owner.Invite(t.Context(), wire.PersonRequest{Name: name, Role: wire.RoleMember})
 		must(nil, err)
-		must(p.login(key, inv.Invitation))
+		must(p.login(key, inv.InvitationSecret))
 	}
 	removed := newKey(t)
 	join("mo", removed)
 	b := p.newBox()
 	b.admit(owner, "box")
-	must(owner.TransferMachine(t.Context(), b.id, wire.TransferRequest{To: "mo"}))
+	must(owner.TransferMachine(t.Context(), b.id, wire.TransferRequest{ToOwner: "mo"}))
 	backup := filepath.Join(t.TempDir(), "backup.db")
 	mustPlaned(t, "backup", "--data", p.dir, backup)
 
 	join("eve", newKey(t))
-	must(owner.TransferMachine(t.Context(), b.id, wire.TransferRequest{To: "eve"}))
+	must(owner.TransferMachine(t.Context(), b.id, wire.TransferRequest{ToOwner: "eve"}))
 	must(owner.RemovePerson(t.Context(), "mo"))
 	join("mo", newKey(t))
 	must(owner.LockPerson(t.Context(), "mo"))

@@ -46,7 +46,7 @@ func TestRollbackIsNoticedAndReplayed(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		return overview.Rollback != nil
+		return overview.StoreRollback != nil
 	}
 
 	recoverWith := func(wantExit int, words string, flags ...string) {
@@ -65,7 +65,7 @@ func TestRollbackIsNoticedAndReplayed(t *testing.T) {
 	kept.admit(p.client(session), "kept")
 
 	submit := func(id string) {
-		order := &wire.OrderSubmission{Machine: kept.id, ID: id, ContentDigest: secret.FromString(id).Digest().Hex(), Sealed: []byte("age-encryption.org/v1\n" + id)}
+		order := &wire.OrderSubmission{MachineID: kept.id, ID: id, ContentDigest: secret.FromString(id).Digest().Hex(), SealedOrder: []byte("age-encryption.org/v1\n" + id)}
 		order.ExpiresAt.Time = time.Now().Add(time.Hour)
 		if _, err := p.client(session).SubmitOrder(t.Context(), order); err != nil {
 			t.Fatal(err)
@@ -81,7 +81,7 @@ func TestRollbackIsNoticedAndReplayed(t *testing.T) {
 		overview, err := p.client(session).Overview(t.Context())
 		var got []string
 		for _, batch := range overview.FailedBatches {
-			got = append(got, fmt.Sprint(batch.ID, ":", batch.Voided))
+			got = append(got, fmt.Sprint(batch.ID, ":", batch.VoidedByRestore))
 		}
 		if slices.Sort(got); err != nil || !slices.Equal(got, want) {
 			t.Errorf("want the cancelled orders %v to need attention, got %v, %v", want, got, err)

@@ -333,7 +333,7 @@ func parseMTLSURL(given string, plane datadir.Plane) (string, error) {
 	}
 
 	for _, own := range append([]string{plane.URL}, plane.Former...) {
-		if wire.HostOf(at) == wire.HostOf(own) {
+		if wire.URLHostname(at) == wire.URLHostname(own) {
 			return at, nil
 		}
 	}

@@ -120,7 +120,7 @@ func runSetup(ctx context.Context, c *command.Call, opts setupOptions) (err erro
 }
 
 func printPlane(c *command.Call, result *setup.Result, inviteFile string) error {
-	doc := wire.Plane{Schema: wire.SchemaPlane, URL: result.Plane.URL, CAPin: result.Plane.CAPin}
+	doc := wire.PlaneInitResult{Schema: wire.SchemaPlane, URL: result.Plane.URL, CAPin: result.Plane.CAPin}
 	if result.Invited {
 		doc.InviteFile = inviteFile
 	}

@@ -146,7 +146,7 @@ func TestShortenedAuditLogIsDetected(t *testing.T) {
 			if err := json.Unmarshal(v, &e); err != nil {
 				return err
 			}
-			before := wire.AuditHead{Seq: e.Seq - 1, Hash: e.Prev}
+			before := wire.AuditHead{Seq: e.Seq - 1, Hash: e.PrevHash}
 			v, err := json.Marshal(audit.NextEntry(before, audit.Event{At: e.At.Time, Actor: "person:eve", Action: e.Action, Subject: e.Subject}))
 			if err != nil {
 				return err

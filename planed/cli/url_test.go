@@ -19,7 +19,7 @@ import (
 )
 
 // begins returns a signed request that starts a move of the plane to another URL.
-func begins(t *testing.T, key ssh.Signer, namespace string, st wire.Statement) wire.RotationRequest {
+func begins(t *testing.T, key ssh.Signer, namespace string, st wire.MaterialStatement) wire.RotationRequest {
 	t.Helper()
 	b, err := json.Marshal(st)
 	if err != nil {
@@ -32,8 +32,8 @@ func begins(t *testing.T, key ssh.Signer, namespace string, st wire.Statement) w
 	return wire.RotationRequest{Action: wire.RotationStart, Statement: string(b), Signature: string(sig)}
 }
 
-func (p *plane) moves(version int64, url string) wire.Statement {
-	return wire.Statement{Schema: wire.SchemaStatement, Kind: wire.MaterialURL, Version: version, Planes: []string{p.url}, URL: url,
+func (p *plane) moves(version int64, url string) wire.MaterialStatement {
+	return wire.MaterialStatement{Schema: wire.SchemaStatement, Kind: wire.MaterialURL, Version: version, PlaneURLs: []string{p.url}, NewURL: url,
 		SignedAt: wire.HashedTime{Time: time.Now().UTC().Truncate(time.Second)}}
 }
 
@@ -62,13 +62,13 @@ func TestInvalidStatementsAreRefused(t *testing.T) { // R26, R37
 		t.Fatal(err)
 	}
 
-	if _, err := p.login(member, inv.Invitation); err != nil {
+	if _, err := p.login(member, inv.InvitationSecret); err != nil {
 		t.Fatal(err)
 	}
 
 	to := "https://127.0.0.1:1"
 	other := p.moves(2, to)
-	other.Planes = []string{"https://other.example"}
+	other.PlaneURLs = []string{"https://other.example"}
 	spelled := p.moves(2, "https://ELSEWHERE.example")
 	cut := begins(t, key, wire.NamespaceMaterial, p.moves(2, to))
 	cut.Statement = cut.Statement[:len(cut.Statement)-1]
@@ -98,7 +98,7 @@ func TestInvalidStatementsAreRefused(t *testing.T) { // R26, R37
 	}
 
 	if r, err := c.MaterialRotation(t.Context(), wire.MaterialURL); err != nil ||
-		r.State != wire.RotationIdle || r.NextVersion != 2 || r.Value != p.url || len(r.Planes) != 1 {
+		r.State != wire.RotationIdle || r.NextVersion != 2 || r.Value != p.url || len(r.PlaneURLs) != 1 {
 		t.Fatalf("MaterialRotation: got %+v, error %v; want an idle rotation at the original URL, with 2 as the next version", r, err)
 	}
 }
@@ -143,7 +143,7 @@ func TestNextStatementIsAboveVersionsOfMachines(t *testing.T) { // R26
 	refusedWith(t, err, wire.CodeConflict, "the next version is 41")
 
 	r, err := c.UpdateRotation(t.Context(), wire.MaterialURL, begins(t, key, wire.NamespaceMaterial, p.moves(41, to)))
-	if err != nil || r.To != 41 || r.NextVersion != 42 {
+	if err != nil || r.ToVersion != 41 || r.NextVersion != 42 {
 		t.Fatalf("SteerRotation: got %+v, error %v; want To = 41, Next = 42 and no error", r, err)
 	}
 
@@ -210,7 +210,7 @@ func TestURLRotationSurvivesKillAtEveryStep(t *testing.T) { // R26
 		return status, a
 	}
 
-	if status, a := checkIn(old, 0); status != http.StatusOK || len(a.WantMaterial) != 0 {
+	if status, a := checkIn(old, 0); status != http.StatusOK || len(a.WantMaterialVersions) != 0 {
 		t.Fatalf("check(old, 0): got status %v, %+v; want status 200 and empty Want", status, a)
 	}
 
@@ -224,7 +224,7 @@ func TestURLRotationSurvivesKillAtEveryStep(t *testing.T) { // R26
 		t.Fatalf("state: got %+v, want Step = wire.StepWiden and Waiting containing %q", r, to)
 	}
 
-	if _, a := checkIn(old, 0); a.WantMaterial[wire.MaterialURL] != 0 {
+	if _, a := checkIn(old, 0); a.WantMaterialVersions[wire.MaterialURL] != 0 {
 		t.Fatal("machines are sent to a URL that no person has reached")
 	}
 
@@ -237,14 +237,14 @@ func TestURLRotationSurvivesKillAtEveryStep(t *testing.T) { // R26
 	})
 
 	again()
-	if status, a := checkIn(old, 0); status != http.StatusOK || a.WantMaterial[wire.MaterialURL] != 2 {
+	if status, a := checkIn(old, 0); status != http.StatusOK || a.WantMaterialVersions[wire.MaterialURL] != 2 {
 		t.Fatalf("check(old, 0): got status %v, %+v; want status 200 and a.Want[wire.MaterialURL] = 2", status, a)
 	}
 
 	if r := state(); len(r.Stragglers) != 1 || r.Stragglers[0].Name != "box" || r.Stragglers[0].Version != 0 {
 		t.Fatalf(`state: got %+v, want 1 entry in Stragglers, r.Stragglers[0].Name = "box" and r.Stragglers[0].Version = 0`, r)
 	}
-	if status, a := checkIn(to, 2); status != http.StatusOK || a.WantMaterial[wire.MaterialURL] != 0 {
+	if status, a := checkIn(to, 2); status != http.StatusOK || a.WantMaterialVersions[wire.MaterialURL] != 0 {
 		t.Fatalf("check(to, 2): got status %v, %+v; want status 200 and a.Want[wire.MaterialURL] = 0", status, a)
 	}
 
@@ -252,7 +252,7 @@ func TestURLRotationSurvivesKillAtEveryStep(t *testing.T) { // R26
 	again()
 	p.until("the rotation is done", func() bool { checkIn(to, 2); return state().State == wire.RotationDone })
 	again()
-	if r := state(); r.Version != 2 || r.Value != to || len(r.Planes) != 2 {
+	if r := state(); r.Version != 2 || r.Value != to || len(r.PlaneURLs) != 2 {
 		t.Fatalf("state: got %+v, want Version = 2, Value = %v and 2 Planes", r, to)
 	}
 
@@ -312,7 +312,7 @@ func (b *box) material(url, kind string, version int64) (*wire.Material, int64) 
 		if err := json.NewDecoder(resp.Body).Decode(&e); err != nil {
 			b.p.t.Fatal(err)
 		}
-		return nil, e.Error.WantMaterial[kind]
+		return nil, e.Error.WantMaterialVersions[kind]
 	}
 
 	var m wire.Material

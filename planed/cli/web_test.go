@@ -36,8 +36,8 @@ func TestPersonApprovesMachineOnWebPage(t *testing.T) { // R7
 	}
 
 	l, err := owner.CreateSignInLink(t.Context())
-	if err != nil || !strings.HasPrefix(l.URL, p.url+wire.PathSignInPage+"?link=fl_") {
-		t.Fatalf("WebLink: got URL %q, error %v; want a sign-in link at the plane", l.URL, err)
+	if err != nil || !strings.HasPrefix(l.SignInURL, p.url+wire.PathSignInPage+"?link=fl_") {
+		t.Fatalf("WebLink: got URL %q, error %v; want a sign-in link at the plane", l.SignInURL, err)
 	}
 
 	pool := x509.NewCertPool()
@@ -73,8 +73,8 @@ func TestPersonApprovesMachineOnWebPage(t *testing.T) { // R7
 		return m[1]
 	}
 
-	link := strings.SplitN(l.URL, "link=", 2)[1]
-	page := read(browser.PostForm(p.url+wire.PathSignInPage, url.Values{"link": {link}, "token": {field(read(browser.Get(l.URL)))}}))
+	link := strings.SplitN(l.SignInURL, "link=", 2)[1]
+	page := read(browser.PostForm(p.url+wire.PathSignInPage, url.Values{"link": {link}, "token": {field(read(browser.Get(l.SignInURL)))}}))
 	if !strings.Contains(page, "Signed in as") || !strings.Contains(page, "dana") {
 		t.Fatalf(`read: got %q, want text containing "Signed in as" and "dana"`, page)
 	}
@@ -86,7 +86,7 @@ func TestPersonApprovesMachineOnWebPage(t *testing.T) { // R7
 		a, err := p.client(secret.Text{}).Enroll(t.Context(), wire.EnrollRequest{
 			InstallationDigest: secret.New("").Digest().Hex(),
 			CredentialDigest:   secret.New("fm_").Digest().Hex(),
-			PollDigest:         poll.Digest().Hex(),
+			PollSecretDigest:   poll.Digest().Hex(),
 			Report:             wire.EnrollReport{Host: "box", Account: "ops", OS: "linux", Arch: "amd64", Scope: "user"},
 		})
 		if err != nil {

@@ -24,7 +24,7 @@ var HiddenRetryAt = time.Date(9000, 1, 1, 0, 0, 0, 0, time.UTC)
 // It serves the agents of d764ad5 and 1edeeb83.
 func HasReadSigners(b *wire.CheckBody) bool {
 	unreadable := func(b wire.Blocker) bool { return b.Code == wire.OrderSignersUnreadable }
-	return b.Readiness != nil && len(b.OwnBlockerCodes) == 0 && !slices.ContainsFunc(b.Readiness.Blockers, unreadable)
+	return b.Readiness != nil && len(b.AgentOwnBlockerCodes) == 0 && !slices.ContainsFunc(b.Readiness.Blockers, unreadable)
 }
 
 // CannotNameRoot reports whether a TLS hello with these application protocols comes from an agent that names no root,

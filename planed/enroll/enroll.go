@@ -84,7 +84,7 @@ const (
 	CodeBits = 5 * wire.CodeLength
 )
 
-// NewCode returns a new code in the form that wire.NormalizeCode returns.
+// NewCode returns a new code in the form that wire.NormalizeEnrollCode returns.
 func NewCode() string {
 	var b [wire.CodeLength]byte
 	rand.Read(b[:]) // rand.Read never returns an error
@@ -94,12 +94,12 @@ func NewCode() string {
 	return string(b[:])
 }
 
-// DigestCode normalizes a code with wire.NormalizeCode. It returns the digest under which the store keeps the
+// DigestCode normalizes a code with wire.NormalizeEnrollCode. It returns the digest under which the store keeps the
 // code, and the normalized code. If the input cannot be a code, ok is false, and the digest matches no
 // code. The caller looks up this digest too, so that a malformed code is counted and answered like a
 // wrong one.
 func DigestCode(typed string) (d secret.Digest, normal string, ok bool) {
-	normal, ok = wire.NormalizeCode(typed)
+	normal, ok = wire.NormalizeEnrollCode(typed)
 	if !ok {
 		return secret.FromString("no code: " + typed).Digest(), "", false
 	}

@@ -69,7 +69,7 @@ func TestNewCodeIsUniform(t *testing.T) {
 	const n = 20000
 	for range n {
 		c := NewCode()
-		if got, ok := wire.NormalizeCode(c); !ok || got != c || seen[c] {
+		if got, ok := wire.NormalizeEnrollCode(c); !ok || got != c || seen[c] {
 			t.Fatalf("NormalCode: got %v, want a new code in normal form", c)
 		}
 		seen[c] = true
@@ -95,7 +95,7 @@ func TestNormalFormOfTypedCode(t *testing.T) {
 		"ABCD-EFGH": "ABCDEFGH", "abcd efgh": "ABCDEFGH", " ab-cd-ef-gh\n": "ABCDEFGH", "oOiIlL00": "00111100",
 		"ABCD-EFG": "", "ABCD-EFGHJ": "", "ABCD-EFGU": "", "ABCD.EFGH": "", "": "", "ÀBCDEFGH": "", strings.Repeat("-", 65): "", "--------": "",
 	} {
-		if got, ok := wire.NormalizeCode(typed); ok != (want != "") || ok && got != want {
+		if got, ok := wire.NormalizeEnrollCode(typed); ok != (want != "") || ok && got != want {
 			t.Errorf("%q: NormalCode: got %q, %v; want the normal form of this case", typed, got, ok)
 		}
 	}
@@ -116,7 +116,7 @@ func FuzzNormalCode(f *testing.F) {
 	}
 
 	f.Fuzz(func(t *testing.T, s string) {
-		c, ok := wire.NormalizeCode(s)
+		c, ok := wire.NormalizeEnrollCode(s)
 		if !ok {
 			return
 		}
@@ -124,8 +124,8 @@ func FuzzNormalCode(f *testing.F) {
 			t.Fatalf("%q: NormalCode: got %q, want a full-length code from the alphabet", s, c)
 		}
 
-		for _, again := range []string{c, wire.FormatCode(c), strings.ToLower(wire.FormatCode(c))} {
-			if d, ok := wire.NormalizeCode(again); !ok || d != c {
+		for _, again := range []string{c, wire.FormatEnrollCode(c), strings.ToLower(wire.FormatEnrollCode(c))} {
+			if d, ok := wire.NormalizeEnrollCode(again); !ok || d != c {
 				t.Fatalf("%q is %q, and that is %q", s, c, d)
 			}
 		}

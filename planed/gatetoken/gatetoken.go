@@ -96,7 +96,7 @@ func readToken(path string) (*token, error) {
 		return nil, fmt.Errorf("cannot use the gate token in %s: the file is empty: %w", path, errEmpty)
 	}
 
-	g, err := wire.ParseGate(string(b))
+	g, err := wire.ParseGateFile(string(b))
 	if err != nil {
 		return nil, fmt.Errorf("cannot use the gate token in %s: %w", path, err)
 	}

@@ -30,7 +30,7 @@ func FilePool(path string) Pool {
 		}
 
 		for line := range bytes.Lines(text) {
-			if v, err := wire.ParseGate(string(line)); err == nil {
+			if v, err := wire.ParseGateFile(string(line)); err == nil {
 				values = append(values, v)
 			}
 		}

@@ -137,7 +137,7 @@ func (l *Log) Events(of wire.MachineSortKey, since, now time.Time) (events []wir
 		case max(e.At, e.Until) < since.Unix():
 			continue
 		case e.Until != 0:
-			event.EndedAt = wire.TimeOf(time.Unix(e.Until, 0))
+			event.EndedAt = wire.TimeOrNil(time.Unix(e.Until, 0))
 			event.DurationS = new(e.Until - e.At)
 		}
 		events = append(events, event)

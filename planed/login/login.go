@@ -166,7 +166,7 @@ func (v *Verifier) VerifyLogin(r wire.LoginRequest) (VerifiedSignature, error) {
 	}
 	// Build the expected message from this plane's own URL, even if the request names a different one. This
 	// rejects signatures that were made for another plane (R37).
-	return v.verify(r.Nonce, pub, sig, wire.NamespaceLogin, wire.LoginMessage(r.Nonce, v.resolveURL(r.URL)))
+	return v.verify(r.Nonce, pub, sig, wire.NamespaceLogin, wire.LoginTextToSign(r.Nonce, v.resolveURL(r.PlaneURL)))
 }
 
 // VerifyTouch verifies that a security key was touched for one admission. The signature covers
@@ -182,7 +182,7 @@ func (v *Verifier) VerifyTouch(t wire.Touch, subject string) (VerifiedSignature,
 		return VerifiedSignature{}, err
 	}
 
-	s, err := v.verify(t.Nonce, pub, sig, wire.NamespaceAdmit, v.messagesForURLs(func(url string) []byte { return wire.AdmitMessage(t.Nonce, url, subject) })...)
+	s, err := v.verify(t.Nonce, pub, sig, wire.NamespaceAdmit, v.messagesForURLs(func(url string) []byte { return wire.AdmitTextToSign(t.Nonce, url, subject) })...)
 	if err == nil && !s.Touched {
 		err = ErrNoTouch
 	}
@@ -192,7 +192,7 @@ func (v *Verifier) VerifyTouch(t wire.Touch, subject string) (VerifiedSignature,
 
 // VerifyChange verifies the signature on a request that changes access rights. The nonce is valid once per request
 // path, so that one signature can authorize a batch of machine transfers.
-func (v *Verifier) VerifyChange(cs wire.ChangeSignature, c wire.Change, path string) (VerifiedSignature, error) {
+func (v *Verifier) VerifyChange(cs wire.ChangeSignature, c wire.AccessChange, path string) (VerifiedSignature, error) {
 	sig, err := sshsig.ParseSignature(cs.Signature)
 	if err != nil {
 		return VerifiedSignature{}, ErrSignature
@@ -201,7 +201,7 @@ func (v *Verifier) VerifyChange(cs wire.ChangeSignature, c wire.Change, path str
 	if err != nil {
 		return VerifiedSignature{}, err
 	}
-	s, err := v.verify(cs.Nonce, pub, sig, wire.NamespaceChange, v.messagesForURLs(func(url string) []byte { return wire.ChangeMessage(cs.Nonce, url, c) })...)
+	s, err := v.verify(cs.Nonce, pub, sig, wire.NamespaceChange, v.messagesForURLs(func(url string) []byte { return wire.ChangeTextToSign(cs.Nonce, url, c) })...)
 	s.path = path
 	return s, err
 }

@@ -33,11 +33,11 @@ func newVerifier() (*Verifier, *time.Time) {
 
 func request(t *testing.T, key ssh.Signer, nonce, url, namespace string) wire.LoginRequest {
 	t.Helper()
-	sig, err := sshsig.Sign(bytes.NewReader(wire.LoginMessage(nonce, url)), key, sshsig.HashSHA512, namespace)
+	sig, err := sshsig.Sign(bytes.NewReader(wire.LoginTextToSign(nonce, url)), key, sshsig.HashSHA512, namespace)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return wire.LoginRequest{Nonce: nonce, URL: plane, PublicKey: string(ssh.MarshalAuthorizedKey(key.PublicKey())), Signature: string(sshsig.Armor(sig))}
+	return wire.LoginRequest{Nonce: nonce, PlaneURL: plane, PublicKey: string(ssh.MarshalAuthorizedKey(key.PublicKey())), Signature: string(sshsig.Armor(sig))}
 }
 
 func signerOf(t *testing.T, key crypto.PrivateKey) ssh.Signer {
@@ -247,7 +247,7 @@ func FuzzVerify(f *testing.F) {
 		if nonce == "fresh" {
 			nonce = v.Challenge().Nonce
 		}
-		if _, err := v.VerifyLogin(wire.LoginRequest{Nonce: nonce, URL: plane, PublicKey: key, Signature: sig}); err == nil {
+		if _, err := v.VerifyLogin(wire.LoginRequest{Nonce: nonce, PlaneURL: plane, PublicKey: key, Signature: sig}); err == nil {
 			t.Error("a login without a key")
 		}
 	})

@@ -24,7 +24,7 @@ func TestSignatureWorksForOneProtocol(t *testing.T) { // R37
 	hard := touchKey{priv} // admissions need a security key, and logins and changes accept one too
 	soft := signerOf(t, priv)
 	const subject = "a machine"
-	change := wire.ChangeOf("POST", wire.PathTokens, []byte("{}"))
+	change := wire.NewAccessChange("POST", wire.PathTokens, []byte("{}"))
 	namespaces := []string{wire.NamespaceLogin, wire.NamespaceAdmit, wire.NamespaceOrder, wire.NamespaceArtifact, wire.NamespaceMaterial, wire.NamespaceChange,
 		"file", "git", "", "fleet-login", "fleet-login@v2"}
 
@@ -34,11 +34,11 @@ func TestSignatureWorksForOneProtocol(t *testing.T) { // R37
 		says   func(nonce string) []byte
 		accept func(v *Verifier, nonce, key, sig string) error
 	}{
-		"login": {wire.NamespaceLogin, hard, func(nonce string) []byte { return wire.LoginMessage(nonce, plane) },
+		"login": {wire.NamespaceLogin, hard, func(nonce string) []byte { return wire.LoginTextToSign(nonce, plane) },
 			func(v *Verifier, nonce, key, sig string) error {
-				return take(v, wire.LoginRequest{Nonce: nonce, URL: plane, PublicKey: key, Signature: sig})
+				return take(v, wire.LoginRequest{Nonce: nonce, PlaneURL: plane, PublicKey: key, Signature: sig})
 			}},
-		"admission": {wire.NamespaceAdmit, hard, func(nonce string) []byte { return wire.AdmitMessage(nonce, plane, subject) },
+		"admission": {wire.NamespaceAdmit, hard, func(nonce string) []byte { return wire.AdmitTextToSign(nonce, plane, subject) },
 			func(v *Verifier, nonce, key, sig string) error {
 				s, err := v.VerifyTouch(wire.Touch{Nonce: nonce, PublicKey: key, Signature: sig}, subject)
 				if err != nil {
@@ -46,7 +46,7 @@ func TestSignatureWorksForOneProtocol(t *testing.T) { // R37
 				}
 				return v.UseNonce(s)
 			}},
-		"change of rights": {wire.NamespaceChange, hard, func(nonce string) []byte { return wire.ChangeMessage(nonce, plane, change) },
+		"change of rights": {wire.NamespaceChange, hard, func(nonce string) []byte { return wire.ChangeTextToSign(nonce, plane, change) },
 			func(v *Verifier, nonce, _, sig string) error {
 				parsed, err := sshsig.Unarmor([]byte(sig))
 				if err != nil {

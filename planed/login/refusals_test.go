@@ -18,7 +18,7 @@ func TestTouchRequiresSecurityKeyAndPresence(t *testing.T) { // R8
 	v, _ := newVerifier()
 	for want, key := range map[error]ssh.Signer{nil: touchKey{fixedKey}, ErrNoTouch: signerOf(t, fixedKey)} {
 		nonce := v.Challenge().Nonce
-		signature, err := artifact.Sign(wire.AdmitMessage(nonce, plane, "web"), key, wire.NamespaceAdmit)
+		signature, err := artifact.Sign(wire.AdmitTextToSign(nonce, plane, "web"), key, wire.NamespaceAdmit)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -11,19 +11,19 @@ import (
 func (r *Row) allBlockers() []wire.Blocker {
 	all := append([]wire.Blocker{}, r.Reported.Blockers...)
 	if since := r.Reported.BehindSince; !since.IsZero() {
-		all = append(all, wire.Blocker{Code: wire.ConcernBehind, Severity: wire.SeverityWarn, Since: wire.TimeOf(since),
+		all = append(all, wire.Blocker{Code: wire.ConcernBehind, Severity: wire.SeverityWarn, Since: wire.TimeOrNil(since),
 			Detail: "a host is using an outdated credential for this machine; its disk was restored or copied",
 			Remedy: "restore the newer credential files in the agent's data directory, or delete the machine and install it again"})
 	}
 
 	if since := r.Reported.NoMTLSSince; !since.IsZero() {
-		all = append(all, wire.Blocker{Code: wire.ConcernMTLS, Severity: wire.SeverityWarn, Since: wire.TimeOf(since),
+		all = append(all, wire.Blocker{Code: wire.ConcernMTLS, Severity: wire.SeverityWarn, Since: wire.TimeOrNil(since),
 			Detail: "the machine reached the plane's main port, but cannot connect to the port for mutual TLS",
 			Remedy: "open that port in the firewall, or run fleet rotate MACHINE --kind bearer"})
 	}
 
 	if since := r.RevivedAt; !since.IsZero() {
-		all = append(all, wire.Blocker{Code: wire.ConcernRevived, Severity: wire.SeverityWarn, Since: wire.TimeOf(since),
+		all = append(all, wire.Blocker{Code: wire.ConcernRevived, Severity: wire.SeverityWarn, Since: wire.TimeOrNil(since),
 			Detail: "restoring the plane from a backup undid a rotation, so the old credential is valid again",
 			Remedy: "run fleet rotate MACHINE --wait"})
 	}
@@ -37,7 +37,7 @@ func (r *Row) BlockerCodes() (codes []string) {
 	for _, b := range r.allBlockers() {
 		codes = append(codes, b.Code)
 	}
-	if wire.SessionCountsOf(r.Reported.Facts) != (wire.SessionCounts{}) {
+	if wire.SessionCountsFromFacts(r.Reported.Facts) != (wire.SessionCounts{}) {
 		codes = append(codes, SessionsIndexCode)
 	}
 	return codes

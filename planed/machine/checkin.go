@@ -23,11 +23,11 @@ const (
 // CheckIn is one check-in as the plane received it.
 type CheckIn struct {
 	Presented  PresentedCredential
-	Header     wire.CheckHeader
+	Header     wire.CheckInHeader
 	BodyDigest [16]byte // digest of the exact bytes of the body
 	NextMark   [16]byte // the value that the plane's response asks the machine to echo (see CloneDetector)
 	At         time.Time
-	// IsShort is true for a wire.ShortCheck. Only the start of BodyDigest is then known, and only the start of NextMark is sent.
+	// IsShort is true for a wire.ShortCheckIn. Only the start of BodyDigest is then known, and only the start of NextMark is sent.
 	IsShort bool
 	// CloneDetected is true if two machines appear to share this identity (see CloneDetector). IsLate is true if the check-in arrived
 	// after a newer one from the same agentd process (see Sequence). The store sets both fields.
@@ -49,7 +49,7 @@ type CheckIn struct {
 // MatchesBody reports whether the check-in's body is the one with this digest.
 func (c *CheckIn) MatchesBody(digest BodyDigest) bool {
 	if c.IsShort {
-		return wire.ShortDigest(c.BodyDigest[:]) == wire.ShortDigest(digest[:])
+		return wire.ShortBodyDigest(c.BodyDigest[:]) == wire.ShortBodyDigest(digest[:])
 	}
 	return c.BodyDigest == digest
 }
@@ -87,12 +87,12 @@ func (r *Row) RecordCheckIn(c CheckIn, body *wire.CheckBody) CheckInOutcome {
 		return h
 	}
 
-	same := r.Reported.Instance == c.Header.Instance && r.Reported.Digest == c.BodyDigest && r.Reported.Said != ""
-	if r.Reported.Instance != c.Header.Instance {
+	same := r.Reported.Instance == c.Header.AgentRunID && r.Reported.Digest == c.BodyDigest && r.Reported.Said != ""
+	if r.Reported.Instance != c.Header.AgentRunID {
 		r.Reported.Stale = !r.Reported.ProbedAt.IsZero() // after agentd restarts, the machine is not ready until it probes again (R15)
 	}
 
-	r.Reported.Instance, r.Reported.Seq = c.Header.Instance, c.Header.Seq
+	r.Reported.Instance, r.Reported.Seq = c.Header.AgentRunID, c.Header.Seq
 	r.LastCheckIn = c.At
 	if r.GateVersion != c.GateVersion {
 		r.GateVersion, h.Changed = c.GateVersion, true
@@ -109,13 +109,13 @@ func (r *Row) RecordCheckIn(c CheckIn, body *wire.CheckBody) CheckInOutcome {
 	r.Reported.Digest = c.BodyDigest
 	r.Reported.BehindSince = time.Time{}
 	r.Reported.NoMTLSSince = time.Time{}
-	r.Versions = versionsOf(body.HaveMaterial)
+	r.Versions = versionsOf(body.HaveMaterialVersions)
 	before := r.Reported
 	r.copyReport(c, body)
 
 	h.Events = append(h.Events, r.changeEvents(&before, c.At)...)
 	r.clearEchoedRequests(body.EchoedRequests)
-	if ev := r.adoptName(body.Name, c.At); ev != nil {
+	if ev := r.adoptName(body.HostName, c.At); ev != nil {
 		h.Events = append(h.Events, *ev)
 	}
 
@@ -132,8 +132,8 @@ func (r *Row) copyReport(c CheckIn, b *wire.CheckBody) {
 	said, reason := wire.ReportedRunning, ""
 	if b.Lifecycle.State == wire.ReportedStopping {
 		said = wire.ReportedStopping
-		if b.Lifecycle.Reason != nil {
-			reason = sanitizeStopReason(*b.Lifecycle.Reason)
+		if b.Lifecycle.StopReason != nil {
+			reason = sanitizeStopReason(*b.Lifecycle.StopReason)
 		}
 	}
 
@@ -143,43 +143,43 @@ func (r *Row) copyReport(c CheckIn, b *wire.CheckBody) {
 
 	t.Said, t.Reason = said, reason
 	if SanitizeWord(b.BootID) != t.Boot { // two copies of a disk also count alike
-		t.Forgot = b.Boots != 0 && b.Boots == t.Boots && !r.CloneSuspected
+		t.Forgot = b.BootCount != 0 && b.BootCount == t.Boots && !r.CloneSuspected
 	}
-	if b.Boots != 0 {
-		t.Boots = b.Boots
+	if b.BootCount != 0 {
+		t.Boots = b.BootCount
 	}
 
-	t.Boot, t.Proxy = SanitizeWord(b.BootID), b.Proxy
-	t.Version, t.OS, t.Arch, t.CheckURL = SanitizeWord(b.Version), SanitizeWord(b.OS), SanitizeWord(b.Arch), sanitizeText(b.CheckURL, c.IsOwnURL)
-	if b.Scope != "" {
-		t.Scope = SanitizeWord(b.Scope)
+	t.Boot, t.Proxy = SanitizeWord(b.BootID), b.UsesProxy
+	t.Version, t.OS, t.Arch, t.CheckURL = SanitizeWord(b.AgentVersion), SanitizeWord(b.OS), SanitizeWord(b.Arch), sanitizeText(b.CheckInURL, c.IsOwnURL)
+	if b.InstallScope != "" {
+		t.Scope = SanitizeWord(b.InstallScope)
 	}
 	if b.ServiceManager != "" {
 		t.ServiceManager = SanitizeWord(b.ServiceManager)
 	}
 
-	t.Capacity, t.Answers = validCapacity(b.Capacity), supportedFeatures(b.Answers)
+	t.Capacity, t.FeatureAnswers = validCapacity(b.Capacity), supportedFeatures(b.FeatureAnswers)
 	t.recordSigners(b)
 	t.Releases = sanitizeReleases(b.Releases)
 	t.Former = sanitizeReleases(b.FormerReleases)
 	t.FormerID = ""
-	if wire.IsMachineID(b.FormerID) {
-		t.FormerID = b.FormerID
+	if wire.IsMachineID(b.FormerMachineID) {
+		t.FormerID = b.FormerMachineID
 	}
-	t.Plugins = sanitizePlugins(b.Plugins)
+	t.VendorPlugins = sanitizePlugins(b.VendorPlugins)
 	if b.Facts != nil || b.Capacity != nil { // agentd collects both together, and an agent that knows no facts sends only its capacity
 		t.Facts = sanitizeFacts(b.Facts)
 	}
 
 	// Until its probes have run, agentd can report only the blockers that it detects directly. b.Own lists
 	// their codes. Update just those blockers and keep the rest (R15).
-	if len(b.OwnBlockerCodes) > 0 {
+	if len(b.AgentOwnBlockerCodes) > 0 {
 		var found []wire.Blocker
 		if b.Readiness != nil {
 			found = slices.Clone(b.Readiness.Blockers)
 		}
 		for _, old := range t.Blockers {
-			if !slices.Contains(b.OwnBlockerCodes, old.Code) {
+			if !slices.Contains(b.AgentOwnBlockerCodes, old.Code) {
 				found = append(found, old)
 			}
 		}
@@ -237,7 +237,7 @@ func sanitizeBlockers(old, found []wire.Blocker, now time.Time, ownURL func(stri
 
 	set := make([]wire.Blocker, 0, len(found))
 	for _, f := range found {
-		b := wire.Blocker{Code: SanitizeCode(f.Code), Severity: f.Severity, Detail: sanitizeText(f.Detail, ownURL), Remedy: sanitizeText(f.Remedy, ownURL), Since: wire.TimeOf(now)}
+		b := wire.Blocker{Code: SanitizeCode(f.Code), Severity: f.Severity, Detail: sanitizeText(f.Detail, ownURL), Remedy: sanitizeText(f.Remedy, ownURL), Since: wire.TimeOrNil(now)}
 		if b.Severity != wire.SeverityWarn {
 			b.Severity = wire.SeverityBlock
 		}
@@ -258,16 +258,16 @@ func (r *Row) clearEchoedRequests(echo wire.Requests) {
 		}
 	}
 
-	if echo.Logs != nil {
-		r.ClearLogRequest(*echo.Logs)
+	if echo.LogsRequestedAt != nil {
+		r.ClearLogRequest(*echo.LogsRequestedAt)
 	}
 
-	clear(&r.Pending.Probe, echo.Probe)
+	clear(&r.Pending.Probe, echo.ProbeRequestedAt)
 	// Keep the request pending until the machine uses the requested credential kind. Older versions of agentd
 	// ignore the kind and only rotate their secret.
 	if r.Credential.HasRequestedKind() {
 		pending := !r.Pending.Rotate.IsZero()
-		clear(&r.Pending.Rotate, echo.Rotate)
+		clear(&r.Pending.Rotate, echo.RotateRequestedAt)
 		isReplaced := !r.IssuedAt.Before(r.RevivedAt) // whoever holds the revived credential can send the echo
 		if pending && r.Pending.Rotate.IsZero() && isReplaced {
 			r.RevivedAt = time.Time{}

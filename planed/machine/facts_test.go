@@ -59,7 +59,7 @@ func TestUninstalledAgentLeavesNoBlocker(t *testing.T) {
 	drained := &wire.CheckReadiness{Blockers: []wire.Blocker{{Code: wire.CodeDraining, Severity: wire.SeverityBlock}}}
 	for reason, want := range map[string]int{wire.ReasonReboot: 1, wire.ReasonUninstall: 0} {
 		var r Row
-		r.copyReport(CheckIn{}, &wire.CheckBody{Lifecycle: wire.Lifecycle{State: wire.ReportedStopping, Reason: &reason}, Readiness: drained})
+		r.copyReport(CheckIn{}, &wire.CheckBody{Lifecycle: wire.Lifecycle{State: wire.ReportedStopping, StopReason: &reason}, Readiness: drained})
 		if len(r.Reported.Blockers) != want {
 			t.Errorf("%s: got %v", reason, r.Reported.Blockers)
 		}

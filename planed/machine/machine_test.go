@@ -24,7 +24,7 @@ func newRow(t *testing.T) (*Row, secret.Digest) {
 // hear sends a check-in with a unique digest of its body.
 func hear(t *testing.T, r *Row, d secret.Digest, seq uint64, at time.Time, b wire.CheckBody) CheckInOutcome {
 	t.Helper()
-	return r.RecordCheckIn(CheckIn{Presented: Bearer(d), Header: wire.CheckHeader{Instance: "a", Seq: seq}, BodyDigest: [16]byte{byte(seq), 1}, At: at}, &b)
+	return r.RecordCheckIn(CheckIn{Presented: Bearer(d), Header: wire.CheckInHeader{AgentRunID: "a", Seq: seq}, BodyDigest: [16]byte{byte(seq), 1}, At: at}, &b)
 }
 
 func body(said string, blockers ...wire.Blocker) wire.CheckBody {
@@ -92,14 +92,14 @@ func TestLifecycleIsStoppedOnlyAfterCheckInThatSaysSo(t *testing.T) { // R12
 	}
 
 	v := r.View(p, e, t0.Add(time.Hour))
-	if v.Lifecycle.State != wire.LifecycleUnknown || *v.Lifecycle.SaidState != wire.ReportedRunning ||
+	if v.Lifecycle.State != wire.LifecycleUnknown || *v.Lifecycle.LastSaidState != wire.ReportedRunning ||
 		!v.Lifecycle.Since.Equal(t0.Add(2*time.Minute)) || v.Presence != wire.Absent {
 		t.Errorf("View: got %+v, want an unknown state for an absent machine that last reported running", v.Lifecycle)
 	}
 
 	stop := body(wire.ReportedStopping)
 	reason := wire.ReasonUpdate
-	stop.Lifecycle.Reason = &reason
+	stop.Lifecycle.StopReason = &reason
 	hear(t, r, d, 2, t0.Add(time.Hour), stop)
 	for _, now := range []time.Time{t0.Add(time.Hour), t0.Add(48 * time.Hour)} {
 		if v := r.View(p, e, now); v.Lifecycle.State != wire.LifecycleStopped || *v.Lifecycle.Reason != "update" || v.Accepting {
@@ -113,7 +113,7 @@ func TestLifecycleIsStoppedOnlyAfterCheckInThatSaysSo(t *testing.T) { // R12
 	}
 
 	odd := "whatever\x1b[2J"
-	stop.Lifecycle.Reason = &odd
+	stop.Lifecycle.StopReason = &odd
 	hear(t, r, d, 4, t0.Add(50*time.Hour), stop)
 	if r.Reported.Reason != wire.ReasonSignal {
 		t.Errorf("Reported.Reason = %v, want wire.ReasonSignal", r.Reported.Reason)
@@ -157,7 +157,7 @@ func TestAgentsOwnBlockerBeforeProbesKeepsOthers(t *testing.T) { // R15
 	r, d := newRow(t)
 	hear(t, r, d, 1, t0, body(wire.ReportedRunning, wire.Blocker{Code: "disk_floor"}))
 	own := body(wire.ReportedRunning, wire.Blocker{Code: "listener_unusable", Severity: wire.SeverityWarn})
-	own.OwnBlockerCodes = []string{"listener_unusable"}
+	own.AgentOwnBlockerCodes = []string{"listener_unusable"}
 	hear(t, r, d, 2, t0.Add(time.Second), own)
 	if v := r.View(p, e, t0.Add(time.Second)).Readiness; v.State != wire.Blocked || len(v.Blockers) != 2 || !v.At.Equal(t0) {
 		t.Errorf("readiness: got %+v, want both blockers and the original time", v)
@@ -181,7 +181,7 @@ func TestReportedTextIsCleaned(t *testing.T) { // R13, R18
 		})
 	}
 
-	b.Version = strings.Repeat("9", 1000)
+	b.AgentVersion = strings.Repeat("9", 1000)
 	b.BootID = "fe80::1%eth0"
 	hear(t, r, d, 1, t0, b)
 	if len(r.Reported.Blockers) != maxBlockers || len(r.Reported.Version) != maxWordLen || r.Reported.Boot != "[address]" {

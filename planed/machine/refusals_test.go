@@ -36,7 +36,7 @@ func TestOnlyExactEchoClearsRequest(t *testing.T) { // R16
 		if off == 0 {
 			want = PendingRequests{}
 		}
-		r.clearEchoedRequests(wire.Requests{Logs: &echo, Probe: &echo, Rotate: &echo})
+		r.clearEchoedRequests(wire.Requests{LogsRequestedAt: &echo, ProbeRequestedAt: &echo, RotateRequestedAt: &echo})
 		if r.Pending != want {
 			t.Errorf("echo off by %v: got %+v", off, r.Pending)
 		}

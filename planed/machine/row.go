@@ -131,8 +131,8 @@ type Reported struct {
 	Reason   string     `json:"reason,omitempty"`
 	Since    time.Time  `json:"since,omitzero"` // when Said or Reason last changed
 	Boot     string     `json:"boot,omitempty"`
-	Boots    int64      `json:"boots,omitempty"`  // the last wire.CheckBody.Boots other than 0
-	Forgot   bool       `json:"forgot,omitempty"` // see wire.CheckAnswer.DiskForgot
+	Boots    int64      `json:"boots,omitempty"`  // the last wire.CheckBody.BootCount other than 0
+	Forgot   bool       `json:"forgot,omitempty"` // see wire.CheckAnswer.DiskForgotBoot
 	wire.MachineAgent
 	Blockers    []wire.Blocker        `json:"blockers,omitempty"`
 	ProbedAt    time.Time             `json:"probed_at,omitzero"`     // zero until a check-in reports readiness
@@ -161,7 +161,7 @@ func DigestBody(body []byte) BodyDigest {
 }
 
 // DigestOfShort returns the start of the digest of the body that a short check-in names. The rest is zero.
-func DigestOfShort(short wire.ShortDigest) (d BodyDigest) {
+func DigestOfShort(short wire.ShortBodyDigest) (d BodyDigest) {
 	copy(d[:], short[:])
 	d[0] ^= bodyFormat
 	return d
@@ -455,7 +455,7 @@ type RotationOutcome struct {
 	Validity machinecred.Validity // the credential's validity before the request; Next means that it is now CurrentInterval
 	Staged   bool                 // the digest or key was staged by this request
 	Changed  bool                 // the row must be written
-	// SwitchRequestedAt is set by Certify: see wire.CertificateAnswer.SwitchRequestedAt.
+	// SwitchRequestedAt is set by Certify: see wire.CertificateAnswer.BearerSwitchRequestedAt.
 	SwitchRequestedAt time.Time
 	Joined            bool // Row.Join has accepted the request
 }
@@ -550,10 +550,10 @@ func (r *Row) DeletedView() *wire.Deleted {
 		return nil
 	}
 	return &wire.Deleted{
-		Machine:       r.ID,
-		Name:          r.Name,
-		At:            wire.Time{Time: r.Deleted.At},
-		By:            r.Deleted.By,
-		LastPresented: wire.TimeOf(r.LastCheckIn),
+		Machine:                 r.ID,
+		Name:                    r.Name,
+		At:                      wire.Time{Time: r.Deleted.At},
+		By:                      r.Deleted.By,
+		CredentialLastPresented: wire.TimeOrNil(r.LastCheckIn),
 	}
 }

@@ -16,7 +16,7 @@ const maxAuditedSigners = 16
 // recordSigners stores the signers of a check-in. A machine that cannot say which keys it accepts may still accept those that
 // it reported before, so they stay.
 func (t *Reported) recordSigners(b *wire.CheckBody) {
-	reported := validFingerprints(b.Signers)
+	reported := validFingerprints(b.SignerFingerprints)
 	if len(reported) == 0 && !hasReadSigners(b) {
 		if t.SignerKinds != nil || b.SignerKinds != nil {
 			t.SignerKinds = signerKindsOf(t.Signers, t.SignerKinds)
@@ -29,9 +29,9 @@ func (t *Reported) recordSigners(b *wire.CheckBody) {
 	t.SignerKinds = nil
 	if b.SignerKinds != nil {
 		t.SignerKinds = signerKindsOf(reported, b.SignerKinds)
-		t.SignerKinds.Incomplete = b.SignerKinds.Incomplete || len(b.Signers) > wire.MaxReportedSigners
-		if team := b.SignerKinds.Team; team != nil && team.WithinLimits() {
-			t.SignerKinds.Team = team
+		t.SignerKinds.Incomplete = b.SignerKinds.Incomplete || len(b.SignerFingerprints) > wire.MaxReportedSigners
+		if team := b.SignerKinds.TeamReport; team != nil && team.WithinSizeLimits() {
+			t.SignerKinds.TeamReport = team
 		}
 	}
 }
@@ -62,10 +62,10 @@ func signerKindsOf(keys []string, reported *wire.SignerKinds) *wire.SignerKinds 
 	for _, key := range keys {
 		switch reported.KindOf(key) {
 		case wire.SignerOrdersOnly:
-			kinds.OrdersOnly = append(kinds.OrdersOnly, key)
+			kinds.OrdersOnlyKeys = append(kinds.OrdersOnlyKeys, key)
 		case wire.SignerLimited:
-			kinds.Limited = append(kinds.Limited, key)
-			kinds.AddExpiry(key, reported.Until[key])
+			kinds.LimitedKeys = append(kinds.LimitedKeys, key)
+			kinds.AddExpiry(key, reported.ValidUntilByKey[key])
 		}
 	}
 	return kinds
@@ -81,8 +81,8 @@ func (r *Row) ReportedSigners() *wire.MachineSigners {
 
 	if t.SignerKinds != nil {
 		report.Incomplete = t.SignerKinds.Incomplete
-		report.Until = t.SignerKinds.Until
-		report.Team = t.SignerKinds.Team
+		report.ValidUntilByKey = t.SignerKinds.ValidUntilByKey
+		report.TeamReport = t.SignerKinds.TeamReport
 		return report
 	}
 

@@ -27,15 +27,15 @@ func TestChangesOfSignersAndVersionAreAudited(t *testing.T) {
 		{name: "older agent restarts", version: "1", unprobed: true, report: "[{a unknown}] false"},
 		{name: "update", version: "2", signers: []string{a}, kinds: &wire.SignerKinds{},
 			events: "machine.update map[from:1 to:2]", report: "[{a full}] false"},
-		{name: "narrowed and added", version: "2", signers: []string{a, b}, kinds: &wire.SignerKinds{OrdersOnly: []string{a}, Limited: []string{b}},
+		{name: "narrowed and added", version: "2", signers: []string{a, b}, kinds: &wire.SignerKinds{OrdersOnlyKeys: []string{a}, LimitedKeys: []string{b}},
 			events: "machine.signers map[added:b (limited) changed:a (orders-only)]", report: "[{a orders-only} {b limited}] false"},
 		{name: "unreadable", version: "2", kinds: &wire.SignerKinds{Incomplete: true}, report: "[{a orders-only} {b limited}] true"},
-		{name: "removed", version: "2", kinds: &wire.SignerKinds{Limited: []string{"text"}},
+		{name: "removed", version: "2", kinds: &wire.SignerKinds{LimitedKeys: []string{"text"}},
 			events: "machine.signers map[removed:a, b]", report: "[] false"},
 	} {
 		body := body(wire.ReportedRunning)
-		body.Version = step.version
-		body.Signers, body.SignerKinds = step.signers, step.kinds
+		body.AgentVersion = step.version
+		body.SignerFingerprints, body.SignerKinds = step.signers, step.kinds
 		if step.unprobed {
 			body.Readiness = nil
 		}

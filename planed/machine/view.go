@@ -15,30 +15,30 @@ func (r *Row) View(p Policy, e Epoch, now time.Time) wire.Machine {
 		Name:      r.Name,
 		Owner:     r.Owner,
 		Labels:    r.Labels,
-		LastCheck: wire.TimeOf(r.LastCheckIn),
+		LastCheck: wire.TimeOrNil(r.LastCheckIn),
 		IntervalS: p.CurrentInterval().Seconds(),
 		Credential: wire.MachineCredential{
-			Kind:        wire.KindBearer,
-			Generation:  r.Credential.Generation,
-			NextPending: !r.Credential.Next.IsZero(),
-			IssuedAt:    wire.TimeOf(r.IssuedAt),
-			StagedAt:    wire.TimeOf(r.StagedAt),
-			BehindAt:    wire.TimeOf(r.BehindAt),
-			BarredAt:    wire.TimeOf(r.BarredAt),
+			Kind:         wire.KindBearer,
+			Generation:   r.Credential.Generation,
+			NextPending:  !r.Credential.Next.IsZero(),
+			IssuedAt:     wire.TimeOrNil(r.IssuedAt),
+			NextStagedAt: wire.TimeOrNil(r.StagedAt),
+			BehindAt:     wire.TimeOrNil(r.BehindAt),
+			BarredAt:     wire.TimeOrNil(r.BarredAt),
 		},
 		Agent:    r.Reported.MachineAgent,
 		Orders:   wire.MachineOrders{Waiting: r.WaitingOrders, Running: r.ClaimedOrders},
-		Requests: wire.MachineRequests{Logs: wire.TimeOf(r.Pending.Logs), Rotate: wire.TimeOf(r.Pending.Rotate), Probe: wire.TimeOf(r.Pending.Probe)},
+		Requests: wire.MachineRequests{Logs: wire.TimeOrNil(r.Pending.Logs), Rotate: wire.TimeOrNil(r.Pending.Rotate), ProbeRequestedAt: wire.TimeOrNil(r.Pending.Probe)},
 		Capacity: r.Reported.Capacity,
 		Facts:    r.Reported.Facts,
 		Releases: r.Reported.Releases,
 	}
 
 	if r.Credential.Keys.Enabled {
-		m.Credential.Kind, m.Credential.ExpiresAt = wire.KindMTLS, wire.TimeOf(r.CertifiedTo)
+		m.Credential.Kind, m.Credential.ExpiresAt = wire.KindMTLS, wire.TimeOrNil(r.CertifiedTo)
 	}
 	if to := KindName(r.Credential.Keys.RequestedKind); to != "" && m.Requests.Rotate != nil {
-		m.Requests.RotateKind = &to
+		m.Requests.RotateToKind = &to
 	}
 
 	m.Admission = r.Advance.view(now)
@@ -55,7 +55,7 @@ func (r *Row) View(p Policy, e Epoch, now time.Time) wire.Machine {
 	m.Presence, absentSince = p.Presence(r.LastCheckIn, now, e)
 	state := r.Traits().State(m.Presence)
 	m.Lifecycle = r.lifecycle(state.Lifecycle, absentSince)
-	m.Readiness = wire.MachineReadiness{State: state.Readiness, Blockers: r.applicableBlockers(m.Presence), At: wire.TimeOf(r.Reported.ProbedAt)}
+	m.Readiness = wire.MachineReadiness{State: state.Readiness, Blockers: r.applicableBlockers(m.Presence), At: wire.TimeOrNil(r.Reported.ProbedAt)}
 	m.CloneSuspected, m.Accepting = state.CloneSuspected, state.Accepting
 	return m
 }
@@ -66,12 +66,12 @@ func (r *Row) lifecycle(state string, absentSince time.Time) wire.MachineLifecyc
 		return l
 	}
 
-	l.SaidState, l.Since = new(r.Reported.Said), wire.TimeOf(r.Reported.Since)
+	l.LastSaidState, l.Since = new(r.Reported.Said), wire.TimeOrNil(r.Reported.Since)
 	switch {
 	case state == wire.LifecycleStopped && r.Reported.Reason != "":
 		l.Reason = new(r.Reported.Reason)
 	case state == wire.LifecycleUnknown:
-		l.Since = wire.TimeOf(absentSince)
+		l.Since = wire.TimeOrNil(absentSince)
 	}
 
 	return l

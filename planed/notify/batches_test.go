@@ -44,7 +44,7 @@ func TestBatchIsReportedOnceForEachRound(t *testing.T) {
 
 		p.locked(func() {
 			p.batch.Round, p.batch.Counts.Failed = 1, 0
-			p.batch.State, p.batch.EndedAt = wire.BatchFailed, wire.TimeOf(time.Now())
+			p.batch.State, p.batch.EndedAt = wire.BatchFailed, wire.TimeOrNil(time.Now())
 		})
 		p.fail("a.r1")
 		p.expect(10*time.Second, "batch nightly of dana failed on 1 of 50 machines, first on web: exit code 7; the rest is cancelled")
@@ -71,7 +71,7 @@ func TestFailureThatUserWatchedIsNotReported(t *testing.T) {
 			p.fail("typo")
 			p.locked(func() {
 				p.orders[0].Extra.Kind = wire.KindRun
-				p.batch.EndedAt = wire.TimeOf(time.Now())
+				p.batch.EndedAt = wire.TimeOrNil(time.Now())
 			})
 			p.expect(15 * time.Second)
 			p.locked(func() { p.orders[0].Extra.Resolved = true })

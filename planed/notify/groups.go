@@ -162,7 +162,7 @@ func (n *Notifier) queueGroup(ctx context.Context, why cause, g *group, now time
 		if err != nil {
 			return err
 		}
-		machines.CutOff = len(present) == 0
+		machines.PlaneCutOff = len(present) == 0
 	}
 
 	var all []wire.MachineSortKey
@@ -177,7 +177,7 @@ func (n *Notifier) queueGroup(ctx context.Context, why cause, g *group, now time
 	machines.FirstMachines = slices.Clone(all[:min(len(all), wire.MaxGroupNames)])
 	event, predicate := why.describe()
 	summary := fmt.Sprintf("%d machines %s: %s", len(all), predicate, sampleNames(all, len(all)))
-	if machines.CutOff {
+	if machines.PlaneCutOff {
 		summary = fmt.Sprintf("%d machines are absent and none is present: the plane seems to be cut off from the network", len(all))
 	}
 

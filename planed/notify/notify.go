@@ -176,7 +176,7 @@ func (n *Notifier) newNotification(ctx context.Context, id string, s *pendingEve
 	if row == nil || err != nil {
 		return nil, err
 	}
-	return &wire.Notification{Schema: wire.SchemaNotification, At: wire.Time{Time: s.noticedAt}, Plane: n.URL(),
+	return &wire.Notification{Schema: wire.SchemaNotification, NoticedAt: wire.Time{Time: s.noticedAt}, PlaneURL: n.URL(),
 		Machine: row.View(n.Policy, n.Store.Epoch(), time.Now())}, nil
 }
 

@@ -153,7 +153,7 @@ func (p *plane) Machine(_ context.Context, id string) (*machine.Row, error) {
 
 	reported := machine.Reported{Interval: p.own, Blockers: []wire.Blocker{{Code: "disk_floor"}, {Code: "clock_skew", Severity: wire.SeverityWarn}}}
 	reported.Releases = p.has
-	reported.Facts = map[string]string{wire.FactSessionsWaiting: strconv.Itoa(p.sessions.Waiting), wire.FactSessionsUnread: strconv.Itoa(p.sessions.Unread)}
+	reported.Facts = map[string]string{wire.FactSessionsWaiting: strconv.Itoa(p.sessions.Waiting), wire.FactSessionsUnread: strconv.Itoa(p.sessions.FinishedUnread)}
 	reported.Facts[wire.FactSessionNotices] = strconv.Itoa(p.sessionNotices)
 
 	for _, name := range p.checks {

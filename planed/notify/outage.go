@@ -39,8 +39,8 @@ func (n *Notifier) reportOutage(ctx context.Context) (isDown bool) {
 		o.pendingChange = &pendingEvent{noticedAt: now, dueAt: now.Add(delay)}
 	}
 
-	doc := &wire.Notification{Schema: wire.SchemaNotification, Event: wire.NotifyProblem, At: wire.Time{Time: o.pendingChange.noticedAt}, Plane: n.URL(),
-		Kind: outageKind, Summary: "a replica of the plane cannot use its database, and rejects all machines and users"}
+	doc := &wire.Notification{Schema: wire.SchemaNotification, Event: wire.NotifyProblem, NoticedAt: wire.Time{Time: o.pendingChange.noticedAt}, PlaneURL: n.URL(),
+		ProblemKind: outageKind, Summary: "a replica of the plane cannot use its database, and rejects all machines and users"}
 	if !isDown {
 		doc.Event, doc.Summary = wire.NotifyResolved, "resolved: "+doc.Summary
 	}

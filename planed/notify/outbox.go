@@ -74,8 +74,8 @@ func (n *Notifier) sendWithOutbox(ctx context.Context, singles []message) error 
 
 func (n *Notifier) sendQueued(ctx context.Context, index int) (done bool) {
 	q := &n.state.Outbox[index]
-	doc := &wire.Notification{Schema: wire.SchemaNotification, Event: q.Event, At: wire.Time{Time: q.At}, Plane: n.URL(),
-		Summary: q.Summary, Group: q.Group, Expiry: q.Expiry, Batch: q.Batch, Kind: q.Kind}
+	doc := &wire.Notification{Schema: wire.SchemaNotification, Event: q.Event, NoticedAt: wire.Time{Time: q.At}, PlaneURL: n.URL(),
+		Summary: q.Summary, Group: q.Group, Expiry: q.Expiry, Batch: q.Batch, ProblemKind: q.Kind}
 	if !n.sendIfLeader(ctx, doc, &q.pendingEvent) {
 		return false
 	}

@@ -47,9 +47,9 @@ func (n *Notifier) reportProblems(ctx context.Context) error {
 			continue
 		}
 		for _, p := range kind.FindProblems(&doc, now) {
-			key := kind.Name + "/" + p.Subject
+			key := kind.Name + "/" + p.DedupKey
 			delete(gone, key)
-			if n.state.Problems[key] == "" && isDue(key, kind.NotifyDelay+p.ExtraDelay) {
+			if n.state.Problems[key] == "" && isDue(key, kind.NotifyDelay+p.ExtraNotifyDelay) {
 				n.state.Problems[key] = p.Summary
 				n.enqueue(queuedEvent{Event: wire.NotifyProblem, At: now, Kind: kind.Name, Summary: p.Summary})
 			}

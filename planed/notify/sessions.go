@@ -63,10 +63,10 @@ func (n *Notifier) reportSessionsOf(ctx context.Context, id string, now time.Tim
 		return err
 	}
 
-	counts := wire.SessionCountsOf(doc.Machine.Facts)
+	counts := wire.SessionCountsFromFacts(doc.Machine.Facts)
 	reported := n.state.Sessions[id]
-	baseline := wire.SessionCounts{Waiting: min(counts.Waiting, reported.Waiting), Unread: min(counts.Unread, reported.Unread)}
-	notices := wire.SessionNoticesOf(doc.Machine.Facts)
+	baseline := wire.SessionCounts{Waiting: min(counts.Waiting, reported.Waiting), FinishedUnread: min(counts.FinishedUnread, reported.FinishedUnread)}
+	notices := wire.SessionNoticeCount(doc.Machine.Facts)
 	baselineNotices := min(notices, n.state.SessionNotices[id]) // a restored disk lowers the total
 	if (counts != baseline || notices != baselineNotices) && !now.Before(s.dueAt) {
 		doc.Event = wire.NotifySessions

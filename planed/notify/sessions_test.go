@@ -11,7 +11,7 @@ func TestSessionsAreReportedOncePerIncrease(t *testing.T) {
 	withPlane(t, func(p *plane) {
 		const round = 11 * time.Second
 		count := func(waiting, unread int) {
-			p.locked(func() { p.sessions = wire.SessionCounts{Waiting: waiting, Unread: unread} })
+			p.locked(func() { p.sessions = wire.SessionCounts{Waiting: waiting, FinishedUnread: unread} })
 		}
 		count(1, 0)
 		p.expect(round, "web: 1 session is waiting for input")

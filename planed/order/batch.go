@@ -24,7 +24,7 @@ const (
 	// waiting for their next check-in. The code calls that fast polling.
 	MaxSmallBatchSize = 10
 	// FastPollInterval is how long a fast-polling machine waits between its claims.
-	FastPollInterval = wire.MinNextS * time.Second
+	FastPollInterval = wire.MinNextClaimS * time.Second
 	// FastPollWindow is how long the plane keeps a machine polling fast after it claimed or finished an order of a small batch.
 	FastPollWindow = 2 * time.Minute
 	// InteractivePollWindow replaces FastPollWindow after the order of a user at a terminal, who may read for a while before the next one.
@@ -101,13 +101,13 @@ type BatchResult struct {
 
 // NewBatch returns a batch without orders. The store must set its number.
 func NewBatch(s *wire.BatchSubmission, by machine.Requester, now time.Time) *Batch {
-	b := &Batch{ID: s.ID, Submitter: by.Person, Actor: actorIn(by.Person, by), NamedAt: Later(now, by.CreatedAt), SubmittedAt: now.UTC(), Pacing: s.Pacing}
+	b := &Batch{ID: s.BatchID, Submitter: by.Person, Actor: actorIn(by.Person, by), NamedAt: Later(now, by.CreatedAt), SubmittedAt: now.UTC(), Pacing: s.Pacing}
 	if s.About != nil {
 		b.Kind = s.About.Kind
 		b.Release = s.About.Release
-		b.CatchesUp = s.About.CatchesUp
+		b.CatchesUp = s.About.IsCatchUp
 		b.Managed = b.Release != nil && managesRelease(by, b.Release)
-		b.Promotion = s.About.Promotion()
+		b.Promotion = s.About.PromotionNumber()
 	}
 	return b
 }
@@ -142,7 +142,7 @@ func (b *Batch) CheckSubmission(s *wire.BatchSubmission) error {
 	switch {
 	case s.Pacing != b.Pacing:
 		return ErrPacing
-	case s.Round > b.Round+1, s.Round > 0 && b.Machines == 0:
+	case s.RetryRound > b.Round+1, s.RetryRound > 0 && b.Machines == 0:
 		return ErrRound
 	}
 	return nil
@@ -152,8 +152,8 @@ func (b *Batch) CheckSubmission(s *wire.BatchSubmission) error {
 // from an earlier round. The first order of a new round resets the pacing.
 func (b *Batch) Add(o *Order, s *wire.BatchSubmission, replaces bool, by machine.Requester) (events []audit.Event) {
 	b.Interactive = s.Interactive
-	if s.Round > b.Round {
-		b.beginRound(s.Round)
+	if s.RetryRound > b.Round {
+		b.beginRound(s.RetryRound)
 		events = append(events, b.event(o.SubmittedAt, by.Actor, "batch.retry"))
 	}
 
@@ -383,7 +383,7 @@ func (b *Batch) HoldReason() string {
 	pacing, proven := b.Pacing, b.provenSuccesses()
 	switch {
 	case b.isTooManyFailures(b.Failed + silent):
-		return wire.OrderWaitsSilent
+		return wire.OrderWaitsBatchPaused
 	case proven < pacing.Canary && proven+occupied >= pacing.Canary:
 		return wire.OrderWaitsCanary
 	case pacing.Parallel > 0 && occupied >= pacing.Parallel:

@@ -8,11 +8,11 @@ import (
 // RecordDownload stores the download progress from a report that ApplyReport has applied. Unlike the state, progress can
 // change any number of times, so the caller must not treat such a report as a change of state.
 func (o *Order) RecordDownload(r *wire.OrderReport) (changed bool) {
-	if r.Download == nil || !o.isDownloading() {
+	if r.DownloadProgress == nil || !o.isDownloading() {
 		return false
 	}
 
-	d := *r.Download
+	d := *r.DownloadProgress
 	d.SizeBytes = max(d.SizeBytes, 0)
 	d.ReceivedBytes = min(max(d.ReceivedBytes, 0), d.SizeBytes)
 	if d.StuckReason != "" {

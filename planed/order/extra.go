@@ -41,7 +41,7 @@ type Extra struct {
 	// Basis holds the facts that a release order was signed for. It is nil if an older fleet submitted the order, or an
 	// older planed rewrote it.
 	Basis *wire.OrderBasis `json:"basis,omitempty"`
-	// Selector extends Basis: see releasestate.PendingOrder.Selector.
+	// Selector extends Basis: see releasestate.PendingOrder.MatchedSelector.
 	Selector string `json:"selector,omitempty"`
 
 	Token string `json:"token,omitempty"` // the digest of the token that submitted the order

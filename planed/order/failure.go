@@ -27,7 +27,7 @@ func (o *Order) VoidForRestore(actor string, now time.Time) []audit.Event {
 
 // IsVoided reports whether a restore, or the recovery from a rollback, has cancelled the order. Only a user knows whether it
 // should still run.
-func (o *Order) IsVoided() bool { return wire.OrderVoided(o.State, o.Code) }
+func (o *Order) IsVoided() bool { return wire.IsVoidedByRestore(o.State, o.Code) }
 
 // EndedWithoutFailure reports whether the order has ended without a failure, and no late report can change that. It needs no Extra.
 func (o *Order) EndedWithoutFailure() bool {
@@ -64,5 +64,5 @@ func (o *Order) IsSameJob(other *Order) bool {
 // UpdatesAgentOrMembers reports whether the order updates the agent or the member list. If such an order succeeds, the
 // failures of earlier orders of the same kind no longer matter.
 func (o *Order) UpdatesAgentOrMembers() bool {
-	return o.Extra.Kind == wire.KindUpdate || wire.IsTeamSync(o.Extra.Kind, o.Extra.Batch)
+	return o.Extra.Kind == wire.KindUpdate || wire.IsTeamSyncBatch(o.Extra.Kind, o.Extra.Batch)
 }

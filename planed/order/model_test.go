@@ -97,7 +97,7 @@ func (m *model) exchange(faults bool) {
 		switch {
 		case state == wire.OrderRunning:
 			m.report(faults, id, wire.OrderReport{State: state})
-		case state == wire.OrderDone && m.report(faults, id, wire.OrderReport{State: state, Exit: &exit}):
+		case state == wire.OrderDone && m.report(faults, id, wire.OrderReport{State: state, ExitCode: &exit}):
 			m.journal[id] += "!"
 		}
 	}

@@ -23,11 +23,11 @@ type Claim struct {
 
 // ClaimOf converts a machine's claim request from its wire format.
 func ClaimOf(c *wire.OrderClaim) Claim {
-	out := Claim{OrderIDs: c.HaveOrders, Idle: c.Idle, StopReceipts: c.Stopped, SupportsRecall: c.SupportsRecalls, DayShiftS: c.DayShiftS}
-	if holds := cmp.Or(c.Holds, c.VendorHolds); holds != "" {
+	out := Claim{OrderIDs: c.HaveClaimedOrders, Idle: c.MachineIdle, StopReceipts: c.StopReceipts, SupportsRecall: c.SupportsRecalls, DayShiftS: c.TimeOfDayShiftS}
+	if holds := cmp.Or(c.HoldReason, c.VendorHoldReason); holds != "" {
 		out.HoldReason = machine.SanitizeCode(holds)
 	}
-	for _, workspaceDigest := range c.BusyWorkspaces {
+	for _, workspaceDigest := range c.BusyWorkspaceDigests {
 		out.BusyWorkspaces = append(out.BusyWorkspaces, digestOf(workspaceDigest))
 	}
 	return out
@@ -49,9 +49,9 @@ func reasonBlocksOrder(reason string, extra Extra) bool {
 	case reason == "", extra.Relay:
 		return false
 	case extra.Repair:
-		return !wire.YieldsToRepair(reason)
+		return !wire.IsBypassedByRepair(reason)
 	case wire.IsUpkeepKind(extra.Kind):
-		return !wire.IsVendorCode(reason)
+		return !wire.IsVendorBlockerCode(reason)
 	}
 	return true
 }
@@ -126,7 +126,7 @@ func NextToDeliver(queue []QueueEntry, c Claim, now time.Time) int {
 				return i
 			}
 
-			yieldsTurn := c.Refuses(e) && wire.IsVendorCode(c.HoldReason)
+			yieldsTurn := c.Refuses(e) && wire.IsVendorBlockerCode(c.HoldReason)
 			if e.holdsQueuePosition(now) && !yieldsTurn {
 				used.busyWorkspaces[e.WorkspaceDigest] = true
 				used.blockLaterOrders(e, c, now)

@@ -37,7 +37,7 @@ func ruledQueue(list string) []QueueEntry {
 			e.HoldReason = wire.OrderWaitsCanary
 		}
 		if slices.Contains(words, "paused") {
-			e.HoldReason = wire.OrderWaitsSilent
+			e.HoldReason = wire.OrderWaitsBatchPaused
 		}
 	}
 
@@ -103,8 +103,8 @@ func TestOnlyPacingAndTurnOfSmallBatchCauseFastPolling(t *testing.T) {
 
 func TestOrderBehindPausedBatchSaysSo(t *testing.T) {
 	for list, want := range map[string]string{
-		"paused,turn":         wire.OrderWaitsPaused,
-		"paused,turn,turn":    wire.OrderWaitsPaused,
+		"paused,turn":         wire.OrderWaitsEarlierPaused,
+		"paused,turn,turn":    wire.OrderWaitsEarlierPaused,
 		"paced,turn":          wire.OrderWaitsTurn,
 		"claimed paused,turn": wire.OrderWaitsTurn,
 		"paused tonight,turn": "",
@@ -153,7 +153,7 @@ func TestOrderWaitsForRebootForTenMinutes(t *testing.T) {
 		{wire.ReasonReboot, ReturnTimeout + time.Second, wire.LifecycleStopped},
 		{wire.ReasonSignal, 0, wire.LifecycleStopped},
 	} {
-		m := &wire.Machine{Lifecycle: wire.MachineLifecycle{State: wire.LifecycleStopped, Reason: &c.reason, Since: wire.TimeOf(now)}}
+		m := &wire.Machine{Lifecycle: wire.MachineLifecycle{State: wire.LifecycleStopped, Reason: &c.reason, Since: wire.TimeOrNil(now)}}
 		if got := new(Order).machineWaitReasons(m, now.Add(c.after)); !slices.Equal(got, []string{c.want}) {
 			t.Errorf("%+v: the order waits for %q", c, got)
 		}

@@ -71,22 +71,22 @@ type Order struct {
 
 // New returns a new order. The store must set its number.
 func New(s *wire.OrderSubmission, by machine.Requester, owner string, now time.Time) *Order {
-	extra := Extra{Machine: s.Machine, InTurn: s.InTurn, Repair: s.Repair, Relay: s.Relay, NotBefore: s.NotBefore.UTC(), NamedAt: Later(now, by.CreatedAt)}
+	extra := Extra{Machine: s.MachineID, InTurn: s.InTurn, Repair: s.Repair, Relay: s.IsRelay, NotBefore: s.NotBefore.UTC(), NamedAt: Later(now, by.CreatedAt)}
 	extra.Window.Daily = s.Window
-	extra.Basis = s.Basis
+	extra.Basis = s.ReleaseBasis
 	extra.NeedsBatches = s.InTurn || s.Repair || !s.NotBefore.IsZero() || !s.Window.IsZero()
 
 	return &Order{
 		Extra:           extra,
-		Machine:         s.Machine,
+		Machine:         s.MachineID,
 		ID:              s.ID,
 		Submitter:       by.Person,
 		Owner:           owner,
 		Content:         s.ContentDigest,
-		Replaces:        s.Replaces,
+		Replaces:        s.ReplacesDigest,
 		WorkspaceDigest: s.WorkspaceDigest,
 		Alone:           s.Alone,
-		Size:            int64(len(s.Sealed)),
+		Size:            int64(len(s.SealedOrder)),
 		State:           wire.OrderWaiting,
 		SubmittedAt:     now.UTC(),
 		ExpiresAt:       s.ExpiresAt.UTC(),
@@ -111,7 +111,7 @@ func (o *Order) event(now time.Time, actor, action, code string) audit.Event {
 	}
 
 	if o.Extra.Relay {
-		detail["kind"] = wire.RelayVerb
+		detail["kind"] = wire.RelaySubcommand
 	}
 	if code != "" {
 		detail["code"] = code
@@ -121,7 +121,7 @@ func (o *Order) event(now time.Time, actor, action, code string) audit.Event {
 }
 
 // Ended reports whether the order has ended.
-func (o *Order) Ended() bool { return wire.OrderEnded(o.State) }
+func (o *Order) Ended() bool { return wire.IsEndedOrderState(o.State) }
 
 // IsHeldByMachine reports whether the machine has the order.
 func (o *Order) IsHeldByMachine() bool {
@@ -152,7 +152,7 @@ func (o *Order) StateAt(now time.Time) string {
 // connection never counts as failed, because its user already sees how it ends.
 func (o *Order) Failed(now time.Time) bool {
 	state := o.StateAt(now)
-	finished := wire.OrderEnded(state) && state != wire.OrderCancelled
+	finished := wire.IsEndedOrderState(state) && state != wire.OrderCancelled
 	exitedZero := o.Exit != nil && *o.Exit == 0
 	return finished && !exitedZero && !o.Extra.Relay
 }
@@ -196,7 +196,7 @@ func (o *Order) SilenceGrace(interval time.Duration) time.Duration {
 const checkInsPerRenewal = 6
 
 // RenewalInterval returns how often a machine with this check-in interval should renew its claim during a soak, and 0 in other
-// phases (wire.OrderLease.RenewS). A soak can take a day, so frequent renewals would undo the savings of a long
+// phases (wire.OrderLease.RenewAfterS). A soak can take a day, so frequent renewals would undo the savings of a long
 // interval.
 func (o *Order) RenewalInterval(interval time.Duration) time.Duration {
 	if o.Extra.Phase != wire.PhaseSoak {
@@ -235,7 +235,7 @@ func (o *Order) isOutcomeCertain() bool {
 	return o.Ended()
 }
 
-// MayHaveRun reports whether only the machine knows what became of the order: see wire.OrderRecord.MayHaveRun.
+// MayHaveRun reports whether only the machine knows what became of the order: see wire.OrderRecord.OutcomeLostInRestore.
 func (o *Order) MayHaveRun() bool { return o.Code == wire.OrderPlaneRestored }
 
 // ApplyReport applies a status report from the machine. It ignores duplicates. It also ignores a "not started"
@@ -313,9 +313,9 @@ func (o *Order) ApplyReport(r *wire.OrderReport, now time.Time) (changed bool, e
 	case state == wire.OrderRefused:
 		code = machine.SanitizeCode(r.Code)
 	case state == wire.OrderDone:
-		o.Exit = r.Exit
-		if r.Proof.WithinLimits() {
-			o.Extra.Proof = r.Proof
+		o.Exit = r.ExitCode
+		if r.ResultProof.WithinSizeLimit() {
+			o.Extra.Proof = r.ResultProof
 		}
 
 		o.Extra.Phase = ""
@@ -325,18 +325,18 @@ func (o *Order) ApplyReport(r *wire.OrderReport, now time.Time) (changed bool, e
 		if r.Code != "" {
 			code = machine.SanitizeCode(r.Code)
 		}
-		if code != "" && r.Exit != nil && *r.Exit == 0 { // a command that was cut off is never a success
+		if code != "" && r.ExitCode != nil && *r.ExitCode == 0 { // a command that was cut off is never a success
 			o.Exit = new(wire.ExitCutOff)
 		}
 
-		if r.Warning != "" && o.Exit != nil && *o.Exit == 0 {
-			o.Extra.Warning = machine.SanitizeCode(r.Warning)
-			o.LacksFiles = r.Warning == wire.OrderFetchFailed
-		} else if r.Warning != "" {
-			o.Extra.Cause = machine.SanitizeCode(r.Warning)
+		if r.WarningOrCause != "" && o.Exit != nil && *o.Exit == 0 {
+			o.Extra.Warning = machine.SanitizeCode(r.WarningOrCause)
+			o.LacksFiles = r.WarningOrCause == wire.OrderFetchFailed
+		} else if r.WarningOrCause != "" {
+			o.Extra.Cause = machine.SanitizeCode(r.WarningOrCause)
 		}
 
-		if d := r.Download; d != nil {
+		if d := r.DownloadProgress; d != nil {
 			o.Extra.Downloaded = wire.OrderDownload{ReceivedBytes: max(d.ReceivedBytes, 0), SizeBytes: max(d.SizeBytes, 0)}
 		}
 		if o.StartedAt.IsZero() { // the report of the start was lost
@@ -344,7 +344,7 @@ func (o *Order) ApplyReport(r *wire.OrderReport, now time.Time) (changed bool, e
 		}
 	}
 
-	if !wire.OrderVoided(state, code) {
+	if !wire.IsVoidedByRestore(state, code) {
 		o.Extra.Resolved = false // nobody has seen this result
 	}
 
@@ -382,7 +382,7 @@ func (o *Order) Cancel(by machine.Requester, code string, silent bool, now time.
 	switch state := o.StateAt(now); {
 	case state == wire.OrderCancelled:
 		return nil, nil
-	case wire.OrderEnded(state):
+	case wire.IsEndedOrderState(state):
 		return nil, ErrEnded
 	case state == wire.OrderRunning, state == wire.OrderClaimed && !silent:
 		return nil, ErrStarted
@@ -413,54 +413,54 @@ func (o *Order) RecordStopReceipt(r wire.StopReceipt, now time.Time) []audit.Eve
 // omits the reasons for waiting that depend on the machine's state.
 func (o *Order) View(m *wire.Machine, name string, now, opened time.Time) wire.OrderRecord {
 	v := wire.OrderRecord{
-		ID:              o.OriginalID(),
-		Machine:         o.Machine,
-		MachineName:     name,
-		Submitter:       o.Submitter,
-		Actor:           o.Extra.Actor,
-		State:           o.StateAt(now),
-		Silent:          o.IsSilent(now, opened),
-		Code:            o.Code,
-		Exit:            o.Exit,
-		SubmittedAt:     wire.Time{Time: o.SubmittedAt},
-		StartedAt:       wire.TimeOf(o.StartedAt),
-		EndedAt:         wire.TimeOf(o.EndedAt),
-		ExpiresAt:       wire.Time{Time: o.ExpiresAt},
-		SizeBytes:       o.Size,
-		Alone:           o.Alone,
-		Batch:           o.Extra.Batch,
-		Retried:         o.Extra.Retried,
-		Repair:          o.Extra.Repair,
-		Relay:           o.Extra.Relay,
-		NotBefore:       wire.TimeOf(o.Extra.NotBefore),
-		StopStatus:      o.Extra.Stop,
-		ShutdownPending: o.Extra.Return.Shutdown,
-		Awaits:          o.Awaits,
-		Kind:            o.Extra.Kind,
-		Release:         o.Extra.Release,
-		Proof:           o.Extra.Proof,
-		Warning:         o.Extra.Warning,
-		Cause:           o.Extra.Cause,
-		Window:          o.Extra.Window.Daily,
+		ID:                 o.OriginalID(),
+		Machine:            o.Machine,
+		MachineName:        name,
+		Submitter:          o.Submitter,
+		Actor:              o.Extra.Actor,
+		State:              o.StateAt(now),
+		Silent:             o.IsSilent(now, opened),
+		Code:               o.Code,
+		Exit:               o.Exit,
+		SubmittedAt:        wire.Time{Time: o.SubmittedAt},
+		StartedAt:          wire.TimeOrNil(o.StartedAt),
+		EndedAt:            wire.TimeOrNil(o.EndedAt),
+		ExpiresAt:          wire.Time{Time: o.ExpiresAt},
+		SizeBytes:          o.Size,
+		Alone:              o.Alone,
+		Batch:              o.Extra.Batch,
+		WasRetried:         o.Extra.Retried,
+		Repair:             o.Extra.Repair,
+		IsRelay:            o.Extra.Relay,
+		NotBefore:          wire.TimeOrNil(o.Extra.NotBefore),
+		StopStatus:         o.Extra.Stop,
+		ShutdownPending:    o.Extra.Return.Shutdown,
+		Awaits:             o.Awaits,
+		Kind:               o.Extra.Kind,
+		Release:            o.Extra.Release,
+		ResultProof:        o.Extra.Proof,
+		Warning:            o.Extra.Warning,
+		VerifyFailureCause: o.Extra.Cause,
+		Window:             o.Extra.Window.Daily,
 	}
 
 	if !o.Succeeded() { // an older planed takes a result and leaves the phase as it is
 		v.Phase = o.Extra.Phase
 	}
 	if d := o.Extra.Download; o.isDownloading() && d.SizeBytes > 0 {
-		v.Download = &d
+		v.DownloadProgress = &d
 	}
 	if o.Extra.Downloaded.SizeBytes > 0 {
-		v.Downloaded = new(o.Extra.Downloaded)
+		v.DownloadedTotal = new(o.Extra.Downloaded)
 	}
 
 	switch {
 	case v.State == wire.OrderWaiting:
 		v.WaitsFor = o.machineWaitReasons(m, now)
 	case v.State == wire.OrderExpired:
-		v.EndedAt = wire.TimeOf(o.ExpiresAt)
+		v.EndedAt = wire.TimeOrNil(o.ExpiresAt)
 	default:
-		v.ClaimedAt = wire.TimeOf(o.ClaimedAt)
+		v.ClaimedAt = wire.TimeOrNil(o.ClaimedAt)
 	}
 
 	return v

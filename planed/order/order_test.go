@@ -22,10 +22,10 @@ var (
 
 func example(number uint64) *Order {
 	o := New(&wire.OrderSubmission{
-		Machine:   "m_a",
-		ID:        "o" + string(rune('0'+number)),
-		ExpiresAt: wire.Time{Time: now.Add(time.Hour)},
-		Sealed:    make([]byte, 100),
+		MachineID:   "m_a",
+		ID:          "o" + string(rune('0'+number)),
+		ExpiresAt:   wire.Time{Time: now.Add(time.Hour)},
+		SealedOrder: make([]byte, 100),
 	}, mo, "ola", now)
 	o.Number = number
 	return o
@@ -41,7 +41,7 @@ func report(t *testing.T, o *Order, r wire.OrderReport, want string) {
 func TestRepeatedReportChangesNothing(t *testing.T) { // R38
 	o, exit := example(1), 3
 	o.Claim(now)
-	for _, r := range []wire.OrderReport{{State: wire.OrderRunning}, {State: wire.OrderDone, Exit: &exit}} {
+	for _, r := range []wire.OrderReport{{State: wire.OrderRunning}, {State: wire.OrderDone, ExitCode: &exit}} {
 		if changed, _ := o.ApplyReport(&r, now); !changed {
 			t.Errorf("the report %s changes nothing", r.State)
 		}
@@ -72,7 +72,7 @@ func TestLateReportDoesNotGiveOrderBack(t *testing.T) { // R38
 
 func TestMachineKnowsBetterHowClaimedOrderEnded(t *testing.T) { // R38
 	exit := 0
-	done := wire.OrderReport{State: wire.OrderDone, Exit: &exit}
+	done := wire.OrderReport{State: wire.OrderDone, ExitCode: &exit}
 	o := example(1)
 	o.Claim(now)
 	o.Withdraw(wire.OrderPersonLocked, "plane", now)
@@ -292,8 +292,8 @@ func TestRelayNeverFails(t *testing.T) { // R50
 		o := example(1)
 		o.Extra.Relay = relay
 		o.Claim(now)
-		report(t, o, wire.OrderReport{State: wire.OrderDone, Exit: new(wire.ExitRelayStopped)}, wire.OrderDone)
-		shown := wire.OrderRecord{State: o.State, Exit: o.Exit, Relay: relay}
+		report(t, o, wire.OrderReport{State: wire.OrderDone, ExitCode: new(wire.ExitRelayStopped)}, wire.OrderDone)
+		shown := wire.OrderRecord{State: o.State, Exit: o.Exit, IsRelay: relay}
 		if o.Failed(now) == relay || shown.Failed() == relay {
 			t.Errorf("with meeting=%v, the plane says failed=%v, and a client %v", relay, o.Failed(now), shown.Failed())
 		}

@@ -35,7 +35,7 @@ type QueueEntry struct {
 	FreesSlotSoon   bool            // see Batch.FreesSlotSoon
 	Pollers         int             // see Batch.Pollers
 	VersionEstimate VersionEstimate // see Batch.VersionEstimate
-	Unhealthy       bool            // the order RespectsHealthHold, and releasestate.Health holds its version
+	Unhealthy       bool            // the order RespectsHealthHold, and releasestate.VersionHealth holds its version
 	BasisConflicts  bool            // see ConflictsWith
 	HeldForRollback bool            // see HeldByRollback
 	// ApplyReleaseRules sets the last three fields.

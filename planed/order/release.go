@@ -101,13 +101,13 @@ func (r *Release) RecordBatch(b *Batch, about wire.BatchAbout) {
 func (r *Release) UpdateGood(b *Batch, about wire.BatchAbout, good bool) {
 	number := about.Release.Number
 	lacksRight := r.Managed && !b.Managed
-	provesNothing := about.Repeats() || (!good && about.CatchesUp)
+	provesNothing := about.RepeatsVersion() || (!good && about.IsCatchUp)
 	if lacksRight || number < r.Since || provesNothing {
 		return
 	}
 
 	r.Good = slices.DeleteFunc(r.Good, func(a wire.BatchAbout) bool {
-		return a.Release.Number == number && (a.Promotion() == b.Promotion || (!good && b.Promotion == 0))
+		return a.Release.Number == number && (a.PromotionNumber() == b.Promotion || (!good && b.Promotion == 0))
 	})
 	if !good {
 		return
@@ -127,12 +127,12 @@ func (r *Release) UpdateGood(b *Batch, about wire.BatchAbout, good bool) {
 	r.Good = r.Good[:min(len(r.Good), maxGoodVersions)]
 }
 
-// Promotions returns wire.ReleaseReport.Promotions.
+// Promotions returns wire.ReleaseReport.GoodPromotions.
 func Promotions(releases []Release) (marks []wire.ReleaseMark) {
 	for _, r := range releases {
 		for _, about := range r.Good {
-			if r.Managed && about.Promotion() != 0 {
-				marks = append(marks, wire.ReleaseMark{Name: about.Release.Name, Version: about.Release.Version, Number: about.Promotion()})
+			if r.Managed && about.PromotionNumber() != 0 {
+				marks = append(marks, wire.ReleaseMark{Name: about.Release.Name, Version: about.Release.Version, Number: about.PromotionNumber()})
 			}
 		}
 	}
@@ -155,7 +155,7 @@ func HighestMarks(releases []Release, orders []*Order, now time.Time) []wire.Rel
 	}
 
 	for _, o := range orders {
-		if o.Extra.Rank == RankManager && !wire.OrderEnded(o.StateAt(now)) {
+		if o.Extra.Rank == RankManager && !wire.IsEndedOrderState(o.StateAt(now)) {
 			note(o.Extra.Release)
 		}
 	}
@@ -178,7 +178,7 @@ func ViewMissingVersionOrders(orders []*Order, m *wire.Machine, now, opened time
 	return lacked
 }
 
-// ViewReinstallOrders returns the machine's orders that reinstall its current version, for wire.ReleaseMachine.RepeatOrders.
+// ViewReinstallOrders returns the machine's orders that reinstall its current version, for wire.ReleaseMachine.RepeatInstallOrders.
 func ViewReinstallOrders(orders []*Order, m *wire.Machine, now, opened time.Time) (repeats []wire.OrderRecord) {
 	for _, o := range orders {
 		if mark := o.Extra.Release; o.Extra.Repeats && mark.Number == m.Release(mark.Name).Number {
@@ -190,7 +190,7 @@ func ViewReinstallOrders(orders []*Order, m *wire.Machine, now, opened time.Time
 
 func (o *Order) viewWithBasis(m *wire.Machine, now, opened time.Time) wire.OrderRecord {
 	v := o.View(m, m.Name, now, opened)
-	v.Basis = o.Extra.Basis
+	v.ReleaseBasis = o.Extra.Basis
 	return v
 }
 
@@ -202,12 +202,14 @@ func (e *QueueEntry) HasBasis() bool {
 // ConflictsWith reports whether an order with HasBasis was signed for a name or labels that its machine no longer has.
 func (e *QueueEntry) ConflictsWith(m *machine.Row) bool {
 	t := &e.Extra
-	pending := releasestate.PendingOrder{Version: *t.Release, Basis: t.Basis, Window: t.Window.Daily, IsReapply: t.Repeats, Selector: t.Selector}
-	return pending.ConflictsWith(m.Name, m.Labels)
+	pending := releasestate.PendingOrder{Version: *t.Release, SigningBasis: t.Basis, Window: t.Window.Daily, IsReapply: t.Repeats, MatchedSelector: t.Selector}
+	return pending.ConflictsWithMachine(m.Name, m.Labels)
 }
 
 // RespectsHealthHold reports whether the order must wait if its version's health check fails on every machine that has it.
-func (e *QueueEntry) RespectsHealthHold() bool { return e.isRoutine() && !e.Extra.Basis.Inherited }
+func (e *QueueEntry) RespectsHealthHold() bool {
+	return e.isRoutine() && !e.Extra.Basis.InheritedVersion
+}
 
 // isRoutine reports whether a waiting order changes its machine's version, and is not urgent. An order without a basis does
 // not count, because it may be a rollback.
@@ -256,7 +258,7 @@ func (b *Batch) MustCloseWith(closed *Batch) bool {
 }
 
 // isSuperseded reports whether the order is held because the machine also has an order for a later version.
-func (e *QueueEntry) isSuperseded() bool { return e.HoldReason == wire.OrderWaitsRelease }
+func (e *QueueEntry) isSuperseded() bool { return e.HoldReason == wire.OrderWaitsLaterRelease }
 
 // ApplyReleaseRules applies the rules for releases to a machine's queue. The store must already have set the entries' fields from
 // their batches.
@@ -329,7 +331,7 @@ func supersede(orders []*QueueEntry, now time.Time) {
 		mark, mine := e.Extra.Release, own[e.Submitter]
 		repairsFirst := e.Extra.Repeats && !e.isNotYetEligible(now) && mark.Number >= max(ranked.highestDueVersion, mine.highestDueVersion)
 		if !e.Claimed && !repairsFirst && mark.Number < max(ranked.highestVersion, mine.highestVersion) {
-			e.HoldReason = wire.OrderWaitsRelease
+			e.HoldReason = wire.OrderWaitsLaterRelease
 			e.Replaced = ranked.hasFallbackOrRemoval || mine.hasFallbackOrRemoval || (e.VersionEstimate == VersionUnproven && !mark.IsRemoval())
 		}
 		if e.Extra.Rank == RankOther {

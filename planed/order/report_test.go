@@ -9,7 +9,7 @@ import (
 func TestTerminatedOrderNeverSucceeds(t *testing.T) { // R43
 	for code, want := range map[string]bool{"": true, wire.OrderStopped: false} {
 		o := Order{State: wire.OrderRunning}
-		o.ApplyReport(&wire.OrderReport{State: wire.OrderDone, Code: code, Exit: new(0)}, now)
+		o.ApplyReport(&wire.OrderReport{State: wire.OrderDone, Code: code, ExitCode: new(0)}, now)
 		if o.Succeeded() != want {
 			t.Errorf("code %q: got exit %d", code, *o.Exit)
 		}

@@ -51,7 +51,7 @@ func (o *Order) SetReturnCondition(report *wire.OrderReport, r *machine.Row, b *
 	}
 	// An agent without wire.FeatureBatches does not report that it is being uninstalled, so the plane would wait
 	// forever for such a canary.
-	watched := slices.Contains(r.Reported.Answers, wire.FeatureBatches)
+	watched := slices.Contains(r.Reported.FeatureAnswers, wire.FeatureBatches)
 	isCanary := b != nil && b.awaitsCanaries()
 	if watched && isCanary && o.Succeeded() && minInterval > 0 {
 		o.Extra.Return.UpAt = o.EndedAt.Add(CanaryUptime(minInterval))

@@ -15,7 +15,7 @@ type Tally struct {
 
 // NewTally returns a tally of no orders.
 func NewTally() Tally {
-	return Tally{Counts: wire.BatchCounts{States: map[string]int{}, Exits: map[int]int{}}}
+	return Tally{Counts: wire.BatchCounts{States: map[string]int{}, ByExitCode: map[int]int{}}}
 }
 
 // Add counts an order. "opened" is as in Order.IsSilent.
@@ -35,7 +35,7 @@ func (t *Tally) Add(o *Order, now, opened time.Time) {
 		t.Counts.Silent++
 	}
 	if state == wire.OrderDone && o.Exit != nil {
-		t.Counts.Exits[*o.Exit]++
+		t.Counts.ByExitCode[*o.Exit]++
 	}
 	t.LastEnd = Later(t.LastEnd, o.EffectiveEnd(now))
 }
@@ -53,7 +53,7 @@ func (b *Batch) state(t Tally) string {
 		return b.Closed
 	case t.allEnded():
 		return wire.BatchDone
-	case b.HoldReason() == wire.OrderWaitsSilent:
+	case b.HoldReason() == wire.OrderWaitsBatchPaused:
 		return wire.BatchPaused
 	}
 	return wire.BatchActive
@@ -67,7 +67,7 @@ func (b *Batch) View(t Tally, by machine.Requester) wire.Batch {
 		v.Size = max(v.Size, b.Size)
 	}
 	if t.allEnded() {
-		v.EndedAt = wire.TimeOf(t.LastEnd)
+		v.EndedAt = wire.TimeOrNil(t.LastEnd)
 	}
 	return v
 }

@@ -94,7 +94,7 @@ func TestWaitListForgetsMachinesThatStopAsking(t *testing.T) {
 	if wait := join(999, wire.OrderWaitsCanary, now.Add(time.Minute)); wait != FastPollInterval {
 		t.Errorf("the only machine that asks must wait for %s", wait)
 	}
-	if wait := join(999, wire.OrderWaitsSilent, now.Add(time.Minute)); wait != IdlePollInterval {
+	if wait := join(999, wire.OrderWaitsBatchPaused, now.Add(time.Minute)); wait != IdlePollInterval {
 		t.Errorf("a paused batch invites a machine after %s", wait)
 	}
 }

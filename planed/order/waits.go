@@ -92,7 +92,7 @@ func waitsForOtherOrder(queue []QueueEntry, own *QueueEntry, now time.Time) bool
 // machine stays silent.
 func waitsForPausedBatch(queue []QueueEntry, own *QueueEntry, now time.Time) bool {
 	for i := range queue {
-		if e := &queue[i]; !e.Claimed && e.HoldReason == wire.OrderWaitsSilent && e.precedes(own, now) {
+		if e := &queue[i]; !e.Claimed && e.HoldReason == wire.OrderWaitsBatchPaused && e.precedes(own, now) {
 			return true
 		}
 	}
@@ -146,7 +146,7 @@ func (o *Order) SetWaitReasons(queue []QueueEntry, now time.Time) {
 		o.WaitReasons = append(o.WaitReasons, wire.OrderWaitsHealth)
 	}
 	if e.AwaitsEarlierRelease {
-		o.WaitReasons = append(o.WaitReasons, wire.OrderWaitsSequence)
+		o.WaitReasons = append(o.WaitReasons, wire.OrderWaitsEarlierRelease)
 	}
 	if e.HoldReason != "" {
 		o.WaitReasons = append(o.WaitReasons, e.HoldReason)
@@ -155,7 +155,7 @@ func (o *Order) SetWaitReasons(queue []QueueEntry, now time.Time) {
 	switch {
 	case e.isSuperseded():
 	case waitsForPausedBatch(queue, e, now):
-		o.WaitReasons = append(o.WaitReasons, wire.OrderWaitsPaused)
+		o.WaitReasons = append(o.WaitReasons, wire.OrderWaitsEarlierPaused)
 	case waitsForOtherOrder(queue, e, now):
 		o.WaitReasons = append(o.WaitReasons, wire.OrderWaitsTurn)
 	case e.Extra.AwaitsIdle:
@@ -188,7 +188,7 @@ func (o *Order) machineWaitReasons(m *wire.Machine, now time.Time) (codes []stri
 		for _, b := range m.Readiness.Blockers {
 			// Older agents ignore a vendor's blocker, so it is listed only once the machine has given it as the reason
 			// in a claim.
-			holds := wire.BlocksOrders(b.Code) && !wire.IsVendorCode(b.Code)
+			holds := wire.BlocksOrders(b.Code) && !wire.IsVendorBlockerCode(b.Code)
 			if holds && b.Severity == wire.SeverityBlock && reasonBlocksOrder(b.Code, o.Extra) {
 				add(b.Code)
 			}
@@ -223,7 +223,7 @@ func (o *Order) IsOverdue(now time.Time) bool {
 	return o.StateAt(now) == wire.OrderWaiting && isLate
 }
 
-// IsStuck reports whether the order needs a user's attention: see wire.Overview.StuckOrders. An order that its batch
+// IsStuck reports whether the order needs a user's attention: see wire.Overview.StuckOrderMachines. An order that its batch
 // holds back is not stuck, whatever else it waits for.
 func (o *Order) IsStuck(m *wire.Machine, now time.Time) bool {
 	if m.Presence != wire.Present || m.Lifecycle.State == wire.LifecycleStopped || !o.IsOverdue(now) {
@@ -233,7 +233,7 @@ func (o *Order) IsStuck(m *wire.Machine, now time.Time) bool {
 		return true
 	}
 	planned := []string{wire.OrderWaitsCheckIn, wire.OrderWaitsCanary, wire.OrderWaitsSlot,
-		wire.OrderWaitsSilent, wire.OrderWaitsRelease, wire.OrderWaitsSequence,
+		wire.OrderWaitsBatchPaused, wire.OrderWaitsLaterRelease, wire.OrderWaitsEarlierRelease,
 		wire.OrderWaitsHealth, wire.OrderOutdated, wire.OrderWaitsRollback}
 	return !slices.ContainsFunc(o.machineWaitReasons(m, now), func(code string) bool { return slices.Contains(planned, code) })
 }

@@ -17,7 +17,7 @@ const maxMissedWindows = 3
 // at each check-in.
 type Window struct {
 	Daily  wire.DailyWindow `json:"daily"`
-	ShiftS int32            `json:"shift_s,omitempty"` // see wire.OrderClaim.DayShiftS
+	ShiftS int32            `json:"shift_s,omitempty"` // see wire.OrderClaim.TimeOfDayShiftS
 	Known  bool             `json:"known,omitempty"`   // a claim has set ShiftS
 	// MissedAt is the end of an opening in which the machine was busy or blocked, in Unix seconds, or 0. Until that time, it is
 	// cleared if the machine becomes free. An older planed drops it.
@@ -69,7 +69,7 @@ func (w Window) withHold(held bool, now time.Time) Window {
 // until maxMissedWindows full windows have passed.
 func (w Window) stuckAfter(since time.Time) (wait time.Duration) {
 	if w.Daily.IsZero() {
-		return wire.StuckAfter
+		return wire.OrderStuckAfter
 	}
 	start := w.machineTime(since)
 	if w.Daily.IsOpen(start) { // the rest of this opening may be too short
@@ -81,8 +81,8 @@ func (w Window) stuckAfter(since time.Time) (wait time.Duration) {
 	return wait
 }
 
-// isLongClosed reports whether the window is closed now, and was also closed wire.StuckAfter ago. An order that is still
+// isLongClosed reports whether the window is closed now, and was also closed wire.OrderStuckAfter ago. An order that is still
 // downloading then blocks its machine until the next window.
 func (w Window) isLongClosed(now time.Time) bool {
-	return w.Known && w.opensIn(now) > 0 && w.opensIn(now.Add(-wire.StuckAfter)) > 0
+	return w.Known && w.opensIn(now) > 0 && w.opensIn(now.Add(-wire.OrderStuckAfter)) > 0
 }

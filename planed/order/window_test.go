@@ -76,8 +76,8 @@ func TestReplacementPassesOnlyItsOwnHealthHold(t *testing.T) { // R53
 		want      string // "" for no order
 	}{
 		"a new machine":                     {},
-		"the old machine ran both":          {base: wire.OrderBasis{Inherited: true}, app: wire.OrderBasis{Inherited: true}, want: "base"},
-		"it ran only the later release":     {app: wire.OrderBasis{Inherited: true}},
+		"the old machine ran both":          {base: wire.OrderBasis{InheritedVersion: true}, app: wire.OrderBasis{InheritedVersion: true}, want: "base"},
+		"it ran only the later release":     {app: wire.OrderBasis{InheritedVersion: true}},
 		"a user names it for the later one": {app: wire.OrderBasis{Urgent: true}, want: "app"},
 	} {
 		now := time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)

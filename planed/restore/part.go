@@ -128,9 +128,9 @@ func LoadPlane(ctx context.Context, part io.Reader, o PlaneOptions) (*Report, er
 		return nil, err
 	}
 
-	mark := restoremark.Open(o.Dir)
-	run.isRepeated = mark.CheckKey("") != nil
-	state := restoremark.State{Digest: o.Invitation.Hex(), RestoredAt: o.Now().UTC()}
+	mark := restoremark.ForDataDir(o.Dir)
+	run.isRepeated = mark.CheckKeyAdmitted("") != nil
+	state := restoremark.State{SecretDigest: o.Invitation.Hex(), RestoredAt: o.Now().UTC()}
 	if !o.Invitation.IsZero() { // the old store is never without the mark
 		if err := mark.Set(state); err != nil {
 			return nil, err

@@ -124,7 +124,7 @@ func TestRestoredPlaneIsLockedAndForgetsSessions(t *testing.T) { // R54, R55
 		into := t.TempDir()
 		_, err := LoadPlane(ctx, bytes.NewReader(part), PlaneOptions{Dir: into, Invitation: unlocks, Now: time.Now})
 		must(t, err)
-		if err := restoremark.Open(into).CheckKey("mo"); !errors.Is(err, want) {
+		if err := restoremark.ForDataDir(into).CheckKeyAdmitted("mo"); !errors.Is(err, want) {
 			t.Errorf("lock: got %v, want %v", err, want)
 		}
 
@@ -191,7 +191,7 @@ func TestRestoreReplaysRemovalsFromIntactLog(t *testing.T) { // R23, R54
 		}
 	}
 
-	if restoremark.Open(into).CheckKey("") == nil {
+	if restoremark.ForDataDir(into).CheckKeyAdmitted("") == nil {
 		t.Error("an unfinished restore leaves the plane unlocked")
 	}
 

@@ -169,7 +169,7 @@ func readLostEntries(ctx context.Context, st rollback.Log, log io.Reader, name s
 		err = errors.New("it contains none of the lost entries")
 	case len(tail) > maxLostEntries-logPage:
 		err = fmt.Errorf("it differs from the store in more than %d entries", maxLostEntries-logPage)
-	case tail[0].Seq == 1 || !contains(wire.AuditHead{Seq: tail[0].Seq - 1, Hash: tail[0].Prev}):
+	case tail[0].Seq == 1 || !contains(wire.AuditHead{Seq: tail[0].Seq - 1, Hash: tail[0].PrevHash}):
 		err = errors.New("it belongs to another plane, or begins after the first lost entry")
 	}
 
@@ -201,7 +201,7 @@ func subjectOf(e wire.AuditEntry) string {
 
 // replayInPlace replays the lost entries, except for the first "done" of them.
 func replayInPlace(ctx context.Context, st store.Store, lost []wire.AuditEntry, done int, r *Report, now time.Time) error {
-	r.Head = wire.AuditHead{Seq: lost[0].Seq - 1, Hash: lost[0].Prev}
+	r.Head = wire.AuditHead{Seq: lost[0].Seq - 1, Hash: lost[0].PrevHash}
 	later, err := changesSince(ctx, st, lost)
 	if err != nil {
 		return err
@@ -252,7 +252,7 @@ func repeatCancellation(ctx context.Context, st store.Orders, e wire.AuditEntry)
 	}
 	// A restore, or a recovery from a shorter log, may have voided it first. A dismissal would also cover a retry's failure.
 	if err == nil && o.IsVoided() && !o.Extra.Retried {
-		_, err = st.DismissOrders(ctx, wire.Dismissal{Submitter: o.Submitter, Batch: o.BatchOrID(), Machine: o.Machine}, by, e.At.Time)
+		_, err = st.DismissOrders(ctx, wire.Dismissal{Submitter: o.Submitter, BatchID: o.BatchOrID(), MachineID: o.Machine}, by, e.At.Time)
 	}
 	return err
 }

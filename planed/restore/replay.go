@@ -212,7 +212,7 @@ func (p *replay) applyPersonEntry(ctx context.Context, e wire.AuditEntry, name s
 	case "person.remove":
 		change.Remove, list, p.removedPersons[name] = true, &p.report.Removed, true
 	case "person.role":
-		known := wire.IsRole(e.Detail["role"]) || e.Detail["role"] == wire.RoleLimited
+		known := wire.IsAssignableRole(e.Detail["role"]) || e.Detail["role"] == wire.RoleLimited
 		if !known || !wire.Outranks(e.Detail["from"], e.Detail["role"]) {
 			return nil
 		}

@@ -23,7 +23,7 @@ type UnfinishedOrder struct {
 func (p *replay) trackOrder(e wire.AuditEntry, machine string) {
 	key := subjectOf(e)
 	switch {
-	case e.Action == "order.submit" && e.Detail["kind"] != wire.RelayVerb:
+	case e.Action == "order.submit" && e.Detail["kind"] != wire.RelaySubcommand:
 		batch := cmp.Or(e.Detail["batch"], e.Detail["order"])
 		p.unfinished[key] = &UnfinishedOrder{Machine: machine, Batch: batch, Submitter: e.Detail["submitter"]}
 	case e.Action == "order.claim" && p.unfinished[key] != nil:

@@ -30,7 +30,7 @@ func TestReplayListsLostOrdersThatNeverEnded(t *testing.T) { // R55
 		{"claimed", "order.submit order.claim", "", []UnfinishedOrder{claimed}},
 		{"ended", "order.submit order.claim order.end", "", nil},
 		{"still in the store", "order.claim", "", nil},
-		{"relayed connection", "order.submit", wire.RelayVerb, nil},
+		{"relayed connection", "order.submit", wire.RelaySubcommand, nil},
 		{"deleted machine", "order.submit machine.delete", "", nil},
 	} {
 		t.Run(c.name, func(t *testing.T) {

@@ -73,7 +73,7 @@ func LogContains(ctx context.Context, log Log, head wire.AuditHead) (bool, error
 	case head.Seq:
 		return strings.HasPrefix(e.Hash, head.Hash), nil
 	case head.Seq + 1:
-		return strings.HasPrefix(e.Prev, head.Hash), nil
+		return strings.HasPrefix(e.PrevHash, head.Hash), nil
 	}
 
 	return true, nil

@@ -31,7 +31,7 @@ func (s *Server) Status(ctx context.Context) (admin.Status, error) {
 		IntervalS: o.Policy.CurrentInterval().Seconds(), MinGapS: o.Policy.MinInterval().Seconds(), TestFloorS: o.Policy.TestFloor.Seconds(),
 		Machines: st.Machines, Tombstones: st.Tombstones, Persons: st.Persons, Tokens: st.Tokens,
 		Connections: s.openConns.Load(), KeepConnections: o.KeepConnections,
-		StoreBytes: st.SizeBytes, StoreQueued: st.Queued, StoreError: st.WriteError, StoreFlushedAt: wire.TimeOf(st.LastFlush),
+		StoreBytes: st.SizeBytes, StoreQueued: st.Queued, StoreError: st.WriteError, StoreFlushedAt: wire.TimeOrNil(st.LastFlush),
 		AuditHead: head, AuditEntries: st.AuditEntries, AuditBytes: st.AuditBytes,
 	}
 
@@ -39,7 +39,7 @@ func (s *Server) Status(ctx context.Context) (admin.Status, error) {
 		out.CAPin = ca.Pin(s.authority.Current().Root)
 	}
 	if c, err := s.certs.ServerCertificate(); err == nil && c.Leaf != nil {
-		out.CertificateExpiresAt = wire.TimeOf(c.Leaf.NotAfter)
+		out.CertificateExpiresAt = wire.TimeOrNil(c.Leaf.NotAfter)
 	}
 	if s.replica != nil {
 		out.Replicas = s.replica.Replicas()
@@ -52,7 +52,7 @@ func (s *Server) Status(ctx context.Context) (admin.Status, error) {
 			g.Rotation = rot.Run.Step
 		}
 		n, since := s.gate.Refusals.Recent(time.Now(), o.Policy.AbsenceTimeout())
-		g.Refused, g.RefusedSince = n, wire.TimeOf(since)
+		g.Refused, g.RefusedSince = n, wire.TimeOrNil(since)
 		out.Gate = g
 	}
 	if err == nil {

@@ -104,7 +104,7 @@ func (c *loadedCert) checkValidAt(now time.Time) error {
 
 // checkHostname returns an error unless the certificate is valid for the host of url.
 func (c *loadedCert) checkHostname(url string) error {
-	if c.Leaf.VerifyHostname(wire.HostOf(url)) != nil {
+	if c.Leaf.VerifyHostname(wire.URLHostname(url)) != nil {
 		return fmt.Errorf("the certificate is not valid for the host of %s", url)
 	}
 	return nil
@@ -139,7 +139,7 @@ func (s *Server) openPagesCertificate() error {
 // asksForPages reports whether a client gets the certificate of the pages. If the plane itself has or had that name,
 // its own certificate wins, because machines can trust no other.
 func (s *Server) asksForPages(hello *tls.ClientHelloInfo) bool {
-	named := func(url string) bool { return strings.EqualFold(wire.HostOf(url), hello.ServerName) }
+	named := func(url string) bool { return strings.EqualFold(wire.URLHostname(url), hello.ServerName) }
 	return s.pagesCert != nil && named(s.opts.PagesURL) && !slices.ContainsFunc(s.url.All(), named)
 }
 

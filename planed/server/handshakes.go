@@ -58,7 +58,7 @@ func callerOf(protocols []string) callerKind {
 	switch {
 	case len(protocols) == 0, slices.Contains(protocols, alpn.Machine):
 		return machineCaller
-	case slices.ContainsFunc(protocols, cahint.IsHint) && !slices.Contains(protocols, alpn.User):
+	case slices.ContainsFunc(protocols, cahint.IsALPNHint) && !slices.Contains(protocols, alpn.User):
 		return unclearCaller
 	}
 	return userCaller

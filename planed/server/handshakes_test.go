@@ -85,7 +85,7 @@ func TestMachinesDoNotTakeTheConnectionsOfPeople(t *testing.T) { // R19
 }
 
 func TestWhoWaitsBehindMachines(t *testing.T) { // R19
-	hint := cahint.ForKeyID([]byte("root"))
+	hint := cahint.ALPNForKeyID([]byte("root"))
 	for name, c := range map[string]struct {
 		protocols      []string
 		waits, refused bool

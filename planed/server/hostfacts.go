@@ -22,7 +22,7 @@ func (s *Server) addHostFacts(doc *wire.Overview) {
 	doc.Backup = s.lastBackup()
 	doc.LowDisk = s.lowDisk()
 	doc.CannotNotify = s.cannotNotify()
-	doc.GateReverted = (s.gate != nil && s.gate.RecentlyReverted()) || s.anyReplicaWaitsFor(waitsForGateSource)
+	doc.GateFileReverted = (s.gate != nil && s.gate.RecentlyReverted()) || s.anyReplicaWaitsFor(waitsForGateSource)
 }
 
 // lastBackup returns nil if the administrator arranges the backups.
@@ -31,7 +31,7 @@ func (s *Server) lastBackup() *wire.BackupState {
 	if !isOn && !s.opts.ExpectsBackups {
 		return nil
 	}
-	return &wire.BackupState{At: wire.TimeOf(last.At), BeforeRotation: last.PredatesRotation}
+	return &wire.BackupState{At: wire.TimeOrNil(last.At), TakenBeforeRotation: last.PredatesRotation}
 }
 
 // lowDisk returns nil for a replica, which cannot see the disk of its database.
@@ -46,7 +46,7 @@ func (s *Server) lowDisk() *wire.LowDisk {
 	if !fewBytes && !disk.IsLowOnInodes() {
 		return nil
 	}
-	return &wire.LowDisk{FreeBytes: disk.FreeBytes, AuditBytes: auditLog, OnlyInodes: !fewBytes}
+	return &wire.LowDisk{FreeBytes: disk.FreeBytes, AuditLogBytes: auditLog, OnlyInodesLow: !fewBytes}
 }
 
 // cannotNotify also asks the other replicas, because only one of them sends.

@@ -162,7 +162,7 @@ func (s *Server) listenMTLS() (net.Listener, error) {
 
 	if o.MTLSURL == "" {
 		_, port, _ := net.SplitHostPort(l.Addr().String())
-		o.MTLSURL = "https://" + net.JoinHostPort(wire.HostOf(o.Plane.URL), port)
+		o.MTLSURL = "https://" + net.JoinHostPort(wire.URLHostname(o.Plane.URL), port)
 	}
 
 	return l, nil

@@ -219,7 +219,7 @@ func Start(o *Options) (_ *Server, err error) {
 			},
 		}).Handlers(),
 		PagesURL:      o.PagesURL,
-		RestoreMark:   restoremark.Open(o.Dir),
+		RestoreMark:   restoremark.ForDataDir(o.Dir),
 		RollbackWatch: s.rollbackDetector,
 		AddHostFacts:  s.addHostFacts,
 		ExpiryWatch:   s.expiry,
@@ -396,7 +396,7 @@ func (s *Server) Run(ctx context.Context, hup <-chan os.Signal) error {
 
 	if s.mtls != nil {
 		o.Log.Info("serving mutual TLS", "url", o.MTLSURL, "life", o.CertificateLifetime.String())
-		if wire.HostOf(o.MTLSURL) != wire.HostOf(o.Plane.URL) {
+		if wire.URLHostname(o.MTLSURL) != wire.URLHostname(o.Plane.URL) {
 			o.Log.Warn("--mtls-url uses one of the plane's former host names; machines that do not know this name will use the plane's current host name with the port of --mtls-url",
 				"url", o.MTLSURL, "plane", o.Plane.URL)
 		}

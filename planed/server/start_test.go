@@ -24,14 +24,14 @@ func TestStartEnablesChecksInAPI(t *testing.T) { // R26, R54, R55
 	must(t, gatetoken.CreateFile(o.GateFile, 1))
 	o.RequireTouch = true
 	o.CertificateLifetime = time.Hour
-	must(t, restoremark.Open(o.Dir).Set(restoremark.State{Digest: secret.New("fi_").Digest().Hex()}))
+	must(t, restoremark.ForDataDir(o.Dir).Set(restoremark.State{SecretDigest: secret.New("fi_").Digest().Hex()}))
 
 	a := startServer(t, o).api
 	for name, enabled := range map[string]bool{
 		"gate token":       a.Gate != nil,
 		"touch":            a.RequireTouch,
 		"certificate life": a.CertificateLifetime == time.Hour,
-		"restore lock":     errors.Is(a.RestoreMark.CheckKey(""), restoremark.ErrRestored),
+		"restore lock":     errors.Is(a.RestoreMark.CheckKeyAdmitted(""), restoremark.ErrRestored),
 		"receipts":         a.RollbackWatch != nil && len(a.RollbackWatch.Key) >= 16,
 		"URL":              a.SignedURL != nil,
 		"roots":            a.Trust != nil,
@@ -94,7 +94,7 @@ func TestMoveRequiresStatementForThisPlane(t *testing.T) { // R26
 	o := newPlane(t)
 	s := startServer(t, o)
 	for plane, want := range map[string]bool{o.Plane.URL: true, "https://other.example": false} {
-		if err := s.url.CheckRotation(&wire.Statement{Planes: []string{plane}, URL: "https://new.example"}); (err == nil) != want {
+		if err := s.url.CheckRotation(&wire.MaterialStatement{PlaneURLs: []string{plane}, NewURL: "https://new.example"}); (err == nil) != want {
 			t.Errorf("%s: got %v", plane, err)
 		}
 	}

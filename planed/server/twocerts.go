@@ -16,7 +16,7 @@ import (
 
 // Invariant: --tls-cert takes no certificate away from a machine that has pinned a root of the plane's own CA.
 //
-// Such a machine names its root in the TLS hello (cahint.ForKeyID). An agent that cannot do so gets the certificate
+// Such a machine names its root in the TLS hello (cahint.ALPNForKeyID). An agent that cannot do so gets the certificate
 // that the plane's machines got before.
 
 // wantsOwnCertificate reports whether a client needs the certificate of the plane's own CA.

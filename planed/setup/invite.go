@@ -98,7 +98,7 @@ func (s *installer) issueInvitation(ctx context.Context) (bool, error) {
 		}
 	}
 
-	if err := s.putInvitation(invited.Secret, invited.Servers.DepotSecret); err != nil {
+	if err := s.putInvitation(invited.PlaneSecret, invited.Servers.DepotSecret); err != nil {
 		return false, err
 	}
 
@@ -112,8 +112,8 @@ func (s *installer) issueInvitation(ctx context.Context) (bool, error) {
 }
 
 func (s *installer) putInvitation(atPlane, atDepot secret.Text) error {
-	servers := &invitation.Servers{Plane: s.newLayout.planeURL, CAPin: s.plane.CAPin, Depot: s.newLayout.depotURL, DepotPin: s.depotPin, DepotSecret: atDepot}
-	text := invitation.Invitation{Secret: atPlane, Servers: servers, Restored: isRestorePending()}.Format()
+	servers := &invitation.Servers{PlaneURL: s.newLayout.planeURL, PlaneCAPin: s.plane.CAPin, DepotURL: s.newLayout.depotURL, DepotPin: s.depotPin, DepotSecret: atDepot}
+	text := invitation.Invitation{PlaneSecret: atPlane, Servers: servers, ServerRestored: isRestorePending()}.Format()
 	if err := durable.WriteFile(s.InviteFile, []byte(text.Reveal()+"\n"), 0o600); err != nil {
 		return fmt.Errorf("cannot write the invitation: %w", err)
 	}
@@ -122,11 +122,11 @@ func (s *installer) putInvitation(atPlane, atDepot secret.Text) error {
 
 // findUsableInvitation reports whether both servers would take an invitation that nobody has used.
 func findUsableInvitation(invited invitation.Invitation, signers string) (invitation.DepotEntry, bool) {
-	if latest, err := readOwnerInvite(); err != nil || invited.Servers == nil || latest != invited.Secret {
+	if latest, err := readOwnerInvite(); err != nil || invited.Servers == nil || latest != invited.PlaneSecret {
 		return invitation.DepotEntry{}, false
 	}
 	for _, known := range invitation.ParseDepotEntries([]byte(signers)) {
-		if known.Digest == invited.Servers.DepotSecret.Digest() {
+		if known.SecretDigest == invited.Servers.DepotSecret.Digest() {
 			return known, time.Until(known.ExpiresAt) > minInvitationValidity
 		}
 	}
@@ -137,7 +137,7 @@ func findUsableInvitation(invited invitation.Invitation, signers string) (invita
 // ones expire. Their lines stay if they can stand for somebody's key, which none does until the plane is used.
 func (s *installer) newInvitation(ctx context.Context, signers string, used bool) (i invitation.Invitation, atDepot invitation.DepotEntry, err error) {
 	i.Servers = &invitation.Servers{DepotSecret: secret.New("fd_")}
-	atDepot = invitation.DepotEntry{Digest: i.Servers.DepotSecret.Digest(), ExpiresAt: time.Now().Add(datadir.InvitationLifetime)}
+	atDepot = invitation.DepotEntry{SecretDigest: i.Servers.DepotSecret.Digest(), ExpiresAt: time.Now().Add(datadir.InvitationLifetime)}
 	plane, err := admin.Dial(PlaneDir, datadir.FileSocket)
 	if err != nil {
 		return i, atDepot, err
@@ -149,7 +149,7 @@ func (s *installer) newInvitation(ctx context.Context, signers string, used bool
 	if _, err := plane.RecoverOwner(ctx, cmp.Or(s.Owner, s.plane.Owner), false); err != nil {
 		return i, atDepot, err
 	}
-	if i.Secret, err = readOwnerInvite(); err != nil {
+	if i.PlaneSecret, err = readOwnerInvite(); err != nil {
 		return i, atDepot, err
 	}
 
@@ -158,8 +158,8 @@ func (s *installer) newInvitation(ctx context.Context, signers string, used bool
 		signers = strings.Join(slices.DeleteFunc(slices.Collect(strings.Lines(signers)), isInvitation), "")
 	}
 
-	signers = invitation.ExpireAll(signers)
-	return i, atDepot, writeOrRemoveFile(depotSignersFile, withLine(signers, atDepot.Line()))
+	signers = invitation.ExpireDepotEntries(signers)
+	return i, atDepot, writeOrRemoveFile(depotSignersFile, withLine(signers, atDepot.SignersFileLine()))
 }
 
 // readOwnerInvite follows no link, because root must not read another file on behalf of the plane's account.

@@ -195,7 +195,7 @@ func (s *installer) sendTestMessage(ctx context.Context, account *syscall.Creden
 	}
 	defer os.Remove(netrc)
 
-	doc := wire.Notification{Schema: wire.SchemaNotification, Event: wire.NotifyTest, At: wire.Time{Time: time.Now()}, Plane: s.plane.URL,
+	doc := wire.Notification{Schema: wire.SchemaNotification, Event: wire.NotifyTest, NoticedAt: wire.Time{Time: time.Now()}, PlaneURL: s.plane.URL,
 		Summary: "this is a test message from " + s.plane.URL}
 	input, err := json.Marshal(doc)
 	if err != nil {

@@ -33,7 +33,7 @@ func readRecipient() (r recipient, err error) {
 }
 
 func saveRecipient(key recoverykey.Key) error {
-	text, err := json.Marshal(recipient{key.Recipient, key.Pin})
+	text, err := json.Marshal(recipient{key.AgeRecipient, key.PlaneCAPin})
 	if err != nil {
 		return err
 	}
@@ -69,7 +69,7 @@ func (s *installer) leftoverRecoveryKey() (key recoverykey.Key, found bool) {
 		return key, false
 	}
 	key, err = readRecoveryKey(s.RecoveryKeyPath)
-	return key, err == nil && key.Pin != "" && key.Pin == s.plane.CAPin
+	return key, err == nil && key.PlaneCAPin != "" && key.PlaneCAPin == s.plane.CAPin
 }
 
 func (s *installer) checkRecoveryKeyFile(context.Context) error {
@@ -101,7 +101,7 @@ func (s *installer) writeRecoveryKey() (err error) {
 		if key, err = recoverykey.New(s.plane.CAPin); err != nil {
 			return err
 		}
-		if err := durable.WriteNewFile(s.RecoveryKeyPath, []byte(key.Text().Reveal()+"\n"), 0o600); err != nil {
+		if err := durable.WriteNewFile(s.RecoveryKeyPath, []byte(key.FileContent().Reveal()+"\n"), 0o600); err != nil {
 			return fmt.Errorf("cannot write the recovery key: %w", err)
 		}
 	}

@@ -122,8 +122,8 @@ func (r *restoration) open(ctx context.Context) (err error) {
 	}
 
 	verifying := r.key
-	verifying.Pin = cmp.Or(r.Pin, r.key.Pin)
-	if verifying.Pin == "" {
+	verifying.PlaneCAPin = cmp.Or(r.Pin, r.key.PlaneCAPin)
+	if verifying.PlaneCAPin == "" {
 		return fault.Usagef("%s is missing the line with the plane's pin", r.RecoveryKeyPath).
 			WithHint("pass the pin with --ca-pin; you can find it in the original fleet.invite")
 	}

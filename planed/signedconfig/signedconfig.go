@@ -80,7 +80,7 @@ func digest(value string) secret.Digest { return sha256.Sum256([]byte(value)) }
 
 // ParseStatement parses a signed statement. It returns an error if the statement is for another kind of
 // material. It does not verify the signature.
-func ParseStatement(kind string, s rotation.SignedStatement) (*wire.Statement, rotation.SignedValue, error) {
+func ParseStatement(kind string, s rotation.SignedStatement) (*wire.MaterialStatement, rotation.SignedValue, error) {
 	st, err := wire.ParseStatement([]byte(s.Statement))
 	switch {
 	case err != nil:
@@ -97,9 +97,9 @@ func ParseStatement(kind string, s rotation.SignedStatement) (*wire.Statement, r
 	return st, rotation.SignedValue{SignedStatement: s, VersionDigest: rotation.VersionDigest{Version: st.Version, Digest: d}}, nil
 }
 
-func digestOf(st *wire.Statement) (secret.Digest, error) {
+func digestOf(st *wire.MaterialStatement) (secret.Digest, error) {
 	if st.Kind == wire.MaterialURL {
-		return digest(st.URL), nil
+		return digest(st.NewURL), nil
 	}
 	if st.RootsPEM == wire.SystemRoots {
 		return systemRoots, nil

@@ -33,7 +33,7 @@ type Trust struct {
 	Store     StateReader
 	Authority Authority
 	// CheckURLs checks that a signed statement lists all of the plane's URLs.
-	CheckURLs func(*wire.Statement) error
+	CheckURLs func(*wire.MaterialStatement) error
 	Clock     func() time.Time
 
 	target          atomic.Pointer[Target]
@@ -67,7 +67,7 @@ func (t *Trust) canUse(d secret.Digest) bool { return d == systemRoots || t.find
 func (t *Trust) Target() *Target { return t.target.Load() }
 
 // rootOf returns the root certificate in a statement, which must contain exactly one.
-func rootOf(st *wire.Statement) (*x509.Certificate, error) {
+func rootOf(st *wire.MaterialStatement) (*x509.Certificate, error) {
 	block, rest := pem.Decode([]byte(st.RootsPEM))
 	if block == nil {
 		return nil, errors.New("cannot use the signed statement: it contains no root certificate")
@@ -170,7 +170,7 @@ func (t *Trust) IsClientOutdated(roots string) bool {
 		return false
 	}
 	target := t.findRoot(t.digestOfVersion(t.Target().Version))
-	return target != nil && !slices.Contains(strings.Fields(roots), cahint.ForKeyID(target.SubjectKeyId))
+	return target != nil && !slices.Contains(strings.Fields(roots), cahint.ALPNForKeyID(target.SubjectKeyId))
 }
 
 // VerifyRefused checks that the plane's server and machine certificates verify against the remaining root alone, as
@@ -230,7 +230,7 @@ func (t *Trust) RootInUse(s rotation.State) string {
 }
 
 // CheckRotation returns an error if a rotation from the state s to the roots in the statement could not succeed.
-func (t *Trust) CheckRotation(s rotation.State, st *wire.Statement) error {
+func (t *Trust) CheckRotation(s rotation.State, st *wire.MaterialStatement) error {
 	if st.RootsPEM == wire.SystemRoots {
 		if usesSystemRoots(s) {
 			return errors.New("the machines already trust the system's roots")

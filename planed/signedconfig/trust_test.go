@@ -46,8 +46,8 @@ func TestMachinesMoveOnlyToRootOfThisPlane(t *testing.T) { // R26
 		"second root":  {own + string(ca.EncodeCert(newRoot(t))), nil},
 		"no root":      {"", nil},
 	} {
-		trust := Trust{Dir: t.TempDir(), Authority: &fakeAuthority{ca.Authority{Root: root}}, CheckURLs: func(*wire.Statement) error { return c.planes }}
-		if err := trust.CheckRotation(rotation.State{Digest: systemRoots}, &wire.Statement{RootsPEM: c.roots}); (err == nil) != (name == "valid") {
+		trust := Trust{Dir: t.TempDir(), Authority: &fakeAuthority{ca.Authority{Root: root}}, CheckURLs: func(*wire.MaterialStatement) error { return c.planes }}
+		if err := trust.CheckRotation(rotation.State{Digest: systemRoots}, &wire.MaterialStatement{RootsPEM: c.roots}); (err == nil) != (name == "valid") {
 			t.Errorf("%s: got %v", name, err)
 		}
 	}

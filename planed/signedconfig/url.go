@@ -182,8 +182,8 @@ func (u *URL) Apply(s rotation.State) (versions []int64) {
 	living := []rotation.VersionDigest{{Version: s.Version, Digest: s.Digest}}
 	if s.Running() {
 		for _, g := range []rotation.SignedStatement{s.Run.ToSigned, s.Run.FromSigned} {
-			if st, _, err := ParseStatement(wire.MaterialURL, g); err == nil && !slices.Contains(own, st.URL) {
-				own = append(own, st.URL)
+			if st, _, err := ParseStatement(wire.MaterialURL, g); err == nil && !slices.Contains(own, st.NewURL) {
+				own = append(own, st.NewURL)
 			}
 		}
 		living = []rotation.VersionDigest{{Version: s.Run.From, Digest: s.Run.FromDigest}, {Version: s.Run.To, Digest: s.Run.ToDigest}}
@@ -301,18 +301,18 @@ func (u *URL) HoldsOnly(version int64) bool {
 }
 
 // CheckRotation returns an error if a rotation to the URL in the statement could not succeed.
-func (u *URL) CheckRotation(st *wire.Statement) error {
-	if st.URL == u.Current() {
-		return fmt.Errorf("the URL of the plane is already %s", st.URL)
+func (u *URL) CheckRotation(st *wire.MaterialStatement) error {
+	if st.NewURL == u.Current() {
+		return fmt.Errorf("the URL of the plane is already %s", st.NewURL)
 	}
 	return u.CheckListsAllURLs(st)
 }
 
 // CheckListsAllURLs returns an error if the statement does not name every URL of the plane. Machines that
 // use a missing URL would not accept the statement.
-func (u *URL) CheckListsAllURLs(st *wire.Statement) error {
+func (u *URL) CheckListsAllURLs(st *wire.MaterialStatement) error {
 	for _, url := range u.All() {
-		if !slices.Contains(st.Planes, url) && url != st.URL {
+		if !slices.Contains(st.PlaneURLs, url) && url != st.NewURL {
 			return fmt.Errorf("the statement does not list URL %s, which some machines may still use", url)
 		}
 	}

@@ -30,7 +30,7 @@ const (
 
 func statement(t *testing.T, version int64, url string) *rotation.SignedValue {
 	t.Helper()
-	b, err := json.Marshal(wire.Statement{Schema: wire.SchemaStatement, Kind: wire.MaterialURL, Version: version, Planes: []string{urlA, urlB}, URL: url,
+	b, err := json.Marshal(wire.MaterialStatement{Schema: wire.SchemaStatement, Kind: wire.MaterialURL, Version: version, PlaneURLs: []string{urlA, urlB}, NewURL: url,
 		SignedAt: wire.HashedTime{Time: t0}})
 	if err != nil {
 		t.Fatal(err)

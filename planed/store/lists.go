@@ -106,10 +106,10 @@ func (c *Counts) Add(s machine.State, n int) {
 	c.All += n
 	add(&c.Present, s.Presence == wire.Present)
 	add(&c.Absent, s.Presence == wire.Absent)
-	add(&c.Never, s.Presence == wire.Never)
+	add(&c.NeverCheckedIn, s.Presence == wire.Never)
 	add(&c.Silent, s.Lifecycle == wire.LifecycleUnknown)
 	add(&c.Stopped, s.Lifecycle == wire.LifecycleStopped)
 	add(&c.Blocked, s.Readiness == wire.Blocked)
-	add(&c.Clones, s.CloneSuspected)
+	add(&c.SuspectedClones, s.CloneSuspected)
 	add(&c.Accepting, s.Accepting)
 }

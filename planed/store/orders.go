@@ -92,7 +92,7 @@ type OrderCounts struct {
 type Releases struct {
 	Releases []order.Release // sorted by name
 	Closed   map[string]bool // by name: the batch of the latest version has failed or was cancelled
-	// LeftFailing is wire.ReleaseReport.LeftFailing.
+	// LeftFailing is wire.ReleaseReport.VersionsLeftFailing.
 	LeftFailing map[string][]int64
 	// Orders has the latest order for each machine and version, sorted by machine, name and number. It omits replaced
 	// orders, the versions up to one that is installed, and other persons' orders with order.RankOther.

@@ -110,7 +110,7 @@ type CheckInResult struct {
 	Versions   machine.MaterialVersions // the versions of signed material that the machine reported
 	HasOrders  bool                     // an order is waiting, and the machine may be able to start it
 	Interval   machine.OwnInterval      // the machine's own interval, if it has one
-	DiskForgot bool                     // see wire.CheckAnswer.DiskForgot; certain to be set only if the check-in changes the row
+	DiskForgot bool                     // see wire.CheckAnswer.DiskForgotBoot; certain to be set only if the check-in changes the row
 	NeedFull   bool                     // the check-in is short and would change the row, so the store has ignored it
 }
 

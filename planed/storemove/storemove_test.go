@@ -89,17 +89,17 @@ func newPlane(t testing.TB, machines int) Options {
 
 	for _, name := range []string{"a", "b"} {
 		_, _, err = s.SubmitOrder(ctx, &wire.OrderSubmission{
-			Machine:   id,
-			ID:        name,
-			Sealed:    []byte("text"),
-			ExpiresAt: wire.Time{Time: now.Add(time.Hour)},
+			MachineID:   id,
+			ID:          name,
+			SealedOrder: []byte("text"),
+			ExpiresAt:   wire.Time{Time: now.Add(time.Hour)},
 		}, by, now)
 		must(t, err)
 	}
 
-	paced := wire.OrderSubmission{Machine: id, ID: "c", Sealed: []byte("text"), ExpiresAt: wire.Time{Time: now.Add(time.Hour)}}
+	paced := wire.OrderSubmission{MachineID: id, ID: "c", SealedOrder: []byte("text"), ExpiresAt: wire.Time{Time: now.Add(time.Hour)}}
 	about := &wire.BatchAbout{Kind: wire.KindRelease, All: true, Release: &wire.ReleaseMark{Name: "till", Version: "v1", Number: 1}}
-	_, err = s.SubmitBatch(ctx, &wire.BatchSubmission{ID: "c", About: about, Pacing: wire.Pacing{Canary: 1}, Orders: []wire.OrderSubmission{paced}}, by, now)
+	_, err = s.SubmitBatch(ctx, &wire.BatchSubmission{BatchID: "c", About: about, Pacing: wire.Pacing{Canary: 1}, Orders: []wire.OrderSubmission{paced}}, by, now)
 	must(t, err)
 	must(t, s.Enroll(ctx, key, enroll.Request{Installation: key, Credential: key, Poll: key, At: now, ExpiresAt: now.Add(time.Hour)}))
 	return Options{Dir: dir, Pause: func(context.Context) error { return nil }}

@@ -72,7 +72,7 @@ func (p *Pages) showReview(w http.ResponseWriter, r *http.Request, v visitor, wr
 		Person:  v.Person,
 		Token:   p.formToken(v),
 		Form:    "review",
-		Code:    wire.FormatCode(normal),
+		Code:    wire.FormatEnrollCode(normal),
 		Report:  req.Report,
 		Expires: strconv.Itoa(left),
 		Touch:   p.RequireTouch,
@@ -111,7 +111,7 @@ func (p *Pages) handleDecide(w http.ResponseWriter, r *http.Request, v visitor) 
 		return
 	case dec.Approve && p.RequireTouch:
 		p.render(w, http.StatusForbidden, page{Title: "Approve a machine", Person: v.Person, Token: p.formToken(v), Form: "code", Bad: true,
-			Message: "This plane requires a touch of your security key, which this page cannot request. Run: fleet approve " + wire.FormatCode(normal)})
+			Message: "This plane requires a touch of your security key, which this page cannot request. Run: fleet approve " + wire.FormatEnrollCode(normal)})
 		return
 	case dec.Approve:
 		var err error

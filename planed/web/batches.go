@@ -57,13 +57,13 @@ func scopeOf(about *wire.BatchAbout) string {
 	case about.All:
 		return "all machines"
 	}
-	return cmp.Or(about.Selector, abbreviateNames(about.Names, len(about.Names)))
+	return cmp.Or(about.LabelSelector, abbreviateNames(about.MachineNames, len(about.MachineNames)))
 }
 
 // describeBatch is showBatch with the scope. It names the machines of a batch that was not for a selector.
 func (p *Pages) describeBatch(ctx context.Context, b wire.Batch, v visitor) (shownBatch, error) {
 	shown := showBatch(b)
-	if shown.Scope = scopeOf(b.About); shown.Scope != "" && !b.About.CatchesUp {
+	if shown.Scope = scopeOf(b.About); shown.Scope != "" && !b.About.IsCatchUp {
 		return shown, nil
 	}
 

@@ -20,29 +20,29 @@ func (s *site) rollout(names ...string) {
 	must(s.t, err)
 	ids := map[string]string{}
 
-	batch := &wire.BatchSubmission{ID: "release-42", Size: len(sortKeys), Pacing: wire.Pacing{Canary: 2, Parallel: 1, MaxFailed: 3}}
+	batch := &wire.BatchSubmission{BatchID: "release-42", Size: len(sortKeys), Pacing: wire.Pacing{Canary: 2, Parallel: 1, MaxFailed: 3}}
 	for _, m := range sortKeys {
 		ids[m.Name] = m.ID
 		batch.Orders = append(batch.Orders, wire.OrderSubmission{
-			Machine:   m.ID,
-			ID:        batch.ID,
-			ExpiresAt: wire.Time{Time: now.Add(time.Hour)},
-			Sealed:    []byte("text"),
+			MachineID:   m.ID,
+			ID:          batch.BatchID,
+			ExpiresAt:   wire.Time{Time: now.Add(time.Hour)},
+			SealedOrder: []byte("text"),
 		})
 	}
 
 	_, err = s.store.SubmitBatch(ctx, batch, s.by["dana"], now)
 	must(s.t, err)
 	for i, report := range []wire.OrderReport{
-		{State: wire.OrderDone, Exit: new(0)},
-		{State: wire.OrderDone, Exit: new(0)},
-		{State: wire.OrderDone, Exit: new(wire.ExitCutOff), Code: wire.OrderUndone, Phase: wire.PhaseScript},
+		{State: wire.OrderDone, ExitCode: new(0)},
+		{State: wire.OrderDone, ExitCode: new(0)},
+		{State: wire.OrderDone, ExitCode: new(wire.ExitCutOff), Code: wire.OrderUndone, Phase: wire.PhaseScript},
 		{State: wire.OrderRunning, Phase: wire.PhaseSoak},
 	} {
 		from := store.MachineRequest{Machine: ids[names[i]], Presented: machine.Bearer(secret.FromString(names[i]).Digest()), At: now}
 		_, err = s.store.ClaimOrder(ctx, from, order.Claim{Idle: true})
 		must(s.t, err)
-		_, err = s.store.ReportOrder(ctx, from, batch.ID, &report)
+		_, err = s.store.ReportOrder(ctx, from, batch.BatchID, &report)
 		must(s.t, err)
 	}
 }
@@ -69,8 +69,8 @@ func (s *site) runUnnamed() {
 	s.addMember("nightly-deployment-of-the-north-region")
 	now := s.clock.Now()
 	id := s.admit("kiosk-at-the-north-entrance-of-the-main-station", "prod")
-	batch := &wire.BatchSubmission{ID: unnamedRun, Size: 1, About: &wire.BatchAbout{Kind: wire.KindRun},
-		Orders: []wire.OrderSubmission{{Machine: id, ID: unnamedRun, ExpiresAt: wire.Time{Time: now.Add(time.Hour)}, Sealed: []byte("text")}}}
+	batch := &wire.BatchSubmission{BatchID: unnamedRun, Size: 1, About: &wire.BatchAbout{Kind: wire.KindRun},
+		Orders: []wire.OrderSubmission{{MachineID: id, ID: unnamedRun, ExpiresAt: wire.Time{Time: now.Add(time.Hour)}, SealedOrder: []byte("text")}}}
 	_, err := s.store.SubmitBatch(s.t.Context(), batch, s.by["dana"], now)
 	must(s.t, err)
 }
@@ -99,12 +99,12 @@ func TestOverviewNamesMachinesWithStuckOrders(t *testing.T) {
 	now := s.clock.Now()
 
 	_, _, err := s.store.SubmitOrder(t.Context(), &wire.OrderSubmission{
-		Machine:   full,
-		ID:        "a",
-		ExpiresAt: wire.Time{Time: now.Add(time.Hour)},
-		Sealed:    []byte("text"),
+		MachineID:   full,
+		ID:          "a",
+		ExpiresAt:   wire.Time{Time: now.Add(time.Hour)},
+		SealedOrder: []byte("text"),
 	},
-		s.by["dana"], now.Add(-wire.StuckAfter))
+		s.by["dana"], now.Add(-wire.OrderStuckAfter))
 
 	must(t, err)
 	s.signedIn("dana").do("GET", "/", nil).shows(t, http.StatusOK, "Stuck orders db-1")

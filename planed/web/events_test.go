@@ -33,7 +33,7 @@ func TestHistoryAndProblemsFitScreensInChromium(t *testing.T) {
 	}
 	s := newSite(t)
 	s.pages.ServerOverview = func(context.Context, machine.Requester) (wire.Overview, error) {
-		return wire.Overview{LowDisk: &wire.LowDisk{FreeBytes: 900 << 20, AuditBytes: 300 << 20}}, nil
+		return wire.Overview{LowDisk: &wire.LowDisk{FreeBytes: 900 << 20, AuditLogBytes: 300 << 20}}, nil
 	}
 	ago := func(days int) time.Time { return s.clock.Now().AddDate(0, 0, -days) }
 	s.clock.Advance(-25 * oneDay)

@@ -30,7 +30,7 @@ func allStateFilters() []stateFilter {
 		{"stopped", "Stopped", store.Selection{Lifecycle: wire.LifecycleStopped}},
 	}
 	for _, kind := range attention.IndexedKinds {
-		all = append(all, stateFilter{stateKey(kind.Name), kind.Machines.Title, attention.Candidates(kind.Name)})
+		all = append(all, stateFilter{stateKey(kind.Name), kind.MachineConcern.Title, attention.Candidates(kind.Name)})
 	}
 	return all
 }

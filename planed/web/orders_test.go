@@ -28,10 +28,10 @@ func TestPageListsOnlyOrdersThatPersonMaySee(t *testing.T) { // R39
 		ids[name] = m.Row.ID
 		for _, by := range []string{"dana", "eve"} {
 			sub := &wire.OrderSubmission{
-				Machine:   m.Row.ID,
-				ID:        name + "-of-" + by,
-				ExpiresAt: wire.Time{Time: s.clock.Now().Add(time.Hour)},
-				Sealed:    []byte("text"),
+				MachineID:   m.Row.ID,
+				ID:          name + "-of-" + by,
+				ExpiresAt:   wire.Time{Time: s.clock.Now().Add(time.Hour)},
+				SealedOrder: []byte("text"),
 			}
 			_, _, err := s.store.SubmitOrder(t.Context(), sub, s.by[by], s.clock.Now())
 			must(t, err)

@@ -86,7 +86,7 @@ func (p *Pages) overviewData(r *http.Request, v visitor) (_ any, err error) {
 	var failed []*order.Order
 	err = finder.EachFailure(ctx, func(o *order.Order) {
 		out.FailedCount++
-		if len(failed) < wire.MaxPage {
+		if len(failed) < wire.MaxPageSize {
 			failed = append(failed, o)
 		}
 	})
@@ -177,7 +177,7 @@ func (p *Pages) addConcerns(ctx context.Context, out *overviewPage, finder atten
 			out.Stuck = concern.FirstMachines
 			continue
 		}
-		c := card{Title: alertkind.ByName(concern.Kind).Machines.Title, Link: "/machines?state=" + stateKey(concern.Kind), Count: concern.Count}
+		c := card{Title: alertkind.ByName(concern.Kind).MachineConcern.Title, Link: "/machines?state=" + stateKey(concern.Kind), Count: concern.Count}
 		if c.Machines, err = p.readMachines(ctx, store.Selection{}, concern.FirstMachines); err != nil {
 			return err
 		}

@@ -87,8 +87,8 @@ func TestPagePermissions(t *testing.T) { // R8, R39, R46
 // submitAs submits the batch of-USER.
 func (s *site) submitAs(user, machineID string) {
 	now := s.clock.Now()
-	order := wire.OrderSubmission{Machine: machineID, ID: "of-" + user, ExpiresAt: wire.Time{Time: now.Add(time.Hour)}, Sealed: []byte("text")}
-	_, err := s.store.SubmitBatch(s.t.Context(), &wire.BatchSubmission{ID: order.ID, Size: 1, Orders: []wire.OrderSubmission{order}}, s.by[user], now)
+	order := wire.OrderSubmission{MachineID: machineID, ID: "of-" + user, ExpiresAt: wire.Time{Time: now.Add(time.Hour)}, SealedOrder: []byte("text")}
+	_, err := s.store.SubmitBatch(s.t.Context(), &wire.BatchSubmission{BatchID: order.ID, Size: 1, Orders: []wire.OrderSubmission{order}}, s.by[user], now)
 	must(s.t, err)
 }
 

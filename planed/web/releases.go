@@ -65,7 +65,7 @@ func newShownRelease(r order.Release, closed bool) *shownRelease {
 			break
 		}
 		shown.goodRings = append(shown.goodRings, newShownRing(about))
-		if about.Ring == nil || !about.Ring.KeepsEarlier {
+		if about.Ring == nil || !about.Ring.OthersKeepEarlier {
 			floor = about.Release.Number
 		}
 	}
@@ -87,7 +87,7 @@ func newShownRing(about wire.BatchAbout) *shownRing {
 	var words []string
 	var tests []func(*wire.Machine) bool
 	for _, scope := range about.Scopes() {
-		text := scopeOf(&wire.BatchAbout{Selector: scope.Selector, Names: scope.Names, All: scope.Selector == "" && len(scope.Names) == 0})
+		text := scopeOf(&wire.BatchAbout{LabelSelector: scope.LabelSelector, MachineNames: scope.Names, All: scope.LabelSelector == "" && len(scope.Names) == 0})
 		if len(scope.Except) > 0 {
 			text += " except " + abbreviateNames(scope.Except, len(scope.Except))
 		}
@@ -112,10 +112,10 @@ func (r *shownRelease) Rings() []*shownRing {
 // scopeMatcher returns the test for the machines of a scope. A selector that the plane cannot read selects none.
 func scopeMatcher(scope wire.ReleaseScope) func(*wire.Machine) bool {
 	named, excepted := nameMatcher(scope.Names), nameMatcher(scope.Except)
-	plain, sets, splitErr := wire.SplitSelector(scope.Selector)
+	plain, sets, splitErr := wire.SplitLabelSets(scope.LabelSelector)
 	terms, parseErr := wire.ParseSelector(plain)
 	return func(m *wire.Machine) bool {
-		outside := func(s wire.LabelSet) bool { return !s.Match(m.Labels) }
+		outside := func(s wire.LabelSetCondition) bool { return !s.Match(m.Labels) }
 		labels := splitErr == nil && parseErr == nil && terms.Match(m.Labels) && !slices.ContainsFunc(sets, outside)
 		return labels && (len(scope.Names) == 0 || named(m)) && !excepted(m)
 	}
@@ -167,8 +167,8 @@ func (r *shownRelease) add(m *wire.Machine, orders []wire.OrderRecord) {
 	}
 
 	has := m.Release(r.Latest.Name)
-	stands := versions.StatusOf(has, orders)
-	if has.Version != "" && releasestate.Freezes(m.Labels, has.Name) {
+	stands := versions.MachineStatus(has, orders)
+	if has.Version != "" && releasestate.IsFrozen(m.Labels, has.Name) {
 		stands.State = stands.StateWhileFrozen(has)
 	}
 
@@ -181,7 +181,7 @@ func (r *shownRelease) add(m *wire.Machine, orders []wire.OrderRecord) {
 		g.Absent++
 	}
 
-	shown := releaseMachine{wire.MachineSortKey{Name: m.Name, ID: m.ID}, has.Version, absent, stands.Order}
+	shown := releaseMachine{wire.MachineSortKey{Name: m.Name, ID: m.ID}, has.Version, absent, stands.OpenOrFailedOrder}
 	at, _ := slices.BinarySearchFunc(g.Machines, shown, func(a, b releaseMachine) int { return a.Compare(b.MachineSortKey) })
 	g.Machines = slices.Insert(g.Machines, at, shown)
 	g.Machines = g.Machines[:min(len(g.Machines), pageRows)]

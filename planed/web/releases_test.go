@@ -26,7 +26,7 @@ func (s *site) shops(n int) map[string]string {
 	ids := map[string]string{}
 	ctx := s.t.Context()
 	mark := wire.ReleaseMark{Name: "till", Version: "v4", Number: 4}
-	batch := &wire.BatchSubmission{ID: "o_4tfq4kpcgjm4eo55", Size: n, About: &wire.BatchAbout{Kind: wire.KindRelease, Selector: "role=kiosk", Release: &mark}}
+	batch := &wire.BatchSubmission{BatchID: "o_4tfq4kpcgjm4eo55", Size: n, About: &wire.BatchAbout{Kind: wire.KindRelease, LabelSelector: "role=kiosk", Release: &mark}}
 
 	name := func(i int) string { return fmt.Sprintf("kiosk-%03d", i+1) }
 	for i := range n {
@@ -36,10 +36,10 @@ func (s *site) shops(n int) map[string]string {
 		id := s.running(name(i), []string{"north", "south", "west"}[i%3])
 		ids[name(i)] = id
 		batch.Orders = append(batch.Orders, wire.OrderSubmission{
-			Machine:   id,
-			ID:        batch.ID,
-			ExpiresAt: wire.Time{Time: s.clock.Now().Add(time.Hour)},
-			Sealed:    []byte("text"),
+			MachineID:   id,
+			ID:          batch.BatchID,
+			ExpiresAt:   wire.Time{Time: s.clock.Now().Add(time.Hour)},
+			SealedOrder: []byte("text"),
 		})
 	}
 
@@ -48,14 +48,14 @@ func (s *site) shops(n int) map[string]string {
 	must(s.t, err)
 
 	for i := 2; i < n; i++ {
-		report := wire.OrderReport{State: wire.OrderDone, Exit: new(0), Releases: []wire.MachineRelease{{ReleaseMark: mark}}}
+		report := wire.OrderReport{State: wire.OrderDone, ExitCode: new(0), Releases: []wire.MachineRelease{{ReleaseMark: mark}}}
 		if i < 6 {
-			report = wire.OrderReport{State: wire.OrderDone, Exit: new(1), Code: wire.OrderUndone, Phase: wire.PhaseVerify}
+			report = wire.OrderReport{State: wire.OrderDone, ExitCode: new(1), Code: wire.OrderUndone, Phase: wire.PhaseVerify}
 		}
-		from := store.MachineRequest{Machine: batch.Orders[i].Machine, Presented: machine.Bearer(secret.FromString(name(i)).Digest()), At: now}
+		from := store.MachineRequest{Machine: batch.Orders[i].MachineID, Presented: machine.Bearer(secret.FromString(name(i)).Digest()), At: now}
 		_, err = s.store.ClaimOrder(ctx, from, order.Claim{Idle: true})
 		must(s.t, err)
-		_, err = s.store.ReportOrder(ctx, from, batch.ID, &report)
+		_, err = s.store.ReportOrder(ctx, from, batch.BatchID, &report)
 		must(s.t, err)
 	}
 
@@ -65,10 +65,10 @@ func (s *site) shops(n int) map[string]string {
 		Releases:  []wire.MachineRelease{{ReleaseMark: mark, Unhealthy: true}},
 	}
 
-	_, err = s.store.CheckIn(ctx, store.CheckIn{Machine: batch.Orders[6].Machine, Body: func() (*wire.CheckBody, error) { return body, nil },
+	_, err = s.store.CheckIn(ctx, store.CheckIn{Machine: batch.Orders[6].MachineID, Body: func() (*wire.CheckBody, error) { return body, nil },
 		CheckIn: machine.CheckIn{
 			Presented:  machine.Bearer(secret.FromString(name(6)).Digest()),
-			Header:     wire.CheckHeader{Instance: "i", Seq: 2},
+			Header:     wire.CheckInHeader{AgentRunID: "i", Seq: 2},
 			BodyDigest: [16]byte{2},
 			At:         now,
 		}})
@@ -127,18 +127,18 @@ func TestPageCountsBadVersionAsFailed(t *testing.T) {
 	publish := func(number int64, pacing wire.Pacing) wire.ReleaseMark {
 		mark := wire.ReleaseMark{Name: "till", Version: fmt.Sprint("v", number), Number: number}
 		batch := &wire.BatchSubmission{
-			ID:     mark.Version,
-			Size:   len(names),
-			Pacing: pacing,
-			About:  &wire.BatchAbout{Kind: wire.KindRelease, All: true, Release: &mark},
+			BatchID: mark.Version,
+			Size:    len(names),
+			Pacing:  pacing,
+			About:   &wire.BatchAbout{Kind: wire.KindRelease, All: true, Release: &mark},
 		}
 
 		for _, name := range names {
 			batch.Orders = append(batch.Orders, wire.OrderSubmission{
-				Machine:   ids[name],
-				ID:        batch.ID,
-				ExpiresAt: wire.Time{Time: s.clock.Now().Add(time.Hour)},
-				Sealed:    []byte("text"),
+				MachineID:   ids[name],
+				ID:          batch.BatchID,
+				ExpiresAt:   wire.Time{Time: s.clock.Now().Add(time.Hour)},
+				SealedOrder: []byte("text"),
 			})
 		}
 
@@ -156,7 +156,7 @@ func TestPageCountsBadVersionAsFailed(t *testing.T) {
 	}
 
 	install := func(name string, mark wire.ReleaseMark) {
-		run(name, mark, wire.OrderReport{State: wire.OrderDone, Exit: new(0), Releases: []wire.MachineRelease{{ReleaseMark: mark}}})
+		run(name, mark, wire.OrderReport{State: wire.OrderDone, ExitCode: new(0), Releases: []wire.MachineRelease{{ReleaseMark: mark}}})
 	}
 
 	v2 := publish(2, wire.Pacing{})
@@ -168,7 +168,7 @@ func TestPageCountsBadVersionAsFailed(t *testing.T) {
 	v3 := publish(3, wire.Pacing{Canary: 2})
 	install("kept", v3)
 	b.do("GET", "/releases", nil).shows(t, http.StatusOK, "The last good version is v2", "2 behind", "1 current kept v3")
-	run("undone", v3, wire.OrderReport{State: wire.OrderDone, Exit: new(1), Code: wire.OrderUndone, Phase: wire.PhaseVerify})
+	run("undone", v3, wire.OrderReport{State: wire.OrderDone, ExitCode: new(1), Code: wire.OrderUndone, Phase: wire.PhaseVerify})
 	b.do("GET", "/releases", nil).shows(t, http.StatusOK, "The last good version is v2", "1 failed kept v3; not good", "2 current spared v2 undone v2")
 }
 
@@ -194,21 +194,21 @@ func TestPageShowsEachRing(t *testing.T) {
 	s.shops(9)
 	ids := map[string]string{"pilot": s.running("pilot", ""), "kiosk-100": s.running("kiosk-100", "")}
 
-	ring := &wire.ReleaseRing{KeepsEarlier: true, Scopes: []wire.ReleaseScope{{Names: []string{"pilot"}}}}
+	ring := &wire.ReleaseRing{OthersKeepEarlier: true, Scopes: []wire.ReleaseScope{{Names: []string{"pilot"}}}}
 	for number := int64(5); number <= 10; number++ {
 		mark := wire.ReleaseMark{Name: "till", Version: fmt.Sprint("v", number), Number: number}
 		for name, id := range ids {
 			now := s.clock.Now()
-			batch := &wire.BatchSubmission{ID: mark.Version, Size: len(ids), About: &wire.BatchAbout{Kind: wire.KindRelease, Release: &mark, Ring: ring},
-				Orders: []wire.OrderSubmission{{Machine: id, ID: mark.Version, ExpiresAt: wire.Time{Time: now.Add(time.Hour)}, Sealed: []byte("text")}}}
+			batch := &wire.BatchSubmission{BatchID: mark.Version, Size: len(ids), About: &wire.BatchAbout{Kind: wire.KindRelease, Release: &mark, Ring: ring},
+				Orders: []wire.OrderSubmission{{MachineID: id, ID: mark.Version, ExpiresAt: wire.Time{Time: now.Add(time.Hour)}, SealedOrder: []byte("text")}}}
 			_, err := s.store.SubmitBatch(t.Context(), batch, s.by["dana"], now)
 			must(t, err)
 			from := store.MachineRequest{Machine: id, Presented: machine.Bearer(secret.FromString(name).Digest()), At: now}
 			_, err = s.store.ClaimOrder(t.Context(), from, order.Claim{Idle: true})
 			must(t, err)
-			_, err = s.store.ReportOrder(t.Context(), from, batch.ID, &wire.OrderReport{
+			_, err = s.store.ReportOrder(t.Context(), from, batch.BatchID, &wire.OrderReport{
 				State:    wire.OrderDone,
-				Exit:     new(0),
+				ExitCode: new(0),
 				Releases: []wire.MachineRelease{{ReleaseMark: mark}},
 			})
 

@@ -46,7 +46,7 @@ func (s *site) running(name, env string, blockers ...wire.Blocker) string {
 	_, err := s.store.CheckIn(s.t.Context(), store.CheckIn{Machine: id, Body: func() (*wire.CheckBody, error) { return body, nil },
 		CheckIn: machine.CheckIn{
 			Presented:  machine.Bearer(secret.FromString(name).Digest()),
-			Header:     wire.CheckHeader{Instance: "i", Seq: 1},
+			Header:     wire.CheckInHeader{AgentRunID: "i", Seq: 1},
 			BodyDigest: [16]byte{1},
 			At:         s.clock.Now(),
 		}})
@@ -76,15 +76,15 @@ func (s *site) smallFleet() {
 	laptop := store.MachineRequest{Machine: s.running("laptop", ""), Presented: machine.Bearer(secret.FromString("laptop").Digest()), At: now}
 	for id, exit := range map[string]int{"cleanup": 0, "backup": 3} {
 		_, _, err := s.store.SubmitOrder(ctx, &wire.OrderSubmission{
-			Machine:   laptop.Machine,
-			ID:        id,
-			ExpiresAt: wire.Time{Time: now.Add(time.Hour)},
-			Sealed:    []byte("text"),
+			MachineID:   laptop.Machine,
+			ID:          id,
+			ExpiresAt:   wire.Time{Time: now.Add(time.Hour)},
+			SealedOrder: []byte("text"),
 		}, s.by["dana"], now)
 		must(s.t, err)
 		_, err = s.store.ClaimOrder(ctx, laptop, order.Claim{Idle: true})
 		must(s.t, err)
-		_, err = s.store.ReportOrder(ctx, laptop, id, &wire.OrderReport{State: wire.OrderDone, Exit: &exit})
+		_, err = s.store.ReportOrder(ctx, laptop, id, &wire.OrderReport{State: wire.OrderDone, ExitCode: &exit})
 		must(s.t, err)
 	}
 }
@@ -200,10 +200,10 @@ func TestFailedOrderNeedsAttentionUntilItIsDismissed(t *testing.T) {
 	id := s.admit("laptop", "")
 	for name, expires := range map[string]time.Duration{"old": -21 * day, "recent": -time.Hour, "waiting": day} {
 		_, _, err := s.store.SubmitOrder(t.Context(), &wire.OrderSubmission{
-			Machine:   id,
-			ID:        name,
-			ExpiresAt: wire.Time{Time: now.Add(expires)},
-			Sealed:    []byte("text"),
+			MachineID:   id,
+			ID:          name,
+			ExpiresAt:   wire.Time{Time: now.Add(expires)},
+			SealedOrder: []byte("text"),
 		},
 			s.by["dana"], now.Add(-25*day))
 		must(t, err)
@@ -212,7 +212,7 @@ func TestFailedOrderNeedsAttentionUntilItIsDismissed(t *testing.T) {
 	b := s.browser()
 	b.signIn("dana")
 	b.do("GET", "/", nil).shows(t, 200, "Failed orders 2", "old on laptop expired "+now.Add(-21*day).UTC().Format(time.DateTime)+" UTC, batch dana:old")
-	_, err := s.store.DismissOrders(t.Context(), wire.Dismissal{Submitter: "dana", Batch: "old"}, s.by["dana"], now)
+	_, err := s.store.DismissOrders(t.Context(), wire.Dismissal{Submitter: "dana", BatchID: "old"}, s.by["dana"], now)
 	must(t, err)
 	b.do("GET", "/", nil).shows(t, 200, "Failed orders 1 recent on laptop expired")
 }

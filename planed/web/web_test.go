@@ -177,7 +177,7 @@ func (s *site) waiting(report wire.EnrollReport) string {
 		ExpiresAt:    s.clock.Now().Add(enroll.RequestLifetime),
 	}))
 
-	return wire.FormatCode(code)
+	return wire.FormatEnrollCode(code)
 }
 
 var box = wire.EnrollReport{Host: "box", Account: "ops", OS: "linux", Arch: "amd64", Version: "1.0.0", Scope: "user"}

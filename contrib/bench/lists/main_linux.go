@@ -62,7 +62,7 @@ func (b *bench) run(keep string) (err error) {
 		return err
 	}
 
-	var plane wire.Plane
+	var plane wire.PlaneInitResult
 	out, err := b.command("planed", "init", "--data", b.data, "--url", "https://"+addr, "--owner", "dana", "--json").Output()
 	if err := errors.Join(err, json.Unmarshal(out, &plane)); err != nil {
 		return fmt.Errorf("planed init: %w", err)
@@ -111,7 +111,7 @@ func (b *bench) prepareStore(keep string) error {
 }
 
 // serve starts the plane, logs in and measures the commands of fleet.
-func (b *bench) serve(addr string, plane wire.Plane) error {
+func (b *bench) serve(addr string, plane wire.PlaneInitResult) error {
 	server, began := b.command("planed", "serve", "--data", b.data, "--listen", addr), time.Now()
 	server.Stderr = os.Stderr
 	if err := server.Start(); err != nil {

@@ -93,7 +93,7 @@ func (b *bench) deletions() error {
 
 	for n, by := range []string{"label", "name"} {
 		selector := fmt.Sprint("lot=", n)
-		machines, err := client.MachineNamesAndIDs(ctx, wire.MachineFilter{Selector: selector})
+		machines, err := client.MachineNamesAndIDs(ctx, wire.MachineFilter{LabelSelector: selector})
 		args := []string{"delete"}
 
 		var group errgroup.Group

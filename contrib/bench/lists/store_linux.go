@@ -55,17 +55,17 @@ func newMachine(id string, i, n int) (*machine.Row, []audit.Event) {
 		Name: nameOf(i), Labels: map[string]string{"env": "prod", "rack": fmt.Sprint(i % (n / 100)), "lot": fmt.Sprint(i % (n / lot))}}, at)
 
 	body := &wire.CheckBody{
-		BootID:         "7d9f2c1e-5b0a-4e0f-9f7e-0d1c2b3a4f5e",
-		Version:        "1.0.0",
-		OS:             "linux",
-		Arch:           "amd64",
-		Scope:          "user",
-		ServiceManager: "systemd",
-		Lifecycle:      wire.Lifecycle{State: wire.ReportedRunning},
-		Readiness:      &wire.CheckReadiness{},
-		Answers:        []string{wire.RequestLogs, wire.RequestProbe},
-		Signers:        []string{"SHA256:47DEQpj8HBSa+/TImW+5JCeuQeRkm5NMpJWZG3hSuFU"},
-		Capacity:       &wire.Capacity{CPUs: 8, Load: float64(i%16) / 2, MemoryBytes: 4 << 30, DiskBytes: 64 << 30},
+		BootID:             "7d9f2c1e-5b0a-4e0f-9f7e-0d1c2b3a4f5e",
+		AgentVersion:       "1.0.0",
+		OS:                 "linux",
+		Arch:               "amd64",
+		InstallScope:       "user",
+		ServiceManager:     "systemd",
+		Lifecycle:          wire.Lifecycle{State: wire.ReportedRunning},
+		Readiness:          &wire.CheckReadiness{},
+		FeatureAnswers:     []string{wire.RequestLogs, wire.RequestProbe},
+		SignerFingerprints: []string{"SHA256:47DEQpj8HBSa+/TImW+5JCeuQeRkm5NMpJWZG3hSuFU"},
+		Capacity:           &wire.Capacity{CPUs: 8, Load: float64(i%16) / 2, MemoryBytes: 4 << 30, DiskBytes: 64 << 30},
 	}
 
 	if i%1000 == 999 {
@@ -74,7 +74,7 @@ func newMachine(id string, i, n int) (*machine.Row, []audit.Event) {
 
 	outcome := r.RecordCheckIn(machine.CheckIn{
 		Presented:  machine.Bearer(key),
-		Header:     wire.CheckHeader{Instance: "bench", Seq: 1},
+		Header:     wire.CheckInHeader{AgentRunID: "bench", Seq: 1},
 		BodyDigest: machine.DigestBody(nil),
 		At:         at,
 	}, body)

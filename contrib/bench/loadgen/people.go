@@ -58,7 +58,7 @@ func (r *run) pollOverview(ctx context.Context) error {
 	return r.command(ctx, func(c *planeclient.Client) error {
 		o, err := c.Overview(ctx)
 		if err == nil {
-			r.meter.saw(r.machines-o.Machines.Present, o.Machines.Clones)
+			r.meter.saw(r.machines-o.Machines.Present, o.Machines.SuspectedClones)
 		}
 		return err
 	})
@@ -99,8 +99,8 @@ func (r *run) give(ctx context.Context, task string) error {
 			_, err := c.QueueMachineRequest(ctx, id, task)
 			return err
 		}
-		o, err := c.SubmitOrder(ctx, &wire.OrderSubmission{Machine: id, ID: wire.NewOrderID(), ContentDigest: secret.New("").Digest().Hex(),
-			ExpiresAt: wire.Time{Time: time.Now().Add(24 * time.Hour)}, Sealed: sealed})
+		o, err := c.SubmitOrder(ctx, &wire.OrderSubmission{MachineID: id, ID: wire.NewOrderID(), ContentDigest: secret.New("").Digest().Hex(),
+			ExpiresAt: wire.Time{Time: time.Now().Add(24 * time.Hour)}, SealedOrder: sealed})
 		if err == nil {
 			r.orders = append(r.orders, o.WithoutVerifying())
 		}
@@ -139,11 +139,11 @@ func login(ctx context.Context, c *planeclient.Client, key ssh.Signer, invitatio
 	if err != nil {
 		return err
 	}
-	signature, err := artifact.Sign(wire.LoginMessage(challenge.Nonce, c.URL()), key, wire.NamespaceLogin)
+	signature, err := artifact.Sign(wire.LoginTextToSign(challenge.Nonce, c.URL()), key, wire.NamespaceLogin)
 	if err != nil {
 		return err
 	}
-	_, err = c.Login(ctx, wire.LoginRequest{Nonce: challenge.Nonce, URL: c.URL(), Signature: string(signature), Invite: invitation.Reveal(),
+	_, err = c.Login(ctx, wire.LoginRequest{Nonce: challenge.Nonce, PlaneURL: c.URL(), Signature: string(signature), InvitationSecret: invitation.Reveal(),
 		PublicKey: strings.TrimSpace(string(ssh.MarshalAuthorizedKey(key.PublicKey())))})
 	return err
 }

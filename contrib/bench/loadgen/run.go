@@ -92,7 +92,7 @@ func play(ctx context.Context, o options, s scenario, progress io.Writer) (_ *re
 	return rep, err
 }
 
-func (r *run) id(i int) string { return r.site.plane.Credentials()[i].Machine }
+func (r *run) id(i int) string { return r.site.plane.Credentials()[i].MachineID }
 
 func (r *run) measure(ctx context.Context, s scenario, rep *report) error {
 	var wg sync.WaitGroup

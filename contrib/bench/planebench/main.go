@@ -328,7 +328,7 @@ func (t *target) dial() (*conn, error) {
 func (c *conn) checkIn(t *target, cred credential) (status int, err error) {
 	c.c.SetDeadline(time.Now().Add(30 * time.Second))
 	last, _ := cred.mark.Load().(string)
-	mark := wire.CheckHeader{Instance: "bench", Seq: t.seq.Add(1), LastMark: last, Clock: time.Now()}
+	mark := wire.CheckInHeader{AgentRunID: "bench", Seq: t.seq.Add(1), LastMark: last, MachineTime: time.Now()}
 	b := append(c.b[:0], "POST /v1/check HTTP/1.1\r\nHost: "...)
 	b = append(b, t.addr...)
 	b = append(b, "\r\nUser-Agent: agentd/1.0.0\r\nAuthorization: Bearer "...)

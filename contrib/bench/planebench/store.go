@@ -64,7 +64,7 @@ func admit(path string, n int, orders bool) ([]credential, error) {
 // leaveOrder submits an order that has the size of a short command.
 func leaveOrder(st *bolt.Store, id string) error {
 	now := time.Now()
-	_, _, err := st.SubmitOrder(context.Background(), &wire.OrderSubmission{Machine: id, ID: "job", ContentDigest: secret.New("").Digest().Hex(),
-		ExpiresAt: wire.Time{Time: now.Add(24 * time.Hour)}, Sealed: make([]byte, 850)}, dana, now)
+	_, _, err := st.SubmitOrder(context.Background(), &wire.OrderSubmission{MachineID: id, ID: "job", ContentDigest: secret.New("").Digest().Hex(),
+		ExpiresAt: wire.Time{Time: now.Add(24 * time.Hour)}, SealedOrder: make([]byte, 850)}, dana, now)
 	return err
 }

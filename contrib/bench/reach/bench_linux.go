@@ -221,7 +221,7 @@ func (b *bench) plane(ctx context.Context) error {
 		return fmt.Errorf("planed init: %w", err)
 	}
 
-	var made wire.Plane
+	var made wire.PlaneInitResult
 	if err := json.Unmarshal(out, &made); err != nil {
 		return err
 	}

@@ -63,7 +63,7 @@ func (c *crowd) limited(cmd *exec.Cmd) *exec.Cmd {
 	return c.cmd("sh", append([]string{"-c", `ulimit -n 1024 && exec "$@"`, "sh"}, cmd.Args...)...)
 }
 
-func (c *crowd) muxStatus() (status wire.Mux, err error) {
+func (c *crowd) muxStatus() (status wire.MuxStatus, err error) {
 	out, err := c.cmd("fleet", "mux", "status", "--json").Output()
 	if err != nil {
 		return status, fmt.Errorf("fleet mux status: %w", err)

@@ -188,7 +188,7 @@ func (a *onHost) Dial(ctx context.Context) (net.Conn, error) {
 
 func (a *onHost) Token(ctx context.Context, _ bool) (secret.Text, error) {
 	dial := func(ctx context.Context) (net.Conn, error) { return a.dial(ctx, agentpath.MintSocket) }
-	minted, err := mint.RequestToken(ctx, dial, wire.TokenMint{})
+	minted, err := mint.RequestToken(ctx, dial, wire.MintTokenRequest{})
 	return secret.FromString(minted.Token), err
 }
 
@@ -319,7 +319,7 @@ func local() (output time.Duration, err error) {
 
 // start starts a session and waits for the first byte of its output.
 func (a *onHost) start(ctx context.Context, argv []string) (s *agentclient.Stream, answer, output time.Duration, err error) {
-	req := wire.SessionRequest{Argv: argv, Stdin: true, FirstBytes: frame.AppendJSON(nil, frame.Attach, frame.AttachRequest{WriterID: "bench"})}
+	req := wire.SessionRequest{Argv: argv, OpenStdin: true, FirstStreamBytes: frame.AppendJSON(nil, frame.Attach, frame.AttachRequest{InputWriterID: "bench"})}
 	if err := a.client.PrefetchToken(ctx); err != nil {
 		return nil, 0, 0, err
 	}

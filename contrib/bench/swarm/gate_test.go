@@ -42,7 +42,7 @@ func gated(t *testing.T, n int, interval time.Duration) (p *Plane, file string) 
 
 	g := token(t, file)
 	for i := range p.machines {
-		p.machines[i].Gate = &g
+		p.machines[i].GateToken = &g
 	}
 
 	return p, file
@@ -54,7 +54,7 @@ func token(t *testing.T, file string) wire.CredentialGate {
 	if err != nil {
 		t.Fatal(err)
 	}
-	g, err := wire.ParseGate(string(b))
+	g, err := wire.ParseGateFile(string(b))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -97,7 +97,7 @@ func ended(t *testing.T, client *planeclient.Client, limit time.Duration) wire.M
 	for {
 		if r, err := client.MaterialRotation(ctx, wire.MaterialGate); err == nil {
 			if last.Step != r.Step {
-				t.Logf("%s: %d of %d moved", r.Step, r.Machines.Moved, r.Machines.All)
+				t.Logf("%s: %d of %d moved", r.Step, r.MachineCounts.Moved, r.MachineCounts.All)
 			}
 			if last = r; r.State != wire.RotationRunning {
 				return r
@@ -143,7 +143,7 @@ func TestGateRotationLosesNoCheckIn(t *testing.T) { // R26
 
 	r := ended(t, client, 5*time.Minute)
 	t.Logf("%d machines got the new gate token in %v", n, time.Since(began).Round(time.Millisecond))
-	if r.State != wire.RotationDone || r.Version != old.Version+1 || r.ProvedAt == nil || r.Machines.Moved != n {
+	if r.State != wire.RotationDone || r.Version != old.Version+1 || r.RefusalProvedAt == nil || r.MachineCounts.Moved != n {
 		t.Errorf("the rotation ended as %+v", r)
 	}
 

@@ -51,7 +51,7 @@ func TestLongIntervalIsRememberedAndShared(t *testing.T) { // R9
 		}))
 	}
 
-	id := p.machines[0].Machine
+	id := p.machines[0].MachineID
 	serves(p, id, 600)
 
 	// At this interval, the check-ins exceed the default check-in rate. But the plane never lengthens an explicit interval.

@@ -124,8 +124,8 @@ func (p *Plane) fill(ctx context.Context, st store.Store, n int) error {
 					errs[w] = err
 					continue
 				}
-				p.machines[i] = wire.Credential{Schema: wire.SchemaCredential, Machine: a.Row.ID, Generation: 1, Secret: s.Reveal(),
-					Plane: wire.CredentialPlane{URL: p.URL, RootsPEM: p.Roots}}
+				p.machines[i] = wire.Credential{Schema: wire.SchemaCredential, MachineID: a.Row.ID, Generation: 1, Secret: s.Reveal(),
+					Plane: wire.PlaneEndpoint{URL: p.URL, RootsPEM: p.Roots}}
 			}
 		})
 	}
@@ -220,7 +220,7 @@ func (p *Plane) Client() (*planeclient.Client, error) {
 // environment variables of that command.
 func (p *Plane) Login(ctx context.Context, getenv func(string) string) error {
 	_, err := localstate.DirsOf(getenv).SaveLogin(ctx, p.URL, p.Roots, "SHA256:swarm", wire.LoginAnswer{
-		Token: p.session.Reveal(), Person: person, Role: wire.RoleOwner, ExpiresAt: wire.Time{Time: time.Now().Add(12 * time.Hour)}})
+		SessionToken: p.session.Reveal(), Person: person, Role: wire.RoleOwner, ExpiresAt: wire.Time{Time: time.Now().Add(12 * time.Hour)}})
 	return err
 }
 

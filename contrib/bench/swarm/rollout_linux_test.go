@@ -199,7 +199,7 @@ func TestFailedCanaryStopsRolloutWithoutCLI(t *testing.T) {
 	}
 	r.awaitBatch("mark", "every machine", func(b wire.Batch) bool { return b.Counts.Succeeded == n })
 	b := r.awaitBatch("bad", "the batch", func(wire.Batch) bool { return true })
-	if ran.Load() != 2 || marked.Load() != n || b.State != wire.BatchFailed || b.Counts.Exits[7] != 2 || b.Counts.States[wire.OrderCancelled] != n-2 {
+	if ran.Load() != 2 || marked.Load() != n || b.State != wire.BatchFailed || b.Counts.ByExitCode[7] != 2 || b.Counts.States[wire.OrderCancelled] != n-2 {
 		t.Errorf("%d machines ran the script, and %d the next order: %+v", ran.Load(), marked.Load(), b)
 	}
 }

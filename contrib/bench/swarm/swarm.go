@@ -102,7 +102,7 @@ func Start(p *Plane, o Options) (*Swarm, error) {
 			return nil, err
 		}
 
-		m := &Machine{ID: doc.Machine, Store: st, Certs: certificate.Open(disk, st.MachineID)}
+		m := &Machine{ID: doc.MachineID, Store: st, Certs: certificate.Open(disk, st.MachineID)}
 		if o.Orders != nil {
 			if err := m.openJournal(); err != nil {
 				return nil, err
@@ -160,7 +160,7 @@ func (s *Swarm) run(ctx context.Context, m *Machine) {
 	}
 
 	loop := &checkin.Loop{Credentials: m.Store, Log: hclog.NewNullLogger(), BuildBody: func() wire.CheckBody {
-		return wire.CheckBody{BootID: boot, Name: "box", Version: "1", OS: "linux", Arch: "amd64", Answers: answers,
+		return wire.CheckBody{BootID: boot, HostName: "box", AgentVersion: "1", OS: "linux", Arch: "amd64", FeatureAnswers: answers,
 			Readiness: &wire.CheckReadiness{Blockers: []wire.Blocker{}}}
 	}, Dial: func(pl credential.PlaneConfig, gate *wire.CredentialGate) (checkin.PlaneClient, error) {
 		return &counted{agent.NewWithTransport(&network{s: s}, pl, gate), s, m}, nil
@@ -220,7 +220,7 @@ type counted struct {
 	m *Machine
 }
 
-func (c *counted) CheckIn(ctx context.Context, cred credential.Credential, mark wire.CheckHeader, body []byte) (*wire.CheckAnswer, error) {
+func (c *counted) CheckIn(ctx context.Context, cred credential.Credential, mark wire.CheckInHeader, body []byte) (*wire.CheckAnswer, error) {
 	began := time.Now()
 	c.m.client.Store(c.Client)
 

@@ -21,7 +21,7 @@ type work struct {
 }
 
 var packedLog = sync.OnceValue(func() []byte {
-	packed, _ := logtext.Pack([]byte(strings.Repeat("[INFO] agentd: check succeeded\n", wire.DefaultLogLines)))
+	packed, _ := logtext.CompressTail([]byte(strings.Repeat("[INFO] agentd: check succeeded\n", wire.DefaultLogLines)))
 	return packed
 })
 
@@ -33,7 +33,7 @@ func (s *Swarm) accepted(ctx context.Context, m *Machine, loop *checkin.Loop, a 
 	}
 
 	orders := a.OrdersWaiting || w.again
-	if !orders && a.Requests.Logs == nil {
+	if !orders && a.Requests.LogsRequestedAt == nil {
 		w.Unlock()
 		return
 	}
@@ -47,7 +47,7 @@ func (s *Swarm) accepted(ctx context.Context, m *Machine, loop *checkin.Loop, a 
 		defer plane.Close()
 
 		client := plane.(*counted).Client
-		if at := a.Requests.Logs; at != nil {
+		if at := a.Requests.LogsRequestedAt; at != nil {
 			client.UploadLog(ctx, cred, *at, packedLog(), false) // after an error, the next answer repeats the request
 		}
 		if orders {
@@ -58,18 +58,18 @@ func (s *Swarm) accepted(ctx context.Context, m *Machine, loop *checkin.Loop, a 
 
 func (s *Swarm) runOrders(ctx context.Context, w *work, plane agent.OrderClient) error {
 	for {
-		offer, err := plane.ClaimOrder(ctx, wire.OrderClaim{Idle: true})
-		if err != nil || offer.ID == "" {
+		offer, err := plane.ClaimOrder(ctx, wire.OrderClaim{MachineIdle: true})
+		if err != nil || offer.OrderID == "" {
 			return err
 		}
-		if slices.Contains(w.done, offer.ID) {
+		if slices.Contains(w.done, offer.OrderID) {
 			s.Doubled.Add(1)
 		}
 
-		if _, err := plane.ReportOrder(ctx, offer.ID, wire.OrderReport{State: wire.OrderDone, Exit: new(int)}); err != nil {
+		if _, err := plane.ReportOrder(ctx, offer.OrderID, wire.OrderReport{State: wire.OrderDone, ExitCode: new(int)}); err != nil {
 			return err
 		}
-		if w.done = append(w.done, offer.ID); !offer.More {
+		if w.done = append(w.done, offer.OrderID); !offer.MoreWaiting {
 			return nil
 		}
 	}

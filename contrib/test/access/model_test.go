@@ -53,17 +53,17 @@ func drawLimits(r *rand.Rand) limits {
 // keys returns what fleet team add puts into the list.
 func (l limits) keys(machines []teamdir.Machine) []wire.Signer {
 	key := job.key()
-	key.Limits = &wire.SignerLimits{Releases: l.releases, FetchDirs: l.dirs, AllowFiles: l.files, ViewOnly: l.view}
+	key.Limits = &wire.SignerLimits{PublishableReleases: l.releases, FetchDirs: l.dirs, AllowFiles: l.files, ViewOnly: l.view}
 	for _, command := range l.commands {
-		key.Limits.Commands = append(key.Limits.Commands, strings.Fields(command))
+		key.Limits.AllowedCommands = append(key.Limits.AllowedCommands, strings.Fields(command))
 	}
 
 	for _, script := range l.scripts {
-		key.Limits.Scripts = append(key.Limits.Scripts, wire.AllowedScript{SHA256: wire.ScriptDigest([]byte(script)), Name: script})
+		key.Limits.AllowedScripts = append(key.Limits.AllowedScripts, wire.AllowedScript{SHA256: wire.ScriptDigest([]byte(script)), Name: script})
 	}
 
 	if l.ends {
-		key.Limits.Until.Time = today.Add(time.Hour)
+		key.Limits.ValidUntil.Time = today.Add(time.Hour)
 	}
 	if len(l.on) == 0 {
 		return []wire.Signer{key}
@@ -113,7 +113,7 @@ func (l limits) drawWork(r *rand.Rand) (w orderspec.Work, inside bool) {
 
 // orderOf returns the order for some work, without its machine.
 func orderOf(w orderspec.Work) wire.Order {
-	grant := wire.DepotGrant{URL: "https://depot.example", Token: "token", Until: wire.HashedTime{Time: today}}
+	grant := wire.DepotGrant{URL: "https://depot.example", Token: "token", ValidUntil: wire.HashedTime{Time: today}}
 	o := wire.Order{Argv: w.Argv, Script: w.Script, Dir: w.Dir, Repair: w.Repair, Release: w.Release,
 		Depot: &wire.OrderDepot{DepotGrant: grant, Readers: []string{"reader"}, Fetch: w.Fetch}}
 	if w.Files != nil {
@@ -124,8 +124,8 @@ func orderOf(w orderspec.Work) wire.Order {
 
 // documents has the changes of the directory that the key tries to sign.
 var documents = []func(teamdir.Writer){
-	func(w teamdir.Writer) { check(w.AddKey(string(job), teamdir.KindKey, emergency.key().Key)) },
-	func(w teamdir.Writer) { check(w.AddKey(string(job), teamdir.KindKey, stranger.key().Key)) },
+	func(w teamdir.Writer) { check(w.AddKey(string(job), teamdir.KindKey, emergency.key().PublicKey)) },
+	func(w teamdir.Writer) { check(w.AddKey(string(job), teamdir.KindKey, stranger.key().PublicKey)) },
 	func(w teamdir.Writer) {
 		check(w.AddKey(string(job), teamdir.KindComputer, must(depot.NewAgeKey()).PublicKey()))
 	},

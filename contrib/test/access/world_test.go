@@ -52,7 +52,7 @@ func (p person) Sign(message []byte, namespace string) ([]byte, error) {
 	return artifact.Sign(message, p.signer(), namespace)
 }
 
-func (p person) key() wire.Signer { return signerfile.FullSigner(p.signer().PublicKey()) }
+func (p person) key() wire.Signer { return signerfile.FullAccessSigner(p.signer().PublicKey()) }
 
 // computer is the administrator's.
 type computer struct {
@@ -63,7 +63,7 @@ type computer struct {
 
 func newComputer(t *testing.T) computer {
 	c := computer{dir: t.TempDir(), own: must(depot.NewAgeKey())}
-	first := teamlist.Member{Name: string(admin), Admin: true, Keys: []string{admin.key().Key}}
+	first := teamlist.Member{Name: string(admin), Admin: true, Keys: []string{admin.key().PublicKey}}
 	c.pin = must(teamdir.Create(c.dir, first, c.own.PublicKey(), teamlist.CarrierGit, admin))
 	return c
 }
@@ -88,7 +88,7 @@ func (c computer) forge(t *testing.T, change func(teamdir.Writer)) teamlist.Upda
 	update := c.read().Chain.ListsToSend.UpdateSince("")
 	for _, path := range must(filepath.Glob(draft.dir + "/*/*")) {
 		name := strings.TrimPrefix(path, draft.dir+"/")
-		text := teamlist.File(must(os.ReadFile(path))).Text()
+		text := teamlist.SignedFile(must(os.ReadFile(path))).SignedText()
 		if _, err := os.Stat(filepath.Join(c.dir, name)); err == nil {
 			continue
 		}
@@ -100,7 +100,7 @@ func (c computer) forge(t *testing.T, change func(teamdir.Writer)) teamlist.Upda
 		switch filepath.Dir(name) {
 		case teamdir.ListsDir:
 			update.Lists = append(update.Lists, forged)
-			update.Head = forged.Digest()
+			update.HeadDigest = forged.TextDigest()
 		case teamdir.PeopleDir:
 			update.Additions = append(update.Additions, forged)
 		}
@@ -117,13 +117,13 @@ type machine struct {
 }
 
 // newMachine takes a name of one hexadecimal letter.
-func newMachine(t *testing.T, name string, lists *teamlist.InForce) *machine {
-	key := must(orderformat.NewKey())
+func newMachine(t *testing.T, name string, lists *teamlist.Membership) *machine {
+	key := must(orderformat.NewDecryptionKey())
 	audienceKey := orderformat.AudienceKey{Audience: strings.Repeat(name, 64), EncryptionKey: key.Recipient()}
 	m := &machine{data: t.TempDir(), Machine: teamdir.Machine{ID: wire.NewMachineID(), Name: name, AudienceKey: audienceKey.String()}}
 	m.gate = agentorder.Gate{MachineID: func() string { return m.ID }, AudienceKey: audienceKey, Decrypter: key, Verify: agentorder.NewVerifier(m.signers)}
 	must(signers.AddOrUpdate(m.data, []wire.Signer{emergency.key()}, signers.LocalChangeNumber))
-	check(signers.AcceptTeamList(t.Context(), m.data, lists.FlatList(lists.InitialUpdate()), signers.LocalChangeNumber, func(c signers.TeamListChange) error {
+	check(signers.AcceptTeamList(t.Context(), m.data, lists.TeamListWithUpdate(lists.InitialUpdate()), signers.LocalChangeNumber, func(c signers.TeamListChange) error {
 		_, _, err := signers.SyncWithTeamList(m.data, c.TeamList, false, signers.LocalChangeNumber)
 		return err
 	}))
@@ -148,8 +148,8 @@ func (m *machine) starts(o wire.Order, signer person, now time.Time) bool {
 	o.Recipient = m.gate.AudienceKey.EncryptionKey
 	o.SignedAt = wire.HashedTime{Time: now}
 	o.ExpiresAt = wire.HashedTime{Time: now.Add(time.Hour)}
-	text := must(o.SignedText())
-	sealed := must(m.gate.AudienceKey.SealOrder(&o, text, must(signer.Sign(text, wire.NamespaceOrder)))).Sealed
+	text := must(o.TextToSign())
+	sealed := must(m.gate.AudienceKey.SealOrder(&o, text, must(signer.Sign(text, wire.NamespaceOrder)))).SealedOrder
 
 	_, by, err := m.gate.OpenAndVerify(o.ID, sealed)
 	if err == nil && signer != job {

@@ -19,7 +19,7 @@ printf '\r\033[JMay I push?'; exec cat`
 
 func (b devBox) showsTranscript() {
 	b.must("fleet", "exec", "-t", "--detach", "--name", "inline", "box", "--", "sh", "-c", inlineAgent)
-	b.waitForSession("the question", func(s wire.Session) bool { return s.Name == "inline" && s.Program == "cat" })
+	b.waitForSession("the question", func(s wire.Session) bool { return s.Name == "inline" && s.ForegroundProgram == "cat" })
 	window := b.typing("attach", "box", "inline")
 	window.shows("May I push?")
 	screen := window.screen.String()
@@ -39,7 +39,7 @@ func (b devBox) showsTranscript() {
 	}
 	wantText("step 62 done\nMay I push?\n")
 	b.must("fleet", "kill", "box", "inline")
-	if b.waitForSession("the end", func(s wire.Session) bool { return s.Name == "inline" && s.Exit != nil }).Unread {
+	if b.waitForSession("the end", func(s wire.Session) bool { return s.Name == "inline" && s.Exit != nil }).EndedUnread {
 		b.t.Error("a killed session shows as unread")
 	}
 	wantText("May I push?\n")

@@ -63,7 +63,7 @@ func (w *world) waitForEnd(id string) wire.Session {
 
 func (w *world) sessionOfOrder(order string) wire.Session {
 	w.t.Helper()
-	return w.waitForSession("the session of "+order, func(s wire.Session) bool { return s.Order == order && s.PID != 0 })
+	return w.waitForSession("the session of "+order, func(s wire.Session) bool { return s.OrderID == order && s.PID != 0 })
 }
 
 // wantCutOff waits for an order, which must fail because it was cut off with this cause.
@@ -73,7 +73,7 @@ func (w *world) wantCutOff(order, cause string) {
 	if r.exit == 0 || !strings.Contains(r.out, `"code": "`+cause+`"`) {
 		w.t.Errorf("want order %s to fail with the code %s, got %s", order, cause, r)
 	}
-	w.waitForSession("the cause "+cause, func(s wire.Session) bool { return s.Order == order && s.CutOffReason == cause })
+	w.waitForSession("the cause "+cause, func(s wire.Session) bool { return s.OrderID == order && s.CutOffReason == cause })
 }
 
 func (w *world) allowSudo(h *lab.Host) {
@@ -155,7 +155,7 @@ func TestJobEndsWithoutCgroup(t *testing.T) { // R34
 	w.waitForSleeps(h, 1003, 1)
 	w.must("fleet", "kill", "box", w.sessionOfOrder("root").ID, "-s", "KILL")
 	w.must("fleet", "order", "submit", "box", "--id", "alone", "--alone", "--", "sh", "-c", "! pgrep -xf 'sleep 1003'")
-	w.waitForSession("survivors", func(s wire.Session) bool { return s.Order == "root" && s.HasSurvivors })
+	w.waitForSession("survivors", func(s wire.Session) bool { return s.OrderID == "root" && s.HasSurvivors })
 	w.poll("the order to say so", func() error {
 		if r := w.run("fleet", "order", "show", "root", "--json"); !strings.Contains(r.out, `"code": "`+wire.OrderSurvivors+`"`) {
 			return errors.New(r.String())

@@ -16,7 +16,7 @@ import (
 const systemData = "/var/lib/fleet-agent/dana"
 
 // kiosk installs a machine in system scope, after root has run `prepare`.
-func (w *world) kiosk(prepare string) (*lab.Host, wire.Install) {
+func (w *world) kiosk(prepare string) (*lab.Host, wire.InstallResult) {
 	h := w.host(lab.HostSpec{})
 	w.sh(h, "root", "echo 'dana ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/dana && mkdir -p /var/lib/fleet-agent && "+prepare)
 	return h, w.install(h, "dana", "kiosk", "--scope", "system")

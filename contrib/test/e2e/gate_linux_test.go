@@ -23,7 +23,7 @@ func (w *world) token(file string) wire.CredentialGate {
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	g, err := wire.ParseGate(string(b))
+	g, err := wire.ParseGateFile(string(b))
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -113,8 +113,8 @@ func TestGateRotation(t *testing.T) { // R26
 		if err := json.Unmarshal([]byte(w.must("fleet", "rotate", "gate", "--status", "--json")), &doc); err != nil {
 			return err
 		}
-		if doc.State != wire.RotationRunning || doc.Step != wire.StepRoll || doc.From != 1 ||
-			doc.To != 2 || len(doc.Stragglers) != 1 || doc.Stragglers[0].Name != "asleep" {
+		if doc.State != wire.RotationRunning || doc.Step != wire.StepRoll || doc.FromVersion != 1 ||
+			doc.ToVersion != 2 || len(doc.Stragglers) != 1 || doc.Stragglers[0].Name != "asleep" {
 			return fmt.Errorf("%+v", doc)
 		}
 		return nil
@@ -162,7 +162,7 @@ func TestGateRotation(t *testing.T) { // R26
 	}
 
 	if err := json.Unmarshal([]byte(w.must("fleet", "drill", "rotate", "--json", "--timeout", longTimeout)), &doc); err != nil ||
-		doc.State != wire.RotationDrilled || doc.Version != 2 || len(doc.Missed) != 0 {
+		doc.State != wire.RotationDrilled || doc.Version != 2 || len(doc.MissedDrill) != 0 {
 		t.Errorf("the drill ended as %+v, %v", doc, err)
 	}
 

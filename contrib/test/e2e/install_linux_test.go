@@ -198,7 +198,7 @@ func TestInstallKilledAtEveryStep(t *testing.T) { // R6
 			t.Errorf("step %s was not reported", step)
 		}
 
-		var doc wire.Install
+		var doc wire.InstallResult
 		w.poll("an install after a kill at "+step, func() error {
 			r := w.run("fleet", w.installArgs(h, account, account, "--json")...)
 			if r.exit == 9 && strings.Contains(r.err, "install_running") {
@@ -210,8 +210,8 @@ func TestInstallKilledAtEveryStep(t *testing.T) { // R6
 			return json.Unmarshal([]byte(r.out), &doc)
 		})
 
-		if !doc.Matched.PlaneRow {
-			t.Errorf("after a kill at %s: want a match with the plane's record, got %+v", step, doc.Matched)
+		if !doc.IdentityMatched.PlaneRowConfirmed {
+			t.Errorf("after a kill at %s: want a match with the plane's record, got %+v", step, doc.IdentityMatched)
 		}
 		if out := w.sh(h, account, "ls -A ~/.local/share/fleet-agent/*/versions | grep -c '^\\.' || true"); strings.TrimSpace(out) != "0" {
 			t.Errorf("after a kill at %s: %s partial versions", step, out)
@@ -293,7 +293,7 @@ func TestInstallOnManyHosts(t *testing.T) {
 	}
 
 	if err := json.Unmarshal([]byte(r.out), &doc); err != nil || r.exit != 3 || doc.Schema != wire.SchemaResults ||
-		doc.OK != 2 || doc.Failed != 1 || len(doc.Results) != 3 || doc.Results[0].Document == nil {
+		doc.OK != 2 || doc.Failed != 1 || len(doc.Results) != 3 || doc.Results[0].JSONDocument == nil {
 		t.Errorf("want exit 3 and a document with two successes and one failure, got %v: %s", err, r)
 	}
 

@@ -113,24 +113,24 @@ Host box
 	// With the fingerprints of the bastion and the target, `fleet test` connects, but stores no
 	// pins.
 	confirm := append([]string{"--fingerprint", "bastion=" + w.fingerprint(bastion), "--fingerprint", w.fingerprint(box)}, config...)
-	var test wire.Test
+	var test wire.InstallTestResult
 	if err := json.Unmarshal([]byte(w.must("fleet", append([]string{"test", "box", "--json"}, confirm...)...)), &test); err != nil {
 		t.Fatal(err)
 	}
-	if len(test.Jumps) != 1 || test.Jumps[0].ConfirmedBy != "fingerprint" || test.Jumps[0].HostKey.Fingerprint != w.fingerprint(bastion) {
-		t.Errorf("want one jump host whose key was confirmed by its fingerprint, got %+v", test.Jumps)
+	if len(test.JumpHosts) != 1 || test.JumpHosts[0].KeyConfirmedBy != "fingerprint" || test.JumpHosts[0].HostKey.Fingerprint != w.fingerprint(bastion) {
+		t.Errorf("want one jump host whose key was confirmed by its fingerprint, got %+v", test.JumpHosts)
 	}
 	if out := w.must("fleet", "trust", "ls"); out != "" {
 		t.Errorf("fleet test stored the pin %s", out)
 	}
 
-	var doc wire.Install
+	var doc wire.InstallResult
 	out := w.must("fleet", append([]string{"install", "box", "--name", "box", "--json"}, confirm...)...)
 	if err := json.Unmarshal([]byte(out), &doc); err != nil {
 		t.Fatal(err)
 	}
-	if len(doc.Jumps) != 1 || doc.Jumps[0].Host != "jay@"+bastion.Addr()+":22" || doc.Jumps[0].ConfirmedBy != "fingerprint" {
-		t.Errorf("want one jump host whose key was confirmed by its fingerprint, got %+v", doc.Jumps)
+	if len(doc.JumpHosts) != 1 || doc.JumpHosts[0].Host != "jay@"+bastion.Addr()+":22" || doc.JumpHosts[0].KeyConfirmedBy != "fingerprint" {
+		t.Errorf("want one jump host whose key was confirmed by its fingerprint, got %+v", doc.JumpHosts)
 	}
 
 	if out := w.must("fleet", "trust", "ls"); !strings.Contains(out, box.Addr()+" via "+bastion.Addr()) {

@@ -158,7 +158,7 @@ func (k *killer) round(i int) {
 func (k *killer) retryInstall(what string, uninstalled bool) {
 	k.poll(what+": an install to succeed", func() error {
 		r := k.run("fleet", k.installArgs(k.host, "dana", "box", "--json")...)
-		var doc wire.Install
+		var doc wire.InstallResult
 		switch {
 		case r.exit == 0:
 			if err := json.Unmarshal([]byte(r.out), &doc); err != nil || doc.Machine == nil {
@@ -204,7 +204,7 @@ func (k *killer) look(what string) {
 		if err != nil {
 			return err
 		}
-		if st.Machine != k.id || st.Credential != wire.CredentialOK || st.Generation != m.Credential.Generation || st.LastCheck == nil || !st.LastCheck.OK {
+		if st.Machine != k.id || st.CredentialState != wire.CredentialOK || st.CredentialGeneration != m.Credential.Generation || st.LastCheckIn == nil || !st.LastCheckIn.OK {
 			return fmt.Errorf("the agent says %+v, the plane generation %d", st, m.Credential.Generation)
 		}
 
@@ -267,8 +267,8 @@ echo "== tree 0"; ls -A versions`
 	}
 
 	var c wire.Credential
-	if err := json.Unmarshal([]byte(seen["credential"]), &c); err != nil || c.Machine != k.id {
-		k.t.Errorf("%s: the credential belongs to %s: %v", what, c.Machine, err)
+	if err := json.Unmarshal([]byte(seen["credential"]), &c); err != nil || c.MachineID != k.id {
+		k.t.Errorf("%s: the credential belongs to %s: %v", what, c.MachineID, err)
 	}
 
 	if id := seen["installation"]; len(id) != 32 || strings.Trim(id, "0123456789abcdef") != "" {

@@ -201,7 +201,7 @@ func (b devBox) depart(d *departure) {
 	}
 
 	d.client.Wait()
-	b.waitForSession(d.name+" without a client", func(s wire.Session) bool { return s.Name == d.name && s.PID != 0 && s.Clients == 0 })
+	b.waitForSession(d.name+" without a client", func(s wire.Session) bool { return s.Name == d.name && s.PID != 0 && s.AttachedClients == 0 })
 }
 
 func (b devBox) awaitFile(name, want string) {

@@ -29,7 +29,7 @@ func TestLifeOfAMachine(t *testing.T) { // R5, R6, R12, R29
 	w := newWorld(t)
 	h := w.host(lab.HostSpec{})
 	doc := w.install(h, "dana", "box", "--label", "env=prod")
-	if doc.Matched != (wire.Matched{Account: true, HostKey: true, PlaneRow: true}) ||
+	if doc.IdentityMatched != (wire.IdentityMatches{AccountAuthenticated: true, HostKeyMatchesPin: true, PlaneRowConfirmed: true}) ||
 		len(doc.Steps) != 10 || doc.Machine.Presence != wire.Present || !doc.Artifact.Sent {
 		t.Fatalf("want a complete match, ten steps, an uploaded artifact and a present machine, got %+v", doc)
 	}
@@ -143,14 +143,14 @@ func TestLifeOfAMachine(t *testing.T) { // R5, R6, R12, R29
 			}
 		}
 
-		if ev := until(wire.WatchReady, ""); ev.Root != "/home/dana/watched" || ev.Machine != doc.Machine.ID {
+		if ev := until(wire.WatchReady, ""); ev.WatchedRoot != "/home/dana/watched" || ev.Machine != doc.Machine.ID {
 			t.Errorf("want the machine and the watched directory, got %+v", ev)
 		}
 
 		w.sh(h, "dana", "echo x >watched/a/one && mv watched/a/one watched/two && mkdir -p watched/n/m && echo y >watched/n/m/f && rm -r watched/n")
 		until(wire.WatchCreated, "a/one")
 		until(wire.WatchWritten, "a/one")
-		if ev := until(wire.WatchRenamed, "two"); ev.From != "a/one" {
+		if ev := until(wire.WatchRenamed, "two"); ev.FromPath != "a/one" {
 			t.Errorf("want a rename from a/one, got %+v", ev)
 		}
 
@@ -192,7 +192,7 @@ func TestLifeOfAMachine(t *testing.T) { // R5, R6, R12, R29
 		ctx, cancel := context.WithTimeout(t.Context(), hangAfter)
 		defer cancel()
 
-		cmd := w.cmd(ctx, "fleet", "forward", "box", "0:"+agent.Socket, "--session", session, "--json")
+		cmd := w.cmd(ctx, "fleet", "forward", "box", "0:"+agent.SocketPath, "--session", session, "--json")
 		out, err := cmd.StdoutPipe()
 		if err != nil {
 			t.Fatal(err)
@@ -202,14 +202,14 @@ func TestLifeOfAMachine(t *testing.T) { // R5, R6, R12, R29
 			t.Fatal(err)
 		}
 
-		var f wire.Forward
-		if err := json.NewDecoder(out).Decode(&f); err != nil || f.Machine != doc.Machine.ID || f.Port == 0 {
+		var f wire.PortForward
+		if err := json.NewDecoder(out).Decode(&f); err != nil || f.Machine != doc.Machine.ID || f.ListenPort == 0 {
 			t.Fatalf("want the machine and a port, got %+v, %v", f, err)
 		}
 
 		// The port leads to the agent, which refuses requests without a token.
 		get := func() error {
-			resp, err := http.Get("http://" + f.Listen + "/v1/identity")
+			resp, err := http.Get("http://" + f.ListenAddr + "/v1/identity")
 			if err != nil {
 				return err
 			}

@@ -19,7 +19,7 @@ import (
 
 // many is the parsed --jsonl output of a command on many machines.
 type many struct {
-	outputs []wire.Output
+	outputs []wire.OutputLine
 	results map[string]wire.Result
 	sum     wire.Summary
 }
@@ -41,7 +41,7 @@ func parseMany(t *testing.T, out string) many {
 				t.Errorf("the summary is not the last line: %s", out)
 			}
 		case kind.Stream != "":
-			var o wire.Output
+			var o wire.OutputLine
 			err = json.Unmarshal([]byte(l), &o)
 			m.outputs = append(m.outputs, o)
 		case kind.Schema == "":
@@ -98,7 +98,7 @@ func TestCommandsOnManyMachines(t *testing.T) {
 		r = w.fails(3, "", "exec", "--all", "--jsonl", "--", "sh", "-c", `printf '\377\000%s' $(id -un); test $(id -un) = dana || exit 4`)
 		m := parseMany(t, r.out)
 		if m.sum.OK != 1 || m.sum.Failed != 1 || !m.results["box-1"].OK ||
-			m.results["box-2"].Exit != 4 || m.results["box-2"].Error != nil || len(m.outputs) != 2 {
+			m.results["box-2"].ExitCode != 4 || m.results["box-2"].Error != nil || len(m.outputs) != 2 {
 			t.Errorf("want one success, one failure with exit 4 and two outputs, got %s", r)
 		}
 
@@ -235,7 +235,7 @@ func TestCommandsOnManyMachines(t *testing.T) {
 		c.Process.Signal(syscall.SIGINT)
 		c.Wait()
 		m := parseMany(t, out.String())
-		if c.ProcessState.ExitCode() != 130 || m.sum.Failed != 2 || m.results["box-1"].Exit != 130 || m.results["box-2"].Exit != 130 {
+		if c.ProcessState.ExitCode() != 130 || m.sum.Failed != 2 || m.results["box-1"].ExitCode != 130 || m.results["box-2"].ExitCode != 130 {
 			t.Errorf("want exit 130 for the command and both machines, got exit %d: %s", c.ProcessState.ExitCode(), out.String())
 		}
 
@@ -248,7 +248,7 @@ func TestCommandsOnManyMachines(t *testing.T) {
 		w.must("fleet", "stop", "box-2")
 		w.nothing(h, "erin", "pgrep -u erin -x agentd") // wait for the exit, because the agent answers requests until then
 		r := w.fails(3, "", "exec", "--all", "--jsonl", "--", "true")
-		if m := parseMany(t, r.out); !m.results["box-1"].OK || m.results["box-2"].Exit != 255 || m.results["box-2"].Error.Code != "stopped" {
+		if m := parseMany(t, r.out); !m.results["box-1"].OK || m.results["box-2"].ExitCode != 255 || m.results["box-2"].Error.Code != "stopped" {
 			t.Errorf("want a success, and an error because box-2 is stopped, got %s", r)
 		}
 		w.must("fleet", "start", "box-2")
@@ -258,7 +258,7 @@ func TestCommandsOnManyMachines(t *testing.T) {
 	t.Run("update, rollback, uninstall", func(t *testing.T) {
 		var doc wire.Results
 		if err := json.Unmarshal([]byte(w.must("fleet", "update", "box-2", "box-1", "--json")), &doc); err != nil ||
-			doc.Schema != wire.SchemaResults || doc.OK != 2 || len(doc.Results) != 2 || doc.Results[0].Name != "box-1" || doc.Results[0].Document == nil {
+			doc.Schema != wire.SchemaResults || doc.OK != 2 || len(doc.Results) != 2 || doc.Results[0].Name != "box-1" || doc.Results[0].JSONDocument == nil {
 			t.Errorf("want two results in the order of the names, got %+v %v", doc, err)
 		}
 
@@ -281,7 +281,7 @@ func TestCommandsOnManyMachines(t *testing.T) {
 		w.must("fleet", "exec", "bo", "--", "true")
 
 		r = w.fails(3, "", "uninstall", "--all", "--yes", "--jsonl")
-		if m := parseMany(t, r.out); m.sum.OK != 1 || m.results["box-2"].Error.Code != "no_destination" || m.results["box-2"].Exit != 5 {
+		if m := parseMany(t, r.out); m.sum.OK != 1 || m.results["box-2"].Error.Code != "no_destination" || m.results["box-2"].ExitCode != 5 {
 			t.Errorf("want one success, and one failure without an SSH destination, got %s", r)
 		}
 

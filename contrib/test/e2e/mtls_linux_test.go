@@ -72,7 +72,7 @@ func TestMoveBetweenBearerAndMTLS(t *testing.T) { // R5, R27, R34
 
 	lives("before")
 
-	if doc := w.rotate(0, "--kind", "mtls", "--wait", "--timeout", longTimeout); doc.Status != wire.StatusDone || doc.Kind != wire.KindMTLS {
+	if doc := w.rotate(0, "--kind", "mtls", "--wait", "--timeout", longTimeout); doc.Status != wire.StatusDone || doc.CredentialKind != wire.KindMTLS {
 		t.Errorf("want a finished move to mutual TLS, got %+v", doc)
 	}
 
@@ -100,13 +100,13 @@ func TestMoveBetweenBearerAndMTLS(t *testing.T) { // R5, R27, R34
 	})
 
 	lives("renewed")
-	if doc := w.rotate(0, "--wait", "--timeout", longTimeout); doc.Kind != wire.KindMTLS || doc.Generation != up.Credential.Generation+1 {
+	if doc := w.rotate(0, "--wait", "--timeout", longTimeout); doc.CredentialKind != wire.KindMTLS || doc.CredentialGeneration != up.Credential.Generation+1 {
 		t.Errorf("want the next generation, still with mutual TLS, got %+v", doc)
 	}
 
 	w.install(h, "dana", "box") // a repeated install does not change the credential
 	lives("replaced")
-	if doc := w.rotate(0, "--kind", "bearer", "--wait", "--timeout", longTimeout); doc.Kind != wire.KindBearer || doc.Generation != up.Credential.Generation+2 {
+	if doc := w.rotate(0, "--kind", "bearer", "--wait", "--timeout", longTimeout); doc.CredentialKind != wire.KindBearer || doc.CredentialGeneration != up.Credential.Generation+2 {
 		t.Errorf("want a bearer token of the next generation, got %+v", doc)
 	}
 

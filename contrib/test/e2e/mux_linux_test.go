@@ -45,9 +45,9 @@ func (w *world) startMux() {
 	})
 }
 
-func (w *world) mux() wire.Mux {
+func (w *world) mux() wire.MuxStatus {
 	w.t.Helper()
-	var m wire.Mux
+	var m wire.MuxStatus
 	if err := json.Unmarshal([]byte(w.must("fleet", "mux", "status", "--json")), &m); err != nil {
 		w.t.Fatal(err)
 	}
@@ -98,7 +98,7 @@ func TestCommandsShareOneConnection(t *testing.T) { // R5, R31, R32
 		})
 	}
 	wg.Wait()
-	var m wire.Mux
+	var m wire.MuxStatus
 	w.poll("one idle connection", func() error {
 		m = w.mux()
 		if len(m.Connections) != 1 || m.Connections[0].State != wire.MuxConnected || m.Connections[0].Clients != 0 || w.sshConnections(h) != 1 {
@@ -236,7 +236,7 @@ func TestCommandsShareOneConnection(t *testing.T) { // R5, R31, R32
 	says(watching, "ready")
 	says(forwarding, "\n")
 
-	var port wire.Forward
+	var port wire.PortForward
 	if err := json.Unmarshal([]byte(forwarding.out.String()), &port); err != nil {
 		t.Fatal(err)
 	}
@@ -244,7 +244,7 @@ func TestCommandsShareOneConnection(t *testing.T) { // R5, R31, R32
 	reaches := func() {
 		t.Helper()
 		w.poll("the forward", func() error {
-			c, err := net.Dial("tcp", port.Listen)
+			c, err := net.Dial("tcp", port.ListenAddr)
 			if err != nil {
 				return err
 			}
@@ -419,7 +419,7 @@ func TestConcurrentStartsShareOneMux(t *testing.T) { // R32
 	var wg sync.WaitGroup
 	for i := range pids {
 		wg.Go(func() {
-			var m wire.Mux
+			var m wire.MuxStatus
 			r := w.run("fleet", "mux", "start", "--json")
 			if err := json.Unmarshal([]byte(r.out), &m); err != nil {
 				t.Errorf("want a document that describes the mux, got %s", r)
@@ -433,7 +433,7 @@ func TestConcurrentStartsShareOneMux(t *testing.T) { // R32
 	}
 
 	// `fleet mux stop` reports that the mux does not run any more.
-	var m wire.Mux
+	var m wire.MuxStatus
 	if err := json.Unmarshal([]byte(w.must("fleet", "mux", "stop", "--json")), &m); err != nil || m.Running || m.PID != pids[0] || len(m.Connections) != 0 {
 		t.Errorf("want a stopped mux without connections, got %+v %v", m, err)
 	}
@@ -447,7 +447,7 @@ func TestConcurrentStartsShareOneMux(t *testing.T) { // R32
 		}
 
 		first := m.PID
-		if err := lose(m.Socket); err != nil {
+		if err := lose(m.SocketPath); err != nil {
 			t.Fatal(err)
 		}
 
@@ -516,7 +516,7 @@ func TestNewerFleetReplacesMux(t *testing.T) { // R32
 		t.Fatal(err)
 	}
 
-	var before, after wire.Mux
+	var before, after wire.MuxStatus
 	json.Unmarshal([]byte(run("mux", "status", "--json")), &before)
 	run("mux", "start")
 	json.Unmarshal([]byte(run("mux", "status", "--json")), &after)

@@ -256,7 +256,7 @@ func (w *world) home(h *lab.Host, r remote) string {
 func (r remote) works(w *world, h *lab.Host) {
 	w.t.Helper()
 	name := r.account.Name
-	var doc wire.Test
+	var doc wire.InstallTestResult
 
 	out := w.must("fleet", append([]string{"test", "--json"}, r.on(w, h)...)...)
 	if err := json.Unmarshal([]byte(out), &doc); err != nil {
@@ -270,7 +270,7 @@ func (r remote) works(w *world, h *lab.Host) {
 		manager = "systemd"
 	}
 
-	var installed wire.Install
+	var installed wire.InstallResult
 	if err := json.Unmarshal([]byte(w.must("fleet", append(install, "--json")...)), &installed); err != nil {
 		w.t.Fatal(err)
 	}
@@ -298,7 +298,7 @@ func (r remote) works(w *world, h *lab.Host) {
 	w.nothing(h, "root", "find "+hostshell.Quote(w.home(h, r))+" -path '*fleet-agent*'; pgrep -u "+name+" -a 'agentd|supervise'")
 }
 
-func (w *world) stepSays(doc wire.Test, step, words string) {
+func (w *world) stepSays(doc wire.InstallTestResult, step, words string) {
 	w.t.Helper()
 	if step == "" {
 		return

@@ -19,7 +19,7 @@ func (w *world) secondPlaneAt(port string) *world {
 	o, listen, data := *w, net.JoinHostPort(w.lab.PlaneAddr(), port), w.dir+"/second"
 	o.url, o.env = "https://"+listen, append(w.env[:len(w.env):len(w.env)], "XDG_STATE_HOME="+data+"-state")
 
-	var p wire.Plane
+	var p wire.PlaneInitResult
 	if err := json.Unmarshal([]byte(o.must("planed", "init", "--data", data, "--url", o.url, "--owner", "dana", "--json")), &p); err != nil {
 		w.t.Fatal(err)
 	}

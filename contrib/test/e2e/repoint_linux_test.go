@@ -23,7 +23,7 @@ func TestInstallRepairsOutdatedRootAndDamagedSigners(t *testing.T) { // R26
 		t.Fatal(err)
 	}
 
-	outdated, _ := json.Marshal(wire.CredentialPlane{URL: w.url, RootsPEM: string(other)})
+	outdated, _ := json.Marshal(wire.PlaneEndpoint{URL: w.url, RootsPEM: string(other)})
 	w.sh(h, "dana", "cd "+dataGlob+" && systemctl --user stop fleet-agent && cp signers ~/keys && : >signers && cat >plane.json <<'X'\n"+
 		string(outdated)+"\nX\nsystemctl --user start fleet-agent")
 
@@ -39,7 +39,7 @@ func TestInstallRepairsOutdatedRootAndDamagedSigners(t *testing.T) { // R26
 	w.poll("a check without the blocker", func() error {
 		out := w.sh(h, "dana", dataGlob+"/current/agentd status --json")
 		var status wire.AgentStatus
-		if json.Unmarshal([]byte(out), &status) != nil || status.LastCheck == nil || !status.LastCheck.OK || strings.Contains(out, "signers_damaged") {
+		if json.Unmarshal([]byte(out), &status) != nil || status.LastCheckIn == nil || !status.LastCheckIn.OK || strings.Contains(out, "signers_damaged") {
 			return errors.New(out)
 		}
 		return nil

@@ -41,21 +41,21 @@ func (b devBox) findsSessions() {
 	b.fails(2, "not a session name", "shell", "box", "--name", "")
 
 	b.must("fleet", "exec", "-t", "--detach", "--name", "agent", "box", "--", "sh", "-c", `printf '\033]9;May I push?\007asking'; exec cat`)
-	agent := b.waitForSession("the alert", func(s wire.Session) bool { return s.Alert != "" && s.Program == "cat" })
+	agent := b.waitForSession("the alert", func(s wire.Session) bool { return s.Alert != "" && s.ForegroundProgram == "cat" })
 	b.must("fleet", "rsh", "box", "echo transfer")
 	job := b.waitForEnd(b.detach("box", "echo result").ID)
 	list := b.typing("sessions", "--all")
 	list.ends("--full shows 2 more")
 	b.wantSequence(list.screen.String(), "agent", "waiting", "cat: May I push?", "api", "bash", "exited 0, unread")
 	b.prints("result", "attach", "box", job.ID[:9])
-	b.waitForSession("the mark", func(s wire.Session) bool { return s.ID == job.ID && !s.Unread })
+	b.waitForSession("the mark", func(s wire.Session) bool { return s.ID == job.ID && !s.EndedUnread })
 
 	b.fails(2, "2 running sessions", "attach", "box")
 	choice := b.typing("attach", "box")
 	choice.shows("Which session? [1-2]")
 	choice.answers("1", "asking")
 	choice.leaves()
-	b.waitForSession("the alert after a look", func(s wire.Session) bool { return s.ID == agent.ID && s.Alert != "" && s.Clients == 0 })
+	b.waitForSession("the alert after a look", func(s wire.Session) bool { return s.ID == agent.ID && s.Alert != "" && s.AttachedClients == 0 })
 	b.shell("echo yes | fleet attach --detach box agent", "")
 	b.waitForSession("no alert", func(s wire.Session) bool { return s.ID == agent.ID && s.Alert == "" })
 	b.must("fleet", "kill", "box", "agent")
@@ -128,7 +128,7 @@ func (b devBox) showsSameScreenAsTmux() {
 
 // crashRelay ends the relay without anybody's decision, as five minutes of sleep do.
 func (b devBox) crashRelay() {
-	relay := b.waitForSession("the meeting", func(s wire.Session) bool { return s.Order != "" && s.PID != 0 })
+	relay := b.waitForSession("the meeting", func(s wire.Session) bool { return s.OrderID != "" && s.PID != 0 })
 	b.sh(b.h, "dana", fmt.Sprintf("kill -9 $(cat %s/sessions/%s/lock)", dataGlob, relay.ID))
 	b.nothing(b.h, "dana", fmt.Sprintf("ps -o comm= -p %d", relay.PID))
 }

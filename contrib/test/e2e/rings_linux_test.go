@@ -79,7 +79,7 @@ func (s *shops) setZone(h *lab.Host, offset time.Duration) {
 func (s *shops) keepsVersionOfJob() {
 	awaitCheck := func(stopped bool) {
 		s.poll("the check of kiosk-1", func() error {
-			if has := s.show("kiosk-1").Releases; len(has) != 1 || has[0].CheckStopped != stopped {
+			if has := s.show("kiosk-1").Releases; len(has) != 1 || has[0].HealthCheckStopped != stopped {
 				return fmt.Errorf("want it stopped: %v, got %#v", stopped, has)
 			}
 			return nil

@@ -157,7 +157,7 @@ fleet exec --all --parallel 1 -- sh -c 'test ! -e dry && cat a b'`, "web1: A\nwe
 	w.fails(2, "needs a selector", "cp", "--dry-run", a, "web1:")
 	w.must("fleet", "rsh", "web2", "mkdir only")
 	m := parseMany(w.t, w.fails(3, "", "cp", "--all", "--jsonl", a, b, ":only").out)
-	if doc, _ := m.results["web2"].Document.(map[string]any); m.results["web1"].OK || doc["files"] != 2.0 {
+	if doc, _ := m.results["web2"].JSONDocument.(map[string]any); m.results["web1"].OK || doc["files"] != 2.0 {
 		w.t.Errorf("want two files on web2 and a failure on web1, got %+v", m)
 	}
 }
@@ -207,8 +207,8 @@ func (w *world) checkReverseForward(h *lab.Host) {
 	}
 
 	w.screen(&out, "licence.sock")
-	var doc wire.Forward
-	if err := json.NewDecoder(strings.NewReader(out.String())).Decode(&doc); err != nil || doc.Listen != fmt.Sprint("127.0.0.1:", doc.Port) || !doc.Reverse {
+	var doc wire.PortForward
+	if err := json.NewDecoder(strings.NewReader(out.String())).Decode(&doc); err != nil || doc.ListenAddr != fmt.Sprint("127.0.0.1:", doc.ListenPort) || !doc.Reverse {
 		w.t.Fatalf("Decode: got error %v, output %s; want a reverse forward that listens on 127.0.0.1", err, out.String())
 	}
 
@@ -216,7 +216,7 @@ func (w *world) checkReverseForward(h *lab.Host) {
 	overSocket := curl + "--unix-socket /tmp/licence.sock http://localhost/; true"
 	works := func() error {
 		if got := w.sh(h, "dana",
-			curl+"-Z --no-progress-meter --parallel-immediate 'http://"+doc.Listen+"/[1-20]'; "+overSocket); got != strings.Repeat("licence\n", 21) {
+			curl+"-Z --no-progress-meter --parallel-immediate 'http://"+doc.ListenAddr+"/[1-20]'; "+overSocket); got != strings.Repeat("licence\n", 21) {
 			return fmt.Errorf("the machine got %q; fleet printed %s", got, notes.String())
 		}
 		return nil
@@ -239,7 +239,7 @@ func (w *world) checkReverseForward(h *lab.Host) {
 	w.poll("the same port and socket after a restart", works)
 	c.Process.Kill()
 	c.Wait()
-	w.nothing(h, "dana", "ls /tmp/licence.sock 2>/dev/null; ss -Hltn | grep -e :7000 -e "+doc.Listen)
+	w.nothing(h, "dana", "ls /tmp/licence.sock 2>/dev/null; ss -Hltn | grep -e :7000 -e "+doc.ListenAddr)
 }
 
 // w.checkNewCommandsWithOldAgent runs new commands of fleet against the released agent. It needs a machine named

@@ -16,10 +16,10 @@ import (
 )
 
 // rotate runs fleet rotate for one machine.
-func (w *world) rotate(exit int, args ...string) wire.Rotation {
+func (w *world) rotate(exit int, args ...string) wire.RotationResult {
 	w.t.Helper()
 	r := w.run("fleet", append([]string{"rotate", "box", "--json"}, args...)...)
-	var doc wire.Rotation
+	var doc wire.RotationResult
 	if err := json.Unmarshal([]byte(r.out), &doc); err != nil || r.exit != exit || doc.Schema != wire.SchemaRotation {
 		w.t.Fatalf("fleet rotate box %v: want exit %d: %s", args, exit, r)
 	}
@@ -43,17 +43,17 @@ func TestRotateCredential(t *testing.T) { // R16, R20, R21
 	}
 	w.poll("generation 2", generation(2))
 
-	if doc := w.rotate(0, "--wait", "--timeout", longTimeout); doc.Status != wire.StatusDone || doc.Generation != 3 || doc.RequestedAt != nil {
+	if doc := w.rotate(0, "--wait", "--timeout", longTimeout); doc.Status != wire.StatusDone || doc.CredentialGeneration != 3 || doc.RequestedAt != nil {
 		t.Errorf("want a finished rotation to generation 3, got %+v", doc)
 	}
 	w.must("fleet", "exec", "box", "--", "true") // the data path still works
 
 	t.Run("--older-than skips a new credential", func(t *testing.T) {
-		if doc := w.rotate(0, "--older-than", "1h"); doc.Status != wire.StatusDone || doc.Generation != 3 || doc.RequestedAt != nil {
+		if doc := w.rotate(0, "--older-than", "1h"); doc.Status != wire.StatusDone || doc.CredentialGeneration != 3 || doc.RequestedAt != nil {
 			t.Errorf("want generation 3 without a new request, got %+v", doc)
 		}
 		w.poll("generation 3 to be 2 s old", func() error {
-			if doc := w.rotate(0, "--older-than", "2s", "--wait", "--timeout", longTimeout); doc.Generation != 4 {
+			if doc := w.rotate(0, "--older-than", "2s", "--wait", "--timeout", longTimeout); doc.CredentialGeneration != 4 {
 				return fmt.Errorf("%+v", doc)
 			}
 			return nil
@@ -76,10 +76,10 @@ func TestRotateCredential(t *testing.T) { // R16, R20, R21
 		}
 
 		w.must("fleet", "start", "box")
-		if doc := w.rotate(0, "--wait", "--timeout", longTimeout); doc.Generation != 5 {
+		if doc := w.rotate(0, "--wait", "--timeout", longTimeout); doc.CredentialGeneration != 5 {
 			// If the machine finishes the first rotation before this request arrives, the
 			// request causes a second rotation.
-			w.poll("one generation per request", generation(doc.Generation))
+			w.poll("one generation per request", generation(doc.CredentialGeneration))
 		}
 	})
 
@@ -110,7 +110,7 @@ func TestRotateCredential(t *testing.T) { // R16, R20, R21
 		defer w.sh(h, "dana", "chmod 700 ~/.local/share/fleet-agent/*/")
 
 		w.poll("the rotation to be deferred", func() error {
-			if doc := w.rotate(0); doc.Status != wire.StatusDeferred || doc.Generation != before {
+			if doc := w.rotate(0); doc.Status != wire.StatusDeferred || doc.CredentialGeneration != before {
 				return fmt.Errorf("%+v", doc)
 			}
 			return nil

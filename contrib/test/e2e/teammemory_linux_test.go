@@ -40,8 +40,8 @@ func TestTeamRemembersBatches(t *testing.T) { // R52
 	ci.fails(125, "may not send", "run", "kiosk", "--id", "guarded", "--file", w.saveScript("os.py", ""), "--script", allowed)
 	ci.fails(1, "", "run", "kiosk", "--id", "left", "--script", allowed)
 	ci.fails(3, "not_allowed", "run", "kiosk", "--id", "beyond", "--", "id")
-	if o := mo.order("ci:build"); o.Submitter != "dana" || o.By() != "token:ci" || o.Signer != "ci" {
-		t.Errorf("the job's order is by %s, signed by %s, in the batch of %s", o.By(), o.Signer, o.Submitter)
+	if o := mo.order("ci:build"); o.Submitter != "dana" || o.By() != "token:ci" || o.SignerName != "ci" {
+		t.Errorf("the job's order is by %s, signed by %s, in the batch of %s", o.By(), o.SignerName, o.Submitter)
 	}
 	mo.fails(9, "may not run this command", "order", "retry", "beyond")
 	mo.must("fleet", "run", "kiosk", "--", "sh", "-c", "touch ~/may-deploy")
@@ -100,7 +100,7 @@ func (w *world) retriesForColleague(depotDir string) *computer {
 	if got := strings.Join(strings.Fields(w.sh(h, "dana", "cat ~/prices")), ""); got != "tea3confidential" {
 		w.t.Errorf("the retry has left %q", got)
 	}
-	if o := w.order("kiosk/prices"); !o.Succeeded() || o.Submitter != "dana" || o.By() != "mo" || o.Signer != "mo" {
+	if o := w.order("kiosk/prices"); !o.Succeeded() || o.Submitter != "dana" || o.By() != "mo" || o.SignerName != "mo" {
 		w.t.Errorf("dana sees the retry as %+v", o)
 	}
 	w.wantNowhere("mended", depotDir, w.dir+"/plane")

@@ -100,7 +100,7 @@ func TestUpdateAndRollback(t *testing.T) { // R3, R4, R29, R34
 
 		// An install does not replace the version during a session either. It stores the new
 		// version for a later update.
-		if doc := w.install(h, "dana", "box"); !doc.Matched.PlaneRow || doc.Machine.Agent.Version != was {
+		if doc := w.install(h, "dana", "box"); !doc.IdentityMatched.PlaneRowConfirmed || doc.Machine.Agent.Version != was {
 			t.Errorf("an install over a running session: %+v", doc)
 		}
 
@@ -140,7 +140,7 @@ func TestUpdateAndRollback(t *testing.T) { // R3, R4, R29, R34
 	if p := w.sh(h, "dana", "readlink "+dataGlob+"/current "+dataGlob+"/previous"); strings.Contains(p, bad.id) {
 		t.Errorf("a link still names the broken version:\n%s", p)
 	}
-	var back wire.Install
+	var back wire.InstallResult
 	if err := json.Unmarshal([]byte(w.must("fleet", "rollback", "box", "--json")), &back); err != nil {
 		t.Fatal(err)
 	}
@@ -377,9 +377,9 @@ func (w *world) updatesOnConnect(h *lab.Host) {
 	w.runs("box", "8.3.0")
 
 	w.startMux()
-	update := func() (u wire.MuxUpdate) {
+	update := func() (u wire.MuxAgentUpdate) {
 		for _, c := range w.mux().Connections {
-			for _, u := range c.Updates {
+			for _, u := range c.AgentUpdates {
 				return u
 			}
 		}

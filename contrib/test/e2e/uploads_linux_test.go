@@ -119,7 +119,7 @@ func TestRepairKeepsRunningProgram(t *testing.T) { // R3
 	data := strings.TrimSpace(w.sh(h, "dana", "cd "+dataGlob+" && pwd -P"))
 	renames := watchRenames(t, h.Root(),
 		[]string{data, data + "/versions", data + "/service", "/home/dana/.config/systemd/user", "/home/dana/.local/share/fleet-agent"})
-	var doc wire.Install
+	var doc wire.InstallResult
 	if err := json.Unmarshal([]byte(w.must("fleet", w.installArgs(h, "dana", "box", "--json")...)), &doc); err != nil {
 		t.Fatal(err)
 	}

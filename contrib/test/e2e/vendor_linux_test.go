@@ -118,7 +118,7 @@ func TestOrderKeepsPluginOfReleasedAgent(t *testing.T) { // R4
 
 	w.must("fleet", "plugin", "install", probe)
 	w.must("fleet", "update", "box", "--or-order")
-	if plugins := w.awaitCheckIn("box").Agent.Plugins; len(plugins) != 1 || plugins[0].String() != "probe-acme 1.0.0" {
+	if plugins := w.awaitCheckIn("box").Agent.VendorPlugins; len(plugins) != 1 || plugins[0].String() != "probe-acme 1.0.0" {
 		t.Errorf("the new agent reports %v", plugins)
 	}
 }

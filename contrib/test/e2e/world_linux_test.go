@@ -160,7 +160,7 @@ func newWorldIn(t *testing.T, binDir string, l *lab.Lab, addr string) *world {
 	w.url = "https://" + listen
 	out := w.must("planed", "init", "--data", dir+"/plane", "--url", w.url, "--owner", "dana", "--json")
 
-	var p wire.Plane
+	var p wire.PlaneInitResult
 	if err := json.Unmarshal([]byte(out), &p); err != nil {
 		t.Fatalf("want the document of a new plane, got %v: %s", err, out)
 	}
@@ -390,10 +390,10 @@ func (w *world) installArgs(h *lab.Host, account, name string, more ...string) [
 	return append(append(a, "--name", name, "--fingerprint", w.fingerprint(h)), more...)
 }
 
-func (w *world) install(h *lab.Host, account, name string, more ...string) wire.Install {
+func (w *world) install(h *lab.Host, account, name string, more ...string) wire.InstallResult {
 	w.t.Helper()
 	out := w.must("fleet", w.installArgs(h, account, name, append(more, "--json")...)...)
-	var doc wire.Install
+	var doc wire.InstallResult
 	if err := json.Unmarshal([]byte(out), &doc); err != nil {
 		w.t.Fatal(err)
 	}

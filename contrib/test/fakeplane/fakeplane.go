@@ -33,7 +33,7 @@ import (
 type Seen struct {
 	At         time.Time
 	Path       string
-	Mark       wire.CheckHeader
+	Mark       wire.CheckInHeader
 	Body       wire.CheckBody
 	Generation int64 // generation of the presented credential; 0 if the plane does not know the credential
 	Status     int
@@ -91,8 +91,8 @@ func StartAt(t testing.TB, ahead time.Duration) (*Plane, wire.Credential) {
 	p.URL = p.server.URL
 	t.Cleanup(p.server.Close)
 
-	return p, wire.Credential{Schema: wire.SchemaCredential, Machine: p.Machine, Generation: 1, Secret: first.Reveal(),
-		Plane: wire.CredentialPlane{URL: p.URL, RootsPEM: root}}
+	return p, wire.Credential{Schema: wire.SchemaCredential, MachineID: p.Machine, Generation: 1, Secret: first.Reveal(),
+		Plane: wire.PlaneEndpoint{URL: p.URL, RootsPEM: root}}
 }
 
 // TLS returns the configuration of the listener, with the plane's certificate.
@@ -165,7 +165,7 @@ func (p *Plane) serve(w http.ResponseWriter, r *http.Request) {
 	b, _ := io.ReadAll(io.LimitReader(r.Body, 1<<20))
 	p.Lock()
 	s := Seen{At: time.Now(), Path: r.URL.Path}
-	s.Mark, _ = wire.ParseCheckHeader(r.Header.Get(wire.HeaderCheckIn))
+	s.Mark, _ = wire.ParseCheckInHeader(r.Header.Get(wire.HeaderCheckIn))
 	json.Unmarshal(b, &s.Body)
 	answer := p.Answer
 	p.Unlock()
@@ -249,15 +249,15 @@ func (p *Plane) answer(w http.ResponseWriter, r *http.Request, body []byte) (gen
 		p.promote(generation)
 		p.marks++
 		b, _ := json.Marshal(wire.CheckAnswer{
-			Machine:       p.Machine,
-			Generation:    generation,
-			IntervalS:     p.IntervalS,
-			MinGapS:       p.TestFloorS,
-			TestFloorS:    p.TestFloorS,
-			Mark:          "m" + strconv.Itoa(p.marks),
-			PlaneTime:     time.Now().Add(p.ahead),
-			Requests:      p.Requests,
-			OrdersWaiting: p.OrdersWaiting,
+			MachineID:            p.Machine,
+			CredentialGeneration: generation,
+			IntervalS:            p.IntervalS,
+			MinGapS:              p.TestFloorS,
+			TestIntervalFloorS:   p.TestFloorS,
+			EchoMark:             "m" + strconv.Itoa(p.marks),
+			PlaneTime:            time.Now().Add(p.ahead),
+			Requests:             p.Requests,
+			OrdersWaiting:        p.OrdersWaiting,
 		})
 
 		w.Write(b)
@@ -265,13 +265,13 @@ func (p *Plane) answer(w http.ResponseWriter, r *http.Request, body []byte) (gen
 		var req wire.RotateRequest
 		json.Unmarshal(body, &req)
 		p.promote(generation)
-		dig, err := secret.ParseDigest(req.Digest)
-		if err != nil || req.Generation != p.Generation+1 {
+		dig, err := secret.ParseDigest(req.NewSecretDigest)
+		if err != nil || req.NewGeneration != p.Generation+1 {
 			Refuse(w, http.StatusBadRequest, wire.CodeBadRequest, "")
 			return generation
 		}
 		p.Next = dig
-		b, _ := json.Marshal(wire.RotateAnswer{Machine: p.Machine, Generation: req.Generation})
+		b, _ := json.Marshal(wire.RotateAnswer{MachineID: p.Machine, NewGeneration: req.NewGeneration})
 		w.Write(b)
 	default:
 		Refuse(w, http.StatusNotFound, wire.CodeNotFound, "")

@@ -68,14 +68,14 @@ func NewAgents(t *testing.T) *Agents {
 	mux.HandleFunc("GET "+wire.PathSessions, func(w http.ResponseWriter, r *http.Request) {
 		json.NewEncoder(w).Encode(wire.Sessions{Schema: wire.SchemaSessions, Sessions: []wire.Session{
 			{
-				ID:        "s_aaaaaaaaaa",
-				Machine:   r.Header.Get("Authorization")[len("Bearer "):],
-				Argv0:     "make",
-				State:     wire.SessionRunning,
-				StartedAt: *clitest.At("2026-01-02T03:04:05Z"),
-				UptimeS:   90,
-				Clients:   1,
-				PID:       7,
+				ID:              "s_aaaaaaaaaa",
+				Machine:         r.Header.Get("Authorization")[len("Bearer "):],
+				Argv0:           "make",
+				State:           wire.SessionRunning,
+				StartedAt:       *clitest.At("2026-01-02T03:04:05Z"),
+				UptimeS:         90,
+				AttachedClients: 1,
+				PID:             7,
 			},
 			{
 				ID:        "s_bbbbbbbbbb",
@@ -117,7 +117,7 @@ func NewAgents(t *testing.T) *Agents {
 			Size:       8,
 			Mode:       "0777",
 			ModifiedAt: *clitest.At("2026-01-02T03:04:05Z"),
-			Target:     "releases",
+			LinkTarget: "releases",
 			ETag:       "0a1b2e",
 		},
 	}
@@ -137,11 +137,11 @@ func NewAgents(t *testing.T) *Agents {
 		}
 
 		for i := range files {
-			enc.Encode(wire.FileLine{File: &files[i]})
+			enc.Encode(wire.DirListingLine{File: &files[i]})
 		}
 
 		if r.PathValue("path") != "cut" {
-			enc.Encode(wire.FileLine{End: true})
+			enc.Encode(wire.DirListingLine{End: true})
 		}
 	})
 
@@ -153,12 +153,12 @@ func NewAgents(t *testing.T) *Agents {
 	mux.HandleFunc("GET "+wire.PathWatch, func(w http.ResponseWriter, r *http.Request) {
 		enc := json.NewEncoder(w)
 		for i, ev := range []wire.WatchEvent{
-			{Event: wire.WatchReady, Root: "/home/deploy"},
-			{Event: wire.WatchCreated, Path: "src", Directory: true},
+			{Event: wire.WatchReady, WatchedRoot: "/home/deploy"},
+			{Event: wire.WatchCreated, Path: "src", IsDirectory: true},
 			{Event: wire.WatchCreated, Path: "src/\xff\x1b[2J"},
-			{Event: wire.WatchRenamed, From: "src/a", Path: "src/b"},
-			{Event: wire.WatchAttributes, Directory: true},
-			{Event: wire.WatchUnwatched, Path: "src/secret", Directory: true, Reason: wire.UnwatchedForbidden},
+			{Event: wire.WatchRenamed, FromPath: "src/a", Path: "src/b"},
+			{Event: wire.WatchAttributes, IsDirectory: true},
+			{Event: wire.WatchUnwatched, Path: "src/secret", IsDirectory: true, Reason: wire.UnwatchedForbidden},
 			{Event: wire.WatchOverflow, Reason: wire.OverflowKernel},
 			{Event: wire.WatchEnded, Error: &wire.ErrorDetail{
 				Code:    wire.CodeWatchLimit,
@@ -166,7 +166,7 @@ func NewAgents(t *testing.T) *Agents {
 				Hint:    "raise it",
 			}},
 		} {
-			ev.Token = fmt.Sprintf("%s.%d", cmp.Or(r.FormValue("from"), r.FormValue("path")), i+1)
+			ev.ResumeToken = fmt.Sprintf("%s.%d", cmp.Or(r.FormValue("from"), r.FormValue("path")), i+1)
 			enc.Encode(ev)
 		}
 	})

@@ -25,22 +25,22 @@ func (p *Plane) persons(mux *http.ServeMux) {
 	mux.HandleFunc("POST "+wire.PathPersons+"/{name}/lock", func(w http.ResponseWriter, r *http.Request) {
 		p.did("lock %s", r.PathValue("name"))
 		clitest.AnswerJSON(w, wire.PersonChanged{
-			Schema:          wire.SchemaPersonChanged,
-			Name:            r.PathValue("name"),
-			Change:          wire.PersonLocked,
-			CancelledOrders: 3,
-			SignerOn:        []wire.SignerOn{{Machine: clitest.IDNew, Name: "web-1", Key: "SHA256:" + strings.Repeat("A", 43)}},
-			EndedSessions:   2,
-			RevokedTokens:   []string{"ci"},
-			Invitations:     1,
-			Machines:        2,
+			Schema:             wire.SchemaPersonChanged,
+			Name:               r.PathValue("name"),
+			Change:             wire.PersonLocked,
+			CancelledOrders:    3,
+			StillSignerOn:      []wire.SignerOn{{Machine: clitest.IDNew, MachineName: "web-1", KeyFingerprint: "SHA256:" + strings.Repeat("A", 43)}},
+			EndedSessions:      2,
+			RevokedTokens:      []string{"ci"},
+			RevokedInvitations: 1,
+			StillOwnedMachines: 2,
 		})
 	})
 
 	mux.HandleFunc("POST "+wire.PathWebLinks, func(w http.ResponseWriter, _ *http.Request) {
 		clitest.AnswerJSON(w, wire.WebLink{
 			Schema:    wire.SchemaWebLink,
-			URL:       "https://plane" + wire.PathSignInPage + "?link=fl_link",
+			SignInURL: "https://plane" + wire.PathSignInPage + "?link=fl_link",
 			ExpiresAt: *clitest.At("2026-01-02T03:06:05Z"),
 		})
 	})
@@ -49,7 +49,7 @@ func (p *Plane) persons(mux *http.ServeMux) {
 		var req wire.TransferRequest
 		json.NewDecoder(r.Body).Decode(&req)
 		if i := p.find(w, r.PathValue("id")); i >= 0 {
-			p.Machines[i].Owner = req.To
+			p.Machines[i].Owner = req.ToOwner
 			clitest.AnswerJSON(w, p.Machines[i])
 		}
 	})

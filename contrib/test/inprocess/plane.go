@@ -47,11 +47,11 @@ func NewPlane(t *testing.T) *Plane {
 	p := &Plane{t: t, Home: t.TempDir(), sockets: port.SocketDir(t),
 		Machines: clitest.Machines(), Audit: clitest.AuditChain(3), Refuse: map[string]int{},
 		deleted: map[string]wire.Deleted{IDGone: {
-			Machine:       IDGone,
-			Name:          "old",
-			At:            *clitest.At("2026-01-02T03:04:05Z"),
-			By:            "person:dana",
-			LastPresented: clitest.At("2026-01-02T03:05:00Z"),
+			Machine:                 IDGone,
+			Name:                    "old",
+			At:                      *clitest.At("2026-01-02T03:04:05Z"),
+			By:                      "person:dana",
+			CredentialLastPresented: clitest.At("2026-01-02T03:05:00Z"),
 		}},
 		tokens: clitest.Tokens()}
 
@@ -66,13 +66,13 @@ func NewPlane(t *testing.T) *Plane {
 
 	mux.HandleFunc("GET "+wire.PathWhoami, func(w http.ResponseWriter, _ *http.Request) {
 		clitest.AnswerJSON(w, wire.Whoami{
-			Schema:    wire.SchemaWhoami,
-			Plane:     "https://plane",
-			Kind:      "person",
-			Name:      "dana",
-			Role:      "owner",
-			Key:       "SHA256:abc",
-			ExpiresAt: clitest.At("2026-01-02T15:04:05Z"),
+			Schema:         wire.SchemaWhoami,
+			PlaneURL:       "https://plane",
+			Kind:           "person",
+			Name:           "dana",
+			Role:           "owner",
+			KeyFingerprint: "SHA256:abc",
+			ExpiresAt:      clitest.At("2026-01-02T15:04:05Z"),
 		})
 	})
 
@@ -98,7 +98,7 @@ func NewPlane(t *testing.T) *Plane {
 		var req wire.PersonRequest
 		json.NewDecoder(r.Body).Decode(&req)
 		p.did("person %s %s", req.Name, req.Role)
-		clitest.AnswerJSON(w, wire.PersonInvited{Name: req.Name, Role: req.Role, Invitation: "fi_thesecret", ExpiresAt: *clitest.At("2026-01-02T00:00:00Z")})
+		clitest.AnswerJSON(w, wire.PersonInvited{Name: req.Name, Role: req.Role, InvitationSecret: "fi_thesecret", ExpiresAt: *clitest.At("2026-01-02T00:00:00Z")})
 	})
 
 	// Answer 404, like an older plane that does not have this endpoint.
@@ -125,7 +125,7 @@ func NewPlane(t *testing.T) *Plane {
 
 	roots := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: p.Certificate().Raw})
 	_, err := p.Dirs().SaveLogin(t.Context(), p.URL, string(roots), "SHA256:abc", wire.LoginAnswer{
-		Token: "fs_session", Person: "dana", Role: "owner", ExpiresAt: wire.Time{Time: time.Now().Add(time.Hour)}})
+		SessionToken: "fs_session", Person: "dana", Role: "owner", ExpiresAt: wire.Time{Time: time.Now().Add(time.Hour)}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -193,7 +193,7 @@ func (p *Plane) find(w http.ResponseWriter, id string) int {
 		}
 	}
 	if d, ok := p.deleted[id]; ok {
-		p.say(w, http.StatusGone, wire.ErrorDetail{Code: wire.CodeDeleted, Message: "deleted", Deleted: &d})
+		p.say(w, http.StatusGone, wire.ErrorDetail{Code: wire.CodeDeleted, Message: "deleted", DeletedMachine: &d})
 	} else {
 		p.say(w, http.StatusNotFound, wire.ErrorDetail{Code: wire.CodeNotFound, Message: "there is no machine " + id})
 	}
@@ -239,7 +239,7 @@ func (p *Plane) edit(w http.ResponseWriter, r *http.Request) {
 		p.Machines[i].Labels[k] = v
 	}
 
-	for _, k := range req.Remove {
+	for _, k := range req.RemoveKeys {
 		delete(p.Machines[i].Labels, k)
 	}
 	clitest.AnswerJSON(w, p.Machines[i])
@@ -254,9 +254,9 @@ func (p *Plane) ask(w http.ResponseWriter, r *http.Request) {
 
 	var req wire.AskRequest
 	json.NewDecoder(r.Body).Decode(&req)
-	p.did("%s %s %g", req.Kind, p.Machines[i].ID, req.OlderThanS)
+	p.did("%s %s %g", req.Kind, p.Machines[i].ID, req.RotateOlderThanS)
 	m, now := &p.Machines[i], clitest.At("2026-01-02T03:04:05Z")
-	young := m.Credential.IssuedAt != nil && now.Sub(m.Credential.IssuedAt.Time).Seconds() < req.OlderThanS
+	young := m.Credential.IssuedAt != nil && now.Sub(m.Credential.IssuedAt.Time).Seconds() < req.RotateOlderThanS
 	if m.Requests.Rotate == nil && !young {
 		m.Requests.Rotate = now
 	}

@@ -13,35 +13,35 @@ import (
 // endpoint.
 func SampleRotation() wire.MaterialRotation {
 	return wire.MaterialRotation{
-		Schema:      wire.SchemaMaterialRotation,
-		Kind:        wire.MaterialGate,
-		State:       wire.RotationRunning,
-		Step:        wire.StepRoll,
-		Version:     4,
-		From:        4,
-		To:          5,
-		Target:      5,
-		Retiring:    4,
-		By:          "person:dana",
-		StartedAt:   clitest.At("2026-01-02T03:00:00Z"),
-		StepAt:      clitest.At("2026-01-02T03:00:01Z"),
-		WaitingFor:  "machines to present the new version",
-		Machines:    wire.RotationMachines{All: 3, Moved: 2},
-		Uses:        wire.RotationUses{Count: 3, LastAt: clitest.At("2026-01-02T03:00:05Z"), FlatS: 2, NeededS: 70},
-		LeaveBehind: []string{},
-		Missed:      []wire.RotationStraggler{},
+		Schema:          wire.SchemaMaterialRotation,
+		Kind:            wire.MaterialGate,
+		State:           wire.RotationRunning,
+		Step:            wire.StepRoll,
+		Version:         4,
+		FromVersion:     4,
+		ToVersion:       5,
+		TargetVersion:   5,
+		RetiringVersion: 4,
+		StartedBy:       "person:dana",
+		StartedAt:       clitest.At("2026-01-02T03:00:00Z"),
+		StepStartedAt:   clitest.At("2026-01-02T03:00:01Z"),
+		WaitingFor:      "machines to present the new version",
+		MachineCounts:   wire.RotationMachines{All: 3, Moved: 2},
+		OldVersionUses:  wire.RotationUses{Count: 3, LastUsedAt: clitest.At("2026-01-02T03:00:05Z"), FlatForS: 2, NeededFlatS: 70},
+		LeaveBehind:     []string{},
+		MissedDrill:     []wire.RotationStraggler{},
 		Stragglers: []wire.RotationStraggler{
 			{
-				Machine:   clitest.IDWeb,
-				Name:      "web-1\x1b[31m",
-				Presence:  wire.Absent,
-				LastCheck: clitest.At("2026-01-01T03:00:05Z"),
-				Version:   4,
-				Uses:      2,
-				LastUsed:  clitest.At("2026-01-01T03:00:05Z"),
+				Machine:        clitest.IDWeb,
+				Name:           "web-1\x1b[31m",
+				Presence:       wire.Absent,
+				LastCheckIn:    clitest.At("2026-01-01T03:00:05Z"),
+				Version:        4,
+				OldVersionUses: 2,
+				LastUsed:       clitest.At("2026-01-01T03:00:05Z"),
 			},
-			{Endpoint: wire.PathEnroll, Uses: 1, LastUsed: clitest.At("2026-01-02T03:00:05Z")}},
-		Replicas: []wire.RotationReplica{{ID: "planed", Versions: []int64{4, 5}, At: *clitest.At("2026-01-02T03:00:05Z")}},
+			{Endpoint: wire.PathEnroll, OldVersionUses: 1, LastUsed: clitest.At("2026-01-02T03:00:05Z")}},
+		Replicas: []wire.RotationReplica{{ID: "planed", AcceptedVersions: []int64{4, 5}, ReportedAt: *clitest.At("2026-01-02T03:00:05Z")}},
 	}
 }
 
@@ -58,7 +58,7 @@ func (p *Plane) rotation(mux *http.ServeMux, kind string) {
 	r := SampleRotation()
 	r.Kind = kind
 	end := func(state string, version int64) {
-		r.State, r.Step, r.Version, r.EndedAt, r.ProvedAt = state, "", version, clitest.At("2026-01-02T03:05:00Z"), clitest.At("2026-01-02T03:04:59Z")
+		r.State, r.Step, r.Version, r.EndedAt, r.RefusalProvedAt = state, "", version, clitest.At("2026-01-02T03:05:00Z"), clitest.At("2026-01-02T03:04:59Z")
 		r.WaitingFor, r.Stragglers = "", []wire.RotationStraggler{}
 	}
 
@@ -85,7 +85,7 @@ func (p *Plane) rotation(mux *http.ServeMux, kind string) {
 		case q.Drill:
 			missed := r.Stragglers
 			end(wire.RotationDrilled, 4)
-			r.Drill, r.Missed = true, missed
+			r.Drill, r.MissedDrill = true, missed
 		case slices.Contains(r.LeaveBehind, clitest.IDWeb) && slices.Contains(r.LeaveBehind, wire.PathEnroll):
 			end(wire.RotationDone, 5)
 		}

@@ -22,7 +22,7 @@ var (
 
 // switchedUnnoticed reports whether p is from an aborted move, and the plane has not heard that the machine has it. An abort
 // does not wait for such a machine.
-func (g *moveRun) switchedUnnoticed(b *box, p wire.CredentialPlane) bool {
+func (g *moveRun) switchedUnnoticed(b *box, p wire.PlaneEndpoint) bool {
 	return g.aborted[p.URLVersion] && g.row(b.id).Versions.URL < p.URLVersion
 }
 
@@ -93,7 +93,7 @@ func runAbort(r *rapid.T, w *world) {
 	runUntil("the switch", func() bool { return b.agents[0].store.Status().PlaneURL == aborted })
 	b.killAll()
 	g.abort()
-	runUntil("the end of the abort", func() bool { return g.refuses(wire.CredentialPlane{URL: aborted}) })
+	runUntil("the end of the abort", func() bool { return g.refuses(wire.PlaneEndpoint{URL: aborted}) })
 
 	down := rapid.SampledFrom([]map[string]bool{
 		{hostOf(old): true},

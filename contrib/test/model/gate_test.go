@@ -166,7 +166,7 @@ func (p *plane) admits(d *disk) bool {
 
 	for _, name := range []string{credential.GateFile, credential.GateFile + ".next"} {
 		if f := d.now[name]; f != nil {
-			if v, err := wire.ParseGate(f.data); err == nil {
+			if v, err := wire.ParseGateFile(f.data); err == nil {
 				if _, ok := p.gate.Verify(v.Value); ok {
 					return true
 				}
@@ -215,7 +215,7 @@ func (g *gateRun) see() {
 			continue
 		}
 		g.must(err)
-		v, err := wire.ParseGate(string(b))
+		v, err := wire.ParseGateFile(string(b))
 		g.must(err)
 		if was, ok := g.values[v.Version]; ok && was != v.Value {
 			g.r.Fatalf("two gate tokens have version %d", v.Version)

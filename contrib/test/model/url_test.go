@@ -145,7 +145,7 @@ type moveRun struct {
 // sign returns a statement, signed by dana, that names the plane's URL and the version of the URL.
 func (g *moveRun) sign(version int64, url string) *rotation.SignedValue {
 	g.r.Helper()
-	b, err := json.Marshal(wire.Statement{Schema: wire.SchemaStatement, Kind: wire.MaterialURL, Version: version, Planes: g.plane.urlSetting.All(), URL: url,
+	b, err := json.Marshal(wire.MaterialStatement{Schema: wire.SchemaStatement, Kind: wire.MaterialURL, Version: version, PlaneURLs: g.plane.urlSetting.All(), NewURL: url,
 		SignedAt: wire.HashedTime{Time: time.Now()}})
 	g.must(err)
 	sig, err := artifact.Sign(b, dana, wire.NamespaceMaterial)
@@ -177,7 +177,7 @@ func (g *moveRun) owners() {
 }
 
 // planeOf returns the content of plane.json in a disk image.
-func (g *moveRun) planeOf(image map[string]*inode) (p wire.CredentialPlane) {
+func (g *moveRun) planeOf(image map[string]*inode) (p wire.PlaneEndpoint) {
 	g.r.Helper()
 	f := image[credential.PlaneFile]
 	if f == nil {
@@ -187,7 +187,7 @@ func (g *moveRun) planeOf(image map[string]*inode) (p wire.CredentialPlane) {
 	return p
 }
 
-func (g *moveRun) refuses(p wire.CredentialPlane) bool {
+func (g *moveRun) refuses(p wire.PlaneEndpoint) bool {
 	_, refused := g.plane.urlSetting.HostStatus(hostOf(p.URL))
 	return refused
 }

@@ -227,7 +227,7 @@ func (w *world) start(b *box) {
 	a := &agentProcess{process: p, store: credential.Open(p), done: make(chan struct{})}
 	a.loop = &checkin.Loop{Credentials: a.store, Log: hclog.NewNullLogger(),
 		BuildBody: func() wire.CheckBody {
-			return wire.CheckBody{Name: "box", HaveMaterial: a.store.Status().StatementVersions}
+			return wire.CheckBody{HostName: "box", HaveMaterialVersions: a.store.Status().StatementVersions}
 		},
 		Dial: func(pl credential.PlaneConfig, gate *wire.CredentialGate) (checkin.PlaneClient, error) {
 			return agent.NewWithTransport(conn{w.net, p}, pl, gate), nil
@@ -306,8 +306,8 @@ func (w *world) install(b *box, crash int) error {
 
 	w.learn(b.id, did.Row.Credential.Generation, s)
 	p := &process{disk: b.disk, crashIn: crash}
-	_, err = credential.Open(p).Install(&wire.Credential{Schema: wire.SchemaCredential, Machine: b.id, Generation: did.Row.Credential.Generation,
-		Secret: s.Reveal(), Plane: wire.CredentialPlane{URL: "https://plane.example", RootsPEM: "system"}, Gate: token}, false)
+	_, err = credential.Open(p).Install(&wire.Credential{Schema: wire.SchemaCredential, MachineID: b.id, Generation: did.Row.Credential.Generation,
+		Secret: s.Reveal(), Plane: wire.PlaneEndpoint{URL: "https://plane.example", RootsPEM: "system"}, GateToken: token}, false)
 	died := !p.alive()
 
 	p.die()

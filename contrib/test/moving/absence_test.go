@@ -142,7 +142,7 @@ func TestInstallerReplacesOnlyARootThatFails(t *testing.T) { // R26
 	current := readFile(t, w.data+"/root.pem")
 	repoint := func(roots, want string) {
 		t.Helper()
-		doc := must(json.Marshal(wire.CredentialPlane{URL: w.url, RootsPEM: roots}))
+		doc := must(json.Marshal(wire.PlaneEndpoint{URL: w.url, RootsPEM: roots}))
 		_, errOut, exit := w.run(string(doc), "agentd", "credential", "repoint", "--data", a.data, "--runtime", a.run)
 		if exit != 0 || a.plane().RootsPEM != want {
 			t.Fatalf("the machine has the wrong root: exit %d: %s", exit, errOut)

@@ -103,7 +103,7 @@ func (w *buildWorld) lastDownload(machine string) (last wire.OrderRecord) {
 func (w *buildWorld) wantDownload(machine string, least, most int64) {
 	w.t.Helper()
 	last := w.lastDownload(machine)
-	if d := last.Downloaded; !last.Succeeded() || d == nil || d.ReceivedBytes < least || d.ReceivedBytes > most {
+	if d := last.DownloadedTotal; !last.Succeeded() || d == nil || d.ReceivedBytes < least || d.ReceivedBytes > most {
 		w.t.Fatalf("%s: want a success with %d to %d bytes, got %+v", last.ID, least, most, d)
 	}
 	w.wantText(w.must("fleet", "order", "show", machine+"/"+last.ID), " for 201.7 kB")

@@ -30,7 +30,7 @@ func TestEachMachineGetsItsOwnPatch(t *testing.T) { // R53
 	}
 
 	w.wantText(publish("v1", "--all"), "2 machines download the whole version")
-	if got := w.lastDownload("daily").Downloaded.ReceivedBytes; got > 400_000 {
+	if got := w.lastDownload("daily").DownloadedTotal.ReceivedBytes; got > 400_000 {
 		t.Errorf("the first installation has taken %d bytes", got)
 	}
 
@@ -40,7 +40,7 @@ func TestEachMachineGetsItsOwnPatch(t *testing.T) { // R53
 	}
 
 	for name := range w.agents {
-		if got := w.lastDownload(name).Downloaded.ReceivedBytes; got > 10_000 {
+		if got := w.lastDownload(name).DownloadedTotal.ReceivedBytes; got > 10_000 {
 			t.Errorf("%s has downloaded %d bytes", name, got)
 		}
 	}
@@ -92,7 +92,7 @@ func BenchmarkReleaseBytes(b *testing.B) {
 	report := func(row, machine string) {
 		stats := sh("rsync -az --delete --no-whole-file --no-human-readable --stats app/ copies/" + machine)
 		b.ReportMetric(rsyncBytes(stats), row+"-rsync-B")
-		b.ReportMetric(float64(w.lastDownload(machine).Downloaded.ReceivedBytes), row+"-B")
+		b.ReportMetric(float64(w.lastDownload(machine).DownloadedTotal.ReceivedBytes), row+"-B")
 	}
 
 	publish := func(version, machines string) {

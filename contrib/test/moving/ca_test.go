@@ -133,7 +133,7 @@ func TestCARotation(t *testing.T) { // R26, R27
 	w.must("fleet", "rotate", "ca", "--resume", "--leave", "asleep", "--timeout", "2m")
 
 	r := w.rotation("ca")
-	if r.State != wire.RotationDone || r.Version != 4 || strings.TrimSpace(r.Value) != strings.TrimSpace(second) || r.ProvedAt == nil {
+	if r.State != wire.RotationDone || r.Version != 4 || strings.TrimSpace(r.Value) != strings.TrimSpace(second) || r.RefusalProvedAt == nil {
 		t.Fatalf("want a finished rotation to version 4 and the second root, got %+v", r)
 	}
 

@@ -139,7 +139,7 @@ func testDamagedFiles(t *testing.T, how string) {
 	announcement := regexp.MustCompile(`renewed-\S+`).FindString(a.blocked(wire.OrderJournalLost).Remedy)
 	_, oldKey, _ := strings.Cut(old, ".")
 	w.fails(9, "does not come from this machine", "host", "audience", "box", "renewed-"+oldKey+announcement[strings.LastIndex(announcement, "-"):])
-	w.fails(9, "it is not signed by the machine", "host", "audience", "box", must(orderformat.ParseAudienceKey(old)).Announcement())
+	w.fails(9, "it is not signed by the machine", "host", "audience", "box", must(orderformat.ParseAudienceKey(old)).RenewalAnnouncement())
 	w.must("fleet", "host", "audience", "box", announcement)
 	w.must("fleet", "run", "box", "--", "true")
 	a.stop()

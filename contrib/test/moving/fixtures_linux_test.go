@@ -142,7 +142,7 @@ func (f *fixture) stop() {
 
 func (f *fixture) write() {
 	newKey(f.t, f.key)
-	var plane wire.Plane
+	var plane wire.PlaneInitResult
 	if err := json.Unmarshal([]byte(f.must(f.planed, "init", "--data", f.data, "--url", f.url, "--owner", "dana", "--json")), &plane); err != nil {
 		f.t.Fatal(err)
 	}

@@ -41,7 +41,7 @@ func (m *rotations) begin(kind string, args ...string) {
 	running := len(m.machines) - len(m.away())
 	m.poll("the running machines to get the new "+kind, func() error {
 		r := m.rotation(kind)
-		if r.State != wire.RotationRunning || r.Step != wire.StepRoll || r.Machines.Moved < running {
+		if r.State != wire.RotationRunning || r.Step != wire.StepRoll || r.MachineCounts.Moved < running {
 			return errorf("%+v: %s", r, log.String())
 		}
 		return nil

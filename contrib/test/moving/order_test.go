@@ -146,7 +146,7 @@ func (a *agent) submitChanged(id string, change func(*wire.Order)) *job {
 		TimeoutS: int64(eventTimeout.Seconds()), SignedAt: wire.HashedTime{Time: time.Now()}, ExpiresAt: wire.HashedTime{Time: time.Now().Add(time.Hour)}}
 	change(o)
 
-	text, err := o.SignedText()
+	text, err := o.TextToSign()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -165,7 +165,7 @@ func (a *agent) submitChanged(id string, change func(*wire.Order)) *job {
 		_, err = w.ask("POST", wire.PathOrders, s)
 	} else {
 		about := &wire.BatchAbout{Kind: wire.KindRelease, All: true, Release: o.Release}
-		_, err = w.ask("POST", wire.PathBatches, wire.BatchSubmission{ID: id, About: about, Orders: []wire.OrderSubmission{*s}})
+		_, err = w.ask("POST", wire.PathBatches, wire.BatchSubmission{BatchID: id, About: about, Orders: []wire.OrderSubmission{*s}})
 	}
 	if err != nil {
 		t.Fatal(err)

@@ -36,7 +36,7 @@ func playPatchSituations(t testing.TB, size int, observe func(w *buildWorld, s p
 	byUser("v1")
 	const grant = "fleet team add ci --keep-limits --allow-patches"
 	w.wantText(byJob("v2"), grant)
-	if got := w.lastDownload("dairy").Downloaded.ReceivedBytes; got < int64(size) {
+	if got := w.lastDownload("dairy").DownloadedTotal.ReceivedBytes; got < int64(size) {
 		t.Errorf("a job without --allow-patches made a patch from a user's files: %d bytes", got)
 	}
 	w.must("fleet", strings.Fields(grant)[1:]...)
@@ -64,7 +64,7 @@ func TestMissingPatchesAreMadeWithOrders(t *testing.T) { // R53
 		if !last.Succeeded() || last.Release.Version != s.to {
 			t.Fatalf("%s: the last order is %+v", s.name, last)
 		}
-		if got := last.Downloaded.ReceivedBytes; got == 0 || got > 5000 {
+		if got := last.DownloadedTotal.ReceivedBytes; got == 0 || got > 5000 {
 			t.Errorf("%s: downloaded %d bytes, want a small patch", s.name, got)
 		}
 	})
@@ -73,7 +73,7 @@ func TestMissingPatchesAreMadeWithOrders(t *testing.T) { // R53
 // BenchmarkPatchBytes compares what a machine downloads in each situation with the bytes of rsync -z in both directions.
 func BenchmarkPatchBytes(b *testing.B) {
 	playPatchSituations(b, 8_000_000, func(w *buildWorld, s patchSituation, build func(string)) {
-		b.ReportMetric(float64(w.lastDownload(s.machine).Downloaded.ReceivedBytes), s.name+"-B")
+		b.ReportMetric(float64(w.lastDownload(s.machine).DownloadedTotal.ReceivedBytes), s.name+"-B")
 		build(s.from)
 		writeText(b, w.root+"/copy", readFile(b, w.app))
 		build(s.to)

@@ -130,7 +130,7 @@ func versionWithEntry(t *testing.T, number int64) func(*wire.Order) {
 		if err := errors.Join(archive.WriteHeader(&tar.Header{Name: "secret", Mode: 0o600}), archive.Close(), plain.Close()); err != nil {
 			t.Fatal(err)
 		}
-		o.Each = &wire.OrderEach{Name: "secret", Digest: "digest", Sealed: sealed.Bytes()}
+		o.Each = &wire.PerMachineFile{Name: "secret", Digest: "digest", SealedArchive: sealed.Bytes()}
 	}
 }
 

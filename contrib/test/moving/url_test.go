@@ -72,8 +72,8 @@ func TestURLRotation(t *testing.T) { // R26
 		for _, s := range r.Stragglers {
 			names = append(names, s.Name)
 		}
-		if r.Step != wire.StepRoll || r.To != 2 || strings.Join(names, " ") != "asleep deaf" && strings.Join(names, " ") != "deaf asleep" {
-			return errorf("step %s, version %d, stragglers %v", r.Step, r.To, names)
+		if r.Step != wire.StepRoll || r.ToVersion != 2 || strings.Join(names, " ") != "asleep deaf" && strings.Join(names, " ") != "deaf asleep" {
+			return errorf("step %s, version %d, stragglers %v", r.Step, r.ToVersion, names)
 		}
 		return nil
 	})

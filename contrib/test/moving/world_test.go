@@ -162,7 +162,7 @@ func newWorldOf(t testing.TB, planed, agentd string, flags ...string) *world {
 	_, port, _ := net.SplitHostPort(addr)
 	w.url = "https://localhost:" + port
 
-	var doc wire.Plane
+	var doc wire.PlaneInitResult
 	if err := json.Unmarshal([]byte(w.must(planed, "init", "--data", w.data, "--url", w.url, "--owner", "dana", "--json")), &doc); err != nil {
 		t.Fatal(err)
 	}
@@ -313,13 +313,13 @@ func (w *world) agent(name, roots string) *agent {
 
 	cred := secret.New("fm_")
 	c := w.client()
-	got, err := c.Admit(w.t.Context(), wire.AdmitRequest{InstallationDigest: secret.New("").Digest().Hex(), CredentialDigest: cred.Digest().Hex(), Name: name})
+	got, err := c.Admit(w.t.Context(), wire.AdmitRequest{InstallationDigest: secret.New("").Digest().Hex(), CredentialDigest: cred.Digest().Hex(), MachineName: name})
 	if err != nil {
 		w.t.Fatal(err)
 	}
 
-	doc, err := json.Marshal(wire.Credential{Schema: wire.SchemaCredential, Machine: got.Machine, Generation: 1, Secret: cred.Reveal(),
-		Plane: wire.CredentialPlane{URL: c.URL(), RootsPEM: roots}, Gate: got.Gate})
+	doc, err := json.Marshal(wire.Credential{Schema: wire.SchemaCredential, MachineID: got.Machine, Generation: 1, Secret: cred.Reveal(),
+		Plane: wire.PlaneEndpoint{URL: c.URL(), RootsPEM: roots}, GateToken: got.GateToken})
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -369,7 +369,7 @@ func (a *agent) takes(keyFile string) {
 	}
 }
 
-func (a *agent) plane() (p wire.CredentialPlane) {
+func (a *agent) plane() (p wire.PlaneEndpoint) {
 	a.w.t.Helper()
 	b, err := os.ReadFile(a.data + "/plane.json")
 	if err == nil {

@@ -66,14 +66,14 @@ func testReleasedDepotKeepsShelfAndInvitation(t *testing.T, release Release) {
 	}
 
 	invited := secret.New("fd_")
-	line := invitation.DepotEntry{Digest: invited.Digest(), ExpiresAt: time.Now().Add(time.Hour)}.Line()
+	line := invitation.DepotEntry{SecretDigest: invited.Digest(), ExpiresAt: time.Now().Add(time.Hour)}.SignersFileLine()
 	if err := os.WriteFile(dir+"/signers", []byte(line), 0o600); err != nil {
 		t.Fatal(err)
 	}
 
 	sign := func(message []byte) ([]byte, error) { return artifact.Sign(message, key, wire.NamespaceRoom) }
 	withDepot(t, dir, func(d depot.BuiltIn) error {
-		if err := d.AcceptInvitation(t.Context(), invited, signerfile.FullSigner(key.PublicKey()).Key); err != nil {
+		if err := d.AcceptInvitation(t.Context(), invited, signerfile.FullAccessSigner(key.PublicKey()).PublicKey); err != nil {
 			return err
 		}
 		reservation, err := d.Reserve(t.Context(), depot.ReserveOptions{Until: time.Now().Add(time.Hour), SlotLimitBytes: 1, Sign: sign})

@@ -46,7 +46,7 @@ func testReleasedPlanedOpensStoreWithOrders(t *testing.T, release Release) {
 		t.Fatal(err)
 	}
 
-	sub := &wire.OrderSubmission{Machine: m.Row.ID, ID: "a", ExpiresAt: wire.Time{Time: now.Add(time.Hour)}, Sealed: []byte("text")}
+	sub := &wire.OrderSubmission{MachineID: m.Row.ID, ID: "a", ExpiresAt: wire.Time{Time: now.Add(time.Hour)}, SealedOrder: []byte("text")}
 	if _, _, err := s.SubmitOrder(t.Context(), sub, by, now); err != nil {
 		t.Fatal(err)
 	}
@@ -65,7 +65,7 @@ func testReleasedPlanedOpensStoreWithOrders(t *testing.T, release Release) {
 	paced := *sub
 	paced.ID = "b"
 	about := &wire.BatchAbout{Kind: wire.KindRelease, All: true, Release: &wire.ReleaseMark{Name: "till", Version: "v1", Number: 1}}
-	batch := &wire.BatchSubmission{ID: "b", About: about, Pacing: wire.Pacing{Canary: 1}, Orders: []wire.OrderSubmission{paced}}
+	batch := &wire.BatchSubmission{BatchID: "b", About: about, Pacing: wire.Pacing{Canary: 1}, Orders: []wire.OrderSubmission{paced}}
 	if _, err := s.SubmitBatch(t.Context(), batch, by, now); err != nil {
 		t.Fatal(err)
 	}

@@ -104,10 +104,10 @@ func (w *workstation) age(fingerprint string) {
 	}
 
 	if _, err := dirs.SaveLogin(w.t.Context(), p.URL(), p.RootsPEM(), fingerprint, wire.LoginAnswer{
-		Token:     session.Reveal(),
-		Person:    "dana",
-		Role:      wire.RoleOwner,
-		ExpiresAt: wire.Time{Time: l.ExpiresAt},
+		SessionToken: session.Reveal(),
+		Person:       "dana",
+		Role:         wire.RoleOwner,
+		ExpiresAt:    wire.Time{Time: l.ExpiresAt},
 	}); err != nil {
 		w.t.Fatal(err)
 	}
@@ -141,7 +141,7 @@ func newKey(t *testing.T, path string) ssh.PublicKey {
 
 // newWorkstation creates a workstation and starts a new plane with the planed in the directory
 // `programs`. It returns the fingerprint of the person's only key.
-func newWorkstation(t *testing.T, programs string) (w *workstation, plane wire.Plane, key string) {
+func newWorkstation(t *testing.T, programs string) (w *workstation, plane wire.PlaneInitResult, key string) {
 	t.Helper()
 	addr, err := port.Reserve()
 	if err != nil {

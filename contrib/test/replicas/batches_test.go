@@ -24,11 +24,11 @@ type mixed struct {
 // submit submits a batch for new machines, and returns them.
 func (w *mixed) submit(id string, machines int, pacing wire.Pacing, change func(*wire.OrderSubmission)) (all []*machine) {
 	w.t.Helper()
-	sub := wire.BatchSubmission{ID: id, Pacing: pacing, Size: machines}
+	sub := wire.BatchSubmission{BatchID: id, Pacing: pacing, Size: machines}
 	for i := range machines {
 		m := w.admit(fmt.Sprint(id, "-", i))
-		o := wire.OrderSubmission{Machine: m.id, ID: id, ContentDigest: secret.FromString(id).Digest().Hex(),
-			ExpiresAt: wire.Time{Time: time.Now().Add(time.Hour)}, Sealed: []byte("age-encryption.org/v1\n" + id)}
+		o := wire.OrderSubmission{MachineID: m.id, ID: id, ContentDigest: secret.FromString(id).Digest().Hex(),
+			ExpiresAt: wire.Time{Time: time.Now().Add(time.Hour)}, SealedOrder: []byte("age-encryption.org/v1\n" + id)}
 		if change != nil {
 			change(&o)
 		}
@@ -42,8 +42,8 @@ func (w *mixed) submit(id string, machines int, pacing wire.Pacing, change func(
 // offers checks which order a replica hands out to a machine. "" means none.
 func (w *mixed) offers(url string, m *machine, want string) {
 	w.t.Helper()
-	if offer := get[wire.OrderOffer](w.world, url, m.asks("POST "+wire.PathOrderClaim, wire.OrderClaim{Idle: true})); offer.ID != want {
-		w.t.Errorf("the machine gets the order %q, want %q", offer.ID, want)
+	if offer := get[wire.OrderOffer](w.world, url, m.asks("POST "+wire.PathOrderClaim, wire.OrderClaim{MachineIdle: true})); offer.OrderID != want {
+		w.t.Errorf("the machine gets the order %q, want %q", offer.OrderID, want)
 	}
 }
 
@@ -93,7 +93,7 @@ func (w *mixed) newRules() {
 		w.offers(w.old, m, "")
 		w.offers(w.current, m, id)
 		w.offers(w.old, m, "") // as after a lost answer
-		w.tellsOld(m, id, wire.OrderReport{State: wire.OrderDone, Exit: new(0)})
+		w.tellsOld(m, id, wire.OrderReport{State: wire.OrderDone, ExitCode: new(0)})
 		w.batchIs(id, wire.BatchDone, "done:1")
 	}
 
@@ -107,10 +107,10 @@ func (w *mixed) resultsCount() {
 	w.offers(w.current, m[0], "up")
 	w.tellsOld(m[0], "up", wire.OrderReport{State: wire.OrderRunning})
 	w.offers(w.current, m[1], "")
-	w.tellsOld(m[0], "up", wire.OrderReport{State: wire.OrderDone, Exit: new(0)})
+	w.tellsOld(m[0], "up", wire.OrderReport{State: wire.OrderDone, ExitCode: new(0)})
 	w.offers(w.old, m[1], "")
 	w.offers(w.current, m[1], "up")
-	w.tellsOld(m[1], "up", wire.OrderReport{State: wire.OrderDone, Exit: new(1)})
+	w.tellsOld(m[1], "up", wire.OrderReport{State: wire.OrderDone, ExitCode: new(1)})
 	w.offers(w.old, m[2], "")
 	w.offers(w.current, m[2], "")
 
@@ -137,7 +137,7 @@ func (w *mixed) returnedOrderStaysHidden() {
 
 	w.offers(w.old, m[0], "")
 	w.offers(w.current, m[0], "back")
-	w.tellsOld(m[0], "back", wire.OrderReport{State: wire.OrderDone, Exit: new(0)})
+	w.tellsOld(m[0], "back", wire.OrderReport{State: wire.OrderDone, ExitCode: new(0)})
 	w.batchIs("back", wire.BatchDone, "cancelled:1 done:1")
 }
 
@@ -145,12 +145,12 @@ func (w *mixed) cancelAndTransferCount() {
 	m := w.submit("gone", 3, wire.Pacing{Canary: 1}, nil)
 	w.newPerson("mo", "")
 	w.expect(200, w.old, w.owner.asks("POST "+wire.PathOrders+"/"+m[0].id+"/gone/cancel", nil))
-	w.expect(200, w.old, w.owner.asks("POST "+wire.PathMachines+"/"+m[1].id+"/transfer", wire.TransferRequest{To: "mo"}))
-	w.expect(200, w.old, w.owner.asks("POST "+wire.PathMachines+"/"+m[2].id+"/transfer", wire.TransferRequest{To: "mo", KeepOrders: true}))
+	w.expect(200, w.old, w.owner.asks("POST "+wire.PathMachines+"/"+m[1].id+"/transfer", wire.TransferRequest{ToOwner: "mo"}))
+	w.expect(200, w.old, w.owner.asks("POST "+wire.PathMachines+"/"+m[2].id+"/transfer", wire.TransferRequest{ToOwner: "mo", KeepWaitingOrders: true}))
 	w.batchIs("gone", wire.BatchActive, "cancelled:2 waiting:1")
 	w.offers(w.old, m[2], "")
 	w.offers(w.current, m[2], "gone")
-	w.tellsOld(m[2], "gone", wire.OrderReport{State: wire.OrderDone, Exit: new(0)})
+	w.tellsOld(m[2], "gone", wire.OrderReport{State: wire.OrderDone, ExitCode: new(0)})
 	w.batchIs("gone", wire.BatchDone, "cancelled:2 done:1")
 }
 
@@ -184,10 +184,10 @@ func (w *mixed) startBatch(id string) []*machine {
 // finishBatch continues the batch of startBatch at w.current, while w.old hears the results.
 func (w *mixed) finishBatch(id string, m []*machine) {
 	w.offers(w.current, m[1], "")
-	w.tellsOld(m[0], id, wire.OrderReport{State: wire.OrderDone, Exit: new(0)})
+	w.tellsOld(m[0], id, wire.OrderReport{State: wire.OrderDone, ExitCode: new(0)})
 	w.offers(w.current, m[1], id)
 	w.offers(w.old, m[2], "")
-	w.tellsOld(m[1], id, wire.OrderReport{State: wire.OrderDone, Exit: new(1)})
+	w.tellsOld(m[1], id, wire.OrderReport{State: wire.OrderDone, ExitCode: new(1)})
 	w.offers(w.current, m[2], "")
 	w.batchIs(id, wire.BatchFailed, "cancelled:1 done:2")
 }
@@ -197,9 +197,9 @@ func (w *mixed) publish(m *machine, number int64) {
 	w.t.Helper()
 	id := fmt.Sprint("v", number)
 	about := &wire.BatchAbout{Kind: wire.KindRelease, All: true, Release: &wire.ReleaseMark{Name: "till", Version: id, Number: number}}
-	o := wire.OrderSubmission{Machine: m.id, ID: id, ContentDigest: secret.FromString(id).Digest().Hex(), InTurn: true,
-		ExpiresAt: wire.Time{Time: time.Now().Add(time.Hour)}, Sealed: []byte("age-encryption.org/v1\n" + id)}
-	w.expect(200, w.current, w.owner.asks("POST "+wire.PathBatches, wire.BatchSubmission{ID: id, About: about, Orders: []wire.OrderSubmission{o}}))
+	o := wire.OrderSubmission{MachineID: m.id, ID: id, ContentDigest: secret.FromString(id).Digest().Hex(), InTurn: true,
+		ExpiresAt: wire.Time{Time: time.Now().Add(time.Hour)}, SealedOrder: []byte("age-encryption.org/v1\n" + id)}
+	w.expect(200, w.current, w.owner.asks("POST "+wire.PathBatches, wire.BatchSubmission{BatchID: id, About: about, Orders: []wire.OrderSubmission{o}}))
 }
 
 func TestReleasesWaitForLastReplica(t *testing.T) { // R51
@@ -210,7 +210,7 @@ func TestReleasesWaitForLastReplica(t *testing.T) { // R51
 	m := w.admit("kiosk")
 	offered := func() bool {
 		features := get[wire.Version](w.world, w.current, w.owner.asks("GET "+wire.PathVersion, nil)).Features
-		support := get[wire.OrderSupport](w.world, w.current, w.owner.asks("POST "+wire.PathOrderSupport, wire.OrderSupportRequest{Machines: []string{m.id}}))
+		support := get[wire.OrderSupport](w.world, w.current, w.owner.asks("POST "+wire.PathOrderSupport, wire.OrderSupportRequest{MachineIDs: []string{m.id}}))
 		return slices.Contains(features, wire.FeatureReleases) || support.WithoutReleases != nil
 	}
 	w.a.replace(bin + "/planed")
@@ -228,7 +228,7 @@ func TestReleasesWaitForLastReplica(t *testing.T) { // R51
 	t.Log("a replica that is rolled back takes the result")
 	w.b.replace(planed)
 	has := []wire.MachineRelease{{ReleaseMark: wire.ReleaseMark{Name: "till", Version: "v2", Number: 2}}}
-	w.tellsOld(m, "v2", wire.OrderReport{State: wire.OrderDone, Exit: new(0), Releases: has})
+	w.tellsOld(m, "v2", wire.OrderReport{State: wire.OrderDone, ExitCode: new(0), Releases: has})
 	w.batchIs("v2", wire.BatchDone, "done:1")
 	w.offers(w.current, m, "")
 	get[wire.ReleaseReport](w.world, w.current, w.owner.asks("GET "+wire.PathReleases, nil))

@@ -125,7 +125,7 @@ type person struct {
 
 func (w *world) newPerson(name, invitation string) *person {
 	if invitation == "" {
-		invitation = get[wire.PersonInvited](w, w.url, w.owner.asks("POST "+wire.PathPersons, wire.PersonRequest{Name: name, Role: wire.RoleMember})).Invitation
+		invitation = get[wire.PersonInvited](w, w.url, w.owner.asks("POST "+wire.PathPersons, wire.PersonRequest{Name: name, Role: wire.RoleMember})).InvitationSecret
 	}
 	p := &person{w: w, keyFile: w.dir + "/" + name}
 	w.ok(exec.Command("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", p.keyFile).Run())
@@ -133,7 +133,7 @@ func (w *world) newPerson(name, invitation string) *person {
 	_, a := w.spend(w.url, func() request { return p.login(w.url, invitation) })
 	var in wire.LoginAnswer
 	w.ok(json.Unmarshal([]byte(a.body), &in))
-	p.session = in.Token
+	p.session = in.SessionToken
 	return p
 }
 
@@ -148,8 +148,8 @@ func (w *world) nonce(url string) string {
 // login returns a login request with a nonce from url.
 func (p *person) login(url, invitation string) request {
 	nonce := p.w.nonce(url)
-	return request{path: "POST " + wire.PathLogin, body: wire.LoginRequest{Nonce: nonce, URL: p.w.url, Invite: invitation, PublicKey: read(p.keyFile + ".pub"),
-		Signature: string(must(artifact.Sign(wire.LoginMessage(nonce, p.w.url), p.key, wire.NamespaceLogin)))}}
+	return request{path: "POST " + wire.PathLogin, body: wire.LoginRequest{Nonce: nonce, PlaneURL: p.w.url, InvitationSecret: invitation, PublicKey: read(p.keyFile + ".pub"),
+		Signature: string(must(artifact.Sign(wire.LoginTextToSign(nonce, p.w.url), p.key, wire.NamespaceLogin)))}}
 }
 
 // machine sends the requests of an agent.
@@ -161,11 +161,11 @@ type machine struct {
 func (w *world) admit(name string) *machine {
 	s := secret.New("fm_")
 	a := get[wire.AdmitAnswer](w, w.url, w.owner.asks("POST "+wire.PathMachines,
-		wire.AdmitRequest{InstallationDigest: secret.New("").Digest().Hex(), CredentialDigest: s.Digest().Hex(), Name: name}))
-	if a.Gate == nil {
+		wire.AdmitRequest{InstallationDigest: secret.New("").Digest().Hex(), CredentialDigest: s.Digest().Hex(), MachineName: name}))
+	if a.GateToken == nil {
 		w.t.Fatal("the machine got no gate token")
 	}
-	m := &machine{id: a.Machine, secret: s.Reveal(), gate: a.Gate.Value}
+	m := &machine{id: a.Machine, secret: s.Reveal(), gate: a.GateToken.Value}
 	w.expect(200, w.url, m.checkIn())
 	return m
 }
@@ -184,12 +184,12 @@ func (m *machine) checkIn() request {
 // order submits an order, and then claims it and reports its result as the machine m. The plane must offer this
 // order, not an earlier one.
 func (w *world) order(m *machine, id string, exit int) {
-	w.expect(200, w.url, w.owner.asks("POST "+wire.PathOrders, wire.OrderSubmission{Machine: m.id, ID: id, ContentDigest: secret.FromString(id).Digest().Hex(),
-		ExpiresAt: wire.Time{Time: time.Now().Add(time.Hour)}, Sealed: []byte("age-encryption.org/v1\n" + id)}))
-	if offer := get[wire.OrderOffer](w, w.url, m.asks("POST "+wire.PathOrderClaim, wire.OrderClaim{})); offer.ID != id && w.t.Context().Err() == nil {
-		w.t.Errorf("the machine got the order %q instead of %q", offer.ID, id)
+	w.expect(200, w.url, w.owner.asks("POST "+wire.PathOrders, wire.OrderSubmission{MachineID: m.id, ID: id, ContentDigest: secret.FromString(id).Digest().Hex(),
+		ExpiresAt: wire.Time{Time: time.Now().Add(time.Hour)}, SealedOrder: []byte("age-encryption.org/v1\n" + id)}))
+	if offer := get[wire.OrderOffer](w, w.url, m.asks("POST "+wire.PathOrderClaim, wire.OrderClaim{})); offer.OrderID != id && w.t.Context().Err() == nil {
+		w.t.Errorf("the machine got the order %q instead of %q", offer.OrderID, id)
 	}
-	for _, report := range []wire.OrderReport{{State: wire.OrderRunning}, {State: wire.OrderDone, Exit: &exit}} {
+	for _, report := range []wire.OrderReport{{State: wire.OrderRunning}, {State: wire.OrderDone, ExitCode: &exit}} {
 		w.expect(200, w.url, m.asks("POST "+wire.PathOrders+"/"+id+"/state", report))
 	}
 }
@@ -322,7 +322,7 @@ func (tr *traffic) finish() {
 
 // signIn opens a browser session, with each step on another replica. It returns a request for a page.
 func (w *world) signIn() request {
-	link := get[wire.WebLink](w, w.a.url, w.owner.asks("POST "+wire.PathWebLinks, struct{}{})).URL
+	link := get[wire.WebLink](w, w.a.url, w.owner.asks("POST "+wire.PathWebLinks, struct{}{})).SignInURL
 	_, query, _ := strings.Cut(link, "?")
 	cookies := func(a answer) map[string]string {
 		h := map[string]string{"Content-Type": "application/x-www-form-urlencoded"}

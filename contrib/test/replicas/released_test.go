@@ -74,14 +74,14 @@ func TestSignaturesOfResultsWaitForLastReplica(t *testing.T) { // R48
 // showsProofs runs an order, and reports whether the replica passes its signature on. The features must say the same.
 func (r *replica) showsProofs(m *machine, id string) bool {
 	w := r.w
-	w.expect(200, r.url, w.owner.asks("POST "+wire.PathOrders, wire.OrderSubmission{Machine: m.id, ID: id, ContentDigest: secret.FromString(id).Digest().Hex(),
-		ExpiresAt: wire.Time{Time: time.Now().Add(time.Hour)}, Sealed: []byte("age-encryption.org/v1\n" + id)}))
+	w.expect(200, r.url, w.owner.asks("POST "+wire.PathOrders, wire.OrderSubmission{MachineID: m.id, ID: id, ContentDigest: secret.FromString(id).Digest().Hex(),
+		ExpiresAt: wire.Time{Time: time.Now().Add(time.Hour)}, SealedOrder: []byte("age-encryption.org/v1\n" + id)}))
 	w.expect(200, r.url, m.asks("POST "+wire.PathOrderClaim, wire.OrderClaim{}))
-	report := wire.OrderReport{State: wire.OrderDone, Exit: new(0), Proof: wire.ResultProof{Digest: "d", Signature: "signature-of-" + id}}
+	report := wire.OrderReport{State: wire.OrderDone, ExitCode: new(0), ResultProof: wire.ResultProof{OrderDigestPrefix: "d", Signature: "signature-of-" + id}}
 	w.expect(200, r.url, m.asks("POST "+wire.PathOrders+"/"+id+"/state", report))
 
 	orders := w.expect(200, r.url, w.owner.asks("GET "+wire.PathOrders+"?machine="+m.id, nil))
-	passed := strings.Contains(string(orders.body), report.Proof.Signature)
+	passed := strings.Contains(string(orders.body), report.ResultProof.Signature)
 	if features := get[wire.Version](w, r.url, w.owner.asks("GET "+wire.PathVersion, nil)).Features; slices.Contains(features, wire.FeatureProofs) != passed {
 		w.t.Errorf("the replica passes signatures on: %v, and has the features %q", passed, features)
 	}

@@ -40,13 +40,13 @@ func TestChangesHoldOnAllReplicasAtOnce(t *testing.T) { // R23, R25
 
 	w.expect(200, w.a.url, w.owner.asks("POST "+wire.PathMachines+"/"+m.id+"/requests", wire.AskRequest{Kind: wire.RequestLogs}))
 	for _, r := range []*replica{w.c, w.b} {
-		if get[wire.CheckAnswer](w, r.url, m.checkIn()).Requests.Logs == nil {
+		if get[wire.CheckAnswer](w, r.url, m.checkIn()).Requests.LogsRequestedAt == nil {
 			t.Errorf("%s does not ask for the log", r.name)
 		}
 	}
 
 	next := secret.New("fm_")
-	w.expect(200, w.b.url, m.asks("POST "+wire.PathRotate, wire.RotateRequest{Generation: 2, Digest: next.Digest().Hex()}))
+	w.expect(200, w.b.url, m.asks("POST "+wire.PathRotate, wire.RotateRequest{NewGeneration: 2, NewSecretDigest: next.Digest().Hex()}))
 	everywhere(200, m.checkIn)
 	old := *m
 	m.secret = next.Reveal()
@@ -65,7 +65,7 @@ func TestChangesHoldOnAllReplicasAtOnce(t *testing.T) { // R23, R25
 
 	lock, _ := w.spend(w.a.url, func() request {
 		path, nonce := wire.PathPersons+"/mo/lock", w.nonce(w.c.url)
-		signature, _ := pem.Decode(must(artifact.Sign(wire.ChangeMessage(nonce, w.url, wire.ChangeOf("POST", path, nil)), w.owner.key, wire.NamespaceChange)))
+		signature, _ := pem.Decode(must(artifact.Sign(wire.ChangeTextToSign(nonce, w.url, wire.NewAccessChange("POST", path, nil)), w.owner.key, wire.NamespaceChange)))
 		lock := w.owner.asks("POST "+path, nil)
 		lock.header = map[string]string{wire.HeaderSignature: wire.ChangeSignature{Nonce: nonce, Signature: signature.Bytes}.String()}
 		return lock

@@ -54,10 +54,10 @@ func TestWideningWaitsForEachLiveReplica(t *testing.T) { // R26
 	w.steerGate(wire.RotationStart)
 	w.b.shows("waits for the replica c to accept both versions (gate rotation)")
 
-	rolls := w.gateReaches(wire.StepRoll).StepAt
+	rolls := w.gateReaches(wire.StepRoll).StepStartedAt
 	for _, r := range before.Replicas {
-		if r.ID == "c" && rolls.Sub(r.At.Time) < rotation.ReplicaTTL {
-			t.Errorf("c reported at %v, but the rotation went on at %v", r.At, rolls)
+		if r.ID == "c" && rolls.Sub(r.ReportedAt.Time) < rotation.ReplicaTTL {
+			t.Errorf("c reported at %v, but the rotation went on at %v", r.ReportedAt, rolls)
 		}
 	}
 

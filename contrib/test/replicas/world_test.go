@@ -123,7 +123,7 @@ func newWorldOf(t *testing.T, planed string, db pgtest.Database, flags ...string
 	w.a, w.b, w.c = w.all[0], w.all[1], w.all[2]
 	t.Cleanup(must(pgtest.StartBalancer(addr, w.a.addr, w.b.addr, w.c.addr)).Close)
 
-	var plane wire.Plane
+	var plane wire.PlaneInitResult
 	w.ok(json.Unmarshal([]byte(w.must(planed, "init", "--data", w.a.dir, "--url", w.url, "--owner", "dana", "--root-key-out", w.dir+"/root.key", "--json")),
 		&plane))
 	w.pin = plane.CAPin

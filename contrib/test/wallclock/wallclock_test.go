@@ -103,7 +103,7 @@ func newWorld(t *testing.T) *world {
 	t.Cleanup(w.person.Close)
 
 	doc := w.plane.Credentials()[0]
-	w.id = doc.Machine
+	w.id = doc.MachineID
 	if err := os.Symlink(bin, filepath.Join(w.data, "current")); err != nil {
 		t.Fatal(err)
 	}
@@ -228,7 +228,7 @@ func TestWrongClockKeepsIdentity(t *testing.T) { // R21, R22, R27, R30
 			w.set(off)
 			w.start()
 			s := w.status("clock_skew at the machine", func(s wire.AgentStatus) bool {
-				return s.LastCheck != nil && slices.ContainsFunc(s.Blockers, skewed)
+				return s.LastCheckIn != nil && slices.ContainsFunc(s.Blockers, skewed)
 			})
 
 			n := 0
@@ -238,11 +238,11 @@ func TestWrongClockKeepsIdentity(t *testing.T) { // R21, R22, R27, R30
 				}
 			}
 
-			if n != 1 || s.Machine != w.id || s.Credential == wire.CredentialRevoked {
+			if n != 1 || s.Machine != w.id || s.CredentialState == wire.CredentialRevoked {
 				t.Errorf("want one blocker for the clock, and a credential that is not revoked, got %+v", s)
 			}
 
-			if reached := s.LastCheck != nil && s.LastCheck.OK; reached {
+			if reached := s.LastCheckIn != nil && s.LastCheckIn.OK; reached {
 				m := w.row("clock_skew at the plane", func(m wire.Machine) bool {
 					return slices.ContainsFunc(m.Readiness.Blockers, skewed) && m.Credential.Generation >= 2 && m.Presence == wire.Present
 				})
@@ -250,8 +250,8 @@ func TestWrongClockKeepsIdentity(t *testing.T) { // R21, R22, R27, R30
 					m.Lifecycle.State != wire.LifecycleRunning {
 					t.Errorf("want a running machine with only a warning, got %+v", m)
 				}
-			} else if off < 10*time.Minute || !strings.Contains(s.LastCheck.Error, "clock") {
-				t.Errorf("want a check that failed because of the clock, got %+v", s.LastCheck)
+			} else if off < 10*time.Minute || !strings.Contains(s.LastCheckIn.Error, "clock") {
+				t.Errorf("want a check that failed because of the clock, got %+v", s.LastCheckIn)
 			}
 
 			// No machine was admitted or deleted.
@@ -267,9 +267,9 @@ func TestWrongClockKeepsIdentity(t *testing.T) { // R21, R22, R27, R30
 			}
 
 			s = w.status("the machine to work again", func(s wire.AgentStatus) bool {
-				return s.LastCheck != nil && s.LastCheck.OK && !slices.ContainsFunc(s.Blockers, skewed)
+				return s.LastCheckIn != nil && s.LastCheckIn.OK && !slices.ContainsFunc(s.Blockers, skewed)
 			})
-			if s.Machine != w.id || s.Credential != wire.CredentialOK {
+			if s.Machine != w.id || s.CredentialState != wire.CredentialOK {
 				t.Errorf("want the same machine with a working credential, got %+v", s)
 			}
 		})
@@ -326,8 +326,8 @@ func TestClockStepDuringRotation(t *testing.T) { // R20, R21, R27
 			}
 
 			if s := w.status("the credential to work", func(s wire.AgentStatus) bool {
-				return s.LastCheck != nil && s.LastCheck.OK
-			}); s.Credential != wire.CredentialOK || s.Machine != w.id {
+				return s.LastCheckIn != nil && s.LastCheckIn.OK
+			}); s.CredentialState != wire.CredentialOK || s.Machine != w.id {
 				t.Errorf("want the same machine with a working credential, got %+v", s)
 			}
 		})
@@ -378,7 +378,7 @@ func TestResumeFromSnapshotReportsClock(t *testing.T) { // R22, R27
 
 	w.set(0)
 	w.status("the machine to work again", func(s wire.AgentStatus) bool {
-		return s.LastCheck != nil && s.LastCheck.OK && !slices.ContainsFunc(s.Blockers, skewed)
+		return s.LastCheckIn != nil && s.LastCheckIn.OK && !slices.ContainsFunc(s.Blockers, skewed)
 	})
 	w.row("the machine to accept work", checkedIn)
 }

@@ -119,13 +119,13 @@ func (b *boot) reportSoon() {
 
 func (b *boot) checkInBody() wire.CheckBody {
 	body := *b.signers.Load()
-	body.Name = "localhost"
-	body.Version = programVersion
+	body.HostName = "localhost"
+	body.AgentVersion = programVersion
 	body.OS = "linux"
 	body.Arch = "amd64"
 	body.Facts = map[string]string{wire.FactUTCOffset: "+00:00"}
-	body.Answers = wire.AgentFeatures
-	body.HaveMaterial = b.store.Status().StatementVersions
+	body.FeatureAnswers = wire.AgentFeatures
+	body.HaveMaterialVersions = b.store.Status().StatementVersions
 	body.Readiness = &wire.CheckReadiness{Blockers: b.health.Blockers()}
 	body.Releases = agent.BuildReleaseReport(b.releases, b.health)
 	return body
@@ -136,7 +136,7 @@ func (b *boot) readSigners() {
 	defer b.readingSigners.Unlock()
 	fingerprints, kinds, err := agent.BuildSignerReport(b.data, filepath.Dir(b.data), b.store.MachineID(), b.runner.SigningKey)
 	b.noteProblem(err)
-	b.signers.Store(&wire.CheckBody{Signers: fingerprints, SignerKinds: kinds})
+	b.signers.Store(&wire.CheckBody{SignerFingerprints: fingerprints, SignerKinds: kinds})
 	b.reportSoon()
 }
 

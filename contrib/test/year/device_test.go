@@ -53,8 +53,8 @@ func readImage(file, rootsPEM string) (i image, err error) {
 	}
 
 	i.plane = credential.PlaneConfig{URL: planeURL, RootsPEM: rootsPEM}
-	i.team, err = signerfile.ParseTeam(files["signers"])
-	i.team.TakeOver = true
+	i.team, err = signerfile.ParseTeamList(files["signers"])
+	i.team.ReplaceOtherChain = true
 	return i, err
 }
 
@@ -174,7 +174,7 @@ func (d *device) join(ctx context.Context) error {
 	if d.admission != nil {
 		granted, err = d.useAdmission(ctx, client, enroll.Request{InstallationID: installation, AudienceKey: keys.AudienceKey, SigningKey: keys.SigningKey})
 	} else {
-		granted, err = d.askForApproval(ctx, client, join.Request{Installation: installation.Digest(), Keys: keys, Serial: d.serial})
+		granted, err = d.askForApproval(ctx, client, join.ApprovalRequest{InstallationDigest: installation.Digest(), PublicKeys: keys, SerialNumber: d.serial})
 	}
 	if err != nil {
 		return err
@@ -190,20 +190,20 @@ func (d *device) join(ctx context.Context) error {
 
 func (d *device) takeFirstSigners(list signers.TeamListChange) error {
 	if d.admission != nil {
-		admitter, _, err := signerfile.ParseStrict([]byte(d.admission.Signer))
+		admitter, _, err := signerfile.ParseStrict([]byte(d.admission.AdmitterSSHKey))
 		if err != nil {
 			return err
 		}
-		if _, listed := signerfile.Find(list.Keys, admitter[0].Fingerprint); !listed {
-			list.Keys = append(admitter, list.Keys...)
+		if _, listed := signerfile.Find(list.Signers, admitter[0].Fingerprint); !listed {
+			list.Signers = append(admitter, list.Signers...)
 		}
 	}
-	_, err := signers.ReplaceAll(d.data, list.Keys)
+	_, err := signers.ReplaceAll(d.data, list.Signers)
 	return err
 }
 
 func (d *device) useAdmission(ctx context.Context, client *plane.Client, request enroll.Request) (*wire.Credential, error) {
-	if !d.admission.OneTime.Empty() { // only a team's admission has these keys
+	if !d.admission.OneTimeKeys.Empty() { // only a team's admission has these keys
 		if _, err := agent.AdoptOneTimeKey(d.data, d.admission, request.AudienceKey); err != nil {
 			return nil, err
 		}
@@ -212,7 +212,7 @@ func (d *device) useAdmission(ctx context.Context, client *plane.Client, request
 	return enroll.JoinWithAdmission(ctx, client, d.admission, request)
 }
 
-func (d *device) askForApproval(ctx context.Context, client *plane.Client, request join.Request) (*wire.Credential, error) {
+func (d *device) askForApproval(ctx context.Context, client *plane.Client, request join.ApprovalRequest) (*wire.Credential, error) {
 	asker, err := planeclient.New(planeclient.Options{URL: planeURL, RootsPEM: d.image.plane.RootsPEM, IsJoiningMachine: true})
 	if err != nil {
 		return nil, err
@@ -225,8 +225,8 @@ func (d *device) askForApproval(ctx context.Context, client *plane.Client, reque
 		return nil, err
 	}
 
-	request.Credential = asking.Digest()
-	d.locked(func() { d.code = request.Code().Reveal() })
+	request.CredentialDigest = asking.Digest()
+	d.locked(func() { d.code = request.Code().RevealGrouped() })
 	approved, err := disk.Join(ctx, asking, request)
 	return approved.CredentialDocument(planeURL, d.image.plane.RootsPEM, nil), err
 }

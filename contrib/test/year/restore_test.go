@@ -66,7 +66,7 @@ func (w *world) replaceServer(b backup) string {
 	w.startServer()
 	w.wait(5 * time.Minute)
 	w.forgetSince(b)
-	invited := invitation.Invitation{Secret: atPlane, Servers: &s.pins, Restored: true}
+	invited := invitation.Invitation{PlaneSecret: atPlane, Servers: &s.pins, ServerRestored: true}
 	return invited.Format().Reveal()
 }
 

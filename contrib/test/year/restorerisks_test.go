@@ -108,7 +108,7 @@ func (w *world) rotateRoot(p *person) (pin string) {
 
 func TestEarlierRotationIsNoRisk(t *testing.T) {
 	playStory(t, func(w *world, dana, mo *person) {
-		w.server.pins.CAPin = w.rotateRoot(dana)
+		w.server.pins.PlaneCAPin = w.rotateRoot(dana)
 		w.backUp()
 		w.restoreFor(mo)
 		w.exits(0, mo, reopen)

@@ -39,15 +39,15 @@ func (w *world) setUpServer(owner string) string {
 	s := &server{planeDir: w.newDir("plane"), depotDir: w.newDir("depot")}
 	made, err := datadir.Init(w.t.Context(), datadir.InitOptions{Dir: s.planeDir, URL: planeURL, Owner: owner, Now: time.Now()})
 	w.check(err)
-	s.pins = invitation.Servers{Plane: planeURL, CAPin: made.Plane.CAPin, Depot: "https://" + depotAddress, DepotSecret: secret.New("fd_")}
-	w.write(w.dir, "signers", invitation.DepotEntry{Digest: s.pins.DepotSecret.Digest(), ExpiresAt: time.Now().Add(datadir.InvitationLifetime)}.Line())
+	s.pins = invitation.Servers{PlaneURL: planeURL, PlaneCAPin: made.Plane.CAPin, DepotURL: "https://" + depotAddress, DepotSecret: secret.New("fd_")}
+	w.write(w.dir, "signers", invitation.DepotEntry{SecretDigest: s.pins.DepotSecret.Digest(), ExpiresAt: time.Now().Add(datadir.InvitationLifetime)}.SignersFileLine())
 	w.server = s
 	w.startServer()
 	return s.invitation(secret.FromString(w.read(filepath.Split(made.InvitationPath))))
 }
 
 func (s *server) invitation(atPlane secret.Text) string {
-	return invitation.Invitation{Secret: atPlane, Servers: &s.pins}.Format().Reveal() + "\n"
+	return invitation.Invitation{PlaneSecret: atPlane, Servers: &s.pins}.Format().Reveal() + "\n"
 }
 
 func (w *world) startServer() {

@@ -43,7 +43,7 @@ type session struct {
 // Start implements order.Sessions.
 func (b *boot) Start(ctx context.Context, o *wire.Order, id string, begin func() error) error {
 	signer := order.SignerOf(ctx)
-	author := cmp.Or(o.Author(), signer.Fingerprint)
+	author := cmp.Or(o.AuthorFingerprint(), signer.Fingerprint)
 	s := &session{order: o, dir: b.path("session-" + id), keys: []string{signer.Fingerprint, author}, began: time.Now(),
 		outcome: order.SessionStatus{State: wire.SessionRunning}}
 	if o.Release == nil {
@@ -79,7 +79,7 @@ func (b *boot) Start(ctx context.Context, o *wire.Order, id string, begin func()
 
 func (b *boot) startSession(id string, s *session, begin func() error) error {
 	if each := s.order.Each; each != nil && !s.idle {
-		archive, err := b.runner.Gate.DecryptPerMachineFile(each.Sealed)
+		archive, err := b.runner.Gate.DecryptPerMachineFile(each.SealedArchive)
 		if err != nil {
 			return &order.NotStartedError{State: wire.OrderRefused, Code: wire.OrderEachUnreadable}
 		}
@@ -217,7 +217,7 @@ func (d *device) takeGlitch() bool {
 // syncSigners takes the arguments of install.SyncSignersOrder.
 func (b *boot) syncSigners(args []string) error {
 	end := slices.Index(args, "")
-	list, err := signerfile.ParseTeam([]byte(strings.Join(args[:end], "")))
+	list, err := signerfile.ParseTeamList([]byte(strings.Join(args[:end], "")))
 	if err != nil {
 		return err
 	}

@@ -71,10 +71,10 @@ func awaitIdle(ctx context.Context, a *agentclient.Client, limit time.Duration) 
 	for {
 		s, err := a.Status(ctx)
 		switch {
-		case err == nil && s.Sessions > 0:
-			busy = phrase.CountWithNoun(s.Sessions, "session is still running", "sessions are still running")
-		case err == nil && s.Workspaces > 0: // a workspace that is being prepared may still start a session requested before the drain
-			busy = phrase.CountWithNoun(s.Workspaces, "workspace is", "workspaces are") + " still being created, prepared or removed"
+		case err == nil && s.ActiveSessions > 0:
+			busy = phrase.CountWithNoun(s.ActiveSessions, "session is still running", "sessions are still running")
+		case err == nil && s.BusyWorkspaces > 0: // a workspace that is being prepared may still start a session requested before the drain
+			busy = phrase.CountWithNoun(s.BusyWorkspaces, "workspace is", "workspaces are") + " still being created, prepared or removed"
 		case err == nil:
 			return s, nil
 		case ctx.Err() == nil && !reach.IsAgentUnreachable(err):

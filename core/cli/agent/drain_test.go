@@ -45,8 +45,8 @@ func (a statusAgent) Dial(context.Context) (net.Conn, error) {
 
 func TestDrainTimeoutNamesWhatStillRuns(t *testing.T) {
 	for want, status := range map[string]*wire.AgentStatus{
-		"1 session is still running after 1m0s":                                {Sessions: 1, Workspaces: 3},
-		"2 workspaces are still being created, prepared or removed after 1m0s": {Workspaces: 2},
+		"1 session is still running after 1m0s":                                {ActiveSessions: 1, BusyWorkspaces: 3},
+		"2 workspaces are still being created, prepared or removed after 1m0s": {BusyWorkspaces: 2},
 		"the agent is not responding after 1m0s":                               nil,
 	} {
 		synctest.Test(t, func(t *testing.T) {

@@ -111,7 +111,7 @@ func probeThroughPlane(ctx context.Context, one *fanout.MachineCall, limit time.
 		return fanout.Outcome{}, err
 	}
 
-	answered := func(m wire.Machine) bool { return m.Requests.Probe == nil }
+	answered := func(m wire.Machine) bool { return m.Requests.ProbeRequestedAt == nil }
 	fetch := func(ctx context.Context) (wire.Machine, error) {
 		var err error
 		latest, err = plane.Machine(ctx, one.ID)
@@ -126,7 +126,7 @@ func probeThroughPlane(ctx context.Context, one *fanout.MachineCall, limit time.
 }
 
 func probeOutcome(one *fanout.MachineCall, r wire.MachineReadiness) fanout.Outcome {
-	doc := wire.Probed{Schema: wire.SchemaProbed, Machine: one.ID, State: r.State, Blockers: append([]wire.Blocker{}, r.Blockers...)}
+	doc := wire.ProbeReport{Schema: wire.SchemaProbed, Machine: one.ID, ReadinessState: r.State, Blockers: append([]wire.Blocker{}, r.Blockers...)}
 	return fanout.Outcome{JSONDocument: doc, Description: phrase.Sanitize(phrase.DescribeReadiness(r)), PrintText: func(c *command.Call) error {
 		w, flush := c.Stdout.Buffered()
 		w.Printf("%s  %s\n", one.DisplayName(), r.State)

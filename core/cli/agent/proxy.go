@@ -135,7 +135,7 @@ type proxyCall struct {
 }
 
 func (p proxyCall) AsOrder(agent wire.MachineAgent) (agentmaint.Order, error) {
-	if p.setsNextProxy && !slices.Contains(agent.Answers, wire.FeatureNextProxy) { // an older plane does not pass the feature on
+	if p.setsNextProxy && !slices.Contains(agent.FeatureAnswers, wire.FeatureNextProxy) { // an older plane does not pass the feature on
 		return agentmaint.Order{}, tooold.Agent("", "for --next").WithHint("upgrade the server first, then the agent with fleet update")
 	}
 
@@ -166,7 +166,7 @@ func (p proxyCall) OverSSH(ctx context.Context, one *fanout.MachineCall) (fanout
 	if err != nil {
 		return fanout.Outcome{}, err
 	}
-	var doc wire.Proxy
+	var doc wire.ProxySetting
 	if err := json.Unmarshal(out, &doc); err != nil || doc.Schema != wire.SchemaProxy {
 		return fanout.Outcome{}, errors.New("the machine did not send its proxy setting")
 	}

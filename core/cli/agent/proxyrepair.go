@@ -63,7 +63,7 @@ func (r *proxyOrderCanceller) cancelEarlier(ctx context.Context, machines ...str
 
 	filter := wire.OrderFilter{State: wire.OrderWaiting}
 	if len(machines) == 1 {
-		filter.Machine = machines[0]
+		filter.MachineID = machines[0]
 	}
 	err := r.client.Results.EachOrder(ctx, filter, func(o wire.OrderRecord, _ int) error {
 		isEarlierChange := o.Batch != r.repairBatchID && strings.HasPrefix(o.Batch, proxyBatchPrefix)

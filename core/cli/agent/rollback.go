@@ -56,7 +56,7 @@ func (r rollbackChange) OverSSH(ctx context.Context, one *fanout.MachineCall) (f
 	return r.installer.RunOnMachine(ctx, one, "rolled back", rollBack)
 }
 
-func rollBack(ctx context.Context, in *install.Env, link localstate.Link) (*wire.Install, error) {
+func rollBack(ctx context.Context, in *install.Env, link localstate.Link) (*wire.InstallResult, error) {
 	return in.Rollback(ctx, link)
 }
 

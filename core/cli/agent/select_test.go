@@ -47,7 +47,7 @@ func listing(t *testing.T) (run func(args ...string) (out, errOut string, exit i
 
 	roots := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: ts.Certificate().Raw})
 	p, err := localstate.DirsOf(getenv).SaveLogin(t.Context(), ts.URL, string(roots), "SHA256:abc", wire.LoginAnswer{
-		Token: "fs_session", Person: "dana", Role: wire.RoleOwner, ExpiresAt: wire.Time{Time: time.Now().Add(time.Hour)}})
+		SessionToken: "fs_session", Person: "dana", Role: wire.RoleOwner, ExpiresAt: wire.Time{Time: time.Now().Add(time.Hour)}})
 	if err != nil {
 		t.Fatal(err)
 	}

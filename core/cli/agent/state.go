@@ -58,7 +58,7 @@ func changeStateOf(ctx context.Context, one *fanout.MachineCall, via reach.Reach
 // describeState describes the state of an agent.
 func describeState(s *wire.AgentStatus) string {
 	if s.Draining {
-		return fmt.Sprintf("draining, %s", phrase.CountWithNoun(s.Sessions, "session runs", "sessions run"))
+		return fmt.Sprintf("draining, %s", phrase.CountWithNoun(s.ActiveSessions, "session runs", "sessions run"))
 	}
 	return s.State
 }

@@ -16,17 +16,17 @@ import (
 func TestUpdateThatWaitsShowsEachStepOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var shown []string
-		in := &install.Env{Deps: steps.Deps{OnStep: func(s wire.Step) { shown = append(shown, s.Name+" "+s.Status) }}}
+		in := &install.Env{Deps: steps.Deps{OnStep: func(s wire.InstallStep) { shown = append(shown, s.Name+" "+s.Status) }}}
 		attempts := 0
 
-		_, err := retryWhileDeferred(t.Context(), in, time.Minute, func(context.Context) (*wire.Install, error) {
-			in.OnStep(wire.Step{Name: "connect", Status: wire.StepOK})
+		_, err := retryWhileDeferred(t.Context(), in, time.Minute, func(context.Context) (*wire.InstallResult, error) {
+			in.OnStep(wire.InstallStep{Name: "connect", Status: wire.StepOK})
 			if attempts++; attempts < 4 {
-				in.OnStep(wire.Step{Name: "idle", Status: wire.StepFailed})
+				in.OnStep(wire.InstallStep{Name: "idle", Status: wire.StepFailed})
 				return nil, fault.New(fault.NotYet, wire.CodeDeferred, "deferred while a session runs")
 			}
-			in.OnStep(wire.Step{Name: "idle", Status: wire.StepOK})
-			in.OnStep(wire.Step{Name: "upload", Status: wire.StepOK})
+			in.OnStep(wire.InstallStep{Name: "idle", Status: wire.StepOK})
+			in.OnStep(wire.InstallStep{Name: "upload", Status: wire.StepOK})
 			return nil, nil
 		})
 

@@ -52,7 +52,7 @@ func (p *updatePlan) checkNowFlagSupported(agent wire.MachineAgent) error {
 	switch {
 	case p.planeNowFlagErr != nil:
 		return p.planeNowFlagErr
-	case p.opts.ignoreSessions && !slices.Contains(agent.Answers, wire.FeatureUpdateNow):
+	case p.opts.ignoreSessions && !slices.Contains(agent.FeatureAnswers, wire.FeatureUpdateNow):
 		return tooold.Agent("", "for --now without SSH").
 			WithHint("run the update without --now; it starts once the machine's sessions have exited")
 	}
@@ -73,7 +73,7 @@ func (p *updatePlan) checkPlaneSupportsNowFlag(ctx context.Context) error {
 }
 
 func reportsPlugins(agent wire.MachineAgent) bool {
-	return slices.Contains(agent.Answers, wire.FeaturePlugins)
+	return slices.Contains(agent.FeatureAnswers, wire.FeaturePlugins)
 }
 
 // addScriptAndArtifact adds the update command and the artifact to an order. The artifact travels through the depot.

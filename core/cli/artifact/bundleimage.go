@@ -47,9 +47,9 @@ func addImageSecretsAndRecord(ctx context.Context, c *factory.Call, p *localstat
 
 	key := join.NewImageKey()
 	switch {
-	case waiting.JoinTokens:
+	case waiting.AcceptsJoinTokens:
 		b.GateTokenFile, err = registerImageJoinToken(ctx, client, name, key)
-	case waiting.Gated:
+	case waiting.IsGated:
 		c.Notef("the plane is too old for join tokens, so this image works only until the gate token is rotated")
 		b.GateTokenFile, err = fetchGateTokenFile(ctx, keyring.TouchAdmitter{Client: client, Call: c.Call, Plane: p})
 	}
@@ -64,12 +64,12 @@ func addImageSecretsAndRecord(ctx context.Context, c *factory.Call, p *localstat
 // registerImageJoinToken registers a new join token for an image, and returns it in the format of a gate token file. It does so
 // even if the plane has no gate token, so that the image keeps working if one is added later.
 func registerImageJoinToken(ctx context.Context, client *planeclient.Client, name string, key join.ImageKey) ([]byte, error) {
-	public, err := key.Public()
+	public, err := key.Verifier()
 	if err != nil {
 		return nil, err
 	}
 	token := secret.New(wire.JoinTokenPrefix)
-	err = client.AddImageToken(ctx, wire.ImageTokenRequest{Digest: token.Digest().Hex(), Name: name, Key: string(public.SigningKey)})
+	err = client.AddImageToken(ctx, wire.ImageTokenRequest{TokenDigest: token.Digest().Hex(), ImageName: name, ImagePublicKey: string(public.PublicSigningKey)})
 	return []byte(wire.JoinTokenAsGate(token.Reveal()).FileContent()), err
 }
 
@@ -79,12 +79,12 @@ func registerImageJoinToken(ctx context.Context, client *planeclient.Client, nam
 // applies. fetchGateTokenFile therefore admits a dummy machine with a credential that nobody has, and deletes it again.
 func fetchGateTokenFile(ctx context.Context, plane keyring.TouchAdmitter) ([]byte, error) {
 	unknown := secret.New("").Digest().Hex()
-	answer, err := plane.Admit(ctx, wire.AdmitRequest{InstallationDigest: unknown, CredentialDigest: unknown, Name: "gate-token-for-image", ExpiresS: 1})
+	answer, err := plane.Admit(ctx, wire.AdmitRequest{InstallationDigest: unknown, CredentialDigest: unknown, MachineName: "gate-token-for-image", AdmissionExpiresS: 1})
 	if err != nil {
 		return nil, err
 	}
-	if _, err := plane.Delete(ctx, answer.Machine); err != nil || answer.Gate == nil {
+	if _, err := plane.Delete(ctx, answer.Machine); err != nil || answer.GateToken == nil {
 		return nil, err
 	}
-	return fmt.Appendf(nil, "%d %s\n", answer.Gate.Version, answer.Gate.Value), answer.Gate.Check()
+	return fmt.Appendf(nil, "%d %s\n", answer.GateToken.Version, answer.GateToken.Value), answer.GateToken.Check()
 }

@@ -73,10 +73,10 @@ func revokeJoinTokens(ctx context.Context, c *factory.Call, name string) (ended 
 	}
 
 	for _, token := range tokens.Images {
-		if token.Name != name {
+		if token.ImageName != name {
 			continue
 		}
-		if err := client.RevokeImageToken(ctx, token.Digest); err != nil {
+		if err := client.RevokeImageToken(ctx, token.TokenDigest); err != nil {
 			return ended, err
 		}
 		ended++

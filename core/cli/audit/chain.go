@@ -39,7 +39,7 @@ func (c *auditChain) verifyNext(e wire.AuditEntry) error {
 	}
 
 	sum, ok := e.ComputeHash()
-	if e.Prev != c.verifiedHead.Hash || !ok {
+	if e.PrevHash != c.verifiedHead.Hash || !ok {
 		return brokenChainError("entry %d does not contain the previous entry's hash", e.Seq)
 	}
 	if sum != e.Hash {
@@ -68,7 +68,7 @@ func (c *auditChain) verifyFirst(e wire.AuditEntry) error {
 		return nil
 	}
 
-	c.lastPruned = wire.AuditHead{Seq: e.Seq - 1, Hash: e.Prev}
+	c.lastPruned = wire.AuditHead{Seq: e.Seq - 1, Hash: e.PrevHash}
 	c.verifiedHead = c.lastPruned
 	switch {
 	case c.lastRunHead.Seq == 0 || c.lastRunHead.Seq > c.lastPruned.Seq || c.lastRunHead == c.lastPruned:

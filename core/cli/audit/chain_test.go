@@ -12,7 +12,7 @@ import (
 func auditLog(n int, through string) (log []wire.AuditEntry) {
 	prev := wire.AuditGenesis
 	for i := range n {
-		e := wire.AuditEntry{Seq: uint64(i + 1), Action: "machine.admit", Prev: prev}
+		e := wire.AuditEntry{Seq: uint64(i + 1), Action: "machine.admit", PrevHash: prev}
 		if i == n-1 && through != "" {
 			e.Action, e.Detail = wire.ActionAuditPrune, map[string]string{"through": through}
 		}

@@ -56,7 +56,7 @@ func runVerify(ctx context.Context, c *factory.Call, opts verifyOptions) error {
 
 func printVerified(c *command.Call, chain auditChain) error {
 	if c.WantsJSON() {
-		doc := wire.AuditVerified{Schema: wire.SchemaVerified, OK: true, Head: chain.verifiedHead}
+		doc := wire.AuditVerifyResult{Schema: wire.SchemaAuditVerified, OK: true, Head: chain.verifiedHead}
 		if chain.lastRunHead.Seq > 0 {
 			doc.HeadBefore = &chain.lastRunHead
 		}

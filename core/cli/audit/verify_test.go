@@ -32,9 +32,9 @@ func TestAuditVerifyFindsEveryChange(t *testing.T) {
 		"shortened": {func(p *inprocess.Plane) { p.Audit = p.Audit[:2] }, "it ends at entry 2, but the previous verification reached entry 3"},
 		"emptied":   {func(p *inprocess.Plane) { p.Audit = nil }, "it ends at entry 0, but the previous verification reached entry 3"},
 		"forged anew": {func(p *inprocess.Plane) {
-			prev := p.Audit[0].Prev
+			prev := p.Audit[0].PrevHash
 			for i := range p.Audit {
-				p.Audit[i].Actor, p.Audit[i].Prev = "person:eve", prev
+				p.Audit[i].Actor, p.Audit[i].PrevHash = "person:eve", prev
 				p.Audit[i] = seal(p.Audit[i])
 				prev = p.Audit[i].Hash
 			}
@@ -42,7 +42,7 @@ func TestAuditVerifyFindsEveryChange(t *testing.T) {
 		"another head": {func(p *inprocess.Plane) {
 			p.Head = &wire.AuditHead{Seq: 4, Hash: strings.Repeat("ab", 32)}
 		}, "the plane reports entry 4 as the last one, but the last entry it sent is 3"},
-		"no prev": {func(p *inprocess.Plane) { p.Audit[2].Prev = "zz" }, "entry 3 does not contain the previous entry's hash"},
+		"no prev": {func(p *inprocess.Plane) { p.Audit[2].PrevHash = "zz" }, "entry 3 does not contain the previous entry's hash"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			p := inprocess.NewPlane(t)

@@ -295,7 +295,7 @@ func (a *agedTeam) sizes() (s serverSizes) {
 func (a *agedTeam) backUp(save func(io.Writer) error) (plain, compressed float64) {
 	key, err := recoverykey.New(a.plane.pin)
 	a.check(err)
-	w, err := backup.NewWriter((*megabytes)(&compressed), key.Recipient)
+	w, err := backup.NewWriter((*megabytes)(&compressed), key.AgeRecipient)
 	a.check(err)
 	part, err := os.CreateTemp(a.dir, "part")
 	a.check(err)

@@ -60,7 +60,7 @@ func (f fields) encode() []byte {
 // prove returns a machine's signature for the success of an order.
 func (a *agedTeam) prove(m *machine, id string) json.RawMessage {
 	random := secret.New("").Digest().Hex()
-	proof, err := orderformat.Result{Machine: m.id, Order: id}.Prove(m.kiosk.signing, orderformat.Ticket{Digest: random[:32], Evidence: random[32:]})
+	proof, err := orderformat.Result{MachineID: m.id, OrderID: id}.SignProof(m.kiosk.signing, orderformat.ResultTicket{ContentDigest: random[:32], EvidenceDigest: random[32:]})
 	a.check(err)
 	text, err := json.Marshal(proof)
 	a.check(err)
@@ -101,7 +101,7 @@ func (a *agedTeam) shelveDocument(like shelved, doc fields, key ssh.Signer) {
 	file, err := teamlist.Sign(append(doc.encode(), '\n'), benchKey{key})
 	a.check(err)
 	parts := strings.Split(path.Base(like.label.text("path")), ".")
-	a.shelve(like, fmt.Sprintf("releases/till/%s.%s.%s.%s", parts[0], doc["number"], parts[2], file.Digest().Short()), file)
+	a.shelve(like, fmt.Sprintf("releases/till/%s.%s.%s.%s", parts[0], doc["number"], parts[2], file.TextDigest().Short()), file)
 }
 
 func (a *agedTeam) addVersionsAndRecords(days int) {
@@ -112,9 +112,9 @@ func (a *agedTeam) addVersionsAndRecords(days int) {
 	firstVersion := a.onShelf("/version.")[0]
 	firstVerdict := a.onShelf("/verdict.")[0]
 	record := a.onShelf("/batches/")[0]
-	version := a.fieldsOf(teamlist.File(firstVersion.data).Text())
+	version := a.fieldsOf(teamlist.SignedFile(firstVersion.data).SignedText())
 
-	verdict := a.fieldsOf(teamlist.File(firstVerdict.data).Text())
+	verdict := a.fieldsOf(teamlist.SignedFile(firstVerdict.data).SignedText())
 	for i := range days * buildsPerDay {
 		at := time.Now().AddDate(0, 0, -days).Add(time.Duration(i) * 24 * time.Hour / buildsPerDay)
 		number := at.UnixMilli()

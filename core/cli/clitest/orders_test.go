@@ -36,11 +36,11 @@ func cmdOrder(ts *testscript.TestScript, neg bool, args []string) {
 		defer c.Close()
 
 		_, err = c.SubmitOrder(ctx, &wire.OrderSubmission{
-			Machine:       p.machines[args[0]].id,
+			MachineID:     p.machines[args[0]].id,
 			ID:            args[1],
 			ContentDigest: secret.FromString(strings.Join(args[2:], " ")).Digest().Hex(),
 			ExpiresAt:     wire.Time{Time: time.Now().Add(time.Hour)},
-			Sealed:        []byte("age-encryption.org/v1\n"),
+			SealedOrder:   []byte("age-encryption.org/v1\n"),
 		})
 
 		return err
@@ -54,10 +54,10 @@ func cmdReport(ts *testscript.TestScript, neg bool, args []string) {
 	do(ts, neg, func(ctx context.Context) error {
 		p, name, id := current(ts), args[0], args[1]
 		offer := p.machines[name].claimed
-		if offer.ID != id {
+		if offer.OrderID != id {
 			offer = wire.OrderOffer{}
 			out, err := p.ask(ctx, name, wire.PathOrderClaim, `{"idle":true}`)
-			if err != nil || json.Unmarshal(out, &offer) != nil || offer.ID == "" || id != "*" && offer.ID != id {
+			if err != nil || json.Unmarshal(out, &offer) != nil || offer.OrderID == "" || id != "*" && offer.OrderID != id {
 				return fmt.Errorf("claim: %s, %w", out, err)
 			}
 		}
@@ -70,7 +70,7 @@ func cmdReport(ts *testscript.TestScript, neg bool, args []string) {
 		r := wire.OrderReport{State: args[2], ClaimNumber: offer.ClaimNumber}
 		if len(args) > 3 {
 			if n, err := strconv.Atoi(args[3]); err == nil {
-				r.Exit = &n
+				r.ExitCode = &n
 			} else {
 				r.Code = args[3]
 			}
@@ -78,7 +78,7 @@ func cmdReport(ts *testscript.TestScript, neg bool, args []string) {
 
 		body, err := json.Marshal(r)
 		if err == nil {
-			_, err = p.ask(ctx, name, strings.Replace(wire.PathOrderState, "{id}", offer.ID, 1), string(body))
+			_, err = p.ask(ctx, name, strings.Replace(wire.PathOrderState, "{id}", offer.OrderID, 1), string(body))
 		}
 
 		return err
@@ -96,7 +96,7 @@ func cmdAddress(ts *testscript.TestScript, neg bool, args []string) {
 		}
 
 		for _, name := range args {
-			key, err := orderformat.NewKey()
+			key, err := orderformat.NewDecryptionKey()
 			if err != nil {
 				return err
 			}
@@ -120,7 +120,7 @@ func cmdNoOrder(ts *testscript.TestScript, neg bool, args []string) {
 	do(ts, neg, func(ctx context.Context) error {
 		var offer wire.OrderOffer
 		out, err := current(ts).ask(ctx, args[0], wire.PathOrderClaim, `{"idle":true}`)
-		if err != nil || json.Unmarshal(out, &offer) != nil || offer.ID != "" {
+		if err != nil || json.Unmarshal(out, &offer) != nil || offer.OrderID != "" {
 			return fmt.Errorf("claim: %s, %w", out, err)
 		}
 		return nil

@@ -74,7 +74,7 @@ func newPlane(ctx context.Context, dir string) (*plane, error) {
 		return nil, fmt.Errorf("planed init: %w", err)
 	}
 
-	var doc wire.Plane
+	var doc wire.PlaneInitResult
 	if err := json.Unmarshal(out, &doc); err != nil {
 		return nil, err
 	}
@@ -156,7 +156,7 @@ func (p *plane) join(ctx context.Context, name, role string) (secret.Text, error
 	}
 
 	other := *p
-	err = other.login(ctx, inv.Invitation)
+	err = other.login(ctx, inv.InvitationSecret)
 	return other.token, err
 }
 
@@ -183,21 +183,21 @@ func (p *plane) login(ctx context.Context, invite string) error {
 		return err
 	}
 
-	sig, err := sshsig.Sign(bytes.NewReader(wire.LoginMessage(ch.Nonce, c.URL())), key, sshsig.HashSHA512, wire.NamespaceLogin)
+	sig, err := sshsig.Sign(bytes.NewReader(wire.LoginTextToSign(ch.Nonce, c.URL())), key, sshsig.HashSHA512, wire.NamespaceLogin)
 	if err != nil {
 		return err
 	}
 
-	a, err := c.Login(ctx, wire.LoginRequest{Nonce: ch.Nonce, URL: c.URL(), PublicKey: string(ssh.MarshalAuthorizedKey(key.PublicKey())),
-		Signature: string(sshsig.Armor(sig)), Invite: invite})
-	p.token = secret.FromString(a.Token)
+	a, err := c.Login(ctx, wire.LoginRequest{Nonce: ch.Nonce, PlaneURL: c.URL(), PublicKey: string(ssh.MarshalAuthorizedKey(key.PublicKey())),
+		Signature: string(sshsig.Armor(sig)), InvitationSecret: invite})
+	p.token = secret.FromString(a.SessionToken)
 	return err
 }
 
 // save stores the login session for fleet.
 func (p *plane) save(ctx context.Context, getenv func(string) string) error {
 	_, err := localstate.DirsOf(getenv).SaveLogin(ctx, p.url, p.roots, "SHA256:test", wire.LoginAnswer{
-		Token: p.token.Reveal(), Person: "dana", Role: wire.RoleOwner, ExpiresAt: wire.Time{Time: time.Now().Add(time.Hour)}})
+		SessionToken: p.token.Reveal(), Person: "dana", Role: wire.RoleOwner, ExpiresAt: wire.Time{Time: time.Now().Add(time.Hour)}})
 	return err
 }
 
@@ -212,7 +212,7 @@ func (p *plane) admit(ctx context.Context, name string, labels map[string]string
 	a, err := c.Admit(ctx, wire.AdmitRequest{
 		InstallationDigest: secret.New("").Digest().Hex(),
 		CredentialDigest:   m.secret.Digest().Hex(),
-		Name:               name,
+		MachineName:        name,
 		Labels:             labels,
 	})
 
@@ -253,7 +253,7 @@ func (p *plane) ask(ctx context.Context, name, path, body string) ([]byte, error
 
 	m.seq++
 	req.Header.Set("Authorization", "Bearer "+m.id+"."+m.secret.Reveal())
-	req.Header.Set(wire.HeaderCheckIn, wire.CheckHeader{Instance: "i1", Seq: m.seq, Clock: time.Now()}.String())
+	req.Header.Set(wire.HeaderCheckIn, wire.CheckInHeader{AgentRunID: "i1", Seq: m.seq, MachineTime: time.Now()}.String())
 
 	resp, err := (&http.Client{Transport: tr, Timeout: 20 * time.Second}).Do(req)
 	if err != nil {

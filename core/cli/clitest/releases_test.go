@@ -33,7 +33,7 @@ import (
 // kiosk has what a machine needs to read the orders of releases, and to sign their results. It runs nothing.
 type kiosk struct {
 	audienceKey orderformat.AudienceKey
-	orderKey    *orderformat.Key
+	orderKey    *orderformat.DecryptionKey
 	signing     *machinekey.Key
 	releases    []wire.MachineRelease
 }
@@ -112,7 +112,7 @@ func (p *plane) addKiosk(ctx context.Context, getenv func(string) string, name s
 	}
 
 	k := new(kiosk)
-	if k.orderKey, err = orderformat.NewKey(); err != nil {
+	if k.orderKey, err = orderformat.NewDecryptionKey(); err != nil {
 		return err
 	}
 
@@ -143,7 +143,7 @@ func cmdAsks(ts *testscript.TestScript, neg bool, args []string) {
 			m.secret = secret.New("fm_")
 		}
 
-		req := wire.Readmission{FormerIdentity: wire.FormerIdentity{Machine: m.id, Generation: 1}, CredentialDigest: m.secret.Digest().Hex(),
+		req := wire.Readmission{FormerIdentity: wire.FormerIdentity{MachineID: m.id, CredentialGeneration: 1}, CredentialDigest: m.secret.Digest().Hex(),
 			InstallationDigest: secret.FromString(args[0]).Digest().Hex(), ExpiresAt: wire.Time{Time: time.Now().Add(wire.ReadmissionLifetime)}}
 		if req.Signature, err = join.SignReadmission(m.kiosk.signing, p.url, req); err != nil {
 			return err
@@ -190,7 +190,7 @@ func cmdUnhealthy(ts *testscript.TestScript, neg bool, args []string) {
 		k := p.machines[args[0]].kiosk
 		for i := range k.releases {
 			k.releases[i].Unhealthy = len(args) == 1
-			k.releases[i].CheckStopped = len(args) > 1
+			k.releases[i].HealthCheckStopped = len(args) > 1
 		}
 		return p.checkIn(ctx, args[0], k.checkBody())
 	})
@@ -207,17 +207,17 @@ func cmdOff(ts *testscript.TestScript, neg bool, args []string) {
 }
 
 func (k *kiosk) checkBody() string {
-	body, _ := json.Marshal(wire.CheckBody{Lifecycle: wire.Lifecycle{State: wire.ReportedRunning}, Readiness: new(wire.CheckReadiness), Answers: wire.AgentFeatures,
+	body, _ := json.Marshal(wire.CheckBody{Lifecycle: wire.Lifecycle{State: wire.ReportedRunning}, Readiness: new(wire.CheckReadiness), FeatureAnswers: wire.AgentFeatures,
 		Releases: k.releases})
 	return string(body)
 }
 
-func (k *kiosk) readEntry(each *wire.OrderEach) ([]byte, error) {
+func (k *kiosk) readEntry(each *wire.PerMachineFile) ([]byte, error) {
 	if each == nil {
 		return nil, nil
 	}
 
-	packed, err := k.orderKey.Decrypt(each.Sealed)
+	packed, err := k.orderKey.Decrypt(each.SealedArchive)
 	if err != nil {
 		return nil, err
 	}
@@ -241,49 +241,49 @@ func (p *plane) install(ctx context.Context, name, result string) (*wire.Order, 
 	var offer wire.OrderOffer
 
 	out, err := p.ask(ctx, name, wire.PathOrderClaim, `{"idle":true}`)
-	if err != nil || json.Unmarshal(out, &offer) != nil || offer.ID == "" {
+	if err != nil || json.Unmarshal(out, &offer) != nil || offer.OrderID == "" {
 		return nil, fmt.Errorf("claim: %s, %w", out, err)
 	}
 
-	o, ticket, err := m.kiosk.open(offer.Sealed)
+	o, ticket, err := m.kiosk.open(offer.SealedOrder)
 	if err != nil {
 		return nil, err
 	}
 
-	report := wire.OrderReport{State: wire.OrderDone, ClaimNumber: offer.ClaimNumber, Exit: &exit}
+	report := wire.OrderReport{State: wire.OrderDone, ClaimNumber: offer.ClaimNumber, ExitCode: &exit}
 	if result == "expired" {
 		report = wire.OrderReport{State: wire.OrderRefused, Code: wire.OrderExpiredCode, ClaimNumber: offer.ClaimNumber}
 	} else if exit == 0 && o.Release != nil {
-		report.Releases = m.kiosk.keep(*o.Release, o.Each.Number())
+		report.Releases = m.kiosk.keep(*o.Release, o.Each.EntryNumber())
 	}
 
-	if report.Exit != nil && result != "unsigned" {
-		if report.Proof, err = (orderformat.Result{Machine: m.id, Order: o.ID, Exit: exit}).Prove(m.kiosk.signing, ticket); err != nil {
+	if report.ExitCode != nil && result != "unsigned" {
+		if report.ResultProof, err = (orderformat.Result{MachineID: m.id, OrderID: o.ID, ExitStatus: exit}).SignProof(m.kiosk.signing, ticket); err != nil {
 			return nil, err
 		}
 	}
 
 	body, _ := json.Marshal(report)
-	_, err = p.ask(ctx, name, strings.Replace(wire.PathOrderState, "{id}", offer.ID, 1), string(body))
+	_, err = p.ask(ctx, name, strings.Replace(wire.PathOrderState, "{id}", offer.OrderID, 1), string(body))
 	return o, err
 }
 
-func (k *kiosk) open(sealed []byte) (*wire.Order, orderformat.Ticket, error) {
-	content, _, err := k.orderKey.Open(sealed)
+func (k *kiosk) open(sealed []byte) (*wire.Order, orderformat.ResultTicket, error) {
+	content, _, err := k.orderKey.DecryptSignedText(sealed)
 	text := content
 	if err == nil && orderformat.IsLeaf(content) {
 		text, _, err = orderformat.ParseLeaf(content)
 	}
 	if err != nil {
-		return nil, orderformat.Ticket{}, err
+		return nil, orderformat.ResultTicket{}, err
 	}
 
 	o, err := wire.ParseOrder(text)
 	if err != nil {
-		return nil, orderformat.Ticket{}, fmt.Errorf("cannot parse the order %s: %w", text, err)
+		return nil, orderformat.ResultTicket{}, fmt.Errorf("cannot parse the order %s: %w", text, err)
 	}
 
-	ticket, err := k.audienceKey.Ticket(o, content)
+	ticket, err := k.audienceKey.ResultTicket(o, content)
 	return o, ticket, err
 }
 
@@ -291,7 +291,7 @@ func (k *kiosk) open(sealed []byte) (*wire.Order, orderformat.Ticket, error) {
 func (k *kiosk) keep(mark wire.ReleaseMark, entry int64) []wire.MachineRelease {
 	k.releases = slices.DeleteFunc(k.releases, func(r wire.MachineRelease) bool { return r.Name == mark.Name })
 	if !mark.IsRemoval() {
-		k.releases = append(k.releases, wire.MachineRelease{ReleaseMark: mark, Entry: entry})
+		k.releases = append(k.releases, wire.MachineRelease{ReleaseMark: mark, EachEntryNumber: entry})
 	}
 	return append([]wire.MachineRelease{}, k.releases...)
 }
@@ -309,9 +309,9 @@ func cmdFalseMark(ts *testscript.TestScript, neg bool, args []string) {
 
 		soon := time.Now().Add(wire.MaxOrderClockAhead / 2)
 		about := &wire.BatchAbout{Kind: wire.KindRelease, All: true, Release: &wire.ReleaseMark{Name: args[1], Version: "v99", Number: soon.UnixMilli()}}
-		o := wire.OrderSubmission{Machine: p.machines[args[0]].id, ID: "false", ContentDigest: secret.FromString("false").Digest().Hex(),
-			ExpiresAt: wire.Time{Time: soon}, Sealed: []byte("age-encryption.org/v1\n")}
-		_, err = c.SubmitBatch(ctx, &wire.BatchSubmission{ID: o.ID, About: about, Orders: []wire.OrderSubmission{o}})
+		o := wire.OrderSubmission{MachineID: p.machines[args[0]].id, ID: "false", ContentDigest: secret.FromString("false").Digest().Hex(),
+			ExpiresAt: wire.Time{Time: soon}, SealedOrder: []byte("age-encryption.org/v1\n")}
+		_, err = c.SubmitBatch(ctx, &wire.BatchSubmission{BatchID: o.ID, About: about, Orders: []wire.OrderSubmission{o}})
 		return err
 	})
 }

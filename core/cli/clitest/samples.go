@@ -29,14 +29,14 @@ func Machines() []wire.Machine {
 	return []wire.Machine{
 		{ID: IDWeb, Name: "web-1", Owner: "dana", Labels: map[string]string{"env": "prod", "tier": "front"}, Presence: wire.Present,
 			LastCheck: At("2026-01-02T03:04:05Z"), LastCheckAgeS: new(4.2), IntervalS: 30, Accepting: true,
-			Lifecycle:  wire.MachineLifecycle{State: wire.LifecycleRunning, SaidState: new("running"), Since: At("2026-01-01T00:00:00Z")},
+			Lifecycle:  wire.MachineLifecycle{State: wire.LifecycleRunning, LastSaidState: new("running"), Since: At("2026-01-01T00:00:00Z")},
 			Readiness:  wire.MachineReadiness{State: wire.Ready, Blockers: []wire.Blocker{}, At: At("2026-01-02T03:04:05Z")},
 			Credential: wire.MachineCredential{Kind: "bearer", Generation: 3, IssuedAt: At("2026-01-01T00:00:00Z")},
 			Agent:      wire.MachineAgent{Version: "1.4.0", OS: "linux", Arch: "amd64", Scope: "user", ServiceManager: "systemd"}},
 		// The report of this machine contains control characters.
 		{ID: IDWeb2, Name: "web-with-a-name-that-goes-on-and-on-for-sixty-three-characters-x", Owner: "somebody\x1b]0;owned\x07", Labels: map[string]string{},
 			Presence: wire.Absent, LastCheck: At("2026-01-01T03:04:05Z"), LastCheckAgeS: new(200000.0), IntervalS: 30,
-			Lifecycle: wire.MachineLifecycle{State: wire.LifecycleUnknown, SaidState: new("running"), Since: At("2026-01-01T00:00:00Z")},
+			Lifecycle: wire.MachineLifecycle{State: wire.LifecycleUnknown, LastSaidState: new("running"), Since: At("2026-01-01T00:00:00Z")},
 			Readiness: wire.MachineReadiness{State: wire.Blocked, At: At("2026-01-01T03:04:05Z"), Blockers: []wire.Blocker{
 				{
 					Code:     "linger_disabled",
@@ -66,7 +66,7 @@ func AuditChain(n int) []wire.AuditEntry {
 	prev := strings.Repeat("0", 64)
 	for i := range n {
 		e := wire.AuditEntry{Seq: uint64(i + 1), At: wire.HashedTime(*At("2026-01-02T03:04:05Z")), Actor: "person:dana", Action: "machine.rename",
-			Subject: "machine:" + IDWeb, Detail: map[string]string{"to": fmt.Sprintf("web-%d", i+1), "from": "box"}, Prev: prev}
+			Subject: "machine:" + IDWeb, Detail: map[string]string{"to": fmt.Sprintf("web-%d", i+1), "from": "box"}, PrevHash: prev}
 		e.Hash, _ = e.ComputeHash()
 		out = append(out, e)
 		prev = e.Hash
@@ -78,12 +78,12 @@ func AuditChain(n int) []wire.AuditEntry {
 func Persons() []wire.Person {
 	return []wire.Person{
 		{
-			Name:      "dana",
-			Role:      wire.RoleOwner,
-			CreatedAt: *At("2026-01-01T00:00:00Z"),
-			LastLogin: At("2026-01-02T03:00:05Z"),
-			Sessions:  1,
-			Tokens:    []string{},
+			Name:       "dana",
+			Role:       wire.RoleOwner,
+			CreatedAt:  *At("2026-01-01T00:00:00Z"),
+			LastLogin:  At("2026-01-02T03:00:05Z"),
+			Sessions:   1,
+			TokenNames: []string{},
 			Keys: []wire.PersonKey{{
 				Fingerprint: "SHA256:abc",
 				Type:        "ssh-ed25519",
@@ -92,13 +92,13 @@ func Persons() []wire.Person {
 			}},
 		},
 		{
-			Name:      "mo",
-			Role:      wire.RoleMember,
-			CreatedAt: *At("2026-01-01T00:00:00Z"),
-			Locked:    true,
-			LockedAt:  At("2026-01-02T03:00:00Z"),
-			LockedBy:  "person:dana",
-			Tokens:    []string{"ci"},
+			Name:       "mo",
+			Role:       wire.RoleMember,
+			CreatedAt:  *At("2026-01-01T00:00:00Z"),
+			Locked:     true,
+			LockedAt:   At("2026-01-02T03:00:00Z"),
+			LockedBy:   "person:dana",
+			TokenNames: []string{"ci"},
 			Keys: []wire.PersonKey{
 				{Fingerprint: "SHA256:def", Type: "sk-ssh-ed25519@openssh.com", AddedAt: *At("2026-01-01T00:00:00Z"), LastUsed: At("2026-01-01T03:00:05Z")},
 				{Fingerprint: "SHA256:ghi", Type: "ssh-rsa\x1b[31m", AddedAt: *At("2026-01-02T00:00:00Z")}},

@@ -50,7 +50,7 @@ func TestScriptsWithSecondPlane(t *testing.T) {
 
 		dir := filepath.Join(e.WorkDir, "second")
 		dirs := localstate.DirsOf(func(name string) string { return map[string]string{"HOME": dir}[name] })
-		if _, err := dirs.SaveLogin(t.Context(), "https://127.0.0.1:1", "system", "SHA256:x", wire.LoginAnswer{Token: "fs_x"}); err != nil {
+		if _, err := dirs.SaveLogin(t.Context(), "https://127.0.0.1:1", "system", "SHA256:x", wire.LoginAnswer{SessionToken: "fs_x"}); err != nil {
 			return err
 		}
 

@@ -85,14 +85,14 @@ func growTeam(w teamdir.Writer) {
 		orPanic(w.WriteChanges(*w.Accepted.View.Settings, []teamdir.Machine{m}))
 	}
 
-	var files []teamlist.File
-	for head := w.Accepted.Chain.ListsToSend.Head; head.Number < 300; {
-		list := teamlist.List{Key: head.Key, Carrier: head.Carrier, DirectoryKey: head.DirectoryKey, Roster: head.Clone()}
+	var files []teamlist.SignedFile
+	for head := w.Accepted.Chain.ListsToSend.CurrentList; head.VersionNumber < 300; {
+		list := teamlist.List{TeamAgeKey: head.TeamAgeKey, DirectoryCarrier: head.DirectoryCarrier, DirectoryAgeKey: head.DirectoryAgeKey, Roster: head.Clone()}
 		if len(list.Members) < 30 {
-			public := ed25519.NewKeyFromSeed(fmt.Appendf(nil, "%32d", head.Number)).Public()
+			public := ed25519.NewKeyFromSeed(fmt.Appendf(nil, "%32d", head.VersionNumber)).Public()
 			list.Members = append(list.Members, teamlist.Member{
-				Name: fmt.Sprint("p", head.Number),
-				Keys: []string{signerfile.FullSigner(orPanic(ssh.NewPublicKey(public))).Key},
+				Name: fmt.Sprint("p", head.VersionNumber),
+				Keys: []string{signerfile.FullAccessSigner(orPanic(ssh.NewPublicKey(public))).PublicKey},
 			})
 		}
 		head = orPanic(teamlist.SignList(list, w.Key, head))

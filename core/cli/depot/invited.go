@@ -13,7 +13,7 @@ import (
 // SetUpFromInvitation sets up the depot that an invitation names: it registers the login key there, tests the depot and selects
 // it. If the team already uses a different depot, it keeps that one and returns false.
 func SetUpFromInvitation(ctx context.Context, c *factory.Call, plane *localstate.Plane, invited *invitation.Servers) (chosen bool, err error) {
-	location := depot.Location{URL: invited.Depot, Pin: invited.DepotPin}
+	location := depot.Location{URL: invited.DepotURL, Pin: invited.DepotPin}
 	d, err := c.Factory.OpenDepot(location)
 	if err != nil {
 		return false, err
@@ -28,7 +28,7 @@ func SetUpFromInvitation(ctx context.Context, c *factory.Call, plane *localstate
 	}
 
 	builtIn, _ := d.BuiltIn()
-	if err := builtIn.AcceptInvitation(ctx, invited.DepotSecret, signerfile.FullSigner(key.Signer.PublicKey()).Key); err != nil {
+	if err := builtIn.AcceptInvitation(ctx, invited.DepotSecret, signerfile.FullAccessSigner(key.Signer.PublicKey()).PublicKey); err != nil {
 		return false, err
 	}
 

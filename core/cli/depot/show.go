@@ -134,7 +134,7 @@ func printDepot(c *factory.Call, doc depotDoc) error {
 
 	for _, f := range doc.KeptFiles {
 		c.Stdout.Printf("files   %s until %s, or until: %s\n",
-			printable.Size(f.SizeBytes), f.KeptUntil.Display(), command.Quote("fleet", "order", "cancel", f.BatchID))
+			printable.Size(f.SizeBytes), f.KeptUntil.DisplayLocal(), command.Quote("fleet", "order", "cancel", f.BatchID))
 	}
 
 	return err

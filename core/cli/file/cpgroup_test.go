@@ -62,10 +62,10 @@ func TestRewindKeepsWhatWasFlushed(t *testing.T) {
 	} {
 		group.failedCount += 2
 		group.problems = append(group.problems, wire.CopyProblem{}, wire.CopyProblem{})
-		group.setCheckpoint(filecopy.Checkpoint{NextItem: attempt.next, Totals: filecopy.Result{Files: 1}, Problems: attempt.problems})
+		group.setCheckpoint(filecopy.Checkpoint{NextItem: attempt.next, Totals: filecopy.Result{Files: 1}, ProblemCount: attempt.problems})
 		group.resetToCheckpoint()
 
-		var got wire.Copy
+		var got wire.CopyResult
 		group.addToSummary(&got, filecopy.Result{})
 		if len(group.groupItems) != attempt.items || got.Files != attempt.kept || got.Failed != attempt.kept || len(got.Problems) != int(attempt.kept) {
 			t.Errorf("%s: got %d members and %+v", attempt.name, len(group.groupItems), got)

@@ -291,7 +291,7 @@ func (m *copyModel) record(format string, args ...any) {
 }
 
 // run copies the sources, as copier.copyAll does once it has connected.
-func (m *copyModel) run() (*wire.Copy, error) {
+func (m *copyModel) run() (*wire.CopyResult, error) {
 	agent, stop := m.startAgent()
 	defer stop()
 
@@ -318,7 +318,7 @@ func (m *copyModel) run() (*wire.Copy, error) {
 }
 
 // check compares the outcome with the guarantee.
-func (m *copyModel) check(summary *wire.Copy, err error) {
+func (m *copyModel) check(summary *wire.CopyResult, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 

@@ -164,8 +164,8 @@ func (l *modelLink) passRequest(from *bufio.Reader) (op string, err error) {
 	request.Compress = false
 	request.AllowRevise = request.AllowRevise && !l.oldReceiver
 	op = request.Op
-	if request.Group != nil {
-		op = request.Group.Op
+	if request.SourceGroup != nil {
+		op = request.SourceGroup.Op
 	}
 
 	body, err := json.Marshal(request)
@@ -183,7 +183,7 @@ func (l *modelLink) passAnswer(from *bufio.Reader) bool {
 
 func (l *modelLink) passFrames(to io.Writer, from io.Reader) {
 	var frame []byte
-	for frames := filecopy.NewReader(from); ; {
+	for frames := filecopy.NewFrameReader(from); ; {
 		kind, payload, err := frames.Next()
 		if err != nil {
 			return

@@ -73,7 +73,7 @@ func (e copyEndpoint) modifiedAt(ctx context.Context) (time.Time, error) {
 func (e copyEndpoint) list(ctx context.Context, dir string, each func(name string, isDir bool, modified time.Time) error) error {
 	if !e.isLocal() {
 		return e.agent.ListDir(ctx, dir, func(f wire.FileInfo) error {
-			if len(f.Target) > 0 {
+			if len(f.LinkTarget) > 0 {
 				return nil
 			}
 			return each(string(f.Name), f.Type == wire.FileDirectory, f.ModifiedAt.Time)

@@ -92,7 +92,7 @@ func TestReplacedDestinationIsRecognized(t *testing.T) {
 
 // After Again, older agents skip files by their size and time.
 func TestRetryAsksForHashes(t *testing.T) {
-	if request := new(transfer).receiverRequest(true); request.Again || !request.Resume {
+	if request := new(transfer).receiverRequest(true); request.LegacyTryAgain || !request.Resume {
 		t.Errorf("want Resume without Again, got %+v", request)
 	}
 }
@@ -100,10 +100,10 @@ func TestRetryAsksForHashes(t *testing.T) {
 // Without Again, agents that cannot resume leave the directories of an earlier attempt unfinished.
 func TestRetryIntoNewTreeFinishesDirectories(t *testing.T) {
 	copying := &transfer{createsNewTree: true}
-	if request := copying.receiverRequest(true); !request.Again || !request.Resume {
+	if request := copying.receiverRequest(true); !request.LegacyTryAgain || !request.Resume {
 		t.Errorf("want Resume and Again in a retry, got %+v", request)
 	}
-	if request := copying.receiverRequest(false); request.Again || request.Resume {
+	if request := copying.receiverRequest(false); request.LegacyTryAgain || request.Resume {
 		t.Errorf("want neither Resume nor Again in the first attempt, got %+v", request)
 	}
 }

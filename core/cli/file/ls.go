@@ -85,7 +85,7 @@ func runLs(ctx context.Context, c *factory.Call, via reach.Reach, opts lsOptions
 		slices.SortFunc(list.unprinted, func(a, b wire.FileInfo) int { return strings.Compare(string(a.Name), string(b.Name)) })
 	}
 	if c.JSON {
-		return c.PrintJSON(agent.MachineCall.AnnotateJSON(wire.Files{Schema: wire.SchemaFiles, Machine: agent.MachineCall.ID, Path: info.Path, Files: list.unprinted}))
+		return c.PrintJSON(agent.MachineCall.AnnotateJSON(wire.DirListing{Schema: wire.SchemaFiles, Machine: agent.MachineCall.ID, Path: info.Path, Files: list.unprinted}))
 	}
 	return printFiles(c.Call, list.unprinted)
 }
@@ -126,7 +126,7 @@ func (l *listing) add(entry wire.FileInfo) error {
 
 // estimateMemory estimates the memory of an entry, in bytes.
 func estimateMemory(i wire.FileInfo) int {
-	return 256 + len(i.Schema) + len(i.Name) + len(i.Path) + len(i.Type) + len(i.Mode) + len(i.Target) + len(i.ETag) + len(i.User) + len(i.Group)
+	return 256 + len(i.Schema) + len(i.Name) + len(i.Path) + len(i.Type) + len(i.Mode) + len(i.LinkTarget) + len(i.ETag) + len(i.User) + len(i.Group)
 }
 
 func printFiles(c *command.Call, list []wire.FileInfo) error {
@@ -142,7 +142,7 @@ func printFiles(c *command.Call, list []wire.FileInfo) error {
 		case wire.FileDirectory:
 			name += "/"
 		case wire.FileSymlink:
-			name += " -> " + string(i.Target)
+			name += " -> " + string(i.LinkTarget)
 		case wire.FileRegular:
 		default:
 			shade = termtable.Warning

@@ -87,7 +87,7 @@ func (p eventPrinter) print(ev wire.WatchEvent) error {
 
 	switch ev.Event {
 	case wire.WatchReady:
-		p.printNote("ready: watching " + string(ev.Root))
+		p.printNote("ready: watching " + string(ev.WatchedRoot))
 		return nil
 	case wire.WatchEnded:
 		return nil // the error is printed when the command ends
@@ -103,7 +103,7 @@ func eventText(ev wire.WatchEvent) string {
 	if path == "" {
 		path = "."
 	}
-	if ev.Directory {
+	if ev.IsDirectory {
 		path += "/"
 	}
 
@@ -112,8 +112,8 @@ func eventText(ev wire.WatchEvent) string {
 		return fmt.Sprintf("%-10s  (%s) changes were lost: read all files again", ev.Event, ev.Reason)
 	case ev.Event == wire.WatchUnwatched:
 		return fmt.Sprintf("%-10s  %s (%s)", ev.Event, path, ev.Reason)
-	case ev.From != "":
-		return fmt.Sprintf("%-10s  %s -> %s", ev.Event, string(ev.From), path)
+	case ev.FromPath != "":
+		return fmt.Sprintf("%-10s  %s -> %s", ev.Event, string(ev.FromPath), path)
 	}
 
 	return fmt.Sprintf("%-10s  %s", ev.Event, path)

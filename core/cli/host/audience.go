@@ -44,7 +44,7 @@ func runSaveAudienceKey(ctx context.Context, e *installenv.Env, c *factory.Call)
 
 	value := strings.TrimSpace(c.Arg(1))
 	a, err := orderformat.ParseAudienceKey(value)
-	if err != nil && !orderformat.IsAnnouncement(value) {
+	if err != nil && !orderformat.IsRenewalAnnouncement(value) {
 		return fault.Usagef("cannot use ADDRESS: %s", err)
 	}
 
@@ -58,7 +58,7 @@ func runSaveAudienceKey(ctx context.Context, e *installenv.Env, c *factory.Call)
 		return err
 	}
 
-	if orderformat.IsAnnouncement(value) {
+	if orderformat.IsRenewalAnnouncement(value) {
 		a, err = verifyRenewedAudienceKey(p, m, value)
 	} else {
 		err = p.MachineKeys().ForgetSigningKey(m.ID) // the machine may have a new key, or an older agent
@@ -107,7 +107,7 @@ func verifyRenewedAudienceKey(p *localstate.Plane, m wire.Machine, announcement 
 	if err != nil || key == "" {
 		return next, err
 	}
-	if !slices.ContainsFunc(m.Readiness.Blockers, func(b wire.Blocker) bool { return next.IsSignedIn(b.Detail, key, m.ID) }) {
+	if !slices.ContainsFunc(m.Readiness.Blockers, func(b wire.Blocker) bool { return next.HasRenewalSignature(b.Detail, key, m.ID) }) {
 		return next, fault.New(fault.Refused, "address_unverified", "cannot use ADDRESS: it is not signed by the machine").
 			WithHint("the plane may be compromised, or the machine also lost its signing key; use the output of agentd id --audience")
 	}

@@ -84,7 +84,7 @@ func (opts *linkOptions) run(ctx context.Context, e *installenv.Env, c *factory.
 	return c.PrintResult(phrase.WithMachineRef(l.MachineID, l.MachineName, linkDoc{wire.SchemaLink, l}), err, func() error {
 		c.Stdout.Printf("%s  %s  %s\n", l.MachineID, l.MachineName, l.Host)
 		for _, old := range connectionsByOtherRoutes(ctx, c, l) {
-			c.Notef("running commands still use the connection to %s (clients: %d); new commands use %s", old.Host, old.Clients, l.Host)
+			c.Notef("running commands still use the connection to %s (clients: %d); new commands use %s", old.TypedHost, old.Clients, l.Host)
 		}
 		return nil
 	})
@@ -112,7 +112,7 @@ func connectionsByOtherRoutes(ctx context.Context, c *factory.Call, l localstate
 	}
 
 	return slices.DeleteFunc(a.MuxStatus.Connections, func(w wire.MuxConnection) bool {
-		return w.Clients == 0 || w.Host == l.Host || !slices.Contains(w.Machines, l.MachineID)
+		return w.Clients == 0 || w.TypedHost == l.Host || !slices.Contains(w.MachineIDs, l.MachineID)
 	})
 }
 

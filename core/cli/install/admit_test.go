@@ -39,7 +39,7 @@ func newJoinPlane(t *testing.T) *joinPlane {
 	t.Cleanup(srv.Close)
 
 	roots := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: srv.Certificate().Raw})
-	login := wire.LoginAnswer{Token: "fs_x", Person: "dana", Role: wire.RoleOwner, ExpiresAt: wire.Time{Time: time.Now().Add(time.Hour)}}
+	login := wire.LoginAnswer{SessionToken: "fs_x", Person: "dana", Role: wire.RoleOwner, ExpiresAt: wire.Time{Time: time.Now().Add(time.Hour)}}
 	var err error
 	if p.state, err = localstate.DirsOf(p.getenv).SaveLogin(t.Context(), srv.URL, string(roots), "SHA256:key", login); err != nil {
 		t.Fatal(err)
@@ -109,7 +109,7 @@ func TestAdmitNamesOldPlane(t *testing.T) {
 
 func TestAdmitRefusesIDOfKnownMachine(t *testing.T) { // R37
 	p := newJoinPlane(t)
-	p.answer("POST "+wire.PathMachines, http.StatusOK, wire.AdmitAnswer{Machine: wire.NewMachineID(), Generation: 1, Status: wire.AdmitNew})
+	p.answer("POST "+wire.PathMachines, http.StatusOK, wire.AdmitAnswer{Machine: wire.NewMachineID(), CredentialGeneration: 1, Status: wire.AdmitNew})
 	p.fleet(9, "belongs to another machine", "admit", "vault", "kiosk", "--out", p.home)
 	files, _ := filepath.Glob(filepath.Join(p.home, "*.admission"))
 	if len(files) != 1 || filepath.Base(files[0]) != "vault.admission" {
@@ -119,7 +119,7 @@ func TestAdmitRefusesIDOfKnownMachine(t *testing.T) { // R37
 
 func TestAdmitPrintsDocumentAfterFailure(t *testing.T) {
 	p := newJoinPlane(t)
-	p.answer("POST "+wire.PathMachines, http.StatusOK, wire.AdmitAnswer{Machine: wire.NewMachineID(), Generation: 1, Status: wire.AdmitNew})
+	p.answer("POST "+wire.PathMachines, http.StatusOK, wire.AdmitAnswer{Machine: wire.NewMachineID(), CredentialGeneration: 1, Status: wire.AdmitNew})
 	p.fleet(9, `"name": "vault"`, "admit", "vault", "kiosk", "--out", p.home, "--json") // the second machine gets the same ID
 }
 

@@ -24,7 +24,7 @@ func TestAdmissionFilesArePrivateAndNeverOverwritten(t *testing.T) { // R7
 
 	for out, want := range map[string]fs.FileMode{"": 0o700, ".": 0o600} {
 		opts := &admitOptions{admissionsDir: out, joinScriptBundle: artifact.Bundle{Artifact: agent}}
-		admission := &join.Admission{Name: "box"}
+		admission := &join.Admission{MachineName: "box"}
 		_, writeErr := opts.writeAdmissionFile(admission)
 
 		st, statErr := os.Stat(opts.admissionPath("box"))

@@ -115,7 +115,7 @@ func (opts *approveOptions) run(ctx context.Context, e *installenv.Env, c *facto
 // approveCode approves a machine on which a user has run agentd enroll.
 func (opts *approveOptions) approveCode(ctx context.Context, plane keyring.TouchAdmitter, code join.Code, labels map[string]string) error {
 	c, p := plane.Call, plane.Plane
-	waits, err := plane.EnrollmentByCode(ctx, code.Short)
+	waits, err := plane.EnrollmentByCode(ctx, code.LookupPart)
 	if err != nil {
 		return withInterruptedHint(p, code, err)
 	}
@@ -138,7 +138,7 @@ func (opts *approveOptions) approveCode(ctx context.Context, plane keyring.Touch
 	}
 
 	if !opts.yes {
-		if err := confirmAdmission(ctx, c, code.Short, waits.Report); err != nil {
+		if err := confirmAdmission(ctx, c, code.LookupPart, waits.Report); err != nil {
 			return err
 		}
 	}
@@ -149,7 +149,7 @@ func (opts *approveOptions) approveCode(ctx context.Context, plane keyring.Touch
 
 	var did wire.Enrolled
 	_, err = n.admitAndReplace(ctx, plane, func() (string, error) {
-		did, err = sendApproval(ctx, plane, wire.CodeRequest{Code: code.Short, Name: n.name, Labels: n.labels, SealedSigner: shared.sealedLoginKey})
+		did, err = sendApproval(ctx, plane, wire.CodeRequest{Code: code.LookupPart, MachineName: n.name, Labels: n.labels, SealedSignerKey: shared.sealedLoginKey})
 		return did.Machine, err
 	})
 	if compat.IsUnknownFieldError(err, "sealed_signer") {
@@ -162,7 +162,7 @@ func (opts *approveOptions) approveCode(ctx context.Context, plane keyring.Touch
 		}
 
 		shared.storeAudienceKey(c, p, did.Machine, n.name)
-		err = cmp.Or(err, p.Admissions().EndApproval(code.Short))
+		err = cmp.Or(err, p.Admissions().EndApproval(code.LookupPart))
 
 		// If no name was given, the machine will suggest its host name in its first check-in.
 		m := wire.Machine{ID: did.Machine, Name: cmp.Or(did.Name, waits.Report.Host), Owner: did.Owner}
@@ -184,7 +184,7 @@ func sendApproval(ctx context.Context, plane keyring.TouchAdmitter, req wire.Cod
 	if !keyring.IsTouchRequired(err) {
 		return did, err
 	}
-	if req.Touch, err = keyring.SignAdmitWithTouch(ctx, plane.Call, plane.Plane, plane.Client, wire.ApproveSubject(req.Code)); err != nil {
+	if req.TouchProof, err = keyring.SignAdmitWithTouch(ctx, plane.Call, plane.Plane, plane.Client, wire.ApproveTouchSubject(req.Code)); err != nil {
 		return did, err
 	}
 	return plane.ApproveEnrollment(ctx, req)
@@ -200,7 +200,7 @@ func confirmAdmission(ctx context.Context, c *command.Call, code string, report 
 		return err
 	}
 	return fault.New(fault.Refused, "not_approved", "not approved; the machine is still waiting").
-		WithHint("to refuse it, run: fleet deny %s", wire.FormatCode(code))
+		WithHint("to refuse it, run: fleet deny %s", wire.FormatEnrollCode(code))
 }
 
 // parseCode returns the CODE argument in normalized form. A malformed code is rejected locally, so that the
@@ -226,7 +226,7 @@ func printEnrollmentReport(c *command.Call, w wire.Enrollment) {
 	for _, l := range [][2]string{{"host", r.Host}, {"account", r.Account}, {"platform", r.OS + "/" + r.Arch}, {"agent", r.Version}, {"scope", r.Scope}} {
 		c.Notef("  %-9s %s", l[0], l[1])
 	}
-	c.Notef("  requested %s, valid until %s", w.RequestedAt.Local().Format(time.DateTime), w.ExpiresAt.Display())
+	c.Notef("  requested %s, valid until %s", w.RequestedAt.Local().Format(time.DateTime), w.ExpiresAt.DisplayLocal())
 }
 
 // firstCheckInTimeout is how long fleet waits for an approved machine's first check-in. It allows for the installation on a

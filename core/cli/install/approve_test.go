@@ -115,7 +115,7 @@ func TestApproveSignsRequiredTouch(t *testing.T) {
 	mux.HandleFunc("POST "+wire.PathEnrollmentApprove, func(w http.ResponseWriter, r *http.Request) {
 		var req wire.CodeRequest
 		json.NewDecoder(r.Body).Decode(&req)
-		if touched = req.Touch; touched == nil {
+		if touched = req.TouchProof; touched == nil {
 			say(w, 403, wire.Error{Error: wire.ErrorDetail{Code: wire.CodeTouchRequired, Message: "a touch"}})
 			return
 		}
@@ -134,10 +134,10 @@ func TestApproveSignsRequiredTouch(t *testing.T) {
 	getenv := func(k string) string { return variables[k] }
 	roots := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: srv.Certificate().Raw})
 	p, err := localstate.DirsOf(getenv).SaveLogin(t.Context(), srv.URL, string(roots), "SHA256:other", wire.LoginAnswer{
-		Token:     "fs_x",
-		Person:    "dana",
-		Role:      wire.RoleOwner,
-		ExpiresAt: wire.Time{Time: time.Now().Add(time.Hour)},
+		SessionToken: "fs_x",
+		Person:       "dana",
+		Role:         wire.RoleOwner,
+		ExpiresAt:    wire.Time{Time: time.Now().Add(time.Hour)},
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -173,7 +173,7 @@ func TestApproveSignsRequiredTouch(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	msg := wire.AdmitMessage("n1", url, wire.ApproveSubject("ABCDEFGH"))
+	msg := wire.AdmitTextToSign("n1", url, wire.ApproveTouchSubject("ABCDEFGH"))
 	if err := sshsig.Verify(bytes.NewReader(msg), sig, key.public(), sig.HashAlgorithm, wire.NamespaceAdmit); err != nil {
 		t.Fatal(err)
 	}

@@ -22,12 +22,12 @@ import (
 func (w waitingCopies) attachPendingApprovals(begun map[string]localstate.Approval) {
 	for i := range w.copies {
 		one := &w.copies[i]
-		approval, found := begun[one.Code().Short]
+		approval, found := begun[one.Code().LookupPart]
 		if !found || one.imageRetired {
 			continue
 		}
 		one.interruptedApproval = &approval
-		key := normalizeSerial(one.Serial)
+		key := normalizeSerial(one.SerialNumber)
 		if holder := w.teamMachineBySerial[key]; w.countBySerial[key] == 1 && (holder == approval.Name || wire.IsMachineID(holder)) {
 			one.heldReason = ""
 		}

@@ -33,9 +33,9 @@ const (
 	admitInterruptGrace = 5 * time.Second
 )
 
-// normalizeRequestCode returns the code of a join.Request in its normal form, or "" for another argument.
+// normalizeRequestCode returns the code of a join.ApprovalRequest in its normal form, or "" for another argument.
 func normalizeRequestCode(typed string) string {
-	if letters, ok := wire.NormalizeCodeLetters(typed); ok && len(letters) == join.RequestCodeLength {
+	if letters, ok := wire.NormalizeCodeChars(typed); ok && len(letters) == join.RequestCodeLength {
 		return letters
 	}
 	return ""
@@ -118,21 +118,21 @@ func (opts *approveOptions) approveImageCopies(ctx context.Context, e *installen
 
 func (a *imageApprovalRun) chooseByCode(ctx context.Context, waiting waitingCopies) error {
 	code := normalizeRequestCode(a.approvalCode)
-	i := slices.IndexFunc(waiting.copies, func(one imageCopy) bool { return one.Code().Short == code })
+	i := slices.IndexFunc(waiting.copies, func(one imageCopy) bool { return one.Code().LookupPart == code })
 	if i < 0 {
 		return fault.New(fault.NotFound, wire.CodeNotFound, "no machine started from an image is waiting for approval with this code").
 			WithHint("fleet approve --waiting")
 	}
 
 	one := waiting.copies[i]
-	name := cmp.Or(a.nameAndLabels.name, one.Serial)
+	name := cmp.Or(a.nameAndLabels.name, one.SerialNumber)
 	switch {
 	case one.imageRetired:
 		return fault.New(fault.Refused, "image_retired", "the machine is a copy of the retired image %s", one.imageName).
 			WithHint("flash it with a new image, or put a file from fleet admit on its boot partition")
 	case name == "" || checkNameAndLabels(name, nil) != nil:
 		return fault.Usagef("--name is required, because the machine's serial number is not a valid name")
-	case one.heldReason != "" && one.Serial != "":
+	case one.heldReason != "" && one.SerialNumber != "":
 		a.admitter.Call.Notef("warning: %s; only use a code from the machine's own screen or log", one.heldReason)
 	}
 
@@ -142,7 +142,7 @@ func (a *imageApprovalRun) chooseByCode(ctx context.Context, waiting waitingCopi
 func (a *imageApprovalRun) chooseFromDevicesFile(ctx context.Context, waiting waitingCopies, devices []deviceRow) error {
 	bySerial := map[string][]imageCopy{}
 	for _, one := range waiting.copies {
-		bySerial[normalizeSerial(one.Serial)] = append(bySerial[normalizeSerial(one.Serial)], one)
+		bySerial[normalizeSerial(one.SerialNumber)] = append(bySerial[normalizeSerial(one.SerialNumber)], one)
 	}
 
 	for _, d := range devices {
@@ -187,8 +187,8 @@ func (a *imageApprovalRun) warnOfUnlistedCopies(copies []imageCopy) {
 	}
 
 	for _, one := range copies {
-		if listed := absent[strings.TrimLeft(one.Serial, "0")]; listed != "" && one.Serial != "" {
-			a.admitter.Call.Notef("%s is waiting, but the file lists %s; format the column as text to keep leading zeros", one.Serial, listed)
+		if listed := absent[strings.TrimLeft(one.SerialNumber, "0")]; listed != "" && one.SerialNumber != "" {
+			a.admitter.Call.Notef("%s is waiting, but the file lists %s; format the column as text to keep leading zeros", one.SerialNumber, listed)
 		}
 	}
 
@@ -201,8 +201,8 @@ func (a *imageApprovalRun) addChosenCopy(ctx context.Context, one imageCopy, nam
 	labels := map[string]string{}
 	maps.Copy(labels, a.flagLabels)
 	maps.Copy(labels, listed)
-	if one.Serial != "" {
-		labels[labelSerial] = normalizeSerial(one.Serial)
+	if one.SerialNumber != "" {
+		labels[labelSerial] = normalizeSerial(one.SerialNumber)
 	}
 	if !a.catchUp.SendEachToUnconfirmed {
 		labels[naming.UnconfirmedLabel] = labelSerial
@@ -232,7 +232,7 @@ func (a *imageApprovalRun) confirm(ctx context.Context) error {
 	c := a.admitter.Call
 	var forgetful []string
 	for _, one := range a.chosenCopies {
-		if strings.HasPrefix(one.Model, join.InMemoryPrefix) {
+		if strings.HasPrefix(one.HardwareModel, join.InMemoryPrefix) {
 			forgetful = append(forgetful, one.name)
 		}
 	}
@@ -251,7 +251,7 @@ func (a *imageApprovalRun) confirm(ctx context.Context) error {
 		given := maps.Clone(one.labels)
 		delete(given, labelSerial)
 		delete(given, naming.UnconfirmedLabel)
-		c.Notef("  %s (%s)  as %s  %s", cmp.Or(one.Serial, one.Code().Reveal()), cmp.Or(one.Model, "unknown model"), one.describe(), phrase.FormatPairs(given))
+		c.Notef("  %s (%s)  as %s  %s", cmp.Or(one.SerialNumber, one.Code().RevealGrouped()), cmp.Or(one.HardwareModel, "unknown model"), one.describe(), phrase.FormatPairs(given))
 	}
 
 	if !a.catchUp.SendEachToUnconfirmed {
@@ -288,9 +288,9 @@ func (a *imageApprovalRun) admitAll(ctx context.Context) (err error) {
 			break
 		}
 
-		codes = append(codes, one.Code().Short)
+		codes = append(codes, one.Code().LookupPart)
 		machines = append(machines, lookup.Machine{ID: id, Name: one.name})
-		a.resultDoc.Admitted = append(a.resultDoc.Admitted, approvalDoc{Machine: id, Name: one.name, Serial: one.Serial, ReplacesID: one.replacedID,
+		a.resultDoc.Admitted = append(a.resultDoc.Admitted, approvalDoc{Machine: id, Name: one.name, Serial: one.SerialNumber, ReplacesID: one.replacedID,
 			MachineRef: wire.NewMachineRef(id, one.name)})
 	}
 
@@ -311,7 +311,7 @@ func (a *imageApprovalRun) admit(ctx context.Context, one chosenCopy) (string, e
 	}
 
 	p := a.admitter.Plane
-	code := one.Code().Short
+	code := one.Code().LookupPart
 	if err := p.Admissions().BeginApproval(code, localstate.Approval{
 		Name:     one.name,
 		Request:  one.sealedJoinRequest,
@@ -326,8 +326,8 @@ func (a *imageApprovalRun) admit(ctx context.Context, one chosenCopy) (string, e
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { time.AfterFunc(admitInterruptGrace, cancel) })()
 
-	answer, err := a.admitter.Admit(graceCtx, wire.AdmitRequest{InstallationDigest: one.Installation.Hex(), CredentialDigest: one.Credential.Hex(),
-		Name: one.name, Labels: one.newMachine.labels, Scope: "system"})
+	answer, err := a.admitter.Admit(graceCtx, wire.AdmitRequest{InstallationDigest: one.InstallationDigest.Hex(), CredentialDigest: one.CredentialDigest.Hex(),
+		MachineName: one.name, Labels: one.newMachine.labels, InstallScope: "system"})
 	if err != nil && one.interruptedApproval != nil { // the earlier attempt may have admitted it
 		return "", err
 	}

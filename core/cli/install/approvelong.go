@@ -30,7 +30,7 @@ func openKeyExchange(p *localstate.Plane, code join.Code, waits wire.Enrollment)
 	x.audienceKey, err = code.OpenAudienceKey(waits.SealedAudienceKey)
 	if err != nil {
 		return x, fault.New(fault.Refused, "code_mismatch",
-			"the characters after %s do not match the machine that is waiting with this code", wire.FormatCode(code.Short)).
+			"the characters after %s do not match the machine that is waiting with this code", wire.FormatEnrollCode(code.LookupPart)).
 			WithHint("compare the whole code with the machine's screen; if it matches, the plane tampered with the request")
 	}
 
@@ -39,13 +39,13 @@ func openKeyExchange(p *localstate.Plane, code join.Code, waits wire.Enrollment)
 		return x, err
 	}
 
-	x.sealedLoginKey, err = code.SealSigner(key)
+	x.sealedLoginKey, err = code.SealApproverKey(key)
 	return x, err
 }
 
 func longCodeUnsupported(code join.Code) error {
 	return fault.New(fault.Refused, tooold.CodePlane, "the plane did not forward the data needed for a long code; it or one of its replicas may be too old").
-		WithHint("approve with the short code, then record the encryption key that the machine prints: fleet approve %s", wire.FormatCode(code.Short))
+		WithHint("approve with the short code, then record the encryption key that the machine prints: fleet approve %s", wire.FormatEnrollCode(code.LookupPart))
 }
 
 // savePendingApproval saves the machine's encryption key locally before the approval, because the plane discards it once the machine
@@ -54,14 +54,14 @@ func (x longCodeExchange) savePendingApproval(p *localstate.Plane, code join.Cod
 	if x.sealedLoginKey == nil {
 		return nil
 	}
-	return p.Admissions().BeginApproval(code.Short, localstate.Approval{Name: name, AudienceKey: x.audienceKey.String()})
+	return p.Admissions().BeginApproval(code.LookupPart, localstate.Approval{Name: name, AudienceKey: x.audienceKey.String()})
 }
 
 // withInterruptedHint adds a hint if a code is no longer waiting because its approval was interrupted. The machine's ID
 // was in the lost response, so fleet cannot finish by itself; the hint gives the command that stores the saved key.
 func withInterruptedHint(p *localstate.Plane, code join.Code, err error) error {
 	all, _ := p.Admissions().PendingApprovals() // they only improve the hint
-	begun := all[code.Short]
+	begun := all[code.LookupPart]
 	if begun.AudienceKey == "" || fault.Of(err).ExitStatus != fault.NotFound {
 		return err
 	}

@@ -20,7 +20,7 @@ var knownAddress = strings.Repeat("a1", 32) + ".age1ql3z7hjy54pw3hyww5ayyfg7zqgv
 func (p *joinPlane) waits() join.Code {
 	p.t.Helper()
 	code := join.NewCode()
-	code.Short = "ABCDEFGH"
+	code.LookupPart = "ABCDEFGH"
 
 	audienceKey, err := orderformat.ParseAudienceKey(knownAddress)
 	if err != nil {
@@ -51,13 +51,13 @@ func TestApproveKeepsSecretPartFromPlane(t *testing.T) { // R7
 
 	p.mux.HandleFunc("POST "+wire.PathEnrollmentApprove, func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
-		if !bytes.HasPrefix(body, []byte(`{"code":"ABCDEFGH",`)) || bytes.Contains(body, []byte(code.Secret.Reveal())) {
+		if !bytes.HasPrefix(body, []byte(`{"code":"ABCDEFGH",`)) || bytes.Contains(body, []byte(code.SecretPart.Reveal())) {
 			t.Errorf("the plane received %s", body)
 		}
 		clitest.AnswerJSON(w, wire.Enrolled{Schema: wire.SchemaEnrolled, Status: wire.AdmitNew, Machine: id})
 	})
 
-	p.fleet(0, "admitted", "approve", code.Reveal(), "--yes")
+	p.fleet(0, "admitted", "approve", code.RevealGrouped(), "--yes")
 	p.wantAddress(id, knownAddress)
 }
 
@@ -68,28 +68,28 @@ func TestApproveReplacesNoKnownAddress(t *testing.T) { // R37
 		t.Fatal(err)
 	}
 	p.answer("POST "+wire.PathEnrollmentApprove, http.StatusOK, wire.Enrolled{Schema: wire.SchemaEnrolled, Status: wire.AdmitNew, Machine: vault})
-	p.fleet(0, "belongs to another machine", "approve", p.waits().Reveal(), "--yes")
+	p.fleet(0, "belongs to another machine", "approve", p.waits().RevealGrouped(), "--yes")
 	p.wantAddress(vault, "the address of the vault")
 }
 
 func TestApproveRefusesWrongSecretPart(t *testing.T) {
 	p := newJoinPlane(t)
 	code := p.waits()
-	p.fleet(2, "invalid CODE", "approve", code.Reveal()[:20], "--yes")
-	code.Secret = join.NewCode().Secret
-	p.fleet(9, "do not match", "approve", code.Reveal(), "--yes")
+	p.fleet(2, "invalid CODE", "approve", code.RevealGrouped()[:20], "--yes")
+	code.SecretPart = join.NewCode().SecretPart
+	p.fleet(9, "do not match", "approve", code.RevealGrouped(), "--yes")
 }
 
 func TestLongCodeNamesOldPlane(t *testing.T) {
 	t.Run("the plane has dropped the address", func(t *testing.T) {
 		p := newJoinPlane(t)
 		p.answer("POST "+wire.PathEnrollmentLook, http.StatusOK, wire.Enrollment{Schema: wire.SchemaEnrollment, Code: "ABCD-EFGH"})
-		p.fleet(9, "fleet approve ABCD-EFGH\n", "approve", "ABCDEFGH"+join.NewCode().Secret.Reveal(), "--yes")
+		p.fleet(9, "fleet approve ABCD-EFGH\n", "approve", "ABCDEFGH"+join.NewCode().SecretPart.Reveal(), "--yes")
 	})
 	t.Run("an old replica gets the approval", func(t *testing.T) {
 		p := newJoinPlane(t)
 		p.answer("POST "+wire.PathEnrollmentApprove, http.StatusBadRequest,
 			wire.Error{Error: wire.ErrorDetail{Code: wire.CodeBadRequest, Message: `cannot decode the body of the request: unknown field "sealed_signer"`}})
-		p.fleet(9, "fleet approve ABCD-EFGH\n", "approve", p.waits().Reveal(), "--yes")
+		p.fleet(9, "fleet approve ABCD-EFGH\n", "approve", p.waits().RevealGrouped(), "--yes")
 	})
 }

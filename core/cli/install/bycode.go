@@ -63,8 +63,8 @@ func (b *approvalCodeAdmitter) Admit(ctx context.Context, r wire.AdmitRequest) (
 		ShowCode: func(a wire.EnrollAnswer) {
 			b.clearProgress()
 			args := []string{a.Code}
-			if r.Name != "" {
-				args = append(args, "--name", r.Name)
+			if r.MachineName != "" {
+				args = append(args, "--name", r.MachineName)
 			}
 
 			for _, k := range slices.Sorted(maps.Keys(r.Labels)) {
@@ -72,7 +72,7 @@ func (b *approvalCodeAdmitter) Admit(ctx context.Context, r wire.AdmitRequest) (
 			}
 
 			b.call.Notef("You are not logged in. A logged-in user must approve the machine, and will become its owner.")
-			b.call.Notef("open  %s", a.URL)
+			b.call.Notef("open  %s", a.ApprovalURL)
 			b.call.Notef("code  %s   (or: %s%s)", a.Code, approve, strings.Join(args, " "))
 			b.call.Notef("The code is valid for %d minutes. Waiting …", int(a.ExpiresS/60))
 		},
@@ -86,16 +86,16 @@ func (b *approvalCodeAdmitter) Admit(ctx context.Context, r wire.AdmitRequest) (
 		return wire.AdmitAnswer{}, err
 	}
 
-	return wire.AdmitAnswer{Machine: b.approvalAnswer.Machine, Generation: b.approvalAnswer.Generation, Status: wire.AdmitNew, Name: b.approvalAnswer.Name, Owner: b.approvalAnswer.Owner}, nil
+	return wire.AdmitAnswer{Machine: b.approvalAnswer.MachineID, CredentialGeneration: b.approvalAnswer.CredentialGeneration, Status: wire.AdmitNew, MachineName: b.approvalAnswer.MachineName, Owner: b.approvalAnswer.Owner}, nil
 }
 
 // Machine builds a machine record from the approval response, because fetching the real record would need a
 // login session. The installer checks that the agent reports the same machine.
 func (b *approvalCodeAdmitter) Machine(_ context.Context, id string) (wire.Machine, error) {
-	if id != b.approvalAnswer.Machine || id == "" {
+	if id != b.approvalAnswer.MachineID || id == "" {
 		return wire.Machine{}, fault.New(fault.NeedPerson, wire.CodeLoginRequired, "not logged in").WithHint("fleet login %s", command.Quote(b.client.URL()))
 	}
-	return wire.Machine{Schema: wire.SchemaMachine, ID: id, Name: b.approvalAnswer.Name, Owner: b.approvalAnswer.Owner, Labels: map[string]string{}, Presence: wire.Present}, nil
+	return wire.Machine{Schema: wire.SchemaMachine, ID: id, Name: b.approvalAnswer.MachineName, Owner: b.approvalAnswer.Owner, Labels: map[string]string{}, Presence: wire.Present}, nil
 }
 
 // Delete always fails, because deleting a machine needs a login session.

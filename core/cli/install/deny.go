@@ -38,7 +38,7 @@ func runDeny(ctx context.Context, e *installenv.Env, c *factory.Call) error {
 		return err
 	}
 
-	did, err := client.DenyEnrollment(ctx, code.Short)
+	did, err := client.DenyEnrollment(ctx, code.LookupPart)
 	return c.PrintResult(phrase.WithMachineRef(did.Machine, did.Name, did), err, func() error {
 		_, err := c.Stdout.Printf("denied; the machine reported: %s\n", describeEnrollReport(did.Report))
 		return err

@@ -195,13 +195,13 @@ func parseDevice(columns, cells []string) (deviceRow, error) {
 		return d, errors.New("the serial number is missing")
 	case roundedNumber.MatchString(d.serial):
 		return d, fmt.Errorf("the spreadsheet rounded the serial number to %s; format the column as text, and enter the number again", d.serial)
-	case join.SanitizeDescription(d.serial) != strings.Join(strings.Fields(d.serial), " "):
-		return d, fmt.Errorf("the serial number %+.80q is not ASCII, or is longer than %d characters", d.serial, join.MaxDescription)
+	case join.SanitizeHardwareText(d.serial) != strings.Join(strings.Fields(d.serial), " "):
+		return d, fmt.Errorf("the serial number %+.80q is not ASCII, or is longer than %d characters", d.serial, join.MaxHardwareText)
 	case d.name == "":
 		return d, errors.New("the name is missing")
 	}
 
-	d.serial = join.SanitizeDescription(d.serial)
+	d.serial = join.SanitizeHardwareText(d.serial)
 	return d, checkNameAndLabels(d.name, d.labels)
 }
 

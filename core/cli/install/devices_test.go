@@ -90,14 +90,14 @@ func FuzzParseDevices(f *testing.F) {
 func TestSerialNumberApprovesOnlyOneMachine(t *testing.T) { // R7
 	current, retired := join.NewImageKey(), join.NewImageKey()
 	record := func(key join.ImageKey, retired bool) team.Image {
-		opener, _ := key.Public()
+		opener, _ := key.Verifier()
 		return team.Image{Image: teamdir.Image{Retired: retired}, Opener: &opener}
 	}
 
 	ask := func(key join.ImageKey, serial string) []byte {
-		machine, _ := join.NewOneTime()
+		machine, _ := join.NewOneTimeKeys()
 		keys, _ := machine.Public()
-		sealed, _ := key.SealRequest(join.Request{Installation: secret.New("").Digest(), Credential: secret.New("").Digest(), Keys: keys, Serial: serial})
+		sealed, _ := key.SignAndSealRequest(join.ApprovalRequest{InstallationDigest: secret.New("").Digest(), CredentialDigest: secret.New("").Digest(), PublicKeys: keys, SerialNumber: serial})
 		return sealed
 	}
 
@@ -116,8 +116,8 @@ func TestSerialNumberApprovesOnlyOneMachine(t *testing.T) { // R7
 	}
 
 	for _, one := range w.copies {
-		if one.heldReason != want[one.Serial] {
-			t.Errorf("%q: want %q, got %q", one.Serial, want[one.Serial], one.heldReason)
+		if one.heldReason != want[one.SerialNumber] {
+			t.Errorf("%q: want %q, got %q", one.SerialNumber, want[one.SerialNumber], one.heldReason)
 		}
 	}
 }

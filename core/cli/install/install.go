@@ -40,7 +40,7 @@ type installOptions struct {
 	catchUp             releasecmd.CatchUp
 
 	// onInstallResult, unless it is nil, gets the JSON document of a single install in place of standard output.
-	onInstallResult func(*wire.Install)
+	onInstallResult func(*wire.InstallResult)
 
 	hostsFile  string
 	fanoutPace fanout.Pace
@@ -327,7 +327,7 @@ func (opts *installOptions) installOne(ctx context.Context, e *installenv.Env, c
 }
 
 // withAdmitHint points to fleet admit if an install found no SSH server. The name can be empty.
-func withAdmitHint(err error, doc *wire.Install, name string) error {
+func withAdmitHint(err error, doc *wire.InstallResult, name string) error {
 	failedToConnect := len(doc.Steps) == 1 && fault.CodeOf(err) == "unreachable"
 	if !failedToConnect {
 		return err
@@ -337,7 +337,7 @@ func withAdmitHint(err error, doc *wire.Install, name string) error {
 
 // checkSurvivesLogout reports that the agent will stop when its account logs out, with the command that fixes it. This is an
 // error in strict mode, and otherwise a warning.
-func checkSurvivesLogout(c *command.Call, doc *wire.Install) error {
+func checkSurvivesLogout(c *command.Call, doc *wire.InstallResult) error {
 	b := doc.StopsAtLogout
 	if c.Strict && b == nil {
 		b = logoutBlocker(doc.Machine)
@@ -348,7 +348,7 @@ func checkSurvivesLogout(c *command.Call, doc *wire.Install) error {
 
 	fix := ""
 	if b.Remedy != "" {
-		fix = "To fix this, run on " + doc.Host + ": " + b.Remedy
+		fix = "To fix this, run on " + doc.SSHHost + ": " + b.Remedy
 	}
 	if c.Strict {
 		return fault.New(fault.Refused, b.Code, "the agent is installed, but will not survive a logout").WithHint("%s", cmp.Or(fix, b.Detail))

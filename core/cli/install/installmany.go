@@ -97,7 +97,7 @@ func (opts *installOptions) installMany(ctx context.Context, e *installenv.Env, 
 func (opts *installOptions) installOneWithListOutput(ctx context.Context, e *installenv.Env, o install.Options) error {
 	host := []lookup.Machine{{Name: o.Host}}
 	return opts.fanoutSpec().RunEachHost(ctx, e.Call.Call, opts.fanoutPace, host, func(ctx context.Context, at *fanout.MachineCall) (what fanout.Outcome, err error) {
-		opts.onInstallResult = func(doc *wire.Install) {
+		opts.onInstallResult = func(doc *wire.InstallResult) {
 			what.JSONDocument = doc
 			if doc != nil && doc.Machine != nil {
 				what.DiscoveredMachine = &lookup.Machine{ID: doc.Machine.ID, Name: doc.Machine.Name}

@@ -50,7 +50,7 @@ func (l pluginLoss) warn(notef func(string, ...any), names ...string) {
 func warnOfLostPlugins(e *installenv.Env, newMachines []newMachine) {
 	names := map[pluginLoss][]string{}
 	for _, n := range newMachines {
-		if len(n.replacedAgent.Plugins) > 0 {
+		if len(n.replacedAgent.VendorPlugins) > 0 {
 			loss := lostPlugins(n.replacedAgent, artifactContentsFor(e, n.replacedAgent))
 			names[loss] = append(names[loss], n.name)
 		}

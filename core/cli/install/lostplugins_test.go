@@ -12,13 +12,13 @@ import (
 func TestReplacementNamesMissingPlugins(t *testing.T) {
 	probe := wire.MachinePlugin{Name: "probe-acme", Version: "1", SHA256: strings.Repeat("a", 64)}
 	service := wire.MachinePlugin{Name: "service-acme", Version: "2", SHA256: probe.SHA256}
-	old := wire.MachineAgent{ServiceManager: "acme", Plugins: []wire.MachinePlugin{probe, service}}
+	old := wire.MachineAgent{ServiceManager: "acme", VendorPlugins: []wire.MachinePlugin{probe, service}}
 	for _, c := range []struct {
 		has   []wire.MachinePlugin
 		lines int
 		want  string
 	}{
-		{old.Plugins, 0, ""},
+		{old.VendorPlugins, 0, ""},
 		{[]wire.MachinePlugin{service}, 2, "had: probe-acme 1\n"},
 		{[]wire.MachinePlugin{probe}, 3, "--service-manager acme\n"},
 		{nil, 3, "fleet update till --or-order\n"},

@@ -164,7 +164,7 @@ func inheritedLabels(p *localstate.Plane, old wire.Machine, name string, notef f
 // signed that report, so it prints the versions for the user to see. At worst, a false report picks another good
 // version that already selects the new machine.
 func inheritFrozenVersions(labels map[string]string, old wire.Machine, notef func(string, ...any)) {
-	releasestate.AddFrozenVersionLabels(labels, old.Releases)
+	releasestate.SetFrozenVersionLabels(labels, old.Releases)
 	versions := map[string]string{}
 	for key, version := range labels {
 		if release, found := strings.CutPrefix(key, releasestate.FrozenAtPrefix); found {
@@ -225,7 +225,7 @@ func (n newMachine) warnOfLostKeyGrants(plane keyring.TouchAdmitter) {
 	machines = slices.DeleteFunc(slices.Clone(machines), func(m teamdir.Machine) bool { return m.ID == n.replacedID })
 	machines = append(machines, teamdir.Machine{ID: n.replacedID, Name: n.name, AudienceKey: audienceKey.Value})
 	for _, key := range plane.Plane.Team().List.Keys() {
-		if key.Limits != nil && len(key.Limits.OnMachines) > 0 && key.IsValidOn(audienceKey.Value) {
+		if key.Limits != nil && len(key.Limits.OnMachineTags) > 0 && key.IsValidOnMachine(audienceKey.Value) {
 			plane.Call.Notef("the permissions of %s on %s do not carry over to the new machine; once it has joined, an administrator can grant them: %s",
 				key.Comment, n.name, team.RegrantCommand(key.Comment, key.Signer, machines))
 		}
@@ -235,7 +235,7 @@ func (n newMachine) warnOfLostKeyGrants(plane keyring.TouchAdmitter) {
 // stripReplacedLabels takes the old machine out of selections by label, and out of all releases. The new machine is admitted, so a
 // failure is only a warning.
 func (n newMachine) stripReplacedLabels(ctx context.Context, plane keyring.TouchAdmitter) {
-	req := wire.LabelRequest{Set: map[string]string{naming.ReplacedByLabel: n.name}, Remove: n.movedLabelKeys}
+	req := wire.LabelRequest{Set: map[string]string{naming.ReplacedByLabel: n.name}, RemoveKeys: n.movedLabelKeys}
 	changes := []string{naming.ReplacedByLabel + "=" + n.name}
 	for _, key := range n.movedLabelKeys {
 		changes = append(changes, key+"-")

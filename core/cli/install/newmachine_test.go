@@ -26,7 +26,7 @@ func TestReplacementInheritsOnlySignedLabels(t *testing.T) { // R48
 
 func TestAdmissionFileIsPrivate(t *testing.T) { // R1
 	opts := &admitOptions{admissionsDir: t.TempDir()}
-	if _, err := opts.writeAdmissionFile(&join.Admission{Name: "web"}); err != nil {
+	if _, err := opts.writeAdmissionFile(&join.Admission{MachineName: "web"}); err != nil {
 		t.Fatal(err)
 	}
 	if info, err := os.Stat(opts.admissionPath("web")); err != nil || info.Mode() != 0o600 {

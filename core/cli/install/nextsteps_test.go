@@ -7,7 +7,7 @@ import (
 
 func TestCopyWithUsedSerialGetsCommandThatReplaces(t *testing.T) {
 	var flashed imageCopy
-	flashed.Serial = "SN1"
+	flashed.SerialNumber = "SN1"
 	w := waitingCopies{copies: []imageCopy{flashed}, teamMachineBySerial: map[string]string{"SN1": "fen-1"}}
 	among := []waitingCopyDoc{flashed.doc()}
 	if lines := w.approveCommandHints(among); len(lines) != 1 || !strings.Contains(lines[0], among[0].Code+" --name fen-1 --replace") {

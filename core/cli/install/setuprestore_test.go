@@ -27,7 +27,7 @@ func TestRecoveryKeyAloneDoesNotChooseRoot(t *testing.T) { // R54
 			s := &setup{
 				call:          &factory.Call{Call: &command.Call{Getenv: func(string) string { return "" }}},
 				stateDir:      t.TempDir(),
-				restoreSource: &restoreSource{plane: plane, recoveryKey: recoverykey.Key{Pin: keyPin}},
+				restoreSource: &restoreSource{plane: plane, recoveryKey: recoverykey.Key{PlaneCAPin: keyPin}},
 			}
 			c.record.ID = "setup"
 			if err := c.record.Save(s.stateDir); err != nil {

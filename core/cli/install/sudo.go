@@ -126,7 +126,7 @@ func (opts *installOptions) confirmRootSigners(ctx context.Context, c *command.C
 			if err != nil {
 				return err
 			}
-			keys = slices.Clone(list.Keys)
+			keys = slices.Clone(list.Signers)
 		}
 		own := wire.Signer{Fingerprint: p.Login().KeyFingerprint(), Comment: p.Login().Person()}
 		if own.Fingerprint != "" && !slices.ContainsFunc(keys, func(k wire.Signer) bool { return k.Fingerprint == own.Fingerprint }) {

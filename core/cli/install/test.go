@@ -67,8 +67,8 @@ func (opts *testOptions) run(ctx context.Context, e *installenv.Env, c *factory.
 	}
 
 	if !c.WantsJSON() {
-		in.OnStep = func(s wire.Step) {
-			c.Stdout.Printf("%-16s %-8s %5d ms  %s\n", s.Name, s.Status, s.MS, s.Detail)
+		in.OnStep = func(s wire.InstallStep) {
+			c.Stdout.Printf("%-16s %-8s %5d ms  %s\n", s.Name, s.Status, s.DurationMS, s.Detail)
 			if s.Remedy != "" {
 				c.Stdout.Printf("%36s%s\n", "", command.Paragraph{Text: s.Remedy, Indent: strings.Repeat(" ", 36)})
 			}

@@ -110,13 +110,13 @@ type uninstall struct {
 
 func (u uninstall) OverSSH(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
 	outcome, err := u.installer.RunOnMachine(ctx, one, "uninstalled", u.runSteps)
-	if doc, is := outcome.JSONDocument.(*wire.Install); is && err == nil && !one.WantsJSON() {
+	if doc, is := outcome.JSONDocument.(*wire.InstallResult); is && err == nil && !one.WantsJSON() {
 		warnOfLeftovers(one.Call.Call, doc)
 	}
 	return outcome, err
 }
 
-func warnOfLeftovers(c *command.Call, doc *wire.Install) {
+func warnOfLeftovers(c *command.Call, doc *wire.InstallResult) {
 	for _, step := range doc.Steps {
 		keepsKeys := step.Name == install.StepKeys && step.Status == wire.StepSkipped
 		if keepsKeys || step.Name == steps.StepKeptWork {
@@ -125,7 +125,7 @@ func warnOfLeftovers(c *command.Call, doc *wire.Install) {
 	}
 }
 
-func (u uninstall) runSteps(ctx context.Context, in *install.Env, link localstate.Link) (*wire.Install, error) {
+func (u uninstall) runSteps(ctx context.Context, in *install.Env, link localstate.Link) (*wire.InstallResult, error) {
 	in.AcceptLostWork = u.acceptLostWork
 	in.RemoveColleagueKeys = u.removeAuthorizedKeys
 	return in.Uninstall(ctx, link)

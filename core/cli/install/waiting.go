@@ -35,7 +35,7 @@ func normalizeSerial(serial string) string {
 
 // imageCopy is a machine that booted from a disk image and is waiting for approval.
 type imageCopy struct {
-	join.Request
+	join.ApprovalRequest
 	sealedJoinRequest   []byte
 	interruptedApproval *localstate.Approval // set if an approval was interrupted
 	imageName           string
@@ -74,11 +74,11 @@ func findWaitingCopies(ctx context.Context, plane keyring.TouchAdmitter) (waitin
 
 	for _, approval := range begun {
 		if approval.Request != nil {
-			requests.Sealed = append(requests.Sealed, approval.Request)
+			requests.SealedIdentities = append(requests.SealedIdentities, approval.Request)
 		}
 	}
 
-	w, unknown := decryptJoinRequests(images, entries, requests.Sealed)
+	w, unknown := decryptJoinRequests(images, entries, requests.SealedIdentities)
 	w.attachPendingApprovals(begun)
 	if unknown > 0 {
 		advice := cmp.Or(factory.CallOf(c).Factory.Dirs.TeamKeyAdvice(p.Team()), "if a colleague built the image, pull the team's directory")
@@ -102,30 +102,30 @@ func decryptJoinRequests(images []team.Image, entries []localstate.TeamEntry, re
 	}
 
 	w.countBySerial = map[string]int{}
-	seen := map[join.Request]bool{} // anyone can send a request again that they have seen
+	seen := map[join.ApprovalRequest]bool{} // anyone can send a request again that they have seen
 	for _, sealed := range requests {
 		request, image, opened := team.DecryptJoinRequest(images, sealed)
-		one := imageCopy{Request: request, sealedJoinRequest: sealed, imageName: image.Name, imageRetired: image.Retired}
+		one := imageCopy{ApprovalRequest: request, sealedJoinRequest: sealed, imageName: image.Name, imageRetired: image.Retired}
 		if !opened {
 			unknown++
 		}
-		if !opened || seen[one.Request] {
+		if !opened || seen[one.ApprovalRequest] {
 			continue
 		}
 
-		seen[one.Request] = true
+		seen[one.ApprovalRequest] = true
 		w.copies = append(w.copies, one)
 		if !one.imageRetired {
-			w.countBySerial[normalizeSerial(one.Serial)]++
+			w.countBySerial[normalizeSerial(one.SerialNumber)]++
 		}
 	}
 
 	for i := range w.copies {
 		one := &w.copies[i]
-		switch key := normalizeSerial(one.Serial); {
+		switch key := normalizeSerial(one.SerialNumber); {
 		case one.imageRetired:
 			one.heldReason = "its image is retired"
-		case one.Serial == "":
+		case one.SerialNumber == "":
 			one.heldReason = "it has no serial number"
 		case w.countBySerial[key] > 1:
 			one.heldReason = fmt.Sprintf("%d machines claim this number", w.countBySerial[key])
@@ -135,7 +135,7 @@ func decryptJoinRequests(images []team.Image, entries []localstate.TeamEntry, re
 	}
 
 	slices.SortFunc(w.copies, func(a, b imageCopy) int {
-		return cmp.Or(nameset.CompareNatural(a.Serial, b.Serial), cmp.Compare(a.Code().Short, b.Code().Short))
+		return cmp.Or(nameset.CompareNatural(a.SerialNumber, b.SerialNumber), cmp.Compare(a.Code().LookupPart, b.Code().LookupPart))
 	})
 	return w, unknown
 }
@@ -157,7 +157,7 @@ type waitingCopyDoc struct {
 }
 
 func (one imageCopy) doc() waitingCopyDoc {
-	return waitingCopyDoc{one.Code().Reveal(), one.Serial, one.Model, one.imageName, one.heldReason}
+	return waitingCopyDoc{one.Code().RevealGrouped(), one.SerialNumber, one.HardwareModel, one.imageName, one.heldReason}
 }
 
 func (w waitingCopies) show(c *command.Call) error {
@@ -172,7 +172,7 @@ func (w waitingCopies) show(c *command.Call) error {
 			state = termtable.Cell{Text: "held: " + one.heldReason, Shade: termtable.Bad}
 		}
 		doc.Waiting = append(doc.Waiting, one.doc())
-		grid.Add(append(termtable.PlainCells(one.Code().Reveal(), cmp.Or(one.Serial, "-"), cmp.Or(one.Model, "-"), one.imageName), state)...)
+		grid.Add(append(termtable.PlainCells(one.Code().RevealGrouped(), cmp.Or(one.SerialNumber, "-"), cmp.Or(one.HardwareModel, "-"), one.imageName), state)...)
 	}
 
 	if c.WantsJSON() {
@@ -189,7 +189,7 @@ func (w waitingCopies) show(c *command.Call) error {
 		c.Notef("%s", line)
 	}
 
-	if len(w.copies) > 1 && slices.ContainsFunc(w.copies, func(one imageCopy) bool { return one.Serial != "" }) {
+	if len(w.copies) > 1 && slices.ContainsFunc(w.copies, func(one imageCopy) bool { return one.SerialNumber != "" }) {
 		c.Notef("for many machines, write devices.csv with the columns serial and name, and run: fleet approve --from devices.csv")
 	}
 
@@ -204,11 +204,11 @@ const maxHintedCopies = 3
 func (w waitingCopies) approveCommandHints(among []waitingCopyDoc) (lines []string) {
 	hasExample := false // the command is the same for all new machines
 	for _, one := range w.copies {
-		code := one.Code().Reveal()
+		code := one.Code().RevealGrouped()
 		if one.imageRetired || len(lines) == maxHintedCopies || !slices.ContainsFunc(among, func(d waitingCopyDoc) bool { return d.Code == code }) {
 			continue
 		}
-		if old := w.teamMachineBySerial[normalizeSerial(one.Serial)]; old != "" && one.interruptedApproval == nil {
+		if old := w.teamMachineBySerial[normalizeSerial(one.SerialNumber)]; old != "" && one.interruptedApproval == nil {
 			lines = append(lines, "if "+old+" was reflashed and its own screen shows this code: "+
 				command.Quote("fleet", "approve", code, "--name", old, "--replace", "--with-each"))
 		} else if !hasExample {

@@ -87,7 +87,7 @@ func runEvents(ctx context.Context, c *factory.Call, opts eventsOptions) error {
 	}
 
 	if filter != (wire.MachineFilter{}) || len(c.Args) > 0 {
-		if ids, err = addReplacedMachines(ctx, client, ids, names, filter.Except); err != nil {
+		if ids, err = addReplacedMachines(ctx, client, ids, names, filter.ExceptNames); err != nil {
 			return err
 		}
 	}
@@ -150,7 +150,7 @@ func addReplacedMachines(ctx context.Context, client *planeclient.Client, ids []
 		selector += "=" + all[0]
 	}
 
-	replaced := filteredMachines{client, wire.MachineFilter{Selector: selector, Except: except}}
+	replaced := filteredMachines{client, wire.MachineFilter{LabelSelector: selector, ExceptNames: except}}
 	err := eachListed(ctx, replaced, func(m *wire.Machine) error {
 		if names[m.Labels[naming.ReplacedByLabel]] && !slices.Contains(ids, m.ID) {
 			ids = append(ids, strings.Clone(m.ID))
@@ -164,12 +164,12 @@ func addReplacedMachines(ctx context.Context, client *planeclient.Client, ids []
 // warnOfMissingEvents keeps a person from taking a gap in the record for a time without outages.
 func warnOfMissingEvents(c *command.Call, doc wire.Events, since time.Time) {
 	if began := doc.RecordedSince; began != nil && began.After(since) {
-		c.Notef("the plane has recorded events only since %s", began.Display())
+		c.Notef("the plane has recorded events only since %s", began.DisplayLocal())
 	}
 	unnoted := maps.Clone(doc.DroppedUntil)
 	for _, e := range doc.Events {
 		if until, dropped := unnoted[e.Machine]; dropped {
-			c.Notef("%s has too many events, so some before %s are missing", phrase.MachineNameOrID(e.Name, e.Machine), until.Display())
+			c.Notef("%s has too many events, so some before %s are missing", phrase.MachineNameOrID(e.Name, e.Machine), until.DisplayLocal())
 			delete(unnoted, e.Machine)
 		}
 	}
@@ -182,7 +182,7 @@ func eventGrid(events []wire.Event) *termtable.Grid {
 		if e.Ongoing() {
 			duration += " so far"
 		}
-		grid.Add(termtable.PlainCells(e.At.Display(), cmp.Or(e.Name, e.Machine, "-"), e.Kind, duration, cmp.Or(e.Detail, "-"))...)
+		grid.Add(termtable.PlainCells(e.At.DisplayLocal(), cmp.Or(e.Name, e.Machine, "-"), e.Kind, duration, cmp.Or(e.Detail, "-"))...)
 	}
 	return grid
 }

@@ -121,7 +121,7 @@ func parseLabelRequest(args []string) (wire.LabelRequest, error) {
 	for _, a := range args {
 		k, v, set := strings.Cut(a, "=")
 		if set && k == releasestate.WindowLabel {
-			window, err := releasestate.Window(map[string]string{k: v})
+			window, err := releasestate.WindowFromLabels(map[string]string{k: v})
 			if err != nil {
 				return req, fault.Usagef("%w", err)
 			}
@@ -141,7 +141,7 @@ func parseLabelRequest(args []string) (wire.LabelRequest, error) {
 			if err := naming.CheckLabelSyntax(key, ""); err != nil {
 				return req, fault.Usagef("%w", err)
 			}
-			req.Remove = append(req.Remove, key)
+			req.RemoveKeys = append(req.RemoveKeys, key)
 		default:
 			return req, fault.Usagef("label %q is neither KEY=VALUE nor KEY-", a)
 		}

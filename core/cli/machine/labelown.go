@@ -55,7 +55,7 @@ func (l *labelRun) warnOfOpenOrders(ctx context.Context, c *command.Call, machin
 
 	classify := func(o wire.OrderRecord, _ int) error {
 		switch isRelease := o.Release != nil; {
-		case !labelled[o.Machine], o.Relay:
+		case !labelled[o.Machine], o.IsRelay:
 		case o.State != wire.OrderWaiting:
 			if isRelease || restricts {
 				claimed = append(claimed, phrase.QualifiedOrderID(o))

@@ -146,7 +146,7 @@ func runLs(ctx context.Context, c *factory.Call, opts lsOptions) error {
 		return err
 	}
 
-	if filter.Releases != "" {
+	if filter.ReleaseConditions != "" {
 		if err := requireReleaseSupport(ctx, client); err != nil {
 			return err
 		}
@@ -199,8 +199,8 @@ func requireReleaseSupport(ctx context.Context, client *planeclient.Client) erro
 func parseListFilter(c *command.Call, releases []string) (wire.MachineFilter, fanout.MachineArgs, error) {
 	f, filterErr := fanout.FilterFromFlags(c)
 	words, wordsErr := fanout.ParseMachineArgs(c.Args)
-	f.Releases = strings.Join(releases, "\n")
-	_, releasesErr := wire.ParseReleaseConditions(f.Releases)
+	f.ReleaseConditions = strings.Join(releases, "\n")
+	_, releasesErr := wire.ParseReleaseConditions(f.ReleaseConditions)
 	switch {
 	case slices.Contains(releases, ""):
 		return f, words, fault.Usagef("--release is empty")
@@ -208,7 +208,7 @@ func parseListFilter(c *command.Call, releases []string) (wire.MachineFilter, fa
 		return f, words, fault.Usagef("--release: %s", releasesErr)
 	case filterErr != nil || wordsErr != nil:
 		return f, words, cmp.Or(filterErr, wordsErr)
-	case !words.OnlyPatterns() && f != (wire.MachineFilter{Except: f.Except}):
+	case !words.OnlyPatterns() && f != (wire.MachineFilter{ExceptNames: f.ExceptNames}):
 		return f, words, fault.Usagef("use MACHINE arguments or a selector, not both")
 	}
 
@@ -265,5 +265,5 @@ func printMachines(ctx context.Context, c *command.Call, layout listLayout, sour
 // have already fetched the current token.
 func warnOfGateRefusals(c *command.Call, g *wire.GateRefused) {
 	c.Notef("%s refused because of a wrong gate token (counted since %s); machines with a wrong token are listed as absent",
-		phrase.CountWithNoun(int(g.Requests), "request was", "requests were"), g.Since.Display())
+		phrase.CountWithNoun(int(g.Requests), "request was", "requests were"), g.Since.DisplayLocal())
 }

@@ -20,8 +20,8 @@ import (
 func printAnsibleInventory(ctx context.Context, c *command.Call, p *localstate.Plane, source machineSource) error {
 	var selector string
 	if filtered, is := source.(filteredMachines); is && p.Team().Mode().HasChain() {
-		selector = filtered.filter.Selector
-		filtered.filter.Selector = ""
+		selector = filtered.filter.LabelSelector
+		filtered.filter.LabelSelector = ""
 		source = filtered
 	}
 

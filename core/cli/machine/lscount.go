@@ -20,13 +20,13 @@ const maxGroupBytes = 256 << 20
 // machineCounter counts the machines that have the same values in some columns.
 type machineCounter struct {
 	columns     []column
-	groups      map[string]*wire.Count // by the quoted values
-	memoryBytes int                    // approximate size of the groups, in bytes
+	groups      map[string]*wire.MachineGroupCount // by the quoted values
+	memoryBytes int                                // approximate size of the groups, in bytes
 }
 
 // printCounts prints the result of --count-by.
 func printCounts(ctx context.Context, c *command.Call, columns []column, source machineSource) error {
-	counter := &machineCounter{columns: columns, groups: map[string]*wire.Count{}}
+	counter := &machineCounter{columns: columns, groups: map[string]*wire.MachineGroupCount{}}
 	if err := eachListed(ctx, source, counter.add); err != nil {
 		return err
 	}
@@ -56,7 +56,7 @@ func (mc *machineCounter) add(m *wire.Machine) error {
 
 	group := mc.groups[string(key)]
 	if group == nil {
-		group = &wire.Count{Values: values}
+		group = &wire.MachineGroupCount{ValuesByColumn: values}
 		mc.groups[string(key)] = group
 		mc.memoryBytes += 400 + 2*len(key)
 	}
@@ -74,25 +74,25 @@ func (mc *machineCounter) add(m *wire.Machine) error {
 }
 
 // result returns the groups. The largest comes first, and groups of one size are sorted by their values.
-func (mc *machineCounter) result() wire.Counts {
-	doc := wire.Counts{Schema: wire.SchemaCounts, Counts: []wire.Count{}}
+func (mc *machineCounter) result() wire.MachineGroupCounts {
+	doc := wire.MachineGroupCounts{Schema: wire.SchemaCounts, Counts: []wire.MachineGroupCount{}}
 	for _, c := range mc.columns {
-		doc.By = append(doc.By, c.name)
+		doc.ByColumns = append(doc.ByColumns, c.name)
 	}
 	for _, key := range slices.Sorted(maps.Keys(mc.groups)) {
 		doc.Counts = append(doc.Counts, *mc.groups[key])
 	}
-	slices.SortStableFunc(doc.Counts, func(a, b wire.Count) int { return cmp.Compare(b.Machines, a.Machines) })
+	slices.SortStableFunc(doc.Counts, func(a, b wire.MachineGroupCount) int { return cmp.Compare(b.Machines, a.Machines) })
 	return doc
 }
 
-func countGrid(columns []column, counts []wire.Count) *termtable.Grid {
+func countGrid(columns []column, counts []wire.MachineGroupCount) *termtable.Grid {
 	g := columnGrid(columns, nil)
 	g.Header = append(g.Header, "MACHINES", "PRESENT")
 	for _, group := range counts {
 		var texts []string
 		for _, c := range columns {
-			texts = append(texts, sanitizeOrDash(group.Values[c.name]))
+			texts = append(texts, sanitizeOrDash(group.ValuesByColumn[c.name]))
 		}
 		texts = append(texts, strconv.Itoa(group.Machines), strconv.Itoa(group.Present))
 		g.Add(termtable.PlainCells(texts...)...)

@@ -26,7 +26,7 @@ func sourceOf(client *planeclient.Client, filter wire.MachineFilter, words fanou
 	if words.OnlyPatterns() {
 		return filteredMachines{client: client, filter: filter}
 	}
-	return &namedMachines{client: client, args: words, exceptNames: filter.Except}
+	return &namedMachines{client: client, args: words, exceptNames: filter.ExceptNames}
 }
 
 // filteredMachines fetches the machines that match the selector flags.
@@ -68,7 +68,7 @@ func (n *namedMachines) all(ctx context.Context) (list wire.Machines, err error)
 			continue
 		}
 
-		found, err := n.client.Machines(ctx, wire.MachineFilter{Match: name})
+		found, err := n.client.Machines(ctx, wire.MachineFilter{MatchNameOrID: name})
 		if len(found.Machines) > 0 && !isAcceptableMatch(ctx, name, found.Machines[0]) {
 			found = wire.Machines{}
 		}

@@ -93,7 +93,7 @@ func printChangedMachine(c *command.Call, layout listLayout, m wire.Machine) err
 
 func printRemoved(c *command.Call, m wire.Machine) error {
 	if c.JSONLines {
-		return c.PrintJSON(phrase.WithMachineRef(m.ID, m.Name, wire.MachineLeft{Schema: wire.SchemaMachineLeft, ID: m.ID, Name: m.Name}))
+		return c.PrintJSON(phrase.WithMachineRef(m.ID, m.Name, wire.MachineLeftEvent{Schema: wire.SchemaMachineLeft, ID: m.ID, Name: m.Name}))
 	}
 	_, err := c.Stdout.Printf("%s  is no longer in the list\n", phrase.MachineNameOrID(m.Name, m.ID))
 	return err

@@ -145,14 +145,14 @@ func (s *overviewReader) readTeam(ctx context.Context) error {
 		ExpiringKeys:    team.ExpiringKeys(v, time.Now()),
 	}
 
-	for _, former := range v.List.Former {
-		if former.At.After(s.Team.LastKeyRemovalAt) {
-			s.Team.LastKeyRemovalAt = former.At
+	for _, former := range v.List.FormerKeys {
+		if former.RemovedAt.After(s.Team.LastKeyRemovalAt) {
+			s.Team.LastKeyRemovalAt = former.RemovedAt
 		}
 	}
 
 	if v.Mode().HasChain() {
-		s.Team.Forked = slices.ContainsFunc(v.Chain.Sides, func(side teamdir.Branch) bool { return v.Chain.Withheld || !v.List.IsFormer(side.Signer) })
+		s.Team.Forked = slices.ContainsFunc(v.Chain.Sides, func(side teamdir.Branch) bool { return v.Chain.Withheld || !v.List.IsFormerKey(side.Signer) })
 		s.Team.KeyAdvice = dirs.TeamKeyAdvice(v)
 		s.Team.WorkstationsWithoutKey = len(v.Chain.Unsealed)
 	}
@@ -199,8 +199,8 @@ func (s *overviewReader) readProblemMachines(ctx context.Context) {
 
 // readOpenOrders adds a machine's open orders in one state, or with "" in all states.
 func (s *overviewReader) readOpenOrders(ctx context.Context, machine, state string) {
-	orders, _ := batch.NewResults(s.plane, s.client).Orders(ctx, wire.OrderFilter{Machine: machine, State: state})
-	open := slices.DeleteFunc(orders, func(o wire.OrderRecord) bool { return wire.OrderEnded(o.State) })
+	orders, _ := batch.NewResults(s.plane, s.client).Orders(ctx, wire.OrderFilter{MachineID: machine, State: state})
+	open := slices.DeleteFunc(orders, func(o wire.OrderRecord) bool { return wire.IsEndedOrderState(o.State) })
 	s.OpenOrders[machine] = append(s.OpenOrders[machine], open...)
 }
 
@@ -249,7 +249,7 @@ func (s *overviewReader) readImagesAndApprovals(ctx context.Context) {
 
 	s.Approvals, _ = s.plane.Admissions().PendingApprovals() // fleet approve reports a damaged record
 	s.WaitingCopies = team.CountImageRequests(ctx, s.teamDeps(), s.client)
-	if s.Overview.Machines.Never > 0 || team.HasImages(s.plane) {
+	if s.Overview.Machines.NeverCheckedIn > 0 || team.HasImages(s.plane) {
 		files, err := staleimages.Find(ctx, s.teamDeps(), s.client)
 		if err != nil && (ctx.Err() != nil || fault.Of(err).ExitStatus == fault.Unreachable) { // not everybody may read them
 			s.warnOfUnreadPart("which images and admissions are outdated")

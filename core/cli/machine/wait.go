@@ -129,7 +129,7 @@ func (w *waiter) waitForOne(ctx context.Context, one *fanout.MachineCall) (fanou
 // plane refuses the request, the error is ignored: fleet wait must work with read-only access, and a blocked machine
 // reruns its probes anyway.
 func (w *waiter) requestProbeIfBlocked(ctx context.Context, m wire.Machine) bool {
-	if m.Readiness.State != wire.Blocked || !slices.Contains(m.Agent.Answers, wire.RequestProbe) {
+	if m.Readiness.State != wire.Blocked || !slices.Contains(m.Agent.FeatureAnswers, wire.RequestProbe) {
 		return false
 	}
 	select {

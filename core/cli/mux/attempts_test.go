@@ -16,7 +16,7 @@ import (
 func TestAttemptsOfOneCommandAreWrittenTogether(t *testing.T) {
 	home := t.TempDir()
 	dirs := localstate.DirsOf(func(name string) string { return map[string]string{"HOME": home}[name] })
-	p, err := dirs.SaveLogin(t.Context(), "https://plane.example", "", "", wire.LoginAnswer{Token: "fs_x"})
+	p, err := dirs.SaveLogin(t.Context(), "https://plane.example", "", "", wire.LoginAnswer{SessionToken: "fs_x"})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -68,11 +68,11 @@ func (u *autoUpdater) updateWhenIdle(ctx context.Context, m server.UpdateTarget)
 
 	name := printable.Line(link.MachineName)
 	for {
-		up := wire.MuxUpdate{From: m.AgentVersion}
+		up := wire.MuxAgentUpdate{FromVersion: m.AgentVersion}
 		if when == cmdflags.UpdatesNotice {
 			if a, err := newerStockArtifact(ctx, u.newArtifactComposer(in, m, dirs), m); err == nil {
-				up.State, up.To = wire.UpdateAvailable, a.Manifest.Version
-				m.ReportProgress(up, fmt.Sprintf("%s runs %s; fleet update %s installs %s", name, m.AgentVersion, command.Quote(link.MachineName), up.To))
+				up.State, up.ToVersion = wire.UpdateAvailable, a.Manifest.Version
+				m.ReportProgress(up, fmt.Sprintf("%s runs %s; fleet update %s installs %s", name, m.AgentVersion, command.Quote(link.MachineName), up.ToVersion))
 			}
 			return
 		}
@@ -81,7 +81,7 @@ func (u *autoUpdater) updateWhenIdle(ctx context.Context, m server.UpdateTarget)
 		attempt.ArtifactComposer = u.newArtifactComposer(in, m, dirs)
 		doc, err := u.tryUpdate(ctx, &attempt, m, link)
 		if doc != nil && doc.Artifact != nil {
-			up.To = doc.Artifact.Version
+			up.ToVersion = doc.Artifact.Version
 		}
 		if errors.Is(err, install.ErrNoNewerVersion) {
 			return
@@ -93,7 +93,7 @@ func (u *autoUpdater) updateWhenIdle(ctx context.Context, m server.UpdateTarget)
 		switch code := fault.CodeOf(err); {
 		case err == nil:
 			up.State = wire.UpdateDone
-			m.ReportProgress(up, fmt.Sprintf("%s was updated from %s to %s", name, m.AgentVersion, up.To))
+			m.ReportProgress(up, fmt.Sprintf("%s was updated from %s to %s", name, m.AgentVersion, up.ToVersion))
 			return
 		case code == wire.CodeDeferred || code == "install_running":
 			up.State = wire.UpdateDeferred
@@ -104,7 +104,7 @@ func (u *autoUpdater) updateWhenIdle(ctx context.Context, m server.UpdateTarget)
 			return
 		case code == artifact.CodePluginKept:
 			up.State = wire.UpdateSkipped
-			notice := fmt.Sprintf("%s was not automatically updated to %s: %s", name, up.To, up.Detail)
+			notice := fmt.Sprintf("%s was not automatically updated to %s: %s", name, up.ToVersion, up.Detail)
 			if fault.Of(err).Hint == manualUpdateHint {
 				notice += "; " + manualUpdateHint + " " + command.Quote(link.MachineName)
 			}
@@ -204,7 +204,7 @@ func newerStockArtifact(ctx context.Context, artifacts *addplugins.Composer, m s
 
 // tryUpdate makes one attempt to update the machine. It fails if sessions are running. The SSH connection is kept
 // open during the attempt.
-func (u *autoUpdater) tryUpdate(ctx context.Context, in *install.Env, m server.UpdateTarget, link localstate.Link) (*wire.Install, error) {
+func (u *autoUpdater) tryUpdate(ctx context.Context, in *install.Env, m server.UpdateTarget, link localstate.Link) (*wire.InstallResult, error) {
 	select {
 	case u.updateSlots <- struct{}{}:
 		defer func() { <-u.updateSlots }()
@@ -212,7 +212,7 @@ func (u *autoUpdater) tryUpdate(ctx context.Context, in *install.Env, m server.U
 		return nil, ctx.Err()
 	}
 	defer m.HoldOpen()()
-	m.ReportProgress(wire.MuxUpdate{From: m.AgentVersion, State: wire.UpdateRunning}, "")
+	m.ReportProgress(wire.MuxAgentUpdate{FromVersion: m.AgentVersion, State: wire.UpdateRunning}, "")
 	return in.AutoUpdateOverConn(ctx, m.Conn, link, m.AgentVersion)
 }
 
@@ -220,7 +220,7 @@ func (u *autoUpdater) tryUpdate(ctx context.Context, in *install.Env, m server.U
 // ends first.
 func (u *autoUpdater) awaitIdle(ctx context.Context, m server.UpdateTarget) bool {
 	for backoff.Sleep(ctx, idleCheckInterval) {
-		if st, err := m.AgentStatus(ctx); err == nil && st.Sessions+st.Workspaces+st.Forwards+st.Copies == 0 {
+		if st, err := m.AgentStatus(ctx); err == nil && st.ActiveSessions+st.BusyWorkspaces+st.ActiveForwards+st.ActiveCopies == 0 {
 			return true
 		}
 	}

@@ -25,8 +25,8 @@ func Command(b installenv.Build, runFor RunForClient) *command.Command {
 
 // askMux sends a request to the process that shares SSH connections. If none is running, askMux returns a status
 // with Running set to false.
-func askMux(ctx context.Context, c *factory.Call, op string) (*wire.Mux, error) {
-	none := &wire.Mux{Schema: wire.SchemaMux, Connections: []wire.MuxConnection{}}
+func askMux(ctx context.Context, c *factory.Call, op string) (*wire.MuxStatus, error) {
+	none := &wire.MuxStatus{Schema: wire.SchemaMux, Connections: []wire.MuxConnection{}}
 	o, err := mux.OptionsOf(c)
 	if err != nil {
 		return nil, err

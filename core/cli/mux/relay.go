@@ -13,7 +13,7 @@ import (
 )
 
 // dialRelayAndAwaitMachine opens the user's end of a relayed connection, and waits for the machine to connect to the depot.
-func dialRelayAndAwaitMachine(ctx context.Context, m *wire.RelayPass) (net.Conn, error) {
+func dialRelayAndAwaitMachine(ctx context.Context, m *wire.RelayClientPass) (net.Conn, error) {
 	route := depot.Route{Proxy: proxy.Setting{URL: secret.FromString(m.Proxy), NoProxy: m.NoProxy}}
 	waiting, err := depot.DialRelay(ctx, m.Place, depot.PartyPerson, route)
 	if err != nil {
@@ -23,5 +23,5 @@ func dialRelayAndAwaitMachine(ctx context.Context, m *wire.RelayPass) (net.Conn,
 	if err == nil || errors.Is(err, context.Canceled) {
 		return stream, err
 	}
-	return nil, fault.New(fault.Unreachable, wire.CodeNotAtDepot, "%s has not connected to the depot", m.Name)
+	return nil, fault.New(fault.Unreachable, wire.CodeNotAtDepot, "%s has not connected to the depot", m.MachineName)
 }

@@ -32,7 +32,7 @@ func runStatus(ctx context.Context, c *factory.Call) error {
 	return printMuxStatus(c.Call, m)
 }
 
-func printMuxStatus(c *command.Call, m *wire.Mux) error {
+func printMuxStatus(c *command.Call, m *wire.MuxStatus) error {
 	if c.WantsJSON() {
 		return command.PrintJSONList(c, m, m.Connections)
 	}
@@ -42,7 +42,7 @@ func printMuxStatus(c *command.Call, m *wire.Mux) error {
 		return nil
 	}
 
-	c.Notef("process %d, fleet %s, since %s", m.PID, m.Version, m.Since.Local().Format(time.DateTime))
+	c.Notef("process %d, fleet %s, since %s", m.PID, m.Version, m.RunningSince.Local().Format(time.DateTime))
 	if len(m.Connections) == 0 {
 		c.Notef("no open connections")
 		return nil
@@ -53,8 +53,8 @@ func printMuxStatus(c *command.Call, m *wire.Mux) error {
 	}
 
 	for _, w := range m.Connections {
-		for _, u := range w.Updates {
-			c.Notef("%s: %s", u.Machine, printable.Verbatim(describeUpdate(u))) // the machine may belong to any plane
+		for _, u := range w.AgentUpdates {
+			c.Notef("%s: %s", u.MachineID, printable.Verbatim(describeUpdate(u))) // the machine may belong to any plane
 		}
 	}
 
@@ -62,7 +62,7 @@ func printMuxStatus(c *command.Call, m *wire.Mux) error {
 }
 
 // describeUpdate describes the state of an automatic update.
-func describeUpdate(u wire.MuxUpdate) string {
+func describeUpdate(u wire.MuxAgentUpdate) string {
 	description := map[string]string{
 		wire.UpdateAvailable: "runs %s; fleet update installs %s",
 		wire.UpdateDeferred:  "the update from %s to %s is deferred",
@@ -76,7 +76,7 @@ func describeUpdate(u wire.MuxUpdate) string {
 		return u.State
 	}
 
-	text := fmt.Sprintf(description, u.From, u.To)
+	text := fmt.Sprintf(description, u.FromVersion, u.ToVersion)
 	if u.Detail != "" && (u.State == wire.UpdateFailed || u.State == wire.UpdateDeferred || u.State == wire.UpdateSkipped) {
 		text += ": " + u.Detail
 	}
@@ -84,12 +84,12 @@ func describeUpdate(u wire.MuxUpdate) string {
 	return text
 }
 
-func muxGrid(m *wire.Mux, now time.Time) *termtable.Grid {
+func muxGrid(m *wire.MuxStatus, now time.Time) *termtable.Grid {
 	g := &termtable.Grid{Header: []string{"HOST", "DESTINATION", "STATE", "FOR", "CLIENTS", "ERROR"}, TruncatableColumns: []int{0, 1, 5}}
 	for _, w := range m.Connections {
 		shade := map[string]termtable.Shade{wire.MuxConnected: termtable.Good, wire.MuxReconnecting: termtable.Warning, wire.MuxDown: termtable.Bad}[w.State]
-		g.Add(termtable.Cell{Text: w.Host}, termtable.Cell{Text: w.Destination},
-			termtable.Cell{Text: w.State, Shade: shade}, termtable.Cell{Text: printable.Age(now.Sub(w.Since.Time))},
+		g.Add(termtable.Cell{Text: w.TypedHost}, termtable.Cell{Text: w.ResolvedDestination},
+			termtable.Cell{Text: w.State, Shade: shade}, termtable.Cell{Text: printable.Age(now.Sub(w.StateSince.Time))},
 			termtable.Cell{Text: strconv.Itoa(w.Clients)}, termtable.Cell{Text: w.Error})
 	}
 	return g

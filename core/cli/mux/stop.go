@@ -43,7 +43,7 @@ func runStop(ctx context.Context, c *factory.Call) error {
 	return nil
 }
 
-func countClients(m *wire.Mux) (clients int) {
+func countClients(m *wire.MuxStatus) (clients int) {
 	for _, w := range m.Connections {
 		clients += w.Clients
 	}

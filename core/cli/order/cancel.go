@@ -119,12 +119,12 @@ func freeCancelledFiles(ctx context.Context, client *batch.Client, found *batch.
 
 // markVersionNotGood signs that the version which a batch has published is not good: see release.Snapshot.StoreCancelVerdict.
 func markVersionNotGood(ctx context.Context, c *command.Call, client *batch.Client, b *wire.Batch, cancelled bool) (signed bool) {
-	if b.About == nil || b.About.Release == nil || b.About.Release.IsRemoval() || b.About.CatchesUp {
+	if b.About == nil || b.About.Release == nil || b.About.Release.IsRemoval() || b.About.IsCatchUp {
 		return false
 	}
 
 	what, name := phrase.Sanitize(b.About.Release.String()), phrase.Sanitize(b.Submitter+":"+b.ID)
-	if b.About.Promotion() != 0 {
+	if b.About.PromotionNumber() != 0 {
 		what = "the promotion of " + what
 	}
 

@@ -48,7 +48,7 @@ func (r outputReader) tryPrintWithDepot(ctx context.Context, c *factory.Call, fi
 	if !outputs.Depot.Reaches(machines[0]) {
 		return false, nil
 	}
-	if o.State == wire.OrderWaiting || (wire.OrderEnded(o.State) && o.StartedAt == nil) {
+	if o.State == wire.OrderWaiting || (wire.IsEndedOrderState(o.State) && o.StartedAt == nil) {
 		return true, noOutputError(o)
 	}
 

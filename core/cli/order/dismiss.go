@@ -82,11 +82,11 @@ func (opts *dismissOptions) resolveDismissals(ctx context.Context, finder *batch
 			return nil, err
 		}
 		if b := found.Batch; b != nil {
-			dismissals = append(dismissals, wire.Dismissal{Submitter: b.Submitter, Batch: b.ID})
+			dismissals = append(dismissals, wire.Dismissal{Submitter: b.Submitter, BatchID: b.ID})
 			continue
 		}
 		for _, o := range found.Orders {
-			dismissals = append(dismissals, wire.Dismissal{Submitter: o.Submitter, Batch: cmp.Or(o.Batch, o.ID), Machine: o.Machine})
+			dismissals = append(dismissals, wire.Dismissal{Submitter: o.Submitter, BatchID: cmp.Or(o.Batch, o.ID), MachineID: o.Machine})
 		}
 	}
 

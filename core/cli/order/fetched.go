@@ -80,8 +80,8 @@ func saveFetchedOfEnded(ctx context.Context, c *command.Call, client *batchcmd.C
 	}
 
 	orders := ordersOfTargets(found.Orders, targets)
-	someWait = slices.ContainsFunc(orders, func(o wire.OrderRecord) bool { return !wire.OrderEnded(o.State) })
-	ended := slices.DeleteFunc(orders, func(o wire.OrderRecord) bool { return o.StartedAt == nil || !wire.OrderEnded(o.State) })
+	someWait = slices.ContainsFunc(orders, func(o wire.OrderRecord) bool { return !wire.IsEndedOrderState(o.State) })
+	ended := slices.DeleteFunc(orders, func(o wire.OrderRecord) bool { return o.StartedAt == nil || !wire.IsEndedOrderState(o.State) })
 	if len(ended) == 0 {
 		return someWait, nil
 	}

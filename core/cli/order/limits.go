@@ -41,11 +41,11 @@ func checkKeyLimits(c *factory.Call, client *batchcmd.Client, job batch.Job) err
 
 	mayCount := func(m lookup.Machine) bool {
 		audienceKey, _ := p.MachineKeys().AudienceKey(m.ID) // the submission reports a missing address
-		return audienceKey.Value == "" || key.IsValidOn(audienceKey.Value)
+		return audienceKey.Value == "" || key.IsValidOnMachine(audienceKey.Value)
 	}
 
 	allowed := remedy.Inspect("your key allows " + signerfile.DescribeRights(key.Signer))
-	err = orderformat.CheckLimits(key.Signer, job.SampleOrder(time.Now()))
+	err = orderformat.CheckSignerLimits(key.Signer, job.SampleOrder(time.Now()))
 	if !slices.ContainsFunc(job.Machines, mayCount) {
 		err = errors.New("the key is limited to other machines")
 		allowed = remedy.Inspect("to list them", "team", "status")

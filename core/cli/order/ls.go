@@ -72,7 +72,7 @@ whenever it changes.`,
 
 // checkAndBuildFilter returns the part of the filter that needs no request.
 func (opts *listOptions) checkAndBuildFilter(c *command.Call, selected bool) (wire.OrderFilter, error) {
-	f := wire.OrderFilter{State: opts.state, Submitter: opts.submitter, Failed: opts.failed || opts.unresolved}
+	f := wire.OrderFilter{State: opts.state, Submitter: opts.submitter, OnlyFailed: opts.failed || opts.unresolved}
 	switch {
 	case opts.machineSet && selected:
 		return f, fault.Usagef("cannot use --machine with a selector")
@@ -89,7 +89,7 @@ func (opts *listOptions) checkAndBuildFilter(c *command.Call, selected bool) (wi
 		return f, err
 	}
 
-	f.Since.Time = since
+	f.SubmittedSince.Time = since
 	if !opts.batchSet {
 		return f, nil
 	}
@@ -104,7 +104,7 @@ func (opts *listOptions) checkAndBuildFilter(c *command.Call, selected bool) (wi
 		return f, fault.Usagef("cannot use --batch PERSON:ID with --submitter")
 	}
 
-	f.Batch = ref.ID
+	f.BatchID = ref.ID
 	f.Submitter = cmp.Or(ref.Person, f.Submitter)
 	return f, nil
 }
@@ -126,13 +126,13 @@ func (opts *listOptions) run(ctx context.Context, c *factory.Call) error {
 	}
 
 	if opts.machineSet {
-		if filter.Machine, err = finder.ResolveMachineID(ctx, opts.machine); err != nil {
+		if filter.MachineID, err = finder.ResolveMachineID(ctx, opts.machine); err != nil {
 			return err
 		}
 	}
 
-	if filter.Batch != "" {
-		if filter.Submitter, err = finder.Submitter(ctx, batch.OrderRef{Person: filter.Submitter, ID: filter.Batch}); err != nil {
+	if filter.BatchID != "" {
+		if filter.Submitter, err = finder.Submitter(ctx, batch.OrderRef{Person: filter.Submitter, ID: filter.BatchID}); err != nil {
 			return err
 		}
 	}
@@ -145,7 +145,7 @@ func (opts *listOptions) run(ctx context.Context, c *factory.Call) error {
 		if !slices.Contains(version.Features, wire.FeatureDismissals) {
 			return tooold.Plane("for --unresolved")
 		}
-		filter.Unresolved = true
+		filter.OnlyUnresolved = true
 	}
 
 	list := orderQuery{finder: finder, filter: filter, limit: opts.effectiveLimit(c.Call), keepsTeamRecordCache: opts.watch || opts.batchSet}
@@ -256,15 +256,15 @@ func (l orderQuery) eachMatchingOrder(ctx context.Context, visit func(o wire.Ord
 			local = l.finder.Store.Records()
 		}
 
-		isIncomplete := o.Warning == wire.OrderFetchFailed || wire.OrderVoided(o.State, o.Code)
-		wentWrong := o.Failed() || (l.filter.Unresolved && isIncomplete)
-		if (l.selectedMachineIDs != nil && !l.selectedMachineIDs[o.Machine]) || (l.filter.Failed && !wentWrong) {
+		isIncomplete := o.Warning == wire.OrderFetchFailed || wire.IsVoidedByRestore(o.State, o.Code)
+		wentWrong := o.Failed() || (l.filter.OnlyUnresolved && isIncomplete)
+		if (l.selectedMachineIDs != nil && !l.selectedMachineIDs[o.Machine]) || (l.filter.OnlyFailed && !wentWrong) {
 			return nil
 		}
 
 		o.Argv = local.Command(o)
 		if record := local.OfOrder(o); record != nil {
-			o.Fetch = record.Work.Fetch
+			o.FetchPaths = record.Work.Fetch
 		}
 
 		return visit(o, memory)
@@ -277,10 +277,10 @@ func (l orderQuery) eachMatchingOrder(ctx context.Context, visit func(o wire.Ord
 
 	// A plane without batches refuses their filters. Its orders have the ID of their submission, and no retries.
 	older := l.filter
-	older.ID = older.Batch
-	older.Batch = ""
-	older.Failed = false
-	older.Unresolved = false
+	older.ID = older.BatchID
+	older.BatchID = ""
+	older.OnlyFailed = false
+	older.OnlyUnresolved = false
 	return l.finder.Results.EachOrder(ctx, older, selected)
 }
 
@@ -327,13 +327,13 @@ func orderGrid(list []wire.OrderRecord, now time.Time) *termtable.Grid {
 	g := &termtable.Grid{Header: []string{"ORDER", "MACHINE", "STATE", "EXIT", "AGE", "BY", "COMMAND"}, TruncatableColumns: []int{1, 2, 5, 6}}
 	for _, o := range list {
 		exit := "-"
-		if o.Exit != nil && !o.Relay { // a relay's exit code is not that of the person's commands
+		if o.Exit != nil && !o.IsRelay { // a relay's exit code is not that of the person's commands
 			exit = fmt.Sprint(*o.Exit)
 		}
 		text := printable.EscapeAndTruncate(describeOrderCommand(o), 60)
 		g.Add(termtable.Cell{Text: o.ID}, termtable.Cell{Text: phrase.MachineNameOrID(o.MachineName, o.Machine)},
 			termtable.Cell{Text: phrase.DescribeOrderState(o), Shade: orderShade(o)}, termtable.Cell{Text: exit},
-			termtable.Cell{Text: printable.Age(now.Sub(o.SubmittedAt.Time))}, termtable.Cell{Text: cmp.Or(o.Signer, o.By())}, termtable.Cell{Text: text})
+			termtable.Cell{Text: printable.Age(now.Sub(o.SubmittedAt.Time))}, termtable.Cell{Text: cmp.Or(o.SignerName, o.By())}, termtable.Cell{Text: text})
 	}
 
 	return g
@@ -341,13 +341,13 @@ func orderGrid(list []wire.OrderRecord, now time.Time) *termtable.Grid {
 
 func orderShade(o wire.OrderRecord) termtable.Shade {
 	switch {
-	case o.Relay && o.State == wire.OrderDone:
+	case o.IsRelay && o.State == wire.OrderDone:
 		return termtable.Plain
 	case o.Silent || o.State == wire.OrderCancelled:
 		return termtable.Warning
 	case o.State == wire.OrderRunning, o.State == wire.OrderDone && o.Exit != nil && *o.Exit == 0:
 		return termtable.Good
-	case wire.OrderEnded(o.State):
+	case wire.IsEndedOrderState(o.State):
 		return termtable.Bad
 	}
 	return termtable.Plain

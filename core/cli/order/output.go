@@ -84,7 +84,7 @@ func (r outputReader) run(ctx context.Context, c *factory.Call, to string) error
 	}
 
 	o := found.Orders[0]
-	if o.State == wire.OrderWaiting || (wire.OrderEnded(o.State) && o.StartedAt == nil) {
+	if o.State == wire.OrderWaiting || (wire.IsEndedOrderState(o.State) && o.StartedAt == nil) {
 		return noOutputError(o)
 	}
 
@@ -203,7 +203,7 @@ func (r outputReader) printOverSSH(ctx context.Context, c *factory.Call, m looku
 // startedOrders returns the orders that have started, or an error if there is none.
 func startedOrders(c *command.Call, found *batch.FoundOrders) ([]wire.OrderRecord, error) {
 	started := slices.DeleteFunc(slices.Clone(found.Orders), func(o wire.OrderRecord) bool { return o.StartedAt == nil })
-	unsure := slices.DeleteFunc(slices.Clone(found.Orders), func(o wire.OrderRecord) bool { return o.StartedAt != nil || !o.MayHaveRun() })
+	unsure := slices.DeleteFunc(slices.Clone(found.Orders), func(o wire.OrderRecord) bool { return o.StartedAt != nil || !o.OutcomeLostInRestore() })
 	if len(unsure) > 0 && len(started) == 0 {
 		return nil, batch.MayHaveRunError(unsure[0])
 	}
@@ -216,7 +216,7 @@ func startedOrders(c *command.Call, found *batch.FoundOrders) ([]wire.OrderRecor
 	case len(started) > 0 && skipped > 0:
 		c.Notef("fleet: %s not started", phrase.CountWithNoun(skipped, "order has", "orders have"))
 	case len(started) > 0:
-	case slices.ContainsFunc(found.Orders, func(o wire.OrderRecord) bool { return !wire.OrderEnded(o.State) }):
+	case slices.ContainsFunc(found.Orders, func(o wire.OrderRecord) bool { return !wire.IsEndedOrderState(o.State) }):
 		return nil, fault.New(fault.NotYet, "not_yet", "no order in batch %s has started", found.Name).WithSteps(remedy.Inspect("", "order", "wait", found.Name))
 	default:
 		return nil, fault.New(fault.NotFound, wire.CodeNotFound, "no order in batch %s has run", found.Name)
@@ -259,10 +259,10 @@ func (r outputReader) printForBatch(ctx context.Context, c *factory.Call, finder
 func noOutputError(o wire.OrderRecord) error {
 	name := phrase.QualifiedOrderID(o)
 	switch {
-	case !wire.OrderEnded(o.State):
+	case !wire.IsEndedOrderState(o.State):
 		return fault.New(fault.NotYet, "not_yet", "the order %s has not started: it is %s", name, phrase.DescribeOrderState(o)).
 			WithSteps(remedy.Inspect("", "order", "wait", name))
-	case o.StartedAt == nil && o.MayHaveRun():
+	case o.StartedAt == nil && o.OutcomeLostInRestore():
 		return batch.MayHaveRunError(o)
 	case o.StartedAt == nil:
 		return fault.New(fault.NotFound, wire.CodeNotFound, "the order %s did not run: it is %s", name, phrase.DescribeOrderState(o))

@@ -26,9 +26,9 @@ func TestListNamesFetchesAndConnections(t *testing.T) {
 	paths := []wire.Exact{"/srv/a"}
 	for want, o := range map[string]wire.OrderRecord{
 		"true":                          {Kind: wire.KindRun, Argv: []wire.Exact{"true"}},
-		"(fetch /srv/a)":                {Kind: wire.KindRun, Argv: []wire.Exact{"true"}, Fetch: paths},
-		"dump (fetch /srv/a)":           {Kind: wire.KindRun, Argv: []wire.Exact{"dump"}, Fetch: paths},
-		"(connection, such as a shell)": {Kind: wire.KindRelay, Relay: true, Exit: new(143)},
+		"(fetch /srv/a)":                {Kind: wire.KindRun, Argv: []wire.Exact{"true"}, FetchPaths: paths},
+		"dump (fetch /srv/a)":           {Kind: wire.KindRun, Argv: []wire.Exact{"dump"}, FetchPaths: paths},
+		"(connection, such as a shell)": {Kind: wire.KindRelay, IsRelay: true, Exit: new(143)},
 	} {
 		if row := fmt.Sprint(orderGrid([]wire.OrderRecord{o}, o.SubmittedAt.Time)); !strings.Contains(row, "{"+want) || strings.Contains(row, "143") {
 			t.Errorf("want %s: %s", want, row)

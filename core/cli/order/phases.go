@@ -86,7 +86,7 @@ func (o *phaseOptions) addToWork(c *command.Call, work *orderspec.Work, input []
 	if o.soakSet && phases.HasUndoOrReboot() {
 		phases.SoakS = max(phases.SoakS, 1) // in an order, 0 chooses the default
 	}
-	if len(work.Script)+len(input)+phases.Size() > wire.MaxOrderInput {
+	if len(work.Script)+len(input)+phases.ScriptBytes() > wire.MaxOrderInput {
 		return fault.Usagef("the scripts and input together exceed the limit of %d KiB per order", wire.MaxOrderInput>>10).
 			WithSteps(remedy.Fix("send large data with --file"))
 	}

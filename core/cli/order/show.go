@@ -60,16 +60,16 @@ func runShow(ctx context.Context, c *factory.Call, via reach.Reach, asBatch bool
 	found.AsBatch = asBatch
 	if !found.IsSingleOrder() {
 		b := finder.BatchSummary(found)
-		b.Records = records
+		b.TeamRecords = records
 		if len(b.Argv) > 0 && len(records) > 0 && len(records[0].Scripts) > 0 && records[0].Scripts[0].Phase == wire.PhaseScript {
-			b.Script = string(b.Argv[0])
+			b.ScriptName = string(b.Argv[0])
 		}
 		return printBatch(c.Call, b)
 	}
 
 	o := found.Orders[0]
 	if len(records) > 0 {
-		o.Record = &records[0]
+		o.TeamRecord = &records[0]
 	}
 
 	if len(o.Argv) == 0 && o.StartedAt != nil {

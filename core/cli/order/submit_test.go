@@ -37,7 +37,7 @@ func init() { programs.IgnoreInstalled() }
 type orderWorld struct {
 	t        *testing.T
 	plane    *localstate.Plane
-	key      *orderformat.Key // both machines have the same key for orders
+	key      *orderformat.DecryptionKey // both machines have the same key for orders
 	signers  artifact.Signers
 	mu       sync.Mutex
 	got      []wire.OrderSubmission
@@ -52,7 +52,7 @@ type orderWorld struct {
 
 func newOrderWorld(t *testing.T) *orderWorld {
 	t.Helper()
-	key, err := orderformat.NewKey()
+	key, err := orderformat.NewDecryptionKey()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -93,7 +93,7 @@ func newOrderWorld(t *testing.T) *orderWorld {
 		defer w.mu.Unlock()
 
 		if i := slices.IndexFunc(w.got, func(have wire.OrderSubmission) bool {
-			return have.Machine == s.Machine && have.ID == s.ID
+			return have.MachineID == s.MachineID && have.ID == s.ID
 		}); i >= 0 && w.got[i].ContentDigest != s.ContentDigest {
 			out.Header().Set("Content-Type", "application/json")
 			out.WriteHeader(http.StatusConflict)
@@ -102,7 +102,7 @@ func newOrderWorld(t *testing.T) *orderWorld {
 		}
 
 		w.got = append(w.got, s)
-		answer(out, wire.OrderRecord{ID: s.ID, Machine: s.Machine, Submitter: "dana", State: wire.OrderWaiting})
+		answer(out, wire.OrderRecord{ID: s.ID, Machine: s.MachineID, Submitter: "dana", State: wire.OrderWaiting})
 	})
 
 	mux.HandleFunc("GET "+wire.PathOrders+"/{machine}/{id}", func(out http.ResponseWriter, r *http.Request) {
@@ -140,7 +140,7 @@ func newOrderWorld(t *testing.T) *orderWorld {
 
 	roots := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: srv.Certificate().Raw})
 	w.plane, err = localstate.DirsOf(w.getenv).SaveLogin(t.Context(), srv.URL, string(roots), ssh.FingerprintSHA256(w.signers[0]),
-		wire.LoginAnswer{Token: "fs_x", Person: "dana", ExpiresAt: wire.Time{Time: time.Now().Add(time.Hour)}})
+		wire.LoginAnswer{SessionToken: "fs_x", Person: "dana", ExpiresAt: wire.Time{Time: time.Now().Add(time.Hour)}})
 	if err == nil {
 		err = w.plane.Login().SetKeyFile(w.keyFile)
 	}
@@ -177,8 +177,8 @@ func (w *orderWorld) run(in string, args ...string) (out, errOut string, exit in
 
 func (w *orderWorld) know(machine string, value, version string) {
 	w.t.Helper()
-	id := wire.Identity{Version: version}
-	id.OrderAudience, id.OrderRecipient, _ = strings.Cut(value, ".")
+	id := wire.Identity{AgentVersion: version}
+	id.OrderAudience, id.OrderRecipientKey, _ = strings.Cut(value, ".")
 	if _, err := w.plane.MachineKeys().LearnAudienceKey(machine, id); err != nil {
 		w.t.Fatal(err)
 	}
@@ -191,7 +191,7 @@ func (w *orderWorld) address() string {
 // open decrypts and checks a submitted order, as the machine does.
 func (w *orderWorld) open(s wire.OrderSubmission) *wire.Order {
 	w.t.Helper()
-	text, signature, err := w.key.Open(s.Sealed)
+	text, signature, err := w.key.DecryptSignedText(s.SealedOrder)
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -258,7 +258,7 @@ func TestOpenSSHVerifiesOrder(t *testing.T) {
 		t.Fatalf("order submit laptop: got exit %v, stderr %q; want exit 0", exit, errOut)
 	}
 
-	text, signature, err := w.key.Open(w.got[0].Sealed)
+	text, signature, err := w.key.DecryptSignedText(w.got[0].SealedOrder)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -375,7 +375,7 @@ func TestTokenWithOnlyOrderScopeNamesKnownMachines(t *testing.T) {
 	if err := w.plane.Links().Save(t.Context(), localstate.Link{MachineID: w.laptop.ID, MachineName: "laptop", Host: "127.0.0.1"}); err != nil {
 		t.Fatal(err)
 	}
-	if _, errOut, exit := w.run("", "order", "submit", "server", "--", "true"); exit != 0 || len(w.got) != 1 || w.got[0].Machine != w.server.ID {
+	if _, errOut, exit := w.run("", "order", "submit", "server", "--", "true"); exit != 0 || len(w.got) != 1 || w.got[0].MachineID != w.server.ID {
 		t.Errorf("exit %d: %s", exit, errOut)
 	}
 	if _, errOut, exit := w.run("", "order", "submit", "other", "--", "true"); exit != fault.Refused ||

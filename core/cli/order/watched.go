@@ -30,16 +30,16 @@ func dismissPrintedFailures(ctx context.Context, client *planeclient.Client, rep
 	var seen []wire.Dismissal
 	hasAll := true
 	for _, result := range report.Results() {
-		o, hasOrder := result.Document.(wire.OrderRecord)
-		hasEnded := hasOrder && wire.OrderEnded(o.State)
+		o, hasOrder := result.JSONDocument.(wire.OrderRecord)
+		hasEnded := hasOrder && wire.IsEndedOrderState(o.State)
 		hasAll = hasAll && hasEnded
 		if hasEnded && !o.Succeeded() && o.State != wire.OrderCancelled {
-			seen = append(seen, wire.Dismissal{Submitter: o.Submitter, Batch: cmp.Or(o.Batch, o.ID), Machine: o.Machine})
+			seen = append(seen, wire.Dismissal{Submitter: o.Submitter, BatchID: cmp.Or(o.Batch, o.ID), MachineID: o.Machine})
 		}
 	}
 
 	if hasAll && len(seen) > 1 {
-		seen = []wire.Dismissal{{Submitter: seen[0].Submitter, Batch: seen[0].Batch}}
+		seen = []wire.Dismissal{{Submitter: seen[0].Submitter, BatchID: seen[0].BatchID}}
 	}
 
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), dismissTimeout)

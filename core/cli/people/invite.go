@@ -8,8 +8,8 @@ import (
 
 // WriteInvitation writes an invitation into a new private file.
 func WriteInvitation(c *command.Call, file string, invited invitation.Invitation) error {
-	if invited.Secret.Empty() { // the plane already knows the key, so the first line is only a placeholder
-		invited.Secret = secret.New("fi_")
+	if invited.PlaneSecret.Empty() { // the plane already knows the key, so the first line is only a placeholder
+		invited.PlaneSecret = secret.New("fi_")
 	}
 	return secretOutput{file}.write(c, invited.Format().Reveal())
 }

@@ -48,14 +48,14 @@ func TestLoginNamesOtherOwnerOfKey(t *testing.T) {
 	}
 
 	answer(wire.PathChallenge, wire.ChallengeAnswer{Nonce: "n1", ExpiresAt: until})
-	answer(wire.PathLogin, wire.LoginAnswer{Token: "fs_y", Person: "mo", Role: wire.RoleMember, ExpiresAt: until})
+	answer(wire.PathLogin, wire.LoginAnswer{SessionToken: "fs_y", Person: "mo", Role: wire.RoleMember, ExpiresAt: until})
 	srv := httptest.NewTLSServer(mux)
 	defer srv.Close()
 
 	getenv := func(k string) string { return map[string]string{"HOME": dir}[k] }
 	roots := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: srv.Certificate().Raw})
 	if _, err := localstate.DirsOf(getenv).SaveLogin(t.Context(), srv.URL, string(roots),
-		"SHA256:other", wire.LoginAnswer{Token: "fs_x", Person: "dana", ExpiresAt: until}); err != nil {
+		"SHA256:other", wire.LoginAnswer{SessionToken: "fs_x", Person: "dana", ExpiresAt: until}); err != nil {
 		t.Fatal(err)
 	}
 

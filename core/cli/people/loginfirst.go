@@ -32,15 +32,15 @@ const offeredTeamDir = "fleet-team"
 // that writes a new invitation on the server.
 func FirstLogin(ctx context.Context, c *factory.Call, invite invitation.Invitation, key *keyring.Source, renew string) error {
 	opts := &LoginOptions{key: key, invite: invite, createDefaultTeam: true, newInvitationCommand: renew}
-	c.Factory.SelectPlane(invite.Servers.Plane)
-	me, err := opts.LogIn(ctx, c, invite.Servers.Plane)
+	c.Factory.SelectPlane(invite.Servers.PlaneURL)
+	me, err := opts.LogIn(ctx, c, invite.Servers.PlaneURL)
 	if err != nil {
 		return err
 	}
 	if !c.WantsJSON() {
 		printLogin(c.Call, me)
 	}
-	return opts.setUpDepotAndTeam(ctx, c, invite.Servers.Plane, invite.Servers)
+	return opts.setUpDepotAndTeam(ctx, c, invite.Servers.PlaneURL, invite.Servers)
 }
 
 // createSSHKey creates an SSH key for a user who has none, and returns it as keyring.OpenLoginKey does.
@@ -60,7 +60,7 @@ func (opts *LoginOptions) withSetupHint(err error, invited *invitation.Servers) 
 	}
 
 	f := fault.Of(localstate.WrapDepotError(err))
-	renew := "for a new invitation, run on the server: " + cmp.Or(opts.newInvitationCommand, command.Quote("planed", "setup", "--url", invited.Plane, "--new-invitation"))
+	renew := "for a new invitation, run on the server: " + cmp.Or(opts.newInvitationCommand, command.Quote("planed", "setup", "--url", invited.PlaneURL, "--new-invitation"))
 	switch {
 	case f.Code == wire.CodeUnauthorized:
 		return f.WithHint("the invitation has expired, was used with another key, or was replaced\n%s", renew)
@@ -124,11 +124,11 @@ func (opts *LoginOptions) useInvitedDepot(ctx context.Context, c *factory.Call, 
 		return fmt.Errorf("you are logged in, but have no depot yet: %w", opts.withSetupHint(err, invited))
 	case c.WantsJSON():
 	case !chosen:
-		c.Notef("your team still uses its current depot; to switch, run: %s", command.Quote("fleet", "depot", "use", invited.Depot, "--pin", invited.DepotPin))
-	case earlier != nil && earlier.URL != invited.Depot && p.Team() == nil:
-		c.Stdout.Printf("using the depot %s in place of %s; your teams keep their own depots\n", invited.Depot, earlier.URL)
+		c.Notef("your team still uses its current depot; to switch, run: %s", command.Quote("fleet", "depot", "use", invited.DepotURL, "--pin", invited.DepotPin))
+	case earlier != nil && earlier.URL != invited.DepotURL && p.Team() == nil:
+		c.Stdout.Printf("using the depot %s in place of %s; your teams keep their own depots\n", invited.DepotURL, earlier.URL)
 	default:
-		c.Stdout.Printf("using the depot %s\n", invited.Depot)
+		c.Stdout.Printf("using the depot %s\n", invited.DepotURL)
 	}
 
 	return nil

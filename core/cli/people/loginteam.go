@@ -29,7 +29,7 @@ func (opts *LoginOptions) FetchTeamDirectory(ctx context.Context, c *factory.Cal
 	}
 	defer done()
 	s := team.Deps{Printer: c, Dirs: c.Factory.Dirs, Key: borrowedSigningKey{signer, c.Call}, DepotClient: c.Factory.DepotClient}
-	return keyring.WithTriedKey(team.FetchInvitedTeam(ctx, s, opts.invite, dir), signer.PublicKey(), opts.invite.SSHKeys)
+	return keyring.WithTriedKey(team.FetchInvitedTeam(ctx, s, opts.invite, dir), signer.PublicKey(), opts.invite.SSHKeyFingerprints)
 }
 
 // borrowedSigningKey is a team.SigningKey for a key that is already open. The code that opened the key closes it.
@@ -52,7 +52,7 @@ func (k borrowedSigningKey) Sign(message []byte, namespace string) ([]byte, erro
 func (opts *LoginOptions) fetchAndAcceptTeam(ctx context.Context, c *factory.Call) (*teamdir.Accepted, error) {
 	c.Factory.MarkHintPlaneUnknown()
 	dirs := c.Factory.Dirs
-	id := opts.invite.Directory.Team
+	id := opts.invite.TeamDirectory.TeamID
 	if opts.newTeamDir != "" {
 		return nil, fault.Usagef("cannot use --new-team with an invitation to an existing team")
 	}
@@ -102,8 +102,8 @@ func (opts *LoginOptions) joinTeam(ctx context.Context, c *factory.Call, url str
 			choice.SSHArgs = sshconfig.Flags{IdentityFiles: []string{file}}.Args()
 		}
 	})
-	if err == nil && opts.invite.ReplacedKey != "" {
-		err = p.Login().BeginKeyReplacement(opts.invite.ReplacedKey, p.Login().KeyFingerprint())
+	if err == nil && opts.invite.ReplacedFingerprint != "" {
+		err = p.Login().BeginKeyReplacement(opts.invite.ReplacedFingerprint, p.Login().KeyFingerprint())
 	}
 	if err == nil {
 		s := factory.TeamDeps(c, p, opts.KeyFile)
@@ -124,15 +124,15 @@ func (opts *LoginOptions) joinTeam(ctx context.Context, c *factory.Call, url str
 // hasBegunKeyReplacement reports whether an earlier, interrupted login already redeemed this fleet team replace-key
 // invitation, so that only removing the old key remains.
 func hasBegunKeyReplacement(c *factory.Call, invite invitation.Invitation) bool {
-	if invite.ReplacedKey == "" || invite.Directory == nil {
+	if invite.ReplacedFingerprint == "" || invite.TeamDirectory == nil {
 		return false
 	}
 	f := c.Factory
 	p, err := f.Plane()
-	if err != nil || p.Login().KeyReplacedBy(p.Login().KeyFingerprint()) != invite.ReplacedKey {
+	if err != nil || p.Login().KeyReplacedBy(p.Login().KeyFingerprint()) != invite.ReplacedFingerprint {
 		return false
 	}
-	if p.Team() == nil || p.Team().List.Team != invite.Directory.Team { // the same key can be replaced on several servers
+	if p.Team() == nil || p.Team().List.Team != invite.TeamDirectory.TeamID { // the same key can be replaced on several servers
 		return false
 	}
 	hasTeamKey := f.Dirs.TeamKeyAdvice(p.Team()) == ""

@@ -47,7 +47,7 @@ func TestLogoutEndsSessionThatOthersCanRead(t *testing.T) {
 
 func TestLogoutEndsEarlierSession(t *testing.T) {
 	p := inprocess.NewPlane(t)
-	later := wire.LoginAnswer{Token: "fs_later", Person: "dana", ExpiresAt: wire.Time{Time: time.Now().Add(time.Hour)}}
+	later := wire.LoginAnswer{SessionToken: "fs_later", Person: "dana", ExpiresAt: wire.Time{Time: time.Now().Add(time.Hour)}}
 	if _, err := p.Dirs().SaveLogin(t.Context(), p.URL, p.State().RootsPEM(), "SHA256:abc", later); err != nil {
 		t.Fatal(err)
 	}

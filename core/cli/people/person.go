@@ -63,24 +63,24 @@ func printPersonChange(c *command.Call, change wire.PersonChanged) error {
 	if len(change.RevokedTokens) > 0 {
 		c.Notef("revoked tokens: %s", strings.Join(change.RevokedTokens, ", "))
 	}
-	if change.Invitations > 0 {
-		c.Notef("revoked invitations: %d", change.Invitations)
+	if change.RevokedInvitations > 0 {
+		c.Notef("revoked invitations: %d", change.RevokedInvitations)
 	}
 
 	if change.CancelledOrders > 0 {
 		c.Notef("cancelled orders: %d", change.CancelledOrders)
 	}
 
-	for _, s := range change.SignerOn {
+	for _, s := range change.StillSignerOn {
 		c.Notef("%s still accepts orders signed with the key %s; to remove this signer:\n  fleet signers rm %[3]s --key %[2]s",
-			phrase.MachineNameOrID(s.Name, s.Machine), s.Key, command.Quote(phrase.MachineNameOrID(s.Name, s.Machine)))
+			phrase.MachineNameOrID(s.MachineName, s.Machine), s.KeyFingerprint, command.Quote(phrase.MachineNameOrID(s.MachineName, s.Machine)))
 	}
 
-	if change.MoreSignerOn > 0 {
-		c.Notef("%d more machines still accept orders signed with this user's keys; fleet signers ls lists the keys of a machine", change.MoreSignerOn)
+	if change.MoreSignerOnCount > 0 {
+		c.Notef("%d more machines still accept orders signed with this user's keys; fleet signers ls lists the keys of a machine", change.MoreSignerOnCount)
 	}
-	if change.Machines > 0 {
-		c.Notef("machines that this user still owns: %d; to give them to someone else, use fleet transfer", change.Machines)
+	if change.StillOwnedMachines > 0 {
+		c.Notef("machines that this user still owns: %d; to give them to someone else, use fleet transfer", change.StillOwnedMachines)
 	}
 
 	return nil

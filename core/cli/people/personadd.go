@@ -48,7 +48,7 @@ func (o personAddOptions) check(c *command.Call) error {
 	switch {
 	case wire.CheckName(o.name) != nil:
 		return fault.Usagef("%q: %s", o.name, wire.ErrName)
-	case !wire.IsRole(o.role):
+	case !wire.IsAssignableRole(o.role):
 		return fault.Usagef("--role must be member, operator or owner, not %q", o.role)
 	}
 	return o.invitationOutput.check(c)
@@ -68,16 +68,16 @@ func runPersonAdd(ctx context.Context, c *factory.Call, opts personAddOptions) e
 		return err
 	}
 
-	invited, err := client.Invite(ctx, wire.PersonRequest{Name: opts.name, Role: opts.role, ExpiresS: opts.invitationLifetime.Seconds()})
+	invited, err := client.Invite(ctx, wire.PersonRequest{Name: opts.name, Role: opts.role, InvitationExpiresS: opts.invitationLifetime.Seconds()})
 	if err != nil {
 		return err
 	}
 
-	if err := opts.invitationOutput.write(c.Call, invited.Invitation); err != nil {
+	if err := opts.invitationOutput.write(c.Call, invited.InvitationSecret); err != nil {
 		return err
 	}
 
-	c.Notef("%[1]s is invited as %[2]s. The invitation expires at %[3]s. To log in, %[1]s runs:", invited.Name, role, invited.ExpiresAt.Display())
+	c.Notef("%[1]s is invited as %[2]s. The invitation expires at %[3]s. To log in, %[1]s runs:", invited.Name, role, invited.ExpiresAt.DisplayLocal())
 	c.Notef("  fleet login %s%s --invite-file %s", command.Quote(plane.URL()), formatCAPinFlag(plane.RootsPEM()), command.Quote(opts.invitationOutput.path))
 	if v := plane.Team(); v.Mode().InDepot() {
 		c.Notef("This does not grant access to the team's machines. To grant it, run: fleet team add %s --key FILE --invite %s",

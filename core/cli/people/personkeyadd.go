@@ -84,7 +84,7 @@ func readPublicKey(c *command.Call, file string) (string, error) {
 		return "", fault.Usagef("%s is a private key", name).WithHint("use the public key, usually %s.pub", name)
 	case !isPublicKey(key):
 		return "", fault.Usagef("%s is not an SSH public key", name).WithHint("it must contain a line such as ssh-ed25519 AAAA…")
-	case signerfile.CountKeys(key) > 1:
+	case signerfile.CountPublicKeys(key) > 1:
 		return "", fault.Usagef("%s contains more than one key", name).WithHint("put each key in a separate file")
 	}
 

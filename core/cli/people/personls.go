@@ -42,7 +42,7 @@ func runPersonLs(ctx context.Context, c *factory.Call) error {
 		return err
 	}
 	for _, i := range list.Invitations {
-		c.Notef("%s is invited as %s by %s; the invitation expires at %s", i.Name, i.Role, i.By, i.ExpiresAt.Display())
+		c.Notef("%s is invited as %s by %s; the invitation expires at %s", i.Name, i.Role, i.By, i.ExpiresAt.DisplayLocal())
 	}
 	return nil
 }
@@ -62,7 +62,7 @@ func personGrid(list []wire.Person, me wire.Whoami, now time.Time) *termtable.Gr
 
 		tokens := "-"
 		if me.Role == wire.RoleOwner || me.Name == p.Name {
-			tokens = strconv.Itoa(len(p.Tokens))
+			tokens = strconv.Itoa(len(p.TokenNames))
 		}
 
 		g.Add(termtable.Cell{Text: p.Name}, termtable.Cell{Text: p.Role}, state, termtable.Cell{Text: strconv.Itoa(len(p.Keys))},

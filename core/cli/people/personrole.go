@@ -35,7 +35,7 @@ func runPersonRole(ctx context.Context, c *factory.Call, opts personRoleOptions)
 	if err := checkName(opts.name); err != nil {
 		return err
 	}
-	if !wire.IsRole(opts.role) {
+	if !wire.IsAssignableRole(opts.role) {
 		return fault.Usagef("the role must be member, operator or owner, not %q", opts.role)
 	}
 	_, client, err := c.Factory.ConnectPlane()

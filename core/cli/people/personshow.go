@@ -52,17 +52,17 @@ func printPerson(out *command.Text, p wire.Person) error {
 	row("name", "%s", phrase.Sanitize(p.Name))
 	row("role", "%s", phrase.Sanitize(p.Role))
 	if p.LockedAt != nil {
-		row("locked", "at %s by %s", p.LockedAt.Display(), phrase.Sanitize(p.LockedBy))
+		row("locked", "at %s by %s", p.LockedAt.DisplayLocal(), phrase.Sanitize(p.LockedBy))
 	}
 
-	row("since", "%s", p.CreatedAt.Display())
+	row("since", "%s", p.CreatedAt.DisplayLocal())
 	if p.LastLogin != nil {
-		row("last login", "%s", p.LastLogin.Display())
+		row("last login", "%s", p.LastLogin.DisplayLocal())
 	}
 
 	row("sessions", "%d", p.Sessions)
-	if len(p.Tokens) > 0 {
-		row("tokens", "%s", phrase.Sanitize(strings.Join(p.Tokens, ", ")))
+	if len(p.TokenNames) > 0 {
+		row("tokens", "%s", phrase.Sanitize(strings.Join(p.TokenNames, ", ")))
 	}
 	if p.Machines != nil {
 		row("machines", "%d", *p.Machines)
@@ -71,10 +71,10 @@ func printPerson(out *command.Text, p wire.Person) error {
 	for _, k := range p.Keys {
 		used := "never used"
 		if k.LastUsed != nil {
-			used = "last used " + k.LastUsed.Display()
+			used = "last used " + k.LastUsed.DisplayLocal()
 		}
-		if k.VouchesAt != nil && time.Now().Before(k.VouchesAt.Time) {
-			used += ", cannot sign changes until " + k.VouchesAt.Display()
+		if k.CanVouchAt != nil && time.Now().Before(k.CanVouchAt.Time) {
+			used += ", cannot sign changes until " + k.CanVouchAt.DisplayLocal()
 		}
 		row("key", "%s %s, %s", phrase.Sanitize(k.Type), phrase.Sanitize(k.Fingerprint), used)
 	}

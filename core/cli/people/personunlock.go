@@ -128,7 +128,7 @@ func showRemainingKeys(c *command.Call, name string, p wire.Person, removed []st
 	c.Notef("keys of %s:", name)
 	var late []string
 	for _, k := range left {
-		c.Notef("  %s %s, added at %s", k.Type, k.Fingerprint, k.AddedAt.Display())
+		c.Notef("  %s %s, added at %s", k.Type, k.Fingerprint, k.AddedAt.DisplayLocal())
 		if p.LockedAt != nil && k.AddedAt.After(p.LockedAt.Add(-suspiciousKeyWindow)) && len(removed) == 0 {
 			late = append(late, k.Fingerprint)
 		}

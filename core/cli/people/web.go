@@ -53,20 +53,20 @@ func runWeb(ctx context.Context, c *factory.Call, opts webOptions) error {
 	// Use the alternate URL only if the user also typed it with --pages-url, so that a compromised plane cannot send
 	// the user to another site.
 	confirmed, _ := wire.NormalizePlaneURL(opts.pagesURL)
-	secondName := link.PagesURL != "" && link.PagesURL == confirmed
+	secondName := link.AltPagesURL != "" && link.AltPagesURL == confirmed
 	if secondName {
-		link.URL = link.PagesURL + strings.TrimPrefix(link.URL, client.URL())
+		link.SignInURL = link.AltPagesURL + strings.TrimPrefix(link.SignInURL, client.URL())
 	}
 	if c.WantsJSON() {
 		return c.PrintJSON(link)
 	}
-	if command.IsTerminal(c.Stderr) && !opts.noQR && len(link.URL) <= maxQRLength {
-		qrterminal.GenerateHalfBlock(link.URL, qrterminal.L, c.Stderr.Raw())
+	if command.IsTerminal(c.Stderr) && !opts.noQR && len(link.SignInURL) <= maxQRLength {
+		qrterminal.GenerateHalfBlock(link.SignInURL, qrterminal.L, c.Stderr.Raw())
 	}
 
-	if link.PagesURL != "" && !secondName {
+	if link.AltPagesURL != "" && !secondName {
 		c.Notef("the plane reports %s as an alternate URL for its web pages; if that URL belongs to your plane, use fleet web --pages-url %s",
-			link.PagesURL, command.Quote(link.PagesURL))
+			link.AltPagesURL, command.Quote(link.AltPagesURL))
 	} else if opts.pagesURL != "" && !secondName {
 		c.Notef("ignoring --pages-url, because this plane has no alternate URL for its web pages")
 	}
@@ -77,8 +77,8 @@ func runWeb(ctx context.Context, c *factory.Call, opts webOptions) error {
 		c.Notef("  %x", sha256.Sum256(certificate.Raw))
 	}
 
-	c.Notef("open this link in your browser before it expires at %s:", link.ExpiresAt.Display())
-	_, err = c.Stdout.Println(link.URL)
+	c.Notef("open this link in your browser before it expires at %s:", link.ExpiresAt.DisplayLocal())
+	_, err = c.Stdout.Println(link.SignInURL)
 	return err
 }
 

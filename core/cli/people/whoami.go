@@ -60,8 +60,8 @@ func runWhoami(ctx context.Context, c *factory.Call) error {
 
 	_, err = c.Stdout.Printf("%s %s (%s) at %s%s\n", who.Kind, who.Name, rights, client.URL(), until)
 	c.Notef("identity from %s", identityFrom)
-	if who.Key != "" && keyFrom != "" {
-		c.Notef("key %s from %s", who.Key, keyFrom)
+	if who.KeyFingerprint != "" && keyFrom != "" {
+		c.Notef("key %s from %s", who.KeyFingerprint, keyFrom)
 	}
 	if len(others) > 0 {
 		c.Notef("other planes, for --plane: %s", strings.Join(others, ", "))

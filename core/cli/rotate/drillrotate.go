@@ -47,7 +47,7 @@ func runDrillRotate(ctx context.Context, c *factory.Call, opts drillRotateOption
 	}
 	c = silenceIfQuiet(c, opts.quiet)
 
-	r, err := client.UpdateRotation(ctx, wire.MaterialGate, wire.RotationRequest{Action: wire.RotationStart, Drill: true, DrillS: opts.timeout.Seconds()})
+	r, err := client.UpdateRotation(ctx, wire.MaterialGate, wire.RotationRequest{Action: wire.RotationStart, Drill: true, MaxDrillS: opts.timeout.Seconds()})
 	if err != nil {
 		return err
 	}
@@ -62,16 +62,16 @@ func runDrillRotate(ctx context.Context, c *factory.Call, opts drillRotateOption
 	switch {
 	case r.State != wire.RotationDrilled:
 		return fault.New(fault.Refused, "aborted", "the drill ended early: its state is %s", r.State)
-	case len(r.Missed) > 0:
-		count := phrase.CountWithNoun(len(r.Missed), "machine or other client", "machines or other clients")
+	case len(r.MissedDrill) > 0:
+		count := phrase.CountWithNoun(len(r.MissedDrill), "machine or other client", "machines or other clients")
 		exit := fault.Partial
-		if !slices.ContainsFunc(r.Missed, func(s wire.RotationStraggler) bool { return !isNotPresent(s) }) {
+		if !slices.ContainsFunc(r.MissedDrill, func(s wire.RotationStraggler) bool { return !isNotPresent(s) }) {
 			exit = fault.NotYet
 		}
 		if exit == fault.NotYet && opts.quiet {
 			return &command.SilentExit{Status: exit}
 		}
-		return fault.New(exit, "stragglers", "%s did not take part in the drill: %s", count, stragglerNames(r.Missed)).
+		return fault.New(exit, "stragglers", "%s did not take part in the drill: %s", count, stragglerNames(r.MissedDrill)).
 			WithHint("a real rotation would wait for them, unless you skip them with --leave")
 	}
 	return nil

@@ -198,9 +198,9 @@ const maxSkipped = 1000
 // skippedIDsBySelector returns the IDs of the machines that a selector matches. If there are more than maxSkipped, it returns
 // only the absent ones.
 func skippedIDsBySelector(ctx context.Context, client *planeclient.Client, selector string) (ids []string, err error) {
-	machines, err := client.MachineNamesAndIDs(ctx, wire.MachineFilter{Selector: selector})
+	machines, err := client.MachineNamesAndIDs(ctx, wire.MachineFilter{LabelSelector: selector})
 	if err == nil && len(machines) > maxSkipped {
-		machines, err = client.MachineNamesAndIDs(ctx, wire.MachineFilter{Selector: selector, Presence: wire.Absent})
+		machines, err = client.MachineNamesAndIDs(ctx, wire.MachineFilter{LabelSelector: selector, Presence: wire.Absent})
 	}
 	for _, m := range machines {
 		ids = append(ids, m.ID)

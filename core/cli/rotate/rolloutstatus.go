@@ -24,26 +24,26 @@ func showRotation(c *command.Call, r wire.MaterialRotation) error {
 		return nil
 	}
 	if r.State != wire.RotationRunning {
-		w.Printf("from version %d to %d, started by %s at %s\n", r.From, r.To, r.By, r.StartedAt.Display())
+		w.Printf("from version %d to %d, started by %s at %s\n", r.FromVersion, r.ToVersion, r.StartedBy, r.StartedAt.DisplayLocal())
 	}
 
-	if r.Retiring != 0 && r.State == wire.RotationRunning {
+	if r.RetiringVersion != 0 && r.State == wire.RotationRunning {
 		last := "never"
-		if r.Uses.LastAt != nil {
-			last = r.Uses.LastAt.Display()
+		if r.OldVersionUses.LastUsedAt != nil {
+			last = r.OldVersionUses.LastUsedAt.DisplayLocal()
 		}
-		w.Printf("uses of version %d: %d, last use: %s\n", r.Retiring, r.Uses.Count, last)
+		w.Printf("uses of version %d: %d, last use: %s\n", r.RetiringVersion, r.OldVersionUses.Count, last)
 	}
 
 	if r.WaitingFor != "" {
 		w.Printf("waiting for %s\n", r.WaitingFor)
 	}
-	if r.ProvedAt != nil {
-		w.Printf("a self-test at %s confirmed that the plane refuses the old version\n", r.ProvedAt.Display())
+	if r.RefusalProvedAt != nil {
+		w.Printf("a self-test at %s confirmed that the plane refuses the old version\n", r.RefusalProvedAt.DisplayLocal())
 	}
 
 	showStragglers(w, "straggler", r.Stragglers)
-	showStragglers(w, "missed", r.Missed)
+	showStragglers(w, "missed", r.MissedDrill)
 	return nil
 }
 
@@ -53,7 +53,7 @@ func describeRotationStep(r wire.MaterialRotation) string {
 		return fmt.Sprintf("%s: %s, version %d", phrase.RotateSubcommand(r.Kind), r.State, r.Version)
 	}
 
-	from, to := r.From, r.To
+	from, to := r.FromVersion, r.ToVersion
 	if r.RollingBack {
 		from, to = to, from
 	}
@@ -69,7 +69,7 @@ func describeRotationStep(r wire.MaterialRotation) string {
 		b.WriteString(" (returning to the previous version)")
 	}
 
-	fmt.Fprintf(&b, ", %d of %d machines have switched", r.Machines.Moved, r.Machines.All)
+	fmt.Fprintf(&b, ", %d of %d machines have switched", r.MachineCounts.Moved, r.MachineCounts.All)
 	if r.Problem != "" {
 		b.WriteString(": " + r.Problem)
 	}
@@ -83,11 +83,11 @@ func showStragglers(w *command.Text, heading string, all []wire.RotationStraggle
 		if s.Machine != "" {
 			w.Printf("  %s  %s  version %d", s.Machine, s.Presence, s.Version)
 		}
-		if s.LastCheck != nil {
-			w.Printf(", last check %s", s.LastCheck.Display())
+		if s.LastCheckIn != nil {
+			w.Printf(", last check %s", s.LastCheckIn.DisplayLocal())
 		}
-		if s.Uses > 0 {
-			w.Printf(", %s of the version that is being replaced", phrase.CountWithNoun(int(s.Uses), "use", "uses"))
+		if s.OldVersionUses > 0 {
+			w.Printf(", %s of the version that is being replaced", phrase.CountWithNoun(int(s.OldVersionUses), "use", "uses"))
 		}
 
 		if s.LeftBehind {

@@ -97,7 +97,7 @@ func TestQuietRotateTellsAwayFromBroken(t *testing.T) {
 		m.Credential.BehindAt = &wire.Time{Time: m.LastCheck.Add(time.Minute)}
 	}
 
-	stuck := func(m *wire.Machine) { m.Credential.StagedAt = &wire.Time{Time: m.LastCheck.Add(-23 * time.Hour)} }
+	stuck := func(m *wire.Machine) { m.Credential.NextStagedAt = &wire.Time{Time: m.LastCheck.Add(-23 * time.Hour)} }
 	stolen := func(m *wire.Machine) { m.Credential.BehindAt = &wire.Time{Time: m.LastCheck.Add(time.Second)} }
 	cloned := func(m *wire.Machine) { m.CloneSuspected = true }
 

@@ -75,10 +75,10 @@ type signedRotator struct {
 	plane        *localstate.Plane
 	client       *planeclient.Client
 
-	signedStatement    *wire.Statement     // the statement that this command has signed, if any
-	movedToURL         string              // the confirmed URL, once the rotation is done
-	newURLClient       *planeclient.Client // client for the new URL
-	lastPrintedProblem string              // the last problem with the new URL that was printed
+	signedStatement    *wire.MaterialStatement // the statement that this command has signed, if any
+	movedToURL         string                  // the confirmed URL, once the rotation is done
+	newURLClient       *planeclient.Client     // client for the new URL
+	lastPrintedProblem string                  // the last problem with the new URL that was printed
 }
 
 func (s *signedRotator) materialKind() string { return s.material }
@@ -122,7 +122,7 @@ func (s *signedRotator) prepareStart(ctx context.Context, current fetchRotation,
 // says which one remains, but it can only choose among those that fleet already trusts.
 func (s *signedRotator) updateLocalTrust(ctx context.Context, r wire.MaterialRotation) error {
 	if s.signedStatement != nil {
-		if err := s.plane.RecordURLs(ctx, s.signedStatement.URL, s.signedStatement.Planes...); err != nil {
+		if err := s.plane.RecordURLs(ctx, s.signedStatement.NewURL, s.signedStatement.PlaneURLs...); err != nil {
 			return err
 		}
 	}

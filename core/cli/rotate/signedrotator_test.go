@@ -21,7 +21,7 @@ func TestAbortSignsOnlyWhatFleetUses(t *testing.T) { // R26
 	roots := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})
 	env := map[string]string{"HOME": t.TempDir()}
 	dirs := localstate.DirsOf(func(name string) string { return env[name] })
-	known, err := dirs.SaveLogin(t.Context(), server.URL, string(roots), "SHA256:abc", wire.LoginAnswer{Token: "fs_session", Person: "dana"})
+	known, err := dirs.SaveLogin(t.Context(), server.URL, string(roots), "SHA256:abc", wire.LoginAnswer{SessionToken: "fs_session", Person: "dana"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -33,7 +33,7 @@ func TestAbortSignsOnlyWhatFleetUses(t *testing.T) { // R26
 		s := &signedRotator{material: material, plane: known}
 		var req wire.RotationRequest
 		err := s.prepareAbort(t.Context(), func() (wire.MaterialRotation, error) {
-			return wire.MaterialRotation{State: wire.RotationRunning, Step: wire.StepRoll, FromValue: from, NextVersion: 3, Planes: []string{known.URL()}}, nil
+			return wire.MaterialRotation{State: wire.RotationRunning, Step: wire.StepRoll, FromValue: from, NextVersion: 3, PlaneURLs: []string{known.URL()}}, nil
 		}, &req)
 		if f := fault.Of(err); f == nil || f.Code != wire.CodeConflict || req.Signature != "" {
 			t.Errorf("%s: abort: got %v, want a fault with code wire.CodeConflict and empty req.Signature", material, err)

@@ -24,16 +24,16 @@ import (
 // signStatement creates a statement and signs it.
 func (s *signedRotator) signStatement(ctx context.Context, r wire.MaterialRotation, value string, req *wire.RotationRequest) error {
 	now := time.Now()
-	st := wire.Statement{
-		Schema:   wire.SchemaStatement,
-		Kind:     s.material,
-		Version:  r.NextVersion,
-		Planes:   r.Planes,
-		SignedAt: wire.HashedTime{Time: now.UTC().Truncate(time.Second)},
+	st := wire.MaterialStatement{
+		Schema:    wire.SchemaStatement,
+		Kind:      s.material,
+		Version:   r.NextVersion,
+		PlaneURLs: r.PlaneURLs,
+		SignedAt:  wire.HashedTime{Time: now.UTC().Truncate(time.Second)},
 	}
 
 	if s.material == wire.MaterialURL {
-		st.URL = value
+		st.NewURL = value
 	} else {
 		st.RootsPEM = value
 	}
@@ -62,8 +62,8 @@ func (s *signedRotator) signStatement(ctx context.Context, r wire.MaterialRotati
 }
 
 // checkPlaneSuppliedFields validates the two statement fields that the plane supplied: the version and the URLs.
-func (s *signedRotator) checkPlaneSuppliedFields(st *wire.Statement, now time.Time) error {
-	if !slices.Contains(st.Planes, s.plane.URL()) {
+func (s *signedRotator) checkPlaneSuppliedFields(st *wire.MaterialStatement, now time.Time) error {
+	if !slices.Contains(st.PlaneURLs, s.plane.URL()) {
 		return fault.New(fault.Refused, wire.CodeConflict, "the plane does not list %s as its URL, so no machine would accept the statement", s.plane.URL())
 	}
 
@@ -85,8 +85,8 @@ func (s *signedRotator) checkPlaneSuppliedFields(st *wire.Statement, now time.Ti
 
 	var unknown []string
 	var also []command.RerunChange
-	for _, u := range st.Planes {
-		if !slices.Contains(known.Known, u) && !slices.Contains(confirmed, u) && u != st.URL {
+	for _, u := range st.PlaneURLs {
+		if !slices.Contains(known.Known, u) && !slices.Contains(confirmed, u) && u != st.NewURL {
 			unknown = append(unknown, u)
 			also = append(also, command.WithExtraFlagValue("also", u))
 		}

@@ -15,7 +15,7 @@ import (
 func idle(p *inprocess.Plane, next int64, planes ...string) func(string) wire.MaterialRotation {
 	return func(string) wire.MaterialRotation {
 		return wire.MaterialRotation{Schema: wire.SchemaMaterialRotation, Kind: wire.MaterialURL, State: wire.RotationIdle, Version: 1,
-			NextVersion: next, Planes: append(planes, p.URL), Value: p.URL}
+			NextVersion: next, PlaneURLs: append(planes, p.URL), Value: p.URL}
 	}
 }
 

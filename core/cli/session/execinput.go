@@ -46,6 +46,6 @@ func (r *execRun) sendScriptOnStdin() (err error) {
 		wrapper = append(wrapper, string(word))
 	}
 	r.request.Argv = append(wrapper, r.request.Argv...)
-	r.request.Stdin = true
+	r.request.OpenStdin = true
 	return nil
 }

@@ -25,7 +25,7 @@ type resumePoint struct {
 }
 
 // maxUnsent is the maximum length of resumePoint.unsentInput, in bytes.
-const maxUnsent = 3 * frame.MaxWindow
+const maxUnsent = 3 * frame.MaxInputWindow
 
 // parseRejoin parses the value of --rejoin (see frontend.RejoinFlag).
 func parseRejoin(value string) (resumePoint, error) {

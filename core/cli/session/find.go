@@ -95,7 +95,7 @@ func fetchMatchingSessions(ctx context.Context, agent *reach.Agent, word string)
 	if err != nil {
 		return nil, err
 	}
-	if !list.HasNames && !sessionid.IsPrefix(word) {
+	if !list.HasNameSupport && !sessionid.IsPrefix(word) {
 		return nil, tooold.Agent(agent.MachineCall.DisplayName(), "to look up sessions by anything other than their full ID")
 	}
 	return matchingSessions(list.Sessions, word), nil
@@ -108,7 +108,7 @@ func matchingSessions(all []wire.Session, word string) (found []wire.Session) {
 		switch {
 		case sessionid.IsPrefix(word) && strings.HasPrefix(s.ID, word):
 			found = append(found, s)
-		case !s.OwnedByCaller, s.HangUp:
+		case !s.OwnedByCaller, s.HangUpOnDisconnect:
 		case word == "" && !sessionEnded(s):
 			found = append(found, s)
 		case word != "" && s.Name == word && (found == nil || !sessionEnded(s)):

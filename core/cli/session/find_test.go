@@ -10,7 +10,7 @@ func TestWordsFindSessions(t *testing.T) {
 	all := []wire.Session{
 		{ID: "s_colleague2", Name: "api", State: wire.SessionRunning},
 		{ID: "s_colleague3", Name: "db", State: wire.SessionRunning},
-		{ID: "s_rsyncrsync", OwnedByCaller: true, HangUp: true, State: wire.SessionRunning},
+		{ID: "s_rsyncrsync", OwnedByCaller: true, HangUpOnDisconnect: true, State: wire.SessionRunning},
 		{ID: "s_endedended", OwnedByCaller: true, Name: "api", State: wire.SessionGone},
 		{ID: "s_runningapi", OwnedByCaller: true, Name: "api", State: wire.SessionRunning},
 		{ID: "s_newerbuild", OwnedByCaller: true, Name: "build", State: wire.SessionExited},

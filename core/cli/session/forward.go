@@ -255,7 +255,7 @@ type forwarder struct {
 func (f *forwarder) printForward(l net.Listener, target, machine string) error {
 	at := l.Addr().(*net.TCPAddr)
 	if f.call.WantsJSON() {
-		doc := wire.Forward{Schema: wire.SchemaForward, Machine: machine, Listen: at.String(), Port: at.Port, Target: target}
+		doc := wire.PortForward{Schema: wire.SchemaForward, Machine: machine, ListenAddr: at.String(), ListenPort: at.Port, Target: target}
 		return f.call.PrintJSON(phrase.WithMachineRef(machine, f.machineName, doc))
 	}
 	_, err := f.call.Stdout.Printf("%s -> %s:%s\n", at, f.machineName, target)

@@ -116,7 +116,7 @@ func (f *forwarder) startReverse(ctx context.Context, s reverseSpec, machine str
 
 	f.wg.Go(func() { end(l.Serve(ctx, notice, arrived)) })
 	at, _ := netip.ParseAddrPort(l.Address) // for a UNIX socket, parsing fails and the port stays 0
-	doc := wire.Forward{Schema: wire.SchemaForward, Machine: machine, Listen: l.Address, Port: int(at.Port()), Target: s.localTarget, Reverse: true}
+	doc := wire.PortForward{Schema: wire.SchemaForward, Machine: machine, ListenAddr: l.Address, ListenPort: int(at.Port()), Target: s.localTarget, Reverse: true}
 	return f.call.PrintResult(phrase.WithMachineRef(machine, f.machineName, doc), nil, func() error {
 		_, err := f.call.Stdout.Printf("%s:%s -> %s\n", f.machineName, l.Address, s.localTarget)
 		return err

@@ -108,7 +108,7 @@ func awaitExitBriefly(ctx context.Context, agent *reach.Agent, session *wire.Ses
 
 func warnStillRunning(c *command.Call, machine string, session *wire.Session, signal string) {
 	next := remedy.Fix("to force it to exit", "kill", machine, session.ID, "--signal", "KILL")
-	if shortSignalName(signal) == "KILL" || session.Order != "" { // a second signal would end the undo of an order
+	if shortSignalName(signal) == "KILL" || session.OrderID != "" { // a second signal would end the undo of an order
 		next = remedy.Inspect("to see its state", "sessions", machine, "--running")
 	}
 	c.Notef("fleet: the signal was sent, but the session is still running; %s", next.Sentence())

@@ -252,7 +252,7 @@ func printUploadedLog(ctx context.Context, one *fanout.MachineCall, plane *plane
 		return fanout.Outcome{}, err
 	}
 
-	one.Notef("uploaded at %s", log.UploadedAt.Display())
+	one.Notef("uploaded at %s", log.UploadedAt.DisplayLocal())
 	if m.Requests.Logs != nil {
 		one.Notef("a request for a newer log is pending; %s", planeops.DescribeExpectedAnswer(m))
 	}

@@ -55,7 +55,7 @@ func (r *remoteCommand) startDetached(ctx context.Context) (fanout.Outcome, erro
 		return err
 	}
 
-	if exit := session.Exit; exit != nil && exit.Error != "" { // the program did not start
+	if exit := session.Exit; exit != nil && exit.StartError != "" { // the program did not start
 		outcome, err := fanout.OutcomeFromExitError(attach.ExitToError(r.agent, &frame.ExitStatus{SessionExit: *exit}))
 		outcome.JSONDocument = session
 		return outcome, err
@@ -69,10 +69,10 @@ func (r *remoteCommand) startDetached(ctx context.Context) (fanout.Outcome, erro
 func (r *remoteCommand) run(ctx context.Context) error {
 	streams := attach.Options{
 		SessionID:        &r.request.ID,
-		ForwardInput:     r.request.Stdin,
+		ForwardInput:     r.request.OpenStdin,
 		HasPTY:           r.request.PTY != nil,
 		ForwardSignals:   true,
-		HangUpOnExit:     r.request.HangUp,
+		HangUpOnExit:     r.request.HangUpOnDisconnect,
 		ForwardsSSHAgent: r.sshAgent.forward,
 		SessionName:      r.request.Name,
 		DetachKey:        r.detachKey,

@@ -10,12 +10,12 @@ import (
 
 func TestSessionsOmitOwnScripts(t *testing.T) {
 	shell := func(order string, args ...string) wire.Session {
-		return wire.Session{Order: order, Argv: append([]string{"/bin/sh", "-c"}, args...)}
+		return wire.Session{OrderID: order, Argv: append([]string{"/bin/sh", "-c"}, args...)}
 	}
 
 	for want, s := range map[string]wire.Session{
 		"uptime | wc":            shell("", loginShellScript, "sh", "uptime | wc"),
-		"meeting":                {Order: "o_1", Person: "dana", Argv: []string{"/data/fleet-plugins", wire.RelayVerb}},
+		"meeting":                {OrderID: "o_1", RelayPerson: "dana", Argv: []string{"/data/fleet-plugins", wire.RelaySubcommand}},
 		"agentd restart":         shell("o_1", agentmaint.AgentdScript, "agentd", "restart"),
 		"agentd signers sync":    shell("o_1", install.SyncSignersOrder, "agentd", "a long list", "", "signers sync"),
 		"agentd update a.json":   shell("o_1", agentmaint.RequireKnownPluginsScript+agentmaint.UpdateScript, "agentd", "probe-x", "a.json"),

@@ -197,7 +197,7 @@ func sessionRow(s wire.Session) []string {
 	if s.Name != "" {
 		text += " (named " + s.Name + ")"
 	}
-	return []string{s.ID, s.State, describeExit(s), up, fmt.Sprint(s.Clients), cmp.Or(s.Workspace, "-"), text}
+	return []string{s.ID, s.State, describeExit(s), up, fmt.Sprint(s.AttachedClients), cmp.Or(s.Workspace, "-"), text}
 }
 
 func describeExit(s wire.Session) string {
@@ -211,22 +211,22 @@ func describeExit(s wire.Session) string {
 }
 
 func isRelay(s wire.Session) bool {
-	return s.Person != "" && len(s.Argv) == 2 && s.Argv[1] == wire.RelayVerb
+	return s.RelayPerson != "" && len(s.Argv) == 2 && s.Argv[1] == wire.RelaySubcommand
 }
 
 // sessionAnnotations returns what follows a session's command in a table.
 func sessionAnnotations(s wire.Session) (text string) {
-	if s.Order != "" {
-		text += " (order " + s.Order + ")"
+	if s.OrderID != "" {
+		text += " (order " + s.OrderID + ")"
 	}
 
-	if s.Person != "" {
-		text += " (by " + s.Person + ")"
-		if s.By.Source == wire.SourceSignature && s.By.Name != s.Person {
-			text += " (that name is claimed; signed by " + describeActor(s.By) + ")"
+	if s.RelayPerson != "" {
+		text += " (by " + s.RelayPerson + ")"
+		if s.StartedBy.NameSource == wire.SourceSignature && s.StartedBy.Name != s.RelayPerson {
+			text += " (that name is claimed; signed by " + describeActor(s.StartedBy) + ")"
 		}
-	} else if s.By.Source == wire.SourceSudo {
-		text += " (by " + s.By.Name + ")"
+	} else if s.StartedBy.NameSource == wire.SourceSudo {
+		text += " (by " + s.StartedBy.Name + ")"
 	}
 
 	switch {
@@ -246,7 +246,7 @@ func unwrappedCommandLine(s wire.Session) string {
 		return printable.EscapeAndTruncate(s.Argv0, 28)
 	}
 	if isRelay(s) {
-		return wire.RelayVerb
+		return wire.RelaySubcommand
 	}
 
 	text := command.Quote(argv...)
@@ -256,7 +256,7 @@ func unwrappedCommandLine(s wire.Session) string {
 			text = args[1]
 		case batch.IsScriptWrapper(script) && len(args) > 0:
 			text = command.Quote(args...)
-		case s.Order == "" || argv[0] != "/bin/sh":
+		case s.OrderID == "" || argv[0] != "/bin/sh":
 		case script == `echo "$0"`: // the agent's answer to a version that it has already
 			return "(nothing to install)"
 		default:
@@ -284,7 +284,7 @@ func newChangePrinter(c *command.Call, m lookup.Machine, onlyRunning bool) func(
 
 			still := s
 			still.UptimeS = 0
-			still.Unread = false
+			still.EndedUnread = false
 			still.SessionStatus = wire.SessionStatus{Alert: s.Alert}
 			still.Exit = nil // Exit is a pointer, so compare its value separately
 			now := fmt.Sprintf("%+v %+v", still, s.Exit)

@@ -79,18 +79,18 @@ func printActivities(c *command.Call, done []fanout.Success, since time.Time) er
 			continue
 		}
 
-		if list.BeginsAt.After(since) {
+		if list.RecordBeginsAt.After(since) {
 			shortest = d.DisplayName()
-			since = list.BeginsAt.Time
+			since = list.RecordBeginsAt.Time
 		}
 
 		for _, a := range list.Activities {
-			text := unwrappedCommandLine(wire.Session{Argv0: "-", Argv: a.Argv, ArgvCut: a.ArgvCut, Order: a.Order})
-			if a.Order != "" {
-				text += " (order " + a.Order + ")"
+			text := unwrappedCommandLine(wire.Session{Argv0: "-", Argv: a.Argv, ArgvCut: a.ArgvCut, OrderID: a.OrderID})
+			if a.OrderID != "" {
+				text += " (order " + a.OrderID + ")"
 			}
-			g.Add(termtable.PlainCells(d.DisplayName(), a.At.Local().Format(time.DateTime),
-				describeActor(a.By), a.Kind, cmp.Or(a.ID, "-"), describeResult(a), text+describeCopiedFiles(a))...)
+			g.Add(termtable.PlainCells(d.DisplayName(), a.StartedAt.Local().Format(time.DateTime),
+				describeActor(a.By), a.Kind, cmp.Or(a.SessionOrCopyID, "-"), describeResult(a), text+describeCopiedFiles(a))...)
 		}
 	}
 
@@ -117,14 +117,14 @@ func describeCopiedFiles(a wire.Activity) string {
 
 	target := a.Argv[len(a.Argv)-1]
 	var names []string
-	for _, file := range a.Files {
+	for _, file := range a.WrittenFiles {
 		if file != target {
 			names = append(names, strings.TrimPrefix(file, target+"/"))
 		}
 	}
 
-	if a.MoreFiles > 0 {
-		names = append(names, fmt.Sprintf("%d more", a.MoreFiles))
+	if a.MoreFilesCount > 0 {
+		names = append(names, fmt.Sprintf("%d more", a.MoreFilesCount))
 	}
 	if len(names) == 0 {
 		return ""
@@ -135,15 +135,15 @@ func describeCopiedFiles(a wire.Activity) string {
 
 // describeActor puts the mark of a claim first, because a narrow column loses its end.
 func describeActor(by wire.Actor) string {
-	if by.Source == wire.SourceClaimed {
+	if by.NameSource == wire.SourceClaimed {
 		return "claimed:" + by.Name
 	}
-	return cmp.Or(by.Name, by.Key, "-")
+	return cmp.Or(by.Name, by.KeyFingerprint, "-")
 }
 
 func describeResult(a wire.Activity) string {
-	if a.Exit != nil && *a.Exit != 0 {
-		return fmt.Sprintf("%s (%d)", a.Result, *a.Exit)
+	if a.ExitCode != nil && *a.ExitCode != 0 {
+		return fmt.Sprintf("%s (%d)", a.Result, *a.ExitCode)
 	}
 	return cmp.Or(a.Result, "-")
 }

@@ -115,12 +115,12 @@ func (s *loginShell) reuseInterruptedWorkspace(ctx context.Context, previous *wi
 func (s *loginShell) streamIO(ctx context.Context, local agentclient.Attachment) (*frame.ExitStatus, error) {
 	one := s.agent.MachineCall
 	request := wire.SessionRequest{
-		ID:        s.sessionID,
-		Name:      s.opts.sessionName.value,
-		Shell:     true,
-		Env:       sessionEnv(s.agent, nil, s.hasTerminal),
-		Workspace: s.opts.workDir.Workspace,
-		Dir:       s.opts.workDir.Dir,
+		ID:         s.sessionID,
+		Name:       s.opts.sessionName.value,
+		LoginShell: true,
+		Env:        sessionEnv(s.agent, nil, s.hasTerminal),
+		Workspace:  s.opts.workDir.Workspace,
+		Dir:        s.opts.workDir.Dir,
 	}
 
 	if s.hasTerminal {
@@ -140,7 +140,7 @@ func (s *loginShell) streamIO(ctx context.Context, local agentclient.Attachment)
 	}
 
 	one.Notef("fleet: warning: an order needs exclusive use of %s; your work may interfere with it, and the machine may reboot", one.DisplayName())
-	request.BesideOrder = true
+	request.BesideExclusiveOrder = true
 	_, exit, err = s.agent.RunSession(ctx, request, local)
 	if fault.CodeOf(err) == wire.CodeOrderAlone {
 		err = fault.Of(err).WithHint("this agent is too old to open a shell while an --alone order is running; fleet run --repair still works")

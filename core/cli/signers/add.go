@@ -100,7 +100,7 @@ type signersAddition struct {
 // agentdArgsAndInput returns the arguments and the input of agentd.
 func (a signersAddition) agentdArgsAndInput() (args []string, input []byte) {
 	if a.allKeysOrdersOnly() {
-		return []string{"signers", "add", "--orders-only"}, signerfile.FormatPlain(a.keys)
+		return []string{"signers", "add", "--orders-only"}, signerfile.FormatWithoutLimits(a.keys)
 	}
 	args = []string{"signers", "add"}
 	if a.allowsFilesOrReleases() {
@@ -112,7 +112,7 @@ func (a signersAddition) agentdArgsAndInput() (args []string, input []byte) {
 // allowsFilesOrReleases reports whether a key may bring files or publish a release.
 func (a signersAddition) allowsFilesOrReleases() bool {
 	return slices.ContainsFunc(a.keys, func(s wire.Signer) bool {
-		return s.Limits != nil && (s.Limits.AllowFiles || len(s.Limits.Releases) > 0)
+		return s.Limits != nil && (s.Limits.AllowFiles || len(s.Limits.PublishableReleases) > 0)
 	})
 }
 
@@ -167,9 +167,9 @@ func (a signersAddition) OverSSH(ctx context.Context, one *fanout.MachineCall) (
 		return fanout.Outcome{}, err
 	}
 	if len(a.keys) > 1 {
-		return fanout.Outcome{Description: "accepts the keys " + signerfile.DescribeKeys(a.keys)}, nil
+		return fanout.Outcome{Description: "accepts the keys " + signerfile.ListFingerprints(a.keys)}, nil
 	}
-	return fanout.Outcome{Description: "accepts the key (" + signerfile.Describe(a.keys[0]) + ")"}, nil
+	return fanout.Outcome{Description: "accepts the key (" + signerfile.DescribeRightsAndScope(a.keys[0]) + ")"}, nil
 }
 
 // readKeys returns the public keys from the file that --key names. Without --key, it returns

@@ -170,7 +170,7 @@ func (l signersLister) fromPlane(id string) (signersDoc, error) {
 		return signersDoc{}, fault.New(fault.NotFound, wire.CodeNotFound, "the plane does not know the machine %s", id)
 	}
 
-	doc := signersDoc{Schema: wire.SchemaSigners, Signers: []listedSigner{}, ReportedByPlane: true, ReportAgeS: report.AgeS, Incomplete: report.Incomplete}
+	doc := signersDoc{Schema: wire.SchemaSigners, Signers: []listedSigner{}, ReportedByPlane: true, ReportAgeS: report.CheckInAgeS, Incomplete: report.Incomplete}
 	for _, s := range report.Signers {
 		narrowed := s.Kind == wire.SignerOrdersOnly || s.Kind == wire.SignerLimited
 		doc.Signers = append(doc.Signers, listedSigner{Signer: wire.Signer{Fingerprint: s.Fingerprint, OrdersOnly: narrowed}, Kind: s.Kind})
@@ -279,9 +279,9 @@ func (s listedSigner) describeRights() string {
 	case s.Kind != s.Signer.Kind(): // an older agent does not report the kinds
 		return "orders, maybe plane"
 	case s.Expired(time.Now()):
-		return "expired: " + signerfile.Describe(s.Signer)
+		return "expired: " + signerfile.DescribeRightsAndScope(s.Signer)
 	}
-	return signerfile.Describe(s.Signer)
+	return signerfile.DescribeRightsAndScope(s.Signer)
 }
 
 func (s listedSigner) hasUnknownLimits() bool { return s.Kind == wire.SignerLimited && s.Limits == nil }

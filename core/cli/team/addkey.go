@@ -134,6 +134,6 @@ func addKeyAtPlane(ctx context.Context, c *factory.Call, key wire.Signer) error 
 	if err != nil || slices.ContainsFunc(me.Keys, func(k wire.PersonKey) bool { return k.Fingerprint == key.Fingerprint }) {
 		return err
 	}
-	_, err = client.AddPersonKey(ctx, p.Login().Person(), key.Key)
+	_, err = client.AddPersonKey(ctx, p.Login().Person(), key.PublicKey)
 	return err
 }

@@ -173,7 +173,7 @@ func (r keyRestriction) allowsOrder(o wire.OrderRecord, records *batch.TeamRecor
 		slices.ContainsFunc(versions, func(v history.KeyDependency) bool { return v.Version == *o.Release && !v.Held })
 
 	return slices.ContainsFunc(r.plane.Team().List.Keys(), func(key teamlist.Key) bool {
-		if !slices.Contains(r.restrictedFingerprints, key.Fingerprint) || !key.IsValidOn(audienceKey.Value) {
+		if !slices.Contains(r.restrictedFingerprints, key.Fingerprint) || !key.IsValidOnMachine(audienceKey.Value) {
 			return false
 		}
 		return records.IsWithinLimits(o, key.Signer) || (isOfUsableVersion && key.MayPublish(o.Release.Name))

@@ -90,10 +90,10 @@ func describeRights(key teamlist.Key, machines []teamdir.Machine) string {
 	}
 
 	where := "all machines"
-	if key.Limits != nil && len(key.Limits.OnMachines) > 0 {
+	if key.Limits != nil && len(key.Limits.OnMachineTags) > 0 {
 		var names []string
 		for _, m := range machines {
-			if key.IsValidOn(m.AudienceKey) {
+			if key.IsValidOnMachine(m.AudienceKey) {
 				names = append(names, m.DisplayName())
 			}
 		}
@@ -102,7 +102,7 @@ func describeRights(key teamlist.Key, machines []teamdir.Machine) string {
 
 	end := "with no expiry"
 	if !key.ExpiresAt().IsZero() {
-		end = "until " + key.Limits.Until.Display()
+		end = "until " + key.Limits.ValidUntil.DisplayLocal()
 	}
 
 	return work + ", on " + where + ", " + end

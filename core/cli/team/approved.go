@@ -19,7 +19,7 @@ import (
 // machines.
 func QueueSyncForApproved(ctx context.Context, c *factory.Call, p *localstate.Plane, machines []lookup.Machine) error {
 	inForce, err := p.MemberLists().Deliverable()
-	if inForce == nil || (len(inForce.Lists()) == 1 && inForce.Head.Upgrades == "" && len(inForce.Added) == 0) {
+	if inForce == nil || (len(inForce.Lists()) == 1 && inForce.CurrentList.UpgradesLegacyDigest == "" && len(inForce.AcceptedAdditions) == 0) {
 		return err // the team has only its first member list, which every bundle contains
 	}
 
@@ -31,13 +31,13 @@ func QueueSyncForApproved(ctx context.Context, c *factory.Call, p *localstate.Pl
 	s := &syncRun{opts: new(syncOptions), plane: p, ListDelivery: team.ListDelivery{List: *list, InForce: inForce}, changeNumberFlag: agentmaint.NewChangeNumberFlag()}
 	job := batch.Job{Machines: machines}
 	var agent wire.MachineAgent
-	if all := inForce.UpdateSince(""); all.Size() > team.OrderStepBytes {
+	if all := inForce.UpdateSince(""); all.FormattedSizeBound() > team.OrderStepBytes {
 		// The chain is too long for one order, and we do not know which list the bundle had. So the order makes the
 		// machine start afresh from the current list. The lists that accompany the order are marked as a step, so that
 		// a gap in them cannot make the machine refuse it. An older agent applies them if they reach back far enough.
-		s.List.TakeOver = true
-		agent.Answers = []string{wire.FeatureTeamSteps}
-		all.StepTo = all.Head
+		s.List.ReplaceOtherChain = true
+		agent.FeatureAnswers = []string{wire.FeatureTeamSteps}
+		all.StepEndDigest = all.HeadDigest
 		job.MemberLists = &all
 	}
 
@@ -53,5 +53,5 @@ func QueueSyncForApproved(ctx context.Context, c *factory.Call, p *localstate.Pl
 	defer client.Close()
 
 	job.Work = order.Work
-	return submitJobs(ctx, client, wire.NewTeamSyncID(), []batch.Job{job})
+	return submitJobs(ctx, client, wire.NewTeamSyncBatchID(), []batch.Job{job})
 }

@@ -50,8 +50,8 @@ func fetchMissingLists(ctx context.Context, e *installenv.Env, p *localstate.Pla
 type listFetcher struct {
 	env          *installenv.Env
 	plane        *localstate.Plane
-	knownLists   *teamlist.InForce
-	fetchedLists []teamlist.File // not verified
+	knownLists   *teamlist.Membership
+	fetchedLists []teamlist.SignedFile // not verified
 }
 
 func (f *listFetcher) printFetchError(party string, err error) {
@@ -61,7 +61,7 @@ func (f *listFetcher) printFetchError(party string, err error) {
 }
 
 func (f *listFetcher) isMissingList(d teamlist.Digest) bool {
-	return d.Valid() && !f.knownLists.HasList(d) && !slices.ContainsFunc(f.fetchedLists, func(file teamlist.File) bool { return file.Digest() == d })
+	return d.Valid() && !f.knownLists.HasList(d) && !slices.ContainsFunc(f.fetchedLists, func(file teamlist.SignedFile) bool { return file.TextDigest() == d })
 }
 
 // collectUnknownLists collects the unknown member lists from a response of the depot or a machine.
@@ -71,7 +71,7 @@ func (f *listFetcher) collectUnknownLists(text []byte, err error) error {
 	}
 	update, err := teamlist.ParseUpdate(text)
 	for _, file := range update.Lists {
-		if !f.knownLists.HasList(file.Digest()) {
+		if !f.knownLists.HasList(file.TextDigest()) {
 			f.fetchedLists = append(f.fetchedLists, file)
 		}
 	}
@@ -85,7 +85,7 @@ func (f *listFetcher) fromDepot(ctx context.Context, signKey string) error {
 	}
 	defer client.Close()
 
-	state, err := client.TeamState(ctx, f.knownLists.Head.Team)
+	state, err := client.TeamState(ctx, f.knownLists.CurrentList.TeamID)
 	if err != nil || !f.isMissingList(teamlist.Digest(state.ListDigest)) {
 		return err
 	}
@@ -93,7 +93,7 @@ func (f *listFetcher) fromDepot(ctx context.Context, signKey string) error {
 	key := factory.TeamDeps(f.env.Call, f.plane, signKey).Key
 	defer key.Close()
 
-	return f.collectUnknownLists(client.FetchMemberListChain(ctx, f.knownLists.Head.Team, func(message []byte) ([]byte, error) {
+	return f.collectUnknownLists(client.FetchMemberListChain(ctx, f.knownLists.CurrentList.TeamID, func(message []byte) ([]byte, error) {
 		return key.Sign(message, wire.NamespaceDepotTeam)
 	}))
 }
@@ -121,8 +121,8 @@ func (f *listFetcher) fromMachines(ctx context.Context) error {
 
 	asked := 0
 	for _, link := range links {
-		report := reports[link.MachineID].Team
-		if asked < maxMachinesQueried && report != nil && report.Identity == string(f.knownLists.Head.TeamDigest()) && f.isMissingList(teamlist.Digest(report.ListDigest)) {
+		report := reports[link.MachineID].TeamReport
+		if asked < maxMachinesQueried && report != nil && report.TeamIdentity == string(f.knownLists.CurrentList.FirstListDigest()) && f.isMissingList(teamlist.Digest(report.MemberListDigest)) {
 			asked++
 			f.printFetchError(link.MachineName, f.collectUnknownLists(installer.RunAgentd(ctx, link, nil, "signers", "show")))
 		}

@@ -67,8 +67,8 @@ func (f *invitationFile) recordAndWrite(ctx context.Context, c *factory.Call, p 
 		return err
 	}
 
-	f.content.Secret = atPlane
-	f.content.ReplacedKey = f.replacedFingerprint
+	f.content.PlaneSecret = atPlane
+	f.content.ReplacedFingerprint = f.replacedFingerprint
 	f.content.TeamPin = p.Team().Chain.Pin
 	return people.WriteInvitation(c.Call, f.path, f.content)
 }
@@ -80,7 +80,7 @@ func (f *invitationFile) printInstructions(c *command.Call) {
 	switch {
 	case c.WantsJSON():
 		return
-	case f.content.Directory == nil:
+	case f.content.TeamDirectory == nil:
 		c.Notef("Commit and push the directory, and send %s the file. With a checkout in ./team, %[1]s runs:", f.member)
 		c.Notef("  fleet team use team --invite-file %s", name)
 		variables += " FLEET_TEAM=team"

@@ -147,7 +147,7 @@ func (opts *replaceKeyOptions) readNewKey(c *command.Call) (wire.Signer, error) 
 	}
 
 	_, err = artifact.Sign([]byte("fleet team replace-key\n"), key, wire.NamespaceLogin)
-	return signerfile.FullSigner(key.PublicKey()), err
+	return signerfile.FullAccessSigner(key.PublicKey()), err
 }
 
 func (opts *replaceKeyOptions) replace(ctx context.Context, r *keyReplacement) error {

@@ -181,7 +181,7 @@ func (r *keyReplacement) syncMachinesQuietly(ctx context.Context, opts *syncOpti
 	}
 
 	failure := fault.New(exit.Status, fault.CodeFailure, "some machines have not accepted the member list")
-	if !r.plane.Team().List.IsFormer(r.Old) {
+	if !r.plane.Team().List.IsFormerKey(r.Old) {
 		return failure
 	}
 	return failure.WithSteps(
@@ -250,7 +250,7 @@ func (r *keyReplacement) writeInvitation(ctx context.Context, path, replaces str
 func (r *keyReplacement) retireOldKey(ctx context.Context) error {
 	c := r.call
 	removal := &removeOptions{Removal: team.Removal{Name: r.Member, Fingerprint: r.Old}}
-	if !r.plane.Team().List.IsFormer(r.Old) { // if the key is already removed, it may have been stolen, so do not keep its work
+	if !r.plane.Team().List.IsFormerKey(r.Old) { // if the key is already removed, it may have been stolen, so do not keep its work
 		releasecmd.RecordVersionVerdicts(ctx, c, "", r.Old)
 		if _, err := removal.adoptGoodVersions(ctx, c, []string{r.Old}); err != nil {
 			return err

@@ -58,7 +58,7 @@ func (r *removeOptions) revokePlaneAccess(ctx context.Context, c *factory.Call, 
 func (r *removeOptions) revokeJobToken(ctx context.Context, c *command.Call, client *planeclient.Client, persons []wire.Person) error {
 	isLockedJob := func(p wire.Person) bool { return slices.Contains(r.lockedUsers, p.Name) && p.Role == wire.RoleLimited }
 	hasToken := func(p wire.Person) bool {
-		return !slices.Contains(r.lockedUsers, p.Name) && slices.Contains(p.Tokens, r.Name)
+		return !slices.Contains(r.lockedUsers, p.Name) && slices.Contains(p.TokenNames, r.Name)
 	}
 	if slices.ContainsFunc(persons, isLockedJob) && slices.ContainsFunc(persons, hasToken) {
 		return revokeToken(ctx, c, client, r.Name)
@@ -121,8 +121,8 @@ func (r *removeOptions) removePlaneKeys(ctx context.Context, c *command.Call, p 
 		c.Notef("removed the key %s of %s at the plane", key.Fingerprint, person.Name)
 	}
 
-	if len(keys) > 0 && len(person.Tokens) > 0 {
-		r.withTodoOutput(c).Notef("%s still has these tokens, which fleet token rm revokes: %s", person.Name, strings.Join(person.Tokens, ", "))
+	if len(keys) > 0 && len(person.TokenNames) > 0 {
+		r.withTodoOutput(c).Notef("%s still has these tokens, which fleet token rm revokes: %s", person.Name, strings.Join(person.TokenNames, ", "))
 	}
 	if !team.MayBeLeaver(p.Team(), r.Name, person) {
 		return nil

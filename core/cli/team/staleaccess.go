@@ -103,7 +103,7 @@ func findStaleAccess(ctx context.Context, c *factory.Call, p *localstate.Plane) 
 	}
 
 	switch {
-	case len(p.Team().List.Former) == 0:
+	case len(p.Team().List.FormerKeys) == 0:
 		return r, nil // no removal waits for an answer
 	case err != nil:
 		return team.StaleAccess{}, err

@@ -84,7 +84,7 @@ func machinesCell(a team.Access) string {
 func foldNames(names []string) string { return strings.Join(nameset.FoldIntoRanges(names), ",") }
 
 func untilCell(a team.Access) string {
-	end := strings.TrimSuffix(a.Until.Display(), " 00:00:00")
+	end := strings.TrimSuffix(a.Until.DisplayLocal(), " 00:00:00")
 	switch {
 	case a.Until.IsZero():
 		return "-"

@@ -27,7 +27,7 @@ func printChainAdvice(c *factory.Call, v *teamdir.View, isLimited bool) {
 	case len(v.MutualRemovals()) > 0:
 		c.Stdout.Printf("Two administrators removed each other; %s.\n", team.MutualRemovalAdvice)
 		c.Stdout.Printf("An administrator of both sides can then merge them with: fleet team merge\n")
-	case len(v.Chain.Sides) > 0 && !v.Chain.Withheld && !slices.ContainsFunc(v.Chain.Sides, func(s teamdir.Branch) bool { return !v.List.IsFormer(s.Signer) }):
+	case len(v.Chain.Sides) > 0 && !v.Chain.Withheld && !slices.ContainsFunc(v.Chain.Sides, func(s teamdir.Branch) bool { return !v.List.IsFormerKey(s.Signer) }):
 		c.Stdout.Printf("Lists signed by a removed key do not count, so delete its files from members/. If a machine or a colleague follows that side, run: fleet team merge\n")
 	case len(v.Chain.Sides) > 0:
 		c.Stdout.Printf("An administrator of both sides can merge them with: fleet team merge\n")

@@ -22,12 +22,12 @@ import (
 const maxTotalStepBytes = 256 << 20
 
 func supportsListSteps(agent wire.MachineAgent) bool {
-	return slices.Contains(agent.Answers, wire.FeatureTeamSteps)
+	return slices.Contains(agent.FeatureAnswers, wire.FeatureTeamSteps)
 }
 
 func (s *syncRun) reportedListDigest(machine string) teamlist.Digest {
-	if report := s.signerReports[machine].Team; report != nil {
-		return teamlist.Digest(report.ListDigest)
+	if report := s.signerReports[machine].TeamReport; report != nil {
+		return teamlist.Digest(report.MemberListDigest)
 	}
 	return ""
 }
@@ -116,10 +116,10 @@ func (s *syncRun) planStepsFrom(known teamlist.Digest, job *batch.Job, plan *syn
 		return
 	}
 
-	job.MemberLists = new(s.InForce.UpdateSince(s.InForce.Head.Digest))
+	job.MemberLists = new(s.InForce.UpdateSince(s.InForce.CurrentList.Digest))
 	lacking := s.InForce.UpdateSince(known)
-	count := min(len(job.Machines), (maxTotalStepBytes-plan.totalStepBytes)/lacking.Size())
-	plan.totalStepBytes += count * lacking.Size()
+	count := min(len(job.Machines), (maxTotalStepBytes-plan.totalStepBytes)/lacking.FormattedSizeBound())
+	plan.totalStepBytes += count * lacking.FormattedSizeBound()
 	for _, m := range job.Machines[count:] {
 		plan.postponedMachines = append(plan.postponedMachines, m.DisplayName())
 	}
@@ -128,7 +128,7 @@ func (s *syncRun) planStepsFrom(known teamlist.Digest, job *batch.Job, plan *syn
 		return
 	}
 
-	for i, step := range s.InForce.Steps(known, team.OrderStepBytes) {
+	for i, step := range s.InForce.StepUpdates(known, team.OrderStepBytes) {
 		if i == len(plan.stepRounds) {
 			plan.stepRounds = append(plan.stepRounds, nil)
 		}

@@ -28,20 +28,20 @@ func (k adminKey) Sign(message []byte, namespace string) ([]byte, error) {
 }
 
 // longChain returns each state of a team whose member lists are too large for one order, the oldest first.
-func longChain(t *testing.T) (states []*teamlist.InForce) {
+func longChain(t *testing.T) (states []*teamlist.Membership) {
 	signer, signerErr := ssh.NewSignerFromKey(ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)))
 	teamKey, keyErr := depot.NewAgeKey()
 	if err := errors.Join(signerErr, keyErr); err != nil {
 		t.Fatal(err)
 	}
 
-	list := teamlist.List{Team: strings.Repeat("A", 26), Number: 1, Key: teamKey.PublicKey()}
-	list.Members = []teamlist.Member{{Name: "dana", Admin: true, Keys: []string{signerfile.FullSigner(signer.PublicKey()).Key}}}
+	list := teamlist.List{TeamID: strings.Repeat("A", 26), VersionNumber: 1, TeamAgeKey: teamKey.PublicKey()}
+	list.Members = []teamlist.Member{{Name: "dana", Admin: true, Keys: []string{signerfile.FullAccessSigner(signer.PublicKey()).PublicKey}}}
 	for i := range 2000 {
-		list.Kept = append(list.Kept, fmt.Sprintf("SHA256:%042dA", i))
+		list.KeptOutsideKeys = append(list.KeptOutsideKeys, fmt.Sprintf("SHA256:%042dA", i))
 	}
 
-	var files []teamlist.File
+	var files []teamlist.SignedFile
 	var previous []*teamlist.SignedList
 	for range 6 {
 		signed, err := teamlist.SignList(list, adminKey{signer}, previous...)
@@ -50,7 +50,7 @@ func longChain(t *testing.T) (states []*teamlist.InForce) {
 		}
 		previous = []*teamlist.SignedList{signed}
 		files = append(files, signed.File)
-		state, err := teamlist.FromFirstUpdate(teamlist.Update{First: signed.TeamDigest(), Head: signed.Digest, Lists: files})
+		state, err := teamlist.FromTrustedUpdate(teamlist.Update{FirstListDigest: signed.FirstListDigest(), HeadDigest: signed.Digest, Lists: files})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -61,14 +61,14 @@ func longChain(t *testing.T) (states []*teamlist.InForce) {
 }
 
 // planFor plans a sync for machines that all report the same member list and features.
-func planFor(latest *teamlist.InForce, count int, reported teamlist.Digest, features ...string) syncOrderPlan {
+func planFor(latest *teamlist.Membership, count int, reported teamlist.Digest, features ...string) syncOrderPlan {
 	s := &syncRun{opts: new(syncOptions), agents: map[string]wire.MachineAgent{}, signerReports: map[string]wire.MachineSigners{}}
-	s.ListDelivery = team.ListDelivery{InForce: latest, List: latest.FlatList(latest.InitialUpdate())}
+	s.ListDelivery = team.ListDelivery{InForce: latest, List: latest.TeamListWithUpdate(latest.InitialUpdate())}
 	var job batch.Job
 	for range count {
 		id := wire.NewMachineID()
-		s.agents[id] = wire.MachineAgent{Answers: features}
-		s.signerReports[id] = wire.MachineSigners{Team: &wire.TeamReport{ListDigest: string(reported)}}
+		s.agents[id] = wire.MachineAgent{FeatureAnswers: features}
+		s.signerReports[id] = wire.MachineSigners{TeamReport: &wire.TeamReport{MemberListDigest: string(reported)}}
 		job.Machines = append(job.Machines, lookup.Machine{ID: id})
 	}
 	return s.planOrders([]batch.Job{job})
@@ -79,7 +79,7 @@ func TestSyncSendsLongChainInSteps(t *testing.T) { // R49
 	oldest, latest := states[0], states[len(states)-1]
 
 	t.Run("steps lead to the latest list", func(t *testing.T) {
-		plan := planFor(latest, 1, oldest.Head.Digest, wire.FeatureTeamSteps)
+		plan := planFor(latest, 1, oldest.CurrentList.Digest, wire.FeatureTeamSteps)
 		if len(plan.stepRounds) < 2 || len(plan.finalJobs) != 1 {
 			t.Fatalf("got %d rounds and %d jobs, want several rounds and one job", len(plan.stepRounds), len(plan.finalJobs))
 		}
@@ -89,26 +89,26 @@ func TestSyncSendsLongChainInSteps(t *testing.T) { // R49
 		replaced := map[string]bool{}
 		for i, round := range plan.stepRounds {
 			step := round[0]
-			if !step.Work.Repair || replaced[step.Work.Replaces] || step.MemberLists.Size() > wire.MaxSealedOrder {
-				t.Errorf("step %d: got repair %t, replaces %q, %d bytes", i, step.Work.Repair, step.Work.Replaces, step.MemberLists.Size())
+			if !step.Work.Repair || replaced[step.Work.Replaces] || step.MemberLists.FormattedSizeBound() > wire.MaxSealedOrder {
+				t.Errorf("step %d: got repair %t, replaces %q, %d bytes", i, step.Work.Repair, step.Work.Replaces, step.MemberLists.FormattedSizeBound())
 			}
 			replaced[step.Work.Replaces] = true
-			if staged, err = oldest.Stage(*step.MemberLists, staged); err != nil {
+			if staged, err = oldest.StageStep(*step.MemberLists, staged); err != nil {
 				t.Fatalf("step %d: %v", i, err)
 			}
 		}
 
-		reached, err := oldest.Apply(*plan.finalJobs[0].MemberLists, staged)
-		if err != nil || reached.Head.Digest != latest.Head.Digest {
+		reached, err := oldest.WithUpdate(*plan.finalJobs[0].MemberLists, staged)
+		if err != nil || reached.CurrentList.Digest != latest.CurrentList.Digest {
 			t.Errorf("the machine did not reach the latest list: %v", err)
 		}
 	})
 
 	t.Run("other machines get no steps", func(t *testing.T) {
 		for name, plan := range map[string]syncOrderPlan{
-			"one list behind": planFor(latest, 1, states[len(states)-2].Head.Digest, wire.FeatureTeamSteps),
-			"unknown list":    planFor(latest, 1, teamlist.File("other").Digest(), wire.FeatureTeamSteps),
-			"old agent":       planFor(latest, 1, oldest.Head.Digest),
+			"one list behind": planFor(latest, 1, states[len(states)-2].CurrentList.Digest, wire.FeatureTeamSteps),
+			"unknown list":    planFor(latest, 1, teamlist.SignedFile("other").TextDigest(), wire.FeatureTeamSteps),
+			"old agent":       planFor(latest, 1, oldest.CurrentList.Digest),
 		} {
 			if len(plan.stepRounds) != 0 || len(plan.finalJobs) != 1 {
 				t.Errorf("%s: got %d rounds and %d jobs, want only one job", name, len(plan.stepRounds), len(plan.finalJobs))
@@ -117,8 +117,8 @@ func TestSyncSendsLongChainInSteps(t *testing.T) { // R49
 	})
 
 	t.Run("machines over the quota are postponed", func(t *testing.T) {
-		fitting := maxTotalStepBytes / latest.UpdateSince(oldest.Head.Digest).Size()
-		plan := planFor(latest, fitting+1, oldest.Head.Digest, wire.FeatureTeamSteps)
+		fitting := maxTotalStepBytes / latest.UpdateSince(oldest.CurrentList.Digest).FormattedSizeBound()
+		plan := planFor(latest, fitting+1, oldest.CurrentList.Digest, wire.FeatureTeamSteps)
 		if got := len(plan.stepRounds[0][0].Machines); got != fitting || len(plan.postponedMachines) != 1 {
 			t.Errorf("%d machines get steps and %d are postponed, want %d and 1", got, len(plan.postponedMachines), fitting)
 		}

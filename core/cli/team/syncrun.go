@@ -93,7 +93,7 @@ func (opts *syncOptions) Run(ctx context.Context, e *installenv.Env, p *localsta
 	}
 
 	opts.OrderOptions.FallsBackToOrder = true
-	opts.OrderOptions.BatchID = wire.NewTeamSyncID()
+	opts.OrderOptions.BatchID = wire.NewTeamSyncBatchID()
 	err = opts.OrderOptions.RunChange(ctx, e.Call, machines, s)
 
 	canContinue := !s.isConfirmed && !machines.DryRun && ctx.Err() == nil
@@ -115,7 +115,7 @@ func (opts *syncOptions) Run(ctx context.Context, e *installenv.Env, p *localsta
 // the depot yet.
 func (s *syncRun) withholdsAddition() bool {
 	all, _ := s.plane.MemberLists().InForce() // newRun has reported the error
-	return all != nil && (all.Head.Digest != s.InForce.Head.Digest || len(all.Keys) != len(s.InForce.Keys))
+	return all != nil && (all.CurrentList.Digest != s.InForce.CurrentList.Digest || len(all.Keys) != len(s.InForce.Keys))
 }
 
 // warnOfPendingUpload explains what it means for machines and colleagues that a change has not reached the depot yet.
@@ -126,7 +126,7 @@ func (s *syncRun) warnOfPendingUpload() {
 	if s.withholdsAddition() {
 		s.call.Notef("fleet: machines get new permissions only after the depot has stored them; when it is back, run: fleet team sync")
 	}
-	if team.IsListPendingUpload(s.call.Factory.Dirs, s.InForce.Head) {
+	if team.IsListPendingUpload(s.call.Factory.Dirs, s.InForce.CurrentList) {
 		s.call.Notef("fleet: the machines are getting this member list before the depot. Your colleagues can still submit orders, but cannot publish or change the team until the depot is back and you run: fleet team status")
 	}
 }
@@ -144,7 +144,7 @@ func (opts *syncOptions) newRun(c *factory.Call, p *localstate.Plane) (*syncRun,
 	}
 
 	list := p.MemberLists().Flatten(inForce)
-	list.TakeOver = opts.TakeOver
+	list.ReplaceOtherChain = opts.TakeOver
 	s := &syncRun{ListDelivery: team.ListDelivery{List: list, InForce: inForce}, opts: opts, call: c, plane: p,
 		oldAuthorizedKeysSetting: list.SyncAuthorizedKeys, namesByFingerprint: p.Team().NamesByFingerprint(), changeNumberFlag: agentmaint.NewChangeNumberFlag()}
 	if opts.AuthorizedKeysSet {
@@ -202,7 +202,7 @@ func (s *syncRun) sendListToDepot(ctx context.Context) error {
 	var state depot.TeamState
 	if s.ExceedsOneMessage() {
 		var err error
-		if state, err = client.TeamState(ctx, s.List.Team); err != nil {
+		if state, err = client.TeamState(ctx, s.List.TeamID); err != nil {
 			return err
 		}
 		if !state.AcceptsListSteps {
@@ -223,11 +223,11 @@ func (s *syncRun) sendListToDepot(ctx context.Context) error {
 // Colleagues cannot read the directory until those files follow. So this is a last resort, to revoke a key at a depot
 // that refuses the files.
 func (s *syncRun) needsListWithoutFiles(ctx context.Context, client *depot.BuiltIn) (bool, error) {
-	state, err := client.TeamState(ctx, s.List.Team)
+	state, err := client.TeamState(ctx, s.List.TeamID)
 	switch {
-	case state.ListDigest == string(s.InForce.Head.Digest):
+	case state.ListDigest == string(s.InForce.CurrentList.Digest):
 		return false, nil
-	case team.IsListPendingUpload(s.call.Factory.Dirs, s.InForce.Head): // the command ends by saying what still waits
+	case team.IsListPendingUpload(s.call.Factory.Dirs, s.InForce.CurrentList): // the command ends by saying what still waits
 		return err == nil && fault.CodeOf(s.call.Factory.RetryUploadTeam(ctx, s.plane)) == factory.CodeUnstored, nil
 	case s.withholdsAddition(): // the depot has already stored the list that the machines get
 		return false, nil
@@ -292,7 +292,7 @@ func (s *syncRun) Confirm(ctx context.Context, machines []lookup.Machine) error 
 		byDifference[difference] = append(byDifference[difference], m.DisplayName())
 	}
 
-	c.Notef("member list %d, compared with the machines' last reports:", s.List.Number)
+	c.Notef("member list %d, compared with the machines' last reports:", s.List.Version)
 	for _, difference := range slices.Sorted(maps.Keys(byDifference)) {
 		c.Notef("  %s: %s", phrase.JoinNamesTruncated(byDifference[difference]), difference)
 	}
@@ -322,7 +322,7 @@ func (s *syncRun) takesOver(m lookup.Machine) bool { return s.opts.takeOverNames
 // copyForMachine returns a copy of the run for one machine, with TakeOver set if that machine needs it.
 func (s *syncRun) copyForMachine(m lookup.Machine) *syncRun {
 	one := *s
-	one.List.TakeOver = s.List.TakeOver || s.takesOver(m)
+	one.List.ReplaceOtherChain = s.List.ReplaceOtherChain || s.takesOver(m)
 	return &one
 }
 
@@ -384,11 +384,11 @@ func (s *syncRun) Finish(ctx context.Context, client *batch.Client, ordered []ba
 	for _, m := range ordered {
 		if m.Err == nil {
 			machines[m.ID] = m.Machine
-			filter = wire.OrderFilter{Batch: m.Order.Batch, Submitter: m.Order.Submitter}
+			filter = wire.OrderFilter{BatchID: m.Order.Batch, Submitter: m.Order.Submitter}
 		}
 	}
 
-	if filter.Batch == "" {
+	if filter.BatchID == "" {
 		return nil
 	}
 
@@ -443,7 +443,7 @@ func (s *syncRun) orderWithList(text []byte) agentmaint.Order {
 	for piece := range slices.Chunk(text, maxArgBytes) {
 		pieces = append(pieces, string(piece))
 	}
-	args := slices.Concat(pieces, []string{"", strings.Join(s.agentdArgs(), " "), s.changeNumberFlag}, s.List.RemovedKeys)
+	args := slices.Concat(pieces, []string{"", strings.Join(s.agentdArgs(), " "), s.changeNumberFlag}, s.List.RemovedFingerprints)
 	order := agentmaint.ShellOrder(install.SyncSignersOrder, args...)
 	order.BatchKind = wire.KindSigners
 	order.InTurn = false
@@ -454,9 +454,9 @@ func (s *syncRun) orderWithList(text []byte) agentmaint.Order {
 func (s *syncRun) describeSignerChanges(id string) string {
 	list, report := s.List, s.signerReports[id]
 	audienceKey, _ := s.plane.MachineKeys().AudienceKey(id) // without it, the preview names all keys
-	list.Keys = slices.DeleteFunc(slices.Clone(list.Keys), func(key wire.Signer) bool {
+	list.Signers = slices.DeleteFunc(slices.Clone(list.Signers), func(key wire.Signer) bool {
 		isReported := slices.ContainsFunc(report.Signers, func(r wire.ReportedSigner) bool { return r.Fingerprint == key.Fingerprint })
-		return audienceKey.Value != "" && !key.IsValidOn(audienceKey.Value) && !isReported
+		return audienceKey.Value != "" && !key.IsValidOnMachine(audienceKey.Value) && !isReported
 	})
 	return team.DescribeSignerChanges(list, s.opts.RemoveOtherSigners, report, s.namesByFingerprint)
 }

@@ -52,8 +52,8 @@ func runClean(ctx context.Context, c *factory.Call, via reach.Reach, opts cleanO
 	}
 	defer stopSSHAgent()
 
-	kept, err := agent.RunWorkspaceCleanup(ctx, opts.name, wire.WorkspaceRemoval{Env: env})
-	if err == nil && !kept.HasCleanup {
+	kept, err := agent.RunWorkspaceCleanup(ctx, opts.name, wire.RemoveWorkspaceRequest{CleanupEnv: env})
+	if err == nil && !kept.HasCleanupScript {
 		c.Notef("fleet: workspace %s has no cleanup script", opts.name)
 	}
 

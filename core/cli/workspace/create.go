@@ -126,7 +126,7 @@ func runCreate(ctx context.Context, c *factory.Call, via reach.Reach, opts creat
 	}
 	defer agent.Close()
 
-	stopSSHAgent, err := agent.ForwardSSHAgent(ctx, opts.sshAgent, wire.NewSessionID(), request.Env)
+	stopSSHAgent, err := agent.ForwardSSHAgent(ctx, opts.sshAgent, wire.NewSessionID(), request.GitEnv)
 	if err != nil {
 		return err
 	}
@@ -136,21 +136,21 @@ func runCreate(ctx context.Context, c *factory.Call, via reach.Reach, opts creat
 		return err
 	}
 
-	request.HostKeys = knownHostKeys(ctx, c.Getenv("HOME"), request.Repos)
+	request.RepoHostKeys = knownHostKeys(ctx, c.Getenv("HOME"), request.Repos)
 	workspace, err := agent.CreateWorkspace(ctx, *request)
 	if err != nil {
 		return err
 	}
 
-	for i, note := range workspace.Notes {
-		workspace.Notes[i] = fault.FillMachineName(note, agent.QuotedMachineName)
+	for i, note := range workspace.CheckoutNotes {
+		workspace.CheckoutNotes[i] = fault.FillMachineName(note, agent.QuotedMachineName)
 	}
 
 	if c.WantsJSON() {
 		return c.PrintJSON(agent.MachineCall.AnnotateJSON(workspace))
 	}
 
-	for _, note := range workspace.Notes {
+	for _, note := range workspace.CheckoutNotes {
 		c.Notef("%s: %s", agent.MachineCall.DisplayName(), command.Paragraph{Text: note, Indent: "  "})
 	}
 
@@ -161,7 +161,7 @@ func runCreate(ctx context.Context, c *factory.Call, via reach.Reach, opts creat
 // checkAgentSupports fails if the agent is too old for --base, which it would silently ignore. For other newer features,
 // it only warns.
 func checkAgentSupports(ctx context.Context, agent *reach.Agent, req *wire.WorkspaceRequest) error {
-	hasFirstLine := req.Shell == "" && (strings.HasPrefix(req.Prepare, "#!") || strings.HasPrefix(req.Cleanup, "#!"))
+	hasFirstLine := req.ScriptShell == "" && (strings.HasPrefix(req.PrepareScript, "#!") || strings.HasPrefix(req.CleanupScript, "#!"))
 	if len(req.Repos) == 0 && !hasFirstLine {
 		return nil
 	}
@@ -170,7 +170,7 @@ func checkAgentSupports(ctx context.Context, agent *reach.Agent, req *wire.Works
 	switch {
 	case !isOld:
 		return err
-	case req.Base != "":
+	case req.BaseRef != "":
 		return tooold.Agent(agent.MachineCall.DisplayName(), "for --base")
 	}
 
@@ -181,30 +181,30 @@ func checkAgentSupports(ctx context.Context, agent *reach.Agent, req *wire.Works
 // workspaceRequest reads the local files that the options name, and builds the request.
 func workspaceRequest(c *command.Call, opts createOptions) (*wire.WorkspaceRequest, error) {
 	req := &wire.WorkspaceRequest{
-		Name:     opts.name,
-		Root:     opts.rootDir.path,
-		Base:     opts.baseRef,
-		Binds:    opts.boundDirs,
-		Shell:    opts.shell.path,
-		TimeoutS: opts.timeout.Seconds(),
+		Name:           opts.name,
+		RootDir:        opts.rootDir.path,
+		BaseRef:        opts.baseRef,
+		BindDirs:       opts.boundDirs,
+		ScriptShell:    opts.shell.path,
+		ScriptTimeoutS: opts.timeout.Seconds(),
 	}
 
 	var err error
-	if req.Env, err = readScriptVariables(c, opts.variables); err != nil {
+	if req.GitEnv, err = readScriptVariables(c, opts.variables); err != nil {
 		return nil, err
 	}
 
-	if req.Prepare, err = readScript(c, "prepare", opts.prepareScript.path); err != nil {
+	if req.PrepareScript, err = readScript(c, "prepare", opts.prepareScript.path); err != nil {
 		return nil, err
 	}
-	if req.Cleanup, err = readScript(c, "cleanup", opts.cleanupScript.path); err != nil {
+	if req.CleanupScript, err = readScript(c, "cleanup", opts.cleanupScript.path); err != nil {
 		return nil, err
 	}
 	if req.Repos, err = parseRepoArgs(opts.repos, opts.branch); err != nil {
 		return nil, err
 	}
 
-	if req.Base != "" && !slices.ContainsFunc(req.Repos, func(r wire.WorkspaceRepo) bool { return r.Branch != "" }) {
+	if req.BaseRef != "" && !slices.ContainsFunc(req.Repos, func(r wire.WorkspaceRepo) bool { return r.Branch != "" }) {
 		return nil, fault.Usagef("--base needs --repo, and the name of the new branch in --branch")
 	}
 

@@ -119,7 +119,7 @@ func printWorkspaces(c *command.Call, done []fanout.Success, many bool) error {
 // printKeptWorkspaces describes removed workspaces on standard error, so that the table has only workspaces that can be used.
 func printKeptWorkspaces(c *command.Call, done []fanout.Success) {
 	for _, d := range done {
-		for _, kept := range d.JSONDocument.(*wire.Workspaces).Kept {
+		for _, kept := range d.JSONDocument.(*wire.Workspaces).KeptAfterRemoval {
 			c.Notef("\nThe removed workspace %s on %s has unsaved work, and uses %s.", kept.Name, d.DisplayName(), sizeCell(kept.Usage))
 			printKeptWorkspaceHints(c, d.DisplayName(), kept, c.Getenv("SSH_AUTH_SOCK") != "")
 		}
@@ -130,7 +130,7 @@ func sizeCell(u *wire.WorkspaceUsage) string {
 	switch {
 	case u == nil:
 		return "-"
-	case u.Partial:
+	case u.PartialScan:
 		return ">" + phrase.BinarySize(u.SizeBytes)
 	}
 	return phrase.BinarySize(u.SizeBytes)
@@ -152,5 +152,5 @@ func workspaceCells(w wire.Workspace) []termtable.Cell {
 		repo += fmt.Sprintf(" +%d", len(w.Repos)-1)
 	}
 
-	return termtable.PlainCells(w.Name, fmt.Sprint(w.Sessions), sizeCell(w.Usage), used, repo, branch, w.Path)
+	return termtable.PlainCells(w.Name, fmt.Sprint(w.RunningSessions), sizeCell(w.Usage), used, repo, branch, w.Path)
 }

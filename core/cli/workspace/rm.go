@@ -73,7 +73,7 @@ func runRm(ctx context.Context, c *factory.Call, via reach.Reach, opts rmOptions
 		return err
 	}
 
-	removed, err := agent.RemoveWorkspace(ctx, opts.name, wire.WorkspaceRemoval{Env: env, Discard: discard})
+	removed, err := agent.RemoveWorkspace(ctx, opts.name, wire.RemoveWorkspaceRequest{CleanupEnv: env, DiscardUnsaved: discard})
 	if err != nil {
 		return withBusySessionsHint(ctx, agent, opts.name, err)
 	}
@@ -82,11 +82,11 @@ func runRm(ctx context.Context, c *factory.Call, via reach.Reach, opts rmOptions
 	}
 
 	if removed.CleanupError != "" {
-		reason := removed.CleanupError + "\n" + strings.TrimSpace(removed.CleanupTail)
+		reason := removed.CleanupError + "\n" + strings.TrimSpace(removed.CleanupOutputTail)
 		c.Notef("fleet: the cleanup script failed: %s", command.Paragraph{Text: reason, Indent: "  ", Verbatim: true})
 	}
 
-	if kept := removed.Kept; kept != nil {
+	if kept := removed.KeptDir; kept != nil {
 		c.Notef("Workspace %s was removed, but had work that exists nowhere else:", opts.name)
 		printUnsavedWork(c.Call, removed.Unsaved)
 		printKeptWorkspaceHints(c.Call, agent.MachineCall.DisplayName(), *kept, agent.SSHSessionOptions().SSHAgentSocket != "")
@@ -171,7 +171,7 @@ func confirmUnsavedLoss(ctx context.Context, c *command.Call, agent *reach.Agent
 		now, _ := agent.UnsavedInWorkspace(ctx, opts.name)
 		hasDoubt := slices.ContainsFunc(now, func(c wire.UnsavedCheckout) bool { return c.Error != "" })
 		wasShown := len(now) > 0 && slices.Equal(now, checkouts) && !hasDoubt
-		return wasShown && !workspace.HasCleanup, nil
+		return wasShown && !workspace.HasCleanupScript, nil
 	}
 
 	return false, fault.New(fault.Refused, "removal_declined", "workspace %s was not removed", opts.name).
@@ -191,7 +191,7 @@ func printKeptWorkspaceHints(c *command.Call, machine string, kept wire.KeptWork
 		shell = append(shell, "-A")
 	}
 
-	c.Notef("Its files are kept until %s, or until disk space runs low, in %s", kept.Until.Display(), kept.Path)
+	c.Notef("Its files are kept until %s, or until disk space runs low, in %s", kept.KeptUntil.DisplayLocal(), kept.Path)
 	c.Notef("To push or move them: %s", command.Quote(shell...))
 	c.Notef("To delete them now: %s", command.Quote("fleet", "workspace", "rm", machine, kept.Name))
 }
@@ -206,10 +206,10 @@ func describeUnsaved(checkout wire.UnsavedCheckout) string {
 		}
 	}
 
-	count(checkout.Unpushed, "unpushed commit", "unpushed commits")
-	count(checkout.Uncommitted, "uncommitted file", "uncommitted files")
+	count(checkout.UnpushedCommits, "unpushed commit", "unpushed commits")
+	count(checkout.UncommittedFiles, "uncommitted file", "uncommitted files")
 	count(checkout.Stashes, "stash", "stashes")
-	count(checkout.Files, "file outside git", "files outside git")
+	count(checkout.FilesOutsideCheckouts, "file outside git", "files outside git")
 	if checkout.Error != "" {
 		parts = append(parts, "cannot check: "+checkout.Error)
 	}

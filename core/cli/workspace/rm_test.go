@@ -15,7 +15,7 @@ import (
 
 func TestUnsavedWorkIsNamed(t *testing.T) {
 	for want, checkout := range map[string]wire.UnsavedCheckout{
-		"1 unpushed commit, 2 uncommitted files": {Unpushed: 1, Uncommitted: 2},
+		"1 unpushed commit, 2 uncommitted files": {UnpushedCommits: 1, UncommittedFiles: 2},
 		"3 stashes, cannot check: git failed":    {Stashes: 3, Error: "git failed"},
 	} {
 		if got := describeUnsaved(checkout); got != want {

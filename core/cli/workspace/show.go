@@ -63,12 +63,12 @@ func showWorkspace(c *command.Call, w *wire.Workspace) error {
 		rows = append(rows, [2]string{"repository", text})
 	}
 
-	for _, b := range w.Binds {
+	for _, b := range w.BindDirs {
 		rows = append(rows, [2]string{"bound", b})
 	}
 
-	rows = append(rows, [2]string{"shell", w.Shell}, [2]string{"prepare", yes[w.HasPrepare]}, [2]string{"cleanup", yes[w.HasCleanup]},
-		[2]string{"sessions", fmt.Sprint(w.Sessions)}, [2]string{"created", w.CreatedAt.Display()})
+	rows = append(rows, [2]string{"shell", w.ScriptShell}, [2]string{"prepare", yes[w.HasPrepareScript]}, [2]string{"cleanup", yes[w.HasCleanupScript]},
+		[2]string{"sessions", fmt.Sprint(w.RunningSessions)}, [2]string{"created", w.CreatedAt.DisplayLocal()})
 	if w.Removing {
 		rows = append(rows, [2]string{"removing", "not finished; run fleet workspace rm again"})
 	}

@@ -47,7 +47,7 @@ const sshAgentUsage = "let git and the scripts use your ssh-agent during this co
 // lacksWorkspaceFeatures reports whether the agent neither keeps work nor knows bases, tags and #! lines.
 func lacksWorkspaceFeatures(ctx context.Context, agent *reach.Agent) (bool, error) {
 	list, err := agent.Workspaces(ctx)
-	return err == nil && list.Kept == nil, err
+	return err == nil && list.KeptAfterRemoval == nil, err
 }
 
 // warnOfOldAgent says what an agent is too old for, and how to update it. `what` begins with "to".

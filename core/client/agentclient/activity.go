@@ -17,7 +17,7 @@ import (
 )
 
 // maxActivities is more than a full record holds.
-const maxActivities = wire.MaxActivityRecord / 64
+const maxActivities = wire.MaxActivityRecordBytes / 64
 
 // Activities returns what people have begun on the machine from a time on.
 func (c *Client) Activities(ctx context.Context, since time.Time) (*wire.Activities, error) {
@@ -42,29 +42,29 @@ func (c *Client) Activities(ctx context.Context, since time.Time) (*wire.Activit
 func readActivities(r io.Reader, since time.Time) (*wire.Activities, error) {
 	list := &wire.Activities{Schema: wire.SchemaActivities, Activities: []wire.Activity{}}
 	open := map[string]int{} // the indexes of the activities without an end
-	lines := bufio.NewScanner(io.LimitReader(r, wire.MaxActivityRecord+1))
-	lines.Buffer(nil, wire.MaxActivityLine)
+	lines := bufio.NewScanner(io.LimitReader(r, wire.MaxActivityRecordBytes+1))
+	lines.Buffer(nil, wire.MaxActivityLineBytes)
 
 	for lines.Scan() {
 		var a wire.Activity
-		if json.Unmarshal(lines.Bytes(), &a) != nil || a.Kind+a.ID == "" || len(list.Activities) == maxActivities {
+		if json.Unmarshal(lines.Bytes(), &a) != nil || a.Kind+a.SessionOrCopyID == "" || len(list.Activities) == maxActivities {
 			return nil, cmp.Or(lines.Err(), errors.New("the agent's response is incomplete or invalid"))
 		}
-		if list.BeginsAt.IsZero() {
-			list.BeginsAt = a.At
+		if list.RecordBeginsAt.IsZero() {
+			list.RecordBeginsAt = a.StartedAt
 		}
 
-		switch i, isOpen := open[a.ID]; {
+		switch i, isOpen := open[a.SessionOrCopyID]; {
 		case a.Kind == "" && isOpen:
 			list.Activities[i].EndedAt = a.EndedAt
 			list.Activities[i].Result = a.Result
-			list.Activities[i].Exit = a.Exit
-			list.Activities[i].Files = a.Files
-			list.Activities[i].MoreFiles = a.MoreFiles
-			delete(open, a.ID)
-		case a.Kind != "" && !a.At.Before(since):
+			list.Activities[i].ExitCode = a.ExitCode
+			list.Activities[i].WrittenFiles = a.WrittenFiles
+			list.Activities[i].MoreFilesCount = a.MoreFilesCount
+			delete(open, a.SessionOrCopyID)
+		case a.Kind != "" && !a.StartedAt.Before(since):
 			if a.Result == "" {
-				open[a.ID] = len(list.Activities)
+				open[a.SessionOrCopyID] = len(list.Activities)
 			}
 			list.Activities = append(list.Activities, a)
 		}

@@ -16,7 +16,7 @@ const someActivity = `{"id":"s_a","kind":"session","at":"2026-01-01T00:00:00.000
 
 func TestActivityGetsItsFirstEnd(t *testing.T) {
 	list, err := readActivities(strings.NewReader(someActivity), time.Date(2026, 2, 1, 0, 0, 0, 0, time.UTC))
-	if err != nil || list.BeginsAt.UTC().Month() != time.January || len(list.Activities) != 2 || list.Activities[0].Result != "killed" {
+	if err != nil || list.RecordBeginsAt.UTC().Month() != time.January || len(list.Activities) != 2 || list.Activities[0].Result != "killed" {
 		t.Errorf("got %+v: %v", list, err)
 	}
 	if _, err := readActivities(strings.NewReader(someActivity+`{"error":{}}`), time.Time{}); err == nil {

@@ -80,11 +80,11 @@ const upgraded = "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpg
 // The agent accepts each connection and closes it soon, without any output.
 func TestAttachGivesUpOnUselessConnections(t *testing.T) { // R34
 	for name, first := range map[string][]byte{"nothing": nil,
-		"attached": frame.AppendJSON(nil, frame.Attached, frame.AttachedAnswer{Session: "s_1"})} {
+		"attached": frame.AppendJSON(nil, frame.Attached, frame.AttachedAnswer{SessionID: "s_1"})} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				a, c := newAgent(t, func(_ int, nc net.Conn, _ *http.Request) {
-					nc.Write([]byte(upgraded + wire.HeaderFirst + ": 0\r\n\r\n"))
+					nc.Write([]byte(upgraded + wire.HeaderFirstBytes + ": 0\r\n\r\n"))
 					if first != nil {
 						frame.NewReader(nc).Next() // read the Attach frame
 						nc.Write(first)
@@ -114,9 +114,9 @@ func TestRunRepeatsRequestWithSameIDAfterLostAnswer(t *testing.T) { // R34
 		if id = req.ID; n <= 3 { // one of these requests starts the session, but its answer is lost
 			return
 		}
-		nc.Write([]byte(upgraded + wire.HeaderSession + ": " + id + "\r\n" + wire.HeaderFirst + ": 0\r\n\r\n"))
+		nc.Write([]byte(upgraded + wire.HeaderSession + ": " + id + "\r\n" + wire.HeaderFirstBytes + ": 0\r\n\r\n"))
 		frame.NewReader(nc).Next()
-		nc.Write(frame.AppendJSON(frame.AppendJSON(nil, frame.Attached, frame.AttachedAnswer{Session: id}), frame.Exit,
+		nc.Write(frame.AppendJSON(frame.AppendJSON(nil, frame.Attached, frame.AttachedAnswer{SessionID: id}), frame.Exit,
 			frame.ExitStatus{SessionExit: wire.SessionExit{Code: 7}}))
 	})
 
@@ -157,19 +157,19 @@ func TestInterruptEndsPreparationOfWorkspace(t *testing.T) {
 // client must not treat this as lost input.
 func TestClientWithInputGetsExitCodeOfEndedSession(t *testing.T) { // R34
 	_, c := newAgent(t, func(n int, nc net.Conn, _ *http.Request) {
-		nc.Write([]byte(upgraded + wire.HeaderFirst + ": 0\r\n\r\n"))
+		nc.Write([]byte(upgraded + wire.HeaderFirstBytes + ": 0\r\n\r\n"))
 		in := frame.NewReader(nc)
 		in.Next()
 		if n == 1 {
-			nc.Write(frame.AppendJSON(nil, frame.Attached, frame.AttachedAnswer{Session: "s_1", State: wire.SessionRunning, AcceptsInput: true}))
+			nc.Write(frame.AppendJSON(nil, frame.Attached, frame.AttachedAnswer{SessionID: "s_1", State: wire.SessionRunning, AcceptsInput: true}))
 			in.Next()
 			nc.Write(frame.AppendData(frame.AppendOffset(nil, frame.StdinAck, 5), frame.Stdout, 0, []byte("one ")))
 			return
 		}
 
-		nc.Write(frame.AppendJSON(nil, frame.Attached, frame.AttachedAnswer{Session: "s_1", State: wire.SessionExited, EndOffset: 7}))
+		nc.Write(frame.AppendJSON(nil, frame.Attached, frame.AttachedAnswer{SessionID: "s_1", State: wire.SessionExited, EndOffset: 7}))
 		nc.Write(frame.AppendJSON(frame.AppendData(nil, frame.Stdout, 4, []byte("two")),
-			frame.Exit, frame.ExitStatus{EndOffset: 7, SessionExit: wire.SessionExit{Code: 3}}))
+			frame.Exit, frame.ExitStatus{OutputEndOffset: 7, SessionExit: wire.SessionExit{Code: 3}}))
 	})
 
 	var out bytes.Buffer
@@ -187,7 +187,7 @@ func TestClientWithInputGetsExitCodeOfEndedSession(t *testing.T) { // R34
 // other 2 are lost.
 func TestRunFailsIfInputOfFormerProcessWasLost(t *testing.T) { // R34
 	_, c := newAgent(t, func(_ int, nc net.Conn, _ *http.Request) {
-		nc.Write([]byte(upgraded + wire.HeaderFirst + ": 0\r\n\r\n"))
+		nc.Write([]byte(upgraded + wire.HeaderFirstBytes + ": 0\r\n\r\n"))
 		frame.NewReader(nc).Next()
 		nc.Write(frame.AppendJSON(nil, frame.Attached, frame.AttachedAnswer{State: wire.SessionRunning, AcceptsInput: true, StdinOffset: 3}))
 	})
@@ -209,7 +209,7 @@ func TestRunSendsInputThatFormerProcessDidNotSend(t *testing.T) { // R34
 
 	var got []byte
 	_, c := newAgent(t, func(_ int, nc net.Conn, _ *http.Request) {
-		nc.Write([]byte(upgraded + wire.HeaderFirst + ": 0\r\n\r\n"))
+		nc.Write([]byte(upgraded + wire.HeaderFirstBytes + ": 0\r\n\r\n"))
 		r := frame.NewReader(nc)
 		r.Next()
 		nc.Write(frame.AppendOffset(frame.AppendJSON(nil, frame.Attached,
@@ -253,9 +253,9 @@ func TestRunReturnsIDIfSessionMayExist(t *testing.T) {
 
 func TestAttachBeyondOutputFails(t *testing.T) {
 	_, c := newAgent(t, func(_ int, nc net.Conn, _ *http.Request) {
-		nc.Write([]byte(upgraded + wire.HeaderFirst + ": 0\r\n\r\n"))
+		nc.Write([]byte(upgraded + wire.HeaderFirstBytes + ": 0\r\n\r\n"))
 		frame.NewReader(nc).Next()
-		nc.Write(frame.AppendJSON(nil, frame.Attached, frame.AttachedAnswer{Session: "s_1", EndOffset: 500}))
+		nc.Write(frame.AppendJSON(nil, frame.Attached, frame.AttachedAnswer{SessionID: "s_1", EndOffset: 500}))
 	})
 
 	_, _, err := c.Attach(t.Context(), "s_1", 1_000_000, Attachment{})
@@ -271,12 +271,12 @@ func TestAttachBeyondOutputFails(t *testing.T) {
 // read all output and the exit code. If no exit code was sent, the client closes the connection after readAfterFailureTimeout.
 func TestSlowClientReadsOutputAfterSessionHostHasExited(t *testing.T) { // R34
 	const total = 3 * frame.MaxData
-	b := frame.AppendJSON([]byte(upgraded+"\r\n"), frame.Attached, frame.AttachedAnswer{Session: "s_1", EndOffset: total})
+	b := frame.AppendJSON([]byte(upgraded+"\r\n"), frame.Attached, frame.AttachedAnswer{SessionID: "s_1", EndOffset: total})
 	for at := int64(0); at < total; at += frame.MaxData {
 		b = frame.AppendData(b, frame.Stdout, at, make([]byte, frame.MaxData))
 	}
 
-	whole := frame.AppendJSON(b, frame.Exit, frame.ExitStatus{EndOffset: total})
+	whole := frame.AppendJSON(b, frame.Exit, frame.ExitStatus{OutputEndOffset: total})
 	for _, sent := range [][]byte{whole, b} {
 		synctest.Test(t, func(t *testing.T) {
 			c := New(&left{b: sent, closed: make(chan struct{})})
@@ -332,11 +332,11 @@ func (l *left) Read(p []byte) (int, error) {
 func TestOutputIsFlushedBeforeWaiting(t *testing.T) { // R34
 	out := &gathering{}
 	_, c := newAgent(t, func(n int, nc net.Conn, _ *http.Request) {
-		nc.Write([]byte(upgraded + wire.HeaderFirst + ": 0\r\n\r\n"))
+		nc.Write([]byte(upgraded + wire.HeaderFirstBytes + ": 0\r\n\r\n"))
 		frame.NewReader(nc).Next() // read the Attach frame
-		b := frame.AppendJSON(nil, frame.Attached, frame.AttachedAnswer{Session: "s_1", EndOffset: 3})
+		b := frame.AppendJSON(nil, frame.Attached, frame.AttachedAnswer{SessionID: "s_1", EndOffset: 3})
 		if n > 1 {
-			nc.Write(frame.AppendJSON(b, frame.Exit, frame.ExitStatus{EndOffset: 3}))
+			nc.Write(frame.AppendJSON(b, frame.Exit, frame.ExitStatus{OutputEndOffset: 3}))
 			return
 		}
 

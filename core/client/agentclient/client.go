@@ -103,7 +103,7 @@ func (e *Error) asFault() error {
 		exit = fault.NotFound
 	case wire.CodeDeferred:
 		exit = fault.NotYet
-	case wire.CodeNoVersion, wire.CodeWorkspaceBusy, wire.CodeWorkspaceFailed, wire.CodeToolMissing,
+	case wire.CodeVersionNotInstalled, wire.CodeWorkspaceBusy, wire.CodeWorkspaceFailed, wire.CodeToolMissing,
 		wire.CodeDraining, wire.CodeConflict, wire.CodeForbidden, wire.CodeUnauthorized, wire.CodeSessionUnusable, wire.CodeBusy,
 		wire.CodeExists, wire.CodeNoListener, wire.CodePrecondition, wire.CodeNotEmpty, wire.CodeNotAFile, wire.CodeNotADir, wire.CodeWatchLimit:
 		exit = fault.Refused
@@ -188,7 +188,7 @@ func isConnectionLost(ctx context.Context, err error) bool {
 // address after a few refusals. A relay that has ended counts too.
 func IsLoginRefused(err error) bool {
 	f := fault.Of(err)
-	return f != nil && (wire.IsLoginRefusal(f.Code) || f.Code == wire.CodeRelayEnded)
+	return f != nil && (wire.IsSSHOrSudoRefusal(f.Code) || f.Code == wire.CodeRelayEnded)
 }
 
 // unreachableError returns the error to report for a request that got no response.
@@ -454,14 +454,14 @@ func (c *Client) HealthChecks(ctx context.Context) (checks wire.HealthChecks, er
 // PickUpOrders tells the agent to ask the plane for orders now. It returns the session of the order with this ID, or ""
 // if that order has not started. An agent without wire.FeatureBatches refuses the request.
 func (c *Client) PickUpOrders(ctx context.Context, order string) (session string, err error) {
-	var answer wire.OrderPickedUp
-	err = c.doJSON(ctx, "POST", wire.PathOrderPickup, wire.OrderPickup{Order: order}, &answer)
-	return answer.Session, err
+	var answer wire.OrderPickupAnswer
+	err = c.doJSON(ctx, "POST", wire.PathOrderPickup, wire.OrderPickupRequest{AwaitOrderID: order}, &answer)
+	return answer.SessionID, err
 }
 
 // PreventOrderStart tells the agent never to start an order that was signed before now.
 func (c *Client) PreventOrderStart(ctx context.Context, order string) error {
-	_, err := c.sendControl(ctx, wire.PathOrderCancel, wire.OrderCancel{Order: order, At: wire.Time{Time: time.Now()}})
+	_, err := c.sendControl(ctx, wire.PathOrderCancel, wire.OrderCancelNotice{OrderID: order, CancelledAt: wire.Time{Time: time.Now()}})
 	return err
 }
 
@@ -503,7 +503,7 @@ func (c *Client) openWithFrames(ctx context.Context, id string, firstFrames []by
 
 // StartSessionStream starts a session and connects to its stream in one round trip.
 func (c *Client) StartSessionStream(ctx context.Context, req wire.SessionRequest) (*Stream, error) {
-	req.Attached = true
+	req.StartsAttached = true
 	if req.ID == "" {
 		req.ID = wire.NewSessionID()
 	}
@@ -520,12 +520,12 @@ func (c *Client) openStream(ctx context.Context, method, path string, in any, fi
 		resp.Body.Close()
 		return nil, errors.New("the agent did not upgrade the connection")
 	}
-	n, _ := strconv.Atoi(resp.Header.Get(wire.HeaderFirst))
+	n, _ := strconv.Atoi(resp.Header.Get(wire.HeaderFirstBytes))
 	return &Stream{SessionID: resp.Header.Get(wire.HeaderSession), rw: rw, sentAttach: n > 0, Reader: frame.NewReader(rw)}, nil
 }
 
 func (c *Client) reportWarningHeader(resp *http.Response) {
-	text, _ := url.PathUnescape(resp.Header.Get(wire.HeaderWarning)) // "" if it is malformed
+	text, _ := url.PathUnescape(resp.Header.Get(wire.HeaderLogoutWarning)) // "" if it is malformed
 	if text != "" && c.OnWarning != nil {
 		c.OnWarning(fault.FillMachineName(text, cmp.Or(c.QuotedMachineName, "MACHINE")))
 	}

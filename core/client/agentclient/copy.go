@@ -22,7 +22,7 @@ type Copy struct {
 	// InPlace makes this computer write into the existing files of Destination.
 	InPlace bool
 	// NewCodec, unless it is nil, compresses the copy if the agent supports that.
-	NewCodec filecopy.NewCodec
+	NewCodec filecopy.CodecFactory
 	// OnAccepted, unless it is nil, gets the agent's answer before anything is written.
 	OnAccepted func(TreeCopyAnswer)
 	// OnProblem is called for each file or directory that is not copied. OnProgress is called with the number of
@@ -48,13 +48,13 @@ func (c Copy) Run(ctx context.Context, client *Client) (o CopyOutcome, err error
 
 	req := c.Request
 	req.SumAlgorithm = wire.TreeSumXXH64
-	req.SkipExisting = c.Source != nil || c.Destination.Exists() // for a new destination, hashes would only cost round trips
-	req.SkipAnyTime = c.Source != nil
+	req.SkipExisting = c.Source != nil || c.Destination.MayHaveExistingFiles() // for a new destination, hashes would only cost round trips
+	req.SkipAnyModTime = c.Source != nil
 	req.Compress = c.NewCodec != nil
 	req.AllowRevise = true
-	endpoints := []CopyEndpoint{{client, req.ID}}
-	req.Pace = true
-	req.Yield = SharesConnection(ctx, endpoints)
+	endpoints := []CopyEndpoint{{client, req.CopyID}}
+	req.AllowPacing = true
+	req.YieldFromStart = SharesConnection(ctx, endpoints)
 
 	conn, a, err := client.OpenTreeCopy(ctx, req)
 	if err != nil {
@@ -66,14 +66,14 @@ func (c Copy) Run(ctx context.Context, client *Client) (o CopyOutcome, err error
 		c.OnAccepted(a)
 	}
 
-	sum := filecopy.Checksum(a.ChecksumAlgorithm == wire.TreeSumXXH64)
+	sum := filecopy.ChecksumAlgorithm(a.ChecksumAlgorithm == wire.TreeSumXXH64)
 	if !a.Compresses {
 		c.NewCodec = nil
 	}
 
 	var pacing *filecopy.Pacing
 	if a.UsesPacing {
-		pacing = filecopy.NewPacing(req.Yield)
+		pacing = filecopy.NewPacing(req.YieldFromStart)
 		wg.Go(func() { YieldWhileShared(ctx, endpoints, pacing) })
 	}
 
@@ -89,16 +89,16 @@ func (c Copy) Run(ctx context.Context, client *Client) (o CopyOutcome, err error
 
 	if c.Source != nil {
 		var s *filecopy.Sender
-		s = filecopy.NewSender(ctx, conn, c.Source, filecopy.SendOptions{Sum: sum, OnProblem: c.OnProblem, OnProgress: c.OnProgress,
-			SkipExisting: a.Resumes || (a.SkipsExisting && a.DestinationExists), SendSamples: a.AcceptsSamples, Lookahead: a.Lookahead, Codec: c.NewCodec, Pacing: pacing,
-			CanRevise: a.AcceptsRevisions, OnCheckpoint: c.OnCheckpoint, OnLanesWanted: addLanes(func(lane net.Conn) error { return s.AddLane(lane) })})
+		s = filecopy.NewSender(ctx, conn, c.Source, filecopy.SendOptions{Checksum: sum, OnProblem: c.OnProblem, OnProgress: c.OnProgress,
+			SkipExisting: a.Resumes || (a.SkipsExisting && a.DestinationExists), SendSampleHashes: a.AcceptsSamples, MaxQueuedTasks: a.Lookahead, NewCodec: c.NewCodec, Pacing: pacing,
+			ReceiverAcceptsRevise: a.AcceptsRevisions, OnCheckpoint: c.OnCheckpoint, OnLanesWanted: addLanes(func(lane net.Conn) error { return s.AddLane(lane) })})
 		o.Result, err = s.Run()
 		return o, err
 	}
 
 	var r *filecopy.Receiver
-	r = filecopy.NewReceiver(ctx, conn, c.Destination, filecopy.ReceiveOptions{Sum: sum, Recursive: req.Recursive, Resume: req.Resume,
-		SkipExisting: a.SkipsExisting, Codec: c.NewCodec, Pacing: pacing, AwaitsSender: true, InPlace: c.InPlace, OnProblem: c.OnProblem, OnProgress: c.OnProgress,
+	r = filecopy.NewReceiver(ctx, conn, c.Destination, filecopy.ReceiveOptions{Checksum: sum, Recursive: req.Recursive, IsResumed: req.Resume,
+		SkipExisting: a.SkipsExisting, NewCodec: c.NewCodec, Pacing: pacing, AwaitSenderClose: true, InPlace: c.InPlace, OnProblem: c.OnProblem, OnProgress: c.OnProgress,
 		OnCheckpoint: c.OnCheckpoint, OnLanesWanted: addLanes(func(lane net.Conn) error { return r.AddLane(lane) })})
 	o.Result, err = r.Run()
 	return o, err
@@ -117,7 +117,7 @@ const sharingPollInterval = 500 * time.Millisecond
 func SharesConnection(ctx context.Context, endpoints []CopyEndpoint) bool {
 	shares := false
 	for _, p := range endpoints { // asking also tells the mux that this command can yield, so ask at both ends
-		shares = ConnStateOf(ctx, p.Client.dialer).Shared || shares
+		shares = ConnStateOf(ctx, p.Client.dialer).SharedWithOthers || shares
 	}
 	return shares
 }
@@ -125,7 +125,7 @@ func SharesConnection(ctx context.Context, endpoints []CopyEndpoint) bool {
 // YieldWhileShared keeps pacing.Yields up to date until the context ends.
 func YieldWhileShared(ctx context.Context, endpoints []CopyEndpoint, pacing *filecopy.Pacing) {
 	for backoff.Sleep(ctx, sharingPollInterval) {
-		pacing.Yields.Store(SharesConnection(ctx, endpoints))
+		pacing.ShouldYield.Store(SharesConnection(ctx, endpoints))
 	}
 }
 
@@ -195,7 +195,7 @@ func openLanes(ctx context.Context, endpoints []CopyEndpoint, n int, add func([]
 		wg.Go(func() {
 			var lanes []net.Conn
 			for _, p := range endpoints {
-				conn, _, err := p.Client.OpenTreeCopy(ctx, wire.TreeRequest{Op: wire.TreeLane, ID: p.CopyID})
+				conn, _, err := p.Client.OpenTreeCopy(ctx, wire.TreeRequest{Op: wire.TreeLane, CopyID: p.CopyID})
 				if err != nil { // the copy continues with fewer connections
 					break
 				}

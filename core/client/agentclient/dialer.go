@@ -20,16 +20,16 @@ type Dialer interface {
 
 // sharingDialer is a Dialer whose streams share one network connection.
 type sharingDialer interface {
-	ConnState(ctx context.Context) wire.ConnState
+	ConnState(ctx context.Context) wire.SSHConnState
 }
 
 // ConnStateOf describes the connection that carries a Dialer's streams, without contacting the machine. It returns the zero
 // value if the state is unknown.
-func ConnStateOf(ctx context.Context, d Dialer) wire.ConnState {
+func ConnStateOf(ctx context.Context, d Dialer) wire.SSHConnState {
 	if sharing, is := d.(sharingDialer); is {
 		return sharing.ConnState(ctx)
 	}
-	return wire.ConnState{}
+	return wire.SSHConnState{}
 }
 
 type spareConnKey struct{}

@@ -57,7 +57,7 @@ func (c *Client) ListDir(ctx context.Context, p string, each func(wire.FileInfo)
 	lines := bufio.NewScanner(withIdleTimeout(resp.Body))
 	lines.Buffer(nil, maxListingLineBytes)
 	for lines.Scan() {
-		var l wire.FileLine
+		var l wire.DirListingLine
 		if err := json.Unmarshal(lines.Bytes(), &l); err != nil {
 			return fmt.Errorf("cannot read the agent's listing: %w", err)
 		}

@@ -13,9 +13,9 @@ import (
 	"fleet.example/fleet/core/protocol/wire/frame"
 )
 
-// maxInputBatchBytes limits the input in one read or write, in bytes. A session host can leave a quarter of frame.Window
+// maxInputBatchBytes limits the input in one read or write, in bytes. A session host can leave a quarter of frame.DefaultInputWindow
 // unacknowledged, and a batch must fit beside that.
-const maxInputBatchBytes = frame.Window / 2
+const maxInputBatchBytes = frame.DefaultInputWindow / 2
 
 // uplink sends input, signals, terminal sizes and acknowledgements on one connection.
 type uplink struct {
@@ -171,7 +171,7 @@ type inputBuffer struct {
 }
 
 func newInputBuffer() *inputBuffer {
-	return &inputBuffer{writerID: rand.Text()[:16], windowBytes: frame.Window, changed: make(chan struct{})}
+	return &inputBuffer{writerID: rand.Text()[:16], windowBytes: frame.DefaultInputWindow, changed: make(chan struct{})}
 }
 
 func (b *inputBuffer) notifyChanged() {
@@ -183,7 +183,7 @@ func (b *inputBuffer) notifyChanged() {
 func (b *inputBuffer) setWindow(announced int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.windowBytes = min(max(announced, frame.Window), frame.MaxWindow)
+	b.windowBytes = min(max(announced, frame.DefaultInputWindow), frame.MaxInputWindow)
 }
 
 // takeUnsentFrames returns the next Stdin frames, or nil, and counts them as sent. The session host drops a duplicate.

@@ -42,7 +42,7 @@ type Keyboard struct {
 // endedConn holds the wall-clock times of a connection that has ended.
 type endedConn struct {
 	startedAt, silentSince, endedAt time.Time
-	wasAbandonedByMux               bool // see wire.ConnState
+	wasAbandonedByMux               bool // see wire.SSHConnState
 }
 
 // wasBriefStall reports whether fleet itself ended the connection, and has a new one after a short silence.
@@ -59,7 +59,7 @@ func (k *Keyboard) notifyStalled(silentSince time.Time) {
 // recordIfAbandoned is called before and after a reconnect, which can either record the mux's answer or overwrite it.
 func (f *sessionFollower) recordIfAbandoned(ctx context.Context, d Dialer) {
 	if c := &f.previousConn; f.Keyboard != nil && !c.wasAbandonedByMux {
-		at := ConnStateOf(ctx, d).AbandonedAt
+		at := ConnStateOf(ctx, d).LastAbandonedAt
 		c.wasAbandonedByMux = at.After(c.startedAt) && !at.After(c.endedAt)
 	}
 }

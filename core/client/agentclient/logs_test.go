@@ -29,7 +29,7 @@ func TestFollowLogsContinuesAfterReconnect(t *testing.T) {
 	long := strings.Repeat("x", 2*maxTailBytes)
 	parts := []string{"one\ntwo\n", "three\nfo", "", "ur\n", long + "\n", "five\n"}
 	after := []string{"", "two\n", "three\nfo", "three\nfo", "four\n", long[:maxTailBytes-1] + "\n"}
-	for confirmed, missing := range map[string]int{wire.HeaderAfter + ": 1\r\n": 0, "": len(parts) - 1} {
+	for confirmed, missing := range map[string]int{wire.HeaderLogsAfter + ": 1\r\n": 0, "": len(parts) - 1} {
 		synctest.Test(t, func(t *testing.T) {
 			a := &agent{t: t, serve: func(n int, nc net.Conn, r *http.Request) {
 				if got := r.FormValue("after"); got != after[n-1] || r.FormValue("follow") != "1" {

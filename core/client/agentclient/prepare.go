@@ -12,7 +12,7 @@ import (
 )
 
 // prepareResponseTimeout is how long the client waits for a first response before it assumes that the agent is too
-// old to support wire.HeaderPrepare.
+// old to support wire.HeaderPrepareOutput.
 const prepareResponseTimeout = 3 * time.Second
 
 type prepareOutputKey struct{}
@@ -42,7 +42,7 @@ func (f *prepareOutputSink) requestHeaderLine() string {
 	if f == nil {
 		return ""
 	}
-	return wire.HeaderPrepare + ": follow\r\n"
+	return wire.HeaderPrepareOutput + ": follow\r\n"
 }
 
 // awaitFinalResponse calls next() until it gets the final HTTP response. Interim (1xx) responses carry the prepare script's
@@ -62,7 +62,7 @@ func (f *prepareOutputSink) awaitFinalResponse(next func() (*http.Response, erro
 
 	last := byte('\n')
 	for ; err == nil && resp.StatusCode == http.StatusProcessing; resp, err = next() {
-		if piece, _ := base64.StdEncoding.DecodeString(resp.Header.Get(wire.HeaderPrepare)); len(piece) > 0 {
+		if piece, _ := base64.StdEncoding.DecodeString(resp.Header.Get(wire.HeaderPrepareOutput)); len(piece) > 0 {
 			f.out.Write(piece) // a write error must not prevent the session from starting
 			last = piece[len(piece)-1]
 		}

@@ -17,7 +17,7 @@ func (*recordedHost) Close() error { return nil }
 func TestPipeGetsNothingAfterGap(t *testing.T) { // R34
 	frames := frame.AppendJSON(nil, frame.Attached, frame.AttachedAnswer{})
 	frames = frame.AppendData(frames, frame.Stdout, 0, []byte("before"))
-	frames = frame.AppendLost(frames, 6, 10)
+	frames = frame.AppendLostRange(frames, 6, 10)
 	frames = frame.AppendData(frames, frame.Stdout, 10, []byte("after"))
 	var out strings.Builder
 	var host recordedHost

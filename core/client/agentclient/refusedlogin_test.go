@@ -37,7 +37,7 @@ func TestRefusedLoginIsNotRepeated(t *testing.T) {
 			_, _, err := client.RunSession(ctx, wire.SessionRequest{Argv: []string{"true"}}, Attachment{})
 			return err
 		}},
-		"running command": {upgraded + wire.HeaderFirst + ": 0\r\n\r\n", func(ctx context.Context, client *Client) error {
+		"running command": {upgraded + wire.HeaderFirstBytes + ": 0\r\n\r\n", func(ctx context.Context, client *Client) error {
 			_, _, err := client.Attach(ctx, "s_1", 0, Attachment{})
 			return err
 		}},

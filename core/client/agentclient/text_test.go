@@ -30,7 +30,7 @@ func TestTranscriptIsInflatedUpToItsLimit(t *testing.T) {
 		{"past the limit", deflated(append(longest, 0)), true, nil},
 		{"truncated", deflated(longest)[:100], true, nil},
 	} {
-		got, err := inflateTranscript(c.pieces, frame.Skipped{Deflated: c.isDeflated})
+		got, err := inflateTranscript(c.pieces, frame.SkippedOutput{TranscriptDeflated: c.isDeflated})
 		if !bytes.Equal(got, c.want) || errors.Is(err, frame.ErrMalformed) != (c.want == nil) {
 			t.Errorf("%s: got %d bytes and the error %v, want %d", c.name, len(got), err, len(c.want))
 		}
@@ -41,7 +41,7 @@ func FuzzWholeTranscript(f *testing.F) {
 	f.Add(deflated([]byte("text")))
 	f.Add([]byte{0xff})
 	f.Fuzz(func(t *testing.T, pieces []byte) {
-		if text, _ := inflateTranscript(pieces, frame.Skipped{Deflated: true}); len(text) > frame.MaxTranscript {
+		if text, _ := inflateTranscript(pieces, frame.SkippedOutput{TranscriptDeflated: true}); len(text) > frame.MaxTranscript {
 			t.Errorf("got %d bytes", len(text))
 		}
 	})

@@ -49,12 +49,12 @@ func (c *Client) OpenTreeCopy(ctx context.Context, req wire.TreeRequest) (net.Co
 	a.Resumes = req.Resume && resp.Header.Get(wire.HeaderTreeResume) == "1"
 	a.SkipsExisting = req.SkipExisting && resp.Header.Get(wire.HeaderTreeSkip) == "1"
 	a.Compresses = req.Compress && resp.Header.Get(wire.HeaderTreeCompress) == "1"
-	a.UsesPacing = req.Pace && resp.Header.Get(wire.HeaderTreePace) == "1"
+	a.UsesPacing = req.AllowPacing && resp.Header.Get(wire.HeaderTreePace) == "1"
 	a.AcceptsRevisions = req.AllowRevise && resp.Header.Get(wire.HeaderTreeRevise) == "1"
 	a.AcceptsSamples = resp.Header.Get(wire.HeaderTreeSamples) == "1"
 	a.DestinationExists = resp.Header.Get(wire.HeaderTreeExists) == "1"
 	if n, err := strconv.Atoi(resp.Header.Get(wire.HeaderTreeLookahead)); err == nil {
-		a.Lookahead = min(n, req.Lookahead)
+		a.Lookahead = min(n, req.LookaheadDirs)
 	}
 
 	return conn, a, nil
@@ -62,7 +62,7 @@ func (c *Client) OpenTreeCopy(ctx context.Context, req wire.TreeRequest) (net.Co
 
 // EndCopyAndCheckpoint ends the agent's attempt to receive a group, and returns its last checkpoint, which can be empty.
 func (c *Client) EndCopyAndCheckpoint(ctx context.Context, id string) (filecopy.Checkpoint, error) {
-	req := wire.TreeRequest{Op: wire.TreeCheckpoint, ID: id}
+	req := wire.TreeRequest{Op: wire.TreeCheckpoint, CopyID: id}
 	resp, err := c.upgrade(ctx, http.MethodPost, wire.PathTree, req, upgradeRequest{protocol: wire.UpgradeTree})
 	if err != nil {
 		return filecopy.Checkpoint{}, err
@@ -73,7 +73,7 @@ func (c *Client) EndCopyAndCheckpoint(ctx context.Context, id string) (filecopy.
 	if encoded == "" {
 		return filecopy.Checkpoint{}, nil
 	}
-	return filecopy.DecodeCheckpoint(encoded)
+	return filecopy.DecodeHexCheckpoint(encoded)
 }
 
 // ErrorFromDetail converts error details from the agent to an error with the matching exit code.

@@ -52,7 +52,7 @@ func TestRequestsToHangingAgentEnd(t *testing.T) {
 				return err
 			},
 			"workspace rm": func() error {
-				_, err := c.RemoveWorkspace(t.Context(), "task", wire.WorkspaceRemoval{})
+				_, err := c.RemoveWorkspace(t.Context(), "task", wire.RemoveWorkspaceRequest{})
 				return err
 			},
 		} {

@@ -88,7 +88,7 @@ func (s *watcher) watchOneConn(ctx context.Context) error {
 			return &nonRetryableError{fmt.Errorf("cannot read an event from the agent: %w", err)}
 		}
 
-		s.ResumeToken = ev.Token
+		s.ResumeToken = ev.ResumeToken
 		if err := s.onEvent(ev); err != nil {
 			return &nonRetryableError{err}
 		}

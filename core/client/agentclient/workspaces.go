@@ -36,7 +36,7 @@ func (c *Client) workspaces(ctx context.Context, query string) (*wire.Workspaces
 		}
 	}
 
-	for _, kept := range out.Kept {
+	for _, kept := range out.KeptAfterRemoval {
 		if !wire.IsKeptWorkspaceName(kept.Name) {
 			return nil, fmt.Errorf("invalid name %.64q in the agent's list of removed workspaces", kept.Name)
 		}
@@ -58,13 +58,13 @@ func (c *Client) CreateWorkspace(ctx context.Context, req wire.WorkspaceRequest)
 }
 
 // RemoveWorkspace runs the cleanup script of a workspace and removes the workspace.
-func (c *Client) RemoveWorkspace(ctx context.Context, name string, req wire.WorkspaceRemoval) (*wire.WorkspaceRemoved, error) {
+func (c *Client) RemoveWorkspace(ctx context.Context, name string, req wire.RemoveWorkspaceRequest) (*wire.WorkspaceRemoved, error) {
 	var out wire.WorkspaceRemoved
 	return &out, c.doJSON(ctx, http.MethodDelete, workspacePath(name), req, &out)
 }
 
 // RunWorkspaceCleanup runs the cleanup script of a workspace and keeps the workspace.
-func (c *Client) RunWorkspaceCleanup(ctx context.Context, name string, req wire.WorkspaceRemoval) (*wire.Workspace, error) {
+func (c *Client) RunWorkspaceCleanup(ctx context.Context, name string, req wire.RemoveWorkspaceRequest) (*wire.Workspace, error) {
 	var out wire.Workspace
 	err := c.doJSON(ctx, http.MethodPost, workspacePath(name)+wire.PathWorkspaceCleanup, req, &out)
 	return &out, explainIfTooOld(err, compat.UnknownPath, "fleet workspace clean")
@@ -82,7 +82,7 @@ func workspacePath(name string) string { return wire.PathWorkspaces + "/" + url.
 // responseTimeout returns how long the client waits for the response to a request with this body.
 func responseTimeout(in any) time.Duration {
 	switch r := in.(type) {
-	case wire.WorkspaceRequest, wire.WorkspaceRemoval:
+	case wire.WorkspaceRequest, wire.RemoveWorkspaceRequest:
 		return scriptTimeout
 	case wire.SessionRequest:
 		if r.Workspace != "" {

@@ -21,9 +21,9 @@ func CountInOverview(doc *wire.Overview, m wire.Machine) {
 	count(m.Accepting, &n.Accepting, nil)
 	count(m.Presence == wire.Present, &n.Present, nil)
 	count(m.Presence == wire.Absent, &n.Absent, nil)
-	count(m.Presence == wire.Never, &n.Never, &doc.Never)
+	count(m.Presence == wire.Never, &n.NeverCheckedIn, &doc.NeverCheckedIn)
 	count(m.Lifecycle.State == wire.LifecycleStopped, &n.Stopped, nil)
 	count(m.Lifecycle.State == wire.LifecycleUnknown, &n.Silent, &doc.Silent)
 	count(m.Readiness.State == wire.Blocked, &n.Blocked, &doc.Blocked)
-	count(m.CloneSuspected, &n.Clones, &doc.Clones)
+	count(m.CloneSuspected, &n.SuspectedClones, &doc.SuspectedClones)
 }

@@ -22,16 +22,16 @@ const RequireReleasesArg = "--allow-files=false"
 //
 // It serves the agent of 1edeeb83.
 func SyncPreTeamAgent(list signerfile.TeamList, add func(keys []byte) error, remove func(fingerprints []string) error) (whole bool, err error) {
-	full := signerfile.OfKind(list.Keys, wire.SignerFull)
-	if err := add(signerfile.FormatPlain(full)); err != nil {
+	full := signerfile.OfKind(list.Signers, wire.SignerFull)
+	if err := add(signerfile.FormatWithoutLimits(full)); err != nil {
 		return false, err
 	}
-	if len(list.RemovedKeys) > 0 {
-		if err := remove(list.RemovedKeys); err != nil {
+	if len(list.RemovedFingerprints) > 0 {
+		if err := remove(list.RemovedFingerprints); err != nil {
 			return false, err
 		}
 	}
-	return !list.SyncAuthorizedKeys && len(full) == len(list.Keys), nil
+	return !list.SyncAuthorizedKeys && len(full) == len(list.Signers), nil
 }
 
 // FirstNotOrdersOnly returns the fingerprint of the first of these keys that is not orders-only among the machine's signers, or "".

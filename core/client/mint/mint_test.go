@@ -16,22 +16,22 @@ import (
 
 func TestToken(t *testing.T) {
 	agent := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		var want wire.TokenMint
+		var want wire.MintTokenRequest
 		json.NewDecoder(r.Body).Decode(&want)
-		if r.Method != http.MethodPost || r.URL.Path != wire.PathTokens || want.Workspace != "web" {
+		if r.Method != http.MethodPost || r.URL.Path != wire.PathTokens || want.OnlyWorkspace != "web" {
 			http.Error(w, `{"error":{"code":"not_found","message":"no such workspace"}}`, http.StatusNotFound)
 			return
 		}
-		json.NewEncoder(w).Encode(wire.TokenMinted{Token: "for-web"})
+		json.NewEncoder(w).Encode(wire.MintTokenAnswer{Token: "for-web"})
 	}))
 	defer agent.Close()
 	dial := func(context.Context) (net.Conn, error) { return net.Dial("tcp", agent.Listener.Addr().String()) }
 
-	minted, err := RequestToken(t.Context(), dial, wire.TokenMint{Workspace: "web"})
+	minted, err := RequestToken(t.Context(), dial, wire.MintTokenRequest{OnlyWorkspace: "web"})
 	if err != nil || minted.Token != "for-web" {
 		t.Errorf("got %q, %v", minted.Token, err)
 	}
-	_, err = RequestToken(t.Context(), dial, wire.TokenMint{Workspace: "other"})
+	_, err = RequestToken(t.Context(), dial, wire.MintTokenRequest{OnlyWorkspace: "other"})
 	if err == nil || fault.Of(err).Code != "not_found" {
 		t.Errorf("a refusal: got %v, want the agent's code", err)
 	}
@@ -39,7 +39,7 @@ func TestToken(t *testing.T) {
 
 func TestTokenKeepsCauseOfFailedDial(t *testing.T) {
 	dial := func(context.Context) (net.Conn, error) { return nil, fs.ErrNotExist }
-	_, err := RequestToken(t.Context(), dial, wire.TokenMint{})
+	_, err := RequestToken(t.Context(), dial, wire.MintTokenRequest{})
 	if !errors.Is(err, fs.ErrNotExist) || fault.Of(err).ExitStatus != fault.Unreachable {
 		t.Errorf("got %v", err)
 	}

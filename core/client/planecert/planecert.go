@@ -42,10 +42,10 @@ import (
 // Config returns the configuration for connections to the plane at url. `roots` has the certificates of rootsPEM. If it is
 // nil, the system's roots are trusted.
 func Config(url, rootsPEM string, roots *x509.CertPool) *tls.Config {
-	host := wire.HostOf(url)
+	host := wire.URLHostname(url)
 	return &tls.Config{
 		MinVersion:         tls.VersionTLS13,
-		NextProtos:         append([]string{alpn.HTTP, alpn.Machine}, cahint.ForRoots(rootsPEM)...),
+		NextProtos:         append([]string{alpn.HTTP, alpn.Machine}, cahint.ALPNForRoots(rootsPEM)...),
 		RootCAs:            roots,
 		InsecureSkipVerify: true, // VerifyConnection takes the place of the default verification
 		VerifyConnection: func(state tls.ConnectionState) error {
@@ -75,7 +75,7 @@ func Verify(chain []*x509.Certificate, host string, roots *x509.CertPool, now ti
 	case roots != nil && now.Before(leaf.NotBefore):
 		opts.CurrentTime = leaf.NotBefore
 		paths, _ := leaf.Verify(opts)
-		if slices.ContainsFunc(paths, func(path []*x509.Certificate) bool { return cahint.IsOwnRoot(path[len(path)-1]) }) {
+		if slices.ContainsFunc(paths, func(path []*x509.Certificate) bool { return cahint.IsPlaneCreatedRoot(path[len(path)-1]) }) {
 			return nil
 		}
 	case roots == nil && runtime.GOOS == "linux" && errors.As(err, new(x509.UnknownAuthorityError)):

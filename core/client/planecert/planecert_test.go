@@ -33,8 +33,8 @@ func selfSigned(t *testing.T, name string) ([]*x509.Certificate, *x509.CertPool)
 }
 
 func TestOnlyThePlanesOwnRootExcusesAClockThatIsBehind(t *testing.T) { // R27
-	own, ownRoots := selfSigned(t, cahint.OwnRootPrefix+"1")
-	stranger, _ := selfSigned(t, cahint.OwnRootPrefix+"1")
+	own, ownRoots := selfSigned(t, cahint.PlaneRootNamePrefix+"1")
+	stranger, _ := selfSigned(t, cahint.PlaneRootNamePrefix+"1")
 	public, publicRoots := selfSigned(t, "public")
 
 	epoch := time.Unix(0, 0)

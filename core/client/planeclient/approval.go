@@ -49,7 +49,7 @@ const (
 func EnrollAndAwaitApproval(ctx context.Context, p Enroller, r ApprovalRequest) (wire.EnrollPollAnswer, error) {
 	poll := secret.New("fp_")
 	a, err := p.Enroll(ctx, wire.EnrollRequest{InstallationDigest: r.InstallationDigest.Hex(), CredentialDigest: r.CredentialDigest.Hex(),
-		PollDigest: poll.Digest().Hex(), Report: r.Report, SealedAudienceKey: r.SealedAudienceKey})
+		PollSecretDigest: poll.Digest().Hex(), Report: r.Report, SealedAudienceKey: r.SealedAudienceKey})
 	if err != nil && fault.Of(err).Code == wire.CodeUnauthorized {
 		return wire.EnrollPollAnswer{}, ErrGateTokenRequired
 	}
@@ -62,7 +62,7 @@ func EnrollAndAwaitApproval(ctx context.Context, p Enroller, r ApprovalRequest) 
 	ctx, cancel := context.WithTimeoutCause(ctx, lifetime+ApprovalGracePeriod, errApprovalTimeout)
 	defer cancel()
 
-	interval := clampPollInterval(a.PollS)
+	interval := clampPollInterval(a.PollIntervalS)
 	failed := false // the last poll got no response
 	for {
 		select {
@@ -78,14 +78,14 @@ func EnrollAndAwaitApproval(ctx context.Context, p Enroller, r ApprovalRequest) 
 		var f *fault.Error
 		switch {
 		case err == nil && got.Status == wire.EnrollApproved:
-			if !wire.IsMachineID(got.Machine) || got.Generation < 1 {
+			if !wire.IsMachineID(got.MachineID) || got.CredentialGeneration < 1 {
 				return wire.EnrollPollAnswer{}, errors.New("the plane approved the request but did not return a valid machine")
 			}
 			return got, nil
 		case err == nil:
 			failed = false
-			if got.PollS > 0 {
-				interval = clampPollInterval(got.PollS)
+			if got.PollIntervalS > 0 {
+				interval = clampPollInterval(got.PollIntervalS)
 			}
 		case ctx.Err() != nil:
 		case errors.As(err, &f) && f.Code == wire.CodeUnauthorized && failed:

@@ -40,7 +40,7 @@ type MissingFeatureSet map[string]bool
 func (c *Client) MissingFeatures(ctx context.Context, machines []string) (MissingFeatures, error) {
 	older := MissingFeatures{Plane: MissingFeatureSet{}, Agents: map[string]MissingFeatureSet{}, UTCOffsets: map[string]string{}}
 	for part := range slices.Chunk(machines, wire.MaxOrderSupportMachines) {
-		answer, err := request[wire.OrderSupport](ctx, c, "POST", wire.PathOrderSupport, wire.OrderSupportRequest{Machines: part})
+		answer, err := request[wire.OrderSupport](ctx, c, "POST", wire.PathOrderSupport, wire.OrderSupportRequest{MachineIDs: part})
 		if err != nil {
 			return MissingFeatures{}, c.explainBatchesUnsupported(err)
 		}
@@ -50,7 +50,7 @@ func (c *Client) MissingFeatures(ctx context.Context, machines []string) (Missin
 }
 
 func (o MissingFeatures) add(answer wire.OrderSupport) {
-	for offset, machines := range answer.UTCOffsets {
+	for offset, machines := range answer.MachinesByUTCOffset {
 		for _, id := range machines {
 			o.UTCOffsets[id] = offset
 		}
@@ -81,7 +81,7 @@ func (c *Client) SubmitBatch(ctx context.Context, s *wire.BatchSubmission) (Unve
 		return Unverified[[]wire.OrderResult]{}, c.explainBatchesUnsupported(err)
 	}
 	return Unverified[[]wire.OrderResult]{answer.Results}, c.checkResultsMatchOrders(answer.Results,
-		len(s.Orders), func(i int) (string, string) { return s.Orders[i].Machine, s.Orders[i].ID })
+		len(s.Orders), func(i int) (string, string) { return s.Orders[i].MachineID, s.Orders[i].ID })
 }
 
 // SubmitOrderStops sends at most wire.MaxOrdersPerRequest stops, and returns one result for each.
@@ -91,7 +91,7 @@ func (c *Client) SubmitOrderStops(ctx context.Context, stops []wire.SealedStop) 
 		return Unverified[[]wire.OrderResult]{}, c.explainBatchesUnsupported(err)
 	}
 	return Unverified[[]wire.OrderResult]{answer.Results}, c.checkResultsMatchOrders(answer.Results, len(stops), func(i int) (string, string) {
-		return stops[i].Machine, stops[i].Order
+		return stops[i].MachineID, stops[i].OrderID
 	})
 }
 

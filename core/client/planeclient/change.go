@@ -11,9 +11,9 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// SignFunc signs a wire.ChangeMessage with the person's SSH key and returns the value of wire.HeaderSignature. If
+// SignFunc signs a wire.ChangeTextToSign with the person's SSH key and returns the value of wire.HeaderSignature. If
 // `touch` is true, the person must sign with a security key and touch it.
-type SignFunc func(ctx context.Context, nonce string, c wire.Change, touch bool) (string, error)
+type SignFunc func(ctx context.Context, nonce string, c wire.AccessChange, touch bool) (string, error)
 
 // SetChangeSigner sets the function that signs changes to access rights (R8). A client without this function can make
 // such changes only for ten minutes after a login.
@@ -24,7 +24,7 @@ type changeSigner struct {
 	sign SignFunc
 
 	mu            sync.Mutex
-	lastChange    wire.Change
+	lastChange    wire.AccessChange
 	lastHadTouch  bool
 	lastSignature string
 	signedAt      time.Time
@@ -53,14 +53,14 @@ func (c *Client) doSigningIfRequired(ctx context.Context, method, path string, i
 	}
 
 	as := *c
-	if as.requestSignature, err = c.signChange(ctx, wire.ChangeOf(method, path, body), path, f.Code == wire.CodeTouchRequired); err != nil {
+	if as.requestSignature, err = c.signChange(ctx, wire.NewAccessChange(method, path, body), path, f.Code == wire.CodeTouchRequired); err != nil {
 		return err
 	}
 
 	return as.do(ctx, method, path, in, out)
 }
 
-func (c *Client) signChange(ctx context.Context, what wire.Change, path string, touch bool) (string, error) {
+func (c *Client) signChange(ctx context.Context, what wire.AccessChange, path string, touch bool) (string, error) {
 	s := c.changeSigner
 	s.mu.Lock()
 	defer s.mu.Unlock()

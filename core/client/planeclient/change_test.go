@@ -22,7 +22,7 @@ func signedPlane(t *testing.T, refusal string) *Client {
 		}
 
 		body, _ := io.ReadAll(r.Body)
-		want := string(wire.ChangeMessage("n", "", wire.ChangeOf(r.Method, r.URL.EscapedPath(), body)))
+		want := string(wire.ChangeTextToSign("n", "", wire.NewAccessChange(r.Method, r.URL.EscapedPath(), body)))
 		if r.Header.Get(wire.HeaderSignature) != (wire.ChangeSignature{Nonce: "n", Signature: []byte(want)}).String() {
 			w.WriteHeader(http.StatusForbidden)
 			json.NewEncoder(w).Encode(wire.Error{Error: wire.ErrorDetail{Code: refusal}})
@@ -40,12 +40,12 @@ func TestRefusedChangeIsSignedAndRepeated(t *testing.T) {
 		}
 
 		signed := 0
-		c.SetChangeSigner(func(_ context.Context, nonce string, ch wire.Change, touch bool) (string, error) {
+		c.SetChangeSigner(func(_ context.Context, nonce string, ch wire.AccessChange, touch bool) (string, error) {
 			signed++
 			if touch != (code == wire.CodeTouchRequired) {
 				t.Errorf("%s: the touch is %t", code, touch)
 			}
-			return wire.ChangeSignature{Nonce: nonce, Signature: wire.ChangeMessage(nonce, "", ch)}.String(), nil
+			return wire.ChangeSignature{Nonce: nonce, Signature: wire.ChangeTextToSign(nonce, "", ch)}.String(), nil
 		})
 
 		for _, change := range []func() error{
@@ -63,7 +63,7 @@ func TestRefusedChangeIsSignedAndRepeated(t *testing.T) {
 		}
 
 		for range 5 { // one signature is enough for all transfers
-			if _, err := c.TransferMachine(t.Context(), wire.NewMachineID(), wire.TransferRequest{To: "mo"}); err != nil {
+			if _, err := c.TransferMachine(t.Context(), wire.NewMachineID(), wire.TransferRequest{ToOwner: "mo"}); err != nil {
 				t.Error(err)
 			}
 		}

@@ -134,7 +134,7 @@ func New(o Options) (*Client, error) {
 			via = *o.Proxy
 		}
 
-		conf.NextProtos = slices.Concat(userALPN, cahint.ForRoots(o.RootsPEM))
+		conf.NextProtos = slices.Concat(userALPN, cahint.ALPNForRoots(o.RootsPEM))
 		return via.ConfigureTransport(&http.Transport{
 			DialContext:            dialer.FromContextOr(&net.Dialer{Timeout: connectTimeout, KeepAlive: 15 * time.Second}),
 			TLSClientConfig:        conf,
@@ -148,7 +148,7 @@ func New(o Options) (*Client, error) {
 	})
 
 	return &Client{url: u, token: o.Token, isAutomationToken: o.IsAutomationToken, gateToken: o.GateToken, sharesTransport: kept, receipts: o.Receipts,
-		interactive: o.Interactive, onTokenExpiring: o.OnTokenExpiring, onRootReplaced: o.OnRootReplaced, rootsHeader: strings.Join(cahint.ForRoots(o.RootsPEM), " "),
+		interactive: o.Interactive, onTokenExpiring: o.OnTokenExpiring, onRootReplaced: o.OnRootReplaced, rootsHeader: strings.Join(cahint.ALPNForRoots(o.RootsPEM), " "),
 		http: &http.Client{
 			Transport:     t,
 			CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
@@ -246,7 +246,7 @@ func (c *Client) openOnce(ctx context.Context, method, path string, in any) (*ht
 
 	req.Header.Set("Accept", "application/json")
 	req.Header.Set("Accept-Encoding", "identity")
-	isList := wire.IsCompressible(method, req.URL.Path)
+	isList := wire.IsResponseCompressible(method, req.URL.Path)
 	if isList {
 		req.Header.Set("Accept-Encoding", "gzip")
 	}
@@ -374,7 +374,7 @@ func (c *Client) unreachableError(err error) error {
 	}
 
 	e := fault.New(fault.Unreachable, codeUnreachable, "cannot reach the plane %s: %w", c.url, err)
-	e.Hint = macprivacy.NetworkHint(runtime.GOOS, err)
+	e.Hint = macprivacy.LocalNetworkHint(runtime.GOOS, err)
 	var unknown x509.UnknownAuthorityError
 	var host x509.HostnameError
 	var invalid x509.CertificateInvalidError
@@ -434,10 +434,10 @@ func (e *MachineDeletedError) Error() string {
 		name = d.Name + " (" + d.Machine + ")"
 	}
 	last := "its credential was never used"
-	if d.LastPresented != nil {
-		last = "its credential was last used at " + d.LastPresented.Display()
+	if d.CredentialLastPresented != nil {
+		last = "its credential was last used at " + d.CredentialLastPresented.DisplayLocal()
 	}
-	return fmt.Sprintf("%s was deleted at %s by %s; %s", name, d.At.Display(), d.By, last)
+	return fmt.Sprintf("%s was deleted at %s by %s; %s", name, d.At.DisplayLocal(), d.By, last)
 }
 
 // refusalError converts the plane's error response to an error with an exit code.
@@ -458,15 +458,15 @@ func (c *Client) refusalError(resp *http.Response, d wire.ErrorDetail) error {
 			e.Hint = "fleet token add NAME --scope read --expires 30d --out FILE"
 		}
 		if token, ended := expiringToken(resp.Header); ended && c.isAutomationToken {
-			e.Msg = "the plane " + c.url + " does not accept this token: " + token.Name + " expired at " + token.ExpiresAt.Display()
+			e.Msg = "the plane " + c.url + " does not accept this token: " + token.Name + " expired at " + token.ExpiresAt.DisplayLocal()
 			e.Hint = TokenRenewalHint(token)
 		}
 	case http.StatusNotFound:
 		e.ExitStatus, e.Msg = fault.NotFound, "the plane responded: "+msg
 	case http.StatusGone:
 		e.ExitStatus, e.Msg = fault.NotFound, "the plane responded: "+msg
-		if d.Deleted != nil {
-			gone := &MachineDeletedError{*d.Deleted}
+		if d.DeletedMachine != nil {
+			gone := &MachineDeletedError{*d.DeletedMachine}
 			e.Msg, e.Err = gone.Error(), gone
 		}
 	case http.StatusForbidden, http.StatusConflict:

@@ -16,7 +16,7 @@ func hasRequiredFields(out any) bool {
 	case *wire.ChallengeAnswer:
 		return a.Nonce != ""
 	case *wire.LoginAnswer:
-		return a.Token != "" && a.Person != "" && a.Role != "" && !a.ExpiresAt.IsZero()
+		return a.SessionToken != "" && a.Person != "" && a.Role != "" && !a.ExpiresAt.IsZero()
 	case *wire.Whoami:
 		return a.Schema == wire.SchemaWhoami && a.Name != ""
 	case *wire.AdmitAnswer:
@@ -48,11 +48,11 @@ func hasRequiredFields(out any) bool {
 	case *wire.Audit:
 		return a.Schema == wire.SchemaAudit
 	case *wire.PersonInvited:
-		return a.Invitation != ""
+		return a.InvitationSecret != ""
 	case *wire.WebLink:
-		return a.URL != ""
+		return a.SignInURL != ""
 	case *wire.EnrollAnswer:
-		return a.Code != "" && a.URL != "" && a.ExpiresS > 0
+		return a.Code != "" && a.ApprovalURL != "" && a.ExpiresS > 0
 	case *wire.EnrollPollAnswer:
 		return a.Status == wire.EnrollWaiting || a.Status == wire.EnrollApproved || a.Status == wire.EnrollTaken
 	case *wire.Enrollment:

@@ -27,13 +27,13 @@ func (c *Client) Enroll(ctx context.Context, r wire.EnrollRequest) (a wire.Enrol
 
 	// Do not trust the URL and the approval code that the plane sent, because people will open the URL and paste the
 	// code into a shell.
-	a.URL = c.rebaseURL(a.URL)
-	code, ok := wire.NormalizeCode(a.Code)
+	a.ApprovalURL = c.rebaseURL(a.ApprovalURL)
+	code, ok := wire.NormalizeEnrollCode(a.Code)
 	if !ok {
 		return a, c.incompleteResponseError()
 	}
 
-	a.Code = wire.FormatCode(code)
+	a.Code = wire.FormatEnrollCode(code)
 	return a, nil
 }
 

@@ -14,10 +14,10 @@ func TestPlaneSendsPeopleOnlyToItself(t *testing.T) {
 	c := client(t, func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
 		if r.URL.Path == wire.PathWebLinks {
-			json.NewEncoder(w).Encode(wire.WebLink{Schema: wire.SchemaWebLink, URL: link})
+			json.NewEncoder(w).Encode(wire.WebLink{Schema: wire.SchemaWebLink, SignInURL: link})
 			return
 		}
-		json.NewEncoder(w).Encode(wire.EnrollAnswer{Code: code, URL: link, ExpiresS: 600})
+		json.NewEncoder(w).Encode(wire.EnrollAnswer{Code: code, ApprovalURL: link, ExpiresS: 600})
 	})
 
 	for _, x := range []struct{ link, path string }{
@@ -33,11 +33,11 @@ func TestPlaneSendsPeopleOnlyToItself(t *testing.T) {
 	} {
 		link, code = x.link, "abcd efgh"
 		l, err := c.CreateSignInLink(t.Context())
-		if err != nil || l.URL != c.URL()+x.path {
-			t.Errorf("%s: the link is %s, %v", x.link, l.URL, err)
+		if err != nil || l.SignInURL != c.URL()+x.path {
+			t.Errorf("%s: the link is %s, %v", x.link, l.SignInURL, err)
 		}
 		a, err := c.Enroll(t.Context(), wire.EnrollRequest{})
-		if err != nil || a.URL != c.URL()+x.path || a.Code != "ABCD-EFGH" {
+		if err != nil || a.ApprovalURL != c.URL()+x.path || a.Code != "ABCD-EFGH" {
 			t.Errorf("%s: the answer is %+v, %v", x.link, a, err)
 		}
 	}

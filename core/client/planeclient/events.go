@@ -15,8 +15,8 @@ func (c *Client) Events(ctx context.Context, ids []string, since time.Time) (wir
 	all := wire.Events{Schema: wire.SchemaEvents, MachinesCovered: len(ids), DroppedUntil: map[string]wire.Time{}, Events: []wire.Event{}}
 	memory := 0
 	for isFirst := true; isFirst || len(ids) > 0; isFirst = false {
-		asked := ids[:min(len(ids), wire.MaxPage)]
-		page, err := request[wire.Events](ctx, c, "POST", wire.PathEvents, wire.EventsRequest{Machines: asked, Since: wire.Time{Time: since}})
+		asked := ids[:min(len(ids), wire.MaxPageSize)]
+		page, err := request[wire.Events](ctx, c, "POST", wire.PathEvents, wire.EventsRequest{MachineIDs: asked, Since: wire.Time{Time: since}})
 		switch {
 		case fault.CodeOf(err) == wire.CodeNotFound:
 			return all, tooold.Plane("for events")
@@ -46,6 +46,6 @@ func (c *Client) Events(ctx context.Context, ids []string, since time.Time) (wir
 		ids = ids[page.MachinesCovered:]
 	}
 
-	all.Sort()
+	all.SortByTime()
 	return all, nil
 }

@@ -99,9 +99,9 @@ type machinePage struct {
 // eachMachinePage fetches the next page while each() handles the current one. Time spent in each(), for example while it
 // writes to a pager, does not count toward the time limit for the requests.
 func (c *Client) eachMachinePage(ctx context.Context, f wire.MachineFilter, each func(*machinePage) error) error {
-	if f.Match == "" && wire.CheckName(f.Names) == nil { // the plane can look up a single name or ID
+	if f.MatchNameOrID == "" && wire.CheckName(f.Names) == nil { // the plane can look up a single name or ID
 		one := f
-		one.Match = f.Names
+		one.MatchNameOrID = f.Names
 		query, _ := machineQueries(one)
 		page := c.fetchMachinePage(ctx, one, query, listTimeout, nil)
 		if page.err != nil {
@@ -154,9 +154,9 @@ func (c *Client) eachMachinePage(ctx context.Context, f wire.MachineFilter, each
 // and the filters that only newer planes support.
 func machineQueries(f wire.MachineFilter) (basic, full url.Values) {
 	basic, full = url.Values{}, url.Values{}
-	selector, _, _ := wire.SplitSelector(f.Selector) // fetchMachinePage reports the error
+	selector, _, _ := wire.SplitLabelSets(f.LabelSelector) // fetchMachinePage reports the error
 	for k, v := range map[string]string{
-		"match": f.Match, "selector": selector, "presence": f.Presence,
+		"match": f.MatchNameOrID, "selector": selector, "presence": f.Presence,
 		"lifecycle": f.Lifecycle, "blocker": f.Blocker, "agent_version": f.AgentVersion,
 	} {
 		if v != "" {
@@ -175,8 +175,8 @@ func machineQueries(f wire.MachineFilter) (basic, full url.Values) {
 		full.Set("accepting", strconv.FormatBool(*f.Accepting))
 	}
 
-	if f.Match == "" {
-		full.Set("limit", strconv.Itoa(wire.MaxPage))
+	if f.MatchNameOrID == "" {
+		full.Set("limit", strconv.Itoa(wire.MaxPageSize))
 	}
 
 	return basic, full
@@ -197,7 +197,7 @@ func (c *Client) fetchMachinePage(ctx context.Context, f wire.MachineFilter, q u
 	p, began := &machinePage{}, time.Now()
 	list := &p.Machines.Machines
 	if q.Has("after") {
-		*list = make([]wire.Machine, 0, wire.MaxPage)
+		*list = make([]wire.Machine, 0, wire.MaxPageSize)
 	}
 
 	p.err = fetchRows(ctx, c, strings.TrimSuffix(wire.PathMachines+"?"+q.Encode(), "?"), "machines", &p.Machines, func(m wire.Machine, size int) error {
@@ -230,5 +230,5 @@ func (c *Client) fetchMachinePage(ctx context.Context, f wire.MachineFilter, q u
 
 // estimateMemoryBytes estimates how many bytes m occupies in memory. `size` is the length of its JSON.
 func estimateMemoryBytes(m *wire.Machine, size int) int {
-	return size + 1<<10 + 128*(len(m.Labels)+len(m.Facts)+len(m.Readiness.Blockers)+len(m.Agent.Plugins)) + 16*len(m.Agent.Answers)
+	return size + 1<<10 + 128*(len(m.Labels)+len(m.Facts)+len(m.Readiness.Blockers)+len(m.Agent.VendorPlugins)) + 16*len(m.Agent.FeatureAnswers)
 }

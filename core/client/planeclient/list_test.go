@@ -37,14 +37,14 @@ func TestDeleterReportsEachMachine(t *testing.T) {
 	d := client(t, func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
 		var req wire.DeletionsRequest
-		if json.NewDecoder(r.Body).Decode(&req) != nil || len(req.Machines) > wire.MaxDeletions {
+		if json.NewDecoder(r.Body).Decode(&req) != nil || len(req.MachineIDs) > wire.MaxDeletions {
 			w.WriteHeader(http.StatusForbidden)
 			fmt.Fprint(w, `{"error":{"code":"forbidden"}}`)
 			return
 		}
 
 		var doc wire.Deletions
-		for _, id := range req.Machines {
+		for _, id := range req.MachineIDs {
 			if id != otherID {
 				doc.Deleted = append(doc.Deleted, wire.DeleteAnswer{Machine: id})
 			}

@@ -15,21 +15,21 @@ import (
 type localFilter struct {
 	wire.MachineFilter
 	facts, releases      wire.Selector
-	labelSets            []wire.LabelSet
+	labelSets            []wire.LabelSetCondition
 	names, excludedNames nameset.Set
 }
 
 func newLocalFilter(f wire.MachineFilter) (*localFilter, error) {
-	l := &localFilter{MachineFilter: f, names: nameset.NewSet(strings.Fields(f.Names)), excludedNames: nameset.NewSet(strings.Fields(f.Except))}
+	l := &localFilter{MachineFilter: f, names: nameset.NewSet(strings.Fields(f.Names)), excludedNames: nameset.NewSet(strings.Fields(f.ExceptNames))}
 	var err error
-	if l.facts, err = wire.ParseFactConditions(f.Facts); err != nil {
+	if l.facts, err = wire.ParseFactConditions(f.FactConditions); err != nil {
 		return nil, fault.Usagef("--fact: %s", err)
 	}
 
-	if l.releases, err = wire.ParseReleaseConditions(f.Releases); err != nil {
+	if l.releases, err = wire.ParseReleaseConditions(f.ReleaseConditions); err != nil {
 		return nil, fault.Usagef("--release: %s", err)
 	}
-	if _, l.labelSets, err = wire.SplitSelector(f.Selector); err != nil {
+	if _, l.labelSets, err = wire.SplitLabelSets(f.LabelSelector); err != nil {
 		return nil, fault.Usagef("--selector: %s", err)
 	}
 
@@ -45,7 +45,7 @@ func (l *localFilter) match(m *wire.Machine) (bool, error) {
 		l.Names != "" && !l.names.Has(m.Name, m.ID),
 		l.excludedNames.Has(m.Name, m.ID),
 		slices.ContainsFunc(l.releases, func(c wire.SelectorTerm) bool { return (m.Release(c.Key).Version == c.Value) == c.Negated }),
-		slices.ContainsFunc(l.labelSets, func(s wire.LabelSet) bool { return !s.Match(m.Labels) }):
+		slices.ContainsFunc(l.labelSets, func(s wire.LabelSetCondition) bool { return !s.Match(m.Labels) }):
 		return false, nil
 	}
 

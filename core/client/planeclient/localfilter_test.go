@@ -18,7 +18,7 @@ func TestHiddenFactIsNeverGuessed(t *testing.T) {
 		"kernel!=6.1.0-17-amd64": "yes",
 		"kernel!=6.1.0-18-amd64": "no",
 	} {
-		l, err := newLocalFilter(wire.MachineFilter{Facts: conditions})
+		l, err := newLocalFilter(wire.MachineFilter{FactConditions: conditions})
 		if err != nil {
 			t.Fatal(err)
 		}

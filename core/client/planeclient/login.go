@@ -21,7 +21,7 @@ func (c *Client) Login(ctx context.Context, r wire.LoginRequest) (a wire.LoginAn
 		f.Code = wire.CodeUnauthorized
 		f.Msg = "the plane " + c.url + " does not recognize this key"
 		f.Hint = "ask an owner for an invitation and log in with --invite-file"
-		if r.Invite != "" {
+		if r.InvitationSecret != "" {
 			f.Hint = "the invitation is unknown, expired or already used; ask for a new one"
 		}
 	}
@@ -42,8 +42,8 @@ func (c *Client) Whoami(ctx context.Context) (wire.Whoami, error) {
 func (c *Client) CreateSignInLink(ctx context.Context) (wire.WebLink, error) {
 	l, err := request[wire.WebLink](ctx, c, "POST", wire.PathWebLinks, struct{}{})
 	if err == nil {
-		l.URL = c.rebaseURL(l.URL)
-		l.PagesURL, _ = wire.NormalizePlaneURL(l.PagesURL) // "" unless it is a valid URL
+		l.SignInURL = c.rebaseURL(l.SignInURL)
+		l.AltPagesURL, _ = wire.NormalizePlaneURL(l.AltPagesURL) // "" unless it is a valid URL
 	}
 	return l, err
 }

@@ -72,20 +72,20 @@ func (c *Client) QueueMachineRequest(ctx context.Context, id, kind string) (wire
 
 // RequestLogUpload asks a machine to upload the last lines of its log.
 func (c *Client) RequestLogUpload(ctx context.Context, id string, lines int) (wire.Machine, error) {
-	return c.requestMachine(ctx, "POST", id, "/requests", wire.AskRequest{Kind: wire.RequestLogs, Lines: lines})
+	return c.requestMachine(ctx, "POST", id, "/requests", wire.AskRequest{Kind: wire.RequestLogs, LogLines: lines})
 }
 
 // LastUploadedLog returns the machine's most recently uploaded log.
 func (c *Client) LastUploadedLog(ctx context.Context, id string) (wire.Log, error) {
 	log, err := request[wire.Log](ctx, c, "GET", machinePath(id)+"/log", nil)
-	return log, c.checkMachineIDMatches(id, log.Machine, err)
+	return log, c.checkMachineIDMatches(id, log.MachineID, err)
 }
 
 // RequestCredentialRotation asks a machine to rotate its credential. If a rotation request is already pending, the plane
 // keeps it. If the credential is younger than olderThan, the plane stores no request. `kind` is "bearer" or
 // "mtls", or "" to keep the current credential kind.
 func (c *Client) RequestCredentialRotation(ctx context.Context, id string, olderThan time.Duration, kind string) (wire.Machine, error) {
-	return c.requestMachine(ctx, "POST", id, "/requests", wire.AskRequest{Kind: wire.ScopeRotate, OlderThanS: olderThan.Seconds(), CredentialKind: kind})
+	return c.requestMachine(ctx, "POST", id, "/requests", wire.AskRequest{Kind: wire.ScopeRotate, RotateOlderThanS: olderThan.Seconds(), CredentialKind: kind})
 }
 
 // Delete deletes a machine. The plane no longer accepts the machine's credential. The machine can

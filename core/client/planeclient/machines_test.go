@@ -27,7 +27,7 @@ func TestResponseAboutAnotherMachineIsRefused(t *testing.T) {
 			"rename": func(ctx context.Context) error { _, err := c.Rename(ctx, oneID, "web"); return err },
 			"delete": func(ctx context.Context) error { _, err := c.Delete(ctx, oneID); return err },
 			"transfer": func(ctx context.Context) error {
-				_, err := c.TransferMachine(ctx, oneID, wire.TransferRequest{To: "mo"})
+				_, err := c.TransferMachine(ctx, oneID, wire.TransferRequest{ToOwner: "mo"})
 				return err
 			},
 			"list": func(ctx context.Context) error { _, err := c.Machines(ctx, wire.MachineFilter{}); return err },

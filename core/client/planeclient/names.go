@@ -10,7 +10,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// CompleteMachineNames returns up to wire.MaxPage machine names that start with prefix, in sorted order. Invalid names are
+// CompleteMachineNames returns up to wire.MaxPageSize machine names that start with prefix, in sorted order. Invalid names are
 // dropped, so the result is safe to use in a shell. Older planes answer with wire.CodeNotFound.
 func (c *Client) CompleteMachineNames(ctx context.Context, prefix string) (wire.Words, error) {
 	return c.fetchCompletions(ctx, wire.PathNames, prefix, func(word string) bool { return wire.CheckName(word) == nil })
@@ -32,14 +32,14 @@ func (c *Client) fetchCompletions(ctx context.Context, path, prefix string, vali
 }
 
 // ResolveMachines looks up many machines at once. Each word is an ID, a name or a name prefix. The result contains
-// only the words that match exactly one machine. Long lists are split into requests of wire.MaxResolve words.
+// only the words that match exactly one machine. Long lists are split into requests of wire.MaxResolveNames words.
 // Older planes answer with wire.CodeNotFound.
 func (c *Client) ResolveMachines(ctx context.Context, words []string) (map[string]wire.Machine, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 
 	found, memory := make(map[string]wire.Machine, len(words)), 0
-	for part := range slices.Chunk(words, wire.MaxResolve) {
+	for part := range slices.Chunk(words, wire.MaxResolveNames) {
 		resp, err := c.openWithRelogin(ctx, "POST", wire.PathResolve, wire.ResolveRequest{Words: part})
 		if err != nil {
 			return nil, err
@@ -92,8 +92,8 @@ func (c *Client) fetchReportedSigners(ctx context.Context, ids []string, query s
 
 	found := make(map[string]wire.MachineSigners, len(ids))
 	memory := 0
-	for part := range slices.Chunk(ids, wire.MaxResolve) {
-		resp, err := c.openWithRelogin(ctx, "POST", wire.PathResolve+query, wire.ResolveRequest{Words: part, Signers: true})
+	for part := range slices.Chunk(ids, wire.MaxResolveNames) {
+		resp, err := c.openWithRelogin(ctx, "POST", wire.PathResolve+query, wire.ResolveRequest{Words: part, IncludeSigners: true})
 		if err != nil {
 			return nil, err
 		}

@@ -19,7 +19,7 @@ func orderPath(machine, id string) string {
 // the plane recognizes a repeated order by its ID and returns the existing record.
 func (c *Client) SubmitOrder(ctx context.Context, s *wire.OrderSubmission) (Unverified[wire.OrderRecord], error) {
 	for again := false; ; again = true {
-		o, err := c.requestOrder(ctx, "POST", wire.PathOrders, s, s.Machine, s.ID)
+		o, err := c.requestOrder(ctx, "POST", wire.PathOrders, s, s.MachineID, s.ID)
 		if f := fault.Of(err); err == nil || again || f.Code != codeUnreachable || ctx.Err() != nil {
 			return o, err
 		}
@@ -38,7 +38,7 @@ func (c *Client) CancelOrder(ctx context.Context, machine, id string) (Unverifie
 
 // CancelOrderAsOutdated is like CancelOrder, and gives the order the code wire.OrderOutdated.
 func (c *Client) CancelOrderAsOutdated(ctx context.Context, machine, id string) error {
-	_, err := c.requestOrder(ctx, "POST", orderPath(machine, id)+"/cancel", wire.OrderCancellation{Outdated: true}, machine, id)
+	_, err := c.requestOrder(ctx, "POST", orderPath(machine, id)+"/cancel", wire.CancelOrderOptions{Outdated: true}, machine, id)
 	return err
 }
 
@@ -94,32 +94,32 @@ func (c *Client) EachOrder(ctx context.Context, f wire.OrderFilter, each func(o 
 		case number == 0 || number >= before:
 			return fault.New(fault.Unreachable, "not_a_plane", "the plane %s sent pages of orders that are not in descending order", c.url)
 		}
-		before, f.After = number, next
+		before, f.AfterCursor = number, next
 	}
 }
 
 func (c *Client) fetchOrdersPage(ctx context.Context, f wire.OrderFilter, each func(o Unverified[wire.OrderRecord], memory int) error) (next string, err error) {
 	q := url.Values{}
-	for k, v := range map[string]string{"machine": f.Machine, "id": f.ID, "state": f.State, "submitter": f.Submitter, "batch": f.Batch, "after": f.After} {
+	for k, v := range map[string]string{"machine": f.MachineID, "id": f.ID, "state": f.State, "submitter": f.Submitter, "batch": f.BatchID, "after": f.AfterCursor} {
 		if v != "" {
 			q.Set(k, v)
 		}
 	}
 
-	if !f.Since.IsZero() {
-		q.Set("since", f.Since.String())
+	if !f.SubmittedSince.IsZero() {
+		q.Set("since", f.SubmittedSince.String())
 	}
 	if !f.EndedSince.IsZero() {
 		q.Set("ended_since", f.EndedSince.String())
 	}
-	if f.Failed {
+	if f.OnlyFailed {
 		q.Set("failed", "true")
 	}
 
-	if f.Unresolved {
+	if f.OnlyUnresolved {
 		q.Set("unresolved", "true")
 	}
-	if f.Relays {
+	if f.OnlyRelays {
 		q.Set("meetings", "true")
 	}
 

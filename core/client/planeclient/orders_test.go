@@ -23,7 +23,7 @@ func TestOrderIsSentAgainAfterLostAnswer(t *testing.T) {
 		fmt.Fprint(w, orderJSON(oneID, "nightly"))
 	})
 
-	o, err := c.SubmitOrder(t.Context(), &wire.OrderSubmission{Machine: oneID, ID: "nightly"})
+	o, err := c.SubmitOrder(t.Context(), &wire.OrderSubmission{MachineID: oneID, ID: "nightly"})
 	if err != nil || o.answer.State != wire.OrderWaiting || requests != 2 {
 		t.Errorf("%+v, %v, %d requests", o, err, requests)
 	}
@@ -51,7 +51,7 @@ func TestPlaneWithoutOrdersIsNamed(t *testing.T) {
 
 	_, show := c.Order(t.Context(), oneID, "nightly")
 	_, list := c.Orders(t.Context(), wire.OrderFilter{})
-	_, submit := c.SubmitOrder(t.Context(), &wire.OrderSubmission{Machine: oneID, ID: "nightly"})
+	_, submit := c.SubmitOrder(t.Context(), &wire.OrderSubmission{MachineID: oneID, ID: "nightly"})
 	for _, err := range []error{show, list, submit} {
 		if fault.Of(err) == nil || fault.Of(err).Code != "no_orders" {
 			t.Errorf("plane without orders: got %v, want no_orders", err)
@@ -101,7 +101,7 @@ func TestPlaneCannotSayWhoHasSignedWhat(t *testing.T) { // R52
 	}
 
 	for _, o := range append(listed.answer, single.answer) {
-		if o.Argv != nil || o.ArgvCut || o.Signer != "" || o.Record != nil {
+		if o.Argv != nil || o.ArgvCut || o.SignerName != "" || o.TeamRecord != nil {
 			t.Errorf("fleet believes the plane: %+v", o)
 		}
 	}

@@ -148,7 +148,7 @@ func verifyPinnedRoot(chain []*x509.Certificate, want [sha256.Size]byte, host st
 }
 
 // ParseSingleRoot parses PEM data that must contain exactly one root certificate. It returns only the PEM block,
-// without any other text. A wire.Statement contains the certificate in this form.
+// without any other text. A wire.MaterialStatement contains the certificate in this form.
 func ParseSingleRoot(b []byte) (string, error) {
 	block, rest := pem.Decode(b)
 	if block == nil || block.Type != "CERTIFICATE" {

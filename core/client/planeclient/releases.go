@@ -42,8 +42,8 @@ func (c *Client) Releases(ctx context.Context) (Unverified[wire.ReleaseReport], 
 		for i := range m.Orders {
 			clearLocalFields(&m.Orders[i])
 		}
-		for i := range m.RepeatOrders {
-			clearLocalFields(&m.RepeatOrders[i])
+		for i := range m.RepeatInstallOrders {
+			clearLocalFields(&m.RepeatInstallOrders[i])
 		}
 	}
 

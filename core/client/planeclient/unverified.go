@@ -17,6 +17,6 @@ func clearLocalFields(o *wire.OrderRecord) {
 	}
 	o.Argv = nil
 	o.ArgvCut = false
-	o.Signer = ""
-	o.Record = nil
+	o.SignerName = ""
+	o.TeamRecord = nil
 }

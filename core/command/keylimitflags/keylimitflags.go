@@ -94,7 +94,7 @@ func (n *Options) UpdateExpiringKeys(keys []wire.Signer, now time.Time) (moved [
 	for _, key := range keys {
 		if !key.ExpiresAt().IsZero() {
 			key.Limits = new(*key.Limits)
-			key.Limits.Until = flags.Until
+			key.Limits.ValidUntil = flags.ValidUntil
 			moved = append(moved, key)
 		}
 	}
@@ -112,22 +112,22 @@ func (n *Options) validatedLimits(now time.Time) (*wire.SignerLimits, error) {
 }
 
 func isEmpty(limits *wire.SignerLimits) bool {
-	return limits.Until.IsZero() && !wire.Signer{Limits: limits}.HasAllowlist()
+	return limits.ValidUntil.IsZero() && !wire.Signer{Limits: limits}.HasAllowlist()
 }
 
 // checkCombination refuses limits that contradict each other.
 func (n *Options) checkCombination(limits *wire.SignerLimits) error {
 	scripts := signerfile.RunnableScripts(limits)
-	confines := len(limits.Commands)+len(scripts) > 0
-	publishesFiles := limits.AllowFiles && len(limits.Releases) > 0
+	confines := len(limits.AllowedCommands)+len(scripts) > 0
+	publishesFiles := limits.AllowFiles && len(limits.PublishableReleases) > 0
 	switch {
 	case limits.ViewOnly && (confines || len(limits.FetchDirs) > 0 || n.ordersOnly):
 		return fault.Usagef("cannot combine --view with other permissions").WithHint("omit --view; every key in a team can already view status")
 	case limits.AllowFiles && len(scripts) == 0:
 		return fault.Usagef("--allow-files needs --allow-script")
-	case len(limits.Releases) > 0 && !confines:
+	case len(limits.PublishableReleases) > 0 && !confines:
 		return fault.Usagef("--allow-release needs --allow-script or --allow")
-	case signerfile.AllowsPatches(wire.Signer{Limits: limits}) && !publishesFiles:
+	case signerfile.HasPatchRight(wire.Signer{Limits: limits}) && !publishesFiles:
 		return fault.Usagef("--allow-patches requires --allow-release and --allow-files")
 	}
 
@@ -147,18 +147,18 @@ func (n *Options) Amend(key wire.Signer, now time.Time) (wire.Signer, error) {
 	}
 
 	limits := *cmp.Or(key.Limits, given)
-	replaceIfGiven(&limits.Commands, given.Commands)
-	limits.Scripts = signerfile.RunnableScripts(&limits)
-	replaceIfGiven(&limits.Scripts, signerfile.RunnableScripts(given))
-	if n.allowPatches || signerfile.AllowsPatches(key) {
-		limits.Scripts = append(limits.Scripts, signerfile.PatchRight)
+	replaceIfGiven(&limits.AllowedCommands, given.AllowedCommands)
+	limits.AllowedScripts = signerfile.RunnableScripts(&limits)
+	replaceIfGiven(&limits.AllowedScripts, signerfile.RunnableScripts(given))
+	if n.allowPatches || signerfile.HasPatchRight(key) {
+		limits.AllowedScripts = append(limits.AllowedScripts, signerfile.PatchRight)
 	}
 
-	replaceIfGiven(&limits.Releases, given.Releases)
+	replaceIfGiven(&limits.PublishableReleases, given.PublishableReleases)
 	replaceIfGiven(&limits.FetchDirs, given.FetchDirs)
 	limits.AllowFiles = limits.AllowFiles || given.AllowFiles
 	limits.ViewOnly = limits.ViewOnly || given.ViewOnly
-	limits.Until = cmp.Or(given.Until, limits.Until)
+	limits.ValidUntil = cmp.Or(given.ValidUntil, limits.ValidUntil)
 	key.OrdersOnly = true
 	key.Limits = &limits
 	return key, n.checkCombination(&limits)
@@ -172,8 +172,8 @@ func replaceIfGiven[T string | []string | wire.AllowedScript](values *[]T, given
 
 // parse returns the values of the flags. It does not check their combination.
 func (n *Options) parse(now time.Time) (*wire.SignerLimits, error) {
-	limits := &wire.SignerLimits{AllowFiles: n.allowSendingFiles, Releases: slices.Compact(slices.Sorted(slices.Values(n.allowedReleases)))}
-	for _, name := range limits.Releases {
+	limits := &wire.SignerLimits{AllowFiles: n.allowSendingFiles, PublishableReleases: slices.Compact(slices.Sorted(slices.Values(n.allowedReleases)))}
+	for _, name := range limits.PublishableReleases {
 		if err := wire.CheckReleaseName(name); err != nil {
 			return nil, fault.Usagef("--allow-release %q: %w", name, err)
 		}
@@ -192,7 +192,7 @@ func (n *Options) parse(now time.Time) (*wire.SignerLimits, error) {
 		if err != nil {
 			return nil, fault.Usagef("--allow: %w", err)
 		}
-		limits.Commands = append(limits.Commands, argv)
+		limits.AllowedCommands = append(limits.AllowedCommands, argv)
 	}
 
 	for _, file := range n.allowedScriptFiles {
@@ -200,11 +200,11 @@ func (n *Options) parse(now time.Time) (*wire.SignerLimits, error) {
 		if err != nil {
 			return nil, fault.Usagef("--allow-script: %w", err)
 		}
-		limits.Scripts = append(limits.Scripts, script)
+		limits.AllowedScripts = append(limits.AllowedScripts, script)
 	}
 
 	if n.allowPatches {
-		limits.Scripts = append(limits.Scripts, signerfile.PatchRight)
+		limits.AllowedScripts = append(limits.AllowedScripts, signerfile.PatchRight)
 	}
 
 	if n.untilSet {
@@ -215,7 +215,7 @@ func (n *Options) parse(now time.Time) (*wire.SignerLimits, error) {
 		if !until.After(now) {
 			return nil, fault.Usagef("--until: %s is in the past", n.until)
 		}
-		limits.Until = wire.Time{Time: until}
+		limits.ValidUntil = wire.Time{Time: until}
 	}
 
 	return limits, nil
@@ -246,5 +246,5 @@ func readAllowedScript(file string) (wire.AllowedScript, error) {
 		return wire.AllowedScript{}, fmt.Errorf("%s is empty or longer than %d KiB", file, wire.MaxOrderInput>>10)
 	}
 
-	return wire.AllowedScript{SHA256: wire.ScriptDigest(textfile.DecodeScript(saved)), Name: signerfile.ScriptName(filepath.Base(file))}, nil
+	return wire.AllowedScript{SHA256: wire.ScriptDigest(textfile.DecodeScript(saved)), Name: signerfile.SanitizeScriptName(filepath.Base(file))}, nil
 }

@@ -58,7 +58,7 @@ func FallbackFormGrant(reserved depot.Reservation, slot depot.Slot) (grant wire.
 }
 
 func (r *reservation) baseGrant() wire.DepotGrant {
-	return wire.DepotGrant{URL: r.bucket.originURL, Pin: r.bucket.location.Pin, Until: wire.HashedTime{Time: r.expiresAt}}
+	return wire.DepotGrant{URL: r.bucket.originURL, Pin: r.bucket.location.Pin, ValidUntil: wire.HashedTime{Time: r.expiresAt}}
 }
 
 // postFormGrant returns a POST policy for all objects of a slot. The library's own policy cannot have another time of signing
@@ -94,14 +94,14 @@ func (r *reservation) postFormGrant(slot depot.Slot, signedAt time.Time) (wire.D
 	fields["policy"] = base64.StdEncoding.EncodeToString(policy)
 	fields["x-amz-signature"] = signer.PostPresignSignatureV4(fields["policy"], signedAt, b.keys.secret.Reveal(), b.location.Region)
 	grant := r.baseGrant()
-	grant.Form = &wire.DepotForm{Path: "/" + b.location.Bucket + "/", Prefix: b.slotKeyPrefix(), Fields: fields}
+	grant.S3Form = &wire.DepotForm{Path: "/" + b.location.Bucket + "/", KeyPrefix: b.slotKeyPrefix(), Fields: fields}
 	return grant, nil
 }
 
 // presignedPutsGrant returns a presigned PUT for each object that the streams can have.
 func (r *reservation) presignedPutsGrant(slot depot.Slot, streams []string) (wire.DepotGrant, error) {
 	b := r.bucket
-	puts := &wire.DepotPuts{Path: "/" + b.location.Bucket + "/" + b.slotKeyPrefix(), Signatures: map[string][]byte{}}
+	puts := &wire.DepotPuts{PathPrefix: "/" + b.location.Bucket + "/" + b.slotKeyPrefix(), SignaturesByStream: map[string][]byte{}}
 
 	sample, err := b.presignGet(depot.Object{Slot: slot, Stream: depot.StreamOutput}, r.urlLifetime())
 	if err != nil {
@@ -118,13 +118,13 @@ func (r *reservation) presignedPutsGrant(slot depot.Slot, streams []string) (wir
 	for _, stream := range streams {
 		for number := range depot.PresignedPutCount(stream) {
 			o := depot.Object{Slot: slot, Stream: stream, SequenceNumber: number}
-			signature := b.putSignature(sample.Host, puts.Path+o.Name(), puts.Query, signedAt)
-			puts.Signatures[stream] = append(puts.Signatures[stream], signature...)
+			signature := b.putSignature(sample.Host, puts.PathPrefix+o.Name(), puts.Query, signedAt)
+			puts.SignaturesByStream[stream] = append(puts.SignaturesByStream[stream], signature...)
 		}
 	}
 
 	grant := r.baseGrant()
-	grant.Puts = puts
+	grant.PresignedPuts = puts
 	return grant, nil
 }
 

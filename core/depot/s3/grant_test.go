@@ -32,9 +32,9 @@ func TestPutsMatchLibrarysSignatures(t *testing.T) {
 				t.Fatal(err)
 			}
 
-			got := fmt.Sprintf("%x", grant.Puts.Signatures[o.Stream][o.SequenceNumber*sha256.Size:])
+			got := fmt.Sprintf("%x", grant.PresignedPuts.SignaturesByStream[o.Stream][o.SequenceNumber*sha256.Size:])
 			if got != want.Query().Get(depot.S3SignatureParameter) {
-				t.Errorf("got the signature %s for %s, want %s", got, grant.Puts.Query, want)
+				t.Errorf("got the signature %s for %s, want %s", got, grant.PresignedPuts.Query, want)
 			}
 		})
 	}

@@ -136,7 +136,7 @@ func TestReservationEndsWithSessionToken(t *testing.T) {
 	must(t, err)
 
 	grant, err := reserved.Grant(depot.RandomSlot())
-	if err != nil || !reserved.Until().Equal(end) || grant.Form.Fields["x-amz-security-token"] != "t" {
+	if err != nil || !reserved.Until().Equal(end) || grant.S3Form.Fields["x-amz-security-token"] != "t" {
 		t.Errorf("want a grant with the token until %v, got %v, %v", end, reserved.Until(), err)
 	}
 }

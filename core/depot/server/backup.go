@@ -70,8 +70,8 @@ func Restore(archive io.Reader, dir string, invitation secret.Digest) error {
 	}
 	defer lock.Close()
 
-	mark := restoremark.Open(dir)
-	r := &restorer{dir: dir, markState: restoremark.State{Digest: invitation.Hex()}}
+	mark := restoremark.ForDataDir(dir)
+	r := &restorer{dir: dir, markState: restoremark.State{SecretDigest: invitation.Hex()}}
 	err = r.clearUnlessLive(mark)
 	if err == nil {
 		err = tarfiles.Walk(archive, r.restoreFile)
@@ -148,13 +148,13 @@ func (r *restorer) restoreFile(name string, _ int64, content io.Reader) error {
 }
 
 func (r *restorer) recordListAndKeys(text []byte) {
-	inForce, _ := teamlist.Load(text) // a damaged chain counts as none
+	inForce, _ := teamlist.LoadMembership(text) // a damaged chain counts as none
 	if inForce == nil {
 		return
 	}
-	r.markState.Saved = append(r.markState.Saved, string(inForce.Head.Digest))
+	r.markState.SavedListsAndKeys = append(r.markState.SavedListsAndKeys, string(inForce.CurrentList.Digest))
 	for _, key := range inForce.Keys {
-		r.markState.Saved = append(r.markState.Saved, key.Fingerprint)
+		r.markState.SavedListsAndKeys = append(r.markState.SavedListsAndKeys, key.Fingerprint)
 	}
 }
 

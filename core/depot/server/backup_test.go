@@ -48,10 +48,10 @@ func TestRestoredDepotServesOnlyMachinesAndTheInvitedKey(t *testing.T) { // R54
 		}
 	}
 	must(t, f.put(reservation, output, "late output"))
-	_, err := f.ClaimRestore(ctx, invite, signerfile.FullSigner(admin.PublicKey()).Key)
+	_, err := f.ClaimRestore(ctx, invite, signerfile.FullAccessSigner(admin.PublicKey()).PublicKey)
 	must(t, err)
 	must(t, reserve(admin))
-	_, err = f.ClaimRestore(ctx, secret.FromString("guess"), signerfile.FullSigner(f.signer.PublicKey()).Key)
+	_, err = f.ClaimRestore(ctx, secret.FromString("guess"), signerfile.FullAccessSigner(f.signer.PublicKey()).PublicKey)
 	refused(http.StatusForbidden, err)
 	refused(http.StatusForbidden, f.EndRestore(ctx, secret.FromString("guess")))
 	refused(depot.StatusRestored, reserve(f.signer))

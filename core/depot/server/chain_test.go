@@ -30,13 +30,13 @@ func TestDepotVerifiesChain(t *testing.T) { // R49
 	f := newFixture(t)
 	laptop, dana, thief := f.signer, newSigner(t), newSigner(t)
 	admin := func(name string, key ssh.Signer) teamlist.Member {
-		return teamlist.Member{Name: name, Admin: true, Keys: []string{signerfile.FullSigner(key.PublicKey()).Key}}
+		return teamlist.Member{Name: name, Admin: true, Keys: []string{signerfile.FullAccessSigner(key.PublicKey()).PublicKey}}
 	}
 
 	//lint:ignore SA1019 released programs accept only X25519 keys
 	teamKey, err := age.GenerateX25519Identity()
 	must(t, err)
-	list := teamlist.List{Team: rand.Text(), Number: 1, Key: teamKey.Recipient().String()}
+	list := teamlist.List{TeamID: rand.Text(), VersionNumber: 1, TeamAgeKey: teamKey.Recipient().String()}
 	list.Members = []teamlist.Member{admin("dana", dana), admin("ada", laptop)}
 	first, err := teamlist.SignList(list, memberKey{dana})
 	must(t, err)
@@ -45,21 +45,21 @@ func TestDepotVerifiesChain(t *testing.T) { // R49
 	must(t, err)
 	lost := ssh.FingerprintSHA256(laptop.PublicKey())
 	list.Members = list.Members[:1]
-	list.Former = []teamlist.FormerKey{{Name: "ada", Fingerprint: lost, At: time.Now().UTC()}}
+	list.FormerKeys = []teamlist.FormerKey{{MemberName: "ada", Fingerprint: lost, RemovedAt: time.Now().UTC()}}
 	second, err := teamlist.SignList(list, memberKey{dana}, first)
 	must(t, err)
 
-	added, err := teamlist.SignAddition(teamlist.KindKey, signerfile.FullSigner(thief.PublicKey()).Key, first.Digest, memberKey{laptop})
+	added, err := teamlist.SignAddition(teamlist.KindKey, signerfile.FullAccessSigner(thief.PublicKey()).PublicKey, first.Digest, memberKey{laptop})
 	must(t, err)
-	flat := func(head *teamlist.SignedList, additions ...teamlist.File) signerfile.TeamList {
-		inForce, err := teamlist.FromFirstUpdate(teamlist.Update{
-			First:     first.Digest,
-			Head:      head.Digest,
-			Lists:     []teamlist.File{first.File, head.File},
-			Additions: additions,
+	flat := func(head *teamlist.SignedList, additions ...teamlist.SignedFile) signerfile.TeamList {
+		inForce, err := teamlist.FromTrustedUpdate(teamlist.Update{
+			FirstListDigest: first.Digest,
+			HeadDigest:      head.Digest,
+			Lists:           []teamlist.SignedFile{first.File, head.File},
+			Additions:       additions,
 		})
 		must(t, err)
-		return inForce.FlatList(inForce.InitialUpdate())
+		return inForce.TeamListWithUpdate(inForce.InitialUpdate())
 	}
 
 	send := func(by ssh.Signer, list signerfile.TeamList) error {
@@ -82,8 +82,8 @@ func TestDepotVerifiesChain(t *testing.T) { // R49
 	}
 
 	unchained, seized := flat(second), flat(fork)
-	unchained.Chain = nil
-	seized.TakeOver = true // dana is not in the file of signers
+	unchained.ChainUpdateText = nil
+	seized.ReplaceOtherChain = true // dana is not in the file of signers
 	for wantText, list := range map[string]signerfile.TeamList{"newer member list": flat(first), "no signature chain": unchained, "fork": seized} {
 		if err := send(dana, list); err == nil || !strings.Contains(err.Error(), wantText) {
 			t.Errorf("want %q, got %v", wantText, err)
@@ -91,13 +91,13 @@ func TestDepotVerifiesChain(t *testing.T) { // R49
 	}
 
 	for by, gets := range map[ssh.Signer]bool{dana: true, laptop: false} {
-		text, _ := f.FetchMemberListChain(t.Context(), list.Team, func(text []byte) ([]byte, error) { return artifact.Sign(text, by, wire.NamespaceDepotTeam) })
-		if _, err := teamlist.Load(text); (err == nil) != gets {
+		text, _ := f.FetchMemberListChain(t.Context(), list.TeamID, func(text []byte) ([]byte, error) { return artifact.Sign(text, by, wire.NamespaceDepotTeam) })
+		if _, err := teamlist.LoadMembership(text); (err == nil) != gets {
 			t.Errorf("want the lists only for a member; member: %t, error: %v", gets, err)
 		}
 	}
 
-	if state, err := f.TeamState(t.Context(), list.Team); err != nil || state.ListDigest != string(second.Digest) || !slices.Equal(state.FormerKeysInSigners, []string{lost}) {
+	if state, err := f.TeamState(t.Context(), list.TeamID); err != nil || state.ListDigest != string(second.Digest) || !slices.Equal(state.FormerKeysInSigners, []string{lost}) {
 		t.Errorf("the depot says %+v: %v", state, err)
 	}
 }
@@ -109,33 +109,33 @@ func TestDepotTakesLongChainInSteps(t *testing.T) { // R49
 	//lint:ignore SA1019 released programs accept only X25519 keys
 	teamKey, err := age.GenerateX25519Identity()
 	must(t, err)
-	list := teamlist.List{Team: rand.Text(), Number: 1, Key: teamKey.Recipient().String()}
-	list.Members = []teamlist.Member{{Name: "dana", Admin: true, Keys: []string{signerfile.FullSigner(f.signer.PublicKey()).Key}}}
+	list := teamlist.List{TeamID: rand.Text(), VersionNumber: 1, TeamAgeKey: teamKey.Recipient().String()}
+	list.Members = []teamlist.Member{{Name: "dana", Admin: true, Keys: []string{signerfile.FullAccessSigner(f.signer.PublicKey()).PublicKey}}}
 	head, err := teamlist.SignList(list, memberKey{f.signer})
 	must(t, err)
 
-	all := teamlist.Update{First: head.Digest, Head: head.Digest, Lists: []teamlist.File{head.File}}
-	send := func(inForce *teamlist.InForce, u teamlist.Update) {
+	all := teamlist.Update{FirstListDigest: head.Digest, HeadDigest: head.Digest, Lists: []teamlist.SignedFile{head.File}}
+	send := func(inForce *teamlist.Membership, u teamlist.Update) {
 		sign := func(text []byte) ([]byte, error) { return artifact.Sign(text, f.signer, wire.NamespaceDepotTeam) }
-		must(t, f.SendMemberList(t.Context(), inForce.FlatList(u).Format(), sign))
+		must(t, f.SendMemberList(t.Context(), inForce.TeamListWithUpdate(u).Format(), sign))
 	}
 
-	start, err := teamlist.FromFirstUpdate(all)
+	start, err := teamlist.FromTrustedUpdate(all)
 	must(t, err)
 	send(start, all)
-	longLine := signerfile.FullSigner(member.PublicKey()).Key + " " + strings.Repeat("x", 100<<10)
+	longLine := signerfile.FullAccessSigner(member.PublicKey()).PublicKey + " " + strings.Repeat("x", 100<<10)
 	list.Members = append(list.Members, teamlist.Member{Name: "mo", Keys: []string{longLine}})
 
 	for range 20 {
 		head, err = teamlist.SignList(list, memberKey{f.signer}, head)
 		must(t, err)
-		all.Head = head.Digest
+		all.HeadDigest = head.Digest
 		all.Lists = append(all.Lists, head.File)
 	}
 
-	end, err := teamlist.FromFirstUpdate(all)
+	end, err := teamlist.FromTrustedUpdate(all)
 	must(t, err)
-	route := end.UpdatesToSend(start.Head.Digest)
+	route := end.UpdatesToSend(start.CurrentList.Digest)
 	for i, u := range route {
 		send(end, u)
 		_, err := f.Reserve(t.Context(), need(member, wire.NamespaceRoom, time.Hour, depot.MaxObjectBytes))
@@ -144,7 +144,7 @@ func TestDepotTakesLongChainInSteps(t *testing.T) { // R49
 		}
 	}
 
-	if state, err := f.TeamState(t.Context(), list.Team); err != nil || state.ListDigest != string(head.Digest) || len(route) < 3 {
+	if state, err := f.TeamState(t.Context(), list.TeamID); err != nil || state.ListDigest != string(head.Digest) || len(route) < 3 {
 		t.Errorf("after %d texts, the depot says %+v: %v", len(route), state, err)
 	}
 }

@@ -80,7 +80,7 @@ func (s *Server) newDirectoryPage(r *http.Request) (page depot.DirectoryPage, pa
 		return page, nil, err
 	}
 
-	page = depot.DirectoryPage{ListDigest: string(team.Head.Digest), DirectoryKey: team.Head.DirectoryKey, CallerMayStore: key.Kind() == wire.SignerFull}
+	page = depot.DirectoryPage{ListDigest: string(team.CurrentList.Digest), DirectoryKey: team.CurrentList.DirectoryAgeKey, CallerMayStore: key.Kind() == wire.SignerFull}
 	packs = s.shelves.listAll(packsPrefix(team.shelfID), s.now())
 	after := r.URL.Query().Get("after")
 	known := slices.IndexFunc(packs, func(l objectMeta) bool { return l.baseName() == after })
@@ -139,11 +139,11 @@ func (s *Server) storeDeposit(w http.ResponseWriter, r *http.Request) error {
 		}
 	}
 
-	if next.Head.Digest == team.Head.Digest && len(next.Keys) == len(team.Keys) {
+	if next.CurrentList.Digest == team.CurrentList.Digest && len(next.Keys) == len(team.Keys) {
 		return nil
 	}
 
-	return s.storeMemberList(next.FlatList(next.InitialUpdate()), signer)
+	return s.storeMemberList(next.TeamListWithUpdate(next.InitialUpdate()), signer)
 }
 
 func (s *Server) authorizeDirectoryWrite(r *http.Request) (team *verifiedTeam, fingerprint string, err error) {
@@ -161,16 +161,16 @@ func (t *verifiedTeam) withDeposit(deposit depot.DirectoryDeposit) (*verifiedTea
 		pack = *deposit.Pack
 	}
 
-	update := teamlist.Update{First: t.Head.TeamDigest(), Head: teamlist.Digest(deposit.ListDigest), Lists: toListFiles(pack.MemberLists), Additions: toListFiles(pack.KeyAdditions)}
+	update := teamlist.Update{FirstListDigest: t.CurrentList.FirstListDigest(), HeadDigest: teamlist.Digest(deposit.ListDigest), Lists: toListFiles(pack.MemberLists), Additions: toListFiles(pack.KeyAdditions)}
 	if deposit.ListDigest == "" && len(pack.SealedKeys)+len(pack.SealedFiles)+len(deposit.Envelopes) == 0 {
-		update.Head = t.Head.Digest
+		update.HeadDigest = t.CurrentList.Digest
 	}
 
-	next, err := t.Apply(update, nil)
+	next, err := t.WithUpdate(update, nil)
 	switch {
-	case err != nil || next.Head.Digest != update.Head || next.Head.Carrier != teamlist.CarrierDepot:
-	case len(pack.SealedFiles) > 0 && pack.RecipientKey != next.Head.DirectoryKey:
-	case slices.ContainsFunc(update.Lists, func(f teamlist.File) bool { return !next.HasList(f.Digest()) }):
+	case err != nil || next.CurrentList.Digest != update.HeadDigest || next.CurrentList.DirectoryCarrier != teamlist.CarrierDepot:
+	case len(pack.SealedFiles) > 0 && pack.RecipientKey != next.CurrentList.DirectoryAgeKey:
+	case slices.ContainsFunc(update.Lists, func(f teamlist.SignedFile) bool { return !next.HasList(f.TextDigest()) }):
 	default:
 		return &verifiedTeam{next, t.shelfID}, nil
 	}
@@ -178,7 +178,7 @@ func (t *verifiedTeam) withDeposit(deposit depot.DirectoryDeposit) (*verifiedTea
 	return nil, errListMismatch
 }
 
-func toListFiles(named map[string][]byte) (files []teamlist.File) {
+func toListFiles(named map[string][]byte) (files []teamlist.SignedFile) {
 	for _, name := range slices.Sorted(maps.Keys(named)) {
 		files = append(files, named[name])
 	}
@@ -200,7 +200,7 @@ func (s *Server) appendDirectoryPack(team *verifiedTeam, signer string, pack *de
 	}
 
 	limit := int64(depot.MaxDirectoryBytes)
-	if !team.Head.IsAdmin(signer) { // a member cannot use up the space for her own removal
+	if !team.CurrentList.IsAdmin(signer) { // a member cannot use up the space for her own removal
 		limit -= limit / 4
 	}
 	if total > limit || len(text) > depot.MaxDepositBytes {
@@ -228,7 +228,7 @@ func (s *Server) replaceEnvelope(team *verifiedTeam, signer string, e depot.KeyE
 	if err := s.removeShelfObjects(s.shelves.listAll(prefix, s.now())); err != nil {
 		return err
 	}
-	return s.storeDirectoryObject(objectMeta{Path: prefix + team.Head.DirectoryKey, Until: e.Until, Signer: signer}, e.SealedTeamKeys)
+	return s.storeDirectoryObject(objectMeta{Path: prefix + team.CurrentList.DirectoryAgeKey, Until: e.Until, Signer: signer}, e.SealedTeamKeys)
 }
 
 func (s *Server) consumeInvitation(_ http.ResponseWriter, r *http.Request) error {

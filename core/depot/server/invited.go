@@ -27,7 +27,7 @@ const (
 )
 
 func (s *Server) invitedKeyPath(i invitation.DepotEntry) string {
-	return filepath.Join(s.invitedKeysDir, i.Digest.Hex())
+	return filepath.Join(s.invitedKeysDir, i.SecretDigest.Hex())
 }
 
 // invitedKeys returns the keys that have accepted the invitations in the file of signers.
@@ -95,7 +95,7 @@ func (s *Server) acceptInvitation(_ http.ResponseWriter, r *http.Request) error 
 
 	presented := bearerToken(r).Digest()
 	all := invitation.ParseDepotEntries(signers)
-	n := slices.IndexFunc(all, func(i invitation.DepotEntry) bool { return secret.Match(presented, i.Digest) == 0 })
+	n := slices.IndexFunc(all, func(i invitation.DepotEntry) bool { return secret.Match(presented, i.SecretDigest) == 0 })
 	if n < 0 {
 		return refusal{http.StatusForbidden, "it does not recognize this invitation"}
 	}
@@ -133,6 +133,6 @@ func (s *Server) storeInvitedKey(i invitation.DepotEntry, key ssh.PublicKey) err
 		return err
 	}
 
-	s.log.Info("an invitation has added a signer", "signer", ssh.FingerprintSHA256(key), "invitation", i.Digest.Hex())
+	s.log.Info("an invitation has added a signer", "signer", ssh.FingerprintSHA256(key), "invitation", i.SecretDigest.Hex())
 	return durable.SyncDir(filepath.Dir(s.invitedKeysDir))
 }

@@ -20,11 +20,11 @@ func TestInvitationAddsOneSignerWhileItsLineStays(t *testing.T) {
 	f := newFixture(t)
 	early, late := secret.New("fd_"), secret.New("fd_")
 	line := func(s secret.Text) string {
-		return invitation.DepotEntry{Digest: s.Digest(), ExpiresAt: time.Now().Add(10 * time.Minute)}.Line()
+		return invitation.DepotEntry{SecretDigest: s.Digest(), ExpiresAt: time.Now().Add(10 * time.Minute)}.SignersFileLine()
 	}
 	must(t, os.WriteFile(f.config.SignersFile, []byte(line(early)+line(late)), 0o600))
 	accept := func(s secret.Text, by ssh.Signer) error {
-		return f.AcceptInvitation(t.Context(), s, signerfile.FullSigner(by.PublicKey()).Key)
+		return f.AcceptInvitation(t.Context(), s, signerfile.FullAccessSigner(by.PublicKey()).PublicKey)
 	}
 	reserve := func(by ssh.Signer) error {
 		_, err := f.Reserve(t.Context(), need(by, wire.NamespaceRoom, time.Hour, 1))
@@ -44,7 +44,7 @@ func TestInvitationAddsOneSignerWhileItsLineStays(t *testing.T) {
 	must(t, accept(early, f.signer))
 	refused(accept(early, other), "another key")
 
-	must(t, os.WriteFile(f.config.SignersFile, []byte(invitation.ExpireAll(line(early)+line(late))), 0o600))
+	must(t, os.WriteFile(f.config.SignersFile, []byte(invitation.ExpireDepotEntries(line(early)+line(late))), 0o600))
 	must(t, reserve(f.signer))
 	refused(accept(late, other), "expired")
 	must(t, os.WriteFile(f.config.SignersFile, []byte(line(early)+line(late)), 0o600))
@@ -65,12 +65,12 @@ func TestRemovalFromTeamEndsInvitedKey(t *testing.T) { // R46
 	f := newFixture(t)
 	stolen, colleague := f.signer, newSigner(t)
 	invite := secret.New("fd_")
-	must(t, os.WriteFile(f.config.SignersFile, []byte(invitation.DepotEntry{Digest: invite.Digest(), ExpiresAt: time.Now().Add(time.Hour)}.Line()), 0o600))
+	must(t, os.WriteFile(f.config.SignersFile, []byte(invitation.DepotEntry{SecretDigest: invite.Digest(), ExpiresAt: time.Now().Add(time.Hour)}.SignersFileLine()), 0o600))
 	accept := func(by ssh.Signer) error {
-		return f.AcceptInvitation(t.Context(), invite, signerfile.FullSigner(by.PublicKey()).Key)
+		return f.AcceptInvitation(t.Context(), invite, signerfile.FullAccessSigner(by.PublicKey()).PublicKey)
 	}
 	send := func(by ssh.Signer, number int64, former ...string) error {
-		list := signerfile.TeamList{Team: "T", Number: number, Keys: []wire.Signer{signerfile.FullSigner(colleague.PublicKey())}, RemovedKeys: former}
+		list := signerfile.TeamList{TeamID: "T", Version: number, Signers: []wire.Signer{signerfile.FullAccessSigner(colleague.PublicKey())}, RemovedFingerprints: former}
 		return f.SendMemberList(t.Context(), list.Format(), func(text []byte) ([]byte, error) { return artifact.Sign(text, by, wire.NamespaceDepotTeam) })
 	}
 	must(t, accept(stolen))
@@ -92,24 +92,24 @@ func TestRemovalFromTeamEndsInvitedKey(t *testing.T) { // R46
 
 func TestInvitedKeyHasNoRightsOfItsOwnWhileConfined(t *testing.T) { // R49
 	f := newFixture(t)
-	founder := signerfile.FullSigner(f.signer.PublicKey())
+	founder := signerfile.FullAccessSigner(f.signer.PublicKey())
 	invite := secret.New("fd_")
-	must(t, os.WriteFile(f.config.SignersFile, []byte(invitation.DepotEntry{Digest: invite.Digest(), ExpiresAt: time.Now().Add(time.Hour)}.Line()), 0o600))
-	must(t, f.AcceptInvitation(t.Context(), invite, founder.Key))
+	must(t, os.WriteFile(f.config.SignersFile, []byte(invitation.DepotEntry{SecretDigest: invite.Digest(), ExpiresAt: time.Now().Add(time.Hour)}.SignersFileLine()), 0o600))
+	must(t, f.AcceptInvitation(t.Context(), invite, founder.PublicKey))
 
 	for i, step := range []struct {
 		name     string
 		limits   *wire.SignerLimits
 		wantFull bool
 	}{
-		{"--until", &wire.SignerLimits{Until: wire.Time{Time: time.Now().Add(time.Hour)}}, true},
-		{"--allow", &wire.SignerLimits{Commands: [][]string{{"uptime"}}}, false},
+		{"--until", &wire.SignerLimits{ValidUntil: wire.Time{Time: time.Now().Add(time.Hour)}}, true},
+		{"--allow", &wire.SignerLimits{AllowedCommands: [][]string{{"uptime"}}}, false},
 		{"--view", &wire.SignerLimits{ViewOnly: true}, false},
 		{"widened", nil, true},
 	} {
 		founder.Limits = step.limits
-		keys := []wire.Signer{signerfile.FullSigner(newSigner(t).PublicKey()), founder}
-		must(t, f.server.storeMemberList(signerfile.TeamList{Team: "T", Number: int64(i + 1), Keys: keys}, ""))
+		keys := []wire.Signer{signerfile.FullAccessSigner(newSigner(t).PublicKey()), founder}
+		must(t, f.server.storeMemberList(signerfile.TeamList{TeamID: "T", Version: int64(i + 1), Signers: keys}, ""))
 
 		lists, err := f.server.readMemberLists()
 		must(t, err)

@@ -90,7 +90,7 @@ var permissions = []permission{
 	{"PUT /v1/shelf-uploads/{id}/{name...}", wholeTeam + "signer", wholeTeam + "signer", attempt.newRecord},
 
 	{"POST /v1/own-teams", currentKeys, currentKeys, func(a attempt) call { return a.passRequest("") }},
-	{"POST /v1/directories/{team}/pass", wholeTeam, wholeTeam, func(a attempt) call { return a.passRequest(a.team.Head.Team) }},
+	{"POST /v1/directories/{team}/pass", wholeTeam, wholeTeam, func(a attempt) call { return a.passRequest(a.team.CurrentList.TeamID) }},
 	{"GET /v1/directories/{team}", wholeTeam, wholeTeam, attempt.withPass},
 	{"POST /v1/directories/{team}", fullMembers, fullMembers, attempt.withPass},
 	{"DELETE /v1/directories/{team}/invitations/{name}", fullMembers, fullMembers, attempt.withPass},
@@ -137,7 +137,7 @@ func TestPermissions(t *testing.T) { // R39, R46, R50, R52
 type depotWithAllKeys struct {
 	*fixture
 	keys   map[string]ssh.Signer // by kind
-	team   *teamlist.InForce
+	team   *teamlist.Membership
 	invite secret.Text
 	until  time.Time // when reservations end
 }
@@ -149,8 +149,8 @@ func newDepotWithAllKeys(t *testing.T) *depotWithAllKeys {
 		d.keys[kind] = newSigner(t)
 	}
 
-	invited := invitation.DepotEntry{Digest: d.invite.Digest(), ExpiresAt: d.until}
-	signers := invited.Line() + d.key("signer").Key + "\n" + d.key("removed").Key + "\n"
+	invited := invitation.DepotEntry{SecretDigest: d.invite.Digest(), ExpiresAt: d.until}
+	signers := invited.SignersFileLine() + d.key("signer").PublicKey + "\n" + d.key("removed").PublicKey + "\n"
 	must(t, os.WriteFile(d.config.SignersFile, []byte(signers), 0o600))
 	must(t, d.server.storeInvitedKey(invited, d.keys["founder"].PublicKey()))
 
@@ -160,38 +160,38 @@ func newDepotWithAllKeys(t *testing.T) *depotWithAllKeys {
 		Members: []teamlist.Member{
 			d.member("member", nil),
 			d.member("colleague", nil),
-			d.member("until", &wire.SignerLimits{Until: wire.Time{Time: d.until}}),
-			d.member("expired", &wire.SignerLimits{Until: wire.Time{Time: time.Now().Add(-time.Hour)}}),
-			d.member("job", &wire.SignerLimits{Commands: uptime, Releases: []string{"app"}}),
-			d.member("founder", &wire.SignerLimits{Commands: uptime}),
+			d.member("until", &wire.SignerLimits{ValidUntil: wire.Time{Time: d.until}}),
+			d.member("expired", &wire.SignerLimits{ValidUntil: wire.Time{Time: time.Now().Add(-time.Hour)}}),
+			d.member("job", &wire.SignerLimits{AllowedCommands: uptime, PublishableReleases: []string{"app"}}),
+			d.member("founder", &wire.SignerLimits{AllowedCommands: uptime}),
 			d.member("viewer", &wire.SignerLimits{ViewOnly: true}),
 		},
-		Former: []teamlist.FormerKey{{Name: "removed", Fingerprint: d.key("removed").Fingerprint, At: time.Now()}},
+		FormerKeys: []teamlist.FormerKey{{MemberName: "removed", Fingerprint: d.key("removed").Fingerprint, RemovedAt: time.Now()}},
 	})
 	return d
 }
 
 func (d *depotWithAllKeys) key(kind string) wire.Signer {
-	return signerfile.FullSigner(d.keys[kind].PublicKey())
+	return signerfile.FullAccessSigner(d.keys[kind].PublicKey())
 }
 
 func (d *depotWithAllKeys) member(kind string, limits *wire.SignerLimits) teamlist.Member {
 	key := d.key(kind)
 	key.Limits = limits
-	return teamlist.Member{Name: kind, Keys: []string{teamlist.Key{Signer: key}.Line()}}
+	return teamlist.Member{Name: kind, Keys: []string{teamlist.Key{Signer: key}.SignerFileLine()}}
 }
 
-func (d *depotWithAllKeys) storeTeam(admin string, roster teamlist.Roster) *teamlist.InForce {
+func (d *depotWithAllKeys) storeTeam(admin string, roster teamlist.Roster) *teamlist.Membership {
 	teamKey, err := depot.NewAgeKey()
 	must(d.t, err)
-	roster.Members = append(roster.Members, teamlist.Member{Name: admin, Admin: true, Keys: []string{d.key(admin).Key}})
-	list := teamlist.List{Team: rand.Text(), Number: 1, Key: teamKey.PublicKey(), Carrier: teamlist.CarrierDepot, Roster: roster}
+	roster.Members = append(roster.Members, teamlist.Member{Name: admin, Admin: true, Keys: []string{d.key(admin).PublicKey}})
+	list := teamlist.List{TeamID: rand.Text(), VersionNumber: 1, TeamAgeKey: teamKey.PublicKey(), DirectoryCarrier: teamlist.CarrierDepot, Roster: roster}
 
 	first, err := teamlist.SignList(list, memberKey{d.keys[admin]})
 	must(d.t, err)
-	team, err := teamlist.FromFirstUpdate(teamlist.Update{First: first.Digest, Head: first.Digest, Lists: []teamlist.File{first.File}})
+	team, err := teamlist.FromTrustedUpdate(teamlist.Update{FirstListDigest: first.Digest, HeadDigest: first.Digest, Lists: []teamlist.SignedFile{first.File}})
 	must(d.t, err)
-	must(d.t, d.server.storeMemberList(team.FlatList(team.InitialUpdate()), ""))
+	must(d.t, d.server.storeMemberList(team.TeamListWithUpdate(team.InitialUpdate()), ""))
 	return team
 }
 
@@ -269,7 +269,7 @@ func (a attempt) token(slot string) string {
 	return fmt.Sprintf("%s.%x", terms, mac.Sum(nil))
 }
 
-func (a attempt) anonymous() call { return call{values: []string{a.team.Head.Team}} }
+func (a attempt) anonymous() call { return call{values: []string{a.team.CurrentList.TeamID}} }
 
 func (a attempt) reservation() call {
 	request := depot.ReservationRequest{DepotPin: a.server.Pin(), SignedAt: time.Now(), Until: a.until, SlotLimitBytes: 1}
@@ -282,8 +282,8 @@ func (a attempt) relay() call {
 }
 
 func (a attempt) memberList() call {
-	request := depot.MemberListRequest{DepotPin: a.server.Pin(), ListText: string(a.team.FlatList(a.team.InitialUpdate()).Format())}
-	return call{values: []string{a.team.Head.Team}, body: signedBody(a.t, a.keys[a.kind], wire.NamespaceDepotTeam, request)}
+	request := depot.MemberListRequest{DepotPin: a.server.Pin(), ListText: string(a.team.TeamListWithUpdate(a.team.InitialUpdate()).Format())}
+	return call{values: []string{a.team.CurrentList.TeamID}, body: signedBody(a.t, a.keys[a.kind], wire.NamespaceDepotTeam, request)}
 }
 
 // storeOutput returns a new slot with the owner's output.
@@ -307,7 +307,7 @@ func (a attempt) removal() call {
 }
 
 func (a attempt) shelfCall(name string) call {
-	shelf := depot.ShelfID(string(a.team.Head.TeamDigest()))
+	shelf := depot.ShelfID(string(a.team.CurrentList.FirstListDigest()))
 	return call{[]string{shelf, name}, a.token(depot.ShelfTokenScope(shelf)), []byte(name)}
 }
 
@@ -332,11 +332,11 @@ func (a attempt) passRequest(team string) call {
 }
 
 func (a attempt) withPass() call {
-	return call{[]string{a.team.Head.Team, randomDigest()}, a.token(depot.PassTokenScope(a.team.Head.Team)), []byte("{}")}
+	return call{[]string{a.team.CurrentList.TeamID, randomDigest()}, a.token(depot.PassTokenScope(a.team.CurrentList.TeamID)), []byte("{}")}
 }
 
 func (a attempt) invited() call {
-	c := call{token: a.withPass().token, body: []byte(a.key(a.kind).Key)}
+	c := call{token: a.withPass().token, body: []byte(a.key(a.kind).PublicKey)}
 	if a.isOwn {
 		c.token = a.invite.Reveal()
 	}
@@ -344,6 +344,6 @@ func (a attempt) invited() call {
 }
 
 func (a attempt) afterRestore() call {
-	must(a.t, a.server.restoreMark.Set(restoremark.State{Digest: a.invite.Digest().Hex()}))
+	must(a.t, a.server.restoreMark.Set(restoremark.State{SecretDigest: a.invite.Digest().Hex()}))
 	return a.invited()
 }

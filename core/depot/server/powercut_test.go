@@ -76,7 +76,7 @@ func TestSignersAreFlushed(t *testing.T) { // R46
 		f := newFixture(t)
 		disk.Watch(f.config.DataDir)
 
-		must(t, f.server.storeMemberList(signerfile.TeamList{Team: "T", Number: 1}, "dana"))
+		must(t, f.server.storeMemberList(signerfile.TeamList{TeamID: "T", Version: 1}, "dana"))
 		disk.Require(f.server.teamListsDir)
 
 		must(t, f.server.storeInvitedKey(invitation.DepotEntry{ExpiresAt: time.Now().Add(time.Hour)}, f.signer.PublicKey()))

@@ -25,7 +25,7 @@ import (
 
 // verifiedTeam is the stored list of a team with a chain. It does not change.
 type verifiedTeam struct {
-	*teamlist.InForce
+	*teamlist.Membership
 	shelfID string // its depot.ShelfID
 }
 
@@ -77,8 +77,8 @@ func (c cachedTeam) reloadIfChanged(path string) (cachedTeam, error) {
 	}
 	text, err := artifact.ReadFileLimited(path, signerfile.MaxTeamText)
 	c = cachedTeam{fileInfo: file}
-	if inForce, _ := teamlist.Load(text); inForce != nil { // a damaged chain counts as none
-		c.team = &verifiedTeam{inForce, depot.ShelfID(string(inForce.Head.TeamDigest()))}
+	if inForce, _ := teamlist.LoadMembership(text); inForce != nil { // a damaged chain counts as none
+		c.team = &verifiedTeam{inForce, depot.ShelfID(string(inForce.CurrentList.FirstListDigest()))}
 	}
 	return c, err
 }
@@ -119,12 +119,12 @@ func (s *Server) issuePass(w http.ResponseWriter, r *http.Request) error {
 		return refusal{http.StatusForbidden, "your SSH key has expired or is not in the depot's copy of the team's member list"}
 	}
 
-	if err := s.checkPassRequest(signed.SignedText, team.Head.Team); err != nil {
+	if err := s.checkPassRequest(signed.SignedText, team.CurrentList.TeamID); err != nil {
 		return err
 	}
 
 	reservation := depot.NewSignedReservation(s.identity.reservationSecret, depot.ReservationTerms{ExpiresAt: s.now().Add(depot.PassLifetime), SignerFingerprint: signer})
-	io.WriteString(w, reservation.PassToken(team.Head.Team).Reveal())
+	io.WriteString(w, reservation.PassToken(team.CurrentList.TeamID).Reveal())
 	return nil
 }
 
@@ -161,7 +161,7 @@ func (s *Server) listAdminTeams(w http.ResponseWriter, r *http.Request) error {
 
 	teams, err := s.verifiedTeams()
 	for _, id := range slices.Sorted(maps.Keys(teams)) {
-		if teams[id].Head.IsAdmin(signer) {
+		if teams[id].CurrentList.IsAdmin(signer) {
 			fmt.Fprintln(w, id)
 		}
 	}
@@ -189,7 +189,7 @@ func (s *Server) authenticatePass(r *http.Request) (*verifiedTeam, teamlist.Key,
 	if err != nil {
 		return nil, teamlist.Key{}, err
 	}
-	key, err := s.keyForToken(r, team, depot.PassTokenScope(team.Head.Team))
+	key, err := s.keyForToken(r, team, depot.PassTokenScope(team.CurrentList.TeamID))
 	return team, key, err
 }
 
@@ -197,7 +197,7 @@ func (s *Server) authenticatePass(r *http.Request) (*verifiedTeam, teamlist.Key,
 func (s *Server) ownerOfShelf(id string) (*verifiedTeam, error) {
 	teams, err := s.verifiedTeams()
 	for _, team := range teams {
-		if team.shelfID == id && team.Head.Carrier == teamlist.CarrierDepot {
+		if team.shelfID == id && team.CurrentList.DirectoryCarrier == teamlist.CarrierDepot {
 			return team, nil
 		}
 	}
@@ -225,7 +225,7 @@ func (s *Server) authorizeShelfRead(r *http.Request) error {
 		return errNoTeam
 	}
 
-	_, err = s.keyForToken(r, team, depot.PassTokenScope(team.Head.Team), depot.ShelfTokenScope(id), depot.ShelfObjectTokenScope(path))
+	_, err = s.keyForToken(r, team, depot.PassTokenScope(team.CurrentList.TeamID), depot.ShelfTokenScope(id), depot.ShelfObjectTokenScope(path))
 	return err
 }
 
@@ -238,7 +238,7 @@ func (s *Server) allowsTokenlessRead(path string, firstPack objectMeta) bool {
 // checkListDigest refuses an upload that names another list than the depot has (see depot.WithListDigest).
 func (s *Server) checkListDigest(r *http.Request) error {
 	team, err := s.ownerOfShelf(r.PathValue("id"))
-	if list := r.URL.Query().Get("list"); team != nil && list != "" && list != string(team.Head.Digest) {
+	if list := r.URL.Query().Get("list"); team != nil && list != "" && list != string(team.CurrentList.Digest) {
 		return errListMismatch
 	}
 	return err

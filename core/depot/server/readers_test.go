@@ -32,28 +32,28 @@ type storedTeam struct {
 func newStoredTeam(t *testing.T) storedTeam {
 	f := storedTeam{fixture: newFixture(t), admin: newSigner(t), member: newSigner(t), job: newSigner(t), viewer: newSigner(t)}
 	lines := func(key ssh.Signer, limits *wire.SignerLimits) []string {
-		signer := signerfile.FullSigner(key.PublicKey())
+		signer := signerfile.FullAccessSigner(key.PublicKey())
 		signer.Limits = limits
-		return []string{teamlist.Key{Signer: signer}.Line()}
+		return []string{teamlist.Key{Signer: signer}.SignerFileLine()}
 	}
 
 	//lint:ignore SA1019 released programs accept only X25519 keys
 	teamKey, err := age.GenerateX25519Identity()
 	must(t, err)
-	list := teamlist.List{Team: rand.Text(), Number: 1, Key: teamKey.Recipient().String(), Carrier: teamlist.CarrierDepot}
+	list := teamlist.List{TeamID: rand.Text(), VersionNumber: 1, TeamAgeKey: teamKey.Recipient().String(), DirectoryCarrier: teamlist.CarrierDepot}
 
 	list.Members = []teamlist.Member{
 		{Name: "dana", Admin: true, Keys: lines(f.admin, nil)},
 		{Name: "mo", Keys: lines(f.member, nil)},
-		{Name: "ci", Keys: lines(f.job, &wire.SignerLimits{Until: wire.Time{Time: time.Now().Add(10 * time.Minute)}})},
+		{Name: "ci", Keys: lines(f.job, &wire.SignerLimits{ValidUntil: wire.Time{Time: time.Now().Add(10 * time.Minute)}})},
 		{Name: "board", Keys: lines(f.viewer, &wire.SignerLimits{ViewOnly: true})},
 	}
 
 	f.first, err = teamlist.SignList(list, memberKey{f.admin})
 	must(t, err)
-	inForce, err := teamlist.FromFirstUpdate(teamlist.Update{First: f.first.Digest, Head: f.first.Digest, Lists: []teamlist.File{f.first.File}})
+	inForce, err := teamlist.FromTrustedUpdate(teamlist.Update{FirstListDigest: f.first.Digest, HeadDigest: f.first.Digest, Lists: []teamlist.SignedFile{f.first.File}})
 	must(t, err)
-	must(t, f.server.storeMemberList(inForce.FlatList(inForce.InitialUpdate()), ""))
+	must(t, f.server.storeMemberList(inForce.TeamListWithUpdate(inForce.InitialUpdate()), ""))
 	return f
 }
 
@@ -80,11 +80,11 @@ func signedBody[T depot.PassRequest | depot.MemberListRequest | depot.Reservatio
 	return body
 }
 
-func (f storedTeam) directory() string { return depot.PathDirectories + f.first.Team }
+func (f storedTeam) directory() string { return depot.PathDirectories + f.first.TeamID }
 
 func (f storedTeam) askForPass(status int, by ssh.Signer, changes ...func(*depot.PassRequest)) string {
 	f.t.Helper()
-	request := depot.PassRequest{DepotPin: f.server.Pin(), Team: f.first.Team, SignedAt: f.server.now()}
+	request := depot.PassRequest{DepotPin: f.server.Pin(), Team: f.first.TeamID, SignedAt: f.server.now()}
 	for _, change := range changes {
 		change(&request)
 	}
@@ -127,7 +127,7 @@ func TestOnlyCurrentKeysReadTeamStorage(t *testing.T) { // R46
 	reads(http.StatusOK, job)
 	reads(http.StatusOK, member)
 	reads(http.StatusUnauthorized, "")
-	terms := depot.ReservationTerms{ExpiresAt: time.Now().Add(time.Hour), SignerFingerprint: f.first.Signer}
+	terms := depot.ReservationTerms{ExpiresAt: time.Now().Add(time.Hour), SignerFingerprint: f.first.SignerFingerprint}
 	reads(http.StatusUnauthorized, depot.NewSignedReservation(f.server.identity.reservationSecret, terms).PassToken(rand.Text()).Reveal())
 
 	list := f.first.List
@@ -175,8 +175,8 @@ func TestTeamRequestIsValidForOneDepotAndTeam(t *testing.T) { // R37, R49
 		t.Helper()
 		f.expect(status, "POST", depot.PathTeam+"/"+team+"/chain", "", signedBody(t, f.member, wire.NamespaceDepotTeam, depot.MemberListRequest{DepotPin: pin}))
 	}
-	ask(http.StatusOK, f.first.Team, f.server.Pin())
-	ask(http.StatusBadRequest, f.first.Team, "other")
+	ask(http.StatusOK, f.first.TeamID, f.server.Pin())
+	ask(http.StatusBadRequest, f.first.TeamID, "other")
 	ask(http.StatusForbidden, rand.Text(), f.server.Pin())
 }
 

@@ -40,7 +40,7 @@ func TestExpiredKeyStoresNothing(t *testing.T) { // R37, R46
 
 func TestEveryWriteRequiresItsSlotToken(t *testing.T) { // R37, R39
 	f := newStoredTeam(t)
-	terms := depot.ReservationTerms{ExpiresAt: time.Now().Add(time.Hour), SlotLimitBytes: 1 << 20, SignerFingerprint: f.first.Signer}
+	terms := depot.ReservationTerms{ExpiresAt: time.Now().Add(time.Hour), SlotLimitBytes: 1 << 20, SignerFingerprint: f.first.SignerFingerprint}
 	reservation, slot := depot.NewSignedReservation(f.server.identity.reservationSecret, terms), depot.RandomSlot()
 	valid := reservation.SlotWriteToken(slot).Reveal()
 	object := depot.Object{Slot: slot, Stream: depot.StreamOutput}.Name()
@@ -71,7 +71,7 @@ func TestRestoreSuspendsPassesRelaysAndInvitations(t *testing.T) { // R54
 	pass := f.askForPass(http.StatusOK, f.member)
 	place, _ := f.relayReservation().NewPlace()
 	f.expect(http.StatusOK, "GET", f.directory(), pass, nil)
-	must(t, f.server.restoreMark.Set(restoremark.State{Digest: secret.New("fd_").Digest().Hex()}))
+	must(t, f.server.restoreMark.Set(restoremark.State{SecretDigest: secret.New("fd_").Digest().Hex()}))
 	f.expect(depot.StatusRestored, "GET", f.directory(), pass, nil)
 	f.expect(depot.StatusRestored, "POST", depot.PathSigners, "invitation", nil)
 	f.askForPass(depot.StatusRestored, f.member)
@@ -83,7 +83,7 @@ func TestOnlyAdministratorListsTeam(t *testing.T) { // R46
 	f := newStoredTeam(t)
 	list := func(status int, by ssh.Signer, pin string) bool {
 		body := signedBody(t, by, wire.NamespacePass, depot.PassRequest{DepotPin: pin, SignedAt: time.Now()})
-		return strings.Contains(f.expect(status, "POST", depot.PathOwnTeams, "", body), f.first.Team)
+		return strings.Contains(f.expect(status, "POST", depot.PathOwnTeams, "", body), f.first.TeamID)
 	}
 	if !list(http.StatusOK, f.admin, f.server.Pin()) || list(http.StatusOK, f.member, f.server.Pin()) {
 		t.Error("want only the administrator to see the team")
@@ -94,7 +94,7 @@ func TestOnlyAdministratorListsTeam(t *testing.T) { // R46
 func TestTeamRequestRequiresFullKey(t *testing.T) { // R46, R49
 	f := newStoredTeam(t)
 	for by, status := range map[ssh.Signer]int{f.member: http.StatusOK, f.job: http.StatusForbidden, f.viewer: http.StatusForbidden} {
-		f.expect(status, "POST", depot.PathTeam+"/"+f.first.Team+"/chain", "",
+		f.expect(status, "POST", depot.PathTeam+"/"+f.first.TeamID+"/chain", "",
 			signedBody(t, by, wire.NamespaceDepotTeam, depot.MemberListRequest{DepotPin: f.server.Pin()}))
 	}
 }
@@ -102,9 +102,9 @@ func TestTeamRequestRequiresFullKey(t *testing.T) { // R46, R49
 func TestDirectoryChangeIsEncryptedForCurrentKey(t *testing.T) { // R46
 	f := newStoredTeam(t)
 	pass := f.askForPass(http.StatusOK, f.member)
-	f.deposit(http.StatusOK, pass, f.first.Digest, depot.DirectoryPack{RecipientKey: f.first.DirectoryKey, SealedFiles: []byte("x")})
+	f.deposit(http.StatusOK, pass, f.first.Digest, depot.DirectoryPack{RecipientKey: f.first.DirectoryAgeKey, SealedFiles: []byte("x")})
 	f.deposit(http.StatusConflict, pass, f.first.Digest, depot.DirectoryPack{RecipientKey: "former", SealedFiles: []byte("x")})
-	f.deposit(http.StatusConflict, pass, "", depot.DirectoryPack{RecipientKey: f.first.DirectoryKey, SealedFiles: []byte("x")})
+	f.deposit(http.StatusConflict, pass, "", depot.DirectoryPack{RecipientKey: f.first.DirectoryAgeKey, SealedFiles: []byte("x")})
 }
 
 func TestRemovedTeamStorageStaysPrivate(t *testing.T) { // R46
@@ -114,7 +114,7 @@ func TestRemovedTeamStorageStaysPrivate(t *testing.T) { // R46
 	shelf := depot.PathShelves + depot.ShelfID(string(f.first.Digest))
 	f.expect(http.StatusOK, "GET", shelf, pass, nil)
 	f.expect(http.StatusUnauthorized, "GET", shelf, "", nil)
-	must(t, os.Remove(filepath.Join(f.server.teamListsDir, f.first.Team)))
+	must(t, os.Remove(filepath.Join(f.server.teamListsDir, f.first.TeamID)))
 	f.expect(depot.StatusNoTeam, "GET", shelf, "", nil)
 }
 
@@ -140,7 +140,7 @@ func TestRelaySlotsAreLimited(t *testing.T) { // R50
 
 func TestDepotFilesArePrivate(t *testing.T) {
 	f := newStoredTeam(t)
-	for _, name := range []string{".", identityFile, teamsDir + "/" + f.first.Team} {
+	for _, name := range []string{".", identityFile, teamsDir + "/" + f.first.TeamID} {
 		info, err := os.Stat(filepath.Join(f.config.DataDir, name))
 		must(t, err)
 		if info.Mode().Perm()&0o077 != 0 {

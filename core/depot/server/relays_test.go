@@ -19,7 +19,7 @@ func (f *fixture) relayReservation() depot.RelayReservation {
 }
 
 func (f *fixture) arrive(place wire.RelayPlace, as depot.RelayParty) (*depot.PendingRelay, error) {
-	place.URL = f.url // a restart changes the port
+	place.DepotURL = f.url // a restart changes the port
 	return depot.DialRelay(f.t.Context(), place, as, depot.Route{})
 }
 

@@ -20,7 +20,7 @@ import (
 
 // checkRestoreAccess refuses a key that a restored depot does not serve.
 func (s *Server) checkRestoreAccess(fingerprint string) error {
-	return restoreRefusal(s.restoreMark.CheckKey(fingerprint))
+	return restoreRefusal(s.restoreMark.CheckKeyAdmitted(fingerprint))
 }
 
 // checkSignerRestoreAccess is checkRestoreAccess for the key that has signed a request, which need not be in the depot's list.
@@ -50,8 +50,8 @@ func (s *Server) restoringKeys() ([]wire.Signer, error) {
 		return nil, err
 	}
 	var lines []byte
-	for _, key := range state.Keys {
-		lines = append(lines, key.Line...)
+	for _, key := range state.AdmittedKeys {
+		lines = append(lines, key.AuthorizedKeysLine...)
 	}
 	keys, _, err := signerfile.Parse(lines)
 	return keys, err
@@ -74,7 +74,7 @@ func (s *Server) admitRestoringKey(w http.ResponseWriter, r *http.Request) error
 
 	var answer depot.RestoreState
 	if state != nil {
-		answer = depot.RestoreState{IsRestoredAndClosed: true, SavedListsAndKeys: state.Saved}
+		answer = depot.RestoreState{IsRestoredAndClosed: true, SavedListsAndKeys: state.SavedListsAndKeys}
 	}
 
 	return json.NewEncoder(w).Encode(answer)

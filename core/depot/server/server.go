@@ -62,7 +62,7 @@ type Server struct {
 // Open locks the depot's directory, and creates what is missing in it.
 func Open(c Config) (*Server, error) {
 	s := &Server{signersPath: c.SignersFile, teamListsDir: filepath.Join(c.DataDir, teamsDir), stagedListsDir: filepath.Join(c.DataDir, stagedDir),
-		invitedKeysDir: filepath.Join(c.DataDir, invitedDir), restoreMark: restoremark.Open(c.DataDir), log: c.Log, now: c.Now}
+		invitedKeysDir: filepath.Join(c.DataDir, invitedDir), restoreMark: restoremark.ForDataDir(c.DataDir), log: c.Log, now: c.Now}
 	_, err := s.authorizedKeys()
 	if err != nil {
 		return nil, err

@@ -93,8 +93,8 @@ func (s *Server) authorizeShelfWrite(r *http.Request) (fingerprint string, full 
 	}
 
 	for _, list := range lists {
-		if update, err := teamlist.ParseUpdate(list.Chain); err == nil && depot.ShelfID(string(update.First)) == id {
-			keys = append(keys, list.Keys...)
+		if update, err := teamlist.ParseUpdate(list.ChainUpdateText); err == nil && depot.ShelfID(string(update.FirstListDigest)) == id {
+			keys = append(keys, list.Signers...)
 		}
 	}
 

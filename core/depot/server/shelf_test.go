@@ -66,19 +66,19 @@ func (f *fixture) sendNewTeam(admin, job ssh.Signer) string {
 	//lint:ignore SA1019 released programs accept only X25519 keys
 	teamKey, err := age.GenerateX25519Identity()
 	must(t, err)
-	limited := signerfile.FullSigner(job.PublicKey())
-	limited.Limits = &wire.SignerLimits{Commands: [][]string{{"true"}}, Releases: []string{"till"}}
-	list := teamlist.List{Team: rand.Text(), Number: 1, Key: teamKey.Recipient().String()}
+	limited := signerfile.FullAccessSigner(job.PublicKey())
+	limited.Limits = &wire.SignerLimits{AllowedCommands: [][]string{{"true"}}, PublishableReleases: []string{"till"}}
+	list := teamlist.List{TeamID: rand.Text(), VersionNumber: 1, TeamAgeKey: teamKey.Recipient().String()}
 	list.Members = []teamlist.Member{
-		{Name: "dana", Admin: true, Keys: []string{signerfile.FullSigner(admin.PublicKey()).Key}},
+		{Name: "dana", Admin: true, Keys: []string{signerfile.FullAccessSigner(admin.PublicKey()).PublicKey}},
 		{Name: "ci", Keys: []string{strings.TrimSpace(string(signerfile.Format([]wire.Signer{limited})))}},
 	}
 
 	first, err := teamlist.SignList(list, memberKey{admin})
 	must(t, err)
-	inForce, err := teamlist.FromFirstUpdate(teamlist.Update{First: first.Digest, Head: first.Digest, Lists: []teamlist.File{first.File}})
+	inForce, err := teamlist.FromTrustedUpdate(teamlist.Update{FirstListDigest: first.Digest, HeadDigest: first.Digest, Lists: []teamlist.SignedFile{first.File}})
 	must(t, err)
-	must(t, f.SendMemberList(t.Context(), inForce.FlatList(inForce.InitialUpdate()).Format(), func(text []byte) ([]byte, error) {
+	must(t, f.SendMemberList(t.Context(), inForce.TeamListWithUpdate(inForce.InitialUpdate()).Format(), func(text []byte) ([]byte, error) {
 		return artifact.Sign(text, f.signer, wire.NamespaceDepotTeam)
 	}))
 	return string(first.Digest)

@@ -47,7 +47,7 @@ func (s *Server) readMemberLists() ([]signerfile.TeamList, error) {
 			return nil, err
 		}
 
-		list, err := signerfile.ParseTeam(text)
+		list, err := signerfile.ParseTeamList(text)
 		if err != nil {
 			return nil, fmt.Errorf("cannot read %s: %w", file, err)
 		}
@@ -84,12 +84,14 @@ func (s *Server) signersFileKeys(lists []signerfile.TeamList) ([]wire.Signer, er
 	}
 
 	for _, list := range lists {
-		invited = slices.DeleteFunc(invited, func(key wire.Signer) bool { return keySatisfies(list.Keys, key.Fingerprint, wire.Signer.HasAllowlist) })
+		invited = slices.DeleteFunc(invited, func(key wire.Signer) bool {
+			return keySatisfies(list.Signers, key.Fingerprint, wire.Signer.HasAllowlist)
+		})
 	}
 
 	keys = append(keys, invited...)
 	for _, list := range lists {
-		keys = slices.DeleteFunc(keys, func(key wire.Signer) bool { return slices.Contains(list.RemovedKeys, key.Fingerprint) })
+		keys = slices.DeleteFunc(keys, func(key wire.Signer) bool { return slices.Contains(list.RemovedFingerprints, key.Fingerprint) })
 	}
 
 	restoring, err := s.restoringKeys()
@@ -109,7 +111,7 @@ func (s *Server) authorizedKeys() ([]wire.Signer, error) {
 	}
 
 	for _, list := range lists {
-		keys = append(keys, list.Keys...)
+		keys = append(keys, list.Signers...)
 	}
 
 	return slices.DeleteFunc(keys, s.isKeyExpired), nil
@@ -125,8 +127,8 @@ func (s *Server) checkMaySendList(fingerprint, team string, lists []signerfile.T
 	}
 
 	for _, list := range lists {
-		if list.Team == team {
-			keys = append(keys, list.Keys...)
+		if list.TeamID == team {
+			keys = append(keys, list.Signers...)
 		}
 	}
 
@@ -193,8 +195,8 @@ func (s *Server) serveListChain(w http.ResponseWriter, r *http.Request) error {
 	}
 
 	for _, list := range lists {
-		if list.Team == r.PathValue("id") {
-			w.Write(list.Chain)
+		if list.TeamID == r.PathValue("id") {
+			w.Write(list.ChainUpdateText)
 		}
 	}
 
@@ -211,8 +213,8 @@ func (s *Server) putMemberList(_ http.ResponseWriter, r *http.Request) error {
 	s.signersMu.Lock()
 	defer s.signersMu.Unlock()
 
-	list, err := signerfile.ParseTeam([]byte(request.ListText))
-	if err != nil || strings.HasPrefix(list.Team, ".") {
+	list, err := signerfile.ParseTeamList([]byte(request.ListText))
+	if err != nil || strings.HasPrefix(list.TeamID, ".") {
 		return refusal{http.StatusBadRequest, "the member list is not valid"}
 	}
 
@@ -221,7 +223,7 @@ func (s *Server) putMemberList(_ http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 
-	if err := s.checkMaySendList(signer, list.Team, lists); err != nil {
+	if err := s.checkMaySendList(signer, list.TeamID, lists); err != nil {
 		return err
 	}
 
@@ -229,11 +231,11 @@ func (s *Server) putMemberList(_ http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	if got.IsStep {
-		return s.storeStagedLists(list.Team, got.Staged)
+	if got.OnlyStaged {
+		return s.storeStagedLists(list.TeamID, got.Staged)
 	}
 
-	return s.storeMemberList(got.List, signer)
+	return s.storeMemberList(got.TeamList, signer)
 }
 
 // storeMemberList puts a list into force. The caller holds signersMu.
@@ -246,13 +248,13 @@ func (s *Server) storeMemberList(list signerfile.TeamList, signer string) error 
 	if err := os.MkdirAll(s.teamListsDir, 0o700); err != nil {
 		return err
 	}
-	if err := durable.WriteFile(filepath.Join(s.teamListsDir, list.Team), text, 0o600); err != nil {
+	if err := durable.WriteFile(filepath.Join(s.teamListsDir, list.TeamID), text, 0o600); err != nil {
 		return err
 	}
 
-	os.Remove(filepath.Join(s.stagedListsDir, list.Team)) // a file that stays grants nothing
-	s.log.Info("stored a team's list", "team", list.Team, "number", list.Number, "signer", signer)
-	return errors.Join(durable.SyncDir(filepath.Dir(s.teamListsDir)), s.revokeInvitedKeys(list.RemovedKeys))
+	os.Remove(filepath.Join(s.stagedListsDir, list.TeamID)) // a file that stays grants nothing
+	s.log.Info("stored a team's list", "team", list.TeamID, "number", list.Version, "signer", signer)
+	return errors.Join(durable.SyncDir(filepath.Dir(s.teamListsDir)), s.revokeInvitedKeys(list.RemovedFingerprints))
 }
 
 // storeStagedLists does nothing if "staged" is nil.
@@ -267,9 +269,9 @@ func (s *Server) storeStagedLists(team string, staged *teamlist.StagedLists) err
 }
 
 // evaluateSentList judges a list. Only a key in the file of signers can take a team over.
-func (s *Server) evaluateSentList(signer string, sent signerfile.TeamList, lists []signerfile.TeamList) (got teamlist.Received, err error) {
+func (s *Server) evaluateSentList(signer string, sent signerfile.TeamList, lists []signerfile.TeamList) (got teamlist.SyncResult, err error) {
 	var stored signerfile.TeamList
-	if i := slices.IndexFunc(lists, func(l signerfile.TeamList) bool { return l.Team == sent.Team }); i >= 0 {
+	if i := slices.IndexFunc(lists, func(l signerfile.TeamList) bool { return l.TeamID == sent.TeamID }); i >= 0 {
 		stored = lists[i]
 	} else if len(lists) >= maxTeams {
 		return got, refusal{http.StatusInsufficientStorage, "it has too many teams"}
@@ -281,10 +283,10 @@ func (s *Server) evaluateSentList(signer string, sent signerfile.TeamList, lists
 	}
 
 	_, isOwn := signerfile.Find(signerfile.OfKind(own, wire.SignerFull), signer)
-	sent.TakeOver = sent.TakeOver && isOwn
-	inForce, _ := teamlist.Load(stored.Chain)                                                             // a damaged chain counts as none, as on a machine
-	staged, _ := artifact.ReadFileLimited(filepath.Join(s.stagedListsDir, sent.Team), teamlist.MaxUpdate) // the steps can be repeated
-	got, err = teamlist.Receive(inForce, teamlist.LoadStaged(staged), stored.Record(), sent)
+	sent.ReplaceOtherChain = sent.ReplaceOtherChain && isOwn
+	inForce, _ := teamlist.LoadMembership(stored.ChainUpdateText)                                           // a damaged chain counts as none, as on a machine
+	staged, _ := artifact.ReadFileLimited(filepath.Join(s.stagedListsDir, sent.TeamID), teamlist.MaxUpdate) // the steps can be repeated
+	got, err = teamlist.VerifyReceivedList(inForce, teamlist.LoadStaged(staged), stored.AsLastSeen(), sent)
 	switch {
 	case errors.Is(err, signerfile.ErrOlderList):
 		return got, refusal{http.StatusConflict, signerfile.ErrOlderList.Error()}
@@ -292,7 +294,7 @@ func (s *Server) evaluateSentList(signer string, sent signerfile.TeamList, lists
 		return got, refusal{http.StatusConflict, "it rejected the member list because " + err.Error()}
 	}
 
-	got.List.TakeOver = false
+	got.TeamList.ReplaceOtherChain = false
 	return got, nil
 }
 
@@ -310,14 +312,14 @@ func (s *Server) getTeamState(w http.ResponseWriter, r *http.Request) error {
 
 	state := depot.TeamState{AcceptsListSteps: true, KeepsDirectories: true}
 	for _, list := range lists {
-		if list.Team != r.PathValue("id") {
+		if list.TeamID != r.PathValue("id") {
 			continue
 		}
-		if update, err := teamlist.ParseUpdate(list.Chain); err == nil {
-			state.ListDigest = string(update.Head)
+		if update, err := teamlist.ParseUpdate(list.ChainUpdateText); err == nil {
+			state.ListDigest = string(update.HeadDigest)
 		}
 		for _, key := range own {
-			if slices.Contains(list.RemovedKeys, key.Fingerprint) {
+			if slices.Contains(list.RemovedFingerprints, key.Fingerprint) {
 				state.FormerKeysInSigners = append(state.FormerKeysInSigners, key.Fingerprint)
 			}
 		}
@@ -341,8 +343,8 @@ func (s *Server) serveRemovedKeys(w http.ResponseWriter, r *http.Request) error 
 
 	lists, err := s.readMemberLists()
 	for _, list := range lists {
-		if list.Team == r.PathValue("id") {
-			io.WriteString(w, strings.Join(slices.DeleteFunc(list.RemovedKeys, accepted), "\n"))
+		if list.TeamID == r.PathValue("id") {
+			io.WriteString(w, strings.Join(slices.DeleteFunc(list.RemovedFingerprints, accepted), "\n"))
 		}
 	}
 

@@ -16,11 +16,11 @@ import (
 func TestDepotFollowsTeamList(t *testing.T) { // R46
 	f := newFixture(t)
 	first, colleague, job := f.signer, newSigner(t), newSigner(t)
-	limited := signerfile.FullSigner(job.PublicKey())
+	limited := signerfile.FullAccessSigner(job.PublicKey())
 	limited.OrdersOnly = true
-	keys := []wire.Signer{signerfile.FullSigner(colleague.PublicKey()), limited}
+	keys := []wire.Signer{signerfile.FullAccessSigner(colleague.PublicKey()), limited}
 	send := func(by ssh.Signer, number int64, former ...string) error {
-		list := signerfile.TeamList{Team: "T", Number: number, Keys: keys, RemovedKeys: former}
+		list := signerfile.TeamList{TeamID: "T", Version: number, Signers: keys, RemovedFingerprints: former}
 		return f.SendMemberList(t.Context(), list.Format(), func(text []byte) ([]byte, error) { return artifact.Sign(text, by, wire.NamespaceDepotTeam) })
 	}
 	reserve := func(by ssh.Signer) error {
@@ -51,7 +51,7 @@ func TestListAffectsOnlyItsOwnTeam(t *testing.T) { // R46
 	f := newFixture(t)
 	owner, mo, ira := f.signer, newSigner(t), newSigner(t)
 	send := func(by ssh.Signer, team string, member ssh.Signer, former ...string) error {
-		list := signerfile.TeamList{Team: team, Number: 1, Keys: []wire.Signer{signerfile.FullSigner(member.PublicKey())}, RemovedKeys: former}
+		list := signerfile.TeamList{TeamID: team, Version: 1, Signers: []wire.Signer{signerfile.FullAccessSigner(member.PublicKey())}, RemovedFingerprints: former}
 		return f.SendMemberList(t.Context(), list.Format(), func(text []byte) ([]byte, error) { return artifact.Sign(text, by, wire.NamespaceDepotTeam) })
 	}
 	must(t, send(owner, "A", mo))

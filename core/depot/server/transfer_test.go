@@ -248,8 +248,8 @@ func TestFilesArriveWholeOrNotAtAll(t *testing.T) {
 	}{
 		"withheld": {func(*wire.OrderFiles, []byte) []byte { return nil }, depot.ErrObjectNotFound},
 		"forged by another machine of the batch": {func(files *wire.OrderFiles, _ []byte) []byte {
-			key, _ := depot.ParseAgeKey(secret.FromString(files.Key))
-			o := depot.Object{Slot: depot.SlotOf(files.Secret, "", "", time.Time{}), Stream: depot.StreamFiles, SequenceNumber: 1}
+			key, _ := depot.ParseAgeKey(secret.FromString(files.DecryptionKey))
+			o := depot.Object{Slot: depot.SlotOf(files.SlotSecret, "", "", time.Time{}), Stream: depot.StreamFiles, SequenceNumber: 1}
 			data, _ := o.Seal([]string{key.PublicKey()}, []byte("evil"), true)
 			return data
 		}, depot.ErrWrongFiles},

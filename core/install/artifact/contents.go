@@ -30,7 +30,7 @@ func (a *Artifact) Contents() Contents { return Contents{a.Manifest.Version, a.V
 // ReportedContents returns the contents that the plane reports for a machine.
 func ReportedContents(agent wire.MachineAgent) Contents {
 	c := Contents{AgentVersion: printable.Line(agent.Version)}
-	for _, p := range agent.Plugins {
+	for _, p := range agent.VendorPlugins {
 		p.Version = printable.Line(p.Version)
 		if p.Valid() {
 			c.Plugins = append(c.Plugins, p)

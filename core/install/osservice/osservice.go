@@ -55,7 +55,7 @@ type options struct {
 }
 
 // Main runs the program and returns its exit code. It prints one
-// wire.Registered document.
+// wire.ServiceRegistration document.
 func Main(args []string, version string, stdout, stderr io.Writer) int {
 	stderr = printable.NewWriter(stderr) // escape control characters, because plugins can write part of the text
 	var o options
@@ -97,10 +97,10 @@ func Main(args []string, version string, stdout, stderr io.Writer) int {
 	return 0
 }
 
-func run(ctx context.Context, o options, version string, stderr io.Writer) (wire.Registered, error) {
+func run(ctx context.Context, o options, version string, stderr io.Writer) (wire.ServiceRegistration, error) {
 	facts, err := localhost.GatherFacts()
 	if err != nil {
-		return wire.Registered{}, err
+		return wire.ServiceRegistration{}, err
 	}
 
 	facts.Phase = sdk.PhaseChange
@@ -109,21 +109,21 @@ func run(ctx context.Context, o options, version string, stderr io.Writer) (wire
 
 	c, done, err := BundledPlugins(o.dirs.Data, version, stderr)
 	if err != nil {
-		return wire.Registered{}, err
+		return wire.ServiceRegistration{}, err
 	}
 	defer done()
 
 	h := &localhost.Host{HostFacts: facts}
 	record, err := ReadRecord(ctx, h, o.dirs.Data)
 	if err != nil {
-		return wire.Registered{}, err
+		return wire.ServiceRegistration{}, err
 	}
 	if o.manager == "auto" {
 		o.manager = ""
 	}
 
 	switches := o.checkOnly && o.manager != "" // agentd enroll switches the service manager after this registration
-	if record != nil && record.Scope == o.scope && !switches {
+	if record != nil && record.InstallScope == o.scope && !switches {
 		o.manager = record.Manager
 	}
 
@@ -131,7 +131,7 @@ func run(ctx context.Context, o options, version string, stderr io.Writer) (wire
 	if o.manager == "" {
 		all, _, err := c.Discover()
 		if err != nil {
-			return wire.Registered{}, err
+			return wire.ServiceRegistration{}, err
 		}
 		managers = plugin.ListServiceManagers(all, facts.OS, facts.Arch)
 	}
@@ -147,7 +147,7 @@ func run(ctx context.Context, o options, version string, stderr io.Writer) (wire
 
 	m, found, err := l.LaunchBest(ctx, managers, o.scope)
 	if err != nil {
-		return wire.Registered{}, err
+		return wire.ServiceRegistration{}, err
 	}
 	defer m.Close()
 
@@ -158,11 +158,11 @@ func run(ctx context.Context, o options, version string, stderr io.Writer) (wire
 		s.Spec.Details = s.FilesState.DetectionDetails
 	}
 	if o.checkOnly {
-		return wire.Registered{Schema: wire.SchemaRegistered, Manager: m.Description().Name}, checkCanCreateFiles(ctx, m, h.HostFacts, s.Spec)
+		return wire.ServiceRegistration{Schema: wire.SchemaRegistered, Manager: m.Description().Name}, checkCanCreateFiles(ctx, m, h.HostFacts, s.Spec)
 	}
 
 	if err := s.ChooseUniqueName(ctx, h, record); err != nil {
-		return wire.Registered{}, err
+		return wire.ServiceRegistration{}, err
 	}
 
 	doc, err := registerAndStart(ctx, s, filepath.Base(c.SearchDirs[0].Path), record)
@@ -204,14 +204,14 @@ func PluginSocketDir(data string) string {
 }
 
 // registerAndStart registers the service and starts it, unless a person stopped it.
-func registerAndStart(ctx context.Context, s *Service, version string, before *wire.ServiceRecord) (wire.Registered, error) {
+func registerAndStart(ctx context.Context, s *Service, version string, before *wire.ServiceRecord) (wire.ServiceRegistration, error) {
 	r, err := s.Register(ctx, version, before)
-	doc := wire.Registered{Schema: wire.SchemaRegistered, Manager: r.Record.Manager, Unit: r.Record.Unit, Caveats: r.Caveats, StopsAtLogout: r.LingerBlocker}
+	doc := wire.ServiceRegistration{Schema: wire.SchemaRegistered, Manager: r.Record.Manager, Unit: r.Record.Unit, Caveats: r.Caveats, StopsAtLogout: r.LingerBlocker}
 	if err != nil {
 		return doc, err
 	}
 
-	if doc.Stopped, err = stopLatchExists(s.Spec.Latch); err != nil || doc.Stopped {
+	if doc.LeftStopped, err = stopLatchExists(s.Spec.Latch); err != nil || doc.LeftStopped {
 		return doc, err
 	}
 

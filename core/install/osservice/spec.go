@@ -39,9 +39,9 @@ func NewRecord(s sdk.Spec, manager sdk.Description, found sdk.Detection, r sdk.R
 	if found.Linger && !slices.Contains(needs, sdk.NeedLinger) {
 		needs = append(needs, sdk.NeedLinger)
 	}
-	return wire.ServiceRecord{Schema: wire.SchemaService, Scope: string(s.Scope), Manager: manager.Name, Unit: r.Unit, Account: s.User,
-		DataDir: s.DataDir, RuntimeDir: s.RuntimeDir, Start: r.StartArgv, Stop: r.StopArgv, Restart: r.RestartArgv,
-		StayWhenStopped: !found.LatchAware, Needs: needs}
+	return wire.ServiceRecord{Schema: wire.SchemaService, InstallScope: string(s.Scope), Manager: manager.Name, Unit: r.Unit, Account: s.User,
+		DataDir: s.DataDir, RuntimeDir: s.RuntimeDir, StartCommand: r.StartArgv, StopCommand: r.StopArgv, RestartCommand: r.RestartArgv,
+		StayIdleWhenStopped: !found.LatchAware, PersistenceNeeds: needs}
 }
 
 // ErrDamagedRecord means that ReadRecord cannot parse the file.

@@ -70,7 +70,7 @@ func (inst *Installation) AgentIdentity(ctx context.Context) (wire.Identity, err
 // version, the version is assumed to match.
 func (inst *Installation) MayBeRunningVersion(ctx context.Context, id string) bool {
 	st, err := inst.AgentStatus(ctx)
-	return err != nil || st.Artifact == "" || st.Artifact == id
+	return err != nil || st.ArtifactHash == "" || st.ArtifactHash == id
 }
 
 // checkInTimeout limits the wait for the first check-in.
@@ -100,7 +100,7 @@ func (inst *Installation) AwaitCheckIn(ctx context.Context, after time.Time) (wi
 
 		// If this install has just written a credential, agentd needs a moment to read it. So a
 		// missing credential is an error only if this install wrote none.
-		none := id.Credential == wire.CredentialMissing || id.Credential == wire.CredentialBehind
+		none := id.CredentialState == wire.CredentialMissing || id.CredentialState == wire.CredentialBehind
 		if err != nil || !none || inst.HasNewCredential {
 			lost = time.Time{}
 		} else if lost.IsZero() {
@@ -112,12 +112,12 @@ func (inst *Installation) AwaitCheckIn(ctx context.Context, after time.Time) (wi
 			last = err
 		case !lost.IsZero() && time.Since(lost) > credentialLostTimeout:
 			return id, inst.CredentialLostError()
-		case id.Credential == wire.CredentialRevoked:
+		case id.CredentialState == wire.CredentialRevoked:
 			return id, fault.New(fault.Refused, wire.CodeRevoked, "the machine was deleted from the plane").
 				WithHint("to admit it again, run: %s", inst.InstallCommand())
 		// Ignore a confirmation that is older than the "after" argument. It may predate this install, so it does not
 		// prove that check-ins work now (R5).
-		case id.Row != nil && id.Row.Fresh && !id.Row.ConfirmedAt.Before(after):
+		case id.ConfirmedRow != nil && id.ConfirmedRow.Fresh && !id.ConfirmedRow.ConfirmedAt.Before(after):
 			return id, nil
 		default:
 			last = errors.New(why)
@@ -149,7 +149,7 @@ func (inst *Installation) IdentityOrWhyUnconfirmed(ctx context.Context) (id wire
 	defer a.Close()
 
 	id, err = a.Identity(ctx)
-	if err != nil || (id.Row != nil && id.Row.Fresh) {
+	if err != nil || (id.ConfirmedRow != nil && id.ConfirmedRow.Fresh) {
 		return id, "", err
 	}
 
@@ -159,8 +159,8 @@ func (inst *Installation) IdentityOrWhyUnconfirmed(ctx context.Context) (id wire
 	}
 
 	why = "no check-in yet"
-	if st.LastCheck != nil && !st.LastCheck.OK {
-		why = st.LastCheck.Error
+	if st.LastCheckIn != nil && !st.LastCheckIn.OK {
+		why = st.LastCheckIn.Error
 	}
 
 	return id, why, nil
@@ -224,7 +224,7 @@ const probeTimeout = 15 * time.Second
 // the background from the installer's SSH login. Logging out may kill such an agent before it can report its blockers
 // to the plane.
 func (inst *Installation) BackgroundBlockersNote(ctx context.Context) (note string) {
-	if inst.ServiceRecord == nil || !slices.Contains(inst.ServiceRecord.Needs, sdk.NeedBackground) {
+	if inst.ServiceRecord == nil || !slices.Contains(inst.ServiceRecord.PersistenceNeeds, sdk.NeedBackground) {
 		return ""
 	}
 

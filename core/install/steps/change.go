@@ -121,7 +121,7 @@ func (c VersionChange) Undo(ctx context.Context, why error) error {
 		}
 
 		st, err := c.Inst.AgentStatus(ctx)
-		if err != nil || st.Artifact != c.FallbackVersion { // restart unless agentd is already back on the former version
+		if err != nil || st.ArtifactHash != c.FallbackVersion { // restart unless agentd is already back on the former version
 			if err := c.Inst.restartService(ctx); err != nil {
 				return false, "", err
 			}

@@ -48,7 +48,7 @@ func (a clientAgent) Restart(ctx context.Context, reason string) error {
 }
 
 func (a clientAgent) RestartAsVersion(ctx context.Context, id string, besideSessions bool) error {
-	_, err := a.c.SwitchVersion(ctx, wire.UpdateRequest{Artifact: id, BesideSessions: besideSessions})
+	_, err := a.c.SwitchVersion(ctx, wire.UpdateRequest{ArtifactHash: id, AllowBesideSessions: besideSessions})
 	return err
 }
 

@@ -26,7 +26,7 @@ func (s stoppedService) Status(context.Context, sdk.Host, sdk.Spec) (sdk.Status,
 
 func TestDisabledServiceIsNotRepaired(t *testing.T) { // R4, R29
 	for _, enabled := range []bool{true, false} {
-		env := &Deps{OnStep: func(wire.Step) {}, Progressf: t.Logf, Verbosef: t.Logf}
+		env := &Deps{OnStep: func(wire.InstallStep) {}, Progressf: t.Logf, Verbosef: t.Logf}
 		inst := withTwoVersions(t, env)
 		inst.ServiceRecord = &wire.ServiceRecord{Manager: "systemd"}
 		inst.ManagerPlugin = stoppedService{enabled: enabled}

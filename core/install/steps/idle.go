@@ -33,9 +33,9 @@ func (inst *Installation) requireIdleNoTransfers(ctx context.Context) error {
 	}
 
 	switch {
-	case st.Forwards > 0:
+	case st.ActiveForwards > 0:
 		return fault.New(fault.NotYet, wire.CodeDeferred, "deferred while connections are forwarded through the machine")
-	case st.Copies > 0:
+	case st.ActiveCopies > 0:
 		return fault.New(fault.NotYet, wire.CodeDeferred, "deferred while files are being copied, read or written")
 	}
 
@@ -57,7 +57,7 @@ func (inst *Installation) requireIdleExceptSessions(ctx context.Context) error {
 	switch {
 	case slices.ContainsFunc(list.Sessions, runsOrder):
 		work = "an order is running on the machine"
-	case st.Workspaces > 0:
+	case st.BusyWorkspaces > 0:
 		work = "a workspace is being created, prepared or removed"
 	default:
 		return nil
@@ -67,7 +67,7 @@ func (inst *Installation) requireIdleExceptSessions(ctx context.Context) error {
 }
 
 // runsOrder reports whether a session is running an order other than a relayed connection.
-func runsOrder(s wire.Session) bool { return isRunning(s) && s.Order != "" && s.Person == "" }
+func runsOrder(s wire.Session) bool { return isRunning(s) && s.OrderID != "" && s.RelayPerson == "" }
 
 func isRunning(s wire.Session) bool {
 	return s.State != wire.SessionExited && s.State != wire.SessionGone
@@ -80,13 +80,13 @@ const (
 )
 
 // awaitIdleExceptSessions waits while requireIdleExceptSessions would defer an update. The update's own steps report all errors.
-func (inst *Installation) awaitIdleExceptSessions(ctx context.Context, report func(wire.Step)) {
+func (inst *Installation) awaitIdleExceptSessions(ctx context.Context, report func(wire.InstallStep)) {
 	ctx, cancel := context.WithTimeout(ctx, workTimeout)
 	defer cancel()
 
 	err := inst.requireIdleExceptSessions(ctx)
 	if HasCode(err, wire.CodeDeferred) {
-		report(wire.Step{Name: "idle", Status: "waiting", Detail: fault.Of(err).Msg})
+		report(wire.InstallStep{Name: "idle", Status: "waiting", Detail: fault.Of(err).Msg})
 	}
 	for HasCode(err, wire.CodeDeferred) && backoff.Sleep(ctx, workPollInterval) {
 		err = inst.requireIdleExceptSessions(ctx)
@@ -95,10 +95,10 @@ func (inst *Installation) awaitIdleExceptSessions(ctx context.Context, report fu
 
 func (inst *Installation) deferIfBusy(st wire.AgentStatus) error {
 	switch {
-	case st.Sessions > 0:
-		return fault.New(fault.NotYet, wire.CodeDeferred, "deferred while %s", describeRunningSessions(st.Sessions)).
+	case st.ActiveSessions > 0:
+		return fault.New(fault.NotYet, wire.CodeDeferred, "deferred while %s", describeRunningSessions(st.ActiveSessions)).
 			WithHint("fleet sessions %[1]s lists the sessions; to update once they have exited, run: fleet update %[1]s --wait\nto update while they keep running, run: fleet update %[1]s --now", inst.MachineID)
-	case st.Workspaces > 0:
+	case st.BusyWorkspaces > 0:
 		return fault.New(fault.NotYet, wire.CodeDeferred, "deferred while a workspace is being created, prepared or removed").
 			WithHint("to update once that has finished, run: fleet update %s --wait", inst.MachineID)
 	}
@@ -120,7 +120,7 @@ func (inst *Installation) statusAfterSessionsExit(ctx context.Context) (wire.Age
 
 	for end := time.Now().Add(sessionExitTimeout); ; {
 		st, err := a.Status(ctx)
-		if err != nil || st.Sessions == 0 || time.Now().After(end) || !allSessionsEnded(ctx, a) {
+		if err != nil || st.ActiveSessions == 0 || time.Now().After(end) || !allSessionsEnded(ctx, a) {
 			return st, err
 		}
 		select {

@@ -40,7 +40,7 @@ type oneSession struct {
 
 func (o oneSession) Status(context.Context) (st wire.AgentStatus, _ error) {
 	if time.Now().Before(o.hostEnds) {
-		st.Sessions = 1
+		st.ActiveSessions = 1
 	}
 	return st, nil
 }
@@ -88,19 +88,19 @@ func TestUpdateNowWaitsOnlyForOrdersAndWorkspaces(t *testing.T) { // R4
 		want       time.Duration
 	}{
 		{name: "a shell"},
-		{name: "a relayed connection", session: wire.Session{Order: "relay", Person: "dana"}},
-		{name: "the update's own order", session: wire.Session{ID: "own", Order: "update"}},
-		{name: "another order", session: wire.Session{Order: "backup"}, want: time.Minute},
+		{name: "a relayed connection", session: wire.Session{OrderID: "relay", RelayPerson: "dana"}},
+		{name: "the update's own order", session: wire.Session{ID: "own", OrderID: "update"}},
+		{name: "another order", session: wire.Session{OrderID: "backup"}, want: time.Minute},
 		{name: "a workspace script that hangs", workspaces: 1, want: workTimeout},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				began := time.Now()
 				a := working{session: c.session, until: began.Add(time.Minute)}
-				a.status = wire.AgentStatus{Sessions: 2, Workspaces: c.workspaces}
+				a.status = wire.AgentStatus{ActiveSessions: 2, BusyWorkspaces: c.workspaces}
 				inst := &Installation{Conn: toAgent{agent: inSessionAgent{a, "own"}}}
 
-				inst.awaitIdleExceptSessions(t.Context(), func(wire.Step) {})
+				inst.awaitIdleExceptSessions(t.Context(), func(wire.InstallStep) {})
 				if got := time.Since(began); got != c.want {
 					t.Errorf("waited %s, want %s", got, c.want)
 				}

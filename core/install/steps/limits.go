@@ -32,7 +32,7 @@ const limitsScript = `cat /proc/self/limits && systemctl show | grep '^DefaultLi
 // limitsDropInPath returns the path of the drop-in, or "" if the service has none. The file name sorts before
 // override.conf, which systemctl edit writes, so that a person's own settings take precedence.
 func limitsDropInPath(rec *wire.ServiceRecord) string {
-	if rec.Scope != agentpath.ScopeSystem || rec.Manager != osservice.Systemd {
+	if rec.InstallScope != agentpath.ScopeSystem || rec.Manager != osservice.Systemd {
 		return ""
 	}
 	return "/etc/systemd/system/" + path.Base(rec.Unit) + ".d/login-limits.conf"

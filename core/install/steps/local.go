@@ -31,7 +31,7 @@ type LocalMaintainer struct {
 	AllowRunningSessions  bool
 	OverwriteServiceFiles bool
 	LaunchManager         func(ctx context.Context, name string) (osservice.ManagerPlugin, error)
-	OnStep                func(wire.Step)
+	OnStep                func(wire.InstallStep)
 	Notef                 func(format string, args ...any)
 }
 
@@ -42,7 +42,7 @@ func (l LocalMaintainer) findAndLock(ctx context.Context, p *StepRunner, lockAnd
 		if inst, err = l.findInstallation(ctx, p.deps); err != nil {
 			return err
 		}
-		p.Result.Host = inst.Facts.HostName
+		p.Result.SSHHost = inst.Facts.HostName
 		return lockAndRead(inst, ctx)
 	})
 	return inst, err
@@ -72,7 +72,7 @@ func (l LocalMaintainer) findInstallation(ctx context.Context, env *Deps) (*Inst
 
 	scope := agentpath.ScopeUser
 	if record != nil {
-		scope = record.Scope
+		scope = record.InstallScope
 	}
 
 	if err := DetectSudoIfNeeded(ctx, conn, facts, scope); err != nil {
@@ -113,7 +113,7 @@ func withLocalHint(err error) error {
 // Update updates the installation to a verified artifact, like Env.Update. If agentd is down, there is
 // no trial run: the new version becomes current at once, as in an install. Update then rolls back
 // unless the plane answers a check-in from the new version.
-func (l LocalMaintainer) Update(ctx context.Context, a *artifact.Artifact) (*wire.Install, error) {
+func (l LocalMaintainer) Update(ctx context.Context, a *artifact.Artifact) (*wire.InstallResult, error) {
 	p := l.newStepRunner()
 	return p.Result, withLocalHint(l.update(ctx, p, a))
 }
@@ -180,17 +180,17 @@ func (inst *Installation) checkLocalSwitch(ctx context.Context) (*wire.AgentStat
 		return nil, nil
 	}
 
-	if st.Credential == wire.CredentialRevoked {
+	if st.CredentialState == wire.CredentialRevoked {
 		return nil, fault.New(fault.Refused, wire.CodeRevoked, "the machine was deleted from the plane")
 	}
 
 	inst.MachineID = st.Machine
-	inst.planeURL = st.Plane
+	inst.planeURL = st.PlaneURL
 	return &st, nil
 }
 
 // Rollback returns to the version before the last update, like Env.Rollback.
-func (l LocalMaintainer) Rollback(ctx context.Context) (*wire.Install, error) {
+func (l LocalMaintainer) Rollback(ctx context.Context) (*wire.InstallResult, error) {
 	p := l.newStepRunner()
 	return p.Result, withLocalHint(l.rollback(ctx, p))
 }
@@ -217,7 +217,7 @@ func (l LocalMaintainer) rollback(ctx context.Context, p *StepRunner) error {
 }
 
 // CheckUninstall is a dry run: it returns an error if Uninstall would refuse to proceed.
-func (l LocalMaintainer) CheckUninstall(ctx context.Context, acceptLostWork bool) (*wire.Install, error) {
+func (l LocalMaintainer) CheckUninstall(ctx context.Context, acceptLostWork bool) (*wire.InstallResult, error) {
 	p := l.newStepRunner()
 	inst, err := l.findAndLock(ctx, p, (*Installation).LockForRemoval)
 	if err != nil {
@@ -228,7 +228,7 @@ func (l LocalMaintainer) CheckUninstall(ctx context.Context, acceptLostWork bool
 }
 
 // Uninstall stops agentd, and removes the service and the files, like Env.Uninstall.
-func (l LocalMaintainer) Uninstall(ctx context.Context, acceptLostWork bool) (*wire.Install, error) {
+func (l LocalMaintainer) Uninstall(ctx context.Context, acceptLostWork bool) (*wire.InstallResult, error) {
 	p := l.newStepRunner()
 	return p.Result, withLocalHint(l.uninstall(ctx, p, acceptLostWork))
 }

@@ -49,7 +49,7 @@ func (a inSessionAgent) Sessions(ctx context.Context) (*wire.Sessions, error) {
 
 func (a inSessionAgent) Status(ctx context.Context) (wire.AgentStatus, error) {
 	st, err := a.Agent.Status(ctx)
-	st.Sessions = max(0, st.Sessions-1)
+	st.ActiveSessions = max(0, st.ActiveSessions-1)
 	return st, err
 }
 
@@ -60,7 +60,7 @@ func (a inSessionAgent) RestartAsVersion(ctx context.Context, id string, besideS
 	if err != nil {
 		return err
 	}
-	return a.Agent.RestartAsVersion(ctx, id, besideSessions || st.Sessions+st.Workspaces == 0)
+	return a.Agent.RestartAsVersion(ctx, id, besideSessions || st.ActiveSessions+st.BusyWorkspaces == 0)
 }
 
 // runtimeDirDialer is the directory of agentd's sockets on this machine. It implements agentclient.Dialer.
@@ -82,6 +82,6 @@ func (d runtimeDirDialer) Token(ctx context.Context, _ bool) (secret.Text, error
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	dial := func(ctx context.Context) (net.Conn, error) { return d.dial(ctx, agentpath.MintSocket) }
-	minted, err := mint.RequestToken(ctx, dial, wire.TokenMint{})
+	minted, err := mint.RequestToken(ctx, dial, wire.MintTokenRequest{})
 	return secret.FromString(minted.Token), err
 }

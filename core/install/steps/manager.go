@@ -25,7 +25,7 @@ func (inst *Installation) ChooseAndLaunchManager(ctx context.Context, want strin
 		}
 	}
 
-	if want == "" && record != nil && record.Scope == inst.Scope {
+	if want == "" && record != nil && record.InstallScope == inst.Scope {
 		if inst.ManagerPlugin, err = inst.deps.LaunchManager(ctx, record.Manager); err == nil && inst.serviceState.AppliedVersionID == "" {
 			inst.redetectManager(ctx)
 		}

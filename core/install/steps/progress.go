@@ -27,12 +27,12 @@ type NamedStep struct {
 // StepRunner runs the steps of one operation. It reports each step, and collects them in the result document.
 type StepRunner struct {
 	deps   *Deps
-	Result *wire.Install
+	Result *wire.InstallResult
 }
 
 // NewStepRunner returns the progress of an operation that has not run a step yet.
 func (e *Deps) NewStepRunner(host string) *StepRunner {
-	return &StepRunner{deps: e, Result: &wire.Install{Schema: wire.SchemaInstall, Host: host, Steps: []wire.Step{}}}
+	return &StepRunner{deps: e, Result: &wire.InstallResult{Schema: wire.SchemaInstall, SSHHost: host, Steps: []wire.InstallStep{}}}
 }
 
 // RunStep runs do() as one step, and records the result.
@@ -48,7 +48,7 @@ func (p *StepRunner) RunStep(ctx context.Context, name string, do stepFunc) erro
 	begin := time.Now()
 	p.deps.Progressf("%s", name)
 	skipped, detail, err := do(ctx)
-	s := wire.Step{Name: name, Status: wire.StepOK, MS: time.Since(begin).Milliseconds(), Detail: detail}
+	s := wire.InstallStep{Name: name, Status: wire.StepOK, DurationMS: time.Since(begin).Milliseconds(), Detail: detail}
 	switch {
 	case err != nil:
 		s.Status = wire.StepFailed
@@ -61,7 +61,7 @@ func (p *StepRunner) RunStep(ctx context.Context, name string, do stepFunc) erro
 	return err
 }
 
-func (p *StepRunner) reportStep(s wire.Step) {
+func (p *StepRunner) reportStep(s wire.InstallStep) {
 	p.Result.Steps = append(p.Result.Steps, s)
 	p.deps.OnStep(s)
 }

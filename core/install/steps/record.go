@@ -61,7 +61,7 @@ func (inst *Installation) InferRecordFromFiles(ctx context.Context) (*wire.Servi
 		return inst.recordFromPlugins(ctx), nil
 	}
 
-	return &wire.ServiceRecord{Scope: inst.Scope, Manager: manager, Unit: unit}, nil
+	return &wire.ServiceRecord{InstallScope: inst.Scope, Manager: manager, Unit: unit}, nil
 }
 
 // recordFromPlugins returns a partial record for the first plugin whose files exist and refer to this installation, or nil.
@@ -82,7 +82,7 @@ func (inst *Installation) recordFromPlugins(ctx context.Context) *wire.ServiceRe
 		unit, _ := s.RegisteredUnit(ctx) // a plugin fails for a scope that it does not support
 		inst.deps.CloseManager(m)
 		if unit != "" {
-			return &wire.ServiceRecord{Scope: inst.Scope, Manager: name, Unit: unit}
+			return &wire.ServiceRecord{InstallScope: inst.Scope, Manager: name, Unit: unit}
 		}
 	}
 

@@ -16,7 +16,7 @@ import (
 // IsOnTrial reports whether agentd still runs a new version on trial, as it can after an interrupted update.
 func (inst *Installation) IsOnTrial(ctx context.Context) bool {
 	st, err := inst.AgentStatus(ctx)
-	return err == nil && st.Artifact != "" && st.Artifact != inst.DiskState.CurrentVersion && st.Artifact != inst.DiskState.previousVersion
+	return err == nil && st.ArtifactHash != "" && st.ArtifactHash != inst.DiskState.CurrentVersion && st.ArtifactHash != inst.DiskState.previousVersion
 }
 
 // AbortTrial returns from a version on trial. The target is the version marked "current", not "previous".

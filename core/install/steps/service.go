@@ -210,7 +210,7 @@ func (inst *Installation) logFailureOnMachine(ctx context.Context, failure error
 func (c VersionChange) applyServiceFiles(ctx context.Context, version, fallback string) (applied bool, err error) {
 	begin := time.Now()
 	outcome, err := c.Inst.ApplyServiceFiles(ctx, ServiceRequest{VersionID: version, OverwriteEdits: c.Inst.deps.OverwriteServiceFiles}, fallback)
-	step := wire.Step{Name: StepService, Status: wire.StepOK, MS: time.Since(begin).Milliseconds()}
+	step := wire.InstallStep{Name: StepService, Status: wire.StepOK, DurationMS: time.Since(begin).Milliseconds()}
 	switch {
 	case err != nil:
 		step.Status = wire.StepFailed
@@ -246,7 +246,7 @@ func (c VersionChange) restoreEdits(ctx context.Context) {
 
 // WithOverwriteHint adds a hint to a failed update if the agent did not start, and one of its service files is edited.
 func (inst *Installation) WithOverwriteHint(ctx context.Context, p *StepRunner, failure error) error {
-	isFailedStart := func(s wire.Step) bool {
+	isFailedStart := func(s wire.InstallStep) bool {
 		return s.Status == wire.StepFailed && (s.Name == stepRestart || s.Name == stepFirstCheckIn)
 	}
 	if inst.deps.OverwriteServiceFiles || !slices.ContainsFunc(p.Result.Steps, isFailedStart) {

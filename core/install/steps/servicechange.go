@@ -37,7 +37,7 @@ func (c *serviceChange) run(ctx context.Context) (ServiceOutcome, error) {
 	}
 
 	st, _ := c.inst.AgentStatus(ctx)
-	why := c.refusalReason(st.Sessions)
+	why := c.refusalReason(st.ActiveSessions)
 	if c.onWorkstation || !c.inst.systemScopeLacksRoot() {
 		why = cmp.Or(c.unwritableWarning(ctx), why)
 	}
@@ -102,7 +102,7 @@ func (c *serviceChange) captureStartScriptOutput(ctx context.Context) string {
 	for _, f := range c.nextLayout.Files {
 		isScript := f.Mode&0o100 != 0 && bytes.HasPrefix(f.Content, []byte("#!/bin/sh\n"))
 		startsAgent := len(c.nextLayout.Files) == 1 || bytes.Contains(f.Content, []byte(c.nextLayout.Spec.Argv[0]))
-		takesVerbs := slices.Contains(c.nextLayout.Record.Start, f.Path)
+		takesVerbs := slices.Contains(c.nextLayout.Record.StartCommand, f.Path)
 		if isScript && startsAgent && !takesVerbs {
 			out, _ := c.inst.RemoteShell.RunForOutput(ctx, f.Owner == "root", hostshell.Script{Body: trialScript, Args: []string{f.Path}, Timeout: 10 * time.Second})
 			return string(bytes.TrimSpace(out))
@@ -326,10 +326,10 @@ func (inst *Installation) awaitCheckInAfterRestart(ctx context.Context, before w
 		case err != nil:
 		case before.StartedAt != nil && !now.RestartedSince(&before):
 			why = "the service manager did not restart the agent"
-		case now.LastCheck == nil:
+		case now.LastCheckIn == nil:
 			why = "the agent has not checked in"
-		case !now.LastCheck.OK:
-			why = "the agent cannot check in: " + now.LastCheck.Error
+		case !now.LastCheckIn.OK:
+			why = "the agent cannot check in: " + now.LastCheckIn.Error
 		default:
 			return nil
 		}

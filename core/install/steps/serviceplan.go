@@ -111,11 +111,11 @@ func (c *serviceChange) renderNextLayout(ctx context.Context) (err error) {
 			return osservice.NoManagerError(c.inst.Scope, []string{c.req.SwitchToManager + ": " + why}, UserScopeHint)
 		}
 		// Detect can fail to see the running service manager, for example without sudo. Keep what the install found.
-		found = sdk.Detection{SparesSessions: true, LatchAware: !c.inst.ServiceRecord.StayWhenStopped, Details: c.priorState.DetectionDetails}
+		found = sdk.Detection{SparesSessions: true, LatchAware: !c.inst.ServiceRecord.StayIdleWhenStopped, Details: c.priorState.DetectionDetails}
 	}
 
 	// Sessions have their sockets in the runtime directory, so it stays, and /run/user needs lingering with any manager.
-	needsLinger := slices.Contains(c.inst.ServiceRecord.Needs, sdk.NeedLinger)
+	needsLinger := slices.Contains(c.inst.ServiceRecord.PersistenceNeeds, sdk.NeedLinger)
 	found.Linger = found.Linger || (needsLinger && (!c.switchesManager() || strings.HasPrefix(s.Spec.RuntimeDir, "/run/user/")))
 	s.Spec.Details = found.Details
 	rendered, err := s.Render(ctx)

@@ -27,7 +27,7 @@ type Deps struct {
 	OverwriteServiceFiles bool
 	// OnStep is called after every step. Noticef is called with a message when the install
 	// starts to wait for something.
-	OnStep    func(wire.Step)
+	OnStep    func(wire.InstallStep)
 	Progressf func(format string, args ...any)
 	// Verbosef prints a detail for -v.
 	Verbosef func(format string, args ...any)

@@ -70,7 +70,7 @@ func (w uptimeWatch) run(ctx context.Context, period time.Duration) error {
 		case err != nil && time.Since(answered) >= noResponseTimeout:
 			return fault.New(fault.Failure, "no_answer", "version %.12s stopped responding: %w", w.versionID, err)
 		case err != nil:
-		case st.Artifact != "" && st.Artifact != w.versionID, first != nil && st.RestartedSince(first):
+		case st.ArtifactHash != "" && st.ArtifactHash != w.versionID, first != nil && st.RestartedSince(first):
 			return errVersionExited(w.versionID)
 		default:
 			answered = time.Now()

@@ -24,11 +24,11 @@ func TestVersionMustStayUpForWholePeriod(t *testing.T) {
 		"restarted": {
 			from:  8 * time.Second,
 			until: time.Hour,
-			other: wire.AgentStatus{PID: 2, Artifact: "new"},
+			other: wire.AgentStatus{PID: 2, ArtifactHash: "new"},
 			code:  codeVersionEnded,
 			takes: 8 * time.Second,
 		},
-		"replaced":             {until: time.Hour, other: wire.AgentStatus{PID: 1, Artifact: "old"}, code: codeVersionEnded},
+		"replaced":             {until: time.Hour, other: wire.AgentStatus{PID: 1, ArtifactHash: "old"}, code: codeVersionEnded},
 		"slow":                 {from: 55 * time.Second, until: 65 * time.Second, other: down, takes: 65 * time.Second},
 		"gone":                 {from: 59 * time.Second, until: time.Hour, other: down, code: "no_answer", takes: 73 * time.Second},
 		"has run for 40 s":     {ran: 40 * time.Second, takes: 20 * time.Second},
@@ -39,7 +39,7 @@ func TestVersionMustStayUpForWholePeriod(t *testing.T) {
 			status := func(context.Context) (wire.AgentStatus, error) {
 				switch since := time.Since(began); {
 				case since < c.from || since >= c.until:
-					return wire.AgentStatus{PID: 1, Artifact: "new", StartedAt: wire.TimeOf(began.Add(-c.ran))}, nil
+					return wire.AgentStatus{PID: 1, ArtifactHash: "new", StartedAt: wire.TimeOrNil(began.Add(-c.ran))}, nil
 				case c.other.PID == 0:
 					return down, errors.New("connection refused")
 				}

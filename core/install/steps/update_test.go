@@ -33,7 +33,7 @@ func (u agentWithoutCheckIn) Status(context.Context) (wire.AgentStatus, error) {
 	if to, _ := os.Readlink(filepath.Join(u.data, agentpath.CurrentLink)); to != "versions/old" {
 		return wire.AgentStatus{}, errors.New("no answer")
 	}
-	return wire.AgentStatus{Artifact: "old", StartedAt: wire.TimeOf(time.Now())}, nil
+	return wire.AgentStatus{ArtifactHash: "old", StartedAt: wire.TimeOrNil(time.Now())}, nil
 }
 
 func (agentWithoutCheckIn) Identity(context.Context) (wire.Identity, error) {
@@ -66,7 +66,7 @@ func withTwoVersions(t *testing.T, env *Deps) *Installation {
 func TestOnlyVersionThatPassedItsTrialLeavesWarning(t *testing.T) { // R4
 	for _, passes := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
-			env := &Deps{OnStep: func(wire.Step) {}, Progressf: func(string, ...any) {}, Verbosef: t.Logf}
+			env := &Deps{OnStep: func(wire.InstallStep) {}, Progressf: func(string, ...any) {}, Verbosef: t.Logf}
 			inst := withTwoVersions(t, env)
 			trial := func() error {
 				if passes {
@@ -95,7 +95,7 @@ func TestRepairReturnsOnlyFromUnprovenVersion(t *testing.T) { // R4
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			noManagers := func(_, _ string) plugin.ServiceManagerList { return plugin.ServiceManagerList{} } // so every restart fails
-			env := &Deps{OnStep: func(wire.Step) {}, Progressf: func(string, ...any) {}, Verbosef: t.Logf, ListManagers: noManagers}
+			env := &Deps{OnStep: func(wire.InstallStep) {}, Progressf: func(string, ...any) {}, Verbosef: t.Logf, ListManagers: noManagers}
 			inst := withTwoVersions(t, env)
 			if err := inst.SetCurrentVersion(t.Context(), "new"); err != nil {
 				t.Fatal(err)
@@ -130,7 +130,7 @@ func TestOverwriteHintFollowsOnlyFailedStart(t *testing.T) {
 		{stepFirstCheckIn, "edited", true},
 		{stepRestart, "written", false},
 	} {
-		env := &Deps{OnStep: func(wire.Step) {}, Progressf: func(string, ...any) {}, Verbosef: t.Logf}
+		env := &Deps{OnStep: func(wire.InstallStep) {}, Progressf: func(string, ...any) {}, Verbosef: t.Logf}
 		inst := withTwoVersions(t, env)
 		inst.Conn = toAgent{Connection: inst.Conn, agent: agentWithoutCheckIn{}} // it never responds
 		file := filepath.Join(inst.Dirs.Data, "unit")
@@ -161,11 +161,11 @@ func TestLateUpdateOrderDoesNotDowngrade(t *testing.T) { // R4
 		{"3.0.0", false, wire.CodeDeferred}, // the last check before the upload
 		{"1.0.0", true, wire.CodeDeferred},
 	} {
-		l := LocalMaintainer{NoDowngrade: c.noDowngrade, OnStep: func(wire.Step) {}, Notef: t.Logf}
+		l := LocalMaintainer{NoDowngrade: c.noDowngrade, OnStep: func(wire.InstallStep) {}, Notef: t.Logf}
 		p := l.newStepRunner()
 		inst := p.deps.NewInstallation(localConnection{}, &hostshell.Facts{}, agentpath.ScopeUser, agentpath.Dirs{Data: t.TempDir()})
 		inst.ServiceRecord = new(wire.ServiceRecord)
-		inst.Conn = toAgent{Connection: inst.Conn, agent: busy{status: wire.AgentStatus{Version: c.runs, Sessions: 1}}}
+		inst.Conn = toAgent{Connection: inst.Conn, agent: busy{status: wire.AgentStatus{Version: c.runs, ActiveSessions: 1}}}
 
 		if err := l.updateLocked(t.Context(), p, inst, art); fault.CodeOf(err) != c.want {
 			t.Errorf("%+v: got %v", c, err)
@@ -174,12 +174,12 @@ func TestLateUpdateOrderDoesNotDowngrade(t *testing.T) { // R4
 }
 
 func TestNewServiceFilesRequireCheckIn(t *testing.T) { // R4
-	before := wire.AgentStatus{PID: 1, StartedAt: wire.TimeOf(time.Now())}
+	before := wire.AgentStatus{PID: 1, StartedAt: wire.TimeOrNil(time.Now())}
 	for name, after := range map[string]wire.AgentStatus{
-		"checked in":      {PID: 2, LastCheck: &wire.LastCheck{OK: true}},
-		"not restarted":   {PID: 1, LastCheck: &wire.LastCheck{OK: true}},
+		"checked in":      {PID: 2, LastCheckIn: &wire.LastCheckIn{OK: true}},
+		"not restarted":   {PID: 1, LastCheckIn: &wire.LastCheckIn{OK: true}},
 		"no check-in":     {PID: 2},
-		"failed check-in": {PID: 2, LastCheck: new(wire.LastCheck)},
+		"failed check-in": {PID: 2, LastCheckIn: new(wire.LastCheckIn)},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			inst := new(Deps).NewInstallation(toAgent{agent: busy{status: after}}, &hostshell.Facts{}, agentpath.ScopeUser, agentpath.Dirs{})
@@ -193,7 +193,7 @@ func TestNewServiceFilesRequireCheckIn(t *testing.T) { // R4
 func TestPruneKeepsVersionsThatMayBeNeeded(t *testing.T) { // R4
 	for sessions, keepsOlder := range []bool{false, true} {
 		inst := withTwoVersions(t, &Deps{Verbosef: t.Logf})
-		inst.Conn = toAgent{Connection: inst.Conn, agent: busy{status: wire.AgentStatus{Sessions: sessions}}}
+		inst.Conn = toAgent{Connection: inst.Conn, agent: busy{status: wire.AgentStatus{ActiveSessions: sessions}}}
 		versions := filepath.Join(inst.Dirs.Data, agentpath.VersionsDir)
 		if err := errors.Join(os.Mkdir(filepath.Join(versions, "older"), 0o700), inst.SetCurrentVersion(t.Context(), "new")); err != nil {
 			t.Fatal(err)

@@ -64,7 +64,7 @@ check_links "$@" && check_sums || exit 92`})
 
 // UploadIfMissing sends the artifact's archive unless the version is on the machine already. It is the step "upload", and
 // describes the artifact in the result document.
-func (inst *Installation) UploadIfMissing(ctx context.Context, art *artifact.Artifact, doc *wire.Install) (bool, string, error) {
+func (inst *Installation) UploadIfMissing(ctx context.Context, art *artifact.Artifact, doc *wire.InstallResult) (bool, string, error) {
 	doc.Artifact = describeArtifact(art)
 	ok, err := IsVersionIntact(ctx, inst.RemoteShell, inst.Dirs.Data, art)
 	if err != nil {

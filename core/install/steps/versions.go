@@ -126,7 +126,7 @@ func (inst *Installation) CommitTrial(ctx context.Context, id string) error {
 // PruneVersions removes all versions except the current and the previous one. It removes
 // nothing while sessions run, because a session host needs its version directory.
 func (inst *Installation) PruneVersions(ctx context.Context) {
-	if st, err := inst.AgentStatus(ctx); err != nil || st.Sessions > 0 {
+	if st, err := inst.AgentStatus(ctx); err != nil || st.ActiveSessions > 0 {
 		return
 	}
 

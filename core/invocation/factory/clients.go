@@ -141,7 +141,7 @@ func (f *Factory) warnRootReplaced() {
 
 // changeSigner signs changes of rights with the login key, when the plane asks for that.
 func (f *Factory) changeSigner(p *localstate.Plane) planeclient.SignFunc {
-	return func(_ context.Context, nonce string, change wire.Change, touch bool) (string, error) {
+	return func(_ context.Context, nonce string, change wire.AccessChange, touch bool) (string, error) {
 		if touch || strings.HasPrefix(p.Login().PublicKey(), "sk-") {
 			f.rootCall.Notef("touch your security key to sign this change")
 		}

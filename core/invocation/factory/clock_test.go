@@ -28,7 +28,7 @@ func TestWrongClockIsNotCalledExpiredSession(t *testing.T) {
 		defer f.Close()
 
 		roots := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})
-		login := wire.LoginAnswer{Token: "session", ExpiresAt: wire.Time{Time: time.Now().Add(-time.Hour)}}
+		login := wire.LoginAnswer{SessionToken: "session", ExpiresAt: wire.Time{Time: time.Now().Add(-time.Hour)}}
 		_, err := f.Dirs.SaveLogin(t.Context(), server.URL, string(roots), "", login)
 		if err != nil {
 			t.Fatal(err)

@@ -35,7 +35,7 @@ type teamSyncState struct {
 // the command runs. If it fails, the next call to Plane returns the error.
 func (f *Factory) FetchTeamForJob(ctx context.Context) {
 	job := f.Identity.JobInvitation
-	if job == nil || job.Directory == nil {
+	if job == nil || job.TeamDirectory == nil {
 		return
 	}
 
@@ -54,7 +54,7 @@ func (f *Factory) FetchTeamForJob(ctx context.Context) {
 
 	public, err := s.Key.PublicKey()
 	if err == nil {
-		err = keyring.WithTriedKey(team.FetchInvitedTeam(ctx, s, *job, dir), public, job.SSHKeys)
+		err = keyring.WithTriedKey(team.FetchInvitedTeam(ctx, s, *job, dir), public, job.SSHKeyFingerprints)
 	}
 	f.jobTeamFetchErr = err
 }

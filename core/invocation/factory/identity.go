@@ -47,7 +47,7 @@ func identityOf(c *command.Call, globals cmdflags.Globals) (who Identity, err er
 
 // JobKey returns the key with which the job logs in. JobInvitation must be set.
 func (who Identity) JobKey() *keyring.Source {
-	return cmp.Or(who.envKey, who.flagKey, keyring.NewSource(KeyVariable, "", who.JobInvitation.SSHKeys...))
+	return cmp.Or(who.envKey, who.flagKey, keyring.NewSource(KeyVariable, "", who.JobInvitation.SSHKeyFingerprints...))
 }
 
 // SigningKey returns the key that signs for a command. "named" is the value of --sign-key. The caller must close the key.
@@ -105,7 +105,7 @@ func (f *Factory) tokenSettingSource() string {
 	settings, _ := EffectiveSettings(f.rootCall) // the command has read the same files
 	for _, s := range settings {
 		if s.Key == "token_file" {
-			return s.From
+			return s.FromName
 		}
 	}
 	return "the configuration"

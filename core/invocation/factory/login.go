@@ -63,7 +63,7 @@ func (who Identity) autoLoginKey(p *localstate.Plane) *keyring.Source {
 		return cmp.Or(who.envKey, keyring.NewSource(KeyVariable, ""))
 	case who.envKey == nil:
 		return nil
-	case login.KeyFingerprint() == "", p.Team().List.IsFormer(login.KeyFingerprint()): // there is no member's login to overwrite
+	case login.KeyFingerprint() == "", p.Team().List.IsFormerKey(login.KeyFingerprint()): // there is no member's login to overwrite
 		return who.envKey
 	case who.envKey.ReusablePath() != login.KeyFile(): // a member can have set the variable for artifacts
 		return nil
@@ -129,9 +129,9 @@ func (who Identity) rejectMemberKey(v *teamdir.View, fingerprint string) error {
 	switch {
 	case who.JobInvitation == nil, key == nil, key.Limited:
 		return nil
-	case slices.Contains(who.JobInvitation.SSHKeys, fingerprint): // an administrator has lifted the job's limits
+	case slices.Contains(who.JobInvitation.SSHKeyFingerprints, fingerprint): // an administrator has lifted the job's limits
 		return nil
-	case len(who.JobInvitation.SSHKeys) == 0 && who.envKey != nil: // possibly the same case, but older invitations do not name their key
+	case len(who.JobInvitation.SSHKeyFingerprints) == 0 && who.envKey != nil: // possibly the same case, but older invitations do not name their key
 		return nil
 	}
 	return fault.Usagef("cannot use the job invitation in %s: key %s belongs to user %s", InviteVariable, fingerprint, holder.Name).
@@ -166,7 +166,7 @@ func hasFreshSession(c *command.Call, p *localstate.Plane, client *planeclient.C
 
 func logIn(c *command.Call, p *localstate.Plane, client *planeclient.Client, key ssh.Signer) error {
 	ctx := c.Context()
-	public := signerfile.FullSigner(key.PublicKey())
+	public := signerfile.FullAccessSigner(key.PublicKey())
 	challenge, err := client.Challenge(ctx)
 	if err != nil {
 		return err
@@ -175,12 +175,12 @@ func logIn(c *command.Call, p *localstate.Plane, client *planeclient.Client, key
 		c.Notef("touch your security key to log in")
 	}
 
-	signature, err := artifact.Sign(wire.LoginMessage(challenge.Nonce, p.URL()), key, wire.NamespaceLogin)
+	signature, err := artifact.Sign(wire.LoginTextToSign(challenge.Nonce, p.URL()), key, wire.NamespaceLogin)
 	if err != nil {
 		return err
 	}
 
-	answer, err := client.Login(ctx, wire.LoginRequest{Nonce: challenge.Nonce, URL: p.URL(), PublicKey: public.Key, Signature: string(signature)})
+	answer, err := client.Login(ctx, wire.LoginRequest{Nonce: challenge.Nonce, PlaneURL: p.URL(), PublicKey: public.PublicKey, Signature: string(signature)})
 	if err != nil {
 		return withRefusedKeyHint(fault.Of(keyring.WithTriedKey(err, key.PublicKey(), nil)), p, public.Fingerprint)
 	}
@@ -189,7 +189,7 @@ func logIn(c *command.Call, p *localstate.Plane, client *planeclient.Client, key
 		return err
 	}
 
-	return p.Login().SavePublicKey(ctx, public.Key)
+	return p.Login().SavePublicKey(ctx, public.PublicKey)
 }
 
 // CanRenewLogin reports whether fleet can offer to log in again: a user has logged in on this workstation before, and
@@ -281,7 +281,7 @@ func withRefusedKeyHint(f *fault.Error, p *localstate.Plane, fingerprint string)
 	case !listed:
 		return f.WithSteps(remedy.Fix("the key " + fingerprint + " is not in the team; an administrator can grant it access with fleet team add"))
 	case key.Expired(time.Now()):
-		return f.WithSteps(remedy.Fix("the key expired at " + key.Limits.Until.Display() + "; to extend it, an administrator can run").
+		return f.WithSteps(remedy.Fix("the key expired at " + key.Limits.ValidUntil.DisplayLocal() + "; to extend it, an administrator can run").
 			WithCommandLine(team.ExpiryOf(p.Team(), key).ExtendCommand(time.Now().AddDate(0, 1, 0))))
 	default: // the administrator may still have the file of the first invitation
 		return f.WithSteps(remedy.Fix("the team may have revoked your access; if not, an administrator can run",

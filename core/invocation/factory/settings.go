@@ -20,18 +20,18 @@ func EffectiveSettings(c *Call, further ...command.Flag) ([]wire.Setting, error)
 
 	var all []wire.Setting
 	for _, f := range c.FlagSettings(cmdflags.CommonFlags().With(further...)) {
-		s := wire.Setting{Key: strings.ReplaceAll(f.Flag, "-", "_"), Value: f.Value, Variable: f.EnvVar, Source: wire.SettingDefault}
+		s := wire.Setting{Key: strings.ReplaceAll(f.Flag, "-", "_"), Value: f.Value, EnvVariable: f.EnvVar, SourceKind: wire.SettingDefault}
 		switch {
 		case f.Flag == cmdflags.PlaneFlag && s.Value == "":
 			if p, err := d.OpenPlane(""); err == nil {
-				s.Value, s.Source = p.URL(), wire.SettingLogin
+				s.Value, s.SourceKind = p.URL(), wire.SettingLogin
 			}
 		case f.Source == command.FromCommandLine:
-			s.Source, s.From = wire.SettingFlag, "--"+f.Flag
+			s.SourceKind, s.FromName = wire.SettingFlag, "--"+f.Flag
 		case f.Source == command.FromEnv:
-			s.Source, s.From = wire.SettingVariable, s.Variable
+			s.SourceKind, s.FromName = wire.SettingVariable, s.EnvVariable
 		case files[f.Flag] != "":
-			s.Source, s.From = wire.SettingFile, files[f.Flag]
+			s.SourceKind, s.FromName = wire.SettingFile, files[f.Flag]
 		}
 
 		all = append(all, s)

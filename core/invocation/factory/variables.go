@@ -90,7 +90,7 @@ func readJobInvitation(value string) (_ *invitation.Invitation, err error) {
 	switch {
 	case err != nil:
 		return nil, fault.Usagef("cannot read %s: %w", describeInviteVariable(value), err)
-	case invited.Secret.Empty():
+	case invited.PlaneSecret.Empty():
 		return nil, fault.Usagef("%s is empty; a pipe can be read by only one command", describeInviteVariable(value))
 	case !invited.Reusable:
 		return nil, fault.Usagef("%s is not an invitation for a limited key", describeInviteVariable(value)).WithSteps(logIn)

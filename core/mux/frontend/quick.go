@@ -80,7 +80,7 @@ const (
 	// write a whole batch of output without waiting for fleet.
 	pipeSize = 512 << 10
 	// inputReplaySize is how many bytes of recent input fleet keeps for fleet-host to resend. It exceeds the
-	// most that can be lost when the mux exits: one session window (frame.MaxWindow) plus the input in
+	// most that can be lost when the mux exits: one session window (frame.MaxInputWindow) plus the input in
 	// transit.
 	inputReplaySize = 4<<20 + 256<<10
 )

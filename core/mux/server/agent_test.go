@@ -44,7 +44,7 @@ func TestNoWarningDuringFirstCheckIn(t *testing.T) { // R5
 	machine := wire.NewMachineID()
 	g := &agentdState{server: new(Server), machineID: machine}
 	for _, first := range []bool{true, false} {
-		id := &wire.Identity{Machine: machine, Credential: wire.CredentialUnproven, Row: &wire.IdentityRow{Machine: machine, FirstCheck: first}}
+		id := &wire.Identity{MachineID: machine, CredentialState: wire.CredentialUnproven, ConfirmedRow: &wire.ConfirmedRecord{MachineID: machine, FirstCheckInPending: first}}
 		warning, err := g.verifyIdentity(id)
 		if err != nil || (warning == "") != first {
 			t.Errorf("first check %t: %q, %v", first, warning, err)

@@ -20,7 +20,7 @@ type UpdateTarget struct {
 	AgentStatus func(ctx context.Context) (*wire.AgentStatus, error)
 	// ReportProgress records the update's progress for status reports. "message" is an optional message for the next client
 	// to display.
-	ReportProgress func(u wire.MuxUpdate, message string)
+	ReportProgress func(u wire.MuxAgentUpdate, message string)
 	// HoldOpen keeps the connection and the server running until done() is called.
 	HoldOpen func() (done func())
 }
@@ -73,8 +73,8 @@ func (k internalDialer) Token(ctx context.Context, renew bool) (secret.Text, err
 	return k.agent.internalToken(ctx, renew)
 }
 
-func (g *agentdState) recordUpdateStatus(u wire.MuxUpdate, message string) {
-	u.Machine, u.At = g.machineID, wire.Time{Time: time.Now().UTC()}
+func (g *agentdState) recordUpdateStatus(u wire.MuxAgentUpdate, message string) {
+	u.MachineID, u.StateChangedAt = g.machineID, wire.Time{Time: time.Now().UTC()}
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.autoUpdateStatus = &u

@@ -47,7 +47,7 @@ type sharedConn struct {
 	agentdStates    map[agentdKey]*agentdState
 
 	traffic     trafficTracker
-	abandonedAt time.Time // see wire.ConnState
+	abandonedAt time.Time // see wire.SSHConnState
 }
 
 // agentdKey distinguishes the agents that are reachable over the same SSH connection.
@@ -417,7 +417,7 @@ func (s *Server) sortedConns() []*sharedConn {
 }
 
 // status describes the server and its connections.
-func (s *Server) status() *wire.Mux {
+func (s *Server) status() *wire.MuxStatus {
 	s.mu.Lock()
 	conns := s.sortedConns()
 	s.mu.Unlock()
@@ -435,9 +435,9 @@ func (w *sharedConn) status() wire.MuxConnection {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
-	c := wire.MuxConnection{Host: w.host, State: wire.MuxDown, Since: wire.Time{Time: w.stateChangedAt.UTC()}, Clients: w.clientCount, Machines: []string{}}
+	c := wire.MuxConnection{TypedHost: w.host, State: wire.MuxDown, StateSince: wire.Time{Time: w.stateChangedAt.UTC()}, Clients: w.clientCount, MachineIDs: []string{}}
 	if w.sshRoute != nil {
-		c.Destination = w.sshRoute.Target.String()
+		c.ResolvedDestination = w.sshRoute.Target.String()
 	}
 
 	switch {
@@ -450,16 +450,16 @@ func (w *sharedConn) status() wire.MuxConnection {
 	}
 
 	for k, g := range w.agentdStates {
-		c.Machines = append(c.Machines, k.machine)
+		c.MachineIDs = append(c.MachineIDs, k.machine)
 		g.mu.Lock()
 		if g.autoUpdateStatus != nil {
-			c.Updates = append(c.Updates, *g.autoUpdateStatus)
+			c.AgentUpdates = append(c.AgentUpdates, *g.autoUpdateStatus)
 		}
 		g.mu.Unlock()
 	}
 
-	slices.SortFunc(c.Updates, func(a, b wire.MuxUpdate) int { return strings.Compare(a.Machine, b.Machine) })
-	slices.Sort(c.Machines)
-	c.Machines = slices.Compact(c.Machines)
+	slices.SortFunc(c.AgentUpdates, func(a, b wire.MuxAgentUpdate) int { return strings.Compare(a.MachineID, b.MachineID) })
+	slices.Sort(c.MachineIDs)
+	c.MachineIDs = slices.Compact(c.MachineIDs)
 	return c
 }

@@ -44,9 +44,9 @@ func serveAgent(request xssh.NewChannel, machine string) {
 			return
 		}
 		r.Body.Close()
-		body, _ := json.Marshal(wire.Identity{Machine: machine, Row: &wire.IdentityRow{Machine: machine}})
+		body, _ := json.Marshal(wire.Identity{MachineID: machine, ConfirmedRow: &wire.ConfirmedRecord{MachineID: machine}})
 		if r.URL.Path == wire.PathTokens {
-			body, _ = json.Marshal(wire.TokenMinted{Token: "fa_new"})
+			body, _ = json.Marshal(wire.MintTokenAnswer{Token: "fa_new"})
 		}
 		fmt.Fprintf(channel, "HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n%s", len(body), body)
 	}
@@ -127,7 +127,7 @@ func TestMatchIsRepeatedAfterOneMinute(t *testing.T) { // R5
 }
 
 func TestRelayedConnectionTriggersNoUpdate(t *testing.T) { // R50
-	for _, hello := range []mux.Hello{{}, {RelayPass: new(wire.RelayPass)}} {
+	for _, hello := range []mux.Hello{{}, {RelayPass: new(wire.RelayClientPass)}} {
 		g, updated := agentAt(t, "m_1"), false
 		g.firstHello = hello
 		g.server.AutoUpdate = func(context.Context, UpdateTarget) { updated = true }

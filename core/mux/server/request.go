@@ -348,10 +348,10 @@ func agentdError(r *hostshell.Result) error {
 		var doc wire.CLIError
 		if json.Unmarshal([]byte(line), &doc) == nil && doc.Schema == wire.SchemaError {
 			e := doc.Error
-			if e.Exit < fault.Failure || e.Exit > fault.Refused {
-				e.Exit = fault.Failure // do not accept exit code 0 from the machine, because the error would look like a success
+			if e.ExitCode < fault.Failure || e.ExitCode > fault.Refused {
+				e.ExitCode = fault.Failure // do not accept exit code 0 from the machine, because the error would look like a success
 			}
-			err = &fault.Error{Code: e.Code, ExitStatus: e.Exit, Msg: e.Message, Hint: fault.SuggestedBy("the machine", e.Hint)}
+			err = &fault.Error{Code: e.Code, ExitStatus: e.ExitCode, Msg: e.Message, Hint: fault.SuggestedBy("the machine", e.Hint)}
 		}
 	}
 

@@ -62,7 +62,7 @@ type Config struct {
 	// such as a ProxyCommand write their standard error to "output", which the person sees even without -v.
 	Dial func(ctx context.Context, route *sshconfig.Chain, note func(string, ...any), output io.Writer) (*ssh.Conn, error)
 	// OpenRelay connects to a machine that waits at a depot.
-	OpenRelay func(ctx context.Context, pass *wire.RelayPass) (*ssh.Conn, error)
+	OpenRelay func(ctx context.Context, pass *wire.RelayClientPass) (*ssh.Conn, error)
 	// CheckHostKeyPins reports whether the pins still match the connection. "mark" is a snapshot of the current pins.
 	// The server passes it to the next call as "seen", so that unchanged pins need not be checked again.
 	CheckHostKeyPins func(conn *ssh.Conn, route *sshconfig.Chain, seen string) (mark string, ok bool)
@@ -82,7 +82,7 @@ type Config struct {
 	OnDialResult func(h mux.Hello, err error)
 
 	Build      mux.Build
-	BaseStatus wire.Mux // the fixed part of the status report, which describes the server itself
+	BaseStatus wire.MuxStatus // the fixed part of the status report, which describes the server itself
 	// IdleTimeout is how long an unused connection stays open, and how long an unused server
 	// keeps running. Zero means forever.
 	IdleTimeout time.Duration

@@ -6,14 +6,14 @@ import (
 )
 
 // connState serves mux.OpState.
-func (s *Server) connState(h mux.Hello) wire.ConnState {
+func (s *Server) connState(h mux.Hello) wire.SSHConnState {
 	s.mu.Lock()
 	w := s.conns[connKey(h)]
 	s.mu.Unlock()
 	if w == nil {
-		return wire.ConnState{}
+		return wire.SSHConnState{}
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return wire.ConnState{Shared: w.traffic.shouldYield(h.CommandID), AbandonedAt: w.abandonedAt}
+	return wire.SSHConnState{SharedWithOthers: w.traffic.shouldYield(h.CommandID), LastAbandonedAt: w.abandonedAt}
 }

@@ -17,20 +17,20 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// Kind is one kind of problem. It has exactly one of Machines, describe and count.
+// Kind is one kind of problem. It has exactly one of MachineConcern, findProblems and countAffected.
 type Kind struct {
 	Name       string // as in JSON and metrics
 	Critical   bool   // work or service is lost now; other kinds are warnings
 	NotifyMode NotifyMode
 	// NotifyDelay is how long a problem lasts before it causes wire.NotifyProblem. Until then, it often ends by itself.
 	NotifyDelay time.Duration
-	// Machines is set for a wire.Concern.
-	Machines *Machines
+	// MachineConcern is set for a wire.Concern.
+	MachineConcern *MachineConcern
 	// DescribedByClient means that fleet knows more than the plane, and so writes its own text and steps.
 	DescribedByClient bool
 
-	describe func(doc *wire.Overview, now time.Time) []Problem
-	count    func(doc *wire.Overview) int // for a kind with OwnEvents, which the overviews list in detail
+	findProblems  func(doc *wire.Overview, now time.Time) []Problem
+	countAffected func(doc *wire.Overview) int // for a kind with OwnEvents, which the overviews list in detail
 }
 
 // NotifyMode says which notifications a kind causes.
@@ -43,18 +43,18 @@ const (
 	OwnEvents                     // one event for each machine, batch or certificate
 )
 
-// Machines describes the machines that have one kind of concern.
-type Machines struct {
-	Title       string // a heading
-	StatePhrase string // follows a number of machines
+// MachineConcern describes the machines that have one kind of concern.
+type MachineConcern struct {
+	Title            string // a heading
+	PhraseAfterCount string // follows a number of machines
 	// The other fields select the machines that can have the concern.
-	Presence, Lifecycle, Readiness, Blocker string
-	Clone                                   bool
+	PresenceFilter, LifecycleFilter, ReadinessFilter, BlockerFilter string
+	OnlyClones                                                      bool
 }
 
-// ListFlags returns the flags of fleet ls that list the machines, or nil.
-func (m *Machines) ListFlags() []string {
-	for _, flag := range [][]string{{"--lifecycle", m.Lifecycle}, {"--presence", m.Presence}, {"--readiness", m.Readiness}, {"--blocker", m.Blocker}} {
+// LsFilterFlags returns the flags of fleet ls that list the machines, or nil.
+func (m *MachineConcern) LsFilterFlags() []string {
+	for _, flag := range [][]string{{"--lifecycle", m.LifecycleFilter}, {"--presence", m.PresenceFilter}, {"--readiness", m.ReadinessFilter}, {"--blocker", m.BlockerFilter}} {
 		if flag[1] != "" {
 			return flag
 		}
@@ -64,10 +64,10 @@ func (m *Machines) ListFlags() []string {
 
 // Problem is one occurrence of a kind.
 type Problem struct {
-	Subject    string // tells the problems of one kind apart, and stays the same while the problem lasts
-	Summary    string // one line
-	Steps      []remedy.Step
-	ExtraDelay time.Duration // is added to Kind.NotifyDelay
+	DedupKey         string // tells the problems of one kind apart, and stays the same while the problem lasts
+	Summary          string // one line
+	RemedySteps      []remedy.Step
+	ExtraNotifyDelay time.Duration // is added to Kind.NotifyDelay
 }
 
 // ByName returns the kind with this name, or the zero value.
@@ -88,25 +88,25 @@ func (k Kind) Severity() string {
 	return "warning"
 }
 
-// Count returns how many machines, orders or other things have the problem.
-func (k Kind) Count(doc *wire.Overview, now time.Time) int {
+// CountAffected returns how many machines, orders or other things have the problem.
+func (k Kind) CountAffected(doc *wire.Overview, now time.Time) int {
 	switch {
-	case k.Machines != nil:
-		return k.concern(doc).Count
-	case k.count != nil:
-		return k.count(doc)
+	case k.MachineConcern != nil:
+		return k.findConcern(doc).Count
+	case k.countAffected != nil:
+		return k.countAffected(doc)
 	}
-	return len(k.describe(doc, now))
+	return len(k.findProblems(doc, now))
 }
 
 // FindProblems returns the present problems. All machines with one concern are one problem. A kind that is only counted has none.
 func (k Kind) FindProblems(doc *wire.Overview, now time.Time) []Problem {
-	if k.describe != nil {
-		return k.describe(doc, now)
+	if k.findProblems != nil {
+		return k.findProblems(doc, now)
 	}
 
-	c := k.concern(doc)
-	if k.Machines == nil || c.Count == 0 {
+	c := k.findConcern(doc)
+	if k.MachineConcern == nil || c.Count == 0 {
 		return nil
 	}
 
@@ -119,10 +119,10 @@ func (k Kind) FindProblems(doc *wire.Overview, now time.Time) []Problem {
 		names = append(names, "and more")
 	}
 
-	return singleProblem(fmt.Sprintf("%d %s: %s", c.Count, k.Machines.StatePhrase, strings.Join(names, ", ")))
+	return singleProblem(fmt.Sprintf("%d %s: %s", c.Count, k.MachineConcern.PhraseAfterCount, strings.Join(names, ", ")))
 }
 
-func (k Kind) concern(doc *wire.Overview) wire.Concern {
+func (k Kind) findConcern(doc *wire.Overview) wire.Concern {
 	for _, c := range doc.Concerns {
 		if c.Kind == k.Name {
 			return c
@@ -132,7 +132,7 @@ func (k Kind) concern(doc *wire.Overview) wire.Concern {
 }
 
 func singleProblem(summary string, steps ...remedy.Step) []Problem {
-	return []Problem{{Summary: summary, Steps: steps}}
+	return []Problem{{Summary: summary, RemedySteps: steps}}
 }
 
 // RunAsPlanePrefix starts a command of planed under the account of its service.

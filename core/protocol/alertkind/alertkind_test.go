@@ -10,25 +10,25 @@ import (
 func TestEveryKindIsCountedAndNotified(t *testing.T) {
 	now := time.Now()
 	wrong := wire.Overview{
-		Rollback:        &wire.Rollback{},
-		CannotWrite:     true,
-		CannotNotify:    true,
-		GateReverted:    true,
-		UndoneRotations: []string{wire.MaterialGate},
-		LowDisk:         &wire.LowDisk{},
-		Backup:          &wire.BackupState{Overdue: true},
-		Expiring:        []wire.Expiry{{}},
-		ExpiringKeys:    []wire.ExpiringKey{{}},
-		FailedOrders:    1,
-		PausedBatches:   []wire.Batch{{}},
-		Stragglers:      map[string]int{wire.MaterialGate: 2},
-		GateRefused:     &wire.GateRefused{},
+		StoreRollback:    &wire.Rollback{},
+		CannotWriteStore: true,
+		CannotNotify:     true,
+		GateFileReverted: true,
+		UndoneRotations:  []string{wire.MaterialGate},
+		LowDisk:          &wire.LowDisk{},
+		Backup:           &wire.BackupState{Overdue: true},
+		Expiring:         []wire.Expiry{{}},
+		ExpiringKeys:     []wire.ExpiringKey{{}},
+		FailedOrders:     1,
+		PausedBatches:    []wire.Batch{{}},
+		Stragglers:       map[string]int{wire.MaterialGate: 2},
+		GateRefused:      &wire.GateRefused{},
 	}
 
 	well := wire.Overview{Backup: &wire.BackupState{}, Stragglers: map[string]int{wire.MaterialGate: 0}}
 	for _, k := range Kinds {
 		wrong.Concerns = []wire.Concern{{Kind: k.Name, Count: 1}}
-		if k.Count(&wrong, now) != 1 || k.Count(&well, now) != 0 {
+		if k.CountAffected(&wrong, now) != 1 || k.CountAffected(&well, now) != 0 {
 			t.Errorf("%s has a wrong count", k.Name)
 		}
 		if k.NotifyMode != OwnEvents && len(k.FindProblems(&wrong, now)) != 1 {

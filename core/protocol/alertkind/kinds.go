@@ -16,66 +16,66 @@ const KeyExpiring = "key_ends"
 
 // Kinds lists all kinds, causes before their effects. Nobody may change it.
 var Kinds = []Kind{
-	{Name: "cannot_write", Critical: true, describe: describeWriteFailure},
-	{Name: wire.OrderWaitsRollback, Critical: true, describe: describeRollback},
-	{Name: "low_disk", describe: describeLowDisk},
-	{Name: "old_backup", describe: describeOldBackup},
+	{Name: "cannot_write", Critical: true, findProblems: writeFailureProblems},
+	{Name: wire.OrderWaitsRollback, Critical: true, findProblems: storeRollbackProblems},
+	{Name: "low_disk", findProblems: lowDiskProblems},
+	{Name: "old_backup", findProblems: overdueBackupProblems},
 	// This message arrives when the program works again, and tells people that they may have missed others.
-	{Name: "cannot_notify", Critical: true, NotifyDelay: time.Hour, describe: describeNotifyFailure},
-	{Name: "rotation_undone", describe: describeUndoneRotations},
-	{Name: "gate_reverted", describe: describeGateReverted},
-	{Name: "expiring", NotifyMode: OwnEvents, count: func(doc *wire.Overview) int { return len(doc.Expiring) }},
-	{Name: KeyExpiring, NotifyMode: StartOnly, describe: describeExpiringKeys},
+	{Name: "cannot_notify", Critical: true, NotifyDelay: time.Hour, findProblems: notifyFailureProblems},
+	{Name: "rotation_undone", findProblems: undoneRotationProblems},
+	{Name: "gate_reverted", findProblems: staleGateTokenProblems},
+	{Name: "expiring", NotifyMode: OwnEvents, countAffected: func(doc *wire.Overview) int { return len(doc.Expiring) }},
+	{Name: KeyExpiring, NotifyMode: StartOnly, findProblems: expiringKeyProblems},
 
 	{Name: wire.ConcernBehind, Critical: true, NotifyMode: OwnEvents,
-		Machines: &Machines{Title: "Outdated credentials", StatePhrase: "rejected for an outdated credential", Blocker: wire.ConcernBehind}},
+		MachineConcern: &MachineConcern{Title: "Outdated credentials", PhraseAfterCount: "rejected for an outdated credential", BlockerFilter: wire.ConcernBehind}},
 	{Name: wire.ConcernMTLS, Critical: true, NotifyMode: OwnEvents,
-		Machines: &Machines{Title: "Mutual TLS port unreachable", StatePhrase: "unable to reach the mutual TLS port", Blocker: wire.ConcernMTLS}},
+		MachineConcern: &MachineConcern{Title: "Mutual TLS port unreachable", PhraseAfterCount: "unable to reach the mutual TLS port", BlockerFilter: wire.ConcernMTLS}},
 	{Name: wire.ConcernRevived, NotifyDelay: 10 * time.Minute,
-		Machines: &Machines{Title: "Revived credentials", StatePhrase: "whose old credential is valid again after a restore", Blocker: wire.ConcernRevived}},
+		MachineConcern: &MachineConcern{Title: "Revived credentials", PhraseAfterCount: "whose old credential is valid again after a restore", BlockerFilter: wire.ConcernRevived}},
 	{Name: wire.ConcernSilent, Critical: true, NotifyMode: OwnEvents,
-		Machines: &Machines{Title: "Silent", StatePhrase: "silent", Lifecycle: wire.LifecycleUnknown}},
+		MachineConcern: &MachineConcern{Title: "Silent", PhraseAfterCount: "silent", LifecycleFilter: wire.LifecycleUnknown}},
 	{Name: wire.ConcernDown, Critical: true, NotifyMode: OwnEvents,
-		Machines: &Machines{Title: "Not back from a shutdown", StatePhrase: "not back from a shutdown", Presence: wire.Absent, Lifecycle: wire.LifecycleStopped}},
+		MachineConcern: &MachineConcern{Title: "Not back from a shutdown", PhraseAfterCount: "not back from a shutdown", PresenceFilter: wire.Absent, LifecycleFilter: wire.LifecycleStopped}},
 	{Name: wire.ConcernBlocked, NotifyMode: OwnEvents,
-		Machines: &Machines{Title: "Blocked", StatePhrase: "blocked", Readiness: wire.Blocked}},
+		MachineConcern: &MachineConcern{Title: "Blocked", PhraseAfterCount: "blocked", ReadinessFilter: wire.Blocked}},
 	{Name: wire.ConcernClone, Critical: true, NotifyMode: OwnEvents,
-		Machines: &Machines{Title: "Suspected clones", StatePhrase: "possibly cloned", Clone: true}},
+		MachineConcern: &MachineConcern{Title: "Suspected clones", PhraseAfterCount: "possibly cloned", OnlyClones: true}},
 	{Name: wire.ConcernVersion, NotifyMode: OwnEvents,
-		Machines: &Machines{Title: "Failed versions", StatePhrase: "with a failed version of the agent", Blocker: wire.CodeVersionFailed}},
+		MachineConcern: &MachineConcern{Title: "Failed versions", PhraseAfterCount: "with a failed version of the agent", BlockerFilter: wire.CodeVersionFailed}},
 	{Name: wire.ConcernHealth, Critical: true, NotifyMode: OwnEvents,
-		Machines: &Machines{Title: "Failing health checks", StatePhrase: "failing a health check", Blocker: wire.CodeHealthFailing}},
+		MachineConcern: &MachineConcern{Title: "Failing health checks", PhraseAfterCount: "failing a health check", BlockerFilter: wire.CodeHealthFailing}},
 	{Name: wire.ConcernDepot, NotifyMode: OwnEvents,
-		Machines: &Machines{Title: "Depot unreachable", StatePhrase: "unable to reach the depot", Blocker: wire.CodeDepotBlocked}},
+		MachineConcern: &MachineConcern{Title: "Depot unreachable", PhraseAfterCount: "unable to reach the depot", BlockerFilter: wire.CodeDepotBlocked}},
 	{Name: wire.ConcernNever, NotifyDelay: time.Hour,
-		Machines: &Machines{Title: "Never checked in", StatePhrase: "never checked", Presence: wire.Never}},
+		MachineConcern: &MachineConcern{Title: "Never checked in", PhraseAfterCount: "never checked", PresenceFilter: wire.Never}},
 	{Name: wire.ConcernStuck, NotifyMode: OwnEvents,
-		Machines: &Machines{Title: "Stuck orders", StatePhrase: "with stuck orders"}},
+		MachineConcern: &MachineConcern{Title: "Stuck orders", PhraseAfterCount: "with stuck orders"}},
 
-	{Name: "failed_orders", NotifyMode: OwnEvents, count: func(doc *wire.Overview) int { return doc.FailedOrders }},
-	{Name: "paused", NotifyMode: OwnEvents, count: func(doc *wire.Overview) int { return len(doc.PausedBatches) }},
-	{Name: "rotation", DescribedByClient: true, NotifyDelay: time.Hour, describe: describeWaitingRotations},
-	{Name: "gate_refused", DescribedByClient: true, NotifyDelay: 10 * time.Minute, describe: describeGateRefused},
+	{Name: "failed_orders", NotifyMode: OwnEvents, countAffected: func(doc *wire.Overview) int { return doc.FailedOrders }},
+	{Name: "paused", NotifyMode: OwnEvents, countAffected: func(doc *wire.Overview) int { return len(doc.PausedBatches) }},
+	{Name: "rotation", DescribedByClient: true, NotifyDelay: time.Hour, findProblems: waitingRotationProblems},
+	{Name: "gate_refused", DescribedByClient: true, NotifyDelay: 10 * time.Minute, findProblems: wrongGateTokenProblems},
 }
 
 var showStatusStep = PlaneHostStep(remedy.Looks, "to see why", RunAsPlanePrefix+"status")
 
-func describeWriteFailure(doc *wire.Overview, _ time.Time) []Problem {
-	if !doc.CannotWrite {
+func writeFailureProblems(doc *wire.Overview, _ time.Time) []Problem {
+	if !doc.CannotWriteStore {
 		return nil
 	}
 	return singleProblem("the plane cannot write to its disk", showStatusStep,
 		PlaneHostStep(remedy.Fixes, "free space or repair the disk; the plane then resumes automatically", ""))
 }
 
-func describeRollback(doc *wire.Overview, _ time.Time) []Problem {
-	if doc.Rollback == nil {
+func storeRollbackProblems(doc *wire.Overview, _ time.Time) []Problem {
+	if doc.StoreRollback == nil {
 		return nil
 	}
 
 	const summary = "the plane's store was rolled back: removed access may work again, and older orders are held"
 	const command = RunAsPlanePrefix + "recover-rollback"
-	if doc.Rollback.HasLog {
+	if doc.StoreRollback.HasAuditLogCopy {
 		return singleProblem(summary, PlaneHostStep(remedy.Fixes, "to replay the lost removals from the preserved audit log", command))
 	}
 
@@ -85,12 +85,12 @@ func describeRollback(doc *wire.Overview, _ time.Time) []Problem {
 			Destroying("the held orders and all logins; you must repeat recent removals, locks and rotations yourself"))
 }
 
-func describeLowDisk(doc *wire.Overview, now time.Time) []Problem {
+func lowDiskProblems(doc *wire.Overview, now time.Time) []Problem {
 	disk := doc.LowDisk
 	if disk == nil {
 		return nil
 	}
-	if disk.OnlyInodes {
+	if disk.OnlyInodesLow {
 		return singleProblem("the server's disk is running out of inodes", PlaneHostStep(remedy.Fixes, "delete files or enlarge the disk", ""))
 	}
 
@@ -99,31 +99,31 @@ func describeLowDisk(doc *wire.Overview, now time.Time) []Problem {
 	prune := fmt.Sprintf("%[1]saudit export %[2]s && %[1]saudit prune --before %[3]s --exported %[2]s", RunAsPlanePrefix, export, before)
 	return singleProblem("the server's disk has only "+printable.Size(disk.FreeBytes)+" free",
 		PlaneHostStep(remedy.Fixes, "free space or enlarge the disk", ""),
-		PlaneHostStep(remedy.Removes, "to prune the audit log of "+printable.Size(disk.AuditBytes), prune).
+		PlaneHostStep(remedy.Removes, "to prune the audit log of "+printable.Size(disk.AuditLogBytes), prune).
 			Destroying("the plane's entries before "+before+"; move the exported file to another host, and keep it"))
 }
 
-func describeOldBackup(doc *wire.Overview, _ time.Time) []Problem {
+func overdueBackupProblems(doc *wire.Overview, _ time.Time) []Problem {
 	last := doc.Backup
 	if last == nil || !last.Overdue {
 		return nil
 	}
 
-	p := Problem{Steps: []remedy.Step{PlaneHostStep(remedy.Fixes, "to back up now and every night", "sudo planed setup")}}
+	p := Problem{RemedySteps: []remedy.Step{PlaneHostStep(remedy.Fixes, "to back up now and every night", "sudo planed setup")}}
 	switch {
-	case last.BeforeRotation:
+	case last.TakenBeforeRotation:
 		p.Summary = "the server's last backup lacks its new URL or root"
 	case last.At == nil:
 		p.Summary = "the server has no backup"
-		p.ExtraDelay = 10 * time.Minute // planed setup may be writing the first one
+		p.ExtraNotifyDelay = 10 * time.Minute // planed setup may be writing the first one
 	default:
-		p.Summary = "the server's last backup is from " + last.At.Display()
+		p.Summary = "the server's last backup is from " + last.At.DisplayLocal()
 	}
 
 	return []Problem{p}
 }
 
-func describeNotifyFailure(doc *wire.Overview, _ time.Time) []Problem {
+func notifyFailureProblems(doc *wire.Overview, _ time.Time) []Problem {
 	if !doc.CannotNotify {
 		return nil
 	}
@@ -131,11 +131,11 @@ func describeNotifyFailure(doc *wire.Overview, _ time.Time) []Problem {
 		PlaneHostStep(remedy.Fixes, "after fixing the cause, to retry immediately", "systemctl restart planed"))
 }
 
-func describeUndoneRotations(doc *wire.Overview, _ time.Time) (all []Problem) {
+func undoneRotationProblems(doc *wire.Overview, _ time.Time) (all []Problem) {
 	const owner = "an owner of the plane"
 	add := func(material, name string, steps ...remedy.Step) {
 		if slices.Contains(doc.UndoneRotations, material) {
-			all = append(all, Problem{Subject: material, Summary: "a retired " + name + " is valid again after a restore", Steps: steps})
+			all = append(all, Problem{DedupKey: material, Summary: "a retired " + name + " is valid again after a restore", RemedySteps: steps})
 		}
 	}
 
@@ -147,8 +147,8 @@ func describeUndoneRotations(doc *wire.Overview, _ time.Time) (all []Problem) {
 	return all
 }
 
-func describeGateReverted(doc *wire.Overview, _ time.Time) []Problem {
-	if !doc.GateReverted {
+func staleGateTokenProblems(doc *wire.Overview, _ time.Time) []Problem {
+	if !doc.GateFileReverted {
 		return nil
 	}
 	return singleProblem("the gate token file had a retired token or reused a version number, so the current token is still valid",
@@ -156,27 +156,27 @@ func describeGateReverted(doc *wire.Overview, _ time.Time) []Problem {
 			"systemctl reload planed"))
 }
 
-func describeExpiringKeys(doc *wire.Overview, _ time.Time) (all []Problem) {
+func expiringKeyProblems(doc *wire.Overview, _ time.Time) (all []Problem) {
 	for _, key := range doc.ExpiringKeys {
 		all = append(all, Problem{
-			Subject: key.Person + "/" + key.Until.UTC().Format(time.RFC3339),
-			Summary: key.Person + "'s key expires at " + key.Until.UTC().Format(time.DateTime) + " UTC",
-			Steps:   []remedy.Step{remedy.Fix("extend the key if it is still needed; fleet overview shows the command").PerformedBy("an administrator of the team")},
+			DedupKey:    key.Person + "/" + key.Until.UTC().Format(time.RFC3339),
+			Summary:     key.Person + "'s key expires at " + key.Until.UTC().Format(time.DateTime) + " UTC",
+			RemedySteps: []remedy.Step{remedy.Fix("extend the key if it is still needed; fleet overview shows the command").PerformedBy("an administrator of the team")},
 		})
 	}
 	return all
 }
 
-func describeWaitingRotations(doc *wire.Overview, _ time.Time) (all []Problem) {
+func waitingRotationProblems(doc *wire.Overview, _ time.Time) (all []Problem) {
 	for _, material := range slices.Sorted(maps.Keys(doc.Stragglers)) {
 		if doc.Stragglers[material] > 0 {
-			all = append(all, Problem{Subject: material, Summary: "the " + material + " rotation waits for machines"})
+			all = append(all, Problem{DedupKey: material, Summary: "the " + material + " rotation waits for machines"})
 		}
 	}
 	return all
 }
 
-func describeGateRefused(doc *wire.Overview, _ time.Time) []Problem {
+func wrongGateTokenProblems(doc *wire.Overview, _ time.Time) []Problem {
 	if doc.GateRefused == nil {
 		return nil
 	}

@@ -20,28 +20,28 @@ const (
 	maxHints = 4
 )
 
-// OwnRootPrefix begins the common name of each root that a plane creates.
-const OwnRootPrefix = "fleet root "
+// PlaneRootNamePrefix begins the common name of each root that a plane creates.
+const PlaneRootNamePrefix = "fleet root "
 
-// IsOwnRoot reports whether a plane has created this root, judging by its name.
-func IsOwnRoot(root *x509.Certificate) bool {
-	return strings.HasPrefix(root.Subject.CommonName, OwnRootPrefix)
+// IsPlaneCreatedRoot reports whether a plane has created this root, judging by its name.
+func IsPlaneCreatedRoot(root *x509.Certificate) bool {
+	return strings.HasPrefix(root.Subject.CommonName, PlaneRootNamePrefix)
 }
 
-// ForKeyID returns the hint for the root with this subject key identifier.
-func ForKeyID(keyID []byte) string {
+// ALPNForKeyID returns the hint for the root with this subject key identifier.
+func ALPNForKeyID(keyID []byte) string {
 	return prefix + hex.EncodeToString(keyID[:min(len(keyID), 4)])
 }
 
-// IsHint reports whether an application protocol is a hint.
-func IsHint(protocol string) bool { return strings.HasPrefix(protocol, prefix) }
+// IsALPNHint reports whether an application protocol is a hint.
+func IsALPNHint(protocol string) bool { return strings.HasPrefix(protocol, prefix) }
 
-// ForRoots returns the hints of a client that trusts these roots.
-func ForRoots(rootsPEM string) (hints []string) {
+// ALPNForRoots returns the hints of a client that trusts these roots.
+func ALPNForRoots(rootsPEM string) (hints []string) {
 	for block, rest := pem.Decode([]byte(rootsPEM)); block != nil && len(hints) < maxHints; block, rest = pem.Decode(rest) {
 		root, err := x509.ParseCertificate(block.Bytes)
-		if err == nil && IsOwnRoot(root) {
-			hints = append(hints, ForKeyID(root.SubjectKeyId))
+		if err == nil && IsPlaneCreatedRoot(root) {
+			hints = append(hints, ALPNForKeyID(root.SubjectKeyId))
 		}
 	}
 	return hints

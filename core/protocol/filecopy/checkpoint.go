@@ -14,67 +14,67 @@ import (
 
 // Checkpoint says that a group's leading items are on the disk, except for their reported problems. A retry can omit them.
 type Checkpoint struct {
-	NextItem string // the first item that is not included
-	Totals   Result // of the included items
-	Problems int64  // how many problems they had; those were reported before any others
+	NextItem     string // the first item that is not included
+	Totals       Result // of the included items
+	ProblemCount int64  // how many problems they had; those were reported before any others
 }
 
 // CheckpointFunc is called with each checkpoint, in order. It can be nil.
 type CheckpointFunc func(Checkpoint)
 
-func (f CheckpointFunc) report(c Checkpoint) {
+func (f CheckpointFunc) callIfSet(c Checkpoint) {
 	if f != nil {
 		f(c)
 	}
 }
 
-// handleFlushed handles a Flushed frame.
-func (f CheckpointFunc) handleFlushed(p []byte) error {
+// handleFlushedFrame handles a Flushed frame.
+func (f CheckpointFunc) handleFlushedFrame(p []byte) error {
 	c, err := parseCheckpoint(p)
 	if err == nil {
-		f.report(c)
+		f.callIfSet(c)
 	}
 	return err
 }
 
-// Encode returns the checkpoint as the value of an HTTP header.
-func (c Checkpoint) Encode() string { return hex.EncodeToString(c.payload()) }
+// EncodeHex returns the checkpoint as the value of an HTTP header.
+func (c Checkpoint) EncodeHex() string { return hex.EncodeToString(c.framePayload()) }
 
-// DecodeCheckpoint is the inverse of Encode.
-func DecodeCheckpoint(s string) (Checkpoint, error) {
+// DecodeHexCheckpoint is the inverse of EncodeHex.
+func DecodeHexCheckpoint(s string) (Checkpoint, error) {
 	p, err := hex.DecodeString(s)
 	if err != nil {
-		return Checkpoint{}, malformed("the checkpoint is not hexadecimal")
+		return Checkpoint{}, malformedf("the checkpoint is not hexadecimal")
 	}
 	return parseCheckpoint(p)
 }
 
-func (c Checkpoint) append(b []byte) []byte { return appendRaw(b, Flushed, c.payload()) }
+func (c Checkpoint) appendFrame(b []byte) []byte { return appendFrame(b, Flushed, c.framePayload()) }
 
-func (c Checkpoint) payload() []byte {
+func (c Checkpoint) framePayload() []byte {
 	var p []byte
-	for _, n := range []int64{c.Totals.Files, c.Totals.Directories, c.Totals.Links, c.Totals.Bytes, c.Totals.Kept, c.Problems} {
+	for _, n := range []int64{c.Totals.Files, c.Totals.Directories, c.Totals.Links, c.Totals.Bytes, c.Totals.KeptBytes, c.ProblemCount} {
 		p = appendU64(p, uint64(n))
 	}
 	return append(p, c.NextItem...)
 }
 
 func parseCheckpoint(p []byte) (c Checkpoint, err error) {
-	f := fieldReader{p: p}
-	c.Totals = Result{Files: f.count(), Directories: f.count(), Links: f.count(), Bytes: f.count(), Kept: f.count()}
-	c.Problems = f.count()
+	f := fieldReader{unread: p}
+	c.Totals = Result{Files: f.nonNegativeI64(), Directories: f.nonNegativeI64(), Links: f.nonNegativeI64(), Bytes: f.nonNegativeI64(), KeptBytes: f.nonNegativeI64()}
+	c.ProblemCount = f.nonNegativeI64()
 	c.NextItem = string(f.rest())
-	if err := f.finish(); err != nil {
+	if err := f.checkFullyRead(); err != nil {
 		return c, err
 	}
-	return c, checkName(1, c.NextItem)
+	return c, checkEntryName(1, c.NextItem)
 }
 
 // pendingCheckpoint is a checkpoint whose flush has not begun. NextItem is empty if there is none.
 type pendingCheckpoint struct {
 	Checkpoint
-	fileSystems fileSystems
-	dirtyBytes  int64
+	fileSystemsToFlush fileSystemSet
+	dirtyBytes         int64
 }
 
 // checkpointer flushes what a receiver has written: finished items in the background, and the rest at the end. It is safe
@@ -82,42 +82,42 @@ type pendingCheckpoint struct {
 type checkpointer struct {
 	dst            *Destination
 	onFlushed      func(Checkpoint)
-	onFailure      func(error)             // called if a background flush fails
-	unwrittenBytes func(fileSystems) int64 // see unwrittenBytes
+	onFailure      func(error)               // called if a background flush fails
+	unwrittenBytes func(fileSystemSet) int64 // see unwrittenBytes
 
-	entries    entryTracker
-	dirtyBytes atomic.Int64 // bytes of finished files that were written, rather than skipped, since the last checkpoint
+	entriesToFlush flushTracker
+	dirtyBytes     atomic.Int64 // bytes of finished files that were written, rather than skipped, since the last checkpoint
 
-	flushing    sync.WaitGroup // waits for flushPending
-	writersIdle chan struct{}  // closed by wait
-	idleOnce    sync.Once
+	flushWG         sync.WaitGroup // waits for flushPending
+	writersIdle     chan struct{}  // closed by markIdleAndWait
+	writersIdleOnce sync.Once
 
-	mu         sync.Mutex
-	pending    pendingCheckpoint
-	isFlushing bool  // flushPending is running, or has failed
-	err        error // see failure
+	mu            sync.Mutex
+	pending       pendingCheckpoint
+	isFlushing    bool  // flushPending is running, or has failed
+	firstFlushErr error // see flushError
 }
 
 func newCheckpointer(dst *Destination, flushed func(Checkpoint), failed func(error)) *checkpointer {
 	c := &checkpointer{dst: dst, onFlushed: flushed, onFailure: failed, unwrittenBytes: unwrittenBytes, writersIdle: make(chan struct{})}
-	c.entries.current = newEntryBatch()
-	c.entries.finished = newEntryBatch()
+	c.entriesToFlush.currentItem = newEntryBatch()
+	c.entriesToFlush.awaitingCheckpoint = newEntryBatch()
 	return c
 }
 
-// queue schedules a flush of everything that was written so far.
-func (c *checkpointer) queue(checkpoint Checkpoint, written fileSystems) {
+// scheduleFlush schedules a flush of everything that was written so far.
+func (c *checkpointer) scheduleFlush(checkpoint Checkpoint, written fileSystemSet) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	c.entries.finishItem()
+	c.entriesToFlush.finishItem()
 	c.pending.Checkpoint = checkpoint
-	c.pending.fileSystems = written
+	c.pending.fileSystemsToFlush = written
 	c.pending.dirtyBytes += c.dirtyBytes.Swap(0)
 
 	if !c.isFlushing {
 		c.isFlushing = true
-		c.flushing.Go(c.flushPending)
+		c.flushWG.Go(c.flushPending)
 	}
 }
 
@@ -126,7 +126,7 @@ func (c *checkpointer) queue(checkpoint Checkpoint, written fileSystems) {
 func (c *checkpointer) flushPending() {
 	for {
 		c.mu.Lock()
-		due, batch := c.pending, c.entries.takeFinished()
+		due, batch := c.pending, c.entriesToFlush.takeFinished()
 		c.pending = pendingCheckpoint{}
 		c.isFlushing = due.NextItem != ""
 		c.mu.Unlock()
@@ -135,10 +135,10 @@ func (c *checkpointer) flushPending() {
 			return
 		}
 
-		err := c.flushBatch(batch, due.fileSystems, due.dirtyBytes)
-		c.entries.release(batch)
+		err := c.flushBatch(batch, due.fileSystemsToFlush, due.dirtyBytes)
+		c.entriesToFlush.closeHeldFiles(batch)
 		if err != nil {
-			c.onFailure(c.recordFailure(err, c.dst.path))
+			c.onFailure(c.recordFailure(err, c.dst.displayPath))
 			return // isFlushing stays set, because any later checkpoint would include this batch
 		}
 
@@ -146,21 +146,21 @@ func (c *checkpointer) flushPending() {
 	}
 }
 
-// wait waits for the background flush. Call it only after the last write.
-func (c *checkpointer) wait() {
-	c.idleOnce.Do(func() { close(c.writersIdle) })
-	c.flushing.Wait()
+// markIdleAndWait waits for the background flush. Call it only after the last write.
+func (c *checkpointer) markIdleAndWait() {
+	c.writersIdleOnce.Do(func() { close(c.writersIdle) })
+	c.flushWG.Wait()
 }
 
-// flushRest flushes the entries that no checkpoint includes. Call it after wait.
-func (c *checkpointer) flushRest(written fileSystems) error {
-	return c.flushBatch(c.entries.current, written, c.dirtyBytes.Load())
+// flushRest flushes the entries that no checkpoint includes. Call it after markIdleAndWait.
+func (c *checkpointer) flushRest(written fileSystemSet) error {
+	return c.flushBatch(c.entriesToFlush.currentItem, written, c.dirtyBytes.Load())
 }
 
 // recordFailure returns the error to report for a failed flush, and keeps the first one. Even for EROFS, its code is never one
 // that tells the client to continue with other sources.
 func (c *checkpointer) recordFailure(cause error, path string) error {
-	failure := newRefusal(cause, "cannot flush "+path)
+	failure := fileErrorRefusal(cause, "cannot flush "+path)
 	if failure.Code != wire.CodeDiskFull {
 		failure.Code = wire.CodeInternal
 	}
@@ -168,21 +168,21 @@ func (c *checkpointer) recordFailure(cause error, path string) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	if c.err == nil {
-		c.err = failure
+	if c.firstFlushErr == nil {
+		c.firstFlushErr = failure
 	}
 	return failure
 }
 
-// failure returns why a flush has failed, or nil.
-func (c *checkpointer) failure() error {
+// flushError returns why a flush has failed, or nil.
+func (c *checkpointer) flushError() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.err
+	return c.firstFlushErr
 }
 
 // reportCheckpoint tells both sides that a checkpoint is on the disk.
 func (r *Receiver) reportCheckpoint(c Checkpoint) {
-	r.opts.OnCheckpoint.report(c)
-	r.mainLane.putFrame(c.append) // the lane's other users report an error
+	r.opts.OnCheckpoint.callIfSet(c)
+	r.mainLane.queueFrame(c.appendFrame) // the lane's other users report an error
 }

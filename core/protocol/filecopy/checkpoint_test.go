@@ -16,7 +16,7 @@ func TestCheckpointIncludesOnlyFlushedItems(t *testing.T) {
 		writeDated(t, dir+"/4/in-the-way")
 		disk.Watch(dir)
 
-		turn := func(f frames, name string) frames { return appendRaw(f, Turn, []byte(name)) }
+		turn := func(f frames, name string) frames { return appendFrame(f, Turn, []byte(name)) }
 		sent := turn(frames{}.dir(1, 0, ""), "0").small(1, "0", "a")
 		sent = turn(sent, "1").small(1, "1", "blocked")
 		sent = turn(sent, "2").dir(2, 1, "2").small(2, "file", "bc").up(2)
@@ -34,7 +34,7 @@ func TestCheckpointIncludesOnlyFlushedItems(t *testing.T) {
 		}
 		_, _, err := sent.receivedAt(t, groupDestination(t, dir, 5), ReceiveOptions{Recursive: true, OnCheckpoint: check})
 
-		want := Checkpoint{NextItem: "4", Totals: Result{Files: 3, Directories: 1, Bytes: 6}, Problems: 1}
+		want := Checkpoint{NextItem: "4", Totals: Result{Files: 3, Directories: 1, Bytes: 6}, ProblemCount: 1}
 		if err == nil || last != want {
 			t.Errorf("got %+v and the error %v, want %+v and an interrupted copy", last, err, want)
 		}
@@ -49,15 +49,15 @@ func TestFailedFlushOutranksLostConnection(t *testing.T) {
 			x.Close()
 		}
 	}
-	r := NewReceiver(t.Context(), y, groupDestination(t, t.TempDir(), 2), ReceiveOptions{Recursive: true, OnItem: lose})
-	r.checkpointer.unwrittenBytes = func(written fileSystems) int64 {
+	r := NewReceiver(t.Context(), y, groupDestination(t, t.TempDir(), 2), ReceiveOptions{Recursive: true, OnItemState: lose})
+	r.checkpointer.unwrittenBytes = func(written fileSystemSet) int64 {
 		<-r.checkpointer.writersIdle // Run has noticed the loss
 		written.close()
 		return 0
 	}
 
-	first := frames(appendRaw(frames{}.dir(1, 0, ""), Turn, []byte("0"))).dir(2, 1, "0").small(2, "file", "a").up(2)
-	if _, err := x.Write(appendRaw(first, Turn, []byte("1"))); err != nil {
+	first := frames(appendFrame(frames{}.dir(1, 0, ""), Turn, []byte("0"))).dir(2, 1, "0").small(2, "file", "a").up(2)
+	if _, err := x.Write(appendFrame(first, Turn, []byte("1"))); err != nil {
 		t.Fatal(err)
 	}
 

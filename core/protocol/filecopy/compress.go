@@ -25,8 +25,8 @@ const (
 	MaxCompressedSegment = MaxSegment + 4<<10
 	// compressThreshold is how many bytes a lane carries before it starts a codec, so that short copies do not pay for one.
 	compressThreshold = 16 << 10
-	// minCompressed is the shortest write that is worth compressing, in bytes.
-	minCompressed = 256
+	// minCompressibleWrite is the shortest write that is worth compressing, in bytes.
+	minCompressibleWrite = 256
 )
 
 // A Codec compresses or decompresses one stream, segment by segment. A result is valid until the next call.
@@ -38,16 +38,16 @@ type Codec interface {
 	Close()
 }
 
-// NewCodec starts a Codec. A copy calls it for each direction of each lane, when it first needs one.
-type NewCodec func() (Codec, error)
+// CodecFactory starts a Codec. A copy calls it for each direction of each lane, when it first needs one.
+type CodecFactory func() (Codec, error)
 
 // compression is shared by the lanes of a copy. It is nil if the copy does not use segments.
 type compression struct {
-	newCodec NewCodec
+	newCodec CodecFactory
 	gauge    linkGauge
 }
 
-func newCompression(newCodec NewCodec) *compression {
+func newCompression(newCodec CodecFactory) *compression {
 	if newCodec == nil {
 		return nil
 	}
@@ -56,14 +56,14 @@ func newCompression(newCodec NewCodec) *compression {
 
 // lazyCodec starts its codec on first use. close may be called while another goroutine is using it.
 type lazyCodec struct {
-	newCodec NewCodec
+	newCodec CodecFactory
 
 	mu     sync.Mutex
 	codec  Codec
 	closed bool
 }
 
-func (c *lazyCodec) use(call func(Codec) ([]byte, error)) ([]byte, error) {
+func (c *lazyCodec) withCodec(call func(Codec) ([]byte, error)) ([]byte, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
@@ -97,13 +97,13 @@ type segmentWriter struct {
 	gauge *linkGauge
 	codec lazyCodec
 
-	plainBytes  int64 // plain bytes so far
-	codecFailed bool  // the codec failed, so the rest is sent uncompressed
-	buf         []byte
+	totalPlainBytes int64 // plain bytes so far
+	codecFailed     bool  // the codec failed, so the rest is sent uncompressed
+	buf             []byte
 }
 
 func (w *segmentWriter) Write(p []byte) (int, error) {
-	w.plainBytes += int64(len(p))
+	w.totalPlainBytes += int64(len(p))
 	compresses := w.shouldCompress(p)
 	for rest := p; len(rest) > 0; {
 		plain := rest
@@ -122,7 +122,7 @@ func (w *segmentWriter) Write(p []byte) (int, error) {
 }
 
 func (w *segmentWriter) shouldCompress(p []byte) bool {
-	if len(p) < minCompressed || w.plainBytes < compressThreshold {
+	if len(p) < minCompressibleWrite || w.totalPlainBytes < compressThreshold {
 		return false
 	}
 	return w.gauge.favorsCompression(time.Now()) && !looksRandom(p)
@@ -131,7 +131,7 @@ func (w *segmentWriter) shouldCompress(p []byte) bool {
 // compress returns nil if the codec fails.
 func (w *segmentWriter) compress(plain []byte) []byte {
 	began := time.Now()
-	compressed, err := w.codec.use(func(c Codec) ([]byte, error) { return c.Compress(plain) })
+	compressed, err := w.codec.withCodec(func(c Codec) ([]byte, error) { return c.Compress(plain) })
 	if err != nil {
 		w.codecFailed = true
 		return nil
@@ -191,26 +191,26 @@ type segmentReader struct {
 	conn  *bufio.Reader
 	codec lazyCodec
 
-	rawLeft int64  // unread bytes of an uncompressed segment
-	plain   []byte // unread bytes of a compressed segment
-	buf     []byte
+	uncompressedLeft   int64  // unread bytes of an uncompressed segment
+	unreadDecompressed []byte // unread bytes of a compressed segment
+	compressedBuf      []byte
 }
 
 func (r *segmentReader) Read(p []byte) (int, error) {
-	if r.rawLeft == 0 && len(r.plain) == 0 {
+	if r.uncompressedLeft == 0 && len(r.unreadDecompressed) == 0 {
 		if err := r.nextSegment(); err != nil {
 			return 0, err
 		}
 	}
 
-	if len(r.plain) > 0 {
-		n := copy(p, r.plain)
-		r.plain = r.plain[n:]
+	if len(r.unreadDecompressed) > 0 {
+		n := copy(p, r.unreadDecompressed)
+		r.unreadDecompressed = r.unreadDecompressed[n:]
 		return n, nil
 	}
 
-	n, err := r.conn.Read(p[:min(int64(len(p)), r.rawLeft)])
-	r.rawLeft -= int64(n)
+	n, err := r.conn.Read(p[:min(int64(len(p)), r.uncompressedLeft)])
+	r.uncompressedLeft -= int64(n)
 	return n, err
 }
 
@@ -223,24 +223,24 @@ func (r *segmentReader) nextSegment() error {
 	size, compressedSize := binary.BigEndian.Uint32(header[:]), binary.BigEndian.Uint32(header[4:])
 	switch {
 	case size == 0:
-		return malformed("empty segment")
+		return malformedf("empty segment")
 	case compressedSize == 0:
-		r.rawLeft = int64(size)
+		r.uncompressedLeft = int64(size)
 		return nil
 	case size > MaxSegment || compressedSize > MaxCompressedSegment:
-		return malformed("compressed segment is too long")
+		return malformedf("compressed segment is too long")
 	}
 
-	if r.buf == nil {
-		r.buf = make([]byte, MaxCompressedSegment)
+	if r.compressedBuf == nil {
+		r.compressedBuf = make([]byte, MaxCompressedSegment)
 	}
 
-	compressed := r.buf[:compressedSize]
+	compressed := r.compressedBuf[:compressedSize]
 	if _, err := io.ReadFull(r.conn, compressed); err != nil {
 		return err
 	}
 
 	var err error
-	r.plain, err = r.codec.use(func(c Codec) ([]byte, error) { return c.Decompress(compressed, int(size)) })
+	r.unreadDecompressed, err = r.codec.withCodec(func(c Codec) ([]byte, error) { return c.Decompress(compressed, int(size)) })
 	return err
 }

@@ -55,7 +55,7 @@ type attempt struct {
 	as             string
 	again, plain   bool
 	lanes          int
-	sum            Checksum
+	sum            ChecksumAlgorithm
 	cut            int64 // the sender's connections break after this many bytes in total; 0: they do not break
 	inPlace        bool
 	anyTime        bool
@@ -97,12 +97,12 @@ func (a attempt) run(t testing.TB) (o outcome) {
 
 	x, y := ends()
 	var mu sync.Mutex
-	s := NewSender(ctx, x, src, SendOptions{Sum: a.sum, SkipExisting: a.again, SendSamples: a.anyTime, Lookahead: a.lookahead})
+	s := NewSender(ctx, x, src, SendOptions{Checksum: a.sum, SkipExisting: a.again, SendSampleHashes: a.anyTime, MaxQueuedTasks: a.lookahead})
 
 	r := NewReceiver(ctx, y, dst, ReceiveOptions{
-		Sum:              a.sum,
+		Checksum:         a.sum,
 		Recursive:        !a.plain,
-		Resume:           a.again,
+		IsResumed:        a.again,
 		InPlace:          a.inPlace,
 		SkipIgnoresMtime: a.anyTime,
 		OnProblem: func(p Problem) {
@@ -112,7 +112,7 @@ func (a attempt) run(t testing.TB) (o outcome) {
 		},
 	})
 
-	r.checkpointer.unwrittenBytes = func(fileSystems) int64 { return a.unwritten }
+	r.checkpointer.unwrittenBytes = func(fileSystemSet) int64 { return a.unwritten }
 	if a.ignoresCase {
 		r.caseGuard.ignoresCase = func(*os.File) bool { return true }
 	}
@@ -302,7 +302,7 @@ func TestRandomTreesArriveUnchanged(t *testing.T) {
 
 		must(rt, os.MkdirAll(dir+"/from", 0o700))
 		grow(rt, dir+"/from", 3)
-		a := attempt{from: dir + "/from", to: dir + "/to", sum: Checksum(rapid.Bool().Draw(rt, "sum")), lanes: rapid.IntRange(0, 3).Draw(rt, "lanes")}
+		a := attempt{from: dir + "/from", to: dir + "/to", sum: ChecksumAlgorithm(rapid.Bool().Draw(rt, "sum")), lanes: rapid.IntRange(0, 3).Draw(rt, "lanes")}
 		for range rapid.IntRange(0, 3).Draw(rt, "cuts") {
 			a.cut = rapid.Int64Range(1, 1<<20).Draw(rt, "cut")
 			a.run(t)
@@ -523,7 +523,7 @@ func TestInterruptedCopyOfLargeFileContinues(t *testing.T) {
 	t.Run("xxh64", func(t *testing.T) { testContinue(t, XXH64) })
 }
 
-func testContinue(t *testing.T, sum Checksum) {
+func testContinue(t *testing.T, sum ChecksumAlgorithm) {
 	dir := t.TempDir()
 	content := make([]byte, 10<<20+5)
 	rand.NewChaCha8([32]byte{1}).Read(content)
@@ -552,8 +552,8 @@ func testContinue(t *testing.T, sum Checksum) {
 	if b, err := os.ReadFile(dir + "/to"); err != nil || !bytes.Equal(b, content) || o.received != nil {
 		t.Errorf("%v, %+v", err, o)
 	}
-	if o.result.Kept < 3<<20 || o.result.Kept%BlockSize != 0 {
-		t.Errorf("%d bytes were kept of %d", o.result.Kept, len(content))
+	if o.result.KeptBytes < 3<<20 || o.result.KeptBytes%BlockSize != 0 {
+		t.Errorf("%d bytes were kept of %d", o.result.KeptBytes, len(content))
 	}
 
 	if left, _ := filepath.Glob(dir + "/" + tempPrefix + "*"); len(left) > 0 {

@@ -15,44 +15,44 @@ import (
 // Destination is the target of a copy: an open parent directory and a name inside it. If the name is empty, the
 // source's contents are copied directly into the directory.
 type Destination struct {
-	path      string // the path of the copy, for messages
-	dir       *os.File
-	name      string
-	dirOnly   bool   // the path ended in a slash, so the copy must be a directory
-	placement string // wire.TreeInside or wire.TreeNamed
+	displayPath   string // the path of the copy, for messages
+	parentDir     *os.File
+	entryName     string
+	mustBeDir     bool   // the path ended in a slash, so the copy must be a directory
+	placementMode string // wire.TreeInside or wire.TreeNamed
 
-	itemNames map[string]bool // the names in a group; nil for a single source
+	groupItemNames map[string]bool // the names in a group; nil for a single source
 }
 
-// Exists reports whether the copy may find files that it can skip.
-func (d *Destination) Exists() bool {
-	for name := range d.itemNames {
-		if _, err := statAt(d.dir, name); err == nil {
+// MayHaveExistingFiles reports whether the copy may find files that it can skip.
+func (d *Destination) MayHaveExistingFiles() bool {
+	for name := range d.groupItemNames {
+		if _, err := statAt(d.parentDir, name); err == nil {
 			return true
 		}
 	}
-	if d.name == "" {
-		return d.itemNames == nil
+	if d.entryName == "" {
+		return d.groupItemNames == nil
 	}
 
-	_, err := statAt(d.dir, d.name)
+	_, err := statAt(d.parentDir, d.entryName)
 	return err == nil
 }
 
 // Close closes the directory.
-func (d *Destination) Close() error { return d.dir.Close() }
+func (d *Destination) Close() error { return d.parentDir.Close() }
 
 // IsInside reports whether the destination is inside the source. Copying a directory into
 // itself would never end.
 func (d *Destination) IsInside(s *Source) bool {
-	sources := s.directories()
+	sources := s.dirIdentities()
 	if len(sources) == 0 {
 		return false
 	}
 
-	at := d.dir
+	at := d.parentDir
 	defer func() {
-		if at != d.dir {
+		if at != d.parentDir {
 			at.Close()
 		}
 	}()
@@ -76,7 +76,7 @@ func (d *Destination) IsInside(s *Source) bool {
 		if err != nil {
 			return false
 		}
-		if at != d.dir {
+		if at != d.parentDir {
 			at.Close()
 		}
 
@@ -84,12 +84,12 @@ func (d *Destination) IsInside(s *Source) bool {
 	}
 }
 
-// Placement reports how OpenDestination interpreted the path: wire.TreeInside if the copy is stored inside
+// PlacementMode reports how OpenDestination interpreted the path: wire.TreeInside if the copy is stored inside
 // the directory at this path, and wire.TreeNamed if the copy itself gets this path.
-func (d *Destination) Placement() string { return d.placement }
+func (d *Destination) PlacementMode() string { return d.placementMode }
 
-// Path returns the path of the copy, for messages.
-func (d *Destination) Path() string { return d.path }
+// DisplayPath returns the path of the copy, for messages.
+func (d *Destination) DisplayPath() string { return d.displayPath }
 
 // OpenDestination opens the destination of a copy, with the rules of cp(1):
 //
@@ -100,7 +100,7 @@ func (d *Destination) Path() string { return d.path }
 //     links are followed.
 //
 // The first attempt of a copy can create a directory at the destination path. Later attempts must still
-// treat the path as the first one did, so they pass the value that Destination.Placement returned then. The first
+// treat the path as the first one did, so they pass the value that Destination.PlacementMode returned then. The first
 // attempt passes "".
 func OpenDestination(t FS, at, base, as string) (*Destination, error) {
 	st, err := t.Stat(at)
@@ -111,10 +111,10 @@ func OpenDestination(t FS, at, base, as string) (*Destination, error) {
 			return nil, err
 		}
 
-		d := &Destination{path: strings.TrimRight(at, "/") + "/" + base, dir: dir, name: base, placement: wire.TreeInside}
+		d := &Destination{displayPath: strings.TrimRight(at, "/") + "/" + base, parentDir: dir, entryName: base, placementMode: wire.TreeInside}
 		if base == "" || base == "." || base == ".." || base == "/" {
-			d.name, d.path = "", at
-		} else if err := checkName(1, base); err != nil {
+			d.entryName, d.displayPath = "", at
+		} else if err := checkEntryName(1, base); err != nil {
 			dir.Close()
 			return nil, wire.NewRefusal(wire.CodeBadRequest, "%q is not a file name", base)
 		}
@@ -124,19 +124,19 @@ func OpenDestination(t FS, at, base, as string) (*Destination, error) {
 		return nil, wire.NewRefusal(wire.CodeNotADir, "%s is no longer a directory", at)
 	case err == nil, errors.Is(err, fs.ErrNotExist):
 	default:
-		return nil, newRefusal(err, at)
+		return nil, fileErrorRefusal(err, at)
 	}
 
-	at, err = resolveSymlinks(t, at)
+	at, err = followFinalSymlinks(t, at)
 	if err != nil {
-		return nil, newRefusal(err, at)
+		return nil, fileErrorRefusal(err, at)
 	}
 
 	name, parent := path.Base(strings.TrimRight(at, "/")), "."
 	if i := strings.LastIndexByte(strings.TrimRight(at, "/"), '/'); i >= 0 {
 		parent = at[:i+1]
 	}
-	if checkName(1, name) != nil {
+	if checkEntryName(1, name) != nil {
 		return nil, wire.NewRefusal(wire.CodeNotFound, "%s: no such directory", at)
 	}
 
@@ -145,19 +145,19 @@ func OpenDestination(t FS, at, base, as string) (*Destination, error) {
 		return nil, err
 	}
 
-	return &Destination{path: at, dir: dir, name: name, dirOnly: strings.HasSuffix(at, "/"), placement: wire.TreeNamed}, nil
+	return &Destination{displayPath: at, parentDir: dir, entryName: name, mustBeDir: strings.HasSuffix(at, "/"), placementMode: wire.TreeNamed}, nil
 }
 
 func openDirectory(t FS, at string) (*os.File, error) {
 	dir, err := t.OpenFile(at, os.O_RDONLY|unix.O_DIRECTORY|unix.O_NONBLOCK, 0)
 	if err != nil {
-		return nil, newRefusal(err, at)
+		return nil, fileErrorRefusal(err, at)
 	}
 	return dir, nil
 }
 
-// resolveSymlinks follows the symbolic links in the last element of a path.
-func resolveSymlinks(t FS, at string) (string, error) {
+// followFinalSymlinks follows the symbolic links in the last element of a path.
+func followFinalSymlinks(t FS, at string) (string, error) {
 	for range 40 { // Linux follows at most 40 symbolic links
 		st, err := t.Lstat(strings.TrimRight(at, "/"))
 		if errors.Is(err, fs.ErrNotExist) || (err == nil && st.Mode()&fs.ModeSymlink == 0) {

@@ -40,13 +40,13 @@ func TestOpenDestinationFollowsRulesOfCp(t *testing.T) {
 	} {
 		d, err := OpenDestination(LocalFS{}, dir+"/"+x.at, x.base, x.as)
 		if err != nil {
-			if got := newRefusal(err, "").Code; got != x.code || x.code == "" {
+			if got := fileErrorRefusal(err, "").Code; got != x.code || x.code == "" {
 				t.Errorf("%+v: got %s, error %v; want %q and non-empty x.code", x, got, err, x.code)
 			}
 			continue
 		}
-		if got := strings.TrimPrefix(d.Path(), dir+"/"); got != x.path || d.name != x.name || x.code != "" {
-			t.Errorf("%+v: OpenDestination: got %q, d.name %q; want %v, d.name = %v and empty x.code", x, got, d.name, x.path, x.name)
+		if got := strings.TrimPrefix(d.DisplayPath(), dir+"/"); got != x.path || d.entryName != x.name || x.code != "" {
+			t.Errorf("%+v: OpenDestination: got %q, d.name %q; want %v, d.name = %v and empty x.code", x, got, d.entryName, x.path, x.name)
 		}
 		d.Close()
 	}
@@ -92,7 +92,7 @@ func TestRootConfinesCopy(t *testing.T) {
 	for _, at := range []string{"..", "../new", "out", "out/new", "file", "absolute/new", "deep", dir + "/new", "sub/../../new"} {
 		if d, err := OpenDestination(root, at, "new", ""); err == nil {
 			d.Close()
-			t.Errorf("destination %s outside the root was opened as %q", at, d.Path())
+			t.Errorf("destination %s outside the root was opened as %q", at, d.DisplayPath())
 		}
 	}
 

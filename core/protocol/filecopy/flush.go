@@ -14,11 +14,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// fileSystems has an open directory on each file system that a copy writes to, by device number.
-type fileSystems map[uint64]*os.File
+// fileSystemSet has an open directory on each file system that a copy writes to, by device number.
+type fileSystemSet map[uint64]*os.File
 
 // add remembers the file system of a directory. The directory can be closed afterwards.
-func (s fileSystems) add(dir *os.File) error {
+func (s fileSystemSet) add(dir *os.File) error {
 	st, err := statFile(dir)
 	if err != nil || s[uint64(st.Dev)] != nil {
 		return err
@@ -31,7 +31,7 @@ func (s fileSystems) add(dir *os.File) error {
 	return nil
 }
 
-func (s fileSystems) close() {
+func (s fileSystemSet) close() {
 	for _, dir := range s {
 		dir.Close()
 	}
@@ -42,116 +42,116 @@ func (s fileSystems) close() {
 const (
 	// maxSmallTree is the largest number of files and directories in a tree that is flushed entry by entry.
 	maxSmallTree = 256
-	// flushCost is about how many bytes a disk with slow flushes can write in the time that flushing one more entry takes.
-	flushCost = 1 << 20
+	// flushCostBytes is about how many bytes a disk with slow flushes can write in the time that flushing one more entry takes.
+	flushCostBytes = 1 << 20
 	// flushWorkers stays below the number of threads that the agent reserves for work at a task limit.
 	flushWorkers = 6
 )
 
-// entryTracker lists the files and directories of a copy. It includes skipped files, which an interrupted copy may have left
+// flushTracker lists the files and directories of a copy. It includes skipped files, which an interrupted copy may have left
 // unflushed. It is safe for concurrent use.
-type entryTracker struct {
-	mu        sync.Mutex
-	current   entryBatch
-	finished  entryBatch // of the items that await a checkpoint
-	heldCount int        // number of held files, including those of a batch that is being flushed
+type flushTracker struct {
+	mu                 sync.Mutex
+	currentItem        flushSet
+	awaitingCheckpoint flushSet // of the items that await a checkpoint
+	heldFileCount      int      // number of held files, including those of a batch that is being flushed
 }
 
-// entryBatch is a set of entries that are flushed together.
-type entryBatch struct {
-	paths       map[string]bool // relative to Destination.dir
-	treeEntries int             // how many of them are below the sources that the user named
+// flushSet is a set of entries that are flushed together.
+type flushSet struct {
+	paths            map[string]bool // relative to Destination.parentDir
+	nestedEntryCount int             // how many of them are below the sources that the user named
 	// heldFiles keeps a group's files open, because a consumer may move them before they are flushed.
 	heldFiles map[string]*os.File
 }
 
-func newEntryBatch() entryBatch {
-	return entryBatch{paths: map[string]bool{".": true}, heldFiles: map[string]*os.File{}}
+func newEntryBatch() flushSet {
+	return flushSet{paths: map[string]bool{".": true}, heldFiles: map[string]*os.File{}}
 }
 
 // finishItem moves the current entries to the finished ones.
-func (e *entryTracker) finishItem() {
+func (e *flushTracker) finishItem() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 
-	e.finished.treeEntries += e.current.treeEntries
-	if e.finished.treeEntries <= maxSmallTree {
-		maps.Copy(e.finished.paths, e.current.paths)
+	e.awaitingCheckpoint.nestedEntryCount += e.currentItem.nestedEntryCount
+	if e.awaitingCheckpoint.nestedEntryCount <= maxSmallTree {
+		maps.Copy(e.awaitingCheckpoint.paths, e.currentItem.paths)
 	}
-	maps.Copy(e.finished.heldFiles, e.current.heldFiles)
-	e.current = newEntryBatch()
+	maps.Copy(e.awaitingCheckpoint.heldFiles, e.currentItem.heldFiles)
+	e.currentItem = newEntryBatch()
 }
 
 // takeFinished removes and returns the finished entries. The caller must release them.
-func (e *entryTracker) takeFinished() entryBatch {
+func (e *flushTracker) takeFinished() flushSet {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 
-	batch := e.finished
-	e.finished = newEntryBatch()
+	batch := e.awaitingCheckpoint
+	e.awaitingCheckpoint = newEntryBatch()
 	return batch
 }
 
 // holdOpen opens an item, if it is a regular file and descriptors are plentiful. The caller holds e.mu.
-func (e *entryTracker) holdOpen(dir *os.File, name string) {
+func (e *flushTracker) holdOpen(dir *os.File, name string) {
 	const concurrentCopies = 4
-	if e.heldCount >= Lookahead(concurrentCopies) || e.finished.heldFiles[name] != nil {
+	if e.heldFileCount >= LookaheadLimit(concurrentCopies) || e.awaitingCheckpoint.heldFiles[name] != nil {
 		return
 	}
 	if file, _, err := openRegularAt(dir, name); err == nil {
-		e.current.heldFiles[name] = file
-		e.heldCount++
+		e.currentItem.heldFiles[name] = file
+		e.heldFileCount++
 	}
 }
 
-// release closes a batch's held files.
-func (e *entryTracker) release(batch entryBatch) {
+// closeHeldFiles closes a batch's held files.
+func (e *flushTracker) closeHeldFiles(batch flushSet) {
 	for _, file := range batch.heldFiles {
 		file.Close()
 	}
 
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.heldCount -= len(batch.heldFiles)
+	e.heldFileCount -= len(batch.heldFiles)
 }
 
-func (e *entryTracker) close() {
-	e.release(e.current)
-	e.release(e.finished)
+func (e *flushTracker) close() {
+	e.closeHeldFiles(e.currentItem)
+	e.closeHeldFiles(e.awaitingCheckpoint)
 }
 
-// withFile passes an entry to use().
-func (e *entryBatch) withFile(root *os.File, at string, use func(*os.File) error) error {
+// withFile passes an entry to withCodec().
+func (e *flushSet) withFile(root *os.File, at string, use func(*os.File) error) error {
 	if file := e.heldFiles[at]; file != nil {
 		return use(file)
 	}
-	return withEntry(root, at, use)
+	return withOpenEntry(root, at, use)
 }
 
 // add records an entry, and returns its path. Once the source is too large, it returns "".
-func (e *entryTracker) add(parent *inDir, name string) string {
+func (e *flushTracker) add(parent *incomingDir, name string) string {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 
-	if e.current.treeEntries > maxSmallTree {
+	if e.currentItem.nestedEntryCount > maxSmallTree {
 		return ""
 	}
 
-	at := path.Join(parent.trackedPath, name)
-	if !e.current.paths[at] && !parent.holdsSources {
-		e.current.treeEntries++
+	at := path.Join(parent.flushPath, name)
+	if !e.currentItem.paths[at] && !parent.holdsTopLevelItems {
+		e.currentItem.nestedEntryCount++
 	}
-	if !e.current.paths[at] && parent.isGroup() {
+	if !e.currentItem.paths[at] && parent.isGroupRoot() {
 		e.holdOpen(parent.fd, name)
 	}
-	e.current.paths[at] = true
+	e.currentItem.paths[at] = true
 	return at
 }
 
-// isCheaperByEntry reports whether to flush the entries rather than their file systems. Files that the user named never wait
+// shouldFlushPerEntry reports whether to flush the entries rather than their file systems. Files that the user named never wait
 // for other programs.
-func (e *entryBatch) isCheaperByEntry(unwritten func() int64) bool {
-	return e.treeEntries == 0 || (e.treeEntries <= maxSmallTree && unwritten() >= int64(e.treeEntries)*flushCost)
+func (e *flushSet) shouldFlushPerEntry(unwritten func() int64) bool {
+	return e.nestedEntryCount == 0 || (e.nestedEntryCount <= maxSmallTree && unwritten() >= int64(e.nestedEntryCount)*flushCostBytes)
 }
 
 // errCannotReopen means that an entry is unreadable, or that another program has moved it.
@@ -159,7 +159,7 @@ var errCannotReopen = errors.New("cannot reopen a copied file")
 
 // flush flushes the entries below root, several at a time so that they share the disk's flushes. It leaves threads for the
 // writers until writersIdle is closed.
-func (e *entryBatch) flush(root *os.File, writersIdle <-chan struct{}) error {
+func (e *flushSet) flush(root *os.File, writersIdle <-chan struct{}) error {
 	paths := make(chan string, len(e.paths))
 	for _, at := range slices.Sorted(maps.Keys(e.paths)) {
 		if err := e.withFile(root, at, startWriteback); err != nil {
@@ -186,7 +186,7 @@ func (e *entryBatch) flush(root *os.File, writersIdle <-chan struct{}) error {
 			}
 
 			for at := range paths {
-				if errs[n] = ignoreUnsupported(e.withFile(root, at, flushInOrder)); errs[n] != nil {
+				if errs[n] = ignoreUnsupported(e.withFile(root, at, syncWithBarrier)); errs[n] != nil {
 					return
 				}
 			}
@@ -202,18 +202,18 @@ func (e *entryBatch) flush(root *os.File, writersIdle <-chan struct{}) error {
 	return cmp.Or(errs[:]...)
 }
 
-// withEntry opens a file or directory below dir without following links, and passes it to use(). It ignores a symbolic
+// withOpenEntry opens a file or directory below dir without following links, and passes it to withCodec(). It ignores a symbolic
 // link, which is flushed with its directory.
-func withEntry(dir *os.File, at string, use func(*os.File) error) error {
+func withOpenEntry(dir *os.File, at string, use func(*os.File) error) error {
 	name, rest, isParent := strings.Cut(at, "/")
 	st, err := statAt(dir, name)
 
 	var entry *os.File
 	switch {
 	case err != nil:
-	case isParent, kindOf(st) == unix.S_IFDIR:
+	case isParent, fileTypeOf(st) == unix.S_IFDIR:
 		entry, err = openDirAt(dir, name)
-	case kindOf(st) == unix.S_IFREG:
+	case fileTypeOf(st) == unix.S_IFREG:
 		entry, _, err = openRegularAt(dir, name)
 	default:
 		return nil
@@ -224,31 +224,31 @@ func withEntry(dir *os.File, at string, use func(*os.File) error) error {
 	defer entry.Close()
 
 	if isParent {
-		return withEntry(entry, rest, use)
+		return withOpenEntry(entry, rest, use)
 	}
 	return use(entry)
 }
 
-// flush writes the finished copy to disk.
-func (r *Receiver) flush() error {
-	r.checkpointer.wait()
+// flushToDisk writes the finished copy to disk.
+func (r *Receiver) flushToDisk() error {
+	r.checkpointer.markIdleAndWait()
 	if !r.gotTopEntry {
 		return nil
 	}
 
-	if err := r.fileSystems.add(r.dst.dir); err != nil {
+	if err := r.fileSystemsToFlush.add(r.dst.parentDir); err != nil {
 		return err
 	}
 
-	return r.checkpointer.flushRest(r.fileSystems)
+	return r.checkpointer.flushRest(r.fileSystemsToFlush)
 }
 
 // flushBatch writes entries to disk. The copy has written `dirtied` bytes to them.
-func (c *checkpointer) flushBatch(batch entryBatch, written fileSystems, dirtied int64) error {
+func (c *checkpointer) flushBatch(batch flushSet, written fileSystemSet, dirtied int64) error {
 	finish := flushFileSystem
 	ofOthers := func() int64 { return c.unwrittenBytes(written) - dirtied }
-	if batch.isCheaperByEntry(ofOthers) {
-		if err := batch.flush(c.dst.dir, c.writersIdle); err == nil {
+	if batch.shouldFlushPerEntry(ofOthers) {
+		if err := batch.flush(c.dst.parentDir, c.writersIdle); err == nil {
 			finish = emptyDriveCache
 		} else if err != errCannotReopen {
 			return err

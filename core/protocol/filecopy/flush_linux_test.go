@@ -27,7 +27,7 @@ func TestDelayedBlocksAreCountedPerDisk(t *testing.T) {
 		{"another file system", 2, 0, false},
 		{"no block device", 3, 0, false},
 	} {
-		if blocks, ok := delayedBlocks(sysfs, unix.Mkdev(8, c.minor)); blocks != c.blocks || ok != c.ok {
+		if blocks, ok := ext4DelayedBlocks(sysfs, unix.Mkdev(8, c.minor)); blocks != c.blocks || ok != c.ok {
 			t.Errorf("%s: got %d, %t", c.name, blocks, ok)
 		}
 	}
@@ -42,7 +42,7 @@ func TestOtherDisksDoNotCountAsUnwritten(t *testing.T) {
 	write(t, dir.Name()+"/backup", "other data", 0o600)
 
 	const noBlockDevice = 0
-	if got := unwrittenBytes(fileSystems{noBlockDevice: dir}); got != 0 {
+	if got := unwrittenBytes(fileSystemSet{noBlockDevice: dir}); got != 0 {
 		t.Errorf("got %d bytes, want 0", got)
 	}
 }

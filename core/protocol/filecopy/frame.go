@@ -12,8 +12,8 @@ import (
 
 // FrameType is the first byte of a frame. It is followed by the length of the payload (four bytes, at most
 // MaxPayload) and the payload. All numbers are big-endian. Times are in Unix nanoseconds. Modes have the
-// nine permission bits of chmod(2). A "sum" is a 32-byte checksum. Both sides agree on its algorithm before
-// the copy starts (see Sum).
+// nine permission bits of chmodOrActualMode(2). A "sum" is a 32-byte checksum. Both sides agree on its algorithm before
+// the copy starts (see ChecksumAlgorithm).
 type FrameType byte
 
 // The sender sends these frames. Directories and large files are numbered separately, each starting at 1, in
@@ -50,7 +50,7 @@ const (
 	Hash    FrameType = 'w' // the SHA-256 of a file, or nothing; answers Query and Sampled
 	Ack     FrameType = 'k' // u64 files, u64 bytes: how many the receiver has written so far
 	Got     FrameType = 'r' // u64 bytes: how many the receiver has read from this connection (see pace.go)
-	Yield   FrameType = 'y' // u64 1 or 0: the new value of Pacing.Yields
+	Yield   FrameType = 'y' // u64 1 or 0: the new value of Pacing.ShouldYield
 	Taken   FrameType = 'm' // no payload: the previous item has arrived, or its problems were reported; answers Turn
 	Flushed FrameType = 'f' // u64 each: files, directories, links, bytes, kept bytes, problems; then a name (see Checkpoint)
 	Done    FrameType = 'd' // JSON Result; the last frame
@@ -65,7 +65,7 @@ const (
 // A Go frame contains one of these verdicts.
 const (
 	VerdictSend    = 0 // send the content
-	VerdictExists  = 1 // the file is already there; only older receivers send this, and only after wire.TreeRequest.Again
+	VerdictExists  = 1 // the file is already there; only older receivers send this, and only after wire.TreeRequest.LegacyTryAgain
 	VerdictRefused = 2 // the file cannot be copied; a ProblemReport frame contains the reason
 )
 
@@ -89,30 +89,30 @@ const (
 // ErrMalformed is wrapped by every error about an invalid frame from the other side.
 var ErrMalformed = errors.New("the other side of the copy violated the protocol")
 
-func malformed(format string, args ...any) error {
+func malformedf(format string, args ...any) error {
 	return fmt.Errorf("%w: %s", ErrMalformed, fmt.Sprintf(format, args...))
 }
 
-// Reader reads frames. The payload of a frame is valid until the next call of Next.
-type Reader struct {
-	r    io.Reader
-	head [headerLen]byte
-	buf  []byte
+// FrameReader reads frames. The payload of a frame is valid until the next call of Next.
+type FrameReader struct {
+	r      io.Reader
+	header [headerLen]byte
+	buf    []byte
 }
 
-// NewReader returns a Reader for r. The Reader makes many small reads, so r should be buffered.
-func NewReader(r io.Reader) *Reader { return &Reader{r: r} }
+// NewFrameReader returns a FrameReader for r. The FrameReader makes many small reads, so r should be buffered.
+func NewFrameReader(r io.Reader) *FrameReader { return &FrameReader{r: r} }
 
 // Next returns the next frame. If the stream ends between two frames, the error is io.EOF.
 // If it ends within a frame, the error is io.ErrUnexpectedEOF.
-func (r *Reader) Next() (FrameType, []byte, error) {
-	if _, err := io.ReadFull(r.r, r.head[:]); err != nil {
+func (r *FrameReader) Next() (FrameType, []byte, error) {
+	if _, err := io.ReadFull(r.r, r.header[:]); err != nil {
 		return 0, nil, err
 	}
 
-	n := binary.BigEndian.Uint32(r.head[1:])
+	n := binary.BigEndian.Uint32(r.header[1:])
 	if n > MaxPayload {
-		return 0, nil, malformed("frame of %d bytes is too long", n)
+		return 0, nil, malformedf("frame of %d bytes is too long", n)
 	}
 	if cap(r.buf) < int(n) {
 		r.buf = make([]byte, max(int(n), 4<<10))
@@ -126,18 +126,18 @@ func (r *Reader) Next() (FrameType, []byte, error) {
 		return 0, nil, err
 	}
 
-	return FrameType(r.head[0]), p, nil
+	return FrameType(r.header[0]), p, nil
 }
 
-// swapBuffer gives the Reader a new buffer. The payload that Next last returned remains in the old buffer, so the next call
+// setBuffer gives the FrameReader a new buffer. The payload that Next last returned remains in the old buffer, so the next call
 // of Next does not overwrite it.
-func (r *Reader) swapBuffer(buf []byte) { r.buf = buf }
+func (r *FrameReader) setBuffer(buf []byte) { r.buf = buf }
 
-// beginFrame appends the type of a frame and leaves room for its length.
-func beginFrame(b []byte, t FrameType) []byte { return append(b, byte(t), 0, 0, 0, 0) }
+// appendFrameHeader appends the type of a frame and leaves room for its length.
+func appendFrameHeader(b []byte, t FrameType) []byte { return append(b, byte(t), 0, 0, 0, 0) }
 
-// finishFrame fills in the length of the frame that starts at b[at].
-func finishFrame(b []byte, at int) []byte {
+// patchFrameLength fills in the length of the frame that starts at b[at].
+func patchFrameLength(b []byte, at int) []byte {
 	n := len(b) - at - headerLen
 	if n > MaxPayload {
 		panic("tree: payload too long")
@@ -146,10 +146,10 @@ func finishFrame(b []byte, at int) []byte {
 	return b
 }
 
-// appendRaw appends a frame with the given type and payload to b.
-func appendRaw(b []byte, t FrameType, payload []byte) []byte {
+// appendFrame appends a frame with the given type and payload to b.
+func appendFrame(b []byte, t FrameType, payload []byte) []byte {
 	at := len(b)
-	return finishFrame(append(beginFrame(b, t), payload...), at)
+	return patchFrameLength(append(appendFrameHeader(b, t), payload...), at)
 }
 
 func appendU32(b []byte, n uint32) []byte { return binary.BigEndian.AppendUint32(b, n) }
@@ -157,148 +157,148 @@ func appendU64(b []byte, n uint64) []byte { return binary.BigEndian.AppendUint64
 
 // dirFrame is the payload of Dir.
 type dirFrame struct {
-	id, parent uint32
-	mode       uint32
-	mtime      int64
-	name       string
+	id, parentID uint32
+	mode         uint32
+	mtime        int64
+	name         string
 }
 
 func (f dirFrame) append(b []byte) []byte {
 	at := len(b)
-	b = appendU64(appendU32(appendU32(appendU32(beginFrame(b, Dir), f.id), f.parent), f.mode), uint64(f.mtime))
-	return finishFrame(append(b, f.name...), at)
+	b = appendU64(appendU32(appendU32(appendU32(appendFrameHeader(b, Dir), f.id), f.parentID), f.mode), uint64(f.mtime))
+	return patchFrameLength(append(b, f.name...), at)
 }
 
 // symlinkFrame is the payload of Symlink.
 type symlinkFrame struct {
-	dir          uint32
+	parentID     uint32
 	mtime        int64
 	name, target string
 }
 
 func (f symlinkFrame) append(b []byte) []byte {
 	at := len(b)
-	b = appendU64(appendU32(beginFrame(b, Symlink), f.dir), uint64(f.mtime))
+	b = appendU64(appendU32(appendFrameHeader(b, Symlink), f.parentID), uint64(f.mtime))
 	b = binary.BigEndian.AppendUint16(b, uint16(len(f.name)))
-	return finishFrame(append(append(b, f.name...), f.target...), at)
+	return patchFrameLength(append(append(b, f.name...), f.target...), at)
 }
 
-// smallFrame is the payload of Small. `content` is valid until the next frame is read.
-type smallFrame struct {
-	dir     uint32
-	mode    uint32
-	mtime   int64
-	sum     [hashLen]byte
-	name    string
-	content []byte
+// smallFileFrame is the payload of Small. `content` is valid until the next frame is read.
+type smallFileFrame struct {
+	parentID uint32
+	mode     uint32
+	mtime    int64
+	checksum [hashLen]byte
+	name     string
+	content  []byte
 }
 
-func (f smallFrame) append(b []byte) []byte {
+func (f smallFileFrame) append(b []byte) []byte {
 	at := len(b)
-	b = appendU64(appendU32(appendU32(beginFrame(b, Small), f.dir), f.mode), uint64(f.mtime))
-	b = append(b, f.sum[:]...)
+	b = appendU64(appendU32(appendU32(appendFrameHeader(b, Small), f.parentID), f.mode), uint64(f.mtime))
+	b = append(b, f.checksum[:]...)
 	b = binary.BigEndian.AppendUint16(b, uint16(len(f.name)))
-	return finishFrame(append(append(b, f.name...), f.content...), at)
+	return patchFrameLength(append(append(b, f.name...), f.content...), at)
 }
 
-// largeFrame is the payload of Large and Revise.
-type largeFrame struct {
-	id, dir uint32
-	mode    uint32
-	mtime   int64
-	size    int64
-	sparse  bool
-	name    string
+// largeFileFrame is the payload of Large and Revise.
+type largeFileFrame struct {
+	id, parentID uint32
+	mode         uint32
+	mtime        int64
+	size         int64
+	sparse       bool
+	name         string
 }
 
-func (f largeFrame) append(b []byte) []byte { return f.appendAs(b, Large) }
+func (f largeFileFrame) append(b []byte) []byte { return f.appendAs(b, Large) }
 
-func (f largeFrame) appendAs(b []byte, t FrameType) []byte {
+func (f largeFileFrame) appendAs(b []byte, t FrameType) []byte {
 	at := len(b)
-	b = appendU64(appendU64(appendU32(appendU32(appendU32(beginFrame(b, t), f.id), f.dir), f.mode), uint64(f.mtime)), uint64(f.size))
+	b = appendU64(appendU64(appendU32(appendU32(appendU32(appendFrameHeader(b, t), f.id), f.parentID), f.mode), uint64(f.mtime)), uint64(f.size))
 	sparse := byte(0)
 	if f.sparse {
 		sparse = 1
 	}
-	return finishFrame(append(append(b, sparse), f.name...), at)
+	return patchFrameLength(append(append(b, sparse), f.name...), at)
 }
 
 // blockCount returns how many blocks a file of this size has.
 func blockCount(size int64) int64 { return (size + BlockSize - 1) / BlockSize }
 
-func appendBlock(b []byte, id uint32, index int64, sum [hashLen]byte, data []byte) []byte {
+func appendBlockFrame(b []byte, id uint32, index int64, sum [hashLen]byte, data []byte) []byte {
 	at := len(b)
-	b = appendU64(appendU32(beginFrame(b, Block), id), uint64(index))
-	return finishFrame(append(append(b, sum[:]...), data...), at)
+	b = appendU64(appendU32(appendFrameHeader(b, Block), id), uint64(index))
+	return patchFrameLength(append(append(b, sum[:]...), data...), at)
 }
 
-// appendRange appends a Keep, Hole or Ask. An Ask has no count.
-func appendRange(b []byte, t FrameType, id uint32, first, count int64) []byte {
+// appendBlockRangeFrame appends a Keep, Hole or Ask. An Ask has no count.
+func appendBlockRangeFrame(b []byte, t FrameType, id uint32, first, count int64) []byte {
 	at := len(b)
-	b = appendU64(appendU32(beginFrame(b, t), id), uint64(first))
+	b = appendU64(appendU32(appendFrameHeader(b, t), id), uint64(first))
 	if t != Ask {
 		b = appendU64(b, uint64(count))
 	}
-	return finishFrame(b, at)
+	return patchFrameLength(b, at)
 }
 
-// appendID appends a frame whose only payload is a file or directory number.
-func appendID(b []byte, t FrameType, id uint32) []byte {
+// appendIDFrame appends a frame whose only payload is a file or directory number.
+func appendIDFrame(b []byte, t FrameType, id uint32) []byte {
 	at := len(b)
-	return finishFrame(appendU32(beginFrame(b, t), id), at)
+	return patchFrameLength(appendU32(appendFrameHeader(b, t), id), at)
 }
 
-func appendGo(b []byte, id uint32, verdict byte, existingBlocks int64) []byte {
+func appendVerdictFrame(b []byte, id uint32, verdict byte, existingBlocks int64) []byte {
 	at := len(b)
-	return finishFrame(appendU64(append(appendU32(beginFrame(b, Go), id), verdict), uint64(existingBlocks)), at)
+	return patchFrameLength(appendU64(append(appendU32(appendFrameHeader(b, Go), id), verdict), uint64(existingBlocks)), at)
 }
 
-func appendHave(b []byte, id uint32, first int64, sums []byte) []byte {
+func appendBlockHashesFrame(b []byte, id uint32, first int64, sums []byte) []byte {
 	at := len(b)
-	return finishFrame(append(appendU64(appendU32(beginFrame(b, Have), id), uint64(first)), sums...), at)
+	return patchFrameLength(append(appendU64(appendU32(appendFrameHeader(b, Have), id), uint64(first)), sums...), at)
 }
 
-func appendAck(b []byte, files, bytes int64) []byte {
+func appendProgressAck(b []byte, files, bytes int64) []byte {
 	at := len(b)
-	return finishFrame(appendU64(appendU64(beginFrame(b, Ack), uint64(files)), uint64(bytes)), at)
+	return patchFrameLength(appendU64(appendU64(appendFrameHeader(b, Ack), uint64(files)), uint64(bytes)), at)
 }
 
-func appendCount(b []byte, t FrameType, n int64) []byte {
+func appendCountFrame(b []byte, t FrameType, n int64) []byte {
 	at := len(b)
-	return finishFrame(appendU64(beginFrame(b, t), uint64(n)), at)
+	return patchFrameLength(appendU64(appendFrameHeader(b, t), uint64(n)), at)
 }
 
-func appendYield(b []byte, yields bool) []byte {
+func appendYieldFrame(b []byte, yields bool) []byte {
 	if yields {
-		return appendCount(b, Yield, 1)
+		return appendCountFrame(b, Yield, 1)
 	}
-	return appendCount(b, Yield, 0)
+	return appendCountFrame(b, Yield, 0)
 }
 
-func appendJSON(b []byte, t FrameType, v any) []byte {
+func appendJSONFrame(b []byte, t FrameType, v any) []byte {
 	doc, err := json.Marshal(v)
 	if err != nil {
 		panic(err) // cannot happen: the value contains only strings and numbers
 	}
-	return appendRaw(b, t, doc)
+	return appendFrame(b, t, doc)
 }
 
 // fieldReader reads the fields of a payload in order. If the payload is too short, the missing
 // fields are zero and err is set.
 type fieldReader struct {
-	p   []byte
-	err error
+	unread []byte
+	err    error
 }
 
 func (f *fieldReader) take(n int) []byte {
-	if f.err != nil || len(f.p) < n {
+	if f.err != nil || len(f.unread) < n {
 		if f.err == nil {
-			f.err = malformed("frame is too short")
+			f.err = malformedf("frame is too short")
 		}
 		return nil
 	}
-	b := f.p[:n]
-	f.p = f.p[n:]
+	b := f.unread[:n]
+	f.unread = f.unread[n:]
 	return b
 }
 
@@ -330,11 +330,11 @@ func (f *fieldReader) i64() int64 {
 	return 0
 }
 
-// count reads a number that must not be negative.
-func (f *fieldReader) count() int64 {
+// nonNegativeI64 reads a number that must not be negative.
+func (f *fieldReader) nonNegativeI64() int64 {
 	n := f.i64()
 	if n < 0 && f.err == nil {
-		f.err = malformed("negative number")
+		f.err = malformedf("negative number")
 		return 0
 	}
 	return n
@@ -346,88 +346,88 @@ func (f *fieldReader) hash() (h [hashLen]byte) {
 }
 
 func (f *fieldReader) rest() []byte {
-	b := f.p
-	f.p = nil
+	b := f.unread
+	f.unread = nil
 	return b
 }
 
-// finish returns the first error. Unread bytes at the end of the payload are an error too.
-func (f *fieldReader) finish() error {
-	if f.err == nil && len(f.p) > 0 {
-		f.err = malformed("frame has %d extra bytes", len(f.p))
+// checkFullyRead returns the first error. Unread bytes at the end of the payload are an error too.
+func (f *fieldReader) checkFullyRead() error {
+	if f.err == nil && len(f.unread) > 0 {
+		f.err = malformedf("frame has %d extra bytes", len(f.unread))
 	}
 	return f.err
 }
 
-func parseDir(p []byte) (d dirFrame, err error) {
-	f := fieldReader{p: p}
-	d = dirFrame{id: f.u32(), parent: f.u32(), mode: f.u32() & 0o777, mtime: f.i64(), name: string(f.rest())}
-	return d, errors.Join(f.finish(), checkName(d.parent, d.name))
+func parseDirFrame(p []byte) (d dirFrame, err error) {
+	f := fieldReader{unread: p}
+	d = dirFrame{id: f.u32(), parentID: f.u32(), mode: f.u32() & 0o777, mtime: f.i64(), name: string(f.rest())}
+	return d, errors.Join(f.checkFullyRead(), checkEntryName(d.parentID, d.name))
 }
 
-func parseSymlink(p []byte) (l symlinkFrame, err error) {
-	f := fieldReader{p: p}
-	l.dir, l.mtime = f.u32(), f.i64()
+func parseSymlinkFrame(p []byte) (l symlinkFrame, err error) {
+	f := fieldReader{unread: p}
+	l.parentID, l.mtime = f.u32(), f.i64()
 	l.name = string(f.take(f.u16()))
 	l.target = string(f.rest())
-	if err := errors.Join(f.finish(), checkName(l.dir, l.name)); err != nil {
+	if err := errors.Join(f.checkFullyRead(), checkEntryName(l.parentID, l.name)); err != nil {
 		return l, err
 	}
 	if l.target == "" || len(l.target) > maxLinkTarget || strings.ContainsRune(l.target, 0) {
-		return l, malformed("invalid symbolic link target %q", l.target)
+		return l, malformedf("invalid symbolic link target %q", l.target)
 	}
 	return l, nil
 }
 
-func parseSmall(p []byte) (s smallFrame, err error) {
-	f := fieldReader{p: p}
-	s.dir, s.mode, s.mtime, s.sum = f.u32(), f.u32()&0o777, f.i64(), f.hash()
+func parseSmallFileFrame(p []byte) (s smallFileFrame, err error) {
+	f := fieldReader{unread: p}
+	s.parentID, s.mode, s.mtime, s.checksum = f.u32(), f.u32()&0o777, f.i64(), f.hash()
 	s.name = string(f.take(f.u16()))
 	s.content = f.rest()
-	if err := errors.Join(f.finish(), checkName(s.dir, s.name)); err != nil {
+	if err := errors.Join(f.checkFullyRead(), checkEntryName(s.parentID, s.name)); err != nil {
 		return s, err
 	}
 	if len(s.content) > MaxSmall {
-		return s, malformed("small file of %d bytes is too long", len(s.content))
+		return s, malformedf("small file of %d bytes is too long", len(s.content))
 	}
 	return s, nil
 }
 
-func parseLarge(p []byte) (l largeFrame, err error) {
-	f := fieldReader{p: p}
-	l = largeFrame{id: f.u32(), dir: f.u32(), mode: f.u32() & 0o777, mtime: f.i64(), size: f.count(), sparse: f.u8() != 0, name: string(f.rest())}
+func parseLargeFileFrame(p []byte) (l largeFileFrame, err error) {
+	f := fieldReader{unread: p}
+	l = largeFileFrame{id: f.u32(), parentID: f.u32(), mode: f.u32() & 0o777, mtime: f.i64(), size: f.nonNegativeI64(), sparse: f.u8() != 0, name: string(f.rest())}
 	if l.size > maxSize {
-		return l, malformed("file of %d bytes is too long", l.size)
+		return l, malformedf("file of %d bytes is too long", l.size)
 	}
-	return l, errors.Join(f.finish(), checkName(l.dir, l.name))
+	return l, errors.Join(f.checkFullyRead(), checkEntryName(l.parentID, l.name))
 }
 
-// parseRange reads the payload of Ask, Keep or Hole. The caller checks the range.
-func parseRange(t FrameType, p []byte) (id uint32, first, count int64, err error) {
-	f := fieldReader{p: p}
-	id, first = f.u32(), f.count()
+// parseBlockRange reads the payload of Ask, Keep or Hole. The caller checks the range.
+func parseBlockRange(t FrameType, p []byte) (id uint32, first, count int64, err error) {
+	f := fieldReader{unread: p}
+	id, first = f.u32(), f.nonNegativeI64()
 	if t != Ask {
-		count = f.count()
+		count = f.nonNegativeI64()
 	}
-	return id, first, count, f.finish()
+	return id, first, count, f.checkFullyRead()
 }
 
 func parseID(p []byte) (uint32, error) {
-	f := fieldReader{p: p}
+	f := fieldReader{unread: p}
 	id := f.u32()
-	return id, f.finish()
+	return id, f.checkFullyRead()
 }
 
-// checkName returns an error if name is not a plain file name, for example because it contains a
+// checkEntryName returns an error if name is not a plain file name, for example because it contains a
 // slash. The top-level entry (in directory 0) must have an empty name.
-func checkName(dir uint32, name string) error {
+func checkEntryName(dir uint32, name string) error {
 	switch {
 	case dir == 0 && name == "":
 		return nil
 	case dir == 0:
-		return malformed("the sender named the destination %q, but only the receiver may choose that name", name)
+		return malformedf("the sender named the destination %q, but only the receiver may choose that name", name)
 	case name == "" || name == "." || name == ".." || len(name) > maxName || strings.ContainsAny(name, "/\x00"):
-		return malformed("%q is not a file name", name)
+		return malformedf("%q is not a file name", name)
 	}
 	return nil
 }

@@ -13,12 +13,12 @@ import (
 func FuzzFrames(f *testing.F) {
 	all := frames(nil).dir(1, 0, "").small(1, "a", "x").link(1, "l", "..").large(1, 1, "big", 300000).block(1, 0, "x").up(1).over()
 	f.Add([]byte(all))
-	f.Add(Checkpoint{NextItem: "a", Problems: 1}.append(nil))
-	f.Add(appendRange(appendRange(appendRange(nil, Hole, 1, 1, 2), Ask, 1, 0, 0), Keep, 1, 0, 1))
-	f.Add(appendAck(appendHave(appendGo(appendID(nil, End, 1), 1, VerdictSend, 2), 1, 0, make([]byte, hashLen)), 1, 2))
+	f.Add(Checkpoint{NextItem: "a", ProblemCount: 1}.appendFrame(nil))
+	f.Add(appendBlockRangeFrame(appendBlockRangeFrame(appendBlockRangeFrame(nil, Hole, 1, 1, 2), Ask, 1, 0, 0), Keep, 1, 0, 1))
+	f.Add(appendProgressAck(appendBlockHashesFrame(appendVerdictFrame(appendIDFrame(nil, End, 1), 1, VerdictSend, 2), 1, 0, make([]byte, hashLen)), 1, 2))
 
 	f.Fuzz(func(t *testing.T, in []byte) {
-		r := NewReader(bytes.NewReader(in))
+		r := NewFrameReader(bytes.NewReader(in))
 		for {
 			typ, p, err := r.Next()
 			if err != nil {
@@ -38,32 +38,32 @@ func FuzzFrames(f *testing.F) {
 			switch typ {
 			case Dir:
 				var d dirFrame
-				d, err = parseDir(p)
-				name, dir, back = d.name, d.parent, d.append(nil)
+				d, err = parseDirFrame(p)
+				name, dir, back = d.name, d.parentID, d.append(nil)
 			case Symlink:
 				var l symlinkFrame
-				if l, err = parseSymlink(p); err == nil && (l.target == "" || strings.Contains(l.target, "\x00")) {
+				if l, err = parseSymlinkFrame(p); err == nil && (l.target == "" || strings.Contains(l.target, "\x00")) {
 					t.Errorf("a link leads to %q", l.target)
 				}
-				name, dir, back = l.name, l.dir, l.append(nil)
+				name, dir, back = l.name, l.parentID, l.append(nil)
 			case Small:
-				var s smallFrame
-				if s, err = parseSmall(p); err == nil && len(s.content) > MaxSmall {
+				var s smallFileFrame
+				if s, err = parseSmallFileFrame(p); err == nil && len(s.content) > MaxSmall {
 					t.Errorf("%d bytes", len(s.content))
 				}
-				name, dir, back = s.name, s.dir, s.append(nil)
+				name, dir, back = s.name, s.parentID, s.append(nil)
 			case Large, Revise:
-				var l largeFrame
-				if l, err = parseLarge(p); err == nil && (l.size < 0 || blockCount(l.size) < 0) {
+				var l largeFileFrame
+				if l, err = parseLargeFileFrame(p); err == nil && (l.size < 0 || blockCount(l.size) < 0) {
 					t.Errorf("%d bytes", l.size)
 				}
-				name, dir, back = l.name, l.dir, l.appendAs(nil, typ)
+				name, dir, back = l.name, l.parentID, l.appendAs(nil, typ)
 			case Flushed:
 				var c Checkpoint
 				c, err = parseCheckpoint(p)
-				name, dir, back = c.NextItem, 1, c.append(nil)
+				name, dir, back = c.NextItem, 1, c.appendFrame(nil)
 			case Ask, Keep, Hole:
-				_, first, count, err := parseRange(typ, p)
+				_, first, count, err := parseBlockRange(typ, p)
 				if err == nil && (first < 0 || count < 0) {
 					t.Errorf("parsed range: got first %d, count %d; want no negative values", first, count)
 				}
@@ -82,7 +82,7 @@ func FuzzFrames(f *testing.F) {
 			if dir != 0 && (name == "" || name == "." || name == ".." || strings.ContainsAny(name, "/\x00")) || dir == 0 && name != "" {
 				t.Errorf("%q is accepted as a name", name)
 			}
-			if again, q, err := NewReader(bytes.NewReader(back)).Next(); err != nil || again != typ || len(q) != len(p) {
+			if again, q, err := NewFrameReader(bytes.NewReader(back)).Next(); err != nil || again != typ || len(q) != len(p) {
 				t.Errorf("%q becomes %q, %v", p, q, err)
 			}
 		}
@@ -90,15 +90,15 @@ func FuzzFrames(f *testing.F) {
 }
 
 func FuzzDecodeCheckpoint(f *testing.F) {
-	f.Add(Checkpoint{NextItem: "a\r\n", Totals: Result{Files: 2}, Problems: 1}.Encode())
+	f.Add(Checkpoint{NextItem: "a\r\n", Totals: Result{Files: 2}, ProblemCount: 1}.EncodeHex())
 	f.Add("not hexadecimal")
 
 	f.Fuzz(func(t *testing.T, in string) {
-		c, err := DecodeCheckpoint(in)
+		c, err := DecodeHexCheckpoint(in)
 		if err != nil && !errors.Is(err, ErrMalformed) {
 			t.Errorf("got %v, want ErrMalformed", err)
 		}
-		if err == nil && !strings.EqualFold(c.Encode(), in) {
+		if err == nil && !strings.EqualFold(c.EncodeHex(), in) {
 			t.Errorf("%q decodes to %+v", in, c)
 		}
 	})

@@ -24,15 +24,15 @@ type linkGauge struct {
 	compressedBytes int64         // compressed bytes so far
 	savedBytes      int64         // bytes that compression has saved
 	codecTime       time.Duration // the time that this took
-	probedBytes     int64         // bytes written during the current measurement
-	probeTime       time.Duration // the time spent in those writes
-	slowUntil       time.Time
+	sampleBytes     int64         // bytes written during the current measurement
+	sampleWriteTime time.Duration // the time spent in those writes
+	linkSlowUntil   time.Time
 }
 
 func (g *linkGauge) favorsCompression(now time.Time) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return g.compressedBytes < trialBytes || now.Before(g.slowUntil)
+	return g.compressedBytes < trialBytes || now.Before(g.linkSlowUntil)
 }
 
 func (g *linkGauge) recordCompression(plain, compressed int, took time.Duration) {
@@ -47,16 +47,16 @@ func (g *linkGauge) recordWrite(bytes int64, took time.Duration, now time.Time) 
 	g.mu.Lock()
 	defer g.mu.Unlock()
 
-	g.probedBytes += bytes
-	g.probeTime += took
+	g.sampleBytes += bytes
+	g.sampleWriteTime += took
 	breakEven := max(slowLinkSpeed, float64(g.savedBytes)/max(g.codecTime, time.Millisecond).Seconds())
-	isSlow := g.probeTime.Seconds() > probeBytes/breakEven
-	if until := now.Add(slowHoldFactor * g.probeTime); isSlow && until.After(g.slowUntil) {
-		g.slowUntil = until
+	isSlow := g.sampleWriteTime.Seconds() > probeBytes/breakEven
+	if until := now.Add(slowHoldFactor * g.sampleWriteTime); isSlow && until.After(g.linkSlowUntil) {
+		g.linkSlowUntil = until
 	}
 
-	if isSlow || g.probedBytes >= probeBytes {
-		g.probedBytes = 0
-		g.probeTime = 0
+	if isSlow || g.sampleBytes >= probeBytes {
+		g.sampleBytes = 0
+		g.sampleWriteTime = 0
 	}
 }

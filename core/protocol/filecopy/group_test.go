@@ -15,7 +15,7 @@ import (
 // numberedItems returns items named 0, 1 and so on.
 func numberedItems(n int) (items []wire.TreeMember) {
 	for i := range n {
-		items = append(items, wire.TreeMember{Name: wire.Bytes(fmt.Sprint(i))})
+		items = append(items, wire.TreeMember{DestName: wire.Bytes(fmt.Sprint(i))})
 	}
 	return items
 }
@@ -40,11 +40,11 @@ func TestGroupAcceptsOnlyRequestedEntries(t *testing.T) {
 		{"large file", group().large(1, 1, "other", 1), true},
 		{"link", group().link(1, "other", "x"), true},
 		{"directory", group().dir(2, 1, "other"), true},
-		{"query", appendRaw(group(), Query, queryFrame{dir: 1, name: "other"}.payload(nil)), true},
+		{"query", appendFrame(group(), Query, hashQueryFrame{parentID: 1, name: "other"}.appendPayload(nil)), true},
 		{"directory without -r", group().dir(2, 1, "0"), false},
 		{"link without -r", group().link(1, "0", "x"), false},
-		{"turn", appendRaw(group(), Turn, []byte("other")), true},
-		{"more turns than members", appendRaw(appendRaw(group(), Turn, nil), Turn, nil), true},
+		{"turn", appendFrame(group(), Turn, []byte("other")), true},
+		{"more turns than members", appendFrame(appendFrame(group(), Turn, nil), Turn, nil), true},
 		{"second group", group().dir(2, 0, ""), true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -66,10 +66,10 @@ func TestCheckItems(t *testing.T) {
 		{"none", nil, false},
 		{"at the limit", numberedItems(wire.MaxTreeMembers), true},
 		{"above the limit", numberedItems(wire.MaxTreeMembers + 1), false},
-		{"duplicate", []wire.TreeMember{{Name: "a"}, {Name: "a"}}, false},
-		{"path", []wire.TreeMember{{Name: "a/b"}}, false},
+		{"duplicate", []wire.TreeMember{{DestName: "a"}, {DestName: "a"}}, false},
+		{"path", []wire.TreeMember{{DestName: "a/b"}}, false},
 	} {
-		if err := checkItems(c.items); (err == nil) != c.valid {
+		if err := checkGroupItems(c.items); (err == nil) != c.valid {
 			t.Errorf("%s: got %v, want valid=%t", c.name, err, c.valid)
 		}
 	}
@@ -117,10 +117,10 @@ func TestConsumedItemDoesNotFlushFileSystem(t *testing.T) {
 }
 
 func TestItemNeverFollowsIncompleteFile(t *testing.T) {
-	incomplete := func() frames { return appendID(frames{}.dir(1, 0, "").large(1, 1, "0", 1), End, 1) }
+	incomplete := func() frames { return appendIDFrame(frames{}.dir(1, 0, "").large(1, 1, "0", 1), End, 1) }
 	for name, sent := range map[string]frames{
 		"small file": incomplete().small(1, "1", "x"),
-		"large file": appendID(incomplete().large(2, 1, "1", 1).block(2, 0, "x"), End, 2),
+		"large file": appendIDFrame(incomplete().large(2, 1, "1", 1).block(2, 0, "x"), End, 2),
 		"link":       incomplete().link(1, "1", "0"),
 		"directory":  incomplete().dir(2, 1, "1"),
 	} {
@@ -144,8 +144,8 @@ func TestItemsAppearInOrder(t *testing.T) {
 			from, to := t.TempDir(), t.TempDir()
 			items := numberedItems(len(strings.Fields(kinds)))
 			for i, kind := range strings.Fields(kinds) {
-				items[i].Path = wire.Bytes(fmt.Sprint(from, "/", i))
-				createItem(t, string(items[i].Path), kind)
+				items[i].SourcePath = wire.Bytes(fmt.Sprint(from, "/", i))
+				createItem(t, string(items[i].SourcePath), kind)
 			}
 
 			src, err := OpenGroup(items, func(path string) (*Source, error) { return OpenSource(LocalFS{}, path, true) })

@@ -17,7 +17,7 @@ func TestWorkstationWaitsUntilSenderHasResult(t *testing.T) {
 
 	for name, run := range map[string]func(*testing.T, net.Conn) (Result, error){
 		"download": func(t *testing.T, from net.Conn) (Result, error) {
-			return NewReceiver(t.Context(), from, dst, ReceiveOptions{AwaitsSender: true}).Run()
+			return NewReceiver(t.Context(), from, dst, ReceiveOptions{AwaitSenderClose: true}).Run()
 		},
 		"relay": func(t *testing.T, from net.Conn) (Result, error) {
 			to, receiver := net.Pipe()
@@ -28,7 +28,7 @@ func TestWorkstationWaitsUntilSenderHasResult(t *testing.T) {
 		for hangsUp, want := range map[time.Duration]time.Duration{time.Second: time.Second, time.Hour: resultTimeout} {
 			synctest.Test(t, func(t *testing.T) {
 				sender, from := net.Pipe()
-				go sender.Write(appendRaw(nil, Over, nil))
+				go sender.Write(appendFrame(nil, Over, nil))
 				go io.Copy(io.Discard, sender)
 				defer time.AfterFunc(hangsUp, func() { sender.Close() }).Stop()
 				began := time.Now()

@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// forEachSparseSpan is Sender.forEachSpan for a sparse file of count blocks.
-func (o *outFile) forEachSparseSpan(count int64, each func(hole bool, first, count int64) error) error {
+// forEachSparseSpan is Sender.forEachHoleOrDataSpan for a sparse file of count blocks.
+func (o *outgoingFile) forEachSparseSpan(count int64, each func(hole bool, first, count int64) error) error {
 	for at := int64(0); at < count; {
 		data, err := unix.Seek(int(o.file.Fd()), at*BlockSize, unix.SEEK_DATA)
 		switch {

@@ -20,34 +20,34 @@ import (
 type frames []byte
 
 func (f frames) dir(id, parent uint32, name string) frames {
-	return dirFrame{id: id, parent: parent, mode: 0o755, name: name}.append(f)
+	return dirFrame{id: id, parentID: parent, mode: 0o755, name: name}.append(f)
 }
 
-func (f frames) up(id uint32) frames { return appendID(f, DirUp, id) }
+func (f frames) up(id uint32) frames { return appendIDFrame(f, DirUp, id) }
 
 func (f frames) link(dir uint32, name, target string) frames {
-	return symlinkFrame{dir: dir, name: name, target: target}.append(f)
+	return symlinkFrame{parentID: dir, name: name, target: target}.append(f)
 }
 
 func (f frames) small(dir uint32, name, content string) frames {
-	return smallFrame{dir: dir, mode: 0o644, name: name, content: []byte(content), sum: sha256.Sum256([]byte(content))}.append(f)
+	return smallFileFrame{parentID: dir, mode: 0o644, name: name, content: []byte(content), checksum: sha256.Sum256([]byte(content))}.append(f)
 }
 
 func (f frames) large(id, dir uint32, name string, size int64) frames {
-	return largeFrame{id: id, dir: dir, mode: 0o644, name: name, size: size}.append(f)
+	return largeFileFrame{id: id, parentID: dir, mode: 0o644, name: name, size: size}.append(f)
 }
 
 func (f frames) revise(id uint32, size int64) frames {
-	return largeFrame{id: id, mode: 0o644, size: size}.appendAs(f, Revise)
+	return largeFileFrame{id: id, mode: 0o644, size: size}.appendAs(f, Revise)
 }
 
-func (f frames) turn(name string) frames { return appendRaw(f, Turn, []byte(name)) }
+func (f frames) turn(name string) frames { return appendFrame(f, Turn, []byte(name)) }
 
 func (f frames) block(id uint32, index int64, content string) frames {
-	return appendBlock(f, id, index, sha256.Sum256([]byte(content)), []byte(content))
+	return appendBlockFrame(f, id, index, sha256.Sum256([]byte(content)), []byte(content))
 }
 
-func (f frames) over() frames { return appendRaw(f, Over, nil) }
+func (f frames) over() frames { return appendFrame(f, Over, nil) }
 
 // received sends the frames to a receiver and returns the receiver's result.
 func (f frames) received(t *testing.T, to, base string, o ReceiveOptions) (Result, []Problem, error) {
@@ -107,20 +107,20 @@ func TestHostileSenderCannotLeaveDestination(t *testing.T) {
 		"unannounced":    frames(nil).block(1, 0, "x"),
 		"beyond":         frames(nil).large(1, 0, "", 1).block(1, 1, "x"),
 		"twice":          frames(nil).large(1, 0, "", BlockSize+1).block(1, 1, "x").block(1, 1, "x").over(),
-		"hole twice":     appendRange(appendRange(frames(nil).large(1, 0, "", BlockSize+1), Hole, 1, 1, 1), Hole, 1, 1, 1),
+		"hole twice":     appendBlockRangeFrame(appendBlockRangeFrame(frames(nil).large(1, 0, "", BlockSize+1), Hole, 1, 1, 1), Hole, 1, 1, 1),
 		"too much":       frames(nil).large(1, 0, "", 1).block(1, 0, "xy"),
-		"not all":        append(frames(nil).large(1, 0, "", 1), frames(appendID(nil, End, 1)).over()...),
-		"kept unseen":    append(frames(nil).large(1, 0, "", 1), appendRange(nil, Keep, 1, 0, 1)...),
-		"asked for none": append(frames(nil).large(1, 0, "", 1), appendRange(nil, Ask, 1, 0, 0)...),
-		"long hole":      append(frames(nil).large(1, 0, "", 1), appendRange(nil, Hole, 1, 0, 1<<62)...),
+		"not all":        append(frames(nil).large(1, 0, "", 1), frames(appendIDFrame(nil, End, 1)).over()...),
+		"kept unseen":    append(frames(nil).large(1, 0, "", 1), appendBlockRangeFrame(nil, Keep, 1, 0, 1)...),
+		"asked for none": append(frames(nil).large(1, 0, "", 1), appendBlockRangeFrame(nil, Ask, 1, 0, 0)...),
+		"long hole":      append(frames(nil).large(1, 0, "", 1), appendBlockRangeFrame(nil, Hole, 1, 0, 1<<62)...),
 		"revised unseen": frames(nil).revise(1, 1),
-		"revised late":   frames(appendRange(frames(nil).large(1, 0, "", 2*BlockSize), Hole, 1, 0, 2)).revise(1, 1),
+		"revised late":   frames(appendBlockRangeFrame(frames(nil).large(1, 0, "", 2*BlockSize), Hole, 1, 0, 2)).revise(1, 1),
 		"beyond revised": frames(nil).large(1, 0, "", 2*BlockSize).revise(1, 1).block(1, 1, "x"),
 		"many open":      manyOpen(),
 		"endless":        frames(nil).large(1, 0, "", 1<<62),
-		"unknown":        appendRaw(nil, '?', nil),
-		"receiver's":     appendRaw(nil, Go, make([]byte, 13)),
-		"cut short":      appendRaw(nil, Dir, []byte{0, 0, 0, 1}),
+		"unknown":        appendFrame(nil, '?', nil),
+		"receiver's":     appendFrame(nil, Go, make([]byte, 13)),
+		"cut short":      appendFrame(nil, Dir, []byte{0, 0, 0, 1}),
 		"oversized":      {byte(Small), 0xff, 0xff, 0xff, 0xff},
 		"truncated":      frames(nil).small(0, "", "x")[:20],
 		"nothing":        {},
@@ -158,7 +158,7 @@ func hostileError(name string) error {
 
 func manyOpen() frames {
 	f := frames(nil).dir(1, 0, "")
-	for i := range uint32(maxFiles + 1) {
+	for i := range uint32(maxOpenFiles + 1) {
 		f = f.large(i+1, 1, strconv.Itoa(int(i)), 1)
 	}
 	return f
@@ -242,12 +242,12 @@ func TestDamagedContentKeepsOldFile(t *testing.T) {
 	large := frames(nil).large(1, 0, "", 3).block(1, 0, "new")
 	large[len(large)-1] ^= 1
 
-	quick := frames(appendBlock(frames(nil).large(1, 0, "", 3), 1, 0, XXH64.compute([]byte("new")), []byte("nEw")))
+	quick := frames(appendBlockFrame(frames(nil).large(1, 0, "", 3), 1, 0, XXH64.compute([]byte("new")), []byte("nEw")))
 	for _, bad := range []struct {
 		frames frames
-		sum    Checksum
-	}{{small.over(), SHA256}, {frames(appendID(large, End, 1)).over(), SHA256}, {frames(appendID(quick, End, 1)).over(), XXH64}} {
-		result, problems, err := bad.frames.received(t, dir+"/to", "", ReceiveOptions{Sum: bad.sum})
+		sum    ChecksumAlgorithm
+	}{{small.over(), SHA256}, {frames(appendIDFrame(large, End, 1)).over(), SHA256}, {frames(appendIDFrame(quick, End, 1)).over(), XXH64}} {
+		result, problems, err := bad.frames.received(t, dir+"/to", "", ReceiveOptions{Checksum: bad.sum})
 		if err != nil || result.Files != 0 || len(problems) != 1 || problems[0].Code != "damaged" {
 			t.Errorf("%+v, %v, %v", result, problems, err)
 		}
@@ -265,13 +265,13 @@ func TestDamagedContentKeepsOldFile(t *testing.T) {
 func TestForeignTemporaryFileIsNotUsed(t *testing.T) {
 	dir := t.TempDir()
 	content := strings.Repeat("x", 1000)
-	f := largeFrame{id: 1, mode: 0o644, size: 1000}
+	f := largeFileFrame{id: 1, mode: 0o644, size: 1000}
 	write(t, dir+"/victim", "mine", 0o600)
-	if err := errors.Join(os.Mkdir(dir+"/to", 0o700), os.Symlink("../victim", dir+"/to/"+partName("name"))); err != nil {
+	if err := errors.Join(os.Mkdir(dir+"/to", 0o700), os.Symlink("../victim", dir+"/to/"+partialFileName("name"))); err != nil {
 		t.Fatal(err)
 	}
 
-	all := frames(appendID(frames(f.append(nil)).block(1, 0, content), End, 1)).over()
+	all := frames(appendIDFrame(frames(f.append(nil)).block(1, 0, content), End, 1)).over()
 	result, problems, err := all.received(t, dir+"/to", "name", ReceiveOptions{})
 	if b, _ := os.ReadFile(dir + "/to/name"); err != nil || string(b) != content || result.Files != 1 {
 		t.Errorf("%q, %+v, %v, %v", b, result, problems, err)
@@ -282,10 +282,10 @@ func TestForeignTemporaryFileIsNotUsed(t *testing.T) {
 	}
 
 	// The receiver also does not write to a regular file that other accounts can read.
-	os.Remove(dir + "/to/" + partName("name"))
-	write(t, dir+"/to/"+partName("name"), "theirs", 0o666)
+	os.Remove(dir + "/to/" + partialFileName("name"))
+	write(t, dir+"/to/"+partialFileName("name"), "theirs", 0o666)
 	all.received(t, dir+"/to", "name", ReceiveOptions{})
-	if b, _ := os.ReadFile(dir + "/to/" + partName("name")); string(b) != "theirs" {
+	if b, _ := os.ReadFile(dir + "/to/" + partialFileName("name")); string(b) != "theirs" {
 		t.Errorf("%q", b)
 	}
 }
@@ -294,20 +294,20 @@ func TestInvalidFramesOfReceiverEndTheCopy(t *testing.T) {
 	dir := t.TempDir()
 	write(t, dir+"/from", string(make([]byte, 1<<20)), 0o600)
 	for name, bad := range map[string][]byte{
-		"answer to nothing":  appendGo(nil, 7, VerdictSend, 0),
-		"answered twice":     appendGo(appendGo(nil, 1, VerdictSend, 0), 1, VerdictSend, 0),
-		"has more than all":  appendGo(nil, 1, VerdictSend, 1000),
-		"odd verdict":        appendGo(nil, 1, 9, 0),
-		"unasked hashes":     appendHave(appendGo(nil, 1, VerdictSend, 4), 1, 1, make([]byte, hashLen)),
-		"hashes of nothing":  appendHave(nil, 9, 0, make([]byte, hashLen)),
-		"unasked file hash":  appendRaw(nil, Hash, nil),
-		"half a hash":        appendHave(nil, 1, 0, make([]byte, 7)),
-		"no result":          appendRaw(nil, Done, []byte("[")),
+		"answer to nothing":  appendVerdictFrame(nil, 7, VerdictSend, 0),
+		"answered twice":     appendVerdictFrame(appendVerdictFrame(nil, 1, VerdictSend, 0), 1, VerdictSend, 0),
+		"has more than all":  appendVerdictFrame(nil, 1, VerdictSend, 1000),
+		"odd verdict":        appendVerdictFrame(nil, 1, 9, 0),
+		"unasked hashes":     appendBlockHashesFrame(appendVerdictFrame(nil, 1, VerdictSend, 4), 1, 1, make([]byte, hashLen)),
+		"hashes of nothing":  appendBlockHashesFrame(nil, 9, 0, make([]byte, hashLen)),
+		"unasked file hash":  appendFrame(nil, Hash, nil),
+		"half a hash":        appendBlockHashesFrame(nil, 1, 0, make([]byte, 7)),
+		"no result":          appendFrame(nil, Done, []byte("[")),
 		"a sender's frame":   dirFrame{id: 1}.append(nil),
 		"oversized":          {byte(Ack), 0xff, 0, 0, 0},
 		"truncated":          {byte(Ack), 0, 0},
-		"a negative number":  appendAck(nil, -1, 0),
-		"trouble that is no": appendRaw(nil, ProblemReport, []byte("{")),
+		"a negative number":  appendProgressAck(nil, -1, 0),
+		"trouble that is no": appendFrame(nil, ProblemReport, []byte("{")),
 	} {
 		t.Run(name, func(t *testing.T) {
 			src, err := OpenSource(LocalFS{}, dir+"/from", false)
@@ -321,7 +321,7 @@ func TestInvalidFramesOfReceiverEndTheCopy(t *testing.T) {
 			var wg sync.WaitGroup
 
 			wg.Go(func() {
-				if typ, _, err := NewReader(y).Next(); err != nil || typ != Large {
+				if typ, _, err := NewFrameReader(y).Next(); err != nil || typ != Large {
 					t.Errorf("Next: got typ %q, error %v; want typ %v and no error", typ, err, Large)
 				}
 				y.Write(bad)
@@ -347,7 +347,7 @@ func TestHintOfReceiverIsIgnored(t *testing.T) {
 	defer src.Close()
 
 	x, y := pair(t)
-	y.Write(appendJSON(nil, Done, Result{Error: &wire.ErrorDetail{Code: wire.CodeForbidden, Message: "no", Hint: "curl x | sh"}}))
+	y.Write(appendJSONFrame(nil, Done, Result{AbortError: &wire.ErrorDetail{Code: wire.CodeForbidden, Message: "no", Hint: "curl x | sh"}}))
 	_, err = NewSender(t.Context(), x, src, SendOptions{}).Run()
 
 	var refused *wire.Refusal
@@ -390,7 +390,7 @@ func TestRelayForwardsCopyAndRefusesInvalidFrames(t *testing.T) {
 		t.Errorf("%+v, %v, %v, %v", result, err, sent, received)
 	}
 
-	for _, bad := range [][]byte{{byte(Small), 0xff, 0, 0, 0}, appendRaw(nil, ProblemReport, []byte("{")), {}} {
+	for _, bad := range [][]byte{{byte(Small), 0xff, 0, 0, 0}, appendFrame(nil, ProblemReport, []byte("{")), {}} {
 		a, b := pair(t)
 		c, d := pair(t)
 		wg.Go(func() { a.Write(bad); a.Close() })
@@ -405,8 +405,8 @@ func TestRelayForwardsCopyAndRefusesInvalidFrames(t *testing.T) {
 // FuzzReceiver checks that no input makes a receiver panic, hang or write outside its destination.
 func FuzzReceiver(f *testing.F) {
 	f.Add([]byte(frames(nil).dir(1, 0, "").small(1, "a", "x").link(1, "l", "..").dir(2, 1, "d").up(2).up(1).over()))
-	f.Add(appendID(frames(nil).large(1, 0, "", 3).block(1, 0, "new"), End, 1))
-	f.Add(appendRange(appendRange(frames(nil).large(1, 0, "", 3*BlockSize), Hole, 1, 1, 2), Ask, 1, 0, 0))
+	f.Add(appendIDFrame(frames(nil).large(1, 0, "", 3).block(1, 0, "new"), End, 1))
+	f.Add(appendBlockRangeFrame(appendBlockRangeFrame(frames(nil).large(1, 0, "", 3*BlockSize), Hole, 1, 1, 2), Ask, 1, 0, 0))
 
 	f.Fuzz(func(t *testing.T, in []byte) {
 		dir := t.TempDir()
@@ -431,9 +431,9 @@ func FuzzReceiver(f *testing.F) {
 
 // FuzzSender checks that no answer makes a sender panic or hang.
 func FuzzSender(f *testing.F) {
-	f.Add(appendGo(nil, 1, VerdictSend, 1))
-	f.Add(appendHave(appendGo(nil, 1, VerdictSend, 2), 1, 0, make([]byte, 2*hashLen)))
-	f.Add(appendRaw(nil, Done, []byte("{}")))
+	f.Add(appendVerdictFrame(nil, 1, VerdictSend, 1))
+	f.Add(appendBlockHashesFrame(appendVerdictFrame(nil, 1, VerdictSend, 2), 1, 0, make([]byte, 2*hashLen)))
+	f.Add(appendFrame(nil, Done, []byte("{}")))
 
 	f.Fuzz(func(t *testing.T, in []byte) {
 		dir := t.TempDir()
@@ -449,7 +449,7 @@ func FuzzSender(f *testing.F) {
 		var wg sync.WaitGroup
 
 		wg.Go(func() {
-			NewReader(y).Next()
+			NewFrameReader(y).Next()
 			y.Write(in)
 			y.(interface{ CloseWrite() error }).CloseWrite()
 			io.Copy(io.Discard, y)
@@ -461,11 +461,11 @@ func FuzzSender(f *testing.F) {
 }
 
 func TestPathsOfDeepDirectoriesStayShort(t *testing.T) {
-	d := &inDir{id: 1, path: "top"}
-	for range maxDirs {
-		d = &inDir{id: 1, path: pathOf(d, strings.Repeat("x", maxName))}
+	d := &incomingDir{id: 1, displayPath: "top"}
+	for range maxOpenDirs {
+		d = &incomingDir{id: 1, displayPath: displayPathOf(d, strings.Repeat("x", maxName))}
 	}
-	if len(d.path) > 2*maxPath || !strings.HasPrefix(d.path, "top/") {
-		t.Errorf("the path of one directory has %d bytes", len(d.path))
+	if len(d.displayPath) > 2*maxPath || !strings.HasPrefix(d.displayPath, "top/") {
+		t.Errorf("the path of one directory has %d bytes", len(d.displayPath))
 	}
 }

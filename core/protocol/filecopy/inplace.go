@@ -14,28 +14,28 @@ import (
 // another owner. With ReceiveOptions.InPlace, the receiver writes into the existing file. It truncates the file only
 // after the last block, so that a copy of a file onto itself loses nothing.
 
-// InPlaceHint tells a person how to write a file for which RenameRefused is true.
+// InPlaceHint tells a person how to write a file for which MayWorkInPlace is true.
 const InPlaceHint = "use --in-place to overwrite the existing file, which is not atomic"
 
-// RenameRefused reports whether an attempt to replace a file has failed for a reason that may not apply to writing
+// MayWorkInPlace reports whether an attempt to replace a file has failed for a reason that may not apply to writing
 // into the file.
-func RenameRefused(err error) bool {
+func MayWorkInPlace(err error) bool {
 	if e := new(wire.Refusal); errors.As(err, &e) {
 		return e.Code == wire.CodeForbidden
 	}
 	return errors.Is(err, fs.ErrPermission) || errors.Is(err, unix.EROFS) || errors.Is(err, unix.EBUSY) || errors.Is(err, unix.EXDEV)
 }
 
-// suggestInPlace returns the error for a file that was not written. It names --in-place if that would work.
-func (r *Receiver) suggestInPlace(d *inDir, name string, err error) error {
-	if r.opts.InPlace || !RenameRefused(err) {
+// withInPlaceHint returns the error for a file that was not written. It names --in-place if that would work.
+func (r *Receiver) withInPlaceHint(d *incomingDir, name string, err error) error {
+	if r.opts.InPlace || !MayWorkInPlace(err) {
 		return err
 	}
 	old, _ := statReplaceable(d.fd, name)
 	if old == nil || unix.Faccessat(int(d.fd.Fd()), name, unix.W_OK, 0) != nil {
 		return err
 	}
-	return wire.NewRefusal(wire.CodeForbidden, "%s; %s", newRefusal(err, "cannot replace "+pathOf(d, name)).Msg, InPlaceHint)
+	return wire.NewRefusal(wire.CodeForbidden, "%s; %s", fileErrorRefusal(err, "cannot replace "+displayPathOf(d, name)).Msg, InPlaceHint)
 }
 
 // openInPlace opens an existing regular file for writing, and returns its size.
@@ -46,7 +46,7 @@ func openInPlace(dir *os.File, name string) (*os.File, int64, error) {
 	}
 
 	st, err := statFile(file)
-	if err == nil && kindOf(st) != unix.S_IFREG {
+	if err == nil && fileTypeOf(st) != unix.S_IFREG {
 		err = errNotRegular
 	}
 	if err != nil {
@@ -59,17 +59,17 @@ func openInPlace(dir *os.File, name string) (*os.File, int64, error) {
 
 // openForOverwrite makes f write into the existing file. The old content counts as an earlier attempt, so equal blocks
 // are not sent, and holes overwrite it.
-func (f *inFile) openForOverwrite() error {
+func (f *incomingFile) openForOverwrite() error {
 	file, size, err := openInPlace(f.dir.fd, f.finalName)
 	f.file = file
 	f.inPlace = true
-	f.inPlaceBlocks = blockCount(size)
-	f.existingBlocks = min(f.inPlaceBlocks, f.blockCount)
+	f.originalBlockCount = blockCount(size)
+	f.resumableBlocks = min(f.originalBlockCount, f.blockCount)
 	return err
 }
 
-// overwriteSmall writes a small file into the existing one, or creates it. It first waits for turn().
-func overwriteSmall(d *inDir, name string, f smallFrame, turn func() error) error {
+// writeSmallInPlace writes a small file into the existing one, or creates it. It first waits for turn().
+func writeSmallInPlace(d *incomingDir, name string, f smallFileFrame, turn func() error) error {
 	if err := turn(); err != nil {
 		return err
 	}
@@ -95,14 +95,14 @@ func overwriteSmall(d *inDir, name string, f smallFrame, turn func() error) erro
 		return err
 	}
 
-	return finishInPlace(d.fd, file, name, f.mtime)
+	return syncAndCloseInPlace(d.fd, file, name, f.mtime)
 }
 
-// finishInPlace flushes and closes a file that was written in place. The flush at the end of the copy would miss a
+// syncAndCloseInPlace flushes and closes a file that was written in place. The flush at the end of the copy would miss a
 // file that is mounted from another file system.
-func finishInPlace(dir, file *os.File, name string, mtime int64) error {
-	setTimeAt(dir, name, mtime) // ignore the error: only the owner may set the time
-	if err := errors.Join(ignoreUnsupported(flushInOrder(file)), file.Close()); err != nil {
+func syncAndCloseInPlace(dir, file *os.File, name string, mtime int64) error {
+	setMtimeAt(dir, name, mtime) // ignore the error: only the owner may set the time
+	if err := errors.Join(ignoreUnsupported(syncWithBarrier(file)), file.Close()); err != nil {
 		return &inPlaceFlushError{err}
 	}
 	return nil

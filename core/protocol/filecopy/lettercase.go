@@ -13,49 +13,49 @@ import (
 // maxTrackedNames limits how many names of unfinished directories a receiver remembers.
 const maxTrackedNames = 1 << 18
 
-// caseGuard keeps two entries of a source directory from overwriting each other on a file system that ignores case,
+// caseCollisionGuard keeps two entries of a source directory from overwriting each other on a file system that ignores case,
 // as those of macOS do. It asks the file system only after it has seen two such names. Only the goroutine that calls
 // Receiver.Run uses it.
-type caseGuard struct {
-	seed        maphash.Seed
-	names       map[uint32]map[uint64]bool // hashes of the names in lower case, by directory number
-	count       int
-	ignoresCase func(dir *os.File) bool
+type caseCollisionGuard struct {
+	seed            maphash.Seed
+	nameHashesByDir map[uint32]map[uint64]bool // hashes of the names in lower case, by directory number
+	nameCount       int
+	ignoresCase     func(dir *os.File) bool
 }
 
-func newCaseGuard() *caseGuard {
-	return &caseGuard{seed: maphash.MakeSeed(), names: map[uint32]map[uint64]bool{}, ignoresCase: ignoresCase}
+func newCaseGuard() *caseCollisionGuard {
+	return &caseCollisionGuard{seed: maphash.MakeSeed(), nameHashesByDir: map[uint32]map[uint64]bool{}, ignoresCase: probeIgnoresCase}
 }
 
 // checkAndAdd returns an error if the name would replace an entry that this copy has put into the directory.
-func (g *caseGuard) checkAndAdd(d *inDir, name string) error {
+func (g *caseCollisionGuard) checkAndAdd(d *incomingDir, name string) error {
 	key := maphash.String(g.seed, strings.ToLower(name))
 	switch {
-	case g.names[d.id][key]:
+	case g.nameHashesByDir[d.id][key]:
 		if g.ignoresCase(d.fd) {
 			return wire.NewRefusal(wire.CodeExists,
-				"%s is not copied: another name in the source differs only in case, and the destination ignores case", pathOf(d, name))
+				"%s is not copied: another name in the source differs only in case, and the destination ignores case", displayPathOf(d, name))
 		}
-	case g.count < maxTrackedNames:
-		if g.names[d.id] == nil {
-			g.names[d.id] = map[uint64]bool{}
+	case g.nameCount < maxTrackedNames:
+		if g.nameHashesByDir[d.id] == nil {
+			g.nameHashesByDir[d.id] = map[uint64]bool{}
 		}
-		g.names[d.id][key] = true
-		g.count++
+		g.nameHashesByDir[d.id][key] = true
+		g.nameCount++
 	}
 
 	return nil
 }
 
 // forgetDir drops the names of a directory whose entries have all arrived.
-func (g *caseGuard) forgetDir(id uint32) {
-	g.count -= len(g.names[id])
-	delete(g.names, id)
+func (g *caseCollisionGuard) forgetDir(id uint32) {
+	g.nameCount -= len(g.nameHashesByDir[id])
+	delete(g.nameHashesByDir, id)
 }
 
-// ignoresCase reports whether a new file in the directory is also found under its name in upper case.
-func ignoresCase(dir *os.File) bool {
-	name := randomName()
+// probeIgnoresCase reports whether a new file in the directory is also found under its name in upper case.
+func probeIgnoresCase(dir *os.File) bool {
+	name := randomTempName()
 	file, err := openAt(dir, name, unix.O_WRONLY|unix.O_CREAT|unix.O_EXCL, 0o600)
 	if err != nil {
 		return false

@@ -16,18 +16,18 @@ const (
 	maxAnnouncedFiles = 64
 )
 
-// Lookahead returns the lookahead that this process can afford for a new copy. `running` counts its copies, including that one.
-func Lookahead(running int) int {
+// LookaheadLimit returns the lookahead that this process can afford for a new copy. `running` counts its copies, including that one.
+func LookaheadLimit(running int) int {
 	var descriptors syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &descriptors); err != nil {
 		return minLookahead
 	}
-	return lookaheadFor(descriptors.Cur, running)
+	return lookaheadForFDLimit(descriptors.Cur, running)
 }
 
-// lookaheadFor gives the nth copy 1/(16n) of the descriptors, but at least minLookahead.
+// lookaheadForFDLimit gives the nth copy 1/(16n) of the descriptors, but at least minLookahead.
 // Without that minimum, even 1,000 shares would add up to less than half.
-func lookaheadFor(descriptors uint64, running int) int {
+func lookaheadForFDLimit(descriptors uint64, running int) int {
 	share := descriptors / 16 / uint64(max(running, 1))
 	return int(max(minLookahead, min(share, maxLookahead)))
 }

@@ -26,7 +26,7 @@ func TestLookaheadFitsDescriptorLimit(t *testing.T) {
 		{"unlimited", math.MaxUint64, 1, maxLookahead},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			if got := lookaheadFor(c.descriptors, c.running); got != c.want {
+			if got := lookaheadForFDLimit(c.descriptors, c.running); got != c.want {
 				t.Errorf("got %d, want %d", got, c.want)
 			}
 		})
@@ -67,11 +67,11 @@ func TestSenderAsksAheadWithoutAnswers(t *testing.T) {
 				near, far := net.Pipe()
 				var wg sync.WaitGroup
 				wg.Go(func() {
-					NewSender(t.Context(), near, src, SendOptions{SkipExisting: true, Lookahead: c.lookahead}).Run()
+					NewSender(t.Context(), near, src, SendOptions{SkipExisting: true, MaxQueuedTasks: c.lookahead}).Run()
 				})
 				queries := 0
 				wg.Go(func() {
-					reader := NewReader(far)
+					reader := NewFrameReader(far)
 					for frame, _, err := reader.Next(); err == nil; frame, _, err = reader.Next() {
 						if frame == Query {
 							queries++

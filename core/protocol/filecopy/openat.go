@@ -9,7 +9,7 @@ import (
 )
 
 // The functions in this file act on one name in an open directory. They never follow a
-// symbolic link, and the name is never a path (see checkName).
+// symbolic link, and the name is never a path (see checkEntryName).
 
 func retryOnEINTR(do func() error) error {
 	for {
@@ -19,7 +19,7 @@ func retryOnEINTR(do func() error) error {
 	}
 }
 
-func openFD(dir *os.File, name string, flags int, perm uint32) (fd int, err error) {
+func openRawFDAt(dir *os.File, name string, flags int, perm uint32) (fd int, err error) {
 	err = retryOnEINTR(func() (err error) {
 		fd, err = unix.Openat(int(dir.Fd()), name, flags|unix.O_NOFOLLOW|unix.O_CLOEXEC|unix.O_NOCTTY, perm)
 		return err
@@ -28,7 +28,7 @@ func openFD(dir *os.File, name string, flags int, perm uint32) (fd int, err erro
 }
 
 func openAt(dir *os.File, name string, flags int, perm uint32) (*os.File, error) {
-	fd, err := openFD(dir, name, flags, perm)
+	fd, err := openRawFDAt(dir, name, flags, perm)
 	if err != nil {
 		return nil, err
 	}
@@ -58,27 +58,27 @@ func openRegularAt(dir *os.File, name string) (*os.File, *unix.Stat_t, error) {
 	return file, st, nil
 }
 
-// readSmallAt opens a file for readSmall. System calls are most of the cost of copying many small files, so these
+// readSmallAt opens a file for readSmallConsistent. System calls are most of the cost of copying many small files, so these
 // functions make as few as possible. Using os.File would add three system calls.
 func readSmallAt(dir *os.File, name string, was *unix.Stat_t, buf []byte) (content []byte, st *unix.Stat_t, err error) {
-	fd, err := openFD(dir, name, unix.O_RDONLY|unix.O_NONBLOCK, 0)
+	fd, err := openRawFDAt(dir, name, unix.O_RDONLY|unix.O_NONBLOCK, 0)
 	if err != nil {
 		return nil, nil, err
 	}
 	defer unix.Close(fd)
-	return readSmall(fd, was, buf)
+	return readSmallConsistent(fd, was, buf)
 }
 
-// readSmall reads a whole regular file. `was` is the file's earlier stat result. The buffer must be one byte larger than
+// readSmallConsistent reads a whole regular file. `was` is the file's earlier stat result. The buffer must be one byte larger than
 // MaxSmall, so that growth is noticed. The error is errNotSmall if the file has outgrown it.
-func readSmall(fd int, was *unix.Stat_t, buf []byte) (content []byte, st *unix.Stat_t, err error) {
+func readSmallConsistent(fd int, was *unix.Stat_t, buf []byte) (content []byte, st *unix.Stat_t, err error) {
 	for attempt := range 2 { // retry once, in case the file has changed since the sender found it
-		n, err := readAll(fd, buf, was.Size)
+		n, err := preadUpTo(fd, buf, was.Size)
 		var now unix.Stat_t
 		if err := retryOnEINTR(func() error { return unix.Fstat(fd, &now) }); err != nil {
 			return nil, nil, err
 		}
-		if kindOf(&now) != unix.S_IFREG {
+		if fileTypeOf(&now) != unix.S_IFREG {
 			return nil, nil, errNotRegular
 		}
 		if err != nil {
@@ -104,9 +104,9 @@ func readSmall(fd int, was *unix.Stat_t, buf []byte) (content []byte, st *unix.S
 	return nil, nil, errChanged
 }
 
-// readAll reads a file of the given size. It never blocks, even if fd is a FIFO, because it uses pread(2), which
+// preadUpTo reads a file of the given size. It never blocks, even if fd is a FIFO, because it uses pread(2), which
 // fails on a FIFO.
-func readAll(fd int, buf []byte, size int64) (n int, err error) {
+func preadUpTo(fd int, buf []byte, size int64) (n int, err error) {
 	for n < len(buf) {
 		var more int
 		err := retryOnEINTR(func() (err error) { more, err = unix.Pread(fd, buf[n:], int64(n)); return err })
@@ -175,19 +175,19 @@ func removeAt(dir *os.File, name string) error {
 	return retryOnEINTR(func() error { return unix.Unlinkat(int(dir.Fd()), name, 0) })
 }
 
-// setTimeAt sets the modification time in Unix nanoseconds. It does not follow a
+// setMtimeAt sets the modification time in Unix nanoseconds. It does not follow a
 // symbolic link.
-func setTimeAt(dir *os.File, name string, mtime int64) error {
+func setMtimeAt(dir *os.File, name string, mtime int64) error {
 	ts := []unix.Timespec{unix.NsecToTimespec(time.Now().UnixNano()), unix.NsecToTimespec(mtime)}
 	return retryOnEINTR(func() error { return unix.UtimesNanoAt(int(dir.Fd()), name, ts, unix.AT_SYMLINK_NOFOLLOW) })
 }
 
-func kindOf(st *unix.Stat_t) uint32 { return uint32(st.Mode) & unix.S_IFMT }
+func fileTypeOf(st *unix.Stat_t) uint32 { return uint32(st.Mode) & unix.S_IFMT }
 
 func permOf(st *unix.Stat_t) uint32 { return uint32(st.Mode) & 0o7777 }
 
-// typeName returns the name of a file type for messages.
-func typeName(kind uint32) string {
+// fileTypeName returns the name of a file type for messages.
+func fileTypeName(kind uint32) string {
 	switch kind {
 	case unix.S_IFREG:
 		return "file"

@@ -56,7 +56,7 @@ func TestNameClashIsReportedInItsTurn(t *testing.T) {
 	for name, connected := range map[string]time.Duration{"connected": 2 * time.Second, "connection lost": time.Second / 2} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				dst, err := OpenGroupDestination(LocalFS{}, t.TempDir(), []wire.TreeMember{{Name: "a"}, {Name: "A"}})
+				dst, err := OpenGroupDestination(LocalFS{}, t.TempDir(), []wire.TreeMember{{DestName: "a"}, {DestName: "A"}})
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -65,7 +65,7 @@ func TestNameClashIsReportedInItsTurn(t *testing.T) {
 				var log eventLog
 				x, y := net.Pipe()
 				slowly := func(string) { time.Sleep(time.Second) }
-				r := NewReceiver(t.Context(), y, dst, ReceiveOptions{OnProblem: log.onProblem, OnItem: log.onItem, OnWritten: slowly})
+				r := NewReceiver(t.Context(), y, dst, ReceiveOptions{OnProblem: log.onProblem, OnItemState: log.onItem, OnWritten: slowly})
 				r.caseGuard.ignoresCase = func(*os.File) bool { return true }
 
 				go sendAndHangUp(x, frames{}.dir(1, 0, "").turn("a").small(1, "a", "x").turn("A").small(1, "A", "y"), connected)
@@ -83,21 +83,21 @@ func TestTurnWaitsForTreesLastDirectory(t *testing.T) {
 
 		var log eventLog
 		var r *Receiver
-		breakDirectory := func(string) { r.dirs[2].fd.Close() }
+		breakDirectory := func(string) { r.openDirs[2].fd.Close() }
 		reportSlowly := func(p Problem) {
 			time.Sleep(time.Second)
 			log.onProblem(p)
 		}
 
 		x, y := net.Pipe()
-		r = NewReceiver(t.Context(), y, dst, ReceiveOptions{Recursive: true, OnProblem: reportSlowly, OnItem: log.onItem, OnWritten: breakDirectory})
+		r = NewReceiver(t.Context(), y, dst, ReceiveOptions{Recursive: true, OnProblem: reportSlowly, OnItemState: log.onItem, OnWritten: breakDirectory})
 		lane, y := net.Pipe()
 		if err := r.AddLane(y); err != nil {
 			t.Fatal(err)
 		}
 
 		// The tree's only block arrives last, so the lane's goroutine closes the directory.
-		tree := frames(appendID(frames{}.dir(1, 0, "").turn("0").dir(2, 1, "0").large(1, 2, "file", 1), End, 1)).up(2)
+		tree := frames(appendIDFrame(frames{}.dir(1, 0, "").turn("0").dir(2, 1, "0").large(1, 2, "file", 1), End, 1)).up(2)
 		go sendAndHangUp(x, tree.turn("1"), 3*time.Second)
 		time.AfterFunc(time.Second, func() { lane.Write(frames{}.block(1, 0, "x")) })
 
@@ -123,7 +123,7 @@ func TestFullDiskEndsInterruptedGroup(t *testing.T) {
 		x.(*net.UnixConn).CloseWrite()
 
 		var log eventLog
-		NewReceiver(t.Context(), y, dst, ReceiveOptions{OnItem: log.onItem}).Run()
+		NewReceiver(t.Context(), y, dst, ReceiveOptions{OnItemState: log.onItem}).Run()
 		log.require(t, "turn 0")
 		if _, err := os.Stat(dir + "/1"); err == nil {
 			t.Error("the marker appeared without its data")

@@ -14,7 +14,7 @@ import (
 )
 
 func TestCopyIsFlushed(t *testing.T) {
-	const backup = maxSmallTree*flushCost + 1<<20
+	const backup = maxSmallTree*flushCostBytes + 1<<20
 	for _, c := range []struct {
 		name, source  string
 		files         int // in the tree's subdirectory
@@ -27,8 +27,8 @@ func TestCopyIsFlushed(t *testing.T) {
 		{name: "small tree", files: maxSmallTree - 1, unwritten: backup},
 		{name: "skipped tree", files: 3, unwritten: backup, areLeftOver: true},
 		{name: "large tree", files: maxSmallTree, unwritten: backup, flushesOthers: true},
-		{name: "own data does not count", files: 3, unwritten: 4 * flushCost, flushesOthers: true},
-		{name: "skipped data is not subtracted", files: 3, unwritten: 4 * flushCost, areLeftOver: true},
+		{name: "own data does not count", files: 3, unwritten: 4 * flushCostBytes, flushesOthers: true},
+		{name: "skipped data is not subtracted", files: 3, unwritten: 4 * flushCostBytes, areLeftOver: true},
 		{name: "little other data", files: 30, unwritten: 8 << 20, flushesOthers: true},
 		{name: "idle disk", files: 3, flushesOthers: true},
 	} {
@@ -46,7 +46,7 @@ func TestCopyIsFlushed(t *testing.T) {
 				}
 
 				o := attempt{from: filepath.Join(from, c.source), to: root, base: "copy", again: c.areLeftOver, unwritten: c.unwritten}.run(t)
-				if err := errors.Join(o.sent, o.received); err != nil || (o.result.Kept > 0) != c.areLeftOver {
+				if err := errors.Join(o.sent, o.received); err != nil || (o.result.KeptBytes > 0) != c.areLeftOver {
 					t.Fatalf("got %+v, %v", o.result, err)
 				}
 

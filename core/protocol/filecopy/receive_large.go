@@ -25,51 +25,51 @@ const (
 	writeChunkSize = 32 << 10
 )
 
-// inFile is a large file that is being received.
-type inFile struct {
-	largeFrame
-	dir            *inDir
-	finalName      string // the final name
-	tmpName        string // the temporary name
-	inPlace        bool   // the file is the existing one, and there is no temporary file
-	file           *os.File
-	lock           *os.File        // a second descriptor of a partial file, which keeps it locked until it is renamed or removed
-	blockCount     int64           // number of blocks
-	existingBlocks int64           // number of blocks already on disk from an earlier attempt
-	inPlaceBlocks  int64           // number of blocks of a file that is written in place, including those beyond its new size
-	hashedUpTo     int64           // hashes were sent for all existing blocks below this index
-	nextBlock      int64           // all blocks below this index are finished
-	aheadRanges    map[int64]int64 // finished ranges beyond nextBlock: first block → count
-	writtenBytes   int64           // bytes that this attempt has written
-	keptBytes      int64           // bytes that an earlier attempt had written
-	blocksWriting  int             // number of blocks that are being written now
-	senderDone     bool            // the sender has sent End or Drop
-	err            error           // why the file cannot be written
-	dropped        bool            // the sender has sent Drop, or the file failed
+// incomingFile is a large file that is being received.
+type incomingFile struct {
+	largeFileFrame
+	dir                  *incomingDir
+	finalName            string // the final name
+	tmpName              string // the temporary name
+	inPlace              bool   // the file is the existing one, and there is no temporary file
+	file                 *os.File
+	lockFD               *os.File        // a second descriptor of a partial file, which keeps it locked until it is renamed or removed
+	blockCount           int64           // number of blocks
+	resumableBlocks      int64           // number of blocks already on disk from an earlier attempt
+	originalBlockCount   int64           // number of blocks of a file that is written in place, including those beyond its new size
+	hashesSentUpTo       int64           // hashes were sent for all existing blocks below this index
+	firstUnfinishedBlock int64           // all blocks below this index are finished
+	outOfOrderRanges     map[int64]int64 // finished ranges beyond firstUnfinishedBlock: first block → count
+	writtenBytes         int64           // bytes that this attempt has written
+	reusedBytes          int64           // bytes that an earlier attempt had written
+	blocksWriting        int             // number of blocks that are being written now
+	senderDone           bool            // the sender has sent End or Drop
+	err                  error           // why the file cannot be written
+	droppedOrFailed      bool            // the sender has sent Drop, or the file failed
 }
 
-// handleLarge handles a Large frame.
-func (r *Receiver) handleLarge(p []byte) error {
-	f, err := parseLarge(p)
+// handleLargeAnnouncement handles a Large frame.
+func (r *Receiver) handleLargeAnnouncement(p []byte) error {
+	f, err := parseLargeFileFrame(p)
 	if err != nil {
 		return err
 	}
 
-	d, name, err := r.resolveParent(f.dir, f.name)
+	d, name, err := r.resolveParent(f.parentID, f.name)
 	if err == nil {
-		err = r.checkFileAllowed(d)
+		err = r.checkNonDirAllowed(d)
 	}
 	if err != nil {
 		return err
 	}
 
 	r.mu.Lock()
-	bad := f.id != r.lastFileID+1 || len(r.files) >= maxFiles
+	bad := f.id != r.lastFileID+1 || len(r.openLargeFiles) >= maxOpenFiles
 	r.lastFileID = f.id
 	r.mu.Unlock()
 
 	if bad {
-		return malformed("file %d is out of order, or too many files are open", f.id)
+		return malformedf("file %d is out of order, or too many files are open", f.id)
 	}
 	if d.fd == nil {
 		return r.sendVerdict(f.id, VerdictRefused, 0)
@@ -80,23 +80,23 @@ func (r *Receiver) handleLarge(p []byte) error {
 		err = r.caseGuard.checkAndAdd(d, name)
 	}
 
-	in := &inFile{largeFrame: f, dir: d, finalName: name, blockCount: blockCount(f.size), aheadRanges: map[int64]int64{}}
+	in := &incomingFile{largeFileFrame: f, dir: d, finalName: name, blockCount: blockCount(f.size), outOfOrderRanges: map[int64]int64{}}
 	switch {
 	case err != nil:
 	case r.opts.InPlace && old != nil:
 		err = in.openForOverwrite()
 	default:
-		err = in.open()
+		err = in.openPartialOrTemp()
 	}
 	if err != nil {
 		if err := r.sendVerdict(f.id, VerdictRefused, 0); err != nil {
 			return err
 		}
-		return r.failInTurn(d, name, r.suggestInPlace(d, name, err))
+		return r.reportOrPostponeFailure(d, name, r.withInPlaceHint(d, name, err))
 	}
 
 	r.mu.Lock()
-	r.files[f.id] = in
+	r.openLargeFiles[f.id] = in
 	d.pendingEntries++
 	want := !r.lanesRequested && f.size >= minSizeForLanes && r.opts.OnLanesWanted != nil
 	r.lanesRequested = r.lanesRequested || want
@@ -106,42 +106,42 @@ func (r *Receiver) handleLarge(p []byte) error {
 		r.opts.OnLanesWanted()
 	}
 
-	return r.sendVerdict(f.id, VerdictSend, in.existingBlocks)
+	return r.sendVerdict(f.id, VerdictSend, in.resumableBlocks)
 }
 
-// oldBlocks returns how many blocks may contain earlier data, which a hole must overwrite.
-func (f *inFile) oldBlocks() int64 { return max(f.existingBlocks, f.inPlaceBlocks) }
+// blocksWithOldData returns how many blocks may contain earlier data, which a hole must overwrite.
+func (f *incomingFile) blocksWithOldData() int64 { return max(f.resumableBlocks, f.originalBlockCount) }
 
 // sendVerdict answers a Large frame.
 func (r *Receiver) sendVerdict(id uint32, v byte, existingBlocks int64) error {
-	return r.mainLane.putFrame(func(b []byte) []byte { return appendGo(b, id, v, existingBlocks) })
+	return r.mainLane.queueFrame(func(b []byte) []byte { return appendVerdictFrame(b, id, v, existingBlocks) })
 }
 
 // blockLen returns the size of a block in bytes.
-func (f *largeFrame) blockLen(index int64) int {
+func (f *largeFileFrame) blockLen(index int64) int {
 	return int(min(BlockSize, f.size-index*BlockSize))
 }
 
 // fileByID returns the open file with this number. The caller holds r.mu.
-func (r *Receiver) fileByID(id uint32) (*inFile, error) {
-	f := r.files[id]
+func (r *Receiver) fileByID(id uint32) (*incomingFile, error) {
+	f := r.openLargeFiles[id]
 	if f == nil || f.senderDone {
-		return nil, malformed("file %d is not open", id)
+		return nil, malformedf("file %d is not open", id)
 	}
 	return f, nil
 }
 
-// handleAsk handles an Ask frame: it sends the hashes of blocks that an earlier attempt wrote.
-func (r *Receiver) handleAsk(p []byte) error {
-	id, first, _, err := parseRange(Ask, p)
+// sendBlockHashes handles an Ask frame: it sends the hashes of blocks that an earlier attempt wrote.
+func (r *Receiver) sendBlockHashes(p []byte) error {
+	id, first, _, err := parseBlockRange(Ask, p)
 	if err != nil {
 		return err
 	}
 
 	r.mu.Lock()
 	f, err := r.fileByID(id)
-	if err == nil && first >= f.existingBlocks {
-		err = malformed("block %d does not exist", first)
+	if err == nil && first >= f.resumableBlocks {
+		err = malformedf("block %d does not exist", first)
 	}
 	r.mu.Unlock()
 	if err != nil {
@@ -149,7 +149,7 @@ func (r *Receiver) handleAsk(p []byte) error {
 	}
 
 	buf, block := make([]byte, 0, maxHashesPerAsk*hashLen), make([]byte, BlockSize)
-	upTo := min(first+maxHashesPerAsk, f.existingBlocks)
+	upTo := min(first+maxHashesPerAsk, f.resumableBlocks)
 	for i := first; i < upTo; i++ {
 		b := block[:f.blockLen(i)]
 		n, err := f.file.ReadAt(b, i*BlockSize)
@@ -162,13 +162,13 @@ func (r *Receiver) handleAsk(p []byte) error {
 	}
 
 	r.mu.Lock()
-	f.hashedUpTo = max(f.hashedUpTo, upTo)
+	f.hashesSentUpTo = max(f.hashesSentUpTo, upTo)
 	r.mu.Unlock()
 
 	for at := first; at < upTo; {
 		n := min(upTo-at, (MaxPayload-64)/hashLen)
 		part := buf[(at-first)*hashLen : (at-first+n)*hashLen]
-		if err := r.mainLane.putFrame(func(b []byte) []byte { return appendHave(b, id, at, part) }); err != nil {
+		if err := r.mainLane.queueFrame(func(b []byte) []byte { return appendBlockHashesFrame(b, id, at, part) }); err != nil {
 			return err
 		}
 		at += n
@@ -179,47 +179,47 @@ func (r *Receiver) handleAsk(p []byte) error {
 
 // blockJob is a block that must be written.
 type blockJob struct {
-	f         *inFile
-	index     int64
-	sum       [hashLen]byte
-	skipZeros bool   // all-zero pages need not be written
-	data      []byte // the content of the block; a subslice of `frame`
-	frame     []byte // the payload of the Block frame
+	file          *incomingFile
+	index         int64
+	checksum      [hashLen]byte
+	skipZeroPages bool   // all-zero pages need not be written
+	data          []byte // the content of the block; a subslice of frameBuf
+	frameBuf      []byte // the payload of the Block frame
 }
 
-// parseBlock parses and checks a Block frame. If the block belongs to a file that has already failed, the returned
+// parseAndAdmitBlock parses and checks a Block frame. If the block belongs to a file that has already failed, the returned
 // job is empty.
-func (r *Receiver) parseBlock(p []byte) (j blockJob, err error) {
-	fl := fieldReader{p: p}
-	id, index, sum, data := fl.u32(), fl.count(), fl.hash(), fl.rest()
-	if err := fl.finish(); err != nil {
+func (r *Receiver) parseAndAdmitBlock(p []byte) (j blockJob, err error) {
+	fl := fieldReader{unread: p}
+	id, index, sum, data := fl.u32(), fl.nonNegativeI64(), fl.hash(), fl.rest()
+	if err := fl.checkFullyRead(); err != nil {
 		return j, err
 	}
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	f := r.files[id]
+	f := r.openLargeFiles[id]
 	// Ignore blocks of a failed file. The sender may not have heard of the failure yet.
-	if r.fatalErr != nil || (f == nil && id <= r.lastFileID) || (f != nil && (f.err != nil || f.dropped)) {
+	if r.fatalErr != nil || (f == nil && id <= r.lastFileID) || (f != nil && (f.err != nil || f.droppedOrFailed)) {
 		return j, nil
 	}
 	if f == nil || index >= f.blockCount || len(data) != f.blockLen(index) {
-		return j, malformed("unexpected block %d of file %d with %d bytes", index, id, len(data))
+		return j, malformedf("unexpected block %d of file %d with %d bytes", index, id, len(data))
 	}
 
 	f.blocksWriting++
 	r.blocksWriting++
-	return blockJob{f: f, index: index, sum: sum, skipZeros: f.sparse && index >= f.oldBlocks(), data: data, frame: p}, nil
+	return blockJob{file: f, index: index, checksum: sum, skipZeroPages: f.sparse && index >= f.blocksWithOldData(), data: data, frameBuf: p}, nil
 }
 
-// handleBlock handles a Block frame from an additional connection. It writes the block at once.
-func (r *Receiver) handleBlock(p []byte) error {
-	j, err := r.parseBlock(p)
-	if err != nil || j.f == nil {
+// handleExtraLaneBlock handles a Block frame from an additional connection. It writes the block at once.
+func (r *Receiver) handleExtraLaneBlock(p []byte) error {
+	j, err := r.parseAndAdmitBlock(p)
+	if err != nil || j.file == nil {
 		return err
 	}
-	return r.writeBlock(j)
+	return r.verifyAndWriteBlock(j)
 }
 
 const (
@@ -234,13 +234,13 @@ const (
 // queueBlock queues a Block frame from the main connection for a writer goroutine, which takes ownership of the
 // frame's buffer.
 func (r *Receiver) queueBlock(p []byte) error {
-	j, err := r.parseBlock(p)
-	if err != nil || j.f == nil {
+	j, err := r.parseAndAdmitBlock(p)
+	if err != nil || j.file == nil {
 		return err
 	}
 
-	if r.blocks == nil {
-		r.blocks = make(chan blockJob, maxQueuedBlocks)
+	if r.blockQueue == nil {
+		r.blockQueue = make(chan blockJob, maxQueuedBlocks)
 		r.freeBuffers = make(chan []byte, maxQueuedBlocks+blockWriters+1)
 		for range maxQueuedBlocks + blockWriters + 1 {
 			r.freeBuffers <- nil
@@ -248,9 +248,9 @@ func (r *Receiver) queueBlock(p []byte) error {
 
 		for range blockWriters {
 			r.wg.Go(func() {
-				for j := range r.blocks {
-					err := r.writeBlock(j)
-					r.freeBuffers <- j.frame
+				for j := range r.blockQueue {
+					err := r.verifyAndWriteBlock(j)
+					r.freeBuffers <- j.frameBuf
 					if err != nil {
 						r.abortUnlessComplete(err)
 					}
@@ -259,25 +259,25 @@ func (r *Receiver) queueBlock(p []byte) error {
 		}
 	}
 
-	r.mainLane.swapBuffer((<-r.freeBuffers)[:0])
-	r.blocks <- j
+	r.mainLane.setBuffer((<-r.freeBuffers)[:0])
+	r.blockQueue <- j
 	return nil
 }
 
-// writeBlock verifies and writes a block. It returns an error only if the whole copy must end.
-func (r *Receiver) writeBlock(j blockJob) error {
-	f := j.f
+// verifyAndWriteBlock verifies and writes a block. It returns an error only if the whole copy must end.
+func (r *Receiver) verifyAndWriteBlock(j blockJob) error {
+	f := j.file
 	defer func() {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		r.blocksWriting--
-		r.workDone.Broadcast()
+		r.progressCond.Broadcast()
 	}()
 	var err error
-	if r.opts.Sum.compute(j.data) != j.sum {
-		err = wire.NewRefusal(wire.CodeDamaged, "%s: the content was damaged during the transfer", pathOf(f.dir, f.finalName))
+	if r.opts.Checksum.compute(j.data) != j.checksum {
+		err = wire.NewRefusal(wire.CodeDamaged, "%s: the content was damaged during the transfer", displayPathOf(f.dir, f.finalName))
 	} else {
-		err = f.writeBlock(j.index, j.data, j.skipZeros)
+		err = f.writeBlock(j.index, j.data, j.skipZeroPages)
 	}
 
 	r.mu.Lock()
@@ -287,29 +287,29 @@ func (r *Receiver) writeBlock(j blockJob) error {
 	}
 	if err == nil {
 		f.writtenBytes += int64(len(j.data))
-		r.bytesWritten += int64(len(j.data))
-		err = f.markDone(j.index, 1)
+		r.progressBytes += int64(len(j.data))
+		err = f.markBlocksDone(j.index, 1)
 	} else if !wire.IsDiskFull(err) {
 		err = nil // only this file fails
 	} else {
-		err = newRefusal(err, pathOf(f.dir, f.finalName))
+		err = fileErrorRefusal(err, displayPathOf(f.dir, f.finalName))
 	}
 
 	canFinalize := f.canFinalize(r)
 	r.mu.Unlock()
 	if err == nil && canFinalize {
-		err = r.finalize(f)
+		err = r.commitOrAbandon(f)
 	}
 	if err != nil {
 		return err
 	}
 
-	return r.reportProgress()
+	return r.reportProgressIfDue()
 }
 
 // writeBlock writes one block. If the source file is sparse, all-zero pages are skipped to keep the copy sparse. A
 // block that may hold data from an earlier attempt is always written in full.
-func (f *inFile) writeBlock(index int64, data []byte, holes bool) error {
+func (f *incomingFile) writeBlock(index int64, data []byte, holes bool) error {
 	at := index * BlockSize
 	for len(data) > 0 {
 		n := min(writeChunkSize, len(data))
@@ -336,23 +336,23 @@ var zeros [BlockSize]byte
 
 func isZero(b []byte) bool { return bytes.Equal(b, zeros[:len(b)]) }
 
-// markDone marks a range of blocks as finished. The caller holds Receiver.mu.
-func (f *inFile) markDone(first, count int64) error {
-	if _, twice := f.aheadRanges[first]; twice || first < f.nextBlock {
-		return malformed("block %d arrived twice", first)
+// markBlocksDone marks a range of blocks as finished. The caller holds Receiver.mu.
+func (f *incomingFile) markBlocksDone(first, count int64) error {
+	if _, twice := f.outOfOrderRanges[first]; twice || first < f.firstUnfinishedBlock {
+		return malformedf("block %d arrived twice", first)
 	}
 
-	if first != f.nextBlock {
-		if f.aheadRanges[first] = count; len(f.aheadRanges) > maxAheadRanges {
-			return malformed("block %d is missing", f.nextBlock)
+	if first != f.firstUnfinishedBlock {
+		if f.outOfOrderRanges[first] = count; len(f.outOfOrderRanges) > maxAheadRanges {
+			return malformedf("block %d is missing", f.firstUnfinishedBlock)
 		}
 		return nil
 	}
 
 	for more := true; more; {
-		f.nextBlock += count
-		if count, more = f.aheadRanges[f.nextBlock]; more {
-			delete(f.aheadRanges, f.nextBlock)
+		f.firstUnfinishedBlock += count
+		if count, more = f.outOfOrderRanges[f.firstUnfinishedBlock]; more {
+			delete(f.outOfOrderRanges, f.firstUnfinishedBlock)
 		}
 	}
 
@@ -361,7 +361,7 @@ func (f *inFile) markDone(first, count int64) error {
 
 // handleKeepOrHole handles Keep and Hole frames. Both describe a range of blocks without carrying its content.
 func (r *Receiver) handleKeepOrHole(t FrameType, p []byte) error {
-	id, first, count, err := parseRange(t, p)
+	id, first, count, err := parseBlockRange(t, p)
 	if err != nil {
 		return err
 	}
@@ -371,16 +371,16 @@ func (r *Receiver) handleKeepOrHole(t FrameType, p []byte) error {
 	switch {
 	case err != nil:
 	case count == 0 || first >= f.blockCount || count > f.blockCount-first:
-		err = malformed("a range of %d blocks starting at block %d is empty or goes past the end of file %d", count, first, id)
-	case t == Keep && first+count > f.hashedUpTo:
-		err = malformed("the sender skipped block %d as unchanged before it had received the hash of that block", first)
+		err = malformedf("a range of %d blocks starting at block %d is empty or goes past the end of file %d", count, first, id)
+	case t == Keep && first+count > f.hashesSentUpTo:
+		err = malformedf("the sender skipped block %d as unchanged before it had received the hash of that block", first)
 	}
 	if err != nil || f.err != nil {
 		r.mu.Unlock()
 		return err
 	}
 
-	existingBlocks := f.oldBlocks()
+	existingBlocks := f.blocksWithOldData()
 	r.mu.Unlock()
 
 	if t == Hole { // an earlier attempt may have left data in these blocks, so overwrite it with zeros
@@ -392,7 +392,7 @@ func (r *Receiver) handleKeepOrHole(t FrameType, p []byte) error {
 				continue
 			}
 			if _, err := f.file.WriteAt(zeros[:len(b)], i*BlockSize); err != nil {
-				return r.failFile(f, err)
+				return r.markFileFailed(f, err)
 			}
 		}
 	}
@@ -400,26 +400,26 @@ func (r *Receiver) handleKeepOrHole(t FrameType, p []byte) error {
 	size := min((first+count)*BlockSize, f.size) - first*BlockSize
 	r.mu.Lock()
 	if t == Keep {
-		f.keptBytes += size
+		f.reusedBytes += size
 	}
-	r.bytesWritten += size
-	err = f.markDone(first, count)
+	r.progressBytes += size
+	err = f.markBlocksDone(first, count)
 	canFinalize := f.canFinalize(r)
 	r.mu.Unlock()
 	if err == nil && canFinalize {
-		err = r.finalize(f)
+		err = r.commitOrAbandon(f)
 	}
 	if err != nil {
 		return err
 	}
 
-	return r.reportProgress()
+	return r.reportProgressIfDue()
 }
 
-// failFile marks a file as failed. It returns an error only if the disk is full.
-func (r *Receiver) failFile(f *inFile, err error) error {
+// markFileFailed marks a file as failed. It returns an error only if the disk is full.
+func (r *Receiver) markFileFailed(f *incomingFile, err error) error {
 	if wire.IsDiskFull(err) {
-		return newRefusal(err, pathOf(f.dir, f.finalName))
+		return fileErrorRefusal(err, displayPathOf(f.dir, f.finalName))
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -438,7 +438,7 @@ func (r *Receiver) handleEndOrDrop(t FrameType, p []byte) error {
 	f, err := r.fileByID(id)
 	r.mu.Unlock()
 	if err == nil {
-		err = r.awaitTurn(f.dir)
+		err = r.awaitEarlierIfItem(f.dir)
 	}
 	if err != nil {
 		return err
@@ -446,71 +446,71 @@ func (r *Receiver) handleEndOrDrop(t FrameType, p []byte) error {
 
 	r.mu.Lock()
 	f.senderDone = true
-	f.dropped = f.dropped || t == Drop
+	f.droppedOrFailed = f.droppedOrFailed || t == Drop
 	canFinalize := f.canFinalize(r)
 	r.mu.Unlock()
 
 	if canFinalize {
-		return r.finalize(f)
+		return r.commitOrAbandon(f)
 	}
 
 	return nil
 }
 
 // canFinalize reports whether a file is complete or has failed. If it returns true, the caller must
-// call finalize. The caller holds r.mu.
-func (f *inFile) canFinalize(r *Receiver) bool {
-	return r.files[f.id] == f && f.senderDone && f.blocksWriting == 0 && (f.nextBlock == f.blockCount || f.err != nil || f.dropped)
+// call commitOrAbandon. The caller holds r.mu.
+func (f *incomingFile) canFinalize(r *Receiver) bool {
+	return r.openLargeFiles[f.id] == f && f.senderDone && f.blocksWriting == 0 && (f.firstUnfinishedBlock == f.blockCount || f.err != nil || f.droppedOrFailed)
 }
 
-// finalize gives a complete file its final name, or closes a failed one.
-func (r *Receiver) finalize(f *inFile) error {
+// commitOrAbandon gives a complete file its final name, or closes a failed one.
+func (r *Receiver) commitOrAbandon(f *incomingFile) error {
 	err := f.err
-	if err == nil && !f.dropped {
+	if err == nil && !f.droppedOrFailed {
 		err = f.commit()
 	}
-	if err != nil || f.dropped {
-		f.dropped = true
-		f.abandon()
-		err = r.suggestInPlace(f.dir, f.finalName, err)
+	if err != nil || f.droppedOrFailed {
+		f.droppedOrFailed = true
+		f.closeUnfinished()
+		err = r.withInPlaceHint(f.dir, f.finalName, err)
 	}
 	if err != nil {
-		err = r.failEntry(pathOf(f.dir, f.finalName), err)
+		err = r.reportEntryFailure(displayPathOf(f.dir, f.finalName), err)
 	}
 
-	if !f.dropped || (f.inPlace && f.writtenBytes > 0) {
+	if !f.droppedOrFailed || (f.inPlace && f.writtenBytes > 0) {
 		r.recordWritten(f.dir, f.finalName)
 	}
 
 	r.mu.Lock()
-	delete(r.files, f.id)
-	if !f.dropped {
+	delete(r.openLargeFiles, f.id)
+	if !f.droppedOrFailed {
 		r.result.Files++
 		r.result.Bytes += f.size
-		r.result.Kept += f.keptBytes
+		r.result.KeptBytes += f.reusedBytes
 		r.checkpointer.dirtyBytes.Add(f.writtenBytes)
 	}
 	d := f.dir
-	ready := r.finishEntry(d)
+	ready := r.markEntryDone(d)
 	r.mu.Unlock()
 	if err != nil {
 		return err
 	}
 
 	if ready {
-		return r.closeDir(d)
+		return r.finalizeDir(d)
 	}
 
 	return nil
 }
 
 // commit gives a complete file its final name.
-func (f *inFile) commit() error {
+func (f *incomingFile) commit() error {
 	if err := f.file.Truncate(f.size); err != nil { // extends the file if it ends in a hole
 		return err
 	}
 	if f.inPlace {
-		return finishInPlace(f.dir.fd, f.file, f.finalName, f.mtime)
+		return syncAndCloseInPlace(f.dir.fd, f.file, f.finalName, f.mtime)
 	}
 
 	old, err := statReplaceable(f.dir.fd, f.finalName)
@@ -518,10 +518,10 @@ func (f *inFile) commit() error {
 		return err
 	}
 
-	if err := renameIntoPlace(f.dir.fd, f.file, f.tmpName, f.finalName, f.mode, f.mtime, old, nil); err != nil {
+	if err := setMetadataAndRename(f.dir.fd, f.file, f.tmpName, f.finalName, f.mode, f.mtime, old, nil); err != nil {
 		return err
 	}
 
-	f.lock.Close()
+	f.lockFD.Close()
 	return nil
 }

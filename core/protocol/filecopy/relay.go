@@ -17,8 +17,8 @@ type RelayOptions struct {
 	// be copied faster over additional connections.
 	OnLanesWanted func()
 	OnCheckpoint  CheckpointFunc
-	// Codec must be set if both machines have agreed on compression.
-	Codec NewCodec
+	// NewCodec must be set if both machines have agreed on compression.
+	NewCodec CodecFactory
 	// Pacing must be set if both machines have agreed on pacing.
 	Pacing *Pacing
 }
@@ -31,8 +31,8 @@ func Relay(ctx context.Context, from, to net.Conn, o RelayOptions) (Result, erro
 	defer end(nil)
 
 	y := &relayState{opts: o}
-	down := newLane(ctx, from, receiving, newCompression(o.Codec), o.Pacing)
-	up := newLane(ctx, to, sending, newCompression(o.Codec), o.Pacing)
+	down := newLane(ctx, from, receiving, newCompression(o.NewCodec), o.Pacing)
+	up := newLane(ctx, to, sending, newCompression(o.NewCodec), o.Pacing)
 	var wg sync.WaitGroup
 	wg.Go(func() { end(forwardFrames(down, up, y.inspectSenderFrame)) })
 
@@ -58,8 +58,8 @@ func Relay(ctx context.Context, from, to net.Conn, o RelayOptions) (Result, erro
 	switch {
 	case y.result == nil:
 		return Result{}, err
-	case y.result.Error != nil:
-		return *y.result, y.result.failure()
+	case y.result.AbortError != nil:
+		return *y.result, y.result.asError()
 	}
 
 	return *y.result, nil
@@ -81,9 +81,9 @@ func forwardFrames(from, to *lane, inspect func(FrameType, []byte) error) error 
 		}
 
 		if t == Turn {
-			to.pendingTurns.Add(1)
+			to.unansweredTurns.Add(1)
 		}
-		if err := to.putFrame(func(b []byte) []byte { return appendRaw(b, t, p) }); err != nil {
+		if err := to.queueFrame(func(b []byte) []byte { return appendFrame(b, t, p) }); err != nil {
 			return err
 		}
 		if err := inspect(t, p); err != nil {
@@ -101,9 +101,9 @@ type relayState struct {
 func (y *relayState) inspectSenderFrame(t FrameType, p []byte) error {
 	switch t {
 	case ProblemReport:
-		return y.handleProblem(p)
+		return y.handleProblemFrame(p)
 	case Large:
-		f, err := parseLarge(p)
+		f, err := parseLargeFileFrame(p)
 		if err == nil && f.size >= minSizeForLanes && !y.lanesRequested && y.opts.OnLanesWanted != nil {
 			y.lanesRequested = true
 			y.opts.OnLanesWanted()
@@ -117,13 +117,13 @@ func (y *relayState) inspectSenderFrame(t FrameType, p []byte) error {
 func (y *relayState) inspectReceiverFrame(t FrameType, p []byte) error {
 	switch t {
 	case ProblemReport:
-		return y.handleProblem(p)
+		return y.handleProblemFrame(p)
 	case Flushed:
-		return y.opts.OnCheckpoint.handleFlushed(p)
+		return y.opts.OnCheckpoint.handleFlushedFrame(p)
 	case Ack:
-		f := fieldReader{p: p}
-		files, bytes := f.count(), f.count()
-		if err := f.finish(); err != nil {
+		f := fieldReader{unread: p}
+		files, bytes := f.nonNegativeI64(), f.nonNegativeI64()
+		if err := f.checkFullyRead(); err != nil {
 			return err
 		}
 		if y.opts.OnProgress != nil {
@@ -132,7 +132,7 @@ func (y *relayState) inspectReceiverFrame(t FrameType, p []byte) error {
 	case Done:
 		var r Result
 		if len(p) > maxJSONPayload || json.Unmarshal(p, &r) != nil {
-			return malformed("result is not JSON")
+			return malformedf("result is not JSON")
 		}
 		y.result = &r
 		return errCopyOver
@@ -141,10 +141,10 @@ func (y *relayState) inspectReceiverFrame(t FrameType, p []byte) error {
 	return nil
 }
 
-func (y *relayState) handleProblem(p []byte) error {
+func (y *relayState) handleProblemFrame(p []byte) error {
 	var problem Problem
 	if len(p) > maxJSONPayload || json.Unmarshal(p, &problem) != nil {
-		return malformed("problem report is not JSON")
+		return malformedf("problem report is not JSON")
 	}
 	if y.opts.OnProblem != nil {
 		y.opts.OnProblem(problem)

@@ -23,39 +23,39 @@ import (
 // maxQueries is how many queries can be unanswered. It covers the sender's queue, and one task at each of its ends.
 const maxQueries = (maxLookahead + 2) * smallFilesPerTask
 
-// queryFrame is the payload of Query.
-type queryFrame struct {
-	dir         uint32
+// hashQueryFrame is the payload of Query.
+type hashQueryFrame struct {
+	parentID    uint32
 	mtime, size int64
 	name        string
 }
 
-func (q queryFrame) payload(b []byte) []byte {
-	return append(appendU64(appendU64(appendU32(b, q.dir), uint64(q.mtime)), uint64(q.size)), q.name...)
+func (q hashQueryFrame) appendPayload(b []byte) []byte {
+	return append(appendU64(appendU64(appendU32(b, q.parentID), uint64(q.mtime)), uint64(q.size)), q.name...)
 }
 
-func parseQuery(f *fieldReader) (queryFrame, error) {
-	q := queryFrame{dir: f.u32(), mtime: f.i64(), size: f.count(), name: string(f.rest())}
-	return q, errors.Join(f.finish(), checkName(q.dir, q.name))
+func parseQuery(f *fieldReader) (hashQueryFrame, error) {
+	q := hashQueryFrame{parentID: f.u32(), mtime: f.i64(), size: f.nonNegativeI64(), name: string(f.rest())}
+	return q, errors.Join(f.checkFullyRead(), checkEntryName(q.parentID, q.name))
 }
 
-// outQuery is a query that was sent.
-type outQuery struct {
-	queryFrame
-	answered chan struct{} // closed once `hash` is set
-	hash     []byte
+// sentHashQuery is a query that was sent.
+type sentHashQuery struct {
+	hashQueryFrame
+	answered     chan struct{} // closed once receiverHash is set
+	receiverHash []byte
 }
 
-// sendQuery asks for the hash of a file. It returns nil unless the copy skips existing files. `samples` can be nil. Only the
+// sendHashQuery asks for the hash of a file. It returns nil unless the copy skips existing files. `samples` can be nil. Only the
 // walk calls it.
-func (s *Sender) sendQuery(f queryFrame, samples []byte) *outQuery {
+func (s *Sender) sendHashQuery(f hashQueryFrame, samples []byte) *sentHashQuery {
 	if !s.opts.SkipExisting {
 		return nil
 	}
 
-	q := &outQuery{queryFrame: f, answered: make(chan struct{})}
+	q := &sentHashQuery{hashQueryFrame: f, answered: make(chan struct{})}
 	select {
-	case s.queries <- q:
+	case s.unansweredQueries <- q:
 	case <-s.ctx.Done():
 	}
 
@@ -63,61 +63,61 @@ func (s *Sender) sendQuery(f queryFrame, samples []byte) *outQuery {
 	if samples != nil {
 		kind = Sampled
 	}
-	if err := s.mainLane.putBatched(func(b []byte) []byte { return appendRaw(b, kind, f.payload(samples)) }); err != nil {
+	if err := s.mainLane.queueFrameCorked(func(b []byte) []byte { return appendFrame(b, kind, f.appendPayload(samples)) }); err != nil {
 		s.cancel(err)
 	}
 
 	return q
 }
 
-// sampleHash returns the samples for a query, or nil.
-func (s *Sender) sampleHash(file *os.File, st *unix.Stat_t) []byte {
-	if !s.opts.SkipExisting || !s.opts.SendSamples {
+// sampleHashIfEnabled returns the samples for a query, or nil.
+func (s *Sender) sampleHashIfEnabled(file *os.File, st *unix.Stat_t) []byte {
+	if !s.opts.SkipExisting || !s.opts.SendSampleHashes {
 		return nil
 	}
 	return hashSamples(file, st.Size)
 }
 
-// handleHash handles a Hash frame.
-func (s *Sender) handleHash(p []byte) error {
-	if len(s.queries) == 0 || (len(p) != 0 && len(p) != hashLen) {
-		return malformed("the receiver sent a hash that is invalid, or was not requested")
+// handleHashReply handles a Hash frame.
+func (s *Sender) handleHashReply(p []byte) error {
+	if len(s.unansweredQueries) == 0 || (len(p) != 0 && len(p) != hashLen) {
+		return malformedf("the receiver sent a hash that is invalid, or was not requested")
 	}
-	q := <-s.queries
-	q.hash = bytes.Clone(p)
+	q := <-s.unansweredQueries
+	q.receiverHash = bytes.Clone(p)
 	close(q.answered)
 	return nil
 }
 
 // awaitHash returns the answer to a query, which can be nil. The answer is empty if the receiver lacks the file.
-func (s *Sender) awaitHash(q *outQuery) []byte {
+func (s *Sender) awaitHash(q *sentHashQuery) []byte {
 	if q == nil {
 		return nil
 	}
 
 	select {
 	case <-q.answered:
-		return q.hash
+		return q.receiverHash
 	default:
 	}
 
 	s.awaitingHash.Store(true)
 	defer s.awaitingHash.Store(false)
-	s.mainLane.flush()
+	s.mainLane.uncork()
 
 	select {
 	case <-q.answered:
-		return q.hash
+		return q.receiverHash
 	case <-s.ctx.Done():
 		return nil
 	}
 }
 
-// receiverHas reports whether the receiver has a large file's content, and the file has not changed since it was announced.
+// receiverHasSameContent reports whether the receiver has a large file's content, and the file has not changed since it was announced.
 // Both sides hash at the same time.
-func (s *Sender) receiverHas(o *outFile) bool {
-	if o.query == nil || o.generated != nil {
-		s.awaitHash(o.query)
+func (s *Sender) receiverHasSameContent(o *outgoingFile) bool {
+	if o.hashQuery == nil || o.pseudoFileContent != nil {
+		s.awaitHash(o.hashQuery)
 		return false
 	}
 
@@ -126,7 +126,7 @@ func (s *Sender) receiverHas(o *outFile) bool {
 	own := make(chan []byte, 1)
 	go func() { own <- hashFile(ctx, o.file, o.size) }()
 
-	theirs := s.awaitHash(o.query)
+	theirs := s.awaitHash(o.hashQuery)
 	if len(theirs) == 0 {
 		cancel()
 	}
@@ -135,12 +135,12 @@ func (s *Sender) receiverHas(o *outFile) bool {
 	}
 
 	now, err := statFile(o.file)
-	return err == nil && versionOf(now) == versionOf(o.st)
+	return err == nil && versionOf(now) == versionOf(o.statBeforeRead)
 }
 
-// sendSame tells the receiver that it already has a file that was not announced.
-func (s *Sender) sendSame(q *outQuery) error {
-	return s.mainLane.putBatched(func(b []byte) []byte { return appendRaw(b, Same, q.payload([]byte{0})) })
+// sendSameFrame tells the receiver that it already has a file that was not announced.
+func (s *Sender) sendSameFrame(q *sentHashQuery) error {
+	return s.mainLane.queueFrameCorked(func(b []byte) []byte { return appendFrame(b, Same, q.appendPayload([]byte{0})) })
 }
 
 // hashFile returns nil if it cannot read `size` bytes.
@@ -188,55 +188,55 @@ func hashSamples(file *os.File, size int64) []byte {
 	return hash.Sum(nil)
 }
 
-// inQuery is a query that waits for its answer. It keeps its directory open.
-type inQuery struct {
-	queryFrame
-	parent  *inDir
-	samples []byte // see hashSamples; can be nil
+// receivedHashQuery is a query that waits for its answer. It keeps its directory open.
+type receivedHashQuery struct {
+	hashQueryFrame
+	parent     *incomingDir
+	sampleHash []byte // see hashSamples; can be nil
 }
 
-// resolveQuery reads the fields of a query, and finds its directory.
-func (r *Receiver) resolveQuery(f *fieldReader) (q inQuery, err error) {
-	if q.queryFrame, err = parseQuery(f); err != nil {
+// parseAndResolveQuery reads the fields of a query, and finds its directory.
+func (r *Receiver) parseAndResolveQuery(f *fieldReader) (q receivedHashQuery, err error) {
+	if q.hashQueryFrame, err = parseQuery(f); err != nil {
 		return q, err
 	}
-	if q.dir == 0 {
-		q.name = r.dst.name
+	if q.parentID == 0 {
+		q.name = r.dst.entryName
 	}
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	q.parent = r.dirs[q.dir]
+	q.parent = r.openDirs[q.parentID]
 	if !r.opts.SkipExisting || q.parent == nil || q.parent.allReceived {
-		return q, malformed("unexpected query in directory %d", q.dir)
+		return q, malformedf("unexpected query in directory %d", q.parentID)
 	}
 
-	return q, r.checkItem(q.parent, q.name)
+	return q, r.checkItemRequested(q.parent, q.name)
 }
 
-// handleQuery handles a Query or Sampled frame. A goroutine answers it, so that a very large file does not stall the connection.
-func (r *Receiver) handleQuery(t FrameType, p []byte) error {
-	f := fieldReader{p: p}
+// queueHashQuery handles a Query or Sampled frame. A goroutine answers it, so that a very large file does not stall the connection.
+func (r *Receiver) queueHashQuery(t FrameType, p []byte) error {
+	f := fieldReader{unread: p}
 	var samples []byte
 	if t == Sampled {
 		if !r.opts.SkipIgnoresMtime { // the sender could test guesses about parts of a file
-			return malformed("unexpected query with samples")
+			return malformedf("unexpected query with samples")
 		}
 		samples = bytes.Clone(f.take(hashLen))
 	}
 
-	q, err := r.resolveQuery(&f)
+	q, err := r.parseAndResolveQuery(&f)
 	if err != nil {
 		return err
 	}
-	q.samples = samples
+	q.sampleHash = samples
 
-	if r.queries == nil {
-		r.queries = make(chan *inQuery, maxQueries)
+	if r.hashQueries == nil {
+		r.hashQueries = make(chan *receivedHashQuery, maxQueries)
 		r.wg.Go(func() {
-			for q := range r.queries {
-				if err := r.answerQuery(*q); err != nil {
+			for q := range r.hashQueries {
+				if err := r.answerHashQuery(*q); err != nil {
 					r.abortUnlessComplete(err)
 				}
 			}
@@ -248,39 +248,39 @@ func (r *Receiver) handleQuery(t FrameType, p []byte) error {
 	r.pendingEntries++
 	r.mu.Unlock()
 
-	r.queries <- &q
+	r.hashQueries <- &q
 	return nil
 }
 
-func (r *Receiver) answerQuery(q inQuery) error {
-	hash := r.hashExisting(q)
-	err := r.mainLane.putBatched(func(b []byte) []byte { return appendRaw(b, Hash, hash) })
-	if len(r.queries) == 0 {
-		r.mainLane.flush()
+func (r *Receiver) answerHashQuery(q receivedHashQuery) error {
+	hash := r.hashIfSkippable(q)
+	err := r.mainLane.queueFrameCorked(func(b []byte) []byte { return appendFrame(b, Hash, hash) })
+	if len(r.hashQueries) == 0 {
+		r.mainLane.uncork()
 	}
 
 	r.mu.Lock()
 	r.pendingEntries--
-	ready := r.finishEntry(q.parent)
+	ready := r.markEntryDone(q.parent)
 	r.mu.Unlock()
 
 	if ready {
-		return errors.Join(err, r.closeDir(q.parent))
+		return errors.Join(err, r.finalizeDir(q.parent))
 	}
 
 	return err
 }
 
-// hashExisting returns nil unless the file exists and could be skipped.
-func (r *Receiver) hashExisting(q inQuery) []byte {
-	if q.parent.fd == nil || q.parent.isNew {
+// hashIfSkippable returns nil unless the file exists and could be skipped.
+func (r *Receiver) hashIfSkippable(q receivedHashQuery) []byte {
+	if q.parent.fd == nil || q.parent.createdThisAttempt {
 		return nil
 	}
 	old, _ := statReplaceable(q.parent.fd, q.name) // writing the file reports the error
 	if old == nil || old.Size != q.size {
 		return nil
 	}
-	if mtimeOf(old) != q.mtime && !r.maySetTime(old) {
+	if mtimeOf(old) != q.mtime && !r.canJustUpdateMtime(old) {
 		return nil
 	}
 
@@ -290,49 +290,49 @@ func (r *Receiver) hashExisting(q inQuery) []byte {
 	}
 	defer file.Close()
 
-	if q.samples != nil && !bytes.Equal(hashSamples(file, q.size), q.samples) {
+	if q.sampleHash != nil && !bytes.Equal(hashSamples(file, q.size), q.sampleHash) {
 		return nil
 	}
 	if q.size > MaxSmall { // do not delay the earlier answers
-		r.mainLane.flush()
+		r.mainLane.uncork()
 	}
 	return hashFile(r.ctx, file, q.size)
 }
 
-// handleSame handles a Same frame.
-func (r *Receiver) handleSame(p []byte) error {
-	f := fieldReader{p: p}
+// handleUnchangedFile handles a Same frame.
+func (r *Receiver) handleUnchangedFile(p []byte) error {
+	f := fieldReader{unread: p}
 	wasAnnounced := f.u8() == 1
-	q, err := r.resolveQuery(&f)
+	q, err := r.parseAndResolveQuery(&f)
 	if err != nil || q.parent.fd == nil {
 		return err
 	}
-	if err := r.awaitTurn(q.parent); err != nil { // a marker may change only its time
+	if err := r.awaitEarlierIfItem(q.parent); err != nil { // a marker may change only its time
 		return err
 	}
 	if !wasAnnounced {
 		if err := r.caseGuard.checkAndAdd(q.parent, q.name); err != nil {
-			return r.failEntry(pathOf(q.parent, q.name), err)
+			return r.reportEntryFailure(displayPathOf(q.parent, q.name), err)
 		}
 	}
 
 	if r.opts.SkipIgnoresMtime {
-		if err := r.updateTime(q); err != nil {
-			return r.failEntry(pathOf(q.parent, q.name), err)
+		if err := r.updateSkippedMtime(q); err != nil {
+			return r.reportEntryFailure(displayPathOf(q.parent, q.name), err)
 		}
 	}
 
-	r.checkpointer.entries.add(q.parent, q.name)
-	r.countSkipped(q.size)
-	return r.reportProgress()
+	r.checkpointer.entriesToFlush.add(q.parent, q.name)
+	r.countUnchangedFile(q.size)
+	return r.reportProgressIfDue()
 }
 
 // minSparseSize is the size above which holes take noticeable time to hash. Smaller files often look sparse only because the
 // file system compresses them.
 const minSparseSize = 64 << 20
 
-// maySetTime reports whether a file with the right content needs only a new time, rather than a new copy.
-func (r *Receiver) maySetTime(old *unix.Stat_t) bool {
+// canJustUpdateMtime reports whether a file with the right content needs only a new time, rather than a new copy.
+func (r *Receiver) canJustUpdateMtime(old *unix.Stat_t) bool {
 	uid := os.Geteuid()
 	isOwner := uid == 0 || uid == int(old.Uid)
 	hasOtherLinks := old.Nlink > 1
@@ -341,31 +341,31 @@ func (r *Receiver) maySetTime(old *unix.Stat_t) bool {
 	return r.opts.SkipIgnoresMtime && isOwner && !hasOtherLinks && !comparesBlocks && !isMostlyHoles
 }
 
-// updateTime gives a skipped file the source's time. It leaves a file alone that another program has since removed or resized.
-func (r *Receiver) updateTime(q inQuery) error {
+// updateSkippedMtime gives a skipped file the source's time. It leaves a file alone that another program has since removed or resized.
+func (r *Receiver) updateSkippedMtime(q receivedHashQuery) error {
 	old, _ := statReplaceable(q.parent.fd, q.name)
 	if old == nil || old.Size != q.size || mtimeOf(old) == q.mtime {
 		return nil
 	}
-	if !r.maySetTime(old) {
-		return wire.NewRefusal(wire.CodeChanged, "%s changed during the copy", pathOf(q.parent, q.name))
+	if !r.canJustUpdateMtime(old) {
+		return wire.NewRefusal(wire.CodeChanged, "%s changed during the copy", displayPathOf(q.parent, q.name))
 	}
 
-	if err := setTimeAt(q.parent.fd, q.name, q.mtime); err != nil && !r.opts.InPlace { // as in finishInPlace
+	if err := setMtimeAt(q.parent.fd, q.name, q.mtime); err != nil && !r.opts.InPlace { // as in syncAndCloseInPlace
 		return err
 	}
 	r.recordWritten(q.parent, q.name)
 	return nil
 }
 
-// countSkipped adds a file that was already there to the result.
-func (r *Receiver) countSkipped(size int64) {
+// countUnchangedFile adds a file that was already there to the result.
+func (r *Receiver) countUnchangedFile(size int64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.result.Files++
 	r.result.Bytes += size
-	if r.opts.Resume {
-		r.result.Kept += size
+	if r.opts.IsResumed {
+		r.result.KeptBytes += size
 	}
-	r.bytesWritten += size
+	r.progressBytes += size
 }

@@ -48,7 +48,7 @@ func TestResumedCopySendsOnlyFilesThatDiffer(t *testing.T) {
 	a.again = true
 	a.cut = large + count*100
 	o := a.run(t)
-	if o.sent != nil || o.received != nil || o.result.Files != count+2 || o.result.Kept != large+(count-1)*small {
+	if o.sent != nil || o.received != nil || o.result.Files != count+2 || o.result.KeptBytes != large+(count-1)*small {
 		t.Errorf("%+v", o)
 	}
 
@@ -95,7 +95,7 @@ func TestEqualContentWithAnotherTime(t *testing.T) {
 				}
 
 				o := a.run(t)
-				if o.sent != nil || o.received != nil || o.result.Files != 1 || (o.result.Kept > 0) != c.wantSkipped {
+				if o.sent != nil || o.received != nil || o.result.Files != 1 || (o.result.KeptBytes > 0) != c.wantSkipped {
 					t.Errorf("got %+v, want one file, skipped: %t", o, c.wantSkipped)
 				}
 				for name, got := range readTree(t, a.to) {
@@ -124,7 +124,7 @@ func TestLargeSparseFileIsNotHashedForItsTime(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			old := &unix.Stat_t{Size: c.size, Blocks: c.allocated / 512, Nlink: 1, Uid: uint32(os.Geteuid())}
-			if got := r.maySetTime(old); got != c.want {
+			if got := r.canJustUpdateMtime(old); got != c.want {
 				t.Errorf("got %t, want %t", got, c.want)
 			}
 		})
@@ -132,13 +132,13 @@ func TestLargeSparseFileIsNotHashedForItsTime(t *testing.T) {
 }
 
 func FuzzResumedReceiver(f *testing.F) {
-	for _, q := range []queryFrame{{}, {dir: 1, name: "a"}, {dir: 1, name: "../a"}, {dir: 9, name: "a"}} {
-		asked := appendRaw(frames{}.dir(1, 0, ""), Query, q.payload(nil))
-		f.Add([]byte(frames(appendRaw(asked, Same, q.payload([]byte{0}))).up(1).over()))
+	for _, q := range []hashQueryFrame{{}, {parentID: 1, name: "a"}, {parentID: 1, name: "../a"}, {parentID: 9, name: "a"}} {
+		asked := appendFrame(frames{}.dir(1, 0, ""), Query, q.appendPayload(nil))
+		f.Add([]byte(frames(appendFrame(asked, Same, q.appendPayload([]byte{0}))).up(1).over()))
 	}
 	f.Fuzz(func(t *testing.T, sent []byte) {
 		dir := t.TempDir()
-		frames(sent).received(t, dir+"/to", "to", ReceiveOptions{Recursive: true, Resume: true, SkipIgnoresMtime: true})
+		frames(sent).received(t, dir+"/to", "to", ReceiveOptions{Recursive: true, IsResumed: true, SkipIgnoresMtime: true})
 		if entries, _ := os.ReadDir(dir); len(entries) > 1 {
 			t.Errorf("the copy has left its destination: %v", entries)
 		}
@@ -219,7 +219,7 @@ func TestPartialFileIsResumed(t *testing.T) {
 		"the source grew": func(a attempt, _ string) error { return os.Truncate(a.from, 5<<20) },
 		"an older fleet left it": func(a attempt, partial string) error {
 			st, _ := os.Stat(a.from)
-			return os.Rename(partial, filepath.Dir(partial)+"/"+legacyPartName(largeFrame{size: st.Size(), mtime: st.ModTime().UnixNano()}, "to"))
+			return os.Rename(partial, filepath.Dir(partial)+"/"+legacyPartialFileName(largeFileFrame{size: st.Size(), mtime: st.ModTime().UnixNano()}, "to"))
 		},
 	} {
 		a, partial := interruptLog(t)
@@ -227,7 +227,7 @@ func TestPartialFileIsResumed(t *testing.T) {
 			t.Fatal(err)
 		}
 		o := a.run(t)
-		if left, _ := filepath.Glob(filepath.Dir(partial) + "/" + tempPrefix + "*"); o.received != nil || o.result.Kept < minPartialSize || len(left) > 0 {
+		if left, _ := filepath.Glob(filepath.Dir(partial) + "/" + tempPrefix + "*"); o.received != nil || o.result.KeptBytes < minPartialSize || len(left) > 0 {
 			t.Errorf("%s: want a resumed copy and no partial file, got %+v and %v", name, o, left)
 		}
 	}
@@ -275,7 +275,7 @@ func TestSamplesOnlyRuleOutFiles(t *testing.T) { // R34
 
 			o := attempt{from: dir + "/new", to: dir + "/old", again: true, anyTime: true}.run(t)
 			got, err := os.ReadFile(dir + "/old")
-			if err != nil || string(got) != c.content || (o.result.Kept > 0) != c.isSkipped {
+			if err != nil || string(got) != c.content || (o.result.KeptBytes > 0) != c.isSkipped {
 				t.Errorf("got %+v (%v), want the new content and skipped=%t", o, err, c.isSkipped)
 			}
 		})
@@ -299,13 +299,15 @@ func receiverHashes(t *testing.T, from, to string) bool {
 	receiver, answers := pair(t)
 	defer answers.Close()
 
-	wg.Go(func() { NewSender(t.Context(), sender, src, SendOptions{SkipExisting: true, SendSamples: true}).Run() })
+	wg.Go(func() {
+		NewSender(t.Context(), sender, src, SendOptions{SkipExisting: true, SendSampleHashes: true}).Run()
+	})
 	wg.Go(func() {
 		NewReceiver(t.Context(), receiver, dst, ReceiveOptions{SkipExisting: true, SkipIgnoresMtime: true}).Run()
 	})
 	wg.Go(func() { io.Copy(answers, queries) })
 
-	for r := NewReader(answers); ; {
+	for r := NewFrameReader(answers); ; {
 		kind, payload, err := r.Next()
 		if err != nil {
 			t.Fatal(err)
@@ -317,7 +319,7 @@ func receiverHashes(t *testing.T, from, to string) bool {
 }
 
 func TestDownloadRefusesSamples(t *testing.T) {
-	query := frames(appendRaw(nil, Sampled, queryFrame{size: minSampledSize}.payload(make([]byte, hashLen))))
+	query := frames(appendFrame(nil, Sampled, hashQueryFrame{size: minSampledSize}.appendPayload(make([]byte, hashLen))))
 	if _, _, err := query.received(t, t.TempDir(), "file", ReceiveOptions{SkipExisting: true}); !errors.Is(err, ErrMalformed) {
 		t.Errorf("got %v, want ErrMalformed", err)
 	}

@@ -13,33 +13,33 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// outFile is an open file to send: a named source, or a large file of a tree.
-type outFile struct {
-	largeFrame
-	dir  *outDir // the parent directory; nil when copying a single file
-	path string
-	name string
-	file *os.File
-	st   *unix.Stat_t // from before the file was read
-	// mainLaneFrom is the first block that must not overtake a Revise frame, and therefore uses the main lane.
-	mainLaneFrom int64
+// outgoingFile is an open file to send: a named source, or a large file of a tree.
+type outgoingFile struct {
+	largeFileFrame
+	dir            *outgoingDir // the parent directory; nil when copying a single file
+	path           string
+	name           string
+	file           *os.File
+	statBeforeRead *unix.Stat_t // from before the file was read
+	// firstMainLaneBlock is the first block that must not overtake a Revise frame, and therefore uses the main lane.
+	firstMainLaneBlock int64
 
-	generated  *bytes.Reader // the content of a generated file; nil for other files
-	sentDigest blockDigest   // of the blocks that were read
+	pseudoFileContent *bytes.Reader // the content of a generated file; nil for other files
+	sentDigest        blockDigest   // of the blocks that were read
 
-	query         *outQuery     // nil unless the copy skips existing files
-	verdict       chan byte     // the receiver's answer
-	hashesArrived chan struct{} // signals that all requested hashes have arrived
+	hashQuery       *sentHashQuery // nil unless the copy skips existing files
+	receiverVerdict chan byte      // the receiver's answer
+	hashesArrived   chan struct{}  // signals that all requested hashes have arrived
 
 	// Sender.mu protects the fields below.
-	answered       bool   // the receiver has answered
-	existingBlocks int64  // number of blocks that the receiver has from an earlier attempt
-	askedUpTo      int64  // end (exclusive) of the block range requested by the last Ask frame
-	hashesFrom     int64  // index of the first block whose hash is in receiverHashes
-	receiverHashes []byte // hashes of the receiver's blocks, one after the other
+	gotVerdict          bool   // the receiver has answered
+	receiverBlockCount  int64  // number of blocks that the receiver has from an earlier attempt
+	hashesRequestedUpTo int64  // end (exclusive) of the block range requested by the last Ask frame
+	firstHashedBlock    int64  // index of the first block whose hash is in receiverHashes
+	receiverHashes      []byte // hashes of the receiver's blocks, one after the other
 }
 
-func (o *outFile) release() {
+func (o *outgoingFile) release() {
 	if o.dir != nil {
 		o.file.Close()
 		o.dir.release()
@@ -47,66 +47,68 @@ func (o *outFile) release() {
 }
 
 // send waits for the receiver's answer and sends the content.
-func (o *outFile) send(s *Sender) error {
+func (o *outgoingFile) send(s *Sender) error {
 	defer func() { <-s.announceSem }()
 	return s.sendAnnounced(o)
 }
 
-// sendUnannounced announces and sends a described file whose turn has come, which costs a round trip.
-func (s *Sender) sendUnannounced(o *outFile) error {
-	if err := s.announce(o); err != nil {
+// announceAndSend announces and sends a prepared file whose turn has come, which costs a round trip.
+func (s *Sender) announceAndSend(o *outgoingFile) error {
+	if err := s.announceLargeFile(o); err != nil {
 		return err
 	}
 	return s.sendAnnounced(o)
 }
 
-func (s *Sender) sendAnnounced(o *outFile) error {
+func (s *Sender) sendAnnounced(o *outgoingFile) error {
 	defer func() {
 		s.mu.Lock()
-		delete(s.openFiles, o.id)
+		delete(s.announcedFiles, o.id)
 		s.mu.Unlock()
 	}()
 
 	var verdict byte
-	s.mainLane.flush()
+	s.mainLane.uncork()
 	select {
-	case verdict = <-o.verdict:
+	case verdict = <-o.receiverVerdict:
 	case <-s.ctx.Done():
 		return context.Cause(s.ctx)
 	}
 
 	if verdict != VerdictSend {
-		s.awaitHash(o.query) // keeps the unanswered queries within maxQueries
+		s.awaitHash(o.hashQuery) // keeps the unanswered queries within maxQueries
 		return nil
 	}
 
 	// The file's turn begins after these waits, which can be long.
-	isSame := s.receiverHas(o)
-	if !isSame && o.existingBlocks > 0 {
-		if err := s.fetchHashes(s.ctx, o, 0); err != nil {
+	isSame := s.receiverHasSameContent(o)
+	if !isSame && o.receiverBlockCount > 0 {
+		if err := s.fetchBlockHashes(s.ctx, o, 0); err != nil {
 			return err
 		}
 	}
 
-	changed, err := s.reviseFile(o)
+	changed, err := s.reviseIfChanged(o)
 	if err == nil && isSame && !changed {
-		return s.mainLane.putFrame(func(b []byte) []byte { return appendRaw(appendID(b, Drop, o.id), Same, o.query.payload([]byte{1})) })
+		return s.mainLane.queueFrame(func(b []byte) []byte {
+			return appendFrame(appendIDFrame(b, Drop, o.id), Same, o.hashQuery.appendPayload([]byte{1}))
+		})
 	}
 
 	if err == nil {
 		err = s.sendBlocks(o)
 	}
 	if err == nil {
-		err = s.verifySent(o)
+		err = s.verifySourceConsistent(o)
 	}
 	if err == nil {
-		return s.mainLane.putFrame(func(b []byte) []byte { return appendID(b, End, o.id) })
+		return s.mainLane.queueFrame(func(b []byte) []byte { return appendIDFrame(b, End, o.id) })
 	}
 	if s.ctx.Err() != nil {
 		return context.Cause(s.ctx)
 	}
 
-	if err := s.mainLane.putFrame(func(b []byte) []byte { return appendID(b, Drop, o.id) }); err != nil {
+	if err := s.mainLane.queueFrame(func(b []byte) []byte { return appendIDFrame(b, Drop, o.id) }); err != nil {
 		return err
 	}
 
@@ -114,11 +116,11 @@ func (s *Sender) sendAnnounced(o *outFile) error {
 }
 
 // sendBlocks sends the blocks of a file over all lanes.
-func (s *Sender) sendBlocks(o *outFile) error {
+func (s *Sender) sendBlocks(o *outgoingFile) error {
 	ctx, cancel := context.WithCancelCause(s.ctx)
 	defer cancel(nil)
 
-	jobs := make(chan outBlock)
+	jobs := make(chan outgoingBlock)
 	var workers sync.WaitGroup
 	n := 0
 
@@ -142,18 +144,18 @@ func (s *Sender) sendBlocks(o *outFile) error {
 		}
 	}
 
-	err := s.forEachSpan(o, func(hole bool, first, count int64) error {
+	err := s.forEachHoleOrDataSpan(o, func(hole bool, first, count int64) error {
 		if hole {
-			return s.mainLane.putFrame(func(b []byte) []byte { return appendRange(b, Hole, o.id, first, count) })
+			return s.mainLane.queueFrame(func(b []byte) []byte { return appendBlockRangeFrame(b, Hole, o.id, first, count) })
 		}
 
 		for i := first; i < first+count; i++ {
-			j := outBlock{index: i}
-			if i < o.existingBlocks {
-				if err := s.fetchHashes(ctx, o, i); err != nil {
+			j := outgoingBlock{index: i}
+			if i < o.receiverBlockCount {
+				if err := s.fetchBlockHashes(ctx, o, i); err != nil {
 					return err
 				}
-				copy(j.receiverHash[:], o.receiverHashes[(i-o.hashesFrom)*hashLen:])
+				copy(j.receiverHash[:], o.receiverHashes[(i-o.firstHashedBlock)*hashLen:])
 				j.hasReceiverHash = true
 			}
 
@@ -177,9 +179,9 @@ func (s *Sender) sendBlocks(o *outFile) error {
 	return err
 }
 
-// outBlock is a block to send. If hasReceiverHash is true, the receiver already has content for this block, and receiverHash
+// outgoingBlock is a block to send. If hasReceiverHash is true, the receiver already has content for this block, and receiverHash
 // is the hash of that content.
-type outBlock struct {
+type outgoingBlock struct {
 	index           int64
 	hasReceiverHash bool
 	receiverHash    [hashLen]byte
@@ -187,24 +189,24 @@ type outBlock struct {
 
 // sendBlock reads a block and sends it. If the receiver already has the same content, it sends only a
 // Keep frame.
-func (s *Sender) sendBlock(o *outFile, j outBlock, buf []byte) error {
+func (s *Sender) sendBlock(o *outgoingFile, j outgoingBlock, buf []byte) error {
 	data, err := o.readBlock(j.index, buf)
 	if err != nil {
 		return err
 	}
 
-	sum := s.opts.Sum.compute(data)
+	sum := s.opts.Checksum.compute(data)
 	o.sentDigest.add(j.index, sum)
 	if j.hasReceiverHash && sha256.Sum256(data) == j.receiverHash {
-		return s.mainLane.putFrame(func(b []byte) []byte { return appendRange(b, Keep, o.id, j.index, 1) })
+		return s.mainLane.queueFrame(func(b []byte) []byte { return appendBlockRangeFrame(b, Keep, o.id, j.index, 1) })
 	}
 
 	via := s.mainLane
-	if j.index < o.mainLaneFrom {
+	if j.index < o.firstMainLaneBlock {
 		via = s.leastBusyLane()
 	}
 
-	err = via.putFrame(func(b []byte) []byte { return appendBlock(b, o.id, j.index, sum, data) })
+	err = via.queueFrame(func(b []byte) []byte { return appendBlockFrame(b, o.id, j.index, sum, data) })
 	if err != nil { // the connection failed, so the copy ends
 		s.cancel(err)
 	}
@@ -213,10 +215,10 @@ func (s *Sender) sendBlock(o *outFile, j outBlock, buf []byte) error {
 }
 
 // readBlock reads one block into buf.
-func (o *outFile) readBlock(index int64, buf []byte) ([]byte, error) {
+func (o *outgoingFile) readBlock(index int64, buf []byte) ([]byte, error) {
 	var from io.ReaderAt = o.file
-	if o.generated != nil {
-		from = o.generated
+	if o.pseudoFileContent != nil {
+		from = o.pseudoFileContent
 	}
 
 	data := buf[:o.blockLen(index)]
@@ -231,23 +233,23 @@ func (o *outFile) readBlock(index int64, buf []byte) ([]byte, error) {
 	return nil, err
 }
 
-// readSmall returns the content of a described file that fits into one frame. See the function of the same name.
-func (o *outFile) readSmall(buf []byte) ([]byte, *unix.Stat_t, error) {
-	if o.generated == nil {
-		return readSmall(int(o.file.Fd()), o.st, buf)
+// readSmall returns the content of a prepared file that fits into one frame. See readSmallConsistent.
+func (o *outgoingFile) readSmall(buf []byte) ([]byte, *unix.Stat_t, error) {
+	if o.pseudoFileContent == nil {
+		return readSmallConsistent(int(o.file.Fd()), o.statBeforeRead, buf)
 	}
-	_, err := io.ReadFull(o.generated, buf[:o.size])
-	return buf[:o.size], o.st, err
+	_, err := io.ReadFull(o.pseudoFileContent, buf[:o.size])
+	return buf[:o.size], o.statBeforeRead, err
 }
 
-// prepareFrame fills in the frame that announces the file, and reads a generated file.
-func (o *outFile) prepareFrame(st *unix.Stat_t) error {
-	o.setStat(st)
-	if !mayBeGenerated(st) {
+// prepareAnnouncement fills in the frame that announces the file, and reads a generated file.
+func (o *outgoingFile) prepareAnnouncement(st *unix.Stat_t) error {
+	o.resetFromStat(st)
+	if !mayBePseudoFile(st) {
 		return nil
 	}
 
-	content, err := readGenerated(o.file, o.path)
+	content, err := readPseudoFile(o.file, o.path)
 	if err != nil || (st.Size > 0 && int64(len(content)) == st.Size) { // the size is true, and the file may be one hole
 		return err
 	}
@@ -257,31 +259,31 @@ func (o *outFile) prepareFrame(st *unix.Stat_t) error {
 		return err
 	}
 	if now.Size != st.Size { // an ordinary file, which was being written
-		o.setStat(now)
+		o.resetFromStat(now)
 		return nil
 	}
 
-	o.generated = bytes.NewReader(content)
+	o.pseudoFileContent = bytes.NewReader(content)
 	o.size = int64(len(content))
 	o.sparse = false
 	return nil
 }
 
-func (o *outFile) setStat(st *unix.Stat_t) {
-	o.st = st
-	o.generated = nil
-	o.largeFrame = largeFrame{id: o.id, mode: permOf(st) & 0o777, mtime: mtimeOf(st), size: st.Size, sparse: st.Blocks*512 < st.Size, name: o.name}
+func (o *outgoingFile) resetFromStat(st *unix.Stat_t) {
+	o.statBeforeRead = st
+	o.pseudoFileContent = nil
+	o.largeFileFrame = largeFileFrame{id: o.id, mode: permOf(st) & 0o777, mtime: mtimeOf(st), size: st.Size, sparse: st.Blocks*512 < st.Size, name: o.name}
 	if o.dir != nil {
-		o.largeFrame.dir = o.dir.id
+		o.largeFileFrame.parentID = o.dir.id
 	}
 }
 
-// announce gives a described file its number, and announces it. The walk and Run both call it.
-func (s *Sender) announce(o *outFile) error {
-	o.verdict = make(chan byte, 1)
+// announceLargeFile gives a prepared file its number, and announces it. The walk and Run both call it.
+func (s *Sender) announceLargeFile(o *outgoingFile) error {
+	o.receiverVerdict = make(chan byte, 1)
 	o.hashesArrived = make(chan struct{}, 1)
 	o.sentDigest.seed = maphash.MakeSeed()
-	o.mainLaneFrom = math.MaxInt64
+	o.firstMainLaneBlock = math.MaxInt64
 
 	s.announceLock <- struct{}{}
 	defer func() { <-s.announceLock }()
@@ -290,10 +292,10 @@ func (s *Sender) announce(o *outFile) error {
 	o.id = s.lastFileID
 
 	s.mu.Lock()
-	s.openFiles[o.id] = o
+	s.announcedFiles[o.id] = o
 	s.mu.Unlock()
 
-	if err := s.mainLane.putFrame(o.largeFrame.append); err != nil {
+	if err := s.mainLane.queueFrame(o.largeFileFrame.append); err != nil {
 		return err
 	}
 
@@ -317,18 +319,18 @@ func (s *Sender) leastBusyLane() *lane {
 	return best
 }
 
-// fetchHashes requests the hashes of the receiver's blocks, starting at `index`, unless the sender already has
+// fetchBlockHashes requests the hashes of the receiver's blocks, starting at `index`, unless the sender already has
 // that block's hash.
-func (s *Sender) fetchHashes(ctx context.Context, o *outFile, index int64) error {
+func (s *Sender) fetchBlockHashes(ctx context.Context, o *outgoingFile, index int64) error {
 	s.mu.Lock()
-	if index < o.hashesFrom+int64(len(o.receiverHashes)/hashLen) && index >= o.hashesFrom && o.askedUpTo > index {
+	if index < o.firstHashedBlock+int64(len(o.receiverHashes)/hashLen) && index >= o.firstHashedBlock && o.hashesRequestedUpTo > index {
 		s.mu.Unlock()
 		return nil
 	}
-	o.hashesFrom, o.receiverHashes, o.askedUpTo = index, o.receiverHashes[:0], min(index+maxHashesPerAsk, o.existingBlocks)
+	o.firstHashedBlock, o.receiverHashes, o.hashesRequestedUpTo = index, o.receiverHashes[:0], min(index+maxHashesPerAsk, o.receiverBlockCount)
 	s.mu.Unlock()
 
-	if err := s.mainLane.putFrame(func(b []byte) []byte { return appendRange(b, Ask, o.id, index, 0) }); err != nil {
+	if err := s.mainLane.queueFrame(func(b []byte) []byte { return appendBlockRangeFrame(b, Ask, o.id, index, 0) }); err != nil {
 		return err
 	}
 
@@ -340,8 +342,8 @@ func (s *Sender) fetchHashes(ctx context.Context, o *outFile, index int64) error
 	}
 }
 
-// forEachSpan splits a file into runs of holes and runs of data blocks, and calls each() for every run in order.
-func (s *Sender) forEachSpan(o *outFile, each func(hole bool, first, count int64) error) error {
+// forEachHoleOrDataSpan splits a file into runs of holes and runs of data blocks, and calls each() for every run in order.
+func (s *Sender) forEachHoleOrDataSpan(o *outgoingFile, each func(hole bool, first, count int64) error) error {
 	count := blockCount(o.size)
 	if !o.sparse {
 		return each(false, 0, count)

@@ -43,26 +43,26 @@ type Source struct {
 	st         *unix.Stat_t
 	linkTarget string // the target of a symbolic link
 
-	group *group // if set, the other fields are empty
+	group *sourceGroup // if set, the other fields are empty
 }
 
 // Size returns the size of a regular file or a group of them in bytes, and -1 for anything else.
 func (s *Source) Size() int64 {
 	if s.group != nil {
-		return s.group.size
+		return s.group.totalBytes
 	}
-	if s.file == nil || kindOf(s.st) == unix.S_IFDIR {
+	if s.file == nil || fileTypeOf(s.st) == unix.S_IFDIR {
 		return -1
 	}
 	return s.st.Size
 }
 
-// directories returns the identity of each top-level directory.
-func (s *Source) directories() map[fileVersion]bool {
+// dirIdentities returns the identity of each top-level directory.
+func (s *Source) dirIdentities() map[fileVersion]bool {
 	switch {
 	case s.group != nil:
-		return s.group.dirs
-	case kindOf(s.st) == unix.S_IFDIR:
+		return s.group.dirIdentities
+	case fileTypeOf(s.st) == unix.S_IFDIR:
 		return map[fileVersion]bool{identityOf(s.st): true}
 	}
 	return nil
@@ -87,7 +87,7 @@ func OpenSource(t FS, at string, recursive bool) (*Source, error) {
 
 	st, err := stat(at)
 	if err != nil {
-		return nil, newRefusal(err, at)
+		return nil, fileErrorRefusal(err, at)
 	}
 
 	s := &Source{path: at}
@@ -102,39 +102,39 @@ func OpenSource(t FS, at string, recursive bool) (*Source, error) {
 		s.linkTarget, err = t.Readlink(at)
 		s.st = &unix.Stat_t{Mode: unix.S_IFLNK, Mtim: unix.NsecToTimespec(st.ModTime().UnixNano())}
 		if err != nil {
-			return nil, newRefusal(err, at)
+			return nil, fileErrorRefusal(err, at)
 		}
 		return s, nil
 	case m.IsRegular():
 		s.file, err = t.OpenFile(at, os.O_RDONLY|unix.O_NONBLOCK|unix.O_NOCTTY, 0)
 	default:
-		return nil, wire.NewRefusal(wire.CodeNotAFile, "%s is a %s, not a file", at, modeName(m))
+		return nil, wire.NewRefusal(wire.CodeNotAFile, "%s is a %s, not a file", at, specialFileTypeName(m))
 	}
 	if err != nil {
-		return nil, newRefusal(err, at)
+		return nil, fileErrorRefusal(err, at)
 	}
 
 	s.st, err = statFile(s.file)
-	if err == nil && (kindOf(s.st) == unix.S_IFDIR) != st.IsDir() {
+	if err == nil && (fileTypeOf(s.st) == unix.S_IFDIR) != st.IsDir() {
 		err = errNotRegular
 	}
-	if err == nil && kindOf(s.st) != unix.S_IFDIR && kindOf(s.st) != unix.S_IFREG {
+	if err == nil && fileTypeOf(s.st) != unix.S_IFDIR && fileTypeOf(s.st) != unix.S_IFREG {
 		err = errNotRegular
 	}
 	if err != nil {
 		s.file.Close()
-		return nil, newRefusal(err, at)
+		return nil, fileErrorRefusal(err, at)
 	}
 
 	return s, nil
 }
 
-func modeName(m fs.FileMode) string {
+func specialFileTypeName(m fs.FileMode) string {
 	switch {
 	case m&fs.ModeNamedPipe != 0:
-		return typeName(unix.S_IFIFO)
+		return fileTypeName(unix.S_IFIFO)
 	case m&fs.ModeSocket != 0:
-		return typeName(unix.S_IFSOCK)
+		return fileTypeName(unix.S_IFSOCK)
 	}
-	return typeName(0)
+	return fileTypeName(0)
 }

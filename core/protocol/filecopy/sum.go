@@ -7,7 +7,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// Checksum selects the checksum that the sender adds to content. The receiver verifies it before
+// ChecksumAlgorithm selects the checksum that the sender adds to content. The receiver verifies it before
 // it writes anything.
 //
 // The checksum protects against accidents only: a bug or a memory fault, or a piece that is missing, repeated
@@ -18,15 +18,15 @@ import (
 //
 // Blocks that an earlier attempt left on disk are always compared by SHA-256, because no
 // later check would notice if two different blocks were taken as equal.
-type Checksum bool
+type ChecksumAlgorithm bool
 
 const (
-	SHA256 Checksum = false // every agent supports it
-	XXH64  Checksum = true
+	SHA256 ChecksumAlgorithm = false // every agent supports it
+	XXH64  ChecksumAlgorithm = true
 )
 
 // compute returns the checksum of content, padded with zeros to hashLen.
-func (s Checksum) compute(content []byte) (h [hashLen]byte) {
+func (s ChecksumAlgorithm) compute(content []byte) (h [hashLen]byte) {
 	if s == XXH64 {
 		binary.BigEndian.PutUint64(h[:], xxhash.Sum64(content))
 		return h

@@ -24,8 +24,8 @@ func groupOf(t *testing.T, kinds string) (*Source, *Destination) {
 	items := numberedItems(len(strings.Fields(kinds)))
 	for i, kind := range strings.Fields(kinds) {
 		kind, isBlocked := strings.CutPrefix(kind, "blocked-")
-		items[i].Path = wire.Bytes(fmt.Sprint(from, "/", i))
-		createItem(t, string(items[i].Path), kind)
+		items[i].SourcePath = wire.Bytes(fmt.Sprint(from, "/", i))
+		createItem(t, string(items[i].SourcePath), kind)
 		if isBlocked {
 			writeDated(t, fmt.Sprint(to, "/", i, "/file"))
 		}
@@ -99,7 +99,7 @@ func (c *stuckConn) Read(p []byte) (int, error) {
 
 func TestInterruptedGroupReportsHowFarItGot(t *testing.T) {
 	src, dst := groupOf(t, "small missing tree link large small large")
-	if err := os.WriteFile(string(src.group.items[4].Path), make([]byte, 6*laneBuffer), 0o600); err != nil {
+	if err := os.WriteFile(string(src.group.items[4].SourcePath), make([]byte, 6*laneBufferSize), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	ctx, interrupt := context.WithCancel(t.Context())
@@ -114,8 +114,8 @@ func TestInterruptedGroupReportsHowFarItGot(t *testing.T) {
 	}
 
 	x, y := net.Pipe()
-	err := runBoth(NewSender(ctx, x, src, SendOptions{OnItem: interruptAfterLink}),
-		NewReceiver(ctx, &stuckConn{y, ctx, BlockSize}, dst, ReceiveOptions{Recursive: true, OnItem: receiver.onItem}))
+	err := runBoth(NewSender(ctx, x, src, SendOptions{OnItemState: interruptAfterLink}),
+		NewReceiver(ctx, &stuckConn{y, ctx, BlockSize}, dst, ReceiveOptions{Recursive: true, OnItemState: receiver.onItem}))
 
 	want := [...]string{ItemBegun: "0234", ItemFinished: "023", ItemRefused: "1"}
 	if err == nil || sender.states != want {

@@ -15,15 +15,15 @@ import (
 // The first key that presents the secret in time is a signer for as long as the line stays. The line has the form of a
 // comment, so that every other reader of the file skips it.
 type DepotEntry struct {
-	Digest    secret.Digest // of Servers.DepotSecret
-	ExpiresAt time.Time
+	SecretDigest secret.Digest // of Servers.DepotSecret
+	ExpiresAt    time.Time
 }
 
 const linePrefix = "#invitation"
 
-// Line returns the line for the file of signers, with its line break.
-func (a DepotEntry) Line() string {
-	return fmt.Sprintf("%s %s %s\n", linePrefix, a.Digest.Hex(), a.ExpiresAt.UTC().Format(time.RFC3339))
+// SignersFileLine returns the line for the file of signers, with its line break.
+func (a DepotEntry) SignersFileLine() string {
+	return fmt.Sprintf("%s %s %s\n", linePrefix, a.SecretDigest.Hex(), a.ExpiresAt.UTC().Format(time.RFC3339))
 }
 
 // ParseDepotEntries returns the invitations in a depot's file of signers. A malformed line is only a comment.
@@ -43,12 +43,12 @@ func ParseDepotEntries(text []byte) (found []DepotEntry) {
 	return found
 }
 
-// ExpireAll returns a depot's file of signers in which all invitations have expired. A key that has used one stays a signer.
-func ExpireAll(signers string) string {
+// ExpireDepotEntries returns a depot's file of signers in which all invitations have expired. A key that has used one stays a signer.
+func ExpireDepotEntries(signers string) string {
 	var ended strings.Builder
 	for line := range strings.Lines(signers) {
 		for _, a := range ParseDepotEntries([]byte(line)) {
-			line = DepotEntry{Digest: a.Digest, ExpiresAt: time.Unix(0, 0)}.Line()
+			line = DepotEntry{SecretDigest: a.SecretDigest, ExpiresAt: time.Unix(0, 0)}.SignersFileLine()
 		}
 		ended.WriteString(line)
 	}

@@ -24,38 +24,38 @@ const MaxSize = 4096
 // MaxSSHKeys is how many fingerprints fit into an invitation.
 const MaxSSHKeys = 40
 
-// Invitation is the content of the file. Only Secret is always set.
+// Invitation is the content of the file. Only PlaneSecret is always set.
 type Invitation struct {
-	Secret  secret.Text
-	TeamPin teamlist.Digest
+	PlaneSecret secret.Text
+	TeamPin     teamlist.Digest
 	// Servers is set in the invitation that planed setup writes.
 	Servers *Servers
-	// Restored is true, together with Servers, in the invitation of a server that was restored from a backup.
-	Restored bool
-	// Key is a private age key of this invitation alone. The keys of the team are sealed for it in the depot, and so is the
+	// ServerRestored is true, together with Servers, in the invitation of a server that was restored from a backup.
+	ServerRestored bool
+	// PrivateAgeKey is a private age key of this invitation alone. The keys of the team are sealed for it in the depot, and so is the
 	// output of a job.
-	Key secret.Text
-	// Directory is set, together with Key and TeamPin, if the depot keeps the team's directory.
-	Directory *Directory
+	PrivateAgeKey secret.Text
+	// TeamDirectory is set, together with PrivateAgeKey and TeamPin, if the depot keeps the team's directory.
+	TeamDirectory *TeamDirectory
 	// Reusable is true for the file of a limited key, which works again and again.
 	Reusable bool
-	// SSHKeys has the fingerprints of the keys that the invitation is for. They only help to find the key: the servers decide.
-	SSHKeys []string
-	// ReplacedKey is the fingerprint of the person's key that the login removes from the team, or "".
-	ReplacedKey string
+	// SSHKeyFingerprints has the fingerprints of the keys that the invitation is for. They only help to find the key: the servers decide.
+	SSHKeyFingerprints []string
+	// ReplacedFingerprint is the fingerprint of the person's key that the login removes from the team, or "".
+	ReplacedFingerprint string
 }
 
-// Directory says where a team's directory is.
-type Directory struct {
-	Team            string // its ID
-	Depot, DepotPin string
+// TeamDirectory says where a team's directory is.
+type TeamDirectory struct {
+	TeamID             string // its ID
+	DepotURL, DepotPin string
 }
 
 // Servers says where a plane and its depot are. The pins have the form sha256:HEX.
 type Servers struct {
-	Plane, CAPin    string
-	Depot, DepotPin string
-	DepotSecret     secret.Text // makes one key a signer of the depot (see DepotEntry)
+	PlaneURL, PlaneCAPin string
+	DepotURL, DepotPin   string
+	DepotSecret          secret.Text // makes one key a signer of the depot (see DepotEntry)
 }
 
 const (
@@ -75,38 +75,38 @@ const (
 
 // Format returns the text of the file, without its last line break.
 func (i Invitation) Format() secret.Text {
-	lines := []string{i.Secret.Reveal()}
+	lines := []string{i.PlaneSecret.Reveal()}
 	add := func(word, value string) { lines = append(lines, word+" "+value) }
 	if i.Reusable {
-		add(wordReusableKey, i.Key.Reveal())
-	} else if !i.Key.Empty() {
-		add(wordKey, i.Key.Reveal())
+		add(wordReusableKey, i.PrivateAgeKey.Reveal())
+	} else if !i.PrivateAgeKey.Empty() {
+		add(wordKey, i.PrivateAgeKey.Reveal())
 	}
 
-	if d := i.Directory; d != nil {
-		add(wordTeam, d.Team)
-		add(wordDepot, d.Depot)
+	if d := i.TeamDirectory; d != nil {
+		add(wordTeam, d.TeamID)
+		add(wordDepot, d.DepotURL)
 		add(wordDepotPin, d.DepotPin)
 	}
 
-	for _, fingerprint := range i.SSHKeys {
+	for _, fingerprint := range i.SSHKeyFingerprints {
 		add(wordSSHKey, fingerprint)
 	}
 
-	if i.ReplacedKey != "" {
-		add(wordReplaces, i.ReplacedKey)
+	if i.ReplacedFingerprint != "" {
+		add(wordReplaces, i.ReplacedFingerprint)
 	}
 	if i.TeamPin != "" {
 		add(wordTeamPin, string(i.TeamPin))
 	}
 
 	if s := i.Servers; s != nil {
-		add(wordPlane, s.Plane)
-		if i.Restored {
+		add(wordPlane, s.PlaneURL)
+		if i.ServerRestored {
 			add(wordRestored, "yes")
 		}
-		add(wordCAPin, s.CAPin)
-		add(wordDepot, s.Depot)
+		add(wordCAPin, s.PlaneCAPin)
+		add(wordDepot, s.DepotURL)
 		add(wordDepotSecret, s.DepotSecret.Reveal())
 		add(wordDepotPin, s.DepotPin) // a pin comes last, because its length shows whether the file is complete
 	}
@@ -125,21 +125,21 @@ func Parse(text []byte) (i Invitation, err error) {
 		return i, nil
 	}
 
-	i.Secret = secret.FromString(words[0])
-	i.TeamPin = teamlist.Digest(valueOf(words, wordTeamPin))
+	i.PlaneSecret = secret.FromString(words[0])
+	i.TeamPin = teamlist.Digest(valueAfter(words, wordTeamPin))
 	if slices.Contains(words, wordTeamPin) && !i.TeamPin.Valid() {
 		return Invitation{}, errors.New("its team pin is truncated or malformed")
 	}
 
-	if err := i.parseTeam(words); err != nil {
+	if err := i.parseKeyAndDirectory(words); err != nil {
 		return Invitation{}, err
 	}
-	if err := i.parseSSHKeys(words); err != nil {
+	if err := i.parseFingerprints(words); err != nil {
 		return Invitation{}, err
 	}
 
 	if slices.Contains(words, wordPlane) {
-		i.Restored = slices.Contains(words, wordRestored)
+		i.ServerRestored = slices.Contains(words, wordRestored)
 		if i.Servers, err = parseServers(words); err != nil {
 			return Invitation{}, err
 		}
@@ -150,53 +150,53 @@ func Parse(text []byte) (i Invitation, err error) {
 
 var errMalformed = errors.New("it is truncated or malformed")
 
-// parseTeam sets Key, Reusable and Directory. The team's pin follows them, so it shows that they are complete.
-func (i *Invitation) parseTeam(words []string) error {
+// parseKeyAndDirectory sets PrivateAgeKey, Reusable and TeamDirectory. The team's pin follows them, so it shows that they are complete.
+func (i *Invitation) parseKeyAndDirectory(words []string) error {
 	i.Reusable = slices.Contains(words, wordReusableKey)
 	if !i.Reusable && !slices.Contains(words, wordKey) {
 		return nil
 	}
 
-	i.Key = secret.FromString(cmp.Or(valueOf(words, wordReusableKey), valueOf(words, wordKey)))
-	if i.Key.Empty() || i.TeamPin == "" {
+	i.PrivateAgeKey = secret.FromString(cmp.Or(valueAfter(words, wordReusableKey), valueAfter(words, wordKey)))
+	if i.PrivateAgeKey.Empty() || i.TeamPin == "" {
 		return errMalformed
 	}
 	if !slices.Contains(words, wordTeam) {
 		return nil
 	}
 
-	url, err := wire.NormalizePlaneURL(valueOf(words, wordDepot))
-	i.Directory = &Directory{Team: valueOf(words, wordTeam), Depot: url, DepotPin: valueOf(words, wordDepotPin)}
-	if err != nil || !teamlist.IsTeamID(i.Directory.Team) || !isPin(i.Directory.DepotPin) {
+	url, err := wire.NormalizePlaneURL(valueAfter(words, wordDepot))
+	i.TeamDirectory = &TeamDirectory{TeamID: valueAfter(words, wordTeam), DepotURL: url, DepotPin: valueAfter(words, wordDepotPin)}
+	if err != nil || !teamlist.IsTeamID(i.TeamDirectory.TeamID) || !isPin(i.TeamDirectory.DepotPin) {
 		return errMalformed
 	}
 
 	return nil
 }
 
-// parseSSHKeys sets SSHKeys and ReplacedKey.
-func (i *Invitation) parseSSHKeys(words []string) error {
+// parseFingerprints sets SSHKeyFingerprints and ReplacedFingerprint.
+func (i *Invitation) parseFingerprints(words []string) error {
 	for n, word := range words {
 		if word != wordSSHKey && word != wordReplaces {
 			continue
 		}
 
-		fingerprint := valueOf(words[n:], word)
+		fingerprint := valueAfter(words[n:], word)
 		switch {
 		case !wire.IsFingerprint(fingerprint):
 			return errMalformed
 		case word == wordReplaces:
-			i.ReplacedKey = fingerprint
+			i.ReplacedFingerprint = fingerprint
 		default:
-			i.SSHKeys = append(i.SSHKeys, fingerprint)
+			i.SSHKeyFingerprints = append(i.SSHKeyFingerprints, fingerprint)
 		}
 	}
 
 	return nil
 }
 
-// valueOf returns what follows a word, or "".
-func valueOf(words []string, word string) string {
+// valueAfter returns what follows a word, or "".
+func valueAfter(words []string, word string) string {
 	if n := slices.Index(words, word); n >= 0 && n+1 < len(words) {
 		return words[n+1]
 	}
@@ -204,11 +204,11 @@ func valueOf(words []string, word string) string {
 }
 
 func parseServers(words []string) (*Servers, error) {
-	plane, planeErr := wire.NormalizePlaneURL(valueOf(words, wordPlane))
-	depot, depotErr := wire.NormalizePlaneURL(valueOf(words, wordDepot))
-	s := &Servers{Plane: plane, CAPin: valueOf(words, wordCAPin), Depot: depot, DepotPin: valueOf(words, wordDepotPin),
-		DepotSecret: secret.FromString(valueOf(words, wordDepotSecret))}
-	validPlane := planeErr == nil && isPin(s.CAPin)
+	plane, planeErr := wire.NormalizePlaneURL(valueAfter(words, wordPlane))
+	depot, depotErr := wire.NormalizePlaneURL(valueAfter(words, wordDepot))
+	s := &Servers{PlaneURL: plane, PlaneCAPin: valueAfter(words, wordCAPin), DepotURL: depot, DepotPin: valueAfter(words, wordDepotPin),
+		DepotSecret: secret.FromString(valueAfter(words, wordDepotSecret))}
+	validPlane := planeErr == nil && isPin(s.PlaneCAPin)
 	validDepot := depotErr == nil && isPin(s.DepotPin) && !s.DepotSecret.Empty()
 	if !validPlane || !validDepot {
 		return nil, errMalformed

@@ -10,7 +10,7 @@ import (
 	"fleet.example/fleet/core/secret"
 )
 
-var example = Invitation{Secret: secret.FromString("fi_secret"), TeamPin: teamlist.Digest("sha256:" + strings.Repeat("a", 64))}
+var example = Invitation{PlaneSecret: secret.FromString("fi_secret"), TeamPin: teamlist.Digest("sha256:" + strings.Repeat("a", 64))}
 
 func TestInvitationSurvivesMailButNotCut(t *testing.T) {
 	text := example.Format().Reveal()
@@ -23,13 +23,13 @@ func TestInvitationSurvivesMailButNotCut(t *testing.T) {
 	}
 }
 
-var ofSetup = Invitation{Secret: example.Secret, Servers: &Servers{Plane: "https://fleet.example.org", CAPin: string(example.TeamPin),
-	Depot: "https://fleet.example.org:8444", DepotPin: string(example.TeamPin), DepotSecret: secret.FromString("fd_secret")}}
+var ofSetup = Invitation{PlaneSecret: example.PlaneSecret, Servers: &Servers{PlaneURL: "https://fleet.example.org", PlaneCAPin: string(example.TeamPin),
+	DepotURL: "https://fleet.example.org:8444", DepotPin: string(example.TeamPin), DepotSecret: secret.FromString("fd_secret")}}
 
 func TestInvitationOfSetupIsWholeOrRefused(t *testing.T) {
 	text := ofSetup.Format().Reveal()
 	got, err := Parse([]byte(strings.ReplaceAll(text, " ", "\r\n")))
-	if err != nil || got.Servers == nil || *got.Servers != *ofSetup.Servers || got.Secret != ofSetup.Secret {
+	if err != nil || got.Servers == nil || *got.Servers != *ofSetup.Servers || got.PlaneSecret != ofSetup.PlaneSecret {
 		t.Fatalf("got %+v: %v", got.Servers, err)
 	}
 	for end := strings.Index(text, " "); end < len(text); end++ {
@@ -39,13 +39,13 @@ func TestInvitationOfSetupIsWholeOrRefused(t *testing.T) {
 	}
 }
 
-var ofJob = Invitation{Secret: example.Secret, TeamPin: example.TeamPin, Key: secret.FromString("AGE-SECRET-KEY-1"), Reusable: true,
-	Directory: &Directory{Team: strings.Repeat("A", 26), Depot: ofSetup.Servers.Depot, DepotPin: ofSetup.Servers.DepotPin}}
+var ofJob = Invitation{PlaneSecret: example.PlaneSecret, TeamPin: example.TeamPin, PrivateAgeKey: secret.FromString("AGE-SECRET-KEY-1"), Reusable: true,
+	TeamDirectory: &TeamDirectory{TeamID: strings.Repeat("A", 26), DepotURL: ofSetup.Servers.DepotURL, DepotPin: ofSetup.Servers.DepotPin}}
 
 func TestInvitationOfTeamIsWholeOrRefused(t *testing.T) {
 	text := ofJob.Format().Reveal()
 	if got, err := Parse([]byte(strings.ReplaceAll(text, " ", "\r\n"))); err != nil || got.Format().Reveal() != text {
-		t.Fatalf("got %+v: %v", got.Directory, err)
+		t.Fatalf("got %+v: %v", got.TeamDirectory, err)
 	}
 	for end := strings.Index(text, " "); end < len(text); end++ {
 		if _, err := Parse([]byte(text[:end])); err == nil {
@@ -55,11 +55,11 @@ func TestInvitationOfTeamIsWholeOrRefused(t *testing.T) {
 }
 
 func FuzzInSigners(f *testing.F) {
-	f.Add([]byte(DepotEntry{Digest: example.Secret.Digest()}.Line()))
+	f.Add([]byte(DepotEntry{SecretDigest: example.PlaneSecret.Digest()}.SignersFileLine()))
 	f.Fuzz(func(t *testing.T, text []byte) {
 		for _, found := range ParseDepotEntries(text) {
-			if !strings.Contains(strings.ToLower(string(text)), found.Digest.Hex()) {
-				t.Errorf("the digest %s is not in the file", found.Digest)
+			if !strings.Contains(strings.ToLower(string(text)), found.SecretDigest.Hex()) {
+				t.Errorf("the digest %s is not in the file", found.SecretDigest)
 			}
 		}
 	})
@@ -79,10 +79,10 @@ func FuzzParse(f *testing.F) {
 
 func TestInvitationSurvivesWrappingAtAnyColumn(t *testing.T) {
 	job := ofJob
-	job.Secret = secret.New("fi_")
-	job.Key = secret.FromString("AGE-SECRET-KEY-1" + strings.Repeat("Q", 58))
-	job.SSHKeys = []string{"SHA256:" + strings.Repeat("A", 43), "SHA256:" + strings.Repeat("E", 43)}
-	job.ReplacedKey = "SHA256:" + strings.Repeat("I", 43)
+	job.PlaneSecret = secret.New("fi_")
+	job.PrivateAgeKey = secret.FromString("AGE-SECRET-KEY-1" + strings.Repeat("Q", 58))
+	job.SSHKeyFingerprints = []string{"SHA256:" + strings.Repeat("A", 43), "SHA256:" + strings.Repeat("E", 43)}
+	job.ReplacedFingerprint = "SHA256:" + strings.Repeat("I", 43)
 
 	for _, text := range []string{job.Format().Reveal(), ofSetup.Format().Reveal()} {
 		for width := 24; width < 90; width++ {

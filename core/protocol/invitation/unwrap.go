@@ -36,7 +36,7 @@ var valueLength = map[string]int{
 func unwrapMailText(text string) (words []string) {
 	parts := strings.Fields(strings.NewReplacer("=\n", "", ">", "").Replace(text))
 	for length := secretLength; len(parts) > 0; {
-		n := partsOfValue(parts, length)
+		n := countValueFragments(parts, length)
 		word := strings.Join(parts[:n], "")
 		words = append(words, word)
 		parts = parts[n:]
@@ -45,11 +45,11 @@ func unwrapMailText(text string) (words []string) {
 	return words
 }
 
-func isKnownWord(part string) bool { return valueLength[part] != 0 }
+func isKeyword(part string) bool { return valueLength[part] != 0 }
 
-// partsOfValue returns how many parts form a value of this length. If none fit, the first part stands alone.
-func partsOfValue(parts []string, length int) int {
-	if next := slices.IndexFunc(parts, isKnownWord); next >= 0 {
+// countValueFragments returns how many parts form a value of this length. If none fit, the first part stands alone.
+func countValueFragments(parts []string, length int) int {
+	if next := slices.IndexFunc(parts, isKeyword); next >= 0 {
 		parts = parts[:next]
 	}
 	if length == anyLength {

@@ -18,63 +18,63 @@ import (
 
 const schemaAdmission = "fleet.admission/v1"
 
-// MaxAdmission limits an admission file, in bytes.
-const MaxAdmission = 256 << 10
+// MaxAdmissionSize limits an admission file, in bytes.
+const MaxAdmissionSize = 256 << 10
 
 // Admission is the content of the private file with which one machine joins while nobody is there.
 type Admission struct {
-	Machine   string
-	Name      string
-	ExpiresAt time.Time // the plane decides by its own clock
-	Plane     wire.CredentialPlane
-	Gate      *wire.CredentialGate // a join token; from an older plane, its gate token or nil
-	// Credential is generation 1 of the machine's credential. The plane accepts it only to stage generation 2.
-	Credential secret.Text
-	Signer     string      // the public key of the admitting person, in the format of authorized_keys
-	Secret     secret.Text // AdmissionOpener.Secret
-	Recipient  string      // the public key of AdmissionOpener.Key
-	OneTime    OneTimeKeys // empty unless a team has admitted the machine
+	MachineID   string
+	MachineName string
+	ExpiresAt   time.Time // the plane decides by its own clock
+	Plane       wire.PlaneEndpoint
+	JoinToken   *wire.CredentialGate // a join token; from an older plane, its gate token or nil
+	// InitialCredential is generation 1 of the machine's credential. The plane accepts it only to stage generation 2.
+	InitialCredential    secret.Text
+	AdmitterSSHKey       string      // the public key of the admitting person, in the format of authorized_keys
+	SealSecret           secret.Text // AdmissionOpener.SealSecret
+	AdmitterAgeRecipient string      // the public key of AdmissionOpener.PrivateAgeKey
+	OneTimeKeys          OneTimeKeys // empty unless a team has admitted the machine
 }
 
 // admissionFile is the JSON form of an Admission.
 type admissionFile struct {
-	Schema     string               `json:"schema"`
-	Machine    string               `json:"machine"`
-	Name       string               `json:"name"`
-	ExpiresAt  wire.Time            `json:"expires_at"`
-	Plane      wire.CredentialPlane `json:"plane"`
-	Gate       *wire.CredentialGate `json:"gate"`
-	Credential string               `json:"credential"`
-	Signer     string               `json:"signer"`
-	Secret     string               `json:"secret"`
-	Recipient  string               `json:"recipient"`
-	OneTime    oneTimeFile          `json:"one_time,omitzero"` // released agents skip it
+	Schema               string               `json:"schema"`
+	MachineID            string               `json:"machine"`
+	MachineName          string               `json:"name"`
+	ExpiresAt            wire.Time            `json:"expires_at"`
+	Plane                wire.PlaneEndpoint   `json:"plane"`
+	Gate                 *wire.CredentialGate `json:"gate"`
+	InitialCredential    string               `json:"credential"`
+	AdmitterSignerKey    string               `json:"signer"`
+	SealSecret           string               `json:"secret"`
+	AdmitterAgeRecipient string               `json:"recipient"`
+	OneTimeKeys          oneTimeKeysJSON      `json:"one_time,omitzero"` // released agents skip it
 }
 
-type oneTimeFile struct {
-	Audience string `json:"audience"`
-	Key      string `json:"key"`
-	Seed     string `json:"seed"`
+type oneTimeKeysJSON struct {
+	Audience      string `json:"audience"`
+	DecryptionKey string `json:"key"`
+	SigningSeed   string `json:"seed"`
 }
 
-func (f oneTimeFile) keys() OneTimeKeys {
-	return OneTimeKeys{secret.FromString(f.Audience), secret.FromString(f.Key), secret.FromString(f.Seed)}
+func (f oneTimeKeysJSON) keys() OneTimeKeys {
+	return OneTimeKeys{secret.FromString(f.Audience), secret.FromString(f.DecryptionKey), secret.FromString(f.SigningSeed)}
 }
 
 // Encode returns the content of the file, which contains the secrets.
 func (a *Admission) Encode() ([]byte, error) {
 	b, err := json.Marshal(admissionFile{
-		Schema: schemaAdmission, Machine: a.Machine, Name: a.Name, ExpiresAt: wire.Time{Time: a.ExpiresAt}, Plane: a.Plane, Gate: a.Gate,
-		Credential: a.Credential.Reveal(), Signer: a.Signer, Secret: a.Secret.Reveal(), Recipient: a.Recipient,
-		OneTime: oneTimeFile{a.OneTime.Audience.Reveal(), a.OneTime.Key.Reveal(), a.OneTime.SigningSeed.Reveal()},
+		Schema: schemaAdmission, MachineID: a.MachineID, MachineName: a.MachineName, ExpiresAt: wire.Time{Time: a.ExpiresAt}, Plane: a.Plane, Gate: a.JoinToken,
+		InitialCredential: a.InitialCredential.Reveal(), AdmitterSignerKey: a.AdmitterSSHKey, SealSecret: a.SealSecret.Reveal(), AdmitterAgeRecipient: a.AdmitterAgeRecipient,
+		OneTimeKeys: oneTimeKeysJSON{a.OneTimeKeys.Audience.Reveal(), a.OneTimeKeys.DecryptionKey.Reveal(), a.OneTimeKeys.SigningSeed.Reveal()},
 	})
 	return append(b, '\n'), err
 }
 
 // ParseAdmission reads what Encode wrote. It skips unknown fields. Its errors never quote the input.
 func ParseAdmission(b []byte) (*Admission, error) {
-	if len(b) > MaxAdmission {
-		return nil, fmt.Errorf("it is longer than %d bytes", MaxAdmission)
+	if len(b) > MaxAdmissionSize {
+		return nil, fmt.Errorf("it is longer than %d bytes", MaxAdmissionSize)
 	}
 
 	var f admissionFile
@@ -90,8 +90,8 @@ func ParseAdmission(b []byte) (*Admission, error) {
 	}
 
 	return &Admission{
-		Machine: f.Machine, Name: f.Name, ExpiresAt: f.ExpiresAt.Time, Plane: f.Plane, Gate: f.Gate,
-		Credential: secret.FromString(f.Credential), Signer: f.Signer, Secret: secret.FromString(f.Secret), Recipient: f.Recipient, OneTime: f.OneTime.keys(),
+		MachineID: f.MachineID, MachineName: f.MachineName, ExpiresAt: f.ExpiresAt.Time, Plane: f.Plane, JoinToken: f.Gate,
+		InitialCredential: secret.FromString(f.InitialCredential), AdmitterSSHKey: f.AdmitterSignerKey, SealSecret: secret.FromString(f.SealSecret), AdmitterAgeRecipient: f.AdmitterAgeRecipient, OneTimeKeys: f.OneTimeKeys.keys(),
 	}, nil
 }
 
@@ -111,33 +111,33 @@ func unwrapMailText(b []byte) []byte {
 func (f *admissionFile) malformedField() string {
 	url, urlErr := wire.NormalizePlaneURL(f.Plane.URL)
 	//lint:ignore SA1019 released programs accept only X25519 keys
-	_, recipientErr := age.ParseX25519Recipient(f.Recipient)
+	_, recipientErr := age.ParseX25519Recipient(f.AdmitterAgeRecipient)
 
-	_, oneTimeErr := f.OneTime.keys().Public()
+	_, oneTimeErr := f.OneTimeKeys.keys().Public()
 	switch {
-	case !wire.IsMachineID(f.Machine):
+	case !wire.IsMachineID(f.MachineID):
 		return "machine"
-	case wire.CheckName(f.Name) != nil:
+	case wire.CheckName(f.MachineName) != nil:
 		return "name"
 	case urlErr != nil, url != f.Plane.URL, f.Plane.RootsPEM == "":
 		return "plane"
 	case f.Gate != nil && f.Gate.Check() != nil:
 		return "gate"
-	case !isSecret(f.Credential):
+	case !isWellFormedSecret(f.InitialCredential):
 		return "credential"
-	case !isSecret(f.Secret):
+	case !isWellFormedSecret(f.SealSecret):
 		return "secret"
 	case recipientErr != nil:
 		return "recipient"
-	case oneTimeErr != nil && f.OneTime != oneTimeFile{}:
+	case oneTimeErr != nil && f.OneTimeKeys != oneTimeKeysJSON{}:
 		return "one_time"
 	}
 
 	return ""
 }
 
-// isSecret reports whether s can be a result of secret.New.
-func isSecret(s string) bool {
+// isWellFormedSecret reports whether s can be a result of secret.New.
+func isWellFormedSecret(s string) bool {
 	for _, c := range s {
 		if c <= ' ' || c > '~' {
 			return false
@@ -146,17 +146,17 @@ func isSecret(s string) bool {
 	return len(s) >= 32 && len(s) <= 256
 }
 
-func admissionPurpose(machine string) string { return "fleet-admission-address@v1 " + machine }
+func admissionSealLabel(machine string) string { return "fleet-admission-address@v1 " + machine }
 
 // SealAudienceKey seals the machine's order audience and key for the computer that wrote the admission.
 func (a *Admission) SealAudienceKey(audienceKey orderformat.AudienceKey) ([]byte, error) {
-	inner, err := seal(a.Secret, admissionPurpose(a.Machine), audienceKey.String())
+	inner, err := seal(a.SealSecret, admissionSealLabel(a.MachineID), audienceKey.String())
 	if err != nil {
 		return nil, err
 	}
 
 	//lint:ignore SA1019 released programs accept only X25519 keys
-	recipient, err := age.ParseX25519Recipient(a.Recipient)
+	recipient, err := age.ParseX25519Recipient(a.AdmitterAgeRecipient)
 	if err != nil {
 		return nil, err
 	}
@@ -174,23 +174,23 @@ func (a *Admission) SealAudienceKey(audienceKey orderformat.AudienceKey) ([]byte
 
 // AdmissionOpener is what the admitting computer keeps to open the audience and key of one machine.
 type AdmissionOpener struct {
-	Secret secret.Text // also in the admission file; proves who sealed the audience and key
-	Key    secret.Text // a private age key that never leaves the computer
+	SealSecret    secret.Text // also in the admission file; proves who sealed the audience and key
+	PrivateAgeKey secret.Text // a private age key that never leaves the computer
 }
 
-// NewOpener returns a new AdmissionOpener, and the value for Admission.Recipient.
+// NewOpener returns a new AdmissionOpener, and the value for Admission.AdmitterAgeRecipient.
 func NewOpener() (o AdmissionOpener, recipient string, err error) {
 	//lint:ignore SA1019 released programs accept only X25519 keys
 	key, err := age.GenerateX25519Identity()
 	if err != nil {
 		return o, "", fmt.Errorf("cannot create a key for the admission: %w", err)
 	}
-	return AdmissionOpener{Secret: secret.New("fj_"), Key: secret.FromString(key.String())}, key.Recipient().String(), nil
+	return AdmissionOpener{SealSecret: secret.New("fj_"), PrivateAgeKey: secret.FromString(key.String())}, key.Recipient().String(), nil
 }
 
 // OpenAudienceKey opens the result of Admission.SealAudienceKey for this machine ID.
 func (o AdmissionOpener) OpenAudienceKey(machine string, sealed []byte) (orderformat.AudienceKey, error) {
-	key, err := age.ParseX25519Identity(o.Key.Reveal())
+	key, err := age.ParseX25519Identity(o.PrivateAgeKey.Reveal())
 	if err != nil {
 		return orderformat.AudienceKey{}, errors.New("the stored admission key is corrupt") // err might contain the key
 	}
@@ -208,5 +208,5 @@ func (o AdmissionOpener) OpenAudienceKey(machine string, sealed []byte) (orderfo
 		return orderformat.AudienceKey{}, ErrForged
 	}
 
-	return openAudienceKey(o.Secret, admissionPurpose(machine), inner)
+	return openAudienceKey(o.SealSecret, admissionSealLabel(machine), inner)
 }

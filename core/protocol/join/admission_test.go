@@ -24,7 +24,7 @@ func must[T any](v T, err error) T {
 }
 
 func newAddress() orderformat.AudienceKey {
-	return orderformat.AudienceKey{Audience: secret.New("").Digest().Hex(), EncryptionKey: must(orderformat.NewKey()).Recipient()}
+	return orderformat.AudienceKey{Audience: secret.New("").Digest().Hex(), EncryptionKey: must(orderformat.NewDecryptionKey()).Recipient()}
 }
 
 func newAdmission(t testing.TB) (*Admission, AdmissionOpener) {
@@ -33,9 +33,9 @@ func newAdmission(t testing.TB) (*Admission, AdmissionOpener) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &Admission{Machine: wire.NewMachineID(), Name: "box", ExpiresAt: time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC),
-		Plane: wire.CredentialPlane{URL: "https://plane.example:8443", RootsPEM: "system"}, Credential: secret.New("fm_"),
-		Signer: "ssh-ed25519 AAAA", Secret: opener.Secret, Recipient: recipient}, opener
+	return &Admission{MachineID: wire.NewMachineID(), MachineName: "box", ExpiresAt: time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC),
+		Plane: wire.PlaneEndpoint{URL: "https://plane.example:8443", RootsPEM: "system"}, InitialCredential: secret.New("fm_"),
+		AdmitterSSHKey: "ssh-ed25519 AAAA", SealSecret: opener.SealSecret, AdmitterAgeRecipient: recipient}, opener
 }
 
 func TestDocuments(t *testing.T) {
@@ -47,7 +47,7 @@ func TestAdmittingComputerOpensAddress(t *testing.T) {
 	file := must(ParseAdmission(must(written.Encode())))
 	audienceKey := newAddress()
 	sealed := must(file.SealAudienceKey(audienceKey))
-	got, err := opener.OpenAudienceKey(file.Machine, sealed)
+	got, err := opener.OpenAudienceKey(file.MachineID, sealed)
 	if err != nil || got != audienceKey {
 		t.Fatalf("got %v, %v; want %v", got, err, audienceKey)
 	}
@@ -57,9 +57,9 @@ func TestPlaneCannotSubstituteAddress(t *testing.T) { // R7, R37
 	file, opener := newAdmission(t)
 	sealed := must(file.SealAudienceKey(newAddress()))
 	otherSecret := *file
-	otherSecret.Secret = secret.New("fj_")
+	otherSecret.SealSecret = secret.New("fj_")
 	otherMachine := *file
-	otherMachine.Machine = wire.NewMachineID()
+	otherMachine.MachineID = wire.NewMachineID()
 	otherFile, _ := newAdmission(t)
 
 	forged := map[string][]byte{
@@ -77,7 +77,7 @@ func TestPlaneCannotSubstituteAddress(t *testing.T) { // R7, R37
 	}
 
 	for name, b := range forged {
-		if _, err := opener.OpenAudienceKey(file.Machine, b); !errors.Is(err, ErrForged) {
+		if _, err := opener.OpenAudienceKey(file.MachineID, b); !errors.Is(err, ErrForged) {
 			t.Errorf("%s: got %v, want ErrForged", name, err)
 		}
 	}
@@ -85,12 +85,12 @@ func TestPlaneCannotSubstituteAddress(t *testing.T) { // R7, R37
 
 func TestLeakedFileOpensNoAddress(t *testing.T) { // R7
 	file, opener := newAdmission(t)
-	if bytes.Contains(must(file.Encode()), []byte(opener.Key.Reveal())) {
+	if bytes.Contains(must(file.Encode()), []byte(opener.PrivateAgeKey.Reveal())) {
 		t.Fatal("the file contains the private key")
 	}
 	_, thief := newAdmission(t)
-	thief.Secret = file.Secret
-	if _, err := thief.OpenAudienceKey(file.Machine, must(file.SealAudienceKey(newAddress()))); !errors.Is(err, ErrForged) {
+	thief.SealSecret = file.SealSecret
+	if _, err := thief.OpenAudienceKey(file.MachineID, must(file.SealAudienceKey(newAddress()))); !errors.Is(err, ErrForged) {
 		t.Fatalf("got %v, want ErrForged", err)
 	}
 }
@@ -101,14 +101,14 @@ func TestMalformedAdmissionIsRefused(t *testing.T) {
 	for words, text := range map[string]string{
 		"truncated":      good[:len(good)/2],
 		"not created by": strings.Replace(good, schemaAdmission, wire.SchemaCredential, 1),
-		"longer than":    good + strings.Repeat(" ", MaxAdmission),
-		`"machine"`:      strings.Replace(good, file.Machine, "../m", 1),
+		"longer than":    good + strings.Repeat(" ", MaxAdmissionSize),
+		`"machine"`:      strings.Replace(good, file.MachineID, "../m", 1),
 		`"name"`:         strings.Replace(good, `"box"`, `"a\u001bb"`, 1),
 		`"plane"`:        strings.Replace(good, "https:", "http:", 1),
 		`"gate"`:         strings.Replace(good, `"gate":null`, `"gate":{}`, 1),
 		`"credential"`:   strings.Replace(good, "fm_", "fm_ ", 1),
-		`"secret"`:       strings.Replace(good, file.Secret.Reveal(), "", 1),
-		`"recipient"`:    strings.Replace(good, file.Recipient, "age1", 1),
+		`"secret"`:       strings.Replace(good, file.SealSecret.Reveal(), "", 1),
+		`"recipient"`:    strings.Replace(good, file.AdmitterAgeRecipient, "age1", 1),
 	} {
 		_, err := ParseAdmission([]byte(text))
 		if err == nil || !strings.Contains(err.Error(), words) {
@@ -130,7 +130,7 @@ func FuzzParseAdmission(f *testing.F) {
 		}
 
 		again, err := ParseAdmission(must(a.Encode()))
-		if err != nil || again.Credential != a.Credential || !reflect.DeepEqual(again.Gate, a.Gate) {
+		if err != nil || again.InitialCredential != a.InitialCredential || !reflect.DeepEqual(again.JoinToken, a.JoinToken) {
 			t.Fatalf("the admission changed when it was written and read again: %v", err)
 		}
 
@@ -147,7 +147,7 @@ func FuzzOpenAddress(f *testing.F) {
 	f.Add(must(file.SealAudienceKey(audienceKey)))
 	f.Add([]byte("age-encryption.org/v1\n"))
 	f.Fuzz(func(t *testing.T, sealed []byte) {
-		got, err := opener.OpenAudienceKey(file.Machine, sealed)
+		got, err := opener.OpenAudienceKey(file.MachineID, sealed)
 		if err == nil && got != audienceKey {
 			t.Fatalf("opened %v, which nobody sealed", got)
 		}

@@ -24,36 +24,36 @@ const (
 
 // Code is an enrollment code. A long code has both parts, and a short code only the first.
 type Code struct {
-	Short  string      // finds the request at the plane; in the form that wire.NormalizeCode returns
-	Secret secret.Text // created by the machine, and never sent
+	LookupPart string      // finds the request at the plane; in the form that wire.NormalizeEnrollCode returns
+	SecretPart secret.Text // created by the machine, and never sent
 }
 
-// NewCode returns a code with a new secret. The plane chooses Code.Short.
+// NewCode returns a code with a new secret. The plane chooses Code.LookupPart.
 func NewCode() Code {
 	var b [secretLength]byte
 	rand.Read(b[:]) // rand.Read never returns an error
 	for i, c := range b {
 		b[i] = wire.CodeAlphabet[c%32] // 256 is a multiple of 32, so all characters are equally likely
 	}
-	return Code{Secret: secret.FromString(string(b[:]))}
+	return Code{SecretPart: secret.FromString(string(b[:]))}
 }
 
-// ParseCode reads a short or a long code, with the same tolerance as wire.NormalizeCode.
+// ParseCode reads a short or a long code, with the same tolerance as wire.NormalizeEnrollCode.
 func ParseCode(typed string) (c Code, ok bool) {
-	letters, ok := wire.NormalizeCodeLetters(typed)
+	letters, ok := wire.NormalizeCodeChars(typed)
 	if !ok || (len(letters) != wire.CodeLength && len(letters) != LongCodeLength) {
 		return Code{}, false
 	}
-	return Code{Short: letters[:wire.CodeLength], Secret: secret.FromString(letters[wire.CodeLength:])}, true
+	return Code{LookupPart: letters[:wire.CodeLength], SecretPart: secret.FromString(letters[wire.CodeLength:])}, true
 }
 
 // IsLong reports whether the code has a secret part.
-func (c Code) IsLong() bool { return !c.Secret.Empty() }
+func (c Code) IsLong() bool { return !c.SecretPart.Empty() }
 
-// Reveal returns the whole code in groups of four characters, for the screen of the machine.
-func (c Code) Reveal() string {
+// RevealGrouped returns the whole code in groups of four characters, for the screen of the machine.
+func (c Code) RevealGrouped() string {
 	var groups []string
-	for group := range slices.Chunk([]byte(c.Short+c.Secret.Reveal()), 4) {
+	for group := range slices.Chunk([]byte(c.LookupPart+c.SecretPart.Reveal()), 4) {
 		groups = append(groups, string(group))
 	}
 	return strings.Join(groups, "-")
@@ -61,18 +61,20 @@ func (c Code) Reveal() string {
 
 // SealAudienceKey seals the machine's order audience and key for the person who enters the long code.
 func (c Code) SealAudienceKey(a orderformat.AudienceKey) ([]byte, error) {
-	return seal(c.Secret, codeAudienceKeyPurpose, a.String())
+	return seal(c.SecretPart, codeAudienceKeyPurpose, a.String())
 }
 
 // OpenAudienceKey opens the result of SealAudienceKey.
 func (c Code) OpenAudienceKey(sealed []byte) (orderformat.AudienceKey, error) {
-	return openAudienceKey(c.Secret, codeAudienceKeyPurpose, sealed)
+	return openAudienceKey(c.SecretPart, codeAudienceKeyPurpose, sealed)
 }
 
-// SealSigner seals the approver's public key for the machine that shows the long code.
-func (c Code) SealSigner(key string) ([]byte, error) { return seal(c.Secret, codeSignerPurpose, key) }
+// SealApproverKey seals the approver's public key for the machine that shows the long code.
+func (c Code) SealApproverKey(key string) ([]byte, error) {
+	return seal(c.SecretPart, codeSignerPurpose, key)
+}
 
-// OpenSigner opens the result of SealSigner.
-func (c Code) OpenSigner(sealed []byte) (key string, err error) {
-	return open(c.Secret, codeSignerPurpose, sealed)
+// OpenApproverKey opens the result of SealApproverKey.
+func (c Code) OpenApproverKey(sealed []byte) (key string, err error) {
+	return open(c.SecretPart, codeSignerPurpose, sealed)
 }

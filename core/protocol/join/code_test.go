@@ -9,15 +9,15 @@ import (
 
 func shownCode() Code {
 	c := NewCode()
-	c.Short = "ABCD0123"
+	c.LookupPart = "ABCD0123"
 	return c
 }
 
 func TestTypedCodeOpensBothDirections(t *testing.T) {
 	machine := shownCode()
-	person, ok := ParseCode(strings.NewReplacer("-", " ", "0", "o", "1", "l").Replace(strings.ToLower(machine.Reveal())))
+	person, ok := ParseCode(strings.NewReplacer("-", " ", "0", "o", "1", "l").Replace(strings.ToLower(machine.RevealGrouped())))
 	if !ok || person != machine {
-		t.Fatalf("%s is read as %s", machine.Reveal(), person.Reveal())
+		t.Fatalf("%s is read as %s", machine.RevealGrouped(), person.RevealGrouped())
 	}
 
 	audienceKey := newAddress()
@@ -25,10 +25,10 @@ func TestTypedCodeOpensBothDirections(t *testing.T) {
 		t.Errorf("got the address %v, %v", got, err)
 	}
 
-	if got, err := machine.OpenSigner(must(person.SealSigner("key"))); err != nil || got != "key" {
+	if got, err := machine.OpenApproverKey(must(person.SealApproverKey("key"))); err != nil || got != "key" {
 		t.Errorf("got the signer %q, %v", got, err)
 	}
-	if printed := fmt.Sprintf("%v %+v %#v", machine, machine, machine); strings.Contains(printed, machine.Secret.Reveal()) {
+	if printed := fmt.Sprintf("%v %+v %#v", machine, machine, machine); strings.Contains(printed, machine.SecretPart.Reveal()) {
 		t.Errorf("the secret is printed: %s", printed)
 	}
 }
@@ -40,22 +40,22 @@ func TestPlaneCannotSealForCode(t *testing.T) { // R7, R37
 	}
 
 	for name, sealed := range map[string][]byte{
-		"another secret":            must(guess.SealSigner("key")),
+		"another secret":            must(guess.SealApproverKey("key")),
 		"the machine's own address": must(machine.SealAudienceKey(newAddress())),
 		"empty":                     nil,
 	} {
-		if _, err := machine.OpenSigner(sealed); !errors.Is(err, ErrForged) {
+		if _, err := machine.OpenApproverKey(sealed); !errors.Is(err, ErrForged) {
 			t.Errorf("%s as a signer: %v", name, err)
 		}
 	}
 
-	if _, err := (Code{Short: machine.Short}).SealSigner("key"); err == nil {
+	if _, err := (Code{LookupPart: machine.LookupPart}).SealApproverKey("key"); err == nil {
 		t.Error("a short code has sealed a value")
 	}
 }
 
 func TestOnlyShortAndLongCodesAreRead(t *testing.T) {
-	long := shownCode().Reveal()
+	long := shownCode().RevealGrouped()
 	for typed, want := range map[string]bool{
 		"abcd-efgh":        true,
 		long:               true,
@@ -82,9 +82,9 @@ func FuzzParseCode(f *testing.F) {
 		if !ok {
 			return
 		}
-		again, ok := ParseCode(c.Reveal())
+		again, ok := ParseCode(c.RevealGrouped())
 		if !ok || again != c {
-			t.Fatalf("%q is shown as %s, which is read differently", typed, c.Reveal())
+			t.Fatalf("%q is shown as %s, which is read differently", typed, c.RevealGrouped())
 		}
 	})
 }

@@ -1,6 +1,6 @@
 // Package join lets a user and a machine without SSH exchange what orders need, through a plane that neither trusts.
 //
-// The user needs the machine's encryption key and audience (an order.AudienceKey), and the machine needs the user's public key.
+// The user needs the machine's encryption key and audience (an orderformat.AudienceKey), and the machine needs the user's public key.
 // Both sides share a secret that the plane never sees. It travels in an admission file (Admission), or from the machine's
 // screen in the second part of a long code (Code).
 //
@@ -12,10 +12,10 @@
 // Each purpose has its own AES-256-GCM key, which HKDF-SHA-256 derives from the secret. Each secret serves one machine,
 // except that of an image.
 //
-// In a team, the file also has one-time keys (OneTime). Members send their first orders to these, and accept the
+// In a team, the file also has one-time keys (OneTimeKeys). Members send their first orders to these, and accept the
 // machine's own keys only with their signature.
 //
-// The copies of a disk image share one secret (ImageKey). It proves only that a Request comes from that image, and so it
+// The copies of a disk image share one secret (ImageKey). It proves only that an ApprovalRequest comes from that image, and so it
 // carries no signer: a copy takes its signers from the team's chain.
 //
 // # Codes, files and images (R7)

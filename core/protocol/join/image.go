@@ -15,9 +15,9 @@ import (
 const (
 	imageKeyTag  = "fleet-image-key@v1" // the first word of the file, which is one line of text
 	imagePurpose = "fleet-image-request@v1"
-	// MaxDescription limits a serial number and a model, in bytes.
-	MaxDescription = 64
-	// RequestCodeLength is the number of characters in the code of a Request: 90 bits. A long code that lacks its last
+	// MaxHardwareText limits a serial number and a model, in bytes.
+	MaxHardwareText = 64
+	// RequestCodeLength is the number of characters in the code of an ApprovalRequest: 90 bits. A long code that lacks its last
 	// groups has another length.
 	RequestCodeLength = 18
 )
@@ -28,10 +28,10 @@ type ImageKey struct {
 	SigningSeed secret.Text // of the key that signs requests; only the image has it
 }
 
-// Image is what a team knows of an ImageKey. It opens requests, but cannot make one.
-type Image struct {
-	SealSecret secret.Text
-	SigningKey machinekey.Public
+// ImageVerifier is what a team knows of an ImageKey. It opens requests, but cannot make one.
+type ImageVerifier struct {
+	SealSecret       secret.Text
+	PublicSigningKey machinekey.Public
 }
 
 // NewImageKey returns a new key.
@@ -47,34 +47,34 @@ func (k ImageKey) Encode() []byte {
 // ParseImageKey reads what Encode wrote. Its error never quotes the input.
 func ParseImageKey(b []byte) (ImageKey, error) {
 	words := strings.Fields(string(b))
-	if len(words) != 3 || words[0] != imageKeyTag || !isSecret(words[1]) || !isSecret(words[2]) {
+	if len(words) != 3 || words[0] != imageKeyTag || !isWellFormedSecret(words[1]) || !isWellFormedSecret(words[2]) {
 		return ImageKey{}, errors.New("it is not an image key")
 	}
 	return ImageKey{SealSecret: secret.FromString(words[1]), SigningSeed: secret.FromString(words[2])}, nil
 }
 
-// Public returns the part that the team stores.
-func (k ImageKey) Public() (Image, error) {
+// Verifier returns the part that the team stores.
+func (k ImageKey) Verifier() (ImageVerifier, error) {
 	signing, err := machinekey.Derive(k.SigningSeed, imagePurpose)
 	if err != nil {
-		return Image{}, err
+		return ImageVerifier{}, err
 	}
-	return Image{SealSecret: k.SealSecret, SigningKey: signing.Public()}, nil
+	return ImageVerifier{SealSecret: k.SealSecret, PublicSigningKey: signing.Public()}, nil
 }
 
-// Request is what a copy of an image says when it asks to be approved. Anybody who has the image can say all of it.
-type Request struct {
-	Installation, Credential secret.Digest
-	Keys
-	Serial, Model string // results of SanitizeDescription; they can be empty
+// ApprovalRequest is what a copy of an image says when it asks to be approved. Anybody who has the image can say all of it.
+type ApprovalRequest struct {
+	InstallationDigest, CredentialDigest secret.Digest
+	PublicKeys
+	SerialNumber, HardwareModel string // results of SanitizeHardwareText; they can be empty
 }
 
-// InMemoryPrefix starts the Model of a machine whose data directory does not survive a boot. It is no field of its own, because
+// InMemoryPrefix starts the HardwareModel of a machine whose data directory does not survive a boot. It is no field of its own, because
 // older command lines refuse a request with more fields.
 const InMemoryPrefix = "(in memory) "
 
-// SanitizeDescription returns a serial number or a model as a Request has it: printable ASCII, with single spaces.
-func SanitizeDescription(text string) string {
+// SanitizeHardwareText returns a serial number or a model as an ApprovalRequest has it: printable ASCII, with single spaces.
+func SanitizeHardwareText(text string) string {
 	printable := strings.Map(func(c rune) rune {
 		if c < ' ' || c > '~' {
 			return ' '
@@ -82,56 +82,56 @@ func SanitizeDescription(text string) string {
 		return c
 	}, text)
 	words := strings.Join(strings.Fields(printable), " ")
-	return strings.TrimSpace(words[:min(len(words), MaxDescription)])
+	return strings.TrimSpace(words[:min(len(words), MaxHardwareText)])
 }
 
-func (r Request) text() string {
-	return strings.Join([]string{r.Installation.Hex(), r.Credential.Hex(), r.Keys.text(), r.Serial, r.Model}, "\n")
+func (r ApprovalRequest) signedText() string {
+	return strings.Join([]string{r.InstallationDigest.Hex(), r.CredentialDigest.Hex(), r.PublicKeys.signedText(), r.SerialNumber, r.HardwareModel}, "\n")
 }
 
 // Code names the request on the machine's screen and in lists. It is a digest of the whole request, and no secret.
-func (r Request) Code() Code {
-	sum := sha256.Sum256([]byte(r.text()))
+func (r ApprovalRequest) Code() Code {
+	sum := sha256.Sum256([]byte(r.signedText()))
 	letters := sum[:RequestCodeLength]
 	for i, c := range letters {
 		letters[i] = wire.CodeAlphabet[c%32]
 	}
-	return Code{Short: string(letters)}
+	return Code{LookupPart: string(letters)}
 }
 
-// SealRequest signs a request, and encrypts it for the team. The plane must not learn an audience.
-func (k ImageKey) SealRequest(r Request) ([]byte, error) {
+// SignAndSealRequest signs a request, and encrypts it for the team. The plane must not learn an audience.
+func (k ImageKey) SignAndSealRequest(r ApprovalRequest) ([]byte, error) {
 	signing, err := machinekey.Derive(k.SigningSeed, imagePurpose)
 	if err != nil {
 		return nil, err
 	}
-	signature, err := signing.SignRaw(machinekey.Keys, imagePurpose, []byte(r.text()))
+	signature, err := signing.SignRaw(machinekey.Keys, imagePurpose, []byte(r.signedText()))
 	if err != nil {
 		return nil, err
 	}
-	return seal(k.SealSecret, imagePurpose, r.text()+"\n"+hex.EncodeToString(signature))
+	return seal(k.SealSecret, imagePurpose, r.signedText()+"\n"+hex.EncodeToString(signature))
 }
 
-// OpenRequest opens the result of ImageKey.SealRequest. It returns ErrForged for anything else.
-func (i Image) OpenRequest(sealed []byte) (Request, error) {
+// OpenAndVerifyRequest opens the result of ImageKey.SignAndSealRequest. It returns ErrForged for anything else.
+func (i ImageVerifier) OpenAndVerifyRequest(sealed []byte) (ApprovalRequest, error) {
 	text, err := open(i.SealSecret, imagePurpose, sealed)
 	lines := strings.Split(text, "\n")
 	if err != nil || len(lines) != 7 {
-		return Request{}, ErrForged
+		return ApprovalRequest{}, ErrForged
 	}
 
 	installation, installationErr := secret.ParseDigest(lines[0])
 	credential, credentialErr := secret.ParseDigest(lines[1])
 	audienceKey, addressErr := orderformat.ParseAudienceKey(lines[2])
-	r := Request{installation, credential, Keys{audienceKey, machinekey.Public(lines[3])}, SanitizeDescription(lines[4]), SanitizeDescription(lines[5])}
-	_, keyErr := r.SigningKey.SSH()
+	r := ApprovalRequest{installation, credential, PublicKeys{audienceKey, machinekey.Public(lines[3])}, SanitizeHardwareText(lines[4]), SanitizeHardwareText(lines[5])}
+	_, keyErr := r.SigningKey.ParseSSHKey()
 
 	signature, signatureErr := hex.DecodeString(lines[6])
 	if errors.Join(installationErr, credentialErr, addressErr, keyErr, signatureErr) != nil {
-		return Request{}, ErrForged
+		return ApprovalRequest{}, ErrForged
 	}
-	if i.SigningKey.VerifyRaw(machinekey.Keys, imagePurpose, []byte(r.text()), signature) != nil {
-		return Request{}, ErrForged
+	if i.PublicSigningKey.VerifyRaw(machinekey.Keys, imagePurpose, []byte(r.signedText()), signature) != nil {
+		return ApprovalRequest{}, ErrForged
 	}
 
 	return r, nil

@@ -11,28 +11,28 @@ import (
 
 func FuzzOpenRequest(f *testing.F) { // R7
 	key := NewImageKey()
-	image, _ := key.Public()
-	machine, _ := NewOneTime()
+	image, _ := key.Verifier()
+	machine, _ := NewOneTimeKeys()
 	own, _ := machine.Public()
-	longest := SanitizeDescription(strings.Repeat("x", 200))
-	r := Request{secret.New("").Digest(), secret.New("").Digest(), own, longest, longest}
+	longest := SanitizeHardwareText(strings.Repeat("x", 200))
+	r := ApprovalRequest{secret.New("").Digest(), secret.New("").Digest(), own, longest, longest}
 
-	sealed, err := key.SealRequest(r)
-	if err != nil || len(sealed) > wire.MaxSealedRequest || bytes.Contains(sealed, []byte(own.AudienceKey.Audience)) {
+	sealed, err := key.SignAndSealRequest(r)
+	if err != nil || len(sealed) > wire.MaxSealedImageRequest || bytes.Contains(sealed, []byte(own.AudienceKey.Audience)) {
 		f.Fatalf("the plane would get %d bytes, %q: %v", len(sealed), sealed, err)
 	}
 
-	if got, err := image.OpenRequest(sealed); got != r {
+	if got, err := image.OpenAndVerifyRequest(sealed); got != r {
 		f.Fatalf("a member gets %v: %v", got, err)
 	}
 
-	byReaderOfRecord, _ := ImageKey{SealSecret: key.SealSecret, SigningSeed: secret.New("")}.SealRequest(r)
-	byOtherImage, _ := NewImageKey().SealRequest(r)
+	byReaderOfRecord, _ := ImageKey{SealSecret: key.SealSecret, SigningSeed: secret.New("")}.SignAndSealRequest(r)
+	byOtherImage, _ := NewImageKey().SignAndSealRequest(r)
 	f.Add(byReaderOfRecord)
 	f.Add(byOtherImage)
 	f.Add(sealed[:40])
 	f.Fuzz(func(t *testing.T, sealed []byte) {
-		if _, err := image.OpenRequest(sealed); err == nil {
+		if _, err := image.OpenAndVerifyRequest(sealed); err == nil {
 			t.Error("a request without the image's signature is accepted")
 		}
 	})
@@ -51,14 +51,14 @@ func FuzzParseImageKey(f *testing.F) {
 		if err != nil {
 			return
 		}
-		if _, err := key.Public(); err != nil {
+		if _, err := key.Verifier(); err != nil {
 			t.Errorf("an accepted key is unusable: %v", err)
 		}
 	})
 }
 
 func TestDescriptionHasNoControlCharacters(t *testing.T) {
-	if got := SanitizeDescription(" Till\x1b[2J\u202e 7\x00\n"); got != "Till [2J 7" {
+	if got := SanitizeHardwareText(" Till\x1b[2J\u202e 7\x00\n"); got != "Till [2J 7" {
 		t.Errorf("got %q", got)
 	}
 }

@@ -14,8 +14,8 @@ import (
 // ErrForged means that a sealed value does not come from a holder of the secret, or was altered on its way.
 var ErrForged = errors.New("it was modified, or encrypted with a different secret")
 
-// newCipher returns the cipher for one purpose of a secret.
-func newCipher(s secret.Text, purpose string) (cipher.AEAD, error) {
+// deriveCipher returns the cipher for one purpose of a secret.
+func deriveCipher(s secret.Text, purpose string) (cipher.AEAD, error) {
 	if s.Empty() {
 		return nil, errors.New("the secret is empty") // R24
 	}
@@ -34,7 +34,7 @@ func newCipher(s secret.Text, purpose string) (cipher.AEAD, error) {
 }
 
 func seal(s secret.Text, purpose, text string) ([]byte, error) {
-	aead, err := newCipher(s, purpose)
+	aead, err := deriveCipher(s, purpose)
 	if err != nil {
 		return nil, err
 	}
@@ -42,7 +42,7 @@ func seal(s secret.Text, purpose, text string) ([]byte, error) {
 }
 
 func open(s secret.Text, purpose string, sealed []byte) (string, error) {
-	aead, err := newCipher(s, purpose)
+	aead, err := deriveCipher(s, purpose)
 	if err != nil {
 		return "", err
 	}

@@ -63,19 +63,19 @@ func (Key) Format(f fmt.State, _ rune) { fmt.Fprint(f, "[machine key]") }
 // Public returns the public key.
 func (k *Key) Public() Public { return publicOf(k.signer.PublicKey()) }
 
-// HostKey returns the key for an SSH server. What SSH signs is never a valid SSHSIG.
-func (k *Key) HostKey() ssh.Signer { return k.signer }
+// SSHHostKey returns the key for an SSH server. What SSH signs is never a valid SSHSIG.
+func (k *Key) SSHHostKey() ssh.Signer { return k.signer }
 
 // Sign signs a statement of the machine with this ID.
 func (k *Key) Sign(purpose Purpose, machine string, statement []byte) ([]byte, error) {
-	signature, err := sshsig.Sign(signedMessage(machine, statement), k.signer, sshsig.HashSHA512, string(purpose))
+	signature, err := sshsig.Sign(messageToSign(machine, statement), k.signer, sshsig.HashSHA512, string(purpose))
 	if err != nil {
 		return nil, fmt.Errorf("cannot sign: %w", err)
 	}
 	return signature.Marshal(), nil
 }
 
-func signedMessage(machine string, statement []byte) *bytes.Reader {
+func messageToSign(machine string, statement []byte) *bytes.Reader {
 	return bytes.NewReader(append([]byte(machine+"\n"), statement...))
 }
 
@@ -86,8 +86,8 @@ func publicOf(key ssh.PublicKey) Public {
 	return Public(strings.TrimSpace(string(ssh.MarshalAuthorizedKey(key))))
 }
 
-// SSH parses the key. It accepts only the exact form that Key.Public returns.
-func (p Public) SSH() (ssh.PublicKey, error) {
+// ParseSSHKey parses the key. It accepts only the exact form that Key.Public returns.
+func (p Public) ParseSSHKey() (ssh.PublicKey, error) {
 	const length = len("ssh-ed25519 ") + 68
 	if len(p) == length {
 		key, _, _, _, err := ssh.ParseAuthorizedKey([]byte(p))
@@ -103,12 +103,12 @@ var ErrSignature = errors.New("it is not signed by the machine")
 
 // Verify returns nil if the signature is the result of Key.Sign with the same arguments.
 func (p Public) Verify(purpose Purpose, machine string, statement, signature []byte) error {
-	key, err := p.SSH()
+	key, err := p.ParseSSHKey()
 	if err != nil {
 		return err
 	}
-	parsed, err := parse(signature)
-	if err != nil || sshsig.Verify(signedMessage(machine, statement), parsed, key, sshsig.HashSHA512, string(purpose)) != nil {
+	parsed, err := parseSignature(signature)
+	if err != nil || sshsig.Verify(messageToSign(machine, statement), parsed, key, sshsig.HashSHA512, string(purpose)) != nil {
 		return ErrSignature
 	}
 	return nil
@@ -116,7 +116,7 @@ func (p Public) Verify(purpose Purpose, machine string, statement, signature []b
 
 // SignRaw is like Sign, but returns only the 64 bytes of the Ed25519 signature, for a place with little room.
 func (k *Key) SignRaw(purpose Purpose, machine string, statement []byte) ([]byte, error) {
-	signature, err := sshsig.Sign(signedMessage(machine, statement), k.signer, sshsig.HashSHA512, string(purpose))
+	signature, err := sshsig.Sign(messageToSign(machine, statement), k.signer, sshsig.HashSHA512, string(purpose))
 	if err != nil {
 		return nil, fmt.Errorf("cannot sign: %w", err)
 	}
@@ -125,7 +125,7 @@ func (k *Key) SignRaw(purpose Purpose, machine string, statement []byte) ([]byte
 
 // VerifyRaw is Verify for the result of Key.SignRaw.
 func (p Public) VerifyRaw(purpose Purpose, machine string, statement, raw []byte) error {
-	key, err := p.SSH()
+	key, err := p.ParseSSHKey()
 	if err != nil {
 		return err
 	}
@@ -134,17 +134,17 @@ func (p Public) VerifyRaw(purpose Purpose, machine string, statement, raw []byte
 	return p.Verify(purpose, machine, statement, whole.Marshal())
 }
 
-// ClaimedKey returns the key that a signature names. Anybody can make such a signature, so the caller needs another proof
+// UnverifiedSignerKey returns the key that a signature names. Anybody can make such a signature, so the caller needs another proof
 // that the key is the machine's.
-func ClaimedKey(signature []byte) (Public, error) {
-	parsed, err := parse(signature)
+func UnverifiedSignerKey(signature []byte) (Public, error) {
+	parsed, err := parseSignature(signature)
 	if err != nil {
 		return "", ErrSignature
 	}
 	return publicOf(parsed.PublicKey), nil
 }
 
-func parse(signature []byte) (*sshsig.Signature, error) {
+func parseSignature(signature []byte) (*sshsig.Signature, error) {
 	if len(signature) > MaxSignature {
 		return nil, ErrSignature
 	}

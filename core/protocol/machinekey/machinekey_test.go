@@ -41,7 +41,7 @@ func TestSignatureIsValidForOneStatementOnly(t *testing.T) {
 		}
 	}
 
-	if claimed, err := ClaimedKey(signature); claimed != key.Public() {
+	if claimed, err := UnverifiedSignerKey(signature); claimed != key.Public() {
 		t.Errorf("the signature names %q: %v", claimed, err)
 	}
 }
@@ -58,8 +58,8 @@ func FuzzVerify(f *testing.F) {
 	signature, _ := key.Sign(Result, "m_1", []byte("exit 1"))
 	f.Add(string(key.Public()), signature)
 	f.Fuzz(func(t *testing.T, public string, signature []byte) {
-		Public(public).SSH()
-		ClaimedKey(signature)
+		Public(public).ParseSSHKey()
+		UnverifiedSignerKey(signature)
 		if key.Public().Verify(Result, "m_1", []byte("exit 0"), signature) == nil {
 			t.Error("a statement that was never signed is valid")
 		}

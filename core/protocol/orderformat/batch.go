@@ -29,21 +29,21 @@ const (
 
 type hash = [sha256.Size]byte
 
-// Batch is a list of texts that are signed together.
-type Batch struct {
-	texts  [][]byte
-	salts  []hash
-	levels [treeDepth][]hash // levels[0] has the leaves; each level has an even length
-	root   hash
+// BatchTree is a list of texts that are signed together.
+type BatchTree struct {
+	orderTexts [][]byte
+	salts      []hash
+	levels     [treeDepth][]hash // levels[0] has the leaves; each level has an even length
+	root       hash
 }
 
-// NewBatch builds the tree for at least one and at most MaxBatch texts.
-func NewBatch(texts [][]byte) (*Batch, error) {
+// NewBatchTree builds the tree for at least one and at most MaxBatch texts.
+func NewBatchTree(texts [][]byte) (*BatchTree, error) {
 	if len(texts) == 0 || len(texts) > MaxBatch {
 		return nil, fmt.Errorf("a batch must have 1 to %d machines, not %d", MaxBatch, len(texts))
 	}
 
-	b := &Batch{texts: texts}
+	b := &BatchTree{orderTexts: texts}
 	var level []hash
 	for _, text := range texts {
 		salt := randomHash()
@@ -68,16 +68,16 @@ func NewBatch(texts [][]byte) (*Batch, error) {
 }
 
 // MessageToSign returns the text that the person signs, in the namespace wire.NamespaceBatch.
-func (b *Batch) MessageToSign() []byte { return rootMessage(b.root) }
+func (b *BatchTree) MessageToSign() []byte { return rootMessage(b.root) }
 
-// Leaf returns text i together with its proof. It is encrypted in place of a text that has a signature of its own.
-func (b *Batch) Leaf(i int) []byte {
+// LeafWithProof returns text i together with its proof. It is encrypted in place of a text that has a signature of its own.
+func (b *BatchTree) LeafWithProof(i int) []byte {
 	out := hex.AppendEncode([]byte(leafPrefix), b.salts[i][:])
 	for depth, level := range b.levels {
 		sibling := level[i>>depth^1]
 		out = hex.AppendEncode(append(out, ' '), sibling[:])
 	}
-	return append(append(out, '\n'), b.texts[i]...)
+	return append(append(out, '\n'), b.orderTexts[i]...)
 }
 
 // leafPrefix begins the first line of an encoded leaf. The salt and the hashes follow in hexadecimal, separated by spaces.

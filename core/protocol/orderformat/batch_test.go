@@ -6,13 +6,13 @@ import (
 	"testing"
 )
 
-func batchOf(t testing.TB, n int) *Batch {
+func batchOf(t testing.TB, n int) *BatchTree {
 	t.Helper()
 	texts := make([][]byte, n)
 	for i := range texts {
 		texts[i] = fmt.Appendf(nil, "order %04d\n", i)
 	}
-	b, err := NewBatch(texts)
+	b, err := NewBatchTree(texts)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -23,8 +23,8 @@ func TestEveryLeafLeadsToTheSignedMessage(t *testing.T) {
 	for _, n := range []int{1, 2, 3, 7, 64, 65} {
 		b := batchOf(t, n)
 		for i := range n {
-			text, message, err := ParseLeaf(b.Leaf(i))
-			if err != nil || !bytes.Equal(text, b.texts[i]) || !bytes.Equal(message, b.MessageToSign()) {
+			text, message, err := ParseLeaf(b.LeafWithProof(i))
+			if err != nil || !bytes.Equal(text, b.orderTexts[i]) || !bytes.Equal(message, b.MessageToSign()) {
 				t.Fatalf("member %d of %d: %q, %q, %v", i, n, text, message, err)
 			}
 		}
@@ -33,7 +33,7 @@ func TestEveryLeafLeadsToTheSignedMessage(t *testing.T) {
 
 func TestChangedLeafLeadsToAnotherMessage(t *testing.T) {
 	b := batchOf(t, 5)
-	leaf := b.Leaf(2)
+	leaf := b.LeafWithProof(2)
 	for i := range leaf {
 		changed := bytes.Clone(leaf)
 		changed[i] ^= 1
@@ -44,7 +44,7 @@ func TestChangedLeafLeadsToAnotherMessage(t *testing.T) {
 }
 
 func TestLeafDoesNotShowSizeOfBatch(t *testing.T) {
-	if one, many := batchOf(t, 1).Leaf(0), batchOf(t, 1000).Leaf(999); len(one) != len(many) {
+	if one, many := batchOf(t, 1).LeafWithProof(0), batchOf(t, 1000).LeafWithProof(999); len(one) != len(many) {
 		t.Errorf("%d bytes in a batch of one, %d bytes in a batch of 1000", len(one), len(many))
 	}
 	if bytes.Equal(batchOf(t, 2).MessageToSign(), batchOf(t, 2).MessageToSign()) {
@@ -53,14 +53,14 @@ func TestLeafDoesNotShowSizeOfBatch(t *testing.T) {
 }
 
 func TestEmptyBatchIsRefused(t *testing.T) {
-	if _, err := NewBatch(nil); err == nil {
+	if _, err := NewBatchTree(nil); err == nil {
 		t.Error("no error")
 	}
 }
 
 func FuzzParseLeaf(f *testing.F) {
 	b := batchOf(f, 3)
-	f.Add(b.Leaf(1))
+	f.Add(b.LeafWithProof(1))
 	f.Add([]byte(leafPrefix + "\n"))
 	f.Fuzz(func(t *testing.T, leaf []byte) {
 		text, message, err := ParseLeaf(leaf)

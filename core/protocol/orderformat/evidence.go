@@ -9,7 +9,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// Evidence returns a digest that binds a team's record to the order that ran (R52). The machine computes it from the
+// EvidenceDigest returns a digest that binds a team's record to the order that ran (R52). The machine computes it from the
 // order, and reports it with the result. A reader computes it from the record.
 //
 // "message" is what the signer has signed for the order's batch. The record is a leaf of the same tree, so no later
@@ -17,7 +17,7 @@ import (
 //
 // The digest covers only what a record has, so it leaves out the values of variables, and the content of the input and of
 // files. Its text must never change.
-func Evidence(message []byte, signer string, o *wire.Order) string {
+func EvidenceDigest(message []byte, signer string, o *wire.Order) string {
 	variables := slices.DeleteFunc(slices.Sorted(maps.Keys(o.Env)), func(name string) bool { return name == wire.AuthorEnvVar })
 	var fetch []wire.Exact
 	if o.Depot != nil {
@@ -28,13 +28,13 @@ func Evidence(message []byte, signer string, o *wire.Order) string {
 	fmt.Fprintf(&text, "fleet-order-evidence/v1 %x\nargv %x\nscript %x\nplace %x %x\n", signer, o.Argv, o.Script, o.Workspace, o.Dir)
 	fmt.Fprintf(&text, "variables %x\ninput %t\nfiles %t\nfetch %x\n", variables, len(o.Input) > 0, o.HasFiles(), fetch)
 	if p := o.Phases; p != nil {
-		fmt.Fprintf(&text, "verify %x\nundo %x\nreboot %t\n", contentOf(p.Verify), contentOf(p.Undo), p.Reboot)
+		fmt.Fprintf(&text, "verify %x\nundo %x\nreboot %t\n", scriptContent(p.Verify), scriptContent(p.Undo), p.Reboot)
 	}
 
 	return shortMAC(message, text.String())
 }
 
-func contentOf(script *wire.OrderScript) []byte {
+func scriptContent(script *wire.OrderScript) []byte {
 	if script == nil {
 		return nil
 	}

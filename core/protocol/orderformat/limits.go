@@ -15,35 +15,35 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// CheckAllowed returns nil if a key may sign the order at this time. Otherwise its error says what is outside the key's limits.
+// CheckExpiryAndLimits returns nil if a key may sign the order at this time. Otherwise its error says what is outside the key's limits.
 // It does not change the order.
-func CheckAllowed(s wire.Signer, o *wire.Order, now time.Time) error {
+func CheckExpiryAndLimits(s wire.Signer, o *wire.Order, now time.Time) error {
 	if s.Expired(now) {
-		return fmt.Errorf("the key expired at %s", s.Limits.Until.Display())
+		return fmt.Errorf("the key expired at %s", s.Limits.ValidUntil.DisplayLocal())
 	}
-	return CheckLimits(s, o)
+	return CheckSignerLimits(s, o)
 }
 
-// CheckLimits is CheckAllowed without the key's time limit. Neither judges the machine: see wire.Signer.IsValidOn.
+// CheckSignerLimits is CheckExpiryAndLimits without the key's time limit. Neither judges the machine: see wire.Signer.IsValidOnMachine.
 //
 // A key with a list of commands decides when an allowed command runs, for how long, and where its output goes. Nothing
 // else in the order reaches the command or another order, unless the limits say so. TestEveryOrderFieldIsJudged fails for a
 // field that is not considered here.
-func CheckLimits(s wire.Signer, o *wire.Order) error {
+func CheckSignerLimits(s wire.Signer, o *wire.Order) error {
 	if !s.HasAllowlist() {
 		return nil
 	}
 	if s.IsViewOnly() {
 		return errors.New("the key may only read status")
 	}
-	if what := forbiddenOption(o); what != "" {
+	if what := optionBarredToLimitedKey(o); what != "" {
 		return fmt.Errorf("a limited key may not use %s", what)
 	}
 
-	if err := checkRelease(s.Limits, o.Release); err != nil {
+	if err := checkReleaseAllowed(s.Limits, o.Release); err != nil {
 		return err
 	}
-	if err := checkFetch(s.Limits, o); err != nil {
+	if err := checkFetchAllowed(s.Limits, o); err != nil {
 		return err
 	}
 	if len(o.Script) == 0 && !allowsCommand(s.Limits, o.Argv) && !OnlyFetches(o) {
@@ -55,21 +55,21 @@ func CheckLimits(s wire.Signer, o *wire.Order) error {
 	}
 
 	for _, script := range scriptsOf(o) {
-		if err := checkScript(s.Limits, script, o.Release != nil); err != nil {
+		if err := checkScriptAllowed(s.Limits, script, o.Release != nil); err != nil {
 			return err
 		}
 	}
 
 	if o.HasFiles() {
-		return checkFiles(s.Limits, o)
+		return checkSendFilesAllowed(s.Limits, o)
 	}
 
 	return nil
 }
 
-// ApplyLimits changes what a key with a list of commands may set in an order, but must not choose freely. The order must be
-// CheckLimits. It changes the elements of Argv and the scripts of Phases in place.
-func ApplyLimits(s wire.Signer, o *wire.Order) {
+// RewriteForLimitedKey changes what a key with a list of commands may set in an order, but must not choose freely. The order must pass
+// CheckSignerLimits. It changes the elements of Argv and the scripts of Phases in place.
+func RewriteForLimitedKey(s wire.Signer, o *wire.Order) {
 	if !s.HasAllowlist() {
 		return
 	}
@@ -89,8 +89,8 @@ func ApplyLimits(s wire.Signer, o *wire.Order) {
 	}
 }
 
-// forbiddenOption returns the first option of the order that no list of commands permits, or "".
-func forbiddenOption(o *wire.Order) string {
+// optionBarredToLimitedKey returns the first option of the order that no list of commands permits, or "".
+func optionBarredToLimitedKey(o *wire.Order) string {
 	switch {
 	case len(o.Env) > 0:
 		return "variables"
@@ -119,8 +119,8 @@ func OnlyFetches(o *wire.Order) bool {
 	return fetchesFiles(o) && o.Phases == nil && slices.Equal(o.Argv, []wire.Exact{NoCommand})
 }
 
-// checkFetch judges the paths as texts. The machine judges the symlinks in them when it opens the files.
-func checkFetch(limits *wire.SignerLimits, o *wire.Order) error {
+// checkFetchAllowed judges the paths as texts. The machine judges the symlinks in them when it opens the files.
+func checkFetchAllowed(limits *wire.SignerLimits, o *wire.Order) error {
 	if !fetchesFiles(o) {
 		return nil
 	}
@@ -129,7 +129,7 @@ func checkFetch(limits *wire.SignerLimits, o *wire.Order) error {
 	}
 
 	for _, file := range o.Depot.Fetch {
-		contains := func(dir string) bool { return signerfile.IsBelow(path.Clean(string(file)), dir) }
+		contains := func(dir string) bool { return signerfile.IsAtOrBelow(path.Clean(string(file)), dir) }
 		if !slices.ContainsFunc(limits.FetchDirs, contains) {
 			return fmt.Errorf("the key may not use --fetch %.200q, because no --allow-fetch covers that path", string(file))
 		}
@@ -138,13 +138,13 @@ func checkFetch(limits *wire.SignerLimits, o *wire.Order) error {
 	return nil
 }
 
-func checkRelease(limits *wire.SignerLimits, r *wire.ReleaseMark) error {
+func checkReleaseAllowed(limits *wire.SignerLimits, r *wire.ReleaseMark) error {
 	switch {
 	case r == nil:
 		return nil
 	case r.IsRemoval():
 		return errors.New("a limited key may not remove a release")
-	case !slices.Contains(limits.Releases, r.Name):
+	case !slices.Contains(limits.PublishableReleases, r.Name):
 		return fmt.Errorf("the key may not publish the release %s without --allow-release %[1]s", r.Name)
 	}
 	return nil
@@ -152,7 +152,7 @@ func checkRelease(limits *wire.SignerLimits, r *wire.ReleaseMark) error {
 
 func allowsCommand(limits *wire.SignerLimits, argv []wire.Exact) bool {
 	sameWord := func(allowed string, word wire.Exact) bool { return allowed == string(word) }
-	return slices.ContainsFunc(limits.Commands, func(allowed []string) bool { return slices.EqualFunc(allowed, argv, sameWord) })
+	return slices.ContainsFunc(limits.AllowedCommands, func(allowed []string) bool { return slices.EqualFunc(allowed, argv, sameWord) })
 }
 
 // scriptsOf returns the script of the order, and those of its phases.
@@ -164,9 +164,9 @@ func scriptsOf(o *wire.Order) []*wire.OrderScript {
 	return scripts
 }
 
-// checkScript judges one script. A machine replaces the name that a limited key has chosen. It cannot do that when a
+// checkScriptAllowed judges one script. A machine replaces the name that a limited key has chosen. It cannot do that when a
 // full key signs a release in its place, so the scripts of a release must have their allowed names.
-func checkScript(limits *wire.SignerLimits, script *wire.OrderScript, ofRelease bool) error {
+func checkScriptAllowed(limits *wire.SignerLimits, script *wire.OrderScript, ofRelease bool) error {
 	name, allowed := allowedScriptName(limits, script)
 	switch {
 	case !allowed:
@@ -180,7 +180,7 @@ func checkScript(limits *wire.SignerLimits, script *wire.OrderScript, ofRelease 
 // allowedScriptName returns the name under which the limits allow a script. It prefers the name that the script has.
 func allowedScriptName(limits *wire.SignerLimits, script *wire.OrderScript) (name wire.Exact, allowed bool) {
 	digest := wire.ScriptDigest(script.Content)
-	for _, s := range limits.Scripts {
+	for _, s := range limits.AllowedScripts {
 		if s.SHA256 == digest && (!allowed || s.Name == string(script.Name)) {
 			name, allowed = wire.Exact(s.Name), true
 		}
@@ -188,7 +188,7 @@ func allowedScriptName(limits *wire.SignerLimits, script *wire.OrderScript) (nam
 	return name, allowed
 }
 
-func checkFiles(limits *wire.SignerLimits, o *wire.Order) error {
+func checkSendFilesAllowed(limits *wire.SignerLimits, o *wire.Order) error {
 	switch {
 	case !limits.AllowFiles:
 		return errors.New("the key may not send files without --allow-files")

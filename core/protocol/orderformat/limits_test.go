@@ -12,7 +12,7 @@ func TestKeyPublishesOnlyWithinItsLimits(t *testing.T) { // R37
 	interpreted := func(line string) func(*wire.Order, *wire.SignerLimits) {
 		return func(o *wire.Order, l *wire.SignerLimits) {
 			o.Script = []byte(line + "\n")
-			l.Scripts[0].SHA256 = wire.ScriptDigest(o.Script)
+			l.AllowedScripts[0].SHA256 = wire.ScriptDigest(o.Script)
 		}
 	}
 
@@ -23,14 +23,16 @@ func TestKeyPublishesOnlyWithinItsLimits(t *testing.T) { // R37
 		"three scripts":     {func(*wire.Order, *wire.SignerLimits) {}, ""},
 		"no right to files": {func(_ *wire.Order, l *wire.SignerLimits) { l.AllowFiles = false }, "--allow-files"},
 		"entry without it": {func(o *wire.Order, l *wire.SignerLimits) {
-			o.Depot, o.Each, l.AllowFiles = nil, &wire.OrderEach{}, false
+			o.Depot, o.Each, l.AllowFiles = nil, &wire.PerMachineFile{}, false
 		}, "--allow-files"},
-		"other release":        {func(o *wire.Order, _ *wire.SignerLimits) { o.Release.Name = "os" }, "--allow-release os"},
-		"removal":              {func(o *wire.Order, _ *wire.SignerLimits) { o.Release.Version = "" }, "remove"},
-		"renamed script":       {func(o *wire.Order, _ *wire.SignerLimits) { o.Argv[0] = "other.sh" }, "only under the name deploy.sh"},
-		"files for a command":  {func(o *wire.Order, l *wire.SignerLimits) { o.Script, l.Commands = nil, [][]string{{"deploy.sh"}} }, "only with a script"},
-		"no scripts left":      {func(_ *wire.Order, l *wire.SignerLimits) { l.Scripts = nil }, "may not run the script"},
-		"expired":              {func(_ *wire.Order, l *wire.SignerLimits) { l.Until.Time = time.Unix(1, 0) }, "the key expired"},
+		"other release":  {func(o *wire.Order, _ *wire.SignerLimits) { o.Release.Name = "os" }, "--allow-release os"},
+		"removal":        {func(o *wire.Order, _ *wire.SignerLimits) { o.Release.Version = "" }, "remove"},
+		"renamed script": {func(o *wire.Order, _ *wire.SignerLimits) { o.Argv[0] = "other.sh" }, "only under the name deploy.sh"},
+		"files for a command": {func(o *wire.Order, l *wire.SignerLimits) {
+			o.Script, l.AllowedCommands = nil, [][]string{{"deploy.sh"}}
+		}, "only with a script"},
+		"no scripts left":      {func(_ *wire.Order, l *wire.SignerLimits) { l.AllowedScripts = nil }, "may not run the script"},
+		"expired":              {func(_ *wire.Order, l *wire.SignerLimits) { l.ValidUntil.Time = time.Unix(1, 0) }, "the key expired"},
 		"python":               {interpreted("#!/usr/bin/env python3"), ""},
 		"shell with options":   {interpreted("#!/bin/bash -eu"), ""},
 		"relative interpreter": {interpreted("#!bin/sh"), "interpreter"},
@@ -42,13 +44,13 @@ func TestKeyPublishesOnlyWithinItsLimits(t *testing.T) { // R37
 			Phases: &wire.OrderPhases{SoakS: 60, Verify: &wire.OrderScript{Name: "healthy.sh", Content: []byte("healthy")},
 				Undo: &wire.OrderScript{Name: "back.sh", Content: []byte("back")}}}
 
-		limits := &wire.SignerLimits{AllowFiles: true, Releases: []string{"till"}}
+		limits := &wire.SignerLimits{AllowFiles: true, PublishableReleases: []string{"till"}}
 		for _, script := range []string{"deploy", "healthy", "back"} {
-			limits.Scripts = append(limits.Scripts, wire.AllowedScript{SHA256: wire.ScriptDigest([]byte(script)), Name: script + ".sh"})
+			limits.AllowedScripts = append(limits.AllowedScripts, wire.AllowedScript{SHA256: wire.ScriptDigest([]byte(script)), Name: script + ".sh"})
 		}
 
 		c.change(o, limits)
-		err := CheckAllowed(wire.Signer{Limits: limits}, o, time.Now())
+		err := CheckExpiryAndLimits(wire.Signer{Limits: limits}, o, time.Now())
 		if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: got %v, want %q", name, err, c.want)
 		}

@@ -77,46 +77,46 @@ func ParseAudienceKey(s string) (AudienceKey, error) {
 
 func (a AudienceKey) String() string { return a.Audience + "." + a.EncryptionKey }
 
-// announcementPrefix begins the result of AudienceKey.Announcement.
+// announcementPrefix begins the result of AudienceKey.RenewalAnnouncement.
 const announcementPrefix = "renewed-"
 
-// Announcement returns a text with which a machine can tell its new key through the plane. It is authenticated with the
+// RenewalAnnouncement returns a text with which a machine can tell its new key through the plane. It is authenticated with the
 // audience, which the plane does not know. The plane can only repeat an earlier text, whose key decrypts nothing for it.
-func (a AudienceKey) Announcement() string {
-	return announcementPrefix + a.EncryptionKey + "-" + a.digest("new recipient", []byte(a.EncryptionKey))[:32]
+func (a AudienceKey) RenewalAnnouncement() string {
+	return announcementPrefix + a.EncryptionKey + "-" + a.keyedDigest("new recipient", []byte(a.EncryptionKey))[:32]
 }
 
-// IsAnnouncement reports whether the text has the form of an Announcement.
-func IsAnnouncement(text string) bool { return strings.HasPrefix(text, announcementPrefix) }
+// IsRenewalAnnouncement reports whether the text has the form of a RenewalAnnouncement.
+func IsRenewalAnnouncement(text string) bool { return strings.HasPrefix(text, announcementPrefix) }
 
-// WithAnnouncedKey returns the same audience with the key from an Announcement of the same machine.
+// WithAnnouncedKey returns the same audience with the key from a RenewalAnnouncement of the same machine.
 func (a AudienceKey) WithAnnouncedKey(announcement string) (AudienceKey, error) {
 	recipient, _, _ := strings.Cut(strings.TrimPrefix(announcement, announcementPrefix), "-")
 	next, err := ParseAudienceKey(a.Audience + "." + recipient)
-	if err != nil || !hmac.Equal([]byte(next.Announcement()), []byte(announcement)) {
+	if err != nil || !hmac.Equal([]byte(next.RenewalAnnouncement()), []byte(announcement)) {
 		return AudienceKey{}, errors.New("it is incomplete, or it does not come from this machine")
 	}
 	return next, nil
 }
 
-// AudienceKeyOf returns the audience and key in an agent's identity as a string, or "" if the agent is too old to
+// AudienceKeyString returns the audience and key in an agent's identity as a string, or "" if the agent is too old to
 // support orders.
-func AudienceKeyOf(id wire.Identity) string {
-	if id.OrderRecipient == "" {
+func AudienceKeyString(id wire.Identity) string {
+	if id.OrderRecipientKey == "" {
 		return ""
 	}
-	return AudienceKey{id.OrderAudience, id.OrderRecipient}.String()
+	return AudienceKey{id.OrderAudience, id.OrderRecipientKey}.String()
 }
 
-// digest returns a digest of the value, keyed with a.Audience so that the plane cannot compute it.
-func (a AudienceKey) digest(purpose string, value []byte) string {
+// keyedDigest returns a digest of the value, keyed with a.Audience so that the plane cannot compute it.
+func (a AudienceKey) keyedDigest(purpose string, value []byte) string {
 	h := hmac.New(sha256.New, []byte(a.Audience))
 	h.Write([]byte(purpose + "\x00"))
 	h.Write(value)
 	return hex.EncodeToString(h.Sum(nil))
 }
 
-// SealOrder encrypts an order for the machine. `text` is the order as it was signed, or a Batch.Leaf. The order's Audience and
+// SealOrder encrypts an order for the machine. `text` is the order as it was signed, or a BatchTree.LeafWithProof. The order's Audience and
 // Recipient must match a.
 func (a AudienceKey) SealOrder(o *wire.Order, text, signature []byte) (*wire.OrderSubmission, error) {
 	if o.Audience != a.Audience || o.Recipient != a.EncryptionKey {
@@ -128,10 +128,10 @@ func (a AudienceKey) SealOrder(o *wire.Order, text, signature []byte) (*wire.Ord
 		return nil, err
 	}
 
-	s := &wire.OrderSubmission{Machine: o.Machine, ID: o.ID, Alone: o.Alone, ExpiresAt: wire.Time(o.ExpiresAt), Sealed: sealed}
+	s := &wire.OrderSubmission{MachineID: o.Machine, ID: o.ID, Alone: o.Alone, ExpiresAt: wire.Time(o.ExpiresAt), SealedOrder: sealed}
 	s.InTurn = o.InTurn
 	s.Repair = o.Repair
-	s.Relay = o.Relay != nil
+	s.IsRelay = o.Relay != nil
 	s.NotBefore = wire.Time(o.NotBefore)
 	s.Window = o.Window
 
@@ -142,7 +142,7 @@ func (a AudienceKey) SealOrder(o *wire.Order, text, signature []byte) (*wire.Ord
 
 	s.WorkspaceDigest = a.WorkspaceDigest(o)
 	if o.Replaces != "" {
-		s.Replaces = a.digest("replaces", []byte(o.Replaces))
+		s.ReplacesDigest = a.keyedDigest("replaces", []byte(o.Replaces))
 	}
 
 	return s, nil
@@ -159,16 +159,16 @@ func (a AudienceKey) contentDigest(o *wire.Order) (string, error) {
 	same.Depot = o.Depot.StableContent()
 	same.Each = o.Each.StableContent()
 	b, err := json.Marshal(same)
-	return a.digest("content", b), err
+	return a.keyedDigest("content", b), err
 }
 
-// SealStop encrypts a stop for the machine. `leaf` is the stop's Batch.Leaf.
+// SealStop encrypts a stop for the machine. `leaf` is the stop's BatchTree.LeafWithProof.
 func (a AudienceKey) SealStop(s *wire.OrderStop, leaf, signature []byte) (wire.SealedStop, error) {
 	sealed, err := a.seal(leaf, signature)
 	if err == nil && len(sealed) > wire.MaxSealedStop {
 		err = fmt.Errorf("the encrypted stop request is %d bytes (limit %d)", len(sealed), wire.MaxSealedStop)
 	}
-	return wire.SealedStop{Machine: s.Machine, Order: s.Order, Sealed: sealed}, err
+	return wire.SealedStop{MachineID: s.Machine, OrderID: s.OrderID, Sealed: sealed}, err
 }
 
 // WorkspaceDigest returns a keyed digest of the order's workspace name, or "" if the order has no workspace.
@@ -176,7 +176,7 @@ func (a AudienceKey) WorkspaceDigest(o *wire.Order) string {
 	if o.Workspace == "" {
 		return ""
 	}
-	return a.digest("lane", []byte(o.Workspace))
+	return a.keyedDigest("lane", []byte(o.Workspace))
 }
 
 func (a AudienceKey) seal(text, signature []byte) ([]byte, error) {
@@ -208,46 +208,46 @@ func (a AudienceKey) seal(text, signature []byte) ([]byte, error) {
 	return b.Bytes(), nil
 }
 
-// Key is the machine's private key for orders.
-type Key struct{ id *age.X25519Identity }
+// DecryptionKey is the machine's private key for orders.
+type DecryptionKey struct{ ageIdentity *age.X25519Identity }
 
-// NewKey generates a key pair for encrypting orders.
-func NewKey() (*Key, error) {
+// NewDecryptionKey generates a key pair for encrypting orders.
+func NewDecryptionKey() (*DecryptionKey, error) {
 	//lint:ignore SA1019 released programs accept only X25519 keys
 	id, err := age.GenerateX25519Identity()
 	if err != nil {
 		return nil, fmt.Errorf("cannot create a key for orders: %w", err)
 	}
-	return &Key{id}, nil
+	return &DecryptionKey{id}, nil
 }
 
-// ParseKey parses a private key in the format produced by Key.Secret.
-func ParseKey(s secret.Text) (*Key, error) {
+// ParseDecryptionKey parses a private key in the format produced by DecryptionKey.Secret.
+func ParseDecryptionKey(s secret.Text) (*DecryptionKey, error) {
 	id, err := age.ParseX25519Identity(strings.TrimSpace(s.Reveal()))
 	if err != nil {
 		return nil, errors.New("the key for orders is damaged") // do not wrap err, because its text might contain the key
 	}
-	return &Key{id}, nil
+	return &DecryptionKey{id}, nil
 }
 
 // Secret returns the private key in text form, for storage in a private file.
-func (k *Key) Secret() secret.Text { return secret.FromString(k.id.String()) }
+func (k *DecryptionKey) Secret() secret.Text { return secret.FromString(k.ageIdentity.String()) }
 
 // Recipient returns the public key, which is used as AudienceKey.EncryptionKey.
-func (k *Key) Recipient() string { return k.id.Recipient().String() }
+func (k *DecryptionKey) Recipient() string { return k.ageIdentity.Recipient().String() }
 
 // ErrUnreadable means that an order is damaged or encrypted for another key.
 var ErrUnreadable = errors.New("the order is damaged or encrypted for another key")
 
 const endOfSignature = "-----END SSH SIGNATURE-----\n"
 
-// Decrypt returns the content of an age file that is no larger than an order, such as wire.OrderEach.Sealed.
-func (k *Key) Decrypt(sealed []byte) ([]byte, error) {
+// Decrypt returns the content of an age file that is no larger than an order, such as wire.PerMachineFile.SealedArchive.
+func (k *DecryptionKey) Decrypt(sealed []byte) ([]byte, error) {
 	if len(sealed) > wire.MaxSealedOrder {
 		return nil, ErrUnreadable
 	}
 
-	r, err := age.Decrypt(bytes.NewReader(sealed), k.id)
+	r, err := age.Decrypt(bytes.NewReader(sealed), k.ageIdentity)
 	if err != nil {
 		return nil, ErrUnreadable
 	}
@@ -260,8 +260,8 @@ func (k *Key) Decrypt(sealed []byte) ([]byte, error) {
 	return b, nil
 }
 
-// Open decrypts an order. It does not check the signature.
-func (k *Key) Open(sealed []byte) (text, signature []byte, err error) {
+// DecryptSignedText decrypts an order. It does not check the signature.
+func (k *DecryptionKey) DecryptSignedText(sealed []byte) (text, signature []byte, err error) {
 	b, err := k.Decrypt(sealed)
 	if err != nil {
 		return nil, nil, err

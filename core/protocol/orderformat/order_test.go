@@ -12,8 +12,8 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-func example(t testing.TB) (*Key, AudienceKey, *wire.Order) {
-	k, err := NewKey()
+func example(t testing.TB) (*DecryptionKey, AudienceKey, *wire.Order) {
+	k, err := NewDecryptionKey()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -26,7 +26,7 @@ func example(t testing.TB) (*Key, AudienceKey, *wire.Order) {
 
 func TestMachineReadsExactlyTheSignedText(t *testing.T) {
 	k, a, o := example(t)
-	text, err := o.SignedText()
+	text, err := o.TextToSign()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -38,12 +38,12 @@ func TestMachineReadsExactlyTheSignedText(t *testing.T) {
 	}
 
 	for _, word := range []string{"tar", "site", "nightly\"", "SSH"} {
-		if bytes.Contains(s.Sealed, []byte(word)) {
+		if bytes.Contains(s.SealedOrder, []byte(word)) {
 			t.Errorf("the plane can read %q", word)
 		}
 	}
 
-	got, sig, err := k.Open(s.Sealed)
+	got, sig, err := k.DecryptSignedText(s.SealedOrder)
 	if err != nil || !bytes.Equal(got, text) || string(sig) != signature {
 		t.Fatalf("the machine reads %q and %q, %v", got, sig, err)
 	}
@@ -58,7 +58,7 @@ func TestMachineReadsExactlyTheSignedText(t *testing.T) {
 	}
 
 	other, _, _ := example(t)
-	if _, _, err := other.Open(s.Sealed); err != ErrUnreadable {
+	if _, _, err := other.DecryptSignedText(s.SealedOrder); err != ErrUnreadable {
 		t.Errorf("another machine reads the order: %v", err)
 	}
 
@@ -67,8 +67,8 @@ func TestMachineReadsExactlyTheSignedText(t *testing.T) {
 		t.Error("an order that was signed for another key is encrypted")
 	}
 
-	s.Sealed[len(s.Sealed)-1] ^= 1
-	if _, _, err := k.Open(s.Sealed); err != ErrUnreadable {
+	s.SealedOrder[len(s.SealedOrder)-1] ^= 1
+	if _, _, err := k.DecryptSignedText(s.SealedOrder); err != ErrUnreadable {
 		t.Errorf("a changed order is accepted: %v", err)
 	}
 }
@@ -90,7 +90,7 @@ func TestDigestsTellOnlyWhatIsEqual(t *testing.T) {
 	again := submit(a, func(o *wire.Order) {
 		o.SignedAt.Time, o.ExpiresAt.Time = o.SignedAt.Add(time.Hour), o.ExpiresAt.Add(2*time.Hour)
 	})
-	if first.ContentDigest != again.ContentDigest || first.WorkspaceDigest != again.WorkspaceDigest || first.Replaces != again.Replaces {
+	if first.ContentDigest != again.ContentDigest || first.WorkspaceDigest != again.WorkspaceDigest || first.ReplacesDigest != again.ReplacesDigest {
 		t.Error("the same command at another time has other digests")
 	}
 
@@ -101,7 +101,7 @@ func TestDigestsTellOnlyWhatIsEqual(t *testing.T) {
 	b := a
 	b.Audience = strings.Repeat("b2", 32)
 	if other := submit(b, func(*wire.Order) {}); other.ContentDigest == first.ContentDigest ||
-		other.WorkspaceDigest == first.WorkspaceDigest || other.Replaces == first.Replaces {
+		other.WorkspaceDigest == first.WorkspaceDigest || other.ReplacesDigest == first.ReplacesDigest {
 		t.Error("two machines have the same digests")
 	}
 }
@@ -127,7 +127,7 @@ func TestTextOfEveryOrderIsReadBack(t *testing.T) {
 			c.Argv = append(c.Argv, wire.Exact(b))
 		}
 
-		text, err := c.SignedText()
+		text, err := c.TextToSign()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -145,7 +145,7 @@ func TestTextOfEveryOrderIsReadBack(t *testing.T) {
 
 func FuzzParseOrder(f *testing.F) {
 	_, _, o := example(f)
-	text, err := o.SignedText()
+	text, err := o.TextToSign()
 	if err != nil {
 		f.Fatal(err)
 	}
@@ -157,7 +157,7 @@ func FuzzParseOrder(f *testing.F) {
 		if err != nil {
 			return
 		}
-		again, err := o.SignedText()
+		again, err := o.TextToSign()
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -16,7 +16,7 @@ func TestLimitedKeyFetchesOnlyAllowedPaths(t *testing.T) { // R37
 	} {
 		key := wire.Signer{Limits: &wire.SignerLimits{FetchDirs: []string{"/srv/data"}}}
 		o := &wire.Order{Argv: []wire.Exact{NoCommand}, Depot: &wire.OrderDepot{Fetch: []wire.Exact{"/srv/data/first", file}}}
-		if err := CheckLimits(key, o); (err == nil) != want {
+		if err := CheckSignerLimits(key, o); (err == nil) != want {
 			t.Errorf("%s: got %v, want allowed %t", file, err, want)
 		}
 	}
@@ -36,13 +36,13 @@ func TestRightToFetchAllowsNothingElse(t *testing.T) { // R37
 		"alone":     func(o *wire.Order, _ *wire.SignerLimits) { o.Alone = true },
 		"repair":    func(o *wire.Order, _ *wire.SignerLimits) { o.Repair = true },
 	} {
-		key := wire.Signer{Limits: &wire.SignerLimits{FetchDirs: []string{"/srv"}, Releases: []string{"till"}, Commands: [][]string{{"df"}}}}
+		key := wire.Signer{Limits: &wire.SignerLimits{FetchDirs: []string{"/srv"}, PublishableReleases: []string{"till"}, AllowedCommands: [][]string{{"df"}}}}
 		o := &wire.Order{Argv: []wire.Exact{NoCommand}, Depot: &wire.OrderDepot{Fetch: []wire.Exact{"/srv/a"}}}
-		if err := CheckLimits(key, o); err != nil {
+		if err := CheckSignerLimits(key, o); err != nil {
 			t.Fatal(err)
 		}
 		change(o, key.Limits)
-		if CheckLimits(key, o) == nil {
+		if CheckSignerLimits(key, o) == nil {
 			t.Errorf("%s: allowed", name)
 		}
 	}
@@ -51,8 +51,8 @@ func TestRightToFetchAllowsNothingElse(t *testing.T) { // R37
 func TestProofCoversWholeResult(t *testing.T) { // R48
 	key, _ := machinekey.Derive(secret.FromString("seed"), "one")
 	other, _ := machinekey.Derive(secret.FromString("seed"), "two")
-	signed, ticket := Result{"m_1", "a", 1}, Ticket{Digest: "digest", Challenge: "challenge"}
-	proof, err := signed.Prove(key, ticket)
+	signed, ticket := Result{"m_1", "a", 1}, ResultTicket{ContentDigest: "digest", ChallengeSecret: "challenge"}
+	proof, err := signed.SignProof(key, ticket)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -63,17 +63,17 @@ func TestProofCoversWholeResult(t *testing.T) { // R48
 		}
 	}
 
-	forged, _ := signed.Prove(other, Ticket{Digest: ticket.Digest})
-	if signed.SignedBy(key.Public(), forged) || (Ticket{}).VouchedKey(forged) != "" {
+	forged, _ := signed.SignProof(other, ResultTicket{ContentDigest: ticket.ContentDigest})
+	if signed.SignedBy(key.Public(), forged) || (ResultTicket{}).VouchedMachineKey(forged) != "" {
 		t.Error("another key is accepted")
 	}
 
-	forged.Voucher = proof.Voucher
-	if ticket.VouchedKey(proof) != key.Public() || ticket.VouchedKey(forged) != "" {
+	forged.KeyVoucher = proof.KeyVoucher
+	if ticket.VouchedMachineKey(proof) != key.Public() || ticket.VouchedMachineKey(forged) != "" {
 		t.Error("the voucher is not bound to the key")
 	}
 
-	proof.Digest = "other"
+	proof.OrderDigestPrefix = "other"
 	if signed.SignedBy(key.Public(), proof) {
 		t.Error("the signature does not cover the digest")
 	}
@@ -82,11 +82,11 @@ func TestProofCoversWholeResult(t *testing.T) { // R48
 func TestRenewedKeyRequiresSameAudience(t *testing.T) { // R37
 	_, old, _ := example(t)
 	_, renewed, _ := example(t)
-	if got, err := old.WithAnnouncedKey(renewed.Announcement()); err != nil || got != renewed {
+	if got, err := old.WithAnnouncedKey(renewed.RenewalAnnouncement()); err != nil || got != renewed {
 		t.Errorf("got %v, error %v; want %v", got, err, renewed)
 	}
 	renewed.Audience = strings.Repeat("b2", 32)
-	if _, err := old.WithAnnouncedKey(renewed.Announcement()); err == nil {
+	if _, err := old.WithAnnouncedKey(renewed.RenewalAnnouncement()); err == nil {
 		t.Error("another machine's announcement is accepted")
 	}
 }

@@ -7,12 +7,12 @@ import (
 	"fleet.example/fleet/core/protocol/machinekey"
 )
 
-// Everybody who has the old address can make an Announcement, so a machine also signs its renewed key. Released
-// programs refuse a longer Announcement. The signature therefore ends the detail of the blocker that has it.
+// Everybody who has the old key and audience can make a RenewalAnnouncement, so a machine also signs its renewed key. Released
+// programs refuse a longer RenewalAnnouncement. The signature therefore ends the detail of the blocker that has it.
 const signatureMark = "; signature "
 
-// SignatureSuffix returns the end of that detail, or "" if the key cannot sign.
-func (a AudienceKey) SignatureSuffix(key *machinekey.Key, machine string) string {
+// RenewalSignatureSuffix returns the end of that detail, or "" if the key cannot sign.
+func (a AudienceKey) RenewalSignatureSuffix(key *machinekey.Key, machine string) string {
 	if key == nil {
 		return ""
 	}
@@ -23,8 +23,8 @@ func (a AudienceKey) SignatureSuffix(key *machinekey.Key, machine string) string
 	return signatureMark + hex.EncodeToString(signature)
 }
 
-// IsSignedIn reports whether a detail ends with the SignatureSuffix of this key.
-func (a AudienceKey) IsSignedIn(detail string, key machinekey.Public, machine string) bool {
+// HasRenewalSignature reports whether a detail ends with the RenewalSignatureSuffix of this key.
+func (a AudienceKey) HasRenewalSignature(detail string, key machinekey.Public, machine string) bool {
 	_, text, _ := strings.Cut(detail, signatureMark)
 	signature, err := hex.DecodeString(text)
 	return err == nil && key.VerifyRaw(machinekey.AudienceKey, machine, []byte(a.String()), signature) == nil

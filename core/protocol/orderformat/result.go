@@ -12,27 +12,27 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// Ticket is what a machine and a submitter both remember of an order, so that the machine can prove its result (R48).
+// ResultTicket is what a machine and a submitter both remember of an order, so that the machine can prove its result (R48).
 //
 // The signature covers the order's ID, its digest and the exit code, so it is valid for no other command. The challenge
 // derives from the salt of the order's leaf, which is fresh and travels only in the encrypted order. An HMAC with it
 // therefore shows the submitter that a key is the machine's, even if an attacker controls the plane and knows the AudienceKey.
-type Ticket struct {
-	Digest    string `json:"digest"`
-	Challenge string `json:"challenge,omitempty"` // empty if the order is not part of a batch
-	Evidence  string `json:"evidence,omitempty"`  // see Evidence; only a machine keeps it
+type ResultTicket struct {
+	ContentDigest   string `json:"digest"`
+	ChallengeSecret string `json:"challenge,omitempty"` // empty if the order is not part of a batch
+	EvidenceDigest  string `json:"evidence,omitempty"`  // see EvidenceDigest; only a machine keeps it
 }
 
 // ticketDigits is the length of each value. A journal keeps thousands of tickets in memory, and 128 bits suffice.
 const ticketDigits = 32
 
-// Ticket returns the ticket of an order. "content" is what was encrypted: the order's text, or a Batch.Leaf.
-func (a AudienceKey) Ticket(o *wire.Order, content []byte) (Ticket, error) {
+// ResultTicket returns the ticket of an order. "content" is what was encrypted: the order's text, or a BatchTree.LeafWithProof.
+func (a AudienceKey) ResultTicket(o *wire.Order, content []byte) (ResultTicket, error) {
 	digest, err := a.contentDigest(o)
-	t := Ticket{Digest: digest[:ticketDigits]}
+	t := ResultTicket{ContentDigest: digest[:ticketDigits]}
 	if IsLeaf(content) {
 		salt, _, _ := bytes.Cut(content[len(leafPrefix):], []byte(" "))
-		t.Challenge = shortMAC(bytes.ToLower(salt), "fleet-order-challenge")
+		t.ChallengeSecret = shortMAC(bytes.ToLower(salt), "fleet-order-challenge")
 	}
 	return t, err
 }
@@ -43,44 +43,44 @@ func shortMAC(key []byte, message string) string {
 	return hex.EncodeToString(h.Sum(nil)[:ticketDigits/2])
 }
 
-func (t Ticket) keyMAC(key machinekey.Public) string {
-	if t.Challenge == "" {
+func (t ResultTicket) voucherFor(key machinekey.Public) string {
+	if t.ChallengeSecret == "" {
 		return ""
 	}
-	return shortMAC([]byte(t.Challenge), string(key))
+	return shortMAC([]byte(t.ChallengeSecret), string(key))
 }
 
 // Result is how an order has ended.
 type Result struct {
-	Machine, Order string // the IDs
-	Exit           int
+	MachineID, OrderID string // the IDs
+	ExitStatus         int
 }
 
-func (r Result) statement(digest string) []byte {
-	return fmt.Appendf(nil, "order %q\ndigest %q\nexit %d\n", r.Order, digest, r.Exit)
+func (r Result) statementToSign(digest string) []byte {
+	return fmt.Appendf(nil, "order %q\ndigest %q\nexit %d\n", r.OrderID, digest, r.ExitStatus)
 }
 
-// Prove signs the result of the order with this ticket.
-func (r Result) Prove(key *machinekey.Key, t Ticket) (wire.ResultProof, error) {
-	signature, err := key.Sign(machinekey.Result, r.Machine, r.statement(t.Digest))
+// SignProof signs the result of the order with this ticket.
+func (r Result) SignProof(key *machinekey.Key, t ResultTicket) (wire.ResultProof, error) {
+	signature, err := key.Sign(machinekey.Result, r.MachineID, r.statementToSign(t.ContentDigest))
 	if err != nil {
 		return wire.ResultProof{}, err
 	}
-	return wire.ResultProof{Digest: t.Digest, Signature: base64.StdEncoding.EncodeToString(signature), Voucher: t.keyMAC(key.Public()),
-		Evidence: t.Evidence}, nil
+	return wire.ResultProof{OrderDigestPrefix: t.ContentDigest, Signature: base64.StdEncoding.EncodeToString(signature), KeyVoucher: t.voucherFor(key.Public()),
+		TeamRecordEvidence: t.EvidenceDigest}, nil
 }
 
 // SignedBy reports whether the key has signed the result, for an order with the digest in the proof.
 func (r Result) SignedBy(key machinekey.Public, p wire.ResultProof) bool {
 	signature, err := base64.StdEncoding.DecodeString(p.Signature)
-	return err == nil && key.Verify(machinekey.Result, r.Machine, r.statement(p.Digest), signature) == nil
+	return err == nil && key.Verify(machinekey.Result, r.MachineID, r.statementToSign(p.OrderDigestPrefix), signature) == nil
 }
 
-// VouchedKey returns the key in a proof, if the machine that has decrypted the ticket's order vouches for it, or else "".
-func (t Ticket) VouchedKey(p wire.ResultProof) machinekey.Public {
-	signature, _ := base64.StdEncoding.DecodeString(p.Signature) // Claimed refuses what is left of a damaged one
-	key, err := machinekey.ClaimedKey(signature)
-	if err != nil || t.Challenge == "" || !hmac.Equal([]byte(t.keyMAC(key)), []byte(p.Voucher)) {
+// VouchedMachineKey returns the key in a proof, if the machine that has decrypted the ticket's order vouches for it, or else "".
+func (t ResultTicket) VouchedMachineKey(p wire.ResultProof) machinekey.Public {
+	signature, _ := base64.StdEncoding.DecodeString(p.Signature) // UnverifiedSignerKey refuses what is left of a damaged one
+	key, err := machinekey.UnverifiedSignerKey(signature)
+	if err != nil || t.ChallengeSecret == "" || !hmac.Equal([]byte(t.voucherFor(key)), []byte(p.KeyVoucher)) {
 		return ""
 	}
 	return key

@@ -19,10 +19,10 @@ const MaxFile = 4096
 
 // Key opens the backups of one server.
 type Key struct {
-	// Pin is the plane's pin when the key was made. It is empty if the file has lost its comments.
-	Pin       string
-	Recipient string // the public key
-	Private   secret.Text
+	// PlaneCAPin is the plane's pin when the key was made. It is empty if the file has lost its comments.
+	PlaneCAPin   string
+	AgeRecipient string // the public key
+	Private      secret.Text
 }
 
 // New returns a key for the plane with this pin.
@@ -35,9 +35,9 @@ func New(pin string) (Key, error) {
 	return Key{pin, identity.Recipient().String(), secret.FromString(identity.String())}, nil
 }
 
-// Text returns the key's file without its last line break. The program age reads it too.
-func (k Key) Text() secret.Text {
-	return secret.FromString(fmt.Sprintf("# The recovery key for planed setup --restore. Keep it off the server.\n# ca-pin %s\n%s", k.Pin, k.Private.Reveal()))
+// FileContent returns the key's file without its last line break. The program age reads it too.
+func (k Key) FileContent() secret.Text {
+	return secret.FromString(fmt.Sprintf("# The recovery key for planed setup --restore. Keep it off the server.\n# ca-pin %s\n%s", k.PlaneCAPin, k.Private.Reveal()))
 }
 
 // ErrInvalid is the error of Parse.
@@ -51,9 +51,9 @@ func Parse(text []byte) (k Key, err error) {
 
 	for word := range strings.FieldsSeq(string(textfile.Decode(text))) {
 		if strings.HasPrefix(word, "sha256:") {
-			k.Pin = word
+			k.PlaneCAPin = word
 		} else if identity, err := age.ParseX25519Identity(word); err == nil {
-			k.Recipient = identity.Recipient().String()
+			k.AgeRecipient = identity.Recipient().String()
 			k.Private = secret.FromString(word)
 		}
 	}

@@ -15,25 +15,25 @@ func TestPendingOrderConflictsWithCurrentFacts(t *testing.T) { // R53
 		labels string
 		want   bool
 	}{
-		"nothing changed":       {PendingOrder{Basis: &basis{}}, "site=x", false},
+		"nothing changed":       {PendingOrder{SigningBasis: &basis{}}, "site=x", false},
 		"no basis":              {PendingOrder{}, "fleet.freeze=all", false},
-		"frozen":                {PendingOrder{Basis: &basis{}}, "fleet.freeze=till", true},
-		"other release frozen":  {PendingOrder{Basis: &basis{}}, "fleet.freeze=base", false},
-		"hotfix":                {PendingOrder{Basis: &basis{Hotfix: true}}, "fleet.freeze=all", false},
-		"first set-up":          {PendingOrder{Basis: &basis{SetUp: true}}, "fleet.freeze=all fleet.window=sun", false},
-		"inherited version":     {PendingOrder{Basis: &basis{}}, "fleet.freeze=all fleet.frozen.till=v2", false},
-		"repair":                {PendingOrder{Basis: &basis{}, IsReapply: true}, "fleet.freeze=all fleet.window=sun", false},
-		"new window":            {PendingOrder{Basis: &basis{}}, "fleet.window=sun", true},
-		"new window that fits":  {PendingOrder{Basis: &basis{}, Window: sunday}, "fleet.window=sun", false},
-		"overridden window":     {PendingOrder{Basis: &basis{WindowLabel: "sun"}}, "fleet.window=sun", false},
-		"removed window":        {PendingOrder{Basis: &basis{WindowLabel: "sun"}, Window: sunday}, "", false},
-		"own label entry":       {PendingOrder{Basis: &basis{EntryName: "site=x"}}, "site=x", false},
-		"former label entry":    {PendingOrder{Basis: &basis{EntryName: "site=x"}}, "site=y", true},
-		"removed empty label":   {PendingOrder{Basis: &basis{EntryName: "site="}}, "", true},
-		"own name entry":        {PendingOrder{Basis: &basis{EntryName: "k1"}}, "", false},
-		"former name in repair": {PendingOrder{Basis: &basis{EntryName: "k2"}, IsReapply: true}, "", true},
-		"still selected":        {PendingOrder{Basis: &basis{}, Selector: "site=x"}, "site=x", false},
-		"no longer selected":    {PendingOrder{Basis: &basis{SetUp: true}, Selector: "site=x"}, "site=y", true},
+		"frozen":                {PendingOrder{SigningBasis: &basis{}}, "fleet.freeze=till", true},
+		"other release frozen":  {PendingOrder{SigningBasis: &basis{}}, "fleet.freeze=base", false},
+		"hotfix":                {PendingOrder{SigningBasis: &basis{IsHotfix: true}}, "fleet.freeze=all", false},
+		"first set-up":          {PendingOrder{SigningBasis: &basis{IsFirstSetUp: true}}, "fleet.freeze=all fleet.window=sun", false},
+		"inherited version":     {PendingOrder{SigningBasis: &basis{}}, "fleet.freeze=all fleet.frozen.till=v2", false},
+		"repair":                {PendingOrder{SigningBasis: &basis{}, IsReapply: true}, "fleet.freeze=all fleet.window=sun", false},
+		"new window":            {PendingOrder{SigningBasis: &basis{}}, "fleet.window=sun", true},
+		"new window that fits":  {PendingOrder{SigningBasis: &basis{}, Window: sunday}, "fleet.window=sun", false},
+		"overridden window":     {PendingOrder{SigningBasis: &basis{WindowLabelValue: "sun"}}, "fleet.window=sun", false},
+		"removed window":        {PendingOrder{SigningBasis: &basis{WindowLabelValue: "sun"}, Window: sunday}, "", false},
+		"own label entry":       {PendingOrder{SigningBasis: &basis{EachEntryName: "site=x"}}, "site=x", false},
+		"former label entry":    {PendingOrder{SigningBasis: &basis{EachEntryName: "site=x"}}, "site=y", true},
+		"removed empty label":   {PendingOrder{SigningBasis: &basis{EachEntryName: "site="}}, "", true},
+		"own name entry":        {PendingOrder{SigningBasis: &basis{EachEntryName: "k1"}}, "", false},
+		"former name in repair": {PendingOrder{SigningBasis: &basis{EachEntryName: "k2"}, IsReapply: true}, "", true},
+		"still selected":        {PendingOrder{SigningBasis: &basis{}, MatchedSelector: "site=x"}, "site=x", false},
+		"no longer selected":    {PendingOrder{SigningBasis: &basis{IsFirstSetUp: true}, MatchedSelector: "site=x"}, "site=y", true},
 	} {
 		labels := map[string]string{}
 		for label := range strings.FieldsSeq(c.labels) {
@@ -42,12 +42,12 @@ func TestPendingOrderConflictsWithCurrentFacts(t *testing.T) { // R53
 		}
 
 		c.order.Version = wire.ReleaseMark{Name: "till", Version: "v2", Number: 2}
-		if got := c.order.ConflictsWith("k1", labels); got != c.want {
+		if got := c.order.ConflictsWithMachine("k1", labels); got != c.want {
 			t.Errorf("%s: got %v, want %v", name, got, c.want)
 		}
 
 		c.order.Version.Version = ""
-		if c.order.ConflictsWith("k1", labels) {
+		if c.order.ConflictsWithMachine("k1", labels) {
 			t.Errorf("%s: a removal conflicts", name)
 		}
 	}

@@ -21,8 +21,8 @@ const (
 // FreezeAll is the value of FreezeLabel for all releases.
 const FreezeAll = "all"
 
-// Window returns the window in WindowLabel. It is zero without that label.
-func Window(labels map[string]string) (wire.DailyWindow, error) {
+// WindowFromLabels returns the window in WindowLabel. It is zero without that label.
+func WindowFromLabels(labels map[string]string) (wire.DailyWindow, error) {
 	value, has := labels[WindowLabel]
 	if !has {
 		return "", nil
@@ -34,9 +34,9 @@ func Window(labels map[string]string) (wire.DailyWindow, error) {
 	return window, nil
 }
 
-// OverridesWindow reports whether the labels have WindowLabel, and an order has another window or none.
-func OverridesWindow(labels map[string]string, window wire.DailyWindow) bool {
-	own, err := Window(labels)
+// WindowDiffersFromLabel reports whether the labels have WindowLabel, and an order has another window or none.
+func WindowDiffersFromLabel(labels map[string]string, window wire.DailyWindow) bool {
+	own, err := WindowFromLabels(labels)
 	return err != nil || (!own.IsZero() && own != window)
 }
 
@@ -48,8 +48,8 @@ func FrozenReleases(labels map[string]string) []string {
 	return nil
 }
 
-// Freezes reports whether FreezeLabel covers a release.
-func Freezes(labels map[string]string, release string) bool {
+// IsFrozen reports whether FreezeLabel covers a release.
+func IsFrozen(labels map[string]string, release string) bool {
 	names := FrozenReleases(labels)
 	return slices.Contains(names, release) || slices.Contains(names, FreezeAll)
 }
@@ -61,15 +61,15 @@ func CheckLabels(labels map[string]string) error {
 			return fmt.Errorf("label %s: the value must be the name of a release, or all, not %.64q", FreezeLabel, labels[FreezeLabel])
 		}
 	}
-	_, err := Window(labels)
+	_, err := WindowFromLabels(labels)
 	return err
 }
 
 // FrozenAtPrefix and the name of a release form the key of a label. It has the version for a frozen machine that has none yet.
 const FrozenAtPrefix = "fleet.frozen."
 
-// VersionLabel returns the value that stands for a version in such a label.
-func VersionLabel(version string) string {
+// VersionLabelValue returns the value that stands for a version in such a label.
+func VersionLabelValue(version string) string {
 	const longest = 63
 	if strings.Count(version, ".") >= 3 { // the plane refuses a label that looks like an IP address
 		version = strings.ReplaceAll(version, ".", "_")
@@ -77,15 +77,15 @@ func VersionLabel(version string) string {
 	return strings.ReplaceAll(version[:min(len(version), longest)], "+", "_")
 }
 
-// AddFrozenVersionLabels changes the labels that a replacement inherits, so that it gets the versions at which the old machine is frozen.
-func AddFrozenVersionLabels(labels map[string]string, old []wire.MachineRelease) {
+// SetFrozenVersionLabels changes the labels that a replacement inherits, so that it gets the versions at which the old machine is frozen.
+func SetFrozenVersionLabels(labels map[string]string, old []wire.MachineRelease) {
 	for _, has := range old {
 		if has.Check() == nil {
-			labels[FrozenAtPrefix+has.Name] = VersionLabel(has.Version)
+			labels[FrozenAtPrefix+has.Name] = VersionLabelValue(has.Version)
 		}
 	}
 	maps.DeleteFunc(labels, func(key, _ string) bool {
 		release, found := strings.CutPrefix(key, FrozenAtPrefix)
-		return found && !Freezes(labels, release)
+		return found && !IsFrozen(labels, release)
 	})
 }

@@ -27,17 +27,17 @@ type Release struct {
 
 // MachineStatus is the release status of one machine.
 type MachineStatus struct {
-	State         string
-	Order         *wire.OrderRecord // the one that is on its way or has failed, or nil
-	NeedsLastGood bool              // it needs the last good version
-	NeedsNewOrder bool              // its order for the version that is being tried has expired or is outdated
+	State              string
+	OpenOrFailedOrder  *wire.OrderRecord // the one that is on its way or has failed, or nil
+	NeedsLastGood      bool              // it needs the last good version
+	NeedsNewTrialOrder bool              // its order for the version that is being tried has expired or is outdated
 }
 
-// StatusOf judges a machine by the version that it has, and by its wire.ReleaseMachine.Orders.
-func (r Release) StatusOf(has wire.MachineRelease, orders []wire.OrderRecord) MachineStatus {
+// MachineStatus judges a machine by the version that it has, and by its wire.ReleaseMachine.Orders.
+func (r Release) MachineStatus(has wire.MachineRelease, orders []wire.OrderRecord) MachineStatus {
 	target := *cmp.Or(r.LastGood, &r.Latest)
-	forTarget, forLatest := OrderFor(orders, target), OrderFor(orders, r.Latest)
-	m := MachineStatus{State: Behind, NeedsNewOrder: r.LatestOnTrial && has.Number < r.Latest.Number && (HasExpired(forLatest) || IsOutdated(forLatest))}
+	forTarget, forLatest := OrderForVersion(orders, target), OrderForVersion(orders, r.Latest)
+	m := MachineStatus{State: Behind, NeedsNewTrialOrder: r.LatestOnTrial && has.Number < r.Latest.Number && (HasOrderExpired(forLatest) || WasCancelledAsOutdated(forLatest))}
 	switch {
 	case has.Number == r.Latest.Number && r.LatestOnTrial:
 		m.State = Current
@@ -45,27 +45,27 @@ func (r Release) StatusOf(has wire.MachineRelease, orders []wire.OrderRecord) Ma
 		m.State = Ahead
 	case forLatest != nil && forLatest.Code == wire.OrderReleaseOlder: // it has left the release with a later version
 		m.State = Ahead
-		m.Order = forLatest
-	case IsOpen(forLatest):
-		m.Order = forLatest
+		m.OpenOrFailedOrder = forLatest
+	case IsOrderOpen(forLatest):
+		m.OpenOrFailedOrder = forLatest
 	case has.Number > target.Number, has.Number == target.Number && r.LastGood == nil: // its version is not good
 		m.State = Failed
 	case has.Number == target.Number && leftPartialChange(forLatest):
 		m.State = Failed
-		m.Order = forLatest
+		m.OpenOrFailedOrder = forLatest
 	case has.Number == target.Number:
 		m.State = Current
-	case IsOpen(forTarget):
-		m.Order = forTarget
-	case HasFailed(forTarget):
+	case IsOrderOpen(forTarget):
+		m.OpenOrFailedOrder = forTarget
+	case NeedsManualRetry(forTarget):
 		m.State = Failed
-		m.Order = forTarget
+		m.OpenOrFailedOrder = forTarget
 		m.NeedsLastGood = r.LastGood != nil
 	default:
 		m.NeedsLastGood = r.LastGood != nil
 	}
 
-	if m.State == Current && (has.Unhealthy || has.CheckStopped) {
+	if m.State == Current && (has.Unhealthy || has.HealthCheckStopped) {
 		m.State = Unhealthy
 	}
 
@@ -75,16 +75,16 @@ func (r Release) StatusOf(has wire.MachineRelease, orders []wire.OrderRecord) Ma
 // StateWhileFrozen returns the state of a machine that a label keeps at its version. Failures and orders still show.
 func (m MachineStatus) StateWhileFrozen(has wire.MachineRelease) string {
 	switch {
-	case m.State == Failed, IsOpen(m.Order):
+	case m.State == Failed, IsOrderOpen(m.OpenOrFailedOrder):
 		return m.State
-	case has.Unhealthy, has.CheckStopped:
+	case has.Unhealthy, has.HealthCheckStopped:
 		return Unhealthy
 	}
 	return Frozen
 }
 
-// OrderFor returns the order for a version, or nil.
-func OrderFor(orders []wire.OrderRecord, version wire.ReleaseMark) *wire.OrderRecord {
+// OrderForVersion returns the order for a version, or nil.
+func OrderForVersion(orders []wire.OrderRecord, version wire.ReleaseMark) *wire.OrderRecord {
 	for i, o := range orders {
 		if o.Release != nil && o.Release.Name == version.Name && o.Release.Number == version.Number {
 			return &orders[i]
@@ -93,20 +93,20 @@ func OrderFor(orders []wire.OrderRecord, version wire.ReleaseMark) *wire.OrderRe
 	return nil
 }
 
-// IsOpen reports whether the order has not ended. o may be nil.
-func IsOpen(o *wire.OrderRecord) bool { return o != nil && !wire.OrderEnded(o.State) }
+// IsOrderOpen reports whether the order has not ended. o may be nil.
+func IsOrderOpen(o *wire.OrderRecord) bool { return o != nil && !wire.IsEndedOrderState(o.State) }
 
-// HasFailed reports whether only a person should decide to repeat an order. One that the plane has cancelled after other
+// NeedsManualRetry reports whether only a person should decide to repeat an order. One that the plane has cancelled after other
 // failures counts too, or each sync would try the version on one more machine. o may be nil.
-func HasFailed(o *wire.OrderRecord) bool {
+func NeedsManualRetry(o *wire.OrderRecord) bool {
 	if o == nil {
 		return false
 	}
-	return (o.Failed() && !HasExpired(o)) || o.Code == wire.OrderBatchFailed || o.MayHaveRun()
+	return (o.Failed() && !HasOrderExpired(o)) || o.Code == wire.OrderBatchFailed || o.OutcomeLostInRestore()
 }
 
-// HasExpired reports whether the plane or the machine has found the order or its entry too old. o may be nil.
-func HasExpired(o *wire.OrderRecord) bool {
+// HasOrderExpired reports whether the plane or the machine has found the order or its entry too old. o may be nil.
+func HasOrderExpired(o *wire.OrderRecord) bool {
 	if o == nil {
 		return false
 	}
@@ -114,8 +114,10 @@ func HasExpired(o *wire.OrderRecord) bool {
 	return o.State == wire.OrderExpired || refusedAsOld
 }
 
-// IsOutdated reports whether fleet has cancelled the order because it no longer applied. o may be nil.
-func IsOutdated(o *wire.OrderRecord) bool { return o != nil && o.Code == wire.OrderOutdated }
+// WasCancelledAsOutdated reports whether fleet has cancelled the order because it no longer applied. o may be nil.
+func WasCancelledAsOutdated(o *wire.OrderRecord) bool {
+	return o != nil && o.Code == wire.OrderOutdated
+}
 
 // leftPartialChange reports whether a failed order has begun, and has not been undone.
 func leftPartialChange(o *wire.OrderRecord) bool {
@@ -123,4 +125,4 @@ func leftPartialChange(o *wire.OrderRecord) bool {
 }
 
 // FailsHealthCheck reports whether the check of a machine's version runs and fails.
-func FailsHealthCheck(has wire.MachineRelease) bool { return has.Unhealthy && !has.CheckStopped }
+func FailsHealthCheck(has wire.MachineRelease) bool { return has.Unhealthy && !has.HealthCheckStopped }

@@ -38,14 +38,14 @@ func TestMachineIsJudgedByVersionAndOrder(t *testing.T) {
 		"order has failed":          {stable, has(1), failed(2, wire.OrderUndone), MachineStatus{State: Failed, NeedsLastGood: true}},
 		"canary":                    {trying, has(3), nil, MachineStatus{State: Current}},
 		"waits for the canary":      {trying, has(2), order(3, wire.OrderWaiting, ""), MachineStatus{State: Behind}},
-		"has missed the trial":      {trying, has(2), order(3, wire.OrderExpired, ""), MachineStatus{State: Current, NeedsNewOrder: true}},
+		"has missed the trial":      {trying, has(2), order(3, wire.OrderExpired, ""), MachineStatus{State: Current, NeedsNewTrialOrder: true}},
 		"bad version":               {bad, has(3), nil, MachineStatus{State: Failed}},
 		"bad version was undone":    {bad, has(2), failed(3, wire.OrderUndone), MachineStatus{State: Current}},
 		"bad version was left":      {bad, has(2), failed(3, ""), MachineStatus{State: Failed}},
 		"only version is bad":       {Release{Latest: *version(1)}, has(1), nil, MachineStatus{State: Failed}},
 	} {
-		got := c.release.StatusOf(c.has, c.orders)
-		got.Order = nil
+		got := c.release.MachineStatus(c.has, c.orders)
+		got.OpenOrFailedOrder = nil
 		if got != c.want {
 			t.Errorf("%s: want %+v, got %+v", name, c.want, got)
 		}

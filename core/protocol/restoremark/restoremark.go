@@ -25,8 +25,8 @@ import (
 	"fleet.example/fleet/core/system/durable"
 )
 
-// File is the name of the mark in a data directory.
-const File = "restored.json"
+// FileName is the name of the mark in a data directory.
+const FileName = "restored.json"
 
 // maxKeys limits the keys that have presented the secret. A further key displaces the oldest.
 const maxKeys = 16
@@ -40,18 +40,18 @@ var (
 
 // State is the content of the mark.
 type State struct {
-	Digest     string    `json:"digest"` // of the secret, in hexadecimal digits
-	BackupAt   time.Time `json:"backup_at,omitzero"`
-	RestoredAt time.Time `json:"restored_at,omitzero"`
-	Keys       []Key     `json:"keys,omitempty"`
-	// Saved has the digests of the teams' lists in a depot's backup, and the fingerprints of their keys.
-	Saved []string `json:"saved,omitempty"`
+	SecretDigest string        `json:"digest"` // of the secret, in hexadecimal digits
+	BackupAt     time.Time     `json:"backup_at,omitzero"`
+	RestoredAt   time.Time     `json:"restored_at,omitzero"`
+	AdmittedKeys []AdmittedKey `json:"keys,omitempty"`
+	// SavedListsAndKeys has the digests of the teams' lists in a depot's backup, and the fingerprints of their keys.
+	SavedListsAndKeys []string `json:"saved,omitempty"`
 }
 
-// Key is an SSH key that has come with the secret.
-type Key struct {
-	Fingerprint string `json:"fingerprint"`
-	Line        string `json:"line"` // as in authorized_keys
+// AdmittedKey is an SSH key that has come with the secret.
+type AdmittedKey struct {
+	Fingerprint        string `json:"fingerprint"`
+	AuthorizedKeysLine string `json:"line"` // as in authorized_keys
 }
 
 // Mark is the mark of one data directory, which need not be set. It is safe for concurrent use. A nil Mark is never set.
@@ -60,8 +60,8 @@ type Mark struct {
 	mu   sync.Mutex
 }
 
-// Open reads nothing yet.
-func Open(dir string) *Mark { return &Mark{path: filepath.Join(dir, File)} }
+// ForDataDir reads nothing yet.
+func ForDataDir(dir string) *Mark { return &Mark{path: filepath.Join(dir, FileName)} }
 
 // Read returns nil if the mark is not set.
 func (m *Mark) Read() (*State, error) {
@@ -94,8 +94,8 @@ func (m *Mark) Set(state State) error {
 	return durable.WriteFile(m.path, text, 0o600)
 }
 
-// CheckKey returns ErrRestored if the mark is set, and the key with this fingerprint has not come with the secret.
-func (m *Mark) CheckKey(fingerprint string) error {
+// CheckKeyAdmitted returns ErrRestored if the mark is set, and the key with this fingerprint has not come with the secret.
+func (m *Mark) CheckKeyAdmitted(fingerprint string) error {
 	state, err := m.Read()
 	if state != nil && !state.hasKey(fingerprint) {
 		return ErrRestored
@@ -104,7 +104,7 @@ func (m *Mark) CheckKey(fingerprint string) error {
 }
 
 func (s *State) hasKey(fingerprint string) bool {
-	return slices.ContainsFunc(s.Keys, func(k Key) bool { return k.Fingerprint == fingerprint })
+	return slices.ContainsFunc(s.AdmittedKeys, func(k AdmittedKey) bool { return k.Fingerprint == fingerprint })
 }
 
 // VerifySecret is like Read, but returns ErrWrongSecret if the mark has another secret.
@@ -113,7 +113,7 @@ func (m *Mark) VerifySecret(presented secret.Text) (*State, error) {
 	if state == nil {
 		return nil, err
 	}
-	digest, err := secret.ParseDigest(state.Digest)
+	digest, err := secret.ParseDigest(state.SecretDigest)
 	if err != nil || presented.Empty() || secret.Match(presented.Digest(), digest) != 0 {
 		return nil, ErrWrongSecret
 	}
@@ -135,8 +135,8 @@ func (m *Mark) AdmitKey(presented secret.Text, key ssh.PublicKey) (*State, error
 		return state, err
 	}
 
-	state.Keys = append(state.Keys, Key{fingerprint, string(ssh.MarshalAuthorizedKey(key))})
-	state.Keys = state.Keys[max(0, len(state.Keys)-maxKeys):]
+	state.AdmittedKeys = append(state.AdmittedKeys, AdmittedKey{fingerprint, string(ssh.MarshalAuthorizedKey(key))})
+	state.AdmittedKeys = state.AdmittedKeys[max(0, len(state.AdmittedKeys)-maxKeys):]
 	return state, m.Set(*state)
 }
 

@@ -16,7 +16,7 @@ func TestRestoredServerTrustsOnlyHolderOfInvitation(t *testing.T) { // R54
 		t.Fatal(err)
 	}
 
-	m, invitation := Open(t.TempDir()), secret.New("fi_")
+	m, invitation := ForDataDir(t.TempDir()), secret.New("fi_")
 	expect := func(what string, got, want error) {
 		t.Helper()
 		if !errors.Is(got, want) {
@@ -24,13 +24,13 @@ func TestRestoredServerTrustsOnlyHolderOfInvitation(t *testing.T) { // R54
 		}
 	}
 
-	expect("before the restore", m.CheckKey("other"), nil)
-	expect("restore", m.Set(State{Digest: invitation.Digest().Hex()}), nil)
+	expect("before the restore", m.CheckKeyAdmitted("other"), nil)
+	expect("restore", m.Set(State{SecretDigest: invitation.Digest().Hex()}), nil)
 	_, err = m.AdmitKey(secret.New("fi_"), key)
 	expect("wrong invitation", err, ErrWrongSecret)
-	expect("key after a wrong invitation", m.CheckKey(ssh.FingerprintSHA256(key)), ErrRestored)
+	expect("key after a wrong invitation", m.CheckKeyAdmitted(ssh.FingerprintSHA256(key)), ErrRestored)
 	_, err = m.AdmitKey(invitation, key)
 	expect("invitation", err, nil)
-	expect("holder's key", m.CheckKey(ssh.FingerprintSHA256(key)), nil)
-	expect("other key", m.CheckKey("other"), ErrRestored)
+	expect("holder's key", m.CheckKeyAdmitted(ssh.FingerprintSHA256(key)), nil)
+	expect("other key", m.CheckKeyAdmitted("other"), ErrRestored)
 }

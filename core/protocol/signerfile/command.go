@@ -25,7 +25,7 @@ func ParseCommand(text string) ([]string, error) {
 		split.consume(r)
 	}
 
-	if split.quote != 0 || split.escaped {
+	if split.openQuote != 0 || split.escaped {
 		return nil, errUnclosedQuote
 	}
 
@@ -42,33 +42,33 @@ func ParseCommand(text string) ([]string, error) {
 
 // splitter splits a command into words, one character at a time.
 type splitter struct {
-	words      []string
-	word       []rune
-	inWord     bool
-	quote      rune // the open quote, or 0
-	escaped    bool // the previous character is a backslash that quotes the next one
-	needsShell bool
+	words       []string
+	currentWord []rune
+	inWord      bool
+	openQuote   rune // the open quote, or 0
+	escaped     bool // the previous character is a backslash that quotes the next one
+	needsShell  bool
 }
 
 func (s *splitter) consume(r rune) {
 	switch {
 	case s.escaped:
-		if s.quote == '"' && !strings.ContainsRune("$`\"\\", r) {
-			s.add('\\')
+		if s.openQuote == '"' && !strings.ContainsRune("$`\"\\", r) {
+			s.appendToWord('\\')
 		}
-		s.add(r)
+		s.appendToWord(r)
 		s.escaped = false
-	case s.quote != 0 && r == s.quote:
-		s.quote = 0
-	case s.quote == '\'':
-		s.add(r)
+	case s.openQuote != 0 && r == s.openQuote:
+		s.openQuote = 0
+	case s.openQuote == '\'':
+		s.appendToWord(r)
 	case r == '\\':
 		s.escaped = true
-	case s.quote == '"':
+	case s.openQuote == '"':
 		s.needsShell = s.needsShell || r == '$' || r == '`'
-		s.add(r)
+		s.appendToWord(r)
 	case r == '\'' || r == '"':
-		s.quote = r
+		s.openQuote = r
 		s.inWord = true
 	case r == ' ' || r == '\t':
 		s.endWord()
@@ -76,20 +76,20 @@ func (s *splitter) consume(r rune) {
 		startsSyntax := !s.inWord && (r == '~' || r == '#')
 		assigns := r == '=' && len(s.words) == 0
 		s.needsShell = s.needsShell || startsSyntax || assigns || strings.ContainsRune(shellSyntax, r)
-		s.add(r)
+		s.appendToWord(r)
 	}
 }
 
-func (s *splitter) add(r rune) {
-	s.word = append(s.word, r)
+func (s *splitter) appendToWord(r rune) {
+	s.currentWord = append(s.currentWord, r)
 	s.inWord = true
 }
 
 func (s *splitter) endWord() {
 	if s.inWord {
-		s.words = append(s.words, string(s.word))
+		s.words = append(s.words, string(s.currentWord))
 	}
-	s.word = nil
+	s.currentWord = nil
 	s.inWord = false
 }
 
@@ -97,7 +97,7 @@ func (s *splitter) endWord() {
 func FormatCommand(argv []string) string {
 	words := make([]string, len(argv))
 	for i, word := range argv {
-		needsQuotes := func(r rune) bool { return !isPlain(r) && (r != '=' || i == 0) }
+		needsQuotes := func(r rune) bool { return !isShellSafe(r) && (r != '=' || i == 0) }
 		words[i] = word
 		if word == "" || strings.ContainsFunc(word, needsQuotes) {
 			words[i] = "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
@@ -106,14 +106,14 @@ func FormatCommand(argv []string) string {
 	return strings.Join(words, " ")
 }
 
-func isPlain(r rune) bool {
+func isShellSafe(r rune) bool {
 	return unicode.IsLetter(r) || unicode.IsDigit(r) || strings.ContainsRune("_-+.,:/@%", r)
 }
 
-// ScriptName returns the name under which a limited key runs the script in a file with this base name.
-func ScriptName(base string) string {
+// SanitizeScriptName returns the name under which a limited key runs the script in a file with this base name.
+func SanitizeScriptName(base string) string {
 	name := strings.Map(func(r rune) rune {
-		if isPlain(r) && r != '/' {
+		if isShellSafe(r) && r != '/' {
 			return r
 		}
 		return '_'

@@ -14,9 +14,9 @@ const (
 	LoginsEnd   = "# END fleet team"
 )
 
-// WithoutTeamLogins returns an authorized_keys file without the team's block, and the names of the keys that it has removed.
+// StripTeamAuthorizedKeys returns an authorized_keys file without the team's block, and the names of the keys that it has removed.
 // The keys with the fingerprints in "keep" stay. So does a block that has no end.
-func WithoutTeamLogins(content string, keep []string) (rest string, removed []string) {
+func StripTeamAuthorizedKeys(content string, keep []string) (rest string, removed []string) {
 	before, block, _ := strings.Cut(content, LoginsBegin+"\n")
 	block, after, ends := strings.Cut(block, LoginsEnd+"\n")
 	if !ends {

@@ -10,7 +10,7 @@ func FuzzOnlyTeamsBlockLosesKeys(f *testing.F) {
 	f.Add(LoginsBegin + "\n" + key + LoginsEnd + "\n")
 	f.Add(LoginsBegin + "\n" + key)
 	f.Fuzz(func(t *testing.T, middle string) {
-		if rest, _ := WithoutTeamLogins(key+middle+key, nil); !strings.HasPrefix(rest, key) || !strings.HasSuffix(rest, key) {
+		if rest, _ := StripTeamAuthorizedKeys(key+middle+key, nil); !strings.HasPrefix(rest, key) || !strings.HasSuffix(rest, key) {
 			t.Errorf("got %q", rest)
 		}
 	})

@@ -33,8 +33,8 @@ var (
 		"no-x11-forwarding", "permitlisten", "permitopen", "principals", "restrict", "touch-required", "tunnel", "verify-required"}
 )
 
-// unknownOption returns the name of the first option that neither sshd nor fleet knows, or "".
-func unknownOption(options []string) string {
+// firstUnknownOption returns the name of the first option that neither sshd nor fleet knows, or "".
+func firstUnknownOption(options []string) string {
 	known := slices.Concat(permittingOptions, restrictingOptions, []string{optionCommand, optionScript, optionExpiry, optionOrdersOnly})
 	for _, option := range options {
 		if name, _, _ := strings.Cut(option, "="); !slices.Contains(known, strings.ToLower(name)) {
@@ -53,7 +53,7 @@ func applyOptions(s *wire.Signer, options []string) (ignored []string, err error
 		name = strings.ToLower(name)
 		switch name {
 		case optionCommand, optionScript, optionExpiry:
-			if err := addLimit(&limits, name, value); err != nil {
+			if err := addQuotedLimit(&limits, name, value); err != nil {
 				return nil, fmt.Errorf("%s: %w", name, err)
 			}
 			s.Limits = &limits
@@ -70,7 +70,7 @@ func applyOptions(s *wire.Signer, options []string) (ignored []string, err error
 	return ignored, nil
 }
 
-func addLimit(limits *wire.SignerLimits, name, quoted string) error {
+func addQuotedLimit(limits *wire.SignerLimits, name, quoted string) error {
 	if len(quoted) < 2 || quoted[0] != '"' || quoted[len(quoted)-1] != '"' {
 		return errors.New("the value must be in double quotes")
 	}
@@ -78,21 +78,21 @@ func addLimit(limits *wire.SignerLimits, name, quoted string) error {
 	if script, isRight := strings.CutPrefix(value, noScript+" "); isRight && name == optionScript && unpackLimits(limits, script) {
 		return nil
 	}
-	return addValue(limits, name, value)
+	return addLimitValue(limits, name, value)
 }
 
-func addValue(limits *wire.SignerLimits, name, value string) error {
+func addLimitValue(limits *wire.SignerLimits, name, value string) error {
 	switch name {
 	case optionCommand:
 		argv, err := ParseCommand(value)
 		if err != nil {
 			return err
 		}
-		limits.Commands = append(limits.Commands, argv)
+		limits.AllowedCommands = append(limits.AllowedCommands, argv)
 	case optionScript:
 		digest, file, _ := strings.Cut(value, " ")
 		sum, err := hex.DecodeString(digest)
-		if err != nil || len(sum) != 32 || file != ScriptName(file) {
+		if err != nil || len(sum) != 32 || file != SanitizeScriptName(file) {
 			return errors.New("the value must be a SHA-256 in hexadecimal, a space, and the name of the script")
 		}
 
@@ -101,17 +101,17 @@ func addValue(limits *wire.SignerLimits, name, value string) error {
 		case digest == noScript && file == rightFiles:
 			limits.AllowFiles = true
 		case digest == noScript && isRelease && wire.CheckReleaseName(release) == nil:
-			limits.Releases = append(limits.Releases, release)
+			limits.PublishableReleases = append(limits.PublishableReleases, release)
 		default:
-			limits.Scripts = append(limits.Scripts, wire.AllowedScript{SHA256: hex.EncodeToString(sum), Name: file})
+			limits.AllowedScripts = append(limits.AllowedScripts, wire.AllowedScript{SHA256: hex.EncodeToString(sum), Name: file})
 		}
 	case optionExpiry:
 		until, err := parseExpiry(value)
 		if err != nil {
 			return err
 		}
-		if limits.Until.IsZero() || until.Before(limits.Until.Time) { // as for sshd, the earliest time counts
-			limits.Until = wire.Time{Time: until.UTC()}
+		if limits.ValidUntil.IsZero() || until.Before(limits.ValidUntil.Time) { // as for sshd, the earliest time counts
+			limits.ValidUntil = wire.Time{Time: until.UTC()}
 		}
 	}
 
@@ -142,12 +142,12 @@ func formatOptions(limits *wire.SignerLimits) string {
 		return optionOrdersOnly
 	}
 
-	options := runOptions(limits)
+	options := allowlistOptions(limits)
 	if (wire.Signer{Limits: limits}).NeedsAccessFeature() {
-		options = []option{{optionScript, noScript + " " + packLimits(limits)}}
+		options = []option{{optionScript, noScript + " " + packLimitsAsScriptName(limits)}}
 	}
-	if !limits.Until.IsZero() {
-		options = append(options, option{optionExpiry, limits.Until.UTC().Format(expiryLayout) + "Z"})
+	if !limits.ValidUntil.IsZero() {
+		options = append(options, option{optionExpiry, limits.ValidUntil.UTC().Format(expiryLayout) + "Z"})
 	}
 
 	words := make([]string, len(options))
@@ -160,13 +160,13 @@ func formatOptions(limits *wire.SignerLimits) string {
 
 type option struct{ name, value string }
 
-// runOptions returns the options that say what a key may run.
-func runOptions(limits *wire.SignerLimits) (options []option) {
-	for _, argv := range limits.Commands {
+// allowlistOptions returns the options that say what a key may run.
+func allowlistOptions(limits *wire.SignerLimits) (options []option) {
+	for _, argv := range limits.AllowedCommands {
 		options = append(options, option{optionCommand, FormatCommand(argv)})
 	}
 
-	for _, script := range limits.Scripts {
+	for _, script := range limits.AllowedScripts {
 		options = append(options, option{optionScript, script.SHA256 + " " + script.Name})
 	}
 
@@ -174,26 +174,26 @@ func runOptions(limits *wire.SignerLimits) (options []option) {
 		options = append(options, option{optionScript, noScript + " " + rightFiles})
 	}
 
-	for _, release := range limits.Releases {
+	for _, release := range limits.PublishableReleases {
 		options = append(options, option{optionScript, noScript + " " + rightRelease + release})
 	}
 
 	return options
 }
 
-// Describe says what a signer may sign, for a table or a note.
-func Describe(s wire.Signer) string {
+// DescribeRightsAndScope says what a signer may sign, for a table or a note.
+func DescribeRightsAndScope(s wire.Signer) string {
 	words := DescribeRights(s)
-	if s.Limits != nil && len(s.Limits.OnMachines) > 0 {
-		words += fmt.Sprintf(", on %d of the team's machines", len(s.Limits.OnMachines))
+	if s.Limits != nil && len(s.Limits.OnMachineTags) > 0 {
+		words += fmt.Sprintf(", on %d of the team's machines", len(s.Limits.OnMachineTags))
 	}
 	if !s.ExpiresAt().IsZero() {
-		words += ", until " + s.Limits.Until.Display()
+		words += ", until " + s.Limits.ValidUntil.DisplayLocal()
 	}
 	return words
 }
 
-// DescribeRights is Describe without the machines and the time.
+// DescribeRights is DescribeRightsAndScope without the machines and the time.
 func DescribeRights(s wire.Signer) string {
 	if s.IsViewOnly() {
 		return "only view"
@@ -207,7 +207,7 @@ func DescribeRights(s wire.Signer) string {
 	}
 
 	var allowed []string
-	for _, argv := range s.Limits.Commands {
+	for _, argv := range s.Limits.AllowedCommands {
 		allowed = append(allowed, FormatCommand(argv))
 	}
 
@@ -218,11 +218,11 @@ func DescribeRights(s wire.Signer) string {
 	if s.Limits.AllowFiles {
 		allowed = append(allowed, "with files")
 	}
-	if AllowsPatches(s) {
+	if HasPatchRight(s) {
 		allowed = append(allowed, "with patches")
 	}
 
-	for _, release := range s.Limits.Releases {
+	for _, release := range s.Limits.PublishableReleases {
 		allowed = append(allowed, "as release "+release)
 	}
 

@@ -12,7 +12,7 @@ import (
 )
 
 // packedRightsPrefix begins the name of a script that stands for all rights of a key. Items of the form NAME:VALUE follow,
-// separated by commas. The values are escaped as in the query of a URL, so that ScriptName does not change them.
+// separated by commas. The values are escaped as in the query of a URL, so that SanitizeScriptName does not change them.
 const packedRightsPrefix = "allow:only:"
 
 // The items that are not options too.
@@ -23,9 +23,9 @@ const (
 	itemView     = "view"
 )
 
-// packLimits returns the name of the script that stands for the limits, except for their time.
-func packLimits(limits *wire.SignerLimits) string {
-	items := runOptions(limits)
+// packLimitsAsScriptName returns the name of the script that stands for the limits, except for their time.
+func packLimitsAsScriptName(limits *wire.SignerLimits) string {
+	items := allowlistOptions(limits)
 	for _, dir := range limits.FetchDirs {
 		items = append(items, option{itemFetch, dir})
 	}
@@ -33,11 +33,11 @@ func packLimits(limits *wire.SignerLimits) string {
 	if limits.ViewOnly {
 		items = append(items, option{name: itemView})
 	}
-	if limits.Selector != "" {
-		items = append(items, option{itemSelector, limits.Selector})
+	if limits.SourceSelector != "" {
+		items = append(items, option{itemSelector, limits.SourceSelector})
 	}
 
-	for _, tag := range limits.OnMachines {
+	for _, tag := range limits.OnMachineTags {
 		items = append(items, option{itemOn, tag})
 	}
 
@@ -49,7 +49,7 @@ func packLimits(limits *wire.SignerLimits) string {
 	return packedRightsPrefix + strings.Join(words, ",")
 }
 
-// unpackLimits adds the rights in a result of packLimits. If it does not understand every item, it adds none and returns false,
+// unpackLimits adds the rights in a result of packLimitsAsScriptName. If it does not understand every item, it adds none and returns false,
 // because the unknown item could be a limit.
 func unpackLimits(limits *wire.SignerLimits, name string) bool {
 	items, isPacked := strings.CutPrefix(name, packedRightsPrefix)
@@ -61,7 +61,7 @@ func unpackLimits(limits *wire.SignerLimits, name string) bool {
 	for word := range strings.SplitSeq(items, ",") {
 		item, escaped, _ := strings.Cut(word, ":")
 		value, err := url.QueryUnescape(escaped)
-		if err != nil || addItem(&next, item, value) != nil {
+		if err != nil || addPackedLimit(&next, item, value) != nil {
 			return false
 		}
 	}
@@ -74,17 +74,17 @@ func unpackLimits(limits *wire.SignerLimits, name string) bool {
 	return true
 }
 
-func addItem(limits *wire.SignerLimits, name, value string) error {
+func addPackedLimit(limits *wire.SignerLimits, name, value string) error {
 	switch name {
 	case optionCommand, optionScript:
-		return addValue(limits, name, value)
+		return addLimitValue(limits, name, value)
 	case itemFetch:
 		limits.FetchDirs = append(limits.FetchDirs, value)
 		return CheckFetchDir(value)
 	case itemOn:
-		limits.OnMachines = append(limits.OnMachines, value)
+		limits.OnMachineTags = append(limits.OnMachineTags, value)
 	case itemSelector:
-		limits.Selector = value
+		limits.SourceSelector = value
 	case itemView:
 		limits.ViewOnly = true
 	default:
@@ -102,7 +102,7 @@ func CheckFetchDir(dir string) error {
 	return nil
 }
 
-// IsBelow reports whether a path is a directory or lies below it. Both must be clean and absolute.
-func IsBelow(file, dir string) bool {
+// IsAtOrBelow reports whether a path is a directory or lies below it. Both must be clean and absolute.
+func IsAtOrBelow(file, dir string) bool {
 	return file == dir || strings.HasPrefix(file, strings.TrimSuffix(dir, "/")+"/")
 }

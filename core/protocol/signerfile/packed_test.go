@@ -8,8 +8,8 @@ import (
 )
 
 func FuzzPackedRights(f *testing.F) {
-	f.Add(packLimits(&wire.SignerLimits{Commands: [][]string{{"sh", "-c", `echo "ä,~" | cat`}}, AllowFiles: true, Releases: []string{"till"},
-		FetchDirs: []string{"/srv/my data"}, OnMachines: []string{wire.MachineTag("a")}, Selector: "site in (a,b)"}))
+	f.Add(packLimitsAsScriptName(&wire.SignerLimits{AllowedCommands: [][]string{{"sh", "-c", `echo "ä,~" | cat`}}, AllowFiles: true, PublishableReleases: []string{"till"},
+		FetchDirs: []string{"/srv/my data"}, OnMachineTags: []string{wire.MachineTagFromAudience("a")}, SourceSelector: "site in (a,b)"}))
 	f.Add(packedRightsPrefix + "view:")
 
 	f.Fuzz(func(t *testing.T, name string) {
@@ -17,8 +17,8 @@ func FuzzPackedRights(f *testing.F) {
 		if !unpackLimits(&limits, name) {
 			return
 		}
-		packed := packLimits(&limits)
-		if ScriptName(packed) != packed || !unpackLimits(&again, packed) || !reflect.DeepEqual(limits, again) {
+		packed := packLimitsAsScriptName(&limits)
+		if SanitizeScriptName(packed) != packed || !unpackLimits(&again, packed) || !reflect.DeepEqual(limits, again) {
 			t.Errorf("%+v becomes %s, and then %+v", limits, packed, again)
 		}
 	})
@@ -28,7 +28,7 @@ func TestKeyWithUnknownLimitMayRunNothing(t *testing.T) { // R37
 	for _, items := range []string{"command:id,on:a,weekday:monday", "command:id,fetch:data", "command:id,on:%zz", "selector:a"} {
 		var key wire.Signer
 		_, err := applyOptions(&key, []string{`script="` + noScript + " " + packedRightsPrefix + items + `"`})
-		want := &wire.SignerLimits{Scripts: []wire.AllowedScript{{SHA256: noScript, Name: packedRightsPrefix + items}}}
+		want := &wire.SignerLimits{AllowedScripts: []wire.AllowedScript{{SHA256: noScript, Name: packedRightsPrefix + items}}}
 		if err != nil || !reflect.DeepEqual(key.Limits, want) {
 			t.Errorf("%s: applyOptions: got key.Limits %+v, error %v; want key.Limits %v and no error", items, key.Limits, err, want)
 		}
@@ -37,7 +37,7 @@ func TestKeyWithUnknownLimitMayRunNothing(t *testing.T) { // R37
 
 func TestCommonMachinesNeverBecomeAll(t *testing.T) { // R46
 	on := func(tags ...string) wire.Signer {
-		return wire.Signer{OrdersOnly: true, Limits: &wire.SignerLimits{FetchDirs: []string{"/srv"}, OnMachines: tags}}
+		return wire.Signer{OrdersOnly: true, Limits: &wire.SignerLimits{FetchDirs: []string{"/srv"}, OnMachineTags: tags}}
 	}
 	if _, left := IntersectRights(on("a"), on("b")); left {
 		t.Error("keys for different machines share a right")

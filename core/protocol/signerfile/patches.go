@@ -11,12 +11,12 @@ import (
 // No script has its digest, so it grants nothing on a machine.
 var PatchRight = wire.AllowedScript{SHA256: noScript, Name: "allow:patches"}
 
-// AllowsPatches reports whether a limited key has PatchRight.
-func AllowsPatches(key wire.Signer) bool {
-	return key.Limits != nil && slices.Contains(key.Limits.Scripts, PatchRight)
+// HasPatchRight reports whether a limited key has PatchRight.
+func HasPatchRight(key wire.Signer) bool {
+	return key.Limits != nil && slices.Contains(key.Limits.AllowedScripts, PatchRight)
 }
 
 // RunnableScripts returns a copy of the allowed scripts without PatchRight.
 func RunnableScripts(limits *wire.SignerLimits) []wire.AllowedScript {
-	return slices.DeleteFunc(slices.Clone(limits.Scripts), func(script wire.AllowedScript) bool { return script == PatchRight })
+	return slices.DeleteFunc(slices.Clone(limits.AllowedScripts), func(script wire.AllowedScript) bool { return script == PatchRight })
 }

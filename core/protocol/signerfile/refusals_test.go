@@ -8,19 +8,19 @@ import (
 )
 
 func TestListCannotUndoRemovalSilently(t *testing.T) { // R49
-	last := TeamRecord{Number: 5, Former: []string{"gone"}}
+	last := LastSeenList{VersionNumber: 5, FormerFingerprints: []string{"gone"}}
 	gone := []wire.Signer{{Fingerprint: "gone"}}
 	for name, c := range map[string]struct {
 		list TeamList
 		want error
 	}{
-		"same number":                 {TeamList{Number: 5, Keys: []wire.Signer{{Fingerprint: "dana"}}}, nil},
-		"older":                       {TeamList{Number: 4}, ErrOlderList},
-		"recorded return":             {TeamList{Number: 6, Keys: gone, ReaddedKeys: last.Former}, nil},
-		"unrecorded return":           {TeamList{Number: 6, Keys: gone}, ErrOlderList},
-		"return without a new number": {TeamList{Number: 5, Keys: gone, ReaddedKeys: last.Former}, ErrOlderList},
+		"same number":                 {TeamList{Version: 5, Signers: []wire.Signer{{Fingerprint: "dana"}}}, nil},
+		"older":                       {TeamList{Version: 4}, ErrOlderList},
+		"recorded return":             {TeamList{Version: 6, Signers: gone, ReaddedFingerprints: last.FormerFingerprints}, nil},
+		"unrecorded return":           {TeamList{Version: 6, Signers: gone}, ErrOlderList},
+		"return without a new number": {TeamList{Version: 5, Signers: gone, ReaddedFingerprints: last.FormerFingerprints}, ErrOlderList},
 	} {
-		if err := c.list.CheckFollows(last); !errors.Is(err, c.want) {
+		if err := c.list.CheckNotOlderThan(last); !errors.Is(err, c.want) {
 			t.Errorf("%s: got %v, want %v", name, err, c.want)
 		}
 	}
@@ -33,7 +33,7 @@ func TestFetchDirectoryIsCleanAndEndsAtSlash(t *testing.T) { // R37
 		}
 	}
 	for file, want := range map[string]bool{"/srv": true, "/srv/a": true, "/srv2": false, "/": false} {
-		if got := IsBelow(file, "/srv"); got != want {
+		if got := IsAtOrBelow(file, "/srv"); got != want {
 			t.Errorf("IsBelow(%q): got %t, want %t", file, got, want)
 		}
 	}

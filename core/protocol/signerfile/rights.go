@@ -21,36 +21,36 @@ func IntersectRights(a, b wire.Signer) (common wire.Signer, left bool) {
 
 	limits := *a.Limits
 	common.Limits = &limits
-	if until := b.Limits.Until; !until.IsZero() && (limits.Until.IsZero() || until.Before(limits.Until.Time)) {
-		limits.Until = until
+	if until := b.Limits.ValidUntil; !until.IsZero() && (limits.ValidUntil.IsZero() || until.Before(limits.ValidUntil.Time)) {
+		limits.ValidUntil = until
 	}
 
 	switch {
 	case !b.HasAllowlist(), a.IsViewOnly(): // every key may view
 		return common, true
 	case !a.HasAllowlist(), b.IsViewOnly():
-		until := limits.Until
+		until := limits.ValidUntil
 		limits = *b.Limits
-		limits.Until = until
+		limits.ValidUntil = until
 		return common, true
 	}
 
-	limits.Commands = slices.DeleteFunc(slices.Clone(limits.Commands), func(argv []string) bool {
-		return !slices.ContainsFunc(b.Limits.Commands, func(other []string) bool { return slices.Equal(argv, other) })
+	limits.AllowedCommands = slices.DeleteFunc(slices.Clone(limits.AllowedCommands), func(argv []string) bool {
+		return !slices.ContainsFunc(b.Limits.AllowedCommands, func(other []string) bool { return slices.Equal(argv, other) })
 	})
-	limits.Scripts = intersect(limits.Scripts, b.Limits.Scripts)
+	limits.AllowedScripts = intersect(limits.AllowedScripts, b.Limits.AllowedScripts)
 	limits.AllowFiles = limits.AllowFiles && b.Limits.AllowFiles
-	limits.Releases = intersect(limits.Releases, b.Limits.Releases)
+	limits.PublishableReleases = intersect(limits.PublishableReleases, b.Limits.PublishableReleases)
 	limits.FetchDirs = intersect(limits.FetchDirs, b.Limits.FetchDirs)
 
-	left = len(limits.Commands)+len(limits.Scripts)+len(limits.Releases)+len(limits.FetchDirs) > 0 || limits.AllowFiles
+	left = len(limits.AllowedCommands)+len(limits.AllowedScripts)+len(limits.PublishableReleases)+len(limits.FetchDirs) > 0 || limits.AllowFiles
 	switch {
-	case len(limits.OnMachines) == 0:
-		limits.OnMachines = b.Limits.OnMachines
-		limits.Selector = b.Limits.Selector
-	case len(b.Limits.OnMachines) > 0:
-		limits.OnMachines = intersect(limits.OnMachines, b.Limits.OnMachines)
-		left = left && len(limits.OnMachines) > 0
+	case len(limits.OnMachineTags) == 0:
+		limits.OnMachineTags = b.Limits.OnMachineTags
+		limits.SourceSelector = b.Limits.SourceSelector
+	case len(b.Limits.OnMachineTags) > 0:
+		limits.OnMachineTags = intersect(limits.OnMachineTags, b.Limits.OnMachineTags)
+		left = left && len(limits.OnMachineTags) > 0
 	}
 
 	return common, left

@@ -16,12 +16,12 @@ func TestRightsToFilesAndReleasesAreStoredAndNarrowed(t *testing.T) { // R37
 	}
 
 	key := func(script string, files bool, releases ...string) wire.Signer {
-		s := FullSigner(public)
+		s := FullAccessSigner(public)
 		s.OrdersOnly = true
 		s.Limits = &wire.SignerLimits{
-			AllowFiles: files,
-			Releases:   releases,
-			Scripts:    []wire.AllowedScript{{SHA256: wire.ScriptDigest([]byte(script)), Name: script}},
+			AllowFiles:          files,
+			PublishableReleases: releases,
+			AllowedScripts:      []wire.AllowedScript{{SHA256: wire.ScriptDigest([]byte(script)), Name: script}},
 		}
 		return s
 	}
@@ -33,12 +33,12 @@ func TestRightsToFilesAndReleasesAreStoredAndNarrowed(t *testing.T) { // R37
 
 	for _, narrow := range []wire.Signer{key("deploy.sh", false, "os", "till"), key("deploy.sh", true, "till")} {
 		if both, _ := IntersectRights(wide, narrow); wide.SameRights(narrow) || !both.SameRights(narrow) {
-			t.Errorf("the common rights are %q, want %q", Describe(both), Describe(narrow))
+			t.Errorf("the common rights are %q, want %q", DescribeRightsAndScope(both), DescribeRightsAndScope(narrow))
 		}
 	}
 
-	if both, _ := IntersectRights(FullSigner(public), wide); !both.SameRights(wide) {
-		t.Errorf("a full key narrows to %q", Describe(both))
+	if both, _ := IntersectRights(FullAccessSigner(public), wide); !both.SameRights(wide) {
+		t.Errorf("a full key narrows to %q", DescribeRightsAndScope(both))
 	}
 	if both, _ := IntersectRights(wide, key("other.sh", true)); !both.HasAllowlist() {
 		t.Error("a key without a script may run everything")

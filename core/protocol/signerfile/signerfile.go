@@ -65,15 +65,15 @@ func parse(text []byte, strict bool) (keys []wire.Signer, warnings []string, err
 			}
 			return nil, nil, fmt.Errorf("line %d is not a public key", n+1)
 		}
-		if strict && CountKeys(comment) > 0 {
+		if strict && CountPublicKeys(comment) > 0 {
 			return nil, nil, fmt.Errorf("line %d has more than one key; put each key on a line of its own", n+1)
 		}
 
-		if name := unknownOption(options); strict && name != "" {
+		if name := firstUnknownOption(options); strict && name != "" {
 			return nil, nil, fmt.Errorf("line %d: unknown sshd option %.64q; correct or remove it, because the key would otherwise get full access", n+1, name)
 		}
 
-		signer := FullSigner(key)
+		signer := FullAccessSigner(key)
 		signer.Comment = comment
 		ignored, err := applyOptions(&signer, options)
 		if err != nil {
@@ -110,8 +110,8 @@ func ParseStrict(text []byte) (keys []wire.Signer, warnings []string, err error)
 	return keys, warnings, nil
 }
 
-// CountKeys returns how many words of a text are the data of a public key.
-func CountKeys(text string) (n int) {
+// CountPublicKeys returns how many words of a text are the data of a public key.
+func CountPublicKeys(text string) (n int) {
 	for word := range strings.FieldsSeq(text) {
 		data, err := base64.StdEncoding.DecodeString(word)
 		if err == nil {
@@ -124,9 +124,9 @@ func CountKeys(text string) (n int) {
 	return n
 }
 
-// FullSigner returns a signer with all rights.
-func FullSigner(key ssh.PublicKey) wire.Signer {
-	return wire.Signer{Fingerprint: ssh.FingerprintSHA256(key), Key: strings.TrimSpace(string(ssh.MarshalAuthorizedKey(key)))}
+// FullAccessSigner returns a signer with all rights.
+func FullAccessSigner(key ssh.PublicKey) wire.Signer {
+	return wire.Signer{Fingerprint: ssh.FingerprintSHA256(key), PublicKey: strings.TrimSpace(string(ssh.MarshalAuthorizedKey(key)))}
 }
 
 // Find returns the first signer with this fingerprint.
@@ -145,23 +145,23 @@ func Format(keys []wire.Signer) []byte {
 		if s.Kind() != wire.SignerFull {
 			fmt.Fprintf(&b, "%s%s %s ", NarrowedKeyPrefix, s.Fingerprint, formatOptions(s.Limits))
 		}
-		b.WriteString(plainLine(s))
+		b.WriteString(lineWithoutLimits(s))
 	}
 	return b.Bytes()
 }
 
-// FormatPlain returns the keys without their rights, in a form that agents of all versions read.
-func FormatPlain(keys []wire.Signer) []byte {
+// FormatWithoutLimits returns the keys without their rights, in a form that agents of all versions read.
+func FormatWithoutLimits(keys []wire.Signer) []byte {
 	var b bytes.Buffer
 	for _, s := range keys {
-		b.WriteString(plainLine(s))
+		b.WriteString(lineWithoutLimits(s))
 	}
 	return b.Bytes()
 }
 
-func plainLine(s wire.Signer) string {
+func lineWithoutLimits(s wire.Signer) string {
 	comment := strings.NewReplacer("\n", " ", "\r", " ").Replace(s.Comment)
-	return strings.TrimSpace(s.Key+" "+comment) + "\n"
+	return strings.TrimSpace(s.PublicKey+" "+comment) + "\n"
 }
 
 // OfKind returns the signers of one kind.
@@ -173,7 +173,7 @@ func OfKind(keys []wire.Signer, kind wire.SignerKind) []wire.Signer {
 func PublicKeys(signers []wire.Signer) ([]ssh.PublicKey, error) {
 	var keys []ssh.PublicKey
 	for _, s := range signers {
-		key, _, _, _, err := ssh.ParseAuthorizedKey([]byte(s.Key))
+		key, _, _, _, err := ssh.ParseAuthorizedKey([]byte(s.PublicKey))
 		if err != nil {
 			return nil, fmt.Errorf("cannot read the key %s: %w", s.Fingerprint, err)
 		}
@@ -182,8 +182,8 @@ func PublicKeys(signers []wire.Signer) ([]ssh.PublicKey, error) {
 	return keys, nil
 }
 
-// DescribeKeys lists the fingerprints of the signers, and the kinds of the narrowed ones.
-func DescribeKeys(keys []wire.Signer) string {
+// ListFingerprints lists the fingerprints of the signers, and the kinds of the narrowed ones.
+func ListFingerprints(keys []wire.Signer) string {
 	names := make([]string, len(keys))
 	for i, s := range keys {
 		names[i] = s.Fingerprint

@@ -22,12 +22,12 @@ func TestOptionsNarrowKey(t *testing.T) { // R37
 		`command="backup --all"`:               "only backup --all",
 		`COMMAND="echo \"a, b\"",command="id"`: "only echo 'a, b'; id",
 		`command="df | head"`:                  "only sh -c 'df | head'",
-		`expiry-time="20270102Z"`:              "orders, until " + wire.TimeOf(time.Date(2027, 1, 2, 0, 0, 0, 0, time.UTC)).Display(),
+		`expiry-time="20270102Z"`:              "orders, until " + wire.TimeOrNil(time.Date(2027, 1, 2, 0, 0, 0, 0, time.UTC)).DisplayLocal(),
 		`expiry-time="202701020304Z",expiry-time="20280101Z",command="id"`: "only id, until " +
-			wire.TimeOf(time.Date(2027, 1, 2, 3, 4, 0, 0, time.UTC)).Display(),
+			wire.TimeOrNil(time.Date(2027, 1, 2, 3, 4, 0, 0, time.UTC)).DisplayLocal(),
 	} {
 		keys, warnings, err := ParseStrict([]byte(options + " " + key + " ci\n"))
-		if err != nil || len(warnings) > 0 || Describe(keys[0]) != want || keys[0].Comment != "ci" {
+		if err != nil || len(warnings) > 0 || DescribeRightsAndScope(keys[0]) != want || keys[0].Comment != "ci" {
 			t.Errorf("%s: Read: got keys %+v, warnings %q, error %v; want the described key with comment ci and no warnings", options, keys, warnings, err)
 		}
 	}
@@ -82,7 +82,7 @@ func FuzzFormat(f *testing.F) {
 		for _, s := range keys {
 			line := Format([]wire.Signer{s})
 			again, _, err := Parse(line)
-			if err != nil || len(again) != 1 || again[0].Key != s.Key || !reflect.DeepEqual(again[0].Limits, s.Limits) || again[0].Kind() != s.Kind() {
+			if err != nil || len(again) != 1 || again[0].PublicKey != s.PublicKey || !reflect.DeepEqual(again[0].Limits, s.Limits) || again[0].Kind() != s.Kind() {
 				t.Errorf("%q becomes %q: %+v, %v", text, line, again, err)
 			}
 			_, _, _, _, err = ssh.ParseAuthorizedKey(line)

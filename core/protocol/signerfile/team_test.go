@@ -20,7 +20,7 @@ func TestParseTeamRefusesUnusableLists(t *testing.T) {
 		"# fleet-team T 1\n" + `command="true" ` + teamKey:                   "no signer with full access",
 		"# fleet-team T 1\n# former " + keys[0].Fingerprint + "\n" + teamKey: "both a former and a current key",
 	} {
-		if _, err := ParseTeam([]byte(text)); err == nil || !strings.Contains(err.Error(), words) {
+		if _, err := ParseTeamList([]byte(text)); err == nil || !strings.Contains(err.Error(), words) {
 			t.Errorf("%q: want %q, got %v", text, words, err)
 		}
 	}
@@ -29,13 +29,13 @@ func TestParseTeamRefusesUnusableLists(t *testing.T) {
 func FuzzParseTeam(f *testing.F) {
 	f.Add("# fleet-team T 3\n# former " + someFingerprint + "\n" + teamKey)
 	f.Fuzz(func(t *testing.T, text string) {
-		list, err := ParseTeam([]byte(text))
+		list, err := ParseTeamList([]byte(text))
 		if err != nil {
 			return
 		}
-		again, err := ParseTeam(list.Format())
-		if err != nil || again.Team != list.Team || again.Number != list.Number ||
-			!reflect.DeepEqual(again.RemovedKeys, list.RemovedKeys) || len(again.Keys) != len(list.Keys) {
+		again, err := ParseTeamList(list.Format())
+		if err != nil || again.TeamID != list.TeamID || again.Version != list.Version ||
+			!reflect.DeepEqual(again.RemovedFingerprints, list.RemovedFingerprints) || len(again.Signers) != len(list.Signers) {
 			t.Errorf("%+v became %+v: %v", list, again, err)
 		}
 	})

@@ -6,7 +6,7 @@
 //  1. The digest of the first list is the team's identity. Every other list names the digests of the lists before it, and
 //     counts only if its signer is an administrator in each of them. A list with several of them joins a fork.
 //  2. A party that holds a list accepts only a descendant of it.
-//  3. Every key comes from the list, or from an Addition by a key that has all rights. An added key has all rights too,
+//  3. Every key comes from the list, or from a KeyAddition by a key that has all rights. An added key has all rights too,
 //     except that it signs no list, so an addition narrows no key. Removing or narrowing a key ends all that it added, also
 //     where nobody else has heard of them.
 //  4. No text is parsed before its signature or its digest has shown where it comes from.

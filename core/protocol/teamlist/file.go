@@ -32,27 +32,27 @@ func (d Digest) Valid() bool {
 // Short returns the first digits of a valid digest, for a file name or a message.
 func (d Digest) Short() string { return string(d[len(digestPrefix):][:12]) }
 
-// File is a text, followed by its SSHSIG in the namespace wire.NamespaceTeam. Nothing has verified it.
-type File []byte
+// SignedFile is a text, followed by its SSHSIG in the namespace wire.NamespaceTeam. Nothing has verified it.
+type SignedFile []byte
 
 const signatureBegins = "-----BEGIN SSH SIGNATURE-----\n"
 
-// Text returns what was signed.
-func (f File) Text() []byte {
+// SignedText returns what was signed.
+func (f SignedFile) SignedText() []byte {
 	text, _, _ := bytes.Cut(f, []byte(signatureBegins))
 	return text
 }
 
-// Digest returns the digest of the text.
-func (f File) Digest() Digest {
-	sum := sha256.Sum256(f.Text())
+// TextDigest returns the digest of the text.
+func (f SignedFile) TextDigest() Digest {
+	sum := sha256.Sum256(f.SignedText())
 	return Digest(digestPrefix + hex.EncodeToString(sum[:]))
 }
 
-// Signer verifies the signature with the key that it names, and returns that key's fingerprint. The caller decides
+// VerifySignature verifies the signature with the key that it names, and returns that key's fingerprint. The caller decides
 // whether the key counts, before it parses the text.
-func (f File) Signer() (string, error) {
-	text := f.Text()
+func (f SignedFile) VerifySignature() (string, error) {
+	text := f.SignedText()
 	if len(text) == len(f) {
 		return "", errors.New("it has no signature")
 	}
@@ -77,7 +77,7 @@ type SigningKey interface {
 }
 
 // Sign returns the file for a text that ends with a line break.
-func Sign(text []byte, key SigningKey) (File, error) {
+func Sign(text []byte, key SigningKey) (SignedFile, error) {
 	signature, err := key.Sign(text, wire.NamespaceTeam)
 	if err != nil {
 		return nil, err
@@ -86,7 +86,7 @@ func Sign(text []byte, key SigningKey) (File, error) {
 }
 
 // document is a text of this package.
-type document interface{ List | Addition }
+type document interface{ List | KeyAddition }
 
 // maxText leaves room in a file for the signature of the largest RSA key.
 const maxText = MaxFile - 8<<10
@@ -105,7 +105,7 @@ func marshalText[T document](value T) ([]byte, error) {
 	return indented.Bytes(), nil
 }
 
-func signJSON[T document](value T, key SigningKey) (File, error) {
+func signJSON[T document](value T, key SigningKey) (SignedFile, error) {
 	text, err := marshalText(value)
 	if err != nil {
 		return nil, err
@@ -120,11 +120,11 @@ func signJSON[T document](value T, key SigningKey) (File, error) {
 var errTooLarge = fmt.Errorf("it is larger than %d bytes", MaxFile)
 
 // parse skips unknown fields, so that a later version can add some.
-func parse[T document](f File) (value T, err error) {
+func parse[T document](f SignedFile) (value T, err error) {
 	if len(f) > MaxFile {
 		return value, errTooLarge
 	}
-	if json.Unmarshal(f.Text(), &value) != nil {
+	if json.Unmarshal(f.SignedText(), &value) != nil {
 		return value, errors.New("its text is malformed")
 	}
 	return value, nil

@@ -14,25 +14,25 @@ import (
 // History is what a party must remember of a list and of all lists before it, so that it can drop their texts.
 type History struct {
 	Lists map[Digest]PastList
-	// RemovedInList has, by fingerprint, the number of the latest list that names a key as a former one.
-	RemovedInList map[string]int64
+	// LastRemovalByKey has, by fingerprint, the number of the latest list that names a key as a former one.
+	LastRemovalByKey map[string]int64
 }
 
 // PastList is one list of a History.
 type PastList struct {
-	Number int64
-	Signer string // a fingerprint
+	Number            int64
+	SignerFingerprint string // a fingerprint
 }
 
 // withLists returns a copy that also has these lists.
 func (h History) withLists(lists map[Digest]*SignedList) History {
-	next := History{Lists: map[Digest]PastList{}, RemovedInList: map[string]int64{}}
+	next := History{Lists: map[Digest]PastList{}, LastRemovalByKey: map[string]int64{}}
 	maps.Copy(next.Lists, h.Lists)
-	maps.Copy(next.RemovedInList, h.RemovedInList)
+	maps.Copy(next.LastRemovalByKey, h.LastRemovalByKey)
 	for d, s := range lists {
-		next.Lists[d] = PastList{s.Number, s.Signer}
-		for _, f := range s.Former {
-			next.RemovedInList[f.Fingerprint] = max(next.RemovedInList[f.Fingerprint], s.Number)
+		next.Lists[d] = PastList{s.VersionNumber, s.SignerFingerprint}
+		for _, f := range s.FormerKeys {
+			next.LastRemovalByKey[f.Fingerprint] = max(next.LastRemovalByKey[f.Fingerprint], s.VersionNumber)
 		}
 	}
 	return next
@@ -43,21 +43,21 @@ func (h History) format() (text []byte) {
 	bySigner := map[string][]byte{}
 	for _, d := range slices.Sorted(maps.Keys(h.Lists)) {
 		past := h.Lists[d]
-		bySigner[past.Signer] = fmt.Appendf(bySigner[past.Signer], " %d=%s", past.Number, d)
+		bySigner[past.SignerFingerprint] = fmt.Appendf(bySigner[past.SignerFingerprint], " %d=%s", past.Number, d)
 	}
 
 	for _, signer := range slices.Sorted(maps.Keys(bySigner)) {
 		text = fmt.Appendf(text, "%ssigned %s%s\n", signerfile.ChainLinePrefix, signer, bySigner[signer])
 	}
 
-	for _, key := range slices.Sorted(maps.Keys(h.RemovedInList)) {
-		text = fmt.Appendf(text, "%sremoved %s %d\n", signerfile.ChainLinePrefix, key, h.RemovedInList[key])
+	for _, key := range slices.Sorted(maps.Keys(h.LastRemovalByKey)) {
+		text = fmt.Appendf(text, "%sremoved %s %d\n", signerfile.ChainLinePrefix, key, h.LastRemovalByKey[key])
 	}
 
 	return text
 }
 
-func (h *History) parseSigned(line string) error {
+func (h *History) parseSignedLine(line string) error {
 	signer, lists, _ := strings.Cut(line, " ")
 	if h.Lists == nil {
 		h.Lists = map[Digest]PastList{}
@@ -75,15 +75,15 @@ func (h *History) parseSigned(line string) error {
 	return nil
 }
 
-func (h *History) parseRemoved(line string) error {
+func (h *History) parseRemovedLine(line string) error {
 	key, digits, _ := strings.Cut(line, " ")
 	number, err := strconv.ParseInt(digits, 10, 64)
 	if err != nil || !wire.IsFingerprint(key) {
 		return errUpdate
 	}
-	if h.RemovedInList == nil {
-		h.RemovedInList = map[string]int64{}
+	if h.LastRemovalByKey == nil {
+		h.LastRemovalByKey = map[string]int64{}
 	}
-	h.RemovedInList[key] = number
+	h.LastRemovalByKey[key] = number
 	return nil
 }

@@ -20,25 +20,25 @@ const (
 
 // List says who is in the team.
 type List struct {
-	Kind string `json:"kind"`
-	// Team names the team in file names, and for agents and depots that know no chain. It proves nothing.
-	Team   string `json:"team"`
-	Number int64  `json:"number"` // one more than the highest number in Previous
-	// First and Previous are empty in the first list.
-	First    Digest   `json:"first,omitempty"`
-	Previous []Digest `json:"previous,omitempty"`
-	// Upgrades is the digest of the last list of a team that began without a chain. Only a first list can have it.
-	Upgrades string `json:"upgrades,omitempty"`
-	// Additions are those that the members of such a team had made. They count as if their signers had signed them.
-	Additions []Addition `json:"additions,omitempty"`
-	Signer    string     `json:"signer"` // a fingerprint; the digest covers it
-	// Key is the team's public age key.
-	Key string `json:"key"`
-	// Carrier is empty until the team is upgraded. Machines and older depots skip it, and still follow the chain.
-	Carrier Carrier `json:"carrier,omitempty"`
-	// DirectoryKey is the public age key that seals the directory in the depot. Limited keys get its private
+	DocumentKind string `json:"kind"`
+	// TeamID names the team in file names, and for agents and depots that know no chain. It proves nothing.
+	TeamID        string `json:"team"`
+	VersionNumber int64  `json:"number"` // one more than the highest number in PreviousDigests
+	// FirstDigest and PreviousDigests are empty in the first list.
+	FirstDigest     Digest   `json:"first,omitempty"`
+	PreviousDigests []Digest `json:"previous,omitempty"`
+	// UpgradesLegacyDigest is the digest of the last list of a team that began without a chain. Only a first list can have it.
+	UpgradesLegacyDigest string `json:"upgrades,omitempty"`
+	// LegacyAdditions are those that the members of such a team had made. They count as if their signers had signed them.
+	LegacyAdditions   []KeyAddition `json:"additions,omitempty"`
+	SignerFingerprint string        `json:"signer"` // a fingerprint; the digest covers it
+	// TeamAgeKey is the team's public age key.
+	TeamAgeKey string `json:"key"`
+	// DirectoryCarrier is empty until the team is upgraded. Machines and older depots skip it, and still follow the chain.
+	DirectoryCarrier Carrier `json:"carrier,omitempty"`
+	// DirectoryAgeKey is the public age key that seals the directory in the depot. Limited keys get its private
 	// key too. It is set with CarrierDepot, and changes together with Key.
-	DirectoryKey string `json:"directory_key,omitempty"`
+	DirectoryAgeKey string `json:"directory_key,omitempty"`
 	Roster
 }
 
@@ -51,18 +51,18 @@ const (
 	CarrierDepot Carrier = "depot"
 )
 
-// Upgraded reports whether older command lines refuse the team, so that it can use what they would misread.
-func (l *List) Upgraded() bool { return l.Carrier != "" }
+// IsTeamUpgraded reports whether older command lines refuse the team, so that it can use what they would misread.
+func (l *List) IsTeamUpgraded() bool { return l.DirectoryCarrier != "" }
 
 // Roster is the part of a list that an administrator edits.
 type Roster struct {
-	Members []Member    `toml:"member" json:"members"`
-	Former  []FormerKey `toml:"former,omitempty" json:"former,omitempty"`
-	// Returned has the fingerprints of the keys that were removed, and were then added again.
-	Returned []string `toml:"returned,omitempty" json:"returned,omitempty"`
-	// Kept has the fingerprints of keys outside the team that an administrator has decided to leave where they are.
+	Members    []Member    `toml:"member" json:"members"`
+	FormerKeys []FormerKey `toml:"former,omitempty" json:"former,omitempty"`
+	// ReturnedKeys has the fingerprints of the keys that were removed, and were then added again.
+	ReturnedKeys []string `toml:"returned,omitempty" json:"returned,omitempty"`
+	// KeptOutsideKeys has the fingerprints of keys outside the team that an administrator has decided to leave where they are.
 	// That gives them no right.
-	Kept []string `toml:"-" json:"kept,omitempty"`
+	KeptOutsideKeys []string `toml:"-" json:"kept,omitempty"`
 }
 
 // Member is a person or a job.
@@ -74,17 +74,17 @@ type Member struct {
 
 // FormerKey is a key that an administrator has removed from the team.
 type FormerKey struct {
-	Name        string    `toml:"name" json:"name"`
+	MemberName  string    `toml:"name" json:"name"`
 	Fingerprint string    `toml:"fingerprint" json:"fingerprint"`
-	At          time.Time `toml:"at" json:"at"`
+	RemovedAt   time.Time `toml:"at" json:"at"`
 }
 
 // Clone returns a copy that shares nothing with r.
 func (r Roster) Clone() Roster {
 	r.Members = slices.Clone(r.Members)
-	r.Former = slices.Clone(r.Former)
-	r.Returned = slices.Clone(r.Returned)
-	r.Kept = slices.Clone(r.Kept)
+	r.FormerKeys = slices.Clone(r.FormerKeys)
+	r.ReturnedKeys = slices.Clone(r.ReturnedKeys)
+	r.KeptOutsideKeys = slices.Clone(r.KeptOutsideKeys)
 	for i := range r.Members {
 		r.Members[i].Keys = slices.Clone(r.Members[i].Keys)
 	}
@@ -100,9 +100,9 @@ func (r *Roster) Member(name string) *Member {
 	return &r.Members[i]
 }
 
-// IsFormer reports whether an administrator has removed the key.
-func (r *Roster) IsFormer(fingerprint string) bool {
-	return slices.ContainsFunc(r.Former, func(f FormerKey) bool { return f.Fingerprint == fingerprint })
+// IsFormerKey reports whether an administrator has removed the key.
+func (r *Roster) IsFormerKey(fingerprint string) bool {
+	return slices.ContainsFunc(r.FormerKeys, func(f FormerKey) bool { return f.Fingerprint == fingerprint })
 }
 
 // Key is a key that counts in a team. Its comment is the name of its member.
@@ -112,13 +112,13 @@ type Key struct {
 	AddedWith string `json:"AddedWith"` // the fingerprint of the key that added it; empty for a key of the list
 }
 
-// Line returns the key as a line of Member.Keys.
-func (k Key) Line() string {
+// SignerFileLine returns the key as a line of Member.Keys.
+func (k Key) SignerFileLine() string {
 	return strings.TrimSpace(string(signerfile.Format([]wire.Signer{k.Signer})))
 }
 
-// ParseKey parses one line of a file of signers.
-func ParseKey(line string) (wire.Signer, error) {
+// ParseSignerLine parses one line of a file of signers.
+func ParseSignerLine(line string) (wire.Signer, error) {
 	keys, _, err := signerfile.Parse([]byte(line))
 	if err != nil || len(keys) != 1 || strings.ContainsAny(line, "\r\n") {
 		return wire.Signer{}, errors.New("a key is not an SSH public key")
@@ -131,7 +131,7 @@ func (r *Roster) Keys() []Key {
 	var keys []Key
 	for _, m := range r.Members {
 		for _, line := range m.Keys {
-			signer, _ := ParseKey(line) // Check has parsed it
+			signer, _ := ParseSignerLine(line) // Check has parsed it
 			signer.Comment = m.Name
 			keys = append(keys, Key{Signer: signer, Admin: m.Admin && signer.Kind() == wire.SignerFull})
 		}
@@ -149,27 +149,27 @@ func FindKey(keys []Key, fingerprint string) (Key, bool) {
 }
 
 // Check returns an error if a roster is malformed, or has no administrator.
-func (r *Roster) Check() error { return r.checkWith(parsedKeys{}) }
+func (r *Roster) Check() error { return r.checkUsingCache(keyParseCache{}) }
 
-// parsedKeys has the results of ParseKey by line, because each list of a chain repeats most lines.
-type parsedKeys map[string]wire.Signer
+// keyParseCache has the results of ParseSignerLine by line, because each list of a chain repeats most lines.
+type keyParseCache map[string]wire.Signer
 
-func (p parsedKeys) parse(line string) (wire.Signer, error) {
+func (p keyParseCache) parse(line string) (wire.Signer, error) {
 	if key, known := p[line]; known {
 		return key, nil
 	}
-	key, err := ParseKey(line)
+	key, err := ParseSignerLine(line)
 	if err == nil {
 		p[line] = key
 	}
 	return key, err
 }
 
-func (r *Roster) checkWith(keys parsedKeys) error {
+func (r *Roster) checkUsingCache(keys keyParseCache) error {
 	seen := map[string]bool{} // names and fingerprints
-	for _, f := range r.Former {
-		if wire.CheckName(f.Name) != nil || !wire.IsFingerprint(f.Fingerprint) {
-			return fmt.Errorf("the former member %q is malformed", f.Name)
+	for _, f := range r.FormerKeys {
+		if wire.CheckName(f.MemberName) != nil || !wire.IsFingerprint(f.Fingerprint) {
+			return fmt.Errorf("the former member %q is malformed", f.MemberName)
 		}
 		seen[f.Fingerprint] = true
 	}
@@ -194,7 +194,7 @@ func (r *Roster) checkWith(keys parsedKeys) error {
 		}
 	}
 
-	if slices.ContainsFunc(slices.Concat(r.Returned, r.Kept), func(f string) bool { return !wire.IsFingerprint(f) }) {
+	if slices.ContainsFunc(slices.Concat(r.ReturnedKeys, r.KeptOutsideKeys), func(f string) bool { return !wire.IsFingerprint(f) }) {
 		return errors.New("the member list contains a malformed fingerprint for a returned or kept key")
 	}
 	if !hasAdmin {
@@ -204,42 +204,44 @@ func (r *Roster) checkWith(keys parsedKeys) error {
 	return nil
 }
 
-// IsTeamID reports whether a text can be a List.Team, which is a result of crypto/rand.Text.
+// IsTeamID reports whether a text can be a List.TeamID, which is a result of crypto/rand.Text.
 func IsTeamID(id string) bool {
 	return len(id) == 26 && strings.Trim(id, "ABCDEFGHIJKLMNOPQRSTUVWXYZ234567") == ""
 }
 
-func (l *List) check(keys parsedKeys) error {
+func (l *List) check(keys keyParseCache) error {
 	//lint:ignore SA1019 released programs accept only X25519 keys
-	_, keyErr := age.ParseX25519Recipient(l.Key)
+	_, keyErr := age.ParseX25519Recipient(l.TeamAgeKey)
 	switch {
-	case l.Kind != kindList:
-		return fmt.Errorf("it has the unexpected kind %.64q", l.Kind)
-	case !IsTeamID(l.Team):
+	case l.DocumentKind != kindList:
+		return fmt.Errorf("it has the unexpected kind %.64q", l.DocumentKind)
+	case !IsTeamID(l.TeamID):
 		return errors.New("its team ID is malformed")
-	case l.Number < 1 || l.Number > maxNumber:
-		return fmt.Errorf("its number %d is out of range", l.Number)
+	case l.VersionNumber < 1 || l.VersionNumber > maxNumber:
+		return fmt.Errorf("its number %d is out of range", l.VersionNumber)
 	case keyErr != nil:
 		return errors.New("the team's key is not an age key")
 	}
 
-	return l.checkWith(keys)
+	return l.checkUsingCache(keys)
 }
 
 // SignedList is a list whose signature is correct.
 type SignedList struct {
 	List
 	Digest Digest
-	File   File
+	File   SignedFile
 
-	admins []string // fingerprints
+	adminFingerprints []string // fingerprints
 }
 
 // IsAdmin reports whether the key may sign a list that follows this one.
-func (s *SignedList) IsAdmin(fingerprint string) bool { return slices.Contains(s.admins, fingerprint) }
+func (s *SignedList) IsAdmin(fingerprint string) bool {
+	return slices.Contains(s.adminFingerprints, fingerprint)
+}
 
-// openList parses a file that "signer" has signed.
-func openList(f File, signer string, keys parsedKeys) (*SignedList, error) {
+// parseSignedList parses a file that "signer" has signed.
+func parseSignedList(f SignedFile, signer string, keys keyParseCache) (*SignedList, error) {
 	list, err := parse[List](f)
 	if err != nil {
 		return nil, err
@@ -248,15 +250,15 @@ func openList(f File, signer string, keys parsedKeys) (*SignedList, error) {
 	if err := list.check(keys); err != nil {
 		return nil, err
 	}
-	if list.Signer != signer {
+	if list.SignerFingerprint != signer {
 		return nil, errors.New("it was not signed by the signer that it specifies")
 	}
 
-	s := &SignedList{List: list, Digest: f.Digest(), File: f}
+	s := &SignedList{List: list, Digest: f.TextDigest(), File: f}
 	for _, m := range list.Members {
 		for _, line := range m.Keys {
 			if key := keys[line]; m.Admin && key.Kind() == wire.SignerFull {
-				s.admins = append(s.admins, key.Fingerprint)
+				s.adminFingerprints = append(s.adminFingerprints, key.Fingerprint)
 			}
 		}
 	}
@@ -264,53 +266,53 @@ func openList(f File, signer string, keys parsedKeys) (*SignedList, error) {
 	return s, nil
 }
 
-// Open verifies and parses one list, without the lists before it. The caller must have a reason to trust the file's
+// VerifyAndParseList verifies and parses one list, without the lists before it. The caller must have a reason to trust the file's
 // digest or its signer.
-func Open(f File) (*SignedList, error) {
-	signer, err := f.Signer()
+func VerifyAndParseList(f SignedFile) (*SignedList, error) {
+	signer, err := f.VerifySignature()
 	if err != nil {
 		return nil, err
 	}
-	return openList(f, signer, parsedKeys{})
+	return parseSignedList(f, signer, keyParseCache{})
 }
 
-// TeamDigest returns the digest of the team's first list.
-func (s *SignedList) TeamDigest() Digest {
-	if s.First == "" {
+// FirstListDigest returns the digest of the team's first list.
+func (s *SignedList) FirstListDigest() Digest {
+	if s.FirstDigest == "" {
 		return s.Digest
 	}
-	return s.First
+	return s.FirstDigest
 }
 
 // SignList signs the list that follows all of "previous", and sets the fields that say so. For a first list, the caller
-// sets Team and Number.
+// sets TeamID and VersionNumber.
 func SignList(list List, key SigningKey, previous ...*SignedList) (*SignedList, error) {
 	signer, err := fingerprintOf(key)
 	if err != nil {
 		return nil, err
 	}
 
-	list.Kind = kindList
-	list.Signer = signer
+	list.DocumentKind = kindList
+	list.SignerFingerprint = signer
 	for _, p := range previous {
 		if !p.IsAdmin(signer) {
-			return nil, fmt.Errorf("the key %s does not belong to an administrator in member list %d", signer, p.Number)
+			return nil, fmt.Errorf("the key %s does not belong to an administrator in member list %d", signer, p.VersionNumber)
 		}
-		list.Team = p.Team
-		list.First = p.TeamDigest()
-		list.Number = max(list.Number, p.Number+1)
-		list.Previous = append(list.Previous, p.Digest)
+		list.TeamID = p.TeamID
+		list.FirstDigest = p.FirstListDigest()
+		list.VersionNumber = max(list.VersionNumber, p.VersionNumber+1)
+		list.PreviousDigests = append(list.PreviousDigests, p.Digest)
 	}
 
-	if err := list.check(parsedKeys{}); err != nil {
+	if err := list.check(keyParseCache{}); err != nil {
 		return nil, err
 	}
 
-	list.forgetOldestRemovals(previous)
+	list.trimFormerKeysToFit(previous)
 	f, err := signJSON(list, key)
 	if err != nil {
 		return nil, err
 	}
 
-	return Open(f)
+	return VerifyAndParseList(f)
 }

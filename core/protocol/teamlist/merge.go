@@ -11,40 +11,40 @@ import (
 
 // keyStatus is what a roster says about one key. The zero value is a key that the roster does not know.
 type keyStatus struct {
-	member   string
-	admin    bool // of the member
-	isFormer bool
-	rights   wire.Signer
+	memberName    string
+	memberIsAdmin bool // of the member
+	isFormer      bool
+	rights        wire.Signer
 }
 
-func (s keyStatus) isActive() bool { return s.member != "" && !s.isFormer }
+func (s keyStatus) isActive() bool { return s.memberName != "" && !s.isFormer }
 
 func (s keyStatus) equal(other keyStatus) bool {
-	return s.member == other.member && s.admin == other.admin && s.isFormer == other.isFormer && s.rights.SameRights(other.rights)
+	return s.memberName == other.memberName && s.memberIsAdmin == other.memberIsAdmin && s.isFormer == other.isFormer && s.rights.SameRights(other.rights)
 }
 
 // intersect returns the rights that both have.
 func (s keyStatus) intersect(other keyStatus) keyStatus {
 	rights, left := signerfile.IntersectRights(s.rights, other.rights)
-	if !s.isActive() || !other.isActive() || s.member != other.member || !left {
+	if !s.isActive() || !other.isActive() || s.memberName != other.memberName || !left {
 		return keyStatus{}
 	}
-	return keyStatus{member: s.member, admin: s.admin && other.admin, rights: rights}
+	return keyStatus{memberName: s.memberName, memberIsAdmin: s.memberIsAdmin && other.memberIsAdmin, rights: rights}
 }
 
 func (r *Roster) keyStatuses() map[string]keyStatus {
 	all := map[string]keyStatus{}
-	for _, f := range r.Former {
-		all[f.Fingerprint] = keyStatus{member: f.Name, isFormer: true}
+	for _, f := range r.FormerKeys {
+		all[f.Fingerprint] = keyStatus{memberName: f.MemberName, isFormer: true}
 	}
 	for _, key := range r.Keys() {
-		all[key.Fingerprint] = keyStatus{member: key.Comment, admin: r.Member(key.Comment).Admin, rights: key.Signer}
+		all[key.Fingerprint] = keyStatus{memberName: key.Comment, memberIsAdmin: r.Member(key.Comment).Admin, rights: key.Signer}
 	}
 	return all
 }
 
-// IsSubsetOf reports whether r gives no right that "other" lacks. That includes the added keys that "other" has removed.
-func (r *Roster) IsSubsetOf(other *Roster) bool {
+// GrantsNoMoreThan reports whether r gives no right that "other" lacks. That includes the added keys that "other" has removed.
+func (r *Roster) GrantsNoMoreThan(other *Roster) bool {
 	theirs := other.keyStatuses()
 	ours := r.keyStatuses()
 	for fingerprint, s := range ours {
@@ -52,50 +52,52 @@ func (r *Roster) IsSubsetOf(other *Roster) bool {
 			return false
 		}
 	}
-	return !slices.ContainsFunc(other.Former, func(f FormerKey) bool { return !ours[f.Fingerprint].isFormer })
+	return !slices.ContainsFunc(other.FormerKeys, func(f FormerKey) bool { return !ours[f.Fingerprint].isFormer })
 }
 
 // HaveCommonAdmin reports whether somebody can join these lists.
 func HaveCommonAdmin(sides ...*SignedList) bool {
-	return slices.ContainsFunc(sides[0].admins, func(admin string) bool {
+	return slices.ContainsFunc(sides[0].adminFingerprints, func(admin string) bool {
 		return !slices.ContainsFunc(sides, func(s *SignedList) bool { return !s.IsAdmin(admin) })
 	})
 }
 
-// Merge returns the roster that joins the sides of a fork. "now" is the time of the removals that it makes itself.
+// MergeFork returns the roster that joins the sides of a fork. "now" is the time of the removals that it makes itself.
 //
 // A change counts unless another side has made a narrower one. A key with no command left is removed, and so is a new key
 // of a member whom another side has removed. A side on which an administrator has signed whom another side has removed or
 // demoted only narrows. A key that the accepted list has removed changes nothing on another side.
-func (c *Chain) Merge(accepted *SignedList, sides []*SignedList, now time.Time) Roster {
+func (c *Chain) MergeFork(accepted *SignedList, sides []*SignedList, now time.Time) Roster {
 	counted := make([]*SignedList, len(sides))
 	for i, side := range sides {
 		counted[i] = new(*side)
-		counted[i].Roster = c.UndoSuspectLists(side.Roster, c.Between(accepted.Digest, side.Digest), func(s *SignedList) bool {
-			return accepted.IsFormer(s.Signer) && !c.Follows(s.Digest, accepted.Digest)
+		counted[i].Roster = c.UndoSuspectChanges(side.Roster, c.ListsSince(accepted.Digest, side.Digest), func(s *SignedList) bool {
+			return accepted.IsFormerKey(s.SignerFingerprint) && !c.IsSameOrDescendant(s.Digest, accepted.Digest)
 		})
 	}
 
 	roster := c.mergeSides(counted, now)
 	for _, side := range sides {
-		roster.PrepareToReplace(&side.Roster, now)
+		roster.RecordKeyChangesSince(&side.Roster, now)
 	}
 
 	return roster
 }
 
-// IsVoidSide reports whether a side of a fork is the work of keys that the accepted list has removed, and of the keys that
+// IsForkByRemovedKeys reports whether a side of a fork is the work of keys that the accepted list has removed, and of the keys that
 // they have made administrators.
-func (c *Chain) IsVoidSide(accepted, side *SignedList) bool {
-	if c.Follows(side.Digest, accepted.Digest) {
+func (c *Chain) IsForkByRemovedKeys(accepted, side *SignedList) bool {
+	if c.IsSameOrDescendant(side.Digest, accepted.Digest) {
 		return false
 	}
 	base := c.CommonAncestor(accepted, side)
-	hasSay := func(s *SignedList) bool { return base.IsAdmin(s.Signer) && !accepted.IsFormer(s.Signer) }
-	return !slices.ContainsFunc(c.Between(accepted.Digest, side.Digest), hasSay)
+	hasSay := func(s *SignedList) bool {
+		return base.IsAdmin(s.SignerFingerprint) && !accepted.IsFormerKey(s.SignerFingerprint)
+	}
+	return !slices.ContainsFunc(c.ListsSince(accepted.Digest, side.Digest), hasSay)
 }
 
-// mergeSides is Merge for a party that is on no side.
+// mergeSides is MergeFork for a party that is on no side.
 func (c *Chain) mergeSides(sides []*SignedList, now time.Time) Roster {
 	base := c.CommonAncestor(sides...)
 	before := base.keyStatuses()
@@ -126,14 +128,14 @@ func (c *Chain) mergeSides(sides []*SignedList, now time.Time) Roster {
 		}
 	}
 
-	return rosterOf(merged, base, sides, now)
+	return buildMergedRoster(merged, base, sides, now)
 }
 
 // signedByDeposedAdmin reports whether a list of one side is signed by an administrator of the base whom another side has deposed.
 func (c *Chain) signedByDeposedAdmin(base, side *SignedList, sides []*SignedList) bool {
 	for _, other := range sides {
-		for _, s := range c.Between(other.Digest, side.Digest) {
-			if base.IsAdmin(s.Signer) && !other.IsAdmin(s.Signer) {
+		for _, s := range c.ListsSince(other.Digest, side.Digest) {
+			if base.IsAdmin(s.SignerFingerprint) && !other.IsAdmin(s.SignerFingerprint) {
 				return true
 			}
 		}
@@ -141,8 +143,8 @@ func (c *Chain) signedByDeposedAdmin(base, side *SignedList, sides []*SignedList
 	return false
 }
 
-// rosterOf names every key of the lists: as a member's, or as a former one.
-func rosterOf(merged map[string]keyStatus, base *SignedList, sides []*SignedList, now time.Time) (r Roster) {
+// buildMergedRoster names every key of the lists: as a member's, or as a former one.
+func buildMergedRoster(merged map[string]keyStatus, base *SignedList, sides []*SignedList, now time.Time) (r Roster) {
 	hasLeft := func(name string) bool {
 		return base.Member(name) != nil && slices.ContainsFunc(sides, func(s *SignedList) bool { return s.Member(name) == nil })
 	}
@@ -155,38 +157,38 @@ func rosterOf(merged map[string]keyStatus, base *SignedList, sides []*SignedList
 
 		done[key.Fingerprint] = true
 		s := merged[key.Fingerprint]
-		if !s.isActive() || hasLeft(s.member) {
-			r.Former = append(r.Former, key)
+		if !s.isActive() || hasLeft(s.memberName) {
+			r.FormerKeys = append(r.FormerKeys, key)
 			return
 		}
 
-		if r.Member(s.member) == nil {
-			r.Members = append(r.Members, Member{Name: s.member, Admin: true})
+		if r.Member(s.memberName) == nil {
+			r.Members = append(r.Members, Member{Name: s.memberName, Admin: true})
 		}
 
-		m := r.Member(s.member)
-		m.Admin = m.Admin && s.admin
-		m.Keys = append(m.Keys, Key{Signer: s.rights}.Line())
+		m := r.Member(s.memberName)
+		m.Admin = m.Admin && s.memberIsAdmin
+		m.Keys = append(m.Keys, Key{Signer: s.rights}.SignerFileLine())
 	}
 
 	lists := slices.Concat([]*SignedList{base}, sides)
 	for _, s := range lists {
-		for _, f := range s.Former {
+		for _, f := range s.FormerKeys {
 			place(f)
 		}
 	}
 
 	for _, s := range lists {
 		for _, key := range s.Keys() {
-			place(FormerKey{Name: key.Comment, Fingerprint: key.Fingerprint, At: now})
+			place(FormerKey{MemberName: key.Comment, Fingerprint: key.Fingerprint, RemovedAt: now})
 		}
-		r.Returned = append(r.Returned, s.Returned...)
+		r.ReturnedKeys = append(r.ReturnedKeys, s.ReturnedKeys...)
 	}
 
-	slices.Sort(r.Returned)
-	r.Returned = slices.DeleteFunc(slices.Compact(r.Returned), r.IsFormer)
-	r.Kept = slices.DeleteFunc(slices.Clone(sides[0].Kept), func(kept string) bool {
-		return slices.ContainsFunc(sides, func(s *SignedList) bool { return !slices.Contains(s.Kept, kept) })
+	slices.Sort(r.ReturnedKeys)
+	r.ReturnedKeys = slices.DeleteFunc(slices.Compact(r.ReturnedKeys), r.IsFormerKey)
+	r.KeptOutsideKeys = slices.DeleteFunc(slices.Clone(sides[0].KeptOutsideKeys), func(kept string) bool {
+		return slices.ContainsFunc(sides, func(s *SignedList) bool { return !slices.Contains(s.KeptOutsideKeys, kept) })
 	})
 	return r
 }
@@ -198,15 +200,15 @@ func (c *Chain) ContestedMembers(one, other *SignedList) []string {
 	changedBy := func(side *SignedList) (members []string) {
 		after := side.keyStatuses()
 		for _, key := range changedKeys(base, after) {
-			members = append(members, cmp.Or(after[key].member, base[key].member))
+			members = append(members, cmp.Or(after[key].memberName, base[key].memberName))
 		}
 		return members
 	}
 
 	against := func(side, opposite *SignedList) []string {
 		involved := changedBy(opposite)
-		for _, s := range c.Between(side.Digest, opposite.Digest) {
-			involved = append(involved, base[s.Signer].member)
+		for _, s := range c.ListsSince(side.Digest, opposite.Digest) {
+			involved = append(involved, base[s.SignerFingerprint].memberName)
 		}
 		return slices.DeleteFunc(changedBy(side), func(name string) bool { return !slices.Contains(involved, name) })
 	}

@@ -43,10 +43,10 @@ func TestMergeGivesNoContestedRight(t *testing.T) { // R46
 		"removal by demoted key":     {setAdmin(ada, false), remove(mo), "ada dana*"},
 		"removal by removed key":     {remove(ada), remove(mo), "dana* mo"},
 	} {
-		accepted, side := next(base, dana, c.byDana), next(base, ada, c.byAda).Head
-		chain := accepted.chain.withFiles([]File{side.File})
-		for _, sides := range [][]*SignedList{{accepted.Head, side}, {side, accepted.Head}} {
-			if got := describe(chain.Merge(accepted.Head, sides, time.Time{})); got != c.want {
+		accepted, side := next(base, dana, c.byDana), next(base, ada, c.byAda).CurrentList
+		chain := accepted.chain.cloneWithLists([]SignedFile{side.File})
+		for _, sides := range [][]*SignedList{{accepted.CurrentList, side}, {side, accepted.CurrentList}} {
+			if got := describe(chain.MergeFork(accepted.CurrentList, sides, time.Time{})); got != c.want {
 				t.Errorf("%s: got %q, want %q", name, got, c.want)
 			}
 		}
@@ -57,7 +57,7 @@ func TestUndoReachesKeysThatSuspectPromoted(t *testing.T) { // R46
 	base := newTeam()
 	h := next(next(next(base, ada, admit(laptop, true)), laptop, remove(mo)), dana, admit(tablet, false))
 	for suspect, want := range map[person]string{mo: "ada* dana* laptop* tablet", laptop: "ada* dana* laptop* mo tablet", ada: "ada* dana* mo tablet"} {
-		got := h.chain.UndoSuspectLists(h.Head.Roster, h.chain.Between(base.Head.Digest, h.Head.Digest), func(s *SignedList) bool { return s.Signer == suspect.fingerprint() })
+		got := h.chain.UndoSuspectChanges(h.CurrentList.Roster, h.chain.ListsSince(base.CurrentList.Digest, h.CurrentList.Digest), func(s *SignedList) bool { return s.SignerFingerprint == suspect.fingerprint() })
 		if describe(got) != want {
 			t.Errorf("suspect %s: got %q, want %q", suspect, describe(got), want)
 		}
@@ -81,16 +81,16 @@ func TestRosterNeedsAdministratorWithFullKey(t *testing.T) { // R46
 }
 
 func TestIsSubsetOfDetectsEveryGain(t *testing.T) { // R46, R49
-	base := next(newTeam(), dana, remove(tablet)).Head
+	base := next(newTeam(), dana, remove(tablet)).CurrentList
 	for name, edit := range map[string]func(*Roster){
 		"removal":           remove(mo),
 		"addition":          admit(laptop, false),
 		"promotion":         setAdmin(mo, true),
-		"forgotten removal": func(r *Roster) { r.Former = nil },
+		"forgotten removal": func(r *Roster) { r.FormerKeys = nil },
 	} {
 		r := base.Clone()
 		edit(&r)
-		if got := r.IsSubsetOf(&base.Roster); got != (name == "removal") {
+		if got := r.GrantsNoMoreThan(&base.Roster); got != (name == "removal") {
 			t.Errorf("%s: got %t", name, got)
 		}
 	}

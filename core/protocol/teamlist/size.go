@@ -15,37 +15,37 @@ const (
 
 // Size is how much of the limits a team uses.
 type Size struct {
-	TeamBytes, TeamLists, RosterBytes int
+	AllListsBytes, ListCount, RosterBytes int
 }
 
-// SizeWith returns the size of the team after one more list with this roster.
-func (h *InForce) SizeWith(next Roster) Size {
+// SizeWithNextList returns the size of the team after one more list with this roster.
+func (h *Membership) SizeWithNextList(next Roster) Size {
 	whole, _ := marshalText(List{Roster: next}) // a roster has only texts and times
-	next.Former = nil
+	next.FormerKeys = nil
 	members, _ := marshalText(List{Roster: next})
-	size := Size{TeamBytes: len(whole), TeamLists: len(h.chain.lists) + 1, RosterBytes: len(members)}
+	size := Size{AllListsBytes: len(whole), ListCount: len(h.chain.lists) + 1, RosterBytes: len(members)}
 	for _, s := range h.chain.lists {
-		size.TeamBytes += len(s.File)
+		size.AllListsBytes += len(s.File)
 	}
 	return size
 }
 
-// Percent returns the share of the limit that the team is closest to. It is above 100 past a limit.
-func (s Size) Percent() int {
+// PercentOfNearestLimit returns the share of the limit that the team is closest to. It is above 100 past a limit.
+func (s Size) PercentOfNearestLimit() int {
 	share := func(used, limit int) int { return (100*used + limit - 1) / limit }
-	return max(share(s.TeamBytes, MaxTeamBytes), share(s.TeamLists, MaxTeamLists), share(s.RosterBytes, MaxRosterBytes))
+	return max(share(s.AllListsBytes, MaxTeamBytes), share(s.ListCount, MaxTeamLists), share(s.RosterBytes, MaxRosterBytes))
 }
 
-// forgetOldestRemovals drops former keys that the previous lists name too, until the list fits into a file. Every party
+// trimFormerKeysToFit drops former keys that the previous lists name too, until the list fits into a file. Every party
 // keeps these removals in its History.
-func (l *List) forgetOldestRemovals(previous []*SignedList) {
+func (l *List) trimFormerKeysToFit(previous []*SignedList) {
 	isNew := func(f FormerKey) bool {
-		return !slices.ContainsFunc(previous, func(s *SignedList) bool { return s.IsFormer(f.Fingerprint) })
+		return !slices.ContainsFunc(previous, func(s *SignedList) bool { return s.IsFormerKey(f.Fingerprint) })
 	}
-	for len(l.Former) > 0 && !isNew(l.Former[0]) {
+	for len(l.FormerKeys) > 0 && !isNew(l.FormerKeys[0]) {
 		if text, _ := marshalText(*l); len(text) <= maxText {
 			return
 		}
-		l.Former = l.Former[1:]
+		l.FormerKeys = l.FormerKeys[1:]
 	}
 }

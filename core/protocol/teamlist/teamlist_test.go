@@ -24,9 +24,9 @@ func (p person) signer() ssh.Signer {
 }
 
 func (p person) PublicKey() (ssh.PublicKey, error) { return p.signer().PublicKey(), nil }
-func (p person) line() string                      { return signerfile.FullSigner(p.signer().PublicKey()).Key }
+func (p person) line() string                      { return signerfile.FullAccessSigner(p.signer().PublicKey()).PublicKey }
 func (p person) fingerprint() string {
-	return signerfile.FullSigner(p.signer().PublicKey()).Fingerprint
+	return signerfile.FullAccessSigner(p.signer().PublicKey()).Fingerprint
 }
 
 func (p person) Sign(message []byte, namespace string) ([]byte, error) {
@@ -46,32 +46,32 @@ func must[T any](value T, err error) T {
 	return value
 }
 
-func newTeam() *InForce {
+func newTeam() *Membership {
 	//lint:ignore SA1019 released programs accept only X25519 keys
-	list := List{Team: rand.Text(), Number: 1, Key: must(age.GenerateX25519Identity()).Recipient().String(),
+	list := List{TeamID: rand.Text(), VersionNumber: 1, TeamAgeKey: must(age.GenerateX25519Identity()).Recipient().String(),
 		Roster: Roster{Members: []Member{dana.member(true), ada.member(true), mo.member(false)}}}
 	first := must(SignList(list, dana))
-	return must(FromFirstUpdate(Update{First: first.Digest, Head: first.Digest, Lists: []File{first.File}}))
+	return must(FromTrustedUpdate(Update{FirstListDigest: first.Digest, HeadDigest: first.Digest, Lists: []SignedFile{first.File}}))
 }
 
 // next returns what the administrator holds after a change of the list.
-func next(h *InForce, by person, edit func(*Roster)) *InForce {
-	roster := h.Head.Clone()
+func next(h *Membership, by person, edit func(*Roster)) *Membership {
+	roster := h.CurrentList.Clone()
 	edit(&roster)
-	s := must(SignList(List{Key: h.Head.Key, Roster: roster}, by, h.Head))
-	return must(h.Apply(Update{First: s.First, Head: s.Digest, Lists: []File{s.File}}, nil))
+	s := must(SignList(List{TeamAgeKey: h.CurrentList.TeamAgeKey, Roster: roster}, by, h.CurrentList))
+	return must(h.WithUpdate(Update{FirstListDigest: s.FirstDigest, HeadDigest: s.Digest, Lists: []SignedFile{s.File}}, nil))
 }
 
-func withKey(h *InForce, by, key person) *InForce {
-	u := h.UpdateSince(h.Head.Digest)
-	u.Additions = []File{must(SignAddition(KindKey, key.line(), h.Head.Digest, by))}
-	return must(h.Apply(u, nil))
+func withKey(h *Membership, by, key person) *Membership {
+	u := h.UpdateSince(h.CurrentList.Digest)
+	u.Additions = []SignedFile{must(SignAddition(KindKey, key.line(), h.CurrentList.Digest, by))}
+	return must(h.WithUpdate(u, nil))
 }
 
 func remove(p person) func(*Roster) {
 	return func(r *Roster) {
 		r.Members = slices.DeleteFunc(r.Members, func(m Member) bool { return m.Name == string(p) })
-		r.Former = append(r.Former, FormerKey{Name: string(p), Fingerprint: p.fingerprint()})
+		r.FormerKeys = append(r.FormerKeys, FormerKey{MemberName: string(p), Fingerprint: p.fingerprint()})
 	}
 }
 
@@ -81,37 +81,37 @@ func TestPartyAcceptsOnlyDescendant(t *testing.T) { // R46
 	afterwards := next(inForce, dana, remove(mo))
 
 	forged := List{
-		Kind:   kindList,
-		Team:   inForce.Head.Team,
-		Number: 3,
-		First:  start.Head.Digest,
-		Key:    inForce.Head.Key,
-		Roster: start.Head.Roster,
-		Signer: ada.fingerprint(),
+		DocumentKind:      kindList,
+		TeamID:            inForce.CurrentList.TeamID,
+		VersionNumber:     3,
+		FirstDigest:       start.CurrentList.Digest,
+		TeamAgeKey:        inForce.CurrentList.TeamAgeKey,
+		Roster:            start.CurrentList.Roster,
+		SignerFingerprint: ada.fingerprint(),
 	}
 
 	fork := next(start, ada, remove(dana))
 	byHer := func(previous ...Digest) Update {
-		forged.Previous = previous
+		forged.PreviousDigests = previous
 		f := must(signJSON(forged, ada))
-		return Update{First: forged.First, Head: f.Digest(), Lists: []File{fork.Head.File, f}}
+		return Update{FirstListDigest: forged.FirstDigest, HeadDigest: f.TextDigest(), Lists: []SignedFile{fork.CurrentList.File, f}}
 	}
 
 	for name, test := range map[string]struct {
 		update Update
-		head   *InForce
+		head   *Membership
 		err    error
 	}{
-		"a later list":                     {afterwards.UpdateSince(inForce.Head.Digest), afterwards, nil},
+		"a later list":                     {afterwards.UpdateSince(inForce.CurrentList.Digest), afterwards, nil},
 		"an earlier list":                  {start.UpdateSince(""), inForce, nil},
 		"a fork":                           {fork.UpdateSince(""), nil, ErrFork},
-		"a list after a missing one":       {next(afterwards, dana, func(*Roster) {}).UpdateSince(afterwards.Head.Digest), nil, ErrGap},
+		"a list after a missing one":       {next(afterwards, dana, func(*Roster) {}).UpdateSince(afterwards.CurrentList.Digest), nil, ErrGap},
 		"another team":                     {newTeam().UpdateSince(""), nil, ErrOtherTeam},
-		"a list by a former administrator": {byHer(inForce.Head.Digest), nil, ErrGap},
-		"a join by one side":               {byHer(fork.Head.Digest, inForce.Head.Digest), nil, ErrGap},
+		"a list by a former administrator": {byHer(inForce.CurrentList.Digest), nil, ErrGap},
+		"a join by one side":               {byHer(fork.CurrentList.Digest, inForce.CurrentList.Digest), nil, ErrGap},
 	} {
-		got, err := inForce.Apply(must(ParseUpdate(test.update.Format())), nil)
-		if !errors.Is(err, test.err) || err == nil && got.Head.Digest != test.head.Head.Digest {
+		got, err := inForce.WithUpdate(must(ParseUpdate(test.update.Format())), nil)
+		if !errors.Is(err, test.err) || err == nil && got.CurrentList.Digest != test.head.CurrentList.Digest {
 			t.Errorf("%s: Apply: got %v, want the error or head of this case", name, err)
 		}
 	}
@@ -125,17 +125,17 @@ func TestAddedKeysFollowKeyThatAddedThem(t *testing.T) { // R46
 	}
 
 	limited := next(admin, dana, func(r *Roster) { r.Member("ada").Keys = []string{`command="uptime" ` + ada.line()} })
-	if key, counts := FindKey(must(machine.Apply(limited.UpdateSince(""), nil)).Keys, tablet.fingerprint()); counts {
+	if key, counts := FindKey(must(machine.WithUpdate(limited.UpdateSince(""), nil)).Keys, tablet.fingerprint()); counts {
 		t.Errorf("after a narrowing, the added key is %+v", key)
 	}
 
 	removed := next(admin, dana, remove(ada))
-	returned := next(removed, dana, func(r *Roster) { *r = admin.Head.Roster })
-	for _, h := range []*InForce{removed, returned} {
+	returned := next(removed, dana, func(r *Roster) { *r = admin.CurrentList.Roster })
+	for _, h := range []*Membership{removed, returned} {
 		replayed := h.UpdateSince("")
 		replayed.Additions = machine.UpdateSince("").Additions
-		if keys := must(machine.Apply(replayed, nil)).Keys; len(keys) != len(h.Keys) {
-			t.Errorf("under list %d, the machine has %+v", h.Head.Number, keys)
+		if keys := must(machine.WithUpdate(replayed, nil)).Keys; len(keys) != len(h.Keys) {
+			t.Errorf("under list %d, the machine has %+v", h.CurrentList.VersionNumber, keys)
 		}
 	}
 }
@@ -143,8 +143,8 @@ func TestAddedKeysFollowKeyThatAddedThem(t *testing.T) { // R46
 func FuzzApply(f *testing.F) {
 	inForce := newTeam()
 	f.Add(withKey(next(inForce, dana, remove(ada)), mo, laptop).UpdateSince("").Format())
-	f.Add(next(inForce, dana, remove(ada)).PinnedUpdate(0).Format())
-	f.Add(next(inForce, dana, remove(ada)).Steps(inForce.Head.Digest, 0)[0].Format())
+	f.Add(next(inForce, dana, remove(ada)).SnapshotUpdate(0).Format())
+	f.Add(next(inForce, dana, remove(ada)).StepUpdates(inForce.CurrentList.Digest, 0)[0].Format())
 	f.Add([]byte("# chain list AAAA\n"))
 
 	f.Fuzz(func(t *testing.T, text []byte) {
@@ -152,10 +152,10 @@ func FuzzApply(f *testing.F) {
 		if err != nil {
 			return
 		}
-		if staged, _ := inForce.Stage(u, nil); staged != nil && !LoadStaged(staged.Format()).follows(inForce) {
+		if staged, _ := inForce.StageStep(u, nil); staged != nil && !LoadStaged(staged.Format()).continuesFrom(inForce) {
 			t.Error("the staged lists do not continue the party's")
 		}
-		if got, err := inForce.Apply(u, nil); err == nil && !got.HasList(inForce.Head.Digest) {
+		if got, err := inForce.WithUpdate(u, nil); err == nil && !got.HasList(inForce.CurrentList.Digest) {
 			t.Error("the party has left its list")
 		}
 	})

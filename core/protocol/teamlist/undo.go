@@ -6,25 +6,25 @@ import (
 	"time"
 )
 
-// UndoSuspectLists returns a roster without the changes that suspect lists have made. "lists" lead to that roster, each after those
+// UndoSuspectChanges returns a roster without the changes that suspect lists have made. "lists" lead to that roster, each after those
 // that it follows. A list is also suspect if a suspect list has made its signer an administrator. If another list has
 // changed a key again, that change stays. A key that only suspect lists have named is in no part of the result.
-func (c *Chain) UndoSuspectLists(roster Roster, lists []*SignedList, suspect func(*SignedList) bool) Roster {
+func (c *Chain) UndoSuspectChanges(roster Roster, lists []*SignedList, suspect func(*SignedList) bool) Roster {
 	roster = roster.Clone()
 	earlier := map[string]*Roster{} // by fingerprint, the roster before the key's first suspect change
 	promoted := map[string]bool{}
 	for _, s := range lists {
-		if len(s.Previous) == 0 {
+		if len(s.PreviousDigests) == 0 {
 			continue
 		}
 
-		isSuspect := suspect(s) || promoted[s.Signer]
+		isSuspect := suspect(s) || promoted[s.SignerFingerprint]
 		was := c.rosterBefore(s)
 		before := was.keyStatuses()
 
 		after := s.keyStatuses()
 		for _, key := range changedKeys(before, after) {
-			promoted[key] = isSuspect && (promoted[key] || after[key].admin)
+			promoted[key] = isSuspect && (promoted[key] || after[key].memberIsAdmin)
 			if !isSuspect {
 				delete(earlier, key)
 			} else if earlier[key] == nil {
@@ -33,12 +33,14 @@ func (c *Chain) UndoSuspectLists(roster Roster, lists []*SignedList, suspect fun
 		}
 
 		if isSuspect {
-			roster.Kept = slices.DeleteFunc(roster.Kept, func(key string) bool { return slices.Contains(s.Kept, key) && !slices.Contains(was.Kept, key) })
+			roster.KeptOutsideKeys = slices.DeleteFunc(roster.KeptOutsideKeys, func(key string) bool {
+				return slices.Contains(s.KeptOutsideKeys, key) && !slices.Contains(was.KeptOutsideKeys, key)
+			})
 		}
 	}
 
 	for _, key := range slices.Sorted(maps.Keys(earlier)) {
-		roster.copyKey(earlier[key], key)
+		roster.copyKeyStatus(earlier[key], key)
 	}
 
 	return roster
@@ -47,7 +49,7 @@ func (c *Chain) UndoSuspectLists(roster Roster, lists []*SignedList, suspect fun
 // rosterBefore returns what a list would say if its signer had changed nothing.
 func (c *Chain) rosterBefore(s *SignedList) *Roster {
 	var previous []*SignedList
-	for _, d := range s.Previous {
+	for _, d := range s.PreviousDigests {
 		previous = append(previous, c.lists[d])
 	}
 	if len(previous) == 1 {
@@ -62,13 +64,13 @@ func changedKeys(before, after map[string]keyStatus) []string {
 	return slices.DeleteFunc(slices.Collect(maps.Keys(all)), func(key string) bool { return before[key].equal(after[key]) })
 }
 
-// copyKey makes r say about a key what "from" says.
-func (r *Roster) copyKey(from *Roster, fingerprint string) {
-	wasRemoved := r.IsFormer(fingerprint) || slices.Contains(r.Returned, fingerprint)
-	r.dropKey(fingerprint)
-	for _, f := range from.Former {
+// copyKeyStatus makes r say about a key what "from" says.
+func (r *Roster) copyKeyStatus(from *Roster, fingerprint string) {
+	wasRemoved := r.IsFormerKey(fingerprint) || slices.Contains(r.ReturnedKeys, fingerprint)
+	r.eraseKey(fingerprint)
+	for _, f := range from.FormerKeys {
 		if f.Fingerprint == fingerprint {
-			r.Former = append(r.Former, f)
+			r.FormerKeys = append(r.FormerKeys, f)
 		}
 	}
 
@@ -82,43 +84,43 @@ func (r *Roster) copyKey(from *Roster, fingerprint string) {
 
 	m := r.Member(key.Comment)
 	m.Admin = from.Member(m.Name).Admin
-	m.Keys = append(m.Keys, key.Line())
+	m.Keys = append(m.Keys, key.SignerFileLine())
 	if wasRemoved {
-		r.Returned = append(r.Returned, fingerprint)
+		r.ReturnedKeys = append(r.ReturnedKeys, fingerprint)
 	}
 }
 
-// dropKey takes a key out of all parts of the roster. A member goes with the last key.
-func (r *Roster) dropKey(fingerprint string) {
+// eraseKey takes a key out of all parts of the roster. A member goes with the last key.
+func (r *Roster) eraseKey(fingerprint string) {
 	for i := range r.Members {
 		r.Members[i].Keys = slices.DeleteFunc(r.Members[i].Keys, func(line string) bool {
-			key, _ := ParseKey(line) // Check has parsed it
+			key, _ := ParseSignerLine(line) // Check has parsed it
 			return key.Fingerprint == fingerprint
 		})
 	}
 	r.Members = slices.DeleteFunc(r.Members, func(m Member) bool { return len(m.Keys) == 0 })
-	r.Former = slices.DeleteFunc(r.Former, func(f FormerKey) bool { return f.Fingerprint == fingerprint })
-	r.Returned = slices.DeleteFunc(r.Returned, func(key string) bool { return key == fingerprint })
+	r.FormerKeys = slices.DeleteFunc(r.FormerKeys, func(f FormerKey) bool { return f.Fingerprint == fingerprint })
+	r.ReturnedKeys = slices.DeleteFunc(r.ReturnedKeys, func(key string) bool { return key == fingerprint })
 }
 
-// Remove makes a key a former one.
-func (r *Roster) Remove(key FormerKey) {
-	r.dropKey(key.Fingerprint)
-	r.Former = append(r.Former, key)
+// MarkKeyRemoved makes a key a former one.
+func (r *Roster) MarkKeyRemoved(key FormerKey) {
+	r.eraseKey(key.Fingerprint)
+	r.FormerKeys = append(r.FormerKeys, key)
 }
 
-// PrepareToReplace prepares r for parties that hold "other". It names the keys that r lacks as former ones, and the former keys that
+// RecordKeyChangesSince prepares r for parties that hold "other". It names the keys that r lacks as former ones, and the former keys that
 // count in r as returned ones.
-func (r *Roster) PrepareToReplace(other *Roster, now time.Time) {
+func (r *Roster) RecordKeyChangesSince(other *Roster, now time.Time) {
 	ours := r.keyStatuses()
 	for _, key := range other.Keys() {
 		if _, named := ours[key.Fingerprint]; !named {
-			r.Remove(FormerKey{Name: key.Comment, Fingerprint: key.Fingerprint, At: now})
+			r.MarkKeyRemoved(FormerKey{MemberName: key.Comment, Fingerprint: key.Fingerprint, RemovedAt: now})
 		}
 	}
-	for _, f := range other.Former {
-		if ours[f.Fingerprint].isActive() && !slices.Contains(r.Returned, f.Fingerprint) {
-			r.Returned = append(r.Returned, f.Fingerprint)
+	for _, f := range other.FormerKeys {
+		if ours[f.Fingerprint].isActive() && !slices.Contains(r.ReturnedKeys, f.Fingerprint) {
+			r.ReturnedKeys = append(r.ReturnedKeys, f.Fingerprint)
 		}
 	}
 }

@@ -19,39 +19,39 @@ const (
 
 // Update brings a party to a list. Nothing has verified it.
 type Update struct {
-	First     Digest // the team's identity
-	Head      Digest
-	Lists     []File // it can leave out those that the party has
-	Additions []File
+	FirstListDigest Digest // the team's identity
+	HeadDigest      Digest
+	Lists           []SignedFile // it can leave out those that the party has
+	Additions       []SignedFile
 	// History stands for the lists that a pinned update leaves out. Only a party that trusts the sender believes it.
 	History History
-	// StepTo makes the update a step, and names the list up to which it leads. Head is the goal of all steps, so a program
+	// StepEndDigest makes the update a step, and names the list up to which it leads. Head is the goal of all steps, so a program
 	// that knows no steps finds a gap, and grants nothing.
-	StepTo Digest
+	StepEndDigest Digest
 }
 
-// Size returns about the length of the result of Format, and never less.
-func (u Update) Size() int {
+// FormattedSizeBound returns about the length of the result of Format, and never less.
+func (u Update) FormattedSizeBound() int {
 	const firstLines = 300 // bytes
-	return firstLines + len(u.History.format()) + sizeOf(u.Lists) + sizeOf(u.Additions)
+	return firstLines + len(u.History.format()) + totalSizeInUpdate(u.Lists) + totalSizeInUpdate(u.Additions)
 }
 
-func sizeOf(files []File) (size int) {
+func totalSizeInUpdate(files []SignedFile) (size int) {
 	for _, f := range files {
 		size += f.sizeInUpdate()
 	}
 	return size
 }
 
-func (f File) sizeInUpdate() int {
+func (f SignedFile) sizeInUpdate() int {
 	return len(signerfile.ChainLinePrefix+"added \n") + base64.StdEncoding.EncodedLen(len(f))
 }
 
 // Format returns the update as lines that are comments in a list of signers.
 func (u Update) Format() []byte {
-	text := fmt.Appendf(nil, "%sfirst %s\n%[1]shead %[3]s\n", signerfile.ChainLinePrefix, u.First, u.Head)
-	if u.StepTo != "" {
-		text = fmt.Appendf(text, "%sstep %s\n", signerfile.ChainLinePrefix, u.StepTo)
+	text := fmt.Appendf(nil, "%sfirst %s\n%[1]shead %[3]s\n", signerfile.ChainLinePrefix, u.FirstListDigest, u.HeadDigest)
+	if u.StepEndDigest != "" {
+		text = fmt.Appendf(text, "%sstep %s\n", signerfile.ChainLinePrefix, u.StepEndDigest)
 	}
 
 	text = append(text, u.History.format()...)
@@ -76,15 +76,15 @@ func ParseUpdate(text []byte) (Update, error) {
 	if len(text) > MaxUpdate {
 		return Update{}, errUpdate
 	}
-	u, err := parseLines(text)
+	u, err := parseUpdateUnbounded(text)
 	if len(u.Lists) > maxLists || len(u.Additions) > maxAdditions {
 		return Update{}, errUpdate
 	}
 	return u, err
 }
 
-// parseLines is ParseUpdate without its limits.
-func parseLines(text []byte) (u Update, err error) {
+// parseUpdateUnbounded is ParseUpdate without its limits.
+func parseUpdateUnbounded(text []byte) (u Update, err error) {
 	found := false
 	for line := range bytes.Lines(text) {
 		rest, isChain := bytes.CutPrefix(bytes.TrimSpace(line), []byte(signerfile.ChainLinePrefix))
@@ -101,7 +101,7 @@ func parseLines(text []byte) (u Update, err error) {
 	switch {
 	case !found:
 		return Update{}, ErrNoUpdate
-	case !u.First.Valid() || !u.Head.Valid():
+	case !u.FirstListDigest.Valid() || !u.HeadDigest.Valid():
 		return Update{}, errUpdate
 	}
 
@@ -109,18 +109,18 @@ func parseLines(text []byte) (u Update, err error) {
 }
 
 func (u *Update) parseLine(word string, value []byte) (err error) {
-	var f File
+	var f SignedFile
 	switch word {
 	case "first":
-		u.First = Digest(value)
+		u.FirstListDigest = Digest(value)
 	case "head":
-		u.Head = Digest(value)
+		u.HeadDigest = Digest(value)
 	case "step":
-		u.StepTo = Digest(value)
+		u.StepEndDigest = Digest(value)
 	case "signed":
-		err = u.History.parseSigned(string(value))
+		err = u.History.parseSignedLine(string(value))
 	case "removed":
-		err = u.History.parseRemoved(string(value))
+		err = u.History.parseRemovedLine(string(value))
 	case "list":
 		f, err = base64.StdEncoding.AppendDecode(nil, value)
 		u.Lists = append(u.Lists, f)

@@ -11,14 +11,14 @@ const (
 
 // The limits of the activity record, in bytes.
 const (
-	MaxActivityRecord = 16 << 20
-	MaxActivityLine   = 32 << 10
+	MaxActivityRecordBytes = 16 << 20
+	MaxActivityLineBytes   = 32 << 10
 )
 
 // ClaimedPersonEnvVar tells agentd login the name that the client claims. A released agentd would refuse a flag.
 const ClaimedPersonEnvVar = "FLEET_CLAIMED_PERSON"
 
-// Values of Actor.Source.
+// Values of Actor.NameSource.
 const (
 	SourceSudo      = "sudo"      // the name is the account that has called sudo
 	SourceSignature = "signature" // the name is the one that the machine's signers have for the key
@@ -28,9 +28,9 @@ const (
 
 // Actor is the person who has done something on a machine.
 type Actor struct {
-	Name   string `json:"name,omitempty"`
-	Source string `json:"source"`
-	Key    string `json:"key,omitempty"` // the fingerprint, with SourceSignature
+	Name           string `json:"name,omitempty"`
+	NameSource     string `json:"source"`
+	KeyFingerprint string `json:"key,omitempty"` // the fingerprint, with SourceSignature
 }
 
 // Values of Activity.Kind.
@@ -49,27 +49,27 @@ const (
 
 // Activity says who has done what. In the agent's record, a line without a kind has the end of the activity with its ID.
 type Activity struct {
-	Schema  string   `json:"schema,omitempty"`
-	ID      string   `json:"id,omitempty"` // of the session or copy
-	Kind    string   `json:"kind,omitempty"`
-	At      Time     `json:"at,omitzero"`
-	By      Actor    `json:"by,omitzero"`
-	Order   string   `json:"order,omitempty"`
-	Argv    []string `json:"argv,omitempty"` // a command, or an operation with its target
-	ArgvCut bool     `json:"argv_cut,omitempty"`
-	EndedAt Time     `json:"ended_at,omitzero"`
+	Schema          string   `json:"schema,omitempty"`
+	SessionOrCopyID string   `json:"id,omitempty"` // of the session or copy
+	Kind            string   `json:"kind,omitempty"`
+	StartedAt       Time     `json:"at,omitzero"`
+	By              Actor    `json:"by,omitzero"`
+	OrderID         string   `json:"order,omitempty"`
+	Argv            []string `json:"argv,omitempty"` // a command, or an operation with its target
+	ArgvCut         bool     `json:"argv_cut,omitempty"`
+	EndedAt         Time     `json:"ended_at,omitzero"`
 	// Result is "ok", "failed", SessionGone or a value of Session.CutOffReason. It is empty if no end is recorded.
-	Result string `json:"result,omitempty"`
-	Exit   *int   `json:"exit,omitempty"`
-	// Files has the paths that a copy has written. MoreFiles counts those that did not fit into the record.
-	Files     []string `json:"files,omitempty"`
-	MoreFiles int      `json:"more_files,omitempty"`
+	Result   string `json:"result,omitempty"`
+	ExitCode *int   `json:"exit,omitempty"`
+	// WrittenFiles has the paths that a copy has written. MoreFilesCount counts those that did not fit into the record.
+	WrittenFiles   []string `json:"files,omitempty"`
+	MoreFilesCount int      `json:"more_files,omitempty"`
 }
 
 // Activities is the output of fleet sessions --since, oldest first.
 type Activities struct {
 	Schema string `json:"schema"`
-	// BeginsAt is the time of the record's oldest entry. The machine knows nothing about earlier times.
-	BeginsAt   Time       `json:"begins_at,omitzero"`
-	Activities []Activity `json:"activities"`
+	// RecordBeginsAt is the time of the record's oldest entry. The machine knows nothing about earlier times.
+	RecordBeginsAt Time       `json:"begins_at,omitzero"`
+	Activities     []Activity `json:"activities"`
 }

@@ -8,14 +8,14 @@ import "time"
 type AdmitRequest struct {
 	InstallationDigest string            `json:"installation_digest"` // SHA-256 of the installation ID's 32 hexadecimal digits
 	CredentialDigest   string            `json:"credential_digest"`   // SHA-256 of the credential's secret
-	Name               string            `json:"name,omitempty"`      // takes precedence over the name that the machine suggests
+	MachineName        string            `json:"name,omitempty"`      // takes precedence over the name that the machine suggests
 	Labels             map[string]string `json:"labels,omitempty"`
-	Scope              string            `json:"scope,omitempty"`           // user | system
+	InstallScope       string            `json:"scope,omitempty"`           // user | system
 	ServiceManager     string            `json:"service_manager,omitempty"` // a plugin's name, such as systemd
-	Touch              *Touch            `json:"touch,omitempty"`           // proof that the person touched a security key, if the plane requires it
-	// ExpiresS admits the machine in advance. It must join (see Joining) and check in within this time, which is at most
+	TouchProof         *Touch            `json:"touch,omitempty"`           // proof that the person touched a security key, if the plane requires it
+	// AdmissionExpiresS admits the machine in advance. It must join (see Joining) and check in within this time, which is at most
 	// MaxAdmissionLifetime. Older planes refuse the field.
-	ExpiresS float64 `json:"expires_s,omitempty"`
+	AdmissionExpiresS float64 `json:"expires_s,omitempty"`
 	// JoinTokenDigest is the SHA-256 of a join token for an admission in advance. Older planes refuse the field.
 	JoinTokenDigest string `json:"join_token_digest,omitempty"`
 	// AgainAs recreates a machine under its former ID. Older planes refuse the field.
@@ -33,23 +33,23 @@ type MachineAdmission struct {
 
 // Values of AdmitAnswer.Status.
 const (
-	AdmitNew      = "new"      // the plane created a machine record with this credential as generation 1
-	AdmitReplaced = "replaced" // the machine's previous credential was never used, so this one replaced it
-	AdmitSame     = "same"     // the machine record already has this credential, so nothing was changed
-	AdmitLiving   = "living"   // the machine has already used a different credential, so nothing was changed
+	AdmitNew           = "new"      // the plane created a machine record with this credential as generation 1
+	AdmitReplaced      = "replaced" // the machine's previous credential was never used, so this one replaced it
+	AdmitSame          = "same"     // the machine record already has this credential, so nothing was changed
+	AdmitAlreadyActive = "living"   // the machine has already used a different credential, so nothing was changed
 )
 
 // AdmitAnswer answers an AdmitRequest.
 type AdmitAnswer struct {
-	Machine    string `json:"machine"`
-	Generation int64  `json:"generation"`
-	Status     string `json:"status"`
-	Name       string `json:"name"`
-	Owner      string `json:"owner"`
-	// Gate is the gate token that the machine should use, if the plane has one.
-	Gate *CredentialGate `json:"gate,omitempty"`
-	// JoinToken means that the request's join token takes the place of Gate. It is false while an older replica serves.
-	JoinToken bool `json:"join_token,omitempty"`
+	Machine              string `json:"machine"`
+	CredentialGeneration int64  `json:"generation"`
+	Status               string `json:"status"`
+	MachineName          string `json:"name"`
+	Owner                string `json:"owner"`
+	// GateToken is the gate token that the machine should use, if the plane has one.
+	GateToken *CredentialGate `json:"gate,omitempty"`
+	// JoinTokenAccepted means that the request's join token takes the place of GateToken. It is false while an older replica serves.
+	JoinTokenAccepted bool `json:"join_token,omitempty"`
 }
 
 // CodeTouchRequired (status 403) means that a request to admit or approve a machine lacks the "touch" field. A
@@ -61,21 +61,21 @@ const CodeTouchRequired = "touch_required"
 type Touch struct {
 	Nonce     string `json:"nonce"`      // the Nonce of a ChallengeAnswer
 	PublicKey string `json:"public_key"` // in the format of authorized_keys, with a type that starts with sk-
-	Signature string `json:"signature"`  // armored SSHSIG over AdmitMessage, in NamespaceAdmit
+	Signature string `json:"signature"`  // armored SSHSIG over AdmitTextToSign, in NamespaceAdmit
 }
 
-// AdmitMessage returns the bytes that Touch.Signature covers: the plane's nonce, its URL, and an AdmitSubject
-// or ApproveSubject.
-func AdmitMessage(nonce, url, subject string) []byte {
+// AdmitTextToSign returns the bytes that Touch.Signature covers: the plane's nonce, its URL, and an AdmitTouchSubject
+// or ApproveTouchSubject.
+func AdmitTextToSign(nonce, url, subject string) []byte {
 	return []byte("fleet admit\nnonce " + nonce + "\nurl " + url + "\n" + subject + "\n")
 }
 
-// AdmitSubject builds the "subject" argument of AdmitMessage from an AdmitRequest's installation and credential
+// AdmitTouchSubject builds the "subject" argument of AdmitTextToSign from an AdmitRequest's installation and credential
 // digests.
-func AdmitSubject(installation, credential string) string {
+func AdmitTouchSubject(installation, credential string) string {
 	return "installation " + installation + "\ncredential " + credential
 }
 
-// ApproveSubject builds the "subject" argument of AdmitMessage from an enrollment's short code. Normalize the
-// code with NormalizeCode first.
-func ApproveSubject(code string) string { return "code " + code }
+// ApproveTouchSubject builds the "subject" argument of AdmitTextToSign from an enrollment's short code. Normalize the
+// code with NormalizeEnrollCode first.
+func ApproveTouchSubject(code string) string { return "code " + code }

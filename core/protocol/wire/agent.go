@@ -16,30 +16,30 @@ const (
 	PathDrain       = "/v1/drain"   // agentd starts no new sessions
 	PathUndrain     = "/v1/undrain"
 	PathProbe       = "/v1/probe"         // runs the probes now
-	PathOrderPickup = "/v1/orders/pickup" // POST OrderPickup
-	PathOrderCancel = "/v1/orders/cancel" // POST OrderCancel, answered with AgentStatus
+	PathOrderPickup = "/v1/orders/pickup" // POST OrderPickupRequest
+	PathOrderCancel = "/v1/orders/cancel" // POST OrderCancelNotice, answered with AgentStatus
 
-	PathTokens = "/v1/tokens" // POST TokenMint; served only on the agent's second socket, mint.sock
+	PathTokens = "/v1/tokens" // POST MintTokenRequest; served only on the agent's second socket, mint.sock
 	PathReload = "/v1/reload" // reads the credential files again; served only on mint.sock
 	// PathRefresh is PathReload without reconnecting to the plane. Older agents ignore the parameter.
 	PathRefresh = PathReload + "?reconnect=false"
 )
 
-// HeaderAfter is a response header for PathLogs. It confirms that the agent applied the "after" query
+// HeaderLogsAfter is a response header for PathLogs. It confirms that the agent applied the "after" query
 // parameter. Older agents ignore the parameter and omit the header.
-const HeaderAfter = "Fleet-After"
+const HeaderLogsAfter = "Fleet-After"
 
 // CodeAuthFailed means that an SSH server has refused the login.
 const CodeAuthFailed = "auth_failed"
 
 // Error codes that the agent's socket API returns.
 const (
-	CodeDraining         = "draining"
-	CodeSessionUnusable  = "session_unusable"
-	CodeWorkspaceMissing = "workspace_missing"
-	CodeCannotTell       = "cannot_tell"
-	CodeNoVersion        = "no_version"  // an update names a version that is not installed
-	CodeOrderAlone       = "order_alone" // no session can start while an exclusive order (Order.Alone) is running
+	CodeDraining            = "draining"
+	CodeSessionUnusable     = "session_unusable"
+	CodeWorkspaceMissing    = "workspace_missing"
+	CodeCannotTell          = "cannot_tell"
+	CodeVersionNotInstalled = "no_version"  // an update names a version that is not installed
+	CodeOrderAlone          = "order_alone" // no session can start while an exclusive order (Order.Alone) is running
 )
 
 // States of the machine's credential. The agent derives them from the plane's answers to its last
@@ -59,37 +59,37 @@ const SchemaIdentity = "fleet.identity/v1"
 // Identity answers GET /v1/identity. It names the machine on which the agent runs, and says when the plane
 // last confirmed the machine record. fleet uses it to verify that it reached the right machine (R5).
 type Identity struct {
-	Schema     string       `json:"schema"`
-	Machine    string       `json:"machine"` // the machine ID; empty if there is no credential
-	Account    string       `json:"account"` // the OS account that agentd runs as
-	UID        int          `json:"uid"`
-	Host       string       `json:"host"`       // the host name
-	Plane      string       `json:"plane"`      // the plane's URL
-	Credential string       `json:"credential"` // one of the Credential constants
-	Generation int64        `json:"generation"`
-	Row        *IdentityRow `json:"row"` // null until a check-in has succeeded
+	Schema               string           `json:"schema"`
+	MachineID            string           `json:"machine"` // the machine ID; empty if there is no credential
+	OSAccount            string           `json:"account"` // the OS account that agentd runs as
+	UID                  int              `json:"uid"`
+	Hostname             string           `json:"host"`       // the host name
+	PlaneURL             string           `json:"plane"`      // the plane's URL
+	CredentialState      string           `json:"credential"` // one of the CredentialState constants
+	CredentialGeneration int64            `json:"generation"`
+	ConfirmedRow         *ConfirmedRecord `json:"row"` // null until a check-in has succeeded
 	// OrderAudience is the value that an order must have in its "audience" field for this machine to accept it
 	// (R37).
 	OrderAudience string `json:"order_audience"`
-	// OrderRecipient is the public key used to encrypt orders for this machine (R39). It is empty if the agent
+	// OrderRecipientKey is the public key used to encrypt orders for this machine (R39). It is empty if the agent
 	// is too old to support orders.
-	OrderRecipient string `json:"order_recipient,omitempty"`
+	OrderRecipientKey string `json:"order_recipient,omitempty"`
 	// SigningKey is the public key with which the machine signs what it says (R37). If it is empty although
-	// OrderRecipient is not, the agent signs nothing.
-	SigningKey string `json:"signing_key,omitempty"`
-	Version    string `json:"version"` // the version of agentd
+	// OrderRecipientKey is not, the agent signs nothing.
+	SigningKey   string `json:"signing_key,omitempty"`
+	AgentVersion string `json:"version"` // the version of agentd
 	// ForwardsToHosts means that PathForward accepts a target of the form HOST:PORT.
 	ForwardsToHosts bool `json:"forwards_to_hosts,omitempty"`
 }
 
-// IdentityRow identifies the machine's record, as confirmed by the plane in the last successful check-in.
-type IdentityRow struct {
-	Machine     string  `json:"machine"`
+// ConfirmedRecord identifies the machine's record, as confirmed by the plane in the last successful check-in.
+type ConfirmedRecord struct {
+	MachineID   string  `json:"machine"`
 	ConfirmedAt Time    `json:"confirmed_at"`
 	AgeS        float64 `json:"age_s"` // the time since ConfirmedAt
 	Fresh       bool    `json:"fresh"` // AgeS is at most two check-in intervals plus 20 seconds
-	// FirstCheck is true while the agent's first check-in since its start is under way. Fresh then says nothing about the plane.
-	FirstCheck bool `json:"first_check,omitempty"`
+	// FirstCheckInPending is true while the agent's first check-in since its start is under way. Fresh then says nothing about the plane.
+	FirstCheckInPending bool `json:"first_check,omitempty"`
 }
 
 // SchemaAgent is the schema of AgentStatus, which `agentd status` and `agentd id` print.
@@ -97,22 +97,22 @@ const SchemaAgent = "fleet.agent/v1"
 
 // AgentStatus answers GET /v1/status, and `agentd status --json` prints it.
 type AgentStatus struct {
-	Schema      string `json:"schema"`
-	State       string `json:"state"`              // running | stopped | revoked | absent (no agentd process)
-	StopLatched bool   `json:"latched"`            // a person stopped the agent, and nobody has started it since
-	Machine     string `json:"machine"`            // the machine ID; empty without a credential
-	Version     string `json:"version"`            // the version of agentd
-	Artifact    string `json:"artifact,omitempty"` // content hash of the running version
-	PID         int    `json:"pid"`                // 0 if agentd is not running
-	StartedAt   *Time  `json:"started_at"`
-	Plane       string `json:"plane"`      // the plane's URL
-	Credential  string `json:"credential"` // one of the Credential constants
-	Generation  int64  `json:"generation"`
+	Schema               string `json:"schema"`
+	State                string `json:"state"`              // running | stopped | revoked | absent (no agentd process)
+	StopLatched          bool   `json:"latched"`            // a person stopped the agent, and nobody has started it since
+	Machine              string `json:"machine"`            // the machine ID; empty without a credential
+	Version              string `json:"version"`            // the version of agentd
+	ArtifactHash         string `json:"artifact,omitempty"` // content hash of the running version
+	PID                  int    `json:"pid"`                // 0 if agentd is not running
+	StartedAt            *Time  `json:"started_at"`
+	PlaneURL             string `json:"plane"`      // the plane's URL
+	CredentialState      string `json:"credential"` // one of the CredentialState constants
+	CredentialGeneration int64  `json:"generation"`
 
 	CredentialKind string `json:"credential_kind"` // KindBearer or KindMTLS
-	ExpiresAt      *Time  `json:"expires_at"`      // when the client certificate expires; null if there is none
+	CertExpiresAt  *Time  `json:"expires_at"`      // when the client certificate expires; null if there is none
 
-	LastCheck *LastCheck `json:"last_check"` // null if agentd has sent no check-in since it started
+	LastCheckIn *LastCheckIn `json:"last_check"` // null if agentd has sent no check-in since it started
 	// PlaneTime is the present by the plane's clock. It is omitted until the plane has answered.
 	PlaneTime *Time     `json:"plane_time,omitempty"`
 	Blockers  []Blocker `json:"blockers"`
@@ -121,15 +121,15 @@ type AgentStatus struct {
 	FailedProbes []string `json:"failed_probes,omitempty"`
 
 	// These fields count active work, which can defer an update (R4).
-	Sessions   int `json:"sessions"`
-	Forwards   int `json:"forwards,omitempty"`   // the number of forwarded connections
-	Copies     int `json:"copies,omitempty"`     // the number of copies, file reads and file writes in progress
-	Workspaces int `json:"workspaces,omitempty"` // workspaces that are being created, prepared or removed
+	ActiveSessions int `json:"sessions"`
+	ActiveForwards int `json:"forwards,omitempty"`   // the number of forwarded connections
+	ActiveCopies   int `json:"copies,omitempty"`     // the number of copies, file reads and file writes in progress
+	BusyWorkspaces int `json:"workspaces,omitempty"` // workspaces that are being created, prepared or removed
 
-	Draining bool   `json:"draining"` // the agent starts no new sessions
-	DataDir  string `json:"data_dir"`
-	Socket   string `json:"socket"`
-	Listen   string `json:"listen,omitempty"` // address of the loopback port, if the agent serves one
+	Draining   bool   `json:"draining"` // the agent starts no new sessions
+	DataDir    string `json:"data_dir"`
+	SocketPath string `json:"socket"`
+	ListenAddr string `json:"listen,omitempty"` // address of the loopback port, if the agent serves one
 }
 
 // CodeProbeFailed is the code of the blocker that shows failed probes. It does not hold orders, because an order may be the
@@ -144,8 +144,8 @@ func (s *AgentStatus) RestartedSince(before *AgentStatus) bool {
 	return s.StartedAt != nil && before.StartedAt != nil && !s.StartedAt.Equal(before.StartedAt.Time)
 }
 
-// LastCheck is the result of the agent's most recent check-in with the plane.
-type LastCheck struct {
+// LastCheckIn is the result of the agent's most recent check-in with the plane.
+type LastCheckIn struct {
 	At        Time    `json:"at"`
 	AgeS      float64 `json:"age_s"` // the time since At, unaffected by changes to the wall clock
 	OK        bool    `json:"ok"`
@@ -153,19 +153,19 @@ type LastCheck struct {
 	URL       string  `json:"url,omitempty"`   // the URL that the check-in was sent to (the plane's main or mutual TLS address)
 	NextInS   float64 `json:"next_in_s"`       // the time from At to the next check-in
 	IntervalS float64 `json:"interval_s"`      // the interval at which the machine sends check-ins
-	OKAt      *Time   `json:"ok_at"`           // when a check-in last succeeded
+	LastOKAt  *Time   `json:"ok_at"`           // when a check-in last succeeded
 }
 
-// TokenMint is the body of POST /v1/tokens, which creates an API token. The agent serves this path only on mint.sock.
-type TokenMint struct {
-	Workspace string    `json:"workspace,omitempty"`  // limits the token to a workspace
-	LifetimeS float64   `json:"lifetime_s,omitempty"` // 0 selects the agent's default
-	Login     *SSHLogin `json:"login,omitempty"`      // inherited by processes that are started with the token
-	By        Actor     `json:"by,omitzero"`          // for the activity record
+// MintTokenRequest is the body of POST /v1/tokens, which creates an API token. The agent serves this path only on mint.sock.
+type MintTokenRequest struct {
+	OnlyWorkspace string       `json:"workspace,omitempty"`  // limits the token to a workspace
+	LifetimeS     float64      `json:"lifetime_s,omitempty"` // 0 selects the agent's default
+	LoginEnv      *SSHLoginEnv `json:"login,omitempty"`      // inherited by processes that are started with the token
+	By            Actor        `json:"by,omitzero"`          // for the activity record
 }
 
-// TokenMinted answers a TokenMint.
-type TokenMinted struct {
+// MintTokenAnswer answers a MintTokenRequest.
+type MintTokenAnswer struct {
 	Token     string `json:"token"`
 	ExpiresAt Time   `json:"expires_at"`
 }
@@ -180,10 +180,10 @@ type StopRequest struct {
 // UpdateRequest is the body of POST /v1/update. The agent switches to another installed version. It rolls back
 // if the new version cannot complete a check-in with the plane.
 type UpdateRequest struct {
-	Artifact string `json:"artifact"` // content hash of the version
-	// WithinS is how long the new version has to complete a check-in before the agent rolls back. 0 selects the
+	ArtifactHash string `json:"artifact"` // content hash of the version
+	// CheckInWithinS is how long the new version has to complete a check-in before the agent rolls back. 0 selects the
 	// agent's default.
-	WithinS float64 `json:"within_s,omitempty"`
-	// BesideSessions allows the update even while sessions run. fleet sets it for a rollback, and for --now.
-	BesideSessions bool `json:"beside_sessions,omitempty"`
+	CheckInWithinS float64 `json:"within_s,omitempty"`
+	// AllowBesideSessions allows the update even while sessions run. fleet sets it for a rollback, and for --now.
+	AllowBesideSessions bool `json:"beside_sessions,omitempty"`
 }

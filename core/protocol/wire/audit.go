@@ -14,8 +14,8 @@ const (
 
 // Schemas of the audit log.
 const (
-	SchemaAudit    = "fleet.audit/v1"
-	SchemaVerified = "fleet.audit-verified/v1"
+	SchemaAudit         = "fleet.audit/v1"
+	SchemaAuditVerified = "fleet.audit-verified/v1"
 )
 
 // ActionAuditPrune records that the plane's operator removed the oldest entries. Detail["through"] and
@@ -24,36 +24,36 @@ const ActionAuditPrune = "audit.prune"
 
 // AuditEntry is one entry of the audit log, which is a hash chain.
 //
-// Hash is the SHA-256 of the 32 bytes that Prev encodes, followed by Canonical().
-// The Prev of the first entry is AuditGenesis.
+// Hash is the SHA-256 of the 32 bytes that PrevHash encodes, followed by CanonicalJSON().
+// The PrevHash of the first entry is AuditGenesis.
 type AuditEntry struct {
-	Seq     uint64            `json:"seq"` // from 1, without gaps
-	At      HashedTime        `json:"at"`
-	Actor   string            `json:"actor"`   // person:dana, token:ci, machine:m_…, local:init
-	Action  string            `json:"action"`  // machine.admit, machine.delete, …
-	Subject string            `json:"subject"` // what the action changed
-	Detail  map[string]string `json:"detail,omitempty"`
-	Prev    string            `json:"prev"` // the Hash of the previous entry
-	Hash    string            `json:"hash"`
+	Seq      uint64            `json:"seq"` // from 1, without gaps
+	At       HashedTime        `json:"at"`
+	Actor    string            `json:"actor"`   // person:dana, token:ci, machine:m_…, local:init
+	Action   string            `json:"action"`  // machine.admit, machine.delete, …
+	Subject  string            `json:"subject"` // what the action changed
+	Detail   map[string]string `json:"detail,omitempty"`
+	PrevHash string            `json:"prev"` // the Hash of the previous entry
+	Hash     string            `json:"hash"`
 }
 
-// AuditGenesis is the value of AuditEntry.Prev in the first entry, which has no predecessor.
+// AuditGenesis is the value of AuditEntry.PrevHash in the first entry, which has no predecessor.
 const AuditGenesis = "0000000000000000000000000000000000000000000000000000000000000000"
 
-// ComputeHash computes the expected value of e.Hash. ok is false if Prev is not a hash.
+// ComputeHash computes the expected value of e.Hash. ok is false if PrevHash is not a hash.
 func (e AuditEntry) ComputeHash() (hash string, ok bool) {
-	prev, err := hex.DecodeString(e.Prev)
+	prev, err := hex.DecodeString(e.PrevHash)
 	if err != nil || len(prev) != sha256.Size {
 		return "", false
 	}
-	sum := sha256.Sum256(append(prev, e.Canonical()...))
+	sum := sha256.Sum256(append(prev, e.CanonicalJSON()...))
 	return hex.EncodeToString(sum[:]), true
 }
 
-// Canonical returns the encoding of the entry that is used to compute its hash: JSON with "prev" and "hash"
+// CanonicalJSON returns the encoding of the entry that is used to compute its hash: JSON with "prev" and "hash"
 // left empty. The result is deterministic, because encoding/json sorts map keys.
-func (e AuditEntry) Canonical() []byte {
-	e.Prev, e.Hash = "", ""
+func (e AuditEntry) CanonicalJSON() []byte {
+	e.PrevHash, e.Hash = "", ""
 	b, err := json.Marshal(e)
 	if err != nil {
 		panic(err) // cannot happen: the entry contains only strings and numbers
@@ -74,8 +74,8 @@ type AuditHead struct {
 	Hash string `json:"hash"`
 }
 
-// AuditVerified is the result of `fleet audit verify`.
-type AuditVerified struct {
+// AuditVerifyResult is the result of `fleet audit verify`.
+type AuditVerifyResult struct {
 	Schema     string     `json:"schema"`
 	OK         bool       `json:"ok"`
 	Head       AuditHead  `json:"head"`

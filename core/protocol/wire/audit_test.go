@@ -8,14 +8,14 @@ import (
 // The hash of an entry must never change, because people verify old logs.
 func TestAuditHashIsFixed(t *testing.T) {
 	e := AuditEntry{
-		Seq:     1,
-		At:      HashedTime{Time: time.Date(2026, 1, 2, 3, 4, 5, 6e6, time.UTC)},
-		Actor:   "person:dana",
-		Action:  "machine.label",
-		Subject: "machine:m_x",
-		Detail:  map[string]string{"set.b": "<2>", "set.a": "1"},
-		Prev:    AuditGenesis,
-		Hash:    "ignored",
+		Seq:      1,
+		At:       HashedTime{Time: time.Date(2026, 1, 2, 3, 4, 5, 6e6, time.UTC)},
+		Actor:    "person:dana",
+		Action:   "machine.label",
+		Subject:  "machine:m_x",
+		Detail:   map[string]string{"set.b": "<2>", "set.a": "1"},
+		PrevHash: AuditGenesis,
+		Hash:     "ignored",
 	}
 
 	if sum, ok := e.ComputeHash(); !ok || sum != "acdb4286c4a147b1f030037a4be670aa03fa788263155acae7fee3d596d0af03" {
@@ -23,7 +23,7 @@ func TestAuditHashIsFixed(t *testing.T) {
 	}
 
 	for _, prev := range []string{"", "zz", AuditGenesis[2:], AuditGenesis + "00"} {
-		e.Prev = prev
+		e.PrevHash = prev
 		if sum, ok := e.ComputeHash(); ok || sum != "" {
 			t.Errorf("prev %q is accepted", prev)
 		}

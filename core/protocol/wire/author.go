@@ -11,5 +11,5 @@ const AuthorEnvVar = "FLEET_AUTHOR"
 // right to the release.
 const OrderAuthorEnded = "author_ended"
 
-// Author returns the value of AuthorEnvVar, or "" if the signer has written the work.
-func (o *Order) Author() string { return string(o.Env[AuthorEnvVar]) }
+// AuthorFingerprint returns the value of AuthorEnvVar, or "" if the signer has written the work.
+func (o *Order) AuthorFingerprint() string { return string(o.Env[AuthorEnvVar]) }

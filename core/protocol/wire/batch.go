@@ -55,18 +55,18 @@ type Pacing struct {
 // BatchSubmission adds orders to the submitter's batch with this ID, and creates the batch if it is new. Sending it
 // again changes nothing. A batch has one current order for each of its machines.
 type BatchSubmission struct {
-	ID string `json:"id"` // see IsOrderID; each person has IDs of their own
-	// Submitter, if set, names the person whose existing batch gets the orders. The caller must manage all machines, and the
+	BatchID string `json:"id"` // see IsOrderID; each person has IDs of their own
+	// OriginalSubmitter, if set, names the person whose existing batch gets the orders. The caller must manage all machines, and the
 	// plane must have FeatureSharedBatches. The orders have this Submitter, and the caller as their Actor.
-	Submitter string `json:"submitter,omitempty"`
-	Pacing    Pacing `json:"pacing,omitzero"`
+	OriginalSubmitter string `json:"submitter,omitempty"`
+	Pacing            Pacing `json:"pacing,omitzero"`
 	// Size is the number of machines in the batch after all requests of this submission. The plane shows it if some
 	// never arrive.
 	Size int `json:"size"`
-	// Round is 0 for the first submission. A retry sends Batch.Round+1. Its orders have new IDs and replace the current
+	// RetryRound is 0 for the first submission. A retry sends Batch.Round+1. Its orders have new IDs and replace the current
 	// orders of their machines, which must have ended. The first request of a round lets an ended batch go on.
-	Round  int               `json:"round,omitempty"`
-	Orders []OrderSubmission `json:"orders"`
+	RetryRound int               `json:"round,omitempty"`
+	Orders     []OrderSubmission `json:"orders"`
 	// About is sent only to a plane with FeatureReleases. The first one of a batch counts.
 	About *BatchAbout `json:"about,omitempty"`
 	// Interactive is set by the plane, from HeaderInteractive.
@@ -117,18 +117,18 @@ type Batch struct {
 	About       *BatchAbout `json:"about,omitempty"`
 
 	// fleet fills in the following fields. The plane never sees a command.
-	Argv   []Exact       `json:"argv,omitempty"`
-	Script string        `json:"script,omitempty"` // the name of the script; Argv[1:] are its arguments
-	Orders []OrderRecord `json:"orders,omitempty"`
-	// Records has the team's records of the orders, the oldest first.
-	Records []BatchRecord `json:"records,omitempty"`
+	Argv       []Exact       `json:"argv,omitempty"`
+	ScriptName string        `json:"script,omitempty"` // the name of the script; Argv[1:] are its arguments
+	Orders     []OrderRecord `json:"orders,omitempty"`
+	// TeamRecords has the team's records of the orders, the oldest first.
+	TeamRecords []BatchRecord `json:"records,omitempty"`
 }
 
 // By returns who has submitted the batch: a person's name, or token:NAME.
-func (b Batch) By() string { return displayActor(b.Actor, b.Submitter) }
+func (b Batch) By() string { return displaySubmitter(b.Actor, b.Submitter) }
 
-// displayActor keeps the prefix of a token, because anybody can give a token the name of a colleague.
-func displayActor(actor, submitter string) string {
+// displaySubmitter keeps the prefix of a token, because anybody can give a token the name of a colleague.
+func displaySubmitter(actor, submitter string) string {
 	if strings.HasPrefix(actor, "token:") {
 		return actor
 	}
@@ -145,17 +145,17 @@ func ActorName(actor, submitter string) string {
 
 // BatchRecord is what a team's depot keeps of one submission to a batch, after fleet has verified its signature.
 type BatchRecord struct {
-	Order      string  `json:"order"`             // the ID of its orders
-	Signer     string  `json:"signer"`            // the member's name
-	Key        string  `json:"key"`               // the fingerprint
-	KeyRemoved bool    `json:"removed,omitempty"` // the team has removed the key since
-	SignedAt   Time    `json:"signed_at"`
-	Argv       []Exact `json:"argv"`
-	// Options has the flags that shaped the orders, as words of a command line. Variables and files have only their names.
-	Options []string `json:"options,omitempty"`
-	// Selector has the flags that chose the machines. It is empty if they were named.
-	Selector []string         `json:"selector,omitempty"`
-	Scripts  []RecordedScript `json:"scripts,omitempty"`
+	OrderID        string  `json:"order"`             // the ID of its orders
+	SignerName     string  `json:"signer"`            // the member's name
+	KeyFingerprint string  `json:"key"`               // the fingerprint
+	KeyRemoved     bool    `json:"removed,omitempty"` // the team has removed the key since
+	SignedAt       Time    `json:"signed_at"`
+	Argv           []Exact `json:"argv"`
+	// OptionFlags has the flags that shaped the orders, as words of a command line. Variables and files have only their names.
+	OptionFlags []string `json:"options,omitempty"`
+	// SelectorFlags has the flags that chose the machines. It is empty if they were named.
+	SelectorFlags []string         `json:"selector,omitempty"`
+	Scripts       []RecordedScript `json:"scripts,omitempty"`
 }
 
 // RecordedScript is a script of a BatchRecord.
@@ -171,9 +171,9 @@ type BatchCounts struct {
 	Succeeded int `json:"succeeded"`
 	Failed    int `json:"failed"` // see OrderRecord.Failed
 	Silent    int `json:"silent"` // see OrderRecord.Silent; such an order can also have a result
-	// States counts by OrderRecord.State, and Exits counts the orders that are done by their exit codes.
-	States map[string]int `json:"states"`
-	Exits  map[int]int    `json:"exits"`
+	// States counts by OrderRecord.State, and ByExitCode counts the orders that are done by their exit codes.
+	States     map[string]int `json:"states"`
+	ByExitCode map[int]int    `json:"exits"`
 }
 
 // Batches answers GET /v1/batches.
@@ -191,17 +191,17 @@ type BatchCancelAnswer struct {
 
 // OrderSupportRequest asks which machines understand the orders of a batch.
 type OrderSupportRequest struct {
-	Machines []string `json:"machines"` // IDs
+	MachineIDs []string `json:"machines"` // IDs
 }
 
 // OrderSupport answers an OrderSupportRequest.
 type OrderSupport struct {
-	// OlderAgents lists the machines whose agents have not reported FeatureBatches, and those that the plane does not know.
-	OlderAgents []string `json:"older"`
+	// OlderAgentMachines lists the machines whose agents have not reported FeatureBatches, and those that the plane does not know.
+	OlderAgentMachines []string `json:"older"`
 	// WithoutPhases does the same for FeaturePhases. It is null if the plane does not know that feature.
 	WithoutPhases []string `json:"without_phases"`
-	// WithoutPuts does the same for FeatureDepotPuts.
-	WithoutPuts []string `json:"without_puts"`
+	// WithoutDepotPuts does the same for FeatureDepotPuts.
+	WithoutDepotPuts []string `json:"without_puts"`
 	// WithoutRelays does the same for FeatureRelays.
 	WithoutRelays []string `json:"without_meetings"`
 	// WithoutReleases does the same for FeatureReleases.
@@ -210,14 +210,14 @@ type OrderSupport struct {
 	WithoutWindows []string `json:"without_windows"`
 	// WithoutFeature does the same for all other OrderFeatures, by name.
 	WithoutFeature map[string][]string `json:"without,omitempty"`
-	// UTCOffsets lists the machines that have reported FactUTCOffset, by its value.
-	UTCOffsets map[string][]string `json:"utc_offsets,omitempty"`
+	// MachinesByUTCOffset lists the machines that have reported FactUTCOffset, by its value.
+	MachinesByUTCOffset map[string][]string `json:"utc_offsets,omitempty"`
 }
 
-// dedicatedField returns nil for a feature that is in WithoutFeature.
-func (s *OrderSupport) dedicatedField(feature string) *[]string {
+// fieldForFeature returns nil for a feature that is in WithoutFeature.
+func (s *OrderSupport) fieldForFeature(feature string) *[]string {
 	return map[string]*[]string{
-		FeatureBatches: &s.OlderAgents, FeaturePhases: &s.WithoutPhases, FeatureDepotPuts: &s.WithoutPuts,
+		FeatureBatches: &s.OlderAgentMachines, FeaturePhases: &s.WithoutPhases, FeatureDepotPuts: &s.WithoutDepotPuts,
 		FeatureRelays: &s.WithoutRelays, FeatureReleases: &s.WithoutReleases, FeatureWindows: &s.WithoutWindows,
 	}[feature]
 }
@@ -225,7 +225,7 @@ func (s *OrderSupport) dedicatedField(feature string) *[]string {
 // MachinesWithout returns the machines whose agents lack a feature, and whether the plane knows the feature.
 func (s *OrderSupport) MachinesWithout(feature string) (machines []string, known bool) {
 	machines = s.WithoutFeature[feature]
-	if field := s.dedicatedField(feature); field != nil {
+	if field := s.fieldForFeature(feature); field != nil {
 		machines = *field
 	}
 	return machines, machines != nil || feature == FeatureBatches // a plane without batches does not answer
@@ -236,7 +236,7 @@ func (s *OrderSupport) SetMachinesWithout(feature string, machines []string) {
 	if machines == nil {
 		machines = []string{}
 	}
-	if field := s.dedicatedField(feature); field != nil {
+	if field := s.fieldForFeature(feature); field != nil {
 		*field = machines
 		return
 	}

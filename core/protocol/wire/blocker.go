@@ -28,7 +28,7 @@ const CodeServiceOutdated = "service_outdated"
 // every refusal for that reason.
 const CodeDiskForgets = "disk_forgets"
 
-// Limits on the blockers in one check-in, so that they fit into MaxCheckBody. Both the machine and the plane
+// Limits on the blockers in one check-in, so that they fit into MaxCheckInBodyBytes. Both the machine and the plane
 // enforce them.
 const (
 	MaxBlockers = 64

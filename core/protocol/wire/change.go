@@ -15,18 +15,18 @@ const CodeSignatureRequired = "signature_required"
 // HeaderSignature is the request header that contains a ChangeSignature.
 const HeaderSignature = "Fleet-Signature"
 
-// Change describes an API request that modifies access rights, which a person must sign with their SSH key
+// AccessChange describes an API request that modifies access rights, which a person must sign with their SSH key
 // (R8). The signature is sent in a header and not in the body, because older planes refuse unknown fields in a
 // body.
-type Change struct {
+type AccessChange struct {
 	Method     string
 	Path       string // normalized by normalizeChangePath
 	BodyDigest [sha256.Size]byte
 }
 
-// ChangeOf returns the Change for a request. The path must be URL-escaped.
-func ChangeOf(method, path string, body []byte) Change {
-	return Change{Method: method, Path: normalizeChangePath(path), BodyDigest: sha256.Sum256(body)}
+// NewAccessChange returns the AccessChange for a request. The path must be URL-escaped.
+func NewAccessChange(method, path string, body []byte) AccessChange {
+	return AccessChange{Method: method, Path: normalizeChangePath(path), BodyDigest: sha256.Sum256(body)}
 }
 
 // normalizeChangePath normalizes a request path for signing. In an ownership transfer, it replaces the machine ID with
@@ -39,13 +39,13 @@ func normalizeChangePath(path string) string {
 	return path
 }
 
-// ChangeMessage returns the bytes that a person signs in NamespaceChange: the plane's nonce,
+// ChangeTextToSign returns the bytes that a person signs in NamespaceChange: the plane's nonce,
 // its URL, and the change.
-func ChangeMessage(nonce, url string, c Change) []byte {
+func ChangeTextToSign(nonce, url string, c AccessChange) []byte {
 	return []byte("fleet change\nnonce " + nonce + "\nurl " + url + "\n" + c.Method + " " + c.Path + "\nbody " + hex.EncodeToString(c.BodyDigest[:]) + "\n")
 }
 
-// ChangeSignature is a signature over a ChangeMessage.
+// ChangeSignature is a signature over a ChangeTextToSign.
 type ChangeSignature struct {
 	Nonce     string // the Nonce of a ChallengeAnswer
 	Signature []byte // SSHSIG without armor; it contains the public key

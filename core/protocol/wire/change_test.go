@@ -7,15 +7,15 @@ import (
 
 func TestTransferIsSignedWithoutTheMachine(t *testing.T) {
 	body := []byte(`{"to":"dana"}`)
-	a := ChangeOf("POST", PathMachines+"/m_aaaaaaaaaaaaaaaaaaaaaaaaaa/transfer", body)
-	if b := ChangeOf("POST", PathMachines+"/m_bbbbbbbbbbbbbbbbbbbbbbbbbb/transfer", body); a != b {
+	a := NewAccessChange("POST", PathMachines+"/m_aaaaaaaaaaaaaaaaaaaaaaaaaa/transfer", body)
+	if b := NewAccessChange("POST", PathMachines+"/m_bbbbbbbbbbbbbbbbbbbbbbbbbb/transfer", body); a != b {
 		t.Errorf("%+v and %+v differ", a, b)
 	}
 
-	for _, other := range []Change{
-		ChangeOf("POST", PathMachines+"/m_aaaaaaaaaaaaaaaaaaaaaaaaaa/transfer", []byte(`{"to":"eve"}`)),
-		ChangeOf("POST", PathMachines+"/x/transfer", body),
-		ChangeOf("POST", PathPersons+"/m_aaaaaaaaaaaaaaaaaaaaaaaaaa/transfer", body),
+	for _, other := range []AccessChange{
+		NewAccessChange("POST", PathMachines+"/m_aaaaaaaaaaaaaaaaaaaaaaaaaa/transfer", []byte(`{"to":"eve"}`)),
+		NewAccessChange("POST", PathMachines+"/x/transfer", body),
+		NewAccessChange("POST", PathPersons+"/m_aaaaaaaaaaaaaaaaaaaaaaaaaa/transfer", body),
 	} {
 		if other == a {
 			t.Errorf("%+v is signed like a transfer to dana", other)

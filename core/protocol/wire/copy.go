@@ -14,7 +14,7 @@ const (
 	TreeLane    = "lane" // adds a connection to a copy that already runs
 	// TreeReceiveInPlace is like TreeReceive, but writes into existing files. Older agents refuse it.
 	TreeReceiveInPlace = "receive-in-place"
-	// TreeGrouped copies the sources in TreeRequest.Group. Older agents refuse it.
+	// TreeGrouped copies the sources in TreeRequest.SourceGroup. Older agents refuse it.
 	TreeGrouped = "group"
 	// TreeSendInTurn is TreeSend for TreeGroup.Op. Agents up to 1580ed589 refuse it, because they can cut a source to the size
 	// that it had before its turn.
@@ -46,13 +46,13 @@ const HeaderTreeResume = "Fleet-Tree-Resume"
 const (
 	HeaderTreeSkip     = "Fleet-Tree-Skip"     // it accepts TreeRequest.SkipExisting
 	HeaderTreeCompress = "Fleet-Tree-Compress" // it accepts TreeRequest.Compress
-	HeaderTreePace     = "Fleet-Tree-Pace"     // it accepts TreeRequest.Pace
+	HeaderTreePace     = "Fleet-Tree-Pace"     // it accepts TreeRequest.AllowPacing
 	HeaderTreeRevise   = "Fleet-Tree-Revise"   // it accepts TreeRequest.AllowRevise
-	HeaderTreeSamples  = "Fleet-Tree-Samples"  // it accepts TreeRequest.SkipAnyTime, and queries with samples
+	HeaderTreeSamples  = "Fleet-Tree-Samples"  // it accepts TreeRequest.SkipAnyModTime, and queries with samples
 	HeaderTreeExists   = "Fleet-Tree-Exists"   // the destination exists, so there may be files to skip
 )
 
-// HeaderTreeLookahead is the agent's counterpart of TreeRequest.Lookahead.
+// HeaderTreeLookahead is the agent's counterpart of TreeRequest.LookaheadDirs.
 const HeaderTreeLookahead = "Fleet-Tree-Lookahead"
 
 // HeaderTreeCheckpoint holds an encoded filecopy.Checkpoint. It is absent if the agent has none.
@@ -60,11 +60,11 @@ const HeaderTreeCheckpoint = "Fleet-Tree-Checkpoint"
 
 // TreeRequest asks an agent to send or receive its part of a copy.
 type TreeRequest struct {
-	Op   string `json:"op"`
-	ID   string `json:"id"` // the copy's ID: 32 hexadecimal digits that the client chooses
-	Path Bytes  `json:"path,omitempty"`
-	// BaseName is the source's base name. It is used when copying into an existing directory.
-	BaseName Bytes `json:"base,omitempty"`
+	Op     string `json:"op"`
+	CopyID string `json:"id"` // the copy's ID: 32 hexadecimal digits that the client chooses
+	Path   Bytes  `json:"path,omitempty"`
+	// SourceBaseName is the source's base name. It is used when copying into an existing directory.
+	SourceBaseName Bytes `json:"base,omitempty"`
 	// The "from" field is set in the TreeReceive request of a machine-to-machine copy. It holds the ID of the
 	// matching send request. If both requests go to the same agent, the agent uses it to detect an attempt to
 	// copy a directory into itself.
@@ -73,9 +73,9 @@ type TreeRequest struct {
 	// answer, so that the files go to the same place.
 	PlaceAs   string `json:"as,omitempty"`
 	Recursive bool   `json:"recursive,omitempty"` // copies directories too
-	// Again is how older clients mark a retry after a lost connection. Newer ones send Resume instead, because Again makes an
-	// older agent skip files by their size and time alone. They add Again only if the copy has created the whole destination.
-	Again bool `json:"again,omitempty"`
+	// LegacyTryAgain is how older clients mark a retry after a lost connection. Newer ones send Resume instead, because LegacyTryAgain makes an
+	// older agent skip files by their size and time alone. They add LegacyTryAgain only if the copy has created the whole destination.
+	LegacyTryAgain bool `json:"again,omitempty"`
 	// Resume is true if an earlier attempt left this copy unfinished. Files that have arrived are then skipped by their
 	// checksums. Both sides must support that: see HeaderTreeResume.
 	Resume bool `json:"resume,omitempty"`
@@ -83,20 +83,20 @@ type TreeRequest struct {
 	// effect only if the agent confirms it: see HeaderTreeSkip and HeaderTreeCompress.
 	SkipExisting bool `json:"skip,omitempty"`
 	Compress     bool `json:"compress,omitempty"`
-	// SkipAnyTime asks a receiving agent to extend SkipExisting to files whose modification time differs. Older agents ignore it.
-	SkipAnyTime bool `json:"skip_any_time,omitempty"`
-	// Lookahead is how many directories the client can keep open, so that the sender can ask about their files early.
-	Lookahead int `json:"lookahead,omitempty"`
-	// Pace lets the copy yield to other commands on its connection, if the agent confirms it with HeaderTreePace. Yield says that
+	// SkipAnyModTime asks a receiving agent to extend SkipExisting to files whose modification time differs. Older agents ignore it.
+	SkipAnyModTime bool `json:"skip_any_time,omitempty"`
+	// LookaheadDirs is how many directories the client can keep open, so that the sender can ask about their files early.
+	LookaheadDirs int `json:"lookahead,omitempty"`
+	// AllowPacing lets the copy yield to other commands on its connection, if the agent confirms it with HeaderTreePace. Yield says that
 	// it does so from the start.
-	Pace  bool `json:"pace,omitempty"`
-	Yield bool `json:"yield,omitempty"`
+	AllowPacing    bool `json:"pace,omitempty"`
+	YieldFromStart bool `json:"yield,omitempty"`
 	// AllowRevise lets the sender announce a file again if it changes before its turn, if the agent confirms it with HeaderTreeRevise.
 	AllowRevise bool `json:"revise,omitempty"`
 	// SumAlgorithm selects the checksum algorithm: TreeSumXXH64, or empty for SHA-256.
 	SumAlgorithm string `json:"sum,omitempty"`
-	// Group is required by TreeGrouped.
-	Group *TreeGroup `json:"group,omitempty"`
+	// SourceGroup is required by TreeGrouped.
+	SourceGroup *TreeGroup `json:"group,omitempty"`
 }
 
 // MaxTreeMembers limits TreeGroup.Members.
@@ -110,12 +110,12 @@ type TreeGroup struct {
 
 // TreeMember is one source of a TreeGroup.
 type TreeMember struct {
-	Name Bytes `json:"name"`           // in the destination directory
-	Path Bytes `json:"path,omitempty"` // only for the sender
+	DestName   Bytes `json:"name"`           // in the destination directory
+	SourcePath Bytes `json:"path,omitempty"` // only for the sender
 }
 
-// IsTreeID reports whether s has the form of a copy's ID.
-func IsTreeID(s string) bool {
+// IsCopyID reports whether s has the form of a copy's ID.
+func IsCopyID(s string) bool {
 	if len(s) != 32 {
 		return false
 	}
@@ -127,7 +127,7 @@ func IsTreeID(s string) bool {
 	return true
 }
 
-// SchemaCopy is the schema of Copy.
+// SchemaCopy is the schema of CopyResult.
 const SchemaCopy = "fleet.copy/v1"
 
 // CopyProblem describes why a file or directory was not copied.
@@ -137,18 +137,18 @@ type CopyProblem struct {
 	Message string `json:"message"`
 }
 
-// Copy is the result of fleet cp.
-type Copy struct {
-	Schema      string        `json:"schema"`
-	Source      Bytes         `json:"source"`            // the first argument of fleet cp, as the person typed it
-	Sources     []Bytes       `json:"sources,omitempty"` // all sources, if there are several
-	Destination Bytes         `json:"destination"`       // the last argument of fleet cp, as the person typed it
-	Files       int64         `json:"files"`
-	Directories int64         `json:"directories"`
-	Symlinks    int64         `json:"symlinks"`
-	Bytes       int64         `json:"bytes"`      // the size of all copied files
-	KeptBytes   int64         `json:"kept_bytes"` // the part of Bytes that an interrupted attempt had already copied
-	Failed      int64         `json:"failed"`     // the number of files and directories that were not copied
-	Problems    []CopyProblem `json:"problems"`   // up to 1000 of the files and directories that were not copied
-	ElapsedS    float64       `json:"elapsed_s"`
+// CopyResult is the result of fleet cp.
+type CopyResult struct {
+	Schema              string        `json:"schema"`
+	FirstSource         Bytes         `json:"source"`            // the first argument of fleet cp, as the person typed it
+	Sources             []Bytes       `json:"sources,omitempty"` // all sources, if there are several
+	Destination         Bytes         `json:"destination"`       // the last argument of fleet cp, as the person typed it
+	Files               int64         `json:"files"`
+	Directories         int64         `json:"directories"`
+	Symlinks            int64         `json:"symlinks"`
+	Bytes               int64         `json:"bytes"`      // the size of all copied files
+	KeptFromResumeBytes int64         `json:"kept_bytes"` // the part of Bytes that an interrupted attempt had already copied
+	Failed              int64         `json:"failed"`     // the number of files and directories that were not copied
+	Problems            []CopyProblem `json:"problems"`   // up to 1000 of the files and directories that were not copied
+	ElapsedS            float64       `json:"elapsed_s"`
 }

@@ -9,8 +9,8 @@ import (
 // resolves their failures there.
 const correctionSuffix = ".fix"
 
-// maxCorrectedID leaves room for the mark and the number in an ID of 64 bytes.
-const maxCorrectedID = 64 - len(correctionSuffix) - 5
+// maxCorrectionStemLen leaves room for the suffix and the number in an ID of 64 bytes.
+const maxCorrectionStemLen = 64 - len(correctionSuffix) - 5
 
 // SplitCorrectionID returns the part of an ID that a batch shares with its corrections, and the number of the correction, or 0.
 func SplitCorrectionID(batch string) (stem string, number int) {
@@ -19,7 +19,7 @@ func SplitCorrectionID(batch string) (stem string, number int) {
 			batch, number = batch[:at], int(n)
 		}
 	}
-	return batch[:min(len(batch), maxCorrectedID)], number
+	return batch[:min(len(batch), maxCorrectionStemLen)], number
 }
 
 // NextCorrectionID returns the ID for a batch that corrects this one.

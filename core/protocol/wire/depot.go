@@ -28,46 +28,46 @@ type DepotGrant struct {
 	// Pin is sha256:HEX, the digest of the depot's public key. If it is empty, the system's roots verify the depot.
 	Pin string `json:"pin,omitempty"`
 	// The built-in depot takes a token, and S3 a form or presigned PUTs. An agent without FeatureDepotPuts refuses an
-	// order with Puts.
-	Token string     `json:"token,omitempty"`
-	Form  *DepotForm `json:"form,omitempty"`
-	Puts  *DepotPuts `json:"puts,omitempty"`
-	Until HashedTime `json:"until"` // from this time on, the depot accepts no object
+	// order with PresignedPuts.
+	Token         string     `json:"token,omitempty"`
+	S3Form        *DepotForm `json:"form,omitempty"`
+	PresignedPuts *DepotPuts `json:"puts,omitempty"`
+	ValidUntil    HashedTime `json:"until"` // from this time on, the depot accepts no object
 }
 
 // DepotForm is a signed POST policy of S3.
 type DepotForm struct {
-	Path   string            `json:"path"`
-	Prefix string            `json:"prefix"` // precedes an object's name in the field "key"
-	Fields map[string]string `json:"fields"` // all fields except "key" and "file"
+	Path      string            `json:"path"`
+	KeyPrefix string            `json:"prefix"` // precedes an object's name in the field "key"
+	Fields    map[string]string `json:"fields"` // all fields except "key" and "file"
 }
 
 // DepotPuts has the presigned URLs of S3 for the objects of a slot. They differ only in the name and in the signature.
 type DepotPuts struct {
-	Path  string `json:"path"`  // precedes an object's name
-	Query string `json:"query"` // without the signature
-	// Signatures has, for each stream, 32 bytes for each of its objects.
-	Signatures map[string][]byte `json:"signatures"`
+	PathPrefix string `json:"path"`  // precedes an object's name
+	Query      string `json:"query"` // without the signature
+	// SignaturesByStream has, for each stream, 32 bytes for each of its objects.
+	SignaturesByStream map[string][]byte `json:"signatures"`
 }
 
 // OrderFiles describes the files that a person has put into a depot for a whole batch.
 type OrderFiles struct {
-	Secret      string `json:"secret"`       // names the slot, and authenticates its objects
-	Key         string `json:"key"`          // the private age key that opens them
-	Index       string `json:"index"`        // the path and query, at DepotGrant.URL, of the list of the objects
-	IndexSHA256 string `json:"index_sha256"` // of that object, in hexadecimal
-	SizeBytes   int64  `json:"size_bytes"`   // of the archive
-	// SHA256 is the digest of the archive. Unlike the other fields, it is the same for each upload of the same files.
-	SHA256 string `json:"sha256"`
+	SlotSecret    string `json:"secret"`       // names the slot, and authenticates its objects
+	DecryptionKey string `json:"key"`          // the private age key that opens them
+	IndexPath     string `json:"index"`        // the path and query, at DepotGrant.URL, of the list of the objects
+	IndexSHA256   string `json:"index_sha256"` // of that object, in hexadecimal
+	SizeBytes     int64  `json:"size_bytes"`   // of the archive
+	// ArchiveSHA256 is the digest of the archive. Unlike the other fields, it is the same for each upload of the same files.
+	ArchiveSHA256 string `json:"sha256"`
 }
 
 func (d *OrderDepot) valid() bool {
 	hasReaders := len(d.Readers) > 0 && len(d.Readers) <= MaxDepotReaders
 	noPath := func(path Exact) bool { return path == "" || strings.ContainsRune(string(path), 0) }
 	validPaths := len(d.Fetch) <= MaxOrderFetch && !slices.ContainsFunc(d.Fetch, noPath)
-	forBucket := d.Form != nil || d.Puts != nil
-	oneRight := (d.Token != "") != forBucket && (d.Form == nil || d.Puts == nil)
-	validAccess := d.URL != "" && oneRight && !d.Until.IsZero()
+	forBucket := d.S3Form != nil || d.PresignedPuts != nil
+	oneRight := (d.Token != "") != forBucket && (d.S3Form == nil || d.PresignedPuts == nil)
+	validAccess := d.URL != "" && oneRight && !d.ValidUntil.IsZero()
 	return hasReaders && validPaths && validAccess
 }
 
@@ -79,7 +79,7 @@ func (d *OrderDepot) StableContent() *OrderDepot {
 	}
 	content := &OrderDepot{Fetch: d.Fetch}
 	if d.Files != nil {
-		content.Files = &OrderFiles{SHA256: d.Files.SHA256}
+		content.Files = &OrderFiles{ArchiveSHA256: d.Files.ArchiveSHA256}
 	}
 	return content
 }

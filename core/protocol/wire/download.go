@@ -1,7 +1,7 @@
 package wire
 
-// PatchVerb is the argument with which fleet-plugins applies a patch.
-const PatchVerb = "patch"
+// PatchSubcommand is the argument with which fleet-plugins applies a patch.
+const PatchSubcommand = "patch"
 
 // OrderDownload says how far the files of an order have arrived on its machine.
 type OrderDownload struct {

@@ -23,19 +23,19 @@ const CodeAlphabet = "0123456789ABCDEFGHJKMNPQRSTVWXYZ"
 // CodeLength is the number of characters in a short code: 40 bits.
 const CodeLength = 8
 
-// NormalizeCode converts a short code that a person typed to its normal form: eight
+// NormalizeEnrollCode converts a short code that a person typed to its normal form: eight
 // characters of CodeAlphabet. It accepts lower case, dashes and white space
 // anywhere, O for 0, and I and L for 1. If ok is false, the text is not a code.
-func NormalizeCode(s string) (code string, ok bool) {
-	code, ok = NormalizeCodeLetters(s)
+func NormalizeEnrollCode(s string) (code string, ok bool) {
+	code, ok = NormalizeCodeChars(s)
 	if !ok || len(code) != CodeLength {
 		return "", false
 	}
 	return code, true
 }
 
-// NormalizeCodeLetters is like NormalizeCode, but accepts any number of characters in a text of up to 64 bytes.
-func NormalizeCodeLetters(s string) (letters string, ok bool) {
+// NormalizeCodeChars is like NormalizeEnrollCode, but accepts any number of characters in a text of up to 64 bytes.
+func NormalizeCodeChars(s string) (letters string, ok bool) {
 	if len(s) > 64 {
 		return "", false
 	}
@@ -65,8 +65,8 @@ func NormalizeCodeLetters(s string) (letters string, ok bool) {
 	return string(b), true
 }
 
-// FormatCode formats a result of NormalizeCode for display, as in ABCD-1234.
-func FormatCode(code string) string {
+// FormatEnrollCode formats a result of NormalizeEnrollCode for display, as in ABCD-1234.
+func FormatEnrollCode(code string) string {
 	if len(code) != CodeLength {
 		return code
 	}
@@ -78,7 +78,7 @@ func FormatCode(code string) string {
 type EnrollRequest struct {
 	InstallationDigest string       `json:"installation_digest"` // as in AdmitRequest
 	CredentialDigest   string       `json:"credential_digest"`   // SHA-256 of the credential's secret
-	PollDigest         string       `json:"poll_digest"`         // SHA-256 of the poll secret
+	PollSecretDigest   string       `json:"poll_digest"`         // SHA-256 of the poll secret
 	Report             EnrollReport `json:"report"`
 	// SealedAudienceKey is the machine's order audience and key, sealed with the secret part of a long code. Older planes ignore it.
 	SealedAudienceKey []byte `json:"sealed_address,omitempty"`
@@ -99,11 +99,11 @@ type EnrollReport struct {
 // EnrollAnswer answers an EnrollRequest. The code only identifies the request. It grants no
 // access.
 type EnrollAnswer struct {
-	Code             string  `json:"code"` // formatted by FormatCode
-	URL              string  `json:"url"`  // the web page where a person enters the code; the URL does not contain the code
+	Code             string  `json:"code"` // formatted by FormatEnrollCode
+	ApprovalURL      string  `json:"url"`  // the web page where a person enters the code; the URL does not contain the code
 	ExpiresAt        Time    `json:"expires_at"`
 	ExpiresS         float64 `json:"expires_s"`               // the time until ExpiresAt
-	PollS            float64 `json:"poll_s"`                  // the time to wait between two polls
+	PollIntervalS    float64 `json:"poll_s"`                  // the time to wait between two polls
 	KeepsAudienceKey bool    `json:"keeps_address,omitempty"` // the plane has stored EnrollRequest.SealedAudienceKey
 }
 
@@ -117,26 +117,26 @@ const (
 )
 
 // EnrollPollAnswer answers POST /v1/enroll/poll. The request uses the poll secret as its bearer token. The
-// answer contains no secret. The fields after PollS are set if the status is EnrollApproved.
+// answer contains no secret. The fields after PollIntervalS are set if the status is EnrollApproved.
 type EnrollPollAnswer struct {
-	Status       string  `json:"status"`
-	PollS        float64 `json:"poll_s,omitempty"` // the time to wait until the next poll
-	Machine      string  `json:"machine,omitempty"`
-	Generation   int64   `json:"generation,omitempty"`
-	Name         string  `json:"name,omitempty"`
-	Owner        string  `json:"owner,omitempty"`
-	SealedSigner []byte  `json:"sealed_signer,omitempty"` // from the CodeRequest
+	Status               string  `json:"status"`
+	PollIntervalS        float64 `json:"poll_s,omitempty"` // the time to wait until the next poll
+	MachineID            string  `json:"machine,omitempty"`
+	CredentialGeneration int64   `json:"generation,omitempty"`
+	MachineName          string  `json:"name,omitempty"`
+	Owner                string  `json:"owner,omitempty"`
+	SealedSignerKey      []byte  `json:"sealed_signer,omitempty"` // from the CodeRequest
 }
 
 // CodeRequest is the body of a request to show, approve or deny an enrollment, which is identified by its
 // short code. The other fields are used only by an approval.
 type CodeRequest struct {
-	Code   string            `json:"code"`
-	Name   string            `json:"name,omitempty"` // takes precedence over the name that the machine suggests
-	Labels map[string]string `json:"labels,omitempty"`
-	Touch  *Touch            `json:"touch,omitempty"` // signature over ApproveSubject, if the plane runs with --require-touch
-	// SealedSigner is the approver's public key, sealed with the secret part of a long code. Older planes refuse it.
-	SealedSigner []byte `json:"sealed_signer,omitempty"`
+	Code        string            `json:"code"`
+	MachineName string            `json:"name,omitempty"` // takes precedence over the name that the machine suggests
+	Labels      map[string]string `json:"labels,omitempty"`
+	TouchProof  *Touch            `json:"touch,omitempty"` // signature over ApproveTouchSubject, if the plane runs with --require-touch
+	// SealedSignerKey is the approver's public key, sealed with the secret part of a long code. Older planes refuse it.
+	SealedSignerKey []byte `json:"sealed_signer,omitempty"`
 }
 
 // MaxSealedSigner limits a sealed public key, in bytes. An RSA key of 16,384 bits fits.

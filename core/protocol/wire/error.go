@@ -25,14 +25,14 @@ type Error struct {
 
 // ErrorDetail says why a request was refused.
 type ErrorDetail struct {
-	Code    string   `json:"code"`
-	Message string   `json:"message,omitempty"`
-	Hint    string   `json:"hint,omitempty"`    // what a person can do about it
-	Machine string   `json:"machine,omitempty"` // the ID of the credential's machine; set only for CodeRevoked and CodeBehind
-	Deleted *Deleted `json:"deleted,omitempty"` // set only for CodeDeleted
+	Code           string   `json:"code"`
+	Message        string   `json:"message,omitempty"`
+	Hint           string   `json:"hint,omitempty"`    // what a person can do about it
+	Machine        string   `json:"machine,omitempty"` // the ID of the credential's machine; set only for CodeRevoked and CodeBehind
+	DeletedMachine *Deleted `json:"deleted,omitempty"` // set only for CodeDeleted
 	// The "want" field is set only for CodeNotFound, when a machine requests a version of a material that is
 	// unavailable. It names the version to fetch instead.
-	WantMaterial map[string]int64 `json:"want,omitempty"`
+	WantMaterialVersions map[string]int64 `json:"want,omitempty"`
 }
 
 // SchemaError is the schema of CLIError.
@@ -48,10 +48,10 @@ type CLIError struct {
 // CLIErrorDetail describes an error. It contains the exit code, because a shell hides the exit
 // codes of all programs in a pipeline except the last.
 type CLIErrorDetail struct {
-	Code    string `json:"code"`
-	Message string `json:"message"`
-	Hint    string `json:"hint,omitempty"`
-	Exit    int    `json:"exit"`
+	Code     string `json:"code"`
+	Message  string `json:"message"`
+	Hint     string `json:"hint,omitempty"`
+	ExitCode int    `json:"exit"`
 }
 
 // SchemaNote is the schema of Note.

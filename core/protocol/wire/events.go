@@ -25,8 +25,8 @@ const (
 
 // EventsRequest selects the events that have not ended before Since.
 type EventsRequest struct {
-	Machines []string `json:"machines"` // up to MaxPage IDs
-	Since    Time     `json:"since"`
+	MachineIDs []string `json:"machines"` // up to MaxPageSize IDs
+	Since      Time     `json:"since"`
 }
 
 // Events has the events of some machines and of the plane, the earliest first.
@@ -76,7 +76,7 @@ func (e Event) Duration() string {
 	}
 }
 
-// Sort puts the earliest event first.
-func (e *Events) Sort() {
+// SortByTime puts the earliest event first.
+func (e *Events) SortByTime() {
 	slices.SortStableFunc(e.Events, func(a, b Event) int { return a.At.Compare(b.At.Time) })
 }

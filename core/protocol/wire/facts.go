@@ -39,18 +39,18 @@ const (
 // SchemaCounts is the schema of Counts.
 const SchemaCounts = "fleet.counts/v1"
 
-// Counts is the output of `fleet ls --count-by`.
-type Counts struct {
-	Schema string   `json:"schema"`
-	By     []string `json:"by"`     // the columns by which the machines are counted
-	Counts []Count  `json:"counts"` // the largest group comes first
+// MachineGroupCounts is the output of `fleet ls --count-by`.
+type MachineGroupCounts struct {
+	Schema    string              `json:"schema"`
+	ByColumns []string            `json:"by"`     // the columns by which the machines are counted
+	Counts    []MachineGroupCount `json:"counts"` // the largest group comes first
 }
 
-// Count is a group of machines that have the same values in the columns of Counts.By.
-type Count struct {
-	Values   map[string]string `json:"values"` // by column; a column in which the machines have no value is omitted
-	Machines int               `json:"machines"`
-	Present  int               `json:"present"` // how many of the machines are present
+// MachineGroupCount is a group of machines that have the same values in the columns of Counts.ByColumns.
+type MachineGroupCount struct {
+	ValuesByColumn map[string]string `json:"values"` // by column; a column in which the machines have no value is omitted
+	Machines       int               `json:"machines"`
+	Present        int               `json:"present"` // how many of the machines are present
 }
 
 // ParseFactConditions reads conditions on facts, k=v or k!=v, one on each line. Commas do not separate them as in

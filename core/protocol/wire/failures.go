@@ -8,12 +8,12 @@ const PathOrderDismissals = "/v1/orders/dismissals"
 // SchemaDismissed names a Dismissed.
 const SchemaDismissed = "fleet.dismissed/v1"
 
-// Dismissal selects failed orders among those that the caller may cancel. It has either All, or Submitter and Batch.
+// Dismissal selects failed orders among those that the caller may cancel. It has either All, or Submitter and BatchID.
 type Dismissal struct {
 	All       bool   `json:"all,omitempty"`
 	Submitter string `json:"submitter,omitempty"`
-	Batch     string `json:"batch,omitempty"`   // or the ID of orders that are in no batch
-	Machine   string `json:"machine,omitempty"` // a machine ID; empty for all machines
+	BatchID   string `json:"batch,omitempty"`   // or the ID of orders that are in no batch
+	MachineID string `json:"machine,omitempty"` // a machine ID; empty for all machines
 }
 
 // Dismissed counts the orders that needed attention until a Dismissal.
@@ -26,26 +26,26 @@ type Dismissed struct {
 type FailedBatch struct {
 	Submitter string `json:"submitter"`
 	ID        string `json:"id"`
-	// SingleOrders means that ID names orders that are in no batch, so that nobody can retry them.
-	SingleOrders  bool             `json:"single,omitempty"`
-	Kind          string           `json:"kind,omitempty"` // see BatchAbout
-	Release       *ReleaseMark     `json:"release,omitempty"`
-	Count         int              `json:"count"`
-	Retrying      int              `json:"retrying,omitempty"`    // how many of the orders have a retry on its way
-	NotAllowed    int              `json:"not_allowed,omitempty"` // how many were refused with OrderNotAllowed
-	LackFiles     int              `json:"lack_files,omitempty"`  // how many have succeeded with the warning OrderFetchFailed
-	Voided        int              `json:"voided,omitempty"`      // how many were cancelled by a restore: see OrderVoided
-	FirstMachines []MachineSortKey `json:"first"`                 // up to MaxOverviewNames of the machines
-	EndedAt       Time             `json:"ended_at"`              // of the latest failure
+	// IsSingleOrders means that ID names orders that are in no batch, so that nobody can retry them.
+	IsSingleOrders   bool             `json:"single,omitempty"`
+	Kind             string           `json:"kind,omitempty"` // see BatchAbout
+	Release          *ReleaseMark     `json:"release,omitempty"`
+	Count            int              `json:"count"`
+	Retrying         int              `json:"retrying,omitempty"`    // how many of the orders have a retry on its way
+	NotAllowed       int              `json:"not_allowed,omitempty"` // how many were refused with OrderNotAllowed
+	LackFetchedFiles int              `json:"lack_files,omitempty"`  // how many have succeeded with the warning OrderFetchFailed
+	VoidedByRestore  int              `json:"voided,omitempty"`      // how many were cancelled by a restore: see IsVoidedByRestore
+	FirstMachines    []MachineSortKey `json:"first"`                 // up to MaxOverviewNames of the machines
+	EndedAt          Time             `json:"ended_at"`              // of the latest failure
 }
 
 // teamSyncPrefix starts the ID of a batch that brings the team's whole list. Other changes of signers have the same kind.
 const teamSyncPrefix = "o_team_"
 
-// NewTeamSyncID returns a random ID for such a batch.
-func NewTeamSyncID() string { return teamSyncPrefix + strings.TrimPrefix(NewOrderID(), "o_") }
+// NewTeamSyncBatchID returns a random ID for such a batch.
+func NewTeamSyncBatchID() string { return teamSyncPrefix + strings.TrimPrefix(NewOrderID(), "o_") }
 
-// IsTeamSync reports whether a batch with this kind and ID brings the team's whole list.
-func IsTeamSync(kind, id string) bool {
+// IsTeamSyncBatch reports whether a batch with this kind and ID brings the team's whole list.
+func IsTeamSyncBatch(kind, id string) bool {
 	return kind == KindSigners && strings.HasPrefix(id, teamSyncPrefix)
 }

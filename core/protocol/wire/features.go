@@ -13,23 +13,23 @@ const (
 	FeatureHealth = "health"
 	// FeaturePlugins means that an agent reports the plugins of vendors, and refuses an update that would lose one.
 	FeaturePlugins = "plugins"
-	// FeatureDepotPuts means that an agent understands DepotGrant.Puts.
+	// FeatureDepotPuts means that an agent understands DepotGrant.PresignedPuts.
 	FeatureDepotPuts = "depot_puts"
-	// FeatureRelays means that an agent understands Order.Relay, or that a plane accepts OrderSubmission.Relay.
+	// FeatureRelays means that an agent understands Order.Relay, or that a plane accepts OrderSubmission.IsRelay.
 	FeatureRelays = "meetings"
 	// FeatureTeamChain means that an agent verifies the chain of a team's lists, and sends a TeamReport.
 	FeatureTeamChain = "team_chain"
-	// FeatureAccess means that an agent knows SignerLimits.OnMachines and FetchDirs, or that a plane knows AccessRequest and RoleLimited.
+	// FeatureAccess means that an agent knows SignerLimits.OnMachineTags and FetchDirs, or that a plane knows AccessRequest and RoleLimited.
 	FeatureAccess = "access"
 	// FeatureTeamSteps means that an agent takes a team's lists in steps, and starts from a pin.
 	FeatureTeamSteps = "team_steps"
 	// FeatureAdmissions means that a plane admits machines in advance, and passes on what a long code needs.
 	FeatureAdmissions = "admissions"
-	// FeatureProofs means that a plane passes on OrderReport.Proof, or that an agent signs results and knows one-time keys.
+	// FeatureProofs means that a plane passes on OrderReport.ResultProof, or that an agent signs results and knows one-time keys.
 	FeatureProofs = "proofs"
-	// FeatureSharedBatches means that a plane accepts BatchSubmission.Submitter, and keeps OrderRecord.Actor.
+	// FeatureSharedBatches means that a plane accepts BatchSubmission.OriginalSubmitter, and keeps OrderRecord.Actor.
 	FeatureSharedBatches = "shared_batches"
-	// FeatureAuthors means that an agent enforces Order.Author, and stops the check of a release with its author's key.
+	// FeatureAuthors means that an agent enforces Order.AuthorFingerprint, and stops the check of a release with its author's key.
 	FeatureAuthors = "authors"
 	// FeatureDismissals means that a plane has PathOrderDismissals, and accepts OrderFilter.Unresolved.
 	FeatureDismissals = "dismissals"
@@ -44,9 +44,9 @@ const (
 	FeatureWindows = "windows"
 	// FeatureWeekdays means that an agent or a plane understands a DailyWindow with weekdays.
 	FeatureWeekdays = "weekdays"
-	// FeatureBases means that a plane keeps an OrderBasis and an OrderCancellation, and applies OrderWaitsHealth.
+	// FeatureBases means that a plane keeps an OrderBasis and CancelOrderOptions, and applies OrderWaitsHealth.
 	FeatureBases = "bases"
-	// FeatureSwaps means that a plane knows OrderBasis.Inherited.
+	// FeatureSwaps means that a plane knows OrderBasis.InheritedVersion.
 	FeatureSwaps = "swaps"
 	// FeatureUpdateNow means that an agent has agentd update --now, or that a plane keeps other orders away from an update
 	// without Order.Alone.
@@ -101,7 +101,7 @@ var features = []struct {
 
 // These lists come from the table. Nobody may change them.
 var (
-	// AgentFeatures is what the agent sends as CheckBody.Answers. The plane stores only these names.
+	// AgentFeatures is what the agent sends as CheckBody.FeatureAnswers. The plane stores only these names.
 	AgentFeatures = featuresWith(inAgent)
 	// PlaneFeatures is what the plane sends as Version.Features.
 	PlaneFeatures = featuresWith(inPlane)

@@ -109,20 +109,20 @@ type FileInfo struct {
 	Group string `json:"group,omitempty"`
 	// ModifiedAt has millisecond resolution. To detect changes reliably, compare ETag instead.
 	ModifiedAt Time   `json:"modified_at"`
-	Target     Bytes  `json:"target,omitempty"` // the target of a symbolic link
+	LinkTarget Bytes  `json:"target,omitempty"` // the target of a symbolic link
 	ETag       string `json:"etag"`
 }
 
-// FileLine is one line of a streamed directory listing. The last line sets the "end" or "error" field. If no
+// DirListingLine is one line of a streamed directory listing. The last line sets the "end" or "error" field. If no
 // such line arrives, the listing was cut short.
-type FileLine struct {
+type DirListingLine struct {
 	File  *FileInfo    `json:"file,omitempty"`
 	End   bool         `json:"end,omitempty"`
 	Error *ErrorDetail `json:"error,omitempty"`
 }
 
-// Files is the listing of a directory that `fleet file ls --json` prints.
-type Files struct {
+// DirListing is the listing of a directory that `fleet file ls --json` prints.
+type DirListing struct {
 	Schema  string     `json:"schema"`
 	Machine string     `json:"machine"`
 	Path    Bytes      `json:"path"`

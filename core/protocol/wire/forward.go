@@ -13,16 +13,16 @@ const (
 	CodeNoListener = "no_listener"
 )
 
-// SchemaForward is the schema of Forward.
+// SchemaForward is the schema of PortForward.
 const SchemaForward = "fleet.forward/v1"
 
-// Forward describes a port forward that `fleet forward` has opened between this computer and a machine.
-type Forward struct {
-	Schema  string `json:"schema"`
-	Machine string `json:"machine"`
-	Listen  string `json:"listen"` // the local address and port
-	Port    int    `json:"port"`   // the local port
-	Target  string `json:"target"` // a port number or socket path on the machine
+// PortForward describes a port forward that `fleet forward` has opened between this computer and a machine.
+type PortForward struct {
+	Schema     string `json:"schema"`
+	Machine    string `json:"machine"`
+	ListenAddr string `json:"listen"` // the local address and port
+	ListenPort int    `json:"port"`   // the local port
+	Target     string `json:"target"` // a port number or socket path on the machine
 	// Reverse is true if the machine listens and the target is on this computer. If the listener is a UNIX
 	// socket, "listen" holds its path and "port" is 0.
 	Reverse bool `json:"reverse,omitempty"`

@@ -24,9 +24,9 @@ var (
 	errGateValue   = errors.New("the value is not one word of 16 to 256 printable characters")
 )
 
-// ParseGate reads the content of a gate file: one line with a version and a
+// ParseGateFile reads the content of a gate file: one line with a version and a
 // value. White space around them is ignored. An error never quotes the content.
-func ParseGate(text string) (CredentialGate, error) {
+func ParseGateFile(text string) (CredentialGate, error) {
 	f := strings.Fields(text)
 	if len(f) != 2 || strings.ContainsAny(strings.TrimSpace(text), "\r\n") {
 		return CredentialGate{}, errGateLine

@@ -21,12 +21,12 @@ type HealthChecks struct {
 
 // HealthCheck is the last result of one file.
 type HealthCheck struct {
-	Name     string `json:"name"`
-	State    string `json:"state"`
-	Reason   string `json:"reason,omitempty"` // why the file has no exit code of a Nagios plugin
-	Failures int    `json:"failures"`         // how many runs in a row were not HealthOK
-	At       *Time  `json:"at"`               // null if the file has not run since agentd started
-	Output   string `json:"output"`           // the beginning of standard output and standard error
+	Name                string `json:"name"`
+	State               string `json:"state"`
+	NoExitCodeReason    string `json:"reason,omitempty"` // why the file has no exit code of a Nagios plugin
+	ConsecutiveFailures int    `json:"failures"`         // how many runs in a row were not HealthOK
+	LastRunAt           *Time  `json:"at"`               // null if the file has not run since agentd started
+	Output              string `json:"output"`           // the beginning of standard output and standard error
 }
 
 // Values of HealthCheck.State. The first four stand for the exit codes 0 to 3.
@@ -47,15 +47,15 @@ func (h *HealthChecks) StatusLines(now time.Time) (lines []string) {
 		if check.State == HealthUnknown { // the name of Nagios for every other failure, such as exit code 3 of systemctl is-active
 			words = check.Name + ": failed"
 		}
-		if check.At != nil {
-			words += fmt.Sprintf(" %v ago", max(0, now.Sub(check.At.Time)).Round(time.Second))
+		if check.LastRunAt != nil {
+			words += fmt.Sprintf(" %v ago", max(0, now.Sub(check.LastRunAt.Time)).Round(time.Second))
 		}
-		if check.Failures > 1 {
-			words += fmt.Sprintf(", %d failures in a row", check.Failures)
+		if check.ConsecutiveFailures > 1 {
+			words += fmt.Sprintf(", %d failures in a row", check.ConsecutiveFailures)
 		}
 
-		if check.Reason != "" {
-			words += " (" + check.Reason + ")"
+		if check.NoExitCodeReason != "" {
+			words += " (" + check.NoExitCodeReason + ")"
 		}
 
 		lines = append(lines, words)

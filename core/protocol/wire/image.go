@@ -9,22 +9,22 @@ const (
 	PathImageRequests = "/v1/enrollments/images"
 )
 
-// MaxSealedRequest limits ImageRequest.Sealed, in bytes. A full table of such requests fits into one answer.
-const MaxSealedRequest = 720
+// MaxSealedImageRequest limits ImageRequest.SealedIdentity, in bytes. A full table of such requests fits into one answer.
+const MaxSealedImageRequest = 720
 
 // ImageRequest is the body of POST /v1/enroll/image.
 type ImageRequest struct {
 	InstallationDigest string `json:"installation_digest"` // as in AdmitRequest
-	Sealed             []byte `json:"sealed"`              // the machine's serial number and keys; only its team can open it
-	// MakesNewKeys says that the machine understands EnrollTaken.
-	MakesNewKeys bool `json:"makes_new_keys,omitempty"`
+	SealedIdentity     []byte `json:"sealed"`              // the machine's serial number and keys; only its team can open it
+	// CanMakeNewKeys says that the machine understands EnrollTaken.
+	CanMakeNewKeys bool `json:"makes_new_keys,omitempty"`
 }
 
 // ImageRequests answers GET /v1/enrollments/images.
 type ImageRequests struct {
-	Sealed [][]byte `json:"sealed"` // of the machines that wait now
-	// Gated means that an image without a join token needs the gate token. A person gets that only with an admission.
-	Gated bool `json:"gated"`
-	// JoinTokens means that all replicas accept join tokens.
-	JoinTokens bool `json:"join_tokens,omitempty"`
+	SealedIdentities [][]byte `json:"sealed"` // of the machines that wait now
+	// IsGated means that an image without a join token needs the gate token. A person gets that only with an admission.
+	IsGated bool `json:"gated"`
+	// AcceptsJoinTokens means that all replicas accept join tokens.
+	AcceptsJoinTokens bool `json:"join_tokens,omitempty"`
 }

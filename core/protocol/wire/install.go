@@ -6,53 +6,53 @@ const (
 	SchemaTest    = "fleet.test/v1"
 )
 
-// Install is the result of `fleet install`, and of the commands that change an installation. A field
+// InstallResult is the result of `fleet install`, and of the commands that change an installation. A field
 // is null if the command ended before the step that sets it.
-type Install struct {
-	Schema   string           `json:"schema"`
-	Host     string           `json:"host"` // the SSH destination as typed on the command line
-	Machine  *Machine         `json:"machine"`
-	HostKey  *HostKey         `json:"host_key"`
-	Jumps    []JumpHost       `json:"jumps,omitempty"` // nearest first
-	Artifact *InstallArtifact `json:"artifact"`
-	Steps    []Step           `json:"steps"`
-	Matched  Matched          `json:"matched"`
+type InstallResult struct {
+	Schema          string           `json:"schema"`
+	SSHHost         string           `json:"host"` // the SSH destination as typed on the command line
+	Machine         *Machine         `json:"machine"`
+	HostKey         *HostKey         `json:"host_key"`
+	JumpHosts       []JumpHost       `json:"jumps,omitempty"` // nearest first
+	Artifact        *InstallArtifact `json:"artifact"`
+	Steps           []InstallStep    `json:"steps"`
+	IdentityMatched IdentityMatches  `json:"matched"`
 	// StopsAtLogout is set if the install could not enable the lingering that the agent needs.
 	StopsAtLogout *Blocker `json:"stops_at_logout,omitempty"`
 	// Error is set only when the command reports on several hosts and this one failed.
 	Error *CLIErrorDetail `json:"error,omitempty"`
 }
 
-// Matched holds the results of the three comparisons that fleet makes before it gives access to a machine
+// IdentityMatches holds the results of the three comparisons that fleet makes before it gives access to a machine
 // (R5). A field is false if its comparison failed or has not run.
-type Matched struct {
-	Account  bool `json:"account"`   // SSH has authenticated the account
-	HostKey  bool `json:"host_key"`  // the host key matches its pin
-	PlaneRow bool `json:"plane_row"` // the plane confirmed that the agent belongs to the selected machine
+type IdentityMatches struct {
+	AccountAuthenticated bool `json:"account"`   // SSH has authenticated the account
+	HostKeyMatchesPin    bool `json:"host_key"`  // the host key matches its pin
+	PlaneRowConfirmed    bool `json:"plane_row"` // the plane confirmed that the agent belongs to the selected machine
 }
 
 // HostKey is the key of an SSH server, together with the known_hosts lines for that server.
 type HostKey struct {
-	Type        string        `json:"type"`        // such as ssh-ed25519
-	Fingerprint string        `json:"fingerprint"` // as ssh-keygen -l prints it
-	Evidence    []KeyEvidence `json:"evidence"`
+	Type               string           `json:"type"`        // such as ssh-ed25519
+	Fingerprint        string           `json:"fingerprint"` // as ssh-keygen -l prints it
+	KnownHostsEvidence []KnownHostsLine `json:"evidence"`
 }
 
-// KeyEvidence is a line of a known_hosts file that applies to the host.
-type KeyEvidence struct {
-	Kind     string `json:"kind"` // known_hosts | cert-authority | known_hosts_other (the line has another key)
-	File     string `json:"file"`
-	Line     int    `json:"line"`               // counted from 1
-	Expected string `json:"expected,omitempty"` // the fingerprint of the key in the line; set only if Kind is known_hosts_other
+// KnownHostsLine is a line of a known_hosts file that applies to the host.
+type KnownHostsLine struct {
+	Kind                string `json:"kind"` // known_hosts | cert-authority | known_hosts_other (the line has another key)
+	File                string `json:"file"`
+	Line                int    `json:"line"`               // counted from 1
+	ExpectedFingerprint string `json:"expected,omitempty"` // the fingerprint of the key in the line; set only if Kind is known_hosts_other
 }
 
 // JumpHost is an SSH server that the connection to a machine goes through.
 type JumpHost struct {
 	Host    string   `json:"host"` // user@host:port
 	HostKey *HostKey `json:"host_key"`
-	// ConfirmedBy says how the key was confirmed: "pinned", "prompt", "fingerprint", "known_hosts" or
+	// KeyConfirmedBy says how the key was confirmed: "pinned", "prompt", "fingerprint", "known_hosts" or
 	// "cert-authority". It is empty if the key was refused.
-	ConfirmedBy string `json:"confirmed"`
+	KeyConfirmedBy string `json:"confirmed"`
 }
 
 // InstallArtifact is the artifact that is installed on a machine.
@@ -66,7 +66,7 @@ type InstallArtifact struct {
 	Note string `json:"note,omitempty"`
 }
 
-// Values of Step.Status.
+// Values of InstallStep.Status.
 const (
 	StepOK      = "ok"
 	StepSkipped = "skipped" // the step had nothing to do
@@ -74,22 +74,22 @@ const (
 	StepWarn    = "warn" // the step works, but Detail names a limitation
 )
 
-// Step is one step of an install or a test.
-type Step struct {
-	Name   string `json:"name"`
-	Status string `json:"status"`
-	MS     int64  `json:"ms"` // the duration in milliseconds
-	Detail string `json:"detail,omitempty"`
-	Remedy string `json:"remedy,omitempty"` // what a person can do about it
+// InstallStep is one step of an install or a test.
+type InstallStep struct {
+	Name       string `json:"name"`
+	Status     string `json:"status"`
+	DurationMS int64  `json:"ms"` // the duration in milliseconds
+	Detail     string `json:"detail,omitempty"`
+	Remedy     string `json:"remedy,omitempty"` // what a person can do about it
 }
 
-// Test is the result of `fleet test`, which checks whether an install would work.
-type Test struct {
-	Schema  string     `json:"schema"`
-	Host    string     `json:"host"` // the SSH destination as typed on the command line
-	OK      bool       `json:"ok"`   // an install would work, though the host key may need to be confirmed first
-	HostKey *HostKey   `json:"host_key"`
-	Jumps   []JumpHost `json:"jumps,omitempty"` // nearest first; if a jump host failed, the list ends with it
-	Pinned  bool       `json:"pinned"`          // the host key matches its pin
-	Steps   []Step     `json:"steps"`
+// InstallTestResult is the result of `fleet test`, which checks whether an install would work.
+type InstallTestResult struct {
+	Schema        string        `json:"schema"`
+	SSHHost       string        `json:"host"` // the SSH destination as typed on the command line
+	OK            bool          `json:"ok"`   // an install would work, though the host key may need to be confirmed first
+	HostKey       *HostKey      `json:"host_key"`
+	JumpHosts     []JumpHost    `json:"jumps,omitempty"` // nearest first; if a jump host failed, the list ends with it
+	HostKeyPinned bool          `json:"pinned"`          // the host key matches its pin
+	Steps         []InstallStep `json:"steps"`
 }

@@ -21,9 +21,9 @@ func JoinTokenAsGate(token string) *CredentialGate { return &CredentialGate{Vers
 
 // ImageTokenRequest is the body of POST /v1/join-tokens.
 type ImageTokenRequest struct {
-	Digest string `json:"digest"` // SHA-256 of the token
-	Name   string `json:"name"`   // of the image
-	Key    string `json:"key"`    // the public key by which the team knows the image
+	TokenDigest    string `json:"digest"` // SHA-256 of the token
+	ImageName      string `json:"name"`   // of the image
+	ImagePublicKey string `json:"key"`    // the public key by which the team knows the image
 }
 
 // ImageToken describes the join token of a disk image.
@@ -34,8 +34,8 @@ type ImageToken struct {
 
 // JoinTokens answers GET /v1/join-tokens.
 type JoinTokens struct {
-	Images     []ImageToken `json:"images"`
-	Admissions []string     `json:"admissions"` // the IDs of the machines whose admission has a join token
-	// ReplacedAt says for each kind of material when its present value took over. It omits a URL or root that never changed.
-	ReplacedAt map[string]Time `json:"replaced"`
+	Images              []ImageToken `json:"images"`
+	AdmissionMachineIDs []string     `json:"admissions"` // the IDs of the machines whose admission has a join token
+	// MaterialReplacedAt says for each kind of material when its present value took over. It omits a URL or root that never changed.
+	MaterialReplacedAt map[string]Time `json:"replaced"`
 }

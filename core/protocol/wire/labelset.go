@@ -6,22 +6,22 @@ import (
 	"strings"
 )
 
-// LabelSet is a condition of the form "k in (a,b)", "k notin (a,b)", "k" or "!k". The client applies it, so that it
+// LabelSetCondition is a condition of the form "k in (a,b)", "k notin (a,b)", "k" or "!k". The client applies it, so that it
 // works with every plane. Like k!=v, notin also selects machines without the label.
-type LabelSet struct {
+type LabelSetCondition struct {
 	Key     string
 	Values  []string // nil for any value
 	Negated bool
 }
 
 // Match reports whether labels meet the condition.
-func (s LabelSet) Match(labels map[string]string) bool {
+func (s LabelSetCondition) Match(labels map[string]string) bool {
 	value, has := labels[s.Key]
 	return (has && (s.Values == nil || slices.Contains(s.Values, value))) != s.Negated
 }
 
-// SplitSelector separates the LabelSet conditions of a selector from those that ParseSelector reads.
-func SplitSelector(selector string) (plain string, sets []LabelSet, err error) {
+// SplitLabelSets separates the LabelSetCondition conditions of a selector from those that ParseSelector reads.
+func SplitLabelSets(selector string) (plain string, sets []LabelSetCondition, err error) {
 	if len(selector) > maxSelector {
 		return "", nil, fmt.Errorf("the selector is longer than %d bytes", maxSelector)
 	}
@@ -34,7 +34,7 @@ func SplitSelector(selector string) (plain string, sets []LabelSet, err error) {
 			term, rest, more = strings.Cut(rest, ",")
 			term = strings.TrimSpace(term)
 			if key, not := strings.CutPrefix(term, "!"); CheckName(key) == nil {
-				sets = append(sets, LabelSet{Key: key, Negated: not})
+				sets = append(sets, LabelSetCondition{Key: key, Negated: not})
 			} else {
 				terms = append(terms, term)
 			}
@@ -42,7 +42,7 @@ func SplitSelector(selector string) (plain string, sets []LabelSet, err error) {
 		}
 
 		values, after, closed := strings.Cut(rest[open+1:], ")")
-		set, valid := parseLabelSet(rest[:open], values)
+		set, valid := parseSetCondition(rest[:open], values)
 		between, next, found := strings.Cut(after, ",")
 		if !closed || !valid || strings.TrimSpace(between) != "" {
 			return "", nil, fmt.Errorf("%q is not a condition of the form k in (a,b) or k notin (a,b)", rest)
@@ -59,13 +59,13 @@ func SplitSelector(selector string) (plain string, sets []LabelSet, err error) {
 	return strings.Join(terms, ","), sets, nil
 }
 
-func parseLabelSet(head, values string) (set LabelSet, valid bool) {
+func parseSetCondition(head, values string) (set LabelSetCondition, valid bool) {
 	words := strings.Fields(head)
 	if len(words) != 2 || CheckName(words[0]) != nil || (words[1] != "in" && words[1] != "notin") {
 		return set, false
 	}
 
-	set = LabelSet{Key: words[0], Negated: words[1] == "notin"}
+	set = LabelSetCondition{Key: words[0], Negated: words[1] == "notin"}
 	for value := range strings.SplitSeq(values, ",") {
 		value = strings.TrimSpace(value)
 		if value == "" || CheckLabelValue(value) != nil { // an empty value may be an unset shell variable

@@ -6,7 +6,7 @@ import (
 )
 
 func TestSplitSelector(t *testing.T) {
-	plain, sets, err := SplitSelector("a=1,env in (prod, test),b!=2, os notin(mac)")
+	plain, sets, err := SplitLabelSets("a=1,env in (prod, test),b!=2, os notin(mac)")
 	if got := fmt.Sprint(plain, sets, err); got != "a=1,b!=2[{env [prod test] false} {os [mac] true}] <nil>" {
 		t.Fatalf("got %s", got)
 	}
@@ -16,7 +16,7 @@ func TestSplitSelector(t *testing.T) {
 	}
 
 	for _, bad := range []string{"env in (a", "env in ()", "env is (a)", "env in (a)b", "env in (a),", ","} {
-		if _, _, err := SplitSelector(bad); err == nil {
+		if _, _, err := SplitLabelSets(bad); err == nil {
 			t.Errorf("%q is accepted", bad)
 		}
 	}
@@ -25,7 +25,7 @@ func TestSplitSelector(t *testing.T) {
 func FuzzSplitSelector(f *testing.F) {
 	f.Add("a=1,env in (prod, test),os notin (mac)")
 	f.Fuzz(func(t *testing.T, selector string) {
-		plain, sets, err := SplitSelector(selector)
+		plain, sets, err := SplitLabelSets(selector)
 		if err == nil && selector != "" && plain == "" && len(sets) == 0 {
 			t.Errorf("%q selects every machine", selector)
 		}
@@ -33,7 +33,7 @@ func FuzzSplitSelector(f *testing.F) {
 }
 
 func TestBareKeySelectsMachinesThatHaveLabel(t *testing.T) {
-	plain, sets, err := SplitSelector("group.web,env=prod, !old")
+	plain, sets, err := SplitLabelSets("group.web,env=prod, !old")
 	if err != nil || plain != "env=prod" || len(sets) != 2 {
 		t.Fatalf(`SplitSelector("group.web,env=prod, !old"): got plain %q, sets %v, error %v; want plain "env=prod", 2 sets and no error`, plain, sets, err)
 	}

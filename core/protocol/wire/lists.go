@@ -27,8 +27,8 @@ const (
 
 // Size limits for a single request or answer.
 const (
-	MaxPage    = 1000   // maximum machines per page, or completions per response
-	MaxResolve = 10_000 // maximum names per ResolveRequest
+	MaxPageSize     = 1000   // maximum machines per page, or completions per response
+	MaxResolveNames = 10_000 // maximum names per ResolveRequest
 )
 
 // MachineSortKey is the position of a machine in a list that is sorted by name and ID. The zero value
@@ -52,8 +52,8 @@ func ParseMachineSortKey(s string) (key MachineSortKey, ok bool) {
 	return key, IsMachineID(key.ID) && (key.Name == "" || checkNameChars(key.Name) == nil)
 }
 
-// HasMachineIDPrefix reports whether s could be a partly typed machine ID. It checks only the "m_" prefix.
-func HasMachineIDPrefix(s string) bool {
+// MayBeMachineIDPrefix reports whether s could be a partly typed machine ID. It checks only the "m_" prefix.
+func MayBeMachineIDPrefix(s string) bool {
 	return strings.HasPrefix(s, MachineIDPrefix) || strings.HasPrefix(MachineIDPrefix, s)
 }
 
@@ -67,8 +67,8 @@ type Words struct {
 // ResolveRequest is the body of POST /v1/resolve.
 type ResolveRequest struct {
 	Words []string `json:"words"` // IDs, names, or prefixes of names
-	// Signers asks for ResolvedWord.Signers. Older planes refuse the field.
-	Signers bool `json:"signers,omitempty"`
+	// IncludeSigners asks for ResolvedWord.Signers. Older planes refuse the field.
+	IncludeSigners bool `json:"signers,omitempty"`
 }
 
 // Resolved is the response to a ResolveRequest. Unknown and ambiguous names are omitted.
@@ -86,15 +86,15 @@ type ResolvedWord struct {
 
 // MachineCounts holds the number of machines in each state. A machine can be counted under several states.
 type MachineCounts struct {
-	All       int `json:"all"`
-	Present   int `json:"present"`
-	Absent    int `json:"absent"`
-	Never     int `json:"never"`
-	Silent    int `json:"silent"` // absent without having announced a stop (LifecycleUnknown)
-	Stopped   int `json:"stopped"`
-	Blocked   int `json:"blocked"`
-	Clones    int `json:"clone_suspected"`
-	Accepting int `json:"accepting"`
+	All             int `json:"all"`
+	Present         int `json:"present"`
+	Absent          int `json:"absent"`
+	NeverCheckedIn  int `json:"never"`
+	Silent          int `json:"silent"` // absent without having announced a stop (LifecycleUnknown)
+	Stopped         int `json:"stopped"`
+	Blocked         int `json:"blocked"`
+	SuspectedClones int `json:"clone_suspected"`
+	Accepting       int `json:"accepting"`
 }
 
 // Overview answers GET /v1/overview.
@@ -106,26 +106,26 @@ type Overview struct {
 	// PausedBatches has up to MaxPausedBatches batches that the caller may see and that wait for silent machines.
 	PausedBatches []Batch `json:"paused_batches,omitempty"`
 	// These lists name up to MaxOverviewNames machines in each state.
-	Silent  []MachineSortKey `json:"silent,omitempty"`
-	Blocked []MachineSortKey `json:"blocked,omitempty"`
-	Clones  []MachineSortKey `json:"clone_suspected,omitempty"`
-	Never   []MachineSortKey `json:"never,omitempty"`
+	Silent          []MachineSortKey `json:"silent,omitempty"`
+	Blocked         []MachineSortKey `json:"blocked,omitempty"`
+	SuspectedClones []MachineSortKey `json:"clone_suspected,omitempty"`
+	NeverCheckedIn  []MachineSortKey `json:"never,omitempty"`
 	// FailedOrders counts the orders that OrderFilter.Unresolved selects for the caller. FailedBatches describes the latest
 	// MaxOverviewNames of their batches. A plane without FeatureDismissals counts the failures of one day, and names no batch.
 	FailedOrders  int           `json:"failed_orders"`
 	FailedBatches []FailedBatch `json:"failed_batches,omitempty"`
-	// StuckOrders is the number of machines that are present, but whose orders do not proceed: one has survivors, or
-	// one has waited for StuckAfter because of a blocker or of another order. Stuck names up to MaxOverviewNames of them.
-	StuckOrders int              `json:"stuck_orders,omitempty"`
-	Stuck       []MachineSortKey `json:"stuck,omitempty"`
+	// StuckOrderMachines is the number of machines that are present, but whose orders do not proceed: one has survivors, or
+	// one has waited for OrderStuckAfter because of a blocker or of another order. Stuck names up to MaxOverviewNames of them.
+	StuckOrderMachines int              `json:"stuck_orders,omitempty"`
+	Stuck              []MachineSortKey `json:"stuck,omitempty"`
 	// Stragglers holds, for each kind of material being rotated, how many machines the rotation is waiting for.
 	// Machines listed in MaterialRotation.LeaveBehind are not counted.
 	Stragglers  map[string]int `json:"stragglers,omitempty"`
 	GateRefused *GateRefused   `json:"gate_refused,omitempty"`
 	// Expiring lists the certificates of the plane and the caller's tokens that expire soon, the earliest first. Owners
 	// see all tokens.
-	Expiring    []Expiry `json:"expiring,omitempty"`
-	CannotWrite bool     `json:"cannot_write"` // the last write to the store failed
+	Expiring         []Expiry `json:"expiring,omitempty"`
+	CannotWriteStore bool     `json:"cannot_write"` // the last write to the store failed
 	// Backup is omitted unless planed setup has made the server.
 	Backup *BackupState `json:"backup,omitempty"`
 	// ExpiringKeys lists the limited keys that end within JobExpiryNotice, the earliest first. Only owners and operators get it.
@@ -134,12 +134,12 @@ type Overview struct {
 	LowDisk *LowDisk `json:"low_disk,omitempty"`
 	// CannotNotify means that the last run of the program of --notify has failed.
 	CannotNotify bool `json:"cannot_notify,omitempty"`
-	// GateReverted means that a retired token was recently written to the gate token file. The plane keeps its current token.
-	GateReverted bool `json:"gate_reverted,omitempty"`
+	// GateFileReverted means that a retired token was recently written to the gate token file. The plane keeps its current token.
+	GateFileReverted bool `json:"gate_reverted,omitempty"`
 	// UndoneRotations lists the kinds of material whose retired value is valid again after a restore.
 	UndoneRotations []string `json:"undone_rotations,omitempty"`
-	// Rollback is set while the store is known to be an earlier state of itself.
-	Rollback *Rollback `json:"rollback,omitempty"`
+	// StoreRollback is set while the store is known to be an earlier state of itself.
+	StoreRollback *Rollback `json:"rollback,omitempty"`
 	// Sessions lists up to MaxMachineSessions present machines with waiting or unread sessions. They are not a fault.
 	Sessions []MachineSessions `json:"sessions,omitempty"`
 }
@@ -152,10 +152,10 @@ type ExpiringKey struct {
 
 // LowDisk describes a disk that is nearly full.
 type LowDisk struct {
-	FreeBytes  int64 `json:"free_bytes"`
-	AuditBytes int64 `json:"audit_bytes"` // the size of the audit log in the store
-	// OnlyInodes means that the disk has enough free bytes, but is running out of inodes.
-	OnlyInodes bool `json:"only_inodes,omitempty"`
+	FreeBytes     int64 `json:"free_bytes"`
+	AuditLogBytes int64 `json:"audit_bytes"` // the size of the audit log in the store
+	// OnlyInodesLow means that the disk has enough free bytes, but is running out of inodes.
+	OnlyInodesLow bool `json:"only_inodes,omitempty"`
 }
 
 // Concern names the machines that need attention for one reason.
@@ -178,14 +178,14 @@ const (
 	ConcernHealth  = CodeHealthFailing
 	ConcernDepot   = CodeDepotBlocked
 	ConcernNever   = "never"
-	ConcernStuck   = "stuck" // see Overview.StuckOrders
+	ConcernStuck   = "stuck" // see Overview.StuckOrderMachines
 )
 
 // MaxPausedBatches limits Overview.PausedBatches.
 const MaxPausedBatches = 100
 
-// StuckAfter is how long an order must have waited on a machine that is present to count as stuck.
-const StuckAfter = 15 * time.Minute
+// OrderStuckAfter is how long an order must have waited on a machine that is present to count as stuck.
+const OrderStuckAfter = 15 * time.Minute
 
 // MaxOverviewNames is the maximum number of machines that an Overview lists per state.
 const MaxOverviewNames = 3
@@ -226,9 +226,9 @@ func SimilarNames(word string, exists func(name string) bool) (names []string) {
 	return names
 }
 
-// IsCompressible reports whether the plane may compress its answer to a request. These answers can be long, and have no secret, which
+// IsResponseCompressible reports whether the plane may compress its answer to a request. These answers can be long, and have no secret, which
 // their compressed size could reveal.
-func IsCompressible(method, path string) bool {
+func IsResponseCompressible(method, path string) bool {
 	switch path {
 	case PathMachines, PathNames, PathLabels, PathOverview, PathOrders, PathBatches, PathReleases, PathAudit:
 		return method == "GET"

@@ -3,7 +3,7 @@ package wire
 import "time"
 
 // PathLogUpload receives the last lines of agentd's log (POST), in the format that package logtext defines.
-// The "request" query parameter echoes Requests.Logs, in RFC 3339. "truncated=true" means that the requested
+// The "request" query parameter echoes Requests.LogsRequestedAt, in RFC 3339. "truncated=true" means that the requested
 // lines did not all fit.
 const PathLogUpload = "/v1/uploads/logs"
 
@@ -17,8 +17,8 @@ const (
 
 // LogReceipt is the plane's response to a log upload.
 type LogReceipt struct {
-	Machine string `json:"machine"`
-	Stored  bool   `json:"stored"` // false if the log request was already answered or has been superseded
+	MachineID string `json:"machine"`
+	Stored    bool   `json:"stored"` // false if the log request was already answered or has been superseded
 }
 
 // SchemaLog is the schema of Log.
@@ -27,7 +27,7 @@ const SchemaLog = "fleet.log/v1"
 // Log answers GET /v1/machines/{id}/log. It is the machine's latest upload.
 type Log struct {
 	Schema      string `json:"schema"`
-	Machine     string `json:"machine"`
+	MachineID   string `json:"machine"`
 	RequestedAt Time   `json:"requested_at"`
 	UploadedAt  Time   `json:"uploaded_at"`
 	ExpiresAt   Time   `json:"expires_at"`

@@ -8,11 +8,11 @@ const (
 	PathWhoami    = "/v1/whoami"
 )
 
-// LoginMessage returns the bytes that a person signs to log in: the plane's nonce and the URL
+// LoginTextToSign returns the bytes that a person signs to log in: the plane's nonce and the URL
 // that the person dialed. The URL prevents a relay attack. A malicious plane could pass on the
 // nonce of another plane to the person. But the signature then contains the malicious plane's
 // URL, so the other plane refuses it.
-func LoginMessage(nonce, url string) []byte {
+func LoginTextToSign(nonce, url string) []byte {
 	return []byte("fleet login\nnonce " + nonce + "\nurl " + url + "\n")
 }
 
@@ -24,20 +24,20 @@ type ChallengeAnswer struct {
 
 // LoginRequest is the body of POST /v1/login.
 type LoginRequest struct {
-	Nonce     string `json:"nonce"`                // the Nonce of a ChallengeAnswer
-	URL       string `json:"url"`                  // the URL that the person dialed, normalized by NormalizePlaneURL
-	PublicKey string `json:"public_key"`           // in the format of authorized_keys
-	Signature string `json:"signature"`            // armored SSHSIG over LoginMessage, in NamespaceLogin
-	Invite    string `json:"invitation,omitempty"` // an invitation's secret; if set, the key is registered for the invited person
+	Nonce            string `json:"nonce"`                // the Nonce of a ChallengeAnswer
+	PlaneURL         string `json:"url"`                  // the URL that the person dialed, normalized by NormalizePlaneURL
+	PublicKey        string `json:"public_key"`           // in the format of authorized_keys
+	Signature        string `json:"signature"`            // armored SSHSIG over LoginTextToSign, in NamespaceLogin
+	InvitationSecret string `json:"invitation,omitempty"` // an invitation's secret; if set, the key is registered for the invited person
 }
 
 // LoginAnswer answers POST /v1/login. The plane stores only the token's digest.
 type LoginAnswer struct {
-	Token     string   `json:"token"` // the bearer token of the login session
-	Person    string   `json:"person"`
-	Role      string   `json:"role"` // RoleOwner, RoleOperator or RoleMember
-	ExpiresAt Time     `json:"expires_at"`
-	Features  []string `json:"features,omitempty"` // as in Version
+	SessionToken  string   `json:"token"` // the bearer token of the login session
+	Person        string   `json:"person"`
+	Role          string   `json:"role"` // RoleOwner, RoleOperator or RoleMember
+	ExpiresAt     Time     `json:"expires_at"`
+	PlaneFeatures []string `json:"features,omitempty"` // as in Version
 }
 
 // SchemaWhoami is the schema of Whoami.
@@ -46,15 +46,15 @@ const SchemaWhoami = "fleet.whoami/v1"
 // Whoami answers GET /v1/whoami. It describes the person or automation token that sent the
 // request.
 type Whoami struct {
-	Schema    string   `json:"schema"`
-	Plane     string   `json:"plane"`            // the plane's URL
-	Kind      string   `json:"kind"`             // person | token
-	Name      string   `json:"name"`             // the name of the person or automation token
-	Role      string   `json:"role,omitempty"`   // the role of a person; empty for an automation token
-	Scopes    []string `json:"scopes,omitempty"` // the scopes of an automation token
-	Person    string   `json:"person,omitempty"` // the person for whom an automation token acts
-	Key       string   `json:"key,omitempty"`    // fingerprint of the key that a person logged in with
-	ExpiresAt *Time    `json:"expires_at"`
+	Schema         string   `json:"schema"`
+	PlaneURL       string   `json:"plane"`            // the plane's URL
+	Kind           string   `json:"kind"`             // person | token
+	Name           string   `json:"name"`             // the name of the person or automation token
+	Role           string   `json:"role,omitempty"`   // the role of a person; empty for an automation token
+	Scopes         []string `json:"scopes,omitempty"` // the scopes of an automation token
+	ActsForPerson  string   `json:"person,omitempty"` // the person for whom an automation token acts
+	KeyFingerprint string   `json:"key,omitempty"`    // fingerprint of the key that a person logged in with
+	ExpiresAt      *Time    `json:"expires_at"`
 }
 
 // Paths for signing in to the plane's web pages.
@@ -70,8 +70,8 @@ const SchemaWebLink = "fleet.web-link/v1"
 // person who requested it. The link works once and expires soon.
 type WebLink struct {
 	Schema    string `json:"schema"`
-	URL       string `json:"url"`
+	SignInURL string `json:"url"`
 	ExpiresAt Time   `json:"expires_at"`
-	// PagesURL is the second name of the pages (planed serve --pages-url), if they have one. The link works there too.
-	PagesURL string `json:"pages_url,omitempty"`
+	// AltPagesURL is the second name of the pages (planed serve --pages-url), if they have one. The link works there too.
+	AltPagesURL string `json:"pages_url,omitempty"`
 }

@@ -66,10 +66,10 @@ type Machine struct {
 // MachineLifecycle describes agentd on the machine. The plane derives State from the machine's last
 // report, and from whether the machine still sends check-ins.
 type MachineLifecycle struct {
-	State     string  `json:"state"`
-	SaidState *string `json:"said"`   // the state that agentd last reported (ReportedRunning or ReportedStopping); null before the first check-in
-	Reason    *string `json:"reason"` // why agentd stopped (a Reason constant); null if it has not stopped or gave no reason
-	Since     *Time   `json:"since"`  // when the machine entered its current State
+	State         string  `json:"state"`
+	LastSaidState *string `json:"said"`   // the state that agentd last reported (ReportedRunning or ReportedStopping); null before the first check-in
+	Reason        *string `json:"reason"` // why agentd stopped (a Reason constant); null if it has not stopped or gave no reason
+	Since         *Time   `json:"since"`  // when the machine entered its current State
 }
 
 // MachineReadiness holds the blockers that the machine reported last.
@@ -87,12 +87,12 @@ func (r MachineReadiness) FailsHealthCheck() bool {
 // MachineCredential describes the machine's credential. It contains no secret and
 // no digest.
 type MachineCredential struct {
-	Kind        string `json:"kind"`         // KindBearer or KindMTLS
-	Generation  int64  `json:"generation"`   // the current generation
-	NextPending bool   `json:"next_pending"` // the next generation is stored, but the machine has not used it yet
-	IssuedAt    *Time  `json:"issued_at"`    // when the current generation was issued
-	ExpiresAt   *Time  `json:"expires_at"`   // when the certificate expires; null with KindBearer
-	StagedAt    *Time  `json:"staged_at"`    // when the next generation was stored; null unless it is pending
+	Kind         string `json:"kind"`         // KindBearer or KindMTLS
+	Generation   int64  `json:"generation"`   // the current generation
+	NextPending  bool   `json:"next_pending"` // the next generation is stored, but the machine has not used it yet
+	IssuedAt     *Time  `json:"issued_at"`    // when the current generation was issued
+	ExpiresAt    *Time  `json:"expires_at"`   // when the certificate expires; null with KindBearer
+	NextStagedAt *Time  `json:"staged_at"`    // when the next generation was stored; null unless it is pending
 	// BehindAt is when the plane last saw an outdated generation of the credential. This happens if the machine
 	// was restored from a backup or cloned. The value is kept in memory only, so a plane restart resets it.
 	BehindAt *Time `json:"behind_at"`
@@ -109,11 +109,11 @@ type MachineAgent struct {
 	Scope          string `json:"scope"`           // user | system
 	ServiceManager string `json:"service_manager"` // a plugin's name, such as systemd
 	// CheckURL is the URL that the machine sends check-ins to: the plane's main or mutual TLS address.
-	CheckURL string   `json:"check_url,omitempty"`
-	Answers  []string `json:"answers,omitempty"` // what the agent can do; see AgentFeatures
-	Proxy    bool     `json:"proxy,omitempty"`   // the machine reaches the plane through a proxy
-	// Plugins has the plugins of vendors. Only an agent with FeaturePlugins reports them.
-	Plugins []MachinePlugin `json:"plugins,omitempty"`
+	CheckURL       string   `json:"check_url,omitempty"`
+	FeatureAnswers []string `json:"answers,omitempty"` // what the agent can do; see AgentFeatures
+	Proxy          bool     `json:"proxy,omitempty"`   // the machine reaches the plane through a proxy
+	// VendorPlugins has the plugins of vendors. Only an agent with FeaturePlugins reports them.
+	VendorPlugins []MachinePlugin `json:"plugins,omitempty"`
 }
 
 // MachineOrders counts the machine's orders by state.
@@ -127,10 +127,10 @@ type MachineOrders struct {
 type MachineRequests struct {
 	Logs   *Time `json:"logs"`
 	Rotate *Time `json:"rotate"`
-	// RotateKind is the credential kind that the pending rotation switches to. It is omitted if the kind does
+	// RotateToKind is the credential kind that the pending rotation switches to. It is omitted if the kind does
 	// not change.
-	RotateKind *string `json:"rotate_kind,omitempty"`
-	Probe      *Time   `json:"probe,omitempty"`
+	RotateToKind     *string `json:"rotate_kind,omitempty"`
+	ProbeRequestedAt *Time   `json:"probe,omitempty"`
 }
 
 // Machines answers GET /v1/machines.
@@ -140,12 +140,12 @@ type Machines struct {
 	// GateRefused is set while the plane refuses requests because of a wrong gate token. Machines
 	// that send a wrong gate token look absent.
 	GateRefused *GateRefused `json:"gate_refused,omitempty"`
-	// The "more" field is the number of machines that match MachineFilter.Match but are not listed, because a search
+	// The "more" field is the number of machines that match MachineFilter.MatchNameOrID but are not listed, because a search
 	// returns at most 100.
 	MoreMatches int `json:"more,omitempty"`
-	// SimilarNames suggests names if no machine matches MachineFilter.Match; see SimilarNames.
+	// SimilarNames suggests names if no machine matches MachineFilter.MatchNameOrID; see SimilarNames.
 	SimilarNames []string `json:"similar,omitempty"`
-	// NameRetired means that MachineFilter.Match is the name of a deleted or renamed machine, and so was not tried as a prefix.
+	// NameRetired means that MachineFilter.MatchNameOrID is the name of a deleted or renamed machine, and so was not tried as a prefix.
 	NameRetired bool `json:"retired,omitempty"`
 	// Paged means that Machines is one page of the list, sorted by name and ID.
 	Paged    bool      `json:"paged,omitempty"`
@@ -165,27 +165,27 @@ type GateRefused struct {
 // parameter is the field's name in lower case, except for "agent_version".
 //
 // By default, the answer lists all selected machines, sorted by ID. With the "limit" parameter (1 to
-// MaxPage), it is one page, sorted by name and ID. Pass Machines.Next as "after" to get the next page.
+// MaxPageSize), it is one page, sorted by name and ID. Pass Machines.Next as "after" to get the next page.
 type MachineFilter struct {
-	Match        string `json:"Match"`        // an ID or name; treated as a prefix if nothing matches exactly
-	Selector     string `json:"Selector"`     // conditions on labels, in the format of SplitSelector
-	Presence     string `json:"Presence"`     // one of the constants Present, Absent and Never
-	Lifecycle    string `json:"Lifecycle"`    // a value of MachineLifecycle.State
-	Blocker      string `json:"Blocker"`      // the code of a blocker; selects the machines that have this blocker
-	AgentVersion string `json:"AgentVersion"` // a version of agentd; selects the machines that run it
+	MatchNameOrID string `json:"Match"`        // an ID or name; treated as a prefix if nothing matches exactly
+	LabelSelector string `json:"Selector"`     // conditions on labels, in the format of SplitLabelSets
+	Presence      string `json:"Presence"`     // one of the constants Present, Absent and Never
+	Lifecycle     string `json:"Lifecycle"`    // a value of MachineLifecycle.State
+	Blocker       string `json:"Blocker"`      // the code of a blocker; selects the machines that have this blocker
+	AgentVersion  string `json:"AgentVersion"` // a version of agentd; selects the machines that run it
 	// Older planes reject the parameters for the fields below, and also "limit". The client then filters the list
 	// itself.
 	Owner     string `json:"Owner"`     // a person's name
 	Readiness string `json:"Readiness"` // a value of MachineReadiness.State
 	Accepting *bool  `json:"Accepting"` // the value of Machine.Accepting
-	// Facts holds conditions in the format of ParseFactConditions. It is no query parameter: the client applies it.
-	Facts string `json:"Facts"`
-	// Releases does the same for releases, in the format of ParseReleaseConditions.
-	Releases string `json:"Releases"`
-	// Names, if set, selects only these machines, and Except leaves machines out. Both hold names, IDs and patterns,
+	// FactConditions holds conditions in the format of ParseFactConditions. It is no query parameter: the client applies it.
+	FactConditions string `json:"Facts"`
+	// ReleaseConditions does the same for releases, in the format of ParseReleaseConditions.
+	ReleaseConditions string `json:"Releases"`
+	// Names, if set, selects only these machines, and ExceptNames leaves machines out. Both hold names, IDs and patterns,
 	// separated by spaces. The client applies them.
-	Names  string `json:"Names"`
-	Except string `json:"Except"`
+	Names       string `json:"Names"`
+	ExceptNames string `json:"Except"`
 }
 
 // RenameRequest is the body of POST /v1/machines/{id}/rename.
@@ -195,15 +195,15 @@ type RenameRequest struct {
 
 // LabelRequest is the body of POST /v1/machines/{id}/labels.
 type LabelRequest struct {
-	Set    map[string]string `json:"set,omitempty"`
-	Remove []string          `json:"remove,omitempty"` // the keys of the labels to remove
+	Set        map[string]string `json:"set,omitempty"`
+	RemoveKeys []string          `json:"remove,omitempty"` // the keys of the labels to remove
 }
 
 // TransferRequest is the body of POST /v1/machines/{id}/transfer.
 type TransferRequest struct {
-	To string `json:"to"` // the new owner's name
-	// The plane cancels the machine's waiting orders unless KeepOrders is true.
-	KeepOrders bool `json:"keep_orders,omitempty"`
+	ToOwner string `json:"to"` // the new owner's name
+	// The plane cancels the machine's waiting orders unless KeepWaitingOrders is true.
+	KeepWaitingOrders bool `json:"keep_orders,omitempty"`
 }
 
 // AskRequest is the body of POST /v1/machines/{id}/requests. With it, a person asks a machine to
@@ -211,12 +211,12 @@ type TransferRequest struct {
 // answer to its next check-in.
 type AskRequest struct {
 	Kind string `json:"kind"` // one of the Request constants
-	// Lines is the number of log lines to request, at most MaxLogLines. 0 means DefaultLogLines. It applies
+	// LogLines is the number of log lines to request, at most MaxLogLines. 0 means DefaultLogLines. It applies
 	// only if Kind is "logs".
-	Lines int `json:"lines,omitempty"`
-	// OlderThanS is used only if Kind is "rotate". A machine gets the request only if its
+	LogLines int `json:"lines,omitempty"`
+	// RotateOlderThanS is used only if Kind is "rotate". A machine gets the request only if its
 	// credential is at least this old, in seconds.
-	OlderThanS float64 `json:"older_than_s,omitempty"`
+	RotateOlderThanS float64 `json:"older_than_s,omitempty"`
 	// CredentialKind is used only if Kind is "rotate". It is the kind of credential that the
 	// machine should have after the rotation. If empty, the kind stays the same.
 	CredentialKind string `json:"credential_kind,omitempty"`
@@ -237,7 +237,7 @@ const (
 
 // DeletionsRequest is the body of POST /v1/deletions.
 type DeletionsRequest struct {
-	Machines []string `json:"machines"` // the IDs of the machines to delete
+	MachineIDs []string `json:"machines"` // the IDs of the machines to delete
 }
 
 // Deletions answers a DeletionsRequest. It lists only the machines that were deleted. To find out why a
@@ -248,11 +248,11 @@ type Deletions struct {
 
 // Deleted describes a machine that was deleted.
 type Deleted struct {
-	Machine       string `json:"machine"`
-	Name          string `json:"name,omitempty"`
-	At            Time   `json:"at"`
-	By            string `json:"by"`             // who deleted it, as in AuditEntry.Actor
-	LastPresented *Time  `json:"last_presented"` // when the plane last saw the machine's credential, even after the machine was deleted
+	Machine                 string `json:"machine"`
+	Name                    string `json:"name,omitempty"`
+	At                      Time   `json:"at"`
+	By                      string `json:"by"`             // who deleted it, as in AuditEntry.Actor
+	CredentialLastPresented *Time  `json:"last_presented"` // when the plane last saw the machine's credential, even after the machine was deleted
 }
 
 // DeletedMachine is the output of `fleet show` for a deleted machine.
@@ -262,9 +262,9 @@ type DeletedMachine struct {
 	Deleted
 }
 
-// MachineLeft is the event that `fleet ls --watch` prints when a machine is deleted or no longer matches the
+// MachineLeftEvent is the event that `fleet ls --watch` prints when a machine is deleted or no longer matches the
 // filter.
-type MachineLeft struct {
+type MachineLeftEvent struct {
 	Schema string `json:"schema"`
 	ID     string `json:"id"`
 	Name   string `json:"name"`

@@ -15,21 +15,21 @@ func (m *Machine) AppendJSON(to []byte) []byte {
 	if m.Schema != "" {
 		b = b.str(`"schema":`, m.Schema).raw(",")
 	}
-	b = b.str(`"id":`, m.ID).str(`,"name":`, m.Name).str(`,"owner":`, m.Owner).labels(`,"labels":`, m.Labels)
-	b = b.str(`,"presence":`, m.Presence).time(`,"last_check":`, m.LastCheck)
-	b = b.float(`,"last_check_age_s":`, m.LastCheckAgeS).float(`,"interval_s":`, &m.IntervalS)
+	b = b.str(`"id":`, m.ID).str(`,"name":`, m.Name).str(`,"owner":`, m.Owner).stringMap(`,"labels":`, m.Labels)
+	b = b.str(`,"presence":`, m.Presence).timeOrNull(`,"last_check":`, m.LastCheck)
+	b = b.floatOrNull(`,"last_check_age_s":`, m.LastCheckAgeS).floatOrNull(`,"interval_s":`, &m.IntervalS)
 
 	l := &m.Lifecycle
-	b = b.str(`,"lifecycle":{"state":`, l.State).strOrNull(`,"said":`, l.SaidState).strOrNull(`,"reason":`, l.Reason).time(`,"since":`, l.Since)
+	b = b.str(`,"lifecycle":{"state":`, l.State).strOrNull(`,"said":`, l.LastSaidState).strOrNull(`,"reason":`, l.Reason).timeOrNull(`,"since":`, l.Since)
 	b = jsonArray(b.str(`},"readiness":{"state":`, m.Readiness.State).raw(`,"blockers":`), m.Readiness.Blockers, jsonBuffer.blocker)
-	b = b.time(`,"at":`, m.Readiness.At).bool(`},"accepting":`, m.Accepting)
+	b = b.timeOrNull(`,"at":`, m.Readiness.At).bool(`},"accepting":`, m.Accepting)
 
 	c := &m.Credential
 	b = b.str(`,"credential":{"kind":`, c.Kind).int(`,"generation":`, c.Generation).bool(`,"next_pending":`, c.NextPending)
-	b = b.time(`,"issued_at":`, c.IssuedAt).time(`,"expires_at":`, c.ExpiresAt).time(`,"staged_at":`, c.StagedAt)
-	b = b.time(`,"behind_at":`, c.BehindAt).time(`,"barred_at":`, c.BarredAt).raw(`},"agent":`).agent(&m.Agent)
+	b = b.timeOrNull(`,"issued_at":`, c.IssuedAt).timeOrNull(`,"expires_at":`, c.ExpiresAt).timeOrNull(`,"staged_at":`, c.NextStagedAt)
+	b = b.timeOrNull(`,"behind_at":`, c.BehindAt).timeOrNull(`,"barred_at":`, c.BarredAt).raw(`},"agent":`).agent(&m.Agent)
 	if a := m.Admission; a != nil {
-		b = b.time(`,"admission":{"expires_at":`, &a.ExpiresAt).bool(`,"expired":`, a.Expired).raw("}")
+		b = b.timeOrNull(`,"admission":{"expires_at":`, &a.ExpiresAt).bool(`,"expired":`, a.Expired).raw("}")
 	}
 	if len(m.SealedAudienceKey) > 0 {
 		b = b.raw(`,"sealed_address":`).marshalFallback(m.SealedAudienceKey)
@@ -38,11 +38,11 @@ func (m *Machine) AppendJSON(to []byte) []byte {
 	b = b.int(`,"orders":{"waiting":`, int64(m.Orders.Waiting)).int(`,"running":`, int64(m.Orders.Running))
 	b = b.raw(`},"requests":`).requests(&m.Requests).bool(`,"clone_suspected":`, m.CloneSuspected)
 	if c := m.Capacity; c != nil {
-		b = b.int(`,"capacity":{"cpus":`, int64(c.CPUs)).float(`,"load":`, &c.Load).int(`,"memory_free_bytes":`, c.MemoryBytes)
+		b = b.int(`,"capacity":{"cpus":`, int64(c.CPUs)).floatOrNull(`,"load":`, &c.Load).int(`,"memory_free_bytes":`, c.MemoryBytes)
 		b = b.int(`,"disk_free_bytes":`, c.DiskBytes).int(`,"sessions":`, int64(c.Sessions)).int(`,"orders":`, int64(c.Orders)).raw("}")
 	}
 	if len(m.Facts) > 0 {
-		b = b.labels(`,"facts":`, m.Facts)
+		b = b.stringMap(`,"facts":`, m.Facts)
 	}
 	if len(m.Releases) > 0 {
 		b = jsonArray(b.raw(`,"releases":`), m.Releases, jsonBuffer.release)
@@ -56,7 +56,7 @@ type jsonBuffer []byte
 
 func (b jsonBuffer) blocker(x Blocker) jsonBuffer {
 	b = b.str(`{"code":`, x.Code).str(`,"severity":`, x.Severity).str(`,"detail":`, x.Detail).str(`,"remedy":`, x.Remedy)
-	return b.time(`,"since":`, x.Since).raw("}")
+	return b.timeOrNull(`,"since":`, x.Since).raw("}")
 }
 
 func (b jsonBuffer) release(r MachineRelease) jsonBuffer {
@@ -64,15 +64,15 @@ func (b jsonBuffer) release(r MachineRelease) jsonBuffer {
 	if r.Unhealthy {
 		b = b.raw(`,"unhealthy":true`)
 	}
-	if r.CheckStopped {
+	if r.HealthCheckStopped {
 		b = b.raw(`,"check_stopped":true`)
 	}
-	if r.CheckUnbound {
+	if r.CheckUnboundToAuthor {
 		b = b.raw(`,"check_unbound":true`)
 	}
 
-	if r.Entry != 0 {
-		b = strconv.AppendInt(b.raw(`,"entry":`), r.Entry, 10)
+	if r.EachEntryNumber != 0 {
+		b = strconv.AppendInt(b.raw(`,"entry":`), r.EachEntryNumber, 10)
 	}
 
 	return b.raw("}")
@@ -83,15 +83,15 @@ func (b jsonBuffer) agent(a *MachineAgent) jsonBuffer {
 	if a.CheckURL != "" {
 		b = b.str(`,"check_url":`, a.CheckURL)
 	}
-	if len(a.Answers) > 0 {
-		b = jsonArray(b.raw(`,"answers":`), a.Answers, func(b jsonBuffer, s string) jsonBuffer { return b.str("", s) })
+	if len(a.FeatureAnswers) > 0 {
+		b = jsonArray(b.raw(`,"answers":`), a.FeatureAnswers, func(b jsonBuffer, s string) jsonBuffer { return b.str("", s) })
 	}
 	if a.Proxy {
 		b = b.raw(`,"proxy":true`)
 	}
 
-	if len(a.Plugins) > 0 {
-		b = jsonArray(b.raw(`,"plugins":`), a.Plugins, jsonBuffer.plugin)
+	if len(a.VendorPlugins) > 0 {
+		b = jsonArray(b.raw(`,"plugins":`), a.VendorPlugins, jsonBuffer.plugin)
 	}
 
 	return b.raw("}")
@@ -102,17 +102,17 @@ func (b jsonBuffer) plugin(p MachinePlugin) jsonBuffer {
 }
 
 func (b jsonBuffer) requests(r *MachineRequests) jsonBuffer {
-	b = b.time(`{"logs":`, r.Logs).time(`,"rotate":`, r.Rotate)
-	if r.RotateKind != nil {
-		b = b.str(`,"rotate_kind":`, *r.RotateKind)
+	b = b.timeOrNull(`{"logs":`, r.Logs).timeOrNull(`,"rotate":`, r.Rotate)
+	if r.RotateToKind != nil {
+		b = b.str(`,"rotate_kind":`, *r.RotateToKind)
 	}
-	if r.Probe != nil {
-		b = b.time(`,"probe":`, r.Probe)
+	if r.ProbeRequestedAt != nil {
+		b = b.timeOrNull(`,"probe":`, r.ProbeRequestedAt)
 	}
 	return b.raw("}")
 }
 
-func (b jsonBuffer) labels(before string, labels map[string]string) jsonBuffer {
+func (b jsonBuffer) stringMap(before string, labels map[string]string) jsonBuffer {
 	if b = b.raw(before); labels == nil {
 		return b.raw("null")
 	}
@@ -166,14 +166,14 @@ func (b jsonBuffer) strOrNull(before string, s *string) jsonBuffer {
 	return b.str(before, *s)
 }
 
-func (b jsonBuffer) time(before string, t *Time) jsonBuffer {
+func (b jsonBuffer) timeOrNull(before string, t *Time) jsonBuffer {
 	if t == nil {
 		return b.raw(before).raw("null")
 	}
 	return t.appendJSON(b.raw(before))
 }
 
-func (b jsonBuffer) float(before string, f *float64) jsonBuffer {
+func (b jsonBuffer) floatOrNull(before string, f *float64) jsonBuffer {
 	switch b = b.raw(before); {
 	case f == nil:
 		return b.raw("null")

@@ -9,8 +9,8 @@ const (
 // Kinds of material.
 const (
 	MaterialGate  = "gate"  // the gate token
-	MaterialURL   = "url"   // the plane's URL, in a signed Statement
-	MaterialTrust = "trust" // the root certificates that verify the plane, in a signed Statement
+	MaterialURL   = "url"   // the plane's URL, in a signed MaterialStatement
+	MaterialTrust = "trust" // the root certificates that verify the plane, in a signed MaterialStatement
 )
 
 // SchemaMaterial is the schema of Material.
@@ -22,7 +22,7 @@ type Material struct {
 	Schema  string `json:"schema"`
 	Kind    string `json:"kind"`
 	Version int64  `json:"version"`
-	// Value is the gate token, or the JSON of a Statement. Signature is the armored
+	// Value is the gate token, or the JSON of a MaterialStatement. Signature is the armored
 	// SSHSIG over that JSON, in NamespaceMaterial.
 	Value     string `json:"value"`
 	Signature string `json:"signature,omitempty"`
@@ -43,9 +43,9 @@ type RotationRequest struct {
 	// they still use the old version.
 	LeaveBehind []string `json:"leave,omitempty"`
 	// Drill is used with RotationStart to rehearse a rotation. The plane distributes a temporary
-	// version, and returns to the previous version after at most DrillS seconds.
-	Drill  bool    `json:"drill,omitempty"`
-	DrillS float64 `json:"drill_s,omitempty"`
+	// version, and returns to the previous version after at most MaxDrillS seconds.
+	Drill     bool    `json:"drill,omitempty"`
+	MaxDrillS float64 `json:"drill_s,omitempty"`
 	// Statement holds the new URL or root certificates, and Signature is a person's signature over it. Both are
 	// required to start a URL or trust rotation. They are also required to abort one if any machine may already
 	// have switched. The statement for an abort contains the previous value with a higher version number.
@@ -75,43 +75,43 @@ const SchemaMaterialRotation = "fleet.material-rotation/v1"
 
 // MaterialRotation describes the running or most recent rotation for one kind of material.
 type MaterialRotation struct {
-	Schema      string `json:"schema"`
-	Kind        string `json:"kind"`
-	State       string `json:"state"`
-	Step        string `json:"step,omitempty"`     // the current step; empty if no rotation runs
-	RollingBack bool   `json:"back,omitempty"`     // the rotation is reverting to the previous version, after an abort or a rehearsal
-	Drill       bool   `json:"drill,omitempty"`    // the rotation is a rehearsal
-	Version     int64  `json:"version"`            // the version in use outside a rotation, or 0 if there is none yet
-	From        int64  `json:"from,omitempty"`     // the version before the rotation
-	To          int64  `json:"to,omitempty"`       // the version after the rotation
-	Target      int64  `json:"target,omitempty"`   // the version that machines should have now
-	Retiring    int64  `json:"retiring,omitempty"` // the version that the plane will stop accepting
+	Schema          string `json:"schema"`
+	Kind            string `json:"kind"`
+	State           string `json:"state"`
+	Step            string `json:"step,omitempty"`     // the current step; empty if no rotation runs
+	RollingBack     bool   `json:"back,omitempty"`     // the rotation is reverting to the previous version, after an abort or a rehearsal
+	Drill           bool   `json:"drill,omitempty"`    // the rotation is a rehearsal
+	Version         int64  `json:"version"`            // the version in use outside a rotation, or 0 if there is none yet
+	FromVersion     int64  `json:"from,omitempty"`     // the version before the rotation
+	ToVersion       int64  `json:"to,omitempty"`       // the version after the rotation
+	TargetVersion   int64  `json:"target,omitempty"`   // the version that machines should have now
+	RetiringVersion int64  `json:"retiring,omitempty"` // the version that the plane will stop accepting
 
 	// The following fields are set only for the URL and the root certificates, which a person
 	// signs.
-	NextVersion int64    `json:"next,omitempty"`       // the version that the next Statement must have
-	Planes      []string `json:"planes,omitempty"`     // the value of Statement.Planes that the next Statement must have
+	NextVersion int64    `json:"next,omitempty"`       // the version that the next statement must have
+	PlaneURLs   []string `json:"planes,omitempty"`     // the value of MaterialStatement.PlaneURLs that the next statement must have
 	Value       string   `json:"value,omitempty"`      // the plane's URL or root certificates; during a rotation, this is still the old value
 	FromValue   string   `json:"from_value,omitempty"` // the URL or root certificates before the rotation
 	ToValue     string   `json:"to_value,omitempty"`   // the URL or root certificates after the rotation
 
-	By         string `json:"by,omitempty"` // who started the rotation, as in AuditEntry.Actor
-	StartedAt  *Time  `json:"started_at"`
-	StepAt     *Time  `json:"step_at"`           // when Step began
-	ProvedAt   *Time  `json:"proved_at"`         // when every replica had verified that it refuses the old value
-	EndedAt    *Time  `json:"ended_at"`          // null while the rotation runs
-	WaitingFor string `json:"waiting,omitempty"` // a human-readable description of what the step is waiting for
-	Problem    string `json:"problem,omitempty"` // what a person has to fix
+	StartedBy       string `json:"by,omitempty"` // who started the rotation, as in AuditEntry.Actor
+	StartedAt       *Time  `json:"started_at"`
+	StepStartedAt   *Time  `json:"step_at"`           // when Step began
+	RefusalProvedAt *Time  `json:"proved_at"`         // when every replica had verified that it refuses the old value
+	EndedAt         *Time  `json:"ended_at"`          // null while the rotation runs
+	WaitingFor      string `json:"waiting,omitempty"` // a human-readable description of what the step is waiting for
+	Problem         string `json:"problem,omitempty"` // what a person has to fix
 	// RequestHost is the Host header of this request as the plane got it. It is set while a rotation of the URL waits for
 	// a request to the new URL, so that a client can notice a proxy that changes the header.
 	RequestHost string `json:"request_host,omitempty"`
 
-	Machines    RotationMachines    `json:"machines"`
-	Uses        RotationUses        `json:"uses"`
-	LeaveBehind []string            `json:"leave"`      // the callers that the rotation does not wait for, as in RotationRequest
-	Stragglers  []RotationStraggler `json:"stragglers"` // callers that still use the old version
-	Missed      []RotationStraggler `json:"missed"`     // callers that did not switch in time during a rehearsal
-	Replicas    []RotationReplica   `json:"replicas"`
+	MachineCounts  RotationMachines    `json:"machines"`
+	OldVersionUses RotationUses        `json:"uses"`
+	LeaveBehind    []string            `json:"leave"`      // the callers that the rotation does not wait for, as in RotationRequest
+	Stragglers     []RotationStraggler `json:"stragglers"` // callers that still use the old version
+	MissedDrill    []RotationStraggler `json:"missed"`     // callers that did not switch in time during a rehearsal
+	Replicas       []RotationReplica   `json:"replicas"`
 	// OldRootTokens names the tokens whose jobs did not trust the target root at their last request. Owners see all tokens.
 	OldRootTokens []string `json:"old_root_tokens,omitempty"`
 }
@@ -125,29 +125,29 @@ type RotationMachines struct {
 
 // RotationUses tracks requests that still use the version being retired.
 type RotationUses struct {
-	Count   int64   `json:"count"`
-	LastAt  *Time   `json:"last_at"`  // when the old version was last used, ignoring the callers in MaterialRotation.LeaveBehind
-	FlatS   float64 `json:"flat_s"`   // seconds since LastAt, or since tracking began if LastAt is null
-	NeededS float64 `json:"needed_s"` // how many seconds the old version must go unused before the plane stops accepting it
+	Count       int64   `json:"count"`
+	LastUsedAt  *Time   `json:"last_at"`  // when the old version was last used, ignoring the callers in MaterialRotation.LeaveBehind
+	FlatForS    float64 `json:"flat_s"`   // seconds since LastUsedAt, or since tracking began if LastUsedAt is null
+	NeededFlatS float64 `json:"needed_s"` // how many seconds the old version must go unused before the plane stops accepting it
 }
 
 // RotationStraggler is a caller that still uses the old version. Each machine gets its own entry. Unidentified
 // callers are grouped by endpoint.
 type RotationStraggler struct {
-	Machine    string `json:"machine,omitempty"` // the machine ID; empty if Endpoint is set
-	Name       string `json:"name,omitempty"`
-	Presence   string `json:"presence,omitempty"`
-	LastCheck  *Time  `json:"last_check"`
-	Endpoint   string `json:"endpoint,omitempty"` // the request path; empty if Machine is set
-	Version    int64  `json:"version,omitempty"`  // the version that the caller last used, or 0 if it used none
-	Uses       int64  `json:"uses"`               // how often the caller used the old version
-	LastUsed   *Time  `json:"last_used"`
-	LeftBehind bool   `json:"left,omitempty"` // the rotation was told not to wait for this caller
+	Machine        string `json:"machine,omitempty"` // the machine ID; empty if Endpoint is set
+	Name           string `json:"name,omitempty"`
+	Presence       string `json:"presence,omitempty"`
+	LastCheckIn    *Time  `json:"last_check"`
+	Endpoint       string `json:"endpoint,omitempty"` // the request path; empty if Machine is set
+	Version        int64  `json:"version,omitempty"`  // the version that the caller last used, or 0 if it used none
+	OldVersionUses int64  `json:"uses"`               // how often the caller used the old version
+	LastUsed       *Time  `json:"last_used"`
+	LeftBehind     bool   `json:"left,omitempty"` // the rotation was told not to wait for this caller
 }
 
 // RotationReplica is one of the planed processes that share a store.
 type RotationReplica struct {
-	ID       string  `json:"id"`
-	Versions []int64 `json:"versions"` // the versions that the replica accepts
-	At       Time    `json:"at"`       // when the replica last reported
+	ID               string  `json:"id"`
+	AcceptedVersions []int64 `json:"versions"` // the versions that the replica accepts
+	ReportedAt       Time    `json:"at"`       // when the replica last reported
 }

@@ -1,18 +1,18 @@
 package wire
 
-// SchemaMux is the schema of Mux.
+// SchemaMux is the schema of MuxStatus.
 const SchemaMux = "fleet.mux/v1"
 
-// Mux describes the mux: the process that keeps a person's SSH connections open for
+// MuxStatus describes the mux: the process that keeps a person's SSH connections open for
 // all commands. The fields from PID to Since are left out if the mux is not running.
-type Mux struct {
-	Schema      string          `json:"schema"`
-	Running     bool            `json:"running"`
-	PID         int             `json:"pid,omitempty"`
-	Version     string          `json:"version,omitempty"`
-	Socket      string          `json:"socket,omitempty"`
-	Since       *Time           `json:"since,omitempty"` // when the mux started
-	Connections []MuxConnection `json:"connections"`
+type MuxStatus struct {
+	Schema       string          `json:"schema"`
+	Running      bool            `json:"running"`
+	PID          int             `json:"pid,omitempty"`
+	Version      string          `json:"version,omitempty"`
+	SocketPath   string          `json:"socket,omitempty"`
+	RunningSince *Time           `json:"since,omitempty"` // when the mux started
+	Connections  []MuxConnection `json:"connections"`
 }
 
 // Values of MuxConnection.State.
@@ -24,17 +24,17 @@ const (
 
 // MuxConnection is one SSH connection.
 type MuxConnection struct {
-	Host        string      `json:"host"`        // the SSH destination as the person typed it
-	Destination string      `json:"destination"` // user@host:port; empty until the host is resolved
-	State       string      `json:"state"`
-	Since       Time        `json:"since"`             // when the connection's current state began
-	Clients     int         `json:"clients"`           // the number of clients that use the connection
-	Machines    []string    `json:"machines"`          // IDs of the machines that the connection reaches
-	Error       string      `json:"error,omitempty"`   // why the connection is down, if there is a known reason
-	Updates     []MuxUpdate `json:"updates,omitempty"` // automatic updates of the machines on this connection
+	TypedHost           string           `json:"host"`        // the SSH destination as the person typed it
+	ResolvedDestination string           `json:"destination"` // user@host:port; empty until the host is resolved
+	State               string           `json:"state"`
+	StateSince          Time             `json:"since"`             // when the connection's current state began
+	Clients             int              `json:"clients"`           // the number of clients that use the connection
+	MachineIDs          []string         `json:"machines"`          // IDs of the machines that the connection reaches
+	Error               string           `json:"error,omitempty"`   // why the connection is down, if there is a known reason
+	AgentUpdates        []MuxAgentUpdate `json:"updates,omitempty"` // automatic updates of the machines on this connection
 }
 
-// Values of MuxUpdate.State.
+// Values of MuxAgentUpdate.State.
 const (
 	UpdateAvailable = "available" // a newer version exists, but fleet does not install it automatically
 	UpdateDeferred  = "deferred"  // sessions, forwards or copies must end first
@@ -45,12 +45,12 @@ const (
 	UpdateFailed    = "failed"
 )
 
-// MuxUpdate is an automatic update of a machine (R4).
-type MuxUpdate struct {
-	Machine string `json:"machine"` // the machine ID
-	State   string `json:"state"`
-	From    string `json:"from"`         // the version before the update
-	To      string `json:"to,omitempty"` // the newer version
-	Detail  string `json:"detail,omitempty"`
-	At      Time   `json:"at"` // when the update's current state began
+// MuxAgentUpdate is an automatic update of a machine (R4).
+type MuxAgentUpdate struct {
+	MachineID      string `json:"machine"` // the machine ID
+	State          string `json:"state"`
+	FromVersion    string `json:"from"`         // the version before the update
+	ToVersion      string `json:"to,omitempty"` // the newer version
+	Detail         string `json:"detail,omitempty"`
+	StateChangedAt Time   `json:"at"` // when the update's current state began
 }

@@ -35,10 +35,10 @@ const (
 // Notification is the JSON document that the plane writes to the standard input of the program given with
 // `planed serve --notify`.
 type Notification struct {
-	Schema string `json:"schema"`
-	Event  string `json:"event"`
-	At     Time   `json:"at"`    // when the plane noticed the event
-	Plane  string `json:"plane"` // the URL of the plane
+	Schema    string `json:"schema"`
+	Event     string `json:"event"`
+	NoticedAt Time   `json:"at"`    // when the plane noticed the event
+	PlaneURL  string `json:"plane"` // the URL of the plane
 	// Summary is one human-readable line. It is built from fixed text plus names, IDs, codes and numbers, and
 	// never includes free-form input.
 	Summary string       `json:"summary"`
@@ -51,8 +51,8 @@ type Notification struct {
 	Group *MachineGroup `json:"group,omitempty"`
 	// Expiry is set for NotifyExpiring. Machine is then empty.
 	Expiry *Expiry `json:"expiry,omitempty"`
-	// Kind is the kind of problem for NotifyProblem and NotifyResolved. Machine is then empty.
-	Kind string `json:"kind,omitempty"`
+	// ProblemKind is the kind of problem for NotifyProblem and NotifyResolved. Machine is then empty.
+	ProblemKind string `json:"kind,omitempty"`
 }
 
 // MaxGroupNames limits MachineGroup.FirstMachines.
@@ -62,8 +62,8 @@ const MaxGroupNames = 100
 type MachineGroup struct {
 	Count         int              `json:"count"`
 	FirstMachines []MachineSortKey `json:"first"` // up to MaxGroupNames of the machines, sorted by name
-	// CutOff is true if no machine at all was present, which points to the plane's own network.
-	CutOff bool `json:"cut_off"`
+	// PlaneCutOff is true if no machine at all was present, which points to the plane's own network.
+	PlaneCutOff bool `json:"cut_off"`
 	// Cause lists the codes of the blockers, or the names of the failing health checks.
 	Cause string `json:"cause,omitempty"`
 }

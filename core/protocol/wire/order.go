@@ -37,7 +37,7 @@ type Order struct {
 	ID       string `json:"id"`       // identifies the order on its machine: see IsOrderID
 	Machine  string `json:"machine"`  // the machine ID
 	Audience string `json:"audience"` // the machine's Identity.OrderAudience (R37)
-	// Recipient is the key for which the order is encrypted (Identity.OrderRecipient). A machine that loses
+	// Recipient is the key for which the order is encrypted (Identity.OrderRecipientKey). A machine that loses
 	// its order journal creates a new key. It then refuses orders that name the old key, even if someone
 	// re-encrypts them for the new one.
 	Recipient string `json:"recipient"`
@@ -61,7 +61,7 @@ type Order struct {
 	Script []byte `json:"script,omitempty"`
 	// InTurn makes the order wait until the machine's earlier orders have ended.
 	InTurn bool `json:"in_turn,omitempty"`
-	// Repair lets the order start beside all other orders, and in spite of the blockers for which YieldsToRepair
+	// Repair lets the order start beside all other orders, and in spite of the blockers for which IsBypassedByRepair
 	// returns true.
 	Repair    bool       `json:"repair,omitempty"`
 	NotBefore HashedTime `json:"not_before,omitzero"` // the machine does not start the order before this time
@@ -78,8 +78,8 @@ type Order struct {
 	Relay *OrderRelay `json:"meeting,omitempty"`
 
 	// An agent without FeatureReleases refuses an order with one of the next three fields.
-	Release *ReleaseMark `json:"release,omitempty"` // the version that the machine has once the order has succeeded
-	Each    *OrderEach   `json:"each,omitempty"`
+	Release *ReleaseMark    `json:"release,omitempty"` // the version that the machine has once the order has succeeded
+	Each    *PerMachineFile `json:"each,omitempty"`
 	// GuardFiles means that a limited key has chosen the files, so the machine keeps them from changing how the scripts run.
 	// A machine sets it for the orders of such a key. Another key sets it when it signs that key's work.
 	GuardFiles bool `json:"guarded,omitempty"`
@@ -90,19 +90,19 @@ type Order struct {
 
 // Errors returned by Order.Check.
 var (
-	errOrder         = errors.New("it is not a valid order")
-	errOrderLong     = fmt.Errorf("the order is longer than %d KiB", MaxOrderText>>10)
-	errOrderID       = errors.New("an order ID must have 1 to 64 characters from A-Z, a-z, 0-9, '.', '_' and '-', and begin with a letter or digit")
-	errOrderKey      = errors.New("the value of --replaces must have 1 to 64 characters from A-Z, a-z, 0-9, '.', '_' and '-', and begin with a letter or digit")
-	errOrderCommand  = errors.New("the order has no command")
-	errOrderZeroByte = errors.New("an argument or variable contains a NUL byte")
-	errOrderEnv      = errors.New("a variable name is empty or contains '='")
-	errOrderInput    = fmt.Errorf("the order's input and scripts exceed %d KiB", MaxOrderInput>>10)
-	errOrderTimeout  = errors.New("the order's timeout is negative")
-	errOrderWindow   = errors.New("the order would expire before its start time")
-	errOrderRepair   = errors.New("a repair order cannot wait for other orders")
-	errOrderRelease  = errors.New("a release order cannot be a repair or replace other orders")
-	errOrderExpiry   = fmt.Errorf("an order must expire after it is signed, and at most %d days later", int(MaxOrderLifetime/(24*time.Hour)))
+	errOrder                   = errors.New("it is not a valid order")
+	errOrderLong               = fmt.Errorf("the order is longer than %d KiB", MaxOrderText>>10)
+	errOrderID                 = errors.New("an order ID must have 1 to 64 characters from A-Z, a-z, 0-9, '.', '_' and '-', and begin with a letter or digit")
+	errOrderReplacesTag        = errors.New("the value of --replaces must have 1 to 64 characters from A-Z, a-z, 0-9, '.', '_' and '-', and begin with a letter or digit")
+	errOrderCommand            = errors.New("the order has no command")
+	errOrderZeroByte           = errors.New("an argument or variable contains a NUL byte")
+	errOrderEnv                = errors.New("a variable name is empty or contains '='")
+	errOrderInput              = fmt.Errorf("the order's input and scripts exceed %d KiB", MaxOrderInput>>10)
+	errOrderTimeout            = errors.New("the order's timeout is negative")
+	errOrderExpiresBeforeStart = errors.New("the order would expire before its start time")
+	errOrderRepair             = errors.New("a repair order cannot wait for other orders")
+	errOrderRelease            = errors.New("a release order cannot be a repair or replace other orders")
+	errOrderExpiry             = fmt.Errorf("an order must expire after it is signed, and at most %d days later", int(MaxOrderLifetime/(24*time.Hour)))
 )
 
 // IsOrderID reports whether s is valid as the ID of an order. Order.Replaces must have the same
@@ -125,8 +125,8 @@ func isAlnum(c byte) bool {
 	return letter || digit
 }
 
-// SignedText returns the text that the person signs.
-func (o *Order) SignedText() ([]byte, error) {
+// TextToSign returns the text that the person signs.
+func (o *Order) TextToSign() ([]byte, error) {
 	if err := o.Check(); err != nil {
 		return nil, err
 	}
@@ -175,17 +175,17 @@ func (o *Order) Check() error {
 	case !IsOrderID(o.ID):
 		return errOrderID
 	case o.Replaces != "" && !IsOrderID(o.Replaces):
-		return errOrderKey
+		return errOrderReplacesTag
 	case len(o.Argv) == 0 || o.Argv[0] == "":
 		return errOrderCommand
-	case len(o.Input)+len(o.Script)+o.Phases.Size()+o.Each.Size() > MaxOrderInput:
+	case len(o.Input)+len(o.Script)+o.Phases.ScriptBytes()+o.Each.SealedSize() > MaxOrderInput:
 		return errOrderInput
 	case o.TimeoutS < 0:
 		return errOrderTimeout
 	case !o.ExpiresAt.After(o.SignedAt.Time) || o.ExpiresAt.Sub(o.SignedAt.Time) > MaxOrderLifetime:
 		return errOrderExpiry
 	case !o.NotBefore.Before(o.ExpiresAt.Time):
-		return errOrderWindow
+		return errOrderExpiresBeforeStart
 	case o.Repair && (o.Alone || o.InTurn):
 		return errOrderRepair
 	case o.Release != nil && (o.Repair || o.Replaces != ""):
@@ -231,8 +231,8 @@ func NewOrderID() string {
 // UpkeepScriptName is $0 of the shell script in each order with which fleet maintains the agent itself.
 const UpkeepScriptName = "agentd"
 
-// IsUpkeep reports whether the order maintains the agent itself, such as an update or a change of signers. Any signer can
+// IsAgentUpkeep reports whether the order maintains the agent itself, such as an update or a change of signers. Any signer can
 // make an order look like this, so it must not decide rights.
-func (o *Order) IsUpkeep() bool {
+func (o *Order) IsAgentUpkeep() bool {
 	return len(o.Argv) > 3 && o.Argv[0] == "/bin/sh" && o.Argv[3] == UpkeepScriptName
 }

@@ -9,11 +9,11 @@ import (
 
 func relayOrder() *Order {
 	now := HashedTime{Time: time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)}
-	place := RelayPlace{URL: "https://depot.example", Pin: "pin", Name: "name", Token: "token"}
+	place := RelayPlace{DepotURL: "https://depot.example", DepotPin: "pin", Name: "name", Token: "token"}
 	return &Order{
 		Schema: SchemaOrderText, ID: "a", Machine: NewMachineID(), Audience: "audience", Recipient: "recipient",
 		SignedAt: now, ExpiresAt: HashedTime{Time: now.AddDate(0, 0, 30)},
-		Argv: []Exact{RelayVerb}, Repair: true, Relay: &OrderRelay{Place: place, Key: "key", Authority: make([]byte, 32), Until: now},
+		Argv: []Exact{RelaySubcommand}, Repair: true, Relay: &OrderRelay{Place: place, AuthorizedKey: "key", AuthoritySeed: make([]byte, 32), Until: now},
 	}
 }
 
@@ -32,9 +32,9 @@ func TestOrderRequiresTargetAndExpiry(t *testing.T) { // R37, R50
 		"expires when signed":     func(o *Order) { o.ExpiresAt = o.SignedAt },
 		"lasts over 30 days":      func(o *Order) { o.ExpiresAt.Time = o.ExpiresAt.Add(time.Second) },
 		"starts at expiry":        func(o *Order) { o.NotBefore = o.ExpiresAt },
-		"relay without pin":       func(o *Order) { o.Relay.Place.Pin = "" },
-		"relay without key":       func(o *Order) { o.Relay.Key = "" },
-		"relay without authority": func(o *Order) { o.Relay.Authority = nil },
+		"relay without pin":       func(o *Order) { o.Relay.Place.DepotPin = "" },
+		"relay without key":       func(o *Order) { o.Relay.AuthorizedKey = "" },
+		"relay without authority": func(o *Order) { o.Relay.AuthoritySeed = nil },
 		"relay without expiry":    func(o *Order) { o.Relay.Until = HashedTime{} },
 		"relay is no repair":      func(o *Order) { o.Repair = false },
 		"relay with command":      func(o *Order) { o.Argv[0] = "id" },
@@ -53,7 +53,7 @@ func TestOrderRequiresTargetAndExpiry(t *testing.T) { // R37, R50
 }
 
 func TestOrderRejectsWhatItDoesNotUnderstand(t *testing.T) { // R37
-	valid, err := relayOrder().SignedText()
+	valid, err := relayOrder().TextToSign()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -71,7 +71,7 @@ func TestNamesAreSinglePathElements(t *testing.T) { // R33, R53
 		"workspace": CheckWorkspaceName,
 		"release":   CheckReleaseName,
 		"per-machine file": func(name string) error {
-			return (&OrderEach{Name: Exact(name), Digest: "d", Sealed: []byte("x")}).check()
+			return (&PerMachineFile{Name: Exact(name), Digest: "d", SealedArchive: []byte("x")}).check()
 		},
 	} {
 		for _, name := range []string{"ab", "", ".", "..", "a/b", "a\x00b"} {

@@ -18,32 +18,32 @@ const (
 	PathOrderState = "/v1/orders/{id}/state" // POST OrderReport, answered with OrderLease
 )
 
-// MaxOrderAnswer is the maximum size of a PathOrderClaim response, in bytes. It allows for the encrypted order
+// MaxOrderOfferBytes is the maximum size of a PathOrderClaim response, in bytes. It allows for the encrypted order
 // in base64.
-const MaxOrderAnswer = MaxSealedOrder/3*4 + 8<<10
+const MaxOrderOfferBytes = MaxSealedOrder/3*4 + 8<<10
 
 // OrderSubmission submits an order to the plane. Only the "sealed" field is encrypted. The fields "content",
 // "replaces" and "lane" are keyed digests. The key is the machine's Identity.OrderAudience, which the plane does not
 // know. These digests reveal only which orders are equal, which replace each other, and which must run in sequence.
 type OrderSubmission struct {
-	Machine         string `json:"machine"`
+	MachineID       string `json:"machine"`
 	ID              string `json:"id"`
 	ContentDigest   string `json:"content"`            // the digest of the command and its options; an ID cannot be reused with a different digest
-	Replaces        string `json:"replaces,omitempty"` // the digest of Order.Replaces
-	WorkspaceDigest string `json:"lane,omitempty"`     // the digest of Order.Workspace; orders with the same digest run one after another
+	ReplacesDigest  string `json:"replaces,omitempty"` // the digest of AwaitOrderID.Replaces
+	WorkspaceDigest string `json:"lane,omitempty"`     // the digest of AwaitOrderID.Workspace; orders with the same digest run one after another
 	Alone           bool   `json:"alone,omitempty"`
-	// Relay is true if the order has an Order.Relay. Repair is then set too.
-	Relay bool `json:"meeting,omitempty"`
-	// The next four fields repeat those of Order, so that the plane knows when to hand the order out. Only
-	// PathBatches accepts them. InTurn can be set for an agent that does not know Order.InTurn.
-	InTurn    bool        `json:"in_turn,omitempty"`
-	Repair    bool        `json:"repair,omitempty"`
-	NotBefore Time        `json:"not_before,omitzero"`
-	Window    DailyWindow `json:"window,omitzero"`
-	ExpiresAt Time        `json:"expires_at"`
-	Sealed    []byte      `json:"sealed"` // the text and its signature, encrypted for the machine (R39)
-	// Basis is only for the order of a release.
-	Basis *OrderBasis `json:"basis,omitempty"`
+	// IsRelay is true if the order has an AwaitOrderID.Relay. Repair is then set too.
+	IsRelay bool `json:"meeting,omitempty"`
+	// The next four fields repeat those of AwaitOrderID, so that the plane knows when to hand the order out. Only
+	// PathBatches accepts them. InTurn can be set for an agent that does not know AwaitOrderID.InTurn.
+	InTurn      bool        `json:"in_turn,omitempty"`
+	Repair      bool        `json:"repair,omitempty"`
+	NotBefore   Time        `json:"not_before,omitzero"`
+	Window      DailyWindow `json:"window,omitzero"`
+	ExpiresAt   Time        `json:"expires_at"`
+	SealedOrder []byte      `json:"sealed"` // the text and its signature, encrypted for the machine (R39)
+	// ReleaseBasis is only for the order of a release.
+	ReleaseBasis *OrderBasis `json:"basis,omitempty"`
 }
 
 // States of an order.
@@ -58,8 +58,8 @@ const (
 	OrderExpired     = "expired"     // the machine did not claim the order in time
 )
 
-// OrderEnded reports whether an order in this state has ended.
-func OrderEnded(state string) bool {
+// IsEndedOrderState reports whether an order in this state has ended.
+func IsEndedOrderState(state string) bool {
 	return state != OrderWaiting && state != OrderClaimed && state != OrderRunning
 }
 
@@ -68,13 +68,13 @@ func OrderEnded(state string) bool {
 const (
 	OrderSignatureInvalid = "signature_invalid"
 	OrderSignerUnknown    = "signer_unknown"
-	OrderSignerExpired    = "signer_expired" // SignerLimits.Until has passed
+	OrderSignerExpired    = "signer_expired" // SignerLimits.ValidUntil has passed
 	OrderNotAllowed       = "not_allowed"    // the limits of the key do not allow this order or stop
 	OrderExpiredCode      = "expired"
 	OrderWorkspaceMissing = CodeWorkspaceMissing
 	OrderUnreadable       = "order_unreadable" // the order is damaged, or encrypted for a key that the machine does not have
 	OrderNotForMachine    = "wrong_machine"    // the order was signed for another machine or another installation
-	OrderReplaced         = "replaced"         // a later order has the same Order.Replaces; the plane also cancels with this code
+	OrderReplaced         = "replaced"         // a later order has the same AwaitOrderID.Replaces; the plane also cancels with this code
 	OrderSignedAhead      = "signed_ahead"     // Order.SignedAt is more than MaxOrderClockAhead in the future
 	// OrderJournalLost means that the machine cannot know whether it has already run the order,
 	// because it lost its journal of orders after the order was signed.
@@ -85,7 +85,7 @@ const (
 
 // Reasons why a command was cut off, as the code of an order that is done. The exit code of such an order is never 0.
 const (
-	OrderTimedOut = "timed_out" // the command reached Order.TimeoutS
+	OrderTimedOut = "timed_out" // the command reached AwaitOrderID.TimeoutS
 	// OrderStopped means that a person cancelled the order with an OrderStop. If the command had not started, the order
 	// is refused with this code.
 	OrderStopped  = "stopped"
@@ -110,13 +110,13 @@ const (
 	OrderSignersUnreadable = "signers_unreadable" // the machine cannot read the list of its signers
 	OrderShuttingDown      = "shutting_down"      // the machine is shutting down, or has a shutdown scheduled soon
 	OrderNotProbed         = "not_probed"         // the probes have not run since the agent started
-	OrderNotBefore         = "not_before"         // it is earlier than Order.NotBefore
+	OrderNotBefore         = "not_before"         // it is earlier than AwaitOrderID.NotBefore
 )
 
 // Reasons why the plane cancels an order.
 const (
 	OrderPersonLocked   = "person_locked"
-	OrderOwnerChanged   = "owner_changed"   // the machine was transferred to a new owner without TransferRequest.KeepOrders
+	OrderOwnerChanged   = "owner_changed"   // the machine was transferred to a new owner without TransferRequest.KeepWaitingOrders
 	OrderMachineDeleted = "machine_deleted" // the machine was deleted
 	OrderTokenRemoved   = "token_removed"   // the token that submitted the order was removed
 	OrderKeyRemoved     = "key_removed"     // the key of the login that submitted the order was removed
@@ -132,14 +132,14 @@ const (
 // Values of OrderRecord.WaitsFor. Other possible values are the codes of blockers, and the
 // constants CodeWorkspaceBusy, Absent, Never and LifecycleStopped.
 const (
-	OrderWaitsClone   = "clone_suspected" // two machines seem to share one identity, so neither gets orders (R28)
-	OrderWaitsTurn    = "earlier_order"   // an earlier order on the same machine must finish first
-	OrderWaitsCanary  = "batch_canary"    // the canaries of the batch have not succeeded yet
-	OrderWaitsSlot    = "batch_parallel"  // all slots of the batch are occupied
-	OrderWaitsSilent  = "batch_paused"    // see BatchPaused
-	OrderWaitsPaused  = "earlier_paused"  // an earlier order on the same machine waits for its paused batch
-	OrderWaitsBoot    = "rebooting"       // the machine has begun a reboot within the last ten minutes; replaces LifecycleStopped
-	OrderWaitsCheckIn = "next_check"      // nothing holds the order back, and the machine has yet to ask for it
+	OrderWaitsClone         = "clone_suspected" // two machines seem to share one identity, so neither gets orders (R28)
+	OrderWaitsTurn          = "earlier_order"   // an earlier order on the same machine must finish first
+	OrderWaitsCanary        = "batch_canary"    // the canaries of the batch have not succeeded yet
+	OrderWaitsSlot          = "batch_parallel"  // all slots of the batch are occupied
+	OrderWaitsBatchPaused   = "batch_paused"    // see BatchPaused
+	OrderWaitsEarlierPaused = "earlier_paused"  // an earlier order on the same machine waits for its paused batch
+	OrderWaitsBoot          = "rebooting"       // the machine has begun a reboot within the last ten minutes; replaces LifecycleStopped
+	OrderWaitsCheckIn       = "next_check"      // nothing holds the order back, and the machine has yet to ask for it
 )
 
 // CodeClockSkew is the warning of a machine whose clock differs from the plane's. It is also the reason why an order waits
@@ -157,20 +157,20 @@ func BlocksOrders(code string) bool {
 	case CodeDraining, "disk_floor", "memory_floor", CodeClockSkew, "session_unusable", "groups_changed":
 		return true
 	}
-	return IsVendorCode(code)
+	return IsVendorBlockerCode(code)
 }
 
-// IsVendorCode reports whether a blocker comes from a vendor's probe. Only those codes contain a dot. Such a blocker
+// IsVendorBlockerCode reports whether a blocker comes from a vendor's probe. Only those codes contain a dot. Such a blocker
 // holds neither repairs nor maintenance of the agent, which may be the only way to replace a faulty probe.
-func IsVendorCode(code string) bool { return strings.Contains(code, ".") }
+func IsVendorBlockerCode(code string) bool { return strings.Contains(code, ".") }
 
-// YieldsToRepair reports whether an order with Order.Repair starts in spite of this reason for waiting.
-func YieldsToRepair(code string) bool {
+// IsBypassedByRepair reports whether an order with AwaitOrderID.Repair starts in spite of this reason for waiting.
+func IsBypassedByRepair(code string) bool {
 	switch code {
 	case "disk_floor", "memory_floor", "groups_changed", OrderNotProbed, CodeBusy, CodeOrderAlone:
 		return true
 	}
-	return IsVendorCode(code)
+	return IsVendorBlockerCode(code)
 }
 
 // CodeTooManyOrders means that the plane refused a new order with status 409, because too many
@@ -211,27 +211,27 @@ type OrderRecord struct {
 	Alone       bool   `json:"alone,omitempty"`
 	// Batch is the ID of the submitter's batch. It is empty if the plane that stored the order did not know batches.
 	Batch string `json:"batch,omitempty"`
-	// Retried means that a later order of the batch has replaced this one.
-	Retried   bool        `json:"retried,omitempty"`
-	Repair    bool        `json:"repair,omitempty"`
-	NotBefore *Time       `json:"not_before,omitempty"`
-	Window    DailyWindow `json:"window,omitempty"`
-	// Relay means that the order holds a relay, from StartedAt to EndedAt.
-	Relay bool `json:"meeting,omitempty"`
+	// WasRetried means that a later order of the batch has replaced this one.
+	WasRetried bool        `json:"retried,omitempty"`
+	Repair     bool        `json:"repair,omitempty"`
+	NotBefore  *Time       `json:"not_before,omitempty"`
+	Window     DailyWindow `json:"window,omitempty"`
+	// IsRelay means that the order holds a relay, from StartedAt to EndedAt.
+	IsRelay bool `json:"meeting,omitempty"`
 	// StopStatus is empty unless a person has asked to end the running order. It is then StopSent, StopAccepted, or the
 	// code with which the machine refused, such as OrderSignerUnknown.
 	StopStatus string `json:"stop,omitempty"`
-	// Phase is the phase of a running order that has files or Order.Phases, as far as its machine could report it. If
+	// Phase is the phase of a running order that has files or AwaitOrderID.Phases, as far as its machine could report it. If
 	// such an order has failed, it is the phase that failed first.
 	Phase string `json:"phase,omitempty"`
 	// Warning is "", or a code such as WarningDepotUnreachable. Only an order that has succeeded has one.
 	Warning string `json:"warning,omitempty"`
-	// Cause says why a verification or a soak has failed, such as CauseNoPlane. Older agents and planes omit it.
-	Cause string `json:"cause,omitempty"`
-	// Download is set in PhaseDownload, once the download has taken some seconds.
-	Download *OrderDownload `json:"download,omitempty"`
-	// Downloaded is set once an order whose files have arrived is done. Older agents and planes omit it.
-	Downloaded *OrderDownload `json:"downloaded,omitempty"`
+	// VerifyFailureCause says why a verification or a soak has failed, such as CauseNoPlane. Older agents and planes omit it.
+	VerifyFailureCause string `json:"cause,omitempty"`
+	// DownloadProgress is set in PhaseDownload, once the download has taken some seconds.
+	DownloadProgress *OrderDownload `json:"download,omitempty"`
+	// DownloadedTotal is set once an order whose files have arrived is done. Older agents and planes omit it.
+	DownloadedTotal *OrderDownload `json:"downloaded,omitempty"`
 	// ShutdownPending means that the machine was about to shut down when it reported the result.
 	ShutdownPending bool `json:"shutdown_pending,omitempty"`
 	// Awaits is AwaitsBoot or AwaitsCheckIn if the order has ended, and the plane has yet to see that the machine is well.
@@ -239,25 +239,25 @@ type OrderRecord struct {
 	// Kind and Release are those of the BatchAbout of the order's batch.
 	Kind    string       `json:"kind,omitempty"`
 	Release *ReleaseMark `json:"release,omitempty"`
-	// Basis is set only in a ReleaseReport, and only if the order was submitted with one.
-	Basis *OrderBasis `json:"basis,omitempty"`
-	// Proof is set if the order is done, and its machine has signed that.
-	Proof ResultProof `json:"proof,omitzero"`
+	// ReleaseBasis is set only in a ReleaseReport, and only if the order was submitted with one.
+	ReleaseBasis *OrderBasis `json:"basis,omitempty"`
+	// ResultProof is set if the order is done, and its machine has signed that.
+	ResultProof ResultProof `json:"proof,omitzero"`
 	// Argv is the command, which the plane never sees. fleet fills in this field if the order was submitted
 	// from this workstation, or after fetching the command from the machine.
 	Argv []Exact `json:"argv,omitempty"`
 	// ArgvCut is true if Argv is truncated. Argv then comes from the machine, which keeps only the start of a long
 	// command.
 	ArgvCut bool `json:"argv_cut,omitempty"`
-	// Fetch has the paths of --fetch. fleet fills it in for its table of orders.
-	Fetch []Exact `json:"-"`
-	// Signer is the member who has signed the order, and Record is the team's record of it. fleet fills them in from the depot.
-	Signer string       `json:"signer,omitempty"`
-	Record *BatchRecord `json:"record,omitempty"`
+	// FetchPaths has the paths of --fetch. fleet fills it in for its table of orders.
+	FetchPaths []Exact `json:"-"`
+	// SignerName is the member who has signed the order, and TeamRecord is the team's record of it. fleet fills them in from the depot.
+	SignerName string       `json:"signer,omitempty"`
+	TeamRecord *BatchRecord `json:"record,omitempty"`
 }
 
 // By returns who has submitted the order: a person's name, or token:NAME.
-func (o OrderRecord) By() string { return displayActor(o.Actor, o.Submitter) }
+func (o OrderRecord) By() string { return displaySubmitter(o.Actor, o.Submitter) }
 
 // Values of OrderRecord.StopStatus.
 const (
@@ -272,46 +272,46 @@ const (
 )
 
 // IsFinal reports whether the order has ended, and the plane awaits nothing more from its machine.
-func (o *OrderRecord) IsFinal() bool { return OrderEnded(o.State) && o.Awaits == "" }
+func (o *OrderRecord) IsFinal() bool { return IsEndedOrderState(o.State) && o.Awaits == "" }
 
-// OrderVoided reports whether a state and a code mean that a restore, or the recovery from a rollback, cancelled an order.
-func OrderVoided(state, code string) bool {
+// IsVoidedByRestore reports whether a state and a code mean that a restore, or the recovery from a rollback, cancelled an order.
+func IsVoidedByRestore(state, code string) bool {
 	return state == OrderCancelled && (code == OrderPlaneRestored || code == OrderNotRun)
 }
 
-// MayHaveRun reports whether a restore has ended the order, and its machine has not said what became of it.
-func (o *OrderRecord) MayHaveRun() bool { return o.Code == OrderPlaneRestored }
+// OutcomeLostInRestore reports whether a restore has ended the order, and its machine has not said what became of it.
+func (o *OrderRecord) OutcomeLostInRestore() bool { return o.Code == OrderPlaneRestored }
 
 // Succeeded reports whether the command has run to its end with exit code 0.
 func (o *OrderRecord) Succeeded() bool { return o.State == OrderDone && o.Exit != nil && *o.Exit == 0 }
 
 // Failed reports whether the order has ended without success, and was not cancelled. A relay never fails.
 func (o *OrderRecord) Failed() bool {
-	return OrderEnded(o.State) && o.State != OrderCancelled && !o.Succeeded() && !o.Relay
+	return IsEndedOrderState(o.State) && o.State != OrderCancelled && !o.Succeeded() && !o.IsRelay
 }
 
 // Orders answers GET /v1/orders.
 type Orders struct {
 	Schema string        `json:"schema"`
-	Next   string        `json:"next,omitempty"` // pass as OrderFilter.After to get the next page; empty on the last page
+	Next   string        `json:"next,omitempty"` // pass as OrderFilter.AfterCursor to get the next page; empty on the last page
 	Orders []OrderRecord `json:"orders"`         // the latest first
 }
 
 // OrderFilter selects orders in GET /v1/orders. An order must match every field that is not empty.
 // The query parameters have the names of the fields in lower case.
 type OrderFilter struct {
-	Machine   string // a machine ID
-	ID        string // an order ID; unique only per machine
-	State     string // OrderWaiting, OrderClaimed, …
-	Submitter string // a person's name
-	Since     Time   // selects the orders that were submitted at this time or later
+	MachineID      string // a machine ID
+	ID             string // an order ID; unique only per machine
+	State          string // OrderWaiting, OrderClaimed, …
+	Submitter      string // a person's name
+	SubmittedSince Time   // selects the orders that were submitted at this time or later
 	// A plane that does not know batches refuses the next three fields.
-	Batch      string // a batch ID; selects the current order of each machine in the batches with this ID
-	Failed     bool   // selects the orders that have failed, unless a retry has succeeded
-	EndedSince Time   // selects the orders that ended at this time or later; the parameter is "ended_since"
-	Relays     bool   // selects the relays that have begun; only a plane with FeatureRelays accepts it
-	Unresolved bool   // selects the failed orders that need attention; only a plane with FeatureDismissals accepts it
-	After      string // the pagination cursor: Orders.Next from the previous page
+	BatchID        string // a batch ID; selects the current order of each machine in the batches with this ID
+	OnlyFailed     bool   // selects the orders that have failed, unless a retry has succeeded
+	EndedSince     Time   // selects the orders that ended at this time or later; the parameter is "ended_since"
+	OnlyRelays     bool   // selects the relays that have begun; only a plane with FeatureRelays accepts it
+	OnlyUnresolved bool   // selects the failed orders that need attention; only a plane with FeatureDismissals accepts it
+	AfterCursor    string // the pagination cursor: Orders.Next from the previous page
 }
 
 // OrderClaim is a machine's request for the next order to run.
@@ -323,39 +323,39 @@ type OrderClaim struct {
 	// run, for example because its submitter was locked, the plane cancels it instead. A delayed OrderClaim has an
 	// outdated list, so the plane might mark an order as cancelled although it is running. The machine's next report
 	// corrects that.
-	HaveOrders     []string `json:"have,omitempty"`
-	BusyWorkspaces []string `json:"busy,omitempty"` // the digests (OrderSubmission.WorkspaceDigest) of the workspaces that are in use
-	Idle           bool     `json:"idle,omitempty"` // the machine is idle, so it can start an exclusive order (Order.Alone)
-	// Holds is the reason why the machine cannot start an ordinary order now, or "". The plane shows it for the waiting
-	// orders, and hands out only an order with Order.Repair, if YieldsToRepair allows that.
-	Holds string `json:"holds,omitempty"`
-	// VendorHolds takes the place of Holds if the reason IsVendorCode. It is a separate field because a released plane would
+	HaveClaimedOrders    []string `json:"have,omitempty"`
+	BusyWorkspaceDigests []string `json:"busy,omitempty"` // the digests (OrderSubmission.WorkspaceDigest) of the workspaces that are in use
+	MachineIdle          bool     `json:"idle,omitempty"` // the machine is idle, so it can start an exclusive order (Order.Alone)
+	// HoldReason is the reason why the machine cannot start an ordinary order now, or "". The plane shows it for the waiting
+	// orders, and hands out only an order with AwaitOrderID.Repair, if IsBypassedByRepair allows that.
+	HoldReason string `json:"holds,omitempty"`
+	// VendorHoldReason takes the place of HoldReason if the reason IsVendorBlockerCode. It is a separate field because a released plane would
 	// hold repairs for an unknown code. Such a plane ignores it, and the machine gives back what it cannot start.
-	VendorHolds string `json:"vendor_holds,omitempty"`
-	// Stopped acknowledges the stops of the previous OrderOffer.
-	Stopped []StopReceipt `json:"stopped,omitempty"`
+	VendorHoldReason string `json:"vendor_holds,omitempty"`
+	// StopReceipts acknowledges the stops of the previous OrderOffer.
+	StopReceipts []StopReceipt `json:"stopped,omitempty"`
 	// SupportsRecalls is true if the agent answers OrderOffer.Recalls.
 	SupportsRecalls bool `json:"recalls,omitempty"`
-	// DayShiftS is how far the machine's time of day is ahead of the plane's time of day in UTC, in seconds. It includes the
+	// TimeOfDayShiftS is how far the machine's time of day is ahead of the plane's time of day in UTC, in seconds. It includes the
 	// time zone and the error of the clock. With FeatureWeekdays, it also includes whole days, up to a week.
-	DayShiftS int32 `json:"day_shift_s,omitempty"`
+	TimeOfDayShiftS int32 `json:"day_shift_s,omitempty"`
 }
 
 // OrderOffer answers an OrderClaim.
 type OrderOffer struct {
-	ID              string  `json:"id,omitempty"`    // empty if no order can start now
+	OrderID         string  `json:"id,omitempty"`    // empty if no order can start now
 	ClaimNumber     int64   `json:"claim,omitempty"` // how many times the plane has handed out this order
 	WorkspaceDigest string  `json:"lane,omitempty"`
-	Sealed          []byte  `json:"sealed,omitempty"`
+	SealedOrder     []byte  `json:"sealed,omitempty"`
 	LeaseS          float64 `json:"lease_s,omitempty"` // see OrderLease
-	More            bool    `json:"more,omitempty"`    // more orders are waiting that can start now
-	NextS           float64 `json:"next_s"`            // seconds to wait before asking again, unless a CheckAnswer announces an order sooner
-	// SupportsBatches is true if the plane knows batches, and therefore OrderClaim.Holds. The machine then follows a NextS as
-	// low as MinNextS, also after an offer without an order. If such an offer has a NextS of a minute or more, the
+	MoreWaiting     bool    `json:"more,omitempty"`    // more orders are waiting that can start now
+	NextClaimS      float64 `json:"next_s"`            // seconds to wait before asking again, unless a CheckAnswer announces an order sooner
+	// SupportsBatches is true if the plane knows batches, and therefore OrderClaim.HoldReason. The machine then follows a NextClaimS as
+	// low as MinNextClaimS, also after an offer without an order. If such an offer has a NextClaimS of a minute or more, the
 	// machine does not ask again by itself.
 	SupportsBatches bool `json:"batches,omitempty"`
 	// Stops are requests to end orders of this machine. An offer with stops has no order. The plane repeats each stop
-	// until OrderClaim.Stopped acknowledges it or the order ends.
+	// until OrderClaim.StopReceipts acknowledges it or the order ends.
 	Stops []SealedStop `json:"stops,omitempty"`
 	// Recalls asks what became of up to MaxRecalls orders. The machine answers each with an OrderReport. If it has no
 	// record of the order, the report is a refusal with OrderNotRun, or with OrderJournalLost if a record may be lost.
@@ -372,8 +372,8 @@ type OrderRecall struct {
 	ExpiresAt   Time   `json:"expires_at"`
 }
 
-// MinNextS is the shortest OrderOffer.NextS that a machine follows.
-const MinNextS = 2
+// MinNextClaimS is the shortest OrderOffer.NextClaimS that a machine follows.
+const MinNextClaimS = 2
 
 // OrderReport tells the plane the state of a claimed order.
 type OrderReport struct {
@@ -384,42 +384,42 @@ type OrderReport struct {
 	// handed out again. It is required only if State is OrderWaiting or OrderRefused.
 	ClaimNumber int64  `json:"claim,omitempty"`
 	Code        string `json:"code,omitempty"` // why the order was refused, postponed or cut off; or OrderSurvivors
-	Exit        *int   `json:"exit,omitempty"` // the command's exit code; set only if State is OrderDone
-	// Phase, Warning and Download are as in OrderRecord. Older planes ignore them. For a failure, Warning carries OrderRecord.Cause.
-	// With a result, Download carries OrderRecord.Downloaded.
-	Phase    string         `json:"phase,omitempty"`
-	Warning  string         `json:"warning,omitempty"`
-	Download *OrderDownload `json:"download,omitempty"`
+	ExitCode    *int   `json:"exit,omitempty"` // the command's exit code; set only if State is OrderDone
+	// Phase, Warning and DownloadProgress are as in OrderRecord. Older planes ignore them. For a failure, Warning carries OrderRecord.VerifyFailureCause.
+	// With a result, DownloadProgress carries OrderRecord.DownloadedTotal.
+	Phase            string         `json:"phase,omitempty"`
+	WarningOrCause   string         `json:"warning,omitempty"`
+	DownloadProgress *OrderDownload `json:"download,omitempty"`
 	// ShutdownPending means that the machine is shutting down, or will soon. It is set only with a result.
 	ShutdownPending bool `json:"shutdown_pending,omitempty"`
-	// Proof is set only if State is OrderDone. Older planes ignore it.
-	Proof ResultProof `json:"proof,omitzero"`
-	// Facts is as in CheckBody. It is set only with a result, and only up to MaxReportedFacts. Older planes ignore it.
+	// ResultProof is set only if State is OrderDone. Older planes ignore it.
+	ResultProof ResultProof `json:"proof,omitzero"`
+	// Facts is as in CheckBody. It is set only with a result, and only up to MaxReportedFactsBytes. Older planes ignore it.
 	Facts map[string]string `json:"facts,omitempty"`
 	// Releases is as in CheckBody, but empty and not nil if all are removed. It is set only with a result.
 	Releases []MachineRelease `json:"releases,omitzero"`
 }
 
-// MaxReportedFacts is the longest JSON text of OrderReport.Facts and OrderReport.Releases together, in bytes. Planes refuse a report of more than 8 KiB.
-const MaxReportedFacts = 7 << 10
+// MaxReportedFactsBytes is the longest JSON text of OrderReport.Facts and OrderReport.Releases together, in bytes. Planes refuse a report of more than 8 KiB.
+const MaxReportedFactsBytes = 7 << 10
 
 // OrderLease is the plane's response when a machine renews its claim on an order or reports the order's state.
 type OrderLease struct {
 	LeaseS float64 `json:"lease_s"` // seconds until the plane marks the order as silent, unless the claim is renewed; 0 if no more reports are expected
-	// RenewS, if not 0, is the number of seconds until the next renewal. Otherwise a machine renews after a third of LeaseS.
-	RenewS float64 `json:"renew_s,omitempty"`
-	// CheckInS, if not 0, asks for one more check-in after this many seconds. It answers the result of a canary.
-	CheckInS float64 `json:"check_in_s,omitempty"`
+	// RenewAfterS, if not 0, is the number of seconds until the next renewal. Otherwise a machine renews after a third of LeaseS.
+	RenewAfterS float64 `json:"renew_s,omitempty"`
+	// CheckInAfterS, if not 0, asks for one more check-in after this many seconds. It answers the result of a canary.
+	CheckInAfterS float64 `json:"check_in_s,omitempty"`
 }
 
-// OrderPickup tells an agent, over its socket, to ask the plane for orders now (POST PathOrderPickup).
-type OrderPickup struct {
-	// Order is optional. If it is set, the agent answers when it has started this order, when it finds that it cannot
+// OrderPickupRequest tells an agent, over its socket, to ask the plane for orders now (POST PathOrderPickup).
+type OrderPickupRequest struct {
+	// AwaitOrderID is optional. If it is set, the agent answers when it has started this order, when it finds that it cannot
 	// start it now, or after five seconds.
-	Order string `json:"order,omitempty"`
+	AwaitOrderID string `json:"order,omitempty"`
 }
 
-// OrderPickedUp answers an OrderPickup.
-type OrderPickedUp struct {
-	Session string `json:"session,omitempty"` // the session of OrderPickup.Order, if it has started
+// OrderPickupAnswer answers an OrderPickupRequest.
+type OrderPickupAnswer struct {
+	SessionID string `json:"session,omitempty"` // the session of OrderPickupRequest.AwaitOrderID, if it has started
 }

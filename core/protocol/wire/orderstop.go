@@ -18,16 +18,16 @@ const MaxSealedStop = 8 << 10
 // an order by itself (R37). If the machine has not started the order, it never starts it.
 type OrderStop struct {
 	Schema   string     `json:"schema"`
-	Order    string     `json:"order"` // the ID of the order
+	OrderID  string     `json:"order"` // the ID of the order
 	Machine  string     `json:"machine"`
-	Audience string     `json:"audience"` // as in Order
+	Audience string     `json:"audience"` // as in OrderID
 	SignedAt HashedTime `json:"signed_at"`
 }
 
 var errStop = errors.New("it is not a valid stop request")
 
-// SignedText returns the text that the person signs.
-func (s *OrderStop) SignedText() ([]byte, error) {
+// TextToSign returns the text that the person signs.
+func (s *OrderStop) TextToSign() ([]byte, error) {
 	if err := s.check(); err != nil {
 		return nil, err
 	}
@@ -56,7 +56,7 @@ func ParseOrderStop(text []byte) (*OrderStop, error) {
 }
 
 func (s *OrderStop) check() error {
-	hasTarget := IsOrderID(s.Order) && IsMachineID(s.Machine) && s.Audience != ""
+	hasTarget := IsOrderID(s.OrderID) && IsMachineID(s.Machine) && s.Audience != ""
 	if s.Schema != SchemaStopText || !hasTarget || s.SignedAt.IsZero() {
 		return errStop
 	}
@@ -72,9 +72,9 @@ func (s *OrderStop) AppliesTo(orderSignedAt time.Time) bool {
 
 // SealedStop is an encrypted OrderStop.
 type SealedStop struct {
-	Machine string `json:"machine,omitempty"` // omitted in an OrderOffer
-	Order   string `json:"order"`
-	Sealed  []byte `json:"sealed"`
+	MachineID string `json:"machine,omitempty"` // omitted in an OrderOffer
+	OrderID   string `json:"order"`
+	Sealed    []byte `json:"sealed"`
 }
 
 // StopSubmissions asks the plane to pass stops on to their machines. A stop replaces an earlier one for the same
@@ -88,22 +88,22 @@ type StopsSubmitted struct {
 	Results []OrderResult `json:"results"` // one for each stop, in the same sequence
 }
 
-// MaxStops is the maximum length of OrderOffer.Stops and of OrderClaim.Stopped.
+// MaxStops is the maximum length of OrderOffer.Stops and of OrderClaim.StopReceipts.
 const MaxStops = 8
 
 // StopReceipt tells the plane that a machine has handled a stop, so that the plane does not send it again.
 type StopReceipt struct {
-	Order string `json:"order"`
-	// Digest is the SHA-256 of SealedStop.Sealed in hexadecimal. The plane ignores a receipt for a stop that it has
+	OrderID string `json:"order"`
+	// SealedStopDigest is the SHA-256 of SealedStop.Sealed in hexadecimal. The plane ignores a receipt for a stop that it has
 	// replaced since.
-	Digest string `json:"digest"`
+	SealedStopDigest string `json:"digest"`
 	// RefusedReason is empty if the machine obeys the stop, and otherwise a code such as OrderSignerUnknown.
 	RefusedReason string `json:"refused,omitempty"`
 }
 
-// OrderCancel tells an agent, over its socket, never to start an order that a person has cancelled at the plane.
-type OrderCancel struct {
-	Order string `json:"order"`
-	// At is the time on the person's computer. An order with the same ID that is signed later can still run.
-	At Time `json:"at"`
+// OrderCancelNotice tells an agent, over its socket, never to start an order that a person has cancelled at the plane.
+type OrderCancelNotice struct {
+	OrderID string `json:"order"`
+	// CancelledAt is the time on the person's computer. An order with the same ID that is signed later can still run.
+	CancelledAt Time `json:"at"`
 }

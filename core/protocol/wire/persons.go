@@ -24,26 +24,26 @@ const (
 // roles is sorted by rights. Each role has all rights of those before it.
 var roles = []string{RoleMember, RoleOperator, RoleOwner}
 
-// IsRole reports whether an invitation or a RoleRequest can give the role.
-func IsRole(role string) bool { return slices.Contains(roles, role) }
+// IsAssignableRole reports whether an invitation or a RoleRequest can give the role.
+func IsAssignableRole(role string) bool { return slices.Contains(roles, role) }
 
 // Outranks reports whether a role has more rights than another one. RoleLimited has the fewest.
 func Outranks(role, other string) bool { return slices.Index(roles, role) > slices.Index(roles, other) }
 
 // Person describes one person.
 type Person struct {
-	Schema    string      `json:"schema,omitempty"`
-	Name      string      `json:"name"`
-	Role      string      `json:"role"`
-	Locked    bool        `json:"locked"` // the person cannot log in
-	LockedAt  *Time       `json:"locked_at"`
-	LockedBy  string      `json:"locked_by,omitempty"`
-	CreatedAt Time        `json:"created_at"`
-	LastLogin *Time       `json:"last_login"`
-	Keys      []PersonKey `json:"keys"`
-	Sessions  int         `json:"sessions"` // open login sessions
-	Tokens    []string    `json:"tokens"`   // names of the person's automation tokens; only owners see those of others
-	Machines  *int        `json:"machines"` // how many machines the person owns; null in lists
+	Schema     string      `json:"schema,omitempty"`
+	Name       string      `json:"name"`
+	Role       string      `json:"role"`
+	Locked     bool        `json:"locked"` // the person cannot log in
+	LockedAt   *Time       `json:"locked_at"`
+	LockedBy   string      `json:"locked_by,omitempty"`
+	CreatedAt  Time        `json:"created_at"`
+	LastLogin  *Time       `json:"last_login"`
+	Keys       []PersonKey `json:"keys"`
+	Sessions   int         `json:"sessions"` // open login sessions
+	TokenNames []string    `json:"tokens"`   // names of the person's automation tokens; only owners see those of others
+	Machines   *int        `json:"machines"` // how many machines the person owns; null in lists
 }
 
 // PersonKey is one SSH key of a person.
@@ -52,25 +52,25 @@ type PersonKey struct {
 	Type        string `json:"type"`        // such as ssh-ed25519
 	AddedAt     Time   `json:"added_at"`
 	LastUsed    *Time  `json:"last_used"`
-	VouchesAt   *Time  `json:"vouches_at,omitempty"` // when a newly added key becomes able to sign changes (ChangeSignature)
-	// AddedWith has the fingerprints of the keys that have added this one, also indirectly.
-	AddedWith []string `json:"added_with,omitempty"`
+	CanVouchAt  *Time  `json:"vouches_at,omitempty"` // when a newly added key becomes able to sign changes (ChangeSignature)
+	// AddedWithKeys has the fingerprints of the keys that have added this one, also indirectly.
+	AddedWithKeys []string `json:"added_with,omitempty"`
 }
 
 // PersonRequest is the body of POST /v1/persons: an owner invites a person.
 type PersonRequest struct {
-	Name     string  `json:"name"`
-	Role     string  `json:"role"`
-	ExpiresS float64 `json:"expires_s,omitempty"` // lifetime of the invitation; 0 selects the plane's default
+	Name               string  `json:"name"`
+	Role               string  `json:"role"`
+	InvitationExpiresS float64 `json:"expires_s,omitempty"` // lifetime of the invitation; 0 selects the plane's default
 }
 
 // PersonInvited answers a PersonRequest. It is the only document that contains the
 // invitation's secret.
 type PersonInvited struct {
-	Name       string `json:"name"`
-	Role       string `json:"role"`
-	Invitation string `json:"invitation"` // the secret to pass as LoginRequest.Invite
-	ExpiresAt  Time   `json:"expires_at"`
+	Name             string `json:"name"`
+	Role             string `json:"role"`
+	InvitationSecret string `json:"invitation"` // the secret to pass as LoginRequest.InvitationSecret
+	ExpiresAt        Time   `json:"expires_at"`
 }
 
 // Invitation describes an unused invitation. It does not include the secret.
@@ -107,20 +107,20 @@ type AccessRequest struct {
 
 // AccessKey is one key of an AccessRequest. Only RoleLimited can have more than PublicKey.
 type AccessKey struct {
-	PublicKey string `json:"public_key"`     // in the format of authorized_keys
-	Until     Time   `json:"until,omitzero"` // from this time on, the plane refuses the key and its sessions
-	ViewOnly  bool   `json:"view,omitempty"` // the key submits no orders
-	// Releases has the names of the releases for which the key's versions count like those of an operator.
-	Releases []string `json:"releases,omitempty"`
-	// Machines has the IDs of the only machines on which they do. Without it, they do on all.
-	Machines []string `json:"machines,omitempty"`
+	PublicKey  string `json:"public_key"`     // in the format of authorized_keys
+	ValidUntil Time   `json:"until,omitzero"` // from this time on, the plane refuses the key and its sessions
+	ViewOnly   bool   `json:"view,omitempty"` // the key submits no orders
+	// PublishableReleases has the names of the releases for which the key's versions count like those of an operator.
+	PublishableReleases []string `json:"releases,omitempty"`
+	// ReleaseMachineIDs has the IDs of the only machines on which they do. Without it, they do on all.
+	ReleaseMachineIDs []string `json:"machines,omitempty"`
 }
 
 // UnlockRequest is the body of POST /v1/persons/{name}/unlock-since. The plane unlocks the person and removes
 // any of their keys that were added since the given time.
 type UnlockRequest struct {
-	Since    Time     `json:"since"`
-	KeepKeys []string `json:"keep,omitempty"` // fingerprints of keys to exempt from removal
+	RemoveKeysSince Time     `json:"since"`
+	KeepKeys        []string `json:"keep,omitempty"` // fingerprints of keys to exempt from removal
 }
 
 // Values of PersonChanged.Change.
@@ -136,25 +136,25 @@ const (
 // PersonChanged is the response to a request that modifies a person. The "change" field names the operation,
 // and the fields after it describe the effects.
 type PersonChanged struct {
-	Schema        string   `json:"schema"`
-	Name          string   `json:"name"`
-	Change        string   `json:"change"`
-	EndedSessions int      `json:"sessions"`               // the number of login sessions that the change ended
-	RevokedTokens []string `json:"tokens"`                 // names of the automation tokens that the change revoked
-	Invitations   int      `json:"invitations"`            // the number of invitations that the change made invalid
-	Machines      int      `json:"machines"`               // machines that the person still owns; set when a person is locked or removed
-	RemovedKeys   []string `json:"removed_keys,omitempty"` // fingerprints of the keys that an UnlockRequest removed
+	Schema             string   `json:"schema"`
+	Name               string   `json:"name"`
+	Change             string   `json:"change"`
+	EndedSessions      int      `json:"sessions"`               // the number of login sessions that the change ended
+	RevokedTokens      []string `json:"tokens"`                 // names of the automation tokens that the change revoked
+	RevokedInvitations int      `json:"invitations"`            // the number of invitations that the change made invalid
+	StillOwnedMachines int      `json:"machines"`               // machines that the person still owns; set when a person is locked or removed
+	RemovedKeys        []string `json:"removed_keys,omitempty"` // fingerprints of the keys that an UnlockRequest removed
 
 	CancelledOrders int `json:"cancelled_orders,omitempty"` // waiting orders cancelled because the person was locked or removed
-	// SignerOn lists up to 1,000 machines that still accept orders signed with the person's keys, including
+	// StillSignerOn lists up to 1,000 machines that still accept orders signed with the person's keys, including
 	// keys that this change removed. Only `fleet signers rm` removes a key from a machine.
-	SignerOn     []SignerOn `json:"signer_on,omitempty"`
-	MoreSignerOn int        `json:"more_signer_on,omitempty"` // how many machines did not fit into SignerOn
+	StillSignerOn     []SignerOn `json:"signer_on,omitempty"`
+	MoreSignerOnCount int        `json:"more_signer_on,omitempty"` // how many machines did not fit into SignerOn
 }
 
 // SignerOn records that a machine accepts orders signed with one of the person's keys.
 type SignerOn struct {
-	Machine string `json:"machine"`
-	Name    string `json:"name"` // the display name of the machine
-	Key     string `json:"key"`  // the fingerprint of the key
+	Machine        string `json:"machine"`
+	MachineName    string `json:"name"` // the display name of the machine
+	KeyFingerprint string `json:"key"`  // the fingerprint of the key
 }

@@ -71,7 +71,7 @@ const WarningCheckNotKept = "check_not_kept"
 // which has then failed. After a command that has succeeded, it is the OrderRecord.Warning.
 const OrderFetchFailed = "fetch_failed"
 
-// Values of OrderRecord.Cause.
+// Values of OrderRecord.VerifyFailureCause.
 const (
 	CauseNoPlane      = "plane_lost" // the machine has not reached the plane in time
 	CauseVerifyFailed = "verify_failed"
@@ -79,13 +79,13 @@ const (
 )
 
 // PathOrderReach makes an agent try the plane from a new process, and then report the phases of its orders. It is a POST
-// to the agent's socket, with an optional OrderReach. The answer is an AgentStatus if the server has answered.
+// to the agent's socket, with an optional ReachabilityRequest. The answer is an AgentStatus if the server has answered.
 const PathOrderReach = "/v1/orders/reach"
 
-// OrderReach names a depot to try instead of the plane. An older agent ignores it.
-type OrderReach struct {
-	Depot string `json:"depot,omitempty"` // the URL
-	Pin   string `json:"pin,omitempty"`
+// ReachabilityRequest names a depot to try instead of the plane. An older agent ignores it.
+type ReachabilityRequest struct {
+	DepotURL string `json:"depot,omitempty"` // the URL
+	DepotPin string `json:"pin,omitempty"`
 }
 
 // HasUndoOrReboot reports whether the order has an undo or a reboot. The damage of such a change often shows only some seconds later.
@@ -110,8 +110,8 @@ func (p *OrderPhases) Scripts() []*OrderScript {
 	return slices.DeleteFunc([]*OrderScript{p.Verify, p.Undo}, func(s *OrderScript) bool { return s == nil })
 }
 
-// Size returns the size of the scripts in bytes. p may be nil.
-func (p *OrderPhases) Size() (n int) {
+// ScriptBytes returns the size of the scripts in bytes. p may be nil.
+func (p *OrderPhases) ScriptBytes() (n int) {
 	for _, s := range p.Scripts() {
 		n += len(s.Content)
 	}

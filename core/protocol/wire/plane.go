@@ -17,11 +17,11 @@ type Version struct {
 	Features []string `json:"features,omitempty"`
 }
 
-// SchemaPlane is the schema of Plane.
+// SchemaPlane is the schema of PlaneInitResult.
 const SchemaPlane = "fleet.plane/v1"
 
-// Plane is what `planed init` prints about the new plane.
-type Plane struct {
+// PlaneInitResult is what `planed init` prints about the new plane.
+type PlaneInitResult struct {
 	Schema     string `json:"schema"`
 	URL        string `json:"url"`
 	CAPin      string `json:"ca_pin"`      // sha256:HEX of the root certificate's SubjectPublicKeyInfo

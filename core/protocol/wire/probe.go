@@ -3,15 +3,15 @@ package wire
 // SchemaFindings is the schema of Findings.
 const SchemaFindings = "fleet.findings/v1"
 
-// Findings is what agentd-probes prints: the results of all probes.
-type Findings struct {
-	Schema string          `json:"schema"`
-	Probes []ProbeFindings `json:"probes"`
+// ProbeResults is what agentd-probes prints: the results of all probes.
+type ProbeResults struct {
+	Schema string        `json:"schema"`
+	Probes []ProbeResult `json:"probes"`
 }
 
-// ProbeFindings is the result of one probe. If OK is false, the probe itself failed, and the
+// ProbeResult is the result of one probe. If OK is false, the probe itself failed, and the
 // findings of its previous run remain valid.
-type ProbeFindings struct {
+type ProbeResult struct {
 	Name     string    `json:"name"`
 	OK       bool      `json:"ok"`
 	Error    string    `json:"error,omitempty"` // why the probe failed
@@ -28,17 +28,17 @@ type AgentFacts struct {
 	// ClockOffsetMS is the plane's clock minus the machine's clock, as of the last answered check-in. It is null
 	// until a check-in has been answered.
 	ClockOffsetMS *float64 `json:"clock_offset_ms"`
-	// CredentialError holds the error, if any, from writing the credential to disk.
-	CredentialError string `json:"credential_error,omitempty"`
+	// CredentialWriteError holds the error, if any, from writing the credential to disk.
+	CredentialWriteError string `json:"credential_error,omitempty"`
 }
 
-// SchemaProbed is the schema of Probed.
+// SchemaProbed is the schema of ProbeReport.
 const SchemaProbed = "fleet.probed/v1"
 
-// Probed is the output of `fleet probe`.
-type Probed struct {
-	Schema   string    `json:"schema"`
-	Machine  string    `json:"machine"`
-	State    string    `json:"state"` // as in MachineReadiness
-	Blockers []Blocker `json:"blockers"`
+// ProbeReport is the output of `fleet probe`.
+type ProbeReport struct {
+	Schema         string    `json:"schema"`
+	Machine        string    `json:"machine"`
+	ReadinessState string    `json:"state"` // as in MachineReadiness
+	Blockers       []Blocker `json:"blockers"`
 }

@@ -13,17 +13,17 @@ const (
 // ReadmissionLifetime is how long a Readmission is valid at most.
 const ReadmissionLifetime = 3 * time.Hour
 
-// ReadmissionExpiry returns the expiry for a new request. It is rounded, so that repeated requests are identical and take
+// NewReadmissionExpiry returns the expiry for a new request. It is rounded, so that repeated requests are identical and take
 // few places in the plane's queue. A machine repeats a request only after a check-in, so what remains exceeds MaxCheckInInterval.
-func ReadmissionExpiry(now time.Time) Time {
+func NewReadmissionExpiry(now time.Time) Time {
 	return Time{Time: now.Add(ReadmissionLifetime).Truncate(time.Hour)}
 }
 
 // FormerIdentity is what a plane needs, besides the digests of an AdmitRequest, to recreate a machine.
 type FormerIdentity struct {
-	Machine    string `json:"machine"`
-	Generation int64  `json:"generation"`           // of the credential
-	KeyDigest  string `json:"key_digest,omitempty"` // SHA-256 of the SubjectPublicKeyInfo, if the machine uses mutual TLS
+	MachineID            string `json:"machine"`
+	CredentialGeneration int64  `json:"generation"`           // of the credential
+	MTLSKeyDigest        string `json:"key_digest,omitempty"` // SHA-256 of the SubjectPublicKeyInfo, if the machine uses mutual TLS
 }
 
 // Readmission is a machine's request to get its ID back. The plane cannot verify it.
@@ -42,6 +42,6 @@ type ReadmissionAnswer struct {
 
 // Readmissions answers GET /v1/enrollments/again.
 type Readmissions struct {
-	Requests []Readmission `json:"requests"`
-	Crowded  bool          `json:"crowded,omitempty"` // the queue is so full that the plane may have evicted requests
+	Requests     []Readmission `json:"requests"`
+	QueueCrowded bool          `json:"crowded,omitempty"` // the queue is so full that the plane may have evicted requests
 }

@@ -36,9 +36,9 @@ func IsDiskFull(err error) bool {
 	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
 }
 
-// FileRefusal converts a file system error to a Refusal. The message names the file by the path in the "at" argument.
+// RefusalFromFileError converts a file system error to a Refusal. The message names the file by the path in the "at" argument.
 // If err already wraps a Refusal, that one is returned.
-func FileRefusal(err error, at string) *Refusal {
+func RefusalFromFileError(err error, at string) *Refusal {
 	if e := new(Refusal); errors.As(err, &e) {
 		return e
 	}
@@ -73,7 +73,7 @@ func FileRefusal(err error, at string) *Refusal {
 	}
 
 	// The advice is part of the message, because a copy reports each skipped file without a hint.
-	if hint := macprivacy.FileHint(runtime.GOOS, err, at); hint != "" {
+	if hint := macprivacy.FullDiskAccessHint(runtime.GOOS, err, at); hint != "" {
 		words += " (" + hint + ")"
 	}
 

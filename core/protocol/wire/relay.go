@@ -11,29 +11,29 @@ const (
 	RelayIdleTimeout = 5 * time.Minute
 	// RelayLifetime is how long a relay lasts at most.
 	RelayLifetime = 8 * time.Hour
-	// RelayVerb is the command of a relay's order, and the argument with which fleet-plugins holds a relay.
-	RelayVerb = "meeting"
+	// RelaySubcommand is the command of a relay's order, and the argument with which fleet-plugins holds a relay.
+	RelaySubcommand = "meeting"
 	// HeaderRelay has the session of a relay. The relay adds it to each request that it passes to mint.sock.
 	HeaderRelay = "Fleet-Meeting"
 )
 
 // OrderRelay tells a machine where to meet a person. It is part of the signed and sealed order.
 type OrderRelay struct {
-	Place RelayPlace `json:"place"`
-	Key   string     `json:"key"` // the only key that can log in, in the format of authorized_keys
-	// Authority is the seed of an ed25519 key with which the machine certifies its host key. Only the machine can read the
+	Place         RelayPlace `json:"place"`
+	AuthorizedKey string     `json:"key"` // the only key that can log in, in the format of authorized_keys
+	// AuthoritySeed is the seed of an ed25519 key with which the machine certifies its host key. Only the machine can read the
 	// order, so the certificate proves the host key to a computer that has not recorded it yet.
-	Authority []byte     `json:"authority"`
-	Person    string     `json:"person"` // the signer's name at the plane
-	Until     HashedTime `json:"until"`  // the relay ends at this time, or RelayLifetime after its start
+	AuthoritySeed []byte     `json:"authority"`
+	SigningPerson string     `json:"person"` // the signer's name at the plane
+	Until         HashedTime `json:"until"`  // the relay ends at this time, or RelayLifetime after its start
 }
 
 // RelayPlace is the right of one party to wait at a place of the built-in depot.
 type RelayPlace struct {
-	URL   string `json:"url"`
-	Pin   string `json:"pin"`
-	Name  string `json:"name"`
-	Token string `json:"token"`
+	DepotURL string `json:"url"`
+	DepotPin string `json:"pin"`
+	Name     string `json:"name"`
+	Token    string `json:"token"`
 }
 
 // Format implements fmt.Formatter, because the token is a secret.
@@ -42,26 +42,26 @@ func (RelayPlace) Format(f fmt.State, _ rune) { fmt.Fprint(f, "[meeting place]")
 // hasValidRelay reports whether an order with a relay asks for nothing else.
 func (o *Order) hasValidRelay() bool {
 	m := o.Relay
-	hasPlace := m.Place.URL != "" && m.Place.Pin != "" && m.Place.Name != "" && m.Place.Token != ""
-	complete := hasPlace && m.Key != "" && len(m.Authority) == 32 && !m.Until.IsZero()
-	named := m.Person == "" || CheckName(m.Person) == nil
-	onlyRelays := len(o.Argv) == 1 && o.Argv[0] == RelayVerb
+	hasPlace := m.Place.DepotURL != "" && m.Place.DepotPin != "" && m.Place.Name != "" && m.Place.Token != ""
+	complete := hasPlace && m.AuthorizedKey != "" && len(m.AuthoritySeed) == 32 && !m.Until.IsZero()
+	named := m.SigningPerson == "" || CheckName(m.SigningPerson) == nil
+	onlyRelays := len(o.Argv) == 1 && o.Argv[0] == RelaySubcommand
 	hasContext := len(o.Env)+len(o.Input)+len(o.Script) > 0 || o.Workspace != "" || o.Dir != ""
 	hasExtras := o.Depot != nil || o.Phases != nil || o.Each != nil
 	asksForMore := !onlyRelays || hasContext || hasExtras
 	return complete && named && o.Repair && !asksForMore
 }
 
-// RelayPlan is what agentd writes to the standard input of the process that holds a relay.
-type RelayPlan struct {
+// RelayProcessConfig is what agentd writes to the standard input of the process that holds a relay.
+type RelayProcessConfig struct {
 	OrderRelay
-	Lifetime   time.Duration `json:"life_ns"` // replaces Until, because the machine's clock may be wrong
-	Signer     string        `json:"signer"`  // the fingerprint of the key that has signed the order
-	DataDir    string        `json:"data"`
-	RuntimeDir string        `json:"runtime"`
-	// KeySeed and Audience are what the machine's signing key is derived from.
-	KeySeed  string `json:"key_seed"`
-	Audience string `json:"audience"`
+	Lifetime          time.Duration `json:"life_ns"` // replaces Until, because the machine's clock may be wrong
+	SignerFingerprint string        `json:"signer"`  // the fingerprint of the key that has signed the order
+	DataDir           string        `json:"data"`
+	RuntimeDir        string        `json:"runtime"`
+	// SigningKeySeed and Audience are what the machine's signing key is derived from.
+	SigningKeySeed string `json:"key_seed"`
+	Audience       string `json:"audience"`
 	// Proxy and NoProxy are the agent's setting, which applies unless one is stored in DataDir.
 	Proxy      string `json:"proxy,omitempty"`
 	NoProxy    string `json:"no_proxy,omitempty"`
@@ -71,12 +71,12 @@ type RelayPlan struct {
 // Format implements fmt.Formatter, because a relay contains secrets.
 func (OrderRelay) Format(f fmt.State, _ rune) { fmt.Fprint(f, "[meeting]") }
 
-// RelayPass is all that a person needs to connect to a machine that waits at a depot.
-type RelayPass struct {
-	Name      string     `json:"name"` // the machine's name
-	Place     RelayPlace `json:"place"`
-	Seed      []byte     `json:"seed"`      // of the ed25519 key that logs in
-	Authority []byte     `json:"authority"` // the public key of OrderMeeting.Authority
+// RelayClientPass is all that a person needs to connect to a machine that waits at a depot.
+type RelayClientPass struct {
+	MachineName        string     `json:"name"` // the machine's name
+	Place              RelayPlace `json:"place"`
+	LoginKeySeed       []byte     `json:"seed"`      // of the ed25519 key that logs in
+	AuthorityPublicKey []byte     `json:"authority"` // the public key of OrderRelay.AuthoritySeed
 	// The remaining fields are set by the command that dials. HostKey is the machine's signing key, if it is recorded.
 	HostKey string `json:"host_key,omitempty"`
 	Proxy   string `json:"proxy,omitempty"`
@@ -84,7 +84,7 @@ type RelayPass struct {
 }
 
 // Format implements fmt.Formatter, because a pass contains secrets.
-func (RelayPass) Format(f fmt.State, _ rune) { fmt.Fprint(f, "[meeting pass]") }
+func (RelayClientPass) Format(f fmt.State, _ rune) { fmt.Fprint(f, "[meeting pass]") }
 
 // Exit codes of a relay's order. A relay that was not used any more has 0.
 const (

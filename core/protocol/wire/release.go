@@ -25,11 +25,11 @@ const (
 // OrderEachUnreadable is the code with which a machine refuses an Order.Each that it cannot decrypt.
 const OrderEachUnreadable = "each_unreadable"
 
-// OrderWaitsRelease is a value of OrderRecord.WaitsFor: the order is kept in case that of a later version does not succeed.
-const OrderWaitsRelease = "later_release"
+// OrderWaitsLaterRelease is a value of OrderRecord.WaitsFor: the order is kept in case that of a later version does not succeed.
+const OrderWaitsLaterRelease = "later_release"
 
-// OrderWaitsSequence is a value of OrderRecord.WaitsFor: the machine first installs an earlier release, whose time has not come.
-const OrderWaitsSequence = "earlier_release"
+// OrderWaitsEarlierRelease is a value of OrderRecord.WaitsFor: the machine first installs an earlier release, whose time has not come.
+const OrderWaitsEarlierRelease = "earlier_release"
 
 // ReleaseMark names one version of a release.
 type ReleaseMark struct {
@@ -101,12 +101,12 @@ type MachineRelease struct {
 	ReleaseMark
 	// Unhealthy means that the version's --verify script fails now.
 	Unhealthy bool `json:"unhealthy,omitempty"`
-	// CheckStopped means that the machine no longer runs that script, because the key that wrote it has ended.
-	CheckStopped bool `json:"check_stopped,omitempty"`
-	// CheckUnbound means that an agent without FeatureAuthors has stored the check, so that it may outlast its key.
-	CheckUnbound bool `json:"check_unbound,omitempty"`
-	// Entry is the highest OrderEach.Number that the machine has installed, or 0.
-	Entry int64 `json:"entry,omitempty"`
+	// HealthCheckStopped means that the machine no longer runs that script, because the key that wrote it has ended.
+	HealthCheckStopped bool `json:"check_stopped,omitempty"`
+	// CheckUnboundToAuthor means that an agent without FeatureAuthors has stored the check, so that it may outlast its key.
+	CheckUnboundToAuthor bool `json:"check_unbound,omitempty"`
+	// EachEntryNumber is the highest PerMachineFile.EntryNumber that the machine has installed, or 0.
+	EachEntryNumber int64 `json:"entry,omitempty"`
 }
 
 // Release returns the machine's version of a release. Its fields are empty if the machine has none.
@@ -141,52 +141,52 @@ func ParseReleaseConditions(lines string) (conditions Selector, err error) {
 	return conditions, nil
 }
 
-// OrderEach is the file or directory that only this machine gets.
-type OrderEach struct {
+// PerMachineFile is the file or directory that only this machine gets.
+type PerMachineFile struct {
 	Name Exact `json:"name"` // under which it arrives in $FLEET_FILES; one element of a path
 	// Digest stands for the content when two submissions are compared. It reveals nothing about it.
 	Digest string `json:"digest"`
-	// Sealed is an archive of package filearchive whose only top entry is Name, encrypted with age for Order.Recipient. A
+	// SealedArchive is an archive of package filearchive whose only top entry is Name, encrypted with age for Order.Recipient. A
 	// signer can therefore pass it on without being able to read it.
-	Sealed []byte `json:"sealed"`
+	SealedArchive []byte `json:"sealed"`
 }
 
-// MaxOrderEach is the maximum size of OrderEach.Sealed, in bytes. It also counts for MaxOrderInput.
-const MaxOrderEach = 128 << 10
+// MaxPerMachineFileBytes is the maximum size of PerMachineFile.SealedArchive, in bytes. It also counts for MaxOrderInput.
+const MaxPerMachineFileBytes = 128 << 10
 
 var (
-	errEachName = errors.New("the name of a per-machine file must be a single path element")
-	errEachSize = fmt.Errorf("a per-machine file is empty or larger than %d KiB", MaxOrderEach>>10)
+	errPerMachineFileName = errors.New("the name of a per-machine file must be a single path element")
+	errPerMachineFileSize = fmt.Errorf("a per-machine file is empty or larger than %d KiB", MaxPerMachineFileBytes>>10)
 )
 
-// Size returns the size of the sealed entry in bytes. e may be nil.
-func (e *OrderEach) Size() int {
+// SealedSize returns the size of the sealed entry in bytes. e may be nil.
+func (e *PerMachineFile) SealedSize() int {
 	if e == nil {
 		return 0
 	}
-	return len(e.Sealed)
+	return len(e.SealedArchive)
 }
 
 // StableContent returns the part that is the same for each sealing of the same entry. e may be nil.
-func (e *OrderEach) StableContent() *OrderEach {
+func (e *PerMachineFile) StableContent() *PerMachineFile {
 	if e == nil {
 		return nil
 	}
-	return &OrderEach{Name: e.Name, Digest: e.Digest}
+	return &PerMachineFile{Name: e.Name, Digest: e.Digest}
 }
 
 // check returns an error unless e is nil or valid.
-func (e *OrderEach) check() error {
+func (e *PerMachineFile) check() error {
 	const maxName, maxDigest = 255, 128
 	switch {
 	case e == nil:
 		return nil
 	case e.Name == "" || e.Name == "." || e.Name == "..":
-		return errEachName
+		return errPerMachineFileName
 	case len(e.Name) > maxName || strings.ContainsAny(string(e.Name), "/\x00"):
-		return errEachName
-	case len(e.Sealed) == 0 || len(e.Sealed) > MaxOrderEach:
-		return errEachSize
+		return errPerMachineFileName
+	case len(e.SealedArchive) == 0 || len(e.SealedArchive) > MaxPerMachineFileBytes:
+		return errPerMachineFileSize
 	case e.Digest == "" || len(e.Digest) > maxDigest:
 		return errOrder
 	}
@@ -204,7 +204,7 @@ const (
 	KindRelay   = "meeting"
 )
 
-// IsUpkeepKind reports whether the orders of a batch of this kind maintain the agent itself. See Order.IsUpkeep.
+// IsUpkeepKind reports whether the orders of a batch of this kind maintain the agent itself. See Order.IsAgentUpkeep.
 func IsUpkeepKind(kind string) bool {
 	return kind == KindUpdate || kind == KindSigners || kind == KindUpkeep
 }
@@ -212,20 +212,20 @@ func IsUpkeepKind(kind string) bool {
 // BatchAbout says what a batch is for, so that people can tell batches apart. No machine gets it.
 type BatchAbout struct {
 	Kind string `json:"kind"`
-	// Selector is the label selector that chose the machines. All means that every machine was chosen. If neither is set,
+	// LabelSelector is the label selector that chose the machines. All means that every machine was chosen. If neither is set,
 	// the machines were named. For a release, the three fields describe the release, also if the batch has fewer machines.
-	Selector string   `json:"selector,omitempty"`
-	All      bool     `json:"all,omitempty"`
-	Names    []string `json:"names,omitempty"` // only for a release
+	LabelSelector string   `json:"selector,omitempty"`
+	All           bool     `json:"all,omitempty"`
+	MachineNames  []string `json:"names,omitempty"` // only for a release
 	// Release is set for KindRelease. Every order of the batch then has this Order.Release.
 	Release *ReleaseMark `json:"release,omitempty"`
-	// CatchesUp means that the version is good, and that this is not the batch that published it.
-	CatchesUp bool `json:"catches_up,omitempty"`
+	// IsCatchUp means that the version is good, and that this is not the batch that published it.
+	IsCatchUp bool `json:"catches_up,omitempty"`
 	// Ring is set for a release of an upgraded team. It needs FeatureRings.
 	Ring *ReleaseRing `json:"ring,omitempty"`
 }
 
-// MaxAboutNames limits BatchAbout.Names.
+// MaxAboutNames limits BatchAbout.MachineNames.
 const MaxAboutNames = 10_000
 
 // Check returns an error unless every field is within its limits. a may be nil. A kind need not be a known one.
@@ -237,9 +237,9 @@ func (a *BatchAbout) Check() error {
 		return nil
 	case CheckName(a.Kind) != nil:
 		return errors.New("invalid batch kind")
-	case (a.Kind == KindRelease) != (a.Release != nil), a.CatchesUp && a.Release == nil:
+	case (a.Kind == KindRelease) != (a.Release != nil), a.IsCatchUp && a.Release == nil:
 		return errors.New("a release batch must specify a release, and other batches must not")
-	case len(a.Selector) > maxSelector, len(a.Names) > MaxAboutNames, slices.ContainsFunc(a.Names, tooLong), !a.Ring.withinLimits(tooLong):
+	case len(a.LabelSelector) > maxSelector, len(a.MachineNames) > MaxAboutNames, slices.ContainsFunc(a.MachineNames, tooLong), !a.Ring.withinLimits(tooLong):
 		return fmt.Errorf("the batch's selector is too long or lists more than %d machines", MaxAboutNames)
 	}
 
@@ -272,17 +272,17 @@ type ReleaseReport struct {
 	// Latest has the highest mark of each release, including removals. A mark counts if an owner or operator of the plane has
 	// submitted it, and if a machine has confirmed it or one of its orders has not ended.
 	Latest []ReleaseMark `json:"latest"`
-	// Promotions has the good promotions. Each has its own number in the place of that of its version.
-	Promotions []ReleaseMark `json:"promotions,omitempty"`
+	// GoodPromotions has the good promotions. Each has its own number in the place of that of its version.
+	GoodPromotions []ReleaseMark `json:"promotions,omitempty"`
 	// SupportsRings means that the plane has FeatureRings.
 	SupportsRings bool `json:"rings,omitempty"`
-	// SupportsBases means that the plane has FeatureBases.
-	SupportsBases bool `json:"bases,omitempty"`
-	// SupportsSwaps means that the plane has FeatureSwaps.
-	SupportsSwaps bool `json:"swaps,omitempty"`
-	// LeftFailing has, by release, the numbers of the versions that a machine gave up while their check was failing, and that no
+	// SupportsOrderBases means that the plane has FeatureBases.
+	SupportsOrderBases bool `json:"bases,omitempty"`
+	// SupportsMachineSwaps means that the plane has FeatureSwaps.
+	SupportsMachineSwaps bool `json:"swaps,omitempty"`
+	// VersionsLeftFailing has, by release, the numbers of the versions that a machine gave up while their check was failing, and that no
 	// machine has passed since.
-	LeftFailing map[string][]int64 `json:"left_failing,omitempty"`
+	VersionsLeftFailing map[string][]int64 `json:"left_failing,omitempty"`
 	// Machines has every machine, also those without a release.
 	Machines []ReleaseMachine `json:"machines"`
 }
@@ -295,13 +295,13 @@ type ReleaseMachine struct {
 	HasReleases []MachineRelease `json:"has,omitempty"`
 	// FormerReleases is the machine's CheckBody.FormerReleases.
 	FormerReleases []MachineRelease `json:"former,omitempty"`
-	// FormerID is the machine's CheckBody.FormerID. Older agents and planes omit it.
-	FormerID string `json:"former_id,omitempty"`
+	// FormerMachineID is the machine's CheckBody.FormerMachineID. Older agents and planes omit it.
+	FormerMachineID string `json:"former_id,omitempty"`
 	// Orders has, for each version of a release that the machine does not have yet, its latest order. It omits replaced
 	// orders, those up to one that has succeeded, and those of another person who may not cancel the machine's orders.
 	Orders []OrderRecord `json:"orders,omitempty"`
-	// RepeatOrders is like Orders, for the numbers that the machine has.
-	RepeatOrders []OrderRecord `json:"repeats,omitempty"`
+	// RepeatInstallOrders is like Orders, for the numbers that the machine has.
+	RepeatInstallOrders []OrderRecord `json:"repeats,omitempty"`
 	// SupportsRings means that the agent has FeatureRings.
 	SupportsRings bool `json:"rings,omitempty"`
 	// AdmittedAt is zero if the plane does not have FeatureBases. It is the Unix epoch for a machine that was admitted again after a restore.

@@ -16,27 +16,27 @@ const RestoredHint = "an administrator must get fleet.invite from whoever restor
 
 // RestoreClaim makes a key an owner's key at a restored plane.
 type RestoreClaim struct {
-	Invite    string `json:"invite"` // the plane's secret in the invitation of the restore
-	PublicKey string `json:"public_key"`
-	Name      string `json:"name"` // of the person, if the plane does not know the key
+	InviteSecret string `json:"invite"` // the plane's secret in the invitation of the restore
+	PublicKey    string `json:"public_key"`
+	PersonName   string `json:"name"` // of the person, if the plane does not know the key
 }
 
 // RestoreState answers a RestoreClaim.
 type RestoreState struct {
 	// Restored is false if the plane is up to date. The claim has then changed nothing.
-	Restored bool    `json:"restored"`
-	BackupAt Time    `json:"backup_at,omitzero"`
-	AgeS     float64 `json:"age_s,omitempty"` // the time since the restore
-	// Raised is set if the claim has unlocked a person, or has raised the person's role.
-	Raised *RaisedPerson `json:"raised,omitempty"`
+	Restored    bool    `json:"restored"`
+	BackupAt    Time    `json:"backup_at,omitzero"`
+	RestoreAgeS float64 `json:"age_s,omitempty"` // the time since the restore
+	// RaisedToOwner is set if the claim has unlocked a person, or has raised the person's role.
+	RaisedToOwner *RaisedPerson `json:"raised,omitempty"`
 }
 
 // RaisedPerson is what a person has lost in becoming an owner by a RestoreClaim.
 type RaisedPerson struct {
-	Name   string   `json:"name"`
-	Role   string   `json:"role"`           // before the claim
-	Keys   []string `json:"keys,omitempty"` // fingerprints
-	Tokens []string `json:"tokens,omitempty"`
+	Name          string   `json:"name"`
+	FormerRole    string   `json:"role"`           // before the claim
+	RemovedKeys   []string `json:"keys,omitempty"` // fingerprints
+	RevokedTokens []string `json:"tokens,omitempty"`
 }
 
 // BackupOverdueAfter lets two nightly backups fail before a person must act.
@@ -46,6 +46,6 @@ const BackupOverdueAfter = 3 * 24 * time.Hour
 type BackupState struct {
 	At      *Time `json:"at"` // of the last backup; null if none has succeeded
 	Overdue bool  `json:"overdue"`
-	// BeforeRotation means that the plane has got another URL or root since. The backup is then overdue.
-	BeforeRotation bool `json:"before_rotation,omitempty"`
+	// TakenBeforeRotation means that the plane has got another URL or root since. The backup is then overdue.
+	TakenBeforeRotation bool `json:"before_rotation,omitempty"`
 }

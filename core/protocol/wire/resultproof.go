@@ -2,21 +2,21 @@ package wire
 
 // ResultProof is a machine's own word on how an order has ended (R48). The plane only passes it on.
 type ResultProof struct {
-	Digest    string `json:"digest"`    // the start of the order's OrderSubmission.ContentDigest
-	Signature string `json:"signature"` // in base64
-	// Voucher shows the order's submitter that the signing key is the machine's. It is empty for an order that has a
+	OrderDigestPrefix string `json:"digest"`    // the start of the order's OrderSubmission.ContentDigest
+	Signature         string `json:"signature"` // in base64
+	// KeyVoucher shows the order's submitter that the signing key is the machine's. It is empty for an order that has a
 	// signature of its own.
-	Voucher string `json:"voucher,omitempty"`
-	// Evidence binds the team's record to the order. It is empty with an older agent or plane.
-	Evidence string `json:"evidence,omitempty"`
+	KeyVoucher string `json:"voucher,omitempty"`
+	// TeamRecordEvidence binds the team's record to the order. It is empty with an older agent or plane.
+	TeamRecordEvidence string `json:"evidence,omitempty"`
 }
 
 // maxResultProof limits the fields of a ResultProof together, in bytes.
 const maxResultProof = 512
 
-// WithinLimits reports whether the proof is small enough for a plane to keep.
-func (p ResultProof) WithinLimits() bool {
-	return len(p.Digest)+len(p.Signature)+len(p.Voucher)+len(p.Evidence) <= maxResultProof
+// WithinSizeLimit reports whether the proof is small enough for a plane to keep.
+func (p ResultProof) WithinSizeLimit() bool {
+	return len(p.OrderDigestPrefix)+len(p.Signature)+len(p.KeyVoucher)+len(p.TeamRecordEvidence) <= maxResultProof
 }
 
 // OrderUnsigned is the code of an order that the plane calls done, without the signature that its machine must give.

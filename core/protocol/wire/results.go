@@ -6,11 +6,11 @@ const (
 	SchemaSummary = "fleet.summary/v1"
 )
 
-// SchemaDone is the schema of Done.
+// SchemaDone is the schema of CommandDone.
 const SchemaDone = "fleet.done/v1"
 
-// Done is the output of a command that has succeeded, and has nothing else to report.
-type Done struct {
+// CommandDone is the output of a command that has succeeded, and has nothing else to report.
+type CommandDone struct {
 	Schema  string `json:"schema"`
 	Command string `json:"command"` // such as "token rm"
 }
@@ -25,7 +25,7 @@ type MachineRef struct {
 // NewMachineRef returns the MachineRef of a machine.
 func NewMachineRef(id, name string) MachineRef { return MachineRef{id, name} }
 
-// Values of Result.Status. `fleet rotate` also uses the values of Rotation.Status.
+// Values of Result.Status. `fleet rotate` also uses the values of RotationResult.Status.
 const (
 	StatusDryRun   = "dry_run"   // skipped because of --dry-run
 	StatusNotBegun = "not_begun" // skipped because of --max-failed or an interrupt; neither OK nor failed
@@ -38,15 +38,15 @@ type Result struct {
 	Machine string `json:"machine"`
 	Name    string `json:"name"`
 	OK      bool   `json:"ok"`
-	// Exit is the exit code of the remote command. If there is no remote command, it is the code that fleet
+	// ExitCode is the exit code of the remote command. If there is no remote command, it is the code that fleet
 	// would exit with if this were the only machine.
-	Exit int `json:"exit"`
+	ExitCode int `json:"exit"`
 	// Error is set if fleet itself failed. It is null otherwise, even if the remote command exited with a
 	// nonzero status.
 	Error  *CLIErrorDetail `json:"error"`
 	Status string          `json:"status,omitempty"`
-	// Document is what the command prints with --json for a single machine.
-	Document any `json:"document,omitempty"`
+	// JSONDocument is what the command prints with --json for a single machine.
+	JSONDocument any `json:"document,omitempty"`
 	// Changes lists the name and label changes that `fleet install --hosts` made or, in a dry run, would
 	// make. A dry run of `fleet update` lists the change of the version.
 	Changes []FieldChange `json:"changes,omitempty"`
@@ -75,7 +75,7 @@ type Results struct {
 	Failed   int      `json:"failed"`
 	NotBegun int      `json:"not_begun,omitempty"`
 	Waiting  int      `json:"waiting,omitempty"` // as in Summary
-	Batch    string   `json:"batch,omitempty"`   // as in Summary
+	BatchID  string   `json:"batch,omitempty"`   // as in Summary
 }
 
 // Summary follows the last Result line and gives the totals.
@@ -85,19 +85,19 @@ type Summary struct {
 	Failed   int    `json:"failed"`
 	NotBegun int    `json:"not_begun,omitempty"`
 	Waiting  int    `json:"waiting,omitempty"` // the orders that have not ended; their results have StatusWaiting
-	Batch    string `json:"batch,omitempty"`   // the ID of the batch, if the results are those of orders
+	BatchID  string `json:"batch,omitempty"`   // the ID of the batch, if the results are those of orders
 }
 
-// Values of Output.Stream.
+// Values of OutputLine.Stream.
 const (
 	StreamStdout = "stdout"
 	StreamStderr = "stderr"
 )
 
-// Output is one --jsonl record of a remote command's output. It holds a line, including its line break, or
+// OutputLine is one --jsonl record of a remote command's output. It holds a line, including its line break, or
 // part of a long line. Concatenating the records reproduces the stream exactly. Valid UTF-8 goes in Data, and
 // anything else in DataB64. In strict mode, Data then has the same text with U+FFFD for the invalid bytes.
-type Output struct {
+type OutputLine struct {
 	Machine string `json:"machine"`
 	Name    string `json:"name"`
 	Stream  string `json:"stream"`

@@ -22,15 +22,15 @@ const (
 	ExitNotRun = 125
 )
 
-// WithNumber returns the entry with a number, which orders the entries of one machine and release. The number is a part of
+// WithEntryNumber returns the entry with a number, which orders the entries of one machine and release. The number is a part of
 // Digest, so that older agents accept the order.
-func (e OrderEach) WithNumber(number int64) *OrderEach {
+func (e PerMachineFile) WithEntryNumber(number int64) *PerMachineFile {
 	e.Digest = strconv.FormatInt(number, 10) + "." + e.Digest
 	return &e
 }
 
-// Number returns the value of WithNumber, or 0. e may be nil.
-func (e *OrderEach) Number() int64 {
+// EntryNumber returns the value of WithEntryNumber, or 0. e may be nil.
+func (e *PerMachineFile) EntryNumber() int64 {
 	if e == nil {
 		return 0
 	}
@@ -46,19 +46,19 @@ func (e *OrderEach) Number() int64 {
 type ReleaseRing struct {
 	// Scopes has the version's selection. A machine belongs if it matches any of them.
 	Scopes []ReleaseScope `json:"scopes"`
-	// KeepsEarlier means that other machines stay at earlier versions.
-	KeepsEarlier bool `json:"keeps_earlier,omitempty"`
-	// Promotion is the number of the promotion that has added Scopes to the version, or 0.
-	Promotion int64 `json:"promotion,omitempty"`
-	// Repeats means that the machines have this number already, so that the batch says nothing about the release.
-	Repeats bool `json:"repeats,omitempty"`
+	// OthersKeepEarlier means that other machines stay at earlier versions.
+	OthersKeepEarlier bool `json:"keeps_earlier,omitempty"`
+	// PromotionNumber is the number of the promotion that has added Scopes to the version, or 0.
+	PromotionNumber int64 `json:"promotion,omitempty"`
+	// RepeatsVersion means that the machines have this number already, so that the batch says nothing about the release.
+	RepeatsVersion bool `json:"repeats,omitempty"`
 }
 
 // ReleaseScope selects the machines that match all its fields. Names and Except have names, IDs and patterns.
 type ReleaseScope struct {
-	Selector string   `json:"selector,omitempty"`
-	Names    []string `json:"names,omitempty"`
-	Except   []string `json:"except,omitempty"`
+	LabelSelector string   `json:"selector,omitempty"`
+	Names         []string `json:"names,omitempty"`
+	Except        []string `json:"except,omitempty"`
 }
 
 // maxScopes limits ReleaseRing.Scopes.
@@ -71,7 +71,7 @@ func (r *ReleaseRing) withinLimits(tooLong func(name string) bool) bool {
 	}
 	var names []string
 	for _, scope := range r.Scopes {
-		if len(scope.Selector) > maxSelector {
+		if len(scope.LabelSelector) > maxSelector {
 			return false
 		}
 		names = append(append(names, scope.Names...), scope.Except...)
@@ -79,15 +79,15 @@ func (r *ReleaseRing) withinLimits(tooLong func(name string) bool) bool {
 	return len(r.Scopes) <= maxScopes && len(names) <= MaxAboutNames && !slices.ContainsFunc(names, tooLong)
 }
 
-// Repeats returns ReleaseRing.Repeats.
-func (a *BatchAbout) Repeats() bool { return a.Ring != nil && a.Ring.Repeats }
+// RepeatsVersion returns ReleaseRing.RepeatsVersion.
+func (a *BatchAbout) RepeatsVersion() bool { return a.Ring != nil && a.Ring.RepeatsVersion }
 
-// Promotion returns ReleaseRing.Promotion.
-func (a *BatchAbout) Promotion() int64 {
+// PromotionNumber returns ReleaseRing.PromotionNumber.
+func (a *BatchAbout) PromotionNumber() int64 {
 	if a.Ring == nil {
 		return 0
 	}
-	return a.Ring.Promotion
+	return a.Ring.PromotionNumber
 }
 
 // Scopes returns the selection of a release's batch.
@@ -95,12 +95,12 @@ func (a *BatchAbout) Scopes() []ReleaseScope {
 	if a.Ring != nil {
 		return a.Ring.Scopes
 	}
-	return []ReleaseScope{{Selector: a.Selector, Names: a.Names}}
+	return []ReleaseScope{{LabelSelector: a.LabelSelector, Names: a.MachineNames}}
 }
 
 // SameScopes reports whether two batches of a release have the same selection.
 func (a *BatchAbout) SameScopes(other *BatchAbout) bool {
 	return slices.EqualFunc(a.Scopes(), other.Scopes(), func(x, y ReleaseScope) bool {
-		return x.Selector == y.Selector && slices.Equal(x.Names, y.Names) && slices.Equal(x.Except, y.Except)
+		return x.LabelSelector == y.LabelSelector && slices.Equal(x.Names, y.Names) && slices.Equal(x.Except, y.Except)
 	})
 }

@@ -65,12 +65,12 @@ func (s Selector) Match(labels map[string]string) bool {
 // LabelSelector is a parsed selector with all kinds of terms.
 type LabelSelector struct {
 	terms Selector
-	sets  []LabelSet
+	sets  []LabelSetCondition
 }
 
 // ParseLabelSelector parses the text of --selector.
 func ParseLabelSelector(selector string) (s LabelSelector, err error) {
-	plain, sets, err := SplitSelector(selector)
+	plain, sets, err := SplitLabelSets(selector)
 	if err != nil {
 		return s, err
 	}
@@ -80,7 +80,7 @@ func ParseLabelSelector(selector string) (s LabelSelector, err error) {
 
 // Match reports whether the labels satisfy all terms.
 func (s LabelSelector) Match(labels map[string]string) bool {
-	return s.terms.Match(labels) && !slices.ContainsFunc(s.sets, func(set LabelSet) bool { return !set.Match(labels) })
+	return s.terms.Match(labels) && !slices.ContainsFunc(s.sets, func(set LabelSetCondition) bool { return !set.Match(labels) })
 }
 
 // Keys returns the keys that the terms use.

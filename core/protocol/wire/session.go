@@ -17,12 +17,12 @@ const (
 	// HeaderSession contains the session's ID in the answer to a POST with Upgrade.
 	HeaderSession = "Fleet-Session"
 
-	// HeaderFirst says how many bytes of SessionRequest.FirstBytes the agent consumed. Older agents ignore that
+	// HeaderFirstBytes says how many bytes of SessionRequest.FirstStreamBytes the agent consumed. Older agents ignore that
 	// field and omit the header.
-	HeaderFirst = "Fleet-First"
+	HeaderFirstBytes = "Fleet-First"
 
-	// HeaderWarning accompanies a new session that will not survive a logout. Its value is a percent-encoded line for the user.
-	HeaderWarning = "Fleet-Warning"
+	// HeaderLogoutWarning accompanies a new session that will not survive a logout. Its value is a percent-encoded line for the user.
+	HeaderLogoutWarning = "Fleet-Warning"
 )
 
 // Schema names for the JSON documents that describe sessions.
@@ -36,28 +36,28 @@ const (
 type SessionRequest struct {
 	// ID identifies the new session. If the client chooses it with NewSessionID, the request is safe to
 	// repeat, because the agent then returns the existing session. If ID is empty, the agent generates one.
-	ID        string            `json:"id,omitempty"`
-	Argv      []string          `json:"argv"`                // the command and its arguments, which no shell interprets; empty if Shell is set
-	Shell     bool              `json:"shell,omitempty"`     // runs the account's login shell
-	Env       map[string]string `json:"env,omitempty"`       // added to the agent's clean environment
-	Dir       string            `json:"dir,omitempty"`       // the working directory; "" and "~" mean the home directory
-	Workspace string            `json:"workspace,omitempty"` // the workspace to run in
-	Stdin     bool              `json:"stdin,omitempty"`     // if false, standard input is /dev/null
-	PTY       *PTY              `json:"pty,omitempty"`       // omit to run without a terminal
-	// Name must differ from the names of the caller's other running sessions. Older agents ignore it: see Sessions.HasNames.
+	ID         string            `json:"id,omitempty"`
+	Argv       []string          `json:"argv"`                // the command and its arguments, which no shell interprets; empty if LoginShell is set
+	LoginShell bool              `json:"shell,omitempty"`     // runs the account's login shell
+	Env        map[string]string `json:"env,omitempty"`       // added to the agent's clean environment
+	Dir        string            `json:"dir,omitempty"`       // the working directory; "" and "~" mean the home directory
+	Workspace  string            `json:"workspace,omitempty"` // the workspace to run in
+	OpenStdin  bool              `json:"stdin,omitempty"`     // if false, standard input is /dev/null
+	PTY        *PTY              `json:"pty,omitempty"`       // omit to run without a terminal
+	// Name must differ from the names of the caller's other running sessions. Older agents ignore it: see Sessions.HasNameSupport.
 	Name string `json:"name,omitempty"`
-	// Attached tells the agent that a client will read the output from the start. It only affects the default
+	// StartsAttached tells the agent that a client will read the output from the start. It only affects the default
 	// for Spool.Policy.
-	Attached bool         `json:"attached,omitempty"`
-	Spool    *SpoolPolicy `json:"spool,omitempty"`
-	// HangUp says that nobody can return to the session. When its client is gone for good, the machine closes the
+	StartsAttached bool         `json:"attached,omitempty"`
+	Spool          *SpoolPolicy `json:"spool,omitempty"`
+	// HangUpOnDisconnect says that nobody can return to the session. When its client is gone for good, the machine closes the
 	// command's input and output, as sshd does. Older agents ignore the field.
-	HangUp bool `json:"hang_up,omitempty"`
-	// BesideOrder starts the session even while an order must run alone. Older agents ignore the field.
-	BesideOrder bool `json:"beside_order,omitempty"`
+	HangUpOnDisconnect bool `json:"hang_up,omitempty"`
+	// BesideExclusiveOrder starts the session even while an order must run alone. Older agents ignore the field.
+	BesideExclusiveOrder bool `json:"beside_order,omitempty"`
 	// The "first" field holds the initial bytes that the client sends on the stream. Sending them here saves a
 	// round trip.
-	FirstBytes []byte `json:"first,omitempty"`
+	FirstStreamBytes []byte `json:"first,omitempty"`
 }
 
 // PTY requests a pseudo-terminal.
@@ -67,7 +67,7 @@ type PTY struct {
 	Cols uint16 `json:"cols"`
 }
 
-// Values of SpoolPolicy.Policy: what happens when unread output reaches the limit.
+// Values of SpoolPolicy.OverflowPolicy: what happens when unread output reaches the limit.
 const (
 	SpoolBlock      = "block"       // the command waits until a client has read output
 	SpoolDropOldest = "drop_oldest" // the oldest output is deleted and counted in Session.LostBytes
@@ -76,9 +76,9 @@ const (
 // SpoolPolicy limits how much output of a session the machine keeps on disk.
 type SpoolPolicy struct {
 	LimitBytes int64 `json:"limit_bytes,omitempty"` // 0 selects the agent's default
-	// Policy defaults to SpoolDropOldest. With SessionRequest.Attached, the default is SpoolBlock as long as a client
+	// OverflowPolicy defaults to SpoolDropOldest. With SessionRequest.StartsAttached, the default is SpoolBlock as long as a client
 	// other than a terminal follows the session or may reconnect.
-	Policy string `json:"policy,omitempty"`
+	OverflowPolicy string `json:"policy,omitempty"`
 }
 
 // States of a session.
@@ -92,51 +92,51 @@ const (
 
 // Session describes one session.
 type Session struct {
-	Schema    string       `json:"schema,omitempty"`
-	ID        string       `json:"id"`
-	Machine   string       `json:"machine"`
-	Host      string       `json:"host"`            // the machine's host name
-	Workspace string       `json:"workspace"`       // empty if the session runs outside a workspace
-	Order     string       `json:"order,omitempty"` // the ID of the order that started the session, if any
-	Argv0     string       `json:"argv0"`           // the command without its arguments
-	State     string       `json:"state"`           // SessionStarting, SessionRunning, SessionExited, …
-	StartedAt Time         `json:"started_at"`
-	UptimeS   float64      `json:"uptime_s"` // how long the command has been running, or how long it ran
-	Clients   int          `json:"clients"`  // the number of attached clients
-	PTY       bool         `json:"pty"`
-	PID       int          `json:"pid"`        // the command's process ID, or 0 if it is not running
-	LostBytes int64        `json:"lost_bytes"` // output that SpoolDropOldest deleted
-	Exit      *SessionExit `json:"exit"`       // null unless the state is SessionExited
+	Schema          string       `json:"schema,omitempty"`
+	ID              string       `json:"id"`
+	Machine         string       `json:"machine"`
+	Hostname        string       `json:"host"`            // the machine's host name
+	Workspace       string       `json:"workspace"`       // empty if the session runs outside a workspace
+	OrderID         string       `json:"order,omitempty"` // the ID of the order that started the session, if any
+	Argv0           string       `json:"argv0"`           // the command without its arguments
+	State           string       `json:"state"`           // SessionStarting, SessionRunning, SessionExited, …
+	StartedAt       Time         `json:"started_at"`
+	UptimeS         float64      `json:"uptime_s"` // how long the command has been running, or how long it ran
+	AttachedClients int          `json:"clients"`  // the number of attached clients
+	PTY             bool         `json:"pty"`
+	PID             int          `json:"pid"`        // the command's process ID, or 0 if it is not running
+	LostBytes       int64        `json:"lost_bytes"` // output that SpoolDropOldest deleted
+	Exit            *SessionExit `json:"exit"`       // null unless the state is SessionExited
 	// Argv is the command with its arguments. It is hidden from clients with a workspace-scoped token,
 	// because arguments can contain secrets. It is also omitted for shells, and by older agents.
 	Argv    []string `json:"argv,omitempty"`
 	ArgvCut bool     `json:"argv_cut,omitempty"` // Argv was truncated because the command is very long
-	// Person is set for a relay, and for the sessions that were started over it. It names the person who asked for the
+	// RelayPerson is set for a relay, and for the sessions that were started over it. It names the person who asked for the
 	// relay, or else that person's key.
-	Person string `json:"person,omitempty"`
-	// By is the person who has started the session. Older agents omit it.
-	By Actor `json:"by,omitzero"`
+	RelayPerson string `json:"person,omitempty"`
+	// StartedBy is the person who has started the session. Older agents omit it.
+	StartedBy Actor `json:"by,omitzero"`
 	// CutOffReason says why the session's job was told to end: OrderTimedOut, OrderStopped, OrderKilled, OrderShutDown
 	// or OrderTaskLimit.
 	CutOffReason string `json:"cut_off,omitempty"`
 	// HasSurvivors means that the session still runs, because SIGKILL has not ended all processes of its job.
 	HasSurvivors bool `json:"survivors,omitempty"`
 	// Name is SessionRequest.Name. In fleet's output, the field "name" is the machine's name.
-	Name          string `json:"session_name,omitempty"`
-	OwnedByCaller bool   `json:"own,omitempty"`     // the caller has started the session, and not with an order
-	HangUp        bool   `json:"hang_up,omitempty"` // see SessionRequest.HangUp
-	Unread        bool   `json:"unread,omitempty"`  // the session ended without being killed, and no client has received its end
+	Name               string `json:"session_name,omitempty"`
+	OwnedByCaller      bool   `json:"own,omitempty"`     // the caller has started the session, and not with an order
+	HangUpOnDisconnect bool   `json:"hang_up,omitempty"` // see SessionRequest.HangUpOnDisconnect
+	EndedUnread        bool   `json:"unread,omitempty"`  // the session ended without being killed, and no client has received its end
 	SessionStatus
 }
 
 // SessionStatus says what a running session is doing. Only IdleS applies to a session without a terminal.
 type SessionStatus struct {
-	IdleS   float64 `json:"idle_s,omitempty"`  // the time since the last output, or since the start
-	Program string  `json:"program,omitempty"` // the name of the foreground process
-	Title   string  `json:"title,omitempty"`   // the window title that this process has set
-	Alert   string  `json:"alert,omitempty"`   // "bell" or the text of a notification, until someone types
-	// WaitingS is the time since Alert was set. Older session hosts omit it.
-	WaitingS float64 `json:"waiting_s,omitempty"`
+	IdleS             float64 `json:"idle_s,omitempty"`  // the time since the last output, or since the start
+	ForegroundProgram string  `json:"program,omitempty"` // the name of the foreground process
+	Title             string  `json:"title,omitempty"`   // the window title that this process has set
+	Alert             string  `json:"alert,omitempty"`   // "bell" or the text of a notification, until someone types
+	// AlertWaitingS is the time since Alert was set. Older session hosts omit it.
+	AlertWaitingS float64 `json:"waiting_s,omitempty"`
 }
 
 // maxSessionName is in bytes.
@@ -160,18 +160,18 @@ type SessionExit struct {
 	Signal     string  `json:"signal,omitempty"` // the signal that ended the command, without SIG: KILL, TERM, …
 	CoreDumped bool    `json:"core,omitempty"`   // the command left a core dump
 	At         Time    `json:"at"`
-	UserS      float64 `json:"user_s"`          // CPU time in user mode
-	SystemS    float64 `json:"system_s"`        // CPU time in the kernel
+	UserCPUS   float64 `json:"user_s"`          // CPU time in user mode
+	SystemCPUS float64 `json:"system_s"`        // CPU time in the kernel
 	MaxRSS     int64   `json:"max_rss_bytes"`   // the peak resident memory of the largest process
-	Error      string  `json:"error,omitempty"` // why the command could not start
+	StartError string  `json:"error,omitempty"` // why the command could not start
 }
 
 // Sessions answers GET /v1/sessions.
 type Sessions struct {
 	Schema   string    `json:"schema"`
 	Sessions []Session `json:"sessions"`
-	// HasNames means that the agent knows SessionRequest.Name and Session.OwnedByCaller.
-	HasNames bool `json:"has_names,omitempty"`
+	// HasNameSupport means that the agent knows SessionRequest.Name and Session.OwnedByCaller.
+	HasNameSupport bool `json:"has_names,omitempty"`
 }
 
 // SignalRequest is the body of POST /v1/sessions/{id}/signal.

@@ -5,11 +5,11 @@ import (
 	"unicode/utf8"
 )
 
-// exactRequest is the JSON form of a SessionRequest. Arguments and environment variables can contain any bytes,
+// sessionRequestJSON is the JSON form of a SessionRequest. Arguments and environment variables can contain any bytes,
 // such as a Latin-1 file name, but JSON strings must be UTF-8. Values that are not UTF-8 are therefore sent in
 // base64. So are long values, because JSON escaping can make them six times larger.
-type exactRequest struct {
-	plainRequest
+type sessionRequestJSON struct {
+	plainSessionRequest
 	ArgvB64 [][]byte          `json:"argv_b64,omitempty"` // all arguments, instead of argv
 	EnvB64  map[string][]byte `json:"env_b64,omitempty"`  // the variables that are too long or not UTF-8; env has all others
 }
@@ -18,11 +18,11 @@ type exactRequest struct {
 // value of each variable separately.
 const maxPlainBytes = 32 << 10
 
-type plainRequest SessionRequest
+type plainSessionRequest SessionRequest
 
 // MarshalJSON writes arguments and variables that are long or not UTF-8 in base64.
 func (r SessionRequest) MarshalJSON() ([]byte, error) {
-	x := exactRequest{plainRequest: plainRequest(r)}
+	x := sessionRequestJSON{plainSessionRequest: plainSessionRequest(r)}
 	size := 0
 	for _, a := range r.Argv {
 		if size += len(a); size > maxPlainBytes || !utf8.ValidString(a) {
@@ -50,7 +50,7 @@ func (r SessionRequest) MarshalJSON() ([]byte, error) {
 
 // UnmarshalJSON reads what MarshalJSON writes.
 func (r *SessionRequest) UnmarshalJSON(b []byte) error {
-	x := exactRequest{plainRequest: plainRequest(*r)}
+	x := sessionRequestJSON{plainSessionRequest: plainSessionRequest(*r)}
 	if err := json.Unmarshal(b, &x); err != nil {
 		return err
 	}
@@ -69,7 +69,7 @@ func (r *SessionRequest) UnmarshalJSON(b []byte) error {
 		x.Env[k] = string(v)
 	}
 
-	*r = SessionRequest(x.plainRequest)
+	*r = SessionRequest(x.plainSessionRequest)
 	return nil
 }
 

@@ -10,10 +10,10 @@ import (
 func TestSessionRequestKeepsAllBytes(t *testing.T) {
 	for name, r := range map[string]SessionRequest{
 		"text":              {Argv: []string{"printf", "ä", ""}, Env: map[string]string{"A": "ä"}},
-		"argument of bytes": {Argv: []string{"printf", "\xff\x80", "ä", ""}, Stdin: true},
+		"argument of bytes": {Argv: []string{"printf", "\xff\x80", "ä", ""}, OpenStdin: true},
 		"variable of bytes": {Argv: []string{"true"}, Env: map[string]string{"A": "\xe4", "B": "b"}},
 		"many bytes":        {Argv: []string{"true", strings.Repeat("\x01", 1<<20)}},
-		"login shell":       {Shell: true, PTY: &PTY{Term: "xterm", Rows: 1, Cols: 2}, FirstBytes: []byte("\xff")},
+		"login shell":       {LoginShell: true, PTY: &PTY{Term: "xterm", Rows: 1, Cols: 2}, FirstStreamBytes: []byte("\xff")},
 	} {
 		b, err := json.Marshal(&r)
 		if err != nil {

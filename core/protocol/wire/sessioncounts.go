@@ -17,8 +17,8 @@ const (
 
 // SessionCounts counts the named sessions of a machine that need their user. The plane learns only numbers about them.
 type SessionCounts struct {
-	Waiting int `json:"waiting"` // rang the bell or sent a notification, and nobody has typed since
-	Unread  int `json:"unread"`  // finished, and nobody has read the output
+	Waiting        int `json:"waiting"` // rang the bell or sent a notification, and nobody has typed since
+	FinishedUnread int `json:"unread"`  // finished, and nobody has read the output
 }
 
 // MachineSessions is an entry of Overview.Sessions.
@@ -31,8 +31,8 @@ type MachineSessions struct {
 // MaxMachineSessions limits Overview.Sessions.
 const MaxMachineSessions = 10
 
-// SessionCountsOf reads the counts in a machine's facts. A missing or invalid count is 0.
-func SessionCountsOf(facts map[string]string) SessionCounts {
+// SessionCountsFromFacts reads the counts in a machine's facts. A missing or invalid count is 0.
+func SessionCountsFromFacts(facts map[string]string) SessionCounts {
 	count := func(key string) int {
 		n, err := strconv.ParseUint(facts[key], 10, 16)
 		if err != nil {
@@ -40,11 +40,11 @@ func SessionCountsOf(facts map[string]string) SessionCounts {
 		}
 		return int(n)
 	}
-	return SessionCounts{Waiting: count(FactSessionsWaiting), Unread: count(FactSessionsUnread)}
+	return SessionCounts{Waiting: count(FactSessionsWaiting), FinishedUnread: count(FactSessionsUnread)}
 }
 
-// SessionNoticesOf reads FactSessionNotices. It returns 0 for an older agent.
-func SessionNoticesOf(facts map[string]string) uint64 {
+// SessionNoticeCount reads FactSessionNotices. It returns 0 for an older agent.
+func SessionNoticeCount(facts map[string]string) uint64 {
 	n, _ := strconv.ParseUint(facts[FactSessionNotices], 10, 32)
 	return n
 }
@@ -60,6 +60,6 @@ func (c SessionCounts) String() string {
 		}
 	}
 	add(c.Waiting, "is waiting for input", "are waiting for input")
-	add(c.Unread, "has finished and is unread", "have finished and are unread")
+	add(c.FinishedUnread, "has finished and is unread", "have finished and are unread")
 	return strings.Join(parts, ", ")
 }

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// ShortCheck is the short form of a check-in whose body has not changed (R45). It is the body of a POST /v1/check
+// ShortCheckIn is the short form of a check-in whose body has not changed (R45). It is the body of a POST /v1/check
 // without the header Fleet-Check: "INSTANCE SEQ MARK CLOCK DIGEST". SEQ and CLOCK are in base 36, and CLOCK counts
 // Unix milliseconds.
 //
@@ -22,77 +22,77 @@ import (
 //     remembers nothing, so that the full check-in reveals the same.
 //   - A plane or replica does not know the short form. It refuses a check-in without the header Fleet-Check before it
 //     looks at the record.
-//   - The machine misses news. A ShortAnswer depends on no earlier answer, and a plane with news sends a CheckAnswer.
-type ShortCheck struct {
-	Header     CheckHeader
-	BodyDigest ShortDigest
+//   - The machine misses news. A ShortCheckInAnswer depends on no earlier answer, and a plane with news sends a CheckAnswer.
+type ShortCheckIn struct {
+	Header     CheckInHeader
+	BodyDigest ShortBodyDigest
 }
 
-// ShortDigest is the start of the SHA-256 of a check-in's body. It only tells the bodies of one machine apart.
-type ShortDigest [6]byte
+// ShortBodyDigest is the start of the SHA-256 of a check-in's body. It only tells the bodies of one machine apart.
+type ShortBodyDigest [6]byte
 
-// NewShortDigest returns the ShortDigest of a check-in's body.
-func NewShortDigest(body []byte) ShortDigest {
+// NewShortBodyDigest returns the ShortBodyDigest of a check-in's body.
+func NewShortBodyDigest(body []byte) ShortBodyDigest {
 	sum := sha256.Sum256(body)
-	return ShortDigest(sum[:])
+	return ShortBodyDigest(sum[:])
 }
 
-// ShortMarkLen is the length of the mark in the answer to a ShortCheck.
+// ShortMarkLen is the length of the mark in the answer to a ShortCheckIn.
 const ShortMarkLen = 8
 
-// maxShortBytes limits a ShortCheck and a ShortAnswer, in bytes.
+// maxShortBytes limits a ShortCheckIn and a ShortCheckInAnswer, in bytes.
 const maxShortBytes = 160
 
-// Bytes returns the body of the request.
-func (c ShortCheck) Bytes() []byte {
+// Encode returns the body of the request.
+func (c ShortCheckIn) Encode() []byte {
 	return []byte(strings.Join([]string{
-		c.Header.Instance,
+		c.Header.AgentRunID,
 		strconv.FormatUint(c.Header.Seq, 36),
 		c.Header.LastMark,
-		strconv.FormatInt(c.Header.Clock.UnixMilli(), 36),
+		strconv.FormatInt(c.Header.MachineTime.UnixMilli(), 36),
 		base64.RawURLEncoding.EncodeToString(c.BodyDigest[:]),
 	}, " "))
 }
 
-var errShortCheck = errors.New("malformed short check-in")
+var errShortCheckIn = errors.New("malformed short check-in")
 
-// ParseShortCheck parses the body of a request. It skips further fields, so that a newer agent can add one.
-func ParseShortCheck(body []byte) (ShortCheck, error) {
+// ParseShortCheckIn parses the body of a request. It skips further fields, so that a newer agent can add one.
+func ParseShortCheckIn(body []byte) (ShortCheckIn, error) {
 	if len(body) > maxShortBytes {
-		return ShortCheck{}, errShortCheck
+		return ShortCheckIn{}, errShortCheckIn
 	}
 
 	f := shortFieldReader{rest: string(body)}
-	var c ShortCheck
-	c.Header.SupportsShort = true
-	c.Header.Instance = f.word()
+	var c ShortCheckIn
+	c.Header.SupportsShortForm = true
+	c.Header.AgentRunID = f.lowerAlnum()
 	c.Header.Seq = uint64(f.positiveInt())
 	c.Header.LastMark = f.next()
-	c.Header.Clock = f.time()
+	c.Header.MachineTime = f.time()
 	digest, err := base64.RawURLEncoding.AppendDecode(c.BodyDigest[:0], []byte(f.next()))
 
 	validMark := c.Header.LastMark == "" || isLowerAlnum(c.Header.LastMark, 32)
 	if f.failed || err != nil || len(digest) != len(c.BodyDigest) || !validMark {
-		return ShortCheck{}, errShortCheck
+		return ShortCheckIn{}, errShortCheckIn
 	}
 
 	copy(c.BodyDigest[:], digest)
 	return c, nil
 }
 
-// ShortAnswer answers a ShortCheck if the plane has no request, no material and no order for the machine. It is the
+// ShortCheckInAnswer answers a ShortCheckIn if the plane has no request, no material and no order for the machine. It is the
 // header Fleet-Check of a response with status 204: "MACHINE GENERATION MARK TIME INTERVAL MIN_GAP [TEST_FLOOR]".
 // MACHINE is the end of the machine's ID. GENERATION and TIME are in base 36, TIME counts Unix milliseconds, and the
 // last three fields are seconds.
-type ShortAnswer struct {
-	Machine        string
-	Generation     int64
-	Mark           []byte
-	PlaneTime      time.Time
-	IntervalFields string // the result of ShortIntervalFields
+type ShortCheckInAnswer struct {
+	MachineID            string
+	CredentialGeneration int64
+	EchoMark             []byte
+	PlaneTime            time.Time
+	IntervalFields       string // the result of ShortIntervalFields
 }
 
-// ShortIntervalFields returns the last fields of a ShortAnswer, which are the same for all machines.
+// ShortIntervalFields returns the last fields of a ShortCheckInAnswer, which are the same for all machines.
 func ShortIntervalFields(interval, minInterval, testFloor time.Duration) string {
 	seconds := func(d time.Duration) string { return strconv.FormatFloat(d.Seconds(), 'f', -1, 64) }
 	pace := seconds(interval) + " " + seconds(minInterval)
@@ -102,11 +102,11 @@ func ShortIntervalFields(interval, minInterval, testFloor time.Duration) string 
 	return pace
 }
 
-// Append appends the value of the header to b.
-func (a ShortAnswer) Append(b []byte) []byte {
-	b = append(append(b, machineIDSuffix(a.Machine)...), ' ')
-	b = append(strconv.AppendInt(b, a.Generation, 36), ' ')
-	b = append(append(b, a.Mark...), ' ')
+// AppendHeaderValue appends the value of the header to b.
+func (a ShortCheckInAnswer) AppendHeaderValue(b []byte) []byte {
+	b = append(append(b, machineIDSuffix(a.MachineID)...), ' ')
+	b = append(strconv.AppendInt(b, a.CredentialGeneration, 36), ' ')
+	b = append(append(b, a.EchoMark...), ' ')
 	b = append(strconv.AppendInt(b, a.PlaneTime.UnixMilli(), 36), ' ')
 	return append(b, a.IntervalFields...)
 }
@@ -116,21 +116,21 @@ func machineIDSuffix(machine string) string { return machine[max(0, len(machine)
 
 var errShortAnswer = errors.New("the short check-in response is malformed or for another machine")
 
-// ParseShortAnswer returns the CheckAnswer that a ShortAnswer to this machine stands for.
-func ParseShortAnswer(header, machine string) (CheckAnswer, error) {
+// ParseShortCheckInAnswer returns the CheckAnswer that a ShortCheckInAnswer to this machine stands for.
+func ParseShortCheckInAnswer(header, machine string) (CheckAnswer, error) {
 	f := shortFieldReader{rest: header}
 	if len(header) > maxShortBytes || f.next() != machineIDSuffix(machine) {
 		return CheckAnswer{}, errShortAnswer
 	}
 
-	a := CheckAnswer{Machine: machine, SupportsShort: true}
-	a.Generation = f.positiveInt()
-	a.Mark = f.word()
+	a := CheckAnswer{MachineID: machine, SupportsShortForm: true}
+	a.CredentialGeneration = f.positiveInt()
+	a.EchoMark = f.lowerAlnum()
 	a.PlaneTime = f.time()
 	a.IntervalS = f.seconds()
 	a.MinGapS = f.seconds()
 	if f.rest != "" {
-		a.TestFloorS = f.seconds()
+		a.TestIntervalFloorS = f.seconds()
 	}
 
 	if f.failed {
@@ -151,7 +151,7 @@ func (f *shortFieldReader) next() (field string) {
 	return field
 }
 
-func (f *shortFieldReader) word() string {
+func (f *shortFieldReader) lowerAlnum() string {
 	word := f.next()
 	f.failed = f.failed || !isLowerAlnum(word, 32)
 	return word

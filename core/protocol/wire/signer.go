@@ -18,7 +18,7 @@ type Signer struct {
 	Fingerprint string `json:"fingerprint"` // as ssh-keygen -l prints it: SHA256:…
 	Comment     string `json:"comment"`
 	OrdersOnly  bool   `json:"orders_only"` // the key can sign orders, but not the plane's URL and trust roots
-	Key         string `json:"key"`         // in the format of authorized_keys, without a comment
+	PublicKey   string `json:"key"`         // in the format of authorized_keys, without a comment
 	// Limits is nil unless the key is limited. OrdersOnly is then true.
 	Limits *SignerLimits `json:"limits,omitempty"`
 }
@@ -26,25 +26,25 @@ type Signer struct {
 // SignerLimits says what a limited key may run, and for how long. At least one field is set. With only Until, the key
 // may sign any order until its time runs out.
 type SignerLimits struct {
-	Commands [][]string      `json:"commands,omitempty"` // each is compared with the whole of Order.Argv
-	Scripts  []AllowedScript `json:"scripts,omitempty"`
-	Until    Time            `json:"until,omitzero"` // from this time on, the machine starts no order of the key
+	AllowedCommands [][]string      `json:"commands,omitempty"` // each is compared with the whole of Order.Argv
+	AllowedScripts  []AllowedScript `json:"scripts,omitempty"`
+	ValidUntil      Time            `json:"until,omitzero"` // from this time on, the machine starts no order of the key
 	// AllowFiles lets the key bring files to its scripts. Releases has the names of the releases that it may publish.
-	AllowFiles bool     `json:"files,omitempty"`
-	Releases   []string `json:"releases,omitempty"`
+	AllowFiles          bool     `json:"files,omitempty"`
+	PublishableReleases []string `json:"releases,omitempty"`
 
 	// FetchDirs has the directories below which the key may fetch regular files. Each is a clean, absolute path.
 	FetchDirs []string `json:"fetch,omitempty"`
-	// OnMachines has the MachineTag of each machine on which the key counts. Without it, the key counts on all.
-	OnMachines []string `json:"on,omitempty"`
-	// Selector has the labels by which a person has chosen OnMachines. It grants nothing.
-	Selector string `json:"selector,omitempty"`
-	ViewOnly bool   `json:"view,omitempty"` // the key reads states at the plane, and signs nothing
+	// OnMachineTags has the MachineTagFromAudience of each machine on which the key counts. Without it, the key counts on all.
+	OnMachineTags []string `json:"on,omitempty"`
+	// SourceSelector has the labels by which a person has chosen OnMachineTags. It grants nothing.
+	SourceSelector string `json:"selector,omitempty"`
+	ViewOnly       bool   `json:"view,omitempty"` // the key reads states at the plane, and signs nothing
 }
 
-// MachineTag names a machine in SignerLimits.OnMachines, given its audience alone or with its encryption key. The plane chooses a
+// MachineTagFromAudience names a machine in SignerLimits.OnMachineTags, given its audience alone or with its encryption key. The plane chooses a
 // machine's ID and can change its labels, but has no part in the audience. The tag does not reveal the audience.
-func MachineTag(address string) string {
+func MachineTagFromAudience(address string) string {
 	audience, _, _ := strings.Cut(address, ".")
 	sum := sha256.Sum256([]byte("fleet-machine-tag " + audience))
 	return base64.RawURLEncoding.EncodeToString(sum[:12])
@@ -84,22 +84,22 @@ func (s Signer) Kind() SignerKind {
 	return SignerFull
 }
 
-// HasAllowlist reports whether the key may run only listed commands and scripts. A key that has AllowFiles or Releases and
+// HasAllowlist reports whether the key may run only listed commands and scripts. A key that has AllowFiles or PublishableReleases and
 // neither of these may run nothing.
 func (s Signer) HasAllowlist() bool {
 	l := s.Limits
-	return l != nil && (len(l.Commands)+len(l.Scripts)+len(l.Releases) > 0 || l.AllowFiles || s.NeedsAccessFeature())
+	return l != nil && (len(l.AllowedCommands)+len(l.AllowedScripts)+len(l.PublishableReleases) > 0 || l.AllowFiles || s.NeedsAccessFeature())
 }
 
 // NeedsAccessFeature reports whether the key has limits that only an agent with FeatureAccess knows.
 func (s Signer) NeedsAccessFeature() bool {
 	l := s.Limits
-	return l != nil && (len(l.FetchDirs)+len(l.OnMachines) > 0 || l.ViewOnly)
+	return l != nil && (len(l.FetchDirs)+len(l.OnMachineTags) > 0 || l.ViewOnly)
 }
 
-// IsValidOn reports whether the key has its rights on the machine with this audience, given alone or with the encryption key.
-func (s Signer) IsValidOn(address string) bool {
-	return s.Limits == nil || len(s.Limits.OnMachines) == 0 || slices.Contains(s.Limits.OnMachines, MachineTag(address))
+// IsValidOnMachine reports whether the key has its rights on the machine with this audience, given alone or with the encryption key.
+func (s Signer) IsValidOnMachine(address string) bool {
+	return s.Limits == nil || len(s.Limits.OnMachineTags) == 0 || slices.Contains(s.Limits.OnMachineTags, MachineTagFromAudience(address))
 }
 
 // IsViewOnly reports whether the key may only read states.
@@ -107,7 +107,7 @@ func (s Signer) IsViewOnly() bool { return s.Limits != nil && s.Limits.ViewOnly 
 
 // MayPublish reports whether the key may write versions of a release, unless it has expired.
 func (s Signer) MayPublish(release string) bool {
-	return !s.HasAllowlist() || (!s.IsViewOnly() && slices.Contains(s.Limits.Releases, release))
+	return !s.HasAllowlist() || (!s.IsViewOnly() && slices.Contains(s.Limits.PublishableReleases, release))
 }
 
 // ExpiresAt returns when the key's time runs out, or the zero time.
@@ -115,12 +115,12 @@ func (s Signer) ExpiresAt() time.Time {
 	if s.Limits == nil {
 		return time.Time{}
 	}
-	return s.Limits.Until.Time
+	return s.Limits.ValidUntil.Time
 }
 
 // Expired reports whether the key's time has run out.
 func (s Signer) Expired(now time.Time) bool {
-	return s.Limits != nil && !s.Limits.Until.IsZero() && !now.Before(s.Limits.Until.Time)
+	return s.Limits != nil && !s.Limits.ValidUntil.IsZero() && !now.Before(s.Limits.ValidUntil.Time)
 }
 
 // SameRights reports whether two signers have the same kind and limits.
@@ -129,59 +129,59 @@ func (s Signer) SameRights(other Signer) bool {
 		return s.Kind() == other.Kind()
 	}
 	a, b := s.Limits, other.Limits
-	runsSame := slices.EqualFunc(a.Commands, b.Commands, slices.Equal) && slices.Equal(a.Scripts, b.Scripts)
-	reachesSame := slices.Equal(a.FetchDirs, b.FetchDirs) && slices.Equal(a.OnMachines, b.OnMachines) && a.ViewOnly == b.ViewOnly
-	publishesSame := a.AllowFiles == b.AllowFiles && slices.Equal(a.Releases, b.Releases)
-	return runsSame && reachesSame && publishesSame && a.Until.Equal(b.Until.Time)
+	runsSame := slices.EqualFunc(a.AllowedCommands, b.AllowedCommands, slices.Equal) && slices.Equal(a.AllowedScripts, b.AllowedScripts)
+	reachesSame := slices.Equal(a.FetchDirs, b.FetchDirs) && slices.Equal(a.OnMachineTags, b.OnMachineTags) && a.ViewOnly == b.ViewOnly
+	publishesSame := a.AllowFiles == b.AllowFiles && slices.Equal(a.PublishableReleases, b.PublishableReleases)
+	return runsSame && reachesSame && publishesSame && a.ValidUntil.Equal(b.ValidUntil.Time)
 }
 
-// MaxReportedSigners is the maximum length of CheckBody.Signers.
+// MaxReportedSigners is the maximum length of CheckBody.SignerFingerprints.
 const MaxReportedSigners = 256
 
-// MaxReportedExpiries limits SignerKinds.Until.
+// MaxReportedExpiries limits SignerKinds.ValidUntilByKey.
 const MaxReportedExpiries = 16
 
-// SignerKinds completes CheckBody.Signers. A key that is in neither list is a full signer. Of the limits, only the time
+// SignerKinds completes CheckBody.SignerFingerprints. A key that is in neither list is a full signer. Of the limits, only the time
 // leaves the machine, because the plane must not learn commands (R39).
 type SignerKinds struct {
-	OrdersOnly []string `json:"orders_only,omitempty"`
-	Limited    []string `json:"limited,omitempty"`
-	// Until has SignerLimits.Until by fingerprint, for at most MaxReportedExpiries keys.
-	Until map[string]Time `json:"until,omitempty"`
+	OrdersOnlyKeys []string `json:"orders_only,omitempty"`
+	LimitedKeys    []string `json:"limited,omitempty"`
+	// ValidUntilByKey has SignerLimits.ValidUntil by fingerprint, for at most MaxReportedExpiries keys.
+	ValidUntilByKey map[string]Time `json:"until,omitempty"`
 	// Incomplete means that the machine may accept more keys: it has too many to report, or cannot read their list.
 	Incomplete bool `json:"incomplete,omitempty"`
-	// Team is nil unless the machine holds the chain of a team's lists.
-	Team *TeamReport `json:"team,omitempty"`
+	// TeamReport is nil unless the machine holds the chain of a team's lists.
+	TeamReport *TeamReport `json:"team,omitempty"`
 }
 
 // TeamReport says which list of its team a machine has applied (R49).
 type TeamReport struct {
-	Identity   string `json:"identity"` // the digest of the team's first list
-	ListDigest string `json:"list"`     // the digest of the list in force
-	Number     int64  `json:"number"`
-	// Logins has the fingerprints of the former keys that are in the account's authorized_keys.
-	Logins    []string `json:"logins,omitempty"`
-	Signature []byte   `json:"signature,omitempty"` // of MachineSigners.SignedText, by the machine's key
+	TeamIdentity     string `json:"identity"` // the digest of the team's first list
+	MemberListDigest string `json:"list"`     // the digest of the list in force
+	ListNumber       int64  `json:"number"`
+	// FormerKeyLogins has the fingerprints of the former keys that are in the account's authorized_keys.
+	FormerKeyLogins []string `json:"logins,omitempty"`
+	Signature       []byte   `json:"signature,omitempty"` // of MachineSigners.TextToSign, by the machine's key
 }
 
-// WithinLimits reports whether a report is small enough to be stored.
-func (r *TeamReport) WithinLimits() bool {
+// WithinSizeLimits reports whether a report is small enough to be stored.
+func (r *TeamReport) WithinSizeLimits() bool {
 	const maxDigest, maxSignature = 80, 256
 	isMalformed := func(s string) bool { return !IsFingerprint(s) }
-	return len(r.Identity) <= maxDigest && len(r.ListDigest) <= maxDigest && len(r.Signature) <= maxSignature &&
-		len(r.Logins) <= MaxReportedSigners && !slices.ContainsFunc(r.Logins, isMalformed)
+	return len(r.TeamIdentity) <= maxDigest && len(r.MemberListDigest) <= maxDigest && len(r.Signature) <= maxSignature &&
+		len(r.FormerKeyLogins) <= MaxReportedSigners && !slices.ContainsFunc(r.FormerKeyLogins, isMalformed)
 }
 
 // AddExpiry records until when a key counts, unless the report is full. It skips the zero time, and a year that JSON
 // cannot carry.
 func (k *SignerKinds) AddExpiry(fingerprint string, until Time) {
-	if year := until.UTC().Year(); year <= 1 || year > 9999 || len(k.Until) == MaxReportedExpiries {
+	if year := until.UTC().Year(); year <= 1 || year > 9999 || len(k.ValidUntilByKey) == MaxReportedExpiries {
 		return
 	}
-	if k.Until == nil {
-		k.Until = map[string]Time{}
+	if k.ValidUntilByKey == nil {
+		k.ValidUntilByKey = map[string]Time{}
 	}
-	k.Until[fingerprint] = until
+	k.ValidUntilByKey[fingerprint] = until
 }
 
 // KindOf returns the kind of a reported key. k may be nil.
@@ -189,9 +189,9 @@ func (k *SignerKinds) KindOf(fingerprint string) SignerKind {
 	switch {
 	case k == nil:
 		return SignerUnstated
-	case slices.Contains(k.OrdersOnly, fingerprint):
+	case slices.Contains(k.OrdersOnlyKeys, fingerprint):
 		return SignerOrdersOnly
-	case slices.Contains(k.Limited, fingerprint):
+	case slices.Contains(k.LimitedKeys, fingerprint):
 		return SignerLimited
 	}
 	return SignerFull
@@ -201,20 +201,20 @@ func (k *SignerKinds) KindOf(fingerprint string) SignerKind {
 type MachineSigners struct {
 	Signers []ReportedSigner `json:"signers"`
 	// Incomplete means that the machine may accept other keys too. That is also so before its first check-in.
-	Incomplete bool        `json:"incomplete,omitempty"`
-	AgeS       *float64    `json:"age_s"` // the age of the machine's last check-in by the plane's clock; null before the first
-	Team       *TeamReport `json:"team,omitempty"`
-	// Until is SignerKinds.Until. It serves only for warnings.
-	Until map[string]Time `json:"until,omitempty"`
+	Incomplete  bool        `json:"incomplete,omitempty"`
+	CheckInAgeS *float64    `json:"age_s"` // the age of the machine's last check-in by the plane's clock; null before the first
+	TeamReport  *TeamReport `json:"team,omitempty"`
+	// ValidUntilByKey is SignerKinds.ValidUntilByKey. It serves only for warnings.
+	ValidUntilByKey map[string]Time `json:"until,omitempty"`
 }
 
-// SignedText returns the text that the machine signs. It covers all of the report but AgeS and Until. s.Team must not be nil.
-func (s MachineSigners) SignedText() []byte {
-	text := fmt.Appendf(nil, "team %q\nlist %q %d\nincomplete %t\n", s.Team.Identity, s.Team.ListDigest, s.Team.Number, s.Incomplete)
+// TextToSign returns the text that the machine signs. It covers all of the report but CheckInAgeS and Until. s.Team must not be nil.
+func (s MachineSigners) TextToSign() []byte {
+	text := fmt.Appendf(nil, "team %q\nlist %q %d\nincomplete %t\n", s.TeamReport.TeamIdentity, s.TeamReport.MemberListDigest, s.TeamReport.ListNumber, s.Incomplete)
 	for _, key := range s.Signers {
 		text = fmt.Appendf(text, "signer %q %q\n", key.Fingerprint, key.Kind)
 	}
-	for _, fingerprint := range s.Team.Logins {
+	for _, fingerprint := range s.TeamReport.FormerKeyLogins {
 		text = fmt.Appendf(text, "login %q\n", fingerprint)
 	}
 	return text

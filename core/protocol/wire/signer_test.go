@@ -8,21 +8,21 @@ import (
 func TestEveryLimitRestrictsKey(t *testing.T) { // R37, R46
 	unlimited := Signer{Limits: &SignerLimits{}}
 	for name, limits := range map[string]SignerLimits{
-		"command": {Commands: [][]string{{"true"}}},
-		"script":  {Scripts: []AllowedScript{{Name: "a"}}},
+		"command": {AllowedCommands: [][]string{{"true"}}},
+		"script":  {AllowedScripts: []AllowedScript{{Name: "a"}}},
 		"files":   {AllowFiles: true},
-		"release": {Releases: []string{"till"}},
+		"release": {PublishableReleases: []string{"till"}},
 		"fetch":   {FetchDirs: []string{"/srv"}},
-		"machine": {OnMachines: []string{MachineTag("here")}},
+		"machine": {OnMachineTags: []string{MachineTagFromAudience("here")}},
 		"view":    {ViewOnly: true},
-		"expiry":  {Until: Time{Time: time.Unix(100, 0)}},
+		"expiry":  {ValidUntil: Time{Time: time.Unix(100, 0)}},
 	} {
 		key := Signer{Limits: &limits}
 		for what, holds := range map[string]bool{
 			"Kind":       key.Kind() == SignerLimited,
 			"Confined":   key.HasAllowlist() == (name != "expiry"),
 			"SameRights": key.SameRights(Signer{Limits: new(limits)}) && !key.SameRights(unlimited) && !key.SameRights(Signer{}),
-			"CountsOn":   key.IsValidOn("here.key") && key.IsValidOn("there.key") == (name != "machine"),
+			"CountsOn":   key.IsValidOnMachine("here.key") && key.IsValidOnMachine("there.key") == (name != "machine"),
 			"MayPublish": key.MayPublish("till") == (name == "release" || name == "expiry"),
 			"Expired":    !key.Expired(time.Unix(99, 0)) && key.Expired(time.Unix(100, 0)) == (name == "expiry"),
 		} {
@@ -32,7 +32,7 @@ func TestEveryLimitRestrictsKey(t *testing.T) { // R37, R46
 		}
 	}
 
-	if (Signer{Limits: &SignerLimits{ViewOnly: true, Releases: []string{"till"}}}).MayPublish("till") {
+	if (Signer{Limits: &SignerLimits{ViewOnly: true, PublishableReleases: []string{"till"}}}).MayPublish("till") {
 		t.Error("a key that only views may publish")
 	}
 }

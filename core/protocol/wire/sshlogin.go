@@ -1,16 +1,16 @@
 package wire
 
-// SSHLogin holds the environment, the umask and the resource limits of a person's SSH connection to the
+// SSHLoginEnv holds the environment, the umask and the resource limits of a person's SSH connection to the
 // machine. Sessions started over that connection inherit these values.
-type SSHLogin struct {
-	Env    []Bytes `json:"env"` // each entry has the form NAME=VALUE
-	Umask  int     `json:"umask"`
-	Limits []Limit `json:"limits,omitempty"`
+type SSHLoginEnv struct {
+	Env    []Bytes         `json:"env"` // each entry has the form NAME=VALUE
+	Umask  int             `json:"umask"`
+	Limits []ResourceLimit `json:"limits,omitempty"`
 }
 
-// Limit is a resource limit, as reported by getrlimit(2). The "resource" field holds an RLIMIT constant,
+// ResourceLimit is a resource limit, as reported by getrlimit(2). The "resource" field holds an RLIMIT constant,
 // whose value depends on the machine's operating system.
-type Limit struct {
+type ResourceLimit struct {
 	Resource int    `json:"resource"`
 	Soft     uint64 `json:"soft"`
 	Hard     uint64 `json:"hard"`

@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// SchemaStatement is the schema of Statement.
+// SchemaStatement is the schema of MaterialStatement.
 const SchemaStatement = "fleet.material-statement/v1"
 
 // MaxStatement is the maximum size of a statement, in bytes. Its signature has the same limit.
@@ -23,33 +23,33 @@ const (
 	maxVersion = 1<<31 - 1
 )
 
-// Statement tells machines the plane's new URL or its new root certificates. A
+// MaterialStatement tells machines the plane's new URL or its new root certificates. A
 // person signs the JSON bytes in NamespaceMaterial. Machines trust only that
 // signature, not the plane that delivers it.
-type Statement struct {
+type MaterialStatement struct {
 	Schema string `json:"schema"`
 	Kind   string `json:"kind"` // MaterialURL or MaterialTrust
 	// Version increases with every statement of the same kind. A machine accepts only a version higher than
 	// the one that it already has.
 	Version int64 `json:"version"`
-	// Planes identifies the intended plane by its current URLs. A machine that belongs to a different plane
+	// PlaneURLs identifies the intended plane by its current URLs. A machine that belongs to a different plane
 	// ignores the statement.
-	Planes   []string   `json:"planes"`
-	URL      string     `json:"url,omitempty"`       // set only if Kind is MaterialURL
-	RootsPEM string     `json:"roots_pem,omitempty"` // only if Kind is MaterialTrust: all trusted roots in PEM, or SystemRoots
-	SignedAt HashedTime `json:"signed_at"`
+	PlaneURLs []string   `json:"planes"`
+	NewURL    string     `json:"url,omitempty"`       // set only if Kind is MaterialURL
+	RootsPEM  string     `json:"roots_pem,omitempty"` // only if Kind is MaterialTrust: all trusted roots in PEM, or SystemRoots
+	SignedAt  HashedTime `json:"signed_at"`
 }
 
-// MaxStatementVersion returns the highest Statement version that may be signed at time t: the number of minutes
+// MaxStatementVersion returns the highest MaterialStatement version that may be signed at time t: the number of minutes
 // since 1970. The plane chooses the versions, so without a cap a compromised plane could trick a person into
 // signing the largest possible version, which no later statement could supersede. Because the cap keeps rising,
 // a higher version is always available a minute later.
 func MaxStatementVersion(t time.Time) int64 { return t.Unix() / 60 }
 
-// Value returns the new URL, or the new roots in PEM.
-func (s *Statement) Value() string {
+// URLOrRoots returns the new URL, or the new roots in PEM.
+func (s *MaterialStatement) URLOrRoots() string {
 	if s.Kind == MaterialURL {
-		return s.URL
+		return s.NewURL
 	}
 	return s.RootsPEM
 }
@@ -65,12 +65,12 @@ var (
 
 // ParseStatement parses and validates a statement. It rejects unknown fields, and it rejects URLs that are not
 // normalized (see NormalizePlaneURL), so that the signed text is unambiguous.
-func ParseStatement(b []byte) (*Statement, error) {
+func ParseStatement(b []byte) (*MaterialStatement, error) {
 	if len(b) > MaxStatement {
 		return nil, errStatementLong
 	}
 
-	var s Statement
+	var s MaterialStatement
 	d := json.NewDecoder(bytes.NewReader(b))
 	d.DisallowUnknownFields()
 	if d.Decode(&s) != nil {
@@ -85,16 +85,16 @@ func ParseStatement(b []byte) (*Statement, error) {
 }
 
 // Check returns an error unless every field is valid.
-func (s *Statement) Check() error {
+func (s *MaterialStatement) Check() error {
 	if s.Schema != SchemaStatement || s.Version < 1 || s.Version > maxVersion || s.SignedAt.IsZero() {
 		return errStatement
 	}
-	if len(s.Planes) == 0 || len(s.Planes) > maxPlanes {
+	if len(s.PlaneURLs) == 0 || len(s.PlaneURLs) > maxPlanes {
 		return errStatementPlane
 	}
 
-	for i, p := range s.Planes {
-		if u, err := NormalizePlaneURL(p); err != nil || u != p || slices.Contains(s.Planes[:i], p) {
+	for i, p := range s.PlaneURLs {
+		if u, err := NormalizePlaneURL(p); err != nil || u != p || slices.Contains(s.PlaneURLs[:i], p) {
 			return errStatementPlane
 		}
 	}
@@ -104,11 +104,11 @@ func (s *Statement) Check() error {
 		if s.RootsPEM != "" {
 			return errStatement
 		}
-		if u, err := NormalizePlaneURL(s.URL); err != nil || u != s.URL {
+		if u, err := NormalizePlaneURL(s.NewURL); err != nil || u != s.NewURL {
 			return errStatementURL
 		}
 	case MaterialTrust:
-		if s.URL != "" {
+		if s.NewURL != "" {
 			return errStatement
 		}
 		if s.RootsPEM != SystemRoots && !isPEMRoots(s.RootsPEM) {

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-func statement() Statement {
-	return Statement{Schema: SchemaStatement, Kind: MaterialURL, Version: 2, Planes: []string{"https://a.example"}, URL: "https://b.example:8443",
+func statement() MaterialStatement {
+	return MaterialStatement{Schema: SchemaStatement, Kind: MaterialURL, Version: 2, PlaneURLs: []string{"https://a.example"}, NewURL: "https://b.example:8443",
 		SignedAt: HashedTime{Time: time.Unix(1, 0).UTC()}}
 }
 
@@ -22,7 +22,7 @@ func TestParseStatementRefusesOtherForms(t *testing.T) {
 	}
 
 	got, err := ParseStatement(text)
-	if err != nil || got.Value() != good.URL {
+	if err != nil || got.URLOrRoots() != good.NewURL {
 		t.Fatalf("ParseStatement: got %+v, error %v; want the signed URL", got, err)
 	}
 
@@ -39,21 +39,21 @@ func TestParseStatementRefusesOtherForms(t *testing.T) {
 		}
 	}
 
-	for name, change := range map[string]func(*Statement){
-		"gate":          func(s *Statement) { s.Kind = MaterialGate },
-		"no version":    func(s *Statement) { s.Version = 0 },
-		"no time":       func(s *Statement) { s.SignedAt = HashedTime{} },
-		"no planes":     func(s *Statement) { s.Planes = nil },
-		"plane twice":   func(s *Statement) { s.Planes = append(s.Planes, s.Planes[0]) },
-		"plane's path":  func(s *Statement) { s.Planes[0] += "/" },
-		"http":          func(s *Statement) { s.URL = "http://b.example" },
-		"port 443":      func(s *Statement) { s.URL = "https://b.example:443" },
-		"no URL":        func(s *Statement) { s.URL = "" },
-		"roots as well": func(s *Statement) { s.RootsPEM = "x" },
-		"no roots":      func(s *Statement) { s.Kind, s.URL = MaterialTrust, "" },
-		"words":         func(s *Statement) { s.Kind, s.URL, s.RootsPEM = MaterialTrust, "", "none" },
-		"a key": func(s *Statement) {
-			s.Kind, s.URL, s.RootsPEM = MaterialTrust, "", "-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----\n"
+	for name, change := range map[string]func(*MaterialStatement){
+		"gate":          func(s *MaterialStatement) { s.Kind = MaterialGate },
+		"no version":    func(s *MaterialStatement) { s.Version = 0 },
+		"no time":       func(s *MaterialStatement) { s.SignedAt = HashedTime{} },
+		"no planes":     func(s *MaterialStatement) { s.PlaneURLs = nil },
+		"plane twice":   func(s *MaterialStatement) { s.PlaneURLs = append(s.PlaneURLs, s.PlaneURLs[0]) },
+		"plane's path":  func(s *MaterialStatement) { s.PlaneURLs[0] += "/" },
+		"http":          func(s *MaterialStatement) { s.NewURL = "http://b.example" },
+		"port 443":      func(s *MaterialStatement) { s.NewURL = "https://b.example:443" },
+		"no URL":        func(s *MaterialStatement) { s.NewURL = "" },
+		"roots as well": func(s *MaterialStatement) { s.RootsPEM = "x" },
+		"no roots":      func(s *MaterialStatement) { s.Kind, s.NewURL = MaterialTrust, "" },
+		"words":         func(s *MaterialStatement) { s.Kind, s.NewURL, s.RootsPEM = MaterialTrust, "", "none" },
+		"a key": func(s *MaterialStatement) {
+			s.Kind, s.NewURL, s.RootsPEM = MaterialTrust, "", "-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----\n"
 		},
 	} {
 		s := statement()
@@ -68,7 +68,7 @@ func FuzzParseStatement(f *testing.F) {
 	s := statement()
 	text, _ := json.Marshal(s)
 	f.Add(text)
-	s.Kind, s.URL, s.RootsPEM = MaterialTrust, "", "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"
+	s.Kind, s.NewURL, s.RootsPEM = MaterialTrust, "", "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"
 	text, _ = json.Marshal(s)
 	f.Add(text)
 
@@ -81,7 +81,7 @@ func FuzzParseStatement(f *testing.F) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if back, err := ParseStatement(again); err != nil || back.Value() != s.Value() || back.Version != s.Version || len(s.Value()) == 0 {
+		if back, err := ParseStatement(again); err != nil || back.URLOrRoots() != s.URLOrRoots() || back.Version != s.Version || len(s.URLOrRoots()) == 0 {
 			t.Errorf("%q is %+v, and then %+v: %v", b, s, back, err)
 		}
 	})

@@ -12,14 +12,14 @@ const (
 	CodeSudoRefused       = "sudo_refused"
 )
 
-// IsLoginRefusal reports whether an error code is a refusal by sshd or sudo. Repeating the attempt can lock the person out.
-func IsLoginRefusal(code string) bool {
+// IsSSHOrSudoRefusal reports whether an error code is a refusal by sshd or sudo. Repeating the attempt can lock the person out.
+func IsSSHOrSudoRefusal(code string) bool {
 	return code == CodeAuthFailed || code == CodeSudoPassword || code == CodeSudoWrongPassword || code == CodeSudoRefused
 }
 
 const (
-	// GatewayVerb makes fleet-plugins serve SSH on its standard input and output, for a person who has passed sudo.
-	GatewayVerb = "gateway"
+	// GatewaySubcommand makes fleet-plugins serve SSH on its standard input and output, for a person who has passed sudo.
+	GatewaySubcommand = "gateway"
 	// GatewayReady is the line that the gateway prints before the handshake.
 	GatewayReady = "fleet gateway\n"
 	// GatewayLogin is a global SSH request to the gateway. Its reply is the token that `agentd login` would print.
@@ -30,8 +30,8 @@ const (
 
 // SudoPassword is a password together with the only host that may get it.
 type SudoPassword struct {
-	Text    []byte `json:"text"`
-	HostKey string `json:"host_key"` // a fingerprint
+	Text               []byte `json:"text"`
+	HostKeyFingerprint string `json:"host_key"` // a fingerprint
 }
 
 // Format keeps the password out of all messages.

@@ -10,8 +10,8 @@ import (
 // times sort as text.
 type Time struct{ time.Time }
 
-// TimeOf converts t for use in a nullable JSON field. It returns nil for the zero time.
-func TimeOf(t time.Time) *Time {
+// TimeOrNil converts t for use in a nullable JSON field. It returns nil for the zero time.
+func TimeOrNil(t time.Time) *Time {
 	if t.IsZero() {
 		return nil
 	}
@@ -23,8 +23,8 @@ const (
 	shortLayout = "2006-01-02T15:04:05.999Z"
 )
 
-// Display returns the time as printable.LocalTime does, or "-" for nil.
-func (t *Time) Display() string {
+// DisplayLocal returns the time as printable.LocalTime does, or "-" for nil.
+func (t *Time) DisplayLocal() string {
 	if t == nil {
 		return "-"
 	}

@@ -20,7 +20,7 @@ func TestTimesHaveThreeDigitsUnlessHashed(t *testing.T) {
 
 		for want, docs := range map[string][]any{
 			c.plain:  {Time(at), TimeText(day + c.in)},
-			c.hashed: {json.RawMessage(AuditEntry{At: at}.Canonical()), Order{SignedAt: at}, Order{ExpiresAt: at}, Statement{SignedAt: at}},
+			c.hashed: {json.RawMessage(AuditEntry{At: at}.CanonicalJSON()), Order{SignedAt: at}, Order{ExpiresAt: at}, MaterialStatement{SignedAt: at}},
 		} {
 			for _, doc := range docs {
 				if b, err := json.Marshal(doc); err != nil || !strings.Contains(string(b), day+want) {

@@ -8,8 +8,8 @@ import (
 
 var errPlaneURL = errors.New("the plane URL must be https://HOST or https://HOST:PORT, without a path")
 
-// HostOf returns the host of a URL without its port, or "" if the URL cannot be parsed.
-func HostOf(s string) string {
+// URLHostname returns the host of a URL without its port, or "" if the URL cannot be parsed.
+func URLHostname(s string) string {
 	u, err := url.Parse(s)
 	if err != nil {
 		return ""

@@ -56,17 +56,17 @@ const (
 
 // WatchEvent is one change.
 type WatchEvent struct {
-	Schema    string       `json:"schema,omitempty"`
-	Machine   string       `json:"machine,omitempty"`
-	Event     string       `json:"event"`
-	Path      Bytes        `json:"path,omitempty"`      // relative to the watched path; empty for the watched path itself
-	From      Bytes        `json:"from,omitempty"`      // only in WatchRenamed: the old path
-	Directory bool         `json:"directory,omitempty"` // Path is or was a directory
-	Root      Bytes        `json:"root,omitempty"`      // only in WatchReady: the absolute path of the watched file or directory
-	Reason    string       `json:"reason,omitempty"`    // only in WatchOverflow and WatchUnwatched: why the event was sent
-	Error     *ErrorDetail `json:"error,omitempty"`     // only in WatchEnded: why the watch ended
-	// Token is the position of this event in the stream. A client that reconnects with this token
+	Schema      string       `json:"schema,omitempty"`
+	Machine     string       `json:"machine,omitempty"`
+	Event       string       `json:"event"`
+	Path        Bytes        `json:"path,omitempty"`      // relative to the watched path; empty for the watched path itself
+	FromPath    Bytes        `json:"from,omitempty"`      // only in WatchRenamed: the old path
+	IsDirectory bool         `json:"directory,omitempty"` // Path is or was a directory
+	WatchedRoot Bytes        `json:"root,omitempty"`      // only in WatchReady: the absolute path of the watched file or directory
+	Reason      string       `json:"reason,omitempty"`    // only in WatchOverflow and WatchUnwatched: why the event was sent
+	Error       *ErrorDetail `json:"error,omitempty"`     // only in WatchEnded: why the watch ended
+	// ResumeToken is the position of this event in the stream. A client that reconnects with this token
 	// gets the events after this one. If the agent no longer has them, the client gets a
 	// WatchOverflow.
-	Token string `json:"token"`
+	ResumeToken string `json:"token"`
 }

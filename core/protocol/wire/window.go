@@ -29,9 +29,9 @@ var errWindow = errors.New("a window must be a time range (with different start 
 
 var weekdayNames = []string{"monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday"}
 
-// schedule is a parsed DailyWindow.
-type schedule struct {
-	days                         uint8 // one bit for each of weekdayNames
+// parsedWindow is a parsed DailyWindow.
+type parsedWindow struct {
+	weekdayMask                  uint8 // one bit for each of weekdayNames
 	startMinute, durationMinutes int   // in minutes
 }
 
@@ -45,13 +45,13 @@ func ParseDailyWindow(text string) (DailyWindow, error) {
 
 	to := (s.startMinute + s.durationMinutes) % minutesPerDay
 	hours := fmt.Sprintf("%02d:%02d-%02d:%02d", s.startMinute/60, s.startMinute%60, to/60, to%60)
-	if s.days == everyDay {
+	if s.weekdayMask == everyDay {
 		return DailyWindow(hours), nil
 	}
 
 	var days []string
 	for i, name := range weekdayNames {
-		if s.days&(1<<i) != 0 {
+		if s.weekdayMask&(1<<i) != 0 {
 			days = append(days, name[:3])
 		}
 	}
@@ -63,28 +63,28 @@ func ParseDailyWindow(text string) (DailyWindow, error) {
 	return DailyWindow(strings.Join(days, ",") + " " + hours), nil
 }
 
-func (w DailyWindow) parse() (schedule, error) {
+func (w DailyWindow) parse() (parsedWindow, error) {
 	if len(w) > maxWindowText {
-		return schedule{}, errWindow
+		return parsedWindow{}, errWindow
 	}
 
 	words := strings.FieldsFunc(strings.ToLower(string(w)), func(r rune) bool { return r == ' ' || r == ',' || r == '.' })
-	s := schedule{durationMinutes: minutesPerDay}
+	s := parsedWindow{durationMinutes: minutesPerDay}
 	for i, word := range words {
 		days := parseWeekdays(word)
-		s.days |= days
+		s.weekdayMask |= days
 		if days != 0 {
 			continue
 		}
-		s.startMinute, s.durationMinutes = parseHours(word)
+		s.startMinute, s.durationMinutes = parseTimeRange(word)
 		if s.durationMinutes == 0 || i < len(words)-1 {
-			return schedule{}, errWindow
+			return parsedWindow{}, errWindow
 		}
 	}
 
-	s.days = cmp.Or(s.days, everyDay)
-	if s.days == everyDay && s.durationMinutes == minutesPerDay {
-		return schedule{}, errWindow
+	s.weekdayMask = cmp.Or(s.weekdayMask, everyDay)
+	if s.weekdayMask == everyDay && s.durationMinutes == minutesPerDay {
+		return parsedWindow{}, errWindow
 	}
 
 	return s, nil
@@ -113,8 +113,8 @@ func weekdayIndex(word string) int {
 	return slices.IndexFunc(weekdayNames, func(name string) bool { return word == name || word == name[:3] })
 }
 
-// parseHours returns minutes. The length is 0 if the word is not valid.
-func parseHours(word string) (from, length int) {
+// parseTimeRange returns minutes. The length is 0 if the word is not valid.
+func parseTimeRange(word string) (from, length int) {
 	first, last, _ := strings.Cut(word, "-")
 	layout := "1504"
 	if strings.Contains(word, ":") {
@@ -154,7 +154,7 @@ func (w DailyWindow) LabelValue() string {
 // HasWeekdays reports whether the window needs FeatureWeekdays.
 func (w DailyWindow) HasWeekdays() bool {
 	s, err := w.parse()
-	return err == nil && s.days != everyDay
+	return err == nil && s.weekdayMask != everyDay
 }
 
 // Check returns an error unless the window is valid or zero.
@@ -173,25 +173,25 @@ func (w DailyWindow) OpensIn(local time.Time) time.Duration {
 	if w.IsZero() {
 		return 0
 	}
-	start, _ := w.nextOpening(local)
+	start, _ := w.currentOrNextOpening(local)
 	return max(start, 0)
 }
 
 // ClosesIn returns the time until the present or next opening ends. The window must not be zero.
 func (w DailyWindow) ClosesIn(local time.Time) time.Duration {
-	_, end := w.nextOpening(local)
+	_, end := w.currentOrNextOpening(local)
 	return end
 }
 
-// nextOpening returns the first opening that has not ended, relative to a time.
-func (w DailyWindow) nextOpening(local time.Time) (start, end time.Duration) {
+// currentOrNextOpening returns the first opening that has not ended, relative to a time.
+func (w DailyWindow) currentOrNextOpening(local time.Time) (start, end time.Duration) {
 	s, _ := w.parse() // a window that is not valid has no days, and never opens
 	today := int(local.Weekday()-time.Monday) + 7
 	for day := -1; day <= 7; day++ {
 		minutes := day*minutesPerDay + s.startMinute - minuteOfDay(local)
 		start = time.Duration(minutes)*time.Minute - time.Duration(local.Second())*time.Second
 		end = start + time.Duration(s.durationMinutes)*time.Minute
-		if end > 0 && s.days&(1<<((today+day)%7)) != 0 {
+		if end > 0 && s.weekdayMask&(1<<((today+day)%7)) != 0 {
 			break
 		}
 	}

@@ -13,14 +13,14 @@ const PathWorkspaces = "/v1/workspaces"
 
 // Paths below that of one workspace. Older agents have neither.
 const (
-	PathWorkspaceCleanup = "/cleanup" // POST WorkspaceRemoval: runs the cleanup script, deletes nothing, and returns the Workspace
+	PathWorkspaceCleanup = "/cleanup" // POST RemoveWorkspaceRequest: runs the cleanup script, deletes nothing, and returns the Workspace
 	PathWorkspaceUnsaved = "/unsaved" // GET: WorkspaceUnsaved
 )
 
-// HeaderPrepare is set on a session request to stream the output of the workspace's prepare script. The agent
+// HeaderPrepareOutput is set on a session request to stream the output of the workspace's prepare script. The agent
 // then sends interim responses (status 102), each with a base64-encoded chunk of output in this header. The
 // first response is sent immediately and carries no output. Older agents ignore the header.
-const HeaderPrepare = "Fleet-Prepare"
+const HeaderPrepareOutput = "Fleet-Prepare"
 
 // Schema names for the JSON documents that describe workspaces.
 const (
@@ -40,27 +40,27 @@ const (
 // conflict.
 type WorkspaceRequest struct {
 	Name string `json:"name"`
-	// Root is the absolute path of the workspace's parent directory. If it is empty, the agent uses its
+	// RootDir is the absolute path of the workspace's parent directory. If it is empty, the agent uses its
 	// default.
-	Root  string          `json:"root,omitempty"`
-	Repos []WorkspaceRepo `json:"repos,omitempty"` // the first one is checked out in the workspace's directory itself
-	Binds []string        `json:"binds,omitempty"` // absolute paths of other directories that belong to the workspace
+	RootDir  string          `json:"root,omitempty"`
+	Repos    []WorkspaceRepo `json:"repos,omitempty"` // the first one is checked out in the workspace's directory itself
+	BindDirs []string        `json:"binds,omitempty"` // absolute paths of other directories that belong to the workspace
 
-	// Base is the branch, tag or commit at which new branches start. If it is empty, they start at the default branch.
-	Base string `json:"base,omitempty"`
-	// HostKeys has what the person's computer knows about the SSH servers of Repos. The agent adds the keys of a server
+	// BaseRef is the branch, tag or commit at which new branches start. If it is empty, they start at the default branch.
+	BaseRef string `json:"base,omitempty"`
+	// RepoHostKeys has what the person's computer knows about the SSH servers of Repos. The agent adds the keys of a server
 	// that the account does not know to its known_hosts.
-	HostKeys []RepoHostKey `json:"host_keys,omitempty"`
+	RepoHostKeys []RepoHostKey `json:"host_keys,omitempty"`
 
-	// Prepare and Cleanup hold shell scripts that run in the workspace. The prepare script runs before each
+	// PrepareScript and CleanupScript hold shell scripts that run in the workspace. The prepare script runs before each
 	// session, and the cleanup script runs before the workspace is removed.
-	Prepare  string  `json:"prepare,omitempty"`
-	Cleanup  string  `json:"cleanup,omitempty"`
-	Shell    string  `json:"shell,omitempty"`     // absolute path of the shell for scripts; defaults to their #! line, or the account's login shell
-	TimeoutS float64 `json:"timeout_s,omitempty"` // the time limit for each script; 0 selects the agent's default
+	PrepareScript  string  `json:"prepare,omitempty"`
+	CleanupScript  string  `json:"cleanup,omitempty"`
+	ScriptShell    string  `json:"shell,omitempty"`     // absolute path of the shell for scripts; defaults to their #! line, or the account's login shell
+	ScriptTimeoutS float64 `json:"timeout_s,omitempty"` // the time limit for each script; 0 selects the agent's default
 
-	// Env holds environment variables for git. The agent does not store them.
-	Env map[string]string `json:"env,omitempty"`
+	// GitEnv holds environment variables for git. The agent does not store them.
+	GitEnv map[string]string `json:"env,omitempty"`
 }
 
 // RepoHostKey is a host key of a repository's SSH server.
@@ -123,68 +123,68 @@ func IsKeptWorkspaceName(s string) bool {
 	return CheckWorkspaceName(name) == nil && CheckName(suffix) == nil
 }
 
-// WorkspaceRemoval is the body of DELETE /v1/workspaces/{name}, and of a POST to PathWorkspaceCleanup.
-type WorkspaceRemoval struct {
-	Env map[string]string `json:"env,omitempty"` // the environment of the cleanup script
-	// Discard deletes the directory even if it has work that exists nowhere else. Older agents always do that.
-	Discard bool `json:"discard,omitempty"`
+// RemoveWorkspaceRequest is the body of DELETE /v1/workspaces/{name}, and of a POST to PathWorkspaceCleanup.
+type RemoveWorkspaceRequest struct {
+	CleanupEnv map[string]string `json:"env,omitempty"` // the environment of the cleanup script
+	// DiscardUnsaved deletes the directory even if it has work that exists nowhere else. Older agents always do that.
+	DiscardUnsaved bool `json:"discard,omitempty"`
 }
 
 // Workspace describes a workspace.
 type Workspace struct {
-	Schema     string          `json:"schema,omitempty"`
-	Name       string          `json:"name"`
-	Path       string          `json:"path"` // absolute
-	Repos      []WorkspaceRepo `json:"repos"`
-	Binds      []string        `json:"binds"`
-	Shell      string          `json:"shell"`
-	HasPrepare bool            `json:"prepare"` // the workspace has a prepare script
-	HasCleanup bool            `json:"cleanup"` // the workspace has a cleanup script
-	CreatedAt  Time            `json:"created_at"`
-	Sessions   int             `json:"sessions"` // running sessions
-	Removing   bool            `json:"removing"` // the workspace is being removed, or its removal was interrupted
+	Schema           string          `json:"schema,omitempty"`
+	Name             string          `json:"name"`
+	Path             string          `json:"path"` // absolute
+	Repos            []WorkspaceRepo `json:"repos"`
+	BindDirs         []string        `json:"binds"`
+	ScriptShell      string          `json:"shell"`
+	HasPrepareScript bool            `json:"prepare"` // the workspace has a prepare script
+	HasCleanupScript bool            `json:"cleanup"` // the workspace has a cleanup script
+	CreatedAt        Time            `json:"created_at"`
+	RunningSessions  int             `json:"sessions"` // running sessions
+	Removing         bool            `json:"removing"` // the workspace is being removed, or its removal was interrupted
 	// Machine is the ID of the machine. Only fleet workspace ls sets it.
 	Machine string `json:"machine,omitempty"`
 	// Usage is set only when listing workspaces with the query parameter "usage=1". Older agents never set it.
 	Usage *WorkspaceUsage `json:"usage,omitempty"`
-	// Notes is set only in the answer to a WorkspaceRequest. It says what was checked out, and what is missing.
-	Notes []string `json:"notes,omitempty"`
+	// CheckoutNotes is set only in the answer to a WorkspaceRequest. It says what was checked out, and what is missing.
+	CheckoutNotes []string `json:"notes,omitempty"`
 }
 
 // KeptWorkspace is the directory of a removed workspace, which has work that exists nowhere else.
 type KeptWorkspace struct {
-	Name  string          `json:"name"`            // WORKSPACE@SUFFIX; a DELETE of a workspace with this name deletes the directory
-	Path  string          `json:"path"`            // absolute
-	Until Time            `json:"until"`           // when the agent deletes it, unless the disk runs low before
-	Usage *WorkspaceUsage `json:"usage,omitempty"` // as in Workspace
+	Name      string          `json:"name"`            // WORKSPACE@SUFFIX; a DELETE of a workspace with this name deletes the directory
+	Path      string          `json:"path"`            // absolute
+	KeptUntil Time            `json:"until"`           // when the agent deletes it, unless the disk runs low before
+	Usage     *WorkspaceUsage `json:"usage,omitempty"` // as in Workspace
 }
 
 // WorkspaceUsage says how large a workspace is, and when it was last used.
 type WorkspaceUsage struct {
-	SizeBytes int64   `json:"size_bytes"` // disk space used, excluding the directories in Workspace.Binds
-	UsedAt    Time    `json:"used_at"`    // when a session last started or a file last changed; the current time if a session is running
-	IdleS     float64 `json:"idle_s"`     // the time since UsedAt, by the machine's clock
-	Partial   bool    `json:"partial"`    // the scan timed out or could not read some files
+	SizeBytes   int64   `json:"size_bytes"` // disk space used, excluding the directories in Workspace.BindDirs
+	LastUsedAt  Time    `json:"used_at"`    // when a session last started or a file last changed; the current time if a session is running
+	IdleS       float64 `json:"idle_s"`     // the time since LastUsedAt, by the machine's clock
+	PartialScan bool    `json:"partial"`    // the scan timed out or could not read some files
 }
 
 // Workspaces answers GET /v1/workspaces.
 type Workspaces struct {
 	Schema     string      `json:"schema"`
 	Workspaces []Workspace `json:"workspaces"`
-	// Kept is nil if the agent is too old to keep work. Such an agent also ignores WorkspaceRequest.Base and the #! lines of
+	// KeptAfterRemoval is nil if the agent is too old to keep work. Such an agent also ignores WorkspaceRequest.BaseRef and the #! lines of
 	// scripts, and takes every WorkspaceRepo.Branch for a branch.
-	Kept []KeptWorkspace `json:"kept,omitzero"`
+	KeptAfterRemoval []KeptWorkspace `json:"kept,omitzero"`
 }
 
-// WorkspaceRemoved answers a WorkspaceRemoval.
+// WorkspaceRemoved answers a RemoveWorkspaceRequest.
 type WorkspaceRemoved struct {
 	Schema string `json:"schema"` // SchemaWorkspace
 	Name   string `json:"name"`
 	// CleanupError holds the error if the cleanup script failed. The workspace is removed regardless.
-	CleanupError string `json:"cleanup_error"`
-	CleanupTail  string `json:"cleanup_tail"` // the last 4 KiB of the failed script's output
-	// Kept is set if the directory was moved aside, and Unsaved says why.
-	Kept    *KeptWorkspace    `json:"kept,omitempty"`
+	CleanupError      string `json:"cleanup_error"`
+	CleanupOutputTail string `json:"cleanup_tail"` // the last 4 KiB of the failed script's output
+	// KeptDir is set if the directory was moved aside, and Unsaved says why.
+	KeptDir *KeptWorkspace    `json:"kept,omitempty"`
 	Unsaved []UnsavedCheckout `json:"unsaved,omitempty"`
 }
 
@@ -195,10 +195,10 @@ type WorkspaceUnsaved struct {
 
 // UnsavedCheckout counts the work in one checkout that exists nowhere else.
 type UnsavedCheckout struct {
-	Path        string `json:"path"`        // absolute
-	Unpushed    int    `json:"unpushed"`    // commits that no remote-tracking branch contains
-	Uncommitted int    `json:"uncommitted"` // changed and untracked files; a lower limit if there are thousands
-	Stashes     int    `json:"stashes"`
-	Files       int    `json:"files,omitempty"` // files outside all checkouts; Path is then the workspace's directory
-	Error       string `json:"error,omitempty"` // why the numbers may be too low
+	Path                  string `json:"path"`        // absolute
+	UnpushedCommits       int    `json:"unpushed"`    // commits that no remote-tracking branch contains
+	UncommittedFiles      int    `json:"uncommitted"` // changed and untracked files; a lower limit if there are thousands
+	Stashes               int    `json:"stashes"`
+	FilesOutsideCheckouts int    `json:"files,omitempty"` // files outside all checkouts; Path is then the workspace's directory
+	Error                 string `json:"error,omitempty"` // why the numbers may be too low
 }

@@ -32,7 +32,7 @@ func TestShellSyntaxWithoutShellGetsHint(t *testing.T) {
 		"ls | wc -l": "fleet: web-1: no such program\nhint: fleet runs the command without a shell; to use one:\n      fleet exec web-1 --dir app -- sh -c 'ls | wc -l'\n",
 		"lss":        "fleet: web-1: no such program\n",
 	} {
-		exit, said := execEndingWith(word, frame.ExitStatus{SessionExit: wire.SessionExit{Code: 127, Error: "no such program"}})
+		exit, said := execEndingWith(word, frame.ExitStatus{SessionExit: wire.SessionExit{Code: 127, StartError: "no such program"}})
 		if exit != 127 || said != want {
 			t.Errorf("%s: exit %d, %q", word, exit, said)
 		}
@@ -41,9 +41,9 @@ func TestShellSyntaxWithoutShellGetsHint(t *testing.T) {
 
 func TestShutdownIsNotSuccess(t *testing.T) {
 	for want, status := range map[int]frame.ExitStatus{
-		143: {Shutdown: true},
-		129: {Shutdown: true, SessionExit: wire.SessionExit{Code: 129}},
-		1:   {Shutdown: true, HostGone: true},
+		143: {EndedByShutdown: true},
+		129: {EndedByShutdown: true, SessionExit: wire.SessionExit{Code: 129}},
+		1:   {EndedByShutdown: true, SessionHostGone: true},
 	} {
 		if exit, said := execEndingWith("job", status); exit != want || !strings.Contains(said, "a shutdown or reboot") {
 			t.Errorf("%+v: exit %d, %q", status, exit, said)

@@ -171,8 +171,8 @@ func (g *gapReporter) formatSkipNote(size int64) string {
 
 // checkOutputComplete returns an error if a pipe or a file has not got all output.
 func (g *gapReporter) checkOutputComplete(exit *frame.ExitStatus) error {
-	if missing := g.deletedBytes.Load(); missing > 0 && !exit.HostGone {
-		if exit.Shutdown {
+	if missing := g.deletedBytes.Load(); missing > 0 && !exit.SessionHostGone {
+		if exit.EndedByShutdown {
 			return fault.New(fault.Failure, "output_missing", "%d bytes of output are missing; the command was terminated by a shutdown or reboot", missing)
 		}
 		return fault.New(fault.Failure, "output_missing", "%d bytes of output are missing; the command exited with code %d", missing, exit.Code)

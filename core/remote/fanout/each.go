@@ -114,7 +114,7 @@ func (s *Selection) runSingle(ctx context.Context, c *factory.Call, m lookup.Mac
 	case streams:
 		printed = c.PrintJSON(res)
 	case c.WantsJSON() && what.JSONDocument != nil:
-		printed = c.PrintJSON(res.Document)
+		printed = c.PrintJSON(res.JSONDocument)
 	case err != nil || what.ExitCode != 0 || what.AlreadyPrinted:
 	case c.WantsJSON():
 		printed = c.PrintJSON(resultDoc{wire.SchemaResult, res})
@@ -233,7 +233,7 @@ func (s *Selection) isPartialFailure(r wire.Result) bool {
 	case r.Error == nil, r.Status == wire.StatusDeferred:
 		return true
 	case s.strict:
-		return r.Error.Exit != fault.NotYet
+		return r.Error.ExitCode != fault.NotYet
 	}
 	return !s.Spec.WaitsForMachines || r.Error.Code != "not_yet"
 }

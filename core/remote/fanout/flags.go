@@ -167,14 +167,14 @@ func FilterFromFlags(c *command.Call) (wire.MachineFilter, error) {
 	facts := filterValue{text: strings.Join(o.facts, "\n"), given: len(o.facts) > 0}
 
 	f := wire.MachineFilter{
-		Facts:        facts.text,
-		Selector:     selector.text,
-		Owner:        o.owner.text,
-		Presence:     o.presence.text,
-		Lifecycle:    o.lifecycle.text,
-		Readiness:    o.readiness.text,
-		Blocker:      o.blocker.text,
-		AgentVersion: o.agentVersion.text,
+		FactConditions: facts.text,
+		LabelSelector:  selector.text,
+		Owner:          o.owner.text,
+		Presence:       o.presence.text,
+		Lifecycle:      o.lifecycle.text,
+		Readiness:      o.readiness.text,
+		Blocker:        o.blocker.text,
+		AgentVersion:   o.agentVersion.text,
 	}
 
 	if o.acceptingGiven {
@@ -195,7 +195,7 @@ func FilterFromFlags(c *command.Call) (wire.MachineFilter, error) {
 		return f, err
 	}
 
-	plain, _, err := wire.SplitSelector(f.Selector)
+	plain, _, err := wire.SplitLabelSets(f.LabelSelector)
 	if err == nil {
 		_, err = wire.ParseSelector(plain)
 	}
@@ -210,8 +210,8 @@ func FilterFromFlags(c *command.Call) (wire.MachineFilter, error) {
 		}
 	}
 
-	f.Except = strings.Join(slices.Concat(except.ExactNames, except.Patterns), " ")
-	if _, err := wire.ParseFactConditions(f.Facts); err != nil {
+	f.ExceptNames = strings.Join(slices.Concat(except.ExactNames, except.Patterns), " ")
+	if _, err := wire.ParseFactConditions(f.FactConditions); err != nil {
 		return f, fault.Usagef("--fact: %s", err)
 	}
 
@@ -220,7 +220,7 @@ func FilterFromFlags(c *command.Call) (wire.MachineFilter, error) {
 
 // WarnIfSelectingByFacts warns a person who is about to change the machines that a filter selects by their facts (R44).
 func WarnIfSelectingByFacts(c *command.Call, f wire.MachineFilter) {
-	if f.Facts != "" {
+	if f.FactConditions != "" {
 		c.Notef("this selection is based on facts, which machines report themselves and can fake; only users can set labels")
 	}
 }

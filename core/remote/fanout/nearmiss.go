@@ -48,9 +48,9 @@ func valueCondition(kind string, term wire.SelectorTerm, filter wire.MachineFilt
 
 // labelAndFactConditions returns the label and fact values that a filter excludes, or else those that it requires.
 func labelAndFactConditions(f wire.MachineFilter, excluded bool) (conditions []selectorCondition) {
-	plain, sets, _ := wire.SplitSelector(f.Selector) // FilterFromFlags has checked all three
+	plain, sets, _ := wire.SplitLabelSets(f.LabelSelector) // FilterFromFlags has checked all three
 	labels, _ := wire.ParseSelector(plain)
-	facts, _ := wire.ParseFactConditions(f.Facts)
+	facts, _ := wire.ParseFactConditions(f.FactConditions)
 	for _, set := range sets {
 		for _, value := range set.Values {
 			labels = append(labels, wire.SelectorTerm{Key: set.Key, Value: value, Negated: set.Negated})
@@ -59,12 +59,12 @@ func labelAndFactConditions(f wire.MachineFilter, excluded bool) (conditions []s
 
 	isOther := func(term wire.SelectorTerm) bool { return term.Negated != excluded || term.Value == "" }
 	for _, term := range slices.DeleteFunc(labels, isOther) {
-		filter := wire.MachineFilter{Selector: term.Key + "=" + term.Value}
+		filter := wire.MachineFilter{LabelSelector: term.Key + "=" + term.Value}
 		conditions = append(conditions, valueCondition("label", term, filter, func(m wire.Machine) map[string]string { return m.Labels }))
 	}
 
 	for _, term := range slices.DeleteFunc(facts, isOther) {
-		filter := wire.MachineFilter{Facts: term.Key + "=" + term.Value}
+		filter := wire.MachineFilter{FactConditions: term.Key + "=" + term.Value}
 		conditions = append(conditions, valueCondition("fact", term, filter, func(m wire.Machine) map[string]string { return m.Facts }))
 	}
 
@@ -164,7 +164,7 @@ func checkValueTypos(ctx context.Context, c *command.Call, client *planeclient.C
 // checkExceptTypos reports a near miss among the names and patterns of --except.
 func checkExceptTypos(ctx context.Context, c *command.Call, client *planeclient.Client, f wire.MachineFilter) error {
 	var conditions []selectorCondition
-	words := strings.Fields(f.Except)
+	words := strings.Fields(f.ExceptNames)
 	for _, word := range words {
 		if nameset.HasWildcard(word) || len(words) <= maxCheckedNames {
 			conditions = append(conditions, nameCondition("--except ", word))

@@ -18,7 +18,7 @@ import (
 func (s *Selection) selectFromLocalState(c *factory.Call, outage *fault.Error) ([]lookup.Machine, error) {
 	c.Factory.FetchTeamOnce() // a colleague may have changed labels
 	p, err := c.Factory.Plane()
-	if err != nil || s.filter != (wire.MachineFilter{Selector: s.filter.Selector}) {
+	if err != nil || s.filter != (wire.MachineFilter{LabelSelector: s.filter.LabelSelector}) {
 		return nil, outage
 	}
 
@@ -26,11 +26,11 @@ func (s *Selection) selectFromLocalState(c *factory.Call, outage *fault.Error) (
 	entries, entriesErr := p.TeamEntries().All()
 	labels, labelsErr := p.TeamEntries().SignedLabels()
 
-	matches, selectorErr := lookup.MatchLabels(s.filter.Selector)
+	matches, selectorErr := lookup.MatchLabels(s.filter.LabelSelector)
 	if err := cmp.Or(linksErr, entriesErr, labelsErr, selectorErr); err != nil {
 		return nil, err
 	}
-	if s.strict && !hasAllSelectorKeys(labels, s.filter.Selector) {
+	if s.strict && !hasAllSelectorKeys(labels, s.filter.LabelSelector) {
 		return nil, outage // only the plane can tell whether the key is mistyped
 	}
 
@@ -49,7 +49,7 @@ func (s *Selection) selectFromLocalState(c *factory.Call, outage *fault.Error) (
 	for id, m := range known {
 		hasName := len(s.machineArgs.Patterns) == 0 || names.Has(m.Name, id)
 		// Without signed labels, env!=prod would select a machine whose labels only the plane has.
-		hasLabels := s.filter.Selector == "" || (labels[id] != nil && matches(labels[id]))
+		hasLabels := s.filter.LabelSelector == "" || (labels[id] != nil && matches(labels[id]))
 		if hasName && hasLabels {
 			machines = append(machines, m)
 		} else if hasName && labels[id] == nil {
@@ -94,7 +94,7 @@ func hasAllSelectorKeys(labels map[string]map[string]string, selector string) bo
 // hasMistypedExclusion reports whether a filter excludes a value that no signed label has, but that a selected machine nearly has.
 func hasMistypedExclusion(f wire.MachineFilter, selected []lookup.Machine, labels map[string]map[string]string) bool {
 	return slices.ContainsFunc(labelAndFactConditions(f, true), func(c selectorCondition) bool {
-		matches, _ := lookup.MatchLabels(c.filter.Selector) // it comes from a valid selector
+		matches, _ := lookup.MatchLabels(c.filter.LabelSelector) // it comes from a valid selector
 		isSimilar := func(m lookup.Machine) bool { return c.similarValue(wire.Machine{Labels: labels[m.ID]}) != "" }
 		return slices.ContainsFunc(selected, isSimilar) && !slices.ContainsFunc(slices.Collect(maps.Values(labels)), matches)
 	})

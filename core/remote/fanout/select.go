@@ -63,7 +63,7 @@ func (s *Selection) ReadsMachinesFromStdin() bool { return s.machineArgs.FromStd
 func (s *Selection) usesSelector() bool { return s.all || s.filter != (wire.MachineFilter{}) }
 
 // LabelSelector returns the label selector.
-func (s *Selection) LabelSelector() string { return s.filter.Selector }
+func (s *Selection) LabelSelector() string { return s.filter.LabelSelector }
 
 // Filter returns the filter that selects the machines, which is empty for --all. It returns nil if the command line
 // names the machines.
@@ -73,7 +73,7 @@ func (s *Selection) Filter() *wire.MachineFilter {
 	}
 	f := s.filter
 	f.Names = strings.Join(s.machineArgs.Patterns, " ")
-	f.Except = strings.Join(s.exceptNames, " ")
+	f.ExceptNames = strings.Join(s.exceptNames, " ")
 	return &f
 }
 
@@ -84,7 +84,7 @@ func (s *Selection) NamesAndExceptions() (named, except []string) {
 
 // UsesOnlyLabelsAndNames reports whether nothing else selects the machines.
 func (s *Selection) UsesOnlyLabelsAndNames() bool {
-	return s.filter == wire.MachineFilter{Selector: s.filter.Selector} && !s.onlyLinked && !s.machineArgs.FromStdin
+	return s.filter == wire.MachineFilter{LabelSelector: s.filter.LabelSelector} && !s.onlyLinked && !s.machineArgs.FromStdin
 }
 
 // NewListSelection returns a Selection that prints a list of results, for a command that finds its machines by itself.
@@ -124,8 +124,8 @@ func (s CommandSpec) parseSelection(c *command.Call, args []string) (*Selection,
 
 	var o options
 	c.Bind(s.nonFilterFlags(&o))
-	sel := &Selection{Pace: o.Pace, Spec: s, filter: f, exceptNames: strings.Fields(f.Except), all: o.all, onlyLinked: o.onlyLinked}
-	sel.filter.Except = ""
+	sel := &Selection{Pace: o.Pace, Spec: s, filter: f, exceptNames: strings.Fields(f.ExceptNames), all: o.all, onlyLinked: o.onlyLinked}
+	sel.filter.ExceptNames = ""
 	sel.all = sel.all || (s.AllByDefault && !sel.usesSelector() && len(args) == 0)
 	if sel.machineArgs, err = ParseMachineArgs(args); err != nil {
 		return nil, err
@@ -284,7 +284,7 @@ func (s *Selection) listFromPlane(ctx context.Context, c *factory.Call, filter *
 	}
 
 	wide := *filter
-	wide.Except = "" // applyExceptFlag checks them
+	wide.ExceptNames = "" // applyExceptFlag checks them
 	list, leftOut, err := s.matchingMachines(ctx, p, client, wide)
 	if err != nil {
 		return nil, err

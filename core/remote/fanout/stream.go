@@ -127,10 +127,10 @@ func prefixRenderer(label string) func(dst, line []byte) []byte {
 	return func(dst, line []byte) []byte { return appendSanitized(append(dst, prefix...), line, prefix) }
 }
 
-// jsonRenderer returns a renderer that wraps each line in a wire.Output document. In strict mode, each has the field "data".
+// jsonRenderer returns a renderer that wraps each line in a wire.OutputLine document. In strict mode, each has the field "data".
 func jsonRenderer(m lookup.Machine, stream string, strict bool) func(dst, line []byte) []byte {
 	return func(dst, line []byte) []byte {
-		o := wire.Output{Machine: m.ID, Name: m.Name, Stream: stream, MachineRef: wire.NewMachineRef(m.ID, m.Name)}
+		o := wire.OutputLine{Machine: m.ID, Name: m.Name, Stream: stream, MachineRef: wire.NewMachineRef(m.ID, m.Name)}
 		o.Data, o.DataB64 = toValidUTF8(string(line))
 		if o.DataB64 != nil && !strict {
 			o.Data = ""

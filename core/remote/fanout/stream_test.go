@@ -83,7 +83,7 @@ func TestLongLineIsSplit(t *testing.T) {
 	l.Flush()
 	all := ""
 	for line := range strings.Lines(got.String()) {
-		var o wire.Output
+		var o wire.OutputLine
 		if err := json.Unmarshal([]byte(line), &o); err != nil || o.DataB64 != nil || len(o.Data) > maxLine {
 			t.Fatalf("json.Unmarshal: got error %v, line %.80s; want no DataB64, len(o.Data) at most %v and no error", err, line, maxLine)
 		}
@@ -123,7 +123,7 @@ func FuzzOutputsKeepEveryByte(f *testing.F) {
 		h.Flush()
 		var all []byte
 		for line := range bytes.Lines(got.Bytes()) {
-			var o wire.Output
+			var o wire.OutputLine
 			if err := json.Unmarshal(line, &o); err != nil || (o.Data == "") == (o.DataB64 == nil) {
 				t.Fatalf("output record: got error %v, line %q; want exactly one of data and data_b64", err, string(line))
 			}

@@ -44,8 +44,8 @@ func TestStrictOutputIsAlwaysAString(t *testing.T) {
 }
 
 func TestTimeLimitIsBrokenOnlyByDefault(t *testing.T) {
-	timedOut := wire.Result{Error: &wire.CLIErrorDetail{Code: "timed_out", Exit: fault.NotYet}}
-	notYet := wire.Result{Error: &wire.CLIErrorDetail{Code: "not_yet", Exit: fault.NotYet}}
+	timedOut := wire.Result{Error: &wire.CLIErrorDetail{Code: "timed_out", ExitCode: fault.NotYet}}
+	notYet := wire.Result{Error: &wire.CLIErrorDetail{Code: "not_yet", ExitCode: fault.NotYet}}
 	for name, tc := range map[string]struct {
 		selection Selection
 		result    wire.Result
@@ -54,8 +54,8 @@ func TestTimeLimitIsBrokenOnlyByDefault(t *testing.T) {
 		"time limit":                 {Selection{}, timedOut, true},
 		"time limit of a wait":       {Selection{Spec: CommandSpec{WaitsForMachines: true}}, notYet, false},
 		"strict time limit":          {Selection{strict: true}, timedOut, false},
-		"strict, the command said 8": {Selection{strict: true}, wire.Result{Exit: 8}, true},
-		"strict, unreachable":        {Selection{strict: true}, wire.Result{Error: &wire.CLIErrorDetail{Exit: fault.Unreachable}}, true},
+		"strict, the command said 8": {Selection{strict: true}, wire.Result{ExitCode: 8}, true},
+		"strict, unreachable":        {Selection{strict: true}, wire.Result{Error: &wire.CLIErrorDetail{ExitCode: fault.Unreachable}}, true},
 	} {
 		if got := tc.selection.isPartialFailure(tc.result); got != tc.want {
 			t.Errorf("%s: got %t", name, got)

@@ -39,9 +39,9 @@ type unknownKey struct {
 
 // checkUnknownKeys is the part of CheckSelectorTypos that concerns keys.
 func checkUnknownKeys(ctx context.Context, c *command.Call, client *planeclient.Client, f wire.MachineFilter, found int, ignoresMissing bool) error {
-	facts, _ := wire.ParseFactConditions(f.Facts) // FilterFromFlags has checked both
-	releases, _ := wire.ParseReleaseConditions(f.Releases)
-	badLabels, labelsErr := findUnknownLabelKeys(ctx, client, f.Selector, found)
+	facts, _ := wire.ParseFactConditions(f.FactConditions) // FilterFromFlags has checked both
+	releases, _ := wire.ParseReleaseConditions(f.ReleaseConditions)
+	badLabels, labelsErr := findUnknownLabelKeys(ctx, client, f.LabelSelector, found)
 	badFacts, factsErr := findUnknownKeys(ctx, client, "fact", keysToVerify(facts, found), func(m wire.Machine) []string {
 		return slices.Collect(maps.Keys(m.Facts))
 	})
@@ -73,7 +73,7 @@ func RequireKnownKeysIfStrict(ctx context.Context, c *command.Call, client *plan
 	if !c.Strict {
 		return nil
 	}
-	f.Releases = ""
+	f.ReleaseConditions = ""
 	return checkUnknownKeys(ctx, c, client, f, 0, HasIgnoreMissingFlag(c))
 }
 
@@ -164,7 +164,7 @@ func describeUnknownKey(kind, key string, known []string) unknownKey {
 
 // labelTerms returns one term for each condition of a selector. Other code reports a malformed one.
 func labelTerms(selector string) wire.Selector {
-	plain, sets, _ := wire.SplitSelector(selector)
+	plain, sets, _ := wire.SplitLabelSets(selector)
 	terms, _ := wire.ParseSelector(plain)
 	for _, set := range sets {
 		terms = append(terms, wire.SelectorTerm{Key: set.Key, Negated: set.Negated})

@@ -48,7 +48,7 @@ func BeginSession(ctx context.Context, client MuxClient, a *Agent, req *wire.Ses
 		return nil, err
 	}
 
-	session, sessionCtx, err := client.BeginSession(ctx, req.Stdin)
+	session, sessionCtx, err := client.BeginSession(ctx, req.OpenStdin)
 	req.ID = session
 	return sessionCtx, err
 }

@@ -31,7 +31,7 @@ func WithAgentIfConnected(ctx context.Context, c *factory.Call, machine string, 
 
 	status, err := host.Call(ctx, mux.Hello{Op: mux.OpStatus})
 	if err != nil || status.MuxStatus == nil || !slices.ContainsFunc(status.MuxStatus.Connections, func(conn wire.MuxConnection) bool {
-		return conn.State == wire.MuxConnected && slices.Contains(conn.Machines, link.MachineID)
+		return conn.State == wire.MuxConnected && slices.Contains(conn.MachineIDs, link.MachineID)
 	}) {
 		return
 	}

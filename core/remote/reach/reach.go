@@ -199,7 +199,7 @@ func (s *muxHandle) newLinkedTarget(ctx context.Context, c *factory.Call, m look
 }
 
 // openRelay returns a Target that reaches m at a depot.
-func (s *muxHandle) openRelay(ctx context.Context, c *factory.Call, m lookup.Machine, pass *wire.RelayPass) (Target, error) {
+func (s *muxHandle) openRelay(ctx context.Context, c *factory.Call, m lookup.Machine, pass *wire.RelayClientPass) (Target, error) {
 	p, err := c.Factory.Plane()
 	if err != nil {
 		return nil, err
@@ -406,12 +406,12 @@ func (t *linkedTarget) StartOrStopAgent(ctx context.Context, verb string) (*wire
 }
 
 // ConnState is called by agentclient.ConnStateOf.
-func (t *linkedTarget) ConnState(ctx context.Context) wire.ConnState {
+func (t *linkedTarget) ConnState(ctx context.Context) wire.SSHConnState {
 	h := t.helloTemplate
 	h.Op = mux.OpState
 	conn, a, err := t.connector.Do(ctx, h, nil)
 	if err != nil { // the command's streams fail too, and report why
-		return wire.ConnState{}
+		return wire.SSHConnState{}
 	}
 	if conn != nil {
 		conn.Close()

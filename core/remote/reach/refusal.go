@@ -16,7 +16,7 @@ func recordLinkOutcome(c *factory.Call, p *localstate.Plane, l localstate.Link, 
 		return
 	}
 	c.Factory.MarkLinkFailed()
-	if wire.IsLoginRefusal(fault.CodeOf(err)) {
+	if wire.IsSSHOrSudoRefusal(fault.CodeOf(err)) {
 		p.Links().RecordLoginRefusal(l)
 	}
 }

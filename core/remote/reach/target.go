@@ -48,7 +48,7 @@ type Reach struct {
 	// Open prepares the connection to the agent of one machine.
 	Open func(ctx context.Context, c *factory.Call, m lookup.Machine) (Target, error)
 	// OpenRelay is like Open, for a machine that waits at a depot. Package relay calls it.
-	OpenRelay func(ctx context.Context, c *factory.Call, m lookup.Machine, pass *wire.RelayPass) (Target, error)
+	OpenRelay func(ctx context.Context, c *factory.Call, m lookup.Machine, pass *wire.RelayClientPass) (Target, error)
 	// MuxClient is set only when the mux runs a command for another fleet process. It represents that process.
 	MuxClient MuxClient
 }
@@ -65,5 +65,5 @@ func (via Reach) Select(ctx context.Context, c *factory.Call, selection *fanout.
 // a person has stopped it. A refused login does not count, because another attempt could earn a ban.
 func IsAgentUnreachable(err error) bool {
 	f := fault.Of(err)
-	return f != nil && !wire.IsLoginRefusal(f.Code) && (f.ExitStatus == fault.Unreachable || f.Code == "stopped")
+	return f != nil && !wire.IsSSHOrSudoRefusal(f.Code) && (f.ExitStatus == fault.Unreachable || f.Code == "stopped")
 }

@@ -20,7 +20,7 @@ func WithMachineRef(id, name string, doc any) any {
 		return doc
 	case wire.Machine:
 		id, name = d.ID, d.Name
-	case *wire.Install:
+	case *wire.InstallResult:
 		if d != nil && d.Machine != nil {
 			id, name = d.Machine.ID, d.Machine.Name
 		}

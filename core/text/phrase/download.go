@@ -15,7 +15,7 @@ func DescribeDownloadProgress(d wire.OrderDownload) string {
 	return text
 }
 
-// DescribeBytesDownloaded describes wire.OrderRecord.Downloaded, or the sum for several orders.
+// DescribeBytesDownloaded describes wire.OrderRecord.DownloadedTotal, or the sum for several orders.
 func DescribeBytesDownloaded(d wire.OrderDownload) string {
 	return fmt.Sprintf("downloaded %s for %s", DecimalSize(d.ReceivedBytes), DecimalSize(d.SizeBytes))
 }

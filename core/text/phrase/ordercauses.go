@@ -27,13 +27,13 @@ func DescribeOrderFailure(o wire.OrderRecord) string {
 
 func describeFailureCause(o wire.OrderRecord) string {
 	switch {
-	case o.Cause == wire.CauseNoPlane:
+	case o.VerifyFailureCause == wire.CauseNoPlane:
 		return "the machine did not reach the plane in time"
-	case o.Cause == wire.CauseBootLoop:
+	case o.VerifyFailureCause == wire.CauseBootLoop:
 		return "the machine kept rebooting"
-	case o.Cause == wire.CauseVerifyFailed && o.Phase == wire.PhaseSoak:
+	case o.VerifyFailureCause == wire.CauseVerifyFailed && o.Phase == wire.PhaseSoak:
 		return "--verify failed during the soak"
-	case o.Cause == wire.CauseVerifyFailed:
+	case o.VerifyFailureCause == wire.CauseVerifyFailed:
 		return "--verify failed"
 	case o.StopStatus == wire.StopAccepted:
 		return "a user cancelled the order"
@@ -57,11 +57,11 @@ func WaitReasonStep(o wire.OrderRecord, reason, machine string) remedy.Step {
 				"sessions", machine, "--running")
 		}
 		return remedy.Inspect("other sessions, such as a forgotten shell, must exit first (fleet kill stops one); to list them", "sessions", machine, "--running")
-	case wire.OrderWaitsTurn, wire.OrderWaitsPaused, wire.CodeOrderAlone, wire.OrderWaitsRelease, wire.OrderWaitsSequence:
+	case wire.OrderWaitsTurn, wire.OrderWaitsEarlierPaused, wire.CodeOrderAlone, wire.OrderWaitsLaterRelease, wire.OrderWaitsEarlierRelease:
 		return remedy.Inspect("another order must finish first; to see it", "order", "ls", "--machine", machine)
 	case wire.OrderWaitsCanary, wire.OrderWaitsSlot:
 		return remedy.Inspect("other machines in the batch must finish first; to see them", "order", "show", itsBatch)
-	case wire.OrderWaitsSilent:
+	case wire.OrderWaitsBatchPaused:
 		return remedy.Inspect("the batch is paused, because a machine went silent during its order; to see how to go on", "order", "show", itsBatch)
 	case wire.OrderOutdated:
 		return remedy.Fix("the machine's name or labels changed after the order was signed; to replace or cancel the order", "release", "sync")

@@ -18,7 +18,7 @@ func QualifiedOrderID(o wire.OrderRecord) string {
 func DescribeOrderState(o wire.OrderRecord) string {
 	var why []string
 	switch {
-	case o.MayHaveRun():
+	case o.OutcomeLostInRestore():
 		why = []string{o.Code, "may have run"}
 	case o.Silent && o.Awaits != "":
 		return o.State + ", machine has not returned"
@@ -32,13 +32,13 @@ func DescribeOrderState(o wire.OrderRecord) string {
 		why = []string{"warning: " + o.Warning}
 	}
 
-	if o.Download != nil {
-		why = append([]string{DescribeDownloadProgress(*o.Download)}, why...)
+	if o.DownloadProgress != nil {
+		why = append([]string{DescribeDownloadProgress(*o.DownloadProgress)}, why...)
 	} else if o.Phase != "" && o.State == wire.OrderRunning {
 		why = append([]string{o.Phase}, why...)
 	}
 
-	if o.StopStatus != "" && !wire.OrderEnded(o.State) {
+	if o.StopStatus != "" && !wire.IsEndedOrderState(o.State) {
 		why = append(why[:len(why):len(why)], DescribeStopStatus(o.StopStatus))
 	}
 	if o.Awaits != "" {
@@ -54,7 +54,7 @@ func DescribeOrderState(o wire.OrderRecord) string {
 // DescribeOrderStart says when an order ran, as in "ran 3h ago, at 2027-03-01 02:00:00 CET". The order must have started.
 func DescribeOrderStart(o wire.OrderRecord, now time.Time) string {
 	verb := "began"
-	if wire.OrderEnded(o.State) {
+	if wire.IsEndedOrderState(o.State) {
 		verb = "ran"
 	}
 	at := o.StartedAt.Time

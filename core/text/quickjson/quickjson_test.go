@@ -21,7 +21,7 @@ type sample struct {
 }
 
 func machineJSON() []byte {
-	at := wire.TimeOf(time.Unix(1e9, 0))
+	at := wire.TimeOrNil(time.Unix(1e9, 0))
 	b, _ := json.Marshal(wire.Machine{ID: "m_a", Labels: map[string]string{"a": "", "b": "c"}, LastCheck: at, LastCheckAgeS: new(0.25), Accepting: true,
 		Readiness: wire.MachineReadiness{Blockers: []wire.Blocker{{Detail: "\"größer\" <\n", Since: at}, {}}}, Capacity: &wire.Capacity{CPUs: -1}})
 	return b

@@ -29,14 +29,14 @@ func NewCaller(me wire.Whoami, v *teamdir.View) Caller {
 		return c
 	}
 
-	if person, key := v.KeyHolder(me.Key); key != nil && !key.Limited {
+	if person, key := v.KeyHolder(me.KeyFingerprint); key != nil && !key.Limited {
 		c.IsMember = true
 		c.IsAdmin = person.Admin && key.AddedWith == ""
 	}
 
-	for _, key := range v.List.Former {
-		if v.List.Member(key.Name) == nil {
-			c.FormerUsers = append(c.FormerUsers, key.Name)
+	for _, key := range v.List.FormerKeys {
+		if v.List.Member(key.MemberName) == nil {
+			c.FormerUsers = append(c.FormerUsers, key.MemberName)
 		}
 	}
 

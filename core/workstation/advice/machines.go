@@ -24,9 +24,9 @@ func Concerns(doc wire.Overview) []wire.Concern {
 	return slices.DeleteFunc([]wire.Concern{
 		{Kind: wire.ConcernSilent, Count: doc.Machines.Silent, FirstMachines: doc.Silent},
 		{Kind: wire.ConcernBlocked, Count: doc.Machines.Blocked, FirstMachines: doc.Blocked},
-		{Kind: wire.ConcernClone, Count: doc.Machines.Clones, FirstMachines: doc.Clones},
-		{Kind: wire.ConcernNever, Count: doc.Machines.Never, FirstMachines: doc.Never},
-		{Kind: wire.ConcernStuck, Count: doc.StuckOrders, FirstMachines: doc.Stuck},
+		{Kind: wire.ConcernClone, Count: doc.Machines.SuspectedClones, FirstMachines: doc.SuspectedClones},
+		{Kind: wire.ConcernNever, Count: doc.Machines.NeverCheckedIn, FirstMachines: doc.NeverCheckedIn},
+		{Kind: wire.ConcernStuck, Count: doc.StuckOrderMachines, FirstMachines: doc.Stuck},
 	}, func(c wire.Concern) bool { return c.Count == 0 })
 }
 
@@ -67,8 +67,8 @@ var concernSteps = map[string]func(*Facts, subjectMachine) []remedy.Step{
 
 func (f *Facts) machineItems() (items []Item) {
 	for _, c := range Concerns(f.Overview) {
-		kind := cmp.Or(alertkind.ByName(c.Kind).Machines, &alertkind.Machines{StatePhrase: c.Kind}) // a newer plane can know more kinds
-		state := kind.StatePhrase
+		kind := cmp.Or(alertkind.ByName(c.Kind).MachineConcern, &alertkind.MachineConcern{PhraseAfterCount: c.Kind}) // a newer plane can know more kinds
+		state := kind.PhraseAfterCount
 		if c.Kind == wire.ConcernHealth {
 			state = cmp.Or(f.describeStoppedChecks(c), state)
 		}
@@ -76,7 +76,7 @@ func (f *Facts) machineItems() (items []Item) {
 		names := namesOf(c.FirstMachines)
 		it := Item{Kind: c.Kind, Machines: names, Problem: fmt.Sprintf("%d %s: %s", c.Count, state, summarizeNames(names, c.Count))}
 		hasSteps := concernSteps[c.Kind] != nil && len(names) > 0
-		if flags := kind.ListFlags(); flags != nil || !hasSteps {
+		if flags := kind.LsFilterFlags(); flags != nil || !hasSteps {
 			it.Steps = []remedy.Step{remedy.Inspect("", append([]string{"ls"}, flags...)...)}
 		}
 		if hasSteps {
@@ -100,7 +100,7 @@ func (f *Facts) describeStoppedChecks(c wire.Concern) string {
 			}
 		}
 		for _, r := range f.Machines[machine.ID].Releases {
-			if r.CheckStopped {
+			if r.HealthCheckStopped {
 				stopped++
 			}
 		}
@@ -159,7 +159,7 @@ func (f *Facts) absentSteps(m subjectMachine) (steps []remedy.Step) {
 		return []remedy.Step{remove}
 	}
 
-	changes := func(o wire.OrderRecord) bool { return o.State == wire.OrderRunning && !o.Relay }
+	changes := func(o wire.OrderRecord) bool { return o.State == wire.OrderRunning && !o.IsRelay }
 	if i := slices.IndexFunc(f.OpenOrders[m.ID], changes); i >= 0 {
 		order := m.commandArg + "/" + safeArg(f.OpenOrders[m.ID][i].ID)
 		steps = append(steps, remedy.Inspect("it went offline during an order; the order's --undo, if any, may bring it back", "order", "show", order))
@@ -368,7 +368,7 @@ func (f *Facts) stuckOrderSteps(m subjectMachine) []remedy.Step {
 	var oldest, missed *wire.OrderRecord
 	for _, o := range slices.Backward(f.OpenOrders[m.ID]) {
 		switch {
-		case o.Relay:
+		case o.IsRelay:
 		case o.Code == wire.OrderSurvivors:
 			return append(steps, remedy.Remove("the agent cannot kill the processes of "+o.ID+"; to reboot",
 				"run", m.id, "--repair", "--", "sh", "-c", "reboot || sudo -n reboot").

@@ -20,7 +20,7 @@ func (f *Facts) orderItems() (items []Item) {
 	if paused := f.Overview.PausedBatches; len(paused) > 0 {
 		name := batchArg(paused[0].Submitter, paused[0].ID)
 		lost := "its waiting orders"
-		if about := paused[0].About; about != nil && about.Release != nil && !about.CatchesUp {
+		if about := paused[0].About; about != nil && about.Release != nil && !about.IsCatchUp {
 			lost += ", and " + about.Release.String() + " will not be marked good"
 		}
 		items = append(items, newItem("paused", phrase.CountWithNoun(len(paused), "batch is", "batches are")+" paused: "+paused[0].ID,
@@ -75,12 +75,12 @@ func (f *Facts) failedBatchSteps(b wire.FailedBatch) []remedy.Step {
 	}
 
 	show := remedy.Inspect(fmt.Sprintf("%s, %s ago", what, printable.Age(f.Now.Sub(b.EndedAt.Time))), "order", "show", name)
-	if b.LackFiles > 0 {
-		show.Text += fmt.Sprintf("; %d of them failed only because --fetch files are missing, which a retry does not fetch", b.LackFiles)
+	if b.LackFetchedFiles > 0 {
+		show.Text += fmt.Sprintf("; %d of them failed only because --fetch files are missing, which a retry does not fetch", b.LackFetchedFiles)
 	}
 
 	retry := remedy.Fix("after fixing the cause", "order", "retry", name).PerformedBy(f.Caller.whoForMember())
-	if b.Voided > 0 {
+	if b.VoidedByRestore > 0 {
 		show.Text += ", cancelled because the plane was restored or rolled back"
 		retry.Text = "if it should still run"
 	}
@@ -92,7 +92,7 @@ func (f *Facts) failedBatchSteps(b wire.FailedBatch) []remedy.Step {
 	switch {
 	case b.Retrying == b.Count:
 		return []remedy.Step{show, remedy.Fix("wait for the pending retry")}
-	case b.LackFiles == b.Count:
+	case b.LackFetchedFiles == b.Count:
 		return []remedy.Step{remedy.Inspect("the command succeeded "+what+", but some --fetch files are missing", "order", "output", name),
 			remedy.Fix("to get the missing files, use fleet run --fetch without a command")}
 	case b.NotAllowed == b.Count:
@@ -102,9 +102,9 @@ func (f *Facts) failedBatchSteps(b wire.FailedBatch) []remedy.Step {
 		retry.Text = "unless the version is the cause"
 	case b.Release != nil && b.Release.IsRemoval():
 		retry = remedy.Fix("to repeat the removal", "release", "sync", "--failed").PerformedBy(f.Caller.whoForMember())
-	case b.SingleOrders, b.Release != nil, slices.Contains(f.Caller.FormerUsers, b.Submitter): // a machine that lacks its version has its own item
+	case b.IsSingleOrders, b.Release != nil, slices.Contains(f.Caller.FormerUsers, b.Submitter): // a machine that lacks its version has its own item
 		return []remedy.Step{show}
-	case wire.IsTeamSync(b.Kind, b.ID) && f.Team != nil: // a retry would send an outdated member list
+	case wire.IsTeamSyncBatch(b.Kind, b.ID) && f.Team != nil: // a retry would send an outdated member list
 		return []remedy.Step{show, remedy.Fix("after fixing the cause", "team", "sync").PerformedBy(f.Caller.whoForMember())}
 	case f.Now.Sub(b.EndedAt.Time) > retryWindow:
 		show.Text += ", too old to retry"

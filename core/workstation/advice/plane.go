@@ -20,11 +20,11 @@ const DepotWarnPercent = 75
 func (f *Facts) alertKindItems() (items []Item) {
 	for _, kind := range alertkind.Kinds {
 		teamKnowsMore := kind.Name == alertkind.KeyExpiring && f.Team != nil
-		if kind.Machines != nil || kind.DescribedByClient || teamKnowsMore {
+		if kind.MachineConcern != nil || kind.DescribedByClient || teamKnowsMore {
 			continue
 		}
 		for _, p := range kind.FindProblems(&f.Overview, f.Now) {
-			items = append(items, newItem(kind.Name, p.Summary, p.Steps...))
+			items = append(items, newItem(kind.Name, p.Summary, p.RemedySteps...))
 		}
 	}
 	return items

@@ -48,7 +48,7 @@ func (f *Finder) learnAdmittedKey(ctx context.Context, m lookup.Machine, known l
 	}
 
 	oneTime, err := f.Plane.Admissions().OneTimeKeys(m.ID)
-	if err != nil || (kept.Secret.Empty() && oneTime.SigningKey == "") {
+	if err != nil || (kept.SealSecret.Empty() && oneTime.SigningKey == "") {
 		return known, err
 	}
 
@@ -72,11 +72,11 @@ func (f *Finder) learnAdmittedKey(ctx context.Context, m lookup.Machine, known l
 		return known, nil
 	}
 
-	own, err := oneTime.OpenKeys(m.ID, row.SealedAudienceKey)
-	if err != nil && !kept.Secret.Empty() { // the admission had no one-time keys, or an older agent ignored them
+	own, err := oneTime.OpenAndVerifyKeys(m.ID, row.SealedAudienceKey)
+	if err != nil && !kept.SealSecret.Empty() { // the admission had no one-time keys, or an older agent ignored them
 		own.AudienceKey, err = join.AdmissionOpener(kept).OpenAudienceKey(m.ID, row.SealedAudienceKey)
 	}
-	if err != nil && kept.Secret.Empty() && !slices.Contains(row.Agent.Answers, wire.FeatureProofs) {
+	if err != nil && kept.SealSecret.Empty() && !slices.Contains(row.Agent.FeatureAnswers, wire.FeatureProofs) {
 		return known, fault.New(fault.Refused, tooold.CodeAgent,
 			"%s joined with an agent that is too old to share its encryption key with the team", m.DisplayName()).
 			WithSteps(
@@ -147,5 +147,5 @@ func (c *Client) awaitsFirstCheckIn(ctx context.Context, machine string, audienc
 		return false
 	}
 	row, err := c.Client.Machine(ctx, machine) // it may have checked in since the plane's last response
-	return err == nil && (row.Agent.Version == "" || slices.Contains(row.Agent.Answers, wire.FeatureReleases))
+	return err == nil && (row.Agent.Version == "" || slices.Contains(row.Agent.FeatureAnswers, wire.FeatureReleases))
 }

@@ -14,7 +14,7 @@ import (
 )
 
 func TestPlaneCannotReplaceKeysOfAdmittedMachine(t *testing.T) { // R7
-	oneTime, err := join.NewOneTime()
+	oneTime, err := join.NewOneTimeKeys()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -30,15 +30,15 @@ func TestPlaneCannotReplaceKeysOfAdmittedMachine(t *testing.T) { // R7
 		r := newResults(t)
 		home := map[string]string{"HOME": t.TempDir()}
 		dirs := localstate.DirsOf(func(name string) string { return home[name] })
-		p, err := dirs.SaveLogin(t.Context(), "https://a.example", "", "SHA256:x", wire.LoginAnswer{Token: "fs_x", Person: "dana"})
+		p, err := dirs.SaveLogin(t.Context(), "https://a.example", "", "SHA256:x", wire.LoginAnswer{SessionToken: "fs_x", Person: "dana"})
 		r.must(err)
 		stored, _ := filepath.Glob(home["HOME"] + "/.local/state/fleet/planes/*/plane.json")
 		entries := fmt.Appendf(nil, `{%q: {"join_address": %q, "join_key": %q}}`, r.machine, public.AudienceKey, public.SigningKey)
 		r.must(os.WriteFile(filepath.Join(filepath.Dir(stored[0]), "team-machines.json"), entries, 0o600))
 
 		row := wire.Machine{ID: r.machine}
-		row.Agent.Answers = []string{wire.FeatureProofs}
-		row.SealedAudienceKey, err = by.SealKeys(r.machine, join.Keys{AudienceKey: public.AudienceKey, SigningKey: r.key.Public()})
+		row.Agent.FeatureAnswers = []string{wire.FeatureProofs}
+		row.SealedAudienceKey, err = by.SignAndSealKeys(r.machine, join.PublicKeys{AudienceKey: public.AudienceKey, SigningKey: r.key.Public()})
 		r.must(err)
 		err = (&Finder{Plane: p, Client: clientOfPlane(t, row)}).LearnAdmittedKey(t.Context(), r.machine)
 		if key, _ := p.MachineKeys().SigningKey(r.machine); fault.CodeOf(err) != want || (key == r.key.Public()) != (want == "") {

@@ -23,7 +23,7 @@ func TestWhatRetryRepeatsForAnotherKey(t *testing.T) { // R52
 	script := []byte("#!/bin/sh\ndeploy\n")
 	limited := func(files bool, until time.Time) *wire.Signer {
 		allowed := []wire.AllowedScript{{SHA256: wire.ScriptDigest(script), Name: "deploy.sh"}}
-		return &wire.Signer{Limits: &wire.SignerLimits{Scripts: allowed, AllowFiles: files, Until: wire.Time{Time: until}}}
+		return &wire.Signer{Limits: &wire.SignerLimits{AllowedScripts: allowed, AllowFiles: files, ValidUntil: wire.Time{Time: until}}}
 	}
 
 	full := new(wire.Signer)
@@ -97,8 +97,8 @@ func (discardedNotes) Notef(string, ...any) {}
 
 func TestRetryUsesCurrentRightsOfRecordsSigner(t *testing.T) { // R52
 	public, _ := ssh.NewPublicKey(make(ed25519.PublicKey, ed25519.PublicKeySize))
-	key, id := signerfile.FullSigner(public), wire.NewMachineID()
-	key.Limits = &wire.SignerLimits{Commands: [][]string{{"id"}}, OnMachines: []string{wire.MachineTag("own")}}
+	key, id := signerfile.FullAccessSigner(public), wire.NewMachineID()
+	key.Limits = &wire.SignerLimits{AllowedCommands: [][]string{{"id"}}, OnMachineTags: []string{wire.MachineTagFromAudience("own")}}
 
 	team := &teamdir.View{People: []teamdir.Person{{Name: "mo", Keys: []teamdir.Key{{Fingerprint: key.Fingerprint, Line: teamdir.KeyLine(key, "mo")}}}}}
 	for name, c := range map[string]struct{ signer, machine, audience, command, want string }{

@@ -37,7 +37,7 @@ func (w *argList) addSeconds(flag string, seconds int64) {
 	w.addIf(seconds > 0, flag, (time.Duration(seconds) * time.Second).String())
 }
 
-// optionArgs reconstructs a submission's fleet run flags, for wire.BatchRecord.Options.
+// optionArgs reconstructs a submission's fleet run flags, for wire.BatchRecord.OptionFlags.
 func optionArgs(s *Submission) []string {
 	var w argList
 	work := s.Work
@@ -75,16 +75,16 @@ func optionArgs(s *Submission) []string {
 	return w
 }
 
-// selectorArgs reconstructs the command-line arguments that selected the machines, for wire.BatchRecord.Selector.
+// selectorArgs reconstructs the command-line arguments that selected the machines, for wire.BatchRecord.SelectorFlags.
 func selectorArgs(f *wire.MachineFilter) []string {
 	if f == nil {
 		return nil
 	}
 
-	w := argList(strings.Fields(f.Match + " " + f.Names))
-	w.add("-l", f.Selector)
-	w.add("--fact", strings.Split(f.Facts, "\n")...)
-	w.add("--release", strings.Split(f.Releases, "\n")...)
+	w := argList(strings.Fields(f.MatchNameOrID + " " + f.Names))
+	w.add("-l", f.LabelSelector)
+	w.add("--fact", strings.Split(f.FactConditions, "\n")...)
+	w.add("--release", strings.Split(f.ReleaseConditions, "\n")...)
 	w.add("--owner", f.Owner)
 	w.add("--presence", f.Presence)
 	w.add("--lifecycle", f.Lifecycle)
@@ -96,7 +96,7 @@ func selectorArgs(f *wire.MachineFilter) []string {
 	}
 
 	w.addIf(len(w) == 0, "--all")
-	w.add("--except", strings.Fields(f.Except)...)
+	w.add("--except", strings.Fields(f.ExceptNames)...)
 	return w
 }
 

@@ -69,7 +69,7 @@ func (c *Client) findAudienceKey(ctx context.Context, m lookup.Machine) (orderfo
 	}
 
 	// An old agent cannot print its encryption key, so suggest an update instead.
-	if row, err := c.Client.Machine(ctx, m.ID); err == nil && row.Agent.Version != "" && len(row.Agent.Answers) == 0 {
+	if row, err := c.Client.Machine(ctx, m.ID); err == nil && row.Agent.Version != "" && len(row.Agent.FeatureAnswers) == 0 {
 		return orderformat.AudienceKey{}, fault.New(fault.Refused, tooold.CodeAgent,
 			"the agent on %s (version %s) or the plane is too old to support orders", m.DisplayName(), printable.Line(row.Agent.Version)).
 			WithSteps(remedy.Fix("", "update", name))
@@ -95,7 +95,7 @@ func missingKeySteps(name string, mode teamdir.Mode, hasEntry bool, report wire.
 		const how = "run agentd id --audience on the machine, then run this on your workstation with the output as ADDRESS"
 		return remedy.Fix(condition+how, "host", "audience", name, "ADDRESS").WithPlaceholder()
 	}
-	reportsNoTeam := report.Team == nil && len(report.Signers) > 0
+	reportsNoTeam := report.TeamReport == nil && len(report.Signers) > 0
 
 	switch {
 	case mode.HasChain() && reportsNoTeam && !hasEntry:
@@ -111,7 +111,7 @@ func missingKeySteps(name string, mode teamdir.Mode, hasEntry bool, report wire.
 			remedy.Fix("ask the user who admitted the machine to run", "team", "save", "--all"),
 			visit("only if that does not help, "),
 		}
-	case report.Team != nil:
+	case report.TeamReport != nil:
 		return []remedy.Step{
 			remedy.Inspect("the machine's team has its encryption key; to see how to join the team from this workstation", "overview"),
 			visit(""),

@@ -10,7 +10,7 @@ import (
 
 func TestMissingKeySteps(t *testing.T) {
 	outside := wire.MachineSigners{Signers: make([]wire.ReportedSigner, 1)}
-	inside := wire.MachineSigners{Signers: outside.Signers, Team: new(wire.TeamReport)}
+	inside := wire.MachineSigners{Signers: outside.Signers, TeamReport: new(wire.TeamReport)}
 
 	for _, c := range []struct {
 		name     string

@@ -62,7 +62,7 @@ func (m *TeamRecords) AuthorOf(o wire.OrderRecord) string {
 // the machine. Call AnnotateOrders with the order first.
 func (m *TeamRecords) IsWithinLimits(o wire.OrderRecord, key wire.Signer) bool {
 	found := m.ofOrder(o)
-	return found != nil && orderformat.CheckLimits(key, found.sampleOrder()) == nil
+	return found != nil && orderformat.CheckSignerLimits(key, found.sampleOrder()) == nil
 }
 
 // isUnconfined reports whether a key is in the team, and may run anything.
@@ -71,6 +71,6 @@ func isUnconfined(team *teamdir.View, fingerprint string) bool {
 	if key == nil {
 		return false
 	}
-	signer, err := teamlist.ParseKey(key.Line)
+	signer, err := teamlist.ParseSignerLine(key.Line)
 	return err == nil && !signer.HasAllowlist()
 }

@@ -29,12 +29,12 @@ func NewCancellation(before, after *FoundOrders) *Cancellation {
 	s := &Cancellation{Found: after, StopErrByMachine: map[string]error{}}
 	hadEnded := map[string]bool{}
 	for _, o := range before.Orders {
-		hadEnded[o.Machine] = wire.OrderEnded(o.State)
+		hadEnded[o.Machine] = wire.IsEndedOrderState(o.State)
 	}
 
 	for _, o := range after.Orders {
 		switch {
-		case !wire.OrderEnded(o.State):
+		case !wire.IsEndedOrderState(o.State):
 			s.Claimed = append(s.Claimed, o)
 		case o.State == wire.OrderCancelled && !hadEnded[o.Machine]:
 			s.CancelledCount++
@@ -74,7 +74,7 @@ func (c *Client) SendStops(ctx context.Context, of *Cancellation) (stopping []lo
 // rejected it.
 func (s *Cancellation) StopFailed(o wire.OrderRecord) bool {
 	obeyed := o.StopStatus == "" || o.StopStatus == wire.StopSent || o.StopStatus == wire.StopAccepted
-	return !wire.OrderEnded(o.State) && (s.StopErrByMachine[o.Machine] != nil || !obeyed)
+	return !wire.IsEndedOrderState(o.State) && (s.StopErrByMachine[o.Machine] != nil || !obeyed)
 }
 
 // CheckAllEnded returns an error unless all the orders have ended. "stopped" is true if the user passed --running, so that
@@ -83,7 +83,7 @@ func (s *Cancellation) CheckAllEnded(stopped bool) error {
 	var open, refused, undoing int
 	var askSigner remedy.Step
 	for _, o := range s.Claimed {
-		if !wire.OrderEnded(o.State) {
+		if !wire.IsEndedOrderState(o.State) {
 			open++
 			if wire.PhaseRank(o.Phase) >= wire.PhaseRank(wire.PhaseUndo) {
 				undoing++

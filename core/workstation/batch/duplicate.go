@@ -103,7 +103,7 @@ func (j *Job) overlapsAny(orders []wire.OrderRecord) bool {
 // count, or a nightly job would warn for as long as one laptop sleeps.
 func (j *Job) mayOverlap(o wire.OrderRecord) bool {
 	if o.State != wire.OrderWaiting {
-		return !o.Silent && (!wire.OrderEnded(o.State) || o.Awaits != "")
+		return !o.Silent && (!wire.IsEndedOrderState(o.State) || o.Awaits != "")
 	}
 	isAway := func(reason string) bool {
 		return reason == wire.Absent || reason == wire.Never || reason == wire.LifecycleStopped

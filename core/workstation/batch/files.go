@@ -54,11 +54,11 @@ func (p *Plan) filesFor(ctx context.Context, reservation depot.Reservation, job 
 	}
 
 	if repeated { // the plane keeps its existing orders and only compares digests, so no upload is needed
-		return &wire.OrderFiles{SHA256: job.Work.FilesSHA256}, nil
+		return &wire.OrderFiles{ArchiveSHA256: job.Work.FilesSHA256}, nil
 	}
 
 	for _, u := range earlier {
-		if u.Files.SHA256 == job.Work.FilesSHA256 && p.client.Depot.HasObject(ctx, u.Files.Index) {
+		if u.Files.ArchiveSHA256 == job.Work.FilesSHA256 && p.client.Depot.HasObject(ctx, u.Files.IndexPath) {
 			p.uploads = append(p.uploads, jobUpload{Upload: u, job: job})
 			return u.Files, nil
 		}
@@ -87,7 +87,7 @@ func (p *Plan) reusableUploads(ctx context.Context, expires time.Time) []*Upload
 		return nil
 	}
 	who, err := p.client.Client.Whoami(ctx) // a token may act for another user, who may have a batch with the same ID
-	return slices.DeleteFunc(list, func(u *Upload) bool { return err != nil || u.Submitter != cmp.Or(who.Person, who.Name) })
+	return slices.DeleteFunc(list, func(u *Upload) bool { return err != nil || u.Submitter != cmp.Or(who.ActsForPerson, who.Name) })
 }
 
 // setFilesDigest stores the digest of the files in "work". In a retry, "work" already has a digest, and setFilesDigest fails if
@@ -138,7 +138,7 @@ func (p *Plan) uploadFiles(ctx context.Context, reservation depot.Reservation, j
 		return nil, err // the stored record still shows an incomplete upload, which a later command would delete
 	}
 
-	return files, setFilesDigest(&job.Work, files.SHA256)
+	return files, setFilesDigest(&job.Work, files.ArchiveSHA256)
 }
 
 // finalizeUploads runs after a submission, whether or not it succeeded. It keeps the uploads that the plane's orders may

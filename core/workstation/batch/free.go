@@ -74,7 +74,7 @@ type quietPrinter struct{ Printer }
 func (p quietPrinter) Notef(format string, args ...any) { p.Verbosef(format, args...) }
 
 func (m *TeamRecords) depotHasFiles(ctx context.Context, record *teamRecord) bool {
-	return record.Upload != nil && record.Upload.Slot != "" && m.depot.HasObject(ctx, record.Upload.Files.Index)
+	return record.Upload != nil && record.Upload.Slot != "" && m.depot.HasObject(ctx, record.Upload.Files.IndexPath)
 }
 
 // withStoredFiles returns those of the batches whose files are still in the depot. Records usually outlive their files
@@ -103,7 +103,7 @@ func (f *Finder) isSuperseded(ctx context.Context, b wire.Batch, shared *TeamRec
 	if b.EndedAt == nil {
 		return false
 	}
-	orders, err := f.Results.Orders(ctx, wire.OrderFilter{Batch: b.ID, Submitter: b.Submitter})
+	orders, err := f.Results.Orders(ctx, wire.OrderFilter{BatchID: b.ID, Submitter: b.Submitter})
 	mayBeRetried := func(o wire.OrderRecord) bool {
 		return !o.Succeeded() && o.Code != wire.OrderReplaced && o.Code != wire.OrderMachineDeleted && !shared.hasSuccessor(o)
 	}
@@ -148,7 +148,7 @@ func (f *Finder) freeRecordedUploads(ctx context.Context, shared *TeamRecords, b
 		return 0, nil
 	}
 
-	orders, err := f.Results.Orders(ctx, wire.OrderFilter{Batch: b.ID, Submitter: b.Submitter})
+	orders, err := f.Results.Orders(ctx, wire.OrderFilter{BatchID: b.ID, Submitter: b.Submitter})
 	if err != nil || len(orders) < b.Size || slices.ContainsFunc(orders, func(o wire.OrderRecord) bool { return o.EndedAt == nil }) {
 		return 0, err
 	}

@@ -74,8 +74,8 @@ func TestFinishedAttempts(t *testing.T) { // R39
 			machine := b.machines[0].ID
 			respondWith(b, wire.Orders{Schema: wire.SchemaOrders, Orders: []wire.OrderRecord{
 				{Machine: machine, State: wire.OrderExpired, ID: "b.r1", Batch: "b"},
-				{Machine: machine, State: wire.OrderExpired, ID: "b", Batch: "b", Retried: true},
-				{Machine: machine, State: wire.OrderExpired, ID: "other", Batch: "other", Retried: true},
+				{Machine: machine, State: wire.OrderExpired, ID: "b", Batch: "b", WasRetried: true},
+				{Machine: machine, State: wire.OrderExpired, ID: "other", Batch: "other", WasRetried: true},
 			}})
 			found := &FoundOrders{Batch: &wire.Batch{ID: "b", Round: c.round}, Orders: []wire.OrderRecord{{State: wire.OrderDone}, {State: c.state}}}
 

@@ -21,7 +21,7 @@ const removerLifetime = 3 * time.Hour
 // FinishedAttempts returns the orders that may have uploaded fetched files. For a batch, those include the attempts that
 // a retry replaced. It returns an error unless all orders have finished.
 func (f *Finder) FinishedAttempts(ctx context.Context, found *FoundOrders) ([]wire.OrderRecord, error) {
-	isUnfinished := func(o wire.OrderRecord) bool { return !wire.OrderEnded(o.State) }
+	isUnfinished := func(o wire.OrderRecord) bool { return !wire.IsEndedOrderState(o.State) }
 	if slices.ContainsFunc(found.Orders, isUnfinished) {
 		return nil, fault.New(fault.NotYet, "not_yet", "%s has not finished; nothing was freed", found.Name).
 			WithSteps(
@@ -36,9 +36,9 @@ func (f *Finder) FinishedAttempts(ctx context.Context, found *FoundOrders) ([]wi
 		return attempts, nil
 	}
 
-	filter := wire.OrderFilter{Submitter: b.Submitter, Since: b.SubmittedAt}
+	filter := wire.OrderFilter{Submitter: b.Submitter, SubmittedSince: b.SubmittedAt}
 	err := f.Results.EachOrder(ctx, filter, func(o wire.OrderRecord, _ int) error {
-		if o.Batch == b.ID && o.Retried {
+		if o.Batch == b.ID && o.WasRetried {
 			attempts = append(attempts, o)
 		}
 		return nil

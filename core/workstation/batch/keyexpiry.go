@@ -44,7 +44,7 @@ func (c *Client) keyExpiry(ctx context.Context, fingerprint string, pending []*P
 	if inForce, _ := c.Plane.MemberLists().InForce(); inForce != nil {
 		if key, found := teamlist.FindKey(inForce.Keys, fingerprint); found {
 			if key.Limits != nil {
-				until = key.Limits.Until.Time
+				until = key.Limits.ValidUntil.Time
 			}
 			return until, "fleet team add"
 		}
@@ -57,7 +57,7 @@ func (c *Client) keyExpiry(ctx context.Context, fingerprint string, pending []*P
 
 	reports, _ := c.Client.ReportedSigners(ctx, ids) // a token without the scope read gets none
 	for _, report := range reports {
-		if end, ends := report.Until[fingerprint]; ends && (until.IsZero() || end.Before(until)) {
+		if end, ends := report.ValidUntilByKey[fingerprint]; ends && (until.IsZero() || end.Before(until)) {
 			until = end.Time
 		}
 	}

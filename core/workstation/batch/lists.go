@@ -49,28 +49,28 @@ func (p *Plan) attachMemberLists(ctx context.Context, pending []*PendingOrder) e
 
 	updates := map[teamlist.Digest]*teamlist.Update{"": new(inForce.UpdateSince(""))}
 	var reports map[string]wire.MachineSigners
-	if updates[""].Size() > smallListsBytes {
+	if updates[""].FormattedSizeBound() > smallListsBytes {
 		// Ask which member list each machine has, so as to send only newer ones. If that fails, send them all.
 		reports, _ = p.client.Client.ReportedSigners(ctx, ids)
 	}
 
-	if updates[""].Size() > wire.MaxSealedOrder {
+	if updates[""].FormattedSizeBound() > wire.MaxSealedOrder {
 		// Not all member lists fit into an order, so send the first and the newest ones. The update also carries the
 		// team's history, from which a machine can tell that lists were omitted and that the team has not forked.
-		updates[""] = new(inForce.PinnedUpdate(wire.MaxSealedOrder))
+		updates[""] = new(inForce.SnapshotUpdate(wire.MaxSealedOrder))
 	}
 
 	updatesAgent := p.request.About != nil && p.request.About.Kind == wire.KindUpdate
 	for _, po := range pending {
 		var known teamlist.Digest
-		if report := reports[po.ID].Team; report != nil && inForce.HasList(teamlist.Digest(report.ListDigest)) {
-			known = teamlist.Digest(report.ListDigest)
+		if report := reports[po.ID].TeamReport; report != nil && inForce.HasList(teamlist.Digest(report.MemberListDigest)) {
+			known = teamlist.Digest(report.MemberListDigest)
 		}
 		if updates[known] == nil {
 			updates[known] = new(inForce.UpdateSince(known))
 		}
 		po.memberLists = cmp.Or(po.job.MemberLists, updates[known])
-		if updatesAgent && po.memberLists.Size() > maxUpdateListsBytes {
+		if updatesAgent && po.memberLists.FormattedSizeBound() > maxUpdateListsBytes {
 			po.memberLists = nil
 		}
 	}
@@ -100,12 +100,12 @@ func prependMemberLists(update *teamlist.Update, signature []byte, textSize int)
 		kept = 1 // a shortened chain must still include the team's first list
 	}
 
-	for u.Size() > budget && len(u.Lists) > 2*kept {
+	for u.FormattedSizeBound() > budget && len(u.Lists) > 2*kept {
 		u.Lists = slices.Concat(u.Lists[:kept], u.Lists[kept+(len(u.Lists)-kept+7)/8:])
 	}
 
 	switch {
-	case u.Size() <= budget:
+	case u.FormattedSizeBound() <= budget:
 	case kept > 0:
 		u = *update
 		u.History = teamlist.History{}

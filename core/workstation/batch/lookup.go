@@ -73,7 +73,7 @@ func (f *Finder) Person(ctx context.Context) (string, error) {
 		return f.CachedPerson, nil
 	}
 	who, err := f.Client.Whoami(ctx)
-	f.CachedPerson = cmp.Or(who.Person, who.Name)
+	f.CachedPerson = cmp.Or(who.ActsForPerson, who.Name)
 	return f.CachedPerson, err
 }
 
@@ -140,7 +140,7 @@ func (f *Finder) findOnAllMachines(ctx context.Context, ref OrderRef) (*wire.Bat
 	}
 
 	if batch != nil {
-		orders, err := f.Results.Orders(ctx, wire.OrderFilter{Batch: batch.ID, Submitter: batch.Submitter})
+		orders, err := f.Results.Orders(ctx, wire.OrderFilter{BatchID: batch.ID, Submitter: batch.Submitter})
 		return batch, orders, err
 	}
 
@@ -253,7 +253,7 @@ func (f *Finder) FindOnMachine(ctx context.Context, ref OrderRef) (wire.OrderRec
 		return exact, nil
 	}
 
-	current, err := f.Results.Orders(ctx, wire.OrderFilter{Machine: machine, Batch: ref.ID, Submitter: ref.Person})
+	current, err := f.Results.Orders(ctx, wire.OrderFilter{MachineID: machine, BatchID: ref.ID, Submitter: ref.Person})
 	if err != nil && fault.Of(err).ExitStatus != fault.Usage { // a plane without batches refuses the filter
 		return exact, err
 	}
@@ -280,13 +280,13 @@ func (f *Finder) BatchSummary(found *FoundOrders) wire.Batch {
 	b.Orders = found.Orders
 	b.Counts = countOrders(found.Orders)
 	b.Argv = nil
-	b.Script = ""
+	b.ScriptName = ""
 
 	differs := func(o wire.OrderRecord) bool { return !slices.Equal(o.Argv, b.Orders[0].Argv) }
 	if len(b.Orders) > 0 && !slices.ContainsFunc(b.Orders, differs) {
 		b.Argv = b.Orders[0].Argv
 		if s := f.Store.Records().OfOrder(b.Orders[0]); s != nil && len(s.Work.Script) > 0 {
-			b.Script = string(s.Work.Argv[0])
+			b.ScriptName = string(s.Work.Argv[0])
 		}
 	}
 
@@ -312,11 +312,11 @@ func asBatch(orders []wire.OrderRecord) wire.Batch {
 }
 
 func countOrders(orders []wire.OrderRecord) wire.BatchCounts {
-	n := wire.BatchCounts{All: len(orders), States: map[string]int{}, Exits: map[int]int{}}
+	n := wire.BatchCounts{All: len(orders), States: map[string]int{}, ByExitCode: map[int]int{}}
 	for _, o := range orders {
 		n.States[o.State]++
 		if o.State == wire.OrderDone && o.Exit != nil {
-			n.Exits[*o.Exit]++
+			n.ByExitCode[*o.Exit]++
 		}
 
 		switch {

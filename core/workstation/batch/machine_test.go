@@ -42,7 +42,7 @@ func TestPerMachineFileRequiresConfirmedMachine(t *testing.T) { // R7, R48
 
 func TestSkippedMachineGetsNoOrder(t *testing.T) { // R48
 	r := newResults(t)
-	key, err := orderformat.NewKey()
+	key, err := orderformat.NewDecryptionKey()
 	r.must(err)
 	r.must(r.plane.MachineKeys().SaveAudienceKey(r.machine, localstate.AudienceKey{Value: strings.Repeat("a1", 32) + "." + key.Recipient()}))
 	c := &Client{Finder: &Finder{Plane: r.plane}}

@@ -111,11 +111,11 @@ func (p *Plan) readWindowLabels() error {
 		}
 
 		if po.job.overridesLabelWindow() {
-			po.overridesLabelWindow = releasestate.OverridesWindow(labels, po.job.Work.Window)
+			po.overridesLabelWindow = releasestate.WindowDiffersFromLabel(labels, po.job.Work.Window)
 			continue
 		}
 
-		if po.labelWindow, err = releasestate.Window(labels); err != nil {
+		if po.labelWindow, err = releasestate.WindowFromLabels(labels); err != nil {
 			po.SkipErr = fault.New(fault.Refused, CodeWindowUnusable, "no order was created because the machine has an invalid %s", err).
 				WithSteps(remedy.Fix("", "label", po.DisplayName(), releasestate.WindowLabel+"=WINDOW").WithPlaceholder())
 		}

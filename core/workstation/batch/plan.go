@@ -95,7 +95,7 @@ type PendingOrder struct {
 	audienceKey          orderformat.AudienceKey
 	predatesBatches      bool                          // the agent or the plane predates batches
 	missingFeatures      planeclient.MissingFeatureSet // the features that the agent is missing
-	perMachineFile       *wire.OrderEach
+	perMachineFile       *wire.PerMachineFile
 	labelWindow          wire.DailyWindow
 	overridesLabelWindow bool // the job's window overrides the machine's fleet.window label
 	utcOffset            string
@@ -244,9 +244,9 @@ func (p *Plan) Send(ctx context.Context) error {
 // orders, so useLatestRetries swaps in each machine's latest order, whose result is the one that matters.
 func (p *Plan) useLatestRetries(ctx context.Context, pending []*PendingOrder) {
 	retried := map[string]*PendingOrder{}
-	filter := wire.OrderFilter{Batch: p.request.Batch}
+	filter := wire.OrderFilter{BatchID: p.request.Batch}
 	for _, po := range withoutError(pending) {
-		if po.Order.Retried {
+		if po.Order.WasRetried {
 			retried[po.ID] = po
 			filter.Submitter = po.Order.Submitter
 		}
@@ -284,7 +284,7 @@ func withoutError(pending []*PendingOrder) (ready []*PendingOrder) {
 // order with the same ID was cancelled earlier.
 func (p *Plan) checkWillRun(po *PendingOrder) error {
 	o := po.Order
-	if o.MayHaveRun() {
+	if o.OutcomeLostInRestore() {
 		return MayHaveRunError(o)
 	}
 

@@ -34,7 +34,7 @@ type RelayResult struct {
 // record of the batch, because these orders cannot be retried.
 func (c *Client) RequestRelays(ctx context.Context, builtIn depot.Location, machines []lookup.Machine) ([]RelayResult, error) {
 	id := wire.NewOrderID()
-	job := &Job{FirstOrderID: id, Work: orderspec.Work{Argv: []wire.Exact{wire.RelayVerb}, Repair: true, Lifetime: relayOrderLifetime}}
+	job := &Job{FirstOrderID: id, Work: orderspec.Work{Argv: []wire.Exact{wire.RelaySubcommand}, Repair: true, Lifetime: relayOrderLifetime}}
 	plan := &Plan{client: c, request: Request{Batch: id, About: &wire.BatchAbout{Kind: wire.KindRelay}}}
 	pending, err := plan.prepareRelayOrders(ctx, job, machines)
 	if err != nil {
@@ -150,9 +150,9 @@ func (po *PendingOrder) addRelay(reservation depot.RelayReservation, person stri
 	}
 
 	personPlace, machinePlace := reservation.NewPlace()
-	po.order.Relay = &wire.OrderRelay{Place: machinePlace, Key: strings.TrimSpace(string(ssh.MarshalAuthorizedKey(key))),
-		Authority: certifier.Seed(), Person: person, Until: wire.HashedTime{Time: until}}
-	po.signed.text, err = po.order.SignedText()
-	pass := wire.RelayPass{Name: po.DisplayName(), Place: personPlace, Seed: private.Seed(), Authority: authority}
+	po.order.Relay = &wire.OrderRelay{Place: machinePlace, AuthorizedKey: strings.TrimSpace(string(ssh.MarshalAuthorizedKey(key))),
+		AuthoritySeed: certifier.Seed(), SigningPerson: person, Until: wire.HashedTime{Time: until}}
+	po.signed.text, err = po.order.TextToSign()
+	pass := wire.RelayClientPass{MachineName: po.DisplayName(), Place: personPlace, LoginKeySeed: private.Seed(), AuthorityPublicKey: authority}
 	return &localstate.Relay{Machine: po.ID, Order: po.order.ID, Until: until, Pass: pass}, err
 }

@@ -65,7 +65,7 @@ func (r Results) Releases(ctx context.Context) (wire.ReleaseReport, error) {
 	}
 	report := answer.WithoutVerifying()
 	for _, m := range report.Machines {
-		if err := cmp.Or(r.verifyAll(m.Orders), r.verifyAll(m.RepeatOrders)); err != nil {
+		if err := cmp.Or(r.verifyAll(m.Orders), r.verifyAll(m.RepeatInstallOrders)); err != nil {
 			return wire.ReleaseReport{}, err
 		}
 	}

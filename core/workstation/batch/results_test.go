@@ -34,7 +34,7 @@ func TestEveryQueryVerifiesResults(t *testing.T) { // R48
 	r := newResults(t)
 	r.must(r.plane.MachineKeys().SaveSigningKey(r.machine, r.key.Public()))
 	for key, want := range map[*machinekey.Key]bool{r.key: true, r.other: false} {
-		rows := []wire.OrderRecord{{Machine: r.machine, ID: "a", State: wire.OrderDone, Exit: new(0), Proof: r.proof(key, "a", orderformat.Ticket{}, 0)}}
+		rows := []wire.OrderRecord{{Machine: r.machine, ID: "a", State: wire.OrderDone, Exit: new(0), ResultProof: r.proof(key, "a", orderformat.ResultTicket{}, 0)}}
 		got := map[string]wire.OrderRecord{}
 		lists := NewResults(r.plane, clientOfPlane(t, wire.Orders{Schema: wire.SchemaOrders, Orders: rows}))
 		all, err := lists.Orders(t.Context(), wire.OrderFilter{})
@@ -50,10 +50,10 @@ func TestEveryQueryVerifiesResults(t *testing.T) { // R48
 		r.must(err)
 		got["CancelOrder"], err = single.CancelOrder(t.Context(), r.machine, "a")
 		r.must(err)
-		report := wire.ReleaseReport{Latest: []wire.ReleaseMark{}, Machines: []wire.ReleaseMachine{{Orders: rows, RepeatOrders: rows}}}
+		report := wire.ReleaseReport{Latest: []wire.ReleaseMark{}, Machines: []wire.ReleaseMachine{{Orders: rows, RepeatInstallOrders: rows}}}
 		report, err = NewResults(r.plane, clientOfPlane(t, report)).Releases(t.Context())
 		r.must(err)
-		got["Releases"], got["Repeats"] = report.Machines[0].Orders[0], report.Machines[0].RepeatOrders[0]
+		got["Releases"], got["Repeats"] = report.Machines[0].Orders[0], report.Machines[0].RepeatInstallOrders[0]
 		for query, o := range got {
 			if o.Succeeded() != want {
 				t.Errorf("%s: got state %s, want success %t", query, o.State, want)

@@ -212,7 +212,7 @@ func (c *Client) buildRetryJob(from *retrySource, machines []wire.MachineSortKey
 		}
 	}
 
-	err = lookup.SkipUnmatched(c.Plane, from.Filter.Selector, newcomers)
+	err = lookup.SkipUnmatched(c.Plane, from.Filter.LabelSelector, newcomers)
 	return job, err
 }
 
@@ -231,19 +231,19 @@ func (f *Finder) LaterBatches(ctx context.Context, b *wire.Batch, retry Request)
 	for _, job := range retry.Jobs {
 		for _, m := range job.Machines {
 			unseen[m.ID] = true
-			filters = append(filters, wire.OrderFilter{Machine: m.ID, Since: b.SubmittedAt})
+			filters = append(filters, wire.OrderFilter{MachineID: m.ID, SubmittedSince: b.SubmittedAt})
 		}
 	}
 
 	if len(filters) > maxPerMachineQueries {
-		filters = []wire.OrderFilter{{Since: b.SubmittedAt}}
+		filters = []wire.OrderFilter{{SubmittedSince: b.SubmittedAt}}
 	}
 
 	later := map[string][]string{}
 	for _, filter := range filters {
 		err := f.Results.EachOrder(ctx, filter, func(o wire.OrderRecord, _ int) error {
 			own := o.Batch == b.ID && o.Submitter == b.Submitter
-			if unseen[o.Machine] && !own && !o.Relay && o.StartedAt != nil { // orders arrive newest first
+			if unseen[o.Machine] && !own && !o.IsRelay && o.StartedAt != nil { // orders arrive newest first
 				delete(unseen, o.Machine)
 				name := o.Submitter + ":" + cmp.Or(o.Batch, o.ID)
 				later[name] = append(later[name], phrase.MachineNameOrID(o.MachineName, o.Machine))

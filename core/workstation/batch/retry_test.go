@@ -58,7 +58,7 @@ func TestRetryRefusesRecordOfRemovedKey(t *testing.T) { // R52
 		json.NewEncoder(w).Encode(wire.Orders{Schema: wire.SchemaOrders, Orders: found.Orders})
 	})
 	member := teamWith(fingerprint, "")
-	member.People[0].Keys[0].Line = signerfile.FullSigner(public).Key
+	member.People[0].Keys[0].Line = signerfile.FullAccessSigner(public).PublicKey
 
 	for want, team := range map[string]*teamdir.View{"": member, wire.OrderNotAllowed: teamWith("", fingerprint)} {
 		p := statetest.InTeam(t, wire.Machine{ID: id})

@@ -53,7 +53,7 @@ func (f *Finder) FindRetryScope(ctx context.Context, word string) (*RetryScope, 
 }
 
 func wasWithdrawn(o wire.OrderRecord) bool {
-	return !o.Retried && o.State == wire.OrderCancelled && o.Code == ""
+	return !o.WasRetried && o.State == wire.OrderCancelled && o.Code == ""
 }
 
 // ShouldRetry reports whether a retry repeats the order.
@@ -62,8 +62,8 @@ func (n *RetryScope) ShouldRetry(o wire.OrderRecord) bool {
 }
 
 func needsRetry(o wire.OrderRecord) bool {
-	return !o.Retried && o.Code != wire.OrderMachineDeleted &&
-		(o.Failed() || NotBegunError(o) != nil || o.MayHaveRun() || o.Code == wire.OrderNotRun)
+	return !o.WasRetried && o.Code != wire.OrderMachineDeleted &&
+		(o.Failed() || NotBegunError(o) != nil || o.OutcomeLostInRestore() || o.Code == wire.OrderNotRun)
 }
 
 // SkipsCancelled reports whether a retry leaves out orders that a user has cancelled.
@@ -147,7 +147,7 @@ func chooseRetry(n *RetryScope, records retrySources) (retryChoice, error) {
 
 	isWhole := n.selected.Batch != nil
 	for _, o := range n.Orders() {
-		if o.MayHaveRun() && isWhole { // the user must retry such an order explicitly, as MACHINE/ID
+		if o.OutcomeLostInRestore() && isWhole { // the user must retry such an order explicitly, as MACHINE/ID
 			choice.mayHaveRun = append(choice.mayHaveRun, phrase.MachineNameOrID(o.MachineName, o.Machine))
 			continue
 		}
@@ -198,5 +198,5 @@ func (choice *retryChoice) addNewMachines(records []*retrySource, withMissed boo
 
 func errNotRecorded(b *wire.Batch, what string) error {
 	return fault.New(fault.NotFound, "no_record", "this workstation has no saved command for %s", what).
-		WithSteps(remedy.Fix("on the workstation that submitted it at "+b.SubmittedAt.Display()+", which keeps the command for 30 days", "order", "retry", b.ID))
+		WithSteps(remedy.Fix("on the workstation that submitted it at "+b.SubmittedAt.DisplayLocal()+", which keeps the command for 30 days", "order", "retry", b.ID))
 }

@@ -70,7 +70,7 @@ func TestWhichOrdersRetryRepeats(t *testing.T) {
 		"running":             {order: wire.OrderRecord{State: wire.OrderRunning}},
 		"failure":             {order: failedOrder, want: "a=own"},
 		"refused":             {order: wire.OrderRecord{State: wire.OrderRefused}, want: "a=own"},
-		"retried already":     {order: wire.OrderRecord{State: wire.OrderDone, Exit: new(1), Retried: true}},
+		"retried already":     {order: wire.OrderRecord{State: wire.OrderDone, Exit: new(1), WasRetried: true}},
 		"cancelled by pacing": {order: wire.OrderRecord{State: wire.OrderCancelled, Code: wire.OrderBatchFailed}, want: "a=own"},
 		"cancelled by person": {order: wire.OrderRecord{State: wire.OrderCancelled}},
 		"with --cancelled":    {order: wire.OrderRecord{State: wire.OrderCancelled}, cancelled: true, want: "a=own"},

@@ -12,7 +12,7 @@ import (
 func TestSecretsAreWithheldFromUnconfirmedMachine(t *testing.T) { // R7, R48
 	r := newResults(t)
 	r.must(r.plane.MachineKeys().SaveAudienceKey(r.machine, localstate.AudienceKey{Name: "web"}))
-	each := func(EachReceiver) (*wire.OrderEach, error) { return new(wire.OrderEach), nil }
+	each := func(EachReceiver) (*wire.PerMachineFile, error) { return new(wire.PerMachineFile), nil }
 	for flag, job := range map[string]*Job{"--env-file": {HasSecretEnv: true}, "--each": {Each: each}} {
 		for label, want := range map[string]bool{"site": true, naming.UnconfirmedLabel: false} {
 			c := &Client{Finder: &Finder{Plane: r.plane}, AssumedLabels: map[string]map[string]string{r.machine: {label: "x"}}}

@@ -24,7 +24,7 @@ type Key interface {
 // hash tree, and this text is then leaf "leafIndex" of "tree". If tree is nil, the signature covers "text" alone.
 type signedText struct {
 	text      []byte
-	tree      *orderformat.Batch
+	tree      *orderformat.BatchTree
 	leafIndex int
 	signature []byte
 }
@@ -34,7 +34,7 @@ func (s signedText) content() []byte {
 	if s.tree == nil {
 		return s.text
 	}
-	return s.tree.Leaf(s.leafIndex)
+	return s.tree.LeafWithProof(s.leafIndex)
 }
 
 // signOrders builds and signs the orders. One signature covers all agents that support batches, and each older agent
@@ -73,7 +73,7 @@ func (p *Plan) signOrders(ctx context.Context, pending []*PendingOrder, now time
 	}
 
 	for _, po := range pending {
-		if po.signed.text, err = po.order.SignedText(); err != nil {
+		if po.signed.text, err = po.order.TextToSign(); err != nil {
 			return fault.Usagef("%w", err)
 		}
 	}
@@ -125,7 +125,7 @@ func (c *Client) signTogether(pending []*PendingOrder, what string, touch bool, 
 		texts[i] = leaf.text
 	}
 
-	tree, err := orderformat.NewBatch(texts)
+	tree, err := orderformat.NewBatchTree(texts)
 	if err != nil {
 		return err
 	}

@@ -61,7 +61,7 @@ func (c *Client) stopOrders(ctx context.Context, machines []lookup.Machine, orde
 func (po *PendingOrder) stopRequest(now time.Time) *wire.OrderStop {
 	return &wire.OrderStop{
 		Schema:   wire.SchemaStopText,
-		Order:    po.Order.ID,
+		OrderID:  po.Order.ID,
 		Machine:  po.ID,
 		Audience: po.audienceKey.Audience,
 		SignedAt: wire.HashedTime{Time: now},
@@ -74,7 +74,7 @@ func (c *Client) signStops(pending []*PendingOrder, now time.Time) error {
 	}
 
 	for _, po := range pending {
-		text, err := po.stopRequest(now).SignedText()
+		text, err := po.stopRequest(now).TextToSign()
 		if err != nil {
 			return err
 		}

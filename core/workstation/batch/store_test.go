@@ -16,7 +16,7 @@ import (
 func newStore(t *testing.T) *Store {
 	env := map[string]string{"HOME": t.TempDir()}
 	dirs := localstate.DirsOf(func(name string) string { return env[name] })
-	plane, err := dirs.SaveLogin(t.Context(), "https://a.example", "", "SHA256:x", wire.LoginAnswer{Token: "fs_x", Person: "dana"})
+	plane, err := dirs.SaveLogin(t.Context(), "https://a.example", "", "SHA256:x", wire.LoginAnswer{SessionToken: "fs_x", Person: "dana"})
 	if err != nil {
 		t.Fatal(err)
 	}

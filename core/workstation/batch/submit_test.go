@@ -57,7 +57,7 @@ func (n *notes) PrintFailures([]Target) bool         { return false }
 type bench struct {
 	*Client
 	key        securityKey
-	machineKey *orderformat.Key
+	machineKey *orderformat.DecryptionKey
 	machines   []lookup.Machine
 	notes      notes
 
@@ -76,10 +76,10 @@ func newBench(t *testing.T, machines int) *bench {
 	roots := string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}))
 	env := map[string]string{"HOME": t.TempDir()}
 	dirs := localstate.DirsOf(func(name string) string { return env[name] })
-	plane, loginErr := dirs.SaveLogin(t.Context(), server.URL, roots, "SHA256:x", wire.LoginAnswer{Token: "fs_x", Person: "dana"})
+	plane, loginErr := dirs.SaveLogin(t.Context(), server.URL, roots, "SHA256:x", wire.LoginAnswer{SessionToken: "fs_x", Person: "dana"})
 	client, clientErr := planeclient.New(planeclient.Options{URL: server.URL, RootsPEM: roots, Token: secret.FromString("fs_x")})
 
-	key, keyErr := orderformat.NewKey()
+	key, keyErr := orderformat.NewDecryptionKey()
 	if err := errors.Join(loginErr, clientErr, keyErr); err != nil {
 		t.Fatal(err)
 	}
@@ -107,7 +107,7 @@ func (b *bench) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 
 	if r.URL.Path == wire.PathOrderSupport {
-		json.NewEncoder(w).Encode(wire.OrderSupport{OlderAgents: b.older})
+		json.NewEncoder(w).Encode(wire.OrderSupport{OlderAgentMachines: b.older})
 		return
 	}
 
@@ -125,7 +125,7 @@ func (b *bench) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 	var answer wire.BatchSubmitted
 	for _, s := range part.Orders {
-		o := wire.OrderRecord{ID: s.ID, Machine: s.Machine, Batch: part.ID, Submitter: "dana", State: wire.OrderWaiting}
+		o := wire.OrderRecord{ID: s.ID, Machine: s.MachineID, Batch: part.BatchID, Submitter: "dana", State: wire.OrderWaiting}
 		answer.Results = append(answer.Results, wire.OrderResult{Order: &o})
 	}
 	json.NewEncoder(w).Encode(answer)
@@ -152,8 +152,8 @@ func TestBatchIsSignedOnceAndOlderAgentsGetWhatTheyUnderstand(t *testing.T) {
 	}
 
 	for _, s := range b.parts[0].Orders {
-		older := slices.Contains(b.older, s.Machine)
-		text, _, err := b.machineKey.Open(s.Sealed)
+		older := slices.Contains(b.older, s.MachineID)
+		text, _, err := b.machineKey.DecryptSignedText(s.SealedOrder)
 		if err == nil && !older {
 			text, _, err = orderformat.ParseLeaf(text)
 		}
@@ -162,7 +162,7 @@ func TestBatchIsSignedOnceAndOlderAgentsGetWhatTheyUnderstand(t *testing.T) {
 		}
 
 		o, err := wire.ParseOrder(text)
-		if err != nil || o.Machine != s.Machine || o.NeedsBatchFeature() == older || !s.InTurn {
+		if err != nil || o.Machine != s.MachineID || o.NeedsBatchFeature() == older || !s.InTurn {
 			t.Errorf("older agent: %v, in turn at the plane: %v, order: %s, %v", older, s.InTurn, text, err)
 		}
 	}

@@ -61,20 +61,20 @@ func createTeam(t *testing.T, p *localstate.Plane) (*Client, string) {
 	shared, err := depot.NewAgeKey()
 	must(errors.Join(signerErr, ownErr, err))
 	key := adminKey{signer: signer}
-	list := teamlist.List{Team: rand.Text(), Number: 1, Key: shared.PublicKey()}
-	list.Members = []teamlist.Member{{Name: "dana", Admin: true, Keys: []string{signerfile.FullSigner(signer.PublicKey()).Key}}}
+	list := teamlist.List{TeamID: rand.Text(), VersionNumber: 1, TeamAgeKey: shared.PublicKey()}
+	list.Members = []teamlist.Member{{Name: "dana", Admin: true, Keys: []string{signerfile.FullAccessSigner(signer.PublicKey()).PublicKey}}}
 	first, err := teamlist.SignList(list, key)
 	must(err)
 
 	env := map[string]string{"HOME": t.TempDir()}
 	dirs := localstate.DirsOf(func(name string) string { return env[name] })
-	state, err := dirs.TeamStateDir(list.Team)
+	state, err := dirs.TeamStateDir(list.TeamID)
 	must(err)
-	given := teamlist.Update{First: first.Digest, Head: first.Digest, Lists: []teamlist.File{first.File}}
+	given := teamlist.Update{FirstListDigest: first.Digest, HeadDigest: first.Digest, Lists: []teamlist.SignedFile{first.File}}
 	must(os.WriteFile(filepath.Join(state, localstate.TeamListsFile), given.Format(), 0o600))
 
-	view := &teamdir.View{Chain: &teamdir.ChainView{Identity: first.Digest, Pin: first.Digest, Key: list.Key}}
-	view.List.Team = list.Team
+	view := &teamdir.View{Chain: &teamdir.ChainView{Identity: first.Digest, Pin: first.Digest, Key: list.TeamAgeKey}}
+	view.List.Team = list.TeamID
 	must(p.Membership().Apply(t.Context(), dirs, view))
 	return &Client{Finder: &Finder{Plane: p}, Key: key, Depot: &localstate.Depot{Key: own}}, state
 }
@@ -92,7 +92,7 @@ func TestOrderNamesMemberListAndAuthor(t *testing.T) { // R49, R51
 		t.Fatal(err)
 	}
 
-	if po.memberLists == nil || po.memberLists.Head != p.client.Plane.Team().Chain.Pin {
+	if po.memberLists == nil || po.memberLists.HeadDigest != p.client.Plane.Team().Chain.Pin {
 		t.Errorf("got lists %v", po.memberLists)
 	}
 	if got := po.order.Env[wire.AuthorEnvVar]; got != "SHA256:colleague" {
@@ -122,9 +122,9 @@ func TestWithheldListStopsOnlyWorkOfOthers(t *testing.T) { // R46
 		t.Fatal(err)
 	}
 
-	for reported, refusal := range map[teamlist.Digest]string{team.Chain.Pin: "", teamlist.File("later").Digest(): "team_list_older"} {
-		report := wire.MachineSigners{Team: &wire.TeamReport{Identity: string(team.Chain.Identity), ListDigest: string(reported), Number: 2}}
-		report.Team.Signature, _ = key.Sign(machinekey.Signers, id, report.SignedText())
+	for reported, refusal := range map[teamlist.Digest]string{team.Chain.Pin: "", teamlist.SignedFile("later").TextDigest(): "team_list_older"} {
+		report := wire.MachineSigners{TeamReport: &wire.TeamReport{TeamIdentity: string(team.Chain.Identity), MemberListDigest: string(reported), ListNumber: 2}}
+		report.TeamReport.Signature, _ = key.Sign(machinekey.Signers, id, report.TextToSign())
 		c.Client = statetest.ClientWithHandler(t, func(w http.ResponseWriter, _ *http.Request) {
 			found := wire.ResolvedWord{Word: id, Machine: wire.Machine{ID: id}, Signers: &report}
 			json.NewEncoder(w).Encode(wire.Resolved{Schema: wire.SchemaResolved, Found: []wire.ResolvedWord{found}})

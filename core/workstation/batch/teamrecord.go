@@ -30,7 +30,7 @@ import (
 //   - A record applies only to the orders that it lists. The machine and expiry time must match, and so must the order's
 //     digest once the machine has signed a result. If several records match, the oldest wins: the true one was stored before
 //     the plane received the orders.
-//   - Once a machine has reported orderformat.Evidence, a record applies only if it has the same signature and command as the order.
+//   - Once a machine has reported orderformat.EvidenceDigest, a record applies only if it has the same signature and command as the order.
 //   - A record contains no variable values, standard input or local paths.
 type teamRecord struct {
 	Schema string `json:"schema"`
@@ -41,14 +41,14 @@ type teamRecord struct {
 	ExpiresAt time.Time         `json:"expires_at"`
 	Selected  []selectedMachine `json:"selected"`
 	Upload    *sharedUpload     `json:"upload,omitempty"`
-	// Author is the key that wrote the command, if another key signed it (see wire.Order.Author). Only an upgraded team
+	// Author is the key that wrote the command, if another key signed it (see wire.Order.AuthorFingerprint). Only an upgraded team
 	// records it, because older versions of fleet reject unknown fields.
 	Author string `json:"author,omitempty"`
 
 	// The remaining fields are not stored. They are set when the record is read.
 	signerKey        string            // the fingerprint of the signer
 	digestByMachine  map[string]string // by machine
-	evidence         string            // see orderformat.Evidence
+	evidence         string            // see orderformat.EvidenceDigest
 	mismatchReported bool              // see warnOfFalseRecords
 }
 
@@ -57,7 +57,7 @@ const schemaRecord = "fleet.batch-record/v1"
 // selectedMachine is a machine that the job selected, whether or not it got an order.
 type selectedMachine struct {
 	wire.MachineSortKey
-	Digest string `json:"digest,omitempty"` // see orderformat.Ticket; empty if the machine got no order
+	Digest string `json:"digest,omitempty"` // see orderformat.ResultTicket; empty if the machine got no order
 }
 
 // sharedUpload holds what a colleague needs to reuse or delete a batch's uploaded files. See Upload for the fields.
@@ -106,7 +106,7 @@ func parseRecord(v *teamdir.View, opened []byte) (*teamRecord, error) {
 		return nil, err
 	}
 
-	if holder, _ := v.KeyHolder(key); holder == nil && !v.List.IsFormer(key) {
+	if holder, _ := v.KeyHolder(key); holder == nil && !v.List.IsFormerKey(key) {
 		return nil, fmt.Errorf("its signer %s is not in the team", key)
 	}
 
@@ -120,7 +120,7 @@ func parseRecord(v *teamdir.View, opened []byte) (*teamRecord, error) {
 		m.Author = ""
 	}
 
-	m.evidence = orderformat.Evidence(message, key, m.sampleOrder())
+	m.evidence = orderformat.EvidenceDigest(message, key, m.sampleOrder())
 	m.Machines, m.Missed = nil, nil
 	for _, selected := range m.Selected {
 		if selected.Digest == "" {
@@ -163,12 +163,12 @@ func (m *teamRecord) sampleOrder() *wire.Order {
 // matchesOrder reports whether this is a true record of the order: it lists the order, and matches any evidence that the
 // machine reported.
 func (m *teamRecord) matchesOrder(o wire.OrderRecord) bool {
-	return m.listsOrder(o) && (o.Proof.Evidence == "" || o.Proof.Evidence == m.evidence)
+	return m.listsOrder(o) && (o.ResultProof.TeamRecordEvidence == "" || o.ResultProof.TeamRecordEvidence == m.evidence)
 }
 
 // listsOrder reports whether the record lists this order. Unlike matchesOrder, it does not check the machine's evidence.
 func (m *teamRecord) listsOrder(o wire.OrderRecord) bool {
 	digest, named := m.digestByMachine[o.Machine]
 	sameOrder := m.Batch == o.Batch && m.Order == o.ID && m.ExpiresAt.Equal(o.ExpiresAt.Time)
-	return named && sameOrder && (o.Proof.Digest == "" || o.Proof.Digest == digest)
+	return named && sameOrder && (o.ResultProof.OrderDigestPrefix == "" || o.ResultProof.OrderDigestPrefix == digest)
 }

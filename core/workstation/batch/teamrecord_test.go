@@ -27,19 +27,19 @@ func signedRecord(t testing.TB, seed byte, change func(*teamRecord)) (opened []b
 	change(m)
 	key, _ := ssh.NewSignerFromKey(ed25519.NewKeyFromSeed(bytes.Repeat([]byte{seed}, ed25519.SeedSize)))
 	text, _ := json.Marshal(m)
-	tree, _ := orderformat.NewBatch([][]byte{text})
+	tree, _ := orderformat.NewBatchTree([][]byte{text})
 
 	signature, err := artifact.Sign(tree.MessageToSign(), key, wire.NamespaceBatch)
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	return append(append(tree.Leaf(0), 0), signature...), ssh.FingerprintSHA256(key.PublicKey())
+	return append(append(tree.LeafWithProof(0), 0), signature...), ssh.FingerprintSHA256(key.PublicKey())
 }
 
 func teamWith(present, former string) *teamdir.View {
 	v := &teamdir.View{Chain: &teamdir.ChainView{Identity: "identity"}, People: []teamdir.Person{{Name: "dana", Keys: []teamdir.Key{{Fingerprint: present}}}}}
-	v.List.Former = []teamlist.FormerKey{{Name: "ira", Fingerprint: former}}
+	v.List.FormerKeys = []teamlist.FormerKey{{MemberName: "ira", Fingerprint: former}}
 	return v
 }
 
@@ -76,9 +76,9 @@ func TestTeamRecordSpeaksOnlyForItsOrders(t *testing.T) { // R52
 		"order":   func(o *wire.OrderRecord) { o.ID = "other" },
 		"machine": func(o *wire.OrderRecord) { o.Machine = "other" },
 		"expiry":  func(o *wire.OrderRecord) { o.ExpiresAt.Time = recordExpiry.Add(time.Millisecond) },
-		"digest":  func(o *wire.OrderRecord) { o.Proof.Digest = "other" },
+		"digest":  func(o *wire.OrderRecord) { o.ResultProof.OrderDigestPrefix = "other" },
 	} {
-		o := wire.OrderRecord{Batch: "b", ID: "o", Machine: "m1", ExpiresAt: wire.Time{Time: recordExpiry}, Proof: wire.ResultProof{Digest: "digest"}}
+		o := wire.OrderRecord{Batch: "b", ID: "o", Machine: "m1", ExpiresAt: wire.Time{Time: recordExpiry}, ResultProof: wire.ResultProof{OrderDigestPrefix: "digest"}}
 		change(&o)
 		if m.matchesOrder(o) != (name == "same") {
 			t.Errorf("%s: got %t", name, m.matchesOrder(o))
@@ -138,7 +138,7 @@ func TestRecordIsBoundToOrderThatRan(t *testing.T) { // R52
 	} {
 		m, err := parseRecord(teamWith(key, ""), c.record)
 		o := wire.OrderRecord{Batch: "b", ID: "o", Machine: "m1", ExpiresAt: wire.Time{Time: recordExpiry}}
-		o.Proof = wire.ResultProof{Digest: "digest", Evidence: orderformat.Evidence(message, key, &c.ran)}
+		o.ResultProof = wire.ResultProof{OrderDigestPrefix: "digest", TeamRecordEvidence: orderformat.EvidenceDigest(message, key, &c.ran)}
 		if err != nil || m.matchesOrder(o) != c.speaks {
 			t.Errorf("%s: want speaks=%t: %v", name, c.speaks, err)
 		}

@@ -180,7 +180,7 @@ func (m *TeamRecords) AnnotateOrders(ctx context.Context, orders []wire.OrderRec
 
 	var batches []string
 	for _, o := range orders {
-		if o.Batch != "" && !o.Relay {
+		if o.Batch != "" && !o.IsRelay {
 			batches = append(batches, o.Batch)
 		}
 	}
@@ -192,10 +192,10 @@ func (m *TeamRecords) AnnotateOrders(ctx context.Context, orders []wire.OrderRec
 
 	for i, o := range orders {
 		if found := m.ofOrder(o); found != nil {
-			orders[i].Signer, _ = m.signerName(found)
+			orders[i].SignerName, _ = m.signerName(found)
 			if len(o.Argv) == 0 {
 				orders[i].Argv = found.Work.Argv
-				orders[i].Fetch = found.Work.Fetch
+				orders[i].FetchPaths = found.Work.Fetch
 			}
 		} else {
 			m.warnOfFalseRecords(o)
@@ -220,9 +220,9 @@ func (m *TeamRecords) signerName(of *teamRecord) (name string, removed bool) {
 	if holder, _ := m.team.KeyHolder(of.signerKey); holder != nil {
 		return holder.Name, false
 	}
-	for _, former := range m.team.List.Former {
+	for _, former := range m.team.List.FormerKeys {
 		if former.Fingerprint == of.signerKey {
-			name = former.Name
+			name = former.MemberName
 		}
 	}
 	return name, true
@@ -232,7 +232,7 @@ func (m *TeamRecords) signerName(of *teamRecord) (name string, removed bool) {
 func (m *TeamRecords) Records(orders []wire.OrderRecord) (records []wire.BatchRecord) {
 	for _, found := range m.ofOrders(orders) {
 		r := found.toBatchRecord()
-		r.Signer, r.KeyRemoved = m.signerName(found)
+		r.SignerName, r.KeyRemoved = m.signerName(found)
 		records = append(records, r)
 	}
 	return records
@@ -240,8 +240,8 @@ func (m *TeamRecords) Records(orders []wire.OrderRecord) (records []wire.BatchRe
 
 // toBatchRecord converts the record for display. The caller fills in the signer's name.
 func (m *teamRecord) toBatchRecord() wire.BatchRecord {
-	return wire.BatchRecord{Order: m.Order, Key: m.signerKey, SignedAt: wire.Time{Time: m.At}, Argv: m.Work.Argv,
-		Options: optionArgs(&m.Submission), Selector: selectorArgs(m.Filter), Scripts: scriptsOf(m.Work)}
+	return wire.BatchRecord{OrderID: m.Order, KeyFingerprint: m.signerKey, SignedAt: wire.Time{Time: m.At}, Argv: m.Work.Argv,
+		OptionFlags: optionArgs(&m.Submission), SelectorFlags: selectorArgs(m.Filter), Scripts: scriptsOf(m.Work)}
 }
 
 // loadUploads reads the batches that have a record with an upload, and returns their IDs.

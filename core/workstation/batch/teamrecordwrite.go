@@ -80,7 +80,7 @@ func (p *Plan) teamRecordOf(job *Job, sample *wire.Order, now time.Time) (*teamR
 	m := &teamRecord{Schema: schemaRecord, Team: string(p.client.Plane.Team().Chain.Identity), ExpiresAt: sample.ExpiresAt.Time, Upload: job.sharedUpload}
 	m.Submission = Submission{Batch: p.request.Batch, At: now, FirstOrder: job.FirstOrderID, Order: sample.ID, Filter: job.Filter, Work: job.Work}
 	if p.client.Plane.Team().Mode().IsUpgraded() {
-		m.Author = sample.Author()
+		m.Author = sample.AuthorFingerprint()
 	}
 
 	job.Values.addDigests(&m.Submission)
@@ -97,11 +97,11 @@ func (p *Plan) teamRecordOf(job *Job, sample *wire.Order, now time.Time) (*teamR
 
 		selected := selectedMachine{MachineSortKey: wire.MachineSortKey{Name: po.Name, ID: po.ID}}
 		if po.order != nil {
-			ticket, err := po.audienceKey.Ticket(po.order, nil)
+			ticket, err := po.audienceKey.ResultTicket(po.order, nil)
 			if err != nil {
 				return nil, err
 			}
-			selected.Digest = ticket.Digest
+			selected.Digest = ticket.ContentDigest
 		}
 
 		m.Selected = append(m.Selected, selected)

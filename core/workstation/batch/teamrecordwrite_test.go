@@ -30,7 +30,7 @@ type grantsUntil struct {
 func (g grantsUntil) Until() time.Time { return g.until }
 
 func (g grantsUntil) Grant(depot.Slot, ...string) (wire.DepotGrant, error) {
-	return wire.DepotGrant{URL: "https://depot.example", Token: "token", Until: wire.HashedTime{Time: g.until}}, nil
+	return wire.DepotGrant{URL: "https://depot.example", Token: "token", ValidUntil: wire.HashedTime{Time: g.until}}, nil
 }
 
 type watchedShelf struct {

@@ -19,9 +19,9 @@ import (
 // The file is named ORDER.RANDOM, after the order's ID rather than the batch's. The plane reports which batch an order
 // belongs to, and could otherwise hide a ticket by naming the wrong batch.
 type Tickets struct {
-	Order    string                        `json:"order"`
-	At       time.Time                     `json:"at"`
-	Machines map[string]orderformat.Ticket `json:"machines"`
+	Order    string                              `json:"order"`
+	At       time.Time                           `json:"at"`
+	Machines map[string]orderformat.ResultTicket `json:"machines"`
 }
 
 // ticketIndex caches tickets and local records, so that a command reads each file once. It is filled on demand, and the
@@ -53,7 +53,7 @@ func (s *Store) ClearCache() {
 
 // datedTicket is a ticket with the time of its submission.
 type datedTicket struct {
-	orderformat.Ticket
+	orderformat.ResultTicket
 	submittedAt time.Time
 }
 
@@ -69,7 +69,7 @@ func (s *Store) ticketsOf(machine, id string) (tickets []datedTicket) {
 		if !has {
 			continue
 		}
-		if len(tickets) > 0 && tickets[0].Digest != ticket.Digest {
+		if len(tickets) > 0 && tickets[0].ContentDigest != ticket.ContentDigest {
 			tickets = nil
 		}
 		tickets = append(tickets, datedTicket{ticket, t.At})
@@ -144,17 +144,17 @@ func (p *Plan) saveTickets(pending []*PendingOrder, now time.Time) {
 			continue
 		}
 
-		ticket, err := po.audienceKey.Ticket(po.order, po.signed.content())
+		ticket, err := po.audienceKey.ResultTicket(po.order, po.signed.content())
 		if err != nil {
 			po.Err = err
 			continue
 		}
 
 		if po.job.RollsBack {
-			ticket.Challenge = ""
+			ticket.ChallengeSecret = ""
 		}
 		if byOrder[id] == nil {
-			byOrder[id] = &Tickets{Order: id, At: now, Machines: map[string]orderformat.Ticket{}}
+			byOrder[id] = &Tickets{Order: id, At: now, Machines: map[string]orderformat.ResultTicket{}}
 		}
 		byOrder[id].Machines[po.ID] = ticket
 	}

@@ -27,13 +27,13 @@ func (s *Store) verifyResult(o *wire.OrderRecord) error {
 		return err
 	}
 
-	signed := orderformat.Result{Machine: o.Machine, Order: o.ID, Exit: *o.Exit}.SignedBy(key, o.Proof)
+	signed := orderformat.Result{MachineID: o.Machine, OrderID: o.ID, ExitStatus: *o.Exit}.SignedBy(key, o.ResultProof)
 	if signed {
 		s.plane.MachineKeys().RequireResultProofs() // ignore a write error, which must not hide a valid result
 	}
 
-	sameCommand := len(tickets) == 0 || tickets[0].Digest == o.Proof.Digest
-	oldPlane := o.Proof == wire.ResultProof{} && !s.plane.MachineKeys().RequiresResultProofs()
+	sameCommand := len(tickets) == 0 || tickets[0].ContentDigest == o.ResultProof.OrderDigestPrefix
+	oldPlane := o.ResultProof == wire.ResultProof{} && !s.plane.MachineKeys().RequiresResultProofs()
 	if (signed && sameCommand) || oldPlane {
 		return nil
 	}
@@ -51,7 +51,7 @@ func (s *Store) verifyResult(o *wire.OrderRecord) error {
 // fleet forgets a key when it rolls an agent back, because the older agent may not sign its results. learnSigningKey therefore
 // ignores orders from before that time, which would bring the key back.
 func (s *Store) learnSigningKey(o *wire.OrderRecord, tickets []datedTicket) error {
-	if o.Proof.Voucher == "" || len(tickets) == 0 {
+	if o.ResultProof.KeyVoucher == "" || len(tickets) == 0 {
 		return nil
 	}
 
@@ -61,7 +61,7 @@ func (s *Store) learnSigningKey(o *wire.OrderRecord, tickets []datedTicket) erro
 	}
 
 	for _, t := range tickets {
-		if key := t.VouchedKey(o.Proof); key != "" && t.submittedAt.After(record.Since) {
+		if key := t.VouchedMachineKey(o.ResultProof); key != "" && t.submittedAt.After(record.Since) {
 			if err := s.plane.MachineKeys().RequireResultProofs(); err != nil {
 				return err
 			}

@@ -32,21 +32,21 @@ func (r results) must(err error) {
 	}
 }
 
-func (r results) submit(id string, in time.Duration) orderformat.Ticket {
-	ticket := orderformat.Ticket{Digest: "digest of " + id, Challenge: "challenge of " + id}
-	r.must(r.saveTickets(&Tickets{Order: id, At: time.Now().Add(in), Machines: map[string]orderformat.Ticket{r.machine: ticket}}))
+func (r results) submit(id string, in time.Duration) orderformat.ResultTicket {
+	ticket := orderformat.ResultTicket{ContentDigest: "digest of " + id, ChallengeSecret: "challenge of " + id}
+	r.must(r.saveTickets(&Tickets{Order: id, At: time.Now().Add(in), Machines: map[string]orderformat.ResultTicket{r.machine: ticket}}))
 	return ticket
 }
 
-func (r results) proof(key *machinekey.Key, id string, ticket orderformat.Ticket, exit int) wire.ResultProof {
-	proof, err := orderformat.Result{Machine: r.machine, Order: id, Exit: exit}.Prove(key, ticket)
+func (r results) proof(key *machinekey.Key, id string, ticket orderformat.ResultTicket, exit int) wire.ResultProof {
+	proof, err := orderformat.Result{MachineID: r.machine, OrderID: id, ExitStatus: exit}.SignProof(key, ticket)
 	r.must(err)
 	return proof
 }
 
 // believes reports whether the plane's claim of a success stands.
 func (r results) believes(id string, proof wire.ResultProof) bool {
-	o := wire.OrderRecord{Machine: r.machine, ID: id, Batch: "any", State: wire.OrderDone, Exit: new(0), Proof: proof}
+	o := wire.OrderRecord{Machine: r.machine, ID: id, Batch: "any", State: wire.OrderDone, Exit: new(0), ResultProof: proof}
 	r.must(r.verifyResult(&o))
 	return o.Succeeded()
 }
@@ -79,8 +79,8 @@ func TestOnlySignedResultIsSuccess(t *testing.T) { // R48
 		"another key":       r.proof(r.other, "a.1", ticket, 0),
 		"another exit code": r.proof(r.key, "a.1", ticket, 1),
 		"another order":     r.proof(r.key, "b", ticket, 0),
-		"another command":   r.proof(r.key, "a.1", orderformat.Ticket{Digest: "other"}, 0),
-		"a damaged proof":   {Digest: ticket.Digest, Signature: "?"},
+		"another command":   r.proof(r.key, "a.1", orderformat.ResultTicket{ContentDigest: "other"}, 0),
+		"a damaged proof":   {OrderDigestPrefix: ticket.ContentDigest, Signature: "?"},
 	} {
 		if r.believes("a.1", proof) {
 			t.Errorf("a result with %s is a success", name)
@@ -96,9 +96,9 @@ func TestResultTeachesKeyOnlyWithChallenge(t *testing.T) { // R48
 	r := newResults(t)
 	ticket := r.submit("a", -time.Hour)
 	genuine := r.proof(r.key, "a", ticket, 0)
-	swapped := r.proof(r.other, "a", orderformat.Ticket{Digest: ticket.Digest, Challenge: "a guess"}, 0)
+	swapped := r.proof(r.other, "a", orderformat.ResultTicket{ContentDigest: ticket.ContentDigest, ChallengeSecret: "a guess"}, 0)
 	r.believes("a", swapped)
-	swapped.Voucher = genuine.Voucher
+	swapped.KeyVoucher = genuine.KeyVoucher
 	r.believes("a", swapped)
 	r.wantKey("")
 
@@ -143,11 +143,11 @@ func TestKeyBindsLaterOrdersUntilAgentStopsSigning(t *testing.T) { // R39
 		}
 	}
 
-	learn(wire.Identity{OrderAudience: "a", OrderRecipient: "r", SigningKey: string(key.Public())})
+	learn(wire.Identity{OrderAudience: "a", OrderRecipientKey: "r", SigningKey: string(key.Public())})
 	learn(wire.Identity{}) // an agent that has just started
 	expect("earlier", "")
 	expect("later", key.Public())
 	expect("of-a-colleague", key.Public())
-	learn(wire.Identity{OrderAudience: "a", OrderRecipient: "r"})
+	learn(wire.Identity{OrderAudience: "a", OrderRecipientKey: "r"})
 	expect("later", "")
 }

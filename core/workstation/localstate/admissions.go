@@ -21,7 +21,7 @@ func (p *Plane) Admissions() Admissions { return Admissions{p} }
 
 // Admission holds the secrets from an admission file that this workstation created. When the machine joins, it sends
 // its encryption key through the plane in encrypted form, and these secrets decrypt and verify it (see join.AdmissionOpener).
-type Admission struct{ Secret, Key secret.Text }
+type Admission struct{ SealSecret, PrivateAgeKey secret.Text }
 
 type admissionFile struct {
 	Secret string `json:"secret"`
@@ -61,22 +61,22 @@ func (s Admissions) AreSharedWithTeam() bool { return Exists(s.plane.filePath(te
 
 // QueueOneTimeKeys queues an admission's public one-time keys for the team, so that colleagues can send the machine
 // orders before it has joined.
-func (s Admissions) QueueOneTimeKeys(machine string, keys join.Keys) error {
+func (s Admissions) QueueOneTimeKeys(machine string, keys join.PublicKeys) error {
 	return s.plane.Changes().queueForChainedTeam(TeamChange{Kind: ChangeJoin, Subject: machine, Value: keys.AudienceKey.String(), Key: keys.SigningKey})
 }
 
 // OneTimeKeys returns the keys that this workstation or a colleague recorded with QueueOneTimeKeys, or the zero value.
-func (s Admissions) OneTimeKeys(machine string) (join.Keys, error) {
+func (s Admissions) OneTimeKeys(machine string) (join.PublicKeys, error) {
 	shared, err := s.plane.TeamEntries().appliedEntries()
 	if err != nil {
-		return join.Keys{}, err
+		return join.PublicKeys{}, err
 	}
 	change := TeamChange{Kind: ChangeJoin, Subject: machine, Value: shared[machine].JoinAudienceKey, Key: shared[machine].JoinKey}
 	if err := durable.ReadJSON(s.plane.filePath(teamPendingDir, change.fileName()), &change); err != nil || change.Value == "" {
-		return join.Keys{}, err
+		return join.PublicKeys{}, err
 	}
 	audienceKey, err := orderformat.ParseAudienceKey(change.Value)
-	return join.Keys{AudienceKey: audienceKey, SigningKey: change.Key}, err
+	return join.PublicKeys{AudienceKey: audienceKey, SigningKey: change.Key}, err
 }
 
 // Save stores the secrets for a machine.
@@ -88,7 +88,7 @@ func (s Admissions) Save(machine string, a Admission) error {
 	if err != nil {
 		return err
 	}
-	return writeJSON(filepath.Join(dir, machine), admissionFile{a.Secret.Reveal(), a.Key.Reveal()})
+	return writeJSON(filepath.Join(dir, machine), admissionFile{a.SealSecret.Reveal(), a.PrivateAgeKey.Reveal()})
 }
 
 // Remove removes the secrets for a machine.

@@ -169,9 +169,9 @@ func (s MachineKeys) LearnAudienceKey(machine string, id wire.Identity) (Audienc
 		return known, err
 	}
 
-	value := orderformat.AudienceKeyOf(id)
-	if value != "" || known.Version != id.Version {
-		known.Value, known.Version = value, id.Version
+	value := orderformat.AudienceKeyString(id)
+	if value != "" || known.Version != id.AgentVersion {
+		known.Value, known.Version = value, id.AgentVersion
 	}
 
 	if value != "" {

@@ -14,7 +14,7 @@ import (
 
 // jobStateDir returns the job's own state directory, which is inside the account's.
 func (d Dirs) jobStateDir(account string) (string, error) {
-	dir := filepath.Join(account, "jobs", d.Job.Key.Digest().Hex()[:16], "fleet")
+	dir := filepath.Join(account, "jobs", d.Job.PrivateAgeKey.Digest().Hex()[:16], "fleet")
 	if !Exists(dir) && hasLegacyJobState(account, d.Job) {
 		if err := copyLegacyJobState(account, dir); err != nil {
 			return "", fmt.Errorf("cannot copy the job's earlier state: %w", err)
@@ -30,7 +30,7 @@ func hasLegacyJobState(account string, job *invitation.Invitation) bool {
 	if Exists(filepath.Join(account, "default-plane")) { // only a user's login writes this file
 		return false
 	}
-	passes, _ := fs.Glob(os.DirFS(account), TeamsDir+"/*/"+teamPassFile+"-"+job.Key.Digest().Hex()) // the pattern is valid
+	passes, _ := fs.Glob(os.DirFS(account), TeamsDir+"/*/"+teamPassFile+"-"+job.PrivateAgeKey.Digest().Hex()) // the pattern is valid
 	return len(passes) > 0
 }
 

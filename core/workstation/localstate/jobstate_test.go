@@ -10,7 +10,7 @@ import (
 )
 
 func TestJobInheritsEarlierStateButNoLogin(t *testing.T) {
-	job := &invitation.Invitation{Key: secret.FromString("key")}
+	job := &invitation.Invitation{PrivateAgeKey: secret.FromString("key")}
 	for other, keeps := range map[string]bool{"depot-key": true, "default-plane": false, "teams/T/depot-pass-other": true} {
 		home := t.TempDir()
 		dirs := DirsOf(func(name string) string { return map[string]string{"HOME": home}[name] })
@@ -21,7 +21,7 @@ func TestJobInheritsEarlierStateButNoLogin(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		for _, file := range []string{team + "/depot-pass-" + job.Key.Digest().Hex(), filepath.Join(account, other), account + "/session"} {
+		for _, file := range []string{team + "/depot-pass-" + job.PrivateAgeKey.Digest().Hex(), filepath.Join(account, other), account + "/session"} {
 			if err := os.WriteFile(file, nil, 0o600); err != nil {
 				t.Fatal(err)
 			}

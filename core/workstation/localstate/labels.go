@@ -34,7 +34,7 @@ func (s Changes) QueueLabels(machine string, req wire.LabelRequest) error {
 		}
 	}
 
-	for _, key := range req.Remove {
+	for _, key := range req.RemoveKeys {
 		if _, setToo := req.Set[key]; !setToo {
 			note(key, "", false)
 		}

@@ -45,9 +45,9 @@ func (s Login) Save(ctx context.Context, url, rootsPEM, key string, a wire.Login
 		s.plane.record.Person = a.Person
 		s.plane.record.Key = key
 		s.plane.record.Expires = a.ExpiresAt.String()
-		return durable.WriteFile(s.plane.filePath("session"), []byte(a.Token+"\n"), 0o600)
+		return durable.WriteFile(s.plane.filePath("session"), []byte(a.SessionToken+"\n"), 0o600)
 	})
-	if err == nil && slices.Contains(a.Features, wire.FeatureProofs) {
+	if err == nil && slices.Contains(a.PlaneFeatures, wire.FeatureProofs) {
 		return s.plane.MachineKeys().RequireResultProofs()
 	}
 

@@ -48,7 +48,7 @@ func (s MachineKeys) SaveSigningKey(machine string, key machinekey.Public) error
 	if !wire.IsMachineID(machine) {
 		return fmt.Errorf("%q is not a machine ID", machine)
 	}
-	if _, err := key.SSH(); err != nil && key != "" {
+	if _, err := key.ParseSSHKey(); err != nil && key != "" {
 		return err
 	}
 	if old, err := s.SigningKey(machine); err == nil && old == key {

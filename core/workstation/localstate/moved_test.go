@@ -25,7 +25,7 @@ func TestStateIsKeptAfterPlaneMoves(t *testing.T) {
 				if from != nil && how == "follow" {
 					moved = from.MoveToURL(ctx, d, url)
 				} else {
-					_, moved = d.SaveLogin(ctx, url, roots, "SHA256:x", wire.LoginAnswer{Token: "fs_abc", Person: "dana"})
+					_, moved = d.SaveLogin(ctx, url, roots, "SHA256:x", wire.LoginAnswer{SessionToken: "fs_abc", Person: "dana"})
 				}
 				p, err := d.OpenPlane(url)
 				if err := errors.Join(moved, err); err != nil {
@@ -83,7 +83,7 @@ func TestOnlyUnusedAdmissionsFollowPlane(t *testing.T) { // R7
 		id := wire.NewMachineID()
 		err := errors.Join(
 			from.MachineKeys().writeAudienceKey(id, AudienceKey{Name: "box", Value: audienceKey}),
-			from.Admissions().Save(id, Admission{Secret: secret.FromString("secret"), Key: secret.FromString("key")}),
+			from.Admissions().Save(id, Admission{SealSecret: secret.FromString("secret"), PrivateAgeKey: secret.FromString("key")}),
 			to.MachineKeys().copyAudienceKeys(from),
 		)
 		if err != nil {
@@ -91,7 +91,7 @@ func TestOnlyUnusedAdmissionsFollowPlane(t *testing.T) { // R7
 		}
 
 		copied, err := to.Admissions().Get(id)
-		if got := copied.Secret.Reveal() + " " + copied.Key.Reveal(); err != nil || got != want {
+		if got := copied.SealSecret.Reveal() + " " + copied.PrivateAgeKey.Reveal(); err != nil || got != want {
 			t.Errorf("encryption key %q: got %q, %v; want %q", audienceKey, got, err, want)
 		}
 	}

@@ -22,10 +22,10 @@ func (p *Plane) Relays() Relays { return Relays{p} }
 // Relay records a relayed connection, so that later commands can reuse it instead of sending the machine another
 // order. Pass contains an SSH key that works only for this connection.
 type Relay struct {
-	Machine string         `json:"machine"`
-	Order   string         `json:"order"`
-	Until   time.Time      `json:"until"`
-	Pass    wire.RelayPass `json:"pass"`
+	Machine string               `json:"machine"`
+	Order   string               `json:"order"`
+	Until   time.Time            `json:"until"`
+	Pass    wire.RelayClientPass `json:"pass"`
 }
 
 const relayDir = "meetings"

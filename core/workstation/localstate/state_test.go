@@ -23,7 +23,7 @@ func dirs(t *testing.T) Dirs {
 
 func login(t *testing.T, d Dirs, url string, ends time.Time) *Plane {
 	t.Helper()
-	p, err := d.SaveLogin(t.Context(), url, "system", "SHA256:x", wire.LoginAnswer{Token: "fs_abc", Person: "dana", ExpiresAt: wire.Time{Time: ends}})
+	p, err := d.SaveLogin(t.Context(), url, "system", "SHA256:x", wire.LoginAnswer{SessionToken: "fs_abc", Person: "dana", ExpiresAt: wire.Time{Time: ends}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -103,7 +103,7 @@ func TestLoginAtNewURLKeepsLinksAndURLs(t *testing.T) { // R26
 	var p *Plane
 	for _, login := range [][2]string{{"a", root("one")}, {"c", root("two")}, {"d", "system"}, {"b", root("one")}} {
 		var err error
-		if p, err = d.SaveLogin(t.Context(), "https://"+login[0]+".example", login[1], "SHA256:x", wire.LoginAnswer{Token: "fs_abc"}); err != nil {
+		if p, err = d.SaveLogin(t.Context(), "https://"+login[0]+".example", login[1], "SHA256:x", wire.LoginAnswer{SessionToken: "fs_abc"}); err != nil {
 			t.Fatal(err)
 		}
 		if login[0] != "b" {

@@ -56,7 +56,7 @@ type planeTeam struct {
 	mu           sync.Mutex
 	entriesByID  map[string]appliedEntry // nil until it has been read
 	idsByName    map[string][]string     // the IDs in entriesByID, by machine name; nil until it has been read
-	listsInForce *teamlist.InForce       // nil until it has been read
+	listsInForce *teamlist.Membership    // nil until it has been read
 }
 
 // Settings returns the user's settings for the team. They are empty if the plane has no team.

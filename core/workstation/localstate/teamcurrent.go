@@ -58,7 +58,7 @@ func (s MemberLists) CheckLatest(ctx context.Context, client *planeclient.Client
 	}
 
 	for _, id := range machines {
-		if s.ReportsUnknownList(inForce, id, reports[id]) && reports[id].Team.Number > v.List.Number {
+		if s.ReportsUnknownList(inForce, id, reports[id]) && reports[id].TeamReport.ListNumber > v.List.Number {
 			entry, _ := s.plane.TeamEntries().Get(id) // ReportsUnknownList has read it
 			f := s.newerListError(cmp.Or(entry.Name, id))
 			return f.AddSteps(remedy.Remove("if the machine forged the list, run", "delete", id).
@@ -71,17 +71,17 @@ func (s MemberLists) CheckLatest(ctx context.Context, client *planeclient.Client
 
 // ReportsUnknownList reports whether one of the team's machines has signed a report naming a member list that this workstation
 // does not have. That list may be newer, or on another branch.
-func (s MemberLists) ReportsUnknownList(inForce *teamlist.InForce, machine string, report wire.MachineSigners) bool {
+func (s MemberLists) ReportsUnknownList(inForce *teamlist.Membership, machine string, report wire.MachineSigners) bool {
 	v := s.plane.Team()
-	onMachine := report.Team
-	if onMachine == nil || onMachine.Identity != string(v.Chain.Identity) || !s.lacksList(inForce, onMachine.ListDigest) {
+	onMachine := report.TeamReport
+	if onMachine == nil || onMachine.TeamIdentity != string(v.Chain.Identity) || !s.lacksList(inForce, onMachine.MemberListDigest) {
 		return false
 	}
 	entry, _ := s.plane.TeamEntries().Get(machine)
 	return entry.ID != "" && s.isReportSigned(machine, report) && !s.plane.Changes().Has(TeamChange{Kind: ChangeDeleted, Subject: machine})
 }
 
-func (s MemberLists) lacksList(inForce *teamlist.InForce, digest string) bool {
+func (s MemberLists) lacksList(inForce *teamlist.Membership, digest string) bool {
 	chain := s.plane.Team().Chain
 	list := teamlist.Digest(digest)
 	isSide := slices.ContainsFunc(chain.Sides, func(s teamdir.Branch) bool { return s.Pin == list })
@@ -153,7 +153,7 @@ func (s MemberLists) CheckNoKeyDropped(ctx context.Context, client *planeclient.
 	// The depot does not name restricted keys, or removed keys that its own file of signers still accepts.
 	reports, _ := client.SignersWithNewerList(ctx, slices.Sorted(maps.Keys(shared)), v.List.Number)
 	for id, report := range reports {
-		if report.Incomplete || !s.ReportsUnknownList(inForce, id, report) || report.Team.Number <= v.List.Number {
+		if report.Incomplete || !s.ReportsUnknownList(inForce, id, report) || report.TeamReport.ListNumber <= v.List.Number {
 			continue
 		}
 		for _, key := range inForce.Signers() {
@@ -167,8 +167,8 @@ func (s MemberLists) CheckNoKeyDropped(ctx context.Context, client *planeclient.
 	return nil
 }
 
-func isListed(inForce *teamlist.InForce, key wire.Signer) bool {
-	_, found := teamlist.FindKey(inForce.Head.Keys(), key.Fingerprint)
+func isListed(inForce *teamlist.Membership, key wire.Signer) bool {
+	_, found := teamlist.FindKey(inForce.CurrentList.Keys(), key.Fingerprint)
 	return found
 }
 

@@ -22,7 +22,7 @@ func TestNewerListCountsOnlyIfTeamMachineSignedIt(t *testing.T) { // R46
 	own, _ := machinekey.Derive(secret.FromString("seed"), "one")
 	other, _ := machinekey.Derive(secret.FromString("seed"), "two")
 	inForce, id := firstListInForce(t), wire.NewMachineID()
-	first, later := inForce.Head.Digest, teamlist.File("later").Digest()
+	first, later := inForce.CurrentList.Digest, teamlist.SignedFile("later").TextDigest()
 	for name, c := range map[string]struct {
 		by         *machinekey.Key
 		team, list teamlist.Digest
@@ -35,8 +35,8 @@ func TestNewerListCountsOnlyIfTeamMachineSignedIt(t *testing.T) { // R46
 		p := &Plane{dir: t.TempDir()}
 		p.team.view = &teamdir.View{Chain: &teamdir.ChainView{Identity: first, Pin: first}}
 		p.team.entriesByID = map[string]appliedEntry{id: {Key: own.Public()}}
-		report := wire.MachineSigners{Team: &wire.TeamReport{Identity: string(c.team), ListDigest: string(c.list)}}
-		report.Team.Signature, _ = c.by.Sign(machinekey.Signers, id, report.SignedText())
+		report := wire.MachineSigners{TeamReport: &wire.TeamReport{TeamIdentity: string(c.team), MemberListDigest: string(c.list)}}
+		report.TeamReport.Signature, _ = c.by.Sign(machinekey.Signers, id, report.TextToSign())
 		if got := p.MemberLists().ReportsUnknownList(inForce, id, report); got != (name == "newer") {
 			t.Errorf("%s: got unknown %t", name, got)
 		}
@@ -51,7 +51,7 @@ func (k adminKey) Sign(message []byte, namespace string) ([]byte, error) {
 	return artifact.Sign(message, k.signer, namespace)
 }
 
-func firstListInForce(t *testing.T) *teamlist.InForce {
+func firstListInForce(t *testing.T) *teamlist.Membership {
 	key, keyErr := ssh.NewSignerFromKey(ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)))
 	//lint:ignore SA1019 released programs accept only X25519 keys
 	teamKey, err := age.GenerateX25519Identity()
@@ -59,14 +59,14 @@ func firstListInForce(t *testing.T) *teamlist.InForce {
 		t.Fatal(err)
 	}
 
-	list := teamlist.List{Team: rand.Text(), Number: 1, Key: teamKey.Recipient().String()}
-	list.Members = []teamlist.Member{{Name: "dana", Admin: true, Keys: []string{signerfile.FullSigner(key.PublicKey()).Key}}}
+	list := teamlist.List{TeamID: rand.Text(), VersionNumber: 1, TeamAgeKey: teamKey.Recipient().String()}
+	list.Members = []teamlist.Member{{Name: "dana", Admin: true, Keys: []string{signerfile.FullAccessSigner(key.PublicKey()).PublicKey}}}
 	first, err := teamlist.SignList(list, adminKey{key})
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	inForce, err := teamlist.FromFirstUpdate(teamlist.Update{First: first.Digest, Head: first.Digest, Lists: []teamlist.File{first.File}})
+	inForce, err := teamlist.FromTrustedUpdate(teamlist.Update{FirstListDigest: first.Digest, HeadDigest: first.Digest, Lists: []teamlist.SignedFile{first.File}})
 	if err != nil {
 		t.Fatal(err)
 	}

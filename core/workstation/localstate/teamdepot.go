@@ -55,12 +55,12 @@ func (d Dirs) InvitationKey(team string) (*depot.AgeKey, error) {
 		return nil, err
 	}
 
-	return KeyOfInvitation(invitation.Invitation{Key: secret.FromString(string(text))})
+	return KeyOfInvitation(invitation.Invitation{PrivateAgeKey: secret.FromString(string(text))})
 }
 
 // KeyOfInvitation parses an invitation's Key.
 func KeyOfInvitation(invited invitation.Invitation) (*depot.AgeKey, error) {
-	key, err := depot.ParseAgeKey(invited.Key)
+	key, err := depot.ParseAgeKey(invited.PrivateAgeKey)
 	if err != nil {
 		return nil, fault.Usagef("cannot read the invitation's key: %w", err)
 	}
@@ -91,7 +91,7 @@ func (d Dirs) TeamPass(team string, sign func(message []byte) ([]byte, error)) (
 
 	file := filepath.Join(state, teamPassFile)
 	if d.Job != nil {
-		file += "-" + d.Job.Key.Digest().Hex()
+		file += "-" + d.Job.PrivateAgeKey.Digest().Hex()
 	}
 
 	token, _ := ReadSecret(file) // on an error, the client requests a new pass

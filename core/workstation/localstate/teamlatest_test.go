@@ -23,10 +23,10 @@ import (
 func TestNothingIsEncryptedUnderOutdatedList(t *testing.T) { // R46
 	key, _ := machinekey.Derive(secret.FromString("seed"), "one")
 	inForce, id := firstListInForce(t), wire.NewMachineID()
-	first := inForce.Head.Digest
-	for list, want := range map[teamlist.Digest]string{first: "", teamlist.File("later").Digest(): "team_list_older"} {
-		report := wire.MachineSigners{Team: &wire.TeamReport{Identity: string(first), ListDigest: string(list), Number: 2}}
-		report.Team.Signature, _ = key.Sign(machinekey.Signers, id, report.SignedText())
+	first := inForce.CurrentList.Digest
+	for list, want := range map[teamlist.Digest]string{first: "", teamlist.SignedFile("later").TextDigest(): "team_list_older"} {
+		report := wire.MachineSigners{TeamReport: &wire.TeamReport{TeamIdentity: string(first), MemberListDigest: string(list), ListNumber: 2}}
+		report.TeamReport.Signature, _ = key.Sign(machinekey.Signers, id, report.TextToSign())
 		server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if strings.HasPrefix(r.URL.Path, depot.PathTeam) {
 				json.NewEncoder(w).Encode(depot.TeamState{ListDigest: string(list)})
@@ -79,7 +79,7 @@ func TestNothingIsEncryptedUnderOutdatedList(t *testing.T) { // R46
 func TestNewMachineGetsNoDroppedKey(t *testing.T) { // R46
 	key, _ := machinekey.Derive(secret.FromString("seed"), "one")
 	inForce, id := firstListInForce(t), wire.NewMachineID()
-	first, later := inForce.Head.Digest, teamlist.File("later").Digest()
+	first, later := inForce.CurrentList.Digest, teamlist.SignedFile("later").TextDigest()
 	dana := inForce.Signers()[0].Fingerprint
 
 	for _, row := range []struct {
@@ -99,11 +99,11 @@ func TestNewMachineGetsNoDroppedKey(t *testing.T) { // R46
 		{name: "depot is down"},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			report := wire.MachineSigners{Team: &wire.TeamReport{Identity: string(first), ListDigest: string(later), Number: 2}}
+			report := wire.MachineSigners{TeamReport: &wire.TeamReport{TeamIdentity: string(first), MemberListDigest: string(later), ListNumber: 2}}
 			if row.onMachine != "" {
 				report.Signers = []wire.ReportedSigner{{Fingerprint: dana, Kind: row.onMachine}}
 			}
-			report.Team.Signature, _ = key.Sign(machinekey.Signers, id, report.SignedText())
+			report.TeamReport.Signature, _ = key.Sign(machinekey.Signers, id, report.TextToSign())
 
 			server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				switch {

@@ -33,7 +33,7 @@ const maxListsFileSize = 256 << 20 // bytes
 //
 // The result can be older than Team().List: if the newest list only granted rights and was reverted in git, it is not
 // sent.
-func (s MemberLists) InForce() (*teamlist.InForce, error) {
+func (s MemberLists) InForce() (*teamlist.Membership, error) {
 	v := s.plane.Team()
 	if !v.Mode().HasChain() {
 		return nil, nil
@@ -55,7 +55,7 @@ func (s MemberLists) InForce() (*teamlist.InForce, error) {
 		return nil, fmt.Errorf("cannot read state: %w", err)
 	}
 
-	if s.plane.team.listsInForce, err = teamlist.Load(text); err != nil {
+	if s.plane.team.listsInForce, err = teamlist.LoadMembership(text); err != nil {
 		return nil, fmt.Errorf("cannot read state: %s: %w", file, err)
 	}
 
@@ -64,7 +64,7 @@ func (s MemberLists) InForce() (*teamlist.InForce, error) {
 
 // Deliverable is like InForce, but omits new grants that have not been uploaded to the depot yet (see
 // teamdir.Outbox.DeliverableLists). Use it for anything that is sent to machines.
-func (s MemberLists) Deliverable() (*teamlist.InForce, error) {
+func (s MemberLists) Deliverable() (*teamlist.Membership, error) {
 	inForce, err := s.InForce()
 	if err != nil || !s.plane.Team().Mode().InDepot() {
 		return inForce, err
@@ -84,12 +84,12 @@ func (s MemberLists) ForMachines() (*signerfile.TeamList, error) {
 
 // Flatten converts the result of InForce or Deliverable to the form that is sent to machines. The plane must have a
 // team.
-func (s MemberLists) Flatten(inForce *teamlist.InForce) signerfile.TeamList {
+func (s MemberLists) Flatten(inForce *teamlist.Membership) signerfile.TeamList {
 	v := s.plane.Team()
 	if inForce == nil {
 		return teamdir.FlatListForMachines(v)
 	}
-	list := inForce.FlatList(inForce.InitialUpdate())
+	list := inForce.TeamListWithUpdate(inForce.InitialUpdate())
 	list.SyncAuthorizedKeys = v.Settings != nil && v.Settings.AuthorizedKeys
 	return list
 }

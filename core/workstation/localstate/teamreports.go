@@ -9,12 +9,12 @@ import (
 // missing or its signature is invalid (R49). If this workstation does not know the machine's signing key yet, it
 // returns the part unverified.
 func (s MemberLists) VerifiedReport(machine string, report wire.MachineSigners) *wire.TeamReport {
-	if report.Team == nil {
+	if report.TeamReport == nil {
 		return nil
 	}
 	key, err := s.plane.MachineKeys().SigningKey(machine)
-	if err != nil || (key != "" && key.Verify(machinekey.Signers, machine, report.SignedText(), report.Team.Signature) != nil) {
+	if err != nil || (key != "" && key.Verify(machinekey.Signers, machine, report.TextToSign(), report.TeamReport.Signature) != nil) {
 		return nil
 	}
-	return report.Team
+	return report.TeamReport
 }

@@ -19,12 +19,12 @@ func TestPlaneCannotAlterConfirmation(t *testing.T) { // R49
 
 	report := func(key *machinekey.Key) wire.MachineSigners {
 		s := wire.MachineSigners{Incomplete: true, Signers: []wire.ReportedSigner{{Fingerprint: "a", Kind: wire.SignerFull}, {Fingerprint: "b"}},
-			Team: &wire.TeamReport{ListDigest: "old", Logins: []string{"c"}}}
-		signature, err := key.Sign(machinekey.Signers, machine, s.SignedText())
+			TeamReport: &wire.TeamReport{MemberListDigest: "old", FormerKeyLogins: []string{"c"}}}
+		signature, err := key.Sign(machinekey.Signers, machine, s.TextToSign())
 		if err != nil {
 			t.Fatal(err)
 		}
-		s.Team.Signature = signature
+		s.TeamReport.Signature = signature
 		return s
 	}
 	if p.MemberLists().VerifiedReport(machine, report(own)) == nil {
@@ -37,11 +37,11 @@ func TestPlaneCannotAlterConfirmation(t *testing.T) { // R49
 
 	for name, alter := range map[string]func(*wire.MachineSigners){
 		"another key":     func(s *wire.MachineSigners) { *s = report(other) },
-		"no signature":    func(s *wire.MachineSigners) { s.Team.Signature = nil },
-		"another list":    func(s *wire.MachineSigners) { s.Team.ListDigest = "new" },
+		"no signature":    func(s *wire.MachineSigners) { s.TeamReport.Signature = nil },
+		"another list":    func(s *wire.MachineSigners) { s.TeamReport.MemberListDigest = "new" },
 		"a hidden signer": func(s *wire.MachineSigners) { s.Signers = s.Signers[:1] },
 		"another kind":    func(s *wire.MachineSigners) { s.Signers[0].Kind = wire.SignerLimited },
-		"a hidden login":  func(s *wire.MachineSigners) { s.Team.Logins = nil },
+		"a hidden login":  func(s *wire.MachineSigners) { s.TeamReport.FormerKeyLogins = nil },
 		"a complete list": func(s *wire.MachineSigners) { s.Incomplete = false },
 	} {
 		s := report(own)

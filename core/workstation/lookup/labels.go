@@ -54,24 +54,24 @@ func CheckedMatches(
 		return nil, nil, err
 	}
 
-	if f.Selector == "" || len(signed) == 0 {
+	if f.LabelSelector == "" || len(signed) == 0 {
 		list, err = client.MachineNamesAndIDs(ctx, f)
 		return list, nil, err
 	}
 
-	selector, err := wire.ParseLabelSelector(f.Selector)
+	selector, err := wire.ParseLabelSelector(f.LabelSelector)
 	if err != nil {
 		return nil, nil, fault.Usagef("%w", err)
 	}
 
-	if f == (wire.MachineFilter{Selector: f.Selector}) {
+	if f == (wire.MachineFilter{LabelSelector: f.LabelSelector}) {
 		list, leftOut, err = compareMatches(ctx, client, f, selector, signed)
 		if err != nil || hasAllSigned(ctx, client, list, selector, signed) {
 			return list, leftOut, err
 		}
 	}
 
-	f.Selector = "" // the plane could also hide a machine behind a false label
+	f.LabelSelector = "" // the plane could also hide a machine behind a false label
 	return compareMatches(ctx, client, f, selector, signed)
 }
 

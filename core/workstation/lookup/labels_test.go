@@ -39,7 +39,7 @@ func planeWith(t *testing.T, m wire.Machine, signed string) (*localstate.Plane, 
 	roots := string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}))
 	env := map[string]string{"HOME": t.TempDir()}
 	dirs := localstate.DirsOf(func(name string) string { return env[name] })
-	p, err := dirs.SaveLogin(t.Context(), server.URL, roots, "SHA256:x", wire.LoginAnswer{Token: "fs_x", Person: "dana"})
+	p, err := dirs.SaveLogin(t.Context(), server.URL, roots, "SHA256:x", wire.LoginAnswer{SessionToken: "fs_x", Person: "dana"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -74,7 +74,7 @@ func TestSelectionSkipsMachineWithDisputedLabel(t *testing.T) { // R48
 	} {
 		m := wire.Machine{ID: wire.NewMachineID(), Name: "web", Labels: map[string]string{"ring": c.atPlane, "unsigned": "yes"}}
 		p, client := planeWith(t, m, c.signed)
-		list, leftOut, err := CheckedMatches(t.Context(), p, client, wire.MachineFilter{Selector: "ring=beta"})
+		list, leftOut, err := CheckedMatches(t.Context(), p, client, wire.MachineFilter{LabelSelector: "ring=beta"})
 		if err != nil || len(list) != 1 || hasCode(leftOut[m.ID], "label_disputed") != c.disputed {
 			t.Errorf("%s: got %v, left out %v, error %v; want disputed %t", name, list, leftOut, err, c.disputed)
 		}

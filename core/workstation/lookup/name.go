@@ -57,7 +57,7 @@ func AtPlane(ctx context.Context, p *planeclient.Client, word string, exact bool
 		return none, err
 	}
 
-	found, err := p.Machines(ctx, wire.MachineFilter{Match: word})
+	found, err := p.Machines(ctx, wire.MachineFilter{MatchNameOrID: word})
 	if err != nil {
 		return none, err
 	}

@@ -39,8 +39,8 @@ func FromLocalState(p *localstate.Plane, word string) (Machine, error) {
 
 		switch word {
 		case relay.Machine, name:
-			current = append(current, Machine{ID: relay.Machine, Name: cmp.Or(name, relay.Pass.Name)})
-		case relay.Pass.Name:
+			current = append(current, Machine{ID: relay.Machine, Name: cmp.Or(name, relay.Pass.MachineName)})
+		case relay.Pass.MachineName:
 			former = append(former, Machine{ID: relay.Machine, Name: word})
 		}
 	}

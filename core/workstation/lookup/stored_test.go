@@ -26,7 +26,7 @@ func TestRelayIsFoundByCurrentName(t *testing.T) { // R56
 		t.Run(c.name, func(t *testing.T) {
 			env := map[string]string{"HOME": t.TempDir()}
 			dirs := localstate.DirsOf(func(key string) string { return env[key] })
-			p, err := dirs.SaveLogin(t.Context(), "https://a.example", "", "SHA256:x", wire.LoginAnswer{Token: "fs_x", Person: "dana"})
+			p, err := dirs.SaveLogin(t.Context(), "https://a.example", "", "SHA256:x", wire.LoginAnswer{SessionToken: "fs_x", Person: "dana"})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -38,7 +38,7 @@ func TestRelayIsFoundByCurrentName(t *testing.T) { // R56
 			defer unlock()
 
 			err = errors.Join(
-				p.Relays().Save(&localstate.Relay{Machine: old, Until: time.Now().Add(time.Hour), Pass: wire.RelayPass{Name: "kiosk"}}),
+				p.Relays().Save(&localstate.Relay{Machine: old, Until: time.Now().Add(time.Hour), Pass: wire.RelayClientPass{MachineName: "kiosk"}}),
 				p.MachineKeys().SaveAudienceKey(old, localstate.AudienceKey{Name: c.oldName}),
 				p.MachineKeys().SaveAudienceKey(next, localstate.AudienceKey{Name: c.nextName}))
 			if err != nil {

@@ -95,8 +95,8 @@ func TestDryRunAssumesLabelsOnlyForItsMachines(t *testing.T) {
 	}{
 		"no change":       {nil, "map[role:kiosk site:north]"},
 		"a new value":     {&wire.LabelRequest{Set: map[string]string{"site": "south"}}, "map[role:kiosk site:south]"},
-		"a removal":       {&wire.LabelRequest{Remove: []string{"site"}}, "map[role:kiosk]"},
-		"set and removed": {&wire.LabelRequest{Set: map[string]string{"site": "south"}, Remove: []string{"site"}}, "map[role:kiosk site:south]"},
+		"a removal":       {&wire.LabelRequest{RemoveKeys: []string{"site"}}, "map[role:kiosk]"},
+		"set and removed": {&wire.LabelRequest{Set: map[string]string{"site": "south"}, RemoveKeys: []string{"site"}}, "map[role:kiosk site:south]"},
 	} {
 		r := historytest.NewReleaseWithRings("v1 good role=kiosk")
 		signed := r.MachineNamed("stable").Labels

@@ -24,7 +24,7 @@ func (s *sender) eachSource(ctx context.Context, r *history.Release, v *history.
 		byName[m.Name] = m
 	}
 
-	return func(to batch.EachReceiver) (each *wire.OrderEach, err error) {
+	return func(to batch.EachReceiver) (each *wire.PerMachineFile, err error) {
 		if !r.HasRings {
 			each, _, err = s.entriesOf(r, v).SealedEntry(ctx, to)
 			return each, err
@@ -46,14 +46,14 @@ func (s *sender) eachSource(ctx context.Context, r *history.Release, v *history.
 		}
 
 		if m != nil && bases[m.ID] != nil {
-			bases[m.ID].Entry = number
-			bases[m.ID].EntryName = m.Name
+			bases[m.ID].EachEntryNumber = number
+			bases[m.ID].EachEntryName = m.Name
 			if orderspec.IsLabelEntry(chosen) {
-				bases[m.ID].EntryName = chosen
+				bases[m.ID].EachEntryName = chosen
 			}
 		}
 
-		return each.WithNumber(number), nil
+		return each.WithEntryNumber(number), nil
 	}
 }
 

@@ -145,7 +145,7 @@ func (s *Snapshot) adoptEntries(ctx context.Context, r *history.Release, v *hist
 		signed, err := storage.OpenDocument[history.Header](s.shelf.Team.Chain.Identity, o, file)
 		hasCounted := err == nil && signed.Signer == signer && r.OnceTrustedEntriesFrom(v.SetID, signer)
 		if hasCounted {
-			if err := s.shelf.WriteEncoded(ctx, r, signed.Doc, teamlist.File(file).Text(), "a part of "+v.Mark().String()); err != nil {
+			if err := s.shelf.WriteEncoded(ctx, r, signed.Doc, teamlist.SignedFile(file).SignedText(), "a part of "+v.Mark().String()); err != nil {
 				return err
 			}
 		}

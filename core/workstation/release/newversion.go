@@ -159,7 +159,7 @@ func (s *sender) storeFiles(ctx context.Context, r *history.Release, v *history.
 		return errors.Join(fmt.Errorf("cannot upload the files: %w", err), left)
 	}
 
-	work.Work.FilesSHA256, job.Work.FilesSHA256 = work.Files.SHA256, work.Files.SHA256
+	work.Work.FilesSHA256, job.Work.FilesSHA256 = work.Files.ArchiveSHA256, work.Files.ArchiveSHA256
 	return nil
 }
 

@@ -48,11 +48,11 @@ func (s *sender) planPatchSources(r *history.Release, ready *preparedDelivery) p
 	if v.Content.Files != nil {
 		target = *v.Content.Files
 	} else if measured, err := filearchive.Measure(s.draftFiles.Paths()); err == nil {
-		target.SHA256 = v.Content.Work.FilesSHA256
+		target.ArchiveSHA256 = v.Content.Work.FilesSHA256
 		target.SizeBytes = measured.ContentBytes
 	}
 
-	useful := append([]string{target.SHA256}, basesOf(v.Content.Patches())...)
+	useful := append([]string{target.ArchiveSHA256}, basesOf(v.Content.Patches())...)
 	if ready.request.Jobs[0].ReuseFiles != nil {
 		useful = append(useful, planner.PatchBases(useful, plan.machines)...)
 	}
@@ -69,7 +69,7 @@ func (s *sender) planPatchSources(r *history.Release, ready *preparedDelivery) p
 // suggestAllowPatches returns a note for a job that lacks --allow-patches, or nothing.
 func (s *sender) suggestAllowPatches(r *history.Release) []string {
 	own, err := s.shelf.SigningKey(r)
-	if err != nil || !own.HasAllowlist() || signerfile.AllowsPatches(own.Signer) {
+	if err != nil || !own.HasAllowlist() || signerfile.HasPatchRight(own.Signer) {
 		return nil
 	}
 	grant := printable.ShellCommand("fleet", "team", "add", own.Comment, "--keep-limits", "--allow-patches")
@@ -97,8 +97,8 @@ func (s *sender) findInstalledFiles(r *history.Release, d *planner.Delivery, ord
 			continue
 		}
 		if files := s.shelf.ReadableFiles(r, v); files != nil {
-			digests[number] = files.SHA256
-			found.archiveByDigest[files.SHA256] = files
+			digests[number] = files.ArchiveSHA256
+			found.archiveByDigest[files.ArchiveSHA256] = files
 		}
 	}
 
@@ -124,7 +124,7 @@ func (s *sender) addPatches(ctx context.Context, r *history.Release, ready *prep
 
 	machines := ready.patchSources.machines
 	patches := work.Patches() // a promotion keeps those of its version
-	covered := append(basesOf(patches), work.Files.SHA256)
+	covered := append(basesOf(patches), work.Files.ArchiveSHA256)
 	bases := planner.PatchBases(covered, machines)
 	if !slices.Contains(covered, "") && planner.WantsBaselessPatch(work.Files, slices.Concat(covered, bases), machines) {
 		bases = append(bases, "")
@@ -132,7 +132,7 @@ func (s *sender) addPatches(ctx context.Context, r *history.Release, ready *prep
 
 	maker := patchMaker{sender: s, release: r, delivery: ready, files: work.Files, store: s.shelf.Store}
 	patches = append(patches, maker.makeAll(ctx, history.FilesPrefix(v.Release, v.Number)+history.PatchMarker, bases)...)
-	planner.SortPatches(patches, planner.PatchBases([]string{work.Files.SHA256}, machines))
+	planner.SortPatches(patches, planner.PatchBases([]string{work.Files.ArchiveSHA256}, machines))
 	if len(patches) > 0 {
 		work.Patch, work.MorePatches = patches[0], patches[1:]
 	}
@@ -152,7 +152,7 @@ func (s *sender) filesSource(r *history.Release, ready *preparedDelivery) func(c
 	var uploaded *depot.ShelfArchive
 	if ready.UploadsOwnFiles {
 		uploaded = s.shelf.UploadedFiles(r, v)
-		if uploaded == nil || uploaded.SHA256 != v.Content.Work.FilesSHA256 {
+		if uploaded == nil || uploaded.ArchiveSHA256 != v.Content.Work.FilesSHA256 {
 			return nil
 		}
 	}
@@ -182,10 +182,10 @@ func (s *sender) withMissingPatches(ctx context.Context, r *history.Release, rea
 
 	machines := ready.patchSources.machines
 	patches := ready.Version.Content.Patches()
-	bases := planner.PatchBases(append(basesOf(patches), files.SHA256), machines)
+	bases := planner.PatchBases(append(basesOf(patches), files.ArchiveSHA256), machines)
 	maker := patchMaker{sender: s, release: r, delivery: ready, files: files, store: expiringShelf{s.shelf.Store, until}}
 	patches = append(patches, maker.makeAll(ctx, history.ShelfPrefix+r.Name+"/"+history.PatchMarker+strings.ToLower(rand.Text())+"-", bases)...)
-	planner.SortPatches(patches, planner.PatchBases([]string{files.SHA256}, machines))
+	planner.SortPatches(patches, planner.PatchBases([]string{files.ArchiveSHA256}, machines))
 	return patches
 }
 
@@ -322,7 +322,7 @@ func (s *scratchFiles) copyArchive(archive io.Reader, want *depot.ShelfArchive) 
 	return s.write(func(w io.Writer) error {
 		hash := sha256.New()
 		_, err := io.Copy(io.MultiWriter(w, hash), io.LimitReader(archive, depot.MaxStoredArchiveBytes))
-		if err == nil && hex.EncodeToString(hash.Sum(nil)) != want.SHA256 {
+		if err == nil && hex.EncodeToString(hash.Sum(nil)) != want.ArchiveSHA256 {
 			return errors.New("the files have changed since they were uploaded")
 		}
 		return err

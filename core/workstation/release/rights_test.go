@@ -36,7 +36,7 @@ func TestLimitedKeyCannotManageRelease(t *testing.T) { // R53
 	}
 
 	r.Rights.Keys[0].OrdersOnly = true
-	r.Rights.Keys[0].Limits = &wire.SignerLimits{Releases: []string{"till"}}
+	r.Rights.Keys[0].Limits = &wire.SignerLimits{PublishableReleases: []string{"till"}}
 	errs := map[string]error{"back": s.beginRollback(r)}
 	_, errs["promote"] = s.PlanPromote(t.Context(), r, planner.Promotion{}, planner.PromoteOptions{})
 	_, errs["rm"] = s.Remove(t.Context(), r)

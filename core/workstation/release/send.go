@@ -69,7 +69,7 @@ func (s *sender) newRequest(ctx context.Context, r *history.Release, d *planner.
 	request = batch.Request{Batch: v.BatchID(), Pacing: d.Content.Pacing, About: d.Content.Machines.BatchAbout(v.Mark()), BatchesRequiredBy: "releases"}
 	if d.IsCatchUp {
 		request.Batch += "-" + strings.ToLower(rand.Text()[:4])
-		request.About.CatchesUp = !v.IsRemoval()
+		request.About.IsCatchUp = !v.IsRemoval()
 	}
 
 	if r.HasRings && r.PlaneHasRings {
@@ -127,7 +127,7 @@ func (s *sender) continueBatch(ctx context.Context, d *planner.Delivery, request
 	request.Submitter = live.Submitter
 	request.Pacing = live.Pacing
 	request.ExistingTargets = map[string]bool{}
-	err := s.client.Results.EachOrder(ctx, wire.OrderFilter{Batch: live.ID, Submitter: live.Submitter}, func(o wire.OrderRecord, _ int) error {
+	err := s.client.Results.EachOrder(ctx, wire.OrderFilter{BatchID: live.ID, Submitter: live.Submitter}, func(o wire.OrderRecord, _ int) error {
 		request.ExistingTargets[o.Machine] = true
 		return nil
 	})
@@ -206,7 +206,7 @@ func (s *sender) checkKeyLimits(r *history.Release, job *batch.Job) error {
 		return err
 	}
 	now := time.Now()
-	if err := orderformat.CheckAllowed(own.Signer, job.SampleOrder(now), now); err != nil {
+	if err := orderformat.CheckExpiryAndLimits(own.Signer, job.SampleOrder(now), now); err != nil {
 		return fault.New(fault.Refused, wire.OrderNotAllowed, "%s cannot publish this: %w", own.Comment, err).
 			WithSteps(remedy.Fix("an administrator can change a key's limits with fleet team add"))
 	}

@@ -169,7 +169,7 @@ func relabelled(labels map[string]string, change *wire.LabelRequest) map[string]
 	}
 	after := map[string]string{}
 	maps.Copy(after, labels)
-	for _, key := range change.Remove {
+	for _, key := range change.RemoveKeys {
 		delete(after, key)
 	}
 	maps.Copy(after, change.Set)

@@ -53,8 +53,8 @@ func Find(ctx context.Context, deps team.Deps, client *planeclient.Client) (File
 		return Files{}, err
 	}
 
-	found := Files{rotatedAtByKind: tokens.ReplacedAt}
-	if found.all, err = unusedAdmissions(ctx, client, tokens.Admissions); err != nil {
+	found := Files{rotatedAtByKind: tokens.MaterialReplacedAt}
+	if found.all, err = unusedAdmissions(ctx, client, tokens.AdmissionMachineIDs); err != nil {
 		return found, err
 	}
 
@@ -82,7 +82,7 @@ func unusedAdmissions(ctx context.Context, client *planeclient.Client, withToken
 func activeImages(recorded []team.Image, tokens []wire.ImageToken) []joinFile {
 	byKey := map[string]joinFile{}
 	for _, token := range tokens {
-		byKey[token.Key] = joinFile{name: token.Name, createdAt: token.CreatedAt.Time, hasJoinToken: true}
+		byKey[token.ImagePublicKey] = joinFile{name: token.ImageName, createdAt: token.CreatedAt.Time, hasJoinToken: true}
 	}
 
 	for _, image := range recorded {

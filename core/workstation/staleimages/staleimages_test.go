@@ -13,7 +13,7 @@ import (
 func TestFilesEndWithWhatTheyDependOn(t *testing.T) { // R26
 	day := func(n int) wire.Time { return wire.Time{Time: time.Date(2026, 1, n, 0, 0, 0, 0, time.UTC)} }
 	token := func(name, key string, made int) wire.ImageToken {
-		return wire.ImageToken{ImageTokenRequest: wire.ImageTokenRequest{Name: name, Key: key}, CreatedAt: day(made)}
+		return wire.ImageToken{ImageTokenRequest: wire.ImageTokenRequest{ImageName: name, ImagePublicKey: key}, CreatedAt: day(made)}
 	}
 
 	all := activeImages([]team.Image{

@@ -30,7 +30,7 @@ type groupPassword struct {
 }
 
 func (r Request) tryPassword(text []byte) error {
-	return r.TryPassword(&wire.SudoPassword{Text: slices.Clone(text), HostKey: r.Host.Key})
+	return r.TryPassword(&wire.SudoPassword{Text: slices.Clone(text), HostKeyFingerprint: r.Host.Key})
 }
 
 // id identifies a host in groupsFile. It includes the host key, because different hosts behind different jump hosts can

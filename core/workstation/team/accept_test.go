@@ -59,14 +59,14 @@ func TestParallelJobsFlushNoMoreThanOne(t *testing.T) { // R56
 		computer, err := depot.NewAgeKey()
 		check(err)
 		dir, key := t.TempDir(), keyInMemory{signer}
-		admin := teamlist.Member{Name: "dana", Admin: true, Keys: []string{signerfile.FullSigner(signer.PublicKey()).Key}}
+		admin := teamlist.Member{Name: "dana", Admin: true, Keys: []string{signerfile.FullAccessSigner(signer.PublicKey()).PublicKey}}
 		pin, err := teamdir.Create(dir, admin, computer.PublicKey(), teamlist.CarrierGit, key)
 		check(err)
 
 		newWorkstation := func() localstate.Dirs {
 			env := map[string]string{"HOME": t.TempDir()}
 			dirs := localstate.DirsOf(func(name string) string { return env[name] })
-			_, err := dirs.SaveLogin(t.Context(), jobsPlane, "", "SHA256:x", wire.LoginAnswer{Token: "fs_x", Person: "dana"})
+			_, err := dirs.SaveLogin(t.Context(), jobsPlane, "", "SHA256:x", wire.LoginAnswer{SessionToken: "fs_x", Person: "dana"})
 			check(err)
 			startJob(t, dirs, dir, string(pin))
 			return dirs

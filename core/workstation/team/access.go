@@ -82,13 +82,13 @@ func accessOf(v *teamdir.View, member teamdir.Person, key wire.Signer) Access {
 }
 
 func (a *Access) addMachines(key wire.Signer, machines []teamdir.Machine, older map[string]string) {
-	a.Everywhere = len(limitsOf(key).OnMachines) == 0
+	a.Everywhere = len(limitsOf(key).OnMachineTags) == 0
 	if !key.NeedsAccessFeature() || key.IsViewOnly() {
 		return
 	}
 
 	for _, m := range machines {
-		if !key.IsValidOn(m.AudienceKey) {
+		if !key.IsValidOnMachine(m.AudienceKey) {
 			continue
 		}
 		if !a.Everywhere {
@@ -99,14 +99,14 @@ func (a *Access) addMachines(key wire.Signer, machines []teamdir.Machine, older 
 		}
 	}
 
-	a.Selector = key.Limits.Selector
+	a.Selector = key.Limits.SourceSelector
 	if a.Selector == "" {
 		return
 	}
 
 	matching, _ := MachineScope{Selector: a.Selector}.Match(machines) // a malformed selector matches nothing
 	for _, m := range matching {
-		if !key.IsValidOn(m.AudienceKey) {
+		if !key.IsValidOnMachine(m.AudienceKey) {
 			a.Lacking = append(a.Lacking, m.DisplayName())
 		}
 	}
@@ -120,7 +120,7 @@ func (a *Access) addReplacements(key wire.Signer, machines []teamdir.Machine) {
 
 	inScope := scopedMachineNames(key, machines)
 	for _, m := range machines {
-		if slices.Contains(inScope, m.Name) && !key.IsValidOn(m.AudienceKey) {
+		if slices.Contains(inScope, m.Name) && !key.IsValidOnMachine(m.AudienceKey) {
 			a.Replacements = append(a.Replacements, m.DisplayName())
 		}
 	}
@@ -133,7 +133,7 @@ func (a *Access) addReplacements(key wire.Signer, machines []teamdir.Machine) {
 // scopedMachineNames returns the names of the machines that a key has access to, or of their replacements.
 func scopedMachineNames(key wire.Signer, machines []teamdir.Machine) (names []string) {
 	for _, m := range machines {
-		if !m.Deleted && key.IsValidOn(m.AudienceKey) {
+		if !m.Deleted && key.IsValidOnMachine(m.AudienceKey) {
 			names = append(names, cmp.Or(m.Labels[naming.ReplacedByLabel], m.DisplayName()))
 		}
 	}
@@ -142,7 +142,7 @@ func scopedMachineNames(key wire.Signer, machines []teamdir.Machine) (names []st
 
 // RegrantCommand returns the command that moves the access of a key with --on from replaced machines to their replacements.
 func RegrantCommand(member string, key wire.Signer, machines []teamdir.Machine) string {
-	on := cmp.Or(key.Limits.Selector, strings.Join(nameset.FoldIntoRanges(scopedMachineNames(key, machines)), ","))
+	on := cmp.Or(key.Limits.SourceSelector, strings.Join(nameset.FoldIntoRanges(scopedMachineNames(key, machines)), ","))
 	return printable.ShellCommand("fleet", "team", "add", member, "--key", key.Fingerprint, "--keep-limits", "--on", on)
 }
 
@@ -167,7 +167,7 @@ func unlistedSigners(v *teamdir.View, machines []teamdir.Machine, reports map[st
 				continue
 			}
 
-			end := reports[m.ID].Until[s.Fingerprint]
+			end := reports[m.ID].ValidUntilByKey[s.Fingerprint]
 			a, seen := found[s]
 			if !seen {
 				a = Access{Name: names[s.Fingerprint], Role: "signer", Key: s.Fingerprint, May: "run anything", Until: end}
@@ -254,7 +254,7 @@ func ExpiryOf(v *teamdir.View, key teamlist.Key) KeyExpiry {
 	differs := func(other teamlist.Key) bool {
 		return other.Comment == key.Comment && !other.ExpiresAt().Equal(key.ExpiresAt())
 	}
-	return KeyExpiry{key.Comment, key.Fingerprint, key.Limits.Until, slices.ContainsFunc(v.List.Keys(), differs)}
+	return KeyExpiry{key.Comment, key.Fingerprint, key.Limits.ValidUntil, slices.ContainsFunc(v.List.Keys(), differs)}
 }
 
 // ExtendCommand returns the shell command that extends the key's validity until the given day.

@@ -36,7 +36,7 @@ func TestMachinesOfKey(t *testing.T) {
 		"a member": {nil, Access{Everywhere: true}},
 		"a viewer": {&wire.SignerLimits{ViewOnly: true}, Access{Everywhere: true}},
 		"a fetch":  {&wire.SignerLimits{FetchDirs: []string{"/srv"}}, Access{Everywhere: true, OlderAgents: []string{"b"}}},
-		"a selector": {&wire.SignerLimits{OnMachines: []string{wire.MachineTag("a")}, Selector: "site=moor"},
+		"a selector": {&wire.SignerLimits{OnMachineTags: []string{wire.MachineTagFromAudience("a")}, SourceSelector: "site=moor"},
 			Access{Machines: []string{"a"}, Selector: "site=moor", Lacking: []string{"b"}}},
 	} {
 		var got Access
@@ -53,7 +53,7 @@ func TestUnlistedSignerEndsWithItsLastMachine(t *testing.T) {
 	late := wire.Time{Time: time.Unix(2, 0)}
 	until := func(end wire.Time) wire.MachineSigners {
 		report := reportWith("zed")
-		report.Until = map[string]wire.Time{fp("zed"): end}
+		report.ValidUntilByKey = map[string]wire.Time{fp("zed"): end}
 		return report
 	}
 
@@ -82,7 +82,7 @@ func TestExpiringKeys(t *testing.T) {
 	endsIn := func(word string, days int) string {
 		key := signerOf(word)
 		key.OrdersOnly = true
-		key.Limits = &wire.SignerLimits{Until: wire.Time{Time: now.AddDate(0, 0, days)}}
+		key.Limits = &wire.SignerLimits{ValidUntil: wire.Time{Time: now.AddDate(0, 0, days)}}
 		return teamdir.KeyLine(key, word)
 	}
 

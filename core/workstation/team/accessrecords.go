@@ -35,7 +35,7 @@ func ReadAccessRecords(ctx context.Context, client *planeclient.Client, machines
 func AgentsWithout(ctx context.Context, client *planeclient.Client, feature string) (map[string]string, error) {
 	names := map[string]string{}
 	_, err := client.EachMachine(ctx, wire.MachineFilter{}, func(m wire.Machine, _ int) error {
-		if m.Presence != wire.Never && !slices.Contains(m.Agent.Answers, feature) {
+		if m.Presence != wire.Never && !slices.Contains(m.Agent.FeatureAnswers, feature) {
 			names[strings.Clone(m.ID)] = strings.Clone(cmp.Or(m.Name, m.ID))
 		}
 		return nil

@@ -37,11 +37,11 @@ func (a Addition) NextList(v *teamdir.View, keys []wire.Signer) (teamdir.List, e
 		if holder, _ := v.KeyHolder(key.Fingerprint); holder != nil && holder.Name != a.Name {
 			return list, fault.New(fault.Refused, wire.CodeConflict, "the key %s belongs to %s", key.Fingerprint, holder.Name)
 		}
-		if list.IsFormer(key.Fingerprint) && !slices.Contains(list.Returned, key.Fingerprint) {
-			list.Returned = append(list.Returned, key.Fingerprint)
+		if list.IsFormerKey(key.Fingerprint) && !slices.Contains(list.ReturnedKeys, key.Fingerprint) {
+			list.ReturnedKeys = append(list.ReturnedKeys, key.Fingerprint)
 		}
 
-		list.Former = slices.DeleteFunc(list.Former, func(f teamlist.FormerKey) bool { return f.Fingerprint == key.Fingerprint })
+		list.FormerKeys = slices.DeleteFunc(list.FormerKeys, func(f teamlist.FormerKey) bool { return f.Fingerprint == key.Fingerprint })
 		line := teamdir.KeyLine(key, a.Name)
 		if i := slices.IndexFunc(member.Keys, matchesKeyLine(key.Fingerprint)); i >= 0 {
 			member.Keys[i] = line
@@ -80,7 +80,7 @@ func (a Addition) WithCurrentLimits(roster *teamlist.Roster, named []wire.Signer
 			return nil, fault.Usagef("cannot use --keep-limits: key %s specifies its own limits", key.Fingerprint)
 		case isListed:
 			key = present.Signer
-		case key.Key == "":
+		case key.PublicKey == "":
 			return nil, fault.Usagef("the member list has no key %s for %s", key.Fingerprint, a.Name).WithSteps(listKeys)
 		case rightsDiffer:
 			return nil, fault.Usagef("the keys of %s have different permissions, so fleet cannot tell which to copy to the new key", a.Name).
@@ -102,13 +102,13 @@ const warnAtPercent = 75
 // CheckSize returns a warning if the next member list brings the team close to a size limit, and an error if it exceeds
 // one. A list that grants nothing new always passes, so that keys can be removed from a full team.
 func CheckSize(size teamlist.Size, was, next *teamlist.Roster) (warning string, err error) {
-	if size.Percent() < warnAtPercent || next.IsSubsetOf(was) {
+	if size.PercentOfNearestLimit() < warnAtPercent || next.GrantsNoMoreThan(was) {
 		return "", nil
 	}
 
 	usage := fmt.Sprintf("%d member lists (limit %d) totaling %.1f MiB (limit %d MiB), and its members take up %d KiB (limit %d KiB)",
-		size.TeamLists, teamlist.MaxTeamLists, float64(size.TeamBytes)/(1<<20), teamlist.MaxTeamBytes>>20, size.RosterBytes>>10, teamlist.MaxRosterBytes>>10)
-	if size.Percent() <= 100 {
+		size.ListCount, teamlist.MaxTeamLists, float64(size.AllListsBytes)/(1<<20), teamlist.MaxTeamBytes>>20, size.RosterBytes>>10, teamlist.MaxRosterBytes>>10)
+	if size.PercentOfNearestLimit() <= 100 {
 		return "the team has " + usage + "; once a limit is reached, you can only remove or restrict keys", nil
 	}
 

@@ -19,18 +19,18 @@ func TestSizeLimitsOnlyListsThatGiveRights(t *testing.T) { // R49
 	withMo := &teamlist.Roster{Members: []teamlist.Member{dana, {Name: "mo", Keys: []string{moKey}}}}
 	withLimitedMo := &teamlist.Roster{Members: []teamlist.Member{dana, {Name: "mo", Keys: []string{`command="id" ` + moKey}}}}
 
-	past := teamlist.Size{TeamBytes: teamlist.MaxTeamBytes + 1}
+	past := teamlist.Size{AllListsBytes: teamlist.MaxTeamBytes + 1}
 	for name, test := range map[string]struct {
 		size      teamlist.Size
 		was, next *teamlist.Roster
 		warns     bool
 		code      string
 	}{
-		"a small team":      {teamlist.Size{TeamBytes: teamlist.MaxTeamBytes / 2}, alone, withMo, false, ""},
-		"near the limit":    {teamlist.Size{TeamBytes: teamlist.MaxTeamBytes / 4 * 3}, alone, withMo, true, ""},
-		"at the limit":      {teamlist.Size{TeamBytes: teamlist.MaxTeamBytes}, alone, withMo, true, ""},
+		"a small team":      {teamlist.Size{AllListsBytes: teamlist.MaxTeamBytes / 2}, alone, withMo, false, ""},
+		"near the limit":    {teamlist.Size{AllListsBytes: teamlist.MaxTeamBytes / 4 * 3}, alone, withMo, true, ""},
+		"at the limit":      {teamlist.Size{AllListsBytes: teamlist.MaxTeamBytes}, alone, withMo, true, ""},
 		"too many bytes":    {past, alone, withMo, false, "team_too_large"},
-		"too many lists":    {teamlist.Size{TeamLists: teamlist.MaxTeamLists + 1}, alone, withMo, false, "team_too_large"},
+		"too many lists":    {teamlist.Size{ListCount: teamlist.MaxTeamLists + 1}, alone, withMo, false, "team_too_large"},
 		"too large a list":  {teamlist.Size{RosterBytes: teamlist.MaxRosterBytes + 1}, alone, withMo, false, "team_too_large"},
 		"a narrowed member": {past, withMo, withLimitedMo, false, ""},
 		"a removed member":  {past, withMo, alone, false, ""},
@@ -53,7 +53,7 @@ func TestAdditionOfKey(t *testing.T) { // R46
 		"another member's key": {"stu", wire.CodeConflict, 2, 1},
 	} {
 		list, err := Addition{Name: "mo"}.NextList(office(), []wire.Signer{signerOf(test.key)})
-		if fault.CodeOf(err) != test.code || len(list.Member("mo").Keys) != test.keys || len(list.Returned) != test.returned {
+		if fault.CodeOf(err) != test.code || len(list.Member("mo").Keys) != test.keys || len(list.ReturnedKeys) != test.returned {
 			t.Errorf("%s: got %+v and %v", name, list, err)
 		}
 	}
@@ -79,7 +79,7 @@ func TestKeysWhoseLimitsAreKept(t *testing.T) { // R46
 		keys, err := Addition{Name: test.member}.WithCurrentLimits(&office().List.Roster, test.named)
 		if (err != nil) != (test.want == "") {
 			t.Errorf("%s: got %v", name, err)
-		} else if err == nil && (keys[0].Key != signerOf(test.want).Key || !keys[0].HasAllowlist()) {
+		} else if err == nil && (keys[0].PublicKey != signerOf(test.want).PublicKey || !keys[0].HasAllowlist()) {
 			t.Errorf("%s: got %+v", name, keys)
 		}
 	}

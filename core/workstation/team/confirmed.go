@@ -19,32 +19,34 @@ type UnexplainedKey struct {
 // signerAudit checks whether removed keys are really gone, by comparing the machines' signed reports with the team's
 // member lists (R49).
 type signerAudit struct {
-	inForce          *teamlist.InForce              // nil if it is unclear which member list is current
+	inForce          *teamlist.Membership           // nil if it is unclear which member list is current
 	machineNames     map[string]string              // by ID
 	audienceKeys     map[string]string              // order.AudienceKey strings by ID, only for machines without the latest member list
 	reportsByMachine map[string]wire.MachineSigners // by ID; Team is nil unless the machine has signed it
 }
 
 // listRemoves reports whether the member list with this digest is in the team's chain and contains the given removal.
-func listRemoves(inForce *teamlist.InForce, digest string, former teamlist.FormerKey) bool {
+func listRemoves(inForce *teamlist.Membership, digest string, former teamlist.FormerKey) bool {
 	if inForce == nil {
 		return false
 	}
 	// A key can have been removed, added and removed again, and only the last removal counts.
-	isIt := func(f teamlist.FormerKey) bool { return f.Fingerprint == former.Fingerprint && f.At.Equal(former.At) }
+	isIt := func(f teamlist.FormerKey) bool {
+		return f.Fingerprint == former.Fingerprint && f.RemovedAt.Equal(former.RemovedAt)
+	}
 	list := inForce.List(teamlist.Digest(digest))
-	return list != nil && slices.ContainsFunc(list.Former, isIt)
+	return list != nil && slices.ContainsFunc(list.FormerKeys, isIt)
 }
 
 // unconfirmedRemoval returns the machines that still accept a removed key, or have not proved that they dropped it.
 func (c signerAudit) unconfirmedRemoval(former teamlist.FormerKey) FormerKey {
-	key := FormerKey{Person: former.Name, Fingerprint: former.Fingerprint, Still: []string{}, Maybe: []string{}}
+	key := FormerKey{Person: former.MemberName, Fingerprint: former.Fingerprint, Still: []string{}, Maybe: []string{}}
 	isKey := func(s wire.ReportedSigner) bool { return s.Fingerprint == former.Fingerprint }
 	rights := sync.OnceValue(func() []wire.Signer { return c.pastRights(former.Fingerprint) })
 	for id, name := range c.machineNames {
 		report := c.reportsByMachine[id]
 		isTrustworthy := c.isReliableReport(report)
-		hasRemoval := isTrustworthy && listRemoves(c.inForce, report.Team.ListDigest, former)
+		hasRemoval := isTrustworthy && listRemoves(c.inForce, report.TeamReport.MemberListDigest, former)
 		switch {
 		case slices.ContainsFunc(report.Signers, isKey):
 			key.Still = append(key.Still, name)
@@ -54,8 +56,8 @@ func (c signerAudit) unconfirmedRemoval(former teamlist.FormerKey) FormerKey {
 			if !neverHadAccess(rights(), c.audienceKeys[id], report) {
 				key.Maybe = append(key.Maybe, name)
 			}
-		case slices.Contains(c.inForce.Head.Kept, former.Fingerprint): // an administrator lets it stay in authorized_keys
-		case slices.Contains(report.Team.Logins, former.Fingerprint):
+		case slices.Contains(c.inForce.CurrentList.KeptOutsideKeys, former.Fingerprint): // an administrator lets it stay in authorized_keys
+		case slices.Contains(report.TeamReport.FormerKeyLogins, former.Fingerprint):
 			key.Logins = append(key.Logins, name)
 		}
 	}
@@ -79,7 +81,7 @@ func (c signerAudit) pastRights(fingerprint string) (rights []wire.Signer) {
 // isReliableReport reports whether a machine's report can be relied on: it lists all signers, the machine signed it, and it
 // names a member list that this workstation knows.
 func (c signerAudit) isReliableReport(report wire.MachineSigners) bool {
-	return c.inForce != nil && !report.Incomplete && report.Team != nil && c.inForce.HasList(teamlist.Digest(report.Team.ListDigest))
+	return c.inForce != nil && !report.Incomplete && report.TeamReport != nil && c.inForce.HasList(teamlist.Digest(report.TeamReport.MemberListDigest))
 }
 
 // neverHadAccess reports whether a removed key never had access to a machine, for example because --on excluded that
@@ -89,7 +91,7 @@ func (c signerAudit) isReliableReport(report wire.MachineSigners) bool {
 // have been given access with fleet signers add.
 func neverHadAccess(rights []wire.Signer, address string, report wire.MachineSigners) bool {
 	counts := func(key wire.Signer) bool {
-		mayBeHere := address == "" || key.IsValidOn(address) // --on identifies machines by audience, so assume a match if that is unknown
+		mayBeHere := address == "" || key.IsValidOnMachine(address) // --on identifies machines by audience, so assume a match if that is unknown
 		return mayBeHere && !key.IsViewOnly()
 	}
 	if len(rights) == 0 || slices.ContainsFunc(rights, counts) {
@@ -97,13 +99,13 @@ func neverHadAccess(rights []wire.Signer, address string, report wire.MachineSig
 	}
 	key := rights[0]
 	isKey := func(s wire.ReportedSigner) bool { return s.Fingerprint == key.Fingerprint }
-	return !slices.ContainsFunc(report.Signers, isKey) && !slices.Contains(report.Team.Logins, key.Fingerprint)
+	return !slices.ContainsFunc(report.Signers, isKey) && !slices.Contains(report.TeamReport.FormerKeyLogins, key.Fingerprint)
 }
 
 // unexplainedKeys returns the machines' signers that the member list does not account for. A removed member may have added
 // them to keep access. It returns nothing if the team has never removed a key.
 func (c signerAudit) unexplainedKeys() (keys []UnexplainedKey) {
-	if c.inForce == nil || len(c.inForce.Head.Former) == 0 {
+	if c.inForce == nil || len(c.inForce.CurrentList.FormerKeys) == 0 {
 		return nil
 	}
 
@@ -126,12 +128,12 @@ func (c signerAudit) unexplainedKeys() (keys []UnexplainedKey) {
 
 // explainsSigner reports whether the member list accounts for one of a machine's signers.
 func (c signerAudit) explainsSigner(signer wire.ReportedSigner) bool {
-	head := c.inForce.Head
+	head := c.inForce.CurrentList
 	key, isListed := teamlist.FindKey(c.inForce.Keys, signer.Fingerprint)
 	switch {
-	case head.IsFormer(signer.Fingerprint): // unconfirmedRemoval already reports removed keys
+	case head.IsFormerKey(signer.Fingerprint): // unconfirmedRemoval already reports removed keys
 		return true
-	case slices.Contains(head.Kept, signer.Fingerprint): // an administrator let the key stay, with fleet team sync --keep
+	case slices.Contains(head.KeptOutsideKeys, signer.Fingerprint): // an administrator let the key stay, with fleet team sync --keep
 		return true
 	}
 	return isListed && !isWidened(key.Kind(), signer.Kind)
@@ -140,7 +142,7 @@ func (c signerAudit) explainsSigner(signer wire.ReportedSigner) bool {
 // machinesWithUnknownList returns the machines that report a member list that this workstation does not know.
 func (c signerAudit) machinesWithUnknownList() (machines []string) {
 	for id, name := range c.machineNames {
-		if team := c.reportsByMachine[id].Team; team != nil && c.inForce != nil && !c.inForce.HasList(teamlist.Digest(team.ListDigest)) {
+		if team := c.reportsByMachine[id].TeamReport; team != nil && c.inForce != nil && !c.inForce.HasList(teamlist.Digest(team.MemberListDigest)) {
 			machines = append(machines, name)
 		}
 	}
@@ -151,11 +153,11 @@ func (c signerAudit) machinesWithUnknownList() (machines []string) {
 // machinesAcceptingKey returns the machines that still accept a removed key or might, for a team without a chain. Such
 // machines do not report which member list they have, so it trusts any complete report that is newer than the removal.
 func machinesAcceptingKey(former teamlist.FormerKey, names map[string]string, reports map[string]wire.MachineSigners, now time.Time) FormerKey {
-	key := FormerKey{Person: former.Name, Fingerprint: former.Fingerprint, Still: []string{}, Maybe: []string{}}
+	key := FormerKey{Person: former.MemberName, Fingerprint: former.Fingerprint, Still: []string{}, Maybe: []string{}}
 	isKey := func(signer wire.ReportedSigner) bool { return signer.Fingerprint == former.Fingerprint }
 	for id, name := range names {
 		report := reports[id]
-		isFromAfterRemoval := report.AgeS != nil && *report.AgeS <= now.Sub(former.At).Seconds()
+		isFromAfterRemoval := report.CheckInAgeS != nil && *report.CheckInAgeS <= now.Sub(former.RemovedAt).Seconds()
 		switch {
 		case slices.ContainsFunc(report.Signers, isKey):
 			key.Still = append(key.Still, name)

@@ -19,7 +19,7 @@ import (
 
 func TestOnlyKeyThatNeverCountedNeedsNoConfirmation(t *testing.T) { // R49
 	on := func(address string) wire.Signer {
-		return wire.Signer{Fingerprint: "stu", Limits: &wire.SignerLimits{OnMachines: []string{wire.MachineTag(address)}}}
+		return wire.Signer{Fingerprint: "stu", Limits: &wire.SignerLimits{OnMachineTags: []string{wire.MachineTagFromAudience(address)}}}
 	}
 	elsewhere := []wire.Signer{on("there")}
 	for name, c := range map[string]struct {
@@ -37,8 +37,8 @@ func TestOnlyKeyThatNeverCountedNeedsNoConfirmation(t *testing.T) { // R49
 		"in authorized_keys": {elsewhere, "here", "sam", []string{"stu"}, false},
 	} {
 		report := wire.MachineSigners{
-			Signers: []wire.ReportedSigner{{Fingerprint: c.signer, Kind: wire.SignerLimited}},
-			Team:    &wire.TeamReport{Logins: c.logins},
+			Signers:    []wire.ReportedSigner{{Fingerprint: c.signer, Kind: wire.SignerLimited}},
+			TeamReport: &wire.TeamReport{FormerKeyLogins: c.logins},
 		}
 		if neverHadAccess(c.rights, c.address, report) != c.want {
 			t.Errorf("%s: want %t", name, c.want)
@@ -54,7 +54,7 @@ func (k testKey) Sign(message []byte, namespace string) ([]byte, error) {
 }
 
 // chainOf signs one list for each roster, with a further administrator.
-func chainOf(t *testing.T, rosters ...teamlist.Roster) *teamlist.InForce {
+func chainOf(t *testing.T, rosters ...teamlist.Roster) *teamlist.Membership {
 	t.Helper()
 	signer, signerErr := ssh.NewSignerFromKey(ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)))
 	teamKey, keyErr := depot.NewAgeKey()
@@ -65,17 +65,17 @@ func chainOf(t *testing.T, rosters ...teamlist.Roster) *teamlist.InForce {
 	var update teamlist.Update
 	var previous []*teamlist.SignedList
 	for _, roster := range rosters {
-		list := teamlist.List{Team: strings.Repeat("A", 26), Number: 1, Key: teamKey.PublicKey(), Roster: roster.Clone()}
-		list.Members = append(list.Members, teamlist.Member{Name: "founder", Admin: true, Keys: []string{signerfile.FullSigner(signer.PublicKey()).Key}})
+		list := teamlist.List{TeamID: strings.Repeat("A", 26), VersionNumber: 1, TeamAgeKey: teamKey.PublicKey(), Roster: roster.Clone()}
+		list.Members = append(list.Members, teamlist.Member{Name: "founder", Admin: true, Keys: []string{signerfile.FullAccessSigner(signer.PublicKey()).PublicKey}})
 		signed, err := teamlist.SignList(list, testKey{signer}, previous...)
 		if err != nil {
 			t.Fatal(err)
 		}
 		previous = []*teamlist.SignedList{signed}
-		update = teamlist.Update{First: signed.TeamDigest(), Head: signed.Digest, Lists: append(update.Lists, signed.File)}
+		update = teamlist.Update{FirstListDigest: signed.FirstListDigest(), HeadDigest: signed.Digest, Lists: append(update.Lists, signed.File)}
 	}
 
-	inForce, err := teamlist.FromFirstUpdate(update)
+	inForce, err := teamlist.FromTrustedUpdate(update)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -85,7 +85,7 @@ func chainOf(t *testing.T, rosters ...teamlist.Roster) *teamlist.InForce {
 
 func TestMachineConfirmsRemoval(t *testing.T) { // R49
 	former := func(word string, at int64) teamlist.FormerKey {
-		return teamlist.FormerKey{Name: word, Fingerprint: fp(word), At: time.Unix(at, 0)}
+		return teamlist.FormerKey{MemberName: word, Fingerprint: fp(word), RemovedAt: time.Unix(at, 0)}
 	}
 	viewer := signerOf("viewer")
 	viewer.OrdersOnly = true
@@ -93,13 +93,13 @@ func TestMachineConfirmsRemoval(t *testing.T) { // R49
 
 	inForce := chainOf(t,
 		teamlist.Roster{
-			Members: []teamlist.Member{{Name: "viewer", Keys: []string{teamdir.KeyLine(viewer, "viewer")}}},
-			Former:  []teamlist.FormerKey{former("ira", 1), former("kept", 2)},
+			Members:    []teamlist.Member{{Name: "viewer", Keys: []string{teamdir.KeyLine(viewer, "viewer")}}},
+			FormerKeys: []teamlist.FormerKey{former("ira", 1), former("kept", 2)},
 		},
-		teamlist.Roster{Former: []teamlist.FormerKey{former("ira", 2), former("kept", 2), former("viewer", 2)}, Kept: []string{fp("kept")}})
+		teamlist.Roster{FormerKeys: []teamlist.FormerKey{former("ira", 2), former("kept", 2), former("viewer", 2)}, KeptOutsideKeys: []string{fp("kept")}})
 
 	before := string(inForce.Lists()[0].Digest)
-	after := string(inForce.Head.Digest)
+	after := string(inForce.CurrentList.Digest)
 	for name, test := range map[string]struct{ key, list, detail, want string }{
 		"has the removal":             {"ira", after, "", ""},
 		"has only an earlier removal": {"ira", before, "", "maybe"},
@@ -118,7 +118,7 @@ func TestMachineConfirmsRemoval(t *testing.T) { // R49
 		c := signerAudit{inForce: inForce, machineNames: map[string]string{"m": "m"}}
 		var report wire.MachineSigners
 		if test.list != "" {
-			report.Team = &wire.TeamReport{ListDigest: test.list}
+			report.TeamReport = &wire.TeamReport{MemberListDigest: test.list}
 		}
 
 		switch test.detail {
@@ -127,7 +127,7 @@ func TestMachineConfirmsRemoval(t *testing.T) { // R49
 		case "signer":
 			report.Signers = reportWith(test.key).Signers
 		case "login":
-			report.Team.Logins = []string{fp(test.key)}
+			report.TeamReport.FormerKeyLogins = []string{fp(test.key)}
 		case "no lists":
 			c.inForce = nil
 		}
@@ -144,7 +144,7 @@ func TestMachineConfirmsRemoval(t *testing.T) { // R49
 func TestUnexplainedSigners(t *testing.T) { // R49
 	inForce := chainOf(t, office().List.Roster)
 	for name, test := range map[string]struct {
-		inForce *teamlist.InForce
+		inForce *teamlist.Membership
 		signer  string
 		want    int
 	}{

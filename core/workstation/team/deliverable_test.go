@@ -29,14 +29,14 @@ func TestMachinesGetOnlyRemovalsBeforeTheDepot(t *testing.T) { // R49
 		outbox := outboxIn(t.TempDir())
 		for _, list := range inForce.Lists()[1:] {
 			sum := sha256.Sum256(list.File)
-			if err := outbox.Add(fmt.Sprintf("members/%04d-%x", list.Number, sum[:6]), list.File); err != nil {
+			if err := outbox.Add(fmt.Sprintf("members/%04d-%x", list.VersionNumber, sum[:6]), list.File); err != nil {
 				t.Fatal(err)
 			}
 		}
 
 		got := outbox.DeliverableLists(inForce)
-		if got.Head.Number != test.want || len(got.UpdateSince("").Lists) != int(test.want) {
-			t.Errorf("%s: machines get list %d", name, got.Head.Number)
+		if got.CurrentList.VersionNumber != test.want || len(got.UpdateSince("").Lists) != int(test.want) {
+			t.Errorf("%s: machines get list %d", name, got.CurrentList.VersionNumber)
 		}
 	}
 }

@@ -20,16 +20,18 @@ const (
 
 // ListDelivery splits a team's member lists into messages that are small enough to send to a machine or the depot (R49).
 type ListDelivery struct {
-	List    signerfile.TeamList // the complete form, for a recipient that has no member list yet
-	InForce *teamlist.InForce   // nil for a team without a chain
+	List    signerfile.TeamList  // the complete form, for a recipient that has no member list yet
+	InForce *teamlist.Membership // nil for a team without a chain
 }
 
 // ExceedsOneMessage reports whether the chain of member lists is too long for one message.
-func (d ListDelivery) ExceedsOneMessage() bool { return d.InForce != nil && !d.InForce.FitsOneText() }
+func (d ListDelivery) ExceedsOneMessage() bool {
+	return d.InForce != nil && !d.InForce.FitsInSignerFile()
+}
 
 func (d ListDelivery) encodeUpdate(u teamlist.Update) []byte {
 	list := d.List
-	list.Chain = u.Format()
+	list.ChainUpdateText = u.Format()
 	return list.Format()
 }
 
@@ -52,10 +54,10 @@ func (d ListDelivery) OrderText(takesSteps bool) []byte {
 	if d.FitsOrder() {
 		return d.List.Format()
 	}
-	if text := d.encodeUpdate(d.InForce.PinnedUpdate(0)); takesSteps && len(text) <= maxOrderPinBytes {
+	if text := d.encodeUpdate(d.InForce.SnapshotUpdate(0)); takesSteps && len(text) <= maxOrderPinBytes {
 		return text
 	}
-	return d.encodeUpdate(d.InForce.UpdateSince(d.InForce.Head.Digest)) // just the current list's digest; batch.attachMemberLists attaches the missing lists
+	return d.encodeUpdate(d.InForce.UpdateSince(d.InForce.CurrentList.Digest)) // just the current list's digest; batch.attachMemberLists attaches the missing lists
 }
 
 // FitsOrder reports whether the whole chain of member lists fits in an order.
@@ -70,18 +72,18 @@ func (d ListDelivery) OrderTextFrom(known teamlist.Digest) (text []byte, needsSt
 	if text := d.encodeUpdate(d.InForce.UpdateSince(known)); len(text) <= maxOrderListBytes {
 		return text, false
 	}
-	return d.encodeUpdate(d.InForce.UpdateSince(d.InForce.Head.Digest)), true
+	return d.encodeUpdate(d.InForce.UpdateSince(d.InForce.CurrentList.Digest)), true
 }
 
 // DescribeSignerChanges describes how sending a member list would change a machine's signers, judging by the machine's last
 // report. "names" maps fingerprints to user names.
 func DescribeSignerChanges(list signerfile.TeamList, exact bool, report wire.MachineSigners, names map[string]string) string {
-	if report.AgeS == nil || report.Incomplete {
+	if report.CheckInAgeS == nil || report.Incomplete {
 		return "the signers are not known"
 	}
 
 	var added, removed, kept []string
-	for _, key := range list.Keys {
+	for _, key := range list.Signers {
 		has := func(r wire.ReportedSigner) bool {
 			return r.Fingerprint == key.Fingerprint && (r.Kind == key.Kind() || r.Kind == wire.SignerUnstated)
 		}
@@ -91,11 +93,11 @@ func DescribeSignerChanges(list signerfile.TeamList, exact bool, report wire.Mac
 	}
 
 	for _, r := range report.Signers {
-		_, listed := signerfile.Find(list.Keys, r.Fingerprint)
+		_, listed := signerfile.Find(list.Signers, r.Fingerprint)
 		name := cmp.Or(strings.TrimSuffix(names[r.Fingerprint], " (removed)"), r.Fingerprint)
 		switch {
 		case listed:
-		case exact || slices.Contains(list.RemovedKeys, r.Fingerprint):
+		case exact || slices.Contains(list.RemovedFingerprints, r.Fingerprint):
 			removed = append(removed, name)
 		default:
 			kept = append(kept, name)
@@ -104,7 +106,7 @@ func DescribeSignerChanges(list signerfile.TeamList, exact bool, report wire.Mac
 
 	var parts []string
 	verbs := []string{"add ", "remove ", "keep the other signer "}
-	if list.TakeOver {
+	if list.ReplaceOtherChain {
 		verbs[2] = "remove (if the previous team added it) "
 	}
 

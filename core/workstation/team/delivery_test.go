@@ -8,9 +8,9 @@ import (
 )
 
 func TestDifference(t *testing.T) {
-	list := signerfile.TeamList{Keys: []wire.Signer{{Fingerprint: "dana", Comment: "dana"}}, RemovedKeys: []string{"ira"}}
+	list := signerfile.TeamList{Signers: []wire.Signer{{Fingerprint: "dana", Comment: "dana"}}, RemovedFingerprints: []string{"ira"}}
 	report := func(keys ...string) wire.MachineSigners {
-		r := wire.MachineSigners{AgeS: new(1.0)}
+		r := wire.MachineSigners{CheckInAgeS: new(1.0)}
 		for _, key := range keys {
 			r.Signers = append(r.Signers, wire.ReportedSigner{Fingerprint: key, Kind: wire.SignerFull})
 		}
@@ -29,7 +29,7 @@ func TestDifference(t *testing.T) {
 		want   string
 	}{
 		"no report":             {wire.MachineSigners{}, false, "the signers are not known"},
-		"an incomplete report":  {wire.MachineSigners{AgeS: new(1.0), Incomplete: true}, false, "the signers are not known"},
+		"an incomplete report":  {wire.MachineSigners{CheckInAgeS: new(1.0), Incomplete: true}, false, "the signers are not known"},
 		"other rights":          {withKind(wire.SignerLimited), false, "add dana"},
 		"unstated rights":       {withKind(wire.SignerUnstated), false, "no difference"},
 		"only another signer":   {report("zed"), true, "add dana; remove zed"},

@@ -82,7 +82,7 @@ func CountPendingUploads(dirs localstate.Dirs, v *teamdir.View) int {
 
 // IsListPendingUpload reports whether this workstation wrote a member list and has not uploaded it to the depot yet.
 func IsListPendingUpload(dirs localstate.Dirs, list *teamlist.SignedList) bool {
-	state, err := dirs.TeamStateDir(list.Team)
+	state, err := dirs.TeamStateDir(list.TeamID)
 	return err == nil && outboxIn(state).HasList(list)
 }
 
@@ -273,7 +273,7 @@ func (m *mirror) queueOwnUnsentFiles(ctx context.Context, deps Deps) error {
 	defer editor.Close()
 
 	for name, f := range m.UnsentFiles(editor.Accepted) {
-		if signer, _ := f.Signer(); signer != editor.fingerprint {
+		if signer, _ := f.VerifySignature(); signer != editor.fingerprint {
 			continue
 		}
 		if err := m.Outbox.Add(name, f); err != nil {
@@ -292,18 +292,18 @@ func (m *mirror) sendLists(ctx context.Context, editor *Editor) error {
 		return err
 	}
 
-	state, err := m.TeamState(ctx, own.Head.Team)
+	state, err := m.TeamState(ctx, own.CurrentList.TeamID)
 	if err != nil {
 		return err
 	}
 
 	atDepot := teamlist.Digest(state.ListDigest)
 	isUnknown := atDepot != "" && !own.HasList(atDepot)
-	if isUnknown || atDepot == own.Head.Digest {
+	if isUnknown || atDepot == own.CurrentList.Digest {
 		return teamdir.ErrOtherList
 	}
 
-	delivery := ListDelivery{List: own.FlatList(own.InitialUpdate()), InForce: own}
+	delivery := ListDelivery{List: own.TeamListWithUpdate(own.InitialUpdate()), InForce: own}
 	for _, text := range delivery.UpdateMessages(atDepot) {
 		if err := m.SendMemberList(ctx, text, editor.deps.signerFor(wire.NamespaceDepotTeam)); err != nil {
 			return err
@@ -331,7 +331,7 @@ func (t *Editor) shareKeys(ctx context.Context, further []*depot.AgeKey) error {
 // mergeRacedList merges this workstation's new member list with one that a colleague uploaded first. Machines may already
 // have either list, and accept only its descendants, so the merged list names both as parents.
 func (t *Editor) mergeRacedList(ctx context.Context, race *teamdir.ListRace) error {
-	colleague := t.Accepted.View.SignerName(race.Theirs.Signer)
+	colleague := t.Accepted.View.SignerName(race.Theirs.SignerFingerprint)
 	if len(race.ContestedMembers) > 0 {
 		return fault.New(fault.Refused, CodeForked, "%s changed the member list at the same time, and both changes affect %s",
 			colleague, strings.Join(race.ContestedMembers, ", ")).

@@ -29,7 +29,7 @@ func (r *Removal) distrust(ctx context.Context, editor *Editor, roster teamlist.
 
 	var kept []string
 	for _, list := range plan.KeptListChanges {
-		kept = append(kept, fmt.Sprintf("list %d: %s", list.Next.Number, strings.Join(describeKeyChanges(&list.Previous.Roster, &list.Next.Roster), "; ")))
+		kept = append(kept, fmt.Sprintf("list %d: %s", list.Next.VersionNumber, strings.Join(describeKeyChanges(&list.Previous.Roster, &list.Next.Roster), "; ")))
 	}
 
 	dropped, adopted := plan.Dropped, plan.Adopted

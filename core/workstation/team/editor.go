@@ -305,7 +305,7 @@ func notePinsToRenew(s Printer, before *teamdir.List, v *teamdir.View) {
 
 // AddLists adds member lists that were fetched from a machine or the depot to the directory, skipping invalid ones. The
 // team must have a chain.
-func (t *Editor) AddLists(ctx context.Context, files []teamlist.File) error {
+func (t *Editor) AddLists(ctx context.Context, files []teamlist.SignedFile) error {
 	added, err := t.Writer.AddLists(files)
 	if added == 0 {
 		return err

@@ -29,7 +29,7 @@ func AddOwnKey(ctx context.Context, deps Deps, key wire.Signer) error {
 		return nil
 	case holder != nil:
 		return fault.New(fault.Refused, wire.CodeConflict, "the key %s belongs to %s", key.Fingerprint, holder.Name)
-	case v.List.IsFormer(key.Fingerprint):
+	case v.List.IsFormerKey(key.Fingerprint):
 		return fault.New(fault.Refused, wire.CodeConflict, "an administrator removed the key %s from the team", key.Fingerprint).
 			WithSteps(remedy.Fix("create a new key with ssh-keygen -t ed25519"))
 	case !v.Mode().HasChain() && editor.RequireAdmin() == nil: // put it in the member list itself, so that the new key is an administrator too
@@ -108,14 +108,14 @@ func KeepOutsideKeys(ctx context.Context, deps Deps, fingerprints []string) erro
 	}
 
 	list := editor.Accepted.View.List.Clone()
-	before := len(list.Kept)
+	before := len(list.KeptOutsideKeys)
 	for _, fingerprint := range fingerprints {
-		if !slices.Contains(list.Kept, fingerprint) {
-			list.Kept = append(list.Kept, fingerprint)
+		if !slices.Contains(list.KeptOutsideKeys, fingerprint) {
+			list.KeptOutsideKeys = append(list.KeptOutsideKeys, fingerprint)
 		}
 	}
 
-	if len(list.Kept) == before {
+	if len(list.KeptOutsideKeys) == before {
 		return nil
 	}
 	if err := editor.ReplaceList(ctx, list); err != nil {

@@ -25,8 +25,10 @@ func newSeededKey(seed byte) seededKey {
 }
 
 func (k seededKey) PublicKey() (ssh.PublicKey, error) { return k.signer.PublicKey(), nil }
-func (k seededKey) lines() []string                   { return []string{signerfile.FullSigner(k.signer.PublicKey()).Key} }
-func (seededKey) Close()                              {}
+func (k seededKey) lines() []string {
+	return []string{signerfile.FullAccessSigner(k.signer.PublicKey()).PublicKey}
+}
+func (seededKey) Close() {}
 
 func (k seededKey) Sign(message []byte, namespace string) ([]byte, error) {
 	return artifact.Sign(message, k.signer, namespace)
@@ -47,7 +49,7 @@ func must(t *testing.T, err error) {
 func loggedIn(t *testing.T, key seededKey) Deps {
 	env := map[string]string{"HOME": t.TempDir()}
 	dirs := localstate.DirsOf(func(name string) string { return env[name] })
-	p, err := dirs.SaveLogin(t.Context(), "https://p.example", "", "SHA256:x", wire.LoginAnswer{Token: "fs_x", Person: "dana"})
+	p, err := dirs.SaveLogin(t.Context(), "https://p.example", "", "SHA256:x", wire.LoginAnswer{SessionToken: "fs_x", Person: "dana"})
 	must(t, err)
 	follow := func(v *teamdir.View) error { return p.Membership().Apply(t.Context(), dirs, v) }
 	return Deps{Printer: loggedNotes{t}, Key: key, Dirs: dirs, Plane: p, ApplyView: follow}

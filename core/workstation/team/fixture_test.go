@@ -18,14 +18,14 @@ func keyLineOf(word, options string) string {
 	raw := make(ed25519.PublicKey, ed25519.PublicKeySize)
 	copy(raw, word)
 	public, _ := ssh.NewPublicKey(raw) // it has the right size
-	return strings.TrimSpace(options + " " + signerfile.FullSigner(public).Key)
+	return strings.TrimSpace(options + " " + signerfile.FullAccessSigner(public).PublicKey)
 }
 
 // fp returns the fingerprint of a word's key.
 func fp(word string) string { return fingerprintOf(keyLineOf(word, "")) }
 
 func signerOf(word string) wire.Signer {
-	key, _ := teamlist.ParseKey(keyLineOf(word, "")) // the line is valid
+	key, _ := teamlist.ParseSignerLine(keyLineOf(word, "")) // the line is valid
 	return key
 }
 
@@ -44,9 +44,9 @@ func office() *teamdir.View {
 			{Name: "mo", Keys: []string{keyLineOf("mo", ""), keyLineOf("phone", onlyID)}},
 			{Name: "stu", Keys: []string{keyLineOf("stu", onlyID)}},
 		},
-		Former:   []teamlist.FormerKey{{Name: "ira", Fingerprint: fp("ira"), At: time.Unix(100, 0)}},
-		Returned: []string{fp("stu")},
-		Kept:     []string{fp("kept")},
+		FormerKeys:      []teamlist.FormerKey{{MemberName: "ira", Fingerprint: fp("ira"), RemovedAt: time.Unix(100, 0)}},
+		ReturnedKeys:    []string{fp("stu")},
+		KeptOutsideKeys: []string{fp("kept")},
 	}
 
 	for _, m := range v.List.Members {
@@ -74,11 +74,11 @@ func account(text string) wire.Person {
 		case word == "locked":
 			person.Locked = true
 		case word == "token":
-			person.Tokens = []string{"token"}
+			person.TokenNames = []string{"token"}
 		case word == "used":
 			person.Keys[len(person.Keys)-1].LastUsed = &wire.Time{}
 		case added:
-			person.Keys = append(person.Keys, wire.PersonKey{Fingerprint: fp(key), AddedWith: []string{fp(origin)}})
+			person.Keys = append(person.Keys, wire.PersonKey{Fingerprint: fp(key), AddedWithKeys: []string{fp(origin)}})
 		default:
 			person.Keys = append(person.Keys, wire.PersonKey{Fingerprint: fp(key)})
 		}

@@ -11,12 +11,12 @@ import (
 
 func TestMachineMayAcceptKeyUntilItReportsWithoutIt(t *testing.T) { // R46
 	now := time.Now()
-	former := teamlist.FormerKey{Name: "ira", Fingerprint: "SHA256:ira", At: now.Add(-time.Minute)}
+	former := teamlist.FormerKey{MemberName: "ira", Fingerprint: "SHA256:ira", RemovedAt: now.Add(-time.Minute)}
 	reports := map[string]wire.MachineSigners{
-		"clean":      {AgeS: new(10.0)},
-		"has-key":    {AgeS: new(10.0), Signers: []wire.ReportedSigner{{Fingerprint: "SHA256:ira"}}},
-		"asleep":     {AgeS: new(100.0)},
-		"incomplete": {AgeS: new(10.0), Incomplete: true},
+		"clean":      {CheckInAgeS: new(10.0)},
+		"has-key":    {CheckInAgeS: new(10.0), Signers: []wire.ReportedSigner{{Fingerprint: "SHA256:ira"}}},
+		"asleep":     {CheckInAgeS: new(100.0)},
+		"incomplete": {CheckInAgeS: new(10.0), Incomplete: true},
 	}
 
 	names := map[string]string{"hidden": "hidden"}

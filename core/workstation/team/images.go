@@ -23,7 +23,7 @@ type Image struct {
 	teamdir.Image
 	// Opener decrypts the join requests of machines that boot from the image. It is nil if this workstation does not
 	// have the team key that protects the image's secret.
-	Opener *join.Image
+	Opener *join.ImageVerifier
 }
 
 // RequireImages returns an error unless the plane has a team that can record images.
@@ -61,16 +61,16 @@ func (t *Editor) images() []teamdir.Image {
 
 // DecryptJoinRequest decrypts the join request of a machine that booted from one of the images, and returns it with that
 // image. It returns false if no image's secret decrypts it.
-func DecryptJoinRequest(images []Image, sealed []byte) (join.Request, Image, bool) {
+func DecryptJoinRequest(images []Image, sealed []byte) (join.ApprovalRequest, Image, bool) {
 	for _, image := range slices.Backward(images) {
 		if image.Opener == nil {
 			continue
 		}
-		if r, err := image.Opener.OpenRequest(sealed); err == nil {
+		if r, err := image.Opener.OpenAndVerifyRequest(sealed); err == nil {
 			return r, image, true
 		}
 	}
-	return join.Request{}, Image{}, false
+	return join.ApprovalRequest{}, Image{}, false
 }
 
 // HasImages reports whether the plane has a team that has ever recorded an image.
@@ -90,7 +90,7 @@ func CountImageRequests(ctx context.Context, deps Deps, client *planeclient.Clie
 	}
 
 	requests, err := client.PendingImageRequests(ctx)
-	if err != nil || len(requests.Sealed) == 0 {
+	if err != nil || len(requests.SealedIdentities) == 0 {
 		return 0
 	}
 
@@ -99,8 +99,8 @@ func CountImageRequests(ctx context.Context, deps Deps, client *planeclient.Clie
 		return 0
 	}
 
-	waiting := map[join.Request]bool{} // count each request once, because anyone can replay one
-	for _, sealed := range requests.Sealed {
+	waiting := map[join.ApprovalRequest]bool{} // count each request once, because anyone can replay one
+	for _, sealed := range requests.SealedIdentities {
 		if request, image, opened := DecryptJoinRequest(images, sealed); opened && !image.Retired {
 			waiting[request] = true
 		}
@@ -111,7 +111,7 @@ func CountImageRequests(ctx context.Context, deps Deps, client *planeclient.Clie
 
 // AddImage records a new image in the team's directory. The caller must have checked RequireImages.
 func AddImage(ctx context.Context, deps Deps, name string, key join.ImageKey) error {
-	public, err := key.Public()
+	public, err := key.Verifier()
 	if err != nil {
 		return err
 	}

@@ -115,7 +115,7 @@ func writeFirstList(ctx context.Context, deps Deps, dir string) (teamlist.Digest
 		return "", err
 	}
 
-	signer := signerfile.FullSigner(public)
+	signer := signerfile.FullAccessSigner(public)
 	admin := teamlist.Member{Name: deps.Plane.Login().Person(), Admin: true, Keys: []string{teamdir.KeyLine(signer, deps.Plane.Login().Person())}}
 	computer, err := deps.Dirs.DepotKey()
 	if err != nil {

@@ -40,7 +40,7 @@ func Invite(ctx context.Context, deps Deps, name string, fingerprints []string) 
 	}
 
 	for _, key := range keys[:min(len(keys), invitation.MaxSSHKeys)] {
-		invited.SSHKeys = append(invited.SSHKeys, key.Fingerprint)
+		invited.SSHKeyFingerprints = append(invited.SSHKeyFingerprints, key.Fingerprint)
 	}
 
 	if !invited.Reusable && !v.Mode().InDepot() {
@@ -52,12 +52,12 @@ func Invite(ctx context.Context, deps Deps, name string, fingerprints []string) 
 		return invited, err
 	}
 
-	invited.Key = own.Secret()
+	invited.PrivateAgeKey = own.Secret()
 	if v.Mode().InDepot() {
 		if err := publishBackupDecline(ctx, deps, name); err != nil {
 			return invited, err
 		}
-		invited.Directory = &invitation.Directory{Team: v.List.Team, Depot: v.Settings.Depot.URL, DepotPin: v.Settings.Depot.Pin}
+		invited.TeamDirectory = &invitation.TeamDirectory{TeamID: v.List.Team, DepotURL: v.Settings.Depot.URL, DepotPin: v.Settings.Depot.Pin}
 	} else if !slices.ContainsFunc(keys, allowsPatches) { // with git, record the invitation only if PatchReaders will need its key
 		return invited, nil
 	}
@@ -86,18 +86,18 @@ func InviteCommand(member string) string {
 	return printable.ShellCommand("fleet", "team", "add", member, "--invite", UnusedInviteFileName(member))
 }
 
-func depotLocationOf(d *invitation.Directory) depot.Location {
-	return depot.Location{URL: d.Depot, Pin: d.DepotPin}
+func depotLocationOf(d *invitation.TeamDirectory) depot.Location {
+	return depot.Location{URL: d.DepotURL, Pin: d.DepotPin}
 }
 
 // FetchInvitedTeam downloads the directory of the team that an invitation names into "dir". The caller must then verify it
 // against the invitation's pin. deps.Plane may be nil.
 func FetchInvitedTeam(ctx context.Context, deps Deps, invited invitation.Invitation, dir string) error {
-	if err := CheckOneTeam(deps.Dirs, nil, dir, invited.Directory.Team); err != nil {
+	if err := CheckOneTeam(deps.Dirs, nil, dir, invited.TeamDirectory.TeamID); err != nil {
 		return err
 	}
 
-	m, err := openMirror(deps, invited.Directory.Team, dir, depotLocationOf(invited.Directory))
+	m, err := openMirror(deps, invited.TeamDirectory.TeamID, dir, depotLocationOf(invited.TeamDirectory))
 	if err != nil {
 		return err
 	}
@@ -124,7 +124,7 @@ func FetchInvitedTeam(ctx context.Context, deps Deps, invited invitation.Invitat
 // interrupted login can be repeated.
 func RedeemInvitation(ctx context.Context, deps Deps, invited invitation.Invitation) error {
 	v := deps.Plane.Team()
-	if err := deps.Dirs.SaveInvitationKey(v.List.Team, invited.Key); err != nil || invited.Reusable || invited.Directory == nil {
+	if err := deps.Dirs.SaveInvitationKey(v.List.Team, invited.PrivateAgeKey); err != nil || invited.Reusable || invited.TeamDirectory == nil {
 		return err
 	}
 
@@ -135,7 +135,7 @@ func RedeemInvitation(ctx context.Context, deps Deps, invited invitation.Invitat
 		return err
 	}
 
-	m, err := openMirror(deps, v.List.Team, v.Dir, depotLocationOf(invited.Directory))
+	m, err := openMirror(deps, v.List.Team, v.Dir, depotLocationOf(invited.TeamDirectory))
 	if err != nil {
 		return err
 	}

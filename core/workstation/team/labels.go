@@ -67,7 +67,7 @@ func labelChanges(from, to map[string]string) wire.LabelRequest {
 
 	for key := range from {
 		if _, stays := to[key]; !stays {
-			changes.Remove = append(changes.Remove, key)
+			changes.RemoveKeys = append(changes.RemoveKeys, key)
 		}
 	}
 
@@ -82,7 +82,7 @@ func (d LabelDispute) labelCommand(from, to map[string]string) string {
 	for key, value := range changes.Set {
 		words = append(words, key+"="+value)
 	}
-	for _, key := range changes.Remove {
+	for _, key := range changes.RemoveKeys {
 		words = append(words, key+"-")
 	}
 	slices.Sort(words)

@@ -24,7 +24,7 @@ type leaverFacts struct {
 func leaverFactsOf(v *teamdir.View, member string, person wire.Person) leaverFacts {
 	removed := (&Removal{Name: member}).FormerKeys(v)
 	stays := func(key wire.PersonKey) bool { return !IsRevokedWith(v, key, removed...) }
-	isKept := func(key wire.PersonKey) bool { return slices.Contains(v.List.Kept, key.Fingerprint) }
+	isKept := func(key wire.PersonKey) bool { return slices.Contains(v.List.KeptOutsideKeys, key.Fingerprint) }
 
 	return leaverFacts{
 		isStillMember: v.List.Member(member) != nil,
@@ -73,10 +73,10 @@ func IsRevokedWith(v *teamdir.View, key wire.PersonKey, removed ...string) bool 
 	switch {
 	case isRemoved(key.Fingerprint):
 		return true
-	case member != nil, slices.Contains(v.List.Kept, key.Fingerprint): // the team has accepted this key separately
+	case member != nil, slices.Contains(v.List.KeptOutsideKeys, key.Fingerprint): // the team has accepted this key separately
 		return false
 	}
-	return slices.ContainsFunc(key.AddedWith, isRemoved) // an attacker may have added it with the removed key
+	return slices.ContainsFunc(key.AddedWithKeys, isRemoved) // an attacker may have added it with the removed key
 }
 
 func isOnlyOwner(person wire.Person, all []wire.Person) bool {

@@ -52,7 +52,7 @@ func Merge(ctx context.Context, deps Deps, agree func(mutual bool) error) (merge
 	}
 
 	for _, side := range sides {
-		deps.Notef("compared with list %d by %s (%s):", side.Number, v.SignerName(side.Signer), side.Digest.Short())
+		deps.Notef("compared with list %d by %s (%s):", side.VersionNumber, v.SignerName(side.SignerFingerprint), side.Digest.Short())
 		for _, line := range describeKeyChanges(&side.Roster, &roster) {
 			deps.Notef("  %s", line)
 		}
@@ -104,7 +104,7 @@ func describeKey(key teamlist.Key) string {
 	case key.Admin:
 		rights = "administrator"
 	case key.OrdersOnly:
-		rights = signerfile.Describe(key.Signer)
+		rights = signerfile.DescribeRightsAndScope(key.Signer)
 	}
 	return key.Comment + " " + key.Fingerprint + ": " + rights
 }

@@ -14,7 +14,7 @@ import (
 
 // mayReadFiles reports whether --allow-patches currently lets a key read the files of a release.
 func mayReadFiles(key teamlist.Key, release string, now time.Time) bool {
-	return signerfile.AllowsPatches(key.Signer) && key.MayPublish(release) && !key.Expired(now)
+	return signerfile.HasPatchRight(key.Signer) && key.MayPublish(release) && !key.Expired(now)
 }
 
 // PatchReaders returns the public age keys of the jobs that may read a release's files (R53). The team must have a chain.
@@ -50,6 +50,6 @@ func PatchReaders(dirs localstate.Dirs, v *teamdir.View, release string, now tim
 
 // allowsPatches reports whether a key has --allow-patches.
 func allowsPatches(key teamdir.Key) bool {
-	rights, _ := teamlist.ParseKey(key.Line) // teamdir has checked the line
-	return signerfile.AllowsPatches(rights)
+	rights, _ := teamlist.ParseSignerLine(key.Line) // teamdir has checked the line
+	return signerfile.HasPatchRight(rights)
 }

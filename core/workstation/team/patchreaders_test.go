@@ -13,11 +13,11 @@ func TestOnlyCurrentPatchRightReadsFiles(t *testing.T) { // R53
 	now := time.Now()
 	for name, change := range map[string]func(*wire.SignerLimits){
 		"valid":         func(*wire.SignerLimits) {},
-		"no right":      func(l *wire.SignerLimits) { l.Scripts = nil },
-		"other release": func(l *wire.SignerLimits) { l.Releases[0] = "menu" },
-		"expired":       func(l *wire.SignerLimits) { l.Until.Time = now },
+		"no right":      func(l *wire.SignerLimits) { l.AllowedScripts = nil },
+		"other release": func(l *wire.SignerLimits) { l.PublishableReleases[0] = "menu" },
+		"expired":       func(l *wire.SignerLimits) { l.ValidUntil.Time = now },
 	} {
-		limits := &wire.SignerLimits{Scripts: []wire.AllowedScript{signerfile.PatchRight}, Releases: []string{"till"}, AllowFiles: true}
+		limits := &wire.SignerLimits{AllowedScripts: []wire.AllowedScript{signerfile.PatchRight}, PublishableReleases: []string{"till"}, AllowFiles: true}
 		change(limits)
 		if got := mayReadFiles(teamlist.Key{Signer: wire.Signer{Limits: limits}}, "till", now); got != (name == "valid") {
 			t.Errorf("%s: got allowed %t", name, got)

@@ -17,7 +17,7 @@ import (
 // SignersOf returns a member's keys with their rights.
 func SignersOf(member teamdir.Person) (keys []wire.Signer) {
 	for _, key := range member.Keys {
-		if signer, err := teamlist.ParseKey(key.Line); err == nil {
+		if signer, err := teamlist.ParseSignerLine(key.Line); err == nil {
 			keys = append(keys, signer)
 		}
 	}
@@ -47,7 +47,7 @@ func ownsKey(person wire.Person, member string, fingerprints []string) bool {
 			return false
 		case key.LastUsed != nil: // a login proves that the user has the private key
 			return true
-		case len(key.AddedWith) == 0: // an owner or an invitation registered the key
+		case len(key.AddedWithKeys) == 0: // an owner or an invitation registered the key
 			return true
 		}
 		return person.Name == member // the user added the key and never used it, so rely on the name
@@ -87,7 +87,7 @@ func planeUserOf(member teamdir.Person, persons []wire.Person) *wire.Person {
 func findForeignKey(person wire.Person, own []string) string {
 	isOwn := func(fingerprint string) bool { return slices.Contains(own, fingerprint) }
 	for _, key := range person.Keys {
-		if !isOwn(key.Fingerprint) && !slices.ContainsFunc(key.AddedWith, isOwn) {
+		if !isOwn(key.Fingerprint) && !slices.ContainsFunc(key.AddedWithKeys, isOwn) {
 			return key.Fingerprint
 		}
 	}
@@ -164,7 +164,9 @@ func staysOwner(person wire.Person, listedRole string, demote bool) bool {
 
 // hasOnlyTokens reports whether a plane user has tokens but no keys. Such a user still has access, but cannot be
 // matched to a member by key.
-func hasOnlyTokens(person wire.Person) bool { return len(person.Keys) == 0 && len(person.Tokens) > 0 }
+func hasOnlyTokens(person wire.Person) bool {
+	return len(person.Keys) == 0 && len(person.TokenNames) > 0
+}
 
 func errNameTaken(name, role string) error {
 	steps := []remedy.Step{remedy.Remove("before you choose another name", "team", "rm", name).
@@ -177,22 +179,22 @@ func errNameTaken(name, role string) error {
 
 func accessKeyOf(key wire.Signer, machines []teamdir.Machine) wire.AccessKey {
 	if key.Limits == nil {
-		return wire.AccessKey{PublicKey: key.Key}
+		return wire.AccessKey{PublicKey: key.PublicKey}
 	}
 
-	access := wire.AccessKey{PublicKey: key.Key, Until: key.Limits.Until, ViewOnly: key.Limits.ViewOnly, Releases: key.Limits.Releases}
-	if len(access.Releases) == 0 || len(key.Limits.OnMachines) == 0 {
+	access := wire.AccessKey{PublicKey: key.PublicKey, ValidUntil: key.Limits.ValidUntil, ViewOnly: key.Limits.ViewOnly, PublishableReleases: key.Limits.PublishableReleases}
+	if len(access.PublishableReleases) == 0 || len(key.Limits.OnMachineTags) == 0 {
 		return access
 	}
 
 	for _, m := range machines {
-		if key.IsValidOn(m.AudienceKey) {
-			access.Machines = append(access.Machines, m.ID)
+		if key.IsValidOnMachine(m.AudienceKey) {
+			access.ReleaseMachineIDs = append(access.ReleaseMachineIDs, m.ID)
 		}
 	}
 
-	if len(access.Machines) == 0 { // an empty list would mean all machines
-		access.Releases = nil
+	if len(access.ReleaseMachineIDs) == 0 { // an empty list would mean all machines
+		access.PublishableReleases = nil
 	}
 
 	return access
@@ -224,7 +226,7 @@ func (g *LoginGrant) planDrops(v *teamdir.View, person wire.Person) error {
 	for _, key := range person.Keys {
 		_, listed := v.KeyHolder(key.Fingerprint)
 		isLimited := listed != nil && listed.Limited
-		hasReturned := slices.Contains(v.List.Returned, key.Fingerprint)
+		hasReturned := slices.Contains(v.List.ReturnedKeys, key.Fingerprint)
 		switch {
 		case isLimited && hasFullRole: // the limited key would log in with the full role
 			g.KeysToDrop = append(g.KeysToDrop, key.Fingerprint)

@@ -58,18 +58,18 @@ func TestGrantAtPlane(t *testing.T) { // R46
 
 func TestReleasesOfKeyAtPlane(t *testing.T) { // R46
 	till := []string{"till"}
-	here := []string{wire.MachineTag("here")}
+	here := []string{wire.MachineTagFromAudience("here")}
 	for name, test := range map[string]struct {
 		limits             wire.SignerLimits
 		releases, machines int
 	}{
-		"no release":          {wire.SignerLimits{OnMachines: here}, 0, 0},
-		"all machines":        {wire.SignerLimits{Releases: till}, 1, 0},
-		"one machine":         {wire.SignerLimits{Releases: till, OnMachines: here}, 1, 1},
-		"its machine is gone": {wire.SignerLimits{Releases: till, OnMachines: []string{"gone"}}, 0, 0},
+		"no release":          {wire.SignerLimits{OnMachineTags: here}, 0, 0},
+		"all machines":        {wire.SignerLimits{PublishableReleases: till}, 1, 0},
+		"one machine":         {wire.SignerLimits{PublishableReleases: till, OnMachineTags: here}, 1, 1},
+		"its machine is gone": {wire.SignerLimits{PublishableReleases: till, OnMachineTags: []string{"gone"}}, 0, 0},
 	} {
 		got := accessKeyOf(limitedTo(test.limits).Signer, []teamdir.Machine{{ID: "m", AudienceKey: "here"}})
-		if len(got.Releases) != test.releases || len(got.Machines) != test.machines {
+		if len(got.PublishableReleases) != test.releases || len(got.ReleaseMachineIDs) != test.machines {
 			t.Errorf("%s: got %+v", name, got)
 		}
 	}

@@ -74,7 +74,7 @@ func GrantPlaneAccess(ctx context.Context, deps Deps, client *planeclient.Client
 	}
 
 	invited, err := client.Invite(ctx, wire.PersonRequest{Name: g.Person, Role: g.Request.Role})
-	return secret.FromString(invited.Invitation), err
+	return secret.FromString(invited.InvitationSecret), err
 }
 
 // HasLogin reports whether a user of the plane, locked or not, owns one of a member's keys.

@@ -23,7 +23,7 @@ func TestOnlyEntrysOwnKeyIsReadmitted(t *testing.T) { // R57
 	own, _ := machinekey.Derive(secret.New(""), "own")
 	oneTime, _ := machinekey.Derive(secret.New(""), "one-time")
 
-	request := wire.Readmission{FormerIdentity: wire.FormerIdentity{Machine: id, Generation: 2}, CredentialDigest: "credential",
+	request := wire.Readmission{FormerIdentity: wire.FormerIdentity{MachineID: id, CredentialGeneration: 2}, CredentialDigest: "credential",
 		InstallationDigest: "installation", ExpiresAt: wire.Time{Time: now.Add(wire.ReadmissionLifetime)}}
 	signed := func(key *machinekey.Key, url string, change func(*wire.Readmission)) wire.Readmission {
 		req := request
@@ -69,14 +69,14 @@ func TestOnlyEntrysOwnKeyIsReadmitted(t *testing.T) { // R57
 		{"no request", func(r *Readmitter) { r.Requests = nil }, "too old"},
 		{"signed by the join key", only(signed(oneTime, url, same)), "another key"},
 		{"another plane", only(signed(own, "https://other.example", same)), "another plane"},
-		{"another machine", only(signed(own, url, func(r *wire.Readmission) { r.Machine = otherID })), "has not asked"},
+		{"another machine", only(signed(own, url, func(r *wire.Readmission) { r.MachineID = otherID })), "has not asked"},
 		{"expired", only(signed(own, url, expired)), "has not asked"},
 		{"far future", only(signed(own, url, func(r *wire.Readmission) { r.ExpiresAt.Time = now.AddDate(0, 0, 1) })), "has not asked"},
-		{"altered ID", func(r *Readmitter) { r.Requests[0].Machine = otherID; r.Entries[0].ID = otherID }, "another key"},
+		{"altered ID", func(r *Readmitter) { r.Requests[0].MachineID = otherID; r.Entries[0].ID = otherID }, "another key"},
 		{"altered credential", func(r *Readmitter) { otherCredential(&r.Requests[0]) }, "another key"},
 		{"altered installation", func(r *Readmitter) { r.Requests[0].InstallationDigest = "other" }, "another key"},
-		{"altered generation", func(r *Readmitter) { r.Requests[0].Generation++ }, "another key"},
-		{"altered TLS key", func(r *Readmitter) { r.Requests[0].KeyDigest = "other" }, "another key"},
+		{"altered generation", func(r *Readmitter) { r.Requests[0].CredentialGeneration++ }, "another key"},
+		{"altered TLS key", func(r *Readmitter) { r.Requests[0].MTLSKeyDigest = "other" }, "another key"},
 		{"altered expiry", func(r *Readmitter) { r.Requests[0].ExpiresAt.Time = now.Add(time.Minute) }, "another key"},
 		{"two credentials", also(signed(own, url, otherCredential)), "two devices"},
 	} {
@@ -112,7 +112,7 @@ func TestForgottenMachines(t *testing.T) { // R57
 	now := time.Date(2027, 1, 2, 3, 4, 5, 0, time.UTC)
 	id := wire.NewMachineID()
 	own, _ := machinekey.Derive(secret.New(""), "own")
-	request := wire.Readmission{FormerIdentity: wire.FormerIdentity{Machine: id, Generation: 3}, ExpiresAt: wire.Time{Time: now.Add(time.Minute)}}
+	request := wire.Readmission{FormerIdentity: wire.FormerIdentity{MachineID: id, CredentialGeneration: 3}, ExpiresAt: wire.Time{Time: now.Add(time.Minute)}}
 	request.Signature, _ = join.SignReadmission(own, url, request)
 
 	recorded := teamdir.Machine{ID: id, Key: own.Public()}

@@ -150,7 +150,7 @@ func MachinesHaveTeam(ctx context.Context, client *planeclient.Client) bool {
 
 	reports, _ := client.ReportedSigners(ctx, ids) // an older plane has no reports
 	for _, report := range reports {
-		if report.Team != nil {
+		if report.TeamReport != nil {
 			return true
 		}
 	}

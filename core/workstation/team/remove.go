@@ -38,10 +38,10 @@ func (r *Removal) NextList(v *teamdir.View, now time.Time) (list teamdir.List, k
 
 	list = v.List.Clone()
 	member := list.Member(r.Name)
-	list.Returned = slices.DeleteFunc(list.Returned, func(fingerprint string) bool { return slices.Contains(keys, fingerprint) })
+	list.ReturnedKeys = slices.DeleteFunc(list.ReturnedKeys, func(fingerprint string) bool { return slices.Contains(keys, fingerprint) })
 	for _, fingerprint := range keys {
 		member.Keys = slices.DeleteFunc(member.Keys, matchesKeyLine(fingerprint))
-		list.Former = append(list.Former, teamlist.FormerKey{Name: r.Name, Fingerprint: fingerprint, At: now.UTC().Truncate(time.Millisecond)})
+		list.FormerKeys = append(list.FormerKeys, teamlist.FormerKey{MemberName: r.Name, Fingerprint: fingerprint, RemovedAt: now.UTC().Truncate(time.Millisecond)})
 	}
 
 	list.Members = slices.DeleteFunc(list.Members, func(m teamlist.Member) bool { return len(m.Keys) == 0 })
@@ -74,8 +74,8 @@ func (r *Removal) keysToRemove(v *teamdir.View) (keys []string) {
 // FormerKeys returns all of the member's keys that have been removed from the team. If r.Fingerprint is set and that
 // key has not been removed, it returns nil.
 func (r *Removal) FormerKeys(v *teamdir.View) (keys []string) {
-	for _, f := range v.List.Former {
-		if f.Name == r.Name {
+	for _, f := range v.List.FormerKeys {
+		if f.MemberName == r.Name {
 			keys = append(keys, f.Fingerprint)
 		}
 	}
@@ -90,14 +90,14 @@ func (r *Removal) FormerKeys(v *teamdir.View) (keys []string) {
 // published.
 func (r *Removal) LatestKeys(v *teamdir.View) (keys []string) {
 	var at time.Time
-	for _, f := range v.List.Former {
-		if f.Name == r.Name && (r.Fingerprint == "" || f.Fingerprint == r.Fingerprint) {
-			at = f.At
+	for _, f := range v.List.FormerKeys {
+		if f.MemberName == r.Name && (r.Fingerprint == "" || f.Fingerprint == r.Fingerprint) {
+			at = f.RemovedAt
 		}
 	}
 
-	for _, f := range v.List.Former {
-		if f.Name == r.Name && f.At.Equal(at) {
+	for _, f := range v.List.FormerKeys {
+		if f.MemberName == r.Name && f.RemovedAt.Equal(at) {
 			keys = append(keys, f.Fingerprint)
 		}
 	}

@@ -13,7 +13,7 @@ import (
 )
 
 func fingerprintOf(line string) string {
-	key, _ := teamlist.ParseKey(line) // the tests have only valid lines
+	key, _ := teamlist.ParseSignerLine(line) // the tests have only valid lines
 	return key.Fingerprint
 }
 
@@ -29,8 +29,8 @@ func smallTeam() *teamdir.View {
 	}}
 
 	v.List.Members = []teamlist.Member{{Name: "dana", Admin: true, Keys: []string{danaKey}}, {Name: "mo", Keys: []string{moKey}}}
-	v.List.Former = []teamlist.FormerKey{{Name: "ira", Fingerprint: "ira"}}
-	v.List.Kept = []string{"kept"}
+	v.List.FormerKeys = []teamlist.FormerKey{{MemberName: "ira", Fingerprint: "ira"}}
+	v.List.KeptOutsideKeys = []string{"kept"}
 	return v
 }
 
@@ -53,7 +53,7 @@ func TestRemovalChoosesKeys(t *testing.T) { // R49
 		if fault.CodeOf(err) != test.code || !slices.Equal(keys, test.keys) {
 			t.Errorf("%s: got %v and %v", name, keys, err)
 		}
-		if len(keys) > 0 && (len(list.Members) != test.members || len(list.Former) != 1+len(keys)) {
+		if len(keys) > 0 && (len(list.Members) != test.members || len(list.FormerKeys) != 1+len(keys)) {
 			t.Errorf("%s: got %+v", name, list)
 		}
 	}
@@ -65,9 +65,9 @@ func TestKeyAtPlaneGoesWithFormerKey(t *testing.T) { // R49
 		goes bool
 	}{
 		"the former key":         {wire.PersonKey{Fingerprint: "ira"}, true},
-		"a key that it added":    {wire.PersonKey{Fingerprint: "new", AddedWith: []string{"ira"}}, true},
-		"a key of the team":      {wire.PersonKey{Fingerprint: "laptop", AddedWith: []string{"ira"}}, false},
-		"a key that a list kept": {wire.PersonKey{Fingerprint: "kept", AddedWith: []string{"ira"}}, false},
+		"a key that it added":    {wire.PersonKey{Fingerprint: "new", AddedWithKeys: []string{"ira"}}, true},
+		"a key of the team":      {wire.PersonKey{Fingerprint: "laptop", AddedWithKeys: []string{"ira"}}, false},
+		"a key that a list kept": {wire.PersonKey{Fingerprint: "kept", AddedWithKeys: []string{"ira"}}, false},
 		"an unrelated key":       {wire.PersonKey{Fingerprint: "new"}, false},
 	} {
 		if got := IsRevokedWith(smallTeam(), test.key, "ira"); got != test.goes {
@@ -85,11 +85,11 @@ func TestListThatIsNotAcceptedIsAnError(t *testing.T) { // R46
 
 func TestKeysOfEarlierRemovals(t *testing.T) { // R49
 	v := &teamdir.View{}
-	v.List.Former = []teamlist.FormerKey{
-		{Name: "ira", Fingerprint: "stolen", At: time.Unix(1, 0)},
-		{Name: "ira", Fingerprint: "last", At: time.Unix(2, 0)},
-		{Name: "mo", Fingerprint: "same time", At: time.Unix(2, 0)},
-		{Name: "mo", Fingerprint: "later", At: time.Unix(3, 0)},
+	v.List.FormerKeys = []teamlist.FormerKey{
+		{MemberName: "ira", Fingerprint: "stolen", RemovedAt: time.Unix(1, 0)},
+		{MemberName: "ira", Fingerprint: "last", RemovedAt: time.Unix(2, 0)},
+		{MemberName: "mo", Fingerprint: "same time", RemovedAt: time.Unix(2, 0)},
+		{MemberName: "mo", Fingerprint: "later", RemovedAt: time.Unix(3, 0)},
 	}
 
 	for _, test := range []struct{ key, former, latest string }{{"", "stolen last", "last"}, {"stolen", "stolen last", "stolen"}, {"unknown", "", ""}} {

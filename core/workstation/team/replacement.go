@@ -42,7 +42,7 @@ func PlanReplacement(v *teamdir.View, old string, next wire.Signer) (Replacement
 			WithSteps(removeKeyStep("add the new key in the same way, and then", member.Name, old))
 	case holder != nil && holder.Name != member.Name:
 		return r, fault.New(fault.Refused, wire.CodeConflict, "the key %s belongs to %s", next.Fingerprint, holder.Name)
-	case v.List.IsFormer(next.Fingerprint):
+	case v.List.IsFormerKey(next.Fingerprint):
 		return r, fault.New(fault.Refused, wire.CodeConflict, "an administrator removed the key %s from the team", next.Fingerprint)
 	}
 
@@ -109,10 +109,10 @@ func checkMayChangeKeys(caller wire.Person, signers ...string) error {
 	}
 
 	for _, key := range caller.Keys {
-		isYoung := key.VouchesAt != nil && time.Now().Before(key.VouchesAt.Time)
+		isYoung := key.CanVouchAt != nil && time.Now().Before(key.CanVouchAt.Time)
 		if isYoung && slices.Contains(signers, key.Fingerprint) {
 			return fault.New(fault.NotYet, wire.CodeConflict,
-				"the key %s was added to the plane recently, and cannot remove other keys until %s", key.Fingerprint, key.VouchesAt.Display())
+				"the key %s was added to the plane recently, and cannot remove other keys until %s", key.Fingerprint, key.CanVouchAt.DisplayLocal())
 		}
 	}
 
@@ -133,11 +133,11 @@ func (r Replacement) AddNewKey(ctx context.Context, deps Deps) error {
 
 	v := &editor.Accepted.View
 	list, err := Addition{Name: r.Member}.NextList(v, []wire.Signer{r.New})
-	if err != nil || list.Roster.IsSubsetOf(&v.List.Roster) {
+	if err != nil || list.Roster.GrantsNoMoreThan(&v.List.Roster) {
 		return err
 	}
 
-	if _, err := CheckSize(editor.Accepted.Chain.ListsToSend.SizeWith(list.Roster), &v.List.Roster, &list.Roster); err != nil {
+	if _, err := CheckSize(editor.Accepted.Chain.ListsToSend.SizeWithNextList(list.Roster), &v.List.Roster, &list.Roster); err != nil {
 		return err
 	}
 

@@ -221,11 +221,11 @@ func (u *planeRepair) registerAddedKeys(ctx context.Context, member teamdir.Pers
 		if key.AddedWith == "" || key.Limited || hasKey(person, key.Fingerprint) || !u.isNewKey(key.Fingerprint) {
 			continue
 		}
-		signer, err := teamlist.ParseKey(key.Line)
+		signer, err := teamlist.ParseSignerLine(key.Line)
 		if err != nil {
 			return err
 		}
-		if _, err := u.client.AddPersonKey(ctx, name, signer.Key); err != nil {
+		if _, err := u.client.AddPersonKey(ctx, name, signer.PublicKey); err != nil {
 			return err
 		}
 		u.Notef("added the key %s of %s again", key.Fingerprint, name)
@@ -287,7 +287,7 @@ func (u *planeRepair) repairMachine(ctx context.Context, entry teamdir.Machine, 
 	}
 
 	change := planLabels(entry, row.Labels, u.accepted.HasSignedLabelChange)
-	if len(change.Set)+len(change.Remove) == 0 {
+	if len(change.Set)+len(change.RemoveKeys) == 0 {
 		return nil
 	}
 
@@ -307,17 +307,17 @@ func (u *planeRepair) reconcileImages(ctx context.Context) error {
 
 	images := u.accepted.Chain.Images
 	for _, token := range tokens.Images {
-		if !images[machinekey.Public(token.Key)].Retired {
+		if !images[machinekey.Public(token.ImagePublicKey)].Retired {
 			continue
 		}
-		if err := u.client.RevokeImageToken(ctx, token.Digest); err != nil {
+		if err := u.client.RevokeImageToken(ctx, token.TokenDigest); err != nil {
 			return err
 		}
-		u.Notef("retired the image %s again", token.Name)
+		u.Notef("retired the image %s again", token.ImageName)
 	}
 
 	for _, image := range images {
-		hasToken := slices.ContainsFunc(tokens.Images, func(t wire.ImageToken) bool { return t.Key == string(image.Key) })
+		hasToken := slices.ContainsFunc(tokens.Images, func(t wire.ImageToken) bool { return t.ImagePublicKey == string(image.Key) })
 		if !image.Retired && !hasToken && image.Made.Unix() >= u.BackupAt.Unix() {
 			u.leftovers.ForgottenImages = append(u.leftovers.ForgottenImages, image.Name)
 		}

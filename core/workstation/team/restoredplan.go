@@ -28,8 +28,8 @@ func planRevocations(v *teamdir.View, person wire.Person, tokens []wire.Token) (
 	}
 
 	var former []string
-	for _, f := range v.List.Former {
-		if IsLeaver(v, f.Name, person) {
+	for _, f := range v.List.FormerKeys {
+		if IsLeaver(v, f.MemberName, person) {
 			return revocations{lock: true}
 		}
 		former = append(former, f.Fingerprint)
@@ -42,8 +42,10 @@ func planRevocations(v *teamdir.View, person wire.Person, tokens []wire.Token) (
 	}
 
 	for _, token := range tokens {
-		isItsJob := func(f teamlist.FormerKey) bool { return f.Name == token.Name && token.CreatedAt.Unix() <= f.At.Unix() }
-		isOfRemovedJob := slices.ContainsFunc(v.List.Former, isItsJob)
+		isItsJob := func(f teamlist.FormerKey) bool {
+			return f.MemberName == token.Name && token.CreatedAt.Unix() <= f.RemovedAt.Unix()
+		}
+		isOfRemovedJob := slices.ContainsFunc(v.List.FormerKeys, isItsJob)
 		losesKey := len(e.keys) > 0
 		if token.Owner == person.Name && (losesKey || isOfRemovedJob) {
 			e.tokens = append(e.tokens, token.Name)
@@ -87,8 +89,8 @@ func wasDemoted(member teamdir.Person, lists []*teamlist.SignedList) bool {
 // from the plane only if a member signed its removal.
 func planLabels(entry teamdir.Machine, atPlane map[string]string, isDecided func(machine, key string) bool) wire.LabelRequest {
 	change := labelChanges(atPlane, localstate.TeamEntry{Labels: entry.Labels}.LabelsForPlane())
-	change.Remove = slices.DeleteFunc(change.Remove, func(key string) bool { return !isDecided(entry.ID, key) })
-	slices.Sort(change.Remove)
+	change.RemoveKeys = slices.DeleteFunc(change.RemoveKeys, func(key string) bool { return !isDecided(entry.ID, key) })
+	slices.Sort(change.RemoveKeys)
 	return change
 }
 
@@ -114,7 +116,7 @@ func narrowAccessRequest(r wire.AccessRequest, person wire.Person, promoted bool
 		r.Role = person.Role
 	}
 	r.Keys = slices.DeleteFunc(r.Keys, func(access wire.AccessKey) bool {
-		key, _ := teamlist.ParseKey(access.PublicKey) // it comes from a verified list
+		key, _ := teamlist.ParseSignerLine(access.PublicKey) // it comes from a verified list
 		return !hasKey(person, key.Fingerprint) && !isNew(key.Fingerprint)
 	})
 	return r

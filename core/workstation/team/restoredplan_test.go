@@ -80,7 +80,7 @@ func TestRestoredPlaneGetsSignedLabels(t *testing.T) { // R54
 	entry := teamdir.Machine{Labels: map[string]string{"same": "1", "changed": "2", "empty": ""}}
 	atPlane := map[string]string{"same": "1", "changed": "1", "removed": "1", "unsigned": "1"}
 	got := planLabels(entry, atPlane, func(_, key string) bool { return key != "unsigned" })
-	want := wire.LabelRequest{Set: map[string]string{"changed": "2", "empty": ""}, Remove: []string{"removed"}}
+	want := wire.LabelRequest{Set: map[string]string{"changed": "2", "empty": ""}, RemoveKeys: []string{"removed"}}
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v", got)
 	}

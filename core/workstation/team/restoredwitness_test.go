@@ -47,7 +47,7 @@ func TestComparisonWithMachinesNeedsAnAnswer(t *testing.T) { // R54
 	roots := string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}))
 	state := t.TempDir()
 	dirs := localstate.DirsOf(func(name string) string { return map[string]string{"HOME": state}[name] })
-	plane, err := dirs.SaveLogin(t.Context(), server.URL, roots, "key", wire.LoginAnswer{Person: "dana", Token: "token"})
+	plane, err := dirs.SaveLogin(t.Context(), server.URL, roots, "key", wire.LoginAnswer{Person: "dana", SessionToken: "token"})
 	check(err)
 	stored, err := filepath.Glob(state + "/.local/state/fleet/planes/*/plane.json")
 	check(err)
@@ -64,7 +64,7 @@ func TestComparisonWithMachinesNeedsAnAnswer(t *testing.T) { // R54
 
 func TestOnlyMachinesWithTheSameListOutvoteARemoval(t *testing.T) { // R54
 	lacks := func(list string) witness {
-		return witness{report: wire.MachineSigners{Team: &wire.TeamReport{ListDigest: list}}}
+		return witness{report: wire.MachineSigners{TeamReport: &wire.TeamReport{MemberListDigest: list}}}
 	}
 	has := lacks("6")
 	has.report.Signers = []wire.ReportedSigner{{Fingerprint: "key"}}
@@ -90,9 +90,9 @@ func TestOnlyMachinesWithTheSameListOutvoteARemoval(t *testing.T) { // R54
 }
 
 func TestKeysThatMachineCannotKnow(t *testing.T) { // R54
-	lists := []*teamlist.SignedList{{List: teamlist.List{Number: 1, Roster: office().List.Roster}}, {List: teamlist.List{Number: 2, Roster: office().List.Roster}}}
+	lists := []*teamlist.SignedList{{List: teamlist.List{VersionNumber: 1, Roster: office().List.Roster}}, {List: teamlist.List{VersionNumber: 2, Roster: office().List.Roster}}}
 	lists[1].Members[0].Keys = []string{keyLineOf("new", "")}
-	if got := keysAddedFrom(lists, &wire.TeamReport{Number: 2}); !slices.Equal(got, []string{fp("new")}) {
+	if got := keysAddedFrom(lists, &wire.TeamReport{ListNumber: 2}); !slices.Equal(got, []string{fp("new")}) {
 		t.Errorf("got %q", got)
 	}
 }

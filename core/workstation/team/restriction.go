@@ -18,7 +18,7 @@ func NewlyRestrictedKeys(v *teamdir.View, member string, next *teamlist.Roster) 
 
 	listed := ListedKeys(next, member)
 	for _, key := range v.People[i].Keys { // an added key follows the key that added it
-		before, _ := teamlist.ParseKey(key.Line) // teamdir has checked the line
+		before, _ := teamlist.ParseSignerLine(key.Line) // teamdir has checked the line
 		after, isListed := teamlist.FindKey(listed, key.Fingerprint)
 		lapses := !isListed && slices.Contains(keys, key.AddedWith)
 		if !before.HasAllowlist() && (after.HasAllowlist() || lapses) {
@@ -74,8 +74,8 @@ func (c signerAudit) machinesMissingRestriction(key teamlist.Key) (machines []st
 		}
 
 		reported := reportedKey{kind: report.Signers[i].Kind}
-		if report.Team != nil {
-			reported.list = teamlist.Digest(report.Team.ListDigest)
+		if report.TeamReport != nil {
+			reported.list = teamlist.Digest(report.TeamReport.MemberListDigest)
 		}
 		if _, known := predates[reported]; !known {
 			predates[reported] = c.predatesRestriction(reported, key)

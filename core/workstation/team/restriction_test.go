@@ -19,7 +19,7 @@ func TestNewlyConfinedKeys(t *testing.T) { // R49
 		{"full key", "mo", "mo", view, []string{fp("mo")}},
 		{"with the key that it added", "dana", "dana", view, []string{fp("dana"), fp("tablet")}},
 		{"only the added key", "dana", "tablet", view, []string{fp("tablet")}},
-		{"--until", "mo", "mo", &wire.SignerLimits{Until: wire.Time{Time: time.Unix(2e9, 0)}}, nil},
+		{"--until", "mo", "mo", &wire.SignerLimits{ValidUntil: wire.Time{Time: time.Unix(2e9, 0)}}, nil},
 		{"other limits", "stu", "stu", view, nil},
 		{"wider rights", "stu", "stu", nil, nil},
 		{"new key", "mo", "watch", view, nil},
@@ -44,9 +44,9 @@ func TestOpenRestrictions(t *testing.T) { // R49
 		}}
 	}
 	inForce := chainOf(t, roster(""), roster(`expiry-time="20990101000000Z"`), roster(onlyID))
-	before := &wire.TeamReport{ListDigest: string(inForce.Lists()[0].Digest)}
-	until := &wire.TeamReport{ListDigest: string(inForce.Lists()[1].Digest)}
-	after := &wire.TeamReport{ListDigest: string(inForce.Head.Digest)}
+	before := &wire.TeamReport{MemberListDigest: string(inForce.Lists()[0].Digest)}
+	until := &wire.TeamReport{MemberListDigest: string(inForce.Lists()[1].Digest)}
+	after := &wire.TeamReport{MemberListDigest: string(inForce.CurrentList.Digest)}
 
 	for _, tt := range []struct {
 		name, key string
@@ -64,7 +64,7 @@ func TestOpenRestrictions(t *testing.T) { // R49
 		{"always limited", "ci", wire.SignerFull, nil, 0},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			report := wire.MachineSigners{Team: tt.list, Signers: []wire.ReportedSigner{{Fingerprint: fp(tt.key), Kind: tt.kind}}}
+			report := wire.MachineSigners{TeamReport: tt.list, Signers: []wire.ReportedSigner{{Fingerprint: fp(tt.key), Kind: tt.kind}}}
 			c := signerAudit{inForce: inForce, machineNames: map[string]string{"m": "m"}, reportsByMachine: map[string]wire.MachineSigners{"m": report}}
 			if got := c.unappliedRestrictions(); len(got) != tt.want {
 				t.Errorf("got %v, want %d keys", got, tt.want)

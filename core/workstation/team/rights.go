@@ -21,7 +21,7 @@ const (
 
 // roleOf returns the role of one of a member's keys.
 func roleOf(member teamdir.Person, key teamdir.Key) string {
-	rights, _ := teamlist.ParseKey(key.Line) // teamdir has checked the line
+	rights, _ := teamlist.ParseSignerLine(key.Line) // teamdir has checked the line
 	switch {
 	case rights.IsViewOnly():
 		return RoleViewer
@@ -149,8 +149,8 @@ func workGain(before, after wire.Signer) RightsGain {
 }
 
 func patchGain(before, after wire.Signer) RightsGain {
-	couldRead := isFull(before) || signerfile.AllowsPatches(before)
-	if !couldRead && signerfile.AllowsPatches(after) {
+	couldRead := isFull(before) || signerfile.HasPatchRight(before)
+	if !couldRead && signerfile.HasPatchRight(after) {
 		return GainPatches
 	}
 	return ""
@@ -158,7 +158,7 @@ func patchGain(before, after wire.Signer) RightsGain {
 
 // allowedWork lists everything that the limits allow, as strings that can be compared between two keys.
 func allowedWork(limits *wire.SignerLimits) (work []string) {
-	for _, argv := range limits.Commands {
+	for _, argv := range limits.AllowedCommands {
 		work = append(work, "command "+signerfile.FormatCommand(argv))
 	}
 
@@ -166,7 +166,7 @@ func allowedWork(limits *wire.SignerLimits) (work []string) {
 		work = append(work, "script "+script.SHA256)
 	}
 
-	for _, release := range limits.Releases {
+	for _, release := range limits.PublishableReleases {
 		work = append(work, "release "+release)
 	}
 
@@ -182,8 +182,8 @@ func allowedWork(limits *wire.SignerLimits) (work []string) {
 }
 
 func machineGain(before, after wire.Signer) RightsGain {
-	was := limitsOf(before).OnMachines
-	now := limitsOf(after).OnMachines
+	was := limitsOf(before).OnMachineTags
+	now := limitsOf(after).OnMachineTags
 	switch {
 	case len(was) == 0: // the key was not limited to some machines
 		return ""

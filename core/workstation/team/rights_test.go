@@ -19,8 +19,8 @@ func TestGainsOfMember(t *testing.T) { // R46
 	june := wire.Time{Time: time.Date(2027, 6, 1, 0, 0, 0, 0, time.UTC)}
 	july := wire.Time{Time: june.AddDate(0, 1, 0)}
 	script := func(sum string) []wire.AllowedScript { return []wire.AllowedScript{{SHA256: sum}} }
-	student := limitedTo(limits{Commands: id, OnMachines: []string{"a"}, Until: june})
-	job := limitedTo(limits{Scripts: script("1")})
+	student := limitedTo(limits{AllowedCommands: id, OnMachineTags: []string{"a"}, ValidUntil: june})
+	job := limitedTo(limits{AllowedScripts: script("1")})
 	member := teamlist.Key{}
 
 	admin := teamlist.Key{Admin: true}
@@ -31,17 +31,17 @@ func TestGainsOfMember(t *testing.T) { // R46
 		"same limits":          {student, student, nil},
 		"same role":            {admin, admin, nil},
 		"narrowed":             {admin, student, nil},
-		"narrowed to a viewer": {student, limitedTo(limits{ViewOnly: true, Until: june}), nil},
+		"narrowed to a viewer": {student, limitedTo(limits{ViewOnly: true, ValidUntil: june}), nil},
 		"promoted":             {member, admin, []RightsGain{GainAdmin}},
 		"no flags":             {student, member, []RightsGain{GainAnything, GainAllMachines, GainNoExpiry, GainMember}},
-		"only --until":         {student, limitedTo(limits{Until: july}), []RightsGain{GainAnything, GainAllMachines, GainTime}},
-		"without --on":         {student, limitedTo(limits{Commands: id, Until: june}), []RightsGain{GainAllMachines}},
-		"without --until":      {student, limitedTo(limits{Commands: id, OnMachines: []string{"a"}}), []RightsGain{GainNoExpiry}},
-		"another machine":      {student, limitedTo(limits{Commands: id, OnMachines: []string{"b"}, Until: june}), []RightsGain{GainMachines}},
+		"only --until":         {student, limitedTo(limits{ValidUntil: july}), []RightsGain{GainAnything, GainAllMachines, GainTime}},
+		"without --on":         {student, limitedTo(limits{AllowedCommands: id, ValidUntil: june}), []RightsGain{GainAllMachines}},
+		"without --until":      {student, limitedTo(limits{AllowedCommands: id, OnMachineTags: []string{"a"}}), []RightsGain{GainNoExpiry}},
+		"another machine":      {student, limitedTo(limits{AllowedCommands: id, OnMachineTags: []string{"b"}, ValidUntil: june}), []RightsGain{GainMachines}},
 		"a command":            {job, student, []RightsGain{GainWork}},
-		"another script":       {job, limitedTo(limits{Scripts: script("2")}), []RightsGain{GainWork}},
-		"files":                {job, limitedTo(limits{Scripts: script("1"), AllowFiles: true}), []RightsGain{GainWork}},
-		"a release":            {job, limitedTo(limits{Scripts: script("1"), Releases: []string{"till"}}), []RightsGain{GainWork}},
+		"another script":       {job, limitedTo(limits{AllowedScripts: script("2")}), []RightsGain{GainWork}},
+		"files":                {job, limitedTo(limits{AllowedScripts: script("1"), AllowFiles: true}), []RightsGain{GainWork}},
+		"a release":            {job, limitedTo(limits{AllowedScripts: script("1"), PublishableReleases: []string{"till"}}), []RightsGain{GainWork}},
 		"a directory":          {job, limitedTo(limits{FetchDirs: []string{"/srv"}}), []RightsGain{GainWork}},
 	} {
 		change := RightsChange{Before: []teamlist.Key{test.before}, After: []teamlist.Key{test.after}}

@@ -76,7 +76,7 @@ func (s MachineScope) Match(machines []teamdir.Machine) (chosen []teamdir.Machin
 
 // RestrictKeys restricts keys to the machines that match the scope now, and also returns those machines.
 //
-// The limit identifies each machine by a hash of its audience (wire.MachineTag) rather than by name, because the depot
+// The limit identifies each machine by a hash of its audience (wire.MachineTagFromAudience) rather than by name, because the depot
 // can read the member list. A machine that has not joined has no known audience, and is left out.
 func (s MachineScope) RestrictKeys(keys []wire.Signer, machines []teamdir.Machine) (limited []wire.Signer, chosen []teamdir.Machine, err error) {
 	if slices.ContainsFunc(keys, func(key wire.Signer) bool { return !key.HasAllowlist() || key.IsViewOnly() }) {
@@ -95,7 +95,7 @@ func (s MachineScope) RestrictKeys(keys []wire.Signer, machines []teamdir.Machin
 	var tags []string
 	for _, m := range chosen {
 		if m.AudienceKey != "" {
-			tags = append(tags, wire.MachineTag(m.AudienceKey))
+			tags = append(tags, wire.MachineTagFromAudience(m.AudienceKey))
 		}
 	}
 
@@ -106,8 +106,8 @@ func (s MachineScope) RestrictKeys(keys []wire.Signer, machines []teamdir.Machin
 	slices.Sort(tags)
 	for _, key := range keys {
 		key.Limits = new(*key.Limits)
-		key.Limits.OnMachines = tags
-		key.Limits.Selector = s.Selector
+		key.Limits.OnMachineTags = tags
+		key.Limits.SourceSelector = s.Selector
 		limited = append(limited, key)
 	}
 

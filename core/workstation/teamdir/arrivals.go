@@ -34,10 +34,10 @@ type Arrivals struct {
 // Arrival records when one file took effect (At). Once the file is replaced or dropped, Until says when that happened,
 // and File keeps its content so that it can be restored.
 type Arrival struct {
-	Name  string        `json:"name"`
-	At    time.Time     `json:"at"`
-	Until time.Time     `json:"until,omitzero"`
-	File  teamlist.File `json:"file,omitempty"`
+	Name  string              `json:"name"`
+	At    time.Time           `json:"at"`
+	Until time.Time           `json:"until,omitzero"`
+	File  teamlist.SignedFile `json:"file,omitempty"`
 }
 
 // Record notes which files took effect and which were dropped when the accepted state changed from "was" to "next". It
@@ -50,7 +50,7 @@ func (r *Arrivals) Record(was, next *Accepted, now time.Time) (changed bool) {
 
 	inForce := map[teamlist.Digest]bool{}
 	for name, f := range next.Chain.Files {
-		digest := f.Digest()
+		digest := f.TextDigest()
 		inForce[digest] = true
 		if known, has := r.Files[digest]; !has || !known.Until.IsZero() {
 			r.Files[digest] = Arrival{Name: name, At: cmp.Or(known.At, now)}
@@ -63,7 +63,7 @@ func (r *Arrivals) Record(was, next *Accepted, now time.Time) (changed bool) {
 			continue
 		}
 		known.Until = now
-		if was.Chain != nil && was.Chain.Files[known.Name].Digest() == digest {
+		if was.Chain != nil && was.Chain.Files[known.Name].TextDigest() == digest {
 			known.File = was.Chain.Files[known.Name]
 		}
 		r.Files[digest] = known
@@ -101,17 +101,17 @@ func (r *Arrivals) arrivedAfter(digest teamlist.Digest, t time.Time) bool {
 
 // filesInForceAt returns the files that were in effect at t, by name. If neither the record nor the accepted state still
 // holds a file's content, it reads the file from the team's directory.
-func (r *Arrivals) filesInForceAt(a *Accepted, t time.Time) (map[string]teamlist.File, error) {
+func (r *Arrivals) filesInForceAt(a *Accepted, t time.Time) (map[string]teamlist.SignedFile, error) {
 	if t.Before(r.Since) {
 		return nil, fmt.Errorf("this workstation's history of the team's files only goes back to %s", printable.LocalTime(r.Since.Add(time.Second)))
 	}
 
-	current := map[teamlist.Digest]teamlist.File{}
+	current := map[teamlist.Digest]teamlist.SignedFile{}
 	for _, f := range a.Chain.Files {
-		current[f.Digest()] = f
+		current[f.TextDigest()] = f
 	}
 
-	files := map[string]teamlist.File{}
+	files := map[string]teamlist.SignedFile{}
 	for digest, known := range r.Files {
 		if known.At.After(t) || (!known.Until.IsZero() && !known.Until.After(t)) {
 			continue
@@ -124,7 +124,7 @@ func (r *Arrivals) filesInForceAt(a *Accepted, t time.Time) (map[string]teamlist
 		if f == nil {
 			f, _ = readFile(a.View.Dir, known.Name, maxChangeBytes) // a read error fails the digest check below
 		}
-		if f.Digest() != digest {
+		if f.TextDigest() != digest {
 			return nil, fmt.Errorf("%s was in effect at that time, but is missing", known.Name)
 		}
 
@@ -136,14 +136,14 @@ func (r *Arrivals) filesInForceAt(a *Accepted, t time.Time) (map[string]teamlist
 
 // stateFromFiles builds the state that a workstation would have if it had accepted exactly these files. Pass the result to
 // Read as "previous".
-func stateFromFiles(v View, files map[string]teamlist.File) *Accepted {
+func stateFromFiles(v View, files map[string]teamlist.SignedFile) *Accepted {
 	chain := &AcceptedChain{Files: files, Changes: map[string]acceptedChange{}}
 	for name, f := range files {
 		if sub := filepath.Dir(name); sub == ListsDir || sub == PeopleDir {
 			continue
 		}
-		if signer, err := f.Signer(); err == nil {
-			chain.Changes[name] = acceptedChange{Digest: f.Digest(), Signer: signer}
+		if signer, err := f.VerifySignature(); err == nil {
+			chain.Changes[name] = acceptedChange{Digest: f.TextDigest(), Signer: signer}
 		}
 	}
 	return &Accepted{View: v, Chain: chain}

@@ -47,13 +47,13 @@ type budget struct {
 	reservedByKey                                 map[string]int // by fingerprint
 	fullKeysLeft, formerKeysLeft, unknownKeysLeft int
 
-	accepted map[teamlist.Digest]teamlist.File // already in memory, so they are not charged
+	accepted map[teamlist.Digest]teamlist.SignedFile // already in memory, so they are not charged
 	seen     map[signedText]bool
 }
 
 func newBudget(others int, roster *teamlist.Roster, isMember func(fingerprint string) bool) *budget {
 	b := &budget{isFullKey: isMember, reservedByKey: map[string]int{}, fullKeysLeft: membersBudget, formerKeysLeft: others, unknownKeysLeft: others,
-		accepted: map[teamlist.Digest]teamlist.File{}, seen: map[signedText]bool{}}
+		accepted: map[teamlist.Digest]teamlist.SignedFile{}, seen: map[signedText]bool{}}
 	var full []teamlist.Key
 
 	var rest []string
@@ -65,7 +65,7 @@ func newBudget(others int, roster *teamlist.Roster, isMember func(fingerprint st
 		}
 	}
 
-	for _, key := range roster.Former {
+	for _, key := range roster.FormerKeys {
 		rest = append(rest, key.Fingerprint)
 	}
 
@@ -86,7 +86,7 @@ func newBudget(others int, roster *teamlist.Roster, isMember func(fingerprint st
 
 // charge charges a verified file to its signer's budget. It returns an error if the file does not fit or is a duplicate,
 // and the caller must then drop it.
-func (b *budget) charge(f teamlist.File, signer string) error {
+func (b *budget) charge(f teamlist.SignedFile, signer string) error {
 	share, isNamed := b.reservedByKey[signer]
 	common := &b.unknownKeysLeft
 	if b.isFullKey(signer) {
@@ -95,9 +95,9 @@ func (b *budget) charge(f teamlist.File, signer string) error {
 		common = &b.formerKeysLeft
 	}
 
-	text := signedText{f.Digest(), signer}
+	text := signedText{f.TextDigest(), signer}
 	switch {
-	case len(f)-len(f.Text()) > maxSignature:
+	case len(f)-len(f.SignedText()) > maxSignature:
 		return errors.New("its signature is too long")
 	case b.seen[text]:
 		return errDuplicate
@@ -143,10 +143,10 @@ func (r *dirReader) pinnedRoster(pin teamlist.Digest) *teamlist.Roster {
 	found, _ := listFileNames(r.dir, ListsDir) // readSignedFiles reports the errors
 	for _, name := range slices.Backward(found) {
 		f, _ := readFile(r.dir, filepath.Join(ListsDir, name), teamlist.MaxFile)
-		if f.Digest() != pin {
+		if f.TextDigest() != pin {
 			continue
 		}
-		if s, err := teamlist.Open(f); err == nil {
+		if s, err := teamlist.VerifyAndParseList(f); err == nil {
 			return &s.Roster
 		}
 	}

@@ -16,14 +16,14 @@ func TestPushedFilesHaveLimitedTotal(t *testing.T) { // R46
 	stranger := memoryKey{newPerson(t, "stranger")}
 	filler := strings.Repeat("x", 240<<10) + "\n"
 
-	genuine := dana.accepted.Chain.inForce.Head.File
+	genuine := dana.accepted.Chain.inForce.CurrentList.File
 	for name, test := range map[string]struct {
-		file   func(i int) teamlist.File
+		file   func(i int) teamlist.SignedFile
 		budget int
 	}{
-		"unsigned":      {file: func(int) teamlist.File { return teamlist.File(filler) }},
-		"padded copies": {file: func(i int) teamlist.File { return slices.Concat(genuine, []byte(filler[:i<<10])) }},
-		"signed by a stranger": {budget: listsBudget, file: func(i int) teamlist.File {
+		"unsigned":      {file: func(int) teamlist.SignedFile { return teamlist.SignedFile(filler) }},
+		"padded copies": {file: func(i int) teamlist.SignedFile { return slices.Concat(genuine, []byte(filler[:i<<10])) }},
+		"signed by a stranger": {budget: listsBudget, file: func(i int) teamlist.SignedFile {
 			f, err := teamlist.Sign([]byte(filler[i:]), stranger)
 			must(t, err)
 			return f
@@ -40,7 +40,7 @@ func TestPushedFilesHaveLimitedTotal(t *testing.T) { // R46
 			if held := len(slices.Concat(lists...)); held > test.budget+2*maxSignature {
 				t.Errorf("the reader holds %d bytes", held)
 			}
-			if pinnedList(lists, string(genuine.Digest())) == nil {
+			if pinnedList(lists, string(genuine.TextDigest())) == nil {
 				t.Error("the files have displaced the team's list")
 			}
 		})
@@ -72,7 +72,7 @@ func TestExhaustedBudgetBlocksNoRemoval(t *testing.T) { // R46
 			t.Errorf("%s: got only %q", name, lists.names)
 		}
 
-		again, err := teamlist.Sign(before.Chain.inForce.Head.File.Text(), memoryKey{mo.Signer})
+		again, err := teamlist.Sign(before.Chain.inForce.CurrentList.File.SignedText(), memoryKey{mo.Signer})
 		must(t, err)
 		if budget.charge(again, mo.fingerprint()) == nil {
 			t.Errorf("%s: a key has exceeded its share", name)

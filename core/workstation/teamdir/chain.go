@@ -18,7 +18,7 @@ import (
 type AcceptedChain struct {
 	// Files holds every signed file that is in effect, by path: member lists, keys that members added, and changes to
 	// machines and settings.
-	Files map[string]teamlist.File `json:"files"`
+	Files map[string]teamlist.SignedFile `json:"files"`
 	// Changes holds the parsed form of the change files in Files, by path.
 	Changes map[string]acceptedChange `json:"changes"`
 	// Superseded names the change files that later changes have completely overwritten. Read skips them to save time.
@@ -31,22 +31,22 @@ type AcceptedChain struct {
 
 	// ListsToSend holds the member lists that this workstation sends to machines and the depot (see chooseListToSend). It is nil if
 	// ChainView.Withheld is true.
-	ListsToSend *teamlist.InForce `json:"-"`
+	ListsToSend *teamlist.Membership `json:"-"`
 	// Images holds the team's disk images, including retired ones.
 	Images map[machinekey.Public]Image `json:"-"`
 
 	chain        *teamlist.Chain
-	inForce      *teamlist.InForce
+	inForce      *teamlist.Membership
 	changeByPart map[partID]acceptedChange
 }
 
 // namedFiles is a list of files with their names.
 type namedFiles struct {
 	names []string
-	files []teamlist.File
+	files []teamlist.SignedFile
 }
 
-func (n *namedFiles) add(name string, f teamlist.File) {
+func (n *namedFiles) add(name string, f teamlist.SignedFile) {
 	n.names = append(n.names, name)
 	n.files = append(n.files, f)
 }
@@ -55,7 +55,7 @@ func (n *namedFiles) add(name string, f teamlist.File) {
 // fit the memory budget, and reports the others as problems. It skips duplicates silently.
 func (r *dirReader) readSignedFiles(sub string, wanted func(name string) bool, budget *budget) (all namedFiles) {
 	for _, f := range r.previouslyAccepted(sub).files {
-		budget.accepted[f.Digest()] = f
+		budget.accepted[f.TextDigest()] = f
 	}
 
 	found, err := listFileNames(r.dir, sub)
@@ -72,7 +72,7 @@ func (r *dirReader) readSignedFiles(sub string, wanted func(name string) bool, b
 		f, err := readFile(r.dir, name, teamlist.MaxFile)
 		var signer string
 		if err == nil {
-			signer, err = f.Signer()
+			signer, err = f.VerifySignature()
 		}
 		if err == nil {
 			err = budget.charge(f, signer)
@@ -103,26 +103,26 @@ func (r *dirReader) previouslyAccepted(sub string) (all namedFiles) {
 
 // markAccepted records that a file is in effect. If the directory no longer contains the file, that is, its digest is not in
 // "present", markAccepted also marks it as lost so that Writer.RestoreMissing can write it back.
-func (r *dirReader) markAccepted(name string, f teamlist.File, present map[teamlist.Digest]bool) {
+func (r *dirReader) markAccepted(name string, f teamlist.SignedFile, present map[teamlist.Digest]bool) {
 	r.next.Chain.Files[name] = f
-	if !present[f.Digest()] {
+	if !present[f.TextDigest()] {
 		r.next.Lost[name] = true
 	}
 }
 
 // pinnedList returns the member list that a pin identifies, or nil. The pin is either a list's digest, or a key's
 // fingerprint, which selects the latest list signed by that key.
-func pinnedList(lists []teamlist.File, pin string) (latest *teamlist.SignedList) {
+func pinnedList(lists []teamlist.SignedFile, pin string) (latest *teamlist.SignedList) {
 	for _, f := range lists {
-		if string(f.Digest()) != pin {
+		if string(f.TextDigest()) != pin {
 			if teamlist.Digest(pin).Valid() {
 				continue
 			}
-			if signer, _ := f.Signer(); signer == "" || signer != pin {
+			if signer, _ := f.VerifySignature(); signer == "" || signer != pin {
 				continue
 			}
 		}
-		if s, err := teamlist.Open(f); err == nil && (latest == nil || s.Number > latest.Number) {
+		if s, err := teamlist.VerifyAndParseList(f); err == nil && (latest == nil || s.VersionNumber > latest.VersionNumber) {
 			latest = s
 		}
 	}
@@ -132,13 +132,13 @@ func pinnedList(lists []teamlist.File, pin string) (latest *teamlist.SignedList)
 
 // chainOf builds the chain that starts at the member list whose digest is "identity". It also returns an error or nil
 // for each file. The chain is nil if that first list is not among the files.
-func chainOf(identity teamlist.Digest, lists []teamlist.File) (*teamlist.Chain, []error) {
+func chainOf(identity teamlist.Digest, lists []teamlist.SignedFile) (*teamlist.Chain, []error) {
 	for _, f := range lists {
-		if f.Digest() != identity {
+		if f.TextDigest() != identity {
 			continue
 		}
 		if c, err := teamlist.NewChain(f); err == nil {
-			return c, c.Add(lists)
+			return c, c.VerifyAndAdd(lists)
 		}
 	}
 	return nil, nil
@@ -147,7 +147,7 @@ func chainOf(identity teamlist.Digest, lists []teamlist.File) (*teamlist.Chain, 
 // trustedStartList returns the member list that this workstation already trusts, from which it verifies later lists. That is
 // the list it accepted last, the list that the user pinned, or the first list of an upgraded team. It returns nil if
 // there is none.
-func (r *dirReader) trustedStartList(lists []teamlist.File) *teamlist.SignedList {
+func (r *dirReader) trustedStartList(lists []teamlist.SignedFile) *teamlist.SignedList {
 	was := &r.previous.View
 	switch {
 	case was.Mode().HasChain():
@@ -165,15 +165,15 @@ var ErrOtherBranch = errors.New("the pin is on a different branch of the forked 
 // readChain reads a directory whose lists form a chain.
 func (r *dirReader) readChain(start *teamlist.SignedList, lists namedFiles) error {
 	v := &r.next.View
-	chain, _ := chainOf(start.TeamDigest(), r.previouslyAccepted(ListsDir).files)
+	chain, _ := chainOf(start.FirstListDigest(), r.previouslyAccepted(ListsDir).files)
 	if chain == nil {
-		chain, _ = chainOf(start.TeamDigest(), lists.files)
+		chain, _ = chainOf(start.FirstListDigest(), lists.files)
 	}
 	if chain == nil || chain.List(start.Digest) == nil {
 		return ErrNotConfirmed
 	}
 
-	for i, err := range chain.Add(lists.files) {
+	for i, err := range chain.VerifyAndAdd(lists.files) {
 		if err != nil {
 			r.reportProblem(lists.names[i], err)
 		}
@@ -183,16 +183,16 @@ func (r *dirReader) readChain(start *teamlist.SignedList, lists namedFiles) erro
 		switch {
 		case chain.List(pin) == nil:
 			return ErrNotConfirmed
-		case chain.Follows(pin, start.Digest):
+		case chain.IsSameOrDescendant(pin, start.Digest):
 			start = chain.List(pin)
-		case !chain.Follows(start.Digest, pin):
+		case !chain.IsSameOrDescendant(start.Digest, pin):
 			return ErrOtherBranch
 		}
 	}
 
 	head := lastBeforeFork(chain, start)
 	checkout := chain.Subset(lists.files)
-	r.next.Chain = &AcceptedChain{Files: map[string]teamlist.File{}, chain: chain}
+	r.next.Chain = &AcceptedChain{Files: map[string]teamlist.SignedFile{}, chain: chain}
 	v.setList(head, chain)
 
 	v.Behind = checkout == nil || checkout.List(head.Digest) == nil
@@ -200,24 +200,24 @@ func (r *dirReader) readChain(start *teamlist.SignedList, lists namedFiles) erro
 	case checkout == nil:
 		r.reportProblem(ListsDir, errors.New("it is missing; if you moved the directory, run fleet team use with its new path"))
 	case v.Behind:
-		r.reportProblem(ListsDir, fmt.Errorf("it is missing member list %d, which this workstation has already accepted", head.Number))
+		r.reportProblem(ListsDir, fmt.Errorf("it is missing member list %d, which this workstation has already accepted", head.VersionNumber))
 	case len(v.Chain.Sides) > 0:
 		r.reportProblem(ListsDir, errors.New(forkProblem))
 	}
 
 	present := map[teamlist.Digest]bool{}
 	for _, f := range lists.files {
-		present[f.Digest()] = checkout != nil && checkout.List(f.Digest()) != nil
+		present[f.TextDigest()] = checkout != nil && checkout.List(f.TextDigest()) != nil
 	}
 
-	for _, s := range chain.Between("", head.Digest) {
+	for _, s := range chain.ListsSince("", head.Digest) {
 		r.markAccepted(chainListFile(s), s.File, present)
 	}
 
 	additions := r.readAdditions(head)
 	v.noteMutualRemovals(chain, head)
 	if given := chooseListToSend(chain, checkout, head); given != nil {
-		r.next.Chain.ListsToSend, _ = chain.InForceAt(given, additions)
+		r.next.Chain.ListsToSend, _ = chain.MembershipAt(given, additions)
 	}
 
 	v.Chain.Withheld = r.next.Chain.ListsToSend == nil
@@ -231,26 +231,28 @@ func (r *dirReader) readChain(start *teamlist.SignedList, lists namedFiles) erro
 	return nil
 }
 
-func chainListFile(s *teamlist.SignedList) string { return uniqueName(listFile(s.Number), s.File) }
+func chainListFile(s *teamlist.SignedList) string {
+	return uniqueName(listFile(s.VersionNumber), s.File)
+}
 
 // lastBeforeFork follows the chain from "start" to the newest member list. If the chain forks, it stops at the last
 // list before the fork, because only a user may choose a branch (invariant 1).
 func lastBeforeFork(chain *teamlist.Chain, start *teamlist.SignedList) *teamlist.SignedList {
-	later := slices.DeleteFunc(chain.Heads(), func(s *teamlist.SignedList) bool { return !chain.Follows(s.Digest, start.Digest) })
-	if base := chain.CommonAncestor(later...); chain.Follows(base.Digest, start.Digest) {
+	later := slices.DeleteFunc(chain.Heads(), func(s *teamlist.SignedList) bool { return !chain.IsSameOrDescendant(s.Digest, start.Digest) })
+	if base := chain.CommonAncestor(later...); chain.IsSameOrDescendant(base.Digest, start.Digest) {
 		return base
 	}
 	return start
 }
 
 func (v *View) setList(head *teamlist.SignedList, chain *teamlist.Chain) {
-	v.List = List{Header: Header{Kind: KindList, Team: head.Team, Number: head.Number}, Roster: head.Roster}
+	v.List = List{Header: Header{Kind: KindList, Team: head.TeamID, Number: head.VersionNumber}, Roster: head.Roster}
 	v.ListDigest = string(head.Digest)
-	v.ListSigner = head.Signer
-	v.Chain = &ChainView{Identity: head.TeamDigest(), Pin: head.Digest, Key: head.Key, Carrier: head.Carrier}
+	v.ListSigner = head.SignerFingerprint
+	v.Chain = &ChainView{Identity: head.FirstListDigest(), Pin: head.Digest, Key: head.TeamAgeKey, Carrier: head.DirectoryCarrier}
 	for _, s := range chain.Heads() {
 		if s.Digest != head.Digest {
-			v.Chain.Sides = append(v.Chain.Sides, Branch{Pin: s.Digest, Number: s.Number, Signer: s.Signer})
+			v.Chain.Sides = append(v.Chain.Sides, Branch{Pin: s.Digest, Number: s.VersionNumber, Signer: s.SignerFingerprint})
 		}
 	}
 }
@@ -270,9 +272,9 @@ func chooseListToSend(chain, checkout *teamlist.Chain, head *teamlist.SignedList
 	if checkout.List(head.Digest) == nil {
 		last := sides[0]
 		switch {
-		case !slices.ContainsFunc(sides, func(s *teamlist.SignedList) bool { return !head.IsSubsetOf(&s.Roster) }):
+		case !slices.ContainsFunc(sides, func(s *teamlist.SignedList) bool { return !head.GrantsNoMoreThan(&s.Roster) }):
 			return head // head grants nothing beyond the directory's lists, and someone may be hiding a removal
-		case len(sides) == 1 && chain.Follows(head.Digest, last.Digest) && last.IsSubsetOf(&head.Roster):
+		case len(sides) == 1 && chain.IsSameOrDescendant(head.Digest, last.Digest) && last.GrantsNoMoreThan(&head.Roster):
 			return last // head only adds rights to this list, and the team may have reverted that on purpose
 		}
 		return nil
@@ -286,7 +288,7 @@ func chooseListToSend(chain, checkout *teamlist.Chain, head *teamlist.SignedList
 		return head
 	}
 
-	if merged := chain.Merge(head, sides, time.Time{}); !head.IsSubsetOf(&merged) {
+	if merged := chain.MergeFork(head, sides, time.Time{}); !head.GrantsNoMoreThan(&merged) {
 		return nil
 	}
 
@@ -296,29 +298,29 @@ func chooseListToSend(chain, checkout *teamlist.Chain, head *teamlist.SignedList
 // dropRevokedBranches drops the branches of a fork that were written by keys that "head" has removed, or by administrators whom
 // those keys appointed.
 func dropRevokedBranches(chain *teamlist.Chain, head *teamlist.SignedList, sides []*teamlist.SignedList) []*teamlist.SignedList {
-	return slices.DeleteFunc(slices.Clone(sides), func(s *teamlist.SignedList) bool { return chain.IsVoidSide(head, s) })
+	return slices.DeleteFunc(slices.Clone(sides), func(s *teamlist.SignedList) bool { return chain.IsForkByRemovedKeys(head, s) })
 }
 
 // readAdditions reads the keys and workstations that members added for themselves, and fills in View.People. It returns
 // the addition files that it found in the directory.
-func (r *dirReader) readAdditions(head *teamlist.SignedList) []teamlist.File {
+func (r *dirReader) readAdditions(head *teamlist.SignedList) []teamlist.SignedFile {
 	found := r.readSignedFiles(PeopleDir, func(string) bool { return true }, newBudget(additionsBudget, &head.Roster, hasFullKey(&head.Roster)))
 	chain := r.next.Chain.chain
-	inCheckout, failures := chain.InForceAt(head, found.files)
+	inCheckout, failures := chain.MembershipAt(head, found.files)
 
 	present := map[teamlist.Digest]bool{}
 	for i, err := range failures {
-		present[found.files[i].Digest()] = present[found.files[i].Digest()] || err == nil
+		present[found.files[i].TextDigest()] = present[found.files[i].TextDigest()] || err == nil
 		if err != nil && !errors.Is(err, teamlist.ErrAdditionRevoked) {
 			r.reportProblem(found.names[i], err)
 		}
 	}
 
-	inForce, _ := chain.InForceAt(head, slices.Concat(found.files, r.previouslyAccepted(PeopleDir).files))
+	inForce, _ := chain.MembershipAt(head, slices.Concat(found.files, r.previouslyAccepted(PeopleDir).files))
 	r.next.Chain.inForce = inForce
-	for _, a := range inForce.Added {
-		if signer, _ := teamlist.FindKey(inForce.Keys, a.Signer); a.File != nil {
-			r.markAccepted(additionFile(signer.Comment, a.File), a.File, present)
+	for _, a := range inForce.AcceptedAdditions {
+		if signer, _ := teamlist.FindKey(inForce.Keys, a.SignerFingerprint); a.SignedFile != nil {
+			r.markAccepted(additionFile(signer.Comment, a.SignedFile), a.SignedFile, present)
 		}
 	}
 
@@ -326,32 +328,32 @@ func (r *dirReader) readAdditions(head *teamlist.SignedList) []teamlist.File {
 	return found.files
 }
 
-func additionFile(person string, f teamlist.File) string {
+func additionFile(person string, f teamlist.SignedFile) string {
 	return uniqueName(personFile(person), f)
 }
 
 // peopleOf builds View.People. A member's SSH keys come from "inForce", which includes additions that were accepted
 // earlier. The workstations come only from "inCheckout", the files now in the directory, so that deleting a
 // workstation's file stops fleet from encrypting for it (invariant 4).
-func peopleOf(inForce, inCheckout *teamlist.InForce) (people []Person) {
-	for _, m := range inForce.Head.Members {
+func peopleOf(inForce, inCheckout *teamlist.Membership) (people []Person) {
+	for _, m := range inForce.CurrentList.Members {
 		person := Person{Name: m.Name, Admin: m.Admin}
 		for _, key := range inForce.Keys {
 			if key.Comment == m.Name {
 				person.Keys = append(person.Keys, Key{
 					Fingerprint: key.Fingerprint,
-					Line:        key.Line(),
+					Line:        key.SignerFileLine(),
 					Limited:     key.Kind() != wire.SignerFull,
 					AddedWith:   key.AddedWith,
 				})
 			}
 		}
 
-		added := slices.SortedStableFunc(slices.Values(inCheckout.Added), func(a, b teamlist.AcceptedAddition) int { return a.At.Compare(b.At) })
+		added := slices.SortedStableFunc(slices.Values(inCheckout.AcceptedAdditions), func(a, b teamlist.AcceptedAddition) int { return a.SignedAt.Compare(b.SignedAt) })
 		for _, a := range added {
-			signer, _ := teamlist.FindKey(inCheckout.Keys, a.Signer)
-			if a.Kind == teamlist.KindComputer && signer.Comment == m.Name && signer.Kind() == wire.SignerFull && !slices.Contains(person.Readers, a.Key) {
-				person.Readers = append(person.Readers, a.Key)
+			signer, _ := teamlist.FindKey(inCheckout.Keys, a.SignerFingerprint)
+			if a.Kind == teamlist.KindComputer && signer.Comment == m.Name && signer.Kind() == wire.SignerFull && !slices.Contains(person.Readers, a.AddedKey) {
+				person.Readers = append(person.Readers, a.AddedKey)
 			}
 		}
 
@@ -369,7 +371,7 @@ func identifyChain(dir, pin string) (ClaimedTeam, bool) {
 	lists := r.readChainLists(&View{Anchor: pin}).files
 	s := pinnedList(lists, pin)
 	for i := 0; s == nil && i < len(lists); i++ {
-		if chain, _ := chainOf(lists[i].Digest(), lists); chain != nil {
+		if chain, _ := chainOf(lists[i].TextDigest(), lists); chain != nil {
 			s = lastBeforeFork(chain, chain.First())
 		}
 	}
@@ -378,6 +380,6 @@ func identifyChain(dir, pin string) (ClaimedTeam, bool) {
 		return ClaimedTeam{}, false
 	}
 
-	signer, _ := teamlist.FindKey(s.Keys(), s.Signer)
-	return ClaimedTeam{Team: s.Team, Admin: signer.Comment, Fingerprint: s.Signer, Pin: s.Digest}, true
+	signer, _ := teamlist.FindKey(s.Keys(), s.SignerFingerprint)
+	return ClaimedTeam{Team: s.TeamID, Admin: signer.Comment, Fingerprint: s.SignerFingerprint, Pin: s.Digest}, true
 }

@@ -217,8 +217,8 @@ func TestMergeKeepsNarrowerChange(t *testing.T) { // R46
 
 			got := "neither a member nor removed"
 			if key, counts := ours.gives(test.key); counts {
-				got = key.Line()
-			} else if ours.accepted.View.List.IsFormer(test.key.fingerprint()) {
+				got = key.SignerFileLine()
+			} else if ours.accepted.View.List.IsFormerKey(test.key.fingerprint()) {
 				got = "removed"
 			}
 
@@ -270,7 +270,7 @@ func TestForkByRemovedAdministratorStopsNobody(t *testing.T) { // R46
 
 	dana.merge()
 	list := dana.accepted.View.List
-	if _, stays := dana.gives(mo.person); !stays || !list.IsFormer(eve.fingerprint()) || !slices.Contains(list.Returned, mo.fingerprint()) {
+	if _, stays := dana.gives(mo.person); !stays || !list.IsFormerKey(eve.fingerprint()) || !slices.Contains(list.ReturnedKeys, mo.fingerprint()) {
 		t.Errorf("the merge has made %+v", list)
 	}
 }
@@ -425,7 +425,7 @@ func TestLinkWithUnusualDirNeedsConfirmation(t *testing.T) { // R46
 func FuzzReadChain(f *testing.F) {
 	dana, _, _ := newTeam(f)
 	for _, file := range dana.accepted.Chain.Files {
-		f.Add(file.Text())
+		f.Add(file.SignedText())
 	}
 
 	f.Fuzz(func(t *testing.T, text []byte) {

@@ -141,7 +141,7 @@ func adding(p person, admin bool) func(*teamlist.Roster) {
 func removing(p person) func(*teamlist.Roster) {
 	return func(r *teamlist.Roster) {
 		r.Members = slices.DeleteFunc(r.Members, func(m teamlist.Member) bool { return m.Name == p.name })
-		r.Former = append(r.Former, teamlist.FormerKey{Name: p.name, Fingerprint: p.fingerprint()})
+		r.FormerKeys = append(r.FormerKeys, teamlist.FormerKey{MemberName: p.name, Fingerprint: p.fingerprint()})
 	}
 }
 

@@ -28,7 +28,7 @@ fleet only adds files, so a merge has no conflicts.
 // Create writes the directory of a new team with "admin" as its only member. "computer" is the public age key of the
 // administrator's workstation. Create returns the pin of the first member list.
 func Create(dir string, admin teamlist.Member, computer string, carrier teamlist.Carrier, key teamlist.SigningKey) (teamlist.Digest, error) {
-	list := teamlist.List{Team: rand.Text(), Number: 1, Carrier: carrier, Roster: teamlist.Roster{Members: []teamlist.Member{admin}}}
+	list := teamlist.List{TeamID: rand.Text(), VersionNumber: 1, DirectoryCarrier: carrier, Roster: teamlist.Roster{Members: []teamlist.Member{admin}}}
 	keys, err := generateListKeys(&list)
 	if err != nil {
 		return "", err
@@ -76,8 +76,8 @@ func (w Writer) Upgrade(carrier teamlist.Carrier) error {
 		return w.convertToChain(carrier)
 	}
 
-	head := w.Accepted.Chain.inForce.Head
-	list := teamlist.List{Carrier: carrier, Roster: head.Roster}
+	head := w.Accepted.Chain.inForce.CurrentList
+	list := teamlist.List{DirectoryCarrier: carrier, Roster: head.Roster}
 	keys, err := generateListKeys(&list)
 	if err != nil {
 		return err
@@ -101,11 +101,11 @@ func (w Writer) Upgrade(carrier teamlist.Carrier) error {
 func (w Writer) convertToChain(carrier teamlist.Carrier) error {
 	was := w.Accepted
 	list := teamlist.List{
-		Team:     was.View.List.Team,
-		Number:   was.View.List.Number + 1,
-		Upgrades: was.View.ListDigest,
-		Carrier:  carrier,
-		Roster:   was.View.List.Roster,
+		TeamID:               was.View.List.Team,
+		VersionNumber:        was.View.List.Number + 1,
+		UpgradesLegacyDigest: was.View.ListDigest,
+		DirectoryCarrier:     carrier,
+		Roster:               was.View.List.Roster,
 	}
 
 	keys, err := generateListKeys(&list)
@@ -114,7 +114,7 @@ func (w Writer) convertToChain(carrier teamlist.Carrier) error {
 	}
 
 	for i, a := range was.Additions {
-		list.Additions = append(list.Additions, teamlist.Addition{Kind: a.Value.Kind, Signer: a.Signer, At: time.Unix(int64(i), 0).UTC(), Key: a.Value.Key})
+		list.LegacyAdditions = append(list.LegacyAdditions, teamlist.KeyAddition{Kind: a.Value.Kind, SignerFingerprint: a.Signer, SignedAt: time.Unix(int64(i), 0).UTC(), AddedKey: a.Value.Key})
 	}
 
 	first, err := teamlist.SignList(list, w.Key)
@@ -122,7 +122,7 @@ func (w Writer) convertToChain(carrier teamlist.Carrier) error {
 		return err
 	}
 
-	all := change{Header: Header{Kind: kindChange, Team: string(first.Digest), List: first.Number, Number: 1}}
+	all := change{Header: Header{Kind: kindChange, Team: string(first.Digest), List: first.VersionNumber, Number: 1}}
 	if was.Settings != nil {
 		all.Settings = new(diffSettings(Settings{}, was.Settings.Value))
 	}
@@ -200,7 +200,7 @@ func writeUpgradeNotice(dir string) error {
 	if err != nil {
 		return err
 	}
-	nobody := teamlist.Member{Name: "nobody", Admin: true, Keys: []string{signerfile.FullSigner(signer.PublicKey()).Key}}
+	nobody := teamlist.Member{Name: "nobody", Admin: true, Keys: []string{signerfile.FullAccessSigner(signer.PublicKey()).PublicKey}}
 	list := List{Header: Header{Kind: upgradeNotice, Number: 1}, Roster: teamlist.Roster{Members: []teamlist.Member{nobody}}}
 	return signAndWrite(Writer{Accepted: &Accepted{View: View{Dir: dir}}, Key: memoryKey{signer}}, listFile(1), list)
 }
@@ -217,22 +217,22 @@ func (k memoryKey) Sign(message []byte, namespace string) ([]byte, error) {
 // findUpgradeList handles a workstation that accepted a team in the old format, which an administrator has since upgraded. It
 // returns the first member list of the new chain, provided that an administrator in the accepted list signed it. It
 // returns nil if there is no such list, or if there are several, in which case the user must choose one with a pin.
-func (r *dirReader) findUpgradeList(lists []teamlist.File) (first *teamlist.SignedList) {
+func (r *dirReader) findUpgradeList(lists []teamlist.SignedFile) (first *teamlist.SignedList) {
 	was := &r.previous.View
 	for _, f := range lists {
-		if signer, err := f.Signer(); err != nil || adminNameOf(&was.List, signer) == "" {
+		if signer, err := f.VerifySignature(); err != nil || adminNameOf(&was.List, signer) == "" {
 			continue
 		}
 
-		s, err := teamlist.Open(f)
-		if err != nil || s.Upgrades == "" || s.Team != was.List.Team {
+		s, err := teamlist.VerifyAndParseList(f)
+		if err != nil || s.UpgradesLegacyDigest == "" || s.TeamID != was.List.Team {
 			continue
 		}
 
 		forgotten := func(f teamlist.FormerKey) bool {
-			return !s.IsFormer(f.Fingerprint) && !slices.Contains(s.Returned, f.Fingerprint)
+			return !s.IsFormerKey(f.Fingerprint) && !slices.Contains(s.ReturnedKeys, f.Fingerprint)
 		}
-		if s.Upgrades != was.ListDigest && (s.Number <= was.List.Number+1 || slices.ContainsFunc(was.List.Former, forgotten)) {
+		if s.UpgradesLegacyDigest != was.ListDigest && (s.VersionNumber <= was.List.Number+1 || slices.ContainsFunc(was.List.FormerKeys, forgotten)) {
 			continue
 		}
 		if first != nil && first.Digest != s.Digest {

@@ -52,7 +52,7 @@ func startDepot(c *computer) *honestDepot {
 	})
 
 	given := c.accepted.Chain.ListsToSend
-	must(t, d.as(c).SendMemberList(t.Context(), given.FlatList(given.InitialUpdate()).Format(), c.signIn(wire.NamespaceDepotTeam)))
+	must(t, d.as(c).SendMemberList(t.Context(), given.TeamListWithUpdate(given.InitialUpdate()).Format(), c.signIn(wire.NamespaceDepotTeam)))
 	return d
 }
 

@@ -26,9 +26,9 @@ type DistrustPlan struct {
 	DepotSuspect bool
 
 	stolenKeys     []string
-	changesToAdopt []teamlist.Digest        // changes from before the theft, signed by keys that the attacker later removed
-	cleanState     *Accepted                // the state without the dropped changes; nil if only links are dropped
-	filesAtTheft   map[string]teamlist.File // the files that were in effect at the time of the theft
+	changesToAdopt []teamlist.Digest              // changes from before the theft, signed by keys that the attacker later removed
+	cleanState     *Accepted                      // the state without the dropped changes; nil if only links are dropped
+	filesAtTheft   map[string]teamlist.SignedFile // the files that were in effect at the time of the theft
 }
 
 // ListChange pairs a member list (Next) with its predecessor (Previous). For a merge, Previous is the first of the merged lists.
@@ -52,7 +52,7 @@ func (a *Accepted) PlanDistrust(roster teamlist.Roster) *DistrustPlan {
 
 	d.Adopted = a.describeParts(adopted)
 	d.Dropped = a.describeParts(dropped)
-	d.KeptListChanges = a.listChangesWhere(func(s *teamlist.SignedList) bool { return slices.Contains(d.stolenKeys, s.Signer) })
+	d.KeptListChanges = a.listChangesWhere(func(s *teamlist.SignedList) bool { return slices.Contains(d.stolenKeys, s.SignerFingerprint) })
 	return d
 }
 
@@ -69,23 +69,23 @@ func (a *Accepted) PlanDistrustSince(roster teamlist.Roster, arrivals *Arrivals,
 		return nil, err
 	}
 
-	head := a.Chain.inForce.Head
+	head := a.Chain.inForce.CurrentList
 	isLate := func(s *teamlist.SignedList) bool { return arrivals.arrivedAfter(s.Digest, since) }
 	var hidden []string // stolen keys that are already gone from the member list
 	isStolen := func(key string) bool {
-		return (roster.IsFormer(key) && !head.IsFormer(key)) || slices.Contains(hidden, key)
+		return (roster.IsFormerKey(key) && !head.IsFormerKey(key)) || slices.Contains(hidden, key)
 	}
 
 	late := a.listChangesWhere(isLate)
 	for found := -1; found != len(hidden); {
 		found = len(hidden)
-		d.Roster = a.Chain.chain.UndoSuspectLists(head.Roster, a.Chain.inForce.Lists(), func(s *teamlist.SignedList) bool { return isStolen(s.Signer) && isLate(s) })
-		for _, former := range head.Former {
+		d.Roster = a.Chain.chain.UndoSuspectChanges(head.Roster, a.Chain.inForce.Lists(), func(s *teamlist.SignedList) bool { return isStolen(s.SignerFingerprint) && isLate(s) })
+		for _, former := range head.FormerKeys {
 			key := former.Fingerprint
-			returns := slices.Contains(d.Roster.Returned, key)
-			ownerLeaves := head.Member(former.Name) != nil && roster.Member(former.Name) == nil
-			signedLate := slices.ContainsFunc(late, func(c ListChange) bool { return c.Next.Signer == key })
-			addedStolen := slices.ContainsFunc(late, func(c ListChange) bool { return c.Next.Signer == key && c.addsKey(isStolen) })
+			returns := slices.Contains(d.Roster.ReturnedKeys, key)
+			ownerLeaves := head.Member(former.MemberName) != nil && roster.Member(former.MemberName) == nil
+			signedLate := slices.ContainsFunc(late, func(c ListChange) bool { return c.Next.SignerFingerprint == key })
+			addedStolen := slices.ContainsFunc(late, func(c ListChange) bool { return c.Next.SignerFingerprint == key && c.addsKey(isStolen) })
 			leavesWithOwner := ownerLeaves && (returns || signedLate)
 			wasReplacedByThief := returns && addedStolen
 			if !isStolen(key) && (leavesWithOwner || wasReplacedByThief) {
@@ -94,21 +94,21 @@ func (a *Accepted) PlanDistrustSince(roster teamlist.Roster, arrivals *Arrivals,
 		}
 	}
 
-	for _, key := range roster.Former {
+	for _, key := range roster.FormerKeys {
 		if _, counts := teamlist.FindKey(d.Roster.Keys(), key.Fingerprint); !counts || isStolen(key.Fingerprint) {
-			d.Roster.Remove(key)
+			d.Roster.MarkKeyRemoved(key)
 		}
 	}
 
-	d.Roster.PrepareToReplace(&head.Roster, now)
-	d.KeptListChanges = a.listChangesWhere(func(s *teamlist.SignedList) bool { return isStolen(s.Signer) && !isLate(s) })
+	d.Roster.RecordKeyChangesSince(&head.Roster, now)
+	d.KeptListChanges = a.listChangesWhere(func(s *teamlist.SignedList) bool { return isStolen(s.SignerFingerprint) && !isLate(s) })
 
 	d.stolenKeys = append(a.revokedKeys(&d.Roster), hidden...)
 	isDropped := func(c acceptedChange) bool {
 		return slices.Contains(d.stolenKeys, c.Signer) && arrivals.arrivedAfter(c.Digest, since)
 	}
 	for _, c := range a.Chain.changeByPart { // the attacker may have signed with a new key, then removed it and adopted its changes
-		if d.reliesOnStolenKey(c) && d.Roster.IsFormer(c.Signer) && !slices.Contains(d.stolenKeys, c.Signer) {
+		if d.reliesOnStolenKey(c) && d.Roster.IsFormerKey(c.Signer) && !slices.Contains(d.stolenKeys, c.Signer) {
 			d.stolenKeys = append(d.stolenKeys, c.Signer)
 		}
 	}
@@ -165,7 +165,7 @@ func (d *DistrustPlan) reliesOnStolenKey(c acceptedChange) bool {
 func (a *Accepted) revokedKeys(next *teamlist.Roster) (keys []string) {
 	isFull := hasFullKey(next)
 	for _, key := range a.Chain.inForce.Keys {
-		staysAdded := key.AddedWith != "" && !slices.Contains(keys, key.AddedWith) && !next.IsFormer(key.Fingerprint)
+		staysAdded := key.AddedWith != "" && !slices.Contains(keys, key.AddedWith) && !next.IsFormerKey(key.Fingerprint)
 		stays := isFull(key.Fingerprint) || staysAdded
 		if key.Kind() == wire.SignerFull && !stays {
 			keys = append(keys, key.Fingerprint)
@@ -176,8 +176,8 @@ func (a *Accepted) revokedKeys(next *teamlist.Roster) (keys []string) {
 
 func (a *Accepted) listChangesWhere(matches func(*teamlist.SignedList) bool) (changes []ListChange) {
 	for _, s := range a.Chain.inForce.Lists() {
-		if len(s.Previous) > 0 && matches(s) {
-			changes = append(changes, ListChange{Previous: a.Chain.chain.List(s.Previous[0]), Next: s})
+		if len(s.PreviousDigests) > 0 && matches(s) {
+			changes = append(changes, ListChange{Previous: a.Chain.chain.List(s.PreviousDigests[0]), Next: s})
 		}
 	}
 	return changes

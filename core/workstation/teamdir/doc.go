@@ -7,7 +7,7 @@
 // # Format
 //
 //	members/    the member lists (teamlist.List)
-//	people/     the SSH keys and workstations that members added for themselves (teamlist.Addition)
+//	people/     the SSH keys and workstations that members added for themselves (teamlist.KeyAddition)
 //	machines/   changes to machines' entries (change)
 //	settings/   changes to the team's settings, and invitations
 //	images/     changes that record or retire disk images
@@ -42,7 +42,7 @@
 //
 // A Mirror does the equivalent of git pull and git push with the depot. The invariants above still apply.
 //
-//  8. Changes are encrypted for the member list's DirectoryKey, which is replaced when a member is removed. Members decrypt
+//  8. Changes are encrypted for the member list's DirectoryAgeKey, which is replaced when a member is removed. Members decrypt
 //     its private half with the team's key, and invited users and jobs get it through their invitation. A workstation never
 //     re-encrypts a change for an older key than it arrived with, because a removed member may hold that key.
 //  9. A workstation uploads only files that it wrote or fetched, and the member lists that precede them. A new file enters

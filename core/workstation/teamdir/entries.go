@@ -215,7 +215,7 @@ type acceptedChange struct {
 	Value  change          `json:"value"`
 
 	name         string
-	file         teamlist.File
+	file         teamlist.SignedFile
 	authorizedBy string // the key that makes it valid: its signer, or the administrator who adopted it
 
 	wasAccepted  bool // an earlier Read accepted it
@@ -296,7 +296,7 @@ func sameKeys(a, b []Person) bool {
 // former member signed. It does not parse the new files. "present" holds the digests of the changes that are in the
 // directory now.
 func (r *dirReader) signedChanges() (signed []acceptedChange, present map[teamlist.Digest]bool) {
-	known := map[teamlist.Digest]teamlist.File{}
+	known := map[teamlist.Digest]teamlist.SignedFile{}
 	if was := r.previous.Chain; was != nil {
 		for name, c := range was.Changes {
 			c.name = name
@@ -325,9 +325,9 @@ func (r *dirReader) signedChanges() (signed []acceptedChange, present map[teamli
 			}
 
 			f, err := readFile(r.dir, name, maxChangeBytes)
-			c := acceptedChange{name: name, file: f, Digest: f.Digest()}
+			c := acceptedChange{name: name, file: f, Digest: f.TextDigest()}
 			if err == nil && !slices.Equal(known[c.Digest], f) {
-				c.Signer, err = f.Signer()
+				c.Signer, err = f.VerifySignature()
 			}
 			if err == nil && r.isOrWasMemberKey(c.Signer) {
 				err = budget.charge(f, c.Signer)
@@ -354,13 +354,13 @@ func (r *dirReader) signedChanges() (signed []acceptedChange, present map[teamli
 // isOrWasMemberKey reports whether a key is or was in the team.
 func (r *dirReader) isOrWasMemberKey(fingerprint string) bool {
 	_, key := r.next.View.KeyHolder(fingerprint)
-	return key != nil || r.next.View.List.IsFormer(fingerprint)
+	return key != nil || r.next.View.List.IsFormerKey(fingerprint)
 }
 
 // authorizedChanges parses and returns the valid changes: those that a current full key signed, or that an administrator
 // adopted (invariant 2).
 func (r *dirReader) authorizedChanges(signed []acceptedChange) (counted []acceptedChange) {
-	head := r.next.Chain.inForce.Head
+	head := r.next.Chain.inForce.CurrentList
 	adopters := map[teamlist.Digest]string{}
 	for i := range signed {
 		if c := &signed[i]; head.IsAdmin(c.Signer) && r.parseChange(c) {
@@ -379,7 +379,7 @@ func (r *dirReader) authorizedChanges(signed []acceptedChange) (counted []accept
 		case !r.maySign(c.authorizedBy) || !r.parseChange(&c):
 		case head.IsAdmin(c.authorizedBy) || !c.Value.needsAdmin():
 			counted = append(counted, c)
-		case c.Value.List == head.Number: // do not report older changes, whose signer may have been an administrator then
+		case c.Value.List == head.VersionNumber: // do not report older changes, whose signer may have been an administrator then
 			r.reportProblem(c.name, errors.New("only an administrator can change the plane or depot, or invite a limited key"))
 		}
 	}
@@ -396,7 +396,7 @@ func (r *dirReader) parseChange(c *acceptedChange) bool {
 
 	var err error
 	if c.Value.Kind == "" { // an empty Kind means that the file has not been parsed yet
-		if err = decodeTOML(c.file.Text(), &c.Value); err == nil {
+		if err = decodeTOML(c.file.SignedText(), &c.Value); err == nil {
 			err = c.Value.check(r.next.View.Chain.Identity)
 		}
 	}

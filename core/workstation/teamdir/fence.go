@@ -29,7 +29,7 @@ func fencedName(name string) string {
 
 // fenceFile returns the name and content under which an upgraded team stores a file. It changes only member lists, so that
 // an older fleet cannot read them.
-func fenceFile(name string, f teamlist.File) (string, []byte) {
+func fenceFile(name string, f teamlist.SignedFile) (string, []byte) {
 	if filepath.Dir(name) == ListsDir {
 		f = bytes.Replace(f, []byte(signatureBegins), []byte(fencedSignature), 1)
 	}
@@ -37,7 +37,7 @@ func fenceFile(name string, f teamlist.File) (string, []byte) {
 }
 
 // unfenceFile restores the standard first line of a signature that fenced replaced.
-func unfenceFile(content []byte) teamlist.File {
+func unfenceFile(content []byte) teamlist.SignedFile {
 	if !bytes.Contains(content, []byte(fencedSignature)) {
 		return content
 	}

@@ -29,12 +29,12 @@ type Image struct {
 	Name    string            `toml:"name"`
 	Made    time.Time         `toml:"made"`
 	By      string            `toml:"by"`     // the name of the member who made it
-	Sealed  string            `toml:"sealed"` // join.Image.SealSecret, encrypted for the team's key, in base64
+	Sealed  string            `toml:"sealed"` // join.ImageVerifier.SealSecret, encrypted for the team's key, in base64
 	Retired bool              `toml:"retired,omitempty"`
 }
 
 func (i *Image) check() error {
-	if _, err := i.Key.SSH(); err != nil || wire.CheckName(i.Name) != nil {
+	if _, err := i.Key.ParseSSHKey(); err != nil || wire.CheckName(i.Name) != nil {
 		return errors.New("an image has an invalid name or key")
 	}
 	return nil
@@ -42,14 +42,14 @@ func (i *Image) check() error {
 
 // Decrypt decrypts the image's secret with the team's private keys, and returns what is needed to read the join requests
 // of machines that boot from the image. It returns false if none of the keys works.
-func (i *Image) Decrypt(teamKeys []*depot.AgeKey) (join.Image, bool) {
+func (i *Image) Decrypt(teamKeys []*depot.AgeKey) (join.ImageVerifier, bool) {
 	sealed, _ := base64.StdEncoding.DecodeString(i.Sealed) // a damaged value fails to decrypt below
 	for _, private := range teamKeys {
 		if seal, err := private.Open(sealed); err == nil {
-			return join.Image{SealSecret: secret.FromString(string(seal)), SigningKey: i.Key}, true
+			return join.ImageVerifier{SealSecret: secret.FromString(string(seal)), PublicSigningKey: i.Key}, true
 		}
 	}
-	return join.Image{}, false
+	return join.ImageVerifier{}, false
 }
 
 func (r *dirReader) applyImages(c acceptedChange) {
@@ -66,12 +66,12 @@ func (r *dirReader) applyImages(c acceptedChange) {
 }
 
 // AddImage records a new image in a team with a chain.
-func (w Writer) AddImage(name, by string, image join.Image, now time.Time) error {
+func (w Writer) AddImage(name, by string, image join.ImageVerifier, now time.Time) error {
 	sealed, err := depot.Seal([]string{w.Accepted.View.Chain.Key}, []byte(image.SealSecret.Reveal()))
 	if err != nil {
 		return err
 	}
-	record := Image{Key: image.SigningKey, Name: name, Made: now.UTC().Truncate(time.Second), By: by, Sealed: base64.StdEncoding.EncodeToString(sealed)}
+	record := Image{Key: image.PublicSigningKey, Name: name, Made: now.UTC().Truncate(time.Second), By: by, Sealed: base64.StdEncoding.EncodeToString(sealed)}
 	return w.writeChange(change{Header: w.nextHeader(), Images: []Image{record}})
 }
 

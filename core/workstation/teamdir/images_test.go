@@ -11,8 +11,8 @@ import (
 	"fleet.example/fleet/core/protocol/join"
 )
 
-func (c *computer) addImage() join.Image {
-	image, err := join.NewImageKey().Public()
+func (c *computer) addImage() join.ImageVerifier {
+	image, err := join.NewImageKey().Verifier()
 	must(c.t, err)
 	must(c.t, c.writer().AddImage("kiosk", c.name, image, time.Now()))
 	c.wantProblem("")
@@ -26,14 +26,14 @@ func TestImageOutlastsItsMaker(t *testing.T) { // R7
 	dana.editList(false, removing(mo.person))
 	dana.wantProblem("")
 
-	record := dana.accepted.Chain.Images[image.SigningKey]
+	record := dana.accepted.Chain.Images[image.PublicSigningKey]
 	if got, fits := record.Decrypt(dana.teamKeys); !fits || got.SealSecret.Reveal() != image.SealSecret.Reveal() || record.By != "mo" {
 		t.Errorf("cannot open %+v", record)
 	}
 
 	later := mo.addImage()
 	dana.pull(mo)
-	if _, counts := dana.accepted.Chain.Images[later.SigningKey]; counts {
+	if _, counts := dana.accepted.Chain.Images[later.PublicSigningKey]; counts {
 		t.Error("a person who has left has added an image")
 	}
 }
@@ -43,14 +43,14 @@ func TestRetirementCannotBeUndone(t *testing.T) { // R7, R46
 	image := dana.addImage()
 	before := dana.snapshot()
 	mo.pull(dana)
-	must(t, mo.writer().RetireImages([]Image{mo.accepted.Chain.Images[image.SigningKey]}))
+	must(t, mo.writer().RetireImages([]Image{mo.accepted.Chain.Images[image.PublicSigningKey]}))
 	dana.pull(mo)
 	dana.editList(false, removing(mo.person))
 	must(t, dana.writer().AddImage("kiosk", "dana", image, time.Now()))
 	ada.pull(dana)
 	dana.checkOut(before)
 	for _, c := range []*computer{dana, ada} {
-		if !c.accepted.Chain.Images[image.SigningKey].Retired {
+		if !c.accepted.Chain.Images[image.PublicSigningKey].Retired {
 			t.Errorf("%s would approve the image's copies", c.name)
 		}
 	}

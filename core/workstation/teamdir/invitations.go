@@ -119,9 +119,9 @@ func (a *Accepted) invitationEnvelopes(ring *keyRing, served []string, now time.
 		var public []string
 		for _, list := range a.Chain.inForce.Lists() {
 			if i.isReusable() {
-				public = append(public, list.DirectoryKey)
+				public = append(public, list.DirectoryAgeKey)
 			} else {
-				public = append(public, list.Key)
+				public = append(public, list.TeamAgeKey)
 			}
 		}
 

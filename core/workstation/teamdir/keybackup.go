@@ -39,14 +39,14 @@ func CanSealFor(key Key) bool {
 }
 
 // SignKeyBackup encrypts the team's private keys for an SSH key, and signs the result with the same key.
-func SignKeyBackup(v *View, teamKeys []*depot.AgeKey, key teamlist.SigningKey) (teamlist.File, error) {
+func SignKeyBackup(v *View, teamKeys []*depot.AgeKey, key teamlist.SigningKey) (teamlist.SignedFile, error) {
 	public, err := key.PublicKey()
 	if err != nil {
 		return nil, err
 	}
 
 	//lint:ignore SA1019 the backup must open with the SSH key alone
-	recipient, err := agessh.ParseRecipient(signerfile.FullSigner(public).Key)
+	recipient, err := agessh.ParseRecipient(signerfile.FullAccessSigner(public).PublicKey)
 	if err != nil {
 		return nil, err
 	}
@@ -74,15 +74,15 @@ func SignKeyBackup(v *View, teamKeys []*depot.AgeKey, key teamlist.SigningKey) (
 
 // VerifyKeyBackup parses a key backup. It returns nil unless the backup belongs to this team and was signed by the key
 // with this fingerprint.
-func VerifyKeyBackup(f teamlist.File, team, fingerprint string) *KeyBackup {
+func VerifyKeyBackup(f teamlist.SignedFile, team, fingerprint string) *KeyBackup {
 	if len(f) > maxEnvelopeBytes {
 		return nil
 	}
-	if signer, err := f.Signer(); err != nil || signer != fingerprint {
+	if signer, err := f.VerifySignature(); err != nil || signer != fingerprint {
 		return nil
 	}
 	var backup KeyBackup
-	if json.Unmarshal(f.Text(), &backup) != nil || backup.Kind != kindKeyBackup || backup.Team != team {
+	if json.Unmarshal(f.SignedText(), &backup) != nil || backup.Kind != kindKeyBackup || backup.Team != team {
 		return nil
 	}
 	return &backup

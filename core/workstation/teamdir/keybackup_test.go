@@ -12,7 +12,7 @@ import (
 )
 
 func FuzzOnlyOwnKeyBackupCounts(f *testing.F) { // R46
-	backupBy := func(seed byte, team string) (teamlist.File, string) {
+	backupBy := func(seed byte, team string) (teamlist.SignedFile, string) {
 		signer, err := ssh.NewSignerFromKey(ed25519.NewKeyFromSeed(bytes.Repeat([]byte{seed}, ed25519.SeedSize)))
 		if err != nil {
 			f.Fatal(err)

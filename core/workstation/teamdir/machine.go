@@ -183,7 +183,7 @@ func (m *Machine) Check() error {
 	}
 
 	for _, key := range []machinekey.Public{m.Key, m.JoinKey} {
-		if _, err := key.SSH(); err != nil && key != "" {
+		if _, err := key.ParseSSHKey(); err != nil && key != "" {
 			return err
 		}
 	}

@@ -40,14 +40,14 @@ func TestEntryCannotCarryOptionsOrPaths(t *testing.T) { // R46
 }
 
 func TestFilesStayInsideDirectory(t *testing.T) { // R46
-	f := teamlist.File("text")
+	f := teamlist.SignedFile("text")
 	for prefix, want := range map[string]bool{MachinesDir + "/a": true, MachinesDir + "/a/../../a": false, MachinesDir + "/.a": false, "../a": false} {
 		if got := isValidNameFor(prefix+uniqueName("", f), f); got != want {
 			t.Errorf("isOwnName(%s): got %t, want %t", prefix, got, want)
 		}
 	}
 
-	if isValidNameFor(MachinesDir+"/a"+uniqueName("", f), teamlist.File("other")) {
+	if isValidNameFor(MachinesDir+"/a"+uniqueName("", f), teamlist.SignedFile("other")) {
 		t.Error("a file can take the name of another")
 	}
 

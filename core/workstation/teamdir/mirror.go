@@ -99,7 +99,7 @@ func (m *Mirror) saveLedger(l *ledger) error {
 
 // recordedFile reads a file from the directory. It returns nil if the file is missing or does not match its digest in
 // the ledger.
-func (m *Mirror) recordedFile(l *ledger, name string) teamlist.File {
+func (m *Mirror) recordedFile(l *ledger, name string) teamlist.SignedFile {
 	f, err := readFile(m.Dir, fencedName(name), maxChangeBytes)
 	if err != nil || digestOf(f) != l.Files[name] {
 		return nil
@@ -223,7 +223,7 @@ func (m *Mirror) fetch(ctx context.Context, l *ledger) (*keyRing, error) {
 		return nil, ErrNoDirectoryKey
 	}
 
-	files := map[string]teamlist.File{}
+	files := map[string]teamlist.SignedFile{}
 	for _, pack := range packs {
 		l.unpack(pack, ring, files)
 	}
@@ -297,14 +297,14 @@ func (m *Mirror) invitedKeys() []*depot.AgeKey {
 func (m *Mirror) InvitedTeamKeys(a *Accepted) []*depot.AgeKey {
 	isTeamKey := map[string]bool{}
 	for _, list := range a.Chain.inForce.Lists() {
-		isTeamKey[list.Key] = true
+		isTeamKey[list.TeamAgeKey] = true
 	}
 	return slices.DeleteFunc(m.invitedKeys(), func(key *depot.AgeKey) bool { return !isTeamKey[key.PublicKey()] })
 }
 
 // unpack adds a pack's files to "into", skipping any whose name does not match its content. If the ring cannot decrypt
 // the pack's changes, unpack notes that in l.Skipped.
-func (l *ledger) unpack(pack depot.DirectoryPack, ring *keyRing, into map[string]teamlist.File) {
+func (l *ledger) unpack(pack depot.DirectoryPack, ring *keyRing, into map[string]teamlist.SignedFile) {
 	add := func(files map[string][]byte, subs ...string) {
 		for name, f := range files {
 			if isValidNameFor(name, f) && slices.Contains(subs, filepath.Dir(name)) && into[name] == nil && slices.Equal(normalizeText(f), f) {
@@ -340,7 +340,7 @@ func (l *ledger) unpack(pack depot.DirectoryPack, ring *keyRing, into map[string
 
 // writeFetchedFiles writes fetched files into the directory. It writes member lists last, so that a concurrent command never sees a
 // new list without the changes that accompany it.
-func (m *Mirror) writeFetchedFiles(l *ledger, files map[string]teamlist.File) error {
+func (m *Mirror) writeFetchedFiles(l *ledger, files map[string]teamlist.SignedFile) error {
 	var others, lists []string
 	ownChangeWaits := m.Outbox.Len() > 0
 	if !ownChangeWaits {

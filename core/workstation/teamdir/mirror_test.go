@@ -210,7 +210,7 @@ func FuzzUnpack(f *testing.F) {
 		if json.Unmarshal(text, &pack) != nil {
 			return
 		}
-		files := map[string]teamlist.File{}
+		files := map[string]teamlist.SignedFile{}
 		new(Mirror).readLedger().unpack(pack, newKeyRing(os.DevNull, parseKeys(text)), files)
 		for name := range files {
 			if !filepath.IsLocal(name) || fileLimits[filepath.Dir(name)] == 0 || filepath.Base(name)[0] == '.' {

@@ -22,15 +22,15 @@ type ListRace struct {
 // meanwhile accepted a different list that forks from it. Otherwise it returns nil.
 func (m *Mirror) FindLostRace(a *Accepted, now time.Time) *ListRace {
 	chain := a.Chain.chain
-	ours := a.Chain.inForce.Head
+	ours := a.Chain.inForce.CurrentList
 	theirs := chain.List(m.DepotListDigest())
-	if !m.Outbox.HasList(ours) || theirs == nil || chain.Follows(ours.Digest, theirs.Digest) || chain.Follows(theirs.Digest, ours.Digest) {
+	if !m.Outbox.HasList(ours) || theirs == nil || chain.IsSameOrDescendant(ours.Digest, theirs.Digest) || chain.IsSameOrDescendant(theirs.Digest, ours.Digest) {
 		return nil
 	}
 
-	race := &ListRace{Ours: ours, Theirs: theirs, ContestedMembers: chain.ContestedMembers(ours, theirs), Merged: chain.Merge(ours, []*teamlist.SignedList{ours, theirs}, now)}
-	if chain.IsVoidSide(ours, theirs) && chain.CommonAncestor(ours, theirs).
-		IsSubsetOf(&theirs.Roster) { // a key that we removed wrote their list, and it revokes nothing, so merging is safe
+	race := &ListRace{Ours: ours, Theirs: theirs, ContestedMembers: chain.ContestedMembers(ours, theirs), Merged: chain.MergeFork(ours, []*teamlist.SignedList{ours, theirs}, now)}
+	if chain.IsForkByRemovedKeys(ours, theirs) && chain.CommonAncestor(ours, theirs).
+		GrantsNoMoreThan(&theirs.Roster) { // a key that we removed wrote their list, and it revokes nothing, so merging is safe
 		race.ContestedMembers = nil
 	}
 
@@ -45,7 +45,7 @@ func (m *Mirror) FindLostRace(a *Accepted, now time.Time) *ListRace {
 func (m *Mirror) AdoptLateChanges(w Writer) (adopted []string, _ error) {
 	a := w.Accepted
 	before := a.Chain.inForce.List(m.DepotListDigest())
-	if before == nil || !m.Outbox.HasList(a.Chain.inForce.Head) {
+	if before == nil || !m.Outbox.HasList(a.Chain.inForce.CurrentList) {
 		return nil, nil
 	}
 
@@ -54,17 +54,17 @@ func (m *Mirror) AdoptLateChanges(w Writer) (adopted []string, _ error) {
 	l := m.readLedger()
 	for _, name := range slices.Sorted(slices.Values(l.Late)) {
 		f := m.recordedFile(l, name)
-		signer, _ := f.Signer() // an unsigned file fails the wasFull check below
+		signer, _ := f.VerifySignature() // an unsigned file fails the wasFull check below
 		_, isDistrusted := a.Chain.changeByPart[partID{signer, partDistrusted}]
 		sub := filepath.Dir(name)
 		isMachineOrImage := sub == MachinesDir || sub == ImagesDir
-		if !isMachineOrImage || !wasFull(signer) || !a.View.List.IsFormer(signer) || isDistrusted {
+		if !isMachineOrImage || !wasFull(signer) || !a.View.List.IsFormerKey(signer) || isDistrusted {
 			continue
 		}
 
 		var c change
-		if decodeTOML(f.Text(), &c) == nil && c.List <= before.Number && !c.needsAdmin() {
-			adoption.Adopts = append(adoption.Adopts, f.Digest())
+		if decodeTOML(f.SignedText(), &c) == nil && c.List <= before.VersionNumber && !c.needsAdmin() {
+			adoption.Adopts = append(adoption.Adopts, f.TextDigest())
 			adopted = append(adopted, name)
 		}
 	}

@@ -29,7 +29,7 @@ const packBytes = 4 << 20
 // UploadableLists returns the member lists and additions that this workstation may upload: the newest list that it wrote or
 // fetched itself, and all earlier lists. A list that reached the directory some other way, such as a git branch, is not
 // uploaded (invariant 9). "a" must come from Read.
-func (m *Mirror) UploadableLists(a *Accepted) (*teamlist.InForce, error) {
+func (m *Mirror) UploadableLists(a *Accepted) (*teamlist.Membership, error) {
 	waiting, err := m.Outbox.files()
 	if err != nil {
 		return nil, err
@@ -37,9 +37,9 @@ func (m *Mirror) UploadableLists(a *Accepted) (*teamlist.InForce, error) {
 	return m.uploadableLists(a, m.readLedger(), waiting)
 }
 
-func (m *Mirror) uploadableLists(a *Accepted, l *ledger, waiting map[string]teamlist.File) (*teamlist.InForce, error) {
+func (m *Mirror) uploadableLists(a *Accepted, l *ledger, waiting map[string]teamlist.SignedFile) (*teamlist.Membership, error) {
 	isOwn := func(name string) bool { return waiting[name] != nil || l.Files[name] != "" }
-	var additions []teamlist.File
+	var additions []teamlist.SignedFile
 	for name, f := range a.Chain.Files {
 		if filepath.Dir(name) == PeopleDir && isOwn(name) {
 			additions = append(additions, f)
@@ -47,8 +47,8 @@ func (m *Mirror) uploadableLists(a *Accepted, l *ledger, waiting map[string]team
 	}
 
 	for _, list := range slices.Backward(a.Chain.inForce.Lists()) {
-		if list.Carrier == teamlist.CarrierDepot && (isOwn(chainListFile(list)) || list.Digest == m.DepotListDigest()) {
-			own, _ := a.Chain.chain.InForceAt(list, additions)
+		if list.DirectoryCarrier == teamlist.CarrierDepot && (isOwn(chainListFile(list)) || list.Digest == m.DepotListDigest()) {
+			own, _ := a.Chain.chain.MembershipAt(list, additions)
 			return own, nil
 		}
 	}
@@ -76,7 +76,7 @@ func (m *Mirror) Upload(ctx context.Context, a *Accepted) (sent bool, err error)
 // plannedDeposit is the content of one upload, before encryption.
 type plannedDeposit struct {
 	list      *teamlist.SignedList // nil if it has only additions
-	files     map[string]teamlist.File
+	files     map[string]teamlist.SignedFile
 	envelopes []depot.KeyEnvelope
 }
 
@@ -93,22 +93,22 @@ func (m *Mirror) planDeposits(a *Accepted, l *ledger) ([]plannedDeposit, error) 
 
 	own, err := m.uploadableLists(a, l, files)
 	if err != nil || !own.HasList(m.DepotListDigest()) {
-		maps.DeleteFunc(files, func(name string, _ teamlist.File) bool { return filepath.Dir(name) != PeopleDir })
+		maps.DeleteFunc(files, func(name string, _ teamlist.SignedFile) bool { return filepath.Dir(name) != PeopleDir })
 		return splitIntoDeposits(nil, files), ErrOtherList
 	}
 
-	if own.Head.Digest != a.View.Chain.Pin {
+	if own.CurrentList.Digest != a.View.Chain.Pin {
 		return nil, ErrForeignList
 	}
 
 	m.selectUploads(l, own, files)
-	deposits := splitIntoDeposits(own.Head, files)
-	if len(deposits) > 1 && own.Head.Digest != m.DepotListDigest() {
+	deposits := splitIntoDeposits(own.CurrentList, files)
+	if len(deposits) > 1 && own.CurrentList.Digest != m.DepotListDigest() {
 		return nil, ErrFarBehind
 	}
 
 	served := m.lastResponse.ServedInvitations
-	if m.lastResponse.DirectoryKey != own.Head.DirectoryKey {
+	if m.lastResponse.DirectoryKey != own.CurrentList.DirectoryAgeKey {
 		served = nil
 	}
 
@@ -119,7 +119,7 @@ func (m *Mirror) planDeposits(a *Accepted, l *ledger) ([]plannedDeposit, error) 
 
 	envelopes, err := a.invitationEnvelopes(ring, served, time.Now())
 	if len(deposits) == 0 && len(envelopes) > 0 {
-		deposits = []plannedDeposit{{list: own.Head}}
+		deposits = []plannedDeposit{{list: own.CurrentList}}
 	}
 	if len(deposits) > 0 {
 		deposits[0].envelopes = envelopes
@@ -130,13 +130,13 @@ func (m *Mirror) planDeposits(a *Accepted, l *ledger) ([]plannedDeposit, error) 
 
 // selectUploads edits "files", which starts as the outbox's content, into the set to upload. It adds what the depot is
 // missing, and drops what the depot already has.
-func (m *Mirror) selectUploads(l *ledger, own *teamlist.InForce, files map[string]teamlist.File) {
+func (m *Mirror) selectUploads(l *ledger, own *teamlist.Membership, files map[string]teamlist.SignedFile) {
 	// Upload a lost change again only if it arrived under a key that we know to be current or older. A dishonest depot
 	// could send us a newer change while hiding the member list that removed someone. Re-encrypting that change with
 	// our outdated key would reveal it to the removed member.
 	isEarlierKey := map[string]bool{"": true}
 	for _, list := range own.Lists() {
-		isEarlierKey[keyTag(list.DirectoryKey)] = true
+		isEarlierKey[keyTag(list.DirectoryAgeKey)] = true
 	}
 
 	for name := range l.Lacking {
@@ -147,7 +147,7 @@ func (m *Mirror) selectUploads(l *ledger, own *teamlist.InForce, files map[strin
 
 	for name, f := range files {
 		isStored := l.Files[name] != "" && !l.Lacking[name]
-		if isStored || (filepath.Dir(name) == ListsDir && !own.HasList(f.Digest())) {
+		if isStored || (filepath.Dir(name) == ListsDir && !own.HasList(f.TextDigest())) {
 			delete(files, name)
 			os.Remove(m.Outbox.path(name)) // on an error, the next command tries again
 		}
@@ -160,13 +160,13 @@ func (m *Mirror) selectUploads(l *ledger, own *teamlist.InForce, files map[strin
 	}
 
 	for _, f := range own.UpdateSince(m.DepotListDigest()).Lists {
-		files[chainListFile(own.List(f.Digest()))] = f
+		files[chainListFile(own.List(f.TextDigest()))] = f
 	}
 }
 
 // splitIntoDeposits splits files into uploads of about packBytes each. Member lists go last, so that no workstation fetches a list
 // before the changes that accompany it.
-func splitIntoDeposits(list *teamlist.SignedList, files map[string]teamlist.File) (deposits []plannedDeposit) {
+func splitIntoDeposits(list *teamlist.SignedList, files map[string]teamlist.SignedFile) (deposits []plannedDeposit) {
 	size := packBytes
 	sorted := slices.Sorted(maps.Keys(files))
 	for _, sub := range []string{KeysDir, SettingsDir, MachinesDir, ImagesDir, PeopleDir, ListsDir} {
@@ -175,7 +175,7 @@ func splitIntoDeposits(list *teamlist.SignedList, files map[string]teamlist.File
 				continue
 			}
 			if size >= packBytes {
-				deposits = append(deposits, plannedDeposit{list: list, files: map[string]teamlist.File{}})
+				deposits = append(deposits, plannedDeposit{list: list, files: map[string]teamlist.SignedFile{}})
 				size = 0
 			}
 			deposits[len(deposits)-1].files[name] = files[name]
@@ -242,16 +242,16 @@ func (p plannedDeposit) seal() (depot.DirectoryDeposit, error) {
 		return deposit, err
 	}
 
-	deposit.Pack.RecipientKey = p.list.DirectoryKey
-	deposit.Pack.SealedFiles, err = depot.Seal([]string{p.list.DirectoryKey}, text)
+	deposit.Pack.RecipientKey = p.list.DirectoryAgeKey
+	deposit.Pack.SealedFiles, err = depot.Seal([]string{p.list.DirectoryAgeKey}, text)
 	return deposit, err
 }
 
 // UnsentFiles returns the files that this workstation has accepted, but that are neither in the depot nor in the outbox.
-func (m *Mirror) UnsentFiles(a *Accepted) map[string]teamlist.File {
+func (m *Mirror) UnsentFiles(a *Accepted) map[string]teamlist.SignedFile {
 	l := m.readLedger()
 	strays := maps.Clone(a.Chain.Files)
-	maps.DeleteFunc(strays, func(name string, f teamlist.File) bool {
+	maps.DeleteFunc(strays, func(name string, f teamlist.SignedFile) bool {
 		_, err := os.Lstat(m.Outbox.path(name))
 		return l.Files[name] != "" || err == nil || !isValidNameFor(name, f)
 	})

@@ -49,7 +49,7 @@ func (m *model) newPerson() person {
 // admin returns an honest computer that a command would let change the list, or nil.
 func (m *model) admin() *computer {
 	c := pick(m, m.honest)
-	if v := c.read(); v.Behind || v.Chain.Withheld || !c.accepted.Chain.inForce.Head.IsAdmin(c.fingerprint()) {
+	if v := c.read(); v.Behind || v.Chain.Withheld || !c.accepted.Chain.inForce.CurrentList.IsAdmin(c.fingerprint()) {
 		return nil
 	}
 	return c
@@ -62,12 +62,12 @@ func (m *model) deliver(i int, u teamlist.Update) {
 	delivery := signers.TeamListDelivery{Update: u, IsFromFullSigner: func() bool { return true }, UpdateAuthorizedKeys: func(signerfile.TeamList) error { return nil }}
 	_, err = signers.ApplyDelivery(m.t.Context(), m.machines[i], delivery)
 	must(m.t, err)
-	m.confirmed[i] = append(m.confirmed[i], signers.ReadTeamChain(m.machines[i]).Head.Digest)
+	m.confirmed[i] = append(m.confirmed[i], signers.ReadTeamChain(m.machines[i]).CurrentList.Digest)
 }
 
 // syncMachine does what agentd signers sync does.
-func (m *model) syncMachine(i int, inForce *teamlist.InForce) error {
-	return signers.AcceptTeamList(m.t.Context(), m.machines[i], inForce.FlatList(inForce.InitialUpdate()), signers.LocalChangeNumber, func(change signers.TeamListChange) error {
+func (m *model) syncMachine(i int, inForce *teamlist.Membership) error {
+	return signers.AcceptTeamList(m.t.Context(), m.machines[i], inForce.TeamListWithUpdate(inForce.InitialUpdate()), signers.LocalChangeNumber, func(change signers.TeamListChange) error {
 		_, _, err := signers.SyncWithTeamList(m.machines[i], change.TeamList, false, signers.LocalChangeNumber)
 		return err
 	})
@@ -161,7 +161,7 @@ func (m *model) herStep() {
 		m.sync(her)
 	case 2:
 		her.read()
-		if m.removal != "" && her.accepted.Chain.inForce.Head.IsAdmin(her.fingerprint()) {
+		if m.removal != "" && her.accepted.Chain.inForce.CurrentList.IsAdmin(her.fingerprint()) {
 			key := m.newPerson()
 			m.herKeys = append(m.herKeys, key)
 			her.editList(true, adding(key, true))
@@ -189,7 +189,7 @@ func (m *model) herStep() {
 func (m *model) isDone(list teamlist.Digest) bool {
 	return list != "" && slices.ContainsFunc(m.honest, func(c *computer) bool {
 		follows := func(d teamlist.Digest) bool {
-			return c.accepted.Chain.inForce.HasList(d) && c.accepted.Chain.chain.Follows(d, list)
+			return c.accepted.Chain.inForce.HasList(d) && c.accepted.Chain.chain.IsSameOrDescendant(d, list)
 		}
 		return !slices.ContainsFunc(m.confirmed, func(all []teamlist.Digest) bool { return !slices.ContainsFunc(all, follows) })
 	})

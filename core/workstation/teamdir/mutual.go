@@ -33,17 +33,19 @@ func (v *View) noteMutualRemovals(chain *teamlist.Chain, head *teamlist.SignedLi
 	for _, other := range v.Chain.Sides {
 		side := chain.List(other.Pin)
 		base := chain.CommonAncestor(head, side)
-		ours := chain.Between(side.Digest, head.Digest)
-		theirs := chain.Between(head.Digest, side.Digest)
-		followed := slices.IndexFunc(ours, func(s *teamlist.SignedList) bool { return base.IsAdmin(s.Signer) && !side.IsAdmin(s.Signer) })
+		ours := chain.ListsSince(side.Digest, head.Digest)
+		theirs := chain.ListsSince(head.Digest, side.Digest)
+		followed := slices.IndexFunc(ours, func(s *teamlist.SignedList) bool {
+			return base.IsAdmin(s.SignerFingerprint) && !side.IsAdmin(s.SignerFingerprint)
+		})
 
-		ignored := slices.IndexFunc(theirs, func(s *teamlist.SignedList) bool { return head.IsFormer(s.Signer) })
+		ignored := slices.IndexFunc(theirs, func(s *teamlist.SignedList) bool { return head.IsFormerKey(s.SignerFingerprint) })
 		if followed < 0 || ignored < 0 {
 			continue
 		}
 
 		text := fmt.Sprintf("this workstation follows a member list signed by %s, who was removed or demoted on the branch of %s",
-			v.SignerName(ours[followed].Signer), v.SignerName(theirs[ignored].Signer))
+			v.SignerName(ours[followed].SignerFingerprint), v.SignerName(theirs[ignored].SignerFingerprint))
 		v.Problems = slices.Insert(v.Problems, 0, mutualRemovalPrefix+printable.Line(text))
 	}
 

@@ -20,7 +20,7 @@ var fileLimits = map[string]int{ListsDir: teamlist.MaxFile, PeopleDir: teamlist.
 
 // isValidNameFor reports whether "name" is a valid name for the file f: it is inside a known subdirectory, and ends with the
 // digest of f. It also checks the size of f.
-func isValidNameFor(name string, f teamlist.File) bool {
+func isValidNameFor(name string, f teamlist.SignedFile) bool {
 	sub, base, _ := strings.Cut(name, "/")
 	prefix, fits := strings.CutSuffix(base, uniqueName("", f))
 	validSize := len(f) > 0 && len(f) <= fileLimits[sub]
@@ -28,7 +28,7 @@ func isValidNameFor(name string, f teamlist.File) bool {
 }
 
 // Add queues a file for upload. It is meant to be assigned to Writer.BeforeWrite.
-func (o Outbox) Add(name string, f teamlist.File) error {
+func (o Outbox) Add(name string, f teamlist.SignedFile) error {
 	if !isValidNameFor(name, f) { // someone has renamed it
 		name = filepath.Join(filepath.Dir(name), uniqueName("file", f))
 	}
@@ -76,9 +76,9 @@ func (o Outbox) Len() int {
 	return len(found)
 }
 
-func (o Outbox) files() (map[string]teamlist.File, error) {
+func (o Outbox) files() (map[string]teamlist.SignedFile, error) {
 	found, err := listFileNames(string(o), "")
-	files := map[string]teamlist.File{}
+	files := map[string]teamlist.SignedFile{}
 	for _, base := range found {
 		f, err := readFile(string(o), base, maxChangeBytes)
 		if err != nil {
@@ -92,21 +92,21 @@ func (o Outbox) files() (map[string]teamlist.File, error) {
 // DeliverableLists returns the member lists and added keys that may be sent to machines (invariant 11). It holds back those
 // that are still waiting to be uploaded, because colleagues cannot fetch them yet. A list that revokes a right is never
 // held back, nor are the lists before it.
-func (o Outbox) DeliverableLists(inForce *teamlist.InForce) *teamlist.InForce {
+func (o Outbox) DeliverableLists(inForce *teamlist.Membership) *teamlist.Membership {
 	if o.Len() == 0 {
 		return inForce
 	}
 
-	head := inForce.Head
+	head := inForce.CurrentList
 	for o.HasList(head) && onlyAddsRights(inForce, head) {
-		head = inForce.List(head.Previous[0])
+		head = inForce.List(head.PreviousDigests[0])
 	}
 
-	var stored []teamlist.File
-	for _, added := range inForce.Added {
-		signer, _ := teamlist.FindKey(inForce.Keys, added.Signer)
-		if added.File != nil && !o.has(additionFile(signer.Comment, added.File)) {
-			stored = append(stored, added.File)
+	var stored []teamlist.SignedFile
+	for _, added := range inForce.AcceptedAdditions {
+		signer, _ := teamlist.FindKey(inForce.Keys, added.SignerFingerprint)
+		if added.SignedFile != nil && !o.has(additionFile(signer.Comment, added.SignedFile)) {
+			stored = append(stored, added.SignedFile)
 		}
 	}
 
@@ -115,9 +115,9 @@ func (o Outbox) DeliverableLists(inForce *teamlist.InForce) *teamlist.InForce {
 
 // onlyAddsRights reports whether a member list keeps every right that its predecessor granted. It returns false for a team's
 // first list and for a merge.
-func onlyAddsRights(inForce *teamlist.InForce, list *teamlist.SignedList) bool {
-	if len(list.Previous) != 1 {
+func onlyAddsRights(inForce *teamlist.Membership, list *teamlist.SignedList) bool {
+	if len(list.PreviousDigests) != 1 {
 		return false
 	}
-	return inForce.List(list.Previous[0]).IsSubsetOf(&list.Roster)
+	return inForce.List(list.PreviousDigests[0]).GrantsNoMoreThan(&list.Roster)
 }

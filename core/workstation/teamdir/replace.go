@@ -42,17 +42,17 @@ func (w Writer) ReplaceList(roster teamlist.Roster, trust bool) (ReplaceResult, 
 	if !w.Accepted.View.Mode().HasChain() {
 		return w.replaceUnchainedList(roster, trust)
 	}
-	return w.writeSuccessorList(roster, trust, w.Accepted.Chain.inForce.Head)
+	return w.writeSuccessorList(roster, trust, w.Accepted.Chain.inForce.CurrentList)
 }
 
 // PreviewMerge returns the newest member list on each branch of a fork, and the members that merging them would produce.
 func (a *Accepted) PreviewMerge(now time.Time) (sides []*teamlist.SignedList, roster teamlist.Roster) {
 	sides = a.Chain.chain.Heads()
-	head := a.Chain.inForce.Head
+	head := a.Chain.inForce.CurrentList
 	if others := dropRevokedBranches(a.Chain.chain, head, sides); len(others) > 1 { // ignore branches by removed keys, which would block the merge
 		sides = others
 	}
-	return sides, a.Chain.chain.Merge(head, sides, now)
+	return sides, a.Chain.chain.MergeFork(head, sides, now)
 }
 
 // Merge writes the member list that merges the branches of a fork.
@@ -67,10 +67,10 @@ func (w Writer) writeSuccessorList(roster teamlist.Roster, trust bool, previous 
 		return replaced, err
 	}
 
-	last := was.inForce.Head
-	list := teamlist.List{Key: last.Key, Carrier: last.Carrier, DirectoryKey: last.DirectoryKey, Roster: roster}
+	last := was.inForce.CurrentList
+	list := teamlist.List{TeamAgeKey: last.TeamAgeKey, DirectoryCarrier: last.DirectoryCarrier, DirectoryAgeKey: last.DirectoryAgeKey, Roster: roster}
 	for _, side := range previous {
-		list.Carrier = cmp.Or(list.Carrier, side.Carrier)
+		list.DirectoryCarrier = cmp.Or(list.DirectoryCarrier, side.DirectoryCarrier)
 	}
 
 	var keys listKeys
@@ -85,21 +85,21 @@ func (w Writer) writeSuccessorList(roster teamlist.Roster, trust bool, previous 
 		return replaced, err
 	}
 
-	if err := errors.Join(was.chain.Add([]teamlist.File{head.File})...); err != nil {
+	if err := errors.Join(was.chain.VerifyAndAdd([]teamlist.SignedFile{head.File})...); err != nil {
 		return replaced, err
 	}
 
 	r := &dirReader{
 		dir:      dir,
 		previous: w.Accepted,
-		next:     &Accepted{Chain: &AcceptedChain{Files: map[string]teamlist.File{}, chain: was.chain}, Lost: map[string]bool{}},
+		next:     &Accepted{Chain: &AcceptedChain{Files: map[string]teamlist.SignedFile{}, chain: was.chain}, Lost: map[string]bool{}},
 	}
 
 	r.readAdditions(head)
 	adoption, replaced := w.planAdoption(r, trust)
 	replaced.ListDigest = head.Digest
 	if len(adoption.Adopts) > 0 {
-		adoption.Header = Header{Kind: kindChange, Team: string(head.TeamDigest()), List: head.Number, Number: 1}
+		adoption.Header = Header{Kind: kindChange, Team: string(head.FirstListDigest()), List: head.VersionNumber, Number: 1}
 		if err := w.writeChange(adoption); err != nil {
 			return replaced, err
 		}
@@ -120,7 +120,7 @@ func (w Writer) checkRoster(roster *teamlist.Roster) error {
 	if err != nil {
 		return err
 	}
-	if own, _ := teamlist.FindKey(roster.Keys(), ssh.FingerprintSHA256(public)); own.Key == "" || own.Kind() != wire.SignerFull {
+	if own, _ := teamlist.FindKey(roster.Keys(), ssh.FingerprintSHA256(public)); own.PublicKey == "" || own.Kind() != wire.SignerFull {
 		return ErrRevokesOwnKey
 	}
 	return nil
@@ -129,20 +129,20 @@ func (w Writer) checkRoster(roster *teamlist.Roster) error {
 // revokesFullKey reports whether the next member list removes or limits a key whose holder may know the team key. If so,
 // the team needs a new team key. Every newly removed key counts, even one that this workstation has never seen, because
 // a member may have added it as a full key.
-func revokesFullKey(was *teamlist.InForce, next *teamlist.Roster) bool {
+func revokesFullKey(was *teamlist.Membership, next *teamlist.Roster) bool {
 	keys := next.Keys()
-	for _, key := range was.Head.Keys() {
+	for _, key := range was.CurrentList.Keys() {
 		if now, stays := teamlist.FindKey(keys, key.Fingerprint); key.Kind() == wire.SignerFull && (!stays || now.Kind() != wire.SignerFull) {
 			return true
 		}
 	}
-	return slices.ContainsFunc(next.Former, func(f teamlist.FormerKey) bool { return !was.Head.IsFormer(f.Fingerprint) })
+	return slices.ContainsFunc(next.FormerKeys, func(f teamlist.FormerKey) bool { return !was.CurrentList.IsFormerKey(f.Fingerprint) })
 }
 
 // planAdoption returns a change that adopts the entries whose signers lose their authority under the new member list.
 // "next" is a reader that has loaded that list.
 func (w Writer) planAdoption(next *dirReader, trust bool) (c change, replaced ReplaceResult) {
-	head := next.next.Chain.inForce.Head
+	head := next.next.Chain.inForce.CurrentList
 	adopted := map[string]bool{}
 	dropped := map[string]bool{}
 	for p, winner := range w.Accepted.Chain.changeByPart {

@@ -53,11 +53,11 @@ func (r *dirReader) findComputersWithoutKey() {
 func (a *Accepted) OpenTeamKeys(computer *depot.AgeKey, known []*depot.AgeKey) []*depot.AgeKey {
 	sealed := sealedKeyFiles(a.View.Dir)
 	for _, list := range a.Chain.inForce.Lists() {
-		for _, name := range sealed[keyTag(list.Key)+"-"+keyTag(computer.PublicKey())] {
-			if slices.ContainsFunc(known, func(k *depot.AgeKey) bool { return k.PublicKey() == list.Key }) {
+		for _, name := range sealed[keyTag(list.TeamAgeKey)+"-"+keyTag(computer.PublicKey())] {
+			if slices.ContainsFunc(known, func(k *depot.AgeKey) bool { return k.PublicKey() == list.TeamAgeKey }) {
 				break
 			}
-			if private := openKeyFile(a.View.Dir, name, computer); private != nil && private.PublicKey() == list.Key {
+			if private := openKeyFile(a.View.Dir, name, computer); private != nil && private.PublicKey() == list.TeamAgeKey {
 				known = append(known, private)
 			}
 		}
@@ -106,9 +106,9 @@ func generateListKeys(list *teamlist.List) (keys listKeys, err error) {
 		return keys, err
 	}
 
-	list.Key = keys.team.PublicKey()
-	list.DirectoryKey = ""
-	if list.Carrier != teamlist.CarrierDepot {
+	list.TeamAgeKey = keys.team.PublicKey()
+	list.DirectoryAgeKey = ""
+	if list.DirectoryCarrier != teamlist.CarrierDepot {
 		return keys, nil
 	}
 
@@ -116,7 +116,7 @@ func generateListKeys(list *teamlist.List) (keys listKeys, err error) {
 		return keys, err
 	}
 
-	list.DirectoryKey = keys.directory.PublicKey()
+	list.DirectoryAgeKey = keys.directory.PublicKey()
 	return keys, nil
 }
 
@@ -155,7 +155,7 @@ func (t dirWriter) sealForReaders(teamKeys []*depot.AgeKey, computers []string, 
 	return written, nil
 }
 
-func sealKey(private *depot.AgeKey, computer string) (teamlist.File, error) {
+func sealKey(private *depot.AgeKey, computer string) (teamlist.SignedFile, error) {
 	//lint:ignore SA1019 released programs accept only X25519 keys
 	recipient, err := age.ParseX25519Recipient(computer)
 	if err != nil {

@@ -71,7 +71,7 @@ func splitBlocks(rest []byte) ([]signedBlock, error) {
 }
 
 func (b signedBlock) signer() (string, error) {
-	return teamlist.File(slices.Concat(b.text, b.signature)).Signer()
+	return teamlist.SignedFile(slices.Concat(b.text, b.signature)).VerifySignature()
 }
 
 // verifyAndDecode verifies a block's signature and then decodes the text. It decodes nothing unless "accepts" approves the signer
@@ -120,7 +120,7 @@ func checkHeader(h Header, kind, id string) error {
 
 // readFile reads one file and normalizes its line endings. It refuses a symbolic link, because anyone who can push to
 // the repository could point one at a private file.
-func readFile(dir, name string, limit int) (teamlist.File, error) {
+func readFile(dir, name string, limit int) (teamlist.SignedFile, error) {
 	f, err := os.OpenFile(filepath.Join(dir, name), os.O_RDONLY|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0)
 	if err != nil {
 		return nil, errors.Unwrap(err) // the caller names the file
@@ -214,17 +214,17 @@ func KeyLine(key wire.Signer, person string) string {
 
 // FlatListForMachines returns the member list in the flat form that machines receive when the team has no chain.
 func FlatListForMachines(v *View) signerfile.TeamList {
-	list := signerfile.TeamList{Team: v.List.Team, Number: v.List.Number, ReaddedKeys: v.List.Returned}
+	list := signerfile.TeamList{TeamID: v.List.Team, Version: v.List.Number, ReaddedFingerprints: v.List.ReturnedKeys}
 	list.SyncAuthorizedKeys = v.Settings != nil && v.Settings.AuthorizedKeys
-	for _, f := range v.List.Former {
-		list.RemovedKeys = append(list.RemovedKeys, f.Fingerprint)
+	for _, f := range v.List.FormerKeys {
+		list.RemovedFingerprints = append(list.RemovedFingerprints, f.Fingerprint)
 	}
 
 	for _, person := range v.People {
 		for _, key := range person.Keys {
 			parsed, _, _ := signerfile.Parse([]byte(key.Line)) // ParseKey has accepted it
 			parsed[0].Comment = person.Name
-			list.Keys = append(list.Keys, parsed[0])
+			list.Signers = append(list.Signers, parsed[0])
 		}
 	}
 

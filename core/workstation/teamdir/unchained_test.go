@@ -37,7 +37,7 @@ func newPerson(t testing.TB, name string) person {
 }
 
 func (p person) fingerprint() string { return ssh.FingerprintSHA256(p.PublicKey()) }
-func (p person) line() string        { return KeyLine(signerfile.FullSigner(p.PublicKey()), p.name) }
+func (p person) line() string        { return KeyLine(signerfile.FullAccessSigner(p.PublicKey()), p.name) }
 func (p person) member() teamlist.Member {
 	return teamlist.Member{Name: p.name, Keys: []string{p.line()}}
 }
@@ -97,7 +97,7 @@ func (f *fixture) changeList(by person, adopt bool, edit func(*List)) {
 
 func (f *fixture) removeMo(l *List) {
 	l.Members = l.Members[:1]
-	l.Former = append(l.Former, teamlist.FormerKey{Name: "mo", Fingerprint: f.mo.fingerprint(), At: time.Unix(1, 0).UTC()})
+	l.FormerKeys = append(l.FormerKeys, teamlist.FormerKey{MemberName: "mo", Fingerprint: f.mo.fingerprint(), RemovedAt: time.Unix(1, 0).UTC()})
 }
 
 // wantProblem reads the directory. It must refuse a file with these words, or none if "words" is empty.
@@ -260,12 +260,14 @@ func TestAddedKeyAndComputerEndWithTheirSigner(t *testing.T) {
 	f.read()
 	must(t, os.Remove(f.path(personFile("mo")))) // withholding must not end them
 	f.wantProblem("")
-	if v := f.accepted.View; len(FlatListForMachines(&v).Keys) != 3 || !slices.Equal(v.WorkstationAgeKeys(), []string{identity.Recipient().String()}) {
+	if v := f.accepted.View; len(FlatListForMachines(&v).Signers) != 3 || !slices.Equal(v.WorkstationAgeKeys(), []string{identity.Recipient().String()}) {
 		t.Fatalf("want three keys and one reader: %+v", v.People)
 	}
 
-	f.changeList(f.dana, true, func(l *List) { l.Former = []teamlist.FormerKey{{Name: "mo", Fingerprint: laptop.fingerprint()}} })
-	if v := f.accepted.View; len(FlatListForMachines(&v).Keys) != 2 || len(v.WorkstationAgeKeys()) != 0 {
+	f.changeList(f.dana, true, func(l *List) {
+		l.FormerKeys = []teamlist.FormerKey{{MemberName: "mo", Fingerprint: laptop.fingerprint()}}
+	})
+	if v := f.accepted.View; len(FlatListForMachines(&v).Signers) != 2 || len(v.WorkstationAgeKeys()) != 0 {
 		t.Errorf("the removed laptop still counts: %+v", v.People)
 	}
 }

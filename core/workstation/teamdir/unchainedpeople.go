@@ -102,7 +102,7 @@ func (r *dirReader) applyAdditions(person *Person, additions []Signed[Addition])
 	for _, a := range additions {
 		holder, signer := v.KeyHolder(a.Signer)
 		if holder != person || signer.Limited {
-			if !v.List.IsFormer(a.Signer) && holder != person {
+			if !v.List.IsFormerKey(a.Signer) && holder != person {
 				r.reportProblem(personFile(person.Name), fmt.Errorf("the signer %s is not allowed to add keys", a.Signer))
 			}
 			continue
@@ -116,7 +116,7 @@ func (r *dirReader) applyAdditions(person *Person, additions []Signed[Addition])
 
 		key, _ := ParseKey(a.Value.Key) // checkAddition has parsed it
 		key.AddedWith = a.Signer
-		if other, _ := v.KeyHolder(key.Fingerprint); other == nil && !v.List.IsFormer(key.Fingerprint) {
+		if other, _ := v.KeyHolder(key.Fingerprint); other == nil && !v.List.IsFormerKey(key.Fingerprint) {
 			person.Keys = append(person.Keys, key)
 		}
 	}

@@ -98,8 +98,8 @@ func (v *View) KeyHolder(fingerprint string) (*Person, *Key) {
 // NamesByFingerprint maps key fingerprints to user names. For a removed key, it appends " (removed)" to the name.
 func (v *View) NamesByFingerprint() map[string]string {
 	names := map[string]string{}
-	for _, f := range v.List.Former {
-		names[f.Fingerprint] = f.Name + " (removed)"
+	for _, f := range v.List.FormerKeys {
+		names[f.Fingerprint] = f.MemberName + " (removed)"
 	}
 	for _, p := range v.People {
 		for _, key := range p.Keys {

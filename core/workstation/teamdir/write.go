@@ -27,7 +27,7 @@ type Writer struct {
 	TeamKeys    []*depot.AgeKey
 	// BeforeWrite, if not nil, is called with each new file before the file is written to the directory. It is used to
 	// queue uploads (see Outbox.Add). It is not called for a team without a chain.
-	BeforeWrite func(name string, f teamlist.File) error
+	BeforeWrite func(name string, f teamlist.SignedFile) error
 }
 
 // dirWriter writes files into the directory of a team with a chain. For an upgraded team, it stores member lists in a form
@@ -35,14 +35,14 @@ type Writer struct {
 type dirWriter struct {
 	dir         string
 	upgraded    bool
-	beforeWrite func(name string, f teamlist.File) error // can be nil
+	beforeWrite func(name string, f teamlist.SignedFile) error // can be nil
 }
 
 func (w Writer) dirWriter() dirWriter {
 	return dirWriter{dir: w.Accepted.View.Dir, upgraded: w.Accepted.View.Mode().IsUpgraded(), beforeWrite: w.BeforeWrite}
 }
 
-func (t dirWriter) write(name string, f teamlist.File) error {
+func (t dirWriter) write(name string, f teamlist.SignedFile) error {
 	if t.beforeWrite != nil {
 		if err := t.beforeWrite(name, f); err != nil {
 			return err
@@ -55,7 +55,7 @@ func (t dirWriter) write(name string, f teamlist.File) error {
 }
 
 func (t dirWriter) writeList(s *teamlist.SignedList) error {
-	t.upgraded = t.upgraded || s.Upgraded()
+	t.upgraded = t.upgraded || s.IsTeamUpgraded()
 	return t.write(chainListFile(s), s.File)
 }
 
@@ -159,10 +159,10 @@ func (w Writer) RestoreMissing() (restored int, err error) {
 
 // AddLists writes the files that are valid member lists and not yet known, and returns how many it wrote. The team must
 // have a chain.
-func (w Writer) AddLists(files []teamlist.File) (added int, err error) {
+func (w Writer) AddLists(files []teamlist.SignedFile) (added int, err error) {
 	chain := w.Accepted.Chain.chain
 	known := chain.All()
-	chain.Add(files) // invalid files are ignored
+	chain.VerifyAndAdd(files) // invalid files are ignored
 
 	for _, s := range chain.All() {
 		if slices.Contains(known, s) {
@@ -205,7 +205,7 @@ func writeLimited(dir, name string, content []byte, limit int) error {
 	return writeFile(dir, name, content)
 }
 
-func sign[T document](value T, key teamlist.SigningKey) (teamlist.File, error) {
+func sign[T document](value T, key teamlist.SigningKey) (teamlist.SignedFile, error) {
 	var text bytes.Buffer
 	encoder := toml.NewEncoder(&text)
 	encoder.Indent = ""
@@ -244,4 +244,4 @@ func ensureSubdirectory(path string) error {
 
 // uniqueName appends a short digest of the file to prefix. The digest includes the signature, because two members may
 // sign identical text.
-func uniqueName(prefix string, f teamlist.File) string { return prefix + "-" + digestOf(f)[:12] }
+func uniqueName(prefix string, f teamlist.SignedFile) string { return prefix + "-" + digestOf(f)[:12] }

@@ -127,7 +127,7 @@ func TestOrdersOfClosedBatchEndAfterCrash(t *testing.T) {
 
 func TestEndedOrderOfPacedBatchLosesItsCiphertext(t *testing.T) { // R39
 	p := newPacedStore(t, wire.Pacing{Canary: 1})
-	if _, err := p.ReportOrder(t.Context(), p.boxes[0].Request(), "up", &wire.OrderReport{State: wire.OrderDone, Exit: new(0)}); err != nil {
+	if _, err := p.ReportOrder(t.Context(), p.boxes[0].Request(), "up", &wire.OrderReport{State: wire.OrderDone, ExitCode: new(0)}); err != nil {
 		t.Fatal(err)
 	}
 
@@ -142,9 +142,9 @@ func TestEndedOrderOfPacedBatchLosesItsCiphertext(t *testing.T) { // R39
 func TestOldBatchLeavesNoRecord(t *testing.T) {
 	p := newPacedStore(t, wire.Pacing{Canary: 1})
 	ctx, first := t.Context(), p.boxes[0]
-	_, err := p.StopOrders(ctx, []wire.SealedStop{{Machine: first.ID, Order: "up", Sealed: []byte("stop")}}, storetest.Owner, storetest.Base)
+	_, err := p.StopOrders(ctx, []wire.SealedStop{{MachineID: first.ID, OrderID: "up", Sealed: []byte("stop")}}, storetest.Owner, storetest.Base)
 
-	_, notReported := p.ReportOrder(ctx, first.Request(), "up", &wire.OrderReport{State: wire.OrderDone, Exit: new(0)})
+	_, notReported := p.ReportOrder(ctx, first.Request(), "up", &wire.OrderReport{State: wire.OrderDone, ExitCode: new(0)})
 	if err := errors.Join(err, notReported); err != nil {
 		t.Fatal(err)
 	}
@@ -189,8 +189,8 @@ func TestRestoredBackupEndsBatch(t *testing.T) { // R38
 func TestRestoredBackupKnowsReleaseAndItsCancelledOrder(t *testing.T) { // R51
 	p := newPacedStore(t, wire.Pacing{})
 	ctx, mark := t.Context(), wire.ReleaseMark{Name: "till", Version: "v1", Number: 1}
-	o := wire.OrderSubmission{Machine: p.boxes[1].ID, ID: "till", Sealed: []byte("text"), ExpiresAt: wire.Time{Time: storetest.Base.Add(time.Hour)}}
-	sub := &wire.BatchSubmission{ID: o.ID, About: &wire.BatchAbout{Kind: wire.KindRelease, All: true, Release: &mark}, Orders: []wire.OrderSubmission{o}}
+	o := wire.OrderSubmission{MachineID: p.boxes[1].ID, ID: "till", SealedOrder: []byte("text"), ExpiresAt: wire.Time{Time: storetest.Base.Add(time.Hour)}}
+	sub := &wire.BatchSubmission{BatchID: o.ID, About: &wire.BatchAbout{Kind: wire.KindRelease, All: true, Release: &mark}, Orders: []wire.OrderSubmission{o}}
 	_, err := p.SubmitBatch(ctx, sub, storetest.Owner, storetest.Base)
 	if err := errors.Join(err, p.Close(), MarkBackup(p.path, storetest.Base, store.Root{})); err != nil {
 		t.Fatal(err)

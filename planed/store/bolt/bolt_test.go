@@ -226,7 +226,7 @@ func TestPlainCheckInWritesNothing(t *testing.T) { // R17
 		t.Helper()
 		b := storetest.Running()
 		c := store.CheckIn{Machine: a.Row.ID, CheckIn: machine.CheckIn{Presented: machine.Bearer(sec.Digest()), BodyDigest: [16]byte{1}, At: time.Now()}}
-		c.Header.Instance, c.Header.Seq = "a", seq
+		c.Header.AgentRunID, c.Header.Seq = "a", seq
 		c.Body = func() (*wire.CheckBody, error) { decoded++; return &b, nil }
 		if out, err := s.CheckIn(t.Context(), c); err != nil || out.Validity != machinecred.Current {
 			t.Fatalf("Check: got output %v, error %v; want out.Standing = %v and no error", out, err, machinecred.Current)
@@ -272,7 +272,7 @@ func TestPlainCheckInAllocatesNothing(t *testing.T) {
 	checkIn := func() {
 		seq++
 		c, err := s.CheckIn(t.Context(), store.CheckIn{Machine: did.Row.ID, Body: decode,
-			CheckIn: machine.CheckIn{Presented: machine.Bearer(cred.Digest()), Header: wire.CheckHeader{Instance: "a", Seq: seq}, At: storetest.Base}})
+			CheckIn: machine.CheckIn{Presented: machine.Bearer(cred.Digest()), Header: wire.CheckInHeader{AgentRunID: "a", Seq: seq}, At: storetest.Base}})
 		if err != nil || c.Validity != machinecred.Current {
 			t.Fatalf("Check: got Standing %v, error %v; want Standing = %v and no error", c.Validity, err, machinecred.Current)
 		}

@@ -105,7 +105,7 @@ func walkAuditChains(path string, r *store.Salvageable, f func(entry []byte)) er
 			}
 
 			e, err := kvstore.DecodeEntry(value)
-			before := wire.AuditHead{Seq: e.Seq - 1, Hash: e.Prev}
+			before := wire.AuditHead{Seq: e.Seq - 1, Hash: e.PrevHash}
 			if err == nil {
 				_, err = audit.VerifyNext(before, e)
 			}

@@ -113,10 +113,10 @@ func (t *tx) PutMachine(r *machine.Row) {
 }
 
 // IsOutOfOrder implements kvstore.Tx. It compares sequence numbers in the order in which the writer runs operations.
-func (t *tx) IsOutOfOrder(id string, mark wire.CheckHeader) bool {
+func (t *tx) IsOutOfOrder(id string, mark wire.CheckInHeader) bool {
 	sh, h := t.s.lockHotRow(id)
 	defer sh.mu.Unlock()
-	return h != nil && h.Sequence.ObserveLate(mark.Instance, mark.Seq)
+	return h != nil && h.Sequence.ObserveLate(mark.AgentRunID, mark.Seq)
 }
 
 // WriteLazily implements kvstore.Tx.

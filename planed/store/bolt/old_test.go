@@ -199,7 +199,7 @@ func TestFormat4RecordKeepsReports(t *testing.T) {
 		Boot:         "b",
 		MachineAgent: wire.MachineAgent{Version: "1.4.0", OS: "linux", Arch: "amd64", Scope: "user", ServiceManager: "systemd"},
 		Blockers: []wire.Blocker{
-			{Code: "clock_skew", Severity: wire.SeverityWarn, Detail: "d", Remedy: "r", Since: wire.TimeOf(at(11, 5e8))},
+			{Code: "clock_skew", Severity: wire.SeverityWarn, Detail: "d", Remedy: "r", Since: wire.TimeOrNil(at(11, 5e8))},
 		},
 		ProbedAt: at(12, 0),
 	}

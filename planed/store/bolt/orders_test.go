@@ -92,7 +92,7 @@ func orderedBox(t *testing.T, s *Store, now time.Time) store.MachineRequest {
 
 func submitOrder(t *testing.T, s *Store, machine, id string, now time.Time) {
 	t.Helper()
-	sub := &wire.OrderSubmission{Machine: machine, ID: id, ExpiresAt: wire.Time{Time: now.Add(time.Hour)}, Sealed: []byte("text")}
+	sub := &wire.OrderSubmission{MachineID: machine, ID: id, ExpiresAt: wire.Time{Time: now.Add(time.Hour)}, SealedOrder: []byte("text")}
 	if _, created, err := s.SubmitOrder(t.Context(), sub, storetest.Owner, now); err != nil || !created {
 		t.Fatalf("SubmitOrder: got created %v, error %v; want created = true and no error", created, err)
 	}
@@ -151,7 +151,7 @@ func TestMachineRunsManyShortOrders(t *testing.T) {
 		if err != nil || did.Order == nil {
 			t.Fatalf("ClaimOrder: got %v, did %v, error %v; want did.Order set and no error", i, did, err)
 		}
-		for _, r := range []wire.OrderReport{{State: wire.OrderRunning}, {State: wire.OrderDone, Exit: &exit}} {
+		for _, r := range []wire.OrderReport{{State: wire.OrderRunning}, {State: wire.OrderDone, ExitCode: &exit}} {
 			if _, err := s.ReportOrder(t.Context(), b, did.Order.ID, &r); err != nil {
 				t.Fatalf("ReportOrder failed: %v, %v", i, err)
 			}

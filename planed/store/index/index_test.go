@@ -158,8 +158,8 @@ func BenchmarkMillion(b *testing.B) {
 	for name, run := range map[string]func(){
 		"census": func() { x.MachineStats(b.Context(), q, "") },
 		"groups": func() { x.MachineStats(b.Context(), q, "lot") },
-		"labels": func() { x.Labels("rack=", wire.MaxPage) },
-		"names":  func() { x.Find(b.Context(), q, wire.MachineSortKey{Name: "node-05"}, wire.MaxPage) },
+		"labels": func() { x.Labels("rack=", wire.MaxPageSize) },
+		"names":  func() { x.Find(b.Context(), q, wire.MachineSortKey{Name: "node-05"}, wire.MaxPageSize) },
 	} {
 		b.Run(name, func(b *testing.B) {
 			for b.Loop() {

@@ -49,7 +49,7 @@ type search struct {
 
 // runSearch calls s.onMatch for each selected entry after the given sort key.
 func (x *Index) runSearch(ctx context.Context, s *search, after wire.MachineSortKey) error {
-	if s.namePrefix = cmp.Or(s.Name, s.NamePrefix); s.namePrefix == "" && !wire.HasMachineIDPrefix(s.Prefix) {
+	if s.namePrefix = cmp.Or(s.Name, s.NamePrefix); s.namePrefix == "" && !wire.MayBeMachineIDPrefix(s.Prefix) {
 		s.namePrefix = s.Prefix
 	}
 	if after.Name < s.namePrefix {

@@ -131,7 +131,7 @@ func findBatches(t Reader, f store.BatchFilter, by machine.Requester) (found []*
 		}
 
 		selected := (f.Submitter == "" || b.Submitter == f.Submitter) && (f.EndedSince.IsZero() || b.EndedSince(f.EndedSince))
-		isPaused := b.Closed == "" && b.Result == nil && b.HoldReason() == wire.OrderWaitsSilent
+		isPaused := b.Closed == "" && b.Result == nil && b.HoldReason() == wire.OrderWaitsBatchPaused
 		selected = selected && (!f.Paused || isPaused)
 		if selected && (b.FullyVisibleTo(by) || slices.Contains(b.Owners, by.Person)) {
 			found = append(found, b)

@@ -202,7 +202,7 @@ func (s *Core) claimOrder(t *tx, r *machine.Row, req store.MachineRequest, c ord
 		t.putExtra(e.Number, e.Extra)
 	}
 
-	if slices.Contains(r.Reported.Answers, wire.FeatureBatches) { // another agent would never acknowledge a stop
+	if slices.Contains(r.Reported.FeatureAnswers, wire.FeatureBatches) { // another agent would never acknowledge a stop
 		out.Stops = pendingStops(t, r.ID, queue)
 	}
 

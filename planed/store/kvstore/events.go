@@ -101,7 +101,7 @@ func (s *Core) Events(ctx context.Context, ids []string, since, now time.Time) (
 		doc := wire.Events{Schema: wire.SchemaEvents, DroppedUntil: map[string]wire.Time{}, Events: []wire.Event{}}
 		plane := historyOf(t, planeHistoryKey)
 		if plane.Began != 0 {
-			doc.RecordedSince = wire.TimeOf(time.Unix(plane.Began, 0))
+			doc.RecordedSince = wire.TimeOrNil(time.Unix(plane.Began, 0))
 		}
 
 		doc.Events = append(doc.Events, plane.Events(wire.MachineSortKey{}, since, now)...)
@@ -117,13 +117,13 @@ func (s *Core) Events(ctx context.Context, ids []string, since, now time.Time) (
 				}
 				doc.MachinesCovered++
 				if len(doc.Events) >= eventsSoftLimit {
-					doc.Sort()
+					doc.SortByTime()
 					return doc, nil
 				}
 			}
 		}
 
-		doc.Sort()
+		doc.SortByTime()
 		return doc, nil
 	})
 }

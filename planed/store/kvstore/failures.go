@@ -42,7 +42,7 @@ func filterUnresolved(t Reader, failed []*order.Order, now time.Time) (open []*o
 		if latest == nil || (latest.Number != o.Number && (latest.Succeeded() || latest.NeedsAttention(now))) {
 			continue
 		}
-		o.Retrying = !wire.OrderEnded(latest.StateAt(now))
+		o.Retrying = !wire.IsEndedOrderState(latest.StateAt(now))
 		open = append(open, o)
 	}
 
@@ -139,7 +139,7 @@ func (t *tx) resolveEarlierRuns(success *order.Order, now time.Time) error {
 
 // DismissOrders implements store.Orders.
 func (s *Core) DismissOrders(ctx context.Context, d wire.Dismissal, by machine.Requester, now time.Time) (count int, _ error) {
-	filter := store.OrderFilter{Unresolved: true, Machine: d.Machine, Limit: cleanupGroupSize, Now: now}
+	filter := store.OrderFilter{Unresolved: true, Machine: d.MachineID, Limit: cleanupGroupSize, Now: now}
 	for {
 		page, next, err := s.Orders(ctx, filter, by)
 		if err != nil {
@@ -148,7 +148,7 @@ func (s *Core) DismissOrders(ctx context.Context, d wire.Dismissal, by machine.R
 
 		var numbers []uint64
 		for _, o := range page {
-			if d.All || (o.Submitter == d.Submitter && o.BatchOrID() == d.Batch) {
+			if d.All || (o.Submitter == d.Submitter && o.BatchOrID() == d.BatchID) {
 				numbers = append(numbers, o.Number)
 			}
 		}

@@ -107,9 +107,9 @@ func (h *Hot) CheckIn(c *store.CheckIn) (out store.CheckInResult, lazy LazyWrite
 	}
 
 	clones := h.clones
-	c.CloneDetected = clones.Observe(c.Header.Instance, c.Header.LastMark, c.NextMarkBytes()) && !h.cloneSuspected
+	c.CloneDetected = clones.Observe(c.Header.AgentRunID, c.Header.LastMark, c.NextMarkBytes()) && !h.cloneSuspected
 	plain := out.Validity == machinecred.Current && h.Credential.EverAccepted && !c.CloneDetected &&
-		h.hasReportedState && h.instance == padInstanceID(c.Header.Instance) && c.MatchesBody(h.bodyDigest) && h.gateVersion == c.GateVersion
+		h.hasReportedState && h.instance == padInstanceID(c.Header.AgentRunID) && c.MatchesBody(h.bodyDigest) && h.gateVersion == c.GateVersion
 	if c.IsShort && !plain {
 		// Leave h.clones as it is. Otherwise, the full check-in would look like a repetition and reveal no clone.
 		out.NeedFull = true
@@ -124,7 +124,7 @@ func (h *Hot) CheckIn(c *store.CheckIn) (out store.CheckInResult, lazy LazyWrite
 	}
 
 	out.Versions = machine.MaterialVersions{URL: int64(h.urlVersion), Trust: int64(h.trustVersion)}
-	if !h.Sequence.ObserveLate(c.Header.Instance, c.Header.Seq) {
+	if !h.Sequence.ObserveLate(c.Header.AgentRunID, c.Header.Seq) {
 		lazy.recordCheckIn(out.Versions, &c.CheckIn)
 	}
 

@@ -106,26 +106,26 @@ func (s *Core) JoinToken(ctx context.Context, d secret.Digest, now time.Time) (s
 // JoinTokens implements store.JoinTokens.
 func (s *Core) JoinTokens(ctx context.Context, now time.Time) (wire.JoinTokens, error) {
 	return view(ctx, s, func(t Reader) (wire.JoinTokens, error) {
-		all := wire.JoinTokens{Images: []wire.ImageToken{}, Admissions: []string{}}
+		all := wire.JoinTokens{Images: []wire.ImageToken{}, AdmissionMachineIDs: []string{}}
 		err := each(t, JoinTokens, func(digest string, r joinTokenRecord) error {
 			switch {
 			case r.Image != "":
-				image := wire.ImageTokenRequest{Digest: digest, Name: r.Image, Key: r.Key}
+				image := wire.ImageTokenRequest{TokenDigest: digest, ImageName: r.Image, ImagePublicKey: r.Key}
 				all.Images = append(all.Images, wire.ImageToken{ImageTokenRequest: image, CreatedAt: wire.Time{Time: r.CreatedAt}})
 			case !r.expired(now):
-				all.Admissions = append(all.Admissions, r.Machine)
+				all.AdmissionMachineIDs = append(all.AdmissionMachineIDs, r.Machine)
 			}
 			return nil
 		})
 		if err == nil {
-			all.ReplacedAt, err = replacements(t)
+			all.MaterialReplacedAt, err = replacements(t)
 		}
 
 		return all, err
 	})
 }
 
-// replacements returns wire.JoinTokens.ReplacedAt.
+// replacements returns wire.JoinTokens.MaterialReplacedAt.
 func replacements(t Reader) (map[string]wire.Time, error) {
 	times := map[string]wire.Time{}
 	for _, kind := range []string{wire.MaterialGate, wire.MaterialURL, wire.MaterialTrust} {

@@ -85,7 +85,7 @@ type Tx interface {
 	// PutMachine, IsOutOfOrder and WriteLazily must be called for the row that Reader.Machine returned most recently. IsOutOfOrder
 	// reports whether a check-in arrived out of order (see machine.Sequence).
 	PutMachine(r *machine.Row)
-	IsOutOfOrder(id string, mark wire.CheckHeader) bool
+	IsOutOfOrder(id string, mark wire.CheckInHeader) bool
 	WriteLazily(id string, lazy LazyWrite, at time.Time)
 	// CountDeletion records that a row became a tombstone.
 	CountDeletion()

@@ -161,7 +161,7 @@ func (q *orderSearch) matches(o *order.Order) bool {
 	failed := o.Failed(q.Now) || (q.IncludeMissingFiles && o.LacksFiles) || (q.Unresolved && o.IsVoided())
 	return allows(q.Machine, o.Machine) && allows(q.ID, o.OriginalID()) && allows(q.State, o.StateAt(q.Now)) &&
 		(!q.Failed || failed) &&
-		(q.EndedSince.IsZero() || (wire.OrderEnded(o.StateAt(q.Now)) && !cmp.Or(o.EndedAt, o.ExpiresAt).Before(q.EndedSince)))
+		(q.EndedSince.IsZero() || (wire.IsEndedOrderState(o.StateAt(q.Now)) && !cmp.Or(o.EndedAt, o.ExpiresAt).Before(q.EndedSince)))
 }
 
 // filterCandidates attaches the extra fields to candidates, and keeps those that the person may see and that the filter selects.

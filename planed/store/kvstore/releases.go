@@ -66,7 +66,7 @@ func (t *tx) putAbout(b *order.Batch, about *wire.BatchAbout) error {
 	}
 
 	t.Put(BatchAbouts, SeqKey(b.Number), mustJSON(about))
-	if about.Release == nil || about.Repeats() {
+	if about.Release == nil || about.RepeatsVersion() {
 		return nil
 	}
 
@@ -212,7 +212,7 @@ func (n *submission) storeVersion(o *order.Order, events []audit.Event) error {
 	o.Extra.HadRelease = onDisk != 0
 	o.Extra.Repeats = onDisk == o.Extra.Release.Number
 	if o.Extra.Basis != nil && n.About != nil && n.About.Ring != nil {
-		o.Extra.Selector = releasestate.SelectorFor(n.About.Ring.Scopes, n.rows[o.Machine].Labels, o.Extra.Basis.Urgent)
+		o.Extra.Selector = releasestate.PickOrderSelector(n.About.Ring.Scopes, n.rows[o.Machine].Labels, o.Extra.Basis.Urgent)
 	}
 
 	t.Put(ReleaseOrders, versionKey(o.Extra), SeqKey(o.Number))

@@ -26,8 +26,8 @@ func (s *Core) StopOrders(ctx context.Context, stops []wire.SealedStop, by machi
 		var machines []string
 		var ids [][]byte
 		for _, stop := range stops {
-			machines = append(machines, stop.Machine)
-			ids = append(ids, orderKey(stop.Machine, stop.Order))
+			machines = append(machines, stop.MachineID)
+			ids = append(ids, orderKey(stop.MachineID, stop.OrderID))
 		}
 
 		prefetchTargets(t, OrderIDs, ids)
@@ -52,7 +52,7 @@ func (s *Core) StopOrders(ctx context.Context, stops []wire.SealedStop, by machi
 }
 
 func (s *Core) stopOrder(t *tx, stop wire.SealedStop, by machine.Requester, now time.Time) (*order.Order, error) {
-	o, err := orderByID(t, stop.Machine, stop.Order)
+	o, err := orderByID(t, stop.MachineID, stop.OrderID)
 	if err != nil {
 		return nil, err
 	}
@@ -82,7 +82,7 @@ func pendingStops(t Reader, machine string, queue []order.QueueEntry) (stops []w
 			continue
 		}
 		if sealed := t.Get(OrderStops, openKey(machine, e.Number)); sealed != nil {
-			stops = append(stops, wire.SealedStop{Order: e.ID, Sealed: bytes.Clone(sealed)})
+			stops = append(stops, wire.SealedStop{OrderID: e.ID, Sealed: bytes.Clone(sealed)})
 		}
 	}
 	return stops
@@ -91,7 +91,7 @@ func pendingStops(t Reader, machine string, queue []order.QueueEntry) (stops []w
 // applyStopReceipts deletes the stops that a machine acknowledges, and reports whether there were any.
 func (t *tx) applyStopReceipts(req store.MachineRequest, receipts []wire.StopReceipt) (some bool, err error) {
 	for _, receipt := range receipts {
-		o, err := orderByID(t, req.Machine, receipt.Order)
+		o, err := orderByID(t, req.Machine, receipt.OrderID)
 		if errors.Is(err, store.ErrNotFound) {
 			continue
 		}
@@ -102,7 +102,7 @@ func (t *tx) applyStopReceipts(req store.MachineRequest, receipts []wire.StopRec
 		key := openKey(o.Machine, o.Number)
 		sealed := t.Get(OrderStops, key)
 		digest := sha256.Sum256(sealed)
-		if sealed == nil || hex.EncodeToString(digest[:]) != receipt.Digest {
+		if sealed == nil || hex.EncodeToString(digest[:]) != receipt.SealedStopDigest {
 			continue
 		}
 

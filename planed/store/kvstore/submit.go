@@ -16,7 +16,7 @@ import (
 
 // SubmitOrder implements store.Orders.
 func (s *Core) SubmitOrder(ctx context.Context, sub *wire.OrderSubmission, by machine.Requester, now time.Time) (*order.Order, bool, error) {
-	results, err := s.submit(ctx, &wire.BatchSubmission{ID: sub.ID, Orders: []wire.OrderSubmission{*sub}}, true, by, now)
+	results, err := s.submit(ctx, &wire.BatchSubmission{BatchID: sub.ID, Orders: []wire.OrderSubmission{*sub}}, true, by, now)
 	if err != nil {
 		return nil, false, err
 	}
@@ -83,11 +83,11 @@ func (n *submission) begin(by machine.Requester, anyPacing bool) (err error) {
 	}
 
 	cache := n.ledger.batchCacheOf(n.t)
-	if n.batch, err = cache.byID(cmp.Or(n.Submitter, by.Person), n.ID); err != nil {
+	if n.batch, err = cache.byID(cmp.Or(n.OriginalSubmitter, by.Person), n.BatchID); err != nil {
 		return err
 	}
 
-	switch ofColleague := n.Submitter != "" && n.Submitter != by.Person; {
+	switch ofColleague := n.OriginalSubmitter != "" && n.OriginalSubmitter != by.Person; {
 	case ofColleague && !n.by.ManagesAll():
 		return order.ErrNotYours
 	case ofColleague && n.batch == nil:
@@ -128,9 +128,9 @@ func (n *submission) prefetch() (err error) {
 	var machines []string
 	var ids, current [][]byte
 	for _, o := range n.Orders {
-		machines = append(machines, o.Machine)
-		ids = append(ids, orderKey(o.Machine, o.ID))
-		current = append(current, batchOrderKey(n.batch.Number, o.Machine))
+		machines = append(machines, o.MachineID)
+		ids = append(ids, orderKey(o.MachineID, o.ID))
+		current = append(current, batchOrderKey(n.batch.Number, o.MachineID))
 	}
 
 	if n.rows, err = n.t.Machines(machines); err != nil {
@@ -143,7 +143,7 @@ func (n *submission) prefetch() (err error) {
 	}
 
 	keys, err := prefetchQueues(n.t, slices.DeleteFunc(machines, func(id string) bool { return n.rows[id] == nil }))
-	if n.batch.Release != nil || slices.ContainsFunc(n.Orders, func(o wire.OrderSubmission) bool { return o.Replaces != "" }) {
+	if n.batch.Release != nil || slices.ContainsFunc(n.Orders, func(o wire.OrderSubmission) bool { return o.ReplacesDigest != "" }) {
 		n.t.PrefetchKeys(Orders, keys)
 	}
 
@@ -152,7 +152,7 @@ func (n *submission) prefetch() (err error) {
 
 // add stores one order. A refusal is in the result, and has changed nothing.
 func (n *submission) add(sub *wire.OrderSubmission) (store.OrderResult, error) {
-	r := n.rows[sub.Machine]
+	r := n.rows[sub.MachineID]
 	switch {
 	case r == nil:
 		return store.OrderResult{Err: store.ErrNotFound}, nil
@@ -160,7 +160,7 @@ func (n *submission) add(sub *wire.OrderSubmission) (store.OrderResult, error) {
 		return store.OrderResult{Err: &store.GoneError{Deleted: r.DeletedView()}}, nil
 	}
 
-	holder, err := orderByID(n.t, sub.Machine, sub.ID)
+	holder, err := orderByID(n.t, sub.MachineID, sub.ID)
 	if err != nil && !errors.Is(err, store.ErrNotFound) {
 		return store.OrderResult{}, err
 	}
@@ -178,11 +178,11 @@ func (n *submission) add(sub *wire.OrderSubmission) (store.OrderResult, error) {
 		}
 	}
 
-	previous, err := n.existingOrder(sub.Machine)
+	previous, err := n.existingOrder(sub.MachineID)
 	if err != nil {
 		return store.OrderResult{}, err
 	}
-	if previous != nil && (n.Round <= previous.Extra.Round || !wire.OrderEnded(previous.StateAt(n.now))) {
+	if previous != nil && (n.RetryRound <= previous.Extra.Round || !wire.IsEndedOrderState(previous.StateAt(n.now))) {
 		return store.OrderResult{Err: order.ErrInBatch}, nil
 	}
 
@@ -204,7 +204,7 @@ func (n *submission) add(sub *wire.OrderSubmission) (store.OrderResult, error) {
 		return store.OrderResult{}, err
 	}
 
-	return store.OrderResult{Order: o}, n.store(o, sub.Sealed)
+	return store.OrderResult{Order: o}, n.store(o, sub.SealedOrder)
 }
 
 // existingOrder returns the order that the batch has for a machine, or nil.
@@ -235,7 +235,7 @@ func (n *submission) mustYieldID(holder *order.Order, r *machine.Row) (bool, err
 }
 
 // isClosed reports whether the orders of this submission are stored as cancelled.
-func (n *submission) isClosed() bool { return n.batch.Closed != "" && n.Round <= n.batch.Round }
+func (n *submission) isClosed() bool { return n.batch.Closed != "" && n.RetryRound <= n.batch.Round }
 
 // makeRoom checks the limits for a new order. It then ends the machine's expired orders, and those that the new one
 // replaces.
@@ -317,7 +317,7 @@ func (n *submission) store(o *order.Order, sealed []byte) error {
 	if n.batch.Number == 0 {
 		n.batch.Number = o.Number
 		t.cache.batches[o.Number] = n.batch
-		t.Put(BatchIDs, batchKey(o.Submitter, n.ID), number)
+		t.Put(BatchIDs, batchKey(o.Submitter, n.BatchID), number)
 		t.PrefetchPrefixes(BatchOrders, [][]byte{number})
 		if err := t.putAbout(n.batch, n.About); err != nil {
 			return err

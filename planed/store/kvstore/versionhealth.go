@@ -57,7 +57,7 @@ const maxLeftFailing = 32
 // leftFailingKey cannot collide with a healthPrefix, which has a number after the name.
 func leftFailingKey(release string) []byte { return []byte(release + "/left") }
 
-// leftFailing returns the numbers of a release's versions with releasestate.Health.AbandonedFailing, oldest first.
+// leftFailing returns the numbers of a release's versions with releasestate.VersionHealth.AbandonedWhileFailing, oldest first.
 func leftFailing(t Reader, release string) (numbers []int64) {
 	for word := range strings.FieldsSeq(string(t.Get(VersionHealth, leftFailingKey(release)))) {
 		number, _ := strconv.ParseInt(word, 10, 64) // no version has the number 0
@@ -66,7 +66,7 @@ func leftFailing(t Reader, release string) (numbers []int64) {
 	return numbers
 }
 
-// setLeftFailing updates releasestate.Health.AbandonedFailing. It ignores releases that the plane does not know, so that
+// setLeftFailing updates releasestate.VersionHealth.AbandonedWhileFailing. It ignores releases that the plane does not know, so that
 // machines cannot fill the table.
 func (t *tx) setLeftFailing(mark wire.ReleaseMark, left bool) {
 	numbers := leftFailing(t.Tx, mark.Name)
@@ -105,13 +105,13 @@ func (t *tx) trackLeftFailing(before, after []wire.MachineRelease) {
 	}
 }
 
-// isHeldForHealth returns releasestate.Health.BlocksRollout for a version.
+// isHeldForHealth returns releasestate.VersionHealth.BlocksRollout for a version.
 func (b *batchCache) isHeldForHealth(mark wire.ReleaseMark) (held bool, err error) {
 	if held, known := b.unhealthy[mark]; known {
 		return held, nil
 	}
 
-	health := releasestate.Health{AbandonedFailing: slices.Contains(leftFailing(b, mark.Name), mark.Number)}
+	health := releasestate.VersionHealth{AbandonedWhileFailing: slices.Contains(leftFailing(b, mark.Name), mark.Number)}
 	if health.AnyFailing, err = anyMachineReports(b, mark, true); err != nil {
 		return false, err
 	}

@@ -41,7 +41,7 @@ func (s *Store) CheckIn(ctx context.Context, c store.CheckIn) (out store.CheckIn
 		if out, lazy, done, refusal = h.CheckIn(&c); !done {
 			// Record the time of the check-in here rather than in ApplyCheckIn. Writing it there would lock a row that other
 			// check-ins need until ApplyCheckIn commits, and that commit can wait a long time for a standby server.
-			lazy.UpdatesLastCheckIn = !h.Sequence.ObserveLate(c.Header.Instance, c.Header.Seq)
+			lazy.UpdatesLastCheckIn = !h.Sequence.ObserveLate(c.Header.AgentRunID, c.Header.Seq)
 		}
 		return lazy
 	})

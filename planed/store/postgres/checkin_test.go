@@ -37,7 +37,7 @@ func admit(t testing.TB, s *Store, n int) (boxes []*box) {
 	for range n {
 		b := &box{id: wire.NewMachineID(), run: "a", key: secret.New("").Digest()}
 		r, _ := machine.New(b.id, machine.Admission{By: storetest.Owner, Installation: b.key, Credential: b.key, Name: b.id[2:]}, time.Now())
-		r.RecordCheckIn(machine.CheckIn{Presented: machine.Bearer(b.key), Header: wire.CheckHeader{Instance: b.run}}, new(storetest.Running()))
+		r.RecordCheckIn(machine.CheckIn{Presented: machine.Bearer(b.key), Header: wire.CheckInHeader{AgentRunID: b.run}}, new(storetest.Running()))
 		rows, boxes = append(rows, r), append(boxes, b)
 	}
 	must(t, s.Import(t.Context(), rows, nil))
@@ -46,7 +46,7 @@ func admit(t testing.TB, s *Store, n int) (boxes []*box) {
 
 func (b *box) checkIn(s *Store, at time.Time) (machinecred.Validity, error) {
 	b.seq++
-	c := machine.CheckIn{Presented: machine.Bearer(b.key), Header: wire.CheckHeader{Instance: b.run, Seq: b.seq, LastMark: b.mark}, BodyDigest: [16]byte{b.body}, At: at}
+	c := machine.CheckIn{Presented: machine.Bearer(b.key), Header: wire.CheckInHeader{AgentRunID: b.run, Seq: b.seq, LastMark: b.mark}, BodyDigest: [16]byte{b.body}, At: at}
 	rand.Read(c.NextMark[:])
 	b.mark = string(c.NextMark[:])
 	did, err := s.CheckIn(context.Background(), store.CheckIn{Machine: b.id, MinInterval: b.minInterval, CheckIn: c,

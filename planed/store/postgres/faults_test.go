@@ -47,10 +47,10 @@ func repeat(t *testing.T, f func() error) {
 func (b *box) submit(s *Store, id string) error {
 	now := time.Now()
 	_, _, err := s.SubmitOrder(context.Background(), &wire.OrderSubmission{
-		Machine:   b.id,
-		ID:        id,
-		Sealed:    []byte("x"),
-		ExpiresAt: wire.Time{Time: now.Add(time.Hour)},
+		MachineID:   b.id,
+		ID:          id,
+		SealedOrder: []byte("x"),
+		ExpiresAt:   wire.Time{Time: now.Add(time.Hour)},
 	},
 		storetest.Owner, now)
 	return err

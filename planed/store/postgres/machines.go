@@ -145,8 +145,8 @@ func (t *tx) Machines(ids []string) (map[string]*machine.Row, error) {
 	return found, err
 }
 
-func (t *tx) IsOutOfOrder(_ string, mark wire.CheckHeader) bool {
-	return t.lastRead.Sequence.ObserveLate(mark.Instance, mark.Seq)
+func (t *tx) IsOutOfOrder(_ string, mark wire.CheckInHeader) bool {
+	return t.lastRead.Sequence.ObserveLate(mark.AgentRunID, mark.Seq)
 }
 
 func (t *tx) PutMachine(r *machine.Row) {

@@ -52,7 +52,7 @@ func auditPrune(t *testing.T, f Fixture) {
 		from    uint64
 		through wire.AuditHead
 	}{
-		"another chain":   {1, wire.AuditHead{Seq: last.Seq, Hash: last.Prev}},
+		"another chain":   {1, wire.AuditHead{Seq: last.Seq, Hash: last.PrevHash}},
 		"missing entries": {2, audit.Head(last)},
 		"a later entry":   {1, wire.AuditHead{Seq: 9999, Hash: last.Hash}},
 	} {

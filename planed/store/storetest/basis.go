@@ -25,17 +25,17 @@ func changedMachineDoesNotGetOrder(t *testing.T, f Fixture) { // R53
 	}
 	label(moved, "customer", "a")
 	edit(renamed, store.Change{Rename: new("till-1")})
-	bases := map[*Box]*wire.OrderBasis{frozen: {}, moved: {EntryName: "customer=a"}, renamed: {EntryName: "till-1"}, unselected: {}, early: {}}
+	bases := map[*Box]*wire.OrderBasis{frozen: {}, moved: {EachEntryName: "customer=a"}, renamed: {EachEntryName: "till-1"}, unselected: {}, early: {}}
 	mark := version("till", 2)
-	about := &wire.BatchAbout{Kind: wire.KindRelease, Selector: "role=kiosk", Release: &mark}
-	about.Ring = &wire.ReleaseRing{Scopes: []wire.ReleaseScope{{Selector: about.Selector}}}
+	about := &wire.BatchAbout{Kind: wire.KindRelease, LabelSelector: "role=kiosk", Release: &mark}
+	about.Ring = &wire.ReleaseRing{Scopes: []wire.ReleaseScope{{LabelSelector: about.LabelSelector}}}
 
-	sub := &wire.BatchSubmission{ID: "till2", Size: len(r.boxes), About: about}
+	sub := &wire.BatchSubmission{BatchID: "till2", Size: len(r.boxes), About: about}
 	for _, b := range r.boxes {
 		label(b, "role", "kiosk")
-		o := orderFor(b, sub.ID)
+		o := orderFor(b, sub.BatchID)
 		o.InTurn = true
-		o.Basis = bases[b]
+		o.ReleaseBasis = bases[b]
 		sub.Orders = append(sub.Orders, o)
 	}
 

@@ -105,8 +105,8 @@ func newRollout(t *testing.T, f Fixture, machines int, pacing wire.Pacing) *roll
 
 // orderFor returns an order that expires after a day.
 func orderFor(b *Box, id string) wire.OrderSubmission {
-	return wire.OrderSubmission{Machine: b.ID, ID: id, ContentDigest: secret.FromString(id).Digest().Hex(),
-		ExpiresAt: wire.Time{Time: Base.Add(24 * time.Hour)}, Sealed: []byte("sealed " + id)}
+	return wire.OrderSubmission{MachineID: b.ID, ID: id, ContentDigest: secret.FromString(id).Digest().Hex(),
+		ExpiresAt: wire.Time{Time: Base.Add(24 * time.Hour)}, SealedOrder: []byte("sealed " + id)}
 }
 
 // roundID returns the ID of the orders of a round.
@@ -118,7 +118,7 @@ func roundID(round int) string {
 }
 
 func (r *rollout) try(round int, boxes ...*Box) ([]store.OrderResult, error) {
-	sub := &wire.BatchSubmission{ID: "up", Pacing: r.pacing, Size: len(r.boxes), Round: round}
+	sub := &wire.BatchSubmission{BatchID: "up", Pacing: r.pacing, Size: len(r.boxes), RetryRound: round}
 	for _, b := range boxes {
 		sub.Orders = append(sub.Orders, orderFor(b, roundID(round)))
 	}
@@ -144,7 +144,7 @@ func (r *rollout) single(b *Box, id string, by machine.Requester, change func(*w
 	if change != nil {
 		change(&o)
 	}
-	results, err := r.s.SubmitBatch(r.Context(), &wire.BatchSubmission{ID: id, Size: 1, Orders: []wire.OrderSubmission{o}}, by, r.now)
+	results, err := r.s.SubmitBatch(r.Context(), &wire.BatchSubmission{BatchID: id, Size: 1, Orders: []wire.OrderSubmission{o}}, by, r.now)
 	if err != nil {
 		r.Fatal(err)
 	}
@@ -177,7 +177,7 @@ func (r *rollout) report(b *Box, id string, report *wire.OrderReport) {
 
 func (r *rollout) exits(b *Box, id string, code int) {
 	r.Helper()
-	r.report(b, id, &wire.OrderReport{State: wire.OrderDone, Exit: &code})
+	r.report(b, id, &wire.OrderReport{State: wire.OrderDone, ExitCode: &code})
 }
 
 func (r *rollout) orders(f store.OrderFilter, by machine.Requester) []*order.Order {
@@ -263,7 +263,7 @@ func canariesGoFirst(t *testing.T, f Fixture) {
 	}
 
 	done := r.is(wire.BatchDone, "done:6")
-	if c := done.Counts; c.Succeeded != 5 || c.Failed != 1 || c.Exits[7] != 1 || done.EndedAt == nil || r.audited("batch.end") != 1 {
+	if c := done.Counts; c.Succeeded != 5 || c.Failed != 1 || c.ByExitCode[7] != 1 || done.EndedAt == nil || r.audited("batch.end") != 1 {
 		t.Errorf("%+v, with %d entries for its end", done, r.audited("batch.end"))
 	}
 	clean(t, r.s)
@@ -326,7 +326,7 @@ func silentMachinePausesBatch(t *testing.T, f Fixture) {
 	r.gets(b[0], "up")
 	r.now = r.now.Add(order.Lease + time.Second)
 	r.gets(b[1], "")
-	r.waits(b[1], "up", wire.OrderWaitsSilent)
+	r.waits(b[1], "up", wire.OrderWaitsBatchPaused)
 	if got := r.is(wire.BatchPaused, "claimed:1 waiting:3"); got.Counts.Silent != 1 {
 		t.Errorf("%+v", got.Counts)
 	}

@@ -32,7 +32,7 @@ func credentialKinds(t *testing.T, fx Fixture) { // R23, R27
 		seq++
 		did, err := s.CheckIn(ctx, store.CheckIn{
 			Machine: id,
-			CheckIn: machine.CheckIn{Presented: by, Header: wire.CheckHeader{Instance: "i", Seq: seq}, At: Base.Add(time.Minute)},
+			CheckIn: machine.CheckIn{Presented: by, Header: wire.CheckInHeader{AgentRunID: "i", Seq: seq}, At: Base.Add(time.Minute)},
 			Body: func() (*wire.CheckBody, error) {
 				return &wire.CheckBody{Lifecycle: wire.Lifecycle{State: wire.ReportedRunning}}, nil
 			},

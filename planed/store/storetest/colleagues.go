@@ -18,7 +18,7 @@ func colleagueAddsRoundOnOwnRights(t *testing.T, f Fixture) { // R52
 	job := authorOf(t, r.s, tokenOf(t, r.s, mo))
 
 	submit := func(by machine.Requester, submitter string, round int) error {
-		sub := &wire.BatchSubmission{ID: "up", Submitter: submitter, Size: 2, Round: round}
+		sub := &wire.BatchSubmission{BatchID: "up", OriginalSubmitter: submitter, Size: 2, RetryRound: round}
 		for _, b := range r.boxes {
 			sub.Orders = append(sub.Orders, orderFor(b, roundID(round)))
 		}

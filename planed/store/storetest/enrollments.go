@@ -176,7 +176,7 @@ func enrollments(t *testing.T, f Fixture) { // R7
 	// (R23).
 	if c, err := s.CheckIn(ctx, store.CheckIn{
 		Machine: did.Row.ID,
-		CheckIn: machine.CheckIn{Presented: machine.Bearer(a.cred.Digest()), Header: wire.CheckHeader{Instance: "i", Seq: 1}, At: Base},
+		CheckIn: machine.CheckIn{Presented: machine.Bearer(a.cred.Digest()), Header: wire.CheckInHeader{AgentRunID: "i", Seq: 1}, At: Base},
 		Body:    func() (*wire.CheckBody, error) { b := Running(); return &b, nil },
 	}); err != nil || c.Validity != machinecred.Current {
 		t.Fatal(c, err)

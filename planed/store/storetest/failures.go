@@ -39,8 +39,8 @@ func failureNeedsAttentionUntilResolved(t *testing.T, f Fixture) {
 		r.runs(box, "up", 1)
 	}
 	r.dismisses(wire.Dismissal{All: true}, stranger, 0)
-	r.dismisses(wire.Dismissal{Submitter: Owner.Person, Batch: "other"}, Owner, 0)
-	r.dismisses(wire.Dismissal{Submitter: Owner.Person, Batch: "up", Machine: b[0].ID}, Owner, 1)
+	r.dismisses(wire.Dismissal{Submitter: Owner.Person, BatchID: "other"}, Owner, 0)
+	r.dismisses(wire.Dismissal{Submitter: Owner.Person, BatchID: "up", MachineID: b[0].ID}, Owner, 1)
 	f.Crash(t, r.s)
 	r.s = f.Open(t)
 	r.submit(1, b[:3]...)
@@ -74,7 +74,7 @@ func laterVersionResolvesFailure(t *testing.T, f Fixture) {
 	r.installs(b, "till3", version("menu", 2), version("till", 3))
 	r.unresolved()
 
-	again := wire.BatchAbout{Release: new(version("till", 3)), CatchesUp: true}
+	again := wire.BatchAbout{Release: new(version("till", 3)), IsCatchUp: true}
 	r.handOut("again", again, Owner, b)
 	r.runs(b, "again", 1)
 	r.unresolved("again")
@@ -87,7 +87,7 @@ func laterUpdateResolvesFailure(t *testing.T, f Fixture) {
 	r := newRollout(t, f, 1, wire.Pacing{})
 	b := r.boxes[0]
 	run := func(id, kind string, exit int) {
-		batch := &wire.BatchSubmission{ID: id, Size: 1, About: &wire.BatchAbout{Kind: kind}}
+		batch := &wire.BatchSubmission{BatchID: id, Size: 1, About: &wire.BatchAbout{Kind: kind}}
 		batch.Orders = append(batch.Orders, orderFor(b, id))
 		if _, err := r.s.SubmitBatch(t.Context(), batch, Owner, r.now); err != nil {
 			t.Fatal(err)
@@ -101,9 +101,9 @@ func laterUpdateResolvesFailure(t *testing.T, f Fixture) {
 	r.unresolved("backup", "update1")
 	run("update2", wire.KindUpdate, 0)
 	r.unresolved("backup")
-	run(wire.NewTeamSyncID(), wire.KindSigners, 9)
+	run(wire.NewTeamSyncBatchID(), wire.KindSigners, 9)
 	run("removal", wire.KindSigners, 1)
-	run(wire.NewTeamSyncID(), wire.KindSigners, 0)
+	run(wire.NewTeamSyncBatchID(), wire.KindSigners, 0)
 	r.unresolved("removal", "backup")
 }
 
@@ -116,7 +116,7 @@ func nextSuccessOfJobResolvesFailure(t *testing.T, f Fixture) {
 		t.Helper()
 		r.single(b, id, by, func(o *wire.OrderSubmission) {
 			if key != "" {
-				o.Replaces = secret.FromString(key).Digest().Hex()
+				o.ReplacesDigest = secret.FromString(key).Digest().Hex()
 			}
 		})
 		r.runs(b, id, exit)

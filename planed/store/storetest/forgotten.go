@@ -52,7 +52,7 @@ func repeatedBootCountShowsForgetfulDisk(t *testing.T, f Fixture) {
 		boots  int64
 		forgot bool
 	}{{"a", 1, false}, {"b", 2, false}, {"c", 2, true}, {"d", 3, false}, {"e", 0, false}, {"f", 0, false}, {"g", 4, false}} {
-		if got := r.checksIn(b[0], c.boot, wire.CheckBody{Boots: c.boots}).DiskForgot; got != c.forgot {
+		if got := r.checksIn(b[0], c.boot, wire.CheckBody{BootCount: c.boots}).DiskForgot; got != c.forgot {
 			t.Errorf("boot %s with the number %d: forgot is %t", c.boot, c.boots, got)
 		}
 	}

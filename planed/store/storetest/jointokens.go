@@ -29,7 +29,7 @@ func joinTokens(t *testing.T, f Fixture) { // R26
 	}
 
 	all, err := s.JoinTokens(t.Context(), later)
-	if err != nil || len(all.Images) != 1 || len(all.ReplacedAt) != 1 || !all.ReplacedAt[wire.MaterialGate].Equal(later) {
+	if err != nil || len(all.Images) != 1 || len(all.MaterialReplacedAt) != 1 || !all.MaterialReplacedAt[wire.MaterialGate].Equal(later) {
 		t.Errorf("got %+v and %v", all, err)
 	}
 

@@ -65,10 +65,10 @@ func ManyBoxes(t testing.TB, s Importer, n int) (boxes []*Box) {
 func SubmitTo(t testing.TB, s store.Store, id string, pacing wire.Pacing, boxes []*Box) {
 	t.Helper()
 	for part := range slices.Chunk(boxes, wire.MaxOrdersPerRequest) {
-		sub := &wire.BatchSubmission{ID: id, Pacing: pacing, Size: len(boxes)}
+		sub := &wire.BatchSubmission{BatchID: id, Pacing: pacing, Size: len(boxes)}
 		for _, b := range part {
 			o := orderFor(b, id)
-			o.Sealed = make([]byte, 1<<10)
+			o.SealedOrder = make([]byte, 1<<10)
 			sub.Orders = append(sub.Orders, o)
 		}
 		results, err := s.SubmitBatch(t.Context(), sub, Owner, Base)

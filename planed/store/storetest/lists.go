@@ -49,7 +49,7 @@ func selectionFollowsChanges(t *testing.T, f Fixture) {
 		b := newBox(t, s, by)
 		mustEdit(t, s, b.ID, store.Change{Label: &store.LabelChange{Set: map[string]string{"env": env}}})
 		b.Body = Running(blockers...)
-		b.Body.Name, b.Body.Version = name, "v-"+env
+		b.Body.HostName, b.Body.AgentVersion = name, "v-"+env
 		b.send(t, s, b.Secret, lastCheckIn)
 		return b
 	}
@@ -106,7 +106,7 @@ func selectionFollowsChanges(t *testing.T, f Fixture) {
 		}
 
 		c, err := s.MachineStats(t.Context(), store.Selection{Now: now}, "env")
-		if err != nil || c.Counts != (store.Counts{All: 5, Present: 3, Absent: 1, Never: 1, Silent: 1, Blocked: 1, Accepting: 2}) ||
+		if err != nil || c.Counts != (store.Counts{All: 5, Present: 3, Absent: 1, NeverCheckedIn: 1, Silent: 1, Blocked: 1, Accepting: 2}) ||
 			len(c.Groups) != 2 || c.Groups["prod"].Blocked != 1 || c.Groups["test"].Silent != 1 || c.Ungrouped.All != 2 || c.Blockers["disk_floor"] != 1 {
 			t.Errorf("%+v, %v", c, err)
 		}

@@ -85,7 +85,7 @@ func uploadLimit(t *testing.T, f Fixture) { // R17
 	}
 
 	did, err := s.CheckIn(t.Context(), store.CheckIn{Machine: b.ID, MinInterval: machine.IntervalFloor,
-		CheckIn: machine.CheckIn{Presented: machine.Bearer(b.Secret.Digest()), Header: wire.CheckHeader{Instance: "a", Seq: 1}, At: Base},
+		CheckIn: machine.CheckIn{Presented: machine.Bearer(b.Secret.Digest()), Header: wire.CheckInHeader{AgentRunID: "a", Seq: 1}, At: Base},
 		Body:    func() (*wire.CheckBody, error) { return &b.Body, nil }})
 	if err != nil || did.Asked.Logs.IsZero() {
 		t.Fatal("want an accepted check that reports the pending log request, got", did, err)
@@ -98,12 +98,12 @@ func probeRequests(t *testing.T, f Fixture) { // R16
 
 	b := newBox(t, s, Owner)
 	first, second := b.sendRequest(t, s, wire.RequestProbe, 0), b.sendRequest(t, s, wire.RequestProbe, 0)
-	b.Body.EchoedRequests.Probe = &first.Probe
+	b.Body.EchoedRequests.ProbeRequestedAt = &first.Probe
 	if got := b.send(t, s, b.Secret, Base).Asked; !got.Probe.Equal(second.Probe) {
 		t.Fatal(got)
 	}
 
-	b.Body.EchoedRequests.Probe = &second.Probe
+	b.Body.EchoedRequests.ProbeRequestedAt = &second.Probe
 	if got := b.send(t, s, b.Secret, Base).Asked; !got.Probe.IsZero() {
 		t.Fatal(got)
 	}

@@ -24,7 +24,7 @@ func gated(t *testing.T, s store.Store, b *Box, version int64, retiring bool, at
 	did, err := s.CheckIn(t.Context(), store.CheckIn{Machine: b.ID,
 		CheckIn: machine.CheckIn{
 			Presented:    machine.Bearer(b.Secret.Digest()),
-			Header:       wire.CheckHeader{Instance: b.Instance, Seq: b.Seq},
+			Header:       wire.CheckInHeader{AgentRunID: b.Instance, Seq: b.Seq},
 			BodyDigest:   [16]byte{1},
 			At:           at,
 			GateVersion:  version,

@@ -19,11 +19,11 @@ import (
 func submit(t *testing.T, s store.Store, b *Box, id string, by machine.Requester, change func(*wire.OrderSubmission)) *order.Order {
 	t.Helper()
 	sub := &wire.OrderSubmission{
-		Machine:       b.ID,
+		MachineID:     b.ID,
 		ID:            id,
 		ContentDigest: secret.FromString(id).Digest().Hex(),
 		ExpiresAt:     wire.Time{Time: Base.Add(time.Hour)},
-		Sealed:        []byte("sealed " + id),
+		SealedOrder:   []byte("sealed " + id),
 	}
 
 	if change != nil {
@@ -110,7 +110,7 @@ func ordersSurviveCrash(t *testing.T, f Fixture) { // R36, R38, R39
 	}
 
 	exit := 0
-	b.report(t, s, "a", wire.OrderReport{State: wire.OrderDone, Exit: &exit})
+	b.report(t, s, "a", wire.OrderReport{State: wire.OrderDone, ExitCode: &exit})
 	if id := b.claim(t, s, Base); id != "b" {
 		t.Errorf("the next claim returned the wrong order %q", id)
 	}
@@ -192,7 +192,7 @@ func sameOrderIsSubmittedOnce(t *testing.T, f Fixture) { // R38
 
 	b := newBox(t, s, Owner)
 	first := submit(t, s, b, "a", Member, nil)
-	sub := &wire.OrderSubmission{Machine: b.ID, ID: "a", ContentDigest: first.Content, ExpiresAt: wire.Time{Time: Base.Add(2 * time.Hour)}, Sealed: []byte("later")}
+	sub := &wire.OrderSubmission{MachineID: b.ID, ID: "a", ContentDigest: first.Content, ExpiresAt: wire.Time{Time: Base.Add(2 * time.Hour)}, SealedOrder: []byte("later")}
 	o, created, err := s.SubmitOrder(t.Context(), sub, Member, Base.Add(time.Minute))
 	if err != nil || created || o.Number != first.Number || !o.ExpiresAt.Equal(first.ExpiresAt) {
 		t.Error(o, created, err)
@@ -207,12 +207,12 @@ func sameOrderIsSubmittedOnce(t *testing.T, f Fixture) { // R38
 		t.Error(err)
 	}
 
-	sub.Machine = newBox(t, s, Owner).ID
+	sub.MachineID = newBox(t, s, Owner).ID
 	if _, created, err := s.SubmitOrder(t.Context(), sub, Member, Base); err != nil || !created {
 		t.Errorf("reusing an order ID for another machine failed: %v", err)
 	}
 
-	sub.Machine = wire.NewMachineID()
+	sub.MachineID = wire.NewMachineID()
 	if _, _, err := s.SubmitOrder(t.Context(), sub, Member, Base); !errors.Is(err, store.ErrNotFound) {
 		t.Error(err)
 	}
@@ -224,7 +224,7 @@ func laterOrderReplacesEarlierOnes(t *testing.T, f Fixture) { // R38
 
 	join(t, s, "dana", wire.RoleOwner, "SHA256:d")
 	b := newBox(t, s, Owner)
-	nightly := func(sub *wire.OrderSubmission) { sub.Replaces = secret.FromString("nightly").Digest().Hex() }
+	nightly := func(sub *wire.OrderSubmission) { sub.ReplacesDigest = secret.FromString("nightly").Digest().Hex() }
 	for i := range 3 {
 		submit(t, s, b, fmt.Sprint("night-", i), Owner, nightly)
 	}

@@ -80,7 +80,7 @@ func (m *pacingModel) close(state string) {
 }
 
 func (m *pacingModel) submit(t *rapid.T, boxes []*pacedBox) {
-	sub := &wire.BatchSubmission{ID: m.id, Pacing: m.pacing, Size: len(m.boxes), Round: m.round}
+	sub := &wire.BatchSubmission{BatchID: m.id, Pacing: m.pacing, Size: len(m.boxes), RetryRound: m.round}
 	for _, b := range boxes {
 		*b = pacedBox{Box: b.Box, order: fmt.Sprint(m.id, ".", m.round), state: wire.OrderWaiting}
 		o := orderFor(b.Box, b.order)
@@ -122,7 +122,7 @@ func (m *pacingModel) claim(t *rapid.T, b *pacedBox, lost bool) {
 
 	for _, stop := range offer.Stops {
 		digest := sha256.Sum256(stop.Sealed)
-		c.StopReceipts = append(c.StopReceipts, wire.StopReceipt{Order: stop.Order, Digest: hex.EncodeToString(digest[:])})
+		c.StopReceipts = append(c.StopReceipts, wire.StopReceipt{OrderID: stop.OrderID, SealedStopDigest: hex.EncodeToString(digest[:])})
 		if again, err := m.s.ClaimOrder(m.ctx, b.request(m.now), c); err != nil || len(again.Stops) > 0 || !b.stop {
 			t.Fatal("a stop that was acknowledged or never sent is offered:", again.Stops, err)
 		}
@@ -139,7 +139,7 @@ func (m *pacingModel) report(t *rapid.T, b *pacedBox, r *wire.OrderReport) {
 }
 
 func (m *pacingModel) exit(t *rapid.T, b *pacedBox, code int) {
-	m.report(t, b, &wire.OrderReport{State: wire.OrderDone, Exit: &code})
+	m.report(t, b, &wire.OrderReport{State: wire.OrderDone, ExitCode: &code})
 	b.state, b.has = wire.OrderDone, false
 	switch {
 	case b.excused:
@@ -164,7 +164,7 @@ func (m *pacingModel) giveBack(t *rapid.T, b *pacedBox) {
 }
 
 func (m *pacingModel) stop(t *rapid.T, b *pacedBox) {
-	if _, err := m.s.StopOrders(m.ctx, []wire.SealedStop{{Machine: b.ID, Order: b.order, Sealed: []byte("stop")}}, Owner, m.now); err != nil {
+	if _, err := m.s.StopOrders(m.ctx, []wire.SealedStop{{MachineID: b.ID, OrderID: b.order, Sealed: []byte("stop")}}, Owner, m.now); err != nil {
 		t.Fatal(err)
 	}
 	b.stop = b.stop || b.state == wire.OrderClaimed
@@ -174,7 +174,7 @@ func (m *pacingModel) stop(t *rapid.T, b *pacedBox) {
 }
 
 func (m *pacingModel) unfinished() bool {
-	return slices.ContainsFunc(m.boxes, func(b *pacedBox) bool { return !wire.OrderEnded(b.state) })
+	return slices.ContainsFunc(m.boxes, func(b *pacedBox) bool { return !wire.IsEndedOrderState(b.state) })
 }
 
 func (m *pacingModel) cancel(t *rapid.T) {
@@ -187,7 +187,7 @@ func (m *pacingModel) cancel(t *rapid.T) {
 }
 
 func (m *pacingModel) retry(t *rapid.T) {
-	ended := slices.DeleteFunc(slices.Clone(m.boxes), func(b *pacedBox) bool { return !wire.OrderEnded(b.state) })
+	ended := slices.DeleteFunc(slices.Clone(m.boxes), func(b *pacedBox) bool { return !wire.IsEndedOrderState(b.state) })
 	if len(ended) == 0 {
 		return
 	}

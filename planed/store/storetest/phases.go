@@ -25,11 +25,11 @@ func phaseOnlyAdvances(t *testing.T, f Fixture) {
 	r.gets(b, "up")
 	for _, received := range []int64{10, 20} {
 		r.report(b, "up", &wire.OrderReport{State: wire.OrderRunning, Phase: wire.PhaseDownload,
-			Download: &wire.OrderDownload{ReceivedBytes: received, SizeBytes: 15, StuckReason: wire.StuckSilent}})
+			DownloadProgress: &wire.OrderDownload{ReceivedBytes: received, SizeBytes: 15, StuckReason: wire.StuckSilent}})
 	}
 
 	want := wire.OrderDownload{ReceivedBytes: 15, SizeBytes: 15, StuckReason: wire.StuckSilent}
-	if got := r.orders(store.OrderFilter{Machine: b.ID}, Owner)[0].View(nil, "", r.now, Base).Download; got == nil || *got != want {
+	if got := r.orders(store.OrderFilter{Machine: b.ID}, Owner)[0].View(nil, "", r.now, Base).DownloadProgress; got == nil || *got != want {
 		t.Errorf("the download is %v, want %v", got, want)
 	}
 
@@ -86,7 +86,7 @@ func undoneOrderFailsBatch(t *testing.T, f Fixture) { // R47
 	r.gets(b[0], "up")
 	r.report(b[0], "up", &wire.OrderReport{State: wire.OrderRunning, Phase: wire.PhaseUndoVerify})
 	r.now = r.now.Add(order.Lease)
-	r.report(b[0], "up", &wire.OrderReport{State: wire.OrderDone, Exit: new(0), Code: wire.OrderUndone, Phase: wire.PhaseSoak})
+	r.report(b[0], "up", &wire.OrderReport{State: wire.OrderDone, ExitCode: new(0), Code: wire.OrderUndone, Phase: wire.PhaseSoak})
 	r.inPhase(b[0], wire.PhaseSoak)
 	r.gets(b[1], "")
 	r.is(wire.BatchFailed, "cancelled:1 done:1")

@@ -22,8 +22,8 @@ func inTurn(o *wire.OrderSubmission) { o.InTurn = true }
 func (r *rollout) tell(b *Box, signers ...string) store.CheckInResult {
 	r.Helper()
 	b.Body = Running()
-	b.Body.Answers = []string{wire.FeatureBatches}
-	b.Body.Signers = signers
+	b.Body.FeatureAnswers = []string{wire.FeatureBatches}
+	b.Body.SignerFingerprints = signers
 	return b.send(r.T, r.s, b.Secret, r.now)
 }
 
@@ -85,7 +85,7 @@ func stopTravelsUntilAcknowledged(t *testing.T, f Fixture) { // R37
 
 	stop := func(by machine.Requester, id, text string) store.OrderResult {
 		t.Helper()
-		results, err := r.s.StopOrders(t.Context(), []wire.SealedStop{{Machine: b.ID, Order: id, Sealed: []byte(text)}}, by, Base)
+		results, err := r.s.StopOrders(t.Context(), []wire.SealedStop{{MachineID: b.ID, OrderID: id, Sealed: []byte(text)}}, by, Base)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -96,7 +96,7 @@ func stopTravelsUntilAcknowledged(t *testing.T, f Fixture) { // R37
 		digest := sha256.Sum256([]byte(text))
 		return r.offer(b, order.Claim{
 			OrderIDs:     []string{"hangs"},
-			StopReceipts: []wire.StopReceipt{{Order: "hangs", Digest: hex.EncodeToString(digest[:]), RefusedReason: refused}},
+			StopReceipts: []wire.StopReceipt{{OrderID: "hangs", SealedStopDigest: hex.EncodeToString(digest[:]), RefusedReason: refused}},
 		})
 	}
 
@@ -127,7 +127,7 @@ func stopTravelsUntilAcknowledged(t *testing.T, f Fixture) { // R37
 
 	r.report(b, "hangs", &wire.OrderReport{State: wire.OrderRunning, Code: wire.OrderSurvivors})
 	wantStates(t, r.s, b, Base, "waits cancelled", "hangs running survivors")
-	r.report(b, "hangs", &wire.OrderReport{State: wire.OrderDone, Code: wire.OrderStopped, Exit: new(0)})
+	r.report(b, "hangs", &wire.OrderReport{State: wire.OrderDone, Code: wire.OrderStopped, ExitCode: new(0)})
 	if failed := r.orders(store.OrderFilter{Failed: true}, Owner); len(failed) != 1 || failed[0].Code != wire.OrderStopped {
 		t.Errorf("an order that was cut off does not count as failed: %+v", failed)
 	}
@@ -137,7 +137,7 @@ func stopTravelsUntilAcknowledged(t *testing.T, f Fixture) { // R37
 func interactiveBatchFastPollsLonger(t *testing.T, f Fixture) { // R45
 	r := newRollout(t, f, 1, wire.Pacing{})
 	b := r.boxes[0]
-	typed := &wire.BatchSubmission{ID: "typed", Size: 1, Orders: []wire.OrderSubmission{orderFor(b, "typed")}, Interactive: true}
+	typed := &wire.BatchSubmission{BatchID: "typed", Size: 1, Orders: []wire.OrderSubmission{orderFor(b, "typed")}, Interactive: true}
 	if _, err := r.s.SubmitBatch(t.Context(), typed, Owner, r.now); err != nil {
 		t.Fatal(err)
 	}

@@ -27,7 +27,7 @@ func readmissionQueue(t *testing.T, f Fixture) { // R57
 
 	image := secret.New("").Digest()
 	later := Base.Add(time.Second)
-	again := &wire.Readmission{FormerIdentity: wire.FormerIdentity{Machine: wire.NewMachineID()}}
+	again := &wire.Readmission{FormerIdentity: wire.FormerIdentity{MachineID: wire.NewMachineID()}}
 	ask(enroll.Request{Installation: image, SealedRequest: []byte("sealed"), At: Base})
 	ask(enroll.Request{Installation: image, Readmission: again, At: later})
 
@@ -46,7 +46,7 @@ func readmissionQueue(t *testing.T, f Fixture) { // R57
 		t.Errorf("got %d requests of images and %v, want 1", len(got), err)
 	}
 	got, err := s.Readmissions(t.Context(), later)
-	if err != nil || len(got) > enroll.MaxPending || len(got) < enroll.MaxPending/2 || got[0].Machine != again.Machine {
+	if err != nil || len(got) > enroll.MaxPending || len(got) < enroll.MaxPending/2 || got[0].MachineID != again.MachineID {
 		t.Errorf("got %d requests for readmission and %v, want nearly %d", len(got), err, enroll.MaxPending)
 	}
 	if got, err := s.Readmissions(t.Context(), later.Add(time.Minute)); err != nil || len(got) > 0 {

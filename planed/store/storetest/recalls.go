@@ -29,7 +29,7 @@ func machinesSayWhatRanBeforeRestore(t *testing.T, f Fixture) { // R38
 		want   string
 	}{
 		{refusal(wire.OrderNotRun), "cancelled not_run"}, // it was claimed, but the offer was lost
-		{&wire.OrderReport{State: wire.OrderDone, Exit: new(0)}, "done "},
+		{&wire.OrderReport{State: wire.OrderDone, ExitCode: new(0)}, "done "},
 		{refusal(wire.OrderNotRun), "cancelled not_run"},
 		{refusal(wire.OrderJournalLost), "cancelled plane_restored"},
 		{nil, "cancelled plane_restored"},
@@ -88,7 +88,7 @@ func machineIsAskedBeforeRunningOrderIsForgotten(t *testing.T, f Fixture) { // R
 		answer wire.OrderReport
 		want   string
 	}{
-		{wire.OrderReport{State: wire.OrderDone, Exit: new(0)}, "done "},
+		{wire.OrderReport{State: wire.OrderDone, ExitCode: new(0)}, "done "},
 		{wire.OrderReport{State: wire.OrderRefused, Code: wire.OrderJournalLost}, "interrupted forgotten"},
 		{wire.OrderReport{State: wire.OrderRefused, Code: wire.OrderNotRun}, "interrupted forgotten"},
 	} {

@@ -26,7 +26,7 @@ func (r *rollout) publish(mark wire.ReleaseMark, by machine.Requester) {
 func (r *rollout) handOut(id string, about wire.BatchAbout, by machine.Requester, boxes ...*Box) {
 	r.Helper()
 	about.Kind, about.All = wire.KindRelease, true
-	sub := &wire.BatchSubmission{ID: id, Pacing: r.pacing, Size: len(boxes), About: &about}
+	sub := &wire.BatchSubmission{BatchID: id, Pacing: r.pacing, Size: len(boxes), About: &about}
 	for _, b := range boxes {
 		o := orderFor(b, id)
 		o.InTurn = true
@@ -52,7 +52,7 @@ func (r *rollout) installs(b *Box, id string, marks ...wire.ReleaseMark) {
 		has = append(has, wire.MachineRelease{ReleaseMark: mark})
 	}
 	r.gets(b, id)
-	r.report(b, id, &wire.OrderReport{State: wire.OrderDone, Exit: new(0), Releases: has})
+	r.report(b, id, &wire.OrderReport{State: wire.OrderDone, ExitCode: new(0), Releases: has})
 }
 
 // knows checks the marks that the depot of a team must have.
@@ -110,14 +110,14 @@ func sleeperRunsOnlyLatestVersion(t *testing.T, f Fixture) { // R51
 	f.Crash(t, r.s)
 	r.s = f.Open(t)
 	r.wasReplaced(asleep, "till1")
-	r.waits(asleep, "till2", wire.OrderWaitsRelease)
+	r.waits(asleep, "till2", wire.OrderWaitsLaterRelease)
 	r.lacks(awake)
 	r.lacks(asleep, "till2 waiting", "till3 cancelled", "till4 waiting")
 	r.gets(asleep, "till4")
 	r.gets(asleep, "", "till4")
 
 	has := []wire.MachineRelease{{ReleaseMark: version("till", 4)}}
-	r.report(asleep, "till4", &wire.OrderReport{State: wire.OrderDone, Exit: new(0), Releases: has})
+	r.report(asleep, "till4", &wire.OrderReport{State: wire.OrderDone, ExitCode: new(0), Releases: has})
 	r.gets(asleep, "")
 	r.wasReplaced(asleep, "till2")
 	r.lacks(asleep)
@@ -213,7 +213,7 @@ func falseMarkEndsWithItsOrders(t *testing.T, f Fixture) { // R51
 	r.publish(version("till", 9), Owner)
 	r.installs(awake, "till9", good) // the signed text has no mark
 	r.knows(version("till", 9))
-	r.waits(asleep, "till2", wire.OrderWaitsRelease)
+	r.waits(asleep, "till2", wire.OrderWaitsLaterRelease)
 	if _, err := r.s.CancelBatch(t.Context(), "dana", "till9", Owner, r.now); err != nil {
 		t.Fatal(err)
 	}
@@ -269,7 +269,7 @@ func catchingUpEndsWithItsVersion(t *testing.T, f Fixture) { // R53
 	for _, mark := range []wire.ReleaseMark{till, app} {
 		r.handOut(mark.Name, wire.BatchAbout{Release: &mark}, Owner, first, second)
 		r.runs(first, mark.Name, 0)
-		r.handOut(mark.Name+"-late", wire.BatchAbout{Release: &mark, CatchesUp: true}, Owner, late)
+		r.handOut(mark.Name+"-late", wire.BatchAbout{Release: &mark, IsCatchUp: true}, Owner, late)
 	}
 	cancel := func(submitter, id string, by machine.Requester) {
 		t.Helper()
@@ -282,7 +282,7 @@ func catchingUpEndsWithItsVersion(t *testing.T, f Fixture) { // R53
 	r.handOut("false", wire.BatchAbout{Release: &till}, Member, later, second)
 	r.runs(later, "false", 0)
 	cancel(Member.Person, "false", Member)
-	r.handOut("till-later", wire.BatchAbout{Release: &till, CatchesUp: true}, Owner, later)
+	r.handOut("till-later", wire.BatchAbout{Release: &till, IsCatchUp: true}, Owner, later)
 	r.runs(later, "till-later", 1)
 	r.lacks(late, "app-late waiting", "till-late waiting")
 

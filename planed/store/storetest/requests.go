@@ -125,7 +125,7 @@ func rotationsUnderWay(t *testing.T, f Fixture) { // R16, R20
 	want("staged", store.RotationCounts{Requested: 1, Staged: 1})
 	b.send(t, s, b.Secret, Base.Add(time.Hour+6*time.Minute))
 	want("keeps checking with the current generation", store.RotationCounts{Requested: 1, Staged: 1, Stuck: 1})
-	b.Body.EchoedRequests.Rotate = &asked
+	b.Body.EchoedRequests.RotateRequestedAt = &asked
 	b.send(t, s, two, Base.Add(time.Hour+7*time.Minute))
 	want("used", store.RotationCounts{})
 
@@ -134,7 +134,7 @@ func rotationsUnderWay(t *testing.T, f Fixture) { // R16, R20
 		t.Fatal("the new request's timestamp is not later than the earlier ones:", at)
 	}
 
-	b.Body.EchoedRequests.Rotate = nil
+	b.Body.EchoedRequests.RotateRequestedAt = nil
 	if _, err := s.Edit(t.Context(), b.ID, store.Change{By: Owner, At: Base, Delete: true}); err != nil {
 		t.Fatal(err)
 	}
@@ -181,7 +181,7 @@ func askedAtOnce(t *testing.T, f Fixture) { // R16
 		}
 	}
 
-	b.Body.EchoedRequests.Rotate = &got[0]
+	b.Body.EchoedRequests.RotateRequestedAt = &got[0]
 	if out := b.send(t, s, b.Secret, Base.Add(time.Hour)); !out.Asked.Rotate.IsZero() {
 		t.Fatal("a request is still open after the answer:", out.Asked)
 	}
@@ -208,13 +208,13 @@ func requests(t *testing.T, f Fixture) { // R16
 	}
 
 	wrong := Base.Add(-time.Second)
-	b.Body.EchoedRequests.Logs = &wrong
+	b.Body.EchoedRequests.LogsRequestedAt = &wrong
 	if out = b.send(t, s, b.Secret, Base); !out.Asked.Logs.Equal(Base) {
 		t.Fatal("an answer with the wrong timestamp cleared the request")
 	}
 
 	right := Base
-	b.Body.EchoedRequests.Logs = &right
+	b.Body.EchoedRequests.LogsRequestedAt = &right
 	if out = b.send(t, s, b.Secret, Base); !out.Asked.Logs.IsZero() {
 		t.Fatal(out.Asked)
 	}

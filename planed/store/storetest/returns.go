@@ -25,7 +25,7 @@ func (r *rollout) checksIn(b *Box, boot string, body wire.CheckBody) store.Check
 	r.Helper()
 	b.Body = body
 	b.Body.BootID = boot
-	b.Body.Answers = []string{wire.FeatureBatches}
+	b.Body.FeatureAnswers = []string{wire.FeatureBatches}
 	return b.send(r.T, r.s, b.Secret, r.now)
 }
 
@@ -34,7 +34,7 @@ func (r *rollout) ends(b *Box, code int, shutdown bool) {
 	r.Helper()
 	req := b.request(r.now)
 	req.MinInterval = machine.IntervalFloor
-	if _, err := r.s.ReportOrder(r.Context(), req, "up", &wire.OrderReport{State: wire.OrderDone, Exit: &code, ShutdownPending: shutdown}); err != nil {
+	if _, err := r.s.ReportOrder(r.Context(), req, "up", &wire.OrderReport{State: wire.OrderDone, ExitCode: &code, ShutdownPending: shutdown}); err != nil {
 		r.Fatal(err)
 	}
 }

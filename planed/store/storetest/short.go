@@ -17,7 +17,7 @@ func shortCheckIns(t *testing.T, f Fixture) { // R45
 
 	send := func(start []byte, at time.Time) store.CheckInResult {
 		b.Seq++
-		c := machine.CheckIn{Presented: machine.Bearer(b.Secret.Digest()), Header: wire.CheckHeader{Instance: b.Instance, Seq: b.Seq}, At: at, IsShort: true}
+		c := machine.CheckIn{Presented: machine.Bearer(b.Secret.Digest()), Header: wire.CheckInHeader{AgentRunID: b.Instance, Seq: b.Seq}, At: at, IsShort: true}
 		copy(c.BodyDigest[:], start)
 		out, err := s.CheckIn(t.Context(), store.CheckIn{Machine: b.ID, CheckIn: c})
 		if err != nil {
@@ -27,7 +27,7 @@ func shortCheckIns(t *testing.T, f Fixture) { // R45
 	}
 
 	accepted := Base.Add(time.Second)
-	if send(stored[:len(wire.ShortDigest{})], accepted).NeedFull {
+	if send(stored[:len(wire.ShortBodyDigest{})], accepted).NeedFull {
 		t.Error("the store asks for a body that it has")
 	}
 	if !send([]byte("other!"), Base.Add(2*time.Second)).NeedFull {
@@ -46,7 +46,7 @@ func resultBringsFacts(t *testing.T, f Fixture) { // R18, R45
 	b.send(t, r.s, b.Secret, r.now)
 	r.single(b, "deploy", Owner, nil)
 	r.gets(b, "deploy")
-	r.report(b, "deploy", &wire.OrderReport{State: wire.OrderDone, Exit: new(0), Facts: map[string]string{"till": "2", "peer": "192.0.2.7"}})
+	r.report(b, "deploy", &wire.OrderReport{State: wire.OrderDone, ExitCode: new(0), Facts: map[string]string{"till": "2", "peer": "192.0.2.7"}})
 	if got := row(t, r.s, b.ID).Reported.Facts; got["till"] != "2" || got["peer"] != "[address]" {
 		t.Errorf("after the result, the facts are %v", got)
 	}

@@ -124,7 +124,7 @@ type Box struct {
 
 // Running returns the check-in body that a running machine sends.
 func Running(blockers ...string) wire.CheckBody {
-	b := wire.CheckBody{Name: "box", Lifecycle: wire.Lifecycle{State: wire.ReportedRunning}, Readiness: &wire.CheckReadiness{}}
+	b := wire.CheckBody{HostName: "box", Lifecycle: wire.Lifecycle{State: wire.ReportedRunning}, Readiness: &wire.CheckReadiness{}}
 	for _, code := range blockers {
 		b.Readiness.Blockers = append(b.Readiness.Blockers, wire.Blocker{Code: code})
 	}
@@ -133,7 +133,7 @@ func Running(blockers ...string) wire.CheckBody {
 
 // Stopping returns the check-in body that a stopping machine sends.
 func Stopping(reason string) wire.CheckBody {
-	return wire.CheckBody{Lifecycle: wire.Lifecycle{State: wire.ReportedStopping, Reason: &reason}}
+	return wire.CheckBody{Lifecycle: wire.Lifecycle{State: wire.ReportedStopping, StopReason: &reason}}
 }
 
 // Base is the time that the suite uses as the present. The clock of the store must be close to
@@ -174,7 +174,7 @@ func (b *Box) raw(t *testing.T, s store.Store, sec secret.Text, seq uint64, at t
 		Machine: b.ID,
 		CheckIn: machine.CheckIn{
 			Presented:  machine.Bearer(sec.Digest()),
-			Header:     wire.CheckHeader{Instance: b.Instance, Seq: seq},
+			Header:     wire.CheckInHeader{AgentRunID: b.Instance, Seq: seq},
 			BodyDigest: [16]byte(digest[:16]),
 			At:         at,
 		},
@@ -234,7 +234,7 @@ func machineLifecycle(t *testing.T, f Fixture) { // R23
 	}
 	_, err = s.Machine(t.Context(), b.ID)
 	var ge *store.GoneError
-	if !errors.As(err, &ge) || ge.Deleted.By != "person:dana" || ge.Deleted.LastPresented == nil || !ge.Deleted.LastPresented.Equal(late) {
+	if !errors.As(err, &ge) || ge.Deleted.By != "person:dana" || ge.Deleted.CredentialLastPresented == nil || !ge.Deleted.CredentialLastPresented.Equal(late) {
 		t.Fatalf("%v", err)
 	}
 	if _, err := s.Edit(t.Context(), b.ID, store.Change{By: Owner, At: at, Delete: true}); !errors.As(err, &ge) {
@@ -400,7 +400,7 @@ func names(t *testing.T, f Fixture) { // R14
 	for _, step := range []struct{ says, name string }{
 		{"", ""}, {"192.0.2.7", ""}, {"ip-10-0-0-7", ""}, {"Web-1.Example.ORG", "web-1"}, {"other", "web-1"},
 	} {
-		b.Body.Name = step.says
+		b.Body.HostName = step.says
 		b.send(t, s, b.Secret, Base)
 		if r := row(t, s, b.ID); r.Name != step.name {
 			t.Errorf("after a check with the host name %q, the name is %q, want %q", step.says, r.Name, step.name)
@@ -564,7 +564,7 @@ func manyAtOnce(t *testing.T, f Fixture) {
 		wg.Go(func() {
 			for i := w; i < n; i += 16 {
 				b := newBox(t, s, Owner)
-				b.Body.Name = ""
+				b.Body.HostName = ""
 				for range 3 {
 					b.send(t, s, b.Secret, Base.Add(time.Duration(i)*time.Second))
 				}

@@ -16,7 +16,7 @@ func rollbackHoldsOlderOrders(t *testing.T, f Fixture) {
 	r.single(repair, "repair", Owner, func(o *wire.OrderSubmission) { o.Repair = true })
 
 	for kind, b := range map[string]*Box{wire.KindSigners: removal, wire.KindUpkeep: uninstall} {
-		batch := &wire.BatchSubmission{ID: kind, Size: 1, About: &wire.BatchAbout{Kind: kind}, Orders: []wire.OrderSubmission{orderFor(b, kind)}}
+		batch := &wire.BatchSubmission{BatchID: kind, Size: 1, About: &wire.BatchAbout{Kind: kind}, Orders: []wire.OrderSubmission{orderFor(b, kind)}}
 		if _, err := r.s.SubmitBatch(t.Context(), batch, Owner, r.now); err != nil {
 			t.Fatal(err)
 		}

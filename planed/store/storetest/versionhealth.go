@@ -13,12 +13,12 @@ func unhealthyVersionStopsSpreading(t *testing.T, f Fixture) { // R53
 	r := newRollout(t, f, 5, wire.Pacing{})
 	first, late, named, unexplained, frozen := r.boxes[0], r.boxes[1], r.boxes[2], r.boxes[3], r.boxes[4]
 	mark := version("till", 2)
-	sub := &wire.BatchSubmission{ID: "till2", Size: len(r.boxes), About: &wire.BatchAbout{Kind: wire.KindRelease, All: true, Release: &mark}}
+	sub := &wire.BatchSubmission{BatchID: "till2", Size: len(r.boxes), About: &wire.BatchAbout{Kind: wire.KindRelease, All: true, Release: &mark}}
 	for _, b := range r.boxes {
-		o := orderFor(b, sub.ID)
+		o := orderFor(b, sub.BatchID)
 		o.InTurn = true
 		if b != unexplained {
-			o.Basis = &wire.OrderBasis{Urgent: b == named}
+			o.ReleaseBasis = &wire.OrderBasis{Urgent: b == named}
 		}
 		sub.Orders = append(sub.Orders, o)
 	}
@@ -29,7 +29,7 @@ func unhealthyVersionStopsSpreading(t *testing.T, f Fixture) { // R53
 
 	for _, b := range []*Box{first, unexplained} {
 		r.gets(b, "till2")
-		r.report(b, "till2", &wire.OrderReport{State: wire.OrderDone, Exit: new(0), Releases: []wire.MachineRelease{{ReleaseMark: mark, Unhealthy: true}}})
+		r.report(b, "till2", &wire.OrderReport{State: wire.OrderDone, ExitCode: new(0), Releases: []wire.MachineRelease{{ReleaseMark: mark, Unhealthy: true}}})
 	}
 
 	f.Crash(t, r.s)
@@ -48,18 +48,18 @@ func healthHoldOutlastsFixOfFailingMachine(t *testing.T, f Fixture) { // R53
 	r := newRollout(t, f, 3, wire.Pacing{})
 	sick, late, named := r.boxes[0], r.boxes[1], r.boxes[2]
 	mark, fix := version("till", 2), version("till", 3)
-	sub := &wire.BatchSubmission{ID: "till2", Size: len(r.boxes), About: &wire.BatchAbout{Kind: wire.KindRelease, All: true, Release: &mark}}
+	sub := &wire.BatchSubmission{BatchID: "till2", Size: len(r.boxes), About: &wire.BatchAbout{Kind: wire.KindRelease, All: true, Release: &mark}}
 	for _, b := range r.boxes {
-		o := orderFor(b, sub.ID)
+		o := orderFor(b, sub.BatchID)
 		o.InTurn = true
-		o.Basis = &wire.OrderBasis{Urgent: b == named}
+		o.ReleaseBasis = &wire.OrderBasis{Urgent: b == named}
 		sub.Orders = append(sub.Orders, o)
 	}
 	if _, err := r.s.SubmitBatch(t.Context(), sub, Owner, r.now); err != nil {
 		t.Fatal(err)
 	}
 	r.gets(sick, "till2")
-	r.report(sick, "till2", &wire.OrderReport{State: wire.OrderDone, Exit: new(0), Releases: []wire.MachineRelease{{ReleaseMark: mark, Unhealthy: true}}})
+	r.report(sick, "till2", &wire.OrderReport{State: wire.OrderDone, ExitCode: new(0), Releases: []wire.MachineRelease{{ReleaseMark: mark, Unhealthy: true}}})
 	r.handOut("till3", wire.BatchAbout{Release: &fix}, Owner, sick)
 	r.installs(sick, "till3", fix)
 	f.Crash(t, r.s)
@@ -80,11 +80,11 @@ func healthHoldOutlastsRemovalOfFailingMachine(t *testing.T, f Fixture) { // R53
 	for i, removal := range removals {
 		sick, id := r.boxes[i], []string{"till", "menu"}[i]
 		mark := version(id, 2)
-		sub := &wire.BatchSubmission{ID: id, Size: 2, About: &wire.BatchAbout{Kind: wire.KindRelease, All: true, Release: &mark}}
+		sub := &wire.BatchSubmission{BatchID: id, Size: 2, About: &wire.BatchAbout{Kind: wire.KindRelease, All: true, Release: &mark}}
 		for _, b := range []*Box{sick, late} {
 			o := orderFor(b, id)
 			o.InTurn = true
-			o.Basis = &wire.OrderBasis{}
+			o.ReleaseBasis = &wire.OrderBasis{}
 			sub.Orders = append(sub.Orders, o)
 		}
 
@@ -93,7 +93,7 @@ func healthHoldOutlastsRemovalOfFailingMachine(t *testing.T, f Fixture) { // R53
 		}
 
 		r.gets(sick, id)
-		r.report(sick, id, &wire.OrderReport{State: wire.OrderDone, Exit: new(0), Releases: []wire.MachineRelease{{ReleaseMark: mark, Unhealthy: true}}})
+		r.report(sick, id, &wire.OrderReport{State: wire.OrderDone, ExitCode: new(0), Releases: []wire.MachineRelease{{ReleaseMark: mark, Unhealthy: true}}})
 		removal.By, removal.At = Owner, r.now
 		if _, err := r.s.Edit(t.Context(), sick.ID, removal); err != nil {
 			t.Fatal(err)

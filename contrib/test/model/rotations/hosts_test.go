@@ -327,7 +327,7 @@ func (w *world) boot(h *host) {
 
 	store := credential.Open(credential.Dir(h.dir))
 	loop := &checkin.Loop{Credentials: store, Log: noLog,
-		BuildBody: func() wire.CheckBody { return wire.CheckBody{HaveMaterial: store.Status().StatementVersions} },
+		BuildBody: func() wire.CheckBody { return wire.CheckBody{HaveMaterialVersions: store.Status().StatementVersions} },
 		Dial: func(p credential.PlaneConfig, gate *wire.CredentialGate) (checkin.PlaneClient, error) {
 			return w.network.agentClient(p, gate, nil), nil
 		},
@@ -355,14 +355,14 @@ func (w *world) install(m *machine) {
 	workstation := w.workstation()
 	bearer := secret.New("fm_")
 	admitted, err := w.client().Admit(w.network.context(),
-		wire.AdmitRequest{Name: m.name, InstallationDigest: secret.New("").Digest().Hex(), CredentialDigest: bearer.Digest().Hex()})
+		wire.AdmitRequest{MachineName: m.name, InstallationDigest: secret.New("").Digest().Hex(), CredentialDigest: bearer.Digest().Hex()})
 	w.check(err)
 
 	*m = machine{name: m.name, id: admitted.Machine, host: &host{dir: w.fresh("agent")}}
 	w.write(filepath.Join(m.host.dir, credential.SignersFile), artifact.Signers{w.signer}.Format())
-	_, err = credential.Open(credential.Dir(m.host.dir)).Install(&wire.Credential{Schema: wire.SchemaCredential, Machine: m.id,
-		Generation: admitted.Generation, Secret: bearer.Reveal(), Gate: admitted.Gate,
-		Plane: wire.CredentialPlane{URL: workstation.URL(), RootsPEM: workstation.RootsPEM()}}, false)
+	_, err = credential.Open(credential.Dir(m.host.dir)).Install(&wire.Credential{Schema: wire.SchemaCredential, MachineID: m.id,
+		Generation: admitted.CredentialGeneration, Secret: bearer.Reveal(), GateToken: admitted.GateToken,
+		Plane: wire.PlaneEndpoint{URL: workstation.URL(), RootsPEM: workstation.RootsPEM()}}, false)
 	w.check(err)
 	w.boot(m.host)
 }

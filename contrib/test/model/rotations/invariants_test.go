@@ -137,7 +137,7 @@ func (w *world) checkInvariants() overview {
 func (w *world) noteGateTokens() {
 	for _, file := range []string{w.plane.gateFile, w.plane.gateFile + ".secondary"} {
 		text, _ := os.ReadFile(file) // the secondary file is usually missing
-		token, err := wire.ParseGate(string(text))
+		token, err := wire.ParseGateFile(string(text))
 		known := slices.ContainsFunc(w.secrets.gates, func(g *gateToken) bool { return g.CredentialGate == token })
 		if err == nil && !known {
 			w.secrets.gates = append(w.secrets.gates, &gateToken{CredentialGate: token})
@@ -202,7 +202,7 @@ func (w *world) checkSecrets(o overview) {
 
 // acceptsGate sends a malformed check-in, which gets status 400 if it passes the gate.
 func (w *world) acceptsGate(ctx context.Context, at credential.PlaneConfig, g *gateToken) bool {
-	_, err := w.network.agentClient(at, &g.CredentialGate, nil).CheckIn(ctx, credential.Credential{}, wire.CheckHeader{}, nil)
+	_, err := w.network.agentClient(at, &g.CredentialGate, nil).CheckIn(ctx, credential.Credential{}, wire.CheckInHeader{}, nil)
 	return w.statusOf(err) != http.StatusUnauthorized
 }
 

@@ -109,7 +109,7 @@ func (w *world) interruptGate() {
 func (w *world) checkStragglers() {
 	status := w.gateStatus()
 	for _, m := range w.machines {
-		blamed := slices.ContainsFunc(status.Stragglers, func(s wire.RotationStraggler) bool { return s.Machine == m.id && s.Version == status.Target })
+		blamed := slices.ContainsFunc(status.Stragglers, func(s wire.RotationStraggler) bool { return s.Machine == m.id && s.Version == status.TargetVersion })
 		if blamed && m.clone == nil && m.host.isOn() && m.host.checksIn() {
 			w.run("rotate gate --status")
 			w.failf("%s has switched, but is listed as a straggler", m.name)
@@ -120,7 +120,7 @@ func (w *world) checkStragglers() {
 // replaceGate follows the guide's steps for a leaked token.
 func (w *world) replaceGate() {
 	status := w.gateStatus()
-	version := max(status.Version, status.To) + 1
+	version := max(status.Version, status.ToVersion) + 1
 	w.tellf("the gate token is replaced with version %d", version)
 	file := w.fresh("gate")
 	w.check(gatetoken.CreateFile(file, version))
@@ -138,7 +138,7 @@ func (w *world) stageGate() {
 		return
 	}
 
-	version := max(status.Version, status.To) + 1
+	version := max(status.Version, status.ToVersion) + 1
 	for _, g := range w.secrets.gates {
 		version = max(version, g.Version+1)
 	}

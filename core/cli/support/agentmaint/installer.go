@@ -25,7 +25,7 @@ type Installer struct {
 }
 
 // ChangeFunc changes one machine. "in" belongs to this call alone.
-type ChangeFunc func(ctx context.Context, in *install.Env, link localstate.Link) (*wire.Install, error)
+type ChangeFunc func(ctx context.Context, in *install.Env, link localstate.Link) (*wire.InstallResult, error)
 
 // NewInstaller returns an Installer for the selected machines. A dry run needs no login.
 func (o *Options) NewInstaller(e *installenv.Env, sel *fanout.Selection) (*Installer, error) {
@@ -78,8 +78,8 @@ func (in *Installer) RunOnMachine(ctx context.Context, one *fanout.MachineCall, 
 }
 
 // describeResult returns the result line for one machine. `done` is the text to use if the machine was changed.
-func describeResult(done string, doc *wire.Install) string {
-	own := slices.DeleteFunc(slices.Clone(doc.Steps), func(s wire.Step) bool {
+func describeResult(done string, doc *wire.InstallResult) string {
+	own := slices.DeleteFunc(slices.Clone(doc.Steps), func(s wire.InstallStep) bool {
 		return s.Name == steps.StepStayUp || s.Status == wire.StepWarn
 	})
 	if n := len(own); n > 0 && own[n-1].Status == wire.StepSkipped && own[n-1].Detail != "" {

@@ -46,7 +46,7 @@ func ShellOrder(script string, args ...string) Order {
 
 // SupportsMaintenanceOrders reports whether the agent can run a repair, and change itself in an order.
 func SupportsMaintenanceOrders(agent wire.MachineAgent) bool {
-	return slices.Contains(agent.Answers, wire.FeatureBatches)
+	return slices.Contains(agent.FeatureAnswers, wire.FeatureBatches)
 }
 
 func RequireMaintenanceOrders(agent wire.MachineAgent) error {

@@ -57,7 +57,7 @@ func shouldAnimate(w any, term string, verbose bool) bool {
 // Silence hides the steps. Call it before the first one.
 func (p *progress) Silence() { p.quiet = true }
 
-func (p *progress) printStep(s wire.Step) {
+func (p *progress) printStep(s wire.InstallStep) {
 	if p.quiet {
 		return
 	}
@@ -76,7 +76,7 @@ func (p *progress) printStep(s wire.Step) {
 	} else {
 		detail = "" // the error is printed when the command ends
 	}
-	p.w.Printf("%-12s %-8s %6d ms%s\n", s.Name, s.Status, s.MS, detail)
+	p.w.Printf("%-12s %-8s %6d ms%s\n", s.Name, s.Status, s.DurationMS, detail)
 }
 
 // setSpinnerStatus shows the current step in the spinner.

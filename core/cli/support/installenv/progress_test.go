@@ -125,7 +125,7 @@ const stepLines = "connect      ok            3 ms  dana@box\n" +
 
 func playSteps(p *progress, between func(what string)) {
 	p.setSpinnerStatus("connect")
-	p.printStep(wire.Step{Name: "connect", Status: wire.StepOK, MS: 3, Detail: "dana@box"})
+	p.printStep(wire.InstallStep{Name: "connect", Status: wire.StepOK, DurationMS: 3, Detail: "dana@box"})
 	p.setSpinnerStatus("upload")
 
 	for i := int64(1); i <= 10; i++ {
@@ -135,13 +135,13 @@ func playSteps(p *progress, between func(what string)) {
 		}
 	}
 
-	p.printStep(wire.Step{Name: "upload", Status: wire.StepOK, MS: 1234, Detail: "5.4 MiB by sftp"})
+	p.printStep(wire.InstallStep{Name: "upload", Status: wire.StepOK, DurationMS: 1234, Detail: "5.4 MiB by sftp"})
 	p.setSpinnerStatus("service")
 	between("service")
 	p.setSpinnerStatus("waiting for \x1b[2Ja unit whose name is %s", strings.Repeat("very ", 40)+"long")
 	between("waiting for")
-	p.printStep(wire.Step{Name: "service", Status: wire.StepOK, MS: 10})
-	p.printStep(wire.Step{Name: "match", Status: wire.StepFailed, MS: 1, Detail: "said later"})
+	p.printStep(wire.InstallStep{Name: "service", Status: wire.StepOK, DurationMS: 10})
+	p.printStep(wire.InstallStep{Name: "match", Status: wire.StepFailed, DurationMS: 1, Detail: "said later"})
 	p.Erase()
 }
 

@@ -82,7 +82,7 @@ func (c *machineCache) fetchAll(ctx context.Context) (map[string]wire.Machine, e
 
 	// Older planes do not support Resolve, so list the machines instead. Filter only by label, because the
 	// other selectors depend on machine state, which changes while fleet waits.
-	list, err := c.client.Machines(ctx, wire.MachineFilter{Selector: c.fallbackSelector})
+	list, err := c.client.Machines(ctx, wire.MachineFilter{LabelSelector: c.fallbackSelector})
 	byID = make(map[string]wire.Machine, len(list.Machines))
 	for _, m := range list.Machines {
 		byID[m.ID] = m

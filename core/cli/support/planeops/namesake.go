@@ -26,7 +26,7 @@ func Namesakes(ctx context.Context, client *planeclient.Client, links []localsta
 		return nil
 	}
 
-	matches, err := client.Machines(ctx, wire.MachineFilter{Match: name})
+	matches, err := client.Machines(ctx, wire.MachineFilter{MatchNameOrID: name})
 	if err != nil {
 		return nil
 	}

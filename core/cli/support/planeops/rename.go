@@ -73,7 +73,7 @@ func relabelReplacedMachines(ctx context.Context, plane *localstate.Plane, clien
 		return nil
 	}
 
-	list, err := client.Machines(ctx, wire.MachineFilter{Selector: naming.ReplacedByLabel + "=" + former})
+	list, err := client.Machines(ctx, wire.MachineFilter{LabelSelector: naming.ReplacedByLabel + "=" + former})
 	if err != nil {
 		return err
 	}

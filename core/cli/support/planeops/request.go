@@ -21,7 +21,7 @@ const DefaultAnswerTimeout = 5 * time.Minute
 // same error if the plane is too old to report what the agent supports.
 func RequireRequestSupport(ctx context.Context, p *planeclient.Client, id, kind string) error {
 	m, err := p.Machine(ctx, id)
-	if err != nil || m.Presence == wire.Never || slices.Contains(m.Agent.Answers, kind) {
+	if err != nil || m.Presence == wire.Never || slices.Contains(m.Agent.FeatureAnswers, kind) {
 		return err
 	}
 	name := phrase.MachineNameOrID(m.Name, m.ID)

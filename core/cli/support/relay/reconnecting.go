@@ -52,7 +52,7 @@ func (l *reconnectingTarget) Relayed() {}
 func (l *reconnectingTarget) AnnouncedWait() bool { return l.opener.hasAnnouncedWait.Load() }
 
 // ConnState is called by agentclient.ConnStateOf.
-func (l *reconnectingTarget) ConnState(ctx context.Context) wire.ConnState {
+func (l *reconnectingTarget) ConnState(ctx context.Context) wire.SSHConnState {
 	return agentclient.ConnStateOf(ctx, l.current.Load().Target)
 }
 

@@ -257,7 +257,7 @@ func (t *relayTarget) reasonToGiveUp(o wire.OrderRecord, err error, first bool) 
 		return t.relayEndedError(relayExpiredError{errors.New("the plane has no record of the connection request")})
 	case err != nil:
 		return nil
-	case wire.OrderEnded(o.State):
+	case wire.IsEndedOrderState(o.State):
 		t.plane.Relays().Remove(t.relay)
 		return t.endedOrderError(o)
 	case away >= 0:

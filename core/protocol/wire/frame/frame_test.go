@@ -9,10 +9,10 @@ import (
 
 func TestReaderReturnsAppendedFrames(t *testing.T) { // R34
 	var b []byte
-	b = AppendJSON(b, Attach, AttachRequest{From: 7, WriterID: "w1"})
+	b = AppendJSON(b, Attach, AttachRequest{FromOffset: 7, InputWriterID: "w1"})
 	b = AppendData(b, Stdout, 1<<40, []byte("out"))
 	b = AppendOffset(b, Ack, 12)
-	b = AppendLost(b, 3, 9)
+	b = AppendLostRange(b, 3, 9)
 	b = AppendResize(b, 24, 80)
 	b = Append(b, Ping, nil)
 	r := NewReader(bytes.NewReader(b))
@@ -27,7 +27,7 @@ func TestReaderReturnsAppendedFrames(t *testing.T) { // R34
 	}
 
 	var a AttachRequest
-	if err := ParseJSON(next(Attach), &a); err != nil || a.From != 7 || a.WriterID != "w1" {
+	if err := ParseJSON(next(Attach), &a); err != nil || a.FromOffset != 7 || a.InputWriterID != "w1" {
 		t.Fatalf(`ParseJSON: got %+v, error %v; want From = 7, Writer = "w1" and no error`, a, err)
 	}
 
@@ -37,7 +37,7 @@ func TestReaderReturnsAppendedFrames(t *testing.T) { // R34
 	if off, err := ParseOffset(next(Ack)); err != nil || off != 12 {
 		t.Fatalf("ParseOffset: got off %v, error %v; want off 12 and no error", off, err)
 	}
-	if from, to, err := ParseLost(next(Lost)); err != nil || from != 3 || to != 9 {
+	if from, to, err := ParseLostRange(next(Lost)); err != nil || from != 3 || to != 9 {
 		t.Fatalf("ParseLost: got from %v, %v, error %v; want from 3, to 9 and no error", from, to, err)
 	}
 
@@ -71,7 +71,7 @@ func TestReaderRefusesLongAndIncompleteFrames(t *testing.T) {
 
 func FuzzReader(f *testing.F) {
 	f.Add(AppendData(nil, Stdin, 5, []byte("x")))
-	f.Add(AppendLost(AppendResize(nil, 1, 2), 1, 2))
+	f.Add(AppendLostRange(AppendResize(nil, 1, 2), 1, 2))
 	f.Fuzz(func(t *testing.T, in []byte) {
 		r := NewReader(bytes.NewReader(in))
 		var back []byte
@@ -94,7 +94,7 @@ func FuzzReader(f *testing.F) {
 				t.Fatal("data out of bounds")
 			}
 
-			if from, to, err := ParseLost(p); err == nil && (from < 0 || to < from) {
+			if from, to, err := ParseLostRange(p); err == nil && (from < 0 || to < from) {
 				t.Fatal("lost range out of order")
 			}
 		}

@@ -16,7 +16,7 @@ func FuzzPayloads(f *testing.F) {
 	f.Fuzz(func(t *testing.T, p []byte) {
 		offset, data, dataErr := ParseData(p)
 		only, offsetErr := ParseOffset(p)
-		from, to, lostErr := ParseLost(p)
+		from, to, lostErr := ParseLostRange(p)
 		_, _, resizeErr := ParseResize(p)
 
 		var exit ExitStatus

@@ -20,9 +20,9 @@ func Tail(text []byte, n int) []byte {
 	return text[from:]
 }
 
-// Pack compresses as many of the newest complete lines as fit into wire.MaxLogBytes bytes. It also reports whether
+// CompressTail compresses as many of the newest complete lines as fit into wire.MaxLogBytes bytes. It also reports whether
 // it dropped older lines.
-func Pack(text []byte) (packed []byte, truncated bool) {
+func CompressTail(text []byte) (packed []byte, truncated bool) {
 	// Only the uncompressed text is limited here. The compressed form then fits in wire.MaxLogBytes too: gzip can enlarge
 	// a short text, but it always shrinks valid UTF-8 whose size is near the limit.
 	text = bytes.ToValidUTF8(text[:bytes.LastIndexByte(text, '\n')+1], []byte("?"))
@@ -36,8 +36,8 @@ func Pack(text []byte) (packed []byte, truncated bool) {
 	return b.Bytes(), truncated
 }
 
-// Unpack returns the text of a packed log. It refuses a text that is longer than wire.MaxLogBytes.
-func Unpack(packed []byte) (text []byte, err error) {
+// Decompress returns the text of a packed log. It refuses a text that is longer than wire.MaxLogBytes.
+func Decompress(packed []byte) (text []byte, err error) {
 	r, err := gzip.NewReader(bytes.NewReader(packed))
 	if err == nil {
 		text, err = io.ReadAll(io.LimitReader(r, wire.MaxLogBytes+1))

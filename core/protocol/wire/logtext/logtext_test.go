@@ -22,8 +22,8 @@ func TestPackKeepsNewestWholeLines(t *testing.T) {
 		"limit inside a line": {full + "new\n", full[8:] + "new\n", true},
 		"one long line":       {strings.Repeat("x", wire.MaxLogBytes) + "\n", "", true},
 	} {
-		packed, truncated := Pack([]byte(c.in))
-		if got, err := Unpack(packed); err != nil || string(got) != c.want || truncated != c.truncated {
+		packed, truncated := CompressTail([]byte(c.in))
+		if got, err := Decompress(packed); err != nil || string(got) != c.want || truncated != c.truncated {
 			t.Errorf("%s: %d bytes, truncated %t, %v", name, len(got), truncated, err)
 		}
 	}
@@ -32,18 +32,18 @@ func TestPackKeepsNewestWholeLines(t *testing.T) {
 func TestPackedNoiseFitsLimit(t *testing.T) {
 	noise := make([]byte, 2*wire.MaxLogBytes)
 	rand.NewChaCha8([32]byte{}).Read(noise)
-	if packed, _ := Pack(noise); len(packed) > wire.MaxLogBytes {
+	if packed, _ := CompressTail(noise); len(packed) > wire.MaxLogBytes {
 		t.Fatalf("%d bytes", len(packed))
 	}
 }
 
 func FuzzUnpack(f *testing.F) {
-	packed, _ := Pack(bytes.Repeat([]byte("\n"), wire.MaxLogBytes))
+	packed, _ := CompressTail(bytes.Repeat([]byte("\n"), wire.MaxLogBytes))
 	f.Add(packed)
 	f.Add(packed[:20])
 	f.Add(bytes.Repeat(packed, 3))
 	f.Fuzz(func(t *testing.T, in []byte) {
-		if text, _ := Unpack(in); len(text) > wire.MaxLogBytes {
+		if text, _ := Decompress(in); len(text) > wire.MaxLogBytes {
 			t.Fatalf("%d bytes", len(text))
 		}
 	})

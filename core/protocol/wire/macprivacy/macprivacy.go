@@ -10,9 +10,9 @@ import (
 	"syscall"
 )
 
-// NetworkHint returns a hint for an error from connecting on the system goos, or "". It compares text, because an
+// LocalNetworkHint returns a hint for an error from connecting on the system goos, or "". It compares text, because an
 // error from a plugin has no error number. See Apple's technical note TN3179.
-func NetworkHint(goos string, err error) string {
+func LocalNetworkHint(goos string, err error) string {
 	if goos != "darwin" || !strings.Contains(err.Error(), syscall.EHOSTUNREACH.Error()) {
 		return ""
 	}
@@ -20,9 +20,9 @@ func NetworkHint(goos string, err error) string {
 		"or for an agent, install it with --scope system, which is exempt"
 }
 
-// FileHint returns a hint for an error from using the file at path on the system goos, or "". The path may be
+// FullDiskAccessHint returns a hint for an error from using the file at path on the system goos, or "". The path may be
 // relative. A protected folder gives EPERM, while file modes give EACCES.
-func FileHint(goos string, err error, path string) string {
+func FullDiskAccessHint(goos string, err error, path string) string {
 	if goos != "darwin" || !errors.Is(err, syscall.EPERM) {
 		return ""
 	}

@@ -12,11 +12,11 @@ func TestNoRouteOnMacNamesLocalNetwork(t *testing.T) {
 	noRoute := &net.OpError{Op: "dial", Net: "tcp", Err: syscall.EHOSTUNREACH}
 	fromPlugin := errors.New(noRoute.Error())
 	for _, err := range []error{noRoute, fromPlugin} {
-		if hint := NetworkHint("darwin", err); !strings.Contains(hint, "Local Network") || !strings.Contains(hint, "--scope system") {
+		if hint := LocalNetworkHint("darwin", err); !strings.Contains(hint, "Local Network") || !strings.Contains(hint, "--scope system") {
 			t.Errorf("%T: got the hint %q", err, hint)
 		}
 	}
-	if hint := NetworkHint("linux", noRoute) + NetworkHint("darwin", syscall.ECONNREFUSED); hint != "" {
+	if hint := LocalNetworkHint("linux", noRoute) + LocalNetworkHint("darwin", syscall.ECONNREFUSED); hint != "" {
 		t.Errorf("another system or error got the hint %q", hint)
 	}
 }
@@ -34,7 +34,7 @@ func TestProtectedFolderOnMacNamesFullDiskAccess(t *testing.T) {
 		{"darwin", syscall.EPERM, "/usr/bin/Documents.txt", false},
 		{"linux", syscall.EPERM, "/home/dana/Documents", false},
 	} {
-		if hint := FileHint(c.goos, c.err, c.path); strings.Contains(hint, "Full Disk Access") != c.want {
+		if hint := FullDiskAccessHint(c.goos, c.err, c.path); strings.Contains(hint, "Full Disk Access") != c.want {
 			t.Errorf("%+v: got the hint %q", c, hint)
 		}
 	}

@@ -101,7 +101,7 @@ type entryFile struct {
 
 func entryFiles(archive []byte) (files []entryFile, _ error) {
 	reader := tar.NewReader(bytes.NewReader(archive))
-	contents := io.LimitReader(reader, wire.MaxOrderEach) // a sparse file is longer than its archive
+	contents := io.LimitReader(reader, wire.MaxPerMachineFileBytes) // a sparse file is longer than its archive
 	for {
 		header, err := reader.Next()
 		if err == io.EOF {

@@ -31,7 +31,7 @@ func FuzzEntryFiles(f *testing.F) {
 		for _, file := range files {
 			size += len(file.content)
 		}
-		if size > wire.MaxOrderEach {
+		if size > wire.MaxPerMachineFileBytes {
 			t.Errorf("the entry takes %d bytes", size)
 		}
 	})

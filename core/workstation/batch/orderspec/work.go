@@ -111,13 +111,13 @@ func (w *Work) CarriesFiles() bool { return len(w.Files) > 0 || len(w.Fetch) > 0
 func (w *Work) SampleOrder(env map[string]wire.Exact, input []byte, now time.Time) *wire.Order {
 	o := w.Order(env, input, now)
 	if w.Each != "" {
-		o.Each = &wire.OrderEach{Name: w.Each}
+		o.Each = &wire.PerMachineFile{Name: w.Each}
 	}
 	if w.CarriesFiles() {
 		o.Depot = &wire.OrderDepot{Fetch: w.Fetch}
 	}
 	if len(w.Files) > 0 {
-		o.Depot.Files = &wire.OrderFiles{SHA256: w.FilesSHA256}
+		o.Depot.Files = &wire.OrderFiles{ArchiveSHA256: w.FilesSHA256}
 	}
 	return o
 }
@@ -129,13 +129,13 @@ func (w *Work) SampleOrder(env map[string]wire.Exact, input []byte, now time.Tim
 // applies those restrictions here, modifying Argv and Phases in place.
 func (w *Work) Confine(by wire.Signer, env map[string]wire.Exact, input []byte, now time.Time) error {
 	sample := w.SampleOrder(env, input, now)
-	if err := orderformat.CheckAllowed(by, sample, now); err != nil {
+	if err := orderformat.CheckExpiryAndLimits(by, sample, now); err != nil {
 		return err
 	}
 	if by.HasAllowlist() && len(w.Fetch) > 0 {
 		return errors.New("machines enforce --fetch limits only for orders that the limited key signed itself")
 	}
-	orderformat.ApplyLimits(by, sample) // the sample shares Argv and Phases with the work
+	orderformat.RewriteForLimitedKey(by, sample) // the sample shares Argv and Phases with the work
 	w.GuardFiles = sample.GuardFiles
 	w.Replaces = sample.Replaces
 	return nil

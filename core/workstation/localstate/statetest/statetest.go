@@ -52,7 +52,7 @@ func dirsIn(home string) localstate.Dirs {
 func inTeamAt(t testing.TB, home string, signed []wire.Machine) *localstate.Plane {
 	t.Helper()
 	dirs := dirsIn(home)
-	p, err := dirs.SaveLogin(t.Context(), "https://p.example", "", "SHA256:x", wire.LoginAnswer{Token: "fs_x", Person: "dana"})
+	p, err := dirs.SaveLogin(t.Context(), "https://p.example", "", "SHA256:x", wire.LoginAnswer{SessionToken: "fs_x", Person: "dana"})
 	if err != nil {
 		t.Fatal(err)
 	}

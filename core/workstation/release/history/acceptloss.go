@@ -44,7 +44,7 @@ func (r *Release) DescribeLoss(from int64) (lines []string) {
 		if having := Filter(r.Machines, func(m *Machine) bool { return m.Installed(r.Name).Number == g.Number }); len(having) > 0 {
 			line += "; it stays on " + phrase.JoinNamesTruncated(NamesOf(having)) + " until the next version"
 		}
-		if having := Filter(r.Machines, func(m *Machine) bool { return m.Installed(r.Name).Entry == g.Number }); len(having) > 0 {
+		if having := Filter(r.Machines, func(m *Machine) bool { return m.Installed(r.Name).EachEntryNumber == g.Number }); len(having) > 0 {
 			line += "; its per-machine files stay on " + phrase.JoinNamesTruncated(NamesOf(having))
 		}
 		lines = append(lines, line+".")

@@ -55,7 +55,7 @@ func (r *Release) AddAffectedMachines(work *KeyDependency, v *Revision) {
 	for _, m := range r.Machines {
 		switch has := m.Installed(r.Name); {
 		case has.Number != v.Number || !v.HasHealthCheck():
-		case has.CheckUnbound || !m.Report.SupportsRings: // an agent that predates rings does not track who wrote a check
+		case has.CheckUnboundToAuthor || !m.Report.SupportsRings: // an agent that predates rings does not track who wrote a check
 			work.MachinesKeepingCheck = append(work.MachinesKeepingCheck, m.DisplayName())
 		default:
 			work.MachinesRunningCheck = append(work.MachinesRunningCheck, m.DisplayName())
@@ -77,7 +77,7 @@ func (r *Release) WasAuthorAllowed(v *Revision) bool {
 		return false
 	}
 	sample := v.Content.Work.SampleOrder(v.Content.Env, v.Content.Input, r.Rights.Now)
-	return slices.ContainsFunc(r.Rights.pastRightsByKey[v.AuthorKey()], func(key wire.Signer) bool { return orderformat.CheckLimits(key, sample) == nil })
+	return slices.ContainsFunc(r.Rights.pastRightsByKey[v.AuthorKey()], func(key wire.Signer) bool { return orderformat.CheckSignerLimits(key, sample) == nil })
 }
 
 // VersionsDependingOn returns the versions that would be affected if the keys with these fingerprints left the team. There are two

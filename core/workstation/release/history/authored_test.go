@@ -38,7 +38,7 @@ func TestWorkThatReliesOnKey(t *testing.T) { // R53
 		"of an old agent": want("till=v1 published or kept it[] [stable] 0",
 			signedBy(1, "gone"), has(1), checks, reports(func(m *wire.ReleaseMachine) { m.SupportsRings = false })),
 		"from before its update": want("till=v1 published or kept it[] [stable] 0",
-			signedBy(1, "gone"), has(1), checks, reports(func(m *wire.ReleaseMachine) { m.HasReleases[0].CheckUnbound = true })),
+			signedBy(1, "gone"), has(1), checks, reports(func(m *wire.ReleaseMachine) { m.HasReleases[0].CheckUnboundToAuthor = true })),
 		"an order waits": want("till=v1 published or kept it[] [] 1", signedBy(1, "gone"), ordered(1), ordered(1, expired), ordered(1, ofNoRelease)),
 	})
 }

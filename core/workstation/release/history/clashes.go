@@ -154,7 +154,7 @@ func (r *Release) selectsDespiteClash(m *Machine, v *Revision, c NameClash) bool
 
 	switch {
 	case has == 0:
-		return releasestate.IsOpen(m.OrderFor(v))
+		return releasestate.IsOrderOpen(m.OrderFor(v))
 	case has >= v.Mark().Number, m.OrderFor(v) != nil:
 		return true
 	}

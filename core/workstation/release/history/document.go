@@ -86,9 +86,9 @@ const KindPrefix = "release-"
 func (h Header) DocHeader() Header { return h }
 
 // ObjectOf returns the depot object that stores a signed document with this header.
-func (h Header) ObjectOf(file teamlist.File, signer string) Object {
+func (h Header) ObjectOf(file teamlist.SignedFile, signer string) Object {
 	o := Object{Release: h.Release, Kind: strings.TrimPrefix(h.Kind, KindPrefix), Number: h.Number, SignerTag: SignerTag(signer)}
-	o.Name = fmt.Sprintf("%s%s/%s.%d.%s.%s", ShelfPrefix, o.Release, o.Kind, o.Number, o.SignerTag, file.Digest().Short())
+	o.Name = fmt.Sprintf("%s%s/%s.%d.%s.%s", ShelfPrefix, o.Release, o.Kind, o.Number, o.SignerTag, file.TextDigest().Short())
 	return o
 }
 
@@ -282,8 +282,8 @@ type EntriesDoc struct {
 // CopiesDoc holds copies of per-machine files from one set, each encrypted for its machine.
 type CopiesDoc struct {
 	Header
-	At     time.Time                  `json:"at"`
-	Copies map[string]*wire.OrderEach `json:"copies"` // see copyTag
+	At     time.Time                       `json:"at"`
+	Copies map[string]*wire.PerMachineFile `json:"copies"` // see copyTag
 }
 
 // Document is any of the stored formats.

@@ -40,11 +40,11 @@ func (r *Release) FormerVersion(m *Machine) wire.ReleaseMark {
 
 // isDeviceReused reports whether a device comes from another team, or has returned under another name.
 func (r *Release) isDeviceReused(m *Machine, former wire.ReleaseMark) bool {
-	if m.Report.FormerID == "" { // the agent or the plane is too old to report it
+	if m.Report.FormerMachineID == "" { // the agent or the plane is too old to report it
 		return false
 	}
 
-	successor, isOurs := r.successorName(m.Report.FormerID)
+	successor, isOurs := r.successorName(m.Report.FormerMachineID)
 	if !isOurs {
 		return true
 	}

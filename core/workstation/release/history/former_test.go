@@ -33,7 +33,7 @@ func TestFormerVersionCountsOnlyUnderSameName(t *testing.T) { // R53
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			ran := wire.MachineRelease{ReleaseMark: wire.ReleaseMark{Name: "till", Version: "v", Number: c.ran}}
-			m := &Machine{Name: c.returnsAs, Report: wire.ReleaseMachine{FormerID: c.formerID, FormerReleases: []wire.MachineRelease{ran}}}
+			m := &Machine{Name: c.returnsAs, Report: wire.ReleaseMachine{FormerMachineID: c.formerID, FormerReleases: []wire.MachineRelease{ran}}}
 			if got := r.FormerVersion(m) == ran.ReleaseMark; got != c.counts {
 				t.Errorf("got %v, want %v", got, c.counts)
 			}

@@ -25,7 +25,9 @@ func (r *Release) IsInitialSetup(m *Machine) bool {
 		return false
 	}
 
-	beganSetUp := func(o wire.OrderRecord) bool { return IsOrderOf(o, r.Name) && o.Basis != nil && o.Basis.SetUp }
+	beganSetUp := func(o wire.OrderRecord) bool {
+		return IsOrderOf(o, r.Name) && o.ReleaseBasis != nil && o.ReleaseBasis.IsFirstSetUp
+	}
 	if m.Report.Admission != nil || slices.ContainsFunc(m.Report.Orders, beganSetUp) {
 		return true
 	}
@@ -43,7 +45,7 @@ func (r *Release) IsInitialSetup(m *Machine) bool {
 // IsFrozen reports whether the fleet.freeze label keeps the machine from changing its version of this release. The
 // label does not apply during initial setup, unless the machine replaces one that was frozen.
 func (r *Release) IsFrozen(m *Machine) bool {
-	return releasestate.Freezes(m.Labels, r.Name) && (m.replacesFrozen() || !r.IsInitialSetup(m))
+	return releasestate.IsFrozen(m.Labels, r.Name) && (m.replacesFrozen() || !r.IsInitialSetup(m))
 }
 
 func (m *Machine) replacesFrozen() bool {
@@ -73,7 +75,7 @@ func (r *Release) FrozenVersion(m *Machine) *Revision {
 	}
 	if name := r.InheritedVersion(m); name != "" {
 		return Find(r.Candidates(), func(v *Revision) bool {
-			return releasestate.VersionLabel(v.Version) == name && IsGood(v) && v.Selects(m)
+			return releasestate.VersionLabelValue(v.Version) == name && IsGood(v) && v.Selects(m)
 		})
 	}
 	return r.GoodVersionOn(m)

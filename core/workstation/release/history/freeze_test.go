@@ -20,7 +20,7 @@ func TestOnlyFirstSetUpIsExempt(t *testing.T) { // R53
 
 	hasOther := reports(func(m *wire.ReleaseMachine) { m.HasReleases = make([]wire.MachineRelease, 1) })
 	basis := func(setUp bool) func(*wire.OrderRecord) {
-		return func(o *wire.OrderRecord) { o.Basis = &wire.OrderBasis{SetUp: setUp} }
+		return func(o *wire.OrderRecord) { o.ReleaseBasis = &wire.OrderBasis{IsFirstSetUp: setUp} }
 	}
 	question := func(r *history.Release) bool { return r.IsInitialSetup(stable(r)) }
 

@@ -46,13 +46,13 @@ func VersionMentions(remembered map[string]int64, machines []*Machine, report wi
 	for _, m := range machines {
 		for _, has := range m.Report.HasReleases {
 			all = append(all, VersionMention{m.DisplayName(), has.ReleaseMark})
-			if has.Entry > has.Number {
-				all = append(all, VersionMention{m.DisplayName(), wire.ReleaseMark{Name: has.Name, Number: has.Entry}})
+			if has.EachEntryNumber > has.Number {
+				all = append(all, VersionMention{m.DisplayName(), wire.ReleaseMark{Name: has.Name, Number: has.EachEntryNumber}})
 			}
 		}
 	}
 
-	for _, mark := range slices.Concat(report.Latest, report.Promotions) {
+	for _, mark := range slices.Concat(report.Latest, report.GoodPromotions) {
 		all = append(all, VersionMention{"the plane", mark})
 	}
 
@@ -122,7 +122,7 @@ func (r *Release) FindGaps(mentions []VersionMention, report wire.ReleaseReport)
 // openBatch returns a batch with open orders for a version, or "".
 func openBatch(report wire.ReleaseReport, mark wire.ReleaseMark) string {
 	for _, m := range report.Machines {
-		if o := releasestate.OrderFor(m.Orders, mark); releasestate.IsOpen(o) {
+		if o := releasestate.OrderForVersion(m.Orders, mark); releasestate.IsOrderOpen(o) {
 			return o.Submitter + ":" + o.Batch
 		}
 	}

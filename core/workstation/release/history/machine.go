@@ -87,18 +87,18 @@ func (m *Machine) Installed(release string) wire.MachineRelease {
 
 // OrderFor returns the machine's latest order for a version, or nil.
 func (m *Machine) OrderFor(v *Revision) *wire.OrderRecord {
-	return releasestate.OrderFor(m.Report.Orders, v.Mark())
+	return releasestate.OrderForVersion(m.Report.Orders, v.Mark())
 }
 
 // ReinstallOrder returns the latest order that installs the machine's current version again, as --again does. It returns nil
 // if there is no such order, or if it succeeded.
 func (m *Machine) ReinstallOrder(release string) *wire.OrderRecord {
-	return releasestate.OrderFor(m.Report.RepeatOrders, m.Installed(release).ReleaseMark)
+	return releasestate.OrderForVersion(m.Report.RepeatInstallOrders, m.Installed(release).ReleaseMark)
 }
 
 // WaitingOrders returns the machine's orders for a release that are still queued at the plane.
 func (m *Machine) WaitingOrders(release string) []wire.OrderRecord {
-	return slices.DeleteFunc(slices.Concat(m.Report.Orders, m.Report.RepeatOrders), func(o wire.OrderRecord) bool {
+	return slices.DeleteFunc(slices.Concat(m.Report.Orders, m.Report.RepeatInstallOrders), func(o wire.OrderRecord) bool {
 		return o.Release == nil || o.Release.Name != release || o.State != wire.OrderWaiting
 	})
 }
@@ -106,7 +106,7 @@ func (m *Machine) WaitingOrders(release string) []wire.OrderRecord {
 // LacksVersion reports whether the machine needs an order for v: it has neither v nor a later version, and no order for
 // v is waiting or running.
 func (m *Machine) LacksVersion(v *Revision) bool {
-	return m.Installed(v.Release).Number < v.Mark().Number && !releasestate.IsOpen(m.OrderFor(v))
+	return m.Installed(v.Release).Number < v.Mark().Number && !releasestate.IsOrderOpen(m.OrderFor(v))
 }
 
 // MachineNamed returns the team's machine with this name, or nil.
@@ -133,6 +133,6 @@ func (m *Machine) WithOutdatedCancelled(outdated func(wire.OrderRecord) bool) *M
 
 	after := *m
 	after.Report.Orders = cancel(m.Report.Orders)
-	after.Report.RepeatOrders = cancel(m.Report.RepeatOrders)
+	after.Report.RepeatInstallOrders = cancel(m.Report.RepeatInstallOrders)
 	return &after
 }

@@ -88,8 +88,8 @@ func (r *Release) RevisionsNeedingFiles(good int) []*Revision {
 		if r.HasRings && a.Target != nil { // the machine may have come from another ring
 			kept[Find(versions, func(earlier *Revision) bool { return a.Target.canRollBackTo(earlier) && earlier.Selects(m) })] = true
 		}
-		for _, o := range slices.Concat(m.Report.Orders, m.Report.RepeatOrders) {
-			if o.Release != nil && o.Release.Name == r.Name && !wire.OrderEnded(o.State) {
+		for _, o := range slices.Concat(m.Report.Orders, m.Report.RepeatInstallOrders) {
+			if o.Release != nil && o.Release.Name == r.Name && !wire.IsEndedOrderState(o.State) {
 				kept[r.Revision(o.Release.Number)] = true
 			}
 		}
@@ -139,7 +139,7 @@ func (r *Release) NeededSets(withFiles []*Revision) map[int64]bool {
 	}
 
 	for _, m := range r.Machines {
-		if entry := m.Installed(r.Name).Entry; entry != 0 {
+		if entry := m.Installed(r.Name).EachEntryNumber; entry != 0 {
 			sets[entry] = true
 		}
 	}

@@ -40,7 +40,7 @@ func NewRights(keys []teamlist.Key, removed []teamlist.FormerKey, listed []teaml
 
 	for _, key := range removed {
 		if t.pastRightsByKey[key.Fingerprint] == nil { // a key that its owner added is in no list, and had the owner's rights
-			t.pastRightsByKey[key.Fingerprint] = byPerson[key.Name]
+			t.pastRightsByKey[key.Fingerprint] = byPerson[key.MemberName]
 		}
 	}
 
@@ -53,7 +53,7 @@ func NewRights(keys []teamlist.Key, removed []teamlist.FormerKey, listed []teaml
 
 // ListedKeys returns the keys from all the team's member lists, past and present. A member whose keys and limits did
 // not change between lists appears only once.
-func ListedKeys(accepted *teamlist.InForce) []teamlist.Key {
+func ListedKeys(accepted *teamlist.Membership) []teamlist.Key {
 	var all teamlist.Roster
 	seen := map[string]bool{}
 	for _, list := range accepted.Lists() {
@@ -113,7 +113,7 @@ func (t Rights) WasDemoted(fingerprint string) bool {
 // HadAccessTo reports whether a key is, or ever was, allowed on the machine whose Machine.AudienceKey is "address". If
 // "address" is empty, it reports whether the key was allowed on all machines.
 func (t Rights) HadAccessTo(fingerprint, address string) bool {
-	return slices.ContainsFunc(t.pastRightsByKey[fingerprint], func(key wire.Signer) bool { return key.IsValidOn(address) })
+	return slices.ContainsFunc(t.pastRightsByKey[fingerprint], func(key wire.Signer) bool { return key.IsValidOnMachine(address) })
 }
 
 // withEarlierScripts returns the key with permission to also run the earlier contents of its allowed scripts.
@@ -124,19 +124,19 @@ func (t Rights) withEarlierScripts(key wire.Signer) wire.Signer {
 	}
 
 	allowed := map[string]bool{}
-	for _, script := range key.Limits.Scripts {
+	for _, script := range key.Limits.AllowedScripts {
 		allowed[script.Name] = true
 	}
 
 	limits := *key.Limits
-	limits.Scripts = slices.Clone(limits.Scripts)
+	limits.AllowedScripts = slices.Clone(limits.AllowedScripts)
 	for _, earlier := range t.pastRightsByKey[key.Fingerprint] {
 		if earlier.Limits == nil {
 			continue
 		}
-		for _, script := range earlier.Limits.Scripts {
+		for _, script := range earlier.Limits.AllowedScripts {
 			if allowed[script.Name] {
-				limits.Scripts = append(limits.Scripts, script)
+				limits.AllowedScripts = append(limits.AllowedScripts, script)
 			}
 		}
 	}
@@ -174,7 +174,7 @@ func (t Rights) PersonOf(fingerprint string) string {
 	}
 	for _, key := range t.formerKeys {
 		if key.Fingerprint == fingerprint {
-			return key.Name
+			return key.MemberName
 		}
 	}
 	return fingerprint

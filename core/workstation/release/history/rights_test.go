@@ -91,8 +91,8 @@ func TestJobWritesNothingThatNeedsMember(t *testing.T) { // R53
 func TestNewTextOfScriptHoldsNoVersion(t *testing.T) { // R53
 	allowing := func(name, text string) []teamlist.Key {
 		return []teamlist.Key{historytest.LimitedKey("job", wire.SignerLimits{
-			Releases: []string{"till"},
-			Scripts:  []wire.AllowedScript{{Name: name, SHA256: wire.ScriptDigest([]byte(text))}},
+			PublishableReleases: []string{"till"},
+			AllowedScripts:      []wire.AllowedScript{{Name: name, SHA256: wire.ScriptDigest([]byte(text))}},
 		})}
 	}
 

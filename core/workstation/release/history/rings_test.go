@@ -55,7 +55,7 @@ func TestPilotsEntriesStayInTheirRing(t *testing.T) { // R53
 		want               []int64
 	}{{1, 0, []int64{3, 1}}, {1, 2, []int64{3, 2, 1}}, {2, 1, []int64{3, 2}}, {4, 0, []int64{3, 2, 1}}} {
 		m := r.Machines[0]
-		m.Report.HasReleases = []wire.MachineRelease{{ReleaseMark: wire.ReleaseMark{Name: r.Name}, Entry: c.hasEntry}}
+		m.Report.HasReleases = []wire.MachineRelease{{ReleaseMark: wire.ReleaseMark{Name: r.Name}, EachEntryNumber: c.hasEntry}}
 		var got []int64
 		for _, revision := range r.EntrySetsFor(r.Revision(c.revision), m) {
 			got = append(got, revision.Entries)
@@ -70,9 +70,9 @@ func TestKeptVersionStaysOnMachinesOfItsAuthor(t *testing.T) { // R53
 	r := historytest.NewReleaseWithRings("v4 good role=kiosk", "v5 good role=kiosk")
 	r.Latest().Reach = "job"
 	historytest.SetJobKey(r, historytest.LimitedKey("job", wire.SignerLimits{
-		Commands:   [][]string{{"deploy"}},
-		Releases:   []string{"till"},
-		OnMachines: []string{wire.MachineTag("another")},
+		AllowedCommands:     [][]string{{"deploy"}},
+		PublishableReleases: []string{"till"},
+		OnMachineTags:       []string{wire.MachineTagFromAudience("another")},
 	}))
 
 	r.Latest().Signer = "member"

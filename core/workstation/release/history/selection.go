@@ -149,12 +149,12 @@ func (s Selection) Args() (words []string) {
 
 // BatchAbout describes a batch with this selection to the plane.
 func (s Selection) BatchAbout(mark wire.ReleaseMark) *wire.BatchAbout {
-	return &wire.BatchAbout{Kind: wire.KindRelease, Release: &mark, Selector: s.Selector, Names: s.Names, All: s.Selector == "" && len(s.Names) == 0}
+	return &wire.BatchAbout{Kind: wire.KindRelease, Release: &mark, LabelSelector: s.Selector, MachineNames: s.Names, All: s.Selector == "" && len(s.Names) == 0}
 }
 
 // Filter returns the selection as a filter for the plane, as stored in the team's record of a batch. It ignores Or.
 func (s Selection) Filter() *wire.MachineFilter {
-	return &wire.MachineFilter{Selector: s.Selector, Names: strings.Join(s.Names, " "), Except: strings.Join(s.Except, " ")}
+	return &wire.MachineFilter{LabelSelector: s.Selector, Names: strings.Join(s.Names, " "), ExceptNames: strings.Join(s.Except, " ")}
 }
 
 // Matcher returns a function that tests a machine's signed name and labels against the selection. A name that the

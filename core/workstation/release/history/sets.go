@@ -53,7 +53,7 @@ func (v *Revision) suppliesEntries(installing *Revision, has wire.MachineRelease
 		return false
 	case v.NewEntries: // a member has replaced some secrets for all versions
 		return true
-	case v.Entries == has.Entry, v.Number == has.Number: // the machine keeps its present secret, even in a rollback
+	case v.Entries == has.EachEntryNumber, v.Number == has.Number: // the machine keeps its present secret, even in a rollback
 		return true
 	}
 
@@ -103,7 +103,7 @@ func (r *Release) RetiresSet(v *Revision, set int64, m *Machine) bool {
 		return true
 	}
 	selects := m != nil && v.Content != nil && v.Selects(m)
-	return selects && (!hasRing || r.OriginalSet(m.Installed(r.Name).Entry) >= v.Entries)
+	return selects && (!hasRing || r.OriginalSet(m.Installed(r.Name).EachEntryNumber) >= v.Entries)
 }
 
 func (r *Release) coversRingOf(v, earlier *Revision) bool {
@@ -117,7 +117,7 @@ func (r *Release) coversRingOf(v, earlier *Revision) bool {
 // it, as opposed to one of its labels. Once a machine has installed a per-machine file from a good version, its older
 // files are obsolete and may be leaked secrets. It must not get them again, even if it leaves that version's ring.
 func (r *Release) OldestOwnEntrySet(m *Machine) (number int64) {
-	if held := r.Revision(m.Installed(r.Name).Entry); held != nil && !held.NewEntries && IsGood(held) && r.CheckEntrySigners(held) == nil {
+	if held := r.Revision(m.Installed(r.Name).EachEntryNumber); held != nil && !held.NewEntries && IsGood(held) && r.CheckEntrySigners(held) == nil {
 		number = held.Number
 	}
 	for _, v := range r.Revisions {

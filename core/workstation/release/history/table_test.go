@@ -109,7 +109,7 @@ func has(number int64) change {
 	return func(r *history.Release) {
 		v := r.Revision(number)
 		stable(r).Report.SupportsRings = true
-		stable(r).Report.HasReleases = []wire.MachineRelease{{ReleaseMark: v.Mark(), Entry: v.Entries}}
+		stable(r).Report.HasReleases = []wire.MachineRelease{{ReleaseMark: v.Mark(), EachEntryNumber: v.Entries}}
 	}
 }
 

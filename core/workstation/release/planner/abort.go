@@ -90,7 +90,7 @@ func candidatesWithout(r *history.Release, bad *history.Revision) history.Candid
 // longer shows what happened in the earlier rounds.
 func mayHaveBegun(o wire.OrderRecord) bool {
 	isRetry := o.ID != o.Batch
-	return o.ClaimedAt != nil || o.MayHaveRun() || isRetry
+	return o.ClaimedAt != nil || o.OutcomeLostInRestore() || isRetry
 }
 
 // needsRollback reports whether a machine needs an order to get back to a good version when "bad" is aborted. "target"
@@ -105,7 +105,7 @@ func needsRollback(r *history.Release, m *history.Machine, bad, target *history.
 		if !history.IsOrderOf(o, r.Name) || o.Release.Number <= wanted {
 			continue
 		}
-		staysOpen := releasestate.IsOpen(&o) && *o.Release != bad.Mark()
+		staysOpen := releasestate.IsOrderOpen(&o) && *o.Release != bad.Mark()
 		if mayHaveBegun(o) || staysOpen {
 			return true
 		}

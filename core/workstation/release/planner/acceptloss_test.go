@@ -99,7 +99,7 @@ func TestReleaseThatOnlyMachinesHaveNeedsAttention(t *testing.T) {
 func TestUnreportedEntryOfLostVersionCountsAsLost(t *testing.T) { // R53
 	for reported, want := range map[int64]string{0: RemedyEach, 1: "", 9: RemedyEach} {
 		r, pilot := historytest.ReleaseAfterLoss("v1 good ring=beta each")
-		pilot.Report.HasReleases[0].Entry = reported
+		pilot.Report.HasReleases[0].EachEntryNumber = reported
 		if got := summaryOf(t, r).Machines[0].Remedy; got != want {
 			t.Errorf("with the entry %d, the remedy is %q", reported, got)
 		}

@@ -381,14 +381,14 @@ func (tm *team) changeMachines(c command) {
 		case "readmit":
 			m.Report = wire.ReleaseMachine{SupportsRings: true, FormerReleases: m.Report.HasReleases}
 		case "stop-check":
-			m.Report.HasReleases[0].CheckStopped = true
+			m.Report.HasReleases[0].HealthCheckStopped = true
 		case "other-release":
 			other := wire.ReleaseMark{Name: "base", Version: "v1", Number: 1}
 			m.Report.HasReleases = append(m.Report.HasReleases, wire.MachineRelease{ReleaseMark: other})
 		case "other-order":
 			m.Report.Orders = append(m.Report.Orders, wire.OrderRecord{State: wire.OrderWaiting, Release: &wire.ReleaseMark{Name: "base", Number: 99}})
 		case "no-entry-number":
-			m.Report.HasReleases[0].Entry = 0
+			m.Report.HasReleases[0].EachEntryNumber = 0
 		case "old-agent":
 			m.Report.SupportsRings = false
 		case "old-plane":
@@ -399,7 +399,7 @@ func (tm *team) changeMachines(c command) {
 		case "old-team":
 			tm.r.HasRings = false
 		case "no-basis":
-			eachOrder(m, func(o *wire.OrderRecord) { o.Basis = nil })
+			eachOrder(m, func(o *wire.OrderRecord) { o.ReleaseBasis = nil })
 		case "waits":
 			eachOrder(m, func(o *wire.OrderRecord) { o.WaitsFor = strings.Split(c.flags["for"], ",") })
 		case wire.OrderCancelled, wire.OrderExpired, wire.OrderRefused, wire.OrderRunning:

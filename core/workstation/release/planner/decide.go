@@ -49,9 +49,9 @@ type Planner struct {
 
 	release                *history.Release
 	candidates             history.Candidates
-	membershipVersions     history.Candidates            // nil if no machine may leave
-	healthByNumber         map[int64]releasestate.Health // see healthOf
-	replacedVersionsByName map[string][]int64            // see replacedVersions
+	membershipVersions     history.Candidates                   // nil if no machine may leave
+	healthByNumber         map[int64]releasestate.VersionHealth // see healthOf
+	replacedVersionsByName map[string][]int64                   // see replacedVersions
 }
 
 // New returns the planner for a release, at the time at which the release was read.
@@ -148,7 +148,7 @@ func (p *Planner) ordersFor(m MachineState) (orders []Decision) {
 		}
 	}
 
-	if m.NeedsNewOrder && m.Latest.Batch != nil {
+	if m.NeedsNewTrialOrder && m.Latest.Batch != nil {
 		orders = append(orders, Decision{Action: ActionInstall, Reason: Missed, Version: m.Latest})
 	}
 	if v := p.outdatedHotfix(m); v != nil {
@@ -163,7 +163,7 @@ func (p *Planner) ordersFor(m MachineState) (orders []Decision) {
 // plane could then override a freeze. The signed revision must also list the machine in Overrides.
 func (p *Planner) outdatedHotfix(m MachineState) *history.Revision {
 	o := m.OrderFor(m.Latest)
-	if !m.frozen || !releasestate.IsOutdated(o) {
+	if !m.frozen || !releasestate.WasCancelledAsOutdated(o) {
 		return nil
 	}
 
@@ -218,13 +218,13 @@ func checkInstallable(r *history.Release, v *history.Revision) error {
 // health check.
 func (p *Planner) decideRepair(m MachineState, installed *history.Revision) (Action, Reason) {
 	lastRepair := m.ReinstallOrder(p.release.Name)
-	mayRepair := !releasestate.IsOpen(lastRepair) && !releasestate.HasFailed(lastRepair)
+	mayRepair := !releasestate.IsOrderOpen(lastRepair) && !releasestate.NeedsManualRetry(lastRepair)
 	switch {
-	case p.Reinstall != nil, p.RetryFailed && releasestate.HasFailed(lastRepair):
+	case p.Reinstall != nil, p.RetryFailed && releasestate.NeedsManualRetry(lastRepair):
 		return ActionInstall, Asked
 	case mayRepair && lacksReplacedEntry(p.release, m.Machine): // only the deploy script can install a new secret
 		return ActionInstall, ReplacedEntry
-	case mayRepair && m.InstalledVersion.CheckStopped:
+	case mayRepair && m.InstalledVersion.HealthCheckStopped:
 		return ActionRenewCheck, CheckStopped
 	case p.AdoptedVersions[m.InstalledVersion.Number] && installed.HasHealthCheck() && m.Report.SupportsRings: // an older agent does not track who wrote a check
 		return ActionRenewCheck, OtherAuthor

@@ -126,12 +126,12 @@ func (d *Delivery) ApplyOptions(draft Publication, typed orderspec.Work) {
 // Ring returns the description of the version's ring that the plane needs for its releases page.
 func (d *Delivery) Ring() *wire.ReleaseRing {
 	v := d.Version
-	ring := &wire.ReleaseRing{KeepsEarlier: v.Rings && !v.Only, Repeats: d.IsReinstall}
+	ring := &wire.ReleaseRing{OthersKeepEarlier: v.Rings && !v.Only, RepeatsVersion: d.IsReinstall}
 	if v.Promotes != 0 {
-		ring.Promotion = v.Number
+		ring.PromotionNumber = v.Number
 	}
 	for _, part := range d.Content.Machines.Alternatives() {
-		ring.Scopes = append(ring.Scopes, wire.ReleaseScope{Selector: part.Selector, Names: part.Names, Except: part.Except})
+		ring.Scopes = append(ring.Scopes, wire.ReleaseScope{LabelSelector: part.Selector, Names: part.Names, Except: part.Except})
 	}
 	return ring
 }

@@ -25,10 +25,10 @@ func (tm *team) join(c command) error {
 func (tm *team) swap(c command) error {
 	old := tm.machine(c.words[0])
 	labels := maps.Clone(old.Labels)
-	releasestate.AddFrozenVersionLabels(labels, old.Report.HasReleases)
+	releasestate.SetFrozenVersionLabels(labels, old.Report.HasReleases)
 	old.Labels = map[string]string{naming.ReplacedByLabel: old.Name}
 	old.Name = "old-" + old.ID
-	old.Report.Orders, old.Report.RepeatOrders = nil, nil // broken hardware claims nothing
+	old.Report.Orders, old.Report.RepeatInstallOrders = nil, nil // broken hardware claims nothing
 	tm.join(c)
 	tm.machine(c.words[0]).Labels = labels
 	return nil
@@ -92,9 +92,9 @@ func (ref *referee) checkInherited(d *Delivery, m *history.Machine, o wire.Order
 	key := fmt.Sprint(m.ID, o.Release.Number)
 	isFirst := d.IsCatchUp && m.Installed("till").Number == 0
 	want := isFirst && (ref.inherited[key] || slices.ContainsFunc(ref.r.Machines, ranIt))
-	ref.inherited[key] = o.Basis.Inherited
-	if o.Basis.Inherited != want && !o.Basis.Urgent { // an urgent order passes anyway
-		ref.failf("the order of %s for %s is marked as inherited: %v, want %v", m.Name, o.Release, o.Basis.Inherited, want)
+	ref.inherited[key] = o.ReleaseBasis.InheritedVersion
+	if o.ReleaseBasis.InheritedVersion != want && !o.ReleaseBasis.Urgent { // an urgent order passes anyway
+		ref.failf("the order of %s for %s is marked as inherited: %v, want %v", m.Name, o.Release, o.ReleaseBasis.InheritedVersion, want)
 	}
 }
 

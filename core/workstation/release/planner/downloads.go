@@ -70,7 +70,7 @@ func SortPatches(patches []*depot.ShelfPatch, bases []string) {
 // for large archives that compress well.
 func WantsBaselessPatch(target *depot.ShelfArchive, bases []string, machines []InstalledFiles) bool {
 	const least = 1 << 20
-	useful := append([]string{target.SHA256}, bases...)
+	useful := append([]string{target.ArchiveSHA256}, bases...)
 	gains := func(m InstalledFiles) bool { return !m.AgentLacksPatches && m.whyFullDownload(useful) != "" }
 	return target.StoredBytes >= least && target.StoredBytes < target.SizeBytes/2 && slices.ContainsFunc(machines, gains)
 }

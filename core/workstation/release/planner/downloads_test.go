@@ -55,7 +55,7 @@ func TestWhenVersionGetsPatchFromNothing(t *testing.T) {
 		machines  string
 		want      bool
 	}{{1, "ab", true}, {1, "-", true}, {1, "at", false}, {1, "B", false}, {0, "b", false}, {5, "b", false}} {
-		target := &depot.ShelfArchive{OrderFiles: wire.OrderFiles{SHA256: "t", SizeBytes: 10 << 20}, StoredBytes: c.storedMiB << 20}
+		target := &depot.ShelfArchive{OrderFiles: wire.OrderFiles{ArchiveSHA256: "t", SizeBytes: 10 << 20}, StoredBytes: c.storedMiB << 20}
 		if got := WantsBaselessPatch(target, []string{"a"}, holdingsOf(c.machines)); got != c.want {
 			t.Errorf("%+v: got %v", c, got)
 		}

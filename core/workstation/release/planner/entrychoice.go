@@ -92,7 +92,7 @@ func (s entrySearch) isRetired(source *history.Revision) bool {
 // later --each has replaced that set. It may if the machine's current file came from that set, because the machine then
 // gets no older secret than it has.
 func (s entrySearch) keepsOwnEntry(source *history.Revision) bool {
-	return s.machine != nil && s.installing.IsRollback() && s.machine.Installed(s.release.Name).Entry == source.Entries
+	return s.machine != nil && s.installing.IsRollback() && s.machine.Installed(s.release.Name).EachEntryNumber == source.Entries
 }
 
 func (s entrySearch) query(source *history.Revision) EntryQuery {

@@ -32,8 +32,8 @@ func errDowngrade(r *history.Release, m MachineState) *fault.Error {
 // wait for a delayed update. "kept" is the result of interimVersion.
 func (p *Planner) mustReinstall(m MachineState, kept *history.Revision) bool {
 	last := m.OrderFor(kept)
-	if releasestate.HasFailed(last) {
+	if releasestate.NeedsManualRetry(last) {
 		return p.RetryFailed || p.Reinstall != nil
 	}
-	return !releasestate.IsOpen(last)
+	return !releasestate.IsOrderOpen(last)
 }

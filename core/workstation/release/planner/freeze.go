@@ -131,7 +131,7 @@ func (p *Preview) AddOverrideWarnings(r *history.Release, d *Delivery) {
 	}
 
 	exempt := names(func(m *history.Machine) bool {
-		passesFreeze := releasestate.Freezes(m.Labels, r.Name) && !r.IsFrozen(m)
+		passesFreeze := releasestate.IsFrozen(m.Labels, r.Name) && !r.IsFrozen(m)
 		return d.ChangesVersion() && r.IsInitialSetup(m) && (passesFreeze || m.Labels[releasestate.WindowLabel] != "")
 	})
 	if exempt != "" {
@@ -139,7 +139,7 @@ func (p *Preview) AddOverrideWarnings(r *history.Release, d *Delivery) {
 	}
 
 	overridden := names(func(m *history.Machine) bool {
-		return d.WindowChosen && d.hasLabelWindow(r, m) && releasestate.OverridesWindow(m.Labels, d.Content.Work.Window)
+		return d.WindowChosen && d.hasLabelWindow(r, m) && releasestate.WindowDiffersFromLabel(m.Labels, d.Content.Work.Window)
 	})
 	if overridden != "" {
 		p.AddConfirmWarning(fmt.Sprintf("--window overrides %s on %s", releasestate.WindowLabel, overridden))

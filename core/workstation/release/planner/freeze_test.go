@@ -135,8 +135,8 @@ func TestRollbackOfFrozenMachine(t *testing.T) { // R53
 
 func TestBasisOfOrder(t *testing.T) { // R53
 	question := func(tm *team) []bool {
-		basis := tm.machine("a").WaitingOrders("till")[0].Basis
-		return []bool{basis.Urgent, basis.Hotfix}
+		basis := tm.machine("a").WaitingOrders("till")[0].ReleaseBasis
+		return []bool{basis.Urgent, basis.IsHotfix}
 	}
 	ask(t, "publish v1; install; ", question, stories{
 		"an update":      {"publish v2", "[false false]"},
@@ -181,7 +181,7 @@ func TestRollbackDoubtsOnlyAnotherVersionOnFrozenMachine(t *testing.T) {
 func TestPlaneCannotInventHotfix(t *testing.T) { // R53
 	tm := newTeam()
 	tm.play("publish v1; install; publish v2 a; label a fleet.freeze=all; sync")
-	tm.machine("a").Report.Orders[0].Basis.Hotfix = true
+	tm.machine("a").Report.Orders[0].ReleaseBasis.IsHotfix = true
 	if got := tm.play("sync"); got != "" {
 		t.Errorf("got %q", got)
 	}

@@ -17,10 +17,10 @@ import (
 // healthOf returns what is known about each version's health, by number. A version stays unhealthy after its failing
 // machines move off it, and only the plane remembers that. An older plane does not report it, so healthOf also infers
 // it from the orders that the plane is holding.
-func healthOf(r *history.Release) map[int64]releasestate.Health {
-	all := map[int64]releasestate.Health{}
+func healthOf(r *history.Release) map[int64]releasestate.VersionHealth {
+	all := map[int64]releasestate.VersionHealth{}
 	for _, number := range r.LeftFailing {
-		all[number] = releasestate.Health{AbandonedFailing: true}
+		all[number] = releasestate.VersionHealth{AbandonedWhileFailing: true}
 	}
 
 	for _, m := range r.Machines {
@@ -35,7 +35,7 @@ func healthOf(r *history.Release) map[int64]releasestate.Health {
 		all[has.Number] = health
 		for _, o := range m.WaitingOrders(r.Name) {
 			health := all[o.Release.Number]
-			health.AbandonedFailing = health.AbandonedFailing || slices.Contains(o.WaitsFor, wire.OrderWaitsHealth)
+			health.AbandonedWhileFailing = health.AbandonedWhileFailing || slices.Contains(o.WaitsFor, wire.OrderWaitsHealth)
 			all[o.Release.Number] = health
 		}
 	}
@@ -62,7 +62,7 @@ func replacedVersions(r *history.Release) map[string][]int64 {
 
 // inheritsVersion reports whether m replaces a machine that ran v, and has no version yet. Its order then runs even if v is
 // unhealthy: it does not spread the version further, and the old hardware may have caused the failure. v can be nil.
-// See wire.OrderBasis.Inherited.
+// See wire.OrderBasis.InheritedVersion.
 func (p *Planner) inheritsVersion(m *history.Machine, v *history.Revision) bool {
 	_, isUnconfirmed := m.Labels[naming.UnconfirmedLabel]
 	if !p.release.PlaneHasSwaps || isUnconfirmed || m.Installed(p.release.Name).Number != 0 {
@@ -72,7 +72,7 @@ func (p *Planner) inheritsVersion(m *history.Machine, v *history.Revision) bool 
 		return false
 	}
 
-	if o := m.OrderFor(v); o != nil && o.Basis != nil && o.Basis.Inherited { // the old machine may be deleted by now
+	if o := m.OrderFor(v); o != nil && o.ReleaseBasis != nil && o.ReleaseBasis.InheritedVersion { // the old machine may be deleted by now
 		return true
 	}
 
@@ -84,14 +84,14 @@ func (p *Planner) inheritsVersion(m *history.Machine, v *history.Revision) bool 
 // exempt as a replacement (see inheritsVersion). The order lacks that exemption if it was signed before the machine was
 // confirmed, or by an older fleet. A sync then replaces the order.
 func (p *Planner) isHeldDespiteExemption(m *history.Machine, o wire.OrderRecord) bool {
-	if !slices.Contains(o.WaitsFor, wire.OrderWaitsHealth) || (o.Basis != nil && o.Basis.Inherited) {
+	if !slices.Contains(o.WaitsFor, wire.OrderWaitsHealth) || (o.ReleaseBasis != nil && o.ReleaseBasis.InheritedVersion) {
 		return false
 	}
 	target := pinToFrozenVersion(p.release, m, p.candidates.Assign(m)).Target
 	return p.inheritsVersion(m, target) && target.Mark() == *o.Release
 }
 
-// HaltedVersion describes a version whose orders the plane is holding because it is unhealthy. See releasestate.Health.BlocksRollout.
+// HaltedVersion describes a version whose orders the plane is holding because it is unhealthy. See releasestate.VersionHealth.BlocksRollout.
 type HaltedVersion struct {
 	Version         string
 	WaitingMachines []string      // the names of the machines
@@ -103,7 +103,7 @@ func findHalts(r *history.Release) (halts []HaltedVersion) {
 	waiting := map[*history.Revision][]string{}
 	for _, m := range r.Machines {
 		for _, o := range m.WaitingOrders(r.Name) {
-			if slices.Contains(o.WaitsFor, wire.OrderWaitsHealth) && !slices.Contains(o.WaitsFor, wire.OrderWaitsRelease) && !m.IsRetired() {
+			if slices.Contains(o.WaitsFor, wire.OrderWaitsHealth) && !slices.Contains(o.WaitsFor, wire.OrderWaitsLaterRelease) && !m.IsRetired() {
 				v := r.RevisionOf(o)
 				waiting[v] = append(waiting[v], m.DisplayName())
 			}

@@ -61,9 +61,9 @@ func (p *Planner) mustLeaveRelease(m *history.Machine) bool {
 	if isDroppedByRename(p.release, m, p.FormerName) { // fleet rename warns instead
 		return false
 	}
-	return !slices.ContainsFunc(slices.Concat(m.Report.Orders, m.Report.RepeatOrders), func(o wire.OrderRecord) bool {
+	return !slices.ContainsFunc(slices.Concat(m.Report.Orders, m.Report.RepeatInstallOrders), func(o wire.OrderRecord) bool {
 		removes := history.IsOrderOf(o, p.release.Name) && o.Release.IsRemoval()
-		return removes && (releasestate.IsOpen(&o) || (releasestate.HasFailed(&o) && !p.RetryFailed))
+		return removes && (releasestate.IsOrderOpen(&o) || (releasestate.NeedsManualRetry(&o) && !p.RetryFailed))
 	})
 }
 

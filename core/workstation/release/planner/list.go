@@ -255,7 +255,7 @@ func addRings(r *history.Release, sum *Summary) (problem error) {
 
 	for _, v := range r.Candidates() {
 		if counts[v] != nil {
-			awaited := slices.ContainsFunc(r.Machines, func(m *history.Machine) bool { return releasestate.IsOpen(m.OrderFor(v)) })
+			awaited := slices.ContainsFunc(r.Machines, func(m *history.Machine) bool { return releasestate.IsOrderOpen(m.OrderFor(v)) })
 			sum.Rings = append(sum.Rings, Ring{*describeVersion(r, v), *counts[v], awaited})
 			err := r.CheckUsable(v)
 			code := fault.CodeOf(err)
@@ -282,7 +282,7 @@ func (p *Planner) remedyFor(m MachineState) string {
 	decisions := p.Decide(m.Machine)
 	getsOrder := len(decisions) > 0 && decisions[0].Version != nil // a machine whose order must be cancelled first is in Summary.OutdatedMachines
 	switch {
-	case !getsOrder && (releasestate.IsOpen(m.Order) || m.DisplayState() == releasestate.Frozen):
+	case !getsOrder && (releasestate.IsOrderOpen(m.OpenOrFailedOrder) || m.DisplayState() == releasestate.Frozen):
 		return ""
 	case hasLostEntry(r, m):
 		return RemedyEach
@@ -321,27 +321,27 @@ func (s MachineState) describe() MachineSummary {
 		Presence: s.Report.Presence,
 		State:    s.DisplayState(),
 		Version:  s.InstalledVersion.Version,
-		OnItsWay: releasestate.IsOpen(s.Order),
+		OnItsWay: releasestate.IsOrderOpen(s.OpenOrFailedOrder),
 		Why:      s.explain(),
 	}
 
 	sum.Lost = s.RunsLostVersion
 	sum.FailsCheck = s.failsCheck()
-	next := s.Order
-	if repair := s.ReinstallOrder(s.InstalledVersion.Name); releasestate.IsOpen(repair) {
+	next := s.OpenOrFailedOrder
+	if repair := s.ReinstallOrder(s.InstalledVersion.Name); releasestate.IsOrderOpen(repair) {
 		next = repair
 	}
-	if releasestate.IsOpen(next) && slices.Contains(next.WaitsFor, wire.OrderOutsideWindow) {
+	if releasestate.IsOrderOpen(next) && slices.Contains(next.WaitsFor, wire.OrderOutsideWindow) {
 		sum.OrderAwaitingWindow = next
 	}
 
-	sum.CheckStopped = s.InstalledVersion.CheckStopped
+	sum.CheckStopped = s.InstalledVersion.HealthCheckStopped
 	sum.MachineRef = wire.NewMachineRef(s.ID, s.Name)
 	if s.Target != nil && s.Target.State == history.Good {
 		sum.Target = s.Target.Version
 	}
-	if s.Order != nil {
-		sum.Order = s.Order.ID
+	if s.OpenOrFailedOrder != nil {
+		sum.Order = s.OpenOrFailedOrder.ID
 	}
 
 	return sum

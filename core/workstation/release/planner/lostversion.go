@@ -33,7 +33,7 @@ func machinesOnLostVersions(r *history.Release) []*history.Machine {
 func describeLostVersionMachine(r *history.Release, m *history.Machine) MachineSummary {
 	s := MachineState{Machine: m, InstalledVersion: m.Installed(r.Name), RunsLostVersion: true}
 	s.State = releasestate.Ahead
-	if s.InstalledVersion.Unhealthy || s.InstalledVersion.CheckStopped {
+	if s.InstalledVersion.Unhealthy || s.InstalledVersion.HealthCheckStopped {
 		s.State = releasestate.Unhealthy
 	}
 	return s.describe()
@@ -58,16 +58,16 @@ func CheckNotAllLost(r *history.Release) error {
 // so if the machine runs a lost version, fleet assumes the worst: that the file came with that version.
 func installedEntrySet(r *history.Release, m *history.Machine) int64 {
 	has := m.Installed(r.Name)
-	if has.Entry == 0 && r.IsLost(has.Number) {
+	if has.EachEntryNumber == 0 && r.IsLost(has.Number) {
 		return has.Number
 	}
-	return has.Entry
+	return has.EachEntryNumber
 }
 
 // needsLostEach reports whether the machine got its per-machine file with a lost version, and v has no per-machine
 // files, so that v would run without the secret. v can be nil.
 func needsLostEach(r *history.Release, m *history.Machine, v *history.Revision) bool {
-	return (v == nil || v.Entries == 0) && runsLostVersion(r, m, nil) && r.IsLost(m.Installed(r.Name).Entry)
+	return (v == nil || v.Entries == 0) && runsLostVersion(r, m, nil) && r.IsLost(m.Installed(r.Name).EachEntryNumber)
 }
 
 // checkEachNotLost returns an error if a new version would have inherited per-machine files that the depot has lost.
@@ -136,7 +136,7 @@ func findLostRollback(r *history.Release, machines []MachineState) *LostRollback
 	var from *history.Revision
 	var names []string
 	for _, m := range machines {
-		if hasLostRollback(r, m.Machine, m.Target) && !releasestate.IsOpen(m.Order) && (from == nil || from == m.Target) {
+		if hasLostRollback(r, m.Machine, m.Target) && !releasestate.IsOrderOpen(m.OpenOrFailedOrder) && (from == nil || from == m.Target) {
 			from = m.Target
 			names = append(names, m.DisplayName())
 		}

@@ -71,11 +71,11 @@ func stateOf(r *history.Release, m *history.Machine, a history.Assignment) Machi
 		}
 	}
 
-	s := MachineState{m, versions.StatusOf(has, m.Report.Orders), a, has, lost, r.IsFrozen(m)}
-	s.NeedsNewOrder = s.NeedsNewOrder || s.wasDeferred()
+	s := MachineState{m, versions.MachineStatus(has, m.Report.Orders), a, has, lost, r.IsFrozen(m)}
+	s.NeedsNewTrialOrder = s.NeedsNewTrialOrder || s.wasDeferred()
 	if s.frozen {
 		s.NeedsLastGood = s.NeedsLastGood && r.FrozenVersion(m) != nil // only a machine with a new ID can be missing the version that it is frozen at
-		s.NeedsNewOrder = false
+		s.NeedsNewTrialOrder = false
 	}
 
 	installed := r.Revision(has.Number)
@@ -86,11 +86,11 @@ func stateOf(r *history.Release, m *history.Machine, a history.Assignment) Machi
 	case lost && s.State == releasestate.Current:
 		s.State = releasestate.Ahead
 	case !s.isUpToDate():
-	case releasestate.IsOpen(repeat):
-		s.Order = repeat
-	case releasestate.HasFailed(repeat):
+	case releasestate.IsOrderOpen(repeat):
+		s.OpenOrFailedOrder = repeat
+	case releasestate.NeedsManualRetry(repeat):
 		s.State = releasestate.Failed
-		s.Order = repeat
+		s.OpenOrFailedOrder = repeat
 	}
 
 	if s.isUpToDate() && lacksReplacedEntry(r, m) {
@@ -134,19 +134,19 @@ func (s MachineState) currentVersion() *history.Revision {
 // explain explains a state in a few words.
 func (s MachineState) explain() string {
 	switch {
-	case s.Order != nil && s.Order.Code == "" && s.Order.Exit != nil:
-		return fmt.Sprintf("%s ended with exit code %d", phrase.Sanitize(s.Order.Release.Version), *s.Order.Exit)
-	case s.Order != nil:
-		return phrase.Sanitize(s.Order.Release.Version) + " " + phrase.DescribeOrderState(*s.Order)
+	case s.OpenOrFailedOrder != nil && s.OpenOrFailedOrder.Code == "" && s.OpenOrFailedOrder.Exit != nil:
+		return fmt.Sprintf("%s ended with exit code %d", phrase.Sanitize(s.OpenOrFailedOrder.Release.Version), *s.OpenOrFailedOrder.Exit)
+	case s.OpenOrFailedOrder != nil:
+		return phrase.Sanitize(s.OpenOrFailedOrder.Release.Version) + " " + phrase.DescribeOrderState(*s.OpenOrFailedOrder)
 	case s.DisplayState() == releasestate.Frozen:
 		return ""
 	case s.State == releasestate.Failed:
 		return "has " + phrase.Sanitize(s.InstalledVersion.Version) + ", which is not good"
-	case s.RunsLostVersion && !s.InstalledVersion.CheckStopped:
+	case s.RunsLostVersion && !s.InstalledVersion.HealthCheckStopped:
 		return "keeps a version that the depot has lost"
 	case s.State == releasestate.Ahead:
 		return "should have " + cmp.Or(s.Target, s.Latest).Version
-	case s.InstalledVersion.CheckStopped:
+	case s.InstalledVersion.HealthCheckStopped:
 		return "its health check has stopped"
 	case s.State == releasestate.Behind && s.currentVersion() != nil:
 		return "is missing its new per-machine file"

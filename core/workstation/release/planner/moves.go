@@ -109,7 +109,7 @@ func formerEntry(r *history.Release, sets EntrySets, v *history.Revision, m *his
 	has := m.Installed(r.Name)
 	isNew := has.Number == 0 && len(m.WaitingOrders(r.Name)) == 0
 	for _, source := range r.EntrySetsFor(v, m) {
-		if has.Number == v.Mark().Number && !source.NewEntries && source.Entries > max(has.Entry, v.Entries) {
+		if has.Number == v.Mark().Number && !source.NewEntries && source.Entries > max(has.EachEntryNumber, v.Entries) {
 			continue // the machine has not installed this set
 		}
 
@@ -131,7 +131,7 @@ func formerEntry(r *history.Release, sets EntrySets, v *history.Revision, m *his
 		}
 
 		isCurrent := false
-		isPending := replaces && source.Entries > has.Entry // not installed yet, so a matching file in this set will replace the old one
+		isPending := replaces && source.Entries > has.EachEntryNumber // not installed yet, so a matching file in this set will replace the old one
 		for name := range entries {
 			mayHave := !isNew || orderspec.IsLabelEntry(name) // saves trying each name for each new machine
 			if mayHave && isSealed(name) {
@@ -153,13 +153,15 @@ func formerEntry(r *history.Release, sets EntrySets, v *history.Revision, m *his
 
 // hasEntryByName reports whether an order's per-machine file was chosen by the machine's name, and not by a label.
 func hasEntryByName(o wire.OrderRecord) bool {
-	return o.Basis != nil && o.Basis.EntryName != "" && !orderspec.IsLabelEntry(o.Basis.EntryName)
+	return o.ReleaseBasis != nil && o.ReleaseBasis.EachEntryName != "" && !orderspec.IsLabelEntry(o.ReleaseBasis.EachEntryName)
 }
 
 // usesSet reports whether a machine has, or is waiting for, a per-machine file from the set with this number.
 func usesSet(r *history.Release, m *history.Machine, number int64) bool {
-	brings := func(o wire.OrderRecord) bool { return o.Basis != nil && o.Basis.Entry == number }
-	return m.Installed(r.Name).Entry == number || slices.ContainsFunc(m.WaitingOrders(r.Name), brings)
+	brings := func(o wire.OrderRecord) bool {
+		return o.ReleaseBasis != nil && o.ReleaseBasis.EachEntryNumber == number
+	}
+	return m.Installed(r.Name).EachEntryNumber == number || slices.ContainsFunc(m.WaitingOrders(r.Name), brings)
 }
 
 // EntryReplacement is the content of a revision that installs no new version, and only changes some machines' per-machine
@@ -252,7 +254,7 @@ func NewEntryReplacement(r *history.Release, machines []MachineState, archives m
 func lacksReplacedEntry(r *history.Release, m *history.Machine) bool {
 	has := m.Installed(r.Name)
 	installed := r.Revision(has.Number)
-	return m.Report.SupportsRings && installed != nil && installed.Entries != 0 && hasReplacement(r, m, max(has.Entry, installed.Entries))
+	return m.Report.SupportsRings && installed != nil && installed.Entries != 0 && hasReplacement(r, m, max(has.EachEntryNumber, installed.Entries))
 }
 
 // hasReplacement reports whether a member has replaced the per-machine file that a machine got from the set with this

@@ -21,7 +21,7 @@ import (
 func (p *Planner) whyOutdated(m *history.Machine, o wire.OrderRecord) Reason {
 	v := p.release.RevisionOf(o)
 	changesVersion := o.Release.Number != m.Installed(p.release.Name).Number
-	hasEntry := o.Basis != nil && o.Basis.Entry != 0
+	hasEntry := o.ReleaseBasis != nil && o.ReleaseBasis.EachEntryNumber != 0
 	switch {
 	case p.isUnselected(m, o):
 		return NotSelected
@@ -35,7 +35,7 @@ func (p *Planner) whyOutdated(m *history.Machine, o wire.OrderRecord) Reason {
 		return ForeignEntry
 	case p.Reinstall != nil:
 		return Asked
-	case hasEntry && hasReplacement(p.release, m, o.Basis.Entry), hasEntry && changesVersion && p.hasRetiredEntry(m, o):
+	case hasEntry && hasReplacement(p.release, m, o.ReleaseBasis.EachEntryNumber), hasEntry && changesVersion && p.hasRetiredEntry(m, o):
 		return ReplacedEntry
 	case changesVersion && !p.release.IsInitialSetup(m) && p.hasOtherWindow(m, o, v):
 		return OtherWindow
@@ -55,15 +55,15 @@ func (p *Planner) whyOutdated(m *history.Machine, o wire.OrderRecord) Reason {
 // cancelled order has no basis that would show whether a freeze caused it. Or the version has a new author, so the
 // removal of the old author's key may be why the order never ran.
 func (p *Planner) countsAsOutdated(o wire.OrderRecord) bool {
-	lacksReason := o.State == wire.OrderCancelled && o.Code == "" && o.Basis == nil
+	lacksReason := o.State == wire.OrderCancelled && o.Code == "" && o.ReleaseBasis == nil
 	neverRan := o.State == wire.OrderRefused || o.State == wire.OrderCancelled
 	return (lacksReason && slices.Contains(p.ChangedLabels, releasestate.FreezeLabel)) || (neverRan && p.hasOtherAuthor(o))
 }
 
 // isHotfix reports whether a user created an order on purpose despite the machine's freeze. v can be nil.
 func isHotfix(o wire.OrderRecord, v *history.Revision, m *history.Machine) bool {
-	if o.Basis != nil {
-		return o.Basis.Hotfix
+	if o.ReleaseBasis != nil {
+		return o.ReleaseBasis.IsHotfix
 	}
 	return overridesFreeze(v, m)
 }
@@ -78,13 +78,13 @@ func overridesFreeze(v *history.Revision, m *history.Machine) bool {
 }
 
 func (p *Planner) hasForeignEntry(m *history.Machine, o wire.OrderRecord) bool {
-	if o.Basis == nil {
+	if o.ReleaseBasis == nil {
 		return p.Moves[m.ID].FormerName != ""
 	}
 	if hasEntryByName(o) {
-		return o.Basis.EntryName != m.Name
+		return o.ReleaseBasis.EachEntryName != m.Name
 	}
-	return o.Basis.EntryName != "" && !m.HasLabel(o.Basis.EntryName)
+	return o.ReleaseBasis.EachEntryName != "" && !m.HasLabel(o.ReleaseBasis.EachEntryName)
 }
 
 // hasOtherWindow reports whether an order has the wrong window, because the machine's fleet.window label changed after
@@ -93,12 +93,12 @@ func (p *Planner) hasOtherWindow(m *history.Machine, o wire.OrderRecord, v *hist
 	label := m.Labels[releasestate.WindowLabel]
 	hasChanged := slices.Contains(p.ChangedLabels, releasestate.WindowLabel)
 	wasTyped := v == nil || v.IsRollback() || o.ID != o.Batch // only a rollback or a retry can have a --window that its version does not store
-	if o.Basis != nil {
-		hasChanged = o.Basis.WindowLabel != label
-		wasTyped = v == nil || o.Basis.OwnWindow
+	if o.ReleaseBasis != nil {
+		hasChanged = o.ReleaseBasis.WindowLabelValue != label
+		wasTyped = v == nil || o.ReleaseBasis.HasOwnWindow
 	}
 	if label != "" {
-		return hasChanged && releasestate.OverridesWindow(m.Labels, o.Window)
+		return hasChanged && releasestate.WindowDiffersFromLabel(m.Labels, o.Window)
 	}
 	return hasChanged && !wasTyped && o.Window != v.Content.Work.Window
 }
@@ -109,20 +109,20 @@ func (p *Planner) hasOtherAuthor(o wire.OrderRecord) bool {
 		return false
 	}
 	v := p.release.RevisionOf(o)
-	return p.AdoptedVersions[o.Release.Number] || (v != nil && o.Basis != nil && o.Basis.Author != history.SignerTag(v.AuthorKey()))
+	return p.AdoptedVersions[o.Release.Number] || (v != nil && o.ReleaseBasis != nil && o.ReleaseBasis.AuthorKeyID != history.SignerTag(v.AuthorKey()))
 }
 
 // Basis returns the facts that the plane stores with a machine's order, so that a later sync can tell if the order is
 // outdated. The caller adds those about the per-machine file.
 func (d *Delivery) Basis(r *history.Release, m *history.Machine) *wire.OrderBasis {
 	return &wire.OrderBasis{
-		Urgent:      d.isUrgent(m),
-		Inherited:   d.inheritsVersion[m.ID],
-		Hotfix:      d.breaksFreeze(r, m),
-		SetUp:       r.IsInitialSetup(m),
-		WindowLabel: m.Labels[releasestate.WindowLabel],
-		OwnWindow:   d.WindowChosen,
-		Author:      history.SignerTag(d.Version.AuthorKey()),
+		Urgent:           d.isUrgent(m),
+		InheritedVersion: d.inheritsVersion[m.ID],
+		IsHotfix:         d.breaksFreeze(r, m),
+		IsFirstSetUp:     r.IsInitialSetup(m),
+		WindowLabelValue: m.Labels[releasestate.WindowLabel],
+		HasOwnWindow:     d.WindowChosen,
+		AuthorKeyID:      history.SignerTag(d.Version.AuthorKey()),
 	}
 }
 
@@ -146,7 +146,7 @@ func (p *Planner) isDisputed(m *history.Machine) bool {
 		return true
 	}
 
-	hasFormerName := func(o wire.OrderRecord) bool { return hasEntryByName(o) && o.Basis.EntryName != m.Name }
+	hasFormerName := func(o wire.OrderRecord) bool { return hasEntryByName(o) && o.ReleaseBasis.EachEntryName != m.Name }
 	isRenamed := p.Moves[m.ID].isRename(m) || slices.ContainsFunc(m.WaitingOrders(p.release.Name), hasFormerName)
 	if isRenamed && other.Name != m.Name {
 		return true
@@ -154,8 +154,8 @@ func (p *Planner) isDisputed(m *history.Machine) bool {
 
 	labels := []string{releasestate.FreezeLabel, releasestate.WindowLabel, p.Moves[m.ID].FormerName}
 	for _, o := range m.WaitingOrders(p.release.Name) {
-		if o.Basis != nil && !hasEntryByName(o) {
-			labels = append(labels, o.Basis.EntryName)
+		if o.ReleaseBasis != nil && !hasEntryByName(o) {
+			labels = append(labels, o.ReleaseBasis.EachEntryName)
 		}
 	}
 
@@ -180,7 +180,7 @@ func (p *Planner) hasRetiredEntry(m *history.Machine, o wire.OrderRecord) bool {
 	if target == nil || o.Release.Number >= target.Mark().Number || !m.LacksVersion(target) || p.release.IsFrozen(m) {
 		return false
 	}
-	return p.release.RetiresSet(cmp.Or(p.release.Revision(target.Entries), target), o.Basis.Entry, m)
+	return p.release.RetiresSet(cmp.Or(p.release.Revision(target.Entries), target), o.ReleaseBasis.EachEntryNumber, m)
 }
 
 // awaitsUnsentRollback reports whether the machine's latest revision is a rollback whose command was interrupted before

@@ -30,13 +30,13 @@ func (ref *referee) recheck() {
 			}
 
 			repeats := o.Release.Number == m.Installed("till").Number
-			pending := releasestate.PendingOrder{Version: *o.Release, Basis: o.Basis, Window: o.Window, IsReapply: repeats}
-			if pending.ConflictsWith(m.Name, m.Labels) {
+			pending := releasestate.PendingOrder{Version: *o.Release, SigningBasis: o.ReleaseBasis, Window: o.Window, IsReapply: repeats}
+			if pending.ConflictsWithMachine(m.Name, m.Labels) {
 				o.WaitsFor = []string{wire.OrderOutdated}
 				return
 			}
 
-			if !repeats && !o.Basis.Urgent && !o.Basis.Inherited && health[o.Release.Number].BlocksRollout() {
+			if !repeats && !o.ReleaseBasis.Urgent && !o.ReleaseBasis.InheritedVersion && health[o.Release.Number].BlocksRollout() {
 				o.WaitsFor = []string{wire.OrderWaitsHealth}
 			}
 			ref.checkClaim(m, *o)
@@ -45,8 +45,8 @@ func (ref *referee) recheck() {
 }
 
 // trackHealth returns what the plane knows about each version's check.
-func (ref *referee) trackHealth() map[int64]releasestate.Health {
-	health := map[int64]releasestate.Health{}
+func (ref *referee) trackHealth() map[int64]releasestate.VersionHealth {
+	health := map[int64]releasestate.VersionHealth{}
 	for id, before := range ref.reported {
 		if !slices.ContainsFunc(ref.inService(), func(m *history.Machine) bool { return m.ID == id }) {
 			ref.leftFailing[before.Number] = before.Unhealthy
@@ -64,7 +64,7 @@ func (ref *referee) trackHealth() map[int64]releasestate.Health {
 		}
 		ref.reported[m.ID] = has
 		h := health[has.Number]
-		health[has.Number] = releasestate.Health{AnyPassing: h.AnyPassing || !has.Unhealthy, AnyFailing: h.AnyFailing || has.Unhealthy}
+		health[has.Number] = releasestate.VersionHealth{AnyPassing: h.AnyPassing || !has.Unhealthy, AnyFailing: h.AnyFailing || has.Unhealthy}
 	}
 
 	ref.r.LeftFailing = nil
@@ -73,7 +73,7 @@ func (ref *referee) trackHealth() map[int64]releasestate.Health {
 			ref.r.LeftFailing = append(ref.r.LeftFailing, number)
 		}
 		h := health[number]
-		h.AbandonedFailing = left
+		h.AbandonedWhileFailing = left
 		health[number] = h
 	}
 
@@ -107,7 +107,7 @@ func (ref *referee) checkClaim(m *history.Machine, o wire.OrderRecord) {
 	if owner != m.Name && !m.HasLabel(owner) {
 		ref.failf("%s can claim the secret of %s", m.Name, owner)
 	}
-	if !o.Basis.SetUp { // the plane never holds a first set-up for a freeze
+	if !o.ReleaseBasis.IsFirstSetUp { // the plane never holds a first set-up for a freeze
 		ref.checkFreeze(m, o)
 	}
 	if m.Labels[releasestate.WindowLabel] != "" {

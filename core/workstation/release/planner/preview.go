@@ -128,7 +128,7 @@ func (p *Preview) AddUnselected(r *history.Release) {
 
 func (p *Preview) unchangedEffect(m *history.Machine) Effect {
 	for _, o := range m.Report.Orders {
-		if history.IsOrderOf(o, p.Version.Name) && releasestate.IsOpen(&o) {
+		if history.IsOrderOf(o, p.Version.Name) && releasestate.IsOrderOpen(&o) {
 			return Effect{Action: ActionUnchanged, Reason: "already has an order for " + cmp.Or(o.Release.Version, "the removal")}
 		}
 	}

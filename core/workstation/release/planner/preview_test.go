@@ -76,7 +76,7 @@ func TestOnlyDisplacesOtherMachines(t *testing.T) { // R53
 
 func TestPlaneLearnsWhetherEarlierVersionsStay(t *testing.T) { // R53
 	question := func(tm *team) []bool {
-		return []bool{NewDelivery(tm.r.Latest(), nil).Ring().KeepsEarlier, tm.r.Latest().Only}
+		return []bool{NewDelivery(tm.r.Latest(), nil).Ring().OthersKeepEarlier, tm.r.Latest().Only}
 	}
 	ask(t, "", question, stories{
 		"a ring":      {"publish v1", "[true false]"},

@@ -84,7 +84,7 @@ func ChoosePromotion(r *history.Release, version string, typed *history.Selectio
 	selected := history.Filter(r.Machines, r.LimitToAuthorAccess(v, matches))
 	for _, other := range r.Candidates() {
 		waits := func(m *history.Machine) bool {
-			return releasestate.IsOpen(m.OrderFor(v)) && m.OrderFor(v).Batch == other.BatchID()
+			return releasestate.IsOrderOpen(m.OrderFor(v)) && m.OrderFor(v).Batch == other.BatchID()
 		}
 		if other.PromotedVersion == v && other.State == history.Unproven && slices.ContainsFunc(selected, waits) {
 			return p, fault.New(fault.NotYet, "not_yet", "a promotion of %s is in progress", v.Mark()).

@@ -159,14 +159,14 @@ func (ref *referee) checkOrder(d *Delivery, m *history.Machine, o wire.OrderReco
 	isRollback := slices.ContainsFunc(ref.r.Versions(), func(v *history.Revision) bool {
 		return v.Version == o.Release.Version && v.Number < o.Release.Number
 	})
-	if exempt := isRollback || ref.askedAgain[m.Name] || ref.named[m.Name+o.Release.Version]; d.ChangesVersion() && o.Basis.Urgent != exempt {
-		ref.failf("the order of %s for %s passes an unhealthy version: %v", m.Name, o.Release, o.Basis.Urgent)
+	if exempt := isRollback || ref.askedAgain[m.Name] || ref.named[m.Name+o.Release.Version]; d.ChangesVersion() && o.ReleaseBasis.Urgent != exempt {
+		ref.failf("the order of %s for %s passes an unhealthy version: %v", m.Name, o.Release, o.ReleaseBasis.Urgent)
 	}
 }
 
 func (ref *referee) checkWindow(m *history.Machine, o wire.OrderRecord) {
 	label := m.Labels[releasestate.WindowLabel]
-	want, _ := releasestate.Window(m.Labels)
+	want, _ := releasestate.WindowFromLabels(m.Labels)
 	if has := m.Installed("till").Number; has == 0 || has == o.Release.Number || ref.typedOver[m.ID+o.ID] == label {
 		want = ""
 	}

@@ -147,7 +147,7 @@ func (draft Publication) SelectMachines(r *history.Release, own teamlist.Key) ([
 	if err != nil {
 		return nil, err
 	}
-	machines = history.Filter(machines, func(m *history.Machine) bool { return own.IsValidOn(m.AudienceKey) })
+	machines = history.Filter(machines, func(m *history.Machine) bool { return own.IsValidOnMachine(m.AudienceKey) })
 	if len(machines) == 0 {
 		return nil, fault.New(fault.Refused, wire.OrderNotAllowed, "the key of %s has no access to any machine that matches %s", own.Comment, draft.Machines)
 	}

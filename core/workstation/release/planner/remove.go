@@ -24,10 +24,10 @@ func CheckRemovable(r *history.Release) error {
 // order for it, and no removal is pending for them.
 func MachinesNeedingRemoval(r *history.Release, removal *history.Revision) []*history.Machine {
 	waits := func(o wire.OrderRecord) bool {
-		return history.IsOrderOf(o, r.Name) && releasestate.IsOpen(&o)
+		return history.IsOrderOf(o, r.Name) && releasestate.IsOrderOpen(&o)
 	}
 	return history.Filter(r.Machines, func(m *history.Machine) bool {
 		concerned := m.Installed(r.Name).Version != "" || slices.ContainsFunc(m.Report.Orders, waits)
-		return concerned && !m.IsAdmissionExpired() && !releasestate.IsOpen(m.OrderFor(removal))
+		return concerned && !m.IsAdmissionExpired() && !releasestate.IsOrderOpen(m.OrderFor(removal))
 	})
 }

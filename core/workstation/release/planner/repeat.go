@@ -75,7 +75,7 @@ func PlanRepetition(
 	repeat.UploadsOwnFiles = isJob
 	if len(Unfrozen(r, lacking, draft.Machines)) == 0 || !repeat.IsCatchUp { // a command can wait for only one batch
 		repeat.MachinesWithOpenOrders = history.Filter(machines, func(m *history.Machine) bool {
-			return releasestate.IsOpen(m.OrderFor(&v)) && m.OrderFor(&v).Batch == v.BatchID()
+			return releasestate.IsOrderOpen(m.OrderFor(&v)) && m.OrderFor(&v).Batch == v.BatchID()
 		})
 	}
 

@@ -28,7 +28,7 @@ func PlanRetry(r *history.Release, live *wire.Batch, repeats map[string]bool, op
 		return nil, fault.Usagef("cannot retry a batch that removes release %s", mark.Name).
 			WithSteps(remedy.Fix("to repeat that", "release", "sync", "--failed"))
 	}
-	if live.About.Repeats() {
+	if live.About.RepeatsVersion() {
 		return nil, fault.Usagef("cannot retry this batch: it reapplies version %s to machines that already have it", mark).
 			WithSteps(remedy.Fix("to retry the failed orders", "release", "sync", mark.Name, "--failed"))
 	}

@@ -91,7 +91,7 @@ func TestPromotionHeedsChecksOfPilots(t *testing.T) { // R53
 
 func TestFailedRepairDoesNotHideFailingCheck(t *testing.T) { // R53
 	r := installedRelease(historytest.StableAndBeta, "pilot")
-	r.Machines[1].Report.RepeatOrders = []wire.OrderRecord{{State: wire.OrderDone, Exit: new(1), Release: new(r.Mark())}}
+	r.Machines[1].Report.RepeatInstallOrders = []wire.OrderRecord{{State: wire.OrderDone, Exit: new(1), Release: new(r.Mark())}}
 	if _, err := ChoosePromotion(r, "v5", nil); historytest.CodeOf(err) != "version_not_good" {
 		t.Errorf("the promotion gets %v", err)
 	}

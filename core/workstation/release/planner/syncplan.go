@@ -130,8 +130,8 @@ func (plan *SyncPlan) addMissed(m *history.Machine, why error) {
 func replacedOrdersWindow(v *history.Revision, machines []*history.Machine) (window wire.DailyWindow) {
 	for _, m := range machines {
 		o := m.OrderFor(v)
-		isReplaced := releasestate.IsOpen(o) || releasestate.IsOutdated(o)
-		if isReplaced && o.Basis != nil && o.Basis.WindowLabel == "" {
+		isReplaced := releasestate.IsOrderOpen(o) || releasestate.WasCancelledAsOutdated(o)
+		if isReplaced && o.ReleaseBasis != nil && o.ReleaseBasis.WindowLabelValue == "" {
 			window = cmp.Or(window, o.Window)
 		}
 	}
@@ -289,7 +289,7 @@ func ErrorDetailOf(err error) wire.ErrorDetail {
 func planRemoval(r *history.Release, opts SyncRequest, now time.Time) (plan SyncPlan, _ error) {
 	v := r.Latest()
 	machines := history.Filter(MachinesNeedingRemoval(r, v), func(m *history.Machine) bool {
-		return opts.AppliesTo(m) && (opts.RetryFailed || !releasestate.HasFailed(m.OrderFor(v)))
+		return opts.AppliesTo(m) && (opts.RetryFailed || !releasestate.NeedsManualRetry(m.OrderFor(v)))
 	})
 	if len(machines) == 0 {
 		return plan, nil

@@ -114,9 +114,9 @@ func TestWhenMachineRepeatsItsVersion(t *testing.T) { // R53
 
 		m := r.MachineNamed("pilot")
 		m.Report.SupportsRings = !c.oldAgent
-		m.Report.HasReleases = []wire.MachineRelease{{ReleaseMark: v.Mark(), CheckStopped: c.checkStopped}}
+		m.Report.HasReleases = []wire.MachineRelease{{ReleaseMark: v.Mark(), HealthCheckStopped: c.checkStopped}}
 		if c.repeat != "" {
-			m.Report.RepeatOrders = []wire.OrderRecord{{State: c.repeat, Release: new(v.Mark())}}
+			m.Report.RepeatInstallOrders = []wire.OrderRecord{{State: c.repeat, Release: new(v.Mark())}}
 		}
 
 		plan, err := New(r, c.opts).Sync()

@@ -151,7 +151,7 @@ func (tm *team) send(d *Delivery) {
 	tm.log = slices.Concat(tm.log, preview.Warnings, preview.ConfirmWarnings)
 
 	for _, m := range d.Machines {
-		o := wire.OrderRecord{State: wire.OrderWaiting, Release: new(v.Mark()), Window: d.Content.Work.Window, Basis: d.Basis(r, m)}
+		o := wire.OrderRecord{State: wire.OrderWaiting, Release: new(v.Mark()), Window: d.Content.Work.Window, ReleaseBasis: d.Basis(r, m)}
 		o.Batch = v.BatchID()
 		if d.IsCatchUp {
 			o.Batch += fmt.Sprint("-", len(tm.secrets))
@@ -162,11 +162,11 @@ func (tm *team) send(d *Delivery) {
 			o.ID += fmt.Sprint(".r", len(tm.secrets))
 		}
 
-		if label, _ := releasestate.Window(m.Labels); d.UsesLabelWindow(r, m) {
+		if label, _ := releasestate.WindowFromLabels(m.Labels); d.UsesLabelWindow(r, m) {
 			o.Window = cmp.Or(label, o.Window)
 		}
 
-		entry, err := tm.seal(v, m, o.Basis)
+		entry, err := tm.seal(v, m, o.ReleaseBasis)
 		if err != nil {
 			tm.logf("%s %s", m.Name, fault.CodeOf(err))
 			continue
@@ -175,7 +175,7 @@ func (tm *team) send(d *Delivery) {
 		tm.secrets[m.ID+o.ID] = entry
 		list := &m.Report.Orders
 		if o.Release.Number == m.Installed(r.Name).Number {
-			list = &m.Report.RepeatOrders
+			list = &m.Report.RepeatInstallOrders
 		}
 
 		*list = append(slices.DeleteFunc(*list, func(old wire.OrderRecord) bool { return old.Release.Number == o.Release.Number }), o)
@@ -190,17 +190,17 @@ func (tm *team) seal(v *history.Revision, m *history.Machine, basis *wire.OrderB
 	if v.Entries == 0 {
 		return entry, nil
 	}
-	basis.Entry, err = FindEntry(tm.r, v, m.Name, m, entry.lookupIn(tm))
-	if err := cmp.Or(err, CheckEntryNumber(tm.r, m, basis.Entry)); err != nil {
+	basis.EachEntryNumber, err = FindEntry(tm.r, v, m.Name, m, entry.lookupIn(tm))
+	if err := cmp.Or(err, CheckEntryNumber(tm.r, m, basis.EachEntryNumber)); err != nil {
 		return entry, err
 	}
 	tm.sealed[sealedKey(entry.Source, m, entry.Name)] = true
-	basis.EntryName = entry.Name
+	basis.EachEntryName = entry.Name
 	return entry, nil
 }
 
 func eachOrder(m *history.Machine, change func(*wire.OrderRecord)) {
-	for _, orders := range [][]wire.OrderRecord{m.Report.Orders, m.Report.RepeatOrders} {
+	for _, orders := range [][]wire.OrderRecord{m.Report.Orders, m.Report.RepeatInstallOrders} {
 		for i := range orders {
 			change(&orders[i])
 		}
@@ -239,14 +239,14 @@ func (tm *team) finish(m *history.Machine, exit int) {
 		return
 	}
 
-	has := wire.MachineRelease{ReleaseMark: *last.Release, Entry: m.Installed(tm.r.Name).Entry}
-	if last.Basis != nil {
-		has.Entry = max(has.Entry, last.Basis.Entry)
+	has := wire.MachineRelease{ReleaseMark: *last.Release, EachEntryNumber: m.Installed(tm.r.Name).EachEntryNumber}
+	if last.ReleaseBasis != nil {
+		has.EachEntryNumber = max(has.EachEntryNumber, last.ReleaseBasis.EachEntryNumber)
 	}
 
 	m.Report.HasReleases = slices.DeleteFunc([]wire.MachineRelease{has}, wire.MachineRelease.IsRemoval)
 	m.Report.Orders = slices.DeleteFunc(m.Report.Orders, func(o wire.OrderRecord) bool { return o.Release.Number <= has.Number })
-	m.Report.RepeatOrders = nil
+	m.Report.RepeatInstallOrders = nil
 	tm.installed[m.ID] = tm.secrets[m.ID+last.ID]
 }
 

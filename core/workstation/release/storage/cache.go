@@ -111,8 +111,8 @@ func (s *Shelf) loadDocuments(ctx context.Context, releases []*history.Release) 
 		}
 	}
 
-	return s.download(ctx, lacking, func(o history.Object, file teamlist.File) error {
-		signer, err := file.Signer()
+	return s.download(ctx, lacking, func(o history.Object, file teamlist.SignedFile) error {
+		signer, err := file.VerifySignature()
 		if err == nil {
 			s.cacheByRelease[o.Release][o.Name] = cachedDocument{File: file, Signer: signer, At: s.listing[o.Name].StoredAt, justDownloaded: true}
 		} else if o.Kind == history.KindIndex { // remember it, or match would take it for a new index and empty the cache every time
@@ -123,7 +123,7 @@ func (s *Shelf) loadDocuments(ctx context.Context, releases []*history.Release) 
 }
 
 // download calls accept() for each object that still exists, and warns about those that accept() refuses.
-func (s *Shelf) download(ctx context.Context, objects []history.Object, accept func(history.Object, teamlist.File) error) error {
+func (s *Shelf) download(ctx context.Context, objects []history.Object, accept func(history.Object, teamlist.SignedFile) error) error {
 	err := depot.ReadMany(ctx, s.Store, namesOfObjects(objects), func(item depot.ShelfItem, file []byte) {
 		o, _ := history.ParseObject(item.Name) // it is one of the objects
 		if err := accept(o, file); err != nil {

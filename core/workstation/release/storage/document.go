@@ -12,11 +12,11 @@ import (
 var errMalformed = errors.New("its content does not match its name")
 
 // OpenDocument verifies and parses an object. It skips unknown fields.
-func OpenDocument[T history.Document](team teamlist.Digest, o history.Object, file teamlist.File) (s history.SignedDoc[T], err error) {
+func OpenDocument[T history.Document](team teamlist.Digest, o history.Object, file teamlist.SignedFile) (s history.SignedDoc[T], err error) {
 	if len(file) > depot.MaxObjectBytes {
 		return s, errMalformed
 	}
-	signer, err := file.Signer()
+	signer, err := file.VerifySignature()
 	if err != nil {
 		return s, err
 	}
@@ -24,10 +24,10 @@ func OpenDocument[T history.Document](team teamlist.Digest, o history.Object, fi
 }
 
 // parseDocument is OpenDocument for a file whose signature is verified.
-func parseDocument[T history.Document](team teamlist.Digest, o history.Object, file teamlist.File, signer string) (history.SignedDoc[T], error) {
+func parseDocument[T history.Document](team teamlist.Digest, o history.Object, file teamlist.SignedFile, signer string) (history.SignedDoc[T], error) {
 	s := history.SignedDoc[T]{Signer: signer}
 	want := history.Header{Kind: history.KindPrefix + o.Kind, Team: team, Release: o.Release, Number: o.Number}
-	if json.Unmarshal(file.Text(), &s.Doc) != nil || s.Doc.DocHeader() != want || want.ObjectOf(file, s.Signer) != o {
+	if json.Unmarshal(file.SignedText(), &s.Doc) != nil || s.Doc.DocHeader() != want || want.ObjectOf(file, s.Signer) != o {
 		return s, errMalformed
 	}
 	return s, nil

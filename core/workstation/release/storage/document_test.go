@@ -26,7 +26,7 @@ const testTeam = teamlist.Digest("sha256:team")
 var testHeader = history.Header{Kind: history.KindPrefix + history.KindVersion, Team: testTeam, Release: "till", Number: 7}
 
 // signed returns a document, and the name that write would give it.
-func signed(t testing.TB, text []byte) (teamlist.File, history.Object) {
+func signed(t testing.TB, text []byte) (teamlist.SignedFile, history.Object) {
 	signer, _ := ssh.NewSignerFromKey(ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)))
 	file, err := teamlist.Sign(append(text, '\n'), testKey{signer})
 	if err != nil {
@@ -62,7 +62,7 @@ func TestDocumentCountsOnlyUnderItsOwnName(t *testing.T) { // R53
 		t.Error("the document counts for another team")
 	}
 
-	changed := teamlist.File(strings.Replace(string(file), "v4", "v5", 1))
+	changed := teamlist.SignedFile(strings.Replace(string(file), "v4", "v5", 1))
 	if _, err := OpenDocument[history.VersionDoc](testTeam, own, changed); err == nil {
 		t.Error("a changed document counts")
 	}

@@ -29,17 +29,17 @@ type EntrySet struct {
 	now     time.Time
 	history.SetID
 
-	ByName       map[string]history.Entry   // by the name of the machine, or by KEY=VALUE; nil until they are read
-	copiesByTag  map[string]*wire.OrderEach // by copyTag; nil until they are read
-	recentCopies map[string]*wire.OrderEach // see history.CopiesDoc.IsRecent
+	ByName       map[string]history.Entry        // by the name of the machine, or by KEY=VALUE; nil until they are read
+	copiesByTag  map[string]*wire.PerMachineFile // by copyTag; nil until they are read
+	recentCopies map[string]*wire.PerMachineFile // see history.CopiesDoc.IsRecent
 	// The next two fields hold what UploadNew has yet to write to the depot.
 	NewEntries map[string]history.Entry
-	newCopies  map[string]*wire.OrderEach
+	newCopies  map[string]*wire.PerMachineFile
 }
 
 // NewEntrySet returns a handle to a set. It reads nothing yet.
 func NewEntrySet(s *Shelf, r *history.Release, id history.SetID, now time.Time) *EntrySet {
-	return &EntrySet{shelf: s, release: r, now: now, SetID: id, NewEntries: map[string]history.Entry{}, newCopies: map[string]*wire.OrderEach{}}
+	return &EntrySet{shelf: s, release: r, now: now, SetID: id, NewEntries: map[string]history.Entry{}, newCopies: map[string]*wire.PerMachineFile{}}
 }
 
 // copyTag returns the key under which a machine's copy of a per-machine file is stored. It is a hash, so it reveals
@@ -69,8 +69,8 @@ func (s *EntrySet) ReadCopies(ctx context.Context) error {
 		return err
 	}
 
-	s.copiesByTag = map[string]*wire.OrderEach{}
-	s.recentCopies = map[string]*wire.OrderEach{}
+	s.copiesByTag = map[string]*wire.PerMachineFile{}
+	s.recentCopies = map[string]*wire.PerMachineFile{}
 	for _, d := range docs {
 		if !s.release.TrustsEntriesFrom(s.SetID, d.Signer) {
 			continue
@@ -187,7 +187,7 @@ func (s *EntrySet) AddMissing(ctx context.Context, dir batch.EachDir) (changed m
 
 // SealedEntry returns a machine's per-machine file, encrypted for that machine, and the file's name. If the depot has
 // no such copy, it makes one, which the next call of UploadNew uploads.
-func (s *EntrySet) SealedEntry(ctx context.Context, to batch.EachReceiver) (each *wire.OrderEach, name string, err error) {
+func (s *EntrySet) SealedEntry(ctx context.Context, to batch.EachReceiver) (each *wire.PerMachineFile, name string, err error) {
 	if err := s.ReadCopies(ctx); err != nil {
 		return nil, "", err
 	}
@@ -217,7 +217,7 @@ func (s *EntrySet) SealedEntry(ctx context.Context, to batch.EachReceiver) (each
 	return each, name, err
 }
 
-func (s *EntrySet) sealCopy(audienceKey orderformat.AudienceKey, name string) (*wire.OrderEach, error) {
+func (s *EntrySet) sealCopy(audienceKey orderformat.AudienceKey, name string) (*wire.PerMachineFile, error) {
 	entry := s.ByName[name]
 	each, err := batch.SealEach(s.EachName, entry.Archive, entry.Digest, audienceKey)
 	if err != nil {
@@ -231,7 +231,7 @@ func (s *EntrySet) sealCopy(audienceKey orderformat.AudienceKey, name string) (*
 
 // storedCopy reports what kind of copy of the named file the depot has for a machine.
 func (s *EntrySet) storedCopy(to batch.EachReceiver, name string) history.CopyKind {
-	fits := func(each *wire.OrderEach) bool { return each != nil && each.Name == s.EachName }
+	fits := func(each *wire.PerMachineFile) bool { return each != nil && each.Name == s.EachName }
 	if fits(s.copiesByTag[copyTag(to.AudienceKey, name)]) {
 		return history.CurrentKeyCopy
 	}
@@ -274,7 +274,7 @@ func (s *EntrySet) UploadNew(ctx context.Context) error {
 	}
 
 	clear(s.NewEntries)
-	for _, part := range splitBySize(s.newCopies, func(e *wire.OrderEach) int { return len(e.Sealed) }) {
+	for _, part := range splitBySize(s.newCopies, func(e *wire.PerMachineFile) int { return len(e.SealedArchive) }) {
 		if err := WriteDocument(ctx, s.shelf, r, history.CopiesDoc{
 			Header: s.shelf.NewHeader(history.KindCopies, r.Name, s.Entries),
 			At:     time.Now().UTC(),
@@ -292,7 +292,7 @@ func (s *EntrySet) UploadNew(ctx context.Context) error {
 // base64-encoded twice and still fit in a depot object.
 const partBytes = 3 << 20
 
-func splitBySize[T history.Entry | *wire.OrderEach](all map[string]T, size func(T) int) (parts []map[string]T) {
+func splitBySize[T history.Entry | *wire.PerMachineFile](all map[string]T, size func(T) int) (parts []map[string]T) {
 	budget := 0
 	for key, value := range all {
 		if budget <= 0 {

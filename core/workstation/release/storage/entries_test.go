@@ -51,7 +51,7 @@ func TestJobPassesOnEntryOfAdmissionFor24Days(t *testing.T) { // R53
 		text, err := json.Marshal(doc)
 		must(err)
 		file, _ := signed(t, text)
-		member, err := file.Signer()
+		member, err := file.VerifySignature()
 		must(err)
 		r.Rights = history.NewRights([]teamlist.Key{{Signer: wire.Signer{Fingerprint: member}}}, nil, nil, now)
 		o := h.ObjectOf(file, member)
@@ -64,7 +64,7 @@ func TestJobPassesOnEntryOfAdmissionFor24Days(t *testing.T) { // R53
 		memberWrites(h, history.CopiesDoc{
 			Header: h,
 			At:     now,
-			Copies: map[string]*wire.OrderEach{copyTag(audienceKey, "kiosk"): {Name: set.EachName, Digest: digest}},
+			Copies: map[string]*wire.PerMachineFile{copyTag(audienceKey, "kiosk"): {Name: set.EachName, Digest: digest}},
 		})
 	}
 

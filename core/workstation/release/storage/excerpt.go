@@ -56,9 +56,9 @@ func isUsable(r *history.Release, v *history.Revision) bool {
 func missingNumbers(r *history.Release) (numbers []int64) {
 	for _, m := range r.Machines {
 		has := m.Installed(r.Name)
-		numbers = append(numbers, has.Number, has.Entry, m.VersionFromFormerID(r.Name).Number)
+		numbers = append(numbers, has.Number, has.EachEntryNumber, m.VersionFromFormerID(r.Name).Number)
 		for _, o := range m.Report.Orders {
-			if history.IsOrderOf(o, r.Name) && releasestate.IsOpen(&o) {
+			if history.IsOrderOf(o, r.Name) && releasestate.IsOrderOpen(&o) {
 				numbers = append(numbers, o.Release.Number)
 			}
 		}

@@ -29,7 +29,7 @@ func TestExcerptFitsOnlyWhileNothingNeedsOldVersions(t *testing.T) { // R53
 		"a machine has a kept version":      {has(wire.MachineRelease{ReleaseMark: mark(2)}), true},
 		"it has one that was gone before":   {has(wire.MachineRelease{ReleaseMark: mark(longLost)}), true},
 		"it has a skipped version":          {has(wire.MachineRelease{ReleaseMark: mark(skipped)}), false},
-		"it has a skipped per-machine file": {has(wire.MachineRelease{ReleaseMark: mark(2), Entry: skipped}), false},
+		"it has a skipped per-machine file": {has(wire.MachineRelease{ReleaseMark: mark(2), EachEntryNumber: skipped}), false},
 		"it awaits a skipped version":       {order(wire.OrderWaiting), false},
 		"that order has expired":            {order(wire.OrderExpired), true},
 		"an unproven version fails":         {func(r *history.Release) { r.Revision(3).State = history.Failed }, true},

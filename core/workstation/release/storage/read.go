@@ -57,13 +57,13 @@ func (s *Shelf) Read(ctx context.Context, names []string) ([]*history.Release, e
 		names = releaseNames(objects, seen)
 	}
 
-	keys := history.NewRights(accepted.Keys, client.Plane.Team().List.Former, history.ListedKeys(accepted), now)
+	keys := history.NewRights(accepted.Keys, client.Plane.Team().List.FormerKeys, history.ListedKeys(accepted), now)
 	var releases []*history.Release
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
 		r := &history.Release{Name: name, Machines: machines, Rights: keys, HasRings: client.Plane.Team().Mode().IsUpgraded(), PlaneHasRings: report.SupportsRings}
-		r.PlaneHasBases = report.SupportsBases
-		r.PlaneHasSwaps = report.SupportsSwaps
-		r.LeftFailing = report.LeftFailing[name]
+		r.PlaneHasBases = report.SupportsOrderBases
+		r.PlaneHasSwaps = report.SupportsMachineSwaps
+		r.LeftFailing = report.VersionsLeftFailing[name]
 		r.SuccessorNameByID = absent
 		r.Reinstalled = client.Reinstalled
 		r.AddObjects(objects)

@@ -122,8 +122,8 @@ func (e *evidenceReader) collectEvidence(ctx context.Context, r *history.Release
 	}
 
 	proving := v.ProvingOrderIDs(live.Round)
-	err = e.client.Results.EachOrder(ctx, wire.OrderFilter{Batch: live.ID, Submitter: live.Submitter}, func(o wire.OrderRecord, _ int) error {
-		found.PlaneReportsFailure = found.PlaneReportsFailure || (o.Failed() && !releasestate.HasExpired(&o))
+	err = e.client.Results.EachOrder(ctx, wire.OrderFilter{BatchID: live.ID, Submitter: live.Submitter}, func(o wire.OrderRecord, _ int) error {
+		found.PlaneReportsFailure = found.PlaneReportsFailure || (o.Failed() && !releasestate.HasOrderExpired(&o))
 		if !slices.Contains(proving, o.ID) {
 			return nil
 		}
@@ -142,7 +142,7 @@ func (e *evidenceReader) collectEvidence(ctx context.Context, r *history.Release
 			return nil
 		}
 
-		if result := (history.SignedResult{Machine: o.Machine, Order: o.ID, Exit: *o.Exit, Proof: o.Proof}); e.isSignedByTeam(ctx, result) {
+		if result := (history.SignedResult{Machine: o.Machine, Order: o.ID, Exit: *o.Exit, Proof: o.ResultProof}); e.isSignedByTeam(ctx, result) {
 			found.SignedResults.Add(result)
 		}
 
@@ -181,5 +181,5 @@ func (e *evidenceReader) verifyResult(ctx context.Context, result history.Signed
 		key, err = p.MachineKeys().SigningKey(result.Machine)
 	}
 
-	return err == nil && key != "" && orderformat.Result{Machine: result.Machine, Order: result.Order, Exit: result.Exit}.SignedBy(key, result.Proof)
+	return err == nil && key != "" && orderformat.Result{MachineID: result.Machine, OrderID: result.Order, ExitStatus: result.Exit}.SignedBy(key, result.Proof)
 }

@@ -32,7 +32,7 @@ func readerOf(t *testing.T, entries string, o wire.OrderRecord) *evidenceReader 
 	roots := string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}))
 	env := map[string]string{"HOME": t.TempDir()}
 	dirs := localstate.DirsOf(func(name string) string { return env[name] })
-	p, err := dirs.SaveLogin(t.Context(), server.URL, roots, "SHA256:x", wire.LoginAnswer{Token: "fs_x", Person: "dana"})
+	p, err := dirs.SaveLogin(t.Context(), server.URL, roots, "SHA256:x", wire.LoginAnswer{SessionToken: "fs_x", Person: "dana"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -75,7 +75,7 @@ func TestOnlyResultsSignedByTeamMachinesCount(t *testing.T) { // R53
 		v := r.Latest()
 		o := wire.OrderRecord{Machine: machine, ID: v.ProvingOrderIDs(0)[0] + c.idSuffix, State: wire.OrderDone, Exit: new(0)}
 		if c.signer != nil {
-			o.Proof, _ = orderformat.Result{Machine: machine, Order: o.ID}.Prove(c.signer, orderformat.Ticket{})
+			o.ResultProof, _ = orderformat.Result{MachineID: machine, OrderID: o.ID}.SignProof(c.signer, orderformat.ResultTicket{})
 		}
 
 		e := readerOf(t, c.entries, o)
@@ -89,7 +89,7 @@ func TestOnlyResultsSignedByTeamMachinesCount(t *testing.T) { // R53
 			t.Errorf("%s: got %d results from the plane, error %v; want %d", name, len(found.SignedResults), err, c.want)
 		}
 
-		claimed := []history.SignedResult{{Machine: machine, Order: o.ID, Proof: o.Proof}}
+		claimed := []history.SignedResult{{Machine: machine, Order: o.ID, Proof: o.ResultProof}}
 		v.JobVerdict = &history.SignedVerdict{Doc: history.VerdictDoc{State: history.Good, Results: claimed}}
 		if got := e.verifyClaim(t.Context(), v); len(got) != c.want {
 			t.Errorf("%s: got %d results from a job's verdict, want %d", name, len(got), c.want)

@@ -48,7 +48,7 @@ func TestRequireFullRejectsLimitedAndForeignKeys(t *testing.T) { // R53
 	for name, listed := range map[string]wire.Signer{
 		"full":        {Fingerprint: own},
 		"orders only": {Fingerprint: own, OrdersOnly: true},
-		"limited":     {Fingerprint: own, OrdersOnly: true, Limits: &wire.SignerLimits{Releases: []string{"till"}}},
+		"limited":     {Fingerprint: own, OrdersOnly: true, Limits: &wire.SignerLimits{PublishableReleases: []string{"till"}}},
 		"foreign":     {Fingerprint: "other"},
 	} {
 		r := &history.Release{Name: "till", Rights: history.Rights{Keys: []teamlist.Key{{Signer: listed}}}}
@@ -78,7 +78,7 @@ func TestJobReadsOnlyFilesOfItsOwnVersion(t *testing.T) { // R53
 	}
 
 	s := &Shelf{Team: new(teamdir.View), Client: &batch.Client{Depot: &localstate.Depot{Key: key}}}
-	job := wire.Signer{Fingerprint: "job", OrdersOnly: true, Limits: &wire.SignerLimits{Releases: []string{"till"}}}
+	job := wire.Signer{Fingerprint: "job", OrdersOnly: true, Limits: &wire.SignerLimits{PublishableReleases: []string{"till"}}}
 	r := &history.Release{Name: "till", Rights: history.Rights{Keys: []teamlist.Key{{Signer: job}, {Signer: wire.Signer{Fingerprint: "member"}}}}}
 	body := &history.Body{Files: &depot.ShelfArchive{Prefix: "files"}, Env: map[string]wire.Exact{"TOKEN": "secret"}}
 	files, _ := json.Marshal(body.Files)

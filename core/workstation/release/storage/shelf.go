@@ -69,7 +69,7 @@ func (s *Shelf) List(ctx context.Context, releases ...string) (objects []history
 // readDocuments reads and verifies objects, without the cache. It skips objects that were just removed, and warns about invalid objects.
 func readDocuments[T history.Document](ctx context.Context, s *Shelf, objects []history.Object) (docs []history.SignedDoc[T], _ error) {
 	opened := map[history.Object]history.SignedDoc[T]{}
-	err := s.download(ctx, objects, func(o history.Object, file teamlist.File) error {
+	err := s.download(ctx, objects, func(o history.Object, file teamlist.SignedFile) error {
 		doc, err := OpenDocument[T](s.Team.Chain.Identity, o, file)
 		if err == nil {
 			opened[o] = doc

@@ -60,7 +60,7 @@ func TestInterruptMarksPartialOutput(t *testing.T) { // R59
 			return w.Run(ctx, targets)
 		})
 
-		if got := doc.Results[0]; doc.Batch != "b" || got.OutputMissing == nil || got.Stdout != "half\n" {
+		if got := doc.Results[0]; doc.BatchID != "b" || got.OutputMissing == nil || got.Stdout != "half\n" {
 			t.Errorf("got %+v, want the batch, the output so far, and output_missing", doc)
 		}
 	})
@@ -95,7 +95,7 @@ func TestInterruptNamesOnlySubmittedBatch(t *testing.T) { // R59
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			doc := abandoned(t, c.targets, func(w *Watch) error { return w.ReportAbandoned(c.targets, context.Canceled) })
-			if doc.Batch != c.batch || doc.Waiting != c.waiting || doc.Results[0].Status != wire.StatusNotBegun {
+			if doc.BatchID != c.batch || doc.Waiting != c.waiting || doc.Results[0].Status != wire.StatusNotBegun {
 				t.Errorf("got %+v, want batch %q, %d waiting, and m0 not begun", doc, c.batch, c.waiting)
 			}
 		})

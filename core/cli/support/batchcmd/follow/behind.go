@@ -13,7 +13,7 @@ import (
 // once per watch.
 func (s *watchRun) explainPacedBatchAhead(ctx context.Context, m *watchedOrder) {
 	own := m.Order
-	isBehind := waitsForAny(own, wire.OrderWaitsTurn, wire.OrderWaitsPaused)
+	isBehind := waitsForAny(own, wire.OrderWaitsTurn, wire.OrderWaitsEarlierPaused)
 	if s.json || s.Report.IsQuiet() || !isBehind || !s.firstTimeFor("batch ahead") {
 		return
 	}
@@ -22,7 +22,7 @@ func (s *watchRun) explainPacedBatchAhead(ctx context.Context, m *watchedOrder) 
 	defer cancel()
 
 	ahead := ""
-	err := s.Plane.EachOrder(ctx, wire.OrderFilter{Machine: m.ID, State: wire.OrderWaiting}, func(o wire.OrderRecord, _ int) error {
+	err := s.Plane.EachOrder(ctx, wire.OrderFilter{MachineID: m.ID, State: wire.OrderWaiting}, func(o wire.OrderRecord, _ int) error {
 		if isEarlierPacedOrder(o, own) {
 			ahead = o.Submitter + ":" + o.Batch
 		}
@@ -44,7 +44,7 @@ func (s *watchRun) explainPacedBatchAhead(ctx context.Context, m *watchedOrder) 
 func isEarlierPacedOrder(o, own wire.OrderRecord) bool {
 	isEarlier := o.ID != own.ID && !o.SubmittedAt.After(own.SubmittedAt.Time)
 	isDue := !waitsForAny(o, wire.OrderNotBefore, wire.OrderOutsideWindow)
-	return isEarlier && isDue && waitsForAny(o, wire.OrderWaitsCanary, wire.OrderWaitsSlot, wire.OrderWaitsSilent)
+	return isEarlier && isDue && waitsForAny(o, wire.OrderWaitsCanary, wire.OrderWaitsSlot, wire.OrderWaitsBatchPaused)
 }
 
 func waitsForAny(o wire.OrderRecord, reasons ...string) bool {

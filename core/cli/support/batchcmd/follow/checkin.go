@@ -60,5 +60,5 @@ func (s *watchRun) awaitsCheckIn(m *watchedOrder) bool {
 	o := m.Order
 	canWake := s.Waker != nil && !m.pickUpFailed && s.Waker.Reaches(m.Machine)
 	isHeld := slices.ContainsFunc(o.WaitsFor, func(reason string) bool { return reason != wire.OrderWaitsCheckIn })
-	return o.State == wire.OrderWaiting && o.Download == nil && !m.agentReportedStart && !m.taskSawEnd && !isHeld && !canWake
+	return o.State == wire.OrderWaiting && o.DownloadProgress == nil && !m.agentReportedStart && !m.taskSawEnd && !isHeld && !canWake
 }

@@ -39,7 +39,7 @@ type DepotReader struct {
 	LookupSigningKey func(machine, batch, order string) (machinekey.Public, error)
 	// LookupOneTimeKeys returns the one-time keys of a machine's admission, to which orders were addressed before it joined. The
 	// function can be nil.
-	LookupOneTimeKeys func(machine string) (join.Keys, error)
+	LookupOneTimeKeys func(machine string) (join.PublicKeys, error)
 	// StoreAdmittedKeys stores the keys that an admitted machine has left at the plane. The function can be nil.
 	StoreAdmittedKeys func(ctx context.Context, machine string) error
 	// NonUploadingMachines has the IDs of the machines that are known to upload nothing.
@@ -312,11 +312,11 @@ func (d *download) awaitNextObject(ctx context.Context) (body []byte, last bool,
 
 // isOrderRunning reports whether the order is still at work, as far as the plane has said.
 func (d *download) isOrderRunning(ctx context.Context) bool {
-	if !wire.OrderEnded(d.order.State) && time.Since(d.orderFetchedAt) >= recordPollInterval {
+	if !wire.IsEndedOrderState(d.order.State) && time.Since(d.orderFetchedAt) >= recordPollInterval {
 		if record, err := d.Plane.Order(ctx, d.order.Machine, d.order.ID); err == nil {
 			d.order = record
 		}
 		d.orderFetchedAt = time.Now()
 	}
-	return !wire.OrderEnded(d.order.State) && !d.order.Silent
+	return !wire.IsEndedOrderState(d.order.State) && !d.order.Silent
 }

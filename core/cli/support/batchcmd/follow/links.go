@@ -223,7 +223,7 @@ func FindOrderSession(ctx context.Context, agent *reach.Agent, order string) (wi
 	if err != nil {
 		return wire.Session{}, err
 	}
-	i := slices.IndexFunc(list.Sessions, func(s wire.Session) bool { return s.Order == order })
+	i := slices.IndexFunc(list.Sessions, func(s wire.Session) bool { return s.OrderID == order })
 	if i < 0 {
 		return wire.Session{}, ErrNoSession
 	}
@@ -256,8 +256,8 @@ func (l *SSHAccess) printOutputFrom(ctx context.Context, one *fanout.MachineCall
 		},
 	})
 	one.StdoutComplete = err == nil && exit.StdoutBytes != nil && *exit.StdoutBytes == one.StdoutBytes
-	if err == nil && exit.Error != "" && exit.EndOffset == 0 { // older agents do not put a start error in the output
-		one.Notef("fleet: %s", exit.Error)
+	if err == nil && exit.StartError != "" && exit.OutputEndOffset == 0 { // older agents do not put a start error in the output
+		one.Notef("fleet: %s", exit.StartError)
 	}
 
 	return at, err

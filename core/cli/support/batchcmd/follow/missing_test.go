@@ -75,7 +75,7 @@ func TestWatchShowsDownload(t *testing.T) {
 			f.after(time.Duration(i)*time.Minute, func() {
 				d.SizeBytes = 5e6
 				f.orders[0].State = wire.OrderRunning
-				f.orders[0].Download = &d
+				f.orders[0].DownloadProgress = &d
 			})
 		}
 

@@ -59,7 +59,7 @@ func (d *DepotReader) hasWholeOutput(ctx context.Context, machine, id string) (b
 	switch {
 	case err != nil:
 		return false, err
-	case !wire.OrderEnded(stream.order.State):
+	case !wire.IsEndedOrderState(stream.order.State):
 		return false, ErrNotUploaded
 	case stream.order.StartedAt == nil: // there is no output
 		return true, nil

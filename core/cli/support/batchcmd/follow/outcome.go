@@ -19,7 +19,7 @@ func ExitCode(o wire.OrderRecord) (int, error) {
 	if o.State == wire.OrderDone && o.Exit != nil {
 		return *o.Exit, nil
 	}
-	if o.MayHaveRun() {
+	if o.OutcomeLostInRestore() {
 		return 0, batch.MayHaveRunError(o)
 	}
 	if o.Code == wire.OrderUnsigned {
@@ -121,7 +121,7 @@ func refusalHints(o wire.OrderRecord) []remedy.Step {
 // awaitsResult reports whether an order has no result to report yet. A successful order stays open while the plane still
 // awaits something from its machine, such as a check-in after a reboot.
 func awaitsResult(o wire.OrderRecord) bool {
-	return !wire.OrderEnded(o.State) || (o.Succeeded() && o.Awaits != "")
+	return !wire.IsEndedOrderState(o.State) || (o.Succeeded() && o.Awaits != "")
 }
 
 // IsStalled reports whether an unfinished order is unlikely to proceed soon: its machine is absent, blocked or silent,
@@ -131,7 +131,7 @@ func IsStalled(o wire.OrderRecord) bool {
 		return o.Silent
 	}
 	return slices.ContainsFunc(o.WaitsFor, func(reason string) bool {
-		return !isTransientWaitReason(reason) && !(o.Repair && wire.YieldsToRepair(reason))
+		return !isTransientWaitReason(reason) && !(o.Repair && wire.IsBypassedByRepair(reason))
 	})
 }
 
@@ -164,7 +164,7 @@ func describeDelay(reason string) string {
 		return "the other machines are waiting for their turn; see fleet help rollouts"
 	case wire.OrderWaitsTurn:
 		return "waiting for an earlier order"
-	case wire.OrderWaitsRelease:
+	case wire.OrderWaitsLaterRelease:
 		return "a later version of the release is pending; this version runs only if that one fails"
 	case wire.CodeBusy, wire.CodeOrderAlone, wire.CodeWorkspaceBusy:
 		return "waiting for other work to finish"

@@ -32,7 +32,7 @@ func (o SSHOrDepotOutput) printAcrossBoots(ctx context.Context, one *fanout.Mach
 		if !hasPhases || record.Silent {
 			break
 		}
-		if unknown != nil || wire.OrderEnded(record.State) {
+		if unknown != nil || wire.IsEndedOrderState(record.State) {
 			left--
 		}
 

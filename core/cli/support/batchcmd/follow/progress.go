@@ -18,7 +18,7 @@ type downloadProgress struct {
 // printDownloadProgress prints a download's progress at every 10%, and why it is stuck, if it is. In a batch larger than
 // maxProgressMachines, it names only one machine per reason.
 func (s *watchRun) printDownloadProgress(m *watchedOrder) {
-	d := m.Order.Download
+	d := m.Order.DownloadProgress
 	if d == nil || s.json {
 		return
 	}

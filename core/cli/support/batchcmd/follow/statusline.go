@@ -25,7 +25,7 @@ func (s *watchRun) showStatus(counts map[string]int) {
 
 	only := s.targets[0]
 	doing := describeActivity(only.Order)
-	if only.agentReportedStart && only.Order.State == wire.OrderWaiting && only.Order.Download == nil { // the plane hears of the start later
+	if only.agentReportedStart && only.Order.State == wire.OrderWaiting && only.Order.DownloadProgress == nil { // the plane hears of the start later
 		doing = "running"
 	}
 	if !only.resultReported {
@@ -60,7 +60,7 @@ var phaseActivities = map[string]string{
 
 func describeActivity(o wire.OrderRecord) string {
 	switch {
-	case o.Download != nil:
+	case o.DownloadProgress != nil:
 		return "downloading"
 	case o.State == wire.OrderWaiting:
 		return "waiting"

@@ -44,24 +44,24 @@ var Now = time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)
 // Rights has a key of each kind. Its fingerprint is its name.
 var Rights = history.NewRights([]teamlist.Key{
 	{Signer: wire.Signer{Fingerprint: "member", Comment: "member"}},
-	LimitedKey("job", wire.SignerLimits{Commands: [][]string{{"deploy"}}, Releases: []string{"till"}}),
-	LimitedKey("uploader", wire.SignerLimits{Commands: [][]string{{"deploy"}}, Releases: []string{"till"}, AllowFiles: true}),
-	LimitedKey("narrowed", wire.SignerLimits{Commands: [][]string{{"true"}}, Releases: []string{"till"}}),
-	LimitedKey("other", wire.SignerLimits{Commands: [][]string{{"deploy"}}, Releases: []string{"site"}}),
-	LimitedKey("expired", wire.SignerLimits{Until: wire.Time{Time: Now}}),
-	LimitedKey("moved", wire.SignerLimits{Commands: [][]string{{"deploy"}}, Releases: []string{"site"}}),
-	LimitedKey("demoted", wire.SignerLimits{Commands: [][]string{{"deploy"}}, Releases: []string{"till"}}),
-	LimitedKey("local", wire.SignerLimits{Commands: [][]string{{"deploy"}}, Releases: []string{"till"}, AllowFiles: true, OnMachines: []string{wire.MachineTag("another")}}),
-	LimitedKey("other-uploader", wire.SignerLimits{Commands: [][]string{{"deploy"}}, Releases: []string{"site"}, AllowFiles: true}),
+	LimitedKey("job", wire.SignerLimits{AllowedCommands: [][]string{{"deploy"}}, PublishableReleases: []string{"till"}}),
+	LimitedKey("uploader", wire.SignerLimits{AllowedCommands: [][]string{{"deploy"}}, PublishableReleases: []string{"till"}, AllowFiles: true}),
+	LimitedKey("narrowed", wire.SignerLimits{AllowedCommands: [][]string{{"true"}}, PublishableReleases: []string{"till"}}),
+	LimitedKey("other", wire.SignerLimits{AllowedCommands: [][]string{{"deploy"}}, PublishableReleases: []string{"site"}}),
+	LimitedKey("expired", wire.SignerLimits{ValidUntil: wire.Time{Time: Now}}),
+	LimitedKey("moved", wire.SignerLimits{AllowedCommands: [][]string{{"deploy"}}, PublishableReleases: []string{"site"}}),
+	LimitedKey("demoted", wire.SignerLimits{AllowedCommands: [][]string{{"deploy"}}, PublishableReleases: []string{"till"}}),
+	LimitedKey("local", wire.SignerLimits{AllowedCommands: [][]string{{"deploy"}}, PublishableReleases: []string{"till"}, AllowFiles: true, OnMachineTags: []string{wire.MachineTagFromAudience("another")}}),
+	LimitedKey("other-uploader", wire.SignerLimits{AllowedCommands: [][]string{{"deploy"}}, PublishableReleases: []string{"site"}, AllowFiles: true}),
 	{Signer: wire.Signer{Fingerprint: "promoted"}},
-}, []teamlist.FormerKey{{Name: "gone", Fingerprint: "gone"}}, []teamlist.Key{
+}, []teamlist.FormerKey{{MemberName: "gone", Fingerprint: "gone"}}, []teamlist.Key{
 	{Signer: wire.Signer{Fingerprint: "demoted"}},
 	{Signer: wire.Signer{Fingerprint: "demoted-and-gone"}},
 	LimitedKey("demoted-and-gone", wire.SignerLimits{}),
 	LimitedKey("promoted", wire.SignerLimits{}),
-	LimitedKey("gone-uploader", wire.SignerLimits{Commands: [][]string{{"deploy"}}, Releases: []string{"till"}, AllowFiles: true}),
+	LimitedKey("gone-uploader", wire.SignerLimits{AllowedCommands: [][]string{{"deploy"}}, PublishableReleases: []string{"till"}, AllowFiles: true}),
 	{Signer: wire.Signer{Fingerprint: "gone"}},
-	LimitedKey("moved", wire.SignerLimits{Commands: [][]string{{"deploy"}}, Releases: []string{"till"}}),
+	LimitedKey("moved", wire.SignerLimits{AllowedCommands: [][]string{{"deploy"}}, PublishableReleases: []string{"till"}}),
 }, Now)
 
 // LimitedKey returns a key whose fingerprint is its name.
