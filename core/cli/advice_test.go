@@ -28,11 +28,11 @@ func everythingWrong(caller advice.Caller, host string) *advice.Facts {
 	m := wire.Machine{ID: troubledID, Name: "box", Owner: "dana", Presence: wire.Present}
 	m.Readiness.Blockers = []wire.Blocker{{Code: "disk_floor", Remedy: "fleet run MACHINE --repair -- rm big"}}
 
-	f := &advice.Facts{Now: time.Now(), Caller: caller, HasDepot: true, CanRelay: true, WaitingCopies: 1,
-		Machines: map[string]wire.Machine{"box": m, troubledID: m}, SSHHostByID: map[string]string{troubledID: host},
-		OpenOrders: map[string][]wire.OrderRecord{troubledID: {{ID: "long", State: wire.OrderRunning}}},
-		DepotUsage: &depot.Usage{SpaceUsage: depot.SpaceUsage{UsedBytes: 9, LimitBytes: 10}}, OutdatedImages: staleimages.Names{Images: names, Admissions: names},
-		Rotations: map[string]wire.MaterialRotation{wire.MaterialTrust: {Stragglers: []wire.RotationStraggler{{Machine: troubledID}}}},
+	f := &advice.Facts{Now: time.Now(), Caller: caller, HasDepot: true, CanRelay: true, CopiesAwaitingApproval: 1,
+		ProblemMachines: map[string]wire.Machine{"box": m, troubledID: m}, SSHHostByID: map[string]string{troubledID: host},
+		OpenOrdersByMachine: map[string][]wire.OrderRecord{troubledID: {{ID: "long", State: wire.OrderRunning}}},
+		DepotUsage:          &depot.Usage{SpaceUsage: depot.SpaceUsage{UsedBytes: 9, LimitBytes: 10}}, OutdatedImages: staleimages.Names{Images: names, Admissions: names},
+		RotationsByKind: map[string]wire.MaterialRotation{wire.MaterialTrust: {Stragglers: []wire.RotationStraggler{{Machine: troubledID}}}},
 	}
 
 	f.Overview = wire.Overview{StoreRollback: &wire.Rollback{}, CannotWriteStore: true, CannotNotify: true, LowDisk: &wire.LowDisk{},
@@ -48,44 +48,44 @@ func everythingWrong(caller advice.Caller, host string) *advice.Facts {
 		f.Overview.Concerns = append(f.Overview.Concerns, wire.Concern{Kind: kind, Count: 1, FirstMachines: box})
 	}
 
-	if caller.Role == wire.RoleOwner {
+	if caller.PlaneRole == wire.RoleOwner {
 		f.Tokens = []wire.Token{{Name: "ci", Scopes: []string{wire.ScopeRead}}}
 	}
-	if !caller.InTeam {
+	if !caller.WorkstationHasTeam {
 		return f
 	}
 
 	key := "SHA256:" + strings.Repeat("A", 43)
-	f.Team = &advice.Team{Forked: true, WorkstationsWithoutKey: 1, ExpiringKeys: []team.KeyExpiry{{Name: "stu", Until: wire.Time{Time: f.Now}}}}
-	f.Team.StaleAccess = team.StaleAccess{OtherSide: names, IDsByContestedName: map[string][]string{"db": {troubledID, "m_new"}},
-		NotInTeam: box, OlderAgents: names, NotAtPlane: []string{troubledID}, Readmittable: []string{"m_forgottenaaaaaaa"}, Revived: []string{troubledID},
-		FormerKeys:    []team.FormerKey{{Person: "ira", Fingerprint: key, Still: names, Logins: names, Plane: "ira"}},
-		Unexplained:   []team.UnexplainedKey{{Fingerprint: key, Machines: names}},
-		LabelDisputes: []team.LabelDispute{{Machine: troubledID, Name: "box", Plane: map[string]string{"site": "moor"}}},
+	f.Team = &advice.Team{Forked: true, WorkstationsWithoutKey: 1, ExpiringKeys: []team.KeyExpiry{{MemberName: "stu", Until: wire.Time{Time: f.Now}}}}
+	f.Team.StaleAccess = team.StaleAccess{OtherSideMachines: names, IDsByContestedName: map[string][]string{"db": {troubledID, "m_new"}},
+		MachinesNotInTeam: box, OlderAgentMachines: names, IDsNotAtPlane: []string{troubledID}, ReadmittableIDs: []string{"m_forgottenaaaaaaa"}, RevivedMachineIDs: []string{troubledID},
+		FormerKeys:         []team.LingeringKey{{Person: "ira", Fingerprint: key, StillAcceptedBy: names, MachinesWithLogins: names, PlaneUser: "ira"}},
+		UnexplainedSigners: []team.UnexplainedSigner{{Fingerprint: key, Machines: names}},
+		LabelDisputes:      []team.LabelDispute{{MachineID: troubledID, MachineName: "box", PlaneLabels: map[string]string{"site": "moor"}}},
 	}
 
 	f.Releases = []planner.Summary{
-		{Name: "tide", OutdatedMachines: names, UnsentRevisions: []planner.UnsentRevision{{Version: "v3"}, {Version: "v1", RepeatArgs: []string{"release", "back", "tide"}}},
+		{Name: "tide", MachinesToCancelOrRemove: names, UnsentRevisions: []planner.UnsentRevision{{Version: "v3"}, {Version: "v1", RepeatArgs: []string{"release", "back", "tide"}}},
 			HaltedVersions: []planner.HaltedVersion{{
-				Version:         "v2",
-				WaitingMachines: names,
-				CanSync:         true,
-				Rollback:        &planner.RollbackHint{From: "v2", To: "v1", Machines: names, Args: []string{"tide"}},
+				Version:           "v2",
+				WaitingMachines:   names,
+				CanForceWithAgain: true,
+				RollbackHint:      &planner.RollbackHint{From: "v2", To: "v1", Machines: names, Args: []string{"tide"}},
 			}},
-			Machines: []planner.MachineSummary{{Name: "a", ForeignEntry: "site=moor"}, {Name: "b", ForeignEntry: "site=moor", Remedy: planner.RemedySync}}},
-		{Name: "held", BackTo: "v1", Problem: &wire.ErrorDetail{Code: history.CodeHeld}},
-		{Name: "open", Problem: &wire.ErrorDetail{Code: history.CodeUndecided},
+			Machines: []planner.MachineSummary{{Name: "a", ForeignEntryName: "site=moor"}, {Name: "b", ForeignEntryName: "site=moor", RemedyKind: planner.RemedySync}}},
+		{Name: "held", RollBackTo: "v1", BlockingProblem: &wire.ErrorDetail{Code: history.CodeHeld}},
+		{Name: "open", BlockingProblem: &wire.ErrorDetail{Code: history.CodeUndecided},
 			ProblemSteps: []remedy.Step{remedy.Remove("if it is not good", "order", "cancel", "dana:v2").Destroying("its orders")}},
 		{Name: "till", RollbackArgs: []string{"till", "c"}, Machines: []planner.MachineSummary{
-			{Name: "a", Remedy: planner.RemedySync}, {Name: "b", Remedy: planner.RemedyFailed}, {Name: "c", Remedy: planner.RemedyBack},
-			{ID: troubledID, Name: "box", State: releasestate.Unhealthy, Remedy: planner.RemedyAgain,
-				Rollback: &planner.RollbackHint{From: "v2", To: "v1", Machines: names, Args: []string{"till", "-l", "ring=beta"}}}}},
+			{Name: "a", RemedyKind: planner.RemedySync}, {Name: "b", RemedyKind: planner.RemedyFailed}, {Name: "c", RemedyKind: planner.RemedyBack},
+			{ID: troubledID, Name: "box", State: releasestate.Unhealthy, RemedyKind: planner.RemedyAgain,
+				RollbackHint: &planner.RollbackHint{From: "v2", To: "v1", Machines: names, Args: []string{"till", "-l", "ring=beta"}}}}},
 	}
 
 	return f
 }
 
-var adviceAdmin = advice.Caller{Name: "dana", Role: wire.RoleOwner, InTeam: true, IsMember: true, IsAdmin: true}
+var adviceAdmin = advice.Caller{Name: "dana", PlaneRole: wire.RoleOwner, WorkstationHasTeam: true, IsFullMember: true, IsAdmin: true}
 
 func containsAny(line string, parts ...string) bool {
 	return slices.ContainsFunc(parts, func(part string) bool { return strings.Contains(line, part) })
@@ -104,10 +104,10 @@ func TestAdviceFitsRightsOfCaller(t *testing.T) {
 		may    func(line string) bool
 	}{
 		"administrator":         {adviceAdmin, func(string) bool { return true }},
-		"operator":              {advice.Caller{Name: "mo", Role: wire.RoleOperator, InTeam: true, IsMember: true}, isNotForOwners},
-		"viewer or limited key": {advice.Caller{Name: "stu", Role: wire.RoleLimited, InTeam: true}, onlyReads},
+		"operator":              {advice.Caller{Name: "mo", PlaneRole: wire.RoleOperator, WorkstationHasTeam: true, IsFullMember: true}, isNotForOwners},
+		"viewer or limited key": {advice.Caller{Name: "stu", PlaneRole: wire.RoleLimited, WorkstationHasTeam: true}, onlyReads},
 		"token":                 {advice.Caller{Name: "ci"}, func(line string) bool { return onlyReads(line) || containsAny(line, "--status") }},
-		"operator without a team": {advice.Caller{Name: "mo", Role: wire.RoleOperator},
+		"operator without a team": {advice.Caller{Name: "mo", PlaneRole: wire.RoleOperator},
 			func(line string) bool { return isNotForOwners(line) && !containsAny(line, "team", "retry") }},
 	} {
 		for _, host := range []string{"", "pi@box"} {
@@ -164,7 +164,7 @@ func TestAdviceRestsOnNoOldCopyOfTeam(t *testing.T) {
 
 func TestPlaneCannotWidenCommandOfAdvice(t *testing.T) {
 	for _, name := range []string{"--all", "*", "a,b"} {
-		f := &advice.Facts{Caller: adviceAdmin, Machines: map[string]wire.Machine{name: {ID: troubledID}}}
+		f := &advice.Facts{Caller: adviceAdmin, ProblemMachines: map[string]wire.Machine{name: {ID: troubledID}}}
 		f.Overview.Concerns = []wire.Concern{{Kind: wire.ConcernSilent, Count: 1, FirstMachines: []wire.MachineSortKey{{Name: name, ID: troubledID}}}}
 		for _, s := range f.Items()[0].Steps {
 			if strings.Contains(s.Command, name) {
@@ -204,11 +204,11 @@ func TestEveryCommandOfAdviceParses(t *testing.T) {
 
 func TestAbsentMachineWithRemovedKeyHasWayOut(t *testing.T) {
 	f := &advice.Facts{
-		Caller:   adviceAdmin,
-		Team:     new(advice.Team),
-		Machines: map[string]wire.Machine{"box": {ID: troubledID, Name: "box", Presence: wire.Absent}},
+		Caller:          adviceAdmin,
+		Team:            new(advice.Team),
+		ProblemMachines: map[string]wire.Machine{"box": {ID: troubledID, Name: "box", Presence: wire.Absent}},
 	}
-	f.Team.FormerKeys = []team.FormerKey{{Maybe: []string{"box"}}}
+	f.Team.FormerKeys = []team.LingeringKey{{MaybeAcceptedBy: []string{"box"}}}
 	if steps := f.Items()[0].Steps; len(steps) != 3 || steps[1].WhoToAsk == "" || steps[2].Command != "fleet delete "+troubledID {
 		t.Error(steps)
 	}
@@ -219,7 +219,7 @@ func TestRetryIsOfferedToThoseWhoCanDoIt(t *testing.T) {
 	member.LimitedUsers = []string{"pull"}
 	member.FormerUsers = []string{"ira"}
 
-	job := advice.Caller{Name: "pull", Role: wire.RoleLimited, InTeam: true}
+	job := advice.Caller{Name: "pull", PlaneRole: wire.RoleLimited, WorkstationHasTeam: true}
 	for _, c := range []struct {
 		caller    advice.Caller
 		submitter string
@@ -248,7 +248,7 @@ func TestRetryIsNotOfferedAfterCommandIsForgotten(t *testing.T) {
 func TestRemedyOfMachineFitsItsLink(t *testing.T) {
 	for host, want := range map[string]string{"pi@box": "fleet install pi@box", "": "suggests: without SSH: fleet run box"} {
 		f := everythingWrong(adviceAdmin, host)
-		f.Machines[troubledID].Readiness.Blockers[0].Remedy = "fleet install HOST; without SSH: fleet run MACHINE -- mend"
+		f.ProblemMachines[troubledID].Readiness.Blockers[0].Remedy = "fleet install HOST; without SSH: fleet run MACHINE -- mend"
 		if text := fmt.Sprint(f.Items()); !strings.Contains(text, want) || strings.Contains(text, "HOST") {
 			t.Error(text)
 		}
@@ -264,7 +264,7 @@ func TestFailedSyncOfOlderFleetIsOfferedSync(t *testing.T) {
 }
 
 func TestOtherProblemDoesNotHideThatReleaseIsHeld(t *testing.T) {
-	f := advice.Facts{Releases: []planner.Summary{{Name: "till", HeldReason: "v2 is held", Problem: &wire.ErrorDetail{Code: history.CodeUndecided}}}}
+	f := advice.Facts{Releases: []planner.Summary{{Name: "till", HeldReason: "v2 is held", BlockingProblem: &wire.ErrorDetail{Code: history.CodeUndecided}}}}
 	if text := fmt.Sprint(f.Items()); !strings.Contains(text, "v2 is held") {
 		t.Error(text)
 	}

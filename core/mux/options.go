@@ -21,7 +21,7 @@ func OptionsOf(c *factory.Call) (Options, error) {
 	}
 
 	d := c.Factory.Dirs
-	dir, err := d.Runtime()
+	dir, err := d.SocketDir()
 	if err != nil {
 		return Options{}, err
 	}
@@ -33,7 +33,7 @@ func OptionsOf(c *factory.Call) (Options, error) {
 
 	o := Options{FleetHostPath: program, ClientVersion: c.Version, SharedSocket: clipath.MuxSocket(c.Getenv, dir, program),
 		Private: cmdflags.GlobalsOf(c.Call).NoMux, MayStartShared: hasTerminal(), Stderr: c.Stderr.Raw()}
-	if d.Job != nil { // the shared connections belong to the account's owner
+	if d.JobInvitation != nil { // the shared connections belong to the account's owner
 		o.Private = true
 		o.PrivateEnv = []string{"XDG_STATE_HOME=" + filepath.Dir(state), factory.InviteVariable + "="}
 		o.SharedSocket = filepath.Join(dir, "mux-job.sock") // nothing listens there, so the job cannot stop the owner's mux

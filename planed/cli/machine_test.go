@@ -125,7 +125,7 @@ func TestAmbiguousNameCountsAllMachines(t *testing.T) {
 	}
 
 	for _, word := range []string{"web", "we"} {
-		_, err := lookup.AtPlane(t.Context(), owner, word, false)
+		_, err := lookup.FindAtPlane(t.Context(), owner, word, false)
 		if f := fault.Of(err); f == nil || f.Code != "ambiguous" ||
 			!strings.Contains(f.Msg, "matches 103 machines") || !strings.HasSuffix(f.Msg, ", and 3 more") {
 			t.Errorf("%s: AtPlane: got %v, want an ambiguity that counts 103 machines and omits 3", word, err)

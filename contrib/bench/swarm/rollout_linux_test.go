@@ -72,7 +72,7 @@ func newRollout(t testing.TB, n, replicas int, interval time.Duration, run func(
 	known, err := localstate.DirsOf(r.getenv).OpenPlane("")
 	r.ok(err)
 	for _, m := range r.swarm.Machines {
-		r.ok(known.MachineKeys().SaveAudienceKey(m.ID, localstate.AudienceKey{Value: m.Address().String()}))
+		r.ok(known.MachineKeys().SaveAudienceKey(m.ID, localstate.AudienceKeyRecord{Value: m.Address().String()}))
 	}
 
 	r.awaitPresent(n)

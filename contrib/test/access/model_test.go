@@ -87,21 +87,21 @@ func (l limits) drawWork(r *rand.Rand) (w orderspec.Work, inside bool) {
 	inside = slices.Contains(l.commands, text) || slices.Contains(l.scripts, text)
 	if r.IntN(3) == 0 {
 		path := one(r, paths...)
-		w.Fetch = []wire.Exact{wire.Exact(path[0])}
+		w.FetchPaths = []wire.Exact{wire.Exact(path[0])}
 		inside = (inside || text == "true") && slices.Contains(l.dirs, path[1])
 	}
 
 	switch r.IntN(12) {
 	case 0, 1:
 		w.Release = &wire.ReleaseMark{Name: one(r, releases...), Version: one(r, "v1", "v2", ""), Number: today.UnixMilli()}
-		return w, inside && w.Fetch == nil && w.Release.Version != "" && slices.Contains(l.releases, w.Release.Name)
+		return w, inside && w.FetchPaths == nil && w.Release.Version != "" && slices.Contains(l.releases, w.Release.Name)
 	case 2, 3:
-		w.Files = batch.NewLocalFiles("/build").Names()
+		w.Files = batch.NewLocalFiles("/build").BaseNames()
 		return w, inside && l.files && w.Script != nil
 	case 4:
 		w.Dir = "/etc"
 	case 5:
-		w.Repair = true
+		w.IsRepair = true
 	case 6:
 		w.Argv = append(w.Argv, "--force")
 	default:
@@ -114,8 +114,8 @@ func (l limits) drawWork(r *rand.Rand) (w orderspec.Work, inside bool) {
 // orderOf returns the order for some work, without its machine.
 func orderOf(w orderspec.Work) wire.Order {
 	grant := wire.DepotGrant{URL: "https://depot.example", Token: "token", ValidUntil: wire.HashedTime{Time: today}}
-	o := wire.Order{Argv: w.Argv, Script: w.Script, Dir: w.Dir, Repair: w.Repair, Release: w.Release,
-		Depot: &wire.OrderDepot{DepotGrant: grant, Readers: []string{"reader"}, Fetch: w.Fetch}}
+	o := wire.Order{Argv: w.Argv, Script: w.Script, Dir: w.Dir, Repair: w.IsRepair, Release: w.Release,
+		Depot: &wire.OrderDepot{DepotGrant: grant, Readers: []string{"reader"}, Fetch: w.FetchPaths}}
 	if w.Files != nil {
 		o.Depot.Files = new(wire.OrderFiles)
 	}
@@ -124,13 +124,17 @@ func orderOf(w orderspec.Work) wire.Order {
 
 // documents has the changes of the directory that the key tries to sign.
 var documents = []func(teamdir.Writer){
-	func(w teamdir.Writer) { check(w.AddKey(string(job), teamdir.KindKey, emergency.key().PublicKey)) },
-	func(w teamdir.Writer) { check(w.AddKey(string(job), teamdir.KindKey, stranger.key().PublicKey)) },
 	func(w teamdir.Writer) {
-		check(w.AddKey(string(job), teamdir.KindComputer, must(depot.NewAgeKey()).PublicKey()))
+		check(w.WriteKeyAddition(string(job), teamdir.KindKey, emergency.key().PublicKey))
 	},
 	func(w teamdir.Writer) {
-		must(w.WriteChanges(teamdir.Settings{Plane: "https://other.example", Pin: "system"}, nil))
+		check(w.WriteKeyAddition(string(job), teamdir.KindKey, stranger.key().PublicKey))
+	},
+	func(w teamdir.Writer) {
+		check(w.WriteKeyAddition(string(job), teamdir.KindComputer, must(depot.NewAgeKey()).PublicKey()))
+	},
+	func(w teamdir.Writer) {
+		must(w.WriteChanges(teamdir.Settings{PlaneURL: "https://other.example", PlaneCAPin: "system"}, nil))
 	},
 	func(w teamdir.Writer) {
 		must(w.WriteChanges(teamdir.Settings{}, []teamdir.Machine{{ID: wire.NewMachineID(), Name: "planted"}}))
@@ -139,7 +143,7 @@ var documents = []func(teamdir.Writer){
 }
 
 func addJob(w teamdir.Writer, keys []wire.Signer) {
-	list := must(team.Addition{Name: string(job)}.NextList(&w.Accepted.View, keys))
+	list := must(team.Addition{MemberName: string(job)}.NextList(&w.Accepted.View, keys))
 	must(w.ReplaceList(list.Roster, true))
 }
 
@@ -187,7 +191,7 @@ func (m *model) sync() {
 
 func (m *model) remove() {
 	w := m.computer.writer()
-	list, _, err := (&team.Removal{Name: string(job)}).NextList(&w.Accepted.View, time.Now())
+	list, _, err := (&team.Removal{MemberName: string(job)}).NextList(&w.Accepted.View, time.Now())
 	must(w.ReplaceList(must(list, err).Roster, true))
 	m.removed = true
 	m.sync()
@@ -231,8 +235,8 @@ func (m *model) sendsOrders(count int) {
 
 		// A member's computer has signed the same work while the key still counted.
 		adopted := batch.Job{Work: work}
-		got := adopted.Confine(m.key, today) == nil && machine.starts(orderOf(adopted.Work), admin, now)
-		if got != (want && work.Fetch == nil) {
+		got := adopted.CheckAndApplyLimits(m.key, today) == nil && machine.starts(orderOf(adopted.Work), admin, now)
+		if got != (want && work.FetchPaths == nil) {
 			m.t.Fatalf("with %+v and a member's signature, %s at %s starts %+v: %t", l, machine.Name, now, work, got)
 		}
 	}

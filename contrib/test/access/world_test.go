@@ -68,13 +68,13 @@ func newComputer(t *testing.T) computer {
 	return c
 }
 
-func (c computer) read() *teamdir.Accepted {
-	return must(teamdir.Read(c.dir, teamdir.InitialState(string(c.pin))))
+func (c computer) read() *teamdir.AcceptedState {
+	return must(teamdir.ReadAndVerify(c.dir, teamdir.InitialAcceptedState(string(c.pin))))
 }
 
 func (c computer) writer() teamdir.Writer {
 	accepted := c.read()
-	return teamdir.Writer{Accepted: accepted, Key: admin, ComputerKey: c.own.PublicKey(), TeamKeys: accepted.OpenTeamKeys(c.own, nil)}
+	return teamdir.Writer{Accepted: accepted, SigningKey: admin, WorkstationAgeKey: c.own.PublicKey(), TeamKeys: accepted.OpenTeamKeys(c.own, nil)}
 }
 
 // forge lets the administrator make a change in a copy of the directory. It puts the new files into the real directory with

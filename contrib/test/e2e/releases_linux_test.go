@@ -158,7 +158,7 @@ func (s *shops) till() planner.Summary {
 func (s *shops) awaitTill(good string, counts planner.Counts) {
 	s.t.Helper()
 	s.poll("the release", func() error {
-		if got := s.till(); got.Good == nil || got.Good.Version != good || got.Counts != counts {
+		if got := s.till(); got.LatestGood == nil || got.LatestGood.Version != good || got.Counts != counts {
 			return fmt.Errorf("want %s and %+v: %s", good, counts, s.mo.must("fleet", "release", "ls", "till"))
 		}
 		return nil

@@ -94,7 +94,7 @@ func (s *shops) keepsVersionOfJob() {
 
 // laptopCatchesUpInWindow starts the laptop twelve hours before its window, and then lets that time pass in its zone.
 func (s *shops) laptopCatchesUpInWindow() {
-	if o := s.order("kiosk-2/" + s.till().Machines[1].Order); time.Until(o.ExpiresAt.Time) < 29*24*time.Hour {
+	if o := s.order("kiosk-2/" + s.till().Machines[1].OpenOrFailedOrder); time.Until(o.ExpiresAt.Time) < 29*24*time.Hour {
 		s.t.Errorf("the order waits only until %v", o.ExpiresAt)
 	}
 	if err := s.far.Start(s.t.Context()); err != nil {
@@ -135,10 +135,10 @@ func TestVersionsThatReleaseHasEndedStayEnded(t *testing.T) { // R53
 		till := (&shops{world: w, mo: &computer{world: w}}).till()
 		var got []string
 		for _, m := range till.Machines {
-			got = append(got, fmt.Sprint(m.Name, " ", m.Target, " ", m.OnItsWay))
+			got = append(got, fmt.Sprint(m.Name, " ", m.TargetVersion, " ", m.OrderOnItsWay))
 		}
-		if want := []string{"pilot v2 true", "web v4 false"}; !slices.Equal(got, want) || till.Problem != nil {
-			t.Errorf("want %q, got %q and %v", want, got, till.Problem)
+		if want := []string{"pilot v2 true", "web v4 false"}; !slices.Equal(got, want) || till.BlockingProblem != nil {
+			t.Errorf("want %q, got %q and %v", want, got, till.BlockingProblem)
 		}
 		w.fails(9, "version_not_good", "release", "promote", "till=v1", "--json")
 		w.fails(3, "too old", "release", "sync", "till", "--again", "web")

@@ -146,7 +146,7 @@ func (p proxyCall) AsOrder(agent wire.MachineAgent) (agentmaint.Order, error) {
 	}
 
 	order.InTurn = false
-	order.Repair = true
+	order.IsRepair = true
 	return order, agentmaint.RequireMaintenanceOrders(agent)
 }
 

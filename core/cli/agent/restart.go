@@ -56,7 +56,7 @@ func (r restartChange) OverSSH(ctx context.Context, one *fanout.MachineCall) (fa
 func (restartChange) AsOrder(agent wire.MachineAgent) (agentmaint.Order, error) {
 	order := agentmaint.AgentdOrder("restart")
 	order.InTurn = false
-	order.Repair = true
+	order.IsRepair = true
 	return order, agentmaint.RequireMaintenanceOrders(agent)
 }
 

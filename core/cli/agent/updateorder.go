@@ -125,7 +125,7 @@ func (p *updatePlan) addScriptAndArtifact(order *agentmaint.Order, agent wire.Ma
 
 	work := agentmaint.ShellOrder(script, args...).Work
 	work.Replaces = order.Replaces
-	work.Alone = !p.opts.ignoreSessions
+	work.RunAlone = !p.opts.ignoreSessions
 	order.Work = work
 	order.LocalFiles = batch.NewLocalFiles(manifest, manifest+".sig", archive)
 	return nil

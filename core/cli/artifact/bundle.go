@@ -102,7 +102,7 @@ func (opts *bundleOptions) run(ctx context.Context, e *installenv.Env, c *factor
 		if err := addImageSecretsAndRecord(ctx, c, p, opts.imageName, &b); err != nil {
 			return err
 		}
-		if err := p.Admissions().SaveImageBuild(opts.imageName, localstate.ImageBuild{OS: opts.goos, Arch: opts.goarch, Out: filepath.Base(out)}); err != nil {
+		if err := p.Admissions().SaveImageBuild(opts.imageName, localstate.ImageBuild{OS: opts.goos, Arch: opts.goarch, OutFileName: filepath.Base(out)}); err != nil {
 			return err
 		}
 	}

@@ -39,12 +39,12 @@ func TestBundlePinsRootThatPlaneUses(t *testing.T) {
 
 	pin := fmt.Sprintf("sha256:%x", sha256.Sum256(plane.Certificate().RawSubjectPublicKeyInfo))
 	for roots, want := range map[string]string{used: pin, used + other: pin, other + used: pin, planeclient.SystemRoots: ""} {
-		if got, err := localstate.CurrentPin(t.Context(), plane.URL, roots); got != want || err != nil {
+		if got, err := localstate.ActiveRootPin(t.Context(), plane.URL, roots); got != want || err != nil {
 			t.Errorf("got the pin %q (%v), want %q", got, err, want)
 		}
 	}
 
-	if got, err := localstate.CurrentPin(t.Context(), plane.URL, other+other); err == nil {
+	if got, err := localstate.ActiveRootPin(t.Context(), plane.URL, other+other); err == nil {
 		t.Errorf("the plane uses none of the roots, but the pin is %q", got)
 	}
 }

@@ -26,7 +26,7 @@ func (opts *bundleOptions) checkImageFlags(p *localstate.Plane) error {
 	case opts.signersFile != "":
 		return fault.Usagef("cannot use --signers with --image: an image always uses the team's signers")
 	}
-	return team.RequireImages(p)
+	return team.RequireImageSupport(p)
 }
 
 // addImageSecretsAndRecord puts the secrets of a new image into a bundle, and records the image for the team.

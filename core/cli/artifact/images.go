@@ -58,8 +58,8 @@ func showImages(ctx context.Context, c *factory.Call, p *localstate.Plane) error
 		if i.Retired {
 			state = "retired"
 		}
-		doc.Images = append(doc.Images, imageDoc{i.Name, wire.Time{Time: i.Made}, i.By, i.Retired})
-		grid.Add(termtable.PlainCells(i.Name, i.Made.Local().Format(time.DateTime), i.By, state)...)
+		doc.Images = append(doc.Images, imageDoc{i.Name, wire.Time{Time: i.MadeAt}, i.MadeBy, i.Retired})
+		grid.Add(termtable.PlainCells(i.Name, i.MadeAt.Local().Format(time.DateTime), i.MadeBy, state)...)
 	}
 
 	if c.WantsJSON() {

@@ -39,7 +39,7 @@ func runVerify(ctx context.Context, c *factory.Call, opts verifyOptions) error {
 
 	var chain auditChain
 	if !opts.ignoresLastRun {
-		chain.lastRunHead = plane.AuditHead()
+		chain.lastRunHead = plane.VerifiedAuditHead()
 	}
 	last, err := client.EachAuditEntry(ctx, planeclient.AuditFilter{}, func(e wire.AuditEntry, _ int) error { return chain.verifyNext(e) })
 	if err != nil {
@@ -48,7 +48,7 @@ func runVerify(ctx context.Context, c *factory.Call, opts verifyOptions) error {
 	if err := chain.verifyComplete(last); err != nil {
 		return err
 	}
-	if err := plane.SetAuditHead(ctx, chain.verifiedHead); err != nil {
+	if err := plane.SetVerifiedAuditHead(ctx, chain.verifiedHead); err != nil {
 		return err
 	}
 	return printVerified(c.Call, chain)

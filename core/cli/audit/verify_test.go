@@ -50,15 +50,15 @@ func TestAuditVerifyFindsEveryChange(t *testing.T) {
 				t.Fatalf("audit verify: got exit %v, stderr %q; want exit 0", exit, errOut)
 			}
 
-			before := p.State().AuditHead()
+			before := p.State().VerifiedAuditHead()
 			p.Lock()
 			tt.change(p)
 			p.Unlock()
 
 			_, errOut, exit := p.Run("audit", "verify")
 			if tt.words == "" {
-				if exit != 0 || p.State().AuditHead().Seq != uint64(len(p.Audit)) {
-					t.Errorf("exit %d, %+v: %s", exit, p.State().AuditHead(), errOut)
+				if exit != 0 || p.State().VerifiedAuditHead().Seq != uint64(len(p.Audit)) {
+					t.Errorf("exit %d, %+v: %s", exit, p.State().VerifiedAuditHead(), errOut)
 				}
 				return
 			}
@@ -66,7 +66,7 @@ func TestAuditVerifyFindsEveryChange(t *testing.T) {
 			if exit != fault.Failure || !strings.Contains(errOut, tt.words) {
 				t.Errorf("exit %d: %s", exit, errOut)
 			}
-			if p.State().AuditHead() != before {
+			if p.State().VerifiedAuditHead() != before {
 				t.Error("the head of a chain that does not hold was remembered")
 			}
 		})
@@ -80,7 +80,7 @@ func TestAuditVerifyResetAcceptsRestoredChain(t *testing.T) {
 	if _, _, exit := p.Run("audit", "verify"); exit != fault.Failure {
 		t.Fatalf("audit verify: got exit %v, want fault.Failure", exit)
 	}
-	if _, errOut, exit := p.Run("audit", "verify", "--reset"); exit != 0 || p.State().AuditHead().Seq != 2 {
+	if _, errOut, exit := p.Run("audit", "verify", "--reset"); exit != 0 || p.State().VerifiedAuditHead().Seq != 2 {
 		t.Fatalf("audit verify --reset: got exit %v, stderr %q; want exit 0 and audit head 2", exit, errOut)
 	}
 }

@@ -101,7 +101,7 @@ func cmdAddress(ts *testscript.TestScript, neg bool, args []string) {
 				return err
 			}
 			audienceKey := orderformat.AudienceKey{Audience: secret.FromString(name).Digest().Hex(), EncryptionKey: key.Recipient()}
-			if err := state.MachineKeys().SaveAudienceKey(p.machines[name].id, localstate.AudienceKey{Name: name, Value: audienceKey.String()}); err != nil {
+			if err := state.MachineKeys().SaveAudienceKey(p.machines[name].id, localstate.AudienceKeyRecord{MachineName: name, Value: audienceKey.String()}); err != nil {
 				return err
 			}
 		}

@@ -127,7 +127,7 @@ func (p *plane) addKiosk(ctx context.Context, getenv func(string) string, name s
 		return err
 	}
 
-	return errors.Join(state.MachineKeys().SaveAudienceKey(id, localstate.AudienceKey{Name: name, Value: k.audienceKey.String()}),
+	return errors.Join(state.MachineKeys().SaveAudienceKey(id, localstate.AudienceKeyRecord{MachineName: name, Value: k.audienceKey.String()}),
 		state.MachineKeys().SaveSigningKey(id, k.signing.Public()),
 		p.checkIn(ctx, name, k.checkBody()))
 }

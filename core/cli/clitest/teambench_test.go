@@ -29,10 +29,10 @@ func BenchmarkTeamInDepot(b *testing.B) {
 	fleet := teamWithReleases(b, dir, 0, 0)
 	dirs := localstate.DirsOf(func(name string) string { return map[string]string{"HOME": dir + "/home"}[name] })
 	v := orPanic(dirs.CachedTeamView(dir + "/team"))
-	state := orPanic(dirs.TeamStateDir(v.List.Team))
+	state := orPanic(dirs.TeamStateDir(v.MemberList.TeamID))
 	outbox := teamdir.Outbox(filepath.Join(state, localstate.TeamOutboxDir))
 	key := benchKey{orPanic(ssh.ParsePrivateKey(orPanic(os.ReadFile(dir + "/key"))))}
-	growTeam(teamdir.Writer{Accepted: orPanic(teamdir.Read(v.Dir, teamdir.InitialState(v.ListDigest))), Key: key, BeforeWrite: outbox.Add})
+	growTeam(teamdir.Writer{Accepted: orPanic(teamdir.ReadAndVerify(v.Dir, teamdir.InitialAcceptedState(v.ListDigest))), SigningKey: key, BeforeWrite: outbox.Add})
 	fleet("team", "save")
 
 	b.Run("nothing new", func(b *testing.B) {
@@ -43,10 +43,10 @@ func BenchmarkTeamInDepot(b *testing.B) {
 				start := time.Now()
 				remote := depot.BuiltIn{
 					Client: depot.NewClient(v.Settings.Depot.URL, v.Settings.Depot.Pin, depot.Route{}),
-					Pass:   orPanic(dirs.TeamPass(v.List.Team, nil)),
+					Pass:   orPanic(dirs.TeamDepotPass(v.MemberList.TeamID, nil)),
 				}
 				mirror := teamdir.Mirror{Dir: v.Dir, LedgerPath: filepath.Join(state, localstate.TeamLedgerFile), Outbox: outbox, Remote: remote}
-				if !orPanic(mirror.IsCurrent(b.Context(), v)) {
+				if !orPanic(mirror.IsInSync(b.Context(), v)) {
 					b.Fatal("the directory is not current")
 				}
 				remote.Close()
@@ -95,7 +95,7 @@ func growTeam(w teamdir.Writer) {
 				Keys: []string{signerfile.FullAccessSigner(orPanic(ssh.NewPublicKey(public))).PublicKey},
 			})
 		}
-		head = orPanic(teamlist.SignList(list, w.Key, head))
+		head = orPanic(teamlist.SignList(list, w.SigningKey, head))
 		files = append(files, head.File)
 	}
 

@@ -68,7 +68,7 @@ func (opts *copyFromOptions) run(ctx context.Context, c *factory.Call) error {
 	if err := m.copyReleasesAndRecords(ctx); err != nil {
 		return err
 	}
-	if len(m.lastCopyResult.Completed) == 0 {
+	if len(m.lastCopyResult.CompletedReleases) == 0 {
 		c.Notef("no releases to copy from %s", opts.url)
 	}
 

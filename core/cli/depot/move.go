@@ -37,7 +37,7 @@ func (m *depotMove) configuredDepot() (*depot.Location, error) {
 	if v := m.plane.Team(); v != nil && v.Settings != nil && v.Settings.Depot != nil {
 		return new(v.Settings.Depot.Location()), nil
 	}
-	return m.call.Factory.Dirs.Depot()
+	return m.call.Factory.Dirs.ChosenDepot()
 }
 
 // mayChangeTeamDepot is false for a member who can only follow an administrator's choice.
@@ -46,7 +46,7 @@ func (m *depotMove) mayChangeTeamDepot() bool {
 	if !v.Mode().HasChain() {
 		return true
 	}
-	own, _ := teamlist.FindKey(v.List.Keys(), m.plane.Login().KeyFingerprint())
+	own, _ := teamlist.FindKey(v.MemberList.Keys(), m.plane.Login().KeyFingerprint())
 	return own.Admin
 }
 
@@ -76,26 +76,28 @@ func (m *depotMove) copyReleasesAndRecords(ctx context.Context) error {
 
 	v := m.plane.Team()
 	bar := &progressBar{call: m.call.Call}
-	m.lastCopyResult, err = storage.Copy{
-		From: from.Shelf(string(v.Chain.Identity)),
-		To:   to.Shelf(string(v.Chain.Identity)),
-		Reserve: func() (depot.Reservation, error) {
+	m.lastCopyResult, err = storage.DepotCopier{
+		From: from.Shelf(string(v.Chain.IdentityDigest)),
+		To:   to.Shelf(string(v.Chain.IdentityDigest)),
+		ReserveDestination: func() (depot.Reservation, error) {
 			need := depot.ReserveOptions{Until: time.Now().Add(copyReservationLifetime), SlotLimitBytes: depot.MaxObjectBytes}
-			return batch.Reserve(ctx, batchcmd.NewStderrPrinter(m.call.Call), to, m.signingKey, need)
+			return batch.ReserveDepotStorage(ctx, batchcmd.NewStderrPrinter(m.call.Call), to, m.signingKey, need)
 		},
-		FreeBytes:    func() int64 { return freeBytes(ctx, to) },
-		RecordExpiry: func(item depot.ShelfItem, file []byte) time.Time { return batch.RecordExpiry(v, from.Key, item, file) },
-		OnProgress:   bar.show,
+		DestinationFreeBytes: func() int64 { return freeBytes(ctx, to) },
+		BatchRecordExpiry: func(item depot.ShelfItem, file []byte) time.Time {
+			return batch.RecordExpiry(v, from.DecryptionKey, item, file)
+		},
+		OnProgress: bar.show,
 	}.Run(ctx)
 	bar.erase()
 
-	if len(m.lastCopyResult.Completed) > 0 {
-		m.call.Notef("copied releases: %s", strings.Join(m.lastCopyResult.Completed, ", "))
+	if len(m.lastCopyResult.CompletedReleases) > 0 {
+		m.call.Notef("copied releases: %s", strings.Join(m.lastCopyResult.CompletedReleases, ", "))
 	}
 	return localstate.WrapDepotError(err)
 }
 
-// freeBytes implements storage.Copy.FreeBytes.
+// freeBytes implements storage.DepotCopier.DestinationFreeBytes.
 func freeBytes(ctx context.Context, d *localstate.Depot) int64 {
 	if builtIn, isBuiltIn := d.BuiltIn(); isBuiltIn {
 		if usage, err := builtIn.Usage(ctx, ""); err == nil {
@@ -109,7 +111,7 @@ func (m *depotMove) warnOfUncopied(cause error) {
 	c := m.call
 	c.Notef("fleet: warning: cannot copy all releases and batch records: %s", fault.Of(cause).Msg)
 
-	releases := m.lastCopyResult.Unfinished
+	releases := m.lastCopyResult.UnfinishedReleases
 	if !m.lastCopyResult.SourceListed {
 		known, _, _ := storage.ReadSeenRevisions(&batch.Client{Finder: &batch.Finder{Plane: m.plane}, Dirs: c.Factory.Dirs})
 		releases = slices.Sorted(maps.Keys(known))

@@ -80,14 +80,14 @@ func (doc *depotDoc) freeFilesAndAddUsage(ctx context.Context, c *factory.Call) 
 
 	c.Factory.SkipLoginOffer()
 	if finder, err := batchcmd.OpenFinder(c); err == nil { // a depot can be shown without a login
-		ownErr := finder.FreeFiles(ctx, d, "")
-		teamErr := finder.FreeTeamFiles(ctx, d)
+		ownErr := finder.FreeFinishedUploads(ctx, d, "")
+		teamErr := finder.FreeFinishedTeamUploads(ctx, d)
 		if err := cmp.Or(ownErr, teamErr); err != nil {
 			c.Notef("fleet: cannot free files: %s", err)
 		}
 		for _, u := range finder.Store.Uploads(d) {
 			if u.Files != nil {
-				doc.KeptFiles = append(doc.KeptFiles, keptFiles{u.Batch, u.Files.SizeBytes, wire.Time{Time: u.Until}})
+				doc.KeptFiles = append(doc.KeptFiles, keptFiles{u.BatchID, u.Files.SizeBytes, wire.Time{Time: u.URLsValidUntil}})
 			}
 		}
 	}
@@ -101,7 +101,7 @@ func (doc *depotDoc) freeFilesAndAddUsage(ctx context.Context, c *factory.Call) 
 }
 
 func printDepot(c *factory.Call, doc depotDoc) error {
-	key, err := c.Factory.Dirs.DepotKey()
+	key, err := c.Factory.Dirs.LoadOrCreateDepotKey()
 	if err != nil {
 		return err
 	}

@@ -131,7 +131,7 @@ func (opts *useOptions) switchAndMigrate(ctx context.Context, m *depotMove) erro
 		}
 	}
 
-	triedPrevious := !m.plane.Changes().Has(localstate.DepotChange)
+	triedPrevious := !m.plane.TeamChangeQueue().Has(localstate.DepotChange)
 	if err := c.Factory.LastTeamSyncError(); triedPrevious && errors.Is(err, depot.ErrUnreachable) {
 		copyErr = err // do not wait for it again
 	}
@@ -168,7 +168,7 @@ func saveDepotChoice(c *factory.Call, plane *localstate.Plane, location depot.Lo
 	if err := c.Factory.Dirs.SaveDepot(location); err != nil {
 		return err
 	}
-	return plane.Changes().Queue(localstate.DepotChange)
+	return plane.TeamChangeQueue().Queue(localstate.DepotChange)
 }
 
 func useForRelays(ctx context.Context, c *factory.Call, location depot.Location, key batch.Key) error {
@@ -192,7 +192,7 @@ func testDepot(ctx context.Context, c *factory.Call, d *localstate.Depot, key ba
 	}
 
 	// Ask for two hours, so that the reservation is still in the future if this clock is an hour behind the depot's.
-	reservation, err := batch.Reserve(ctx, batchcmd.NewStderrPrinter(c.Call), d, key, depot.ReserveOptions{Until: time.Now().Add(2 * time.Hour), SlotLimitBytes: depot.MaxObjectBytes})
+	reservation, err := batch.ReserveDepotStorage(ctx, batchcmd.NewStderrPrinter(c.Call), d, key, depot.ReserveOptions{Until: time.Now().Add(2 * time.Hour), SlotLimitBytes: depot.MaxObjectBytes})
 	if err != nil {
 		return err
 	}
@@ -201,7 +201,7 @@ func testDepot(ctx context.Context, c *factory.Call, d *localstate.Depot, key ba
 	defer cancel()
 
 	object := depot.Object{Slot: depot.RandomSlot(), Stream: depot.StreamOutput}
-	data, err := object.Seal([]string{d.Key.PublicKey()}, nil, true)
+	data, err := object.Seal([]string{d.DecryptionKey.PublicKey()}, nil, true)
 	if err != nil {
 		return err
 	}
@@ -224,6 +224,6 @@ func testDepot(ctx context.Context, c *factory.Call, d *localstate.Depot, key ba
 		return err
 	}
 
-	_, _, err = object.Open(d.Key, data)
+	_, _, err = object.Open(d.DecryptionKey, data)
 	return err
 }

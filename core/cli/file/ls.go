@@ -69,7 +69,7 @@ func runLs(ctx context.Context, c *factory.Call, via reach.Reach, opts lsOptions
 	}
 	if opts.directoryItself || info.Type != wire.FileDirectory {
 		if c.WantsJSON() {
-			return c.PrintJSON(agent.MachineCall.AnnotateJSON(info))
+			return c.PrintJSON(agent.MachineCall.WithIDAndName(info))
 		}
 		return printFiles(c.Call, []wire.FileInfo{*info})
 	}
@@ -85,7 +85,7 @@ func runLs(ctx context.Context, c *factory.Call, via reach.Reach, opts lsOptions
 		slices.SortFunc(list.unprinted, func(a, b wire.FileInfo) int { return strings.Compare(string(a.Name), string(b.Name)) })
 	}
 	if c.JSON {
-		return c.PrintJSON(agent.MachineCall.AnnotateJSON(wire.DirListing{Schema: wire.SchemaFiles, Machine: agent.MachineCall.ID, Path: info.Path, Files: list.unprinted}))
+		return c.PrintJSON(agent.MachineCall.WithIDAndName(wire.DirListing{Schema: wire.SchemaFiles, Machine: agent.MachineCall.ID, Path: info.Path, Files: list.unprinted}))
 	}
 	return printFiles(c.Call, list.unprinted)
 }
@@ -104,7 +104,7 @@ type listing struct {
 func (l *listing) add(entry wire.FileInfo) error {
 	if l.call.JSONLines {
 		entry.Schema = wire.SchemaFile
-		return l.call.PrintJSON(l.machine.AnnotateJSON(entry))
+		return l.call.PrintJSON(l.machine.WithIDAndName(entry))
 	}
 
 	l.unprinted = append(l.unprinted, entry)

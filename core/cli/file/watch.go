@@ -82,7 +82,7 @@ func (p eventPrinter) print(ev wire.WatchEvent) error {
 	if p.machineCall.JSONLines {
 		ev.Schema = wire.SchemaWatch
 		ev.Machine = p.machineCall.ID
-		return p.machineCall.Stdout.WriteJSON(p.machineCall.Stdout.Raw(), p.machineCall.AnnotateJSON(ev), false)
+		return p.machineCall.Stdout.WriteJSON(p.machineCall.Stdout.Raw(), p.machineCall.WithIDAndName(ev), false)
 	}
 
 	switch ev.Event {

@@ -92,5 +92,5 @@ func runWrite(ctx context.Context, c *factory.Call, via reach.Reach, opts writeO
 		err = f.WithSteps(remedy.Fix("older agents do not create directories; to update the agent", "update", agent.MachineCall.DisplayName()))
 	}
 
-	return c.PrintResult(agent.MachineCall.AnnotateJSON(info), err, nil)
+	return c.PrintResult(agent.MachineCall.WithIDAndName(info), err, nil)
 }

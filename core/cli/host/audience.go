@@ -53,7 +53,7 @@ func runSaveAudienceKey(ctx context.Context, e *installenv.Env, c *factory.Call)
 		return err
 	}
 
-	m, err := lookup.AtPlane(ctx, client, c.Arg(0), true)
+	m, err := lookup.FindAtPlane(ctx, client, c.Arg(0), true)
 	if err != nil {
 		return err
 	}
@@ -73,10 +73,10 @@ func runSaveAudienceKey(ctx context.Context, e *installenv.Env, c *factory.Call)
 		if err != nil {
 			return err
 		}
-		name = known.Name
+		name = known.MachineName
 	}
 
-	if err := p.MachineKeys().SaveAudienceKey(m.ID, localstate.AudienceKey{Name: name, Value: a.String()}); err != nil {
+	if err := p.MachineKeys().SaveAudienceKey(m.ID, localstate.AudienceKeyRecord{MachineName: name, Value: a.String()}); err != nil {
 		return err
 	}
 

@@ -62,7 +62,7 @@ func (opts *linkOptions) run(ctx context.Context, e *installenv.Env, c *factory.
 		return err
 	}
 
-	m, err := lookup.AtPlane(ctx, client, opts.machine, false)
+	m, err := lookup.FindAtPlane(ctx, client, opts.machine, false)
 	if err != nil {
 		return err
 	}
@@ -75,10 +75,10 @@ func (opts *linkOptions) run(ctx context.Context, e *installenv.Env, c *factory.
 
 	l, err := in.VerifyAndLink(ctx, m.ID, opts.host, opts.destination.SSH.WithAbsolutePaths(), opts.sudo || former.UsesSudo())
 	if err == nil && opts.skipTeamDirectory {
-		err = p.Changes().Remove(localstate.TeamChange{Kind: localstate.ChangeLink, Subject: m.ID})
+		err = p.TeamChangeQueue().Remove(localstate.TeamChange{Kind: localstate.ChangeLink, Subject: m.ID})
 	}
 	if err == nil && !opts.skipTeamDirectory && l.MachineName == opts.machine {
-		err = p.Changes().QueueName(m.ID, l.MachineName)
+		err = p.TeamChangeQueue().QueueName(m.ID, l.MachineName)
 	}
 
 	return c.PrintResult(phrase.WithMachineRef(l.MachineID, l.MachineName, linkDoc{wire.SchemaLink, l}), err, func() error {

@@ -19,7 +19,7 @@ func TestStaleDirectoryReadmitsNoMachine(t *testing.T) { // R57
 	defer depot.Close()
 
 	env := map[string]string{"HOME": t.TempDir()}
-	plane := statetest.InDepotTeam(t, env["HOME"], depot.URL)
+	plane := statetest.NewPlaneInDepotTeam(t, env["HOME"], depot.URL)
 	c := factory.CallOf(&command.Call{Stderr: command.NewText(io.Discard), Getenv: func(name string) string { return env[name] }})
 	if err := c.Factory.UpdateTeamSettings(plane, plane.Team(), func(choice *localstate.TeamSettings) { choice.Dir = plane.Team().Dir }); err != nil {
 		t.Fatal(err)

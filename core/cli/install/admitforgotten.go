@@ -38,7 +38,7 @@ func (plan *readmissionPlan) addForgotten(ctx context.Context) error {
 		ids = append(ids, m.ID)
 	}
 
-	if silent := plan.readmitter.WithoutRequest(forgotten); len(silent) > 0 {
+	if silent := plan.readmitter.MachinesLackingRequest(forgotten); len(silent) > 0 {
 		plan.call.Notef("waiting up to %.0f seconds for %s to ask", readmitRequestTimeout.Seconds(), phrase.CountWithNoun(len(silent), "machine", "machines"))
 		if err := awaitReadmitRequests(ctx, plan.readmitter, silent, plan.client.ReadmissionRequests); err != nil {
 			return err
@@ -52,7 +52,7 @@ func (plan *readmissionPlan) addForgotten(ctx context.Context) error {
 		return err
 	}
 
-	if silent := plan.readmitter.WithoutRequest(forgotten); len(silent) > 1 { // a whole site may be offline
+	if silent := plan.readmitter.MachinesLackingRequest(forgotten); len(silent) > 1 { // a whole site may be offline
 		plan.failures = append(slices.DeleteFunc(plan.failures, isNoReadmissionRequest), errNoReadmitRequests(silent))
 	}
 	return nil
@@ -81,9 +81,9 @@ func awaitReadmitRequests(ctx context.Context, r team.Readmitter, machines []tea
 		if err != nil {
 			return err
 		}
-		r.Requests = list.Requests
+		r.UnverifiedRequests = list.Requests
 		r.Now = time.Now()
-		machines = r.WithoutRequest(machines)
+		machines = r.MachinesLackingRequest(machines)
 	}
 
 	return nil

@@ -13,7 +13,7 @@ import (
 
 func TestOfflineMachineDelaysReadmissionOnlyUntilTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		offline := []teamdir.Machine{{ID: wire.NewMachineID(), Key: "key"}}
+		offline := []teamdir.Machine{{ID: wire.NewMachineID(), SigningKey: "key"}}
 		none := func(context.Context) (wire.Readmissions, error) { return wire.Readmissions{}, nil }
 
 		began := time.Now()

@@ -156,13 +156,13 @@ func (opts *approveOptions) approveCode(ctx context.Context, plane keyring.Touch
 		return longCodeUnsupported(code)
 	}
 	if err == nil {
-		err = p.Changes().QueueInitialLabels(did.Machine, n.labels)
+		err = p.TeamChangeQueue().QueueInitialLabels(did.Machine, n.labels)
 		if err == nil && n.name != "" && checkNewMachineID(p, did.Machine) == nil {
-			err = p.Changes().QueueName(did.Machine, n.name)
+			err = p.TeamChangeQueue().QueueName(did.Machine, n.name)
 		}
 
 		shared.storeAudienceKey(c, p, did.Machine, n.name)
-		err = cmp.Or(err, p.Admissions().EndApproval(code.LookupPart))
+		err = cmp.Or(err, p.Admissions().RemovePendingApproval(code.LookupPart))
 
 		// If no name was given, the machine will suggest its host name in its first check-in.
 		m := wire.Machine{ID: did.Machine, Name: cmp.Or(did.Name, waits.Report.Host), Owner: did.Owner}

@@ -28,7 +28,7 @@ func (w waitingCopies) attachPendingApprovals(begun map[string]localstate.Approv
 		}
 		one.interruptedApproval = &approval
 		key := normalizeSerial(one.SerialNumber)
-		if holder := w.teamMachineBySerial[key]; w.countBySerial[key] == 1 && (holder == approval.Name || wire.IsMachineID(holder)) {
+		if holder := w.teamMachineBySerial[key]; w.countBySerial[key] == 1 && (holder == approval.MachineName || wire.IsMachineID(holder)) {
 			one.heldReason = ""
 		}
 	}
@@ -39,23 +39,25 @@ func matchesApproval(b *localstate.Approval, name string, labels map[string]stri
 	recorded := maps.Clone(b.Labels)
 	maps.DeleteFunc(recorded, func(key, _ string) bool {
 		_, given := labels[key]
-		inherited := replace && (isTimingLabel(key) || slices.Contains(b.Moved, key))
+		inherited := replace && (isTimingLabel(key) || slices.Contains(b.MovedLabelKeys, key))
 		return inherited && !given
 	})
-	return name == b.Name && replace == (b.Replaces != "") && maps.Equal(labels, recorded)
+	return name == b.MachineName && replace == (b.ReplacesMachineID != "") && maps.Equal(labels, recorded)
 }
 
 // checkNotAdmitted returns an error if the interrupted approval already reached the plane. It is then too late to
 // approve the machine with a different name or labels.
 func (a *imageApprovalRun) checkNotAdmitted(ctx context.Context, b *localstate.Approval) error {
-	list, err := a.admitter.Machines(ctx, wire.MachineFilter{Names: b.Name})
-	isCopy := func(m wire.Machine) bool { return m.ID != b.Replaces && m.Labels[labelSerial] == b.Labels[labelSerial] }
+	list, err := a.admitter.Machines(ctx, wire.MachineFilter{Names: b.MachineName})
+	isCopy := func(m wire.Machine) bool {
+		return m.ID != b.ReplacesMachineID && m.Labels[labelSerial] == b.Labels[labelSerial]
+	}
 	if err != nil || !slices.ContainsFunc(list.Machines, isCopy) {
 		return err
 	}
 	return fault.New(fault.Refused, wire.CodeConflict,
 		"an interrupted approval already admitted this machine as %s (%s); finish it by rerunning it with the same arguments",
-		newMachine{name: b.Name, replacedID: b.Replaces}.describe(), phrase.FormatPairs(b.Labels)).
+		newMachine{name: b.MachineName, replacedID: b.ReplacesMachineID}.describe(), phrase.FormatPairs(b.Labels)).
 		WithHint("you can then change the name and labels with fleet rename and fleet label")
 }
 

@@ -18,7 +18,7 @@ func TestBegunApprovalEndsOnlyItsOwnHold(t *testing.T) { // R7
 	}{{"kiosk-1", 1, false}, {"kiosk-1", 2, true}, {"", 2, true}, {"kiosk-2", 1, true}} {
 		one := imageCopy{ApprovalRequest: join.ApprovalRequest{SerialNumber: "SN-1"}, heldReason: "held"}
 		w := waitingCopies{copies: []imageCopy{one}, teamMachineBySerial: map[string]string{"SN-1": test.holder}, countBySerial: map[string]int{"SN-1": test.claims}}
-		w.attachPendingApprovals(map[string]localstate.Approval{one.Code().LookupPart: {Name: "kiosk-1"}})
+		w.attachPendingApprovals(map[string]localstate.Approval{one.Code().LookupPart: {MachineName: "kiosk-1"}})
 		if got := w.copies[0]; got.interruptedApproval == nil || (got.heldReason != "") != test.obstacle {
 			t.Errorf("%+v: the hold is %q", test, got.heldReason)
 		}
@@ -26,7 +26,7 @@ func TestBegunApprovalEndsOnlyItsOwnHold(t *testing.T) { // R7
 }
 
 func TestCorrectedArgumentsRepeatNoApproval(t *testing.T) { // R7
-	b := &localstate.Approval{Name: "k1", Labels: map[string]string{"shop": "7", "role": "till"}, Replaces: "old", Moved: []string{"role"}}
+	b := &localstate.Approval{MachineName: "k1", Labels: map[string]string{"shop": "7", "role": "till"}, ReplacesMachineID: "old", MovedLabelKeys: []string{"role"}}
 	for _, test := range []struct {
 		name          string
 		labels        map[string]string
@@ -45,13 +45,13 @@ func TestCorrectedArgumentsRepeatNoApproval(t *testing.T) { // R7
 }
 
 func TestApprovedCopyCannotTakeIDOfKnownMachine(t *testing.T) { // R7
-	p, known := statetest.InTeam(t), wire.NewMachineID()
-	if err := p.MachineKeys().SaveAudienceKey(known, localstate.AudienceKey{Name: "vault", Value: "audience.key"}); err != nil {
+	p, known := statetest.NewPlaneInTeam(t), wire.NewMachineID()
+	if err := p.MachineKeys().SaveAudienceKey(known, localstate.AudienceKeyRecord{MachineName: "vault", Value: "audience.key"}); err != nil {
 		t.Fatal(err)
 	}
 
 	for id, want := range map[string]string{wire.NewMachineID(): "", known: "machine_known"} {
-		for _, begun := range []*localstate.Approval{nil, {Name: "kiosk"}} {
+		for _, begun := range []*localstate.Approval{nil, {MachineName: "kiosk"}} {
 			err := checkAdmitAnswer(p, chosenCopy{imageCopy: imageCopy{interruptedApproval: begun}}, wire.AdmitAnswer{Machine: id, Status: wire.AdmitNew})
 			if fault.CodeOf(err) != want {
 				t.Errorf("resumed %t: got %v, want code %q", begun != nil, err, want)
@@ -62,7 +62,7 @@ func TestApprovedCopyCannotTakeIDOfKnownMachine(t *testing.T) { // R7
 
 func TestCodeApprovesNoCopyOfRetiredImage(t *testing.T) { // R7
 	for retired, want := range map[bool]string{false: "", true: "image_retired"} {
-		one := imageCopy{imageRetired: retired, interruptedApproval: &localstate.Approval{Name: "kiosk"}} // resuming needs no plane
+		one := imageCopy{imageRetired: retired, interruptedApproval: &localstate.Approval{MachineName: "kiosk"}} // resuming needs no plane
 		a := &imageApprovalRun{approveOptions: &approveOptions{approvalCode: one.Code().LookupPart}}
 		a.nameAndLabels.name = "kiosk"
 		a.catchUp.SendEachToUnconfirmed = true

@@ -210,7 +210,7 @@ func (a *imageApprovalRun) addChosenCopy(ctx context.Context, one imageCopy, nam
 
 	if b := one.interruptedApproval; b != nil {
 		if matchesApproval(b, name, labels, a.replace) { // skip the name check, because the interrupted run may have admitted it
-			a.chosenCopies = append(a.chosenCopies, chosenCopy{one, newMachine{name: b.Name, labels: b.Labels, replacedID: b.Replaces, movedLabelKeys: b.Moved}})
+			a.chosenCopies = append(a.chosenCopies, chosenCopy{one, newMachine{name: b.MachineName, labels: b.Labels, replacedID: b.ReplacesMachineID, movedLabelKeys: b.MovedLabelKeys}})
 			return nil
 		}
 		if err := a.checkNotAdmitted(ctx, b); err != nil {
@@ -297,7 +297,7 @@ func (a *imageApprovalRun) admitAll(ctx context.Context) (err error) {
 	queueMemberListAndReleases(ctx, a.admitter, &a.catchUp, machines)
 	for _, code := range codes {
 		if ctx.Err() == nil { // after an interrupt, keep the records, so that a rerun submits the orders
-			err = cmp.Or(err, a.admitter.Plane.Admissions().EndApproval(code))
+			err = cmp.Or(err, a.admitter.Plane.Admissions().RemovePendingApproval(code))
 		}
 	}
 
@@ -312,12 +312,12 @@ func (a *imageApprovalRun) admit(ctx context.Context, one chosenCopy) (string, e
 
 	p := a.admitter.Plane
 	code := one.Code().LookupPart
-	if err := p.Admissions().BeginApproval(code, localstate.Approval{
-		Name:     one.name,
-		Request:  one.sealedJoinRequest,
-		Labels:   one.labels,
-		Replaces: one.replacedID,
-		Moved:    one.movedLabelKeys,
+	if err := p.Admissions().SavePendingApproval(code, localstate.Approval{
+		MachineName:       one.name,
+		SealedJoinRequest: one.sealedJoinRequest,
+		Labels:            one.labels,
+		ReplacesMachineID: one.replacedID,
+		MovedLabelKeys:    one.movedLabelKeys,
 	}); err != nil {
 		return "", err
 	}
@@ -335,18 +335,18 @@ func (a *imageApprovalRun) admit(ctx context.Context, one chosenCopy) (string, e
 		err = checkAdmitAnswer(p, one, answer)
 	}
 	if err != nil && isRefusal(err) {
-		err = cmp.Or(p.Admissions().EndApproval(code), err)
+		err = cmp.Or(p.Admissions().RemovePendingApproval(code), err)
 	}
 	if err != nil {
 		return "", err
 	}
 
-	err = p.Changes().QueueInitialLabels(answer.Machine, one.newMachine.labels)
+	err = p.TeamChangeQueue().QueueInitialLabels(answer.Machine, one.newMachine.labels)
 	if err == nil {
 		err = p.MachineKeys().SaveSigningKey(answer.Machine, one.SigningKey)
 	}
 	if err == nil { // store the key last: without its labels, the machine must get no orders
-		err = p.MachineKeys().SaveAudienceKey(answer.Machine, localstate.AudienceKey{Name: one.name, Value: one.AudienceKey.String()})
+		err = p.MachineKeys().SaveAudienceKey(answer.Machine, localstate.AudienceKeyRecord{MachineName: one.name, Value: one.AudienceKey.String()})
 	}
 	if err != nil {
 		return "", fault.Of(err).WithHint("the machine was admitted; rerun the command once this workstation can save the result")
@@ -369,7 +369,7 @@ func checkAdmitAnswer(p *localstate.Plane, one chosenCopy, answer wire.AdmitAnsw
 			WithHint("either a colleague just approved it, or the image was copied from a machine that had already booted")
 	}
 	if known, err := p.MachineKeys().AudienceKey(answer.Machine); err == nil && one.interruptedApproval != nil && known.Value == one.AudienceKey.String() {
-		return p.Changes().Queue(localstate.TeamChange{Kind: localstate.ChangeAudienceKey, Subject: answer.Machine})
+		return p.TeamChangeQueue().Queue(localstate.TeamChange{Kind: localstate.ChangeAudienceKey, Subject: answer.Machine})
 	}
 	return checkNewMachineID(p, answer.Machine)
 }

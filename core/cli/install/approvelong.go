@@ -54,7 +54,7 @@ func (x longCodeExchange) savePendingApproval(p *localstate.Plane, code join.Cod
 	if x.sealedLoginKey == nil {
 		return nil
 	}
-	return p.Admissions().BeginApproval(code.LookupPart, localstate.Approval{Name: name, AudienceKey: x.audienceKey.String()})
+	return p.Admissions().SavePendingApproval(code.LookupPart, localstate.Approval{MachineName: name, AudienceKey: x.audienceKey.String()})
 }
 
 // withInterruptedHint adds a hint if a code is no longer waiting because its approval was interrupted. The machine's ID
@@ -66,7 +66,7 @@ func withInterruptedHint(p *localstate.Plane, code join.Code, err error) error {
 		return err
 	}
 	return fault.Of(err).WithHint("an approval of this code was interrupted; if fleet ls shows the machine, run: %s",
-		command.Quote("fleet", "host", "audience", begun.Name, begun.AudienceKey))
+		command.Quote("fleet", "host", "audience", begun.MachineName, begun.AudienceKey))
 }
 
 // storeAudienceKey stores the approved machine's encryption key, or prints the command that does so. "name" is the name that
@@ -76,7 +76,7 @@ func (x longCodeExchange) storeAudienceKey(c *command.Call, p *localstate.Plane,
 		return
 	}
 
-	audienceKey := localstate.AudienceKey{Name: name, Value: x.audienceKey.String()}
+	audienceKey := localstate.AudienceKeyRecord{MachineName: name, Value: x.audienceKey.String()}
 	known, err := p.MachineKeys().AudienceKey(machine)
 	if err == nil && known.Value != audienceKey.Value { // the same installation can be approved twice
 		err = checkNewMachineID(p, machine)

@@ -64,7 +64,7 @@ func TestApproveKeepsSecretPartFromPlane(t *testing.T) { // R7
 func TestApproveReplacesNoKnownAddress(t *testing.T) { // R37
 	p := newJoinPlane(t)
 	vault := wire.NewMachineID()
-	if err := p.state.MachineKeys().SaveAudienceKey(vault, localstate.AudienceKey{Value: "the address of the vault"}); err != nil {
+	if err := p.state.MachineKeys().SaveAudienceKey(vault, localstate.AudienceKeyRecord{Value: "the address of the vault"}); err != nil {
 		t.Fatal(err)
 	}
 	p.answer("POST "+wire.PathEnrollmentApprove, http.StatusOK, wire.Enrolled{Schema: wire.SchemaEnrolled, Status: wire.AdmitNew, Machine: vault})

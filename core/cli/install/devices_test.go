@@ -91,7 +91,7 @@ func TestSerialNumberApprovesOnlyOneMachine(t *testing.T) { // R7
 	current, retired := join.NewImageKey(), join.NewImageKey()
 	record := func(key join.ImageKey, retired bool) team.Image {
 		opener, _ := key.Verifier()
-		return team.Image{Image: teamdir.Image{Retired: retired}, Opener: &opener}
+		return team.Image{Image: teamdir.Image{Retired: retired}, RequestDecrypter: &opener}
 	}
 
 	ask := func(key join.ImageKey, serial string) []byte {

@@ -67,5 +67,5 @@ func queueConfirmedName(p *localstate.Plane, m *wire.Machine, o install.Options,
 	if err != nil || (o.MachineName != m.Name && !accepted) {
 		return err
 	}
-	return p.Changes().QueueName(m.ID, m.Name)
+	return p.TeamChangeQueue().QueueName(m.ID, m.Name)
 }

@@ -162,7 +162,7 @@ func (r multiHostInstall) applyNameAndLabels(ctx context.Context, c *factory.Cal
 		m.Labels = now.Labels
 	}
 
-	return append(name, labels...), r.plane.Changes().QueueLabels(m.ID, wire.LabelRequest{Set: o.Labels})
+	return append(name, labels...), r.plane.TeamChangeQueue().QueueLabels(m.ID, wire.LabelRequest{Set: o.Labels})
 }
 
 // preview reports what an install would change. It does not connect to the host, so it recognizes only

@@ -132,9 +132,9 @@ func inheritedLabels(p *localstate.Plane, old wire.Machine, name string, notef f
 	}
 
 	// A restored plane can lack the name that an earlier replacement has given the machine.
-	if !wire.IsMachineID(old.ID) || !slices.Contains([]string{"", old.Name, name, nameForReplacedMachine(name, old.ID)}, known.Name) {
+	if !wire.IsMachineID(old.ID) || !slices.Contains([]string{"", old.Name, name, nameForReplacedMachine(name, old.ID)}, known.MachineName) {
 		return nil, fault.New(fault.Refused, "renamed",
-			"the machine %q is named %s at the plane, but this workstation knows it as %q", old.ID, old.Name, known.Name).
+			"the machine %q is named %s at the plane, but this workstation knows it as %q", old.ID, old.Name, known.MachineName).
 			WithHint("if a colleague renamed it, pull the team's directory")
 	}
 
@@ -216,7 +216,7 @@ func (n newMachine) warnOfLostKeyGrants(plane keyring.TouchAdmitter) {
 		return
 	}
 
-	machines, err := factory.CallOf(plane.Call).Factory.Dirs.TeamMachines(plane.Plane.Team())
+	machines, err := factory.CallOf(plane.Call).Factory.Dirs.AcceptedTeamMachines(plane.Plane.Team())
 	if err != nil {
 		return
 	}
@@ -224,7 +224,7 @@ func (n newMachine) warnOfLostKeyGrants(plane keyring.TouchAdmitter) {
 	// The directory may not have this command's changes yet.
 	machines = slices.DeleteFunc(slices.Clone(machines), func(m teamdir.Machine) bool { return m.ID == n.replacedID })
 	machines = append(machines, teamdir.Machine{ID: n.replacedID, Name: n.name, AudienceKey: audienceKey.Value})
-	for _, key := range plane.Plane.Team().List.Keys() {
+	for _, key := range plane.Plane.Team().MemberList.Keys() {
 		if key.Limits != nil && len(key.Limits.OnMachineTags) > 0 && key.IsValidOnMachine(audienceKey.Value) {
 			plane.Call.Notef("the permissions of %s on %s do not carry over to the new machine; once it has joined, an administrator can grant them: %s",
 				key.Comment, n.name, team.RegrantCommand(key.Comment, key.Signer, machines))
@@ -241,7 +241,7 @@ func (n newMachine) stripReplacedLabels(ctx context.Context, plane keyring.Touch
 		changes = append(changes, key+"-")
 	}
 
-	err := plane.Plane.Changes().QueueLabels(n.replacedID, req) // releases follow the team's entry, so change that first
+	err := plane.Plane.TeamChangeQueue().QueueLabels(n.replacedID, req) // releases follow the team's entry, so change that first
 	if err == nil {
 		_, err = plane.UpdateLabels(ctx, n.replacedID, req)
 	}

@@ -13,7 +13,7 @@ import (
 
 func TestReplacementInheritsOnlySignedLabels(t *testing.T) { // R48
 	old := wire.Machine{ID: wire.NewMachineID(), Name: "web", Labels: map[string]string{"ring": "stable", labelSerial: "1"}}
-	p := statetest.InTeam(t, old)
+	p := statetest.NewPlaneInTeam(t, old)
 	old.Labels = map[string]string{"ring": "beta", "site": "north"}
 	if got, err := inheritedLabels(p, old, "web", t.Logf); !maps.Equal(got, map[string]string{"ring": "stable"}) {
 		t.Errorf("got %v, error %v", got, err)

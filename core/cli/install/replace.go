@@ -103,12 +103,12 @@ func (r machineReplacer) resolveNameClashes(ctx context.Context, m wire.Machine,
 		if _, err := r.client.Delete(ctx, old.ID); err != nil {
 			return fmt.Errorf("%s is admitted, but fleet cannot delete the old machine %s: %w", m.ID, old.ID, err)
 		}
-		if err := r.plane.MachineKeys().Forget(ctx, old.ID); err != nil {
+		if err := r.plane.MachineKeys().ForgetDeletedMachines(ctx, old.ID); err != nil {
 			return err
 		}
 
 		if o.Host != "" {
-			if err := r.plane.Changes().QueueName(m.ID, m.Name); err != nil {
+			if err := r.plane.TeamChangeQueue().QueueName(m.ID, m.Name); err != nil {
 				return err
 			}
 		}
@@ -194,5 +194,5 @@ func (r machineReplacer) inheritLabels(ctx context.Context, m, old wire.Machine,
 	}
 
 	notef("the new %s gets the labels %s", m.Name, phrase.FormatPairs(labels))
-	return r.plane.Changes().QueueLabels(m.ID, request)
+	return r.plane.TeamChangeQueue().QueueLabels(m.ID, request)
 }

@@ -12,7 +12,7 @@ import (
 
 func TestRecoveryKeyAloneDoesNotChooseRoot(t *testing.T) { // R54
 	const keyPin = "sha256:aa"
-	plane := statetest.InTeam(t) // it has a public certificate
+	plane := statetest.NewPlaneInTeam(t) // it has a public certificate
 	for _, c := range []struct {
 		name   string
 		record planehost.SetupRecord

@@ -122,7 +122,7 @@ func (opts *installOptions) confirmRootSigners(ctx context.Context, c *command.C
 
 	if len(keys) == 0 {
 		if p.Team() != nil {
-			list, err := p.MemberLists().ForMachines()
+			list, err := p.MemberLists().FlatListForNewMachine()
 			if err != nil {
 				return err
 			}

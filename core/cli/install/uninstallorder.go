@@ -43,7 +43,7 @@ func (uninstall) Finish(ctx context.Context, o *batch.Client, ordered []batch.Ta
 			continue
 		}
 
-		order, err := o.Results.Order(ctx, m.ID, m.Order.ID)
+		order, err := o.Verified.Order(ctx, m.ID, m.Order.ID)
 		if err == nil && order.Failed() {
 			continue
 		}
@@ -59,7 +59,7 @@ func (uninstall) Finish(ctx context.Context, o *batch.Client, ordered []batch.Ta
 			continue
 		}
 
-		if err := o.Plane.MachineKeys().Forget(ctx, m.ID); err != nil {
+		if err := o.Plane.MachineKeys().ForgetDeletedMachines(ctx, m.ID); err != nil {
 			o.Progress.Notef("%s: cannot remove the link: %s", m.DisplayName(), fault.Of(err).Msg)
 		}
 		o.Progress.Notef("%s: deleted at the plane", m.DisplayName())

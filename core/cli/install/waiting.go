@@ -73,15 +73,15 @@ func findWaitingCopies(ctx context.Context, plane keyring.TouchAdmitter) (waitin
 	}
 
 	for _, approval := range begun {
-		if approval.Request != nil {
-			requests.SealedIdentities = append(requests.SealedIdentities, approval.Request)
+		if approval.SealedJoinRequest != nil {
+			requests.SealedIdentities = append(requests.SealedIdentities, approval.SealedJoinRequest)
 		}
 	}
 
 	w, unknown := decryptJoinRequests(images, entries, requests.SealedIdentities)
 	w.attachPendingApprovals(begun)
 	if unknown > 0 {
-		advice := cmp.Or(factory.CallOf(c).Factory.Dirs.TeamKeyAdvice(p.Team()), "if a colleague built the image, pull the team's directory")
+		advice := cmp.Or(factory.CallOf(c).Factory.Dirs.MissingTeamKeyHint(p.Team()), "if a colleague built the image, pull the team's directory")
 		c.Notef("fleet: ignoring %s from images unknown to this workstation; %s", phrase.CountWithNoun(unknown, "request", "requests"), advice)
 	}
 

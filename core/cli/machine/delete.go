@@ -176,9 +176,9 @@ type deletion struct {
 
 // find looks up an exact ID or name. If that machine is already deleted, find removes its link.
 func (d *deletion) find(ctx context.Context, _ *factory.Call, idOrName string) (lookup.Machine, error) {
-	m, err := lookup.AtPlane(ctx, d.client, idOrName, true)
+	m, err := lookup.FindAtPlane(ctx, d.client, idOrName, true)
 	if err == nil {
-		err = lookup.CheckPlaneName(ctx, d.plane, d.client, idOrName, m)
+		err = lookup.CheckNameAgainstLinks(ctx, d.plane, d.client, idOrName, m)
 	}
 	if isNotAtPlane(err) {
 		if entry, found := d.findOnlyInTeam(ctx, idOrName); found {
@@ -230,7 +230,7 @@ func unlinkIfDeleted(ctx context.Context, p *localstate.Plane, err error) error 
 	if !errors.As(err, &gone) {
 		return nil
 	}
-	return p.MachineKeys().Forget(ctx, gone.Deleted.Machine)
+	return p.MachineKeys().ForgetDeletedMachines(ctx, gone.Deleted.Machine)
 }
 
 // unlinkDeleted removes the local SSH links of deleted machines in one write, even if ctx is canceled. Links
@@ -245,7 +245,7 @@ func unlinkDeleted(ctx context.Context, p *localstate.Plane, machines []lookup.M
 		ids[i] = m.ID
 	}
 
-	if err := p.MachineKeys().Forget(ctx, ids...); err != nil {
+	if err := p.MachineKeys().ForgetDeletedMachines(ctx, ids...); err != nil {
 		return fault.New(fault.Failure, fault.CodeFailure, "cannot remove the links of the deleted machines: %w", err).
 			WithHint("remove each link with a command such as: fleet host unlink %s", ids[0])
 	}
@@ -291,7 +291,7 @@ func assignFreedName(p *localstate.Plane, deleted, next localstate.Link) error {
 	old, _ := p.TeamEntries().Get(deleted.MachineID) // the entries have just been read
 	isReinstall := deleted.Host == next.Host && slices.Equal(deleted.SSHArgs, next.SSHArgs)
 	if isReinstall && old.Name == next.MachineName && !old.HasSelfChosenName() {
-		return p.Changes().QueueName(next.MachineID, next.MachineName)
+		return p.TeamChangeQueue().QueueName(next.MachineID, next.MachineName)
 	}
-	return p.Changes().Queue(localstate.TeamChange{Kind: localstate.ChangeLink, Subject: next.MachineID})
+	return p.TeamChangeQueue().Queue(localstate.TeamChange{Kind: localstate.ChangeLink, Subject: next.MachineID})
 }

@@ -181,7 +181,7 @@ func (l *labelRun) labelOne(ctx context.Context, one *fanout.MachineCall) (fanou
 		return fanout.Outcome{}, err
 	}
 
-	if err := l.plane.Changes().QueueLabels(one.ID, l.req); err != nil {
+	if err := l.plane.TeamChangeQueue().QueueLabels(one.ID, l.req); err != nil {
 		return fanout.Outcome{}, err
 	}
 	if err := l.collectLabelDispute(one, m.Labels); err != nil {

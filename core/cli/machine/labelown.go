@@ -75,7 +75,7 @@ func (l *labelRun) warnOfOpenOrders(ctx context.Context, c *command.Call, machin
 	}
 
 	for _, state := range states {
-		if err := batch.NewResults(l.plane, l.client).EachOrder(ctx, wire.OrderFilter{State: state}, classify); err != nil {
+		if err := batch.NewVerifyingClient(l.plane, l.client).EachOrder(ctx, wire.OrderFilter{State: state}, classify); err != nil {
 			c.Notef("fleet: warning: cannot list the open orders: %s", err)
 			break
 		}

@@ -25,7 +25,7 @@ func printAnsibleInventory(ctx context.Context, c *command.Call, p *localstate.P
 		source = filtered
 	}
 
-	matches, err := lookup.MatchLabels(selector)
+	matches, err := lookup.NewLabelMatcher(selector)
 	if err != nil {
 		return fault.Usagef("%w", err)
 	}

@@ -73,7 +73,7 @@ func TestInventoryUsesSignedNamesAndLabels(t *testing.T) { // R48
 	} {
 		var out strings.Builder
 		c := &command.Call{Stdout: command.NewText(&out), Stderr: command.NewText(io.Discard)}
-		if err := printAnsibleInventory(t.Context(), c, statetest.InTeam(t, signed), atPlane); err != nil || !strings.Contains(out.String(), want) {
+		if err := printAnsibleInventory(t.Context(), c, statetest.NewPlaneInTeam(t, signed), atPlane); err != nil || !strings.Contains(out.String(), want) {
 			t.Errorf("got %q, error %v; want %q", &out, err, want)
 		}
 	}

@@ -100,7 +100,7 @@ func (n *namedMachines) all(ctx context.Context) (list wire.Machines, err error)
 
 // isAcceptableMatch reports whether a machine that the plane has found for an argument counts. A prefix does not in strict mode.
 func isAcceptableMatch(ctx context.Context, word string, m wire.Machine) bool {
-	return !lookup.IsExact(ctx) || word == m.Name || word == m.ID
+	return !lookup.RequiresExactMatch(ctx) || word == m.Name || word == m.ID
 }
 
 // fetchByNameOrPattern returns the machines of a set. Like a pattern, a range lists the machines that exist.

@@ -91,7 +91,7 @@ func (s *overviewReader) readCallerAndClockSkew(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	s.ClockErr = s.client.DetectClockSkew(ctx)
+	s.ClockSkewErr = s.client.DetectClockSkew(ctx)
 	s.Caller = advice.NewCaller(me, s.plane.Team())
 	return nil
 }
@@ -119,7 +119,7 @@ func overviewFromMachineList(ctx context.Context, p *planeclient.Client) (wire.O
 func (s *overviewReader) readTeam(ctx context.Context) error {
 	v := s.plane.Team()
 	if v == nil {
-		s.LacksTeam = team.MachinesHaveTeam(ctx, s.client)
+		s.TeamMissingLocally = team.MachinesHaveTeam(ctx, s.client)
 		return nil
 	}
 
@@ -128,33 +128,35 @@ func (s *overviewReader) readTeam(ctx context.Context) error {
 		return err
 	}
 
-	unsaved, err := s.plane.Changes().All()
+	unsaved, err := s.plane.TeamChangeQueue().All()
 	if err != nil {
 		return err
 	}
 
 	dirs := s.call.Factory.Dirs
 	s.Team = &advice.Team{
-		StaleAccess:     staleAccess,
-		Dir:             v.Dir,
-		InGit:           !s.plane.Membership().SyncsThroughDepot() && teamdir.IsInCheckout(v.Dir),
-		SyncErr:         s.call.Factory.LastTeamSyncError(),
-		UnsignedChanges: len(unsaved),
-		FilesNotInDepot: team.CountPendingUploads(dirs, v),
-		Ignored:         v.Problems,
-		ExpiringKeys:    team.ExpiringKeys(v, time.Now()),
+		StaleAccess:      staleAccess,
+		Dir:              v.Dir,
+		SharedThroughGit: !s.plane.Membership().SyncsThroughDepot() && teamdir.IsInGitCheckout(v.Dir),
+		SyncErr:          s.call.Factory.LastTeamSyncError(),
+		UnsignedChanges:  len(unsaved),
+		FilesNotInDepot:  team.CountPendingUploads(dirs, v),
+		DirProblems:      v.Problems,
+		ExpiringKeys:     team.ExpiringKeys(v, time.Now()),
 	}
 
-	for _, former := range v.List.FormerKeys {
+	for _, former := range v.MemberList.FormerKeys {
 		if former.RemovedAt.After(s.Team.LastKeyRemovalAt) {
 			s.Team.LastKeyRemovalAt = former.RemovedAt
 		}
 	}
 
 	if v.Mode().HasChain() {
-		s.Team.Forked = slices.ContainsFunc(v.Chain.Sides, func(side teamdir.Branch) bool { return v.Chain.Withheld || !v.List.IsFormerKey(side.Signer) })
-		s.Team.KeyAdvice = dirs.TeamKeyAdvice(v)
-		s.Team.WorkstationsWithoutKey = len(v.Chain.Unsealed)
+		s.Team.Forked = slices.ContainsFunc(v.Chain.OtherForkSides, func(side teamdir.ForkBranch) bool {
+			return v.Chain.ListWithheld || !v.MemberList.IsFormerKey(side.Signer)
+		})
+		s.Team.MissingTeamKeyAdvice = dirs.MissingTeamKeyHint(v)
+		s.Team.WorkstationsWithoutKey = len(v.Chain.UnsealedWorkstations)
 	}
 
 	return nil
@@ -171,7 +173,7 @@ func (s *overviewReader) readProblemMachines(ctx context.Context) {
 	}
 
 	s.SSHHostByID = map[string]string{}
-	s.OpenOrders = map[string][]wire.OrderRecord{}
+	s.OpenOrdersByMachine = map[string][]wire.OrderRecord{}
 	for _, c := range advice.Concerns(s.Overview) {
 		for _, m := range c.FirstMachines[:min(len(c.FirstMachines), wire.MaxOverviewNames)] {
 			words = append(words, m.ID)
@@ -191,7 +193,7 @@ func (s *overviewReader) readProblemMachines(ctx context.Context) {
 		}
 	}
 
-	s.Machines, _ = s.client.ResolveMachines(ctx, words)
+	s.ProblemMachines, _ = s.client.ResolveMachines(ctx, words)
 	for _, id := range s.OfflineWithRemovedKey() {
 		s.readOpenOrders(ctx, id, wire.OrderWaiting)
 	}
@@ -199,9 +201,9 @@ func (s *overviewReader) readProblemMachines(ctx context.Context) {
 
 // readOpenOrders adds a machine's open orders in one state, or with "" in all states.
 func (s *overviewReader) readOpenOrders(ctx context.Context, machine, state string) {
-	orders, _ := batch.NewResults(s.plane, s.client).Orders(ctx, wire.OrderFilter{MachineID: machine, State: state})
+	orders, _ := batch.NewVerifyingClient(s.plane, s.client).Orders(ctx, wire.OrderFilter{MachineID: machine, State: state})
 	open := slices.DeleteFunc(orders, func(o wire.OrderRecord) bool { return wire.IsEndedOrderState(o.State) })
-	s.OpenOrders[machine] = append(s.OpenOrders[machine], open...)
+	s.OpenOrdersByMachine[machine] = append(s.OpenOrdersByMachine[machine], open...)
 }
 
 // readTokensAndRotations reads the tokens that expire and the rotations that wait, as far as the caller may.
@@ -214,10 +216,10 @@ func (s *overviewReader) readTokensAndRotations(ctx context.Context) {
 		s.Tokens = list.Tokens
 	}
 
-	s.Rotations = map[string]wire.MaterialRotation{}
+	s.RotationsByKind = map[string]wire.MaterialRotation{}
 	for _, kind := range []string{wire.MaterialGate, wire.MaterialURL, wire.MaterialTrust} {
 		if s.Overview.Stragglers[kind] > 0 {
-			s.Rotations[kind], _ = s.client.MaterialRotation(ctx, kind)
+			s.RotationsByKind[kind], _ = s.client.MaterialRotation(ctx, kind)
 		}
 	}
 }
@@ -247,16 +249,16 @@ func (s *overviewReader) readImagesAndApprovals(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, optionalPartTimeout)
 	defer cancel()
 
-	s.Approvals, _ = s.plane.Admissions().PendingApprovals() // fleet approve reports a damaged record
-	s.WaitingCopies = team.CountImageRequests(ctx, s.teamDeps(), s.client)
+	s.PendingApprovals, _ = s.plane.Admissions().PendingApprovals() // fleet approve reports a damaged record
+	s.CopiesAwaitingApproval = team.CountImageJoinRequests(ctx, s.teamDeps(), s.client)
 	if s.Overview.Machines.NeverCheckedIn > 0 || team.HasImages(s.plane) {
-		files, err := staleimages.Find(ctx, s.teamDeps(), s.client)
+		files, err := staleimages.FindJoinFiles(ctx, s.teamDeps(), s.client)
 		if err != nil && (ctx.Err() != nil || fault.Of(err).ExitStatus == fault.Unreachable) { // not everybody may read them
 			s.warnOfUnreadPart("which images and admissions are outdated")
 		}
 		s.OutdatedImages = files.Outdated()
 		if len(s.OutdatedImages.Images) > 0 {
-			s.ImageBuild = s.plane.Admissions().ImageBuild(s.OutdatedImages.Images[0])
+			s.OutdatedImageBuild = s.plane.Admissions().ImageBuild(s.OutdatedImages.Images[0])
 		}
 	}
 }

@@ -14,14 +14,14 @@ import (
 // restore (R57). fleet signs the queue when the command ends. If the user would notice that, it only suggests the command.
 func (s *overviewReader) queueAdmittedKeys(ctx context.Context) {
 	login := s.plane.Login()
-	if s.Team == nil || len(s.Team.KeyUnrecorded) == 0 || !s.call.Factory.ActsAsUser() || login.HasLimitedKey() {
+	if s.Team == nil || len(s.Team.IDsWithUnrecordedKey) == 0 || !s.call.Factory.ActsAsUser() || login.HasLimitedKey() {
 		return
 	}
 
 	if !s.canSaveTeamSilently() {
 		var names []string
-		for _, id := range s.Team.KeyUnrecorded {
-			names = append(names, s.Team.NamesByID[id])
+		for _, id := range s.Team.IDsWithUnrecordedKey {
+			names = append(names, s.Team.MachineNamesByID[id])
 		}
 		s.call.Notef("So that %s can return after a restore, run: fleet team save", phrase.JoinNamesTruncated(names))
 		return
@@ -31,13 +31,13 @@ func (s *overviewReader) queueAdmittedKeys(ctx context.Context) {
 	defer cancel()
 
 	finder := batch.NewFinder(s.plane, s.client, batchcmd.NewStderrPrinter(s.call.Call))
-	for _, id := range s.Team.KeyUnrecorded {
-		err := finder.LearnAdmittedKey(ctx, id)
+	for _, id := range s.Team.IDsWithUnrecordedKey {
+		err := finder.LearnKeyAfterJoin(ctx, id)
 		if ctx.Err() != nil {
 			return
 		}
 		if err != nil {
-			s.call.Notef("fleet: cannot record the keys of %s: %s", s.Team.NamesByID[id], fault.Of(err).Msg)
+			s.call.Notef("fleet: cannot record the keys of %s: %s", s.Team.MachineNamesByID[id], fault.Of(err).Msg)
 		}
 	}
 }

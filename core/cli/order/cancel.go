@@ -72,7 +72,7 @@ func runCancel(ctx context.Context, c *factory.Call, via reach.Reach, opts *canc
 	if err != nil {
 		return err
 	}
-	found.AsBatch = opts.asBatch
+	found.TreatAsBatch = opts.asBatch
 	defer freeCancelledFiles(ctx, o.Batches, found)
 	if found.IsSingleOrder() && !opts.stopRunning {
 		if b := found.Batch; b != nil && b.Counts.All == 1 && b.EndedAt != nil && markVersionNotGood(ctx, c.Call, o.Batches, b, false) {
@@ -93,13 +93,13 @@ func runCancel(ctx context.Context, c *factory.Call, via reach.Reach, opts *canc
 		return err
 	}
 
-	after.AsBatch = opts.asBatch
+	after.TreatAsBatch = opts.asBatch
 	defer notifyCancelledOverSSH(ctx, c, via, o.Finder, after.Orders)
 	if b := found.Batch; b != nil && (!found.IsSingleOrder() || b.Counts.All == 1) {
 		defer markVersionNotGood(ctx, c.Call, o.Batches, b, b.EndedAt == nil || b.State == wire.BatchCancelled)
 	}
 	cancellation := batch.NewCancellation(found, after)
-	if opts.stopRunning && len(cancellation.Claimed) > 0 {
+	if opts.stopRunning && len(cancellation.ClaimedOrders) > 0 {
 		err = stopClaimedOrders(ctx, c, via, o.Batches, cancellation)
 	}
 	if printErr := printCancellation(c.Call, cancellation, o.Finder); printErr != nil || err != nil {
@@ -109,7 +109,7 @@ func runCancel(ctx context.Context, c *factory.Call, via reach.Reach, opts *canc
 }
 
 func freeCancelledFiles(ctx context.Context, client *batch.Client, found *batch.FoundOrders) {
-	freed, err := client.FreeCancelled(ctx, found)
+	freed, err := client.FreeCancelledUploads(ctx, found)
 	if err != nil {
 		client.Progress.Notef("fleet: the batch's files remain in the depot for now: %s", err)
 	} else if freed > 0 {
@@ -152,7 +152,7 @@ func cancelWaitingOrder(ctx context.Context, c *factory.Call, via reach.Reach, f
 		return fault.New(fault.Refused, wire.CodeConflict, "cannot cancel the order %s, because it is already running", name).WithSteps(stop)
 	}
 
-	cancelled, err := finder.Results.CancelOrder(ctx, o.Machine, o.ID)
+	cancelled, err := finder.Verified.CancelOrder(ctx, o.Machine, o.ID)
 	if batch.IsAlreadyClaimed(err) && o.State == wire.OrderClaimed {
 		return fault.Of(err).WithSteps(stop)
 	}
@@ -172,7 +172,7 @@ func cancelWaitingOrder(ctx context.Context, c *factory.Call, via reach.Reach, f
 
 func printCancellation(c *command.Call, s *batch.Cancellation, finder *batch.Finder) error {
 	latest := map[string]wire.OrderRecord{}
-	for _, o := range s.Claimed {
+	for _, o := range s.ClaimedOrders {
 		latest[o.Machine] = o
 		if err := s.StopErrByMachine[o.Machine]; err != nil && s.StopFailed(o) {
 			follow.PrintFailure(c, phrase.MachineNameOrID(o.MachineName, o.Machine), err)
@@ -185,7 +185,7 @@ func printCancellation(c *command.Call, s *batch.Cancellation, finder *batch.Fin
 		}
 	}
 
-	lines := s.Claimed
+	lines := s.ClaimedOrders
 	switch {
 	case c.WantsJSON() && s.Found.IsSingleOrder():
 		return printOrder(c, s.Found.Orders[0])
@@ -194,7 +194,7 @@ func printCancellation(c *command.Call, s *batch.Cancellation, finder *batch.Fin
 	case s.Found.IsSingleOrder():
 		lines = s.Found.Orders
 	default:
-		c.Stdout.Printf("%s  %s cancelled\n", s.Found.Name, phrase.CountWithNoun(s.CancelledCount, "order", "orders"))
+		c.Stdout.Printf("%s  %s cancelled\n", s.Found.OrderArg, phrase.CountWithNoun(s.CancelledCount, "order", "orders"))
 	}
 
 	for _, o := range lines {

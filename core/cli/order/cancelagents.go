@@ -34,13 +34,13 @@ func stopClaimedOrders(ctx context.Context, c *factory.Call, via reach.Reach, cl
 	timeoutCtx, cancel := context.WithTimeout(ctx, stopTimeout)
 	var waking sync.WaitGroup
 	waking.Go(func() { wakeAgentsOverSSH(timeoutCtx, c, via, stopping) })
-	follower := follow.New(c.Call, client.Results, s.Claimed)
+	follower := follow.New(c.Call, client.Verified, s.ClaimedOrders)
 	err = follower.PollUntil(timeoutCtx, func(o wire.OrderRecord) bool { return o.Silent || s.StopFailed(o) }, nil)
 	timedOut := timeoutCtx.Err() != nil
 	cancel()
 	waking.Wait()
 
-	s.Claimed = follower.Orders()
+	s.ClaimedOrders = follower.Orders()
 	if timedOut {
 		return ctx.Err()
 	}
@@ -74,7 +74,7 @@ const cancelTimeout = 20 * time.Second
 // plane, which could still deliver the order (R48). A machine that cannot be told is no error.
 func notifyCancelledOverSSH(ctx context.Context, c *factory.Call, via reach.Reach, finder *batch.Finder, orders []wire.OrderRecord) {
 	orders = slices.DeleteFunc(slices.Clone(orders), func(r wire.OrderRecord) bool { return r.State != wire.OrderCancelled })
-	machines, err := finder.Machines(orders)
+	machines, err := finder.MachinesOfOrders(orders)
 	if err != nil {
 		cmdflags.Verbosef(c.Call, "cannot notify the machines: %v", err)
 		return

@@ -27,7 +27,7 @@ func (r outputReader) newOutputSource(finder *batch.Finder) follow.SSHOrDepotOut
 	links := follow.NewSSHAccess(r.via)
 	links.Depot = follow.NewDepotReader(r.depot, finder)
 	links.IsOnlyOutputSource = r.depot == nil
-	return follow.SSHOrDepotOutput{Plane: finder.Results, Links: links, Depot: links.Depot}
+	return follow.SSHOrDepotOutput{Plane: finder.Verified, Links: links, Depot: links.Depot}
 }
 
 // tryPrintWithDepot prints the output of one order over SSH or from the depot. It reports whether it handled the order.
@@ -37,7 +37,7 @@ func (r outputReader) tryPrintWithDepot(ctx context.Context, c *factory.Call, fi
 		return false, nil
 	}
 
-	machines, err := finder.Machines([]wire.OrderRecord{o})
+	machines, err := finder.MachinesOfOrders([]wire.OrderRecord{o})
 	if err != nil {
 		return true, err
 	}

@@ -14,7 +14,7 @@ import (
 // offerToFollowDuplicate warns that an identical batch is unfinished. For a typed command, it then offers to follow that batch. It
 // reports whether the caller should submit the new batch anyway.
 func (opts *runOptions) offerToFollowDuplicate(ctx context.Context, c *factory.Call, client *batchcmd.Client, duplicate *batch.Duplicate) (submit bool, err error) {
-	c.Notef("fleet: warning: batch %s has the same command and is not finished; a second batch would be paced separately", duplicate.Name)
+	c.Notef("fleet: warning: batch %s has the same command and is not finished; a second batch would be paced separately", duplicate.BatchName)
 	if opts.yes || c.PromptsDisabled() || c.WantsJSON() {
 		return true, nil
 	}
@@ -38,14 +38,14 @@ func (opts *runOptions) offerToFollowDuplicate(ctx context.Context, c *factory.C
 		return false, fault.New(fault.Refused, "not_confirmed", "nothing was submitted").WithSteps(remedy.Fix("to start a second batch anyway, add --yes"))
 	}
 	if len(opts.fetchPaths) > 0 {
-		defer printSaveFetchedHint(ctx, c.Call, client, duplicate.Name)
+		defer printSaveFetchedHint(ctx, c.Call, client, duplicate.BatchName)
 	}
 
 	if opts.detach || (opts.submitOnly && !opts.wait) {
-		_, err := c.Stdout.Println(duplicate.Name)
+		_, err := c.Stdout.Println(duplicate.BatchName)
 		return false, err
 	}
 
-	wait := waitOptions{orderRef: duplicate.Name}
+	wait := waitOptions{orderRef: duplicate.BatchName}
 	return false, wait.run(ctx, c)
 }

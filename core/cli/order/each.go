@@ -35,7 +35,7 @@ func (o *perMachineFileOptions) flags() command.Flags {
 
 // addToJob needs the job's files.
 func (o *perMachineFileOptions) addToJob(job *batch.Job) (err error) {
-	job.WithEach = o.sendToUnconfirmed
+	job.SendEachToUnjoined = o.sendToUnconfirmed
 	if !o.dirSet {
 		return nil
 	}
@@ -44,14 +44,14 @@ func (o *perMachineFileOptions) addToJob(job *batch.Job) (err error) {
 	}
 
 	dir := batch.EachDir(o.dir)
-	if job.Work.Each, err = dir.Name(); err != nil {
+	if job.Work.EachName, err = dir.CheckedBaseName(); err != nil {
 		return err
 	}
 
-	job.Each = dir.Source(job.Work.Each)
+	job.EachSource = dir.SealingSource(job.Work.EachName)
 	for _, path := range job.Files.Paths() {
-		if filepath.Base(path) == string(job.Work.Each) {
-			return fault.Usagef("--each and --file have the same base name %s", string(job.Work.Each))
+		if filepath.Base(path) == string(job.Work.EachName) {
+			return fault.Usagef("--each and --file have the same base name %s", string(job.Work.EachName))
 		}
 		if dir.IsBelow(path) {
 			return fault.Usagef("--file %s would send all per-machine files from --each to every machine", path)
@@ -66,8 +66,8 @@ func (o *perMachineFileOptions) addToJob(job *batch.Job) (err error) {
 func (o *perMachineFileOptions) addToRetry(jobs []batch.Job) error {
 	for i := range jobs {
 		job := &jobs[i]
-		job.WithEach = o.sendToUnconfirmed
-		switch name := job.Work.Each; {
+		job.SendEachToUnjoined = o.sendToUnconfirmed
+		switch name := job.Work.EachName; {
 		case job.Work.Release != nil:
 			return fault.New(fault.Refused, "release_unknown",
 				"the batch belongs to the release %s, but the plane does not list it as part of that release", job.Work.Release.Name)
@@ -76,7 +76,7 @@ func (o *perMachineFileOptions) addToRetry(jobs []batch.Job) error {
 		case name != "" && o.dir == "":
 			return fault.Usagef("the original batch used --each").WithSteps(remedy.Fix("fleet does not store per-machine files, so pass their directory again"))
 		case name != "":
-			job.Each = batch.EachDir(o.dir).Source(name)
+			job.EachSource = batch.EachDir(o.dir).SealingSource(name)
 		}
 	}
 

@@ -127,7 +127,7 @@ func (r outputReader) saveFetchedFiles(ctx context.Context, c *factory.Call, wor
 
 // saveFetchedOfOrders adds the fetched files of each order to its machine's directory below dir.
 func saveFetchedOfOrders(ctx context.Context, c *factory.Call, finder *batch.Finder, source *follow.DepotReader, started []wire.OrderRecord, dir string) error {
-	machines, err := finder.Machines(started)
+	machines, err := finder.MachinesOfOrders(started)
 	if err != nil {
 		return err
 	}

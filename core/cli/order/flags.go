@@ -31,7 +31,7 @@ type orderOptions struct {
 	envAndInput             envAndInputOptions
 	commandTimeout          time.Duration
 	timeoutSet              bool
-	window                  orderspec.Window
+	window                  orderspec.TimingFlags
 	pacing                  batchcmd.PacingOptions
 	phases                  phaseOptions
 	signKeyFile             string
@@ -106,14 +106,14 @@ func (o *orderOptions) buildJob(c *command.Call, now time.Time) (batch.Job, erro
 		Workspace: o.workDir.Workspace,
 		Dir:       o.workDir.Dir,
 		Replaces:  o.replacesKey,
-		Alone:     o.alone,
-		Repair:    o.repair,
+		RunAlone:  o.alone,
+		IsRepair:  o.repair,
 		TimeoutS:  ceilSeconds(o.commandTimeout),
 	}}
 
 	job.ExpiryChosen = o.window.ExpiresSet
-	job.WindowChosen = o.window.DailySet
-	err := o.window.Apply(&job.Work, now)
+	job.WindowChosen = o.window.DailyWindowSet
+	err := o.window.ParseInto(&job.Work, now)
 	if err != nil {
 		return job, err
 	}
@@ -142,11 +142,11 @@ func (o *orderOptions) buildJob(c *command.Call, now time.Time) (batch.Job, erro
 	if job.Values, err = o.envAndInput.read(c); err != nil {
 		return job, err
 	}
-	if !o.scriptSet && len(c.RemoteCommand) > 0 && isWindowsShellScript(c.RemoteCommand, job.Values.Input) {
+	if !o.scriptSet && len(c.RemoteCommand) > 0 && isWindowsShellScript(c.RemoteCommand, job.Values.Stdin) {
 		warnOfWindowsScript(c)
 	}
 
-	err = o.phases.addToWork(c, &job.Work, job.Values.Input)
+	err = o.phases.addToWork(c, &job.Work, job.Values.Stdin)
 	return job, err
 }
 
@@ -166,7 +166,7 @@ func (o *orderOptions) addFileAndFetchPaths(job *batch.Job) error {
 
 	job.AttachFiles(batch.NewLocalFiles(paths...))
 	for _, path := range o.fetchPaths {
-		job.Work.Fetch = append(job.Work.Fetch, wire.Exact(path))
+		job.Work.FetchPaths = append(job.Work.FetchPaths, wire.Exact(path))
 	}
 
 	return nil
@@ -190,7 +190,7 @@ func (o *orderOptions) firstFlagNeedingBatches() string {
 	return ""
 }
 
-// envAndInputOptions holds the flags for batch.Values.
+// envAndInputOptions holds the flags for batch.SecretInputs.
 type envAndInputOptions struct {
 	variables reach.EnvFlags
 	input     reach.StdinFlags
@@ -200,8 +200,8 @@ func (o *envAndInputOptions) flags() command.Flags {
 	return o.variables.Flags().With(o.input.Flags("include standard input in the order")...)
 }
 
-func (o *envAndInputOptions) read(c *command.Call) (batch.Values, error) {
-	var values batch.Values
+func (o *envAndInputOptions) read(c *command.Call) (batch.SecretInputs, error) {
+	var values batch.SecretInputs
 	if err := o.input.Check(); err != nil {
 		return values, err
 	}
@@ -219,7 +219,7 @@ func (o *envAndInputOptions) read(c *command.Call) (batch.Values, error) {
 	}
 
 	if o.input.Send {
-		values.Input, err = scriptfile.ReadWithinOrderLimit(c.InterruptibleStdin(), "standard input")
+		values.Stdin, err = scriptfile.ReadWithinOrderLimit(c.InterruptibleStdin(), "standard input")
 	}
 
 	return values, err

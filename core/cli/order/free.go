@@ -56,16 +56,16 @@ func runFree(ctx context.Context, c *factory.Call, via reach.Reach, opts *freeOp
 	if err != nil {
 		return err
 	}
-	attempts, err := client.FinishedAttempts(ctx, found)
+	attempts, err := client.AllAttemptsIfFinished(ctx, found)
 	if err != nil {
 		return err
 	}
-	machines, err := client.Finder.Machines(found.Orders)
+	machines, err := client.Finder.MachinesOfOrders(found.Orders)
 	if err != nil {
 		return err
 	}
 
-	remover, err := client.FetchedRemover(ctx)
+	remover, err := client.NewFetchedRemover(ctx)
 	if err != nil {
 		return err
 	}

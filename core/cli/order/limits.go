@@ -29,12 +29,12 @@ func checkKeyLimits(c *factory.Call, client *batchcmd.Client, job batch.Job) err
 		return nil
 	}
 
-	public, err := client.Batches.Key.PublicKey()
+	public, err := client.Batches.SigningKey.PublicKey()
 	if err != nil {
 		return err
 	}
 
-	key, listed := teamlist.FindKey(p.Team().List.Keys(), ssh.FingerprintSHA256(public))
+	key, listed := teamlist.FindKey(p.Team().MemberList.Keys(), ssh.FingerprintSHA256(public))
 	if !listed || key.IsViewOnly() { // the plane refuses a viewer's orders
 		return nil
 	}

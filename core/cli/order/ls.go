@@ -100,12 +100,12 @@ func (opts *listOptions) checkAndBuildFilter(c *command.Call, selected bool) (wi
 		return f, err
 	case ref.Machine != "":
 		return f, fault.Usagef("--batch does not accept a machine name; use --machine")
-	case ref.Person != "" && opts.submitterSet:
+	case ref.Submitter != "" && opts.submitterSet:
 		return f, fault.Usagef("cannot use --batch PERSON:ID with --submitter")
 	}
 
 	f.BatchID = ref.ID
-	f.Submitter = cmp.Or(ref.Person, f.Submitter)
+	f.Submitter = cmp.Or(ref.Submitter, f.Submitter)
 	return f, nil
 }
 
@@ -132,7 +132,7 @@ func (opts *listOptions) run(ctx context.Context, c *factory.Call) error {
 	}
 
 	if filter.BatchID != "" {
-		if filter.Submitter, err = finder.Submitter(ctx, batch.OrderRef{Person: filter.Submitter, ID: filter.BatchID}); err != nil {
+		if filter.Submitter, err = finder.BatchOwner(ctx, batch.OrderRef{Submitter: filter.Submitter, ID: filter.BatchID}); err != nil {
 			return err
 		}
 	}
@@ -214,7 +214,7 @@ func (l orderQuery) eachChunk(ctx context.Context, visit func(part []wire.OrderR
 		if len(part) == 0 {
 			return nil
 		}
-		l.teamRecords.AnnotateOrders(ctx, part)
+		l.teamRecords.FillSignerAndCommand(ctx, part)
 		if !l.keepsTeamRecordCache {
 			l.teamRecords.ClearCache()
 		}
@@ -247,13 +247,13 @@ func (l orderQuery) eachChunk(ctx context.Context, visit func(part []wire.OrderR
 
 // eachMatchingOrder calls visit() for each order of the list, without the limit and the team's records.
 func (l orderQuery) eachMatchingOrder(ctx context.Context, visit func(o wire.OrderRecord, memory int) error) error {
-	local := l.finder.Store.Records()
+	local := l.finder.Store.IndexRecords()
 	read := 0
 	selected := func(o wire.OrderRecord, memory int) error {
 		read++
 		if read%recordCacheOrders == 0 {
 			l.finder.Store.ClearCache()
-			local = l.finder.Store.Records()
+			local = l.finder.Store.IndexRecords()
 		}
 
 		isIncomplete := o.Warning == wire.OrderFetchFailed || wire.IsVoidedByRestore(o.State, o.Code)
@@ -264,13 +264,13 @@ func (l orderQuery) eachMatchingOrder(ctx context.Context, visit func(o wire.Ord
 
 		o.Argv = local.Command(o)
 		if record := local.OfOrder(o); record != nil {
-			o.FetchPaths = record.Work.Fetch
+			o.FetchPaths = record.Work.FetchPaths
 		}
 
 		return visit(o, memory)
 	}
 
-	err := l.finder.Results.EachOrder(ctx, l.filter, selected)
+	err := l.finder.Verified.EachOrder(ctx, l.filter, selected)
 	if err == nil || read > 0 || fault.Of(err).ExitStatus != fault.Usage {
 		return err
 	}
@@ -281,7 +281,7 @@ func (l orderQuery) eachMatchingOrder(ctx context.Context, visit func(o wire.Ord
 	older.BatchID = ""
 	older.OnlyFailed = false
 	older.OnlyUnresolved = false
-	return l.finder.Results.EachOrder(ctx, older, selected)
+	return l.finder.Verified.EachOrder(ctx, older, selected)
 }
 
 func (l orderQuery) all(ctx context.Context) ([]wire.OrderRecord, error) {

@@ -78,7 +78,7 @@ func (r outputReader) run(ctx context.Context, c *factory.Call, to string) error
 		return err
 	}
 
-	found.AsBatch = c.WantsJSON()
+	found.TreatAsBatch = c.WantsJSON()
 	if !found.IsSingleOrder() {
 		return r.printForBatch(ctx, c, finder, found)
 	}
@@ -163,9 +163,9 @@ func latestSubmittedOrderID(c *factory.Call, ref batch.OrderRef) string {
 	if err != nil {
 		return id
 	}
-	for _, s := range batch.NewStore(p).Records().OfBatch(ref.ID) {
-		if slices.Contains(s.Machines, ref.Machine) && (ref.Person == "" || ref.Person == s.Submitter) {
-			id = s.Order
+	for _, s := range batch.NewStore(p).IndexRecords().OfBatch(ref.ID) {
+		if slices.Contains(s.OrderedMachines, ref.Machine) && (ref.Submitter == "" || ref.Submitter == s.Submitter) {
+			id = s.OrderID
 		}
 	}
 	return id
@@ -217,9 +217,9 @@ func startedOrders(c *command.Call, found *batch.FoundOrders) ([]wire.OrderRecor
 		c.Notef("fleet: %s not started", phrase.CountWithNoun(skipped, "order has", "orders have"))
 	case len(started) > 0:
 	case slices.ContainsFunc(found.Orders, func(o wire.OrderRecord) bool { return !wire.IsEndedOrderState(o.State) }):
-		return nil, fault.New(fault.NotYet, "not_yet", "no order in batch %s has started", found.Name).WithSteps(remedy.Inspect("", "order", "wait", found.Name))
+		return nil, fault.New(fault.NotYet, "not_yet", "no order in batch %s has started", found.OrderArg).WithSteps(remedy.Inspect("", "order", "wait", found.OrderArg))
 	default:
-		return nil, fault.New(fault.NotFound, wire.CodeNotFound, "no order in batch %s has run", found.Name)
+		return nil, fault.New(fault.NotFound, wire.CodeNotFound, "no order in batch %s has run", found.OrderArg)
 	}
 
 	return started, nil
@@ -231,7 +231,7 @@ func (r outputReader) printForBatch(ctx context.Context, c *factory.Call, finder
 		return err
 	}
 
-	machines, err := finder.Machines(started)
+	machines, err := finder.MachinesOfOrders(started)
 	if err != nil {
 		return err
 	}

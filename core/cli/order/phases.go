@@ -92,7 +92,7 @@ func (o *phaseOptions) addToWork(c *command.Call, work *orderspec.Work, input []
 	}
 
 	work.Phases = phases
-	work.Alone = work.Alone || o.reboot
+	work.RunAlone = work.RunAlone || o.reboot
 	return nil
 }
 

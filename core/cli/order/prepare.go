@@ -18,7 +18,7 @@ func prepareAndConfirmBatch(ctx context.Context, c *command.Call, client *batchc
 	if err != nil {
 		return nil, err
 	}
-	overridden := plan.OverriddenWindows()
+	overridden := plan.MachinesWithWindowOverride()
 	if len(overridden) == 0 {
 		return plan, nil
 	}

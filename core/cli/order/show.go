@@ -55,9 +55,9 @@ func runShow(ctx context.Context, c *factory.Call, via reach.Reach, asBatch bool
 	teamRecords := batchcmd.OpenTeamRecords(c, finder)
 	defer teamRecords.Close()
 
-	teamRecords.AnnotateOrders(ctx, found.Orders)
-	records := teamRecords.Records(found.Orders)
-	found.AsBatch = asBatch
+	teamRecords.FillSignerAndCommand(ctx, found.Orders)
+	records := teamRecords.DisplayRecords(found.Orders)
+	found.TreatAsBatch = asBatch
 	if !found.IsSingleOrder() {
 		b := finder.BatchSummary(found)
 		b.TeamRecords = records

@@ -159,7 +159,7 @@ func refuse(out http.ResponseWriter, status int, code string) {
 
 // recorded returns the command that this computer has kept for an order.
 func (w *orderWorld) recorded(o *wire.Order) []wire.Exact {
-	return batch.NewStore(w.plane).Records().Command(wire.OrderRecord{Machine: o.Machine, ID: o.ID, Submitter: "dana"})
+	return batch.NewStore(w.plane).IndexRecords().Command(wire.OrderRecord{Machine: o.Machine, ID: o.ID, Submitter: "dana"})
 }
 
 func (w *orderWorld) getenv(k string) string { return w.env[k] }
@@ -179,7 +179,7 @@ func (w *orderWorld) know(machine string, value, version string) {
 	w.t.Helper()
 	id := wire.Identity{AgentVersion: version}
 	id.OrderAudience, id.OrderRecipientKey, _ = strings.Cut(value, ".")
-	if _, err := w.plane.MachineKeys().LearnAudienceKey(machine, id); err != nil {
+	if _, err := w.plane.MachineKeys().SaveReportedKeys(machine, id); err != nil {
 		w.t.Fatal(err)
 	}
 }
@@ -311,7 +311,7 @@ func TestOldAgentWithoutLinkIsNamed(t *testing.T) {
 func TestOrderIsNotSubmitted(t *testing.T) {
 	w := newOrderWorld(t)
 	w.know(w.laptop.ID, "", "1.0.0")
-	if err := w.plane.MachineKeys().SaveAudienceKey("m_"+strings.Repeat("c", 26), localstate.AudienceKey{Name: "backup", Value: w.address()}); err != nil {
+	if err := w.plane.MachineKeys().SaveAudienceKey("m_"+strings.Repeat("c", 26), localstate.AudienceKeyRecord{MachineName: "backup", Value: w.address()}); err != nil {
 		t.Fatal(err)
 	}
 
@@ -346,7 +346,7 @@ func TestOrderIsNotSubmitted(t *testing.T) {
 func TestPlaneCannotGiveNameToAnotherMachine(t *testing.T) {
 	w := newOrderWorld(t)
 	for _, m := range []wire.Machine{w.laptop, w.server} {
-		if err := w.plane.MachineKeys().SaveAudienceKey(m.ID, localstate.AudienceKey{Name: m.Name, Value: w.address()}); err != nil {
+		if err := w.plane.MachineKeys().SaveAudienceKey(m.ID, localstate.AudienceKeyRecord{MachineName: m.Name, Value: w.address()}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -357,7 +357,7 @@ func TestPlaneCannotGiveNameToAnotherMachine(t *testing.T) {
 	}
 
 	w.laptop.Name, w.server.Name = "hidden", "laptop2"
-	if err := w.plane.MachineKeys().SaveAudienceKey(w.server.ID, localstate.AudienceKey{Name: "laptop2", Value: w.address()}); err != nil {
+	if err := w.plane.MachineKeys().SaveAudienceKey(w.server.ID, localstate.AudienceKeyRecord{MachineName: "laptop2", Value: w.address()}); err != nil {
 		t.Fatal(err)
 	}
 	if _, errOut, exit := w.run("", "order", "submit", "laptop", "--", "true"); exit != fault.NotFound || len(w.got) > 0 {
@@ -368,7 +368,7 @@ func TestPlaneCannotGiveNameToAnotherMachine(t *testing.T) {
 func TestTokenWithOnlyOrderScopeNamesKnownMachines(t *testing.T) {
 	w := newOrderWorld(t)
 	w.noRead = true
-	if err := w.plane.MachineKeys().SaveAudienceKey(w.server.ID, localstate.AudienceKey{Name: "server", Value: w.address()}); err != nil {
+	if err := w.plane.MachineKeys().SaveAudienceKey(w.server.ID, localstate.AudienceKeyRecord{MachineName: "server", Value: w.address()}); err != nil {
 		t.Fatal(err)
 	}
 

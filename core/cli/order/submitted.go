@@ -38,7 +38,7 @@ func (opts *runOptions) submitAndPrintResults(ctx context.Context, c *factory.Ca
 		return err
 	}
 
-	sendErr := plan.Send(ctx)
+	sendErr := plan.SignAndSubmit(ctx)
 	s := &submissionResults{pendingByMachine: map[string]*batch.PendingOrder{}, manyMachines: selection.PrintsList()}
 	var machines []lookup.Machine
 
@@ -48,13 +48,13 @@ func (opts *runOptions) submitAndPrintResults(ctx context.Context, c *factory.Ca
 		s.pendingByMachine[e.ID] = e
 		machines = append(machines, e.Machine)
 		if e.Err == nil {
-			orders = append(orders, e.Order)
+			orders = append(orders, e.PlaneRecord)
 		}
 	}
 
 	if opts.wait && len(orders) > 0 {
-		defer client.TryFreeFiles(ctx, request.Batch)
-		stop := s.followInBackground(ctx, follow.New(c.Call, client.Results, orders))
+		defer client.TryFreeFinishedUploads(ctx, request.BatchID)
+		stop := s.followInBackground(ctx, follow.New(c.Call, client.Verified, orders))
 		defer stop()
 	}
 
@@ -97,7 +97,7 @@ func (s *submissionResults) followInBackground(ctx context.Context, follower *fo
 // machineOutcome is the fanout.MachineFunc of one machine.
 func (s *submissionResults) machineOutcome(ctx context.Context, at *fanout.MachineCall) (fanout.Outcome, error) {
 	e := s.pendingByMachine[at.ID]
-	o := e.Order
+	o := e.PlaneRecord
 	if o.ID == "" {
 		return fanout.Outcome{}, e.Err
 	}
@@ -145,7 +145,7 @@ func (s *submissionResults) awaitExit(ctx context.Context, o *wire.OrderRecord) 
 	}
 
 	*o = last
-	if err := batch.NotBegunError(last); err != nil && s.manyMachines {
+	if err := batch.BatchFailedCancelError(last); err != nil && s.manyMachines {
 		s.anyOrderNotBegun.Store(true)
 		return 0, err
 	}

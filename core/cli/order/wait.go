@@ -54,7 +54,7 @@ func (opts *waitOptions) run(ctx context.Context, c *factory.Call) error {
 		defer tryFreeDepotFiles(ctx, c, finder, found.Orders[0].Batch)
 	}
 
-	found.AsBatch = opts.asBatch
+	found.TreatAsBatch = opts.asBatch
 	if found.IsSingleOrder() {
 		return opts.waitForOrder(ctx, c.Call, finder, found.Orders[0])
 	}
@@ -67,9 +67,9 @@ func (opts *waitOptions) run(ctx context.Context, c *factory.Call) error {
 	report := follow.NewReport(c, follow.MachinesOf(targets), true, false)
 	watch := follow.Watch{
 		Report:            report,
-		Plane:             finder.Results,
+		Plane:             finder.Verified,
 		CheckIns:          finder.Client,
-		BatchName:         found.Name,
+		BatchName:         found.OrderArg,
 		WaitsForStalled:   true,
 		ForceBatchSummary: opts.asBatch,
 		Timeout:           opts.timeout,
@@ -77,7 +77,7 @@ func (opts *waitOptions) run(ctx context.Context, c *factory.Call) error {
 
 	if err := watch.Run(ctx, targets); err != nil || found.Batch == nil {
 		if b := found.Batch; b != nil && b.About != nil && b.About.Kind == wire.KindRun {
-			printGenericRerunHint(c.Call, report, found.Name)
+			printGenericRerunHint(c.Call, report, found.OrderArg)
 		}
 		return err
 	}
@@ -98,7 +98,7 @@ func (opts *waitOptions) waitForOrder(ctx context.Context, c *command.Call, find
 		defer cancel()
 	}
 
-	follower := follow.New(c, finder.Results, []wire.OrderRecord{o})
+	follower := follow.New(c, finder.Verified, []wire.OrderRecord{o})
 	err := follower.AwaitAllEnded(timeoutCtx, nil)
 	o = follower.OrderOfMachine(o.Machine)
 	switch {
@@ -137,7 +137,7 @@ func tryFreeDepotFiles(ctx context.Context, c *factory.Call, finder *batch.Finde
 	d, err := c.Factory.OpenDepot(*chosen)
 	if err == nil {
 		defer d.Close()
-		err = finder.FreeFiles(ctx, d, id)
+		err = finder.FreeFinishedUploads(ctx, d, id)
 	}
 	if err != nil {
 		cmdflags.Verbosef(c.Call, "cannot free files in the depot: %v", err)

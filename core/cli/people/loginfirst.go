@@ -117,7 +117,7 @@ func (opts *LoginOptions) setUpDepotAndTeam(ctx context.Context, c *factory.Call
 }
 
 func (opts *LoginOptions) useInvitedDepot(ctx context.Context, c *factory.Call, p *localstate.Plane, invited *invitation.Servers) error {
-	earlier, _ := c.Factory.Dirs.Depot() // the new choice replaces a damaged one
+	earlier, _ := c.Factory.Dirs.ChosenDepot() // the new choice replaces a damaged one
 	chosen, err := depotcli.SetUpFromInvitation(ctx, c, p, invited)
 	switch {
 	case err != nil:
@@ -174,7 +174,7 @@ func defaultTeamDir(c *factory.Call, p *localstate.Plane) (string, error) {
 		return "", err
 	}
 	if team.BelongsToOtherPlane(c.Factory.Dirs, p, dir) {
-		dir = p.AlternateTeamDir(dir)
+		dir = p.SuggestOtherTeamDir(dir)
 	}
 	return dir, nil
 }

@@ -28,7 +28,7 @@ func (opts *LoginOptions) FetchTeamDirectory(ctx context.Context, c *factory.Cal
 		return err
 	}
 	defer done()
-	s := team.Deps{Printer: c, Dirs: c.Factory.Dirs, Key: borrowedSigningKey{signer, c.Call}, DepotClient: c.Factory.DepotClient}
+	s := team.Deps{Printer: c, Dirs: c.Factory.Dirs, SigningKey: borrowedSigningKey{signer, c.Call}, DepotClient: c.Factory.DepotClient}
 	return keyring.WithTriedKey(team.FetchInvitedTeam(ctx, s, opts.invite, dir), signer.PublicKey(), opts.invite.SSHKeyFingerprints)
 }
 
@@ -49,7 +49,7 @@ func (k borrowedSigningKey) Sign(message []byte, namespace string) ([]byte, erro
 }
 
 // fetchAndAcceptTeam fetches and accepts the team of the invitation. The team's settings name the plane and its root.
-func (opts *LoginOptions) fetchAndAcceptTeam(ctx context.Context, c *factory.Call) (*teamdir.Accepted, error) {
+func (opts *LoginOptions) fetchAndAcceptTeam(ctx context.Context, c *factory.Call) (*teamdir.AcceptedState, error) {
 	c.Factory.MarkHintPlaneUnknown()
 	dirs := c.Factory.Dirs
 	id := opts.invite.TeamDirectory.TeamID
@@ -81,15 +81,15 @@ func (opts *LoginOptions) fetchAndAcceptTeam(ctx context.Context, c *factory.Cal
 			WithHint("ask an administrator to run: fleet team save --all")
 	}
 
-	opts.planeURLArg = cmp.Or(opts.planeURLArg, v.Settings.Plane)
-	opts.CAPin = v.Settings.Pin
-	known, _ := dirs.OpenPlane(v.Settings.Plane) // the login reports a damaged one
-	return accepted, team.CheckOneTeam(dirs, known, dir, id)
+	opts.planeURLArg = cmp.Or(opts.planeURLArg, v.Settings.PlaneURL)
+	opts.CAPin = v.Settings.PlaneCAPin
+	known, _ := dirs.OpenPlane(v.Settings.PlaneURL) // the login reports a damaged one
+	return accepted, team.CheckNoOtherTeam(dirs, known, dir, id)
 }
 
 // joinTeam runs after a login with a team's invitation. It selects the team, and makes the team's links use the key
 // from --key.
-func (opts *LoginOptions) joinTeam(ctx context.Context, c *factory.Call, url string, accepted *teamdir.Accepted) error {
+func (opts *LoginOptions) joinTeam(ctx context.Context, c *factory.Call, url string, accepted *teamdir.AcceptedState) error {
 	v := &accepted.View
 	p, err := c.Factory.Dirs.OpenPlane(url)
 	if err != nil {
@@ -103,11 +103,11 @@ func (opts *LoginOptions) joinTeam(ctx context.Context, c *factory.Call, url str
 		}
 	})
 	if err == nil && opts.invite.ReplacedFingerprint != "" {
-		err = p.Login().BeginKeyReplacement(opts.invite.ReplacedFingerprint, p.Login().KeyFingerprint())
+		err = p.Login().RecordKeyReplacement(opts.invite.ReplacedFingerprint, p.Login().KeyFingerprint())
 	}
 	if err == nil {
 		s := factory.TeamDeps(c, p, opts.KeyFile)
-		s.LastRead.Store(accepted)
+		s.AcceptedCache.Store(accepted)
 		err = team.RedeemInvitation(ctx, s, opts.invite)
 	}
 	if err != nil {
@@ -129,12 +129,12 @@ func hasBegunKeyReplacement(c *factory.Call, invite invitation.Invitation) bool 
 	}
 	f := c.Factory
 	p, err := f.Plane()
-	if err != nil || p.Login().KeyReplacedBy(p.Login().KeyFingerprint()) != invite.ReplacedFingerprint {
+	if err != nil || p.Login().OldKeyOfReplacement(p.Login().KeyFingerprint()) != invite.ReplacedFingerprint {
 		return false
 	}
-	if p.Team() == nil || p.Team().List.Team != invite.TeamDirectory.TeamID { // the same key can be replaced on several servers
+	if p.Team() == nil || p.Team().MemberList.TeamID != invite.TeamDirectory.TeamID { // the same key can be replaced on several servers
 		return false
 	}
-	hasTeamKey := f.Dirs.TeamKeyAdvice(p.Team()) == ""
+	hasTeamKey := f.Dirs.MissingTeamKeyHint(p.Team()) == ""
 	return hasTeamKey
 }

@@ -32,7 +32,7 @@ func runLogout(ctx context.Context, c *factory.Call) error {
 		return err
 	}
 
-	if err := plane.Login().LogOut(ctx); err != nil {
+	if err := plane.Login().LogOutLocally(ctx); err != nil {
 		return err
 	}
 

@@ -19,7 +19,7 @@ import (
 type backOptions struct {
 	releaseName, signKeyFile string
 	toVersion                string
-	window                   orderspec.Window
+	window                   orderspec.TimingFlags
 	selectOptions
 	planOptions
 }
@@ -92,8 +92,8 @@ func runRollback(ctx context.Context, c *command.Call, o loadedReleases, opts *b
 	}
 
 	o.client.Batches.DryRun = opts.dryRun
-	if pending := planner.PendingRollback(r, typed, opts.toVersion); pending != nil && opts.window.DailySet {
-		plan, err := o.snapshot.PlanNewWindow(ctx, r, pending, opts.window)
+	if pending := planner.PlanRollbackResend(r, typed, opts.toVersion); pending != nil && opts.window.DailyWindowSet {
+		plan, err := o.snapshot.PlanRollbackInNewWindow(ctx, r, pending, opts.window)
 		if err != nil {
 			return err
 		}

@@ -44,7 +44,7 @@ func runKeepHeldVersions(ctx context.Context, c *command.Call, snapshot *release
 		return err
 	}
 
-	reasons, err := snapshot.DescribeVersionsToKeep(r)
+	reasons, err := snapshot.DescribeHeldOrUndecided(r)
 	if err != nil {
 		return err
 	}
@@ -59,7 +59,7 @@ func runKeepHeldVersions(ctx context.Context, c *command.Call, snapshot *release
 			return err
 		}
 
-		steps, err := snapshot.Keep(ctx, r)
+		steps, err := snapshot.AcceptHeldOrUndecided(ctx, r)
 		releasecmd.PrintSyncResults(c, steps, releasecmd.SyncPrintOptions{ShowWithheldSecrets: true})
 		if err != nil {
 			return err
@@ -72,7 +72,7 @@ func runKeepHeldVersions(ctx context.Context, c *command.Call, snapshot *release
 	}
 
 	if c.WantsJSON() {
-		return c.PrintJSON(newChangeDoc(r.Mark()))
+		return c.PrintJSON(newChangeDoc(r.LatestMark()))
 	}
 
 	_, err = c.Stdout.Printf("%s\n", result)

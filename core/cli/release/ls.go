@@ -70,8 +70,8 @@ each machine reported.`,
 }
 
 func runLs(ctx context.Context, c *command.Call, o loadedReleases) error {
-	list, err := o.snapshot.Diagnose(ctx)
-	o.snapshot.WarnOfSkippedInRings(ctx, list)
+	list, err := o.snapshot.ListWithSyncObstacles(ctx)
+	o.snapshot.WarnOfUnsignedRingMatches(ctx, list)
 	switch {
 	case err != nil:
 		return err
@@ -114,8 +114,8 @@ func releaseTable(list []planner.Summary) *termtable.Grid {
 
 	for _, r := range list {
 		rings := r.Rings
-		if len(rings) == 0 || r.UnselectedCounts != (planner.Counts{}) {
-			rings = append(slices.Clip(rings), planner.Ring{Counts: r.UnselectedCounts})
+		if len(rings) == 0 || r.RinglessLostVersionCounts != (planner.Counts{}) {
+			rings = append(slices.Clip(rings), planner.Ring{Counts: r.RinglessLostVersionCounts})
 		}
 		for _, ring := range rings {
 			table.Add(ringRow(r.Name, ring)[:len(table.Header)]...)
@@ -130,8 +130,8 @@ func ringRow(name string, ring planner.Ring) []termtable.Cell {
 	if ring.State == history.Good {
 		good = ring.Version
 	}
-	if ring.For != nil {
-		machines = ring.For.String()
+	if ring.PublishedFor != nil {
+		machines = ring.PublishedFor.String()
 	}
 	n := ring.Counts
 	return append(termtable.PlainCells(name, good, machines, strconv.Itoa(n.Current)),
@@ -158,8 +158,8 @@ func machineTable(r planner.Summary) *termtable.Grid {
 	table := &termtable.Grid{Header: []string{"MACHINE", "PRESENCE", "RELEASE", "STATE", "ORDER"}, TruncatableColumns: []int{4}}
 	for _, m := range r.Machines {
 		has := "-"
-		if m.Version != "" {
-			has = r.Name + "=" + m.Version
+		if m.InstalledVersion != "" {
+			has = r.Name + "=" + m.InstalledVersion
 		}
 		table.Add(termtable.Cell{Text: m.Name}, termtable.Cell{Text: m.Presence, Shade: termtable.ShadeOfState(m.Presence)}, termtable.Cell{Text: has},
 			termtable.Cell{Text: m.State, Shade: shadeByState[m.State]}, termtable.Cell{Text: cmp.Or(m.Why, "-")})
@@ -175,8 +175,8 @@ func printAttention(c *command.Call, caller advice.Caller, r planner.Summary, wi
 		if v.Promoted {
 			what = "the promotion of " + r.Name + "=" + v.Version + " by " + v.SignedBy
 		}
-		if v.For != nil && r.Good != nil && v.For.String() != r.For.String() {
-			what += " for " + v.For.String()
+		if v.PublishedFor != nil && r.LatestGood != nil && v.PublishedFor.String() != r.SelectedFor.String() {
+			what += " for " + v.PublishedFor.String()
 		}
 		lines = append(lines, phrase.Sanitize(what+" "+history.DescribeState(v.State)+nextStepHint(v)))
 	}
@@ -206,8 +206,8 @@ func printAttention(c *command.Call, caller advice.Caller, r planner.Summary, wi
 func offTargetVersionLines(r planner.Summary) (lines []string) {
 	names := map[string][]string{}
 	for _, m := range r.Machines {
-		if m.Version != "" && m.Version != m.Target {
-			names[m.Version] = append(names[m.Version], m.Name)
+		if m.InstalledVersion != "" && m.InstalledVersion != m.TargetVersion {
+			names[m.InstalledVersion] = append(names[m.InstalledVersion], m.Name)
 		}
 	}
 	for _, version := range slices.Sorted(maps.Keys(names)) {
@@ -230,7 +230,7 @@ func nextStepHint(v *planner.VersionSummary) string {
 // adviceLines returns the same advice for a release as the overview does, minus the suggestion to run fleet release ls.
 func adviceLines(caller advice.Caller, r planner.Summary) (lines []string) {
 	self := remedy.Inspect("", "release", "ls", r.Name)
-	for _, item := range advice.ForRelease(caller, r) {
+	for _, item := range advice.ItemsForRelease(caller, r) {
 		item.Steps = slices.DeleteFunc(item.Steps, func(s remedy.Step) bool { return s == self })
 		if len(item.Steps) > 0 {
 			lines = append(lines, item.Lines()...)

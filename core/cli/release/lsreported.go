@@ -54,7 +54,7 @@ func printReportedReleases(ctx context.Context, c *factory.Call) error {
 		return err
 	}
 
-	report, err := batch.NewResults(p, client).Releases(ctx)
+	report, err := batch.NewVerifyingClient(p, client).ReleaseReport(ctx)
 	if err != nil {
 		return err
 	}

@@ -45,7 +45,7 @@ func (opts *planOptions) showAndApply(ctx context.Context, c *command.Call, o lo
 
 	sent, err := releasecmd.ConfirmAndApply(ctx, c, plan, opts.yes)
 	if err != nil {
-		return o.client.ReportAbandoned(sent.Batch, sent.Targets, err)
+		return o.client.ReportAbandoned(sent.BatchName, sent.Targets, err)
 	}
 
 	return releasecmd.FollowAndConclude(ctx, o.client, o.snapshot, sent, opts.FollowOptions)
@@ -53,7 +53,7 @@ func (opts *planOptions) showAndApply(ctx context.Context, c *command.Call, o lo
 
 func printDryRun(c *command.Call, plan *release.Plan, head planSummary) error {
 	if c.WantsJSON() {
-		return c.PrintJSON(changeDoc{Schema: schemaChange, ReleaseMark: head.version, DryRun: true, Plan: plan.Changes()})
+		return c.PrintJSON(changeDoc{Schema: schemaChange, ReleaseMark: head.version, DryRun: true, Plan: plan.GroupOutcomesByEffect()})
 	}
 	_, err := c.Stdout.Printf("%s\n", head.dryRunText)
 	return err

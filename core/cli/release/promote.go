@@ -23,7 +23,7 @@ type promoteOptions struct {
 	nameAndVersion, signKeyFile string
 	sendEachToUnconfirmed       bool
 	pacing                      batchcmd.PacingOptions
-	window                      orderspec.Window
+	window                      orderspec.TimingFlags
 	selectOptions
 	planOptions
 }
@@ -88,7 +88,7 @@ func runPromote(ctx context.Context, c *command.Call, o loadedReleases, r *histo
 	}
 
 	o.client.Batches.DryRun = opts.dryRun
-	plan, err := o.snapshot.PlanPromote(ctx, r, promotion, planner.PromoteOptions{Pacing: opts.pacing.ForBatchSize, Window: &opts.window, WithEach: opts.sendEachToUnconfirmed})
+	plan, err := o.snapshot.PlanPromote(ctx, r, promotion, planner.PromoteOptions{Pacing: opts.pacing.ForBatchSize, Timing: &opts.window, SendEachToUnjoined: opts.sendEachToUnconfirmed})
 	if err != nil {
 		return err
 	}

@@ -49,12 +49,12 @@ A program named fleet-release on your PATH replaces this command.`,
 }
 
 // windowFlag returns the --window flag for a command whose orders otherwise use the window of their version or machine.
-func windowFlag(w *orderspec.Window) command.Flag {
-	return command.String(&w.Daily, "window", "",
-		"start these orders within `HH:MM-HH:MM`, or at \"any\" time (default: the version's or the machine's window)").TrackSet(&w.DailySet)
+func windowFlag(w *orderspec.TimingFlags) command.Flag {
+	return command.String(&w.DailyWindow, "window", "",
+		"start these orders within `HH:MM-HH:MM`, or at \"any\" time (default: the version's or the machine's window)").TrackSet(&w.DailyWindowSet)
 }
 
-func checkWindow(w orderspec.Window) error { return w.ApplyDaily(new(orderspec.Work)) }
+func checkWindow(w orderspec.TimingFlags) error { return w.ParseDailyWindowInto(new(orderspec.Work)) }
 
 // loadedReleases has the releases that a command works on.
 type loadedReleases struct {

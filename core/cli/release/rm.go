@@ -63,7 +63,7 @@ orders. Whatever the release installed stays on the machines. fleet does not wai
 
 func runRemove(ctx context.Context, c *command.Call, snapshot *release.Snapshot, opts *removeOrKeepOptions) error {
 	r := snapshot.Release(opts.releaseName)
-	if err := planner.CheckRemovable(r); err != nil {
+	if err := planner.CheckSomethingToRemove(r); err != nil {
 		return err
 	}
 
@@ -72,7 +72,7 @@ func runRemove(ctx context.Context, c *command.Call, snapshot *release.Snapshot,
 	}
 
 	sent, err := snapshot.Remove(ctx, r)
-	if err != nil && sent.Batch != "" && c.WantsJSON() { // the removal is published
+	if err != nil && sent.BatchName != "" && c.WantsJSON() { // the removal is published
 		return cmp.Or(err, c.PrintJSON(newChangeDoc(sent.Version)))
 	}
 	if err != nil {

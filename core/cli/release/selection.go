@@ -35,7 +35,7 @@ func (o *selectOptions) checkedSelection(ctx context.Context, c *command.Call, c
 	if s == nil || err != nil {
 		return s, err
 	}
-	return s, fanout.CheckReleaseSelectorTypos(ctx, c, client.Client, *s.Filter())
+	return s, fanout.CheckReleaseSelectorTypos(ctx, c, client.Client, *s.PlaneFilter())
 }
 
 // parseSelection returns nil if neither the flags nor the MACHINE arguments select anything.
@@ -52,7 +52,7 @@ func (o *selectOptions) parseSelection(words []string) (_ *history.Selection, er
 		return nil, nil
 	}
 
-	s := &history.Selection{Selector: strings.Join(o.labelSelectors, ",")}
+	s := &history.Selection{LabelSelector: strings.Join(o.labelSelectors, ",")}
 	if s.Names, err = expandNames(words); err != nil {
 		return nil, err
 	}

@@ -77,13 +77,13 @@ machine.`,
 			command.Bool(&opts.AcceptGap, "accept-gap", "continue without the versions that the depot has lost"),
 			command.Strings(&opts.reinstallOn, "again", "reinstall the version on these `MACHINES`: names, or a selector such as site=moor"),
 			command.String(&opts.perMachineDir, "each", "", "first add the per-machine files in `DIR` that the release does not have").TrackSet(&opts.perMachineDirSet),
-			windowFlag(&opts.Window),
+			windowFlag(&opts.ReinstallTiming),
 			releasecmd.YesFlag(&opts.yes),
-			batchcmd.WithEachFlag(&opts.WithEach),
+			batchcmd.WithEachFlag(&opts.SendEachToUnjoined),
 			keyring.SignKeyFlag(&opts.signKeyFile),
 		),
 		Run: factory.AdaptRun(func(ctx context.Context, c *factory.Call) error {
-			opts.Each = batch.EachDir(opts.perMachineDir)
+			opts.EachDir = batch.EachDir(opts.perMachineDir)
 			err := opts.parseReinstallSelection(c.Args)
 			if err != nil {
 				return err
@@ -95,10 +95,10 @@ machine.`,
 				return fault.Usagef("--accept-gap needs the name of one release")
 			}
 
-			if opts.Window.DailySet && opts.Reinstall == nil {
+			if opts.ReinstallTiming.DailyWindowSet && opts.ReinstallSelection == nil {
 				return fault.Usagef("--window needs --again")
 			}
-			if err := checkWindow(opts.Window); err != nil {
+			if err := checkWindow(opts.ReinstallTiming); err != nil {
 				return err
 			}
 
@@ -126,13 +126,13 @@ func (opts *syncOptions) parseReinstallSelection(releases []string) error {
 		return err
 	}
 
-	opts.Reinstall = &history.Selection{Names: scope.Names, Selector: scope.Selector}
+	opts.ReinstallSelection = &history.Selection{Names: scope.Names, LabelSelector: scope.Selector}
 	return nil
 }
 
 func runSync(ctx context.Context, c *command.Call, client *batchcmd.Client, opts *syncOptions) error {
 	client.DryRun = opts.dryRun
-	client.SkipsCache = opts.AcceptGap
+	client.SkipsReleaseCache = opts.AcceptGap
 	snapshot, err := release.Open(ctx, client.Batches, c.Args...)
 	if err != nil {
 		return err
@@ -141,7 +141,7 @@ func runSync(ctx context.Context, c *command.Call, client *batchcmd.Client, opts
 	var plans []syncPlan
 	opts.OnPreview = func(plan *planner.Preview) {
 		releasecmd.ShowSyncPlan(c, plan, opts.dryRun)
-		plans = append(plans, syncPlan{plan.Version.Name, plan.Changes()})
+		plans = append(plans, syncPlan{plan.Version.Name, plan.GroupOutcomesByEffect()})
 	}
 
 	opts.Confirm = func(doubts []string) error { return releasecmd.WarnAndConfirm(ctx, c, doubts, opts.yes || opts.dryRun) }
@@ -151,7 +151,7 @@ func runSync(ctx context.Context, c *command.Call, client *batchcmd.Client, opts
 	}
 
 	if !c.WantsJSON() {
-		releasecmd.PrintSyncResults(c, steps, releasecmd.SyncPrintOptions{DryRun: opts.dryRun, ShowWithheldSecrets: opts.dryRun || opts.perMachineDirSet || opts.Reinstall != nil || c.Interactive()})
+		releasecmd.PrintSyncResults(c, steps, releasecmd.SyncPrintOptions{DryRun: opts.dryRun, ShowWithheldSecrets: opts.dryRun || opts.perMachineDirSet || opts.ReinstallSelection != nil || c.Interactive()})
 	} else if err := c.PrintJSON(syncDoc{schemaSync, opts.dryRun, steps, plans}); err != nil {
 		return err
 	}

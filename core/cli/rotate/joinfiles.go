@@ -21,12 +21,12 @@ func warnOfOutdatedJoinFiles(
 	client *planeclient.Client,
 	kind string,
 	opts rolloutOptions,
-) staleimages.Files {
+) staleimages.JoinFiles {
 	if opts.statusOnly || opts.abort {
-		return staleimages.Files{}
+		return staleimages.JoinFiles{}
 	}
 
-	files, err := staleimages.Find(ctx, factory.TeamDeps(c, plane, ""), client)
+	files, err := staleimages.FindJoinFiles(ctx, factory.TeamDeps(c, plane, ""), client)
 	// Do not warn if the plane is unreachable or needs a login, because the rotation itself will report that.
 	if f := fault.Of(err); f != nil && f.ExitStatus != fault.Unreachable && f.ExitStatus != fault.NeedPerson && ctx.Err() == nil {
 		c.Notef("fleet: warning: cannot determine which images and admissions contain the current %s: %s", materialDisplayName(kind), err)

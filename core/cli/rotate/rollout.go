@@ -182,7 +182,7 @@ func resolveSkippedIDs(ctx context.Context, client *planeclient.Client, names []
 			continue
 		}
 
-		m, err := lookup.AtPlane(ctx, client, name, true)
+		m, err := lookup.FindAtPlane(ctx, client, name, true)
 		if err != nil {
 			return nil, err
 		}

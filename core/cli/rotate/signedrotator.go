@@ -133,7 +133,7 @@ func (s *signedRotator) updateLocalTrust(ctx context.Context, r wire.MaterialRot
 	if err := s.updateTrustedRoots(ctx, s.plane, r); err != nil {
 		return err
 	}
-	if moved := s.plane.Successor(s.call.Factory.Dirs); moved != nil { // fleet rotate url has finished meanwhile
+	if moved := s.plane.StateAtNewURL(s.call.Factory.Dirs); moved != nil { // fleet rotate url has finished meanwhile
 		return s.updateTrustedRoots(ctx, moved, r)
 	}
 
@@ -283,7 +283,7 @@ func (s *signedRotator) isConfirmedNewURL(url string) bool {
 		return url == s.newURLOrRoot
 	}
 	u, err := s.plane.URLs()
-	return err == nil && u.To != "" && url == u.To
+	return err == nil && u.RotatingTo != "" && url == u.RotatingTo
 }
 
 // checkReachable checks that the plane answers at another URL.

@@ -42,7 +42,7 @@ func (r *execRun) sendScriptOnStdin() (err error) {
 		return err
 	}
 	var wrapper []string
-	for _, word := range batch.WrappedScript(r.bufferedStdin, []wire.Exact{scriptfile.DisplayName(r.opts.scriptFile)}) {
+	for _, word := range batch.StdinScriptCommand(r.bufferedStdin, []wire.Exact{scriptfile.DisplayName(r.opts.scriptFile)}) {
 		wrapper = append(wrapper, string(word))
 	}
 	r.request.Argv = append(wrapper, r.request.Argv...)

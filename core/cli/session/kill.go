@@ -80,7 +80,7 @@ func runKill(ctx context.Context, c *factory.Call, via reach.Reach, opts killOpt
 		}
 	}
 
-	return c.PrintResult(agent.MachineCall.AnnotateJSON(session), nil, nil)
+	return c.PrintResult(agent.MachineCall.WithIDAndName(session), nil, nil)
 }
 
 // terminationSignals ask a session to end.

@@ -134,7 +134,7 @@ func listSessions(ctx context.Context, one *fanout.MachineCall, via reach.Reach,
 	if one.JSONLines {
 		for _, s := range list.Sessions {
 			s.Schema = wire.SchemaSession
-			if err := one.PrintJSON(one.AnnotateJSON(s)); err != nil {
+			if err := one.PrintJSON(one.WithIDAndName(s)); err != nil {
 				return fanout.Outcome{}, err
 			}
 		}
@@ -295,7 +295,7 @@ func newChangePrinter(c *command.Call, m lookup.Machine, onlyRunning bool) func(
 
 			if c.WantsJSON() {
 				s.Schema = wire.SchemaSession
-				if err := c.PrintJSON(m.AnnotateJSON(s)); err != nil {
+				if err := c.PrintJSON(m.WithIDAndName(s)); err != nil {
 					return err
 				}
 			} else if _, err := c.Stdout.Println(strings.Join(sessionRow(s), "  ")); err != nil {

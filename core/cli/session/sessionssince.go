@@ -55,7 +55,7 @@ func listActivities(ctx context.Context, one *fanout.MachineCall, via reach.Reac
 	if one.JSONLines {
 		for _, a := range list.Activities {
 			a.Schema = wire.SchemaActivity
-			if err := one.PrintJSON(one.AnnotateJSON(a)); err != nil {
+			if err := one.PrintJSON(one.WithIDAndName(a)); err != nil {
 				return fanout.Outcome{}, err
 			}
 		}

@@ -99,7 +99,7 @@ func (opts *listOptions) run(ctx context.Context, e *installenv.Env, c *factory.
 	}
 
 	if v := p.Team(); v != nil {
-		lister.teamKeys = v.List.Keys()
+		lister.teamKeys = v.MemberList.Keys()
 	}
 
 	if !opts.planeReportOnly {

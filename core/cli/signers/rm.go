@@ -76,7 +76,7 @@ type signersRemoval struct {
 func (r signersRemoval) AsOrder(agent wire.MachineAgent) (agentmaint.Order, error) {
 	order := agentmaint.ShellOrder(install.RemoveSignersOrder, append([]string{r.changeNumberFlag}, r.fingerprints...)...)
 	order.BatchKind = wire.KindSigners
-	order.Repair = agentmaint.SupportsMaintenanceOrders(agent)
+	order.IsRepair = agentmaint.SupportsMaintenanceOrders(agent)
 	order.InTurn = false
 	order.Lifetime = wire.MaxOrderLifetime
 	return order, nil

@@ -118,7 +118,7 @@ func (opts *addKeyOptions) inviteWorkstation(ctx context.Context, c *factory.Cal
 	case v.Mode().InDepot():
 		c.Notef("The new workstation needs an invitation: %s", c.RerunCommand(command.WithFlagValue("invite", team.UnusedInviteFileName("laptop"))))
 	default:
-		c.Notef("Commit the directory. On the new workstation, run this in a checkout:\n  fleet team use . %s", v.ConfirmationFlag())
+		c.Notef("Commit the directory. On the new workstation, run this in a checkout:\n  fleet team use . %s", v.VerifyTeamFlag())
 	}
 
 	return nil

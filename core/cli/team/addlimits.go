@@ -52,8 +52,8 @@ func (opts *addOptions) checkLimits(p *localstate.Plane, keys []wire.Signer) err
 	}
 
 	for _, key := range list.Keys() {
-		if key.Comment == opts.Name && !isLimited(key.Signer) {
-			return fault.Usagef("a limited key cannot log in as %s, who also has a key with full access", opts.Name).
+		if key.Comment == opts.MemberName && !isLimited(key.Signer) {
+			return fault.Usagef("a limited key cannot log in as %s, who also has a key with full access", opts.MemberName).
 				WithSteps(remedy.Fix("add the limited key under a separate name"))
 		}
 	}
@@ -63,12 +63,12 @@ func (opts *addOptions) checkLimits(p *localstate.Plane, keys []wire.Signer) err
 
 // warnIfPatchesNeedInvite warns if --allow-patches will have no effect yet. Release files are encrypted for the age key in a
 // job's invitation, so the job needs one.
-func (opts *addOptions) warnIfPatchesNeedInvite(c *factory.Call, accepted *teamdir.Accepted, keys []wire.Signer) {
+func (opts *addOptions) warnIfPatchesNeedInvite(c *factory.Call, accepted *teamdir.AcceptedState, keys []wire.Signer) {
 	isUninvited := func(key wire.Signer) bool {
-		return signerfile.HasPatchRight(key) && accepted.JobAgeKey(key.Fingerprint, time.Now()) == ""
+		return signerfile.HasPatchRight(key) && accepted.JobInvitationAgeKey(key.Fingerprint, time.Now()) == ""
 	}
 	if opts.invitePath == "" && slices.ContainsFunc(keys, isUninvited) {
-		c.Notef("fleet: warning: --allow-patches has no effect until %s gets a new invitation: %s", opts.Name, team.InviteCommand(opts.Name))
+		c.Notef("fleet: warning: --allow-patches has no effect until %s gets a new invitation: %s", opts.MemberName, team.InviteCommand(opts.MemberName))
 	}
 }
 
@@ -84,11 +84,11 @@ func (opts *addOptions) limitToMachines(ctx context.Context, c *factory.Call, p 
 	}
 
 	fetchAdmittedKeys(ctx, c, p)
-	if err := team.Save(ctx, factory.TeamDeps(c, p, opts.sync.OrderOptions.SignKeyFile)); err != nil {
+	if err := team.SavePendingChanges(ctx, factory.TeamDeps(c, p, opts.sync.OrderOptions.SignKeyFile)); err != nil {
 		return nil, err
 	}
 
-	machines, err := c.Factory.Dirs.TeamMachines(p.Team())
+	machines, err := c.Factory.Dirs.AcceptedTeamMachines(p.Team())
 	if err != nil {
 		return nil, err
 	}
@@ -125,7 +125,7 @@ func (opts *addOptions) keysWithNewExpiry(c *factory.Call) ([]wire.Signer, error
 
 	var own []wire.Signer
 	for _, member := range p.Team().People {
-		if member.Name == opts.Name {
+		if member.Name == opts.MemberName {
 			own = team.SignersOf(member)
 		}
 	}
@@ -134,14 +134,14 @@ func (opts *addOptions) keysWithNewExpiry(c *factory.Call) ([]wire.Signer, error
 	if opts.keyFile != "" {
 		key, found := signerfile.Find(own, strings.TrimSuffix(opts.keyFile, "="))
 		if !found {
-			return nil, fault.Usagef("cannot change the expiry: user %s has no expiring key %s", opts.Name, opts.keyFile).
+			return nil, fault.Usagef("cannot change the expiry: user %s has no expiring key %s", opts.MemberName, opts.keyFile).
 				WithSteps(remedy.Inspect("to list the keys", "team", "status"))
 		}
 		own = []wire.Signer{key}
 	}
 
 	if slices.ContainsFunc(own, func(key wire.Signer) bool { return !key.ExpiresAt().Equal(own[0].ExpiresAt()) }) {
-		return nil, fault.Usagef("--key is required: the keys of %s expire at different times", opts.Name).
+		return nil, fault.Usagef("--key is required: the keys of %s expire at different times", opts.MemberName).
 			WithSteps(
 				remedy.Fix("rerun the command with --key and the fingerprint of one key"),
 				remedy.Inspect("to list the keys", "team", "status"),
@@ -150,7 +150,7 @@ func (opts *addOptions) keysWithNewExpiry(c *factory.Call) ([]wire.Signer, error
 
 	keys, err := opts.keyLimits.UpdateExpiringKeys(own, time.Now())
 	if err == nil && len(keys) == 0 {
-		err = fault.Usagef("--key is required: user %s has no expiring key to apply --until to", opts.Name)
+		err = fault.Usagef("--key is required: user %s has no expiring key to apply --until to", opts.MemberName)
 	}
 
 	return keys, err
@@ -159,7 +159,7 @@ func (opts *addOptions) keysWithNewExpiry(c *factory.Call) ([]wire.Signer, error
 // updatePlaneAccess updates the member's role and limits at the plane to match the member list, if the member already has a
 // login.
 func (opts *addOptions) updatePlaneAccess(ctx context.Context, c *factory.Call, p *localstate.Plane, change team.RightsChange) error {
-	demote := (opts.AdminSet && !opts.Admin) || change.LimitsFullKey()
+	demote := (opts.AdminSet && !opts.Admin) || change.RestrictsFullKey()
 	if !p.Team().Mode().IsUpgraded() || (opts.invitePath != "" && !demote) { // the invitation does the rest
 		return nil
 	}
@@ -167,5 +167,5 @@ func (opts *addOptions) updatePlaneAccess(ctx context.Context, c *factory.Call, 
 	if err != nil {
 		return err
 	}
-	return team.UpdatePlaneAccess(ctx, factory.TeamDeps(c, p, ""), client, opts.Name, demote)
+	return team.UpdatePlaneAccess(ctx, factory.TeamDeps(c, p, ""), client, opts.MemberName, demote)
 }

@@ -39,7 +39,7 @@ type keyRestriction struct {
 func (r *keyRestriction) recordReleaseVerdicts(ctx context.Context) {
 	r.depotIsDown = isDepotDown(ctx, r.call.Factory)
 	if r.depotIsDown {
-		r.call.Notef("fleet: warning: without the depot, fleet cannot tell which orders and versions %s wrote; when it is back, check: fleet release ls", r.Name)
+		r.call.Notef("fleet: warning: without the depot, fleet cannot tell which orders and versions %s wrote; when it is back, check: fleet release ls", r.MemberName)
 		return
 	}
 	releasecmd.RecordVersionVerdicts(ctx, r.call, r.sync.OrderOptions.SignKeyFile, r.restrictedFingerprints...)
@@ -74,14 +74,14 @@ func isDepotDown(ctx context.Context, f *factory.Factory) bool {
 func (r keyRestriction) cancelAndReportOrders(ctx context.Context) {
 	c := r.call
 	work, err := r.cancelDisallowedOrders(ctx)
-	work.printSummary(c.Call, r.Name)
+	work.printSummary(c.Call, r.MemberName)
 
 	var held []string
 	for _, v := range work.releaseVersions {
 		held = append(held, v.Version.Name)
 	}
 	for _, name := range slices.Compact(held) {
-		printKeepReleaseHint(c.Call, name, r.Name)
+		printKeepReleaseHint(c.Call, name, r.MemberName)
 	}
 
 	isStillWanted := func(o wire.OrderRecord) bool { return o.Release != nil && !slices.Contains(held, o.Release.Name) }
@@ -95,13 +95,13 @@ func (r keyRestriction) cancelAndReportOrders(ctx context.Context) {
 }
 
 func (r keyRestriction) warnOfUncancelledOrders(err error) {
-	r.call.Notef("fleet: warning: cannot find or cancel all of %s's waiting orders: %s", r.Name, command.Paragraph{Text: fault.Of(err).Msg, Indent: "  "})
+	r.call.Notef("fleet: warning: cannot find or cancel all of %s's waiting orders: %s", r.MemberName, command.Paragraph{Text: fault.Of(err).Msg, Indent: "  "})
 	r.call.Notef("  rerunning this command does not cancel them, so use fleet order cancel; to list them: fleet order ls --state waiting")
 }
 
 func (r keyRestriction) warnOfUnsentList() {
-	r.call.Notef("fleet: warning: %s may keep full access until this succeeds: fleet team sync", r.Name)
-	r.call.Notef("  that also resends any member list changes that %s had queued", r.Name)
+	r.call.Notef("fleet: warning: %s may keep full access until this succeeds: fleet team sync", r.MemberName)
+	r.call.Notef("  that also resends any member list changes that %s had queued", r.MemberName)
 }
 
 // cancelDisallowedOrders returns the cancelled orders, the running ones and the held versions, even after an error.
@@ -120,8 +120,8 @@ func (r keyRestriction) cancelDisallowedOrders(ctx context.Context) (work author
 	ordersErr := work.findOrders(ctx, client, records, r.restrictedFingerprints, logins)
 
 	var unattributed []wire.OrderRecord
-	if !hasOnlyLimitedKeys(r.plane.Team(), r.Name) { // the member's other key may have signed them
-		unattributed = work.dropUnattributed(records.AuthorOf)
+	if !hasOnlyLimitedKeys(r.plane.Team(), r.MemberName) { // the member's other key may have signed them
+		unattributed = work.dropUnattributed(records.AuthorFingerprint)
 	}
 
 	var versionsErr error
@@ -138,7 +138,7 @@ func (r keyRestriction) cancelDisallowedOrders(ctx context.Context) (work author
 		isSame := func(other wire.OrderRecord) bool { return other.Machine == o.Machine && other.ID == o.ID }
 		if !slices.ContainsFunc(work.waitingOrders, isSame) && !isAllowed(o) {
 			r.call.Notef("fleet: warning: cannot tell which of %s's keys signed a waiting order; to cancel it: fleet order cancel %s",
-				r.Name, command.Quote(phrase.QualifiedOrderID(o)))
+				r.MemberName, command.Quote(phrase.QualifiedOrderID(o)))
 		}
 	}
 
@@ -163,7 +163,7 @@ func (w *authoredWork) dropUnattributed(authorOf func(wire.OrderRecord) string) 
 // memberPlaneUsers returns the member's users at the plane, to find orders that have no record.
 func (r keyRestriction) memberPlaneUsers(ctx context.Context, client *batchcmd.Client) ([]string, error) {
 	known, err := client.Client.Persons(ctx)
-	return team.LoginsOf(r.plane.Team(), known.Persons, r.Name), err
+	return team.PlaneUserNames(r.plane.Team(), known.Persons, r.MemberName), err
 }
 
 // allowsOrder reports whether the new limits are known to allow an order.
@@ -172,11 +172,11 @@ func (r keyRestriction) allowsOrder(o wire.OrderRecord, records *batch.TeamRecor
 	isOfUsableVersion := o.Release != nil &&
 		slices.ContainsFunc(versions, func(v history.KeyDependency) bool { return v.Version == *o.Release && !v.Held })
 
-	return slices.ContainsFunc(r.plane.Team().List.Keys(), func(key teamlist.Key) bool {
+	return slices.ContainsFunc(r.plane.Team().MemberList.Keys(), func(key teamlist.Key) bool {
 		if !slices.Contains(r.restrictedFingerprints, key.Fingerprint) || !key.IsValidOnMachine(audienceKey.Value) {
 			return false
 		}
-		return records.IsWithinLimits(o, key.Signer) || (isOfUsableVersion && key.MayPublish(o.Release.Name))
+		return records.KeyMayRunCommand(o, key.Signer) || (isOfUsableVersion && key.MayPublish(o.Release.Name))
 	})
 }
 
@@ -206,14 +206,16 @@ func (r keyRestriction) syncMemberList(ctx context.Context) {
 // reportRemainingAccess says what access is left. It first waits for reports from the machines that just received the member list, so
 // that the next overview does not list them.
 func (r keyRestriction) reportRemainingAccess(ctx context.Context) {
-	isExpected := func(key team.RestrictedKey) bool { return slices.ContainsFunc(key.Machines, r.sync.wasDelivered) }
+	isExpected := func(key team.UnappliedRestriction) bool {
+		return slices.ContainsFunc(key.UnrestrictedMachines, r.sync.wasDelivered)
+	}
 	for end := time.Now().Add(signerReportsTimeout); ; {
 		staleAccess, _ := findStaleAccess(ctx, r.call, r.plane) // the sync has reported an unreachable plane
-		if !slices.ContainsFunc(staleAccess.RestrictedKeys, isExpected) || time.Now().After(end) || !backoff.Sleep(ctx, reportPollDelay) {
-			printUnenforcedLimits(r.call.Stderr, staleAccess.RestrictedKeys)
+		if !slices.ContainsFunc(staleAccess.UnappliedRestrictedKeys, isExpected) || time.Now().After(end) || !backoff.Sleep(ctx, reportPollDelay) {
+			printUnenforcedLimits(r.call.Stderr, staleAccess.UnappliedRestrictedKeys)
 			break
 		}
 	}
 
-	r.call.Notef("The limits do not affect %s's open SSH connections, sudo rules, or lines in authorized_keys that fleet did not write.", r.Name)
+	r.call.Notef("The limits do not affect %s's open SSH connections, sudo rules, or lines in authorized_keys that fleet did not write.", r.MemberName)
 }

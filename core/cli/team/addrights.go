@@ -37,7 +37,7 @@ func (opts *addOptions) keysWithAmendedLimits(c *factory.Call) ([]wire.Signer, e
 		}
 	}
 
-	keys, err := opts.WithCurrentLimits(&p.Team().List.Roster, named)
+	keys, err := opts.WithCurrentLimits(&p.Team().MemberList.Roster, named)
 	if err != nil {
 		return nil, err
 	}
@@ -53,21 +53,21 @@ func (opts *addOptions) keysWithAmendedLimits(c *factory.Call) ([]wire.Signer, e
 
 // printRightsChange prints an existing member's keys before and after the change.
 func (opts *addOptions) printRightsChange(c *factory.Call, p *localstate.Plane, change team.RightsChange) error {
-	if len(change.Before) == 0 || c.WantsJSON() {
+	if len(change.KeysBefore) == 0 || c.WantsJSON() {
 		return nil
 	}
 
-	machines, err := c.Factory.Dirs.TeamMachines(p.Team())
+	machines, err := c.Factory.Dirs.AcceptedTeamMachines(p.Team())
 	if err != nil {
 		return err
 	}
 
-	for _, key := range change.After {
+	for _, key := range change.KeysAfter {
 		before := "not in the member list"
-		if earlier, listed := teamlist.FindKey(change.Before, key.Fingerprint); listed {
+		if earlier, listed := teamlist.FindKey(change.KeysBefore, key.Fingerprint); listed {
 			before = describeRights(earlier, machines)
 		}
-		c.Notef("%s's key %s", opts.Name, key.Fingerprint)
+		c.Notef("%s's key %s", opts.MemberName, key.Fingerprint)
 		if after := describeRights(key, machines); after == before {
 			c.Notef("  unchanged: %s", after)
 		} else {
@@ -121,10 +121,10 @@ func (opts *addOptions) confirmWidening(ctx context.Context, c *command.Call, ch
 		texts = append(texts, string(gain))
 	}
 
-	c.Notef("fleet: warning: this command lets %s %s", opts.Name, strings.Join(texts, "; "))
+	c.Notef("fleet: warning: this command lets %s %s", opts.MemberName, strings.Join(texts, "; "))
 	if slices.ContainsFunc(gains, team.RightsGain.DropsLimit) {
 		c.Notef("  without --keep-limits, any limit that you do not specify again is removed")
 	}
 
-	return c.ConfirmIfInteractive(ctx, opts.yes, "Give "+opts.Name+" these wider permissions (yes/no)? ")
+	return c.ConfirmIfInteractive(ctx, opts.yes, "Give "+opts.MemberName+" these wider permissions (yes/no)? ")
 }

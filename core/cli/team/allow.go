@@ -41,7 +41,7 @@ func (opts *allowOptions) run(ctx context.Context, c *factory.Call) error {
 		return err
 	}
 
-	waiting, err := team.UnconfirmedLinks(c.Factory.Dirs, p)
+	waiting, err := team.LinksAwaitingApproval(c.Factory.Dirs, p)
 	if err != nil {
 		return err
 	}
@@ -55,8 +55,8 @@ func (opts *allowOptions) run(ctx context.Context, c *factory.Call) error {
 	var commands []string
 	for _, m := range waiting {
 		if len(c.Args) == 0 || slices.Contains(c.Args, m.Name) || slices.Contains(c.Args, m.ID) {
-			printLinkCommand(c.Call, m.DisplayName(), m.Link.PartsToApprove())
-			commands = append(commands, m.Link.PartsToApprove())
+			printLinkCommand(c.Call, m.DisplayName(), m.Link.DescribeRiskyParts())
+			commands = append(commands, m.Link.DescribeRiskyParts())
 		}
 	}
 
@@ -67,7 +67,9 @@ func (opts *allowOptions) run(ctx context.Context, c *factory.Call) error {
 		return err
 	}
 
-	err = c.Factory.UpdateTeamSettings(p, p.Team(), func(choice *localstate.TeamSettings) { choice.Allowed = append(choice.Allowed, commands...) })
+	err = c.Factory.UpdateTeamSettings(p, p.Team(), func(choice *localstate.TeamSettings) {
+		choice.AllowedLinkParts = append(choice.AllowedLinkParts, commands...)
+	})
 	if err != nil {
 		return err
 	}

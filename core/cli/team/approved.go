@@ -18,27 +18,27 @@ import (
 // in their bundle may be outdated (R49). The approval itself is too small to carry the lists. It does not wait for the
 // machines.
 func QueueSyncForApproved(ctx context.Context, c *factory.Call, p *localstate.Plane, machines []lookup.Machine) error {
-	inForce, err := p.MemberLists().Deliverable()
+	inForce, err := p.MemberLists().DeliverableToMachines()
 	if inForce == nil || (len(inForce.Lists()) == 1 && inForce.CurrentList.UpgradesLegacyDigest == "" && len(inForce.AcceptedAdditions) == 0) {
 		return err // the team has only its first member list, which every bundle contains
 	}
 
-	list, err := p.MemberLists().ForMachines()
+	list, err := p.MemberLists().FlatListForNewMachine()
 	if err != nil {
 		return err
 	}
 
-	s := &syncRun{opts: new(syncOptions), plane: p, ListDelivery: team.ListDelivery{List: *list, InForce: inForce}, changeNumberFlag: agentmaint.NewChangeNumberFlag()}
+	s := &syncRun{opts: new(syncOptions), plane: p, ListDelivery: team.ListDelivery{FullList: *list, ListChain: inForce}, changeNumberFlag: agentmaint.NewChangeNumberFlag()}
 	job := batch.Job{Machines: machines}
 	var agent wire.MachineAgent
-	if all := inForce.UpdateSince(""); all.FormattedSizeBound() > team.OrderStepBytes {
+	if all := inForce.UpdateSince(""); all.FormattedSizeBound() > team.MaxListOnlyOrderBytes {
 		// The chain is too long for one order, and we do not know which list the bundle had. So the order makes the
 		// machine start afresh from the current list. The lists that accompany the order are marked as a step, so that
 		// a gap in them cannot make the machine refuse it. An older agent applies them if they reach back far enough.
-		s.List.ReplaceOtherChain = true
+		s.FullList.ReplaceOtherChain = true
 		agent.FeatureAnswers = []string{wire.FeatureTeamSteps}
 		all.StepEndDigest = all.HeadDigest
-		job.MemberLists = &all
+		job.MemberListsOverride = &all
 	}
 
 	order, err := s.AsOrder(agent)

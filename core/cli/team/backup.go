@@ -46,7 +46,7 @@ func (opts *backupOptions) run(ctx context.Context, c *factory.Call) error {
 		if err := p.Team().Mode().RequireUpgraded("a key backup"); err != nil {
 			return err
 		}
-		return team.BackUpKey(ctx, session)
+		return team.BackUpTeamKeys(ctx, session)
 	}
 
 	if err := team.DeclineKeyBackup(ctx, session); err != nil {

@@ -90,7 +90,7 @@ func (f *listFetcher) fromDepot(ctx context.Context, signKey string) error {
 		return err
 	}
 
-	key := factory.TeamDeps(f.env.Call, f.plane, signKey).Key
+	key := factory.TeamDeps(f.env.Call, f.plane, signKey).SigningKey
 	defer key.Close()
 
 	return f.collectUnknownLists(client.FetchMemberListChain(ctx, f.knownLists.CurrentList.TeamID, func(message []byte) ([]byte, error) {

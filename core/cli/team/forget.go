@@ -115,7 +115,7 @@ func (opts *forgetOptions) run(ctx context.Context, c *factory.Call) error {
 		return nil
 	}
 
-	state, err := c.Factory.Dirs.TeamStateDir(v.List.Team)
+	state, err := c.Factory.Dirs.TeamStateDir(v.MemberList.TeamID)
 	if err != nil {
 		return err
 	}
@@ -126,12 +126,12 @@ func (opts *forgetOptions) run(ctx context.Context, c *factory.Call) error {
 // rollBackLocalMachines resets each plane's local links and keys to the team's state at an earlier time, and returns the team's view
 // as of that time.
 func rollBackLocalMachines(ctx context.Context, c *factory.Call, v *teamdir.View, planes []*localstate.Plane, to time.Time) (*teamdir.View, error) {
-	earlier, err := team.StateAt(c.Factory.Dirs, v, to)
+	earlier, err := team.AcceptedStateAt(c.Factory.Dirs, v, to)
 	if err != nil {
 		return nil, err
 	}
 	for _, p := range planes {
-		if err := p.Membership().RestoreMachines(ctx, earlier.AllMachines()); err != nil {
+		if err := p.Membership().ResetToEarlierEntries(ctx, earlier.AllMachines()); err != nil {
 			return nil, err
 		}
 	}

@@ -62,7 +62,7 @@ func (opts *initOptions) run(ctx context.Context, c *factory.Call) error {
 
 	if p.Team().Mode().InDepot() {
 		c.Notef("Changes to the team take effect immediately: the depot shares them, so you do not need git.")
-		if teamdir.IsInCheckout(dir) {
+		if teamdir.IsInGitCheckout(dir) {
 			c.Notef("This directory is in a git checkout, but changes take effect without a commit or review. To require those, create the team with --git.")
 		}
 	}

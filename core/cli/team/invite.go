@@ -69,7 +69,7 @@ func (f *invitationFile) recordAndWrite(ctx context.Context, c *factory.Call, p 
 
 	f.content.PlaneSecret = atPlane
 	f.content.ReplacedFingerprint = f.replacedFingerprint
-	f.content.TeamPin = p.Team().Chain.Pin
+	f.content.TeamPin = p.Team().Chain.CurrentListPin
 	return people.WriteInvitation(c.Call, f.path, f.content)
 }
 

@@ -58,7 +58,7 @@ func runMerge(ctx context.Context, e *installenv.Env, c *factory.Call, opts *syn
 		return c.ConfirmIfInteractive(ctx, opts.Yes, "Merge both sides into this member list (yes/no)? ")
 	}
 
-	merged, err := team.Merge(ctx, factory.TeamDeps(c, p, opts.OrderOptions.SignKeyFile), agree)
+	merged, err := team.MergeForkedLists(ctx, factory.TeamDeps(c, p, opts.OrderOptions.SignKeyFile), agree)
 	if err != nil {
 		return err
 	}
@@ -68,7 +68,7 @@ func runMerge(ctx context.Context, e *installenv.Env, c *factory.Call, opts *syn
 
 	syncErr := opts.RunOnAll(ctx, e, p)
 	if !c.WantsJSON() {
-		c.Notef("Merged both sides into member list %d.%s", p.Team().List.Number, team.TextIfGit(p.Team(), " Commit the directory."))
+		c.Notef("Merged both sides into member list %d.%s", p.Team().MemberList.SequenceNumber, team.TextIfGit(p.Team(), " Commit the directory."))
 	}
 
 	return syncErr

@@ -104,7 +104,7 @@ func (opts *recoverOptions) fetchDirectory(ctx context.Context, c *factory.Call)
 	session := factory.TeamDeps(c, known, opts.keyFile)
 	session.Plane = nil
 
-	recovery, err := team.FindBackup(ctx, session, at, opts.teamID)
+	recovery, err := team.FindKeyBackup(ctx, session, at, opts.teamID)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -114,7 +114,7 @@ func (opts *recoverOptions) fetchDirectory(ctx context.Context, c *factory.Call)
 		return nil, nil, err
 	}
 
-	v, err := recovery.Fetch(ctx, session, identity)
+	v, err := recovery.DecryptAndFetchTeam(ctx, session, identity)
 	return recovery, v, err
 }
 

@@ -64,8 +64,8 @@ func (opts *replaceKeyOptions) run(ctx context.Context, b installenv.Build, c *f
 	}
 
 	r.build = b
-	if r.Old == r.New.Fingerprint {
-		c.Notef("%s is already your key; nothing was changed", r.Old)
+	if r.OldFingerprint == r.NewKey.Fingerprint {
+		c.Notef("%s is already your key; nothing was changed", r.OldFingerprint)
 		return nil
 	}
 
@@ -73,12 +73,12 @@ func (opts *replaceKeyOptions) run(ctx context.Context, b installenv.Build, c *f
 		return fmt.Errorf("nothing was changed: %w", err)
 	}
 
-	c.Notef("replacing %s's key %s with %s", r.Member, r.Old, r.New.Fingerprint)
+	c.Notef("replacing %s's key %s with %s", r.Member, r.OldFingerprint, r.NewKey.Fingerprint)
 	if opts.invitePath != "" && opts.oldFingerprint == "" {
 		c.Notef("This replaces your own key. To replace a colleague's key, add --old FINGERPRINT.")
 	}
 
-	if settings := r.plane.Team().Settings; settings != nil && settings.AuthorizedKeys {
+	if settings := r.plane.Team().Settings; settings != nil && settings.SyncAuthorizedKeys {
 		c.Notef("fleet also removes the old key from authorized_keys. Make sure that ssh offers the new key, with ssh-add or IdentityFile.")
 	}
 	if err := c.ConfirmIfInteractive(ctx, opts.yes, "Continue (yes/no)? "); err != nil {
@@ -104,21 +104,21 @@ func (opts *replaceKeyOptions) plan(c *factory.Call) (*keyReplacement, error) {
 	}
 
 	r := &keyReplacement{call: c, plane: p}
-	if r.New, err = opts.readNewKey(c.Call); err != nil {
+	if r.NewKey, err = opts.readNewKey(c.Call); err != nil {
 		return nil, err
 	}
 
-	r.Old = cmp.Or(strings.TrimSuffix(opts.oldFingerprint, "="), p.Login().KeyReplacedBy(r.New.Fingerprint), p.Login().KeyFingerprint())
-	if r.Old == r.New.Fingerprint && r.Old == p.Login().KeyFingerprint() {
+	r.OldFingerprint = cmp.Or(strings.TrimSuffix(opts.oldFingerprint, "="), p.Login().OldKeyOfReplacement(r.NewKey.Fingerprint), p.Login().KeyFingerprint())
+	if r.OldFingerprint == r.NewKey.Fingerprint && r.OldFingerprint == p.Login().KeyFingerprint() {
 		return r, nil
 	}
 
-	if r.Replacement, err = team.PlanReplacement(v, r.Old, r.New); err != nil {
+	if r.KeyReplacement, err = team.PlanKeyReplacement(v, r.OldFingerprint, r.NewKey); err != nil {
 		return nil, err
 	}
 
-	byAdmin := remedy.Fix("with the new public key", "team", "replace-key", "FILE", "--old", r.Old, "--invite", team.UnusedInviteFileName(r.Member)).WithPlaceholder()
-	if own, _ := teamlist.FindKey(v.List.Keys(), p.Login().KeyFingerprint()); !own.Admin {
+	byAdmin := remedy.Fix("with the new public key", "team", "replace-key", "FILE", "--old", r.OldFingerprint, "--invite", team.UnusedInviteFileName(r.Member)).WithPlaceholder()
+	if own, _ := teamlist.FindKey(v.MemberList.Keys(), p.Login().KeyFingerprint()); !own.Admin {
 		return nil, fault.New(fault.Refused, "not_an_admin", "only an administrator can remove a key from the member list").
 			WithSteps(byAdmin.PerformedBy("an administrator"))
 	}
@@ -161,8 +161,8 @@ func (opts *replaceKeyOptions) replace(ctx context.Context, r *keyReplacement) e
 			return err
 		}
 		return r.retireOldKey(ctx)
-	case r.Old == r.plane.Login().KeyFingerprint(): // a key cannot remove itself, so the new workstation removes it
-		return r.writeInvitation(ctx, opts.invitePath, r.Old)
+	case r.OldFingerprint == r.plane.Login().KeyFingerprint(): // a key cannot remove itself, so the new workstation removes it
+		return r.writeInvitation(ctx, opts.invitePath, r.OldFingerprint)
 	}
 
 	retireErr := r.retireOldKey(ctx)
@@ -183,13 +183,13 @@ func KeyReplacementFinisher(b installenv.Build) people.FinishKeyReplacementFunc 
 		}
 
 		login := p.Login()
-		next, _ := teamlist.FindKey(p.Team().List.Keys(), login.KeyFingerprint())
+		next, _ := teamlist.FindKey(p.Team().MemberList.Keys(), login.KeyFingerprint())
 		if !next.Admin {
 			return fault.New(fault.Refused, "not_an_admin", "you are logged in, but only an administrator can remove your old key %s", old)
 		}
 
 		r := &keyReplacement{build: b, call: c, plane: p}
-		r.Replacement, err = team.PlanReplacement(p.Team(), old, next.Signer)
+		r.KeyReplacement, err = team.PlanKeyReplacement(p.Team(), old, next.Signer)
 		if err == nil {
 			err = r.preflight(ctx)
 		}

@@ -26,7 +26,7 @@ import (
 
 // keyReplacement has the steps of fleet team replace-key. Each signs with the key of the present login, and can be repeated.
 type keyReplacement struct {
-	team.Replacement
+	team.KeyReplacement
 	build installenv.Build
 	call  *factory.Call
 	plane *localstate.Plane
@@ -52,7 +52,7 @@ func (r *keyReplacement) preflight(ctx context.Context) error {
 	if err := r.call.Factory.LastTeamSyncError(); err != nil {
 		return err
 	}
-	if err := r.CheckPlane(ctx, r.quietTeamDeps(), client.Client); err != nil {
+	if err := r.CheckPlaneAllows(ctx, r.quietTeamDeps(), client.Client); err != nil {
 		return err
 	}
 
@@ -120,7 +120,7 @@ func (r *keyReplacement) warnOfRelayedSessions() error {
 // findOldKeyWork returns the orders and versions that the old key signed. It omits two kinds of waiting order that need not
 // be cancelled: releases, which are signed again, and member list updates, which bring the new key to offline machines.
 func (r *keyReplacement) findOldKeyWork(ctx context.Context, client *batchcmd.Client) (work authoredWork, err error) {
-	keys := []string{r.Old}
+	keys := []string{r.OldFingerprint}
 	err = errors.Join(work.findOrders(ctx, client, client.TeamRecords(client.Depot), keys, nil), work.findVersions(ctx, client, keys))
 	work.waitingOrders = slices.DeleteFunc(work.waitingOrders, func(o wire.OrderRecord) bool { return o.Release != nil || o.Kind == wire.KindSigners })
 	return work, err
@@ -128,7 +128,7 @@ func (r *keyReplacement) findOldKeyWork(ctx context.Context, client *batchcmd.Cl
 
 // addNewKeyEverywhere gives the new key to the depot, the plane and the machines.
 func (r *keyReplacement) addNewKeyEverywhere(ctx context.Context) error {
-	if r.plane.Login().KeyReplacedBy(r.plane.Login().KeyFingerprint()) == r.Old { // an earlier run has got past this step
+	if r.plane.Login().OldKeyOfReplacement(r.plane.Login().KeyFingerprint()) == r.OldFingerprint { // an earlier run has got past this step
 		return nil
 	}
 
@@ -181,7 +181,7 @@ func (r *keyReplacement) syncMachinesQuietly(ctx context.Context, opts *syncOpti
 	}
 
 	failure := fault.New(exit.Status, fault.CodeFailure, "some machines have not accepted the member list")
-	if !r.plane.Team().List.IsFormerKey(r.Old) {
+	if !r.plane.Team().MemberList.IsFormerKey(r.OldFingerprint) {
 		return failure
 	}
 	return failure.WithSteps(
@@ -205,7 +205,7 @@ func (b *lockedBuffer) Write(p []byte) (int, error) {
 // switchLogin makes this workstation use the new key, for the plane and for its links.
 func (r *keyReplacement) switchLogin(ctx context.Context, key string) (err error) {
 	f := r.call.Factory
-	if err := r.plane.Login().BeginKeyReplacement(r.Old, r.New.Fingerprint); err != nil {
+	if err := r.plane.Login().RecordKeyReplacement(r.OldFingerprint, r.NewKey.Fingerprint); err != nil {
 		return err
 	}
 
@@ -224,17 +224,17 @@ func (r *keyReplacement) switchLogin(ctx context.Context, key string) (err error
 	}
 
 	addKey := func(choice *localstate.TeamSettings) {
-		choice.SSHArgs = localstate.WithIdentityFile(choice.SSHArgs, file)
+		choice.SSHArgs = localstate.ExtendIdentityFlags(choice.SSHArgs, file)
 	}
 	if err := f.UpdateTeamSettings(r.plane, r.plane.Team(), addKey); err != nil {
 		return err
 	}
 
-	return r.plane.Links().AddIdentityFile(ctx, file)
+	return r.plane.Links().AddKeyToLinksWithKeys(ctx, file)
 }
 
 func (r *keyReplacement) writeInvitation(ctx context.Context, path, replaces string) error {
-	file := &invitationFile{path: path, member: r.Member, invitedKeys: []wire.Signer{r.New}, replacedFingerprint: replaces}
+	file := &invitationFile{path: path, member: r.Member, invitedKeys: []wire.Signer{r.NewKey}, replacedFingerprint: replaces}
 	if err := file.recordAndWrite(ctx, r.call, r.plane, secret.Text{}); err != nil {
 		return err
 	}
@@ -249,10 +249,10 @@ func (r *keyReplacement) writeInvitation(ctx context.Context, path, replaces str
 // having a removed author.
 func (r *keyReplacement) retireOldKey(ctx context.Context) error {
 	c := r.call
-	removal := &removeOptions{Removal: team.Removal{Name: r.Member, Fingerprint: r.Old}}
-	if !r.plane.Team().List.IsFormerKey(r.Old) { // if the key is already removed, it may have been stolen, so do not keep its work
-		releasecmd.RecordVersionVerdicts(ctx, c, "", r.Old)
-		if _, err := removal.adoptGoodVersions(ctx, c, []string{r.Old}); err != nil {
+	removal := &removeOptions{Removal: team.Removal{MemberName: r.Member, Fingerprint: r.OldFingerprint}}
+	if !r.plane.Team().MemberList.IsFormerKey(r.OldFingerprint) { // if the key is already removed, it may have been stolen, so do not keep its work
+		releasecmd.RecordVersionVerdicts(ctx, c, "", r.OldFingerprint)
+		if _, err := removal.adoptGoodVersions(ctx, c, []string{r.OldFingerprint}); err != nil {
 			return err
 		}
 	}
@@ -276,13 +276,13 @@ func (r *keyReplacement) retireOldKey(ctx context.Context) error {
 		return err
 	}
 
-	if err := r.plane.Login().EndKeyReplacement(); err != nil {
+	if err := r.plane.Login().ClearKeyReplacement(); err != nil {
 		return err
 	}
 
 	c.Notef("%sThe team now uses the new key for %s. On jump hosts and other servers, replace the key yourself.", commitReminder(r.plane.Team()), r.Member)
 	printStaleAccess(c.Stderr, staleAccess)
-	if staleAccess.IsUnresolved() {
+	if staleAccess.AccessMayRemain() {
 		return &command.SilentExit{Status: fault.NotYet}
 	}
 
@@ -308,7 +308,7 @@ func (r *keyReplacement) removeFromList(ctx context.Context, removal team.Remova
 	if err := removal.RemoveFromList(ctx, r.quietTeamDeps(), nil); err != nil {
 		return err
 	}
-	if err := team.AddComputer(ctx, r.quietTeamDeps()); err != nil {
+	if err := team.AddThisWorkstation(ctx, r.quietTeamDeps()); err != nil {
 		return err
 	}
 	return r.call.Factory.UploadTeam(ctx, r.plane)

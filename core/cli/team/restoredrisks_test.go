@@ -13,26 +13,26 @@ import (
 )
 
 func TestBackupWithoutMachinesIsRiskIfOthersCanRemove(t *testing.T) { // R54
-	dana := teamdir.Person{Name: "dana", Admin: true, Readers: []string{"laptop"}}
+	dana := teamdir.Person{Name: "dana", Admin: true, ReaderAgeKeys: []string{"laptop"}}
 	for _, c := range []struct {
 		name     string
 		people   []teamdir.Person
 		machines int
 		isRisk   bool
 	}{
-		{"a sole administrator", []teamdir.Person{dana, {Name: "ira", Readers: []string{"a", "b"}}}, 0, false},
+		{"a sole administrator", []teamdir.Person{dana, {Name: "ira", ReaderAgeKeys: []string{"a", "b"}}}, 0, false},
 		{"another administrator", []teamdir.Person{dana, {Name: "mo", Admin: true}}, 0, true},
-		{"another workstation", []teamdir.Person{{Name: "dana", Admin: true, Readers: []string{"laptop", "desktop"}}}, 0, true},
+		{"another workstation", []teamdir.Person{{Name: "dana", Admin: true, ReaderAgeKeys: []string{"laptop", "desktop"}}}, 0, true},
 		{"a machine can tell", []teamdir.Person{dana, {Name: "mo", Admin: true}}, 1, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			plane := statetest.InTeam(t)
+			plane := statetest.NewPlaneInTeam(t)
 			plane.Team().People = c.people
 			for _, isSetup := range []bool{true, false} {
 				var said strings.Builder
 				call := &command.Call{Stderr: command.NewText(&said), Getenv: func(string) string { return "" }}
 				r := &serverReopening{call: factory.CallOf(call), plane: plane, loginOptions: &people.LoginOptions{TreatEmptyBackupAsRisk: isSetup},
-					restoreInfo: team.RestoreInfo{CurrentMember: "dana"}, machineWitnesses: team.Witnesses{MachineCount: c.machines}}
+					restoreInfo: team.RestoreInfo{RepairingMember: "dana"}, machineWitnesses: team.Witnesses{EverCheckedInCount: c.machines}}
 
 				err := r.checkBackupHasMachines()
 				if (err != nil) != (c.isRisk && isSetup) || (said.Len() > 0) != (c.isRisk && !isSetup) {

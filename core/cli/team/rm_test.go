@@ -22,17 +22,17 @@ func TestRemovalWaitsOnlyForMachinesThatTookList(t *testing.T) { // R49
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				r := &removeOptions{Removal: team.Removal{Name: "ira"}}
+				r := &removeOptions{Removal: team.Removal{MemberName: "ira"}}
 				r.Sync.recordDelivered(lookup.Machine{ID: "m_1", Name: "awake"})
 				start := time.Now()
 				staleAccess, err := r.pollStaleAccess(t.Context(), func() (team.StaleAccess, error) {
-					key := team.FormerKey{Person: "ira", Still: []string{"asleep"}}
+					key := team.LingeringKey{Person: "ira", StillAcceptedBy: []string{"asleep"}}
 					if time.Since(start) < c.reportAfter {
-						key.Still = append(key.Still, "awake")
+						key.StillAcceptedBy = append(key.StillAcceptedBy, "awake")
 					}
-					return team.StaleAccess{FormerKeys: []team.FormerKey{key}}, nil
+					return team.StaleAccess{FormerKeys: []team.LingeringKey{key}}, nil
 				})
-				if err != nil || !slices.Equal(staleAccess.FormerKeys[0].Still, c.still) {
+				if err != nil || !slices.Equal(staleAccess.FormerKeys[0].StillAcceptedBy, c.still) {
 					t.Errorf("want the key on %v, got %+v, %v", c.still, staleAccess, err)
 				}
 
@@ -48,7 +48,7 @@ func TestRemovalWaitsForReportOfAuthorizedKeys(t *testing.T) { // R49
 	r := new(removeOptions)
 	r.Sync.recordDelivered(lookup.Machine{ID: "m_1", Name: "synced"})
 	for machine, want := range map[string]bool{"synced": true, "failed": false} {
-		staleAccess := team.StaleAccess{FormerKeys: []team.FormerKey{{Logins: []string{machine}}}}
+		staleAccess := team.StaleAccess{FormerKeys: []team.LingeringKey{{MachinesWithLogins: []string{machine}}}}
 		if got := r.expectsSignerReport(staleAccess); got != want {
 			t.Errorf("%s: want %t, got %t", machine, want, got)
 		}

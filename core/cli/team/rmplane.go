@@ -35,7 +35,7 @@ func (r *removeOptions) revokePlaneAccess(ctx context.Context, c *factory.Call, 
 
 	for _, person := range persons.Persons {
 		end := r.removePlaneKeys
-		if team.IsLeaver(p.Team(), r.Name, person) {
+		if team.IsLeaver(p.Team(), r.MemberName, person) {
 			end = r.lockPlaneUser
 		}
 		if err := end(ctx, c.Call, p, client, person); err != nil {
@@ -46,7 +46,7 @@ func (r *removeOptions) revokePlaneAccess(ctx context.Context, c *factory.Call, 
 	if r.Fingerprint != "" {
 		return nil
 	}
-	if len(r.lockedUsers) == 0 && !slices.ContainsFunc(persons.Persons, func(person wire.Person) bool { return person.Name == r.Name }) {
+	if len(r.lockedUsers) == 0 && !slices.ContainsFunc(persons.Persons, func(person wire.Person) bool { return person.Name == r.MemberName }) {
 		return r.revokeInvitationAndToken(ctx, c.Call, client, persons.Invitations)
 	}
 
@@ -58,10 +58,10 @@ func (r *removeOptions) revokePlaneAccess(ctx context.Context, c *factory.Call, 
 func (r *removeOptions) revokeJobToken(ctx context.Context, c *command.Call, client *planeclient.Client, persons []wire.Person) error {
 	isLockedJob := func(p wire.Person) bool { return slices.Contains(r.lockedUsers, p.Name) && p.Role == wire.RoleLimited }
 	hasToken := func(p wire.Person) bool {
-		return !slices.Contains(r.lockedUsers, p.Name) && slices.Contains(p.TokenNames, r.Name)
+		return !slices.Contains(r.lockedUsers, p.Name) && slices.Contains(p.TokenNames, r.MemberName)
 	}
 	if slices.ContainsFunc(persons, isLockedJob) && slices.ContainsFunc(persons, hasToken) {
-		return revokeToken(ctx, c, client, r.Name)
+		return revokeToken(ctx, c, client, r.MemberName)
 	}
 	return nil
 }
@@ -69,20 +69,20 @@ func (r *removeOptions) revokeJobToken(ctx context.Context, c *command.Call, cli
 // revokeInvitationAndToken handles a member who never logged in. It revokes the invitation and the token that have the member's
 // name.
 func (r *removeOptions) revokeInvitationAndToken(ctx context.Context, c *command.Call, client *planeclient.Client, invitations []wire.Invitation) error {
-	isInvited := slices.ContainsFunc(invitations, func(i wire.Invitation) bool { return i.Name == r.Name })
+	isInvited := slices.ContainsFunc(invitations, func(i wire.Invitation) bool { return i.Name == r.MemberName })
 	if isInvited {
-		if _, err := client.RemovePerson(ctx, r.Name); err != nil {
+		if _, err := client.RemovePerson(ctx, r.MemberName); err != nil {
 			return err
 		}
-		c.Notef("revoked the invitation for %s at the plane", r.Name)
+		c.Notef("revoked the invitation for %s at the plane", r.MemberName)
 	}
 
-	err := revokeToken(ctx, c, client, r.Name)
+	err := revokeToken(ctx, c, client, r.MemberName)
 	if fault.CodeOf(err) != wire.CodeNotFound {
 		return err
 	}
 	if !isInvited {
-		r.withTodoOutput(c).Notef("the plane has no user or token named %s; if it is a job whose token has another name, revoke that token too: fleet token ls", r.Name)
+		r.withTodoOutput(c).Notef("the plane has no user or token named %s; if it is a job whose token has another name, revoke that token too: fleet token ls", r.MemberName)
 	}
 
 	return nil
@@ -112,7 +112,7 @@ func (r *removeOptions) lockPlaneUser(ctx context.Context, c *command.Call, p *l
 // removePlaneKeys deletes the removed keys from a plane user who is not being locked, and reports the access that this user
 // still has.
 func (r *removeOptions) removePlaneKeys(ctx context.Context, c *command.Call, p *localstate.Plane, client *planeclient.Client, person wire.Person) error {
-	former := r.FormerKeys(p.Team())
+	former := r.AlreadyRemovedKeys(p.Team())
 	keys := slices.DeleteFunc(slices.Clone(person.Keys), func(key wire.PersonKey) bool { return !team.IsRevokedWith(p.Team(), key, former...) })
 	for _, key := range keys {
 		if _, err := client.RemovePersonKey(ctx, person.Name, key.Fingerprint); err != nil {
@@ -124,13 +124,13 @@ func (r *removeOptions) removePlaneKeys(ctx context.Context, c *command.Call, p 
 	if len(keys) > 0 && len(person.TokenNames) > 0 {
 		r.withTodoOutput(c).Notef("%s still has these tokens, which fleet token rm revokes: %s", person.Name, strings.Join(person.TokenNames, ", "))
 	}
-	if !team.MayBeLeaver(p.Team(), r.Name, person) {
+	if !team.MayBeLeaver(p.Team(), r.MemberName, person) {
 		return nil
 	}
 
 	r.hasAmbiguousUser = true
 	r.withTodoOutput(c).Notef("the user %s was not locked at the plane, because no key identifies them as %s; if they are the same user, run: fleet person lock %s",
-		person.Name, r.Name, command.Quote(person.Name))
+		person.Name, r.MemberName, command.Quote(person.Name))
 	if len(keys) == 0 && len(person.Keys) > 0 {
 		r.withTodoOutput(c).Notef("  otherwise: fleet team sync --keep %s", command.Quote(person.Keys[0].Fingerprint))
 	}
@@ -169,7 +169,7 @@ func (r *removeOptions) deleteUnusedAdmissions(ctx context.Context, c *command.C
 			return err
 		}
 		withdrawn.add(phrase.MachineNameOrID(m.Name, m.ID))
-		if err := p.MachineKeys().Forget(ctx, m.ID); err != nil {
+		if err := p.MachineKeys().ForgetDeletedMachines(ctx, m.ID); err != nil {
 			return err
 		}
 	}
@@ -179,7 +179,7 @@ func (r *removeOptions) deleteUnusedAdmissions(ctx context.Context, c *command.C
 	text := *c
 	text.JSON = false
 	text.JSONLines = false
-	return team.Save(ctx, factory.TeamDeps(factory.CallOf(&text), p, r.Sync.OrderOptions.SignKeyFile))
+	return team.SavePendingChanges(ctx, factory.TeamDeps(factory.CallOf(&text), p, r.Sync.OrderOptions.SignKeyFile))
 }
 
 // resetPlaneLabels resets labels at the plane after --since discarded label changes from the team's entries. "before"
@@ -201,11 +201,11 @@ func (r *removeOptions) resetPlaneLabels(ctx context.Context, c *factory.Call, p
 			_, err = client.UpdateLabels(ctx, entry.ID, dropped.ResetPlaneRequest())
 		}
 		if err == nil {
-			restored.add(dropped.Name)
+			restored.add(dropped.MachineName)
 			continue
 		}
 
-		r.withTodoOutput(c.Call).Notef("fleet: warning: the plane may still have the dropped labels of %s; run: %s", dropped.Name, dropped.AcceptEntryCommand())
+		r.withTodoOutput(c.Call).Notef("fleet: warning: the plane may still have the dropped labels of %s; run: %s", dropped.MachineName, dropped.AcceptEntryCommand())
 		if fault.Of(err).ExitStatus == fault.Unreachable {
 			connectErr = err // further attempts would only wait
 		}
@@ -228,8 +228,8 @@ func (r *removeOptions) pollStaleAccess(ctx context.Context, find func() (team.S
 	end := time.Now().Add(signerReportsTimeout)
 	for {
 		staleAccess, err := find()
-		if r.Since.IsZero() { // otherwise the list can also have removed the users whom a thief had added
-			staleAccess.FormerKeys = slices.DeleteFunc(staleAccess.FormerKeys, func(key team.FormerKey) bool { return key.Person != r.Name })
+		if r.StolenAt.IsZero() { // otherwise the list can also have removed the users whom a thief had added
+			staleAccess.FormerKeys = slices.DeleteFunc(staleAccess.FormerKeys, func(key team.LingeringKey) bool { return key.Person != r.MemberName })
 		}
 		if err != nil || !r.expectsSignerReport(staleAccess) || time.Now().After(end) || !backoff.Sleep(ctx, reportPollDelay) {
 			return staleAccess, err
@@ -244,9 +244,9 @@ func (r *removeOptions) pollStaleAccess(ctx context.Context, find func() (team.S
 // file, and the sync would have failed if the key had stayed.
 func (r *removeOptions) expectsSignerReport(staleAccess team.StaleAccess) bool {
 	canConfirm := func(machine string) bool {
-		return r.Sync.wasDelivered(machine) && !slices.Contains(staleAccess.OlderAgents, machine)
+		return r.Sync.wasDelivered(machine) && !slices.Contains(staleAccess.OlderAgentMachines, machine)
 	}
-	return slices.ContainsFunc(staleAccess.FormerKeys, func(key team.FormerKey) bool {
-		return slices.ContainsFunc(slices.Concat(key.Still, key.Logins), r.Sync.wasDelivered) || slices.ContainsFunc(key.Maybe, canConfirm)
+	return slices.ContainsFunc(staleAccess.FormerKeys, func(key team.LingeringKey) bool {
+		return slices.ContainsFunc(slices.Concat(key.StillAcceptedBy, key.MachinesWithLogins), r.Sync.wasDelivered) || slices.ContainsFunc(key.MaybeAcceptedBy, canConfirm)
 	})
 }

@@ -43,7 +43,7 @@ func (r *removeOptions) cancelAuthoredOrders(ctx context.Context, c *factory.Cal
 	if r.isBrief() {
 		r.printBriefWorkSummary(c.Call, work)
 	} else {
-		work.printSummary(c.Call, r.Name)
+		work.printSummary(c.Call, r.MemberName)
 	}
 
 	if len(work.releaseVersions)+len(work.waitingOrders) > 0 {
@@ -57,14 +57,14 @@ func (r *removeOptions) cancelAuthoredOrders(ctx context.Context, c *factory.Cal
 // order without a record counts if one of "persons" submitted it.
 func (w *authoredWork) findOrders(ctx context.Context, client *batchcmd.Client, records *batch.TeamRecords, keys, persons []string) error {
 	for _, state := range []string{wire.OrderWaiting, wire.OrderClaimed, wire.OrderRunning} {
-		orders, err := client.Results.Orders(ctx, wire.OrderFilter{State: state})
+		orders, err := client.Verified.Orders(ctx, wire.OrderFilter{State: state})
 		if err != nil {
 			return err
 		}
 
-		records.AnnotateOrders(ctx, orders)
+		records.FillSignerAndCommand(ctx, orders)
 		for _, o := range orders {
-			author := records.AuthorOf(o)
+			author := records.AuthorFingerprint(o)
 			isTheirs := slices.Contains(keys, author) || (author == "" && slices.Contains(persons, o.Submitter))
 			switch {
 			case isTheirs && state == wire.OrderWaiting:
@@ -107,7 +107,7 @@ func (w *authoredWork) cancelWaiting(ctx context.Context, client *batchcmd.Clien
 		}
 
 		seen[[2]string{o.Machine, o.ID}] = true
-		switch _, err := client.Results.CancelOrder(ctx, o.Machine, o.ID); {
+		switch _, err := client.Verified.CancelOrder(ctx, o.Machine, o.ID); {
 		case fault.CodeOf(err) == wire.CodeConflict: // its machine has just taken it
 			w.runningOrders = append(w.runningOrders, o)
 		case err != nil:
@@ -135,18 +135,18 @@ func (w authoredWork) printSummary(c *command.Call, name string) {
 	}
 
 	for _, v := range w.releaseVersions {
-		c.Notef("%s=%s is held, because %s's key has %s", v.Version.Name, v.Version.Version, name, v.Contribution)
+		c.Notef("%s=%s is held, because %s's key has %s", v.Version.Name, v.Version.Version, name, v.ContributionText)
 		if len(v.MachinesRunningCheck) > 0 {
 			c.Notef("  its health check stops on: %s", foldNames(v.MachinesRunningCheck))
 		}
-		if len(v.MachinesKeepingCheck) > 0 {
-			c.Notef("  its health check keeps running until the next version on these machines with older agents: %s", foldNames(v.MachinesKeepingCheck))
+		if len(v.MachinesWithUnboundCheck) > 0 {
+			c.Notef("  its health check keeps running until the next version on these machines with older agents: %s", foldNames(v.MachinesWithUnboundCheck))
 		}
 	}
 }
 
 func warnOfOlderAgents(ctx context.Context, c *command.Call, client *batchcmd.Client) error {
-	older, err := team.AgentsWithout(ctx, client.Client, wire.FeatureAuthors)
+	older, err := team.MachinesLackingFeature(ctx, client.Client, wire.FeatureAuthors)
 	if len(older) > 0 {
 		names := slices.Sorted(maps.Values(older))
 		c.Notef("these agents are too old to stop a removed author's work; run: fleet update --or-order %s", command.Quote(nameset.FoldIntoRanges(names)...))
@@ -198,7 +198,7 @@ func (r *removeOptions) offerToAdoptVersions(ctx context.Context, c *factory.Cal
 		if r.Distrust {
 			c.Notef("publish a new version of %s for all its machines with fleet run, and use new secrets, because an attacker may know the old ones", name)
 		} else {
-			printKeepReleaseHint(c.Call, name, r.Name)
+			printKeepReleaseHint(c.Call, name, r.MemberName)
 		}
 	}
 

@@ -52,8 +52,8 @@ func (opts *saveOptions) run(ctx context.Context, c *factory.Call) error {
 	}
 
 	if opts.discard {
-		changes, readErr := p.Changes().All()
-		err = cmp.Or(readErr, p.Changes().Remove(changes...))
+		changes, readErr := p.TeamChangeQueue().All()
+		err = cmp.Or(readErr, p.TeamChangeQueue().Remove(changes...))
 	} else {
 		err = opts.save(ctx, c, p)
 	}
@@ -66,32 +66,32 @@ func (opts *saveOptions) run(ctx context.Context, c *factory.Call) error {
 
 func (opts *saveOptions) save(ctx context.Context, c *factory.Call, p *localstate.Plane) error {
 	if opts.includeLocalState {
-		if err := team.RestoreFiles(ctx, factory.TeamDeps(c, p, opts.signKey)); err != nil {
+		if err := team.RestoreAcceptedFiles(ctx, factory.TeamDeps(c, p, opts.signKey)); err != nil {
 			return err
 		}
-		if err := team.QueueAllLocalState(p); err != nil {
+		if err := team.QueueUnsharedState(p); err != nil {
 			return err
 		}
 	}
 
 	confirm := func() (bool, error) { return opts.confirmReSigningRemovals(ctx, c.Call) }
-	if err := team.RepeatRemovals(ctx, factory.TeamDeps(c, p, opts.signKey), confirm); err != nil {
+	if err := team.SignLapsedRemovals(ctx, factory.TeamDeps(c, p, opts.signKey), confirm); err != nil {
 		return err
 	}
 
 	fetchAdmittedKeys(ctx, c, p)
-	if err := team.Save(ctx, factory.TeamDeps(c, p, opts.signKey)); err != nil {
+	if err := team.SavePendingChanges(ctx, factory.TeamDeps(c, p, opts.signKey)); err != nil {
 		return err
 	}
 
-	if err := team.AddComputer(ctx, factory.TeamDeps(c, p, opts.signKey)); err != nil {
+	if err := team.AddThisWorkstation(ctx, factory.TeamDeps(c, p, opts.signKey)); err != nil {
 		return err
 	}
 	if err := team.ShareTeamKeys(ctx, factory.TeamDeps(c, p, ""), opts.includeLocalState); err != nil || !opts.includeLocalState {
 		return err
 	}
 
-	return team.ResyncDirectory(ctx, factory.TeamDeps(c, p, opts.signKey))
+	return team.SyncAllFiles(ctx, factory.TeamDeps(c, p, opts.signKey))
 }
 
 func (opts *saveOptions) confirmReSigningRemovals(ctx context.Context, c *command.Call) (bool, error) {
@@ -107,7 +107,7 @@ func (opts *saveOptions) confirmReSigningRemovals(ctx context.Context, c *comman
 
 // fetchAdmittedKeys fetches the encryption keys of the machines that were admitted in advance and have since joined.
 func fetchAdmittedKeys(ctx context.Context, c *factory.Call, p *localstate.Plane) {
-	ids := p.Admissions().AwaitingKeyIDs()
+	ids := p.Admissions().MachinesAwaitingKey()
 	if len(ids) == 0 {
 		return
 	}
@@ -120,7 +120,7 @@ func fetchAdmittedKeys(ctx context.Context, c *factory.Call, p *localstate.Plane
 
 	opener := batch.NewFinder(p, client, batchcmd.NewStderrPrinter(c.Call))
 	for _, id := range ids {
-		if err := opener.LearnAdmittedKey(ctx, id); err != nil {
+		if err := opener.LearnKeyAfterJoin(ctx, id); err != nil {
 			c.Notef("fleet: %s: %s", id, fault.Of(err).Msg)
 		}
 	}

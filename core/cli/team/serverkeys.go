@@ -6,7 +6,7 @@ import (
 )
 
 func isAdmin(v *teamdir.View, name string) bool {
-	member := v.List.Member(name)
+	member := v.MemberList.Member(name)
 	return member != nil && member.Admin
 }
 

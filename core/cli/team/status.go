@@ -46,12 +46,12 @@ type teamDoc struct {
 	AdminFingerprint string `json:"admin"`
 	// ListPin is the value for --team-pin, and ForkBranches lists the other branches if the member list has forked. A team without
 	// a chain has neither.
-	ListPin        teamlist.Digest  `json:"pin,omitempty"`
-	ForkBranches   []teamdir.Branch `json:"fork,omitempty"`
-	People         []teamdir.Person `json:"people"`
-	Machines       int              `json:"machines"`
-	IgnoredFiles   []string         `json:"ignored,omitempty"`
-	UnsavedChanges int              `json:"unsaved"`
+	ListPin        teamlist.Digest      `json:"pin,omitempty"`
+	ForkBranches   []teamdir.ForkBranch `json:"fork,omitempty"`
+	People         []teamdir.Person     `json:"people"`
+	Machines       int                  `json:"machines"`
+	IgnoredFiles   []string             `json:"ignored,omitempty"`
+	UnsavedChanges int                  `json:"unsaved"`
 	// DirectoryInDepot is true if the depot distributes the directory. Unstored then counts the files that this workstation has
 	// not uploaded yet.
 	DirectoryInDepot    bool     `json:"in_depot,omitempty"`
@@ -65,15 +65,15 @@ type teamDoc struct {
 
 func describeTeam(c *factory.Call, p *localstate.Plane) (teamDoc, error) {
 	v := p.Team()
-	doc := teamDoc{Schema: schemaTeam, Dir: v.Dir, PlaneURL: p.URL(), ListNumber: v.List.Number, AdminFingerprint: v.ListSigner, People: v.People, IgnoredFiles: v.Problems}
+	doc := teamDoc{Schema: schemaTeam, Dir: v.Dir, PlaneURL: p.URL(), ListNumber: v.MemberList.SequenceNumber, AdminFingerprint: v.ListSigner, People: v.People, IgnoredFiles: v.Problems}
 	if v.Mode().HasChain() {
-		doc.ListPin = v.Chain.Pin
-		doc.ForkBranches = v.Chain.Sides
+		doc.ListPin = v.Chain.CurrentListPin
+		doc.ForkBranches = v.Chain.OtherForkSides
 		doc.DirectoryInDepot = v.Mode().InDepot()
 		doc.UnstoredFiles = team.CountPendingUploads(c.Factory.Dirs, v)
 	}
 
-	machines, err := c.Factory.Dirs.TeamMachines(v)
+	machines, err := c.Factory.Dirs.AcceptedTeamMachines(v)
 	if err != nil {
 		return doc, err
 	}
@@ -85,13 +85,13 @@ func describeTeam(c *factory.Call, p *localstate.Plane) (teamDoc, error) {
 	}
 
 	doc.Machines = len(slices.DeleteFunc(machines, func(m teamdir.Machine) bool { return m.Deleted }))
-	unsaved, err := p.Changes().All()
+	unsaved, err := p.TeamChangeQueue().All()
 	if err != nil {
 		return doc, err
 	}
 
 	doc.UnsavedChanges = len(unsaved)
-	waiting, err := team.UnconfirmedLinks(c.Factory.Dirs, p)
+	waiting, err := team.LinksAwaitingApproval(c.Factory.Dirs, p)
 	for _, m := range waiting {
 		doc.UnconfirmedLinks = append(doc.UnconfirmedLinks, m.DisplayName())
 	}
@@ -151,7 +151,7 @@ func runStatus(ctx context.Context, c *factory.Call) error {
 	switch {
 	case planeErr != nil:
 		return fmt.Errorf("cannot determine which machines accept a removed key: %w", planeErr)
-	case doc.IsUnresolved() || doc.UnstoredFiles > 0:
+	case doc.AccessMayRemain() || doc.UnstoredFiles > 0:
 		return &command.SilentExit{Status: fault.NotYet}
 	}
 
@@ -163,7 +163,7 @@ func (doc teamDoc) print(c *factory.Call, p *localstate.Plane) error {
 	if doc.DirectoryInDepot {
 		c.Stdout.Printf("%s\nThe directory is stored in the depot. The team's pin is %s\n\n", doc.summary(), doc.ListPin)
 	} else {
-		c.Stdout.Printf("%s\nTo join from a new workstation, run in a checkout: fleet team use . %s\n\n", doc.summary(), v.ConfirmationFlag())
+		c.Stdout.Printf("%s\nTo join from a new workstation, run in a checkout: fleet team use . %s\n\n", doc.summary(), v.VerifyTeamFlag())
 	}
 
 	if err := doc.printAccess(c.Call); err != nil {
@@ -180,9 +180,9 @@ func (doc teamDoc) print(c *factory.Call, p *localstate.Plane) error {
 	switch {
 	case v.Mode().HasChain():
 		printChainAdvice(c, v, p.Login().HasLimitedKey())
-	case v.Behind && localstate.Exists(v.Dir):
+	case v.CheckoutBehind && localstate.Exists(v.Dir):
 		c.Stdout.Printf("Update your copy of the directory. If another administrator's member list won a merge, run fleet team forget, and join again.\n")
-	case !v.Behind && len(doc.IgnoredFiles) > 0:
+	case !v.CheckoutBehind && len(doc.IgnoredFiles) > 0:
 		c.Stdout.Printf("Update your copy of the directory. To write the entries that this workstation has accepted, run: fleet team save --all\n")
 	}
 

@@ -20,7 +20,7 @@ import (
 // listAccess returns who has access, according to the member list and the plane. If the plane does not respond, it uses
 // only the member list.
 func listAccess(ctx context.Context, c *factory.Call, p *localstate.Plane) ([]team.Access, error) {
-	machines, err := c.Factory.Dirs.TeamMachines(p.Team())
+	machines, err := c.Factory.Dirs.AcceptedTeamMachines(p.Team())
 	if err != nil {
 		return nil, err
 	}
@@ -41,16 +41,16 @@ func listAccess(ctx context.Context, c *factory.Call, p *localstate.Plane) ([]te
 func (doc teamDoc) printAccess(c *command.Call) error {
 	computers := map[string]string{}
 	for _, person := range doc.People {
-		computers[person.Name] = strconv.Itoa(len(person.Readers))
+		computers[person.Name] = strconv.Itoa(len(person.ReaderAgeKeys))
 	}
 
 	g := &termtable.Grid{Header: []string{"NAME", "ROLE", "COMPUTERS", "KEY", "PLANE", "ON", "UNTIL", "MAY"}, OptionalColumns: []int{3, 2, 4}}
 	for _, a := range doc.Access {
-		role, count := a.Role, computers[a.Name]
-		if !a.Listed {
+		role, count := a.Role, computers[a.HolderName]
+		if !a.InMemberList {
 			role, count = "unlisted "+a.Role, "-"
 		}
-		g.Add(termtable.PlainCells(cmp.Or(a.Name, "-"), role, count, cmp.Or(a.Key, "-"), planeRoleCell(a), machinesCell(a), untilCell(a), a.May)...)
+		g.Add(termtable.PlainCells(cmp.Or(a.HolderName, "-"), role, count, cmp.Or(a.KeyFingerprint, "-"), planeRoleCell(a), machinesCell(a), untilCell(a), a.MayDo)...)
 	}
 
 	if err := g.Write(termtable.ScreenOf(c)); err != nil {
@@ -68,10 +68,10 @@ func (doc teamDoc) printAccess(c *command.Call) error {
 }
 
 func planeRoleCell(a team.Access) string {
-	if a.Person == "" || a.Person == a.Name {
+	if a.PlanePerson == "" || a.PlanePerson == a.HolderName {
 		return cmp.Or(a.PlaneRole, "-")
 	}
-	return strings.TrimSpace(a.PlaneRole + " as " + a.Person)
+	return strings.TrimSpace(a.PlaneRole + " as " + a.PlanePerson)
 }
 
 func machinesCell(a team.Access) string {
@@ -96,23 +96,23 @@ func untilCell(a team.Access) string {
 
 // printAccessMismatches reports where a member's key has less or more access than intended.
 func printAccessMismatches(out *command.Text, a team.Access) {
-	if len(a.Lacking) > 0 {
-		out.Printf("these machines now match %s, but do not have %s's key: %s; to add them, run: %s\n", a.Selector, a.Name, foldNames(a.Lacking),
-			command.Quote("fleet", "team", "add", a.Name, "--key", a.Key, "--keep-limits", "--on", a.Selector))
+	if len(a.MatchesLackingAccess) > 0 {
+		out.Printf("these machines now match %s, but do not have %s's key: %s; to add them, run: %s\n", a.Selector, a.HolderName, foldNames(a.MatchesLackingAccess),
+			command.Quote("fleet", "team", "add", a.HolderName, "--key", a.KeyFingerprint, "--keep-limits", "--on", a.Selector))
 	}
-	if len(a.Replacements) > 0 {
-		out.Printf("these replacements do not have %s's key: %s; once they have joined, run: %s\n", a.Name, foldNames(a.Replacements), a.Regrant)
+	if len(a.UngrantedReplacements) > 0 {
+		out.Printf("these replacements do not have %s's key: %s; once they have joined, run: %s\n", a.HolderName, foldNames(a.UngrantedReplacements), a.RegrantCommand)
 	}
-	if len(a.OlderAgents) > 0 {
+	if len(a.OlderAgentMachines) > 0 {
 		out.Printf("these agents are too old for %s's limits, and refuse all orders from the key; run: fleet update --or-order %s\n",
-			a.Name, command.Quote(nameset.FoldIntoRanges(a.OlderAgents)...))
+			a.HolderName, command.Quote(nameset.FoldIntoRanges(a.OlderAgentMachines)...))
 	}
 
 	switch {
 	case a.PlaneRole == "":
 	case a.Role == team.RoleAdmin && a.PlaneRole != wire.RoleOwner:
-		out.Printf("%s cannot finish a removal at the plane; as an owner, run: fleet person role %s owner\n", a.Name, command.Quote(a.Person))
+		out.Printf("%s cannot finish a removal at the plane; as an owner, run: fleet person role %s owner\n", a.HolderName, command.Quote(a.PlanePerson))
 	case (a.Role == team.RoleLimited || a.Role == team.RoleViewer) && a.PlaneRole != wire.RoleLimited:
-		out.Printf("%s's key is limited, but its login is not; in an upgraded team, run: %s\n", a.Name, team.InviteCommand(a.Name))
+		out.Printf("%s's key is limited, but its login is not; in an upgraded team, run: %s\n", a.HolderName, team.InviteCommand(a.HolderName))
 	}
 }

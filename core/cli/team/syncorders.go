@@ -63,7 +63,7 @@ func (s *syncRun) splitTakeOvers(jobs []batch.Job) (split []batch.Job) {
 		taken.Machines = slices.DeleteFunc(slices.Clone(job.Machines), func(m lookup.Machine) bool { return !s.takesOver(m) })
 		if len(taken.Machines) > 0 {
 			first := taken.Machines[0] // the machines of a job get the same text
-			taken.Work.Argv = s.orderWithList(s.copyForMachine(first).OrderText(supportsListSteps(s.agents[first.ID]))).Argv
+			taken.Work.Argv = s.orderWithList(s.copyForMachine(first).InitialOrderText(supportsListSteps(s.agents[first.ID]))).Argv
 			split = append(split, taken)
 		}
 		job.Machines = slices.DeleteFunc(slices.Clone(job.Machines), s.takesOver)
@@ -88,7 +88,7 @@ func (s *syncRun) planOrders(jobs []batch.Job) (plan syncOrderPlan) {
 		byList := map[teamlist.Digest][]lookup.Machine{}
 		for _, m := range job.Machines {
 			known := s.reportedListDigest(m.ID)
-			if !s.InForce.HasList(known) || !supportsListSteps(s.agents[m.ID]) {
+			if !s.ListChain.HasList(known) || !supportsListSteps(s.agents[m.ID]) {
 				known = ""
 			}
 			byList[known] = append(byList[known], m)
@@ -110,14 +110,14 @@ func (s *syncRun) planOrders(jobs []batch.Job) (plan syncOrderPlan) {
 // planStepsFrom adapts a job for machines that have the member list "known". If the missing lists do not fit in the order,
 // it adds extra orders for them to the plan.
 func (s *syncRun) planStepsFrom(known teamlist.Digest, job *batch.Job, plan *syncOrderPlan) {
-	text, needsSteps := s.OrderTextFrom(known)
+	text, needsSteps := s.OrderUpdateSince(known)
 	job.Work.Argv = s.orderWithList(text).Argv
 	if !needsSteps {
 		return
 	}
 
-	job.MemberLists = new(s.InForce.UpdateSince(s.InForce.CurrentList.Digest))
-	lacking := s.InForce.UpdateSince(known)
+	job.MemberListsOverride = new(s.ListChain.UpdateSince(s.ListChain.CurrentList.Digest))
+	lacking := s.ListChain.UpdateSince(known)
 	count := min(len(job.Machines), (maxTotalStepBytes-plan.totalStepBytes)/lacking.FormattedSizeBound())
 	plan.totalStepBytes += count * lacking.FormattedSizeBound()
 	for _, m := range job.Machines[count:] {
@@ -128,7 +128,7 @@ func (s *syncRun) planStepsFrom(known teamlist.Digest, job *batch.Job, plan *syn
 		return
 	}
 
-	for i, step := range s.InForce.StepUpdates(known, team.OrderStepBytes) {
+	for i, step := range s.ListChain.StepUpdates(known, team.MaxListOnlyOrderBytes) {
 		if i == len(plan.stepRounds) {
 			plan.stepRounds = append(plan.stepRounds, nil)
 		}
@@ -142,10 +142,10 @@ func (s *syncRun) planStepsFrom(known teamlist.Digest, job *batch.Job, plan *syn
 func listStepJob(index int, step teamlist.Update, machines []lookup.Machine) batch.Job {
 	work := agentmaint.ShellOrder(":").Work
 	work.InTurn = false
-	work.Repair = true
+	work.IsRepair = true
 	work.Lifetime = wire.MaxOrderLifetime
 	work.Replaces = fmt.Sprintf("team-lists-%d", index+1)
-	return batch.Job{Work: work, MemberLists: &step, Machines: machines}
+	return batch.Job{Work: work, MemberListsOverride: &step, Machines: machines}
 }
 
 // submitJobs submits one batch, and does not wait for the machines.
@@ -153,7 +153,7 @@ func submitJobs(ctx context.Context, client *batchcmd.Client, id string, jobs []
 	for i := range jobs {
 		jobs[i].FirstOrderID = id
 	}
-	members, err := client.Submit(ctx, batch.Request{Batch: id, About: &wire.BatchAbout{Kind: wire.KindSigners}, Jobs: jobs})
+	members, err := client.Submit(ctx, batch.Request{BatchID: id, About: &wire.BatchAbout{Kind: wire.KindSigners}, Jobs: jobs})
 	for _, m := range members {
 		if err == nil {
 			err = m.Err

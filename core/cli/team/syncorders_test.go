@@ -63,7 +63,7 @@ func longChain(t *testing.T) (states []*teamlist.Membership) {
 // planFor plans a sync for machines that all report the same member list and features.
 func planFor(latest *teamlist.Membership, count int, reported teamlist.Digest, features ...string) syncOrderPlan {
 	s := &syncRun{opts: new(syncOptions), agents: map[string]wire.MachineAgent{}, signerReports: map[string]wire.MachineSigners{}}
-	s.ListDelivery = team.ListDelivery{InForce: latest, List: latest.TeamListWithUpdate(latest.InitialUpdate())}
+	s.ListDelivery = team.ListDelivery{ListChain: latest, FullList: latest.TeamListWithUpdate(latest.InitialUpdate())}
 	var job batch.Job
 	for range count {
 		id := wire.NewMachineID()
@@ -89,16 +89,16 @@ func TestSyncSendsLongChainInSteps(t *testing.T) { // R49
 		replaced := map[string]bool{}
 		for i, round := range plan.stepRounds {
 			step := round[0]
-			if !step.Work.Repair || replaced[step.Work.Replaces] || step.MemberLists.FormattedSizeBound() > wire.MaxSealedOrder {
-				t.Errorf("step %d: got repair %t, replaces %q, %d bytes", i, step.Work.Repair, step.Work.Replaces, step.MemberLists.FormattedSizeBound())
+			if !step.Work.IsRepair || replaced[step.Work.Replaces] || step.MemberListsOverride.FormattedSizeBound() > wire.MaxSealedOrder {
+				t.Errorf("step %d: got repair %t, replaces %q, %d bytes", i, step.Work.IsRepair, step.Work.Replaces, step.MemberListsOverride.FormattedSizeBound())
 			}
 			replaced[step.Work.Replaces] = true
-			if staged, err = oldest.StageStep(*step.MemberLists, staged); err != nil {
+			if staged, err = oldest.StageStep(*step.MemberListsOverride, staged); err != nil {
 				t.Fatalf("step %d: %v", i, err)
 			}
 		}
 
-		reached, err := oldest.WithUpdate(*plan.finalJobs[0].MemberLists, staged)
+		reached, err := oldest.WithUpdate(*plan.finalJobs[0].MemberListsOverride, staged)
 		if err != nil || reached.CurrentList.Digest != latest.CurrentList.Digest {
 			t.Errorf("the machine did not reach the latest list: %v", err)
 		}

@@ -115,7 +115,7 @@ func (opts *syncOptions) Run(ctx context.Context, e *installenv.Env, p *localsta
 // the depot yet.
 func (s *syncRun) withholdsAddition() bool {
 	all, _ := s.plane.MemberLists().InForce() // newRun has reported the error
-	return all != nil && (all.CurrentList.Digest != s.InForce.CurrentList.Digest || len(all.Keys) != len(s.InForce.Keys))
+	return all != nil && (all.CurrentList.Digest != s.ListChain.CurrentList.Digest || len(all.Keys) != len(s.ListChain.Keys))
 }
 
 // warnOfPendingUpload explains what it means for machines and colleagues that a change has not reached the depot yet.
@@ -126,14 +126,14 @@ func (s *syncRun) warnOfPendingUpload() {
 	if s.withholdsAddition() {
 		s.call.Notef("fleet: machines get new permissions only after the depot has stored them; when it is back, run: fleet team sync")
 	}
-	if team.IsListPendingUpload(s.call.Factory.Dirs, s.InForce.CurrentList) {
+	if team.IsListPendingUpload(s.call.Factory.Dirs, s.ListChain.CurrentList) {
 		s.call.Notef("fleet: the machines are getting this member list before the depot. Your colleagues can still submit orders, but cannot publish or change the team until the depot is back and you run: fleet team status")
 	}
 }
 
 // newRun returns a run that has no machines yet.
 func (opts *syncOptions) newRun(c *factory.Call, p *localstate.Plane) (*syncRun, error) {
-	lists := p.MemberLists().Deliverable
+	lists := p.MemberLists().DeliverableToMachines
 	if opts.TakeOver { // the depot may refuse this side of a fork until it is taken over too
 		lists = p.MemberLists().InForce
 	}
@@ -145,10 +145,10 @@ func (opts *syncOptions) newRun(c *factory.Call, p *localstate.Plane) (*syncRun,
 
 	list := p.MemberLists().Flatten(inForce)
 	list.ReplaceOtherChain = opts.TakeOver
-	s := &syncRun{ListDelivery: team.ListDelivery{List: list, InForce: inForce}, opts: opts, call: c, plane: p,
+	s := &syncRun{ListDelivery: team.ListDelivery{FullList: list, ListChain: inForce}, opts: opts, call: c, plane: p,
 		oldAuthorizedKeysSetting: list.SyncAuthorizedKeys, namesByFingerprint: p.Team().NamesByFingerprint(), changeNumberFlag: agentmaint.NewChangeNumberFlag()}
 	if opts.AuthorizedKeysSet {
-		s.List.SyncAuthorizedKeys = opts.SyncAuthorizedKeys
+		s.FullList.SyncAuthorizedKeys = opts.SyncAuthorizedKeys
 	}
 
 	return s, nil
@@ -188,7 +188,7 @@ func (s *syncRun) sendListToDepot(ctx context.Context) error {
 		return nil
 	}
 
-	key := factory.TeamDeps(s.call, s.plane, s.opts.OrderOptions.SignKeyFile).Key
+	key := factory.TeamDeps(s.call, s.plane, s.opts.OrderOptions.SignKeyFile).SigningKey
 	defer key.Close()
 	defer client.Close()
 
@@ -202,7 +202,7 @@ func (s *syncRun) sendListToDepot(ctx context.Context) error {
 	var state depot.TeamState
 	if s.ExceedsOneMessage() {
 		var err error
-		if state, err = client.TeamState(ctx, s.List.TeamID); err != nil {
+		if state, err = client.TeamState(ctx, s.FullList.TeamID); err != nil {
 			return err
 		}
 		if !state.AcceptsListSteps {
@@ -223,11 +223,11 @@ func (s *syncRun) sendListToDepot(ctx context.Context) error {
 // Colleagues cannot read the directory until those files follow. So this is a last resort, to revoke a key at a depot
 // that refuses the files.
 func (s *syncRun) needsListWithoutFiles(ctx context.Context, client *depot.BuiltIn) (bool, error) {
-	state, err := client.TeamState(ctx, s.List.TeamID)
+	state, err := client.TeamState(ctx, s.FullList.TeamID)
 	switch {
-	case state.ListDigest == string(s.InForce.CurrentList.Digest):
+	case state.ListDigest == string(s.ListChain.CurrentList.Digest):
 		return false, nil
-	case team.IsListPendingUpload(s.call.Factory.Dirs, s.InForce.CurrentList): // the command ends by saying what still waits
+	case team.IsListPendingUpload(s.call.Factory.Dirs, s.ListChain.CurrentList): // the command ends by saying what still waits
 		return err == nil && fault.CodeOf(s.call.Factory.RetryUploadTeam(ctx, s.plane)) == factory.CodeUnstored, nil
 	case s.withholdsAddition(): // the depot has already stored the list that the machines get
 		return false, nil
@@ -273,8 +273,8 @@ func (s *syncRun) Plan(ctx context.Context, agents map[string]wire.MachineAgent)
 func (s *syncRun) BeforeMachines(ctx context.Context) error {
 	s.isConfirmed = true
 	s.depotErr = s.sendListToDepot(ctx)
-	if s.selection.SelectsAll() && s.List.SyncAuthorizedKeys != s.oldAuthorizedKeysSetting {
-		return s.plane.Changes().Queue(localstate.TeamChange{Kind: localstate.ChangeLogins, On: s.List.SyncAuthorizedKeys})
+	if s.selection.SelectsAll() && s.FullList.SyncAuthorizedKeys != s.oldAuthorizedKeysSetting {
+		return s.plane.TeamChangeQueue().Queue(localstate.TeamChange{Kind: localstate.ChangeLogins, On: s.FullList.SyncAuthorizedKeys})
 	}
 	return nil
 }
@@ -292,7 +292,7 @@ func (s *syncRun) Confirm(ctx context.Context, machines []lookup.Machine) error 
 		byDifference[difference] = append(byDifference[difference], m.DisplayName())
 	}
 
-	c.Notef("member list %d, compared with the machines' last reports:", s.List.Version)
+	c.Notef("member list %d, compared with the machines' last reports:", s.FullList.Version)
 	for _, difference := range slices.Sorted(maps.Keys(byDifference)) {
 		c.Notef("  %s: %s", phrase.JoinNamesTruncated(byDifference[difference]), difference)
 	}
@@ -322,7 +322,7 @@ func (s *syncRun) takesOver(m lookup.Machine) bool { return s.opts.takeOverNames
 // copyForMachine returns a copy of the run for one machine, with TakeOver set if that machine needs it.
 func (s *syncRun) copyForMachine(m lookup.Machine) *syncRun {
 	one := *s
-	one.List.ReplaceOtherChain = s.List.ReplaceOtherChain || s.takesOver(m)
+	one.FullList.ReplaceOtherChain = s.FullList.ReplaceOtherChain || s.takesOver(m)
 	return &one
 }
 
@@ -368,7 +368,7 @@ func (s *syncRun) queryListDigest(ctx context.Context, link localstate.Link) (te
 		return "", nil
 	}
 	out, err := s.installer.RunAgentd(ctx, link, nil, "signers", "pin")
-	if reported := s.reportedListDigest(link.MachineID); fault.CodeOf(err) == tooold.CodeAgent && s.InForce.HasList(reported) {
+	if reported := s.reportedListDigest(link.MachineID); fault.CodeOf(err) == tooold.CodeAgent && s.ListChain.HasList(reported) {
 		if texts := s.UpdateMessages(reported); len(texts) == 1 && len(texts[0]) <= signerfile.MaxSize {
 			return reported, nil
 		}
@@ -392,7 +392,7 @@ func (s *syncRun) Finish(ctx context.Context, client *batch.Client, ordered []ba
 		return nil
 	}
 
-	_ = client.Results.EachOrder(ctx, filter, func(o wire.OrderRecord, _ int) error {
+	_ = client.Verified.EachOrder(ctx, filter, func(o wire.OrderRecord, _ int) error {
 		if m, isOrdered := machines[o.Machine]; isOrdered && o.Succeeded() {
 			s.opts.recordDelivered(m)
 		}
@@ -417,7 +417,7 @@ func (s *syncRun) syncOlderAgentOverSSH(ctx context.Context, link localstate.Lin
 		return nil
 	}
 
-	whole, err := compat.SyncPreTeamAgent(s.List, add, remove)
+	whole, err := compat.SyncPreTeamAgent(s.FullList, add, remove)
 	if err != nil {
 		return fanout.Outcome{}, err
 	}
@@ -433,8 +433,8 @@ const maxArgBytes = 64 << 10 // Linux limits one argument to 128 KiB
 // AsOrder returns the order that delivers the member list. If the agent supports it, the order is a repair, so that it
 // does not wait behind orders signed with a removed key.
 func (s *syncRun) AsOrder(agent wire.MachineAgent) (agentmaint.Order, error) {
-	order := s.orderWithList(s.OrderText(supportsListSteps(agent)))
-	order.Repair = agentmaint.SupportsMaintenanceOrders(agent)
+	order := s.orderWithList(s.InitialOrderText(supportsListSteps(agent)))
+	order.IsRepair = agentmaint.SupportsMaintenanceOrders(agent)
 	return order, nil
 }
 
@@ -443,7 +443,7 @@ func (s *syncRun) orderWithList(text []byte) agentmaint.Order {
 	for piece := range slices.Chunk(text, maxArgBytes) {
 		pieces = append(pieces, string(piece))
 	}
-	args := slices.Concat(pieces, []string{"", strings.Join(s.agentdArgs(), " "), s.changeNumberFlag}, s.List.RemovedFingerprints)
+	args := slices.Concat(pieces, []string{"", strings.Join(s.agentdArgs(), " "), s.changeNumberFlag}, s.FullList.RemovedFingerprints)
 	order := agentmaint.ShellOrder(install.SyncSignersOrder, args...)
 	order.BatchKind = wire.KindSigners
 	order.InTurn = false
@@ -452,7 +452,7 @@ func (s *syncRun) orderWithList(text []byte) agentmaint.Order {
 }
 
 func (s *syncRun) describeSignerChanges(id string) string {
-	list, report := s.List, s.signerReports[id]
+	list, report := s.FullList, s.signerReports[id]
 	audienceKey, _ := s.plane.MachineKeys().AudienceKey(id) // without it, the preview names all keys
 	list.Signers = slices.DeleteFunc(slices.Clone(list.Signers), func(key wire.Signer) bool {
 		isReported := slices.ContainsFunc(report.Signers, func(r wire.ReportedSigner) bool { return r.Fingerprint == key.Fingerprint })

@@ -62,7 +62,7 @@ func runUpgrade(ctx context.Context, e *installenv.Env, c *factory.Call, opts *s
 		c.Notef("Commit and push the directory one last time. After one more pull, your colleagues no longer need git.")
 		c.Notef("Give each CI job this version of fleet, and an invitation from: fleet team add NAME --invite FILE")
 	default:
-		c.Notef("Commit the directory. Give each CI job this version of fleet, and FLEET_TEAM_PIN=%s", p.Team().Chain.Pin)
+		c.Notef("Commit the directory. Give each CI job this version of fleet, and FLEET_TEAM_PIN=%s", p.Team().Chain.CurrentListPin)
 	}
 
 	return syncErr

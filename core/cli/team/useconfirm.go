@@ -36,16 +36,16 @@ func confirmTeam(ctx context.Context, c *factory.Call, dir string, invited teaml
 		return nil, err
 	}
 
-	if err := team.CheckOneTeam(c.Factory.Dirs, nil, dir, origin.Team); err != nil {
+	if err := team.CheckNoOtherTeam(c.Factory.Dirs, nil, dir, origin.TeamID); err != nil {
 		return nil, err
 	}
 
-	accepted, err := team.Accept(ctx, c.Factory.Dirs, origin.Team, dir, pin)
+	accepted, err := team.Accept(ctx, c.Factory.Dirs, origin.TeamID, dir, pin)
 	if fault.CodeOf(err) == team.CodeUnconfirmed && c.Interactive() && !c.WantsJSON() {
 		if err := askToConfirmPin(ctx, c.Call, origin); err != nil {
 			return nil, err
 		}
-		accepted, err = team.Accept(ctx, c.Factory.Dirs, origin.Team, dir, cmp.Or(string(origin.Pin), origin.Fingerprint))
+		accepted, err = team.Accept(ctx, c.Factory.Dirs, origin.TeamID, dir, cmp.Or(string(origin.ListPin), origin.AdminFingerprint))
 	}
 	if err != nil {
 		return nil, err
@@ -56,10 +56,10 @@ func confirmTeam(ctx context.Context, c *factory.Call, dir string, invited teaml
 
 func askToConfirmPin(ctx context.Context, c *command.Call, origin teamdir.ClaimedTeam) error {
 	question := "Have you confirmed this pin through another source (yes/no)? "
-	if origin.Pin != "" {
-		c.Notef("According to the directory, %s signed the latest member list, whose pin is %s.", origin.Admin, origin.Pin)
+	if origin.ListPin != "" {
+		c.Notef("According to the directory, %s signed the latest member list, whose pin is %s.", origin.SigningAdminName, origin.ListPin)
 	} else {
-		c.Notef("According to the directory, %s created the team with the key %s.", origin.Admin, origin.Fingerprint)
+		c.Notef("According to the directory, %s created the team with the key %s.", origin.SigningAdminName, origin.AdminFingerprint)
 		question = "Have you confirmed this fingerprint through another source (yes/no)? "
 	}
 

@@ -84,10 +84,10 @@ func removePin(ctx context.Context, e *installenv.Env, hostKeyID hostkey.ServerI
 	}
 
 	if planeErr == nil && p.Team() != nil {
-		if err := p.Changes().Queue(teamChangeForPin(hostKeyID)); err != nil {
+		if err := p.TeamChangeQueue().Queue(teamChangeForPin(hostKeyID)); err != nil {
 			return err
 		}
-		if err := team.Save(ctx, factory.TeamDeps(e.Call, p, "")); err != nil {
+		if err := team.SavePendingChanges(ctx, factory.TeamDeps(e.Call, p, "")); err != nil {
 			return err
 		}
 	}

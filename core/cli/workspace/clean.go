@@ -57,5 +57,5 @@ func runClean(ctx context.Context, c *factory.Call, via reach.Reach, opts cleanO
 		c.Notef("fleet: workspace %s has no cleanup script", opts.name)
 	}
 
-	return c.PrintResult(agent.MachineCall.AnnotateJSON(kept), withBusySessionsHint(ctx, agent, opts.name, err), nil)
+	return c.PrintResult(agent.MachineCall.WithIDAndName(kept), withBusySessionsHint(ctx, agent, opts.name, err), nil)
 }

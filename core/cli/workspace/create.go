@@ -147,7 +147,7 @@ func runCreate(ctx context.Context, c *factory.Call, via reach.Reach, opts creat
 	}
 
 	if c.WantsJSON() {
-		return c.PrintJSON(agent.MachineCall.AnnotateJSON(workspace))
+		return c.PrintJSON(agent.MachineCall.WithIDAndName(workspace))
 	}
 
 	for _, note := range workspace.CheckoutNotes {

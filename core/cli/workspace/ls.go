@@ -75,7 +75,7 @@ func listWorkspaces(ctx context.Context, one *fanout.MachineCall, via reach.Reac
 	if one.JSONLines {
 		for _, w := range list.Workspaces {
 			w.Schema = wire.SchemaWorkspace
-			if err := one.PrintJSON(one.AnnotateJSON(w)); err != nil {
+			if err := one.PrintJSON(one.WithIDAndName(w)); err != nil {
 				return fanout.Outcome{}, err
 			}
 		}

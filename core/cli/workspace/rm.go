@@ -78,7 +78,7 @@ func runRm(ctx context.Context, c *factory.Call, via reach.Reach, opts rmOptions
 		return withBusySessionsHint(ctx, agent, opts.name, err)
 	}
 	if c.WantsJSON() {
-		return c.PrintJSON(agent.MachineCall.AnnotateJSON(removed))
+		return c.PrintJSON(agent.MachineCall.WithIDAndName(removed))
 	}
 
 	if removed.CleanupError != "" {

@@ -43,7 +43,7 @@ func runShow(ctx context.Context, c *factory.Call, via reach.Reach, opts showOpt
 		return err
 	}
 	if c.WantsJSON() {
-		return c.PrintJSON(agent.MachineCall.AnnotateJSON(workspace))
+		return c.PrintJSON(agent.MachineCall.WithIDAndName(workspace))
 	}
 
 	return showWorkspace(c.Call, workspace)

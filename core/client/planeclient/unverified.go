@@ -2,7 +2,7 @@ package planeclient
 
 import "fleet.example/fleet/core/protocol/wire"
 
-// Unverified is an answer with orders, whose results are only the plane's word. A command reads it through batch.Results,
+// Unverified is an answer with orders, whose results are only the plane's word. A command reads it through batch.VerifyingClient,
 // which verifies the signatures of the machines (R48).
 type Unverified[T any] struct{ answer T }
 

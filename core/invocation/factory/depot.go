@@ -17,12 +17,12 @@ import (
 // waiting to be saved to the team, it takes precedence.
 func (f *Factory) DepotLocation() (*depot.Location, error) {
 	p, err := f.planeWithoutRootFetch()
-	if err == nil && p.Team() != nil && !p.Changes().Has(localstate.DepotChange) {
+	if err == nil && p.Team() != nil && !p.TeamChangeQueue().Has(localstate.DepotChange) {
 		if s := p.Team().Settings; s != nil && s.Depot != nil {
 			return new(s.Depot.Location()), nil
 		}
 	}
-	return f.Dirs.Depot()
+	return f.Dirs.ChosenDepot()
 }
 
 // OpenChosenDepot returns a connection to the chosen depot, or nil. Orders work without a depot, so a failure is only a note.
@@ -76,7 +76,7 @@ func (f *Factory) OpenDepot(location depot.Location) (*localstate.Depot, error) 
 // signDepotPassRequest signs the request for a depot pass. If the caller has only a token and no key, it reports missing permission
 // rather than a usage error.
 func (f *Factory) signDepotPassRequest(p *localstate.Plane, message []byte) ([]byte, error) {
-	key := f.depotKeyTeamDeps(p).Key
+	key := f.depotKeyTeamDeps(p).SigningKey
 	defer key.Close()
 	signature, err := key.Sign(message, wire.NamespacePass)
 	if cause := fault.Of(err); cause != nil && cause.ExitStatus == fault.Usage && f.Identity.HasAutomationToken() {

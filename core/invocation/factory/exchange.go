@@ -50,9 +50,9 @@ func (f *Factory) FetchTeamForJob(ctx context.Context) {
 
 	s := f.depotKeyTeamDeps(new(localstate.Plane))
 	s.Plane = nil
-	defer s.Key.Close()
+	defer s.SigningKey.Close()
 
-	public, err := s.Key.PublicKey()
+	public, err := s.SigningKey.PublicKey()
 	if err == nil {
 		err = keyring.WithTriedKey(team.FetchInvitedTeam(ctx, s, *job, dir), public, job.SSHKeyFingerprints)
 	}
@@ -81,14 +81,14 @@ const depotRetryDelay = time.Minute
 func (f *Factory) syncTeamDirectory(ctx context.Context, p *localstate.Plane) error {
 	f.teamSync.mu.Lock()
 	defer f.teamSync.mu.Unlock()
-	if time.Since(f.teamSync.depotDownAt) < depotRetryDelay && !p.Changes().Has(localstate.DepotChange) {
+	if time.Since(f.teamSync.depotDownAt) < depotRetryDelay && !p.TeamChangeQueue().Has(localstate.DepotChange) {
 		return f.teamSync.lastErr
 	}
 
 	began := time.Now()
 	f.teamSync.lastErr = team.SyncDirectory(ctx, f.depotKeyTeamDeps(p))
 	if f.teamSync.lastErr == nil && p.Membership().SyncsThroughDepot() {
-		f.Dirs.NameCheck(p.Team()).RecordSuccess(began)
+		f.Dirs.TeamRefreshTimes(p.Team()).RecordSuccess(began)
 		p.Links().ForgetFormerNames() // the next exchange tries again
 	}
 
@@ -121,7 +121,7 @@ func (f *Factory) RefetchTeam(p *localstate.Plane) {
 // checkListBeforeEdit implements team.Deps.BeforeEdit. If the plane is unreachable, it skips the check.
 func (f *Factory) checkListBeforeEdit(ctx context.Context, p *localstate.Plane) error {
 	f.markTeamEdited(p)
-	if !p.Membership().SyncsThroughDepot() || p.Team().Chain.Withheld { // the editor reports that
+	if !p.Membership().SyncsThroughDepot() || p.Team().Chain.ListWithheld { // the editor reports that
 		return nil
 	}
 
@@ -133,7 +133,7 @@ func (f *Factory) checkListBeforeEdit(ctx context.Context, p *localstate.Plane) 
 	asking, cancel := context.WithTimeout(ctx, depot.ReserveTimeout)
 	defer cancel()
 
-	if err := p.MemberLists().CheckLatestOfTeam(asking, client, nil); err != asking.Err() {
+	if err := p.MemberLists().CheckNoNewerListInTeam(asking, client, nil); err != asking.Err() {
 		return err
 	}
 
@@ -223,7 +223,7 @@ func (f *Factory) FetchAfterLinkFailure(failure error) {
 	}
 
 	f.FetchTeamOnce()
-	if after, err := f.planeWithoutRootFetch(); err == nil && after.Team().Mode().InDepot() && after.Team().Revision != before.Team().Revision {
+	if after, err := f.planeWithoutRootFetch(); err == nil && after.Team().Mode().InDepot() && after.Team().MachinesRevision != before.Team().MachinesRevision {
 		f.rootCall.Notef("fleet: colleagues changed the team's machines, so the command may work if you run it again")
 	}
 }

@@ -37,7 +37,7 @@ func ResolveHostArgument(ctx context.Context, c *Call, word string, flags sshcon
 		return typed, nil // without a plane, there are no links
 	}
 
-	stored, ambiguous := lookup.FromLocalState(p, word)
+	stored, ambiguous := lookup.FindLinkedOrRelayed(p, word)
 	if stored.Link != nil && c.Factory.NeedsNameSync(p) {
 		_, stored, ambiguous = c.Factory.FindStoredMachine(word)
 	}

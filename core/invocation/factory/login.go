@@ -63,7 +63,7 @@ func (who Identity) autoLoginKey(p *localstate.Plane) *keyring.Source {
 		return cmp.Or(who.envKey, keyring.NewSource(KeyVariable, ""))
 	case who.envKey == nil:
 		return nil
-	case login.KeyFingerprint() == "", p.Team().List.IsFormerKey(login.KeyFingerprint()): // there is no member's login to overwrite
+	case login.KeyFingerprint() == "", p.Team().MemberList.IsFormerKey(login.KeyFingerprint()): // there is no member's login to overwrite
 		return who.envKey
 	case who.envKey.ReusablePath() != login.KeyFile(): // a member can have set the variable for artifacts
 		return nil
@@ -275,7 +275,7 @@ func (f *Factory) WithLimitedKeyHint(url, fingerprint string, refusal error) err
 
 // withRefusedKeyHint adds what the team's list says about a key that the plane has refused.
 func withRefusedKeyHint(f *fault.Error, p *localstate.Plane, fingerprint string) error {
-	switch key, listed := teamlist.FindKey(p.Team().List.Keys(), fingerprint); {
+	switch key, listed := teamlist.FindKey(p.Team().MemberList.Keys(), fingerprint); {
 	case f.ExitStatus != fault.NeedPerson && f.ExitStatus != fault.Refused, f.Code == wire.CodeServerRestored:
 		return f
 	case !listed:

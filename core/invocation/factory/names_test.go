@@ -71,7 +71,7 @@ func TestOnlyStoredNameTriggersCheck(t *testing.T) { // R56
 	link := localstate.Link{MachineID: wire.NewMachineID(), MachineName: "web", Host: "web.example"}
 	for word, want := range map[string]bool{"web": true, link.MachineID: false, "unknown": false} {
 		env := map[string]string{"HOME": t.TempDir()}
-		p := statetest.InDepotTeam(t, env["HOME"], depot.URL)
+		p := statetest.NewPlaneInDepotTeam(t, env["HOME"], depot.URL)
 		find := func(ctx context.Context, c *Call) error {
 			f, v := c.Factory, p.Team()
 			err := errors.Join(p.Links().Save(ctx, link), f.UpdateTeamSettings(p, v, func(choice *localstate.TeamSettings) { choice.Dir = v.Dir }))

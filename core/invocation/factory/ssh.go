@@ -43,7 +43,7 @@ func (f *Factory) serveAskpass() (string, error) {
 	if !f.Prompter.IsUserAtTerminal() {
 		return "", nil
 	}
-	dir, err := f.Dirs.Runtime()
+	dir, err := f.Dirs.SocketDir()
 	if err != nil {
 		return "", err
 	}

@@ -20,7 +20,7 @@ import (
 type teamViews struct {
 	mu       sync.Mutex
 	byDir    map[string]*teamdir.View
-	lastRead atomic.Pointer[teamdir.Accepted] // see team.Deps.LastRead
+	lastRead atomic.Pointer[teamdir.AcceptedState] // see team.Deps.AcceptedCache
 }
 
 // teamView returns what this workstation accepts of a directory. It looks at the directory once for each command.
@@ -41,12 +41,12 @@ func (f *Factory) teamView(dir string) (*teamdir.View, error) {
 		return nil, err
 	}
 
-	if v.Mode().InDepot() && f.Dirs.NameCheck(v).IsDue() { // another command's check must not vouch for this view later
+	if v.Mode().InDepot() && f.Dirs.TeamRefreshTimes(v).IsDue() { // another command's check must not vouch for this view later
 		f.teamSync.namesWereStale.Store(true)
 	}
 
-	if f.isTeamUnverified(v) || v.Stamp != teamdir.DirStamp(dir) {
-		err := team.Read(f.rootCall.Context(), f.Dirs, dir, cmp.Or(f.globals.TeamPin, f.globals.TeamAdminFingerprint))
+	if f.isTeamUnverified(v) || v.DirStamp != teamdir.DirStamp(dir) {
+		err := team.AcceptDir(f.rootCall.Context(), f.Dirs, dir, cmp.Or(f.globals.TeamPin, f.globals.TeamAdminFingerprint))
 		if !f.isTeamUnverified(v) {
 			err = f.ignoreUnwritableState(v, err)
 		}
@@ -77,7 +77,7 @@ func (f *Factory) teamView(dir string) (*teamdir.View, error) {
 // isTeamUnverified reports whether this workstation has not verified the team yet, or verified it with a different pin
 // than --team-pin.
 func (f *Factory) isTeamUnverified(v *teamdir.View) bool {
-	return v == nil || (f.globals.TeamPin != "" && f.globals.TeamPin != v.Anchor)
+	return v == nil || (f.globals.TeamPin != "" && f.globals.TeamPin != v.TrustAnchor)
 }
 
 // WarnTeamProblems tells the user that files of a directory were refused. v can be nil.
@@ -100,7 +100,7 @@ func (f *Factory) UseTeamView(p *localstate.Plane, v *teamdir.View) error {
 	f.teamViews.byDir[v.Dir] = v
 	f.teamViews.mu.Unlock()
 	f.commandState.Attach(p)
-	return p.Membership().Apply(f.rootCall.Context(), f.Dirs, v)
+	return p.Membership().SetTeamAndMerge(f.rootCall.Context(), f.Dirs, v)
 }
 
 // UpdateTeamSettings is like UseTeamView, and first changes the user's decisions about the team.
@@ -121,7 +121,7 @@ func (f *Factory) QueueTeamChange(change localstate.TeamChange) error {
 	if err != nil {
 		return err
 	}
-	return p.Changes().Queue(change)
+	return p.TeamChangeQueue().Queue(change)
 }
 
 // TeamDeps returns what package team needs of a command. It prints through c. "signKey" is the value of --sign-key.
@@ -136,14 +136,14 @@ func (f *Factory) teamDeps(c *command.Call, p *localstate.Plane, key *keyring.So
 		Quiet:       c.WantsJSON(),
 		Dirs:        f.Dirs,
 		Plane:       p,
-		Key:         &touchPromptKey{keyring.Key{Call: c, Plane: p, Source: key}},
+		SigningKey:  &touchPromptKey{keyring.Key{Call: c, Plane: p, Source: key}},
 		DepotClient: f.DepotClient,
 		ApplyView:   func(v *teamdir.View) error { return f.UseTeamView(p, v) },
-		UpdateChoice: func(v *teamdir.View, change func(*localstate.TeamSettings)) error {
+		UpdateTeamSettings: func(v *teamdir.View, change func(*localstate.TeamSettings)) error {
 			return f.UpdateTeamSettings(p, v, change)
 		},
-		LastRead:   &f.teamViews.lastRead,
-		BeforeEdit: func(ctx context.Context) error { return f.checkListBeforeEdit(ctx, p) },
+		AcceptedCache: &f.teamViews.lastRead,
+		BeforeEdit:    func(ctx context.Context) error { return f.checkListBeforeEdit(ctx, p) },
 	}
 }
 

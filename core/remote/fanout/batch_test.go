@@ -38,9 +38,9 @@ func TestManyNamesNeedOneRequest(t *testing.T) {
 	defer client.Close()
 
 	words := []string{"web", "db", "mail"}
-	ctx := lookup.WithBatch(t.Context(), words)
+	ctx := lookup.WithBatchedLookups(t.Context(), words)
 	for _, word := range words {
-		if m, err := lookup.AtPlane(ctx, client, word, true); err != nil || m.Name != word || requests.Load() != 1 {
+		if m, err := lookup.FindAtPlane(ctx, client, word, true); err != nil || m.Name != word || requests.Load() != 1 {
 			t.Errorf("%s: got %q after %d requests: %v", word, m.Name, requests.Load(), err)
 		}
 	}

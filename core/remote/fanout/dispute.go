@@ -15,7 +15,7 @@ import (
 
 // FindUndisputedMachine is like lookup.AtPlane with abbreviations, but refuses a name that a link uses for another machine.
 func FindUndisputedMachine(ctx context.Context, c *factory.Call, client *planeclient.Client, word string) (wire.Machine, error) {
-	m, err := lookup.AtPlane(ctx, client, word, false)
+	m, err := lookup.FindAtPlane(ctx, client, word, false)
 	if err != nil {
 		return m, err
 	}
@@ -30,13 +30,13 @@ func FindUndisputedMachine(ctx context.Context, c *factory.Call, client *planecl
 		return m, err
 	}
 
-	if stored, _ := lookup.FromLocalState(p, word); stored.Link != nil && stored.ID != m.ID {
+	if stored, _ := lookup.FindLinkedOrRelayed(p, word); stored.Link != nil && stored.ID != m.ID {
 		if p, _, err = c.Factory.FindStoredMachine(word); err != nil { // a colleague may have moved the name
 			return m, err
 		}
 	}
 
-	return m, lookup.CheckPlaneName(ctx, p, client, word, m)
+	return m, lookup.CheckNameAgainstLinks(ctx, p, client, word, m)
 }
 
 // checkRecordedNameDispute is lookup.CheckLinkName for a command that does not need the plane.
@@ -56,7 +56,7 @@ func checkRecordedNameDispute(ctx context.Context, c *factory.Call, l localstate
 		return dispute
 	}
 
-	return lookup.CheckLinkName(ctx, p, client, l)
+	return lookup.CheckLinkNameAtPlane(ctx, p, client, l)
 }
 
 // NameDisputeCheck finds disputed names in a list of the plane's machines.
@@ -91,14 +91,14 @@ func (n *NameDisputeCheck) CompareWithLinks(m *wire.Machine) {
 
 // SaveAndPrintDisputes records the disputes that CompareWithLinks has found, and names them.
 func (n *NameDisputeCheck) SaveAndPrintDisputes(ctx context.Context, c *command.Call) {
-	found := map[string]localstate.Dispute{}
+	found := map[string]localstate.NameDispute{}
 	for _, name := range slices.Sorted(maps.Keys(n.renamedAtPlane)) {
 		if other := n.rivalIDByName[name]; other != "" {
-			found[name] = localstate.Dispute{Linked: n.idByLinkName[name], AtPlane: other}
+			found[name] = localstate.NameDispute{LinkedMachineID: n.idByLinkName[name], MachineIDAtPlane: other}
 			c.Notef("fleet: the name %s refers to machine %s at the plane, but to machine %s on this workstation", name, other, n.idByLinkName[name])
 		}
 	}
 	if len(found) > 0 {
-		n.planeState.Links().SetDisputes(ctx, found) // the list is right, even if the state is read-only
+		n.planeState.Links().UpdateNameDisputes(ctx, found) // the list is right, even if the state is read-only
 	}
 }

@@ -68,7 +68,7 @@ func (s CommandSpec) RunEachHost(ctx context.Context, c *command.Call, pace Pace
 
 // dryRunOutcome is the MachineFunc for a dry run. It describes the action without connecting.
 func (s *Selection) dryRunOutcome(_ context.Context, o *MachineCall) (Outcome, error) {
-	if s.Spec.NeedsSSHLink && o.Link == nil && !o.Relayed && !cmdflags.RelayOptionsOf(o.Call.Call).ViaDepot {
+	if s.Spec.NeedsSSHLink && o.Link == nil && !o.UsesRelay && !cmdflags.RelayOptionsOf(o.Call.Call).ViaDepot {
 		return Outcome{}, NoSSHDestinationError(o.Call, o.Machine)
 	}
 	description := "would " + s.Spec.DryRunVerb
@@ -170,7 +170,7 @@ func (s *Selection) runMany(ctx context.Context, c *factory.Call, machines []loo
 	case table != nil:
 		layout.SuccessStyle = SuccessesOmitted
 	case s.DryRun:
-	case s.Spec.StreamsOutput, slices.ContainsFunc(machines, func(m lookup.Machine) bool { return m.Relayed }):
+	case s.Spec.StreamsOutput, slices.ContainsFunc(machines, func(m lookup.Machine) bool { return m.UsesRelay }):
 		layout.SuccessStyle = SuccessesOnArrival
 	}
 
@@ -215,7 +215,7 @@ func (s *Selection) runMany(ctx context.Context, c *factory.Call, machines []loo
 func indexesRelayedLast(machines []lookup.Machine) []int {
 	var first, last []int
 	for i, m := range machines {
-		if m.Relayed {
+		if m.UsesRelay {
 			last = append(last, i)
 		} else {
 			first = append(first, i)

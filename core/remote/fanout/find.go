@@ -45,7 +45,7 @@ func resolveFromLinksOrPlane(ctx context.Context, c *factory.Call, word string) 
 		return stored, checkRecordedNameDispute(ctx, c, *stored.Link)
 	}
 
-	l, found, several := p.Links().Find(word, lookup.IsExact(ctx))
+	l, found, several := p.Links().Find(word, lookup.RequiresExactMatch(ctx))
 	begins := found || several != nil
 	_, client, err := c.Factory.ConnectPlane()
 	if err != nil {
@@ -55,7 +55,7 @@ func resolveFromLinksOrPlane(ctx context.Context, c *factory.Call, word string) 
 		return lookup.Machine{}, noLinkLookupError(word, p, err)
 	}
 
-	m, err := lookup.AtPlane(ctx, client, word, begins)
+	m, err := lookup.FindAtPlane(ctx, client, word, begins)
 	switch f := fault.Of(err); {
 	case err == nil:
 		return machineWithLocalLink(p, word, m)
@@ -120,7 +120,7 @@ func ResolveMachineExactly(ctx context.Context, c *factory.Call, word string) (l
 		return lookup.Machine{}, noLinkLookupError(word, p, err)
 	}
 
-	m, err := lookup.AtPlane(ctx, client, word, true)
+	m, err := lookup.FindAtPlane(ctx, client, word, true)
 	switch f := fault.Of(err); {
 	case found && err == nil && m.ID != stored.ID:
 		// The linked machine was renamed, and another machine has its old name.
@@ -150,7 +150,7 @@ func machineWithLocalLink(p *localstate.Plane, word string, m wire.Machine) (loo
 	out := lookup.Machine{ID: m.ID, Name: m.Name, Unjoined: m.Admission != nil}
 	if l, found, _ := p.Links().Get(m.ID); found { // the caller has read the links
 		out.Link = &l
-		return out, lookup.CheckSignedName(p, word, m.ID)
+		return out, lookup.CheckNameAgainstTeam(p, word, m.ID)
 	}
 	return out, nil
 }

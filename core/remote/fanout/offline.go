@@ -26,7 +26,7 @@ func (s *Selection) selectFromLocalState(c *factory.Call, outage *fault.Error) (
 	entries, entriesErr := p.TeamEntries().All()
 	labels, labelsErr := p.TeamEntries().SignedLabels()
 
-	matches, selectorErr := lookup.MatchLabels(s.filter.LabelSelector)
+	matches, selectorErr := lookup.NewLabelMatcher(s.filter.LabelSelector)
 	if err := cmp.Or(linksErr, entriesErr, labelsErr, selectorErr); err != nil {
 		return nil, err
 	}
@@ -94,7 +94,7 @@ func hasAllSelectorKeys(labels map[string]map[string]string, selector string) bo
 // hasMistypedExclusion reports whether a filter excludes a value that no signed label has, but that a selected machine nearly has.
 func hasMistypedExclusion(f wire.MachineFilter, selected []lookup.Machine, labels map[string]map[string]string) bool {
 	return slices.ContainsFunc(labelAndFactConditions(f, true), func(c selectorCondition) bool {
-		matches, _ := lookup.MatchLabels(c.filter.LabelSelector) // it comes from a valid selector
+		matches, _ := lookup.NewLabelMatcher(c.filter.LabelSelector) // it comes from a valid selector
 		isSimilar := func(m lookup.Machine) bool { return c.similarValue(wire.Machine{Labels: labels[m.ID]}) != "" }
 		return slices.ContainsFunc(selected, isSimilar) && !slices.ContainsFunc(slices.Collect(maps.Values(labels)), matches)
 	})

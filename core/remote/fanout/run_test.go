@@ -391,7 +391,7 @@ func TestLinkedMachinesDoNotWaitForRelayedOnes(t *testing.T) {
 	all := machines(4)
 	for _, i := range []int{0, 2} {
 		all[i].Link = nil
-		all[i].Relayed = true
+		all[i].UsesRelay = true
 	}
 
 	u := &use{spec: CommandSpec{DryRunVerb: "drain", NeedsSSHLink: true}, machines: all, do: func(context.Context, *MachineCall) (Outcome, error) {

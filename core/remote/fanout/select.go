@@ -189,7 +189,7 @@ func (s *Selection) ResolveMachines(ctx context.Context, c *factory.Call, find F
 		return nil, err
 	}
 
-	ctx = lookup.WithBatch(ctx, slices.Concat(s.machineArgs.NamesOrPrefixes, s.machineArgs.ExactNames))
+	ctx = lookup.WithBatchedLookups(ctx, slices.Concat(s.machineArgs.NamesOrPrefixes, s.machineArgs.ExactNames))
 	var missing []string
 	for i, word := range slices.Concat(s.machineArgs.NamesOrPrefixes, s.machineArgs.ExactNames) {
 		if i == len(s.machineArgs.NamesOrPrefixes) {
@@ -395,5 +395,5 @@ func (s *Selection) matchingMachines(
 		list, err := client.MachineNamesAndIDs(ctx, f)
 		return list, nil, err
 	}
-	return lookup.CheckedMatches(ctx, p, client, f)
+	return lookup.MatchesByEitherLabels(ctx, p, client, f)
 }

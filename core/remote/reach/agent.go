@@ -105,8 +105,8 @@ func (a *Agent) CurrentNameOrID() string {
 		return cmp.Or(name, id)
 	}
 
-	holder, _ := lookup.FromLocalState(p, name)
-	own, _ := lookup.FromLocalState(p, id)
+	holder, _ := lookup.FindLinkedOrRelayed(p, name)
+	own, _ := lookup.FindLinkedOrRelayed(p, id)
 	isTaken := holder.ID != "" && holder.ID != id
 	isRenamed := own.Name != "" && own.Name != name
 	if name == "" || isTaken || isRenamed {

@@ -40,7 +40,7 @@ func (s *muxHandle) checkNameWhileDialing(ctx context.Context, c *factory.Call, 
 		return nil
 	}
 
-	before, _ := lookup.FromLocalState(p, word)
+	before, _ := lookup.FindLinkedOrRelayed(p, word)
 	if before.ID == "" || before.ID == word {
 		return nil
 	}
@@ -69,7 +69,7 @@ func (s *muxHandle) checkNameWhileDialing(ctx context.Context, c *factory.Call, 
 	now, after, _ := c.Factory.FindStoredMachine(word)
 	if !early.matches(after.Link) {
 		s.closeSpeculativeLink()
-	} else if early.resolveErr == nil && now.Team().Revision != p.Team().Revision {
+	} else if early.resolveErr == nil && now.Team().MachinesRevision != p.Team().MachinesRevision {
 		early.target.speculativeStream.Load().pinsMayHaveChanged = true
 	}
 

@@ -27,7 +27,7 @@ func SudoHostOf(c *factory.Call, route *sshconfig.Chain) (sudo.Host, error) {
 	hostKeyIDs := ssh.HostKeyIDs(route)
 	pins, err := hostkey.OpenStore(state).OwnAndTeamPins(hostKeyIDs[len(hostKeyIDs)-1])
 	if len(pins) > 0 {
-		host.Key = pins[0].Fingerprint
+		host.KeyFingerprint = pins[0].Fingerprint
 	}
 	return host, err
 }
@@ -43,7 +43,7 @@ func SelectedSudoHosts(ctx context.Context, c *factory.Call) (hosts []sudo.Host)
 		if err != nil {
 			continue
 		}
-		if host, err := SudoHostOf(c, route); err == nil && host.Key != "" {
+		if host, err := SudoHostOf(c, route); err == nil && host.KeyFingerprint != "" {
 			hosts = append(hosts, host)
 		}
 	}

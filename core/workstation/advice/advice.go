@@ -25,35 +25,35 @@ type Item struct {
 
 // Facts is the input from which the advice is derived. Parts that the caller may not read are empty.
 type Facts struct {
-	Now      time.Time
-	ClockErr error // see planeclient.Client.DetectClockSkew
-	Caller   Caller
-	Overview wire.Overview
-	// Machines holds the machines that the overview reports problems with, keyed by ID, and also by name if that is
+	Now          time.Time
+	ClockSkewErr error // see planeclient.Client.DetectClockSkew
+	Caller       Caller
+	Overview     wire.Overview
+	// ProblemMachines holds the machines that the overview reports problems with, keyed by ID, and also by name if that is
 	// unique.
-	Machines    map[string]wire.Machine
-	SSHHostByID map[string]string // the SSH destinations of those machines, by ID
-	// OpenOrders holds the unfinished orders of a few stuck or absent machines, by machine ID, the latest first.
-	OpenOrders     map[string][]wire.OrderRecord
-	Rotations      map[string]wire.MaterialRotation // by the keys of Overview.Stragglers
-	Tokens         []wire.Token
-	CanRelay       bool // a built-in depot reaches the machines without a link
-	HasDepot       bool
-	DepotUsage     *depot.Usage
-	Team           *Team // nil without a team
-	LacksTeam      bool  // the machines follow a team that this workstation does not have
-	Releases       []planner.Summary
-	ReleasesErr    error
-	OutdatedImages staleimages.Names
-	ImageBuild     *localstate.ImageBuild // of the first outdated image, or nil
-	WaitingCopies  int
-	Approvals      map[string]localstate.Approval // see localstate.Plane.PendingApprovals
+	ProblemMachines map[string]wire.Machine
+	SSHHostByID     map[string]string // the SSH destinations of those machines, by ID
+	// OpenOrdersByMachine holds the unfinished orders of a few stuck or absent machines, by machine ID, the latest first.
+	OpenOrdersByMachine    map[string][]wire.OrderRecord
+	RotationsByKind        map[string]wire.MaterialRotation // by the keys of Overview.Stragglers
+	Tokens                 []wire.Token
+	CanRelay               bool // a built-in depot reaches the machines without a link
+	HasDepot               bool
+	DepotUsage             *depot.Usage
+	Team                   *Team // nil without a team
+	TeamMissingLocally     bool  // the machines follow a team that this workstation does not have
+	Releases               []planner.Summary
+	ReleasesErr            error
+	OutdatedImages         staleimages.Names
+	OutdatedImageBuild     *localstate.ImageBuild // of the first outdated image, or nil
+	CopiesAwaitingApproval int
+	PendingApprovals       map[string]localstate.Approval // see localstate.Plane.PendingApprovals
 }
 
 // Items returns what needs attention, causes before their effects. The result is never nil.
 func (f *Facts) Items() []Item {
 	items := []Item{}
-	for _, find := range []func() []Item{f.serverItems, f.revivedMachineItems, f.teamItems, f.machineItems, f.allReleaseItems, f.orderItems, f.joinItems, f.rotationItems} {
+	for _, find := range []func() []Item{f.planeAndDepotItems, f.revivedMachineItems, f.teamItems, f.machineItems, f.allReleaseItems, f.orderItems, f.joinProblemItems, f.rotationItems} {
 		items = append(items, find()...)
 	}
 	return items
@@ -80,26 +80,26 @@ func summarizeNames(names []string, count int) string {
 
 func firstFew[T any](all []T) []T { return all[:min(len(all), wire.MaxOverviewNames)] }
 
-func namesOf(machines []wire.MachineSortKey) (names []string) {
+func firstFewNames(machines []wire.MachineSortKey) (names []string) {
 	for _, p := range firstFew(machines) {
 		names = append(names, cmp.Or(p.Name, p.ID))
 	}
 	return names
 }
 
-// safeArg returns a name or ID from the plane for use as an argument in a suggested command. The plane is not trusted, so
+// argOrMalformed returns a name or ID from the plane for use as an argument in a suggested command. The plane is not trusted, so
 // a malformed value, such as --all, is replaced with a word that every command rejects.
-func safeArg(name string) string {
+func argOrMalformed(name string) string {
 	if wire.CheckName(name) != nil && !wire.IsMachineID(name) && !wire.IsOrderID(name) {
 		return "(malformed)"
 	}
 	return name
 }
 
-// withNames appends names to the arguments of a command.
-func withNames(names []string, args ...string) []string {
+// appendSafeArgs appends names to the arguments of a command.
+func appendSafeArgs(names []string, args ...string) []string {
 	for _, name := range names {
-		args = append(args, safeArg(name))
+		args = append(args, argOrMalformed(name))
 	}
 	return args
 }

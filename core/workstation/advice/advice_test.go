@@ -11,12 +11,12 @@ import (
 )
 
 func TestCallerIsToldWhomToAsk(t *testing.T) {
-	team := Caller{InTeam: true, Members: []string{"dana", "mo"}, Admins: []string{"dana"}}
+	team := Caller{WorkstationHasTeam: true, FullMemberNames: []string{"dana", "mo"}, AdminNames: []string{"dana"}}
 	as := func(name, role string, isMember bool) Caller {
 		c := team
 		c.Name = name
-		c.Role = role
-		c.IsMember = isMember
+		c.PlaneRole = role
+		c.IsFullMember = isMember
 		return c
 	}
 
@@ -32,7 +32,7 @@ func TestCallerIsToldWhomToAsk(t *testing.T) {
 		"a limited key asks the team":       {as("ira", wire.RoleOperator, false), "dana", "a team member (dana, mo)"},
 		"a token without a team":            {Caller{Name: "ci"}, "dana", "an operator of the plane"},
 	} {
-		if got := c.caller.whoForMachine(c.owner); got != c.want {
+		if got := c.caller.machineManagerToAsk(c.owner); got != c.want {
 			t.Errorf("%s: the step is for %q, want %q", name, got, c.want)
 		}
 	}
@@ -58,9 +58,9 @@ func TestStepsFitTheMachine(t *testing.T) {
 			[]string{"fleet rotate db --kind bearer", "fleet delete " + id}},
 	} {
 		c.machine.ID = id
-		facts := Facts{Machines: map[string]wire.Machine{id: c.machine, "db": c.machine}, SSHHostByID: map[string]string{id: c.host}}
+		facts := Facts{ProblemMachines: map[string]wire.Machine{id: c.machine, "db": c.machine}, SSHHostByID: map[string]string{id: c.host}}
 		var got []string
-		for _, step := range facts.stepsFor(wire.Concern{Kind: c.concern, Count: 1, FirstMachines: []wire.MachineSortKey{{ID: id, Name: "db"}}}) {
+		for _, step := range facts.stepsForOneMachine(wire.Concern{Kind: c.concern, Count: 1, FirstMachines: []wire.MachineSortKey{{ID: id, Name: "db"}}}) {
 			if step.Command != "" {
 				got = append(got, step.Command)
 			}
@@ -73,7 +73,7 @@ func TestStepsFitTheMachine(t *testing.T) {
 
 func TestNamesFromThePlaneCannotChangeACommand(t *testing.T) {
 	for name, want := range map[string]string{"db-1": "db-1", "--all": "(malformed)", "db; reboot": "(malformed)", "*": "(malformed)"} {
-		if got := safeArg(name); got != want {
+		if got := argOrMalformed(name); got != want {
 			t.Errorf("word(%q) = %q, want %q", name, got, want)
 		}
 	}
@@ -91,9 +91,9 @@ func TestOutdatedAdmissionIsDeletedOnlyOnceReplaced(t *testing.T) {
 		"fleet admit db --replace": nil,
 		"fleet delete m_a":         {naming.ReplacedByLabel: "web"},
 	} {
-		facts := Facts{Machines: map[string]wire.Machine{"db": {ID: "m_a", Labels: labels}}}
+		facts := Facts{ProblemMachines: map[string]wire.Machine{"db": {ID: "m_a", Labels: labels}}}
 		facts.OutdatedImages.Admissions = []string{"db"}
-		if got := facts.joinItems()[0].Steps[0].Command; got != want {
+		if got := facts.joinProblemItems()[0].Steps[0].Command; got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}

@@ -9,33 +9,33 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// Caller describes the permissions of the user or job that asks for advice. Its methods admin, member, manager and
-// owner return the Step.WhoToAsk for a command that needs that role: "" if the caller can run it, and otherwise whom to ask.
+// Caller describes the permissions of the user or job that asks for advice. Its methods whose names end in
+// ToAsk return the Step.WhoToAsk for a command that needs that role: "" if the caller can run it, and otherwise whom to ask.
 type Caller struct {
-	Name     string // at the plane
-	Role     string // at the plane; empty for a token
-	InTeam   bool   // the workstation uses a team
-	IsMember bool   // the caller has a key of the team without limits
-	IsAdmin  bool
-	// Members and Admins have the names of the users whom the caller can ask.
-	Members, Admins           []string
-	LimitedUsers, FormerUsers []string // the users and jobs that have only limited keys, and those that have left
+	Name               string // at the plane
+	PlaneRole          string // at the plane; empty for a token
+	WorkstationHasTeam bool   // the workstation uses a team
+	IsFullMember       bool   // the caller has a key of the team without limits
+	IsAdmin            bool
+	// FullMemberNames and AdminNames have the names of the users whom the caller can ask.
+	FullMemberNames, AdminNames []string
+	LimitedUsers, FormerUsers   []string // the users and jobs that have only limited keys, and those that have left
 }
 
 // NewCaller combines the caller's identity at the plane with the team's member list. v is nil if there is no team.
 func NewCaller(me wire.Whoami, v *teamdir.View) Caller {
-	c := Caller{Name: me.Name, Role: me.Role, InTeam: v != nil}
+	c := Caller{Name: me.Name, PlaneRole: me.Role, WorkstationHasTeam: v != nil}
 	if v == nil {
 		return c
 	}
 
 	if person, key := v.KeyHolder(me.KeyFingerprint); key != nil && !key.Limited {
-		c.IsMember = true
-		c.IsAdmin = person.Admin && key.AddedWith == ""
+		c.IsFullMember = true
+		c.IsAdmin = person.Admin && key.AddedWithFingerprint == ""
 	}
 
-	for _, key := range v.List.FormerKeys {
-		if v.List.Member(key.MemberName) == nil {
+	for _, key := range v.MemberList.FormerKeys {
+		if v.MemberList.Member(key.MemberName) == nil {
 			c.FormerUsers = append(c.FormerUsers, key.MemberName)
 		}
 	}
@@ -45,9 +45,9 @@ func NewCaller(me wire.Whoami, v *teamdir.View) Caller {
 			c.LimitedUsers = append(c.LimitedUsers, person.Name)
 			continue
 		}
-		c.Members = append(c.Members, person.Name)
+		c.FullMemberNames = append(c.FullMemberNames, person.Name)
 		if person.Admin {
-			c.Admins = append(c.Admins, person.Name)
+			c.AdminNames = append(c.AdminNames, person.Name)
 		}
 	}
 
@@ -60,47 +60,47 @@ const (
 	whoAtDepot   = "root on the depot's host"
 )
 
-func (c Caller) whoForAdmin() string {
+func (c Caller) adminToAsk() string {
 	if c.IsAdmin {
 		return ""
 	}
-	return "an administrator (" + summarizeNames(c.Admins, len(c.Admins)) + ")"
+	return "an administrator (" + summarizeNames(c.AdminNames, len(c.AdminNames)) + ")"
 }
 
-// whoForMember returns the Step.WhoToAsk for a command that needs full access.
-func (c Caller) whoForMember() string {
+// fullMemberToAsk returns the Step.WhoToAsk for a command that needs full access.
+func (c Caller) fullMemberToAsk() string {
 	switch {
-	case c.InTeam && !c.IsMember:
-		return "a team member (" + summarizeNames(c.Members, len(c.Members)) + ")"
-	case c.Role == "" || c.Role == wire.RoleLimited:
+	case c.WorkstationHasTeam && !c.IsFullMember:
+		return "a team member (" + summarizeNames(c.FullMemberNames, len(c.FullMemberNames)) + ")"
+	case c.PlaneRole == "" || c.PlaneRole == wire.RoleLimited:
 		return "an operator of the plane"
 	}
 	return ""
 }
 
-// whoForMachine returns the Step.WhoToAsk for a command that changes a machine. "owner" is the machine's owner, or "" if that is
+// machineManagerToAsk returns the Step.WhoToAsk for a command that changes a machine. "owner" is the machine's owner, or "" if that is
 // unknown.
-func (c Caller) whoForMachine(owner string) string {
-	if c.Role == wire.RoleMember && c.Name != owner {
+func (c Caller) machineManagerToAsk(owner string) string {
+	if c.PlaneRole == wire.RoleMember && c.Name != owner {
 		return cmp.Or(owner, "the machine's owner") + " or an operator of the plane"
 	}
-	return c.whoForMember()
+	return c.fullMemberToAsk()
 }
 
-func (c Caller) whoForOwner() string {
-	if c.Role == wire.RoleOwner {
+func (c Caller) planeOwnerToAsk() string {
+	if c.PlaneRole == wire.RoleOwner {
 		return ""
 	}
 	return "an owner of the plane"
 }
 
-// assignWho adapts an error's hints to the caller, by setting who must run each one. "who" is the default for steps that
+// assignPerformers adapts an error's hints to the caller, by setting who must run each one. "who" is the default for steps that
 // do not say.
-func (c Caller) assignWho(steps []remedy.Step, who string) (assigned []remedy.Step) {
+func (c Caller) assignPerformers(steps []remedy.Step, who string) (assigned []remedy.Step) {
 	for _, s := range steps {
 		if s.NeedsAdmin {
 			s.NeedsAdmin = false
-			s.WhoToAsk = c.whoForAdmin()
+			s.WhoToAsk = c.adminToAsk()
 		} else {
 			s.WhoToAsk = cmp.Or(s.WhoToAsk, who)
 		}

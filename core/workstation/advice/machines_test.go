@@ -19,7 +19,7 @@ func TestRevivedCredentialHasRemedyInEveryState(t *testing.T) { // R20
 		{wire.Absent, false, []string{"delete"}},
 		{wire.Absent, true, []string{"show", "rotate", "delete"}},
 	} {
-		m := subjectMachine{Machine: wire.Machine{Presence: c.presence, CloneSuspected: c.suspected}, commandArg: "db", id: "m_db"}
+		m := exampleMachine{Machine: wire.Machine{Presence: c.presence, CloneSuspected: c.suspected}, nameOrIDArg: "db", idArg: "m_db"}
 		var got []string
 		for _, step := range new(Facts).revivedCredentialSteps(m) {
 			if words := strings.Fields(step.Command); len(words) > 1 {
@@ -45,8 +45,8 @@ func TestStuckMachineNamesOrderThatMissedItsWindow(t *testing.T) {
 		"newer backup": {backup, patch},
 		"none missed":  {backup, waiting("patch", wire.OrderOutsideWindow)},
 	} {
-		f := Facts{OpenOrders: map[string][]wire.OrderRecord{"": latestFirst}}
-		steps := f.stuckOrderSteps(subjectMachine{commandArg: "web"})
+		f := Facts{OpenOrdersByMachine: map[string][]wire.OrderRecord{"": latestFirst}}
+		steps := f.stuckOrderSteps(exampleMachine{nameOrIDArg: "web"})
 		if got := steps[len(steps)-1].Command; got != "fleet order cancel web/patch" {
 			t.Errorf("%s: got %q", name, got)
 		}

@@ -14,7 +14,9 @@ import (
 	"fleet.example/fleet/core/workstation/release/planner"
 )
 
-func batchArg(submitter, id string) string { return safeArg(submitter) + ":" + safeArg(id) }
+func batchArg(submitter, id string) string {
+	return argOrMalformed(submitter) + ":" + argOrMalformed(id)
+}
 
 func (f *Facts) orderItems() (items []Item) {
 	if paused := f.Overview.PausedBatches; len(paused) > 0 {
@@ -26,7 +28,7 @@ func (f *Facts) orderItems() (items []Item) {
 		items = append(items, newItem("paused", phrase.CountWithNoun(len(paused), "batch is", "batches are")+" paused: "+paused[0].ID,
 			remedy.Inspect("", "order", "show", name),
 			remedy.Fix("bring its silent machines back online; the batch then continues").PerformedBy(whoAtMachine),
-			remedy.Remove("to abandon it", "order", "cancel", name).PerformedBy(f.Caller.whoForMember()).Destroying(lost)))
+			remedy.Remove("to abandon it", "order", "cancel", name).PerformedBy(f.Caller.fullMemberToAsk()).Destroying(lost)))
 	}
 
 	if f.Overview.FailedOrders > 0 {
@@ -49,14 +51,14 @@ func (f *Facts) failedOrdersItem() Item {
 	for _, b := range batches {
 		count -= b.Count
 		dismiss = append(dismiss, batchArg(b.Submitter, b.ID))
-		it.Machines = append(it.Machines, namesOf(b.FirstMachines)...)
+		it.Machines = append(it.Machines, firstFewNames(b.FirstMachines)...)
 		it.Steps = append(it.Steps, f.failedBatchSteps(b)...)
 	}
 
 	it.Machines = sortedUnique(it.Machines)
-	it.Steps = append(it.Steps, remedy.Accept("to accept the failure", dismiss...).PerformedBy(f.Caller.whoForMember()))
+	it.Steps = append(it.Steps, remedy.Accept("to accept the failure", dismiss...).PerformedBy(f.Caller.fullMemberToAsk()))
 	if count > 0 {
-		it.Steps = append(it.Steps, remedy.Accept("to accept all failures", "order", "dismiss", "--all").PerformedBy(f.Caller.whoForMember()).
+		it.Steps = append(it.Steps, remedy.Accept("to accept all failures", "order", "dismiss", "--all").PerformedBy(f.Caller.fullMemberToAsk()).
 			Destroying("this also clears the alarm for "+phrase.CountWithNoun(count, "more order", "more orders")+", for all users"))
 	}
 
@@ -69,7 +71,7 @@ const retryWindow = 30 * 24 * time.Hour
 
 func (f *Facts) failedBatchSteps(b wire.FailedBatch) []remedy.Step {
 	name := batchArg(b.Submitter, b.ID)
-	what := "on " + summarizeNames(namesOf(b.FirstMachines), b.Count)
+	what := "on " + summarizeNames(firstFewNames(b.FirstMachines), b.Count)
 	if b.Release != nil {
 		what = b.Release.String() + " " + what
 	}
@@ -79,14 +81,14 @@ func (f *Facts) failedBatchSteps(b wire.FailedBatch) []remedy.Step {
 		show.Text += fmt.Sprintf("; %d of them failed only because --fetch files are missing, which a retry does not fetch", b.LackFetchedFiles)
 	}
 
-	retry := remedy.Fix("after fixing the cause", "order", "retry", name).PerformedBy(f.Caller.whoForMember())
+	retry := remedy.Fix("after fixing the cause", "order", "retry", name).PerformedBy(f.Caller.fullMemberToAsk())
 	if b.VoidedByRestore > 0 {
 		show.Text += ", cancelled because the plane was restored or rolled back"
 		retry.Text = "if it should still run"
 	}
 
 	isLatest := func(r planner.Summary) bool {
-		return r.Problem == nil && r.Latest != nil && r.Latest.State != history.Good && strings.HasSuffix(r.Latest.Batch, ":"+b.ID)
+		return r.BlockingProblem == nil && r.Latest != nil && r.Latest.State != history.Good && strings.HasSuffix(r.Latest.Batch, ":"+b.ID)
 	}
 
 	switch {
@@ -101,22 +103,22 @@ func (f *Facts) failedBatchSteps(b wire.FailedBatch) []remedy.Step {
 	case b.Release != nil && slices.ContainsFunc(f.Releases, isLatest):
 		retry.Text = "unless the version is the cause"
 	case b.Release != nil && b.Release.IsRemoval():
-		retry = remedy.Fix("to repeat the removal", "release", "sync", "--failed").PerformedBy(f.Caller.whoForMember())
+		retry = remedy.Fix("to repeat the removal", "release", "sync", "--failed").PerformedBy(f.Caller.fullMemberToAsk())
 	case b.IsSingleOrders, b.Release != nil, slices.Contains(f.Caller.FormerUsers, b.Submitter): // a machine that lacks its version has its own item
 		return []remedy.Step{show}
 	case wire.IsTeamSyncBatch(b.Kind, b.ID) && f.Team != nil: // a retry would send an outdated member list
-		return []remedy.Step{show, remedy.Fix("after fixing the cause", "team", "sync").PerformedBy(f.Caller.whoForMember())}
+		return []remedy.Step{show, remedy.Fix("after fixing the cause", "team", "sync").PerformedBy(f.Caller.fullMemberToAsk())}
 	case f.Now.Sub(b.EndedAt.Time) > retryWindow:
 		show.Text += ", too old to retry"
 		return []remedy.Step{show}
-	case b.Submitter == f.Caller.Name && f.Caller.Role != "":
+	case b.Submitter == f.Caller.Name && f.Caller.PlaneRole != "":
 		retry.WhoToAsk = ""
 	case f.Team == nil, !f.HasDepot, slices.Contains(f.Caller.LimitedUsers, b.Submitter): // no member can repeat a limited key's --fetch
 		retry.WhoToAsk = b.Submitter + ", on the workstation that submitted it"
 	}
 
 	if b.Kind == wire.KindSigners && f.Team != nil { // an older fleet does not mark a sync
-		sync := remedy.Fix("if that shows signers sync", "order", "dismiss", name).ThenRun("team", "sync").PerformedBy(f.Caller.whoForMember())
+		sync := remedy.Fix("if that shows signers sync", "order", "dismiss", name).ThenRun("team", "sync").PerformedBy(f.Caller.fullMemberToAsk())
 		retry.Text = "otherwise"
 		return []remedy.Step{show, sync, retry}
 	}

@@ -16,8 +16,8 @@ import (
 // DepotWarnPercent is the percentage of the depot, or of one key's share of it, at which fleet warns that it is filling up.
 const DepotWarnPercent = 75
 
-// alertKindItems returns the problems that alertkind.Kinds fully describes, with their text and steps.
-func (f *Facts) alertKindItems() (items []Item) {
+// genericAlertItems returns the problems that alertkind.Kinds fully describes, with their text and steps.
+func (f *Facts) genericAlertItems() (items []Item) {
 	for _, kind := range alertkind.Kinds {
 		teamKnowsMore := kind.Name == alertkind.KeyExpiring && f.Team != nil
 		if kind.MachineConcern != nil || kind.DescribedByClient || teamKnowsMore {
@@ -30,14 +30,14 @@ func (f *Facts) alertKindItems() (items []Item) {
 	return items
 }
 
-// serverItems returns what is wrong with the plane and the depot themselves.
-func (f *Facts) serverItems() (items []Item) {
-	if f.ClockErr != nil {
-		items = append(items, newItem(planeclient.CodeClockWrong, f.ClockErr.Error(), remedy.Fix("if this workstation's clock is wrong, correct it"),
+// planeAndDepotItems returns what is wrong with the plane and the depot themselves.
+func (f *Facts) planeAndDepotItems() (items []Item) {
+	if f.ClockSkewErr != nil {
+		items = append(items, newItem(planeclient.CodeClockWrong, f.ClockSkewErr.Error(), remedy.Fix("if this workstation's clock is wrong, correct it"),
 			alertkind.PlaneHostStep(remedy.Fixes, "otherwise", "timedatectl set-ntp true")))
 	}
 
-	items = append(items, f.alertKindItems()...)
+	items = append(items, f.genericAlertItems()...)
 	items = append(items, f.depotSpaceItems()...)
 	var tokens []Item // they come last, because every machine depends on a certificate
 	for _, e := range f.Overview.Expiring {
@@ -77,7 +77,7 @@ func (f *Facts) tokenRenewalSteps(name string) (steps []remedy.Step) {
 		return slices.IndexFunc(f.Tokens, func(t wire.Token) bool { return t.Name == name })
 	}
 	i := index(name)
-	if i < 0 || safeArg(name) != name {
+	if i < 0 || argOrMalformed(name) != name {
 		return []remedy.Step{remedy.Fix("create a new token for the job").PerformedBy("the user who created the token")}
 	}
 
@@ -89,19 +89,19 @@ func (f *Facts) tokenRenewalSteps(name string) (steps []remedy.Step) {
 	return append(steps, remedy.Remove("once the job has "+next+".token", "token", "rm", name).Destroying("the old token and its waiting orders"))
 }
 
-// joinItems returns what keeps new machines from joining.
-func (f *Facts) joinItems() (items []Item) {
-	who := f.Caller.whoForMember()
-	if n := f.WaitingCopies; n > 0 {
+// joinProblemItems returns what keeps new machines from joining.
+func (f *Facts) joinProblemItems() (items []Item) {
+	who := f.Caller.fullMemberToAsk()
+	if n := f.CopiesAwaitingApproval; n > 0 {
 		items = append(items, newItem("waiting_copies", phrase.CountWithNoun(n, "machine waits", "machines wait")+" for approval",
 			remedy.Fix("", "approve", "--waiting").PerformedBy(who)))
 	}
 
 	if names := f.OutdatedImages.Images; len(names) > 0 {
-		name := safeArg(names[0])
+		name := argOrMalformed(names[0])
 		build := remedy.Fix("add --arch unless its machines are amd64", "image", "build", name)
-		if was := f.ImageBuild; was != nil {
-			build = remedy.Fix("", "image", "build", name, "--os", was.OS, "--arch", was.Arch, "--out", was.Out)
+		if was := f.OutdatedImageBuild; was != nil {
+			build = remedy.Fix("", "image", "build", name, "--os", was.OS, "--arch", was.Arch, "--out", was.OutFileName)
 		}
 		items = append(items, newItem("outdated_image", phrase.CountWithNoun(len(names), "outdated image", "outdated images")+": "+summarizeNames(names, len(names)),
 			build.PerformedBy(who),
@@ -110,10 +110,10 @@ func (f *Facts) joinItems() (items []Item) {
 	}
 
 	if names := f.OutdatedImages.Admissions; len(names) > 0 {
-		m := f.Machines[names[0]]
-		step := remedy.Fix("to keep its labels, discard the old file and run", "admit", safeArg(names[0]), "--replace")
+		m := f.ProblemMachines[names[0]]
+		step := remedy.Fix("to keep its labels, discard the old file and run", "admit", argOrMalformed(names[0]), "--replace")
 		if _, isReplaced := m.Labels[naming.ReplacedByLabel]; isReplaced {
-			step = remedy.Remove("another machine has replaced it", "delete", safeArg(m.ID)).Destroying("its waiting orders and admission")
+			step = remedy.Remove("another machine has replaced it", "delete", argOrMalformed(m.ID)).Destroying("its waiting orders and admission")
 		}
 		items = append(items, machinesItem("outdated_admission", "with an outdated admission", names, step.PerformedBy(who)))
 	}
@@ -141,14 +141,14 @@ func (f *Facts) rotationItems() (items []Item) {
 func (f *Facts) rotationItem(kind string, behind int) Item {
 	verb := phrase.RotateSubcommand(kind)
 	status := remedy.Inspect("", "rotate", verb, "--status")
-	if f.Caller.Role == wire.RoleLimited {
-		status.WhoToAsk = f.Caller.whoForOwner()
+	if f.Caller.PlaneRole == wire.RoleLimited {
+		status.WhoToAsk = f.Caller.planeOwnerToAsk()
 	}
 
 	it := newItem("rotation", "a rotation waits for "+phrase.CountWithNoun(behind, "machine", "machines"), status,
 		remedy.Fix("wait; each machine switches at its next check-in"))
 	var ids []string
-	for _, s := range f.Rotations[kind].Stragglers {
+	for _, s := range f.RotationsByKind[kind].Stragglers {
 		if s.Machine != "" && !s.LeftBehind && s.Presence != wire.Present && len(ids) < wire.MaxOverviewNames {
 			ids = append(ids, s.Machine)
 			it.Machines = append(it.Machines, phrase.MachineNameOrID(s.Name, s.Machine))
@@ -159,7 +159,7 @@ func (f *Facts) rotationItem(kind string, behind int) Item {
 		return it
 	}
 
-	leave := remedy.Accept("to finish without "+summarizeNames(it.Machines, len(ids)), withNames(ids, "rotate", verb, "--leave")...).PerformedBy(f.Caller.whoForOwner())
+	leave := remedy.Accept("to finish without "+summarizeNames(it.Machines, len(ids)), appendSafeArgs(ids, "rotate", verb, "--leave")...).PerformedBy(f.Caller.planeOwnerToAsk())
 	if kind != wire.MaterialGate {
 		leave.Effect = remedy.Removes
 		leave.Destroys = "their ability to reconnect once the plane drops its old URL or root certificate"
@@ -177,9 +177,9 @@ func (f *Facts) depotSpaceItems() (items []Item) {
 
 	const raise = "raise MAX_GIB in /etc/fleet-depot/settings and restart depotd"
 	add := func(summary, lastResort string) {
-		it := newItem("depot_full", summary, remedy.Fix("to delete files that no order needs", "depot", "show").PerformedBy(f.Caller.whoForMember()))
+		it := newItem("depot_full", summary, remedy.Fix("to delete files that no order needs", "depot", "show").PerformedBy(f.Caller.fullMemberToAsk()))
 		if len(f.Releases) > 0 {
-			it.Steps = append(it.Steps, remedy.Fix("to delete unneeded versions", "release", "sync").PerformedBy(f.Caller.whoForMember()))
+			it.Steps = append(it.Steps, remedy.Fix("to delete unneeded versions", "release", "sync").PerformedBy(f.Caller.fullMemberToAsk()))
 		}
 		it.Steps = append(it.Steps, remedy.Inspect("fleet order free deletes fetched files that you have saved; see", "help", "order", "free"))
 		it.Steps = append(it.Steps, remedy.Fix(lastResort).PerformedBy(whoAtDepot))

@@ -17,7 +17,7 @@ import (
 )
 
 func (f *Facts) allReleaseItems() (items []Item) {
-	if f.ReleasesErr != nil && f.ClockErr == nil && (f.Team == nil || f.Team.SyncErr == nil) { // otherwise another item already reports the cause
+	if f.ReleasesErr != nil && f.ClockSkewErr == nil && (f.Team == nil || f.Team.SyncErr == nil) { // otherwise another item already reports the cause
 		items = append(items, f.depotErrorItem("release_unreadable", "cannot read the releases", f.ReleasesErr, "release", "ls"))
 	}
 	for _, r := range f.Releases {
@@ -27,19 +27,19 @@ func (f *Facts) allReleaseItems() (items []Item) {
 }
 
 func (f *Facts) releaseItems(r planner.Summary) []Item {
-	if r.Problem != nil {
-		return []Item{f.stoppedReleaseItem(r)}
+	if r.BlockingProblem != nil {
+		return []Item{f.blockedReleaseItem(r)}
 	}
-	return slices.Concat(f.ambiguousNameItems(r), f.foreignEntryItems(r), f.wrongVersionItems(r), f.unfinishedSyncItems(r), f.haltedVersionItems(r), f.untriedVersionItems(r), f.awaitingWindowItems(r))
+	return slices.Concat(f.ambiguousNameItems(r), f.staleEachFileItems(r), f.wrongVersionItems(r), f.unfinishedSyncItems(r), f.haltedVersionItems(r), f.untriedVersionItems(r), f.awaitingWindowItems(r))
 }
 
-// ForRelease returns the items of one release, with the same steps as the overview gives this caller.
-func ForRelease(caller Caller, r planner.Summary) []Item {
+// ItemsForRelease returns the items of one release, with the same steps as the overview gives this caller.
+func ItemsForRelease(caller Caller, r planner.Summary) []Item {
 	f := &Facts{Caller: caller}
 	items := f.releaseItems(r)
-	if i := slices.IndexFunc(r.Machines, isUnhealthy); i >= 0 && r.Problem == nil {
+	if i := slices.IndexFunc(r.Machines, isUnhealthy); i >= 0 && r.BlockingProblem == nil {
 		m := r.Machines[i]
-		steps, _ := f.unhealthyReleaseSteps(r, m, subjectMachine{commandArg: safeArg(m.Name), whoMayChange: caller.whoForMember()})
+		steps, _ := f.unhealthyReleaseSteps(r, m, exampleMachine{nameOrIDArg: argOrMalformed(m.Name), managerToAsk: caller.fullMemberToAsk()})
 		items = append(items, newItem(wire.ConcernHealth, m.Name+" is unhealthy", steps...))
 	}
 	return items
@@ -48,8 +48,8 @@ func ForRelease(caller Caller, r planner.Summary) []Item {
 // ambiguousNameItems returns an item for each name in a version that could mean either of two machines.
 func (f *Facts) ambiguousNameItems(r planner.Summary) (items []Item) {
 	for _, a := range r.Ambiguities {
-		it := machinesItem("release_ambiguous", "with an ambiguous name in "+r.Name, a.Machines, remedy.Inspect(a.Problem))
-		it.Steps = append(it.Steps, f.Caller.assignWho(a.Steps, f.Caller.whoForMember())...)
+		it := machinesItem("release_ambiguous", "with an ambiguous name in "+r.Name, a.MachineNames, remedy.Inspect(a.Description))
+		it.Steps = append(it.Steps, f.Caller.assignPerformers(a.ResolutionSteps, f.Caller.fullMemberToAsk())...)
 		items = append(items, it)
 	}
 	return items
@@ -64,23 +64,23 @@ func (f *Facts) untriedVersionItems(r planner.Summary) (items []Item) {
 		}
 		it := newItem("release_behind", "no machine has an order for "+r.Name+"="+ring.Version)
 		if submitter, id, hasBatch := strings.Cut(ring.Batch, ":"); hasBatch {
-			it.Steps = append(it.Steps, remedy.Fix("to try it on these machines", "order", "retry", batchArg(submitter, id), "--new").PerformedBy(f.Caller.whoForMember()))
+			it.Steps = append(it.Steps, remedy.Fix("to try it on these machines", "order", "retry", batchArg(submitter, id), "--new").PerformedBy(f.Caller.fullMemberToAsk()))
 		}
-		it.Steps = append(it.Steps, remedy.Fix("to prove "+r.Name+"="+ring.Version+", publish it again with the same fleet run").PerformedBy(f.Caller.whoForMember()))
+		it.Steps = append(it.Steps, remedy.Fix("to prove "+r.Name+"="+ring.Version+", publish it again with the same fleet run").PerformedBy(f.Caller.fullMemberToAsk()))
 		items = append(items, it)
 	}
 
 	return items
 }
 
-// foreignEntryItems returns the items for machines that still have the per-machine file for a name or label that they no
+// staleEachFileItems returns the items for machines that still have the per-machine file for a name or label that they no
 // longer have.
-func (f *Facts) foreignEntryItems(r planner.Summary) (items []Item) {
+func (f *Facts) staleEachFileItems(r planner.Summary) (items []Item) {
 	var withEntry, without []string
 	for _, m := range r.Machines {
 		switch {
-		case m.ForeignEntry == "":
-		case m.Remedy == planner.RemedySync && m.SyncObstacle == nil:
+		case m.ForeignEntryName == "":
+		case m.RemedyKind == planner.RemedySync && m.SyncObstacle == nil:
 			withEntry = append(withEntry, m.Name)
 		default:
 			without = append(without, m.Name)
@@ -92,24 +92,24 @@ func (f *Facts) foreignEntryItems(r planner.Summary) (items []Item) {
 	if without != nil {
 		items = append(items, machinesItem("release_foreign_entry", what, without, show,
 			remedy.Fix("they need files for their current names or labels; run fleet release sync "+
-				r.Name+" with --each and the directory that contains them").PerformedBy(f.Caller.whoForMember())))
+				r.Name+" with --each and the directory that contains them").PerformedBy(f.Caller.fullMemberToAsk())))
 	}
 
 	if withEntry != nil {
 		items = append(items, machinesItem("release_foreign_entry", what, withEntry, show,
-			remedy.Fix("to replace it", "release", "sync", r.Name).PerformedBy(f.Caller.whoForMember())))
+			remedy.Fix("to replace it", "release", "sync", r.Name).PerformedBy(f.Caller.fullMemberToAsk())))
 	}
 
 	return items
 }
 
 // unfinishedSyncItems returns the items for orders that no longer match the release. Either a sync must cancel an order or
-// remove the release from a machine (Summary.OutdatedMachines), for example after fleet label --no-releases. Or a command
+// remove the release from a machine (Summary.MachinesToCancelOrRemove), for example after fleet label --no-releases. Or a command
 // stored a version, but was interrupted before it submitted the orders (Summary.UnsentRevisions).
 func (f *Facts) unfinishedSyncItems(r planner.Summary) (items []Item) {
-	who := f.Caller.whoForMember()
-	if r.OutdatedMachines != nil {
-		items = append(items, machinesItem("release_outdated", "with an order or a version of "+r.Name+" that no longer applies", r.OutdatedMachines,
+	who := f.Caller.fullMemberToAsk()
+	if r.MachinesToCancelOrRemove != nil {
+		items = append(items, machinesItem("release_outdated", "with an order or a version of "+r.Name+" that no longer applies", r.MachinesToCancelOrRemove,
 			remedy.Fix("", "release", "sync", r.Name).PerformedBy(who)))
 	}
 
@@ -128,12 +128,12 @@ func (f *Facts) unfinishedSyncItems(r planner.Summary) (items []Item) {
 // haltedVersionItems returns an item for each version whose orders the plane is holding, because its health check fails on every
 // machine that has it.
 func (f *Facts) haltedVersionItems(r planner.Summary) (items []Item) {
-	who := f.Caller.whoForMember()
+	who := f.Caller.fullMemberToAsk()
 	for _, halt := range r.HaltedVersions {
 		it := machinesItem("release_unhealthy", "held back from "+r.Name+"="+halt.Version, halt.WaitingMachines,
 			remedy.Inspect("it failed its health check; the orders start once a machine passes it", "release", "ls", r.Name))
-		if halt.Rollback != nil {
-			it.Steps = append(it.Steps, halt.Rollback.Step("if the version is the cause,").PerformedBy(who))
+		if halt.RollbackHint != nil {
+			it.Steps = append(it.Steps, halt.RollbackHint.Step("if the version is the cause,").PerformedBy(who))
 		}
 
 		again := []string{"release", "sync", r.Name}
@@ -142,7 +142,7 @@ func (f *Facts) haltedVersionItems(r planner.Summary) (items []Item) {
 		}
 
 		onward := remedy.Fix("to install it anyway", again...)
-		if !halt.CanSync {
+		if !halt.CanForceWithAgain {
 			onward = remedy.Fix("to continue, get the health check to pass on one machine")
 		}
 
@@ -161,18 +161,18 @@ func (f *Facts) depotErrorItem(kind, what string, err error, again ...string) It
 	if cause.ExitStatus == fault.Unreachable || cause.Hint == "" {
 		it.Steps = append(it.Steps, remedy.Step{Effect: remedy.Fixes, Text: "if a built-in depot is down", Command: "systemctl restart depotd", WhoToAsk: whoAtDepot})
 	}
-	it.Steps = append(it.Steps, f.Caller.assignWho(cause.Steps(), "")...)
+	it.Steps = append(it.Steps, f.Caller.assignPerformers(cause.Steps(), "")...)
 	it.Steps = append(it.Steps, remedy.Inspect("to try again", again...))
 	return it
 }
 
-func (f *Facts) stoppedReleaseItem(r planner.Summary) Item {
-	it := newItem("release_stopped", "no machine catches up with "+r.Name, remedy.Inspect("", "release", "ls", r.Name), remedy.Inspect(r.Problem.Message))
-	who := f.Caller.whoForMember()
-	if r.Problem.Code == history.CodeHeld {
-		it.Steps = append(it.Steps, remedy.Fix("if you trust that version", "release", "keep", r.Name).PerformedBy(f.Caller.whoForAdmin()))
-		if r.BackTo != "" {
-			it.Steps = append(it.Steps, remedy.Fix("or roll its machines back to "+r.BackTo, "release", "back", r.Name).PerformedBy(who))
+func (f *Facts) blockedReleaseItem(r planner.Summary) Item {
+	it := newItem("release_stopped", "no machine catches up with "+r.Name, remedy.Inspect("", "release", "ls", r.Name), remedy.Inspect(r.BlockingProblem.Message))
+	who := f.Caller.fullMemberToAsk()
+	if r.BlockingProblem.Code == history.CodeHeld {
+		it.Steps = append(it.Steps, remedy.Fix("if you trust that version", "release", "keep", r.Name).PerformedBy(f.Caller.adminToAsk()))
+		if r.RollBackTo != "" {
+			it.Steps = append(it.Steps, remedy.Fix("or roll its machines back to "+r.RollBackTo, "release", "back", r.Name).PerformedBy(who))
 		}
 		it.Steps = append(it.Steps, remedy.Fix("if the key was stolen, publish a new version of "+r.Name+" with new secrets instead").PerformedBy(who))
 		return it
@@ -182,7 +182,7 @@ func (f *Facts) stoppedReleaseItem(r planner.Summary) Item {
 		it.Steps = append(it.Steps, remedy.Inspect(r.HeldReason))
 	}
 
-	it.Steps = append(it.Steps, f.Caller.assignWho(r.ProblemSteps, who)...)
+	it.Steps = append(it.Steps, f.Caller.assignPerformers(r.ProblemSteps, who)...)
 	if len(r.ProblemSteps) == 0 {
 		it.Steps = append(it.Steps, remedy.Fix("publish a new version of "+r.Name).PerformedBy(who))
 	}
@@ -197,16 +197,16 @@ func (f *Facts) wrongVersionItems(r planner.Summary) (items []Item) {
 	var hindered []planner.MachineSummary
 	for _, m := range r.Machines {
 		switch {
-		case m.State == releasestate.Unhealthy && m.Remedy != planner.RemedyEach: // the plane reports a failing check
-		case m.ForeignEntry != "" && m.Remedy == planner.RemedySync && m.SyncObstacle == nil: // foreignEntryItems has the same step
+		case m.State == releasestate.Unhealthy && m.RemedyKind != planner.RemedyEach: // the plane reports a failing check
+		case m.ForeignEntryName != "" && m.RemedyKind == planner.RemedySync && m.SyncObstacle == nil: // staleEachFileItems has the same step
 		case m.SyncObstacle == nil:
-			byRemedy[m.Remedy] = append(byRemedy[m.Remedy], m.Name)
+			byRemedy[m.RemedyKind] = append(byRemedy[m.RemedyKind], m.Name)
 		case m.SyncObstacle.Code != planner.CodeUnjoined: // the plane reports a machine that has never checked in
 			hindered = append(hindered, m)
 		}
 	}
 
-	who := f.Caller.whoForMember()
+	who := f.Caller.fullMemberToAsk()
 	show := remedy.Inspect("", "release", "ls", r.Name)
 	publish := remedy.Fix("or publish a new version of " + r.Name).PerformedBy(who)
 
@@ -223,7 +223,7 @@ func (f *Facts) wrongVersionItems(r planner.Summary) (items []Item) {
 			remedy.Fix("the depot has lost all per-machine files; publish a version of "+r.Name+" with --each and the directory that contains them").PerformedBy(who)))
 	}
 	if len(hindered) > 0 {
-		items = append(items, f.syncObstacleItem(r.Name, hindered))
+		items = append(items, f.cannotSyncItem(r.Name, hindered))
 	}
 	if names := byRemedy[planner.RemedySync]; names != nil {
 		items = append(items, machinesItem("release_behind", "behind, with no order", names, remedy.Fix("", "release", "sync", r.Name).PerformedBy(who)))
@@ -235,12 +235,12 @@ func (f *Facts) wrongVersionItems(r planner.Summary) (items []Item) {
 	}
 
 	if lost := r.LostRollback; lost != nil {
-		steps := []remedy.Step{show, remedy.Inspect("the depot has lost the rollback, so other and new machines still get " + lost.From)}
+		steps := []remedy.Step{show, remedy.Inspect("the depot has lost the rollback, so other and new machines still get " + lost.FromVersion)}
 		for _, back := range lost.RepeatHints {
 			steps = append(steps, back.Step("to").PerformedBy(who))
 		}
 		steps = append(steps, remedy.Fix("a new version of "+r.Name+" also clears this warning").PerformedBy(who))
-		items = append(items, machinesItem("release_back_lost", "taken back from "+r.Name+"="+lost.From, lost.Machines, steps...))
+		items = append(items, machinesItem("release_back_lost", "taken back from "+r.Name+"="+lost.FromVersion, lost.Machines, steps...))
 	}
 
 	if names := byRemedy[planner.RemedyBack]; names != nil {
@@ -249,8 +249,8 @@ func (f *Facts) wrongVersionItems(r planner.Summary) (items []Item) {
 			back = remedy.Fix("publish a new version of " + r.Name + ", because no earlier version can be restored")
 		}
 		steps := []remedy.Step{show}
-		if i := slices.IndexFunc(r.Machines, func(m planner.MachineSummary) bool { return m.MayLackPromotion }); i >= 0 {
-			steps = append(steps, remedy.Fix("if the depot has lost the promotion", "release", "promote", r.Name+"="+r.Machines[i].Version).PerformedBy(who))
+		if i := slices.IndexFunc(r.Machines, func(m planner.MachineSummary) bool { return m.PromotionMayBeLost }); i >= 0 {
+			steps = append(steps, remedy.Fix("if the depot has lost the promotion", "release", "promote", r.Name+"="+r.Machines[i].InstalledVersion).PerformedBy(who))
 		}
 		items = append(items, machinesItem("release_ahead", "not at the good version of "+r.Name, names, append(steps, back.PerformedBy(who))...))
 	}
@@ -258,20 +258,20 @@ func (f *Facts) wrongVersionItems(r planner.Summary) (items []Item) {
 	return items
 }
 
-// syncObstacleItem returns the item for machines that a sync cannot help (see planner.MachineSummary.SyncObstacle), with the steps
+// cannotSyncItem returns the item for machines that a sync cannot help (see planner.MachineSummary.SyncObstacle), with the steps
 // for the first one.
-func (f *Facts) syncObstacleItem(name string, machines []planner.MachineSummary) Item {
+func (f *Facts) cannotSyncItem(name string, machines []planner.MachineSummary) Item {
 	var names []string
 	for _, m := range machines {
 		names = append(names, m.Name)
 	}
 
 	it := machinesItem("release_behind", "cannot get "+name, names)
-	m, who := machines[0], f.Caller.whoForMember()
+	m, who := machines[0], f.Caller.fullMemberToAsk()
 	switch m.SyncObstacle.Code {
 	case orderspec.CodeWithheld:
-		it.Steps = []remedy.Step{remedy.Fix("if "+m.Name+" is yours and may receive its secrets", "label", safeArg(m.Name), naming.UnconfirmedLabel+"-").PerformedBy(who),
-			remedy.Remove("if it is not yours", "delete", safeArg(m.ID)).PerformedBy(who).Destroying("its labels and its access")}
+		it.Steps = []remedy.Step{remedy.Fix("if "+m.Name+" is yours and may receive its secrets", "label", argOrMalformed(m.Name), naming.UnconfirmedLabel+"-").PerformedBy(who),
+			remedy.Remove("if it is not yours", "delete", argOrMalformed(m.ID)).PerformedBy(who).Destroying("its labels and its access")}
 	case orderspec.CodeNoEntry:
 		it.Steps = []remedy.Step{remedy.Fix(m.SyncObstacle.Msg + "; run fleet release sync " + name + " with --each and the directory that contains them").PerformedBy(who)}
 	default:
@@ -279,7 +279,7 @@ func (f *Facts) syncObstacleItem(name string, machines []planner.MachineSummary)
 		if len(steps) == 0 {
 			steps = append(steps, remedy.Fix("publish a new version of "+name))
 		}
-		it.Steps = append([]remedy.Step{remedy.Inspect(m.SyncObstacle.Msg)}, f.Caller.assignWho(steps, who)...)
+		it.Steps = append([]remedy.Step{remedy.Inspect(m.SyncObstacle.Msg)}, f.Caller.assignPerformers(steps, who)...)
 	}
 
 	return it
@@ -291,7 +291,7 @@ func (f *Facts) awaitingWindowItems(r planner.Summary) []Item {
 	var empty []planner.MachineSummary
 	var names []string
 	for _, m := range r.Machines {
-		if m.OrderAwaitingWindow != nil && m.Version == "" && m.Target != "" && m.Presence == wire.Present {
+		if m.OrderAwaitingWindow != nil && m.InstalledVersion == "" && m.TargetVersion != "" && m.Presence == wire.Present {
 			empty = append(empty, m)
 			names = append(names, m.Name)
 		}
@@ -310,12 +310,12 @@ func (f *Facts) awaitingWindowItems(r planner.Summary) []Item {
 func (f *Facts) installNowStep(name string, machines ...planner.MachineSummary) remedy.Step {
 	first := machines[0]
 	text := fmt.Sprintf("to install %s now, outside its window %s", first.OrderAwaitingWindow.Release.Version, first.OrderAwaitingWindow.Window)
-	if first.Version == first.Target {
-		text = "to install " + first.Version + " once more, immediately"
+	if first.InstalledVersion == first.TargetVersion {
+		text = "to install " + first.InstalledVersion + " once more, immediately"
 	}
 	args := []string{"release", "sync", name, "--window", "any"}
 	for _, m := range machines {
-		args = append(args, "--again", safeArg(m.Name))
+		args = append(args, "--again", argOrMalformed(m.Name))
 	}
-	return remedy.Fix(text, args...).PerformedBy(f.Caller.whoForMember())
+	return remedy.Fix(text, args...).PerformedBy(f.Caller.fullMemberToAsk())
 }

@@ -6,9 +6,9 @@ import "fleet.example/fleet/core/fault/remedy"
 // problems of a restore need no item: until the server is brought up to date, it refuses the overview with an error
 // that names the fix.
 func (f *Facts) revivedMachineItems() (items []Item) {
-	if f.Team != nil && len(f.Team.Revived) > 0 {
-		items = append(items, machinesItem("revived", "deleted in the team, but not at the plane", f.Team.Revived,
-			remedy.Remove("", "delete", safeArg(f.Team.Revived[0])).PerformedBy(f.Caller.whoForMember()).Destroying("its credential and its waiting orders")))
+	if f.Team != nil && len(f.Team.RevivedMachineIDs) > 0 {
+		items = append(items, machinesItem("revived", "deleted in the team, but not at the plane", f.Team.RevivedMachineIDs,
+			remedy.Remove("", "delete", argOrMalformed(f.Team.RevivedMachineIDs[0])).PerformedBy(f.Caller.fullMemberToAsk()).Destroying("its credential and its waiting orders")))
 	}
 	return items
 }

@@ -17,13 +17,13 @@ import (
 
 const codeNotJoined = "not_joined"
 
-// LearnAdmittedKey learns and stores the encryption key of a machine that was admitted in advance. It does nothing if the
+// LearnKeyAfterJoin learns and stores the encryption key of a machine that was admitted in advance. It does nothing if the
 // machine has not joined yet.
-func (f *Finder) LearnAdmittedKey(ctx context.Context, machine string) error {
+func (f *Finder) LearnKeyAfterJoin(ctx context.Context, machine string) error {
 	m := lookup.Machine{ID: machine}
 	known, err := f.Plane.MachineKeys().AudienceKey(m.ID)
 	if err == nil && known.Value == "" {
-		_, err = f.learnAdmittedKey(ctx, m, known)
+		_, err = f.audienceKeyViaAdmission(ctx, m, known)
 	}
 	if err != nil && fault.Of(err).Code == codeNotJoined {
 		return nil
@@ -35,13 +35,13 @@ func (f *Finder) LearnAdmittedKey(ctx context.Context, machine string) error {
 	return err
 }
 
-// learnAdmittedKey returns the encryption key of a machine that this workstation or a colleague admitted in advance.
+// audienceKeyViaAdmission returns the encryption key of a machine that this workstation or a colleague admitted in advance.
 //
 // When such a machine joins, it leaves its key at the plane, protected by secrets from the admission file so that the
-// plane can neither read nor replace it. learnAdmittedKey fetches, verifies and stores that key. If a team's machine has
+// plane can neither read nor replace it. audienceKeyViaAdmission fetches, verifies and stores that key. If a team's machine has
 // not joined yet, it returns the admission's one-time key instead, without storing it. If there is no admission, or the
 // plane has no key, it returns "known" unchanged.
-func (f *Finder) learnAdmittedKey(ctx context.Context, m lookup.Machine, known localstate.AudienceKey) (localstate.AudienceKey, error) {
+func (f *Finder) audienceKeyViaAdmission(ctx context.Context, m lookup.Machine, known localstate.AudienceKeyRecord) (localstate.AudienceKeyRecord, error) {
 	kept, err := f.Plane.Admissions().Get(m.ID)
 	if err != nil {
 		return known, err
@@ -104,12 +104,12 @@ func (f *Finder) learnAdmittedKey(ctx context.Context, m lookup.Machine, known l
 	return known, f.Plane.Admissions().Remove(m.ID)
 }
 
-// markUnjoined corrects the plan for machines that were admitted but have never checked in. The plane knows nothing
-// about their agents and reports them as too old, so markUnjoined clears that mark.
+// adjustForUnjoined corrects the plan for machines that were admitted but have never checked in. The plane knows nothing
+// about their agents and reports them as too old, so adjustForUnjoined clears that mark.
 //
 // Some of these machines cannot receive orders until they join. If a selector or a release chose such a machine,
-// markUnjoined drops it from the plan with a message, unless no machine would be left.
-func (p *Plan) markUnjoined(ctx context.Context) {
+// adjustForUnjoined drops it from the plan with a message, unless no machine would be left.
+func (p *Plan) adjustForUnjoined(ctx context.Context) {
 	var unused []string
 	remaining := slices.DeleteFunc(slices.Clone(p.Pending), func(po *PendingOrder) bool {
 		if !po.predatesBatches || po.Link != nil {
@@ -118,10 +118,10 @@ func (p *Plan) markUnjoined(ctx context.Context) {
 
 		audienceKey, err := p.client.findAudienceKey(ctx, po.Machine) // findAudienceKeys reports the errors
 		notJoined := fault.CodeOf(err) == codeNotJoined
-		if notJoined || (err == nil && p.client.awaitsFirstCheckIn(ctx, po.ID, audienceKey)) {
+		if notJoined || (err == nil && p.client.isNewRatherThanOld(ctx, po.ID, audienceKey)) {
 			po.predatesBatches = false
 			po.missingFeatures = nil
-			po.putUnsupportedErr = nil
+			po.s3PutUnsupportedErr = nil
 		}
 
 		leftOut := notJoined && (po.job.Filter != nil || po.job.Work.Release != nil)
@@ -137,9 +137,9 @@ func (p *Plan) markUnjoined(ctx context.Context) {
 	}
 }
 
-// awaitsFirstCheckIn reports whether a machine that the plane reports as too old is really just new and has not checked in yet.
+// isNewRatherThanOld reports whether a machine that the plane reports as too old is really just new and has not checked in yet.
 // The evidence is that we have a one-time key or a signing key for it, which old agents do not support.
-func (c *Client) awaitsFirstCheckIn(ctx context.Context, machine string, audienceKey orderformat.AudienceKey) bool {
+func (c *Client) isNewRatherThanOld(ctx context.Context, machine string, audienceKey orderformat.AudienceKey) bool {
 	if oneTime, err := c.Plane.Admissions().OneTimeKeys(machine); err == nil && audienceKey == oneTime.AudienceKey {
 		return true
 	}

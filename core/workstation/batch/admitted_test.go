@@ -40,7 +40,7 @@ func TestPlaneCannotReplaceKeysOfAdmittedMachine(t *testing.T) { // R7
 		row.Agent.FeatureAnswers = []string{wire.FeatureProofs}
 		row.SealedAudienceKey, err = by.SignAndSealKeys(r.machine, join.PublicKeys{AudienceKey: public.AudienceKey, SigningKey: r.key.Public()})
 		r.must(err)
-		err = (&Finder{Plane: p, Client: clientOfPlane(t, row)}).LearnAdmittedKey(t.Context(), r.machine)
+		err = (&Finder{Plane: p, Client: clientOfPlane(t, row)}).LearnKeyAfterJoin(t.Context(), r.machine)
 		if key, _ := p.MachineKeys().SigningKey(r.machine); fault.CodeOf(err) != want || (key == r.key.Public()) != (want == "") {
 			t.Errorf("got key %q, error %v; want code %q", key, err, want)
 		}

@@ -28,7 +28,7 @@ func TestWhatRetryRepeatsForAnotherKey(t *testing.T) { // R52
 
 	full := new(wire.Signer)
 	later := noon.Add(time.Hour)
-	withFiles := func(j *Job) { j.Work.Files = NewLocalFiles("/site").Names() }
+	withFiles := func(j *Job) { j.Work.Files = NewLocalFiles("/site").BaseNames() }
 
 	otherScript := func(j *Job) { j.Work.Script = []byte("halt") }
 	for name, c := range map[string]struct {
@@ -44,7 +44,7 @@ func TestWhatRetryRepeatsForAnotherKey(t *testing.T) { // R52
 		"expired key":           {limited(false, noon), nil, ""},
 		"other script":          {limited(false, later), otherScript, ""},
 		"variables":             {limited(false, later), func(j *Job) { j.Values.Env = map[string]wire.Exact{"A": "b"} }, ""},
-		"fetch":                 {limited(true, later), func(j *Job) { j.Work.Fetch = []wire.Exact{"/etc/shadow"} }, ""},
+		"fetch":                 {limited(true, later), func(j *Job) { j.Work.FetchPaths = []wire.Exact{"/etc/shadow"} }, ""},
 		"files without a right": {limited(false, later), withFiles, ""},
 		"files":                 {limited(true, later), withFiles, "deploy.sh with guarded files"},
 	} {
@@ -53,7 +53,7 @@ func TestWhatRetryRepeatsForAnotherKey(t *testing.T) { // R52
 			c.change(job)
 		}
 
-		err := signerRights{key: c.key, inTeamByID: map[string]bool{"box": true}}.confine(job, noon)
+		err := signerRights{key: c.key, inTeamByID: map[string]bool{"box": true}}.checkAndApplyLimits(job, noon)
 		got := ""
 		if err == nil {
 			got = string(job.Work.Argv[0])
@@ -69,7 +69,7 @@ func TestWhatRetryRepeatsForAnotherKey(t *testing.T) { // R52
 
 func TestRetryExpiresWhileDepotHasFiles(t *testing.T) {
 	const day = 24 * time.Hour
-	keptFor := func(d time.Duration) *sharedUpload { return &sharedUpload{Until: noon.Add(d)} }
+	keptFor := func(d time.Duration) *sharedUpload { return &sharedUpload{URLsValidUntil: noon.Add(d)} }
 	for name, c := range map[string]struct {
 		upload          *sharedUpload
 		builtIn, chosen bool
@@ -84,7 +84,7 @@ func TestRetryExpiresWhileDepotHasFiles(t *testing.T) {
 		"no upload":         {exit: fault.NotFound},
 	} {
 		job := &Job{Work: orderspec.Work{Lifetime: orderspec.DefaultExpiry}, ExpiryChosen: c.chosen}
-		f := fault.Of(job.useSharedFiles(&teamRecord{Upload: c.upload}, c.builtIn, noon))
+		f := fault.Of(job.reuseTeamUpload(&teamRecord{Upload: c.upload}, c.builtIn, noon))
 		if f == nil && job.Work.Lifetime != c.lifetime || f != nil && f.ExitStatus != c.exit {
 			t.Errorf("%s: the order lasts %v: %v", name, job.Work.Lifetime, f)
 		}
@@ -100,7 +100,7 @@ func TestRetryUsesCurrentRightsOfRecordsSigner(t *testing.T) { // R52
 	key, id := signerfile.FullAccessSigner(public), wire.NewMachineID()
 	key.Limits = &wire.SignerLimits{AllowedCommands: [][]string{{"id"}}, OnMachineTags: []string{wire.MachineTagFromAudience("own")}}
 
-	team := &teamdir.View{People: []teamdir.Person{{Name: "mo", Keys: []teamdir.Key{{Fingerprint: key.Fingerprint, Line: teamdir.KeyLine(key, "mo")}}}}}
+	team := &teamdir.View{People: []teamdir.Person{{Name: "mo", Keys: []teamdir.Key{{Fingerprint: key.Fingerprint, SignerLine: teamdir.FormatKeyLine(key, "mo")}}}}}
 	for name, c := range map[string]struct{ signer, machine, audience, command, want string }{
 		"allowed":         {key.Fingerprint, id, "own", "id", ""},
 		"removed key":     {"SHA256:removed", id, "own", "id", wire.OrderNotAllowed},
@@ -108,14 +108,14 @@ func TestRetryUsesCurrentRightsOfRecordsSigner(t *testing.T) { // R52
 		"outside --on":    {key.Fingerprint, id, "other", "id", wire.OrderNotAllowed},
 		"other command":   {key.Fingerprint, id, "own", "date", wire.OrderNotAllowed},
 	} {
-		p := statetest.InTeam(t, wire.Machine{ID: id})
-		if err := p.MachineKeys().SaveAudienceKey(c.machine, localstate.AudienceKey{Value: c.audience}); err != nil {
+		p := statetest.NewPlaneInTeam(t, wire.Machine{ID: id})
+		if err := p.MachineKeys().SaveAudienceKey(c.machine, localstate.AudienceKeyRecord{Value: c.audience}); err != nil {
 			t.Fatal(err)
 		}
 		job := &Job{Work: orderspec.Work{Argv: []wire.Exact{wire.Exact(c.command)}}, Machines: []lookup.Machine{{ID: c.machine}}}
-		err := (&TeamRecords{team: team, progress: discardedNotes{}}).adoptJob(p, job, "mo", &teamRecord{signerKey: c.signer}, noon)
-		if fault.CodeOf(err) != c.want || (err == nil && job.Author != c.signer) {
-			t.Errorf("%s: got author %q, error %v", name, job.Author, err)
+		err := (&TeamRecords{team: team, progress: discardedNotes{}}).prepareColleagueRetry(p, job, "mo", &teamRecord{signerFingerprint: c.signer}, noon)
+		if fault.CodeOf(err) != c.want || (err == nil && job.AuthorFingerprint != c.signer) {
+			t.Errorf("%s: got author %q, error %v", name, job.AuthorFingerprint, err)
 		}
 	}
 }

@@ -12,8 +12,8 @@ import (
 // argList is a part of a command line.
 type argList []string
 
-// add appends the flag once for each value that is not empty.
-func (w *argList) add(flag string, values ...string) {
+// addFlagPerValue appends the flag once for each value that is not empty.
+func (w *argList) addFlagPerValue(flag string, values ...string) {
 	for _, value := range values {
 		if value != "" {
 			*w = append(*w, flag, value)
@@ -21,9 +21,9 @@ func (w *argList) add(flag string, values ...string) {
 	}
 }
 
-func (w *argList) addExact(flag string, values ...wire.Exact) {
+func (w *argList) addFlagPerExactValue(flag string, values ...wire.Exact) {
 	for _, value := range values {
-		w.add(flag, string(value))
+		w.addFlagPerValue(flag, string(value))
 	}
 }
 
@@ -33,45 +33,45 @@ func (w *argList) addIf(set bool, given ...string) {
 	}
 }
 
-func (w *argList) addSeconds(flag string, seconds int64) {
+func (w *argList) addDurationIfPositive(flag string, seconds int64) {
 	w.addIf(seconds > 0, flag, (time.Duration(seconds) * time.Second).String())
 }
 
-// optionArgs reconstructs a submission's fleet run flags, for wire.BatchRecord.OptionFlags.
-func optionArgs(s *Submission) []string {
+// runFlagsOf reconstructs a submission's fleet run flags, for wire.BatchRecord.OptionFlags.
+func runFlagsOf(s *Submission) []string {
 	var w argList
 	work := s.Work
 	if r := work.Release; r != nil {
-		w.add("--release", r.Name+"="+r.Version)
+		w.addFlagPerValue("--release", r.Name+"="+r.Version)
 	}
 
 	for _, name := range work.Files {
-		w.add("--file", name.String())
+		w.addFlagPerValue("--file", name.String())
 	}
 
-	w.addExact("--each", work.Each)
-	w.addExact("--fetch", work.Fetch...)
-	w.add("--env", s.Variables...)
+	w.addFlagPerExactValue("--each", work.EachName)
+	w.addFlagPerExactValue("--fetch", work.FetchPaths...)
+	w.addFlagPerValue("--env", s.EnvVariables...)
 	w.addIf(len(s.InputDigest) > 0, "-i")
-	w.add("--workspace", work.Workspace)
-	w.add("--dir", work.Dir)
-	w.addSeconds("--timeout", work.TimeoutS)
-	w.add("--replaces", work.Replaces)
-	w.addIf(work.Alone, "--alone")
-	w.addIf(work.Repair, "--repair")
+	w.addFlagPerValue("--workspace", work.Workspace)
+	w.addFlagPerValue("--dir", work.Dir)
+	w.addDurationIfPositive("--timeout", work.TimeoutS)
+	w.addFlagPerValue("--replaces", work.Replaces)
+	w.addIf(work.RunAlone, "--alone")
+	w.addIf(work.IsRepair, "--repair")
 	if phases := work.Phases; phases != nil {
 		for _, script := range scriptsOf(orderspec.Work{Phases: phases}) {
-			w.addExact("--"+script.Phase, script.Name)
+			w.addFlagPerExactValue("--"+script.Phase, script.Name)
 		}
-		w.addSeconds("--within", phases.WithinS)
-		w.addSeconds("--soak", phases.SoakS)
+		w.addDurationIfPositive("--within", phases.WithinS)
+		w.addDurationIfPositive("--soak", phases.SoakS)
 		w.addIf(phases.Reboot, "--reboot")
 	}
 
 	w.addIf(!work.Window.IsZero(), "--window", work.Window.String())
 	w.addIf(!work.NotBefore.IsZero(), "--not-before", work.NotBefore.UTC().Format(time.RFC3339))
-	w.addIf(!work.Until.IsZero(), "--expires", work.Until.UTC().Format(time.RFC3339))
-	w.addIf(work.Until.IsZero() && work.Lifetime != orderspec.DefaultExpiry, "--expires", work.Lifetime.Round(time.Second).String())
+	w.addIf(!work.ValidUntil.IsZero(), "--expires", work.ValidUntil.UTC().Format(time.RFC3339))
+	w.addIf(work.ValidUntil.IsZero() && work.Lifetime != orderspec.DefaultExpiry, "--expires", work.Lifetime.Round(time.Second).String())
 	return w
 }
 
@@ -82,21 +82,21 @@ func selectorArgs(f *wire.MachineFilter) []string {
 	}
 
 	w := argList(strings.Fields(f.MatchNameOrID + " " + f.Names))
-	w.add("-l", f.LabelSelector)
-	w.add("--fact", strings.Split(f.FactConditions, "\n")...)
-	w.add("--release", strings.Split(f.ReleaseConditions, "\n")...)
-	w.add("--owner", f.Owner)
-	w.add("--presence", f.Presence)
-	w.add("--lifecycle", f.Lifecycle)
-	w.add("--readiness", f.Readiness)
-	w.add("--blocker", f.Blocker)
-	w.add("--agent-version", f.AgentVersion)
+	w.addFlagPerValue("-l", f.LabelSelector)
+	w.addFlagPerValue("--fact", strings.Split(f.FactConditions, "\n")...)
+	w.addFlagPerValue("--release", strings.Split(f.ReleaseConditions, "\n")...)
+	w.addFlagPerValue("--owner", f.Owner)
+	w.addFlagPerValue("--presence", f.Presence)
+	w.addFlagPerValue("--lifecycle", f.Lifecycle)
+	w.addFlagPerValue("--readiness", f.Readiness)
+	w.addFlagPerValue("--blocker", f.Blocker)
+	w.addFlagPerValue("--agent-version", f.AgentVersion)
 	if f.Accepting != nil {
 		w = append(w, "--accepting="+strconv.FormatBool(*f.Accepting))
 	}
 
 	w.addIf(len(w) == 0, "--all")
-	w.add("--except", strings.Fields(f.ExceptNames)...)
+	w.addFlagPerValue("--except", strings.Fields(f.ExceptNames)...)
 	return w
 }
 

@@ -11,7 +11,7 @@ import (
 	"fleet.example/fleet/core/workstation/batch/orderspec"
 )
 
-// TestEveryFieldOfWorkReachesTheRecord fails for a new field until optionArgs or scriptsOf shows it to colleagues.
+// TestEveryFieldOfWorkReachesTheRecord fails for a new field until runFlagsOf or scriptsOf shows it to colleagues.
 func TestEveryFieldOfWorkReachesTheRecord(t *testing.T) {
 	notChosen := map[string]string{
 		"InTurn":      "fleet sets it for every run",

@@ -48,7 +48,7 @@ func (c *Client) findAudienceKey(ctx context.Context, m lookup.Machine) (orderfo
 	}
 
 	if known.Value == "" && m.Link == nil {
-		known, err = c.learnAdmittedKey(ctx, m, known)
+		known, err = c.audienceKeyViaAdmission(ctx, m, known)
 		if err != nil {
 			return orderformat.AudienceKey{}, err
 		}
@@ -64,8 +64,8 @@ func (c *Client) findAudienceKey(ctx context.Context, m lookup.Machine) (orderfo
 		return orderformat.ParseAudienceKey(known.Value)
 	case ctx.Err() != nil:
 		return orderformat.AudienceKey{}, ctx.Err()
-	case known.Version != "":
-		return orderformat.AudienceKey{}, tooold.Agent(m.DisplayName(), "for orders: it has version "+known.Version)
+	case known.AgentVersion != "":
+		return orderformat.AudienceKey{}, tooold.Agent(m.DisplayName(), "for orders: it has version "+known.AgentVersion)
 	}
 
 	// An old agent cannot print its encryption key, so suggest an update instead.
@@ -86,7 +86,7 @@ func (c *Client) findAudienceKey(ctx context.Context, m lookup.Machine) (orderfo
 	reports, _ := c.Client.ReportedSigners(ctx, []string{m.ID}) // without a report, the steps are less specific
 	entry, _ := c.Plane.TeamEntries().Get(m.ID)
 	steps := missingKeySteps(name, c.Plane.Team().Mode(), entry.ID != "", reports[m.ID])
-	return orderformat.AudienceKey{}, c.Plane.Membership().WithPullHint(missing.WithSteps(steps...))
+	return orderformat.AudienceKey{}, c.Plane.Membership().WithGitPullHint(missing.WithSteps(steps...))
 }
 
 // missingKeySteps says how to get a machine's encryption key. hasEntry means that the team's directory lists the machine.
@@ -123,22 +123,22 @@ func missingKeySteps(name string, mode teamdir.Mode, hasEntry bool, report wire.
 // fetchAudienceKey asks the agent for its encryption key over SSH, and stores it. The response can be trusted because the
 // connection verifies the machine's SSH account, host key and machine record (R5). On failure, it returns "known"
 // unchanged.
-func (c *Client) fetchAudienceKey(ctx context.Context, m lookup.Machine, known localstate.AudienceKey) (localstate.AudienceKey, error) {
+func (c *Client) fetchAudienceKey(ctx context.Context, m lookup.Machine, known localstate.AudienceKeyRecord) (localstate.AudienceKeyRecord, error) {
 	ctx, cancel := context.WithTimeout(ctx, keyFetchTimeout)
 	defer cancel()
 	id, err := c.Agents.Identity(ctx, m)
 	if err != nil {
 		return known, err
 	}
-	return c.Plane.MachineKeys().LearnAudienceKey(m.ID, *id)
+	return c.Plane.MachineKeys().SaveReportedKeys(m.ID, *id)
 }
 
-// withPullHint adds a hint to run git pull to an "agent too old" error, if the machine is missing from a team
+// withPullHintIfNoEntry adds a hint to run git pull to an "agent too old" error, if the machine is missing from a team
 // directory that is shared through git. A colleague may have just added the machine, and the plane reports every
 // machine as too old until its first check-in.
-func (c *Client) withPullHint(m lookup.Machine, tooOld *fault.Error) *fault.Error {
+func (c *Client) withPullHintIfNoEntry(m lookup.Machine, tooOld *fault.Error) *fault.Error {
 	if entry, _ := c.Plane.TeamEntries().Get(m.ID); entry.ID != "" {
 		return tooOld
 	}
-	return c.Plane.Membership().WithPullHint(tooOld)
+	return c.Plane.Membership().WithGitPullHint(tooOld)
 }

@@ -19,7 +19,7 @@ import (
 type Cancellation struct {
 	Found            *FoundOrders
 	CancelledCount   int                // the orders that this command has cancelled
-	Claimed          []wire.OrderRecord // the orders that machines had already claimed, in their latest state
+	ClaimedOrders    []wire.OrderRecord // the orders that machines had already claimed, in their latest state
 	StopErrByMachine map[string]error   // by machine ID, why no stop request was sent
 }
 
@@ -35,7 +35,7 @@ func NewCancellation(before, after *FoundOrders) *Cancellation {
 	for _, o := range after.Orders {
 		switch {
 		case !wire.IsEndedOrderState(o.State):
-			s.Claimed = append(s.Claimed, o)
+			s.ClaimedOrders = append(s.ClaimedOrders, o)
 		case o.State == wire.OrderCancelled && !hadEnded[o.Machine]:
 			s.CancelledCount++
 		}
@@ -47,22 +47,22 @@ func NewCancellation(before, after *FoundOrders) *Cancellation {
 // SendStops sends a stop request for each order in of.Claimed, and records the outcome in "of". It returns the machines
 // that are worth waiting for: those whose request was submitted and that are not silent.
 func (c *Client) SendStops(ctx context.Context, of *Cancellation) (stopping []lookup.Machine, err error) {
-	machines, err := c.Machines(of.Claimed)
+	machines, err := c.MachinesOfOrders(of.ClaimedOrders)
 	if err != nil {
 		return nil, err
 	}
 
-	pending, err := c.stopOrders(ctx, machines, of.Claimed)
+	pending, err := c.requestStops(ctx, machines, of.ClaimedOrders)
 	if err != nil {
 		return nil, err
 	}
 
 	for i, po := range pending {
-		po.Order.Argv = of.Claimed[i].Argv
-		of.Claimed[i] = po.Order
+		po.PlaneRecord.Argv = of.ClaimedOrders[i].Argv
+		of.ClaimedOrders[i] = po.PlaneRecord
 		if po.Err != nil {
 			of.StopErrByMachine[po.ID] = po.Err
-		} else if !po.Order.Silent {
+		} else if !po.PlaneRecord.Silent {
 			stopping = append(stopping, po.Machine)
 		}
 	}
@@ -82,7 +82,7 @@ func (s *Cancellation) StopFailed(o wire.OrderRecord) bool {
 func (s *Cancellation) CheckAllEnded(stopped bool) error {
 	var open, refused, undoing int
 	var askSigner remedy.Step
-	for _, o := range s.Claimed {
+	for _, o := range s.ClaimedOrders {
 		if !wire.IsEndedOrderState(o.State) {
 			open++
 			if wire.PhaseRank(o.Phase) >= wire.PhaseRank(wire.PhaseUndo) {
@@ -102,7 +102,7 @@ func (s *Cancellation) CheckAllEnded(stopped bool) error {
 		}
 	}
 
-	name := s.Found.Name
+	name := s.Found.OrderArg
 	switch {
 	case open == 0:
 		return nil
@@ -151,7 +151,7 @@ func (f *Finder) CancelWaiting(ctx context.Context, found *FoundOrders) (*FoundO
 			continue
 		}
 		group.Go(func() error {
-			cancelled, err := f.Results.CancelOrder(ctx, o.Machine, o.ID)
+			cancelled, err := f.Verified.CancelOrder(ctx, o.Machine, o.ID)
 			if err == nil {
 				cancelled.Argv = o.Argv
 				confirmed.Orders[i] = cancelled

@@ -13,7 +13,7 @@ import (
 
 // Duplicate is an unfinished batch with the same command as a new one.
 type Duplicate struct {
-	Name      string
+	BatchName string
 	SameFiles bool // its files are known to have the same content, so following it replaces the new batch
 }
 
@@ -27,34 +27,36 @@ func (f *Finder) RunningDuplicate(ctx context.Context, r Request) *Duplicate {
 	}
 
 	batches, _ := f.Client.BatchesWithID(ctx, "")
-	if slices.ContainsFunc(batches, func(b wire.Batch) bool { return b.ID == r.Batch }) {
+	if slices.ContainsFunc(batches, func(b wire.Batch) bool { return b.ID == r.BatchID }) {
 		return nil // repeating an ID starts nothing new
 	}
 
-	records := f.Store.Records()
+	records := f.Store.IndexRecords()
 	for _, b := range batches {
-		isSame := func(s *LocalRecord) bool { return s.Submitter == b.Submitter && job.duplicates(&s.Submission) }
+		isSame := func(s *LocalRecord) bool {
+			return s.Submitter == b.Submitter && job.hasSameCommandAndMachines(&s.Submission)
+		}
 		if b.EndedAt != nil || b.Pacing != r.Pacing || !slices.ContainsFunc(records.OfBatch(b.ID), isSame) {
 			continue
 		}
 		name := b.Submitter + ":" + b.ID
 		found, err := f.Find(ctx, name)
-		if err == nil && job.overlapsAny(found.Orders) {
-			return &Duplicate{Name: name, SameFiles: slices.ContainsFunc(records.OfBatch(b.ID), func(s *LocalRecord) bool { return job.hasSameFiles(&s.Submission) })}
+		if err == nil && job.sharesMachineWithOpenOrder(found.Orders) {
+			return &Duplicate{BatchName: name, SameFiles: slices.ContainsFunc(records.OfBatch(b.ID), func(s *LocalRecord) bool { return job.hasSameFiles(&s.Submission) })}
 		}
 	}
 
 	return nil
 }
 
-// duplicates reports whether the job has the command and the machines of an earlier submission.
-func (j *Job) duplicates(s *Submission) bool {
+// hasSameCommandAndMachines reports whether the job has the command and the machines of an earlier submission.
+func (j *Job) hasSameCommandAndMachines(s *Submission) bool {
 	selected := map[string]bool{}
-	for _, id := range s.Machines {
+	for _, id := range s.OrderedMachines {
 		selected[id] = true
 	}
 
-	for _, m := range s.Missed {
+	for _, m := range s.MissedMachines {
 		selected[m.ID] = true
 	}
 
@@ -64,12 +66,12 @@ func (j *Job) duplicates(s *Submission) bool {
 		}
 	}
 
-	return bytes.Equal(encodeUserFields(j.Work), encodeUserFields(s.Work)) && j.Values.CheckMatches(s) == nil
+	return bytes.Equal(encodeForComparison(j.Work), encodeForComparison(s.Work)) && j.Values.CheckMatches(s) == nil
 }
 
 // hasSameFiles reports whether the job's files are known to be unchanged. No record covers the content of per-machine files.
 func (j *Job) hasSameFiles(s *Submission) bool {
-	if j.Work.Each != "" {
+	if j.Work.EachName != "" {
 		return false
 	}
 	if j.Files.IsEmpty() {
@@ -79,29 +81,29 @@ func (j *Job) hasSameFiles(s *Submission) bool {
 	return err == nil && digest == s.Work.FilesSHA256
 }
 
-// encodeUserFields encodes work without the fields that fleet sets or adjusts while submitting it.
-func encodeUserFields(w orderspec.Work) []byte {
+// encodeForComparison encodes work without the fields that fleet sets or adjusts while submitting it.
+func encodeForComparison(w orderspec.Work) []byte {
 	w.FilesSHA256 = ""
-	w.Until = time.Time{}
+	w.ValidUntil = time.Time{}
 	w.Lifetime = 0
 	text, _ := json.Marshal(w) // never fails
 	return text
 }
 
-// overlapsAny reports whether one of the job's machines still has an unfinished order among these. Orders for other machines
+// sharesMachineWithOpenOrder reports whether one of the job's machines still has an unfinished order among these. Orders for other machines
 // do not count, so that a user can rerun a batch on the machines where it failed.
-func (j *Job) overlapsAny(orders []wire.OrderRecord) bool {
+func (j *Job) sharesMachineWithOpenOrder(orders []wire.OrderRecord) bool {
 	selected := map[string]bool{}
 	for _, m := range j.Machines {
 		selected[m.ID] = true
 	}
 
-	return slices.ContainsFunc(orders, func(o wire.OrderRecord) bool { return selected[o.Machine] && j.mayOverlap(o) })
+	return slices.ContainsFunc(orders, func(o wire.OrderRecord) bool { return selected[o.Machine] && j.mayRunAlongside(o) })
 }
 
-// mayOverlap reports whether an earlier order can run at the same time as the job. An order for a machine that is away does not
+// mayRunAlongside reports whether an earlier order can run at the same time as the job. An order for a machine that is away does not
 // count, or a nightly job would warn for as long as one laptop sleeps.
-func (j *Job) mayOverlap(o wire.OrderRecord) bool {
+func (j *Job) mayRunAlongside(o wire.OrderRecord) bool {
 	if o.State != wire.OrderWaiting {
 		return !o.Silent && (!wire.IsEndedOrderState(o.State) || o.Awaits != "")
 	}

@@ -32,10 +32,10 @@ func TestJobRepeatsOnlyTheSameCommand(t *testing.T) {
 	} {
 		job := Job{Work: orderspec.Work{Script: []byte("true")}, Machines: []lookup.Machine{{ID: "db1"}, {ID: "db2"}, {ID: "db3"}}}
 		job.AttachFiles(build("v1"))
-		earlier := Submission{Work: job.Work, Machines: []string{"db1", "db2"}, Missed: []wire.MachineSortKey{{ID: "db3"}}}
+		earlier := Submission{Work: job.Work, OrderedMachines: []string{"db1", "db2"}, MissedMachines: []wire.MachineSortKey{{ID: "db3"}}}
 		earlier.Work.FilesSHA256, _ = FilesDigest(job.Files)
 		c.change(&job)
-		if got := job.duplicates(&earlier) && job.hasSameFiles(&earlier); got != c.want {
+		if got := job.hasSameCommandAndMachines(&earlier) && job.hasSameFiles(&earlier); got != c.want {
 			t.Errorf("%s: got %t, want %t", name, got, c.want)
 		}
 	}
@@ -61,7 +61,7 @@ func TestOnlyOrdersThatCanRunOverlap(t *testing.T) {
 		"a sleeping laptop":        {order: waits(wire.Absent)},
 	} {
 		job := Job{Work: orderspec.Work{Replaces: c.replaces}}
-		if got := job.mayOverlap(c.order); got != c.want {
+		if got := job.mayRunAlongside(c.order); got != c.want {
 			t.Errorf("%s: got %t, want %t", name, got, c.want)
 		}
 	}
@@ -84,7 +84,7 @@ func TestOnlyOrdersOfSelectedMachinesOverlap(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			job := Job{Machines: c.machines}
-			if got := job.overlapsAny(orders); got != c.want {
+			if got := job.sharesMachineWithOpenOrder(orders); got != c.want {
 				t.Errorf("got %t, want %t", got, c.want)
 			}
 		})

@@ -18,7 +18,7 @@ func TestHintForUnnamedMachineProposesUsableName(t *testing.T) {
 		{"it has a name at the plane", "till", "till"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			_, err := verifiedName(statetest.InTeam(t, wire.Machine{ID: id}), lookup.Machine{ID: id, Name: c.calledBy})
+			_, err := agreedMachineName(statetest.NewPlaneInTeam(t, wire.Machine{ID: id}), lookup.Machine{ID: id, Name: c.calledBy})
 			if got, want := fault.Of(err).Hint, "fleet rename "+id+" "+c.want; !strings.Contains(got, want) {
 				t.Errorf("got the hint %q, want %q", got, want)
 			}

@@ -8,8 +8,8 @@ import (
 	"strings"
 )
 
-// Names returns the names in the directory, or nil if it cannot be read.
-func (d EachDir) Names() (names []string) {
+// FileNames returns the names in the directory, or nil if it cannot be read.
+func (d EachDir) FileNames() (names []string) {
 	files, _ := os.ReadDir(string(d)) // Name has reported the error
 	for _, file := range files {
 		names = append(names, file.Name())
@@ -17,9 +17,9 @@ func (d EachDir) Names() (names []string) {
 	return names
 }
 
-// lacksFile reports whether dir has no file with exactly this name. Opening the file is not enough, because on a
+// lacksExactName reports whether dir has no file with exactly this name. Opening the file is not enough, because on a
 // case-insensitive file system, machine K1 would get the file k1.
-func lacksFile(dir fs.FS, name string) bool {
+func lacksExactName(dir fs.FS, name string) bool {
 	if _, err := fs.Lstat(dir, name); err != nil {
 		return errors.Is(err, fs.ErrNotExist) // the caller reports any other error when it reads the entry
 	}

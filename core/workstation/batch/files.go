@@ -22,33 +22,33 @@ import (
 // jobUpload links a job to the upload that holds its --file files.
 type jobUpload struct {
 	*Upload
-	job   *Job
-	isNew bool // no earlier submission has used it
+	job                *Job
+	uploadedByThisPlan bool // no earlier submission has used it
 }
 
-// filesFor returns the depot location of a job's --file files, and stores their digest in the job. It skips the upload
+// uploadOrReuseFiles returns the depot location of a job's --file files, and stores their digest in the job. It skips the upload
 // if the plane already has all the orders, or if an earlier submission of this batch uploaded the same files.
-func (p *Plan) filesFor(ctx context.Context, reservation depot.Reservation, job *Job, pending []*PendingOrder) (*wire.OrderFiles, error) {
+func (p *Plan) uploadOrReuseFiles(ctx context.Context, reservation depot.Reservation, job *Job, pending []*PendingOrder) (*wire.OrderFiles, error) {
 	if job.ReuseFiles != nil {
 		return job.ReuseFiles(ctx, reservation)
 	}
 	if job.Files.IsEmpty() {
-		return nil, errFilesGone(p.request.Batch)
+		return nil, errFilesGone(p.request.BatchID)
 	}
 
 	pending = slices.DeleteFunc(slices.Clone(pending), func(po *PendingOrder) bool { return po.job != job })
-	repeated, err := p.allSubmitted(ctx, pending)
+	repeated, err := p.planeHasAllOrders(ctx, pending)
 	if err != nil {
 		return nil, err
 	}
 
-	earlier := p.reusableUploads(ctx, pending[0].order.ExpiresAt.Time)
+	earlier := p.reusableUploads(ctx, pending[0].content.ExpiresAt.Time)
 	if repeated || len(earlier) > 0 || job.Work.FilesSHA256 != "" {
 		digest, err := FilesDigest(job.Files)
 		if err != nil {
 			return nil, err
 		}
-		if err := setFilesDigest(&job.Work, digest); err != nil {
+		if err := setOrVerifyFilesDigest(&job.Work, digest); err != nil {
 			return nil, err
 		}
 	}
@@ -67,10 +67,10 @@ func (p *Plan) filesFor(ctx context.Context, reservation depot.Reservation, job 
 	return p.uploadFiles(ctx, reservation, job)
 }
 
-// allSubmitted reports whether the plane already has every pending order.
-func (p *Plan) allSubmitted(ctx context.Context, pending []*PendingOrder) (bool, error) {
+// planeHasAllOrders reports whether the plane already has every pending order.
+func (p *Plan) planeHasAllOrders(ctx context.Context, pending []*PendingOrder) (bool, error) {
 	has := map[string]bool{}
-	err := p.client.Results.EachOrder(ctx, wire.OrderFilter{ID: pending[0].order.ID}, func(o wire.OrderRecord, _ int) error {
+	err := p.client.Verified.EachOrder(ctx, wire.OrderFilter{ID: pending[0].content.ID}, func(o wire.OrderRecord, _ int) error {
 		has[o.Machine] = true
 		return nil
 	})
@@ -81,7 +81,7 @@ func (p *Plan) allSubmitted(ctx context.Context, pending []*PendingOrder) (bool,
 // for an order that expires at the given time.
 func (p *Plan) reusableUploads(ctx context.Context, expires time.Time) []*Upload {
 	list := slices.DeleteFunc(p.client.Store.Uploads(p.client.Depot), func(u *Upload) bool {
-		return u.Batch != p.request.Batch || u.Files == nil || expires.After(latestExpiry(u.Until, time.Now()))
+		return u.BatchID != p.request.BatchID || u.Files == nil || expires.After(latestOrderExpiry(u.URLsValidUntil, time.Now()))
 	})
 	if len(list) == 0 {
 		return nil
@@ -90,9 +90,9 @@ func (p *Plan) reusableUploads(ctx context.Context, expires time.Time) []*Upload
 	return slices.DeleteFunc(list, func(u *Upload) bool { return err != nil || u.Submitter != cmp.Or(who.ActsForPerson, who.Name) })
 }
 
-// setFilesDigest stores the digest of the files in "work". In a retry, "work" already has a digest, and setFilesDigest fails if
+// setOrVerifyFilesDigest stores the digest of the files in "work". In a retry, "work" already has a digest, and setOrVerifyFilesDigest fails if
 // the files have changed since.
-func setFilesDigest(work *orderspec.Work, digest string) error {
+func setOrVerifyFilesDigest(work *orderspec.Work, digest string) error {
 	if work.FilesSHA256 != "" && work.FilesSHA256 != digest {
 		return fault.Usagef("the batch's files have changed").WithSteps(remedy.Fix("to send different files, submit a new batch"))
 	}
@@ -111,18 +111,18 @@ type recordingReservation struct {
 func (r recordingReservation) Grant(slot depot.Slot, streams ...string) (wire.DepotGrant, error) {
 	if deletion, given := depot.DeleteTokenFor(r.Reservation, slot); given {
 		r.upload.Slot = deletion.Slot
-		r.upload.Token = deletion.Token.Reveal()
-		r.store.saveUpload(r.upload) // finalizeUploads reports a failure
+		r.upload.DeleteToken = deletion.Token.Reveal()
+		r.store.saveUploadRecord(r.upload) // keepOrFreeUploads reports a failure
 	}
 	return r.Reservation.Grant(slot, streams...)
 }
 
 func (p *Plan) uploadFiles(ctx context.Context, reservation depot.Reservation, job *Job) (*wire.OrderFiles, error) {
 	c := p.client
-	u := &Upload{Batch: p.request.Batch, Submitter: c.Plane.Login().Person(), Depot: c.Depot.Name(), Until: reservation.Until()}
-	p.uploads = append(p.uploads, jobUpload{Upload: u, job: job, isNew: true})
+	u := &Upload{BatchID: p.request.BatchID, Submitter: c.Plane.Login().Person(), DepotName: c.Depot.RecordID(), URLsValidUntil: reservation.Until()}
+	p.uploads = append(p.uploads, jobUpload{Upload: u, job: job, uploadedByThisPlan: true})
 
-	archive, done := Archive(job.Files)
+	archive, done := StreamArchive(job.Files)
 	defer done()
 
 	// Agents gained compression in the same version as releases, so that feature tells whether they can decompress.
@@ -134,16 +134,16 @@ func (p *Plan) uploadFiles(ctx context.Context, reservation depot.Reservation, j
 	}
 
 	u.Files = files
-	if err := c.Store.saveUpload(u); err != nil && c.Store.deleteUpload(u) != nil {
+	if err := c.Store.saveUploadRecord(u); err != nil && c.Store.deleteUploadRecord(u) != nil {
 		return nil, err // the stored record still shows an incomplete upload, which a later command would delete
 	}
 
-	return files, setFilesDigest(&job.Work, files.ArchiveSHA256)
+	return files, setOrVerifyFilesDigest(&job.Work, files.ArchiveSHA256)
 }
 
-// finalizeUploads runs after a submission, whether or not it succeeded. It keeps the uploads that the plane's orders may
+// keepOrFreeUploads runs after a submission, whether or not it succeeded. It keeps the uploads that the plane's orders may
 // refer to, and deletes the new uploads that no order uses.
-func (p *Plan) finalizeUploads(ctx context.Context) {
+func (p *Plan) keepOrFreeUploads(ctx context.Context) {
 	c := p.client
 	for _, sent := range p.uploads {
 		accepted := 0
@@ -152,18 +152,18 @@ func (p *Plan) finalizeUploads(ctx context.Context) {
 			if po.job != sent.job {
 				continue
 			}
-			if po.Order.ID != "" {
+			if po.PlaneRecord.ID != "" {
 				accepted++
-				sent.Submitter = po.Order.Submitter
+				sent.Submitter = po.PlaneRecord.Submitter
 			}
 			unsure = unsure || po.responseLost
 		}
 
 		var err error
 		if builtIn, isBuiltIn := c.Depot.BuiltIn(); accepted > 0 || unsure {
-			sent.Machines = max(sent.Machines, accepted)
-			err = c.Store.saveUpload(sent.Upload)
-		} else if isBuiltIn && sent.isNew && sent.Slot != "" {
+			sent.AcceptedMachinesCount = max(sent.AcceptedMachinesCount, accepted)
+			err = c.Store.saveUploadRecord(sent.Upload)
+		} else if isBuiltIn && sent.uploadedByThisPlan && sent.Slot != "" {
 			err = freeUpload(context.WithoutCancel(ctx), c.Store, builtIn, sent.Upload)
 		}
 		if err != nil {
@@ -172,8 +172,8 @@ func (p *Plan) finalizeUploads(ctx context.Context) {
 	}
 }
 
-// Archive streams the files as an archive for uploading. The caller must call done when it has finished reading.
-func Archive(files LocalFiles) (archive io.Reader, done func()) {
+// StreamArchive streams the files as an archive for uploading. The caller must call done when it has finished reading.
+func StreamArchive(files LocalFiles) (archive io.Reader, done func()) {
 	collectAsUsual := depot.LowerGCTarget()
 	reader, writer := io.Pipe()
 	var packing sync.WaitGroup

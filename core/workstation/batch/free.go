@@ -30,24 +30,24 @@ import (
 // freeTimeout limits the time that a command spends on freeing files.
 const freeTimeout = 10 * time.Second
 
-// FreeFiles deletes from the depot the files that this workstation uploaded for batches that will not need a retry. If
+// FreeFinishedUploads deletes from the depot the files that this workstation uploaded for batches that will not need a retry. If
 // "only" is not empty, it considers only that batch.
-func (f *Finder) FreeFiles(ctx context.Context, d *localstate.Depot, only string) error {
+func (f *Finder) FreeFinishedUploads(ctx context.Context, d *localstate.Depot, only string) error {
 	finished := func(ctx context.Context, b wire.Batch) bool { return f.needsNoRetry(b) || f.isSuperseded(ctx, b, nil) }
-	_, err := f.freeUploads(ctx, d, func(u *Upload) bool { return only == "" || u.Batch == only }, finished)
+	_, err := f.freeUploads(ctx, d, func(u *Upload) bool { return only == "" || u.BatchID == only }, finished)
 	return err
 }
 
-// FreeTeamFiles is like FreeFiles, but finds the files through the team's records, so it also covers uploads from other
+// FreeFinishedTeamUploads is like FreeFinishedUploads, but finds the files through the team's records, so it also covers uploads from other
 // workstations.
-func (f *Finder) FreeTeamFiles(ctx context.Context, d *localstate.Depot) error {
+func (f *Finder) FreeFinishedTeamUploads(ctx context.Context, d *localstate.Depot) error {
 	shared := f.TeamRecords(d)
 	if _, builtIn := d.BuiltIn(); shared == nil || !builtIn {
 		return nil
 	}
 
 	shared.progress = quietPrinter{f.Progress} // a limited key cannot decrypt others' records, so do not warn about them
-	ids, err := shared.loadUploads(ctx)
+	ids, err := shared.loadBatchesWithUploads(ctx)
 	if errors.Is(err, depot.ErrShelfUnsupported) {
 		return nil
 	}
@@ -55,11 +55,11 @@ func (f *Finder) FreeTeamFiles(ctx context.Context, d *localstate.Depot) error {
 		return err
 	}
 
-	for _, id := range shared.withStoredFiles(ctx, ids) {
+	for _, id := range shared.batchesWithStoredFiles(ctx, ids) {
 		batches, failure := f.Client.BatchesWithID(ctx, id)
 		for _, b := range batches {
 			if failure == nil && (f.needsNoRetry(b) || f.isSuperseded(ctx, b, shared)) {
-				_, failure = f.freeRecordedUploads(ctx, shared, b)
+				_, failure = f.freeTeamRecordedUploads(ctx, shared, b)
 			}
 		}
 		err = cmp.Or(failure, err)
@@ -77,16 +77,16 @@ func (m *TeamRecords) depotHasFiles(ctx context.Context, record *teamRecord) boo
 	return record.Upload != nil && record.Upload.Slot != "" && m.depot.HasObject(ctx, record.Upload.Files.IndexPath)
 }
 
-// withStoredFiles returns those of the batches whose files are still in the depot. Records usually outlive their files
+// batchesWithStoredFiles returns those of the batches whose files are still in the depot. Records usually outlive their files
 // by weeks, so this saves asking the plane about most batches. The records must be loaded already.
-func (m *TeamRecords) withStoredFiles(ctx context.Context, batches []string) []string {
+func (m *TeamRecords) batchesWithStoredFiles(ctx context.Context, batches []string) []string {
 	stored := make([]string, len(batches))
 	var group errgroup.Group
 	group.SetLimit(parallelRequests)
 
 	for i, id := range batches {
 		group.Go(func() error {
-			if slices.ContainsFunc(m.recordsByDir[recordDir(m.team, id)], func(record *teamRecord) bool { return m.depotHasFiles(ctx, record) }) {
+			if slices.ContainsFunc(m.recordsByDir[teamRecordShelfDir(m.team, id)], func(record *teamRecord) bool { return m.depotHasFiles(ctx, record) }) {
 				stored[i] = id
 			}
 			return nil
@@ -103,17 +103,17 @@ func (f *Finder) isSuperseded(ctx context.Context, b wire.Batch, shared *TeamRec
 	if b.EndedAt == nil {
 		return false
 	}
-	orders, err := f.Results.Orders(ctx, wire.OrderFilter{BatchID: b.ID, Submitter: b.Submitter})
+	orders, err := f.Verified.Orders(ctx, wire.OrderFilter{BatchID: b.ID, Submitter: b.Submitter})
 	mayBeRetried := func(o wire.OrderRecord) bool {
-		return !o.Succeeded() && o.Code != wire.OrderReplaced && o.Code != wire.OrderMachineDeleted && !shared.hasSuccessor(o)
+		return !o.Succeeded() && o.Code != wire.OrderReplaced && o.Code != wire.OrderMachineDeleted && !shared.hasReplacingBatch(o)
 	}
 	return err == nil && len(orders) >= b.Size && !slices.ContainsFunc(orders, mayBeRetried)
 }
 
-// hasSuccessor reports whether the key that signed an order later sent the same machine another batch with the same
+// hasReplacingBatch reports whether the key that signed an order later sent the same machine another batch with the same
 // --replaces value. This needs the team's records, because the plane marks only waiting orders as replaced, not failed
 // or expired ones.
-func (m *TeamRecords) hasSuccessor(o wire.OrderRecord) bool {
+func (m *TeamRecords) hasReplacingBatch(o wire.OrderRecord) bool {
 	own := m.ofOrder(o)
 	if own == nil || own.Work.Replaces == "" {
 		return false
@@ -121,8 +121,8 @@ func (m *TeamRecords) hasSuccessor(o wire.OrderRecord) bool {
 
 	for _, records := range m.recordsByDir {
 		for _, other := range records {
-			sameSeries := other.signerKey == own.signerKey && other.Work.Replaces == own.Work.Replaces
-			if sameSeries && other.Batch != own.Batch && other.At.After(own.At) && other.digestByMachine[o.Machine] != "" {
+			sameSeries := other.signerFingerprint == own.signerFingerprint && other.Work.Replaces == own.Work.Replaces
+			if sameSeries && other.BatchID != own.BatchID && other.SubmittedAt.After(own.SubmittedAt) && other.orderDigestByMachine[o.Machine] != "" {
 				return true
 			}
 		}
@@ -131,9 +131,9 @@ func (m *TeamRecords) hasSuccessor(o wire.OrderRecord) bool {
 	return false
 }
 
-// freeRecordedUploads deletes the uploads that the team's records list for a batch, if all its orders have ended. It returns
+// freeTeamRecordedUploads deletes the uploads that the team's records list for a batch, if all its orders have ended. It returns
 // how many uploads it deleted.
-func (f *Finder) freeRecordedUploads(ctx context.Context, shared *TeamRecords, b wire.Batch) (freed int, err error) {
+func (f *Finder) freeTeamRecordedUploads(ctx context.Context, shared *TeamRecords, b wire.Batch) (freed int, err error) {
 	builtIn, isBuiltIn := shared.depot.BuiltIn()
 	if !isBuiltIn || b.EndedAt == nil || b.Counts.All < b.Size {
 		return 0, nil
@@ -144,20 +144,20 @@ func (f *Finder) freeRecordedUploads(ctx context.Context, shared *TeamRecords, b
 	}
 
 	stored := func(m *teamRecord) bool { return shared.depotHasFiles(ctx, m) }
-	if !slices.ContainsFunc(shared.recordsByDir[recordDir(shared.team, b.ID)], stored) {
+	if !slices.ContainsFunc(shared.recordsByDir[teamRecordShelfDir(shared.team, b.ID)], stored) {
 		return 0, nil
 	}
 
-	orders, err := f.Results.Orders(ctx, wire.OrderFilter{BatchID: b.ID, Submitter: b.Submitter})
+	orders, err := f.Verified.Orders(ctx, wire.OrderFilter{BatchID: b.ID, Submitter: b.Submitter})
 	if err != nil || len(orders) < b.Size || slices.ContainsFunc(orders, func(o wire.OrderRecord) bool { return o.EndedAt == nil }) {
 		return 0, err
 	}
 
 	for _, m := range shared.ofOrders(orders) {
-		if !stored(m) || len(orders) < len(m.Machines) { // the caller may see only a part of the batch
+		if !stored(m) || len(orders) < len(m.OrderedMachines) { // the caller may see only a part of the batch
 			continue
 		}
-		if err := builtIn.DeleteSlot(ctx, depot.DeleteToken{Slot: m.Upload.Slot, Token: secret.FromString(m.Upload.Token)}); err != nil {
+		if err := builtIn.DeleteSlot(ctx, depot.DeleteToken{Slot: m.Upload.Slot, Token: secret.FromString(m.Upload.DeleteToken)}); err != nil {
 			return freed, err
 		}
 		freed++
@@ -178,7 +178,7 @@ func (c *Client) freeColleagueUploads(ctx context.Context, of *wire.Batch) (free
 
 	b, err := c.Client.Batch(ctx, of.Submitter, of.ID)
 	if err == nil {
-		freed, err = c.freeRecordedUploads(ctx, shared, b)
+		freed, err = c.freeTeamRecordedUploads(ctx, shared, b)
 	}
 	if errors.Is(err, depot.ErrShelfUnsupported) {
 		return 0, nil
@@ -197,35 +197,35 @@ func (f *Finder) needsNoRetry(b wire.Batch) bool {
 	return b.State == wire.BatchCancelled || (b.State == wire.BatchDone && b.Counts.Succeeded+b.Counts.States[wire.OrderCancelled] == b.Counts.All)
 }
 
-// TryFreeFiles calls FreeFiles as a side task of another command, and reports errors only in verbose mode.
-func (c *Client) TryFreeFiles(ctx context.Context, only string) {
-	if err := c.FreeFiles(ctx, c.Depot, only); err != nil {
+// TryFreeFinishedUploads calls FreeFinishedUploads as a side task of another command, and reports errors only in verbose mode.
+func (c *Client) TryFreeFinishedUploads(ctx context.Context, only string) {
+	if err := c.FreeFinishedUploads(ctx, c.Depot, only); err != nil {
 		c.Progress.Verbosef("cannot delete files from the depot: %v", err)
 	}
 }
 
-// FreeCancelled deletes a batch's files from the depot after fleet order cancel, and returns the number of deleted uploads. All
+// FreeCancelledUploads deletes a batch's files from the depot after fleet order cancel, and returns the number of deleted uploads. All
 // the batch's orders must have ended, but they need not have succeeded.
 //
 // In a team with a chain, a colleague may still want to retry the batch. So cancelling a running batch keeps the files, and
 // cancelling it again after it has ended deletes them.
 //
-// If "found" is not a whole batch, FreeCancelled only calls TryFreeFiles, which keeps files that a retry may need. It then returns
+// If "found" is not a whole batch, FreeCancelledUploads only calls TryFreeFinishedUploads, which keeps files that a retry may need. It then returns
 // 0, even if files were deleted.
-func (c *Client) FreeCancelled(ctx context.Context, found *FoundOrders) (freed int, err error) {
+func (c *Client) FreeCancelledUploads(ctx context.Context, found *FoundOrders) (freed int, err error) {
 	if found.Batch != nil && found.Batch.EndedAt == nil && c.Plane.Team().Mode().HasChain() {
 		return 0, nil
 	}
 
 	if found.Batch == nil {
 		if len(found.Orders) > 0 && found.Orders[0].Batch != "" {
-			c.TryFreeFiles(ctx, found.Orders[0].Batch)
+			c.TryFreeFinishedUploads(ctx, found.Orders[0].Batch)
 		}
 		return 0, nil
 	}
 
 	named := func(u *Upload) bool {
-		return u.Batch == found.Batch.ID && u.Submitter == found.Batch.Submitter
+		return u.BatchID == found.Batch.ID && u.Submitter == found.Batch.Submitter
 	}
 	freed, err = c.freeUploads(ctx, c.Depot, named, func(context.Context, wire.Batch) bool { return true })
 	if freed == 0 && err == nil {
@@ -260,8 +260,8 @@ func (f *Finder) freeUploads(
 		}
 
 		if u.Files != nil {
-			b, err := f.Client.Batch(ctx, u.Submitter, u.Batch)
-			if err != nil || b.EndedAt == nil || b.Counts.All < u.Machines || !finished(ctx, b) {
+			b, err := f.Client.Batch(ctx, u.Submitter, u.BatchID)
+			if err != nil || b.EndedAt == nil || b.Counts.All < u.AcceptedMachinesCount || !finished(ctx, b) {
 				continue
 			}
 		}
@@ -279,12 +279,12 @@ func (f *Finder) freeUploads(
 func freeUpload(ctx context.Context, store *Store, d depot.BuiltIn, u *Upload) error {
 	if u.Files != nil { // mark it unusable first, in case the depot deletes it but the response is lost
 		u.Files = nil
-		if err := store.saveUpload(u); err != nil {
+		if err := store.saveUploadRecord(u); err != nil {
 			return err
 		}
 	}
-	if err := d.DeleteSlot(ctx, depot.DeleteToken{Slot: u.Slot, Token: secret.FromString(u.Token)}); err != nil {
+	if err := d.DeleteSlot(ctx, depot.DeleteToken{Slot: u.Slot, Token: secret.FromString(u.DeleteToken)}); err != nil {
 		return err
 	}
-	return store.deleteUpload(u)
+	return store.deleteUploadRecord(u)
 }

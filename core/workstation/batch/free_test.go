@@ -43,13 +43,13 @@ func TestCancelFreesUploadOnlyAfterAllOrdersEnd(t *testing.T) { // R39
 			batch.Counts.All = c.orders
 			respondWith(b, batch)
 
-			upload := &Upload{Batch: "b", Submitter: "dana", Machines: 2, Depot: b.Depot.Name(),
-				Until: time.Now().Add(time.Hour), Slot: "slot", Files: new(wire.OrderFiles)}
-			if err := b.Store.saveUpload(upload); err != nil {
+			upload := &Upload{BatchID: "b", Submitter: "dana", AcceptedMachinesCount: 2, DepotName: b.Depot.RecordID(),
+				URLsValidUntil: time.Now().Add(time.Hour), Slot: "slot", Files: new(wire.OrderFiles)}
+			if err := b.Store.saveUploadRecord(upload); err != nil {
 				t.Fatal(err)
 			}
 
-			got, err := b.FreeCancelled(t.Context(), &FoundOrders{Batch: &batch})
+			got, err := b.FreeCancelledUploads(t.Context(), &FoundOrders{Batch: &batch})
 			if err != nil || got != c.want || int(deletions.Load()) != c.want {
 				t.Errorf("freed %d uploads with %d requests (%v), want %d", got, deletions.Load(), err, c.want)
 			}
@@ -79,7 +79,7 @@ func TestFinishedAttempts(t *testing.T) { // R39
 			}})
 			found := &FoundOrders{Batch: &wire.Batch{ID: "b", Round: c.round}, Orders: []wire.OrderRecord{{State: wire.OrderDone}, {State: c.state}}}
 
-			got, err := b.FinishedAttempts(t.Context(), found)
+			got, err := b.AllAttemptsIfFinished(t.Context(), found)
 			if len(got) != c.want || fault.CodeOf(err) != c.wantCode {
 				t.Errorf("got %d orders (%v), want %d and code %q", len(got), err, c.want, c.wantCode)
 			}

@@ -18,15 +18,15 @@ import (
 // removerLifetime outlasts the command, and the hour by which the depot's clock may differ.
 const removerLifetime = 3 * time.Hour
 
-// FinishedAttempts returns the orders that may have uploaded fetched files. For a batch, those include the attempts that
+// AllAttemptsIfFinished returns the orders that may have uploaded fetched files. For a batch, those include the attempts that
 // a retry replaced. It returns an error unless all orders have finished.
-func (f *Finder) FinishedAttempts(ctx context.Context, found *FoundOrders) ([]wire.OrderRecord, error) {
+func (f *Finder) AllAttemptsIfFinished(ctx context.Context, found *FoundOrders) ([]wire.OrderRecord, error) {
 	isUnfinished := func(o wire.OrderRecord) bool { return !wire.IsEndedOrderState(o.State) }
 	if slices.ContainsFunc(found.Orders, isUnfinished) {
-		return nil, fault.New(fault.NotYet, "not_yet", "%s has not finished; nothing was freed", found.Name).
+		return nil, fault.New(fault.NotYet, "not_yet", "%s has not finished; nothing was freed", found.OrderArg).
 			WithSteps(
-				remedy.Inspect("to see which orders remain", "order", "show", found.Name),
-				remedy.Fix("to give up on those that are waiting", "order", "cancel", found.Name),
+				remedy.Inspect("to see which orders remain", "order", "show", found.OrderArg),
+				remedy.Fix("to give up on those that are waiting", "order", "cancel", found.OrderArg),
 			)
 	}
 
@@ -37,7 +37,7 @@ func (f *Finder) FinishedAttempts(ctx context.Context, found *FoundOrders) ([]wi
 	}
 
 	filter := wire.OrderFilter{Submitter: b.Submitter, SubmittedSince: b.SubmittedAt}
-	err := f.Results.EachOrder(ctx, filter, func(o wire.OrderRecord, _ int) error {
+	err := f.Verified.EachOrder(ctx, filter, func(o wire.OrderRecord, _ int) error {
 		if o.Batch == b.ID && o.WasRetried {
 			attempts = append(attempts, o)
 		}
@@ -46,16 +46,16 @@ func (f *Finder) FinishedAttempts(ctx context.Context, found *FoundOrders) ([]wi
 	return attempts, err
 }
 
-// FetchedRemover asks the built-in depot for the right to delete fetched files. It signs a new request instead of
+// NewFetchedRemover asks the built-in depot for the right to delete fetched files. It signs a new request instead of
 // using a stored delete token, so that it also works for a job that starts with an empty home directory.
-func (c *Client) FetchedRemover(ctx context.Context) (depot.FetchedFilesRemover, error) {
+func (c *Client) NewFetchedRemover(ctx context.Context) (depot.FetchedFilesRemover, error) {
 	builtIn, isBuiltIn := c.Depot.BuiltIn()
 	if !isBuiltIn {
 		return depot.FetchedFilesRemover{}, fault.New(fault.Refused, "no_depot", "freeing fetched files requires the built-in depot").
 			WithSteps(remedy.Inspect("in an S3 bucket, your lifecycle rule deletes them; see", "help", "depot"))
 	}
 
-	need, err := withKeySigner(c.Progress, c.Key, depot.ReserveOptions{Until: time.Now().Add(removerLifetime)})
+	need, err := withKeySigner(c.Progress, c.SigningKey, depot.ReserveOptions{Until: time.Now().Add(removerLifetime)})
 	if err != nil {
 		return depot.FetchedFilesRemover{}, err
 	}

@@ -21,7 +21,7 @@ func (c *Client) warnOfKeyExpiry(ctx context.Context, pending []*PendingOrder, n
 		return
 	}
 
-	key, err := c.Key.PublicKey()
+	key, err := c.SigningKey.PublicKey()
 	if err != nil {
 		return // signing reports it
 	}

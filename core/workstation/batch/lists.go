@@ -31,7 +31,7 @@ const (
 // has. The plane gains nothing by lying: the order still names the current list, so a machine that is missing part of
 // the chain refuses it.
 func (p *Plan) attachMemberLists(ctx context.Context, pending []*PendingOrder) error {
-	inForce, err := p.client.Plane.MemberLists().Deliverable()
+	inForce, err := p.client.Plane.MemberLists().DeliverableToMachines()
 	if inForce == nil {
 		return err
 	}
@@ -41,8 +41,8 @@ func (p *Plan) attachMemberLists(ctx context.Context, pending []*PendingOrder) e
 		ids[i] = po.ID
 	}
 
-	if slices.ContainsFunc(pending, p.needsLatestList) {
-		if err := p.client.Plane.MemberLists().CheckNotWithheld(ctx, p.client.Client); err != nil {
+	if slices.ContainsFunc(pending, p.needsLatestMemberList) {
+		if err := p.client.Plane.MemberLists().CheckDepotHidesNone(ctx, p.client.Client); err != nil {
 			return err
 		}
 	}
@@ -69,7 +69,7 @@ func (p *Plan) attachMemberLists(ctx context.Context, pending []*PendingOrder) e
 		if updates[known] == nil {
 			updates[known] = new(inForce.UpdateSince(known))
 		}
-		po.memberLists = cmp.Or(po.job.MemberLists, updates[known])
+		po.memberLists = cmp.Or(po.job.MemberListsOverride, updates[known])
 		if updatesAgent && po.memberLists.FormattedSizeBound() > maxUpdateListsBytes {
 			po.memberLists = nil
 		}
@@ -78,12 +78,12 @@ func (p *Plan) attachMemberLists(ctx context.Context, pending []*PendingOrder) e
 	return nil
 }
 
-// needsLatestList reports whether an order contains a command that someone else may have written: a release version or
+// needsLatestMemberList reports whether an order contains a command that someone else may have written: a release version or
 // a colleague's batch. Before signing it, fleet must be sure that it has the latest member list, which may have removed
 // the author.
-func (p *Plan) needsLatestList(po *PendingOrder) bool {
-	isOfColleague := po.job.Author != "" && po.job.Author != p.client.Plane.Login().KeyFingerprint()
-	return po.order.Release != nil || isOfColleague
+func (p *Plan) needsLatestMemberList(po *PendingOrder) bool {
+	isOfColleague := po.job.AuthorFingerprint != "" && po.job.AuthorFingerprint != p.client.Plane.Login().KeyFingerprint()
+	return po.content.Release != nil || isOfColleague
 }
 
 // prependMemberLists prepends the member lists to an order's signature. If they would make the order too large, it drops the

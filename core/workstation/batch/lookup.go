@@ -21,7 +21,7 @@ import (
 const IDFormatHelp = "it must have 1 to 64 characters of A-Z a-z 0-9 . _ - and begin with a letter or digit"
 
 // OrderRef is a parsed ORDER argument, which has the form [MACHINE/][USER:]ID.
-type OrderRef struct{ Machine, Person, ID string }
+type OrderRef struct{ Machine, Submitter, ID string }
 
 // ParseOrderRef parses an ORDER argument.
 func ParseOrderRef(word string) (OrderRef, error) {
@@ -38,7 +38,7 @@ func ParseOrderRef(word string) (OrderRef, error) {
 		if err := wire.CheckName(person); err != nil {
 			return ref, fault.Usagef("invalid user name %q: %s", person, err)
 		}
-		ref.Person = person
+		ref.Submitter = person
 		ref.ID = rest
 	}
 
@@ -54,44 +54,44 @@ type Finder struct {
 	Plane    *localstate.Plane
 	Client   *planeclient.Client
 	Store    *Store
-	Results  Results
+	Verified VerifyingClient
 	Progress Printer
-	// CachedPerson caches the result of Person. A caller that already knows the name can set it to save a request.
-	CachedPerson string
+	// CachedCallerName caches the result of Person. A caller that already knows the name can set it to save a request.
+	CachedCallerName string
 }
 
 // NewFinder returns a Finder for a plane.
 func NewFinder(p *localstate.Plane, client *planeclient.Client, progress Printer) *Finder {
-	results := NewResults(p, client)
-	return &Finder{Plane: p, Client: client, Store: results.store, Results: results, Progress: progress}
+	results := NewVerifyingClient(p, client)
+	return &Finder{Plane: p, Client: client, Store: results.store, Verified: results, Progress: progress}
 }
 
-// Person returns the user name under which the plane stores the caller's orders. For a token, that is the token's
+// CallerName returns the user name under which the plane stores the caller's orders. For a token, that is the token's
 // owner. An older plane does not reveal the owner, so Person then returns the token's name.
-func (f *Finder) Person(ctx context.Context) (string, error) {
-	if f.CachedPerson != "" {
-		return f.CachedPerson, nil
+func (f *Finder) CallerName(ctx context.Context) (string, error) {
+	if f.CachedCallerName != "" {
+		return f.CachedCallerName, nil
 	}
 	who, err := f.Client.Whoami(ctx)
-	f.CachedPerson = cmp.Or(who.ActsForPerson, who.Name)
-	return f.CachedPerson, err
+	f.CachedCallerName = cmp.Or(who.ActsForPerson, who.Name)
+	return f.CachedCallerName, err
 }
 
 // FoundOrders holds the orders that an ORDER argument refers to.
 type FoundOrders struct {
-	// Name is the ORDER argument to use for these orders in hints.
-	Name string
+	// OrderArg is the ORDER argument to use for these orders in hints.
+	OrderArg string
 	// Batch is nil if the argument names one machine's order, or orders that were not submitted as a batch.
 	Batch *wire.Batch
 	// Orders has one order per machine, sorted by machine name. Argv is filled in if this workstation has a record of
 	// the command.
 	Orders []wire.OrderRecord
-	// AsBatch makes IsSingleOrder return false even if there is only one order, so that it is treated as a batch.
-	AsBatch bool
+	// TreatAsBatch makes IsSingleOrder return false even if there is only one order, so that it is treated as a batch.
+	TreatAsBatch bool
 }
 
 // IsSingleOrder reports whether the argument stands for exactly one order.
-func (f *FoundOrders) IsSingleOrder() bool { return len(f.Orders) == 1 && !f.AsBatch }
+func (f *FoundOrders) IsSingleOrder() bool { return len(f.Orders) == 1 && !f.TreatAsBatch }
 
 // Find looks up an ORDER argument.
 func (f *Finder) Find(ctx context.Context, word string) (*FoundOrders, error) {
@@ -100,7 +100,7 @@ func (f *Finder) Find(ctx context.Context, word string) (*FoundOrders, error) {
 		return nil, err
 	}
 
-	found := &FoundOrders{Name: word}
+	found := &FoundOrders{OrderArg: word}
 	if ref.Machine != "" {
 		o, err := f.FindOnMachine(ctx, ref)
 		if err != nil {
@@ -115,7 +115,7 @@ func (f *Finder) Find(ctx context.Context, word string) (*FoundOrders, error) {
 		return cmp.Or(nameset.CompareNatural(a.MachineName, b.MachineName), strings.Compare(a.Machine, b.Machine))
 	})
 
-	local := f.Store.Records()
+	local := f.Store.IndexRecords()
 	for i, o := range found.Orders {
 		found.Orders[i].Argv = local.Command(o)
 	}
@@ -123,8 +123,8 @@ func (f *Finder) Find(ctx context.Context, word string) (*FoundOrders, error) {
 	return found, nil
 }
 
-// Machines returns the machine of each order, with its link.
-func (f *Finder) Machines(orders []wire.OrderRecord) ([]lookup.Machine, error) {
+// MachinesOfOrders returns the machine of each order, with its link.
+func (f *Finder) MachinesOfOrders(orders []wire.OrderRecord) ([]lookup.Machine, error) {
 	machines := make([]wire.MachineSortKey, len(orders))
 	for i, o := range orders {
 		machines[i] = wire.MachineSortKey{Name: o.MachineName, ID: o.Machine}
@@ -140,11 +140,11 @@ func (f *Finder) findOnAllMachines(ctx context.Context, ref OrderRef) (*wire.Bat
 	}
 
 	if batch != nil {
-		orders, err := f.Results.Orders(ctx, wire.OrderFilter{BatchID: batch.ID, Submitter: batch.Submitter})
+		orders, err := f.Verified.Orders(ctx, wire.OrderFilter{BatchID: batch.ID, Submitter: batch.Submitter})
 		return batch, orders, err
 	}
 
-	orders, err := f.Results.Orders(ctx, wire.OrderFilter{ID: ref.ID, Submitter: ref.Person})
+	orders, err := f.Verified.Orders(ctx, wire.OrderFilter{ID: ref.ID, Submitter: ref.Submitter})
 	if err != nil {
 		return nil, nil, err
 	}
@@ -152,7 +152,7 @@ func (f *Finder) findOnAllMachines(ctx context.Context, ref OrderRef) (*wire.Bat
 		return nil, nil, fault.New(fault.NotFound, wire.CodeNotFound, "no order %q", ref.ID).WithSteps(remedy.Inspect("to list the orders", "order", "ls"))
 	}
 
-	orders, err = f.filterBySubmitter(ctx, ref, orders)
+	orders, err = f.keepIntendedSubmitter(ctx, ref, orders)
 	return nil, orders, err
 }
 
@@ -169,8 +169,8 @@ func (f *Finder) FindBatch(ctx context.Context, ref OrderRef) (*wire.Batch, erro
 	}
 
 	if i := slices.IndexFunc(batches, func(b wire.Batch) bool {
-		return wire.ActorName(b.Actor, b.Submitter) == ref.Person
-	}); i >= 0 && !slices.Contains(submitters, ref.Person) {
+		return wire.ActorName(b.Actor, b.Submitter) == ref.Submitter
+	}); i >= 0 && !slices.Contains(submitters, ref.Submitter) {
 		return &batches[i], nil // ref.Person names a job, not the user who owns the batch
 	}
 
@@ -182,19 +182,19 @@ func (f *Finder) FindBatch(ctx context.Context, ref OrderRef) (*wire.Batch, erro
 	return nil, err
 }
 
-// Submitter returns the user who owns the batch that a reference names. That differs from ref.Person if ref.Person is
+// BatchOwner returns the user who owns the batch that a reference names. That differs from ref.Person if ref.Person is
 // empty or is the name of a job. If there is no such batch, it returns ref.Person.
-func (f *Finder) Submitter(ctx context.Context, ref OrderRef) (string, error) {
+func (f *Finder) BatchOwner(ctx context.Context, ref OrderRef) (string, error) {
 	batch, err := f.FindBatch(ctx, ref)
 	if batch == nil {
-		return ref.Person, err
+		return ref.Submitter, err
 	}
 	return batch.Submitter, nil
 }
 
-// filterBySubmitter keeps only the orders from the user whom the reference means. Different users can submit orders with the
+// keepIntendedSubmitter keeps only the orders from the user whom the reference means. Different users can submit orders with the
 // same ID.
-func (f *Finder) filterBySubmitter(ctx context.Context, ref OrderRef, orders []wire.OrderRecord) ([]wire.OrderRecord, error) {
+func (f *Finder) keepIntendedSubmitter(ctx context.Context, ref OrderRef, orders []wire.OrderRecord) ([]wire.OrderRecord, error) {
 	var submitters []string
 	for _, o := range orders {
 		submitters = append(submitters, o.Submitter)
@@ -208,13 +208,13 @@ func (f *Finder) filterBySubmitter(ctx context.Context, ref OrderRef, orders []w
 func (f *Finder) chooseSubmitter(ctx context.Context, ref OrderRef, submitters []string) (string, error) {
 	submitters = slices.Compact(slices.Sorted(slices.Values(submitters)))
 	switch {
-	case ref.Person != "" || len(submitters) == 0:
-		return ref.Person, nil
+	case ref.Submitter != "" || len(submitters) == 0:
+		return ref.Submitter, nil
 	case len(submitters) == 1:
 		return submitters[0], nil
 	}
 
-	caller, err := f.Person(ctx)
+	caller, err := f.CallerName(ctx)
 	if err != nil || slices.Contains(submitters, caller) {
 		return caller, err
 	}
@@ -236,29 +236,29 @@ func (f *Finder) FindOnMachine(ctx context.Context, ref OrderRef) (wire.OrderRec
 		return wire.OrderRecord{}, err
 	}
 
-	if ref.Person != "" {
-		if ref.Person, err = f.Submitter(ctx, ref); err != nil {
+	if ref.Submitter != "" {
+		if ref.Submitter, err = f.BatchOwner(ctx, ref); err != nil {
 			return wire.OrderRecord{}, err
 		}
 	}
 
-	exact, exactErr := f.Results.Order(ctx, machine, ref.ID)
+	exact, exactErr := f.Verified.Order(ctx, machine, ref.ID)
 	if exactErr != nil && fault.Of(exactErr).ExitStatus != fault.NotFound {
 		return exact, exactErr
 	}
-	if exactErr == nil && ref.Person != "" && exact.Submitter != ref.Person {
-		exactErr = fault.New(fault.NotFound, wire.CodeNotFound, "%s has no order %q from %s", ref.Machine, ref.ID, ref.Person)
+	if exactErr == nil && ref.Submitter != "" && exact.Submitter != ref.Submitter {
+		exactErr = fault.New(fault.NotFound, wire.CodeNotFound, "%s has no order %q from %s", ref.Machine, ref.ID, ref.Submitter)
 	}
 	if exactErr == nil && exact.Batch != ref.ID {
 		return exact, nil
 	}
 
-	current, err := f.Results.Orders(ctx, wire.OrderFilter{MachineID: machine, BatchID: ref.ID, Submitter: ref.Person})
+	current, err := f.Verified.Orders(ctx, wire.OrderFilter{MachineID: machine, BatchID: ref.ID, Submitter: ref.Submitter})
 	if err != nil && fault.Of(err).ExitStatus != fault.Usage { // a plane without batches refuses the filter
 		return exact, err
 	}
 
-	current, err = f.filterBySubmitter(ctx, ref, current)
+	current, err = f.keepIntendedSubmitter(ctx, ref, current)
 	if err != nil || len(current) == 0 {
 		return exact, cmp.Or(err, exactErr)
 	}
@@ -273,7 +273,7 @@ func (f *Finder) BatchSummary(found *FoundOrders) wire.Batch {
 	if found.Batch != nil {
 		b = *found.Batch
 	} else {
-		b = asBatch(found.Orders)
+		b = synthesizeBatch(found.Orders)
 	}
 
 	b.Schema = wire.SchemaBatch
@@ -285,7 +285,7 @@ func (f *Finder) BatchSummary(found *FoundOrders) wire.Batch {
 	differs := func(o wire.OrderRecord) bool { return !slices.Equal(o.Argv, b.Orders[0].Argv) }
 	if len(b.Orders) > 0 && !slices.ContainsFunc(b.Orders, differs) {
 		b.Argv = b.Orders[0].Argv
-		if s := f.Store.Records().OfOrder(b.Orders[0]); s != nil && len(s.Work.Script) > 0 {
+		if s := f.Store.IndexRecords().OfOrder(b.Orders[0]); s != nil && len(s.Work.Script) > 0 {
 			b.ScriptName = string(s.Work.Argv[0])
 		}
 	}
@@ -293,8 +293,8 @@ func (f *Finder) BatchSummary(found *FoundOrders) wire.Batch {
 	return b
 }
 
-// asBatch builds a wire.Batch for orders that share an ID and a submitter, but were not submitted as a batch.
-func asBatch(orders []wire.OrderRecord) wire.Batch {
+// synthesizeBatch builds a wire.Batch for orders that share an ID and a submitter, but were not submitted as a batch.
+func synthesizeBatch(orders []wire.OrderRecord) wire.Batch {
 	first := slices.MinFunc(orders, func(a, b wire.OrderRecord) int { return a.SubmittedAt.Compare(b.SubmittedAt.Time) })
 	b := wire.Batch{ID: first.ID, Submitter: first.Submitter, State: wire.BatchDone, Size: len(orders), SubmittedAt: first.SubmittedAt}
 	for _, o := range orders {

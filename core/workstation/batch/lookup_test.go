@@ -18,8 +18,8 @@ func FuzzReference(f *testing.F) {
 		}
 
 		again := ref.ID
-		if ref.Person != "" {
-			again = ref.Person + ":" + again
+		if ref.Submitter != "" {
+			again = ref.Submitter + ":" + again
 		}
 		if ref.Machine != "" {
 			again = ref.Machine + "/" + again

@@ -17,22 +17,22 @@ func (f *Finder) ResolveMachineID(ctx context.Context, word string) (string, err
 	if wire.IsMachineID(word) {
 		return word, nil
 	}
-	m, err := machineForOrders(ctx, f.Plane, f.Client, word)
+	m, err := resolveAtPlaneOrLocally(ctx, f.Plane, f.Client, word)
 	if err == nil && word != m.Name {
 		f.Progress.Notef("fleet: %s resolves to %s", word, m.DisplayName())
 	}
 	return m.ID, err
 }
 
-// machineForOrders resolves a MACHINE argument at the plane. A token that has only the scope "order" cannot look up
+// resolveAtPlaneOrLocally resolves a MACHINE argument at the plane. A token that has only the scope "order" cannot look up
 // machines. With such a token, the argument must be an exact name or ID that this workstation knows.
-func machineForOrders(ctx context.Context, p *localstate.Plane, client *planeclient.Client, word string) (lookup.Machine, error) {
-	l, addressed, local := p.MachineKeys().FindWithAudienceKey(word)
+func resolveAtPlaneOrLocally(ctx context.Context, p *localstate.Plane, client *planeclient.Client, word string) (lookup.Machine, error) {
+	l, addressed, local := p.MachineKeys().FindKnownMachine(word)
 	// If this workstation knows the name, require an exact match, so that the plane cannot treat the name as a prefix of
 	// another machine's name (R37).
-	m, err := lookup.AtPlane(ctx, client, word, addressed || local != nil)
+	m, err := lookup.FindAtPlane(ctx, client, word, addressed || local != nil)
 	if err == nil {
-		return lookup.Machine{ID: m.ID, Name: m.Name}, lookup.CheckPlaneName(ctx, p, client, word, m)
+		return lookup.Machine{ID: m.ID, Name: m.Name}, lookup.CheckNameAgainstLinks(ctx, p, client, word, m)
 	}
 	if fault.Of(err).Code != wire.CodeForbidden {
 		return lookup.Machine{ID: m.ID, Name: m.Name}, err
@@ -53,19 +53,19 @@ func machineForOrders(ctx context.Context, p *localstate.Plane, client *planecli
 // reassign a name to another machine. FindMachine therefore returns an error if this workstation knows the machine by
 // another name.
 func (f *Finder) FindMachine(ctx context.Context, word string) (lookup.Machine, error) {
-	stored, err := lookup.FromLocalState(f.Plane, word)
+	stored, err := lookup.FindLinkedOrRelayed(f.Plane, word)
 	if err != nil {
 		return lookup.Machine{}, err
 	}
 
 	if stored.Link != nil {
 		if word != stored.ID {
-			err = lookup.CheckLinkName(ctx, f.Plane, f.Client, *stored.Link)
+			err = lookup.CheckLinkNameAtPlane(ctx, f.Plane, f.Client, *stored.Link)
 		}
 		return stored, err
 	}
 
-	m, err := machineForOrders(ctx, f.Plane, f.Client, word)
+	m, err := resolveAtPlaneOrLocally(ctx, f.Plane, f.Client, word)
 	if err != nil {
 		return m, err
 	}
@@ -75,7 +75,7 @@ func (f *Finder) FindMachine(ctx context.Context, word string) (lookup.Machine, 
 		return m, err
 	}
 
-	known := a.Name
+	known := a.MachineName
 	if l, found, _ := f.Plane.Links().Find(m.ID, true); found {
 		known = l.MachineName
 		m.Link = &l

@@ -18,11 +18,11 @@ import (
 func TestNameOnPlaneMustMatchWorkstation(t *testing.T) { // R37, R48
 	for known, want := range map[string]bool{"web": true, "db": false} {
 		r := newResults(t)
-		r.must(r.plane.MachineKeys().SaveAudienceKey(r.machine, localstate.AudienceKey{Name: known}))
+		r.must(r.plane.MachineKeys().SaveAudienceKey(r.machine, localstate.AudienceKeyRecord{MachineName: known}))
 		listed := wire.Machines{Schema: wire.SchemaMachines, Machines: []wire.Machine{{ID: r.machine, Name: "web"}}}
 		c := &Client{Finder: &Finder{Plane: r.plane, Client: clientOfPlane(t, listed)}}
 		m, findErr := c.FindMachine(t.Context(), "web")
-		_, eachErr := c.ReceiverOf(m, orderformat.AudienceKey{}, true)
+		_, eachErr := c.VerifiedEachReceiver(m, orderformat.AudienceKey{}, true)
 		if (findErr == nil) != want || (eachErr == nil) != want {
 			t.Errorf("known as %s: got %v for an order, %v for a per-machine file", known, findErr, eachErr)
 		}
@@ -31,10 +31,10 @@ func TestNameOnPlaneMustMatchWorkstation(t *testing.T) { // R37, R48
 
 func TestPerMachineFileRequiresConfirmedMachine(t *testing.T) { // R7, R48
 	r := newResults(t)
-	r.must(r.plane.MachineKeys().SaveAudienceKey(r.machine, localstate.AudienceKey{Name: "web"}))
+	r.must(r.plane.MachineKeys().SaveAudienceKey(r.machine, localstate.AudienceKeyRecord{MachineName: "web"}))
 	for label, want := range map[string]bool{"site": true, naming.UnconfirmedLabel: false} {
-		c := &Client{Finder: &Finder{Plane: r.plane}, AssumedLabels: map[string]map[string]string{r.machine: {label: "x"}}}
-		if _, err := c.ReceiverOf(lookup.Machine{ID: r.machine, Name: "web"}, orderformat.AudienceKey{}, true); (err == nil) != want {
+		c := &Client{Finder: &Finder{Plane: r.plane}, PreviewLabelsByMachine: map[string]map[string]string{r.machine: {label: "x"}}}
+		if _, err := c.VerifiedEachReceiver(lookup.Machine{ID: r.machine, Name: "web"}, orderformat.AudienceKey{}, true); (err == nil) != want {
 			t.Errorf("label %s: got %v, want allowed %t", label, err, want)
 		}
 	}
@@ -44,7 +44,7 @@ func TestSkippedMachineGetsNoOrder(t *testing.T) { // R48
 	r := newResults(t)
 	key, err := orderformat.NewDecryptionKey()
 	r.must(err)
-	r.must(r.plane.MachineKeys().SaveAudienceKey(r.machine, localstate.AudienceKey{Value: strings.Repeat("a1", 32) + "." + key.Recipient()}))
+	r.must(r.plane.MachineKeys().SaveAudienceKey(r.machine, localstate.AudienceKeyRecord{Value: strings.Repeat("a1", 32) + "." + key.Recipient()}))
 	c := &Client{Finder: &Finder{Plane: r.plane}}
 	for _, want := range []error{nil, errors.New("disputed label")} {
 		if _, err := c.findAudienceKey(t.Context(), lookup.Machine{ID: r.machine, SkipErr: want}); !errors.Is(err, want) {
@@ -58,7 +58,7 @@ func TestRetryRequiresSignersAccessToMachines(t *testing.T) { // R52
 		job := &Job{}
 		job.Work.Argv = []wire.Exact{"true"}
 		rights := signerRights{key: &wire.Signer{}, inaccessibleMachines: outside}
-		if err := rights.confine(job, time.Now()); (err == nil) != (outside == nil) {
+		if err := rights.checkAndApplyLimits(job, time.Now()); (err == nil) != (outside == nil) {
 			t.Errorf("no access to %v: got %v", outside, err)
 		}
 	}
@@ -67,13 +67,13 @@ func TestRetryRequiresSignersAccessToMachines(t *testing.T) { // R52
 func TestPerMachineFileRequiresUniqueName(t *testing.T) { // R48
 	for otherName, want := range map[string]string{"db": "", "web": localstate.CodeNameTaken} {
 		id := wire.NewMachineID()
-		p := statetest.InTeam(t, wire.Machine{ID: id, Name: "web"}, wire.Machine{ID: wire.NewMachineID(), Name: otherName})
-		if err := p.MachineKeys().SaveAudienceKey(id, localstate.AudienceKey{Name: "web"}); err != nil {
+		p := statetest.NewPlaneInTeam(t, wire.Machine{ID: id, Name: "web"}, wire.Machine{ID: wire.NewMachineID(), Name: otherName})
+		if err := p.MachineKeys().SaveAudienceKey(id, localstate.AudienceKeyRecord{MachineName: "web"}); err != nil {
 			t.Fatal(err)
 		}
 
 		c := &Client{Finder: &Finder{Plane: p}}
-		if _, err := c.ReceiverOf(lookup.Machine{ID: id, Name: "web"}, orderformat.AudienceKey{}, true); fault.CodeOf(err) != want {
+		if _, err := c.VerifiedEachReceiver(lookup.Machine{ID: id, Name: "web"}, orderformat.AudienceKey{}, true); fault.CodeOf(err) != want {
 			t.Errorf("beside %s: got %v, want code %q", otherName, err, want)
 		}
 	}

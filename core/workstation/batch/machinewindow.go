@@ -39,8 +39,8 @@ func (w MachineWindow) NextOpening(start time.Time) (_ time.Time, known bool) {
 	return start.Add(w.Window.OpensIn(start.In(time.FixedZone("", seconds)))), true
 }
 
-// Describe formats the window and its next opening, in the user's local time. notBefore can be zero.
-func (w MachineWindow) Describe(notBefore time.Time) string {
+// DescribeNextOpening formats the window and its next opening, in the user's local time. notBefore can be zero.
+func (w MachineWindow) DescribeNextOpening(notBefore time.Time) string {
 	now := time.Now()
 	opens, known := w.NextOpening(laterOf(now, notBefore))
 	switch {
@@ -73,25 +73,25 @@ func (w MachineWindow) mayOpenBetween(start, end time.Time) bool {
 
 // signedLabels returns the labels that the team has signed for a machine.
 func (c *Client) signedLabels(machine string) (map[string]string, error) {
-	if labels, assumed := c.AssumedLabels[machine]; assumed {
+	if labels, assumed := c.PreviewLabelsByMachine[machine]; assumed {
 		return labels, nil
 	}
 	entry, err := c.Plane.TeamEntries().Get(machine)
 	return entry.Labels, err
 }
 
-// usesLabelWindow reports whether a machine's fleet.window label is relevant to this job. Outside releases, it is
+// windowLabelApplies reports whether a machine's fleet.window label is relevant to this job. Outside releases, it is
 // relevant only to a reboot that is not a repair. For a release, the planner has already decided per machine.
-func (j *Job) usesLabelWindow(machine string) bool {
+func (j *Job) windowLabelApplies(machine string) bool {
 	w := &j.Work
 	if w.Release != nil {
-		return j.UsesLabelWindow[machine]
+		return j.UsesLabelWindowByMachine[machine]
 	}
-	return w.Phases != nil && w.Phases.Reboot && !w.Repair
+	return w.Phases != nil && w.Phases.Reboot && !w.IsRepair
 }
 
 // overridesLabelWindow reports whether the job's window overrides the machines' fleet.window labels. It does if the window
-// comes from --window, or from the batch that the job retries. It is always false for a release, where Job.UsesLabelWindow
+// comes from --window, or from the batch that the job retries. It is always false for a release, where Job.UsesLabelWindowByMachine
 // decides.
 func (j *Job) overridesLabelWindow() bool {
 	return j.Work.Release == nil && (j.WindowChosen || !j.Work.Window.IsZero())
@@ -101,7 +101,7 @@ func (j *Job) overridesLabelWindow() bool {
 // invalid.
 func (p *Plan) readWindowLabels() error {
 	for _, po := range p.Pending {
-		if po.SkipErr != nil || !po.job.usesLabelWindow(po.ID) {
+		if po.SkipErr != nil || !po.job.windowLabelApplies(po.ID) {
 			continue
 		}
 
@@ -124,51 +124,53 @@ func (p *Plan) readWindowLabels() error {
 	return nil
 }
 
-// work returns the job's Work, with the window from this machine's label if it has one.
-func (po *PendingOrder) work() orderspec.Work {
+// workWithLabelWindow returns the job's Work, with the window from this machine's label if it has one.
+func (po *PendingOrder) workWithLabelWindow() orderspec.Work {
 	work := po.job.Work
 	work.Window = cmp.Or(po.labelWindow, work.Window)
 	return work
 }
 
 // Window returns the window of the machine's order.
-func (po *PendingOrder) Window() MachineWindow { return MachineWindow{po.work().Window, po.utcOffset} }
+func (po *PendingOrder) Window() MachineWindow {
+	return MachineWindow{po.workWithLabelWindow().Window, po.utcOffset}
+}
 
 // bucketURLLifetime is how long S3 accepts a signed URL.
 const bucketURLLifetime = 7 * 24 * time.Hour
 
-// checkWindows sets the error of each order that would expire before its window opens.
-func (p *Plan) checkWindows(now time.Time) {
+// failOrdersMissingWindow sets the error of each order that would expire before its window opens.
+func (p *Plan) failOrdersMissingWindow(now time.Time) {
 	for _, po := range withoutError(p.Pending) {
 		if po.Window().Window.IsZero() {
 			continue
 		}
-		expires := orderFor(po, p.request.Round, now).ExpiresAt.Time
-		po.Err = po.checkOpensBefore(expires, now, "use a later --expires")
-		if po.Err != nil || !po.job.Work.CarriesFiles() {
+		expires := buildOrder(po, p.request.RetryRound, now).ExpiresAt.Time
+		po.Err = po.checkWindowOpensBefore(expires, now, "use a later --expires")
+		if po.Err != nil || !po.job.Work.SendsOrFetchesFiles() {
 			continue
 		}
 		if _, builtIn := p.client.Depot.BuiltIn(); !builtIn {
-			po.Err = po.checkOpensBefore(latestExpiry(now.Add(bucketURLLifetime), now), now, submitLaterAdvice)
+			po.Err = po.checkWindowOpensBefore(latestOrderExpiry(now.Add(bucketURLLifetime), now), now, submitLaterAdvice)
 		}
 	}
 }
 
 const submitLaterAdvice = "an order with files expires when its bucket URLs do, so run the command again closer to the window"
 
-func (po *PendingOrder) checkOpensBefore(expires, now time.Time, advice string) error {
+func (po *PendingOrder) checkWindowOpensBefore(expires, now time.Time, advice string) error {
 	w, notBefore := po.Window(), po.job.Work.NotBefore
 	if w.Window.IsZero() || w.mayOpenBetween(laterOf(now, notBefore), expires) {
 		return nil
 	}
 	return fault.New(fault.Refused, CodeWindowUnusable, "no order was created because it would expire at %s, before its window %s",
-		expires.Local().Format(time.DateTime), w.Describe(notBefore)).
+		expires.Local().Format(time.DateTime), w.DescribeNextOpening(notBefore)).
 		WithSteps(remedy.Fix(advice), remedy.Fix("or start immediately with --window any"))
 }
 
-// OverriddenWindows returns the names of the machines that may reboot outside their fleet.window label, because the job
+// MachinesWithWindowOverride returns the names of the machines that may reboot outside their fleet.window label, because the job
 // has its own window.
-func (p *Plan) OverriddenWindows() (names []string) {
+func (p *Plan) MachinesWithWindowOverride() (names []string) {
 	for _, po := range withoutError(p.Pending) {
 		if po.overridesLabelWindow {
 			names = append(names, po.DisplayName())
@@ -183,7 +185,7 @@ func (p *Plan) printLabelWindows() {
 	names := map[string][]string{}
 	for _, po := range withoutError(p.Pending) {
 		if !po.labelWindow.IsZero() && po.job.Work.Release == nil {
-			words := po.Window().Describe(po.job.Work.NotBefore)
+			words := po.Window().DescribeNextOpening(po.job.Work.NotBefore)
 			names[words] = append(names[words], po.DisplayName())
 		}
 	}

@@ -40,7 +40,7 @@ func TestWindowMustOpenBeforeBucketURLsExpire(t *testing.T) {
 		hint  string // empty if the machine gets its order
 	}{
 		"files in a bucket":   {bucket, orderspec.Work{Files: files, Lifetime: month}, monday, submitLaterAdvice},
-		"--fetch to a bucket": {bucket, orderspec.Work{Fetch: []wire.Exact{"log"}, Lifetime: month}, monday, submitLaterAdvice},
+		"--fetch to a bucket": {bucket, orderspec.Work{FetchPaths: []wire.Exact{"log"}, Lifetime: month}, monday, submitLaterAdvice},
 		"a minute later":      {bucket, orderspec.Work{Files: files, Lifetime: month}, monday.Add(time.Minute), ""},
 		"no files":            {bucket, orderspec.Work{Lifetime: month}, monday, ""},
 		"the built-in depot":  {builtIn, orderspec.Work{Files: files, Lifetime: month}, monday, ""},
@@ -49,7 +49,7 @@ func TestWindowMustOpenBeforeBucketURLsExpire(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			po := &PendingOrder{job: &Job{Work: test.work}, labelWindow: "sun 02:00-04:00", utcOffset: "+00:00"}
 			p := &Plan{Pending: []*PendingOrder{po}, client: &Client{Depot: test.depot}}
-			p.checkWindows(test.now)
+			p.failOrdersMissingWindow(test.now)
 			switch f := fault.Of(po.Err); {
 			case test.hint == "" && f != nil:
 				t.Errorf("want an order, got %v", f)

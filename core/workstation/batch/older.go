@@ -15,13 +15,13 @@ import (
 )
 
 // This file decides which requests an older agent or plane cannot handle. Where an equivalent older form of an order
-// exists, orderFor in text.go produces it.
+// exists, buildOrder in text.go produces it.
 
 // featureNeed says which feature the plane and the agent must support for some flags of fleet run.
 type featureNeed struct {
-	feature string
-	flags   string // for the error
-	usedBy  func(*orderspec.Work) bool
+	feature    string
+	flagsText  string // for the error
+	isNeededBy func(*orderspec.Work) bool
 	// skipsOldAgents says what happens if an agent is too old. If true, only that machine is skipped. If false, nothing is
 	// submitted.
 	skipsOldAgents bool
@@ -30,22 +30,22 @@ type featureNeed struct {
 // featureNeeds lists the flags that need a newer agent or plane. The first unmet row determines the error message.
 var featureNeeds = []featureNeed{
 	// One old agent must not block a release for everyone. That machine can catch up after it is updated.
-	{feature: wire.FeatureReleases, flags: "releases", skipsOldAgents: true, usedBy: func(w *orderspec.Work) bool { return w.Release != nil }},
-	{feature: wire.FeatureWindows, flags: "--window or fleet.window", skipsOldAgents: true, usedBy: func(w *orderspec.Work) bool { return !w.Window.IsZero() }},
-	{feature: wire.FeatureWeekdays, flags: "a window with weekdays", skipsOldAgents: true, usedBy: func(w *orderspec.Work) bool { return w.Window.HasWeekdays() }},
-	{feature: wire.FeatureReleases, flags: "--each", usedBy: func(w *orderspec.Work) bool { return w.Each != "" || w.GuardFiles }},
-	{feature: wire.FeaturePhases, flags: "--verify, --within, --soak, --undo or --reboot", usedBy: func(w *orderspec.Work) bool { return w.Phases != nil }},
+	{feature: wire.FeatureReleases, flagsText: "releases", skipsOldAgents: true, isNeededBy: func(w *orderspec.Work) bool { return w.Release != nil }},
+	{feature: wire.FeatureWindows, flagsText: "--window or fleet.window", skipsOldAgents: true, isNeededBy: func(w *orderspec.Work) bool { return !w.Window.IsZero() }},
+	{feature: wire.FeatureWeekdays, flagsText: "a window with weekdays", skipsOldAgents: true, isNeededBy: func(w *orderspec.Work) bool { return w.Window.HasWeekdays() }},
+	{feature: wire.FeatureReleases, flagsText: "--each", isNeededBy: func(w *orderspec.Work) bool { return w.EachName != "" || w.GuardFiles }},
+	{feature: wire.FeaturePhases, flagsText: "--verify, --within, --soak, --undo or --reboot", isNeededBy: func(w *orderspec.Work) bool { return w.Phases != nil }},
 }
 
-// unmetNeed returns the first row of featureNeeds that this order uses and for which "lacks" returns true, or nil. It
+// firstMissingFeature returns the first row of featureNeeds that this order uses and for which "lacks" returns true, or nil. It
 // returns nil if the order has no job.
-func (po *PendingOrder) unmetNeed(lacks func(feature string) bool) *featureNeed {
+func (po *PendingOrder) firstMissingFeature(lacks func(feature string) bool) *featureNeed {
 	if po.job == nil {
 		return nil
 	}
-	work := po.work()
+	work := po.workWithLabelWindow()
 	for _, need := range featureNeeds {
-		if need.usedBy(&work) && lacks(need.feature) {
+		if need.isNeededBy(&work) && lacks(need.feature) {
 			return &need
 		}
 	}
@@ -77,16 +77,16 @@ func (p *Plan) markMissingFeatures(older planeclient.MissingFeatures, olderPlane
 	p.planeAcceptsAbout = !planeLacks(wire.FeatureReleases)
 
 	for _, po := range p.Pending {
-		if need := po.unmetNeed(planeLacks); need != nil {
-			return tooold.Plane("for " + need.flags + "; nothing was submitted")
+		if need := po.firstMissingFeature(planeLacks); need != nil {
+			return tooold.Plane("for " + need.flagsText + "; nothing was submitted")
 		}
 		po.missingFeatures = older.Agents[po.ID]
 		po.utcOffset = older.UTCOffsets[po.ID]
 		po.predatesBatches = olderPlane || po.missingFeatures[wire.FeatureBatches]
 		if older.Plane[wire.FeatureDepotPuts] {
-			po.putUnsupportedErr = tooold.Plane(putsRequiredText)
+			po.s3PutUnsupportedErr = tooold.Plane(putsRequiredText)
 		} else if po.missingFeatures[wire.FeatureDepotPuts] {
-			po.putUnsupportedErr = tooold.Agent(po.DisplayName(), putsRequiredText)
+			po.s3PutUnsupportedErr = tooold.Agent(po.DisplayName(), putsRequiredText)
 		}
 	}
 
@@ -103,15 +103,15 @@ func checkAgentFeatures(pending []*PendingOrder) error {
 	var names []string
 	var needs string
 	for _, po := range pending {
-		switch need := po.unmetNeed(func(feature string) bool { return po.missingFeatures[feature] }); {
+		switch need := po.firstMissingFeature(func(feature string) bool { return po.missingFeatures[feature] }); {
 		case need != nil && need.skipsOldAgents:
-			po.SkipErr = tooold.Agent(po.DisplayName(), "for "+need.flags)
+			po.SkipErr = tooold.Agent(po.DisplayName(), "for "+need.flagsText)
 		case need != nil:
 			names = append(names, po.DisplayName())
-			needs = need.flags
-		case po.predatesBatches && po.job.flagsNeedingNewAgent() != "":
+			needs = need.flagsText
+		case po.predatesBatches && po.job.flagsNeedingBatchSupport() != "":
 			names = append(names, po.DisplayName())
-			needs = po.job.flagsNeedingNewAgent()
+			needs = po.job.flagsNeedingBatchSupport()
 		}
 	}
 
@@ -126,16 +126,16 @@ func checkAgentFeatures(pending []*PendingOrder) error {
 		)
 }
 
-// flagsNeedingNewAgent returns the job's flags that cannot be emulated on an agent that predates batches, or "".
-func (j *Job) flagsNeedingNewAgent() string {
+// flagsNeedingBatchSupport returns the job's flags that cannot be emulated on an agent that predates batches, or "".
+func (j *Job) flagsNeedingBatchSupport() string {
 	switch {
-	case j.Work.CarriesFiles():
+	case j.Work.SendsOrFetchesFiles():
 		return "--file or --fetch"
-	case j.Work.Repair:
+	case j.Work.IsRepair:
 		return "--repair"
 	case !j.Work.NotBefore.IsZero():
 		return "--not-before"
-	case len(j.Work.Script) > 0 && len(j.Values.Input) > 0:
+	case len(j.Work.Script) > 0 && len(j.Values.Stdin) > 0:
 		return "--script with -i"
 	}
 	return ""

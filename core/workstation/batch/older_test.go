@@ -36,13 +36,13 @@ func TestWhatOlderProgramsGet(t *testing.T) {
 		"script":                   {job: Job{Work: script}, older: noBatches, want: "wrapped"},
 		"script at older plane":    {job: Job{Work: script}, olderPlane: true, want: "wrapped"},
 		"command":                  {job: Job{Work: orderspec.Work{InTurn: true}}, older: noBatches, want: "command"},
-		"script with input":        {job: Job{Work: script, Values: Values{Input: []byte("x")}}, older: noBatches, want: tooold.CodeAgent},
-		"files":                    {job: Job{Work: orderspec.Work{Files: NewLocalFiles("/a").Names()}}, older: noBatches, want: tooold.CodeAgent},
-		"repair":                   {job: Job{Work: orderspec.Work{Repair: true}}, older: noBatches, want: tooold.CodeAgent},
+		"script with input":        {job: Job{Work: script, Values: SecretInputs{Stdin: []byte("x")}}, older: noBatches, want: tooold.CodeAgent},
+		"files":                    {job: Job{Work: orderspec.Work{Files: NewLocalFiles("/a").BaseNames()}}, older: noBatches, want: tooold.CodeAgent},
+		"repair":                   {job: Job{Work: orderspec.Work{IsRepair: true}}, older: noBatches, want: tooold.CodeAgent},
 		"window":                   {job: Job{Work: orderspec.Work{NotBefore: noon}}, older: noBatches, want: tooold.CodeAgent},
 		"phases":                   {job: Job{Work: phases}, older: agentLacks(wire.FeaturePhases), want: tooold.CodeAgent},
 		"phases at older plane":    {job: Job{Work: phases}, older: planeLacks(wire.FeaturePhases), want: fault.CodeOf(tooold.Plane(""))},
-		"each":                     {job: Job{Work: orderspec.Work{Each: "dir"}}, older: noReleases, want: tooold.CodeAgent},
+		"each":                     {job: Job{Work: orderspec.Work{EachName: "dir"}}, older: noReleases, want: tooold.CodeAgent},
 		"files of a limited key":   {job: Job{Work: orderspec.Work{GuardFiles: true}}, older: noReleases, want: tooold.CodeAgent},
 		"release":                  {job: Job{Work: release}, older: noReleases, want: "left out"},
 		"release at older plane":   {job: Job{Work: release}, older: planeLacks(wire.FeatureReleases), want: fault.CodeOf(tooold.Plane(""))},
@@ -56,7 +56,7 @@ func TestWhatOlderProgramsGet(t *testing.T) {
 			err = checkAgentFeatures(plan.Pending)
 		}
 
-		o := orderFor(po, 0, noon)
+		o := buildOrder(po, 0, noon)
 		got := "command"
 		switch {
 		case err != nil:
@@ -87,7 +87,7 @@ func TestFeatureNeedsCoverEveryFieldOfWork(t *testing.T) {
 	for field := range reflect.TypeFor[orderspec.Work]().Fields() {
 		var work orderspec.Work
 		setExample(t, reflect.ValueOf(&work).Elem().FieldByIndex(field.Index))
-		hasRow := slices.ContainsFunc(featureNeeds, func(need featureNeed) bool { return need.usedBy(&work) })
+		hasRow := slices.ContainsFunc(featureNeeds, func(need featureNeed) bool { return need.isNeededBy(&work) })
 		if want := !slices.Contains(knownSinceBatches, field.Name); hasRow != want {
 			t.Errorf("Work.%s has a row in featureNeeds: got %t, want %t", field.Name, hasRow, want)
 		}
@@ -99,7 +99,7 @@ func TestFeatureNeedsCoverEveryOrderFeature(t *testing.T) {
 	for _, need := range featureNeeds {
 		checked = append(checked, need.feature)
 		if !slices.Contains(wire.OrderFeatures, need.feature) {
-			t.Errorf("the row for %s has no effect, because %q is not in wire.OrderFeatures", need.flags, need.feature)
+			t.Errorf("the row for %s has no effect, because %q is not in wire.OrderFeatures", need.flagsText, need.feature)
 		}
 	}
 

@@ -20,17 +20,17 @@ import (
 
 // Request describes one round of a batch: its first submission (round 0), or a retry.
 type Request struct {
-	Batch string
-	// Submitter is the batch's owner. It is set only when retrying another user's batch.
-	Submitter string
-	Round     int
-	Pacing    wire.Pacing
-	About     *wire.BatchAbout // can be nil
-	// ExistingTargets holds the IDs of the machines that the caller knows to be in the batch already.
-	ExistingTargets map[string]bool
-	// BatchesRequiredBy is set if the request requires a plane that supports batches, and names the command or flag for the error
+	BatchID string
+	// RetriedBatchOwner is the batch's owner. It is set only when retrying another user's batch.
+	RetriedBatchOwner string
+	RetryRound        int
+	Pacing            wire.Pacing
+	About             *wire.BatchAbout // can be nil
+	// MachinesAlreadyInBatch holds the IDs of the machines that the caller knows to be in the batch already.
+	MachinesAlreadyInBatch map[string]bool
+	// BatchSupportNeededFor is set if the request requires a plane that supports batches, and names the command or flag for the error
 	// message. If it is empty, an older plane gets the orders one by one.
-	BatchesRequiredBy string
+	BatchSupportNeededFor string
 	// Jobs has more than one element only in a retry of a batch with different commands. No machine is in two jobs.
 	Jobs []Job
 }
@@ -40,22 +40,22 @@ type Request struct {
 type Job struct {
 	FirstOrderID string // see Submission
 	Work         orderspec.Work
-	Values       Values
+	Values       SecretInputs
 	Machines     []lookup.Machine
-	// Author is the fingerprint of the key that wrote the command. It can be empty if that is the key that signs the
+	// AuthorFingerprint is the fingerprint of the key that wrote the command. It can be empty if that is the key that signs the
 	// orders.
-	Author string
-	// RollsBack is set if the order rolls the agent back. fleet must then not learn the machine's signing key from the
+	AuthorFingerprint string
+	// RollsBackAgent is set if the order rolls the agent back. fleet must then not learn the machine's signing key from the
 	// result, because the older agent may not sign, and its results would look forged.
-	RollsBack bool
-	// MemberLists, if not nil, overrides which member lists the orders carry. Only orders that exist to deliver lists set it.
-	MemberLists *teamlist.Update
+	RollsBackAgent bool
+	// MemberListsOverride, if not nil, overrides which member lists the orders carry. Only orders that exist to deliver lists set it.
+	MemberListsOverride *teamlist.Update
 	// ExpiryChosen is true if the user chose the expiry time, so that fleet must not shorten it silently.
 	ExpiryChosen bool
 	// WindowChosen is true if the user passed --window, including --window any.
 	WindowChosen bool
-	// UsesLabelWindow holds, for a release, the IDs of the machines whose orders must wait for their fleet.window label.
-	UsesLabelWindow map[string]bool
+	// UsesLabelWindowByMachine holds, for a release, the IDs of the machines whose orders must wait for their fleet.window label.
+	UsesLabelWindowByMachine map[string]bool
 	// BasisByMachine holds, by machine ID, the facts on which a release's order depends, such as the machine's fleet.window
 	// label. The plane stores them with the order, and holds the order back if they change. It requires
 	// wire.FeatureBases.
@@ -63,29 +63,29 @@ type Job struct {
 	// HasSecretEnv marks the variables as secret, so that unconfirmed machines get no order.
 	HasSecretEnv bool
 	Filter       *wire.MachineFilter // see Submission
-	// Each provides the per-machine files, and must be set if Work.Each is. WithEach (--with-each) sends them even to
+	// EachSource provides the per-machine files, and must be set if Work.EachName is. SendEachToUnjoined (--with-each) sends them even to
 	// machines that have not joined yet.
-	Each     EachSource
-	WithEach bool
+	EachSource         EachSource
+	SendEachToUnjoined bool
 	// If Work.Files is not empty, one of these must provide the content. Files holds local files to upload, and is set
 	// by AttachFiles. ReuseFiles reuses files that are already in the depot, and takes precedence.
 	Files      LocalFiles
 	ReuseFiles func(context.Context, depot.Reservation) (*wire.OrderFiles, error)
 
-	sharedUpload *sharedUpload // set if the job reuses files that a team record lists
+	reusedTeamUpload *sharedUpload // set if the job reuses files that a team record lists
 }
 
 // AttachFiles adds local files to the job, to be sent to every machine.
 func (j *Job) AttachFiles(files LocalFiles) {
 	j.Files = files
-	j.Work.Files = files.Names()
+	j.Work.Files = files.BaseNames()
 }
 
 // PendingOrder tracks one machine's order while a request is prepared, signed and submitted.
 type PendingOrder struct {
 	lookup.Machine
-	// Order is the plane's record. Its ID is empty unless the plane has the order.
-	Order wire.OrderRecord
+	// PlaneRecord is the plane's record. Its ID is empty unless the plane has the order.
+	PlaneRecord wire.OrderRecord
 	// AlreadySubmitted is true if the plane already had this order from an earlier submission.
 	AlreadySubmitted bool
 	// Err says why the order was not submitted, or why it will never run.
@@ -99,8 +99,8 @@ type PendingOrder struct {
 	labelWindow          wire.DailyWindow
 	overridesLabelWindow bool // the job's window overrides the machine's fleet.window label
 	utcOffset            string
-	putUnsupportedErr    error // why the machine cannot upload with presigned PUT, or nil
-	order                *wire.Order
+	s3PutUnsupportedErr  error // why the machine cannot upload with presigned PUT, or nil
+	content              *wire.Order
 	signed               signedText
 	memberLists          *teamlist.Update // nil unless the team has a chain
 	responseLost         bool             // the plane's response was lost, so it may have the order
@@ -111,17 +111,17 @@ type Plan struct {
 	// Pending has one element per machine, in request order. Prepare sets Err if it cannot create an order for the
 	// machine, for example without an encryption key. Send sets Err if submitting fails.
 	Pending []*PendingOrder
-	// Withheld holds the machines that were removed from Pending because they must not receive secrets yet (see
+	// WithheldFromSecrets holds the machines that were removed from Pending because they must not receive secrets yet (see
 	// attachPerMachineFiles).
-	Withheld []*PendingOrder
+	WithheldFromSecrets []*PendingOrder
 
 	client               *Client
 	request              Request
 	planePredatesBatches bool
 	planeAcceptsAbout    bool // the plane accepts wire.BatchSubmission.About
 	uploads              []jobUpload
-	recordDrafts         []*recordDraft
-	reservationErr       error // why output cannot go to the depot; reported only if an order is accepted
+	teamRecordDrafts     []*recordDraft
+	outputDepotErr       error // why output cannot go to the depot; reported only if an order is accepted
 }
 
 // Prepare looks up each machine's encryption key, agent features, window and per-machine file. It returns an error if
@@ -129,15 +129,15 @@ type Plan struct {
 // uploaded files that no order needs.
 func (c *Client) Prepare(ctx context.Context, r Request) (*Plan, error) {
 	if !c.DryRun {
-		c.cleanUpFor(ctx, r)
+		c.pruneRecordsAndUploads(ctx, r)
 	}
-	if err := c.checkDepot(r.Jobs); err != nil {
+	if err := c.requireDepotForFiles(r.Jobs); err != nil {
 		return nil, err
 	}
 
 	p := &Plan{client: c, request: r}
 	for i := range r.Jobs {
-		if err := c.makeRoomForFiles(ctx, &r.Jobs[i]); err != nil {
+		if err := c.checkFitAndFreeSpace(ctx, &r.Jobs[i]); err != nil {
 			return nil, err
 		}
 		for _, m := range r.Jobs[i].Machines {
@@ -151,48 +151,48 @@ func (c *Client) Prepare(ctx context.Context, r Request) (*Plan, error) {
 	if err := p.fetchMissingFeatures(ctx); err != nil {
 		return nil, err
 	}
-	if p.planePredatesBatches && r.BatchesRequiredBy != "" {
-		return nil, c.planeTooOldError(r.BatchesRequiredBy)
+	if p.planePredatesBatches && r.BatchSupportNeededFor != "" {
+		return nil, c.planeTooOldError(r.BatchSupportNeededFor)
 	}
 
 	if !p.planePredatesBatches {
-		p.markUnjoined(ctx)
+		p.adjustForUnjoined(ctx)
 	}
 	if err := checkAgentFeatures(p.Pending); err != nil {
-		return nil, c.Plane.Membership().WithPullHint(fault.Of(err))
+		return nil, c.Plane.Membership().WithGitPullHint(fault.Of(err))
 	}
 	if err := c.findAudienceKeys(ctx, p.Pending); err != nil {
 		return nil, err
 	}
 
-	p.checkWindows(time.Now())
+	p.failOrdersMissingWindow(time.Now())
 	p.attachPerMachineFiles()
 	p.printLabelWindows()
 	return p, nil
 }
 
-func (c *Client) cleanUpFor(ctx context.Context, r Request) {
+func (c *Client) pruneRecordsAndUploads(ctx context.Context, r Request) {
 	if err := c.Store.dirs.Prune(time.Now()); err != nil {
 		c.Progress.Verbosef("cannot remove the saved commands of old orders: %v", err)
 	}
-	if slices.ContainsFunc(r.Jobs, func(j Job) bool { return j.Work.CarriesFiles() }) {
-		c.TryFreeFiles(ctx, "")
+	if slices.ContainsFunc(r.Jobs, func(j Job) bool { return j.Work.SendsOrFetchesFiles() }) {
+		c.TryFreeFinishedUploads(ctx, "")
 	}
 }
 
-// Check returns an error if Send would find an order invalid, such as one that is too large.
-func (p *Plan) Check() error {
+// ValidateOrders returns an error if SignAndSubmit would find an order invalid, such as one that is too large.
+func (p *Plan) ValidateOrders() error {
 	now := time.Now().UTC().Truncate(time.Millisecond)
 	for _, po := range withoutError(p.Pending) {
-		if err := orderFor(po, p.request.Round, now).Check(); err != nil {
+		if err := buildOrder(po, p.request.RetryRound, now).Check(); err != nil {
 			return fault.Usagef("%w", err)
 		}
 	}
 	return nil
 }
 
-// Send signs the orders and submits them. If it returns an error, nothing was submitted.
-func (p *Plan) Send(ctx context.Context) error {
+// SignAndSubmit signs the orders and submits them. If it returns an error, nothing was submitted.
+func (p *Plan) SignAndSubmit(ctx context.Context) error {
 	ready := withoutError(p.Pending)
 	if len(ready) == 0 {
 		return nil
@@ -204,7 +204,7 @@ func (p *Plan) Send(ctx context.Context) error {
 			return err
 		}
 		defer unlock()
-		defer p.finalizeUploads(ctx)
+		defer p.keepOrFreeUploads(ctx)
 	}
 
 	now := time.Now().UTC().Truncate(time.Millisecond) // signed orders store times with millisecond precision
@@ -222,33 +222,33 @@ func (p *Plan) Send(ctx context.Context) error {
 		p.sendInParts(ctx, ready)
 	}
 
-	if p.reservationErr != nil && len(withoutError(ready)) > 0 {
-		p.client.Progress.Notef("fleet: %s; this batch's output will stay on the machines", p.reservationErr)
-		if depot.IsFull(p.reservationErr) {
+	if p.outputDepotErr != nil && len(withoutError(ready)) > 0 {
+		p.client.Progress.Notef("fleet: %s; this batch's output will stay on the machines", p.outputDepotErr)
+		if depot.IsFull(p.outputDepotErr) {
 			p.client.Progress.Notef("fleet: to make room, delete fetched files that you have saved, with fleet order free")
 		}
 	}
 
 	p.correctLocalRecords(records)
 	p.saveTickets(ready, now)
-	p.useLatestRetries(ctx, ready)
+	p.swapInLatestRetries(ctx, ready)
 	for _, po := range withoutError(ready) {
-		po.Order.Argv = po.job.Work.Argv
+		po.PlaneRecord.Argv = po.job.Work.Argv
 		po.Err = p.checkWillRun(po)
 	}
 
 	return nil
 }
 
-// useLatestRetries handles a user who resubmits a batch that has since been retried. The plane returns the original
-// orders, so useLatestRetries swaps in each machine's latest order, whose result is the one that matters.
-func (p *Plan) useLatestRetries(ctx context.Context, pending []*PendingOrder) {
+// swapInLatestRetries handles a user who resubmits a batch that has since been retried. The plane returns the original
+// orders, so swapInLatestRetries swaps in each machine's latest order, whose result is the one that matters.
+func (p *Plan) swapInLatestRetries(ctx context.Context, pending []*PendingOrder) {
 	retried := map[string]*PendingOrder{}
-	filter := wire.OrderFilter{BatchID: p.request.Batch}
+	filter := wire.OrderFilter{BatchID: p.request.BatchID}
 	for _, po := range withoutError(pending) {
-		if po.Order.WasRetried {
+		if po.PlaneRecord.WasRetried {
 			retried[po.ID] = po
-			filter.Submitter = po.Order.Submitter
+			filter.Submitter = po.PlaneRecord.Submitter
 		}
 	}
 
@@ -256,17 +256,17 @@ func (p *Plan) useLatestRetries(ctx context.Context, pending []*PendingOrder) {
 		return
 	}
 
-	current, err := p.client.Results.Orders(ctx, filter)
+	current, err := p.client.Verified.Orders(ctx, filter)
 	if err != nil {
 		for _, po := range retried {
-			po.Err = fmt.Errorf("cannot read the retry of the order %s: %w", phrase.QualifiedOrderID(po.Order), err)
+			po.Err = fmt.Errorf("cannot read the retry of the order %s: %w", phrase.QualifiedOrderID(po.PlaneRecord), err)
 		}
 		return
 	}
 
 	for _, o := range current {
 		if po := retried[o.Machine]; po != nil {
-			po.Order = o
+			po.PlaneRecord = o
 		}
 	}
 }
@@ -283,7 +283,7 @@ func withoutError(pending []*PendingOrder) (ready []*PendingOrder) {
 // checkWillRun returns an error if the plane accepted the submission but the command will not run, for example because an
 // order with the same ID was cancelled earlier.
 func (p *Plan) checkWillRun(po *PendingOrder) error {
-	o := po.Order
+	o := po.PlaneRecord
 	if o.OutcomeLostInRestore() {
 		return MayHaveRunError(o)
 	}
@@ -300,10 +300,10 @@ func (p *Plan) checkWillRun(po *PendingOrder) error {
 
 	steps := []remedy.Step{remedy.Fix("submit the command with a different --id")}
 	if !p.planePredatesBatches && (o.Failed() || o.Code == wire.OrderBatchFailed || o.Code == wire.OrderNotRun) {
-		steps = append(steps, remedy.Fix("or repeat it on the machines that failed", "order", "retry", p.request.Batch))
+		steps = append(steps, remedy.Fix("or repeat it on the machines that failed", "order", "retry", p.request.BatchID))
 	}
 
-	why := fmt.Sprintf("batch %s has finished", p.request.Batch)
+	why := fmt.Sprintf("batch %s has finished", p.request.BatchID)
 	if po.AlreadySubmitted {
 		why = "it was already submitted"
 	}

@@ -34,15 +34,15 @@ type RelayResult struct {
 // record of the batch, because these orders cannot be retried.
 func (c *Client) RequestRelays(ctx context.Context, builtIn depot.Location, machines []lookup.Machine) ([]RelayResult, error) {
 	id := wire.NewOrderID()
-	job := &Job{FirstOrderID: id, Work: orderspec.Work{Argv: []wire.Exact{wire.RelaySubcommand}, Repair: true, Lifetime: relayOrderLifetime}}
-	plan := &Plan{client: c, request: Request{Batch: id, About: &wire.BatchAbout{Kind: wire.KindRelay}}}
+	job := &Job{FirstOrderID: id, Work: orderspec.Work{Argv: []wire.Exact{wire.RelaySubcommand}, IsRepair: true, Lifetime: relayOrderLifetime}}
+	plan := &Plan{client: c, request: Request{BatchID: id, About: &wire.BatchAbout{Kind: wire.KindRelay}}}
 	pending, err := plan.prepareRelayOrders(ctx, job, machines)
 	if err != nil {
 		return nil, err
 	}
 
 	ready := withoutError(pending)
-	relays, err := c.signRelays(ctx, builtIn, ready)
+	relays, err := c.createAndSignRelayOrders(ctx, builtIn, ready)
 	if err != nil {
 		return nil, err
 	}
@@ -80,27 +80,27 @@ func (p *Plan) prepareRelayOrders(ctx context.Context, job *Job, machines []look
 		if older.Agents[m.ID][wire.FeatureRelays] {
 			tooOld := tooold.Agent(m.DisplayName(), "for relayed connections, or has never checked in").
 				WithSteps(remedy.Fix("", "update", m.DisplayName(), "--or-order"))
-			pending[i].Err = p.client.withPullHint(m, tooOld)
+			pending[i].Err = p.client.withPullHintIfNoEntry(m, tooOld)
 		}
 	}
 
 	return pending, p.client.findAudienceKeys(ctx, withoutError(pending))
 }
 
-// signRelays creates and signs each machine's order for a relayed connection. Each connection gets its own slot in
+// createAndSignRelayOrders creates and signs each machine's order for a relayed connection. Each connection gets its own slot in
 // the depot and its own keys.
-func (c *Client) signRelays(ctx context.Context, builtIn depot.Location, pending []*PendingOrder) (map[*PendingOrder]*localstate.Relay, error) {
+func (c *Client) createAndSignRelayOrders(ctx context.Context, builtIn depot.Location, pending []*PendingOrder) (map[*PendingOrder]*localstate.Relay, error) {
 	if len(pending) == 0 {
 		return nil, nil
 	}
 
-	touch, err := c.Key.NeedsTouch()
+	touch, err := c.SigningKey.NeedsTouch()
 	if err != nil {
 		return nil, err
 	}
 
 	until := time.Now().Add(wire.RelayLifetime).UTC().Truncate(time.Second)
-	reservation, err := ReserveRelays(ctx, c.Progress, c.DepotClient(builtIn), c.Key, until)
+	reservation, err := ReserveRelays(ctx, c.Progress, c.NewRelayDepotClient(builtIn), c.SigningKey, until)
 	if err != nil {
 		return nil, err
 	}
@@ -108,8 +108,8 @@ func (c *Client) signRelays(ctx context.Context, builtIn depot.Location, pending
 	now := time.Now().UTC().Truncate(time.Millisecond)
 	relays := map[*PendingOrder]*localstate.Relay{}
 	for _, po := range pending {
-		po.order = orderFor(po, 0, now)
-		if relays[po], err = po.addRelay(reservation, c.Plane.Login().Person(), until); err != nil {
+		po.content = buildOrder(po, 0, now)
+		if relays[po], err = po.generateRelayKeys(reservation, c.Plane.Login().Person(), until); err != nil {
 			return nil, err
 		}
 	}
@@ -131,9 +131,9 @@ func ReserveRelays(ctx context.Context, progress Printer, client *depot.Client, 
 	return reservation, localstate.WrapDepotError(err)
 }
 
-// addRelay generates the keys for one relayed connection. It puts the machine's half into the order, and
+// generateRelayKeys generates the keys for one relayed connection. It puts the machine's half into the order, and
 // returns the user's half.
-func (po *PendingOrder) addRelay(reservation depot.RelayReservation, person string, until time.Time) (*localstate.Relay, error) {
+func (po *PendingOrder) generateRelayKeys(reservation depot.RelayReservation, person string, until time.Time) (*localstate.Relay, error) {
 	public, private, err := ed25519.GenerateKey(nil)
 	if err != nil {
 		return nil, err
@@ -150,9 +150,9 @@ func (po *PendingOrder) addRelay(reservation depot.RelayReservation, person stri
 	}
 
 	personPlace, machinePlace := reservation.NewPlace()
-	po.order.Relay = &wire.OrderRelay{Place: machinePlace, AuthorizedKey: strings.TrimSpace(string(ssh.MarshalAuthorizedKey(key))),
+	po.content.Relay = &wire.OrderRelay{Place: machinePlace, AuthorizedKey: strings.TrimSpace(string(ssh.MarshalAuthorizedKey(key))),
 		AuthoritySeed: certifier.Seed(), SigningPerson: person, Until: wire.HashedTime{Time: until}}
-	po.signed.text, err = po.order.TextToSign()
+	po.signed.text, err = po.content.TextToSign()
 	pass := wire.RelayClientPass{MachineName: po.DisplayName(), Place: personPlace, LoginKeySeed: private.Seed(), AuthorityPublicKey: authority}
-	return &localstate.Relay{Machine: po.ID, Order: po.order.ID, Until: until, Pass: pass}, err
+	return &localstate.Relay{Machine: po.ID, OrderID: po.content.ID, Until: until, Pass: pass}, err
 }

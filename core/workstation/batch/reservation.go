@@ -18,8 +18,8 @@ import (
 // outputLifetime is how long a depot accepts and keeps objects after the order's expiry time.
 const outputLifetime = 7 * 24 * time.Hour
 
-// Reserve reserves storage in a depot. It needs at most one signature from the user's key.
-func Reserve(ctx context.Context, progress Printer, d depot.Storage, key Key, need depot.ReserveOptions) (depot.Reservation, error) {
+// ReserveDepotStorage reserves storage in a depot. It needs at most one signature from the user's key.
+func ReserveDepotStorage(ctx context.Context, progress Printer, d depot.Storage, key Key, need depot.ReserveOptions) (depot.Reservation, error) {
 	need, err := withKeySigner(progress, key, need)
 	if err != nil {
 		return nil, err
@@ -27,7 +27,7 @@ func Reserve(ctx context.Context, progress Printer, d depot.Storage, key Key, ne
 	return d.Reserve(ctx, need)
 }
 
-// withKeySigner fills in need.Sign and need.Touch, so that the reservation is signed with the user's key.
+// withKeySigner fills in need.Sign and need.NeedsTouch, so that the reservation is signed with the user's key.
 func withKeySigner(progress Printer, key Key, need depot.ReserveOptions) (depot.ReserveOptions, error) {
 	touch, err := key.NeedsTouch()
 	if err != nil {
@@ -45,9 +45,9 @@ func withKeySigner(progress Printer, key Key, need depot.ReserveOptions) (depot.
 	return need, nil
 }
 
-// checkDepot returns an error if a job needs a depot, and the user has none.
-func (c *Client) checkDepot(jobs []Job) error {
-	if c.Depot != nil || !slices.ContainsFunc(jobs, func(j Job) bool { return j.Work.CarriesFiles() }) {
+// requireDepotForFiles returns an error if a job needs a depot, and the user has none.
+func (c *Client) requireDepotForFiles(jobs []Job) error {
+	if c.Depot != nil || !slices.ContainsFunc(jobs, func(j Job) bool { return j.Work.SendsOrFetchesFiles() }) {
 		return nil
 	}
 	return fault.New(fault.Refused, "no_depot", "--file and --fetch require a depot; nothing was submitted").WithSteps(remedy.Inspect("", "help", "depot"))
@@ -61,24 +61,24 @@ func (p *Plan) addDepotURLs(ctx context.Context, pending []*PendingOrder) error 
 		return nil
 	}
 
-	withFiles := slices.ContainsFunc(pending, func(po *PendingOrder) bool { return po.job.Work.CarriesFiles() })
-	err := p.addGrants(ctx, pending, withFiles)
+	withFiles := slices.ContainsFunc(pending, func(po *PendingOrder) bool { return po.job.Work.SendsOrFetchesFiles() })
+	err := p.reserveUploadAndGrant(ctx, pending, withFiles)
 	switch {
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case err != nil && withFiles:
 		return fmt.Errorf("%w; nothing was submitted", localstate.WrapDepotError(err))
 	case err != nil:
-		p.reservationErr = err
+		p.outputDepotErr = err
 	}
 
 	return nil
 }
 
-func (p *Plan) addGrants(ctx context.Context, pending []*PendingOrder, withFiles bool) error {
+func (p *Plan) reserveUploadAndGrant(ctx context.Context, pending []*PendingOrder, withFiles bool) error {
 	c := p.client
-	latest := slices.MaxFunc(pending, func(x, y *PendingOrder) int { return x.order.ExpiresAt.Compare(y.order.ExpiresAt.Time) })
-	wanted := latest.order.ExpiresAt.Time
+	latest := slices.MaxFunc(pending, func(x, y *PendingOrder) int { return x.content.ExpiresAt.Compare(y.content.ExpiresAt.Time) })
+	wanted := latest.content.ExpiresAt.Time
 	if err := c.Depot.DetectUploadMethod(ctx, c.Dirs, false); err != nil {
 		return err
 	}
@@ -88,35 +88,35 @@ func (p *Plan) addGrants(ctx context.Context, pending []*PendingOrder, withFiles
 		return err
 	}
 
-	reservation, err := c.reserveStorage(ctx, wanted.Add(p.extraFileLifetime(wanted)), withFiles)
+	reservation, err := c.reserveStorage(ctx, wanted.Add(p.extraTeamUploadLifetime(wanted)), withFiles)
 	if err != nil {
 		return err
 	}
 
 	for _, po := range pending {
-		if err := po.expireBefore(reservation.Until()); err != nil {
+		if err := po.capExpiryToURLs(reservation.Until()); err != nil {
 			return err
 		}
 	}
 
-	if end := latest.order.ExpiresAt; end.Before(wanted) && time.Until(end.Time) < 5*24*time.Hour {
+	if end := latest.content.ExpiresAt; end.Before(wanted) && time.Until(end.Time) < 5*24*time.Hour {
 		c.Progress.Notef("fleet: the orders will expire at %s, before the S3 credentials do", end.Local().Format(time.DateTime))
 	}
 
-	c.checkLatestList(ctx, pending)
-	readers := c.outputReaders()
+	c.noteOutdatedMemberList(ctx, pending)
+	readers := c.outputRecipientKeys()
 	files := map[*Job]*wire.OrderFiles{}
 	for _, po := range pending {
 		if len(po.job.Work.Files) > 0 && files[po.job] == nil {
-			if files[po.job], err = p.filesFor(ctx, reservation, po.job, pending); err != nil {
+			if files[po.job], err = p.uploadOrReuseFiles(ctx, reservation, po.job, pending); err != nil {
 				return err
 			}
 		}
-		grant, err := po.uploadGrant(reservation)
+		grant, err := po.outputUploadGrant(reservation)
 		if err != nil {
 			return err
 		}
-		po.order.Depot = &wire.OrderDepot{DepotGrant: grant, Readers: readers, Files: files[po.job], Fetch: po.job.Work.Fetch}
+		po.content.Depot = &wire.OrderDepot{DepotGrant: grant, Readers: readers, Files: files[po.job], Fetch: po.job.Work.FetchPaths}
 	}
 
 	return nil
@@ -126,22 +126,22 @@ func (p *Plan) addGrants(ctx context.Context, pending []*PendingOrder, withFiles
 // reservation if that is sufficient, so that a command with several batches needs only one touch of a security key for
 // storage.
 func (c *Client) reserveStorage(ctx context.Context, expires time.Time, withFiles bool) (depot.Reservation, error) {
-	need := depot.ReserveOptions{Until: expires.Add(outputLifetime), SlotLimitBytes: depot.MaxOutputBytes, NeedsFullLifetime: withFiles, UseEmergencySpace: c.Urgent}
+	need := depot.ReserveOptions{Until: expires.Add(outputLifetime), SlotLimitBytes: depot.MaxOutputBytes, NeedsFullLifetime: withFiles, UseEmergencySpace: c.UrgentDepotUse}
 	if withFiles {
 		need.SlotLimitBytes += depot.MaxStoredArchiveBytes
 	}
 
 	const slack = time.Hour // lets a reservation from earlier in this command still qualify
-	if c.reservation != nil && need.Until.Before(c.reservedNeed.Until.Add(slack)) && need.SlotLimitBytes <= c.reservedNeed.SlotLimitBytes && need.UseEmergencySpace == c.reservedNeed.UseEmergencySpace {
+	if c.reservation != nil && need.Until.Before(c.reservationOptions.Until.Add(slack)) && need.SlotLimitBytes <= c.reservationOptions.SlotLimitBytes && need.UseEmergencySpace == c.reservationOptions.UseEmergencySpace {
 		return c.reservation, nil
 	}
 
-	reservation, err := Reserve(ctx, c.Progress, c.Depot, c.Key, need)
+	reservation, err := ReserveDepotStorage(ctx, c.Progress, c.Depot, c.SigningKey, need)
 	if err != nil {
 		return nil, err
 	}
 
-	c.reservation, c.reservedNeed = reservation, need
+	c.reservation, c.reservationOptions = reservation, need
 	return reservation, nil
 }
 
@@ -166,13 +166,13 @@ func (c *Client) filterUploadCapable(pending []*PendingOrder) (able []*PendingOr
 	var names []string
 	for _, po := range pending {
 		switch {
-		case po.putUnsupportedErr == nil:
+		case po.s3PutUnsupportedErr == nil:
 			able = append(able, po)
-		case po.job.Work.CarriesFiles():
-			return nil, po.putUnsupportedErr
+		case po.job.Work.SendsOrFetchesFiles():
+			return nil, po.s3PutUnsupportedErr
 		default:
 			names = append(names, po.DisplayName())
-			err = po.putUnsupportedErr
+			err = po.s3PutUnsupportedErr
 		}
 	}
 	if err != nil {
@@ -182,27 +182,27 @@ func (c *Client) filterUploadCapable(pending []*PendingOrder) (able []*PendingOr
 	return able, nil
 }
 
-// uploadGrant returns the URLs that let the machine upload its order's output, and any fetched files.
-func (po *PendingOrder) uploadGrant(reservation depot.Reservation) (wire.DepotGrant, error) {
-	o := po.order
+// outputUploadGrant returns the URLs that let the machine upload its order's output, and any fetched files.
+func (po *PendingOrder) outputUploadGrant(reservation depot.Reservation) (wire.DepotGrant, error) {
+	o := po.content
 	slot := depot.SlotOf(o.Audience, o.Machine, o.ID, o.ExpiresAt.Time)
-	if po.putUnsupportedErr != nil {
+	if po.s3PutUnsupportedErr != nil {
 		if grant, accepted := s3.FallbackFormGrant(reservation, slot); accepted {
 			return grant, nil
 		}
 	}
-	if len(po.job.Work.Fetch) > 0 {
+	if len(po.job.Work.FetchPaths) > 0 {
 		return reservation.Grant(slot, depot.StreamOutput, depot.StreamFetched)
 	}
 	return reservation.Grant(slot, depot.StreamOutput)
 }
 
-// checkLatestList sets c.lacksMemberList if this workstation is missing a member list, so that the output is not encrypted
+// noteOutdatedMemberList sets c.memberListOutdated if this workstation is missing a member list, so that the output is not encrypted
 // for a team key that a removed member may know. The orders can still be sent, because each machine checks the signer
 // against its own member list.
-func (c *Client) checkLatestList(ctx context.Context, pending []*PendingOrder) {
+func (c *Client) noteOutdatedMemberList(ctx context.Context, pending []*PendingOrder) {
 	// If it is unclear which member list is current (Chain.Withheld), attachMemberLists has already returned an error.
-	if v := c.Plane.Team(); c.lacksMemberList || !v.Mode().HasChain() || v.Chain.Withheld {
+	if v := c.Plane.Team(); c.memberListOutdated || !v.Mode().HasChain() || v.Chain.ListWithheld {
 		return
 	}
 
@@ -215,29 +215,29 @@ func (c *Client) checkLatestList(ctx context.Context, pending []*PendingOrder) {
 	// The depot could hide the member list that removes someone, so ask what the whole team's machines have seen, not
 	// only the recipients of this order.
 	if c.Plane.Membership().SyncsThroughDepot() {
-		err = c.Plane.MemberLists().CheckLatestOfTeam(ctx, c.Client, c.Depot)
-	} else if err = c.Plane.MemberLists().CheckLatest(ctx, c.Client, c.Depot, ids); err != nil {
+		err = c.Plane.MemberLists().CheckNoNewerListInTeam(ctx, c.Client, c.Depot)
+	} else if err = c.Plane.MemberLists().CheckNoNewerList(ctx, c.Client, c.Depot, ids); err != nil {
 		err = fmt.Errorf("%w; %s", err, phrase.GitPullHint)
 	}
 	if err != nil {
-		c.lacksMemberList = true
+		c.memberListOutdated = true
 		c.Progress.Notef("fleet: only this workstation can read the output: %s", err)
 	}
 }
 
-// outputReaders returns the public keys for which machines encrypt their output: this workstation's, and the team's.
+// outputRecipientKeys returns the public keys for which machines encrypt their output: this workstation's, and the team's.
 //
 // A team with a chain has one shared key, to which it adds the workstations that have not received that key yet. An
 // older team lists every workstation. Compression is enabled only if no reader can be running a fleet that is too old
 // to decompress.
-func (c *Client) outputReaders() []string {
-	own := c.Depot.Key.PublicKey()
+func (c *Client) outputRecipientKeys() []string {
+	own := c.Depot.DecryptionKey.PublicKey()
 	var others []string
 	v := c.Plane.Team()
 	switch {
-	case v == nil || c.lacksMemberList:
+	case v == nil || c.memberListOutdated:
 	case v.Mode().HasChain():
-		others = append([]string{v.Chain.Key}, v.Chain.Unsealed...)
+		others = append([]string{v.Chain.TeamPublicKey}, v.Chain.UnsealedWorkstations...)
 	default:
 		others = v.WorkstationAgeKeys()
 	}
@@ -256,30 +256,30 @@ func (c *Client) outputReaders() []string {
 	return readers
 }
 
-// latestExpiry returns the latest expiry time for an order whose depot URLs stop working at urlsEnd. It leaves time for
+// latestOrderExpiry returns the latest expiry time for an order whose depot URLs stop working at urlsEnd. It leaves time for
 // transfers: one day, or a seventh of the URLs' remaining lifetime if that is less.
-func latestExpiry(urlsEnd, now time.Time) time.Time {
+func latestOrderExpiry(urlsEnd, now time.Time) time.Time {
 	return urlsEnd.Add(-min(24*time.Hour, urlsEnd.Sub(now)/7)).Truncate(time.Second)
 }
 
-// expireBefore makes sure that an order that transfers files expires before its depot URLs do. It shortens a default
+// capExpiryToURLs makes sure that an order that transfers files expires before its depot URLs do. It shortens a default
 // expiry, but returns an error if the user chose the expiry.
-func (po *PendingOrder) expireBefore(urlsEnd time.Time) error {
-	o := po.order
-	latest := latestExpiry(urlsEnd, time.Now())
-	if !po.job.Work.CarriesFiles() || !o.ExpiresAt.After(latest) {
+func (po *PendingOrder) capExpiryToURLs(urlsEnd time.Time) error {
+	o := po.content
+	latest := latestOrderExpiry(urlsEnd, time.Now())
+	if !po.job.Work.SendsOrFetchesFiles() || !o.ExpiresAt.After(latest) {
 		return nil
 	}
-	if po.job.ExpiryChosen || !po.job.Work.Until.IsZero() || !o.NotBefore.Before(latest) {
+	if po.job.ExpiryChosen || !po.job.Work.ValidUntil.IsZero() || !o.NotBefore.Before(latest) {
 		return fault.Usagef("expiry is too late: orders with files in this depot must expire by %s", latest.Local().Format(time.DateTime)).
 			WithSteps(remedy.Fix("signed S3 URLs last at most seven days, and expire with the session token; choose an earlier --expires and --not-before"))
 	}
 	o.ExpiresAt.Time = latest
-	return po.checkOpensBefore(latest, time.Now(), submitLaterAdvice)
+	return po.checkWindowOpensBefore(latest, time.Now(), submitLaterAdvice)
 }
 
 // MayUploadOutput reports whether the machine may upload its output to the depot. If the plane already had the order, fleet
 // cannot tell and returns true.
 func (po *PendingOrder) MayUploadOutput() bool {
-	return po.AlreadySubmitted || (po.order != nil && po.order.Depot != nil)
+	return po.AlreadySubmitted || (po.content != nil && po.content.Depot != nil)
 }

@@ -17,13 +17,13 @@ func TestOlderAgentGetsNoPresignedPuts(t *testing.T) {
 	b := newBench(t, 2)
 	b.Depot = &localstate.Depot{Storage: &s3.Bucket{UploadMethod: s3.UploadByPut}}
 	job := new(Job)
-	pending := []*PendingOrder{{Machine: b.machines[0], job: job}, {Machine: b.machines[1], job: job, putUnsupportedErr: tooold.Agent("box1", putsRequiredText)}}
+	pending := []*PendingOrder{{Machine: b.machines[0], job: job}, {Machine: b.machines[1], job: job, s3PutUnsupportedErr: tooold.Agent("box1", putsRequiredText)}}
 	if able, err := b.filterUploadCapable(pending); err != nil || len(able) != 1 ||
 		able[0] != pending[0] || !strings.Contains(b.notes.String(), "box1 is too old") {
 		t.Errorf("want one machine and a note, got %d, %v, %q", len(able), err, &b.notes)
 	}
 
-	job.Work.Fetch = []wire.Exact{"log"}
+	job.Work.FetchPaths = []wire.Exact{"log"}
 	if _, err := b.filterUploadCapable(pending); err == nil || fault.Of(err).Code != tooold.CodeAgent {
 		t.Errorf("want a refusal for an order with files, got %v", err)
 	}
@@ -35,10 +35,10 @@ func TestOrderWithFilesExpiresBeforeSessionToken(t *testing.T) {
 		lifetime        time.Duration
 		chosen, refused bool
 	}{"default": {7 * 24 * time.Hour, false, false}, "early": {30 * time.Minute, true, false}, "late": {2 * time.Hour, true, true}} {
-		job := &Job{Work: orderspec.Work{Files: NewLocalFiles("/a").Names()}, ExpiryChosen: c.chosen}
-		po := &PendingOrder{job: job, order: &wire.Order{ExpiresAt: wire.HashedTime{Time: time.Now().Add(c.lifetime)}}}
-		err := po.expireBefore(end)
-		margin := end.Sub(po.order.ExpiresAt.Time)
+		job := &Job{Work: orderspec.Work{Files: NewLocalFiles("/a").BaseNames()}, ExpiryChosen: c.chosen}
+		po := &PendingOrder{job: job, content: &wire.Order{ExpiresAt: wire.HashedTime{Time: time.Now().Add(c.lifetime)}}}
+		err := po.capExpiryToURLs(end)
+		margin := end.Sub(po.content.ExpiresAt.Time)
 		if (err != nil) != c.refused || err == nil && (margin < 5*time.Minute || margin > 30*time.Minute) {
 			t.Errorf("%s: the order expires %v before the token, %v", name, margin, err)
 		}

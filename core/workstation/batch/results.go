@@ -9,32 +9,32 @@ import (
 	"fleet.example/fleet/core/workstation/localstate"
 )
 
-// Results reads orders from the plane, and verifies each result against its machine's signing key (R48).
+// VerifyingClient reads orders from the plane, and verifies each result against its machine's signing key (R48).
 //
 // Package planeclient wraps orders in planeclient.Unverified, and only this file unwraps them, so no caller can skip
 // the check by accident. Results is safe for concurrent use.
-type Results struct {
+type VerifyingClient struct {
 	client *planeclient.Client
 	store  *Store
 }
 
-// NewResults returns the Results of a plane, for a caller that has no Finder.
-func NewResults(p *localstate.Plane, client *planeclient.Client) Results {
-	return Results{client, NewStore(p)}
+// NewVerifyingClient returns the VerifyingClient of a plane, for a caller that has no Finder.
+func NewVerifyingClient(p *localstate.Plane, client *planeclient.Client) VerifyingClient {
+	return VerifyingClient{client, NewStore(p)}
 }
 
 // Order returns one order.
-func (r Results) Order(ctx context.Context, machine, id string) (wire.OrderRecord, error) {
+func (r VerifyingClient) Order(ctx context.Context, machine, id string) (wire.OrderRecord, error) {
 	return r.verifyOrder(r.client.Order(ctx, machine, id))
 }
 
 // CancelOrder cancels an order that is still waiting.
-func (r Results) CancelOrder(ctx context.Context, machine, id string) (wire.OrderRecord, error) {
+func (r VerifyingClient) CancelOrder(ctx context.Context, machine, id string) (wire.OrderRecord, error) {
 	return r.verifyOrder(r.client.CancelOrder(ctx, machine, id))
 }
 
 // EachOrder is planeclient.Client.EachOrder with verified results.
-func (r Results) EachOrder(ctx context.Context, f wire.OrderFilter, each func(o wire.OrderRecord, memory int) error) error {
+func (r VerifyingClient) EachOrder(ctx context.Context, f wire.OrderFilter, each func(o wire.OrderRecord, memory int) error) error {
 	return r.client.EachOrder(ctx, f, func(answer planeclient.Unverified[wire.OrderRecord], memory int) error {
 		o, err := r.verifyOrder(answer, nil)
 		if err != nil {
@@ -45,7 +45,7 @@ func (r Results) EachOrder(ctx context.Context, f wire.OrderFilter, each func(o 
 }
 
 // Orders returns all orders that the filter selects, newest first.
-func (r Results) Orders(ctx context.Context, f wire.OrderFilter) ([]wire.OrderRecord, error) {
+func (r VerifyingClient) Orders(ctx context.Context, f wire.OrderFilter) ([]wire.OrderRecord, error) {
 	answer, err := r.client.Orders(ctx, f)
 	if err != nil {
 		return nil, err
@@ -57,8 +57,8 @@ func (r Results) Orders(ctx context.Context, f wire.OrderFilter) ([]wire.OrderRe
 	return orders, nil
 }
 
-// Releases is planeclient.Client.Releases with verified results.
-func (r Results) Releases(ctx context.Context) (wire.ReleaseReport, error) {
+// ReleaseReport is planeclient.Client.Releases with verified results.
+func (r VerifyingClient) ReleaseReport(ctx context.Context) (wire.ReleaseReport, error) {
 	answer, err := r.client.Releases(ctx)
 	if err != nil {
 		return wire.ReleaseReport{}, err
@@ -73,12 +73,12 @@ func (r Results) Releases(ctx context.Context) (wire.ReleaseReport, error) {
 }
 
 // verify checks an order's result, and fills in MachineID for JSON output.
-func (r Results) verify(o *wire.OrderRecord) error {
+func (r VerifyingClient) verify(o *wire.OrderRecord) error {
 	o.MachineID = o.Machine
-	return r.store.verifyResult(o)
+	return r.store.interruptIfUnverified(o)
 }
 
-func (r Results) verifyAll(orders []wire.OrderRecord) error {
+func (r VerifyingClient) verifyAll(orders []wire.OrderRecord) error {
 	for i := range orders {
 		if err := r.verify(&orders[i]); err != nil {
 			return err
@@ -89,7 +89,7 @@ func (r Results) verifyAll(orders []wire.OrderRecord) error {
 
 // verifyOrder verifies the order that a plane client call returned. It also takes the call's error, so that it can wrap
 // the call directly.
-func (r Results) verifyOrder(answer planeclient.Unverified[wire.OrderRecord], err error) (wire.OrderRecord, error) {
+func (r VerifyingClient) verifyOrder(answer planeclient.Unverified[wire.OrderRecord], err error) (wire.OrderRecord, error) {
 	o := answer.WithoutVerifying()
 	if err == nil {
 		err = r.verify(&o)
@@ -101,7 +101,7 @@ func (r Results) verifyOrder(answer planeclient.Unverified[wire.OrderRecord], er
 }
 
 // verifySubmitted is like verifyOrder, for calls that submit several orders or stop requests.
-func (r Results) verifySubmitted(answer planeclient.Unverified[[]wire.OrderResult], err error) ([]wire.OrderResult, error) {
+func (r VerifyingClient) verifySubmitted(answer planeclient.Unverified[[]wire.OrderResult], err error) ([]wire.OrderResult, error) {
 	if err != nil {
 		return nil, err
 	}

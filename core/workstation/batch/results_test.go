@@ -36,7 +36,7 @@ func TestEveryQueryVerifiesResults(t *testing.T) { // R48
 	for key, want := range map[*machinekey.Key]bool{r.key: true, r.other: false} {
 		rows := []wire.OrderRecord{{Machine: r.machine, ID: "a", State: wire.OrderDone, Exit: new(0), ResultProof: r.proof(key, "a", orderformat.ResultTicket{}, 0)}}
 		got := map[string]wire.OrderRecord{}
-		lists := NewResults(r.plane, clientOfPlane(t, wire.Orders{Schema: wire.SchemaOrders, Orders: rows}))
+		lists := NewVerifyingClient(r.plane, clientOfPlane(t, wire.Orders{Schema: wire.SchemaOrders, Orders: rows}))
 		all, err := lists.Orders(t.Context(), wire.OrderFilter{})
 		r.must(err)
 		got["Orders"] = all[0]
@@ -45,13 +45,13 @@ func TestEveryQueryVerifiesResults(t *testing.T) { // R48
 			return nil
 		}))
 
-		single := NewResults(r.plane, clientOfPlane(t, rows[0]))
+		single := NewVerifyingClient(r.plane, clientOfPlane(t, rows[0]))
 		got["Order"], err = single.Order(t.Context(), r.machine, "a")
 		r.must(err)
 		got["CancelOrder"], err = single.CancelOrder(t.Context(), r.machine, "a")
 		r.must(err)
 		report := wire.ReleaseReport{Latest: []wire.ReleaseMark{}, Machines: []wire.ReleaseMachine{{Orders: rows, RepeatInstallOrders: rows}}}
-		report, err = NewResults(r.plane, clientOfPlane(t, report)).Releases(t.Context())
+		report, err = NewVerifyingClient(r.plane, clientOfPlane(t, report)).ReleaseReport(t.Context())
 		r.must(err)
 		got["Releases"], got["Repeats"] = report.Machines[0].Orders[0], report.Machines[0].RepeatInstallOrders[0]
 		for query, o := range got {

@@ -20,8 +20,8 @@ import (
 type RetryOptions struct {
 	// AddNewMachines (--new) adds the machines that now match the batch's selector but are not in the batch yet.
 	AddNewMachines bool
-	Values         Values // must be those of the batch
-	Window         orderspec.Window
+	Values         SecretInputs // must be those of the batch
+	Timing         orderspec.TimingFlags
 }
 
 // Retry is the next round of a batch.
@@ -29,34 +29,34 @@ type Retry struct {
 	// Request has one job for each recorded command that the retry repeats. It has no jobs if there is nothing to
 	// retry.
 	Request Request
-	// MayHaveRun names, in sorted order, the machines that the retry skips because their orders may already have run (see
+	// SkippedMayHaveRun names, in sorted order, the machines that the retry skips because their orders may already have run (see
 	// MayHaveRunError).
-	MayHaveRun []string
-	// Selectors holds the selectors that were used to find new machines.
-	Selectors []wire.MachineFilter
+	SkippedMayHaveRun []string
+	// NewMachineSelectors holds the selectors that were used to find new machines.
+	NewMachineSelectors []wire.MachineFilter
 }
 
 // PlanRetry reads the records of a batch, and returns its next round. It signs and sends nothing.
 func (c *Client) PlanRetry(ctx context.Context, named *RetryScope, opts RetryOptions) (*Retry, error) {
 	b := named.Batch()
-	person, err := c.Person(ctx)
+	person, err := c.CallerName(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	retry := &Retry{Request: Request{Batch: b.ID, Round: b.Round + 1, Pacing: b.Pacing, BatchesRequiredBy: "fleet order retry"}}
+	retry := &Retry{Request: Request{BatchID: b.ID, RetryRound: b.Round + 1, Pacing: b.Pacing, BatchSupportNeededFor: "fleet order retry"}}
 	shared := c.TeamRecords(c.Depot)
 	var records retrySources
 	if person == b.Submitter {
-		records.local = c.localSources(b)
+		records.local = c.localRetrySources(b)
 	} else {
-		retry.Request.Submitter = b.Submitter
-		if err := c.checkColleagueRetry(ctx, b, shared); err != nil {
+		retry.Request.RetriedBatchOwner = b.Submitter
+		if err := c.checkCanRetryForColleague(ctx, b, shared); err != nil {
 			return nil, err
 		}
 	}
 
-	if records.team, err = c.teamSources(ctx, named.wholeBatch, records, shared); err != nil {
+	if records.team, err = c.teamRetrySources(ctx, named.wholeBatch, records, shared); err != nil {
 		return nil, err
 	}
 
@@ -66,17 +66,17 @@ func (c *Client) PlanRetry(ctx context.Context, named *RetryScope, opts RetryOpt
 	}
 
 	if opts.AddNewMachines {
-		if retry.Selectors, err = c.fetchMatchingMachines(ctx, all); err != nil {
+		if retry.NewMachineSelectors, err = c.fetchMatchingMachines(ctx, all); err != nil {
 			return nil, err
 		}
 	}
 
-	choice, err := chooseRetry(named, records)
+	choice, err := chooseRetryMachines(named, records)
 	if err != nil {
 		return nil, err
 	}
-	retry.Request.ExistingTargets = choice.existingTargets
-	retry.MayHaveRun = choice.mayHaveRun
+	retry.Request.MachinesAlreadyInBatch = choice.machinesInBatch
+	retry.SkippedMayHaveRun = choice.skippedMayHaveRun
 	now := time.Now()
 	for _, from := range all {
 		if len(choice.machinesBySource[from]) == 0 {
@@ -84,7 +84,7 @@ func (c *Client) PlanRetry(ctx context.Context, named *RetryScope, opts RetryOpt
 		}
 		job, err := c.buildRetryJob(from, choice.machinesBySource[from], opts, now)
 		if err == nil && from.teamRecord != nil {
-			err = shared.adoptJob(c.Plane, &job, b.Submitter, from.teamRecord, now)
+			err = shared.prepareColleagueRetry(c.Plane, &job, b.Submitter, from.teamRecord, now)
 		}
 		if err != nil {
 			return nil, err
@@ -94,10 +94,10 @@ func (c *Client) PlanRetry(ctx context.Context, named *RetryScope, opts RetryOpt
 	return retry, nil
 }
 
-// localSources returns this workstation's records of a batch. It skips a record that needs files but has no local paths
+// localRetrySources returns this workstation's records of a batch. It skips a record that needs files but has no local paths
 // for them, because only the team's record can locate those files in the depot.
-func (c *Client) localSources(b *wire.Batch) (local []*retrySource) {
-	for _, r := range c.Store.Records().OfBatch(b.ID) {
+func (c *Client) localRetrySources(b *wire.Batch) (local []*retrySource) {
+	for _, r := range c.Store.IndexRecords().OfBatch(b.ID) {
 		lacksFiles := len(r.Work.Files) > 0 && r.Files.IsEmpty()
 		if r.Submitter == b.Submitter && !lacksFiles {
 			local = append(local, newRetrySource(&r.Submission, r.Files, nil))
@@ -106,9 +106,9 @@ func (c *Client) localSources(b *wire.Batch) (local []*retrySource) {
 	return local
 }
 
-// checkColleagueRetry returns an error unless it is possible to retry another user's batch. That requires a team with
+// checkCanRetryForColleague returns an error unless it is possible to retry another user's batch. That requires a team with
 // records in a depot, and a plane that supports it.
-func (c *Client) checkColleagueRetry(ctx context.Context, b *wire.Batch, shared *TeamRecords) error {
+func (c *Client) checkCanRetryForColleague(ctx context.Context, b *wire.Batch, shared *TeamRecords) error {
 	if shared == nil {
 		return fault.New(fault.Refused, wire.CodeForbidden, "only %s can retry the batch %s", b.Submitter, b.ID).
 			WithSteps(
@@ -125,9 +125,9 @@ func (c *Client) checkColleagueRetry(ctx context.Context, b *wire.Batch, shared 
 	return err
 }
 
-// teamSources returns the team's records that match an order in any round of the batch. It does not contact the depot
+// teamRetrySources returns the team's records that match an order in any round of the batch. It does not contact the depot
 // if the local records cover every order, so that users can retry their own batches while the depot is down.
-func (c *Client) teamSources(ctx context.Context, whole *FoundOrders, known retrySources, shared *TeamRecords) (team []*retrySource, err error) {
+func (c *Client) teamRetrySources(ctx context.Context, whole *FoundOrders, known retrySources, shared *TeamRecords) (team []*retrySource, err error) {
 	b := whole.Batch
 	unknown := func(o wire.OrderRecord) bool { return known.ofOrder(o) == nil }
 	if shared == nil || !slices.ContainsFunc(whole.Orders, unknown) {
@@ -138,20 +138,20 @@ func (c *Client) teamSources(ctx context.Context, whole *FoundOrders, known retr
 		if len(known.local) == 0 {
 			return nil, err
 		}
-		printFault(c.Progress, "cannot read the team's records", err)
+		printDepotError(c.Progress, "cannot read the team's records", err)
 	}
 
-	shelved := shared.recordsByDir[recordDir(shared.team, b.ID)]
+	shelved := shared.recordsByDir[teamRecordShelfDir(shared.team, b.ID)]
 	var ids []string
 	for _, m := range shelved {
-		if wire.IsOrderID(m.Order) {
-			ids = append(ids, m.Order)
+		if wire.IsOrderID(m.OrderID) {
+			ids = append(ids, m.OrderID)
 		}
 	}
 
 	var orders []wire.OrderRecord
 	for _, id := range slices.Compact(slices.Sorted(slices.Values(ids))) {
-		some, err := c.Results.Orders(ctx, wire.OrderFilter{ID: id})
+		some, err := c.Verified.Orders(ctx, wire.OrderFilter{ID: id})
 		if err != nil {
 			return nil, err
 		}
@@ -190,13 +190,13 @@ func (c *Client) fetchMatchingMachines(ctx context.Context, records []*retrySour
 // buildRetryJob builds the job that runs a record's command again on these machines. A machine that had no order in that
 // record must also match the selector by the team's signed labels, not just the plane's.
 func (c *Client) buildRetryJob(from *retrySource, machines []wire.MachineSortKey, opts RetryOptions, now time.Time) (job Job, err error) {
-	job = Job{FirstOrderID: from.FirstOrder, Work: from.Work, Files: from.files, Values: opts.Values, ExpiryChosen: opts.Window.ExpiresSet}
-	job.WindowChosen = opts.Window.DailySet
+	job = Job{FirstOrderID: from.FirstOrder, Work: from.Work, Files: from.files, Values: opts.Values, ExpiryChosen: opts.Timing.ExpiresSet}
+	job.WindowChosen = opts.Timing.DailyWindowSet
 	if err := opts.Values.CheckMatches(from.Submission); err != nil {
 		return job, err
 	}
 
-	if err := opts.Window.Apply(&job.Work, now); err != nil {
+	if err := opts.Timing.ParseInto(&job.Work, now); err != nil {
 		return job, err
 	}
 
@@ -207,25 +207,25 @@ func (c *Client) buildRetryJob(from *retrySource, machines []wire.MachineSortKey
 
 	var newcomers []*lookup.Machine
 	for i, m := range job.Machines {
-		if !from.hasOrder[m.ID] {
+		if !from.hasOrderByMachine[m.ID] {
 			newcomers = append(newcomers, &job.Machines[i])
 		}
 	}
 
-	err = lookup.SkipUnmatched(c.Plane, from.Filter.LabelSelector, newcomers)
+	err = lookup.SkipSignedLabelMismatches(c.Plane, from.Filter.LabelSelector, newcomers)
 	return job, err
 }
 
-// maxPerMachineQueries is the most machines for which LaterBatches sends one query each. Above it, one query for all orders
+// maxPerMachineQueries is the most machines for which MachinesByLaterBatch sends one query each. Above it, one query for all orders
 // is cheaper.
 const maxPerMachineQueries = 10
 
-// LaterBatches finds the batches that ran after b on the machines that a retry covers. Retrying b could overwrite their
+// MachinesByLaterBatch finds the batches that ran after b on the machines that a retry covers. Retrying b could overwrite their
 // work, so the user should be warned.
 //
 // Each key is a batch, as an ORDER argument. Its value names, in sorted order, the machines on which that batch was the
 // last to run.
-func (f *Finder) LaterBatches(ctx context.Context, b *wire.Batch, retry Request) (map[string][]string, error) {
+func (f *Finder) MachinesByLaterBatch(ctx context.Context, b *wire.Batch, retry Request) (map[string][]string, error) {
 	unseen := map[string]bool{}
 	var filters []wire.OrderFilter
 	for _, job := range retry.Jobs {
@@ -241,7 +241,7 @@ func (f *Finder) LaterBatches(ctx context.Context, b *wire.Batch, retry Request)
 
 	later := map[string][]string{}
 	for _, filter := range filters {
-		err := f.Results.EachOrder(ctx, filter, func(o wire.OrderRecord, _ int) error {
+		err := f.Verified.EachOrder(ctx, filter, func(o wire.OrderRecord, _ int) error {
 			own := o.Batch == b.ID && o.Submitter == b.Submitter
 			if unseen[o.Machine] && !own && !o.IsRelay && o.StartedAt != nil { // orders arrive newest first
 				delete(unseen, o.Machine)

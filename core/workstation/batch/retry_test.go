@@ -39,7 +39,7 @@ func (s shelfOnly) Shelf(string) depot.Shelf { return s.shelf }
 
 func TestRetryRefusesRecordOfRemovedKey(t *testing.T) { // R52
 	id := wire.NewMachineID()
-	record, fingerprint := signedRecord(t, 0, func(m *teamRecord) { m.Selected[0].ID = id })
+	record, fingerprint := signedRecord(t, 0, func(m *teamRecord) { m.SelectedMachines[0].ID = id })
 	public, _ := ssh.NewPublicKey(ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)).Public())
 
 	teamKey, err := depot.NewAgeKey()
@@ -58,14 +58,14 @@ func TestRetryRefusesRecordOfRemovedKey(t *testing.T) { // R52
 		json.NewEncoder(w).Encode(wire.Orders{Schema: wire.SchemaOrders, Orders: found.Orders})
 	})
 	member := teamWith(fingerprint, "")
-	member.People[0].Keys[0].Line = signerfile.FullAccessSigner(public).PublicKey
+	member.People[0].Keys[0].SignerLine = signerfile.FullAccessSigner(public).PublicKey
 
 	for want, team := range map[string]*teamdir.View{"": member, wire.OrderNotAllowed: teamWith("", fingerprint)} {
-		p := statetest.InTeam(t, wire.Machine{ID: id})
+		p := statetest.NewPlaneInTeam(t, wire.Machine{ID: id})
 		*p.Team() = *team
 		c := &Client{Finder: NewFinder(p, plane, discardedNotes{})}
-		c.CachedPerson = "dana"
-		c.Depot = &localstate.Depot{Storage: shelfOnly{shelf: oneRecord{sealed: sealed}}, Key: teamKey}
+		c.CachedCallerName = "dana"
+		c.Depot = &localstate.Depot{Storage: shelfOnly{shelf: oneRecord{sealed: sealed}}, DecryptionKey: teamKey}
 		retry, err := c.PlanRetry(t.Context(), &RetryScope{selected: found, wholeBatch: found}, RetryOptions{})
 		if fault.CodeOf(err) != want || (err == nil && len(retry.Request.Jobs) != 1) {
 			t.Errorf("got %+v, %v; want code %q", retry, err, want)

@@ -52,39 +52,39 @@ func (f *Finder) FindRetryScope(ctx context.Context, word string) (*RetryScope, 
 	return &RetryScope{selected: found, wholeBatch: whole}, nil
 }
 
-func wasWithdrawn(o wire.OrderRecord) bool {
+func wasCancelledByUser(o wire.OrderRecord) bool {
 	return !o.WasRetried && o.State == wire.OrderCancelled && o.Code == ""
 }
 
 // ShouldRetry reports whether a retry repeats the order.
 func (n *RetryScope) ShouldRetry(o wire.OrderRecord) bool {
-	return needsRetry(o) || (n.WithCancelled && wasWithdrawn(o))
+	return needsRetry(o) || (n.WithCancelled && wasCancelledByUser(o))
 }
 
 func needsRetry(o wire.OrderRecord) bool {
 	return !o.WasRetried && o.Code != wire.OrderMachineDeleted &&
-		(o.Failed() || NotBegunError(o) != nil || o.OutcomeLostInRestore() || o.Code == wire.OrderNotRun)
+		(o.Failed() || BatchFailedCancelError(o) != nil || o.OutcomeLostInRestore() || o.Code == wire.OrderNotRun)
 }
 
 // SkipsCancelled reports whether a retry leaves out orders that a user has cancelled.
 func (n *RetryScope) SkipsCancelled() bool {
-	return !n.WithCancelled && slices.ContainsFunc(n.Orders(), wasWithdrawn)
+	return !n.WithCancelled && slices.ContainsFunc(n.Orders(), wasCancelledByUser)
 }
 
 // retrySource is a local or team record from which a retry can take its command.
 type retrySource struct {
 	*Submission
-	files      LocalFiles      // only a local record has them
-	teamRecord *teamRecord     // nil for a local record
-	hasOrder   map[string]bool // Submission.Machines
+	files             LocalFiles      // only a local record has them
+	teamRecord        *teamRecord     // nil for a local record
+	hasOrderByMachine map[string]bool // Submission.OrderedMachines
 	// matchingMachines has the machines that match Submission.Filter now. It is empty unless the retry adds new machines.
 	matchingMachines []wire.MachineSortKey
 }
 
 func newRetrySource(s *Submission, files LocalFiles, team *teamRecord) *retrySource {
-	from := &retrySource{Submission: s, files: files, teamRecord: team, hasOrder: map[string]bool{}}
-	for _, id := range s.Machines {
-		from.hasOrder[id] = true
+	from := &retrySource{Submission: s, files: files, teamRecord: team, hasOrderByMachine: map[string]bool{}}
+	for _, id := range s.OrderedMachines {
+		from.hasOrderByMachine[id] = true
 	}
 	return from
 }
@@ -97,7 +97,7 @@ type retrySources struct {
 
 // all returns the records in increasing priority: the team's from oldest to newest, then the local ones.
 func (s retrySources) all() []*retrySource {
-	byAge := slices.SortedStableFunc(slices.Values(s.team), func(x, y *retrySource) int { return x.At.Compare(y.At) })
+	byAge := slices.SortedStableFunc(slices.Values(s.team), func(x, y *retrySource) int { return x.SubmittedAt.Compare(y.SubmittedAt) })
 	return append(byAge, s.local...)
 }
 
@@ -108,8 +108,8 @@ func (s retrySources) ofOrder(o wire.OrderRecord) *retrySource {
 	var latest *retrySource
 	for _, from := range slices.Backward(s.local) {
 		switch {
-		case !from.hasOrder[o.Machine]:
-		case from.Order == o.ID:
+		case !from.hasOrderByMachine[o.Machine]:
+		case from.OrderID == o.ID:
 			return from
 		case latest == nil:
 			latest = from
@@ -121,7 +121,7 @@ func (s retrySources) ofOrder(o wire.OrderRecord) *retrySource {
 	}
 
 	for _, from := range s.team {
-		if from.teamRecord.matchesOrder(o) {
+		if from.teamRecord.matchesOrderAndEvidence(o) {
 			return from
 		}
 	}
@@ -129,26 +129,26 @@ func (s retrySources) ofOrder(o wire.OrderRecord) *retrySource {
 	return nil
 }
 
-// retryChoice is the result of chooseRetry.
+// retryChoice is the result of chooseRetryMachines.
 type retryChoice struct {
-	machinesBySource map[*retrySource][]wire.MachineSortKey // sorted; no machine is there twice
-	existingTargets  map[string]bool                        // the machines that are in the batch
-	mayHaveRun       []string                               // the names of the machines on which the order may have run, sorted
+	machinesBySource  map[*retrySource][]wire.MachineSortKey // sorted; no machine is there twice
+	machinesInBatch   map[string]bool                        // the machines that are in the batch
+	skippedMayHaveRun []string                               // the names of the machines on which the order may have run, sorted
 }
 
-// chooseRetry picks the machines for the next round: those whose orders need a retry, those that were selected but
+// chooseRetryMachines picks the machines for the next round: those whose orders need a retry, those that were selected but
 // never got an order, and with --new, those that now match a selector. If several records list a machine, the latest
 // one provides its command.
-func chooseRetry(n *RetryScope, records retrySources) (retryChoice, error) {
-	choice := retryChoice{machinesBySource: map[*retrySource][]wire.MachineSortKey{}, existingTargets: map[string]bool{}}
+func chooseRetryMachines(n *RetryScope, records retrySources) (retryChoice, error) {
+	choice := retryChoice{machinesBySource: map[*retrySource][]wire.MachineSortKey{}, machinesInBatch: map[string]bool{}}
 	for _, o := range n.wholeBatch.Orders {
-		choice.existingTargets[o.Machine] = true
+		choice.machinesInBatch[o.Machine] = true
 	}
 
 	isWhole := n.selected.Batch != nil
 	for _, o := range n.Orders() {
 		if o.OutcomeLostInRestore() && isWhole { // the user must retry such an order explicitly, as MACHINE/ID
-			choice.mayHaveRun = append(choice.mayHaveRun, phrase.MachineNameOrID(o.MachineName, o.Machine))
+			choice.skippedMayHaveRun = append(choice.skippedMayHaveRun, phrase.MachineNameOrID(o.MachineName, o.Machine))
 			continue
 		}
 
@@ -168,14 +168,14 @@ func chooseRetry(n *RetryScope, records retrySources) (retryChoice, error) {
 		slices.SortFunc(machines, wire.MachineSortKey.Compare)
 	}
 
-	slices.SortFunc(choice.mayHaveRun, nameset.CompareNatural)
+	slices.SortFunc(choice.skippedMayHaveRun, nameset.CompareNatural)
 	return choice, nil
 }
 
 // addNewMachines adds machines that have no order in the batch yet. If "withMissed" is set, it first adds those that an
 // earlier round selected but could not send an order. It then adds those that newly match a record's selector.
 func (choice *retryChoice) addNewMachines(records []*retrySource, withMissed bool) {
-	taken := maps.Clone(choice.existingTargets)
+	taken := maps.Clone(choice.machinesInBatch)
 	add := func(from *retrySource, machines []wire.MachineSortKey) {
 		for _, m := range machines {
 			if !taken[m.ID] {
@@ -187,7 +187,7 @@ func (choice *retryChoice) addNewMachines(records []*retrySource, withMissed boo
 
 	for _, from := range slices.Backward(records) {
 		if withMissed {
-			add(from, from.Missed)
+			add(from, from.MissedMachines)
 		}
 	}
 

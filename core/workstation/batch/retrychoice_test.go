@@ -12,19 +12,19 @@ import (
 
 // localSource returns a local record with this name, for the orders "o" of these machines.
 func localSource(name string, machines ...string) *retrySource {
-	return newRetrySource(&Submission{FirstOrder: name, Order: "o", Machines: machines}, LocalFiles{}, nil)
+	return newRetrySource(&Submission{FirstOrder: name, OrderID: "o", OrderedMachines: machines}, LocalFiles{}, nil)
 }
 
 // teamSource is like localSource, for a record that says that it was signed this long before noon.
 func teamSource(name string, age time.Duration, machine string) *retrySource {
-	m := &teamRecord{digestByMachine: map[string]string{machine: "digest"}}
-	m.Submission = Submission{FirstOrder: name, Order: "o", At: noon.Add(-age), Machines: []string{machine}}
+	m := &teamRecord{orderDigestByMachine: map[string]string{machine: "digest"}}
+	m.Submission = Submission{FirstOrder: name, OrderID: "o", SubmittedAt: noon.Add(-age), OrderedMachines: []string{machine}}
 	return newRetrySource(&m.Submission, LocalFiles{}, m)
 }
 
 // chosen returns the choice as MACHINE=RECORD, and "?" before an unsure machine, or else the code of the error.
 func chosen(n *RetryScope, records retrySources) string {
-	choice, err := chooseRetry(n, records)
+	choice, err := chooseRetryMachines(n, records)
 	if err != nil {
 		return fault.CodeOf(err)
 	}
@@ -36,7 +36,7 @@ func chosen(n *RetryScope, records retrySources) string {
 		}
 	}
 
-	for _, name := range choice.mayHaveRun {
+	for _, name := range choice.skippedMayHaveRun {
 		words = append(words, "?"+name)
 	}
 
@@ -88,9 +88,9 @@ func TestWhichOrdersRetryRepeats(t *testing.T) {
 
 func TestWhichRecordRetryUses(t *testing.T) { // R52
 	otherRound := localSource("other", "a")
-	otherRound.Order = "o.r1"
+	otherRound.OrderID = "o.r1"
 	missing := localSource("missing", "a")
-	missing.Missed = []wire.MachineSortKey{{ID: "b"}}
+	missing.MissedMachines = []wire.MachineSortKey{{ID: "b"}}
 	selecting := func(name string) *retrySource {
 		from := localSource(name)
 		from.matchingMachines = []wire.MachineSortKey{{ID: "a"}, {ID: "b"}, {ID: "c"}}

@@ -11,13 +11,13 @@ import (
 
 func TestSecretsAreWithheldFromUnconfirmedMachine(t *testing.T) { // R7, R48
 	r := newResults(t)
-	r.must(r.plane.MachineKeys().SaveAudienceKey(r.machine, localstate.AudienceKey{Name: "web"}))
+	r.must(r.plane.MachineKeys().SaveAudienceKey(r.machine, localstate.AudienceKeyRecord{MachineName: "web"}))
 	each := func(EachReceiver) (*wire.PerMachineFile, error) { return new(wire.PerMachineFile), nil }
-	for flag, job := range map[string]*Job{"--env-file": {HasSecretEnv: true}, "--each": {Each: each}} {
+	for flag, job := range map[string]*Job{"--env-file": {HasSecretEnv: true}, "--each": {EachSource: each}} {
 		for label, want := range map[string]bool{"site": true, naming.UnconfirmedLabel: false} {
-			c := &Client{Finder: &Finder{Plane: r.plane}, AssumedLabels: map[string]map[string]string{r.machine: {label: "x"}}}
+			c := &Client{Finder: &Finder{Plane: r.plane}, PreviewLabelsByMachine: map[string]map[string]string{r.machine: {label: "x"}}}
 			po := &PendingOrder{Machine: lookup.Machine{ID: r.machine, Name: "web"}, job: job}
-			if err := c.addSecrets(po); (err == nil) != want {
+			if err := c.checkAndAttachSecrets(po); (err == nil) != want {
 				t.Errorf("%s, label %s: got %v", flag, label, err)
 			}
 		}

@@ -24,17 +24,17 @@ type Key interface {
 // hash tree, and this text is then leaf "leafIndex" of "tree". If tree is nil, the signature covers "text" alone.
 type signedText struct {
 	text      []byte
-	tree      *orderformat.BatchTree
+	hashTree  *orderformat.BatchTree
 	leafIndex int
 	signature []byte
 }
 
-// content returns the signed data to encrypt: the text, plus its proof of membership if it is part of a tree.
-func (s signedText) content() []byte {
-	if s.tree == nil {
+// textWithProof returns the signed data to encrypt: the text, plus its proof of membership if it is part of a tree.
+func (s signedText) textWithProof() []byte {
+	if s.hashTree == nil {
 		return s.text
 	}
-	return s.tree.LeafWithProof(s.leafIndex)
+	return s.hashTree.LeafWithProof(s.leafIndex)
 }
 
 // signOrders builds and signs the orders. One signature covers all agents that support batches, and each older agent
@@ -42,8 +42,8 @@ func (s signedText) content() []byte {
 func (p *Plan) signOrders(ctx context.Context, pending []*PendingOrder, now time.Time) error {
 	var together, alone []*PendingOrder
 	for _, po := range pending {
-		po.order = orderFor(po, p.request.Round, now)
-		if err := po.order.Check(); err != nil {
+		po.content = buildOrder(po, p.request.RetryRound, now)
+		if err := po.content.Check(); err != nil {
 			return fault.Usagef("%w", err)
 		}
 		if po.predatesBatches {
@@ -58,12 +58,12 @@ func (p *Plan) signOrders(ctx context.Context, pending []*PendingOrder, now time
 	}
 
 	c := p.client
-	touch, err := c.Key.NeedsTouch()
+	touch, err := c.SigningKey.NeedsTouch()
 	if err != nil {
 		return err
 	}
 
-	if err := p.setAuthorVariable(pending); err != nil {
+	if err := p.setAuthorEnvVar(pending); err != nil {
 		return err
 	}
 
@@ -73,7 +73,7 @@ func (p *Plan) signOrders(ctx context.Context, pending []*PendingOrder, now time
 	}
 
 	for _, po := range pending {
-		if po.signed.text, err = po.order.TextToSign(); err != nil {
+		if po.signed.text, err = po.content.TextToSign(); err != nil {
 			return fault.Usagef("%w", err)
 		}
 	}
@@ -85,7 +85,7 @@ func (p *Plan) signOrders(ctx context.Context, pending []*PendingOrder, now time
 		c.Progress.Notef(
 			"fleet: you will need to touch your security key %d times, because an older agent or plane requires a separate signature for each order", touches)
 	}
-	if err := c.signTogether(together, "the order for", touch, p.recordDrafts...); err != nil {
+	if err := c.signTogether(together, "the order for", touch, p.teamRecordDrafts...); err != nil {
 		return err
 	}
 
@@ -96,7 +96,7 @@ func (p *Plan) signOrders(ctx context.Context, pending []*PendingOrder, now time
 		if touch {
 			c.Progress.Notef("touch your security key to sign the order for %s", po.DisplayName())
 		}
-		if po.signed.signature, err = c.Key.Sign(po.signed.text, wire.NamespaceOrder); err != nil {
+		if po.signed.signature, err = c.SigningKey.Sign(po.signed.text, wire.NamespaceOrder); err != nil {
 			return err
 		}
 	}
@@ -133,13 +133,13 @@ func (c *Client) signTogether(pending []*PendingOrder, what string, touch bool, 
 		c.Progress.Notef("touch your security key to sign %s %s", what, phrase.CountWithNoun(len(pending), "machine", "machines"))
 	}
 
-	signature, err := c.Key.Sign(tree.MessageToSign(), wire.NamespaceBatch)
+	signature, err := c.SigningKey.Sign(tree.MessageToSign(), wire.NamespaceBatch)
 	if err != nil {
 		return err
 	}
 
 	for i, leaf := range leaves {
-		*leaf = signedText{tree: tree, leafIndex: i, signature: signature}
+		*leaf = signedText{hashTree: tree, leafIndex: i, signature: signature}
 	}
 
 	return nil

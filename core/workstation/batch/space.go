@@ -31,10 +31,10 @@ func (c *Client) DepotUsage(ctx context.Context) *depot.Usage {
 	return &usage
 }
 
-// makeRoomForFiles checks before uploading that a job's files can fit in the depot at all. If they would nearly fill it,
-// makeRoomForFiles deletes the files of finished batches. It finds those through the team's records, because a CI job in a
+// checkFitAndFreeSpace checks before uploading that a job's files can fit in the depot at all. If they would nearly fill it,
+// checkFitAndFreeSpace deletes the files of finished batches. It finds those through the team's records, because a CI job in a
 // fresh container has no local ones.
-func (c *Client) makeRoomForFiles(ctx context.Context, job *Job) error {
+func (c *Client) checkFitAndFreeSpace(ctx context.Context, job *Job) error {
 	measured, err := filearchive.Measure(job.Files.Paths())
 	size := measured.ContentBytes
 	if errors.Is(err, filearchive.ErrTooLarge) {
@@ -62,7 +62,7 @@ func (c *Client) makeRoomForFiles(ctx context.Context, job *Job) error {
 	}
 
 	if crowded && !c.DryRun {
-		if err := c.FreeTeamFiles(ctx, c.Depot); err != nil {
+		if err := c.FreeFinishedTeamUploads(ctx, c.Depot); err != nil {
 			c.Progress.Notef("fleet: cannot free space in the depot: %v", err)
 		}
 	}
@@ -79,7 +79,7 @@ func (c *Client) applicableQuotas(ctx context.Context) []depot.SpaceUsage {
 	}
 	spaces := []depot.SpaceUsage{usage.SpaceUsage}
 	for _, share := range usage.KeyShares {
-		if own, err := c.Key.PublicKey(); err == nil && share.KeyFingerprint == ssh.FingerprintSHA256(own) {
+		if own, err := c.SigningKey.PublicKey(); err == nil && share.KeyFingerprint == ssh.FingerprintSHA256(own) {
 			spaces = append(spaces, share.UsageWithDiskLimit())
 		}
 	}

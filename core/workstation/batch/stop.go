@@ -11,15 +11,15 @@ import (
 	"fleet.example/fleet/core/workstation/lookup"
 )
 
-// stopOrders asks machines to stop orders that they have already claimed, using one signature for all. machines[i] is
+// requestStops asks machines to stop orders that they have already claimed, using one signature for all. machines[i] is
 // the machine of orders[i].
 //
 // It returns one result per order, with either the plane's updated record or the reason why no request was sent. An
 // old agent or a missing encryption key affects only that machine's order.
-func (c *Client) stopOrders(ctx context.Context, machines []lookup.Machine, orders []wire.OrderRecord) ([]*PendingOrder, error) {
+func (c *Client) requestStops(ctx context.Context, machines []lookup.Machine, orders []wire.OrderRecord) ([]*PendingOrder, error) {
 	pending := make([]*PendingOrder, len(orders))
 	for i, o := range orders {
-		pending[i] = &PendingOrder{Machine: machines[i], Order: o}
+		pending[i] = &PendingOrder{Machine: machines[i], PlaneRecord: o}
 	}
 
 	p := &Plan{client: c, Pending: pending}
@@ -61,7 +61,7 @@ func (c *Client) stopOrders(ctx context.Context, machines []lookup.Machine, orde
 func (po *PendingOrder) stopRequest(now time.Time) *wire.OrderStop {
 	return &wire.OrderStop{
 		Schema:   wire.SchemaStopText,
-		OrderID:  po.Order.ID,
+		OrderID:  po.PlaneRecord.ID,
 		Machine:  po.ID,
 		Audience: po.audienceKey.Audience,
 		SignedAt: wire.HashedTime{Time: now},
@@ -81,7 +81,7 @@ func (c *Client) signStops(pending []*PendingOrder, now time.Time) error {
 		po.signed.text = text
 	}
 
-	touch, err := c.Key.NeedsTouch()
+	touch, err := c.SigningKey.NeedsTouch()
 	if err != nil {
 		return err
 	}
@@ -93,12 +93,12 @@ func (c *Client) sendStops(ctx context.Context, pending []*PendingOrder, now tim
 	stops := make([]wire.SealedStop, len(pending))
 	for i, po := range pending {
 		var err error
-		if stops[i], err = po.audienceKey.SealStop(po.stopRequest(now), po.signed.content(), po.signed.signature); err != nil {
+		if stops[i], err = po.audienceKey.SealStop(po.stopRequest(now), po.signed.textWithProof(), po.signed.signature); err != nil {
 			return err
 		}
 	}
 
-	results, err := c.Results.verifySubmitted(c.Client.SubmitOrderStops(ctx, stops))
+	results, err := c.Verified.verifySubmitted(c.Client.SubmitOrderStops(ctx, stops))
 	if err != nil {
 		return err
 	}
@@ -106,7 +106,7 @@ func (c *Client) sendStops(ctx context.Context, pending []*PendingOrder, now tim
 	for i, po := range pending {
 		po.Err = c.Client.ResultError(results[i])
 		if po.Err == nil {
-			po.Order = *results[i].Order
+			po.PlaneRecord = *results[i].Order
 		}
 	}
 

@@ -16,9 +16,9 @@ import (
 // Store holds this workstation's records, tickets and uploads for the batches that it submitted. The plane cannot read
 // orders, so fleet needs these records to show or retry a command. A Store is safe for concurrent use.
 type Store struct {
-	plane   *localstate.Plane
-	dirs    localstate.BatchDirs
-	tickets ticketIndex
+	plane       *localstate.Plane
+	dirs        localstate.BatchDirs
+	ticketCache ticketIndex
 }
 
 // NewStore returns the store in a plane's state.
@@ -32,7 +32,7 @@ type LocalRecord struct {
 	// the depot.
 	Files LocalFiles
 
-	file string // empty until the record is written
+	fileName string // empty until the record is written
 }
 
 // storedRecord is the on-disk form of a LocalRecord. It stores full local paths where Work.Files has only names.
@@ -62,10 +62,10 @@ func (r *LocalRecord) toStored() storedRecord {
 // of fleet copied paths from a colleague's record into the local one. Without the digest, that colleague could make a
 // retry upload any file from this workstation.
 func (stored *storedRecord) toLocalRecord(file string) *LocalRecord {
-	r := &LocalRecord{Submission: stored.Submission, file: file}
+	r := &LocalRecord{Submission: stored.Submission, fileName: file}
 	files := LocalFiles{stored.Work.Files}
 	r.Work = stored.Work.Work
-	r.Work.Files = files.Names()
+	r.Work.Files = files.BaseNames()
 	isRelative := func(path string) bool { return !filepath.IsAbs(path) }
 	if r.Work.FilesSHA256 != "" && !slices.ContainsFunc(files.Paths(), isRelative) {
 		r.Files = files
@@ -78,18 +78,18 @@ const recordPrefix = "batch."
 
 // saveRecord writes the record. A second call for the same record replaces it.
 func (s *Store) saveRecord(r *LocalRecord) error {
-	if r.file == "" {
-		r.file = recordPrefix + r.Batch + "." + rand.Text()
+	if r.fileName == "" {
+		r.fileName = recordPrefix + r.BatchID + "." + rand.Text()
 	}
-	return s.dirs.Records.WriteJSON(r.file, r.toStored())
+	return s.dirs.Records.WriteJSON(r.fileName, r.toStored())
 }
 
 // deleteRecord removes a record that saveRecord has written.
 func (s *Store) deleteRecord(r *LocalRecord) error {
-	if r.file == "" {
+	if r.fileName == "" {
 		return nil
 	}
-	return durable.Remove(s.dirs.Records.Path(r.file))
+	return durable.Remove(s.dirs.Records.Path(r.fileName))
 }
 
 // LocalRecords finds the local records of batches. It reads each file at most once, and skips files that it cannot
@@ -103,10 +103,10 @@ type LocalRecords struct {
 
 type submittedOrder struct{ submitter, machine, id string }
 
-// Records returns an index of the local records. It does not see records that are written later.
-func (s *Store) Records() *LocalRecords {
+// IndexRecords returns an index of the local records. It does not see records that are written later.
+func (s *Store) IndexRecords() *LocalRecords {
 	all := &LocalRecords{store: s, filesByBatch: map[string][]string{}, byBatch: map[string][]*LocalRecord{}, byOrder: map[submittedOrder]*LocalRecord{}}
-	for _, name := range s.dirs.Records.Files() {
+	for _, name := range s.dirs.Records.FileNames() {
 		rest, isRecord := strings.CutPrefix(name, recordPrefix)
 		if end := strings.LastIndexByte(rest, '.'); isRecord && end > 0 {
 			all.filesByBatch[rest[:end]] = append(all.filesByBatch[rest[:end]], name)
@@ -124,15 +124,15 @@ func (all *LocalRecords) OfBatch(batch string) []*LocalRecord {
 	var list []*LocalRecord
 	for _, name := range all.filesByBatch[batch] {
 		var s storedRecord
-		if durable.ReadJSON(all.store.dirs.Records.Path(name), &s) == nil && s.Batch == batch && len(s.Work.Argv) > 0 {
+		if durable.ReadJSON(all.store.dirs.Records.Path(name), &s) == nil && s.BatchID == batch && len(s.Work.Argv) > 0 {
 			list = append(list, s.toLocalRecord(name))
 		}
 	}
 
-	slices.SortFunc(list, func(a, b *LocalRecord) int { return a.At.Compare(b.At) })
+	slices.SortFunc(list, func(a, b *LocalRecord) int { return a.SubmittedAt.Compare(b.SubmittedAt) })
 	for _, s := range list {
-		for _, machine := range s.Machines {
-			all.byOrder[submittedOrder{s.Submitter, machine, s.Order}] = s
+		for _, machine := range s.OrderedMachines {
+			all.byOrder[submittedOrder{s.Submitter, machine, s.OrderID}] = s
 		}
 	}
 

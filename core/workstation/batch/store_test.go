@@ -25,18 +25,18 @@ func newStore(t *testing.T) *Store {
 
 func submissionOf(batch, machine string, argv []wire.Exact) *LocalRecord {
 	return &LocalRecord{Submission: Submission{
-		Batch:      batch,
-		Submitter:  "dana",
-		At:         time.Now(),
-		FirstOrder: batch,
-		Order:      batch,
-		Machines:   []string{machine},
-		Work:       orderspec.Work{Argv: argv},
+		BatchID:         batch,
+		Submitter:       "dana",
+		SubmittedAt:     time.Now(),
+		FirstOrder:      batch,
+		OrderID:         batch,
+		OrderedMachines: []string{machine},
+		Work:            orderspec.Work{Argv: argv},
 	}}
 }
 
 func commandOf(store *Store, machine, id string) []wire.Exact {
-	return store.Records().Command(wire.OrderRecord{Machine: machine, ID: id, Submitter: "dana"})
+	return store.IndexRecords().Command(wire.OrderRecord{Machine: machine, ID: id, Submitter: "dana"})
 }
 
 func TestEachMachineOfBatchHasItsOwnCommand(t *testing.T) {
@@ -52,7 +52,7 @@ func TestEachMachineOfBatchHasItsOwnCommand(t *testing.T) {
 		if got := commandOf(store, machine, "night.1"); !slices.Equal(got, []wire.Exact{program}) {
 			t.Errorf("got %q, want %q", got, program)
 		}
-		if got := store.Records().Command(wire.OrderRecord{Machine: machine, ID: "night.1", Submitter: "mo"}); got != nil {
+		if got := store.IndexRecords().Command(wire.OrderRecord{Machine: machine, ID: "night.1", Submitter: "mo"}); got != nil {
 			t.Errorf("the order of a colleague has the command %q", got)
 		}
 	}

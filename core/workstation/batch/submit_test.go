@@ -51,7 +51,7 @@ type notes struct{ bytes.Buffer }
 
 func (n *notes) Notef(format string, args ...any)    { fmt.Fprintf(n, format+"\n", args...) }
 func (n *notes) Verbosef(format string, args ...any) { n.Notef(format, args...) }
-func (n *notes) PrintFailures([]Target) bool         { return false }
+func (n *notes) PrintEarlyFailures([]Target) bool    { return false }
 
 // bench is a client with a fake plane. All machines have the same key for orders.
 type bench struct {
@@ -86,12 +86,12 @@ func newBench(t *testing.T, machines int) *bench {
 	t.Cleanup(client.Close)
 
 	b.machineKey = key
-	b.Client = &Client{Finder: NewFinder(plane, client, &b.notes), Key: &b.key}
+	b.Client = &Client{Finder: NewFinder(plane, client, &b.notes), SigningKey: &b.key}
 	audienceKey := orderformat.AudienceKey{Audience: strings.Repeat("a1", 32), EncryptionKey: key.Recipient()}
 	for i := range machines {
 		m := lookup.Machine{ID: wire.NewMachineID(), Name: fmt.Sprint("box", i)}
 		b.machines = append(b.machines, m)
-		if err := plane.MachineKeys().SaveAudienceKey(m.ID, localstate.AudienceKey{Value: audienceKey.String()}); err != nil {
+		if err := plane.MachineKeys().SaveAudienceKey(m.ID, localstate.AudienceKeyRecord{Value: audienceKey.String()}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -133,11 +133,11 @@ func (b *bench) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 func (b *bench) submit(t *testing.T, script string) (*Plan, error) {
 	work := orderspec.Work{Argv: []wire.Exact{"up.sh"}, Script: []byte(script), InTurn: true, Lifetime: time.Hour}
-	plan, err := b.Prepare(t.Context(), Request{Batch: "b", Jobs: []Job{{FirstOrderID: "b", Work: work, Machines: b.machines}}})
+	plan, err := b.Prepare(t.Context(), Request{BatchID: "b", Jobs: []Job{{FirstOrderID: "b", Work: work, Machines: b.machines}}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	return plan, plan.Send(t.Context())
+	return plan, plan.SignAndSubmit(t.Context())
 }
 
 func TestBatchIsSignedOnceAndOlderAgentsGetWhatTheyUnderstand(t *testing.T) {
@@ -172,7 +172,7 @@ func TestNothingIsSubmittedUnlessEverythingIsSigned(t *testing.T) {
 	b := newBench(t, 2)
 	b.older = []string{b.machines[1].ID}
 	b.key.untouched = 2
-	if _, err := b.submit(t, "true\n"); err == nil || len(b.parts) > 0 || len(b.Store.Records().OfBatch("b")) > 0 {
+	if _, err := b.submit(t, "true\n"); err == nil || len(b.parts) > 0 || len(b.Store.IndexRecords().OfBatch("b")) > 0 {
 		t.Errorf("%d requests after %v", len(b.parts), err)
 	}
 }
@@ -191,7 +191,7 @@ func TestLargeBatchIsSentInParts(t *testing.T) {
 				b.parts[0].Size != x.machines || b.largest > wire.MaxBatchRequestBytes {
 				t.Errorf("%d parts of at most %d bytes", len(b.parts), b.largest)
 			}
-			if records := b.Store.Records().OfBatch("b"); len(records) != 1 || len(records[0].Machines) != x.machines {
+			if records := b.Store.IndexRecords().OfBatch("b"); len(records) != 1 || len(records[0].OrderedMachines) != x.machines {
 				t.Errorf("%d local records", len(records))
 			}
 		})
@@ -214,8 +214,8 @@ func TestSubmissionThatIsCutOffSaysHowToCompleteIt(t *testing.T) {
 	}
 
 	// The plane may have the second part, but not the third.
-	if record := b.Store.Records().OfBatch("b")[0]; len(record.Machines) != 2*accepted || len(record.Missed) != 20-2*accepted {
-		t.Errorf("the record has %d machines and misses %d", len(record.Machines), len(record.Missed))
+	if record := b.Store.IndexRecords().OfBatch("b")[0]; len(record.OrderedMachines) != 2*accepted || len(record.MissedMachines) != 20-2*accepted {
+		t.Errorf("the record has %d machines and misses %d", len(record.OrderedMachines), len(record.MissedMachines))
 	}
 }
 
@@ -229,7 +229,7 @@ func TestWrappedScriptRunsWholeAndIsRemoved(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			var argv []string
-			for _, word := range WrappedScript([]byte(x.script), []wire.Exact{"up.sh", "it's"}) {
+			for _, word := range StdinScriptCommand([]byte(x.script), []wire.Exact{"up.sh", "it's"}) {
 				argv = append(argv, string(word))
 			}
 
@@ -253,7 +253,7 @@ func TestLongIDsStayValidAndDifferent(t *testing.T) {
 	for _, batch := range []string{"nightly", long + "a", long + "b"} {
 		for _, first := range []string{batch, orderspec.FirstOrderID(batch, "dana"), orderspec.FirstOrderID(batch, "mo")} {
 			for _, round := range []int{0, 1, 1000} {
-				id := orderspec.OrderID(first, round)
+				id := orderspec.OrderIDForRound(first, round)
 				if !wire.IsOrderID(id) || seen[id] {
 					t.Errorf("%q is invalid or taken", id)
 				}
@@ -266,10 +266,10 @@ func TestLongIDsStayValidAndDifferent(t *testing.T) {
 func TestRetryNeedsSameValues(t *testing.T) {
 	env := map[string]wire.Exact{"WORD": "hushed"}
 	input := []byte("hushed")
-	record := &Submission{Batch: "b"}
-	Values{env, input}.addDigests(record)
+	record := &Submission{BatchID: "b"}
+	SecretInputs{env, input}.storeDigestsIn(record)
 
-	for want, values := range map[string]Values{
+	for want, values := range map[string]SecretInputs{
 		"":                         {env, input},
 		"must set WORD; -i must":   {},
 		"did not set MORE":         {map[string]wire.Exact{"WORD": "hushed", "MORE": ""}, input},
@@ -281,7 +281,7 @@ func TestRetryNeedsSameValues(t *testing.T) {
 		}
 	}
 
-	if printed := fmt.Sprintf("%s %+v", Values{env, input}, Job{Values: Values{env, input}}); strings.Contains(printed, "hushed") {
+	if printed := fmt.Sprintf("%s %+v", SecretInputs{env, input}, Job{Values: SecretInputs{env, input}}); strings.Contains(printed, "hushed") {
 		t.Errorf("the values are printed: %s", printed)
 	}
 }
@@ -299,7 +299,7 @@ func TestWorkOfAnotherKeyReadsNoLocalFile(t *testing.T) { // R52, R53
 			t.Fatal(err)
 		}
 		// The plan has neither a plane nor a depot, so it cannot get as far as an upload.
-		if _, err := new(Plan).filesFor(t.Context(), nil, job, nil); fault.CodeOf(err) != "files_gone" {
+		if _, err := new(Plan).uploadOrReuseFiles(t.Context(), nil, job, nil); fault.CodeOf(err) != "files_gone" {
 			t.Errorf(`%s: filesFor(nil, job, nil): got %v, want code "files_gone"`, path, err)
 		}
 	}

@@ -14,12 +14,12 @@ type Target struct {
 	Order wire.OrderRecord
 	// Err is set if the machine has no order that can run. Order is then used only for JSON output.
 	Err error
-	// ErrPrinted is true if Printer.PrintFailures already printed Err.
+	// ErrPrinted is true if Printer.PrintEarlyFailures already printed Err.
 	ErrPrinted bool
-	// NoUpload is true if the machine will not upload its output to the depot.
-	NoUpload bool
-	// AlreadyStarted is true if this command resubmitted an order that had already started.
-	AlreadyStarted bool
+	// NoOutputUpload is true if the machine will not upload its output to the depot.
+	NoOutputUpload bool
+	// ResubmittedAfterStart is true if this command resubmitted an order that had already started.
+	ResubmittedAfterStart bool
 
 	responseLost bool
 }
@@ -32,9 +32,9 @@ func MayHaveRunError(o wire.OrderRecord) error {
 		WithSteps(remedy.Inspect("the plane will ask the machine at its next check-in; to see the result", "order", "show", name))
 }
 
-// NotBegunError returns an error if the plane cancelled the order because too many others in its batch failed, and nil
+// BatchFailedCancelError returns an error if the plane cancelled the order because too many others in its batch failed, and nil
 // otherwise.
-func NotBegunError(o wire.OrderRecord) error {
+func BatchFailedCancelError(o wire.OrderRecord) error {
 	if o.State != wire.OrderCancelled || o.Code != wire.OrderBatchFailed {
 		return nil
 	}

@@ -73,15 +73,15 @@ func createTeam(t *testing.T, p *localstate.Plane) (*Client, string) {
 	given := teamlist.Update{FirstListDigest: first.Digest, HeadDigest: first.Digest, Lists: []teamlist.SignedFile{first.File}}
 	must(os.WriteFile(filepath.Join(state, localstate.TeamListsFile), given.Format(), 0o600))
 
-	view := &teamdir.View{Chain: &teamdir.ChainView{Identity: first.Digest, Pin: first.Digest, Key: list.TeamAgeKey}}
-	view.List.Team = list.TeamID
-	must(p.Membership().Apply(t.Context(), dirs, view))
-	return &Client{Finder: &Finder{Plane: p}, Key: key, Depot: &localstate.Depot{Key: own}}, state
+	view := &teamdir.View{Chain: &teamdir.ChainView{IdentityDigest: first.Digest, CurrentListPin: first.Digest, TeamPublicKey: list.TeamAgeKey}}
+	view.MemberList.TeamID = list.TeamID
+	must(p.Membership().SetTeamAndMerge(t.Context(), dirs, view))
+	return &Client{Finder: &Finder{Plane: p}, SigningKey: key, Depot: &localstate.Depot{DecryptionKey: own}}, state
 }
 
 func TestOrderNamesMemberListAndAuthor(t *testing.T) { // R49, R51
 	p := &Plan{client: clientInTeam(t)}
-	po := &PendingOrder{job: &Job{Author: "SHA256:colleague"}}
+	po := &PendingOrder{job: &Job{AuthorFingerprint: "SHA256:colleague"}}
 	po.ID = wire.NewMachineID()
 	po.audienceKey.Audience = "audience"
 	po.audienceKey.EncryptionKey = "key"
@@ -92,19 +92,19 @@ func TestOrderNamesMemberListAndAuthor(t *testing.T) { // R49, R51
 		t.Fatal(err)
 	}
 
-	if po.memberLists == nil || po.memberLists.HeadDigest != p.client.Plane.Team().Chain.Pin {
+	if po.memberLists == nil || po.memberLists.HeadDigest != p.client.Plane.Team().Chain.CurrentListPin {
 		t.Errorf("got lists %v", po.memberLists)
 	}
-	if got := po.order.Env[wire.AuthorEnvVar]; got != "SHA256:colleague" {
+	if got := po.content.Env[wire.AuthorEnvVar]; got != "SHA256:colleague" {
 		t.Errorf("got author %q", got)
 	}
 }
 
 func TestOutputIsNotEncryptedForOutdatedTeam(t *testing.T) { // R46
 	c := clientInTeam(t)
-	for _, c.lacksMemberList = range []bool{false, true} {
-		if got := slices.Contains(c.outputReaders(), c.Plane.Team().Chain.Key); got == c.lacksMemberList {
-			t.Errorf("encrypted for the team = %t, want %t", got, !c.lacksMemberList)
+	for _, c.memberListOutdated = range []bool{false, true} {
+		if got := slices.Contains(c.outputRecipientKeys(), c.Plane.Team().Chain.TeamPublicKey); got == c.memberListOutdated {
+			t.Errorf("encrypted for the team = %t, want %t", got, !c.memberListOutdated)
 		}
 	}
 }
@@ -112,7 +112,7 @@ func TestOutputIsNotEncryptedForOutdatedTeam(t *testing.T) { // R46
 func TestWithheldListStopsOnlyWorkOfOthers(t *testing.T) { // R46
 	id := wire.NewMachineID()
 	key, _ := machinekey.Derive(secret.FromString("seed"), "one")
-	c, state := createTeam(t, statetest.InTeam(t, wire.Machine{ID: id}))
+	c, state := createTeam(t, statetest.NewPlaneInTeam(t, wire.Machine{ID: id}))
 	team := c.Plane.Team()
 	team.Chain.Carrier = teamlist.CarrierDepot
 	team.Settings = &teamdir.Settings{Depot: new(teamdir.Depot)}
@@ -122,8 +122,8 @@ func TestWithheldListStopsOnlyWorkOfOthers(t *testing.T) { // R46
 		t.Fatal(err)
 	}
 
-	for reported, refusal := range map[teamlist.Digest]string{team.Chain.Pin: "", teamlist.SignedFile("later").TextDigest(): "team_list_older"} {
-		report := wire.MachineSigners{TeamReport: &wire.TeamReport{TeamIdentity: string(team.Chain.Identity), MemberListDigest: string(reported), ListNumber: 2}}
+	for reported, refusal := range map[teamlist.Digest]string{team.Chain.CurrentListPin: "", teamlist.SignedFile("later").TextDigest(): "team_list_older"} {
+		report := wire.MachineSigners{TeamReport: &wire.TeamReport{TeamIdentity: string(team.Chain.IdentityDigest), MemberListDigest: string(reported), ListNumber: 2}}
 		report.TeamReport.Signature, _ = key.Sign(machinekey.Signers, id, report.TextToSign())
 		c.Client = statetest.ClientWithHandler(t, func(w http.ResponseWriter, _ *http.Request) {
 			found := wire.ResolvedWord{Word: id, Machine: wire.Machine{ID: id}, Signers: &report}
@@ -140,7 +140,7 @@ func TestWithheldListStopsOnlyWorkOfOthers(t *testing.T) { // R46
 			"colleague's command": {author: "SHA256:colleague", want: refusal},
 			"release":             {release: new(wire.ReleaseMark), want: refusal},
 		} {
-			to := &PendingOrder{job: &Job{Author: work.author}, order: &wire.Order{Release: work.release}}
+			to := &PendingOrder{job: &Job{AuthorFingerprint: work.author}, content: &wire.Order{Release: work.release}}
 			if err := (&Plan{client: c}).attachMemberLists(t.Context(), []*PendingOrder{to}); fault.CodeOf(err) != work.want {
 				t.Errorf("%s: got %v, want code %q", name, err, work.want)
 			}

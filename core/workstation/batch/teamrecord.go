@@ -35,21 +35,21 @@ import (
 type teamRecord struct {
 	Schema string `json:"schema"`
 	Team   string `json:"team"`
-	// In a stored record, Submission has no Submitter, Machines or Missed. parseRecord derives the last two from
+	// In a stored record, Submission has no Submitter, Machines or MissedMachines. parseAndVerifyRecord derives the last two from
 	// Selected.
 	Submission
-	ExpiresAt time.Time         `json:"expires_at"`
-	Selected  []selectedMachine `json:"selected"`
-	Upload    *sharedUpload     `json:"upload,omitempty"`
-	// Author is the key that wrote the command, if another key signed it (see wire.Order.AuthorFingerprint). Only an upgraded team
+	ExpiresAt        time.Time         `json:"expires_at"`
+	SelectedMachines []selectedMachine `json:"selected"`
+	Upload           *sharedUpload     `json:"upload,omitempty"`
+	// AuthorFingerprint is the key that wrote the command, if another key signed it (see wire.Order.AuthorFingerprint). Only an upgraded team
 	// records it, because older versions of fleet reject unknown fields.
-	Author string `json:"author,omitempty"`
+	AuthorFingerprint string `json:"author,omitempty"`
 
 	// The remaining fields are not stored. They are set when the record is read.
-	signerKey        string            // the fingerprint of the signer
-	digestByMachine  map[string]string // by machine
-	evidence         string            // see orderformat.EvidenceDigest
-	mismatchReported bool              // see warnOfFalseRecords
+	signerFingerprint    string            // the fingerprint of the signer
+	orderDigestByMachine map[string]string // by machine
+	expectedEvidence     string            // see orderformat.EvidenceDigest
+	mismatchReported     bool              // see warnOfFalseRecords
 }
 
 const schemaRecord = "fleet.batch-record/v1"
@@ -57,15 +57,15 @@ const schemaRecord = "fleet.batch-record/v1"
 // selectedMachine is a machine that the job selected, whether or not it got an order.
 type selectedMachine struct {
 	wire.MachineSortKey
-	Digest string `json:"digest,omitempty"` // see orderformat.ResultTicket; empty if the machine got no order
+	OrderDigest string `json:"digest,omitempty"` // see orderformat.ResultTicket; empty if the machine got no order
 }
 
 // sharedUpload holds what a colleague needs to reuse or delete a batch's uploaded files. See Upload for the fields.
 type sharedUpload struct {
-	Files wire.OrderFiles `json:"files"`
-	Until time.Time       `json:"until"`
-	Slot  string          `json:"slot,omitempty"`
-	Token string          `json:"token,omitempty"`
+	Files          wire.OrderFiles `json:"files"`
+	URLsValidUntil time.Time       `json:"until"`
+	Slot           string          `json:"slot,omitempty"`
+	DeleteToken    string          `json:"token,omitempty"`
 }
 
 // Format implements fmt.Formatter, because an upload contains secrets.
@@ -78,23 +78,23 @@ const (
 	uploadSuffix = ".files"
 )
 
-// recordDir returns the shelf directory that holds the records of all batches with this ID. The name is a keyed hash of
+// teamRecordShelfDir returns the shelf directory that holds the records of all batches with this ID. The name is a keyed hash of
 // the ID.
-func recordDir(v *teamdir.View, batch string) string {
-	h := hmac.New(sha256.New, []byte(v.Chain.Identity))
+func teamRecordShelfDir(v *teamdir.View, batch string) string {
+	h := hmac.New(sha256.New, []byte(v.Chain.IdentityDigest))
 	h.Write([]byte(batch))
 	return fmt.Sprintf("%s%x/", recordsDir, h.Sum(nil)[:16])
 }
 
 // sealRecord encrypts a signed record for the given public keys, and returns the file to store.
 func sealRecord(readers []string, s signedText) ([]byte, error) {
-	return depot.Seal(readers, bytes.Join([][]byte{s.content(), s.signature}, []byte{0}))
+	return depot.Seal(readers, bytes.Join([][]byte{s.textWithProof(), s.signature}, []byte{0}))
 }
 
 var errNoRecord = errors.New("it is not a batch record of this team")
 
-// parseRecord parses a decrypted record, and verifies that a current or former member signed it for this team.
-func parseRecord(v *teamdir.View, opened []byte) (*teamRecord, error) {
+// parseAndVerifyRecord parses a decrypted record, and verifies that a current or former member signed it for this team.
+func parseAndVerifyRecord(v *teamdir.View, opened []byte) (*teamRecord, error) {
 	leaf, signature, _ := bytes.Cut(opened, []byte{0})
 	text, message, err := orderformat.ParseLeaf(leaf)
 	if err != nil {
@@ -106,28 +106,28 @@ func parseRecord(v *teamdir.View, opened []byte) (*teamRecord, error) {
 		return nil, err
 	}
 
-	if holder, _ := v.KeyHolder(key); holder == nil && !v.List.IsFormerKey(key) {
+	if holder, _ := v.KeyHolder(key); holder == nil && !v.MemberList.IsFormerKey(key) {
 		return nil, fmt.Errorf("its signer %s is not in the team", key)
 	}
 
-	m := &teamRecord{signerKey: key, digestByMachine: map[string]string{}}
+	m := &teamRecord{signerFingerprint: key, orderDigestByMachine: map[string]string{}}
 	decoder := json.NewDecoder(bytes.NewReader(text))
 	decoder.DisallowUnknownFields() // a retry must not lose an option that this fleet does not know
-	if decoder.Decode(m) != nil || m.Schema != schemaRecord || m.Team != string(v.Chain.Identity) || len(m.Work.Argv) == 0 {
+	if decoder.Decode(m) != nil || m.Schema != schemaRecord || m.Team != string(v.Chain.IdentityDigest) || len(m.Work.Argv) == 0 {
 		return nil, errNoRecord
 	}
-	if !isUnconfined(v, key) { // a limited or removed key must not attribute its command to another key
-		m.Author = ""
+	if !mayRunAnyCommand(v, key) { // a limited or removed key must not attribute its command to another key
+		m.AuthorFingerprint = ""
 	}
 
-	m.evidence = orderformat.EvidenceDigest(message, key, m.sampleOrder())
-	m.Machines, m.Missed = nil, nil
-	for _, selected := range m.Selected {
-		if selected.Digest == "" {
-			m.Missed = append(m.Missed, selected.MachineSortKey)
+	m.expectedEvidence = orderformat.EvidenceDigest(message, key, m.sampleOrder())
+	m.OrderedMachines, m.MissedMachines = nil, nil
+	for _, selected := range m.SelectedMachines {
+		if selected.OrderDigest == "" {
+			m.MissedMachines = append(m.MissedMachines, selected.MachineSortKey)
 		} else {
-			m.Machines = append(m.Machines, selected.ID)
-			m.digestByMachine[selected.ID] = selected.Digest
+			m.OrderedMachines = append(m.OrderedMachines, selected.ID)
+			m.orderDigestByMachine[selected.ID] = selected.OrderDigest
 		}
 	}
 
@@ -143,7 +143,7 @@ func RecordExpiry(v *teamdir.View, key *depot.AgeKey, item depot.ShelfItem, file
 		return latest
 	}
 
-	record, err := parseRecord(v, opened)
+	record, err := parseAndVerifyRecord(v, opened)
 	if err != nil || record.ExpiresAt.After(latest) {
 		return latest
 	}
@@ -153,22 +153,22 @@ func RecordExpiry(v *teamdir.View, key *depot.AgeKey, item depot.ShelfItem, file
 // sampleOrder rebuilds an order from the record's command, so that it can be compared with the evidence that a machine
 // reports. Variable values and input are placeholders.
 func (m *teamRecord) sampleOrder() *wire.Order {
-	job := Job{Work: m.Work, Values: Values{Env: map[string]wire.Exact{}, Input: m.InputDigest}}
-	for _, name := range m.Variables {
+	job := Job{Work: m.Work, Values: SecretInputs{Env: map[string]wire.Exact{}, Stdin: m.InputDigest}}
+	for _, name := range m.EnvVariables {
 		job.Values.Env[name] = ""
 	}
-	return job.SampleOrder(m.At)
+	return job.SampleOrder(m.SubmittedAt)
 }
 
-// matchesOrder reports whether this is a true record of the order: it lists the order, and matches any evidence that the
+// matchesOrderAndEvidence reports whether this is a true record of the order: it lists the order, and matches any evidence that the
 // machine reported.
-func (m *teamRecord) matchesOrder(o wire.OrderRecord) bool {
-	return m.listsOrder(o) && (o.ResultProof.TeamRecordEvidence == "" || o.ResultProof.TeamRecordEvidence == m.evidence)
+func (m *teamRecord) matchesOrderAndEvidence(o wire.OrderRecord) bool {
+	return m.listsOrder(o) && (o.ResultProof.TeamRecordEvidence == "" || o.ResultProof.TeamRecordEvidence == m.expectedEvidence)
 }
 
-// listsOrder reports whether the record lists this order. Unlike matchesOrder, it does not check the machine's evidence.
+// listsOrder reports whether the record lists this order. Unlike matchesOrderAndEvidence, it does not check the machine's evidence.
 func (m *teamRecord) listsOrder(o wire.OrderRecord) bool {
-	digest, named := m.digestByMachine[o.Machine]
-	sameOrder := m.Batch == o.Batch && m.Order == o.ID && m.ExpiresAt.Equal(o.ExpiresAt.Time)
+	digest, named := m.orderDigestByMachine[o.Machine]
+	sameOrder := m.BatchID == o.Batch && m.OrderID == o.ID && m.ExpiresAt.Equal(o.ExpiresAt.Time)
 	return named && sameOrder && (o.ResultProof.OrderDigestPrefix == "" || o.ResultProof.OrderDigestPrefix == digest)
 }

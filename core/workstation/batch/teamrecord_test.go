@@ -21,8 +21,8 @@ var recordExpiry = time.Date(2027, 1, 2, 3, 4, 5, 0, time.UTC)
 
 // signedRecord returns the decrypted file of a record from the key with this seed, and the key's fingerprint.
 func signedRecord(t testing.TB, seed byte, change func(*teamRecord)) (opened []byte, fingerprint string) {
-	m := &teamRecord{Schema: schemaRecord, Team: "identity", ExpiresAt: recordExpiry, Selected: []selectedMachine{{wire.MachineSortKey{ID: "m1"}, "digest"}}}
-	m.Batch, m.Order = "b", "o"
+	m := &teamRecord{Schema: schemaRecord, Team: "identity", ExpiresAt: recordExpiry, SelectedMachines: []selectedMachine{{wire.MachineSortKey{ID: "m1"}, "digest"}}}
+	m.BatchID, m.OrderID = "b", "o"
 	m.Work.Argv = []wire.Exact{"true"}
 	change(m)
 	key, _ := ssh.NewSignerFromKey(ed25519.NewKeyFromSeed(bytes.Repeat([]byte{seed}, ed25519.SeedSize)))
@@ -38,8 +38,8 @@ func signedRecord(t testing.TB, seed byte, change func(*teamRecord)) (opened []b
 }
 
 func teamWith(present, former string) *teamdir.View {
-	v := &teamdir.View{Chain: &teamdir.ChainView{Identity: "identity"}, People: []teamdir.Person{{Name: "dana", Keys: []teamdir.Key{{Fingerprint: present}}}}}
-	v.List.FormerKeys = []teamlist.FormerKey{{MemberName: "ira", Fingerprint: former}}
+	v := &teamdir.View{Chain: &teamdir.ChainView{IdentityDigest: "identity"}, People: []teamdir.Person{{Name: "dana", Keys: []teamdir.Key{{Fingerprint: present}}}}}
+	v.MemberList.FormerKeys = []teamlist.FormerKey{{MemberName: "ira", Fingerprint: former}}
 	return v
 }
 
@@ -57,7 +57,7 @@ func TestTeamRecordNeedsKeyOfItsTeam(t *testing.T) { // R52
 		"present key": {byPresent, true}, "former key": {byFormer, true}, "stranger": {byStranger, false}, "other team": {otherTeam, false},
 		"other schema": {otherSchema, false}, "altered": {bytes.Replace(byPresent, []byte(`"true"`), []byte(`"halt"`), 1), false},
 	} {
-		if _, err := parseRecord(teamWith(present, former), c.file); (err == nil) != c.valid {
+		if _, err := parseAndVerifyRecord(teamWith(present, former), c.file); (err == nil) != c.valid {
 			t.Errorf("%s: parseRecord: got %v, want an error only for an invalid record", name, err)
 		}
 	}
@@ -65,7 +65,7 @@ func TestTeamRecordNeedsKeyOfItsTeam(t *testing.T) { // R52
 
 func TestTeamRecordSpeaksOnlyForItsOrders(t *testing.T) { // R52
 	file, key := signedRecord(t, 1, func(*teamRecord) {})
-	m, err := parseRecord(teamWith(key, ""), file)
+	m, err := parseAndVerifyRecord(teamWith(key, ""), file)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -80,8 +80,8 @@ func TestTeamRecordSpeaksOnlyForItsOrders(t *testing.T) { // R52
 	} {
 		o := wire.OrderRecord{Batch: "b", ID: "o", Machine: "m1", ExpiresAt: wire.Time{Time: recordExpiry}, ResultProof: wire.ResultProof{OrderDigestPrefix: "digest"}}
 		change(&o)
-		if m.matchesOrder(o) != (name == "same") {
-			t.Errorf("%s: got %t", name, m.matchesOrder(o))
+		if m.matchesOrderAndEvidence(o) != (name == "same") {
+			t.Errorf("%s: got %t", name, m.matchesOrderAndEvidence(o))
 		}
 	}
 }
@@ -109,7 +109,7 @@ func FuzzParseRecord(f *testing.F) {
 	f.Add(file)
 	f.Add(file[:len(file)/2])
 	f.Fuzz(func(t *testing.T, file []byte) {
-		if m, err := parseRecord(teamWith(key, ""), file); err == nil && m.Work.Argv[0] != "true" {
+		if m, err := parseAndVerifyRecord(teamWith(key, ""), file); err == nil && m.Work.Argv[0] != "true" {
 			t.Errorf("the key has not signed %q", m.Work.Argv)
 		}
 	})
@@ -136,18 +136,18 @@ func TestRecordIsBoundToOrderThatRan(t *testing.T) { // R52
 		"hidden input":     {file, wire.Order{Argv: same, Input: []byte("halt")}, false},
 		"hidden undo":      {file, wire.Order{Argv: same, Phases: &wire.OrderPhases{Undo: &wire.OrderScript{Content: []byte("halt")}}}, false},
 	} {
-		m, err := parseRecord(teamWith(key, ""), c.record)
+		m, err := parseAndVerifyRecord(teamWith(key, ""), c.record)
 		o := wire.OrderRecord{Batch: "b", ID: "o", Machine: "m1", ExpiresAt: wire.Time{Time: recordExpiry}}
 		o.ResultProof = wire.ResultProof{OrderDigestPrefix: "digest", TeamRecordEvidence: orderformat.EvidenceDigest(message, key, &c.ran)}
-		if err != nil || m.matchesOrder(o) != c.speaks {
+		if err != nil || m.matchesOrderAndEvidence(o) != c.speaks {
 			t.Errorf("%s: want speaks=%t: %v", name, c.speaks, err)
 		}
 	}
 }
 
 func TestRemovedKeyCannotNameAnotherAuthor(t *testing.T) { // R52
-	file, key := signedRecord(t, 1, func(m *teamRecord) { m.Author = "administrator" })
-	if m, err := parseRecord(teamWith("administrator", key), file); err != nil || m.authorKey() != key {
+	file, key := signedRecord(t, 1, func(m *teamRecord) { m.AuthorFingerprint = "administrator" })
+	if m, err := parseAndVerifyRecord(teamWith("administrator", key), file); err != nil || m.authorFingerprint() != key {
 		t.Errorf("want the signer as the author, got %+v, %v", m, err)
 	}
 }

@@ -29,14 +29,14 @@ const (
 // TeamRecords reads and caches the team's records of batches from the depot. It is not safe for concurrent use. A nil
 // *TeamRecords behaves as if there were no records.
 type TeamRecords struct {
-	progress      Printer
-	team          *teamdir.View
-	depot         *localstate.Depot
-	recordsByDir  map[string][]*teamRecord // by recordDir, the oldest first
-	bytesBySigner map[string]int           // bytes by signer; see maxLimitedKeyBytes
+	progress                Printer
+	team                    *teamdir.View
+	depot                   *localstate.Depot
+	recordsByDir            map[string][]*teamRecord // by teamRecordShelfDir, the oldest first
+	loadedBytesByLimitedKey map[string]int           // bytes by signer; see maxLimitedKeyBytes
 
 	missingKeyReported bool // the user was told that this workstation is missing the team's key
-	readFailed         bool // AnnotateOrders has reported an error
+	readFailed         bool // FillSignerAndCommand has reported an error
 }
 
 // TeamRecords returns a reader for the team's records in d. It returns nil if d is nil, or if the plane has no team
@@ -45,7 +45,7 @@ func (f *Finder) TeamRecords(d *localstate.Depot) *TeamRecords {
 	if !f.Plane.Team().Mode().HasChain() || d == nil {
 		return nil
 	}
-	return &TeamRecords{progress: f.Progress, team: f.Plane.Team(), depot: d, recordsByDir: map[string][]*teamRecord{}, bytesBySigner: map[string]int{}}
+	return &TeamRecords{progress: f.Progress, team: f.Plane.Team(), depot: d, recordsByDir: map[string][]*teamRecord{}, loadedBytesByLimitedKey: map[string]int{}}
 }
 
 // Close closes the connections to the depot.
@@ -55,13 +55,13 @@ func (m *TeamRecords) Close() {
 	}
 }
 
-func (m *TeamRecords) shelf() depot.Shelf { return m.depot.Shelf(string(m.team.Chain.Identity)) }
+func (m *TeamRecords) shelf() depot.Shelf { return m.depot.Shelf(string(m.team.Chain.IdentityDigest)) }
 
 // loadBatches reads the records of the batches with these IDs.
 func (m *TeamRecords) loadBatches(ctx context.Context, batches ...string) error {
 	var dirs []string
 	for _, batch := range batches {
-		dirs = append(dirs, recordDir(m.team, batch))
+		dirs = append(dirs, teamRecordShelfDir(m.team, batch))
 	}
 	return m.loadDirs(ctx, dirs)
 }
@@ -82,7 +82,7 @@ func (m *TeamRecords) loadDirs(ctx context.Context, dirs []string) error {
 
 	var found []listedRecord
 	err := depot.ReadMany(ctx, m.shelf(), dirs, func(item depot.ShelfItem, file []byte) {
-		if record, err := m.decryptRecord(file); err != nil {
+		if record, err := m.decryptAndVerify(file); err != nil {
 			m.reportRejectedRecord(err)
 		} else {
 			found = append(found, listedRecord{item, record})
@@ -111,23 +111,23 @@ func (m *TeamRecords) loadDirs(ctx context.Context, dirs []string) error {
 func (m *TeamRecords) ClearCache() {
 	if m != nil {
 		clear(m.recordsByDir)
-		clear(m.bytesBySigner)
+		clear(m.loadedBytesByLimitedKey)
 	}
 }
 
-func (m *TeamRecords) decryptRecord(file []byte) (*teamRecord, error) {
-	opened, err := m.depot.Key.Open(file)
+func (m *TeamRecords) decryptAndVerify(file []byte) (*teamRecord, error) {
+	opened, err := m.depot.DecryptionKey.Open(file)
 	if err != nil {
 		return nil, err
 	}
 
-	record, err := parseRecord(m.team, opened)
-	if err != nil || isUnconfined(m.team, record.signerKey) {
+	record, err := parseAndVerifyRecord(m.team, opened)
+	if err != nil || mayRunAnyCommand(m.team, record.signerFingerprint) {
 		return record, err
 	}
 
-	m.bytesBySigner[record.signerKey] += len(opened)
-	if m.bytesBySigner[record.signerKey] > maxLimitedKeyBytes {
+	m.loadedBytesByLimitedKey[record.signerFingerprint] += len(opened)
+	if m.loadedBytesByLimitedKey[record.signerFingerprint] > maxLimitedKeyBytes {
 		name, _ := m.signerName(record)
 		return nil, fmt.Errorf("the records of %s exceed %d MiB", name, maxLimitedKeyBytes>>20)
 	}
@@ -135,16 +135,16 @@ func (m *TeamRecords) decryptRecord(file []byte) (*teamRecord, error) {
 	return record, nil
 }
 
-// ReadFailed reports whether AnnotateOrders could not read all records.
+// ReadFailed reports whether FillSignerAndCommand could not read all records.
 func (m *TeamRecords) ReadFailed() bool { return m != nil && m.readFailed }
 
 func (m *TeamRecords) reportRejectedRecord(err error) {
 	switch {
-	case !errors.Is(err, depot.ErrNotRecipient) || m.depot.KeyAdvice == "":
+	case !errors.Is(err, depot.ErrNotRecipient) || m.depot.MissingTeamKeyHint == "":
 		m.progress.Notef("fleet: ignoring a record in the depot: %s", err)
 	case !m.missingKeyReported:
 		m.missingKeyReported = true
-		m.progress.Notef("fleet: cannot read the team's records: %s", m.depot.KeyAdvice)
+		m.progress.Notef("fleet: cannot read the team's records: %s", m.depot.MissingTeamKeyHint)
 	}
 }
 
@@ -153,8 +153,8 @@ func (m *TeamRecords) ofOrder(o wire.OrderRecord) *teamRecord {
 	if m == nil {
 		return nil
 	}
-	records := m.recordsByDir[recordDir(m.team, o.Batch)]
-	if i := slices.IndexFunc(records, func(candidate *teamRecord) bool { return candidate.matchesOrder(o) }); i >= 0 {
+	records := m.recordsByDir[teamRecordShelfDir(m.team, o.Batch)]
+	if i := slices.IndexFunc(records, func(candidate *teamRecord) bool { return candidate.matchesOrderAndEvidence(o) }); i >= 0 {
 		return records[i]
 	}
 	return nil
@@ -167,13 +167,13 @@ func (m *TeamRecords) ofOrders(orders []wire.OrderRecord) (records []*teamRecord
 			records = append(records, found)
 		}
 	}
-	slices.SortStableFunc(records, func(a, b *teamRecord) int { return a.At.Compare(b.At) })
+	slices.SortStableFunc(records, func(a, b *teamRecord) int { return a.SubmittedAt.Compare(b.SubmittedAt) })
 	return records
 }
 
-// AnnotateOrders fills in each order's Signer, and its Argv if that is missing, from the team's records. If the depot fails, it
+// FillSignerAndCommand fills in each order's Signer, and its Argv if that is missing, from the team's records. If the depot fails, it
 // prints a message, and later calls do nothing.
-func (m *TeamRecords) AnnotateOrders(ctx context.Context, orders []wire.OrderRecord) {
+func (m *TeamRecords) FillSignerAndCommand(ctx context.Context, orders []wire.OrderRecord) {
 	if m == nil || m.readFailed {
 		return
 	}
@@ -187,7 +187,7 @@ func (m *TeamRecords) AnnotateOrders(ctx context.Context, orders []wire.OrderRec
 
 	if err := m.loadBatches(ctx, batches...); err != nil {
 		m.readFailed = true
-		printFault(m.progress, "cannot read the team's records", err)
+		printDepotError(m.progress, "cannot read the team's records", err)
 	}
 
 	for i, o := range orders {
@@ -195,7 +195,7 @@ func (m *TeamRecords) AnnotateOrders(ctx context.Context, orders []wire.OrderRec
 			orders[i].SignerName, _ = m.signerName(found)
 			if len(o.Argv) == 0 {
 				orders[i].Argv = found.Work.Argv
-				orders[i].FetchPaths = found.Work.Fetch
+				orders[i].FetchPaths = found.Work.FetchPaths
 			}
 		} else {
 			m.warnOfFalseRecords(o)
@@ -206,7 +206,7 @@ func (m *TeamRecords) AnnotateOrders(ctx context.Context, orders []wire.OrderRec
 // warnOfFalseRecords warns about records that list this order but do not match what the machine says it ran. It reports
 // each record once.
 func (m *TeamRecords) warnOfFalseRecords(o wire.OrderRecord) {
-	for _, record := range m.recordsByDir[recordDir(m.team, o.Batch)] {
+	for _, record := range m.recordsByDir[teamRecordShelfDir(m.team, o.Batch)] {
 		if record.listsOrder(o) && !record.mismatchReported {
 			record.mismatchReported = true
 			name, _ := m.signerName(record)
@@ -217,19 +217,19 @@ func (m *TeamRecords) warnOfFalseRecords(o wire.OrderRecord) {
 
 // signerName returns the name of the member who has signed a record.
 func (m *TeamRecords) signerName(of *teamRecord) (name string, removed bool) {
-	if holder, _ := m.team.KeyHolder(of.signerKey); holder != nil {
+	if holder, _ := m.team.KeyHolder(of.signerFingerprint); holder != nil {
 		return holder.Name, false
 	}
-	for _, former := range m.team.List.FormerKeys {
-		if former.Fingerprint == of.signerKey {
+	for _, former := range m.team.MemberList.FormerKeys {
+		if former.Fingerprint == of.signerFingerprint {
 			name = former.MemberName
 		}
 	}
 	return name, true
 }
 
-// Records returns the team's records for these orders, for display. Call AnnotateOrders with the orders first.
-func (m *TeamRecords) Records(orders []wire.OrderRecord) (records []wire.BatchRecord) {
+// DisplayRecords returns the team's records for these orders, for display. Call FillSignerAndCommand with the orders first.
+func (m *TeamRecords) DisplayRecords(orders []wire.OrderRecord) (records []wire.BatchRecord) {
 	for _, found := range m.ofOrders(orders) {
 		r := found.toBatchRecord()
 		r.SignerName, r.KeyRemoved = m.signerName(found)
@@ -240,12 +240,12 @@ func (m *TeamRecords) Records(orders []wire.OrderRecord) (records []wire.BatchRe
 
 // toBatchRecord converts the record for display. The caller fills in the signer's name.
 func (m *teamRecord) toBatchRecord() wire.BatchRecord {
-	return wire.BatchRecord{OrderID: m.Order, KeyFingerprint: m.signerKey, SignedAt: wire.Time{Time: m.At}, Argv: m.Work.Argv,
-		OptionFlags: optionArgs(&m.Submission), SelectorFlags: selectorArgs(m.Filter), Scripts: scriptsOf(m.Work)}
+	return wire.BatchRecord{OrderID: m.OrderID, KeyFingerprint: m.signerFingerprint, SignedAt: wire.Time{Time: m.SubmittedAt}, Argv: m.Work.Argv,
+		OptionFlags: runFlagsOf(&m.Submission), SelectorFlags: selectorArgs(m.Filter), Scripts: scriptsOf(m.Work)}
 }
 
-// loadUploads reads the batches that have a record with an upload, and returns their IDs.
-func (m *TeamRecords) loadUploads(ctx context.Context) (batches []string, err error) {
+// loadBatchesWithUploads reads the batches that have a record with an upload, and returns their IDs.
+func (m *TeamRecords) loadBatchesWithUploads(ctx context.Context) (batches []string, err error) {
 	items, err := m.shelf().List(ctx, recordsDir)
 	if err != nil {
 		return nil, err
@@ -261,15 +261,15 @@ func (m *TeamRecords) loadUploads(ctx context.Context) (batches []string, err er
 	err = m.loadDirs(ctx, dirs)
 	for _, dir := range dirs {
 		for _, found := range m.recordsByDir[dir] {
-			batches = append(batches, found.Batch)
+			batches = append(batches, found.BatchID)
 		}
 	}
 
 	return slices.Compact(slices.Sorted(slices.Values(batches))), err
 }
 
-// printFault prints an error of the depot with its hint.
-func printFault(progress Printer, what string, err error) {
+// printDepotError prints an error of the depot with its hint.
+func printDepotError(progress Printer, what string, err error) {
 	f := fault.Of(localstate.WrapDepotError(err))
 	progress.Notef("fleet: %s", strings.TrimSuffix(fmt.Sprintf("%s: %s; %s", what, f.Msg, strings.ReplaceAll(f.Hint, "\n", "; ")), "; "))
 }

@@ -22,18 +22,18 @@ const (
 
 // recordDraft is a job's team record while it is being signed and uploaded.
 type recordDraft struct {
-	job       *Job
-	name      string
-	expiresAt time.Time
-	signed    signedText
-	stored    bool
+	job        *Job
+	objectName string
+	expiresAt  time.Time
+	signed     signedText
+	uploaded   bool
 }
 
-// extraFileLifetime returns how much longer than usual the depot must keep the files that a team's batch uploads. A
+// extraTeamUploadLifetime returns how much longer than usual the depot must keep the files that a team's batch uploads. A
 // colleague has no other copy of them, so they should stay for as long as the batch can be retried, which is
 // recordRetention after its orders expire. The result is smaller if the reservation would otherwise exceed
 // depot.MaxReservationLifetime.
-func (p *Plan) extraFileLifetime(expires time.Time) time.Duration {
+func (p *Plan) extraTeamUploadLifetime(expires time.Time) time.Duration {
 	uploads := slices.ContainsFunc(p.request.Jobs, func(j Job) bool { return len(j.Work.Files) > 0 && j.ReuseFiles == nil })
 	if !uploads || !p.client.Plane.Team().Mode().HasChain() {
 		return 0
@@ -52,41 +52,41 @@ func (p *Plan) draftTeamRecords(now time.Time) error {
 
 	for i := range p.request.Jobs {
 		job := &p.request.Jobs[i]
-		first := slices.IndexFunc(p.Pending, func(po *PendingOrder) bool { return po.job == job && po.order != nil && po.order.Depot != nil })
+		first := slices.IndexFunc(p.Pending, func(po *PendingOrder) bool { return po.job == job && po.content != nil && po.content.Depot != nil })
 		if first < 0 {
 			continue
 		}
 
-		m, err := p.teamRecordOf(job, p.Pending[first].order, now)
+		m, err := p.buildTeamRecord(job, p.Pending[first].content, now)
 		if err != nil {
 			return err
 		}
 
-		d := &recordDraft{job: job, name: recordDir(team, m.Batch) + strings.ToLower(rand.Text()), expiresAt: m.ExpiresAt.Add(recordRetention)}
+		d := &recordDraft{job: job, objectName: teamRecordShelfDir(team, m.BatchID) + strings.ToLower(rand.Text()), expiresAt: m.ExpiresAt.Add(recordRetention)}
 		if m.Upload != nil {
-			d.name += uploadSuffix
+			d.objectName += uploadSuffix
 		}
 
 		if d.signed.text, err = json.Marshal(m); err != nil {
 			return err
 		}
-		p.recordDrafts = append(p.recordDrafts, d)
+		p.teamRecordDrafts = append(p.teamRecordDrafts, d)
 	}
 
 	return nil
 }
 
-func (p *Plan) teamRecordOf(job *Job, sample *wire.Order, now time.Time) (*teamRecord, error) {
-	m := &teamRecord{Schema: schemaRecord, Team: string(p.client.Plane.Team().Chain.Identity), ExpiresAt: sample.ExpiresAt.Time, Upload: job.sharedUpload}
-	m.Submission = Submission{Batch: p.request.Batch, At: now, FirstOrder: job.FirstOrderID, Order: sample.ID, Filter: job.Filter, Work: job.Work}
+func (p *Plan) buildTeamRecord(job *Job, sample *wire.Order, now time.Time) (*teamRecord, error) {
+	m := &teamRecord{Schema: schemaRecord, Team: string(p.client.Plane.Team().Chain.IdentityDigest), ExpiresAt: sample.ExpiresAt.Time, Upload: job.reusedTeamUpload}
+	m.Submission = Submission{BatchID: p.request.BatchID, SubmittedAt: now, FirstOrder: job.FirstOrderID, OrderID: sample.ID, Filter: job.Filter, Work: job.Work}
 	if p.client.Plane.Team().Mode().IsUpgraded() {
-		m.Author = sample.AuthorFingerprint()
+		m.AuthorFingerprint = sample.AuthorFingerprint()
 	}
 
-	job.Values.addDigests(&m.Submission)
+	job.Values.storeDigestsIn(&m.Submission)
 	for _, sent := range p.uploads {
 		if sent.job == job {
-			m.Upload = &sharedUpload{Files: *sent.Files, Until: sent.Until, Slot: sent.Slot, Token: sent.Token}
+			m.Upload = &sharedUpload{Files: *sent.Files, URLsValidUntil: sent.URLsValidUntil, Slot: sent.Slot, DeleteToken: sent.DeleteToken}
 		}
 	}
 
@@ -96,43 +96,45 @@ func (p *Plan) teamRecordOf(job *Job, sample *wire.Order, now time.Time) (*teamR
 		}
 
 		selected := selectedMachine{MachineSortKey: wire.MachineSortKey{Name: po.Name, ID: po.ID}}
-		if po.order != nil {
-			ticket, err := po.audienceKey.ResultTicket(po.order, nil)
+		if po.content != nil {
+			ticket, err := po.audienceKey.ResultTicket(po.content, nil)
 			if err != nil {
 				return nil, err
 			}
-			selected.Digest = ticket.ContentDigest
+			selected.OrderDigest = ticket.ContentDigest
 		}
 
-		m.Selected = append(m.Selected, selected)
+		m.SelectedMachines = append(m.SelectedMachines, selected)
 	}
 
 	return m, nil
 }
 
-func (c *Client) shelf() depot.Shelf { return c.Depot.Shelf(string(c.Plane.Team().Chain.Identity)) }
+func (c *Client) teamShelf() depot.Shelf {
+	return c.Depot.Shelf(string(c.Plane.Team().Chain.IdentityDigest))
+}
 
 // storeTeamRecords uploads the signed records. It only prints a message on failure, because the orders work without
 // them.
 func (p *Plan) storeTeamRecords(ctx context.Context) {
 	c := p.client
-	if c.lacksMemberList {
+	if c.memberListOutdated {
 		return
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, recordStoreTimeout)
 	defer cancel()
 
-	for _, d := range p.recordDrafts {
-		file, err := sealRecord(c.outputReaders(), d.signed)
+	for _, d := range p.teamRecordDrafts {
+		file, err := sealRecord(c.outputRecipientKeys(), d.signed)
 		if err == nil {
-			err = c.shelf().Put(ctx, c.reservation, d.name, file, d.expiresAt)
+			err = c.teamShelf().Put(ctx, c.reservation, d.objectName, file, d.expiresAt)
 		}
 		if err != nil {
-			printFault(c.Progress, "your team cannot see or retry this batch's command", err)
+			printDepotError(c.Progress, "your team cannot see or retry this batch's command", err)
 			return
 		}
-		d.stored = true
+		d.uploaded = true
 	}
 }
 
@@ -141,12 +143,12 @@ func (p *Plan) storeTeamRecords(ctx context.Context) {
 func (p *Plan) deleteUnusedTeamRecords(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, depot.ReserveTimeout)
 	defer cancel()
-	for _, d := range p.recordDrafts {
+	for _, d := range p.teamRecordDrafts {
 		used := slices.ContainsFunc(p.Pending, func(po *PendingOrder) bool {
-			return po.job == d.job && po.order != nil && (po.responseLost || po.Order.ExpiresAt.Equal(po.order.ExpiresAt.Time))
+			return po.job == d.job && po.content != nil && (po.responseLost || po.PlaneRecord.ExpiresAt.Equal(po.content.ExpiresAt.Time))
 		})
-		if d.stored && !used {
-			p.client.shelf().Delete(ctx, p.client.reservation, d.name) // on an error, the record stays until it expires
+		if d.uploaded && !used {
+			p.client.teamShelf().Delete(ctx, p.client.reservation, d.objectName) // on an error, the record stays until it expires
 		}
 	}
 }

@@ -49,7 +49,7 @@ func (s watchedShelf) Put(context.Context, depot.Reservation, string, []byte, ti
 func TestRecordIsStoredBeforeOrdersAreSubmitted(t *testing.T) { // R52
 	b := newBench(t, 1)
 	member, _ := createTeam(t, b.Plane)
-	b.Key, b.Depot = member.Key, member.Depot
+	b.SigningKey, b.Depot = member.SigningKey, member.Depot
 
 	hasOrders := func() bool {
 		return slices.ContainsFunc(b.parts, func(part wire.BatchSubmission) bool { return len(part.Orders) > 0 })

@@ -11,18 +11,18 @@ import (
 	"fleet.example/fleet/core/workstation/batch/orderspec"
 )
 
-// orderFor returns the order for one machine, in a form that its agent understands.
-func orderFor(po *PendingOrder, round int, now time.Time) *wire.Order {
-	work := po.work()
-	o := work.Order(po.job.Values.Env, po.job.Values.Input, now)
-	o.ID = orderspec.OrderID(po.job.FirstOrderID, round)
+// buildOrder returns the order for one machine, in a form that its agent understands.
+func buildOrder(po *PendingOrder, round int, now time.Time) *wire.Order {
+	work := po.workWithLabelWindow()
+	o := work.BaseOrder(po.job.Values.Env, po.job.Values.Stdin, now)
+	o.ID = orderspec.OrderIDForRound(po.job.FirstOrderID, round)
 	o.Machine = po.ID
 	o.Audience = po.audienceKey.Audience
 	o.Recipient = po.audienceKey.EncryptionKey
 	o.InTurn = work.InTurn && !po.predatesBatches // an older agent does not know the field, so only the plane enforces the sequence
 	o.Each = po.perMachineFile
 	if po.predatesBatches && len(o.Script) > 0 {
-		o.Argv = WrappedScript(work.Script, work.Argv)
+		o.Argv = StdinScriptCommand(work.Script, work.Argv)
 		o.Input = work.Script
 		o.Script = nil
 	}
@@ -32,7 +32,7 @@ func orderFor(po *PendingOrder, round int, now time.Time) *wire.Order {
 
 // SampleOrder returns a stand-in order for the job, for checking against a key's limits (see orderspec.Work.SampleOrder).
 func (j *Job) SampleOrder(now time.Time) *wire.Order {
-	o := j.Work.SampleOrder(j.Values.Env, j.Values.Input, now)
+	o := j.Work.SampleOrder(j.Values.Env, j.Values.Stdin, now)
 	o.ID = j.FirstOrderID
 	return o
 }
@@ -47,21 +47,21 @@ func IsScriptWrapper(script string) bool {
 	return strings.HasPrefix(script, start) && strings.HasSuffix(script, end)
 }
 
-// WrappedScript returns a command that reads a script from standard input and runs it. It is used by fleet exec, and
+// StdinScriptCommand returns a command that reads a script from standard input and runs it. It is used by fleet exec, and
 // for agents that are too old for wire.Order.Script. argv holds the script's name and arguments.
 //
 // The command calls the script's interpreter explicitly, because the temporary directory may be mounted noexec.
-func WrappedScript(script []byte, argv []wire.Exact) []wire.Exact {
+func StdinScriptCommand(script []byte, argv []wire.Exact) []wire.Exact {
 	var quoted []string
-	for _, word := range interpreter(script) {
+	for _, word := range shebangArgv(script) {
 		quoted = append(quoted, "'"+strings.ReplaceAll(word, "'", `'\''`)+"'")
 	}
 	wrapper := fmt.Sprintf(scriptWrapper, strings.Join(quoted, " "))
 	return slices.Concat([]wire.Exact{"sh", "-c", wire.Exact(wrapper)}, argv)
 }
 
-// interpreter returns the program in a script's #! line, or sh. As on Linux, the rest of the line is one argument.
-func interpreter(script []byte) []string {
+// shebangArgv returns the program in a script's #! line, or sh. As on Linux, the rest of the line is one argument.
+func shebangArgv(script []byte) []string {
 	first, _, _ := bytes.Cut(script, []byte("\n"))
 	line, named := strings.CutPrefix(string(first), "#!")
 	line = strings.Trim(line, " \t")

@@ -19,9 +19,9 @@ import (
 // The file is named ORDER.RANDOM, after the order's ID rather than the batch's. The plane reports which batch an order
 // belongs to, and could otherwise hide a ticket by naming the wrong batch.
 type Tickets struct {
-	Order    string                              `json:"order"`
-	At       time.Time                           `json:"at"`
-	Machines map[string]orderformat.ResultTicket `json:"machines"`
+	OrderID     string                              `json:"order"`
+	SubmittedAt time.Time                           `json:"at"`
+	Machines    map[string]orderformat.ResultTicket `json:"machines"`
 }
 
 // ticketIndex caches tickets and local records, so that a command reads each file once. It is filled on demand, and the
@@ -35,16 +35,16 @@ type ticketIndex struct {
 
 // saveTickets writes a new file of tickets.
 func (s *Store) saveTickets(t *Tickets) error {
-	x := &s.tickets
+	x := &s.ticketCache
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	x.filesByOrder = nil
-	return s.dirs.Tickets.WriteJSON(t.Order+"."+rand.Text(), t)
+	return s.dirs.Tickets.WriteJSON(t.OrderID+"."+rand.Text(), t)
 }
 
 // ClearCache frees the memory of the tickets and records that were read to verify results.
 func (s *Store) ClearCache() {
-	x := &s.tickets
+	x := &s.ticketCache
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	x.filesByOrder = nil
@@ -72,20 +72,20 @@ func (s *Store) ticketsOf(machine, id string) (tickets []datedTicket) {
 		if len(tickets) > 0 && tickets[0].ContentDigest != ticket.ContentDigest {
 			tickets = nil
 		}
-		tickets = append(tickets, datedTicket{ticket, t.At})
+		tickets = append(tickets, datedTicket{ticket, t.SubmittedAt})
 	}
 	return tickets
 }
 
 func (s *Store) readTickets(id string) []*Tickets {
-	x := &s.tickets
+	x := &s.ticketCache
 	x.mu.Lock()
 	defer x.mu.Unlock()
 
 	if x.filesByOrder == nil {
 		x.filesByOrder = map[string][]string{}
 		x.ticketsByOrder = map[string][]*Tickets{}
-		for _, name := range s.dirs.Tickets.Files() {
+		for _, name := range s.dirs.Tickets.FileNames() {
 			of := strings.TrimSuffix(name, filepath.Ext(name))
 			x.filesByOrder[of] = append(x.filesByOrder[of], name)
 		}
@@ -93,13 +93,13 @@ func (s *Store) readTickets(id string) []*Tickets {
 
 	for _, name := range x.filesByOrder[id] {
 		t := new(Tickets)
-		if durable.ReadJSON(s.dirs.Tickets.Path(name), t) == nil && t.Order == id {
+		if durable.ReadJSON(s.dirs.Tickets.Path(name), t) == nil && t.OrderID == id {
 			x.ticketsByOrder[id] = append(x.ticketsByOrder[id], t)
 		}
 	}
 
 	delete(x.filesByOrder, id)
-	slices.SortFunc(x.ticketsByOrder[id], func(a, b *Tickets) int { return a.At.Compare(b.At) })
+	slices.SortFunc(x.ticketsByOrder[id], func(a, b *Tickets) int { return a.SubmittedAt.Compare(b.SubmittedAt) })
 	return slices.Clone(x.ticketsByOrder[id])
 }
 
@@ -116,17 +116,17 @@ func (s *Store) submittedAt(machine, batch, id string) (at time.Time) {
 		}
 	}
 
-	x := &s.tickets
+	x := &s.ticketCache
 	x.mu.Lock()
 	defer x.mu.Unlock()
 
 	if x.localRecords == nil {
-		x.localRecords = s.Records()
+		x.localRecords = s.IndexRecords()
 	}
 
 	for _, r := range x.localRecords.OfBatch(cmp.Or(batch, id)) {
-		if r.Order == id && slices.Contains(r.Machines, machine) {
-			at = r.At
+		if r.OrderID == id && slices.Contains(r.OrderedMachines, machine) {
+			at = r.SubmittedAt
 		}
 	}
 
@@ -139,33 +139,33 @@ func (p *Plan) saveTickets(pending []*PendingOrder, now time.Time) {
 	store := p.client.Store
 	byOrder := map[string]*Tickets{}
 	for _, po := range pending {
-		id := po.order.ID
-		if po.Order.ID == "" && (!po.responseLost || store.hasTicket(po.ID, id)) {
+		id := po.content.ID
+		if po.PlaneRecord.ID == "" && (!po.responseLost || store.hasTicket(po.ID, id)) {
 			continue
 		}
 
-		ticket, err := po.audienceKey.ResultTicket(po.order, po.signed.content())
+		ticket, err := po.audienceKey.ResultTicket(po.content, po.signed.textWithProof())
 		if err != nil {
 			po.Err = err
 			continue
 		}
 
-		if po.job.RollsBack {
+		if po.job.RollsBackAgent {
 			ticket.ChallengeSecret = ""
 		}
 		if byOrder[id] == nil {
-			byOrder[id] = &Tickets{Order: id, At: now, Machines: map[string]orderformat.ResultTicket{}}
+			byOrder[id] = &Tickets{OrderID: id, SubmittedAt: now, Machines: map[string]orderformat.ResultTicket{}}
 		}
 		byOrder[id].Machines[po.ID] = ticket
 	}
 
 	for _, tickets := range byOrder {
 		if err := store.saveTickets(tickets); err != nil {
-			p.client.Progress.Verbosef("cannot save the digests of this batch: %v", err) // writeRecord already warned about the disk
+			p.client.Progress.Verbosef("cannot save the digests of this batch: %v", err) // saveOrDeleteLocalRecord already warned about the disk
 		}
 	}
 
 	for _, po := range withoutError(pending) {
-		po.Err = store.verifyResult(&po.Order)
+		po.Err = store.interruptIfUnverified(&po.PlaneRecord)
 	}
 }

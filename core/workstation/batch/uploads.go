@@ -20,50 +20,50 @@ const uploadPrefix = "upload."
 
 // Upload is the local record of the files that this workstation has put into a depot for a batch.
 type Upload struct {
-	Batch string `json:"batch"`
-	// Submitter and Machines are set once the plane accepts orders that use the upload. Machines is the largest number
+	BatchID string `json:"batch"`
+	// Submitter and AcceptedMachinesCount are set once the plane accepts orders that use the upload. Machines is the largest number
 	// accepted in one submission. The files are kept unless the plane shows at least that many orders.
-	Submitter string    `json:"submitter,omitempty"`
-	Machines  int       `json:"machines,omitempty"`
-	Depot     string    `json:"depot"` // see localstate.Depot.Name
-	Until     time.Time `json:"until"` // when the URLs expire
-	// Slot and Token form the depot.DeleteToken that is needed to delete the files. They are empty for an S3 bucket.
-	Slot  string           `json:"slot,omitempty"`
-	Token string           `json:"token,omitempty"`
-	Files *wire.OrderFiles `json:"files,omitempty"` // nil until the upload is complete
+	Submitter             string    `json:"submitter,omitempty"`
+	AcceptedMachinesCount int       `json:"machines,omitempty"`
+	DepotName             string    `json:"depot"` // see localstate.Depot.RecordID
+	URLsValidUntil        time.Time `json:"until"` // when the URLs expire
+	// Slot and DeleteToken form the depot.DeleteToken that is needed to delete the files. They are empty for an S3 bucket.
+	Slot        string           `json:"slot,omitempty"`
+	DeleteToken string           `json:"token,omitempty"`
+	Files       *wire.OrderFiles `json:"files,omitempty"` // nil until the upload is complete
 
-	file string // empty until the record is written
+	recordFileName string // empty until the record is written
 }
 
 // Format implements fmt.Formatter, because the record contains secrets.
 func (Upload) Format(f fmt.State, _ rune) { fmt.Fprint(f, "[upload]") }
 
-// saveUpload writes the record. A second call for the same record replaces it.
-func (s *Store) saveUpload(u *Upload) error {
-	if u.file == "" {
-		u.file = uploadPrefix + rand.Text()
+// saveUploadRecord writes the record. A second call for the same record replaces it.
+func (s *Store) saveUploadRecord(u *Upload) error {
+	if u.recordFileName == "" {
+		u.recordFileName = uploadPrefix + rand.Text()
 	}
-	return s.dirs.Uploads.WriteJSON(u.file, u)
+	return s.dirs.Uploads.WriteJSON(u.recordFileName, u)
 }
 
-// deleteUpload removes a record.
-func (s *Store) deleteUpload(u *Upload) error {
-	if u.file == "" {
+// deleteUploadRecord removes a record.
+func (s *Store) deleteUploadRecord(u *Upload) error {
+	if u.recordFileName == "" {
 		return nil
 	}
-	return durable.Remove(s.dirs.Uploads.Path(u.file))
+	return durable.Remove(s.dirs.Uploads.Path(u.recordFileName))
 }
 
 // Uploads returns the records of this workstation's uploads to a depot. It deletes expired records, and skips
 // unreadable ones.
 func (s *Store) Uploads(d *localstate.Depot) (list []*Upload) {
-	for _, name := range s.dirs.Uploads.Files() {
-		u := &Upload{file: name}
+	for _, name := range s.dirs.Uploads.FileNames() {
+		u := &Upload{recordFileName: name}
 		switch {
-		case !strings.HasPrefix(u.file, uploadPrefix) || durable.ReadJSON(s.dirs.Uploads.Path(u.file), u) != nil:
-		case time.Now().After(u.Until):
-			s.deleteUpload(u) // the next call tries again
-		case u.Depot == d.Name():
+		case !strings.HasPrefix(u.recordFileName, uploadPrefix) || durable.ReadJSON(s.dirs.Uploads.Path(u.recordFileName), u) != nil:
+		case time.Now().After(u.URLsValidUntil):
+			s.deleteUploadRecord(u) // the next call tries again
+		case u.DepotName == d.RecordID():
 			list = append(list, u)
 		}
 	}

@@ -14,38 +14,38 @@ import (
 	"fleet.example/fleet/core/workstation/batch/orderspec"
 )
 
-// Values are the parts of an order that may be secrets. fleet never stores them.
-type Values struct {
+// SecretInputs are the parts of an order that may be secrets. fleet never stores them.
+type SecretInputs struct {
 	Env   map[string]wire.Exact
-	Input []byte
+	Stdin []byte
 }
 
 // Format implements fmt.Formatter, so that the values cannot be printed by mistake.
-func (Values) Format(f fmt.State, _ rune) { fmt.Fprint(f, "[values]") }
+func (SecretInputs) Format(f fmt.State, _ rune) { fmt.Fprint(f, "[values]") }
 
-// addDigests stores the variables' names in a record, with salted digests of their values and of standard input. A
+// storeDigestsIn stores the variables' names in a record, with salted digests of their values and of standard input. A
 // retry can then check that it was given the same values.
-func (v Values) addDigests(s *Submission) {
-	if len(v.Env) == 0 && len(v.Input) == 0 {
+func (v SecretInputs) storeDigestsIn(s *Submission) {
+	if len(v.Env) == 0 && len(v.Stdin) == 0 {
 		return
 	}
 	s.Salt = []byte(rand.Text())
-	s.Variables = slices.Sorted(maps.Keys(v.Env))
+	s.EnvVariables = slices.Sorted(maps.Keys(v.Env))
 	s.VariablesDigest = orderspec.SlowDigest(s.Salt, v.encodeEnv())
-	s.InputDigest = orderspec.SlowDigest(s.Salt, v.Input)
+	s.InputDigest = orderspec.SlowDigest(s.Salt, v.Stdin)
 }
 
 // CheckMatches returns a usage error unless these are the values of the recorded submission.
-func (v Values) CheckMatches(s *Submission) error {
+func (v SecretInputs) CheckMatches(s *Submission) error {
 	var missing, added []string
-	for _, name := range s.Variables {
+	for _, name := range s.EnvVariables {
 		if _, given := v.Env[name]; !given {
 			missing = append(missing, name)
 		}
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(v.Env)) {
-		if !slices.Contains(s.Variables, name) {
+		if !slices.Contains(s.EnvVariables, name) {
 			added = append(added, name)
 		}
 	}
@@ -61,11 +61,11 @@ func (v Values) CheckMatches(s *Submission) error {
 	}
 
 	switch {
-	case len(v.Input) == 0 && len(s.InputDigest) > 0:
+	case len(v.Stdin) == 0 && len(s.InputDigest) > 0:
 		problems = append(problems, "-i must pass the same standard input")
-	case len(v.Input) > 0 && len(s.InputDigest) == 0:
+	case len(v.Stdin) > 0 && len(s.InputDigest) == 0:
 		problems = append(problems, "the batch had no standard input")
-	case !bytes.Equal(orderspec.SlowDigest(s.Salt, v.Input), s.InputDigest):
+	case !bytes.Equal(orderspec.SlowDigest(s.Salt, v.Stdin), s.InputDigest):
 		problems = append(problems, "standard input differs")
 	}
 
@@ -73,13 +73,13 @@ func (v Values) CheckMatches(s *Submission) error {
 		return nil
 	}
 
-	return fault.Usagef("cannot repeat the batch %s: %s", s.Batch, strings.Join(problems, "; ")).
+	return fault.Usagef("cannot repeat the batch %s: %s", s.BatchID, strings.Join(problems, "; ")).
 		WithSteps(
 			remedy.Fix("fleet does not store variables or standard input, so you must supply the same ones when retrying; to change them, submit a new batch"))
 }
 
 // encodeEnv returns the variables as one text. Names and values contain no zero byte.
-func (v Values) encodeEnv() (text []byte) {
+func (v SecretInputs) encodeEnv() (text []byte) {
 	for _, name := range slices.Sorted(maps.Keys(v.Env)) {
 		text = fmt.Appendf(text, "%s=%s\x00", name, v.Env[name])
 	}

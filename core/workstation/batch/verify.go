@@ -6,13 +6,13 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// verifyResult checks the machine's signature on an order that the plane reports as done (R48). If a signature is
-// required but missing or invalid, the plane may have made the result up, so verifyResult changes the order's state to
+// interruptIfUnverified checks the machine's signature on an order that the plane reports as done (R48). If a signature is
+// required but missing or invalid, the plane may have made the result up, so interruptIfUnverified changes the order's state to
 // interrupted.
 //
 // If this workstation submitted the order and does not know the machine's signing key yet, it first learns the key from
 // the result.
-func (s *Store) verifyResult(o *wire.OrderRecord) error {
+func (s *Store) interruptIfUnverified(o *wire.OrderRecord) error {
 	if o.State != wire.OrderDone || o.Exit == nil {
 		return nil
 	}
@@ -22,18 +22,18 @@ func (s *Store) verifyResult(o *wire.OrderRecord) error {
 		return err
 	}
 
-	key, err := s.ResultSigningKey(o.Machine, o.Batch, o.ID)
+	key, err := s.RequiredResultKey(o.Machine, o.Batch, o.ID)
 	if err != nil || key == "" {
 		return err
 	}
 
 	signed := orderformat.Result{MachineID: o.Machine, OrderID: o.ID, ExitStatus: *o.Exit}.SignedBy(key, o.ResultProof)
 	if signed {
-		s.plane.MachineKeys().RequireResultProofs() // ignore a write error, which must not hide a valid result
+		s.plane.MachineKeys().MarkPlaneForwardsProofs() // ignore a write error, which must not hide a valid result
 	}
 
 	sameCommand := len(tickets) == 0 || tickets[0].ContentDigest == o.ResultProof.OrderDigestPrefix
-	oldPlane := o.ResultProof == wire.ResultProof{} && !s.plane.MachineKeys().RequiresResultProofs()
+	oldPlane := o.ResultProof == wire.ResultProof{} && !s.plane.MachineKeys().PlaneForwardsProofs()
 	if (signed && sameCommand) || oldPlane {
 		return nil
 	}
@@ -61,8 +61,8 @@ func (s *Store) learnSigningKey(o *wire.OrderRecord, tickets []datedTicket) erro
 	}
 
 	for _, t := range tickets {
-		if key := t.VouchedMachineKey(o.ResultProof); key != "" && t.submittedAt.After(record.Since) {
-			if err := s.plane.MachineKeys().RequireResultProofs(); err != nil {
+		if key := t.VouchedMachineKey(o.ResultProof); key != "" && t.submittedAt.After(record.KnownSince) {
+			if err := s.plane.MachineKeys().MarkPlaneForwardsProofs(); err != nil {
 				return err
 			}
 			return s.plane.MachineKeys().SaveSigningKey(o.Machine, key)
@@ -72,15 +72,15 @@ func (s *Store) learnSigningKey(o *wire.OrderRecord, tickets []datedTicket) erro
 	return nil
 }
 
-// ResultSigningKey returns the key with which the machine must have signed an order's result, or "" if no signature is
+// RequiredResultKey returns the key with which the machine must have signed an order's result, or "" if no signature is
 // required. None is required if the machine's key is unknown, or if this workstation submitted the order before it
 // learned the key, because an older agent may have run it.
-func (s *Store) ResultSigningKey(machine, batch, order string) (machinekey.Public, error) {
+func (s *Store) RequiredResultKey(machine, batch, order string) (machinekey.Public, error) {
 	record, err := s.plane.MachineKeys().SigningKeyRecord(machine)
 	if err != nil || record.Key == "" {
 		return "", err
 	}
-	if at := s.submittedAt(machine, batch, order); !at.IsZero() && at.Before(record.Since) {
+	if at := s.submittedAt(machine, batch, order); !at.IsZero() && at.Before(record.KnownSince) {
 		return "", nil
 	}
 	return record.Key, nil

@@ -34,7 +34,7 @@ func (r results) must(err error) {
 
 func (r results) submit(id string, in time.Duration) orderformat.ResultTicket {
 	ticket := orderformat.ResultTicket{ContentDigest: "digest of " + id, ChallengeSecret: "challenge of " + id}
-	r.must(r.saveTickets(&Tickets{Order: id, At: time.Now().Add(in), Machines: map[string]orderformat.ResultTicket{r.machine: ticket}}))
+	r.must(r.saveTickets(&Tickets{OrderID: id, SubmittedAt: time.Now().Add(in), Machines: map[string]orderformat.ResultTicket{r.machine: ticket}}))
 	return ticket
 }
 
@@ -47,7 +47,7 @@ func (r results) proof(key *machinekey.Key, id string, ticket orderformat.Result
 // believes reports whether the plane's claim of a success stands.
 func (r results) believes(id string, proof wire.ResultProof) bool {
 	o := wire.OrderRecord{Machine: r.machine, ID: id, Batch: "any", State: wire.OrderDone, Exit: new(0), ResultProof: proof}
-	r.must(r.verifyResult(&o))
+	r.must(r.interruptIfUnverified(&o))
 	return o.Succeeded()
 }
 
@@ -117,26 +117,26 @@ func TestKeyBindsLaterOrdersUntilAgentStopsSigning(t *testing.T) { // R39
 	machine := wire.NewMachineID()
 	key, _ := machinekey.Derive(secret.FromString("seed"), "one")
 	learn := func(id wire.Identity) {
-		if _, err := store.plane.MachineKeys().LearnAudienceKey(machine, id); err != nil {
+		if _, err := store.plane.MachineKeys().SaveReportedKeys(machine, id); err != nil {
 			t.Fatal(err)
 		}
 	}
 
 	expect := func(order string, want machinekey.Public) {
 		t.Helper()
-		if got, err := store.ResultSigningKey(machine, order, order); got != want || err != nil {
+		if got, err := store.RequiredResultKey(machine, order, order); got != want || err != nil {
 			t.Errorf("order %s needs %q, want %q: %v", order, got, want, err)
 		}
 	}
 
 	for order, from := range map[string]time.Duration{"earlier": -time.Hour, "later": time.Hour} {
 		s := &Submission{
-			Batch:      order,
-			Order:      order,
-			FirstOrder: order,
-			At:         time.Now().Add(from),
-			Machines:   []string{machine},
-			Work:       orderspec.Work{Argv: []wire.Exact{"true"}},
+			BatchID:         order,
+			OrderID:         order,
+			FirstOrder:      order,
+			SubmittedAt:     time.Now().Add(from),
+			OrderedMachines: []string{machine},
+			Work:            orderspec.Work{Argv: []wire.Exact{"true"}},
 		}
 		if err := store.saveRecord(&LocalRecord{Submission: *s}); err != nil {
 			t.Fatal(err)

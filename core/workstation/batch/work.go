@@ -16,23 +16,23 @@ import (
 // Submission describes one command that was submitted to some machines of a batch. It holds everything that a retry
 // needs, except local file paths, and the variable values and standard input, which may be secret.
 type Submission struct {
-	Batch     string    `json:"batch"`
-	Submitter string    `json:"submitter"`
-	At        time.Time `json:"at"`
-	// FirstOrder is the ID of the orders in the first round of the batch, and Order is their ID in this submission.
+	BatchID     string    `json:"batch"`
+	Submitter   string    `json:"submitter"`
+	SubmittedAt time.Time `json:"at"`
+	// FirstOrder is the ID of the orders in the first round of the batch, and OrderID is their ID in this submission.
 	FirstOrder string `json:"stem"`
-	Order      string `json:"order"`
-	// Machines holds the IDs of the machines whose orders the plane accepted, or may have accepted. Missed lists the
+	OrderID    string `json:"order"`
+	// OrderedMachines holds the IDs of the machines whose orders the plane accepted, or may have accepted. Missed lists the
 	// selected machines that got no order.
-	Machines []string              `json:"machines"`
-	Missed   []wire.MachineSortKey `json:"missed,omitempty"`
+	OrderedMachines []string              `json:"machines"`
+	MissedMachines  []wire.MachineSortKey `json:"missed,omitempty"`
 	// Filter selected the machines. It is empty for --all, and nil if the user named them.
 	Filter *wire.MachineFilter `json:"filter,omitempty"`
 	Work   orderspec.Work      `json:"work"`
 
-	// Variables has the names of the variables, sorted. The digests cover their values and standard input, and are
+	// EnvVariables has the names of the variables, sorted. The digests cover their values and standard input, and are
 	// empty if there are none.
-	Variables       []string `json:"variables,omitempty"`
+	EnvVariables    []string `json:"variables,omitempty"`
 	Salt            []byte   `json:"salt,omitempty"`
 	VariablesDigest []byte   `json:"variables_digest,omitempty"`
 	InputDigest     []byte   `json:"input_digest,omitempty"`
@@ -62,8 +62,8 @@ func (f LocalFiles) Paths() (paths []string) {
 	return paths
 }
 
-// Names returns the files' base names, for Work.Files.
-func (f LocalFiles) Names() (names []orderspec.FileName) {
+// BaseNames returns the files' base names, for Work.Files.
+func (f LocalFiles) BaseNames() (names []orderspec.FileName) {
 	for _, path := range f.paths {
 		names = append(names, orderspec.BaseName(path))
 	}

@@ -24,8 +24,8 @@ func (p *Plane) Admissions() Admissions { return Admissions{p} }
 type Admission struct{ SealSecret, PrivateAgeKey secret.Text }
 
 type admissionFile struct {
-	Secret string `json:"secret"`
-	Key    string `json:"key"`
+	Secret        string `json:"secret"`
+	PrivateAgeKey string `json:"key"`
 }
 
 const admissionDir = "admissions"
@@ -37,12 +37,12 @@ func (s Admissions) Get(machine string) (Admission, error) {
 	}
 	var f admissionFile
 	err := durable.ReadJSON(s.plane.filePath(admissionDir, machine), &f)
-	return Admission{secret.FromString(f.Secret), secret.FromString(f.Key)}, err
+	return Admission{secret.FromString(f.Secret), secret.FromString(f.PrivateAgeKey)}, err
 }
 
-// AwaitingKeyIDs returns the IDs of the machines that this workstation or a colleague admitted in advance, and whose own
+// MachinesAwaitingKey returns the IDs of the machines that this workstation or a colleague admitted in advance, and whose own
 // encryption key is not known here yet.
-func (s Admissions) AwaitingKeyIDs() []string {
+func (s Admissions) MachinesAwaitingKey() []string {
 	var ids []string
 	shared, _ := s.plane.TeamEntries().appliedEntries() // a later key lookup reports the error
 	for id, m := range shared {
@@ -50,7 +50,7 @@ func (s Admissions) AwaitingKeyIDs() []string {
 			ids = append(ids, id)
 		}
 	}
-	ids = append(ids, s.plane.machineIDsIn(admissionDir)...)
+	ids = append(ids, s.plane.machineIDsInSubdir(admissionDir)...)
 	slices.Sort(ids)
 	return slices.Compact(ids)
 }
@@ -59,24 +59,24 @@ func (s Admissions) AwaitingKeyIDs() []string {
 // form a chain.
 func (s Admissions) AreSharedWithTeam() bool { return Exists(s.plane.filePath(teamChainedFile)) }
 
-// QueueOneTimeKeys queues an admission's public one-time keys for the team, so that colleagues can send the machine
+// QueueOneTimeKeysForTeam queues an admission's public one-time keys for the team, so that colleagues can send the machine
 // orders before it has joined.
-func (s Admissions) QueueOneTimeKeys(machine string, keys join.PublicKeys) error {
-	return s.plane.Changes().queueForChainedTeam(TeamChange{Kind: ChangeJoin, Subject: machine, Value: keys.AudienceKey.String(), Key: keys.SigningKey})
+func (s Admissions) QueueOneTimeKeysForTeam(machine string, keys join.PublicKeys) error {
+	return s.plane.TeamChangeQueue().queueIfTeamHasChain(TeamChange{Kind: ChangeJoin, Subject: machine, Value: keys.AudienceKey.String(), JoinSigningKey: keys.SigningKey})
 }
 
-// OneTimeKeys returns the keys that this workstation or a colleague recorded with QueueOneTimeKeys, or the zero value.
+// OneTimeKeys returns the keys that this workstation or a colleague recorded with QueueOneTimeKeysForTeam, or the zero value.
 func (s Admissions) OneTimeKeys(machine string) (join.PublicKeys, error) {
 	shared, err := s.plane.TeamEntries().appliedEntries()
 	if err != nil {
 		return join.PublicKeys{}, err
 	}
-	change := TeamChange{Kind: ChangeJoin, Subject: machine, Value: shared[machine].JoinAudienceKey, Key: shared[machine].JoinKey}
+	change := TeamChange{Kind: ChangeJoin, Subject: machine, Value: shared[machine].JoinAudienceKey, JoinSigningKey: shared[machine].JoinSigningKey}
 	if err := durable.ReadJSON(s.plane.filePath(teamPendingDir, change.fileName()), &change); err != nil || change.Value == "" {
 		return join.PublicKeys{}, err
 	}
 	audienceKey, err := orderformat.ParseAudienceKey(change.Value)
-	return join.PublicKeys{AudienceKey: audienceKey, SigningKey: change.Key}, err
+	return join.PublicKeys{AudienceKey: audienceKey, SigningKey: change.JoinSigningKey}, err
 }
 
 // Save stores the secrets for a machine.
@@ -84,7 +84,7 @@ func (s Admissions) Save(machine string, a Admission) error {
 	if !wire.IsMachineID(machine) {
 		return fmt.Errorf("%q is not a machine ID", machine)
 	}
-	dir, err := s.plane.subdir(admissionDir)
+	dir, err := s.plane.ensureSubdir(admissionDir)
 	if err != nil {
 		return err
 	}

@@ -15,30 +15,30 @@ import (
 // it is approved. So if the plane's response is lost, this record is the only remaining copy of the machine's keys
 // (R7).
 type Approval struct {
-	Name string `json:"name,omitempty"`
+	MachineName string `json:"name,omitempty"`
 	// These fields are set if the machine booted from a disk image.
-	Request  []byte            `json:"request,omitempty"` // the machine's encrypted join request
-	Labels   map[string]string `json:"labels,omitempty"`
-	Replaces string            `json:"replaces,omitempty"` // the ID of the old machine
-	Moved    []string          `json:"moved,omitempty"`    // the keys of the labels that the old machine loses
+	SealedJoinRequest []byte            `json:"request,omitempty"` // the machine's encrypted join request
+	Labels            map[string]string `json:"labels,omitempty"`
+	ReplacesMachineID string            `json:"replaces,omitempty"` // the ID of the old machine
+	MovedLabelKeys    []string          `json:"moved,omitempty"`    // the keys of the labels that the old machine loses
 	// AudienceKey is the machine's encryption key, if the user approved it with the full code that the machine showed.
 	AudienceKey string `json:"address,omitempty"`
 }
 
 const approvalDir = "approvals"
 
-// BeginApproval stores a record under the public part of the machine's join code. "code" becomes the file name, so it
+// SavePendingApproval stores a record under the public part of the machine's join code. "code" becomes the file name, so it
 // must contain only letters and digits.
-func (s Admissions) BeginApproval(code string, a Approval) error {
-	dir, err := s.plane.subdir(approvalDir)
+func (s Admissions) SavePendingApproval(code string, a Approval) error {
+	dir, err := s.plane.ensureSubdir(approvalDir)
 	if err != nil {
 		return err
 	}
 	return writeJSON(filepath.Join(dir, code), a)
 }
 
-// EndApproval removes a record, if it exists.
-func (s Admissions) EndApproval(code string) error {
+// RemovePendingApproval removes a record, if it exists.
+func (s Admissions) RemovePendingApproval(code string) error {
 	return durable.Remove(s.plane.filePath(approvalDir, code))
 }
 

@@ -24,56 +24,56 @@ type MachineKeys struct{ plane *Plane }
 // MachineKeys returns the machine keys that are stored for this plane.
 func (p *Plane) MachineKeys() MachineKeys { return MachineKeys{p} }
 
-// AudienceKey is the stored form of what fleet needs to send a machine orders: its encryption key, and the audience
+// AudienceKeyRecord is the stored form of what fleet needs to send a machine orders: its encryption key, and the audience
 // that names the machine in a signed order. fleet never takes it on the plane's word, because the plane could
 // substitute its own key (R37). It may travel through the plane when a machine joins, but only protected by a secret
 // that the plane does not know.
 //
 // Each machine has its own file, because fleet reads the record on every connection and there may be thousands.
-type AudienceKey struct {
-	Name string `json:"name,omitempty"` // the name that the user or the team gave the machine; can be empty
+type AudienceKeyRecord struct {
+	MachineName string `json:"name,omitempty"` // the name that the user or the team gave the machine; can be empty
 	// Value is an orderformat.AudienceKey in string form. It is empty if the agent is too old to support orders.
-	Value   string `json:"value"`
-	Version string `json:"version,omitempty"` // the version of the agent that reported the key; empty if a user entered it
+	Value        string `json:"value"`
+	AgentVersion string `json:"version,omitempty"` // the version of the agent that reported the key; empty if a user entered it
 }
 
 const audienceKeyDir = "addresses"
 
 // AudienceKey returns a machine's encryption key from this workstation's own record, or else from the team's entry. The
 // Value field is empty if neither has it.
-func (s MachineKeys) AudienceKey(machine string) (a AudienceKey, err error) {
+func (s MachineKeys) AudienceKey(machine string) (a AudienceKeyRecord, err error) {
 	if !wire.IsMachineID(machine) {
 		return a, nil
 	}
-	if err := durable.ReadJSON(s.plane.filePath(audienceKeyDir, machine), &a); err != nil || (a.Value != "" && a.Name != "") {
+	if err := durable.ReadJSON(s.plane.filePath(audienceKeyDir, machine), &a); err != nil || (a.Value != "" && a.MachineName != "") {
 		return a, err
 	}
 	shared, err := s.plane.TeamEntries().appliedEntries()
-	a.Name = cmp.Or(a.Name, shared[machine].Name)
+	a.MachineName = cmp.Or(a.MachineName, shared[machine].Name)
 	a.Value = cmp.Or(a.Value, shared[machine].AudienceKey)
 	return a, err
 }
 
-// Name returns the name that the team or this workstation last gave a machine, or "". It does not look at links.
-func (s MachineKeys) Name(machine string) (string, error) {
+// MachineName returns the name that the team or this workstation last gave a machine, or "". It does not look at links.
+func (s MachineKeys) MachineName(machine string) (string, error) {
 	entry, err := s.plane.TeamEntries().Get(machine)
-	if entry.Name != "" && !s.plane.Changes().Has(TeamChange{Kind: ChangeName, Subject: machine}) {
+	if entry.Name != "" && !s.plane.TeamChangeQueue().Has(TeamChange{Kind: ChangeName, Subject: machine}) {
 		return entry.Name, nil
 	}
 
 	own, ownErr := s.AudienceKey(machine)
-	return own.Name, cmp.Or(err, ownErr)
+	return own.MachineName, cmp.Or(err, ownErr)
 }
 
-// FindWithAudienceKey looks up a machine by its exact name or ID, among those that have a local AudienceKey record or a team
-// entry. It sets only the Machine and Name fields of the result.
-func (s MachineKeys) FindWithAudienceKey(word string) (l Link, found bool, err error) {
-	x := &s.plane.audienceKeys
+// FindKnownMachine looks up a machine by its exact name or ID, among those that have a local AudienceKey record or a team
+// entry. It sets only the Machine and MachineName fields of the result.
+func (s MachineKeys) FindKnownMachine(word string) (l Link, found bool, err error) {
+	x := &s.plane.knownMachines
 	x.mu.Lock()
 	defer x.mu.Unlock()
 
 	if x.byIDOrName == nil {
-		all, err := s.readWithAudienceKey()
+		all, err := s.listKnownMachines()
 		if err != nil {
 			return l, false, err
 		}
@@ -87,14 +87,14 @@ func (s MachineKeys) FindWithAudienceKey(word string) (l Link, found bool, err e
 	return FindLink(x.byIDOrName[word], word, true)
 }
 
-// audienceKeyIndex caches the machines' names, so that a command that looks up many of them reads the AudienceKey files only
+// knownMachineIndex caches the machines' names, so that a command that looks up many of them reads the AudienceKey files only
 // once.
-type audienceKeyIndex struct {
+type knownMachineIndex struct {
 	mu         sync.Mutex
 	byIDOrName map[string][]Link // by ID and by name; nil until the records are read, and after a write
 }
 
-func (s MachineKeys) readWithAudienceKey() ([]Link, error) {
+func (s MachineKeys) listKnownMachines() ([]Link, error) {
 	files, err := os.ReadDir(s.plane.filePath(audienceKeyDir))
 	if err != nil && !os.IsNotExist(err) {
 		return nil, err
@@ -119,7 +119,7 @@ func (s MachineKeys) readWithAudienceKey() ([]Link, error) {
 		if err != nil {
 			return nil, err
 		}
-		all = append(all, Link{MachineID: id, MachineName: a.Name})
+		all = append(all, Link{MachineID: id, MachineName: a.MachineName})
 	}
 
 	return all, nil
@@ -127,7 +127,7 @@ func (s MachineKeys) readWithAudienceKey() ([]Link, error) {
 
 // SaveAudienceKey stores a machine's encryption key, and queues the change for the team. It does nothing if the record is
 // unchanged.
-func (s MachineKeys) SaveAudienceKey(machine string, a AudienceKey) error {
+func (s MachineKeys) SaveAudienceKey(machine string, a AudienceKeyRecord) error {
 	if !wire.IsMachineID(machine) {
 		return fmt.Errorf("%q is not a machine ID", machine)
 	}
@@ -137,8 +137,8 @@ func (s MachineKeys) SaveAudienceKey(machine string, a AudienceKey) error {
 		return nil
 	}
 
-	if a.Value != old.Value || a.Name != old.Name {
-		if err := s.plane.Changes().Queue(TeamChange{Kind: ChangeAudienceKey, Subject: machine}); err != nil {
+	if a.Value != old.Value || a.MachineName != old.MachineName {
+		if err := s.plane.TeamChangeQueue().Queue(TeamChange{Kind: ChangeAudienceKey, Subject: machine}); err != nil {
 			return err
 		}
 	}
@@ -146,32 +146,32 @@ func (s MachineKeys) SaveAudienceKey(machine string, a AudienceKey) error {
 	return s.writeAudienceKey(machine, a)
 }
 
-func (s MachineKeys) writeAudienceKey(machine string, a AudienceKey) error {
-	dir, err := s.plane.subdir(audienceKeyDir)
+func (s MachineKeys) writeAudienceKey(machine string, a AudienceKeyRecord) error {
+	dir, err := s.plane.ensureSubdir(audienceKeyDir)
 	if err != nil {
 		return err
 	}
 	err = writeJSON(filepath.Join(dir, machine), a)
-	s.plane.audienceKeys.mu.Lock()
-	defer s.plane.audienceKeys.mu.Unlock()
-	s.plane.audienceKeys.byIDOrName = nil
+	s.plane.knownMachines.mu.Lock()
+	defer s.plane.knownMachines.mu.Unlock()
+	s.plane.knownMachines.byIDOrName = nil
 	return err
 }
 
-// LearnAudienceKey stores the encryption key, signing key and agent version that a machine reported over a verified SSH
+// SaveReportedKeys stores the encryption key, signing key and agent version that a machine reported over a verified SSH
 // connection.
 //
 // An agent reports no encryption key if it is too old for orders, but also if it has only just started. So an empty key
 // replaces the stored one only when the agent's version has changed.
-func (s MachineKeys) LearnAudienceKey(machine string, id wire.Identity) (AudienceKey, error) {
+func (s MachineKeys) SaveReportedKeys(machine string, id wire.Identity) (AudienceKeyRecord, error) {
 	known, err := s.AudienceKey(machine)
 	if err != nil {
 		return known, err
 	}
 
 	value := orderformat.AudienceKeyString(id)
-	if value != "" || known.Version != id.AgentVersion {
-		known.Value, known.Version = value, id.AgentVersion
+	if value != "" || known.AgentVersion != id.AgentVersion {
+		known.Value, known.AgentVersion = value, id.AgentVersion
 	}
 
 	if value != "" {
@@ -207,9 +207,9 @@ func (s MachineKeys) copyAudienceKeys(from *Plane) error {
 	return cmp.Or(err, s.plane.Admissions().copyAdmissions(from))
 }
 
-// Forget removes the links, encryption keys and unused admissions of machines that were deleted at the plane.
-func (s MachineKeys) Forget(ctx context.Context, machines ...string) error {
-	if err := s.plane.Changes().queueForMachines(ChangeDeleted, machines); err != nil {
+// ForgetDeletedMachines removes the links, encryption keys and unused admissions of machines that were deleted at the plane.
+func (s MachineKeys) ForgetDeletedMachines(ctx context.Context, machines ...string) error {
+	if err := s.plane.TeamChangeQueue().queueForMachines(ChangeDeleted, machines); err != nil {
 		return err
 	}
 

@@ -26,8 +26,8 @@ func (p *Plane) BatchDirs() BatchDirs {
 // Path returns the path of a file. It is empty if the plane has no state directory.
 func (d BatchDir) Path(file string) string { return d.plane.filePath(d.name, file) }
 
-// Files returns the names of the files, or nothing if the directory cannot be read.
-func (d BatchDir) Files() (names []string) {
+// FileNames returns the names of the files, or nothing if the directory cannot be read.
+func (d BatchDir) FileNames() (names []string) {
 	files, _ := os.ReadDir(d.Path(""))
 	for _, file := range files {
 		names = append(names, file.Name())
@@ -37,7 +37,7 @@ func (d BatchDir) Files() (names []string) {
 
 // Create creates the directory if it is missing.
 func (d BatchDir) Create() error {
-	_, err := d.plane.subdir(d.name)
+	_, err := d.plane.ensureSubdir(d.name)
 	return err
 }
 
@@ -49,7 +49,7 @@ func (d BatchDir) WriteJSON(file string, v any) error {
 	return writeJSON(d.Path(file), v)
 }
 
-// Sweep applies these limits separately to a plane's Records and Tickets directories.
+// Prune applies these limits separately to a plane's Records and Tickets directories.
 const (
 	recordRetention = 30 * 24 * time.Hour // matches the plane's retention period for finished orders
 	maxRecordFiles  = 10_000

@@ -12,9 +12,9 @@ import (
 // workstation probes the bucket itself.
 const bucketFile = "depot-bucket.json"
 
-type bucketRecord struct {
-	Depot   string          `json:"depot"` // see Depot.Name
-	Uploads s3.UploadMethod `json:"uploads"`
+type uploadMethodCache struct {
+	DepotName string          `json:"depot"` // see DepotName.RecordID
+	Uploads   s3.UploadMethod `json:"uploads"`
 }
 
 // UploadMethod returns the method by which machines upload to the bucket. It is empty before DetectUploadMethod has succeeded, and
@@ -39,8 +39,8 @@ func (d *Depot) DetectUploadMethod(ctx context.Context, dirs Dirs, again bool) e
 		return err
 	}
 
-	var known bucketRecord
-	if !again && durable.ReadJSON(path, &known) == nil && known.Depot == d.Name() {
+	var known uploadMethodCache
+	if !again && durable.ReadJSON(path, &known) == nil && known.DepotName == d.RecordID() {
 		bucket.UploadMethod = known.Uploads
 		return nil
 	}
@@ -51,6 +51,6 @@ func (d *Depot) DetectUploadMethod(ctx context.Context, dirs Dirs, again bool) e
 	}
 
 	bucket.UploadMethod = uploads
-	writeJSON(path, bucketRecord{d.Name(), uploads}) // after a failure, the next command asks the bucket again
+	writeJSON(path, uploadMethodCache{d.RecordID(), uploads}) // after a failure, the next command asks the bucket again
 	return nil
 }

@@ -31,8 +31,8 @@ func (d Dirs) stateFile(name string) (string, error) {
 	return filepath.Join(dir, name), err
 }
 
-// Depot returns the depot that the user has chosen, or nil.
-func (d Dirs) Depot() (*depot.Location, error) {
+// ChosenDepot returns the depot that the user has chosen, or nil.
+func (d Dirs) ChosenDepot() (*depot.Location, error) {
 	path, err := d.stateFile(depotFile)
 	if errors.Is(err, errNoState) {
 		return nil, nil
@@ -63,9 +63,9 @@ func (d Dirs) ForgetDepot() error {
 	return durable.Remove(path)
 }
 
-// DepotKey returns this workstation's private age key, which decrypts its output in the depot. It creates the key on
+// LoadOrCreateDepotKey returns this workstation's private age key, which decrypts its output in the depot. It creates the key on
 // first use.
-func (d Dirs) DepotKey() (*depot.AgeKey, error) {
+func (d Dirs) LoadOrCreateDepotKey() (*depot.AgeKey, error) {
 	path, err := d.stateFile(depotKeyFile)
 	if err != nil {
 		return nil, err
@@ -98,19 +98,19 @@ func (d Dirs) DepotKey() (*depot.AgeKey, error) {
 // Depot is a connection to the chosen depot. The caller must close it.
 type Depot struct {
 	depot.Storage
-	Route depot.Route
-	Key   *depot.AgeKey
-	// KeyAdvice tells the user how to obtain the team's private key. It is empty if this workstation already has that
+	Route         depot.Route
+	DecryptionKey *depot.AgeKey
+	// MissingTeamKeyHint tells the user how to obtain the team's private key. It is empty if this workstation already has that
 	// key, or if there is no team key.
-	KeyAdvice string
+	MissingTeamKeyHint string
 
 	location depot.Location
 	client   *depot.Client
 	pass     *depot.Pass // nil without a team
 }
 
-// Name identifies the depot in local records.
-func (d *Depot) Name() string {
+// RecordID identifies the depot in local records.
+func (d *Depot) RecordID() string {
 	return strings.Join([]string{d.location.URL, d.location.Pin, d.location.Bucket, d.location.Prefix}, " ")
 }
 
@@ -146,7 +146,7 @@ func DepotUsage(ctx context.Context, d depot.BuiltIn, team *teamdir.View) (depot
 		return usage, err
 	}
 
-	reported, err := d.Usage(ctx, team.List.Team)
+	reported, err := d.Usage(ctx, team.MemberList.TeamID)
 	usage := reported
 	usage.KeyShares = nil
 	for _, share := range reported.KeyShares {
@@ -199,14 +199,14 @@ type DepotAccess struct {
 
 // OpenDepot returns a connection to a depot, which the caller must close. It does not connect yet.
 func OpenDepot(dirs Dirs, location depot.Location, access DepotAccess) (*Depot, error) {
-	key, err := dirs.DepotKey()
+	key, err := dirs.LoadOrCreateDepotKey()
 	if err != nil {
 		return nil, err
 	}
 
-	d := &Depot{Route: depot.Route{Proxy: proxy.FromEnv(dirs.Getenv)}, Key: key, location: location}
+	d := &Depot{Route: depot.Route{Proxy: proxy.FromEnv(dirs.Getenv)}, DecryptionKey: key, location: location}
 	if access.Team.Mode().HasChain() {
-		if err := d.loadTeamKeys(dirs, access.Team, access.SignPass); err != nil {
+		if err := d.loadTeamKeysAndPass(dirs, access.Team, access.SignPass); err != nil {
 			return nil, err
 		}
 	}

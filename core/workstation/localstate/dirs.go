@@ -16,20 +16,20 @@ import (
 	"fleet.example/fleet/core/text/printable"
 )
 
-// Dirs locates fleet's per-user directories. The methods State, Cache and Runtime also create the directory
+// Dirs locates fleet's per-user directories. The methods State, Cache and SocketDir also create the directory
 // that they return, with mode 0700.
 type Dirs struct {
 	Getenv func(string) string
 	UID    int
-	// Job is the invitation of the job that is running the command, or nil for a user. JobErr is set if the invitation
+	// JobInvitation is the invitation of the job that is running the command, or nil for a user. InvitationErr is set if the invitation
 	// could not be read. State then fails, because falling back to the account's state would let the job use its
 	// owner's login.
-	Job    *invitation.Invitation
-	JobErr error
+	JobInvitation *invitation.Invitation
+	InvitationErr error
 }
 
-// DirsOf returns the Dirs for the current user, with no Job. Commands should get their Dirs from the factory instead,
-// which sets Job.
+// DirsOf returns the Dirs for the current user, with no JobInvitation. Commands should get their Dirs from the factory instead,
+// which sets JobInvitation.
 func DirsOf(getenv func(string) string) Dirs { return Dirs{Getenv: getenv, UID: os.Getuid()} }
 
 func (d Dirs) home() string { return d.Getenv("HOME") }
@@ -66,11 +66,11 @@ func (d Dirs) Data() (string, error) {
 // State returns the state directory. A job that runs with an invitation gets a separate one from the account that it
 // runs under.
 func (d Dirs) State() (string, error) {
-	if d.JobErr != nil {
-		return "", d.JobErr
+	if d.InvitationErr != nil {
+		return "", d.InvitationErr
 	}
 	state, err := d.accountStateDir()
-	if err != nil || d.Job == nil {
+	if err != nil || d.JobInvitation == nil {
 		return state, err
 	}
 	return d.jobStateDir(state)
@@ -116,8 +116,8 @@ func (d Dirs) Cache() (string, error) {
 	return d.ensurePrivateDir(filepath.Join(h, "fleet"))
 }
 
-// Runtime returns the directory for sockets (see clipath.SocketDir).
-func (d Dirs) Runtime() (string, error) {
+// SocketDir returns the directory for sockets (see clipath.SocketDir).
+func (d Dirs) SocketDir() (string, error) {
 	dir, err := d.ensurePrivateDir(clipath.SocketDir(d.Getenv, d.UID))
 	if err != nil {
 		return "", fault.New(fault.Failure, "runtime_dir", "cannot use the directory for sockets: %w", err).
@@ -131,7 +131,7 @@ func (d Dirs) Runtime() (string, error) {
 func (d Dirs) ensurePrivateDir(dir string) (string, error) {
 	// Usually the directory exists. This fast path matters, because one command calls this method several
 	// times.
-	if err := d.checkOwned(dir); err == nil {
+	if err := d.checkPrivateDir(dir); err == nil {
 		return dir, nil
 	} else if !errors.Is(err, fs.ErrNotExist) {
 		return "", err
@@ -143,14 +143,14 @@ func (d Dirs) ensurePrivateDir(dir string) (string, error) {
 	if err := os.Mkdir(dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		return "", fmt.Errorf("cannot create %s: %w", dir, err)
 	}
-	if err := d.checkOwned(dir); err != nil {
+	if err := d.checkPrivateDir(dir); err != nil {
 		return "", err
 	}
 
 	return dir, nil
 }
 
-func (d Dirs) checkOwned(dir string) error {
+func (d Dirs) checkPrivateDir(dir string) error {
 	st, err := os.Lstat(dir)
 	if err != nil {
 		return err
@@ -175,8 +175,8 @@ func Exists(path string) bool {
 	return err == nil
 }
 
-// subdir returns a private subdirectory for this plane's state, creating it if necessary.
-func (p *Plane) subdir(name string) (string, error) {
+// ensureSubdir returns a private subdirectory for this plane's state, creating it if necessary.
+func (p *Plane) ensureSubdir(name string) (string, error) {
 	if p.noStateErr != nil {
 		return "", p.noStateErr
 	}

@@ -16,12 +16,12 @@ const formerNamesFile = "former-names.json"
 
 // FindByFormerName returns the link that had this name before a colleague renamed its machine. The result has that name.
 func (s Links) FindByFormerName(name string) (l Link, found bool) {
-	l, found, _ = s.Get(s.formerNames()[name]) // the caller has read the links
+	l, found, _ = s.Get(s.machineIDsByFormerName()[name]) // the caller has read the links
 	l.MachineName = name
 	return l, found
 }
 
-func (s Links) formerNames() (names map[string]string) {
+func (s Links) machineIDsByFormerName() (names map[string]string) {
 	durable.ReadJSON(s.plane.filePath(formerNamesFile), &names) // without the file, only current names work
 	return names
 }
@@ -36,11 +36,11 @@ func (s Links) saveFormerNames(machines []teamdir.Machine) error {
 		return err
 	}
 
-	before := s.formerNames()
+	before := s.machineIDsByFormerName()
 	names := map[string]string{}
 	maps.Copy(names, before)
 	for _, m := range machines {
-		if name := links.Links[m.ID].MachineName; name != "" && name != m.Name && !m.Deleted {
+		if name := links.LinksByID[m.ID].MachineName; name != "" && name != m.Name && !m.Deleted {
 			names[name] = m.ID
 		}
 	}

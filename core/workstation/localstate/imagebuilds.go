@@ -8,9 +8,9 @@ import (
 // ImageBuild holds the flags with which this workstation last built an image. They are stored locally because the
 // team's record of the image omits them.
 type ImageBuild struct {
-	OS   string `json:"os"`
-	Arch string `json:"arch"`
-	Out  string `json:"out"` // without the directory, which may be gone
+	OS          string `json:"os"`
+	Arch        string `json:"arch"`
+	OutFileName string `json:"out"` // without the directory, which may be gone
 }
 
 func (s Admissions) imageBuildFile(name string) string {

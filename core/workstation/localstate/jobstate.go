@@ -14,8 +14,8 @@ import (
 
 // jobStateDir returns the job's own state directory, which is inside the account's.
 func (d Dirs) jobStateDir(account string) (string, error) {
-	dir := filepath.Join(account, "jobs", d.Job.PrivateAgeKey.Digest().Hex()[:16], "fleet")
-	if !Exists(dir) && hasLegacyJobState(account, d.Job) {
+	dir := filepath.Join(account, "jobs", d.JobInvitation.PrivateAgeKey.Digest().Hex()[:16], "fleet")
+	if !Exists(dir) && hasLegacyJobState(account, d.JobInvitation) {
 		if err := copyLegacyJobState(account, dir); err != nil {
 			return "", fmt.Errorf("cannot copy the job's earlier state: %w", err)
 		}
@@ -49,7 +49,7 @@ func copyLegacyJobState(account, dir string) error {
 	}
 	defer rmtree.Remove(draft)
 
-	if err := copyInherited(account, draft); err != nil {
+	if err := copyInheritedStateTree(account, draft); err != nil {
 		return err
 	}
 	if err := os.Rename(draft, dir); !Exists(dir) { // another command of the job may have created it first
@@ -59,7 +59,7 @@ func copyLegacyJobState(account, dir string) error {
 	return nil
 }
 
-func copyInherited(from, to string) error {
+func copyInheritedStateTree(from, to string) error {
 	if err := os.MkdirAll(to, 0o700); err != nil {
 		return err
 	}
@@ -75,7 +75,7 @@ func copyInherited(from, to string) error {
 		switch {
 		case slices.Contains(uninheritedFiles, entry.Name()):
 		case entry.IsDir():
-			err = copyInherited(source, target)
+			err = copyInheritedStateTree(source, target)
 		case entry.Type().IsRegular():
 			err = copyStateFile(source, target)
 		}

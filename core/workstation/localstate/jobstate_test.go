@@ -27,7 +27,7 @@ func TestJobInheritsEarlierStateButNoLogin(t *testing.T) {
 			}
 		}
 
-		dirs.Job = job
+		dirs.JobInvitation = job
 		state, err := dirs.State()
 		if err != nil || Exists(filepath.Join(state, other)) != keeps || Exists(state+"/session") {
 			t.Errorf("beside %s, the job's state is %s: %v", other, state, err)

@@ -53,9 +53,9 @@ func (d Dirs) KnowsOtherPlane(url string) bool {
 	})
 }
 
-// ResolvePlaneURL returns the URL of the only known plane with this host name, or with this host and port. It returns any
+// ExpandKnownHostToURL returns the URL of the only known plane with this host name, or with this host and port. It returns any
 // other word unchanged.
-func (d Dirs) ResolvePlaneURL(word string) string {
+func (d Dirs) ExpandKnownHostToURL(word string) string {
 	if word == "" || strings.Contains(word, "://") {
 		return word
 	}
@@ -69,9 +69,9 @@ func (d Dirs) ResolvePlaneURL(word string) string {
 	return matches[0]
 }
 
-// AlternateTeamDir suggests a directory for this plane's team, when the path "taken" already holds another plane's team.
+// SuggestOtherTeamDir suggests a directory for this plane's team, when the path "taken" already holds another plane's team.
 // It appends the plane's host name to that path.
-func (p *Plane) AlternateTeamDir(taken string) string {
+func (p *Plane) SuggestOtherTeamDir(taken string) string {
 	host := strings.TrimSuffix(strings.TrimPrefix(p.URL(), "https://"), ":8443")
 	return taken + "-" + strings.NewReplacer(":", "-", "[", "", "]", "").Replace(host)
 }

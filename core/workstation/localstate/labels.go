@@ -6,7 +6,7 @@ import "fleet.example/fleet/core/protocol/wire"
 //
 // It does nothing if the team already has a machine with this ID. The plane assigns the ID, and a compromised plane
 // could return an existing machine's ID to get the labels signed for that machine.
-func (s Changes) QueueInitialLabels(machine string, labels map[string]string) error {
+func (s TeamChangeQueue) QueueInitialLabels(machine string, labels map[string]string) error {
 	if len(labels) == 0 || !wire.IsMachineID(machine) {
 		return nil
 	}
@@ -19,7 +19,7 @@ func (s Changes) QueueInitialLabels(machine string, labels map[string]string) er
 
 // QueueLabels queues a label change for the team. The user will sign it, so the labels must come from the user and never
 // from the plane (R48).
-func (s Changes) QueueLabels(machine string, req wire.LabelRequest) error {
+func (s TeamChangeQueue) QueueLabels(machine string, req wire.LabelRequest) error {
 	shared, err := s.plane.TeamEntries().appliedEntries()
 	if err != nil {
 		return err
@@ -28,7 +28,7 @@ func (s Changes) QueueLabels(machine string, req wire.LabelRequest) error {
 	signed := shared[machine].Labels
 	var changes []TeamChange
 	note := func(key, value string, set bool) {
-		change := TeamChange{Kind: ChangeLabel, Subject: machine, Name: key, Value: value, On: set}
+		change := TeamChange{Kind: ChangeLabel, Subject: machine, NameOrLabelKey: key, Value: value, On: set}
 		if was, has := signed[key]; has != set || was != value || s.Has(change) {
 			changes = append(changes, change)
 		}
@@ -44,5 +44,5 @@ func (s Changes) QueueLabels(machine string, req wire.LabelRequest) error {
 		note(key, value, true)
 	}
 
-	return s.queueForChainedTeam(changes...)
+	return s.queueIfTeamHasChain(changes...)
 }

@@ -25,14 +25,14 @@ func (p *Plane) Links() Links { return Links{p} }
 type Link = sshlink.Link
 
 type linkFile struct {
-	Links map[string]Link `json:"links"` // the key is the machine ID
+	LinksByID map[string]Link `json:"links"` // the key is the machine ID
 }
 
 // linkStore caches a plane's links in memory. All Plane values in one command share it, so links.json is parsed again
 // only when it changes.
 type linkStore struct {
-	writer linkWriter
-	file   durable.CachedJSON[linkIndex]
+	writer      linkWriter
+	cachedIndex durable.CachedJSON[linkIndex]
 }
 
 // linkIndex is the content of links.json, prepared for lookups. It must not be modified afterward.
@@ -41,27 +41,27 @@ type linkIndex struct {
 	sorted []Link // by name and ID
 }
 
-func (x *linkIndex) prepare() {
-	for id, l := range x.Links {
+func (x *linkIndex) repairAndSort() {
+	for id, l := range x.LinksByID {
 		if l.UsesSudo() { // older versions wrongly put root@ in the destination of a sudo link
 			l.Host = strings.TrimPrefix(l.Host, "root@")
-			x.Links[id] = l
+			x.LinksByID[id] = l
 		}
 	}
-	x.sorted = slices.SortedFunc(maps.Values(x.Links), func(a, b Link) int {
+	x.sorted = slices.SortedFunc(maps.Values(x.LinksByID), func(a, b Link) int {
 		return cmp.Or(strings.Compare(a.MachineName, b.MachineName), strings.Compare(a.MachineID, b.MachineID))
 	})
 }
 
 func (s Links) linkStore() *linkStore {
-	if s.plane.sharedLinks != nil {
-		return s.plane.sharedLinks
+	if s.plane.sharedLinkCache != nil {
+		return s.plane.sharedLinkCache
 	}
-	return &s.plane.ownLinks
+	return &s.plane.privateLinkCache
 }
 
 func (s Links) linkIndex() (linkIndex, error) {
-	return s.linkStore().file.ReadAndPrepare(s.plane.filePath("links.json"), (*linkIndex).prepare)
+	return s.linkStore().cachedIndex.ReadAndPrepare(s.plane.filePath("links.json"), (*linkIndex).repairAndSort)
 }
 
 // All returns all links, sorted by name and ID.
@@ -80,7 +80,7 @@ func (s Links) Find(word string, exact bool) (l Link, found bool, err error) {
 		return l, false, err
 	}
 
-	if l, found := x.Links[word]; found {
+	if l, found := x.LinksByID[word]; found {
 		return l, true, nil
 	}
 
@@ -100,7 +100,7 @@ func (s Links) Find(word string, exact bool) (l Link, found bool, err error) {
 // Get returns the link of a machine.
 func (s Links) Get(machine string) (l Link, found bool, err error) {
 	x, err := s.linkIndex()
-	l, found = x.Links[machine]
+	l, found = x.LinksByID[machine]
 	l.SSHArgs = slices.Clone(l.SSHArgs)
 	return l, found, err
 }
@@ -116,7 +116,7 @@ func (s Links) SaveAll(ctx context.Context, links []Link) error {
 		ids[i] = l.MachineID
 	}
 
-	if err := s.plane.Changes().queueForMachines(ChangeLink, ids); err != nil {
+	if err := s.plane.TeamChangeQueue().queueForMachines(ChangeLink, ids); err != nil {
 		return err
 	}
 
@@ -230,19 +230,19 @@ func (s Links) Has(machine string) bool {
 	return found
 }
 
-// AddIdentityFile adds an SSH key file to every link that already specifies keys with -i.
-func (s Links) AddIdentityFile(ctx context.Context, file string) error {
+// AddKeyToLinksWithKeys adds an SSH key file to every link that already specifies keys with -i.
+func (s Links) AddKeyToLinksWithKeys(ctx context.Context, file string) error {
 	return s.updateLinks(ctx, func(links map[string]Link) {
 		for id, l := range links {
-			l.SSHArgs = WithIdentityFile(l.SSHArgs, file)
+			l.SSHArgs = ExtendIdentityFlags(l.SSHArgs, file)
 			links[id] = l
 		}
 	})
 }
 
-// WithIdentityFile adds a key file to ssh flags that already contain -i. It leaves other flags unchanged, because the
+// ExtendIdentityFlags adds a key file to ssh flags that already contain -i. It leaves other flags unchanged, because the
 // user's SSH configuration then chooses the key.
-func WithIdentityFile(args []string, file string) []string {
+func ExtendIdentityFlags(args []string, file string) []string {
 	flags, err := sshconfig.ParseFlags(args)
 	if err != nil || len(flags.IdentityFiles) == 0 || slices.Contains(flags.IdentityFiles, file) {
 		return args

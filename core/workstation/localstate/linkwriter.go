@@ -49,14 +49,14 @@ func (s Links) updateLinks(ctx context.Context, change func(map[string]Link)) er
 func (s Links) writeLinks(ctx context.Context, changes []*linkChange) error {
 	var f linkFile
 	err := s.plane.updateJSON(ctx, "links.json", &f, func() error {
-		if f.Links == nil {
-			f.Links = map[string]Link{}
+		if f.LinksByID == nil {
+			f.LinksByID = map[string]Link{}
 		}
-		before := maps.Clone(f.Links)
+		before := maps.Clone(f.LinksByID)
 		for _, c := range changes {
-			c.apply(f.Links)
+			c.apply(f.LinksByID)
 		}
-		if reflect.DeepEqual(before, f.Links) {
+		if reflect.DeepEqual(before, f.LinksByID) {
 			return errUnchanged
 		}
 		return nil

@@ -37,18 +37,18 @@ func (s Login) HasLimitedKey() bool {
 // Save stores a new login session. "key" is the fingerprint of the SSH key that logged in.
 func (s Login) Save(ctx context.Context, url, rootsPEM, key string, a wire.LoginAnswer) error {
 	err := s.plane.updateJSON(ctx, "plane.json", &s.plane.record, func() error {
-		if err := s.retireSession(); err != nil {
+		if err := s.saveSessionForRevoking(); err != nil {
 			return err
 		}
 		s.plane.record.URL = url
 		s.plane.record.RootsPEM = rootsPEM
 		s.plane.record.Person = a.Person
-		s.plane.record.Key = key
-		s.plane.record.Expires = a.ExpiresAt.String()
+		s.plane.record.KeyFingerprint = key
+		s.plane.record.SessionExpires = a.ExpiresAt.String()
 		return durable.WriteFile(s.plane.filePath("session"), []byte(a.SessionToken+"\n"), 0o600)
 	})
 	if err == nil && slices.Contains(a.PlaneFeatures, wire.FeatureProofs) {
-		return s.plane.MachineKeys().RequireResultProofs()
+		return s.plane.MachineKeys().MarkPlaneForwardsProofs()
 	}
 
 	return err
@@ -58,7 +58,7 @@ func (s Login) Save(ctx context.Context, url, rootsPEM, key string, a wire.Login
 func (s Login) Person() string { return s.plane.record.Person }
 
 // KeyFingerprint returns the fingerprint of the key with which the user last logged in.
-func (s Login) KeyFingerprint() string { return s.plane.record.Key }
+func (s Login) KeyFingerprint() string { return s.plane.record.KeyFingerprint }
 
 // PublicKey returns the last login's public key in authorized_keys format. It returns "" if that login used an
 // old version of fleet, which did not store the key.
@@ -113,16 +113,16 @@ func (s Login) SessionToken() (secret.Text, error) {
 
 // SessionSeemsExpired reports whether the session has expired by this workstation's clock.
 func (s Login) SessionSeemsExpired() bool {
-	at, err := time.Parse(time.RFC3339Nano, s.plane.record.Expires)
+	at, err := time.Parse(time.RFC3339Nano, s.plane.record.SessionExpires)
 	return err == nil && time.Now().After(at)
 }
 
 // replacedKeyFile holds the fingerprints of the old and new key while fleet team replace-key is in progress.
 const replacedKeyFile = "replaced-key"
 
-// KeyReplacedBy returns the key that an unfinished fleet team replace-key was replacing with "next", or "". Both are
+// OldKeyOfReplacement returns the key that an unfinished fleet team replace-key was replacing with "next", or "". Both are
 // fingerprints.
-func (s Login) KeyReplacedBy(next string) string {
+func (s Login) OldKeyOfReplacement(next string) string {
 	text, _ := durable.ReadPrivate(s.plane.filePath(replacedKeyFile), 4096) // without the file, the user names the old key
 	old, found := strings.CutSuffix(string(text), " "+next+"\n")
 	if !found {
@@ -131,11 +131,11 @@ func (s Login) KeyReplacedBy(next string) string {
 	return old
 }
 
-// BeginKeyReplacement records the old and new key of fleet team replace-key. Logging in with the new key overwrites the
+// RecordKeyReplacement records the old and new key of fleet team replace-key. Logging in with the new key overwrites the
 // stored login key, so an interrupted command would otherwise not know which key to remove.
-func (s Login) BeginKeyReplacement(old, next string) error {
+func (s Login) RecordKeyReplacement(old, next string) error {
 	return durable.WriteFile(s.plane.filePath(replacedKeyFile), []byte(old+" "+next+"\n"), 0o600)
 }
 
-// EndKeyReplacement removes the record of BeginKeyReplacement.
-func (s Login) EndKeyReplacement() error { return durable.Remove(s.plane.filePath(replacedKeyFile)) }
+// ClearKeyReplacement removes the record of RecordKeyReplacement.
+func (s Login) ClearKeyReplacement() error { return durable.Remove(s.plane.filePath(replacedKeyFile)) }

@@ -17,8 +17,8 @@ const signingKeyDir = "machine-keys"
 // SigningKeyRecord is the public key with which a machine signs its results. This workstation's own record overrides the
 // team's entry, until a colleague changes the key in that entry.
 type SigningKeyRecord struct {
-	Key   machinekey.Public `json:"key"`   // empty if the machine does not sign its results
-	Since time.Time         `json:"since"` // when this workstation learned the key
+	Key        machinekey.Public `json:"key"`   // empty if the machine does not sign its results
+	KnownSince time.Time         `json:"since"` // when this workstation learned the key
 }
 
 // SigningKey returns the recorded signing key of a machine: this workstation's, or else the team's. It is empty if there is
@@ -28,7 +28,7 @@ func (s MachineKeys) SigningKey(machine string) (machinekey.Public, error) {
 	return record.Key, err
 }
 
-// SigningKeyRecord is like Key, but also returns when this workstation learned the key.
+// SigningKeyRecord is like SigningKey, but also returns when this workstation learned the key.
 func (s MachineKeys) SigningKeyRecord(machine string) (record SigningKeyRecord, err error) {
 	if !wire.IsMachineID(machine) {
 		return record, nil
@@ -37,7 +37,7 @@ func (s MachineKeys) SigningKeyRecord(machine string) (record SigningKeyRecord, 
 	if err != nil {
 		return record, err
 	}
-	record = SigningKeyRecord{Key: shared[machine].Key, Since: shared[machine].KeySince}
+	record = SigningKeyRecord{Key: shared[machine].SigningKey, KnownSince: shared[machine].SigningKeySince}
 	err = durable.ReadJSON(s.plane.filePath(signingKeyDir, machine), &record)
 	return record, err
 }
@@ -54,7 +54,7 @@ func (s MachineKeys) SaveSigningKey(machine string, key machinekey.Public) error
 	if old, err := s.SigningKey(machine); err == nil && old == key {
 		return nil
 	}
-	return s.changeSigningKey(machine, key)
+	return s.queueAndWriteSigningKey(machine, key)
 }
 
 // ForgetSigningKey forgets a machine's signing key, so that fleet accepts unsigned results and output from it again. fleet
@@ -63,18 +63,18 @@ func (s MachineKeys) ForgetSigningKey(machine string) error {
 	if !wire.IsMachineID(machine) {
 		return fmt.Errorf("%q is not a machine ID", machine)
 	}
-	return s.changeSigningKey(machine, "")
+	return s.queueAndWriteSigningKey(machine, "")
 }
 
-func (s MachineKeys) changeSigningKey(machine string, key machinekey.Public) error {
-	if err := s.plane.Changes().queueForChainedTeam(TeamChange{Kind: ChangeKey, Subject: machine}); err != nil {
+func (s MachineKeys) queueAndWriteSigningKey(machine string, key machinekey.Public) error {
+	if err := s.plane.TeamChangeQueue().queueIfTeamHasChain(TeamChange{Kind: ChangeKey, Subject: machine}); err != nil {
 		return err
 	}
 	return s.writeSigningKey(machine, SigningKeyRecord{key, time.Now().Truncate(time.Millisecond)})
 }
 
 func (s MachineKeys) writeSigningKey(machine string, record SigningKeyRecord) error {
-	dir, err := s.plane.subdir(signingKeyDir)
+	dir, err := s.plane.ensureSubdir(signingKeyDir)
 	if err != nil {
 		return err
 	}
@@ -84,12 +84,12 @@ func (s MachineKeys) writeSigningKey(machine string, record SigningKeyRecord) er
 // copySigningKeys copies the keys from another Plane's state, without overwriting existing ones.
 func (s MachineKeys) copySigningKeys(from *Plane) error {
 	if Exists(from.filePath(proofsFile)) {
-		if err := s.RequireResultProofs(); err != nil {
+		if err := s.MarkPlaneForwardsProofs(); err != nil {
 			return err
 		}
 	}
 
-	for _, machine := range from.machineIDsIn(signingKeyDir) {
+	for _, machine := range from.machineIDsInSubdir(signingKeyDir) {
 		if Exists(s.plane.filePath(signingKeyDir, machine)) {
 			continue
 		}
@@ -110,16 +110,16 @@ func (s MachineKeys) copySigningKeys(from *Plane) error {
 // cannot disable the check by pretending to be old.
 const proofsFile = "passes-proofs"
 
-// RequireResultProofs records that the plane forwards machines' signatures on results.
-func (s MachineKeys) RequireResultProofs() error {
+// MarkPlaneForwardsProofs records that the plane forwards machines' signatures on results.
+func (s MachineKeys) MarkPlaneForwardsProofs() error {
 	if s.plane.noStateErr != nil || Exists(s.plane.filePath(proofsFile)) {
 		return nil
 	}
 	return durable.WriteFile(s.plane.filePath(proofsFile), nil, 0o600)
 }
 
-// RequiresResultProofs reports whether the plane should be forwarding machines' signatures on results, so that a missing one
+// PlaneForwardsProofs reports whether the plane should be forwarding machines' signatures on results, so that a missing one
 // is suspicious. It is always true for a team with a chain, which requires a plane that is new enough.
-func (s MachineKeys) RequiresResultProofs() bool {
+func (s MachineKeys) PlaneForwardsProofs() bool {
 	return Exists(s.plane.filePath(proofsFile)) || Exists(s.plane.filePath(teamChainedFile))
 }

@@ -35,25 +35,25 @@ func TestStateIsKeptAfterPlaneMoves(t *testing.T) {
 			}
 
 			a, argv, head := move(nil, "https://a.example"), []wire.Exact{"backup"}, wire.AuditHead{Seq: 7, Hash: "ab"}
-			if err := errors.Join(a.BatchDirs().Records.WriteJSON("first", argv), a.SetAuditHead(ctx, head),
+			if err := errors.Join(a.BatchDirs().Records.WriteJSON("first", argv), a.SetVerifiedAuditHead(ctx, head),
 				a.RecordURLs(ctx, "", "https://also.example"), a.Links().Save(ctx, Link{MachineID: id, Host: "box"})); err != nil {
 				t.Fatal(err)
 			}
 
 			key, _ := machinekey.Derive(secret.FromString("seed"), "one")
-			if err := errors.Join(a.MachineKeys().writeSigningKey(id, SigningKeyRecord{Key: key.Public()}), a.MachineKeys().RequireResultProofs()); err != nil {
+			if err := errors.Join(a.MachineKeys().writeSigningKey(id, SigningKeyRecord{Key: key.Public()}), a.MachineKeys().MarkPlaneForwardsProofs()); err != nil {
 				t.Fatal(err)
 			}
 
 			b := move(a, "https://b.example")
-			if got, err := b.MachineKeys().SigningKey(id); got != key.Public() || !b.MachineKeys().RequiresResultProofs() {
+			if got, err := b.MachineKeys().SigningKey(id); got != key.Public() || !b.MachineKeys().PlaneForwardsProofs() {
 				t.Errorf("unsigned results are accepted at the new URL: the signing key is %q, %v", got, err)
 			}
 
-			if got := b.BatchDirs().Records.Files(); !slices.Equal(got, []string{"first"}) {
+			if got := b.BatchDirs().Records.FileNames(); !slices.Equal(got, []string{"first"}) {
 				t.Errorf("the records are %q", got)
 			}
-			if got := b.AuditHead(); got != head {
+			if got := b.VerifiedAuditHead(); got != head {
 				t.Errorf("the verified audit entry is %+v", got)
 			}
 			if u, err := b.URLs(); !slices.Contains(u.Known, "https://also.example") {
@@ -63,7 +63,7 @@ func TestStateIsKeptAfterPlaneMoves(t *testing.T) {
 			if err := b.BatchDirs().Records.WriteJSON("second", argv); err != nil {
 				t.Fatal(err)
 			}
-			if got := move(b, "https://a.example").BatchDirs().Records.Files(); !slices.Equal(got, []string{"first", "second"}) {
+			if got := move(b, "https://a.example").BatchDirs().Records.FileNames(); !slices.Equal(got, []string{"first", "second"}) {
 				t.Errorf("after the plane has moved back, the records are %q", got)
 			}
 			if err := errors.Join(os.WriteFile(b.filePath(teamChainedFile), nil, 0o600), os.Remove(b.filePath(signingKeyDir, id))); err != nil {
@@ -82,7 +82,7 @@ func TestOnlyUnusedAdmissionsFollowPlane(t *testing.T) { // R7
 		from, to := &Plane{dir: t.TempDir()}, &Plane{dir: t.TempDir()}
 		id := wire.NewMachineID()
 		err := errors.Join(
-			from.MachineKeys().writeAudienceKey(id, AudienceKey{Name: "box", Value: audienceKey}),
+			from.MachineKeys().writeAudienceKey(id, AudienceKeyRecord{MachineName: "box", Value: audienceKey}),
 			from.Admissions().Save(id, Admission{SealSecret: secret.FromString("secret"), PrivateAgeKey: secret.FromString("key")}),
 			to.MachineKeys().copyAudienceKeys(from),
 		)

@@ -19,39 +19,39 @@ const (
 	nameCheckRetryDelay = time.Minute
 )
 
-// NameCheck records when this workstation last asked the depot for changes to the team's directory. The times are the
+// TeamRefreshTimes records when this workstation last asked the depot for changes to the team's directory. The times are the
 // modification times of two empty files. Losing one only costs a request, so they are not flushed, and errors are
 // ignored.
-type NameCheck struct{ passedFile, failedFile string }
+type TeamRefreshTimes struct{ successStampFile, failureStampFile string }
 
-// NameCheck returns the record for a team whose directory is in the depot. Each depot has its own, because a depot that
+// TeamRefreshTimes returns the record for a team whose directory is in the depot. Each depot has its own, because a depot that
 // the team has left never reports another change.
-func (d Dirs) NameCheck(v *teamdir.View) NameCheck {
+func (d Dirs) TeamRefreshTimes(v *teamdir.View) TeamRefreshTimes {
 	teams, err := d.stateFile(TeamsDir)
 	if err != nil {
-		return NameCheck{}
+		return TeamRefreshTimes{}
 	}
 
 	sum := sha256.Sum256([]byte(v.Settings.Depot.URL))
-	prefix := filepath.Join(teams, v.List.Team, "name-check-"+hex.EncodeToString(sum[:8]))
-	return NameCheck{passedFile: prefix + ".passed", failedFile: prefix + ".failed"}
+	prefix := filepath.Join(teams, v.MemberList.TeamID, "name-check-"+hex.EncodeToString(sum[:8]))
+	return TeamRefreshTimes{successStampFile: prefix + ".passed", failureStampFile: prefix + ".failed"}
 }
 
 // IsDue reports whether a command must ask the depot before it relies on a name. With read-only state, it could store
 // neither the answer nor a failure, so it does not ask.
-func (c NameCheck) IsDue() bool {
-	isRecent := touchedWithin(c.passedFile, NameCacheTTL) || touchedWithin(c.failedFile, nameCheckRetryDelay)
-	return !isRecent && unix.Access(filepath.Dir(c.passedFile), unix.W_OK) == nil
+func (c TeamRefreshTimes) IsDue() bool {
+	isRecent := touchedWithin(c.successStampFile, NameCacheTTL) || touchedWithin(c.failureStampFile, nameCheckRetryDelay)
+	return !isRecent && unix.Access(filepath.Dir(c.successStampFile), unix.W_OK) == nil
 }
 
 // RecordSuccess records that this workstation has every change that the depot had at the given time.
-func (c NameCheck) RecordSuccess(at time.Time) {
-	touch(c.passedFile, at)
-	os.Remove(c.failedFile)
+func (c TeamRefreshTimes) RecordSuccess(at time.Time) {
+	touch(c.successStampFile, at)
+	os.Remove(c.failureStampFile)
 }
 
 // RecordFailure records that a command has given up on the check.
-func (c NameCheck) RecordFailure(at time.Time) { touch(c.failedFile, at) }
+func (c TeamRefreshTimes) RecordFailure(at time.Time) { touch(c.failureStampFile, at) }
 
 func touchedWithin(path string, limit time.Duration) bool {
 	info, err := os.Stat(path)

@@ -14,8 +14,8 @@ func TestAddressIsKeptAfterPlaneMoves(t *testing.T) {
 	d := dirs(t)
 	p := login(t, d, "https://a.example", time.Now().Add(time.Hour))
 	id := wire.NewMachineID()
-	want := AudienceKey{Name: "laptop", Value: "aa.age1", Version: "2.0.0"}
-	if a, err := p.MachineKeys().AudienceKey(id); err != nil || a != (AudienceKey{}) {
+	want := AudienceKeyRecord{MachineName: "laptop", Value: "aa.age1", AgentVersion: "2.0.0"}
+	if a, err := p.MachineKeys().AudienceKey(id); err != nil || a != (AudienceKeyRecord{}) {
 		t.Fatalf("AudienceKey: got %+v, error %v; want no key", a, err)
 	}
 

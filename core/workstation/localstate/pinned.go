@@ -30,12 +30,12 @@ func FetchPinnedRoots(ctx context.Context, url, pin string) (string, error) {
 	return planeclient.FetchPinnedRoot(ctx, url, pin)
 }
 
-// openPinned is like OpenPlane, but also accepts a plane that this workstation does not know yet. It then fetches
+// openPlaneWithPin is like OpenPlane, but also accepts a plane that this workstation does not know yet. It then fetches
 // and stores the plane's root certificate. The default plane does not change.
 //
 // A container often has no home directory that it can write to. If the caller has an automation token
-// ("token" is true), openPinned then keeps the root certificate only in memory.
-func (d Dirs) openPinned(ctx context.Context, url, pin string, token bool) (*Plane, error) {
+// ("token" is true), openPlaneWithPin then keeps the root certificate only in memory.
+func (d Dirs) openPlaneWithPin(ctx context.Context, url, pin string, token bool) (*Plane, error) {
 	var noState error
 	p, err := d.OpenPlane(url)
 	if errors.Is(err, errNoState) && token {
@@ -44,7 +44,7 @@ func (d Dirs) openPinned(ctx context.Context, url, pin string, token bool) (*Pla
 
 	switch {
 	case err == nil:
-		if ok, err := hasPin(p.RootsPEM(), pin); ok || err != nil {
+		if ok, err := rootsMatchPin(p.RootsPEM(), pin); ok || err != nil {
 			return p, err
 		}
 		if url = p.URL(); p.Login().Person() != "" {
@@ -87,8 +87,8 @@ func pinMismatchError(url string) error {
 		WithHint("fleet config shows where the pin is set; if the pin is correct, run fleet login with it")
 }
 
-// hasPin reports whether one of the root certificates matches a pin.
-func hasPin(roots, pin string) (bool, error) {
+// rootsMatchPin reports whether one of the root certificates matches a pin.
+func rootsMatchPin(roots, pin string) (bool, error) {
 	if pin == planeclient.SystemRoots {
 		return roots == pin, nil
 	}
@@ -107,16 +107,16 @@ func hasPin(roots, pin string) (bool, error) {
 	return false, nil
 }
 
-// HasPin reports whether one of the plane's stored roots matches a pin.
-func (p *Plane) HasPin(pin string) bool {
-	has, _ := hasPin(p.RootsPEM(), pin) // a malformed pin matches nothing
+// RootsMatchPin reports whether one of the plane's stored roots matches a pin.
+func (p *Plane) RootsMatchPin(pin string) bool {
+	has, _ := rootsMatchPin(p.RootsPEM(), pin) // a malformed pin matches nothing
 	return has
 }
 
-// CurrentPin returns the pin of the plane's root certificate, or "" if the plane uses a publicly trusted
-// certificate. If this workstation trusts several roots, as it does after a rotation, CurrentPin connects to the
+// ActiveRootPin returns the pin of the plane's root certificate, or "" if the plane uses a publicly trusted
+// certificate. If this workstation trusts several roots, as it does after a rotation, ActiveRootPin connects to the
 // plane to find out which one is in use.
-func CurrentPin(ctx context.Context, url, rootsPEM string) (_ string, err error) {
+func ActiveRootPin(ctx context.Context, url, rootsPEM string) (_ string, err error) {
 	var pins []string
 	for block, rest := pem.Decode([]byte(rootsPEM)); block != nil; block, rest = pem.Decode(rest) {
 		root, err := x509.ParseCertificate(block.Bytes)

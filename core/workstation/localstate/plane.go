@@ -23,7 +23,7 @@ import (
 
 // Plane is the local state for one plane. Its own methods cover the URL, root certificates and audit log. The rest is
 // reached through accessors: Login, Links, MachineKeys, Admissions, Relays and BatchDirs, and for the team, Membership,
-// TeamEntries, Changes and MemberLists.
+// TeamEntries, TeamChangeQueue and MemberLists.
 type Plane struct {
 	dir    string
 	record planeRecord
@@ -31,24 +31,24 @@ type Plane struct {
 	// find nothing, and writes fail with this error.
 	noStateErr error
 
-	ownLinks     linkStore
-	sharedLinks  *linkStore // replaces ownLinks within a command
-	audienceKeys audienceKeyIndex
-	team         planeTeam
+	privateLinkCache linkStore
+	sharedLinkCache  *linkStore // replaces privateLinkCache within a command
+	knownMachines    knownMachineIndex
+	team             planeTeam
 }
 
 type planeRecord struct {
-	URL      string `json:"url"`
-	RootsPEM string `json:"roots_pem"` // trusted root certificates, or "system" for those of the OS
-	Person   string `json:"person"`
-	Key      string `json:"key"` // fingerprint of the key that last logged in
+	URL            string `json:"url"`
+	RootsPEM       string `json:"roots_pem"` // trusted root certificates, or "system" for those of the OS
+	Person         string `json:"person"`
+	KeyFingerprint string `json:"key"` // fingerprint of the key that last logged in
 	// PublicKey is the key used for the last login, in authorized_keys format. It becomes a signer on newly
 	// installed machines.
-	PublicKey string `json:"public_key,omitempty"`
-	Expires   string `json:"session_expires"`
-	// AuditSeq and AuditHash name the last audit entry that was verified.
-	AuditSeq  uint64 `json:"audit_seq"`
-	AuditHash string `json:"audit_hash"`
+	PublicKey      string `json:"public_key,omitempty"`
+	SessionExpires string `json:"session_expires"`
+	// VerifiedAuditSeq and VerifiedAuditHash name the last audit entry that was verified.
+	VerifiedAuditSeq  uint64 `json:"audit_seq"`
+	VerifiedAuditHash string `json:"audit_hash"`
 }
 
 // NormalizeURL validates and normalizes a plane URL. The result uses https, has a lowercase host and no path, and
@@ -100,7 +100,7 @@ func (d Dirs) OpenPlane(url string) (*Plane, error) {
 		url = strings.TrimSpace(string(b))
 	}
 
-	url, err := NormalizeURL(d.ResolvePlaneURL(url))
+	url, err := NormalizeURL(d.ExpandKnownHostToURL(url))
 	if err != nil {
 		if known := d.KnownPlanes(); len(known) > 0 {
 			err = fault.Of(err).WithHint("planes known to this workstation: %s", strings.Join(known, ", "))
@@ -144,12 +144,12 @@ func (d Dirs) SaveLogin(ctx context.Context, url, rootsPEM, key string, a wire.L
 // recent login wins. "first" is true for the first login at p's URL. Errors are ignored, because the login
 // works without this state.
 func (p *Plane) copyFromOtherURLs(ctx context.Context, first bool) {
-	others, hasLinks := p.otherLogins(), Exists(p.filePath("links.json"))
-	slices.SortFunc(others, func(a, b *Plane) int { return strings.Compare(b.record.Expires, a.record.Expires) })
+	others, hasLinks := p.loginsAtOtherURLs(), Exists(p.filePath("links.json"))
+	slices.SortFunc(others, func(a, b *Plane) int { return strings.Compare(b.record.SessionExpires, a.record.SessionExpires) })
 	for _, other := range others {
 		if !hasLinks { // copy the links only once, so that deleted links do not reappear
 			p.Links().copyLinks(ctx, other)
-			p.Membership().copyTeam(other)
+			p.Membership().copyTeamFiles(other)
 		}
 
 		p.MachineKeys().copyAudienceKeys(other)
@@ -166,8 +166,8 @@ func (p *Plane) copyFromOtherURLs(ctx context.Context, first bool) {
 		if durable.ReadJSON(other.filePath("urls.json"), &u) == nil && len(u.Known) > 0 {
 			p.RecordURLs(ctx, "", u.Known...)
 		}
-		if p.record.AuditSeq == 0 { // keep the last verified entry, so that changing the URL cannot hide a rewritten audit log
-			p.SetAuditHead(ctx, other.AuditHead())
+		if p.record.VerifiedAuditSeq == 0 { // keep the last verified entry, so that changing the URL cannot hide a rewritten audit log
+			p.SetVerifiedAuditHead(ctx, other.VerifiedAuditHead())
 		}
 	}
 }
@@ -201,16 +201,16 @@ func (p *Plane) URL() string { return p.record.URL }
 // stands for the root certificates of the operating system.
 func (p *Plane) RootsPEM() string { return p.record.RootsPEM }
 
-// AuditHead returns the last audit entry that was verified on this workstation. Seq is 0 if
+// VerifiedAuditHead returns the last audit entry that was verified on this workstation. Seq is 0 if
 // there is none.
-func (p *Plane) AuditHead() wire.AuditHead {
-	return wire.AuditHead{Seq: p.record.AuditSeq, Hash: p.record.AuditHash}
+func (p *Plane) VerifiedAuditHead() wire.AuditHead {
+	return wire.AuditHead{Seq: p.record.VerifiedAuditSeq, Hash: p.record.VerifiedAuditHash}
 }
 
-// SetAuditHead stores the last verified audit entry.
-func (p *Plane) SetAuditHead(ctx context.Context, h wire.AuditHead) error {
+// SetVerifiedAuditHead stores the last verified audit entry.
+func (p *Plane) SetVerifiedAuditHead(ctx context.Context, h wire.AuditHead) error {
 	return p.updateJSON(ctx, "plane.json", &p.record, func() error {
-		p.record.AuditSeq, p.record.AuditHash = h.Seq, h.Hash
+		p.record.VerifiedAuditSeq, p.record.VerifiedAuditHash = h.Seq, h.Hash
 		return nil
 	})
 }
@@ -234,7 +234,7 @@ func (p *Plane) SetRoots(ctx context.Context, roots string) error {
 	if err != nil {
 		return err
 	}
-	return p.Changes().Queue(TeamChange{Kind: ChangePlane})
+	return p.TeamChangeQueue().Queue(TeamChange{Kind: ChangePlane})
 }
 
 // KeepOnlyRoots stops trusting the root certificates that are not in the given PEM text. It adds none, and changes
@@ -257,16 +257,16 @@ func (p *Plane) KeepOnlyRoots(ctx context.Context, valid string) error {
 		return err
 	}
 
-	return p.Changes().Queue(TeamChange{Kind: ChangePlane})
+	return p.TeamChangeQueue().Queue(TeamChange{Kind: ChangePlane})
 }
 
-// Successor returns the state stored under the plane's new URL if the plane has moved (see MoveToURL), or nil.
-func (p *Plane) Successor(d Dirs) *Plane {
+// StateAtNewURL returns the state stored under the plane's new URL if the plane has moved (see MoveToURL), or nil.
+func (p *Plane) StateAtNewURL(d Dirs) *Plane {
 	u, err := p.URLs()
-	if err != nil || u.To == "" || u.To == p.URL() {
+	if err != nil || u.RotatingTo == "" || u.RotatingTo == p.URL() {
 		return nil
 	}
-	moved, _ := d.OpenPlane(u.To) // it does not exist until the plane has moved
+	moved, _ := d.OpenPlane(u.RotatingTo) // it does not exist until the plane has moved
 	return moved
 }
 
@@ -299,7 +299,7 @@ func (p *Plane) MoveToURL(ctx context.Context, d Dirs, url string) error {
 	if err := n.MachineKeys().copySigningKeys(p); err != nil {
 		return fmt.Errorf("cannot copy the stored signing keys for the plane's new URL: %w", err)
 	}
-	if err := n.Membership().copyTeam(p); err != nil {
+	if err := n.Membership().copyTeamFiles(p); err != nil {
 		return fmt.Errorf("cannot copy the team setting for the plane's new URL: %w", err)
 	}
 
@@ -316,8 +316,8 @@ func (p *Plane) MoveToURL(ctx context.Context, d Dirs, url string) error {
 	}
 
 	n.team.view = p.team.view
-	n.team.changedPlane = p.team.changedPlane
-	if err := n.Changes().Queue(TeamChange{Kind: ChangePlane}); err != nil {
+	n.team.planeWithQueuedChanges = p.team.planeWithQueuedChanges
+	if err := n.TeamChangeQueue().Queue(TeamChange{Kind: ChangePlane}); err != nil {
 		return err
 	}
 
@@ -339,8 +339,8 @@ const maxMovedFileSize = 64 << 20
 // Team returns the plane's team, or nil.
 func (p *Plane) Team() *teamdir.View { return p.team.view }
 
-// machineIDsIn returns the IDs that have a file in one of the plane's directories.
-func (p *Plane) machineIDsIn(dir string) (ids []string) {
+// machineIDsInSubdir returns the IDs that have a file in one of the plane's directories.
+func (p *Plane) machineIDsInSubdir(dir string) (ids []string) {
 	entries, _ := os.ReadDir(p.filePath(dir)) // the directory is created with its first file
 	for _, e := range entries {
 		if wire.IsMachineID(e.Name()) {

@@ -21,7 +21,7 @@ type loginRefusal struct {
 
 // RecordLoginRefusal records that SSH has refused the login for a link.
 func (s Links) RecordLoginRefusal(l Link) {
-	if dir, err := s.plane.subdir(refusalsDir); err == nil {
+	if dir, err := s.plane.ensureSubdir(refusalsDir); err == nil {
 		writeJSON(filepath.Join(dir, l.MachineID), loginRefusal{l.DestinationArgs(), time.Now()})
 	}
 }
@@ -29,8 +29,8 @@ func (s Links) RecordLoginRefusal(l Link) {
 // ClearLoginRefusal clears the record of a rejected login, after a login has succeeded.
 func (s Links) ClearLoginRefusal(l Link) { os.Remove(s.plane.filePath(refusalsDir, l.MachineID)) }
 
-// RefusedWithin reports whether a login to the link's current destination was rejected less than "age" ago.
-func (s Links) RefusedWithin(l Link, age time.Duration) bool {
+// LoginRefusedWithin reports whether a login to the link's current destination was rejected less than "age" ago.
+func (s Links) LoginRefusedWithin(l Link, age time.Duration) bool {
 	var last loginRefusal
 	err := durable.ReadJSON(s.plane.filePath(refusalsDir, l.MachineID), &last)
 	return err == nil && slices.Equal(last.Destination, l.DestinationArgs()) && time.Since(last.At).Abs() < age

@@ -23,7 +23,7 @@ func (p *Plane) Relays() Relays { return Relays{p} }
 // order. Pass contains an SSH key that works only for this connection.
 type Relay struct {
 	Machine string               `json:"machine"`
-	Order   string               `json:"order"`
+	OrderID string               `json:"order"`
 	Until   time.Time            `json:"until"`
 	Pass    wire.RelayClientPass `json:"pass"`
 }
@@ -45,7 +45,7 @@ func (s Relays) Get(machine string) *Relay {
 
 // All returns the stored relayed connections that have not expired.
 func (s Relays) All() (all []*Relay) {
-	for _, machine := range s.plane.machineIDsIn(relayDir) {
+	for _, machine := range s.plane.machineIDsInSubdir(relayDir) {
 		if m := s.Get(machine); m != nil {
 			all = append(all, m)
 		}
@@ -60,7 +60,7 @@ func (s Relays) Save(m *Relay) error { return writeJSON(s.plane.filePath(relayDi
 // only costs the next command one request.
 func (s Relays) Remove(m *Relay) {
 	var stored Relay
-	if durable.ReadJSON(s.plane.filePath(relayDir, m.Machine), &stored) == nil && stored.Order == m.Order {
+	if durable.ReadJSON(s.plane.filePath(relayDir, m.Machine), &stored) == nil && stored.OrderID == m.OrderID {
 		os.Remove(s.plane.filePath(relayDir, m.Machine))
 	}
 }
@@ -68,7 +68,7 @@ func (s Relays) Remove(m *Relay) {
 // Lock lets only one command at a time request relayed connections, so that commands that start together share a
 // connection instead of each opening one.
 func (s Relays) Lock(ctx context.Context) (unlock func(), err error) {
-	dir, err := s.plane.subdir(relayDir)
+	dir, err := s.plane.ensureSubdir(relayDir)
 	if err != nil {
 		return nil, err
 	}

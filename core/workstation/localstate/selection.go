@@ -14,18 +14,18 @@ import (
 
 // PlaneSelection says which plane a command should use, as given by flags, variables and configuration.
 type PlaneSelection struct {
-	URL      string // "" selects the plane of the last login
-	Pin      string // of its root certificate, or ""
-	HasToken bool   // the caller has an automation token, and needs no login
+	URL                string // "" selects the plane of the last login
+	CAPin              string // of its root certificate, or ""
+	HasAutomationToken bool   // the caller has an automation token, and needs no login
 }
 
 // Open is like Dirs.OpenPlane. With a pin, it also fetches the root certificate of a plane that this workstation does not know.
 func (s PlaneSelection) Open(ctx context.Context, d Dirs) (*Plane, error) {
-	if s.Pin != "" {
-		return d.openPinned(ctx, s.URL, s.Pin, s.HasToken)
+	if s.CAPin != "" {
+		return d.openPlaneWithPin(ctx, s.URL, s.CAPin, s.HasAutomationToken)
 	}
 	p, err := d.OpenPlane(s.URL)
-	if errors.Is(err, ErrNoPlane) && s.HasToken {
+	if errors.Is(err, ErrNoPlane) && s.HasAutomationToken {
 		err = fault.Of(err).
 			WithHint("to use the token without a login, set FLEET_PLANE to the plane's URL and FLEET_CA_PIN to the pin that planed status prints")
 	}
@@ -40,15 +40,15 @@ func (s PlaneSelection) WithTeamDefaults(d Dirs, v *teamdir.View) (PlaneSelectio
 			WithSteps(remedy.Fix("update your copy of the directory, or ask an administrator to run", "team", "save", "--all"))
 	}
 
-	url, err := NormalizeURL(cmp.Or(s.URL, v.Settings.Plane))
+	url, err := NormalizeURL(cmp.Or(s.URL, v.Settings.PlaneURL))
 	if err != nil {
 		return s, err
 	}
 
 	s.URL = url
 	known, err := d.OpenPlane(url)
-	if url == v.Settings.Plane && (err != nil || known.Login().Person() == "") {
-		s.Pin = cmp.Or(s.Pin, v.Settings.Pin)
+	if url == v.Settings.PlaneURL && (err != nil || known.Login().Person() == "") {
+		s.CAPin = cmp.Or(s.CAPin, v.Settings.PlaneCAPin)
 	}
 
 	return s, nil
@@ -56,20 +56,20 @@ func (s PlaneSelection) WithTeamDefaults(d Dirs, v *teamdir.View) (PlaneSelectio
 
 // CommandState holds the state that all Plane values in one command share. It is safe for concurrent use.
 type CommandState struct {
-	linksByPlaneDir sync.Map // a *linkStore for each directory of a plane
-	changedPlane    atomic.Pointer[Plane]
+	linkStoresByPlaneDir   sync.Map // a *linkStore for each directory of a plane
+	planeWithQueuedChanges atomic.Pointer[Plane]
 }
 
-// Attach makes p use the shared cache of links, and report its pending team changes to ChangedPlane. Call it before other
+// Attach makes p use the shared cache of links, and report its pending team changes to PlaneWithQueuedChanges. Call it before other
 // goroutines use p.
 func (s *CommandState) Attach(p *Plane) {
-	if p.noStateErr != nil || p.sharedLinks != nil {
+	if p.noStateErr != nil || p.sharedLinkCache != nil {
 		return
 	}
-	store, _ := s.linksByPlaneDir.LoadOrStore(p.dir, new(linkStore))
-	p.sharedLinks = store.(*linkStore)
-	p.team.changedPlane = &s.changedPlane
+	store, _ := s.linkStoresByPlaneDir.LoadOrStore(p.dir, new(linkStore))
+	p.sharedLinkCache = store.(*linkStore)
+	p.team.planeWithQueuedChanges = &s.planeWithQueuedChanges
 }
 
-// ChangedPlane returns the plane for which this command queued changes for the team, or nil.
-func (s *CommandState) ChangedPlane() *Plane { return s.changedPlane.Load() }
+// PlaneWithQueuedChanges returns the plane for which this command queued changes for the team, or nil.
+func (s *CommandState) PlaneWithQueuedChanges() *Plane { return s.planeWithQueuedChanges.Load() }

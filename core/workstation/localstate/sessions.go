@@ -85,11 +85,11 @@ func parseSessions(text, expires string) (all []retiredSession) {
 
 func (s Login) readSessions(name string) ([]retiredSession, error) {
 	text, err := readSessionFile(s.plane.filePath(name))
-	return parseSessions(text, s.plane.record.Expires), err
+	return parseSessions(text, s.plane.record.SessionExpires), err
 }
 
-// writeRetired replaces retiredFile. The caller holds the lock of plane.json.
-func (s Login) writeRetired(all []retiredSession) error {
+// writeRetiredSessions replaces retiredFile. The caller holds the lock of plane.json.
+func (s Login) writeRetiredSessions(all []retiredSession) error {
 	if len(all) == 0 {
 		return durable.Remove(s.plane.filePath(retiredFile))
 	}
@@ -100,9 +100,9 @@ func (s Login) writeRetired(all []retiredSession) error {
 	return durable.WriteFile(s.plane.filePath(retiredFile), []byte(b.String()), 0o600)
 }
 
-// retireSession copies the current session to retiredFile, and drops earlier ones that have expired. The caller holds
+// saveSessionForRevoking copies the current session to retiredFile, and drops earlier ones that have expired. The caller holds
 // the lock of plane.json.
-func (s Login) retireSession() error {
+func (s Login) saveSessionForRevoking() error {
 	earlier, err := s.readSessions(retiredFile)
 	if err != nil {
 		return err
@@ -111,14 +111,14 @@ func (s Login) retireSession() error {
 	if err != nil {
 		return err
 	}
-	return s.writeRetired(append(slices.DeleteFunc(earlier, retiredSession.expired), current...))
+	return s.writeRetiredSessions(append(slices.DeleteFunc(earlier, retiredSession.expired), current...))
 }
 
-// LogOut logs out locally: it retires the session token and drops the relayed connections, but keeps the plane's other
+// LogOutLocally logs out locally: it retires the session token and drops the relayed connections, but keeps the plane's other
 // state. Call RevokeOldSessions afterward to revoke the token at the plane.
-func (s Login) LogOut(ctx context.Context) error {
+func (s Login) LogOutLocally(ctx context.Context) error {
 	return s.plane.updateJSON(ctx, "plane.json", &s.plane.record, func() error {
-		if err := s.retireSession(); err != nil {
+		if err := s.saveSessionForRevoking(); err != nil {
 			return err
 		}
 		for _, m := range s.plane.Relays().All() {
@@ -156,7 +156,7 @@ func (s Login) RevokeOldSessions(ctx context.Context, connect func(url, rootsPEM
 		if err != nil {
 			return err
 		}
-		return s.writeRetired(slices.DeleteFunc(left, func(session retiredSession) bool { return ended[session.token.Digest()] }))
+		return s.writeRetiredSessions(slices.DeleteFunc(left, func(session retiredSession) bool { return ended[session.token.Digest()] }))
 	})
 	return cmp.Or(planeErr, err)
 }
@@ -168,7 +168,7 @@ func (s Login) oldSessions() ([]retiredSession, error) {
 		return nil, err
 	}
 
-	for _, other := range s.plane.otherLogins() {
+	for _, other := range s.plane.loginsAtOtherURLs() {
 		for _, name := range []string{"session", retiredFile} {
 			more, err := other.Login().readSessions(name)
 			if err != nil {

@@ -19,10 +19,10 @@ import (
 
 // settingsFile is the schema of config.toml. Each key sets the corresponding flag: for example, ca_pin sets --ca-pin.
 type settingsFile struct {
-	Plane     *string `toml:"plane"`
+	PlaneURL  *string `toml:"plane"`
 	CAPin     *string `toml:"ca_pin"`
 	TokenFile *string `toml:"token_file"`
-	Team      *string `toml:"team"`
+	TeamDir   *string `toml:"team"`
 	TeamPin   *string `toml:"team_pin"`
 	TeamAdmin *string `toml:"team_admin"`
 	NoInput   *bool   `toml:"no_input"`
@@ -125,9 +125,9 @@ func LoadSettingsWithSources(d Dirs) (values, from map[string]string, err error)
 			}
 		}
 
-		set("plane", f.Plane)
+		set("plane", f.PlaneURL)
 		set("ca-pin", f.CAPin)
-		for name, path := range map[string]*string{"token-file": f.TokenFile, "team": f.Team} {
+		for name, path := range map[string]*string{"token-file": f.TokenFile, "team": f.TeamDir} {
 			if path != nil && strings.HasPrefix(*path, "~/") && d.home() != "" {
 				*path = filepath.Join(d.home(), (*path)[2:])
 			}

@@ -57,7 +57,7 @@ func TestSessionIsPrivateAndExpires(t *testing.T) {
 	}
 
 	login(t, d, "https://a.example", time.Now().Add(time.Hour))
-	if err := p.Login().LogOut(t.Context()); err != nil {
+	if err := p.Login().LogOutLocally(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 

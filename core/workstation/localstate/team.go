@@ -93,7 +93,7 @@ func (d Dirs) PlanesOfTeam(dir string, v *teamdir.View) ([]*Plane, error) {
 		if err != nil {
 			return nil, err
 		}
-		if choice.Dir == dir || (v != nil && choice.Team == v.List.Team) {
+		if choice.Dir == dir || (v != nil && choice.TeamID == v.MemberList.TeamID) {
 			all = append(all, p)
 		}
 	}

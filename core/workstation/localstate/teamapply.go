@@ -13,7 +13,7 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// applyMachines copies the team's links into links.json, so that commands and the mux treat them like any other link.
+// mergeIntoLocalState copies the team's links into links.json, so that commands and the mux treat them like any other link.
 //
 // It is a three-way merge of the team's entry, the entry as it was last applied, and the local link. A link that the
 // user created is kept until the team's link for that machine changes. A local change that has not been saved to the
@@ -22,28 +22,28 @@ import (
 // links.json is written before the record of what was applied. A crash in between makes a team link look like the
 // user's own, which is harmless.
 
-// appliedEntry is a copy of a machine's team entry, as of the last time that applyMachines ran.
+// appliedEntry is a copy of a machine's team entry, as of the last time that mergeIntoLocalState ran.
 type appliedEntry struct {
 	Name        string        `json:"name,omitempty"`
 	AudienceKey string        `json:"address,omitempty"`
 	Link        *teamdir.Link `json:"link,omitempty"`
 	// These fields are set only for a team whose member lists form a chain.
 	JoinAudienceKey string            `json:"join_address,omitempty"`
-	JoinKey         machinekey.Public `json:"join_key,omitempty"`
+	JoinSigningKey  machinekey.Public `json:"join_key,omitempty"`
 	Labels          map[string]string `json:"labels,omitempty"`
-	Key             machinekey.Public `json:"key,omitempty"`
-	KeySince        time.Time         `json:"key_since,omitzero"` // when this workstation first saw Key
-	// Imported is the destination of the local link that was created from Link. It is nil if no link was created, for
+	SigningKey      machinekey.Public `json:"key,omitempty"`
+	SigningKeySince time.Time         `json:"key_since,omitzero"` // when this workstation first saw SigningKey
+	// ImportedDestination is the destination of the local link that was created from Link. It is nil if no link was created, for
 	// example because the user has their own.
-	Imported []string `json:"imported,omitempty"`
-	// Personal holds the ssh flags of the user's last link to the machine. fleet deletes the link while a colleague's
+	ImportedDestination []string `json:"imported,omitempty"`
+	// PersonalSSHArgs holds the ssh flags of the user's last link to the machine. fleet deletes the link while a colleague's
 	// change to it waits for the user's approval, and afterward restores the user's -i and -F from here.
-	Personal []string `json:"personal,omitempty"`
+	PersonalSSHArgs []string `json:"personal,omitempty"`
 }
 
-// TeamMachines returns the accepted entries of a team, with the deleted ones.
-func (d Dirs) TeamMachines(v *teamdir.View) (machines []teamdir.Machine, err error) {
-	state, err := d.TeamStateDir(v.List.Team)
+// AcceptedTeamMachines returns the accepted entries of a team, with the deleted ones.
+func (d Dirs) AcceptedTeamMachines(v *teamdir.View) (machines []teamdir.Machine, err error) {
+	state, err := d.TeamStateDir(v.MemberList.TeamID)
 	if err != nil {
 		return nil, err
 	}
@@ -51,7 +51,7 @@ func (d Dirs) TeamMachines(v *teamdir.View) (machines []teamdir.Machine, err err
 	return machines, err
 }
 
-// appliedEntries returns the team's entries by machine ID, as applyMachines last stored them. The caller must not
+// appliedEntries returns the team's entries by machine ID, as mergeIntoLocalState last stored them. The caller must not
 // modify the map.
 func (s TeamEntries) appliedEntries() (map[string]appliedEntry, error) {
 	s.plane.team.mu.Lock()
@@ -67,21 +67,21 @@ func (s TeamEntries) appliedEntries() (map[string]appliedEntry, error) {
 	return shared, nil
 }
 
-// applyRun is one run of applyMachines.
-type applyRun struct {
+// teamMerge is one run of mergeIntoLocalState.
+type teamMerge struct {
 	settings         TeamSettings
 	hasUnsavedChange map[string]bool // the machines with a local change that the team does not have yet
-	before           map[string]appliedEntry
-	after            map[string]appliedEntry
+	entriesBefore    map[string]appliedEntry
+	entriesAfter     map[string]appliedEntry
 }
 
-func (s TeamEntries) applyMachines(ctx context.Context, choice TeamSettings, machines []teamdir.Machine) error {
-	a := applyRun{settings: choice, hasUnsavedChange: map[string]bool{}, before: map[string]appliedEntry{}, after: map[string]appliedEntry{}}
-	if err := durable.ReadJSON(s.plane.filePath(teamSharedFile), &a.before); err != nil {
+func (s TeamEntries) mergeIntoLocalState(ctx context.Context, choice TeamSettings, machines []teamdir.Machine) error {
+	a := teamMerge{settings: choice, hasUnsavedChange: map[string]bool{}, entriesBefore: map[string]appliedEntry{}, entriesAfter: map[string]appliedEntry{}}
+	if err := durable.ReadJSON(s.plane.filePath(teamSharedFile), &a.entriesBefore); err != nil {
 		return err
 	}
 
-	changes, err := s.plane.Changes().All()
+	changes, err := s.plane.TeamChangeQueue().All()
 	if err != nil {
 		return err
 	}
@@ -93,15 +93,15 @@ func (s TeamEntries) applyMachines(ctx context.Context, choice TeamSettings, mac
 	if err := s.plane.Links().saveFormerNames(machines); err != nil {
 		return err
 	}
-	if err := s.plane.Links().updateLinks(ctx, func(links map[string]Link) { a.applyLinks(links, machines) }); err != nil {
+	if err := s.plane.Links().updateLinks(ctx, func(links map[string]Link) { a.mergeLinks(links, machines) }); err != nil {
 		return err
 	}
 
 	for _, m := range machines {
-		if err := s.applyAudienceKey(m, a.before[m.ID], a.hasUnsavedChange[m.ID]); err != nil {
+		if err := s.updateLocalAudienceKey(m, a.entriesBefore[m.ID], a.hasUnsavedChange[m.ID]); err != nil {
 			return err
 		}
-		if err := s.applySigningKey(m, a.before[m.ID]); err != nil {
+		if err := s.dropStaleSigningKey(m, a.entriesBefore[m.ID]); err != nil {
 			return err
 		}
 	}
@@ -111,44 +111,44 @@ func (s TeamEntries) applyMachines(ctx context.Context, choice TeamSettings, mac
 
 	s.plane.team.entriesByID = nil
 	s.plane.team.idsByName = nil
-	return writeJSON(s.plane.filePath(teamSharedFile), a.after)
+	return writeJSON(s.plane.filePath(teamSharedFile), a.entriesAfter)
 }
 
-func (a *applyRun) applyLinks(links map[string]Link, machines []teamdir.Machine) {
+func (a *teamMerge) mergeLinks(links map[string]Link, machines []teamdir.Machine) {
 	for _, m := range machines {
 		if m.Deleted {
 			delete(links, m.ID)
 			continue
 		}
 
-		shared := appliedEntry{Name: m.Name, AudienceKey: m.AudienceKey, Key: m.Key, Labels: m.Labels, Link: m.Link, Personal: a.before[m.ID].Personal}
+		shared := appliedEntry{Name: m.Name, AudienceKey: m.AudienceKey, SigningKey: m.SigningKey, Labels: m.Labels, Link: m.Link, PersonalSSHArgs: a.entriesBefore[m.ID].PersonalSSHArgs}
 		shared.JoinAudienceKey = m.JoinAudienceKey
-		shared.JoinKey = m.JoinKey
+		shared.JoinSigningKey = m.JoinSigningKey
 
-		shared.KeySince = a.before[m.ID].KeySince
-		if m.Key != a.before[m.ID].Key {
-			shared.KeySince = time.Now().Truncate(time.Millisecond)
+		shared.SigningKeySince = a.entriesBefore[m.ID].SigningKeySince
+		if m.SigningKey != a.entriesBefore[m.ID].SigningKey {
+			shared.SigningKeySince = time.Now().Truncate(time.Millisecond)
 		}
 
 		if local, linked := links[m.ID]; linked {
-			shared.Personal = local.SSHArgs
+			shared.PersonalSSHArgs = local.SSHArgs
 		}
 
-		shared.Imported = a.applyLink(links, m, shared.Personal)
-		a.after[m.ID] = shared
+		shared.ImportedDestination = a.mergeLink(links, m, shared.PersonalSSHArgs)
+		a.entriesAfter[m.ID] = shared
 	}
 
-	for id, was := range a.before {
-		_, stays := a.after[id]
-		if !stays && slices.Equal(links[id].DestinationArgs(), was.Imported) {
+	for id, was := range a.entriesBefore {
+		_, stays := a.entriesAfter[id]
+		if !stays && slices.Equal(links[id].DestinationArgs(), was.ImportedDestination) {
 			delete(links, id) // the team no longer has the machine, and the user has not edited the link
 		}
 	}
 }
 
-// applyLink brings one local link up to date, and returns the new value of appliedEntry.Imported.
-func (a *applyRun) applyLink(links map[string]Link, m teamdir.Machine, personal []string) []string {
-	was := a.before[m.ID]
+// mergeLink brings one local link up to date, and returns the new value of appliedEntry.ImportedDestination.
+func (a *teamMerge) mergeLink(links map[string]Link, m teamdir.Machine, personal []string) []string {
+	was := a.entriesBefore[m.ID]
 	local, linked := links[m.ID]
 	if a.hasUnsavedChange[m.ID] {
 		// A job may never be able to save its link, which must still follow a colleague's rename.
@@ -156,10 +156,10 @@ func (a *applyRun) applyLink(links map[string]Link, m teamdir.Machine, personal 
 			local.MachineName = m.Name
 			links[m.ID] = local
 		}
-		return was.Imported
+		return was.ImportedDestination
 	}
 
-	own := linked && !slices.Equal(local.DestinationArgs(), was.Imported)
+	own := linked && !slices.Equal(local.DestinationArgs(), was.ImportedDestination)
 	moved := was.Link != nil && !reflect.DeepEqual(was.Link, m.Link)
 	if own && !moved {
 		if m.Name != "" {
@@ -169,7 +169,7 @@ func (a *applyRun) applyLink(links map[string]Link, m teamdir.Machine, personal 
 		return nil
 	}
 
-	if m.Link == nil || !a.settings.allowsLink(m.Link) {
+	if m.Link == nil || !a.settings.isLinkApproved(m.Link) {
 		delete(links, m.ID)
 		return nil
 	}
@@ -184,7 +184,7 @@ func (a *applyRun) applyLink(links map[string]Link, m teamdir.Machine, personal 
 	flags.IdentityFiles = kept.IdentityFiles
 
 	link := Link{MachineID: m.ID, MachineName: m.Name, Host: host, SSHArgs: flags.Args(), Account: m.Link.Account,
-		DataDir: m.Link.DataDir, RuntimeDir: m.Link.RuntimeDir, Scope: m.Link.Scope, ServiceManager: m.Link.Manager}
+		DataDir: m.Link.DataDir, RuntimeDir: m.Link.RuntimeDir, Scope: m.Link.ServiceScope, ServiceManager: m.Link.ServiceManager}
 	if slices.Equal(link.DestinationArgs(), local.DestinationArgs()) {
 		link.LastResult, link.LastResultAt = local.LastResult, local.LastResultAt
 	}
@@ -193,15 +193,15 @@ func (a *applyRun) applyLink(links map[string]Link, m teamdir.Machine, personal 
 	return link.DestinationArgs()
 }
 
-// allowsLink reports whether fleet may use a team link: either it needs no approval, or the user approved it.
-func (choice TeamSettings) allowsLink(l *teamdir.Link) bool {
-	return l.PartsToApprove() == "" || slices.Contains(choice.Allowed, l.PartsToApprove())
+// isLinkApproved reports whether fleet may use a team link: either it needs no approval, or the user approved it.
+func (choice TeamSettings) isLinkApproved(l *teamdir.Link) bool {
+	return l.DescribeRiskyParts() == "" || slices.Contains(choice.AllowedLinkParts, l.DescribeRiskyParts())
 }
 
-// applyAudienceKey updates this workstation's own record of a machine's name and encryption key when the team's entry
+// updateLocalAudienceKey updates this workstation's own record of a machine's name and encryption key when the team's entry
 // changes, because the local record takes precedence. If there is no local record, MachineKeys.AudienceKey falls back to
 // the entry, so there is nothing to do.
-func (s TeamEntries) applyAudienceKey(m teamdir.Machine, was appliedEntry, unsaved bool) error {
+func (s TeamEntries) updateLocalAudienceKey(m teamdir.Machine, was appliedEntry, unsaved bool) error {
 	path := s.plane.filePath(audienceKeyDir, m.ID)
 	if unsaved || !Exists(path) {
 		return nil
@@ -210,14 +210,14 @@ func (s TeamEntries) applyAudienceKey(m teamdir.Machine, was appliedEntry, unsav
 		return durable.Remove(path)
 	}
 
-	var local AudienceKey
+	var local AudienceKeyRecord
 	if err := durable.ReadJSON(path, &local); err != nil {
 		return err
 	}
 
 	changed := local
-	if m.Name != "" && local.Name != "" {
-		changed.Name = m.Name
+	if m.Name != "" && local.MachineName != "" {
+		changed.MachineName = m.Name
 	}
 	if was.AudienceKey != "" && m.AudienceKey != "" && was.AudienceKey != m.AudienceKey {
 		changed.Value = m.AudienceKey
@@ -229,11 +229,11 @@ func (s TeamEntries) applyAudienceKey(m teamdir.Machine, was appliedEntry, unsav
 	return s.plane.MachineKeys().writeAudienceKey(m.ID, changed)
 }
 
-// applySigningKey deletes this workstation's own record of a machine's signing key when the team's entry changes, so that
-// Machines.SigningKey falls back to the team's key.
-func (s TeamEntries) applySigningKey(m teamdir.Machine, was appliedEntry) error {
+// dropStaleSigningKey deletes this workstation's own record of a machine's signing key when the team's entry changes, so that
+// MachineKeys.SigningKey falls back to the team's key.
+func (s TeamEntries) dropStaleSigningKey(m teamdir.Machine, was appliedEntry) error {
 	path := s.plane.filePath(signingKeyDir, m.ID)
-	if (m.Key == was.Key && !m.Deleted) || !Exists(path) || s.plane.Changes().Has(TeamChange{Kind: ChangeKey, Subject: m.ID}) {
+	if (m.SigningKey == was.SigningKey && !m.Deleted) || !Exists(path) || s.plane.TeamChangeQueue().Has(TeamChange{Kind: ChangeKey, Subject: m.ID}) {
 		return nil
 	}
 	return durable.Remove(path)

@@ -25,13 +25,13 @@ func newPlaneWithTeam(t *testing.T) planeWithTeam {
 
 func entryAt(host string) teamdir.Machine {
 	return teamdir.Machine{ID: teamMachineID, Name: "web", AudienceKey: "of-the-team", Link: &teamdir.Link{Host: host, Account: "ops",
-		DataDir: "/var/lib/fleet-agent/ops", RuntimeDir: "/run/fleet-agent/ops", Manager: "systemd"}}
+		DataDir: "/var/lib/fleet-agent/ops", RuntimeDir: "/run/fleet-agent/ops", ServiceManager: "systemd"}}
 }
 
 // wantAfter applies the entries, and compares the destination of the link. An empty "want" means no link.
 func (p planeWithTeam) wantAfter(entries []teamdir.Machine, want ...string) {
 	p.t.Helper()
-	if err := p.TeamEntries().applyMachines(p.t.Context(), TeamSettings{}, entries); err != nil {
+	if err := p.TeamEntries().mergeIntoLocalState(p.t.Context(), TeamSettings{}, entries); err != nil {
 		p.t.Fatal(err)
 	}
 
@@ -56,7 +56,7 @@ func TestOwnLinkStaysUntilTeamsLinkChanges(t *testing.T) {
 	p.link("my-alias", "-i", "/my/key", "-p", "2222")
 	p.wantAfter([]teamdir.Machine{entryAt("a")}, "my-alias", "-i", "/my/key", "-p", "2222")
 	p.wantAfter([]teamdir.Machine{entryAt("b")}, "my-alias", "-i", "/my/key", "-p", "2222") // the link is not saved yet
-	p.Changes().Remove(TeamChange{Kind: ChangeLink, Subject: teamMachineID})
+	p.TeamChangeQueue().Remove(TeamChange{Kind: ChangeLink, Subject: teamMachineID})
 	p.wantAfter([]teamdir.Machine{entryAt("b")}, "my-alias", "-i", "/my/key", "-p", "2222")
 	p.wantAfter([]teamdir.Machine{entryAt("c")}, "ops@c", "-i", "/my/key")
 }
@@ -65,7 +65,7 @@ func TestTeamsLinkAndAddressGoWithTheirEntry(t *testing.T) {
 	for name, last := range map[string][]teamdir.Machine{"deleted": {{ID: teamMachineID, Deleted: true}}, "dropped": nil} {
 		p := newPlaneWithTeam(t)
 		p.wantAfter([]teamdir.Machine{entryAt("a")}, "ops@a")
-		if a, _ := p.MachineKeys().AudienceKey(teamMachineID); a.Value != "of-the-team" || a.Name != "web" {
+		if a, _ := p.MachineKeys().AudienceKey(teamMachineID); a.Value != "of-the-team" || a.MachineName != "web" {
 			t.Errorf("the team's address is not used: %+v", a)
 		}
 		p.wantAfter(last)
@@ -80,8 +80,8 @@ func TestChangedProxyCommandNeedsNewConfirmation(t *testing.T) { // R46
 	entry := entryAt("a")
 	entry.Link.ProxyCommand = "relay 100%"
 
-	choice := TeamSettings{Allowed: []string{"relay 100%"}}
-	if err := p.TeamEntries().applyMachines(t.Context(), choice, []teamdir.Machine{entry}); err != nil {
+	choice := TeamSettings{AllowedLinkParts: []string{"relay 100%"}}
+	if err := p.TeamEntries().mergeIntoLocalState(t.Context(), choice, []teamdir.Machine{entry}); err != nil {
 		t.Fatal(err)
 	}
 
@@ -90,7 +90,7 @@ func TestChangedProxyCommandNeedsNewConfirmation(t *testing.T) { // R46
 	}
 
 	entry.Link.ProxyCommand = "something else"
-	if err := p.TeamEntries().applyMachines(t.Context(), choice, []teamdir.Machine{entry}); err != nil {
+	if err := p.TeamEntries().mergeIntoLocalState(t.Context(), choice, []teamdir.Machine{entry}); err != nil {
 		t.Fatal(err)
 	}
 
@@ -106,8 +106,8 @@ func TestTeamsTransportNeedsConfirmationOfItsOptions(t *testing.T) { // R46
 	entry.Link.TransportOptions = map[string]string{"proxy": "gate:1080"}
 	p.wantAfter([]teamdir.Machine{entry})
 
-	choice := TeamSettings{Allowed: []string{entry.Link.LocalProgram()}}
-	if err := p.TeamEntries().applyMachines(t.Context(), choice, []teamdir.Machine{entry}); err != nil {
+	choice := TeamSettings{AllowedLinkParts: []string{entry.Link.DescribeLocalProgram()}}
+	if err := p.TeamEntries().mergeIntoLocalState(t.Context(), choice, []teamdir.Machine{entry}); err != nil {
 		t.Fatal(err)
 	}
 	want := []string{"--transport", "socks5", "--transport-option", "proxy=gate:1080"}
@@ -115,7 +115,7 @@ func TestTeamsTransportNeedsConfirmationOfItsOptions(t *testing.T) { // R46
 		t.Errorf("the confirmed transport is not used: %+v", links)
 	}
 	entry.Link.TransportOptions["password-file"] = "/etc/secret"
-	if err := p.TeamEntries().applyMachines(t.Context(), choice, []teamdir.Machine{entry}); err != nil {
+	if err := p.TeamEntries().mergeIntoLocalState(t.Context(), choice, []teamdir.Machine{entry}); err != nil {
 		t.Fatal(err)
 	}
 	if links, _ := p.Links().All(); len(links) != 0 {
@@ -141,7 +141,7 @@ func TestLinkKeepsFormerNameUntilItIsTaken(t *testing.T) { // R56
 			entry := entryAt("a")
 			p.wantAfter([]teamdir.Machine{entry}, "ops@a")
 			if c.unsaved {
-				p.Changes().Queue(TeamChange{Kind: ChangeLink, Subject: teamMachineID})
+				p.TeamChangeQueue().Queue(TeamChange{Kind: ChangeLink, Subject: teamMachineID})
 			}
 
 			entry.Name = "shop"

@@ -14,22 +14,22 @@ import (
 	"fleet.example/fleet/core/system/durable"
 )
 
-// Changes is the queue of local changes that have not been saved to the team's directory yet.
-type Changes struct{ plane *Plane }
+// TeamChangeQueue is the queue of local changes that have not been saved to the team's directory yet.
+type TeamChangeQueue struct{ plane *Plane }
 
-// Changes returns the queue of pending team changes for this plane.
-func (p *Plane) Changes() Changes { return Changes{p} }
+// TeamChangeQueue returns the queue of pending team changes for this plane.
+func (p *Plane) TeamChangeQueue() TeamChangeQueue { return TeamChangeQueue{p} }
 
 // TeamChange is a local change that is not in the team's directory yet. Saving it requires the user's signature, which
-// can fail. So a command first queues the change, and team.Save removes it from the queue once it is signed
+// can fail. So a command first queues the change, and team.SavePendingChanges removes it from the queue once it is signed
 // and written.
 type TeamChange struct {
-	Kind    string            `json:"kind"`
-	Subject string            `json:"subject,omitempty"` // a machine's ID, or for ChangePin a host as fleet trust ls shows it
-	Name    string            `json:"name,omitempty"`    // the new name, for ChangeName; the key, for ChangeLabel
-	On      bool              `json:"on,omitempty"`      // the new value of teamdir.Settings.AuthorizedKeys, for ChangeLogins; false if ChangeLabel removes
-	Value   string            `json:"value,omitempty"`   // for ChangeLabel; the one-time encryption key, for ChangeJoin
-	Key     machinekey.Public `json:"key,omitempty"`     // for ChangeJoin
+	Kind           string            `json:"kind"`
+	Subject        string            `json:"subject,omitempty"` // a machine's ID, or for ChangePin a host as fleet trust ls shows it
+	NameOrLabelKey string            `json:"name,omitempty"`    // the new name, for ChangeName; the key, for ChangeLabel
+	On             bool              `json:"on,omitempty"`      // the new value of teamdir.Settings.SyncAuthorizedKeys, for ChangeLogins; false if ChangeLabel removes
+	Value          string            `json:"value,omitempty"`   // for ChangeLabel; the one-time encryption key, for ChangeJoin
+	JoinSigningKey machinekey.Public `json:"key,omitempty"`     // for ChangeJoin
 }
 
 // Values of TeamChange.Kind.
@@ -50,19 +50,19 @@ const (
 func (c TeamChange) fileName() string {
 	subject := c.Subject
 	if c.Kind == ChangeLabel {
-		subject += " " + c.Name
+		subject += " " + c.NameOrLabelKey
 	}
 	sum := sha256.Sum256([]byte(subject))
 	return c.Kind + "-" + hex.EncodeToString(sum[:16])
 }
 
 // Queue queues changes to be saved to the team's directory. It does nothing if the plane has no team.
-func (s Changes) Queue(changes ...TeamChange) error {
+func (s TeamChangeQueue) Queue(changes ...TeamChange) error {
 	if len(changes) == 0 || !Exists(s.plane.filePath(teamChoiceFile)) {
 		return nil
 	}
 
-	dir, err := s.plane.subdir(teamPendingDir)
+	dir, err := s.plane.ensureSubdir(teamPendingDir)
 	if err != nil {
 		return err
 	}
@@ -73,23 +73,23 @@ func (s Changes) Queue(changes ...TeamChange) error {
 		}
 	}
 
-	if s.plane.team.view != nil && s.plane.team.changedPlane != nil {
-		s.plane.team.changedPlane.Store(s.plane)
+	if s.plane.team.view != nil && s.plane.team.planeWithQueuedChanges != nil {
+		s.plane.team.planeWithQueuedChanges.Store(s.plane)
 	}
 
 	return nil
 }
 
-// queueForChainedTeam is like Queue, but does nothing unless the team's member lists form a chain. The older format
+// queueIfTeamHasChain is like Queue, but does nothing unless the team's member lists form a chain. The older format
 // cannot store these kinds of change.
-func (s Changes) queueForChainedTeam(changes ...TeamChange) error {
+func (s TeamChangeQueue) queueIfTeamHasChain(changes ...TeamChange) error {
 	if !Exists(s.plane.filePath(teamChainedFile)) {
 		return nil
 	}
 	return s.Queue(changes...)
 }
 
-func (s Changes) queueForMachines(kind string, ids []string) error {
+func (s TeamChangeQueue) queueForMachines(kind string, ids []string) error {
 	changes := make([]TeamChange, len(ids))
 	for i, id := range ids {
 		changes[i] = TeamChange{Kind: kind, Subject: id}
@@ -98,7 +98,7 @@ func (s Changes) queueForMachines(kind string, ids []string) error {
 }
 
 // All returns the queued changes, sorted by kind.
-func (s Changes) All() ([]TeamChange, error) {
+func (s TeamChangeQueue) All() ([]TeamChange, error) {
 	entries, err := os.ReadDir(s.plane.filePath(teamPendingDir))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("cannot read state: %w", err)
@@ -122,12 +122,12 @@ func (s Changes) All() ([]TeamChange, error) {
 }
 
 // Has reports whether a change of the same kind is queued for the same subject.
-func (s Changes) Has(change TeamChange) bool {
+func (s TeamChangeQueue) Has(change TeamChange) bool {
 	return Exists(s.plane.filePath(teamPendingDir, change.fileName()))
 }
 
 // Remove removes changes from the queue, after they were saved or if they are not meant for the team.
-func (s Changes) Remove(changes ...TeamChange) error {
+func (s TeamChangeQueue) Remove(changes ...TeamChange) error {
 	for _, change := range changes {
 		err := os.Remove(s.plane.filePath(teamPendingDir, change.fileName()))
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -137,9 +137,9 @@ func (s Changes) Remove(changes ...TeamChange) error {
 	return nil
 }
 
-// MissingFromTeam returns a TeamChange for each link, encryption key and signing key that this workstation has and the team's
+// UnsharedLinksAndKeys returns a TeamChange for each link, encryption key and signing key that this workstation has and the team's
 // directory does not.
-func (s Changes) MissingFromTeam() ([]TeamChange, error) {
+func (s TeamChangeQueue) UnsharedLinksAndKeys() ([]TeamChange, error) {
 	shared, err := s.plane.TeamEntries().appliedEntries()
 	if err != nil {
 		return nil, err
@@ -157,14 +157,14 @@ func (s Changes) MissingFromTeam() ([]TeamChange, error) {
 		}
 	}
 
-	for _, id := range s.plane.machineIDsIn(audienceKeyDir) {
+	for _, id := range s.plane.machineIDsInSubdir(audienceKeyDir) {
 		if shared[id].AudienceKey == "" {
 			changes = append(changes, TeamChange{Kind: ChangeAudienceKey, Subject: id})
 		}
 	}
 
-	for _, id := range s.plane.machineIDsIn(signingKeyDir) {
-		if shared[id].Key == "" && Exists(s.plane.filePath(teamChainedFile)) {
+	for _, id := range s.plane.machineIDsInSubdir(signingKeyDir) {
+		if shared[id].SigningKey == "" && Exists(s.plane.filePath(teamChainedFile)) {
 			changes = append(changes, TeamChange{Kind: ChangeKey, Subject: id})
 		}
 	}
@@ -173,6 +173,6 @@ func (s Changes) MissingFromTeam() ([]TeamChange, error) {
 }
 
 // QueueName queues a machine's name for the team, after the user has set or confirmed it.
-func (s Changes) QueueName(machine, name string) error {
-	return s.Queue(TeamChange{Kind: ChangeName, Subject: machine, Name: name})
+func (s TeamChangeQueue) QueueName(machine, name string) error {
+	return s.Queue(TeamChange{Kind: ChangeName, Subject: machine, NameOrLabelKey: name})
 }

@@ -34,29 +34,29 @@ const (
 
 // TeamSettings holds the user's local settings for a plane's team: where its directory is, and how to use its links.
 type TeamSettings struct {
-	Team string `json:"team,omitempty"` // the team's ID
-	Dir  string `json:"dir,omitempty"`  // empty if the directory was only given with --team
+	TeamID string `json:"team,omitempty"` // the team's ID
+	Dir    string `json:"dir,omitempty"`  // empty if the directory was only given with --team
 	// SSHArgs are the user's own -i and -F for the team's links.
 	SSHArgs []string `json:"ssh_args,omitempty"`
-	// Allowed holds the link commands and unusual directories that the user approved, as teamdir.Link.PartsToApprove describes
+	// AllowedLinkParts holds the link commands and unusual directories that the user approved, as teamdir.Link.DescribeRiskyParts describes
 	// them.
-	Allowed []string `json:"allowed,omitempty"`
-	// Unconfirmed holds the IDs of the machines whose team link is waiting for the user's approval.
-	Unconfirmed []string `json:"unconfirmed,omitempty"`
-	// Applied is the teamdir.View.Revision that Apply last copied into the local links and keys.
-	Applied string `json:"applied,omitempty"`
+	AllowedLinkParts []string `json:"allowed,omitempty"`
+	// UnconfirmedLinkIDs holds the IDs of the machines whose team link is waiting for the user's approval.
+	UnconfirmedLinkIDs []string `json:"unconfirmed,omitempty"`
+	// AppliedRevision is the teamdir.View.MachinesRevision that SetTeamAndMerge last copied into the local links and keys.
+	AppliedRevision string `json:"applied,omitempty"`
 }
 
 // planeTeam is the part of a Plane that concerns its team.
 type planeTeam struct {
-	view         *teamdir.View          // nil if the command uses no team
-	changedPlane *atomic.Pointer[Plane] // see CommandState; nil outside a command
-	stateDir     string                 // the directory with what this workstation has accepted of the team
+	view                   *teamdir.View          // nil if the command uses no team
+	planeWithQueuedChanges *atomic.Pointer[Plane] // see CommandState; nil outside a command
+	stateDir               string                 // the directory with what this workstation has accepted of the team
 
-	mu           sync.Mutex
-	entriesByID  map[string]appliedEntry // nil until it has been read
-	idsByName    map[string][]string     // the IDs in entriesByID, by machine name; nil until it has been read
-	listsInForce *teamlist.Membership    // nil until it has been read
+	mu                 sync.Mutex
+	entriesByID        map[string]appliedEntry // nil until it has been read
+	idsByName          map[string][]string     // the IDs in entriesByID, by machine name; nil until it has been read
+	memberListsInForce *teamlist.Membership    // nil until it has been read
 }
 
 // Settings returns the user's settings for the team. They are empty if the plane has no team.
@@ -68,22 +68,22 @@ func (s Membership) Settings() (choice TeamSettings, err error) {
 // LinkAwaitsApproval reports whether the team's link to a machine is unused because the user has not approved it yet.
 func (s Membership) LinkAwaitsApproval(machine string) bool {
 	choice, _ := s.Settings() // the answer only improves a hint
-	return slices.Contains(choice.Unconfirmed, machine)
+	return slices.Contains(choice.UnconfirmedLinkIDs, machine)
 }
 
-// UpdateSettings edits the user's settings for the team. The settings affect links, so it also makes the next Apply
+// UpdateSettings edits the user's settings for the team. The settings affect links, so it also makes the next SetTeamAndMerge
 // rebuild them.
 func (s Membership) UpdateSettings(ctx context.Context, change func(*TeamSettings)) error {
 	var choice TeamSettings
 	return s.plane.updateJSON(ctx, teamChoiceFile, &choice, func() error {
 		change(&choice)
-		choice.Applied = ""
+		choice.AppliedRevision = ""
 		return nil
 	})
 }
 
-// Apply makes v the plane's team, and updates the local links and keys from its entries.
-func (s Membership) Apply(ctx context.Context, d Dirs, v *teamdir.View) error {
+// SetTeamAndMerge makes v the plane's team, and updates the local links and keys from its entries.
+func (s Membership) SetTeamAndMerge(ctx context.Context, d Dirs, v *teamdir.View) error {
 	s.plane.team.view = v
 	teams, err := d.stateFile(TeamsDir)
 	if err != nil {
@@ -91,19 +91,19 @@ func (s Membership) Apply(ctx context.Context, d Dirs, v *teamdir.View) error {
 	}
 
 	s.plane.team.mu.Lock()
-	s.plane.team.stateDir = filepath.Join(teams, v.List.Team)
-	s.plane.team.listsInForce = nil
+	s.plane.team.stateDir = filepath.Join(teams, v.MemberList.TeamID)
+	s.plane.team.memberListsInForce = nil
 	s.plane.team.mu.Unlock()
 
 	choice, err := s.Settings()
 	if err == nil {
 		err = s.updateChainedMarker(v)
 	}
-	if err != nil || choice.Applied == v.Revision {
+	if err != nil || choice.AppliedRevision == v.MachinesRevision {
 		return err
 	}
 
-	machines, err := d.TeamMachines(v)
+	machines, err := d.AcceptedTeamMachines(v)
 	if err != nil {
 		return err
 	}
@@ -114,19 +114,19 @@ func (s Membership) Apply(ctx context.Context, d Dirs, v *teamdir.View) error {
 
 	choice = TeamSettings{}
 	return durable.UpdateJSONIfChanged(ctx, s.plane.filePath(teamChoiceFile), &choice, func() error {
-		if choice.Applied == v.Revision { // by another command, while this one waited for the lock
+		if choice.AppliedRevision == v.MachinesRevision { // by another command, while this one waited for the lock
 			return nil
 		}
 
-		choice.Team = v.List.Team
-		choice.Applied = v.Revision
-		choice.Unconfirmed = nil
+		choice.TeamID = v.MemberList.TeamID
+		choice.AppliedRevision = v.MachinesRevision
+		choice.UnconfirmedLinkIDs = nil
 		for _, m := range machines {
-			if m.Link != nil && !choice.allowsLink(m.Link) {
-				choice.Unconfirmed = append(choice.Unconfirmed, m.ID)
+			if m.Link != nil && !choice.isLinkApproved(m.Link) {
+				choice.UnconfirmedLinkIDs = append(choice.UnconfirmedLinkIDs, m.ID)
 			}
 		}
-		return s.plane.TeamEntries().applyMachines(ctx, choice, machines)
+		return s.plane.TeamEntries().mergeIntoLocalState(ctx, choice, machines)
 	})
 }
 
@@ -148,7 +148,7 @@ func (s Membership) Leave(ctx context.Context) error {
 	if err := rmtree.Remove(s.plane.filePath(teamPendingDir)); err != nil {
 		return err
 	}
-	if err := s.plane.TeamEntries().applyMachines(ctx, TeamSettings{}, nil); err != nil {
+	if err := s.plane.TeamEntries().mergeIntoLocalState(ctx, TeamSettings{}, nil); err != nil {
 		return err
 	}
 	return s.removeTeamFiles()
@@ -175,13 +175,13 @@ func (s Membership) LeaveKeepingMachines() error {
 	return s.removeTeamFiles()
 }
 
-// RestoreMachines resets the local links and keys to an earlier version of the team's entries. Call it before
+// ResetToEarlierEntries resets the local links and keys to an earlier version of the team's entries. Call it before
 // LeaveKeepingMachines to keep the machines as they were before a key was stolen.
-func (s Membership) RestoreMachines(ctx context.Context, machines []teamdir.Machine) error {
+func (s Membership) ResetToEarlierEntries(ctx context.Context, machines []teamdir.Machine) error {
 	var choice TeamSettings
 	return s.plane.updateJSON(ctx, teamChoiceFile, &choice, func() error {
-		choice.Applied = ""
-		return s.plane.TeamEntries().applyMachines(ctx, choice, machines)
+		choice.AppliedRevision = ""
+		return s.plane.TeamEntries().mergeIntoLocalState(ctx, choice, machines)
 	})
 }
 
@@ -207,16 +207,16 @@ func (s Membership) saveEntryLocally(id string, m appliedEntry) error {
 
 	var labels []TeamChange
 	for name, value := range m.Labels {
-		if change := (TeamChange{Kind: ChangeLabel, Subject: id, Name: name, Value: value, On: true}); !s.plane.Changes().Has(change) {
+		if change := (TeamChange{Kind: ChangeLabel, Subject: id, NameOrLabelKey: name, Value: value, On: true}); !s.plane.TeamChangeQueue().Has(change) {
 			labels = append(labels, change)
 		}
 	}
 
-	return s.plane.Changes().Queue(labels...)
+	return s.plane.TeamChangeQueue().Queue(labels...)
 }
 
-// copyTeam copies the team's files from the state under another URL of the plane.
-func (s Membership) copyTeam(from *Plane) error {
+// copyTeamFiles copies the team's files from the state under another URL of the plane.
+func (s Membership) copyTeamFiles(from *Plane) error {
 	for _, name := range []string{teamSharedFile, teamChoiceFile} {
 		b, err := durable.ReadPrivate(from.filePath(name), maxMovedFileSize)
 		if errors.Is(err, fs.ErrNotExist) {
@@ -230,17 +230,17 @@ func (s Membership) copyTeam(from *Plane) error {
 		}
 	}
 
-	changes, err := from.Changes().All()
+	changes, err := from.TeamChangeQueue().All()
 	if err != nil {
 		return err
 	}
 
-	return s.plane.Changes().Queue(changes...)
+	return s.plane.TeamChangeQueue().Queue(changes...)
 }
 
-// WithPullHint adds the hint to run git pull before an error's other hints, if this workstation gets the team's directory
+// WithGitPullHint adds the hint to run git pull before an error's other hints, if this workstation gets the team's directory
 // through git.
-func (s Membership) WithPullHint(f *fault.Error) *fault.Error {
+func (s Membership) WithGitPullHint(f *fault.Error) *fault.Error {
 	if s.plane.Team() == nil || s.SyncsThroughDepot() {
 		return f
 	}

@@ -20,22 +20,22 @@ import (
 // PullStep is phrase.GitPullHint as a step.
 var PullStep = remedy.Fix(phrase.GitPullHint)
 
-// CheckNotWithheld returns an error if the depot seems to be withholding a member list, because one of the team's
+// CheckDepotHidesNone returns an error if the depot seems to be withholding a member list, because one of the team's
 // machines reports a newer list than this workstation received. The missing list may remove a member, so the caller
 // must then not sign a release version or a colleague's work. It does nothing for a team that uses git.
-func (s MemberLists) CheckNotWithheld(ctx context.Context, client *planeclient.Client) error {
+func (s MemberLists) CheckDepotHidesNone(ctx context.Context, client *planeclient.Client) error {
 	if !s.plane.Membership().SyncsThroughDepot() {
 		return nil
 	}
-	return s.CheckLatestOfTeam(ctx, client, nil)
+	return s.CheckNoNewerListInTeam(ctx, client, nil)
 }
 
-// CheckLatest returns an error if the built-in depot or one of the machines has a member list that this workstation is
+// CheckNoNewerList returns an error if the built-in depot or one of the machines has a member list that this workstation is
 // missing. That list may have removed someone who knows the team's current key, so the caller must then not encrypt
 // anything for the team (R46).
 //
 // If the depot or the plane is unreachable, that part of the check is skipped. client and d can be nil.
-func (s MemberLists) CheckLatest(ctx context.Context, client *planeclient.Client, d *Depot, machines []string) error {
+func (s MemberLists) CheckNoNewerList(ctx context.Context, client *planeclient.Client, d *Depot, machines []string) error {
 	inForce, err := s.InForce()
 	if inForce == nil {
 		return err
@@ -45,12 +45,12 @@ func (s MemberLists) CheckLatest(ctx context.Context, client *planeclient.Client
 	var atDepot depot.TeamState
 	var asking sync.WaitGroup
 	if builtIn, is := d.BuiltIn(); is {
-		asking.Go(func() { atDepot, _ = builtIn.TeamState(ctx, v.List.Team) })
+		asking.Go(func() { atDepot, _ = builtIn.TeamState(ctx, v.MemberList.TeamID) })
 	}
 
 	var reports map[string]wire.MachineSigners
 	if client != nil {
-		reports, _ = client.SignersWithNewerList(ctx, machines, v.List.Number)
+		reports, _ = client.SignersWithNewerList(ctx, machines, v.MemberList.SequenceNumber)
 	}
 	asking.Wait()
 	if s.lacksList(inForce, atDepot.ListDigest) {
@@ -58,8 +58,8 @@ func (s MemberLists) CheckLatest(ctx context.Context, client *planeclient.Client
 	}
 
 	for _, id := range machines {
-		if s.ReportsUnknownList(inForce, id, reports[id]) && reports[id].TeamReport.ListNumber > v.List.Number {
-			entry, _ := s.plane.TeamEntries().Get(id) // ReportsUnknownList has read it
+		if s.MachineHasUnknownList(inForce, id, reports[id]) && reports[id].TeamReport.ListNumber > v.MemberList.SequenceNumber {
+			entry, _ := s.plane.TeamEntries().Get(id) // MachineHasUnknownList has read it
 			f := s.newerListError(cmp.Or(entry.Name, id))
 			return f.AddSteps(remedy.Remove("if the machine forged the list, run", "delete", id).
 				Destroying("the machine's labels, waiting orders and access"))
@@ -69,39 +69,39 @@ func (s MemberLists) CheckLatest(ctx context.Context, client *planeclient.Client
 	return ctx.Err()
 }
 
-// ReportsUnknownList reports whether one of the team's machines has signed a report naming a member list that this workstation
+// MachineHasUnknownList reports whether one of the team's machines has signed a report naming a member list that this workstation
 // does not have. That list may be newer, or on another branch.
-func (s MemberLists) ReportsUnknownList(inForce *teamlist.Membership, machine string, report wire.MachineSigners) bool {
+func (s MemberLists) MachineHasUnknownList(inForce *teamlist.Membership, machine string, report wire.MachineSigners) bool {
 	v := s.plane.Team()
 	onMachine := report.TeamReport
-	if onMachine == nil || onMachine.TeamIdentity != string(v.Chain.Identity) || !s.lacksList(inForce, onMachine.MemberListDigest) {
+	if onMachine == nil || onMachine.TeamIdentity != string(v.Chain.IdentityDigest) || !s.lacksList(inForce, onMachine.MemberListDigest) {
 		return false
 	}
 	entry, _ := s.plane.TeamEntries().Get(machine)
-	return entry.ID != "" && s.isReportSigned(machine, report) && !s.plane.Changes().Has(TeamChange{Kind: ChangeDeleted, Subject: machine})
+	return entry.ID != "" && s.isReportSigned(machine, report) && !s.plane.TeamChangeQueue().Has(TeamChange{Kind: ChangeDeleted, Subject: machine})
 }
 
 func (s MemberLists) lacksList(inForce *teamlist.Membership, digest string) bool {
 	chain := s.plane.Team().Chain
 	list := teamlist.Digest(digest)
-	isSide := slices.ContainsFunc(chain.Sides, func(s teamdir.Branch) bool { return s.Pin == list })
-	return list.Valid() && list != chain.Pin && !inForce.HasList(list) && !isSide
+	isSide := slices.ContainsFunc(chain.OtherForkSides, func(s teamdir.ForkBranch) bool { return s.HeadListPin == list })
+	return list.Valid() && list != chain.CurrentListPin && !inForce.HasList(list) && !isSide
 }
 
-// CheckLatestOfTeam is CheckLatest for all machines of the team.
-func (s MemberLists) CheckLatestOfTeam(ctx context.Context, client *planeclient.Client, d *Depot) error {
+// CheckNoNewerListInTeam is CheckNoNewerList for all machines of the team.
+func (s MemberLists) CheckNoNewerListInTeam(ctx context.Context, client *planeclient.Client, d *Depot) error {
 	shared, err := s.plane.TeamEntries().appliedEntries()
 	if err != nil {
 		return err
 	}
-	return s.CheckLatest(ctx, client, d, slices.Sorted(maps.Keys(shared)))
+	return s.CheckNoNewerList(ctx, client, d, slices.Sorted(maps.Keys(shared)))
 }
 
 // isReportSigned reports whether the report carries a valid signature from the machine. It is false if the machine's
 // signing key is unknown, because the plane could then have forged the report.
 func (s MemberLists) isReportSigned(machine string, report wire.MachineSigners) bool {
 	key, err := s.plane.MachineKeys().SigningKey(machine)
-	return err == nil && key != "" && s.VerifiedReport(machine, report) != nil
+	return err == nil && key != "" && s.TeamReportUnlessForged(machine, report) != nil
 }
 
 func (s MemberLists) newerListError(party string) *fault.Error {
@@ -122,7 +122,7 @@ func (s MemberLists) newerListError(party string) *fault.Error {
 		WithSteps(PullStep).AddSteps(ifLost...)
 }
 
-// CheckNoKeyDropped returns an error if a newer member list is known to remove or restrict a key that ForMachines would
+// CheckNoKeyDropped returns an error if a newer member list is known to remove or restrict a key that FlatListForNewMachine would
 // give to a new machine (R46). It is for a team that uses git, whose checkout may be out of date.
 //
 // builtIn is nil if the team has no built-in depot, and client is nil without a login. If the depot is down, nothing is known.
@@ -134,10 +134,10 @@ func (s MemberLists) CheckNoKeyDropped(ctx context.Context, client *planeclient.
 
 	v := s.plane.Team()
 	if builtIn != nil {
-		if state, err := builtIn.TeamState(ctx, v.List.Team); err != nil || !s.lacksList(inForce, state.ListDigest) {
+		if state, err := builtIn.TeamState(ctx, v.MemberList.TeamID); err != nil || !s.lacksList(inForce, state.ListDigest) {
 			return nil
 		}
-		former, _ := builtIn.FormerKeyFingerprints(ctx, v.List.Team)
+		former, _ := builtIn.FormerKeyFingerprints(ctx, v.MemberList.TeamID)
 		for _, key := range inForce.Signers() {
 			if slices.Contains(former, key.Fingerprint) {
 				return errKeyDropped("the depot", key)
@@ -151,14 +151,14 @@ func (s MemberLists) CheckNoKeyDropped(ctx context.Context, client *planeclient.
 	}
 
 	// The depot does not name restricted keys, or removed keys that its own file of signers still accepts.
-	reports, _ := client.SignersWithNewerList(ctx, slices.Sorted(maps.Keys(shared)), v.List.Number)
+	reports, _ := client.SignersWithNewerList(ctx, slices.Sorted(maps.Keys(shared)), v.MemberList.SequenceNumber)
 	for id, report := range reports {
-		if report.Incomplete || !s.ReportsUnknownList(inForce, id, report) || report.TeamReport.ListNumber <= v.List.Number {
+		if report.Incomplete || !s.MachineHasUnknownList(inForce, id, report) || report.TeamReport.ListNumber <= v.MemberList.SequenceNumber {
 			continue
 		}
 		for _, key := range inForce.Signers() {
 			// A key that its owner added may only have yet to reach the machine.
-			if isListed(inForce, key) && key.Kind() == wire.SignerFull && !mayHaveFullAccess(report, key) {
+			if isInLatestMemberList(inForce, key) && key.Kind() == wire.SignerFull && !mayHaveFullAccess(report, key) {
 				return errKeyDropped(cmp.Or(shared[id].Name, id), key)
 			}
 		}
@@ -167,7 +167,7 @@ func (s MemberLists) CheckNoKeyDropped(ctx context.Context, client *planeclient.
 	return nil
 }
 
-func isListed(inForce *teamlist.Membership, key wire.Signer) bool {
+func isInLatestMemberList(inForce *teamlist.Membership, key wire.Signer) bool {
 	_, found := teamlist.FindKey(inForce.CurrentList.Keys(), key.Fingerprint)
 	return found
 }

@@ -33,11 +33,11 @@ func TestNewerListCountsOnlyIfTeamMachineSignedIt(t *testing.T) { // R46
 		"other key":  {other, first, later},
 	} {
 		p := &Plane{dir: t.TempDir()}
-		p.team.view = &teamdir.View{Chain: &teamdir.ChainView{Identity: first, Pin: first}}
-		p.team.entriesByID = map[string]appliedEntry{id: {Key: own.Public()}}
+		p.team.view = &teamdir.View{Chain: &teamdir.ChainView{IdentityDigest: first, CurrentListPin: first}}
+		p.team.entriesByID = map[string]appliedEntry{id: {SigningKey: own.Public()}}
 		report := wire.MachineSigners{TeamReport: &wire.TeamReport{TeamIdentity: string(c.team), MemberListDigest: string(c.list)}}
 		report.TeamReport.Signature, _ = c.by.Sign(machinekey.Signers, id, report.TextToSign())
-		if got := p.MemberLists().ReportsUnknownList(inForce, id, report); got != (name == "newer") {
+		if got := p.MemberLists().MachineHasUnknownList(inForce, id, report); got != (name == "newer") {
 			t.Errorf("%s: got unknown %t", name, got)
 		}
 	}

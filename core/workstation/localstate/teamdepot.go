@@ -40,8 +40,8 @@ func (d Dirs) TeamCopyDir(team string) (string, error) {
 // InvitationKey returns the age key from the running job's invitation, or else the key that SaveInvitationKey stored,
 // or nil.
 func (d Dirs) InvitationKey(team string) (*depot.AgeKey, error) {
-	if d.Job != nil {
-		return KeyOfInvitation(*d.Job)
+	if d.JobInvitation != nil {
+		return KeyOfInvitation(*d.JobInvitation)
 	}
 
 	state, err := d.TeamStateDir(team)
@@ -81,17 +81,17 @@ func (d Dirs) SaveInvitationKey(team string, key secret.Text) error {
 	return durable.WriteFile(file, []byte(key.Reveal()), 0o600)
 }
 
-// TeamPass returns this workstation's pass for reading a team's data from the depot. For a job, the file name includes
+// TeamDepotPass returns this workstation's pass for reading a team's data from the depot. For a job, the file name includes
 // a digest of its invitation, which hasLegacyJobState relies on.
-func (d Dirs) TeamPass(team string, sign func(message []byte) ([]byte, error)) (*depot.Pass, error) {
+func (d Dirs) TeamDepotPass(team string, sign func(message []byte) ([]byte, error)) (*depot.Pass, error) {
 	state, err := d.TeamStateDir(team)
 	if err != nil {
 		return nil, err
 	}
 
 	file := filepath.Join(state, teamPassFile)
-	if d.Job != nil {
-		file += "-" + d.Job.PrivateAgeKey.Digest().Hex()
+	if d.JobInvitation != nil {
+		file += "-" + d.JobInvitation.PrivateAgeKey.Digest().Hex()
 	}
 
 	token, _ := ReadSecret(file) // on an error, the client requests a new pass
@@ -103,25 +103,25 @@ func (d Dirs) TeamPass(team string, sign func(message []byte) ([]byte, error)) (
 	return &depot.Pass{Team: team, Token: secret.FromString(string(token)), Sign: sign, SaveToken: keep}, nil
 }
 
-// loadTeamKeys loads the team's private keys and this workstation's pass into d.
-func (d *Depot) loadTeamKeys(dirs Dirs, v *teamdir.View, signPass func(message []byte) ([]byte, error)) error {
-	teamKeys, err := dirs.TeamKeys(v)
+// loadTeamKeysAndPass loads the team's private keys and this workstation's pass into d.
+func (d *Depot) loadTeamKeysAndPass(dirs Dirs, v *teamdir.View, signPass func(message []byte) ([]byte, error)) error {
+	teamKeys, err := dirs.TeamDecryptionKeys(v)
 	if err != nil {
 		return err
 	}
 
-	invited, err := dirs.InvitationKey(v.List.Team)
+	invited, err := dirs.InvitationKey(v.MemberList.TeamID)
 	if err != nil {
 		return err
 	}
 
-	d.Key = d.Key.WithFallbacks(teamKeys)
+	d.DecryptionKey = d.DecryptionKey.WithFallbacks(teamKeys)
 	if invited != nil &&
-		!slices.Contains(v.WorkstationAgeKeys(), d.Key.PublicKey()) { // prefer the invitation's key, the only one that the job's next container will still have
-		d.Key = invited.WithFallbacks([]*depot.AgeKey{d.Key})
+		!slices.Contains(v.WorkstationAgeKeys(), d.DecryptionKey.PublicKey()) { // prefer the invitation's key, the only one that the job's next container will still have
+		d.DecryptionKey = invited.WithFallbacks([]*depot.AgeKey{d.DecryptionKey})
 	}
 
-	d.KeyAdvice = dirs.TeamKeyAdvice(v)
-	d.pass, err = dirs.TeamPass(v.List.Team, signPass)
+	d.MissingTeamKeyHint = dirs.MissingTeamKeyHint(v)
+	d.pass, err = dirs.TeamDepotPass(v.MemberList.TeamID, signPass)
 	return err
 }

@@ -44,10 +44,10 @@ func (s TeamEntries) Get(machine string) (TeamEntry, error) {
 	return TeamEntry{machine, m.Name, m.Labels}, err
 }
 
-// SuccessorNames returns, by the ID of each deleted machine, the name under which another machine takes its place: the name of its
+// SuccessorNamesByDeletedID returns, by the ID of each deleted machine, the name under which another machine takes its place: the name of its
 // replacement, or else its own last name. v is the plane's team.
-func (d Dirs) SuccessorNames(v *teamdir.View) (map[string]string, error) {
-	machines, err := d.TeamMachines(v)
+func (d Dirs) SuccessorNamesByDeletedID(v *teamdir.View) (map[string]string, error) {
+	machines, err := d.AcceptedTeamMachines(v)
 	names := map[string]string{}
 	for _, m := range machines {
 		if m.Deleted { // an older fleet stores no label, but the name still shows a replacement
@@ -108,8 +108,8 @@ func (s TeamEntries) IDsWithName(name string) (ids []string, _ error) {
 	}
 
 	for _, id := range s.plane.team.idsByName[name] {
-		isRenamed := s.plane.Changes().Has(TeamChange{Kind: ChangeName, Subject: id})
-		if !isRenamed && !s.plane.Changes().Has(TeamChange{Kind: ChangeDeleted, Subject: id}) {
+		isRenamed := s.plane.TeamChangeQueue().Has(TeamChange{Kind: ChangeName, Subject: id})
+		if !isRenamed && !s.plane.TeamChangeQueue().Has(TeamChange{Kind: ChangeDeleted, Subject: id}) {
 			ids = append(ids, id)
 		}
 	}

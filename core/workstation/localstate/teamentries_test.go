@@ -27,7 +27,7 @@ func TestMachineIDCannotNameAnotherFile(t *testing.T) { // R48
 		for name, err := range map[string]error{
 			"KeepKey":         p.MachineKeys().SaveSigningKey(id, key.Public()),
 			"ForgetKey":       p.MachineKeys().ForgetSigningKey(id),
-			"KeepAudienceKey": p.MachineKeys().SaveAudienceKey(id, AudienceKey{Name: "web"}),
+			"KeepAudienceKey": p.MachineKeys().SaveAudienceKey(id, AudienceKeyRecord{MachineName: "web"}),
 			"Admissions.Keep": p.Admissions().Save(id, Admission{}),
 		} {
 			if (err == nil) != want {
@@ -43,7 +43,7 @@ func TestChainedTeamExpectsSignedResults(t *testing.T) { // R48
 		if err := os.WriteFile(p.filePath(file), nil, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if got := p.MachineKeys().RequiresResultProofs(); got != want {
+		if got := p.MachineKeys().PlaneForwardsProofs(); got != want {
 			t.Errorf("with the file %s: got %t, want %t", file, got, want)
 		}
 	}

@@ -16,13 +16,13 @@ import (
 
 const maxKeysFile = 1 << 20 // bytes
 
-// TeamKeys returns the team's current and previous private age keys, as far as this workstation has them. v can be nil.
-func (d Dirs) TeamKeys(v *teamdir.View) (teamKeys []*depot.AgeKey, err error) {
+// TeamDecryptionKeys returns the team's current and previous private age keys, as far as this workstation has them. v can be nil.
+func (d Dirs) TeamDecryptionKeys(v *teamdir.View) (teamKeys []*depot.AgeKey, err error) {
 	if !v.Mode().HasChain() {
 		return nil, nil
 	}
 
-	state, err := d.TeamStateDir(v.List.Team)
+	state, err := d.TeamStateDir(v.MemberList.TeamID)
 	if err != nil {
 		return nil, err
 	}
@@ -34,7 +34,7 @@ func (d Dirs) TeamKeys(v *teamdir.View) (teamKeys []*depot.AgeKey, err error) {
 	}
 
 	for line := range strings.FieldsSeq(string(text)) {
-		if private, err := depot.ParseAgeKey(secret.FromString(line)); err == nil { // skip a damaged key; SaveTeamKeys recovers it from the directory
+		if private, err := depot.ParseAgeKey(secret.FromString(line)); err == nil { // skip a damaged key; DecryptAndSaveTeamKeys recovers it from the directory
 			teamKeys = append(teamKeys, private)
 		}
 	}
@@ -42,15 +42,15 @@ func (d Dirs) TeamKeys(v *teamdir.View) (teamKeys []*depot.AgeKey, err error) {
 	return teamKeys, nil
 }
 
-// SaveTeamKeys decrypts and stores any new team keys that the directory holds for this workstation. The caller holds
+// DecryptAndSaveTeamKeys decrypts and stores any new team keys that the directory holds for this workstation. The caller holds
 // the lock on the team's state.
-func (d Dirs) SaveTeamKeys(a *teamdir.Accepted) error {
-	known, err := d.TeamKeys(&a.View)
+func (d Dirs) DecryptAndSaveTeamKeys(a *teamdir.AcceptedState) error {
+	known, err := d.TeamDecryptionKeys(&a.View)
 	if err != nil {
 		return err
 	}
 
-	computer, err := d.DepotKey()
+	computer, err := d.LoadOrCreateDepotKey()
 	if err != nil {
 		return err
 	}
@@ -60,7 +60,7 @@ func (d Dirs) SaveTeamKeys(a *teamdir.Accepted) error {
 		return nil
 	}
 
-	state, err := d.TeamStateDir(a.View.List.Team)
+	state, err := d.TeamStateDir(a.View.MemberList.TeamID)
 	if err != nil {
 		return err
 	}
@@ -73,18 +73,18 @@ func (d Dirs) SaveTeamKeys(a *teamdir.Accepted) error {
 	return durable.WriteFile(filepath.Join(state, teamKeysFile), text, 0o600)
 }
 
-// TeamKeyAdvice tells the user how to obtain the team's current private key. It returns "" if this workstation has the
+// MissingTeamKeyHint tells the user how to obtain the team's current private key. It returns "" if this workstation has the
 // key, or if the team has none.
-func (d Dirs) TeamKeyAdvice(v *teamdir.View) string {
-	teamKeys, _ := d.TeamKeys(v) // treat unreadable keys as missing
-	if !v.Mode().HasChain() || slices.ContainsFunc(teamKeys, func(k *depot.AgeKey) bool { return k.PublicKey() == v.Chain.Key }) {
+func (d Dirs) MissingTeamKeyHint(v *teamdir.View) string {
+	teamKeys, _ := d.TeamDecryptionKeys(v) // treat unreadable keys as missing
+	if !v.Mode().HasChain() || slices.ContainsFunc(teamKeys, func(k *depot.AgeKey) bool { return k.PublicKey() == v.Chain.TeamPublicKey }) {
 		return ""
 	}
 	if v.Mode().InDepot() {
 		return "this workstation does not have the team's key, which decrypts releases, images and earlier output; limited keys never receive it; if you have full access, run fleet team save, and you will receive it when a colleague next runs a command"
 	}
 
-	own, err := d.DepotKey()
+	own, err := d.LoadOrCreateDepotKey()
 	if err != nil || !slices.Contains(v.WorkstationAgeKeys(), own.PublicKey()) {
 		return "this workstation does not have the team's key because it is not in the team's directory; if you have full access, run fleet team save and push"
 	}
@@ -92,9 +92,9 @@ func (d Dirs) TeamKeyAdvice(v *teamdir.View) string {
 	var holders []string
 	for _, person := range v.People {
 		hasKey := func(computer string) bool {
-			return computer != own.PublicKey() && !slices.Contains(v.Chain.Unsealed, computer)
+			return computer != own.PublicKey() && !slices.Contains(v.Chain.UnsealedWorkstations, computer)
 		}
-		if slices.ContainsFunc(person.Readers, hasKey) {
+		if slices.ContainsFunc(person.ReaderAgeKeys, hasKey) {
 			holders = append(holders, person.Name)
 		}
 	}
@@ -104,7 +104,7 @@ func (d Dirs) TeamKeyAdvice(v *teamdir.View) string {
 	}
 
 	save := "fleet team save"
-	if !slices.Contains(v.Chain.Unsealed, own.PublicKey()) { // the directory has a key file for this workstation, but it is damaged
+	if !slices.Contains(v.Chain.UnsealedWorkstations, own.PublicKey()) { // the directory has a key file for this workstation, but it is damaged
 		save += " --all"
 	}
 

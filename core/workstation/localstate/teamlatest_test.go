@@ -45,16 +45,16 @@ func TestNothingIsEncryptedUnderOutdatedList(t *testing.T) { // R46
 		}
 
 		p := &Plane{dir: t.TempDir()}
-		p.team.view = &teamdir.View{Chain: &teamdir.ChainView{Identity: first, Pin: first}}
-		p.team.view.List.Number = 1
-		p.team.entriesByID = map[string]appliedEntry{id: {Key: key.Public()}}
-		p.team.listsInForce = inForce
-		if err := p.MemberLists().CheckLatestOfTeam(t.Context(), client, nil); fault.CodeOf(err) != want {
+		p.team.view = &teamdir.View{Chain: &teamdir.ChainView{IdentityDigest: first, CurrentListPin: first}}
+		p.team.view.MemberList.SequenceNumber = 1
+		p.team.entriesByID = map[string]appliedEntry{id: {SigningKey: key.Public()}}
+		p.team.memberListsInForce = inForce
+		if err := p.MemberLists().CheckNoNewerListInTeam(t.Context(), client, nil); fault.CodeOf(err) != want {
 			t.Errorf("got %v, want code %q", err, want)
 		}
 
 		d := &Depot{Storage: depot.BuiltIn{Client: depot.NewClient(server.URL, depot.PinOf(server.Certificate()), depot.Route{})}}
-		if err := p.MemberLists().CheckLatest(t.Context(), client, d, nil); fault.CodeOf(err) != want {
+		if err := p.MemberLists().CheckNoNewerList(t.Context(), client, d, nil); fault.CodeOf(err) != want {
 			t.Errorf("list at the depot: got %v, want code %q", err, want)
 		}
 
@@ -65,12 +65,12 @@ func TestNothingIsEncryptedUnderOutdatedList(t *testing.T) { // R46
 			t.Fatal(err)
 		}
 
-		if err := p.MemberLists().CheckNotWithheld(t.Context(), client); fault.CodeOf(err) != want {
+		if err := p.MemberLists().CheckDepotHidesNone(t.Context(), client); fault.CodeOf(err) != want {
 			t.Errorf("directory in the depot: got %v, want code %q", err, want)
 		}
 
-		p.team.view.Chain.Withheld = true
-		if p.MemberLists().CheckLatestOfTeam(t.Context(), client, nil) == nil {
+		p.team.view.Chain.ListWithheld = true
+		if p.MemberLists().CheckNoNewerListInTeam(t.Context(), client, nil) == nil {
 			t.Error("an undecided fork is accepted")
 		}
 	}
@@ -132,11 +132,11 @@ func TestNewMachineGetsNoDroppedKey(t *testing.T) { // R46
 			}
 
 			p := &Plane{dir: t.TempDir()}
-			p.team.view = &teamdir.View{Chain: &teamdir.ChainView{Identity: first, Pin: first}}
-			p.team.view.List.Number = 1
-			p.team.view.List.Team = "team"
-			p.team.entriesByID = map[string]appliedEntry{id: {Key: key.Public()}}
-			p.team.listsInForce = inForce
+			p.team.view = &teamdir.View{Chain: &teamdir.ChainView{IdentityDigest: first, CurrentListPin: first}}
+			p.team.view.MemberList.SequenceNumber = 1
+			p.team.view.MemberList.TeamID = "team"
+			p.team.entriesByID = map[string]appliedEntry{id: {SigningKey: key.Public()}}
+			p.team.memberListsInForce = inForce
 			if err := p.MemberLists().CheckNoKeyDropped(t.Context(), client, builtIn); (err != nil) != row.refuses {
 				t.Errorf("got %v, want a refusal: %t", err, row.refuses)
 			}

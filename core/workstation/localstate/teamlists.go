@@ -38,15 +38,15 @@ func (s MemberLists) InForce() (*teamlist.Membership, error) {
 	if !v.Mode().HasChain() {
 		return nil, nil
 	}
-	if v.Chain.Withheld {
-		return nil, TeamUndecidedError(v)
+	if v.Chain.ListWithheld {
+		return nil, ForkedOrBehindError(v)
 	}
 
 	s.plane.team.mu.Lock()
 	defer s.plane.team.mu.Unlock()
 
-	if s.plane.team.listsInForce != nil {
-		return s.plane.team.listsInForce, nil
+	if s.plane.team.memberListsInForce != nil {
+		return s.plane.team.memberListsInForce, nil
 	}
 
 	file := filepath.Join(s.plane.team.stateDir, TeamListsFile)
@@ -55,34 +55,34 @@ func (s MemberLists) InForce() (*teamlist.Membership, error) {
 		return nil, fmt.Errorf("cannot read state: %w", err)
 	}
 
-	if s.plane.team.listsInForce, err = teamlist.LoadMembership(text); err != nil {
+	if s.plane.team.memberListsInForce, err = teamlist.LoadMembership(text); err != nil {
 		return nil, fmt.Errorf("cannot read state: %s: %w", file, err)
 	}
 
-	return s.plane.team.listsInForce, nil
+	return s.plane.team.memberListsInForce, nil
 }
 
-// Deliverable is like InForce, but omits new grants that have not been uploaded to the depot yet (see
-// teamdir.Outbox.DeliverableLists). Use it for anything that is sent to machines.
-func (s MemberLists) Deliverable() (*teamlist.Membership, error) {
+// DeliverableToMachines is like InForce, but omits new grants that have not been uploaded to the depot yet (see
+// teamdir.Outbox.ListsSafeForMachines). Use it for anything that is sent to machines.
+func (s MemberLists) DeliverableToMachines() (*teamlist.Membership, error) {
 	inForce, err := s.InForce()
 	if err != nil || !s.plane.Team().Mode().InDepot() {
 		return inForce, err
 	}
-	return teamdir.Outbox(filepath.Join(s.plane.team.stateDir, TeamOutboxDir)).DeliverableLists(inForce), nil
+	return teamdir.Outbox(filepath.Join(s.plane.team.stateDir, TeamOutboxDir)).ListsSafeForMachines(inForce), nil
 }
 
-// ForMachines returns the complete member list for a machine or depot that may not have any yet. It returns nil if the
+// FlatListForNewMachine returns the complete member list for a machine or depot that may not have any yet. It returns nil if the
 // plane has no team.
-func (s MemberLists) ForMachines() (*signerfile.TeamList, error) {
-	inForce, err := s.Deliverable()
+func (s MemberLists) FlatListForNewMachine() (*signerfile.TeamList, error) {
+	inForce, err := s.DeliverableToMachines()
 	if err != nil || s.plane.Team() == nil {
 		return nil, err
 	}
 	return new(s.Flatten(inForce)), nil
 }
 
-// Flatten converts the result of InForce or Deliverable to the form that is sent to machines. The plane must have a
+// Flatten converts the result of InForce or DeliverableToMachines to the form that is sent to machines. The plane must have a
 // team.
 func (s MemberLists) Flatten(inForce *teamlist.Membership) signerfile.TeamList {
 	v := s.plane.Team()
@@ -90,14 +90,14 @@ func (s MemberLists) Flatten(inForce *teamlist.Membership) signerfile.TeamList {
 		return teamdir.FlatListForMachines(v)
 	}
 	list := inForce.TeamListWithUpdate(inForce.InitialUpdate())
-	list.SyncAuthorizedKeys = v.Settings != nil && v.Settings.AuthorizedKeys
+	list.SyncAuthorizedKeys = v.Settings != nil && v.Settings.SyncAuthorizedKeys
 	return list
 }
 
-// TeamUndecidedError returns the error, with hints, for a team directory whose member list has forked, or that is missing
+// ForkedOrBehindError returns the error, with hints, for a team directory whose member list has forked, or that is missing
 // the list that this workstation accepted.
-func TeamUndecidedError(v *teamdir.View) error {
-	if !v.Behind {
+func ForkedOrBehindError(v *teamdir.View) error {
+	if !v.CheckoutBehind {
 		return fault.New(fault.Refused, "team_forked", "the member list in %s has forked", v.Dir).
 			WithSteps(
 				remedy.Inspect("to see both branches", "team", "status"),
@@ -105,7 +105,7 @@ func TeamUndecidedError(v *teamdir.View) error {
 			)
 	}
 
-	return fault.New(fault.Refused, "team_list_older", "%s is missing member list %d, which this workstation has already accepted", v.Dir, v.List.Number).
+	return fault.New(fault.Refused, "team_list_older", "%s is missing member list %d, which this workstation has already accepted", v.Dir, v.MemberList.SequenceNumber).
 		WithSteps(
 			remedy.Fix("if your checkout is out of date, pull"),
 			remedy.Fix("if someone reverted the member list, run", "team", "save", "--all"),

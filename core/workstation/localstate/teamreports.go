@@ -5,10 +5,10 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// VerifiedReport returns the part of a machine's report that says which member list it has. It returns nil if that part is
+// TeamReportUnlessForged returns the part of a machine's report that says which member list it has. It returns nil if that part is
 // missing or its signature is invalid (R49). If this workstation does not know the machine's signing key yet, it
 // returns the part unverified.
-func (s MemberLists) VerifiedReport(machine string, report wire.MachineSigners) *wire.TeamReport {
+func (s MemberLists) TeamReportUnlessForged(machine string, report wire.MachineSigners) *wire.TeamReport {
 	if report.TeamReport == nil {
 		return nil
 	}

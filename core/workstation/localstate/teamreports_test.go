@@ -27,7 +27,7 @@ func TestPlaneCannotAlterConfirmation(t *testing.T) { // R49
 		s.TeamReport.Signature = signature
 		return s
 	}
-	if p.MemberLists().VerifiedReport(machine, report(own)) == nil {
+	if p.MemberLists().TeamReportUnlessForged(machine, report(own)) == nil {
 		t.Fatal("the machine's own report confirms nothing")
 	}
 
@@ -45,7 +45,7 @@ func TestPlaneCannotAlterConfirmation(t *testing.T) { // R49
 		"a complete list": func(s *wire.MachineSigners) { s.Incomplete = false },
 	} {
 		s := report(own)
-		if alter(&s); p.MemberLists().VerifiedReport(machine, s) != nil {
+		if alter(&s); p.MemberLists().TeamReportUnlessForged(machine, s) != nil {
 			t.Errorf("a report with %s counts", name)
 		}
 	}

@@ -14,8 +14,8 @@ import (
 // urls.json, because older versions of fleet reject unknown fields in plane.json.
 type URLs struct {
 	Known []string `json:"known"`
-	// To is the target of the user's most recent URL rotation, or "" if there was none.
-	To string `json:"to,omitempty"`
+	// RotatingTo is the target of the user's most recent URL rotation, or "" if there was none.
+	RotatingTo string `json:"to,omitempty"`
 }
 
 // URLs returns every URL that the user has typed, signed or logged in to for this plane, including p.URL().
@@ -23,16 +23,16 @@ func (p *Plane) URLs() (URLs, error) {
 	var u URLs
 	err := durable.ReadJSON(p.filePath("urls.json"), &u)
 	u = u.withKnown(p.URL())
-	for _, other := range p.otherLogins() {
+	for _, other := range p.loginsAtOtherURLs() {
 		u = u.withKnown(other.URL())
 	}
 	return u, err
 }
 
-// otherLogins returns the logins that are stored under this plane's other URLs, for example from before the
+// loginsAtOtherURLs returns the logins that are stored under this plane's other URLs, for example from before the
 // plane moved. Each plane creates its own root certificate, so logins that share a root belong to the same
-// plane. For a plane with a publicly trusted certificate, otherLogins returns nil.
-func (p *Plane) otherLogins() (all []*Plane) {
+// plane. For a plane with a publicly trusted certificate, loginsAtOtherURLs returns nil.
+func (p *Plane) loginsAtOtherURLs() (all []*Plane) {
 	if p.RootsPEM() == planeclient.SystemRoots || p.noStateErr != nil {
 		return nil
 	}
@@ -59,7 +59,7 @@ func (p *Plane) RecordURLs(ctx context.Context, to string, known ...string) erro
 		u = u.withKnown(known...)
 		if to != "" {
 			u = u.withKnown(to)
-			u.To = to
+			u.RotatingTo = to
 		}
 		return nil
 	})

@@ -11,7 +11,7 @@ import (
 // It is stored in the context, because commands wrap this package's lookups in their own
 // Find functions. Only one goroutine uses a batch.
 //
-// A batch is only an optimization and reports no errors. If a name or ID is not in the batch, AtPlane looks it
+// A batch is only an optimization and reports no errors. If a name or ID is not in the batch, FindAtPlane looks it
 // up separately.
 type lookupBatch struct {
 	namesOrIDs    []string
@@ -21,15 +21,15 @@ type lookupBatch struct {
 
 type batchKey struct{}
 
-// WithBatch returns a context in which AtPlane looks up all these words with one request.
-func WithBatch(ctx context.Context, words []string) context.Context {
+// WithBatchedLookups returns a context in which FindAtPlane looks up all these words with one request.
+func WithBatchedLookups(ctx context.Context, words []string) context.Context {
 	return context.WithValue(ctx, batchKey{}, &lookupBatch{namesOrIDs: words})
 }
 
-// fromBatch returns the machine with the name or ID in "word". The first call resolves all the command's
+// findInBatchedLookups returns the machine with the name or ID in "word". The first call resolves all the command's
 // arguments in one request. The lookup is lazy, so a command whose machines all have links never contacts the
 // plane.
-func fromBatch(ctx context.Context, p *planeclient.Client, word string, exact bool) (wire.Machine, bool) {
+func findInBatchedLookups(ctx context.Context, p *planeclient.Client, word string, exact bool) (wire.Machine, bool) {
 	b, _ := ctx.Value(batchKey{}).(*lookupBatch)
 	if b == nil || len(b.namesOrIDs) < 2 {
 		return wire.Machine{}, false

@@ -18,9 +18,9 @@ import (
 // compares the two, and records any dispute. A command that needs only SSH asks the plane only if a dispute is
 // recorded. An ID always works.
 
-// CheckPlaneName returns an error if the plane resolved "word" to m by name, but a link uses that name for another
+// CheckNameAgainstLinks returns an error if the plane resolved "word" to m by name, but a link uses that name for another
 // machine.
-func CheckPlaneName(ctx context.Context, p *localstate.Plane, client *planeclient.Client, word string, m wire.Machine) error {
+func CheckNameAgainstLinks(ctx context.Context, p *localstate.Plane, client *planeclient.Client, word string, m wire.Machine) error {
 	if m.Name != word {
 		return nil
 	}
@@ -31,11 +31,11 @@ func CheckPlaneName(ctx context.Context, p *localstate.Plane, client *planeclien
 	return checkLinkAgainstPlane(ctx, p, client, l, m.ID)
 }
 
-// CheckLinkName returns an error if the plane uses a link's name for another machine. If the plane gives no clear
+// CheckLinkNameAtPlane returns an error if the plane uses a link's name for another machine. If the plane gives no clear
 // answer, for example because it is down, a previously recorded dispute still stands. If the plane answers and there is
 // no conflict, that record is cleared.
-func CheckLinkName(ctx context.Context, p *localstate.Plane, client *planeclient.Client, l localstate.Link) error {
-	m, err := AtPlane(ctx, client, l.MachineName, true)
+func CheckLinkNameAtPlane(ctx context.Context, p *localstate.Plane, client *planeclient.Client, l localstate.Link) error {
+	m, err := FindAtPlane(ctx, client, l.MachineName, true)
 	isConclusive := err == nil || fault.Of(err).ExitStatus == fault.NotFound || fault.Of(err).Code == "ambiguous"
 	if err == nil {
 		if err := checkLinkAgainstPlane(ctx, p, client, l, m.ID); err != nil {
@@ -48,7 +48,7 @@ func CheckLinkName(ctx context.Context, p *localstate.Plane, client *planeclient
 	case !recorded:
 		return nil
 	case isConclusive:
-		return p.Links().SetDisputes(ctx, map[string]localstate.Dispute{l.MachineName: {}})
+		return p.Links().UpdateNameDisputes(ctx, map[string]localstate.NameDispute{l.MachineName: {}})
 	}
 
 	return nameDisputeError(p, l.MachineName, d)
@@ -63,22 +63,22 @@ func checkLinkAgainstPlane(ctx context.Context, p *localstate.Plane, client *pla
 	if _, err := client.Machine(ctx, l.MachineID); err != nil && fault.Of(err).ExitStatus == fault.NotFound {
 		return nil
 	}
-	d := localstate.Dispute{Linked: l.MachineID, AtPlane: atPlane}
-	p.Links().SetDisputes(ctx, map[string]localstate.Dispute{l.MachineName: d}) // the command stops, even if the state is read-only
+	d := localstate.NameDispute{LinkedMachineID: l.MachineID, MachineIDAtPlane: atPlane}
+	p.Links().UpdateNameDisputes(ctx, map[string]localstate.NameDispute{l.MachineName: d}) // the command stops, even if the state is read-only
 	return nameDisputeError(p, l.MachineName, d)
 }
 
-func recordedDispute(p *localstate.Plane, l localstate.Link) (localstate.Dispute, bool) {
-	all, _ := p.Links().Disputes() // a damaged file must not keep a user from the machines
+func recordedDispute(p *localstate.Plane, l localstate.Link) (localstate.NameDispute, bool) {
+	all, _ := p.Links().NameDisputes() // a damaged file must not keep a user from the machines
 	d := all[l.MachineName]
-	return d, d.Linked == l.MachineID
+	return d, d.LinkedMachineID == l.MachineID
 }
 
-func nameDisputeError(p *localstate.Plane, name string, d localstate.Dispute) *fault.Error {
+func nameDisputeError(p *localstate.Plane, name string, d localstate.NameDispute) *fault.Error {
 	hint := "use the ID; to accept the plane's names, link the machines again:"
 	links, _ := p.Links().All()
 	for _, l := range links {
-		if l.MachineID == d.Linked || l.MachineID == d.AtPlane {
+		if l.MachineID == d.LinkedMachineID || l.MachineID == d.MachineIDAtPlane {
 			hint += "\nfleet host link " + printable.ShellCommand(append([]string{l.MachineID, l.Host}, l.SSHArgs...)...)
 		}
 	}
@@ -88,7 +88,7 @@ func nameDisputeError(p *localstate.Plane, name string, d localstate.Dispute) *f
 	}
 
 	return fault.New(fault.Usage, "ambiguous",
-		"%q is ambiguous: the plane uses this name for machine %s, but this workstation uses it for machine %s", name, d.AtPlane, d.Linked).
+		"%q is ambiguous: the plane uses this name for machine %s, but this workstation uses it for machine %s", name, d.MachineIDAtPlane, d.LinkedMachineID).
 		WithHint("%s", hint)
 }
 

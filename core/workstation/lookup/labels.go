@@ -15,8 +15,8 @@ import (
 // able to choose which machines get a command or a secret (R48). So a command that makes changes skips any machine
 // whose two copies differ in a label that the selector uses.
 
-// MatchLabels parses a label selector, and returns a function that tests labels against it.
-func MatchLabels(selector string) (func(labels map[string]string) bool, error) {
+// NewLabelMatcher parses a label selector, and returns a function that tests labels against it.
+func NewLabelMatcher(selector string) (func(labels map[string]string) bool, error) {
 	s, err := wire.ParseLabelSelector(selector)
 	return s.Match, err
 }
@@ -43,10 +43,10 @@ func formatLabel(labels map[string]string, key string) string {
 	return "no label " + key
 }
 
-// CheckedMatches returns the machines that match a filter by either copy of their labels, the plane's or the signed one.
+// MatchesByEitherLabels returns the machines that match a filter by either copy of their labels, the plane's or the signed one.
 // If the copies differ in a label that the selector uses, leftOut holds an error under that machine's ID, and the
 // caller must skip it.
-func CheckedMatches(
+func MatchesByEitherLabels(
 	ctx context.Context, p *localstate.Plane, client *planeclient.Client, f wire.MachineFilter,
 ) (list []wire.MachineSortKey, leftOut map[string]error, err error) {
 	signed, err := p.TeamEntries().SignedLabels()
@@ -65,19 +65,19 @@ func CheckedMatches(
 	}
 
 	if f == (wire.MachineFilter{LabelSelector: f.LabelSelector}) {
-		list, leftOut, err = compareMatches(ctx, client, f, selector, signed)
-		if err != nil || hasAllSigned(ctx, client, list, selector, signed) {
+		list, leftOut, err = matchAndCompareLabels(ctx, client, f, selector, signed)
+		if err != nil || listsAllSignedMatches(ctx, client, list, selector, signed) {
 			return list, leftOut, err
 		}
 	}
 
 	f.LabelSelector = "" // the plane could also hide a machine behind a false label
-	return compareMatches(ctx, client, f, selector, signed)
+	return matchAndCompareLabels(ctx, client, f, selector, signed)
 }
 
-// hasAllSigned reports whether "list" includes every machine whose signed labels match the selector, apart from those
+// listsAllSignedMatches reports whether "list" includes every machine whose signed labels match the selector, apart from those
 // that the plane no longer has. If not, the plane's labels are hiding a machine.
-func hasAllSigned(
+func listsAllSignedMatches(
 	ctx context.Context,
 	client *planeclient.Client,
 	list []wire.MachineSortKey,
@@ -100,8 +100,8 @@ func hasAllSigned(
 	return err == nil && len(existing) == 0
 }
 
-// compareMatches is CheckedMatches for the machines that the plane lists for f.
-func compareMatches(
+// matchAndCompareLabels is MatchesByEitherLabels for the machines that the plane lists for f.
+func matchAndCompareLabels(
 	ctx context.Context,
 	client *planeclient.Client,
 	f wire.MachineFilter,
@@ -130,12 +130,12 @@ func compareMatches(
 	return list, leftOut, err
 }
 
-// maxMatches limits the result of CheckedMatches.
+// maxMatches limits the result of MatchesByEitherLabels.
 const maxMatches = 1 << 20
 
-// SkipUnmatched sets Machine.SkipErr on each machine whose signed labels do not match the selector. Use it for
-// machines that the plane selected earlier, without the check in CheckedMatches.
-func SkipUnmatched(p *localstate.Plane, text string, machines []*Machine) error {
+// SkipSignedLabelMismatches sets Machine.SkipErr on each machine whose signed labels do not match the selector. Use it for
+// machines that the plane selected earlier, without the check in MatchesByEitherLabels.
+func SkipSignedLabelMismatches(p *localstate.Plane, text string, machines []*Machine) error {
 	signed, err := p.TeamEntries().SignedLabels()
 	if err != nil || len(signed) == 0 {
 		return err

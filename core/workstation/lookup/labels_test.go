@@ -22,7 +22,7 @@ func planeWith(t *testing.T, m wire.Machine, signed string) (*localstate.Plane, 
 	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
 		list := wire.Machines{Schema: wire.SchemaMachines, Machines: []wire.Machine{}}
-		if match, _ := MatchLabels(r.FormValue("selector")); match(m.Labels) {
+		if match, _ := NewLabelMatcher(r.FormValue("selector")); match(m.Labels) {
 			list.Machines = append(list.Machines, m)
 		}
 
@@ -74,12 +74,12 @@ func TestSelectionSkipsMachineWithDisputedLabel(t *testing.T) { // R48
 	} {
 		m := wire.Machine{ID: wire.NewMachineID(), Name: "web", Labels: map[string]string{"ring": c.atPlane, "unsigned": "yes"}}
 		p, client := planeWith(t, m, c.signed)
-		list, leftOut, err := CheckedMatches(t.Context(), p, client, wire.MachineFilter{LabelSelector: "ring=beta"})
+		list, leftOut, err := MatchesByEitherLabels(t.Context(), p, client, wire.MachineFilter{LabelSelector: "ring=beta"})
 		if err != nil || len(list) != 1 || hasCode(leftOut[m.ID], "label_disputed") != c.disputed {
 			t.Errorf("%s: got %v, left out %v, error %v; want disputed %t", name, list, leftOut, err, c.disputed)
 		}
 		retried := &Machine{ID: m.ID}
-		err = SkipUnmatched(p, "ring=beta", []*Machine{retried})
+		err = SkipSignedLabelMismatches(p, "ring=beta", []*Machine{retried})
 		if err != nil || hasCode(retried.SkipErr, "label_disputed") != c.skippedOnRetry {
 			t.Errorf("%s: retry: got %v, error %v; want skipped %t", name, retried.SkipErr, err, c.skippedOnRetry)
 		}
@@ -96,8 +96,8 @@ func TestSwappedNameRequiresMachineID(t *testing.T) { // R37
 		}
 
 		for i, err := range []error{
-			CheckPlaneName(t.Context(), p, client, "web", m),
-			CheckLinkName(t.Context(), p, client, link),
+			CheckNameAgainstLinks(t.Context(), p, client, "web", m),
+			CheckLinkNameAtPlane(t.Context(), p, client, link),
 			CheckRecordedDispute(p, link),
 		} {
 			if hasCode(err, "ambiguous") != swapped {
@@ -105,7 +105,7 @@ func TestSwappedNameRequiresMachineID(t *testing.T) { // R37
 			}
 		}
 
-		if err := CheckPlaneName(t.Context(), p, client, m.ID, m); err != nil {
+		if err := CheckNameAgainstLinks(t.Context(), p, client, m.ID, m); err != nil {
 			t.Fatal(err)
 		}
 	}

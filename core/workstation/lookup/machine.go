@@ -17,8 +17,8 @@ type Machine struct {
 	Link *localstate.Link
 	// SkipErr, if set, says why the command must do nothing on the machine. The machine counts as failed.
 	SkipErr error
-	// Relayed means that the command will use a relayed connection, because the machine has no link.
-	Relayed bool
+	// UsesRelay means that the command will use a relayed connection, because the machine has no link.
+	UsesRelay bool
 	// Unjoined means that the machine was looked up by name, and has not used its admission yet.
 	Unjoined bool
 }
@@ -31,8 +31,8 @@ func (m Machine) DisplayName() string {
 	return printable.Line(m.Name)
 }
 
-// AnnotateJSON adds this machine's ID and name to a JSON document. See phrase.WithMachineRef.
-func (m Machine) AnnotateJSON(doc any) any { return phrase.WithMachineRef(m.ID, m.Name, doc) }
+// WithIDAndName adds this machine's ID and name to a JSON document. See phrase.WithMachineRef.
+func (m Machine) WithIDAndName(doc any) any { return phrase.WithMachineRef(m.ID, m.Name, doc) }
 
 // IDs returns the IDs of the machines.
 func IDs(machines []Machine) []string {

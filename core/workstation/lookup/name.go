@@ -26,7 +26,7 @@ func CheckNameOrID(word string) error {
 	return nil
 }
 
-// ErrNameRetired is the cause of AtPlane's error if the name belonged to a machine that was deleted or renamed. Such a name
+// ErrNameRetired is the cause of FindAtPlane's error if the name belonged to a machine that was deleted or renamed. Such a name
 // is never treated as a prefix: after the machine web is deleted, "web" does not select web-2.
 var ErrNameRetired = errors.New("the name is retired")
 
@@ -37,14 +37,14 @@ func WithExactMatch(ctx context.Context) context.Context {
 	return context.WithValue(ctx, exactKey{}, true)
 }
 
-// IsExact reports whether ctx comes from WithExactMatch.
-func IsExact(ctx context.Context) bool { return ctx.Value(exactKey{}) != nil }
+// RequiresExactMatch reports whether ctx comes from WithExactMatch.
+func RequiresExactMatch(ctx context.Context) bool { return ctx.Value(exactKey{}) != nil }
 
-// AtPlane looks up a machine at the plane by ID or name. A unique prefix also matches, unless "exact" is set or ctx
+// FindAtPlane looks up a machine at the plane by ID or name. A unique prefix also matches, unless "exact" is set or ctx
 // comes from WithExactMatch.
-func AtPlane(ctx context.Context, p *planeclient.Client, word string, exact bool) (wire.Machine, error) {
-	exact = exact || IsExact(ctx)
-	if m, ok := fromBatch(ctx, p, word, exact); ok {
+func FindAtPlane(ctx context.Context, p *planeclient.Client, word string, exact bool) (wire.Machine, error) {
+	exact = exact || RequiresExactMatch(ctx)
+	if m, ok := findInBatchedLookups(ctx, p, word, exact); ok {
 		return m, nil
 	}
 

@@ -12,12 +12,12 @@ import (
 	"fleet.example/fleet/core/workstation/localstate"
 )
 
-// FromLocalState resolves a full name or ID to a machine that has a link or a stored relay (R56). It contacts no server. If
+// FindLinkedOrRelayed resolves a full name or ID to a machine that has a link or a stored relay (R56). It contacts no server. If
 // there is no such machine, the result has no ID.
 //
 // Links are renamed whenever the team's directory changes. A link's former name, or the name that a relay was opened
 // under, counts only until another machine takes it.
-func FromLocalState(p *localstate.Plane, word string) (Machine, error) {
+func FindLinkedOrRelayed(p *localstate.Plane, word string) (Machine, error) {
 	l, found, err := p.Links().Find(word, true)
 	if err != nil {
 		return Machine{}, err
@@ -32,7 +32,7 @@ func FromLocalState(p *localstate.Plane, word string) (Machine, error) {
 
 	var current, former []Machine
 	for _, relay := range p.Relays().All() {
-		name, err := p.MachineKeys().Name(relay.Machine)
+		name, err := p.MachineKeys().MachineName(relay.Machine)
 		if err != nil {
 			return Machine{}, err
 		}
@@ -56,7 +56,7 @@ func FromLocalState(p *localstate.Plane, word string) (Machine, error) {
 }
 
 func isNameTaken(p *localstate.Plane, name string) bool {
-	_, found, err := p.MachineKeys().FindWithAudienceKey(name)
+	_, found, err := p.MachineKeys().FindKnownMachine(name)
 	return found || err != nil
 }
 
@@ -65,9 +65,9 @@ func FromLink(l localstate.Link) Machine {
 	return Machine{ID: l.MachineID, Name: l.MachineName, Link: &l}
 }
 
-// CheckSignedName returns an error if the plane resolved "word" to the machine atPlane, but the team's directory gives
+// CheckNameAgainstTeam returns an error if the plane resolved "word" to the machine atPlane, but the team's directory gives
 // that name to another. It does nothing for a team that uses git, whose directory may simply be out of date.
-func CheckSignedName(p *localstate.Plane, word, atPlane string) error {
+func CheckNameAgainstTeam(p *localstate.Plane, word, atPlane string) error {
 	if !p.Membership().SyncsThroughDepot() {
 		return nil
 	}
@@ -77,12 +77,12 @@ func CheckSignedName(p *localstate.Plane, word, atPlane string) error {
 		return err
 	}
 
-	return nameDisputeError(p, word, localstate.Dispute{Linked: holders[0], AtPlane: atPlane})
+	return nameDisputeError(p, word, localstate.NameDispute{LinkedMachineID: holders[0], MachineIDAtPlane: atPlane})
 }
 
-// predecessors returns the current names of the machines that were replaced by the one with this name. It is meant for
+// replacedMachineNames returns the current names of the machines that were replaced by the one with this name. It is meant for
 // hints, so it ignores unreadable state.
-func predecessors(p *localstate.Plane, name string) (names []string) {
+func replacedMachineNames(p *localstate.Plane, name string) (names []string) {
 	entries, _ := p.TeamEntries().All()
 	for _, e := range entries {
 		if name != "" && e.Labels[naming.ReplacedByLabel] == name {
@@ -92,7 +92,7 @@ func predecessors(p *localstate.Plane, name string) (names []string) {
 
 	links, _ := p.Links().All()
 	for _, relay := range p.Relays().All() {
-		current, _ := p.MachineKeys().Name(relay.Machine)
+		current, _ := p.MachineKeys().MachineName(relay.Machine)
 		links = append(links, localstate.Link{MachineID: relay.Machine, MachineName: current})
 	}
 	for _, l := range links { // without a team, only the name shows the replacement
@@ -108,7 +108,7 @@ func predecessors(p *localstate.Plane, name string) (names []string) {
 // WithPredecessorHint extends an error about an unreachable machine, in case the user meant a machine that it replaced.
 func WithPredecessorHint(p *localstate.Plane, name string, f *fault.Error) *fault.Error {
 	var hint strings.Builder
-	for _, old := range predecessors(p, name) {
+	for _, old := range replacedMachineNames(p, name) {
 		fmt.Fprintf(&hint, "the old %s is now named %s\n", printable.Line(name), printable.Line(old))
 	}
 	if hint.Len() == 0 {

@@ -39,13 +39,13 @@ func TestRelayIsFoundByCurrentName(t *testing.T) { // R56
 
 			err = errors.Join(
 				p.Relays().Save(&localstate.Relay{Machine: old, Until: time.Now().Add(time.Hour), Pass: wire.RelayClientPass{MachineName: "kiosk"}}),
-				p.MachineKeys().SaveAudienceKey(old, localstate.AudienceKey{Name: c.oldName}),
-				p.MachineKeys().SaveAudienceKey(next, localstate.AudienceKey{Name: c.nextName}))
+				p.MachineKeys().SaveAudienceKey(old, localstate.AudienceKeyRecord{MachineName: c.oldName}),
+				p.MachineKeys().SaveAudienceKey(next, localstate.AudienceKeyRecord{MachineName: c.nextName}))
 			if err != nil {
 				t.Fatal(err)
 			}
 
-			if got, err := FromLocalState(p, c.word); err != nil || got.ID != c.want {
+			if got, err := FindLinkedOrRelayed(p, c.word); err != nil || got.ID != c.want {
 				t.Errorf("got %q and %v, want %q", got.ID, err, c.want)
 			}
 		})
@@ -54,12 +54,12 @@ func TestRelayIsFoundByCurrentName(t *testing.T) { // R56
 
 func TestPlaneCannotRedirectSignedName(t *testing.T) { // R56
 	web, other := wire.Machine{ID: wire.NewMachineID(), Name: "web"}, wire.NewMachineID()
-	inDepot := statetest.InDepotTeam(t, t.TempDir(), "https://depot.example", web)
+	inDepot := statetest.NewPlaneInDepotTeam(t, t.TempDir(), "https://depot.example", web)
 	for name, err := range map[string]error{
-		"redirected":           CheckSignedName(inDepot, "web", other),
-		"same machine":         CheckSignedName(inDepot, "web", web.ID),
-		"unsigned name":        CheckSignedName(inDepot, "db", other),
-		"team without a depot": CheckSignedName(statetest.InTeam(t, web), "web", other),
+		"redirected":           CheckNameAgainstTeam(inDepot, "web", other),
+		"same machine":         CheckNameAgainstTeam(inDepot, "web", web.ID),
+		"unsigned name":        CheckNameAgainstTeam(inDepot, "db", other),
+		"team without a depot": CheckNameAgainstTeam(statetest.NewPlaneInTeam(t, web), "web", other),
 	} {
 		if (err != nil) != (name == "redirected") {
 			t.Errorf("%s: got %v", name, err)

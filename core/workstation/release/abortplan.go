@@ -14,9 +14,9 @@ import (
 	"fleet.example/fleet/core/workstation/release/planner"
 )
 
-// planAbort plans a rollback that stops the bad version's rollout, and sends orders only to the machines that may have
+// planAbortingRollback plans a rollback that stops the bad version's rollout, and sends orders only to the machines that may have
 // started it. More machines can start before the plan is applied, so it checks again after stopping the rollout.
-func (s *Snapshot) planAbort(ctx context.Context, r *history.Release, rollback planner.Rollback, window orderspec.Window) (*Plan, error) {
+func (s *Snapshot) planAbortingRollback(ctx context.Context, r *history.Release, rollback planner.Rollback, window orderspec.TimingFlags) (*Plan, error) {
 	planned := planner.MachinesToRollBack(r, rollback)
 	orders, err := s.planRepublishFor(ctx, r, rollback, window, planned)
 	if err != nil {
@@ -24,12 +24,12 @@ func (s *Snapshot) planAbort(ctx context.Context, r *history.Release, rollback p
 	}
 
 	plan := &Plan{Preview: orders.Preview}
-	plan.AddAbort(r, rollback)
+	plan.AddCancelledAndFrozen(r, rollback)
 	plan.apply = func(ctx context.Context) (SentBatch, error) {
 		if err := s.stopRollout(ctx, r, rollback); err != nil {
 			return SentBatch{}, err
 		}
-		if err := s.rereadOrders(ctx, r); err != nil {
+		if err := s.refreshMachineReports(ctx, r); err != nil {
 			return SentBatch{}, err
 		}
 
@@ -48,11 +48,11 @@ func (s *Snapshot) planAbort(ctx context.Context, r *history.Release, rollback p
 		return more.Apply(ctx)
 	}
 
-	return plan.withTargetsOnError(r.MachinesOf(rollback.Selection)), nil
+	return plan.markNotBegunOnError(r.MachinesOf(rollback.Selection)), nil
 }
 
-// planAbortAndRepublish stops the bad version's rollout as planAbort does, but sends orders to all the selected machines.
-func (s *Snapshot) planAbortAndRepublish(ctx context.Context, r *history.Release, rollback planner.Rollback, window orderspec.Window) (*Plan, error) {
+// planAbortAndRepublish stops the bad version's rollout as planAbortingRollback does, but sends orders to all the selected machines.
+func (s *Snapshot) planAbortAndRepublish(ctx context.Context, r *history.Release, rollback planner.Rollback, window orderspec.TimingFlags) (*Plan, error) {
 	plan, err := s.planRepublish(ctx, r, rollback, window)
 	if err != nil {
 		return nil, err
@@ -66,12 +66,12 @@ func (s *Snapshot) planAbortAndRepublish(ctx context.Context, r *history.Release
 		return publish(ctx)
 	}
 
-	return plan.withTargetsOnError(r.MachinesOf(rollback.Selection)), nil
+	return plan.markNotBegunOnError(r.MachinesOf(rollback.Selection)), nil
 }
 
-// withTargetsOnError makes Apply return the machines as not begun if it fails before it has sent their orders. The rollout
+// markNotBegunOnError makes Apply return the machines as not begun if it fails before it has sent their orders. The rollout
 // may have been stopped by then, so the command owes a document (R59).
-func (p *Plan) withTargetsOnError(machines []*history.Machine) *Plan {
+func (p *Plan) markNotBegunOnError(machines []*history.Machine) *Plan {
 	apply := p.apply
 	p.apply = func(ctx context.Context) (SentBatch, error) {
 		sent, err := apply(ctx)
@@ -91,7 +91,7 @@ func (s *Snapshot) planRepublishFor(
 	ctx context.Context,
 	r *history.Release,
 	rollback planner.Rollback,
-	window orderspec.Window,
+	window orderspec.TimingFlags,
 	machines []*history.Machine,
 ) (*Plan, error) {
 	if len(machines) == 0 {
@@ -109,7 +109,7 @@ func (s *Snapshot) stopRollout(ctx context.Context, r *history.Release, rollback
 		if err := s.abortVersion(ctx, r, bad, verdict); err != nil {
 			return err
 		}
-		if err := s.rereadOrders(ctx, r); err != nil {
+		if err := s.refreshMachineReports(ctx, r); err != nil {
 			return err
 		}
 	}
@@ -126,20 +126,20 @@ func (s *Snapshot) stopRollout(ctx context.Context, r *history.Release, rollback
 // abortVersion stores the verdict that marks a version as aborted, and cancels its batch if that is still running.
 func (s *Snapshot) abortVersion(ctx context.Context, r *history.Release, bad *history.Revision, verdict history.VerdictDoc) error {
 	if !bad.IsAborted() {
-		if err := s.shelf.SignVerdict(ctx, r, bad, verdict); err != nil {
+		if err := s.shelf.SignAndStoreVerdict(ctx, r, bad, verdict); err != nil {
 			return err
 		}
 	}
-	if live := bad.Batch; live != nil && planner.IsRunning(live) {
+	if live := bad.Batch; live != nil && planner.IsActiveOrPaused(live) {
 		_, err := s.client.Client.CancelBatch(ctx, live.Submitter, live.ID)
 		return err
 	}
 	return nil
 }
 
-// rereadOrders updates what the plane says about each machine.
-func (s *Snapshot) rereadOrders(ctx context.Context, r *history.Release) error {
-	report, err := s.client.Results.Releases(ctx)
+// refreshMachineReports updates what the plane says about each machine.
+func (s *Snapshot) refreshMachineReports(ctx context.Context, r *history.Release) error {
+	report, err := s.client.Verified.ReleaseReport(ctx)
 	if err != nil {
 		return err
 	}
@@ -149,7 +149,7 @@ func (s *Snapshot) rereadOrders(ctx context.Context, r *history.Release) error {
 		rows[row.ID] = row
 	}
 
-	for _, m := range r.Machines {
+	for _, m := range r.TeamMachines {
 		if row, exists := rows[m.ID]; exists {
 			m.Report = row
 		}

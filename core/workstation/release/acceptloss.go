@@ -23,15 +23,15 @@ import (
 const forgottenNote = "fleet will discard the lost changes, including any that only an absent machine knows about.\n" +
 	"  Repeat the ones that you still want: versions, new per-machine files, and fleet release back, promote or rm."
 
-// AcceptLoss prints the revisions that the depot lost when it was restored from a backup, and records that the releases
+// AcceptLossSinceBackup prints the revisions that the depot lost when it was restored from a backup, and records that the releases
 // continue without them. It creates no orders. A gap from before the backup stays open, because the restore does not
 // explain it.
-func (s *Snapshot) AcceptLoss(ctx context.Context, backupAt time.Time) error {
+func (s *Snapshot) AcceptLossSinceBackup(ctx context.Context, backupAt time.Time) error {
 	accepted := false
 	for _, r := range s.releases {
-		switch missing := r.CheckComplete(); {
+		switch missing := r.CheckNoBlockingGap(); {
 		case r.HasRings && r.CheckExists() == nil:
-			if err := s.acceptLoss(ctx, r, backupAt.UnixMilli()); err != nil {
+			if err := s.acceptGapsFrom(ctx, r, backupAt.UnixMilli()); err != nil {
 				return err
 			}
 			accepted = true
@@ -47,25 +47,25 @@ func (s *Snapshot) AcceptLoss(ctx context.Context, backupAt time.Time) error {
 	return nil
 }
 
-// acceptGap closes all gaps of a release. It writes an index even if this workstation sees no gap, because a job may know a
+// acceptAllGaps closes all gaps of a release. It writes an index even if this workstation sees no gap, because a job may know a
 // lost revision that nobody else has seen.
-func (s *Snapshot) acceptGap(ctx context.Context, r *history.Release) error {
+func (s *Snapshot) acceptAllGaps(ctx context.Context, r *history.Release) error {
 	if !r.HasRings {
-		return fault.Of(r.RequireRings("fleet release sync --accept-gap")).WithSteps(remedy.Fix(history.RepublishHint))
+		return fault.Of(r.RequireRingSupport("fleet release sync --accept-gap")).WithSteps(remedy.Fix(history.RepublishHint))
 	}
 	if r.CheckExists() != nil {
 		s.client.Progress.Notef("The depot has no version of %s. If you mistyped the name, fleet release ls shows the correct one.", r.Name)
 	}
-	if err := s.acceptLoss(ctx, r, 0); err != nil || s.client.DryRun {
+	if err := s.acceptGapsFrom(ctx, r, 0); err != nil || s.client.DryRun {
 		return err
 	}
 	s.client.Progress.Notef(forgottenNote)
 	return nil
 }
 
-// acceptLoss closes the gaps whose numbers are at least "from".
-func (s *Snapshot) acceptLoss(ctx context.Context, r *history.Release, from int64) error {
-	if err := cmp.Or(s.shelf.RequireFullKey(r, "--accept-gap"), s.shelf.CheckMaySeal(ctx)); err != nil { // an outdated member list can also cause a gap
+// acceptGapsFrom closes the gaps whose numbers are at least "from".
+func (s *Snapshot) acceptGapsFrom(ctx context.Context, r *history.Release, from int64) error {
+	if err := cmp.Or(s.shelf.RequireFullKey(r, "--accept-gap"), s.shelf.CheckMemberListCurrent(ctx)); err != nil { // an outdated member list can also cause a gap
 		return err
 	}
 
@@ -73,14 +73,14 @@ func (s *Snapshot) acceptLoss(ctx context.Context, r *history.Release, from int6
 		s.client.Progress.Notef("%s", line)
 	}
 
-	index := r.IndexWithoutGaps(s.shelf.NewHeader(history.KindIndex, r.Name, r.NextNumber(time.Now())), from)
+	index := r.IndexAcceptingGaps(s.shelf.NewHeader(history.KindIndex, r.Name, r.NextNumber(time.Now())), from)
 	if !s.client.DryRun {
-		if err := storage.WriteDocument(ctx, s.shelf, r, index, "that "+r.Name+" continues from the versions in the depot"); err != nil {
+		if err := storage.SignAndStoreDocument(ctx, s.shelf, r, index, "that "+r.Name+" continues from the versions in the depot"); err != nil {
 			return err
 		}
 	}
 
 	r.Indexes = append(r.Indexes, index)
-	r.Gaps = slices.DeleteFunc(r.Gaps, func(g history.Gap) bool { return r.WasPrunedOrLost(g.Number) })
+	r.Gaps = slices.DeleteFunc(r.Gaps, func(g history.Gap) bool { return r.IsExplainedByIndex(g.RevisionNumber) })
 	return nil
 }

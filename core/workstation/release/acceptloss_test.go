@@ -12,12 +12,12 @@ import (
 func TestGapOfTeamWithoutRingsNeedsNewVersion(t *testing.T) { // R53
 	r := historytest.NewReleaseWithRings("v1 good role=kiosk old", "v2 good role=kiosk old")
 	r.HasRings = false
-	r.Gaps = []history.Gap{{Number: 3}}
-	if hint := fault.Of(r.CheckComplete()).Hint; strings.Contains(hint, r.AcceptGapStep().Command) {
+	r.Gaps = []history.Gap{{RevisionNumber: 3}}
+	if hint := fault.Of(r.CheckNoBlockingGap()).Hint; strings.Contains(hint, r.AcceptGapStep().Command) {
 		t.Fatalf("the hint is %q", hint)
 	}
 	_, err := (&Snapshot{releases: []*history.Release{r}}).Sync(t.Context(), SyncOptions{AcceptGap: true})
-	if historytest.CodeOf(err) != "team_not_upgraded" || r.IsComplete() {
+	if historytest.CodeOf(err) != "team_not_upgraded" || r.HasNoBlockingGap() {
 		t.Errorf("sync --accept-gap: %v", err)
 	}
 }

@@ -14,7 +14,7 @@ import (
 
 // prepareReinstall restricts a Sync to the machines of --again. With --each, it also stores their new per-machine files.
 func (s *Snapshot) prepareReinstall(ctx context.Context, r *history.Release, opts *SyncOptions) error {
-	machines, err := planner.ChooseReinstalls(r, *opts.Reinstall, opts.Each != "")
+	machines, err := planner.ChooseReinstalls(r, *opts.ReinstallSelection, opts.EachDir != "")
 	if err != nil {
 		return err
 	}
@@ -28,7 +28,7 @@ func (s *Snapshot) prepareReinstall(ctx context.Context, r *history.Release, opt
 		return err
 	}
 
-	if opts.Each != "" {
+	if opts.EachDir != "" {
 		if err := s.replaceEntries(ctx, r, machines, *opts); err != nil {
 			return err
 		}
@@ -47,19 +47,19 @@ func (s *Snapshot) prepareReinstall(ctx context.Context, r *history.Release, opt
 // replaceEntries stores new per-machine files for these machines. It records them as a revision of the release. If the
 // depot later hides them, fleet then sees a gap, instead of sending the old secrets again.
 func (s *Snapshot) replaceEntries(ctx context.Context, r *history.Release, machines []planner.MachineState, opts SyncOptions) error {
-	sets := s.sender.setsOf(ctx, r)
+	sets := s.sender.entrySetReader(ctx, r)
 	archives := map[string][]byte{}
 	var changes planner.EntryChanges
 
 	var changed, same []string
 	for _, m := range machines {
-		if m.Target.Entries == 0 {
+		if m.Target.EntriesRevision == 0 {
 			return planner.ErrNoEntries(m.Target)
 		}
 
-		name, err := opts.Each.ChooseFile(m.Name, m.Labels)
+		name, err := opts.EachDir.ChooseFile(m.Name, m.Labels)
 		if err == nil {
-			archives[name], err = opts.Each.Archive(name, machines[0].Target.EachName)
+			archives[name], err = opts.EachDir.PackMachineFile(name, machines[0].Target.EachName)
 		}
 		if err != nil {
 			return fmt.Errorf("%s: %w", m.DisplayName(), err)
@@ -72,7 +72,7 @@ func (s *Snapshot) replaceEntries(ctx context.Context, r *history.Release, machi
 		}
 	}
 
-	if doubt := changes.ConfirmWarning(); doubt != "" {
+	if doubt := changes.RevertWarning(); doubt != "" {
 		if err := opts.confirm(doubt); err != nil {
 			return err
 		}
@@ -83,7 +83,7 @@ func (s *Snapshot) replaceEntries(ctx context.Context, r *history.Release, machi
 		s.client.Progress.Notef("fleet: the other machines with %s keep the previous per-machine file; to update all of them, use --again %[1]s", label)
 	}
 
-	if err := s.storeNewEntries(ctx, r, content); err != nil {
+	if err := s.storeEntryRevision(ctx, r, content); err != nil {
 		return err
 	}
 
@@ -96,26 +96,26 @@ func (s *Snapshot) replaceEntries(ctx context.Context, r *history.Release, machi
 	return nil
 }
 
-// storeNewEntries adds a revision that only replaces per-machine files. A dry run adds it in memory only.
-func (s *Snapshot) storeNewEntries(ctx context.Context, r *history.Release, content planner.EntryReplacement) error {
-	revision, err := s.sender.newVersion(ctx, r, content.Template.Version, content.Body())
+// storeEntryRevision adds a revision that only replaces per-machine files. A dry run adds it in memory only.
+func (s *Snapshot) storeEntryRevision(ctx context.Context, r *history.Release, content planner.EntryReplacement) error {
+	revision, err := s.sender.newRevision(ctx, r, content.Template.Version, content.Body())
 	if err != nil {
 		return err
 	}
 
 	content.FillRevision(r, revision)
-	set := s.sender.entriesOf(r, revision)
-	for name, archive := range content.Archives {
-		set.NewEntries[name] = history.Entry{Archive: archive, Digest: rand.Text()}
+	set := s.sender.entrySetOf(r, revision)
+	for name, archive := range content.ArchivesByName {
+		set.EntriesToUpload[name] = history.Entry{Archive: archive, RandomDigest: rand.Text()}
 	}
 
-	set.ByName = maps.Clone(set.NewEntries)
+	set.ByName = maps.Clone(set.EntriesToUpload)
 	if s.client.DryRun {
 		r.Revisions = slices.Insert(r.Revisions, 0, revision)
 		return nil
 	}
 
-	if err := s.sender.storeParts(ctx, r, revision, nil); err != nil {
+	if err := s.sender.uploadPartsAndSealBody(ctx, r, revision, nil); err != nil {
 		return err
 	}
 

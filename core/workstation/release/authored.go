@@ -7,10 +7,10 @@ import (
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
-// VersionsDependingOn is history.Release.VersionsDependingOn for all releases.
+// VersionsDependingOn is history.Release.VersionsDependingOnKeys for all releases.
 func (s *Snapshot) VersionsDependingOn(keys ...string) (list []history.KeyDependency) {
 	for _, r := range s.releases {
-		list = append(list, r.VersionsDependingOn(keys)...)
+		list = append(list, r.VersionsDependingOnKeys(keys)...)
 	}
 	return list
 }
@@ -25,9 +25,9 @@ func (s *Snapshot) AdoptGoodVersions(ctx context.Context, keys ...string) (steps
 			continue
 		}
 		var done []SyncResult
-		err := cmp.Or(s.requireAdmin(r), r.CheckComplete())
+		err := cmp.Or(s.requireAdmin(r), r.CheckNoBlockingGap())
 		if err == nil {
-			done, err = s.adopt(ctx, r, revisions, keys)
+			done, err = s.signAgainAndSync(ctx, r, revisions, keys)
 		}
 		steps = append(steps, done...)
 		failed = cmp.Or(failed, err)

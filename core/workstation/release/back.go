@@ -11,8 +11,8 @@ import (
 
 // PlanRollback plans a rollback from planner.ChooseRollback. The user's --window applies only to the orders sent now, and
 // is not stored for machines that catch up later.
-func (s *Snapshot) PlanRollback(ctx context.Context, r *history.Release, rollback planner.Rollback, window orderspec.Window) (plan *Plan, err error) {
-	if err := s.beginRollback(r); err != nil {
+func (s *Snapshot) PlanRollback(ctx context.Context, r *history.Release, rollback planner.Rollback, window orderspec.TimingFlags) (plan *Plan, err error) {
+	if err := s.markUrgentRequireFullKey(r); err != nil {
 		return nil, err
 	}
 
@@ -20,7 +20,7 @@ func (s *Snapshot) PlanRollback(ctx context.Context, r *history.Release, rollbac
 	case planner.MethodAbortAndRepublish:
 		plan, err = s.planAbortAndRepublish(ctx, r, rollback, window)
 	case planner.MethodAbort:
-		plan, err = s.planAbort(ctx, r, rollback, window)
+		plan, err = s.planAbortingRollback(ctx, r, rollback, window)
 	case planner.MethodRepublish:
 		plan, err = s.planRepublish(ctx, r, rollback, window)
 	}
@@ -28,25 +28,25 @@ func (s *Snapshot) PlanRollback(ctx context.Context, r *history.Release, rollbac
 		return nil, err
 	}
 
-	plan.AddConfirmWarning(rollback.ConfirmWarning(r, &plan.Preview))
+	plan.AddConfirmWarning(rollback.ConfirmationWarning(r, &plan.Preview))
 	plan.AddUnselected(r)
 	return plan, nil
 }
 
-func (s *Snapshot) beginRollback(r *history.Release) error {
-	s.client.Urgent = true
+func (s *Snapshot) markUrgentRequireFullKey(r *history.Release) error {
+	s.client.UrgentDepotUse = true
 	return s.shelf.RequireFullKey(r, "fleet release back")
 }
 
 // planRepublish plans to publish the earlier version under a new number.
-func (s *Snapshot) planRepublish(ctx context.Context, r *history.Release, rollback planner.Rollback, window orderspec.Window) (*Plan, error) {
-	v, err := s.sender.newVersion(ctx, r, rollback.To.Version, rollback.Body())
+func (s *Snapshot) planRepublish(ctx context.Context, r *history.Release, rollback planner.Rollback, window orderspec.TimingFlags) (*Plan, error) {
+	v, err := s.sender.newRevision(ctx, r, rollback.To.Version, rollback.Body())
 	if err != nil {
 		return nil, err
 	}
 
 	d := rollback.FillRevision(r, v)
-	if err := s.sender.chooseWindow(r, d, window); err != nil {
+	if err := s.sender.applyWindowAndPrintNotes(r, d, window); err != nil {
 		return nil, err
 	}
 
@@ -59,10 +59,10 @@ func (s *Snapshot) planRepublish(ctx context.Context, r *history.Release, rollba
 	return plan, nil
 }
 
-// PlanNewWindow plans to send an unfinished rollback again with another window. d comes from planner.PendingRollback,
+// PlanRollbackInNewWindow plans to send an unfinished rollback again with another window. d comes from planner.PlanRollbackResend,
 // and its orders replace the waiting ones.
-func (s *Snapshot) PlanNewWindow(ctx context.Context, r *history.Release, d *planner.Delivery, window orderspec.Window) (*Plan, error) {
-	if err := cmp.Or(s.beginRollback(r), s.sender.chooseWindow(r, d, window)); err != nil {
+func (s *Snapshot) PlanRollbackInNewWindow(ctx context.Context, r *history.Release, d *planner.Delivery, window orderspec.TimingFlags) (*Plan, error) {
+	if err := cmp.Or(s.markUrgentRequireFullKey(r), s.sender.applyWindowAndPrintNotes(r, d, window)); err != nil {
 		return nil, err
 	}
 
@@ -72,12 +72,12 @@ func (s *Snapshot) PlanNewWindow(ctx context.Context, r *history.Release, d *pla
 	}
 
 	plan := &Plan{Preview: planner.Preview{Version: d.Version.Mark()}}
-	plan.addBatch(r, ready)
+	plan.addBatchToPreview(r, ready)
 	plan.AddUnselected(r)
 
 	plan.apply = func(ctx context.Context) (SentBatch, error) {
 		ordered := map[string]bool{}
-		for _, po := range ready.orders.Pending {
+		for _, po := range ready.batchPlan.Pending {
 			ordered[po.ID] = po.Err == nil
 		}
 		for _, m := range history.Filter(d.Machines, func(m *history.Machine) bool { return ordered[m.ID] }) {
@@ -85,7 +85,7 @@ func (s *Snapshot) PlanNewWindow(ctx context.Context, r *history.Release, d *pla
 				return SentBatch{}, err
 			}
 		}
-		return s.sender.send(ctx, r, ready)
+		return s.sender.storeAndSubmit(ctx, r, ready)
 	}
 
 	return plan, nil

@@ -10,23 +10,23 @@ import (
 
 // Conclusion is the outcome of a version after its batch has finished.
 type Conclusion struct {
-	Outcome     string       // a sentence, which can be empty
-	SyncResults []SyncResult // for the machines that have left the release
+	OutcomeText    string       // a sentence, which can be empty
+	RemovalResults []SyncResult // for the machines that have left the release
 }
 
-// Conclude runs after a version's batch. It reports the outcome, removes the release from machines that --only left
+// FinishAfterBatch runs after a version's batch. It reports the outcome, removes the release from machines that --only left
 // out, stores the verdict and prunes old versions. It reads the release again first, because colleagues may have
 // changed it while the batch ran.
-func (s *Snapshot) Conclude(ctx context.Context, sent SentBatch) (c Conclusion, _ error) {
+func (s *Snapshot) FinishAfterBatch(ctx context.Context, sent SentBatch) (c Conclusion, _ error) {
 	mark := sent.Version
-	if s.Release(mark.Name).Revision(sent.revision) == nil {
+	if s.Release(mark.Name).Revision(sent.revisionNumber) == nil {
 		return c, nil
 	}
 
 	var usage *depot.Usage
 	var asking sync.WaitGroup
 	asking.Go(func() { usage = s.client.DepotUsage(ctx) })
-	fresh, err := s.reopen(ctx, mark.Name)
+	fresh, err := s.rereadRelease(ctx, mark.Name)
 
 	asking.Wait()
 	if err != nil {
@@ -34,16 +34,16 @@ func (s *Snapshot) Conclude(ctx context.Context, sent SentBatch) (c Conclusion, 
 	}
 
 	r := fresh.Release(mark.Name)
-	v := r.Revision(sent.revision)
+	v := r.Revision(sent.revisionNumber)
 	if !mark.IsRemoval() {
-		c.Outcome = r.DescribeOutcome(mark, v)
+		c.OutcomeText = r.DescribeOutcome(mark, v)
 	}
 
-	if others := planner.ExcludedByOnly(r, v); len(others) > 0 {
-		if c.SyncResults, err = fresh.syncOne(ctx, r, SyncOptions{SyncRequest: planner.SyncRequest{OnlyMachines: others}}); err != nil {
+	if others := planner.MachinesDroppedByOnlyFlag(r, v); len(others) > 0 {
+		if c.RemovalResults, err = fresh.syncOne(ctx, r, SyncOptions{SyncRequest: planner.SyncRequest{OnlyMachines: others}}); err != nil {
 			return c, err
 		}
 	}
 
-	return c, fresh.shelf.CleanUp(ctx, r, usage)
+	return c, fresh.shelf.StoreVerdictsAndPrune(ctx, r, usage)
 }

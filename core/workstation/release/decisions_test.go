@@ -40,7 +40,7 @@ func snapshotOf(releases ...*history.Release) (*Snapshot, *notes) {
 
 func TestListRejectsUnknownReleaseOnlyIfNamed(t *testing.T) {
 	lost := historytest.NewRelease()
-	lost.Gaps = []history.Gap{{Number: 1}}
+	lost.Gaps = []history.Gap{{RevisionNumber: 1}}
 	for name, c := range map[string]struct {
 		release  *history.Release
 		named    bool
@@ -68,7 +68,7 @@ func TestListRejectsUnknownReleaseOnlyIfNamed(t *testing.T) {
 func TestStepFailsUnlessOnlyEntriesAreWithheld(t *testing.T) {
 	missed := func(codes ...string) (step SyncResult) {
 		for _, code := range codes {
-			step.Missed = append(step.Missed, planner.MissedMachine{Error: wire.ErrorDetail{Code: code}})
+			step.MissedMachines = append(step.MissedMachines, planner.MissedMachine{Error: wire.ErrorDetail{Code: code}})
 		}
 		return step
 	}
@@ -77,7 +77,7 @@ func TestStepFailsUnlessOnlyEntriesAreWithheld(t *testing.T) {
 		step SyncResult
 		want bool
 	}{
-		"all machines got orders": {SyncResult{Machines: []string{"a"}}, false},
+		"all machines got orders": {SyncResult{OrderedMachines: []string{"a"}}, false},
 		"an entry is withheld":    {missed(orderspec.CodeWithheld), false},
 		"an entry is missing too": {missed(orderspec.CodeWithheld, orderspec.CodeNoEntry), true},
 		"the release has stopped": {SyncResult{Error: &wire.ErrorDetail{}}, true},
@@ -101,7 +101,7 @@ func TestDryRunAssumesLabelsOnlyForItsMachines(t *testing.T) {
 		r := historytest.NewReleaseWithRings("v1 good role=kiosk")
 		signed := r.MachineNamed("stable").Labels
 		s, _ := snapshotOf(r)
-		s.AssumeLabels(map[string]bool{"stable": true}, c.change)
+		s.PreviewLabelChange(map[string]bool{"stable": true}, c.change)
 		if got := fmt.Sprint(r.MachineNamed("stable").Labels); got != c.want {
 			t.Errorf("%s: the assumed labels are %s, want %s", name, got, c.want)
 		}
@@ -114,7 +114,7 @@ func TestDryRunAssumesLabelsOnlyForItsMachines(t *testing.T) {
 func TestFreezeOfUnknownReleaseWarns(t *testing.T) {
 	for value, want := range map[string]string{"all": "", "till": "", "til": "no release til;", "till.vpn": "no release vpn;"} {
 		s, printed := snapshotOf(historytest.NewRelease("v1 good"))
-		s.WarnOfUnknownFreeze(map[string]string{releasestate.FreezeLabel: value})
+		s.WarnOfUnknownFrozenRelease(map[string]string{releasestate.FreezeLabel: value})
 		printed.check(t, value, want)
 	}
 }
@@ -128,9 +128,9 @@ func TestSyncNamesMachinesThatItCannotHelp(t *testing.T) {
 		want  string
 	}{
 		"an ordinary machine":     {needs: concerned},
-		"it moved, with an entry": {concerned, map[string]planner.EntryMove{m.ID: {FormerName: "site=x", NewEntry: planner.NamedEntry{Name: "site=y"}}}, ""},
-		"it moved, without one":   {concerned, map[string]planner.EntryMove{m.ID: {FormerName: "site=x"}}, "fleet release sync till --each DIR"},
-		"its agent is too old":    {needs: planner.SyncPlan{CannotLeave: []*history.Machine{m}}, want: "a still runs the health check"},
+		"it moved, with an entry": {concerned, map[string]planner.EntryMove{m.ID: {FormerNameOrLabel: "site=x", NewEntry: planner.NamedEntry{Name: "site=y"}}}, ""},
+		"it moved, without one":   {concerned, map[string]planner.EntryMove{m.ID: {FormerNameOrLabel: "site=x"}}, "fleet release sync till --each DIR"},
+		"its agent is too old":    {needs: planner.SyncPlan{TooOldToLeave: []*history.Machine{m}}, want: "a still runs the health check"},
 		"no version is good":      {needs: planner.SyncPlan{NoGoodVersion: true}, want: "till has no good version"},
 	} {
 		s, printed := snapshotOf(historytest.NewRelease("v1 good"))
@@ -147,9 +147,9 @@ func TestDryRunReportsCancellationsWithoutMakingThem(t *testing.T) {
 	a, other := &history.Machine{Name: "a"}, &history.Machine{Name: "b"}
 	run := syncRun{Snapshot: s, release: s.releases[0]}
 	run.syncPlan.Cancellations = []planner.Cancellation{{Machine: a}, {Machine: a}, {Machine: other}}
-	run.syncPlan.Missed = []planner.MissedMachine{{Machine: "c"}}
+	run.syncPlan.MissedMachines = []planner.MissedMachine{{Machine: "c"}}
 	steps, err := run.apply(t.Context())
-	if err != nil || len(steps) != 2 || fmt.Sprint(steps[0].Cancelled) != "[a b]" || !steps[1].HasFailed() {
+	if err != nil || len(steps) != 2 || fmt.Sprint(steps[0].CancelledMachines) != "[a b]" || !steps[1].HasFailed() {
 		t.Errorf("want one step that names a and b once, and one that fails for c; got %+v, %v", steps, err)
 	}
 }
@@ -178,7 +178,7 @@ func TestGetFillsOnlyEmptyDirectoryAndLeavesNoPart(t *testing.T) {
 			}
 		}
 
-		err := fillDirectory(dir, func(scratch string) error { return errors.Join(writeScripts(c.work, scratch), c.fillErr) })
+		err := fillEmptyDirViaScratch(dir, func(scratch string) error { return errors.Join(exportScripts(c.work, scratch), c.fillErr) })
 		entries, _ := os.ReadDir(dir)
 		var names []string
 		for _, entry := range entries {

@@ -20,28 +20,28 @@ import (
 // files. If a machine has an element in "bases", the function records there which file it chose.
 func (s *sender) eachSource(ctx context.Context, r *history.Release, v *history.Revision, bases map[string]*wire.OrderBasis) batch.EachSource {
 	byName := map[string]*history.Machine{}
-	for _, m := range r.Machines {
+	for _, m := range r.TeamMachines {
 		byName[m.Name] = m
 	}
 
 	return func(to batch.EachReceiver) (each *wire.PerMachineFile, err error) {
 		if !r.HasRings {
-			each, _, err = s.entriesOf(r, v).SealedEntry(ctx, to)
+			each, _, err = s.entrySetOf(r, v).SealedEntry(ctx, to)
 			return each, err
 		}
 
 		m := byName[to.Name]
 		var chosen string
-		number, err := planner.FindEntry(r, v, to.Name, m, func(source *history.Revision, q planner.EntryQuery) error {
-			to.Name, to.Labels = q.Name, q.Labels
-			found, name, err := s.entriesOf(r, source).SealedEntry(ctx, to)
+		number, err := planner.FindEntrySetNumber(r, v, to.Name, m, func(source *history.Revision, q planner.EntryQuery) error {
+			to.Name, to.SignedLabels = q.Name, q.Labels
+			found, name, err := s.entrySetOf(r, source).SealedEntry(ctx, to)
 			if err == nil {
 				each, chosen = found, name
 			}
 			return err
 		})
 
-		if err := cmp.Or(err, planner.CheckEntryNumber(r, m, number)); err != nil {
+		if err := cmp.Or(err, planner.CheckEntryNotOlder(r, m, number)); err != nil {
 			return nil, err
 		}
 
@@ -64,39 +64,39 @@ type storedSets struct {
 	release *history.Release
 }
 
-func (s *sender) setsOf(ctx context.Context, r *history.Release) storedSets {
+func (s *sender) entrySetReader(ctx context.Context, r *history.Release) storedSets {
 	return storedSets{ctx, s, r}
 }
 
 // Entries implements planner.EntrySets.
 func (s storedSets) Entries(source *history.Revision) (map[string]history.Entry, error) {
-	set := s.sender.entriesOf(s.release, source)
+	set := s.sender.entrySetOf(s.release, source)
 	err := set.ReadEntries(s.ctx)
 	return set.ByName, err
 }
 
-// EncryptedFor implements planner.EntrySets.
-func (s storedSets) EncryptedFor(source *history.Revision, m *history.Machine) (func(string) bool, error) {
+// EncryptedForFunc implements planner.EntrySets.
+func (s storedSets) EncryptedForFunc(source *history.Revision, m *history.Machine) (func(string) bool, error) {
 	oneTime, err := s.sender.client.Plane.Admissions().OneTimeKeys(m.ID)
 	if err != nil {
 		return nil, err
 	}
-	to := batch.EachReceiver{OneTimeKey: oneTime.AudienceKey}
+	to := batch.EachReceiver{AdmissionAudienceKey: oneTime.AudienceKey}
 	to.AudienceKey, _ = orderformat.ParseAudienceKey(m.AudienceKey) // if the key is unknown, no copy matches
-	set := s.sender.entriesOf(s.release, source)
+	set := s.sender.entrySetOf(s.release, source)
 	return func(name string) bool { return set.IsSealedFor(to, name) }, set.ReadCopies(s.ctx)
 }
 
-// addEntries adds the files from an --each directory that a version does not have yet. It returns an error if the
+// addMissingEntries adds the files from an --each directory that a version does not have yet. It returns an error if the
 // directory would change a machine's existing file.
-func (s *sender) addEntries(ctx context.Context, r *history.Release, v *history.Revision, dir batch.EachDir) error {
-	set := s.entriesOf(r, v)
+func (s *sender) addMissingEntries(ctx context.Context, r *history.Release, v *history.Revision, dir batch.EachDir) error {
+	set := s.entrySetOf(r, v)
 	others, err := set.AddMissing(ctx, dir)
 	if err != nil {
 		return err
 	}
 
-	unused, err := planner.CheckOnlyAdds(r, s.setsOf(ctx, r), v, others, string(dir))
+	unused, err := planner.CheckNoEntryChanged(r, s.entrySetReader(ctx, r), v, others, string(dir))
 	if err != nil {
 		return err
 	}
@@ -108,8 +108,8 @@ func (s *sender) addEntries(ctx context.Context, r *history.Release, v *history.
 	return nil
 }
 
-// storeEntries uploads the new per-machine files and copies in all of a release's sets.
-func (s *sender) storeEntries(ctx context.Context, r *history.Release) error {
+// uploadNewEntries uploads the new per-machine files and copies in all of a release's sets.
+func (s *sender) uploadNewEntries(ctx context.Context, r *history.Release) error {
 	for _, set := range s.entrySets[r] {
 		if err := set.UploadNew(ctx); err != nil {
 			return err
@@ -121,12 +121,12 @@ func (s *sender) storeEntries(ctx context.Context, r *history.Release) error {
 // encryptEntriesForJobs encrypts each machine's per-machine file for that machine in advance. A job cannot do that itself, so
 // without these copies its next version would skip the machines.
 func (s *sender) encryptEntriesForJobs(ctx context.Context, r *history.Release, machines []planner.MachineState) error {
-	for _, next := range planner.NextVersionsOfJobs(r) {
+	for _, next := range planner.NextJobVersionStandIns(r) {
 		if err := s.encryptEntries(ctx, s.eachSource(ctx, r, next, nil), machines); err != nil {
 			return err
 		}
 	}
-	return s.storeEntries(ctx, r)
+	return s.uploadNewEntries(ctx, r)
 }
 
 // encryptEntries makes an encrypted copy of each machine's per-machine file. It skips machines that have no file or may not
@@ -135,7 +135,7 @@ func (s *sender) encryptEntries(ctx context.Context, source batch.EachSource, ma
 	p := s.shelf.Client.Plane
 	for _, m := range machines {
 		known, err := p.MachineKeys().AudienceKey(m.ID)
-		if err == nil && known.Value == "" && m.Report.Admission == nil && s.shelf.Client.LearnAdmittedKey(ctx, m.ID) == nil { // it has just joined
+		if err == nil && known.Value == "" && m.Report.Admission == nil && s.shelf.Client.LearnKeyAfterJoin(ctx, m.ID) == nil { // it has just joined
 			known, err = p.MachineKeys().AudienceKey(m.ID)
 		}
 		if err != nil {
@@ -147,7 +147,7 @@ func (s *sender) encryptEntries(ctx context.Context, source batch.EachSource, ma
 			continue
 		}
 
-		to, err := s.client.ReceiverOf(lookup.Machine{ID: m.ID, Name: m.Name}, audienceKey, false)
+		to, err := s.client.VerifiedEachReceiver(lookup.Machine{ID: m.ID, Name: m.Name}, audienceKey, false)
 		if err != nil {
 			continue
 		}

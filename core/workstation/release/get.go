@@ -33,11 +33,11 @@ func (s *Snapshot) Export(ctx context.Context, r *history.Release, version, dir 
 
 	v := r.LatestVersionNamed(version)
 	if version == "" {
-		if err := r.CheckComplete(); err != nil {
+		if err := r.CheckNoBlockingGap(); err != nil {
 			return wire.ReleaseMark{}, fault.Of(err).
 				WithSteps(remedy.Fix("specify a version that is in the depot", "release", "get", r.Name+"=VERSION", "DIR").WithPlaceholder())
 		}
-		v = cmp.Or(r.LastGood(), r.Latest())
+		v = cmp.Or(r.LastGood(), r.LatestVersionChange())
 	}
 
 	switch {
@@ -45,7 +45,7 @@ func (s *Snapshot) Export(ctx context.Context, r *history.Release, version, dir 
 		return wire.ReleaseMark{}, r.ErrNoVersion(version)
 	case v.UnreadableErr != nil:
 		return v.Mark(), v.UnreadableErr
-	case withEntries && v.Entries == 0:
+	case withEntries && v.EntriesRevision == 0:
 		return v.Mark(), planner.ErrNoEntries(v)
 	}
 
@@ -53,19 +53,19 @@ func (s *Snapshot) Export(ctx context.Context, r *history.Release, version, dir 
 		return v.Mark(), err
 	}
 
-	return v.Mark(), fillDirectory(dir, func(scratch string) error {
-		if err := writeScripts(v.Content.Work, scratch); err != nil {
+	return v.Mark(), fillEmptyDirViaScratch(dir, func(scratch string) error {
+		if err := exportScripts(v.OpenedBody.Work, scratch); err != nil {
 			return err
 		}
-		if err := s.writeFiles(ctx, v, filepath.Join(scratch, "files")); err != nil || !withEntries {
+		if err := s.exportFiles(ctx, v, filepath.Join(scratch, "files")); err != nil || !withEntries {
 			return err
 		}
-		return s.writeEntries(ctx, r, v, scratch)
+		return s.exportEntries(ctx, r, v, scratch)
 	})
 }
 
-// fillDirectory lets fill() write into a private directory, and then moves its content to a new or empty directory.
-func fillDirectory(dir string, fill func(scratch string) error) error {
+// fillEmptyDirViaScratch lets fill() write into a private directory, and then moves its content to a new or empty directory.
+func fillEmptyDirViaScratch(dir string, fill func(scratch string) error) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
@@ -91,9 +91,9 @@ func fillDirectory(dir string, fill func(scratch string) error) error {
 	return err
 }
 
-// writeScripts writes the command and the scripts under fixed names, such as "verify". It does not use the scripts' own
+// exportScripts writes the command and the scripts under fixed names, such as "verify". It does not use the scripts' own
 // names, because the version's author controls those.
-func writeScripts(work orderspec.Work, dir string) error {
+func exportScripts(work orderspec.Work, dir string) error {
 	texts := map[string][]byte{"command": []byte(quoteCommand(work) + "\n"), "script": work.Script}
 	if p := work.Phases; p != nil && p.Verify != nil {
 		texts["verify"] = p.Verify.Content
@@ -115,27 +115,27 @@ func writeScripts(work orderspec.Work, dir string) error {
 	return nil
 }
 
-func (s *Snapshot) writeFiles(ctx context.Context, v *history.Revision, dir string) error {
-	if v.Files == 0 {
+func (s *Snapshot) exportFiles(ctx context.Context, v *history.Revision, dir string) error {
+	if v.FilesRevision == 0 {
 		return nil
 	}
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		return err
 	}
-	_, err := filearchive.Unpack(v.Content.Files.Open(ctx, s.shelf.Store), dir, true)
+	_, err := filearchive.Unpack(v.OpenedBody.Files.Open(ctx, s.shelf.Store), dir, true)
 	return localstate.WrapDepotError(err)
 }
 
-// writeEntries writes the per-machine files that machines get with a version to dir/each, in the layout that --each
+// exportEntries writes the per-machine files that machines get with a version to dir/each, in the layout that --each
 // reads.
-func (s *Snapshot) writeEntries(ctx context.Context, r *history.Release, v *history.Revision, dir string) error {
-	own := s.sender.entriesOf(r, v)
+func (s *Snapshot) exportEntries(ctx context.Context, r *history.Release, v *history.Revision, dir string) error {
+	own := s.sender.entrySetOf(r, v)
 	if err := cmp.Or(r.CheckEntrySigners(v), own.ReadEntries(ctx), os.Mkdir(filepath.Join(dir, "each"), 0o700)); err != nil {
 		return err
 	}
 
-	names := slices.AppendSeq(history.NamesOf(r.Machines), maps.Keys(own.ByName))
-	for _, m := range r.Machines {
+	names := slices.AppendSeq(history.NamesOf(r.TeamMachines), maps.Keys(own.ByName))
+	for _, m := range r.TeamMachines {
 		for key, value := range m.Labels {
 			names = append(names, key+"="+value)
 		}
@@ -143,7 +143,7 @@ func (s *Snapshot) writeEntries(ctx context.Context, r *history.Release, v *hist
 
 	slices.Sort(names)
 	for _, name := range slices.Compact(names) {
-		entry, err := planner.EntryNamed(r, s.sender.setsOf(ctx, r), v, name)
+		entry, err := planner.EntryNamed(r, s.sender.entrySetReader(ctx, r), v, name)
 		if err == nil && entry.Name == name && orderspec.IsEntryName(name) {
 			err = unpackEntry(entry.Archive, dir, filepath.Join(dir, "each", name))
 		}

@@ -18,9 +18,9 @@ import (
 	"fleet.example/fleet/core/workstation/release/storage"
 )
 
-// DescribeVersionsToKeep describes each held or undecided version. It returns an error if the caller cannot keep all of them.
-func (s *Snapshot) DescribeVersionsToKeep(r *history.Release) (reasons []string, err error) {
-	if err := cmp.Or(r.CheckComplete(), s.shelf.RequireFullKey(r, "fleet release keep")); err != nil {
+// DescribeHeldOrUndecided describes each held or undecided version. It returns an error if the caller cannot keep all of them.
+func (s *Snapshot) DescribeHeldOrUndecided(r *history.Release) (reasons []string, err error) {
+	if err := cmp.Or(r.CheckNoBlockingGap(), s.shelf.RequireFullKey(r, "fleet release keep")); err != nil {
 		return nil, err
 	}
 
@@ -37,13 +37,13 @@ func (s *Snapshot) DescribeVersionsToKeep(r *history.Release) (reasons []string,
 			}
 		}
 
-		does := "runs " + describeWork(v.Content.Work) + " on"
-		if v.NewEntries {
+		does := "runs " + describeWork(v.OpenedBody.Work) + " on"
+		if v.OnlyNewEntries {
 			does = "replaces the per-machine files for"
 		}
 
 		signed := time.UnixMilli(v.Number).Format(time.DateTime)
-		reasons = append(reasons, fmt.Sprintf("%s; it was signed at %s, and %s %s", fault.Of(r.CheckUsable(v)).Msg, signed, does, v.Selection()))
+		reasons = append(reasons, fmt.Sprintf("%s; it was signed at %s, and %s %s", fault.Of(r.CheckNotHeldOrUndecided(v)).Msg, signed, does, v.Selection()))
 	}
 
 	return reasons, nil
@@ -72,35 +72,35 @@ func quoteCommand(w orderspec.Work) string {
 	return printable.ShellCommand(words...)
 }
 
-// Keep accepts the versions that DescribeVersionsToKeep has described. It then restores their health checks and waiting orders.
-func (s *Snapshot) Keep(ctx context.Context, r *history.Release) ([]SyncResult, error) {
+// AcceptHeldOrUndecided accepts the versions that DescribeHeldOrUndecided has described. It then restores their health checks and waiting orders.
+func (s *Snapshot) AcceptHeldOrUndecided(ctx context.Context, r *history.Release) ([]SyncResult, error) {
 	revisions := r.HeldOrUndecided()
-	for _, v := range r.ToDeclareGood() {
-		if err := s.shelf.SignVerdict(ctx, r, v, history.VerdictDoc{State: history.Good, Decided: true}); err != nil {
+	for _, v := range r.UndecidedToDeclareGood() {
+		if err := s.shelf.SignAndStoreVerdict(ctx, r, v, history.VerdictDoc{State: history.Good, DecidedGoodByMember: true}); err != nil {
 			return nil, err
 		}
 	}
-	return s.adopt(ctx, r, revisions, nil)
+	return s.signAgainAndSync(ctx, r, revisions, nil)
 }
 
-// adopt signs these revisions again with the caller's key, wherever they depend on a key that has left the team or is
+// signAgainAndSync signs these revisions again with the caller's key, wherever they depend on a key that has left the team or is
 // in "leaving". That can affect a revision's verdict, its per-machine files and its own document. adopt then syncs the
 // release, to restart the health checks and replace the waiting orders.
-func (s *Snapshot) adopt(ctx context.Context, r *history.Release, revisions []*history.Revision, leaving []string) ([]SyncResult, error) {
+func (s *Snapshot) signAgainAndSync(ctx context.Context, r *history.Release, revisions []*history.Revision, leaving []string) ([]SyncResult, error) {
 	kept := map[int64]bool{}
 	for _, v := range revisions {
-		changesAuthor := v.HeldErr != nil || v.IsSignedOrAuthoredBy(leaving)
-		if err := s.adoptVerdict(ctx, r, v, changesAuthor, leaving); err != nil {
+		changesAuthor := v.AuthorRightsErr != nil || v.IsSignedOrAuthoredBy(leaving)
+		if err := s.signVerdictAgain(ctx, r, v, changesAuthor, leaving); err != nil {
 			return nil, err
 		}
 
-		if err := s.adoptEntries(ctx, r, v, leaving); err != nil {
+		if err := s.signEntriesAgain(ctx, r, v, leaving); err != nil {
 			return nil, err
 		}
 		if !changesAuthor {
 			continue
 		}
-		if err := s.adoptDocument(ctx, r, v); err != nil {
+		if err := s.signDocumentAsAuthor(ctx, r, v); err != nil {
 			return nil, err
 		}
 
@@ -115,37 +115,37 @@ func (s *Snapshot) adopt(ctx context.Context, r *history.Release, revisions []*h
 	return fresh.Sync(ctx, SyncOptions{SyncRequest: planner.SyncRequest{AdoptedVersions: kept}})
 }
 
-func (s *Snapshot) adoptVerdict(ctx context.Context, r *history.Release, v *history.Revision, changesAuthor bool, leaving []string) error {
-	if doc, needed := r.VerdictToAdopt(v, changesAuthor, leaving); needed {
-		return s.shelf.SignVerdict(ctx, r, v, doc)
+func (s *Snapshot) signVerdictAgain(ctx context.Context, r *history.Release, v *history.Revision, changesAuthor bool, leaving []string) error {
+	if doc, needed := r.VerdictToSignAgain(v, changesAuthor, leaving); needed {
+		return s.shelf.SignAndStoreVerdict(ctx, r, v, doc)
 	}
 	return nil
 }
 
-// adoptDocument signs a revision again with the caller as its author, and removes the documents with the former
+// signDocumentAsAuthor signs a revision again with the caller as its author, and removes the documents with the former
 // signatures.
-func (s *Snapshot) adoptDocument(ctx context.Context, r *history.Release, v *history.Revision) error {
+func (s *Snapshot) signDocumentAsAuthor(ctx context.Context, r *history.Release, v *history.Revision) error {
 	former := r.ObjectsOf(history.KindVersion, v.Number)
-	doc := r.DocumentToAdopt(v)
-	if err := storage.WriteDocument(ctx, s.shelf, r, doc, v.Mark().String()); err != nil {
+	doc := r.DocumentForNewAuthor(v)
+	if err := storage.SignAndStoreDocument(ctx, s.shelf, r, doc, v.Mark().String()); err != nil {
 		return err
 	}
-	written := r.Objects[len(r.Objects)-1] // an interrupted command can have written it before
+	written := r.AuthorizedObjects[len(r.AuthorizedObjects)-1] // an interrupted command can have written it before
 	return s.shelf.Remove(ctx, r, slices.DeleteFunc(former, func(o history.Object) bool { return o == written }))
 }
 
-func (s *Snapshot) adoptEntries(ctx context.Context, r *history.Release, v *history.Revision, leaving []string) error {
-	for _, o := range r.EntriesToAdopt(v, leaving) {
-		signer := r.Rights.SignerOf(o)
+func (s *Snapshot) signEntriesAgain(ctx context.Context, r *history.Release, v *history.Revision, leaving []string) error {
+	for _, o := range r.EntryObjectsToSignAgain(v, leaving) {
+		signer := r.Rights.ClaimedSignerOf(o)
 		file, err := s.shelf.Store.Get(ctx, o.Name)
 		if err != nil {
 			return localstate.WrapDepotError(err)
 		}
 
-		signed, err := storage.OpenDocument[history.Header](s.shelf.Team.Chain.Identity, o, file)
-		hasCounted := err == nil && signed.Signer == signer && r.OnceTrustedEntriesFrom(v.SetID, signer)
+		signed, err := storage.VerifyAndParseDocument[history.Header](s.shelf.Team.Chain.IdentityDigest, o, file)
+		hasCounted := err == nil && signed.Signer == signer && r.OnceTrustedEntriesFrom(v.EntrySetID, signer)
 		if hasCounted {
-			if err := s.shelf.WriteEncoded(ctx, r, signed.Doc, teamlist.SignedFile(file).SignedText(), "a part of "+v.Mark().String()); err != nil {
+			if err := s.shelf.SignAndStoreEncoded(ctx, r, signed.Doc, teamlist.SignedFile(file).SignedText(), "a part of "+v.Mark().String()); err != nil {
 				return err
 			}
 		}
@@ -163,7 +163,7 @@ func (s *Snapshot) adoptEntries(ctx context.Context, r *history.Release, v *hist
 // StoreCancelVerdict acts only on an undecided version.
 func (s *Snapshot) StoreCancelVerdict(ctx context.Context, live *wire.Batch, cancelled bool) (bool, error) {
 	r := s.Release(live.About.Release.Name)
-	v := history.Find(r.Versions(), func(v *history.Revision) bool { return v.BatchID() == live.ID && v.Submitter == live.Submitter })
+	v := history.Find(r.Versions(), func(v *history.Revision) bool { return v.BatchID() == live.ID && v.BatchSubmitter == live.Submitter })
 	switch {
 	case v == nil, v.State == history.Failed:
 		return false, nil
@@ -177,7 +177,7 @@ func (s *Snapshot) StoreCancelVerdict(ctx context.Context, live *wire.Batch, can
 		return false, err
 	}
 
-	s.client.Urgent = true
-	err := s.shelf.SignVerdict(ctx, r, v, history.VerdictDoc{State: history.Cancelled})
+	s.client.UrgentDepotUse = true
+	err := s.shelf.SignAndStoreVerdict(ctx, r, v, history.VerdictDoc{State: history.Cancelled})
 	return err == nil, err
 }

@@ -15,30 +15,30 @@ import (
 	"fleet.example/fleet/core/workstation/release/storage"
 )
 
-// maxSkippedNames limits the names that WarnOfSkippedMachines collects from the plane.
+// maxSkippedNames limits the names that WarnOfUnsignedMatches collects from the plane.
 const maxSkippedNames = 100_000
 
 var errTooMany = errors.New("too many machines are left out")
 
-// WarnOfSkippedMachines warns about machines that a release skips because they match the selection only by the plane's names and
+// WarnOfUnsignedMatches warns about machines that a release skips because they match the selection only by the plane's names and
 // labels, not by the signed ones. It ignores errors. To save time, it asks the plane while meanwhile() runs, so
 // meanwhile() must not change the machines.
-func (s *Snapshot) WarnOfSkippedMachines(ctx context.Context, name string, selection history.Selection, meanwhile func()) {
+func (s *Snapshot) WarnOfUnsignedMatches(ctx context.Context, name string, selection history.Selection, meanwhile func()) {
 	var names []string
 	var asking sync.WaitGroup
-	asking.Go(func() { names = s.findSkippedMachines(ctx, name, selection) })
+	asking.Go(func() { names = s.findUnsignedMatches(ctx, name, selection) })
 	meanwhile()
 	asking.Wait()
-	s.printSkippedMachines(name, names)
+	s.printUnsignedMatches(name, names)
 }
 
-// findSkippedMachines returns the names of the machines that WarnOfSkippedMachines warns about. It is safe for concurrent use.
-func (s *Snapshot) findSkippedMachines(ctx context.Context, name string, selection history.Selection) []string {
-	machines := s.Release(name).Machines
+// findUnsignedMatches returns the names of the machines that WarnOfUnsignedMatches warns about. It is safe for concurrent use.
+func (s *Snapshot) findUnsignedMatches(ctx context.Context, name string, selection history.Selection) []string {
+	machines := s.Release(name).TeamMachines
 	chosen, _ := selection.Select(machines)
 	explained := map[string]bool{}
 	for _, m := range machines {
-		explained[m.ID] = m.IsRetired()
+		explained[m.ID] = m.IsReplacedOrExpired()
 	}
 
 	for _, m := range chosen {
@@ -46,7 +46,7 @@ func (s *Snapshot) findSkippedMachines(ctx context.Context, name string, selecti
 	}
 
 	var names []string
-	_, _ = s.client.Client.EachMachine(ctx, *selection.Filter(), func(m wire.Machine, _ int) error {
+	_, _ = s.client.Client.EachMachine(ctx, *selection.PlaneFilter(), func(m wire.Machine, _ int) error {
 		if !explained[m.ID] && m.Admission == nil { // an unused admission is not a machine yet
 			names = append(names, strings.Clone(phrase.MachineNameOrID(m.Name, m.ID)))
 		}
@@ -59,16 +59,16 @@ func (s *Snapshot) findSkippedMachines(ctx context.Context, name string, selecti
 	return names
 }
 
-func (s *Snapshot) printSkippedMachines(name string, names []string) {
+func (s *Snapshot) printUnsignedMatches(name string, names []string) {
 	if len(names) > 0 {
 		s.client.Progress.Notef("fleet: %s skips %s, whose labels or names the team has not signed; %s, then see fleet team status",
 			name, phrase.JoinNamesTruncated(names), phrase.GitPullHint)
 	}
 }
 
-// WarnOfSkippedInRings is WarnOfSkippedMachines for every ring of the listed releases. It sends the requests to the plane
+// WarnOfUnsignedRingMatches is WarnOfUnsignedMatches for every ring of the listed releases. It sends the requests to the plane
 // concurrently.
-func (s *Snapshot) WarnOfSkippedInRings(ctx context.Context, list []planner.Summary) {
+func (s *Snapshot) WarnOfUnsignedRingMatches(ctx context.Context, list []planner.Summary) {
 	var questions errgroup.Group
 	questions.SetLimit(storage.MaxConcurrentRequests)
 	leftOut := make([][][]string, len(list)) // by release and ring
@@ -77,7 +77,7 @@ func (s *Snapshot) WarnOfSkippedInRings(ctx context.Context, list []planner.Summ
 		leftOut[i] = make([][]string, len(rings))
 		for j, ring := range rings {
 			questions.Go(func() error {
-				leftOut[i][j] = s.findSkippedMachines(ctx, sum.Name, ring)
+				leftOut[i][j] = s.findUnsignedMatches(ctx, sum.Name, ring)
 				return nil
 			})
 		}
@@ -86,7 +86,7 @@ func (s *Snapshot) WarnOfSkippedInRings(ctx context.Context, list []planner.Summ
 	questions.Wait()
 	for i, sum := range list {
 		for _, names := range leftOut[i] {
-			s.printSkippedMachines(sum.Name, names)
+			s.printUnsignedMatches(sum.Name, names)
 		}
 	}
 }

@@ -9,14 +9,14 @@ import (
 	"fleet.example/fleet/core/workstation/release/planner"
 )
 
-// ListIfAny is Snapshot.Diagnose for all releases. It returns nothing if the user has no releases or may not read them.
+// ListIfAny is Snapshot.ListWithSyncObstacles for all releases. It returns nothing if the user has no releases or may not read them.
 func ListIfAny(ctx context.Context, client *batch.Client) (list []planner.Summary, err error) {
 	if !mayHaveReleases(ctx, client) {
 		return nil, nil
 	}
 	s, err := OpenForListing(ctx, client)
 	if s != nil {
-		list, err = s.Diagnose(ctx)
+		list, err = s.ListWithSyncObstacles(ctx)
 	}
 	if errors.Is(err, history.ErrNoTeamKey) {
 		return nil, nil
@@ -44,13 +44,13 @@ func (s *Snapshot) List() ([]planner.Summary, error) {
 	return list, nil
 }
 
-// Diagnose is like List, but also finds out why a sync would not help a machine. That may require downloading
+// ListWithSyncObstacles is like List, but also finds out why a sync would not help a machine. That may require downloading
 // per-machine files.
-func (s *Snapshot) Diagnose(ctx context.Context) ([]planner.Summary, error) {
+func (s *Snapshot) ListWithSyncObstacles(ctx context.Context) ([]planner.Summary, error) {
 	list, err := s.List()
 	for i := range list {
 		r := s.Release(list[i].Name)
-		planner.Diagnose(r, s.sender.setsOf(ctx, r), &list[i])
+		planner.AddSyncObstacles(r, s.sender.entrySetReader(ctx, r), &list[i])
 	}
 	return list, err
 }

@@ -18,15 +18,15 @@ import (
 	"fleet.example/fleet/core/workstation/release/storage"
 )
 
-// newVersion returns the release's next revision, with this version name and body, for the caller's key to sign. It
+// newRevision returns the release's next revision, with this version name and body, for the caller's key to sign. It
 // stores nothing.
-func (s *sender) newVersion(ctx context.Context, r *history.Release, name string, work *history.Body) (*history.Revision, error) {
+func (s *sender) newRevision(ctx context.Context, r *history.Release, name string, work *history.Body) (*history.Revision, error) {
 	own, err := s.shelf.SigningKey(r)
 	if err != nil {
 		return nil, err
 	}
 
-	if err := s.shelf.CheckMaySeal(ctx); err != nil {
+	if err := s.shelf.CheckMemberListCurrent(ctx); err != nil {
 		return nil, err
 	}
 
@@ -35,12 +35,12 @@ func (s *sender) newVersion(ctx context.Context, r *history.Release, name string
 		return nil, err
 	}
 
-	v.Team = s.shelf.Team.Chain.Identity
-	if v.Rings {
-		v.Scope = s.shelf.ScopeDigest(r, work.Machines)
+	v.Team = s.shelf.Team.Chain.IdentityDigest
+	if v.UsesRings {
+		v.ScopeDigest = s.shelf.ScopeDigest(r, work.Machines)
 	}
 
-	v.Submitter, err = s.client.Person(ctx)
+	v.BatchSubmitter, err = s.client.CallerName(ctx)
 	return v, err
 }
 
@@ -51,13 +51,13 @@ func (s *sender) planRevision(ctx context.Context, r *history.Release, d *planne
 		return nil, err
 	}
 
-	if err := d.RecordFrozen(r, ready.frozenMachines); err != nil {
+	if err := d.RecordFrozenInRevision(r, ready.droppedFrozenMachines); err != nil {
 		return nil, err
 	}
 
-	plan := &Plan{Preview: planner.Preview{Version: d.Version.Mark(), Selection: d.Content.Machines}}
-	plan.addBatch(r, ready)
-	plan.AddEntryChanges(r, s.setsOf(ctx, r), d)
+	plan := &Plan{Preview: planner.Preview{Version: d.Version.Mark(), Selection: d.OrderBody.Machines}}
+	plan.addBatchToPreview(r, ready)
+	plan.AddEntryChangeWarnings(r, s.entrySetReader(ctx, r), d)
 	plan.apply = func(ctx context.Context) (SentBatch, error) { return s.publish(ctx, r, ready) }
 	return plan, nil
 }
@@ -67,19 +67,19 @@ func (s *sender) planRevision(ctx context.Context, r *history.Release, d *planne
 func (s *sender) publish(ctx context.Context, r *history.Release, ready *preparedDelivery) (SentBatch, error) {
 	v := ready.Version
 	orders := 0
-	for _, po := range ready.orders.Pending {
+	for _, po := range ready.batchPlan.Pending {
 		if po.Err == nil {
 			orders++
 		}
 	}
 
-	if orders == 0 && v.HasBatch() {
+	if orders == 0 && v.NeedsProvingBatch() {
 		s.client.Progress.Notef("fleet: %s was not published because no machine can receive it", v.Mark())
 		return s.submit(ctx, ready)
 	}
 
-	v.Canary = min(v.Content.Pacing.Canary, orders)
-	if err := s.storeParts(ctx, r, v, ready); err != nil {
+	v.CanaryCount = min(v.OpenedBody.Pacing.Canary, orders)
+	if err := s.uploadPartsAndSealBody(ctx, r, v, ready); err != nil {
 		s.deleteRefusedFiles(ctx, r, v, err)
 		return SentBatch{}, fmt.Errorf("%w; nothing was published", err)
 	}
@@ -97,36 +97,36 @@ func (s *sender) publish(ctx context.Context, r *history.Release, ready *prepare
 	return sent, err
 }
 
-// storeParts uploads a new revision's files, per-machine files and patches, and then fills in the digests and the
+// uploadPartsAndSealBody uploads a new revision's files, per-machine files and patches, and then fills in the digests and the
 // encrypted body of its document. "ready" is nil for a revision that only replaces per-machine files.
-func (s *sender) storeParts(ctx context.Context, r *history.Release, v *history.Revision, ready *preparedDelivery) (err error) {
-	if v.Files == v.Number {
+func (s *sender) uploadPartsAndSealBody(ctx context.Context, r *history.Release, v *history.Revision, ready *preparedDelivery) (err error) {
+	if v.FilesRevision == v.Number {
 		upload := func() error { return s.storeFiles(ctx, r, v, &ready.request.Jobs[0]) }
 		if err := s.retryIfDepotFull(ctx, r, v, upload); err != nil {
 			return localstate.WrapDepotError(err)
 		}
 	}
 
-	if err := s.storeEntries(ctx, r); err != nil {
+	if err := s.uploadNewEntries(ctx, r); err != nil {
 		return err
 	}
-	if v.Files == v.Number || v.Promotes != 0 {
-		s.addPatches(ctx, r, ready)
+	if v.FilesRevision == v.Number || v.PromotesNumber != 0 {
+		s.makeAndAttachPatches(ctx, r, ready)
 	}
 
-	if v.Files == v.Number || (v.Rollback && v.Files != 0) {
-		if v.OwnFiles, err = s.shelf.SealFilesForJobs(r, v); err != nil {
+	if v.FilesRevision == v.Number || (v.MarkedAsRollback && v.FilesRevision != 0) {
+		if v.OwnFilesSealedForJobs, err = s.shelf.SealFilesForJobs(r, v); err != nil {
 			return err
 		}
 	}
 
-	v.EntryParts = len(r.ObjectsOf(history.KindEntries, v.Number))
-	work := *v.Content
-	if v.Promotes != 0 {
+	v.EntryPartsCount = len(r.ObjectsOf(history.KindEntries, v.Number))
+	work := *v.OpenedBody
+	if v.PromotesNumber != 0 {
 		work = work.PromotionFields()
 	}
 
-	if v.Digest, err = work.Digest(v); err != nil {
+	if v.ContentDigest, err = work.Digest(v); err != nil {
 		return err
 	}
 
@@ -136,7 +136,7 @@ func (s *sender) storeParts(ctx context.Context, r *history.Release, v *history.
 		}
 	}
 
-	v.Body, err = storage.Seal(s.shelf, work)
+	v.SealedBody, err = storage.SealForTeam(s.shelf, work)
 	return err
 }
 
@@ -146,13 +146,13 @@ func (s *sender) storeFiles(ctx context.Context, r *history.Release, v *history.
 		return err
 	}
 
-	work := v.Content
-	archive, done := batch.Archive(job.Files)
-	work.Files, err = depot.UploadArchive(ctx, s.shelf.CachedFiles(), reservation, history.FilesPrefix(v.Release, v.Number), archive)
+	work := v.OpenedBody
+	archive, done := batch.StreamArchive(job.Files)
+	work.Files, err = depot.UploadArchive(ctx, s.shelf.CachingShelf(), reservation, history.FilesObjectPrefix(v.Release, v.Number), archive)
 
 	done()
 	if err != nil {
-		left := s.deleteFiles(ctx, r, work.Files)
+		left := s.deleteFailedUpload(ctx, r, work.Files)
 		if left != nil && depot.IsFull(err) { // do not retry: the leftover pieces have the same names, but another encryption key
 			return fault.New(fault.Refused, "depot_refused", "cannot upload the files: %v; %v", err, left)
 		}
@@ -163,13 +163,13 @@ func (s *sender) storeFiles(ctx context.Context, r *history.Release, v *history.
 	return nil
 }
 
-// storeDocument writes the document of a version that storeParts has completed.
+// storeDocument writes the document of a version that uploadPartsAndSealBody has completed.
 func (s *sender) storeDocument(ctx context.Context, r *history.Release, v *history.Revision) error {
 	what := v.Mark().String()
 	if v.IsRemoval() {
 		what = "the removal of " + v.Release
 	}
-	if err := storage.WriteDocument(ctx, s.shelf, r, v.VersionDoc, what); err != nil {
+	if err := storage.SignAndStoreDocument(ctx, s.shelf, r, v.VersionDoc, what); err != nil {
 		return err
 	}
 	r.Revisions = slices.Insert(r.Revisions, 0, v)
@@ -177,8 +177,8 @@ func (s *sender) storeDocument(ctx context.Context, r *history.Release, v *histo
 	return nil
 }
 
-// deleteFiles deletes the pieces that a failed upload left in the depot.
-func (s *sender) deleteFiles(ctx context.Context, r *history.Release, files *depot.ShelfArchive) error {
+// deleteFailedUpload deletes the pieces that a failed upload left in the depot.
+func (s *sender) deleteFailedUpload(ctx context.Context, r *history.Release, files *depot.ShelfArchive) error {
 	var pieces []history.Object
 	for number := range len(files.ObjectMACs) {
 		pieces = append(pieces, history.Object{Name: files.Prefix + strconv.Itoa(number)})
@@ -200,7 +200,7 @@ func (s *sender) deleteRefusedFiles(ctx context.Context, r *history.Release, v *
 
 	parts, err := s.shelf.List(ctx)
 	parts = slices.DeleteFunc(parts, func(o history.Object) bool {
-		return o.Release != r.Name || o.Number != v.Number || o.Kind == history.KindIndex
+		return o.Release != r.Name || o.RevisionNumber != v.Number || o.Kind == history.KindIndex
 	})
 	isStored := slices.ContainsFunc(parts, func(o history.Object) bool {
 		return o.Kind == history.KindVersion

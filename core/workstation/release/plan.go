@@ -18,7 +18,7 @@ type Plan struct {
 	apply func(context.Context) (SentBatch, error)
 }
 
-// Apply signs, stores and submits. Book.Sync applies its plans itself.
+// Apply signs, stores and submits. Snapshot.Sync applies its plans itself.
 func (p *Plan) Apply(ctx context.Context) (SentBatch, error) { return p.apply(ctx) }
 
 // emptyPlan returns a plan that submits no order.
@@ -26,37 +26,37 @@ func emptyPlan(version wire.ReleaseMark) *Plan {
 	return &Plan{Preview: planner.Preview{Version: version}, apply: func(context.Context) (SentBatch, error) { return SentBatch{Version: version}, nil }}
 }
 
-// addBatch adds the outcome for each machine of a prepared batch to the preview, along with the batch's warnings.
-func (p *Plan) addBatch(r *history.Release, ready *preparedDelivery) {
+// addBatchToPreview adds the outcome for each machine of a prepared batch to the preview, along with the batch's warnings.
+func (p *Plan) addBatchToPreview(r *history.Release, ready *preparedDelivery) {
 	p.Warnings = append(p.Warnings, ready.patchSources.notes...)
 	byID := map[string]*history.Machine{}
 	for _, m := range ready.Machines {
 		byID[m.ID] = m
 	}
 
-	for _, po := range ready.orders.Pending {
+	for _, po := range ready.batchPlan.Pending {
 		if po.Err != nil {
-			p.Add(byID[po.ID], planner.Outcome{Effect: skippedEffect(po.Err), Err: po.Err})
+			p.AddOutcome(byID[po.ID], planner.Outcome{Effect: skippedEffect(po.Err), Err: po.Err})
 		} else {
-			p.Add(byID[po.ID], planner.Outcome{Effect: ready.effectOn(po)})
+			p.AddOutcome(byID[po.ID], planner.Outcome{Effect: ready.effectOn(po)})
 		}
 	}
 
-	for _, po := range ready.orders.Withheld {
-		p.Add(byID[po.ID], planner.Outcome{Effect: skippedEffect(po.Err)})
+	for _, po := range ready.batchPlan.WithheldFromSecrets {
+		p.AddOutcome(byID[po.ID], planner.Outcome{Effect: skippedEffect(po.Err)})
 	}
 
-	for _, m := range ready.frozenMachines {
-		p.Add(m, planner.Outcome{Effect: planner.FrozenEffect(m, p.Version.Name)})
+	for _, m := range ready.droppedFrozenMachines {
+		p.AddOutcome(m, planner.Outcome{Effect: planner.SkippedAsFrozenEffect(m, p.Version.Name)})
 	}
 	p.AddOverrideWarnings(r, ready.Delivery)
 }
 
 // effectOn describes the order of one machine.
 func (ready *preparedDelivery) effectOn(po *batch.PendingOrder) planner.Effect {
-	e := planner.Effect{Action: ready.Action(), To: ready.Version.Version, Window: po.Window().Window}
+	e := planner.Effect{Action: ready.Action(), ToVersion: ready.Version.Version, Window: po.Window().Window}
 	if !e.Window.IsZero() {
-		e.Reason = "in the window " + po.Window().Describe(ready.Content.Work.NotBefore)
+		e.Reason = "in the window " + po.Window().DescribeNextOpening(ready.OrderBody.Work.NotBefore)
 	}
 	return e
 }

@@ -25,7 +25,7 @@ func (s *Snapshot) PlanPromote(ctx context.Context, r *history.Release, p planne
 		return nil, err
 	}
 
-	v, err := s.sender.newVersion(ctx, r, p.Version.Version, work)
+	v, err := s.sender.newRevision(ctx, r, p.Version.Version, work)
 	if err != nil {
 		return nil, err
 	}
@@ -35,7 +35,7 @@ func (s *Snapshot) PlanPromote(ctx context.Context, r *history.Release, p planne
 		return nil, err
 	}
 
-	plan.Warnings = slices.Concat(plan.Warnings, p.Warnings, planner.DowngradeNotes(r, &plan.Preview), planner.WindowNotes(r, work.Work, p.Machines))
+	plan.Warnings = slices.Concat(plan.Warnings, p.Warnings, planner.DowngradeWarnings(r, &plan.Preview), planner.MissingWindowWarnings(r, work.Work, p.MachinesToOrder))
 	plan.AddConfirmWarning(p.ConfirmWarning)
 	plan.AddUnselected(r)
 	return plan, nil

@@ -6,16 +6,16 @@ import "context"
 // Commands call it before they delete machines or remove the keys in "leaving". Afterward, a deleted machine's results
 // and a removed key's verdicts no longer count, so a good version could lose its proof.
 func (s *Snapshot) RecordVerdicts(ctx context.Context, leaving ...string) error {
-	s.client.Urgent = true
+	s.client.UrgentDepotUse = true
 	for _, r := range s.releases {
-		if !r.IsComplete() {
+		if !r.HasNoBlockingGap() {
 			continue
 		}
-		if err := s.shelf.WriteVerdicts(ctx, r); err != nil {
+		if err := s.shelf.StoreMissingVerdicts(ctx, r); err != nil {
 			return err
 		}
-		for _, v := range r.RecordedGoodBy(leaving) {
-			if err := s.adoptVerdict(ctx, r, v, false, leaving); err != nil {
+		for _, v := range r.VersionsMarkedGoodBy(leaving) {
+			if err := s.signVerdictAgain(ctx, r, v, false, leaving); err != nil {
 				return err
 			}
 		}

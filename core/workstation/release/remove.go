@@ -16,9 +16,9 @@ func (s *Snapshot) Remove(ctx context.Context, r *history.Release) (SentBatch, e
 		return SentBatch{}, err
 	}
 
-	s.client.Urgent = true
+	s.client.UrgentDepotUse = true
 	work := &history.Body{Work: orderspec.Work{Argv: []wire.Exact{"true"}, InTurn: true, Lifetime: wire.MaxOrderLifetime}}
-	v, err := s.sender.newVersion(ctx, r, "", work)
+	v, err := s.sender.newRevision(ctx, r, "", work)
 	if err != nil {
 		return SentBatch{}, err
 	}
@@ -33,5 +33,5 @@ func (s *Snapshot) Remove(ctx context.Context, r *history.Release) (SentBatch, e
 		return sent, err
 	}
 
-	return sent, s.shelf.Remove(ctx, r, append(r.PrunableObjects([]*history.Revision{v}, []*history.Revision{v}), r.IgnoredObjects...))
+	return sent, s.shelf.Remove(ctx, r, append(r.PrunableObjects([]*history.Revision{v}, []*history.Revision{v}), r.UnauthorizedObjects...))
 }

@@ -10,8 +10,8 @@ import (
 
 // planMissingOrders plans to send the missing orders for a version that is published again.
 func (s *sender) planMissingOrders(ctx context.Context, r *history.Release, repeat planner.Repetition, each batch.EachDir) (*Plan, error) {
-	if each != "" && !repeat.UploadsOwnFiles { // a job cannot read which per-machine files exist
-		if err := s.addEntries(ctx, r, repeat.Version, each); err != nil {
+	if each != "" && !repeat.UsesJobsOwnFiles { // a job cannot read which per-machine files exist
+		if err := s.addMissingEntries(ctx, r, repeat.Version, each); err != nil {
 			return nil, err
 		}
 	}
@@ -22,7 +22,7 @@ func (s *sender) planMissingOrders(ctx context.Context, r *history.Release, repe
 	}
 
 	plan := &Plan{Preview: planner.Preview{Version: repeat.Version.Mark()}}
-	plan.addBatch(r, ready)
+	plan.addBatchToPreview(r, ready)
 	plan.Warnings = append(plan.Warnings, repeat.WindowWarnings()...)
 	plan.apply = func(ctx context.Context) (SentBatch, error) { return s.sendRepetition(ctx, r, repeat, ready) }
 	return plan, nil
@@ -35,16 +35,16 @@ func (s *sender) sendRepetition(ctx context.Context, r *history.Release, repeat 
 		return SentBatch{}, err
 	}
 
-	sent := SentBatch{Version: v.Mark(), Batch: v.Submitter + ":" + v.BatchID(), revision: v.Number}
+	sent := SentBatch{Version: v.Mark(), BatchName: v.BatchSubmitter + ":" + v.BatchID(), revisionNumber: v.Number}
 	if len(repeat.Machines) == 0 {
-		err = s.storeEntries(ctx, r)
+		err = s.uploadNewEntries(ctx, r)
 	} else {
-		sent, err = s.send(ctx, r, ready)
+		sent, err = s.storeAndSubmit(ctx, r, ready)
 	}
 
 	for i, m := range waiting {
-		o := repeat.MachinesWithOpenOrders[i].OrderFor(v)
-		sent.Targets = append(sent.Targets, batch.Target{Machine: m, Order: *o, AlreadyStarted: o.StartedAt != nil})
+		o := repeat.MachinesWithOpenOrders[i].LatestOrderFor(v)
+		sent.Targets = append(sent.Targets, batch.Target{Machine: m, Order: *o, ResubmittedAfterStart: o.StartedAt != nil})
 	}
 
 	return sent, err

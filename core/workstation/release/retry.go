@@ -27,7 +27,7 @@ func (s *Snapshot) PlanRetry(ctx context.Context, named *batch.RetryScope, opts 
 	plan := &Plan{Preview: planner.Preview{Version: d.Version.Mark()}}
 	if len(d.Machines) == 0 {
 		plan.apply = func(context.Context) (SentBatch, error) {
-			return SentBatch{Version: *live.About.Release, Batch: live.ID, revision: d.Version.Number}, nil
+			return SentBatch{Version: *live.About.Release, BatchName: live.ID, revisionNumber: d.Version.Number}, nil
 		}
 		return plan, nil
 	}
@@ -36,11 +36,11 @@ func (s *Snapshot) PlanRetry(ctx context.Context, named *batch.RetryScope, opts 
 	if err != nil {
 		return nil, err
 	}
-	if len(ready.frozenMachines) > 0 {
-		s.client.Progress.Notef("fleet: skipping the frozen machines %s", phrase.JoinNamesTruncated(history.NamesOf(ready.frozenMachines)))
+	if len(ready.droppedFrozenMachines) > 0 {
+		s.client.Progress.Notef("fleet: skipping the frozen machines %s", phrase.JoinNamesTruncated(history.NamesOf(ready.droppedFrozenMachines)))
 	}
 
 	plan.AddOverrideWarnings(r, d)
-	plan.apply = func(ctx context.Context) (SentBatch, error) { return s.sender.send(ctx, r, ready) }
+	plan.apply = func(ctx context.Context) (SentBatch, error) { return s.sender.storeAndSubmit(ctx, r, ready) }
 	return plan, nil
 }

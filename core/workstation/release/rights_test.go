@@ -28,23 +28,23 @@ func (k publicOnly) PublicKey() (ssh.PublicKey, error) { return k.public, nil }
 func TestLimitedKeyCannotManageRelease(t *testing.T) { // R53
 	public, _ := ssh.NewPublicKey(make(ed25519.PublicKey, ed25519.PublicKeySize))
 	full := wire.Signer{Fingerprint: ssh.FingerprintSHA256(public)}
-	r := &history.Release{Name: "till", Rights: history.Rights{Keys: []teamlist.Key{{Signer: full}}}}
-	client := &batch.Client{Key: publicOnly{public: public}}
+	r := &history.Release{Name: "till", Rights: history.Rights{CurrentKeys: []teamlist.Key{{Signer: full}}}}
+	client := &batch.Client{SigningKey: publicOnly{public: public}}
 	s := &Snapshot{client: client, shelf: &storage.Shelf{Client: client}, releases: []*history.Release{r}}
-	if err := s.beginRollback(r); err != nil {
+	if err := s.markUrgentRequireFullKey(r); err != nil {
 		t.Fatal(err)
 	}
 
-	r.Rights.Keys[0].OrdersOnly = true
-	r.Rights.Keys[0].Limits = &wire.SignerLimits{PublishableReleases: []string{"till"}}
-	errs := map[string]error{"back": s.beginRollback(r)}
+	r.Rights.CurrentKeys[0].OrdersOnly = true
+	r.Rights.CurrentKeys[0].Limits = &wire.SignerLimits{PublishableReleases: []string{"till"}}
+	errs := map[string]error{"back": s.markUrgentRequireFullKey(r)}
 	_, errs["promote"] = s.PlanPromote(t.Context(), r, planner.Promotion{}, planner.PromoteOptions{})
 	_, errs["rm"] = s.Remove(t.Context(), r)
 	_, errs["get"] = s.Export(t.Context(), r, "v1", t.TempDir(), false)
-	_, errs["keep"] = s.DescribeVersionsToKeep(r)
+	_, errs["keep"] = s.DescribeHeldOrUndecided(r)
 
-	client.Finder = &batch.Finder{Plane: statetest.InTeam(t)}
-	errs["--accept-gap"] = s.acceptLoss(t.Context(), r, 0)
+	client.Finder = &batch.Finder{Plane: statetest.NewPlaneInTeam(t)}
+	errs["--accept-gap"] = s.acceptGapsFrom(t.Context(), r, 0)
 	_, errs["sync"] = s.Sync(t.Context(), SyncOptions{})
 	for verb, err := range errs {
 		if fault.CodeOf(err) != wire.CodeForbidden {
@@ -56,18 +56,18 @@ func TestLimitedKeyCannotManageRelease(t *testing.T) { // R53
 func TestReleaseIsNotChangedWhileListIsInDoubt(t *testing.T) { // R46
 	public, _ := ssh.NewPublicKey(make(ed25519.PublicKey, ed25519.PublicKeySize))
 	full := wire.Signer{Fingerprint: ssh.FingerprintSHA256(public)}
-	r := &history.Release{Name: "till", Rights: history.Rights{Keys: []teamlist.Key{{Signer: full}}}}
-	p := statetest.InTeam(t)
-	p.Team().Chain.Withheld = true
-	client := &batch.Client{Finder: &batch.Finder{Plane: p}, Key: publicOnly{public: public}}
+	r := &history.Release{Name: "till", Rights: history.Rights{CurrentKeys: []teamlist.Key{{Signer: full}}}}
+	p := statetest.NewPlaneInTeam(t)
+	p.Team().Chain.ListWithheld = true
+	client := &batch.Client{Finder: &batch.Finder{Plane: p}, SigningKey: publicOnly{public: public}}
 	shelf := &storage.Shelf{Client: client, Team: p.Team()}
 
-	want := fault.CodeOf(localstate.TeamUndecidedError(p.Team()))
-	if _, err := (&sender{client: client, shelf: shelf}).newVersion(t.Context(), r, "v1", new(history.Body)); fault.CodeOf(err) != want {
+	want := fault.CodeOf(localstate.ForkedOrBehindError(p.Team()))
+	if _, err := (&sender{client: client, shelf: shelf}).newRevision(t.Context(), r, "v1", new(history.Body)); fault.CodeOf(err) != want {
 		t.Errorf("new version: got %v", err)
 	}
 
-	if err := (&Snapshot{client: client, shelf: shelf}).acceptLoss(t.Context(), r, 0); fault.CodeOf(err) != want {
+	if err := (&Snapshot{client: client, shelf: shelf}).acceptGapsFrom(t.Context(), r, 0); fault.CodeOf(err) != want {
 		t.Errorf("--accept-gap: got %v", err)
 	}
 }

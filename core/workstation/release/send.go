@@ -20,39 +20,39 @@ import (
 
 // SentBatch is a batch that a command has submitted.
 type SentBatch struct {
-	Version wire.ReleaseMark
-	Batch   string // the batch's name, as the fleet order commands accept it
-	Targets []batch.Target
+	Version   wire.ReleaseMark
+	BatchName string // the batch's name, as the fleet order commands accept it
+	Targets   []batch.Target
 
-	revision int64 // the number of the version or promotion
+	revisionNumber int64 // the number of the version or promotion
 }
 
 // sender turns deliveries into batches, and submits them.
 type sender struct {
 	client    *batch.Client
 	shelf     *storage.Shelf
-	entrySets map[*history.Release]map[history.SetID]*storage.EntrySet
+	entrySets map[*history.Release]map[history.EntrySetID]*storage.EntrySet
 
-	draftFiles batch.LocalFiles // see planner.Delivery.FromDraft
+	draftFiles batch.LocalFiles // see planner.Delivery.FilesFromCommandLine
 }
 
 func newSender(client *batch.Client, s *storage.Shelf) *sender {
-	return &sender{client: client, shelf: s, entrySets: map[*history.Release]map[history.SetID]*storage.EntrySet{}}
+	return &sender{client: client, shelf: s, entrySets: map[*history.Release]map[history.EntrySetID]*storage.EntrySet{}}
 }
 
-// entriesOf returns a version's set of per-machine files, or nil if it has none. Versions that share a set get the same
+// entrySetOf returns a version's set of per-machine files, or nil if it has none. Versions that share a set get the same
 // object, so it is read only once.
-func (s *sender) entriesOf(r *history.Release, v *history.Revision) *storage.EntrySet {
-	if v.Entries == 0 {
+func (s *sender) entrySetOf(r *history.Release, v *history.Revision) *storage.EntrySet {
+	if v.EntriesRevision == 0 {
 		return nil
 	}
 	if s.entrySets[r] == nil {
-		s.entrySets[r] = map[history.SetID]*storage.EntrySet{}
+		s.entrySets[r] = map[history.EntrySetID]*storage.EntrySet{}
 	}
-	if s.entrySets[r][v.SetID] == nil {
-		s.entrySets[r][v.SetID] = storage.NewEntrySet(s.shelf, r, v.SetID, time.Now())
+	if s.entrySets[r][v.EntrySetID] == nil {
+		s.entrySets[r][v.EntrySetID] = storage.NewEntrySet(s.shelf, r, v.EntrySetID, time.Now())
 	}
-	return s.entrySets[r][v.SetID]
+	return s.entrySets[r][v.EntrySetID]
 }
 
 func (s *sender) withLinks(machines []*history.Machine) ([]lookup.Machine, error) {
@@ -66,44 +66,44 @@ func (s *sender) withLinks(machines []*history.Machine) ([]lookup.Machine, error
 // newRequest converts a delivery to a batch.Request, which contains exactly one batch.Job.
 func (s *sender) newRequest(ctx context.Context, r *history.Release, d *planner.Delivery) (request batch.Request, err error) {
 	v := d.Version
-	request = batch.Request{Batch: v.BatchID(), Pacing: d.Content.Pacing, About: d.Content.Machines.BatchAbout(v.Mark()), BatchesRequiredBy: "releases"}
+	request = batch.Request{BatchID: v.BatchID(), Pacing: d.OrderBody.Pacing, About: d.OrderBody.Machines.BatchAbout(v.Mark()), BatchSupportNeededFor: "releases"}
 	if d.IsCatchUp {
-		request.Batch += "-" + strings.ToLower(rand.Text()[:4])
+		request.BatchID += "-" + strings.ToLower(rand.Text()[:4])
 		request.About.IsCatchUp = !v.IsRemoval()
 	}
 
-	if r.HasRings && r.PlaneHasRings {
-		request.About.Ring = d.Ring()
+	if r.HasRings && r.PlaneSupportsRings {
+		request.About.Ring = d.RingForPlane()
 	}
 
 	if d.ExistingBatch != nil {
-		if err := s.continueBatch(ctx, d, &request); err != nil {
+		if err := s.targetExistingBatch(ctx, d, &request); err != nil {
 			return request, err
 		}
 	}
 
-	job := batch.Job{Work: d.Content.Work, Values: batch.Values{Env: d.Content.Env, Input: d.Content.Input}}
-	job.FirstOrderID = request.Batch
-	job.Author = v.AuthorKey()
-	job.WithEach = d.WithEach
+	job := batch.Job{Work: d.OrderBody.Work, Values: batch.SecretInputs{Env: d.OrderBody.Env, Stdin: d.OrderBody.Input}}
+	job.FirstOrderID = request.BatchID
+	job.AuthorFingerprint = v.AuthorKey()
+	job.SendEachToUnjoined = d.SendEachToUnjoined
 	job.ExpiryChosen = d.ExpiryChosen
-	if d.FromDraft {
+	if d.FilesFromCommandLine {
 		job.Files = s.draftFiles
 	}
 
-	job.HasSecretEnv = v.Content.HasSecretEnv()
-	job.UsesLabelWindow = map[string]bool{}
+	job.HasSecretEnv = v.OpenedBody.HasSecretEnv()
+	job.UsesLabelWindowByMachine = map[string]bool{}
 	job.BasisByMachine = map[string]*wire.OrderBasis{}
 	for _, m := range d.Machines {
-		job.UsesLabelWindow[m.ID] = d.UsesLabelWindow(r, m)
-		if r.PlaneHasBases {
-			job.BasisByMachine[m.ID] = d.Basis(r, m)
+		job.UsesLabelWindowByMachine[m.ID] = d.UsesLabelWindow(r, m)
+		if r.PlaneStoresOrderBasis {
+			job.BasisByMachine[m.ID] = d.OrderBasis(r, m)
 		}
 	}
 
-	job.Filter = d.Content.Machines.Filter()
-	if v.Entries != 0 {
-		job.Each = s.eachSource(ctx, r, v, job.BasisByMachine)
+	job.Filter = d.OrderBody.Machines.PlaneFilter()
+	if v.EntriesRevision != 0 {
+		job.EachSource = s.eachSource(ctx, r, v, job.BasisByMachine)
 	}
 
 	job.Machines, err = s.withLinks(d.Machines)
@@ -111,37 +111,37 @@ func (s *sender) newRequest(ctx context.Context, r *history.Release, d *planner.
 	return request, err
 }
 
-// chooseWindow is planner.Delivery.ChooseWindow, and prints the notes.
-func (s *sender) chooseWindow(r *history.Release, d *planner.Delivery, typed orderspec.Window) error {
-	notes, err := d.ChooseWindow(r, typed)
+// applyWindowAndPrintNotes is planner.Delivery.ApplyWindowOrExplain, and prints the notes.
+func (s *sender) applyWindowAndPrintNotes(r *history.Release, d *planner.Delivery, typed orderspec.TimingFlags) error {
+	notes, err := d.ApplyWindowOrExplain(r, typed)
 	for _, note := range notes {
 		s.client.Progress.Notef("fleet: %s", note)
 	}
 	return err
 }
 
-// continueBatch makes a request add its orders to a batch that the plane has.
-func (s *sender) continueBatch(ctx context.Context, d *planner.Delivery, request *batch.Request) error {
+// targetExistingBatch makes a request add its orders to a batch that the plane has.
+func (s *sender) targetExistingBatch(ctx context.Context, d *planner.Delivery, request *batch.Request) error {
 	live := d.ExistingBatch
-	request.Batch = live.ID
-	request.Submitter = live.Submitter
+	request.BatchID = live.ID
+	request.RetriedBatchOwner = live.Submitter
 	request.Pacing = live.Pacing
-	request.ExistingTargets = map[string]bool{}
-	err := s.client.Results.EachOrder(ctx, wire.OrderFilter{BatchID: live.ID, Submitter: live.Submitter}, func(o wire.OrderRecord, _ int) error {
-		request.ExistingTargets[o.Machine] = true
+	request.MachinesAlreadyInBatch = map[string]bool{}
+	err := s.client.Verified.EachOrder(ctx, wire.OrderFilter{BatchID: live.ID, Submitter: live.Submitter}, func(o wire.OrderRecord, _ int) error {
+		request.MachinesAlreadyInBatch[o.Machine] = true
 		return nil
 	})
-	request.Round = planner.RoundFor(live, request.ExistingTargets, d.Machines)
+	request.RetryRound = planner.RoundFor(live, request.MachinesAlreadyInBatch, d.Machines)
 	return err
 }
 
 // preparedDelivery is a delivery whose orders are checked, and ready to be signed.
 type preparedDelivery struct {
 	*planner.Delivery
-	request        batch.Request
-	orders         *batch.Plan
-	frozenMachines []*history.Machine // removed from the delivery by DropFrozen
-	patchSources   patchSources
+	request               batch.Request
+	batchPlan             *batch.Plan
+	droppedFrozenMachines []*history.Machine // removed from the delivery by DropFrozen
+	patchSources          patchSources
 	// patchesAttempted means that this command has already tried to make the patches, as part of a new revision.
 	patchesAttempted bool
 }
@@ -158,30 +158,30 @@ func (s *sender) prepare(ctx context.Context, r *history.Release, d *planner.Del
 		return nil, err
 	}
 
-	ready := &preparedDelivery{Delivery: d, request: request, frozenMachines: frozen}
-	request.Jobs[0].ReuseFiles = s.filesSource(r, ready)
-	if ready.orders, err = s.client.Prepare(ctx, request); err != nil {
+	ready := &preparedDelivery{Delivery: d, request: request, droppedFrozenMachines: frozen}
+	request.Jobs[0].ReuseFiles = s.reuseFilesFunc(r, ready)
+	if ready.batchPlan, err = s.client.Prepare(ctx, request); err != nil {
 		return nil, err
 	}
 
 	ready.patchSources = s.planPatchSources(r, ready)
-	return ready, ready.orders.Check()
+	return ready, ready.batchPlan.ValidateOrders()
 }
 
-// storePrerequisites writes what must be in the depot before more orders for a version are submitted: its verdict, if they
+// storeVerdictAndEntries writes what must be in the depot before more orders for a version are submitted: its verdict, if they
 // continue its batch, and any new per-machine files or copies.
-func (s *sender) storePrerequisites(ctx context.Context, r *history.Release, ready *preparedDelivery) error {
+func (s *sender) storeVerdictAndEntries(ctx context.Context, r *history.Release, ready *preparedDelivery) error {
 	if ready.ExistingBatch != nil { // once a new round starts, the plane no longer shows the earlier results
-		if err := s.shelf.WriteVerdict(ctx, r, ready.Version); err != nil {
+		if err := s.shelf.StoreVerdictIfNeeded(ctx, r, ready.Version); err != nil {
 			return err
 		}
 	}
-	return s.storeEntries(ctx, r)
+	return s.uploadNewEntries(ctx, r)
 }
 
-// send submits a batch for a version that is already stored in the depot.
-func (s *sender) send(ctx context.Context, r *history.Release, ready *preparedDelivery) (SentBatch, error) {
-	if err := s.storePrerequisites(ctx, r, ready); err != nil {
+// storeAndSubmit submits a batch for a version that is already stored in the depot.
+func (s *sender) storeAndSubmit(ctx context.Context, r *history.Release, ready *preparedDelivery) (SentBatch, error) {
+	if err := s.storeVerdictAndEntries(ctx, r, ready); err != nil {
 		return SentBatch{}, err
 	}
 	return s.submit(ctx, ready)
@@ -189,12 +189,12 @@ func (s *sender) send(ctx context.Context, r *history.Release, ready *preparedDe
 
 func (s *sender) submit(ctx context.Context, ready *preparedDelivery) (SentBatch, error) {
 	v, request := ready.Version, ready.request
-	sent := SentBatch{Version: v.Mark(), Batch: request.Batch, revision: v.Number}
-	if person, _ := s.client.Person(ctx); request.Submitter != "" && request.Submitter != person { // if Person fails, the form with the submitter still works
-		sent.Batch = request.Submitter + ":" + sent.Batch
+	sent := SentBatch{Version: v.Mark(), BatchName: request.BatchID, revisionNumber: v.Number}
+	if person, _ := s.client.CallerName(ctx); request.RetriedBatchOwner != "" && request.RetriedBatchOwner != person { // if Person fails, the form with the submitter still works
+		sent.BatchName = request.RetriedBatchOwner + ":" + sent.BatchName
 	}
 	var err error
-	sent.Targets, err = s.client.Send(ctx, ready.orders)
+	sent.Targets, err = s.client.Send(ctx, ready.batchPlan)
 	return sent, err
 }
 

@@ -22,11 +22,11 @@ type Snapshot struct {
 	releases           []*history.Release // the oldest release first
 	openedByName       bool               // the caller asked for these releases by name
 	cachedUsage        *depot.Usage       // see depotUsage
-	assumedLabelChange *wire.LabelRequest // see AssumeLabels
+	previewLabelChange *wire.LabelRequest // see PreviewLabelChange
 }
 
-// checkSetUp returns an error unless the user has a team and a depot that support releases.
-func checkSetUp(client *batch.Client) error {
+// requireTeamAndDepot returns an error unless the user has a team and a depot that support releases.
+func requireTeamAndDepot(client *batch.Client) error {
 	switch team := client.Plane.Team(); {
 	case team == nil:
 		return fault.New(fault.Refused, "no_team", "releases require a team, even for a single user").
@@ -54,7 +54,7 @@ func OpenForListing(ctx context.Context, client *batch.Client, names ...string) 
 type readFunc func(*storage.Shelf, context.Context, []string) ([]*history.Release, error)
 
 func open(ctx context.Context, client *batch.Client, read readFunc, names []string) (*Snapshot, error) {
-	if err := checkSetUp(client); err != nil {
+	if err := requireTeamAndDepot(client); err != nil {
 		return nil, err
 	}
 	for _, name := range names {
@@ -65,9 +65,9 @@ func open(ctx context.Context, client *batch.Client, read readFunc, names []stri
 	return openFromShelf(ctx, storage.NewShelf(client), read, names)
 }
 
-// reopen reads one release again. It asks the plane and lists the depot as Open does, but reuses the documents that s
+// rereadRelease reads one release again. It asks the plane and lists the depot as Open does, but reuses the documents that s
 // has already verified.
-func (s *Snapshot) reopen(ctx context.Context, name string) (*Snapshot, error) {
+func (s *Snapshot) rereadRelease(ctx context.Context, name string) (*Snapshot, error) {
 	shelf := storage.NewShelf(s.client)
 	shelf.ReadCache = s.shelf.ReadCache
 	return openFromShelf(ctx, shelf, (*storage.Shelf).Read, []string{name})
@@ -92,7 +92,7 @@ func OpenIfAny(ctx context.Context, client *batch.Client) (*Snapshot, error) {
 }
 
 func mayHaveReleases(ctx context.Context, client *batch.Client) bool {
-	if checkSetUp(client) != nil {
+	if requireTeamAndDepot(client) != nil {
 		return false
 	}
 	if known, _, _ := storage.ReadSeenRevisions(client); len(known) > 0 {

@@ -24,9 +24,9 @@ func (s *sender) retryIfDepotFull(ctx context.Context, r *history.Release, v *hi
 // freeDepotSpace makes room in the depot. It prunes releases down to history.MinGoodKept good versions, and deletes the files
 // of batches that need no retry.
 func (s *sender) freeDepotSpace(ctx context.Context, r *history.Release, v *history.Revision) error {
-	failed := s.client.FreeTeamFiles(ctx, s.client.Depot)
-	if v.Files == v.Number { // a rollback or promotion reuses older files, which pruning could delete
-		failed = errors.Join(failed, s.shelf.RemoveUnneeded(ctx, r, history.MinGoodKept))
+	failed := s.client.FreeFinishedTeamUploads(ctx, s.client.Depot)
+	if v.FilesRevision == v.Number { // a rollback or promotion reuses older files, which pruning could delete
+		failed = errors.Join(failed, s.shelf.Prune(ctx, r, history.MinGoodKept))
 	}
 
 	all, err := Open(ctx, s.client)
@@ -36,7 +36,7 @@ func (s *sender) freeDepotSpace(ctx context.Context, r *history.Release, v *hist
 
 	for _, other := range all.releases {
 		if other.Name != r.Name {
-			failed = errors.Join(failed, all.shelf.RemoveUnneeded(ctx, other, history.MinGoodKept))
+			failed = errors.Join(failed, all.shelf.Prune(ctx, other, history.MinGoodKept))
 		}
 	}
 

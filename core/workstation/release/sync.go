@@ -15,16 +15,16 @@ import (
 	"fleet.example/fleet/core/workstation/release/planner"
 )
 
-// SyncOptions has the options of Snapshot.Sync. With Again, Each or AcceptGap, the Snapshot must have one release.
+// SyncOptions has the options of Snapshot.Sync. With ReinstallSelection, EachDir or AcceptGap, the Snapshot must have one release.
 type SyncOptions struct {
 	planner.SyncRequest
-	Each       batch.EachDir // the --each directory, or ""; with Again, its files replace the machines' existing ones
+	EachDir    batch.EachDir // the --each directory, or ""; with ReinstallSelection, its files replace the machines' existing ones
 	AcceptGap  bool          // first accept the loss of the revisions that the depot lacks
-	ForcePrune bool          // prune old documents even though Only is set
+	ForcePrune bool          // prune old documents even though OnlyMachines is set
 	// OnPreview is called with each release's plan before its orders are submitted. It can be nil.
 	OnPreview func(*planner.Preview)
 	// Confirm is called with reasons why a step may be a mistake, and returns an error to stop it. It can be nil unless
-	// Again is set.
+	// ReinstallSelection is set.
 	Confirm func(doubts []string) error
 }
 
@@ -39,16 +39,16 @@ func (s SyncOptions) confirm(doubts ...string) error {
 type SyncResult struct {
 	Release string `json:"release"`
 	Version string `json:"version"` // empty if the orders remove the release, or if it has an error
-	Batch   string `json:"batch,omitempty"`
-	// Machines names the machines that got an order, or would get one in a dry run.
-	Machines []string `json:"machines"`
-	// CheckOnly means that the orders install nothing, and only restart the version's health check.
-	CheckOnly bool `json:"check_only,omitempty"`
-	// Cancelled names the machines whose waiting orders were cancelled, because they no longer apply.
-	Cancelled []string                `json:"cancelled,omitempty"`
-	ExpiresAt wire.Time               `json:"expires_at,omitzero"`
-	Missed    []planner.MissedMachine `json:"missed,omitempty"`
-	Error     *wire.ErrorDetail       `json:"error,omitempty"`
+	BatchID string `json:"batch,omitempty"`
+	// OrderedMachines names the machines that got an order, or would get one in a dry run.
+	OrderedMachines []string `json:"machines"`
+	// HealthCheckOnly means that the orders install nothing, and only restart the version's health check.
+	HealthCheckOnly bool `json:"check_only,omitempty"`
+	// CancelledMachines names the machines whose waiting orders were cancelled, because they no longer apply.
+	CancelledMachines []string                `json:"cancelled,omitempty"`
+	ExpiresAt         wire.Time               `json:"expires_at,omitzero"`
+	MissedMachines    []planner.MissedMachine `json:"missed,omitempty"`
+	Error             *wire.ErrorDetail       `json:"error,omitempty"`
 }
 
 // Sync creates and cancels orders so that each machine gets the version that it should have. It handles the oldest
@@ -56,7 +56,7 @@ type SyncResult struct {
 // would do.
 func (s *Snapshot) Sync(ctx context.Context, opts SyncOptions) ([]SyncResult, error) {
 	if opts.AcceptGap {
-		if err := s.acceptGap(ctx, s.releases[0]); err != nil {
+		if err := s.acceptAllGaps(ctx, s.releases[0]); err != nil {
 			return nil, err
 		}
 	} else if err := s.checkNamedExist(); err != nil {
@@ -70,12 +70,12 @@ func (s *Snapshot) Sync(ctx context.Context, opts SyncOptions) ([]SyncResult, er
 		}
 	}
 
-	if opts.Reinstall != nil {
+	if opts.ReinstallSelection != nil {
 		if err := s.prepareReinstall(ctx, releases[0], &opts); err != nil {
 			return nil, err
 		}
-	} else if opts.Each != "" {
-		if err := s.addEntries(ctx, releases[0], opts); err != nil {
+	} else if opts.EachDir != "" {
+		if err := s.addEntriesToVersions(ctx, releases[0], opts); err != nil {
 			return nil, err
 		}
 	}
@@ -88,39 +88,39 @@ func (s *Snapshot) Sync(ctx context.Context, opts SyncOptions) ([]SyncResult, er
 			return steps, ctx.Err()
 		}
 		if err != nil {
-			steps = append(steps, SyncResult{Release: r.Name, Machines: []string{}, Error: new(planner.ErrorDetailOf(err))})
+			steps = append(steps, SyncResult{Release: r.Name, OrderedMachines: []string{}, Error: new(planner.ErrorDetailOf(err))})
 		}
 	}
 
 	return steps, nil
 }
 
-// addEntries adds the new files from --each to the latest version, and to the other versions that new machines can get.
-func (s *Snapshot) addEntries(ctx context.Context, r *history.Release, opts SyncOptions) error {
-	versions, err := planner.SetsToExtend(r)
+// addEntriesToVersions adds the new files from --each to the latest version, and to the other versions that new machines can get.
+func (s *Snapshot) addEntriesToVersions(ctx context.Context, r *history.Release, opts SyncOptions) error {
+	versions, err := planner.VersionsToAddEntriesTo(r)
 	if err != nil {
 		return err
 	}
 
 	fresh := map[string]history.Entry{}
 	for _, v := range versions[1:] {
-		set := s.sender.entriesOf(r, v)
-		if _, err := set.AddMissing(ctx, opts.Each); err != nil {
+		set := s.sender.entrySetOf(r, v)
+		if _, err := set.AddMissing(ctx, opts.EachDir); err != nil {
 			return err
 		}
-		maps.Copy(fresh, set.NewEntries)
+		maps.Copy(fresh, set.EntriesToUpload)
 	}
 
-	if err := s.sender.addEntries(ctx, r, versions[0], opts.Each); err != nil {
+	if err := s.sender.addMissingEntries(ctx, r, versions[0], opts.EachDir); err != nil {
 		return err
 	}
 
-	maps.Copy(fresh, s.sender.entriesOf(r, versions[0]).NewEntries)
+	maps.Copy(fresh, s.sender.entrySetOf(r, versions[0]).EntriesToUpload)
 	added := slices.SortedFunc(maps.Keys(fresh), nameset.CompareNatural)
 	verb := "would add"
 	if !s.client.DryRun {
 		verb = "added"
-		if err := s.sender.storeEntries(ctx, r); err != nil {
+		if err := s.sender.uploadNewEntries(ctx, r); err != nil {
 			return err
 		}
 	}
@@ -134,29 +134,29 @@ func (s *Snapshot) addEntries(ctx context.Context, r *history.Release, opts Sync
 
 func (s *SyncResult) addOrder(po *batch.PendingOrder) {
 	if po.Err != nil {
-		s.Missed = append(s.Missed, planner.MissedMachine{Machine: po.DisplayName(), Error: planner.ErrorDetailOf(po.Err), MachineRef: wire.NewMachineRef(po.ID, po.Name)})
+		s.MissedMachines = append(s.MissedMachines, planner.MissedMachine{Machine: po.DisplayName(), Error: planner.ErrorDetailOf(po.Err), MachineRef: wire.NewMachineRef(po.ID, po.Name)})
 		return
 	}
-	s.Machines = append(s.Machines, po.DisplayName())
-	s.Batch, s.ExpiresAt = po.Order.Batch, po.Order.ExpiresAt
+	s.OrderedMachines = append(s.OrderedMachines, po.DisplayName())
+	s.BatchID, s.ExpiresAt = po.PlaneRecord.Batch, po.PlaneRecord.ExpiresAt
 }
 
 // HasFailed reports whether the step has an error, or a machine missed its order for a reason that the user must fix. A
 // secret that is withheld on purpose (orderspec.CodeWithheld) does not count.
 func (s SyncResult) HasFailed() bool {
-	return s.Error != nil || slices.ContainsFunc(s.Missed, func(m planner.MissedMachine) bool { return m.Error.Code != orderspec.CodeWithheld })
+	return s.Error != nil || slices.ContainsFunc(s.MissedMachines, func(m planner.MissedMachine) bool { return m.Error.Code != orderspec.CodeWithheld })
 }
 
-// AssumeLabels applies a label change to the machines with these IDs in memory only, so that a dry run of fleet label
+// PreviewLabelChange applies a label change to the machines with these IDs in memory only, so that a dry run of fleet label
 // can show its effect on releases.
-func (s *Snapshot) AssumeLabels(ids map[string]bool, change *wire.LabelRequest) {
-	s.assumedLabelChange = change
-	s.client.AssumedLabels = map[string]map[string]string{}
+func (s *Snapshot) PreviewLabelChange(ids map[string]bool, change *wire.LabelRequest) {
+	s.previewLabelChange = change
+	s.client.PreviewLabelsByMachine = map[string]map[string]string{}
 	for _, r := range s.releases {
-		for _, m := range r.Machines {
+		for _, m := range r.TeamMachines {
 			if ids[m.ID] {
 				m.Labels = relabelled(m.Labels, change)
-				s.client.AssumedLabels[m.ID] = m.Labels
+				s.client.PreviewLabelsByMachine[m.ID] = m.Labels
 			}
 		}
 	}
@@ -176,9 +176,9 @@ func relabelled(labels map[string]string, change *wire.LabelRequest) map[string]
 	return after
 }
 
-// WarnOfUnknownFreeze warns if a fleet.freeze label names a release that does not exist. With such a typo, the machine
+// WarnOfUnknownFrozenRelease warns if a fleet.freeze label names a release that does not exist. With such a typo, the machine
 // would not be frozen.
-func (s *Snapshot) WarnOfUnknownFreeze(labels map[string]string) {
+func (s *Snapshot) WarnOfUnknownFrozenRelease(labels map[string]string) {
 	for _, name := range releasestate.FrozenReleases(labels) {
 		if name != releasestate.FreezeAll && !slices.ContainsFunc(s.releases, func(r *history.Release) bool { return r.Name == name }) {
 			s.client.Progress.Notef("fleet: warning: the team has no release %s; %s must be a release name or all", name, releasestate.FreezeLabel)
@@ -186,10 +186,10 @@ func (s *Snapshot) WarnOfUnknownFreeze(labels map[string]string) {
 	}
 }
 
-// WarnOfRename warns about each release that the renamed machines, given by ID, can still lose.
-func (s *Snapshot) WarnOfRename(ids map[string]bool, former string) {
+// WarnIfRenameDropsRelease warns about each release that the renamed machines, given by ID, can still lose.
+func (s *Snapshot) WarnIfRenameDropsRelease(ids map[string]bool, former string) {
 	for _, r := range s.releases {
-		for _, m := range history.Filter(r.Machines, func(m *history.Machine) bool { return ids[m.ID] }) {
+		for _, m := range history.Filter(r.TeamMachines, func(m *history.Machine) bool { return ids[m.ID] }) {
 			if warning := planner.RenameWarning(r, m, former); warning != "" {
 				s.client.Progress.Notef("fleet: %s", warning)
 			}

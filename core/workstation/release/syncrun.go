@@ -18,7 +18,7 @@ type syncRun struct {
 	release *history.Release
 	opts    SyncOptions
 
-	plan     Plan
+	preview  Plan
 	syncPlan planner.SyncPlan
 	batches  []*preparedDelivery
 }
@@ -27,13 +27,13 @@ type syncRun struct {
 // ring does not stop the other rings.
 func (s *Snapshot) syncOne(ctx context.Context, r *history.Release, opts SyncOptions) ([]SyncResult, error) {
 	run := &syncRun{Snapshot: s, release: r, opts: opts}
-	run.plan.Version.Name = r.Name
+	run.preview.Version.Name = r.Name
 	problem := run.makePlan(ctx)
-	if slices.Contains(opts.ChangedLabels, releasestate.FreezeLabel) {
-		run.plan.Hints = append(run.plan.Hints, planner.RejoinRingSteps(r, run.syncPlan.Machines)...)
+	if slices.Contains(opts.ChangedLabelKeys, releasestate.FreezeLabel) {
+		run.preview.Hints = append(run.preview.Hints, planner.RejoinRingSteps(r, run.syncPlan.Machines)...)
 	}
 	if opts.OnPreview != nil {
-		opts.OnPreview(&run.plan.Preview)
+		opts.OnPreview(&run.preview.Preview)
 	}
 
 	writes := problem == nil && !s.client.DryRun
@@ -49,9 +49,9 @@ func (s *Snapshot) syncOne(ctx context.Context, r *history.Release, opts SyncOpt
 
 	switch {
 	case opts.OnlyMachines == nil:
-		err = s.shelf.CleanUp(ctx, r, s.depotUsage(ctx))
+		err = s.shelf.StoreVerdictsAndPrune(ctx, r, s.depotUsage(ctx))
 	case hasMachines: // a new machine often replaces a canary, whose result stops counting once it is deleted
-		err = s.shelf.WriteVerdicts(ctx, r)
+		err = s.shelf.StoreMissingVerdicts(ctx, r)
 	}
 	if opts.ForcePrune && err == nil {
 		s.shelf.PruneIfDue(ctx, r)
@@ -63,24 +63,24 @@ func (s *Snapshot) syncOne(ctx context.Context, r *history.Release, opts SyncOpt
 // makePlan fetches what the planner needs beyond the release itself, runs it, and prepares the resulting batches.
 func (s *syncRun) makePlan(ctx context.Context) (problem error) {
 	r := s.release
-	moves, moveErr := planner.FindMoves(r, s.opts.SyncRequest, s.sender.setsOf(ctx, r))
+	moves, moveErr := planner.FindEntryMoves(r, s.opts.SyncRequest, s.sender.entrySetReader(ctx, r))
 	p := planner.New(r, s.opts.SyncRequest)
-	p.Moves = moves
-	if p.PlaneMachines, problem = s.fetchPlaneMachines(ctx, p.MachinesToCrossCheck()); problem != nil {
+	p.EntryMovesByMachine = moves
+	if p.PlaneViewByMachine, problem = s.fetchPlaneNamesAndLabels(ctx, p.MachinesToCrossCheck()); problem != nil {
 		return problem
 	}
 
-	for _, content := range p.EntryCopies() {
-		if moveErr = s.storeNewEntries(ctx, r, content); moveErr != nil {
+	for _, content := range p.ReplacementsForMoves() {
+		if moveErr = s.storeEntryRevision(ctx, r, content); moveErr != nil {
 			break
 		}
 	}
 
-	s.syncPlan, problem = p.Sync()
-	defer p.CompletePreview(&s.plan.Preview, s.syncPlan)
+	s.syncPlan, problem = p.PlanSync()
+	defer p.CompletePreview(&s.preview.Preview, s.syncPlan)
 
 	for _, c := range s.syncPlan.Cancellations {
-		s.plan.Add(c.Machine, planner.Outcome{Effect: planner.Effect{Action: c.Action, To: c.Order.Release.Version, Reason: string(c.Reason)}})
+		s.preview.AddOutcome(c.Machine, planner.Outcome{Effect: planner.Effect{Action: c.Action, ToVersion: c.OrderToCancel.Release.Version, Reason: string(c.Reason)}})
 	}
 
 	if moveErr != nil { // the cancellations above still apply, so that no order delivers an old secret
@@ -91,8 +91,8 @@ func (s *syncRun) makePlan(ctx context.Context) (problem error) {
 	}
 
 	for _, d := range s.syncPlan.Deliveries {
-		if s.syncPlan.WindowAppliesTo(d) {
-			if err := s.sender.chooseWindow(r, d, s.opts.Window); err != nil {
+		if s.syncPlan.WindowFlagAppliesTo(d) {
+			if err := s.sender.applyWindowAndPrintNotes(r, d, s.opts.ReinstallTiming); err != nil {
 				return err
 			}
 		}
@@ -101,14 +101,14 @@ func (s *syncRun) makePlan(ctx context.Context) (problem error) {
 			return err
 		}
 		s.batches = append(s.batches, ready)
-		s.plan.addBatch(r, ready)
+		s.preview.addBatchToPreview(r, ready)
 	}
 
 	return problem
 }
 
-// fetchPlaneMachines fetches the plane's copy of these machines' names and labels, for planner.Planner.PlaneMachines.
-func (s *syncRun) fetchPlaneMachines(ctx context.Context, machines []*history.Machine) (map[string]*history.Machine, error) {
+// fetchPlaneNamesAndLabels fetches the plane's copy of these machines' names and labels, for planner.Planner.PlaneViewByMachine.
+func (s *syncRun) fetchPlaneNamesAndLabels(ctx context.Context, machines []*history.Machine) (map[string]*history.Machine, error) {
 	byID := map[string]*history.Machine{}
 	for _, m := range machines {
 		row, err := s.client.Client.Machine(ctx, m.ID)
@@ -117,7 +117,7 @@ func (s *syncRun) fetchPlaneMachines(ctx context.Context, machines []*history.Ma
 		}
 		atPlane := *m
 		atPlane.Name = row.Name
-		atPlane.Labels = relabelled(row.Labels, s.assumedLabelChange)
+		atPlane.Labels = relabelled(row.Labels, s.previewLabelChange)
 		byID[m.ID] = &atPlane
 	}
 
@@ -129,7 +129,7 @@ func (s *syncRun) fetchPlaneMachines(ctx context.Context, machines []*history.Ma
 func (s *syncRun) warnOfUnfixable(moves map[string]planner.EntryMove) {
 	name := s.release.Name
 	notef := s.client.Progress.Notef
-	for _, m := range s.syncPlan.CannotLeave {
+	for _, m := range s.syncPlan.TooOldToLeave {
 		notef("fleet: %s still runs the health check for %s because its agent or the plane is too old; after updating, run: fleet release sync",
 			m.DisplayName(), name)
 	}
@@ -137,7 +137,7 @@ func (s *syncRun) warnOfUnfixable(moves map[string]planner.EntryMove) {
 	for _, m := range s.syncPlan.Machines {
 		if move, moved := moves[m.ID]; moved && move.NewEntry.Name == "" {
 			notef("fleet: warning: %s no longer has the name or label %s and needs a new per-machine file for %s; add it with: fleet release sync %[3]s --each DIR",
-				m.DisplayName(), move.FormerName, name)
+				m.DisplayName(), move.FormerNameOrLabel, name)
 		}
 	}
 
@@ -165,17 +165,17 @@ func (s *syncRun) apply(ctx context.Context) (steps []SyncResult, _ error) {
 	r := s.release
 	var cancelled []string
 	for _, d := range s.syncPlan.Cancellations {
-		if err := s.cancelOutdatedOrders(ctx, d.Machine, d.Order); err != nil {
+		if err := s.cancelOutdatedOrders(ctx, d.Machine, d.OrderToCancel); err != nil {
 			return nil, err
 		}
 		cancelled = append(cancelled, d.Machine.DisplayName())
 	}
 
 	if len(cancelled) > 0 {
-		steps = append(steps, SyncResult{Release: r.Name, Machines: []string{}, Cancelled: slices.Compact(cancelled)})
+		steps = append(steps, SyncResult{Release: r.Name, OrderedMachines: []string{}, CancelledMachines: slices.Compact(cancelled)})
 	}
-	if len(s.syncPlan.Missed) > 0 {
-		steps = append(steps, SyncResult{Release: r.Name, Version: r.Latest().Version, Machines: []string{}, Missed: s.syncPlan.Missed})
+	if len(s.syncPlan.MissedMachines) > 0 {
+		steps = append(steps, SyncResult{Release: r.Name, Version: r.LatestVersionChange().Version, OrderedMachines: []string{}, MissedMachines: s.syncPlan.MissedMachines})
 	}
 
 	for _, ready := range s.batches {
@@ -184,7 +184,7 @@ func (s *syncRun) apply(ctx context.Context) (steps []SyncResult, _ error) {
 			return steps, err
 		}
 		steps = append(steps, step)
-		if window := ready.VersionWindow(r); !s.syncPlan.WindowAppliesTo(ready.Delivery) && len(step.Machines) > 0 && !window.IsZero() {
+		if window := ready.WindowUnlessAllOverridden(r); !s.syncPlan.WindowFlagAppliesTo(ready.Delivery) && len(step.OrderedMachines) > 0 && !window.IsZero() {
 			s.client.Progress.Notef("fleet: machines install %s only during its window %s", ready.Version.Mark(), window)
 		}
 	}
@@ -194,17 +194,17 @@ func (s *syncRun) apply(ctx context.Context) (steps []SyncResult, _ error) {
 
 // submit sends one batch, and says which machines it has reached.
 func (s *syncRun) submit(ctx context.Context, ready *preparedDelivery) (SyncResult, error) {
-	step := SyncResult{Release: s.release.Name, Version: ready.Version.Version, Machines: []string{}, CheckOnly: ready.Action() == planner.ActionRenewCheck}
+	step := SyncResult{Release: s.release.Name, Version: ready.Version.Version, OrderedMachines: []string{}, HealthCheckOnly: ready.Action() == planner.ActionRenewCheck}
 	if !s.client.DryRun {
-		if err := s.sender.storePrerequisites(ctx, s.release, ready); err != nil {
+		if err := s.sender.storeVerdictAndEntries(ctx, s.release, ready); err != nil {
 			return step, err
 		}
-		if err := ready.orders.Send(ctx); err != nil {
+		if err := ready.batchPlan.SignAndSubmit(ctx); err != nil {
 			return step, err
 		}
 	}
 
-	for _, po := range ready.orders.Pending {
+	for _, po := range ready.batchPlan.Pending {
 		step.addOrder(po)
 	}
 

@@ -34,10 +34,10 @@ func (f joinFile) dependsOnSetting(kind string) bool {
 	return kind != wire.MaterialGate || !f.hasJoinToken
 }
 
-// Files has the images and admissions of one plane.
-type Files struct {
-	all             []joinFile
-	rotatedAtByKind map[string]wire.Time
+// JoinFiles has the images and admissions of one plane.
+type JoinFiles struct {
+	all                []joinFile
+	rotatedAtBySetting map[string]wire.Time
 }
 
 // Names has sorted names of images and of admitted machines. They are not escaped.
@@ -46,14 +46,14 @@ type Names struct {
 	Admissions []string `json:"admissions,omitempty"`
 }
 
-// Find asks the plane and reads the team's directory. After an error, the result has what Find has found so far.
-func Find(ctx context.Context, deps team.Deps, client *planeclient.Client) (Files, error) {
+// FindJoinFiles asks the plane and reads the team's directory. After an error, the result has what FindJoinFiles has found so far.
+func FindJoinFiles(ctx context.Context, deps team.Deps, client *planeclient.Client) (JoinFiles, error) {
 	tokens, err := client.JoinTokens(ctx)
 	if err != nil {
-		return Files{}, err
+		return JoinFiles{}, err
 	}
 
-	found := Files{rotatedAtByKind: tokens.MaterialReplacedAt}
+	found := JoinFiles{rotatedAtBySetting: tokens.MaterialReplacedAt}
 	if found.all, err = unusedAdmissions(ctx, client, tokens.AdmissionMachineIDs); err != nil {
 		return found, err
 	}
@@ -86,19 +86,19 @@ func activeImages(recorded []team.Image, tokens []wire.ImageToken) []joinFile {
 	}
 
 	for _, image := range recorded {
-		switch key := string(image.Key); {
+		switch key := string(image.SigningKey); {
 		case image.Retired:
 			delete(byKey, key)
 		case !byKey[key].hasJoinToken:
-			byKey[key] = joinFile{name: image.Name, createdAt: image.Made.Add(time.Second)} // round up, because Made is truncated to seconds
+			byKey[key] = joinFile{name: image.Name, createdAt: image.MadeAt.Add(time.Second)} // round up, because Made is truncated to seconds
 		}
 	}
 
 	return slices.Collect(maps.Values(byKey))
 }
 
-func (files Files) isOutdated(f joinFile) bool {
-	for kind, at := range files.rotatedAtByKind {
+func (files JoinFiles) isOutdated(f joinFile) bool {
+	for kind, at := range files.rotatedAtBySetting {
 		if f.dependsOnSetting(kind) && f.createdAt.Before(at.Time) {
 			return true
 		}
@@ -108,13 +108,13 @@ func (files Files) isOutdated(f joinFile) bool {
 
 // OutdatedByRotating returns the files that work now, but would become outdated by rotating this kind of shared setting, such as
 // wire.MaterialGate.
-func (files Files) OutdatedByRotating(kind string) Names {
+func (files JoinFiles) OutdatedByRotating(kind string) Names {
 	return files.namesWhere(func(f joinFile) bool { return f.dependsOnSetting(kind) && !files.isOutdated(f) })
 }
 
 // Outdated returns the files that a rotation has made outdated, and that must be created again. It omits an image that
 // has already been rebuilt under the same name.
-func (files Files) Outdated() Names {
+func (files JoinFiles) Outdated() Names {
 	outdated := files.namesWhere(files.isOutdated)
 	current := files.namesWhere(func(f joinFile) bool { return !files.isOutdated(f) })
 	outdated.Images = slices.DeleteFunc(outdated.Images, func(name string) bool { return slices.Contains(current.Images, name) })
@@ -125,11 +125,11 @@ func (files Files) Outdated() Names {
 }
 
 // HasJoinToken reports whether a machine has an unused admission that does not depend on the gate token.
-func (files Files) HasJoinToken(machine string) bool {
+func (files JoinFiles) HasJoinToken(machine string) bool {
 	return machine != "" && slices.ContainsFunc(files.all, func(f joinFile) bool { return f.machineID == machine && f.hasJoinToken })
 }
 
-func (files Files) namesWhere(selects func(joinFile) bool) (names Names) {
+func (files JoinFiles) namesWhere(selects func(joinFile) bool) (names Names) {
 	for _, f := range files.all {
 		switch {
 		case !selects(f):

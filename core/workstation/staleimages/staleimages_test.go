@@ -17,10 +17,10 @@ func TestFilesEndWithWhatTheyDependOn(t *testing.T) { // R26
 	}
 
 	all := activeImages([]team.Image{
-		{Image: teamdir.Image{Name: "old", Key: "1", Made: day(1).Time}},
-		{Image: teamdir.Image{Name: "new", Key: "2", Made: day(1).Time}},
-		{Image: teamdir.Image{Name: "retired", Key: "3", Made: day(1).Time, Retired: true}},
-		{Image: teamdir.Image{Name: "rebuilt", Key: "4", Made: day(1).Time}},
+		{Image: teamdir.Image{Name: "old", SigningKey: "1", MadeAt: day(1).Time}},
+		{Image: teamdir.Image{Name: "new", SigningKey: "2", MadeAt: day(1).Time}},
+		{Image: teamdir.Image{Name: "retired", SigningKey: "3", MadeAt: day(1).Time, Retired: true}},
+		{Image: teamdir.Image{Name: "rebuilt", SigningKey: "4", MadeAt: day(1).Time}},
 	}, []wire.ImageToken{token("new", "2", 1), token("retired", "3", 1), token("rebuilt", "5", 3)})
 
 	all = append(all, joinFile{name: "a", machineID: "a", createdAt: day(1).Time}, joinFile{name: "b", machineID: "b", createdAt: day(1).Time, hasJoinToken: true})
@@ -28,8 +28,8 @@ func TestFilesEndWithWhatTheyDependOn(t *testing.T) { // R26
 		wire.MaterialGate: "before {[old rebuilt] [a]}, after {[old] [a]}, next {[] []}",
 		wire.MaterialURL:  "before {[new old rebuilt] [a b]}, after {[new old] [a b]}, next {[rebuilt] []}",
 	} {
-		after := Files{all, map[string]wire.Time{kind: day(2)}}
-		if got := fmt.Sprintf("before %v, after %v, next %v", Files{all: all}.OutdatedByRotating(kind), after.Outdated(), after.OutdatedByRotating(kind)); got != want {
+		after := JoinFiles{all, map[string]wire.Time{kind: day(2)}}
+		if got := fmt.Sprintf("before %v, after %v, next %v", JoinFiles{all: all}.OutdatedByRotating(kind), after.Outdated(), after.OutdatedByRotating(kind)); got != want {
 			t.Errorf("%s: got %s, want %s", kind, got, want)
 		}
 	}

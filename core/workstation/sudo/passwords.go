@@ -23,31 +23,31 @@ type passwordGroup string
 
 // groupPassword is what a command knows about the password of a group.
 type groupPassword struct {
-	group    passwordGroup
-	untried  []byte // as typed
-	accepted []byte // set once a host has accepted it
-	err      error  // if set, the group's other hosts fail with this error without trying
+	group       passwordGroup
+	typed       []byte // as typed
+	accepted    []byte // set once a host has accepted it
+	rejectedErr error  // if set, the group's other hosts fail with this error without trying
 }
 
 func (r Request) tryPassword(text []byte) error {
-	return r.TryPassword(&wire.SudoPassword{Text: slices.Clone(text), HostKeyFingerprint: r.Host.Key})
+	return r.TryPassword(&wire.SudoPassword{Text: slices.Clone(text), HostKeyFingerprint: r.Host.KeyFingerprint})
 }
 
 // id identifies a host in groupsFile. It includes the host key, because different hosts behind different jump hosts can
 // have the same network address.
-func (h Host) id() string { return h.Login + " " + h.Key }
+func (h Host) id() string { return h.Login + " " + h.KeyFingerprint }
 
 func isWrongPassword(err error) bool { return fault.CodeOf(err) == wire.CodeSudoWrongPassword }
 
 // sendPassword tries the password of the host's group, asking the user for it if needed. Like all PasswordKeeper methods in this file,
 // it requires the caller to hold k.mu.
 func (k *PasswordKeeper) sendPassword(ctx context.Context, r Request) error {
-	p, err := k.passwordOf(r.Host)
+	p, err := k.groupPasswordOf(r.Host)
 	switch {
 	case err != nil:
 		return err
-	case p.err != nil:
-		return p.err
+	case p.rejectedErr != nil:
+		return p.rejectedErr
 	case p.accepted == nil:
 		return k.promptAndSend(ctx, r, p)
 	}
@@ -65,21 +65,21 @@ func (k *PasswordKeeper) sendPassword(ctx context.Context, r Request) error {
 // promptAndSend asks the user for a group's password, and tries it on this host. If the host rejects it, no other host in
 // the group gets it, so that one typo does not cause a failed attempt on every host.
 func (k *PasswordKeeper) promptAndSend(ctx context.Context, r Request, p *groupPassword) (err error) {
-	if p.untried == nil {
-		if p.untried, err = k.askPassword(ctx, r.Host, "", nil); err != nil {
+	if p.typed == nil {
+		if p.typed, err = k.askPassword(ctx, r.Host, "", nil); err != nil {
 			return err
 		}
 	}
 
 	for _, other := range k.passwords {
-		if other.err != nil && bytes.Equal(other.untried, p.untried) && k.findAccepted(p.untried) == nil {
-			return other.err // askpass repeated a password that another group already rejected
+		if other.rejectedErr != nil && bytes.Equal(other.typed, p.typed) && k.findAccepted(p.typed) == nil {
+			return other.rejectedErr // askpass repeated a password that another group already rejected
 		}
 	}
 
-	err = r.tryPassword(p.untried)
+	err = r.tryPassword(p.typed)
 	if isWrongPassword(err) {
-		p.err = fault.New(fault.Unreachable, wire.CodeSudoPassword, "your sudo password was not sent because %s already rejected it", r.Host.Login)
+		p.rejectedErr = fault.New(fault.Unreachable, wire.CodeSudoPassword, "your sudo password was not sent because %s already rejected it", r.Host.Login)
 		// Assume that this host has a different password, and move it to a new group. If it was only a typo, a later
 		// command merges the groups again (see below).
 		return cmp.Or(k.setGroup(ctx, r.Host, passwordGroup(rand.Text())), err)
@@ -88,15 +88,15 @@ func (k *PasswordKeeper) promptAndSend(ctx context.Context, r Request, p *groupP
 		return err
 	}
 
-	same := k.findAccepted(p.untried)
-	p.accepted = p.untried
+	same := k.findAccepted(p.typed)
+	p.accepted = p.typed
 	if same == nil {
 		return nil
 	}
 
 	// Two groups turn out to have the same password, so merge them. Keep the smaller name, so that the default group
 	// (the empty name) always survives.
-	return k.changeGroups(ctx, func(groups map[string]passwordGroup) {
+	return k.updateGroupsFile(ctx, func(groups map[string]passwordGroup) {
 		for id, g := range groups {
 			if g == max(same.group, p.group) {
 				groups[id] = min(same.group, p.group)
@@ -108,18 +108,18 @@ func (k *PasswordKeeper) promptAndSend(ctx context.Context, r Request, p *groupP
 // retryWithOtherPassword handles a host that rejected a password that other hosts accept. It moves the host to its own group, and
 // asks the user for a different password. This is the host's last attempt.
 func (k *PasswordKeeper) retryWithOtherPassword(ctx context.Context, r Request, refused *groupPassword, refusal error) (err error) {
-	own := &groupPassword{group: passwordGroup(rand.Text()), err: refusal}
+	own := &groupPassword{group: passwordGroup(rand.Text()), rejectedErr: refusal}
 	k.passwords[own.group] = own
 	if err := k.setGroup(ctx, r.Host, own.group); err != nil {
 		return err
 	}
 
 	remark := "it differs from the other hosts' password"
-	if k.lastOtherPassword != nil {
-		remark = "it also differs; press Enter to use the password for " + printable.Line(k.lastOtherLogin)
+	if k.lastDifferingPassword != nil {
+		remark = "it also differs; press Enter to use the password for " + printable.Line(k.lastDifferingLogin)
 	}
 
-	text, err := k.askPassword(ctx, r.Host, " ("+remark+")", k.lastOtherPassword)
+	text, err := k.askPassword(ctx, r.Host, " ("+remark+")", k.lastDifferingPassword)
 	if err != nil {
 		return err
 	}
@@ -131,14 +131,14 @@ func (k *PasswordKeeper) retryWithOtherPassword(ctx context.Context, r Request, 
 		return err
 	}
 
-	k.lastOtherPassword = text
-	k.lastOtherLogin = r.Host.Login
+	k.lastDifferingPassword = text
+	k.lastDifferingLogin = r.Host.Login
 	if same := k.findAccepted(text); same != nil {
 		return k.setGroup(ctx, r.Host, same.group)
 	}
 
 	own.accepted = text
-	own.err = nil
+	own.rejectedErr = nil
 	return nil
 }
 
@@ -174,7 +174,7 @@ func (k *PasswordKeeper) findAccepted(text []byte) *groupPassword {
 	return nil
 }
 
-func (k *PasswordKeeper) passwordOf(host Host) (*groupPassword, error) {
+func (k *PasswordKeeper) groupPasswordOf(host Host) (*groupPassword, error) {
 	state, err := k.Dirs.State()
 	if err != nil {
 		return nil, err
@@ -197,12 +197,12 @@ func (k *PasswordKeeper) passwordOf(host Host) (*groupPassword, error) {
 }
 
 func (k *PasswordKeeper) setGroup(ctx context.Context, host Host, g passwordGroup) error {
-	return k.changeGroups(ctx, func(groups map[string]passwordGroup) { groups[host.id()] = g })
+	return k.updateGroupsFile(ctx, func(groups map[string]passwordGroup) { groups[host.id()] = g })
 }
 
-// changeGroups updates groupsFile. It ignores cancellation, so that even after Ctrl-C the next command does not retry a
+// updateGroupsFile updates groupsFile. It ignores cancellation, so that even after Ctrl-C the next command does not retry a
 // rejected password.
-func (k *PasswordKeeper) changeGroups(ctx context.Context, change func(map[string]passwordGroup)) error {
+func (k *PasswordKeeper) updateGroupsFile(ctx context.Context, change func(map[string]passwordGroup)) error {
 	state, err := k.Dirs.State()
 	if err != nil {
 		return err

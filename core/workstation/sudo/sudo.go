@@ -35,9 +35,9 @@ const approvedHostsFile = "sudo-hosts.json"
 // Host is a recipient of the password.
 type Host struct {
 	Login string `json:"login"` // USER@HOST:PORT, as the SSH configuration resolves it
-	// Key is the fingerprint of the host key. It is empty if the host is new and this command has not pinned its key
+	// KeyFingerprint is the fingerprint of the host key. It is empty if the host is new and this command has not pinned its key
 	// yet.
-	Key string `json:"key"`
+	KeyFingerprint string `json:"key"`
 }
 
 // Prompter prompts the user. Both methods return ErrCannotPrompt if prompting is impossible.
@@ -58,14 +58,14 @@ type PasswordKeeper struct {
 	// first use.
 	ApproveAllHosts bool
 
-	mu        sync.Mutex    // held during a question, and while an unproven password is tried
-	approvals map[Host]bool // the user's answers during this command
-	passwords map[passwordGroup]*groupPassword
-	// lastOtherPassword is the password of the most recent host that rejected its group's password. retryWithOtherPassword offers it as the
+	mu            sync.Mutex    // held during a question, and while an unproven password is tried
+	answersByHost map[Host]bool // the user's answers during this command
+	passwords     map[passwordGroup]*groupPassword
+	// lastDifferingPassword is the password of the most recent host that rejected its group's password. retryWithOtherPassword offers it as the
 	// default for the next such host.
-	lastOtherPassword []byte
-	lastOtherLogin    string
-	promptErr         error // if set, prompting failed and is not tried again
+	lastDifferingPassword []byte
+	lastDifferingLogin    string
+	promptErr             error // if set, prompting failed and is not tried again
 }
 
 // Request describes a host on which sudo is asking for the password.
@@ -96,7 +96,7 @@ func (k *PasswordKeeper) Authenticate(ctx context.Context, r Request) error {
 		return err
 	}
 
-	err := k.confirmHost(ctx, r)
+	err := k.requireHostApproval(ctx, r)
 	if err == nil {
 		err = k.sendPassword(ctx, r)
 	}
@@ -108,7 +108,7 @@ func (k *PasswordKeeper) Authenticate(ctx context.Context, r Request) error {
 	return err
 }
 
-func (k *PasswordKeeper) confirmHost(ctx context.Context, r Request) error {
+func (k *PasswordKeeper) requireHostApproval(ctx context.Context, r Request) error {
 	state, err := k.Dirs.State()
 	if err != nil {
 		return err
@@ -120,24 +120,24 @@ func (k *PasswordKeeper) confirmHost(ctx context.Context, r Request) error {
 		return err
 	}
 
-	if yes, asked := k.approvals[Host{Login: r.Host.Login}]; asked {
-		k.approvals[r.Host] = yes
+	if yes, asked := k.answersByHost[Host{Login: r.Host.Login}]; asked {
+		k.answersByHost[r.Host] = yes
 	}
 
-	if _, asked := k.approvals[r.Host]; !asked {
+	if _, asked := k.answersByHost[r.Host]; !asked {
 		if err := k.askToApproveHosts(ctx, r, stored); err != nil {
 			return err
 		}
 	}
 
-	if !k.approvals[r.Host] {
+	if !k.answersByHost[r.Host] {
 		return fault.New(fault.Unreachable, wire.CodeSudoPassword, "you have not approved sending your sudo password to %s", r.Host.Login).
 			WithHint("run the command once in a terminal and answer yes")
 	}
 
 	return durable.UpdateJSON(ctx, file, &stored, func() error {
-		for host, yes := range k.approvals {
-			if yes && host.Key != "" && !slices.Contains(stored, host) {
+		for host, yes := range k.answersByHost {
+			if yes && host.KeyFingerprint != "" && !slices.Contains(stored, host) {
 				stored = append(stored, host)
 			}
 		}
@@ -162,7 +162,7 @@ func (k *PasswordKeeper) askToApproveHosts(ctx context.Context, r Request, store
 		isPinnedNow := host == Host{Login: r.Host.Login}
 		if !isPinnedNow && !slices.Contains(stored, host) && !slices.Contains(hosts, host) {
 			hosts = append(hosts, host)
-			fmt.Fprintf(&question, "  %s\n", printable.Line(host.Login+"  "+cmp.Or(host.Key, "(with the host key that this command pins)")))
+			fmt.Fprintf(&question, "  %s\n", printable.Line(host.Login+"  "+cmp.Or(host.KeyFingerprint, "(with the host key that this command pins)")))
 		}
 	}
 
@@ -175,12 +175,12 @@ func (k *PasswordKeeper) askToApproveHosts(ctx context.Context, r Request, store
 		return err
 	}
 
-	if k.approvals == nil {
-		k.approvals = map[Host]bool{}
+	if k.answersByHost == nil {
+		k.answersByHost = map[Host]bool{}
 	}
 
 	for _, host := range hosts {
-		k.approvals[host] = yes
+		k.answersByHost[host] = yes
 	}
 
 	return nil

@@ -19,21 +19,21 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// acceptedFile stores the teamdir.Accepted for a team. writeDerivedState generates the other state files from it.
+// acceptedFile stores the teamdir.AcceptedState for a team. writeDerivedState generates the other state files from it.
 const acceptedFile = "accepted.json"
 
-// Read verifies a team's directory, and stores what this workstation accepts from it. See Accept for "pin".
+// AcceptDir verifies a team's directory, and stores what this workstation accepts from it. See Accept for "pin".
 //
-// Once a path is known to hold one team, Read accepts only that team there. Otherwise anyone who can push to the
+// Once a path is known to hold one team, AcceptDir accepts only that team there. Otherwise anyone who can push to the
 // repository could swap in a different team.
-func Read(ctx context.Context, dirs localstate.Dirs, dir, pin string) error {
+func AcceptDir(ctx context.Context, dirs localstate.Dirs, dir, pin string) error {
 	known, err := dirs.CachedTeamView(dir)
 	if err != nil {
 		return err
 	}
 
 	if known != nil {
-		_, err := accept(ctx, dirs, known.List.Team, dir, pin, known)
+		_, err := accept(ctx, dirs, known.MemberList.TeamID, dir, pin, known)
 		return err
 	}
 
@@ -42,7 +42,7 @@ func Read(ctx context.Context, dirs localstate.Dirs, dir, pin string) error {
 		return err
 	}
 
-	_, err = Accept(ctx, dirs, origin.Team, dir, pin)
+	_, err = Accept(ctx, dirs, origin.TeamID, dir, pin)
 	return err
 }
 
@@ -67,46 +67,46 @@ func Identify(dir, pin string) (teamdir.ClaimedTeam, error) {
 // administrator's fingerprint.
 const CodeUnconfirmed = "team_unconfirmed"
 
-// errChained tells Accept that the team's member lists now form a chain. Accept then starts over, because it stores
+// errNowChained tells Accept that the team's member lists now form a chain. Accept then starts over, because it stores
 // such a team in a different state file.
-var errChained = errors.New("the team already uses chained member lists")
+var errNowChained = errors.New("the team already uses chained member lists")
 
 // Accept verifies a team's directory against what this workstation accepted before, and stores the result. "pin" is
 // what the user trusts: a member list's pin, an administrator's fingerprint, or "". A fingerprint is used only if the
 // team is new to this workstation.
-func Accept(ctx context.Context, dirs localstate.Dirs, id, dir, pin string) (*teamdir.Accepted, error) {
+func Accept(ctx context.Context, dirs localstate.Dirs, id, dir, pin string) (*teamdir.AcceptedState, error) {
 	return accept(ctx, dirs, id, dir, pin, nil)
 }
 
 // isStateCurrent reports whether the stored state describes the directory as it is now, and satisfies the pin. A crash can leave
 // the view newer than "stored".
-func isStateCurrent(dirs localstate.Dirs, dir, pin string, stored *teamdir.Accepted) bool {
+func isStateCurrent(dirs localstate.Dirs, dir, pin string, stored *teamdir.AcceptedState) bool {
 	v, _ := dirs.CachedTeamView(dir) // reading the directory replaces a damaged view
-	isCurrent := v != nil && v.Stamp == stored.View.Stamp && v.Stamp == teamdir.DirStamp(dir)
-	return isCurrent && (!teamlist.Digest(pin).Valid() || pin == v.Anchor)
+	isCurrent := v != nil && v.DirStamp == stored.View.DirStamp && v.DirStamp == teamdir.DirStamp(dir)
+	return isCurrent && (!teamlist.Digest(pin).Valid() || pin == v.TrustAnchor)
 }
 
 // accept implements Accept. If the caller only wants to bring a view up to date, it passes that view as "outdated", and
 // gets no usable result.
-func accept(ctx context.Context, dirs localstate.Dirs, id, dir, pin string, outdated *teamdir.View) (*teamdir.Accepted, error) {
+func accept(ctx context.Context, dirs localstate.Dirs, id, dir, pin string, outdated *teamdir.View) (*teamdir.AcceptedState, error) {
 	state, err := dirs.TeamStateDir(id)
 	if err != nil {
 		return nil, err
 	}
 
-	var accepted teamdir.Accepted
+	var accepted teamdir.AcceptedState
 	follow := func(chained bool) error {
 		if outdated != nil && isStateCurrent(dirs, dir, pin, &accepted) { // by another command, while this one waited for the lock
 			return nil
 		}
 
 		if accepted.View.ListDigest == "" || teamlist.Digest(pin).Valid() {
-			accepted.View.Anchor = pin
+			accepted.View.TrustAnchor = pin
 		}
 
-		next, err := teamdir.Read(dir, &accepted)
+		next, err := teamdir.ReadAndVerify(dir, &accepted)
 		switch {
-		case errors.Is(err, teamdir.ErrNotConfirmed), err == nil && next.View.List.Team != id:
+		case errors.Is(err, teamdir.ErrNotConfirmed), err == nil && next.View.MemberList.TeamID != id:
 			return errUnconfirmedTeam(dir, pin)
 		case errors.Is(err, teamdir.ErrOtherBranch):
 			return fault.New(fault.Refused, CodeForked, "this workstation and the pin %s are on different branches of a forked member list", pin).
@@ -115,7 +115,7 @@ func accept(ctx context.Context, dirs localstate.Dirs, id, dir, pin string, outd
 		case err != nil:
 			return err
 		case next.View.Mode().HasChain() && !chained:
-			return errChained
+			return errNowChained
 		case chained && !next.View.Mode().HasChain():
 			return fmt.Errorf("%s changed while fleet was reading it", dir)
 		}
@@ -127,7 +127,7 @@ func accept(ctx context.Context, dirs localstate.Dirs, id, dir, pin string, outd
 		}
 
 		if accepted.View.ListDigest == "" {
-			if err := writeState(state, joinedDepotFile, depotOf(&next.View)); err != nil {
+			if err := writeStateFile(state, joinedDepotFile, depotOf(&next.View)); err != nil {
 				return err
 			}
 		}
@@ -139,13 +139,13 @@ func accept(ctx context.Context, dirs localstate.Dirs, id, dir, pin string, outd
 	chainFile := filepath.Join(state, localstate.ChainPrefix+acceptedFile)
 	if !localstate.Exists(chainFile) {
 		err := durable.UpdateJSONIfChanged(ctx, filepath.Join(state, acceptedFile), &accepted, func() error { return follow(false) })
-		if err != errChained {
+		if err != errNowChained {
 			return &accepted, err
 		}
 	}
 
 	upgraded := accepted
-	accepted = teamdir.Accepted{}
+	accepted = teamdir.AcceptedState{}
 	err = durable.UpdateJSONIfChanged(ctx, chainFile, &accepted, func() error {
 		if !accepted.View.Mode().HasChain() {
 			accepted = upgraded
@@ -175,41 +175,41 @@ func errUnconfirmedTeam(dir, pin string) error {
 
 // writeDerivedState writes the state files that other commands read. It writes the view last, because commands take an
 // up-to-date stamp in the view to mean that all the files are current.
-func writeDerivedState(dirs localstate.Dirs, state string, a *teamdir.Accepted, keepsLinks bool) error {
+func writeDerivedState(dirs localstate.Dirs, state string, a *teamdir.AcceptedState, keepsLinks bool) error {
 	view, machines := a.View, a.AllMachines()
 	if keepsLinks {
-		before, _ := dirs.TeamMachines(&view) // if the file is damaged, the new links replace it
+		before, _ := dirs.AcceptedTeamMachines(&view) // if the file is damaged, the new links replace it
 		if restorePreviousLinks(machines, before) {
-			view.Revision += "-kept-links" // so that the next exchange applies the entries again
+			view.MachinesRevision += "-kept-links" // so that the next exchange applies the entries again
 		}
 	}
 
-	if err := writeState(state, hostkey.TeamPinsFile, hostKeyPins(machines)); err != nil {
+	if err := writeStateFile(state, hostkey.TeamPinsFile, hostKeyPins(machines)); err != nil {
 		return err
 	}
-	if err := writeState(state, localstate.TeamFileName(&a.View, localstate.TeamMachinesFile), machines); err != nil {
+	if err := writeStateFile(state, localstate.TeamFileName(&a.View, localstate.TeamMachinesFile), machines); err != nil {
 		return err
 	}
 
 	if a.View.Mode().HasChain() {
-		if err := writeChain(dirs, state, a); err != nil {
+		if err := writeListsAndKeys(dirs, state, a); err != nil {
 			return err
 		}
 	}
 
-	return writeState(state, localstate.TeamFileName(&a.View, localstate.TeamViewFile), view)
+	return writeStateFile(state, localstate.TeamFileName(&a.View, localstate.TeamViewFile), view)
 }
 
-func writeChain(dirs localstate.Dirs, state string, a *teamdir.Accepted) error {
+func writeListsAndKeys(dirs localstate.Dirs, state string, a *teamdir.AcceptedState) error {
 	if given := a.Chain.ListsToSend; given != nil {
 		if err := durable.WriteIfChanged(filepath.Join(state, localstate.TeamListsFile), given.UpdateSince("").Format(), 0o600); err != nil {
 			return err
 		}
 	}
-	return dirs.SaveTeamKeys(a)
+	return dirs.DecryptAndSaveTeamKeys(a)
 }
 
-func writeState[T any](dir, name string, value T) error {
+func writeStateFile[T any](dir, name string, value T) error {
 	text, err := json.Marshal(value)
 	if err != nil {
 		return err
@@ -220,15 +220,15 @@ func writeState[T any](dir, name string, value T) error {
 // hostKeyPins returns the host key pins of all machines that are not deleted, without duplicates.
 func hostKeyPins(machines []teamdir.Machine) []hostkey.ServerPins {
 	var entries []hostkey.ServerPins
-	seen := map[teamdir.Pin]bool{}
+	seen := map[teamdir.HostKeyPin]bool{}
 	for _, m := range machines {
-		for _, pin := range m.Pins {
+		for _, pin := range m.HostKeyPins {
 			key, _, _, _, err := ssh.ParseAuthorizedKey([]byte(pin.Key))
 			if err != nil || seen[pin] || m.Deleted { // a removed pin has no key
 				continue
 			}
 			seen[pin] = true
-			entries = append(entries, hostkey.ServerPins{Name: pin.Host, JumpChain: pin.Via, PinnedKeys: []hostkey.Pin{hostkey.PinOf(key, hostkey.ByTeam)}})
+			entries = append(entries, hostkey.ServerPins{Name: pin.Host, JumpChain: pin.ViaJumpHosts, PinnedKeys: []hostkey.Pin{hostkey.PinOf(key, hostkey.ByTeam)}})
 		}
 	}
 

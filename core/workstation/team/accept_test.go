@@ -31,14 +31,14 @@ const jobsPlane = "https://p.example"
 // startJob does what a job does before it uses a name, once it has noticed that the directory has changed.
 func startJob(t *testing.T, dirs localstate.Dirs, dir, pin string) {
 	p, err := dirs.OpenPlane(jobsPlane)
-	if err = errors.Join(err, Read(t.Context(), dirs, dir, pin)); err != nil {
+	if err = errors.Join(err, AcceptDir(t.Context(), dirs, dir, pin)); err != nil {
 		t.Error(err)
 		return
 	}
 
 	v, err := dirs.CachedTeamView(dir)
 	if err == nil {
-		err = p.Membership().Apply(t.Context(), dirs, v)
+		err = p.Membership().SetTeamAndMerge(t.Context(), dirs, v)
 	}
 	if err != nil {
 		t.Error(err)
@@ -76,11 +76,11 @@ func TestParallelJobsFlushNoMoreThanOne(t *testing.T) { // R56
 		id := wire.NewMachineID()
 		entry := func(m teamdir.Machine) func(teamdir.Writer) error {
 			return func(w teamdir.Writer) error {
-				_, err := w.WriteChanges(teamdir.Settings{Plane: jobsPlane}, []teamdir.Machine{m})
+				_, err := w.WriteChanges(teamdir.Settings{PlaneURL: jobsPlane}, []teamdir.Machine{m})
 				return err
 			}
 		}
-		link := &teamdir.Link{Host: "db.example", Account: "dana", Scope: "user", Manager: "systemd", DataDir: "/data", RuntimeDir: "/run"}
+		link := &teamdir.Link{Host: "db.example", Account: "dana", ServiceScope: "user", ServiceManager: "systemd", DataDir: "/data", RuntimeDir: "/run"}
 		for _, c := range []struct {
 			name   string
 			change func(teamdir.Writer) error
@@ -95,9 +95,9 @@ func TestParallelJobsFlushNoMoreThanOne(t *testing.T) { // R56
 				return err
 			}},
 		} {
-			accepted, err := teamdir.Read(dir, &teamdir.Accepted{View: teamdir.View{Anchor: string(pin)}})
+			accepted, err := teamdir.ReadAndVerify(dir, &teamdir.AcceptedState{View: teamdir.View{TrustAnchor: string(pin)}})
 			check(err)
-			check(c.change(teamdir.Writer{Accepted: accepted, Key: key, ComputerKey: computer.PublicKey(), TeamKeys: accepted.OpenTeamKeys(computer, nil)}))
+			check(c.change(teamdir.Writer{Accepted: accepted, SigningKey: key, WorkstationAgeKey: computer.PublicKey(), TeamKeys: accepted.OpenTeamKeys(computer, nil)}))
 
 			one := disk.Count(func() { startJob(t, quiet, dir, "") })
 			six := disk.Count(func() {
@@ -107,7 +107,7 @@ func TestParallelJobsFlushNoMoreThanOne(t *testing.T) { // R56
 				}
 				jobs.Wait()
 
-				_, err := Accept(t.Context(), busy, accepted.View.List.Team, dir, "") // as a job that syncs does
+				_, err := Accept(t.Context(), busy, accepted.View.MemberList.TeamID, dir, "") // as a job that syncs does
 				check(err)
 			})
 			if one == 0 || six != one {

@@ -18,42 +18,42 @@ import (
 
 // Access describes what one key, user or token can do, on which machines, and until when.
 type Access struct {
-	Name string `json:"name"`
+	HolderName string `json:"name"`
 	// Role is administrator, member, limited or viewer for a key in the member list. For access from outside the member
 	// list, it is "signer" (a key on a machine), "person" (a login at the plane) or "token".
-	Role   string    `json:"role"`
-	Listed bool      `json:"listed"`
-	Key    string    `json:"key,omitempty"` // a fingerprint
-	May    string    `json:"may"`
-	Until  wire.Time `json:"until,omitzero"`
+	Role           string    `json:"role"`
+	InMemberList   bool      `json:"listed"`
+	KeyFingerprint string    `json:"key,omitempty"` // a fingerprint
+	MayDo          string    `json:"may"`
+	Until          wire.Time `json:"until,omitzero"`
 	// Everywhere is true for a key in the member list that is not restricted with --on. For a restricted key or a "signer",
 	// Machines names the machines that it has access to. A "person" or "token" has neither, because its access is to the plane.
 	Everywhere bool     `json:"everywhere"`
 	Machines   []string `json:"machines,omitempty"`
-	// Selector is the label selector that was given with --on. It was resolved when the key was added, so Lacking names
+	// Selector is the label selector that was given with --on. It was resolved when the key was added, so MatchesLackingAccess names
 	// the machines that match it now but on which the key has no access.
-	Selector string   `json:"selector,omitempty"`
-	Lacking  []string `json:"lacking,omitempty"`
-	// Replacements names the machines without the key that replaced one which --on named. Regrant is the command that
+	Selector             string   `json:"selector,omitempty"`
+	MatchesLackingAccess []string `json:"lacking,omitempty"`
+	// UngrantedReplacements names the machines without the key that replaced one which --on named. Regrant is the command that
 	// moves the access to them.
-	Replacements []string `json:"-"`
-	Regrant      string   `json:"-"`
-	// OlderAgents names the machines that refuse the key's orders because their agents are too old to enforce its
+	UngrantedReplacements []string `json:"-"`
+	RegrantCommand        string   `json:"-"`
+	// OlderAgentMachines names the machines that refuse the key's orders because their agents are too old to enforce its
 	// limits.
-	OlderAgents []string `json:"older_agents,omitempty"`
-	// Person and PlaneRole are the user and role that the key logs in as at the plane. They are empty if the key has no
+	OlderAgentMachines []string `json:"older_agents,omitempty"`
+	// PlanePerson and PlaneRole are the user and role that the key logs in as at the plane. They are empty if the key has no
 	// login, or if the caller may not list users.
-	Person    string `json:"person,omitempty"`
-	PlaneRole string `json:"plane_role,omitempty"`
+	PlanePerson string `json:"person,omitempty"`
+	PlaneRole   string `json:"plane_role,omitempty"`
 }
 
 // AccessRecords holds the plane's records of who has access: its users, its tokens and each machine's signers. A field is
 // empty if the caller may not read it.
 type AccessRecords struct {
-	Persons          wire.Persons
-	Tokens           []wire.Token
-	SignersByMachine map[string]wire.MachineSigners // by the ID of the machine
-	OldAgentNames    map[string]string              // the names of the machines without wire.FeatureAccess, by ID
+	Persons           wire.Persons
+	Tokens            []wire.Token
+	SignersByMachine  map[string]wire.MachineSigners // by the ID of the machine
+	OldAgentNamesByID map[string]string              // the names of the machines without wire.FeatureAccess, by ID
 }
 
 // ListAccess returns the access of each key in the member list, followed by any signers, logins and tokens that exist
@@ -63,25 +63,25 @@ func ListAccess(v *teamdir.View, machines []teamdir.Machine, r AccessRecords, no
 	for _, member := range v.People {
 		for _, key := range SignersOf(member) {
 			a := accessOf(v, member, key)
-			a.addMachines(key, machines, r.OldAgentNames)
-			a.addReplacements(key, machines)
-			a.addLogin(r.Persons.Persons)
+			a.setMachineScope(key, machines, r.OldAgentNamesByID)
+			a.findUngrantedReplacements(key, machines)
+			a.setPlaneUser(r.Persons.Persons)
 			all = append(all, a)
 		}
 	}
-	return slices.Concat(all, unlistedSigners(v, machines, r.SignersByMachine), unlistedAtPlane(v, r, now))
+	return slices.Concat(all, signersBeyondList(v, machines, r.SignersByMachine), unlistedPlaneAccess(v, r, now))
 }
 
 func accessOf(v *teamdir.View, member teamdir.Person, key wire.Signer) Access {
 	_, listed := v.KeyHolder(key.Fingerprint)
-	a := Access{Name: member.Name, Role: roleOf(member, *listed), Listed: true, Key: key.Fingerprint, May: "run anything", Until: wire.Time{Time: key.ExpiresAt()}}
+	a := Access{HolderName: member.Name, Role: roleOf(member, *listed), InMemberList: true, KeyFingerprint: key.Fingerprint, MayDo: "run anything", Until: wire.Time{Time: key.ExpiresAt()}}
 	if key.HasAllowlist() {
-		a.May = signerfile.DescribeRights(key)
+		a.MayDo = signerfile.DescribeRights(key)
 	}
 	return a
 }
 
-func (a *Access) addMachines(key wire.Signer, machines []teamdir.Machine, older map[string]string) {
+func (a *Access) setMachineScope(key wire.Signer, machines []teamdir.Machine, older map[string]string) {
 	a.Everywhere = len(limitsOf(key).OnMachineTags) == 0
 	if !key.NeedsAccessFeature() || key.IsViewOnly() {
 		return
@@ -95,7 +95,7 @@ func (a *Access) addMachines(key wire.Signer, machines []teamdir.Machine, older 
 			a.Machines = append(a.Machines, m.DisplayName())
 		}
 		if older[m.ID] != "" {
-			a.OlderAgents = append(a.OlderAgents, m.DisplayName())
+			a.OlderAgentMachines = append(a.OlderAgentMachines, m.DisplayName())
 		}
 	}
 
@@ -107,13 +107,13 @@ func (a *Access) addMachines(key wire.Signer, machines []teamdir.Machine, older 
 	matching, _ := MachineScope{Selector: a.Selector}.Match(machines) // a malformed selector matches nothing
 	for _, m := range matching {
 		if !key.IsValidOnMachine(m.AudienceKey) {
-			a.Lacking = append(a.Lacking, m.DisplayName())
+			a.MatchesLackingAccess = append(a.MatchesLackingAccess, m.DisplayName())
 		}
 	}
 }
 
-// addReplacements does for a key that is limited by names what Lacking does for a selector.
-func (a *Access) addReplacements(key wire.Signer, machines []teamdir.Machine) {
+// findUngrantedReplacements does for a key that is limited by names what MatchesLackingAccess does for a selector.
+func (a *Access) findUngrantedReplacements(key wire.Signer, machines []teamdir.Machine) {
 	if a.Everywhere || a.Selector != "" {
 		return
 	}
@@ -121,12 +121,12 @@ func (a *Access) addReplacements(key wire.Signer, machines []teamdir.Machine) {
 	inScope := scopedMachineNames(key, machines)
 	for _, m := range machines {
 		if slices.Contains(inScope, m.Name) && !key.IsValidOnMachine(m.AudienceKey) {
-			a.Replacements = append(a.Replacements, m.DisplayName())
+			a.UngrantedReplacements = append(a.UngrantedReplacements, m.DisplayName())
 		}
 	}
 
-	if a.Replacements != nil {
-		a.Regrant = RegrantCommand(a.Name, key, machines)
+	if a.UngrantedReplacements != nil {
+		a.RegrantCommand = RegrantCommand(a.HolderName, key, machines)
 	}
 }
 
@@ -146,19 +146,19 @@ func RegrantCommand(member string, key wire.Signer, machines []teamdir.Machine) 
 	return printable.ShellCommand("fleet", "team", "add", member, "--key", key.Fingerprint, "--keep-limits", "--on", on)
 }
 
-func (a *Access) addLogin(persons []wire.Person) {
+func (a *Access) setPlaneUser(persons []wire.Person) {
 	for _, person := range persons {
-		if !person.Locked && hasKey(person, a.Key) {
-			a.Person = person.Name
+		if !person.Locked && hasLoginKey(person, a.KeyFingerprint) {
+			a.PlanePerson = person.Name
 			a.PlaneRole = person.Role
 		}
 	}
 }
 
-// unlistedSigners returns the keys that have more rights on some machine than the member list gives them.
-func unlistedSigners(v *teamdir.View, machines []teamdir.Machine, reports map[string]wire.MachineSigners) []Access {
+// signersBeyondList returns the keys that have more rights on some machine than the member list gives them.
+func signersBeyondList(v *teamdir.View, machines []teamdir.Machine, reports map[string]wire.MachineSigners) []Access {
 	found := map[wire.ReportedSigner]Access{}
-	listed := v.List.Keys()
+	listed := v.MemberList.Keys()
 	names := v.NamesByFingerprint()
 	for _, m := range machines {
 		for _, s := range reports[m.ID].Signers {
@@ -170,10 +170,10 @@ func unlistedSigners(v *teamdir.View, machines []teamdir.Machine, reports map[st
 			end := reports[m.ID].ValidUntilByKey[s.Fingerprint]
 			a, seen := found[s]
 			if !seen {
-				a = Access{Name: names[s.Fingerprint], Role: "signer", Key: s.Fingerprint, May: "run anything", Until: end}
+				a = Access{HolderName: names[s.Fingerprint], Role: "signer", KeyFingerprint: s.Fingerprint, MayDo: "run anything", Until: end}
 			}
 			if s.Kind == wire.SignerLimited {
-				a.May = "what the machine allows"
+				a.MayDo = "what the machine allows"
 			}
 
 			a.Until = laterExpiry(a.Until, end)
@@ -183,7 +183,7 @@ func unlistedSigners(v *teamdir.View, machines []teamdir.Machine, reports map[st
 	}
 
 	return slices.SortedFunc(maps.Values(found), func(a, b Access) int {
-		return cmp.Or(cmp.Compare(a.Key, b.Key), nameset.CompareNatural(a.Machines[0], b.Machines[0]))
+		return cmp.Or(cmp.Compare(a.KeyFingerprint, b.KeyFingerprint), nameset.CompareNatural(a.Machines[0], b.Machines[0]))
 	})
 }
 
@@ -195,30 +195,30 @@ func isWidened(listed, reported wire.SignerKind) bool {
 
 // laterExpiry returns the later of two expiry times. The zero time means "never expires".
 func laterExpiry(a, b wire.Time) wire.Time {
-	if timeGain(a.Time, b.Time) == "" {
+	if expiryGain(a.Time, b.Time) == "" {
 		return a
 	}
 	return b
 }
 
-// unlistedAtPlane returns the access at the plane that is outside the member list: login keys that belong to no member,
+// unlistedPlaneAccess returns the access at the plane that is outside the member list: login keys that belong to no member,
 // open invitations, and unexpired tokens.
-func unlistedAtPlane(v *teamdir.View, r AccessRecords, now time.Time) (all []Access) {
+func unlistedPlaneAccess(v *teamdir.View, r AccessRecords, now time.Time) (all []Access) {
 	for _, p := range r.Persons.Persons {
 		for _, key := range p.Keys {
 			if holder, _ := v.KeyHolder(key.Fingerprint); holder == nil && !p.Locked {
-				all = append(all, Access{Name: p.Name, Role: "person", Key: key.Fingerprint, May: "log in", Person: p.Name, PlaneRole: p.Role})
+				all = append(all, Access{HolderName: p.Name, Role: "person", KeyFingerprint: key.Fingerprint, MayDo: "log in", PlanePerson: p.Name, PlaneRole: p.Role})
 			}
 		}
 	}
 
 	for _, i := range r.Persons.Invitations {
-		all = append(all, Access{Name: i.Name, Role: "person", May: "use an invitation", Until: i.ExpiresAt, Person: i.Name, PlaneRole: i.Role})
+		all = append(all, Access{HolderName: i.Name, Role: "person", MayDo: "use an invitation", Until: i.ExpiresAt, PlanePerson: i.Name, PlaneRole: i.Role})
 	}
 
 	for _, t := range r.Tokens {
 		if now.Before(t.ExpiresAt.Time) {
-			all = append(all, Access{Name: "token:" + t.Name, Role: "token", May: strings.Join(t.Scopes, ", "), Until: t.ExpiresAt, Person: t.Owner})
+			all = append(all, Access{HolderName: "token:" + t.Name, Role: "token", MayDo: strings.Join(t.Scopes, ", "), Until: t.ExpiresAt, PlanePerson: t.Owner})
 		}
 	}
 
@@ -230,7 +230,7 @@ func ExpiringKeys(v *teamdir.View, now time.Time) (expiring []KeyExpiry) {
 	if v == nil {
 		return nil
 	}
-	for _, key := range v.List.Keys() {
+	for _, key := range v.MemberList.Keys() {
 		if left := key.ExpiresAt().Sub(now); left > 0 && left <= wire.JobExpiryNotice {
 			expiring = append(expiring, ExpiryOf(v, key))
 		}
@@ -241,12 +241,12 @@ func ExpiringKeys(v *teamdir.View, now time.Time) (expiring []KeyExpiry) {
 
 // KeyExpiry says when a member's key expires.
 type KeyExpiry struct {
-	Name  string    `json:"name"`
-	Key   string    `json:"key"` // a fingerprint
-	Until wire.Time `json:"until"`
-	// OneOfSeveral is true if the member has another key with a different expiry, so that a command to extend this key
+	MemberName     string    `json:"name"`
+	KeyFingerprint string    `json:"key"` // a fingerprint
+	Until          wire.Time `json:"until"`
+	// OtherKeyExpiryDiffers is true if the member has another key with a different expiry, so that a command to extend this key
 	// must name it.
-	OneOfSeveral bool `json:"-"`
+	OtherKeyExpiryDiffers bool `json:"-"`
 }
 
 // ExpiryOf describes when a key in the member list expires. The key must have an expiry time.
@@ -254,14 +254,14 @@ func ExpiryOf(v *teamdir.View, key teamlist.Key) KeyExpiry {
 	differs := func(other teamlist.Key) bool {
 		return other.Comment == key.Comment && !other.ExpiresAt().Equal(key.ExpiresAt())
 	}
-	return KeyExpiry{key.Comment, key.Fingerprint, key.Limits.ValidUntil, slices.ContainsFunc(v.List.Keys(), differs)}
+	return KeyExpiry{key.Comment, key.Fingerprint, key.Limits.ValidUntil, slices.ContainsFunc(v.MemberList.Keys(), differs)}
 }
 
 // ExtendCommand returns the shell command that extends the key's validity until the given day.
 func (k KeyExpiry) ExtendCommand(day time.Time) string {
-	words := []string{"fleet", "team", "add", k.Name, "--until", day.Format(time.DateOnly)}
-	if k.OneOfSeveral {
-		words = append(words, "--key", k.Key)
+	words := []string{"fleet", "team", "add", k.MemberName, "--until", day.Format(time.DateOnly)}
+	if k.OtherKeyExpiryDiffers {
+		words = append(words, "--key", k.KeyFingerprint)
 	}
 	return printable.ShellCommand(words...) + " && fleet team sync"
 }

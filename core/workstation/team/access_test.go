@@ -18,7 +18,7 @@ func TestAccessOfKeysAndLogins(t *testing.T) {
 	records.SignersByMachine = map[string]wire.MachineSigners{"m": reportWith("dana", "stu")}
 	var got []string
 	for _, a := range ListAccess(office(), []teamdir.Machine{{ID: "m"}}, records, time.Now()) {
-		got = append(got, strings.TrimSpace(a.Name+" "+a.Role+" "+a.PlaneRole))
+		got = append(got, strings.TrimSpace(a.HolderName+" "+a.Role+" "+a.PlaneRole))
 	}
 	want := []string{"dana administrator owner", "dana member", "mo member", "mo limited", "stu limited", "stu signer", "zed person member"}
 	if !slices.Equal(got, want) {
@@ -35,12 +35,12 @@ func TestMachinesOfKey(t *testing.T) {
 	}{
 		"a member": {nil, Access{Everywhere: true}},
 		"a viewer": {&wire.SignerLimits{ViewOnly: true}, Access{Everywhere: true}},
-		"a fetch":  {&wire.SignerLimits{FetchDirs: []string{"/srv"}}, Access{Everywhere: true, OlderAgents: []string{"b"}}},
+		"a fetch":  {&wire.SignerLimits{FetchDirs: []string{"/srv"}}, Access{Everywhere: true, OlderAgentMachines: []string{"b"}}},
 		"a selector": {&wire.SignerLimits{OnMachineTags: []string{wire.MachineTagFromAudience("a")}, SourceSelector: "site=moor"},
-			Access{Machines: []string{"a"}, Selector: "site=moor", Lacking: []string{"b"}}},
+			Access{Machines: []string{"a"}, Selector: "site=moor", MatchesLackingAccess: []string{"b"}}},
 	} {
 		var got Access
-		got.addMachines(wire.Signer{Limits: test.limits}, machines, map[string]string{"b": "b"})
+		got.setMachineScope(wire.Signer{Limits: test.limits}, machines, map[string]string{"b": "b"})
 		if !reflect.DeepEqual(got, test.want) {
 			t.Errorf("%s: got %+v", name, got)
 		}
@@ -59,7 +59,7 @@ func TestUnlistedSignerEndsWithItsLastMachine(t *testing.T) {
 
 	for _, test := range []struct{ a, b, want wire.Time }{{early, late, late}, {late, early, late}, {never, late, never}, {late, never, never}} {
 		reports := map[string]wire.MachineSigners{"a": until(test.a), "b": until(test.b)}
-		got := unlistedSigners(office(), []teamdir.Machine{{ID: "a"}, {ID: "b"}}, reports)
+		got := signersBeyondList(office(), []teamdir.Machine{{ID: "a"}, {ID: "b"}}, reports)
 		if len(got) != 1 || got[0].Until != test.want {
 			t.Errorf("%v and %v: got %+v", test.a, test.b, got)
 		}
@@ -83,17 +83,17 @@ func TestExpiringKeys(t *testing.T) {
 		key := signerOf(word)
 		key.OrdersOnly = true
 		key.Limits = &wire.SignerLimits{ValidUntil: wire.Time{Time: now.AddDate(0, 0, days)}}
-		return teamdir.KeyLine(key, word)
+		return teamdir.FormatKeyLine(key, word)
 	}
 
 	v := &teamdir.View{}
-	v.List.Members = []teamlist.Member{
+	v.MemberList.Members = []teamlist.Member{
 		{Name: "ana", Keys: []string{endsIn("ended", -1), endsIn("soon", 5), endsIn("later", 50)}},
 		{Name: "ben", Keys: []string{endsIn("ben", 2)}},
 	}
 
 	got := ExpiringKeys(v, now)
-	if len(got) != 2 || got[0].OneOfSeveral || got[1].Key != fp("soon") || !got[1].OneOfSeveral {
+	if len(got) != 2 || got[0].OtherKeyExpiryDiffers || got[1].KeyFingerprint != fp("soon") || !got[1].OtherKeyExpiryDiffers {
 		t.Errorf("got %+v", got)
 	}
 }

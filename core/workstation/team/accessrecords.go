@@ -14,7 +14,7 @@ import (
 // ReadAccessRecords fetches the plane's users and tokens, and the machines' signers. On an error, it also returns the parts
 // that it could read.
 func ReadAccessRecords(ctx context.Context, client *planeclient.Client, machines []teamdir.Machine) (r AccessRecords, err error) {
-	if r.OldAgentNames, err = AgentsWithout(ctx, client, wire.FeatureAccess); err != nil {
+	if r.OldAgentNamesByID, err = MachinesLackingFeature(ctx, client, wire.FeatureAccess); err != nil {
 		return r, err
 	}
 
@@ -28,11 +28,11 @@ func ReadAccessRecords(ctx context.Context, client *planeclient.Client, machines
 	signers, signersErr := client.ReportedSigners(ctx, ids)
 	persons, personsErr := client.Persons(ctx)
 	tokens, tokensErr := client.Tokens(ctx)
-	return AccessRecords{persons, tokens.Tokens, signers, r.OldAgentNames}, cmp.Or(signersErr, personsErr, tokensErr)
+	return AccessRecords{persons, tokens.Tokens, signers, r.OldAgentNamesByID}, cmp.Or(signersErr, personsErr, tokensErr)
 }
 
-// AgentsWithout returns the names of the machines whose agents lack a feature, by ID.
-func AgentsWithout(ctx context.Context, client *planeclient.Client, feature string) (map[string]string, error) {
+// MachinesLackingFeature returns the names of the machines whose agents lack a feature, by ID.
+func MachinesLackingFeature(ctx context.Context, client *planeclient.Client, feature string) (map[string]string, error) {
 	names := map[string]string{}
 	_, err := client.EachMachine(ctx, wire.MachineFilter{}, func(m wire.Machine, _ int) error {
 		if m.Presence != wire.Never && !slices.Contains(m.Agent.FeatureAnswers, feature) {

@@ -13,28 +13,28 @@ import (
 
 // Addition describes a fleet team add: it adds a new member, or gives an existing member more keys or a different role.
 type Addition struct {
-	Name     string
-	Admin    bool
-	AdminSet bool // whether to apply Admin; if false, the role is unchanged
+	MemberName string
+	Admin      bool
+	AdminSet   bool // whether to apply Admin; if false, the role is unchanged
 }
 
 // NextList returns the member list with the addition applied and these keys added.
 func (a Addition) NextList(v *teamdir.View, keys []wire.Signer) (teamdir.List, error) {
-	list := v.List.Clone()
-	if list.Member(a.Name) == nil {
+	list := v.MemberList.Clone()
+	if list.Member(a.MemberName) == nil {
 		if len(keys) == 0 {
-			return list, errNoMember(a.Name)
+			return list, errNoMember(a.MemberName)
 		}
-		list.Members = append(list.Members, teamlist.Member{Name: a.Name})
+		list.Members = append(list.Members, teamlist.Member{Name: a.MemberName})
 	}
 
-	member := list.Member(a.Name)
+	member := list.Member(a.MemberName)
 	if a.AdminSet {
 		member.Admin = a.Admin
 	}
 
 	for _, key := range keys {
-		if holder, _ := v.KeyHolder(key.Fingerprint); holder != nil && holder.Name != a.Name {
+		if holder, _ := v.KeyHolder(key.Fingerprint); holder != nil && holder.Name != a.MemberName {
 			return list, fault.New(fault.Refused, wire.CodeConflict, "the key %s belongs to %s", key.Fingerprint, holder.Name)
 		}
 		if list.IsFormerKey(key.Fingerprint) && !slices.Contains(list.ReturnedKeys, key.Fingerprint) {
@@ -42,7 +42,7 @@ func (a Addition) NextList(v *teamdir.View, keys []wire.Signer) (teamdir.List, e
 		}
 
 		list.FormerKeys = slices.DeleteFunc(list.FormerKeys, func(f teamlist.FormerKey) bool { return f.Fingerprint == key.Fingerprint })
-		line := teamdir.KeyLine(key, a.Name)
+		line := teamdir.FormatKeyLine(key, a.MemberName)
 		if i := slices.IndexFunc(member.Keys, matchesKeyLine(key.Fingerprint)); i >= 0 {
 			member.Keys[i] = line
 		} else {
@@ -57,16 +57,16 @@ func (a Addition) NextList(v *teamdir.View, keys []wire.Signer) (teamdir.List, e
 // or all of the member's keys if none is named. A key that is already in the member list can be named by its
 // fingerprint alone. A new key copies the limits of the member's other keys.
 func (a Addition) WithCurrentLimits(roster *teamlist.Roster, named []wire.Signer) (keys []wire.Signer, _ error) {
-	listed := ListedKeys(roster, a.Name)
+	listed := ListedKeys(roster, a.MemberName)
 	if len(listed) == 0 {
-		return nil, errNoMember(a.Name)
+		return nil, errNoMember(a.MemberName)
 	}
 
 	rightsDiffer := slices.ContainsFunc(listed, func(key teamlist.Key) bool { return !key.SameRights(listed[0].Signer) })
 	listKeys := remedy.Inspect("to list the keys", "team", "status")
 	if len(named) == 0 {
 		if rightsDiffer {
-			return nil, fault.Usagef("--key is required because the keys of %s have different permissions", a.Name).WithSteps(listKeys)
+			return nil, fault.Usagef("--key is required because the keys of %s have different permissions", a.MemberName).WithSteps(listKeys)
 		}
 		for _, key := range listed {
 			keys = append(keys, key.Signer)
@@ -81,9 +81,9 @@ func (a Addition) WithCurrentLimits(roster *teamlist.Roster, named []wire.Signer
 		case isListed:
 			key = present.Signer
 		case key.PublicKey == "":
-			return nil, fault.Usagef("the member list has no key %s for %s", key.Fingerprint, a.Name).WithSteps(listKeys)
+			return nil, fault.Usagef("the member list has no key %s for %s", key.Fingerprint, a.MemberName).WithSteps(listKeys)
 		case rightsDiffer:
-			return nil, fault.Usagef("the keys of %s have different permissions, so fleet cannot tell which to copy to the new key", a.Name).
+			return nil, fault.Usagef("the keys of %s have different permissions, so fleet cannot tell which to copy to the new key", a.MemberName).
 				WithSteps(remedy.Fix("omit --keep-limits and specify all of the new key's limits"), listKeys)
 		default:
 			key.OrdersOnly = listed[0].OrdersOnly
@@ -96,12 +96,12 @@ func (a Addition) WithCurrentLimits(roster *teamlist.Roster, named []wire.Signer
 	return keys, nil
 }
 
-// warnAtPercent is how full, in percent of a size limit, a team must be before CheckSize warns.
+// warnAtPercent is how full, in percent of a size limit, a team must be before CheckListSize warns.
 const warnAtPercent = 75
 
-// CheckSize returns a warning if the next member list brings the team close to a size limit, and an error if it exceeds
+// CheckListSize returns a warning if the next member list brings the team close to a size limit, and an error if it exceeds
 // one. A list that grants nothing new always passes, so that keys can be removed from a full team.
-func CheckSize(size teamlist.Size, was, next *teamlist.Roster) (warning string, err error) {
+func CheckListSize(size teamlist.Size, was, next *teamlist.Roster) (warning string, err error) {
 	if size.PercentOfNearestLimit() < warnAtPercent || next.GrantsNoMoreThan(was) {
 		return "", nil
 	}

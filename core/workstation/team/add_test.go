@@ -35,7 +35,7 @@ func TestSizeLimitsOnlyListsThatGiveRights(t *testing.T) { // R49
 		"a narrowed member": {past, withMo, withLimitedMo, false, ""},
 		"a removed member":  {past, withMo, alone, false, ""},
 	} {
-		warning, err := CheckSize(test.size, test.was, test.next)
+		warning, err := CheckListSize(test.size, test.was, test.next)
 		if (warning != "") != test.warns || fault.CodeOf(err) != test.code {
 			t.Errorf("%s: got %q and %v", name, warning, err)
 		}
@@ -52,7 +52,7 @@ func TestAdditionOfKey(t *testing.T) { // R46
 		"a former key":         {"ira", "", 3, 2},
 		"another member's key": {"stu", wire.CodeConflict, 2, 1},
 	} {
-		list, err := Addition{Name: "mo"}.NextList(office(), []wire.Signer{signerOf(test.key)})
+		list, err := Addition{MemberName: "mo"}.NextList(office(), []wire.Signer{signerOf(test.key)})
 		if fault.CodeOf(err) != test.code || len(list.Member("mo").Keys) != test.keys || len(list.ReturnedKeys) != test.returned {
 			t.Errorf("%s: got %+v and %v", name, list, err)
 		}
@@ -76,7 +76,7 @@ func TestKeysWhoseLimitsAreKept(t *testing.T) { // R46
 		"a line with limits":        {"stu", []wire.Signer{narrowed}, ""},
 		"a misspelled member":       {"sut", []wire.Signer{signerOf("laptop")}, ""},
 	} {
-		keys, err := Addition{Name: test.member}.WithCurrentLimits(&office().List.Roster, test.named)
+		keys, err := Addition{MemberName: test.member}.WithCurrentLimits(&office().MemberList.Roster, test.named)
 		if (err != nil) != (test.want == "") {
 			t.Errorf("%s: got %v", name, err)
 		} else if err == nil && (keys[0].PublicKey != signerOf(test.want).PublicKey || !keys[0].HasAllowlist()) {

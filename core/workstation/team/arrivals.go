@@ -12,7 +12,7 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// arrivalsFile stores a teamdir.Arrivals. It is protected by the same lock as acceptedFile.
+// arrivalsFile stores a teamdir.AcceptanceLog. It is protected by the same lock as acceptedFile.
 const arrivalsFile = "chain-arrivals.json"
 
 // damagedSuffix is appended to the name of an arrivalsFile that could not be read.
@@ -21,11 +21,11 @@ const damagedSuffix = ".damaged"
 // readArrivals returns the record of when this workstation accepted each file in "a". If there is no record yet, it
 // starts one that dates every file to when "a" was stored. It renames a damaged record and starts again rather than
 // failing, because the user may urgently need to remove a stolen key.
-func readArrivals(state string, a *teamdir.Accepted) (*teamdir.Arrivals, error) {
-	arrivals := new(teamdir.Arrivals)
+func readArrivals(state string, a *teamdir.AcceptedState) (*teamdir.AcceptanceLog, error) {
+	arrivals := new(teamdir.AcceptanceLog)
 	path := filepath.Join(state, arrivalsFile)
 	if durable.ReadJSON(path, arrivals) != nil {
-		arrivals = new(teamdir.Arrivals)
+		arrivals = new(teamdir.AcceptanceLog)
 		if err := durable.Rename(path, path+damagedSuffix); err != nil {
 			return nil, err
 		}
@@ -41,32 +41,32 @@ func readArrivals(state string, a *teamdir.Accepted) (*teamdir.Arrivals, error) 
 	}
 
 	arrivals.Record(a, a, stored.ModTime())
-	return arrivals, writeState(state, arrivalsFile, arrivals)
+	return arrivals, writeStateFile(state, arrivalsFile, arrivals)
 }
 
 // recordArrivals records which files change between "was" and "next". Call it before storing "next", because "was" may
 // hold the only copy of the replaced files.
-func recordArrivals(state string, was, next *teamdir.Accepted) error {
+func recordArrivals(state string, was, next *teamdir.AcceptedState) error {
 	arrivals, err := readArrivals(state, was)
 	if err != nil || !arrivals.Record(was, next, time.Now()) {
 		return err
 	}
-	return writeState(state, arrivalsFile, arrivals)
+	return writeStateFile(state, arrivalsFile, arrivals)
 }
 
-// StateAt returns the team's state as this workstation had accepted it at t. It does not accept any new files from the
+// AcceptedStateAt returns the team's state as this workstation had accepted it at t. It does not accept any new files from the
 // directory.
-func StateAt(dirs localstate.Dirs, v *teamdir.View, t time.Time) (*teamdir.Accepted, error) {
+func AcceptedStateAt(dirs localstate.Dirs, v *teamdir.View, t time.Time) (*teamdir.AcceptedState, error) {
 	if !v.Mode().HasChain() {
 		return nil, errSinceWithoutChain()
 	}
 
-	state, err := dirs.TeamStateDir(v.List.Team)
+	state, err := dirs.TeamStateDir(v.MemberList.TeamID)
 	if err != nil {
 		return nil, err
 	}
 
-	present := &teamdir.Accepted{}
+	present := &teamdir.AcceptedState{}
 	if err := durable.ReadJSON(filepath.Join(state, localstate.ChainPrefix+acceptedFile), present); err != nil {
 		return nil, err
 	}

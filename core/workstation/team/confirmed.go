@@ -10,8 +10,8 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// UnexplainedKey is a signer that is not in the team, or has more rights than the team gives it.
-type UnexplainedKey struct {
+// UnexplainedSigner is a signer that is not in the team, or has more rights than the team gives it.
+type UnexplainedSigner struct {
 	Fingerprint string   `json:"fingerprint"`
 	Machines    []string `json:"machines"`
 }
@@ -19,10 +19,10 @@ type UnexplainedKey struct {
 // signerAudit checks whether removed keys are really gone, by comparing the machines' signed reports with the team's
 // member lists (R49).
 type signerAudit struct {
-	inForce          *teamlist.Membership           // nil if it is unclear which member list is current
-	machineNames     map[string]string              // by ID
-	audienceKeys     map[string]string              // order.AudienceKey strings by ID, only for machines without the latest member list
-	reportsByMachine map[string]wire.MachineSigners // by ID; Team is nil unless the machine has signed it
+	listsInForce         *teamlist.Membership           // nil if it is unclear which member list is current
+	machineNamesByID     map[string]string              // by ID
+	outdatedAudienceKeys map[string]string              // order.AudienceKey strings by ID, only for machines without the latest member list
+	reportsByMachine     map[string]wire.MachineSigners // by ID; Team is nil unless the machine has signed it
 }
 
 // listRemoves reports whether the member list with this digest is in the team's chain and contains the given removal.
@@ -38,39 +38,39 @@ func listRemoves(inForce *teamlist.Membership, digest string, former teamlist.Fo
 	return list != nil && slices.ContainsFunc(list.FormerKeys, isIt)
 }
 
-// unconfirmedRemoval returns the machines that still accept a removed key, or have not proved that they dropped it.
-func (c signerAudit) unconfirmedRemoval(former teamlist.FormerKey) FormerKey {
-	key := FormerKey{Person: former.MemberName, Fingerprint: former.Fingerprint, Still: []string{}, Maybe: []string{}}
+// removalStatus returns the machines that still accept a removed key, or have not proved that they dropped it.
+func (c signerAudit) removalStatus(former teamlist.FormerKey) LingeringKey {
+	key := LingeringKey{Person: former.MemberName, Fingerprint: former.Fingerprint, StillAcceptedBy: []string{}, MaybeAcceptedBy: []string{}}
 	isKey := func(s wire.ReportedSigner) bool { return s.Fingerprint == former.Fingerprint }
 	rights := sync.OnceValue(func() []wire.Signer { return c.pastRights(former.Fingerprint) })
-	for id, name := range c.machineNames {
+	for id, name := range c.machineNamesByID {
 		report := c.reportsByMachine[id]
 		isTrustworthy := c.isReliableReport(report)
-		hasRemoval := isTrustworthy && listRemoves(c.inForce, report.TeamReport.MemberListDigest, former)
+		hasRemoval := isTrustworthy && listRemoves(c.listsInForce, report.TeamReport.MemberListDigest, former)
 		switch {
 		case slices.ContainsFunc(report.Signers, isKey):
-			key.Still = append(key.Still, name)
+			key.StillAcceptedBy = append(key.StillAcceptedBy, name)
 		case !isTrustworthy: // the report may omit the key
-			key.Maybe = append(key.Maybe, name)
+			key.MaybeAcceptedBy = append(key.MaybeAcceptedBy, name)
 		case !hasRemoval: // an earlier list could still give the machine the key
-			if !neverHadAccess(rights(), c.audienceKeys[id], report) {
-				key.Maybe = append(key.Maybe, name)
+			if !neverHadAccess(rights(), c.outdatedAudienceKeys[id], report) {
+				key.MaybeAcceptedBy = append(key.MaybeAcceptedBy, name)
 			}
-		case slices.Contains(c.inForce.CurrentList.KeptOutsideKeys, former.Fingerprint): // an administrator lets it stay in authorized_keys
+		case slices.Contains(c.listsInForce.CurrentList.KeptOutsideKeys, former.Fingerprint): // an administrator lets it stay in authorized_keys
 		case slices.Contains(report.TeamReport.FormerKeyLogins, former.Fingerprint):
-			key.Logins = append(key.Logins, name)
+			key.MachinesWithLogins = append(key.MachinesWithLogins, name)
 		}
 	}
 
-	slices.Sort(key.Still)
-	slices.Sort(key.Maybe)
-	slices.Sort(key.Logins)
+	slices.Sort(key.StillAcceptedBy)
+	slices.Sort(key.MaybeAcceptedBy)
+	slices.Sort(key.MachinesWithLogins)
 	return key
 }
 
 // pastRights returns a key's rights in every member list that ever contained it.
 func (c signerAudit) pastRights(fingerprint string) (rights []wire.Signer) {
-	for _, list := range c.inForce.Lists() {
+	for _, list := range c.listsInForce.Lists() {
 		if key, found := teamlist.FindKey(list.Keys(), fingerprint); found {
 			rights = append(rights, key.Signer)
 		}
@@ -81,7 +81,7 @@ func (c signerAudit) pastRights(fingerprint string) (rights []wire.Signer) {
 // isReliableReport reports whether a machine's report can be relied on: it lists all signers, the machine signed it, and it
 // names a member list that this workstation knows.
 func (c signerAudit) isReliableReport(report wire.MachineSigners) bool {
-	return c.inForce != nil && !report.Incomplete && report.TeamReport != nil && c.inForce.HasList(teamlist.Digest(report.TeamReport.MemberListDigest))
+	return c.listsInForce != nil && !report.Incomplete && report.TeamReport != nil && c.listsInForce.HasList(teamlist.Digest(report.TeamReport.MemberListDigest))
 }
 
 // neverHadAccess reports whether a removed key never had access to a machine, for example because --on excluded that
@@ -104,15 +104,15 @@ func neverHadAccess(rights []wire.Signer, address string, report wire.MachineSig
 
 // unexplainedKeys returns the machines' signers that the member list does not account for. A removed member may have added
 // them to keep access. It returns nothing if the team has never removed a key.
-func (c signerAudit) unexplainedKeys() (keys []UnexplainedKey) {
-	if c.inForce == nil || len(c.inForce.CurrentList.FormerKeys) == 0 {
+func (c signerAudit) unexplainedKeys() (keys []UnexplainedSigner) {
+	if c.listsInForce == nil || len(c.listsInForce.CurrentList.FormerKeys) == 0 {
 		return nil
 	}
 
 	machines := map[string][]string{}
-	for id, name := range c.machineNames {
+	for id, name := range c.machineNamesByID {
 		for _, s := range c.reportsByMachine[id].Signers {
-			if !c.explainsSigner(s) {
+			if !c.listAccountsFor(s) {
 				machines[s.Fingerprint] = append(machines[s.Fingerprint], name)
 			}
 		}
@@ -120,18 +120,18 @@ func (c signerAudit) unexplainedKeys() (keys []UnexplainedKey) {
 
 	for _, fingerprint := range slices.Sorted(maps.Keys(machines)) {
 		slices.Sort(machines[fingerprint])
-		keys = append(keys, UnexplainedKey{fingerprint, machines[fingerprint]})
+		keys = append(keys, UnexplainedSigner{fingerprint, machines[fingerprint]})
 	}
 
 	return keys
 }
 
-// explainsSigner reports whether the member list accounts for one of a machine's signers.
-func (c signerAudit) explainsSigner(signer wire.ReportedSigner) bool {
-	head := c.inForce.CurrentList
-	key, isListed := teamlist.FindKey(c.inForce.Keys, signer.Fingerprint)
+// listAccountsFor reports whether the member list accounts for one of a machine's signers.
+func (c signerAudit) listAccountsFor(signer wire.ReportedSigner) bool {
+	head := c.listsInForce.CurrentList
+	key, isListed := teamlist.FindKey(c.listsInForce.Keys, signer.Fingerprint)
 	switch {
-	case head.IsFormerKey(signer.Fingerprint): // unconfirmedRemoval already reports removed keys
+	case head.IsFormerKey(signer.Fingerprint): // removalStatus already reports removed keys
 		return true
 	case slices.Contains(head.KeptOutsideKeys, signer.Fingerprint): // an administrator let the key stay, with fleet team sync --keep
 		return true
@@ -141,8 +141,8 @@ func (c signerAudit) explainsSigner(signer wire.ReportedSigner) bool {
 
 // machinesWithUnknownList returns the machines that report a member list that this workstation does not know.
 func (c signerAudit) machinesWithUnknownList() (machines []string) {
-	for id, name := range c.machineNames {
-		if team := c.reportsByMachine[id].TeamReport; team != nil && c.inForce != nil && !c.inForce.HasList(teamlist.Digest(team.MemberListDigest)) {
+	for id, name := range c.machineNamesByID {
+		if team := c.reportsByMachine[id].TeamReport; team != nil && c.listsInForce != nil && !c.listsInForce.HasList(teamlist.Digest(team.MemberListDigest)) {
 			machines = append(machines, name)
 		}
 	}
@@ -152,21 +152,21 @@ func (c signerAudit) machinesWithUnknownList() (machines []string) {
 
 // machinesAcceptingKey returns the machines that still accept a removed key or might, for a team without a chain. Such
 // machines do not report which member list they have, so it trusts any complete report that is newer than the removal.
-func machinesAcceptingKey(former teamlist.FormerKey, names map[string]string, reports map[string]wire.MachineSigners, now time.Time) FormerKey {
-	key := FormerKey{Person: former.MemberName, Fingerprint: former.Fingerprint, Still: []string{}, Maybe: []string{}}
+func machinesAcceptingKey(former teamlist.FormerKey, names map[string]string, reports map[string]wire.MachineSigners, now time.Time) LingeringKey {
+	key := LingeringKey{Person: former.MemberName, Fingerprint: former.Fingerprint, StillAcceptedBy: []string{}, MaybeAcceptedBy: []string{}}
 	isKey := func(signer wire.ReportedSigner) bool { return signer.Fingerprint == former.Fingerprint }
 	for id, name := range names {
 		report := reports[id]
 		isFromAfterRemoval := report.CheckInAgeS != nil && *report.CheckInAgeS <= now.Sub(former.RemovedAt).Seconds()
 		switch {
 		case slices.ContainsFunc(report.Signers, isKey):
-			key.Still = append(key.Still, name)
+			key.StillAcceptedBy = append(key.StillAcceptedBy, name)
 		case report.Incomplete, !isFromAfterRemoval:
-			key.Maybe = append(key.Maybe, name)
+			key.MaybeAcceptedBy = append(key.MaybeAcceptedBy, name)
 		}
 	}
 
-	slices.Sort(key.Still)
-	slices.Sort(key.Maybe)
+	slices.Sort(key.StillAcceptedBy)
+	slices.Sort(key.MaybeAcceptedBy)
 	return key
 }

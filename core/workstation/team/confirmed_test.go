@@ -93,7 +93,7 @@ func TestMachineConfirmsRemoval(t *testing.T) { // R49
 
 	inForce := chainOf(t,
 		teamlist.Roster{
-			Members:    []teamlist.Member{{Name: "viewer", Keys: []string{teamdir.KeyLine(viewer, "viewer")}}},
+			Members:    []teamlist.Member{{Name: "viewer", Keys: []string{teamdir.FormatKeyLine(viewer, "viewer")}}},
 			FormerKeys: []teamlist.FormerKey{former("ira", 1), former("kept", 2)},
 		},
 		teamlist.Roster{FormerKeys: []teamlist.FormerKey{former("ira", 2), former("kept", 2), former("viewer", 2)}, KeptOutsideKeys: []string{fp("kept")}})
@@ -115,7 +115,7 @@ func TestMachineConfirmsRemoval(t *testing.T) { // R49
 		"viewer, incomplete report":   {"viewer", before, "incomplete", "maybe"},
 		"this computer has no lists":  {"viewer", after, "no lists", "maybe"},
 	} {
-		c := signerAudit{inForce: inForce, machineNames: map[string]string{"m": "m"}}
+		c := signerAudit{listsInForce: inForce, machineNamesByID: map[string]string{"m": "m"}}
 		var report wire.MachineSigners
 		if test.list != "" {
 			report.TeamReport = &wire.TeamReport{MemberListDigest: test.list}
@@ -129,12 +129,12 @@ func TestMachineConfirmsRemoval(t *testing.T) { // R49
 		case "login":
 			report.TeamReport.FormerKeyLogins = []string{fp(test.key)}
 		case "no lists":
-			c.inForce = nil
+			c.listsInForce = nil
 		}
 
 		c.reportsByMachine = map[string]wire.MachineSigners{"m": report}
-		key := c.unconfirmedRemoval(former(test.key, 2))
-		got := strings.Repeat("still", len(key.Still)) + strings.Repeat("maybe", len(key.Maybe)) + strings.Repeat("login", len(key.Logins))
+		key := c.removalStatus(former(test.key, 2))
+		got := strings.Repeat("still", len(key.StillAcceptedBy)) + strings.Repeat("maybe", len(key.MaybeAcceptedBy)) + strings.Repeat("login", len(key.MachinesWithLogins))
 		if got != test.want || (c.machinesWithUnknownList() != nil) != (test.list == "other") {
 			t.Errorf("%s: got %q, and %q on another side", name, got, c.machinesWithUnknownList())
 		}
@@ -142,7 +142,7 @@ func TestMachineConfirmsRemoval(t *testing.T) { // R49
 }
 
 func TestUnexplainedSigners(t *testing.T) { // R49
-	inForce := chainOf(t, office().List.Roster)
+	inForce := chainOf(t, office().MemberList.Roster)
 	for name, test := range map[string]struct {
 		inForce *teamlist.Membership
 		signer  string
@@ -156,7 +156,7 @@ func TestUnexplainedSigners(t *testing.T) { // R49
 		"before the first removal":      {chainOf(t, teamlist.Roster{}), "zed", 0},
 		"without lists":                 {nil, "zed", 0},
 	} {
-		c := signerAudit{inForce: test.inForce, machineNames: map[string]string{"m": "m"}, reportsByMachine: map[string]wire.MachineSigners{"m": reportWith(test.signer)}}
+		c := signerAudit{listsInForce: test.inForce, machineNamesByID: map[string]string{"m": "m"}, reportsByMachine: map[string]wire.MachineSigners{"m": reportWith(test.signer)}}
 		if got := c.unexplainedKeys(); len(got) != test.want {
 			t.Errorf("%s: got %+v", name, got)
 		}

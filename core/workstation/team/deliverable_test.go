@@ -26,7 +26,7 @@ func TestMachinesGetOnlyRemovalsBeforeTheDepot(t *testing.T) { // R49
 		"an addition, then a removal": {[]teamlist.Roster{with(mo, laptop), with(laptop)}, 3},
 	} {
 		inForce := chainOf(t, append([]teamlist.Roster{with(mo)}, test.unstored...)...)
-		outbox := outboxIn(t.TempDir())
+		outbox := outboxInStateDir(t.TempDir())
 		for _, list := range inForce.Lists()[1:] {
 			sum := sha256.Sum256(list.File)
 			if err := outbox.Add(fmt.Sprintf("members/%04d-%x", list.VersionNumber, sum[:6]), list.File); err != nil {
@@ -34,7 +34,7 @@ func TestMachinesGetOnlyRemovalsBeforeTheDepot(t *testing.T) { // R49
 			}
 		}
 
-		got := outbox.DeliverableLists(inForce)
+		got := outbox.ListsSafeForMachines(inForce)
 		if got.CurrentList.VersionNumber != test.want || len(got.UpdateSince("").Lists) != int(test.want) {
 			t.Errorf("%s: machines get list %d", name, got.CurrentList.VersionNumber)
 		}

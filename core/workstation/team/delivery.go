@@ -12,25 +12,25 @@ import (
 
 // Size limits, in bytes, for member lists that are sent inside an order.
 const (
-	maxOrderListBytes = 240 << 10 // leaves space for a second copy, because an order also carries the lists outside its signed text
-	maxOrderPinBytes  = 400 << 10
-	// OrderStepBytes is how many bytes of member lists fit in an order that carries nothing else.
-	OrderStepBytes = wire.MaxSealedOrder - 64<<10
+	maxOrderListBytes    = 240 << 10 // leaves space for a second copy, because an order also carries the lists outside its signed text
+	maxPinnedUpdateBytes = 400 << 10
+	// MaxListOnlyOrderBytes is how many bytes of member lists fit in an order that carries nothing else.
+	MaxListOnlyOrderBytes = wire.MaxSealedOrder - 64<<10
 )
 
 // ListDelivery splits a team's member lists into messages that are small enough to send to a machine or the depot (R49).
 type ListDelivery struct {
-	List    signerfile.TeamList  // the complete form, for a recipient that has no member list yet
-	InForce *teamlist.Membership // nil for a team without a chain
+	FullList  signerfile.TeamList  // the complete form, for a recipient that has no member list yet
+	ListChain *teamlist.Membership // nil for a team without a chain
 }
 
 // ExceedsOneMessage reports whether the chain of member lists is too long for one message.
 func (d ListDelivery) ExceedsOneMessage() bool {
-	return d.InForce != nil && !d.InForce.FitsInSignerFile()
+	return d.ListChain != nil && !d.ListChain.FitsInSignerFile()
 }
 
 func (d ListDelivery) encodeUpdate(u teamlist.Update) []byte {
-	list := d.List
+	list := d.FullList
 	list.ChainUpdateText = u.Format()
 	return list.Format()
 }
@@ -39,40 +39,40 @@ func (d ListDelivery) encodeUpdate(u teamlist.Update) []byte {
 // one. They must be sent in order.
 func (d ListDelivery) UpdateMessages(known teamlist.Digest) (texts [][]byte) {
 	if !d.ExceedsOneMessage() {
-		return [][]byte{d.List.Format()}
+		return [][]byte{d.FullList.Format()}
 	}
-	for _, u := range d.InForce.UpdatesToSend(known) {
+	for _, u := range d.ListChain.UpdatesToSend(known) {
 		texts = append(texts, d.encodeUpdate(u))
 	}
 	return texts
 }
 
-// OrderText returns the member list to embed in an order, for a machine that may not have any list yet. If the whole
+// InitialOrderText returns the member list to embed in an order, for a machine that may not have any list yet. If the whole
 // chain does not fit, it returns a shortened form. "takesSteps" says whether the agent is new enough to start from the
 // current list without the full chain.
-func (d ListDelivery) OrderText(takesSteps bool) []byte {
+func (d ListDelivery) InitialOrderText(takesSteps bool) []byte {
 	if d.FitsOrder() {
-		return d.List.Format()
+		return d.FullList.Format()
 	}
-	if text := d.encodeUpdate(d.InForce.SnapshotUpdate(0)); takesSteps && len(text) <= maxOrderPinBytes {
+	if text := d.encodeUpdate(d.ListChain.SnapshotUpdate(0)); takesSteps && len(text) <= maxPinnedUpdateBytes {
 		return text
 	}
-	return d.encodeUpdate(d.InForce.UpdateSince(d.InForce.CurrentList.Digest)) // just the current list's digest; batch.attachMemberLists attaches the missing lists
+	return d.encodeUpdate(d.ListChain.UpdateSince(d.ListChain.CurrentList.Digest)) // just the current list's digest; batch.attachMemberLists attaches the missing lists
 }
 
 // FitsOrder reports whether the whole chain of member lists fits in an order.
 func (d ListDelivery) FitsOrder() bool {
-	return d.InForce == nil || len(d.List.Format()) <= maxOrderListBytes
+	return d.ListChain == nil || len(d.FullList.Format()) <= maxOrderListBytes
 }
 
-// OrderTextFrom returns the update to embed in an order for a machine that has the member list "known". If the missing
+// OrderUpdateSince returns the update to embed in an order for a machine that has the member list "known". If the missing
 // lists do not fit, "needsSteps" is true and the text only names the current list. The caller must then send the
 // missing lists first, in separate orders.
-func (d ListDelivery) OrderTextFrom(known teamlist.Digest) (text []byte, needsSteps bool) {
-	if text := d.encodeUpdate(d.InForce.UpdateSince(known)); len(text) <= maxOrderListBytes {
+func (d ListDelivery) OrderUpdateSince(known teamlist.Digest) (text []byte, needsSteps bool) {
+	if text := d.encodeUpdate(d.ListChain.UpdateSince(known)); len(text) <= maxOrderListBytes {
 		return text, false
 	}
-	return d.encodeUpdate(d.InForce.UpdateSince(d.InForce.CurrentList.Digest)), true
+	return d.encodeUpdate(d.ListChain.UpdateSince(d.ListChain.CurrentList.Digest)), true
 }
 
 // DescribeSignerChanges describes how sending a member list would change a machine's signers, judging by the machine's last

@@ -25,7 +25,7 @@ import (
 type mirror struct {
 	teamdir.Mirror
 	depot.BuiltIn
-	location depot.Location
+	depotLocation depot.Location
 }
 
 // openMirror prepares to sync a team's directory with the depot, but does not connect yet. If deps has no plane,
@@ -36,35 +36,35 @@ func openMirror(deps Deps, team, dir string, at depot.Location) (*mirror, error)
 		return nil, err
 	}
 
-	m := &mirror{Mirror: teamdir.Mirror{Dir: dir, LedgerPath: filepath.Join(state, localstate.TeamLedgerFile), Outbox: outboxIn(state)}}
+	m := &mirror{Mirror: teamdir.Mirror{Dir: dir, LedgerPath: filepath.Join(state, localstate.TeamLedgerFile), Outbox: outboxInStateDir(state)}}
 	m.PrivateKeys = func() ([]*depot.AgeKey, error) {
 		if deps.Plane == nil {
-			return directoryKeys(deps.Dirs, nil)
+			return localDecryptionKeys(deps.Dirs, nil)
 		}
-		return directoryKeys(deps.Dirs, deps.Plane.Team())
+		return localDecryptionKeys(deps.Dirs, deps.Plane.Team())
 	}
 
 	if m.InvitationKey, err = deps.Dirs.InvitationKey(team); err != nil {
 		return nil, err
 	}
-	if m.Pass, err = deps.Dirs.TeamPass(team, deps.signerFor(wire.NamespacePass)); err != nil {
+	if m.Pass, err = deps.Dirs.TeamDepotPass(team, deps.signFunc(wire.NamespacePass)); err != nil {
 		return nil, err
 	}
 
-	m.location = at
+	m.depotLocation = at
 	m.Client = deps.DepotClient(at)
 	m.Remote = m.BuiltIn
 	return m, nil
 }
 
-func (deps Deps) signerFor(namespace string) func(message []byte) ([]byte, error) {
+func (deps Deps) signFunc(namespace string) func(message []byte) ([]byte, error) {
 	return func(message []byte) ([]byte, error) {
-		defer deps.Key.Close()
-		return deps.Key.Sign(message, namespace)
+		defer deps.SigningKey.Close()
+		return deps.SigningKey.Sign(message, namespace)
 	}
 }
 
-func outboxIn(state string) teamdir.Outbox {
+func outboxInStateDir(state string) teamdir.Outbox {
 	return teamdir.Outbox(filepath.Join(state, localstate.TeamOutboxDir))
 }
 
@@ -73,17 +73,17 @@ func CountPendingUploads(dirs localstate.Dirs, v *teamdir.View) int {
 	if !v.Mode().InDepot() {
 		return 0
 	}
-	state, err := dirs.TeamStateDir(v.List.Team)
+	state, err := dirs.TeamStateDir(v.MemberList.TeamID)
 	if err != nil {
 		return 0 // the workstation cannot have written any
 	}
-	return outboxIn(state).Len()
+	return outboxInStateDir(state).Len()
 }
 
 // IsListPendingUpload reports whether this workstation wrote a member list and has not uploaded it to the depot yet.
 func IsListPendingUpload(dirs localstate.Dirs, list *teamlist.SignedList) bool {
 	state, err := dirs.TeamStateDir(list.TeamID)
-	return err == nil && outboxIn(state).HasList(list)
+	return err == nil && outboxInStateDir(state).HasList(list)
 }
 
 // SyncDirectory syncs the team's directory with the depot in both directions. It does nothing for a team that uses git. It
@@ -96,7 +96,7 @@ func SyncDirectory(ctx context.Context, deps Deps) error {
 
 	at := v.Settings.Depot.Location()
 	// If the user just ran fleet depot use, sync with the new depot, because the old one may no longer exist.
-	if chosen, _ := deps.Dirs.Depot(); chosen != nil && chosen.Bucket == "" && deps.Plane.Changes().Has(localstate.DepotChange) {
+	if chosen, _ := deps.Dirs.ChosenDepot(); chosen != nil && chosen.Bucket == "" && deps.Plane.TeamChangeQueue().Has(localstate.DepotChange) {
 		at = *chosen
 	}
 
@@ -108,15 +108,15 @@ func SyncDirectory(ctx context.Context, deps Deps) error {
 	return err
 }
 
-// ResyncDirectory is like SyncDirectory, but compares every file instead of only the new ones. It repairs a depot that has lost
+// SyncAllFiles is like SyncDirectory, but compares every file instead of only the new ones. It repairs a depot that has lost
 // files.
-func ResyncDirectory(ctx context.Context, deps Deps) error {
+func SyncAllFiles(ctx context.Context, deps Deps) error {
 	if !deps.Plane.Membership().SyncsThroughDepot() {
 		return nil
 	}
 
 	v := deps.Plane.Team()
-	m, err := openMirror(deps, v.List.Team, v.Dir, v.Settings.Depot.Location())
+	m, err := openMirror(deps, v.MemberList.TeamID, v.Dir, v.Settings.Depot.Location())
 	if err != nil {
 		return err
 	}
@@ -151,7 +151,7 @@ func SyncDirectoryAt(ctx context.Context, deps Deps, at depot.Location) error {
 // content changed.
 func syncOnce(ctx context.Context, deps Deps, at depot.Location) (again bool, err error) {
 	v := deps.Plane.Team()
-	m, err := openMirror(deps, v.List.Team, v.Dir, at)
+	m, err := openMirror(deps, v.MemberList.TeamID, v.Dir, at)
 	if err != nil {
 		return false, err
 	}
@@ -162,7 +162,7 @@ func syncOnce(ctx context.Context, deps Deps, at depot.Location) (again bool, er
 	}
 
 	earlierPass := m.Pass.Token.Digest()
-	current, err := m.IsCurrent(ctx, v)
+	current, err := m.IsInSync(ctx, v)
 	if current {
 		m.reconcileKeyBackup(ctx, deps)
 		return false, nil
@@ -183,7 +183,7 @@ func syncOnce(ctx context.Context, deps Deps, at depot.Location) (again bool, er
 	defer editor.Close()
 
 	if lacksLists {
-		if sendErr := m.sendLists(ctx, editor); sendErr == nil || depot.HasStatus(err, depot.StatusNoTeam) {
+		if sendErr := m.sendMissingLists(ctx, editor); sendErr == nil || depot.HasStatus(err, depot.StatusNoTeam) {
 			return true, sendErr
 		}
 		return false, err
@@ -195,12 +195,12 @@ func syncOnce(ctx context.Context, deps Deps, at depot.Location) (again bool, er
 		return true, m.Pass.SaveToken(secret.Text{}) // the stored pass may be a limited key's, so discard it and retry
 	}
 
-	again, storeErr := m.upload(ctx, editor)
+	again, storeErr := m.mergeAndUpload(ctx, editor)
 	if err = cmp.Or(err, storeErr); again || err != nil {
 		return again, err
 	}
 
-	if strays := len(m.UnsentFiles(editor.Accepted)); strays > 0 {
+	if strays := len(m.UnsentUnqueuedFiles(editor.Accepted)); strays > 0 {
 		deps.Notef("fleet: the depot is missing %s in %s; whoever signed them can upload them with: fleet team save --all",
 			phrase.CountWithNoun(strays, "file", "files"), v.Dir)
 	}
@@ -215,18 +215,18 @@ func (m *mirror) lacksDirectoryKey(deps Deps) bool {
 	if m.InvitationKey != nil || localstate.Exists(m.LedgerPath) || m.Outbox.Len() > 0 {
 		return false
 	}
-	computer, err := deps.Dirs.DepotKey()
+	computer, err := deps.Dirs.LoadOrCreateDepotKey()
 	return err == nil && !slices.Contains(deps.Plane.Team().WorkstationAgeKeys(), computer.PublicKey())
 }
 
-// upload uploads this workstation's changes after a fetch, if the depot allows it to upload. It reports whether the
+// mergeAndUpload uploads this workstation's changes after a fetch, if the depot allows it to upload. It reports whether the
 // depot's content has changed, through this upload or a colleague's, so that the caller must fetch again.
-func (m *mirror) upload(ctx context.Context, editor *Editor) (changed bool, err error) {
+func (m *mirror) mergeAndUpload(ctx context.Context, editor *Editor) (changed bool, err error) {
 	if !m.MayUpload() {
 		return false, nil
 	}
 
-	if race := m.FindLostRace(editor.Accepted, time.Now().UTC().Truncate(time.Millisecond)); race != nil {
+	if race := m.FindConcurrentListEdit(editor.Accepted, time.Now().UTC().Truncate(time.Millisecond)); race != nil {
 		if err := editor.mergeRacedList(ctx, race); err != nil {
 			return false, err
 		}
@@ -237,15 +237,15 @@ func (m *mirror) upload(ctx context.Context, editor *Editor) (changed bool, err 
 	}
 
 	if editor.checkListUnambiguous() == nil && editor.Accepted.Chain.ListsToSend.HasList(m.DepotListDigest()) {
-		if err := editor.shareKeys(ctx, m.InvitedTeamKeys(editor.Accepted)); err != nil {
+		if err := editor.addAndShareKeys(ctx, m.TeamKeysFromInvitation(editor.Accepted)); err != nil {
 			return false, err
 		}
 	}
 
 	changed, err = m.Upload(ctx, editor.Accepted)
 	switch {
-	case errors.Is(err, teamdir.ErrFarBehind):
-		return true, m.sendLists(ctx, editor)
+	case errors.Is(err, teamdir.ErrDepotFarBehind):
+		return true, m.sendMissingLists(ctx, editor)
 	case depot.HasStatus(err, http.StatusConflict): // a colleague uploaded first, so fetch and retry
 		return true, nil
 	}
@@ -266,14 +266,14 @@ func (m *mirror) adoptLateChanges(ctx context.Context, editor *Editor) error {
 // queueOwnUnsentFiles queues for upload the files that the user signed but that never reached the depot, for example because
 // the team still used git at the time.
 func (m *mirror) queueOwnUnsentFiles(ctx context.Context, deps Deps) error {
-	editor, err := Edit(ctx, deps)
+	editor, err := OpenSigningEditor(ctx, deps)
 	if err != nil {
 		return err
 	}
 	defer editor.Close()
 
-	for name, f := range m.UnsentFiles(editor.Accepted) {
-		if signer, _ := f.VerifySignature(); signer != editor.fingerprint {
+	for name, f := range m.UnsentUnqueuedFiles(editor.Accepted) {
+		if signer, _ := f.VerifySignature(); signer != editor.signerFingerprint {
 			continue
 		}
 		if err := m.Outbox.Add(name, f); err != nil {
@@ -284,9 +284,9 @@ func (m *mirror) queueOwnUnsentFiles(ctx context.Context, deps Deps) error {
 	return nil
 }
 
-// sendLists sends the member lists to a depot that is new or many lists behind. The depot must already accept the
+// sendMissingLists sends the member lists to a depot that is new or many lists behind. The depot must already accept the
 // user's key.
-func (m *mirror) sendLists(ctx context.Context, editor *Editor) error {
+func (m *mirror) sendMissingLists(ctx context.Context, editor *Editor) error {
 	own, err := m.UploadableLists(editor.Accepted)
 	if err != nil {
 		return err
@@ -300,12 +300,12 @@ func (m *mirror) sendLists(ctx context.Context, editor *Editor) error {
 	atDepot := teamlist.Digest(state.ListDigest)
 	isUnknown := atDepot != "" && !own.HasList(atDepot)
 	if isUnknown || atDepot == own.CurrentList.Digest {
-		return teamdir.ErrOtherList
+		return teamdir.ErrUnacceptedDepotList
 	}
 
-	delivery := ListDelivery{List: own.TeamListWithUpdate(own.InitialUpdate()), InForce: own}
+	delivery := ListDelivery{FullList: own.TeamListWithUpdate(own.InitialUpdate()), ListChain: own}
 	for _, text := range delivery.UpdateMessages(atDepot) {
-		if err := m.SendMemberList(ctx, text, editor.deps.signerFor(wire.NamespaceDepotTeam)); err != nil {
+		if err := m.SendMemberList(ctx, text, editor.deps.signFunc(wire.NamespaceDepotTeam)); err != nil {
 			return err
 		}
 	}
@@ -313,9 +313,9 @@ func (m *mirror) sendLists(ctx context.Context, editor *Editor) error {
 	return nil
 }
 
-// shareKeys encrypts the team's private keys for the member workstations that do not have them yet. "further" holds
+// addAndShareKeys encrypts the team's private keys for the member workstations that do not have them yet. "further" holds
 // keys that this workstation just obtained from an invitation or a key backup.
-func (t *Editor) shareKeys(ctx context.Context, further []*depot.AgeKey) error {
+func (t *Editor) addAndShareKeys(ctx context.Context, further []*depot.AgeKey) error {
 	for _, private := range further {
 		if !slices.ContainsFunc(t.TeamKeys, func(known *depot.AgeKey) bool { return known.PublicKey() == private.PublicKey() }) {
 			t.TeamKeys = append(t.TeamKeys, private)
@@ -330,7 +330,7 @@ func (t *Editor) shareKeys(ctx context.Context, further []*depot.AgeKey) error {
 
 // mergeRacedList merges this workstation's new member list with one that a colleague uploaded first. Machines may already
 // have either list, and accept only its descendants, so the merged list names both as parents.
-func (t *Editor) mergeRacedList(ctx context.Context, race *teamdir.ListRace) error {
+func (t *Editor) mergeRacedList(ctx context.Context, race *teamdir.ConcurrentListEdit) error {
 	colleague := t.Accepted.View.SignerName(race.Theirs.SignerFingerprint)
 	if len(race.ContestedMembers) > 0 {
 		return fault.New(fault.Refused, CodeForked, "%s changed the member list at the same time, and both changes affect %s",
@@ -338,11 +338,11 @@ func (t *Editor) mergeRacedList(ctx context.Context, race *teamdir.ListRace) err
 			WithSteps(remedy.Fix("to review and merge both changes, run", "team", "merge"))
 	}
 
-	if err := t.findSigningMember(); err != nil {
+	if err := t.loadSigningMember(); err != nil {
 		return err
 	}
 
-	replaced, err := t.Writer.Merge([]*teamlist.SignedList{race.Ours, race.Theirs}, race.Merged)
+	replaced, err := t.Writer.WriteMergedList([]*teamlist.SignedList{race.Ours, race.Theirs}, race.MergedRoster)
 	if err != nil {
 		return wrapListError(err)
 	}
@@ -366,17 +366,17 @@ func wrapSyncError(err error) error {
 				remedy.Remove("if the team rejected it, remove its file, and run this before you join again", "team", "forget").
 					Destroying("this workstation's record of the team"),
 			)
-	case errors.Is(err, teamdir.ErrOtherList):
+	case errors.Is(err, teamdir.ErrUnacceptedDepotList):
 		return fault.New(fault.Refused, "team_list_older", "%w", err).WithSteps(remedy.Fix("an administrator can fetch and merge it with", "team", "merge"))
 	}
 
 	return localstate.WrapDepotError(err)
 }
 
-// carrierFor decides whether git or the depot will distribute a team's directory. It picks git if the user asked for
+// chooseCarrier decides whether git or the depot will distribute a team's directory. It picks git if the user asked for
 // it, or if "at" is nil, a bucket or too old. A built-in depot that is merely unreachable is still chosen, and gets the
 // files later.
-func carrierFor(ctx context.Context, deps Deps, at *depot.Location) teamlist.Carrier {
+func chooseCarrier(ctx context.Context, deps Deps, at *depot.Location) teamlist.Carrier {
 	if deps.PrefersGit || at == nil || at.Bucket != "" {
 		return teamlist.CarrierGit
 	}

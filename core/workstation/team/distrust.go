@@ -11,9 +11,9 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// distrust carries out fleet team rm --distrust. It shows the user which of the stolen keys' changes will be kept and
+// confirmAndDistrust carries out fleet team rm --distrust. It shows the user which of the stolen keys' changes will be kept and
 // which discarded, calls "agree", and then writes the new member list.
-func (r *Removal) distrust(ctx context.Context, editor *Editor, roster teamlist.Roster, agree func() error) error {
+func (r *Removal) confirmAndDistrust(ctx context.Context, editor *Editor, roster teamlist.Roster, agree func() error) error {
 	plan, err := r.planDistrust(editor, roster)
 	if err != nil {
 		return err
@@ -32,16 +32,16 @@ func (r *Removal) distrust(ctx context.Context, editor *Editor, roster teamlist.
 		kept = append(kept, fmt.Sprintf("list %d: %s", list.Next.VersionNumber, strings.Join(describeKeyChanges(&list.Previous.Roster, &list.Next.Roster), "; ")))
 	}
 
-	dropped, adopted := plan.Dropped, plan.Adopted
-	if deps.FollowUps != nil {
+	dropped, adopted := plan.DroppedDescriptions, plan.AdoptedDescriptions
+	if deps.FollowUpPrinter != nil {
 		dropped = teamdir.FoldMachineLines(dropped)
 		adopted = teamdir.FoldMachineLines(adopted)
 	}
 
-	printSection(deps, "The next member list makes these changes:", describeKeyChanges(&editor.Accepted.View.List.Roster, &plan.Roster))
+	printSection(deps, "The next member list makes these changes:", describeKeyChanges(&editor.Accepted.View.MemberList.Roster, &plan.NextRoster))
 	printSection(deps, "These changes made with the keys will be discarded:", dropped)
 	printSection(deps, "These changes made with the keys will be kept, and you vouch for them:", append(kept, adopted...))
-	choice.explain(deps)
+	choice.printExplanation(deps)
 	if err := agree(); err != nil {
 		return err
 	}
@@ -51,7 +51,7 @@ func (r *Removal) distrust(ctx context.Context, editor *Editor, roster teamlist.
 		return wrapListError(err)
 	}
 
-	if err := choice.apply(deps); err != nil {
+	if err := choice.queueDepotSwitch(deps); err != nil {
 		return err
 	}
 	if err := editor.acceptWrittenList(ctx, replaced, false); err != nil {
@@ -67,21 +67,21 @@ func (r *Removal) distrust(ctx context.Context, editor *Editor, roster teamlist.
 func (r *Removal) warnAboutImages(s Printer, images []teamdir.Image) {
 	named := map[string]bool{}
 	for _, image := range images {
-		if image.By == r.Name && !image.Retired && !named[image.Name] {
+		if image.MadeBy == r.MemberName && !image.Retired && !named[image.Name] {
 			named[image.Name] = true
 			s.Notef("%s built the image %s; if the image file was still on a stolen workstation, run: fleet image retire %s",
-				r.Name, image.Name, printable.ShellCommand(image.Name))
+				r.MemberName, image.Name, printable.ShellCommand(image.Name))
 		}
 	}
 }
 
 func (r *Removal) planDistrust(editor *Editor, roster teamlist.Roster) (*teamdir.DistrustPlan, error) {
 	a := editor.Accepted
-	if r.Since.IsZero() {
+	if r.StolenAt.IsZero() {
 		return a.PlanDistrust(roster), nil
 	}
 
-	state, err := editor.deps.Dirs.TeamStateDir(a.View.List.Team)
+	state, err := editor.deps.Dirs.TeamStateDir(a.View.MemberList.TeamID)
 	if err != nil {
 		return nil, err
 	}
@@ -91,7 +91,7 @@ func (r *Removal) planDistrust(editor *Editor, roster teamlist.Roster) (*teamdir
 		return nil, err
 	}
 
-	plan, err := a.PlanDistrustSince(roster, arrivals, r.Since, time.Now().UTC().Truncate(time.Millisecond))
+	plan, err := a.PlanDistrustSince(roster, arrivals, r.StolenAt, time.Now().UTC().Truncate(time.Millisecond))
 	return plan, wrapSinceError(err)
 }
 
@@ -105,21 +105,21 @@ func printSection(s Printer, heading string, lines []string) {
 	}
 }
 
-// RepeatRemovals re-signs the machine deletions, image retirements and label removals that were made by someone who has
+// SignLapsedRemovals re-signs the machine deletions, image retirements and label removals that were made by someone who has
 // since left the team, so that every workstation applies them. An attacker may have made them, so it prints them first
 // and signs only if confirm returns true.
-func RepeatRemovals(ctx context.Context, deps Deps, confirm func() (bool, error)) error {
-	if v := deps.Plane.Team(); !v.Mode().HasChain() || len(v.Problems) == 0 || v.Behind || v.Chain.Withheld {
+func SignLapsedRemovals(ctx context.Context, deps Deps, confirm func() (bool, error)) error {
+	if v := deps.Plane.Team(); !v.Mode().HasChain() || len(v.Problems) == 0 || v.CheckoutBehind || v.Chain.ListWithheld {
 		return nil
 	}
 
-	editor, err := Edit(ctx, deps)
+	editor, err := OpenSigningEditor(ctx, deps)
 	if err != nil {
 		return err
 	}
 	defer editor.Close()
 
-	removals := editor.Accepted.LapsedRemovals()
+	removals := editor.Accepted.DescribeLapsedRemovals()
 	if len(removals) == 0 {
 		return nil
 	}
@@ -129,7 +129,7 @@ func RepeatRemovals(ctx context.Context, deps Deps, confirm func() (bool, error)
 		return err
 	}
 
-	return editor.rereadAfterWrite(ctx, editor.RepeatRemovals())
+	return editor.rereadAfterWrite(ctx, editor.SignLapsedRemovals())
 }
 
 // distrustUnchained carries out fleet team rm --distrust for a team whose member lists form no chain.
@@ -144,9 +144,9 @@ func (t *Editor) distrustUnchained(ctx context.Context, list teamdir.List) error
 		return wrapListError(err)
 	}
 
-	if replaced.SettingsAffected {
-		choice.explain(t.deps)
-		if err := choice.apply(t.deps); err != nil {
+	if replaced.SettingsSignerRevoked {
+		choice.printExplanation(t.deps)
+		if err := choice.queueDepotSwitch(t.deps); err != nil {
 			return err
 		}
 	}

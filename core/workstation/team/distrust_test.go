@@ -42,30 +42,30 @@ func unchainedSession(t *testing.T, member seededKey) Deps {
 }
 
 func TestDistrustWithoutChainDropsLinksAndDepotOfKey(t *testing.T) { // R46
-	settings := teamdir.Settings{Plane: "https://p.example", Pin: "system", Depot: &teamdir.Depot{URL: "https://depot.example"}}
-	link := &teamdir.Link{Host: "web.example", Account: "ops", DataDir: "/d", RuntimeDir: "/r", Scope: "user", Manager: "systemd"}
+	settings := teamdir.Settings{PlaneURL: "https://p.example", PlaneCAPin: "system", Depot: &teamdir.Depot{URL: "https://depot.example"}}
+	link := &teamdir.Link{Host: "web.example", Account: "ops", DataDir: "/d", RuntimeDir: "/r", ServiceScope: "user", ServiceManager: "systemd"}
 	for _, distrust := range []bool{false, true} {
 		member := newSeededKey(2)
 		deps := unchainedSession(t, member)
 		asMember := deps
-		asMember.Key = member
-		editor, err := Edit(t.Context(), asMember)
+		asMember.SigningKey = member
+		editor, err := OpenSigningEditor(t.Context(), asMember)
 		must(t, err)
 		_, err = editor.WriteChanges(settings, []teamdir.Machine{{ID: wire.NewMachineID(), Name: "web", Link: link}})
 		must(t, editor.rereadAfterWrite(t.Context(), err))
 		editor.Close()
 
-		must(t, (&Removal{Name: "mo", Distrust: distrust}).RemoveFromList(t.Context(), deps, nil))
-		machines, err := deps.Dirs.TeamMachines(deps.Plane.Team())
+		must(t, (&Removal{MemberName: "mo", Distrust: distrust}).RemoveFromList(t.Context(), deps, nil))
+		machines, err := deps.Dirs.AcceptedTeamMachines(deps.Plane.Team())
 		must(t, err)
-		if deps.Plane.Team().List.Member("mo") != nil {
+		if deps.Plane.Team().MemberList.Member("mo") != nil {
 			t.Errorf("distrust %t: mo is still a member", distrust)
 		}
 		if len(machines) != 1 || (machines[0].Link == nil) != distrust {
 			t.Errorf("distrust %t: got machines %+v", distrust, machines)
 		}
 		for _, change := range []localstate.TeamChange{localstate.DepotChange, {Kind: localstate.ChangePlane}} {
-			if got := deps.Plane.Changes().Has(change); got != distrust {
+			if got := deps.Plane.TeamChangeQueue().Has(change); got != distrust {
 				t.Errorf("distrust %t: %s change queued: %t", distrust, change.Kind, got)
 			}
 		}
@@ -75,10 +75,10 @@ func TestDistrustWithoutChainDropsLinksAndDepotOfKey(t *testing.T) { // R46
 func TestOnlyAdministratorAddsOwnKeyToUnchainedList(t *testing.T) { // R46
 	member := newSeededKey(2)
 	deps := unchainedSession(t, member)
-	for name, key := range map[string]SigningKey{"dana": deps.Key, "mo": member} {
-		deps.Key = key
+	for name, key := range map[string]SigningKey{"dana": deps.SigningKey, "mo": member} {
+		deps.SigningKey = key
 		must(t, AddOwnKey(t.Context(), deps, signerOf(name)))
-		if _, added := deps.Plane.Team().KeyHolder(fp(name)); added == nil || (added.AddedWith == "") != (name == "dana") {
+		if _, added := deps.Plane.Team().KeyHolder(fp(name)); added == nil || (added.AddedWithFingerprint == "") != (name == "dana") {
 			t.Errorf("%s: got key %+v", name, added)
 		}
 	}

@@ -43,8 +43,8 @@ type depotChoice struct {
 }
 
 func (t *Editor) chooseTrustedDepot() (choice depotChoice, _ error) {
-	state, stateErr := t.deps.Dirs.TeamStateDir(t.Accepted.View.List.Team)
-	own, ownErr := t.deps.Dirs.Depot()
+	state, stateErr := t.deps.Dirs.TeamStateDir(t.Accepted.View.MemberList.TeamID)
+	own, ownErr := t.deps.Dirs.ChosenDepot()
 	if err := cmp.Or(stateErr, ownErr); err != nil {
 		return choice, err
 	}
@@ -55,7 +55,7 @@ func (t *Editor) chooseTrustedDepot() (choice depotChoice, _ error) {
 	if own != nil && !t.mayBelongToOtherPlane(*own) {
 		facts.userChoice = *own
 	} else if !localstate.Exists(joinedFile) { // this workstation joined with an older fleet, which did not write the file
-		facts.atJoin, choice.oldestStateAt = t.earliestDepot(state)
+		facts.atJoin, choice.oldestStateAt = t.oldestRememberedDepot(state)
 	}
 
 	choice.before = facts.current
@@ -76,9 +76,9 @@ func depotOf(v *teamdir.View) depot.Location {
 	return v.Settings.Depot.Location()
 }
 
-// earliestDepot returns the team's depot in the oldest state that this workstation remembers (see teamdir.Arrivals),
+// oldestRememberedDepot returns the team's depot in the oldest state that this workstation remembers (see teamdir.AcceptanceLog),
 // and the time of that state. It returns zero values if that history is unusable.
-func (t *Editor) earliestDepot(state string) (none depot.Location, since time.Time) {
+func (t *Editor) oldestRememberedDepot(state string) (none depot.Location, since time.Time) {
 	arrivals, err := readArrivals(state, t.Accepted)
 	if err != nil {
 		return none, since
@@ -89,15 +89,15 @@ func (t *Editor) earliestDepot(state string) (none depot.Location, since time.Ti
 		return none, since
 	}
 
-	earliest, err := StateAt(t.deps.Dirs, &t.Accepted.View, arrivals.Since)
+	earliest, err := AcceptedStateAt(t.deps.Dirs, &t.Accepted.View, arrivals.RecordedSince)
 	if err != nil {
 		return none, since
 	}
 
-	return depotOf(&earliest.View), arrivals.Since
+	return depotOf(&earliest.View), arrivals.RecordedSince
 }
 
-func (c depotChoice) explain(out Printer) {
+func (c depotChoice) printExplanation(out Printer) {
 	switch {
 	case c == depotChoice{}:
 		return
@@ -130,9 +130,9 @@ func useDepotCommand(at depot.Location) string {
 	return printable.ShellCommand(words...)
 }
 
-// apply switches to the chosen depot, as fleet depot use would. The change is only queued here, and is signed for the
+// queueDepotSwitch switches to the chosen depot, as fleet depot use would. The change is only queued here, and is signed for the
 // team when the command finishes.
-func (c depotChoice) apply(deps Deps) error {
+func (c depotChoice) queueDepotSwitch(deps Deps) error {
 	if c.after == c.before {
 		return nil
 	}
@@ -141,5 +141,5 @@ func (c depotChoice) apply(deps Deps) error {
 			return err
 		}
 	}
-	return deps.Plane.Changes().Queue(localstate.DepotChange)
+	return deps.Plane.TeamChangeQueue().Queue(localstate.DepotChange)
 }

@@ -25,7 +25,7 @@
 // roleOf gives each key one role. Machines and the depot enforce the same rights with package teamlist.
 //
 //	role           key                               orders         signs entries,       signs         login at the
-//	                                                                gets the team's key  member lists  plane (planeLoginOf)
+//	                                                                gets the team's key  member lists  plane (planeRoleAndKeys)
 //	viewer         has --view                        none           no                   no            limited
 //	limited        has another limit                 within limits  no                   no            limited
 //	member         has no limit                      all            yes                  no            operator
@@ -39,11 +39,11 @@
 // RightsChange.Gains compares a member's keys before and after a change. Each row is checked separately.
 //
 //	before            after                                   gain
-//	only listed work  no --allow, --allow-script or similar   GainAnything
-//	only listed work  another command, script, release, ...   GainWork
+//	only listed work  no --allow, --allow-script or similar   GainRunAnything
+//	only listed work  another command, script, release, ...   GainNewWork
 //	no patches        --allow-patches                         GainPatches
-//	--on              no --on, or another machine             GainAllMachines, GainMachines
-//	--until           no --until, or a later date             GainNoExpiry, GainTime
+//	--on              no --on, or another machine             GainAllMachines, GainMoreMachines
+//	--until           no --until, or a later date             GainNoExpiry, GainLaterExpiry
 //	any limit         no limit                                GainMember
 //	no --admin        --admin                                 GainAdmin
 //

@@ -21,41 +21,41 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// draft is a working copy of the team's entries, to which Save applies this workstation's pending changes. Each change
+// draft is a working copy of the team's entries, to which SavePendingChanges applies this workstation's pending changes. Each change
 // touches only its own part of an entry. For example, renaming a machine does not also publish the user's personal link
 // to it.
 type draft struct {
-	deps      Deps
-	hostKeys  *hostkey.Store
-	plane     *localstate.Plane
-	linksByID map[string]localstate.Link
-	settings  teamdir.Settings
-	machines  map[string]*teamdir.Machine
-	// New names by machine ID. A user chose those in userNames. Those in unconfirmedNames came from the machine or the plane, so
+	deps         Deps
+	hostKeys     *hostkey.Store
+	plane        *localstate.Plane
+	linksByID    map[string]localstate.Link
+	settings     teamdir.Settings
+	machinesByID map[string]*teamdir.Machine
+	// New names by machine ID. A user chose those in userChosenNames. Those in unconfirmedNames came from the machine or the plane, so
 	// they are marked as unconfirmed.
-	userNames, unconfirmedNames map[string]string
-	isNameConfirmed             map[string]bool // by machine ID; the user has just set or confirmed the name
+	userChosenNames, unconfirmedNames map[string]string
+	nameJustConfirmed                 map[string]bool // by machine ID; the user has just set or confirmed the name
 }
 
-func newDraft(deps Deps, accepted *teamdir.Accepted) (*draft, error) {
+func newDraft(deps Deps, accepted *teamdir.AcceptedState) (*draft, error) {
 	state, err := deps.Dirs.State()
 	if err != nil {
 		return nil, err
 	}
 
 	links, err := linksByID(deps.Plane)
-	d := &draft{deps: deps, hostKeys: hostkey.OpenStore(state), plane: deps.Plane, linksByID: links, machines: map[string]*teamdir.Machine{}}
-	d.isNameConfirmed = map[string]bool{}
-	d.userNames = map[string]string{}
+	d := &draft{deps: deps, hostKeys: hostkey.OpenStore(state), plane: deps.Plane, linksByID: links, machinesByID: map[string]*teamdir.Machine{}}
+	d.nameJustConfirmed = map[string]bool{}
+	d.userChosenNames = map[string]string{}
 	d.unconfirmedNames = map[string]string{}
 	if accepted.Settings != nil {
 		d.settings = accepted.Settings.Value
 	}
 
 	for _, m := range accepted.AllMachines() {
-		m.Pins = slices.Clone(m.Pins)
+		m.HostKeyPins = slices.Clone(m.HostKeyPins)
 		m.Labels = maps.Clone(m.Labels)
-		d.machines[m.ID] = &m
+		d.machinesByID[m.ID] = &m
 	}
 
 	return d, err
@@ -64,25 +64,25 @@ func newDraft(deps Deps, accepted *teamdir.Accepted) (*draft, error) {
 func (d *draft) apply(ctx context.Context, change localstate.TeamChange) error {
 	switch change.Kind {
 	case localstate.ChangePlane:
-		return d.setPlane(ctx)
+		return d.copyLocalPlane(ctx)
 	case localstate.ChangeDepot:
-		return d.setDepot()
+		return d.copyChosenDepot()
 	case localstate.ChangeLogins:
-		d.settings.AuthorizedKeys = change.On
+		d.settings.SyncAuthorizedKeys = change.On
 		return nil
 	case localstate.ChangePin:
-		return d.setPin(change.Subject)
+		return d.copyHostKeyPin(change.Subject)
 	}
 
 	id := change.Subject
-	if d.machines[id] == nil {
-		d.machines[id] = &teamdir.Machine{ID: id}
+	if d.machinesByID[id] == nil {
+		d.machinesByID[id] = &teamdir.Machine{ID: id}
 	}
 
-	m := d.machines[id]
+	m := d.machinesByID[id]
 	if change.Kind == localstate.ChangeDeleted || m.Deleted { // a deletion is final, because the plane never reuses an ID
 		if change.Kind == localstate.ChangeLabel {
-			setLabel(m, change)
+			applyLabelChange(m, change)
 		}
 		*m = m.AsDeleted()
 		return nil
@@ -96,68 +96,68 @@ func (d *draft) apply(ctx context.Context, change localstate.TeamChange) error {
 	link, linked := d.linksByID[id]
 	switch change.Kind {
 	case localstate.ChangeName:
-		d.userNames[id] = change.Name
-		d.isNameConfirmed[id] = true
+		d.userChosenNames[id] = change.NameOrLabelKey
+		d.nameJustConfirmed[id] = true
 	case localstate.ChangeAudienceKey:
 		m.AudienceKey = cmp.Or(audienceKey.Value, m.AudienceKey)
 		d.proposeName(m, link, audienceKey)
 	case localstate.ChangeKey:
-		m.Key, err = d.plane.MachineKeys().SigningKey(id)
+		m.SigningKey, err = d.plane.MachineKeys().SigningKey(id)
 	case localstate.ChangeJoin:
 		m.JoinAudienceKey = change.Value
-		m.JoinKey = change.Key
+		m.JoinSigningKey = change.JoinSigningKey
 	case localstate.ChangeLabel:
-		setLabel(m, change)
+		applyLabelChange(m, change)
 	case localstate.ChangeLink:
 		m.AudienceKey = cmp.Or(m.AudienceKey, audienceKey.Value)
 		d.proposeName(m, link, audienceKey)
 		if linked {
-			err = d.setLink(ctx, m, link)
+			err = d.copyLinkAndPins(ctx, m, link)
 		}
 	}
 
 	return err
 }
 
-func setLabel(m *teamdir.Machine, change localstate.TeamChange) {
+func applyLabelChange(m *teamdir.Machine, change localstate.TeamChange) {
 	if m.Labels == nil {
 		m.Labels = map[string]string{}
 	}
-	m.Labels[change.Name] = change.Value
+	m.Labels[change.NameOrLabelKey] = change.Value
 	if !change.On {
-		delete(m.Labels, change.Name)
+		delete(m.Labels, change.NameOrLabelKey)
 	}
 	if len(m.Labels) == 0 {
 		m.Labels = nil // compare equal to a parsed entry without labels
 	}
 }
 
-func (d *draft) setPlane(ctx context.Context) error {
-	pin, err := localstate.CurrentPin(ctx, d.plane.URL(), d.plane.RootsPEM())
-	d.settings.Plane = d.plane.URL()
-	d.settings.Pin = cmp.Or(pin, planeclient.SystemRoots)
+func (d *draft) copyLocalPlane(ctx context.Context) error {
+	pin, err := localstate.ActiveRootPin(ctx, d.plane.URL(), d.plane.RootsPEM())
+	d.settings.PlaneURL = d.plane.URL()
+	d.settings.PlaneCAPin = cmp.Or(pin, planeclient.SystemRoots)
 	return err
 }
 
-func (d *draft) setDepot() error {
-	chosen, err := d.deps.Dirs.Depot()
+func (d *draft) copyChosenDepot() error {
+	chosen, err := d.deps.Dirs.ChosenDepot()
 	d.settings.Depot = (*teamdir.Depot)(chosen)
 	return err
 }
 
-// setPin copies the user's host key pin for a host into every entry that connects to or through that host. If the user
+// copyHostKeyPin copies the user's host key pin for a host into every entry that connects to or through that host. If the user
 // has removed the pin, it clears the pin in those entries.
-func (d *draft) setPin(host string) error {
+func (d *draft) copyHostKeyPin(host string) error {
 	name, chain, _ := strings.Cut(host, hostkey.ChainSeparator)
 	own, err := d.hostKeys.OwnPins(hostkey.ServerID{Name: name, JumpChain: chain})
 	if err != nil {
 		return err
 	}
 
-	for _, m := range d.machines {
-		for i, pin := range m.Pins {
-			if pin.Host == name && pin.Via == chain {
-				m.Pins[i].Key = pinnedKeyLine(own)
+	for _, m := range d.machinesByID {
+		for i, pin := range m.HostKeyPins {
+			if pin.Host == name && pin.ViaJumpHosts == chain {
+				m.HostKeyPins[i].Key = firstPinKeyLine(own)
 			}
 		}
 	}
@@ -165,16 +165,16 @@ func (d *draft) setPin(host string) error {
 	return nil
 }
 
-func pinnedKeyLine(pins []hostkey.Pin) string {
+func firstPinKeyLine(pins []hostkey.Pin) string {
 	if len(pins) == 0 {
 		return ""
 	}
 	return pins[0].Type + " " + pins[0].Key
 }
 
-// setLink copies the user's link, and the pins of every host on its route, into a machine's entry. If the link would
+// copyLinkAndPins copies the user's link, and the pins of every host on its route, into a machine's entry. If the link would
 // not work for colleagues, it prints why and leaves the entry unchanged.
-func (d *draft) setLink(ctx context.Context, m *teamdir.Machine, l localstate.Link) error {
+func (d *draft) copyLinkAndPins(ctx context.Context, m *teamdir.Machine, l localstate.Link) error {
 	deps := d.deps
 	flags, err := sshconfig.ParseFlags(l.SSHArgs)
 	if err != nil {
@@ -184,7 +184,7 @@ func (d *draft) setLink(ctx context.Context, m *teamdir.Machine, l localstate.Li
 	route, err := localstate.SSHResolver(deps.Dirs.Getenv).ResolveChain(ctx, l.Host, flags)
 	var shared *teamdir.Link
 	if err == nil {
-		shared, err = sharedLink(l, route, deps.Dirs.Getenv("HOME"))
+		shared, err = toSharedLink(l, route, deps.Dirs.Getenv("HOME"))
 	}
 	if ctx.Err() != nil {
 		return ctx.Err()
@@ -194,30 +194,30 @@ func (d *draft) setLink(ctx context.Context, m *teamdir.Machine, l localstate.Li
 		return nil
 	}
 
-	if shared.LocalProgram() != "" && (m.Link == nil || m.Link.LocalProgram() != shared.LocalProgram()) {
-		deps.Notef("fleet: the link shared with the team for %s includes this command, which must not contain secrets: %s", m.DisplayName(), shared.LocalProgram())
+	if shared.DescribeLocalProgram() != "" && (m.Link == nil || m.Link.DescribeLocalProgram() != shared.DescribeLocalProgram()) {
+		deps.Notef("fleet: the link shared with the team for %s includes this command, which must not contain secrets: %s", m.DisplayName(), shared.DescribeLocalProgram())
 	}
 
 	m.Link = shared
-	m.Pins = nil
+	m.HostKeyPins = nil
 	for _, hostKeyID := range ssh.HostKeyIDs(route) {
 		own, ownErr := d.hostKeys.OwnPins(hostKeyID)
 		teams, teamsErr := d.hostKeys.TeamPins(hostKeyID)
 		if err := cmp.Or(ownErr, teamsErr); err != nil {
 			return err
 		}
-		m.Pins = append(m.Pins, teamdir.Pin{Host: hostKeyID.Name, Via: hostKeyID.JumpChain, Key: pinnedKeyLine(append(own, teams...))})
+		m.HostKeyPins = append(m.HostKeyPins, teamdir.HostKeyPin{Host: hostKeyID.Name, ViaJumpHosts: hostKeyID.JumpChain, Key: firstPinKeyLine(append(own, teams...))})
 	}
 
 	return nil
 }
 
-// sharedLink converts the user's link into one that colleagues can use. It resolves the user's SSH configuration into
+// toSharedLink converts the user's link into one that colleagues can use. It resolves the user's SSH configuration into
 // explicit values, and leaves out identity files. It fails if the link depends on the user's own files.
-func sharedLink(l localstate.Link, route *sshconfig.Chain, home string) (*teamdir.Link, error) {
+func toSharedLink(l localstate.Link, route *sshconfig.Chain, home string) (*teamdir.Link, error) {
 	target := route.Target
 	link := &teamdir.Link{Host: target.HostName, Port: target.Port, Account: target.User, HostKeyAlias: target.HostKeyAlias,
-		DataDir: l.DataDir, RuntimeDir: l.RuntimeDir, Scope: l.Scope, Manager: l.ServiceManager}
+		DataDir: l.DataDir, RuntimeDir: l.RuntimeDir, ServiceScope: l.Scope, ServiceManager: l.ServiceManager}
 
 	personal := ""
 	if l.UsesSudo() {

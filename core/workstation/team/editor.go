@@ -30,19 +30,19 @@ type Editor struct {
 	teamdir.Writer
 	deps   Deps
 	outbox teamdir.Outbox
-	// member is the member who owns the signing key, and fingerprint identifies that key.
-	member      teamdir.Person
-	fingerprint string
-	lock        *os.File
+	// signingMember is the member who owns the signing key, and fingerprint identifies that key.
+	signingMember     teamdir.Person
+	signerFingerprint string
+	lock              *os.File
 }
 
 // editLockTimeout is how long a command waits for another command to finish editing the directory. It is long because the
 // other command may be waiting for the user to touch a security key.
 const editLockTimeout = 2 * time.Minute
 
-// Edit locks and reads the team's directory for editing. It fails unless the user's key belongs to a full member and it
+// OpenSigningEditor locks and reads the team's directory for editing. It fails unless the user's key belongs to a full member and it
 // is clear which member list is current.
-func Edit(ctx context.Context, deps Deps) (*Editor, error) {
+func OpenSigningEditor(ctx context.Context, deps Deps) (*Editor, error) {
 	if deps.BeforeEdit != nil {
 		if err := deps.BeforeEdit(ctx); err != nil {
 			return nil, err
@@ -55,7 +55,7 @@ func Edit(ctx context.Context, deps Deps) (*Editor, error) {
 	}
 
 	if err = t.checkListUnambiguous(); err == nil {
-		err = t.findSigningMember()
+		err = t.loadSigningMember()
 	}
 	if err != nil {
 		t.Close()
@@ -65,16 +65,16 @@ func Edit(ctx context.Context, deps Deps) (*Editor, error) {
 	return t, nil
 }
 
-// OpenEditor locks and reads the team's directory. Unlike Edit, it does not check that the user may sign changes, and
+// OpenEditor locks and reads the team's directory. Unlike OpenSigningEditor, it does not check that the user may sign changes, and
 // so does not need the user's SSH key.
 func OpenEditor(ctx context.Context, deps Deps) (*Editor, error) {
-	state, err := deps.Dirs.TeamStateDir(deps.Plane.Team().List.Team)
+	state, err := deps.Dirs.TeamStateDir(deps.Plane.Team().MemberList.TeamID)
 	if err != nil {
 		return nil, err
 	}
 
-	t := &Editor{deps: deps, outbox: outboxIn(state)}
-	t.Key = t.deps.Key
+	t := &Editor{deps: deps, outbox: outboxInStateDir(state)}
+	t.SigningKey = t.deps.SigningKey
 	if t.lock, err = os.OpenFile(filepath.Join(state, "edit.lock"), os.O_RDWR|os.O_CREATE, 0o600); err != nil {
 		return nil, err
 	}
@@ -95,10 +95,10 @@ func OpenEditor(ctx context.Context, deps Deps) (*Editor, error) {
 func (t *Editor) checkListUnambiguous() error {
 	v := &t.Accepted.View
 	switch {
-	case v.Mode().HasChain() && (v.Behind || v.Chain.Withheld):
-		return localstate.TeamUndecidedError(v)
-	case v.Behind:
-		return fault.New(fault.Refused, "team_list_older", "it is missing member list %d, which this workstation has already accepted", v.List.Number).
+	case v.Mode().HasChain() && (v.CheckoutBehind || v.Chain.ListWithheld):
+		return localstate.ForkedOrBehindError(v)
+	case v.CheckoutBehind:
+		return fault.New(fault.Refused, "team_list_older", "it is missing member list %d, which this workstation has already accepted", v.MemberList.SequenceNumber).
 			WithSteps(
 				remedy.Fix("update your copy of "+v.Dir),
 				remedy.Inspect("for details", "team", "status"),
@@ -108,24 +108,24 @@ func (t *Editor) checkListUnambiguous() error {
 	return nil
 }
 
-func (t *Editor) findSigningMember() error {
+func (t *Editor) loadSigningMember() error {
 	v := &t.Accepted.View
-	public, err := t.deps.Key.PublicKey()
+	public, err := t.deps.SigningKey.PublicKey()
 	if err != nil {
 		return err
 	}
 
-	t.fingerprint = ssh.FingerprintSHA256(public)
-	me, key := v.KeyHolder(t.fingerprint)
+	t.signerFingerprint = ssh.FingerprintSHA256(public)
+	me, key := v.KeyHolder(t.signerFingerprint)
 	if key == nil || key.Limited {
-		return fault.New(fault.Refused, "not_a_member", "your key %s does not belong to a team member", t.fingerprint).
+		return fault.New(fault.Refused, "not_a_member", "your key %s does not belong to a team member", t.signerFingerprint).
 			WithSteps(
 				localstate.PullStep,
 				remedy.Fix("ask a member to do this, or ask an administrator to make you a member"),
 			)
 	}
 
-	t.member = *me
+	t.signingMember = *me
 	return nil
 }
 
@@ -133,36 +133,36 @@ func (t *Editor) findSigningMember() error {
 // match.
 func (t *Editor) reread(ctx context.Context) (err error) {
 	dirs := t.deps.Dirs
-	if t.Accepted, err = t.deps.accept(ctx); err != nil {
+	if t.Accepted, err = t.deps.acceptCached(ctx); err != nil {
 		return err
 	}
 
-	computer, err := dirs.DepotKey()
+	computer, err := dirs.LoadOrCreateDepotKey()
 	if err != nil {
 		return err
 	}
 
-	t.ComputerKey = computer.PublicKey()
-	if t.Accepted.View.WantsDepot() {
+	t.WorkstationAgeKey = computer.PublicKey()
+	if t.Accepted.View.HasDepotCarrier() {
 		t.BeforeWrite = t.outbox.Add
 	}
 
-	if t.TeamKeys, err = dirs.TeamKeys(&t.Accepted.View); err != nil {
+	if t.TeamKeys, err = dirs.TeamDecryptionKeys(&t.Accepted.View); err != nil {
 		return err
 	}
 
 	return t.deps.ApplyView(&t.Accepted.View)
 }
 
-// accept calls Accept for the plane's team, or reuses deps.LastRead if the directory is unchanged. The caller holds the
+// acceptCached calls Accept for the plane's team, or reuses deps.AcceptedCache if the directory is unchanged. The caller holds the
 // editor's lock.
-func (deps Deps) accept(ctx context.Context) (*teamdir.Accepted, error) {
+func (deps Deps) acceptCached(ctx context.Context) (*teamdir.AcceptedState, error) {
 	v := deps.Plane.Team()
-	lastRead := cmp.Or(deps.LastRead, new(atomic.Pointer[teamdir.Accepted]))
-	if last := lastRead.Load(); last != nil && &last.View == v && v.Mode().InDepot() && v.Stamp == teamdir.DirStamp(v.Dir) {
+	lastRead := cmp.Or(deps.AcceptedCache, new(atomic.Pointer[teamdir.AcceptedState]))
+	if last := lastRead.Load(); last != nil && &last.View == v && v.Mode().InDepot() && v.DirStamp == teamdir.DirStamp(v.Dir) {
 		return last, nil
 	}
-	accepted, err := Accept(ctx, deps.Dirs, v.List.Team, v.Dir, "")
+	accepted, err := Accept(ctx, deps.Dirs, v.MemberList.TeamID, v.Dir, "")
 	if err == nil {
 		lastRead.Store(accepted)
 	}
@@ -171,22 +171,22 @@ func (deps Deps) accept(ctx context.Context) (*teamdir.Accepted, error) {
 
 // RequireAdmin returns an error unless the editor's key may sign a new member list.
 func (t *Editor) RequireAdmin() error {
-	_, key := t.Accepted.View.KeyHolder(t.fingerprint)
+	_, key := t.Accepted.View.KeyHolder(t.signerFingerprint)
 	switch {
-	case !t.member.Admin:
+	case !t.signingMember.Admin:
 		return fault.New(fault.Refused, "not_an_admin", "only a team administrator can change the member list").
 			WithSteps(remedy.Inspect("to list the administrators", "team", "status"))
-	case roleOf(t.member, *key) != RoleAdmin:
+	case roleOf(t.signingMember, *key) != RoleAdmin:
 		return fault.New(fault.Refused, "not_an_admin",
-			"your key %s cannot change the member list because it is limited or was added with fleet team add-key", t.fingerprint).
-			WithSteps(remedy.Fix("using an administrator's key from the member list, run", "team", "add", t.member.Name, "--key", "FILE").WithPlaceholder())
+			"your key %s cannot change the member list because it is limited or was added with fleet team add-key", t.signerFingerprint).
+			WithSteps(remedy.Fix("using an administrator's key from the member list, run", "team", "add", t.signingMember.Name, "--key", "FILE").WithPlaceholder())
 	}
 	return nil
 }
 
 // Close releases the directory's lock and the signing key. It is safe to call more than once.
 func (t *Editor) Close() {
-	t.deps.Key.Close()
+	t.deps.SigningKey.Close()
 	t.lock.Close()
 }
 
@@ -216,40 +216,40 @@ func wrapListError(err error) error {
 
 // acceptWrittenList accepts the member list that the editor just wrote, and tells the user which entries were adopted or lost
 // their links.
-func (t *Editor) acceptWrittenList(ctx context.Context, replaced teamdir.ReplaceResult, trust bool) error {
-	if replaced.SettingsAffected && !trust { // the stolen key signed the team's settings, so sign the plane's URL from this user's login
-		if err := t.deps.Plane.Changes().Queue(localstate.TeamChange{Kind: localstate.ChangePlane}); err != nil {
+func (t *Editor) acceptWrittenList(ctx context.Context, replaced teamdir.ListReplaceResult, trust bool) error {
+	if replaced.SettingsSignerRevoked && !trust { // the stolen key signed the team's settings, so sign the plane's URL from this user's login
+		if err := t.deps.Plane.TeamChangeQueue().Queue(localstate.TeamChange{Kind: localstate.ChangePlane}); err != nil {
 			return err
 		}
 	}
 
-	before := t.Accepted.View.List
+	before := t.Accepted.View.MemberList
 	if err := t.reread(ctx); err != nil {
 		return err
 	}
 
-	if err := checkListTookEffect(&t.Accepted.View, replaced.ListDigest); err != nil || t.deps.Quiet {
+	if err := checkListTookEffect(&t.Accepted.View, replaced.NewListDigest); err != nil || t.deps.Quiet {
 		return err
 	}
 
-	if (trust || !t.Accepted.View.Mode().HasChain()) && len(replaced.Adopted) > 0 { // with --distrust and a chain, they were already listed for review
-		adopted := joinMachineNames(replaced.Adopted)
-		if t.deps.FollowUps != nil {
-			adopted = phrase.CountWithNoun(len(replaced.Adopted), "machine", "machines")
+	if (trust || !t.Accepted.View.Mode().HasChain()) && len(replaced.AdoptedMachines) > 0 { // with --distrust and a chain, they were already listed for review
+		adopted := joinMachineNames(replaced.AdoptedMachines)
+		if t.deps.FollowUpPrinter != nil {
+			adopted = phrase.CountWithNoun(len(replaced.AdoptedMachines), "machine", "machines")
 		}
 		t.deps.Notef("you now vouch for the entries that the key signed: %s", adopted)
 	}
 
-	if len(replaced.Dropped) > 0 {
-		dropped := joinMachineNames(replaced.Dropped)
-		if t.deps.FollowUps != nil {
-			dropped = strings.Join(nameset.FoldIntoRanges(machineNames(replaced.Dropped)), ", ")
+	if len(replaced.UnlinkedMachines) > 0 {
+		dropped := joinMachineNames(replaced.UnlinkedMachines)
+		if t.deps.FollowUpPrinter != nil {
+			dropped = strings.Join(nameset.FoldIntoRanges(machineNames(replaced.UnlinkedMachines)), ", ")
 		}
 		t.deps.followUpPrinter().Notef("removed the links and pins that were set with the key; add each again with fleet trust and fleet host link: %s", dropped)
 	}
 
 	if v := &t.Accepted.View; v.Mode().HasChain() {
-		notePinsToRenew(t.deps.followUpPrinter(), &before, v)
+		printWhoNeedsNewPin(t.deps.followUpPrinter(), &before, v)
 	}
 
 	return nil
@@ -257,7 +257,7 @@ func (t *Editor) acceptWrittenList(ctx context.Context, replaced teamdir.Replace
 
 // checkListTookEffect returns an error unless the member list that the editor just wrote has taken effect.
 func checkListTookEffect(v *teamdir.View, written teamlist.Digest) error {
-	if !v.Mode().HasChain() || v.Chain.Pin == written {
+	if !v.Mode().HasChain() || v.Chain.CurrentListPin == written {
 		return nil
 	}
 	return fault.New(fault.Refused, "team_invalid", "fleet wrote the new member list but cannot accept it, so the change has not taken effect").
@@ -276,11 +276,11 @@ func machineNames(machines []teamdir.Machine) []string {
 	return names
 }
 
-// notePinsToRenew tells the user who needs the new pin after an administrator's key was removed or demoted. A fresh
+// printWhoNeedsNewPin tells the user who needs the new pin after an administrator's key was removed or demoted. A fresh
 // workstation or job that starts from an older pin still sees that key as an administrator, and would accept a member
 // list forged with it.
-func notePinsToRenew(s Printer, before *teamdir.List, v *teamdir.View) {
-	keys := v.List.Keys()
+func printWhoNeedsNewPin(s Printer, before *teamdir.List, v *teamdir.View) {
+	keys := v.MemberList.Keys()
 	deposed := func(was teamlist.Key) bool {
 		now, _ := teamlist.FindKey(keys, was.Fingerprint)
 		return was.Admin && !now.Admin
@@ -289,10 +289,10 @@ func notePinsToRenew(s Printer, before *teamdir.List, v *teamdir.View) {
 		return
 	}
 
-	s.Notef("Earlier pins still trust the former administrator's key. The new pin is %s", v.Chain.Pin)
+	s.Notef("Earlier pins still trust the former administrator's key. The new pin is %s", v.Chain.CurrentListPin)
 	for _, person := range v.People {
 		switch {
-		case len(person.Readers) > 0:
+		case len(person.ReaderAgeKeys) > 0:
 		case slices.ContainsFunc(person.Keys, func(k teamdir.Key) bool { return k.Limited }):
 			s.Notef("  %s has an earlier pin in an invitation or in FLEET_TEAM_PIN; for a new invitation: %s", person.Name, InviteCommand(person.Name))
 		case v.Mode().InDepot():

@@ -23,7 +23,7 @@ func (k publicOnly) PublicKey() (ssh.PublicKey, error) {
 }
 
 func editorOf(v teamdir.View) *Editor {
-	return &Editor{Writer: teamdir.Writer{Accepted: &teamdir.Accepted{View: v}}, deps: Deps{Key: publicOnly{line: keyLineOf("dana", "")}}}
+	return &Editor{Writer: teamdir.Writer{Accepted: &teamdir.AcceptedState{View: v}}, deps: Deps{SigningKey: publicOnly{line: keyLineOf("dana", "")}}}
 }
 
 func TestOnlyListedKeyOfAdministratorEditsList(t *testing.T) { // R46
@@ -34,12 +34,12 @@ func TestOnlyListedKeyOfAdministratorEditsList(t *testing.T) { // R46
 	}{
 		"administrator": {true, teamdir.Key{Fingerprint: fp("dana")}, ""},
 		"member":        {false, teamdir.Key{Fingerprint: fp("dana")}, "not_an_admin"},
-		"added key":     {true, teamdir.Key{Fingerprint: fp("dana"), AddedWith: fp("mo")}, "not_an_admin"},
+		"added key":     {true, teamdir.Key{Fingerprint: fp("dana"), AddedWithFingerprint: fp("mo")}, "not_an_admin"},
 		"limited key":   {true, teamdir.Key{Fingerprint: fp("dana"), Limited: true}, "not_a_member"},
 		"stranger":      {true, teamdir.Key{Fingerprint: fp("mo")}, "not_a_member"},
 	} {
 		editor := editorOf(teamdir.View{People: []teamdir.Person{{Name: "dana", Admin: c.admin, Keys: []teamdir.Key{c.key}}}})
-		err := editor.findSigningMember()
+		err := editor.loadSigningMember()
 		if err == nil {
 			err = editor.RequireAdmin()
 		}
@@ -52,9 +52,9 @@ func TestOnlyListedKeyOfAdministratorEditsList(t *testing.T) { // R46
 func TestNoEditWhileListIsInDoubt(t *testing.T) { // R46
 	for name, v := range map[string]teamdir.View{
 		"current":                {Chain: &teamdir.ChainView{}},
-		"behind":                 {Chain: &teamdir.ChainView{}, Behind: true},
-		"withheld":               {Chain: &teamdir.ChainView{Withheld: true}},
-		"behind without a chain": {Behind: true},
+		"behind":                 {Chain: &teamdir.ChainView{}, CheckoutBehind: true},
+		"withheld":               {Chain: &teamdir.ChainView{ListWithheld: true}},
+		"behind without a chain": {CheckoutBehind: true},
 	} {
 		if err := editorOf(v).checkListUnambiguous(); (err == nil) != (name == "current") {
 			t.Errorf("%s: got %v", name, err)

@@ -15,41 +15,41 @@ import (
 
 // AddOwnKey implements fleet team add-key: it adds another SSH key for the member who is signing.
 func AddOwnKey(ctx context.Context, deps Deps, key wire.Signer) error {
-	editor, err := Edit(ctx, deps)
+	editor, err := OpenSigningEditor(ctx, deps)
 	if err != nil {
 		return err
 	}
 	defer editor.Close()
 
 	v := &editor.Accepted.View
-	name := editor.member.Name
-	line := teamdir.KeyLine(key, name)
+	name := editor.signingMember.Name
+	line := teamdir.FormatKeyLine(key, name)
 	switch holder, _ := v.KeyHolder(key.Fingerprint); {
 	case holder != nil && holder.Name == name:
 		return nil
 	case holder != nil:
 		return fault.New(fault.Refused, wire.CodeConflict, "the key %s belongs to %s", key.Fingerprint, holder.Name)
-	case v.List.IsFormerKey(key.Fingerprint):
+	case v.MemberList.IsFormerKey(key.Fingerprint):
 		return fault.New(fault.Refused, wire.CodeConflict, "an administrator removed the key %s from the team", key.Fingerprint).
 			WithSteps(remedy.Fix("create a new key with ssh-keygen -t ed25519"))
 	case !v.Mode().HasChain() && editor.RequireAdmin() == nil: // put it in the member list itself, so that the new key is an administrator too
-		list := v.List.Clone()
+		list := v.MemberList.Clone()
 		list.Member(name).Keys = append(list.Member(name).Keys, line)
 		return editor.ReplaceList(ctx, list)
 	}
 
-	err = editor.AddKey(name, teamdir.KindKey, line)
+	err = editor.WriteKeyAddition(name, teamdir.KindKey, line)
 	return editor.rereadAfterWrite(ctx, err)
 }
 
 // RemoveFromList writes the member list without the member or key. It does nothing if they were already removed. With
 // Distrust, in a team with a chain, it first shows what will be discarded, and stops if "agree" returns an error.
 func (r *Removal) RemoveFromList(ctx context.Context, deps Deps, agree func() error) error {
-	if !r.Since.IsZero() && !deps.Plane.Team().Mode().HasChain() {
+	if !r.StolenAt.IsZero() && !deps.Plane.Team().Mode().HasChain() {
 		return errSinceWithoutChain()
 	}
 
-	editor, err := Edit(ctx, deps)
+	editor, err := OpenSigningEditor(ctx, deps)
 	if err != nil {
 		return err
 	}
@@ -66,7 +66,7 @@ func (r *Removal) RemoveFromList(ctx context.Context, deps Deps, agree func() er
 		deps.Notef("fleet: these keys were already removed by an earlier member list, so --distrust has nothing to discard")
 	case len(keys) == 0:
 	case r.Distrust && editor.Accepted.View.Mode().HasChain():
-		err = r.distrust(ctx, editor, list.Roster, agree)
+		err = r.confirmAndDistrust(ctx, editor, list.Roster, agree)
 	case r.Distrust:
 		err = editor.distrustUnchained(ctx, list)
 	default:
@@ -79,10 +79,10 @@ func (r *Removal) RemoveFromList(ctx context.Context, deps Deps, agree func() er
 	isReviewed := r.Distrust && editor.Accepted.View.Mode().HasChain() // if so, r.distrust already printed the keys
 	switch {
 	case deps.Quiet:
-	case deps.FollowUps != nil && isReviewed:
-		deps.Notef("list %d removes %s of %s", list.Number+1, phrase.CountWithNoun(len(keys), "key", "keys"), r.Name)
+	case deps.FollowUpPrinter != nil && isReviewed:
+		deps.Notef("list %d removes %s of %s", list.SequenceNumber+1, phrase.CountWithNoun(len(keys), "key", "keys"), r.MemberName)
 	default:
-		deps.Notef("list %d removes these keys of %s: %s", list.Number+1, r.Name, strings.Join(keys, ", "))
+		deps.Notef("list %d removes these keys of %s: %s", list.SequenceNumber+1, r.MemberName, strings.Join(keys, ", "))
 	}
 
 	return nil
@@ -97,7 +97,7 @@ func KeepOutsideKeys(ctx context.Context, deps Deps, fingerprints []string) erro
 		return refusal
 	}
 
-	editor, err := Edit(ctx, deps)
+	editor, err := OpenSigningEditor(ctx, deps)
 	if err != nil {
 		return err
 	}
@@ -107,7 +107,7 @@ func KeepOutsideKeys(ctx context.Context, deps Deps, fingerprints []string) erro
 		return err
 	}
 
-	list := editor.Accepted.View.List.Clone()
+	list := editor.Accepted.View.MemberList.Clone()
 	before := len(list.KeptOutsideKeys)
 	for _, fingerprint := range fingerprints {
 		if !slices.Contains(list.KeptOutsideKeys, fingerprint) {
@@ -122,6 +122,6 @@ func KeepOutsideKeys(ctx context.Context, deps Deps, fingerprints []string) erro
 		return err
 	}
 
-	deps.Notef("list %d keeps the keys%s", list.Number+1, TextIfGit(deps.Plane.Team(), "; commit the directory"))
+	deps.Notef("list %d keeps the keys%s", list.SequenceNumber+1, TextIfGit(deps.Plane.Team(), "; commit the directory"))
 	return nil
 }

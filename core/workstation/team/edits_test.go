@@ -51,12 +51,12 @@ func loggedIn(t *testing.T, key seededKey) Deps {
 	dirs := localstate.DirsOf(func(name string) string { return env[name] })
 	p, err := dirs.SaveLogin(t.Context(), "https://p.example", "", "SHA256:x", wire.LoginAnswer{SessionToken: "fs_x", Person: "dana"})
 	must(t, err)
-	follow := func(v *teamdir.View) error { return p.Membership().Apply(t.Context(), dirs, v) }
-	return Deps{Printer: loggedNotes{t}, Key: key, Dirs: dirs, Plane: p, ApplyView: follow}
+	follow := func(v *teamdir.View) error { return p.Membership().SetTeamAndMerge(t.Context(), dirs, v) }
+	return Deps{Printer: loggedNotes{t}, SigningKey: key, Dirs: dirs, Plane: p, ApplyView: follow}
 }
 
 func followTeam(t *testing.T, deps Deps, dir, pin string) {
-	must(t, Read(t.Context(), deps.Dirs, dir, pin))
+	must(t, AcceptDir(t.Context(), deps.Dirs, dir, pin))
 	v, err := deps.Dirs.CachedTeamView(dir)
 	must(t, err)
 	must(t, deps.ApplyView(v))
@@ -66,17 +66,17 @@ func followTeam(t *testing.T, deps Deps, dir, pin string) {
 func adminSession(t *testing.T, member seededKey) Deps {
 	admin, dir := newSeededKey(1), t.TempDir()
 	deps := loggedIn(t, admin)
-	computer, err := deps.Dirs.DepotKey()
+	computer, err := deps.Dirs.LoadOrCreateDepotKey()
 	must(t, err)
 	pin, err := teamdir.Create(dir, teamlist.Member{Name: "dana", Admin: true, Keys: admin.lines()}, computer.PublicKey(), "", admin)
 	must(t, err)
 	followTeam(t, deps, dir, string(pin))
 
-	editor, err := Edit(t.Context(), deps)
+	editor, err := OpenSigningEditor(t.Context(), deps)
 	must(t, err)
 	defer editor.Close()
 
-	list := deps.Plane.Team().List.Clone()
+	list := deps.Plane.Team().MemberList.Clone()
 	list.Members = append(list.Members, teamlist.Member{Name: "mo", Keys: member.lines()})
 	must(t, editor.ReplaceList(t.Context(), list))
 	return deps
@@ -88,13 +88,13 @@ func TestEveryListEditRequiresAdministrator(t *testing.T) { // R46
 	for _, c := range []struct {
 		key  SigningKey
 		want string
-	}{{newSeededKey(3), "not_a_member"}, {member, "not_an_admin"}, {deps.Key, ""}} {
-		deps.Key = c.key
+	}{{newSeededKey(3), "not_a_member"}, {member, "not_an_admin"}, {deps.SigningKey, ""}} {
+		deps.SigningKey = c.key
 		for verb, err := range map[string]error{
 			"sync --keep": KeepOutsideKeys(t.Context(), deps, []string{fp("kept")}),
-			"replace-key": Replacement{Member: "mo", New: signerOf("new")}.AddNewKey(t.Context(), deps),
+			"replace-key": KeyReplacement{Member: "mo", NewKey: signerOf("new")}.AddNewKey(t.Context(), deps),
 			"restored":    ReplaceLostList(t.Context(), deps, Witnesses{}),
-			"rm":          (&Removal{Name: "mo"}).RemoveFromList(t.Context(), deps, agree),
+			"rm":          (&Removal{MemberName: "mo"}).RemoveFromList(t.Context(), deps, agree),
 		} {
 			if fault.CodeOf(err) != c.want {
 				t.Errorf("%s: got %v, want code %q", verb, err, c.want)
@@ -112,7 +112,7 @@ func TestMemberSavesOnlySettingsThatNeedNoAdministrator(t *testing.T) { // R46
 	member := newSeededKey(2)
 	deps := adminSession(t, member)
 	save := func(settings teamdir.Settings) {
-		editor, err := Edit(t.Context(), deps)
+		editor, err := OpenSigningEditor(t.Context(), deps)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -123,10 +123,10 @@ func TestMemberSavesOnlySettingsThatNeedNoAdministrator(t *testing.T) { // R46
 		}
 	}
 
-	save(teamdir.Settings{Plane: "https://p.example", Pin: "system"})
-	deps.Key = member
-	save(teamdir.Settings{Plane: "https://other.example", Pin: "system", AuthorizedKeys: true})
-	if v := deps.Plane.Team(); v.Settings.Plane != "https://p.example" || !v.Settings.AuthorizedKeys || len(v.Problems) > 0 {
+	save(teamdir.Settings{PlaneURL: "https://p.example", PlaneCAPin: "system"})
+	deps.SigningKey = member
+	save(teamdir.Settings{PlaneURL: "https://other.example", PlaneCAPin: "system", SyncAuthorizedKeys: true})
+	if v := deps.Plane.Team(); v.Settings.PlaneURL != "https://p.example" || !v.Settings.SyncAuthorizedKeys || len(v.Problems) > 0 {
 		t.Errorf("got settings %+v, problems %q", v.Settings, v.Problems)
 	}
 }

@@ -38,7 +38,7 @@ const onlyID = `command="id"`
 //   - ira has left, and the list keeps the outside key "kept".
 func office() *teamdir.View {
 	v := &teamdir.View{}
-	v.List.Roster = teamlist.Roster{
+	v.MemberList.Roster = teamlist.Roster{
 		Members: []teamlist.Member{
 			{Name: "dana", Admin: true, Keys: []string{keyLineOf("dana", "")}},
 			{Name: "mo", Keys: []string{keyLineOf("mo", ""), keyLineOf("phone", onlyID)}},
@@ -49,7 +49,7 @@ func office() *teamdir.View {
 		KeptOutsideKeys: []string{fp("kept")},
 	}
 
-	for _, m := range v.List.Members {
+	for _, m := range v.MemberList.Members {
 		person := teamdir.Person{Name: m.Name, Admin: m.Admin}
 		for _, line := range m.Keys {
 			key, _ := teamdir.ParseKey(line) // the line is valid
@@ -58,7 +58,7 @@ func office() *teamdir.View {
 		v.People = append(v.People, person)
 	}
 
-	tablet := teamdir.Key{Fingerprint: fp("tablet"), Line: keyLineOf("tablet", ""), AddedWith: fp("dana")}
+	tablet := teamdir.Key{Fingerprint: fp("tablet"), SignerLine: keyLineOf("tablet", ""), AddedWithFingerprint: fp("dana")}
 	v.People[0].Keys = append(v.People[0].Keys, tablet)
 	return v
 }

@@ -25,7 +25,7 @@ func TestMachineMayAcceptKeyUntilItReportsWithoutIt(t *testing.T) { // R46
 	}
 
 	got := machinesAcceptingKey(former, names, reports, now)
-	if !slices.Equal(got.Still, []string{"has-key"}) || !slices.Equal(got.Maybe, []string{"asleep", "hidden", "incomplete"}) {
+	if !slices.Equal(got.StillAcceptedBy, []string{"has-key"}) || !slices.Equal(got.MaybeAcceptedBy, []string{"asleep", "hidden", "incomplete"}) {
 		t.Errorf("got %+v", got)
 	}
 }

@@ -21,17 +21,19 @@ import (
 // Image is a disk image of the team.
 type Image struct {
 	teamdir.Image
-	// Opener decrypts the join requests of machines that boot from the image. It is nil if this workstation does not
+	// RequestDecrypter decrypts the join requests of machines that boot from the image. It is nil if this workstation does not
 	// have the team key that protects the image's secret.
-	Opener *join.ImageVerifier
+	RequestDecrypter *join.ImageVerifier
 }
 
-// RequireImages returns an error unless the plane has a team that can record images.
-func RequireImages(p *localstate.Plane) error { return p.Team().Mode().RequireChain("a disk image") }
+// RequireImageSupport returns an error unless the plane has a team that can record images.
+func RequireImageSupport(p *localstate.Plane) error {
+	return p.Team().Mode().RequireChain("a disk image")
+}
 
 // Images returns the team's images, the oldest first.
 func Images(ctx context.Context, deps Deps) ([]Image, error) {
-	if err := RequireImages(deps.Plane); err != nil {
+	if err := RequireImageSupport(deps.Plane); err != nil {
 		return nil, err
 	}
 
@@ -44,8 +46,8 @@ func Images(ctx context.Context, deps Deps) ([]Image, error) {
 	var images []Image
 	for _, record := range editor.images() {
 		image := Image{Image: record}
-		if opener, fits := record.Decrypt(editor.TeamKeys); fits {
-			image.Opener = &opener
+		if opener, fits := record.DecryptSecret(editor.TeamKeys); fits {
+			image.RequestDecrypter = &opener
 		}
 		images = append(images, image)
 	}
@@ -55,7 +57,7 @@ func Images(ctx context.Context, deps Deps) ([]Image, error) {
 
 func (t *Editor) images() []teamdir.Image {
 	return slices.SortedFunc(maps.Values(t.Accepted.Chain.Images), func(a, b teamdir.Image) int {
-		return cmp.Or(a.Made.Compare(b.Made), cmp.Compare(a.Key, b.Key))
+		return cmp.Or(a.MadeAt.Compare(b.MadeAt), cmp.Compare(a.SigningKey, b.SigningKey))
 	})
 }
 
@@ -63,10 +65,10 @@ func (t *Editor) images() []teamdir.Image {
 // image. It returns false if no image's secret decrypts it.
 func DecryptJoinRequest(images []Image, sealed []byte) (join.ApprovalRequest, Image, bool) {
 	for _, image := range slices.Backward(images) {
-		if image.Opener == nil {
+		if image.RequestDecrypter == nil {
 			continue
 		}
-		if r, err := image.Opener.OpenAndVerifyRequest(sealed); err == nil {
+		if r, err := image.RequestDecrypter.OpenAndVerifyRequest(sealed); err == nil {
 			return r, image, true
 		}
 	}
@@ -82,9 +84,9 @@ func HasImages(p *localstate.Plane) bool {
 	return err == nil
 }
 
-// CountImageRequests returns how many machines that booted from the team's images are waiting for approval. It ignores
+// CountImageJoinRequests returns how many machines that booted from the team's images are waiting for approval. It ignores
 // retired images, and returns 0 on any error.
-func CountImageRequests(ctx context.Context, deps Deps, client *planeclient.Client) int {
+func CountImageJoinRequests(ctx context.Context, deps Deps, client *planeclient.Client) int {
 	if !HasImages(deps.Plane) {
 		return 0
 	}
@@ -109,20 +111,20 @@ func CountImageRequests(ctx context.Context, deps Deps, client *planeclient.Clie
 	return len(waiting)
 }
 
-// AddImage records a new image in the team's directory. The caller must have checked RequireImages.
+// AddImage records a new image in the team's directory. The caller must have checked RequireImageSupport.
 func AddImage(ctx context.Context, deps Deps, name string, key join.ImageKey) error {
 	public, err := key.Verifier()
 	if err != nil {
 		return err
 	}
 
-	editor, err := Edit(ctx, deps)
+	editor, err := OpenSigningEditor(ctx, deps)
 	if err != nil {
 		return err
 	}
 	defer editor.Close()
 
-	if err := editor.AddImage(name, editor.member.Name, public, time.Now()); err != nil {
+	if err := editor.AddImage(name, editor.signingMember.Name, public, time.Now()); err != nil {
 		return err
 	}
 
@@ -131,11 +133,11 @@ func AddImage(ctx context.Context, deps Deps, name string, key join.ImageKey) er
 
 // RetireImages retires every image with this name, and returns how many were not already retired.
 func RetireImages(ctx context.Context, deps Deps, name string) (int, error) {
-	if err := RequireImages(deps.Plane); err != nil {
+	if err := RequireImageSupport(deps.Plane); err != nil {
 		return 0, err
 	}
 
-	editor, err := Edit(ctx, deps)
+	editor, err := OpenSigningEditor(ctx, deps)
 	if err != nil {
 		return 0, err
 	}

@@ -17,7 +17,7 @@ import (
 // Init creates a team in a directory, with the user as its administrator. It adds the machines and settings that this
 // workstation already knows.
 func Init(ctx context.Context, deps Deps, dir string) error {
-	if err := checkNewTeam(deps, dir); err != nil {
+	if err := checkCanCreateTeam(deps, dir); err != nil {
 		return err
 	}
 	pin, err := writeFirstList(ctx, deps, dir)
@@ -34,8 +34,8 @@ func InitOrResume(ctx context.Context, deps Deps, dir string) error {
 	if err != nil {
 		return err
 	}
-	begun, err := teamdir.Read(dir, &teamdir.Accepted{View: teamdir.View{Anchor: deps.Plane.Login().KeyFingerprint()}})
-	isOwnAndEmpty := err == nil && begun.View.List.Number == 1 && begun.View.Settings == nil
+	begun, err := teamdir.ReadAndVerify(dir, &teamdir.AcceptedState{View: teamdir.View{TrustAnchor: deps.Plane.Login().KeyFingerprint()}})
+	isOwnAndEmpty := err == nil && begun.View.MemberList.SequenceNumber == 1 && begun.View.Settings == nil
 	wasInterrupted := choice.Dir == "" && isOwnAndEmpty
 	if choice.Dir != dir && !wasInterrupted {
 		return Init(ctx, deps, dir)
@@ -46,7 +46,7 @@ func InitOrResume(ctx context.Context, deps Deps, dir string) error {
 // finishInit selects the new team for this plane, and saves this workstation's machines and settings to its directory.
 // See Accept for "pin".
 func finishInit(ctx context.Context, deps Deps, dir, pin string) error {
-	if err := Read(ctx, deps.Dirs, dir, pin); err != nil {
+	if err := AcceptDir(ctx, deps.Dirs, dir, pin); err != nil {
 		return err
 	}
 
@@ -56,58 +56,58 @@ func finishInit(ctx context.Context, deps Deps, dir, pin string) error {
 	}
 
 	if deps.NoKeyBackup {
-		if err := saveBackupDeclined(deps.Dirs, v.List.Team, true); err != nil {
+		if err := saveBackupDeclined(deps.Dirs, v.MemberList.TeamID, true); err != nil {
 			return err
 		}
 	}
 
-	if err := deps.UpdateChoice(v, func(choice *localstate.TeamSettings) { choice.Dir = dir }); err != nil {
+	if err := deps.UpdateTeamSettings(v, func(choice *localstate.TeamSettings) { choice.Dir = dir }); err != nil {
 		return err
 	}
 
-	if v.Settings == nil && v.WantsDepot() {
-		if err := queueFirstFiles(ctx, deps); err != nil {
+	if v.Settings == nil && v.HasDepotCarrier() {
+		if err := queueInitialUpload(ctx, deps); err != nil {
 			return err
 		}
 	}
 
-	if err := QueueAllLocalState(deps.Plane); err != nil {
+	if err := QueueUnsharedState(deps.Plane); err != nil {
 		return err
 	}
-	if err := Save(ctx, deps); err != nil {
+	if err := SavePendingChanges(ctx, deps); err != nil {
 		return fault.Of(err).WithSteps(remedy.Fix("the team was created, but its directory is incomplete; to finish it, run", "team", "save"))
 	}
 
 	return nil
 }
 
-// queueFirstFiles queues the files that teamdir.Create wrote for upload to the depot.
-func queueFirstFiles(ctx context.Context, deps Deps) error {
+// queueInitialUpload queues the files that teamdir.Create wrote for upload to the depot.
+func queueInitialUpload(ctx context.Context, deps Deps) error {
 	editor, err := OpenEditor(ctx, deps)
 	if err != nil {
 		return err
 	}
 	defer editor.Close()
-	return editor.outbox.AddAccepted(editor.Accepted)
+	return editor.outbox.AddAllAcceptedFiles(editor.Accepted)
 }
 
-func checkNewTeam(deps Deps, dir string) error {
+func checkCanCreateTeam(deps Deps, dir string) error {
 	if wire.CheckName(deps.Plane.Login().Person()) != nil {
 		return fault.New(fault.NeedPerson, wire.CodeLoginRequired, "only a logged-in user can create a team").WithSteps(remedy.Fix("", "login", deps.Plane.URL()))
 	}
 	if _, err := teamdir.Identify(dir, ""); !errors.Is(err, teamdir.ErrNoTeam) {
 		if BelongsToOtherPlane(deps.Dirs, deps.Plane, dir) {
 			return fault.New(fault.Refused, "exists", "%s already contains a team for another plane", dir).
-				WithSteps(remedy.Fix("each plane needs its own directory", "team", "init", deps.Plane.AlternateTeamDir(dir), "--plane", deps.Plane.URL()))
+				WithSteps(remedy.Fix("each plane needs its own directory", "team", "init", deps.Plane.SuggestOtherTeamDir(dir), "--plane", deps.Plane.URL()))
 		}
 		return fault.New(fault.Refused, "exists", "%s already contains a team", dir).WithSteps(remedy.Fix("to join it, run", "team", "use", dir))
 	}
-	return CheckOneTeam(deps.Dirs, deps.Plane, dir, "")
+	return CheckNoOtherTeam(deps.Dirs, deps.Plane, dir, "")
 }
 
 // writeFirstList writes the team's first member list, and returns its pin.
 func writeFirstList(ctx context.Context, deps Deps, dir string) (teamlist.Digest, error) {
-	key := deps.Key
+	key := deps.SigningKey
 	defer key.Close()
 
 	public, err := key.PublicKey()
@@ -116,18 +116,18 @@ func writeFirstList(ctx context.Context, deps Deps, dir string) (teamlist.Digest
 	}
 
 	signer := signerfile.FullAccessSigner(public)
-	admin := teamlist.Member{Name: deps.Plane.Login().Person(), Admin: true, Keys: []string{teamdir.KeyLine(signer, deps.Plane.Login().Person())}}
-	computer, err := deps.Dirs.DepotKey()
+	admin := teamlist.Member{Name: deps.Plane.Login().Person(), Admin: true, Keys: []string{teamdir.FormatKeyLine(signer, deps.Plane.Login().Person())}}
+	computer, err := deps.Dirs.LoadOrCreateDepotKey()
 	if err != nil {
 		return "", err
 	}
 
-	chosen, err := deps.Dirs.Depot()
+	chosen, err := deps.Dirs.ChosenDepot()
 	if err != nil {
 		return "", err
 	}
 
-	pin, err := teamdir.Create(dir, admin, computer.PublicKey(), carrierFor(ctx, deps, chosen), key)
+	pin, err := teamdir.Create(dir, admin, computer.PublicKey(), chooseCarrier(ctx, deps, chosen), key)
 	if err != nil {
 		return "", fmt.Errorf("cannot create the team's directory: %w", err)
 	}

@@ -54,20 +54,20 @@ func Invite(ctx context.Context, deps Deps, name string, fingerprints []string) 
 
 	invited.PrivateAgeKey = own.Secret()
 	if v.Mode().InDepot() {
-		if err := publishBackupDecline(ctx, deps, name); err != nil {
+		if err := shareDeclineOnSelfInvite(ctx, deps, name); err != nil {
 			return invited, err
 		}
-		invited.TeamDirectory = &invitation.TeamDirectory{TeamID: v.List.Team, DepotURL: v.Settings.Depot.URL, DepotPin: v.Settings.Depot.Pin}
-	} else if !slices.ContainsFunc(keys, allowsPatches) { // with git, record the invitation only if PatchReaders will need its key
+		invited.TeamDirectory = &invitation.TeamDirectory{TeamID: v.MemberList.TeamID, DepotURL: v.Settings.Depot.URL, DepotPin: v.Settings.Depot.Pin}
+	} else if !slices.ContainsFunc(keys, allowsPatches) { // with git, record the invitation only if PatchReaderAgeKeys will need its key
 		return invited, nil
 	}
 
-	editor, err := Edit(ctx, deps)
+	editor, err := OpenSigningEditor(ctx, deps)
 	if err != nil {
 		return invited, err
 	}
 	defer editor.Close()
-	return invited, editor.rereadAfterWrite(ctx, editor.Invite(keys, own.PublicKey(), time.Now()))
+	return invited, editor.rereadAfterWrite(ctx, editor.RecordInvitation(keys, own.PublicKey(), time.Now()))
 }
 
 // UnusedInviteFileName returns a file name for a member's invitation that is not yet taken in the working directory.
@@ -93,7 +93,7 @@ func depotLocationOf(d *invitation.TeamDirectory) depot.Location {
 // FetchInvitedTeam downloads the directory of the team that an invitation names into "dir". The caller must then verify it
 // against the invitation's pin. deps.Plane may be nil.
 func FetchInvitedTeam(ctx context.Context, deps Deps, invited invitation.Invitation, dir string) error {
-	if err := CheckOneTeam(deps.Dirs, nil, dir, invited.TeamDirectory.TeamID); err != nil {
+	if err := CheckNoOtherTeam(deps.Dirs, nil, dir, invited.TeamDirectory.TeamID); err != nil {
 		return err
 	}
 
@@ -124,18 +124,18 @@ func FetchInvitedTeam(ctx context.Context, deps Deps, invited invitation.Invitat
 // interrupted login can be repeated.
 func RedeemInvitation(ctx context.Context, deps Deps, invited invitation.Invitation) error {
 	v := deps.Plane.Team()
-	if err := deps.Dirs.SaveInvitationKey(v.List.Team, invited.PrivateAgeKey); err != nil || invited.Reusable || invited.TeamDirectory == nil {
+	if err := deps.Dirs.SaveInvitationKey(v.MemberList.TeamID, invited.PrivateAgeKey); err != nil || invited.Reusable || invited.TeamDirectory == nil {
 		return err
 	}
 
-	if err := replaceInvitation(ctx, deps, invited); err != nil {
+	if err := joinAndCloseInvitation(ctx, deps, invited); err != nil {
 		return err
 	}
 	if err := SyncDirectory(ctx, deps); err != nil {
 		return err
 	}
 
-	m, err := openMirror(deps, v.List.Team, v.Dir, depotLocationOf(invited.TeamDirectory))
+	m, err := openMirror(deps, v.MemberList.TeamID, v.Dir, depotLocationOf(invited.TeamDirectory))
 	if err != nil {
 		return err
 	}
@@ -145,27 +145,27 @@ func RedeemInvitation(ctx context.Context, deps Deps, invited invitation.Invitat
 		return wrapSyncError(err)
 	}
 
-	return deps.Dirs.SaveInvitationKey(v.List.Team, secret.Text{})
+	return deps.Dirs.SaveInvitationKey(v.MemberList.TeamID, secret.Text{})
 }
 
-// replaceInvitation adds this workstation to the directory, and marks the invitation as used.
-func replaceInvitation(ctx context.Context, deps Deps, invited invitation.Invitation) error {
+// joinAndCloseInvitation adds this workstation to the directory, and marks the invitation as used.
+func joinAndCloseInvitation(ctx context.Context, deps Deps, invited invitation.Invitation) error {
 	key, err := localstate.KeyOfInvitation(invited)
 	if err != nil {
 		return err
 	}
 
-	editor, err := Edit(ctx, deps)
+	editor, err := OpenSigningEditor(ctx, deps)
 	if err != nil {
 		return err
 	}
 	defer editor.Close()
 
-	if !slices.Contains(editor.member.Readers, editor.ComputerKey) {
-		err = editor.AddKey(editor.member.Name, teamdir.KindComputer, editor.ComputerKey)
+	if !slices.Contains(editor.signingMember.ReaderAgeKeys, editor.WorkstationAgeKey) {
+		err = editor.WriteKeyAddition(editor.signingMember.Name, teamdir.KindComputer, editor.WorkstationAgeKey)
 	}
 	if err == nil {
-		err = editor.CloseInvitation(key.PublicKey(), time.Now())
+		err = editor.MarkInvitationUsed(key.PublicKey(), time.Now())
 	}
 
 	return editor.rereadAfterWrite(ctx, err)

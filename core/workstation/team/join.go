@@ -11,9 +11,9 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// CheckOneTeam returns an error if this workstation already uses the directory or the plane for a team other than "id".
+// CheckNoOtherTeam returns an error if this workstation already uses the directory or the plane for a team other than "id".
 // p can be nil.
-func CheckOneTeam(computer localstate.Dirs, p *localstate.Plane, dir, id string) error {
+func CheckNoOtherTeam(computer localstate.Dirs, p *localstate.Plane, dir, id string) error {
 	dirs := []string{dir}
 	if p != nil {
 		choice, err := p.Membership().Settings()
@@ -28,7 +28,7 @@ func CheckOneTeam(computer localstate.Dirs, p *localstate.Plane, dir, id string)
 		if err != nil {
 			return err
 		}
-		if known != nil && known.List.Team != id {
+		if known != nil && known.MemberList.TeamID != id {
 			return fault.New(fault.Refused, "other_team", "this workstation already uses another team, in %s", dir).
 				WithSteps(remedy.Remove("if you have left that team, run", "team", "forget", dir).
 					Destroying("this workstation's record of the team"))
@@ -38,41 +38,41 @@ func CheckOneTeam(computer localstate.Dirs, p *localstate.Plane, dir, id string)
 	return nil
 }
 
-// EarlierChoice returns the SSH flags and link approvals that the user already set for this team, possibly under a
+// EarlierTeamSettings returns the SSH flags and link approvals that the user already set for this team, possibly under a
 // different URL of its plane.
-func EarlierChoice(dirs localstate.Dirs, v *teamdir.View) (choice localstate.TeamSettings) {
+func EarlierTeamSettings(dirs localstate.Dirs, v *teamdir.View) (choice localstate.TeamSettings) {
 	planes, _ := dirs.PlanesOfTeam(v.Dir, v) // on an error, the user just has to choose the settings again
 	for _, p := range planes {
-		if other, err := p.Membership().Settings(); err == nil && len(other.SSHArgs)+len(other.Allowed) > 0 {
+		if other, err := p.Membership().Settings(); err == nil && len(other.SSHArgs)+len(other.AllowedLinkParts) > 0 {
 			choice = other
 		}
 	}
 	return choice
 }
 
-// AddComputer adds this workstation's public age key to the team's directory, so that it can decrypt the output of
+// AddThisWorkstation adds this workstation's public age key to the team's directory, so that it can decrypt the output of
 // colleagues' orders.
-func AddComputer(ctx context.Context, deps Deps) error {
-	key, err := deps.Dirs.DepotKey()
+func AddThisWorkstation(ctx context.Context, deps Deps) error {
+	key, err := deps.Dirs.LoadOrCreateDepotKey()
 	if err != nil {
 		return err
 	}
 
 	v := deps.Plane.Team()
 	has := func(person teamdir.Person) bool {
-		return slices.Contains(person.Readers, key.PublicKey()) && v.HasComputer(person.Name, key.PublicKey())
+		return slices.Contains(person.ReaderAgeKeys, key.PublicKey()) && v.ListsWorkstation(person.Name, key.PublicKey())
 	}
 	if slices.ContainsFunc(v.People, has) {
 		return nil
 	}
 
-	editor, err := Edit(ctx, deps)
+	editor, err := OpenSigningEditor(ctx, deps)
 	if err != nil {
 		return err
 	}
 	defer editor.Close()
 
-	if err := editor.AddKey(editor.member.Name, teamdir.KindComputer, key.PublicKey()); err != nil {
+	if err := editor.WriteKeyAddition(editor.signingMember.Name, teamdir.KindComputer, key.PublicKey()); err != nil {
 		return err
 	}
 

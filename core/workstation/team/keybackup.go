@@ -49,17 +49,17 @@ func saveBackupDeclined(dirs localstate.Dirs, team string, declined bool) error 
 // failure, because the running command does not depend on the backup.
 func (m *mirror) reconcileKeyBackup(ctx context.Context, deps Deps) {
 	v := deps.Plane.Team()
-	if !m.MayUpload() || m.InvitationKey != nil || m.DepotListDigest() != v.Chain.Pin {
+	if !m.MayUpload() || m.InvitationKey != nil || m.DepotListDigest() != v.Chain.CurrentListPin {
 		return
 	}
 
-	backup := teamdir.VerifyKeyBackup(m.Envelope(), v.List.Team, deps.Plane.Login().KeyFingerprint())
+	backup := teamdir.VerifyKeyBackup(m.LastKeyEnvelope(), v.MemberList.TeamID, deps.Plane.Login().KeyFingerprint())
 	facts := backupFacts{
-		isEligible:      CheckKeyBackup(v, deps.Plane.Login().KeyFingerprint()) == nil,
+		isEligible:      CheckKeyBackupEligible(v, deps.Plane.Login().KeyFingerprint()) == nil,
 		declinedLocally: localstate.Exists(filepath.Join(filepath.Dir(m.LedgerPath), declinedFile)),
-		declinedAtDepot: string(m.Envelope()) == declinedMark,
+		declinedAtDepot: string(m.LastKeyEnvelope()) == declinedMark,
 		exists:          backup != nil,
-		isCurrent:       backup != nil && backup.Key == v.Chain.Key,
+		isCurrent:       backup != nil && backup.TeamPublicKey == v.Chain.TeamPublicKey,
 	}
 
 	// Any member can write declinedMark to the depot, so tell the user once if it was not this workstation that turned
@@ -75,14 +75,14 @@ func (m *mirror) reconcileKeyBackup(ctx context.Context, deps Deps) {
 	var err error
 	switch facts.action() {
 	case storeBackup:
-		if m.location != depotOf(v) { // the team is moving, and the printed command must name the depot that has the backup
+		if m.depotLocation != depotOf(v) { // the team is moving, and the printed command must name the depot that has the backup
 			return
 		}
 		if err = m.storeKeyBackup(ctx, deps); err == nil && !facts.exists {
-			explainKeyBackup(deps)
+			printRecoveryAdvice(deps)
 		}
 	case withdrawBackup:
-		if err = m.clearKeyBackups(ctx, deps, ""); err == nil && m.location == depotOf(v) { // otherwise the team has left this depot
+		if err = m.clearKeyBackups(ctx, deps, ""); err == nil && m.depotLocation == depotOf(v) { // otherwise the team has left this depot
 			deps.Notef("fleet: the depot no longer keeps a backup of the team's key for your SSH key; the other administrator can invite your next workstation")
 		}
 	case markDeclined:
@@ -93,7 +93,7 @@ func (m *mirror) reconcileKeyBackup(ctx context.Context, deps Deps) {
 	}
 }
 
-func explainKeyBackup(deps Deps) {
+func printRecoveryAdvice(deps Deps) {
 	at := deps.Plane.Team().Settings.Depot
 	deps.Notef("While you are the only administrator, the depot keeps a backup of the team's key, encrypted for your SSH key. To opt out: fleet team backup --off")
 	deps.Notef("Save your private key file and this command, which sets up a new workstation:")
@@ -104,25 +104,25 @@ func explainKeyBackup(deps Deps) {
 func (m *mirror) storeKeyBackup(ctx context.Context, deps Deps) error {
 	v := deps.Plane.Team()
 	own := deps.Plane.Login().KeyFingerprint()
-	teamKeys, err := deps.Dirs.TeamKeys(v)
+	teamKeys, err := deps.Dirs.TeamDecryptionKeys(v)
 	if err != nil {
 		return err
 	}
-	if !slices.ContainsFunc(teamKeys, func(key *depot.AgeKey) bool { return key.PublicKey() == v.Chain.Key }) {
+	if !slices.ContainsFunc(teamKeys, func(key *depot.AgeKey) bool { return key.PublicKey() == v.Chain.TeamPublicKey }) {
 		return errors.New("this workstation does not have the team's key")
 	}
-	defer deps.Key.Close()
+	defer deps.SigningKey.Close()
 
-	backup, err := teamdir.SignKeyBackup(v, teamKeys, deps.Key)
+	backup, err := teamdir.SealAndSignKeyBackup(v, teamKeys, deps.SigningKey)
 	if err != nil {
 		return err
 	}
-	if teamdir.VerifyKeyBackup(backup, v.List.Team, own) == nil {
+	if teamdir.VerifyKeyBackup(backup, v.MemberList.TeamID, own) == nil {
 		return errors.New("this command does not sign with your login key")
 	}
 
 	contents := map[string][]byte{own: backup}
-	for _, former := range (&Removal{Name: v.SignerName(own)}).FormerKeys(v) {
+	for _, former := range (&Removal{MemberName: v.SignerName(own)}).AlreadyRemovedKeys(v) {
 		contents[former] = nil
 	}
 
@@ -145,7 +145,7 @@ func (m *mirror) clearKeyBackups(ctx context.Context, deps Deps, mark string) er
 // putKeyBackups uploads the content for each key fingerprint. It then reads back the one for the login key, to verify
 // that the depot stored it.
 func (m *mirror) putKeyBackups(ctx context.Context, deps Deps, contents map[string][]byte) error {
-	deposit := depot.DirectoryDeposit{ListDigest: string(deps.Plane.Team().Chain.Pin)}
+	deposit := depot.DirectoryDeposit{ListDigest: string(deps.Plane.Team().Chain.CurrentListPin)}
 	for fingerprint, content := range contents {
 		deposit.Envelopes = append(deposit.Envelopes, depot.KeyEnvelope{InvitationName: teamdir.KeyBackupEnvelopeName(), ForFingerprint: fingerprint, SealedTeamKeys: content})
 	}
@@ -166,8 +166,8 @@ func (m *mirror) putKeyBackups(ctx context.Context, deps Deps, contents map[stri
 	return errors.New("the depot did not return the data that this workstation uploaded")
 }
 
-// BackUpKey uploads a key backup now, even if the user turned backups off earlier.
-func BackUpKey(ctx context.Context, deps Deps) error {
+// BackUpTeamKeys uploads a key backup now, even if the user turned backups off earlier.
+func BackUpTeamKeys(ctx context.Context, deps Deps) error {
 	m, err := openSyncedMirror(ctx, deps)
 	if err != nil {
 		return err
@@ -175,18 +175,18 @@ func BackUpKey(ctx context.Context, deps Deps) error {
 	defer m.Close()
 
 	v := deps.Plane.Team()
-	if err := CheckKeyBackup(v, deps.Plane.Login().KeyFingerprint()); err != nil {
+	if err := CheckKeyBackupEligible(v, deps.Plane.Login().KeyFingerprint()); err != nil {
 		return err
 	}
 
-	if err := saveBackupDeclined(deps.Dirs, v.List.Team, false); err != nil {
+	if err := saveBackupDeclined(deps.Dirs, v.MemberList.TeamID, false); err != nil {
 		return err
 	}
 	if err := m.storeKeyBackup(ctx, deps); err != nil {
 		return wrapSyncError(err)
 	}
 
-	explainKeyBackup(deps)
+	printRecoveryAdvice(deps)
 	return nil
 }
 
@@ -194,7 +194,7 @@ func BackUpKey(ctx context.Context, deps Deps) error {
 // so that a later sync does not upload a new backup.
 func DeclineKeyBackup(ctx context.Context, deps Deps) error {
 	v := deps.Plane.Team()
-	if err := saveBackupDeclined(deps.Dirs, v.List.Team, true); err != nil || !v.Mode().InDepot() {
+	if err := saveBackupDeclined(deps.Dirs, v.MemberList.TeamID, true); err != nil || !v.Mode().InDepot() {
 		return err
 	}
 	m, err := openSyncedMirror(ctx, deps)
@@ -205,11 +205,11 @@ func DeclineKeyBackup(ctx context.Context, deps Deps) error {
 	return wrapSyncError(m.clearKeyBackups(ctx, deps, declinedMark))
 }
 
-// publishBackupDecline handles a user who turned the key backup off and now invites another workstation of their own. It
+// shareDeclineOnSelfInvite handles a user who turned the key backup off and now invites another workstation of their own. It
 // records the choice in the depot, so that the new workstation does not upload a backup.
-func publishBackupDecline(ctx context.Context, deps Deps, invited string) error {
+func shareDeclineOnSelfInvite(ctx context.Context, deps Deps, invited string) error {
 	v := deps.Plane.Team()
-	state, err := deps.Dirs.TeamStateDir(v.List.Team)
+	state, err := deps.Dirs.TeamStateDir(v.MemberList.TeamID)
 	if err != nil || invited != v.SignerName(deps.Plane.Login().KeyFingerprint()) || !localstate.Exists(filepath.Join(state, declinedFile)) {
 		return err
 	}
@@ -222,5 +222,5 @@ func openSyncedMirror(ctx context.Context, deps Deps) (*mirror, error) {
 		return nil, err
 	}
 	v := deps.Plane.Team()
-	return openMirror(deps, v.List.Team, v.Dir, depotOf(v))
+	return openMirror(deps, v.MemberList.TeamID, v.Dir, depotOf(v))
 }

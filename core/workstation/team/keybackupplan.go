@@ -11,7 +11,7 @@ import (
 
 // backupFacts holds what is needed to decide whether to upload or remove the logged-in user's key backup.
 type backupFacts struct {
-	isEligible      bool // see CheckKeyBackup
+	isEligible      bool // see CheckKeyBackupEligible
 	declinedLocally bool // on this workstation
 	declinedAtDepot bool // on any of the user's workstations
 	exists          bool // the depot has a backup that the user has signed
@@ -21,7 +21,7 @@ type backupFacts struct {
 type backupAction int
 
 const (
-	leaveBackup backupAction = iota
+	leaveBackupUnchanged backupAction = iota
 	storeBackup
 	withdrawBackup
 	markDeclined
@@ -30,7 +30,7 @@ const (
 func (f backupFacts) action() backupAction {
 	switch {
 	case f.declinedAtDepot:
-		return leaveBackup
+		return leaveBackupUnchanged
 	case f.declinedLocally: // a restore of the depot may have replaced declinedMark with the old backup
 		return markDeclined
 	case !f.isEligible && f.exists: // another administrator can now invite her new workstation
@@ -38,32 +38,34 @@ func (f backupFacts) action() backupAction {
 	case f.isEligible && !f.isCurrent: // each removal gives the team a new key
 		return storeBackup
 	}
-	return leaveBackup
+	return leaveBackupUnchanged
 }
 
 // IsSoleAdmin reports whether the key belongs to the team's only active administrator. Another administrator counts
 // only once they have the team's private key on a workstation, because until then they could not help anyone recover
 // it.
 func IsSoleAdmin(v *teamdir.View, fingerprint string) bool {
-	keys := v.List.Keys()
+	keys := v.MemberList.Keys()
 	own, _ := teamlist.FindKey(keys, fingerprint)
 	isOtherAdmin := func(key teamlist.Key) bool {
-		return key.Admin && key.Comment != own.Comment && hasTeamKey(v, key.Comment)
+		return key.Admin && key.Comment != own.Comment && memberHasTeamKey(v, key.Comment)
 	}
 	return own.Admin && !slices.ContainsFunc(keys, isOtherAdmin)
 }
 
-// hasTeamKey reports whether the team's private key has been encrypted for one of the user's workstations.
-func hasTeamKey(v *teamdir.View, name string) bool {
-	isSealed := func(reader string) bool { return v.Chain == nil || !slices.Contains(v.Chain.Unsealed, reader) }
-	return slices.ContainsFunc(v.People, func(p teamdir.Person) bool { return p.Name == name && slices.ContainsFunc(p.Readers, isSealed) })
+// memberHasTeamKey reports whether the team's private key has been encrypted for one of the user's workstations.
+func memberHasTeamKey(v *teamdir.View, name string) bool {
+	isSealed := func(reader string) bool {
+		return v.Chain == nil || !slices.Contains(v.Chain.UnsealedWorkstations, reader)
+	}
+	return slices.ContainsFunc(v.People, func(p teamdir.Person) bool { return p.Name == name && slices.ContainsFunc(p.ReaderAgeKeys, isSealed) })
 }
 
 // CodeNoKeyBackup means that the depot has no key backup for an SSH key, or cannot have one.
 const CodeNoKeyBackup = "no_key_backup"
 
-// CheckKeyBackup returns an error that explains why this SSH key cannot have a key backup, or nil if it can.
-func CheckKeyBackup(v *teamdir.View, fingerprint string) error {
+// CheckKeyBackupEligible returns an error that explains why this SSH key cannot have a key backup, or nil if it can.
+func CheckKeyBackupEligible(v *teamdir.View, fingerprint string) error {
 	_, key := v.KeyHolder(fingerprint)
 	var needs string
 	switch {
@@ -96,7 +98,7 @@ func SoleAdminAdvice(v *teamdir.View, fingerprint string) string {
 	if !IsSoleAdmin(v, fingerprint) {
 		return ""
 	}
-	if err := CheckKeyBackup(v, fingerprint); err != nil {
+	if err := CheckKeyBackupEligible(v, fingerprint); err != nil {
 		isInvitedAdmin := func(p teamdir.Person) bool { return p.Admin && p.Name != v.SignerName(fingerprint) }
 		if slices.ContainsFunc(v.People, isInvitedAdmin) {
 			return fault.Of(err).Msg + "; until the other administrator has logged in, only you have the team's key"

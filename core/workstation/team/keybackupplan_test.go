@@ -8,12 +8,12 @@ func TestKeyBackupFollowsTeam(t *testing.T) { // R46
 		want  backupAction
 	}{
 		"a new team":             {backupFacts{isEligible: true}, storeBackup},
-		"up to date":             {backupFacts{isEligible: true, exists: true, isCurrent: true}, leaveBackup},
+		"up to date":             {backupFacts{isEligible: true, exists: true, isCurrent: true}, leaveBackupUnchanged},
 		"after a removal":        {backupFacts{isEligible: true, exists: true}, storeBackup},
 		"a second administrator": {backupFacts{exists: true, isCurrent: true}, withdrawBackup},
-		"a member":               {backupFacts{}, leaveBackup},
+		"a member":               {backupFacts{}, leaveBackupUnchanged},
 		"declined here":          {backupFacts{isEligible: true, declinedLocally: true}, markDeclined},
-		"declined elsewhere":     {backupFacts{isEligible: true, declinedAtDepot: true}, leaveBackup},
+		"declined elsewhere":     {backupFacts{isEligible: true, declinedAtDepot: true}, leaveBackupUnchanged},
 	} {
 		if got := test.facts.action(); got != test.want {
 			t.Errorf("%s: got %d", name, got)
@@ -27,8 +27,8 @@ func TestSoleAdministrator(t *testing.T) {
 		t.Error("want only dana's listed key")
 	}
 
-	v.List.Member("mo").Admin = true
-	v.People[0].Readers = []string{"age1dana"}
+	v.MemberList.Member("mo").Admin = true
+	v.People[0].ReaderAgeKeys = []string{"age1dana"}
 	if !IsSoleAdmin(v, fp("dana")) {
 		t.Error("an administrator without a computer counts")
 	}
@@ -36,7 +36,7 @@ func TestSoleAdministrator(t *testing.T) {
 		t.Error("one of two administrators counts")
 	}
 
-	v.List.Member("dana").Admin = false
+	v.MemberList.Member("dana").Admin = false
 	if IsSoleAdmin(v, fp("phone")) {
 		t.Error("a limited key counts")
 	}

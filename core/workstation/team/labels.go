@@ -15,19 +15,19 @@ import (
 
 // LabelDispute is a machine whose labels at the plane differ from the signed labels in the team's entry.
 type LabelDispute struct {
-	Machine string            `json:"machine"`
-	Name    string            `json:"name"`
-	Plane   map[string]string `json:"plane"`
-	Entry   map[string]string `json:"entry"`
+	MachineID   string            `json:"machine"`
+	MachineName string            `json:"name"`
+	PlaneLabels map[string]string `json:"plane"`
+	EntryLabels map[string]string `json:"entry"`
 }
 
 // NewLabelDispute returns a dispute with copies of both sets of labels. It drops malformed labels from the plane's set.
 func NewLabelDispute(entry localstate.TeamEntry, atPlane map[string]string) LabelDispute {
-	d := LabelDispute{Machine: entry.ID, Name: cmp.Or(entry.Name, entry.ID), Plane: map[string]string{}, Entry: map[string]string{}}
-	maps.Copy(d.Entry, entry.LabelsForPlane())
+	d := LabelDispute{MachineID: entry.ID, MachineName: cmp.Or(entry.Name, entry.ID), PlaneLabels: map[string]string{}, EntryLabels: map[string]string{}}
+	maps.Copy(d.EntryLabels, entry.LabelsForPlane())
 	for key, value := range atPlane {
 		if wire.CheckName(key) == nil && wire.CheckLabelValue(value) == nil { // the user may be asked to sign these
-			d.Plane[strings.Clone(key)] = strings.Clone(value)
+			d.PlaneLabels[strings.Clone(key)] = strings.Clone(value)
 		}
 	}
 	return d
@@ -39,23 +39,29 @@ func LabelDisputes(ctx context.Context, p *localstate.Plane, client *planeclient
 	return found.labelDisputes, err
 }
 
-// UnsignedLabels returns the labels that exist at the plane but have no value at all in the team's entry.
-func (d LabelDispute) UnsignedLabels() map[string]string {
-	unsigned := maps.Clone(d.Plane)
-	for key := range d.Entry {
+// PlaneOnlyLabels returns the labels that exist at the plane but have no value at all in the team's entry.
+func (d LabelDispute) PlaneOnlyLabels() map[string]string {
+	unsigned := maps.Clone(d.PlaneLabels)
+	for key := range d.EntryLabels {
 		delete(unsigned, key)
 	}
 	return unsigned
 }
 
 // AcceptPlaneCommand returns the command that resolves the dispute by signing the plane's labels for the team.
-func (d LabelDispute) AcceptPlaneCommand() string { return d.labelCommand(d.Entry, d.Plane) }
+func (d LabelDispute) AcceptPlaneCommand() string {
+	return d.labelCommand(d.EntryLabels, d.PlaneLabels)
+}
 
 // AcceptEntryCommand returns the command that resolves the dispute by setting the plane's labels to the team's.
-func (d LabelDispute) AcceptEntryCommand() string { return d.labelCommand(d.Plane, d.Entry) }
+func (d LabelDispute) AcceptEntryCommand() string {
+	return d.labelCommand(d.PlaneLabels, d.EntryLabels)
+}
 
 // ResetPlaneRequest returns the request that sets the plane's labels to the team's.
-func (d LabelDispute) ResetPlaneRequest() wire.LabelRequest { return labelChanges(d.Plane, d.Entry) }
+func (d LabelDispute) ResetPlaneRequest() wire.LabelRequest {
+	return labelChanges(d.PlaneLabels, d.EntryLabels)
+}
 
 func labelChanges(from, to map[string]string) wire.LabelRequest {
 	changes := wire.LabelRequest{Set: map[string]string{}}
@@ -86,5 +92,5 @@ func (d LabelDispute) labelCommand(from, to map[string]string) string {
 		words = append(words, key+"-")
 	}
 	slices.Sort(words)
-	return "fleet label " + d.Machine + " " + printable.ShellCommand(words...)
+	return "fleet label " + d.MachineID + " " + printable.ShellCommand(words...)
 }

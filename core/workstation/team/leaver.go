@@ -10,32 +10,32 @@ import (
 // leaverFacts holds the evidence for whether a user at the plane is the member being removed from the team. The plane's
 // users and the team's members are separate records, and their names need not match.
 type leaverFacts struct {
-	isStillMember bool // the removal has taken only some of the member's keys
-	sameName      bool
-	locked        bool
-	hasNoKey      bool
-	hasOnlyTokens bool
-	hasMemberKey  bool // the user owns a key of a present member
-	hasRemovedKey bool // the user owns a removed key of this member
-	hasKeptKey    bool // an administrator has named one of the user's keys in fleet team sync --keep
-	losesAllKeys  bool // each key is a removed key, or was added with a removed key
+	isStillMember       bool // the removal has taken only some of the member's keys
+	sameName            bool
+	planeUserLocked     bool
+	hasNoKey            bool
+	hasOnlyTokens       bool
+	hasCurrentMemberKey bool // the user owns a key of a present member
+	hasRemovedKey       bool // the user owns a removed key of this member
+	hasKeptKey          bool // an administrator has named one of the user's keys in fleet team sync --keep
+	losesAllKeys        bool // each key is a removed key, or was added with a removed key
 }
 
 func leaverFactsOf(v *teamdir.View, member string, person wire.Person) leaverFacts {
-	removed := (&Removal{Name: member}).FormerKeys(v)
+	removed := (&Removal{MemberName: member}).AlreadyRemovedKeys(v)
 	stays := func(key wire.PersonKey) bool { return !IsRevokedWith(v, key, removed...) }
-	isKept := func(key wire.PersonKey) bool { return slices.Contains(v.List.KeptOutsideKeys, key.Fingerprint) }
+	isKept := func(key wire.PersonKey) bool { return slices.Contains(v.MemberList.KeptOutsideKeys, key.Fingerprint) }
 
 	return leaverFacts{
-		isStillMember: v.List.Member(member) != nil,
-		sameName:      person.Name == member,
-		locked:        person.Locked,
-		hasNoKey:      len(person.Keys) == 0,
-		hasOnlyTokens: hasOnlyTokens(person),
-		hasMemberKey:  len(membersOfPlaneUser(v, person)) > 0,
-		hasRemovedKey: ownsKey(person, member, removed),
-		hasKeptKey:    slices.ContainsFunc(person.Keys, isKept),
-		losesAllKeys:  !slices.ContainsFunc(person.Keys, stays),
+		isStillMember:       v.MemberList.Member(member) != nil,
+		sameName:            person.Name == member,
+		planeUserLocked:     person.Locked,
+		hasNoKey:            len(person.Keys) == 0,
+		hasOnlyTokens:       hasOnlyTokens(person),
+		hasCurrentMemberKey: len(membersOfPlaneUser(v, person)) > 0,
+		hasRemovedKey:       provablyOwnsKey(person, member, removed),
+		hasKeptKey:          slices.ContainsFunc(person.Keys, isKept),
+		losesAllKeys:        !slices.ContainsFunc(person.Keys, stays),
 	}
 }
 
@@ -43,7 +43,7 @@ func leaverFactsOf(v *teamdir.View, member string, person wire.Person) leaverFac
 func IsLeaver(v *teamdir.View, member string, person wire.Person) bool {
 	facts := leaverFactsOf(v, member, person)
 	switch {
-	case facts.isStillMember, facts.hasMemberKey: // a lock would shut out a present member
+	case facts.isStillMember, facts.hasCurrentMemberKey: // a lock would shut out a present member
 		return false
 	case facts.hasNoKey: // a user can delete all keys and keep tokens, so only the name is left to compare
 		return facts.sameName
@@ -58,7 +58,7 @@ func MayBeLeaver(v *teamdir.View, member string, person wire.Person) bool {
 	switch {
 	case facts.isStillMember: // nobody has left
 		return false
-	case facts.locked, facts.hasKeptKey: // an administrator has already decided
+	case facts.planeUserLocked, facts.hasKeptKey: // an administrator has already decided
 		return false
 	}
 	return facts.sameName || facts.hasRemovedKey || facts.hasOnlyTokens
@@ -73,7 +73,7 @@ func IsRevokedWith(v *teamdir.View, key wire.PersonKey, removed ...string) bool 
 	switch {
 	case isRemoved(key.Fingerprint):
 		return true
-	case member != nil, slices.Contains(v.List.KeptOutsideKeys, key.Fingerprint): // the team has accepted this key separately
+	case member != nil, slices.Contains(v.MemberList.KeptOutsideKeys, key.Fingerprint): // the team has accepted this key separately
 		return false
 	}
 	return slices.ContainsFunc(key.AddedWithKeys, isRemoved) // an attacker may have added it with the removed key

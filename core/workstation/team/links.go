@@ -7,9 +7,9 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// UnconfirmedLinks returns the team's machines whose links this workstation does not use yet, because the user has not
-// approved what they would run (see teamdir.Link.PartsToApprove).
-func UnconfirmedLinks(dirs localstate.Dirs, p *localstate.Plane) ([]teamdir.Machine, error) {
+// LinksAwaitingApproval returns the team's machines whose links this workstation does not use yet, because the user has not
+// approved what they would run (see teamdir.Link.DescribeRiskyParts).
+func LinksAwaitingApproval(dirs localstate.Dirs, p *localstate.Plane) ([]teamdir.Machine, error) {
 	choice, err := p.Membership().Settings()
 	if err != nil {
 		return nil, err
@@ -20,10 +20,10 @@ func UnconfirmedLinks(dirs localstate.Dirs, p *localstate.Plane) ([]teamdir.Mach
 		return nil, err
 	}
 
-	machines, err := dirs.TeamMachines(p.Team())
+	machines, err := dirs.AcceptedTeamMachines(p.Team())
 	return slices.DeleteFunc(machines, func(m teamdir.Machine) bool {
 		_, linked := links[m.ID]
-		return linked || m.Link == nil || !slices.Contains(choice.Unconfirmed, m.ID)
+		return linked || m.Link == nil || !slices.Contains(choice.UnconfirmedLinkIDs, m.ID)
 	}), err
 }
 

@@ -15,10 +15,10 @@ import (
 // MutualRemovalAdvice says what to do before a merge, if two administrators have removed each other.
 const MutualRemovalAdvice = "if this workstation accepted an attacker's member list, first run fleet team rm NAME --distrust --since TIME"
 
-// Merge merges the branches of a forked member list, and reports whether there was a fork. It prints the result first,
+// MergeForkedLists merges the branches of a forked member list, and reports whether there was a fork. It prints the result first,
 // and stops if "agree" returns an error. "mutual" tells "agree" that two administrators removed each other, and that
 // the merge overrules one of them.
-func Merge(ctx context.Context, deps Deps, agree func(mutual bool) error) (merged bool, err error) {
+func MergeForkedLists(ctx context.Context, deps Deps, agree func(mutual bool) error) (merged bool, err error) {
 	if err := deps.Plane.Team().Mode().RequireChain("a merge"); err != nil {
 		return false, err
 	}
@@ -30,19 +30,19 @@ func Merge(ctx context.Context, deps Deps, agree func(mutual bool) error) (merge
 	defer editor.Close()
 
 	v := &editor.Accepted.View
-	if len(v.Chain.Sides) == 0 {
+	if len(v.Chain.OtherForkSides) == 0 {
 		return false, nil
 	}
-	if v.Behind {
-		return false, localstate.TeamUndecidedError(v)
+	if v.CheckoutBehind {
+		return false, localstate.ForkedOrBehindError(v)
 	}
 
-	if err := editor.findSigningMember(); err != nil {
+	if err := editor.loadSigningMember(); err != nil {
 		return false, err
 	}
 
 	sides, roster := editor.Accepted.PreviewMerge(time.Now().UTC().Truncate(time.Millisecond))
-	if i := slices.IndexFunc(sides, func(s *teamlist.SignedList) bool { return !s.IsAdmin(editor.fingerprint) }); i >= 0 {
+	if i := slices.IndexFunc(sides, func(s *teamlist.SignedList) bool { return !s.IsAdmin(editor.signerFingerprint) }); i >= 0 {
 		return false, fault.New(fault.Refused, "not_an_admin", "your key does not belong to an administrator in the member list %s", sides[i].Digest).
 			WithSteps(
 				remedy.Fix("ask someone who is an administrator on both branches"),
@@ -64,7 +64,7 @@ func Merge(ctx context.Context, deps Deps, agree func(mutual bool) error) (merge
 		return false, err
 	}
 
-	replaced, err := editor.Writer.Merge(sides, roster)
+	replaced, err := editor.Writer.WriteMergedList(sides, roster)
 	if err != nil {
 		return false, wrapListError(err)
 	}

@@ -20,18 +20,18 @@ import (
 
 // proposeName proposes a name for an entry that has none. The name in the link came from the plane, so it is normally
 // marked as unconfirmed, unless it matches the SSH host that the user typed.
-func (d *draft) proposeName(m *teamdir.Machine, link localstate.Link, audienceKey localstate.AudienceKey) {
+func (d *draft) proposeName(m *teamdir.Machine, link localstate.Link, audienceKey localstate.AudienceKeyRecord) {
 	v := d.plane.Team()
 	switch {
 	case m.Name != "": // the entry keeps its name
-	case audienceKey.Name != "": // the user has named the machine when admitting it
-		d.userNames[m.ID] = audienceKey.Name
+	case audienceKey.MachineName != "": // the user has named the machine when admitting it
+		d.userChosenNames[m.ID] = audienceKey.MachineName
 	case !v.Mode().HasChain(): // such a team cannot mark a name as unconfirmed
-		d.userNames[m.ID] = link.MachineName
+		d.userChosenNames[m.ID] = link.MachineName
 	case v.Settings == nil: // the team is being created, so trust the names that its founder already uses
-		d.userNames[m.ID] = link.MachineName
+		d.userChosenNames[m.ID] = link.MachineName
 	case isNameOfHost(link.MachineName, link.Host): // the name comes from the SSH host that the user typed
-		d.userNames[m.ID] = link.MachineName
+		d.userChosenNames[m.ID] = link.MachineName
 	default: // the machine may have chosen the name
 		d.unconfirmedNames[m.ID] = link.MachineName
 	}
@@ -48,37 +48,37 @@ func isNameOfHost(name, destination string) bool {
 	return name == host || (name == first && notAddress != nil)
 }
 
-// resolveNames writes the proposed names into the entries. Names must be unique, so if another machine already uses a
+// applyProposedNames writes the proposed names into the entries. Names must be unique, so if another machine already uses a
 // proposed name, the entry is left without a name, and the user is told to choose one.
-func (d *draft) resolveNames() {
+func (d *draft) applyProposedNames() {
 	d.dropContestedNames()
 	holders := map[string]string{}
-	for id, m := range d.machines {
-		name, isOffered := d.userNames[id]
+	for id, m := range d.machinesByID {
+		name, isOffered := d.userChosenNames[id]
 		keepsName := !isOffered || name == m.Name
 		if keepsName && !m.Deleted {
 			holders[m.Name] = id
 		}
 	}
 
-	for _, id := range slices.Sorted(maps.Keys(d.userNames)) {
-		m := d.machines[id]
+	for _, id := range slices.Sorted(maps.Keys(d.userChosenNames)) {
+		m := d.machinesByID[id]
 		delete(d.unconfirmedNames, id)
-		isNamed := d.trySetName(m, d.userNames[id], holders)
+		isNamed := d.trySetName(m, d.userChosenNames[id], holders)
 		hadOwnName := m.Labels[naming.UnconfirmedLabel] == naming.UnconfirmedNameValue
-		if isNamed && hadOwnName && d.isNameConfirmed[id] {
-			setLabel(m, localstate.TeamChange{Name: naming.UnconfirmedLabel})
+		if isNamed && hadOwnName && d.nameJustConfirmed[id] {
+			applyLabelChange(m, localstate.TeamChange{NameOrLabelKey: naming.UnconfirmedLabel})
 		}
 	}
 
 	var unconfirmed []string
 	for _, id := range slices.Sorted(maps.Keys(d.unconfirmedNames)) {
-		m := d.machines[id]
+		m := d.machinesByID[id]
 		// naming.UnconfirmedLabel marks either a whole machine or only its name as unconfirmed. Do not overwrite the
 		// first kind with the second, or a user who confirms the name would unknowingly confirm the machine too.
 		_, isUnconfirmed := m.Labels[naming.UnconfirmedLabel]
 		if !isUnconfirmed && d.trySetName(m, d.unconfirmedNames[id], holders) {
-			setLabel(m, localstate.TeamChange{Name: naming.UnconfirmedLabel, Value: naming.UnconfirmedNameValue, On: true})
+			applyLabelChange(m, localstate.TeamChange{NameOrLabelKey: naming.UnconfirmedLabel, Value: naming.UnconfirmedNameValue, On: true})
 			unconfirmed = append(unconfirmed, m.Name)
 		}
 	}
@@ -92,16 +92,16 @@ func (d *draft) resolveNames() {
 // the name, so it drops the proposals, except where the user has just typed the name for that machine.
 func (d *draft) dropContestedNames() {
 	offers := map[string]int{}
-	for id, name := range d.userNames {
-		if name != "" && !d.machines[id].Deleted {
+	for id, name := range d.userChosenNames {
+		if name != "" && !d.machinesByID[id].Deleted {
 			offers[name]++
 		}
 	}
 
-	for _, id := range slices.Sorted(maps.Keys(d.userNames)) {
-		if name := d.userNames[id]; offers[name] > 1 && !d.isNameConfirmed[id] {
+	for _, id := range slices.Sorted(maps.Keys(d.userChosenNames)) {
+		if name := d.userChosenNames[id]; offers[name] > 1 && !d.nameJustConfirmed[id] {
 			d.deps.Notef("fleet: %s has no name in the team, because several machines are named %s; to give it one, run: fleet rename %[1]s NAME", id, name)
-			delete(d.userNames, id)
+			delete(d.userChosenNames, id)
 			delete(d.unconfirmedNames, id)
 		}
 	}

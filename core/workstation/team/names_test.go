@@ -26,16 +26,16 @@ type silence struct{}
 func (silence) Notef(string, ...any) {}
 
 func TestNamesStayUniqueAndClaimsAreMarked(t *testing.T) { // R48
-	d := &draft{deps: Deps{Printer: silence{}}, machines: map[string]*teamdir.Machine{},
-		userNames:        map[string]string{"old": "aside", "new": "db", "second": "web"},
+	d := &draft{deps: Deps{Printer: silence{}}, machinesByID: map[string]*teamdir.Machine{},
+		userChosenNames:  map[string]string{"old": "aside", "new": "db", "second": "web"},
 		unconfirmedNames: map[string]string{"impostor": "web", "rival": "db", "unnamed": "kiosk-9"}}
 	for id, name := range map[string]string{"first": "web", "old": "db", "new": "", "second": "", "impostor": "", "rival": "", "unnamed": ""} {
-		d.machines[id] = &teamdir.Machine{ID: id, Name: name}
+		d.machinesByID[id] = &teamdir.Machine{ID: id, Name: name}
 	}
 
-	d.resolveNames()
+	d.applyProposedNames()
 	want := map[string]string{"first": "web", "old": "aside", "new": "db", "unnamed": "kiosk-9"}
-	for id, m := range d.machines {
+	for id, m := range d.machinesByID {
 		if marked := m.Labels[naming.UnconfirmedLabel] != ""; m.Name != want[id] || marked != (id == "unnamed") {
 			t.Errorf("%s has the name %q and the labels %v", id, m.Name, m.Labels)
 		}
@@ -43,13 +43,13 @@ func TestNamesStayUniqueAndClaimsAreMarked(t *testing.T) { // R48
 }
 
 func TestNameThatIsOfferedTwiceGoesToNeither(t *testing.T) { // R48
-	d := &draft{deps: Deps{Printer: silence{}}, machines: map[string]*teamdir.Machine{},
-		userNames: map[string]string{"a": "web", "b": "web", "c": "db", "typed": "db"}, isNameConfirmed: map[string]bool{"typed": true}}
-	for id := range d.userNames {
-		d.machines[id] = &teamdir.Machine{ID: id}
+	d := &draft{deps: Deps{Printer: silence{}}, machinesByID: map[string]*teamdir.Machine{},
+		userChosenNames: map[string]string{"a": "web", "b": "web", "c": "db", "typed": "db"}, nameJustConfirmed: map[string]bool{"typed": true}}
+	for id := range d.userChosenNames {
+		d.machinesByID[id] = &teamdir.Machine{ID: id}
 	}
-	d.resolveNames()
-	for id, m := range d.machines {
+	d.applyProposedNames()
+	for id, m := range d.machinesByID {
 		if (m.Name != "") != (id == "typed") {
 			t.Errorf("%s has the name %q", id, m.Name)
 		}
@@ -77,16 +77,16 @@ func TestNewNameOfEntry(t *testing.T) { // R48
 			m.Labels = map[string]string{naming.UnconfirmedLabel: test.mark}
 		}
 
-		d := &draft{deps: Deps{Printer: silence{}}, isNameConfirmed: map[string]bool{"m": test.how == "typed"}}
-		d.machines = map[string]*teamdir.Machine{"m": m, "w": {ID: "w", Name: "web"}, "x": {Name: "gone", Deleted: true}, "y": {Deleted: true}}
+		d := &draft{deps: Deps{Printer: silence{}}, nameJustConfirmed: map[string]bool{"m": test.how == "typed"}}
+		d.machinesByID = map[string]*teamdir.Machine{"m": m, "w": {ID: "w", Name: "web"}, "x": {Name: "gone", Deleted: true}, "y": {Deleted: true}}
 		if test.how == "claimed" {
 			d.unconfirmedNames = map[string]string{"m": test.offered}
 		} else {
-			d.userNames = map[string]string{"m": test.offered, "w": "web", "y": test.offered}
-			d.isNameConfirmed["w"] = true
+			d.userChosenNames = map[string]string{"m": test.offered, "w": "web", "y": test.offered}
+			d.nameJustConfirmed["w"] = true
 		}
 
-		d.resolveNames()
+		d.applyProposedNames()
 		if m.Name != test.wantName || m.Labels[naming.UnconfirmedLabel] != test.wantMark {
 			t.Errorf("%s: got %q with %v", name, m.Name, m.Labels)
 		}

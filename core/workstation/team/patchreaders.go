@@ -12,35 +12,35 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// mayReadFiles reports whether --allow-patches currently lets a key read the files of a release.
-func mayReadFiles(key teamlist.Key, release string, now time.Time) bool {
+// mayReadReleaseFiles reports whether --allow-patches currently lets a key read the files of a release.
+func mayReadReleaseFiles(key teamlist.Key, release string, now time.Time) bool {
 	return signerfile.HasPatchRight(key.Signer) && key.MayPublish(release) && !key.Expired(now)
 }
 
-// PatchReaders returns the public age keys of the jobs that may read a release's files (R53). The team must have a chain.
-func PatchReaders(dirs localstate.Dirs, v *teamdir.View, release string, now time.Time) (readers []string, _ error) {
-	jobs := slices.DeleteFunc(v.List.Keys(), func(key teamlist.Key) bool { return !mayReadFiles(key, release, now) })
+// PatchReaderAgeKeys returns the public age keys of the jobs that may read a release's files (R53). The team must have a chain.
+func PatchReaderAgeKeys(dirs localstate.Dirs, v *teamdir.View, release string, now time.Time) (readers []string, _ error) {
+	jobs := slices.DeleteFunc(v.MemberList.Keys(), func(key teamlist.Key) bool { return !mayReadReleaseFiles(key, release, now) })
 	if len(jobs) == 0 {
 		return nil, nil
 	}
 
-	state, err := dirs.TeamStateDir(v.List.Team)
+	state, err := dirs.TeamStateDir(v.MemberList.TeamID)
 	if err != nil {
 		return nil, err
 	}
 
-	var stored teamdir.Accepted
+	var stored teamdir.AcceptedState
 	if err := durable.ReadJSON(filepath.Join(state, localstate.ChainPrefix+acceptedFile), &stored); err != nil {
 		return nil, err
 	}
 
-	accepted, err := teamdir.Read(v.Dir, &stored) // invitations are not part of the stored state
+	accepted, err := teamdir.ReadAndVerify(v.Dir, &stored) // invitations are not part of the stored state
 	if err != nil || accepted.Chain == nil {
 		return nil, err
 	}
 
 	for _, job := range jobs {
-		if reader := accepted.JobAgeKey(job.Fingerprint, now); reader != "" {
+		if reader := accepted.JobInvitationAgeKey(job.Fingerprint, now); reader != "" {
 			readers = append(readers, reader)
 		}
 	}
@@ -50,6 +50,6 @@ func PatchReaders(dirs localstate.Dirs, v *teamdir.View, release string, now tim
 
 // allowsPatches reports whether a key has --allow-patches.
 func allowsPatches(key teamdir.Key) bool {
-	rights, _ := teamlist.ParseSignerLine(key.Line) // teamdir has checked the line
+	rights, _ := teamlist.ParseSignerLine(key.SignerLine) // teamdir has checked the line
 	return signerfile.HasPatchRight(rights)
 }

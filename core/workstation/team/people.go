@@ -17,16 +17,16 @@ import (
 // SignersOf returns a member's keys with their rights.
 func SignersOf(member teamdir.Person) (keys []wire.Signer) {
 	for _, key := range member.Keys {
-		if signer, err := teamlist.ParseSignerLine(key.Line); err == nil {
+		if signer, err := teamlist.ParseSignerLine(key.SignerLine); err == nil {
 			keys = append(keys, signer)
 		}
 	}
 	return keys
 }
 
-// planeLoginOf returns a member's role at the plane, and the keys that may log in. The plane has one role per user, so if
+// planeRoleAndKeys returns a member's role at the plane, and the keys that may log in. The plane has one role per user, so if
 // the member has a full key, their limited keys are left out: they would get the full key's role.
-func planeLoginOf(member teamdir.Person) (role string, keys []wire.Signer) {
+func planeRoleAndKeys(member teamdir.Person) (role string, keys []wire.Signer) {
 	all := SignersOf(member)
 	switch full := signerfile.OfKind(all, wire.SignerFull); {
 	case len(full) == 0:
@@ -38,9 +38,9 @@ func planeLoginOf(member teamdir.Person) (role string, keys []wire.Signer) {
 	}
 }
 
-// ownsKey reports whether a user at the plane has a login key with one of these fingerprints, and really holds that
+// provablyOwnsKey reports whether a user at the plane has a login key with one of these fingerprints, and really holds that
 // key. Being listed is not enough, because any user can add a colleague's public key to their own account.
-func ownsKey(person wire.Person, member string, fingerprints []string) bool {
+func provablyOwnsKey(person wire.Person, member string, fingerprints []string) bool {
 	return slices.ContainsFunc(person.Keys, func(key wire.PersonKey) bool {
 		switch {
 		case !slices.Contains(fingerprints, key.Fingerprint):
@@ -64,7 +64,7 @@ func fingerprintsOf(member teamdir.Person) (all []string) {
 // membersOfPlaneUser returns the names of the team members whose keys a plane user owns.
 func membersOfPlaneUser(v *teamdir.View, person wire.Person) (names []string) {
 	for _, member := range v.People {
-		if ownsKey(person, member.Name, fingerprintsOf(member)) {
+		if provablyOwnsKey(person, member.Name, fingerprintsOf(member)) {
 			names = append(names, member.Name)
 		}
 	}
@@ -74,7 +74,7 @@ func membersOfPlaneUser(v *teamdir.View, person wire.Person) (names []string) {
 // planeUserOf returns the plane user who owns one of the member's keys, or nil.
 func planeUserOf(member teamdir.Person, persons []wire.Person) *wire.Person {
 	for i, person := range persons {
-		if ownsKey(person, member.Name, fingerprintsOf(member)) {
+		if provablyOwnsKey(person, member.Name, fingerprintsOf(member)) {
 			return &persons[i]
 		}
 	}
@@ -96,33 +96,33 @@ func findForeignKey(person wire.Person, own []string) string {
 
 // LoginGrant is the set of changes that brings a member's login at the plane in line with the member list.
 type LoginGrant struct {
-	Person         string // the name at the plane
+	PlaneUser      string // the name at the plane
 	Request        wire.AccessRequest
 	BecomesLimited bool // the user becomes limited, and so loses all tokens
-	// Drop lists keys to remove from the plane user before Request is applied. Unlock is true for a member who was
+	// KeysToDrop lists keys to remove from the plane user before Request is applied. Unlock is true for a member who was
 	// removed and has been added again, and whose user is still locked.
 	Unlock     bool
 	KeysToDrop []string
 }
 
-// PlanGrant decides which role and keys a member gets at the plane. An owner normally stays an owner even if the member
+// PlanLoginGrant decides which role and keys a member gets at the plane. An owner normally stays an owner even if the member
 // list gives a lower role; "demote" overrides that.
-func PlanGrant(v *teamdir.View, machines []teamdir.Machine, name string, persons []wire.Person, demote bool) (LoginGrant, error) {
+func PlanLoginGrant(v *teamdir.View, machines []teamdir.Machine, name string, persons []wire.Person, demote bool) (LoginGrant, error) {
 	i := slices.IndexFunc(v.People, func(p teamdir.Person) bool { return p.Name == name })
 	if i < 0 {
 		return LoginGrant{}, errNoMember(name)
 	}
 
 	member := v.People[i]
-	role, keys := planeLoginOf(member)
-	g := LoginGrant{Person: name, Request: wire.AccessRequest{Role: role}}
+	role, keys := planeRoleAndKeys(member)
+	g := LoginGrant{PlaneUser: name, Request: wire.AccessRequest{Role: role}}
 	for _, key := range keys {
-		if _, listed := v.KeyHolder(key.Fingerprint); listed.AddedWith == "" { // fleet team add-key already registered the other keys with the plane
+		if _, listed := v.KeyHolder(key.Fingerprint); listed.AddedWithFingerprint == "" { // fleet team add-key already registered the other keys with the plane
 			g.Request.Keys = append(g.Request.Keys, accessKeyOf(key, machines))
 		}
 	}
 
-	own := slices.Concat(fingerprintsOf(member), (&Removal{Name: name}).FormerKeys(v))
+	own := slices.Concat(fingerprintsOf(member), (&Removal{MemberName: name}).AlreadyRemovedKeys(v))
 	person := planeUserOf(member, persons)
 	if person == nil {
 		i := slices.IndexFunc(persons, func(p wire.Person) bool { return p.Name == name })
@@ -135,17 +135,17 @@ func PlanGrant(v *teamdir.View, machines []teamdir.Machine, name string, persons
 		}
 	}
 
-	g.Person = person.Name
+	g.PlaneUser = person.Name
 	g.BecomesLimited = role == wire.RoleLimited && person.Role != role
 	if staysOwner(*person, role, demote) {
 		g.Request.Role = wire.RoleOwner
 	}
 
-	if err := g.checkNotShared(v, name, *person, own); err != nil {
+	if err := g.checkUserNotShared(v, name, *person, own); err != nil {
 		return g, err
 	}
 
-	err := g.planDrops(v, *person)
+	err := g.planDropsAndUnlock(v, *person)
 	return g, err
 }
 
@@ -200,9 +200,9 @@ func accessKeyOf(key wire.Signer, machines []teamdir.Machine) wire.AccessKey {
 	return access
 }
 
-// checkNotShared returns an error if the plane user may be shared with someone other than this member, whose access the
+// checkUserNotShared returns an error if the plane user may be shared with someone other than this member, whose access the
 // grant would change too.
-func (g *LoginGrant) checkNotShared(v *teamdir.View, name string, person wire.Person, own []string) error {
+func (g *LoginGrant) checkUserNotShared(v *teamdir.View, name string, person wire.Person, own []string) error {
 	others := slices.DeleteFunc(membersOfPlaneUser(v, person), func(member string) bool { return member == name })
 	switch unknown := findForeignKey(person, own); {
 	case len(others) > 0:
@@ -219,14 +219,14 @@ func (g *LoginGrant) checkNotShared(v *teamdir.View, name string, person wire.Pe
 	return nil
 }
 
-// planDrops sets g.KeysToDrop and g.Unlock. It unlocks a user only if the lock came from an earlier removal from the team,
+// planDropsAndUnlock sets g.KeysToDrop and g.Unlock. It unlocks a user only if the lock came from an earlier removal from the team,
 // and not if an owner locked the user for another reason.
-func (g *LoginGrant) planDrops(v *teamdir.View, person wire.Person) error {
+func (g *LoginGrant) planDropsAndUnlock(v *teamdir.View, person wire.Person) error {
 	hasFullRole := g.Request.Role != wire.RoleLimited
 	for _, key := range person.Keys {
 		_, listed := v.KeyHolder(key.Fingerprint)
 		isLimited := listed != nil && listed.Limited
-		hasReturned := slices.Contains(v.List.ReturnedKeys, key.Fingerprint)
+		hasReturned := slices.Contains(v.MemberList.ReturnedKeys, key.Fingerprint)
 		switch {
 		case isLimited && hasFullRole: // the limited key would log in with the full role
 			g.KeysToDrop = append(g.KeysToDrop, key.Fingerprint)
@@ -235,7 +235,7 @@ func (g *LoginGrant) planDrops(v *teamdir.View, person wire.Person) error {
 		case listed == nil: // unlocking must not revive a key that the team does not have
 			g.KeysToDrop = append(g.KeysToDrop, key.Fingerprint)
 		case !hasReturned: // the team has never removed this key, so an owner has locked the user on purpose
-			return errLocked(person.Name)
+			return errUserLocked(person.Name)
 		}
 	}
 
@@ -243,6 +243,6 @@ func (g *LoginGrant) planDrops(v *teamdir.View, person wire.Person) error {
 	return nil
 }
 
-func errLocked(person string) error {
+func errUserLocked(person string) error {
 	return fault.New(fault.Refused, wire.CodeConflict, "%s is locked on the plane", person).WithSteps(remedy.Fix("", "person", "unlock", person))
 }

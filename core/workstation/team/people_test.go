@@ -37,8 +37,8 @@ func TestGrantAtPlane(t *testing.T) { // R46
 		"limit would reach an unknown key": {"stu", "stu operator stu zed", false, "refused"},
 		"role would reach an unknown key":  {"dana", "dana operator dana zed", false, "refused"},
 	} {
-		g, err := PlanGrant(office(), nil, test.member, []wire.Person{account(test.atPlane)}, test.demote)
-		got := g.Person + " " + g.Request.Role
+		g, err := PlanLoginGrant(office(), nil, test.member, []wire.Person{account(test.atPlane)}, test.demote)
+		got := g.PlaneUser + " " + g.Request.Role
 		if g.BecomesLimited {
 			got += " limits"
 		}

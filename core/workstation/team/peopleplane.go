@@ -14,30 +14,30 @@ import (
 
 func (g LoginGrant) apply(ctx context.Context, out Printer, client *planeclient.Client) error {
 	for _, fingerprint := range g.KeysToDrop {
-		if _, err := client.RemovePersonKey(ctx, g.Person, fingerprint); err != nil {
+		if _, err := client.RemovePersonKey(ctx, g.PlaneUser, fingerprint); err != nil {
 			return err
 		}
 	}
 
-	did, err := client.SetAccess(ctx, g.Person, g.Request)
+	did, err := client.SetAccess(ctx, g.PlaneUser, g.Request)
 	if err != nil {
 		return err
 	}
 
-	printSection(out, "the plane revoked these keys and tokens of "+g.Person+":", slices.Concat(g.KeysToDrop, did.RemovedKeys, did.RevokedTokens))
+	printSection(out, "the plane revoked these keys and tokens of "+g.PlaneUser+":", slices.Concat(g.KeysToDrop, did.RemovedKeys, did.RevokedTokens))
 	if g.Unlock {
-		_, err = client.UnlockPerson(ctx, g.Person)
+		_, err = client.UnlockPerson(ctx, g.PlaneUser)
 	}
 
 	return err
 }
 
-func planGrant(deps Deps, name string, persons []wire.Person, demote bool) (LoginGrant, error) {
-	machines, err := deps.Dirs.TeamMachines(deps.Plane.Team())
+func loadAndPlanGrant(deps Deps, name string, persons []wire.Person, demote bool) (LoginGrant, error) {
+	machines, err := deps.Dirs.AcceptedTeamMachines(deps.Plane.Team())
 	if err != nil {
 		return LoginGrant{}, err
 	}
-	return PlanGrant(deps.Plane.Team(), machines, name, persons, demote)
+	return PlanLoginGrant(deps.Plane.Team(), machines, name, persons, demote)
 }
 
 func supportsAccessRequests(ctx context.Context, client *planeclient.Client) (bool, error) {
@@ -56,7 +56,7 @@ func GrantPlaneAccess(ctx context.Context, deps Deps, client *planeclient.Client
 		return secret.Text{}, err
 	}
 
-	g, err := planGrant(deps, name, persons.Persons, false)
+	g, err := loadAndPlanGrant(deps, name, persons.Persons, false)
 	if err != nil {
 		return secret.Text{}, err
 	}
@@ -70,15 +70,15 @@ func GrantPlaneAccess(ctx context.Context, deps Deps, client *planeclient.Client
 	case limited:
 		return secret.Text{}, tooold.Plane("to let a limited key log in")
 	case g.Unlock:
-		return secret.Text{}, errLocked(g.Person)
+		return secret.Text{}, errUserLocked(g.PlaneUser)
 	}
 
-	invited, err := client.Invite(ctx, wire.PersonRequest{Name: g.Person, Role: g.Request.Role})
+	invited, err := client.Invite(ctx, wire.PersonRequest{Name: g.PlaneUser, Role: g.Request.Role})
 	return secret.FromString(invited.InvitationSecret), err
 }
 
-// HasLogin reports whether a user of the plane, locked or not, owns one of a member's keys.
-func HasLogin(v *teamdir.View, persons []wire.Person, member string) bool {
+// HasPlaneUser reports whether a user of the plane, locked or not, owns one of a member's keys.
+func HasPlaneUser(v *teamdir.View, persons []wire.Person, member string) bool {
 	return slices.ContainsFunc(persons, func(p wire.Person) bool { return slices.Contains(membersOfPlaneUser(v, p), member) })
 }
 
@@ -93,7 +93,7 @@ func UpdatePlaneAccess(ctx context.Context, deps Deps, client *planeclient.Clien
 		return err
 	}
 
-	g, err := planGrant(deps, name, persons.Persons, demote)
+	g, err := loadAndPlanGrant(deps, name, persons.Persons, demote)
 	if g.BecomesLimited && !demote { // someone may have given this limited key a wider login on purpose
 		deps.Notef("fleet: warning: %s's key is limited, but its login on the plane is not; to limit that too, add --invite %s", name, UnusedInviteFileName(name))
 		return nil

@@ -11,13 +11,13 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// Pull downloads colleagues' changes into the directory of v, which must be in the depot. Unlike SyncDirectory, it uploads
+// DownloadChanges downloads colleagues' changes into the directory of v, which must be in the depot. Unlike SyncDirectory, it uploads
 // and accepts nothing: the next reader of the directory verifies the new files. It does not use deps.Plane.
 //
-// If the depot has changes, Pull calls onBehind before it downloads them.
-func Pull(ctx context.Context, deps Deps, v *teamdir.View, onBehind func()) error {
+// If the depot has changes, DownloadChanges calls onBehind before it downloads them.
+func DownloadChanges(ctx context.Context, deps Deps, v *teamdir.View, onBehind func()) error {
 	began := time.Now()
-	m, err := openMirror(deps, v.List.Team, v.Dir, v.Settings.Depot.Location())
+	m, err := openMirror(deps, v.MemberList.TeamID, v.Dir, v.Settings.Depot.Location())
 	if err != nil {
 		return err
 	}
@@ -27,7 +27,7 @@ func Pull(ctx context.Context, deps Deps, v *teamdir.View, onBehind func()) erro
 		return nil
 	}
 
-	m.PrivateKeys = func() ([]*depot.AgeKey, error) { return directoryKeys(deps.Dirs, v) }
+	m.PrivateKeys = func() ([]*depot.AgeKey, error) { return localDecryptionKeys(deps.Dirs, v) }
 	behind, err := m.IsBehind(ctx)
 	if err == nil && behind {
 		onBehind()
@@ -37,19 +37,19 @@ func Pull(ctx context.Context, deps Deps, v *teamdir.View, onBehind func()) erro
 		return wrapSyncError(err)
 	}
 
-	deps.Dirs.NameCheck(v).RecordSuccess(began)
+	deps.Dirs.TeamRefreshTimes(v).RecordSuccess(began)
 	return nil
 }
 
 // hasUnsyncedDownloads reports whether the directory has downloaded files that no SyncDirectory has handled yet.
 func hasUnsyncedDownloads(dirs localstate.Dirs, v *teamdir.View) bool {
-	state, err := dirs.TeamStateDir(v.List.Team)
+	state, err := dirs.TeamStateDir(v.MemberList.TeamID)
 	m := teamdir.Mirror{LedgerPath: filepath.Join(state, localstate.TeamLedgerFile)}
 	return err == nil && v.Mode().InDepot() && m.HasFetchedSinceSync()
 }
 
 // restorePreviousLinks gives the machines back the links that they had before, with their pins, and reports whether any differed.
-// Nobody asks for a Pull, so it must not take a working route from a job: the new one may need approval or another login.
+// Nobody asks for a DownloadChanges, so it must not take a working route from a job: the new one may need approval or another login.
 func restorePreviousLinks(machines, before []teamdir.Machine) (kept bool) {
 	byID := map[string]teamdir.Machine{}
 	for _, m := range before {
@@ -58,19 +58,19 @@ func restorePreviousLinks(machines, before []teamdir.Machine) (kept bool) {
 
 	for i, m := range machines {
 		if was := byID[m.ID]; was.Link != nil && !m.Deleted && !reflect.DeepEqual(was.Link, m.Link) {
-			machines[i].Link, machines[i].Pins = was.Link, was.Pins
+			machines[i].Link, machines[i].HostKeyPins = was.Link, was.HostKeyPins
 			kept = true
 		}
 	}
 	return kept
 }
 
-// directoryKeys returns the private keys that may decrypt the depot's copy of the directory. v can be nil.
-func directoryKeys(dirs localstate.Dirs, v *teamdir.View) ([]*depot.AgeKey, error) {
-	computer, err := dirs.DepotKey()
+// localDecryptionKeys returns the private keys that may decrypt the depot's copy of the directory. v can be nil.
+func localDecryptionKeys(dirs localstate.Dirs, v *teamdir.View) ([]*depot.AgeKey, error) {
+	computer, err := dirs.LoadOrCreateDepotKey()
 	if err != nil {
 		return nil, err
 	}
-	teamKeys, err := dirs.TeamKeys(v)
+	teamKeys, err := dirs.TeamDecryptionKeys(v)
 	return append(teamKeys, computer), err
 }

@@ -9,7 +9,7 @@ import (
 
 func TestPullKeepsLinks(t *testing.T) { // R56
 	at := func(name, host, key string) teamdir.Machine {
-		return teamdir.Machine{ID: "m", Name: name, Link: &teamdir.Link{Host: host}, Pins: []teamdir.Pin{{Host: host, Key: key}}}
+		return teamdir.Machine{ID: "m", Name: name, Link: &teamdir.Link{Host: host}, HostKeyPins: []teamdir.HostKeyPin{{Host: host, Key: key}}}
 	}
 	linked := at("db", "a", "1")
 	unlinked := teamdir.Machine{ID: "m", Name: "db"}

@@ -36,10 +36,10 @@ func TestOnlyEntrysOwnKeyIsReadmitted(t *testing.T) { // R57
 	expired := func(r *wire.Readmission) { r.ExpiresAt.Time = now }
 
 	only := func(req wire.Readmission) func(*Readmitter) {
-		return func(r *Readmitter) { r.Requests = []wire.Readmission{req} }
+		return func(r *Readmitter) { r.UnverifiedRequests = []wire.Readmission{req} }
 	}
 	also := func(req wire.Readmission) func(*Readmitter) {
-		return func(r *Readmitter) { r.Requests = append([]wire.Readmission{req}, r.Requests...) }
+		return func(r *Readmitter) { r.UnverifiedRequests = append([]wire.Readmission{req}, r.UnverifiedRequests...) }
 	}
 
 	for _, c := range []struct {
@@ -63,26 +63,26 @@ func TestOnlyEntrysOwnKeyIsReadmitted(t *testing.T) { // R57
 		}, "unsaved"},
 		{"replaced", func(r *Readmitter) { r.Entries[0].Labels[naming.ReplacedByLabel] = "spare" }, "was replaced"},
 		{"half replaced", func(r *Readmitter) { r.Entries[0].Name = naming.ReplacedNamePrefix(id) + "kiosk" }, "was replaced"},
-		{"only a join key", func(r *Readmitter) { r.Entries[0].Key = ""; only(signed(oneTime, url, same))(r) }, "not recorded"},
-		{"join key as key", func(r *Readmitter) { r.Entries[0].Key = oneTime.Public(); only(signed(oneTime, url, same))(r) }, "not recorded"},
+		{"only a join key", func(r *Readmitter) { r.Entries[0].SigningKey = ""; only(signed(oneTime, url, same))(r) }, "not recorded"},
+		{"join key as key", func(r *Readmitter) { r.Entries[0].SigningKey = oneTime.Public(); only(signed(oneTime, url, same))(r) }, "not recorded"},
 
-		{"no request", func(r *Readmitter) { r.Requests = nil }, "too old"},
+		{"no request", func(r *Readmitter) { r.UnverifiedRequests = nil }, "too old"},
 		{"signed by the join key", only(signed(oneTime, url, same)), "another key"},
 		{"another plane", only(signed(own, "https://other.example", same)), "another plane"},
 		{"another machine", only(signed(own, url, func(r *wire.Readmission) { r.MachineID = otherID })), "has not asked"},
 		{"expired", only(signed(own, url, expired)), "has not asked"},
 		{"far future", only(signed(own, url, func(r *wire.Readmission) { r.ExpiresAt.Time = now.AddDate(0, 0, 1) })), "has not asked"},
-		{"altered ID", func(r *Readmitter) { r.Requests[0].MachineID = otherID; r.Entries[0].ID = otherID }, "another key"},
-		{"altered credential", func(r *Readmitter) { otherCredential(&r.Requests[0]) }, "another key"},
-		{"altered installation", func(r *Readmitter) { r.Requests[0].InstallationDigest = "other" }, "another key"},
-		{"altered generation", func(r *Readmitter) { r.Requests[0].CredentialGeneration++ }, "another key"},
-		{"altered TLS key", func(r *Readmitter) { r.Requests[0].MTLSKeyDigest = "other" }, "another key"},
-		{"altered expiry", func(r *Readmitter) { r.Requests[0].ExpiresAt.Time = now.Add(time.Minute) }, "another key"},
+		{"altered ID", func(r *Readmitter) { r.UnverifiedRequests[0].MachineID = otherID; r.Entries[0].ID = otherID }, "another key"},
+		{"altered credential", func(r *Readmitter) { otherCredential(&r.UnverifiedRequests[0]) }, "another key"},
+		{"altered installation", func(r *Readmitter) { r.UnverifiedRequests[0].InstallationDigest = "other" }, "another key"},
+		{"altered generation", func(r *Readmitter) { r.UnverifiedRequests[0].CredentialGeneration++ }, "another key"},
+		{"altered TLS key", func(r *Readmitter) { r.UnverifiedRequests[0].MTLSKeyDigest = "other" }, "another key"},
+		{"altered expiry", func(r *Readmitter) { r.UnverifiedRequests[0].ExpiresAt.Time = now.Add(time.Minute) }, "another key"},
 		{"two credentials", also(signed(own, url, otherCredential)), "two devices"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			r := Readmitter{PlaneURL: url, Now: now, Requests: []wire.Readmission{signed(own, url, same)},
-				Entries: []teamdir.Machine{{ID: id, Name: "kiosk", Key: own.Public(), JoinKey: oneTime.Public(), Labels: map[string]string{"site": "north"}}}}
+			r := Readmitter{PlaneURL: url, Now: now, UnverifiedRequests: []wire.Readmission{signed(own, url, same)},
+				Entries: []teamdir.Machine{{ID: id, Name: "kiosk", SigningKey: own.Public(), JoinSigningKey: oneTime.Public(), Labels: map[string]string{"site": "north"}}}}
 			c.change(&r)
 
 			word := "kiosk"
@@ -91,9 +91,9 @@ func TestOnlyEntrysOwnKeyIsReadmitted(t *testing.T) { // R57
 			}
 
 			var got wire.AdmitRequest
-			entry, err := r.FindEntry(word)
+			entry, err := r.FindReadmittable(word)
 			if err == nil {
-				got, err = r.AdmitRequest(entry)
+				got, err = r.BuildAdmitRequest(entry)
 			}
 
 			switch {
@@ -115,7 +115,7 @@ func TestForgottenMachines(t *testing.T) { // R57
 	request := wire.Readmission{FormerIdentity: wire.FormerIdentity{MachineID: id, CredentialGeneration: 3}, ExpiresAt: wire.Time{Time: now.Add(time.Minute)}}
 	request.Signature, _ = join.SignReadmission(own, url, request)
 
-	recorded := teamdir.Machine{ID: id, Key: own.Public()}
+	recorded := teamdir.Machine{ID: id, SigningKey: own.Public()}
 	admission := &wire.Machine{Admission: new(wire.MachineAdmission)}
 	joined := func(presence string, generation int64) *wire.Machine {
 		return &wire.Machine{Presence: presence, Credential: wire.MachineCredential{Generation: generation}}
@@ -129,8 +129,8 @@ func TestForgottenMachines(t *testing.T) { // R57
 	}{
 		{"not at the plane", recorded, nil, true},
 		{"not at the plane, and without a key", teamdir.Machine{ID: id}, nil, true},
-		{"deleted", teamdir.Machine{ID: id, Key: own.Public(), Deleted: true}, nil, false},
-		{"replaced", teamdir.Machine{ID: id, Key: own.Public(), Labels: map[string]string{naming.ReplacedByLabel: "spare"}}, nil, false},
+		{"deleted", teamdir.Machine{ID: id, SigningKey: own.Public(), Deleted: true}, nil, false},
+		{"replaced", teamdir.Machine{ID: id, SigningKey: own.Public(), Labels: map[string]string{naming.ReplacedByLabel: "spare"}}, nil, false},
 		{"used its admission after the backup", recorded, admission, true},
 		{"has not used its admission", teamdir.Machine{ID: id}, admission, false},
 		{"rotated twice", recorded, joined(wire.Absent, 1), true},
@@ -142,7 +142,7 @@ func TestForgottenMachines(t *testing.T) { // R57
 			if c.row != nil {
 				rows[id] = *c.row
 			}
-			r := Readmitter{PlaneURL: url, Entries: []teamdir.Machine{c.entry}, Requests: []wire.Readmission{request}, Now: now}
+			r := Readmitter{PlaneURL: url, Entries: []teamdir.Machine{c.entry}, UnverifiedRequests: []wire.Readmission{request}, Now: now}
 			if got := len(r.ForgottenMachines(rows)) == 1; got != c.want {
 				t.Errorf("forgotten: got %v, want %v", got, c.want)
 			}

@@ -20,25 +20,25 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// Recovery restores access to a team on a new workstation, using the key backup in the depot. Call FindBackup, Fetch
+// Recovery restores access to a team on a new workstation, using the key backup in the depot. Call FindKeyBackup, DecryptAndFetchTeam
 // and Join in that order; each is safe to repeat. Only Join needs deps.Plane.
 type Recovery struct {
-	location depot.Location
-	backup   *teamdir.KeyBackup
-	teamKeys []*depot.AgeKey
+	depotLocation depot.Location
+	backup        *teamdir.KeyBackup
+	teamKeys      []*depot.AgeKey
 }
 
-// FindBackup looks in the depot for a key backup that belongs to the user's SSH key. "id" selects a team if there
+// FindKeyBackup looks in the depot for a key backup that belongs to the user's SSH key. "id" selects a team if there
 // are several, and can be empty.
-func FindBackup(ctx context.Context, deps Deps, at depot.Location, id string) (*Recovery, error) {
-	public, err := deps.Key.PublicKey()
+func FindKeyBackup(ctx context.Context, deps Deps, at depot.Location, id string) (*Recovery, error) {
+	public, err := deps.SigningKey.PublicKey()
 	if err != nil {
 		return nil, err
 	}
 
 	own := ssh.FingerprintSHA256(public)
 	client := depot.BuiltIn{Client: deps.DepotClient(at)}
-	sign := deps.signerFor(wire.NamespacePass)
+	sign := deps.signFunc(wire.NamespacePass)
 
 	teams := []string{id}
 	if id == "" {
@@ -47,7 +47,7 @@ func FindBackup(ctx context.Context, deps Deps, at depot.Location, id string) (*
 		}
 	}
 
-	r := &Recovery{location: at}
+	r := &Recovery{depotLocation: at}
 	var found []string
 	for _, team := range teams {
 		if !teamlist.IsTeamID(team) {
@@ -83,8 +83,8 @@ func errNoBackup(problem string) error {
 		remedy.Fix("otherwise, restore the team's directory and ~/.local/state/fleet from a backup of your previous workstation"))
 }
 
-// Fetch decrypts the backup, gets the team's directory, and verifies it with the backup's pin.
-func (r *Recovery) Fetch(ctx context.Context, deps Deps, identity age.Identity) (_ *teamdir.View, err error) {
+// DecryptAndFetchTeam decrypts the backup, gets the team's directory, and verifies it with the backup's pin.
+func (r *Recovery) DecryptAndFetchTeam(ctx context.Context, deps Deps, identity age.Identity) (_ *teamdir.View, err error) {
 	if r.teamKeys, err = r.backup.Decrypt(identity); err != nil {
 		return nil, fmt.Errorf("cannot decrypt the key backup: %w", err)
 	}
@@ -94,7 +94,7 @@ func (r *Recovery) Fetch(ctx context.Context, deps Deps, identity age.Identity) 
 		return nil, err
 	}
 
-	m, err := openMirror(deps, r.backup.Team, dir, r.location)
+	m, err := openMirror(deps, r.backup.Team, dir, r.depotLocation)
 	if err != nil {
 		return nil, err
 	}
@@ -108,7 +108,7 @@ func (r *Recovery) Fetch(ctx context.Context, deps Deps, identity age.Identity) 
 		return nil, wrapSyncError(err)
 	}
 
-	accepted, err := Accept(ctx, deps.Dirs, r.backup.Team, dir, string(r.backup.Pin))
+	accepted, err := Accept(ctx, deps.Dirs, r.backup.Team, dir, string(r.backup.ListPin))
 	if err != nil {
 		return nil, err
 	}
@@ -120,15 +120,15 @@ func (r *Recovery) Fetch(ctx context.Context, deps Deps, identity age.Identity) 
 // upload the directory.
 func (r *Recovery) Join(ctx context.Context, deps Deps) error {
 	deps.BeforeEdit = nil // recovery must work even if the newest member list was lost with the old workstation
-	if err := AddComputer(ctx, deps); err != nil {
+	if err := AddThisWorkstation(ctx, deps); err != nil {
 		return err
 	}
-	editor, err := Edit(ctx, deps)
+	editor, err := OpenSigningEditor(ctx, deps)
 	if err != nil {
 		return err
 	}
 	defer editor.Close()
-	return editor.shareKeys(ctx, r.teamKeys)
+	return editor.addAndShareKeys(ctx, r.teamKeys)
 }
 
 // MachinesHaveTeam reports whether the plane's machines appear to belong to a team. It checks only the first 100,
@@ -158,8 +158,8 @@ func MachinesHaveTeam(ctx context.Context, client *planeclient.Client) bool {
 	return false
 }
 
-// JoinSteps returns hints that list the ways to join an existing team from this workstation.
-func JoinSteps(hasDepot bool) []remedy.Step {
+// JoinTeamHints returns hints that list the ways to join an existing team from this workstation.
+func JoinTeamHints(hasDepot bool) []remedy.Step {
 	const ifAlone = "if you are the team's only administrator"
 	recovery := remedy.Fix(ifAlone, "team", "recover")
 	if !hasDepot {

@@ -13,12 +13,12 @@ import (
 
 // Removal describes the removal of a member, or of one of a member's keys, from the team.
 type Removal struct {
-	Name        string
+	MemberName  string
 	Fingerprint string // the key, or "" for all keys of the member
 	Distrust    bool   // the keys may be stolen, so discard the links and pins that they signed
-	// Since is when the keys were stolen, if known. Distrust then discards everything signed by them that arrived after
+	// StolenAt is when the keys were stolen, if known. Distrust then discards everything signed by them that arrived after
 	// that time, and keeps everything earlier, including links and pins.
-	Since time.Time
+	StolenAt time.Time
 }
 
 // NextList returns the member list after the removal, and the fingerprints of the removed keys. It returns no
@@ -27,29 +27,29 @@ func (r *Removal) NextList(v *teamdir.View, now time.Time) (list teamdir.List, k
 	keys = r.keysToRemove(v)
 	switch {
 	case len(keys) > 0:
-	case len(r.FormerKeys(v)) > 0:
+	case len(r.AlreadyRemovedKeys(v)) > 0:
 		return list, nil, nil
 	case r.Fingerprint != "":
-		return list, nil, fault.New(fault.NotFound, wire.CodeNotFound, "%s has no key %s", r.Name, r.Fingerprint).
+		return list, nil, fault.New(fault.NotFound, wire.CodeNotFound, "%s has no key %s", r.MemberName, r.Fingerprint).
 			WithSteps(remedy.Inspect("to list the keys", "team", "status"))
 	default:
-		return list, nil, errNoMember(r.Name)
+		return list, nil, errNoMember(r.MemberName)
 	}
 
-	list = v.List.Clone()
-	member := list.Member(r.Name)
+	list = v.MemberList.Clone()
+	member := list.Member(r.MemberName)
 	list.ReturnedKeys = slices.DeleteFunc(list.ReturnedKeys, func(fingerprint string) bool { return slices.Contains(keys, fingerprint) })
 	for _, fingerprint := range keys {
 		member.Keys = slices.DeleteFunc(member.Keys, matchesKeyLine(fingerprint))
-		list.FormerKeys = append(list.FormerKeys, teamlist.FormerKey{MemberName: r.Name, Fingerprint: fingerprint, RemovedAt: now.UTC().Truncate(time.Millisecond)})
+		list.FormerKeys = append(list.FormerKeys, teamlist.FormerKey{MemberName: r.MemberName, Fingerprint: fingerprint, RemovedAt: now.UTC().Truncate(time.Millisecond)})
 	}
 
 	list.Members = slices.DeleteFunc(list.Members, func(m teamlist.Member) bool { return len(m.Keys) == 0 })
-	if r.Fingerprint != "" && list.Member(r.Name) == nil {
-		return list, nil, fault.New(fault.Refused, wire.CodeConflict, "%s would have no keys left", r.Name).
+	if r.Fingerprint != "" && list.Member(r.MemberName) == nil {
+		return list, nil, fault.New(fault.Refused, wire.CodeConflict, "%s would have no keys left", r.MemberName).
 			WithSteps(
-				remedy.Fix("first add the key that you want to keep", "team", "add", r.Name, "--key", "FILE").WithPlaceholder(),
-				remedy.Remove("or remove the member", "team", "rm", r.Name).
+				remedy.Fix("first add the key that you want to keep", "team", "add", r.MemberName, "--key", "FILE").WithPlaceholder(),
+				remedy.Remove("or remove the member", "team", "rm", r.MemberName).
 					Destroying("that member's access"),
 			)
 	}
@@ -62,8 +62,8 @@ func (r *Removal) NextList(v *teamdir.View, now time.Time) (list teamdir.List, k
 func (r *Removal) keysToRemove(v *teamdir.View) (keys []string) {
 	for _, person := range v.People {
 		for _, key := range person.Keys {
-			chosen := r.Fingerprint == "" || key.Fingerprint == r.Fingerprint || slices.Contains(keys, key.AddedWith)
-			if person.Name == r.Name && chosen {
+			chosen := r.Fingerprint == "" || key.Fingerprint == r.Fingerprint || slices.Contains(keys, key.AddedWithFingerprint)
+			if person.Name == r.MemberName && chosen {
 				keys = append(keys, key.Fingerprint)
 			}
 		}
@@ -71,11 +71,11 @@ func (r *Removal) keysToRemove(v *teamdir.View) (keys []string) {
 	return keys
 }
 
-// FormerKeys returns all of the member's keys that have been removed from the team. If r.Fingerprint is set and that
+// AlreadyRemovedKeys returns all of the member's keys that have been removed from the team. If r.Fingerprint is set and that
 // key has not been removed, it returns nil.
-func (r *Removal) FormerKeys(v *teamdir.View) (keys []string) {
-	for _, f := range v.List.FormerKeys {
-		if f.MemberName == r.Name {
+func (r *Removal) AlreadyRemovedKeys(v *teamdir.View) (keys []string) {
+	for _, f := range v.MemberList.FormerKeys {
+		if f.MemberName == r.MemberName {
 			keys = append(keys, f.Fingerprint)
 		}
 	}
@@ -85,19 +85,19 @@ func (r *Removal) FormerKeys(v *teamdir.View) (keys []string) {
 	return keys
 }
 
-// LatestKeys is like FormerKeys, but returns only the keys that this removal took out. The member's earlier keys may
+// LastRemovedKeys is like AlreadyRemovedKeys, but returns only the keys that this removal took out. The member's earlier keys may
 // have been removed because they were stolen, so the caller must not adopt the release versions that those keys
 // published.
-func (r *Removal) LatestKeys(v *teamdir.View) (keys []string) {
+func (r *Removal) LastRemovedKeys(v *teamdir.View) (keys []string) {
 	var at time.Time
-	for _, f := range v.List.FormerKeys {
-		if f.MemberName == r.Name && (r.Fingerprint == "" || f.Fingerprint == r.Fingerprint) {
+	for _, f := range v.MemberList.FormerKeys {
+		if f.MemberName == r.MemberName && (r.Fingerprint == "" || f.Fingerprint == r.Fingerprint) {
 			at = f.RemovedAt
 		}
 	}
 
-	for _, f := range v.List.FormerKeys {
-		if f.MemberName == r.Name && f.RemovedAt.Equal(at) {
+	for _, f := range v.MemberList.FormerKeys {
+		if f.MemberName == r.MemberName && f.RemovedAt.Equal(at) {
 			keys = append(keys, f.Fingerprint)
 		}
 	}

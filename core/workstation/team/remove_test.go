@@ -23,14 +23,14 @@ func smallTeam() *teamdir.View {
 		{Name: "dana", Admin: true, Keys: []teamdir.Key{{Fingerprint: fingerprintOf(danaKey)}}},
 		{Name: "mo", Keys: []teamdir.Key{
 			{Fingerprint: fingerprintOf(moKey)},
-			{Fingerprint: "laptop", AddedWith: fingerprintOf(moKey)},
-			{Fingerprint: "tablet", AddedWith: "laptop"},
+			{Fingerprint: "laptop", AddedWithFingerprint: fingerprintOf(moKey)},
+			{Fingerprint: "tablet", AddedWithFingerprint: "laptop"},
 		}},
 	}}
 
-	v.List.Members = []teamlist.Member{{Name: "dana", Admin: true, Keys: []string{danaKey}}, {Name: "mo", Keys: []string{moKey}}}
-	v.List.FormerKeys = []teamlist.FormerKey{{MemberName: "ira", Fingerprint: "ira"}}
-	v.List.KeptOutsideKeys = []string{"kept"}
+	v.MemberList.Members = []teamlist.Member{{Name: "dana", Admin: true, Keys: []string{danaKey}}, {Name: "mo", Keys: []string{moKey}}}
+	v.MemberList.FormerKeys = []teamlist.FormerKey{{MemberName: "ira", Fingerprint: "ira"}}
+	v.MemberList.KeptOutsideKeys = []string{"kept"}
 	return v
 }
 
@@ -42,12 +42,12 @@ func TestRemovalChoosesKeys(t *testing.T) { // R49
 		members int
 		code    string
 	}{
-		"a member":          {Removal{Name: "mo"}, []string{mo, "laptop", "tablet"}, 1, ""},
-		"an added key":      {Removal{Name: "mo", Fingerprint: "laptop"}, []string{"laptop", "tablet"}, 2, ""},
-		"a former member":   {Removal{Name: "ira"}, nil, 0, ""},
-		"the only key":      {Removal{Name: "mo", Fingerprint: mo}, nil, 0, wire.CodeConflict},
-		"another's key":     {Removal{Name: "dana", Fingerprint: mo}, nil, 0, wire.CodeNotFound},
-		"an unknown person": {Removal{Name: "zed"}, nil, 0, wire.CodeNotFound},
+		"a member":          {Removal{MemberName: "mo"}, []string{mo, "laptop", "tablet"}, 1, ""},
+		"an added key":      {Removal{MemberName: "mo", Fingerprint: "laptop"}, []string{"laptop", "tablet"}, 2, ""},
+		"a former member":   {Removal{MemberName: "ira"}, nil, 0, ""},
+		"the only key":      {Removal{MemberName: "mo", Fingerprint: mo}, nil, 0, wire.CodeConflict},
+		"another's key":     {Removal{MemberName: "dana", Fingerprint: mo}, nil, 0, wire.CodeNotFound},
+		"an unknown person": {Removal{MemberName: "zed"}, nil, 0, wire.CodeNotFound},
 	} {
 		list, keys, err := test.removal.NextList(smallTeam(), time.Now())
 		if fault.CodeOf(err) != test.code || !slices.Equal(keys, test.keys) {
@@ -77,7 +77,7 @@ func TestKeyAtPlaneGoesWithFormerKey(t *testing.T) { // R49
 }
 
 func TestListThatIsNotAcceptedIsAnError(t *testing.T) { // R46
-	v := &teamdir.View{Chain: &teamdir.ChainView{Pin: "earlier"}}
+	v := &teamdir.View{Chain: &teamdir.ChainView{CurrentListPin: "earlier"}}
 	if err := checkListTookEffect(v, "written"); fault.CodeOf(err) != "team_invalid" {
 		t.Errorf("got %v", err)
 	}
@@ -85,7 +85,7 @@ func TestListThatIsNotAcceptedIsAnError(t *testing.T) { // R46
 
 func TestKeysOfEarlierRemovals(t *testing.T) { // R49
 	v := &teamdir.View{}
-	v.List.FormerKeys = []teamlist.FormerKey{
+	v.MemberList.FormerKeys = []teamlist.FormerKey{
 		{MemberName: "ira", Fingerprint: "stolen", RemovedAt: time.Unix(1, 0)},
 		{MemberName: "ira", Fingerprint: "last", RemovedAt: time.Unix(2, 0)},
 		{MemberName: "mo", Fingerprint: "same time", RemovedAt: time.Unix(2, 0)},
@@ -93,9 +93,9 @@ func TestKeysOfEarlierRemovals(t *testing.T) { // R49
 	}
 
 	for _, test := range []struct{ key, former, latest string }{{"", "stolen last", "last"}, {"stolen", "stolen last", "stolen"}, {"unknown", "", ""}} {
-		r := Removal{Name: "ira", Fingerprint: test.key}
-		if strings.Join(r.FormerKeys(v), " ") != test.former || strings.Join(r.LatestKeys(v), " ") != test.latest {
-			t.Errorf("--key %q: got %q and %q", test.key, r.FormerKeys(v), r.LatestKeys(v))
+		r := Removal{MemberName: "ira", Fingerprint: test.key}
+		if strings.Join(r.AlreadyRemovedKeys(v), " ") != test.former || strings.Join(r.LastRemovedKeys(v), " ") != test.latest {
+			t.Errorf("--key %q: got %q and %q", test.key, r.AlreadyRemovedKeys(v), r.LastRemovedKeys(v))
 		}
 	}
 }

@@ -13,21 +13,21 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// Replacement replaces one of a full member's keys. It writes two member lists: the first adds the new key, and the
+// KeyReplacement replaces one of a full member's keys. It writes two member lists: the first adds the new key, and the
 // second removes the old one. The member always has a working key, so an interrupted replacement is safe to repeat.
-type Replacement struct {
-	Member string
-	Old    string // a fingerprint
-	New    wire.Signer
+type KeyReplacement struct {
+	Member         string
+	OldFingerprint string // a fingerprint
+	NewKey         wire.Signer
 }
 
-// PlanReplacement checks that the member list allows replacing the key "old" with "next". It also succeeds if an
+// PlanKeyReplacement checks that the member list allows replacing the key "old" with "next". It also succeeds if an
 // interrupted run already removed the old key.
-func PlanReplacement(v *teamdir.View, old string, next wire.Signer) (Replacement, error) {
-	r := Replacement{Old: old, New: next}
+func PlanKeyReplacement(v *teamdir.View, old string, next wire.Signer) (KeyReplacement, error) {
+	r := KeyReplacement{OldFingerprint: old, NewKey: next}
 	member, key := v.KeyHolder(old)
 	holder, nextKey := v.KeyHolder(next.Fingerprint)
-	if holder != nil && len((&Removal{Name: holder.Name, Fingerprint: old}).FormerKeys(v)) > 0 && !nextKey.Limited {
+	if holder != nil && len((&Removal{MemberName: holder.Name, Fingerprint: old}).AlreadyRemovedKeys(v)) > 0 && !nextKey.Limited {
 		r.Member = holder.Name
 		return r, nil
 	}
@@ -37,17 +37,17 @@ func PlanReplacement(v *teamdir.View, old string, next wire.Signer) (Replacement
 		return r, fault.New(fault.NotFound, wire.CodeNotFound, "the team has no key %s", old).WithSteps(remedy.Inspect("to list the keys", "team", "status"))
 	case old == next.Fingerprint:
 		return r, fault.Usagef("the new key is the same as the old key %s", old)
-	case key.Limited, key.AddedWith != "": // the new key would get more rights
+	case key.Limited, key.AddedWithFingerprint != "": // the new key would get more rights
 		return r, fault.New(fault.Refused, wire.CodeConflict, "the key %s is limited, or was added with fleet team add-key", old).
 			WithSteps(removeKeyStep("add the new key in the same way, and then", member.Name, old))
 	case holder != nil && holder.Name != member.Name:
 		return r, fault.New(fault.Refused, wire.CodeConflict, "the key %s belongs to %s", next.Fingerprint, holder.Name)
-	case v.List.IsFormerKey(next.Fingerprint):
+	case v.MemberList.IsFormerKey(next.Fingerprint):
 		return r, fault.New(fault.Refused, wire.CodeConflict, "an administrator removed the key %s from the team", next.Fingerprint)
 	}
 
 	for _, added := range member.Keys {
-		if added.AddedWith == old && added.Fingerprint != next.Fingerprint {
+		if added.AddedWithFingerprint == old && added.Fingerprint != next.Fingerprint {
 			return r, fault.New(fault.Refused, wire.CodeConflict,
 				"the key %s was added using the old key, and would be revoked along with it", added.Fingerprint).
 				WithSteps(
@@ -65,8 +65,8 @@ func removeKeyStep(text, member, fingerprint string) remedy.Step {
 	return remedy.Remove(text, "team", "rm", member, "--key", fingerprint, "--keep-releases").AsAdmin().Destroying("that key's access")
 }
 
-// CheckPlane returns an error unless the plane will let the caller add the new key and remove the old key.
-func (r Replacement) CheckPlane(ctx context.Context, deps Deps, client *planeclient.Client) error {
+// CheckPlaneAllows returns an error unless the plane will let the caller add the new key and remove the old key.
+func (r KeyReplacement) CheckPlaneAllows(ctx context.Context, deps Deps, client *planeclient.Client) error {
 	direct, err := supportsAccessRequests(ctx, client)
 	if err != nil {
 		return err
@@ -80,19 +80,19 @@ func (r Replacement) CheckPlane(ctx context.Context, deps Deps, client *planecli
 		return err
 	}
 
-	grant, err := planGrant(deps, r.Member, persons.Persons, false)
+	grant, err := loadAndPlanGrant(deps, r.Member, persons.Persons, false)
 	if err != nil {
 		return err
 	}
 
 	for _, person := range persons.Persons {
-		if person.Name != grant.Person && hasKey(person, r.New.Fingerprint) {
+		if person.Name != grant.PlaneUser && hasLoginKey(person, r.NewKey.Fingerprint) {
 			return fault.New(fault.Refused, wire.CodeConflict, "the new key already belongs to plane user %s", person.Name)
 		}
 		if person.Name != deps.Plane.Login().Person() {
 			continue
 		}
-		if err := checkMayChangeKeys(person, deps.Plane.Login().KeyFingerprint(), r.New.Fingerprint); err != nil {
+		if err := checkMayChangeKeys(person, deps.Plane.Login().KeyFingerprint(), r.NewKey.Fingerprint); err != nil {
 			return err
 		}
 	}
@@ -120,8 +120,8 @@ func checkMayChangeKeys(caller wire.Person, signers ...string) error {
 }
 
 // AddNewKey writes the member list that adds the new key. It does nothing if the key is already there.
-func (r Replacement) AddNewKey(ctx context.Context, deps Deps) error {
-	editor, err := Edit(ctx, deps)
+func (r KeyReplacement) AddNewKey(ctx context.Context, deps Deps) error {
+	editor, err := OpenSigningEditor(ctx, deps)
 	if err != nil {
 		return err
 	}
@@ -132,12 +132,12 @@ func (r Replacement) AddNewKey(ctx context.Context, deps Deps) error {
 	}
 
 	v := &editor.Accepted.View
-	list, err := Addition{Name: r.Member}.NextList(v, []wire.Signer{r.New})
-	if err != nil || list.Roster.GrantsNoMoreThan(&v.List.Roster) {
+	list, err := Addition{MemberName: r.Member}.NextList(v, []wire.Signer{r.NewKey})
+	if err != nil || list.Roster.GrantsNoMoreThan(&v.MemberList.Roster) {
 		return err
 	}
 
-	if _, err := CheckSize(editor.Accepted.Chain.ListsToSend.SizeWithNextList(list.Roster), &v.List.Roster, &list.Roster); err != nil {
+	if _, err := CheckListSize(editor.Accepted.Chain.ListsToSend.SizeWithNextList(list.Roster), &v.MemberList.Roster, &list.Roster); err != nil {
 		return err
 	}
 

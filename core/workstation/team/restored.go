@@ -39,18 +39,18 @@ type RestoreInfo struct {
 	ListsAndKeysInBackup []string
 	// PlaneInUse is true if the restored plane is already back in use. Users may have changed it since, so RepairRestoredPlane then
 	// revokes access but does not restore any.
-	PlaneInUse    bool
-	CurrentMember string // the member running RepairRestoredPlane, who is never demoted because RepairRestoredPlane needs an owner
+	PlaneInUse      bool
+	RepairingMember string // the member running RepairRestoredPlane, who is never demoted because RepairRestoredPlane needs an owner
 }
 
 // planeRepair is one run of RepairRestoredPlane.
 type planeRepair struct {
 	Deps
-	client   *planeclient.Client
-	accepted *teamdir.Accepted
-	entries  []teamdir.Machine
+	client       *planeclient.Client
+	accepted     *teamdir.AcceptedState
+	teamMachines []teamdir.Machine
 	RestoreInfo
-	leftovers RestoreLeftovers
+	leftForReview RestoreLeftovers
 }
 
 // RepairRestoredPlane updates a plane that was restored from a backup, by replaying what the team has signed: removed and added
@@ -71,7 +71,7 @@ func RepairRestoredPlane(ctx context.Context, deps Deps, client *planeclient.Cli
 		return RestoreLeftovers{}, err
 	}
 
-	if u.entries, err = deps.Dirs.TeamMachines(deps.Plane.Team()); err != nil {
+	if u.teamMachines, err = deps.Dirs.AcceptedTeamMachines(deps.Plane.Team()); err != nil {
 		return RestoreLeftovers{}, err
 	}
 
@@ -81,7 +81,7 @@ func RepairRestoredPlane(ctx context.Context, deps Deps, client *planeclient.Cli
 		}
 	}
 
-	return u.leftovers, nil
+	return u.leftForReview, nil
 }
 
 func (u *planeRepair) readAccessRecords(ctx context.Context) (AccessRecords, error) {
@@ -111,7 +111,7 @@ func (u *planeRepair) replayRemovals(ctx context.Context) error {
 // The keys go last, so that an interrupted run can be repeated. planRevocations revokes all of a user's tokens when it finds
 // that the user has a removed key. If the keys went first, a second run would find none, and leave the tokens working.
 func (u *planeRepair) revoke(ctx context.Context, person string, e revocations) error {
-	if e.lock {
+	if e.lockUser {
 		if _, err := u.client.LockPerson(ctx, person); err != nil {
 			return err
 		}
@@ -145,9 +145,9 @@ func (u *planeRepair) repairLogins(ctx context.Context) error {
 	saved := slices.IndexFunc(lists, func(l *teamlist.SignedList) bool { return slices.Contains(u.ListsAndKeysInBackup, string(l.Digest)) })
 	since := lists[max(saved, 0):]
 	for _, member := range u.Plane.Team().People {
-		err := u.repairLogin(ctx, member, memberHistory{
-			changed:  saved < 0 || hasChanged(member.Name, since),
-			demoted:  member.Name != u.CurrentMember && wasDemoted(member, since),
+		err := u.repairLogin(ctx, member, changesSinceBackup{
+			changed:  saved < 0 || memberDiffersAcross(member.Name, since),
+			demoted:  member.Name != u.RepairingMember && wasDemoted(member, since),
 			promoted: saved >= 0 && wasPromoted(member, since),
 		})
 		if fault.CodeOf(err) == wire.CodeConflict { // a user must resolve the conflict, so warn and continue
@@ -161,7 +161,7 @@ func (u *planeRepair) repairLogins(ctx context.Context) error {
 }
 
 // repairLogin repairs one member's login.
-func (u *planeRepair) repairLogin(ctx context.Context, member teamdir.Person, h memberHistory) error {
+func (u *planeRepair) repairLogin(ctx context.Context, member teamdir.Person, h changesSinceBackup) error {
 	persons, err := u.client.Persons(ctx)
 	if err != nil {
 		return err
@@ -169,19 +169,19 @@ func (u *planeRepair) repairLogin(ctx context.Context, member teamdir.Person, h 
 
 	person := planeUserOf(member, persons.Persons)
 	hasNamesake := slices.ContainsFunc(persons.Persons, func(p wire.Person) bool { return p.Name == member.Name })
-	wasLetIn := hasNamesake || len(member.Readers) > 0 || slices.ContainsFunc(fingerprintsOf(member), u.accepted.WasInvited)
-	facts := loginFacts{memberHistory: h, person: person, wasGivenLogin: wasLetIn, planeInUse: u.PlaneInUse}
+	wasLetIn := hasNamesake || len(member.ReaderAgeKeys) > 0 || slices.ContainsFunc(fingerprintsOf(member), u.accepted.WasInvited)
+	facts := loginFacts{changesSinceBackup: h, planeUser: person, wasGivenLogin: wasLetIn, planeInUse: u.PlaneInUse}
 	switch facts.chooseRepair() {
 	case reportNoLogin:
-		u.leftovers.MembersWithoutLogin = append(u.leftovers.MembersWithoutLogin, member.Name)
+		u.leftForReview.MembersWithoutLogin = append(u.leftForReview.MembersWithoutLogin, member.Name)
 		return nil
-	case leaveLogin:
+	case leaveLoginUnchanged:
 		return nil
 	case addOwnKeys:
 		return u.registerAddedKeys(ctx, member, person.Name)
 	}
 
-	grant, err := PlanGrant(u.Plane.Team(), u.entries, member.Name, persons.Persons, h.demoted)
+	grant, err := PlanLoginGrant(u.Plane.Team(), u.teamMachines, member.Name, persons.Persons, h.demoted)
 	if err != nil {
 		return err
 	}
@@ -189,7 +189,7 @@ func (u *planeRepair) repairLogin(ctx context.Context, member teamdir.Person, h 
 		return nil
 	}
 	if person != nil {
-		grant.Request = narrowAccessRequest(grant.Request, *person, h.promoted, u.isNewKey)
+		grant.Request = narrowAccessRequest(grant.Request, *person, h.promoted, u.mayAddKey)
 	}
 
 	if len(grant.Request.Keys) == 0 {
@@ -200,13 +200,13 @@ func (u *planeRepair) repairLogin(ctx context.Context, member teamdir.Person, h 
 	}
 
 	u.Notef("%s logs in as %s, with %s from the member list", member.Name, grant.Request.Role, phrase.CountWithNoun(len(grant.Request.Keys), "key", "keys"))
-	return u.registerAddedKeys(ctx, member, grant.Person)
+	return u.registerAddedKeys(ctx, member, grant.PlaneUser)
 }
 
-// isNewKey reports whether RepairRestoredPlane may add a member's key to the plane, because the key joined the team after the
+// mayAddKey reports whether RepairRestoredPlane may add a member's key to the plane, because the key joined the team after the
 // backup. If an older key is missing from the plane, someone removed it deliberately. The same may be true of any key
 // once the plane is back in use, so it then returns false.
-func (u *planeRepair) isNewKey(fingerprint string) bool {
+func (u *planeRepair) mayAddKey(fingerprint string) bool {
 	return !u.PlaneInUse && !slices.Contains(u.ListsAndKeysInBackup, fingerprint)
 }
 
@@ -218,10 +218,10 @@ func (u *planeRepair) registerAddedKeys(ctx context.Context, member teamdir.Pers
 	}
 
 	for _, key := range member.Keys {
-		if key.AddedWith == "" || key.Limited || hasKey(person, key.Fingerprint) || !u.isNewKey(key.Fingerprint) {
+		if key.AddedWithFingerprint == "" || key.Limited || hasLoginKey(person, key.Fingerprint) || !u.mayAddKey(key.Fingerprint) {
 			continue
 		}
-		signer, err := teamlist.ParseSignerLine(key.Line)
+		signer, err := teamlist.ParseSignerLine(key.SignerLine)
 		if err != nil {
 			return err
 		}
@@ -245,11 +245,11 @@ func (u *planeRepair) repairMachines(ctx context.Context) error {
 		rows[row.ID] = row
 	}
 
-	for _, entry := range u.entries {
+	for _, entry := range u.teamMachines {
 		row, known := rows[entry.ID]
 		joinedAfterBackup := row.Admission != nil && entry.AudienceKey != ""
 		if !entry.Deleted && (!known || joinedAfterBackup) {
-			u.leftovers.ForgottenMachines = append(u.leftovers.ForgottenMachines, entry)
+			u.leftForReview.ForgottenMachines = append(u.leftForReview.ForgottenMachines, entry)
 		}
 
 		mayChange := !u.PlaneInUse || entry.Deleted // once the plane is back in use, do not overwrite newer names and labels
@@ -286,7 +286,7 @@ func (u *planeRepair) repairMachine(ctx context.Context, entry teamdir.Machine, 
 		return nil
 	}
 
-	change := planLabels(entry, row.Labels, u.accepted.HasSignedLabelChange)
+	change := planLabelRepair(entry, row.Labels, u.accepted.HasSignedLabelChange)
 	if len(change.Set)+len(change.RemoveKeys) == 0 {
 		return nil
 	}
@@ -317,34 +317,34 @@ func (u *planeRepair) reconcileImages(ctx context.Context) error {
 	}
 
 	for _, image := range images {
-		hasToken := slices.ContainsFunc(tokens.Images, func(t wire.ImageToken) bool { return t.ImagePublicKey == string(image.Key) })
-		if !image.Retired && !hasToken && image.Made.Unix() >= u.BackupAt.Unix() {
-			u.leftovers.ForgottenImages = append(u.leftovers.ForgottenImages, image.Name)
+		hasToken := slices.ContainsFunc(tokens.Images, func(t wire.ImageToken) bool { return t.ImagePublicKey == string(image.SigningKey) })
+		if !image.Retired && !hasToken && image.MadeAt.Unix() >= u.BackupAt.Unix() {
+			u.leftForReview.ForgottenImages = append(u.leftForReview.ForgottenImages, image.Name)
 		}
 	}
 
-	slices.Sort(u.leftovers.ForgottenImages)
-	u.leftovers.ForgottenImages = slices.Compact(u.leftovers.ForgottenImages)
+	slices.Sort(u.leftForReview.ForgottenImages)
+	u.leftForReview.ForgottenImages = slices.Compact(u.leftForReview.ForgottenImages)
 	return nil
 }
 
 func (u *planeRepair) findUnlistedAccess(ctx context.Context) error {
 	r, err := u.readAccessRecords(ctx)
-	u.leftovers.UnlistedAccess = unlistedAtPlane(u.Plane.Team(), r, time.Now())
+	u.leftForReview.UnlistedAccess = unlistedPlaneAccess(u.Plane.Team(), r, time.Now())
 	for _, member := range u.Plane.Team().People {
 		if p := planeUserOf(member, r.Persons.Persons); p != nil && p.Role == wire.RoleOwner && !p.Locked && !member.Admin {
-			u.leftovers.NonAdminOwners = append(u.leftovers.NonAdminOwners, p.Name)
+			u.leftForReview.NonAdminOwners = append(u.leftForReview.NonAdminOwners, p.Name)
 		}
 	}
 	return err
 }
 
-// deletedAmong returns the IDs among "ids" that the team has deleted.
-func deletedAmong(deps Deps, ids []string) (deleted []string, err error) {
+// deletedMachineIDs returns the IDs among "ids" that the team has deleted.
+func deletedMachineIDs(deps Deps, ids []string) (deleted []string, err error) {
 	if len(ids) == 0 {
 		return nil, nil
 	}
-	entries, err := deps.Dirs.TeamMachines(deps.Plane.Team())
+	entries, err := deps.Dirs.AcceptedTeamMachines(deps.Plane.Team())
 	for _, entry := range entries {
 		if entry.Deleted && slices.Contains(ids, entry.ID) {
 			deleted = append(deleted, entry.ID)

@@ -14,9 +14,9 @@ import (
 
 // revocations lists the access that a restored plane must revoke from one user.
 type revocations struct {
-	lock   bool
-	keys   []string // fingerprints
-	tokens []string
+	lockUser bool
+	keys     []string // fingerprints
+	tokens   []string
 }
 
 // planRevocations works out what a user at a restored plane must lose because of the team's removals. A user who loses a key
@@ -28,9 +28,9 @@ func planRevocations(v *teamdir.View, person wire.Person, tokens []wire.Token) (
 	}
 
 	var former []string
-	for _, f := range v.List.FormerKeys {
+	for _, f := range v.MemberList.FormerKeys {
 		if IsLeaver(v, f.MemberName, person) {
-			return revocations{lock: true}
+			return revocations{lockUser: true}
 		}
 		former = append(former, f.Fingerprint)
 	}
@@ -45,7 +45,7 @@ func planRevocations(v *teamdir.View, person wire.Person, tokens []wire.Token) (
 		isItsJob := func(f teamlist.FormerKey) bool {
 			return f.MemberName == token.Name && token.CreatedAt.Unix() <= f.RemovedAt.Unix()
 		}
-		isOfRemovedJob := slices.ContainsFunc(v.List.FormerKeys, isItsJob)
+		isOfRemovedJob := slices.ContainsFunc(v.MemberList.FormerKeys, isItsJob)
 		losesKey := len(e.keys) > 0
 		if token.Owner == person.Name && (losesKey || isOfRemovedJob) {
 			e.tokens = append(e.tokens, token.Name)
@@ -55,8 +55,8 @@ func planRevocations(v *teamdir.View, person wire.Person, tokens []wire.Token) (
 	return e
 }
 
-// memberHistory summarizes how a member's entry in the member list has changed since the backup.
-type memberHistory struct{ changed, demoted, promoted bool }
+// changesSinceBackup summarizes how a member's entry in the member list has changed since the backup.
+type changesSinceBackup struct{ changed, demoted, promoted bool }
 
 // wasPromoted reports whether the member is an administrator now, but was not in one of "lists". Only then does RepairRestoredPlane
 // raise the member's role at the plane. Otherwise the lower role may be an owner's deliberate choice.
@@ -70,7 +70,7 @@ func wasPromoted(member teamdir.Person, lists []*teamlist.SignedList) bool {
 // wasDemoted reports whether one of "lists" gave the member a higher role than they have now. Only then does RepairRestoredPlane
 // lower the member's role at the plane. Otherwise the higher role may be an owner's deliberate choice.
 func wasDemoted(member teamdir.Person, lists []*teamlist.SignedList) bool {
-	role, _ := planeLoginOf(member)
+	role, _ := planeRoleAndKeys(member)
 	for _, list := range lists {
 		earlier := list.Member(member.Name)
 		if earlier != nil && earlier.Admin && !member.Admin {
@@ -85,23 +85,23 @@ func wasDemoted(member teamdir.Person, lists []*teamlist.SignedList) bool {
 	return false
 }
 
-// planLabels returns the request that sets a machine's labels at the plane to those in its entry. It removes a label
+// planLabelRepair returns the request that sets a machine's labels at the plane to those in its entry. It removes a label
 // from the plane only if a member signed its removal.
-func planLabels(entry teamdir.Machine, atPlane map[string]string, isDecided func(machine, key string) bool) wire.LabelRequest {
+func planLabelRepair(entry teamdir.Machine, atPlane map[string]string, isDecided func(machine, key string) bool) wire.LabelRequest {
 	change := labelChanges(atPlane, localstate.TeamEntry{Labels: entry.Labels}.LabelsForPlane())
 	change.RemoveKeys = slices.DeleteFunc(change.RemoveKeys, func(key string) bool { return !isDecided(entry.ID, key) })
 	slices.Sort(change.RemoveKeys)
 	return change
 }
 
-// hasChanged reports whether a member's keys or role differ between any of the member lists.
-func hasChanged(member string, lists []*teamlist.SignedList) bool {
+// memberDiffersAcross reports whether a member's keys or role differ between any of the member lists.
+func memberDiffersAcross(member string, lists []*teamlist.SignedList) bool {
 	return slices.ContainsFunc(lists, func(l *teamlist.SignedList) bool {
 		return !reflect.DeepEqual(l.Member(member), lists[0].Member(member))
 	})
 }
 
-func hasKey(person wire.Person, fingerprint string) bool {
+func hasLoginKey(person wire.Person, fingerprint string) bool {
 	return slices.ContainsFunc(person.Keys, func(k wire.PersonKey) bool { return k.Fingerprint == fingerprint })
 }
 
@@ -117,15 +117,15 @@ func narrowAccessRequest(r wire.AccessRequest, person wire.Person, promoted bool
 	}
 	r.Keys = slices.DeleteFunc(r.Keys, func(access wire.AccessKey) bool {
 		key, _ := teamlist.ParseSignerLine(access.PublicKey) // it comes from a verified list
-		return !hasKey(person, key.Fingerprint) && !isNew(key.Fingerprint)
+		return !hasLoginKey(person, key.Fingerprint) && !isNew(key.Fingerprint)
 	})
 	return r
 }
 
 // loginFacts describe a member's login at a restored plane.
 type loginFacts struct {
-	memberHistory
-	person        *wire.Person // nil if the backup has no login for the member
+	changesSinceBackup
+	planeUser     *wire.Person // nil if the backup has no login for the member
 	wasGivenLogin bool         // the team's directory or the plane shows that the member was given a login
 	planeInUse    bool         // see RestoreInfo.PlaneInUse
 }
@@ -134,28 +134,28 @@ type loginFacts struct {
 type loginRepair int
 
 const (
-	leaveLogin loginRepair = iota
+	leaveLoginUnchanged loginRepair = iota
 	reportNoLogin
 	addOwnKeys // add only the keys that came from fleet team add-key
-	followList
+	applyMemberList
 )
 
 func (f loginFacts) chooseRepair() loginRepair {
-	if f.person == nil {
+	if f.planeUser == nil {
 		return f.repairForMissingLogin()
 	}
 
-	canNarrow := f.demoted || f.person.Role == wire.RoleLimited
+	canNarrow := f.demoted || f.planeUser.Role == wire.RoleLimited
 	switch {
-	case f.planeInUse && f.person.Locked: // an owner may have locked the user since the restore
-		return leaveLogin
+	case f.planeInUse && f.planeUser.Locked: // an owner may have locked the user since the restore
+		return leaveLoginUnchanged
 	case f.planeInUse && !canNarrow: // once the plane is back in use, only reduce rights
-		return leaveLogin
+		return leaveLoginUnchanged
 	case !f.changed: // an owner may have narrowed the login before the backup
 		return addOwnKeys
 	}
 
-	return followList
+	return applyMemberList
 }
 
 func (f loginFacts) repairForMissingLogin() loginRepair {
@@ -165,14 +165,14 @@ func (f loginFacts) repairForMissingLogin() loginRepair {
 	case !f.changed, f.planeInUse: // an owner may have removed the login, before the backup or since the restore
 		return reportNoLogin
 	}
-	return followList
+	return applyMemberList
 }
 
-// missingWitnesses returns the machines to wait for after a restore: those that have not checked in since the restore,
+// machinesToAwait returns the machines to wait for after a restore: those that have not checked in since the restore,
 // but were active in the hour before the backup or later. If no machine has checked in yet, it returns them all.
 //
 // "silent" maps each name to the time since its last check-in. All ages are in seconds.
-func missingWitnesses(silent map[string]float64, restoreAge, backupAge float64) []string {
+func machinesToAwait(silent map[string]float64, restoreAge, backupAge float64) []string {
 	away := slices.DeleteFunc(slices.Sorted(maps.Keys(silent)), func(name string) bool { return silent[name] <= restoreAge })
 	if len(away) == len(silent) {
 		return away

@@ -18,7 +18,7 @@ func TestRestoreWaitsForMachinesThatWerePresent(t *testing.T) {
 		"logger": {"logger": backup + 30, "laptop": back},
 		"laptop": {"laptop": asleep},
 	} {
-		if got := strings.Join(missingWitnesses(silent, restore, backup), " "); got != want {
+		if got := strings.Join(machinesToAwait(silent, restore, backup), " "); got != want {
 			t.Errorf("%v: got %q, want %q", silent, got, want)
 		}
 	}
@@ -34,7 +34,7 @@ func TestRestoredPlaneRepeatsRemovals(t *testing.T) { // R54
 		token   wire.Token
 		want    revocations
 	}{
-		"has left":                     {"ira member ira", wire.Token{}, revocations{lock: true}},
+		"has left":                     {"ira member ira", wire.Token{}, revocations{lockUser: true}},
 		"is locked":                    {"ira member ira locked", wire.Token{}, revocations{}},
 		"loses a key":                  {"mo member mo ira", token("own", "mo", 1), revocations{keys: []string{fp("ira")}, tokens: []string{"own"}}},
 		"own token":                    {"mo member mo", token("own", "mo", 1), revocations{}},
@@ -67,7 +67,7 @@ func TestRoleSinceBackup(t *testing.T) { // R54
 		saved := &teamlist.SignedList{}
 		saved.Members = []teamlist.Member{{Name: "zed", Keys: []string{keyLineOf("zed", "")}}}
 		if was, listed := now[test.was]; listed {
-			saved.Members = append(saved.Members, teamlist.Member{Name: member.Name, Admin: was.Admin, Keys: []string{was.Keys[0].Line}})
+			saved.Members = append(saved.Members, teamlist.Member{Name: member.Name, Admin: was.Admin, Keys: []string{was.Keys[0].SignerLine}})
 		}
 		lists := []*teamlist.SignedList{saved}
 		if wasPromoted(member, lists) != test.promoted || wasDemoted(member, lists) != test.demoted {
@@ -79,7 +79,7 @@ func TestRoleSinceBackup(t *testing.T) { // R54
 func TestRestoredPlaneGetsSignedLabels(t *testing.T) { // R54
 	entry := teamdir.Machine{Labels: map[string]string{"same": "1", "changed": "2", "empty": ""}}
 	atPlane := map[string]string{"same": "1", "changed": "1", "removed": "1", "unsigned": "1"}
-	got := planLabels(entry, atPlane, func(_, key string) bool { return key != "unsigned" })
+	got := planLabelRepair(entry, atPlane, func(_, key string) bool { return key != "unsigned" })
 	want := wire.LabelRequest{Set: map[string]string{"changed": "2", "empty": ""}, RemoveKeys: []string{"removed"}}
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v", got)
@@ -109,8 +109,8 @@ func TestRestoreKeepsWhatOwnerHasNarrowed(t *testing.T) { // R54
 }
 
 func TestLoginAtRestoredPlane(t *testing.T) { // R54
-	changed := memberHistory{changed: true}
-	demoted := memberHistory{changed: true, demoted: true}
+	changed := changesSinceBackup{changed: true}
+	demoted := changesSinceBackup{changed: true, demoted: true}
 	mo := new(account("mo operator"))
 
 	locked := new(account("mo operator locked"))
@@ -118,16 +118,16 @@ func TestLoginAtRestoredPlane(t *testing.T) { // R54
 		facts loginFacts
 		want  loginRepair
 	}{
-		"invited since the backup":  {loginFacts{memberHistory: changed, wasGivenLogin: true}, followList},
-		"never invited":             {loginFacts{memberHistory: changed}, reportNoLogin},
+		"invited since the backup":  {loginFacts{changesSinceBackup: changed, wasGivenLogin: true}, applyMemberList},
+		"never invited":             {loginFacts{changesSinceBackup: changed}, reportNoLogin},
 		"removed before the backup": {loginFacts{wasGivenLogin: true}, reportNoLogin},
-		"unchanged":                 {loginFacts{person: mo}, addOwnKeys},
-		"has returned":              {loginFacts{memberHistory: changed, person: locked}, followList},
-		"open, missing":             {loginFacts{memberHistory: changed, wasGivenLogin: true, planeInUse: true}, reportNoLogin},
-		"open, changed":             {loginFacts{memberHistory: changed, person: mo, planeInUse: true}, leaveLogin},
-		"open, demoted":             {loginFacts{memberHistory: demoted, person: mo, planeInUse: true}, followList},
-		"open, locked":              {loginFacts{memberHistory: demoted, person: locked, planeInUse: true}, leaveLogin},
-		"open, limited":             {loginFacts{memberHistory: changed, person: new(account("stu limited")), planeInUse: true}, followList},
+		"unchanged":                 {loginFacts{planeUser: mo}, addOwnKeys},
+		"has returned":              {loginFacts{changesSinceBackup: changed, planeUser: locked}, applyMemberList},
+		"open, missing":             {loginFacts{changesSinceBackup: changed, wasGivenLogin: true, planeInUse: true}, reportNoLogin},
+		"open, changed":             {loginFacts{changesSinceBackup: changed, planeUser: mo, planeInUse: true}, leaveLoginUnchanged},
+		"open, demoted":             {loginFacts{changesSinceBackup: demoted, planeUser: mo, planeInUse: true}, applyMemberList},
+		"open, locked":              {loginFacts{changesSinceBackup: demoted, planeUser: locked, planeInUse: true}, leaveLoginUnchanged},
+		"open, limited":             {loginFacts{changesSinceBackup: changed, planeUser: new(account("stu limited")), planeInUse: true}, applyMemberList},
 	} {
 		if got := test.facts.chooseRepair(); got != test.want {
 			t.Errorf("%s: got %d", name, got)

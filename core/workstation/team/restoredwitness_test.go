@@ -27,8 +27,8 @@ func TestLostListTakesOnlyTheDroppedKeys(t *testing.T) { // R54
 	}
 
 	members := []teamdir.Person{member("dana", "d"), member("ira", "i1", "i2"), member("mo", "m1", "m2")}
-	got := Witnesses{DroppedKeys: []string{"i1", "i2", "m2"}}.Removals(members)
-	if want := []Removal{{Name: "ira"}, {Name: "mo", Fingerprint: "m2"}}; !reflect.DeepEqual(got, want) {
+	got := Witnesses{DroppedKeys: []string{"i1", "i2", "m2"}}.DroppedKeyRemovals(members)
+	if want := []Removal{{MemberName: "ira"}, {MemberName: "mo", Fingerprint: "m2"}}; !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 }
@@ -57,7 +57,7 @@ func TestComparisonWithMachinesNeedsAnAnswer(t *testing.T) { // R54
 	check(err)
 	defer client.Close()
 
-	if got, err := AskWitnesses(t.Context(), Deps{Plane: plane}, client, wire.RestoreState{}); err == nil {
+	if got, err := CompareWitnessReports(t.Context(), Deps{Plane: plane}, client, wire.RestoreState{}); err == nil {
 		t.Errorf("want an error, got %+v", got)
 	}
 }
@@ -76,7 +76,7 @@ func TestOnlyMachinesWithTheSameListOutvoteARemoval(t *testing.T) { // R54
 	}{
 		"no complete report":   {nil, Witnesses{InconclusiveKeys: key}},
 		"accepted":             {[]witness{has}, Witnesses{}},
-		"added after the fork": {[]witness{{report: lacks("6").report, newerKeys: key}}, Witnesses{}},
+		"added after the fork": {[]witness{{report: lacks("6").report, keysNeverSeen: key}}, Witnesses{}},
 		"a tie":                {[]witness{has, lacks("6")}, Witnesses{DroppedKeys: key}},
 		"one faulty machine":   {[]witness{has, has, lacks("6")}, Witnesses{InconclusiveKeys: key}},
 		"a later list":         {[]witness{has, has, lacks("7")}, Witnesses{DroppedKeys: key}},
@@ -90,9 +90,9 @@ func TestOnlyMachinesWithTheSameListOutvoteARemoval(t *testing.T) { // R54
 }
 
 func TestKeysThatMachineCannotKnow(t *testing.T) { // R54
-	lists := []*teamlist.SignedList{{List: teamlist.List{VersionNumber: 1, Roster: office().List.Roster}}, {List: teamlist.List{VersionNumber: 2, Roster: office().List.Roster}}}
+	lists := []*teamlist.SignedList{{List: teamlist.List{VersionNumber: 1, Roster: office().MemberList.Roster}}, {List: teamlist.List{VersionNumber: 2, Roster: office().MemberList.Roster}}}
 	lists[1].Members[0].Keys = []string{keyLineOf("new", "")}
-	if got := keysAddedFrom(lists, &wire.TeamReport{ListNumber: 2}); !slices.Equal(got, []string{fp("new")}) {
+	if got := keysUnseenByMachine(lists, &wire.TeamReport{ListNumber: 2}); !slices.Equal(got, []string{fp("new")}) {
 		t.Errorf("got %q", got)
 	}
 }

@@ -18,9 +18,9 @@ func NewlyRestrictedKeys(v *teamdir.View, member string, next *teamlist.Roster) 
 
 	listed := ListedKeys(next, member)
 	for _, key := range v.People[i].Keys { // an added key follows the key that added it
-		before, _ := teamlist.ParseSignerLine(key.Line) // teamdir has checked the line
+		before, _ := teamlist.ParseSignerLine(key.SignerLine) // teamdir has checked the line
 		after, isListed := teamlist.FindKey(listed, key.Fingerprint)
-		lapses := !isListed && slices.Contains(keys, key.AddedWith)
+		lapses := !isListed && slices.Contains(keys, key.AddedWithFingerprint)
 		if !before.HasAllowlist() && (after.HasAllowlist() || lapses) {
 			keys = append(keys, key.Fingerprint)
 		}
@@ -28,8 +28,8 @@ func NewlyRestrictedKeys(v *teamdir.View, member string, next *teamlist.Roster) 
 	return keys
 }
 
-// LoginsOf returns the names of a member's users at the plane.
-func LoginsOf(v *teamdir.View, persons []wire.Person, member string) (names []string) {
+// PlaneUserNames returns the names of a member's users at the plane.
+func PlaneUserNames(v *teamdir.View, persons []wire.Person, member string) (names []string) {
 	for _, person := range persons {
 		if slices.Contains(membersOfPlaneUser(v, person), member) {
 			names = append(names, person.Name)
@@ -38,25 +38,25 @@ func LoginsOf(v *teamdir.View, persons []wire.Person, member string) (names []st
 	return names
 }
 
-// RestrictedKey is a key that the team has restricted, but that can still run anything on some machines.
-type RestrictedKey struct {
-	Person      string   `json:"person"`
-	Fingerprint string   `json:"fingerprint"`
-	Machines    []string `json:"machines"`
+// UnappliedRestriction is a key that the team has restricted, but that can still run anything on some machines.
+type UnappliedRestriction struct {
+	Person               string   `json:"person"`
+	Fingerprint          string   `json:"fingerprint"`
+	UnrestrictedMachines []string `json:"machines"`
 }
 
 // unappliedRestrictions returns the restrictions that machines have not applied, according to their last reports.
-func (c signerAudit) unappliedRestrictions() (open []RestrictedKey) {
-	if c.inForce == nil {
+func (c signerAudit) unappliedRestrictions() (open []UnappliedRestriction) {
+	if c.listsInForce == nil {
 		return nil
 	}
 
-	for _, key := range c.inForce.Keys {
+	for _, key := range c.listsInForce.Keys {
 		if !key.HasAllowlist() {
 			continue
 		}
 		if machines := c.machinesMissingRestriction(key); len(machines) > 0 {
-			open = append(open, RestrictedKey{Person: key.Comment, Fingerprint: key.Fingerprint, Machines: machines})
+			open = append(open, UnappliedRestriction{Person: key.Comment, Fingerprint: key.Fingerprint, UnrestrictedMachines: machines})
 		}
 	}
 	return open
@@ -66,7 +66,7 @@ func (c signerAudit) unappliedRestrictions() (open []RestrictedKey) {
 // signers add, which are deliberate.
 func (c signerAudit) machinesMissingRestriction(key teamlist.Key) (machines []string) {
 	predates := map[reportedKey]bool{}
-	for id, name := range c.machineNames {
+	for id, name := range c.machineNamesByID {
 		report := c.reportsByMachine[id]
 		i := slices.IndexFunc(report.Signers, func(s wire.ReportedSigner) bool { return s.Fingerprint == key.Fingerprint })
 		if i < 0 {
@@ -75,7 +75,7 @@ func (c signerAudit) machinesMissingRestriction(key teamlist.Key) (machines []st
 
 		reported := reportedKey{kind: report.Signers[i].Kind}
 		if report.TeamReport != nil {
-			reported.list = teamlist.Digest(report.TeamReport.MemberListDigest)
+			reported.machineListDigest = teamlist.Digest(report.TeamReport.MemberListDigest)
 		}
 		if _, known := predates[reported]; !known {
 			predates[reported] = c.predatesRestriction(reported, key)
@@ -91,13 +91,13 @@ func (c signerAudit) machinesMissingRestriction(key teamlist.Key) (machines []st
 
 // reportedKey is what a machine's report says about a key.
 type reportedKey struct {
-	kind wire.SignerKind
-	list teamlist.Digest // the machine's member list
+	kind              wire.SignerKind
+	machineListDigest teamlist.Digest // the machine's member list
 }
 
 // predatesRestriction reports whether the key could once run anything, and the reported member list does not confine it.
 func (c signerAudit) predatesRestriction(reported reportedKey, key teamlist.Key) bool {
-	if list := c.inForce.List(reported.list); list != nil {
+	if list := c.listsInForce.List(reported.machineListDigest); list != nil {
 		if listed, _ := teamlist.FindKey(list.Keys(), key.Fingerprint); listed.Limits != nil {
 			return !listed.HasAllowlist() // a key with only --until is reported as limited, but runs anything
 		}

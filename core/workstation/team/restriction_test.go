@@ -28,7 +28,7 @@ func TestNewlyConfinedKeys(t *testing.T) { // R49
 		t.Run(tt.name, func(t *testing.T) {
 			key := signerOf(tt.key)
 			key.Limits = tt.limits
-			next, err := Addition{Name: tt.member}.NextList(office(), []wire.Signer{key})
+			next, err := Addition{MemberName: tt.member}.NextList(office(), []wire.Signer{key})
 			if got := NewlyRestrictedKeys(office(), tt.member, &next.Roster); err != nil || !slices.Equal(got, tt.want) {
 				t.Errorf("got %v (%v), want %v", got, err, tt.want)
 			}
@@ -65,7 +65,7 @@ func TestOpenRestrictions(t *testing.T) { // R49
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			report := wire.MachineSigners{TeamReport: tt.list, Signers: []wire.ReportedSigner{{Fingerprint: fp(tt.key), Kind: tt.kind}}}
-			c := signerAudit{inForce: inForce, machineNames: map[string]string{"m": "m"}, reportsByMachine: map[string]wire.MachineSigners{"m": report}}
+			c := signerAudit{listsInForce: inForce, machineNamesByID: map[string]string{"m": "m"}, reportsByMachine: map[string]wire.MachineSigners{"m": report}}
 			if got := c.unappliedRestrictions(); len(got) != tt.want {
 				t.Errorf("got %v, want %d keys", got, tt.want)
 			}

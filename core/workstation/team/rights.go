@@ -21,13 +21,13 @@ const (
 
 // roleOf returns the role of one of a member's keys.
 func roleOf(member teamdir.Person, key teamdir.Key) string {
-	rights, _ := teamlist.ParseSignerLine(key.Line) // teamdir has checked the line
+	rights, _ := teamlist.ParseSignerLine(key.SignerLine) // teamdir has checked the line
 	switch {
 	case rights.IsViewOnly():
 		return RoleViewer
 	case key.Limited: // limits also apply to an administrator's key
 		return RoleLimited
-	case key.AddedWith != "": // it is not in the member list itself, so machines would refuse a list that it signed
+	case key.AddedWithFingerprint != "": // it is not in the member list itself, so machines would refuse a list that it signed
 		return RoleMember
 	case member.Admin:
 		return RoleAdmin
@@ -42,29 +42,29 @@ type RightsGain string
 
 // The gains. The package's documentation has the rule for each.
 const (
-	GainAdmin       RightsGain = "add and remove members"
-	GainMember      RightsGain = "read and change everything that the team shares"
-	GainAnything    RightsGain = "run anything"
-	GainWork        RightsGain = "run, fetch or publish something new"
-	GainPatches     RightsGain = "read the files that others publish in its releases"
-	GainAllMachines RightsGain = "work on all machines"
-	GainMachines    RightsGain = "work on more machines"
-	GainNoExpiry    RightsGain = "keep access with no expiry date"
-	GainTime        RightsGain = "keep access longer"
+	GainAdmin        RightsGain = "add and remove members"
+	GainMember       RightsGain = "read and change everything that the team shares"
+	GainRunAnything  RightsGain = "run anything"
+	GainNewWork      RightsGain = "run, fetch or publish something new"
+	GainPatches      RightsGain = "read the files that others publish in its releases"
+	GainAllMachines  RightsGain = "work on all machines"
+	GainMoreMachines RightsGain = "work on more machines"
+	GainNoExpiry     RightsGain = "keep access with no expiry date"
+	GainLaterExpiry  RightsGain = "keep access longer"
 )
 
 // DropsLimit reports whether the gain removes a limit altogether. This can happen by accident, when an administrator
 // re-adds a key and forgets a flag such as --until.
 func (g RightsGain) DropsLimit() bool {
-	return slices.Contains([]RightsGain{GainMember, GainAnything, GainAllMachines, GainNoExpiry}, g)
+	return slices.Contains([]RightsGain{GainMember, GainRunAnything, GainAllMachines, GainNoExpiry}, g)
 }
 
 // RightsChange has the keys of one member before and after a change of the list.
-type RightsChange struct{ Before, After []teamlist.Key }
+type RightsChange struct{ KeysBefore, KeysAfter []teamlist.Key }
 
-// CompareRights returns a member's keys in two rosters.
-func CompareRights(member string, before, after *teamlist.Roster) RightsChange {
-	return RightsChange{Before: ListedKeys(before, member), After: ListedKeys(after, member)}
+// NewRightsChange returns a member's keys in two rosters.
+func NewRightsChange(member string, before, after *teamlist.Roster) RightsChange {
+	return RightsChange{KeysBefore: ListedKeys(before, member), KeysAfter: ListedKeys(after, member)}
 }
 
 // ListedKeys returns the keys that a roster has for a member.
@@ -75,10 +75,10 @@ func ListedKeys(roster *teamlist.Roster, member string) []teamlist.Key {
 // Gains returns what the member may do only after the change. It returns nothing for a new member, who had no limits
 // that a forgotten flag could drop.
 func (c RightsChange) Gains() (gains []RightsGain) {
-	if len(c.Before) == 0 {
+	if len(c.KeysBefore) == 0 {
 		return nil
 	}
-	for _, key := range c.After {
+	for _, key := range c.KeysAfter {
 		for _, gain := range c.gainsOf(key) {
 			if !slices.Contains(gains, gain) {
 				gains = append(gains, gain)
@@ -92,20 +92,20 @@ func (c RightsChange) Gains() (gains []RightsGain) {
 // stored somewhere less safe than the member's other keys. A new key is compared with the member's most similar
 // existing key.
 func (c RightsChange) gainsOf(key teamlist.Key) []RightsGain {
-	if earlier, listed := teamlist.FindKey(c.Before, key.Fingerprint); listed {
+	if earlier, listed := teamlist.FindKey(c.KeysBefore, key.Fingerprint); listed {
 		return gainsOver(earlier, key)
 	}
 	var comparisons [][]RightsGain
-	for _, earlier := range c.Before {
+	for _, earlier := range c.KeysBefore {
 		comparisons = append(comparisons, gainsOver(earlier, key))
 	}
 	return slices.MinFunc(comparisons, func(a, b []RightsGain) int { return cmp.Compare(len(a), len(b)) })
 }
 
-// LimitsFullKey reports whether the change turns a full key into a limited one.
-func (c RightsChange) LimitsFullKey() bool {
-	return slices.ContainsFunc(c.Before, func(earlier teamlist.Key) bool {
-		key, _ := teamlist.FindKey(c.After, earlier.Fingerprint)
+// RestrictsFullKey reports whether the change turns a full key into a limited one.
+func (c RightsChange) RestrictsFullKey() bool {
+	return slices.ContainsFunc(c.KeysBefore, func(earlier teamlist.Key) bool {
+		key, _ := teamlist.FindKey(c.KeysAfter, earlier.Fingerprint)
 		return isFull(earlier.Signer) && !isFull(key.Signer)
 	})
 }
@@ -120,7 +120,7 @@ func gainsOver(before, after teamlist.Key) []RightsGain {
 		workGain(before.Signer, after.Signer),
 		patchGain(before.Signer, after.Signer),
 		machineGain(before.Signer, after.Signer),
-		timeGain(before.ExpiresAt(), after.ExpiresAt()),
+		expiryGain(before.ExpiresAt(), after.ExpiresAt()),
 		roleGain(before, after),
 	}
 	return slices.DeleteFunc(gains, func(gain RightsGain) bool { return gain == "" })
@@ -141,9 +141,9 @@ func workGain(before, after wire.Signer) RightsGain {
 	case !before.HasAllowlist(): // the key could already run anything
 		return ""
 	case !after.HasAllowlist():
-		return GainAnything
+		return GainRunAnything
 	case !containsAll(allowedWork(before.Limits), allowedWork(after.Limits)):
-		return GainWork
+		return GainNewWork
 	}
 	return ""
 }
@@ -192,21 +192,21 @@ func machineGain(before, after wire.Signer) RightsGain {
 	case len(now) == 0:
 		return GainAllMachines
 	case !containsAll(was, now):
-		return GainMachines
+		return GainMoreMachines
 	}
 
 	return ""
 }
 
-// timeGain returns the gain from changing a key's expiry time, or "". The zero time means "never expires".
-func timeGain(before, after time.Time) RightsGain {
+// expiryGain returns the gain from changing a key's expiry time, or "". The zero time means "never expires".
+func expiryGain(before, after time.Time) RightsGain {
 	switch {
 	case before.IsZero():
 		return ""
 	case after.IsZero():
 		return GainNoExpiry
 	case after.After(before):
-		return GainTime
+		return GainLaterExpiry
 	}
 	return ""
 }

@@ -33,28 +33,28 @@ func TestGainsOfMember(t *testing.T) { // R46
 		"narrowed":             {admin, student, nil},
 		"narrowed to a viewer": {student, limitedTo(limits{ViewOnly: true, ValidUntil: june}), nil},
 		"promoted":             {member, admin, []RightsGain{GainAdmin}},
-		"no flags":             {student, member, []RightsGain{GainAnything, GainAllMachines, GainNoExpiry, GainMember}},
-		"only --until":         {student, limitedTo(limits{ValidUntil: july}), []RightsGain{GainAnything, GainAllMachines, GainTime}},
+		"no flags":             {student, member, []RightsGain{GainRunAnything, GainAllMachines, GainNoExpiry, GainMember}},
+		"only --until":         {student, limitedTo(limits{ValidUntil: july}), []RightsGain{GainRunAnything, GainAllMachines, GainLaterExpiry}},
 		"without --on":         {student, limitedTo(limits{AllowedCommands: id, ValidUntil: june}), []RightsGain{GainAllMachines}},
 		"without --until":      {student, limitedTo(limits{AllowedCommands: id, OnMachineTags: []string{"a"}}), []RightsGain{GainNoExpiry}},
-		"another machine":      {student, limitedTo(limits{AllowedCommands: id, OnMachineTags: []string{"b"}, ValidUntil: june}), []RightsGain{GainMachines}},
-		"a command":            {job, student, []RightsGain{GainWork}},
-		"another script":       {job, limitedTo(limits{AllowedScripts: script("2")}), []RightsGain{GainWork}},
-		"files":                {job, limitedTo(limits{AllowedScripts: script("1"), AllowFiles: true}), []RightsGain{GainWork}},
-		"a release":            {job, limitedTo(limits{AllowedScripts: script("1"), PublishableReleases: []string{"till"}}), []RightsGain{GainWork}},
-		"a directory":          {job, limitedTo(limits{FetchDirs: []string{"/srv"}}), []RightsGain{GainWork}},
+		"another machine":      {student, limitedTo(limits{AllowedCommands: id, OnMachineTags: []string{"b"}, ValidUntil: june}), []RightsGain{GainMoreMachines}},
+		"a command":            {job, student, []RightsGain{GainNewWork}},
+		"another script":       {job, limitedTo(limits{AllowedScripts: script("2")}), []RightsGain{GainNewWork}},
+		"files":                {job, limitedTo(limits{AllowedScripts: script("1"), AllowFiles: true}), []RightsGain{GainNewWork}},
+		"a release":            {job, limitedTo(limits{AllowedScripts: script("1"), PublishableReleases: []string{"till"}}), []RightsGain{GainNewWork}},
+		"a directory":          {job, limitedTo(limits{FetchDirs: []string{"/srv"}}), []RightsGain{GainNewWork}},
 	} {
-		change := RightsChange{Before: []teamlist.Key{test.before}, After: []teamlist.Key{test.after}}
+		change := RightsChange{KeysBefore: []teamlist.Key{test.before}, KeysAfter: []teamlist.Key{test.after}}
 		if got := change.Gains(); !slices.Equal(got, test.want) {
 			t.Errorf("%s, same key: got %q", name, got)
 		}
 
-		if got := change.LimitsFullKey(); got != (name == "narrowed") {
+		if got := change.RestrictsFullKey(); got != (name == "narrowed") {
 			t.Errorf("%s: LimitsFullKey is %t", name, got)
 		}
 
 		test.after.Fingerprint = "laptop"
-		change.After = []teamlist.Key{test.before, test.after}
+		change.KeysAfter = []teamlist.Key{test.before, test.after}
 		if got := change.Gains(); !slices.Equal(got, test.want) {
 			t.Errorf("%s, new key: got %q", name, got)
 		}

@@ -11,9 +11,9 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// RestoreFiles writes back the accepted files that someone deleted, reverted or overwrote in the team's directory.
-func RestoreFiles(ctx context.Context, deps Deps) error {
-	open := Edit
+// RestoreAcceptedFiles writes back the accepted files that someone deleted, reverted or overwrote in the team's directory.
+func RestoreAcceptedFiles(ctx context.Context, deps Deps) error {
+	open := OpenSigningEditor
 	if deps.Plane.Team().Mode().HasChain() { // this workstation has the signed originals, so no signing key is needed
 		open = OpenEditor
 	}
@@ -59,27 +59,27 @@ func ShareTeamKeys(ctx context.Context, deps Deps, again bool) error {
 	return editor.rereadAfterWrite(ctx, err)
 }
 
-// QueueAllLocalState queues, for Save, all the links, keys and settings that this workstation has and the team does not.
-func QueueAllLocalState(p *localstate.Plane) error {
+// QueueUnsharedState queues, for SavePendingChanges, all the links, keys and settings that this workstation has and the team does not.
+func QueueUnsharedState(p *localstate.Plane) error {
 	var changes []localstate.TeamChange
 	if p.Team().Settings == nil {
 		changes = append(changes, localstate.TeamChange{Kind: localstate.ChangePlane}, localstate.DepotChange)
 	}
-	unshared, err := p.Changes().MissingFromTeam()
+	unshared, err := p.TeamChangeQueue().UnsharedLinksAndKeys()
 	if err != nil {
 		return err
 	}
-	return p.Changes().Queue(append(changes, unshared...)...)
+	return p.TeamChangeQueue().Queue(append(changes, unshared...)...)
 }
 
-// Save signs this workstation's pending changes (localstate.Changes), and writes them to the team's directory.
-func Save(ctx context.Context, deps Deps) error {
-	changes, err := deps.Plane.Changes().All()
+// SavePendingChanges signs this workstation's pending changes (localstate.TeamChangeQueue), and writes them to the team's directory.
+func SavePendingChanges(ctx context.Context, deps Deps) error {
+	changes, err := deps.Plane.TeamChangeQueue().All()
 	if err != nil || len(changes) == 0 {
 		return err
 	}
 
-	editor, err := Edit(ctx, deps)
+	editor, err := OpenSigningEditor(ctx, deps)
 	if err != nil {
 		return err
 	}
@@ -96,7 +96,7 @@ func Save(ctx context.Context, deps Deps) error {
 		}
 	}
 
-	draft.resolveNames()
+	draft.applyProposedNames()
 	written, writeErr := writeDraft(editor, draft)
 	if err := editor.rereadAfterWrite(ctx, writeErr); err != nil {
 		return err
@@ -106,7 +106,7 @@ func Save(ctx context.Context, deps Deps) error {
 	}
 
 	editor.Close()
-	if err := deps.Plane.Changes().Remove(changes...); err != nil {
+	if err := deps.Plane.TeamChangeQueue().Remove(changes...); err != nil {
 		return err
 	}
 
@@ -115,17 +115,17 @@ func Save(ctx context.Context, deps Deps) error {
 
 // writeDraft writes the entries that differ from the accepted ones, and returns their number.
 func writeDraft(editor *Editor, draft *draft) (written int, err error) {
-	if editor.Accepted.NeedsAdmin(draft.settings) && editor.RequireAdmin() != nil {
+	if editor.Accepted.SettingsNeedAdmin(draft.settings) && editor.RequireAdmin() != nil {
 		editor.deps.Notef("fleet: only an administrator can change the team's plane or depot, so the team's settings are unchanged")
 		kept := cmp.Or(editor.Accepted.View.Settings, &teamdir.Settings{})
-		logins := draft.settings.AuthorizedKeys
+		logins := draft.settings.SyncAuthorizedKeys
 		draft.settings = *kept
-		draft.settings.AuthorizedKeys = logins
+		draft.settings.SyncAuthorizedKeys = logins
 	}
 
 	var machines []teamdir.Machine
-	for _, id := range slices.Sorted(maps.Keys(draft.machines)) {
-		machines = append(machines, *draft.machines[id])
+	for _, id := range slices.Sorted(maps.Keys(draft.machinesByID)) {
+		machines = append(machines, *draft.machinesByID[id])
 	}
 
 	return editor.WriteChanges(draft.settings, machines)

@@ -53,7 +53,7 @@ func ParseScope(flag string, values []string) (s MachineScope, err error) {
 // Match returns the matching machines, sorted by name. A name that a machine chose for itself does not match until a
 // user confirms it.
 func (s MachineScope) Match(machines []teamdir.Machine) (chosen []teamdir.Machine, err error) {
-	match, err := lookup.MatchLabels(s.Selector)
+	match, err := lookup.NewLabelMatcher(s.Selector)
 	if err != nil {
 		return nil, fault.Usagef("--on: %w", err)
 	}
@@ -88,7 +88,7 @@ func (s MachineScope) RestrictKeys(keys []wire.Signer, machines []teamdir.Machin
 
 	for _, word := range s.Names {
 		if found, _ := (MachineScope{Names: []string{word}}).Match(chosen); len(found) == 0 { // only a selector can cause an error
-			return nil, nil, errNoMachine(word)
+			return nil, nil, errNoMachineMatch(word)
 		}
 	}
 
@@ -100,7 +100,7 @@ func (s MachineScope) RestrictKeys(keys []wire.Signer, machines []teamdir.Machin
 	}
 
 	if len(tags) == 0 {
-		return nil, nil, errNoMachine(cmp.Or(s.Selector, strings.Join(s.Names, " ")))
+		return nil, nil, errNoMachineMatch(cmp.Or(s.Selector, strings.Join(s.Names, " ")))
 	}
 
 	slices.Sort(tags)
@@ -114,7 +114,7 @@ func (s MachineScope) RestrictKeys(keys []wire.Signer, machines []teamdir.Machin
 	return limited, chosen, nil
 }
 
-func errNoMachine(what string) error {
+func errNoMachineMatch(what string) error {
 	return fault.New(fault.NotFound, wire.CodeNotFound, "--on: no machine that has joined the team matches %q", what).
 		WithSteps(remedy.Fix("--on matches only names and labels that a user has signed; fleet team status lists those that differ from the plane's"))
 }

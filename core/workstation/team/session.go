@@ -26,23 +26,23 @@ type SigningKey interface {
 type Deps struct {
 	Printer
 	Quiet bool // only warnings are printed
-	// FollowUps, if set, receives the follow-up tasks that a new member list leaves for the user, so that the command can
+	// FollowUpPrinter, if set, receives the follow-up tasks that a new member list leaves for the user, so that the command can
 	// print them together. Setting it also shortens messages that list many machines.
-	FollowUps Printer
-	Dirs      localstate.Dirs
-	Plane     *localstate.Plane
-	Key       SigningKey
+	FollowUpPrinter Printer
+	Dirs            localstate.Dirs
+	Plane           *localstate.Plane
+	SigningKey      SigningKey
 	// DepotClient returns the command's client for a built-in depot.
 	DepotClient func(depot.Location) *depot.Client
-	// ApplyView updates Plane's links and keys from a newly accepted view. UpdateChoice does the same, and also edits the user's
+	// ApplyView updates Plane's links and keys from a newly accepted view. UpdateTeamSettings does the same, and also edits the user's
 	// stored settings for the team.
-	ApplyView    func(*teamdir.View) error
-	UpdateChoice func(v *teamdir.View, change func(*localstate.TeamSettings)) error
-	// BeforeEdit, if not nil, is called at the start of Edit. It returns an error if this workstation must not sign
+	ApplyView          func(*teamdir.View) error
+	UpdateTeamSettings func(v *teamdir.View, change func(*localstate.TeamSettings)) error
+	// BeforeEdit, if not nil, is called at the start of OpenSigningEditor. It returns an error if this workstation must not sign
 	// anything, for example because it has missed a member list.
 	BeforeEdit func(context.Context) error
-	// LastRead caches the directory for the editors of one command. It can be nil.
-	LastRead *atomic.Pointer[teamdir.Accepted]
+	// AcceptedCache caches the directory for the editors of one command. It can be nil.
+	AcceptedCache *atomic.Pointer[teamdir.AcceptedState]
 	// PrefersGit makes a new or upgraded team share its directory through git instead of the depot.
 	PrefersGit bool
 	// NoKeyBackup turns off the key backup when creating a team.
@@ -51,8 +51,8 @@ type Deps struct {
 
 // followUpPrinter returns the printer for what the user must still do.
 func (deps Deps) followUpPrinter() Printer {
-	if deps.FollowUps != nil {
-		return deps.FollowUps
+	if deps.FollowUpPrinter != nil {
+		return deps.FollowUpPrinter
 	}
 	return deps.Printer
 }

@@ -19,7 +19,7 @@ import (
 // It first prints the members and entries that the administrator is about to sign, and stops if "agree" returns an
 // error. If the team is already upgraded, it only finishes any interrupted cleanup.
 func Upgrade(ctx context.Context, deps Deps, agree func() error) error {
-	editor, err := Edit(ctx, deps)
+	editor, err := OpenSigningEditor(ctx, deps)
 	if err != nil {
 		return err
 	}
@@ -37,10 +37,10 @@ func Upgrade(ctx context.Context, deps Deps, agree func() error) error {
 		return fault.New(fault.Refused, wire.CodeConflict, "the team's directory is already stored in the depot, and --git cannot undo that")
 	}
 
-	carrier := carrierFor(ctx, deps, (*depot.Location)(v.Settings.Depot))
+	carrier := chooseCarrier(ctx, deps, (*depot.Location)(v.Settings.Depot))
 	movesToDepot := carrier == teamlist.CarrierDepot && !v.Mode().InDepot()
 	if movesToDepot || !v.Mode().IsUpgraded() {
-		printAdopted(deps, editor.Accepted)
+		printUpgradePreview(deps, editor.Accepted)
 		if carrier == teamlist.CarrierDepot {
 			deps.Notef("After the upgrade, the directory is stored in the depot, and the team no longer needs git.")
 		}
@@ -52,7 +52,7 @@ func Upgrade(ctx context.Context, deps Deps, agree func() error) error {
 		}
 	}
 
-	err = errors.Join(teamdir.RemoveUnchained(v.Dir), teamdir.FenceOffOldVersions(v.Dir))
+	err = errors.Join(teamdir.RemoveOldFormatFiles(v.Dir), teamdir.HideListsFromOldFleet(v.Dir))
 	return editor.rereadAfterWrite(ctx, err)
 }
 
@@ -63,29 +63,29 @@ func (t *Editor) upgradeTo(carrier teamlist.Carrier) error {
 		t.BeforeWrite = t.outbox.Add
 	}
 	if carrier == teamlist.CarrierDepot && t.Accepted.View.Mode().HasChain() {
-		if err := t.outbox.AddAccepted(t.Accepted); err != nil {
+		if err := t.outbox.AddAllAcceptedFiles(t.Accepted); err != nil {
 			return err
 		}
 	}
 	return t.Writer.Upgrade(carrier)
 }
 
-func printAdopted(s Printer, a *teamdir.Accepted) {
+func printUpgradePreview(s Printer, a *teamdir.AcceptedState) {
 	v := &a.View
-	s.Notef("The upgrade adopts member list %d, and you vouch for all of the following:", v.List.Number)
-	for _, key := range v.List.Keys() {
+	s.Notef("The upgrade adopts member list %d, and you vouch for all of the following:", v.MemberList.SequenceNumber)
+	for _, key := range v.MemberList.Keys() {
 		s.Notef("  %s", describeKey(key))
 	}
 
 	for _, person := range v.People {
 		for _, key := range person.Keys {
-			if key.AddedWith != "" {
-				s.Notef("  %s %s: added with %s", person.Name, key.Fingerprint, key.AddedWith)
+			if key.AddedWithFingerprint != "" {
+				s.Notef("  %s %s: added with %s", person.Name, key.Fingerprint, key.AddedWithFingerprint)
 			}
 		}
 	}
 
-	s.Notef("  the plane %s (%s), signed by %s", v.Settings.Plane, v.Settings.Pin, cmp.Or(v.SignerName(a.Settings.Signer), "an administrator"))
+	s.Notef("  the plane %s (%s), signed by %s", v.Settings.PlaneURL, v.Settings.PlaneCAPin, cmp.Or(v.SignerName(a.Settings.SignerFingerprint), "an administrator"))
 	if depot := v.Settings.Depot; depot != nil {
 		s.Notef("  the depot %s (%s)", depot.URL, cmp.Or(depot.Bucket, depot.Pin))
 	}
@@ -95,7 +95,7 @@ func printAdopted(s Printer, a *teamdir.Accepted) {
 		if m.Link != nil {
 			route = m.Link.Account + "@" + m.Link.Host
 		}
-		s.Notef("  the machine %s (%s), signed by %s", m.DisplayName(), route, v.SignerName(a.Machines[m.ID].Signer))
+		s.Notef("  the machine %s (%s), signed by %s", m.DisplayName(), route, v.SignerName(a.Machines[m.ID].SignerFingerprint))
 	}
 
 	for _, problem := range v.Problems {

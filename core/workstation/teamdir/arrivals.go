@@ -14,57 +14,57 @@ import (
 )
 
 const (
-	// ArrivalsLifetime is how long Arrivals keeps the record of a file after the file was replaced or dropped.
-	ArrivalsLifetime = 90 * 24 * time.Hour
-	// maxReplacedBytes limits the total size, in bytes, of the replaced files that Arrivals keeps. At the limit it keeps the
+	// ReplacedFileRetention is how long AcceptanceLog keeps the record of a file after the file was replaced or dropped.
+	ReplacedFileRetention = 90 * 24 * time.Hour
+	// maxReplacedBytes limits the total size, in bytes, of the replaced files that AcceptanceLog keeps. At the limit it keeps the
 	// oldest ones, so that an attacker cannot push out the files from before a theft by writing many new ones.
 	maxReplacedBytes = 64 << 20
 )
 
-// Arrivals records when this workstation accepted each file of the team's directory.
+// AcceptanceLog records when this workstation accepted each file of the team's directory.
 //
 // fleet team rm --distrust --since TIME uses it to discard what a stolen key signed after TIME. A timestamp inside the
 // file would not do, because the attacker could backdate it.
-type Arrivals struct {
-	// Since is when the record starts. It cannot tell which files were in effect before that.
-	Since time.Time                   `json:"since"`
-	Files map[teamlist.Digest]Arrival `json:"files"`
+type AcceptanceLog struct {
+	// RecordedSince is when the record starts. It cannot tell which files were in effect before that.
+	RecordedSince time.Time                            `json:"since"`
+	Files         map[teamlist.Digest]AcceptanceRecord `json:"files"`
 }
 
-// Arrival records when one file took effect (At). Once the file is replaced or dropped, Until says when that happened,
-// and File keeps its content so that it can be restored.
-type Arrival struct {
-	Name  string              `json:"name"`
-	At    time.Time           `json:"at"`
-	Until time.Time           `json:"until,omitzero"`
-	File  teamlist.SignedFile `json:"file,omitempty"`
+// AcceptanceRecord records when one file took effect (At). Once the file is replaced or dropped, InEffectUntil says when that happened,
+// and ReplacedFile keeps its content so that it can be restored.
+type AcceptanceRecord struct {
+	FileName      string              `json:"name"`
+	AcceptedAt    time.Time           `json:"at"`
+	InEffectUntil time.Time           `json:"until,omitzero"`
+	ReplacedFile  teamlist.SignedFile `json:"file,omitempty"`
 }
 
 // Record notes which files took effect and which were dropped when the accepted state changed from "was" to "next". It
 // reports whether the record changed. Calling it twice is harmless. was.Chain can be nil, as it is just after an
 // upgrade.
-func (r *Arrivals) Record(was, next *Accepted, now time.Time) (changed bool) {
+func (r *AcceptanceLog) Record(was, next *AcceptedState, now time.Time) (changed bool) {
 	if r.Files == nil {
-		*r = Arrivals{Since: now, Files: map[teamlist.Digest]Arrival{}}
+		*r = AcceptanceLog{RecordedSince: now, Files: map[teamlist.Digest]AcceptanceRecord{}}
 	}
 
 	inForce := map[teamlist.Digest]bool{}
-	for name, f := range next.Chain.Files {
+	for name, f := range next.Chain.SignedFilesByPath {
 		digest := f.TextDigest()
 		inForce[digest] = true
-		if known, has := r.Files[digest]; !has || !known.Until.IsZero() {
-			r.Files[digest] = Arrival{Name: name, At: cmp.Or(known.At, now)}
+		if known, has := r.Files[digest]; !has || !known.InEffectUntil.IsZero() {
+			r.Files[digest] = AcceptanceRecord{FileName: name, AcceptedAt: cmp.Or(known.AcceptedAt, now)}
 			changed = true
 		}
 	}
 
 	for digest, known := range r.Files {
-		if inForce[digest] || !known.Until.IsZero() {
+		if inForce[digest] || !known.InEffectUntil.IsZero() {
 			continue
 		}
-		known.Until = now
-		if was.Chain != nil && was.Chain.Files[known.Name].TextDigest() == digest {
-			known.File = was.Chain.Files[known.Name]
+		known.InEffectUntil = now
+		if was.Chain != nil && was.Chain.SignedFilesByPath[known.FileName].TextDigest() == digest {
+			known.ReplacedFile = was.Chain.SignedFilesByPath[known.FileName]
 		}
 		r.Files[digest] = known
 		changed = true
@@ -74,61 +74,61 @@ func (r *Arrivals) Record(was, next *Accepted, now time.Time) (changed bool) {
 	return changed
 }
 
-func (r *Arrivals) prune(now time.Time) {
-	byArrival := func(a, b teamlist.Digest) int { return r.Files[a].At.Compare(r.Files[b].At) }
+func (r *AcceptanceLog) prune(now time.Time) {
+	byArrival := func(a, b teamlist.Digest) int { return r.Files[a].AcceptedAt.Compare(r.Files[b].AcceptedAt) }
 	total := 0
 	for _, digest := range slices.SortedFunc(maps.Keys(r.Files), byArrival) {
 		known := r.Files[digest]
 		switch {
-		case known.Until.IsZero():
-		case now.Sub(known.Until) > ArrivalsLifetime:
+		case known.InEffectUntil.IsZero():
+		case now.Sub(known.InEffectUntil) > ReplacedFileRetention:
 			delete(r.Files, digest)
-			r.Since = slices.MaxFunc([]time.Time{r.Since, known.Until}, time.Time.Compare)
-		case total+len(known.File) > maxReplacedBytes:
-			known.File = nil
+			r.RecordedSince = slices.MaxFunc([]time.Time{r.RecordedSince, known.InEffectUntil}, time.Time.Compare)
+		case total+len(known.ReplacedFile) > maxReplacedBytes:
+			known.ReplacedFile = nil
 			r.Files[digest] = known
 		default:
-			total += len(known.File)
+			total += len(known.ReplacedFile)
 		}
 	}
 }
 
 // arrivedAfter reports whether a file arrived after t. A file with no record counts as having arrived after t.
-func (r *Arrivals) arrivedAfter(digest teamlist.Digest, t time.Time) bool {
+func (r *AcceptanceLog) arrivedAfter(digest teamlist.Digest, t time.Time) bool {
 	known, has := r.Files[digest]
-	return !has || known.At.After(t)
+	return !has || known.AcceptedAt.After(t)
 }
 
 // filesInForceAt returns the files that were in effect at t, by name. If neither the record nor the accepted state still
 // holds a file's content, it reads the file from the team's directory.
-func (r *Arrivals) filesInForceAt(a *Accepted, t time.Time) (map[string]teamlist.SignedFile, error) {
-	if t.Before(r.Since) {
-		return nil, fmt.Errorf("this workstation's history of the team's files only goes back to %s", printable.LocalTime(r.Since.Add(time.Second)))
+func (r *AcceptanceLog) filesInForceAt(a *AcceptedState, t time.Time) (map[string]teamlist.SignedFile, error) {
+	if t.Before(r.RecordedSince) {
+		return nil, fmt.Errorf("this workstation's history of the team's files only goes back to %s", printable.LocalTime(r.RecordedSince.Add(time.Second)))
 	}
 
 	current := map[teamlist.Digest]teamlist.SignedFile{}
-	for _, f := range a.Chain.Files {
+	for _, f := range a.Chain.SignedFilesByPath {
 		current[f.TextDigest()] = f
 	}
 
 	files := map[string]teamlist.SignedFile{}
 	for digest, known := range r.Files {
-		if known.At.After(t) || (!known.Until.IsZero() && !known.Until.After(t)) {
+		if known.AcceptedAt.After(t) || (!known.InEffectUntil.IsZero() && !known.InEffectUntil.After(t)) {
 			continue
 		}
 
-		f := known.File
+		f := known.ReplacedFile
 		if f == nil {
 			f = current[digest]
 		}
 		if f == nil {
-			f, _ = readFile(a.View.Dir, known.Name, maxChangeBytes) // a read error fails the digest check below
+			f, _ = readNormalizedFile(a.View.Dir, known.FileName, maxChangeBytes) // a read error fails the digest check below
 		}
 		if f.TextDigest() != digest {
-			return nil, fmt.Errorf("%s was in effect at that time, but is missing", known.Name)
+			return nil, fmt.Errorf("%s was in effect at that time, but is missing", known.FileName)
 		}
 
-		files[known.Name] = f
+		files[known.FileName] = f
 	}
 
 	return files, nil
@@ -136,8 +136,8 @@ func (r *Arrivals) filesInForceAt(a *Accepted, t time.Time) (map[string]teamlist
 
 // stateFromFiles builds the state that a workstation would have if it had accepted exactly these files. Pass the result to
 // Read as "previous".
-func stateFromFiles(v View, files map[string]teamlist.SignedFile) *Accepted {
-	chain := &AcceptedChain{Files: files, Changes: map[string]acceptedChange{}}
+func stateFromFiles(v View, files map[string]teamlist.SignedFile) *AcceptedState {
+	chain := &AcceptedChain{SignedFilesByPath: files, Changes: map[string]acceptedChange{}}
 	for name, f := range files {
 		if sub := filepath.Dir(name); sub == ListsDir || sub == PeopleDir {
 			continue
@@ -146,15 +146,15 @@ func stateFromFiles(v View, files map[string]teamlist.SignedFile) *Accepted {
 			chain.Changes[name] = acceptedChange{Digest: f.TextDigest(), Signer: signer}
 		}
 	}
-	return &Accepted{View: v, Chain: chain}
+	return &AcceptedState{View: v, Chain: chain}
 }
 
 // StateAt returns the machines and settings as they were at t. "a" is the current state.
-func (r *Arrivals) StateAt(a *Accepted, t time.Time) (*Accepted, error) {
+func (r *AcceptanceLog) StateAt(a *AcceptedState, t time.Time) (*AcceptedState, error) {
 	files, err := r.filesInForceAt(a, t)
 	if err != nil {
 		return nil, err
 	}
 	const noCheckout = os.DevNull
-	return Read(noCheckout, stateFromFiles(View{Chain: &ChainView{Pin: a.View.Chain.Identity}}, files))
+	return ReadAndVerify(noCheckout, stateFromFiles(View{Chain: &ChainView{CurrentListPin: a.View.Chain.IdentityDigest}}, files))
 }

@@ -16,11 +16,11 @@ func BenchmarkReadAfterPull(b *testing.B) {
 		must(b, err)
 	}
 
-	pin := string(dana.read().Chain.Pin)
-	for name, previous := range map[string]*Accepted{"new computer": InitialState(pin), "known computer": dana.accepted} {
+	pin := string(dana.read().Chain.CurrentListPin)
+	for name, previous := range map[string]*AcceptedState{"new computer": InitialAcceptedState(pin), "known computer": dana.accepted} {
 		b.Run(name, func(b *testing.B) {
 			for b.Loop() {
-				got, err := Read(dana.dir, previous)
+				got, err := ReadAndVerify(dana.dir, previous)
 				if err != nil || len(got.Machines) < 1000 {
 					b.Fatalf("Read: got %v, want at least 1000 machines", err)
 				}

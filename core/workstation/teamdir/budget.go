@@ -9,11 +9,11 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// The memory budgets, in bytes, for each kind of file during one Read (invariant 6). See type budget.
+// The memory budgets, in bytes, for each kind of file during one ReadAndVerify (invariant 6). See type budget.
 const (
-	// membersBudget is the budget for all files signed by current full keys. It is far above teamlist.MaxTeamBytes because a team
+	// fullKeysBudget is the budget for all files signed by current full keys. It is far above teamlist.MaxTeamBytes because a team
 	// at that limit must still be able to remove every key, and each removal adds another member list.
-	membersBudget = 160 << 20
+	fullKeysBudget = 160 << 20
 	// reservedBudget is split into one private share for each full key in the member list. The same amount again is split
 	// among the removed and limited keys.
 	reservedBudget = 32 << 20
@@ -23,37 +23,37 @@ const (
 	additionsBudget = 4 << 20
 	changesBudget   = 4 * maxChangeBytes
 
-	// maxSignature limits everything in a file after the signed text. The signature does not cover that part, so anyone
+	// maxSignatureBytes limits everything in a file after the signed text. The signature does not cover that part, so anyone
 	// could pad it. The limit is ample for the largest RSA key.
-	maxSignature = 16 << 10
+	maxSignatureBytes = 16 << 10
 )
 
 // errDuplicate means that another file has the same text and the same signer.
 var errDuplicate = errors.New("it is a copy")
 
-type signedText struct {
+type signedTextID struct {
 	digest teamlist.Digest
 	signer string
 }
 
-// budget limits the memory for signed files, which stops someone from crowding out valid files by flooding the
+// memoryBudget limits the memory for signed files, which stops someone from crowding out valid files by flooding the
 // directory.
 //
 // There are three shared pools: for full keys, for removed and limited keys, and for unknown keys. Each key in the
 // member list also has a private share, which it uses once its pool is empty.
-type budget struct {
+type memoryBudget struct {
 	isFullKey func(fingerprint string) bool
 	// The remaining budgets, in bytes.
-	reservedByKey                                 map[string]int // by fingerprint
-	fullKeysLeft, formerKeysLeft, unknownKeysLeft int
+	reservedBytesByKey                                        map[string]int // by fingerprint
+	fullKeyBytesLeft, formerKeyBytesLeft, unknownKeyBytesLeft int
 
-	accepted map[teamlist.Digest]teamlist.SignedFile // already in memory, so they are not charged
-	seen     map[signedText]bool
+	alreadyAccepted map[teamlist.Digest]teamlist.SignedFile // already in memory, so they are not charged
+	seen            map[signedTextID]bool
 }
 
-func newBudget(others int, roster *teamlist.Roster, isMember func(fingerprint string) bool) *budget {
-	b := &budget{isFullKey: isMember, reservedByKey: map[string]int{}, fullKeysLeft: membersBudget, formerKeysLeft: others, unknownKeysLeft: others,
-		accepted: map[teamlist.Digest]teamlist.SignedFile{}, seen: map[signedText]bool{}}
+func newMemoryBudget(others int, roster *teamlist.Roster, isMember func(fingerprint string) bool) *memoryBudget {
+	b := &memoryBudget{isFullKey: isMember, reservedBytesByKey: map[string]int{}, fullKeyBytesLeft: fullKeysBudget, formerKeyBytesLeft: others, unknownKeyBytesLeft: others,
+		alreadyAccepted: map[teamlist.Digest]teamlist.SignedFile{}, seen: map[signedTextID]bool{}}
 	var full []teamlist.Key
 
 	var rest []string
@@ -70,7 +70,7 @@ func newBudget(others int, roster *teamlist.Roster, isMember func(fingerprint st
 	}
 
 	for _, key := range rest {
-		b.reservedByKey[key] = reservedBudget / len(rest)
+		b.reservedBytesByKey[key] = reservedBudget / len(rest)
 	}
 
 	for _, key := range full {
@@ -78,7 +78,7 @@ func newBudget(others int, roster *teamlist.Roster, isMember func(fingerprint st
 		if key.Admin { // an administrator must always have space for one more member list
 			share = max(share, teamlist.MaxFile)
 		}
-		b.reservedByKey[key.Fingerprint] = share
+		b.reservedBytesByKey[key.Fingerprint] = share
 	}
 
 	return b
@@ -86,26 +86,26 @@ func newBudget(others int, roster *teamlist.Roster, isMember func(fingerprint st
 
 // charge charges a verified file to its signer's budget. It returns an error if the file does not fit or is a duplicate,
 // and the caller must then drop it.
-func (b *budget) charge(f teamlist.SignedFile, signer string) error {
-	share, isNamed := b.reservedByKey[signer]
-	common := &b.unknownKeysLeft
+func (b *memoryBudget) charge(f teamlist.SignedFile, signer string) error {
+	share, isNamed := b.reservedBytesByKey[signer]
+	common := &b.unknownKeyBytesLeft
 	if b.isFullKey(signer) {
-		common = &b.fullKeysLeft
+		common = &b.fullKeyBytesLeft
 	} else if isNamed {
-		common = &b.formerKeysLeft
+		common = &b.formerKeyBytesLeft
 	}
 
-	text := signedText{f.TextDigest(), signer}
+	text := signedTextID{f.TextDigest(), signer}
 	switch {
-	case len(f)-len(f.SignedText()) > maxSignature:
+	case len(f)-len(f.SignedText()) > maxSignatureBytes:
 		return errors.New("its signature is too long")
 	case b.seen[text]:
 		return errDuplicate
-	case slices.Equal(b.accepted[text.digest], f):
+	case slices.Equal(b.alreadyAccepted[text.digest], f):
 	case len(f) <= *common:
 		*common -= len(f)
 	case len(f) <= share:
-		b.reservedByKey[signer] -= len(f)
+		b.reservedBytesByKey[signer] -= len(f)
 	default:
 		return errors.New("it and the related files together exceed the size limit")
 	}
@@ -126,15 +126,15 @@ func hasFullKey(roster *teamlist.Roster) func(fingerprint string) bool {
 // readChainLists reads the member lists in the directory. Members' files get a larger memory budget, so it needs to
 // know the members first. It takes them from the accepted list, or from the pinned list on a new workstation.
 func (r *dirReader) readChainLists(was *View) namedFiles {
-	roster := &was.List.Roster
+	roster := &was.MemberList.Roster
 	if was.ListDigest == "" {
-		roster = r.pinnedRoster(teamlist.Digest(was.Anchor))
+		roster = r.pinnedRoster(teamlist.Digest(was.TrustAnchor))
 	}
 	isFull := hasFullKey(roster)
 	isMember := func(fingerprint string) bool {
-		return isFull(fingerprint) || (was.ListDigest == "" && fingerprint == was.Anchor)
+		return isFull(fingerprint) || (was.ListDigest == "" && fingerprint == was.TrustAnchor)
 	}
-	return r.readSignedFiles(ListsDir, isListName, newBudget(listsBudget, roster, isMember))
+	return r.readSignedFiles(ListsDir, isChainListName, newMemoryBudget(listsBudget, roster, isMember))
 }
 
 // pinnedRoster returns the members of the list with this digest, or an empty roster. It reads one file at a time,
@@ -142,7 +142,7 @@ func (r *dirReader) readChainLists(was *View) namedFiles {
 func (r *dirReader) pinnedRoster(pin teamlist.Digest) *teamlist.Roster {
 	found, _ := listFileNames(r.dir, ListsDir) // readSignedFiles reports the errors
 	for _, name := range slices.Backward(found) {
-		f, _ := readFile(r.dir, filepath.Join(ListsDir, name), teamlist.MaxFile)
+		f, _ := readNormalizedFile(r.dir, filepath.Join(ListsDir, name), teamlist.MaxFile)
 		if f.TextDigest() != pin {
 			continue
 		}

@@ -16,7 +16,7 @@ func TestPushedFilesHaveLimitedTotal(t *testing.T) { // R46
 	stranger := memoryKey{newPerson(t, "stranger")}
 	filler := strings.Repeat("x", 240<<10) + "\n"
 
-	genuine := dana.accepted.Chain.inForce.CurrentList.File
+	genuine := dana.accepted.Chain.listsInForce.CurrentList.File
 	for name, test := range map[string]struct {
 		file   func(i int) teamlist.SignedFile
 		budget int
@@ -35,9 +35,9 @@ func TestPushedFilesHaveLimitedTotal(t *testing.T) { // R46
 				must(t, os.WriteFile(filepath.Join(dir, ListsDir, fmt.Sprint("0000-", i)), test.file(i), 0o644))
 			}
 
-			r := &dirReader{dir: dir, previous: &Accepted{}, next: &Accepted{}}
-			lists := r.readChainLists(&View{Anchor: string(mo.accepted.View.Chain.Pin)}).files
-			if held := len(slices.Concat(lists...)); held > test.budget+2*maxSignature {
+			r := &dirReader{dir: dir, previousState: &AcceptedState{}, nextState: &AcceptedState{}}
+			lists := r.readChainLists(&View{TrustAnchor: string(mo.accepted.View.Chain.CurrentListPin)}).files
+			if held := len(slices.Concat(lists...)); held > test.budget+2*maxSignatureBytes {
 				t.Errorf("the reader holds %d bytes", held)
 			}
 			if pinnedList(lists, string(genuine.TextDigest())) == nil {
@@ -53,26 +53,26 @@ func TestExhaustedBudgetBlocksNoRemoval(t *testing.T) { // R46
 	before := ada.accepted
 	ada.editList(true, removing(mo.person))
 
-	roster := &before.View.List.Roster
+	roster := &before.View.MemberList.Roster
 	for name, test := range map[string]struct {
-		previous *Accepted
+		previous *AcceptedState
 		usedUp   []string
 	}{
-		"a new computer":                       {&Accepted{}, []string{mo.fingerprint()}},
+		"a new computer":                       {&AcceptedState{}, []string{mo.fingerprint()}},
 		"accepted lists of a key without room": {before, []string{mo.fingerprint(), dana.fingerprint()}},
 	} {
-		budget := newBudget(0, roster, hasFullKey(roster))
-		budget.fullKeysLeft = 0
+		budget := newMemoryBudget(0, roster, hasFullKey(roster))
+		budget.fullKeyBytesLeft = 0
 		for _, key := range test.usedUp {
-			budget.reservedByKey[key] = 0
+			budget.reservedBytesByKey[key] = 0
 		}
 
-		r := &dirReader{dir: ada.dir, previous: test.previous, next: &Accepted{}}
-		if lists := r.readSignedFiles(ListsDir, isListName, budget); len(lists.files) != 4 {
+		r := &dirReader{dir: ada.dir, previousState: test.previous, nextState: &AcceptedState{}}
+		if lists := r.readSignedFiles(ListsDir, isChainListName, budget); len(lists.files) != 4 {
 			t.Errorf("%s: got only %q", name, lists.names)
 		}
 
-		again, err := teamlist.Sign(before.Chain.inForce.CurrentList.File.SignedText(), memoryKey{mo.Signer})
+		again, err := teamlist.Sign(before.Chain.listsInForce.CurrentList.File.SignedText(), memoryKey{mo.Signer})
 		must(t, err)
 		if budget.charge(again, mo.fingerprint()) == nil {
 			t.Errorf("%s: a key has exceeded its share", name)

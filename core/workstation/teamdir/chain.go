@@ -16,28 +16,28 @@ import (
 
 // AcceptedChain holds the extra accepted state of a team whose member lists form a chain (see Mode).
 type AcceptedChain struct {
-	// Files holds every signed file that is in effect, by path: member lists, keys that members added, and changes to
+	// SignedFilesByPath holds every signed file that is in effect, by path: member lists, keys that members added, and changes to
 	// machines and settings.
-	Files map[string]teamlist.SignedFile `json:"files"`
-	// Changes holds the parsed form of the change files in Files, by path.
+	SignedFilesByPath map[string]teamlist.SignedFile `json:"files"`
+	// Changes holds the parsed form of the change files in SignedFilesByPath, by path.
 	Changes map[string]acceptedChange `json:"changes"`
-	// Superseded names the change files that later changes have completely overwritten. Read skips them to save time.
+	// SupersededChanges names the change files that later changes have completely overwritten. Read skips them to save time.
 	// Read empties this map when the member list or a member's keys change, because the later changes may then be
 	// invalid.
-	Superseded map[string]bool `json:"superseded"`
-	Latest     Header          `json:"latest"` // the newest header among all changes
+	SupersededChanges  map[string]bool `json:"superseded"`
+	LatestChangeHeader Header          `json:"latest"` // the newest header among all changes
 
 	// The remaining fields are not stored. Read computes them.
 
 	// ListsToSend holds the member lists that this workstation sends to machines and the depot (see chooseListToSend). It is nil if
-	// ChainView.Withheld is true.
+	// ChainView.ListWithheld is true.
 	ListsToSend *teamlist.Membership `json:"-"`
 	// Images holds the team's disk images, including retired ones.
 	Images map[machinekey.Public]Image `json:"-"`
 
-	chain        *teamlist.Chain
-	inForce      *teamlist.Membership
-	changeByPart map[partID]acceptedChange
+	listChain          *teamlist.Chain
+	listsInForce       *teamlist.Membership
+	latestChangeByPart map[partID]acceptedChange
 }
 
 // namedFiles is a list of files with their names.
@@ -53,14 +53,14 @@ func (n *namedFiles) add(name string, f teamlist.SignedFile) {
 
 // readSignedFiles reads the files in a subdirectory whose names pass "wanted". It returns those that have a valid signature and
 // fit the memory budget, and reports the others as problems. It skips duplicates silently.
-func (r *dirReader) readSignedFiles(sub string, wanted func(name string) bool, budget *budget) (all namedFiles) {
+func (r *dirReader) readSignedFiles(sub string, wanted func(name string) bool, budget *memoryBudget) (all namedFiles) {
 	for _, f := range r.previouslyAccepted(sub).files {
-		budget.accepted[f.TextDigest()] = f
+		budget.alreadyAccepted[f.TextDigest()] = f
 	}
 
 	found, err := listFileNames(r.dir, sub)
 	if err != nil {
-		r.reportProblem(sub, err)
+		r.recordProblem(sub, err)
 	}
 
 	for _, name := range found {
@@ -69,7 +69,7 @@ func (r *dirReader) readSignedFiles(sub string, wanted func(name string) bool, b
 		}
 
 		name = filepath.Join(sub, name)
-		f, err := readFile(r.dir, name, teamlist.MaxFile)
+		f, err := readNormalizedFile(r.dir, name, teamlist.MaxFile)
 		var signer string
 		if err == nil {
 			signer, err = f.VerifySignature()
@@ -80,21 +80,21 @@ func (r *dirReader) readSignedFiles(sub string, wanted func(name string) bool, b
 		if err == nil {
 			all.add(name, f)
 		} else if err != errDuplicate {
-			r.reportProblem(name, err)
+			r.recordProblem(name, err)
 		}
 	}
 
 	return all
 }
 
-func isListName(name string) bool { return strings.Contains(name, "-") }
+func isChainListName(name string) bool { return strings.Contains(name, "-") }
 
 // previouslyAccepted returns the files of a subdirectory that the workstation has accepted before.
 func (r *dirReader) previouslyAccepted(sub string) (all namedFiles) {
-	if was := r.previous.Chain; was != nil {
-		for _, name := range slices.Sorted(maps.Keys(was.Files)) {
+	if was := r.previousState.Chain; was != nil {
+		for _, name := range slices.Sorted(maps.Keys(was.SignedFilesByPath)) {
 			if filepath.Dir(name) == sub {
-				all.add(name, was.Files[name])
+				all.add(name, was.SignedFilesByPath[name])
 			}
 		}
 	}
@@ -104,9 +104,9 @@ func (r *dirReader) previouslyAccepted(sub string) (all namedFiles) {
 // markAccepted records that a file is in effect. If the directory no longer contains the file, that is, its digest is not in
 // "present", markAccepted also marks it as lost so that Writer.RestoreMissing can write it back.
 func (r *dirReader) markAccepted(name string, f teamlist.SignedFile, present map[teamlist.Digest]bool) {
-	r.next.Chain.Files[name] = f
+	r.nextState.Chain.SignedFilesByPath[name] = f
 	if !present[f.TextDigest()] {
-		r.next.Lost[name] = true
+		r.nextState.LostFiles[name] = true
 	}
 }
 
@@ -148,12 +148,12 @@ func chainOf(identity teamlist.Digest, lists []teamlist.SignedFile) (*teamlist.C
 // the list it accepted last, the list that the user pinned, or the first list of an upgraded team. It returns nil if
 // there is none.
 func (r *dirReader) trustedStartList(lists []teamlist.SignedFile) *teamlist.SignedList {
-	was := &r.previous.View
+	was := &r.previousState.View
 	switch {
 	case was.Mode().HasChain():
-		return pinnedList(r.previouslyAccepted(ListsDir).files, string(was.Chain.Pin))
-	case was.ListDigest == "" || teamlist.Digest(was.Anchor).Valid():
-		return pinnedList(lists, was.Anchor)
+		return pinnedList(r.previouslyAccepted(ListsDir).files, string(was.Chain.CurrentListPin))
+	case was.ListDigest == "" || teamlist.Digest(was.TrustAnchor).Valid():
+		return pinnedList(lists, was.TrustAnchor)
 	}
 	return r.findUpgradeList(lists)
 }
@@ -164,7 +164,7 @@ var ErrOtherBranch = errors.New("the pin is on a different branch of the forked 
 
 // readChain reads a directory whose lists form a chain.
 func (r *dirReader) readChain(start *teamlist.SignedList, lists namedFiles) error {
-	v := &r.next.View
+	v := &r.nextState.View
 	chain, _ := chainOf(start.FirstListDigest(), r.previouslyAccepted(ListsDir).files)
 	if chain == nil {
 		chain, _ = chainOf(start.FirstListDigest(), lists.files)
@@ -175,11 +175,11 @@ func (r *dirReader) readChain(start *teamlist.SignedList, lists namedFiles) erro
 
 	for i, err := range chain.VerifyAndAdd(lists.files) {
 		if err != nil {
-			r.reportProblem(lists.names[i], err)
+			r.recordProblem(lists.names[i], err)
 		}
 	}
 
-	if pin := teamlist.Digest(v.Anchor); pin.Valid() {
+	if pin := teamlist.Digest(v.TrustAnchor); pin.Valid() {
 		switch {
 		case chain.List(pin) == nil:
 			return ErrNotConfirmed
@@ -190,19 +190,19 @@ func (r *dirReader) readChain(start *teamlist.SignedList, lists namedFiles) erro
 		}
 	}
 
-	head := lastBeforeFork(chain, start)
+	head := newestUnforkedList(chain, start)
 	checkout := chain.Subset(lists.files)
-	r.next.Chain = &AcceptedChain{Files: map[string]teamlist.SignedFile{}, chain: chain}
-	v.setList(head, chain)
+	r.nextState.Chain = &AcceptedChain{SignedFilesByPath: map[string]teamlist.SignedFile{}, listChain: chain}
+	v.setCurrentList(head, chain)
 
-	v.Behind = checkout == nil || checkout.List(head.Digest) == nil
+	v.CheckoutBehind = checkout == nil || checkout.List(head.Digest) == nil
 	switch {
 	case checkout == nil:
-		r.reportProblem(ListsDir, errors.New("it is missing; if you moved the directory, run fleet team use with its new path"))
-	case v.Behind:
-		r.reportProblem(ListsDir, fmt.Errorf("it is missing member list %d, which this workstation has already accepted", head.VersionNumber))
-	case len(v.Chain.Sides) > 0:
-		r.reportProblem(ListsDir, errors.New(forkProblem))
+		r.recordProblem(ListsDir, errors.New("it is missing; if you moved the directory, run fleet team use with its new path"))
+	case v.CheckoutBehind:
+		r.recordProblem(ListsDir, fmt.Errorf("it is missing member list %d, which this workstation has already accepted", head.VersionNumber))
+	case len(v.Chain.OtherForkSides) > 0:
+		r.recordProblem(ListsDir, errors.New(forkProblem))
 	}
 
 	present := map[teamlist.Digest]bool{}
@@ -211,33 +211,33 @@ func (r *dirReader) readChain(start *teamlist.SignedList, lists namedFiles) erro
 	}
 
 	for _, s := range chain.ListsSince("", head.Digest) {
-		r.markAccepted(chainListFile(s), s.File, present)
+		r.markAccepted(chainListFileName(s), s.File, present)
 	}
 
 	additions := r.readAdditions(head)
-	v.noteMutualRemovals(chain, head)
+	v.addMutualRemovalProblems(chain, head)
 	if given := chooseListToSend(chain, checkout, head); given != nil {
-		r.next.Chain.ListsToSend, _ = chain.MembershipAt(given, additions)
+		r.nextState.Chain.ListsToSend, _ = chain.MembershipAt(given, additions)
 	}
 
-	v.Chain.Withheld = r.next.Chain.ListsToSend == nil
-	r.readChanges()
-	if lost := len(r.next.Lost); lost > 0 && !v.Behind {
-		r.reportProblem(slices.Min(slices.Collect(maps.Keys(r.next.Lost))),
+	v.Chain.ListWithheld = r.nextState.Chain.ListsToSend == nil
+	r.readAndApplyChanges()
+	if lost := len(r.nextState.LostFiles); lost > 0 && !v.CheckoutBehind {
+		r.recordProblem(slices.Min(slices.Collect(maps.Keys(r.nextState.LostFiles))),
 			fmt.Errorf("it is missing, although this workstation accepted it earlier (%d missing in total)", lost))
 	}
 
-	r.findComputersWithoutKey()
+	r.recordUnsealedWorkstations()
 	return nil
 }
 
-func chainListFile(s *teamlist.SignedList) string {
-	return uniqueName(listFile(s.VersionNumber), s.File)
+func chainListFileName(s *teamlist.SignedList) string {
+	return nameWithDigest(listFileName(s.VersionNumber), s.File)
 }
 
-// lastBeforeFork follows the chain from "start" to the newest member list. If the chain forks, it stops at the last
+// newestUnforkedList follows the chain from "start" to the newest member list. If the chain forks, it stops at the last
 // list before the fork, because only a user may choose a branch (invariant 1).
-func lastBeforeFork(chain *teamlist.Chain, start *teamlist.SignedList) *teamlist.SignedList {
+func newestUnforkedList(chain *teamlist.Chain, start *teamlist.SignedList) *teamlist.SignedList {
 	later := slices.DeleteFunc(chain.Heads(), func(s *teamlist.SignedList) bool { return !chain.IsSameOrDescendant(s.Digest, start.Digest) })
 	if base := chain.CommonAncestor(later...); chain.IsSameOrDescendant(base.Digest, start.Digest) {
 		return base
@@ -245,14 +245,14 @@ func lastBeforeFork(chain *teamlist.Chain, start *teamlist.SignedList) *teamlist
 	return start
 }
 
-func (v *View) setList(head *teamlist.SignedList, chain *teamlist.Chain) {
-	v.List = List{Header: Header{Kind: KindList, Team: head.TeamID, Number: head.VersionNumber}, Roster: head.Roster}
+func (v *View) setCurrentList(head *teamlist.SignedList, chain *teamlist.Chain) {
+	v.MemberList = List{Header: Header{Kind: KindList, TeamID: head.TeamID, SequenceNumber: head.VersionNumber}, Roster: head.Roster}
 	v.ListDigest = string(head.Digest)
 	v.ListSigner = head.SignerFingerprint
-	v.Chain = &ChainView{Identity: head.FirstListDigest(), Pin: head.Digest, Key: head.TeamAgeKey, Carrier: head.DirectoryCarrier}
+	v.Chain = &ChainView{IdentityDigest: head.FirstListDigest(), CurrentListPin: head.Digest, TeamPublicKey: head.TeamAgeKey, Carrier: head.DirectoryCarrier}
 	for _, s := range chain.Heads() {
 		if s.Digest != head.Digest {
-			v.Chain.Sides = append(v.Chain.Sides, Branch{Pin: s.Digest, Number: s.VersionNumber, Signer: s.SignerFingerprint})
+			v.Chain.OtherForkSides = append(v.Chain.OtherForkSides, ForkBranch{HeadListPin: s.Digest, HeadListNumber: s.VersionNumber, Signer: s.SignerFingerprint})
 		}
 	}
 }
@@ -304,35 +304,35 @@ func dropRevokedBranches(chain *teamlist.Chain, head *teamlist.SignedList, sides
 // readAdditions reads the keys and workstations that members added for themselves, and fills in View.People. It returns
 // the addition files that it found in the directory.
 func (r *dirReader) readAdditions(head *teamlist.SignedList) []teamlist.SignedFile {
-	found := r.readSignedFiles(PeopleDir, func(string) bool { return true }, newBudget(additionsBudget, &head.Roster, hasFullKey(&head.Roster)))
-	chain := r.next.Chain.chain
+	found := r.readSignedFiles(PeopleDir, func(string) bool { return true }, newMemoryBudget(additionsBudget, &head.Roster, hasFullKey(&head.Roster)))
+	chain := r.nextState.Chain.listChain
 	inCheckout, failures := chain.MembershipAt(head, found.files)
 
 	present := map[teamlist.Digest]bool{}
 	for i, err := range failures {
 		present[found.files[i].TextDigest()] = present[found.files[i].TextDigest()] || err == nil
 		if err != nil && !errors.Is(err, teamlist.ErrAdditionRevoked) {
-			r.reportProblem(found.names[i], err)
+			r.recordProblem(found.names[i], err)
 		}
 	}
 
 	inForce, _ := chain.MembershipAt(head, slices.Concat(found.files, r.previouslyAccepted(PeopleDir).files))
-	r.next.Chain.inForce = inForce
+	r.nextState.Chain.listsInForce = inForce
 	for _, a := range inForce.AcceptedAdditions {
 		if signer, _ := teamlist.FindKey(inForce.Keys, a.SignerFingerprint); a.SignedFile != nil {
-			r.markAccepted(additionFile(signer.Comment, a.SignedFile), a.SignedFile, present)
+			r.markAccepted(additionFileName(signer.Comment, a.SignedFile), a.SignedFile, present)
 		}
 	}
 
-	r.next.View.People = peopleOf(inForce, inCheckout)
+	r.nextState.View.People = peopleOf(inForce, inCheckout)
 	return found.files
 }
 
-func additionFile(person string, f teamlist.SignedFile) string {
-	return uniqueName(personFile(person), f)
+func additionFileName(person string, f teamlist.SignedFile) string {
+	return nameWithDigest(personFileName(person), f)
 }
 
-// peopleOf builds View.People. A member's SSH keys come from "inForce", which includes additions that were accepted
+// peopleOf builds View.People. A member's SSH keys come from "listsInForce", which includes additions that were accepted
 // earlier. The workstations come only from "inCheckout", the files now in the directory, so that deleting a
 // workstation's file stops fleet from encrypting for it (invariant 4).
 func peopleOf(inForce, inCheckout *teamlist.Membership) (people []Person) {
@@ -341,10 +341,10 @@ func peopleOf(inForce, inCheckout *teamlist.Membership) (people []Person) {
 		for _, key := range inForce.Keys {
 			if key.Comment == m.Name {
 				person.Keys = append(person.Keys, Key{
-					Fingerprint: key.Fingerprint,
-					Line:        key.SignerFileLine(),
-					Limited:     key.Kind() != wire.SignerFull,
-					AddedWith:   key.AddedWith,
+					Fingerprint:          key.Fingerprint,
+					SignerLine:           key.SignerFileLine(),
+					Limited:              key.Kind() != wire.SignerFull,
+					AddedWithFingerprint: key.AddedWith,
 				})
 			}
 		}
@@ -352,27 +352,27 @@ func peopleOf(inForce, inCheckout *teamlist.Membership) (people []Person) {
 		added := slices.SortedStableFunc(slices.Values(inCheckout.AcceptedAdditions), func(a, b teamlist.AcceptedAddition) int { return a.SignedAt.Compare(b.SignedAt) })
 		for _, a := range added {
 			signer, _ := teamlist.FindKey(inCheckout.Keys, a.SignerFingerprint)
-			if a.Kind == teamlist.KindComputer && signer.Comment == m.Name && signer.Kind() == wire.SignerFull && !slices.Contains(person.Readers, a.AddedKey) {
-				person.Readers = append(person.Readers, a.AddedKey)
+			if a.Kind == teamlist.KindComputer && signer.Comment == m.Name && signer.Kind() == wire.SignerFull && !slices.Contains(person.ReaderAgeKeys, a.AddedKey) {
+				person.ReaderAgeKeys = append(person.ReaderAgeKeys, a.AddedKey)
 			}
 		}
 
-		person.Readers = person.Readers[max(0, len(person.Readers)-maxComputers):]
+		person.ReaderAgeKeys = person.ReaderAgeKeys[max(0, len(person.ReaderAgeKeys)-maxComputers):]
 		people = append(people, person)
 	}
 
 	return people
 }
 
-// identifyChain describes the member list that the pin identifies. If the pin matches none, it describes the latest
+// identifyChainedTeam describes the member list that the pin identifies. If the pin matches none, it describes the latest
 // list of the first team that it finds in the directory.
-func identifyChain(dir, pin string) (ClaimedTeam, bool) {
-	r := &dirReader{dir: dir, previous: &Accepted{}, next: &Accepted{}}
-	lists := r.readChainLists(&View{Anchor: pin}).files
+func identifyChainedTeam(dir, pin string) (ClaimedTeam, bool) {
+	r := &dirReader{dir: dir, previousState: &AcceptedState{}, nextState: &AcceptedState{}}
+	lists := r.readChainLists(&View{TrustAnchor: pin}).files
 	s := pinnedList(lists, pin)
 	for i := 0; s == nil && i < len(lists); i++ {
 		if chain, _ := chainOf(lists[i].TextDigest(), lists); chain != nil {
-			s = lastBeforeFork(chain, chain.First())
+			s = newestUnforkedList(chain, chain.First())
 		}
 	}
 
@@ -381,5 +381,5 @@ func identifyChain(dir, pin string) (ClaimedTeam, bool) {
 	}
 
 	signer, _ := teamlist.FindKey(s.Keys(), s.SignerFingerprint)
-	return ClaimedTeam{Team: s.TeamID, Admin: signer.Comment, Fingerprint: s.SignerFingerprint, Pin: s.Digest}, true
+	return ClaimedTeam{TeamID: s.TeamID, SigningAdminName: signer.Comment, AdminFingerprint: s.SignerFingerprint, ListPin: s.Digest}, true
 }

@@ -39,7 +39,7 @@ func TestIndependentChangesOfOneMachineMerge(t *testing.T) {
 func TestOneSignatureCoversManyEntries(t *testing.T) {
 	dana, _, _ := newTeam(t)
 	dana.touches = 0
-	n, err := dana.writer().WriteChanges(Settings{Plane: "https://new.example"}, []Machine{machine(web, "a.example"), machine(db, "b.example")})
+	n, err := dana.writer().WriteChanges(Settings{PlaneURL: "https://new.example"}, []Machine{machine(web, "a.example"), machine(db, "b.example")})
 	dana.wantProblem("")
 	if n != 3 || err != nil || dana.touches != 1 || dana.accepted.Machines[db].Value.Link.Host != "b.example" {
 		t.Errorf("%d entries with %d signatures: %v", n, dana.touches, err)
@@ -48,12 +48,12 @@ func TestOneSignatureCoversManyEntries(t *testing.T) {
 
 func TestMemberChangesNeitherPlaneNorDepot(t *testing.T) { // R46
 	dana, _, mo := newTeam(t)
-	_, err := mo.writer().WriteChanges(Settings{Plane: "https://evil.example"}, []Machine{machine(db, "db.example")})
+	_, err := mo.writer().WriteChanges(Settings{PlaneURL: "https://evil.example"}, []Machine{machine(db, "db.example")})
 	must(t, err)
 	dana.pull(mo)
 	dana.wantProblem("only an administrator")
 	dana.editList(true, removing(mo.person)) // adopting her entries must not make it count
-	if got := dana.read().Settings.Plane; got != "https://plane.example" {
+	if got := dana.read().Settings.PlaneURL; got != "https://plane.example" {
 		t.Errorf("the plane is %s", got)
 	}
 }
@@ -85,11 +85,11 @@ func TestPusherChangesNothingInChain(t *testing.T) { // R46
 			c.clone("stranger").pushTo(c, func(s *computer) { s.edit(web, func(m *Machine) { m.Link.Host = "evil.example" }) })
 		}, "is not authorized to sign"},
 		"adds a key": {func(c *computer) {
-			c.clone("stranger").pushTo(c, func(s *computer) { must(s.t, s.writer().AddKey("mo", KindKey, s.line())) })
+			c.clone("stranger").pushTo(c, func(s *computer) { must(s.t, s.writer().WriteKeyAddition("mo", KindKey, s.line())) })
 		}, "is not allowed to add keys"},
 		"adds another team with the same people": {func(c *computer) {
 			other, _, _ := newTeam(c.t)
-			for _, name := range []string{listFile(1), personFile("dana")} {
+			for _, name := range []string{listFileName(1), personFileName("dana")} {
 				must(c.t, os.Remove(filepath.Join(other.dir, name)))
 			}
 			must(c.t, os.RemoveAll(filepath.Join(other.dir, KeysDir)))
@@ -104,7 +104,7 @@ func TestPusherChangesNothingInChain(t *testing.T) { // R46
 
 			after := dana.accepted
 			if !reflect.DeepEqual(before.Machines, after.Machines) ||
-				!reflect.DeepEqual(before.Settings, after.Settings) || !sameKeys(before.View.People, after.View.People) {
+				!reflect.DeepEqual(before.Settings, after.Settings) || !sameMemberKeys(before.View.People, after.View.People) {
 				t.Errorf("the computer has accepted a change: %+v", after.View)
 			}
 
@@ -124,14 +124,14 @@ func TestDeepKeyCostsLittleMemory(t *testing.T) {
 	for _, signer := range []person{newPerson(t, "stranger"), mo.person} {
 		f, err := teamlist.Sign(deep, memoryKey{signer})
 		must(t, err)
-		for _, name := range []string{personFile("mo"), machineFile(db), listFile(3), listFile(3) + "-x"} {
+		for _, name := range []string{personFileName("mo"), machineFileName(db), listFileName(3), listFileName(3) + "-x"} {
 			must(t, errors.Join(writeFile(dana.dir, name, f), writeFile(released.dir, name, f)))
 		}
 
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
-		dana.wantProblem(machineFile(db))
-		released.wantProblem(personFile("mo"))
+		dana.wantProblem(machineFileName(db))
+		released.wantProblem(personFileName("mo"))
 		runtime.ReadMemStats(&after)
 		if used := after.TotalAlloc - before.TotalAlloc; used > 50<<20 {
 			t.Errorf("the file of %s costs %d MiB", signer.name, used>>20)
@@ -160,7 +160,7 @@ func TestLeaversEntriesAreAdoptedBesideColleaguesChange(t *testing.T) { // R46
 func TestSettingsOutlastTheirAdministrator(t *testing.T) {
 	dana, ada, _ := newTeam(t)
 	ada.editList(true, removing(dana.person))
-	if s := ada.clone("new").read().Settings; s == nil || s.Plane != "https://plane.example" {
+	if s := ada.clone("new").read().Settings; s == nil || s.PlaneURL != "https://plane.example" {
 		t.Errorf("the settings are %+v", s)
 	}
 }
@@ -171,11 +171,11 @@ func TestForkIsNeverDecidedSilently(t *testing.T) { // R46
 	dana.editList(true, limiting(mo.person, "uptime"))
 	ada.editList(true, adding(zed, false))
 	dana.pull(ada)
-	if v := mo.pull(dana); v.List.Number != 2 || len(v.Chain.Sides) != 2 || !v.Chain.Withheld {
-		t.Errorf("a computer without a side has list %d and %+v", v.List.Number, v.Chain)
+	if v := mo.pull(dana); v.MemberList.SequenceNumber != 2 || len(v.Chain.OtherForkSides) != 2 || !v.Chain.ListWithheld {
+		t.Errorf("a computer without a side has list %d and %+v", v.MemberList.SequenceNumber, v.Chain)
 	}
 
-	if v := ada.pull(dana); len(v.Chain.Sides) != 1 || !v.Chain.Withheld {
+	if v := ada.pull(dana); len(v.Chain.OtherForkSides) != 1 || !v.Chain.ListWithheld {
 		t.Errorf("the side on which mo has all rights is given out: %+v", v.Chain)
 	}
 
@@ -218,7 +218,7 @@ func TestMergeKeepsNarrowerChange(t *testing.T) { // R46
 			got := "neither a member nor removed"
 			if key, counts := ours.gives(test.key); counts {
 				got = key.SignerFileLine()
-			} else if ours.accepted.View.List.IsFormerKey(test.key.fingerprint()) {
+			} else if ours.accepted.View.MemberList.IsFormerKey(test.key.fingerprint()) {
 				got = "removed"
 			}
 
@@ -234,24 +234,24 @@ func TestFormerAdministratorCannotJoinSides(t *testing.T) { // R46
 	dana.editList(true, removing(ada.person))
 	ada.editList(true, removing(dana.person))
 	ada.pull(dana)
-	if _, err := ada.writer().Merge(ada.accepted.Chain.chain.Heads(), ada.accepted.View.List.Roster); err == nil {
+	if _, err := ada.writer().WriteMergedList(ada.accepted.Chain.listChain.Heads(), ada.accepted.View.MemberList.Roster); err == nil {
 		t.Error("she has joined the sides")
 	}
 
-	pin := dana.accepted.View.Chain.Pin
+	pin := dana.accepted.View.Chain.CurrentListPin
 	dana.pull(ada)
 	for _, c := range []*computer{dana, dana.clone("new")} {
-		if _, given := c.gives(ada.person); given || c.accepted.View.Chain.Pin != pin || len(c.accepted.View.Chain.Sides) != 1 {
+		if _, given := c.gives(ada.person); given || c.accepted.View.Chain.CurrentListPin != pin || len(c.accepted.View.Chain.OtherForkSides) != 1 {
 			t.Errorf("%s has not kept its side: %+v", c.name, c.accepted.View.Chain)
 		}
 	}
 
-	ada.accepted.View.Anchor = string(pin)
-	if _, err := Read(ada.dir, ada.accepted); !errors.Is(err, ErrOtherBranch) {
+	ada.accepted.View.TrustAnchor = string(pin)
+	if _, err := ReadAndVerify(ada.dir, ada.accepted); !errors.Is(err, ErrOtherBranch) {
 		t.Errorf("with the pin of the other side: %v", err)
 	}
 
-	if _, err := Read(ada.snapshot(), InitialState("sha256:"+strings.Repeat("0", 64))); !errors.Is(err, ErrNotConfirmed) {
+	if _, err := ReadAndVerify(ada.snapshot(), InitialAcceptedState("sha256:"+strings.Repeat("0", 64))); !errors.Is(err, ErrNotConfirmed) {
 		t.Errorf("with an unknown pin: %v", err)
 	}
 }
@@ -269,7 +269,7 @@ func TestForkByRemovedAdministratorStopsNobody(t *testing.T) { // R46
 	}
 
 	dana.merge()
-	list := dana.accepted.View.List
+	list := dana.accepted.View.MemberList
 	if _, stays := dana.gives(mo.person); !stays || !list.IsFormerKey(eve.fingerprint()) || !slices.Contains(list.ReturnedKeys, mo.fingerprint()) {
 		t.Errorf("the merge has made %+v", list)
 	}
@@ -291,7 +291,7 @@ func TestCheckoutWithoutAcceptedListGivesNoRightThatItLacks(t *testing.T) { // R
 	t.Run("rejected addition", func(t *testing.T) {
 		dana, _, mo := newTeam(t)
 		main := dana.snapshot()
-		must(t, mo.writer().AddKey("mo", KindKey, eve.line()))
+		must(t, mo.writer().WriteKeyAddition("mo", KindKey, eve.line()))
 		dana.pull(mo)
 		dana.checkOut(main)
 		if _, given := dana.gives(eve); given {
@@ -314,7 +314,7 @@ func TestCheckoutWithoutAcceptedListGivesNoRightThatItLacks(t *testing.T) { // R
 		main := dana.snapshot()
 		dana.editList(true, removing(mo.person))
 		dana.editList(true, adding(eve, false))
-		if v := dana.checkOut(main); !v.Behind || !v.Chain.Withheld {
+		if v := dana.checkOut(main); !v.CheckoutBehind || !v.Chain.ListWithheld {
 			t.Errorf("got %+v", v.Chain)
 		}
 	})
@@ -325,21 +325,21 @@ func TestTeamKeyReachesOnlyFullMembers(t *testing.T) { // R46
 	job := newPerson(t, "job")
 	dana.editList(true, func(r *teamlist.Roster) { adding(job, false)(r); limiting(job, "deploy")(r) })
 	ci := dana.clone("job")
-	must(t, ci.writer().AddKey("job", KindComputer, ci.own.PublicKey()))
+	must(t, ci.writer().WriteKeyAddition("job", KindComputer, ci.own.PublicKey()))
 	dana.pull(ci)
 	dana.editList(true, removing(mo.person))
 
 	laptop := dana.clone("ada")
-	must(t, laptop.writer().AddKey("ada", KindComputer, laptop.own.PublicKey()))
-	if v := ada.pull(laptop); !slices.Equal(v.Chain.Unsealed, []string{laptop.own.PublicKey()}) {
-		t.Errorf("want the new laptop, got %v", v.Chain.Unsealed)
+	must(t, laptop.writer().WriteKeyAddition("ada", KindComputer, laptop.own.PublicKey()))
+	if v := ada.pull(laptop); !slices.Equal(v.Chain.UnsealedWorkstations, []string{laptop.own.PublicKey()}) {
+		t.Errorf("want the new laptop, got %v", v.Chain.UnsealedWorkstations)
 	}
 
 	_, err := ada.writer().ShareTeamKeys(false)
 	must(t, err)
 	for c, want := range map[*computer]int{dana: 2, laptop: 2, mo: 1, ci: 0} {
 		c.pull(ada)
-		if len(c.teamKeys) != want || want == 2 && c.teamKeys[1].PublicKey() != c.accepted.View.Chain.Key {
+		if len(c.teamKeys) != want || want == 2 && c.teamKeys[1].PublicKey() != c.accepted.View.Chain.TeamPublicKey {
 			t.Errorf("%s has %d of the team's two keys, want %d", c.name, len(c.teamKeys), want)
 		}
 	}
@@ -350,30 +350,30 @@ func TestUpgradeKeepsEntriesAndOrigins(t *testing.T) {
 	dana := newComputer(t, "dana")
 	mo := newComputer(t, "mo")
 	laptop := newPerson(t, "laptop")
-	must(t, f.as(f.mo).AddKey("mo", KindKey, laptop.line()))
+	must(t, f.as(f.mo).WriteKeyAddition("mo", KindKey, laptop.line()))
 	f.read()
-	must(t, f.as(laptop).AddKey("mo", KindComputer, mo.own.PublicKey()))
+	must(t, f.as(laptop).WriteKeyAddition("mo", KindComputer, mo.own.PublicKey()))
 	f.read()
 	dana.dir = f.dir
 	dana.accepted = f.accepted
 	mo.accepted = f.accepted
 	must(t, dana.writer().Upgrade(teamlist.CarrierGit))
-	must(t, RemoveUnchained(f.dir))
+	must(t, RemoveOldFormatFiles(f.dir))
 
 	v := mo.checkOut(f.dir) // without a pin
 	mo.wantProblem("")
 	added, _ := mo.gives(laptop)
-	if v.List.Team != f.accepted.View.List.Team || v.List.Number != 3 || added.AddedWith != mo.fingerprint() || len(mo.teamKeys) != 1 {
+	if v.MemberList.TeamID != f.accepted.View.MemberList.TeamID || v.MemberList.SequenceNumber != 3 || added.AddedWith != mo.fingerprint() || len(mo.teamKeys) != 1 {
 		t.Errorf("got %+v", v)
 	}
-	if v.Settings.Plane != "https://plane.example" || !reflect.DeepEqual(mo.accepted.Machines[db].Value, machine(db, "db.example")) {
+	if v.Settings.PlaneURL != "https://plane.example" || !reflect.DeepEqual(mo.accepted.Machines[db].Value, machine(db, "db.example")) {
 		t.Errorf("got %+v and %+v", v.Settings, mo.accepted.Machines)
 	}
 	dana.editList(true, removing(mo.person))
 	if _, stays := dana.gives(laptop); stays {
 		t.Error("the added key outlasts the key that added it")
 	}
-	if _, err := readList(f.dir, nil); err == nil || !strings.Contains(err.Error(), "update fleet") {
+	if _, err := readNextUnchainedList(f.dir, nil); err == nil || !strings.Contains(err.Error(), "update fleet") {
 		t.Errorf("a released fleet says: %v", err)
 	}
 }
@@ -395,14 +395,14 @@ func TestUpgradeFromOlderListUndoesNoRemoval(t *testing.T) { // R46
 
 func TestLinkWithUnusualDirNeedsConfirmation(t *testing.T) { // R46
 	usual := Link{
-		Host:       "h",
-		Account:    "bob",
-		DataDir:    "/home/bob/.local/share/fleet-agent/0a1b",
-		RuntimeDir: "/run/user/1000/fleet-agent-0a1b",
-		Manager:    "systemd",
+		Host:           "h",
+		Account:        "bob",
+		DataDir:        "/home/bob/.local/share/fleet-agent/0a1b",
+		RuntimeDir:     "/run/user/1000/fleet-agent-0a1b",
+		ServiceManager: "systemd",
 	}
 
-	if got := usual.PartsToApprove(); got != "" {
+	if got := usual.DescribeRiskyParts(); got != "" {
 		t.Errorf("the usual link chooses %s", got)
 	}
 
@@ -415,7 +415,7 @@ func TestLinkWithUnusualDirNeedsConfirmation(t *testing.T) { // R46
 	} {
 		link := usual
 		change(&link)
-		if link.PartsToApprove() == "" {
+		if link.DescribeRiskyParts() == "" {
 			t.Errorf("%+v needs no confirmation", link)
 		}
 	}
@@ -424,7 +424,7 @@ func TestLinkWithUnusualDirNeedsConfirmation(t *testing.T) { // R46
 // FuzzReadChain signs the input, so that it reaches the decoders, and also uses it as it is.
 func FuzzReadChain(f *testing.F) {
 	dana, _, _ := newTeam(f)
-	for _, file := range dana.accepted.Chain.Files {
+	for _, file := range dana.accepted.Chain.SignedFilesByPath {
 		f.Add(file.SignedText())
 	}
 
@@ -437,7 +437,7 @@ func FuzzReadChain(f *testing.F) {
 			must(t, errors.Join(os.WriteFile(filepath.Join(dir, sub, "a-1"), text, 0o644), os.WriteFile(filepath.Join(dir, sub, "a-2"), signed, 0o644)))
 		}
 
-		got, err := Read(dir, dana.accepted)
+		got, err := ReadAndVerify(dir, dana.accepted)
 		must(t, err)
 		for id, m := range got.Machines {
 			must(t, checkMachine(&m.Value, id))

@@ -23,9 +23,9 @@ type computer struct {
 	dir      string
 	own      *depot.AgeKey
 	teamKeys []*depot.AgeKey
-	accepted *Accepted
+	accepted *AcceptedState
 	touches  int
-	arrivals Arrivals
+	arrivals AcceptanceLog
 	mirror   *Mirror   // nil with git
 	clock    time.Time // each read takes a second
 }
@@ -55,9 +55,9 @@ func (c *computer) read() *View {
 	c.t.Helper()
 	text, err := json.Marshal(c.accepted)
 	must(c.t, err)
-	var stored Accepted
+	var stored AcceptedState
 	must(c.t, json.Unmarshal(text, &stored))
-	c.accepted, err = Read(c.dir, &stored)
+	c.accepted, err = ReadAndVerify(c.dir, &stored)
 	must(c.t, err)
 	if c.accepted.View.Mode().HasChain() {
 		c.clock = c.clock.Add(time.Second)
@@ -70,7 +70,7 @@ func (c *computer) read() *View {
 
 func (c *computer) writer() Writer {
 	c.read()
-	w := Writer{Accepted: c.accepted, Key: keyOfComputer{memoryKey{c.Signer}, c}, ComputerKey: c.own.PublicKey(), TeamKeys: c.teamKeys}
+	w := Writer{Accepted: c.accepted, SigningKey: keyOfComputer{memoryKey{c.Signer}, c}, WorkstationAgeKey: c.own.PublicKey(), TeamKeys: c.teamKeys}
 	if c.mirror != nil {
 		w.BeforeWrite = c.mirror.Outbox.Add
 	}
@@ -117,7 +117,7 @@ func (c *computer) snapshot() string {
 // clone returns the new computer of a person, with the pin of c's list.
 func (c *computer) clone(name string) *computer {
 	other := newComputer(c.t, name)
-	other.accepted = InitialState(string(c.read().Chain.Pin))
+	other.accepted = InitialAcceptedState(string(c.read().Chain.CurrentListPin))
 	other.pull(c)
 	return other
 }
@@ -125,7 +125,7 @@ func (c *computer) clone(name string) *computer {
 func (c *computer) editList(trust bool, edit func(*teamlist.Roster)) {
 	c.t.Helper()
 	w := c.writer()
-	roster := w.Accepted.View.List.Roster.Clone()
+	roster := w.Accepted.View.MemberList.Roster.Clone()
 	edit(&roster)
 	_, err := w.ReplaceList(roster, trust)
 	must(c.t, err)
@@ -166,14 +166,14 @@ func (c *computer) edit(id string, edit func(*Machine)) {
 
 func (c *computer) setPlane(url string) {
 	c.t.Helper()
-	_, err := c.writer().WriteChanges(Settings{Plane: url, Pin: "system"}, nil)
+	_, err := c.writer().WriteChanges(Settings{PlaneURL: url, PlaneCAPin: "system"}, nil)
 	must(c.t, err)
 }
 
 func (c *computer) merge() {
 	c.t.Helper()
 	w := c.writer()
-	_, err := w.Merge(w.Accepted.PreviewMerge(time.Unix(1, 0).UTC()))
+	_, err := w.WriteMergedList(w.Accepted.PreviewMerge(time.Unix(1, 0).UTC()))
 	must(c.t, err)
 	c.read()
 }
@@ -181,7 +181,7 @@ func (c *computer) merge() {
 // gives returns the key as machines get it from this computer.
 func (c *computer) gives(p person) (teamlist.Key, bool) {
 	c.t.Helper()
-	if c.read().Chain.Withheld {
+	if c.read().Chain.ListWithheld {
 		c.t.Fatal("the computer gives no list")
 	}
 	return teamlist.FindKey(c.accepted.Chain.ListsToSend.Keys, p.fingerprint())
@@ -201,7 +201,7 @@ func newTeam(t testing.TB) (dana, ada, mo *computer) {
 	admin.Admin = true
 	pin, err := Create(dana.dir, admin, dana.own.PublicKey(), teamlist.CarrierGit, memoryKey{dana.Signer})
 	must(t, err)
-	dana.accepted = InitialState(string(pin))
+	dana.accepted = InitialAcceptedState(string(pin))
 	dana.setPlane("https://plane.example")
 	dana.editList(true, func(r *teamlist.Roster) {
 		adding(newPerson(t, "ada"), true)(r)
@@ -212,7 +212,7 @@ func newTeam(t testing.TB) (dana, ada, mo *computer) {
 	mo = dana.clone("mo")
 	mo.edit(web, func(m *Machine) { *m = machine(web, "web.example") })
 	for _, c := range []*computer{ada, mo} {
-		must(t, c.writer().AddKey(c.name, KindComputer, c.own.PublicKey()))
+		must(t, c.writer().WriteKeyAddition(c.name, KindComputer, c.own.PublicKey()))
 		dana.pull(c)
 	}
 

@@ -53,12 +53,12 @@ func Create(dir string, admin teamlist.Member, computer string, carrier teamlist
 		return "", err
 	}
 
-	if err := writeFile(dir, personFile(admin.Name), addition); err != nil { // the team is new, so this fixed name cannot conflict
+	if err := writeFile(dir, personFileName(admin.Name), addition); err != nil { // the team is new, so this fixed name cannot conflict
 		return "", err
 	}
 
 	to := dirWriter{dir: dir}
-	if err := to.sealKeys(keys, []string{computer}); err != nil {
+	if err := to.writeSealedListKeys(keys, []string{computer}); err != nil {
 		return "", err
 	}
 
@@ -66,29 +66,29 @@ func Create(dir string, admin teamlist.Member, computer string, carrier teamlist
 		return "", err
 	}
 
-	return first.Digest, writeUpgradeNotice(dir)
+	return first.Digest, writeNoticeForOldFleet(dir)
 }
 
 // Upgrade writes the member list that marks the team as upgraded. That list names the carrier, which distributes the
-// directory: git or the depot. The caller must then run RemoveUnchained and FenceOffOldVersions.
+// directory: git or the depot. The caller must then run RemoveOldFormatFiles and HideListsFromOldFleet.
 func (w Writer) Upgrade(carrier teamlist.Carrier) error {
 	if !w.Accepted.View.Mode().HasChain() {
 		return w.convertToChain(carrier)
 	}
 
-	head := w.Accepted.Chain.inForce.CurrentList
+	head := w.Accepted.Chain.listsInForce.CurrentList
 	list := teamlist.List{DirectoryCarrier: carrier, Roster: head.Roster}
 	keys, err := generateListKeys(&list)
 	if err != nil {
 		return err
 	}
 
-	next, err := teamlist.SignList(list, w.Key, head)
+	next, err := teamlist.SignList(list, w.SigningKey, head)
 	if err != nil {
 		return err
 	}
 
-	if err := w.dirWriter().sealKeys(keys, append(w.Accepted.View.WorkstationAgeKeys(), w.ComputerKey)); err != nil {
+	if err := w.dirWriter().writeSealedListKeys(keys, append(w.Accepted.View.WorkstationAgeKeys(), w.WorkstationAgeKey)); err != nil {
 		return err
 	}
 
@@ -97,15 +97,15 @@ func (w Writer) Upgrade(carrier teamlist.Carrier) error {
 
 // convertToChain converts a team from the old format, whose member lists form no chain (see Mode). The chain's first list
 // copies the members and everything that they added, and the writer re-signs the settings and all machines. The old
-// files stay until the caller runs RemoveUnchained.
+// files stay until the caller runs RemoveOldFormatFiles.
 func (w Writer) convertToChain(carrier teamlist.Carrier) error {
 	was := w.Accepted
 	list := teamlist.List{
-		TeamID:               was.View.List.Team,
-		VersionNumber:        was.View.List.Number + 1,
+		TeamID:               was.View.MemberList.TeamID,
+		VersionNumber:        was.View.MemberList.SequenceNumber + 1,
 		UpgradesLegacyDigest: was.View.ListDigest,
 		DirectoryCarrier:     carrier,
-		Roster:               was.View.List.Roster,
+		Roster:               was.View.MemberList.Roster,
 	}
 
 	keys, err := generateListKeys(&list)
@@ -113,16 +113,16 @@ func (w Writer) convertToChain(carrier teamlist.Carrier) error {
 		return err
 	}
 
-	for i, a := range was.Additions {
-		list.LegacyAdditions = append(list.LegacyAdditions, teamlist.KeyAddition{Kind: a.Value.Kind, SignerFingerprint: a.Signer, SignedAt: time.Unix(int64(i), 0).UTC(), AddedKey: a.Value.Key})
+	for i, a := range was.KeyAdditions {
+		list.LegacyAdditions = append(list.LegacyAdditions, teamlist.KeyAddition{Kind: a.Value.Kind, SignerFingerprint: a.SignerFingerprint, SignedAt: time.Unix(int64(i), 0).UTC(), AddedKey: a.Value.Key})
 	}
 
-	first, err := teamlist.SignList(list, w.Key)
+	first, err := teamlist.SignList(list, w.SigningKey)
 	if err != nil {
 		return err
 	}
 
-	all := change{Header: Header{Kind: kindChange, Team: string(first.Digest), List: first.VersionNumber, Number: 1}}
+	all := change{Header: Header{Kind: kindChange, TeamID: string(first.Digest), ListNumber: first.VersionNumber, SequenceNumber: 1}}
 	if was.Settings != nil {
 		all.Settings = new(diffSettings(Settings{}, was.Settings.Value))
 	}
@@ -134,16 +134,16 @@ func (w Writer) convertToChain(carrier teamlist.Carrier) error {
 	if err := w.writeChange(all); err != nil {
 		return err
 	}
-	if err := w.dirWriter().sealKeys(keys, append(was.View.WorkstationAgeKeys(), w.ComputerKey)); err != nil {
+	if err := w.dirWriter().writeSealedListKeys(keys, append(was.View.WorkstationAgeKeys(), w.WorkstationAgeKey)); err != nil {
 		return err
 	}
 
 	return w.dirWriter().writeList(first)
 }
 
-// RemoveUnchained deletes the old-format files after an upgrade, and leaves a notice that tells users of an older fleet
+// RemoveOldFormatFiles deletes the old-format files after an upgrade, and leaves a notice that tells users of an older fleet
 // to update. It is safe to run again.
-func RemoveUnchained(dir string) error {
+func RemoveOldFormatFiles(dir string) error {
 	released := []string{SettingsFile}
 	for _, sub := range []string{ListsDir, PeopleDir, MachinesDir} {
 		if err := ensureSubdirectory(filepath.Join(dir, sub)); err != nil {
@@ -172,26 +172,26 @@ func RemoveUnchained(dir string) error {
 		return err
 	}
 
-	return writeUpgradeNotice(dir)
+	return writeNoticeForOldFleet(dir)
 }
 
 // isOldFormat reports whether a file is in the old format, which teams used before member lists formed a chain.
 func isOldFormat(dir, name string) bool {
-	f, _ := readFile(dir, name, maxFileBytes)
+	f, _ := readNormalizedFile(dir, name, maxFileBytes)
 	return slices.ContainsFunc([]string{KindList, KindMachine, KindKey, KindComputer}, func(kind string) bool {
 		start := fmt.Sprintf("kind = %q\n", kind)
 		return len(f) > len(start) && string(f[:len(start)]) == start
 	})
 }
 
-// upgradeNotice is a message for users of a fleet that is too old to read the directory. writeUpgradeNotice puts it in a member
+// upgradeNotice is a message for users of a fleet that is too old to read the directory. writeNoticeForOldFleet puts it in a member
 // list's "kind" field, because the old program quotes an unknown kind in its error.
 const upgradeNotice = "that needs a newer fleet; update fleet on this computer"
 
-// writeUpgradeNotice writes a dummy member list containing the notice, under the file name that an older fleet reads first.
-// That program checks that the list is signed by one of its own administrators, so writeUpgradeNotice invents an administrator
+// writeNoticeForOldFleet writes a dummy member list containing the notice, under the file name that an older fleet reads first.
+// That program checks that the list is signed by one of its own administrators, so writeNoticeForOldFleet invents an administrator
 // with a throwaway key.
-func writeUpgradeNotice(dir string) error {
+func writeNoticeForOldFleet(dir string) error {
 	_, private, err := ed25519.GenerateKey(nil)
 	if err != nil {
 		return err
@@ -201,8 +201,8 @@ func writeUpgradeNotice(dir string) error {
 		return err
 	}
 	nobody := teamlist.Member{Name: "nobody", Admin: true, Keys: []string{signerfile.FullAccessSigner(signer.PublicKey()).PublicKey}}
-	list := List{Header: Header{Kind: upgradeNotice, Number: 1}, Roster: teamlist.Roster{Members: []teamlist.Member{nobody}}}
-	return signAndWrite(Writer{Accepted: &Accepted{View: View{Dir: dir}}, Key: memoryKey{signer}}, listFile(1), list)
+	list := List{Header: Header{Kind: upgradeNotice, SequenceNumber: 1}, Roster: teamlist.Roster{Members: []teamlist.Member{nobody}}}
+	return signAndWrite(Writer{Accepted: &AcceptedState{View: View{Dir: dir}}, SigningKey: memoryKey{signer}}, listFileName(1), list)
 }
 
 // memoryKey signs with a private key in memory.
@@ -218,21 +218,21 @@ func (k memoryKey) Sign(message []byte, namespace string) ([]byte, error) {
 // returns the first member list of the new chain, provided that an administrator in the accepted list signed it. It
 // returns nil if there is no such list, or if there are several, in which case the user must choose one with a pin.
 func (r *dirReader) findUpgradeList(lists []teamlist.SignedFile) (first *teamlist.SignedList) {
-	was := &r.previous.View
+	was := &r.previousState.View
 	for _, f := range lists {
-		if signer, err := f.VerifySignature(); err != nil || adminNameOf(&was.List, signer) == "" {
+		if signer, err := f.VerifySignature(); err != nil || adminNameOf(&was.MemberList, signer) == "" {
 			continue
 		}
 
 		s, err := teamlist.VerifyAndParseList(f)
-		if err != nil || s.UpgradesLegacyDigest == "" || s.TeamID != was.List.Team {
+		if err != nil || s.UpgradesLegacyDigest == "" || s.TeamID != was.MemberList.TeamID {
 			continue
 		}
 
 		forgotten := func(f teamlist.FormerKey) bool {
 			return !s.IsFormerKey(f.Fingerprint) && !slices.Contains(s.ReturnedKeys, f.Fingerprint)
 		}
-		if s.UpgradesLegacyDigest != was.ListDigest && (s.VersionNumber <= was.List.Number+1 || slices.ContainsFunc(was.List.FormerKeys, forgotten)) {
+		if s.UpgradesLegacyDigest != was.ListDigest && (s.VersionNumber <= was.MemberList.SequenceNumber+1 || slices.ContainsFunc(was.MemberList.FormerKeys, forgotten)) {
 			continue
 		}
 		if first != nil && first.Digest != s.Digest {

@@ -20,7 +20,7 @@ import (
 )
 
 // testDepot gives each computer its connection.
-type testDepot interface{ remoteFor(c *computer) Remote }
+type testDepot interface{ remoteFor(c *computer) DepotRemote }
 
 // honestDepot is the built-in depot.
 type honestDepot struct {
@@ -32,7 +32,7 @@ type honestDepot struct {
 // startDepot returns a depot that has the list of a computer.
 func startDepot(c *computer) *honestDepot {
 	t := c.t
-	d := &honestDepot{team: c.read().List.Team}
+	d := &honestDepot{team: c.read().MemberList.TeamID}
 	dir := t.TempDir()
 	must(t, os.WriteFile(dir+"/signers", []byte(c.line()), 0o600))
 	now := func() time.Time { return time.Now().Add(time.Duration(d.ahead.Load())) }
@@ -64,7 +64,7 @@ func (d *honestDepot) as(c *computer) depot.BuiltIn {
 	return depot.BuiltIn{Client: d.client, Pass: &depot.Pass{Team: d.team, Sign: c.signIn(wire.NamespacePass), SaveToken: func(secret.Text) error { return nil }}}
 }
 
-func (d *honestDepot) remoteFor(c *computer) Remote { return d.as(c) }
+func (d *honestDepot) remoteFor(c *computer) DepotRemote { return d.as(c) }
 
 // dishonestDepot takes everything from everybody. At each request, it claims to have only what shows() leaves.
 type dishonestDepot struct {
@@ -77,7 +77,7 @@ type dishonestRemote struct {
 	caller *computer
 }
 
-func (d *dishonestDepot) remoteFor(c *computer) Remote { return dishonestRemote{d, c} }
+func (d *dishonestDepot) remoteFor(c *computer) DepotRemote { return dishonestRemote{d, c} }
 
 // ReadDirectoryPage names the caller's own list, so that the caller stores all that it can.
 func (r dishonestRemote) ReadDirectoryPage(context.Context, string, string) (depot.DirectoryPage, error) {
@@ -121,7 +121,7 @@ func (c *computer) exchange() error {
 func (c *computer) moveTo(d testDepot, others ...*computer) {
 	c.use(d)
 	w := c.writer()
-	must(c.t, c.mirror.Outbox.AddAccepted(w.Accepted))
+	must(c.t, c.mirror.Outbox.AddAllAcceptedFiles(w.Accepted))
 	must(c.t, w.Upgrade(teamlist.CarrierDepot))
 	must(c.t, c.exchange())
 	for _, other := range others {
@@ -135,7 +135,7 @@ func (c *computer) hasText(text string) bool {
 	found, err := listFileNames(c.dir, MachinesDir)
 	must(c.t, err)
 	return slices.ContainsFunc(found, func(name string) bool {
-		f, _ := readFile(c.dir, filepath.Join(MachinesDir, name), maxChangeBytes)
+		f, _ := readNormalizedFile(c.dir, filepath.Join(MachinesDir, name), maxChangeBytes)
 		return strings.Contains(string(f), text)
 	})
 }
@@ -148,9 +148,9 @@ func (c *computer) invite(d testDepot, name string) *computer {
 	key, err := depot.NewAgeKey()
 	must(c.t, err)
 	_, listed := c.read().KeyHolder(invited.fingerprint())
-	must(c.t, c.writer().Invite([]Key{*listed}, key.PublicKey(), time.Now()))
+	must(c.t, c.writer().RecordInvitation([]Key{*listed}, key.PublicKey(), time.Now()))
 	must(c.t, c.exchange())
-	invited.accepted = InitialState(c.accepted.View.ListDigest)
+	invited.accepted = InitialAcceptedState(c.accepted.View.ListDigest)
 	invited.use(d)
 	invited.mirror.InvitationKey = key
 	return invited

@@ -14,21 +14,21 @@ import (
 // DistrustPlan is the plan for fleet team rm --distrust, which removes keys that may have been stolen. It says which of the
 // changes signed by those keys the team keeps, and which it discards.
 type DistrustPlan struct {
-	Roster teamlist.Roster
+	NextRoster teamlist.Roster
 	// KeptListChanges holds the member list changes that the stolen keys signed and that the plan keeps.
 	KeptListChanges []ListChange
-	// Adopted and Dropped describe, for the user, the changes that the stolen keys signed or adopted. The plan keeps
-	// those in Adopted, and discards those in Dropped.
-	Adopted, Dropped []string
+	// AdoptedDescriptions and DroppedDescriptions describe, for the user, the changes that the stolen keys signed or adopted. The plan keeps
+	// those in AdoptedDescriptions, and discards those in DroppedDescriptions.
+	AdoptedDescriptions, DroppedDescriptions []string
 	// DepotSuspect is true if a stolen key signed or adopted the team's depot setting, so the depot may be the attacker's. The
 	// caller must decide whether to keep it. Only PlanDistrust sets this: PlanDistrustSince knows the time of the theft, and
 	// discards what the stolen keys signed after it.
 	DepotSuspect bool
 
-	stolenKeys     []string
-	changesToAdopt []teamlist.Digest              // changes from before the theft, signed by keys that the attacker later removed
-	cleanState     *Accepted                      // the state without the dropped changes; nil if only links are dropped
-	filesAtTheft   map[string]teamlist.SignedFile // the files that were in effect at the time of the theft
+	stolenKeys          []string
+	changesToAdopt      []teamlist.Digest              // changes from before the theft, signed by keys that the attacker later removed
+	stateWithoutDropped *AcceptedState                 // the state without the dropped changes; nil if only links are dropped
+	filesAtTheft        map[string]teamlist.SignedFile // the files that were in effect at the time of the theft
 }
 
 // ListChange pairs a member list (Next) with its predecessor (Previous). For a merge, Previous is the first of the merged lists.
@@ -36,11 +36,11 @@ type ListChange struct{ Previous, Next *teamlist.SignedList }
 
 // PlanDistrust plans the removal of stolen keys when the time of the theft is unknown. It discards the SSH links and
 // host key pins that those keys signed, and keeps their other changes. "roster" is the team without the keys.
-func (a *Accepted) PlanDistrust(roster teamlist.Roster) *DistrustPlan {
-	d := &DistrustPlan{Roster: roster, stolenKeys: a.revokedKeys(&roster)}
+func (a *AcceptedState) PlanDistrust(roster teamlist.Roster) *DistrustPlan {
+	d := &DistrustPlan{NextRoster: roster, stolenKeys: a.fullKeysRevokedBy(&roster)}
 	var adopted, dropped []partID
 	for _, p := range a.partsWhere(d.reliesOnStolenKey) {
-		switch p.name {
+		switch p.partName {
 		case partDepot:
 			d.DepotSuspect = true
 		case partLink:
@@ -50,8 +50,8 @@ func (a *Accepted) PlanDistrust(roster teamlist.Roster) *DistrustPlan {
 		}
 	}
 
-	d.Adopted = a.describeParts(adopted)
-	d.Dropped = a.describeParts(dropped)
+	d.AdoptedDescriptions = a.describeParts(adopted)
+	d.DroppedDescriptions = a.describeParts(dropped)
 	d.KeptListChanges = a.listChangesWhere(func(s *teamlist.SignedList) bool { return slices.Contains(d.stolenKeys, s.SignerFingerprint) })
 	return d
 }
@@ -63,13 +63,13 @@ func (a *Accepted) PlanDistrust(roster teamlist.Roster) *DistrustPlan {
 // Undoing a change to the member list normally brings back the keys that it removed. But an attacker may have used
 // stolen key A to add key B, and then removed A, and A must not come back. So a key stays removed if it belongs to the
 // member who is being removed, or if it added a stolen key after "since".
-func (a *Accepted) PlanDistrustSince(roster teamlist.Roster, arrivals *Arrivals, since, now time.Time) (d *DistrustPlan, err error) {
+func (a *AcceptedState) PlanDistrustSince(roster teamlist.Roster, arrivals *AcceptanceLog, since, now time.Time) (d *DistrustPlan, err error) {
 	d = &DistrustPlan{}
 	if d.filesAtTheft, err = arrivals.filesInForceAt(a, since); err != nil {
 		return nil, err
 	}
 
-	head := a.Chain.inForce.CurrentList
+	head := a.Chain.listsInForce.CurrentList
 	isLate := func(s *teamlist.SignedList) bool { return arrivals.arrivedAfter(s.Digest, since) }
 	var hidden []string // stolen keys that are already gone from the member list
 	isStolen := func(key string) bool {
@@ -79,10 +79,10 @@ func (a *Accepted) PlanDistrustSince(roster teamlist.Roster, arrivals *Arrivals,
 	late := a.listChangesWhere(isLate)
 	for found := -1; found != len(hidden); {
 		found = len(hidden)
-		d.Roster = a.Chain.chain.UndoSuspectChanges(head.Roster, a.Chain.inForce.Lists(), func(s *teamlist.SignedList) bool { return isStolen(s.SignerFingerprint) && isLate(s) })
+		d.NextRoster = a.Chain.listChain.UndoSuspectChanges(head.Roster, a.Chain.listsInForce.Lists(), func(s *teamlist.SignedList) bool { return isStolen(s.SignerFingerprint) && isLate(s) })
 		for _, former := range head.FormerKeys {
 			key := former.Fingerprint
-			returns := slices.Contains(d.Roster.ReturnedKeys, key)
+			returns := slices.Contains(d.NextRoster.ReturnedKeys, key)
 			ownerLeaves := head.Member(former.MemberName) != nil && roster.Member(former.MemberName) == nil
 			signedLate := slices.ContainsFunc(late, func(c ListChange) bool { return c.Next.SignerFingerprint == key })
 			addedStolen := slices.ContainsFunc(late, func(c ListChange) bool { return c.Next.SignerFingerprint == key && c.addsKey(isStolen) })
@@ -95,32 +95,32 @@ func (a *Accepted) PlanDistrustSince(roster teamlist.Roster, arrivals *Arrivals,
 	}
 
 	for _, key := range roster.FormerKeys {
-		if _, counts := teamlist.FindKey(d.Roster.Keys(), key.Fingerprint); !counts || isStolen(key.Fingerprint) {
-			d.Roster.MarkKeyRemoved(key)
+		if _, counts := teamlist.FindKey(d.NextRoster.Keys(), key.Fingerprint); !counts || isStolen(key.Fingerprint) {
+			d.NextRoster.MarkKeyRemoved(key)
 		}
 	}
 
-	d.Roster.RecordKeyChangesSince(&head.Roster, now)
+	d.NextRoster.RecordKeyChangesSince(&head.Roster, now)
 	d.KeptListChanges = a.listChangesWhere(func(s *teamlist.SignedList) bool { return isStolen(s.SignerFingerprint) && !isLate(s) })
 
-	d.stolenKeys = append(a.revokedKeys(&d.Roster), hidden...)
+	d.stolenKeys = append(a.fullKeysRevokedBy(&d.NextRoster), hidden...)
 	isDropped := func(c acceptedChange) bool {
 		return slices.Contains(d.stolenKeys, c.Signer) && arrivals.arrivedAfter(c.Digest, since)
 	}
-	for _, c := range a.Chain.changeByPart { // the attacker may have signed with a new key, then removed it and adopted its changes
-		if d.reliesOnStolenKey(c) && d.Roster.IsFormerKey(c.Signer) && !slices.Contains(d.stolenKeys, c.Signer) {
+	for _, c := range a.Chain.latestChangeByPart { // the attacker may have signed with a new key, then removed it and adopted its changes
+		if d.reliesOnStolenKey(c) && d.NextRoster.IsFormerKey(c.Signer) && !slices.Contains(d.stolenKeys, c.Signer) {
 			d.stolenKeys = append(d.stolenKeys, c.Signer)
 		}
 	}
 
-	files := maps.Clone(a.Chain.Files)
+	files := maps.Clone(a.Chain.SignedFilesByPath)
 	maps.Copy(files, d.filesAtTheft)
-	if d.cleanState, err = readWithout(a.View.Dir, stateFromFiles(a.View, files), isDropped); err != nil {
+	if d.stateWithoutDropped, err = readSkippingChanges(a.View.Dir, stateFromFiles(a.View, files), isDropped); err != nil {
 		return nil, err
 	}
 
-	d.Dropped = a.describeParts(a.partsWhere(isDropped))
-	d.Adopted = d.cleanState.describeParts(d.cleanState.partsWhere(d.reliesOnStolenKey))
+	d.DroppedDescriptions = a.describeParts(a.partsWhere(isDropped))
+	d.AdoptedDescriptions = d.stateWithoutDropped.describeParts(d.stateWithoutDropped.partsWhere(d.reliesOnStolenKey))
 	if len(hidden) == 0 {
 		return d, nil
 	}
@@ -137,14 +137,14 @@ func (a *Accepted) PlanDistrustSince(roster teamlist.Roster, arrivals *Arrivals,
 // adoptPreTheftChanges keeps the changes that "keys" signed or adopted before the theft. The attacker has since removed these
 // keys from the member list, so their changes are valid only because the attacker adopted them. The plan discards
 // everything that the attacker signed, so it must adopt those changes itself.
-func (d *DistrustPlan) adoptPreTheftChanges(before *Accepted, keys []string) {
+func (d *DistrustPlan) adoptPreTheftChanges(before *AcceptedState, keys []string) {
 	parts := before.partsWhere(func(c acceptedChange) bool { return slices.Contains(keys, c.authorizedBy) })
 	for _, p := range parts {
-		d.changesToAdopt = append(d.changesToAdopt, before.Chain.changeByPart[p].Digest)
+		d.changesToAdopt = append(d.changesToAdopt, before.Chain.latestChangeByPart[p].Digest)
 	}
 	slices.Sort(d.changesToAdopt)
 	d.changesToAdopt = slices.Compact(d.changesToAdopt)
-	d.Adopted = append(d.Adopted, before.describeParts(parts)...)
+	d.AdoptedDescriptions = append(d.AdoptedDescriptions, before.describeParts(parts)...)
 }
 
 // addsKey reports whether the change adds a key for which "matches" returns true.
@@ -160,11 +160,11 @@ func (d *DistrustPlan) reliesOnStolenKey(c acceptedChange) bool {
 	return slices.Contains(d.stolenKeys, c.authorizedBy)
 }
 
-// revokedKeys returns the full keys that lose the right to sign changes when "next" becomes the member list. That
+// fullKeysRevokedBy returns the full keys that lose the right to sign changes when "next" becomes the member list. That
 // includes keys that were added with one of them.
-func (a *Accepted) revokedKeys(next *teamlist.Roster) (keys []string) {
+func (a *AcceptedState) fullKeysRevokedBy(next *teamlist.Roster) (keys []string) {
 	isFull := hasFullKey(next)
-	for _, key := range a.Chain.inForce.Keys {
+	for _, key := range a.Chain.listsInForce.Keys {
 		staysAdded := key.AddedWith != "" && !slices.Contains(keys, key.AddedWith) && !next.IsFormerKey(key.Fingerprint)
 		stays := isFull(key.Fingerprint) || staysAdded
 		if key.Kind() == wire.SignerFull && !stays {
@@ -174,10 +174,10 @@ func (a *Accepted) revokedKeys(next *teamlist.Roster) (keys []string) {
 	return keys
 }
 
-func (a *Accepted) listChangesWhere(matches func(*teamlist.SignedList) bool) (changes []ListChange) {
-	for _, s := range a.Chain.inForce.Lists() {
+func (a *AcceptedState) listChangesWhere(matches func(*teamlist.SignedList) bool) (changes []ListChange) {
+	for _, s := range a.Chain.listsInForce.Lists() {
 		if len(s.PreviousDigests) > 0 && matches(s) {
-			changes = append(changes, ListChange{Previous: a.Chain.chain.List(s.PreviousDigests[0]), Next: s})
+			changes = append(changes, ListChange{Previous: a.Chain.listChain.List(s.PreviousDigests[0]), Next: s})
 		}
 	}
 	return changes
@@ -185,33 +185,33 @@ func (a *Accepted) listChangesWhere(matches func(*teamlist.SignedList) bool) (ch
 
 // ApplyDistrust carries out a plan. It writes the member list last, so that the user can repeat an interrupted command (see
 // ReplaceList).
-func (w Writer) ApplyDistrust(d *DistrustPlan) (ReplaceResult, error) {
-	if err := w.checkRoster(&d.Roster); err != nil {
-		return ReplaceResult{}, err
+func (w Writer) ApplyDistrust(d *DistrustPlan) (ListReplaceResult, error) {
+	if err := w.checkRosterKeepsSigner(&d.NextRoster); err != nil {
+		return ListReplaceResult{}, err
 	}
 
-	w.Accepted = cmp.Or(d.cleanState, w.Accepted)
+	w.Accepted = cmp.Or(d.stateWithoutDropped, w.Accepted)
 	v := &w.Accepted.View
 	for name, f := range d.filesAtTheft {
-		if present, _ := readFile(v.Dir, name, maxChangeBytes); filepath.Dir(name) == PeopleDir || slices.Equal(present, f) {
+		if present, _ := readNormalizedFile(v.Dir, name, maxChangeBytes); filepath.Dir(name) == PeopleDir || slices.Equal(present, f) {
 			continue
 		}
 		if err := writeFile(v.Dir, name, f); err != nil { // restore an older file that the attacker deleted
-			return ReplaceResult{}, err
+			return ListReplaceResult{}, err
 		}
 	}
 
-	header := Header{Kind: kindChange, Team: string(v.Chain.Identity), List: v.List.Number + 1, Number: 1}
+	header := Header{Kind: kindChange, TeamID: string(v.Chain.IdentityDigest), ListNumber: v.MemberList.SequenceNumber + 1, SequenceNumber: 1}
 	if len(d.stolenKeys) > 0 {
-		if err := w.writeChange(change{Header: header, Adopts: d.changesToAdopt, Distrusts: d.stolenKeys}); err != nil {
-			return ReplaceResult{}, err
+		if err := w.writeChange(change{Header: header, AdoptsDigests: d.changesToAdopt, DistrustsKeys: d.stolenKeys}); err != nil {
+			return ListReplaceResult{}, err
 		}
 	}
 
-	if d.cleanState == nil {
-		return w.ReplaceList(d.Roster, false)
+	if d.stateWithoutDropped == nil {
+		return w.ReplaceList(d.NextRoster, false)
 	}
 
-	replaced, err := w.ReplaceList(d.Roster, true)
-	return ReplaceResult{ListDigest: replaced.ListDigest}, err
+	replaced, err := w.ReplaceList(d.NextRoster, true)
+	return ListReplaceResult{NewListDigest: replaced.NewListDigest}, err
 }

@@ -28,50 +28,50 @@ const (
 // of the team's first member list.
 type change struct {
 	Header
-	// Adopts lists the digests of changes by members who are leaving the team. Those changes stay valid, as if this
+	// AdoptsDigests lists the digests of changes by members who are leaving the team. Those changes stay valid, as if this
 	// change's signer had signed them.
-	Adopts   []teamlist.Digest `toml:"adopts,omitempty" json:"adopts,omitempty"`
-	Settings *settingsChange   `toml:"settings,omitempty" json:"settings,omitempty"`
-	Machines []machineChange   `toml:"machine,omitempty" json:"machines,omitempty"`
+	AdoptsDigests []teamlist.Digest `toml:"adopts,omitempty" json:"adopts,omitempty"`
+	Settings      *settingsChange   `toml:"settings,omitempty" json:"settings,omitempty"`
+	Machines      []machineChange   `toml:"machine,omitempty" json:"machines,omitempty"`
 	// Images is left out of the JSON state file, because older versions of fleet reject unknown fields there. Read
 	// parses it from the signed file each time.
 	Images []Image `toml:"image,omitempty" json:"-"`
-	// Distrusts lists stolen keys. Deletions and label removals normally outlast their signer (see removals.go), but
+	// DistrustsKeys lists stolen keys. Deletions and label removals normally outlast their signer (see removals.go), but
 	// not if the signer is listed here. Like Images, it is left out of the JSON state file.
-	Distrusts []string `toml:"distrusts,omitempty" json:"-"`
+	DistrustsKeys []string `toml:"distrusts,omitempty" json:"-"`
 	// Like Images, Invitations is left out of the JSON state file.
 	Invitations []Invitation `toml:"invitation,omitempty" json:"-"`
 }
 
 type settingsChange struct {
-	Parts []string `toml:"parts" json:"parts"`
+	ChangedParts []string `toml:"parts" json:"parts"`
 	Settings
 }
 
 type machineChange struct {
-	Parts []string `toml:"parts" json:"parts"`
+	ChangedParts []string `toml:"parts" json:"parts"`
 	Machine
 }
 
 // The names of the parts that a change can set independently: first those of the settings, then those of a machine.
 const (
-	partPlane  = "plane"
-	partDepot  = "depot"
-	partLogins = "logins"
+	partPlane          = "plane"
+	partDepot          = "depot"
+	partAuthorizedKeys = "logins"
 
-	partName    = "name"
-	partLink    = "link" // includes the host key pins
-	partKey     = "key"
-	partDeleted = "deleted"
-	partAddress = "address" // the encryption key, and any field that no other part covers
-	partLabel   = "label "  // a prefix, as in "label env"
+	partName        = "name"
+	partLink        = "link" // includes the host key pins
+	partKey         = "key"
+	partDeleted     = "deleted"
+	partAudienceKey = "address" // the encryption key, and any field that no other part covers
+	partLabelPrefix = "label "  // a prefix, as in "label env"
 
 	partDistrusted = "distrusted" // marks an SSH key as stolen
 )
 
 // partID identifies one value that a change can set, such as one machine's name. "subject" holds a machine's ID. It can also
 // hold an image's key or an SSH key's fingerprint. It is empty for the team's settings.
-type partID struct{ subject, name string }
+type partID struct{ subject, partName string }
 
 // needsAdmin reports whether only an administrator may sign the change. That is so if it sets the plane or depot,
 // distrusts a key, or invites a limited key.
@@ -79,18 +79,18 @@ func (c *change) needsAdmin() bool {
 	if slices.ContainsFunc(c.Invitations, Invitation.isReusable) {
 		return true
 	}
-	return len(c.Distrusts) > 0 || (c.Settings != nil && slices.ContainsFunc(c.Settings.Parts, func(name string) bool { return name != partLogins }))
+	return len(c.DistrustsKeys) > 0 || (c.Settings != nil && slices.ContainsFunc(c.Settings.ChangedParts, func(name string) bool { return name != partAuthorizedKeys }))
 }
 
 func (s *Settings) copyPart(from *Settings, name string) {
 	switch name {
 	case partPlane:
-		s.Plane = from.Plane
-		s.Pin = from.Pin
+		s.PlaneURL = from.PlaneURL
+		s.PlaneCAPin = from.PlaneCAPin
 	case partDepot:
 		s.Depot = from.Depot
-	case partLogins:
-		s.AuthorizedKeys = from.AuthorizedKeys
+	case partAuthorizedKeys:
+		s.SyncAuthorizedKeys = from.SyncAuthorizedKeys
 	}
 }
 
@@ -100,12 +100,12 @@ func (m *Machine) copyPart(from *Machine, name string) {
 		m.Name = from.Name
 	case partLink:
 		m.Link = from.Link
-		m.Pins = from.Pins
+		m.HostKeyPins = from.HostKeyPins
 	case partKey:
-		m.Key = from.Key
+		m.SigningKey = from.SigningKey
 	case partDeleted:
 		m.Deleted = from.Deleted
-	case partAddress:
+	case partAudienceKey:
 		rest := *from
 		for _, other := range []string{partName, partLink, partKey, partDeleted} {
 			rest.copyPart(m, other)
@@ -119,7 +119,7 @@ func (m *Machine) copyPart(from *Machine, name string) {
 }
 
 func (m *Machine) copyLabel(from *Machine, name string) {
-	key, isLabel := strings.CutPrefix(name, partLabel)
+	key, isLabel := strings.CutPrefix(name, partLabelPrefix)
 	value, has := from.Labels[key]
 	switch {
 	case !isLabel: // ignore a part that a newer fleet defines
@@ -132,16 +132,16 @@ func (m *Machine) copyLabel(from *Machine, name string) {
 	}
 }
 
-// diffMachine returns the change that turns "was" into "next". Its Parts field is empty if they are equal.
+// diffMachine returns the change that turns "was" into "next". Its ChangedParts field is empty if they are equal.
 func diffMachine(was, next Machine) machineChange {
-	all := []string{partName, partLink, partKey, partAddress, partDeleted}
+	all := []string{partName, partLink, partKey, partAudienceKey, partDeleted}
 	if next.Deleted {
-		all = []string{partDeleted, partLabel + naming.ReplacedByLabel}
+		all = []string{partDeleted, partLabelPrefix + naming.ReplacedByLabel}
 	}
 
 	for _, key := range slices.Concat(slices.Sorted(maps.Keys(was.Labels)), slices.Sorted(maps.Keys(next.Labels))) {
-		if !next.Deleted && !slices.Contains(all, partLabel+key) {
-			all = append(all, partLabel+key)
+		if !next.Deleted && !slices.Contains(all, partLabelPrefix+key) {
+			all = append(all, partLabelPrefix+key)
 		}
 	}
 
@@ -152,7 +152,7 @@ func diffMachine(was, next Machine) machineChange {
 		before.copyPart(&was, name)
 		after.copyPart(&next, name)
 		if !reflect.DeepEqual(before, after) {
-			c.Parts = append(c.Parts, name)
+			c.ChangedParts = append(c.ChangedParts, name)
 			c.copyPart(&next, name)
 		}
 	}
@@ -161,12 +161,12 @@ func diffMachine(was, next Machine) machineChange {
 }
 
 func diffSettings(was, next Settings) (c settingsChange) {
-	for _, name := range []string{partPlane, partDepot, partLogins} {
+	for _, name := range []string{partPlane, partDepot, partAuthorizedKeys} {
 		var before, after Settings
 		before.copyPart(&was, name)
 		after.copyPart(&next, name)
 		if !reflect.DeepEqual(before, after) {
-			c.Parts = append(c.Parts, name)
+			c.ChangedParts = append(c.ChangedParts, name)
 			c.copyPart(&next, name)
 		}
 	}
@@ -201,7 +201,7 @@ func (c *change) check(identity teamlist.Digest) error {
 	}
 
 	s := c.Settings.Settings
-	if !slices.Contains(c.Settings.Parts, partPlane) {
+	if !slices.Contains(c.Settings.ChangedParts, partPlane) {
 		return checkDepot(s.Depot)
 	}
 
@@ -214,93 +214,93 @@ type acceptedChange struct {
 	Signer string          `json:"signer"` // a fingerprint
 	Value  change          `json:"value"`
 
-	name         string
+	fileName     string
 	file         teamlist.SignedFile
 	authorizedBy string // the key that makes it valid: its signer, or the administrator who adopted it
 
-	wasAccepted  bool // an earlier Read accepted it
-	signerLapsed bool // its signer is no longer authorized, so only its removals apply (see removals.go)
+	wasAccepted        bool // an earlier ReadAndVerify accepted it
+	signerUnauthorized bool // its signer is no longer authorized, so only its removals apply (see removals.go)
 }
 
 func compareChanges(a, b acceptedChange) int {
-	return cmp.Or(cmp.Compare(a.Value.List, b.Value.List), cmp.Compare(a.Value.Number, b.Value.Number), cmp.Compare(a.Digest, b.Digest))
+	return cmp.Or(cmp.Compare(a.Value.ListNumber, b.Value.ListNumber), cmp.Compare(a.Value.SequenceNumber, b.Value.SequenceNumber), cmp.Compare(a.Digest, b.Digest))
 }
 
-// readChanges applies all valid changes in order, to compute the team's settings, machines and images.
-func (r *dirReader) readChanges() {
-	chain := r.next.Chain
-	chain.Superseded = map[string]bool{}
-	was := r.previous.Chain
-	if was != nil && r.previous.View.ListDigest == r.next.View.ListDigest && sameKeys(r.previous.View.People, r.next.View.People) {
-		maps.Copy(chain.Superseded, was.Superseded)
-		chain.Latest = was.Latest
+// readAndApplyChanges applies all valid changes in order, to compute the team's settings, machines and images.
+func (r *dirReader) readAndApplyChanges() {
+	chain := r.nextState.Chain
+	chain.SupersededChanges = map[string]bool{}
+	was := r.previousState.Chain
+	if was != nil && r.previousState.View.ListDigest == r.nextState.View.ListDigest && sameMemberKeys(r.previousState.View.People, r.nextState.View.People) {
+		maps.Copy(chain.SupersededChanges, was.SupersededChanges)
+		chain.LatestChangeHeader = was.LatestChangeHeader
 	}
 
-	signed, present := r.signedChanges()
-	if r.shouldSkip != nil {
-		signed = slices.DeleteFunc(signed, r.shouldSkip)
+	signed, present := r.memberSignedChanges()
+	if r.shouldSkipChange != nil {
+		signed = slices.DeleteFunc(signed, r.shouldSkipChange)
 	}
 
 	counted := r.authorizedChanges(signed)
 	counted = append(counted, r.lapsedChanges(signed, counted)...)
 	slices.SortFunc(counted, compareChanges)
-	chain.changeByPart = map[partID]acceptedChange{}
+	chain.latestChangeByPart = map[partID]acceptedChange{}
 	chain.Images = map[machinekey.Public]Image{}
 
 	for _, c := range counted {
-		if c.signerLapsed {
+		if c.signerUnauthorized {
 			c.Value = c.Value.onlyRemovals()
 		}
 		r.applyChange(c)
 		r.applyImages(c)
 	}
 
-	r.reportLapsed()
-	for id, m := range r.next.Machines {
+	r.reportLapsedRemovals()
+	for id, m := range r.nextState.Machines {
 		if m.Value.Deleted {
 			m.Value = m.Value.AsDeleted()
-			r.next.Machines[id] = m
+			r.nextState.Machines[id] = m
 		}
 	}
 
-	if s := r.next.Settings; s != nil && s.Value.Plane != "" {
-		r.next.View.Settings = &s.Value
+	if s := r.nextState.Settings; s != nil && s.Value.PlaneURL != "" {
+		r.nextState.View.Settings = &s.Value
 	} else {
-		r.next.Settings = nil
+		r.nextState.Settings = nil
 	}
 
 	inForce := map[teamlist.Digest]bool{}
-	for _, c := range chain.changeByPart {
+	for _, c := range chain.latestChangeByPart {
 		inForce[c.Digest] = true
 	}
 
 	chain.Changes = map[string]acceptedChange{}
 	for _, c := range counted {
-		if !inForce[c.Digest] && c.signerLapsed { // not superseded for good, because an administrator may still adopt it
+		if !inForce[c.Digest] && c.signerUnauthorized { // not superseded for good, because an administrator may still adopt it
 			continue
 		}
-		if !inForce[c.Digest] && len(c.Value.Adopts) == 0 {
-			chain.Superseded[c.name] = true
+		if !inForce[c.Digest] && len(c.Value.AdoptsDigests) == 0 {
+			chain.SupersededChanges[c.fileName] = true
 			continue
 		}
-		chain.Changes[c.name] = c
-		r.markAccepted(c.name, c.file, present)
+		chain.Changes[c.fileName] = c
+		r.markAccepted(c.fileName, c.file, present)
 	}
 }
 
-func sameKeys(a, b []Person) bool {
+func sameMemberKeys(a, b []Person) bool {
 	return slices.EqualFunc(a, b, func(a, b Person) bool { return slices.Equal(a.Keys, b.Keys) })
 }
 
-// signedChanges returns the changes that were accepted earlier, plus the new files in the directory that a current or
+// memberSignedChanges returns the changes that were accepted earlier, plus the new files in the directory that a current or
 // former member signed. It does not parse the new files. "present" holds the digests of the changes that are in the
 // directory now.
-func (r *dirReader) signedChanges() (signed []acceptedChange, present map[teamlist.Digest]bool) {
+func (r *dirReader) memberSignedChanges() (signed []acceptedChange, present map[teamlist.Digest]bool) {
 	known := map[teamlist.Digest]teamlist.SignedFile{}
-	if was := r.previous.Chain; was != nil {
+	if was := r.previousState.Chain; was != nil {
 		for name, c := range was.Changes {
-			c.name = name
-			c.file = was.Files[name]
+			c.fileName = name
+			c.file = was.SignedFilesByPath[name]
 			c.wasAccepted = true
 			if filepath.Dir(name) != MachinesDir {
 				c.Value = change{} // the state file omits some fields, so make parseChange parse the file again
@@ -311,21 +311,21 @@ func (r *dirReader) signedChanges() (signed []acceptedChange, present map[teamli
 	}
 
 	present = map[teamlist.Digest]bool{}
-	budget := newBudget(changesBudget, &r.next.View.List.Roster, r.maySign)
+	budget := newMemoryBudget(changesBudget, &r.nextState.View.MemberList.Roster, r.isCurrentFullKey)
 	for _, sub := range []string{SettingsDir, MachinesDir, ImagesDir} {
 		found, err := listFileNames(r.dir, sub)
 		if err != nil {
-			r.reportProblem(sub, err)
+			r.recordProblem(sub, err)
 		}
 
 		for _, name := range found {
 			name = filepath.Join(sub, name)
-			if r.next.Chain.Superseded[name] && sub == MachinesDir { // only for machines: an older fleet wrongly marks images and invitations as superseded
+			if r.nextState.Chain.SupersededChanges[name] && sub == MachinesDir { // only for machines: an older fleet wrongly marks images and invitations as superseded
 				continue
 			}
 
-			f, err := readFile(r.dir, name, maxChangeBytes)
-			c := acceptedChange{name: name, file: f, Digest: f.TextDigest()}
+			f, err := readNormalizedFile(r.dir, name, maxChangeBytes)
+			c := acceptedChange{fileName: name, file: f, Digest: f.TextDigest()}
 			if err == nil && !slices.Equal(known[c.Digest], f) {
 				c.Signer, err = f.VerifySignature()
 			}
@@ -336,14 +336,14 @@ func (r *dirReader) signedChanges() (signed []acceptedChange, present map[teamli
 			switch {
 			case err == errDuplicate:
 			case err != nil:
-				r.reportProblem(name, err)
+				r.recordProblem(name, err)
 			case c.Signer == "":
 				present[c.Digest] = true
 			case r.isOrWasMemberKey(c.Signer):
 				present[c.Digest] = true
 				signed = append(signed, c)
 			default:
-				r.reportProblem(name, fmt.Errorf("its signer %s is not authorized to sign it", c.Signer))
+				r.recordProblem(name, fmt.Errorf("its signer %s is not authorized to sign it", c.Signer))
 			}
 		}
 	}
@@ -353,18 +353,18 @@ func (r *dirReader) signedChanges() (signed []acceptedChange, present map[teamli
 
 // isOrWasMemberKey reports whether a key is or was in the team.
 func (r *dirReader) isOrWasMemberKey(fingerprint string) bool {
-	_, key := r.next.View.KeyHolder(fingerprint)
-	return key != nil || r.next.View.List.IsFormerKey(fingerprint)
+	_, key := r.nextState.View.KeyHolder(fingerprint)
+	return key != nil || r.nextState.View.MemberList.IsFormerKey(fingerprint)
 }
 
 // authorizedChanges parses and returns the valid changes: those that a current full key signed, or that an administrator
 // adopted (invariant 2).
 func (r *dirReader) authorizedChanges(signed []acceptedChange) (counted []acceptedChange) {
-	head := r.next.Chain.inForce.CurrentList
+	head := r.nextState.Chain.listsInForce.CurrentList
 	adopters := map[teamlist.Digest]string{}
 	for i := range signed {
 		if c := &signed[i]; head.IsAdmin(c.Signer) && r.parseChange(c) {
-			for _, digest := range c.Value.Adopts {
+			for _, digest := range c.Value.AdoptsDigests {
 				adopters[digest] = max(adopters[digest], c.Signer)
 			}
 		}
@@ -376,11 +376,11 @@ func (r *dirReader) authorizedChanges(signed []acceptedChange) (counted []accept
 			c.authorizedBy = adopter
 		}
 		switch {
-		case !r.maySign(c.authorizedBy) || !r.parseChange(&c):
+		case !r.isCurrentFullKey(c.authorizedBy) || !r.parseChange(&c):
 		case head.IsAdmin(c.authorizedBy) || !c.Value.needsAdmin():
 			counted = append(counted, c)
-		case c.Value.List == head.VersionNumber: // do not report older changes, whose signer may have been an administrator then
-			r.reportProblem(c.name, errors.New("only an administrator can change the plane or depot, or invite a limited key"))
+		case c.Value.ListNumber == head.VersionNumber: // do not report older changes, whose signer may have been an administrator then
+			r.recordProblem(c.fileName, errors.New("only an administrator can change the plane or depot, or invite a limited key"))
 		}
 	}
 
@@ -397,14 +397,14 @@ func (r *dirReader) parseChange(c *acceptedChange) bool {
 	var err error
 	if c.Value.Kind == "" { // an empty Kind means that the file has not been parsed yet
 		if err = decodeTOML(c.file.SignedText(), &c.Value); err == nil {
-			err = c.Value.check(r.next.View.Chain.Identity)
+			err = c.Value.check(r.nextState.View.Chain.IdentityDigest)
 		}
 	}
-	if err == nil && c.Value.List > r.next.View.List.Number {
-		err = fmt.Errorf("it was signed under member list %d, which is missing", c.Value.List)
+	if err == nil && c.Value.ListNumber > r.nextState.View.MemberList.SequenceNumber {
+		err = fmt.Errorf("it was signed under member list %d, which is missing", c.Value.ListNumber)
 	}
 	if err != nil {
-		r.reportProblem(c.name, err)
+		r.recordProblem(c.fileName, err)
 		c.file = nil
 	}
 
@@ -412,42 +412,42 @@ func (r *dirReader) parseChange(c *acceptedChange) bool {
 }
 
 func (r *dirReader) applyChange(c acceptedChange) {
-	chain := r.next.Chain
-	if chain.Latest.Before(c.Value.Header) {
-		chain.Latest = c.Value.Header
+	chain := r.nextState.Chain
+	if chain.LatestChangeHeader.Before(c.Value.Header) {
+		chain.LatestChangeHeader = c.Value.Header
 	}
 
-	for _, key := range c.Value.Distrusts {
-		chain.changeByPart[partID{key, partDistrusted}] = c
+	for _, key := range c.Value.DistrustsKeys {
+		chain.latestChangeByPart[partID{key, partDistrusted}] = c
 	}
 
 	for _, invitation := range c.Value.Invitations {
-		chain.changeByPart[partID{invitation.For, partInvitation}] = c
+		chain.latestChangeByPart[partID{invitation.ForFingerprint, partInvitation}] = c
 	}
 
 	if s := c.Value.Settings; s != nil {
-		r.next.Settings = cmp.Or(r.next.Settings, &Signed[Settings]{})
-		for _, name := range s.Parts {
-			r.next.Settings.Value.copyPart(&s.Settings, name)
-			chain.changeByPart[partID{"", name}] = c
+		r.nextState.Settings = cmp.Or(r.nextState.Settings, &Signed[Settings]{})
+		for _, name := range s.ChangedParts {
+			r.nextState.Settings.Value.copyPart(&s.Settings, name)
+			chain.latestChangeByPart[partID{"", name}] = c
 		}
 	}
 
 	for _, changed := range c.Value.Machines {
-		m := r.next.Machines[changed.ID]
+		m := r.nextState.Machines[changed.ID]
 		m.Value.ID = changed.ID
-		m.Signer = cmp.Or(c.authorizedBy, m.Signer)
+		m.SignerFingerprint = cmp.Or(c.authorizedBy, m.SignerFingerprint)
 
-		for _, name := range changed.Parts {
+		for _, name := range changed.ChangedParts {
 			if name != partDeleted || changed.Deleted { // a deletion is final, because the plane never reuses an ID
 				m.Value.copyPart(&changed.Machine, name)
-				chain.changeByPart[partID{changed.ID, name}] = c
+				chain.latestChangeByPart[partID{changed.ID, name}] = c
 			}
 		}
 
 		if len(m.Value.Labels) == 0 {
 			m.Value.Labels = nil
 		}
-		r.next.Machines[changed.ID] = m
+		r.nextState.Machines[changed.ID] = m
 	}
 }

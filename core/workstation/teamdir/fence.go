@@ -36,7 +36,7 @@ func fenceFile(name string, f teamlist.SignedFile) (string, []byte) {
 	return fencedName(name), f
 }
 
-// unfenceFile restores the standard first line of a signature that fenced replaced.
+// unfenceFile restores the standard first line of a signature that fenceFile replaced.
 func unfenceFile(content []byte) teamlist.SignedFile {
 	if !bytes.Contains(content, []byte(fencedSignature)) {
 		return content
@@ -44,22 +44,22 @@ func unfenceFile(content []byte) teamlist.SignedFile {
 	return bytes.Replace(content, []byte(fencedSignature), []byte(signatureBegins), 1)
 }
 
-// FenceOffOldVersions rewrites the member lists from before an upgrade so that an older fleet cannot read them. Otherwise that fleet
+// HideListsFromOldFleet rewrites the member lists from before an upgrade so that an older fleet cannot read them. Otherwise that fleet
 // would keep using the outdated lists. It is safe to run again.
-func FenceOffOldVersions(dir string) error {
+func HideListsFromOldFleet(dir string) error {
 	found, err := listFileNames(dir, ListsDir)
 	for _, name := range found {
-		if !isListName(name) || strings.HasSuffix(name, fencedSuffix) {
+		if !isChainListName(name) || strings.HasSuffix(name, fencedSuffix) {
 			continue
 		}
 
 		name = filepath.Join(ListsDir, name)
-		f, err := readFile(dir, name, teamlist.MaxFile)
+		f, err := readNormalizedFile(dir, name, teamlist.MaxFile)
 		if err != nil {
 			continue // an older fleet cannot read it either
 		}
 
-		if err := (dirWriter{dir: dir, upgraded: true}).write(name, f); err != nil {
+		if err := (dirWriter{dir: dir, teamUpgraded: true}).write(name, f); err != nil {
 			return err
 		}
 		if err := durable.Remove(filepath.Join(dir, name)); err != nil {

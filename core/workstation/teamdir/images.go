@@ -25,53 +25,53 @@ const (
 // Image is the team's record of a disk image. Machines that boot from the image ask to join, and a member approves them
 // (R7). Several images can share a name.
 type Image struct {
-	Key     machinekey.Public `toml:"key"` // verifies requests, and identifies the image
-	Name    string            `toml:"name"`
-	Made    time.Time         `toml:"made"`
-	By      string            `toml:"by"`     // the name of the member who made it
-	Sealed  string            `toml:"sealed"` // join.ImageVerifier.SealSecret, encrypted for the team's key, in base64
-	Retired bool              `toml:"retired,omitempty"`
+	SigningKey   machinekey.Public `toml:"key"` // verifies requests, and identifies the image
+	Name         string            `toml:"name"`
+	MadeAt       time.Time         `toml:"made"`
+	MadeBy       string            `toml:"by"`     // the name of the member who made it
+	SealedSecret string            `toml:"sealed"` // join.ImageVerifier.SealSecret, encrypted for the team's key, in base64
+	Retired      bool              `toml:"retired,omitempty"`
 }
 
 func (i *Image) check() error {
-	if _, err := i.Key.ParseSSHKey(); err != nil || wire.CheckName(i.Name) != nil {
+	if _, err := i.SigningKey.ParseSSHKey(); err != nil || wire.CheckName(i.Name) != nil {
 		return errors.New("an image has an invalid name or key")
 	}
 	return nil
 }
 
-// Decrypt decrypts the image's secret with the team's private keys, and returns what is needed to read the join requests
+// DecryptSecret decrypts the image's secret with the team's private keys, and returns what is needed to read the join requests
 // of machines that boot from the image. It returns false if none of the keys works.
-func (i *Image) Decrypt(teamKeys []*depot.AgeKey) (join.ImageVerifier, bool) {
-	sealed, _ := base64.StdEncoding.DecodeString(i.Sealed) // a damaged value fails to decrypt below
+func (i *Image) DecryptSecret(teamKeys []*depot.AgeKey) (join.ImageVerifier, bool) {
+	sealed, _ := base64.StdEncoding.DecodeString(i.SealedSecret) // a damaged value fails to decrypt below
 	for _, private := range teamKeys {
 		if seal, err := private.Open(sealed); err == nil {
-			return join.ImageVerifier{SealSecret: secret.FromString(string(seal)), PublicSigningKey: i.Key}, true
+			return join.ImageVerifier{SealSecret: secret.FromString(string(seal)), PublicSigningKey: i.SigningKey}, true
 		}
 	}
 	return join.ImageVerifier{}, false
 }
 
 func (r *dirReader) applyImages(c acceptedChange) {
-	chain := r.next.Chain
+	chain := r.nextState.Chain
 	for _, image := range c.Value.Images {
 		name := partImage
 		if image.Retired {
 			name = partRetired
 		}
-		chain.changeByPart[partID{string(image.Key), name}] = c
-		image.Retired = image.Retired || chain.Images[image.Key].Retired
-		chain.Images[image.Key] = image
+		chain.latestChangeByPart[partID{string(image.SigningKey), name}] = c
+		image.Retired = image.Retired || chain.Images[image.SigningKey].Retired
+		chain.Images[image.SigningKey] = image
 	}
 }
 
 // AddImage records a new image in a team with a chain.
 func (w Writer) AddImage(name, by string, image join.ImageVerifier, now time.Time) error {
-	sealed, err := depot.Seal([]string{w.Accepted.View.Chain.Key}, []byte(image.SealSecret.Reveal()))
+	sealed, err := depot.Seal([]string{w.Accepted.View.Chain.TeamPublicKey}, []byte(image.SealSecret.Reveal()))
 	if err != nil {
 		return err
 	}
-	record := Image{Key: image.PublicSigningKey, Name: name, Made: now.UTC().Truncate(time.Second), By: by, Sealed: base64.StdEncoding.EncodeToString(sealed)}
+	record := Image{SigningKey: image.PublicSigningKey, Name: name, MadeAt: now.UTC().Truncate(time.Second), MadeBy: by, SealedSecret: base64.StdEncoding.EncodeToString(sealed)}
 	return w.writeChange(change{Header: w.nextHeader(), Images: []Image{record}})
 }
 

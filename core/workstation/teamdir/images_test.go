@@ -27,7 +27,7 @@ func TestImageOutlastsItsMaker(t *testing.T) { // R7
 	dana.wantProblem("")
 
 	record := dana.accepted.Chain.Images[image.PublicSigningKey]
-	if got, fits := record.Decrypt(dana.teamKeys); !fits || got.SealSecret.Reveal() != image.SealSecret.Reveal() || record.By != "mo" {
+	if got, fits := record.DecryptSecret(dana.teamKeys); !fits || got.SealSecret.Reveal() != image.SealSecret.Reveal() || record.MadeBy != "mo" {
 		t.Errorf("cannot open %+v", record)
 	}
 

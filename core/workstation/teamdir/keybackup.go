@@ -16,13 +16,13 @@ import (
 // KeyBackup holds the team's private keys, encrypted for the SSH key of the team's only administrator.
 //
 // Anyone could encrypt a fake backup for a public key, so the administrator also signs it with that SSH key. A new
-// workstation checks the signature, and can then trust Pin.
+// workstation checks the signature, and can then trust ListPin.
 type KeyBackup struct {
-	Kind   string          `json:"kind"`
-	Team   string          `json:"team"`
-	Pin    teamlist.Digest `json:"pin"`
-	Key    string          `json:"key"` // the team's public key at that pin
-	Sealed []byte          `json:"sealed"`
+	Kind           string          `json:"kind"`
+	Team           string          `json:"team"`
+	ListPin        teamlist.Digest `json:"pin"`
+	TeamPublicKey  string          `json:"key"` // the team's public key at that pin
+	SealedTeamKeys []byte          `json:"sealed"`
 }
 
 const kindKeyBackup = "key-backup"
@@ -34,12 +34,12 @@ func KeyBackupEnvelopeName() string { return depot.InvitationName(kindKeyBackup)
 // CanSealFor reports whether age can encrypt for an SSH key. It can for Ed25519, and for RSA with 2,048 bits or more.
 func CanSealFor(key Key) bool {
 	//lint:ignore SA1019 the backup must open with the SSH key alone
-	_, err := agessh.ParseRecipient(key.Line)
+	_, err := agessh.ParseRecipient(key.SignerLine)
 	return err == nil
 }
 
-// SignKeyBackup encrypts the team's private keys for an SSH key, and signs the result with the same key.
-func SignKeyBackup(v *View, teamKeys []*depot.AgeKey, key teamlist.SigningKey) (teamlist.SignedFile, error) {
+// SealAndSignKeyBackup encrypts the team's private keys for an SSH key, and signs the result with the same key.
+func SealAndSignKeyBackup(v *View, teamKeys []*depot.AgeKey, key teamlist.SigningKey) (teamlist.SignedFile, error) {
 	public, err := key.PublicKey()
 	if err != nil {
 		return nil, err
@@ -57,14 +57,14 @@ func SignKeyBackup(v *View, teamKeys []*depot.AgeKey, key teamlist.SigningKey) (
 		return nil, err
 	}
 
-	if _, err := w.Write(formatKeys(teamKeys)); err != nil {
+	if _, err := w.Write(formatPrivateKeys(teamKeys)); err != nil {
 		return nil, err
 	}
 	if err := w.Close(); err != nil {
 		return nil, err
 	}
 
-	text, err := json.Marshal(KeyBackup{Kind: kindKeyBackup, Team: v.List.Team, Pin: v.Chain.Pin, Key: v.Chain.Key, Sealed: sealed.Bytes()})
+	text, err := json.Marshal(KeyBackup{Kind: kindKeyBackup, Team: v.MemberList.TeamID, ListPin: v.Chain.CurrentListPin, TeamPublicKey: v.Chain.TeamPublicKey, SealedTeamKeys: sealed.Bytes()})
 	if err != nil {
 		return nil, err
 	}
@@ -90,10 +90,10 @@ func VerifyKeyBackup(f teamlist.SignedFile, team, fingerprint string) *KeyBackup
 
 // Decrypt decrypts the team's private keys.
 func (b *KeyBackup) Decrypt(identity age.Identity) ([]*depot.AgeKey, error) {
-	r, err := age.Decrypt(bytes.NewReader(b.Sealed), identity)
+	r, err := age.Decrypt(bytes.NewReader(b.SealedTeamKeys), identity)
 	if err != nil {
 		return nil, err
 	}
 	text, err := io.ReadAll(r)
-	return parseKeys(text), err
+	return parsePrivateKeys(text), err
 }

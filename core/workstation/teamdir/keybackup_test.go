@@ -17,8 +17,8 @@ func FuzzOnlyOwnKeyBackupCounts(f *testing.F) { // R46
 		if err != nil {
 			f.Fatal(err)
 		}
-		v := &View{List: List{Header: Header{Team: team}}, Chain: &ChainView{Pin: teamlist.Digest(fmt.Sprint(team, seed))}}
-		file, err := SignKeyBackup(v, nil, memoryKey{signer})
+		v := &View{MemberList: List{Header: Header{TeamID: team}}, Chain: &ChainView{CurrentListPin: teamlist.Digest(fmt.Sprint(team, seed))}}
+		file, err := SealAndSignKeyBackup(v, nil, memoryKey{signer})
 		if err != nil {
 			f.Fatal(err)
 		}
@@ -35,7 +35,7 @@ func FuzzOnlyOwnKeyBackupCounts(f *testing.F) { // R46
 	}
 
 	f.Fuzz(func(t *testing.T, file []byte) {
-		if got := VerifyKeyBackup(file, "ours", fingerprint); got != nil && got.Pin != "ours1" {
+		if got := VerifyKeyBackup(file, "ours", fingerprint); got != nil && got.ListPin != "ours1" {
 			t.Errorf("accepted %+v", got)
 		}
 	})

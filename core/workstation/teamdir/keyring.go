@@ -14,20 +14,20 @@ import (
 // many, and the ring decrypts them only on demand. It checks each private key against the public key, so the encrypted
 // files need not be trusted.
 type keyRing struct {
-	dir            string
+	teamDir        string
 	decryptedByTag map[string]*depot.AgeKey // by tag
 	sealedByTag    map[string][]sealedKey   // by the tag of the key inside
 }
 
 type sealedKey struct {
-	name, recipientTag string // reader is the tag of the key that can decrypt it
-	content            []byte // nil means that it must be read from the directory
+	fileName, recipientTag string // recipientTag is the tag of the key that can decrypt it
+	content                []byte // nil means that it must be read from the directory
 }
 
 func newKeyRing(dir string, known []*depot.AgeKey) *keyRing {
-	r := &keyRing{dir: dir, decryptedByTag: map[string]*depot.AgeKey{}, sealedByTag: map[string][]sealedKey{}}
+	r := &keyRing{teamDir: dir, decryptedByTag: map[string]*depot.AgeKey{}, sealedByTag: map[string][]sealedKey{}}
 	for _, key := range known {
-		r.decryptedByTag[keyTag(key.PublicKey())] = key
+		r.decryptedByTag[ageKeyTag(key.PublicKey())] = key
 	}
 	found, _ := listFileNames(dir, KeysDir) // on an error, find returns nil for these keys
 	for _, name := range found {
@@ -42,13 +42,13 @@ func (r *keyRing) addSealed(name string, content []byte) {
 	}
 }
 
-// find returns the private key for a public key, or nil.
-func (r *keyRing) find(public string) *depot.AgeKey {
-	for _, sealed := range r.sealedByTag[keyTag(public)] {
+// privateKeyFor returns the private key for a public key, or nil.
+func (r *keyRing) privateKeyFor(public string) *depot.AgeKey {
+	for _, sealed := range r.sealedByTag[ageKeyTag(public)] {
 		r.tryDecrypt(sealed.recipientTag) // the directory's key is encrypted for the team's key, so decrypt that first
 	}
-	r.tryDecrypt(keyTag(public))
-	if key := r.decryptedByTag[keyTag(public)]; key != nil && key.PublicKey() == public {
+	r.tryDecrypt(ageKeyTag(public))
+	if key := r.decryptedByTag[ageKeyTag(public)]; key != nil && key.PublicKey() == public {
 		return key
 	}
 	return nil
@@ -69,9 +69,9 @@ func (r *keyRing) tryDecrypt(wanted string) {
 			break
 		}
 		if sealed.content == nil {
-			sealed.content, _ = readFile(r.dir, sealed.name, maxSealedKey) // an unreadable file fails to decrypt below
+			sealed.content, _ = readNormalizedFile(r.teamDir, sealed.fileName, maxSealedKey) // an unreadable file fails to decrypt below
 		}
-		if key := openSealedKey(sealed.content, reader); key != nil && keyTag(key.PublicKey()) == wanted {
+		if key := openSealedKey(sealed.content, reader); key != nil && ageKeyTag(key.PublicKey()) == wanted {
 			r.decryptedByTag[wanted] = key
 		}
 	}
@@ -79,17 +79,17 @@ func (r *keyRing) tryDecrypt(wanted string) {
 	r.sealedByTag[wanted] = untried
 }
 
-// findAll returns the private keys that the ring has for these public keys, without duplicates.
-func (r *keyRing) findAll(public []string) (keys []*depot.AgeKey) {
+// privateKeysFor returns the private keys that the ring has for these public keys, without duplicates.
+func (r *keyRing) privateKeysFor(public []string) (keys []*depot.AgeKey) {
 	for _, one := range slices.Compact(slices.Sorted(slices.Values(public))) {
-		if key := r.find(one); key != nil {
+		if key := r.privateKeyFor(one); key != nil {
 			keys = append(keys, key)
 		}
 	}
 	return keys
 }
 
-func formatKeys(keys []*depot.AgeKey) (text []byte) {
+func formatPrivateKeys(keys []*depot.AgeKey) (text []byte) {
 	for _, key := range keys {
 		text = fmt.Appendln(text, key.Secret().Reveal())
 	}
@@ -99,8 +99,8 @@ func formatKeys(keys []*depot.AgeKey) (text []byte) {
 // maxEnvelopeBytes limits the size, in bytes, of the private keys in an invitation's envelope or a key backup.
 const maxEnvelopeBytes = 1 << 20
 
-// parseKeys parses the output of formatKeys, and skips anything that is not a private key.
-func parseKeys(text []byte) (keys []*depot.AgeKey) {
+// parsePrivateKeys parses the output of formatPrivateKeys, and skips anything that is not a private key.
+func parsePrivateKeys(text []byte) (keys []*depot.AgeKey) {
 	for line := range strings.FieldsSeq(string(text[:min(len(text), maxEnvelopeBytes)])) {
 		if key, err := depot.ParseAgeKey(secret.FromString(line)); err == nil {
 			keys = append(keys, key)

@@ -27,24 +27,24 @@ type Machine struct {
 	// signature.
 	Deleted     bool   `toml:"deleted,omitempty" json:"deleted,omitempty"`
 	AudienceKey string `toml:"address,omitempty" json:"address,omitempty"` // the encryption key and audience for orders (an orderformat.AudienceKey)
-	// Key is the machine's signing key. Only a team with a chain has it.
-	Key machinekey.Public `toml:"key,omitempty" json:"key,omitempty"`
+	// SigningKey is the machine's signing key. Only a team with a chain has it.
+	SigningKey machinekey.Public `toml:"key,omitempty" json:"key,omitempty"`
 	// Labels holds the labels that members signed. Only a team with a chain records them.
 	Labels map[string]string `toml:"labels,omitempty" json:"labels,omitempty"`
-	// JoinAudienceKey and JoinKey are the public halves of the one-time encryption key and signing key in the machine's
+	// JoinAudienceKey and JoinSigningKey are the public halves of the one-time encryption key and signing key in the machine's
 	// admission file. fleet uses them until it learns the machine's own encryption key, AudienceKey. Only a team with a
 	// chain records them.
 	JoinAudienceKey string            `toml:"join_address,omitempty" json:"join_address,omitempty"`
-	JoinKey         machinekey.Public `toml:"join_key,omitempty" json:"join_key,omitempty"`
+	JoinSigningKey  machinekey.Public `toml:"join_key,omitempty" json:"join_key,omitempty"`
 	Link            *Link             `toml:"link,omitempty" json:"link,omitempty"`
-	Pins            []Pin             `toml:"pin,omitempty" json:"pins,omitempty"` // of the machine and of its jump hosts
+	HostKeyPins     []HostKeyPin      `toml:"pin,omitempty" json:"pins,omitempty"` // of the machine and of its jump hosts
 }
 
 // AsDeleted returns what remains of a deleted machine. It keeps the name and naming.ReplacedByLabel, because releases use
 // them to find the machine that has taken its place.
 func (m *Machine) AsDeleted() Machine {
 	deleted := Machine{Header: m.Header, ID: m.ID, Name: m.Name, Deleted: true}
-	deleted.copyLabel(m, partLabel+naming.ReplacedByLabel)
+	deleted.copyLabel(m, partLabelPrefix+naming.ReplacedByLabel)
 	return deleted
 }
 
@@ -62,30 +62,32 @@ type Link struct {
 	Transport        string            `toml:"transport,omitempty" json:"transport,omitempty"` // the name of a plugin
 	TransportOptions map[string]string `toml:"transport_options,omitempty" json:"transport_options,omitempty"`
 
-	DataDir    string `toml:"data_dir" json:"data_dir"`
-	RuntimeDir string `toml:"runtime_dir" json:"runtime_dir"`
-	Scope      string `toml:"scope" json:"scope"`
-	Manager    string `toml:"service_manager" json:"service_manager"`
+	DataDir        string `toml:"data_dir" json:"data_dir"`
+	RuntimeDir     string `toml:"runtime_dir" json:"runtime_dir"`
+	ServiceScope   string `toml:"scope" json:"scope"`
+	ServiceManager string `toml:"service_manager" json:"service_manager"`
 }
 
 // UsesSudo reports whether each user logs in to their own account on the host, and then reaches Account through sudo.
-func (l *Link) UsesSudo() bool { return strings.HasPrefix(l.Manager, sshlink.SudoServiceManagerPrefix) }
+func (l *Link) UsesSudo() bool {
+	return strings.HasPrefix(l.ServiceManager, sshlink.SudoServiceManagerPrefix)
+}
 
-// Pin is the host key of an SSH server.
-type Pin struct {
-	Host string `toml:"host" json:"host"`
-	Via  string `toml:"via,omitempty" json:"via,omitempty"` // the jump hosts before it
-	Key  string `toml:"key" json:"key"`                     // as in authorized_keys; empty after fleet trust rm
+// HostKeyPin is the host key of an SSH server.
+type HostKeyPin struct {
+	Host         string `toml:"host" json:"host"`
+	ViaJumpHosts string `toml:"via,omitempty" json:"via,omitempty"` // the jump hosts before it
+	Key          string `toml:"key" json:"key"`                     // as in authorized_keys; empty after fleet trust rm
 }
 
 func (l *Link) transport() sshconfig.Transport {
 	return sshconfig.Transport{Name: l.Transport, Options: l.TransportOptions}
 }
 
-// LocalProgram describes what the link would run on a user's workstation: its ProxyCommand, or its transport plugin with all
+// DescribeLocalProgram describes what the link would run on a user's workstation: its ProxyCommand, or its transport plugin with all
 // options. It is empty if the link runs nothing. Users approve this text, so two valid links produce the same text only
 // if they run the same thing.
-func (l *Link) LocalProgram() string {
+func (l *Link) DescribeLocalProgram() string {
 	if l.Transport == "" {
 		return l.ProxyCommand
 	}
@@ -132,7 +134,7 @@ func isShellSafe(text string) bool {
 
 // Check returns an error if the link is malformed or unsafe to use.
 func (l *Link) Check() error {
-	words := []string{l.Host, l.Account, l.Scope, l.Manager}
+	words := []string{l.Host, l.Account, l.ServiceScope, l.ServiceManager}
 	if l.Jump != "" {
 		words = append(words, strings.Split(l.Jump, ",")...)
 	}
@@ -167,7 +169,7 @@ func (l *Link) Check() error {
 	return nil
 }
 
-// Check returns an error if the entry is malformed or unsafe to use. It does not validate the host keys in Pins.
+// Check returns an error if the entry is malformed or unsafe to use. It does not validate the host keys in HostKeyPins.
 func (m *Machine) Check() error {
 	if !wire.IsMachineID(m.ID) {
 		return fmt.Errorf("%q is not a machine ID", m.ID)
@@ -182,7 +184,7 @@ func (m *Machine) Check() error {
 		}
 	}
 
-	for _, key := range []machinekey.Public{m.Key, m.JoinKey} {
+	for _, key := range []machinekey.Public{m.SigningKey, m.JoinSigningKey} {
 		if _, err := key.ParseSSHKey(); err != nil && key != "" {
 			return err
 		}

@@ -13,8 +13,8 @@ func TestEntryCannotCarryOptionsOrPaths(t *testing.T) { // R46
 		"path as ID":                 func(m *Machine) { m.ID = "../x" },
 		"path as name":               func(m *Machine) { m.Name = "../x" },
 		"bad encryption key":         func(m *Machine) { m.AudienceKey = "x" },
-		"bad signing key":            func(m *Machine) { m.Key = "x" },
-		"bad pin":                    func(m *Machine) { m.Pins = []Pin{{Key: "x"}} },
+		"bad signing key":            func(m *Machine) { m.SigningKey = "x" },
+		"bad pin":                    func(m *Machine) { m.HostKeyPins = []HostKeyPin{{Key: "x"}} },
 		"option as host":             func(m *Machine) { m.Link.Host = "-v" },
 		"option as account":          func(m *Machine) { m.Link.Account = "-v" },
 		"option as jump host":        func(m *Machine) { m.Link.Jump = "a,-v" },
@@ -23,7 +23,7 @@ func TestEntryCannotCarryOptionsOrPaths(t *testing.T) { // R46
 		"relative data directory":    func(m *Machine) { m.Link.DataDir = "data" },
 		"relative runtime directory": func(m *Machine) { m.Link.RuntimeDir = "run" },
 	} {
-		link := &Link{Host: "web", Account: "dana", Scope: "user", Manager: "systemd", DataDir: "/data", RuntimeDir: "/run"}
+		link := &Link{Host: "web", Account: "dana", ServiceScope: "user", ServiceManager: "systemd", DataDir: "/data", RuntimeDir: "/run"}
 		m := &Machine{ID: wire.NewMachineID(), Name: "web", Link: link}
 		if err := checkMachine(m, m.ID); err != nil {
 			t.Fatal(err)
@@ -42,12 +42,12 @@ func TestEntryCannotCarryOptionsOrPaths(t *testing.T) { // R46
 func TestFilesStayInsideDirectory(t *testing.T) { // R46
 	f := teamlist.SignedFile("text")
 	for prefix, want := range map[string]bool{MachinesDir + "/a": true, MachinesDir + "/a/../../a": false, MachinesDir + "/.a": false, "../a": false} {
-		if got := isValidNameFor(prefix+uniqueName("", f), f); got != want {
+		if got := nameMatchesContent(prefix+nameWithDigest("", f), f); got != want {
 			t.Errorf("isOwnName(%s): got %t, want %t", prefix, got, want)
 		}
 	}
 
-	if isValidNameFor(MachinesDir+"/a"+uniqueName("", f), teamlist.SignedFile("other")) {
+	if nameMatchesContent(MachinesDir+"/a"+nameWithDigest("", f), teamlist.SignedFile("other")) {
 		t.Error("a file can take the name of another")
 	}
 

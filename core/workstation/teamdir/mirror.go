@@ -16,8 +16,8 @@ import (
 	"fleet.example/fleet/core/system/filelock"
 )
 
-// Remote is the depot that keeps a team's directory.
-type Remote interface {
+// DepotRemote is the depot that keeps a team's directory.
+type DepotRemote interface {
 	ReadDirectoryPage(ctx context.Context, after, invitation string) (depot.DirectoryPage, error)
 	AddToDirectory(ctx context.Context, deposit depot.DirectoryDeposit) error
 }
@@ -30,7 +30,7 @@ type Mirror struct {
 	Dir        string
 	LedgerPath string // the path of the private file that stores the ledger
 	Outbox     Outbox
-	Remote     Remote
+	Remote     DepotRemote
 	// PrivateKeys returns this workstation's private age key and the team's private keys that it holds. InvitationKey is the age
 	// key from an invitation file, or nil.
 	PrivateKeys   func() ([]*depot.AgeKey, error)
@@ -39,27 +39,27 @@ type Mirror struct {
 	lastResponse depot.DirectoryPage // the depot's last response, without its packs
 }
 
-// ledger is this workstation's record of which files the depot has. If it is lost, the next fetch downloads everything
+// syncLedger is this workstation's record of which files the depot has. If it is lost, the next fetch downloads everything
 // again.
-type ledger struct {
-	Cursor string `json:"cursor"`
-	// Files holds the digest of each file that this workstation has uploaded or fetched, by name. Lacking names those
+type syncLedger struct {
+	DepotCursor string `json:"cursor"`
+	// FileDigests holds the digest of each file that this workstation has uploaded or fetched, by name. Lacking names those
 	// that the depot has since lost.
-	Files   map[string]string `json:"files"`
-	Lacking map[string]bool   `json:"lacking"`
-	// SealedFor records, for each fetched change, the tag of the key that it was first encrypted for. selectUploads uses
+	FileDigests    map[string]string `json:"files"`
+	LackingAtDepot map[string]bool   `json:"lacking"`
+	// SealedForKeyTag records, for each fetched change, the tag of the key that it was first encrypted for. selectUploads uses
 	// it to avoid uploading the change again under an older key.
-	SealedFor map[string]string `json:"sealed_for"`
-	// Bytes is the size of all fetched files.
-	Bytes int64 `json:"bytes"`
-	// Skipped holds the public keys of the packs (uploads) that this workstation could not decrypt. Fetch downloads
+	SealedForKeyTag map[string]string `json:"sealed_for"`
+	// FetchedBytes is the size of all fetched files.
+	FetchedBytes int64 `json:"bytes"`
+	// SkippedPackKeys holds the public keys of the packs (uploads) that this workstation could not decrypt. Fetch downloads
 	// those packs again once it has the private key.
-	Skipped map[string]bool `json:"skipped"`
-	// Late names the files that were fetched while this workstation still had files to upload. If one of those uploads
+	SkippedPackKeys map[string]bool `json:"skipped"`
+	// LateFetchedFiles names the files that were fetched while this workstation still had files to upload. If one of those uploads
 	// removes a member, that member may have signed some of the fetched files in the meantime (see AdoptLateChanges).
-	Late []string `json:"late,omitempty"`
-	// Settled is the directory's Stamp from the last time that it was in sync with the depot.
-	Settled string `json:"settled"`
+	LateFetchedFiles []string `json:"late,omitempty"`
+	// SettledStamp is the directory's DirStamp from the last time that it was in sync with the depot.
+	SettledStamp string `json:"settled"`
 }
 
 // ledgerLockTimeout is how long a Mirror waits for the ledger's lock. It is long because the holder may be waiting for the
@@ -67,7 +67,7 @@ type ledger struct {
 const ledgerLockTimeout = 2 * time.Minute
 
 // withLedger loads the ledger and calls "run" while holding its lock. "run" must save any changes itself.
-func (m *Mirror) withLedger(ctx context.Context, run func(*ledger) error) error {
+func (m *Mirror) withLedger(ctx context.Context, run func(*syncLedger) error) error {
 	lock, err := os.OpenFile(m.LedgerPath+".lock", os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return err
@@ -79,17 +79,17 @@ func (m *Mirror) withLedger(ctx context.Context, run func(*ledger) error) error 
 	return run(m.readLedger())
 }
 
-func (m *Mirror) readLedger() *ledger {
-	l := new(ledger)
+func (m *Mirror) readLedger() *syncLedger {
+	l := new(syncLedger)
 	err := durable.ReadJSON(m.LedgerPath, l)
-	incomplete := l.Files == nil || l.Lacking == nil || l.Skipped == nil || l.SealedFor == nil
+	incomplete := l.FileDigests == nil || l.LackingAtDepot == nil || l.SkippedPackKeys == nil || l.SealedForKeyTag == nil
 	if err != nil || incomplete {
-		return &ledger{Files: map[string]string{}, Lacking: map[string]bool{}, Skipped: map[string]bool{}, SealedFor: map[string]string{}}
+		return &syncLedger{FileDigests: map[string]string{}, LackingAtDepot: map[string]bool{}, SkippedPackKeys: map[string]bool{}, SealedForKeyTag: map[string]string{}}
 	}
 	return l
 }
 
-func (m *Mirror) saveLedger(l *ledger) error {
+func (m *Mirror) saveLedger(l *syncLedger) error {
 	text, err := json.Marshal(l)
 	if err != nil {
 		return err
@@ -97,11 +97,11 @@ func (m *Mirror) saveLedger(l *ledger) error {
 	return durable.WriteIfChanged(m.LedgerPath, text, 0o600)
 }
 
-// recordedFile reads a file from the directory. It returns nil if the file is missing or does not match its digest in
+// readIfMatchesLedger reads a file from the directory. It returns nil if the file is missing or does not match its digest in
 // the ledger.
-func (m *Mirror) recordedFile(l *ledger, name string) teamlist.SignedFile {
-	f, err := readFile(m.Dir, fencedName(name), maxChangeBytes)
-	if err != nil || digestOf(f) != l.Files[name] {
+func (m *Mirror) readIfMatchesLedger(l *syncLedger, name string) teamlist.SignedFile {
+	f, err := readNormalizedFile(m.Dir, fencedName(name), maxChangeBytes)
+	if err != nil || digestOf(f) != l.FileDigests[name] {
 		return nil
 	}
 	return f
@@ -111,16 +111,16 @@ func (m *Mirror) recordedFile(l *ledger, name string) teamlist.SignedFile {
 func (m *Mirror) DepotListDigest() teamlist.Digest { return teamlist.Digest(m.lastResponse.ListDigest) }
 
 // Cursor returns how far this workstation has read in the depot's sequence of uploads.
-func (m *Mirror) Cursor() string { return m.readLedger().Cursor }
+func (m *Mirror) Cursor() string { return m.readLedger().DepotCursor }
 
-// Envelope returns the encrypted keys from the depot's last response: those for m.InvitationKey, or the user's key backup
+// LastKeyEnvelope returns the encrypted keys from the depot's last response: those for m.InvitationKey, or the user's key backup
 // if m.InvitationKey is nil.
-func (m *Mirror) Envelope() []byte { return m.lastResponse.SealedEnvelope }
+func (m *Mirror) LastKeyEnvelope() []byte { return m.lastResponse.SealedEnvelope }
 
 // MayUpload reports whether the depot's last response allowed this workstation to upload files.
 func (m *Mirror) MayUpload() bool { return m.lastResponse.CallerMayStore }
 
-func (m *Mirror) readPage(ctx context.Context, after string) (packs []json.RawMessage, err error) {
+func (m *Mirror) readDepotPage(ctx context.Context, after string) (packs []json.RawMessage, err error) {
 	invitation := KeyBackupEnvelopeName()
 	if m.InvitationKey != nil {
 		invitation = depot.InvitationName(m.InvitationKey.PublicKey())
@@ -131,29 +131,29 @@ func (m *Mirror) readPage(ctx context.Context, after string) (packs []json.RawMe
 	return packs, err
 }
 
-// IsCurrent reports whether the directory and the depot are in sync. It is cheap: it makes at most one request, takes
+// IsInSync reports whether the directory and the depot are in sync. It is cheap: it makes at most one request, takes
 // no lock, and reads none of the directory's files.
-func (m *Mirror) IsCurrent(ctx context.Context, v *View) (bool, error) {
+func (m *Mirror) IsInSync(ctx context.Context, v *View) (bool, error) {
 	l := m.readLedger()
-	if l.Settled != v.Stamp || m.Outbox.Len() > 0 {
+	if l.SettledStamp != v.DirStamp || m.Outbox.Len() > 0 {
 		return false, nil
 	}
-	packs, err := m.readPage(ctx, l.Cursor)
-	return err == nil && len(packs) == 0 && !m.lastResponse.CursorRestarted && m.DepotListDigest() == v.Chain.Pin, err
+	packs, err := m.readDepotPage(ctx, l.DepotCursor)
+	return err == nil && len(packs) == 0 && !m.lastResponse.CursorRestarted && m.DepotListDigest() == v.Chain.CurrentListPin, err
 }
 
-// IsBehind reports whether Fetch would download anything. It is as cheap as IsCurrent.
+// IsBehind reports whether Fetch would download anything. It is as cheap as IsInSync.
 func (m *Mirror) IsBehind(ctx context.Context) (bool, error) {
-	packs, err := m.readPage(ctx, m.Cursor())
+	packs, err := m.readDepotPage(ctx, m.Cursor())
 	return len(packs) > 0, err
 }
 
 // MarkSynced records that the depot and this view of the directory are in sync.
 func (m *Mirror) MarkSynced(ctx context.Context, v *View) error {
-	return m.withLedger(ctx, func(l *ledger) error {
-		l.Settled = v.Stamp
+	return m.withLedger(ctx, func(l *syncLedger) error {
+		l.SettledStamp = v.DirStamp
 		if m.Outbox.Len() == 0 {
-			l.Late = nil
+			l.LateFetchedFiles = nil
 		}
 		return m.saveLedger(l)
 	})
@@ -162,14 +162,14 @@ func (m *Mirror) MarkSynced(ctx context.Context, v *View) error {
 // HasFetchedSinceSync reports whether Fetch has run since the last MarkSynced.
 func (m *Mirror) HasFetchedSinceSync() bool {
 	l := m.readLedger()
-	return l.Cursor != "" && l.Settled == ""
+	return l.DepotCursor != "" && l.SettledStamp == ""
 }
 
 // ResetCursor makes the next Fetch download everything again, which reveals any files that the depot has lost.
 func (m *Mirror) ResetCursor(ctx context.Context) error {
-	return m.withLedger(ctx, func(l *ledger) error {
-		l.Cursor = ""
-		l.Settled = ""
+	return m.withLedger(ctx, func(l *syncLedger) error {
+		l.DepotCursor = ""
+		l.SettledStamp = ""
 		return m.saveLedger(l)
 	})
 }
@@ -184,31 +184,31 @@ var errDirectoryTooLarge = errors.New("the depot sent more data than a team's di
 
 // Fetch downloads the files that the depot has and the directory is missing.
 func (m *Mirror) Fetch(ctx context.Context) error {
-	return m.withLedger(ctx, func(l *ledger) error {
-		for name := range l.Files {
-			if !l.Lacking[name] && m.recordedFile(l, name) == nil {
-				l.Cursor = ""
+	return m.withLedger(ctx, func(l *syncLedger) error {
+		for name := range l.FileDigests {
+			if !l.LackingAtDepot[name] && m.readIfMatchesLedger(l, name) == nil {
+				l.DepotCursor = ""
 				break
 			}
 		}
 
-		ring, err := m.fetch(ctx, l)
-		if err == nil && len(ring.findAll(slices.Collect(maps.Keys(l.Skipped)))) > 0 {
-			l.Cursor = ""
-			_, err = m.fetch(ctx, l)
+		ring, err := m.fetchOnce(ctx, l)
+		if err == nil && len(ring.privateKeysFor(slices.Collect(maps.Keys(l.SkippedPackKeys)))) > 0 {
+			l.DepotCursor = ""
+			_, err = m.fetchOnce(ctx, l)
 		}
 
 		return err
 	})
 }
 
-func (m *Mirror) fetch(ctx context.Context, l *ledger) (*keyRing, error) {
-	packs, err := m.download(ctx, l)
+func (m *Mirror) fetchOnce(ctx context.Context, l *syncLedger) (*keyRing, error) {
+	packs, err := m.downloadNewPacks(ctx, l)
 	if err != nil {
 		return nil, err
 	}
 
-	ring, err := m.keyRing()
+	ring, err := m.loadKeyRing()
 	if err != nil {
 		return nil, err
 	}
@@ -219,7 +219,7 @@ func (m *Mirror) fetch(ctx context.Context, l *ledger) (*keyRing, error) {
 		}
 	}
 
-	if m.lastResponse.DirectoryKey != "" && ring.find(m.lastResponse.DirectoryKey) == nil {
+	if m.lastResponse.DirectoryKey != "" && ring.privateKeyFor(m.lastResponse.DirectoryKey) == nil {
 		return nil, ErrNoDirectoryKey
 	}
 
@@ -232,24 +232,24 @@ func (m *Mirror) fetch(ctx context.Context, l *ledger) (*keyRing, error) {
 		return nil, err
 	}
 
-	l.Settled = ""
+	l.SettledStamp = ""
 	return ring, m.saveLedger(l)
 }
 
-// download returns all packs (uploads) after the ledger's cursor. It collects them all before any is decrypted, because
+// downloadNewPacks returns all packs (uploads) after the ledger's cursor. It collects them all before any is decrypted, because
 // a later pack may contain the key for an earlier one.
-func (m *Mirror) download(ctx context.Context, l *ledger) (packs []depot.DirectoryPack, _ error) {
+func (m *Mirror) downloadNewPacks(ctx context.Context, l *syncLedger) (packs []depot.DirectoryPack, _ error) {
 	total := int64(0)
 	for {
-		texts, err := m.readPage(ctx, l.Cursor)
+		texts, err := m.readDepotPage(ctx, l.DepotCursor)
 		if err != nil {
 			return nil, err
 		}
 
-		if m.lastResponse.CursorRestarted || l.Cursor == "" {
-			clear(l.Skipped)
-			for name := range l.Files {
-				l.Lacking[name] = true
+		if m.lastResponse.CursorRestarted || l.DepotCursor == "" {
+			clear(l.SkippedPackKeys)
+			for name := range l.FileDigests {
+				l.LackingAtDepot[name] = true
 			}
 		}
 
@@ -269,7 +269,7 @@ func (m *Mirror) download(ctx context.Context, l *ledger) (packs []depot.Directo
 			return nil, errDirectoryTooLarge
 		}
 
-		l.Cursor = m.lastResponse.Cursor
+		l.DepotCursor = m.lastResponse.Cursor
 		if !m.lastResponse.More {
 			return packs, nil
 		}
@@ -279,35 +279,35 @@ func (m *Mirror) download(ctx context.Context, l *ledger) (packs []depot.Directo
 // maxCursorOrKeyLen is the maximum length of a cursor or a public key.
 const maxCursorOrKeyLen = 100
 
-func (m *Mirror) keyRing() (*keyRing, error) {
+func (m *Mirror) loadKeyRing() (*keyRing, error) {
 	keys, err := m.PrivateKeys()
-	return newKeyRing(m.Dir, slices.Concat(keys, m.invitedKeys())), err
+	return newKeyRing(m.Dir, slices.Concat(keys, m.openInvitationEnvelope())), err
 }
 
-// invitedKeys decrypts the private keys that the depot's last response held for m.InvitationKey.
-func (m *Mirror) invitedKeys() []*depot.AgeKey {
+// openInvitationEnvelope decrypts the private keys that the depot's last response held for m.InvitationKey.
+func (m *Mirror) openInvitationEnvelope() []*depot.AgeKey {
 	if m.InvitationKey == nil {
 		return nil
 	}
 	text, _ := m.InvitationKey.Open(m.lastResponse.SealedEnvelope) // a missing envelope has no keys
-	return parseKeys(text)
+	return parsePrivateKeys(text)
 }
 
-// InvitedTeamKeys returns the team's private keys that this workstation received through its invitation.
-func (m *Mirror) InvitedTeamKeys(a *Accepted) []*depot.AgeKey {
+// TeamKeysFromInvitation returns the team's private keys that this workstation received through its invitation.
+func (m *Mirror) TeamKeysFromInvitation(a *AcceptedState) []*depot.AgeKey {
 	isTeamKey := map[string]bool{}
-	for _, list := range a.Chain.inForce.Lists() {
+	for _, list := range a.Chain.listsInForce.Lists() {
 		isTeamKey[list.TeamAgeKey] = true
 	}
-	return slices.DeleteFunc(m.invitedKeys(), func(key *depot.AgeKey) bool { return !isTeamKey[key.PublicKey()] })
+	return slices.DeleteFunc(m.openInvitationEnvelope(), func(key *depot.AgeKey) bool { return !isTeamKey[key.PublicKey()] })
 }
 
 // unpack adds a pack's files to "into", skipping any whose name does not match its content. If the ring cannot decrypt
 // the pack's changes, unpack notes that in l.Skipped.
-func (l *ledger) unpack(pack depot.DirectoryPack, ring *keyRing, into map[string]teamlist.SignedFile) {
+func (l *syncLedger) unpack(pack depot.DirectoryPack, ring *keyRing, into map[string]teamlist.SignedFile) {
 	add := func(files map[string][]byte, subs ...string) {
 		for name, f := range files {
-			if isValidNameFor(name, f) && slices.Contains(subs, filepath.Dir(name)) && into[name] == nil && slices.Equal(normalizeText(f), f) {
+			if nameMatchesContent(name, f) && slices.Contains(subs, filepath.Dir(name)) && into[name] == nil && slices.Equal(normalizeText(f), f) {
 				into[name] = f
 			}
 		}
@@ -320,9 +320,9 @@ func (l *ledger) unpack(pack depot.DirectoryPack, ring *keyRing, into map[string
 		return
 	}
 
-	key := ring.find(pack.RecipientKey)
+	key := ring.privateKeyFor(pack.RecipientKey)
 	if key == nil {
-		l.Skipped[pack.RecipientKey] = true
+		l.SkippedPackKeys[pack.RecipientKey] = true
 		return
 	}
 
@@ -332,37 +332,37 @@ func (l *ledger) unpack(pack depot.DirectoryPack, ring *keyRing, into map[string
 	}
 
 	for name := range changes {
-		if into[name] != nil && l.SealedFor[name] == "" {
-			l.SealedFor[name] = keyTag(pack.RecipientKey)
+		if into[name] != nil && l.SealedForKeyTag[name] == "" {
+			l.SealedForKeyTag[name] = ageKeyTag(pack.RecipientKey)
 		}
 	}
 }
 
 // writeFetchedFiles writes fetched files into the directory. It writes member lists last, so that a concurrent command never sees a
 // new list without the changes that accompany it.
-func (m *Mirror) writeFetchedFiles(l *ledger, files map[string]teamlist.SignedFile) error {
+func (m *Mirror) writeFetchedFiles(l *syncLedger, files map[string]teamlist.SignedFile) error {
 	var others, lists []string
 	ownChangeWaits := m.Outbox.Len() > 0
 	if !ownChangeWaits {
-		l.Late = nil
+		l.LateFetchedFiles = nil
 	}
 
 	for name, f := range files {
-		if l.Files[name] == "" {
-			l.Files[name] = digestOf(f)
+		if l.FileDigests[name] == "" {
+			l.FileDigests[name] = digestOf(f)
 			if ownChangeWaits {
-				l.Late = append(l.Late, name)
+				l.LateFetchedFiles = append(l.LateFetchedFiles, name)
 			}
-			l.Bytes += int64(len(f))
+			l.FetchedBytes += int64(len(f))
 		}
 
-		if l.Files[name] != digestOf(f) {
+		if l.FileDigests[name] != digestOf(f) {
 			continue
 		}
 
-		delete(l.Lacking, name)
+		delete(l.LackingAtDepot, name)
 		switch {
-		case m.recordedFile(l, name) != nil:
+		case m.readIfMatchesLedger(l, name) != nil:
 		case filepath.Dir(name) == ListsDir:
 			lists = append(lists, name)
 		default:
@@ -370,12 +370,12 @@ func (m *Mirror) writeFetchedFiles(l *ledger, files map[string]teamlist.SignedFi
 		}
 	}
 
-	if l.Bytes > depot.MaxDirectoryBytes || len(l.Files) > maxFiles {
+	if l.FetchedBytes > depot.MaxDirectoryBytes || len(l.FileDigests) > maxFiles {
 		return errDirectoryTooLarge
 	}
 
 	for _, name := range append(others, lists...) {
-		if err := m.writeFetched(fenceFile(name, files[name])); err != nil {
+		if err := m.writeFileUnsynced(fenceFile(name, files[name])); err != nil {
 			return err
 		}
 	}
@@ -383,9 +383,9 @@ func (m *Mirror) writeFetchedFiles(l *ledger, files map[string]teamlist.SignedFi
 	return nil
 }
 
-// writeFetched writes a fetched file without fsync. If a crash loses the file, the next Fetch notices and downloads it
+// writeFileUnsynced writes a fetched file without fsync. If a crash loses the file, the next Fetch notices and downloads it
 // again.
-func (m *Mirror) writeFetched(name string, content []byte) error {
+func (m *Mirror) writeFileUnsynced(name string, content []byte) error {
 	path := filepath.Join(m.Dir, name)
 	if err := errors.Join(os.MkdirAll(m.Dir, 0o755), ensureSubdirectory(filepath.Dir(path))); err != nil {
 		return err

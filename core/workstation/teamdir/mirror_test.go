@@ -66,21 +66,21 @@ func TestDepotTakesOnlyWhatContinuesItsList(t *testing.T) { // R46
 	}
 
 	must(t, mo.exchange())
-	if err := ada.exchange(); !errors.Is(err, ErrOtherList) || !ada.hasText("late") {
+	if err := ada.exchange(); !errors.Is(err, ErrUnacceptedDepotList) || !ada.hasText("late") {
 		t.Errorf("the later administrator: %v", err)
 	}
 
-	if race := ada.mirror.FindLostRace(ada.accepted, time.Now()); race == nil || len(race.ContestedMembers) > 0 || len(race.Merged.Members) != 5 {
+	if race := ada.mirror.FindConcurrentListEdit(ada.accepted, time.Now()); race == nil || len(race.ContestedMembers) > 0 || len(race.MergedRoster.Members) != 5 {
 		t.Errorf("got the race %+v", race)
 	}
 
 	ada.editList(true, limiting(dana.person, "true"))
-	if race := ada.mirror.FindLostRace(ada.accepted, time.Now()); !slices.Equal(race.ContestedMembers, []string{"dana"}) {
+	if race := ada.mirror.FindConcurrentListEdit(ada.accepted, time.Now()); !slices.Equal(race.ContestedMembers, []string{"dana"}) {
 		t.Errorf("after a change of the other signer, the contested members are %v", race.ContestedMembers)
 	}
 
 	ada.editList(true, removing(dana.person))
-	if race := ada.mirror.FindLostRace(ada.accepted, time.Now()); len(race.ContestedMembers) > 0 || race.Merged.Member("ira") != nil {
+	if race := ada.mirror.FindConcurrentListEdit(ada.accepted, time.Now()); len(race.ContestedMembers) > 0 || race.MergedRoster.Member("ira") != nil {
 		t.Errorf("after the removal of the other signer: %+v", race)
 	}
 }
@@ -102,15 +102,15 @@ func TestRemovalAdoptsWhatDepotTookBefore(t *testing.T) { // R46
 func TestOnlyRightfulAndUnusedInvitationsGetKeys(t *testing.T) { // R46
 	dana, _, mo := newTeam(t)
 	for _, key := range []Key{{Fingerprint: dana.fingerprint()}, {Fingerprint: mo.fingerprint()}, {Fingerprint: dana.fingerprint(), Limited: true}} {
-		must(t, mo.writer().Invite([]Key{key}, mo.own.PublicKey(), time.Now()))
+		must(t, mo.writer().RecordInvitation([]Key{key}, mo.own.PublicKey(), time.Now()))
 	}
 
 	w := mo.writer()
-	if open := w.Accepted.validInvitations(time.Now()); len(open) != 1 || open[0].For != mo.fingerprint() {
+	if open := w.Accepted.validInvitations(time.Now()); len(open) != 1 || open[0].ForFingerprint != mo.fingerprint() {
 		t.Errorf("a member has opened %+v", open)
 	}
 
-	must(t, w.CloseInvitation(mo.own.PublicKey(), time.Now()))
+	must(t, w.MarkInvitationUsed(mo.own.PublicKey(), time.Now()))
 	if open := mo.writer().Accepted.validInvitations(time.Now()); len(open) > 0 {
 		t.Errorf("after its use, %+v is open", open)
 	}
@@ -120,7 +120,7 @@ func TestOnlyPresentKeysReadShelf(t *testing.T) { // R46
 	ctx := t.Context()
 	dana, _, mo := newTeam(t)
 	d := startDepot(dana)
-	identity := string(dana.accepted.View.Chain.Identity)
+	identity := string(dana.accepted.View.Chain.IdentityDigest)
 	shelf := d.as(mo).Shelf(identity)
 	unauthenticated := depot.BuiltIn{Client: d.client}.Shelf(identity)
 	reservation, err := d.as(mo).Reserve(ctx, depot.ReserveOptions{Until: time.Now().Add(time.Hour), SlotLimitBytes: 1, Sign: mo.signIn(wire.NamespaceRoom)})
@@ -189,7 +189,7 @@ func TestInvitationOfPersonEndsAndThatOfJobLasts(t *testing.T) { // R46
 	must(t, os.RemoveAll(job.dir))
 	must(t, job.mirror.Fetch(t.Context()))
 	job.wantProblem("")
-	if len(job.accepted.LiveMachines()) != 1 || len(job.mirror.InvitedTeamKeys(job.accepted)) > 0 {
+	if len(job.accepted.LiveMachines()) != 1 || len(job.mirror.TeamKeysFromInvitation(job.accepted)) > 0 {
 		t.Error("the job must have the machine, and no key of the team")
 	}
 
@@ -201,7 +201,7 @@ func TestInvitationOfPersonEndsAndThatOfJobLasts(t *testing.T) { // R46
 func FuzzUnpack(f *testing.F) {
 	content := []byte("text\n")
 	for _, prefix := range []string{"members/0001", "members/../../x", "members/.x", "/x", "members/"} {
-		text, _ := json.Marshal(depot.DirectoryPack{MemberLists: map[string][]byte{uniqueName(prefix, content): content}, SealedFiles: content})
+		text, _ := json.Marshal(depot.DirectoryPack{MemberLists: map[string][]byte{nameWithDigest(prefix, content): content}, SealedFiles: content})
 		f.Add(text)
 	}
 
@@ -211,7 +211,7 @@ func FuzzUnpack(f *testing.F) {
 			return
 		}
 		files := map[string]teamlist.SignedFile{}
-		new(Mirror).readLedger().unpack(pack, newKeyRing(os.DevNull, parseKeys(text)), files)
+		new(Mirror).readLedger().unpack(pack, newKeyRing(os.DevNull, parsePrivateKeys(text)), files)
 		for name := range files {
 			if !filepath.IsLocal(name) || fileLimits[filepath.Dir(name)] == 0 || filepath.Base(name)[0] == '.' {
 				t.Errorf("a pack can write %q", name)

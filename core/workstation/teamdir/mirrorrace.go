@@ -8,27 +8,27 @@ import (
 	"fleet.example/fleet/core/protocol/teamlist"
 )
 
-// ListRace describes two administrators changing the member list at the same time. Theirs reached the depot first, and Ours
+// ConcurrentListEdit describes two administrators changing the member list at the same time. Theirs reached the depot first, and Ours
 // is still in this workstation's outbox.
-type ListRace struct {
+type ConcurrentListEdit struct {
 	Ours, Theirs *teamlist.SignedList
 	// ContestedMembers names the members whom both changes affect. If there are any, fleet does not merge the two lists
 	// automatically.
 	ContestedMembers []string
-	Merged           teamlist.Roster
+	MergedRoster     teamlist.Roster
 }
 
-// FindLostRace returns the ListRace if this workstation's newest member list is still in the outbox, and the depot has
+// FindConcurrentListEdit returns the ConcurrentListEdit if this workstation's newest member list is still in the outbox, and the depot has
 // meanwhile accepted a different list that forks from it. Otherwise it returns nil.
-func (m *Mirror) FindLostRace(a *Accepted, now time.Time) *ListRace {
-	chain := a.Chain.chain
-	ours := a.Chain.inForce.CurrentList
+func (m *Mirror) FindConcurrentListEdit(a *AcceptedState, now time.Time) *ConcurrentListEdit {
+	chain := a.Chain.listChain
+	ours := a.Chain.listsInForce.CurrentList
 	theirs := chain.List(m.DepotListDigest())
 	if !m.Outbox.HasList(ours) || theirs == nil || chain.IsSameOrDescendant(ours.Digest, theirs.Digest) || chain.IsSameOrDescendant(theirs.Digest, ours.Digest) {
 		return nil
 	}
 
-	race := &ListRace{Ours: ours, Theirs: theirs, ContestedMembers: chain.ContestedMembers(ours, theirs), Merged: chain.MergeFork(ours, []*teamlist.SignedList{ours, theirs}, now)}
+	race := &ConcurrentListEdit{Ours: ours, Theirs: theirs, ContestedMembers: chain.ContestedMembers(ours, theirs), MergedRoster: chain.MergeFork(ours, []*teamlist.SignedList{ours, theirs}, now)}
 	if chain.IsForkByRemovedKeys(ours, theirs) && chain.CommonAncestor(ours, theirs).
 		GrantsNoMoreThan(&theirs.Roster) { // a key that we removed wrote their list, and it revokes nothing, so merging is safe
 		race.ContestedMembers = nil
@@ -44,27 +44,27 @@ func (m *Mirror) FindLostRace(a *Accepted, now time.Time) *ListRace {
 // files. It adopts nothing from a distrusted key.
 func (m *Mirror) AdoptLateChanges(w Writer) (adopted []string, _ error) {
 	a := w.Accepted
-	before := a.Chain.inForce.List(m.DepotListDigest())
-	if before == nil || !m.Outbox.HasList(a.Chain.inForce.CurrentList) {
+	before := a.Chain.listsInForce.List(m.DepotListDigest())
+	if before == nil || !m.Outbox.HasList(a.Chain.listsInForce.CurrentList) {
 		return nil, nil
 	}
 
 	wasFull := hasFullKey(&before.Roster)
 	adoption := change{Header: w.nextHeader()}
 	l := m.readLedger()
-	for _, name := range slices.Sorted(slices.Values(l.Late)) {
-		f := m.recordedFile(l, name)
+	for _, name := range slices.Sorted(slices.Values(l.LateFetchedFiles)) {
+		f := m.readIfMatchesLedger(l, name)
 		signer, _ := f.VerifySignature() // an unsigned file fails the wasFull check below
-		_, isDistrusted := a.Chain.changeByPart[partID{signer, partDistrusted}]
+		_, isDistrusted := a.Chain.latestChangeByPart[partID{signer, partDistrusted}]
 		sub := filepath.Dir(name)
 		isMachineOrImage := sub == MachinesDir || sub == ImagesDir
-		if !isMachineOrImage || !wasFull(signer) || !a.View.List.IsFormerKey(signer) || isDistrusted {
+		if !isMachineOrImage || !wasFull(signer) || !a.View.MemberList.IsFormerKey(signer) || isDistrusted {
 			continue
 		}
 
 		var c change
-		if decodeTOML(f.SignedText(), &c) == nil && c.List <= before.VersionNumber && !c.needsAdmin() {
-			adoption.Adopts = append(adoption.Adopts, f.TextDigest())
+		if decodeTOML(f.SignedText(), &c) == nil && c.ListNumber <= before.VersionNumber && !c.needsAdmin() {
+			adoption.AdoptsDigests = append(adoption.AdoptsDigests, f.TextDigest())
 			adopted = append(adopted, name)
 		}
 	}

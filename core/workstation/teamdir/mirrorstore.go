@@ -16,20 +16,20 @@ import (
 
 // Errors of Mirror.Upload.
 var (
-	ErrOtherList   = errors.New("the depot has a member list that this workstation has not accepted")
-	ErrForeignList = errors.New("the directory contains a member list that came from neither this workstation nor the depot")
-	// ErrFarBehind means that the depot's member list is outdated, and the missing files do not fit into one upload.
+	ErrUnacceptedDepotList = errors.New("the depot has a member list that this workstation has not accepted")
+	ErrForeignList         = errors.New("the directory contains a member list that came from neither this workstation nor the depot")
+	// ErrDepotFarBehind means that the depot's member list is outdated, and the missing files do not fit into one upload.
 	// The caller must first send it Mirror.UploadableLists separately.
-	ErrFarBehind = errors.New("the depot is missing many of the team's member lists")
+	ErrDepotFarBehind = errors.New("the depot is missing many of the team's member lists")
 )
 
-// packBytes is the size, in bytes, at which divide starts a new pack (upload).
+// packBytes is the size, in bytes, at which splitIntoDeposits starts a new pack (upload).
 const packBytes = 4 << 20
 
 // UploadableLists returns the member lists and additions that this workstation may upload: the newest list that it wrote or
 // fetched itself, and all earlier lists. A list that reached the directory some other way, such as a git branch, is not
-// uploaded (invariant 9). "a" must come from Read.
-func (m *Mirror) UploadableLists(a *Accepted) (*teamlist.Membership, error) {
+// uploaded (invariant 9). "a" must come from ReadAndVerify.
+func (m *Mirror) UploadableLists(a *AcceptedState) (*teamlist.Membership, error) {
 	waiting, err := m.Outbox.files()
 	if err != nil {
 		return nil, err
@@ -37,33 +37,33 @@ func (m *Mirror) UploadableLists(a *Accepted) (*teamlist.Membership, error) {
 	return m.uploadableLists(a, m.readLedger(), waiting)
 }
 
-func (m *Mirror) uploadableLists(a *Accepted, l *ledger, waiting map[string]teamlist.SignedFile) (*teamlist.Membership, error) {
-	isOwn := func(name string) bool { return waiting[name] != nil || l.Files[name] != "" }
+func (m *Mirror) uploadableLists(a *AcceptedState, l *syncLedger, waiting map[string]teamlist.SignedFile) (*teamlist.Membership, error) {
+	isOwn := func(name string) bool { return waiting[name] != nil || l.FileDigests[name] != "" }
 	var additions []teamlist.SignedFile
-	for name, f := range a.Chain.Files {
+	for name, f := range a.Chain.SignedFilesByPath {
 		if filepath.Dir(name) == PeopleDir && isOwn(name) {
 			additions = append(additions, f)
 		}
 	}
 
-	for _, list := range slices.Backward(a.Chain.inForce.Lists()) {
-		if list.DirectoryCarrier == teamlist.CarrierDepot && (isOwn(chainListFile(list)) || list.Digest == m.DepotListDigest()) {
-			own, _ := a.Chain.chain.MembershipAt(list, additions)
+	for _, list := range slices.Backward(a.Chain.listsInForce.Lists()) {
+		if list.DirectoryCarrier == teamlist.CarrierDepot && (isOwn(chainListFileName(list)) || list.Digest == m.DepotListDigest()) {
+			own, _ := a.Chain.listChain.MembershipAt(list, additions)
 			return own, nil
 		}
 	}
 
-	return nil, ErrOtherList
+	return nil, ErrUnacceptedDepotList
 }
 
 // Upload uploads the files in the outbox, any files that the depot has lost, and the encrypted keys for invitations that
-// the depot is missing. It reports whether it sent anything. Call Fetch and then Read first, and pass Read's result as
+// the depot is missing. It reports whether it sent anything. Call Fetch and then ReadAndVerify first, and pass ReadAndVerify's result as
 // "a".
-func (m *Mirror) Upload(ctx context.Context, a *Accepted) (sent bool, err error) {
-	err = m.withLedger(ctx, func(l *ledger) error {
+func (m *Mirror) Upload(ctx context.Context, a *AcceptedState) (sent bool, err error) {
+	err = m.withLedger(ctx, func(l *syncLedger) error {
 		deposits, planErr := m.planDeposits(a, l)
 		for _, d := range deposits {
-			if err := m.send(ctx, l, d); err != nil {
+			if err := m.sendDeposit(ctx, l, d); err != nil {
 				return err
 			}
 			sent = true
@@ -82,10 +82,10 @@ type plannedDeposit struct {
 
 // planDeposits decides what Upload uploads.
 //
-// If the depot has a member list that this workstation has not accepted, it returns ErrOtherList, but still plans to
+// If the depot has a member list that this workstation has not accepted, it returns ErrUnacceptedDepotList, but still plans to
 // upload the files in people/. They include this workstation's public key, without which no colleague could encrypt the
 // team's keys for it.
-func (m *Mirror) planDeposits(a *Accepted, l *ledger) ([]plannedDeposit, error) {
+func (m *Mirror) planDeposits(a *AcceptedState, l *syncLedger) ([]plannedDeposit, error) {
 	files, err := m.Outbox.files()
 	if err != nil {
 		return nil, err
@@ -94,17 +94,17 @@ func (m *Mirror) planDeposits(a *Accepted, l *ledger) ([]plannedDeposit, error) 
 	own, err := m.uploadableLists(a, l, files)
 	if err != nil || !own.HasList(m.DepotListDigest()) {
 		maps.DeleteFunc(files, func(name string, _ teamlist.SignedFile) bool { return filepath.Dir(name) != PeopleDir })
-		return splitIntoDeposits(nil, files), ErrOtherList
+		return splitIntoDeposits(nil, files), ErrUnacceptedDepotList
 	}
 
-	if own.CurrentList.Digest != a.View.Chain.Pin {
+	if own.CurrentList.Digest != a.View.Chain.CurrentListPin {
 		return nil, ErrForeignList
 	}
 
 	m.selectUploads(l, own, files)
 	deposits := splitIntoDeposits(own.CurrentList, files)
 	if len(deposits) > 1 && own.CurrentList.Digest != m.DepotListDigest() {
-		return nil, ErrFarBehind
+		return nil, ErrDepotFarBehind
 	}
 
 	served := m.lastResponse.ServedInvitations
@@ -112,12 +112,12 @@ func (m *Mirror) planDeposits(a *Accepted, l *ledger) ([]plannedDeposit, error) 
 		served = nil
 	}
 
-	ring, err := m.keyRing()
+	ring, err := m.loadKeyRing()
 	if err != nil {
 		return nil, err
 	}
 
-	envelopes, err := a.invitationEnvelopes(ring, served, time.Now())
+	envelopes, err := a.sealMissingEnvelopes(ring, served, time.Now())
 	if len(deposits) == 0 && len(envelopes) > 0 {
 		deposits = []plannedDeposit{{list: own.CurrentList}}
 	}
@@ -130,23 +130,23 @@ func (m *Mirror) planDeposits(a *Accepted, l *ledger) ([]plannedDeposit, error) 
 
 // selectUploads edits "files", which starts as the outbox's content, into the set to upload. It adds what the depot is
 // missing, and drops what the depot already has.
-func (m *Mirror) selectUploads(l *ledger, own *teamlist.Membership, files map[string]teamlist.SignedFile) {
+func (m *Mirror) selectUploads(l *syncLedger, own *teamlist.Membership, files map[string]teamlist.SignedFile) {
 	// Upload a lost change again only if it arrived under a key that we know to be current or older. A dishonest depot
 	// could send us a newer change while hiding the member list that removed someone. Re-encrypting that change with
 	// our outdated key would reveal it to the removed member.
 	isEarlierKey := map[string]bool{"": true}
 	for _, list := range own.Lists() {
-		isEarlierKey[keyTag(list.DirectoryAgeKey)] = true
+		isEarlierKey[ageKeyTag(list.DirectoryAgeKey)] = true
 	}
 
-	for name := range l.Lacking {
-		if f := m.recordedFile(l, name); f != nil && isEarlierKey[l.SealedFor[name]] {
+	for name := range l.LackingAtDepot {
+		if f := m.readIfMatchesLedger(l, name); f != nil && isEarlierKey[l.SealedForKeyTag[name]] {
 			files[name] = f
 		}
 	}
 
 	for name, f := range files {
-		isStored := l.Files[name] != "" && !l.Lacking[name]
+		isStored := l.FileDigests[name] != "" && !l.LackingAtDepot[name]
 		if isStored || (filepath.Dir(name) == ListsDir && !own.HasList(f.TextDigest())) {
 			delete(files, name)
 			os.Remove(m.Outbox.path(name)) // on an error, the next command tries again
@@ -154,13 +154,13 @@ func (m *Mirror) selectUploads(l *ledger, own *teamlist.Membership, files map[st
 	}
 
 	for _, list := range own.Lists() {
-		if name := chainListFile(list); l.Cursor != "" && l.Files[name] == "" {
+		if name := chainListFileName(list); l.DepotCursor != "" && l.FileDigests[name] == "" {
 			files[name] = list.File
 		}
 	}
 
 	for _, f := range own.UpdateSince(m.DepotListDigest()).Lists {
-		files[chainListFile(own.List(f.TextDigest()))] = f
+		files[chainListFileName(own.List(f.TextDigest()))] = f
 	}
 }
 
@@ -186,7 +186,7 @@ func splitIntoDeposits(list *teamlist.SignedList, files map[string]teamlist.Sign
 	return deposits
 }
 
-func (m *Mirror) send(ctx context.Context, l *ledger, planned plannedDeposit) error {
+func (m *Mirror) sendDeposit(ctx context.Context, l *syncLedger, planned plannedDeposit) error {
 	deposit, err := planned.seal()
 	if err != nil {
 		return err
@@ -197,8 +197,8 @@ func (m *Mirror) send(ctx context.Context, l *ledger, planned plannedDeposit) er
 	}
 
 	for name, f := range planned.files {
-		l.Files[name] = digestOf(f)
-		delete(l.Lacking, name)
+		l.FileDigests[name] = digestOf(f)
+		delete(l.LackingAtDepot, name)
 	}
 
 	if err := m.saveLedger(l); err != nil {
@@ -247,13 +247,13 @@ func (p plannedDeposit) seal() (depot.DirectoryDeposit, error) {
 	return deposit, err
 }
 
-// UnsentFiles returns the files that this workstation has accepted, but that are neither in the depot nor in the outbox.
-func (m *Mirror) UnsentFiles(a *Accepted) map[string]teamlist.SignedFile {
+// UnsentUnqueuedFiles returns the files that this workstation has accepted, but that are neither in the depot nor in the outbox.
+func (m *Mirror) UnsentUnqueuedFiles(a *AcceptedState) map[string]teamlist.SignedFile {
 	l := m.readLedger()
-	strays := maps.Clone(a.Chain.Files)
+	strays := maps.Clone(a.Chain.SignedFilesByPath)
 	maps.DeleteFunc(strays, func(name string, f teamlist.SignedFile) bool {
 		_, err := os.Lstat(m.Outbox.path(name))
-		return l.Files[name] != "" || err == nil || !isValidNameFor(name, f)
+		return l.FileDigests[name] != "" || err == nil || !nameMatchesContent(name, f)
 	})
 	return strays
 }

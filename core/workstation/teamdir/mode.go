@@ -38,15 +38,17 @@ func (v *View) Mode() Mode {
 		return Unchained
 	case v.Chain.Carrier == "":
 		return Chained
-	case v.WantsDepot() && v.HasBuiltInDepot():
+	case v.HasDepotCarrier() && v.HasBuiltInDepot():
 		return BuiltIn
 	}
 	return Git // this includes a team that replaced its built-in depot with a bucket
 }
 
-// WantsDepot reports whether the member list says that the depot, rather than git, distributes the directory. Unlike
+// HasDepotCarrier reports whether the member list says that the depot, rather than git, distributes the directory. Unlike
 // Mode.InDepot, it is already true while a new team has no depot in its settings yet.
-func (v *View) WantsDepot() bool { return v.Chain != nil && v.Chain.Carrier == teamlist.CarrierDepot }
+func (v *View) HasDepotCarrier() bool {
+	return v.Chain != nil && v.Chain.Carrier == teamlist.CarrierDepot
+}
 
 // HasChain reports whether the team's lists form a chain that machines verify. View.Chain is then set.
 func (m Mode) HasChain() bool { return m >= Chained }

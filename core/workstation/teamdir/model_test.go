@@ -49,7 +49,7 @@ func (m *model) newPerson() person {
 // admin returns an honest computer that a command would let change the list, or nil.
 func (m *model) admin() *computer {
 	c := pick(m, m.honest)
-	if v := c.read(); v.Behind || v.Chain.Withheld || !c.accepted.Chain.inForce.CurrentList.IsAdmin(c.fingerprint()) {
+	if v := c.read(); v.CheckoutBehind || v.Chain.ListWithheld || !c.accepted.Chain.listsInForce.CurrentList.IsAdmin(c.fingerprint()) {
 		return nil
 	}
 	return c
@@ -81,7 +81,7 @@ func (m *model) signer(i int, p person) (wire.Signer, bool) {
 
 // sync reaches the machines that are awake.
 func (m *model) sync(c *computer) {
-	if c.read().Chain.Withheld {
+	if c.read().Chain.ListWithheld {
 		return
 	}
 
@@ -105,9 +105,9 @@ func (m *model) honestStep() {
 			c.editList(true, adding(m.newPerson(), false))
 		}
 	case 1:
-		if c != nil && m.narrowed == "" && c.accepted.View.List.Member("mo") != nil {
+		if c != nil && m.narrowed == "" && c.accepted.View.MemberList.Member("mo") != nil {
 			c.editList(true, limiting(m.mo, "uptime"))
-			m.narrowed = c.accepted.View.Chain.Pin
+			m.narrowed = c.accepted.View.Chain.CurrentListPin
 		}
 	case 2, 3:
 		c = pick(m, m.honest)
@@ -123,7 +123,7 @@ func (m *model) honestStep() {
 
 func (m *model) mergeIfPossible(c *computer) {
 	c.read()
-	sides := c.accepted.Chain.chain.Heads()
+	sides := c.accepted.Chain.listChain.Heads()
 	if len(sides) > 1 && !slices.ContainsFunc(sides, func(s *teamlist.SignedList) bool { return !s.IsAdmin(c.fingerprint()) }) {
 		c.merge()
 	}
@@ -152,16 +152,16 @@ func (m *model) herStep() {
 	her := m.her
 	switch m.random.IntN(6) {
 	case 0:
-		her.accepted = InitialState(string(her.accepted.View.Chain.Identity))
+		her.accepted = InitialAcceptedState(string(her.accepted.View.Chain.IdentityDigest))
 		her.checkOut(pick(m, m.old))
 	case 1:
 		key := m.newPerson()
 		m.herKeys = append(m.herKeys, key)
-		must(m.t, her.writer().AddKey(her.name, KindKey, key.line()))
+		must(m.t, her.writer().WriteKeyAddition(her.name, KindKey, key.line()))
 		m.sync(her)
 	case 2:
 		her.read()
-		if m.removal != "" && her.accepted.Chain.inForce.CurrentList.IsAdmin(her.fingerprint()) {
+		if m.removal != "" && her.accepted.Chain.listsInForce.CurrentList.IsAdmin(her.fingerprint()) {
 			key := m.newPerson()
 			m.herKeys = append(m.herKeys, key)
 			her.editList(true, adding(key, true))
@@ -189,7 +189,7 @@ func (m *model) herStep() {
 func (m *model) isDone(list teamlist.Digest) bool {
 	return list != "" && slices.ContainsFunc(m.honest, func(c *computer) bool {
 		follows := func(d teamlist.Digest) bool {
-			return c.accepted.Chain.inForce.HasList(d) && c.accepted.Chain.chain.IsSameOrDescendant(d, list)
+			return c.accepted.Chain.listsInForce.HasList(d) && c.accepted.Chain.listChain.IsSameOrDescendant(d, list)
 		}
 		return !slices.ContainsFunc(m.confirmed, func(all []teamlist.Digest) bool { return !slices.ContainsFunc(all, follows) })
 	})
@@ -201,7 +201,7 @@ const afterRemoval = "after-removal"
 // useDepot moves the team to a depot, while her computer has all keys.
 func (m *model) useDepot(isHonest bool) {
 	dana := m.honest[0]
-	must(m.t, m.her.writer().AddKey(m.her.name, KindComputer, m.her.own.PublicKey()))
+	must(m.t, m.her.writer().WriteKeyAddition(m.her.name, KindComputer, m.her.own.PublicKey()))
 	dana.pull(m.her)
 	dishonest := new(dishonestDepot)
 	m.depot = dishonest
@@ -236,7 +236,7 @@ func (m *model) checkDepot() {
 	}
 
 	for _, c := range m.honest {
-		if !lies && (herErr == nil || !c.hasText(afterRemoval) || c.accepted.View.Chain.Pin != c.mirror.DepotListDigest()) {
+		if !lies && (herErr == nil || !c.hasText(afterRemoval) || c.accepted.View.Chain.CurrentListPin != c.mirror.DepotListDigest()) {
 			m.t.Errorf("%s does not have what the depot has, or she still reads there (%v)", c.name, herErr)
 		}
 	}
@@ -280,7 +280,7 @@ func playModel(t *testing.T, carrier string, seed uint64, sheIsAdmin bool) (done
 		case m.removal == "" && step > 5:
 			if c := m.admin(); c != nil {
 				c.editList(true, removing(ira))
-				m.removal = c.accepted.View.Chain.Pin
+				m.removal = c.accepted.View.Chain.CurrentListPin
 				c.edit(web, renaming(afterRemoval))
 			} else {
 				m.honestStep()

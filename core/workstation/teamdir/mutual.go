@@ -27,11 +27,11 @@ func (v *View) MutualRemovals() (found []string) {
 	return found
 }
 
-// noteMutualRemovals adds any mutual removals to v.Problems. It puts them first, because the list is truncated and an
+// addMutualRemovalProblems adds any mutual removals to v.Problems. It puts them first, because the list is truncated and an
 // attacker could otherwise hide them behind many invalid files.
-func (v *View) noteMutualRemovals(chain *teamlist.Chain, head *teamlist.SignedList) {
-	for _, other := range v.Chain.Sides {
-		side := chain.List(other.Pin)
+func (v *View) addMutualRemovalProblems(chain *teamlist.Chain, head *teamlist.SignedList) {
+	for _, other := range v.Chain.OtherForkSides {
+		side := chain.List(other.HeadListPin)
 		base := chain.CommonAncestor(head, side)
 		ours := chain.ListsSince(side.Digest, head.Digest)
 		theirs := chain.ListsSince(head.Digest, side.Digest)

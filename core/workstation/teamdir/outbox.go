@@ -18,19 +18,19 @@ type Outbox string
 var fileLimits = map[string]int{ListsDir: teamlist.MaxFile, PeopleDir: teamlist.MaxFile, KeysDir: maxSealedKey,
 	SettingsDir: maxChangeBytes, MachinesDir: maxChangeBytes, ImagesDir: maxChangeBytes}
 
-// isValidNameFor reports whether "name" is a valid name for the file f: it is inside a known subdirectory, and ends with the
+// nameMatchesContent reports whether "name" is a valid name for the file f: it is inside a known subdirectory, and ends with the
 // digest of f. It also checks the size of f.
-func isValidNameFor(name string, f teamlist.SignedFile) bool {
+func nameMatchesContent(name string, f teamlist.SignedFile) bool {
 	sub, base, _ := strings.Cut(name, "/")
-	prefix, fits := strings.CutSuffix(base, uniqueName("", f))
+	prefix, fits := strings.CutSuffix(base, nameWithDigest("", f))
 	validSize := len(f) > 0 && len(f) <= fileLimits[sub]
 	return fits && validSize && wire.CheckName(prefix) == nil && prefix[0] != '.'
 }
 
 // Add queues a file for upload. It is meant to be assigned to Writer.BeforeWrite.
 func (o Outbox) Add(name string, f teamlist.SignedFile) error {
-	if !isValidNameFor(name, f) { // someone has renamed it
-		name = filepath.Join(filepath.Dir(name), uniqueName("file", f))
+	if !nameMatchesContent(name, f) { // someone has renamed it
+		name = filepath.Join(filepath.Dir(name), nameWithDigest("file", f))
 	}
 	if err := os.MkdirAll(string(o), 0o700); err != nil {
 		return err
@@ -42,10 +42,10 @@ func (o Outbox) path(name string) string {
 	return filepath.Join(string(o), strings.Replace(name, "/", " ", 1))
 }
 
-// AddAccepted queues every accepted file and the encrypted team keys for upload. This publishes them to the team, so
+// AddAllAcceptedFiles queues every accepted file and the encrypted team keys for upload. This publishes them to the team, so
 // the caller must have the user's consent.
-func (o Outbox) AddAccepted(a *Accepted) error {
-	for name, f := range a.Chain.Files {
+func (o Outbox) AddAllAcceptedFiles(a *AcceptedState) error {
+	for name, f := range a.Chain.SignedFilesByPath {
 		if err := o.Add(name, f); err != nil {
 			return err
 		}
@@ -54,7 +54,7 @@ func (o Outbox) AddAccepted(a *Accepted) error {
 	teamKeys, err := listFileNames(a.View.Dir, KeysDir)
 	for _, name := range teamKeys {
 		name = filepath.Join(KeysDir, name)
-		if f, _ := readFile(a.View.Dir, name, maxSealedKey); isValidNameFor(name, f) && err == nil {
+		if f, _ := readNormalizedFile(a.View.Dir, name, maxSealedKey); nameMatchesContent(name, f) && err == nil {
 			err = o.Add(name, f)
 		}
 	}
@@ -63,7 +63,7 @@ func (o Outbox) AddAccepted(a *Accepted) error {
 }
 
 // HasList reports whether a member list is waiting to be uploaded.
-func (o Outbox) HasList(list *teamlist.SignedList) bool { return o.has(chainListFile(list)) }
+func (o Outbox) HasList(list *teamlist.SignedList) bool { return o.has(chainListFileName(list)) }
 
 func (o Outbox) has(name string) bool {
 	_, err := os.Lstat(o.path(name))
@@ -80,7 +80,7 @@ func (o Outbox) files() (map[string]teamlist.SignedFile, error) {
 	found, err := listFileNames(string(o), "")
 	files := map[string]teamlist.SignedFile{}
 	for _, base := range found {
-		f, err := readFile(string(o), base, maxChangeBytes)
+		f, err := readNormalizedFile(string(o), base, maxChangeBytes)
 		if err != nil {
 			return nil, err
 		}
@@ -89,10 +89,10 @@ func (o Outbox) files() (map[string]teamlist.SignedFile, error) {
 	return files, err
 }
 
-// DeliverableLists returns the member lists and added keys that may be sent to machines (invariant 11). It holds back those
+// ListsSafeForMachines returns the member lists and added keys that may be sent to machines (invariant 11). It holds back those
 // that are still waiting to be uploaded, because colleagues cannot fetch them yet. A list that revokes a right is never
 // held back, nor are the lists before it.
-func (o Outbox) DeliverableLists(inForce *teamlist.Membership) *teamlist.Membership {
+func (o Outbox) ListsSafeForMachines(inForce *teamlist.Membership) *teamlist.Membership {
 	if o.Len() == 0 {
 		return inForce
 	}
@@ -105,7 +105,7 @@ func (o Outbox) DeliverableLists(inForce *teamlist.Membership) *teamlist.Members
 	var stored []teamlist.SignedFile
 	for _, added := range inForce.AcceptedAdditions {
 		signer, _ := teamlist.FindKey(inForce.Keys, added.SignerFingerprint)
-		if added.SignedFile != nil && !o.has(additionFile(signer.Comment, added.SignedFile)) {
+		if added.SignedFile != nil && !o.has(additionFileName(signer.Comment, added.SignedFile)) {
 			stored = append(stored, added.SignedFile)
 		}
 	}

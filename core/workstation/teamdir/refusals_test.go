@@ -12,21 +12,21 @@ func TestUnchainedListMustFollowItsPredecessor(t *testing.T) { // R46
 		"valid":                       func(_, _ *List) {},
 		"signer was no administrator": func(l, _ *List) { l.Members[0].Admin = false },
 		"signer was limited":          func(l, _ *List) { limiting(dana, "uptime")(&l.Roster) },
-		"other predecessor":           func(_, l *List) { l.Previous = "other" },
-		"other team":                  func(_, l *List) { l.Team = rand.Text() },
-		"other number":                func(_, l *List) { l.Number++ },
+		"other predecessor":           func(_, l *List) { l.PreviousDigest = "other" },
+		"other team":                  func(_, l *List) { l.TeamID = rand.Text() },
+		"other number":                func(_, l *List) { l.SequenceNumber++ },
 		"other kind":                  func(_, l *List) { l.Kind = KindComputer },
 		"no administrator":            func(_, l *List) { l.Members[0].Admin = false },
 	} {
-		previous := &signedList{List: List{Header: Header{Kind: KindList, Team: rand.Text(), Number: 1}}, digest: "first"}
+		previous := &unchainedList{List: List{Header: Header{Kind: KindList, TeamID: rand.Text(), SequenceNumber: 1}}, digest: "first"}
 		adding(dana, true)(&previous.Roster)
 		next := previous.Clone()
-		next.Number = 2
-		next.Previous = previous.digest
+		next.SequenceNumber = 2
+		next.PreviousDigest = previous.digest
 		edit(&previous.List, &next)
 		dir := t.TempDir()
-		must(t, signAndWrite(Writer{Accepted: &Accepted{View: View{Dir: dir}}, Key: memoryKey{dana}}, listFile(2), next))
-		if _, err := readList(dir, previous); (err == nil) != (name == "valid") {
+		must(t, signAndWrite(Writer{Accepted: &AcceptedState{View: View{Dir: dir}}, SigningKey: memoryKey{dana}}, listFileName(2), next))
+		if _, err := readNextUnchainedList(dir, previous); (err == nil) != (name == "valid") {
 			t.Errorf("%s: got %v", name, err)
 		}
 	}
@@ -36,7 +36,7 @@ func TestInvitationEndsAfterAWeekOrWithEitherKey(t *testing.T) { // R46
 	const week = 7 * 24 * time.Hour
 	_, ada, mo := newTeam(t)
 	now := time.Now()
-	must(t, ada.writer().Invite([]Key{{Fingerprint: mo.fingerprint()}}, mo.own.PublicKey(), now))
+	must(t, ada.writer().RecordInvitation([]Key{{Fingerprint: mo.fingerprint()}}, mo.own.PublicKey(), now))
 
 	accepted := ada.writer().Accepted
 	for age, want := range map[time.Duration]int{week - time.Second: 1, week: 0} {

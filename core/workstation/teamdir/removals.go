@@ -22,7 +22,7 @@ import (
 // isRemoval reports whether the named part of the change deletes the machine or removes a label. Removing the label
 // that marks a machine as unconfirmed or replaced does not count, because that grants access rather than revoking it.
 func (m *machineChange) isRemoval(name string) bool {
-	key, isLabel := strings.CutPrefix(name, partLabel)
+	key, isLabel := strings.CutPrefix(name, partLabelPrefix)
 	if _, isSet := m.Labels[key]; isLabel && !isSet {
 		return key != naming.UnconfirmedLabel && key != naming.ReplacedByLabel
 	}
@@ -34,8 +34,8 @@ func (c change) onlyRemovals() change {
 	kept := change{Header: c.Header}
 	kept.Images = slices.DeleteFunc(slices.Clone(c.Images), func(i Image) bool { return !i.Retired })
 	for _, m := range c.Machines {
-		m.Parts = slices.DeleteFunc(slices.Clone(m.Parts), func(name string) bool { return !m.isRemoval(name) })
-		if len(m.Parts) > 0 {
+		m.ChangedParts = slices.DeleteFunc(slices.Clone(m.ChangedParts), func(name string) bool { return !m.isRemoval(name) })
+		if len(m.ChangedParts) > 0 {
 			kept.Machines = append(kept.Machines, m)
 		}
 	}
@@ -49,12 +49,12 @@ func (r *dirReader) lapsedChanges(signed, counted []acceptedChange) (lapsed []ac
 	var distrusted []string
 	for _, c := range counted {
 		counts[c.Digest] = true
-		distrusted = append(distrusted, c.Value.Distrusts...)
+		distrusted = append(distrusted, c.Value.DistrustsKeys...)
 	}
 
 	for _, c := range signed {
 		if c.wasAccepted && !counts[c.Digest] && !slices.Contains(distrusted, c.Signer) && r.parseChange(&c) {
-			c.signerLapsed = true
+			c.signerUnauthorized = true
 			lapsed = append(lapsed, c)
 		}
 	}
@@ -62,69 +62,73 @@ func (r *dirReader) lapsedChanges(signed, counted []acceptedChange) (lapsed []ac
 	return lapsed
 }
 
-// lapsedParts returns the removals that only this workstation still applies, because their signer left the team and
+// lapsedRemovalParts returns the removals that only this workstation still applies, because their signer left the team and
 // nobody adopted them.
-func (a *Accepted) lapsedParts() []partID {
-	return a.partsWhere(func(c acceptedChange) bool { return c.signerLapsed })
+func (a *AcceptedState) lapsedRemovalParts() []partID {
+	return a.partsWhere(func(c acceptedChange) bool { return c.signerUnauthorized })
 }
 
-func (r *dirReader) reportLapsed() {
-	for _, p := range r.next.lapsedParts() {
-		why := fmt.Errorf("%s (%s)", lapsedProblem, r.next.describeParts([]partID{p})[0])
-		r.reportProblem(r.next.Chain.changeByPart[p].name, why)
+func (r *dirReader) reportLapsedRemovals() {
+	for _, p := range r.nextState.lapsedRemovalParts() {
+		why := fmt.Errorf("%s (%s)", lapsedProblem, r.nextState.describeParts([]partID{p})[0])
+		r.recordProblem(r.nextState.Chain.latestChangeByPart[p].fileName, why)
 	}
 }
 
-// LapsedRemovals describes the deletions, retirements and label removals that this workstation still applies although
-// their signer has left the team. RepeatRemovals signs them again.
-func (a *Accepted) LapsedRemovals() []string { return a.describeParts(a.lapsedParts()) }
+// DescribeLapsedRemovals describes the deletions, retirements and label removals that this workstation still applies although
+// their signer has left the team. SignLapsedRemovals signs them again.
+func (a *AcceptedState) DescribeLapsedRemovals() []string {
+	return a.describeParts(a.lapsedRemovalParts())
+}
 
-// RepeatRemovals signs the removals that LapsedRemovals describes with the writer's key, so that the whole team applies
+// SignLapsedRemovals signs the removals that DescribeLapsedRemovals describes with the writer's key, so that the whole team applies
 // them.
-func (w Writer) RepeatRemovals() error {
-	parts := w.Accepted.lapsedParts()
+func (w Writer) SignLapsedRemovals() error {
+	parts := w.Accepted.lapsedRemovalParts()
 	if len(parts) == 0 {
 		return nil
 	}
 
 	c := change{Header: w.nextHeader()}
 	for _, p := range parts {
-		if p.name == partRetired {
+		if p.partName == partRetired {
 			c.Images = append(c.Images, w.Accepted.Chain.Images[machinekey.Public(p.subject)])
 			continue
 		}
-		c.Machines = append(c.Machines, machineChange{Parts: []string{p.name}, Machine: Machine{ID: p.subject, Deleted: p.name == partDeleted}})
+		c.Machines = append(c.Machines, machineChange{ChangedParts: []string{p.partName}, Machine: Machine{ID: p.subject, Deleted: p.partName == partDeleted}})
 	}
 
 	return w.writeChange(c)
 }
 
 // partsWhere returns, sorted, the parts whose current value comes from a change for which "matches" returns true.
-func (a *Accepted) partsWhere(matches func(acceptedChange) bool) (parts []partID) {
-	for p, c := range a.Chain.changeByPart {
-		if p.name != partDistrusted && matches(c) {
+func (a *AcceptedState) partsWhere(matches func(acceptedChange) bool) (parts []partID) {
+	for p, c := range a.Chain.latestChangeByPart {
+		if p.partName != partDistrusted && matches(c) {
 			parts = append(parts, p)
 		}
 	}
-	slices.SortFunc(parts, func(a, b partID) int { return cmp.Or(cmp.Compare(a.subject, b.subject), cmp.Compare(a.name, b.name)) })
+	slices.SortFunc(parts, func(a, b partID) int {
+		return cmp.Or(cmp.Compare(a.subject, b.subject), cmp.Compare(a.partName, b.partName))
+	})
 	return parts
 }
 
 // describeParts formats sorted parts for the user, with one line per machine, image or member, such as "machine web:
 // address, label env".
-func (a *Accepted) describeParts(parts []partID) (lines []string) {
+func (a *AcceptedState) describeParts(parts []partID) (lines []string) {
 	for i, p := range parts {
 		switch m := a.Machines[p.subject].Value; {
 		case i > 0 && parts[i-1].subject == p.subject:
-			lines[len(lines)-1] += ", " + p.name
+			lines[len(lines)-1] += ", " + p.partName
 		case p.subject == "":
-			lines = append(lines, "settings: "+p.name)
-		case p.name == partInvitation:
-			lines = append(lines, "member "+a.View.SignerName(p.subject)+": "+p.name)
+			lines = append(lines, "settings: "+p.partName)
+		case p.partName == partInvitation:
+			lines = append(lines, "member "+a.View.SignerName(p.subject)+": "+p.partName)
 		case m.ID == "":
-			lines = append(lines, "image "+a.Chain.Images[machinekey.Public(p.subject)].Name+": "+p.name)
+			lines = append(lines, "image "+a.Chain.Images[machinekey.Public(p.subject)].Name+": "+p.partName)
 		default:
-			lines = append(lines, "machine "+m.DisplayName()+": "+p.name)
+			lines = append(lines, "machine "+m.DisplayName()+": "+p.partName)
 		}
 	}
 
@@ -132,7 +136,7 @@ func (a *Accepted) describeParts(parts []partID) (lines []string) {
 	return lines
 }
 
-// FoldMachineLines shortens the lines of DistrustPlan.Dropped or DistrustPlan.Adopted by merging machines with the same changes
+// FoldMachineLines shortens the lines of DistrustPlan.DroppedDescriptions or DistrustPlan.AdoptedDescriptions by merging machines with the same changes
 // into one line, such as "machine web[1-9]: address".
 func FoldMachineLines(lines []string) (folded []string) {
 	names := map[string][]string{} // by changes
@@ -154,7 +158,7 @@ func FoldMachineLines(lines []string) (folded []string) {
 }
 
 // HasSignedLabelChange reports whether a member has set or removed a label of a machine.
-func (a *Accepted) HasSignedLabelChange(machine, key string) bool {
-	_, found := a.Chain.changeByPart[partID{machine, partLabel + key}]
+func (a *AcceptedState) HasSignedLabelChange(machine, key string) bool {
+	_, found := a.Chain.latestChangeByPart[partID{machine, partLabelPrefix + key}]
 	return found
 }

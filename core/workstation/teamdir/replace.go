@@ -14,14 +14,14 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// ReplaceResult reports what happened to the entries signed by the keys that a new member list removed or limited.
-type ReplaceResult struct {
-	Adopted []Machine // the writer adopted these, so they stay valid
-	Dropped []Machine // these have lost their link and their pins
-	// SettingsAffected is true if one of those keys had signed the team's settings.
-	SettingsAffected bool
-	// ListDigest is the digest of the new list, in a team with a chain.
-	ListDigest teamlist.Digest
+// ListReplaceResult reports what happened to the entries signed by the keys that a new member list removed or limited.
+type ListReplaceResult struct {
+	AdoptedMachines  []Machine // the writer adopted these, so they stay valid
+	UnlinkedMachines []Machine // these have lost their link and their pins
+	// SettingsSignerRevoked is true if one of those keys had signed the team's settings.
+	SettingsSignerRevoked bool
+	// NewListDigest is the digest of the new list, in a team with a chain.
+	NewListDigest teamlist.Digest
 }
 
 // ErrRevokesOwnKey means that a new member list would remove or limit the key that is signing it.
@@ -38,85 +38,85 @@ var ErrInvalidList = errors.New("cannot change the member list")
 //
 // The list is written last. No workstation accepts the other new files until it exists, so an interrupted call is safe
 // to repeat.
-func (w Writer) ReplaceList(roster teamlist.Roster, trust bool) (ReplaceResult, error) {
+func (w Writer) ReplaceList(roster teamlist.Roster, trust bool) (ListReplaceResult, error) {
 	if !w.Accepted.View.Mode().HasChain() {
 		return w.replaceUnchainedList(roster, trust)
 	}
-	return w.writeSuccessorList(roster, trust, w.Accepted.Chain.inForce.CurrentList)
+	return w.writeSuccessorList(roster, trust, w.Accepted.Chain.listsInForce.CurrentList)
 }
 
 // PreviewMerge returns the newest member list on each branch of a fork, and the members that merging them would produce.
-func (a *Accepted) PreviewMerge(now time.Time) (sides []*teamlist.SignedList, roster teamlist.Roster) {
-	sides = a.Chain.chain.Heads()
-	head := a.Chain.inForce.CurrentList
-	if others := dropRevokedBranches(a.Chain.chain, head, sides); len(others) > 1 { // ignore branches by removed keys, which would block the merge
+func (a *AcceptedState) PreviewMerge(now time.Time) (sides []*teamlist.SignedList, roster teamlist.Roster) {
+	sides = a.Chain.listChain.Heads()
+	head := a.Chain.listsInForce.CurrentList
+	if others := dropRevokedBranches(a.Chain.listChain, head, sides); len(others) > 1 { // ignore branches by removed keys, which would block the merge
 		sides = others
 	}
-	return sides, a.Chain.chain.MergeFork(head, sides, now)
+	return sides, a.Chain.listChain.MergeFork(head, sides, now)
 }
 
-// Merge writes the member list that merges the branches of a fork.
-func (w Writer) Merge(sides []*teamlist.SignedList, roster teamlist.Roster) (ReplaceResult, error) {
+// WriteMergedList writes the member list that merges the branches of a fork.
+func (w Writer) WriteMergedList(sides []*teamlist.SignedList, roster teamlist.Roster) (ListReplaceResult, error) {
 	return w.writeSuccessorList(roster, true, sides...)
 }
 
-func (w Writer) writeSuccessorList(roster teamlist.Roster, trust bool, previous ...*teamlist.SignedList) (replaced ReplaceResult, err error) {
+func (w Writer) writeSuccessorList(roster teamlist.Roster, trust bool, previous ...*teamlist.SignedList) (replaced ListReplaceResult, err error) {
 	was := w.Accepted.Chain
 	dir := w.Accepted.View.Dir
-	if err := w.checkRoster(&roster); err != nil {
+	if err := w.checkRosterKeepsSigner(&roster); err != nil {
 		return replaced, err
 	}
 
-	last := was.inForce.CurrentList
+	last := was.listsInForce.CurrentList
 	list := teamlist.List{TeamAgeKey: last.TeamAgeKey, DirectoryCarrier: last.DirectoryCarrier, DirectoryAgeKey: last.DirectoryAgeKey, Roster: roster}
 	for _, side := range previous {
 		list.DirectoryCarrier = cmp.Or(list.DirectoryCarrier, side.DirectoryCarrier)
 	}
 
 	var keys listKeys
-	if len(previous) > 1 || revokesFullKey(was.inForce, &roster) {
+	if len(previous) > 1 || revokesFullKey(was.listsInForce, &roster) {
 		if keys, err = generateListKeys(&list); err != nil {
 			return replaced, err
 		}
 	}
 
-	head, err := teamlist.SignList(list, w.Key, previous...)
+	head, err := teamlist.SignList(list, w.SigningKey, previous...)
 	if err != nil {
 		return replaced, err
 	}
 
-	if err := errors.Join(was.chain.VerifyAndAdd([]teamlist.SignedFile{head.File})...); err != nil {
+	if err := errors.Join(was.listChain.VerifyAndAdd([]teamlist.SignedFile{head.File})...); err != nil {
 		return replaced, err
 	}
 
 	r := &dirReader{
-		dir:      dir,
-		previous: w.Accepted,
-		next:     &Accepted{Chain: &AcceptedChain{Files: map[string]teamlist.SignedFile{}, chain: was.chain}, Lost: map[string]bool{}},
+		dir:           dir,
+		previousState: w.Accepted,
+		nextState:     &AcceptedState{Chain: &AcceptedChain{SignedFilesByPath: map[string]teamlist.SignedFile{}, listChain: was.listChain}, LostFiles: map[string]bool{}},
 	}
 
 	r.readAdditions(head)
 	adoption, replaced := w.planAdoption(r, trust)
-	replaced.ListDigest = head.Digest
-	if len(adoption.Adopts) > 0 {
-		adoption.Header = Header{Kind: kindChange, Team: string(head.FirstListDigest()), List: head.VersionNumber, Number: 1}
+	replaced.NewListDigest = head.Digest
+	if len(adoption.AdoptsDigests) > 0 {
+		adoption.Header = Header{Kind: kindChange, TeamID: string(head.FirstListDigest()), ListNumber: head.VersionNumber, SequenceNumber: 1}
 		if err := w.writeChange(adoption); err != nil {
 			return replaced, err
 		}
 	}
 
-	if err := w.dirWriter().sealKeys(keys, append(r.next.View.WorkstationAgeKeys(), w.ComputerKey)); err != nil {
+	if err := w.dirWriter().writeSealedListKeys(keys, append(r.nextState.View.WorkstationAgeKeys(), w.WorkstationAgeKey)); err != nil {
 		return replaced, err
 	}
 
 	return replaced, w.dirWriter().writeList(head)
 }
 
-func (w Writer) checkRoster(roster *teamlist.Roster) error {
+func (w Writer) checkRosterKeepsSigner(roster *teamlist.Roster) error {
 	if err := roster.Check(); err != nil {
 		return fmt.Errorf("%w: %w", ErrInvalidList, err)
 	}
-	public, err := w.Key.PublicKey()
+	public, err := w.SigningKey.PublicKey()
 	if err != nil {
 		return err
 	}
@@ -141,39 +141,39 @@ func revokesFullKey(was *teamlist.Membership, next *teamlist.Roster) bool {
 
 // planAdoption returns a change that adopts the entries whose signers lose their authority under the new member list.
 // "next" is a reader that has loaded that list.
-func (w Writer) planAdoption(next *dirReader, trust bool) (c change, replaced ReplaceResult) {
-	head := next.next.Chain.inForce.CurrentList
+func (w Writer) planAdoption(next *dirReader, trust bool) (c change, replaced ListReplaceResult) {
+	head := next.nextState.Chain.listsInForce.CurrentList
 	adopted := map[string]bool{}
 	dropped := map[string]bool{}
-	for p, winner := range w.Accepted.Chain.changeByPart {
-		signerMayStillSign := winner.authorizedBy == winner.Signer && next.maySign(winner.authorizedBy) && !winner.Value.needsAdmin()
+	for p, winner := range w.Accepted.Chain.latestChangeByPart {
+		signerMayStillSign := winner.authorizedBy == winner.Signer && next.isCurrentFullKey(winner.authorizedBy) && !winner.Value.needsAdmin()
 		stays := head.IsAdmin(winner.authorizedBy) || signerMayStillSign
-		if stays || winner.signerLapsed {
+		if stays || winner.signerUnauthorized {
 			continue
 		}
 
-		c.Adopts = append(c.Adopts, winner.Digest)
+		c.AdoptsDigests = append(c.AdoptsDigests, winner.Digest)
 		switch m := w.Accepted.Machines[p.subject].Value; {
-		case p.name == partImage, p.name == partRetired: // keep images: devices may already be shipped with them, and each still needs approval to join
-		case p.name == partDistrusted, p.name == partInvitation:
+		case p.partName == partImage, p.partName == partRetired: // keep images: devices may already be shipped with them, and each still needs approval to join
+		case p.partName == partDistrusted, p.partName == partInvitation:
 		case p.subject == "":
-			replaced.SettingsAffected = true
-		case !trust && p.name == partLink && m.Link != nil && !next.maySign(winner.Signer):
+			replaced.SettingsSignerRevoked = true
+		case !trust && p.partName == partLink && m.Link != nil && !next.isCurrentFullKey(winner.Signer):
 			dropped[m.ID] = true
 		case !m.Deleted:
 			adopted[m.ID] = true
 		}
 	}
 
-	slices.Sort(c.Adopts)
-	c.Adopts = slices.Compact(c.Adopts)
+	slices.Sort(c.AdoptsDigests)
+	c.AdoptsDigests = slices.Compact(c.AdoptsDigests)
 	for _, id := range slices.Sorted(maps.Keys(adopted)) {
-		replaced.Adopted = append(replaced.Adopted, w.Accepted.Machines[id].Value)
+		replaced.AdoptedMachines = append(replaced.AdoptedMachines, w.Accepted.Machines[id].Value)
 	}
 
 	for _, id := range slices.Sorted(maps.Keys(dropped)) {
-		replaced.Dropped = append(replaced.Dropped, w.Accepted.Machines[id].Value)
-		c.Machines = append(c.Machines, machineChange{Parts: []string{partLink}, Machine: Machine{ID: id}})
+		replaced.UnlinkedMachines = append(replaced.UnlinkedMachines, w.Accepted.Machines[id].Value)
+		c.Machines = append(c.Machines, machineChange{ChangedParts: []string{partLink}, Machine: Machine{ID: id}})
 	}
 
 	return c, replaced

@@ -23,8 +23,8 @@ import (
 
 const maxSealedKey = 4 << 10 // bytes
 
-// keyTag returns the short hash that represents a public age key in file names.
-func keyTag(public string) string { return digestOf([]byte(public))[:12] }
+// ageKeyTag returns the short hash that represents a public age key in file names.
+func ageKeyTag(public string) string { return digestOf([]byte(public))[:12] }
 
 // sealedKeyFiles returns the files in keys/, grouped by the KEY-WORKSTATION prefix of their names.
 func sealedKeyFiles(dir string) map[string][]string {
@@ -38,22 +38,22 @@ func sealedKeyFiles(dir string) map[string][]string {
 	return files
 }
 
-func (r *dirReader) findComputersWithoutKey() {
-	v := &r.next.View
+func (r *dirReader) recordUnsealedWorkstations() {
+	v := &r.nextState.View
 	sealed := sealedKeyFiles(r.dir)
 	for _, computer := range v.WorkstationAgeKeys() {
-		if len(sealed[keyTag(v.Chain.Key)+"-"+keyTag(computer)]) == 0 {
-			v.Chain.Unsealed = append(v.Chain.Unsealed, computer)
+		if len(sealed[ageKeyTag(v.Chain.TeamPublicKey)+"-"+ageKeyTag(computer)]) == 0 {
+			v.Chain.UnsealedWorkstations = append(v.Chain.UnsealedWorkstations, computer)
 		}
 	}
 }
 
 // OpenTeamKeys decrypts the team's private keys that the directory holds for this workstation, and appends the new ones
-// to "known". "a" must come from Read, and the team must have a chain.
-func (a *Accepted) OpenTeamKeys(computer *depot.AgeKey, known []*depot.AgeKey) []*depot.AgeKey {
+// to "known". "a" must come from ReadAndVerify, and the team must have a chain.
+func (a *AcceptedState) OpenTeamKeys(computer *depot.AgeKey, known []*depot.AgeKey) []*depot.AgeKey {
 	sealed := sealedKeyFiles(a.View.Dir)
-	for _, list := range a.Chain.inForce.Lists() {
-		for _, name := range sealed[keyTag(list.TeamAgeKey)+"-"+keyTag(computer.PublicKey())] {
+	for _, list := range a.Chain.listsInForce.Lists() {
+		for _, name := range sealed[ageKeyTag(list.TeamAgeKey)+"-"+ageKeyTag(computer.PublicKey())] {
 			if slices.ContainsFunc(known, func(k *depot.AgeKey) bool { return k.PublicKey() == list.TeamAgeKey }) {
 				break
 			}
@@ -68,7 +68,7 @@ func (a *Accepted) OpenTeamKeys(computer *depot.AgeKey, known []*depot.AgeKey) [
 
 // openKeyFile decrypts a file in keys/ with a workstation's key. It returns nil on any failure.
 func openKeyFile(dir, name string, computer *depot.AgeKey) *depot.AgeKey {
-	f, err := readFile(dir, name, maxSealedKey)
+	f, err := readNormalizedFile(dir, name, maxSealedKey)
 	if err != nil {
 		return nil
 	}
@@ -92,58 +92,58 @@ func openSealedKey(f []byte, computer *depot.AgeKey) *depot.AgeKey {
 // and returns the number of files written. With "again", it writes them for every workstation, in case the existing
 // files are damaged.
 func (w Writer) ShareTeamKeys(again bool) (int, error) {
-	return w.dirWriter().sealForReaders(w.TeamKeys, w.Accepted.View.WorkstationAgeKeys(), again)
+	return w.dirWriter().writeSealedKeyFiles(w.TeamKeys, w.Accepted.View.WorkstationAgeKeys(), again)
 }
 
 // listKeys holds the private keys generated for a new member list. "directory" encrypts the team's files in the depot,
 // and is nil if the team uses git.
-type listKeys struct{ team, directory *depot.AgeKey }
+type listKeys struct{ teamKey, directoryKey *depot.AgeKey }
 
 // generateListKeys generates new age keys for a member list. It puts the public keys in the list, and returns the private
 // keys.
 func generateListKeys(list *teamlist.List) (keys listKeys, err error) {
-	if keys.team, err = depot.NewAgeKey(); err != nil {
+	if keys.teamKey, err = depot.NewAgeKey(); err != nil {
 		return keys, err
 	}
 
-	list.TeamAgeKey = keys.team.PublicKey()
+	list.TeamAgeKey = keys.teamKey.PublicKey()
 	list.DirectoryAgeKey = ""
 	if list.DirectoryCarrier != teamlist.CarrierDepot {
 		return keys, nil
 	}
 
-	if keys.directory, err = depot.NewAgeKey(); err != nil {
+	if keys.directoryKey, err = depot.NewAgeKey(); err != nil {
 		return keys, err
 	}
 
-	list.DirectoryAgeKey = keys.directory.PublicKey()
+	list.DirectoryAgeKey = keys.directoryKey.PublicKey()
 	return keys, nil
 }
 
-// sealKeys writes the new private keys to keys/. It encrypts the team's key for each workstation, and the directory's
+// writeSealedListKeys writes the new private keys to keys/. It encrypts the team's key for each workstation, and the directory's
 // key for the team's key.
-func (t dirWriter) sealKeys(keys listKeys, computers []string) (err error) {
-	if keys.team != nil {
-		_, err = t.sealForReaders([]*depot.AgeKey{keys.team}, computers, false)
+func (t dirWriter) writeSealedListKeys(keys listKeys, computers []string) (err error) {
+	if keys.teamKey != nil {
+		_, err = t.writeSealedKeyFiles([]*depot.AgeKey{keys.teamKey}, computers, false)
 	}
-	if keys.directory != nil && err == nil {
-		_, err = t.sealForReaders([]*depot.AgeKey{keys.directory}, []string{keys.team.PublicKey()}, false)
+	if keys.directoryKey != nil && err == nil {
+		_, err = t.writeSealedKeyFiles([]*depot.AgeKey{keys.directoryKey}, []string{keys.teamKey.PublicKey()}, false)
 	}
 	return err
 }
 
-func (t dirWriter) sealForReaders(teamKeys []*depot.AgeKey, computers []string, again bool) (written int, err error) {
+func (t dirWriter) writeSealedKeyFiles(teamKeys []*depot.AgeKey, computers []string, again bool) (written int, err error) {
 	sealed := sealedKeyFiles(t.dir)
 	for _, private := range teamKeys {
 		for _, computer := range slices.Compact(slices.Sorted(slices.Values(computers))) {
-			prefix := keyTag(private.PublicKey()) + "-" + keyTag(computer)
+			prefix := ageKeyTag(private.PublicKey()) + "-" + ageKeyTag(computer)
 			if len(sealed[prefix]) > 0 && !again {
 				continue
 			}
 
 			f, err := sealKey(private, computer)
 			if err == nil {
-				err = t.write(filepath.Join(KeysDir, uniqueName(prefix, f)), f)
+				err = t.write(filepath.Join(KeysDir, nameWithDigest(prefix, f)), f)
 			}
 			if err != nil {
 				return written, err

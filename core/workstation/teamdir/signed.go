@@ -25,9 +25,9 @@ import (
 )
 
 const (
-	maxFileBytes = 256 << 10 // bytes
-	maxFiles     = 200_000   // in one subdirectory
-	maxNumber    = 1 << 40
+	maxFileBytes    = 256 << 10 // bytes
+	maxFiles        = 200_000   // in one subdirectory
+	maxHeaderNumber = 1 << 40
 
 	signatureBegins = "-----BEGIN SSH SIGNATURE-----\n"
 	signatureEnds   = "-----END SSH SIGNATURE-----\n"
@@ -35,14 +35,14 @@ const (
 
 // document is any type that is stored as signed TOML in the directory.
 type document interface {
-	List | Settings | Machine | Addition | change
+	List | Settings | Machine | KeyAddition | change
 }
 
 // Signed is a document with a valid signature. The caller must still check that the signer is authorized.
 type Signed[T document] struct {
-	Value  T      `json:"value"`
-	Signer string `json:"signer"` // a fingerprint
-	Digest string `json:"digest"` // of the text and its signature
+	Value             T      `json:"value"`
+	SignerFingerprint string `json:"signer"` // a fingerprint
+	Digest            string `json:"digest"` // of the text and its signature
 }
 
 // signedBlock is a text and its signature.
@@ -55,8 +55,8 @@ func digestOf(b []byte) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// splitBlocks divides a file's content, as returned by readFile, into signed blocks.
-func splitBlocks(rest []byte) ([]signedBlock, error) {
+// splitSignedBlocks divides a file's content, as returned by readNormalizedFile, into signed blocks.
+func splitSignedBlocks(rest []byte) ([]signedBlock, error) {
 	var blocks []signedBlock
 	for len(rest) > 0 {
 		text, after, begins := bytes.Cut(rest, []byte(signatureBegins))
@@ -77,11 +77,11 @@ func (b signedBlock) signer() (string, error) {
 // verifyAndDecode verifies a block's signature and then decodes the text. It decodes nothing unless "accepts" approves the signer
 // (invariant 5).
 func verifyAndDecode[T document](b signedBlock, accepts func(fingerprint string) bool) (signed Signed[T], err error) {
-	if signed.Signer, err = b.signer(); err != nil {
+	if signed.SignerFingerprint, err = b.signer(); err != nil {
 		return signed, err
 	}
-	if !accepts(signed.Signer) {
-		return signed, fmt.Errorf("its signer %s is not authorized to sign it", signed.Signer)
+	if !accepts(signed.SignerFingerprint) {
+		return signed, fmt.Errorf("its signer %s is not authorized to sign it", signed.SignerFingerprint)
 	}
 	signed.Digest = b.digest()
 	return signed, decodeTOML(b.text, &signed.Value)
@@ -110,17 +110,17 @@ func checkHeader(h Header, kind, id string) error {
 	switch {
 	case h.Kind != kind:
 		return fmt.Errorf("it has the unexpected kind %q", h.Kind)
-	case h.Team != id:
+	case h.TeamID != id:
 		return errors.New("it belongs to another team")
-	case h.Number < 1 || h.Number > maxNumber:
-		return fmt.Errorf("its number %d is out of range", h.Number)
+	case h.SequenceNumber < 1 || h.SequenceNumber > maxHeaderNumber:
+		return fmt.Errorf("its number %d is out of range", h.SequenceNumber)
 	}
 	return nil
 }
 
-// readFile reads one file and normalizes its line endings. It refuses a symbolic link, because anyone who can push to
+// readNormalizedFile reads one file and normalizes its line endings. It refuses a symbolic link, because anyone who can push to
 // the repository could point one at a private file.
-func readFile(dir, name string, limit int) (teamlist.SignedFile, error) {
+func readNormalizedFile(dir, name string, limit int) (teamlist.SignedFile, error) {
 	f, err := os.OpenFile(filepath.Join(dir, name), os.O_RDONLY|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0)
 	if err != nil {
 		return nil, errors.Unwrap(err) // the caller names the file
@@ -152,18 +152,18 @@ func normalizeText(content []byte) []byte {
 	return unfenceFile(slices.Concat(bytes.TrimSpace(content), []byte{'\n'}))
 }
 
-// readBlocks reads the signed blocks of a file in the old format, from before member lists formed a chain.
-func readBlocks(dir, name string) ([]signedBlock, error) {
-	content, err := readFile(dir, name, maxFileBytes)
+// readSignedBlocks reads the signed blocks of a file in the old format, from before member lists formed a chain.
+func readSignedBlocks(dir, name string) ([]signedBlock, error) {
+	content, err := readNormalizedFile(dir, name, maxFileBytes)
 	if err != nil {
 		return nil, err
 	}
-	return splitBlocks(content)
+	return splitSignedBlocks(content)
 }
 
-// readBlock reads a file that has one block.
-func readBlock(dir, name string) (signedBlock, error) {
-	blocks, err := readBlocks(dir, name)
+// readSignedBlock reads a file that has one block.
+func readSignedBlock(dir, name string) (signedBlock, error) {
+	blocks, err := readSignedBlocks(dir, name)
 	if err != nil {
 		return signedBlock{}, err
 	}
@@ -202,27 +202,27 @@ func ParseKey(line string) (Key, error) {
 	if err != nil || len(keys) != 1 || strings.ContainsAny(line, "\r\n") {
 		return Key{}, errors.New("a key is not an SSH public key")
 	}
-	return Key{Fingerprint: keys[0].Fingerprint, Line: line, Limited: keys[0].Kind() != wire.SignerFull}, nil
+	return Key{Fingerprint: keys[0].Fingerprint, SignerLine: line, Limited: keys[0].Kind() != wire.SignerFull}, nil
 }
 
-// KeyLine formats a user's key for the member list. It replaces the key's comment, which often names a workstation,
+// FormatKeyLine formats a user's key for the member list. It replaces the key's comment, which often names a workstation,
 // with the user's name.
-func KeyLine(key wire.Signer, person string) string {
+func FormatKeyLine(key wire.Signer, person string) string {
 	key.Comment = person
 	return strings.TrimSpace(string(signerfile.Format([]wire.Signer{key})))
 }
 
 // FlatListForMachines returns the member list in the flat form that machines receive when the team has no chain.
 func FlatListForMachines(v *View) signerfile.TeamList {
-	list := signerfile.TeamList{TeamID: v.List.Team, Version: v.List.Number, ReaddedFingerprints: v.List.ReturnedKeys}
-	list.SyncAuthorizedKeys = v.Settings != nil && v.Settings.AuthorizedKeys
-	for _, f := range v.List.FormerKeys {
+	list := signerfile.TeamList{TeamID: v.MemberList.TeamID, Version: v.MemberList.SequenceNumber, ReaddedFingerprints: v.MemberList.ReturnedKeys}
+	list.SyncAuthorizedKeys = v.Settings != nil && v.Settings.SyncAuthorizedKeys
+	for _, f := range v.MemberList.FormerKeys {
 		list.RemovedFingerprints = append(list.RemovedFingerprints, f.Fingerprint)
 	}
 
 	for _, person := range v.People {
 		for _, key := range person.Keys {
-			parsed, _, _ := signerfile.Parse([]byte(key.Line)) // ParseKey has accepted it
+			parsed, _, _ := signerfile.Parse([]byte(key.SignerLine)) // ParseKey has accepted it
 			parsed[0].Comment = person.Name
 			list.Signers = append(list.Signers, parsed[0])
 		}

@@ -8,19 +8,19 @@ import (
 // Header starts every signed document. It names the team and the kind of document, so that a signature cannot be reused
 // for another team or purpose.
 type Header struct {
-	Kind string `toml:"kind,omitempty" json:"kind"`
-	Team string `toml:"team,omitempty" json:"team"`
-	// List is the number of the member list that was current when the document was signed. It is 0 in a member list
+	Kind   string `toml:"kind,omitempty" json:"kind"`
+	TeamID string `toml:"team,omitempty" json:"team"`
+	// ListNumber is the number of the member list that was current when the document was signed. It is 0 in a member list
 	// itself.
-	List int64 `toml:"list,omitzero" json:"list,omitempty"`
-	// Number orders successive versions of the same thing. For settings and machines it restarts at 1 with each member
+	ListNumber int64 `toml:"list,omitzero" json:"list,omitempty"`
+	// SequenceNumber orders successive versions of the same thing. For settings and machines it restarts at 1 with each member
 	// list, so that a member cannot block later changes by signing the maximum number before leaving.
-	Number int64 `toml:"number,omitzero" json:"number"`
+	SequenceNumber int64 `toml:"number,omitzero" json:"number"`
 }
 
 // Before reports whether h is an older version than "other".
 func (h Header) Before(other Header) bool {
-	return h.List < other.List || (h.List == other.List && h.Number < other.Number)
+	return h.ListNumber < other.ListNumber || (h.ListNumber == other.ListNumber && h.SequenceNumber < other.SequenceNumber)
 }
 
 // Values of Header.Kind.
@@ -35,7 +35,7 @@ const (
 // List is a member list. It must be signed by someone who is an administrator in the previous list.
 type List struct {
 	Header
-	Previous string `toml:"previous,omitempty" json:"previous,omitempty"` // the SHA-256 of the previous list's text
+	PreviousDigest string `toml:"previous,omitempty" json:"previous,omitempty"` // the SHA-256 of the previous list's text
 	teamlist.Roster
 }
 
@@ -48,12 +48,12 @@ func (l List) Clone() List {
 // Settings names the team's plane and depot.
 type Settings struct {
 	Header
-	Plane string `toml:"plane,omitempty" json:"plane"`
-	Pin   string `toml:"pin,omitempty" json:"pin"` // as for --ca-pin
-	// AuthorizedKeys makes every machine, including those added later, keep the members' SSH keys in its
+	PlaneURL   string `toml:"plane,omitempty" json:"plane"`
+	PlaneCAPin string `toml:"pin,omitempty" json:"pin"` // as for --ca-pin
+	// SyncAuthorizedKeys makes every machine, including those added later, keep the members' SSH keys in its
 	// authorized_keys file.
-	AuthorizedKeys bool   `toml:"authorized_keys,omitempty" json:"authorized_keys,omitempty"`
-	Depot          *Depot `toml:"depot,omitempty" json:"depot,omitempty"`
+	SyncAuthorizedKeys bool   `toml:"authorized_keys,omitempty" json:"authorized_keys,omitempty"`
+	Depot              *Depot `toml:"depot,omitempty" json:"depot,omitempty"`
 }
 
 // Depot has the fields of a depot.Location.
@@ -68,8 +68,8 @@ type Depot struct {
 // Location converts d to a depot.Location.
 func (d Depot) Location() depot.Location { return depot.Location(d) }
 
-// Addition is an extra SSH key, or a workstation's public age key, that a member adds for themselves and signs.
-type Addition struct {
+// KeyAddition is an extra SSH key, or a workstation's public age key, that a member adds for themselves and signs.
+type KeyAddition struct {
 	Header
 	Person string `toml:"person" json:"person"`
 	Key    string `toml:"key" json:"key"`
@@ -77,19 +77,19 @@ type Addition struct {
 
 // Person is a member of the team, including the keys and workstations that they added for themselves.
 type Person struct {
-	Name    string   `json:"name"`
-	Admin   bool     `json:"admin"`
-	Keys    []Key    `json:"keys"`
-	Readers []string `json:"readers,omitempty"` // the public age keys of the user's workstations
+	Name          string   `json:"name"`
+	Admin         bool     `json:"admin"`
+	Keys          []Key    `json:"keys"`
+	ReaderAgeKeys []string `json:"readers,omitempty"` // the public age keys of the user's workstations
 }
 
 // Key is an SSH key of a Person.
 type Key struct {
 	Fingerprint string `json:"fingerprint"`
-	Line        string `json:"line"` // as in a file of signers
-	// Limited is true if Line restricts what the key may do. A limited key cannot sign anything in the directory.
+	SignerLine  string `json:"line"` // as in a file of signers
+	// Limited is true if SignerLine restricts what the key may do. A limited key cannot sign anything in the directory.
 	Limited bool `json:"limited,omitempty"`
-	// AddedWith is set if the member added this key with fleet team add-key. It is the fingerprint of the key that
+	// AddedWithFingerprint is set if the member added this key with fleet team add-key. It is the fingerprint of the key that
 	// signed the addition.
-	AddedWith string `json:"added_with,omitempty"`
+	AddedWithFingerprint string `json:"added_with,omitempty"`
 }

@@ -37,7 +37,9 @@ func newPerson(t testing.TB, name string) person {
 }
 
 func (p person) fingerprint() string { return ssh.FingerprintSHA256(p.PublicKey()) }
-func (p person) line() string        { return KeyLine(signerfile.FullAccessSigner(p.PublicKey()), p.name) }
+func (p person) line() string {
+	return FormatKeyLine(signerfile.FullAccessSigner(p.PublicKey()), p.name)
+}
 func (p person) member() teamlist.Member {
 	return teamlist.Member{Name: p.name, Keys: []string{p.line()}}
 }
@@ -54,19 +56,19 @@ type fixture struct {
 	t                  testing.TB
 	dir                string
 	dana, mo, stranger person
-	accepted           *Accepted
+	accepted           *AcceptedState
 }
 
 func newFixture(t testing.TB) *fixture {
 	f := &fixture{t: t, dir: t.TempDir(), dana: newPerson(t, "dana"), mo: newPerson(t, "mo"), stranger: newPerson(t, "stranger")}
 	admin := f.dana.member()
 	admin.Admin = true
-	first := List{Header: Header{Kind: KindList, Team: rand.Text(), Number: 1}, Roster: teamlist.Roster{Members: []teamlist.Member{admin}}}
-	must(t, signAndWrite(Writer{Accepted: &Accepted{View: View{Dir: f.dir}}, Key: memoryKey{f.dana}}, listFile(1), first))
-	f.accepted = InitialState(f.dana.fingerprint())
+	first := List{Header: Header{Kind: KindList, TeamID: rand.Text(), SequenceNumber: 1}, Roster: teamlist.Roster{Members: []teamlist.Member{admin}}}
+	must(t, signAndWrite(Writer{Accepted: &AcceptedState{View: View{Dir: f.dir}}, SigningKey: memoryKey{f.dana}}, listFileName(1), first))
+	f.accepted = InitialAcceptedState(f.dana.fingerprint())
 	f.read()
 	f.changeList(f.dana, true, func(l *List) { l.Members = append(l.Members, f.mo.member()) })
-	must(t, f.as(f.dana).writeSettings(Settings{Plane: "https://plane.example", Pin: "system"}))
+	must(t, f.as(f.dana).writeSettings(Settings{PlaneURL: "https://plane.example", PlaneCAPin: "system"}))
 	must(t, f.as(f.dana).writeMachine(machine(db, "db.example")))
 	must(t, f.as(f.mo).writeMachine(machine(web, "web.example")))
 	f.wantProblem("")
@@ -74,21 +76,21 @@ func newFixture(t testing.TB) *fixture {
 }
 
 func machine(id, host string) Machine {
-	return Machine{ID: id, Name: "box", Link: &Link{Host: host, Account: "ops", DataDir: "/d", RuntimeDir: "/r", Scope: "user", Manager: "systemd"}}
+	return Machine{ID: id, Name: "box", Link: &Link{Host: host, Account: "ops", DataDir: "/d", RuntimeDir: "/r", ServiceScope: "user", ServiceManager: "systemd"}}
 }
 
-func (f *fixture) as(p person) Writer { return Writer{Accepted: f.accepted, Key: memoryKey{p}} }
+func (f *fixture) as(p person) Writer { return Writer{Accepted: f.accepted, SigningKey: memoryKey{p}} }
 
 func (f *fixture) read() {
 	f.t.Helper()
-	next, err := Read(f.dir, f.accepted)
+	next, err := ReadAndVerify(f.dir, f.accepted)
 	must(f.t, err)
 	f.accepted = next
 }
 
 func (f *fixture) changeList(by person, adopt bool, edit func(*List)) {
 	f.t.Helper()
-	list := f.accepted.View.List.Clone()
+	list := f.accepted.View.MemberList.Clone()
 	edit(&list)
 	_, err := f.as(by).ReplaceList(list.Roster, adopt)
 	must(f.t, err)
@@ -136,20 +138,22 @@ func TestSomebodyWhoCanPushChangesNothing(t *testing.T) { // R46
 		push    func(f *fixture)
 		problem string
 	}{
-		"edits an entry": {func(f *fixture) { f.replace(machineFile(web), "web.example", "evil.example") }, "modified after it was signed"},
-		"edits the list": {func(f *fixture) { f.replace(listFile(2), `"mo"`, `"ma"`) }, "modified after it was signed"},
+		"edits an entry": {func(f *fixture) { f.replace(machineFileName(web), "web.example", "evil.example") }, "modified after it was signed"},
+		"edits the list": {func(f *fixture) { f.replace(listFileName(2), `"mo"`, `"ma"`) }, "modified after it was signed"},
 		"signs an entry": {func(f *fixture) { must(f.t, f.as(f.stranger).writeMachine(machine(web, "evil.example"))) }, "is not authorized to sign"},
-		"signs settings": {func(f *fixture) { must(f.t, f.as(f.stranger).writeSettings(Settings{Plane: "https://evil.example"})) }, "is not authorized to sign"},
-		"adds a key":     {func(f *fixture) { must(f.t, f.as(f.stranger).AddKey("mo", KindKey, f.stranger.line())) }, "is not allowed to add keys"},
-		"copies a file":  {func(f *fixture) { os.WriteFile(f.path(machineFile(web)), f.content(machineFile(db)), 0o644) }, "it is the entry of"},
-		"changes a kind": {func(f *fixture) { os.WriteFile(f.path(machineFile(web)), f.content(listFile(2)), 0o644) }, "has the unexpected kind"},
+		"signs settings": {func(f *fixture) {
+			must(f.t, f.as(f.stranger).writeSettings(Settings{PlaneURL: "https://evil.example"}))
+		}, "is not authorized to sign"},
+		"adds a key":     {func(f *fixture) { must(f.t, f.as(f.stranger).WriteKeyAddition("mo", KindKey, f.stranger.line())) }, "is not allowed to add keys"},
+		"copies a file":  {func(f *fixture) { os.WriteFile(f.path(machineFileName(web)), f.content(machineFileName(db)), 0o644) }, "it is the entry of"},
+		"changes a kind": {func(f *fixture) { os.WriteFile(f.path(machineFileName(web)), f.content(listFileName(2)), 0o644) }, "has the unexpected kind"},
 		"removes files":  {func(f *fixture) { os.RemoveAll(f.dir) }, "it is missing"},
 		"leaves a conflict": {func(f *fixture) {
-			f.replace(machineFile(web), "kind =", "<<<<<<< HEAD\nkind =")
+			f.replace(machineFileName(web), "kind =", "<<<<<<< HEAD\nkind =")
 		}, "merge conflict"},
 		"links a file": {func(f *fixture) {
-			os.Remove(f.path(machineFile(web)))
-			os.Symlink("/dev/zero", f.path(machineFile(web)))
+			os.Remove(f.path(machineFileName(web)))
+			os.Symlink("/dev/zero", f.path(machineFileName(web)))
 		}, "symbolic links"},
 		"puts in another team": {func(f *fixture) {
 			other := newFixture(f.t) // it even has the same people
@@ -159,7 +163,7 @@ func TestSomebodyWhoCanPushChangesNothing(t *testing.T) { // R46
 		"signs a list as a member": {func(f *fixture) {
 			f.changeList(f.mo, true, func(l *List) { l.Members[1].Admin = true })
 		}, "is not authorized to sign"},
-		"adds a key to a colleague": {func(f *fixture) { must(f.t, f.as(f.mo).AddKey("dana", KindKey, f.stranger.line())) }, "is not allowed to add keys"},
+		"adds a key to a colleague": {func(f *fixture) { must(f.t, f.as(f.mo).WriteKeyAddition("dana", KindKey, f.stranger.line())) }, "is not allowed to add keys"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := newFixture(t)
@@ -184,7 +188,7 @@ func TestRevertBringsNothingBack(t *testing.T) { // R46
 	revert()
 	f.wantProblem("ends with member list 2, but this workstation has already accepted list 3")
 	v := f.accepted.View
-	if holder, _ := v.KeyHolder(f.mo.fingerprint()); holder != nil || !v.Behind || !f.accepted.Machines[db].Value.Deleted {
+	if holder, _ := v.KeyHolder(f.mo.fingerprint()); holder != nil || !v.CheckoutBehind || !f.accepted.Machines[db].Value.Deleted {
 		t.Errorf("the revert has brought something back: %+v", f.accepted)
 	}
 }
@@ -192,7 +196,7 @@ func TestRevertBringsNothingBack(t *testing.T) { // R46
 func TestEntriesOfPersonWhoLeaves(t *testing.T) { // R46
 	for _, adopt := range []bool{true, false} {
 		f := newFixture(t)
-		f.accepted.Latest[machineFile(web)] = Header{List: 2, Number: maxNumber - 1} // she uses up the numbers
+		f.accepted.LatestHeaderByFile[machineFileName(web)] = Header{ListNumber: 2, SequenceNumber: maxHeaderNumber - 1} // she uses up the numbers
 		must(t, f.as(f.mo).writeMachine(machine(web, "web.example")))
 		f.read()
 		colleague := f.accepted
@@ -200,7 +204,7 @@ func TestEntriesOfPersonWhoLeaves(t *testing.T) { // R46
 
 		f.accepted = colleague
 		f.wantProblem("")
-		if got := f.accepted.Machines[web]; got.Signer != f.dana.fingerprint() || (got.Value.Link != nil) != adopt {
+		if got := f.accepted.Machines[web]; got.SignerFingerprint != f.dana.fingerprint() || (got.Value.Link != nil) != adopt {
 			t.Errorf("adopt %v: the entry is %+v", adopt, got)
 		}
 
@@ -212,15 +216,15 @@ func TestEntriesOfPersonWhoLeaves(t *testing.T) { // R46
 func TestWithheldListShowsInLaterEntries(t *testing.T) {
 	f := newFixture(t)
 	f.changeList(f.dana, true, f.removeMo)
-	must(t, os.Remove(f.path(listFile(3))))
-	f.accepted = InitialState(f.dana.fingerprint())
+	must(t, os.Remove(f.path(listFileName(3))))
+	f.accepted = InitialAcceptedState(f.dana.fingerprint())
 	f.wantProblem("signed under member list 3, which is missing")
 }
 
 func TestNewComputerNeedsAdministratorsFingerprint(t *testing.T) { // R46
 	f := newFixture(t)
 	for _, admin := range []string{"", f.mo.fingerprint(), f.stranger.fingerprint()} {
-		if _, err := Read(f.dir, InitialState(admin)); !errors.Is(err, ErrNotConfirmed) {
+		if _, err := ReadAndVerify(f.dir, InitialAcceptedState(admin)); !errors.Is(err, ErrNotConfirmed) {
 			t.Errorf("with %q: %v", admin, err)
 		}
 	}
@@ -242,7 +246,7 @@ func TestFormerAdministratorCannotForkList(t *testing.T) { // R46
 	if f.accepted.View.ListDigest != honest.View.ListDigest {
 		t.Error("the computer has accepted the fork")
 	}
-	if _, err := Read(f.dir, InitialState(honest.View.ListSigner)); !errors.Is(err, ErrNotConfirmed) {
+	if _, err := ReadAndVerify(f.dir, InitialAcceptedState(honest.View.ListSigner)); !errors.Is(err, ErrNotConfirmed) {
 		t.Errorf("a new computer with the present administrator's fingerprint: %v", err)
 	}
 }
@@ -254,11 +258,11 @@ func TestAddedKeyAndComputerEndWithTheirSigner(t *testing.T) {
 	//lint:ignore SA1019 released programs accept only X25519 keys
 	identity, err := age.GenerateX25519Identity()
 	must(t, err)
-	must(t, f.as(f.mo).AddKey("mo", KindKey, laptop.line()))
+	must(t, f.as(f.mo).WriteKeyAddition("mo", KindKey, laptop.line()))
 	f.read()
-	must(t, f.as(laptop).AddKey("mo", KindComputer, identity.Recipient().String()))
+	must(t, f.as(laptop).WriteKeyAddition("mo", KindComputer, identity.Recipient().String()))
 	f.read()
-	must(t, os.Remove(f.path(personFile("mo")))) // withholding must not end them
+	must(t, os.Remove(f.path(personFileName("mo")))) // withholding must not end them
 	f.wantProblem("")
 	if v := f.accepted.View; len(FlatListForMachines(&v).Signers) != 3 || !slices.Equal(v.WorkstationAgeKeys(), []string{identity.Recipient().String()}) {
 		t.Fatalf("want three keys and one reader: %+v", v.People)
@@ -274,10 +278,10 @@ func TestAddedKeyAndComputerEndWithTheirSigner(t *testing.T) {
 
 func TestCheckoutWithOtherLineEndsIsValid(t *testing.T) {
 	f := newFixture(t)
-	for _, name := range []string{listFile(1), listFile(2), SettingsFile, machineFile(web)} {
+	for _, name := range []string{listFileName(1), listFileName(2), SettingsFile, machineFileName(web)} {
 		f.replace(name, "\n", "\r\n")
 	}
-	f.accepted = InitialState(f.dana.fingerprint())
+	f.accepted = InitialAcceptedState(f.dana.fingerprint())
 	f.wantProblem("")
 	if len(f.accepted.Machines) != 2 {
 		t.Errorf("want two machines, got %+v", f.accepted.Machines)
@@ -309,7 +313,7 @@ func TestLinkKeepsWellFormedTransport(t *testing.T) {
 	m.Link.TransportOptions = map[string]string{"proxy": "gate:1080"}
 	must(t, f.as(f.dana).writeMachine(m))
 	f.wantProblem("")
-	if got := f.accepted.Machines[web].Value.Link; got.LocalProgram() != m.Link.LocalProgram() || got.DataDir != "/d" {
+	if got := f.accepted.Machines[web].Value.Link; got.DescribeLocalProgram() != m.Link.DescribeLocalProgram() || got.DataDir != "/d" {
 		t.Errorf("got %+v", got)
 	}
 
@@ -322,8 +326,8 @@ func TestLinkKeepsWellFormedTransport(t *testing.T) {
 // FuzzRead signs the input, so that it reaches the decoder, and also uses it as it is.
 func FuzzRead(f *testing.F) {
 	start := newFixture(f)
-	files := []string{listFile(3), SettingsFile, machineFile(web), personFile("mo")}
-	for _, name := range []string{listFile(2), SettingsFile, machineFile(web)} {
+	files := []string{listFileName(3), SettingsFile, machineFileName(web), personFileName("mo")}
+	for _, name := range []string{listFileName(2), SettingsFile, machineFileName(web)} {
 		text, _, _ := bytes.Cut(start.content(name), []byte(signatureBegins))
 		f.Add(text)
 		f.Add(start.content(name))
@@ -339,7 +343,7 @@ func FuzzRead(f *testing.F) {
 			for _, name := range files {
 				must(t, os.WriteFile(filepath.Join(dir, name), content, 0o644))
 			}
-			got, err := Read(dir, start.accepted)
+			got, err := ReadAndVerify(dir, start.accepted)
 			must(t, err)
 			for id, m := range got.Machines {
 				must(t, checkMachine(&m.Value, id))
@@ -369,7 +373,7 @@ func TestRestoreGivesNewComputerLostEntries(t *testing.T) {
 		t.Fatalf("restored %d files: %v", n, err)
 	}
 
-	f.accepted = InitialState(f.dana.fingerprint())
+	f.accepted = InitialAcceptedState(f.dana.fingerprint())
 	f.wantProblem("")
 	if f.accepted.Settings == nil || f.accepted.Machines[web].Value.Link.Host != "web.example" {
 		t.Errorf("got %+v", f.accepted)

@@ -10,10 +10,10 @@ import (
 	"fleet.example/fleet/core/protocol/teamlist"
 )
 
-func listFile(number int64) string { return filepath.Join(ListsDir, fmt.Sprintf("%04d", number)) }
+func listFileName(number int64) string { return filepath.Join(ListsDir, fmt.Sprintf("%04d", number)) }
 
-// signedList is a member list with its signer and digest. The next list refers to it by that digest.
-type signedList struct {
+// unchainedList is a member list with its signer and digest. The next list refers to it by that digest.
+type unchainedList struct {
 	List
 	signer string
 	digest string
@@ -33,14 +33,14 @@ func adminNameOf(list *List, fingerprint string) string {
 	return ""
 }
 
-// readList reads the list that follows "previous", or the first list if "previous" is nil.
-func readList(dir string, previous *signedList) (*signedList, error) {
+// readNextUnchainedList reads the list that follows "previous", or the first list if "previous" is nil.
+func readNextUnchainedList(dir string, previous *unchainedList) (*unchainedList, error) {
 	number := int64(1)
 	if previous != nil {
-		number = previous.Number + 1
+		number = previous.SequenceNumber + 1
 	}
 
-	b, err := readBlock(dir, listFile(number))
+	b, err := readSignedBlock(dir, listFileName(number))
 	if err != nil {
 		return nil, err
 	}
@@ -50,13 +50,13 @@ func readList(dir string, previous *signedList) (*signedList, error) {
 		return nil, err
 	}
 
-	list := &signedList{List: signed.Value, signer: signed.Signer, digest: digestOf(b.text)}
+	list := &unchainedList{List: signed.Value, signer: signed.SignerFingerprint, digest: digestOf(b.text)}
 	switch {
-	case list.Number != number:
-		return nil, fmt.Errorf("it has the unexpected number %d", list.Number)
+	case list.SequenceNumber != number:
+		return nil, fmt.Errorf("it has the unexpected number %d", list.SequenceNumber)
 	case previous == nil && adminNameOf(&list.List, list.signer) == "":
 		return nil, errors.New("its signer is not one of its administrators")
-	case previous != nil && (list.Previous != previous.digest || list.Team != previous.Team):
+	case previous != nil && (list.PreviousDigest != previous.digest || list.TeamID != previous.TeamID):
 		return nil, errors.New("it does not follow the previous member list")
 	}
 
@@ -64,10 +64,10 @@ func readList(dir string, previous *signedList) (*signedList, error) {
 }
 
 func checkList(list *List) error {
-	if err := checkHeader(list.Header, KindList, list.Team); err != nil {
+	if err := checkHeader(list.Header, KindList, list.TeamID); err != nil {
 		return err
 	}
-	if !teamlist.IsTeamID(list.Team) {
+	if !teamlist.IsTeamID(list.TeamID) {
 		return errors.New("its team ID is malformed")
 	}
 	return list.Check()
@@ -77,19 +77,19 @@ func checkList(list *List) error {
 // connects to what this workstation trusts (invariant 1).
 //
 // If the workstation has accepted a list before, that list must be in the sequence. Otherwise the view keeps the
-// accepted list, and is marked as Behind.
+// accepted list, and is marked as CheckoutBehind.
 //
 // If the workstation is new to the team, the administrator whose fingerprint the user gave must have signed one of the
 // lists. Otherwise verifyUnchainedLists returns ErrNotConfirmed.
 func (r *dirReader) verifyUnchainedLists() error {
-	v := &r.next.View
-	accepted := v.List.Number // 0 for a workstation that has accepted nothing
+	v := &r.nextState.View
+	accepted := v.MemberList.SequenceNumber // 0 for a workstation that has accepted nothing
 	confirmed := false
-	var last *signedList
+	var last *unchainedList
 
 	var broken error
 	for {
-		list, err := readList(r.dir, last)
+		list, err := readNextUnchainedList(r.dir, last)
 		if err != nil {
 			broken = err
 			break
@@ -98,32 +98,32 @@ func (r *dirReader) verifyUnchainedLists() error {
 		if accepted > 0 {
 			confirmed = confirmed || list.digest == v.ListDigest
 		} else {
-			confirmed = confirmed || list.signer == v.Anchor
+			confirmed = confirmed || list.signer == v.TrustAnchor
 		}
 	}
 
 	reached := int64(0)
 	if last != nil {
-		reached = last.Number
+		reached = last.SequenceNumber
 	}
 	if !errors.Is(broken, fs.ErrNotExist) {
-		r.reportProblem(listFile(reached+1), broken)
+		r.recordProblem(listFileName(reached+1), broken)
 	}
 
-	v.Behind = !confirmed
+	v.CheckoutBehind = !confirmed
 	switch {
 	case confirmed:
-		v.List = last.List
+		v.MemberList = last.List
 		v.ListDigest = last.digest
 		v.ListSigner = last.signer
 	case accepted == 0:
 		return ErrNotConfirmed
 	case reached == 0 && errors.Is(broken, fs.ErrNotExist):
-		r.reportProblem(ListsDir, errors.New("it is missing; if you moved the directory, run fleet team use with its new path"))
+		r.recordProblem(ListsDir, errors.New("it is missing; if you moved the directory, run fleet team use with its new path"))
 	case reached < accepted:
-		r.reportProblem(ListsDir, fmt.Errorf("it ends with member list %d, but this workstation has already accepted list %d", reached, accepted))
+		r.recordProblem(ListsDir, fmt.Errorf("it ends with member list %d, but this workstation has already accepted list %d", reached, accepted))
 	default:
-		r.reportProblem(listFile(accepted), errors.New("this workstation has already accepted a different member list with this number"))
+		r.recordProblem(listFileName(accepted), errors.New("this workstation has already accepted a different member list with this number"))
 	}
 
 	return nil

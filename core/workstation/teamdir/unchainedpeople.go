@@ -16,12 +16,12 @@ import (
 // recently added ones are used.
 const maxComputers = 16
 
-func personFile(name string) string { return filepath.Join(PeopleDir, name) }
+func personFileName(name string) string { return filepath.Join(PeopleDir, name) }
 
 // readPeople fills in View.People with the members and the keys and workstations that they validly added.
 func (r *dirReader) readPeople() {
-	v := &r.next.View
-	for _, m := range v.List.Members {
+	v := &r.nextState.View
+	for _, m := range v.MemberList.Members {
 		person := Person{Name: m.Name, Admin: m.Admin}
 		for _, line := range m.Keys {
 			key, _ := ParseKey(line) // checkList has parsed it
@@ -36,48 +36,48 @@ func (r *dirReader) readPeople() {
 }
 
 // additionsOf returns the additions in a user's file and those accepted before, in the order of their numbers.
-func (r *dirReader) additionsOf(name string) []Signed[Addition] {
-	var all []Signed[Addition]
-	for _, a := range r.previous.Additions {
+func (r *dirReader) additionsOf(name string) []Signed[KeyAddition] {
+	var all []Signed[KeyAddition]
+	for _, a := range r.previousState.KeyAdditions {
 		if a.Value.Person == name {
 			all = append(all, a)
 		}
 	}
 
-	blocks, err := readBlocks(r.dir, personFile(name))
+	blocks, err := readSignedBlocks(r.dir, personFileName(name))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		r.reportProblem(personFile(name), err)
+		r.recordProblem(personFileName(name), err)
 	}
 
 	for _, b := range blocks {
 		digest := b.digest()
-		if slices.ContainsFunc(all, func(a Signed[Addition]) bool { return a.Digest == digest }) {
+		if slices.ContainsFunc(all, func(a Signed[KeyAddition]) bool { return a.Digest == digest }) {
 			continue
 		}
 
 		signer, err := b.signer()
 		if err == nil && !r.isOrWasMemberKey(signer) && !slices.ContainsFunc(all, addsKey(signer)) {
-			r.reportProblem(personFile(name), fmt.Errorf("the signer %s is not allowed to add keys", signer))
+			r.recordProblem(personFileName(name), fmt.Errorf("the signer %s is not allowed to add keys", signer))
 			continue
 		}
 
-		found, err := verifyAndDecode[Addition](b, func(string) bool { return true }) // applyAdditions checks the signer
+		found, err := verifyAndDecode[KeyAddition](b, func(string) bool { return true }) // applyAdditions checks the signer
 		if err == nil {
-			err = checkAddition(&found.Value, r.next.View.List.Team, name)
+			err = checkAddition(&found.Value, r.nextState.View.MemberList.TeamID, name)
 		}
 		if err != nil {
-			r.reportProblem(personFile(name), err)
+			r.recordProblem(personFileName(name), err)
 			continue
 		}
 
 		all = append(all, found)
 	}
 
-	slices.SortStableFunc(all, func(a, b Signed[Addition]) int { return cmp.Compare(a.Value.Number, b.Value.Number) })
+	slices.SortStableFunc(all, func(a, b Signed[KeyAddition]) int { return cmp.Compare(a.Value.SequenceNumber, b.Value.SequenceNumber) })
 	return all
 }
 
-func checkAddition(a *Addition, id, person string) error {
+func checkAddition(a *KeyAddition, id, person string) error {
 	if a.Person != person {
 		return fmt.Errorf("it contains a key of %q", a.Person)
 	}
@@ -97,46 +97,46 @@ func checkAddition(a *Addition, id, person string) error {
 
 // applyAdditions adds keys and workstations to a user, provided that one of the user's own full keys signed them. An
 // added key can sign further additions, but those come later in the order, so one pass is enough.
-func (r *dirReader) applyAdditions(person *Person, additions []Signed[Addition]) {
-	v := &r.next.View
+func (r *dirReader) applyAdditions(person *Person, additions []Signed[KeyAddition]) {
+	v := &r.nextState.View
 	for _, a := range additions {
-		holder, signer := v.KeyHolder(a.Signer)
+		holder, signer := v.KeyHolder(a.SignerFingerprint)
 		if holder != person || signer.Limited {
-			if !v.List.IsFormerKey(a.Signer) && holder != person {
-				r.reportProblem(personFile(person.Name), fmt.Errorf("the signer %s is not allowed to add keys", a.Signer))
+			if !v.MemberList.IsFormerKey(a.SignerFingerprint) && holder != person {
+				r.recordProblem(personFileName(person.Name), fmt.Errorf("the signer %s is not allowed to add keys", a.SignerFingerprint))
 			}
 			continue
 		}
 
-		r.next.Additions = append(r.next.Additions, a)
+		r.nextState.KeyAdditions = append(r.nextState.KeyAdditions, a)
 		if a.Value.Kind == KindComputer {
-			person.Readers = append(person.Readers, a.Value.Key)
+			person.ReaderAgeKeys = append(person.ReaderAgeKeys, a.Value.Key)
 			continue
 		}
 
 		key, _ := ParseKey(a.Value.Key) // checkAddition has parsed it
-		key.AddedWith = a.Signer
-		if other, _ := v.KeyHolder(key.Fingerprint); other == nil && !v.List.IsFormerKey(key.Fingerprint) {
+		key.AddedWithFingerprint = a.SignerFingerprint
+		if other, _ := v.KeyHolder(key.Fingerprint); other == nil && !v.MemberList.IsFormerKey(key.Fingerprint) {
 			person.Keys = append(person.Keys, key)
 		}
 	}
 
-	person.Readers = person.Readers[max(0, len(person.Readers)-maxComputers):]
+	person.ReaderAgeKeys = person.ReaderAgeKeys[max(0, len(person.ReaderAgeKeys)-maxComputers):]
 }
 
-// HasComputer reports whether the user's file in the directory still lists a workstation's public key. Person.Readers
+// ListsWorkstation reports whether the user's file in the directory still lists a workstation's public key. Person.ReaderAgeKeys
 // alone cannot tell, because it also keeps accepted workstations that have since vanished from the file.
-func (v *View) HasComputer(person, reader string) bool {
+func (v *View) ListsWorkstation(person, reader string) bool {
 	if v.Mode().HasChain() {
-		return true // with a chain, Readers lists only workstations that are in the directory
+		return true // with a chain, ReaderAgeKeys lists only workstations that are in the directory
 	}
-	blocks, _ := readBlocks(v.Dir, personFile(person)) // treat an invalid file as empty
+	blocks, _ := readSignedBlocks(v.Dir, personFileName(person)) // treat an invalid file as empty
 	return slices.ContainsFunc(blocks, func(b signedBlock) bool { return bytes.Contains(b.text, []byte(reader)) })
 }
 
 // addsKey returns a function that reports whether an addition has the key with this fingerprint.
-func addsKey(fingerprint string) func(Signed[Addition]) bool {
-	return func(a Signed[Addition]) bool {
+func addsKey(fingerprint string) func(Signed[KeyAddition]) bool {
+	return func(a Signed[KeyAddition]) bool {
 		key, err := ParseKey(a.Value.Key)
 		return err == nil && key.Fingerprint == fingerprint
 	}

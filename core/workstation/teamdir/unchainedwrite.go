@@ -12,10 +12,10 @@ import (
 
 // nextUnchainedHeader returns the header for the next version of the entry in a file.
 func (w Writer) nextUnchainedHeader(kind, file string) Header {
-	list := &w.Accepted.View.List
-	header := Header{Kind: kind, Team: list.Team, List: list.Number, Number: 1}
-	if latest := w.Accepted.Latest[file]; latest.List == list.Number {
-		header.Number += latest.Number
+	list := &w.Accepted.View.MemberList
+	header := Header{Kind: kind, TeamID: list.TeamID, ListNumber: list.SequenceNumber, SequenceNumber: 1}
+	if latest := w.Accepted.LatestHeaderByFile[file]; latest.ListNumber == list.SequenceNumber {
+		header.SequenceNumber += latest.SequenceNumber
 	}
 	return header
 }
@@ -29,18 +29,18 @@ func (w Writer) writeSettings(s Settings) error {
 }
 
 func (w Writer) writeMachine(m Machine) error {
-	m.Header = w.nextUnchainedHeader(KindMachine, machineFile(m.ID))
+	m.Header = w.nextUnchainedHeader(KindMachine, machineFileName(m.ID))
 	if err := checkMachine(&m, m.ID); err != nil {
 		return err
 	}
-	return signAndWrite(w, machineFile(m.ID), m)
+	return signAndWrite(w, machineFileName(m.ID), m)
 }
 
-// restoreUnchained re-signs and writes the accepted entries that are missing from the directory, and returns their
+// restoreUnchainedEntries re-signs and writes the accepted entries that are missing from the directory, and returns their
 // number.
-func (w Writer) restoreUnchained() (restored int, err error) {
+func (w Writer) restoreUnchainedEntries() (restored int, err error) {
 	a := w.Accepted
-	if a.Lost[SettingsFile] {
+	if a.LostFiles[SettingsFile] {
 		if err := w.writeSettings(a.Settings.Value); err != nil {
 			return 0, err
 		}
@@ -48,7 +48,7 @@ func (w Writer) restoreUnchained() (restored int, err error) {
 	}
 
 	for _, m := range a.AllMachines() {
-		if !a.Lost[machineFile(m.ID)] {
+		if !a.LostFiles[machineFileName(m.ID)] {
 			continue
 		}
 		if err := w.writeMachine(m); err != nil {
@@ -60,23 +60,23 @@ func (w Writer) restoreUnchained() (restored int, err error) {
 	return restored, nil
 }
 
-// addUnchained appends a key to a user's file.
-func (w Writer) addUnchained(person, kind, key string) error {
-	addition := Addition{Header: w.nextUnchainedHeader(kind, personFile(person)), Person: person, Key: key}
-	for _, a := range w.Accepted.Additions {
+// addUnchainedKey appends a key to a user's file.
+func (w Writer) addUnchainedKey(person, kind, key string) error {
+	addition := KeyAddition{Header: w.nextUnchainedHeader(kind, personFileName(person)), Person: person, Key: key}
+	for _, a := range w.Accepted.KeyAdditions {
 		if a.Value.Person == person {
-			addition.Number = max(addition.Number, a.Value.Number+1)
+			addition.SequenceNumber = max(addition.SequenceNumber, a.Value.SequenceNumber+1)
 		}
 	}
 
-	if err := checkAddition(&addition, addition.Team, person); err != nil {
+	if err := checkAddition(&addition, addition.TeamID, person); err != nil {
 		return err
 	}
 
 	dir := w.Accepted.View.Dir
-	blocks, err := readBlocks(dir, personFile(person))
+	blocks, err := readSignedBlocks(dir, personFileName(person))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("cannot read %s: %w", filepath.Join(dir, personFile(person)), err)
+		return fmt.Errorf("cannot read %s: %w", filepath.Join(dir, personFileName(person)), err)
 	}
 
 	var content []byte
@@ -84,15 +84,15 @@ func (w Writer) addUnchained(person, kind, key string) error {
 		content = fmt.Appendf(content, "%s%s\n", b.text, b.signature)
 	}
 
-	signed, err := sign(addition, w.Key)
+	signed, err := encodeAndSign(addition, w.SigningKey)
 	if err != nil {
 		return err
 	}
 
-	return writeLimited(dir, personFile(person), append(content, signed...), maxFileBytes)
+	return writeLimited(dir, personFileName(person), append(content, signed...), maxFileBytes)
 }
 
-func (w Writer) changeUnchained(withSettings bool, settings Settings, machines []Machine) error {
+func (w Writer) writeUnchainedEntries(withSettings bool, settings Settings, machines []Machine) error {
 	if withSettings {
 		if err := w.writeSettings(settings); err != nil {
 			return err
@@ -108,45 +108,45 @@ func (w Writer) changeUnchained(withSettings bool, settings Settings, machines [
 
 // replaceUnchainedList is ReplaceList for a team without a chain. The old format has no adoption, so it re-signs each
 // entry whose signer the new list removes or limits.
-func (w Writer) replaceUnchainedList(roster teamlist.Roster, trust bool) (replaced ReplaceResult, err error) {
-	if err := w.checkRoster(&roster); err != nil {
+func (w Writer) replaceUnchainedList(roster teamlist.Roster, trust bool) (replaced ListReplaceResult, err error) {
+	if err := w.checkRosterKeepsSigner(&roster); err != nil {
 		return replaced, err
 	}
 
 	was := w.Accepted
-	list := List{Header: was.View.List.Header, Previous: was.View.ListDigest, Roster: roster}
-	list.Number++
-	w.Accepted = &Accepted{View: View{Dir: was.View.Dir, List: list}, Latest: was.Latest}
-	next := &dirReader{dir: was.View.Dir, previous: was, next: w.Accepted}
+	list := List{Header: was.View.MemberList.Header, PreviousDigest: was.View.ListDigest, Roster: roster}
+	list.SequenceNumber++
+	w.Accepted = &AcceptedState{View: View{Dir: was.View.Dir, MemberList: list}, LatestHeaderByFile: was.LatestHeaderByFile}
+	next := &dirReader{dir: was.View.Dir, previousState: was, nextState: w.Accepted}
 	next.readPeople()
 
 	var orphans []Machine
 	for _, m := range was.AllMachines() {
 		switch {
-		case next.maySign(was.Machines[m.ID].Signer):
+		case next.isCurrentFullKey(was.Machines[m.ID].SignerFingerprint):
 			continue
-		case !trust && m.Link != nil && !next.maySign(was.LinkSigners[m.ID]):
-			replaced.Dropped = append(replaced.Dropped, m)
+		case !trust && m.Link != nil && !next.isCurrentFullKey(was.LinkSignersByMachine[m.ID]):
+			replaced.UnlinkedMachines = append(replaced.UnlinkedMachines, m)
 			m.Link = nil
-			m.Pins = nil
+			m.HostKeyPins = nil
 		case !m.Deleted:
-			replaced.Adopted = append(replaced.Adopted, m)
+			replaced.AdoptedMachines = append(replaced.AdoptedMachines, m)
 		}
 		orphans = append(orphans, m)
 	}
 
-	replaced.SettingsAffected = was.Settings != nil && !next.maySign(was.Settings.Signer)
-	if err := w.changeUnchained(replaced.SettingsAffected, was.settings(), orphans); err != nil {
+	replaced.SettingsSignerRevoked = was.Settings != nil && !next.isCurrentFullKey(was.Settings.SignerFingerprint)
+	if err := w.writeUnchainedEntries(replaced.SettingsSignerRevoked, was.settings(), orphans); err != nil {
 		return replaced, err
 	}
 
-	if err := signAndWrite(w, listFile(list.Number), list); err != nil {
+	if err := signAndWrite(w, listFileName(list.SequenceNumber), list); err != nil {
 		return replaced, err
 	}
 
-	for _, m := range was.View.List.Members {
+	for _, m := range was.View.MemberList.Members {
 		if list.Member(m.Name) == nil {
-			if err := removePerson(was.View.Dir, m.Name); err != nil {
+			if err := removePersonFile(was.View.Dir, m.Name); err != nil {
 				return replaced, err
 			}
 		}
@@ -155,9 +155,9 @@ func (w Writer) replaceUnchainedList(roster teamlist.Roster, trust bool) (replac
 	return replaced, nil
 }
 
-func removePerson(dir, name string) error {
+func removePersonFile(dir, name string) error {
 	if err := ensureSubdirectory(filepath.Join(dir, PeopleDir)); err != nil {
 		return err
 	}
-	return durable.Remove(filepath.Join(dir, personFile(name)))
+	return durable.Remove(filepath.Join(dir, personFileName(name)))
 }

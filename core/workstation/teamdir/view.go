@@ -27,20 +27,20 @@ const (
 // View is a summary of what this workstation has accepted from the team's directory. It omits the machines, because
 // every command reads it.
 type View struct {
-	Dir   string `json:"dir"`
-	Stamp string `json:"stamp"` // the result of Stamp before the directory was read
-	// Revision changes whenever the accepted machines change.
-	Revision string `json:"revision"`
+	Dir      string `json:"dir"`
+	DirStamp string `json:"stamp"` // the directory's stamp from before the directory was read
+	// MachinesRevision changes whenever the accepted machines change.
+	MachinesRevision string `json:"revision"`
 
-	List       List   `json:"list"`
+	MemberList List   `json:"list"`
 	ListDigest string `json:"list_digest"`
-	ListSigner string `json:"list_signer"` // the fingerprint of the key that signed List
-	// Anchor is what the user gave this workstation to confirm that the team is the right one. It is either the team's pin, which
+	ListSigner string `json:"list_signer"` // the fingerprint of the key that signed MemberList
+	// TrustAnchor is what the user gave this workstation to confirm that the team is the right one. It is either the team's pin, which
 	// is the digest of a member list, or the fingerprint of an administrator's key.
-	Anchor string `json:"anchor"`
-	// Behind is true if the directory no longer contains List, for example after checking out an old commit. This
+	TrustAnchor string `json:"anchor"`
+	// CheckoutBehind is true if the directory no longer contains MemberList, for example after checking out an old commit. This
 	// workstation then signs no changes.
-	Behind bool `json:"behind,omitempty"`
+	CheckoutBehind bool `json:"behind,omitempty"`
 
 	People   []Person  `json:"people"`
 	Settings *Settings `json:"settings,omitempty"`
@@ -52,31 +52,31 @@ type View struct {
 
 // ChainView holds the extra fields of a View for a team whose member lists form a chain (see Mode).
 type ChainView struct {
-	Identity teamlist.Digest `json:"identity"`
-	Pin      teamlist.Digest `json:"pin"` // the digest of View.List
-	Key      string          `json:"key"` // the team's public age key
+	IdentityDigest teamlist.Digest `json:"identity"`
+	CurrentListPin teamlist.Digest `json:"pin"` // the digest of View.MemberList
+	TeamPublicKey  string          `json:"key"` // the team's public age key
 	// Carrier says whether git or the depot distributes the directory. The odd JSON name is a message: an older fleet
 	// rejects the unknown field and prints its name.
 	Carrier teamlist.Carrier `json:"carrier_that_needs_a_newer_fleet,omitempty"`
-	// Unsealed lists the member workstations, by public key, for which nobody has encrypted the team's current private
+	// UnsealedWorkstations lists the member workstations, by public key, for which nobody has encrypted the team's current private
 	// key yet.
-	Unsealed []string `json:"unsealed,omitempty"`
-	// Sides lists the other branches if the member list has forked.
-	Sides []Branch `json:"sides,omitempty"`
-	// Withheld is true if a fork or a missing member list makes it unclear who has access. This workstation then sends
+	UnsealedWorkstations []string `json:"unsealed,omitempty"`
+	// OtherForkSides lists the other branches if the member list has forked.
+	OtherForkSides []ForkBranch `json:"sides,omitempty"`
+	// ListWithheld is true if a fork or a missing member list makes it unclear who has access. This workstation then sends
 	// no member list to machines or the depot.
-	Withheld bool `json:"withheld,omitempty"`
+	ListWithheld bool `json:"withheld,omitempty"`
 }
 
-// Branch describes the newest member list on one branch of a fork.
-type Branch struct {
-	Pin    teamlist.Digest `json:"pin"`
-	Number int64           `json:"number"`
-	Signer string          `json:"signer"` // a fingerprint
+// ForkBranch describes the newest member list on one branch of a fork.
+type ForkBranch struct {
+	HeadListPin    teamlist.Digest `json:"pin"`
+	HeadListNumber int64           `json:"number"`
+	Signer         string          `json:"signer"` // a fingerprint
 }
 
-// WithholdsList returns ChainView.Withheld, or false for a team without a chain.
-func (v *View) WithholdsList() bool { return v.Chain != nil && v.Chain.Withheld }
+// WithholdsMemberList returns ChainView.ListWithheld, or false for a team without a chain.
+func (v *View) WithholdsMemberList() bool { return v.Chain != nil && v.Chain.ListWithheld }
 
 // HasBuiltInDepot reports whether the team has a depot that is not a bucket.
 func (v *View) HasBuiltInDepot() bool {
@@ -98,7 +98,7 @@ func (v *View) KeyHolder(fingerprint string) (*Person, *Key) {
 // NamesByFingerprint maps key fingerprints to user names. For a removed key, it appends " (removed)" to the name.
 func (v *View) NamesByFingerprint() map[string]string {
 	names := map[string]string{}
-	for _, f := range v.List.FormerKeys {
+	for _, f := range v.MemberList.FormerKeys {
 		names[f.Fingerprint] = f.MemberName + " (removed)"
 	}
 	for _, p := range v.People {
@@ -113,7 +113,7 @@ func (v *View) NamesByFingerprint() map[string]string {
 func (v *View) WorkstationAgeKeys() []string {
 	var readers []string
 	for _, p := range v.People {
-		readers = append(readers, p.Readers...)
+		readers = append(readers, p.ReaderAgeKeys...)
 	}
 	return readers
 }
@@ -143,11 +143,11 @@ func DirStamp(dir string) string {
 	return hex.EncodeToString(h.Sum(nil))
 }
 
-// ConfirmationFlag returns the flag and value that a new workstation must pass to verify this team, such as "--team-pin
+// VerifyTeamFlag returns the flag and value that a new workstation must pass to verify this team, such as "--team-pin
 // sha256:…".
-func (v *View) ConfirmationFlag() string {
+func (v *View) VerifyTeamFlag() string {
 	if v.Mode().HasChain() {
-		return "--team-pin " + string(v.Chain.Pin)
+		return "--team-pin " + string(v.Chain.CurrentListPin)
 	}
 	return "--team-admin " + v.ListSigner
 }

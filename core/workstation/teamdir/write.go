@@ -17,14 +17,14 @@ import (
 )
 
 // Writer signs new files and adds them to the team's directory. It gives each change the next number after those in
-// Accepted, but does not update Accepted. So the caller must Read the directory again between two changes to the same
+// Accepted, but does not update Accepted. So the caller must ReadAndVerify the directory again between two changes to the same
 // value, or both would get the same number.
 type Writer struct {
-	Accepted *Accepted
-	Key      teamlist.SigningKey
-	// ComputerKey is this workstation's public age key. TeamKeys are the team's private keys that this workstation holds.
-	ComputerKey string
-	TeamKeys    []*depot.AgeKey
+	Accepted   *AcceptedState
+	SigningKey teamlist.SigningKey
+	// WorkstationAgeKey is this workstation's public age key. TeamKeys are the team's private keys that this workstation holds.
+	WorkstationAgeKey string
+	TeamKeys          []*depot.AgeKey
 	// BeforeWrite, if not nil, is called with each new file before the file is written to the directory. It is used to
 	// queue uploads (see Outbox.Add). It is not called for a team without a chain.
 	BeforeWrite func(name string, f teamlist.SignedFile) error
@@ -33,13 +33,13 @@ type Writer struct {
 // dirWriter writes files into the directory of a team with a chain. For an upgraded team, it stores member lists in a form
 // that an older fleet refuses (see fence.go).
 type dirWriter struct {
-	dir         string
-	upgraded    bool
-	beforeWrite func(name string, f teamlist.SignedFile) error // can be nil
+	dir          string
+	teamUpgraded bool
+	beforeWrite  func(name string, f teamlist.SignedFile) error // can be nil
 }
 
 func (w Writer) dirWriter() dirWriter {
-	return dirWriter{dir: w.Accepted.View.Dir, upgraded: w.Accepted.View.Mode().IsUpgraded(), beforeWrite: w.BeforeWrite}
+	return dirWriter{dir: w.Accepted.View.Dir, teamUpgraded: w.Accepted.View.Mode().IsUpgraded(), beforeWrite: w.BeforeWrite}
 }
 
 func (t dirWriter) write(name string, f teamlist.SignedFile) error {
@@ -48,24 +48,24 @@ func (t dirWriter) write(name string, f teamlist.SignedFile) error {
 			return err
 		}
 	}
-	if t.upgraded {
+	if t.teamUpgraded {
 		name, f = fenceFile(name, f)
 	}
 	return writeFile(t.dir, name, f)
 }
 
 func (t dirWriter) writeList(s *teamlist.SignedList) error {
-	t.upgraded = t.upgraded || s.IsTeamUpgraded()
-	return t.write(chainListFile(s), s.File)
+	t.teamUpgraded = t.teamUpgraded || s.IsTeamUpgraded()
+	return t.write(chainListFileName(s), s.File)
 }
 
-// NeedsAdmin reports whether changing the team's settings to s requires an administrator.
-func (a *Accepted) NeedsAdmin(s Settings) bool {
+// SettingsNeedAdmin reports whether changing the team's settings to s requires an administrator.
+func (a *AcceptedState) SettingsNeedAdmin(s Settings) bool {
 	c := change{Settings: new(diffSettings(a.settings(), s))}
 	return a.View.Mode().HasChain() && c.needsAdmin()
 }
 
-func (a *Accepted) settings() Settings {
+func (a *AcceptedState) settings() Settings {
 	if a.Settings == nil {
 		return Settings{}
 	}
@@ -77,7 +77,7 @@ func (a *Accepted) settings() Settings {
 func (w Writer) WriteChanges(settings Settings, machines []Machine) (entries int, err error) {
 	was := w.Accepted
 	var c change
-	if s := diffSettings(was.settings(), settings); len(s.Parts) > 0 {
+	if s := diffSettings(was.settings(), settings); len(s.ChangedParts) > 0 {
 		c.Settings = &s
 		entries++
 	}
@@ -85,7 +85,7 @@ func (w Writer) WriteChanges(settings Settings, machines []Machine) (entries int
 	var changed []Machine
 	for _, m := range machines {
 		known, exists := was.Machines[m.ID]
-		if parts := diffMachine(known.Value, m); len(parts.Parts) > 0 && (exists || !m.Deleted) {
+		if parts := diffMachine(known.Value, m); len(parts.ChangedParts) > 0 && (exists || !m.Deleted) {
 			c.Machines = append(c.Machines, parts)
 			changed = append(changed, m)
 			entries++
@@ -96,7 +96,7 @@ func (w Writer) WriteChanges(settings Settings, machines []Machine) (entries int
 	case entries == 0:
 		return 0, nil
 	case !was.View.Mode().HasChain():
-		return entries, w.changeUnchained(c.Settings != nil, settings, changed)
+		return entries, w.writeUnchainedEntries(c.Settings != nil, settings, changed)
 	}
 
 	c.Header = w.nextHeader()
@@ -106,19 +106,19 @@ func (w Writer) WriteChanges(settings Settings, machines []Machine) (entries int
 // nextHeader returns a header that orders a new change after all accepted changes.
 func (w Writer) nextHeader() Header {
 	was := w.Accepted
-	h := Header{Kind: kindChange, Team: string(was.View.Chain.Identity), List: was.View.List.Number, Number: 1}
-	if latest := was.Chain.Latest; latest.List == h.List {
-		h.Number += latest.Number
+	h := Header{Kind: kindChange, TeamID: string(was.View.Chain.IdentityDigest), ListNumber: was.View.MemberList.SequenceNumber, SequenceNumber: 1}
+	if latest := was.Chain.LatestChangeHeader; latest.ListNumber == h.ListNumber {
+		h.SequenceNumber += latest.SequenceNumber
 	}
 	return h
 }
 
 func (w Writer) writeChange(c change) error {
-	if err := c.check(teamlist.Digest(c.Team)); err != nil {
+	if err := c.check(teamlist.Digest(c.TeamID)); err != nil {
 		return err
 	}
 
-	f, err := sign(c, w.Key)
+	f, err := encodeAndSign(c, w.SigningKey)
 	if err != nil {
 		return err
 	}
@@ -130,7 +130,7 @@ func (w Writer) writeChange(c change) error {
 		sub = SettingsDir
 	}
 
-	name := uniqueName(fmt.Sprintf("%04d-%04d", c.List, c.Number), f)
+	name := nameWithDigest(fmt.Sprintf("%04d-%04d", c.ListNumber, c.SequenceNumber), f)
 	if len(f) > maxChangeBytes {
 		return fmt.Errorf("cannot write the change: it would be larger than %d bytes", maxChangeBytes)
 	}
@@ -143,12 +143,12 @@ func (w Writer) writeChange(c change) error {
 func (w Writer) RestoreMissing() (restored int, err error) {
 	a := w.Accepted
 	if !a.View.Mode().HasChain() {
-		return w.restoreUnchained()
+		return w.restoreUnchainedEntries()
 	}
 
 	w.BeforeWrite = nil // do not upload them: they may come from a git branch that the team never merged
-	for name := range a.Lost {
-		if err := w.dirWriter().write(name, a.Chain.Files[name]); err != nil {
+	for name := range a.LostFiles {
+		if err := w.dirWriter().write(name, a.Chain.SignedFilesByPath[name]); err != nil {
 			return restored, err
 		}
 		restored++
@@ -160,7 +160,7 @@ func (w Writer) RestoreMissing() (restored int, err error) {
 // AddLists writes the files that are valid member lists and not yet known, and returns how many it wrote. The team must
 // have a chain.
 func (w Writer) AddLists(files []teamlist.SignedFile) (added int, err error) {
-	chain := w.Accepted.Chain.chain
+	chain := w.Accepted.Chain.listChain
 	known := chain.All()
 	chain.VerifyAndAdd(files) // invalid files are ignored
 
@@ -177,21 +177,21 @@ func (w Writer) AddLists(files []teamlist.SignedFile) (added int, err error) {
 	return added, nil
 }
 
-// AddKey signs and writes an extra SSH key (KindKey) or a workstation's public age key (KindComputer) for a user.
-func (w Writer) AddKey(person, kind, key string) error {
+// WriteKeyAddition signs and writes an extra SSH key (KindKey) or a workstation's public age key (KindComputer) for a user.
+func (w Writer) WriteKeyAddition(person, kind, key string) error {
 	v := &w.Accepted.View
 	if !v.Mode().HasChain() {
-		return w.addUnchained(person, kind, key)
+		return w.addUnchainedKey(person, kind, key)
 	}
-	f, err := teamlist.SignAddition(kind, key, v.Chain.Pin, w.Key)
+	f, err := teamlist.SignAddition(kind, key, v.Chain.CurrentListPin, w.SigningKey)
 	if err != nil {
 		return err
 	}
-	return w.dirWriter().write(additionFile(person, f), f)
+	return w.dirWriter().write(additionFileName(person, f), f)
 }
 
 func signAndWrite[T document](w Writer, name string, value T) error {
-	content, err := sign(value, w.Key)
+	content, err := encodeAndSign(value, w.SigningKey)
 	if err != nil {
 		return err
 	}
@@ -205,7 +205,7 @@ func writeLimited(dir, name string, content []byte, limit int) error {
 	return writeFile(dir, name, content)
 }
 
-func sign[T document](value T, key teamlist.SigningKey) (teamlist.SignedFile, error) {
+func encodeAndSign[T document](value T, key teamlist.SigningKey) (teamlist.SignedFile, error) {
 	var text bytes.Buffer
 	encoder := toml.NewEncoder(&text)
 	encoder.Indent = ""
@@ -242,6 +242,8 @@ func ensureSubdirectory(path string) error {
 	return err
 }
 
-// uniqueName appends a short digest of the file to prefix. The digest includes the signature, because two members may
+// nameWithDigest appends a short digest of the file to prefix. The digest includes the signature, because two members may
 // sign identical text.
-func uniqueName(prefix string, f teamlist.SignedFile) string { return prefix + "-" + digestOf(f)[:12] }
+func nameWithDigest(prefix string, f teamlist.SignedFile) string {
+	return prefix + "-" + digestOf(f)[:12]
+}

@@ -6,17 +6,17 @@ import (
 )
 
 // WindowFlags returns --window, --not-before and --expires.
-func WindowFlags(w *orderspec.Window) command.Flags {
+func WindowFlags(w *orderspec.TimingFlags) command.Flags {
 	return command.Flags{
-		command.String(&w.Daily, "window", "",
-			"start only during these `HOURS` in the machine's local time, such as 02:00-04:00 or 'sun 02:00-04:00', or \"any\"").TrackSet(&w.DailySet),
+		command.String(&w.DailyWindow, "window", "",
+			"start only during these `HOURS` in the machine's local time, such as 02:00-04:00 or 'sun 02:00-04:00', or \"any\"").TrackSet(&w.DailyWindowSet),
 		command.String(&w.NotBefore, "not-before", "", "do not start before `TIME`, such as 2h or 2027-01-31T22:00").TrackSet(&w.NotBeforeSet),
 		ExpiresFlag(w),
 	}
 }
 
 // ExpiresFlag returns --expires.
-func ExpiresFlag(w *orderspec.Window) command.Flag {
+func ExpiresFlag(w *orderspec.TimingFlags) command.Flag {
 	return command.String(&w.Expires, "expires", "",
 		"drop the order if the machine has not fetched it by `TIME` (default: 7d, or 30d for a release; maximum: 30d)").TrackSet(&w.ExpiresSet)
 }

@@ -60,12 +60,12 @@ func (o *PacingOptions) ReusePercentLimits(ctx context.Context, client *Client, 
 		return nil
 	}
 
-	person, err := client.Person(ctx)
+	person, err := client.CallerName(ctx)
 	if err != nil {
 		return err
 	}
 
-	existing, err := client.Client.Batch(ctx, person, request.Batch)
+	existing, err := client.Client.Batch(ctx, person, request.BatchID)
 	if err != nil && fault.Of(err).ExitStatus != fault.NotFound {
 		return err
 	}

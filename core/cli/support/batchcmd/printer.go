@@ -16,7 +16,7 @@ func (p printer) Notef(format string, args ...any) { p.call.Notef(format, args..
 
 func (p printer) Verbosef(format string, args ...any) { cmdflags.Verbosef(p.call, format, args...) }
 
-func (p printer) PrintFailures(failed []batch.Target) bool {
+func (p printer) PrintEarlyFailures(failed []batch.Target) bool {
 	if p.call.WantsJSON() {
 		return false
 	}

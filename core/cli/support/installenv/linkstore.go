@@ -14,7 +14,7 @@ type linkStore struct {
 }
 
 func (s linkStore) LearnAudienceKey(machine string, id wire.Identity) error {
-	_, err := s.plane.MachineKeys().LearnAudienceKey(machine, id)
+	_, err := s.plane.MachineKeys().SaveReportedKeys(machine, id)
 	return err
 }
 
@@ -23,15 +23,15 @@ func (s linkStore) ForgetSigningKey(machine string) error {
 }
 
 func (s linkStore) Forget(ctx context.Context, machines ...string) error {
-	return s.plane.MachineKeys().Forget(ctx, machines...)
+	return s.plane.MachineKeys().ForgetDeletedMachines(ctx, machines...)
 }
 
 func (s linkStore) QueueFirstLabelsForTeam(machine string, labels map[string]string) error {
-	return s.plane.Changes().QueueInitialLabels(machine, labels)
+	return s.plane.TeamChangeQueue().QueueInitialLabels(machine, labels)
 }
 
 func (s linkStore) QueueDeletionForTeam(machine string) error {
-	return s.plane.Changes().Queue(localstate.TeamChange{Kind: localstate.ChangeDeleted, Subject: machine})
+	return s.plane.TeamChangeQueue().Queue(localstate.TeamChange{Kind: localstate.ChangeDeleted, Subject: machine})
 }
 
 func (s linkStore) OwnKeyFingerprints() []string {

@@ -51,15 +51,15 @@ func Rename(ctx context.Context, p *localstate.Plane, client *planeclient.Client
 		return m, err
 	}
 
-	if err := p.Changes().QueueName(id, name); err != nil {
+	if err := p.TeamChangeQueue().QueueName(id, name); err != nil {
 		return m, err
 	}
 	if err := p.Links().Update(ctx, id, func(l *localstate.Link) { l.MachineName = name }); err != nil {
 		return m, err
 	}
 
-	if a, err := p.MachineKeys().AudienceKey(id); err == nil && a.Name != "" {
-		a.Name = name
+	if a, err := p.MachineKeys().AudienceKey(id); err == nil && a.MachineName != "" {
+		a.MachineName = name
 		return m, p.MachineKeys().SaveAudienceKey(id, a)
 	}
 
@@ -95,7 +95,7 @@ func relabelReplacedMachines(ctx context.Context, plane *localstate.Plane, clien
 		if signed.Labels[naming.ReplacedByLabel] != former { // the plane must not get this label signed for other machines (R48)
 			continue
 		}
-		if err := plane.Changes().QueueLabels(old.ID, req); err != nil {
+		if err := plane.TeamChangeQueue().QueueLabels(old.ID, req); err != nil {
 			return err
 		}
 	}
@@ -110,7 +110,7 @@ func relabelDeletedMachines(dirs localstate.Dirs, plane *localstate.Plane, forme
 		return nil
 	}
 
-	deletedNames, err := dirs.SuccessorNames(plane.Team())
+	deletedNames, err := dirs.SuccessorNamesByDeletedID(plane.Team())
 	if err != nil {
 		return err
 	}
@@ -119,7 +119,7 @@ func relabelDeletedMachines(dirs localstate.Dirs, plane *localstate.Plane, forme
 		if deletedName != former.Name {
 			continue
 		}
-		if err := plane.Changes().QueueLabels(id, wire.LabelRequest{Set: map[string]string{naming.ReplacedByLabel: name}}); err != nil {
+		if err := plane.TeamChangeQueue().QueueLabels(id, wire.LabelRequest{Set: map[string]string{naming.ReplacedByLabel: name}}); err != nil {
 			return err
 		}
 	}

@@ -16,9 +16,9 @@ func TestRenameSignsOnlyReplacementThatTeamKnows(t *testing.T) { // R48
 	}
 	client := statetest.ClientWithMachine(t, replacedBy("web"))
 	for signed, want := range map[string]bool{"web": true, "db": false} {
-		p := statetest.InTeam(t, replacedBy(signed))
+		p := statetest.NewPlaneInTeam(t, replacedBy(signed))
 		err := relabelReplacedMachines(t.Context(), p, client, "web", "shop")
-		got := p.Changes().Has(localstate.TeamChange{Kind: localstate.ChangeLabel, Subject: id, Name: naming.ReplacedByLabel})
+		got := p.TeamChangeQueue().Has(localstate.TeamChange{Kind: localstate.ChangeLabel, Subject: id, NameOrLabelKey: naming.ReplacedByLabel})
 		if err != nil || got != want {
 			t.Errorf("signed %s: got queued %t, error %v", signed, got, err)
 		}

@@ -50,7 +50,7 @@ func (m *opener) findMany(ctx context.Context, c *factory.Call, selection *fanou
 	}
 
 	if !selection.PrintsList() {
-		unlinked[0].Relayed = true
+		unlinked[0].UsesRelay = true
 		return machines, nil
 	}
 
@@ -81,8 +81,8 @@ func planRelays(ctx context.Context, c *factory.Call, machines []*lookup.Machine
 	for _, machine := range machines {
 		isStored := p.Relays().Get(machine.ID) != nil
 		machine.SkipErr = whyNoRelay(*machine, presence[machine.ID], isStored, planeErr)
-		machine.Relayed = machine.SkipErr == nil
-		if machine.Relayed && !isStored {
+		machine.UsesRelay = machine.SkipErr == nil
+		if machine.UsesRelay && !isStored {
 			awaited = append(awaited, machine)
 		}
 	}
@@ -197,7 +197,7 @@ func confirmRelays(ctx context.Context, c *factory.Call, awaited []*lookup.Machi
 // skipAsUnlinked makes machines fail for their missing link, as they do in a script.
 func skipAsUnlinked(c *factory.Call, machines []*lookup.Machine) {
 	for _, machine := range machines {
-		machine.Relayed = false
+		machine.UsesRelay = false
 		machine.SkipErr = withRelayHint(c, fanout.NoSSHDestinationError(c, *machine))
 	}
 }

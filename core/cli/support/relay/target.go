@@ -163,7 +163,7 @@ func (t *relayTarget) checkRelayEnded(ctx context.Context, first bool, fromDepot
 	ctx, cancel := context.WithTimeout(ctx, withdrawTimeout)
 	defer cancel()
 
-	o, err := batch.NewResults(p, client).Order(ctx, t.relay.Machine, t.relay.Order)
+	o, err := batch.NewVerifyingClient(p, client).Order(ctx, t.relay.Machine, t.relay.OrderID)
 	if err != nil && !first && fault.Of(err).Code == wire.CodeLoginRequired && fault.Of(fromDepot).Code == "depot_refused" {
 		return t.relayEndedError(errors.New("the depot refused your connection, and the plane no longer accepts your login"))
 	}
@@ -233,7 +233,7 @@ func (t *relayTarget) fetchRelayOrder(ctx context.Context, timeout time.Duration
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	o, err := batch.NewResults(p, client).Order(ctx, t.relay.Machine, t.relay.Order)
+	o, err := batch.NewVerifyingClient(p, client).Order(ctx, t.relay.Machine, t.relay.OrderID)
 	if err != nil && ctx.Err() != nil {
 		err = fault.New(fault.Unreachable, "plane_unreachable", "the plane %s is not responding", p.URL())
 	}
@@ -317,7 +317,7 @@ func (t *relayTarget) endedOrderError(o wire.OrderRecord) error {
 	}
 
 	return t.relayEndedError(errors.New("it failed on the machine")).WithHint("%s",
-		command.Quote("fleet", "run", t.machine.DisplayName(), "--", "sh", "-c", `"$FLEET_AGENTD" output `+t.relay.Order))
+		command.Quote("fleet", "run", t.machine.DisplayName(), "--", "sh", "-c", `"$FLEET_AGENTD" output `+t.relay.OrderID))
 }
 
 func (t *relayTarget) relayEndedError(why error) *fault.Error {

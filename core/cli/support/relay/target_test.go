@@ -12,7 +12,7 @@ import (
 )
 
 func kioskTarget() *relayTarget {
-	return &relayTarget{opener: &opener{}, machine: kiosk, relay: &localstate.Relay{Machine: kiosk.ID, Order: "o_1"}}
+	return &relayTarget{opener: &opener{}, machine: kiosk, relay: &localstate.Relay{Machine: kiosk.ID, OrderID: "o_1"}}
 }
 
 func TestOnlyRelayThatRanOutIsReplaced(t *testing.T) { // R50

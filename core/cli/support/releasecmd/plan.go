@@ -58,7 +58,7 @@ func ShowSyncPlan(c *command.Call, plan *planner.Preview, dryRun bool) {
 }
 
 func showChanges(c *command.Call, plan *planner.Preview) {
-	changes := plan.Changes()
+	changes := plan.GroupOutcomesByEffect()
 	width := 0
 	for _, change := range changes {
 		width = max(width, len(describeEffect(change.Effect)))
@@ -80,9 +80,9 @@ func showChanges(c *command.Call, plan *planner.Preview) {
 func describeEffect(e planner.Effect) string {
 	switch e.Action {
 	case planner.ActionInstall, planner.ActionLeave:
-		return cmp.Or(e.From, "none") + " -> " + cmp.Or(e.To, "none")
+		return cmp.Or(e.FromVersion, "none") + " -> " + cmp.Or(e.ToVersion, "none")
 	case planner.ActionRenewCheck, planner.ActionCancelOrder:
-		return string(e.Action) + " " + cmp.Or(e.To, "removal")
+		return string(e.Action) + " " + cmp.Or(e.ToVersion, "removal")
 	}
 	return string(e.Action)
 }

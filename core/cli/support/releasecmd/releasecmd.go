@@ -48,7 +48,7 @@ func FollowAndConclude(ctx context.Context, client *batchcmd.Client, snapshot *r
 		printOrderExpiry(c.Call, sent)
 	}
 
-	return client.Follow(ctx, report, sent.Batch, sent.Targets, how.Detach)
+	return client.Follow(ctx, report, sent.BatchName, sent.Targets, how.Detach)
 }
 
 // printOrderExpiry tells the user when the orders expire. That is usually weeks away, so in a terminal it is shown only with
@@ -65,13 +65,13 @@ func concludeRelease(ctx context.Context, c *command.Call, snapshot *release.Sna
 	if ctx.Err() != nil {
 		return
 	}
-	end, err := snapshot.Conclude(ctx, sent)
-	PrintSyncResults(c, end.SyncResults, SyncPrintOptions{})
+	end, err := snapshot.FinishAfterBatch(ctx, sent)
+	PrintSyncResults(c, end.RemovalResults, SyncPrintOptions{})
 	if err != nil && ctx.Err() == nil {
 		c.Notef("fleet: cannot update %s in the depot: %s; fleet release sync tries again", sent.Version.Name, err)
 	}
-	if end.Outcome != "" && !c.WantsJSON() {
-		c.Notef("%s", end.Outcome)
+	if end.OutcomeText != "" && !c.WantsJSON() {
+		c.Notef("%s", end.OutcomeText)
 	}
 }
 
@@ -96,7 +96,7 @@ func AcceptLostVersions(ctx context.Context, c *factory.Call, signKey string, ba
 		if snapshot == nil {
 			return err
 		}
-		return snapshot.AcceptLoss(ctx, backupAt)
+		return snapshot.AcceptLossSinceBackup(ctx, backupAt)
 	})
 	if err != nil {
 		c.Notef("fleet: warning: cannot update the releases: %s; to see what to do next, run: fleet overview", err)

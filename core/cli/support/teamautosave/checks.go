@@ -33,12 +33,12 @@ func errNoTeam(p *localstate.Plane) error {
 func CheckMemberListCurrent(ctx context.Context, c *factory.Call, p *localstate.Plane, client *planeclient.Client) error {
 	settings := p.Team().Settings
 	if settings == nil || settings.Depot == nil || settings.Depot.Bucket != "" {
-		return p.MemberLists().CheckLatestOfTeam(ctx, client, nil)
+		return p.MemberLists().CheckNoNewerListInTeam(ctx, client, nil)
 	}
 	d, err := c.Factory.OpenDepot(settings.Depot.Location())
 	if err != nil {
 		return err
 	}
 	defer d.Close()
-	return p.MemberLists().CheckLatestOfTeam(ctx, client, d)
+	return p.MemberLists().CheckNoNewerListInTeam(ctx, client, d)
 }

@@ -17,15 +17,15 @@ import (
 // OfferToSignLabels asks the user whether to sign labels that exist only at the plane. This is the only way that a label from
 // the plane becomes a signed label (R48), so if it cannot prompt, it only warns.
 func OfferToSignLabels(ctx context.Context, c *command.Call, p *localstate.Plane, disputes []team.LabelDispute, mayAsk bool) error {
-	disputes = slices.DeleteFunc(disputes, func(d team.LabelDispute) bool { return len(d.UnsignedLabels()) == 0 })
+	disputes = slices.DeleteFunc(disputes, func(d team.LabelDispute) bool { return len(d.PlaneOnlyLabels()) == 0 })
 	if len(disputes) == 0 {
 		return nil
 	}
 
-	slices.SortFunc(disputes, func(a, b team.LabelDispute) int { return nameset.CompareNatural(a.Name, b.Name) })
+	slices.SortFunc(disputes, func(a, b team.LabelDispute) int { return nameset.CompareNatural(a.MachineName, b.MachineName) })
 	c.Notef("fleet: a team selects machines by signed labels, but these labels exist only at the plane:")
 	for _, d := range disputes {
-		c.Notef("  %s  %s", d.Name, phrase.FormatPairs(d.UnsignedLabels()))
+		c.Notef("  %s  %s", d.MachineName, phrase.FormatPairs(d.PlaneOnlyLabels()))
 	}
 
 	var agreed bool
@@ -40,7 +40,7 @@ func OfferToSignLabels(ctx context.Context, c *command.Call, p *localstate.Plane
 	}
 
 	for _, d := range disputes {
-		if err := p.Changes().QueueLabels(d.Machine, wire.LabelRequest{Set: d.UnsignedLabels()}); err != nil {
+		if err := p.TeamChangeQueue().QueueLabels(d.MachineID, wire.LabelRequest{Set: d.PlaneOnlyLabels()}); err != nil {
 			return err
 		}
 	}
@@ -69,5 +69,5 @@ func OfferToSignAllLabels(ctx context.Context, c *factory.Call, s team.Deps, may
 		return err
 	}
 
-	return team.Save(ctx, s)
+	return team.SavePendingChanges(ctx, s)
 }

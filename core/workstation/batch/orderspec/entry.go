@@ -33,10 +33,10 @@ func IsLabelEntry(name string) bool {
 // IsEntryName reports whether a name is valid for a per-machine file: a machine's name or a label.
 func IsEntryName(name string) bool { return wire.CheckName(name) == nil || IsLabelEntry(name) }
 
-// ChooseEntry returns the name of the per-machine file that a machine gets. A file named after the machine wins.
+// ChoosePerMachineFile returns the name of the per-machine file that a machine gets. A file named after the machine wins.
 // Otherwise it picks the file named after one of the machine's labels, such as site=moor, and fails if several match.
 // If none exists, it returns the machine's name.
-func ChooseEntry(machine string, labels map[string]string, exists func(name string) bool) (string, error) {
+func ChoosePerMachineFile(machine string, labels map[string]string, exists func(name string) bool) (string, error) {
 	if exists(machine) {
 		return machine, nil
 	}
@@ -61,10 +61,10 @@ func ChooseEntry(machine string, labels map[string]string, exists func(name stri
 		WithSteps(remedy.Fix("remove one of these labels, or add a file named after the machine"))
 }
 
-// NearMissHint helps to explain why a machine has no per-machine file. If one of "names" differs from the machine's name
+// SimilarFileNameHint helps to explain why a machine has no per-machine file. If one of "names" differs from the machine's name
 // only in case, '_' for '-', or an extension, it returns a suffix for the error, such as `, only "web_1.conf"`.
 // Otherwise it returns "".
-func NearMissHint(machine string, names []string) string {
+func SimilarFileNameHint(machine string, names []string) string {
 	plain := func(name string) string {
 		return strings.ToLower(strings.ReplaceAll(strings.TrimSpace(name), "_", "-")) + "."
 	}
@@ -79,27 +79,27 @@ func NearMissHint(machine string, names []string) string {
 // systemFiles are those that file managers leave in any directory.
 var systemFiles = []string{".DS_Store", "Thumbs.db", "desktop.ini"}
 
-// IsIgnoredName reports whether a name in the --each directory should be ignored because a tool created it, such as .git or
+// IsHiddenOrSystemFile reports whether a name in the --each directory should be ignored because a tool created it, such as .git or
 // Thumbs.db.
-func IsIgnoredName(name string) bool {
+func IsHiddenOrSystemFile(name string) bool {
 	return strings.HasPrefix(name, ".") || slices.Contains(systemFiles, name)
 }
 
-// SameEntry reports whether two archives of per-machine files have the same content. Like git, it compares only the
+// HaveSameFiles reports whether two archives of per-machine files have the same content. Like git, it compares only the
 // owner's executable bit of each mode, because the other bits depend on the user's umask.
-func SameEntry(x, y []byte) bool {
-	first, errFirst := entryFiles(x)
-	second, errSecond := entryFiles(y)
+func HaveSameFiles(x, y []byte) bool {
+	first, errFirst := readEntryArchive(x)
+	second, errSecond := readEntryArchive(y)
 	return errFirst == nil && errSecond == nil && slices.Equal(first, second)
 }
 
 type entryFile struct {
-	path, link, content string
-	kind                byte
-	executable          bool
+	path, linkTarget, content string
+	tarType                   byte
+	executable                bool
 }
 
-func entryFiles(archive []byte) (files []entryFile, _ error) {
+func readEntryArchive(archive []byte) (files []entryFile, _ error) {
 	reader := tar.NewReader(bytes.NewReader(archive))
 	contents := io.LimitReader(reader, wire.MaxPerMachineFileBytes) // a sparse file is longer than its archive
 	for {

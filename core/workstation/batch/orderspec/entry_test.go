@@ -11,7 +11,7 @@ import (
 
 func TestNearMissIsNamed(t *testing.T) {
 	for name, want := range map[string]bool{"K-1": true, "k-1.txt": true, "k_1": true, "k-10": false} {
-		if got := NearMissHint("k-1", []string{"other", name}); strings.Contains(got, name) != want {
+		if got := SimilarFileNameHint("k-1", []string{"other", name}); strings.Contains(got, name) != want {
 			t.Errorf("%s: got %q", name, got)
 		}
 	}
@@ -26,7 +26,7 @@ func FuzzEntryFiles(f *testing.F) {
 	f.Add(seed.Bytes())
 
 	f.Fuzz(func(t *testing.T, archive []byte) {
-		files, _ := entryFiles(archive)
+		files, _ := readEntryArchive(archive)
 		size := 0
 		for _, file := range files {
 			size += len(file.content)

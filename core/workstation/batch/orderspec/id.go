@@ -14,8 +14,8 @@ func FirstOrderID(batch, person string) string {
 	return withSuffix(batch, fmt.Sprintf(".%x", sum[:3]))
 }
 
-// OrderID returns the order ID for a round of a batch: "first" for round 0, and "first.r2" for the second retry.
-func OrderID(first string, round int) string {
+// OrderIDForRound returns the order ID for a round of a batch: "first" for round 0, and "first.r2" for the second retry.
+func OrderIDForRound(first string, round int) string {
 	if round == 0 {
 		return first
 	}

@@ -15,20 +15,20 @@ import (
 // DefaultExpiry is how long an order waits for its machine without --expires.
 const DefaultExpiry = 7 * 24 * time.Hour
 
-// Window holds the unparsed flags --not-before, --expires and --window, which say when an order may start. NotBefore
+// TimingFlags holds the unparsed flags --not-before, --expires and --window, which say when an order may start. NotBefore
 // and Expires are each a time or a duration from now. Each value is used only if its Set field is true.
-type Window struct {
+type TimingFlags struct {
 	NotBefore, Expires       string
 	NotBeforeSet, ExpiresSet bool
-	// Daily is the text of a wire.DailyWindow, or "any".
-	Daily    string
-	DailySet bool
+	// DailyWindow is the text of a wire.DailyWindow, or "any".
+	DailyWindow    string
+	DailyWindowSet bool
 }
 
-// Apply parses the flags and stores the result in w. In a retry, w starts with the previous round's times, and only the
+// ParseInto parses the flags and stores the result in w. In a retry, w starts with the previous round's times, and only the
 // flags that are set override them.
-func (o *Window) Apply(w *Work, now time.Time) error {
-	err := o.ApplyDaily(w)
+func (o *TimingFlags) ParseInto(w *Work, now time.Time) error {
+	err := o.ParseDailyWindowInto(w)
 	if err != nil {
 		return err
 	}
@@ -49,7 +49,7 @@ func (o *Window) Apply(w *Work, now time.Time) error {
 		return err
 	}
 
-	end := w.Until
+	end := w.ValidUntil
 	if end.IsZero() {
 		end = now.Add(w.Lifetime)
 	}
@@ -61,15 +61,15 @@ func (o *Window) Apply(w *Work, now time.Time) error {
 	return nil
 }
 
-// ApplyDaily is Apply for --window alone.
-func (o *Window) ApplyDaily(w *Work) (err error) {
+// ParseDailyWindowInto is ParseInto for --window alone.
+func (o *TimingFlags) ParseDailyWindowInto(w *Work) (err error) {
 	switch {
-	case !o.DailySet:
-	case o.Daily == "any":
+	case !o.DailyWindowSet:
+	case o.DailyWindow == "any":
 		w.Window = ""
 	default:
-		if w.Window, err = wire.ParseDailyWindow(o.Daily); err != nil {
-			return fault.Usagef("--window %q: %s", o.Daily, err)
+		if w.Window, err = wire.ParseDailyWindow(o.DailyWindow); err != nil {
+			return fault.Usagef("--window %q: %s", o.DailyWindow, err)
 		}
 	}
 	return nil
@@ -81,7 +81,7 @@ const notBeforeTolerance = 5 * time.Minute
 // checkNotInPast rejects a --not-before in the past, because a mistyped date would immediately run something that was
 // meant for tonight. It allows one if --expires is an absolute time too, since the two then describe a maintenance
 // period that has already begun.
-func (o *Window) checkNotInPast(start, now time.Time) error {
+func (o *TimingFlags) checkNotInPast(start, now time.Time) error {
 	_, relative, err := parseTime(o.Expires, now)
 	if now.Sub(start) <= notBeforeTolerance || (err == nil && !relative) {
 		return nil
@@ -92,10 +92,10 @@ func (o *Window) checkNotInPast(start, now time.Time) error {
 
 const maxOrderDays = int(wire.MaxOrderLifetime / (24 * time.Hour))
 
-func (o *Window) applyExpiry(w *Work, now time.Time) error {
+func (o *TimingFlags) applyExpiry(w *Work, now time.Time) error {
 	if !o.ExpiresSet {
-		if !w.Until.IsZero() && !w.Until.After(now) {
-			return fault.Usagef("the batch's window closed at %s", w.Until.Local().Format(time.DateTime)).
+		if !w.ValidUntil.IsZero() && !w.ValidUntil.After(now) {
+			return fault.Usagef("the batch's window closed at %s", w.ValidUntil.Local().Format(time.DateTime)).
 				WithSteps(remedy.Fix("to open a new window, repeat the command with --expires 1d and optionally --not-before"))
 		}
 		if w.Lifetime == 0 || o.NotBeforeSet {
@@ -114,9 +114,9 @@ func (o *Window) applyExpiry(w *Work, now time.Time) error {
 		return fault.Usagef("--expires must be in the future, and at most %dd from now", maxOrderDays)
 	}
 
-	w.Until = end
+	w.ValidUntil = end
 	if relative && !o.NotBeforeSet {
-		w.Until = time.Time{} // store only the duration, so that a retry gets the same lifetime again
+		w.ValidUntil = time.Time{} // store only the duration, so that a retry gets the same lifetime again
 	}
 
 	return nil

@@ -11,14 +11,14 @@ import (
 
 var noon = time.Date(2027, 1, 31, 12, 0, 0, 0, time.FixedZone("", 2*60*60))
 
-func window(notBefore, expires string) *Window {
-	return &Window{NotBefore: notBefore, NotBeforeSet: notBefore != "", Expires: expires, ExpiresSet: expires != ""}
+func window(notBefore, expires string) *TimingFlags {
+	return &TimingFlags{NotBefore: notBefore, NotBeforeSet: notBefore != "", Expires: expires, ExpiresSet: expires != ""}
 }
 
 func TestNotBeforeHasThreeForms(t *testing.T) {
 	for _, text := range []string{"10h", "2027-01-31 22:00", "2027-01-31T22:00:00", "2027-01-31T20:00:00Z", "2027-01-31T21:00+01:00"} {
 		var w Work
-		err := window(text, "").Apply(&w, noon)
+		err := window(text, "").ParseInto(&w, noon)
 		if err != nil || w.NotBefore.Sub(noon) != 10*time.Hour || w.Lifetime != 10*time.Hour+DefaultExpiry {
 			t.Errorf("%q: Apply: got %+v, error %v; want a start in 10 hours with the usual expiry after it", text, w, err)
 		}
@@ -26,7 +26,7 @@ func TestNotBeforeHasThreeForms(t *testing.T) {
 }
 
 func TestImpossibleWindowIsRefused(t *testing.T) {
-	for want, o := range map[string]*Window{
+	for want, o := range map[string]*TimingFlags{
 		"before its start time": window("2h", "1h"),
 		"can be at most":        window("31d", ""),
 		"must be in the future": window("", "2027-01-30"),
@@ -34,7 +34,7 @@ func TestImpossibleWindowIsRefused(t *testing.T) {
 		"omit --not-before":     window("2026-02-01", ""),
 		"neither a duration":    window("tonight", ""),
 	} {
-		f := fault.Of(o.Apply(new(Work), noon))
+		f := fault.Of(o.ParseInto(new(Work), noon))
 		if f == nil || f.ExitStatus != fault.Usage || !strings.Contains(f.Msg+f.Hint, want) {
 			t.Errorf("%+v: Apply: got %v, want a fault with exit fault.Usage and f.Msg + f.Hint containing %q", o, f, want)
 		}
@@ -42,9 +42,9 @@ func TestImpossibleWindowIsRefused(t *testing.T) {
 }
 
 func TestOpenWindowStartsAtOnce(t *testing.T) {
-	for _, o := range []*Window{window("2027-01-31T02:00", "2027-01-31T14:00"), window("2027-01-31T11:59", ""), window("0", "")} {
+	for _, o := range []*TimingFlags{window("2027-01-31T02:00", "2027-01-31T14:00"), window("2027-01-31T11:59", ""), window("0", "")} {
 		var w Work
-		err := o.Apply(&w, noon)
+		err := o.ParseInto(&w, noon)
 		if err != nil || !w.NotBefore.IsZero() {
 			t.Errorf("%+v: Apply: got %+v, error %v; want an immediate start", o, w, err)
 		}
@@ -53,21 +53,21 @@ func TestOpenWindowStartsAtOnce(t *testing.T) {
 
 func TestRetryStaysInWindow(t *testing.T) {
 	var first Work
-	if err := window("1h", "3h").Apply(&first, noon); err != nil {
+	if err := window("1h", "3h").ParseInto(&first, noon); err != nil {
 		t.Fatal(err)
 	}
 
 	inside := first
-	if err := window("", "").Apply(&inside, noon.Add(2*time.Hour)); err != nil || !inside.Until.Equal(noon.Add(3*time.Hour)) {
+	if err := window("", "").ParseInto(&inside, noon.Add(2*time.Hour)); err != nil || !inside.ValidUntil.Equal(noon.Add(3*time.Hour)) {
 		t.Errorf("inside the window: %+v, %v", inside, err)
 	}
 
 	late := first
-	if err := window("", "").Apply(&late, noon.Add(4*time.Hour)); err == nil {
+	if err := window("", "").ParseInto(&late, noon.Add(4*time.Hour)); err == nil {
 		t.Errorf("a retry after the window is accepted: %+v", late)
 	}
 
-	if err := window("", "1d").Apply(&late, noon.Add(4*time.Hour)); err != nil || !late.Until.IsZero() || late.Lifetime != 24*time.Hour {
+	if err := window("", "1d").ParseInto(&late, noon.Add(4*time.Hour)); err != nil || !late.ValidUntil.IsZero() || late.Lifetime != 24*time.Hour {
 		t.Errorf("with a new --expires: %+v, %v", late, err)
 	}
 }
@@ -79,7 +79,7 @@ func FuzzWindow(f *testing.F) {
 
 	f.Fuzz(func(t *testing.T, notBefore, expires string) {
 		var w Work
-		if window(notBefore, expires).Apply(&w, noon) != nil {
+		if window(notBefore, expires).ParseInto(&w, noon) != nil {
 			return
 		}
 		if w.Lifetime <= 0 || w.Lifetime > wire.MaxOrderLifetime || !w.NotBefore.Before(noon.Add(w.Lifetime)) {

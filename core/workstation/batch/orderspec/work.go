@@ -24,28 +24,28 @@ type Work struct {
 	Dir       string           `json:"dir,omitempty"`
 	TimeoutS  int64            `json:"timeout_s,omitempty"`
 	Replaces  string           `json:"replaces,omitempty"`
-	Alone     bool             `json:"alone,omitempty"`
+	RunAlone  bool             `json:"alone,omitempty"`
 	InTurn    bool             `json:"in_turn,omitempty"`
-	Repair    bool             `json:"repair,omitempty"`
+	IsRepair  bool             `json:"repair,omitempty"`
 	NotBefore time.Time        `json:"not_before,omitzero"`
 	Window    wire.DailyWindow `json:"window,omitzero"`
 	// Files has the names of the files of --file, and FilesSHA256 the digest of their archive once it is uploaded.
 	Files       []FileName   `json:"files,omitempty"`
 	FilesSHA256 string       `json:"files_sha256,omitempty"`
-	Fetch       []wire.Exact `json:"fetch,omitempty"` // see wire.OrderDepot
+	FetchPaths  []wire.Exact `json:"fetch,omitempty"` // see wire.OrderDepot
 	// Phases holds the verify, undo and reboot steps. An older fleet rejects a record with this unknown field, which is
 	// intended: it would otherwise retry the change without its undo.
 	Phases *wire.OrderPhases `json:"phases,omitempty"`
 	// Release is set if the work is a version of a release.
 	Release *wire.ReleaseMark `json:"release,omitempty"`
-	// Each is the name under which each machine receives its per-machine file (--each).
-	Each wire.Exact `json:"each,omitempty"`
+	// EachName is the name under which each machine receives its per-machine file (--each).
+	EachName wire.Exact `json:"each,omitempty"`
 	// GuardFiles is set if a limited key chose the files but another key signs the order. The machine then keeps the
 	// files from changing how the scripts run, as it would in the limited key's own order.
 	GuardFiles bool `json:"guarded,omitempty"`
-	// Until is an expiry time that the user chose. If it is zero, an order expires Lifetime after it is signed.
-	Until    time.Time     `json:"until,omitzero"`
-	Lifetime time.Duration `json:"life_ns,omitempty"`
+	// ValidUntil is an expiry time that the user chose. If it is zero, an order expires Lifetime after it is signed.
+	ValidUntil time.Time     `json:"until,omitzero"`
+	Lifetime   time.Duration `json:"life_ns,omitempty"`
 }
 
 // FileName is the name under which a file arrives on a machine. It is not a path of this workstation.
@@ -72,8 +72,8 @@ func (n *FileName) UnmarshalJSON(text []byte) error {
 	return err
 }
 
-// Order returns the part of an order that is the same for all machines.
-func (w *Work) Order(env map[string]wire.Exact, input []byte, now time.Time) *wire.Order {
+// BaseOrder returns the part of an order that is the same for all machines.
+func (w *Work) BaseOrder(env map[string]wire.Exact, input []byte, now time.Time) *wire.Order {
 	o := &wire.Order{
 		Schema:     wire.SchemaOrderText,
 		Env:        env,
@@ -83,10 +83,10 @@ func (w *Work) Order(env map[string]wire.Exact, input []byte, now time.Time) *wi
 		Dir:        w.Dir,
 		TimeoutS:   w.TimeoutS,
 		Replaces:   w.Replaces,
-		Alone:      w.Alone,
+		Alone:      w.RunAlone,
 		Script:     w.Script,
 		InTurn:     w.InTurn,
-		Repair:     w.Repair,
+		Repair:     w.IsRepair,
 		Phases:     w.Phases,
 		Window:     w.Window,
 		Release:    w.Release,
@@ -96,25 +96,25 @@ func (w *Work) Order(env map[string]wire.Exact, input []byte, now time.Time) *wi
 		ExpiresAt:  wire.HashedTime{Time: now.Add(w.Lifetime)},
 	}
 
-	if !w.Until.IsZero() {
-		o.ExpiresAt.Time = w.Until.UTC().Truncate(time.Millisecond)
+	if !w.ValidUntil.IsZero() {
+		o.ExpiresAt.Time = w.ValidUntil.UTC().Truncate(time.Millisecond)
 	}
 
 	return o
 }
 
-// CarriesFiles reports whether the work needs a depot.
-func (w *Work) CarriesFiles() bool { return len(w.Files) > 0 || len(w.Fetch) > 0 }
+// SendsOrFetchesFiles reports whether the work needs a depot.
+func (w *Work) SendsOrFetchesFiles() bool { return len(w.Files) > 0 || len(w.FetchPaths) > 0 }
 
 // SampleOrder returns a stand-in order with every field that a key's limits can restrict, so that the work can be checked
 // against those limits. It is not addressed to any machine.
 func (w *Work) SampleOrder(env map[string]wire.Exact, input []byte, now time.Time) *wire.Order {
-	o := w.Order(env, input, now)
-	if w.Each != "" {
-		o.Each = &wire.PerMachineFile{Name: w.Each}
+	o := w.BaseOrder(env, input, now)
+	if w.EachName != "" {
+		o.Each = &wire.PerMachineFile{Name: w.EachName}
 	}
-	if w.CarriesFiles() {
-		o.Depot = &wire.OrderDepot{Fetch: w.Fetch}
+	if w.SendsOrFetchesFiles() {
+		o.Depot = &wire.OrderDepot{Fetch: w.FetchPaths}
 	}
 	if len(w.Files) > 0 {
 		o.Depot.Files = &wire.OrderFiles{ArchiveSHA256: w.FilesSHA256}
@@ -122,17 +122,17 @@ func (w *Work) SampleOrder(env map[string]wire.Exact, input []byte, now time.Tim
 	return o
 }
 
-// Confine is called before one key signs a command that another key, "by", wrote. That must not give "by" extra rights,
-// so Confine returns an error unless "by" could order the command itself now.
+// CheckAndApplyLimits is called before one key signs a command that another key, "by", wrote. That must not give "by" extra rights,
+// so CheckAndApplyLimits returns an error unless "by" could order the command itself now.
 //
-// Machines apply extra restrictions to a limited key's own orders, but will not see that key on this one. So Confine
+// Machines apply extra restrictions to a limited key's own orders, but will not see that key on this one. So CheckAndApplyLimits
 // applies those restrictions here, modifying Argv and Phases in place.
-func (w *Work) Confine(by wire.Signer, env map[string]wire.Exact, input []byte, now time.Time) error {
+func (w *Work) CheckAndApplyLimits(by wire.Signer, env map[string]wire.Exact, input []byte, now time.Time) error {
 	sample := w.SampleOrder(env, input, now)
 	if err := orderformat.CheckExpiryAndLimits(by, sample, now); err != nil {
 		return err
 	}
-	if by.HasAllowlist() && len(w.Fetch) > 0 {
+	if by.HasAllowlist() && len(w.FetchPaths) > 0 {
 		return errors.New("machines enforce --fetch limits only for orders that the limited key signed itself")
 	}
 	orderformat.RewriteForLimitedKey(by, sample) // the sample shares Argv and Phases with the work

@@ -19,22 +19,22 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// InTeam returns a workstation whose team has a chain, and has signed the names and labels of these machines.
-func InTeam(t testing.TB, signed ...wire.Machine) *localstate.Plane {
+// NewPlaneInTeam returns a workstation whose team has a chain, and has signed the names and labels of these machines.
+func NewPlaneInTeam(t testing.TB, signed ...wire.Machine) *localstate.Plane {
 	t.Helper()
-	return inTeamAt(t, t.TempDir(), signed)
+	return newPlaneInTeamAt(t, t.TempDir(), signed)
 }
 
-// InDepotTeam is like InTeam, for a workstation in the directory "home" that gets the team's directory from a depot.
-func InDepotTeam(t testing.TB, home, depotURL string, signed ...wire.Machine) *localstate.Plane {
+// NewPlaneInDepotTeam is like NewPlaneInTeam, for a workstation in the directory "home" that gets the team's directory from a depot.
+func NewPlaneInDepotTeam(t testing.TB, home, depotURL string, signed ...wire.Machine) *localstate.Plane {
 	t.Helper()
-	p := inTeamAt(t, home, signed)
+	p := newPlaneInTeamAt(t, home, signed)
 	view := p.Team()
 	view.Dir = t.TempDir()
 	view.Chain.Carrier = teamlist.CarrierDepot
 	view.Settings = &teamdir.Settings{Depot: &teamdir.Depot{URL: depotURL}}
 
-	state, err := dirsIn(home).TeamStateDir(view.List.Team)
+	state, err := dirsIn(home).TeamStateDir(view.MemberList.TeamID)
 	if err == nil {
 		err = os.WriteFile(filepath.Join(state, localstate.TeamLedgerFile), []byte("{}"), 0o600)
 	}
@@ -49,7 +49,7 @@ func dirsIn(home string) localstate.Dirs {
 	return localstate.DirsOf(func(name string) string { return map[string]string{"HOME": home}[name] })
 }
 
-func inTeamAt(t testing.TB, home string, signed []wire.Machine) *localstate.Plane {
+func newPlaneInTeamAt(t testing.TB, home string, signed []wire.Machine) *localstate.Plane {
 	t.Helper()
 	dirs := dirsIn(home)
 	p, err := dirs.SaveLogin(t.Context(), "https://p.example", "", "SHA256:x", wire.LoginAnswer{SessionToken: "fs_x", Person: "dana"})
@@ -68,7 +68,7 @@ func inTeamAt(t testing.TB, home string, signed []wire.Machine) *localstate.Plan
 	}
 
 	view := &teamdir.View{Chain: new(teamdir.ChainView)}
-	view.List.Team = rand.Text()
+	view.MemberList.TeamID = rand.Text()
 	stored, _ := filepath.Glob(home + "/.local/state/fleet/planes/*/plane.json")
 	dir := filepath.Dir(stored[0])
 	text, err := json.Marshal(entries)
@@ -76,7 +76,7 @@ func inTeamAt(t testing.TB, home string, signed []wire.Machine) *localstate.Plan
 		err,
 		os.WriteFile(filepath.Join(dir, "team-machines.json"), text, 0o600),
 		os.WriteFile(filepath.Join(dir, "team.json"), []byte("{}"), 0o600),
-		p.Membership().Apply(t.Context(), dirs, view),
+		p.Membership().SetTeamAndMerge(t.Context(), dirs, view),
 	)
 	if err != nil {
 		t.Fatal(err)

@@ -13,20 +13,20 @@ type RevisionRange struct {
 	Last  int64 `json:"last"`
 }
 
-// IndexWithoutGaps returns the index that a member signs to accept that the depot has lost revisions, for example after
+// IndexAcceptingGaps returns the index that a member signs to accept that the depot has lost revisions, for example after
 // a restore. Once it is stored, the missing revisions numbered "from" or higher no longer count as gaps, and so no
 // longer block the release. Gaps with a lower number stay open.
-func (r *Release) IndexWithoutGaps(h Header, from int64) IndexDoc {
-	index := IndexDoc{Header: h, From: from, Lost: []RevisionRange{{max(from, r.LastNumber()+1), h.Number}}}
+func (r *Release) IndexAcceptingGaps(h Header, from int64) IndexDoc {
+	index := IndexDoc{Header: h, CoversFrom: from, AcceptedLostRanges: []RevisionRange{{max(from, r.LastNumber()+1), h.Number}}}
 	for _, v := range r.Revisions {
-		index.Kept = append(index.Kept, v.Number)
+		index.KeptRevisions = append(index.KeptRevisions, v.Number)
 	}
 
 	for _, g := range r.Gaps {
-		if g.Number < from {
-			index.Kept = append(index.Kept, g.Number)
-		} else if g.Number < r.LastNumber() {
-			index.Lost = append(index.Lost, RevisionRange{g.Number, g.Number})
+		if g.RevisionNumber < from {
+			index.KeptRevisions = append(index.KeptRevisions, g.RevisionNumber)
+		} else if g.RevisionNumber < r.LastNumber() {
+			index.AcceptedLostRanges = append(index.AcceptedLostRanges, RevisionRange{g.RevisionNumber, g.RevisionNumber})
 		}
 	}
 
@@ -37,14 +37,14 @@ func (r *Release) IndexWithoutGaps(h Header, from int64) IndexDoc {
 // what machines will get once the user accepts the loss.
 func (r *Release) DescribeLoss(from int64) (lines []string) {
 	for _, g := range slices.Backward(r.Gaps) {
-		if g.Number < from {
+		if g.RevisionNumber < from {
 			continue
 		}
 		line := "The depot has lost " + r.describeGap(g)
-		if having := Filter(r.Machines, func(m *Machine) bool { return m.Installed(r.Name).Number == g.Number }); len(having) > 0 {
+		if having := Filter(r.TeamMachines, func(m *Machine) bool { return m.InstalledVersion(r.Name).Number == g.RevisionNumber }); len(having) > 0 {
 			line += "; it stays on " + phrase.JoinNamesTruncated(NamesOf(having)) + " until the next version"
 		}
-		if having := Filter(r.Machines, func(m *Machine) bool { return m.Installed(r.Name).EachEntryNumber == g.Number }); len(having) > 0 {
+		if having := Filter(r.TeamMachines, func(m *Machine) bool { return m.InstalledVersion(r.Name).EachEntryNumber == g.RevisionNumber }); len(having) > 0 {
 			line += "; its per-machine files stay on " + phrase.JoinNamesTruncated(NamesOf(having))
 		}
 		lines = append(lines, line+".")
@@ -60,10 +60,10 @@ func (r *Release) DescribeLoss(from int64) (lines []string) {
 	return append(lines, "  Other and new machines get the good versions that remain in the depot: fleet release ls "+r.Name)
 }
 
-// LostRanges returns the ranges of revision numbers whose loss a member has accepted, as recorded in the indexes.
-func (r *Release) LostRanges() (all []RevisionRange) {
+// AcceptedLossRanges returns the ranges of revision numbers whose loss a member has accepted, as recorded in the indexes.
+func (r *Release) AcceptedLossRanges() (all []RevisionRange) {
 	for _, index := range r.Indexes {
-		for _, s := range index.Lost {
+		for _, s := range index.AcceptedLostRanges {
 			if !slices.Contains(all, s) {
 				all = append(all, s)
 			}
@@ -72,14 +72,14 @@ func (r *Release) LostRanges() (all []RevisionRange) {
 	return all
 }
 
-// IsLost reports whether a member has accepted the loss of the revision with this number.
-func (r *Release) IsLost(number int64) bool {
+// IsLossAccepted reports whether a member has accepted the loss of the revision with this number.
+func (r *Release) IsLossAccepted(number int64) bool {
 	covers := func(s RevisionRange) bool { return s.First <= number && number <= s.Last }
-	return slices.ContainsFunc(r.LostRanges(), covers) && r.WasPrunedOrLost(number) && r.Revision(number) == nil
+	return slices.ContainsFunc(r.AcceptedLossRanges(), covers) && r.IsExplainedByIndex(number) && r.Revision(number) == nil
 }
 
-// HasLossAfter reports whether an accepted loss covers any number later than v, so that a change made after v may be
+// HasAcceptedLossAfter reports whether an accepted loss covers any number later than v, so that a change made after v may be
 // gone.
-func (r *Release) HasLossAfter(v *Revision) bool {
-	return slices.ContainsFunc(r.LostRanges(), func(s RevisionRange) bool { return s.Last > v.Number })
+func (r *Release) HasAcceptedLossAfter(v *Revision) bool {
+	return slices.ContainsFunc(r.AcceptedLossRanges(), func(s RevisionRange) bool { return s.Last > v.Number })
 }

@@ -10,11 +10,11 @@ import (
 )
 
 func TestWorkThatReliesOnKey(t *testing.T) { // R53
-	checks := edit(1, func(v *history.Revision) { v.Content.Work.Phases = &wire.OrderPhases{Verify: new(wire.OrderScript)} })
+	checks := edit(1, func(v *history.Revision) { v.OpenedBody.Work.Phases = &wire.OrderPhases{Verify: new(wire.OrderScript)} })
 	question := func(r *history.Release) string {
 		var lines []string
-		for _, w := range r.VersionsDependingOn([]string{"gone"}) {
-			lines = append(lines, fmt.Sprint(w.Version, " ", w.Contribution, w.MachinesRunningCheck, w.MachinesKeepingCheck, len(w.WaitingOrders)))
+		for _, w := range r.VersionsDependingOnKeys([]string{"gone"}) {
+			lines = append(lines, fmt.Sprint(w.Version, " ", w.ContributionText, w.MachinesRunningCheck, w.MachinesWithUnboundCheck, len(w.WaitingOrders)))
 		}
 		return strings.Join(lines, "; ")
 	}
@@ -22,7 +22,7 @@ func TestWorkThatReliesOnKey(t *testing.T) { // R53
 	ask(t, "v1 good role=kiosk;v2 good ring=beta each;v2 good role=kiosk promotion;v2 good role=kiosk entries", question, map[string]row{
 		"nothing":                   want("", verdict(2, "member", history.Good)),
 		"a version":                 want("till=v2 published or kept it[] [] 0", signedBy(2, "gone")),
-		"its work":                  want("till=v2 published or kept it[] [] 0", edit(2, func(v *history.Revision) { v.Author = "gone" })),
+		"its work":                  want("till=v2 published or kept it[] [] 0", edit(2, func(v *history.Revision) { v.AuthorFingerprint = "gone" })),
 		"a promotion":               want("till=v2 promoted it[] [] 0", signedBy(3, "gone")),
 		"replaced entries":          want("till=v2 signed its per-machine files[] [] 0", signedBy(4, "gone")),
 		"added entries":             want("till=v2 signed its per-machine files[] [] 0", stores(history.KindEntries, 2, "gone")),
@@ -32,7 +32,7 @@ func TestWorkThatReliesOnKey(t *testing.T) { // R53
 		"an old version":            want("", signedBy(1, "gone"), checks),
 		"that is installed":         want("", signedBy(1, "gone"), has(1)),
 		"with only an undo": want("", signedBy(1, "gone"), has(1),
-			edit(1, func(v *history.Revision) { v.Content.Work.Phases = new(wire.OrderPhases) })),
+			edit(1, func(v *history.Revision) { v.OpenedBody.Work.Phases = new(wire.OrderPhases) })),
 		"and damaged":  want("", signedBy(1, "gone"), has(1), damaged(1)),
 		"with a check": want("till=v1 published or kept it[stable] [] 0", signedBy(1, "gone"), has(1), checks),
 		"of an old agent": want("till=v1 published or kept it[] [stable] 0",

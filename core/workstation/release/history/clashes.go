@@ -12,63 +12,63 @@ import (
 // device. fleet does not choose (R53).
 //
 // The invariant: where the two readings differ, a version selects a machine only if the machine already has the release, or
-// an open order. Catching up therefore neither adds nor removes it. ResolveClashes writes that into the version's selection,
+// an open order. Catching up therefore neither adds nor removes it. ResolveNameClashes writes that into the version's selection,
 // so a rollback or promotion that is derived from it does not choose either.
 
 // NameClash is a name in a revision that now belongs to another machine.
 type NameClash struct {
-	Name       string
-	DeviceName string // the current or last name of the machine that was called Name
-	// Machines lists those of the two on which the readings differ, if their labels match.
-	Machines []*Machine
-	// ByName and ByDevice are the two readings of the alternative that contains the name.
-	ByName, ByDevice Selection
+	Name             string
+	FormerHolderName string // the current or last name of the machine that was called Name
+	// AffectedMachines lists those of the two on which the readings differ, if their labels match.
+	AffectedMachines []*Machine
+	// SelectionByName and SelectionByDevice are the two readings of the alternative that contains the name.
+	SelectionByName, SelectionByDevice Selection
 }
 
-// IsExclusion reports whether the name is one of --except.
-func (c NameClash) IsExclusion() bool { return slices.Contains(c.ByName.Except, c.Name) }
+// IsInExceptList reports whether the name is one of --except.
+func (c NameClash) IsInExceptList() bool { return slices.Contains(c.SelectionByName.Except, c.Name) }
 
-// ResolveClashes must be called once, after all revisions have their bodies and states.
-func (r *Release) ResolveClashes() {
+// ResolveNameClashes must be called once, after all revisions have their bodies and states.
+func (r *Release) ResolveNameClashes() {
 	named := map[string]*Machine{}
-	for _, m := range r.Machines {
-		if !m.IsRetired() {
+	for _, m := range r.TeamMachines {
+		if !m.IsReplacedOrExpired() {
 			named[m.Name] = m
 		}
 	}
 
-	versions := slices.DeleteFunc(r.Versions(), func(v *Revision) bool { return v.Content == nil })
+	versions := slices.DeleteFunc(r.Versions(), func(v *Revision) bool { return v.OpenedBody == nil })
 	for _, v := range versions {
-		v.Clashes = r.findClashes(v, named)
+		v.NameClashes = r.findNameClashes(v, named)
 	}
 
 	for _, v := range versions {
-		if len(v.Clashes) == 0 {
+		if len(v.NameClashes) == 0 {
 			continue
 		}
 
 		parts := v.Selection().Alternatives()
 		for i, part := range parts {
-			for _, c := range v.Clashes {
-				if c.ByDevice.String() != part.String() {
+			for _, c := range v.NameClashes {
+				if c.SelectionByDevice.String() != part.String() {
 					continue
 				}
-				for _, m := range c.Machines {
+				for _, m := range c.AffectedMachines {
 					parts[i] = parts[i].withNameAllowed(m, r.selectsDespiteClash(m, v, c))
 				}
 			}
 		}
 
 		parts[0].Or = append(parts[0].Or, parts[1:]...)
-		v.Content.Machines = parts[0]
-		matches, _ := v.Selection().Matcher() // SetBody has parsed the selectors
+		v.OpenedBody.Machines = parts[0]
+		matches, _ := v.Selection().Matcher() // SetAndValidateBody has parsed the selectors
 		v.Selects = r.LimitToAuthorAccess(v, matches)
 	}
 }
 
-func (r *Release) findClashes(v *Revision, named map[string]*Machine) (clashes []NameClash) {
+func (r *Release) findNameClashes(v *Revision, named map[string]*Machine) (clashes []NameClash) {
 	followed := v.Selection().Alternatives()
-	for i, signed := range v.signedSelection.Alternatives() {
+	for i, signed := range v.selectionBeforeRenames.Alternatives() {
 		byDevice := followed[i]
 		devices := slices.Concat(byDevice.Names, byDevice.Except)
 		words := slices.Clone(devices)
@@ -88,11 +88,13 @@ func (r *Release) findClashes(v *Revision, named map[string]*Machine) (clashes [
 			}
 		}
 
-		byName := Selection{Selector: signed.Selector, Names: words[:len(signed.Names)], Except: words[len(signed.Names):]}
-		differs := func(m *Machine) bool { return m != nil && byName.allowsName(m) != byDevice.allowsName(m) }
+		byName := Selection{LabelSelector: signed.LabelSelector, Names: words[:len(signed.Names)], Except: words[len(signed.Names):]}
+		differs := func(m *Machine) bool {
+			return m != nil && byName.matchesIgnoringLabels(m) != byDevice.matchesIgnoringLabels(m)
+		}
 		for _, j := range taken {
 			if machines := Filter([]*Machine{named[words[j]], named[devices[j]]}, differs); len(machines) > 0 {
-				clashes = append(clashes, NameClash{Name: words[j], DeviceName: devices[j], Machines: machines, ByName: byName, ByDevice: byDevice})
+				clashes = append(clashes, NameClash{Name: words[j], FormerHolderName: devices[j], AffectedMachines: machines, SelectionByName: byName, SelectionByDevice: byDevice})
 			}
 		}
 	}
@@ -104,20 +106,20 @@ func (r *Release) findClashes(v *Revision, named map[string]*Machine) (clashes [
 // itself. Renaming that machine must not give it v.
 func (r *Release) laterExcludedName(v *Revision, name string) string {
 	for _, later := range r.Revisions {
-		if i := slices.Index(later.signedSelection.Except, name); i >= 0 && later.Number > v.Number && later.Content != nil {
+		if i := slices.Index(later.selectionBeforeRenames.Except, name); i >= 0 && later.Number > v.Number && later.OpenedBody != nil {
 			return later.Selection().Except[i]
 		}
 	}
 	return name
 }
 
-// allowsName reports whether one alternative would select the machine if its labels matched.
-func (s Selection) allowsName(m *Machine) bool {
+// matchesIgnoringLabels reports whether one alternative would select the machine if its labels matched.
+func (s Selection) matchesIgnoringLabels(m *Machine) bool {
 	matches, _ := Selection{Names: s.Names, Except: s.Except}.Matcher() // only a selector can be invalid
 	return matches(m)
 }
 
-// withNameAllowed returns one alternative, changed so that allowsName returns "allowed" for the machine.
+// withNameAllowed returns one alternative, changed so that matchesIgnoringLabels returns "allowed" for the machine.
 func (s Selection) withNameAllowed(m *Machine, allowed bool) Selection {
 	without := func(names []string) []string {
 		return slices.DeleteFunc(slices.Clone(names), func(name string) bool { return name == m.Name })
@@ -129,7 +131,7 @@ func (s Selection) withNameAllowed(m *Machine, allowed bool) Selection {
 	}
 
 	switch {
-	case s.allowsName(m) == allowed:
+	case s.matchesIgnoringLabels(m) == allowed:
 	case allowed:
 		s.Names = append(slices.Clone(s.Names), m.Name)
 	default:
@@ -141,41 +143,41 @@ func (s Selection) withNameAllowed(m *Machine, allowed bool) Selection {
 
 // selectsDespiteClash reports whether v selects a machine on which its readings differ.
 func (r *Release) selectsDespiteClash(m *Machine, v *Revision, c NameClash) bool {
-	has := m.Installed(r.Name).Number
+	has := m.InstalledVersion(r.Name).Number
 	if has == 0 && !m.hasSelfChosenName() { // a replacement stands for its predecessor
-		deleted := Machine{Report: wire.ReleaseMachine{HasReleases: r.Reinstalled[m.ID]}}
-		has = deleted.Installed(r.Name).Number
-		for _, old := range r.Machines {
+		deleted := Machine{Report: wire.ReleaseMachine{HasReleases: r.ReleasesBeforeReinstall[m.ID]}}
+		has = deleted.InstalledVersion(r.Name).Number
+		for _, old := range r.TeamMachines {
 			if old.Labels[naming.ReplacedByLabel] == m.Name {
-				has = max(has, old.Installed(r.Name).Number)
+				has = max(has, old.InstalledVersion(r.Name).Number)
 			}
 		}
 	}
 
 	switch {
 	case has == 0:
-		return releasestate.IsOrderOpen(m.OrderFor(v))
-	case has >= v.Mark().Number, m.OrderFor(v) != nil:
+		return releasestate.IsOrderOpen(m.LatestOrderFor(v))
+	case has >= v.Mark().Number, m.LatestOrderFor(v) != nil:
 		return true
 	}
 
 	// The machine gets v as an update, unless it has the version of another ring, which is where v may mean to leave it.
-	return !slices.ContainsFunc(r.Candidates(), func(own *Revision) bool {
-		if other := own.ClashOn(m); other != nil { // in one ring, the same reading selects the machine
-			return own.Mark().Number == has && other.ByDevice.allowsName(m) != c.ByDevice.allowsName(m)
+	return !slices.ContainsFunc(r.AssignableVersions(), func(own *Revision) bool {
+		if other := own.NameClashOn(m); other != nil { // in one ring, the same reading selects the machine
+			return own.Mark().Number == has && other.SelectionByDevice.matchesIgnoringLabels(m) != c.SelectionByDevice.matchesIgnoringLabels(m)
 		}
 		return own.Mark().Number == has && own.Selects(m)
 	})
 }
 
-// ClashOn returns the clash that makes it unclear whether v selects the machine, or nil.
-func (v *Revision) ClashOn(m *Machine) *NameClash {
-	for i, c := range v.Clashes {
-		if !slices.Contains(c.Machines, m) {
+// NameClashOn returns the clash that makes it unclear whether v selects the machine, or nil.
+func (v *Revision) NameClashOn(m *Machine) *NameClash {
+	for i, c := range v.NameClashes {
+		if !slices.Contains(c.AffectedMachines, m) {
 			continue
 		}
-		if hasLabels, _ := (Selection{Selector: c.ByName.Selector}).Matcher(); hasLabels(m) {
-			return &v.Clashes[i]
+		if hasLabels, _ := (Selection{LabelSelector: c.SelectionByName.LabelSelector}).Matcher(); hasLabels(m) {
+			return &v.NameClashes[i]
 		}
 	}
 	return nil

@@ -29,66 +29,66 @@ const (
 // The machine can decrypt it for at least 31 days after joining, so this leaves the order a week to arrive.
 const admissionCopyDays = 24
 
-// IsRecent reports whether the document is new enough for a job to use the copies in it that were encrypted for an
+// AdmissionCopiesUsable reports whether the document is new enough for a job to use the copies in it that were encrypted for an
 // admission's one-time key.
-func (d CopiesDoc) IsRecent(now time.Time) bool {
+func (d CopiesDoc) AdmissionCopiesUsable(now time.Time) bool {
 	return now.Sub(d.At) < admissionCopyDays*24*time.Hour
 }
 
-// CopySearch is the input of ChooseCopy. It describes one machine, and the set in which to look for that machine's
+// CopySearch is the input of ChooseEntryCopy. It describes one machine, and the set in which to look for that machine's
 // per-machine file.
 type CopySearch struct {
-	Set         SetID
-	Name        string
+	Set         EntrySetID
+	MachineName string
 	Labels      map[string]string
 	UnjoinedErr error // if set, the machine has not joined, so no new copy may be encrypted for it
 
-	StoredCopy  func(entry string) CopyKind
-	LoadEntries func() (map[string]Entry, error) // reads the whole set, which can be large, so it is called only if needed
+	StoredCopyKind func(entry string) CopyKind
+	LoadEntries    func() (map[string]Entry, error) // reads the whole set, which can be large, so it is called only if needed
 }
 
-// ChooseCopy returns the name of the per-machine file that a machine gets, and which stored copy its order should
+// ChooseEntryCopy returns the name of the per-machine file that a machine gets, and which stored copy its order should
 // carry. If it returns NoCopy without an error, the caller must encrypt a new copy.
-func (r *Release) ChooseCopy(s CopySearch) (string, CopyKind, error) {
-	if s.StoredCopy(s.Name) == CurrentKeyCopy {
-		return s.Name, CurrentKeyCopy, nil
+func (r *Release) ChooseEntryCopy(s CopySearch) (string, CopyKind, error) {
+	if s.StoredCopyKind(s.MachineName) == CurrentKeyCopy {
+		return s.MachineName, CurrentKeyCopy, nil
 	}
 	if s.UnjoinedErr != nil {
-		return r.chooseStoredCopy(s)
+		return r.chooseStoredEntryCopy(s)
 	}
 
 	entries, err := s.LoadEntries()
 	if errors.Is(err, ErrNoTeamKey) {
-		return r.chooseStoredCopy(s)
+		return r.chooseStoredEntryCopy(s)
 	}
 	if err != nil {
 		return "", NoCopy, err
 	}
 
 	exists := func(name string) bool { return entries[name].Archive != nil }
-	name, err := orderspec.ChooseEntry(s.Name, s.Labels, exists)
+	name, err := orderspec.ChoosePerMachineFile(s.MachineName, s.Labels, exists)
 	switch {
 	case err != nil:
 		return "", NoCopy, err
 	case !exists(name):
 		return "", NoCopy, r.errNoEntry(s, entries)
-	case s.StoredCopy(name) == CurrentKeyCopy:
+	case s.StoredCopyKind(name) == CurrentKeyCopy:
 		return name, CurrentKeyCopy, nil
 	}
 
 	return name, NoCopy, nil
 }
 
-// chooseStoredCopy is ChooseCopy for a command that cannot make a new copy, and so must use a stored one. That is the
+// chooseStoredEntryCopy is ChooseEntryCopy for a command that cannot make a new copy, and so must use a stored one. That is the
 // case for a job, which cannot decrypt the per-machine files, and for a machine that has not joined
 // (CopySearch.UnjoinedErr).
-func (r *Release) chooseStoredCopy(s CopySearch) (string, CopyKind, error) {
-	name, err := orderspec.ChooseEntry(s.Name, s.Labels, func(name string) bool { return s.StoredCopy(name) != NoCopy })
+func (r *Release) chooseStoredEntryCopy(s CopySearch) (string, CopyKind, error) {
+	name, err := orderspec.ChoosePerMachineFile(s.MachineName, s.Labels, func(name string) bool { return s.StoredCopyKind(name) != NoCopy })
 	if err != nil {
 		return "", NoCopy, err
 	}
 
-	switch stored := s.StoredCopy(name); {
+	switch stored := s.StoredCopyKind(name); {
 	case stored == CurrentKeyCopy:
 		return name, stored, nil
 	case s.UnjoinedErr != nil:
@@ -107,9 +107,9 @@ func (r *Release) chooseStoredCopy(s CopySearch) (string, CopyKind, error) {
 }
 
 func (r *Release) errNoEntry(s CopySearch, entries map[string]Entry) error {
-	nearMiss := orderspec.NearMissHint(s.Name, slices.Sorted(maps.Keys(entries)))
+	nearMiss := orderspec.SimilarFileNameHint(s.MachineName, slices.Sorted(maps.Keys(entries)))
 	step := remedy.Fix("to add it", "release", "sync", r.Name, "--each", "DIR").WithPlaceholder()
-	if s.Set.Entries > r.LastNumber() { // this command publishes the set, so a sync may find no version
+	if s.Set.EntriesRevision > r.LastNumber() { // this command publishes the set, so a sync may find no version
 		step = remedy.Fix("add a file named after the machine to the --each directory, and publish again")
 	}
 	return fault.New(fault.NotFound, orderspec.CodeNoEntry,

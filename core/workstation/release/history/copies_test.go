@@ -47,13 +47,13 @@ func TestChoiceOfCopy(t *testing.T) { // R53
 			}
 
 			r := &Release{Name: "till"}
-			entry, carries, err := r.ChooseCopy(CopySearch{
-				Set:         SetID{Entries: test.set},
-				Name:        "a",
-				Labels:      map[string]string{"site": "x", "role": "kiosk"},
-				UnjoinedErr: test.unjoined,
-				StoredCopy:  func(entry string) CopyKind { return test.stored[entry] },
-				LoadEntries: func() (map[string]Entry, error) { return entries, test.unreadable },
+			entry, carries, err := r.ChooseEntryCopy(CopySearch{
+				Set:            EntrySetID{EntriesRevision: test.set},
+				MachineName:    "a",
+				Labels:         map[string]string{"site": "x", "role": "kiosk"},
+				UnjoinedErr:    test.unjoined,
+				StoredCopyKind: func(entry string) CopyKind { return test.stored[entry] },
+				LoadEntries:    func() (map[string]Entry, error) { return entries, test.unreadable },
 			})
 			if entry != test.entry || carries != test.carries || (err == nil) != (test.refusal == "") {
 				t.Fatalf("got %q, copy %d, %v", entry, carries, err)

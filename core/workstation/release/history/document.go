@@ -32,11 +32,11 @@ const (
 // Object is the parsed name of a release object in the depot. The fields come from the name alone, so they are not
 // verified.
 type Object struct {
-	Name      string
-	Release   string
-	Kind      string
-	Number    int64
-	SignerTag string // see SignerTag; empty for KindFiles
+	Name           string
+	Release        string
+	Kind           string
+	RevisionNumber int64
+	SignerTag      string // see SignerTag; empty for KindFiles
 }
 
 // ParseObject parses the name of an object in the depot. It reports an unknown form as invalid instead of failing, so
@@ -50,7 +50,7 @@ func ParseObject(name string) (o Object, valid bool) {
 	}
 
 	number, err := strconv.ParseInt(parts[1], 10, 64)
-	o = Object{Name: name, Release: release, Kind: parts[0], Number: number}
+	o = Object{Name: name, Release: release, Kind: parts[0], RevisionNumber: number}
 	if o.Kind != KindFiles {
 		o.SignerTag = parts[2]
 	}
@@ -64,8 +64,8 @@ func SignerTag(fingerprint string) string {
 	return hex.EncodeToString(sum[:8])
 }
 
-// FilesPrefix returns the common prefix of the depot objects that hold a version's files, which are stored in pieces.
-func FilesPrefix(release string, number int64) string {
+// FilesObjectPrefix returns the common prefix of the depot objects that hold a version's files, which are stored in pieces.
+func FilesObjectPrefix(release string, number int64) string {
 	return fmt.Sprintf("%s%s/%s.%d.", ShelfPrefix, release, KindFiles, number)
 }
 
@@ -87,8 +87,8 @@ func (h Header) DocHeader() Header { return h }
 
 // ObjectOf returns the depot object that stores a signed document with this header.
 func (h Header) ObjectOf(file teamlist.SignedFile, signer string) Object {
-	o := Object{Release: h.Release, Kind: strings.TrimPrefix(h.Kind, KindPrefix), Number: h.Number, SignerTag: SignerTag(signer)}
-	o.Name = fmt.Sprintf("%s%s/%s.%d.%s.%s", ShelfPrefix, o.Release, o.Kind, o.Number, o.SignerTag, file.TextDigest().Short())
+	o := Object{Release: h.Release, Kind: strings.TrimPrefix(h.Kind, KindPrefix), RevisionNumber: h.Number, SignerTag: SignerTag(signer)}
+	o.Name = fmt.Sprintf("%s%s/%s.%d.%s.%s", ShelfPrefix, o.Release, o.Kind, o.RevisionNumber, o.SignerTag, file.TextDigest().Short())
 	return o
 }
 
@@ -97,138 +97,138 @@ func (h Header) ObjectOf(file teamlist.SignedFile, signer string) Object {
 type VersionDoc struct {
 	Header
 	Version string `json:"version"` // empty if the release is removed
-	// First is the number of the release's first version. fleet processes releases in that order, the oldest first.
-	First int64 `json:"first"`
-	// Submitter is the user who owns the version's batch at the plane. Canary is how many machines must succeed before
+	// FirstNumber is the number of the release's first version. fleet processes releases in that order, the oldest first.
+	FirstNumber int64 `json:"first"`
+	// BatchSubmitter is the user who owns the version's batch at the plane. Canary is how many machines must succeed before
 	// the version is good.
-	Submitter string `json:"submitter"`
-	Canary    int    `json:"canary"`
-	// Files is the revision number under which the version's files are stored, or 0 if it has none. A rollback reuses
+	BatchSubmitter string `json:"submitter"`
+	CanaryCount    int    `json:"canary"`
+	// FilesRevision is the revision number under which the version's files are stored, or 0 if it has none. A rollback reuses
 	// the files of an earlier revision.
-	Files int64 `json:"files,omitempty"`
-	SetID
-	// Digest lets fleet recognize that a user is publishing the same version again. It is an orderspec.SlowDigest,
+	FilesRevision int64 `json:"files,omitempty"`
+	EntrySetID
+	// ContentDigest lets fleet recognize that a user is publishing the same version again. It is an orderspec.SlowDigest,
 	// because the body may hold secrets that a fast hash would let an attacker guess.
-	Digest []byte `json:"digest"`
-	Body   []byte `json:"body"`
+	ContentDigest []byte `json:"digest"`
+	SealedBody    []byte `json:"body"`
 	// DigestWithoutWindow is Digest computed without the --window, and is set only if the version has one. It allows
 	// publishing the same version to other machines with a different window.
 	DigestWithoutWindow []byte `json:"digest_without_window,omitempty"`
-	// OwnFiles is a copy of Body.Files, encrypted for the job that uploaded the files and for jobs with
+	// OwnFilesSealedForJobs is a copy of Body.Files, encrypted for the job that uploaded the files and for jobs with
 	// --allow-patches. Those jobs cannot read Body, but need these files to make a patch for their next version.
-	OwnFiles []byte `json:"own_files,omitempty"`
+	OwnFilesSealedForJobs []byte `json:"own_files,omitempty"`
 
 	// MaxFailed is the version's --max-failed: how many failures make it count as failed even after its canaries
 	// succeeded. 0 means no limit.
 	MaxFailed int `json:"max_failed,omitempty"`
-	// LastGood is the number of the latest good revision at the time of signing, or 0.
-	LastGood int64 `json:"last_good,omitempty"`
-	// Ended lists the numbers of the recent revisions that had failed or been cancelled when this one was signed.
+	// LastGoodNumber is the number of the latest good revision at the time of signing, or 0.
+	LastGoodNumber int64 `json:"last_good,omitempty"`
+	// EndedRevisions lists the numbers of the recent revisions that had failed or been cancelled when this one was signed.
 	// Without it, the depot could make a bad version look good again by hiding the verdict that says so.
-	Ended []int64 `json:"ended,omitempty"`
-	// EntryParts is how many documents of per-machine files were stored with this revision, so that a reader notices if
+	EndedRevisions []int64 `json:"ended,omitempty"`
+	// EntryPartsCount is how many documents of per-machine files were stored with this revision, so that a reader notices if
 	// one is missing.
-	EntryParts int `json:"entry_parts,omitempty"`
-	// Guarded means that a limited key supplied the version's files, and that an administrator has since become its
+	EntryPartsCount int `json:"entry_parts,omitempty"`
+	// FilesGuarded means that a limited key supplied the version's files, and that an administrator has since become its
 	// author. The orders still set wire.Order.GuardFiles, so that machines keep those files from changing how the
 	// scripts run. Otherwise adopting a job's version would let the job's files run code that its key does not allow.
-	Guarded bool `json:"guarded,omitempty"`
+	FilesGuarded bool `json:"guarded,omitempty"`
 
-	// Rings is set if the team was upgraded when the revision was signed, and then Previous and Scope are set too. With
+	// UsesRings is set if the team was upgraded when the revision was signed, and then PreviousNumber and ScopeDigest are set too. With
 	// rings, a version affects only the machines that it selects, so one site can stay on v1 while another runs v2.
 	// Without rings, a good version replaces all earlier ones, and the machines that it does not select leave the
 	// release.
-	Rings bool `json:"rings,omitempty"`
-	// Previous is the number of the revision before this one, or 0.
-	Previous int64 `json:"previous,omitempty"`
-	// Scope is an orderspec.SlowDigest of the selection, which Digest then omits. A job cannot read selections, but it
+	UsesRings bool `json:"rings,omitempty"`
+	// PreviousNumber is the number of the revision before this one, or 0.
+	PreviousNumber int64 `json:"previous,omitempty"`
+	// ScopeDigest is an orderspec.SlowDigest of the selection, which Digest then omits. A job cannot read selections, but it
 	// can compare scopes to tell whether two versions are for the same ring.
-	Scope []byte `json:"scope,omitempty"`
-	// Replaces lists the revisions that frozen machines had before this hotfix. Its only purpose is to keep their files
+	ScopeDigest []byte `json:"scope,omitempty"`
+	// HotfixReplaces lists the revisions that frozen machines had before this hotfix. Its only purpose is to keep their files
 	// from being pruned, so that those machines can be rolled back.
-	Replaces []int64 `json:"replaces,omitempty"`
-	// Deferred has the IDs of the selected machines that got no order because they were frozen.
-	Deferred []string `json:"deferred,omitempty"`
-	// Overrides lists the IDs of the frozen machines that got an order anyway, because the user selected them by name.
-	Overrides []string `json:"overrides,omitempty"`
+	HotfixReplaces []int64 `json:"replaces,omitempty"`
+	// DeferredFrozenIDs has the IDs of the selected machines that got no order because they were frozen.
+	DeferredFrozenIDs []string `json:"deferred,omitempty"`
+	// FreezeOverrides lists the IDs of the frozen machines that got an order anyway, because the user selected them by name.
+	FreezeOverrides []string `json:"overrides,omitempty"`
 
 	FullMemberFields
 }
 
 // FullMemberFields are the parts of a VersionDoc that only a full member may set. fleet ignores them in a job's document.
 type FullMemberFields struct {
-	// TakesBack is the number of the good version that this rollback moves machines away from, or 0.
-	TakesBack int64 `json:"takes_back,omitempty"`
-	// Aborts is the number of the revision whose unfinished or failed rollout this rollback stops, or 0. Such a rollback normally
+	// TakesBackNumber is the number of the good version that this rollback moves machines away from, or 0.
+	TakesBackNumber int64 `json:"takes_back,omitempty"`
+	// AbortsNumber is the number of the revision whose unfinished or failed rollout this rollback stops, or 0. Such a rollback normally
 	// selects only the machines that need an order: mainly those that may have started installing that revision, or that lack the
-	// version to return to. See planner.MachinesToRollBack and Rollback.LimitedTo.
-	Aborts int64 `json:"aborts,omitempty"`
-	// Rollback is set by fleet release back. Older programs set only the two fields above, and not always.
-	Rollback bool `json:"rollback,omitempty"`
-	// Author is the key that wrote the version's command, if that is not the signer. For example, when a member rolls
+	// version to return to. See planner.MachinesToRollBack and MarkedAsRollback.LimitedTo.
+	AbortsNumber int64 `json:"aborts,omitempty"`
+	// MarkedAsRollback is set by fleet release back. Older programs set only the two fields above, and not always.
+	MarkedAsRollback bool `json:"rollback,omitempty"`
+	// AuthorFingerprint is the key that wrote the version's command, if that is not the signer. For example, when a member rolls
 	// back to a job's version, the job stays the author, and its limits still apply.
-	Author string `json:"author,omitempty"`
-	// Reach is the key that originally wrote the version's command, if an administrator has since become the author
+	AuthorFingerprint string `json:"author,omitempty"`
+	// ReachOfOriginalAuthor is the key that originally wrote the version's command, if an administrator has since become the author
 	// with fleet release keep. If that key was restricted to some machines with --on, the version stays restricted to
 	// them.
-	Reach string `json:"reach,omitempty"`
-	// Only is set by --only: once the version is good, machines that it does not select leave the release.
-	Only bool `json:"only,omitempty"`
-	// Lost lists the revisions that were missing from the depot when the signer published this one with --accept-gap.
-	Lost []int64 `json:"lost,omitempty"`
-	// Promotes is set in a promotion. It is the number of the version that this revision extends to more machines.
-	Promotes int64 `json:"promotes,omitempty"`
-	// NoOrders means that the promotion created no orders, because no machine needed one. It is therefore good
+	ReachOfOriginalAuthor string `json:"reach,omitempty"`
+	// KeepsOnlySelected is set by --only: once the version is good, machines that it does not select leave the release.
+	KeepsOnlySelected bool `json:"only,omitempty"`
+	// AcceptedLostNumbers lists the revisions that were missing from the depot when the signer published this one with --accept-gap.
+	AcceptedLostNumbers []int64 `json:"lost,omitempty"`
+	// PromotesNumber is set in a promotion. It is the number of the version that this revision extends to more machines.
+	PromotesNumber int64 `json:"promotes,omitempty"`
+	// PromotedWithNoOrders means that the promotion created no orders, because no machine needed one. It is therefore good
 	// immediately.
-	NoOrders bool `json:"no_orders,omitempty"`
-	// NewEntries means that this revision is not a version. It only replaces the per-machine files of the machines that
+	PromotedWithNoOrders bool `json:"no_orders,omitempty"`
+	// OnlyNewEntries means that this revision is not a version. It only replaces the per-machine files of the machines that
 	// it selects.
-	NewEntries bool `json:"new_entries,omitempty"`
-	// CopiedFrom is set with NewEntries if the per-machine files are not new secrets, but existing ones that were
+	OnlyNewEntries bool `json:"new_entries,omitempty"`
+	// CopiedFromSet is set with OnlyNewEntries if the per-machine files are not new secrets, but existing ones that were
 	// copied for machines whose name or labels changed. It is the number of the set that holds the originals.
-	CopiedFrom int64 `json:"copied_from,omitempty"`
-	// OwnFrom is set with NewEntries. It saves, by machine ID, the result of Release.OldestOwnEntrySet from before this
+	CopiedFromSet int64 `json:"copied_from,omitempty"`
+	// OwnEntryFromSet is set with OnlyNewEntries. It saves, by machine ID, the result of Release.OldestOwnEntrySet from before this
 	// revision. That result depends on the set number that the machine reports, which changes once the machine installs
 	// these files.
-	OwnFrom map[string]int64 `json:"own_from,omitempty"`
+	OwnEntryFromSet map[string]int64 `json:"own_from,omitempty"`
 }
 
-// SetID identifies a version's set: the per-machine files that were published together with one --each. Later versions
+// EntrySetID identifies a version's set: the per-machine files that were published together with one --each. Later versions
 // can inherit the same set. It is the zero value if the version has no per-machine files.
-type SetID struct {
-	Entries  int64      `json:"entries,omitempty"` // the number of the revision that created the set
-	EachName wire.Exact `json:"each_name,omitempty"`
-	// EntriesBy is the key that created the set. Full members may add files to it, but no other limited key may.
-	EntriesBy string `json:"entries_by,omitempty"`
+type EntrySetID struct {
+	EntriesRevision int64      `json:"entries,omitempty"` // the number of the revision that created the set
+	EachName        wire.Exact `json:"each_name,omitempty"`
+	// EntriesSignedBy is the key that created the set. Full members may add files to it, but no other limited key may.
+	EntriesSignedBy string `json:"entries_by,omitempty"`
 }
 
 // Body is the part of a version that is encrypted with the team key: what to run, and on which machines.
 type Body struct {
-	Work     orderspec.Work        `json:"work"`
-	Env      map[string]wire.Exact `json:"env,omitempty"`
-	Input    []byte                `json:"input,omitempty"`
-	Pacing   wire.Pacing           `json:"pacing"`
-	Machines Selection             `json:"machines"`
-	Files    *depot.ShelfArchive   `json:"files,omitempty"`
-	Patch    *depot.ShelfPatch     `json:"patch,omitempty"`
+	Work       orderspec.Work        `json:"work"`
+	Env        map[string]wire.Exact `json:"env,omitempty"`
+	Input      []byte                `json:"input,omitempty"`
+	Pacing     wire.Pacing           `json:"pacing"`
+	Machines   Selection             `json:"machines"`
+	Files      *depot.ShelfArchive   `json:"files,omitempty"`
+	FirstPatch *depot.ShelfPatch     `json:"patch,omitempty"`
 	// MorePatches holds any patches after the first. They are a separate field because older versions of fleet read
-	// only Patch.
+	// only FirstPatch.
 	MorePatches []*depot.ShelfPatch `json:"more_patches,omitempty"`
-	// MachineIDs maps each name in Machines to the ID that it had at signing, so that the version follows a machine
+	// MachineIDsByName maps each name in Machines to the ID that it had at signing, so that the version follows a machine
 	// that is renamed. Older programs ignore it.
-	MachineIDs map[string]string `json:"machine_ids,omitempty"`
-	// PlainEnv means that no variable came from --env-file. Older programs never set it, so fleet treats their
+	MachineIDsByName map[string]string `json:"machine_ids,omitempty"`
+	// HasPlainEnv means that no variable came from --env-file. Older programs never set it, so fleet treats their
 	// variables as secrets.
-	PlainEnv bool `json:"plain_env,omitempty"`
+	HasPlainEnv bool `json:"plain_env,omitempty"`
 }
 
 // Patches returns the patches in the order in which a machine tries them.
 func (w *Body) Patches() []*depot.ShelfPatch {
-	return slices.DeleteFunc(append([]*depot.ShelfPatch{w.Patch}, w.MorePatches...), func(p *depot.ShelfPatch) bool { return p == nil })
+	return slices.DeleteFunc(append([]*depot.ShelfPatch{w.FirstPatch}, w.MorePatches...), func(p *depot.ShelfPatch) bool { return p == nil })
 }
 
 // HasSecretEnv reports whether the variables may be secrets.
-func (w *Body) HasSecretEnv() bool { return len(w.Env) > 0 && !w.PlainEnv }
+func (w *Body) HasSecretEnv() bool { return len(w.Env) > 0 && !w.HasPlainEnv }
 
 // Format implements fmt.Formatter, so that the values cannot be printed by mistake.
 func (Body) Format(f fmt.State, _ rune) { fmt.Fprint(f, "[release]") }
@@ -236,54 +236,54 @@ func (Body) Format(f fmt.State, _ rune) { fmt.Fprint(f, "[release]") }
 // VerdictDoc records the state of a version or promotion.
 type VerdictDoc struct {
 	Header
-	State string    `json:"state"` // Good, Failed or Cancelled
-	Round int       `json:"round"` // of the batch
-	At    time.Time `json:"at"`
-	// Decided means that a member declared the version good with fleet release keep, regardless of how this round of
+	State      string    `json:"state"` // Good, Failed or Cancelled
+	BatchRound int       `json:"round"` // of the batch
+	SignedAt   time.Time `json:"at"`
+	// DecidedGoodByMember means that a member declared the version good with fleet release keep, regardless of how this round of
 	// its batch ended.
-	Decided bool `json:"decided,omitempty"`
-	// Aborted means that a member stopped the version's rollout with fleet release back.
-	Aborted bool `json:"aborted,omitempty"`
+	DecidedGoodByMember bool `json:"decided,omitempty"`
+	// AbortedByRollback means that a member stopped the version's rollout with fleet release back.
+	AbortedByRollback bool `json:"aborted,omitempty"`
 	// Results holds the machines' signed results. fleet believes a job's verdict only if these results support it.
 	Results []SignedResult `json:"results,omitempty"`
 }
 
 // SignedResult is the result of an order, with its machine's signature.
 type SignedResult struct {
-	Machine string           `json:"machine"`
-	Order   string           `json:"order"`
-	Exit    int              `json:"exit"`
-	Proof   wire.ResultProof `json:"proof"`
+	Machine  string           `json:"machine"`
+	Order    string           `json:"order"`
+	ExitCode int              `json:"exit"`
+	Proof    wire.ResultProof `json:"proof"`
 }
 
 // IndexDoc tells readers that revisions are missing on purpose, so that they do not report gaps. It covers the numbers
-// from From up to its own number, except those in Kept, which must still exist.
+// from CoversFrom up to its own number, except those in KeptRevisions, which must still exist.
 type IndexDoc struct {
 	Header
-	Kept []int64 `json:"kept"`
-	From int64   `json:"from,omitempty"` // the lowest number that the index covers
-	// Lost lists the covered numbers that were not pruned but lost by the depot, and whose loss a member accepted.
-	Lost []RevisionRange `json:"lost,omitempty"`
+	KeptRevisions []int64 `json:"kept"`
+	CoversFrom    int64   `json:"from,omitempty"` // the lowest number that the index covers
+	// AcceptedLostRanges lists the covered numbers that were not pruned but lost by the depot, and whose loss a member accepted.
+	AcceptedLostRanges []RevisionRange `json:"lost,omitempty"`
 }
 
 // Entry is a per-machine file: the file or directory that one machine gets from --each.
 type Entry struct {
-	Archive []byte `json:"archive"`
-	Digest  string `json:"digest"` // random instead of a hash, because jobs see it and could use a hash to guess the secret
+	Archive      []byte `json:"archive"`
+	RandomDigest string `json:"digest"` // random instead of a hash, because jobs see it and could use a hash to guess the secret
 }
 
 // EntriesDoc holds part of a set of per-machine files, encrypted with the team key.
 type EntriesDoc struct {
 	Header
-	At     time.Time `json:"at"`     // if two documents hold a file with the same name, the earlier one wins
-	Sealed []byte    `json:"sealed"` // a map[string]Entry, by the name of the machine, or by KEY=VALUE
+	At            time.Time `json:"at"`     // if two documents hold a file with the same name, the earlier one wins
+	SealedEntries []byte    `json:"sealed"` // a map[string]Entry, by the name of the machine, or by KEY=VALUE
 }
 
 // CopiesDoc holds copies of per-machine files from one set, each encrypted for its machine.
 type CopiesDoc struct {
 	Header
-	At     time.Time                       `json:"at"`
-	Copies map[string]*wire.PerMachineFile `json:"copies"` // see copyTag
+	At                time.Time                       `json:"at"`
+	SealedCopiesByTag map[string]*wire.PerMachineFile `json:"copies"` // see copyTag
 }
 
 // Document is any of the stored formats.
@@ -298,37 +298,37 @@ type SignedDoc[T Document] struct {
 	Signer string // a fingerprint
 }
 
-// PatchMarker marks an object as a piece of a patch, and follows FilesPrefix in its name. Patches are stored as
+// PatchMarker marks an object as a piece of a patch, and follows FilesObjectPrefix in its name. Patches are stored as
 // KindFiles so that older programs, which do not know them, still prune them.
 const PatchMarker = "patch-"
 
 func (o Object) isPatch() bool {
-	return o.Kind == KindFiles && strings.HasPrefix(o.Name, FilesPrefix(o.Release, o.Number)+PatchMarker)
+	return o.Kind == KindFiles && strings.HasPrefix(o.Name, FilesObjectPrefix(o.Release, o.RevisionNumber)+PatchMarker)
 }
 
 // PromotionFields returns the fields of a body that a promotion stores: its machines, pacing, timing and patches.
 // Everything else comes from the promoted version.
 func (w Body) PromotionFields() Body {
-	return Body{Machines: w.Machines, MachineIDs: w.MachineIDs, Pacing: w.Pacing, Patch: w.Patch, MorePatches: w.MorePatches,
+	return Body{Machines: w.Machines, MachineIDsByName: w.MachineIDsByName, Pacing: w.Pacing, FirstPatch: w.FirstPatch, MorePatches: w.MorePatches,
 		Work: orderspec.Work{Window: w.Work.Window, NotBefore: w.Work.NotBefore}}
 }
 
-// Digest returns the value for VersionDoc.Digest, which tells whether two publications of a version have the same
+// Digest returns the value for VersionDoc.ContentDigest, which tells whether two publications of a version have the same
 // content. It covers the command, files, variables and daily window, but not the pacing or the start and expiry times.
 // It covers the selection only if v was published without rings.
 func (w Body) Digest(v *Revision) ([]byte, error) {
-	if v.Rings {
+	if v.UsesRings {
 		w.Machines = Selection{}
 	}
 
 	w.Pacing, w.Files = wire.Pacing{}, nil
-	w.Patch, w.MorePatches = nil, nil
-	w.PlainEnv = false
-	w.MachineIDs = nil
-	w.Work.Release, w.Work.Each = nil, ""
+	w.FirstPatch, w.MorePatches = nil, nil
+	w.HasPlainEnv = false
+	w.MachineIDsByName = nil
+	w.Work.Release, w.Work.EachName = nil, ""
 	w.Work.GuardFiles = false
 	w.Work.NotBefore = time.Time{}
-	w.Work.Until = time.Time{}
+	w.Work.ValidUntil = time.Time{}
 	w.Work.Lifetime = 0
 	text, err := json.Marshal(w)
 	return orderspec.SlowDigest(strconv.AppendInt([]byte("fleet release "), v.Number, 10), text), err

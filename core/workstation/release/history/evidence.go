@@ -14,10 +14,10 @@ type Results []SignedResult
 // MaxResults limits the results in one verdict.
 const MaxResults = 4000
 
-// Add adds a result, unless its machine already has one. It ignores the exit codes that an outage of the plane or the
+// AddIfRelevant adds a result, unless its machine already has one. It ignores the exit codes that an outage of the plane or the
 // depot can cause, because those say nothing about the version.
-func (all *Results) Add(result SignedResult) {
-	if result.Exit == wire.ExitPlaneUnreached || result.Exit == wire.ExitNotRun {
+func (all *Results) AddIfRelevant(result SignedResult) {
+	if result.ExitCode == wire.ExitPlaneUnreached || result.ExitCode == wire.ExitNotRun {
 		return
 	}
 	if !slices.ContainsFunc(*all, func(other SignedResult) bool { return other.Machine == result.Machine }) {
@@ -28,7 +28,7 @@ func (all *Results) Add(result SignedResult) {
 // Successes counts the results with the exit code 0.
 func (all Results) Successes() (n int) {
 	for _, result := range all {
-		if result.Exit == 0 {
+		if result.ExitCode == 0 {
 			n++
 		}
 	}
@@ -41,7 +41,7 @@ func (all Results) Failures() int { return len(all) - all.Successes() }
 // Evidence is what fleet has learned about a version from the plane and from the publishing job's verdict. The last
 // four fields are set only if fleet had to read the batch's orders.
 type Evidence struct {
-	JobResults          Results     // the verified results in Revision.JobVerdict
+	JobVerdictResults   Results     // the verified results in Revision.JobVerdict
 	Batch               *wire.Batch // nil if the plane does not have it
 	ProvingOrderCount   int         // how many orders could prove the version: see ProvingOrderIDs
 	SignedResults       Results     // the verified results of those orders
@@ -49,17 +49,19 @@ type Evidence struct {
 	PlaneReportsFailure bool        // the plane says that a machine has failed; the counts of a batch also include expired orders
 }
 
-// HasBatch reports whether the revision is published with a batch whose results decide if it is good. That is not so
+// NeedsProvingBatch reports whether the revision is published with a batch whose results decide if it is good. That is not so
 // for a removal, for new per-machine files, or for a promotion that needed no orders.
-func (v *Revision) HasBatch() bool { return !v.IsRemoval() && !v.NewEntries && !v.NoOrders }
+func (v *Revision) NeedsProvingBatch() bool {
+	return !v.IsRemoval() && !v.OnlyNewEntries && !v.PromotedWithNoOrders
+}
 
 // SuccessesNeeded returns how many successes make the version good.
-func (v *Revision) SuccessesNeeded() int { return max(v.Canary, 1) }
+func (v *Revision) SuccessesNeeded() int { return max(v.CanaryCount, 1) }
 
 // FailureLimit returns the version's --max-failed, or 0. Older programs store that value only in the body.
 func (v *Revision) FailureLimit() int {
-	if v.Content != nil {
-		return v.Content.Pacing.MaxFailed
+	if v.OpenedBody != nil {
+		return v.OpenedBody.Pacing.MaxFailed
 	}
 	return v.MaxFailed
 }
@@ -69,9 +71,9 @@ func (v *Revision) FailureLimit() int {
 // first round's orders count too if the version has neither canaries nor --max-failed, and no member marked it as
 // failed or cancelled. A retry then only continues the rollout.
 func (v *Revision) ProvingOrderIDs(round int) []string {
-	ids := []string{orderspec.OrderID(v.BatchID(), round)}
-	canFail := v.Canary > 0 || v.FailureLimit() > 0
-	if !canFail && !v.Verdict.isFailedOrCancelled() {
+	ids := []string{orderspec.OrderIDForRound(v.BatchID(), round)}
+	canFail := v.CanaryCount > 0 || v.FailureLimit() > 0
+	if !canFail && !v.MemberVerdict.isFailedOrCancelled() {
 		ids = append(ids, v.BatchID())
 	}
 	return ids
@@ -88,11 +90,11 @@ func (s *SignedVerdict) isFailedOrCancelled() bool {
 
 // coversRound reports whether the verdict was signed for this round of the batch or a later one. If not, the batch has been
 // retried since, and the verdict is out of date.
-func (s *SignedVerdict) coversRound(round int) bool { return s != nil && s.Doc.Round >= round }
+func (s *SignedVerdict) coversRound(round int) bool { return s != nil && s.Doc.BatchRound >= round }
 
 func (s *SignedVerdict) signedAt() time.Time {
 	if s == nil {
 		return time.Time{}
 	}
-	return s.Doc.At
+	return s.Doc.SignedAt
 }

@@ -12,51 +12,51 @@ type stateInputs struct {
 	needsNoProof bool // the revision has no orders that could prove it
 
 	// These two come from results that machines signed.
-	canariesSucceeded bool
-	failureSigned     bool // a canary failed, or --max-failed machines did
+	canariesSucceeded     bool
+	machinesSignedFailure bool // a canary failed, or --max-failed machines did
 
 	// These come from the verdict of someone who was a full member, and who may have left the team since.
-	recordedGood     bool
-	recordedEndState string // Failed or Cancelled, unless a retry has followed; otherwise ""
-	keptByMember     bool   // with fleet release keep, and no retry has followed
-	recorderIsMember bool   // the signer is still a full member
+	verdictSaysGood        bool
+	verdictEndState        string // Failed or Cancelled, unless a retry has followed; otherwise ""
+	declaredGoodByMember   bool   // with fleet release keep, and no retry has followed
+	verdictSignerStillFull bool   // the signer is still a full member
 
 	// These are only indications: no signed result or member's verdict confirms them.
-	resultsForgotten  bool   // the plane no longer has a successful result
-	endReported       bool   // the plane, a job or a key that is now limited says that it failed or was cancelled
-	legacyJobEndState string // Failed or Cancelled, if a job that records no results is the only witness; otherwise ""
-	endVerdictMissing bool   // a later revision lists the version as ended, and the depot lacks that verdict
-	seemsProved       bool   // a verdict, a later revision or the machines suggest that the version was good
+	planeLacksSuccesses bool   // the plane no longer has a successful result
+	endReportedUnsigned bool   // the plane, a job or a key that is now limited says that it failed or was cancelled
+	legacyJobEndState   string // Failed or Cancelled, if a job that records no results is the only witness; otherwise ""
+	endVerdictMissing   bool   // a later revision lists the version as ended, and the depot lacks that verdict
+	seemsOnceGood       bool   // a verdict, a later revision or the machines suggest that the version was good
 }
 
-// wasProved reports whether the version was good at some time.
-func (f stateInputs) wasProved() bool { return f.canariesSucceeded || f.recordedGood }
+// wasEverGood reports whether the version was good at some time.
+func (f stateInputs) wasEverGood() bool { return f.canariesSucceeded || f.verdictSaysGood }
 
 // versionFacts collects the facts about one version.
 type versionFacts struct {
 	Evidence
-	r *Release
-	v *Revision
+	release  *Release
+	revision *Revision
 }
 
 func (vf versionFacts) collect() stateInputs {
 	f := stateInputs{
-		needsNoProof:      !vf.v.HasBatch(),
-		canariesSucceeded: vf.provedAtPlane() || vf.provedByJob(),
-		recordedGood:      vf.v.Verdict.hasState(Good),
-		recordedEndState:  vf.recordedEndState(),
-		resultsForgotten:  vf.batchForgotten() || vf.Batch.Counts.Succeeded == 0,
-		seemsProved:       vf.seemsProved(),
+		needsNoProof:        !vf.revision.NeedsProvingBatch(),
+		canariesSucceeded:   vf.provedAtPlane() || vf.provedByJob(),
+		verdictSaysGood:     vf.revision.MemberVerdict.hasState(Good),
+		verdictEndState:     vf.verdictEndState(),
+		planeLacksSuccesses: vf.planeLacksBatch() || vf.Batch.Counts.Succeeded == 0,
+		seemsOnceGood:       vf.seemsOnceGood(),
 	}
 
-	if verdict := vf.v.Verdict; verdict != nil {
-		f.keptByMember = verdict.Doc.Decided && verdict.coversRound(vf.round())
-		f.recorderIsMember = vf.r.TrustOf(verdict.Signer) == TrustFull
+	if verdict := vf.revision.MemberVerdict; verdict != nil {
+		f.declaredGoodByMember = verdict.Doc.DecidedGoodByMember && verdict.coversRound(vf.retryRound())
+		f.verdictSignerStillFull = vf.release.TrustOf(verdict.Signer) == TrustFull
 	}
 
-	proved := f.wasProved()
-	f.failureSigned = vf.failureSigned(proved)
-	f.endReported = vf.endReported(proved)
+	proved := f.wasEverGood()
+	f.machinesSignedFailure = vf.machinesSignedFailure(proved)
+	f.endReportedUnsigned = vf.endReportedUnsigned(proved)
 	if proved {
 		f.endVerdictMissing = vf.endVerdictMissing()
 	} else {
@@ -66,11 +66,11 @@ func (vf versionFacts) collect() stateInputs {
 	return f
 }
 
-func (e Evidence) batchForgotten() bool { return e.Batch == nil }
+func (e Evidence) planeLacksBatch() bool { return e.Batch == nil }
 
-// round returns how often the batch was retried, as far as the plane knows.
-func (e Evidence) round() int {
-	if e.batchForgotten() {
+// retryRound returns how often the batch was retried, as far as the plane knows.
+func (e Evidence) retryRound() int {
+	if e.planeLacksBatch() {
 		return 0
 	}
 	return e.Batch.Round
@@ -78,8 +78,8 @@ func (e Evidence) round() int {
 
 // provedAtPlane reports whether enough of the results that the plane holds are successes signed by machines.
 func (vf versionFacts) provedAtPlane() bool {
-	needed := vf.v.SuccessesNeeded()
-	if vf.round() > 0 && vf.ProvingOrderCount > 0 {
+	needed := vf.revision.SuccessesNeeded()
+	if vf.retryRound() > 0 && vf.ProvingOrderCount > 0 {
 		needed = min(needed, vf.ProvingOrderCount) // a retry can have fewer orders than the version has canaries
 	}
 	return vf.SignedResults.Successes() >= needed
@@ -88,44 +88,44 @@ func (vf versionFacts) provedAtPlane() bool {
 // provedByJob reports whether the verdict of the publishing job contains enough signed successes to make the version
 // good. It returns false if a member has marked the same round of the batch, or a later round, as failed or cancelled.
 func (vf versionFacts) provedByJob() bool {
-	if vf.JobResults.Successes() < vf.v.SuccessesNeeded() {
+	if vf.JobVerdictResults.Successes() < vf.revision.SuccessesNeeded() {
 		return false
 	}
-	overruled := vf.memberRecordedEnd() && vf.v.Verdict.coversRound(vf.v.JobVerdict.Doc.Round)
+	overruled := vf.memberSignedFailOrCancel() && vf.revision.MemberVerdict.coversRound(vf.revision.JobVerdict.Doc.BatchRound)
 	return !overruled
 }
 
-// memberRecordedEnd reports whether a member's verdict says that the version failed or was cancelled, in any round. It
+// memberSignedFailOrCancel reports whether a member's verdict says that the version failed or was cancelled, in any round. It
 // ignores a verdict whose key has since been limited, because that key can still write to the depot, and may have
 // backdated the verdict.
-func (vf versionFacts) memberRecordedEnd() bool {
-	return vf.v.Verdict.isFailedOrCancelled() && !vf.r.Rights.WasDemoted(vf.v.Verdict.Signer)
+func (vf versionFacts) memberSignedFailOrCancel() bool {
+	return vf.revision.MemberVerdict.isFailedOrCancelled() && !vf.release.Rights.WasDemoted(vf.revision.MemberVerdict.Signer)
 }
 
-func (vf versionFacts) recordedEndState() string {
-	retried := !vf.v.Verdict.coversRound(vf.round())
-	if vf.batchForgotten() {
+func (vf versionFacts) verdictEndState() string {
+	retried := !vf.revision.MemberVerdict.coversRound(vf.retryRound())
+	if vf.planeLacksBatch() {
 		retried = vf.provedByJob() // only the job's verdict can still show a retry
 	}
-	if !vf.memberRecordedEnd() || retried {
+	if !vf.memberSignedFailOrCancel() || retried {
 		return ""
 	}
-	return vf.v.Verdict.Doc.State
+	return vf.revision.MemberVerdict.Doc.State
 }
 
-// jobReportsEnd reports whether the job's verdict says that the latest round failed or was cancelled.
-func (vf versionFacts) jobReportsEnd() bool {
-	round := vf.round()
-	if vf.v.Verdict.hasState(Good) {
-		round = max(round, vf.v.Verdict.Doc.Round)
+// jobReportsFailOrCancel reports whether the job's verdict says that the latest round failed or was cancelled.
+func (vf versionFacts) jobReportsFailOrCancel() bool {
+	round := vf.retryRound()
+	if vf.revision.MemberVerdict.hasState(Good) {
+		round = max(round, vf.revision.MemberVerdict.Doc.BatchRound)
 	}
-	return vf.v.JobVerdict.isFailedOrCancelled() && vf.v.JobVerdict.coversRound(round)
+	return vf.revision.JobVerdict.isFailedOrCancelled() && vf.revision.JobVerdict.coversRound(round)
 }
 
 // planeReportsFailure reports whether failures have stopped the batch, or the batch has ended with nothing but failures.
 func (vf versionFacts) planeReportsFailure(proved bool) bool {
 	switch {
-	case vf.batchForgotten():
+	case vf.planeLacksBatch():
 		return false
 	case vf.Batch.State == wire.BatchFailed:
 		return true
@@ -135,32 +135,32 @@ func (vf versionFacts) planeReportsFailure(proved bool) bool {
 	return vf.Batch.State == wire.BatchDone && vf.Batch.Counts.Succeeded == 0 && vf.PlaneReportsFailure
 }
 
-// failureSigned reports whether the job or the plane says that the version failed, and results that machines signed
+// machinesSignedFailure reports whether the job or the plane says that the version failed, and results that machines signed
 // confirm it.
-func (vf versionFacts) failureSigned(proved bool) bool {
-	if vf.jobReportsEnd() && vf.v.isFailedBy(vf.JobResults, vf.v.JobVerdict.Doc.Round, proved) {
+func (vf versionFacts) machinesSignedFailure(proved bool) bool {
+	if vf.jobReportsFailOrCancel() && vf.revision.isFailedBy(vf.JobVerdictResults, vf.revision.JobVerdict.Doc.BatchRound, proved) {
 		return true
 	}
-	return vf.planeReportsFailure(proved) && vf.v.isFailedBy(vf.SignedResults, vf.round(), proved)
+	return vf.planeReportsFailure(proved) && vf.revision.isFailedBy(vf.SignedResults, vf.retryRound(), proved)
 }
 
 // isFailedBy reports whether the signed results of one round mean that the version failed. Until the canaries succeed,
 // one failure is enough. After that, it takes the --max-failed that the author signed.
 func (v *Revision) isFailedBy(signed Results, round int, proved bool) bool {
-	retriesCanaries := round > 0 && signed.Successes() < v.Canary
+	retriesCanaries := round > 0 && signed.Successes() < v.CanaryCount
 	if !proved || retriesCanaries {
 		return signed.Failures() > 0 // one failed canary is enough
 	}
 	return v.FailureLimit() > 0 && signed.Failures() >= v.FailureLimit()
 }
 
-func (vf versionFacts) endReported(proved bool) bool {
-	endedByNarrowedKey := vf.v.Verdict.isFailedOrCancelled() && !vf.memberRecordedEnd()
+func (vf versionFacts) endReportedUnsigned(proved bool) bool {
+	endedByNarrowedKey := vf.revision.MemberVerdict.isFailedOrCancelled() && !vf.memberSignedFailOrCancel()
 	switch {
-	case endedByNarrowedKey && vf.v.Verdict.coversRound(vf.round()):
+	case endedByNarrowedKey && vf.revision.MemberVerdict.coversRound(vf.retryRound()):
 		return true
-	case vf.batchForgotten():
-		return vf.jobReportsEnd()
+	case vf.planeLacksBatch():
+		return vf.jobReportsFailOrCancel()
 	}
 	return vf.Batch.State == wire.BatchCancelled || vf.planeReportsFailure(proved)
 }
@@ -169,23 +169,23 @@ func (vf versionFacts) endReported(proved bool) bool {
 // and otherwise "". It applies only to versions without rings, because older versions of fleet stored no results in a
 // job's verdict, so there is nothing to verify.
 func (vf versionFacts) legacyJobEndState() string {
-	if !vf.v.Rings && vf.batchForgotten() && vf.jobReportsEnd() {
-		return vf.v.JobVerdict.Doc.State
+	if !vf.revision.UsesRings && vf.planeLacksBatch() && vf.jobReportsFailOrCancel() {
+		return vf.revision.JobVerdict.Doc.State
 	}
 	return ""
 }
 
 func (vf versionFacts) endVerdictMissing() bool {
-	if !vf.batchForgotten() || vf.jobReportsEnd() {
+	if !vf.planeLacksBatch() || vf.jobReportsFailOrCancel() {
 		return false // the batch or the job's verdict shows what has happened
 	}
 
-	lastVerdict := LaterTime(vf.v.Verdict.signedAt(), vf.v.JobVerdict.signedAt()).UnixMilli()
-	for _, other := range vf.r.Revisions {
+	lastVerdict := LaterTime(vf.revision.MemberVerdict.signedAt(), vf.revision.JobVerdict.signedAt()).UnixMilli()
+	for _, other := range vf.release.Revisions {
 		if other.Number <= lastVerdict {
 			break
 		}
-		if len(other.Ended) > 0 && slices.Contains(other.Ended, vf.v.Number) && vf.mayReportEnd(other.Signer) {
+		if len(other.EndedRevisions) > 0 && slices.Contains(other.EndedRevisions, vf.revision.Number) && vf.trustsEndedListOf(other.Signer) {
 			return true
 		}
 	}
@@ -193,36 +193,36 @@ func (vf versionFacts) endVerdictMissing() bool {
 	return false
 }
 
-// mayReportEnd reports whether to believe a revision that this key signed, when its Ended field says that vf.v failed or
+// trustsEndedListOf reports whether to believe a revision that this key signed, when its EndedRevisions field says that vf.v failed or
 // was cancelled. A member may say that about any version, but a job only about its own. Otherwise a job could block
 // other users' versions.
-func (vf versionFacts) mayReportEnd(signer string) bool {
-	isMember := vf.r.Rights.HadFullAccess(signer) && !vf.r.Rights.WasDemoted(signer)
-	return isMember || signer == vf.v.Signer
+func (vf versionFacts) trustsEndedListOf(signer string) bool {
+	isMember := vf.release.Rights.HadFullAccess(signer) && !vf.release.Rights.WasDemoted(signer)
+	return isMember || signer == vf.revision.Signer
 }
 
-func (vf versionFacts) seemsProved() bool {
-	v := vf.v
-	namesAsGood := func(other *Revision) bool { return other.LastGood == v.Number }
+func (vf versionFacts) seemsOnceGood() bool {
+	v := vf.revision
+	namesAsGood := func(other *Revision) bool { return other.LastGoodNumber == v.Number }
 	switch {
-	case vf.memberRecordedEnd(): // the version is being retried, and needs new proof anyway
+	case vf.memberSignedFailOrCancel(): // the version is being retried, and needs new proof anyway
 		return false
-	case v.Verdict.hasState(Good), v.JobVerdict.hasState(Good), slices.ContainsFunc(vf.r.Revisions, namesAsGood):
+	case v.MemberVerdict.hasState(Good), v.JobVerdict.hasState(Good), slices.ContainsFunc(vf.release.Revisions, namesAsGood):
 		return true
-	case vf.batchForgotten():
+	case vf.planeLacksBatch():
 		return vf.installedCount() > 0
-	case v.Promotes != 0: // the pilots already had the version, so installations say nothing about its promotion
+	case v.PromotesNumber != 0: // the pilots already had the version, so installations say nothing about its promotion
 		return false
 	}
 
 	// After a retry, the plane no longer shows the earlier round's results. Members and jobs store a verdict before
 	// they retry, but a user with only a token cannot, so installed machines may be the only sign that it was good.
-	unrecordedRetry := vf.round() > 0 && v.JobVerdict == nil
+	unrecordedRetry := vf.retryRound() > 0 && v.JobVerdict == nil
 	return unrecordedRetry && !vf.PlaneReportsSuccess && vf.installedCount() >= v.SuccessesNeeded()
 }
 
 // installedCount counts the machines that have the version.
 func (vf versionFacts) installedCount() int {
-	mark := vf.v.Mark()
-	return len(Filter(vf.r.Machines, func(m *Machine) bool { return m.Installed(mark.Name).Number == mark.Number }))
+	mark := vf.revision.Mark()
+	return len(Filter(vf.release.TeamMachines, func(m *Machine) bool { return m.InstalledVersion(mark.Name).Number == mark.Number }))
 }

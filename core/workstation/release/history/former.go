@@ -14,24 +14,24 @@ import (
 // VersionFromFormerID returns the version of a release that the machine reports from its former ID. Its number is 0 if there is none.
 func (m *Machine) VersionFromFormerID(release string) wire.ReleaseMark {
 	for _, former := range m.Report.FormerReleases {
-		if former.Name == release && m.Installed(release).Number == 0 {
+		if former.Name == release && m.InstalledVersion(release).Number == 0 {
 			return former.ReleaseMark
 		}
 	}
 	return wire.ReleaseMark{}
 }
 
-// FormerVersion is like Machine.VersionFromFormerID, but returns no version for a device that has a new job: it replaces a frozen
+// ApplicableFormerVersion is like Machine.VersionFromFormerID, but returns no version for a device that has a new job: it replaces a frozen
 // machine, it was reused, or its version is known not to select it any more, as after a move to another customer's ring.
-func (r *Release) FormerVersion(m *Machine) wire.ReleaseMark {
+func (r *Release) ApplicableFormerVersion(m *Machine) wire.ReleaseMark {
 	former := m.VersionFromFormerID(r.Name)
-	if former.Number == 0 || m.replacesFrozen() || r.isDeviceReused(m, former) {
+	if former.Number == 0 || m.replacesFrozenMachine() || r.isDeviceReused(m, former) {
 		return wire.ReleaseMark{}
 	}
 
 	stillSelects := func(v *Revision) bool { return v.Mark().Number == former.Number && v.Selects(m) }
 	known := r.Revision(former.Number)
-	isComplete := known != nil && !r.HasLossAfter(known) // a restore may have lost the promotion that selected the device
+	isComplete := known != nil && !r.HasAcceptedLossAfter(known) // a restore may have lost the promotion that selected the device
 	if isComplete && Find(r.Revisions, stillSelects) == nil {
 		return wire.ReleaseMark{}
 	}
@@ -56,7 +56,7 @@ func (r *Release) isDeviceReused(m *Machine, former wire.ReleaseMark) bool {
 
 // successorName is like Release.SuccessorNameByID, for any machine of the team.
 func (r *Release) successorName(id string) (name string, found bool) {
-	for _, m := range r.Machines {
+	for _, m := range r.TeamMachines {
 		if m.ID == id {
 			return cmp.Or(m.Labels[naming.ReplacedByLabel], m.Name), true
 		}
@@ -65,7 +65,7 @@ func (r *Release) successorName(id string) (name string, found bool) {
 	return name, found
 }
 
-// VersionOn returns the version whose software the machine runs: the installed one, or else its FormerVersion.
-func (r *Release) VersionOn(m *Machine) wire.ReleaseMark {
-	return cmp.Or(m.Installed(r.Name).ReleaseMark, r.FormerVersion(m))
+// InstalledOrFormerVersion returns the version whose software the machine runs: the installed one, or else its ApplicableFormerVersion.
+func (r *Release) InstalledOrFormerVersion(m *Machine) wire.ReleaseMark {
+	return cmp.Or(m.InstalledVersion(r.Name).ReleaseMark, r.ApplicableFormerVersion(m))
 }

@@ -13,7 +13,7 @@ func TestFormerVersionCountsOnlyUnderSameName(t *testing.T) { // R53
 		Name:              "till",
 		Revisions:         []*Revision{{}},
 		SuccessorNameByID: map[string]string{"m_deleted": "a-1"},
-		Machines:          []*Machine{{ID: "m_replaced", Name: "old-a-2", Labels: map[string]string{naming.ReplacedByLabel: "a-2"}}},
+		TeamMachines:      []*Machine{{ID: "m_replaced", Name: "old-a-2", Labels: map[string]string{naming.ReplacedByLabel: "a-2"}}},
 	}
 	r.Revisions[0].Number = latest
 
@@ -34,7 +34,7 @@ func TestFormerVersionCountsOnlyUnderSameName(t *testing.T) { // R53
 		t.Run(c.name, func(t *testing.T) {
 			ran := wire.MachineRelease{ReleaseMark: wire.ReleaseMark{Name: "till", Version: "v", Number: c.ran}}
 			m := &Machine{Name: c.returnsAs, Report: wire.ReleaseMachine{FormerMachineID: c.formerID, FormerReleases: []wire.MachineRelease{ran}}}
-			if got := r.FormerVersion(m) == ran.ReleaseMark; got != c.counts {
+			if got := r.ApplicableFormerVersion(m) == ran.ReleaseMark; got != c.counts {
 				t.Errorf("got %v, want %v", got, c.counts)
 			}
 		})

@@ -21,7 +21,7 @@ const newMachineWindow = 24 * time.Hour
 // so is one whose order was signed during its setup. For the others, two of these must hold: it has no other release,
 // it was admitted less than a day ago, and the release is older than the machine.
 func (r *Release) IsInitialSetup(m *Machine) bool {
-	if r.VersionOn(m).Version != "" {
+	if r.InstalledOrFormerVersion(m).Version != "" {
 		return false
 	}
 
@@ -45,10 +45,10 @@ func (r *Release) IsInitialSetup(m *Machine) bool {
 // IsFrozen reports whether the fleet.freeze label keeps the machine from changing its version of this release. The
 // label does not apply during initial setup, unless the machine replaces one that was frozen.
 func (r *Release) IsFrozen(m *Machine) bool {
-	return releasestate.IsFrozen(m.Labels, r.Name) && (m.replacesFrozen() || !r.IsInitialSetup(m))
+	return releasestate.IsFrozen(m.Labels, r.Name) && (m.replacesFrozenMachine() || !r.IsInitialSetup(m))
 }
 
-func (m *Machine) replacesFrozen() bool {
+func (m *Machine) replacesFrozenMachine() bool {
 	for key := range m.Labels {
 		if strings.HasPrefix(key, releasestate.FrozenAtPrefix) {
 			return true
@@ -57,11 +57,11 @@ func (m *Machine) replacesFrozen() bool {
 	return false
 }
 
-// InheritedVersion returns the name of the version that a new machine must install because it replaces a machine that
+// InheritedFrozenVersion returns the name of the version that a new machine must install because it replaces a machine that
 // was frozen at that version. It returns "" if the machine replaces no frozen machine, is not frozen itself, or already
 // has a version.
-func (r *Release) InheritedVersion(m *Machine) string {
-	if !r.IsFrozen(m) || m.Installed(r.Name).Version != "" {
+func (r *Release) InheritedFrozenVersion(m *Machine) string {
+	if !r.IsFrozen(m) || m.InstalledVersion(r.Name).Version != "" {
 		return ""
 	}
 	return m.Labels[releasestate.FrozenAtPrefix+r.Name]
@@ -73,26 +73,26 @@ func (r *Release) FrozenVersion(m *Machine) *Revision {
 	if !r.IsFrozen(m) {
 		return nil
 	}
-	if name := r.InheritedVersion(m); name != "" {
-		return Find(r.Candidates(), func(v *Revision) bool {
+	if name := r.InheritedFrozenVersion(m); name != "" {
+		return Find(r.AssignableVersions(), func(v *Revision) bool {
 			return releasestate.VersionLabelValue(v.Version) == name && IsGood(v) && v.Selects(m)
 		})
 	}
 	return r.GoodVersionOn(m)
 }
 
-// GoodVersionOn returns the revision for VersionOn. It returns nil if that version is not good, or is
-// below the release's FloorNumber.
+// GoodVersionOn returns the revision for InstalledOrFormerVersion. It returns nil if that version is not good, or is
+// below the release's OldestAssignableNumber.
 func (r *Release) GoodVersionOn(m *Machine) *Revision {
-	number := r.VersionOn(m).Number
+	number := r.InstalledOrFormerVersion(m).Number
 	installed := slices.DeleteFunc(slices.Clone(r.Revisions), func(v *Revision) bool { return v.Mark().Number != number || !IsGood(v) })
-	if len(installed) == 0 || number < r.FloorNumber() {
+	if len(installed) == 0 || number < r.OldestAssignableNumber() {
 		return nil
 	}
-	return cmp.Or(Candidates(installed).Assign(m).Target, installed[0])
+	return cmp.Or(AssignableVersions(installed).Assign(m).Target, installed[0])
 }
 
-// FrozenVersionNumbers returns VersionDoc.Replaces for a new revision that goes to these machines: the versions at which any of
+// FrozenVersionNumbers returns VersionDoc.HotfixReplaces for a new revision that goes to these machines: the versions at which any of
 // them are frozen. A frozen machine skipped the versions in between, so nothing else records what to roll it back to.
 func (r *Release) FrozenVersionNumbers(machines []*Machine) (numbers []int64) {
 	for _, m := range machines {
@@ -102,7 +102,7 @@ func (r *Release) FrozenVersionNumbers(machines []*Machine) (numbers []int64) {
 		}
 		numbers = append(numbers, installed.Number)
 		for _, earlier := range r.replacedByHotfix(installed) {
-			if isHotfix := len(earlier.Replaces) > 0; !isHotfix { // a series of hotfixes keeps the version before the first one
+			if isHotfix := len(earlier.HotfixReplaces) > 0; !isHotfix { // a series of hotfixes keeps the version before the first one
 				numbers = append(numbers, earlier.Number)
 			}
 		}
@@ -112,9 +112,9 @@ func (r *Release) FrozenVersionNumbers(machines []*Machine) (numbers []int64) {
 	return slices.Compact(numbers)
 }
 
-// replacedByHotfix returns the revisions listed in a hotfix's Replaces, skipping any that the depot no longer has.
+// replacedByHotfix returns the revisions listed in a hotfix's HotfixReplaces, skipping any that the depot no longer has.
 func (r *Release) replacedByHotfix(hotfix *Revision) (list []*Revision) {
-	for _, number := range hotfix.Replaces {
+	for _, number := range hotfix.HotfixReplaces {
 		if v := r.Revision(number); v != nil {
 			list = append(list, v)
 		}

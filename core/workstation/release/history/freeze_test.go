@@ -14,7 +14,7 @@ func TestOnlyFirstSetUpIsExempt(t *testing.T) { // R53
 	ages := func(machineHours, releaseHours time.Duration) change {
 		return func(r *history.Release) {
 			stable(r).Report.AdmittedAt.Time = historytest.Now.Add(-machineHours * time.Hour)
-			r.Latest().First = historytest.Now.Add(-releaseHours * time.Hour).UnixMilli()
+			r.LatestVersionChange().FirstNumber = historytest.Now.Add(-releaseHours * time.Hour).UnixMilli()
 		}
 	}
 
@@ -45,7 +45,7 @@ func TestOnlyFirstSetUpIsExempt(t *testing.T) { // R53
 func TestVersionOfFrozenMachine(t *testing.T) { // R53
 	frozen, inherits := labelled("fleet.freeze", "all"), labelled("fleet.frozen.till", "v1")
 	question := func(r *history.Release) string {
-		return fmt.Sprint(r.IsFrozen(stable(r)), historytest.NumberOf(r.FrozenVersion(stable(r))), r.InheritedVersion(stable(r)))
+		return fmt.Sprint(r.IsFrozen(stable(r)), historytest.NumberOf(r.FrozenVersion(stable(r))), r.InheritedFrozenVersion(stable(r)))
 	}
 
 	ask(t, "v1 good role=kiosk;v2 good role=kiosk", question, map[string]row{
@@ -53,7 +53,7 @@ func TestVersionOfFrozenMachine(t *testing.T) { // R53
 		"frozen":                       want("true 1", frozen, has(1)),
 		"a first set-up":               want("false 0", frozen),
 		"a failed version":             want("true 0", frozen, has(1), state(1, history.Failed)),
-		"an ended version":             want("true 0", frozen, has(1), edit(2, func(v *history.Revision) { v.Only = true })),
+		"an ended version":             want("true 0", frozen, has(1), edit(2, func(v *history.Revision) { v.KeepsOnlySelected = true })),
 		"a replacement":                want("true 1v1", frozen, inherits),
 		"after its freeze":             want("false 0", inherits),
 		"after its hotfix":             want("true 2", frozen, inherits, has(2)),

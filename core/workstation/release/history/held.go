@@ -12,8 +12,8 @@ import (
 // CodeHeld is the code of the error for a held version: see CheckNotHeld.
 const CodeHeld = "release_held"
 
-// HeldError explains why a version is held.
-func HeldError(v *Revision, format string, args ...any) *fault.Error {
+// OnHoldError explains why a version is held.
+func OnHoldError(v *Revision, format string, args ...any) *fault.Error {
 	return fault.New(fault.Refused, CodeHeld, "%s is on hold because %s", v.Mark(), fmt.Sprintf(format, args...)).
 		WithSteps(
 			remedy.Fix("if you trust that version", "release", "keep", v.Release).AsAdmin(),
@@ -21,73 +21,73 @@ func HeldError(v *Revision, format string, args ...any) *fault.Error {
 		)
 }
 
-// SetBody gives a version its decrypted body, and notes whether the version is damaged or held.
-func (r *Release) SetBody(v *Revision, opened Body) {
-	v.signedSelection = opened.Machines
-	if !v.NewEntries { // a per-machine file belongs to a name, so it does not follow a rename
-		opened.Machines = r.followRenames(opened.Machines, opened.MachineIDs)
+// SetAndValidateBody gives a version its decrypted body, and notes whether the version is damaged or held.
+func (r *Release) SetAndValidateBody(v *Revision, opened Body) {
+	v.selectionBeforeRenames = opened.Machines
+	if !v.OnlyNewEntries { // a per-machine file belongs to a name, so it does not follow a rename
+		opened.Machines = r.followRenames(opened.Machines, opened.MachineIDsByName)
 	}
 
-	if v.Promotes != 0 {
+	if v.PromotesNumber != 0 {
 		r.setPromotionBody(v, opened)
 		return
 	}
 
-	// confineToAuthor checks the body against the author's limits. Orders take the following fields from the revision's
+	// applyAuthorLimits checks the body against the author's limits. Orders take the following fields from the revision's
 	// document, so copy them into the body first. Otherwise a job could pass the check with one value and have another
 	// one sent.
 	opened.Work.Release = new(v.Mark())
-	opened.Work.Each = ""
-	if v.Entries != 0 {
-		opened.Work.Each = v.EachName
+	opened.Work.EachName = ""
+	if v.EntriesRevision != 0 {
+		opened.Work.EachName = v.EachName
 	}
 
-	opened.Work.GuardFiles = opened.Work.GuardFiles || v.Guarded
+	opened.Work.GuardFiles = opened.Work.GuardFiles || v.FilesGuarded
 	matches, err := opened.Machines.Matcher()
-	if err != nil || !opened.isConsistentWith(v) {
+	if err != nil || !opened.hasCommandAndMatchingFiles(v) {
 		v.UnreadableErr = fmt.Errorf("%s is damaged", v.Mark())
 		return
 	}
 
-	v.Content = &opened
+	v.OpenedBody = &opened
 	v.Selects = r.LimitToAuthorAccess(v, matches)
-	v.HeldErr = r.confineToAuthor(v)
+	v.AuthorRightsErr = r.applyAuthorLimits(v)
 }
 
-// isConsistentWith reports whether a body has a command, and agrees with its document on whether there are files.
-func (w Body) isConsistentWith(v *Revision) bool {
+// hasCommandAndMatchingFiles reports whether a body has a command, and agrees with its document on whether there are files.
+func (w Body) hasCommandAndMatchingFiles(v *Revision) bool {
 	namesFiles := len(w.Work.Files) > 0
 	hasArchive := w.Files != nil
-	hasPieces := v.Files != 0
+	hasPieces := v.FilesRevision != 0
 	return len(w.Work.Argv) > 0 && namesFiles == hasArchive && namesFiles == hasPieces
 }
 
-// confineToAuthor checks a version's command against its author's current limits, as a machine would, and returns the
+// applyAuthorLimits checks a version's command against its author's current limits, as a machine would, and returns the
 // reason why the version is held, or nil. Machines cannot make that check themselves, because the orders of a later
 // sync are signed by the member who runs it. Without it, a job could publish any command and wait for a member to sign
 // it.
-func (r *Release) confineToAuthor(v *Revision) error {
-	key, listed := teamlist.FindKey(r.Rights.Keys, v.AuthorKey())
+func (r *Release) applyAuthorLimits(v *Revision) error {
+	key, listed := teamlist.FindKey(r.Rights.CurrentKeys, v.AuthorKey())
 	if !listed {
-		return HeldError(v, "it was published with a key of %s that has been removed", r.Rights.PersonOf(v.AuthorKey()))
+		return OnHoldError(v, "it was published with a key of %s that has been removed", r.Rights.PersonOf(v.AuthorKey()))
 	}
-	if err := r.CheckSignerStillFull(v); err != nil {
+	if err := r.CheckMemberOnlyFeatures(v); err != nil {
 		return err
 	}
-	if err := v.Content.Work.Confine(r.Rights.withEarlierScripts(key.Signer), v.Content.Env, v.Content.Input, r.Rights.Now); err != nil {
-		return HeldError(v, "it exceeds the limits of %s: %s", key.Comment, err)
+	if err := v.OpenedBody.Work.CheckAndApplyLimits(r.Rights.withEarlierScripts(key.Signer), v.OpenedBody.Env, v.OpenedBody.Input, r.Rights.Now); err != nil {
+		return OnHoldError(v, "it exceeds the limits of %s: %s", key.Comment, err)
 	}
 	return nil
 }
 
-// CheckSignerStillFull returns an error if a revision uses a feature that is reserved for full members, such as --only or a
+// CheckMemberOnlyFeatures returns an error if a revision uses a feature that is reserved for full members, such as --only or a
 // promotion, and its signer is no longer a full member.
-func (r *Release) CheckSignerStillFull(v *Revision) error {
-	signsForAnother := v.Author != "" || v.Reach != ""
-	changesRings := v.Only || v.Promotes != 0
-	needsMember := signsForAnother || changesRings || v.NewEntries
+func (r *Release) CheckMemberOnlyFeatures(v *Revision) error {
+	signsForAnother := v.AuthorFingerprint != "" || v.ReachOfOriginalAuthor != ""
+	changesRings := v.KeepsOnlySelected || v.PromotesNumber != 0
+	needsMember := signsForAnother || changesRings || v.OnlyNewEntries
 	if needsMember && r.TrustOf(v.Signer) != TrustFull {
-		return HeldError(v, "it was changed with a key of %s that has been removed or restricted", r.Rights.PersonOf(v.Signer))
+		return OnHoldError(v, "it was changed with a key of %s that has been removed or restricted", r.Rights.PersonOf(v.Signer))
 	}
 	return nil
 }
@@ -96,22 +96,22 @@ func (r *Release) CheckSignerStillFull(v *Revision) error {
 // added with --on must not reach other machines through a release.
 func (r *Release) LimitToAuthorAccess(v *Revision, matches func(*Machine) bool) func(*Machine) bool {
 	origin := v.OriginalAuthorKey()
-	return func(m *Machine) bool { return matches(m) && r.Rights.HadAccessTo(origin, m.AudienceKey) }
+	return func(m *Machine) bool { return matches(m) && r.Rights.HadAccessToMachine(origin, m.AudienceKey) }
 }
 
-// CheckPublisher returns an error if the version is unreadable, or if its author would not be allowed to publish it
+// UnreadableOrAuthorErr returns an error if the version is unreadable, or if its author would not be allowed to publish it
 // today.
-func (v *Revision) CheckPublisher() error { return cmp.Or(v.UnreadableErr, v.HeldErr) }
+func (v *Revision) UnreadableOrAuthorErr() error { return cmp.Or(v.UnreadableErr, v.AuthorRightsErr) }
 
 // CheckEntrySigners returns an error if some of a version's per-machine files were signed by a key that may no longer add
 // them. It looks only at object names, so it downloads nothing.
 func (r *Release) CheckEntrySigners(v *Revision) error {
-	if v.Entries == 0 {
+	if v.EntriesRevision == 0 {
 		return nil
 	}
-	for _, o := range r.ObjectsOf(KindEntries, v.Entries) {
-		if signer := r.Rights.SignerOf(o); !r.Rights.MayAddEntries(signer, r.Name) {
-			return HeldError(v, "its per-machine files were signed with a key of %s that has been removed or restricted", r.Rights.PersonOf(signer))
+	for _, o := range r.ObjectsOf(KindEntries, v.EntriesRevision) {
+		if signer := r.Rights.ClaimedSignerOf(o); !r.Rights.MayAddEntries(signer, r.Name) {
+			return OnHoldError(v, "its per-machine files were signed with a key of %s that has been removed or restricted", r.Rights.PersonOf(signer))
 		}
 	}
 	return nil
@@ -120,23 +120,23 @@ func (r *Release) CheckEntrySigners(v *Revision) error {
 // CheckNotHeld returns an error if a version is held, which means that its command, its verdict or its per-machine
 // files depend on a key that has since been removed or restricted. fleet creates no orders for a held version.
 func (r *Release) CheckNotHeld(v *Revision) error {
-	if err := v.CheckPublisher(); err != nil {
+	if err := v.UnreadableOrAuthorErr(); err != nil {
 		return err
 	}
-	if by := v.VouchedBy; by != "" && r.TrustOf(by) != TrustFull {
-		return HeldError(v, "it was marked good only by a former key of %s", r.Rights.PersonOf(by))
+	if by := v.GoodOnlyByVerdictOf; by != "" && r.TrustOf(by) != TrustFull {
+		return OnHoldError(v, "it was marked good only by a former key of %s", r.Rights.PersonOf(by))
 	}
 	if v.PromotedVersion != nil {
 		return r.CheckNotHeld(v.PromotedVersion)
 	}
 
-	if v.Entries == 0 {
+	if v.EntriesRevision == 0 {
 		return nil
 	}
 
 	for _, revision := range r.Revisions {
-		if r.OverridesEntries(revision, v) && cmp.Or(revision.HeldErr, r.CheckEntrySigners(revision)) != nil {
-			return HeldError(v, "some of its per-machine files were signed with a key of %s that has been removed or restricted",
+		if r.OverridesEntries(revision, v) && cmp.Or(revision.AuthorRightsErr, r.CheckEntrySigners(revision)) != nil {
+			return OnHoldError(v, "some of its per-machine files were signed with a key of %s that has been removed or restricted",
 				r.Rights.PersonOf(revision.Signer))
 		}
 	}
@@ -144,31 +144,31 @@ func (r *Release) CheckNotHeld(v *Revision) error {
 	return r.CheckEntrySigners(v)
 }
 
-// setPromotionBody is SetBody for a promotion. A promotion stores only its machines, pacing, timing and patches, so the
+// setPromotionBody is SetAndValidateBody for a promotion. A promotion stores only its machines, pacing, timing and patches, so the
 // command and files are copied from the version that it promotes. The author's limits need no second check here:
-// SetBody checked them for that version, and CheckNotHeld holds a promotion whenever its version is held.
+// SetAndValidateBody checked them for that version, and CheckNotHeld holds a promotion whenever its version is held.
 func (r *Release) setPromotionBody(v *Revision, opened Body) {
 	base := v.PromotedVersion
 	matches, err := opened.Machines.Matcher()
 	if err == nil {
 		v.Selects = matches
 	}
-	if err != nil || base == nil || base.Content == nil || base.Mark() != v.Mark() {
+	if err != nil || base == nil || base.OpenedBody == nil || base.Mark() != v.Mark() {
 		v.UnreadableErr = fault.New(fault.Refused, CodeMissing, "the promoted version %s is lost or damaged", v.Mark()).
 			WithSteps(remedy.Fix("publish a new version"))
 		return
 	}
 
-	work := *base.Content
+	work := *base.OpenedBody
 	work.Machines, work.Pacing = opened.Machines, opened.Pacing
-	work.MachineIDs = opened.MachineIDs
+	work.MachineIDsByName = opened.MachineIDsByName
 	work.Work.Window, work.Work.NotBefore = opened.Work.Window, opened.Work.NotBefore
-	if opened.Patch != nil {
-		work.Patch, work.MorePatches = opened.Patch, opened.MorePatches
+	if opened.FirstPatch != nil {
+		work.FirstPatch, work.MorePatches = opened.FirstPatch, opened.MorePatches
 	}
 
-	v.Content = &work
-	v.Files, v.SetID = base.Files, base.SetID
+	v.OpenedBody = &work
+	v.FilesRevision, v.EntrySetID = base.FilesRevision, base.EntrySetID
 	v.Selects = r.LimitToAuthorAccess(v, matches)
-	v.HeldErr = r.CheckSignerStillFull(v)
+	v.AuthorRightsErr = r.CheckMemberOnlyFeatures(v)
 }

@@ -8,24 +8,24 @@ import (
 // RevisionsInUse returns the revisions that still matter to machines: the versions that they should have now or would get after
 // one rollback, the revisions that supply their per-machine files, and older good versions whose health checks still run.
 func (r *Release) RevisionsInUse() []*Revision {
-	withFiles := r.RevisionsNeedingFiles(MinGoodKept)
-	for _, m := range r.Machines {
+	withFiles := r.RevisionsKeepingFiles(MinGoodKept)
+	for _, m := range r.TeamMachines {
 		if v := r.FrozenVersion(m); v != nil && !slices.Contains(withFiles, v) {
 			withFiles = append(withFiles, v, cmp.Or(v.PromotedVersion, v))
 		}
 	}
-	sets := r.NeededSets(withFiles)
+	sets := r.EntrySetsToKeep(withFiles)
 
 	installed := map[int64]bool{}
-	for _, m := range r.Machines {
-		installed[m.Installed(r.Name).Number] = true
+	for _, m := range r.TeamMachines {
+		installed[m.InstalledVersion(r.Name).Number] = true
 	}
-	floor := r.FloorNumber()
+	floor := r.OldestAssignableNumber()
 
 	return slices.DeleteFunc(slices.Clone(r.Revisions), func(v *Revision) bool {
-		ownsSet := sets[v.Number] && IsGood(v) && r.Rights.HadFullAccess(v.EntriesBy)
+		ownsSet := sets[v.Number] && IsGood(v) && r.Rights.HadFullAccess(v.EntriesSignedBy)
 		runsCheck := installed[v.Mark().Number] && v.Mark().Number >= floor && IsGood(v) && v.HasHealthCheck()
-		return !slices.Contains(withFiles, v) && !v.NewEntries && !ownsSet && !runsCheck
+		return !slices.Contains(withFiles, v) && !v.OnlyNewEntries && !ownsSet && !runsCheck
 	})
 }
 
@@ -39,13 +39,13 @@ func (r *Release) HeldOrUndecided() []*Revision {
 	})
 }
 
-// IsSignedOrAuthoredBy reports whether one of these keys signed the revision, or is named as its Author.
+// IsSignedOrAuthoredBy reports whether one of these keys signed the revision, or is named as its AuthorFingerprint.
 func (v *Revision) IsSignedOrAuthoredBy(keys []string) bool {
-	return slices.Contains(keys, v.Signer) || slices.Contains(keys, v.Author)
+	return slices.Contains(keys, v.Signer) || slices.Contains(keys, v.AuthorFingerprint)
 }
 
-// ToDeclareGood returns the undecided revisions from HeldOrUndecided for which fleet release keep must sign a verdict of "good".
-func (r *Release) ToDeclareGood() []*Revision {
+// UndecidedToDeclareGood returns the undecided revisions from HeldOrUndecided for which fleet release keep must sign a verdict of "good".
+func (r *Release) UndecidedToDeclareGood() []*Revision {
 	kept := r.HeldOrUndecided()
 	return slices.DeleteFunc(slices.Clone(kept), func(v *Revision) bool {
 		followsBase := slices.Contains(kept, v.PromotedVersion) && v.Batch == nil
@@ -53,39 +53,39 @@ func (r *Release) ToDeclareGood() []*Revision {
 	})
 }
 
-// VerdictToAdopt returns the verdict that a member must sign so that a good or failed revision keeps its state, and
+// VerdictToSignAgain returns the verdict that a member must sign so that a good or failed revision keeps its state, and
 // whether one is needed. It is needed if the existing verdict is about to stop counting. A member's verdict stops
 // counting when its signer leaves the team, as the keys in "leaving" will. A job's verdict stops counting when the
 // version gets a new author.
-func (r *Release) VerdictToAdopt(v *Revision, changesAuthor bool, leaving []string) (doc VerdictDoc, needed bool) {
-	doc = VerdictDoc{State: v.State, Aborted: v.IsAborted()}
+func (r *Release) VerdictToSignAgain(v *Revision, changesAuthor bool, leaving []string) (doc VerdictDoc, needed bool) {
+	doc = VerdictDoc{State: v.State, AbortedByRollback: v.IsAborted()}
 	switch {
-	case !v.HasBatch(), v.State != Good && v.State != Failed:
+	case !v.NeedsProvingBatch(), v.State != Good && v.State != Failed:
 		return doc, false
-	case v.Verdict == nil:
+	case v.MemberVerdict == nil:
 		return doc, changesAuthor
 	}
-	doc.Decided = v.Verdict.Doc.Decided && IsGood(v)
-	return doc, !r.isRecordedByMember(v) || slices.Contains(leaving, v.Verdict.Signer)
+	doc.DecidedGoodByMember = v.MemberVerdict.Doc.DecidedGoodByMember && IsGood(v)
+	return doc, !r.hasCurrentMemberVerdict(v) || slices.Contains(leaving, v.MemberVerdict.Signer)
 }
 
-// DocumentToAdopt returns the document that an administrator signs to become a revision's author. The original author's
+// DocumentForNewAuthor returns the document that an administrator signs to become a revision's author. The original author's
 // restrictions on machines and files still apply.
-func (r *Release) DocumentToAdopt(v *Revision) VersionDoc {
+func (r *Release) DocumentForNewAuthor(v *Revision) VersionDoc {
 	doc := v.VersionDoc
-	doc.Author = ""
-	doc.Reach = v.OriginalAuthorKey()
-	bringsFiles := v.Files != 0 || v.Entries != 0
-	doc.Guarded = v.Guarded || (bringsFiles && !r.Rights.HadFullAccess(v.AuthorKey()))
+	doc.AuthorFingerprint = ""
+	doc.ReachOfOriginalAuthor = v.OriginalAuthorKey()
+	bringsFiles := v.FilesRevision != 0 || v.EntriesRevision != 0
+	doc.FilesGuarded = v.FilesGuarded || (bringsFiles && !r.Rights.HadFullAccess(v.AuthorKey()))
 	return doc
 }
 
-// EntriesToAdopt returns the depot objects that an administrator must sign again so that a revision's per-machine files
+// EntryObjectsToSignAgain returns the depot objects that an administrator must sign again so that a revision's per-machine files
 // stay usable. Those are the documents with the files or their copies whose signer may no longer add files, or is in
 // "leaving".
-func (r *Release) EntriesToAdopt(v *Revision, leaving []string) []Object {
+func (r *Release) EntryObjectsToSignAgain(v *Revision, leaving []string) []Object {
 	return slices.DeleteFunc(slices.Concat(r.ObjectsOf(KindEntries, 0), r.ObjectsOf(KindCopies, 0)), func(o Object) bool {
-		signer := r.Rights.SignerOf(o)
+		signer := r.Rights.ClaimedSignerOf(o)
 		stays := r.Rights.MayAddEntries(signer, r.Name) && !slices.Contains(leaving, signer)
 		return stays || !v.Uses(o)
 	})
@@ -93,6 +93,6 @@ func (r *Release) EntriesToAdopt(v *Revision, leaving []string) []Object {
 
 // OnceTrustedEntriesFrom reports whether fleet trusted the per-machine files that a key added to a set while that key was
 // still in the team. See TrustsEntriesFrom.
-func (r *Release) OnceTrustedEntriesFrom(set SetID, signer string) bool {
-	return r.Rights.HadFullAccess(signer) || signer == set.EntriesBy
+func (r *Release) OnceTrustedEntriesFrom(set EntrySetID, signer string) bool {
+	return r.Rights.HadFullAccess(signer) || signer == set.EntriesSignedBy
 }

@@ -10,11 +10,11 @@ import (
 
 func TestWhatMemberKeeps(t *testing.T) { // R53
 	question := func(r *history.Release) string {
-		return fmt.Sprint(numbers(r.HeldOrUndecided()), numbers(r.ToDeclareGood()))
+		return fmt.Sprint(numbers(r.HeldOrUndecided()), numbers(r.UndecidedToDeclareGood()))
 	}
 	ask(t, "v1 good role=kiosk;v2 good ring=beta;v2 good role=kiosk promotion", question, map[string]row{
 		"nothing":                         want("[] []"),
-		"a held rollback target":          want("[1] []", edit(1, func(v *history.Revision) { v.VouchedBy = "gone" })),
+		"a held rollback target":          want("[1] []", edit(1, func(v *history.Revision) { v.GoodOnlyByVerdictOf = "gone" })),
 		"a damaged one":                   want("[] []", damaged(1)),
 		"a damaged version in force":      want("[3] []", damaged(3)),
 		"an undecided promotion":          want("[3] [3]", state(3, history.Undecided), forgotten(3)),
@@ -30,14 +30,14 @@ func TestRevisionsInUse(t *testing.T) { // R53
 	question := func(r *history.Release) []int64 { return numbers(r.RevisionsInUse()) }
 	ask(t, "v1 good role=kiosk each;v1 good role=kiosk entries;v2 good role=kiosk;v3 good role=kiosk;v4 good role=kiosk", question, map[string]row{
 		"the entries of a member": want("[5 4 2 1]"),
-		"of a job":                want("[5 4 2]", edit(1, func(v *history.Revision) { v.EntriesBy = "uploader" })),
+		"of a job":                want("[5 4 2]", edit(1, func(v *history.Revision) { v.EntriesSignedBy = "uploader" })),
 		"of a failed version":     want("[5 4 2]", has(1), state(1, history.Failed)),
-		"replaced ones":           want("[5 4 2]", edit(4, func(v *history.Revision) { v.Entries = 4 })),
+		"replaced ones":           want("[5 4 2]", edit(4, func(v *history.Revision) { v.EntriesRevision = 4 })),
 	})
 }
 
 func TestOldVersionIsInUseWhileItsCheckRuns(t *testing.T) { // R53
-	checks := edit(1, func(v *history.Revision) { v.Content.Work.Phases = &wire.OrderPhases{Verify: new(wire.OrderScript)} })
+	checks := edit(1, func(v *history.Revision) { v.OpenedBody.Work.Phases = &wire.OrderPhases{Verify: new(wire.OrderScript)} })
 	question := func(r *history.Release) []int64 { return numbers(r.RevisionsInUse()) }
 	ask(t, "v1 good role=kiosk;v2 good role=kiosk;v3 good role=kiosk", question, map[string]row{
 		"installed":       want("[3 2 1]", has(1), checks),
@@ -48,10 +48,12 @@ func TestOldVersionIsInUseWhileItsCheckRuns(t *testing.T) { // R53
 }
 
 func TestVerdictThatMemberAdopts(t *testing.T) { // R53
-	decided := edit(1, func(v *history.Revision) { v.Verdict.Doc.Decided, v.Verdict.Doc.Aborted = true, true })
+	decided := edit(1, func(v *history.Revision) {
+		v.MemberVerdict.Doc.DecidedGoodByMember, v.MemberVerdict.Doc.AbortedByRollback = true, true
+	})
 	question := func(r *history.Release) []bool {
-		doc, needed := r.VerdictToAdopt(r.Latest(), true, []string{"promoted"})
-		return []bool{needed, doc.Decided, doc.Aborted}
+		doc, needed := r.VerdictToSignAgain(r.LatestVersionChange(), true, []string{"promoted"})
+		return []bool{needed, doc.DecidedGoodByMember, doc.AbortedByRollback}
 	}
 
 	ask(t, "v1 good role=kiosk", question, map[string]row{
@@ -66,18 +68,20 @@ func TestVerdictThatMemberAdopts(t *testing.T) { // R53
 }
 
 func TestAdoptedFilesStayGuarded(t *testing.T) { // R53
-	question := func(r *history.Release) bool { return r.DocumentToAdopt(r.Latest()).Guarded }
+	question := func(r *history.Release) bool { return r.DocumentForNewAuthor(r.LatestVersionChange()).FilesGuarded }
 	ask(t, "v1 good role=kiosk", question, map[string]row{
-		"a member's":          want("false", edit(1, func(v *history.Revision) { v.Files = 1 })),
-		"adopted before":      want("true", edit(1, func(v *history.Revision) { v.Guarded = true })),
+		"a member's":          want("false", edit(1, func(v *history.Revision) { v.FilesRevision = 1 })),
+		"adopted before":      want("true", edit(1, func(v *history.Revision) { v.FilesGuarded = true })),
 		"a job without files": want("false", signedBy(1, "job")),
-		"with files":          want("true", signedBy(1, "job"), edit(1, func(v *history.Revision) { v.Files = 1 })),
-		"with entries":        want("true", signedBy(1, "job"), edit(1, func(v *history.Revision) { v.Entries = 1 })),
+		"with files":          want("true", signedBy(1, "job"), edit(1, func(v *history.Revision) { v.FilesRevision = 1 })),
+		"with entries":        want("true", signedBy(1, "job"), edit(1, func(v *history.Revision) { v.EntriesRevision = 1 })),
 	})
 }
 
 func TestEntriesThatMemberAdopts(t *testing.T) { // R53
-	question := func(r *history.Release) int { return len(r.EntriesToAdopt(r.Latest(), []string{"uploader"})) }
+	question := func(r *history.Release) int {
+		return len(r.EntryObjectsToSignAgain(r.LatestVersionChange(), []string{"uploader"}))
+	}
 	ask(t, "v1 good role=kiosk each", question, map[string]row{
 		"their signer stays": want("0"),
 		"is leaving":         want("1", stores(history.KindCopies, 1, "uploader")),

@@ -18,10 +18,10 @@ import (
 // Gap is a revision that is missing from the depot, although something shows that it existed. MentionedBy names that
 // witness, such as a machine, the plane or a later revision.
 type Gap struct {
-	Number      int64
-	MentionedBy string
-	version     string // its name as a machine or the plane reports it, or ""
-	openBatch   string // a batch with open orders for that number, or ""
+	RevisionNumber      int64
+	MentionedBy         string
+	versionName         string // its name as a machine or the plane reports it, or ""
+	batchWithOpenOrders string // a batch with open orders for that number, or ""
 }
 
 // IsFutureNumber reports whether a revision number, which is a timestamp, is so far in the future that machines would refuse
@@ -68,14 +68,14 @@ func (r *Release) FindGaps(mentions []VersionMention, report wire.ReleaseReport)
 	chainedFrom := r.LastNumber() // without rings, fleet removes earlier versions and leaves no index
 	for _, v := range r.Revisions {
 		known[v.Number] = true
-		if v.Rings {
+		if v.UsesRings {
 			chainedFrom = v.Number
 		}
 	}
 
 	note := func(number int64, by string) {
-		if number > 0 && !known[number] && !r.WasPrunedOrLost(number) {
-			gaps = append(gaps, Gap{Number: number, MentionedBy: by})
+		if number > 0 && !known[number] && !r.IsExplainedByIndex(number) {
+			gaps = append(gaps, Gap{RevisionNumber: number, MentionedBy: by})
 		}
 		known[number] = true
 	}
@@ -87,40 +87,40 @@ func (r *Release) FindGaps(mentions []VersionMention, report wire.ReleaseReport)
 	}
 
 	for _, v := range r.Revisions {
-		for _, number := range []int64{v.Previous, v.LastGood, v.Promotes} {
+		for _, number := range []int64{v.PreviousNumber, v.LastGoodNumber, v.PromotesNumber} {
 			if number < v.Number {
 				note(number, v.Mark().String())
 			}
 		}
-		for _, number := range v.Lost {
+		for _, number := range v.AcceptedLostNumbers {
 			note(number, v.Mark().String())
 		}
 	}
 
 	for _, index := range r.Indexes {
-		for _, number := range index.Kept {
+		for _, number := range index.KeptRevisions {
 			note(number, "the release's index")
 		}
 	}
 
 	for i, g := range gaps {
 		for _, mention := range mentions {
-			if mention.Mark.Name == r.Name && mention.Mark.Number == g.Number {
-				gaps[i].version = cmp.Or(gaps[i].version, mention.Mark.Version)
+			if mention.Mark.Name == r.Name && mention.Mark.Number == g.RevisionNumber {
+				gaps[i].versionName = cmp.Or(gaps[i].versionName, mention.Mark.Version)
 			}
 		}
 	}
 
-	slices.SortFunc(gaps, func(x, y Gap) int { return cmp.Compare(y.Number, x.Number) })
+	slices.SortFunc(gaps, func(x, y Gap) int { return cmp.Compare(y.RevisionNumber, x.RevisionNumber) })
 	if len(gaps) > 0 {
-		gaps[0].openBatch = openBatch(report, wire.ReleaseMark{Name: r.Name, Number: gaps[0].Number})
+		gaps[0].batchWithOpenOrders = batchWithOpenOrders(report, wire.ReleaseMark{Name: r.Name, Number: gaps[0].RevisionNumber})
 	}
 
 	return gaps
 }
 
-// openBatch returns a batch with open orders for a version, or "".
-func openBatch(report wire.ReleaseReport, mark wire.ReleaseMark) string {
+// batchWithOpenOrders returns a batch with open orders for a version, or "".
+func batchWithOpenOrders(report wire.ReleaseReport, mark wire.ReleaseMark) string {
 	for _, m := range report.Machines {
 		if o := releasestate.OrderForVersion(m.Orders, mark); releasestate.IsOrderOpen(o) {
 			return o.Submitter + ":" + o.Batch
@@ -129,25 +129,25 @@ func openBatch(report wire.ReleaseReport, mark wire.ReleaseMark) string {
 	return ""
 }
 
-// WasPrunedOrLost reports whether an index says that the revision was pruned or its loss accepted, so that its absence is
+// IsExplainedByIndex reports whether an index says that the revision was pruned or its loss accepted, so that its absence is
 // not a gap.
-func (r *Release) WasPrunedOrLost(number int64) bool {
+func (r *Release) IsExplainedByIndex(number int64) bool {
 	return slices.ContainsFunc(r.Indexes, func(index IndexDoc) bool {
-		return index.From <= number && number <= index.Number && !slices.Contains(index.Kept, number)
+		return index.CoversFrom <= number && number <= index.Number && !slices.Contains(index.KeptRevisions, number)
 	})
 }
 
 // hasUnknownSigner reports whether the depot has a revision with this number whose signer this workstation does not accept.
 func (r *Release) hasUnknownSigner(number int64) bool {
-	return slices.ContainsFunc(r.IgnoredObjects, func(o Object) bool { return o.Kind == KindVersion && o.Number == number })
+	return slices.ContainsFunc(r.UnauthorizedObjects, func(o Object) bool { return o.Kind == KindVersion && o.RevisionNumber == number })
 }
 
-// OpenGaps returns the gaps that still block the release. It omits those below the FloorNumber, which no machine could need,
+// BlockingGaps returns the gaps that still block the release. It omits those below the OldestAssignableNumber, which no machine could need,
 // and those that a member accepted when publishing.
-func (r *Release) OpenGaps() []Gap {
-	floor := r.FloorNumber()
+func (r *Release) BlockingGaps() []Gap {
+	floor := r.OldestAssignableNumber()
 	return slices.DeleteFunc(slices.Clone(r.Gaps), func(g Gap) bool {
-		return g.Number < floor || Find(r.Revisions, func(v *Revision) bool { return v.acceptsLoss(g.Number) }) != nil
+		return g.RevisionNumber < floor || Find(r.Revisions, func(v *Revision) bool { return v.acceptsLoss(g.RevisionNumber) }) != nil
 	})
 }
 
@@ -156,28 +156,28 @@ func (r *Release) OpenGaps() []Gap {
 // so could not list. If v has rings and lists any number between its predecessor and itself, it therefore accepts every
 // number in that range.
 func (v *Revision) acceptsLoss(number int64) bool {
-	isAtEnd := func(lost int64) bool { return v.Previous < lost && lost < v.Number }
-	return slices.Contains(v.Lost, number) || (v.Rings && isAtEnd(number) && slices.ContainsFunc(v.Lost, isAtEnd))
+	isAtEnd := func(lost int64) bool { return v.PreviousNumber < lost && lost < v.Number }
+	return slices.Contains(v.AcceptedLostNumbers, number) || (v.UsesRings && isAtEnd(number) && slices.ContainsFunc(v.AcceptedLostNumbers, isAtEnd))
 }
 
-// IsComplete reports whether the release has no open gap.
-func (r *Release) IsComplete() bool { return len(r.OpenGaps()) == 0 }
+// HasNoBlockingGap reports whether the release has no open gap.
+func (r *Release) HasNoBlockingGap() bool { return len(r.BlockingGaps()) == 0 }
 
 // CodeMissing is the code of the error for a release with a gap.
 const CodeMissing = "release_missing"
 
-// CheckComplete returns an error if the depot has lost or hides a revision.
-func (r *Release) CheckComplete() error {
-	if open := r.OpenGaps(); len(open) > 0 {
+// CheckNoBlockingGap returns an error if the depot has lost or hides a revision.
+func (r *Release) CheckNoBlockingGap() error {
+	if open := r.BlockingGaps(); len(open) > 0 {
 		return r.GapError(open[0])
 	}
 	return nil
 }
 
 // CheckNoLaterGap returns an error if a revision later than v is missing, because it may have superseded v. If v is nil,
-// any gap at or above the FloorNumber is an error.
+// any gap at or above the OldestAssignableNumber is an error.
 func (r *Release) CheckNoLaterGap(v *Revision) error {
-	if len(r.Gaps) == 0 || r.Gaps[0].Number < r.FloorNumber() || (v != nil && v.Number > r.Gaps[0].Number) {
+	if len(r.Gaps) == 0 || r.Gaps[0].RevisionNumber < r.OldestAssignableNumber() || (v != nil && v.Number > r.Gaps[0].RevisionNumber) {
 		return nil
 	}
 	missing := r.GapError(r.Gaps[0])
@@ -189,11 +189,11 @@ func (r *Release) CheckNoLaterGap(v *Revision) error {
 
 // describeGap names a lost revision in a sentence.
 func (r *Release) describeGap(g Gap) string {
-	signed := printable.LocalTime(time.UnixMilli(g.Number))
-	if g.version == "" {
+	signed := printable.LocalTime(time.UnixMilli(g.RevisionNumber))
+	if g.versionName == "" {
 		return fmt.Sprintf("a change to %s from %s", r.Name, signed)
 	}
-	return fmt.Sprintf("%s=%s from %s", r.Name, printable.Line(g.version), signed)
+	return fmt.Sprintf("%s=%s from %s", r.Name, printable.Line(g.versionName), signed)
 }
 
 // RepublishHint tells the user how to close a gap in a team that is not upgraded.
@@ -201,17 +201,17 @@ const RepublishHint = "to republish a lost version, a member with full access mu
 
 // GapError returns the error for a gap, with the commands that resolve it.
 func (r *Release) GapError(g Gap) *fault.Error {
-	signed := time.UnixMilli(g.Number).Format(time.DateTime)
+	signed := time.UnixMilli(g.RevisionNumber).Format(time.DateTime)
 	steps := []remedy.Step{remedy.Fix(RepublishHint)}
 	if r.HasRings {
 		steps[0] = r.AcceptGapStep()
 	}
-	if g.openBatch != "" {
-		steps = append(steps, remedy.Remove("if nobody published that version", "order", "cancel", g.openBatch).
+	if g.batchWithOpenOrders != "" {
+		steps = append(steps, remedy.Remove("if nobody published that version", "order", "cancel", g.batchWithOpenOrders).
 			Destroying("that version's waiting orders"))
 	}
 
-	if r.hasUnknownSigner(g.Number) {
+	if r.hasUnknownSigner(g.RevisionNumber) {
 		return fault.New(fault.Refused, CodeMissing,
 			"cannot verify release %s: a version was signed at %s with a key that this workstation does not recognize", r.Name, signed).
 			WithSteps(remedy.Fix(phrase.GitPullHint)).AddSteps(steps...)
@@ -234,7 +234,7 @@ func (r *Release) AcceptGapStep() remedy.Step {
 // the members who can.
 func (r *Release) WithAskMemberHint(missing error) error {
 	var members []string
-	for _, key := range r.Rights.Keys {
+	for _, key := range r.Rights.CurrentKeys {
 		if r.TrustOf(key.Fingerprint) == TrustFull && !slices.Contains(members, key.Comment) {
 			members = append(members, key.Comment)
 		}
@@ -242,13 +242,13 @@ func (r *Release) WithAskMemberHint(missing error) error {
 	return fault.Of(missing).WithSteps(changedDepotStep, r.AcceptGapStep().PerformedBy("a member with full access ("+phrase.JoinNamesTruncated(members)+")"))
 }
 
-// HighestSeenNumber returns the revision number that this workstation should store as the latest that it has seen.
+// NumberToRemember returns the revision number that this workstation should store as the latest that it has seen.
 // "before" is the number that it stored last time, and the result is never lower.
 //
 // If the depot has lost revision "before", a member keeps that number until the loss is accepted, because it may be the
 // only evidence of the gap. A job cannot accept a loss, so it moves on as soon as the depot has a later revision.
-func (r *Release) HighestSeenNumber(before int64) int64 {
-	isLost := slices.ContainsFunc(r.OpenGaps(), func(g Gap) bool { return g.Number == before })
+func (r *Release) NumberToRemember(before int64) int64 {
+	isLost := slices.ContainsFunc(r.BlockingGaps(), func(g Gap) bool { return g.RevisionNumber == before })
 	isJob := slices.ContainsFunc(r.Revisions, func(v *Revision) bool { return errors.Is(v.UnreadableErr, ErrNoTeamKey) })
 	if isLost && !isJob {
 		return before

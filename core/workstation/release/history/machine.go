@@ -24,7 +24,7 @@ func (m *Machine) DisplayName() string { return cmp.Or(m.Name, m.ID) }
 
 // MachinesOf returns the machines of a selection that is known to be valid.
 func (r *Release) MachinesOf(s Selection) []*Machine {
-	machines, _ := s.Select(r.Machines)
+	machines, _ := s.Select(r.TeamMachines)
 	return machines
 }
 
@@ -51,12 +51,12 @@ func (m *Machine) HasLabel(label string) bool {
 // HasMachineForEntry reports whether a per-machine file's name matches any machine, either as its name or as a KEY=VALUE
 // label.
 func (r *Release) HasMachineForEntry(name string) bool {
-	return slices.ContainsFunc(r.Machines, func(m *Machine) bool { return m.Name == name || m.HasLabel(name) })
+	return slices.ContainsFunc(r.TeamMachines, func(m *Machine) bool { return m.Name == name || m.HasLabel(name) })
 }
 
-// IsRetired reports whether releases should ignore a machine, because it was replaced, or its admission expired before
+// IsReplacedOrExpired reports whether releases should ignore a machine, because it was replaced, or its admission expired before
 // it joined.
-func (m *Machine) IsRetired() bool {
+func (m *Machine) IsReplacedOrExpired() bool {
 	_, replaced := m.Labels[naming.ReplacedByLabel]
 	return replaced || m.IsAdmissionExpired()
 }
@@ -77,23 +77,23 @@ func (m *Machine) IsAdmissionExpired() bool {
 	return m.Report.Admission != nil && m.Report.Admission.Expired
 }
 
-// Installed returns the machine's version of a release. Its number is 0 if there is none.
-func (m *Machine) Installed(release string) wire.MachineRelease {
+// InstalledVersion returns the machine's version of a release. Its number is 0 if there is none.
+func (m *Machine) InstalledVersion(release string) wire.MachineRelease {
 	if i := slices.IndexFunc(m.Report.HasReleases, func(has wire.MachineRelease) bool { return has.Name == release }); i >= 0 {
 		return m.Report.HasReleases[i]
 	}
 	return wire.MachineRelease{}
 }
 
-// OrderFor returns the machine's latest order for a version, or nil.
-func (m *Machine) OrderFor(v *Revision) *wire.OrderRecord {
+// LatestOrderFor returns the machine's latest order for a version, or nil.
+func (m *Machine) LatestOrderFor(v *Revision) *wire.OrderRecord {
 	return releasestate.OrderForVersion(m.Report.Orders, v.Mark())
 }
 
-// ReinstallOrder returns the latest order that installs the machine's current version again, as --again does. It returns nil
+// OpenOrFailedReinstall returns the latest order that installs the machine's current version again, as --again does. It returns nil
 // if there is no such order, or if it succeeded.
-func (m *Machine) ReinstallOrder(release string) *wire.OrderRecord {
-	return releasestate.OrderForVersion(m.Report.RepeatInstallOrders, m.Installed(release).ReleaseMark)
+func (m *Machine) OpenOrFailedReinstall(release string) *wire.OrderRecord {
+	return releasestate.OrderForVersion(m.Report.RepeatInstallOrders, m.InstalledVersion(release).ReleaseMark)
 }
 
 // WaitingOrders returns the machine's orders for a release that are still queued at the plane.
@@ -103,16 +103,16 @@ func (m *Machine) WaitingOrders(release string) []wire.OrderRecord {
 	})
 }
 
-// LacksVersion reports whether the machine needs an order for v: it has neither v nor a later version, and no order for
+// LacksVersionAndOrder reports whether the machine needs an order for v: it has neither v nor a later version, and no order for
 // v is waiting or running.
-func (m *Machine) LacksVersion(v *Revision) bool {
-	return m.Installed(v.Release).Number < v.Mark().Number && !releasestate.IsOrderOpen(m.OrderFor(v))
+func (m *Machine) LacksVersionAndOrder(v *Revision) bool {
+	return m.InstalledVersion(v.Release).Number < v.Mark().Number && !releasestate.IsOrderOpen(m.LatestOrderFor(v))
 }
 
 // MachineNamed returns the team's machine with this name, or nil.
 func (r *Release) MachineNamed(name string) *Machine {
-	if i := slices.IndexFunc(r.Machines, func(m *Machine) bool { return m.Name == name }); i >= 0 {
-		return r.Machines[i]
+	if i := slices.IndexFunc(r.TeamMachines, func(m *Machine) bool { return m.Name == name }); i >= 0 {
+		return r.TeamMachines[i]
 	}
 	return nil
 }

@@ -16,14 +16,14 @@ import (
 func (r *Release) DescribeOutcome(mark wire.ReleaseMark, v *Revision) string {
 	good := slices.DeleteFunc(r.VersionsInForce(), func(v *Revision) bool { return !IsGood(v) })
 	switch {
-	case r.Latest() == nil, !r.IsComplete():
+	case r.LatestVersionChange() == nil, !r.HasNoBlockingGap():
 		return ""
 	case !r.Exists():
-		return fmt.Sprintf("%s removed %s in the meantime", r.Rights.PersonOf(r.Latest().Signer), r.Name)
+		return fmt.Sprintf("%s removed %s in the meantime", r.Rights.PersonOf(r.LatestVersionChange().Signer), r.Name)
 	case slices.Contains(good, v):
 		return fmt.Sprintf("%s is good; every machine that it selects will get it, including machines that come online or join later", mark)
-	case v == nil, v != r.Latest() && (v.State == Good || bytes.Equal(v.Scope, r.Latest().Scope)):
-		return fmt.Sprintf("%s of %s is newer than %s and supersedes it", r.Mark(), r.Rights.PersonOf(r.Latest().Signer), mark.Version)
+	case v == nil, v != r.LatestVersionChange() && (v.State == Good || bytes.Equal(v.ScopeDigest, r.LatestVersionChange().ScopeDigest)):
+		return fmt.Sprintf("%s of %s is newer than %s and supersedes it", r.LatestMark(), r.Rights.PersonOf(r.LatestVersionChange().Signer), mark.Version)
 	case v.State == Good:
 		return fmt.Sprintf("%s is good, but its machines have newer versions", mark)
 	case v.State == Unproven:
@@ -35,7 +35,7 @@ func (r *Release) DescribeOutcome(mark wire.ReleaseMark, v *Revision) string {
 	}
 
 	what := mark.String()
-	if v.Promotes != 0 {
+	if v.PromotesNumber != 0 {
 		what = "the promotion of " + what
 	}
 
@@ -45,7 +45,7 @@ func (r *Release) DescribeOutcome(mark wire.ReleaseMark, v *Revision) string {
 	}
 
 	switch {
-	case slices.ContainsFunc(r.fallbacksOf(v), func(earlier *Revision) bool { return !IsGood(earlier) || r.CheckNoLaterGap(earlier) != nil }):
+	case slices.ContainsFunc(r.fallbackVersions(v), func(earlier *Revision) bool { return !IsGood(earlier) || r.CheckNoLaterGap(earlier) != nil }):
 		return fmt.Sprintf("%s %s, and an earlier version is lost or undecided; a member with full access can see the next step with: fleet overview",
 			what, DescribeState(v.State))
 	case v.Batch != nil && v.Batch.Counts.Succeeded > 0:
@@ -55,13 +55,13 @@ func (r *Release) DescribeOutcome(mark wire.ReleaseMark, v *Revision) string {
 	return fmt.Sprintf("%s %s; machines that come online or join later get %s", what, DescribeState(v.State), fallback)
 }
 
-// fallbacksOf returns the versions that machines get instead of "ended", which failed or was cancelled. A job cannot
+// fallbackVersions returns the versions that machines get instead of "ended", which failed or was cancelled. A job cannot
 // read which machines a version selects. For a job, it therefore returns every version that could apply: those from
 // VersionsInForce, newest first, up to and including the first one that has the same ring as "ended".
-func (r *Release) fallbacksOf(ended *Revision) (list []*Revision) {
-	all := r.Candidates()
+func (r *Release) fallbackVersions(ended *Revision) (list []*Revision) {
+	all := r.AssignableVersions()
 	for _, v := range r.VersionsInForce() {
-		if ended.Content == nil || slices.ContainsFunc(r.Machines, func(m *Machine) bool { return ended.Selects(m) && all.Assign(m).Target == v }) {
+		if ended.OpenedBody == nil || slices.ContainsFunc(r.TeamMachines, func(m *Machine) bool { return ended.Selects(m) && all.Assign(m).Target == v }) {
 			list = append(list, v)
 		}
 		if r.ringKey(v) == r.ringKey(ended) {
@@ -103,7 +103,7 @@ func UndecidedError(v *Revision) *fault.Error {
 	}
 
 	if live := v.Batch; live != nil {
-		name := v.Submitter + ":" + v.BatchID()
+		name := v.BatchSubmitter + ":" + v.BatchID()
 		steps = append(steps,
 			remedy.Fix("to try it again", "order", "retry", name, "--cancelled"),
 			remedy.Remove("if it is not good", "order", "cancel", name).

@@ -28,7 +28,7 @@ func TestDescribeOutcome(t *testing.T) { // R53
 
 func TestUndecidedPromotionNamesFailedBatch(t *testing.T) { // R53
 	question := func(r *history.Release) bool {
-		return strings.Contains(history.UndecidedError(r.Latest()).Msg, "its batch failed")
+		return strings.Contains(history.UndecidedError(r.LatestVersionChange()).Msg, "its batch failed")
 	}
 	ask(t, "v1 good ring=beta;v1 undecided role=kiosk promotion", question, map[string]row{
 		"no failure":          want("false"),

@@ -13,11 +13,11 @@ func TestSelfAssignedNameSelectsNoRelease(t *testing.T) { // R48
 	for label, want := range map[string]bool{"site": true, naming.UnconfirmedLabel: false} {
 		r := historytest.NewRelease("v1 good")
 		m := &history.Machine{ID: wire.NewMachineID(), Name: "web", Labels: map[string]string{label: naming.UnconfirmedNameValue}}
-		r.Machines = append(r.Machines, m)
-		body := *r.Latest().Content
+		r.TeamMachines = append(r.TeamMachines, m)
+		body := *r.LatestVersionChange().OpenedBody
 		body.Machines = history.Selection{Names: []string{"web"}}
-		r.SetBody(r.Latest(), body)
-		if got := r.Latest().Selects(m); got != want {
+		r.SetAndValidateBody(r.LatestVersionChange(), body)
+		if got := r.LatestVersionChange().Selects(m); got != want {
 			t.Errorf("label %s: got selected %t, want %t", label, got, want)
 		}
 	}

@@ -5,48 +5,48 @@ import (
 	"time"
 )
 
-// RecordedGoodBy returns the versions in use whose "good" verdict was signed by one of these keys. It skips keys that
+// VersionsMarkedGoodBy returns the versions in use whose "good" verdict was signed by one of these keys. It skips keys that
 // are no longer full members, because they may have been removed with --distrust.
-func (r *Release) RecordedGoodBy(keys []string) (list []*Revision) {
+func (r *Release) VersionsMarkedGoodBy(keys []string) (list []*Revision) {
 	for _, v := range r.RevisionsInUse() {
-		if IsGood(v) && r.isRecordedByMember(v) && slices.Contains(keys, v.Verdict.Signer) {
+		if IsGood(v) && r.hasCurrentMemberVerdict(v) && slices.Contains(keys, v.MemberVerdict.Signer) {
 			list = append(list, v)
 		}
 	}
 	return list
 }
 
-func (r *Release) isRecordedByMember(v *Revision) bool {
-	return v.Verdict.hasState(v.State) && r.TrustOf(v.Verdict.Signer) == TrustFull
+func (r *Release) hasCurrentMemberVerdict(v *Revision) bool {
+	return v.MemberVerdict.hasState(v.State) && r.TrustOf(v.MemberVerdict.Signer) == TrustFull
 }
 
-// LacksVerdict reports whether signed results show that v is good or failed, but no current member has stored a verdict
+// LacksMemberVerdict reports whether signed results show that v is good or failed, but no current member has stored a verdict
 // that says so.
-func (r *Release) LacksVerdict(v *Revision) bool {
+func (r *Release) LacksMemberVerdict(v *Revision) bool {
 	switch {
 	case v.State != Good && v.State != Failed: // results prove no other state
 		return false
-	case !v.HasBatch(), v.promotesBadVersion(), v.VouchedBy != "": // the state does not come from the version's results
+	case !v.NeedsProvingBatch(), v.promotesBadVersion(), v.GoodOnlyByVerdictOf != "": // the state does not come from the version's results
 		return false
 	}
-	return !r.isRecordedByMember(v)
+	return !r.hasCurrentMemberVerdict(v)
 }
 
-// NeedsVerdict reports whether the key with the fingerprint "own" should store a verdict for v. It should if v lacks a
-// verdict (see LacksVerdict), and readers would believe one from this key.
-func (r *Release) NeedsVerdict(v *Revision, own string) bool {
+// ShouldKeyStoreVerdict reports whether the key with the fingerprint "own" should store a verdict for v. It should if v lacks a
+// verdict (see LacksMemberVerdict), and readers would believe one from this key.
+func (r *Release) ShouldKeyStoreVerdict(v *Revision, own string) bool {
 	switch {
-	case !r.LacksVerdict(v):
+	case !r.LacksMemberVerdict(v):
 		return false
 	case r.TrustOf(own) == TrustFull: // unlike a job's verdict, a member's verdict stays valid after the canaries are deleted
 		return true
 	}
 	// Readers believe a job's verdict only if the job published the version, and the verdict includes results that machines
 	// signed. So the job stores one only if it has such results, and has not stored them already.
-	return own == v.Signer && len(v.SignedResults) > 0 && !v.isRecordedByJob()
+	return own == v.Signer && len(v.SignedResults) > 0 && !v.hasJobVerdictWithResults()
 }
 
-func (v *Revision) isRecordedByJob() bool {
+func (v *Revision) hasJobVerdictWithResults() bool {
 	return v.JobVerdict.hasState(v.State) && len(v.JobVerdict.Doc.Results) > 0
 }
 
@@ -55,12 +55,12 @@ func (v *Revision) isRecordedByJob() bool {
 // no longer in use (see RevisionsInUse), and it is either good or old enough to be pruned.
 func (r *Release) RevisionsNeedingVerdict() []*Revision {
 	if !r.HasRings {
-		return r.RevisionsNeedingFiles(MinGoodKept)
+		return r.RevisionsKeepingFiles(MinGoodKept)
 	}
 	inUse := r.RevisionsInUse()
 	return slices.DeleteFunc(r.Versions(), func(v *Revision) bool {
 		isOld := len(r.Revisions) > KeptRevisions && v.Number <= r.Revisions[KeptRevisions].Number
-		return (IsGood(v) || isOld) && v.isRecordedByJob() && !slices.Contains(inUse, v)
+		return (IsGood(v) || isOld) && v.hasJobVerdictWithResults() && !slices.Contains(inUse, v)
 	})
 }
 

@@ -16,25 +16,25 @@ import (
 
 // Release is everything that a command has read about one release. It is plain data: its methods do no I/O.
 type Release struct {
-	Name           string
-	Revisions      []*Revision // the latest first
-	Indexes        []IndexDoc
-	Objects        []Object // from keys that have had the right to write them
-	IgnoredObjects []Object // from all other keys
-	Gaps           []Gap    // the latest first
-	HasRings       bool     // the team is upgraded
-	PlaneHasRings  bool     // see wire.FeatureRings
-	PlaneHasBases  bool     // see wire.FeatureBases
-	PlaneHasSwaps  bool     // see wire.FeatureSwaps
-	LeftFailing    []int64  // see wire.ReleaseReport
-	Rights         Rights
-	Machines       []*Machine // all of the team, sorted by name
+	Name                  string
+	Revisions             []*Revision // the latest first
+	Indexes               []IndexDoc
+	AuthorizedObjects     []Object // from keys that have had the right to write them
+	UnauthorizedObjects   []Object // from all other keys
+	Gaps                  []Gap    // the latest first
+	HasRings              bool     // the team is upgraded
+	PlaneSupportsRings    bool     // see wire.FeatureRings
+	PlaneStoresOrderBasis bool     // see wire.FeatureBases
+	PlaneSupportsSwaps    bool     // see wire.FeatureSwaps
+	VersionsLeftFailing   []int64  // see wire.ReleaseReport
+	Rights                Rights
+	TeamMachines          []*Machine // all of the team, sorted by name
 	// SuccessorNameByID maps the ID of each machine that was deleted, or that the plane does not list, to the name that now stands
 	// for it: its replacement's name, or else its own last name. See renames.go.
 	SuccessorNameByID map[string]string
-	// Reinstalled is set if this command just deleted a machine and installed a new one in its place. It maps the new
+	// ReleasesBeforeReinstall is set if this command just deleted a machine and installed a new one in its place. It maps the new
 	// machine's ID to the versions that the old one had.
-	Reinstalled map[string][]wire.MachineRelease
+	ReleasesBeforeReinstall map[string][]wire.MachineRelease
 }
 
 // Revision is one signed change to a release: a version, a promotion, new per-machine files, or the release's removal.
@@ -47,23 +47,23 @@ type Revision struct {
 	VersionDoc
 	VersionStatus
 	Signer          string
-	Verdict         *SignedVerdict      // the latest verdict of a full member, or nil
+	MemberVerdict   *SignedVerdict      // the latest verdict of a full member, or nil
 	JobVerdict      *SignedVerdict      // the latest verdict of the job that published the version, or nil
 	PromotedVersion *Revision           // the version that a promotion promotes, or nil
 	Selects         func(*Machine) bool // if the body is unreadable, true for every machine that the author has access to
 
-	Content       *Body // the decrypted body; nil if it is unreadable
-	UnreadableErr error // why Content is nil
-	HeldErr       error // why its author could not sign its orders today; CheckNotHeld has the other causes
+	OpenedBody      *Body // the decrypted body; nil if it is unreadable
+	UnreadableErr   error // why OpenedBody is nil
+	AuthorRightsErr error // why its author could not sign its orders today; CheckNotHeld has the other causes
 
-	Clashes         []NameClash // see ResolveClashes
-	signedSelection Selection   // before any renames
+	NameClashes            []NameClash // see ResolveNameClashes
+	selectionBeforeRenames Selection   // before any renames
 }
 
 // Mark returns the release, version and number that identify this revision to machines. For a promotion, the number is
 // that of the promoted version.
 func (v *Revision) Mark() wire.ReleaseMark {
-	return wire.ReleaseMark{Name: v.Release, Version: v.Version, Number: cmp.Or(v.Promotes, v.Number)}
+	return wire.ReleaseMark{Name: v.Release, Version: v.Version, Number: cmp.Or(v.PromotesNumber, v.Number)}
 }
 
 // AuthorKey returns the fingerprint of the key whose limits apply to the revision's command.
@@ -71,7 +71,7 @@ func (v *Revision) AuthorKey() string {
 	if v.PromotedVersion != nil {
 		return v.PromotedVersion.AuthorKey()
 	}
-	return cmp.Or(v.Author, v.Signer)
+	return cmp.Or(v.AuthorFingerprint, v.Signer)
 }
 
 // OriginalAuthorKey returns the fingerprint of the key that first wrote the revision's command. Unlike AuthorKey, it does not
@@ -80,7 +80,7 @@ func (v *Revision) OriginalAuthorKey() string {
 	if v.PromotedVersion != nil {
 		return v.PromotedVersion.OriginalAuthorKey()
 	}
-	return cmp.Or(v.Reach, v.AuthorKey())
+	return cmp.Or(v.ReachOfOriginalAuthor, v.AuthorKey())
 }
 
 // IsRemoval reports whether the revision removes its release.
@@ -92,9 +92,9 @@ func (v *Revision) BatchID() string {
 	return fmt.Sprintf("%s-%.16s-%s", v.Release, version, strconv.FormatInt(v.Number, 36))
 }
 
-// Latest returns the last version, promotion or removal. It returns nil if the depot has none.
-func (r *Release) Latest() *Revision {
-	return Find(r.Revisions, func(v *Revision) bool { return !v.NewEntries })
+// LatestVersionChange returns the last version, promotion or removal. It returns nil if the depot has none.
+func (r *Release) LatestVersionChange() *Revision {
+	return Find(r.Revisions, func(v *Revision) bool { return !v.OnlyNewEntries })
 }
 
 // LastNumber returns the number of the last revision, or 0.
@@ -113,18 +113,20 @@ func Find(versions []*Revision, wanted func(*Revision) bool) *Revision {
 	return nil
 }
 
-// Mark returns the Mark of the latest version. Latest must not be nil.
-func (r *Release) Mark() wire.ReleaseMark { return r.Latest().Mark() }
+// LatestMark returns the Mark of the latest version. Latest must not be nil.
+func (r *Release) LatestMark() wire.ReleaseMark { return r.LatestVersionChange().Mark() }
 
 // Exists reports whether the release has a version, and is not removed.
-func (r *Release) Exists() bool { return r.Latest() != nil && !r.Latest().IsRemoval() }
+func (r *Release) Exists() bool {
+	return r.LatestVersionChange() != nil && !r.LatestVersionChange().IsRemoval()
+}
 
-// FirstNumber returns VersionDoc.First, or 0.
+// FirstNumber returns VersionDoc.FirstNumber, or 0.
 func (r *Release) FirstNumber() int64 {
-	if r.Latest() == nil {
+	if r.LatestVersionChange() == nil {
 		return 0
 	}
-	return r.Latest().First
+	return r.LatestVersionChange().FirstNumber
 }
 
 // Revision returns the revision with this number, or nil.
@@ -138,8 +140,8 @@ func (r *Release) Revision(number int64) *Revision {
 
 // ObjectsOf returns the objects with this kind and number. The number 0 matches all.
 func (r *Release) ObjectsOf(kind string, number int64) (list []Object) {
-	for _, o := range r.Objects {
-		if o.Kind == kind && (number == 0 || o.Number == number) {
+	for _, o := range r.AuthorizedObjects {
+		if o.Kind == kind && (number == 0 || o.RevisionNumber == number) {
 			list = append(list, o)
 		}
 	}
@@ -159,13 +161,13 @@ func (r *Release) AddRevision(s SignedDoc[VersionDoc]) {
 	}
 
 	if !r.Rights.HadFullAccess(s.Signer) {
-		if v.IsRemoval() || v.Promotes != 0 || v.NewEntries {
+		if v.IsRemoval() || v.PromotesNumber != 0 || v.OnlyNewEntries {
 			return
 		}
 		v.FullMemberFields = FullMemberFields{}
 	}
 
-	v.NoOrders = v.NoOrders && v.Promotes != 0
+	v.PromotedWithNoOrders = v.PromotedWithNoOrders && v.PromotesNumber != 0
 	v.Selects = r.LimitToAuthorAccess(v, func(*Machine) bool { return true })
 	i, found := slices.BinarySearchFunc(r.Revisions, v, func(x, y *Revision) int { return cmp.Compare(y.Number, x.Number) })
 	switch {
@@ -196,13 +198,13 @@ func (r *Release) AddVerdict(s SignedDoc[VerdictDoc]) {
 	}
 
 	replaces := func(old *SignedVerdict) bool {
-		return old == nil || cmp.Or(s.Doc.At.Compare(old.Doc.At), cmp.Compare(r.TrustOf(s.Signer), r.TrustOf(old.Signer))) > 0
+		return old == nil || cmp.Or(s.Doc.SignedAt.Compare(old.Doc.SignedAt), cmp.Compare(r.TrustOf(s.Signer), r.TrustOf(old.Signer))) > 0
 	}
 
 	byMember := r.Rights.HadFullAccess(s.Signer)
 	switch {
-	case byMember && replaces(v.Verdict):
-		v.Verdict = new(SignedVerdict(s))
+	case byMember && replaces(v.MemberVerdict):
+		v.MemberVerdict = new(SignedVerdict(s))
 	case !byMember && s.Signer == v.Signer && replaces(v.JobVerdict):
 		v.JobVerdict = new(SignedVerdict(s))
 	}
@@ -213,7 +215,7 @@ func (r *Release) AddVerdict(s SignedDoc[VerdictDoc]) {
 func (r *Release) NextNumber(now time.Time) int64 {
 	number := max(now.UnixMilli(), r.LastNumber()+1)
 	if len(r.Gaps) > 0 {
-		number = max(number, r.Gaps[0].Number+1)
+		number = max(number, r.Gaps[0].RevisionNumber+1)
 	}
 	for _, index := range r.Indexes { // an index covers all lower numbers, so the loss of such a revision would go unnoticed
 		number = max(number, index.Number+1)
@@ -221,19 +223,19 @@ func (r *Release) NextNumber(now time.Time) int64 {
 	return number
 }
 
-// Restores reports whether v is a rollback that put machines back on the same version as "other". v must have aborted a
-// rollout (see FullMemberFields.Aborts), and its own state must be Good.
+// IsRollbackTo reports whether v is a rollback that put machines back on the same version as "other". v must have aborted a
+// rollout (see FullMemberFields.AbortsNumber), and its own state must be Good.
 //
 // For example, v2 fails on a canary, and fleet release back publishes v1 again for just that machine. The rollback is a
 // new revision with its own number. So the canary and the other machines report different numbers, although all run v1.
-func (v *Revision) Restores(other *Revision) bool {
-	return v.Aborts != 0 && IsGood(v) && v.Version == other.Version
+func (v *Revision) IsRollbackTo(other *Revision) bool {
+	return v.AbortsNumber != 0 && IsGood(v) && v.Version == other.Version
 }
 
 // CheckExists returns an error if the team has no such release. A release with a gap passes, because its versions may
 // only be lost.
 func (r *Release) CheckExists() error {
-	if r.Exists() || !r.IsComplete() {
+	if r.Exists() || !r.HasNoBlockingGap() {
 		return nil
 	}
 	return fault.New(fault.NotFound, wire.CodeNotFound, "the team has no release %s", r.Name).WithSteps(remedy.Inspect("to list the releases", "release", "ls"))
@@ -250,32 +252,32 @@ func (r *Release) ErrNoVersion(version string) error {
 
 // LatestVersionNamed returns the latest version with this name since the release was last removed, or nil.
 func (r *Release) LatestVersionNamed(name string) *Revision {
-	return Find(r.Versions(), func(v *Revision) bool { return v.Version == name && v.Promotes == 0 })
+	return Find(r.Versions(), func(v *Revision) bool { return v.Version == name && v.PromotesNumber == 0 })
 }
 
 // AddObjects picks this release's objects from a listing of the depot. Those whose signers never had the right to write
-// them go to IgnoredObjects.
+// them go to UnauthorizedObjects.
 func (r *Release) AddObjects(all []Object) {
 	for _, o := range all {
 		switch {
 		case o.Release != r.Name:
-		case o.Kind == KindFiles || r.Rights.couldEverWrite(r.Rights.SignerOf(o), r.Name, o.Kind):
-			r.Objects = append(r.Objects, o)
+		case o.Kind == KindFiles || r.Rights.couldEverWrite(r.Rights.ClaimedSignerOf(o), r.Name, o.Kind):
+			r.AuthorizedObjects = append(r.AuthorizedObjects, o)
 		default:
-			r.IgnoredObjects = append(r.IgnoredObjects, o)
+			r.UnauthorizedObjects = append(r.UnauthorizedObjects, o)
 		}
 	}
 }
 
 // BatchName names the batch that publishes the revision.
 func (v *Revision) BatchName() wire.BatchName {
-	return wire.BatchName{Submitter: v.Submitter, ID: v.BatchID()}
+	return wire.BatchName{Submitter: v.BatchSubmitter, ID: v.BatchID()}
 }
 
 // RevisionOf returns the readable version or promotion that an order installs, or nil.
 func (r *Release) RevisionOf(o wire.OrderRecord) *Revision {
 	return Find(r.Revisions, func(v *Revision) bool {
-		return v.Content != nil && v.Mark() == *o.Release && strings.HasPrefix(o.Batch, v.BatchID())
+		return v.OpenedBody != nil && v.Mark() == *o.Release && strings.HasPrefix(o.Batch, v.BatchID())
 	})
 }
 
@@ -284,42 +286,44 @@ var ErrNoTeamKey = errors.New("cannot read the release without the team's key")
 
 // HasHealthCheck reports whether the version is readable and has --verify.
 func (v *Revision) HasHealthCheck() bool {
-	return v.Content != nil && v.Content.Work.Phases != nil && v.Content.Work.Phases.Verify != nil
+	return v.OpenedBody != nil && v.OpenedBody.Work.Phases != nil && v.OpenedBody.Work.Phases.Verify != nil
 }
 
 // IsRollback reports whether fleet release back has published the revision.
-func (v *Revision) IsRollback() bool { return v.Rollback || v.TakesBack != 0 || v.Aborts != 0 }
+func (v *Revision) IsRollback() bool {
+	return v.MarkedAsRollback || v.TakesBackNumber != 0 || v.AbortsNumber != 0
+}
 
 // NewRevision returns the release's next revision, with a new number. The caller adds its team, submitter and scope,
 // and stores it.
 func (r *Release) NewRevision(version, signer string, work *Body, now time.Time) (v *Revision, err error) {
-	v = &Revision{Signer: signer, Content: work}
+	v = &Revision{Signer: signer, OpenedBody: work}
 	v.Header = Header{Kind: KindPrefix + KindVersion, Release: r.Name, Number: r.NextNumber(now)}
 	v.Version = version
 
-	v.First = v.Number
+	v.FirstNumber = v.Number
 	if r.Exists() {
-		v.First = r.FirstNumber()
+		v.FirstNumber = r.FirstNumber()
 	}
 
 	if good := r.LastGood(); good != nil {
-		v.LastGood = good.Number
+		v.LastGoodNumber = good.Number
 	}
 
 	for _, earlier := range r.Revisions[:min(len(r.Revisions), KeptRevisions)] {
 		if earlier.IsFailedOrCancelled() {
-			v.Ended = append(v.Ended, earlier.Number)
+			v.EndedRevisions = append(v.EndedRevisions, earlier.Number)
 		}
 	}
 
 	if r.HasRings {
-		v.Rings = true
-		v.Previous = r.LastNumber()
+		v.UsesRings = true
+		v.PreviousNumber = r.LastNumber()
 	}
 
 	v.MaxFailed = work.Pacing.MaxFailed
 	work.Work.Release = new(v.Mark())
-	work.MachineIDs = r.idsNamedBy(work.Machines)
+	work.MachineIDsByName = r.machineIDsByName(work.Machines)
 	v.Selects, err = work.Machines.Matcher()
 	return v, err
 }

@@ -23,8 +23,8 @@ func TestDepotCannotGoBackUnnoticed(t *testing.T) { // R53
 		r := historytest.NewRelease("v1 good", "v2 good")
 		historytest.AddMachine(r, "kiosk", 0).Report.HasReleases = []wire.MachineRelease{{ReleaseMark: mark(c.atMachine)}}
 		report := wire.ReleaseReport{Latest: []wire.ReleaseMark{mark(c.atPlane)}}
-		r.Gaps = r.FindGaps(history.VersionMentions(map[string]int64{"till": c.remembered, "site": 9}, r.Machines, report, historytest.Now), report)
-		if append(r.Gaps, history.Gap{})[0].MentionedBy != c.want || (r.CheckComplete() == nil) != (c.want == "") {
+		r.Gaps = r.FindGaps(history.VersionMentions(map[string]int64{"till": c.remembered, "site": 9}, r.TeamMachines, report, historytest.Now), report)
+		if append(r.Gaps, history.Gap{})[0].MentionedBy != c.want || (r.CheckNoBlockingGap() == nil) != (c.want == "") {
 			t.Errorf("%s: got %+v", name, r.Gaps)
 		}
 	}
@@ -65,35 +65,35 @@ func TestRevisionOfOrder(t *testing.T) { // R53
 
 func TestKindsOfRollback(t *testing.T) { // R53
 	question := func(r *history.Release) []bool {
-		return []bool{r.Latest().IsRollback(), r.Latest().Restores(r.Revision(1))}
+		return []bool{r.LatestVersionChange().IsRollback(), r.LatestVersionChange().IsRollbackTo(r.Revision(1))}
 	}
 	ask(t, "v1 good role=kiosk;v2 good role=kiosk;v1 good role=kiosk", question, map[string]row{
 		"a publication":           want("[false false]"),
-		"a marked rollback":       want("[true false]", edit(3, func(v *history.Revision) { v.Rollback = true })),
-		"one of an older program": want("[true false]", edit(3, func(v *history.Revision) { v.TakesBack = 2 })),
-		"an abort":                want("[true true]", edit(3, func(v *history.Revision) { v.Aborts = 2 })),
-		"a failed one":            want("[true false]", edit(3, func(v *history.Revision) { v.Aborts = 2 }), state(3, history.Failed)),
-		"to another version":      want("[true false]", edit(3, func(v *history.Revision) { v.Aborts, v.Version = 2, "v0" })),
+		"a marked rollback":       want("[true false]", edit(3, func(v *history.Revision) { v.MarkedAsRollback = true })),
+		"one of an older program": want("[true false]", edit(3, func(v *history.Revision) { v.TakesBackNumber = 2 })),
+		"an abort":                want("[true true]", edit(3, func(v *history.Revision) { v.AbortsNumber = 2 })),
+		"a failed one":            want("[true false]", edit(3, func(v *history.Revision) { v.AbortsNumber = 2 }), state(3, history.Failed)),
+		"to another version":      want("[true false]", edit(3, func(v *history.Revision) { v.AbortsNumber, v.Version = 2, "v0" })),
 	})
 }
 
 func TestPromotionNeedsItsVersion(t *testing.T) { // R53
 	question := func(r *history.Release) bool {
-		r.SetBody(r.Latest(), *r.Latest().Content)
-		return r.Latest().UnreadableErr == nil
+		r.SetAndValidateBody(r.LatestVersionChange(), *r.LatestVersionChange().OpenedBody)
+		return r.LatestVersionChange().UnreadableErr == nil
 	}
 	ask(t, "v1 good ring=beta;v1 good role=kiosk promotion", question, map[string]row{
 		"it has it":           want("true"),
 		"it is lost":          want("false", edit(2, func(v *history.Revision) { v.PromotedVersion = nil })),
 		"it is damaged":       want("false", damaged(1)),
 		"it has another name": want("false", edit(2, func(v *history.Revision) { v.Version = "v9" })),
-		"a bad selector":      want("false", edit(2, func(v *history.Revision) { v.Content.Machines.Selector = "((" })),
+		"a bad selector":      want("false", edit(2, func(v *history.Revision) { v.OpenedBody.Machines.LabelSelector = "((" })),
 	})
 }
 
 func TestMachinesThatLackVersion(t *testing.T) { // R53
 	question := func(r *history.Release) string {
-		return historytest.NamesOf(r.MachinesLacking(r.Latest(), r.MachinesOf(history.Selection{Except: []string{"pilot", "office"}})))
+		return historytest.NamesOf(r.MachinesLacking(r.LatestVersionChange(), r.MachinesOf(history.Selection{Except: []string{"pilot", "office"}})))
 	}
 	ask(t, "v1 good role=kiosk", question, map[string]row{
 		"a new one":       want("stable", reports(func(m *wire.ReleaseMachine) { m.Admission = new(wire.ReleaseAdmission) })),

@@ -8,15 +8,15 @@ import (
 )
 
 // A version that selects machines by name must survive a rename. Each revision therefore records the IDs of the
-// machines that it names, and SetBody translates them to their current names, so no other code needs to know about
+// machines that it names, and SetAndValidateBody translates them to their current names, so no other code needs to know about
 // renames.
 //
 // The invariant: a name in a revision keeps meaning the same device. If the machine is replaced, the name means its
 // replacement. If it is deleted instead, the name means the next machine to be given the deleted machine's last name.
 // See clashes.go for what happens if another machine takes the name.
 
-// idsNamedBy maps each machine name in a selection to its ID, for Body.MachineIDs.
-func (r *Release) idsNamedBy(s Selection) map[string]string {
+// machineIDsByName maps each machine name in a selection to its ID, for Body.MachineIDsByName.
+func (r *Release) machineIDsByName(s Selection) map[string]string {
 	named := map[string]bool{}
 	for _, part := range s.Alternatives() {
 		for _, name := range slices.Concat(part.Names, part.Except) {
@@ -31,7 +31,7 @@ func (r *Release) idsNamedBy(s Selection) map[string]string {
 		}
 	}
 
-	for _, m := range r.Machines {
+	for _, m := range r.TeamMachines {
 		if named[m.Name] && !m.hasSelfChosenName() {
 			ids[m.Name] = m.ID
 		}
@@ -48,7 +48,7 @@ func (r *Release) followRenames(s Selection, ids map[string]string) Selection {
 	}
 
 	current := map[string]string{}
-	for _, m := range r.Machines {
+	for _, m := range r.TeamMachines {
 		current[m.ID] = m.selectionName()
 	}
 

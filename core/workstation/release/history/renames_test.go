@@ -36,7 +36,7 @@ func TestVersionFollowsRenamedMachines(t *testing.T) { // R53
 		"entries keep names":        {selection: "/a", first: "x", second: "b", newEntries: true, want: "a: []"},
 	} {
 		first, second := &history.Machine{ID: "m_1", Name: "a"}, &history.Machine{ID: "m_2", Name: "b"}
-		r := &history.Release{Name: "till", Rights: historytest.Rights, Machines: []*history.Machine{first, second}}
+		r := &history.Release{Name: "till", Rights: historytest.Rights, TeamMachines: []*history.Machine{first, second}}
 		body := history.Body{Work: orderspec.Work{Argv: []wire.Exact{"deploy"}}, Machines: selection(c.selection)}
 		v, err := r.NewRevision("v1", "member", &body, historytest.Now)
 		if err != nil {
@@ -49,17 +49,17 @@ func TestVersionFollowsRenamedMachines(t *testing.T) { // R53
 		}
 
 		if c.deleted {
-			r.Machines = r.Machines[1:]
+			r.TeamMachines = r.TeamMachines[1:]
 			r.SuccessorNameByID = map[string]string{first.ID: first.Name}
 		}
 
 		if c.withoutIDs {
-			body.MachineIDs = nil
+			body.MachineIDsByName = nil
 		}
 
-		v.NewEntries = c.newEntries
-		r.SetBody(v, body)
-		if got := fmt.Sprintf("%s: %v", v.Selection(), history.NamesOf(history.Filter(r.Machines, v.Selects))); got != c.want {
+		v.OnlyNewEntries = c.newEntries
+		r.SetAndValidateBody(v, body)
+		if got := fmt.Sprintf("%s: %v", v.Selection(), history.NamesOf(history.Filter(r.TeamMachines, v.Selects))); got != c.want {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
 		}
 	}

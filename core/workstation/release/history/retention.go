@@ -27,8 +27,8 @@ func (r *Release) IsLowOnSpace(usage *depot.Usage) bool {
 func (r *Release) installedRevisions() (list []*Revision) {
 	marks := map[int64]bool{}
 	frozen := map[*Revision]bool{} // a frozen machine may belong to its version only by a promotion
-	for _, m := range r.Machines {
-		marks[r.VersionOn(m).Number] = true
+	for _, m := range r.TeamMachines {
+		marks[r.InstalledOrFormerVersion(m).Number] = true
 		frozen[r.FrozenVersion(m)] = true
 	}
 
@@ -42,10 +42,10 @@ func (r *Release) installedRevisions() (list []*Revision) {
 	return list
 }
 
-// WithInstalled returns "needed" plus the revisions from installedRevisions. The depot must keep their files too: the next
+// PlusInstalledRevisions returns "needed" plus the revisions from installedRevisions. The depot must keep their files too: the next
 // version's patch is made from the installed files, and rolling back a hotfix returns to the version that it replaced.
 // For a team that is not upgraded, or a removed release, it adds nothing.
-func (r *Release) WithInstalled(needed []*Revision) []*Revision {
+func (r *Release) PlusInstalledRevisions(needed []*Revision) []*Revision {
 	if !r.HasRings || !r.Exists() {
 		return needed
 	}
@@ -68,23 +68,23 @@ const (
 	KeptRevisions, RevisionsPerIndex = 40, 10
 )
 
-// RevisionsNeedingFiles returns the revisions whose files and per-machine files must stay in the depot: the versions that machines
+// RevisionsKeepingFiles returns the revisions whose files and per-machine files must stay in the depot: the versions that machines
 // should have, are trying or may be downloading, and the rollback target of each ring and each machine. It also keeps
 // the latest good versions, up to the number in "good".
-func (r *Release) RevisionsNeedingFiles(good int) []*Revision {
-	versions, all := r.Versions(), r.Candidates()
-	kept := map[*Revision]bool{r.Latest(): true}
+func (r *Release) RevisionsKeepingFiles(good int) []*Revision {
+	versions, all := r.Versions(), r.AssignableVersions()
+	kept := map[*Revision]bool{r.LatestVersionChange(): true}
 	for _, v := range r.VersionsInForce() {
 		kept[v] = true
 		kept[Find(versions, func(earlier *Revision) bool {
-			sameRing := !earlier.Rings || bytes.Equal(earlier.Scope, v.Scope)
+			sameRing := !earlier.UsesRings || bytes.Equal(earlier.ScopeDigest, v.ScopeDigest)
 			return v.canRollBackTo(earlier) && sameRing
 		})] = true
 	}
 
-	for _, m := range r.Machines {
+	for _, m := range r.TeamMachines {
 		a := all.Assign(m)
-		kept[a.Latest] = true
+		kept[a.LatestSelecting] = true
 		if r.HasRings && a.Target != nil { // the machine may have come from another ring
 			kept[Find(versions, func(earlier *Revision) bool { return a.Target.canRollBackTo(earlier) && earlier.Selects(m) })] = true
 		}
@@ -99,13 +99,13 @@ func (r *Release) RevisionsNeedingFiles(good int) []*Revision {
 	for _, v := range versions {
 		// This workstation may lack the keys to verify the results. A colleague who has them may find the version good.
 		mayBeGood := v.State == Undecided || (v.State == Unproven && v.Batch != nil && v.Batch.Counts.Succeeded >= v.SuccessesNeeded())
-		mayBeTried := v.Content == nil && !rings[string(v.Scope)]
+		mayBeTried := v.OpenedBody == nil && !rings[string(v.ScopeDigest)]
 		isNewGoodName := IsGood(v) && !names[v.Version]
 		fitsQuota := len(names) < good && (mayBeGood || isNewGoodName)
 		if mayBeTried || fitsQuota {
 			kept[v] = true
 		}
-		rings[string(v.Scope)] = true
+		rings[string(v.ScopeDigest)] = true
 		if IsGood(v) {
 			names[v.Version] = true
 		}
@@ -122,15 +122,15 @@ func (v *Revision) canRollBackTo(earlier *Revision) bool {
 	return IsGood(earlier) && earlier.Mark().Number < v.Mark().Number && earlier.Version != v.Version
 }
 
-// NeededSets returns the numbers of the sets of per-machine files that pruning must keep. A machine that installs one
-// of the versions in "withFiles" may get its file from that version's own set, or from another one (see EntrySetsFor).
-func (r *Release) NeededSets(withFiles []*Revision) map[int64]bool {
+// EntrySetsToKeep returns the numbers of the sets of per-machine files that pruning must keep. A machine that installs one
+// of the versions in "withFiles" may get its file from that version's own set, or from another one (see EntrySourceRevisions).
+func (r *Release) EntrySetsToKeep(withFiles []*Revision) map[int64]bool {
 	sets := map[int64]bool{}
 	oldest := r.LastNumber() + 1
 	for _, v := range withFiles {
-		if v.Entries != 0 {
-			sets[v.Entries] = true
-			oldest = min(oldest, v.Entries)
+		if v.EntriesRevision != 0 {
+			sets[v.EntriesRevision] = true
+			oldest = min(oldest, v.EntriesRevision)
 		}
 	}
 
@@ -138,52 +138,52 @@ func (r *Release) NeededSets(withFiles []*Revision) map[int64]bool {
 		return sets
 	}
 
-	for _, m := range r.Machines {
-		if entry := m.Installed(r.Name).EachEntryNumber; entry != 0 {
+	for _, m := range r.TeamMachines {
+		if entry := m.InstalledVersion(r.Name).EachEntryNumber; entry != 0 {
 			sets[entry] = true
 		}
 	}
 
 	for _, v := range r.installedRevisions() {
-		if v.Entries != 0 { // leave "oldest" alone, or one dead machine would keep every later set in the depot
-			sets[v.Entries] = true
+		if v.EntriesRevision != 0 { // leave "oldest" alone, or one dead machine would keep every later set in the depot
+			sets[v.EntriesRevision] = true
 		}
 	}
 
 	oldestOfRing := oldest
 	rings := map[string]bool{}
 	for _, v := range r.Versions() { // each ring needs the set from its latest good --each
-		bringsSet := v.Entries != 0 && (v.Entries == v.Number || !v.Rings)
+		bringsSet := v.EntriesRevision != 0 && (v.EntriesRevision == v.Number || !v.UsesRings)
 		if IsGood(v) && bringsSet && !rings[r.ringKey(v)] {
 			rings[r.ringKey(v)] = true
-			sets[v.Entries] = true
-			oldestOfRing = min(oldestOfRing, v.Entries)
+			sets[v.EntriesRevision] = true
+			oldestOfRing = min(oldestOfRing, v.EntriesRevision)
 		}
 	}
 
 	for _, v := range r.Revisions {
-		if v.Entries > oldest || (v.NewEntries && v.Entries > oldestOfRing) {
-			sets[v.Entries] = true
+		if v.EntriesRevision > oldest || (v.OnlyNewEntries && v.EntriesRevision > oldestOfRing) {
+			sets[v.EntriesRevision] = true
 		}
 	}
 
 	return sets
 }
 
-// RevisionsNeedingDocuments returns the revisions whose documents pruning must keep in an upgraded team, given those that keep
+// RevisionsKeepingDocuments returns the revisions whose documents pruning must keep in an upgraded team, given those that keep
 // their files.
-func (r *Release) RevisionsNeedingDocuments(withFiles []*Revision) (revisions []*Revision) {
-	sets := r.NeededSets(withFiles)
-	withFiles = r.WithInstalled(withFiles)
-	numbers := map[int64]bool{r.FloorNumber(): true}
+func (r *Release) RevisionsKeepingDocuments(withFiles []*Revision) (revisions []*Revision) {
+	sets := r.EntrySetsToKeep(withFiles)
+	withFiles = r.PlusInstalledRevisions(withFiles)
+	numbers := map[int64]bool{r.OldestAssignableNumber(): true}
 	for i, v := range r.Revisions {
-		takesBack := slices.Contains(withFiles, r.Revision(v.TakesBack))
-		namesSet := sets[v.Number] || (!v.Rings && sets[v.Entries])
+		takesBack := slices.Contains(withFiles, r.Revision(v.TakesBackNumber))
+		namesSet := sets[v.Number] || (!v.UsesRings && sets[v.EntriesRevision])
 		isReferenced := namesSet || takesBack || numbers[v.Number]
-		recordsLoss := len(v.Lost) > 0
+		recordsLoss := len(v.AcceptedLostNumbers) > 0
 		if i < KeptRevisions || slices.Contains(withFiles, v) || isReferenced || recordsLoss {
 			revisions = append(revisions, v)
-			numbers[v.Promotes] = true
+			numbers[v.PromotesNumber] = true
 		}
 	}
 
@@ -194,13 +194,13 @@ func (r *Release) RevisionsNeedingDocuments(withFiles []*Revision) (revisions []
 // leaves a version without its files. The versions in "withFiles" keep their files and per-machine files, and those in
 // "revisions" keep their documents. A version that a machine has installed also keeps its files.
 func (r *Release) PrunableObjects(withFiles, revisions []*Revision) []Object {
-	sets := r.NeededSets(withFiles)
-	keepsDocument := usedBy(revisions)
-	keepsFiles := usedBy(r.WithInstalled(withFiles))
-	hasRevision := usedBy(r.Revisions)
+	sets := r.EntrySetsToKeep(withFiles)
+	keepsDocument := objectUsedByFunc(revisions)
+	keepsFiles := objectUsedByFunc(r.PlusInstalledRevisions(withFiles))
+	hasRevision := objectUsedByFunc(r.Revisions)
 
 	var documents, parts []Object
-	for _, o := range r.Objects {
+	for _, o := range r.AuthorizedObjects {
 		stays := true
 		switch o.Kind {
 		case KindVersion, KindVerdict:
@@ -208,12 +208,12 @@ func (r *Release) PrunableObjects(withFiles, revisions []*Revision) []Object {
 		case KindFiles:
 			stays = keepsFiles(o)
 		case KindEntries, KindCopies:
-			stays = sets[o.Number]
+			stays = sets[o.RevisionNumber]
 		case KindIndex:
-			stays = r.Latest() == nil || r.Exists() || o.Number > r.LastNumber()
+			stays = r.LatestVersionChange() == nil || r.Exists() || o.RevisionNumber > r.LastNumber()
 		}
 
-		abandoned := o.Kind != KindVersion && r.Rights.Now.Sub(time.UnixMilli(o.Number)) > UploadGracePeriod && !r.hasUnknownSigner(o.Number)
+		abandoned := o.Kind != KindVersion && r.Rights.Now.Sub(time.UnixMilli(o.RevisionNumber)) > UploadGracePeriod && !r.hasUnknownSigner(o.RevisionNumber)
 		switch {
 		case stays, !hasRevision(o) && !abandoned:
 		case o.Kind == KindVersion:
@@ -226,25 +226,25 @@ func (r *Release) PrunableObjects(withFiles, revisions []*Revision) []Object {
 	return append(documents, parts...)
 }
 
-// usedBy returns a function that reports whether one of the versions uses an object.
-func usedBy(versions []*Revision) func(Object) bool {
+// objectUsedByFunc returns a function that reports whether one of the versions uses an object.
+func objectUsedByFunc(versions []*Revision) func(Object) bool {
 	byNumber := map[int64][]*Revision{}
 	for _, v := range versions {
-		for _, number := range []int64{v.Number, v.Files, v.Entries} {
+		for _, number := range []int64{v.Number, v.FilesRevision, v.EntriesRevision} {
 			byNumber[number] = append(byNumber[number], v)
 		}
 	}
 	return func(o Object) bool {
-		return slices.ContainsFunc(byNumber[o.Number], func(v *Revision) bool { return v.Uses(o) })
+		return slices.ContainsFunc(byNumber[o.RevisionNumber], func(v *Revision) bool { return v.Uses(o) })
 	}
 }
 
 // CheckFilesStored returns an error unless the depot still has a version's files and per-machine files. v.Content must not be
 // nil.
 func (r *Release) CheckFilesStored(v *Revision) error {
-	lacksFiles := v.Files != 0 && len(slices.DeleteFunc(r.ObjectsOf(KindFiles, v.Files), Object.isPatch)) < len(v.Content.Files.ObjectMACs)
-	begun := r.Revision(v.Entries)
-	if lacksFiles || (begun != nil && len(r.ObjectsOf(KindEntries, v.Entries)) < begun.EntryParts) {
+	lacksFiles := v.FilesRevision != 0 && len(slices.DeleteFunc(r.ObjectsOf(KindFiles, v.FilesRevision), Object.isPatch)) < len(v.OpenedBody.Files.ObjectMACs)
+	begun := r.Revision(v.EntriesRevision)
+	if lacksFiles || (begun != nil && len(r.ObjectsOf(KindEntries, v.EntriesRevision)) < begun.EntryPartsCount) {
 		return fault.New(fault.NotFound, "files_gone", "the depot no longer has the files for %s", v.Mark()).
 			WithSteps(remedy.Fix("publish them again with fleet run --release"))
 	}
@@ -255,11 +255,11 @@ func (r *Release) CheckFilesStored(v *Revision) error {
 func (v *Revision) Uses(o Object) bool {
 	switch o.Kind {
 	case KindFiles:
-		return o.Number == v.Files || o.Number == v.Number // a promotion can have a patch
+		return o.RevisionNumber == v.FilesRevision || o.RevisionNumber == v.Number // a promotion can have a patch
 	case KindEntries, KindCopies:
-		return o.Number == v.Entries
+		return o.RevisionNumber == v.EntriesRevision
 	}
-	return o.Number == v.Number
+	return o.RevisionNumber == v.Number
 }
 
 // IsWrittenBy reports whether a key has stored an object.
@@ -267,34 +267,34 @@ func (r *Release) IsWrittenBy(o Object, fingerprint string) bool {
 	if o.Kind != KindFiles {
 		return o.SignerTag == SignerTag(fingerprint)
 	}
-	uploader := r.Revision(o.Number)
+	uploader := r.Revision(o.RevisionNumber)
 	return uploader != nil && uploader.Signer == fingerprint
 }
 
 // PrunePlan says which revisions stay in the depot.
 type PrunePlan struct {
 	KeepFiles, KeepDocuments []*Revision
-	NeedsIndex               bool // documents will be removed, so an index must record that first
+	NeedsSignedIndex         bool // documents will be removed, so an index must record that first
 }
 
 // PlanPruning decides what stays in the depot, keeping the files of up to "good" good versions. In an upgraded team,
 // only a member removes documents, because that requires an index, which a job cannot sign.
 //
 // "allowed" is false if nothing may be pruned, because the earlier versions may be needed again. That is so if the
-// release has a gap, or if the revision that retired them (see FloorNumber) is not certain to be valid.
+// release has a gap, or if the revision that retired them (see OldestAssignableNumber) is not certain to be valid.
 func (r *Release) PlanPruning(good int, byMember bool) (p PrunePlan, allowed bool) {
-	floor := r.Revision(r.FloorNumber())
-	isDoubtful := floor != nil && (!IsGood(floor) || (floor.Only && r.Rights.WasDemoted(floor.Signer)))
-	if isDoubtful || !r.IsComplete() {
+	floor := r.Revision(r.OldestAssignableNumber())
+	isDoubtful := floor != nil && (!IsGood(floor) || (floor.KeepsOnlySelected && r.Rights.WasDemoted(floor.Signer)))
+	if isDoubtful || !r.HasNoBlockingGap() {
 		return p, false
 	}
 
-	p.KeepFiles = r.RevisionsNeedingFiles(good)
+	p.KeepFiles = r.RevisionsKeepingFiles(good)
 	p.KeepDocuments = p.KeepFiles
 	if r.HasRings && r.Exists() {
-		p.KeepDocuments = r.RevisionsNeedingDocuments(p.KeepFiles)
-		p.NeedsIndex = byMember && len(r.Revisions)-len(p.KeepDocuments) >= RevisionsPerIndex
-		if !p.NeedsIndex {
+		p.KeepDocuments = r.RevisionsKeepingDocuments(p.KeepFiles)
+		p.NeedsSignedIndex = byMember && len(r.Revisions)-len(p.KeepDocuments) >= RevisionsPerIndex
+		if !p.NeedsSignedIndex {
 			p.KeepDocuments = r.Revisions
 		}
 	}
@@ -310,8 +310,8 @@ func (r *Release) GoodVersionsToKeep(usage *depot.Usage) int {
 	return MinGoodKept
 }
 
-// HasOldDocuments reports whether the release has so many revisions that it may be worth signing an index to prune
+// IsDueForPruning reports whether the release has so many revisions that it may be worth signing an index to prune
 // them.
-func (r *Release) HasOldDocuments() bool {
-	return r.HasRings && r.IsComplete() && len(r.Revisions) >= KeptRevisions+RevisionsPerIndex
+func (r *Release) IsDueForPruning() bool {
+	return r.HasRings && r.HasNoBlockingGap() && len(r.Revisions) >= KeptRevisions+RevisionsPerIndex
 }

@@ -17,9 +17,9 @@ import (
 
 func TestFirstUploadThatWasCutOffGoesAfterADay(t *testing.T) {
 	now := time.Now()
-	old := history.Object{Name: "old", Kind: history.KindFiles, Number: now.Add(-history.UploadGracePeriod - time.Minute).UnixMilli()}
-	running := history.Object{Name: "running", Kind: history.KindFiles, Number: now.Add(-time.Hour).UnixMilli()}
-	r := &history.Release{Name: "till", Objects: []history.Object{old, running}, Rights: history.Rights{Now: now}}
+	old := history.Object{Name: "old", Kind: history.KindFiles, RevisionNumber: now.Add(-history.UploadGracePeriod - time.Minute).UnixMilli()}
+	running := history.Object{Name: "running", Kind: history.KindFiles, RevisionNumber: now.Add(-time.Hour).UnixMilli()}
+	r := &history.Release{Name: "till", AuthorizedObjects: []history.Object{old, running}, Rights: history.Rights{Now: now}}
 	if got := r.PrunableObjects(nil, nil); !slices.Equal(got, []history.Object{old}) {
 		t.Errorf("these objects go: %v", got)
 	}
@@ -38,12 +38,12 @@ func TestTidyingKeepsWhatMachinesMayNeed(t *testing.T) { // R53
 		r := historytest.NewRelease(strings.Split(c.versions, ",")...)
 		historytest.AddMachine(r, "kiosk", 0, c.order)
 		for _, v := range slices.Backward(r.Revisions) {
-			r.Objects = append(r.Objects, history.Object{Kind: history.KindVersion, Number: v.Number})
+			r.AuthorizedObjects = append(r.AuthorizedObjects, history.Object{Kind: history.KindVersion, RevisionNumber: v.Number})
 		}
 
 		var goes []int64
-		for _, o := range r.PrunableObjects(r.RevisionsNeedingFiles(history.MinGoodKept), r.RevisionsNeedingFiles(history.MinGoodKept)) {
-			goes = append(goes, o.Number)
+		for _, o := range r.PrunableObjects(r.RevisionsKeepingFiles(history.MinGoodKept), r.RevisionsKeepingFiles(history.MinGoodKept)) {
+			goes = append(goes, o.RevisionNumber)
 		}
 
 		if !slices.Equal(goes, c.goes) {
@@ -62,17 +62,17 @@ func TestDepotKeepsStableVersionBehindManyPilots(t *testing.T) { // R53
 		r := historytest.NewReleaseWithRings(revisions...)
 		for _, v := range r.Revisions {
 			if asJob {
-				v.Content, v.Selects = nil, func(*history.Machine) bool { return true }
+				v.OpenedBody, v.Selects = nil, func(*history.Machine) bool { return true }
 			}
 		}
 
 		for _, good := range []int{history.MaxGoodKept, history.MinGoodKept} {
-			if withFiles := r.RevisionsNeedingFiles(good); len(withFiles) != good+1 || withFiles[good].Version != "stable" {
+			if withFiles := r.RevisionsKeepingFiles(good); len(withFiles) != good+1 || withFiles[good].Version != "stable" {
 				t.Errorf("as a job: %v: %d versions keep their files, and not %d and the stable one", asJob, len(withFiles), good)
 			}
 		}
 
-		if kept := r.RevisionsNeedingDocuments(r.RevisionsNeedingFiles(history.MaxGoodKept)); len(kept) != history.KeptRevisions+1 {
+		if kept := r.RevisionsKeepingDocuments(r.RevisionsKeepingFiles(history.MaxGoodKept)); len(kept) != history.KeptRevisions+1 {
 			t.Errorf("%d documents stay", len(kept))
 		}
 	}
@@ -81,7 +81,7 @@ func TestDepotKeepsStableVersionBehindManyPilots(t *testing.T) { // R53
 func TestVersionThatMachineHasKeepsItsFiles(t *testing.T) { // R53
 	r := historytest.NewReleaseWithRings("v1 good role=kiosk", "v2 good role=kiosk", "v3 good role=kiosk", "v4 good role=kiosk")
 	historytest.AddMachine(r, "asleep", 1, "4 waiting")
-	if kept := r.WithInstalled(r.RevisionsNeedingFiles(history.MinGoodKept)); len(kept) != 3 || kept[2].Version != "v1" {
+	if kept := r.PlusInstalledRevisions(r.RevisionsKeepingFiles(history.MinGoodKept)); len(kept) != 3 || kept[2].Version != "v1" {
 		t.Errorf("%d versions keep their files, want v4, v3 and v1", len(kept))
 	}
 }
@@ -89,7 +89,7 @@ func TestVersionThatMachineHasKeepsItsFiles(t *testing.T) { // R53
 // keptVersions returns the names of the versions that keep their files in a crowded depot.
 func keptVersions(r *history.Release) string {
 	var names []string
-	for _, v := range r.WithInstalled(r.RevisionsNeedingFiles(history.MinGoodKept)) {
+	for _, v := range r.PlusInstalledRevisions(r.RevisionsKeepingFiles(history.MinGoodKept)) {
 		names = append(names, v.Version)
 	}
 	return strings.Join(names, " ")
@@ -110,11 +110,11 @@ func TestHotfixKeepsVersionOfFrozenMachine(t *testing.T) { // R53
 	install := func(v *history.Revision) { m.Report.HasReleases = []wire.MachineRelease{{ReleaseMark: v.Mark()}} }
 	install(r.Revision(1))
 	for _, name := range []string{"fix1", "fix2", "fix3"} {
-		r.LatestVersionNamed(name).Replaces = r.FrozenVersionNumbers(r.Machines)
+		r.LatestVersionNamed(name).HotfixReplaces = r.FrozenVersionNumbers(r.TeamMachines)
 		install(r.LatestVersionNamed(name))
 	}
 
-	if kept := keptVersions(r); kept != "fix3 fix2 v4 v3 v1" || !r.NeededSets(r.RevisionsNeedingFiles(history.MinGoodKept))[1] {
+	if kept := keptVersions(r); kept != "fix3 fix2 v4 v3 v1" || !r.EntrySetsToKeep(r.RevisionsKeepingFiles(history.MinGoodKept))[1] {
 		t.Errorf("%s keep their files, and the pilot needs v1 with its entries", kept)
 	}
 
@@ -128,17 +128,17 @@ func TestDeadMachineKeepsOnlyItsOwnEntries(t *testing.T) { // R53
 	r := historytest.NewReleaseWithRings("v1 good role=kiosk each", "v2 good role=kiosk each", "v3 good role=kiosk each", "v4 good role=kiosk each")
 	historytest.AddMachine(r, "dead", 1)
 	for _, v := range r.Revisions {
-		v.Files = v.Number
-		r.Objects = append(r.Objects, history.Object{Kind: history.KindEntries, Number: v.Number}, history.Object{Kind: history.KindFiles, Number: v.Number})
+		v.FilesRevision = v.Number
+		r.AuthorizedObjects = append(r.AuthorizedObjects, history.Object{Kind: history.KindEntries, RevisionNumber: v.Number}, history.Object{Kind: history.KindFiles, RevisionNumber: v.Number})
 	}
-	want := []history.Object{{Kind: history.KindEntries, Number: 2}, {Kind: history.KindFiles, Number: 2}}
-	if got := r.PrunableObjects(r.RevisionsNeedingFiles(history.MinGoodKept), r.Revisions); !slices.Equal(got, want) {
+	want := []history.Object{{Kind: history.KindEntries, RevisionNumber: 2}, {Kind: history.KindFiles, RevisionNumber: 2}}
+	if got := r.PrunableObjects(r.RevisionsKeepingFiles(history.MinGoodKept), r.Revisions); !slices.Equal(got, want) {
 		t.Errorf("these objects go: %v", got)
 	}
 }
 
 func TestWhichVersionsKeepFiles(t *testing.T) { // R53
-	question := func(r *history.Release) []int64 { return numbers(r.RevisionsNeedingFiles(0)) }
+	question := func(r *history.Release) []int64 { return numbers(r.RevisionsKeepingFiles(0)) }
 	ask(t, "v1 good role=kiosk;v2 good role=kiosk,ring=beta;v3 good role=kiosk;v4 good role=kiosk", question, map[string]row{
 		"the last two":                    want("[4 3]"),
 		"a failure is no rollback target": want("[4 2 1]", state(3, history.Failed)),
@@ -153,7 +153,7 @@ func TestWhichVersionsKeepFiles(t *testing.T) { // R53
 }
 
 func TestVersionThatMayBeGoodKeepsFiles(t *testing.T) { // R53
-	question := func(r *history.Release) []int64 { return numbers(r.RevisionsNeedingFiles(2)) }
+	question := func(r *history.Release) []int64 { return numbers(r.RevisionsKeepingFiles(2)) }
 	ask(t, "v1 unproven role=kiosk;v2 good role=kiosk", question, map[string]row{
 		"no success":            want("[2]"),
 		"no batch":              want("[2]", forgotten(1)),
@@ -164,14 +164,14 @@ func TestVersionThatMayBeGoodKeepsFiles(t *testing.T) { // R53
 }
 
 func TestWhichSetsStay(t *testing.T) { // R53
-	question := func(r *history.Release) []int64 { return slices.Sorted(maps.Keys(r.NeededSets(r.Revisions[1:2]))) }
+	question := func(r *history.Release) []int64 { return slices.Sorted(maps.Keys(r.EntrySetsToKeep(r.Revisions[1:2]))) }
 	ask(t, "v0 good role=kiosk entries;v1 good ring=beta each;v1 good role=kiosk entries;v2 good role=kiosk each;v3 good role=kiosk each;v4 failed role=kiosk each",
 		question, map[string]row{
 			"those of each ring, and later ones": want("[2 3 5 6]"),
 			"a failed ring":                      want("[5 6]", state(2, history.Failed)),
 			"an old team":                        want("[5]", oldTeam),
 			"a removed release":                  want("[5]", removal(6)),
-			"an old version without entries":     want("[5 6]", withoutRings(2), edit(2, func(v *history.Revision) { v.Entries = 0 })),
+			"an old version without entries":     want("[5 6]", withoutRings(2), edit(2, func(v *history.Revision) { v.EntriesRevision = 0 })),
 		})
 }
 
@@ -179,37 +179,39 @@ func TestWhenDocumentsGo(t *testing.T) { // R53
 	question := func(r *history.Release) string {
 		p, allowed := r.PlanPruning(2, true)
 		byJob, _ := r.PlanPruning(2, false)
-		return fmt.Sprint(allowed, len(p.KeepDocuments), len(byJob.KeepDocuments), r.HasOldDocuments())
+		return fmt.Sprint(allowed, len(p.KeepDocuments), len(byJob.KeepDocuments), r.IsDueForPruning())
 	}
 
 	ask(t, "v1 good role=kiosk;v2 good role=kiosk"+strings.Repeat(";v3 good role=kiosk;v4 good role=kiosk", 25), question, map[string]row{
 		"the latest stay":  want("true 40 52 true"),
 		"too few would go": want("true 45 45 false", func(r *history.Release) { r.Revisions = r.Revisions[:45] }),
 		"a set in use": want("true 41 52 true",
-			edit(1, func(v *history.Revision) { v.Entries = 1 }), edit(2, func(v *history.Revision) { v.Entries = 1 })),
-		"one that an old version has inherited": want("true 42 52 true", edit(1, func(v *history.Revision) { v.Entries = 1 }),
-			edit(2, func(v *history.Revision) { v.Entries = 1 }), withoutRings(2)),
-		"an accepted loss":                     want("true 41 52 true", edit(1, func(v *history.Revision) { v.Lost = []int64{9} })),
-		"the end of earlier versions":          want("true 41 52 true", edit(2, func(v *history.Revision) { v.Only = true })),
-		"the rollback of an installed version": want("true 42 52 true", has(1), edit(2, func(v *history.Revision) { v.TakesBack = 1 })),
+			edit(1, func(v *history.Revision) { v.EntriesRevision = 1 }), edit(2, func(v *history.Revision) { v.EntriesRevision = 1 })),
+		"one that an old version has inherited": want("true 42 52 true", edit(1, func(v *history.Revision) { v.EntriesRevision = 1 }),
+			edit(2, func(v *history.Revision) { v.EntriesRevision = 1 }), withoutRings(2)),
+		"an accepted loss":                     want("true 41 52 true", edit(1, func(v *history.Revision) { v.AcceptedLostNumbers = []int64{9} })),
+		"the end of earlier versions":          want("true 41 52 true", edit(2, func(v *history.Revision) { v.KeepsOnlySelected = true })),
+		"the rollback of an installed version": want("true 42 52 true", has(1), edit(2, func(v *history.Revision) { v.TakesBackNumber = 1 })),
 		"an old team":                          want("true 2 2 false", oldTeam),
 		"a removed release":                    want("true 1 1 true", removal(52)),
 		"a gap":                                want("false 0 0 false", gap(99)),
-		"a narrowed key has ended the rings":   want("false 0 0 true", edit(2, func(v *history.Revision) { v.Only = true }), signedBy(2, "demoted")),
+		"a narrowed key has ended the rings":   want("false 0 0 true", edit(2, func(v *history.Revision) { v.KeepsOnlySelected = true }), signedBy(2, "demoted")),
 		"an undecided version has": want("false 0 0 true",
-			edit(2, func(v *history.Revision) { v.Only, v.CanariesSucceeded = true, true }), state(2, history.Undecided)),
+			edit(2, func(v *history.Revision) { v.KeepsOnlySelected, v.CanariesSucceeded = true, true }), state(2, history.Undecided)),
 	})
 }
 
 func TestVersionNeedsAllItsFiles(t *testing.T) { // R53
 	onePiece := edit(1, func(v *history.Revision) {
-		v.Files = 1
-		v.Content.Files = new(depot.ShelfArchive)
-		v.Content.Files.ObjectMACs = slices.Grow(v.Content.Files.ObjectMACs, 1)[:1]
+		v.FilesRevision = 1
+		v.OpenedBody.Files = new(depot.ShelfArchive)
+		v.OpenedBody.Files.ObjectMACs = slices.Grow(v.OpenedBody.Files.ObjectMACs, 1)[:1]
 	})
 
-	onePart := edit(1, func(v *history.Revision) { v.Entries, v.EntryParts = 1, 1 })
-	question := func(r *history.Release) string { return historytest.CodeOf(r.CheckFilesStored(r.Latest())) }
+	onePart := edit(1, func(v *history.Revision) { v.EntriesRevision, v.EntryPartsCount = 1, 1 })
+	question := func(r *history.Release) string {
+		return historytest.CodeOf(r.CheckFilesStored(r.LatestVersionChange()))
+	}
 	ask(t, "v1 good role=kiosk", question, map[string]row{
 		"it has none":           want(""),
 		"its piece is there":    want("", onePiece, stores(history.KindFiles, 1, "")),
@@ -222,7 +224,7 @@ func TestVersionNeedsAllItsFiles(t *testing.T) { // R53
 func TestWhichObjectsJobRemoves(t *testing.T) { // R53
 	ignores := func(kind string, number int64) change {
 		return func(r *history.Release) {
-			r.IgnoredObjects = append(r.IgnoredObjects, history.Object{Kind: kind, Number: number})
+			r.UnauthorizedObjects = append(r.UnauthorizedObjects, history.Object{Kind: kind, RevisionNumber: number})
 		}
 	}
 
@@ -238,7 +240,7 @@ func TestWhichObjectsJobRemoves(t *testing.T) { // R53
 		"a member's files": want("[false]", stores(history.KindFiles, 1, "")),
 		"its own":          want("[true]", stores(history.KindFiles, 1, ""), signedBy(1, "job")),
 		"those of a rollback, and a patch": want("[]", stores(history.KindFiles, 1, ""),
-			stores(history.KindFiles, 2, ""), edit(2, func(v *history.Revision) { v.Files = 1 })),
+			stores(history.KindFiles, 2, ""), edit(2, func(v *history.Revision) { v.FilesRevision = 1 })),
 		"an abandoned upload":             want("[false]", stores(history.KindFiles, 9, ""), ignores(history.KindVerdict, 9), ignores(history.KindVersion, 8)),
 		"one of an unknown key":           want("[]", stores(history.KindFiles, 9, ""), ignores(history.KindVersion, 9)),
 		"an unread version, and an index": want("[]", stores(history.KindVersion, 9, ""), stores(history.KindIndex, 1, "")),

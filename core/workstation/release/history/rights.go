@@ -21,10 +21,10 @@ const (
 
 // Rights records what each of the team's keys may do now, and what it was allowed to do in the past.
 type Rights struct {
-	Keys             []teamlist.Key // the present keys
+	CurrentKeys      []teamlist.Key // the present keys
 	formerKeys       []teamlist.FormerKey
 	pastRightsByKey  map[string][]wire.Signer // by fingerprint, all rights that a key has had in any list
-	fingerprintByTag map[string]string        // the fingerprints in past, by SignerTag
+	fingerprintByTag map[string]string        // the fingerprints in pastRightsByKey, by SignerTag
 	Now              time.Time
 }
 
@@ -51,9 +51,9 @@ func NewRights(keys []teamlist.Key, removed []teamlist.FormerKey, listed []teaml
 	return t
 }
 
-// ListedKeys returns the keys from all the team's member lists, past and present. A member whose keys and limits did
+// AllKeysEverListed returns the keys from all the team's member lists, past and present. A member whose keys and limits did
 // not change between lists appears only once.
-func ListedKeys(accepted *teamlist.Membership) []teamlist.Key {
+func AllKeysEverListed(accepted *teamlist.Membership) []teamlist.Key {
 	var all teamlist.Roster
 	seen := map[string]bool{}
 	for _, list := range accepted.Lists() {
@@ -87,8 +87,8 @@ func mayWrite(key wire.Signer, release, kind string) bool {
 // HasFullAccess reports whether a key has no limits.
 func HasFullAccess(key wire.Signer) bool { return key.Kind() == wire.SignerFull }
 
-// RequireFull returns an error unless a key has all rights. "what" names the command or flag that needs them.
-func RequireFull(key teamlist.Key, what string) error {
+// RequireFullAccess returns an error unless a key has all rights. "what" names the command or flag that needs them.
+func RequireFullAccess(key teamlist.Key, what string) error {
 	if HasFullAccess(key.Signer) {
 		return nil
 	}
@@ -103,16 +103,16 @@ func (t Rights) HadFullAccess(fingerprint string) bool {
 // WasDemoted reports whether a key has been both full and limited, and is not full now. Its documents cannot be
 // trusted as a member's: a limited key can still write to the depot, and could backdate a document to when it was full.
 func (t Rights) WasDemoted(fingerprint string) bool {
-	if key, listed := teamlist.FindKey(t.Keys, fingerprint); listed && HasFullAccess(key.Signer) {
+	if key, listed := teamlist.FindKey(t.CurrentKeys, fingerprint); listed && HasFullAccess(key.Signer) {
 		return false
 	}
 	wasLimited := slices.ContainsFunc(t.pastRightsByKey[fingerprint], func(key wire.Signer) bool { return !HasFullAccess(key) })
 	return wasLimited && t.HadFullAccess(fingerprint)
 }
 
-// HadAccessTo reports whether a key is, or ever was, allowed on the machine whose Machine.AudienceKey is "address". If
+// HadAccessToMachine reports whether a key is, or ever was, allowed on the machine whose Machine.AudienceKey is "address". If
 // "address" is empty, it reports whether the key was allowed on all machines.
-func (t Rights) HadAccessTo(fingerprint, address string) bool {
+func (t Rights) HadAccessToMachine(fingerprint, address string) bool {
 	return slices.ContainsFunc(t.pastRightsByKey[fingerprint], func(key wire.Signer) bool { return key.IsValidOnMachine(address) })
 }
 
@@ -147,7 +147,7 @@ func (t Rights) withEarlierScripts(key wire.Signer) wire.Signer {
 
 // trustOf returns what a key may do with a release today.
 func (t Rights) trustOf(fingerprint, release string) Trust {
-	key, counts := teamlist.FindKey(t.Keys, fingerprint)
+	key, counts := teamlist.FindKey(t.CurrentKeys, fingerprint)
 	switch {
 	case !counts, key.Expired(t.Now), !key.MayPublish(release):
 		return TrustFormer
@@ -159,17 +159,17 @@ func (t Rights) trustOf(fingerprint, release string) Trust {
 
 // MayAddEntries reports whether a key may currently store per-machine files, or copies of them, for a release.
 func (t Rights) MayAddEntries(fingerprint, release string) bool {
-	key, _ := teamlist.FindKey(t.Keys, fingerprint)
+	key, _ := teamlist.FindKey(t.CurrentKeys, fingerprint)
 	return t.trustOf(fingerprint, release) != TrustFormer && mayWrite(key.Signer, release, KindEntries)
 }
 
-// SignerOf returns the fingerprint of the key that an object's name claims as its signer, or "" if the team never had
+// ClaimedSignerOf returns the fingerprint of the key that an object's name claims as its signer, or "" if the team never had
 // that key.
-func (t Rights) SignerOf(o Object) string { return t.fingerprintByTag[o.SignerTag] }
+func (t Rights) ClaimedSignerOf(o Object) string { return t.fingerprintByTag[o.SignerTag] }
 
 // PersonOf returns the name of a key's holder.
 func (t Rights) PersonOf(fingerprint string) string {
-	if key, counts := teamlist.FindKey(t.Keys, fingerprint); counts {
+	if key, counts := teamlist.FindKey(t.CurrentKeys, fingerprint); counts {
 		return key.Comment
 	}
 	for _, key := range t.formerKeys {

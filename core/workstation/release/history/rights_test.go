@@ -26,7 +26,7 @@ func TestMemberSignsOnlyWhatPublisherCouldSignToday(t *testing.T) { // R53
 		"gone":     {history.TrustFormer, true, false},
 	} {
 		r := historytest.NewRelease("v1 good " + signer)
-		err := r.CheckNotHeld(r.Latest())
+		err := r.CheckNotHeld(r.LatestVersionChange())
 		if r.TrustOf(signer) != want.trust || (historytest.CodeOf(err) == history.CodeHeld) != want.held ||
 			r.Rights.MayAddEntries(signer, r.Name) != want.addsEntries {
 			t.Errorf("%s has the trust %d, and its version gives: %v", signer, r.TrustOf(signer), err)
@@ -38,10 +38,10 @@ func TestVerdictOrEntriesOfFormerKeyHoldVersion(t *testing.T) { // R53
 	for by, want := range map[string]string{"member": "", "uploader": "", "gone": history.CodeHeld} {
 		r := historytest.NewRelease("v1 good", "v2 good")
 		if r.Rights.HadFullAccess(by) {
-			r.Revision(1).VouchedBy = by
+			r.Revision(1).GoodOnlyByVerdictOf = by
 		}
-		r.Revision(2).Entries = 2
-		r.Objects = []history.Object{{Kind: history.KindEntries, Number: 2, SignerTag: history.SignerTag(by)}}
+		r.Revision(2).EntriesRevision = 2
+		r.AuthorizedObjects = []history.Object{{Kind: history.KindEntries, RevisionNumber: 2, SignerTag: history.SignerTag(by)}}
 		for _, v := range r.Revisions {
 			if got := historytest.CodeOf(r.CheckNotHeld(v)); got != want {
 				t.Errorf("%s, with a document of %s: got %q", v.Version, by, got)
@@ -60,7 +60,7 @@ func TestDocumentOfKeyThatNeverHadTheRightIsNotRead(t *testing.T) { // R53
 			r.AddObjects([]history.Object{{Release: r.Name, Kind: kind, SignerTag: history.SignerTag(signer)}})
 		}
 		var read []string
-		for _, o := range r.Objects {
+		for _, o := range r.AuthorizedObjects {
 			read = append(read, o.Kind)
 		}
 		if strings.Join(read, " ") != want {
@@ -72,9 +72,9 @@ func TestDocumentOfKeyThatNeverHadTheRightIsNotRead(t *testing.T) { // R53
 func TestJobWritesNothingThatNeedsMember(t *testing.T) { // R53
 	for name, doc := range map[string]history.VersionDoc{
 		"removal":     {},
-		"promotion":   {Version: "v1", FullMemberFields: history.FullMemberFields{Promotes: 1}},
-		"new entries": {Version: "v1", FullMemberFields: history.FullMemberFields{NewEntries: true}},
-		"options":     {Version: "v2", Rings: true, FullMemberFields: history.FullMemberFields{Only: true, TakesBack: 1, Author: "member", Lost: []int64{1}}},
+		"promotion":   {Version: "v1", FullMemberFields: history.FullMemberFields{PromotesNumber: 1}},
+		"new entries": {Version: "v1", FullMemberFields: history.FullMemberFields{OnlyNewEntries: true}},
+		"options":     {Version: "v2", UsesRings: true, FullMemberFields: history.FullMemberFields{KeepsOnlySelected: true, TakesBackNumber: 1, AuthorFingerprint: "member", AcceptedLostNumbers: []int64{1}}},
 		"no rings":    {Version: "v2"},
 	} {
 		r := historytest.NewReleaseWithRings("v1 good role=kiosk")
@@ -82,7 +82,7 @@ func TestJobWritesNothingThatNeedsMember(t *testing.T) { // R53
 		r.AddRevision(history.SignedDoc[history.VersionDoc]{Doc: doc, Signer: "job"})
 		v := r.Revisions[0]
 		v.State = history.Good
-		if r.FloorNumber() != 0 || (v.Number == 2) != (doc.Version == "v2") || v.TakesBack != 0 || v.Author != "" || v.Lost != nil {
+		if r.OldestAssignableNumber() != 0 || (v.Number == 2) != (doc.Version == "v2") || v.TakesBackNumber != 0 || v.AuthorFingerprint != "" || v.AcceptedLostNumbers != nil {
 			t.Errorf("%s: the release ends with %+v", name, v.VersionDoc)
 		}
 	}
@@ -103,8 +103,8 @@ func TestNewTextOfScriptHoldsNoVersion(t *testing.T) { // R53
 	} {
 		r := historytest.NewRelease("v1 good job")
 		r.Rights = history.NewRights(allowing(c.allowedNow, "new"), nil, allowing("deploy.sh", "old"), historytest.Now)
-		r.SetBody(r.Latest(), history.Body{Work: orderspec.Work{Argv: []wire.Exact{"deploy.sh"}, Script: []byte(c.published)}})
-		if err := r.CheckNotHeld(r.Latest()); historytest.CodeOf(err) != c.code {
+		r.SetAndValidateBody(r.LatestVersionChange(), history.Body{Work: orderspec.Work{Argv: []wire.Exact{"deploy.sh"}, Script: []byte(c.published)}})
+		if err := r.CheckNotHeld(r.LatestVersionChange()); historytest.CodeOf(err) != c.code {
 			t.Errorf("%+v: CheckNotHeld: got %v, want code %v", c, err, c.code)
 		}
 	}
@@ -120,16 +120,16 @@ func TestNarrowedKeyWasBothFullAndLimited(t *testing.T) { // R53
 
 func TestChangeThatNeedsMemberIsHeldAfterDemotion(t *testing.T) { // R53
 	for name, fields := range map[string]history.FullMemberFields{
-		"another author": {Author: "job"},
-		"a kept version": {Reach: "job"},
-		"--only":         {Only: true},
-		"a promotion":    {Promotes: 1},
-		"new entries":    {NewEntries: true},
+		"another author": {AuthorFingerprint: "job"},
+		"a kept version": {ReachOfOriginalAuthor: "job"},
+		"--only":         {KeepsOnlySelected: true},
+		"a promotion":    {PromotesNumber: 1},
+		"new entries":    {OnlyNewEntries: true},
 	} {
 		for signer, want := range map[string]string{"member": "", "demoted": history.CodeHeld} {
 			r := historytest.NewRelease("v1 good " + signer)
-			r.Latest().FullMemberFields = fields
-			if got := historytest.CodeOf(r.CheckSignerStillFull(r.Revision(1))); got != want {
+			r.LatestVersionChange().FullMemberFields = fields
+			if got := historytest.CodeOf(r.CheckMemberOnlyFeatures(r.Revision(1))); got != want {
 				t.Errorf("%s, signed by %s: got %q", name, signer, got)
 			}
 		}
@@ -143,13 +143,13 @@ func TestInconsistentBodyIsDamaged(t *testing.T) { // R53
 		files int64
 	}{
 		"no command":                 {},
-		"a bad selector":             {body: history.Body{Work: work, Machines: history.Selection{Selector: "a in ("}}},
+		"a bad selector":             {body: history.Body{Work: work, Machines: history.Selection{LabelSelector: "a in ("}}},
 		"an archive without names":   {body: history.Body{Work: work, Files: new(depot.ShelfArchive)}},
 		"stored files without names": {body: history.Body{Work: work}, files: 1},
 	} {
-		v := &history.Revision{Signer: "member", VersionDoc: history.VersionDoc{Files: c.files}}
-		historytest.NewRelease().SetBody(v, c.body)
-		if v.Content != nil || v.UnreadableErr == nil {
+		v := &history.Revision{Signer: "member", VersionDoc: history.VersionDoc{FilesRevision: c.files}}
+		historytest.NewRelease().SetAndValidateBody(v, c.body)
+		if v.OpenedBody != nil || v.UnreadableErr == nil {
 			t.Errorf("%s: the body is accepted", name)
 		}
 	}
@@ -157,9 +157,9 @@ func TestInconsistentBodyIsDamaged(t *testing.T) { // R53
 
 func TestFilesOfJobStayGuarded(t *testing.T) { // R53
 	for _, c := range []struct{ inBody, inDocument, want bool }{{false, false, false}, {true, false, true}, {false, true, true}} {
-		v := &history.Revision{Signer: "member", VersionDoc: history.VersionDoc{Guarded: c.inDocument}}
-		historytest.NewRelease().SetBody(v, history.Body{Work: orderspec.Work{Argv: []wire.Exact{"deploy"}, GuardFiles: c.inBody}})
-		if v.Content.Work.GuardFiles != c.want {
+		v := &history.Revision{Signer: "member", VersionDoc: history.VersionDoc{FilesGuarded: c.inDocument}}
+		historytest.NewRelease().SetAndValidateBody(v, history.Body{Work: orderspec.Work{Argv: []wire.Exact{"deploy"}, GuardFiles: c.inBody}})
+		if v.OpenedBody.Work.GuardFiles != c.want {
 			t.Errorf("%+v: got the opposite", c)
 		}
 	}
@@ -179,11 +179,11 @@ func TestReplacedEntriesOfFormerKeyHoldVersionsThatUseThem(t *testing.T) { // R5
 func TestLaterEntriesOfFormerMemberHoldRollback(t *testing.T) { // R53
 	for signer, want := range map[string]string{"member": "", "gone": history.CodeHeld, "gone-uploader": ""} {
 		r := historytest.NewReleaseWithRings("v1 good role=kiosk each", "v2 good role=kiosk each", "v3 good role=kiosk", "v1 good role=kiosk")
-		r.Revision(3).Entries = 2
-		r.Revision(3).HeldErr = history.HeldError(r.Revision(3), "its job was removed")
-		r.Latest().Entries = 1
+		r.Revision(3).EntriesRevision = 2
+		r.Revision(3).AuthorRightsErr = history.OnHoldError(r.Revision(3), "its job was removed")
+		r.LatestVersionChange().EntriesRevision = 1
 		historytest.AddEntrySets(r, "member", map[int64]string{2: signer})
-		if got := historytest.CodeOf(r.CheckNotHeld(r.Latest())); got != want {
+		if got := historytest.CodeOf(r.CheckNotHeld(r.LatestVersionChange())); got != want {
 			t.Errorf("with the entries of %s: got %q", signer, got)
 		}
 	}

@@ -20,7 +20,7 @@ func (r *Release) Versions() (list []*Revision) {
 		if v.IsRemoval() {
 			break
 		}
-		if !v.NewEntries {
+		if !v.OnlyNewEntries {
 			list = append(list, v)
 		}
 	}
@@ -42,63 +42,63 @@ func (r *Release) retiresEarlierVersions(v *Revision) bool {
 	switch {
 	case !wasGood:
 		return false
-	case v.IsRemoval(), v.Only:
+	case v.IsRemoval(), v.KeepsOnlySelected:
 		return true
-	case v.Rings: // the other rings keep their versions
+	case v.UsesRings: // the other rings keep their versions
 		return false
-	case !r.authorReachesAll(v): // a key with --on must not affect other machines
+	case !r.authorHasAllMachines(v): // a key with --on must not affect other machines
 		return false
 	}
 
 	// Without rings, a release has only one version at a time. But if earlier revisions use rings, a job must not be
 	// able to retire them all by publishing in the old format.
-	followsRings := slices.ContainsFunc(r.Revisions, func(other *Revision) bool { return other.Rings && other.Number < v.Number })
+	followsRings := slices.ContainsFunc(r.Revisions, func(other *Revision) bool { return other.UsesRings && other.Number < v.Number })
 	return !followsRings
 }
 
-// authorReachesAll reports whether the version's original author has access to all machines, instead of being limited by
+// authorHasAllMachines reports whether the version's original author has access to all machines, instead of being limited by
 // --on.
-func (r *Release) authorReachesAll(v *Revision) bool {
-	return r.Rights.HadAccessTo(v.OriginalAuthorKey(), "")
+func (r *Release) authorHasAllMachines(v *Revision) bool {
+	return r.Rights.HadAccessToMachine(v.OriginalAuthorKey(), "")
 }
 
-// FloorNumber returns the number of the latest revision that retired all earlier versions, such as a good version with
+// OldestAssignableNumber returns the number of the latest revision that retired all earlier versions, such as a good version with
 // --only. No machine should get a version below it. It is 0 if there is no such revision.
-func (r *Release) FloorNumber() int64 {
+func (r *Release) OldestAssignableNumber() int64 {
 	if v := Find(r.Revisions, r.retiresEarlierVersions); v != nil {
 		return v.Number
 	}
 	return 0
 }
 
-// Candidates lists the versions that machines can still be assigned, the latest first.
-type Candidates []*Revision
+// AssignableVersions lists the versions that machines can still be assigned, the latest first.
+type AssignableVersions []*Revision
 
-// Candidates returns Versions without those below the FloorNumber.
-func (r *Release) Candidates() Candidates {
-	floor := r.FloorNumber()
+// AssignableVersions returns Versions without those below the OldestAssignableNumber.
+func (r *Release) AssignableVersions() AssignableVersions {
+	floor := r.OldestAssignableNumber()
 	return slices.DeleteFunc(r.Versions(), func(v *Revision) bool { return v.Mark().Number < floor })
 }
 
 // Assignment holds the versions that apply to one machine. Either can be nil.
 type Assignment struct {
-	Latest *Revision // the latest one that selects the machine, in any state
-	Target *Revision // the latest one that is good or undecided
+	LatestSelecting *Revision // the latest one that selects the machine, in any state
+	Target          *Revision // the latest one that is good or undecided
 }
 
-// HidesEarlier reports whether v keeps its machines from getting an earlier version. An undecided version does too,
+// IsGoodOrUndecided reports whether v keeps its machines from getting an earlier version. An undecided version does too,
 // because it may be good, and skipping it would downgrade them.
-func (v *Revision) HidesEarlier() bool { return v.State == Good || v.State == Undecided }
+func (v *Revision) IsGoodOrUndecided() bool { return v.State == Good || v.State == Undecided }
 
 // Assign chooses a machine's version. It skips unproven, failed and cancelled versions, and stops at the first good or
 // undecided version that selects the machine.
-func (c Candidates) Assign(m *Machine) (a Assignment) {
+func (c AssignableVersions) Assign(m *Machine) (a Assignment) {
 	for _, v := range c {
 		if !v.Selects(m) {
 			continue
 		}
-		a.Latest = cmp.Or(a.Latest, v)
-		if v.HidesEarlier() {
+		a.LatestSelecting = cmp.Or(a.LatestSelecting, v)
+		if v.IsGoodOrUndecided() {
 			a.Target = v
 			break
 		}
@@ -109,15 +109,15 @@ func (c Candidates) Assign(m *Machine) (a Assignment) {
 // VersionsInForce returns the good and undecided versions that are the target of some machine, or would be for a machine that
 // joins later.
 func (r *Release) VersionsInForce() (list []*Revision) {
-	all := r.Candidates()
+	all := r.AssignableVersions()
 	targets := map[*Revision]bool{}
-	for _, m := range r.Machines {
+	for _, m := range r.TeamMachines {
 		targets[all.Assign(m).Target] = true
 	}
 
-	later := coverage{rings: map[string]bool{}}
+	later := coverage{ringKeys: map[string]bool{}}
 	for _, v := range all {
-		if !v.HidesEarlier() {
+		if !v.IsGoodOrUndecided() {
 			continue
 		}
 		if targets[v] || r.servesFutureMachines(v, later) {
@@ -127,8 +127,8 @@ func (r *Release) VersionsInForce() (list []*Revision) {
 			continue
 		}
 
-		later.rings[r.ringKey(v)] = true
-		if v.Content != nil && r.authorReachesAll(v) {
+		later.ringKeys[r.ringKey(v)] = true
+		if v.OpenedBody != nil && r.authorHasAllMachines(v) {
 			later.selections = append(later.selections, v.Selection().Alternatives()...)
 		}
 	}
@@ -138,7 +138,7 @@ func (r *Release) VersionsInForce() (list []*Revision) {
 
 // coverage describes the machines that some good versions select.
 type coverage struct {
-	rings      map[string]bool // by ringKey
+	ringKeys   map[string]bool // by ringKey
 	selections []Selection     // only of readable versions whose authors reach all machines
 }
 
@@ -146,18 +146,18 @@ type coverage struct {
 // versions, described by "later", select every machine that v could select.
 func (r *Release) servesFutureMachines(v *Revision, later coverage) bool {
 	damaged := v.UnreadableErr != nil && !errors.Is(v.UnreadableErr, ErrNoTeamKey)
-	replacedInRing := v.Rings && later.rings[r.ringKey(v)]
+	replacedInRing := v.UsesRings && later.ringKeys[r.ringKey(v)]
 	switch {
 	case damaged:
 		return false
-	case v.Content == nil: // a job cannot read selections, and can only compare their digests
+	case v.OpenedBody == nil: // a job cannot read selections, and can only compare their digests
 		return !replacedInRing
-	case !r.authorReachesAll(v) && replacedInRing: // the same key with --on has published again
+	case !r.authorHasAllMachines(v) && replacedInRing: // the same key with --on has published again
 		return false
 	case v.Selection().IsCoveredBy(later.selections):
 		return false
 	case v.Selection().HasOnlyExactNames(): // only the replacement of a deleted machine can still match
-		return !slices.ContainsFunc(r.Machines, v.Selects)
+		return !slices.ContainsFunc(r.TeamMachines, v.Selects)
 	}
 
 	return true
@@ -166,22 +166,22 @@ func (r *Release) servesFutureMachines(v *Revision, later coverage) bool {
 // ringKey returns a string that is equal for two versions of the same ring, which normally means the same selection. A
 // key with --on reaches only some of the machines that it selects, so its versions form a ring of their own.
 func (r *Release) ringKey(v *Revision) string {
-	if r.authorReachesAll(v) {
-		return string(v.Scope)
+	if r.authorHasAllMachines(v) {
+		return string(v.ScopeDigest)
 	}
-	return string(v.Scope) + v.OriginalAuthorKey()
+	return string(v.ScopeDigest) + v.OriginalAuthorKey()
 }
 
 // Selection returns the selection that a version was published for. v.Content must not be nil.
-func (v *Revision) Selection() Selection { return v.Content.Machines }
+func (v *Revision) Selection() Selection { return v.OpenedBody.Machines }
 
-// RequireRings returns an error unless the team is upgraded and the plane supports rings. "what" names the command or
+// RequireRingSupport returns an error unless the team is upgraded and the plane supports rings. "what" names the command or
 // flag that needs them.
-func (r *Release) RequireRings(what string) error {
+func (r *Release) RequireRingSupport(what string) error {
 	switch {
 	case !r.HasRings:
 		return fault.New(fault.Refused, "team_not_upgraded", "%s requires an upgraded team", what).WithSteps(remedy.Fix("", "team", "upgrade"))
-	case !r.PlaneHasRings:
+	case !r.PlaneSupportsRings:
 		return tooold.Plane("for " + what)
 	}
 	return nil
@@ -189,14 +189,14 @@ func (r *Release) RequireRings(what string) error {
 
 // MachinesLacking returns the machines that lack a version, except for those that should have a later one.
 func (r *Release) MachinesLacking(v *Revision, machines []*Machine) []*Machine {
-	all := r.Candidates()
+	all := r.AssignableVersions()
 	return Filter(machines, func(m *Machine) bool {
 		target := all.Assign(m).Target
-		knowsTarget := target != nil && target.Content != nil // a job cannot read which machines a version selects
+		knowsTarget := target != nil && target.OpenedBody != nil // a job cannot read which machines a version selects
 		if knowsTarget && target.Mark().Number > v.Mark().Number {
 			return false
 		}
-		return m.LacksVersion(v) && r.FormerVersion(m).Number <= v.Mark().Number
+		return m.LacksVersionAndOrder(v) && r.ApplicableFormerVersion(m).Number <= v.Mark().Number
 	})
 }
 
@@ -205,12 +205,12 @@ func (r *Release) MachinesLacking(v *Revision, machines []*Machine) []*Machine {
 func (r *Release) RingSelections() []Selection {
 	versions := r.VersionsInForce()
 	if len(versions) == 0 && r.Exists() {
-		versions = []*Revision{r.Latest()}
+		versions = []*Revision{r.LatestVersionChange()}
 	}
 
 	var parts []Selection
 	for _, v := range versions {
-		if v.Content != nil {
+		if v.OpenedBody != nil {
 			parts = append(parts, v.Selection().Alternatives()...)
 		}
 	}

@@ -21,11 +21,11 @@ func TestAcceptedGapCoversAllRevisionsAfterBackup(t *testing.T) { // R53
 		r.Revisions[1].Number = 20
 		latest := r.Revisions[0]
 		latest.Number = 50
-		latest.Previous = 20
-		latest.Lost = []int64{c.accepted}
-		r.Gaps = []history.Gap{{Number: c.accepted}, {Number: c.seenLater}}
-		if r.IsComplete() != c.complete {
-			t.Errorf("%+v: the open gaps are %v", c, r.OpenGaps())
+		latest.PreviousNumber = 20
+		latest.AcceptedLostNumbers = []int64{c.accepted}
+		r.Gaps = []history.Gap{{RevisionNumber: c.accepted}, {RevisionNumber: c.seenLater}}
+		if r.HasNoBlockingGap() != c.complete {
+			t.Errorf("%+v: the open gaps are %v", c, r.BlockingGaps())
 		}
 	}
 }
@@ -39,10 +39,10 @@ func TestOnlyWitnessRemembersLostRevision(t *testing.T) { // R53
 		r := historytest.NewReleaseWithRings("v1 good role=kiosk", "v3 good role=kiosk")
 		latest := r.Revisions[0]
 		latest.Number = 30
-		latest.Lost = c.accepted
+		latest.AcceptedLostNumbers = c.accepted
 		latest.UnreadableErr = c.unreadable
-		r.Gaps = []history.Gap{{Number: 20}}
-		if got := r.HighestSeenNumber(20); got != c.want {
+		r.Gaps = []history.Gap{{RevisionNumber: 20}}
+		if got := r.NumberToRemember(20); got != c.want {
 			t.Errorf("%s: the computer remembers %d, want %d", name, got, c.want)
 		}
 	}
@@ -54,11 +54,11 @@ func TestPilotsEntriesStayInTheirRing(t *testing.T) { // R53
 		revision, hasEntry int64
 		want               []int64
 	}{{1, 0, []int64{3, 1}}, {1, 2, []int64{3, 2, 1}}, {2, 1, []int64{3, 2}}, {4, 0, []int64{3, 2, 1}}} {
-		m := r.Machines[0]
+		m := r.TeamMachines[0]
 		m.Report.HasReleases = []wire.MachineRelease{{ReleaseMark: wire.ReleaseMark{Name: r.Name}, EachEntryNumber: c.hasEntry}}
 		var got []int64
-		for _, revision := range r.EntrySetsFor(r.Revision(c.revision), m) {
-			got = append(got, revision.Entries)
+		for _, revision := range r.EntrySourceRevisions(r.Revision(c.revision), m) {
+			got = append(got, revision.EntriesRevision)
 		}
 		if !slices.Equal(got, c.want) {
 			t.Errorf("%+v: got the sets %v", c, got)
@@ -68,20 +68,20 @@ func TestPilotsEntriesStayInTheirRing(t *testing.T) { // R53
 
 func TestKeptVersionStaysOnMachinesOfItsAuthor(t *testing.T) { // R53
 	r := historytest.NewReleaseWithRings("v4 good role=kiosk", "v5 good role=kiosk")
-	r.Latest().Reach = "job"
-	historytest.SetJobKey(r, historytest.LimitedKey("job", wire.SignerLimits{
+	r.LatestVersionChange().ReachOfOriginalAuthor = "job"
+	historytest.SignLatestAsJob(r, historytest.LimitedKey("job", wire.SignerLimits{
 		AllowedCommands:     [][]string{{"deploy"}},
 		PublishableReleases: []string{"till"},
 		OnMachineTags:       []string{wire.MachineTagFromAudience("another")},
 	}))
 
-	r.Latest().Signer = "member"
-	r.SetBody(r.Latest(), *r.Latest().Content)
-	if got := r.Candidates().Assign(r.Machines[0]).Target; got.Version != "v4" {
+	r.LatestVersionChange().Signer = "member"
+	r.SetAndValidateBody(r.LatestVersionChange(), *r.LatestVersionChange().OpenedBody)
+	if got := r.AssignableVersions().Assign(r.TeamMachines[0]).Target; got.Version != "v4" {
 		t.Errorf("a machine outside --on should have %s", got.Version)
 	}
 
-	r.Machines = nil
+	r.TeamMachines = nil
 	if !slices.Contains(r.VersionsInForce(), r.Revision(1)) {
 		t.Error("the version for later machines is not kept")
 	}
@@ -90,8 +90,8 @@ func TestKeptVersionStaysOnMachinesOfItsAuthor(t *testing.T) { // R53
 func TestEntriesOfRingOutlastTheirVersion(t *testing.T) { // R53
 	r := historytest.NewReleaseWithRings("v3 good role=kiosk each", "v4 good role=kiosk each", "v4 good site=north entries",
 		"v5 good ring=beta each", "v6 good role=kiosk")
-	r.Latest().Entries = 4
-	if got := slices.Sorted(maps.Keys(r.NeededSets(r.Revisions[:1]))); !slices.Equal(got, []int64{2, 3, 4}) {
+	r.LatestVersionChange().EntriesRevision = 4
+	if got := slices.Sorted(maps.Keys(r.EntrySetsToKeep(r.Revisions[:1]))); !slices.Equal(got, []int64{2, 3, 4}) {
 		t.Errorf("the sets %v stay", got)
 	}
 }
@@ -102,7 +102,7 @@ func TestWhichVersionsAreInForce(t *testing.T) { // R53
 	const emptyRing = "v1 good site=south;v2 good role=kiosk"
 	firstFor := func(name string) func(*history.Release) {
 		return func(r *history.Release) {
-			r.SetBody(r.Revision(1), history.Body{Work: r.Revision(1).Content.Work, Machines: history.Selection{Names: []string{name}}})
+			r.SetAndValidateBody(r.Revision(1), history.Body{Work: r.Revision(1).OpenedBody.Work, Machines: history.Selection{Names: []string{name}}})
 		}
 	}
 
@@ -119,13 +119,13 @@ func TestWhichVersionsAreInForce(t *testing.T) { // R53
 		"a named machine may come back":        {twice, firstFor("deleted"), "v2 v1"},
 		"an undecided version replaces none":   {"v1 good role=kiosk;v2 undecided role=kiosk", nil, "v2 v1"},
 		"an --only that was never good":        {"v1 good role=kiosk;v2 undecided ring=beta only", nil, "v2 v1"},
-		"an --only that failed late":           {"v1 good role=kiosk;v2 failed ring=beta only", func(r *history.Release) { r.Latest().CanariesSucceeded = true }, "v1"},
-		"a job with --on after a member":       {twice, historytest.SignedByLocalJob(2), "v2 v1"},
-		"the same in the old format":           {twiceOld, historytest.SignedByLocalJob(2), "v2 v1"},
-		"a job with --on after itself":         {twice, historytest.SignedByLocalJob(1, 2), "v2"},
-		"the old format names no ring":         {twiceOld, historytest.SignedByLocalJob(1, 2), "v2 v1"},
-		"a job sees the same ring":             {twice, historytest.ViewAsJob, "v2"},
-		"a job sees two rings":                 {emptyRing, historytest.ViewAsJob, "v2 v1"},
+		"an --only that failed late":           {"v1 good role=kiosk;v2 failed ring=beta only", func(r *history.Release) { r.LatestVersionChange().CanariesSucceeded = true }, "v1"},
+		"a job with --on after a member":       {twice, historytest.SignedByOtherMachinesJob(2), "v2 v1"},
+		"the same in the old format":           {twiceOld, historytest.SignedByOtherMachinesJob(2), "v2 v1"},
+		"a job with --on after itself":         {twice, historytest.SignedByOtherMachinesJob(1, 2), "v2"},
+		"the old format names no ring":         {twiceOld, historytest.SignedByOtherMachinesJob(1, 2), "v2 v1"},
+		"a job sees the same ring":             {twice, historytest.MakeBodiesUnreadable, "v2"},
+		"a job sees two rings":                 {emptyRing, historytest.MakeBodiesUnreadable, "v2 v1"},
 		"a damaged version without machines":   {emptyRing, func(r *history.Release) { r.Revision(1).UnreadableErr = errors.New("damaged") }, "v2"},
 	} {
 		r := historytest.NewReleaseWithRings(strings.Split(c.history, ";")...)
@@ -144,20 +144,20 @@ func TestWhichVersionsAreInForce(t *testing.T) { // R53
 
 func TestWhichChangeEndsEarlierVersions(t *testing.T) { // R53
 	removed := historytest.NewReleaseWithRings("v1 good role=kiosk", "v2 good role=kiosk")
-	removed.Latest().Version = ""
+	removed.LatestVersionChange().Version = ""
 	upgraded := historytest.NewReleaseWithRings("v1 good role=kiosk old", "v2 good ring=beta old", "v3 good ring=beta")
-	if removed.FloorNumber() != 2 || upgraded.FloorNumber() != 2 {
-		t.Errorf("a removal ends the versions before %d, and the old format those before %d", removed.FloorNumber(), upgraded.FloorNumber())
+	if removed.OldestAssignableNumber() != 2 || upgraded.OldestAssignableNumber() != 2 {
+		t.Errorf("a removal ends the versions before %d, and the old format those before %d", removed.OldestAssignableNumber(), upgraded.OldestAssignableNumber())
 	}
 }
 
 func TestPilotDoesNotLackEarlierVersion(t *testing.T) { // R53
 	r := historytest.NewReleaseWithRings(strings.Split(historytest.StableAndBeta, ";")...)
-	if got := historytest.NamesOf(r.MachinesLacking(r.Revision(1), r.Machines)); got != "stable office" {
+	if got := historytest.NamesOf(r.MachinesLacking(r.Revision(1), r.TeamMachines)); got != "stable office" {
 		t.Errorf("a member finds %q", got)
 	}
-	historytest.ViewAsJob(r)
-	if got := historytest.NamesOf(r.MachinesLacking(r.Revision(1), r.Machines)); got != "stable pilot office" {
+	historytest.MakeBodiesUnreadable(r)
+	if got := historytest.NamesOf(r.MachinesLacking(r.Revision(1), r.TeamMachines)); got != "stable pilot office" {
 		t.Errorf("a job, which cannot read the rings, finds %q", got)
 	}
 }

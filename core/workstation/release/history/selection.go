@@ -14,9 +14,9 @@ import (
 
 // Selection says which machines a release is for, now and later. An empty one selects all.
 type Selection struct {
-	Selector string   `json:"selector,omitempty"`
-	Names    []string `json:"names,omitempty"` // names, IDs and patterns
-	Except   []string `json:"except,omitempty"`
+	LabelSelector string   `json:"selector,omitempty"`
+	Names         []string `json:"names,omitempty"` // names, IDs and patterns
+	Except        []string `json:"except,omitempty"`
 	// Or lists alternative selections: a machine that matches any of them is selected too. They have no Or of their
 	// own.
 	Or []Selection `json:"or,omitempty"`
@@ -34,7 +34,7 @@ func AnyOf(parts []Selection) Selection {
 	var needed []Selection
 	for _, part := range parts {
 		if !part.IsCoveredBy(needed) {
-			needed = append(slices.DeleteFunc(needed, part.Covers), part)
+			needed = append(slices.DeleteFunc(needed, part.IsSupersetOf), part)
 		}
 	}
 	all := needed[0]
@@ -74,22 +74,22 @@ func (s Selection) LimitedTo(machines []*Machine) Selection {
 	return AnyOf(parts)
 }
 
-// Covers reports whether s selects every machine, present or future, that "other" selects. For example, role=kiosk
+// IsSupersetOf reports whether s selects every machine, present or future, that "other" selects. For example, role=kiosk
 // covers role=kiosk,site=north. It ignores Or and compares only the text, so it may return false for a selection that
 // is covered.
-func (s Selection) Covers(other Selection) bool {
-	labels := s.Selector == "" || s.Selector == other.Selector
-	if !labels && !strings.Contains(s.Selector+other.Selector, "(") {
-		labels = isSubset(strings.Split(s.Selector, ","), strings.Split(other.Selector, ","))
+func (s Selection) IsSupersetOf(other Selection) bool {
+	labels := s.LabelSelector == "" || s.LabelSelector == other.LabelSelector
+	if !labels && !strings.Contains(s.LabelSelector+other.LabelSelector, "(") {
+		labels = isSubset(strings.Split(s.LabelSelector, ","), strings.Split(other.LabelSelector, ","))
 	}
 	names := len(s.Names) == 0 || (len(other.Names) > 0 && isSubset(other.Names, s.Names))
 	return labels && names && isSubset(s.Except, other.Except)
 }
 
-// IsCoveredBy reports whether every alternative of s is covered by one of the parts. See Covers.
+// IsCoveredBy reports whether every alternative of s is covered by one of the parts. See IsSupersetOf.
 func (s Selection) IsCoveredBy(parts []Selection) bool {
 	for _, own := range s.Alternatives() {
-		if !slices.ContainsFunc(parts, func(part Selection) bool { return part.Covers(own) }) {
+		if !slices.ContainsFunc(parts, func(part Selection) bool { return part.IsSupersetOf(own) }) {
 			return false
 		}
 	}
@@ -110,8 +110,8 @@ func (s Selection) HasOnlyExactNames() bool {
 
 func (s Selection) String() string {
 	words := slices.Clone(s.Names)
-	if s.Selector != "" {
-		words = append(words, s.Selector)
+	if s.LabelSelector != "" {
+		words = append(words, s.LabelSelector)
 	}
 	if len(words) == 0 {
 		words = []string{"all"}
@@ -130,10 +130,10 @@ func (s Selection) String() string {
 // Args returns the command-line arguments for this selection, or nil if a command line cannot express it.
 func (s Selection) Args() (words []string) {
 	switch {
-	case len(s.Or) > 0, s.Selector != "" && len(s.Names) > 0:
+	case len(s.Or) > 0, s.LabelSelector != "" && len(s.Names) > 0:
 		return nil
-	case s.Selector != "":
-		words = []string{"-l", s.Selector}
+	case s.LabelSelector != "":
+		words = []string{"-l", s.LabelSelector}
 	case len(s.Names) > 0:
 		words = slices.Clone(s.Names)
 	default:
@@ -149,12 +149,12 @@ func (s Selection) Args() (words []string) {
 
 // BatchAbout describes a batch with this selection to the plane.
 func (s Selection) BatchAbout(mark wire.ReleaseMark) *wire.BatchAbout {
-	return &wire.BatchAbout{Kind: wire.KindRelease, Release: &mark, LabelSelector: s.Selector, MachineNames: s.Names, All: s.Selector == "" && len(s.Names) == 0}
+	return &wire.BatchAbout{Kind: wire.KindRelease, Release: &mark, LabelSelector: s.LabelSelector, MachineNames: s.Names, All: s.LabelSelector == "" && len(s.Names) == 0}
 }
 
-// Filter returns the selection as a filter for the plane, as stored in the team's record of a batch. It ignores Or.
-func (s Selection) Filter() *wire.MachineFilter {
-	return &wire.MachineFilter{LabelSelector: s.Selector, Names: strings.Join(s.Names, " "), ExceptNames: strings.Join(s.Except, " ")}
+// PlaneFilter returns the selection as a filter for the plane, as stored in the team's record of a batch. It ignores Or.
+func (s Selection) PlaneFilter() *wire.MachineFilter {
+	return &wire.MachineFilter{LabelSelector: s.LabelSelector, Names: strings.Join(s.Names, " "), ExceptNames: strings.Join(s.Except, " ")}
 }
 
 // Matcher returns a function that tests a machine's signed name and labels against the selection. A name that the
@@ -162,7 +162,7 @@ func (s Selection) Filter() *wire.MachineFilter {
 func (s Selection) Matcher() (func(*Machine) bool, error) {
 	var tests []func(*Machine) bool
 	for _, part := range s.Alternatives() {
-		labels, err := wire.ParseLabelSelector(part.Selector)
+		labels, err := wire.ParseLabelSelector(part.LabelSelector)
 		if err != nil {
 			return nil, fault.Usagef("%w", err)
 		}
@@ -178,7 +178,7 @@ func (s Selection) Matcher() (func(*Machine) bool, error) {
 	}
 
 	return func(m *Machine) bool {
-		return !m.IsRetired() && slices.ContainsFunc(tests, func(test func(*Machine) bool) bool { return test(m) })
+		return !m.IsReplacedOrExpired() && slices.ContainsFunc(tests, func(test func(*Machine) bool) bool { return test(m) })
 	}, nil
 }
 
@@ -194,7 +194,7 @@ func (s Selection) Select(machines []*Machine) ([]*Machine, error) {
 // SelectStrict is Select for a selection that the user just typed. It also returns an error if a name is unknown or
 // nothing matches, because that is probably a typo.
 func (s Selection) SelectStrict(machines []*Machine) ([]*Machine, error) {
-	if err := s.checkNames(machines); err != nil {
+	if err := s.checkNamesExist(machines); err != nil {
 		return nil, err
 	}
 
@@ -210,8 +210,8 @@ func (s Selection) SelectStrict(machines []*Machine) ([]*Machine, error) {
 	return chosen, err
 }
 
-// checkNames returns an error for a name that no machine of the team has, because it is probably mistyped.
-func (s Selection) checkNames(machines []*Machine) error {
+// checkNamesExist returns an error for a name that no machine of the team has, because it is probably mistyped.
+func (s Selection) checkNamesExist(machines []*Machine) error {
 	known := map[string]bool{}
 	for _, m := range machines {
 		known[m.Name], known[m.ID] = true, true
@@ -237,10 +237,10 @@ func (s Selection) ListsByName(m *Machine) bool {
 	return slices.Contains(s.Names, m.Name) || slices.Contains(s.Names, m.ID)
 }
 
-// TypedSelection returns the selection that the user typed for a revision. It returns the zero value if the body is
+// UserSelection returns the selection that the user typed for a revision. It returns the zero value if the body is
 // unreadable, or if the selection has alternatives, which only fleet creates.
-func (v *Revision) TypedSelection() Selection {
-	if v.Content == nil || len(v.Selection().Or) > 0 {
+func (v *Revision) UserSelection() Selection {
+	if v.OpenedBody == nil || len(v.Selection().Or) > 0 {
 		return Selection{}
 	}
 	return v.Selection()

@@ -12,7 +12,7 @@ import (
 // selection reads "SELECTOR/NAMES/EXCEPTIONS".
 func selection(text string) history.Selection {
 	parts := strings.Split(text+"//", "/")
-	return history.Selection{Selector: parts[0], Names: strings.Fields(parts[1]), Except: strings.Fields(parts[2])}
+	return history.Selection{LabelSelector: parts[0], Names: strings.Fields(parts[1]), Except: strings.Fields(parts[2])}
 }
 
 func TestWhenSelectionCoversAnother(t *testing.T) { // R53
@@ -29,7 +29,7 @@ func TestWhenSelectionCoversAnother(t *testing.T) { // R53
 		{"/k1", "", false},
 		{"//k1", "", false},
 	} {
-		if selection(c.wide).Covers(selection(c.narrow)) != c.covers {
+		if selection(c.wide).IsSupersetOf(selection(c.narrow)) != c.covers {
 			t.Errorf("want %+v", c)
 		}
 	}
@@ -52,7 +52,7 @@ func TestTypedSelection(t *testing.T) {
 		"//stabel":          {args: "--all --except stabel", code: wire.CodeNotFound, all: true},
 	} {
 		s := selection(text)
-		if _, err := s.SelectStrict(r.Machines); historytest.CodeOf(err) != c.code || strings.Join(s.Args(), " ") != c.args {
+		if _, err := s.SelectStrict(r.TeamMachines); historytest.CodeOf(err) != c.code || strings.Join(s.Args(), " ") != c.args {
 			t.Errorf("%s: got %q, %v", text, s.Args(), err)
 		}
 		if s.BatchAbout(wire.ReleaseMark{}).All != c.all || s.HasOnlyExactNames() != c.namesOnly || s.ListsByName(stable(r)) != c.namesStable {

@@ -7,11 +7,11 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// EntrySetsFor returns where to look for a machine's per-machine file when it installs v. The result has one revision for
+// EntrySourceRevisions returns where to look for a machine's per-machine file when it installs v. The result has one revision for
 // each set (the files that were published together with one --each), the newest set first. The caller takes the first
 // file that it finds, so that a machine never goes back to an older secret. m is nil for a machine that does not exist
 // yet.
-func (r *Release) EntrySetsFor(v *Revision, m *Machine) []*Revision {
+func (r *Release) EntrySourceRevisions(v *Revision, m *Machine) []*Revision {
 	sources := []*Revision{v}
 	if !r.HasRings {
 		return sources
@@ -19,16 +19,16 @@ func (r *Release) EntrySetsFor(v *Revision, m *Machine) []*Revision {
 
 	var has wire.MachineRelease
 	if m != nil {
-		has = m.Installed(r.Name)
+		has = m.InstalledVersion(r.Name)
 	}
 
-	inherits := m != nil && (r.InheritedVersion(m) != "" || r.FormerVersion(m).Number != 0)
+	inherits := m != nil && (r.InheritedFrozenVersion(m) != "" || r.ApplicableFormerVersion(m).Number != 0)
 	for _, other := range r.Revisions {
 		if other.IsRemoval() {
 			break
 		}
 		// A frozen machine's replacement, or a device with a new ID, installs an old version but needs the current secret.
-		isCurrent := inherits && other.Entries > v.Entries && IsGood(other) && other.Selects(m)
+		isCurrent := inherits && other.EntriesRevision > v.EntriesRevision && IsGood(other) && other.Selects(m)
 		if isCurrent || other.suppliesEntries(v, has) {
 			sources = append(sources, other)
 		}
@@ -38,22 +38,22 @@ func (r *Release) EntrySetsFor(v *Revision, m *Machine) []*Revision {
 	// treats older sets as obsolete only if a good version has replaced them.
 	good := slices.DeleteFunc(slices.Clone(sources), func(v *Revision) bool { return !IsGood(v) })
 	sources = append(good, sources...)
-	slices.SortStableFunc(sources, func(x, y *Revision) int { return cmp.Compare(y.Entries, x.Entries) })
-	return slices.CompactFunc(sources, func(x, y *Revision) bool { return x.SetID == y.SetID })
+	slices.SortStableFunc(sources, func(x, y *Revision) int { return cmp.Compare(y.EntriesRevision, x.EntriesRevision) })
+	return slices.CompactFunc(sources, func(x, y *Revision) bool { return x.EntrySetID == y.EntrySetID })
 }
 
 // suppliesEntries reports whether a machine may take its per-machine file from v's set while installing a different
 // version. "has" is what the machine has installed now.
 func (v *Revision) suppliesEntries(installing *Revision, has wire.MachineRelease) bool {
-	hasOwnEach := installing.Entries == installing.Number
+	hasOwnEach := installing.EntriesRevision == installing.Number
 	switch {
-	case v.Entries == 0, v.Entries == installing.Entries: // v has no per-machine files, or the same ones
+	case v.EntriesRevision == 0, v.EntriesRevision == installing.EntriesRevision: // v has no per-machine files, or the same ones
 		return false
-	case hasOwnEach && v.Entries < installing.Entries: // a new --each replaces all earlier secrets
+	case hasOwnEach && v.EntriesRevision < installing.EntriesRevision: // a new --each replaces all earlier secrets
 		return false
-	case v.NewEntries: // a member has replaced some secrets for all versions
+	case v.OnlyNewEntries: // a member has replaced some secrets for all versions
 		return true
-	case v.Entries == has.EachEntryNumber, v.Number == has.Number: // the machine keeps its present secret, even in a rollback
+	case v.EntriesRevision == has.EachEntryNumber, v.Number == has.Number: // the machine keeps its present secret, even in a rollback
 		return true
 	}
 
@@ -65,69 +65,69 @@ func (v *Revision) suppliesEntries(installing *Revision, has wire.MachineRelease
 // v's own when they install v.
 func (r *Release) OverridesEntries(source, v *Revision) bool {
 	switch {
-	case v.Entries == 0, source.Entries <= v.Entries:
+	case v.EntriesRevision == 0, source.EntriesRevision <= v.EntriesRevision:
 		return false
-	case source.NewEntries:
+	case source.OnlyNewEntries:
 		return true
 	}
 	// A rollback reuses the per-machine files of the version that it returns to. A version that was published before
 	// the rollback can therefore have newer files, and machines keep those.
-	ownsSet := source.Entries == source.Number
-	return ownsSet && r.Rights.HadFullAccess(source.EntriesBy) && source.suppliesEntries(v, wire.MachineRelease{})
+	ownsSet := source.EntriesRevision == source.Number
+	return ownsSet && r.Rights.HadFullAccess(source.EntriesSignedBy) && source.suppliesEntries(v, wire.MachineRelease{})
 }
 
-// OriginalSet returns the number of the set that a set was copied from (see FullMemberFields.CopiedFrom), or "set" itself if
+// OriginalEntrySet returns the number of the set that a set was copied from (see FullMemberFields.CopiedFromSet), or "set" itself if
 // it is not a copy.
-func (r *Release) OriginalSet(set int64) int64 {
-	if v := r.Revision(set); v != nil && v.CopiedFrom != 0 {
-		return v.CopiedFrom
+func (r *Release) OriginalEntrySet(set int64) int64 {
+	if v := r.Revision(set); v != nil && v.CopiedFromSet != 0 {
+		return v.CopiedFromSet
 	}
 	return set
 }
 
-// RetiresSet reports whether machine m must stop using the earlier set with the number "set", because v was published with
+// ObsoletesEntrySet reports whether machine m must stop using the earlier set with the number "set", because v was published with
 // a new --each. m can be nil.
 //
 // If v selects the whole ring that the earlier set was published for, that set is obsolete for every machine. Otherwise
 // it is obsolete only for a machine that v selects and that has already installed a newer file. A set that belongs to
 // no ring, because it came from --again --each or its revision was pruned, is obsolete for every machine that v
 // selects.
-func (r *Release) RetiresSet(v *Revision, set int64, m *Machine) bool {
-	set = r.OriginalSet(set)
-	if set >= v.Entries {
+func (r *Release) ObsoletesEntrySet(v *Revision, set int64, m *Machine) bool {
+	set = r.OriginalEntrySet(set)
+	if set >= v.EntriesRevision {
 		return false
 	}
 	earlier := r.Revision(set)
-	hasRing := earlier != nil && !earlier.NewEntries
+	hasRing := earlier != nil && !earlier.OnlyNewEntries
 	if hasRing && r.coversRingOf(v, earlier) {
 		return true
 	}
-	selects := m != nil && v.Content != nil && v.Selects(m)
-	return selects && (!hasRing || r.OriginalSet(m.Installed(r.Name).EachEntryNumber) >= v.Entries)
+	selects := m != nil && v.OpenedBody != nil && v.Selects(m)
+	return selects && (!hasRing || r.OriginalEntrySet(m.InstalledVersion(r.Name).EachEntryNumber) >= v.EntriesRevision)
 }
 
 func (r *Release) coversRingOf(v, earlier *Revision) bool {
 	if r.ringKey(v) == r.ringKey(earlier) {
 		return true
 	}
-	return v.Content != nil && earlier.Content != nil && r.authorReachesAll(v) && earlier.Selection().IsCoveredBy(v.Selection().Alternatives())
+	return v.OpenedBody != nil && earlier.OpenedBody != nil && r.authorHasAllMachines(v) && earlier.Selection().IsCoveredBy(v.Selection().Alternatives())
 }
 
 // OldestOwnEntrySet returns the number of the oldest set from which the machine may still get a file that is named after
 // it, as opposed to one of its labels. Once a machine has installed a per-machine file from a good version, its older
 // files are obsolete and may be leaked secrets. It must not get them again, even if it leaves that version's ring.
 func (r *Release) OldestOwnEntrySet(m *Machine) (number int64) {
-	if held := r.Revision(m.Installed(r.Name).EachEntryNumber); held != nil && !held.NewEntries && IsGood(held) && r.CheckEntrySigners(held) == nil {
+	if held := r.Revision(m.InstalledVersion(r.Name).EachEntryNumber); held != nil && !held.OnlyNewEntries && IsGood(held) && r.CheckEntrySigners(held) == nil {
 		number = held.Number
 	}
 	for _, v := range r.Revisions {
-		number = max(number, v.OwnFrom[m.ID])
+		number = max(number, v.OwnEntryFromSet[m.ID])
 	}
 	return number
 }
 
 // TrustsEntriesFrom reports whether to trust the per-machine files and copies that a key added to a set. The key must be a
 // full member, or the job that created the set and may still add files.
-func (r *Release) TrustsEntriesFrom(set SetID, signer string) bool {
-	return r.TrustOf(signer) == TrustFull || (signer == set.EntriesBy && r.Rights.MayAddEntries(signer, r.Name))
+func (r *Release) TrustsEntriesFrom(set EntrySetID, signer string) bool {
+	return r.TrustOf(signer) == TrustFull || (signer == set.EntriesSignedBy && r.Rights.MayAddEntries(signer, r.Name))
 }

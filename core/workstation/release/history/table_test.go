@@ -61,38 +61,38 @@ func signedBy(number int64, key string) change {
 func forgotten(number int64) change { return edit(number, func(v *history.Revision) { v.Batch = nil }) }
 
 func withoutRings(number int64) change {
-	return edit(number, func(v *history.Revision) { v.Rings = false })
+	return edit(number, func(v *history.Revision) { v.UsesRings = false })
 }
 
 func removal(number int64) change { return edit(number, func(v *history.Revision) { v.Version = "" }) }
 
 func damaged(number int64) change {
-	return edit(number, func(v *history.Revision) { v.Content, v.UnreadableErr = nil, errors.New("damaged") })
+	return edit(number, func(v *history.Revision) { v.OpenedBody, v.UnreadableErr = nil, errors.New("damaged") })
 }
 
 func verdict(number int64, key, state string) change {
 	return edit(number, func(v *history.Revision) {
-		v.Verdict = &history.SignedVerdict{Doc: history.VerdictDoc{State: state}, Signer: key}
+		v.MemberVerdict = &history.SignedVerdict{Doc: history.VerdictDoc{State: state}, Signer: key}
 	})
 }
 
 func selects(number int64, selector string) change {
 	return func(r *history.Release) {
 		v := r.Revision(number)
-		v.Scope = []byte(selector)
-		v.Content.Machines.Selector = selector
-		r.SetBody(v, *v.Content)
+		v.ScopeDigest = []byte(selector)
+		v.OpenedBody.Machines.LabelSelector = selector
+		r.SetAndValidateBody(v, *v.OpenedBody)
 	}
 }
 
 func stores(kind string, number int64, key string) change {
 	return func(r *history.Release) {
-		r.Objects = append(r.Objects, history.Object{Kind: kind, Number: number, SignerTag: history.SignerTag(key)})
+		r.AuthorizedObjects = append(r.AuthorizedObjects, history.Object{Kind: kind, RevisionNumber: number, SignerTag: history.SignerTag(key)})
 	}
 }
 
 func gap(number int64) change {
-	return func(r *history.Release) { r.Gaps = []history.Gap{{Number: number}} }
+	return func(r *history.Release) { r.Gaps = []history.Gap{{RevisionNumber: number}} }
 }
 
 func oldTeam(r *history.Release) { r.HasRings = false }
@@ -109,7 +109,7 @@ func has(number int64) change {
 	return func(r *history.Release) {
 		v := r.Revision(number)
 		stable(r).Report.SupportsRings = true
-		stable(r).Report.HasReleases = []wire.MachineRelease{{ReleaseMark: v.Mark(), EachEntryNumber: v.Entries}}
+		stable(r).Report.HasReleases = []wire.MachineRelease{{ReleaseMark: v.Mark(), EachEntryNumber: v.EntriesRevision}}
 	}
 }
 

@@ -15,20 +15,20 @@ const (
 type VersionStatus struct {
 	State string
 	Batch *wire.Batch // nil if the plane does not have it
-	// VouchedBy is the signer of the verdict, if the version is good only because of that verdict, and otherwise "".
+	// GoodOnlyByVerdictOf is the signer of the verdict, if the version is good only because of that verdict, and otherwise "".
 	// The version is held unless that key is still a full member.
-	VouchedBy         string
-	CanariesSucceeded bool    // its canaries have succeeded, whatever has happened since
-	SignedResults     Results // from the plane
+	GoodOnlyByVerdictOf string
+	CanariesSucceeded   bool    // its canaries have succeeded, whatever has happened since
+	SignedResults       Results // from the plane
 }
 
 // DecideStatus collects the facts about a version, and decides its state.
 func (r *Release) DecideStatus(v *Revision, found Evidence) VersionStatus {
 	f := versionFacts{found, r, v}.collect()
 	state, vouched := decideState(f)
-	status := VersionStatus{State: state, Batch: found.Batch, CanariesSucceeded: f.wasProved(), SignedResults: found.SignedResults}
+	status := VersionStatus{State: state, Batch: found.Batch, CanariesSucceeded: f.wasEverGood(), SignedResults: found.SignedResults}
 	if vouched {
-		status.VouchedBy = v.Verdict.Signer
+		status.GoodOnlyByVerdictOf = v.MemberVerdict.Signer
 	}
 	return status
 }
@@ -42,19 +42,19 @@ func decideState(f stateInputs) (state string, vouched bool) {
 		// 1. Only a full member can sign such a revision, and it installs nothing new.
 		return Good, false
 
-	case f.recordedEndState != "":
+	case f.verdictEndState != "":
 		// 2. The plane must not be able to revive a version that a member has ended.
-		return f.recordedEndState, false
+		return f.verdictEndState, false
 
 	case f.endVerdictMissing:
 		// 3. The depot must not be able to revive a version by hiding the verdict that ended it.
 		return Undecided, false
 
-	case f.keptByMember:
+	case f.declaredGoodByMember:
 		// 4. A member saw how this round ended, and ran fleet release keep anyway.
 		return Good, true
 
-	case f.failureSigned:
+	case f.machinesSignedFailure:
 		// 5. Signed failures also end a version that was good.
 		return Failed, false
 
@@ -62,7 +62,7 @@ func decideState(f stateInputs) (state string, vouched bool) {
 		// 6. The version was never good, so believing the job cannot downgrade any machine.
 		return f.legacyJobEndState, false
 
-	case f.endReported:
+	case f.endReportedUnsigned:
 		// 7. No signature confirms the report. Believing it would let anyone with a token downgrade machines by
 		// cancelling a batch, but ignoring it could spread a bad version.
 		return Undecided, false
@@ -71,15 +71,15 @@ func decideState(f stateInputs) (state string, vouched bool) {
 		// 8. This is the usual way to become good.
 		return Good, false
 
-	case f.recordedGood && f.recorderIsMember:
+	case f.verdictSaysGood && f.verdictSignerStillFull:
 		// 9. A member has verified the results, so the batch and the canaries are no longer needed.
 		return Good, false
 
-	case f.recordedGood && f.resultsForgotten:
+	case f.verdictSaysGood && f.planeLacksSuccesses:
 		// 10. Nothing contradicts the former member, but an administrator must confirm the verdict.
 		return Good, true
 
-	case f.seemsProved:
+	case f.seemsOnceGood:
 		// 11. The proof is lost. Calling the version unproven would give its machines an earlier version.
 		return Undecided, false
 	}
@@ -117,7 +117,7 @@ func (v *Revision) CanBeDeclaredGood() bool {
 	switch {
 	case v.CanariesSucceeded:
 		return true
-	case v.JobVerdict.isFailedOrCancelled(), v.Verdict.isFailedOrCancelled(): // it ended before its canaries had succeeded
+	case v.JobVerdict.isFailedOrCancelled(), v.MemberVerdict.isFailedOrCancelled(): // it ended before its canaries had succeeded
 		return false
 	case v.Batch == nil: // no evidence is left, so only the member can know
 		return true
@@ -126,8 +126,8 @@ func (v *Revision) CanBeDeclaredGood() bool {
 	return !stopped && v.Batch.Counts.Failed == 0
 }
 
-// CheckUsable returns an error if a version is held or undecided, so that fleet must not install it on more machines.
-func (r *Release) CheckUsable(v *Revision) error {
+// CheckNotHeldOrUndecided returns an error if a version is held or undecided, so that fleet must not install it on more machines.
+func (r *Release) CheckNotHeldOrUndecided(v *Revision) error {
 	if err := r.CheckNotHeld(v); err != nil {
 		return err
 	}
@@ -139,19 +139,19 @@ func (r *Release) CheckUsable(v *Revision) error {
 
 // IsAborted reports whether fleet release back stopped the version's rollout and marked it as failed or cancelled.
 func (v *Revision) IsAborted() bool {
-	return v.IsFailedOrCancelled() && v.Verdict != nil && v.Verdict.Doc.Aborted
+	return v.IsFailedOrCancelled() && v.MemberVerdict != nil && v.MemberVerdict.Doc.AbortedByRollback
 }
 
-// EachUnresolved yields, newest first, the revisions whose batches fleet must look up at the plane. To save requests, it
+// EachNeedingBatchLookup yields, newest first, the revisions whose batches fleet must look up at the plane. To save requests, it
 // skips a revision that was published with rings once two newer revisions of the same ring are good, because stored
 // verdicts are enough for such an old one. It never skips a revision that has a batch and is unproven or undecided.
 //
 // The caller may change the state of the revision that it was just given, and the new state then counts.
-func (r *Release) EachUnresolved(yield func(*Revision) bool) {
+func (r *Release) EachNeedingBatchLookup(yield func(*Revision) bool) {
 	goodInRing := map[string]int{}
 	for _, v := range r.Revisions {
-		isOld := v.Rings && goodInRing[r.ringKey(v)] >= 2 && v.State != Undecided && v.State != Unproven
-		if v.HasBatch() && !isOld && !yield(v) {
+		isOld := v.UsesRings && goodInRing[r.ringKey(v)] >= 2 && v.State != Undecided && v.State != Unproven
+		if v.NeedsProvingBatch() && !isOld && !yield(v) {
 			return
 		}
 		if v.State == Good {

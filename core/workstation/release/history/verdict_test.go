@@ -68,9 +68,9 @@ func TestOnlySignedResultsMakeVersionGood(t *testing.T) { // R53
 		}, history.Failed, ""},
 		"only a job says it is good":    {"good job", history.Evidence{}, history.Undecided, ""},
 		"only a job says it has failed": {"failed job", history.Evidence{}, history.Undecided, ""},
-		"a job has kept the failure":    {"failed job", history.Evidence{JobResults: historytest.ResultsWithExitCodes(1)}, history.Failed, ""},
+		"a job has kept the failure":    {"failed job", history.Evidence{JobVerdictResults: historytest.ResultsWithExitCodes(1)}, history.Failed, ""},
 		"all orders have expired":       {"", history.Evidence{Batch: live(wire.BatchDone, 0, 0, 2)}, history.Unproven, ""},
-		"the plane has forgotten it":    {"good job", history.Evidence{JobResults: historytest.ResultsWithExitCodes(0, 0)}, history.Good, ""},
+		"the plane has forgotten it":    {"good job", history.Evidence{JobVerdictResults: historytest.ResultsWithExitCodes(0, 0)}, history.Good, ""},
 		"a verdict spares the proofs":   {"good member", history.Evidence{Batch: live(wire.BatchDone, 0, 3, 0)}, history.Good, ""},
 		"that of a former key does not": {"good gone", history.Evidence{Batch: live(wire.BatchDone, 0, 3, 0), ProvingOrderCount: 3}, history.Undecided, ""},
 		"the results are forgotten":     {"good gone", history.Evidence{Batch: live(wire.BatchActive, 0, 0, 0)}, history.Good, "gone"},
@@ -86,15 +86,15 @@ func TestOnlySignedResultsMakeVersionGood(t *testing.T) { // R53
 		}, history.Good, ""},
 	} {
 		r := historytest.NewRelease("v1 unproven job")
-		v := r.Latest()
-		v.Canary = 2
-		v.Rings = true
-		v.Content.Pacing.MaxFailed = 2
+		v := r.LatestVersionChange()
+		v.CanaryCount = 2
+		v.UsesRings = true
+		v.OpenedBody.Pacing.MaxFailed = 2
 		if state, signer, has := strings.Cut(c.verdict, " "); has {
 			r.AddVerdict(history.SignedDoc[history.VerdictDoc]{Doc: history.VerdictDoc{Header: v.Header, State: state}, Signer: signer})
 		}
-		if got := r.DecideStatus(v, c.found); got.State != c.want || got.VouchedBy != c.vouchedBy {
-			t.Errorf("%s: got %s, vouched for by %q", name, got.State, got.VouchedBy)
+		if got := r.DecideStatus(v, c.found); got.State != c.want || got.GoodOnlyByVerdictOf != c.vouchedBy {
+			t.Errorf("%s: got %s, vouched for by %q", name, got.State, got.GoodOnlyByVerdictOf)
 		}
 	}
 }
@@ -102,8 +102,8 @@ func TestOnlySignedResultsMakeVersionGood(t *testing.T) { // R53
 func TestVerdictCountsOnlyFromTeamOrPublisher(t *testing.T) { // R53
 	for signer, want := range map[string]bool{"member": true, "job": true, "gone": true, "uploader": false, "stranger": false} {
 		r := historytest.NewRelease("v1 unproven job")
-		r.AddVerdict(history.SignedDoc[history.VerdictDoc]{Doc: history.VerdictDoc{Header: r.Latest().Header, State: history.Good}, Signer: signer})
-		if got := r.Latest().Verdict != nil || r.Latest().JobVerdict != nil; got != want {
+		r.AddVerdict(history.SignedDoc[history.VerdictDoc]{Doc: history.VerdictDoc{Header: r.LatestVersionChange().Header, State: history.Good}, Signer: signer})
+		if got := r.LatestVersionChange().MemberVerdict != nil || r.LatestVersionChange().JobVerdict != nil; got != want {
 			t.Errorf("the verdict of %s counts: %v", signer, got)
 		}
 	}
@@ -114,9 +114,9 @@ func TestHiddenVerdictBringsNoEarlierVersionBack(t *testing.T) { // R53
 		"a machine has the version": func(r *history.Release) { historytest.AddMachine(r, "kiosk", 2) },
 		"a later version calls it ended": func(r *history.Release) {
 			r.AddVerdict(history.SignedDoc[history.VerdictDoc]{Doc: history.VerdictDoc{Header: r.Revision(2).Header, State: history.Good}, Signer: "member"})
-			r.Latest().Ended = []int64{2}
+			r.LatestVersionChange().EndedRevisions = []int64{2}
 		},
-		"a later version names it": func(r *history.Release) { r.Latest().LastGood = 2 },
+		"a later version names it": func(r *history.Release) { r.LatestVersionChange().LastGoodNumber = 2 },
 	} {
 		r := historytest.NewRelease("v1 good", "v2 good", "v3 failed")
 		sign(r)
@@ -129,15 +129,15 @@ func TestHiddenVerdictBringsNoEarlierVersionBack(t *testing.T) { // R53
 func TestUnsignedRoundBringsNoEarlierVersionBack(t *testing.T) { // R53
 	r := historytest.NewRelease("v1 good", "v2 good")
 	historytest.AddMachine(r, "kiosk", 2)
-	if got := r.DecideStatus(r.Latest(), history.Evidence{Batch: &wire.Batch{State: wire.BatchActive, Round: 1}, ProvingOrderCount: 1}); got.State != history.Undecided {
+	if got := r.DecideStatus(r.LatestVersionChange(), history.Evidence{Batch: &wire.Batch{State: wire.BatchActive, Round: 1}, ProvingOrderCount: 1}); got.State != history.Undecided {
 		t.Errorf("the version is %s", got.State)
 	}
 }
 
 func TestWhichBatchesAreRead(t *testing.T) { // R53
 	question := func(r *history.Release) []int64 {
-		r.Revision(4).Scope = nil
-		return numbers(slices.Collect(r.EachUnresolved))
+		r.Revision(4).ScopeDigest = nil
+		return numbers(slices.Collect(r.EachNeedingBatchLookup))
 	}
 	ask(t, "v1 good role=kiosk;v2 good role=kiosk;v3 good role=kiosk;v3 good role=kiosk entries", question, map[string]row{
 		"two good ones":     want("[3 2]"),
@@ -151,7 +151,7 @@ func TestLatestVerdictCounts(t *testing.T) { // R53
 	for _, key := range []string{"member", "job"} {
 		r := historytest.NewRelease("v1 good " + key)
 		add := func(number, at int64, state string) {
-			doc := history.VerdictDoc{Header: history.Header{Number: number}, State: state, At: time.Unix(at, 0)}
+			doc := history.VerdictDoc{Header: history.Header{Number: number}, State: state, SignedAt: time.Unix(at, 0)}
 			r.AddVerdict(history.SignedDoc[history.VerdictDoc]{Doc: doc, Signer: key})
 		}
 
@@ -160,7 +160,7 @@ func TestLatestVerdictCounts(t *testing.T) { // R53
 		add(1, 1, history.Cancelled)
 		add(1, 4, "unknown")
 		add(9, 5, history.Good)
-		if got := cmp.Or(r.Latest().JobVerdict, r.Latest().Verdict).Doc.State; got != history.Failed {
+		if got := cmp.Or(r.LatestVersionChange().JobVerdict, r.LatestVersionChange().MemberVerdict).Doc.State; got != history.Failed {
 			t.Errorf("%s: got %s", key, got)
 		}
 	}

@@ -25,9 +25,9 @@ type given []func(*trial)
 func (events given) trial() *trial {
 	r := historytest.NewRelease("v1 unproven job", "v2 unproven")
 	tr := &trial{r: r, v: r.Revision(1)}
-	tr.v.Canary = 2
-	tr.v.Rings = true
-	tr.v.Content.Pacing.MaxFailed = 2
+	tr.v.CanaryCount = 2
+	tr.v.UsesRings = true
+	tr.v.OpenedBody.Pacing.MaxFailed = 2
 	for _, happen := range events {
 		happen(tr)
 	}
@@ -53,11 +53,11 @@ func planeHas(state string, round int, codes ...int) func(*trial) {
 func records(signer, state string, round int, codes ...int) func(*trial) {
 	return func(tr *trial) {
 		tr.r.AddVerdict(history.SignedDoc[history.VerdictDoc]{
-			Doc:    history.VerdictDoc{Header: tr.v.Header, State: state, Round: round, Results: historytest.ResultsWithExitCodes(codes...)},
+			Doc:    history.VerdictDoc{Header: tr.v.Header, State: state, BatchRound: round, Results: historytest.ResultsWithExitCodes(codes...)},
 			Signer: signer,
 		})
 		if signer == "job" {
-			tr.found.JobResults = historytest.ResultsWithExitCodes(codes...)
+			tr.found.JobVerdictResults = historytest.ResultsWithExitCodes(codes...)
 		}
 	}
 }
@@ -65,25 +65,25 @@ func records(signer, state string, round int, codes ...int) func(*trial) {
 func keptBy(signer string) func(*trial) {
 	return func(tr *trial) {
 		records(signer, history.Good, 0)(tr)
-		tr.v.Verdict.Doc.Decided = true
+		tr.v.MemberVerdict.Doc.DecidedGoodByMember = true
 	}
 }
 
 func listedAsEndedBy(signer string) func(*trial) {
 	return func(tr *trial) {
-		tr.r.Latest().Signer = signer
-		tr.r.Latest().Ended = []int64{1}
+		tr.r.LatestVersionChange().Signer = signer
+		tr.r.LatestVersionChange().EndedRevisions = []int64{1}
 	}
 }
 
 func unsigned(tr *trial)      { tr.found.SignedResults = nil }
 func noOrders(tr *trial)      { tr.found.ProvingOrderCount = 0 }
-func oldFormat(tr *trial)     { tr.v.Rings = false }
-func noCanaries(tr *trial)    { tr.v.Canary = 0 }
-func noMaxFailed(tr *trial)   { tr.v.Content.Pacing.MaxFailed = 0 }
-func asPromotion(tr *trial)   { tr.v.Promotes = 1 }
+func oldFormat(tr *trial)     { tr.v.UsesRings = false }
+func noCanaries(tr *trial)    { tr.v.CanaryCount = 0 }
+func noMaxFailed(tr *trial)   { tr.v.OpenedBody.Pacing.MaxFailed = 0 }
+func asPromotion(tr *trial)   { tr.v.PromotesNumber = 1 }
 func onMachine(tr *trial)     { historytest.AddMachine(tr.r, "kiosk", 1) }
-func recordedLater(tr *trial) { tr.v.Verdict.Doc.At = time.UnixMilli(3) }
+func recordedLater(tr *trial) { tr.v.MemberVerdict.Doc.SignedAt = time.UnixMilli(3) }
 
 func TestStateOfVersion(t *testing.T) { // R53
 	const active, done, stopped, cancelled = wire.BatchActive, wire.BatchDone, wire.BatchFailed, wire.BatchCancelled
@@ -95,8 +95,8 @@ func TestStateOfVersion(t *testing.T) { // R53
 		want  string
 	}{
 		{"a removal needs no proof", given{func(tr *trial) { tr.v.Version = "" }}, history.Good},
-		{"new entries need no proof", given{func(tr *trial) { tr.v.NewEntries = true }}, history.Good},
-		{"a promotion without orders needs no proof", given{func(tr *trial) { tr.v.NoOrders = true }}, history.Good},
+		{"new entries need no proof", given{func(tr *trial) { tr.v.OnlyNewEntries = true }}, history.Good},
+		{"a promotion without orders needs no proof", given{func(tr *trial) { tr.v.PromotedWithNoOrders = true }}, history.Good},
 
 		{"a recorded failure outlasts the batch", given{recordedFailed}, history.Failed},
 		{"a former member's cancellation stays", given{records("gone", history.Cancelled, 0)}, history.Cancelled},
@@ -159,7 +159,7 @@ func TestStateOfVersion(t *testing.T) { // R53
 
 func TestOneMachineGivesOneResult(t *testing.T) { // R53
 	all := historytest.ResultsWithExitCodes(0)
-	all.Add(all[0])
+	all.AddIfRelevant(all[0])
 	if len(all) != 1 {
 		t.Errorf("got %d results", len(all))
 	}
@@ -177,7 +177,7 @@ func TestFirstRoundCountsAfterRetryOnlyIfBatchCannotFail(t *testing.T) { // R53
 		"with --max-failed": {given{noCanaries}, false},
 	} {
 		v := c.given.trial().v
-		if got := slices.Contains(v.ProvingOrderIDs(1), orderspec.OrderID(v.BatchID(), 0)); got != c.want {
+		if got := slices.Contains(v.ProvingOrderIDs(1), orderspec.OrderIDForRound(v.BatchID(), 0)); got != c.want {
 			t.Errorf("%s: got %v", name, got)
 		}
 	}
@@ -220,7 +220,7 @@ func TestWhoRecordsVerdict(t *testing.T) { // R53
 		"unproven":                        {given{planeHas(wire.BatchActive, 0, 0)}, "[]"},
 		"good":                            {given{succeeded}, "[member job]"},
 		"failed":                          {given{failed}, "[member job]"},
-		"without a batch":                 {given{func(tr *trial) { tr.v.NoOrders = true }}, "[]"},
+		"without a batch":                 {given{func(tr *trial) { tr.v.PromotedWithNoOrders = true }}, "[]"},
 		"recorded by a member":            {given{succeeded, records("member", history.Good, 0)}, "[]"},
 		"recorded by a former member":     {given{succeeded, records("gone", history.Good, 0)}, "[member job]"},
 		"only a former member's record":   {given{records("gone", history.Good, 0)}, "[]"},
@@ -233,7 +233,7 @@ func TestWhoRecordsVerdict(t *testing.T) { // R53
 		"a promotion of a failed version": {given{failed, promoting(history.Failed)}, "[]"},
 	} {
 		tr := c.given.trial()
-		got := slices.DeleteFunc([]string{"member", "job", "uploader"}, func(key string) bool { return !tr.r.NeedsVerdict(tr.v, key) })
+		got := slices.DeleteFunc([]string{"member", "job", "uploader"}, func(key string) bool { return !tr.r.ShouldKeyStoreVerdict(tr.v, key) })
 		if fmt.Sprint(got) != c.want {
 			t.Errorf("%s: got %v, want %s", name, got, c.want)
 		}
@@ -249,7 +249,7 @@ func TestPromotionEndsWithItsVersion(t *testing.T) { // R53
 		{history.Undecided, history.Cancelled, history.Cancelled},
 	} {
 		r := historytest.NewReleaseWithRings("v1 "+c.version+" ring=beta", "v1 "+c.promotion+" role=kiosk promotion")
-		if got := r.Latest().State; got != c.want {
+		if got := r.LatestVersionChange().State; got != c.want {
 			t.Errorf("%+v: got %s", c, got)
 		}
 	}
@@ -267,7 +267,7 @@ func TestRemovalRenewsOnlyTrustedGoodVerdicts(t *testing.T) { // R53
 	} {
 		r := c.given.trial().r
 		r.Revisions = r.Revisions[1:]
-		if got := len(r.RecordedGoodBy([]string{"member", "gone"})); got != c.want {
+		if got := len(r.VersionsMarkedGoodBy([]string{"member", "gone"})); got != c.want {
 			t.Errorf("%s: got %d versions", name, got)
 		}
 	}

@@ -18,47 +18,47 @@ import (
 // The verdict is stored first and the rollback last. After a crash in between, running the same command again finishes
 // the job.
 
-// abortedBy returns the revision whose rollout a rollback aborted. It returns nil if there is none, if that revision is
+// revisionAbortedBy returns the revision whose rollout a rollback aborted. It returns nil if there is none, if that revision is
 // unreadable, or if the rollback is not good.
-func abortedBy(r *history.Release, rollback *history.Revision) *history.Revision {
-	if bad := r.Revision(rollback.Aborts); bad != nil && bad.Content != nil && history.IsGood(rollback) {
+func revisionAbortedBy(r *history.Release, rollback *history.Revision) *history.Revision {
+	if bad := r.Revision(rollback.AbortsNumber); bad != nil && bad.OpenedBody != nil && history.IsGood(rollback) {
 		return bad
 	}
 	return nil
 }
 
-// isRolledBack reports whether a version was aborted and nothing is left to do: either its rollback is good, or no
+// isAbortComplete reports whether a version was aborted and nothing is left to do: either its rollback is good, or no
 // machine needs an order.
-func isRolledBack(r *history.Release, bad *history.Revision) bool {
+func isAbortComplete(r *history.Release, bad *history.Revision) bool {
 	switch {
 	case !bad.IsAborted():
 		return false
-	case slices.ContainsFunc(r.Revisions, func(v *history.Revision) bool { return v.Aborts == bad.Number && history.IsGood(v) }):
+	case slices.ContainsFunc(r.Revisions, func(v *history.Revision) bool { return v.AbortsNumber == bad.Number && history.IsGood(v) }):
 		return true
-	case bad.Content == nil, slices.ContainsFunc(r.Machines, func(m *history.Machine) bool { return len(WaitingOrdersFor(m, bad)) > 0 }):
+	case bad.OpenedBody == nil, slices.ContainsFunc(r.TeamMachines, func(m *history.Machine) bool { return len(WaitingOrdersFor(m, bad)) > 0 }):
 		return false
 	}
-	withFrozen := history.Selection{Names: history.NamesOf(r.Machines)}
-	return len(MachinesToRollBack(r, Rollback{From: bad, Selection: defaultRollbackSelection(r, bad), UserSelection: withFrozen})) == 0
+	withFrozen := history.Selection{Names: history.NamesOf(r.TeamMachines)}
+	return len(MachinesToRollBack(r, Rollback{From: bad, Selection: defaultRollbackSelection(r, bad), TypedSelection: withFrozen})) == 0
 }
 
-// coversRing reports whether a rollback selects all the machines that the bad version was published for, apart from
+// rollbackCoversRing reports whether a rollback selects all the machines that the bad version was published for, apart from
 // those that defaultRollbackSelection excludes.
-func coversRing(r *history.Release, rollback Rollback) bool {
+func rollbackCoversRing(r *history.Release, rollback Rollback) bool {
 	ring := history.Filter(r.MachinesOf(defaultRollbackSelection(r, rollback.From)), rollback.From.Selects)
 	selected, _ := rollback.Selection.Select(ring) // ChooseRollback has parsed it
 	return len(selected) == len(ring)
 }
 
-// canAbort reports whether a rollback can simply abort the bad version's rollout, and so skip the machines that never
+// canRollBackByAborting reports whether a rollback can simply abort the bad version's rollout, and so skip the machines that never
 // started installing it.
-func canAbort(r *history.Release, rollback Rollback) bool {
+func canRollBackByAborting(r *history.Release, rollback Rollback) bool {
 	bad := rollback.From
 	mayHaveBeenGood := bad.CanariesSucceeded || bad.Batch == nil
 	switch {
-	case !r.HasRings, !r.PlaneHasRings, bad.Content == nil: // the rollback cannot select single machines
+	case !r.HasRings, !r.PlaneSupportsRings, bad.OpenedBody == nil: // the rollback cannot select single machines
 		return false
-	case bad.TakesBack != 0, bad.Aborts != 0: // the command repeats an unfinished rollback
+	case bad.TakesBackNumber != 0, bad.AbortsNumber != 0: // the command repeats an unfinished rollback
 		return false
 	case history.IsGood(bad), bad.State == history.Undecided && mayHaveBeenGood: // later syncs would still install it, so a newer revision must supersede it
 		return false
@@ -68,7 +68,7 @@ func canAbort(r *history.Release, rollback Rollback) bool {
 
 	// If the rollout continues on other machines, the version can still become good. The selected machines would then
 	// catch up with it, unless the rollback gives them a later number.
-	return coversRing(r, rollback)
+	return rollbackCoversRing(r, rollback)
 }
 
 // goesPastGoodVersion reports whether --to asks for more than undoing the bad version. For example, v3 failed and the
@@ -76,19 +76,19 @@ func canAbort(r *history.Release, rollback Rollback) bool {
 // never started v3 need an order too.
 func goesPastGoodVersion(r *history.Release, rollback Rollback) bool {
 	others := candidatesWithout(r, rollback.From)
-	return rollback.HasExplicitTarget && slices.ContainsFunc(r.MachinesOf(rollback.Selection), func(m *history.Machine) bool {
+	return rollback.HasExplicitToVersion && slices.ContainsFunc(r.MachinesOf(rollback.Selection), func(m *history.Machine) bool {
 		target := others.Assign(m).Target
 		return target == nil || target.Version != rollback.To.Version
 	})
 }
 
-func candidatesWithout(r *history.Release, bad *history.Revision) history.Candidates {
-	return slices.DeleteFunc(r.Candidates(), func(v *history.Revision) bool { return v == bad })
+func candidatesWithout(r *history.Release, bad *history.Revision) history.AssignableVersions {
+	return slices.DeleteFunc(r.AssignableVersions(), func(v *history.Revision) bool { return v == bad })
 }
 
-// mayHaveBegun reports whether a machine may have started an order. It assumes so for a retry, because the plane no
+// orderMayHaveStarted reports whether a machine may have started an order. It assumes so for a retry, because the plane no
 // longer shows what happened in the earlier rounds.
-func mayHaveBegun(o wire.OrderRecord) bool {
+func orderMayHaveStarted(o wire.OrderRecord) bool {
 	isRetry := o.ID != o.Batch
 	return o.ClaimedAt != nil || o.OutcomeLostInRestore() || isRetry
 }
@@ -106,7 +106,7 @@ func needsRollback(r *history.Release, m *history.Machine, bad, target *history.
 			continue
 		}
 		staysOpen := releasestate.IsOrderOpen(&o) && *o.Release != bad.Mark()
-		if mayHaveBegun(o) || staysOpen {
+		if orderMayHaveStarted(o) || staysOpen {
 			return true
 		}
 	}
@@ -114,24 +114,24 @@ func needsRollback(r *history.Release, m *history.Machine, bad, target *history.
 	mayBeForgotten := bad.Batch == nil || r.Rights.Now.Sub(time.UnixMilli(bad.Number)) > history.OrderLifetime
 	hasResult := slices.ContainsFunc(bad.SignedResults, func(result history.SignedResult) bool { return result.Machine == m.ID })
 	switch {
-	case m.Installed(r.Name).Number > wanted:
+	case m.InstalledVersion(r.Name).Number > wanted:
 		return true
 	case hasResult && bad.Mark().Number > wanted: // the machine ran it, but its last check-in may still show the earlier version
 		return true
-	case m.OrderFor(bad) == nil && mayBeForgotten: // the plane cannot show that the machine never began
+	case m.LatestOrderFor(bad) == nil && mayBeForgotten: // the plane cannot show that the machine never began
 		return true
 	case target == nil: // only the bad version has brought the machine into the release
 		return false
 	}
 
-	return m.LacksVersion(target) || r.CheckUsable(target) != nil
+	return m.LacksVersionAndOrder(target) || r.CheckNotHeldOrUndecided(target) != nil
 }
 
 // MachinesToRollBack returns the machines that need an order when a rollback aborts a rollout. It skips frozen machines, unless
 // the user selected them by name.
 func MachinesToRollBack(r *history.Release, rollback Rollback) []*history.Machine {
 	others := candidatesWithout(r, rollback.From)
-	return history.Filter(Unfrozen(r, r.MachinesOf(rollback.Selection), rollback.UserSelection), func(m *history.Machine) bool {
+	return history.Filter(UnfrozenOrNamed(r, r.MachinesOf(rollback.Selection), rollback.TypedSelection), func(m *history.Machine) bool {
 		return needsRollback(r, m, rollback.From, others.Assign(m).Target)
 	})
 }
@@ -142,9 +142,9 @@ func secondRollbackWarning(r *history.Release, rollback Rollback) string {
 	if !history.IsGood(rollback.From) {
 		return ""
 	}
-	all := r.Candidates()
+	all := r.AssignableVersions()
 	for _, m := range r.MachinesOf(rollback.Selection) {
-		if latest := all.Assign(m).Latest; latest != nil && (latest.Aborts != 0 || latest.IsAborted()) {
+		if latest := all.Assign(m).LatestSelecting; latest != nil && (latest.AbortsNumber != 0 || latest.IsAborted()) {
 			return fmt.Sprintf("%s was already rolled back to %s; this rolls it back further, to %s", r.Name, rollback.From.Version, rollback.To.Version)
 		}
 	}

@@ -22,12 +22,12 @@ func TestWhichMachineIsRolledBack(t *testing.T) { // R53
 		"it never had an order":    {1, "", nil, false},
 		"it has claimed its order": {1, "3 claimed", claimed, true},
 		"it has signed a result": {1, "", func(r *history.Release, _ *wire.OrderRecord) {
-			r.Latest().SignedResults = history.Results{{Machine: "kiosk"}}
+			r.LatestVersionChange().SignedResults = history.Results{{Machine: "kiosk"}}
 		}, true},
 		"it has the bad version":        {3, "", nil, true},
 		"a restore hides what it did":   {1, "3 cancelled", func(_ *history.Release, o *wire.OrderRecord) { o.Code = wire.OrderPlaneRestored }, true},
 		"a retry hides what it did":     {1, "3 waiting", func(_ *history.Release, o *wire.OrderRecord) { o.ID += ".r1" }, true},
-		"the plane lacks the batch":     {1, "", func(r *history.Release, _ *wire.OrderRecord) { r.Latest().Batch = nil }, true},
+		"the plane lacks the batch":     {1, "", func(r *history.Release, _ *wire.OrderRecord) { r.LatestVersionChange().Batch = nil }, true},
 		"its order may be forgotten":    {1, "", func(r *history.Release, _ *wire.OrderRecord) { r.Rights.Now = historytest.Now }, true},
 		"its old order has expired":     {1, "3 expired", func(r *history.Release, _ *wire.OrderRecord) { r.Rights.Now = historytest.Now }, false},
 		"it began another bad version":  {1, "2 done", claimed, true},
@@ -36,7 +36,7 @@ func TestWhichMachineIsRolledBack(t *testing.T) { // R53
 		"it awaits another release":     {1, "2 waiting", func(_ *history.Release, o *wire.OrderRecord) { o.Release.Name = "site" }, false},
 		"it lacks the good version":     {0, "3 waiting", nil, true},
 		"it awaits the good version":    {0, "1 waiting", nil, false},
-		"its good version is held":      {1, "3 waiting", func(r *history.Release, _ *wire.OrderRecord) { r.Revision(1).VouchedBy = "gone" }, true},
+		"its good version is held":      {1, "3 waiting", func(r *history.Release, _ *wire.OrderRecord) { r.Revision(1).GoodOnlyByVerdictOf = "gone" }, true},
 	} {
 		r := historytest.NewRelease("v1 good", "v2 unproven", "v3 failed")
 		r.Rights.Now = time.UnixMilli(4)
@@ -51,7 +51,7 @@ func TestWhichMachineIsRolledBack(t *testing.T) { // R53
 		if c.change != nil {
 			c.change(r, o)
 		}
-		if got := needsRollback(r, m, r.Latest(), r.Revision(1)); got != c.want {
+		if got := needsRollback(r, m, r.LatestVersionChange(), r.Revision(1)); got != c.want {
 			t.Errorf("%s: got %v", name, got)
 		}
 	}
@@ -72,11 +72,11 @@ func TestWhenRollbackSparesMachines(t *testing.T) { // R53
 		{state: history.Undecided, forgotten: true},
 	} {
 		r := historytest.NewReleaseWithRings("v1 good role=kiosk", "v2 "+c.state+" role=kiosk")
-		r.Latest().CanariesSucceeded = c.proved
+		r.LatestVersionChange().CanariesSucceeded = c.proved
 		if c.forgotten {
-			r.Latest().Batch = nil
+			r.LatestVersionChange().Batch = nil
 		}
-		if got := canAbort(r, Rollback{From: r.Latest(), Selection: history.Selection{Selector: c.selector}}); got != c.want {
+		if got := canRollBackByAborting(r, Rollback{From: r.LatestVersionChange(), Selection: history.Selection{LabelSelector: c.selector}}); got != c.want {
 			t.Errorf("%+v: got %v", c, got)
 		}
 	}
@@ -90,12 +90,12 @@ func TestRollbackAfterAbortConcernsTheAbortedRing(t *testing.T) { // R53
 		{"ring=beta", "", "pilot"},
 	} {
 		r := historytest.NewReleaseWithRings("v1 good role=kiosk", "v2 good role=kiosk", "v3 failed "+c.aborted, "v2 good role=kiosk,ring=beta")
-		r.Revision(3).Verdict = &history.SignedVerdict{Doc: history.VerdictDoc{State: history.Failed, Aborted: true}}
-		r.Latest().Aborts = 3
+		r.Revision(3).MemberVerdict = &history.SignedVerdict{Doc: history.VerdictDoc{State: history.Failed, AbortedByRollback: true}}
+		r.LatestVersionChange().AbortsNumber = 3
 
 		var typed *history.Selection
 		if c.selector != "" {
-			typed = &history.Selection{Selector: c.selector}
+			typed = &history.Selection{LabelSelector: c.selector}
 		}
 
 		rollback, err := ChooseRollback(r, typed)
@@ -113,7 +113,7 @@ func TestRollbackOfPilotsAndTheirPromotionIsNoAbort(t *testing.T) { // R53
 	for _, pilots := range []string{"ring=beta", "role=kiosk,site=north"} {
 		r := historytest.NewReleaseWithRings("v1 good role=kiosk", "v2 good "+pilots, "v2 failed role=kiosk promotion")
 		rollback, err := ChooseRollback(r, &history.Selection{})
-		if err != nil || canAbort(r, rollback) {
+		if err != nil || canRollBackByAborting(r, rollback) {
 			t.Errorf("%s would keep v2: %v", pilots, err)
 		}
 	}

@@ -15,11 +15,11 @@ import (
 func TestMachineKeepsLostVersion(t *testing.T) { // R53
 	for _, revisions := range []string{historytest.StableAndBeta, "v4 good site=north", historytest.StableAndBeta + ";v10 failed ring=beta"} {
 		r, pilot := historytest.ReleaseAfterLoss(strings.Split(revisions, ";")...)
-		if v := r.Latest(); v.State == history.Failed {
+		if v := r.LatestVersionChange(); v.State == history.Failed {
 			v.Number = 30
 		}
 
-		plan, err := New(r, SyncRequest{RetryFailed: true}).Sync()
+		plan, err := New(r, SyncRequest{RetryFailed: true}).PlanSync()
 		if err != nil || len(plan.Deliveries) != 1 ||
 			strings.Contains(historytest.NamesOf(plan.Deliveries[0].Machines), "pilot") || len(New(r, SyncRequest{}).MachinesToCrossCheck()) > 0 {
 			t.Errorf("%s: the plan is %+v, %v", revisions, plan, err)
@@ -59,7 +59,7 @@ func TestLostBackCanBeRepeated(t *testing.T) { // R53
 	for _, revisions := range []string{historytest.StableAndBeta, "v4 good role=kiosk;v5 good role=kiosk", historytest.StableAndBeta + ";v6 failed ring=beta"} {
 		r, pilot := historytest.ReleaseAfterLoss(strings.Split(revisions, ";")...)
 		pilot.Report.HasReleases[0].Version = "v4"
-		rollback, err := ChooseRollback(r, &history.Selection{Selector: "ring=beta"})
+		rollback, err := ChooseRollback(r, &history.Selection{LabelSelector: "ring=beta"})
 		if err != nil || rollback.To.Version != "v4" || rollback.From != r.Revision(2) {
 			t.Errorf("%s: the rollback is %+v, %v", revisions, rollback.To, err)
 		}
@@ -69,8 +69,8 @@ func TestLostBackCanBeRepeated(t *testing.T) { // R53
 func TestBareBackAfterFailureLeavesLostVersion(t *testing.T) { // R53
 	for ring, want := range map[string]string{"role=kiosk": "", "site=north": "v4"} {
 		r, _ := historytest.ReleaseAfterLoss("v4 good role=kiosk", "v10 failed "+ring)
-		r.Latest().Number = 30
-		if got := summaryOf(t, r).BackTo; got != want {
+		r.LatestVersionChange().Number = 30
+		if got := summaryOf(t, r).RollBackTo; got != want {
 			t.Errorf("%s goes back to %q", ring, got)
 		}
 	}
@@ -78,7 +78,7 @@ func TestBareBackAfterFailureLeavesLostVersion(t *testing.T) { // R53
 
 func TestMachineWithOnlyLostVersionIsListed(t *testing.T) {
 	r, _ := historytest.ReleaseAfterLoss("v4 good site=north", "v5 good site=north")
-	if sum := summaryOf(t, r); sum.Counts.Ahead != 1 || len(sum.Machines) != 3 || sum.Problem != nil {
+	if sum := summaryOf(t, r); sum.Counts.Ahead != 1 || len(sum.Machines) != 3 || sum.BlockingProblem != nil {
 		t.Errorf("the summary is %+v", sum)
 	}
 	if _, err := ChooseRollback(r, nil); err == nil || strings.Contains(fault.Of(err).Hint, "back till pilot") {
@@ -91,7 +91,7 @@ func TestMachineWithOnlyLostVersionIsListed(t *testing.T) {
 
 func TestReleaseThatOnlyMachinesHaveNeedsAttention(t *testing.T) {
 	r, _ := historytest.ReleaseAfterLoss()
-	if sum := summaryOf(t, r); sum.Problem == nil || len(sum.Machines) != 1 {
+	if sum := summaryOf(t, r); sum.BlockingProblem == nil || len(sum.Machines) != 1 {
 		t.Errorf("the summary is %+v", sum)
 	}
 }
@@ -100,7 +100,7 @@ func TestUnreportedEntryOfLostVersionCountsAsLost(t *testing.T) { // R53
 	for reported, want := range map[int64]string{0: RemedyEach, 1: "", 9: RemedyEach} {
 		r, pilot := historytest.ReleaseAfterLoss("v1 good ring=beta each")
 		pilot.Report.HasReleases[0].EachEntryNumber = reported
-		if got := summaryOf(t, r).Machines[0].Remedy; got != want {
+		if got := summaryOf(t, r).Machines[0].RemedyKind; got != want {
 			t.Errorf("with the entry %d, the remedy is %q", reported, got)
 		}
 	}
@@ -132,7 +132,7 @@ func TestLostRollbackIsNamed(t *testing.T) { // R53
 func TestLostPromotionIsSuspected(t *testing.T) { // R53
 	question := func(tm *team) bool {
 		sum, _ := Summarize(tm.r)
-		return slices.ContainsFunc(sum.Machines, func(m MachineSummary) bool { return m.MayLackPromotion })
+		return slices.ContainsFunc(sum.Machines, func(m MachineSummary) bool { return m.PromotionMayBeLost })
 	}
 	ask(t, "publish v1; install; publish v2 b; install; promote v2; install; ", question, stories{
 		"it is lost":             {"set 3 lost", "true"},

@@ -15,18 +15,20 @@ import (
 // anything. It is accepted only if "newEntries" is set (--each), and then gets its new per-machine file with the next
 // version.
 func ChooseReinstalls(r *history.Release, typed history.Selection, newEntries bool) (chosen []MachineState, _ error) {
-	if err := cmp.Or(r.RequireRings("--again"), r.CheckComplete()); err != nil {
+	if err := cmp.Or(r.RequireRingSupport("--again"), r.CheckNoBlockingGap()); err != nil {
 		return nil, err
 	}
 
-	machines, err := typed.SelectStrict(r.Machines)
+	machines, err := typed.SelectStrict(r.TeamMachines)
 	if err != nil {
 		return nil, err
 	}
 
-	all := r.Candidates()
-	inRelease := history.Filter(machines, func(m *history.Machine) bool { return all.Assign(m).Latest != nil || m.Installed(r.Name).Number != 0 })
-	if typed.Selector != "" && len(inRelease) > 0 { // a label may also match machines outside the release, so ignore those
+	all := r.AssignableVersions()
+	inRelease := history.Filter(machines, func(m *history.Machine) bool {
+		return all.Assign(m).LatestSelecting != nil || m.InstalledVersion(r.Name).Number != 0
+	})
+	if typed.LabelSelector != "" && len(inRelease) > 0 { // a label may also match machines outside the release, so ignore those
 		machines = inRelease
 	}
 
@@ -37,7 +39,7 @@ func ChooseReinstalls(r *history.Release, typed history.Selection, newEntries bo
 				WithSteps(remedy.Inspect("", "release", "ls", r.Name))
 		}
 
-		if err := cmp.Or(r.CheckUsable(a.Target), r.CheckNoLaterGap(a.Target)); err != nil {
+		if err := cmp.Or(r.CheckNotHeldOrUndecided(a.Target), r.CheckNoLaterGap(a.Target)); err != nil {
 			return nil, err
 		}
 
@@ -48,7 +50,7 @@ func ChooseReinstalls(r *history.Release, typed history.Selection, newEntries bo
 				WithSteps(remedy.Fix("publish that version again, or roll the machine back to "+a.Target.Version, "release", "back", r.Name, m.DisplayName()))
 		}
 
-		if !state.RunsLostVersion && state.currentVersion() == nil && state.InstalledVersion.Number > a.Target.Mark().Number {
+		if !state.RunsLostVersion && state.installedTargetOrTrial() == nil && state.InstalledVersion.Number > a.Target.Mark().Number {
 			return nil, fault.New(fault.Refused, wire.OrderReleaseOlder,
 				"%s has %s, which is newer than its target version", m.DisplayName(), phrase.Sanitize(state.InstalledVersion.String())).
 				WithSteps(remedy.Fix("to roll it back to "+a.Target.Version, "release", "back", r.Name, m.DisplayName()))
@@ -57,7 +59,7 @@ func ChooseReinstalls(r *history.Release, typed history.Selection, newEntries bo
 		if state.frozen && state.InstalledVersion.Version == "" && r.FrozenVersion(m) == nil {
 			return nil, errFrozenWithoutVersion(r, m)
 		}
-		if state.frozen && state.InstalledVersion.Version != "" && !state.RunsLostVersion && state.currentVersion() == nil {
+		if state.frozen && state.InstalledVersion.Version != "" && !state.RunsLostVersion && state.installedTargetOrTrial() == nil {
 			return nil, fault.New(fault.Refused, "frozen", "%s is frozen at %s, which is no longer in use", m.DisplayName(), phrase.Sanitize(state.InstalledVersion.String())).
 				WithSteps(remedy.Fix("publish that version again and specify the machine by name"))
 		}

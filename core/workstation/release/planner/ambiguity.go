@@ -14,25 +14,25 @@ import (
 // publishing another, because a new revision records which machines its names mean now. Like any new ring, that takes the
 // release from no machine.
 type Ambiguity struct {
-	Problem  string
-	Machines []string
-	Steps    []remedy.Step // only in a Summary
+	Description     string
+	MachineNames    []string
+	ResolutionSteps []remedy.Step // only in a Summary
 
 	mark  wire.ReleaseMark
 	clash *history.NameClash
 }
 
 func findAmbiguities(r *history.Release) (found []Ambiguity) {
-	all := slices.DeleteFunc(r.Candidates(), func(v *history.Revision) bool {
-		return v.Content == nil || v.State == history.Failed || v.State == history.Cancelled
+	all := slices.DeleteFunc(r.AssignableVersions(), func(v *history.Revision) bool {
+		return v.OpenedBody == nil || v.State == history.Failed || v.State == history.Cancelled
 	})
 
 	for _, v := range all {
-		for j := range v.Clashes {
-			c := &v.Clashes[j]
-			isOpen := func(m *history.Machine) bool { return v.ClashOn(m) == c && !isClashIrrelevant(all, v, m) }
-			if open := history.Filter(c.Machines, r.LimitToAuthorAccess(v, isOpen)); len(open) > 0 {
-				found = append(found, Ambiguity{Problem: describeClash(v, c), Machines: history.NamesOf(open), mark: v.Mark(), clash: c})
+		for j := range v.NameClashes {
+			c := &v.NameClashes[j]
+			isOpen := func(m *history.Machine) bool { return v.NameClashOn(m) == c && !isClashIrrelevant(all, v, m) }
+			if open := history.Filter(c.AffectedMachines, r.LimitToAuthorAccess(v, isOpen)); len(open) > 0 {
+				found = append(found, Ambiguity{Description: describeClash(v, c), MachineNames: history.NamesOf(open), mark: v.Mark(), clash: c})
 			}
 		}
 	}
@@ -41,12 +41,12 @@ func findAmbiguities(r *history.Release) (found []Ambiguity) {
 }
 
 // isClashIrrelevant reports whether another revision makes v's clash irrelevant to a machine.
-func isClashIrrelevant(all history.Candidates, v *history.Revision, m *history.Machine) bool {
+func isClashIrrelevant(all history.AssignableVersions, v *history.Revision, m *history.Machine) bool {
 	return slices.ContainsFunc(all, func(other *history.Revision) bool {
 		switch {
 		case other == v, other.Mark().Number < v.Mark().Number:
 			return false
-		case other.ClashOn(m) != nil: // only the latest is reported
+		case other.NameClashOn(m) != nil: // only the latest is reported
 			return other.Number > v.Number
 		}
 		return other.Selects(m) || (other.Number > v.Number && resolvesClash(other, v, m))
@@ -55,22 +55,22 @@ func isClashIrrelevant(all history.Candidates, v *history.Revision, m *history.M
 
 // resolvesClash reports whether a later revision, which does not select the machine, shows what the user means by a name in v.
 func resolvesClash(later, v *history.Revision, m *history.Machine) bool {
-	c := v.ClashOn(m)
+	c := v.NameClashOn(m)
 	parts := later.Selection().Alternatives()
 	mentions := func(name string) bool {
 		return slices.ContainsFunc(parts, func(s history.Selection) bool { return slices.Contains(slices.Concat(s.Names, s.Except), name) })
 	}
 
-	_, knowsName := later.Content.MachineIDs[c.Name]
+	_, knowsName := later.OpenedBody.MachineIDsByName[c.Name]
 	switch {
-	case c.ByDevice.IsCoveredBy(parts), c.IsExclusion() && c.ByName.IsCoveredBy(parts):
+	case c.SelectionByDevice.IsCoveredBy(parts), c.IsInExceptList() && c.SelectionByName.IsCoveredBy(parts):
 		return true
-	case c.IsExclusion() && later.Mark() == v.Mark():
-		return knowsName || slices.Contains(later.Selection().Except, c.DeviceName)
-	case c.IsExclusion(): // another version's exclusion says nothing about this one, unless it covers both machines
-		return knowsName && mentions(c.DeviceName)
+	case c.IsInExceptList() && later.Mark() == v.Mark():
+		return knowsName || slices.Contains(later.Selection().Except, c.FormerHolderName)
+	case c.IsInExceptList(): // another version's exclusion says nothing about this one, unless it covers both machines
+		return knowsName && mentions(c.FormerHolderName)
 	case later.Mark() == v.Mark():
-		return knowsName || mentions(c.DeviceName)
+		return knowsName || mentions(c.FormerHolderName)
 	}
 
 	// A new version for the name does not say whether the device should stay without the release.
@@ -79,17 +79,17 @@ func resolvesClash(later, v *history.Revision, m *history.Machine) bool {
 
 func describeClash(v *history.Revision, c *history.NameClash) string {
 	verb := "names"
-	if c.IsExclusion() {
+	if c.IsInExceptList() {
 		verb = "excludes"
 	}
 	return fmt.Sprintf("%s %s %s, but that machine became %s and another took its name, so neither gains or loses the release",
-		v.Mark(), verb, c.Name, c.DeviceName)
+		v.Mark(), verb, c.Name, c.FormerHolderName)
 }
 
 // resolutionSteps returns the commands that resolve an ambiguity in either direction, as far as they would work.
 func resolutionSteps(r *history.Release, a Ambiguity) (steps []remedy.Step) {
 	c := a.clash
-	for _, meant := range []string{c.Name, c.DeviceName} {
+	for _, meant := range []string{c.Name, c.FormerHolderName} {
 		typed := disambiguatingSelection(r, c, meant)
 		if typed.Args() == nil {
 			continue
@@ -110,17 +110,17 @@ func resolutionSteps(r *history.Release, a Ambiguity) (steps []remedy.Step) {
 // disambiguatingSelection returns the selection of a promotion which says that a clash's name means this machine.
 func disambiguatingSelection(r *history.Release, c *history.NameClash, meant string) *history.Selection {
 	isGone := func(word string) bool {
-		return !nameset.HasWildcard(word) && !slices.ContainsFunc(r.Machines, func(m *history.Machine) bool { return m.Name == word || m.ID == word })
+		return !nameset.HasWildcard(word) && !slices.ContainsFunc(r.TeamMachines, func(m *history.Machine) bool { return m.Name == word || m.ID == word })
 	}
-	if !c.IsExclusion() {
+	if !c.IsInExceptList() {
 		return &history.Selection{Names: []string{meant}}
 	}
 
 	// The command must not decide other clashes, so it excludes both of their machines. It cannot name a deleted one.
-	typed := c.ByDevice
+	typed := c.SelectionByDevice
 	typed.Except = nil
-	for _, word := range slices.Concat(c.ByDevice.Except, c.ByName.Except) {
-		isOther := word != meant && (word == c.Name || word == c.DeviceName)
+	for _, word := range slices.Concat(c.SelectionByDevice.Except, c.SelectionByName.Except) {
+		isOther := word != meant && (word == c.Name || word == c.FormerHolderName)
 		if !isOther && !isGone(word) && !slices.Contains(typed.Except, word) {
 			typed.Except = append(typed.Except, word)
 		}
@@ -129,7 +129,7 @@ func disambiguatingSelection(r *history.Release, c *history.NameClash, meant str
 	return &typed
 }
 
-// isAmbiguous reports whether a version has a name that a user must resolve.
-func isAmbiguous(r *history.Release, v *history.Revision) bool {
+// hasUnresolvedNameClash reports whether a version has a name that a user must resolve.
+func hasUnresolvedNameClash(r *history.Release, v *history.Revision) bool {
 	return slices.ContainsFunc(findAmbiguities(r), func(a Ambiguity) bool { return a.mark == v.Mark() })
 }

@@ -18,7 +18,7 @@ func afterCatchUp(story string) (string, []Ambiguity) {
 
 	var versions []string
 	for _, m := range tm.inService() {
-		if has := m.Installed("till"); has.Number != 0 {
+		if has := m.InstalledVersion("till"); has.Number != 0 {
 			versions = append(versions, m.Name+"="+has.Version)
 		}
 	}
@@ -74,7 +74,7 @@ func TestAmbiguousNameChangesNothing(t *testing.T) { // R53
 			}
 			asStory := strings.NewReplacer("fleet release ", "", "till=", "", "-l ", "", "--except ", "--except=")
 			for i, want := range c.resolved {
-				command := open[0].Steps[i].Command
+				command := open[0].ResolutionSteps[i].Command
 				if got, left := afterCatchUp(c.story + ";" + asStory.Replace(command) + "; install"); got != want || left != nil {
 					t.Errorf("%s: got %q and %v, want %q", command, got, left, want)
 				}
@@ -100,10 +100,10 @@ func TestReinstallKeepsReleaseDespiteAmbiguousName(t *testing.T) { // R53
 	tm.play("own-id; publish v1 a; install; rename a x; join a")
 	had := tm.machine("x").Report.HasReleases
 	tm.play("delete x; join x")
-	tm.r.Reinstalled = map[string][]wire.MachineRelease{tm.machine("x").ID: had}
+	tm.r.ReleasesBeforeReinstall = map[string][]wire.MachineRelease{tm.machine("x").ID: had}
 	tm.reread()
 	tm.play("sync; install")
-	if got := tm.machine("x").Installed("till").Version; got != "v1" {
+	if got := tm.machine("x").InstalledVersion("till").Version; got != "v1" {
 		t.Errorf("got version %q, want v1", got)
 	}
 }
@@ -111,7 +111,7 @@ func TestReinstallKeepsReleaseDespiteAmbiguousName(t *testing.T) { // R53
 func TestResolvingOneNameLiftsNoOtherExclusion(t *testing.T) { // R53
 	_, open := afterCatchUp("publish v1 --except=a,b; install; rename a x; join a; rename b y; join b")
 	const want = "fleet release promote till=v1 -l role=kiosk --except x --except y --except b"
-	if len(open) != 2 || open[0].Steps[1].Command != want {
+	if len(open) != 2 || open[0].ResolutionSteps[1].Command != want {
 		t.Errorf("got %v, want two ambiguities and the command %s", open, want)
 	}
 }

@@ -17,9 +17,9 @@ type Rollback struct {
 	To        *history.Revision
 	Selection history.Selection
 
-	From              *history.Revision
-	UserSelection     history.Selection // see Delivery.UserSelection
-	HasExplicitTarget bool              // the user chose the version with --to
+	From                 *history.Revision
+	TypedSelection       history.Selection // see Delivery.TypedSelection
+	HasExplicitToVersion bool              // the user chose the version with --to
 
 	abortedNumber int64 // see history.FullMemberFields
 }
@@ -27,23 +27,23 @@ type Rollback struct {
 // ChooseRollback decides what fleet release back does for the selected machines. If "typed" is nil, it rolls back the
 // machines of the latest version or promotion, and returns an error if the user might mean a different version.
 func ChooseRollback(r *history.Release, typed *history.Selection) (Rollback, error) {
-	rollback, err := chooseRollback(r, typed)
+	rollback, err := chooseRollbackUnchecked(r, typed)
 	if err == nil && typed == nil {
-		err = cmp.Or(checkLatestNotLost(r, rollback), checkRollbackUnambiguous(r, rollback.From))
+		err = cmp.Or(checkNoLostVersionConflict(r, rollback), checkRollbackUnambiguous(r, rollback.From))
 	}
 	return rollback, err
 }
 
 // ChooseRollbackTo is ChooseRollback for --to VERSION. That version must be good, and must select all the machines.
 func ChooseRollbackTo(r *history.Release, version string, typed history.Selection) (rollback Rollback, err error) {
-	if err := r.CheckComplete(); err != nil {
+	if err := r.CheckNoBlockingGap(); err != nil {
 		return rollback, err
 	}
 	if r.LatestVersionNamed(version) == nil {
 		return rollback, r.ErrNoVersion(version)
 	}
 
-	rollback = Rollback{UserSelection: typed, HasExplicitTarget: true}
+	rollback = Rollback{TypedSelection: typed, HasExplicitToVersion: true}
 	if rollback.From, rollback.Selection, err = resolveRollbackSelection(r, typed); err != nil {
 		return rollback, err
 	}
@@ -68,34 +68,34 @@ func ChooseRollbackTo(r *history.Release, version string, typed history.Selectio
 	return rollback, r.CheckFilesStored(rollback.To)
 }
 
-// chooseRollback picks the latest earlier good version that selected the machines. It skips versions that were rolled
+// chooseRollbackUnchecked picks the latest earlier good version that selected the machines. It skips versions that were rolled
 // back before, so that a second rollback does not undo the first.
-func chooseRollback(r *history.Release, typed *history.Selection) (Rollback, error) {
-	if err := r.CheckComplete(); err != nil {
+func chooseRollbackUnchecked(r *history.Release, typed *history.Selection) (Rollback, error) {
+	if err := r.CheckNoBlockingGap(); err != nil {
 		return Rollback{}, err
 	}
 
-	rollback := Rollback{From: r.Latest()}
+	rollback := Rollback{From: r.LatestVersionChange()}
 	if errors.Is(rollback.From.UnreadableErr, history.ErrNoTeamKey) {
 		return rollback, rollback.From.UnreadableErr
 	}
 
 	var err error
-	hasRing := r.HasRings && rollback.From.Content != nil
+	hasRing := r.HasRings && rollback.From.OpenedBody != nil
 	if typed != nil {
 		hasRing = true
-		rollback.UserSelection = *typed
+		rollback.TypedSelection = *typed
 		rollback.From, rollback.Selection, err = resolveRollbackSelection(r, *typed)
 	} else if hasRing {
-		rollback.Selection = defaultRollbackSelection(r, cmp.Or(abortedBy(r, rollback.From), rollback.From))
+		rollback.Selection = defaultRollbackSelection(r, cmp.Or(revisionAbortedBy(r, rollback.From), rollback.From))
 	}
 
 	var machines []*history.Machine
 	if err == nil && hasRing {
-		machines, err = rollback.Selection.Select(r.Machines)
+		machines, err = rollback.Selection.Select(r.TeamMachines)
 	}
 	if err == nil {
-		rollback.To, err = versionBefore(r, rollback.From, machines)
+		rollback.To, err = previousGoodVersion(r, rollback.From, machines)
 	}
 	if err == nil && !hasRing {
 		rollback.Selection = rollback.To.Selection()
@@ -109,22 +109,22 @@ func chooseRollback(r *history.Release, typed *history.Selection) (Rollback, err
 // excludes the machines that must keep what they have: those that should have a later version and, if v is a failed
 // promotion, the pilots that had the version before it.
 func defaultRollbackSelection(r *history.Release, v *history.Revision) history.Selection {
-	all := r.Candidates()
+	all := r.AssignableVersions()
 	parts := v.Selection().Alternatives()
 	for _, other := range all {
-		if history.IsGood(v) && history.IsGood(other) && other.Mark() == v.Mark() && other.Content != nil {
+		if history.IsGood(v) && history.IsGood(other) && other.Mark() == v.Mark() && other.OpenedBody != nil {
 			parts = append(parts, other.Selection().Alternatives()...)
 		}
 	}
 
 	ring := history.AnyOf(parts)
-	machines, _ := ring.Select(r.Machines) // SetBody has parsed each part
+	machines, _ := ring.Select(r.TeamMachines) // SetAndValidateBody has parsed each part
 	pilots := history.Filter(machines, func(m *history.Machine) bool {
 		target := all.Assign(m).Target
 		switch {
 		case target == nil, target == v:
 			return false
-		case target.Aborts == v.Number, target.Restores(v): // the machine has only returned from an aborted version
+		case target.AbortsNumber == v.Number, target.IsRollbackTo(v): // the machine has only returned from an aborted version
 			return false
 		case target.Mark() == v.Mark():
 			return target.State != v.State
@@ -139,23 +139,23 @@ func defaultRollbackSelection(r *history.Release, v *history.Revision) history.S
 // same for all the machines. It also returns the selection restricted to the release's rings, so that a rollback never
 // adds a machine to the release.
 func resolveRollbackSelection(r *history.Release, typed history.Selection) (from *history.Revision, _ history.Selection, _ error) {
-	if err := r.RequireRings("a selection for fleet release back"); err != nil {
+	if err := r.RequireRingSupport("a selection for fleet release back"); err != nil {
 		return nil, typed, err
 	}
 
-	chosen, err := typed.SelectStrict(r.Machines)
+	chosen, err := typed.SelectStrict(r.TeamMachines)
 	if err != nil {
 		return nil, typed, err
 	}
 
-	all := r.Candidates()
-	machines := history.Filter(chosen, func(m *history.Machine) bool { return all.Assign(m).Latest != nil })
+	all := r.AssignableVersions()
+	machines := history.Filter(chosen, func(m *history.Machine) bool { return all.Assign(m).LatestSelecting != nil })
 	var parts []history.Selection
-	blamesTarget := isTargetSuspect(r, machines)
+	blamesTarget := isTargetVersionUnhealthy(r, machines)
 
-	rolledBack := slices.DeleteFunc(r.Candidates(), func(v *history.Revision) bool { return !isRolledBack(r, v) })
+	rolledBack := slices.DeleteFunc(r.AssignableVersions(), func(v *history.Revision) bool { return !isAbortComplete(r, v) })
 	for _, m := range machines {
-		leaves := all.Assign(m).Latest
+		leaves := all.Assign(m).LatestSelecting
 		repeatsBack := hasLostRollback(r, m, all.Assign(m).Target)
 		if blamesTarget || repeatsBack {
 			leaves = all.Assign(m).Target
@@ -169,17 +169,17 @@ func resolveRollbackSelection(r *history.Release, typed history.Selection) (from
 			leaves = target // the machine needed no order in that rollback
 		}
 
-		if has := r.Revision(m.Installed(r.Name).Number); has != nil && has.Number > leaves.Mark().Number {
+		if has := r.Revision(m.InstalledVersion(r.Name).Number); has != nil && has.Number > leaves.Mark().Number {
 			leaves = has
 		} else if runsLostVersion(r, m, leaves) && !repeatsBack {
-			leaves = lostVersionOf(r, m)
+			leaves = lostVersionPlaceholder(r, m)
 		}
 
-		if from != nil && leaves.Restores(from) {
+		if from != nil && leaves.IsRollbackTo(from) {
 			continue
 		}
 
-		if from != nil && from.Mark() != leaves.Mark() && !from.Restores(leaves) {
+		if from != nil && from.Mark() != leaves.Mark() && !from.IsRollbackTo(leaves) {
 			return nil, typed, fault.Usagef("the machines are at different versions: %s is at %s, and %s is at %s",
 				machines[0].DisplayName(), from.Version, m.DisplayName(), leaves.Version).
 				WithSteps(remedy.Inspect("select machines that have the same version; to see them", "release", "ls", r.Name))
@@ -204,10 +204,10 @@ func resolveRollbackSelection(r *history.Release, typed history.Selection) (from
 
 	for i, part := range parts {
 		switch {
-		case history.Selection{Selector: part.Selector}.Covers(typed):
-			parts[i].Selector = typed.Selector
-		case !(history.Selection{Selector: typed.Selector}).Covers(part):
-			parts[i].Selector += "," + typed.Selector
+		case history.Selection{LabelSelector: part.LabelSelector}.IsSupersetOf(typed):
+			parts[i].LabelSelector = typed.LabelSelector
+		case !(history.Selection{LabelSelector: typed.LabelSelector}).IsSupersetOf(part):
+			parts[i].LabelSelector += "," + typed.LabelSelector
 		}
 		parts[i].Except = slices.Concat(part.Except, typed.Except)
 	}
@@ -215,11 +215,11 @@ func resolveRollbackSelection(r *history.Release, typed history.Selection) (from
 	return from, history.AnyOf(parts), nil
 }
 
-// versionBefore returns the good version that these machines go back to when "from" is rolled back. If "machines" is
+// previousGoodVersion returns the good version that these machines go back to when "from" is rolled back. If "machines" is
 // empty, it considers the versions of every ring.
-func versionBefore(r *history.Release, from *history.Revision, machines []*history.Machine) (*history.Revision, error) {
+func previousGoodVersion(r *history.Release, from *history.Revision, machines []*history.Machine) (*history.Revision, error) {
 	inForce := from.State == history.Good && r.CheckNotHeld(from) == nil
-	if inForce && from.TakesBack != 0 {
+	if inForce && from.TakesBackNumber != 0 {
 		return nil, fault.New(fault.Refused, "already_back", "%s was already rolled back to %s", r.Name, from.Version).
 			WithSteps(
 				remedy.Inspect("to see the machines", "release", "ls", r.Name),
@@ -228,25 +228,25 @@ func versionBefore(r *history.Release, from *history.Revision, machines []*histo
 	}
 
 	concerns := func(v *history.Revision) bool { return len(machines) == 0 || slices.ContainsFunc(machines, v.Selects) }
-	rollbacks := slices.DeleteFunc(slices.Clone(r.Revisions), func(v *history.Revision) bool { return v.TakesBack == 0 })
+	rollbacks := slices.DeleteFunc(slices.Clone(r.Revisions), func(v *history.Revision) bool { return v.TakesBackNumber == 0 })
 	earlier := slices.DeleteFunc(r.Versions(), func(v *history.Revision) bool {
-		takenBack := history.Find(rollbacks, func(later *history.Revision) bool { return later.TakesBack == v.Mark().Number && concerns(later) }) != nil
-		isEarlierGood := v.HidesEarlier() && v.Mark().Number < from.Mark().Number
+		takenBack := history.Find(rollbacks, func(later *history.Revision) bool { return later.TakesBackNumber == v.Mark().Number && concerns(later) }) != nil
+		isEarlierGood := v.IsGoodOrUndecided() && v.Mark().Number < from.Mark().Number
 		isSameVersion := inForce && v.Version == from.Version
 		return !isEarlierGood || !concerns(v) || takenBack || isSameVersion
 	})
 
 	if isHeld := func(v *history.Revision) bool {
-		return v.HeldErr != nil
+		return v.AuthorRightsErr != nil
 	}; isHeld(from) { // its author's earlier versions are probably held too, so prefer others
 		if trusted := slices.DeleteFunc(slices.Clone(earlier), isHeld); len(trusted) > 0 {
 			earlier = trusted
 		}
 	}
 
-	hadVersion := history.Filter(machines, func(m *history.Machine) bool { return history.Candidates(earlier).Assign(m).Target != nil })
+	hadVersion := history.Filter(machines, func(m *history.Machine) bool { return history.AssignableVersions(earlier).Assign(m).Target != nil })
 	v := history.Find(earlier, func(v *history.Revision) bool {
-		same := history.Candidates(slices.DeleteFunc(slices.Clone(earlier), func(other *history.Revision) bool { return other.Mark() != v.Mark() }))
+		same := history.AssignableVersions(slices.DeleteFunc(slices.Clone(earlier), func(other *history.Revision) bool { return other.Mark() != v.Mark() }))
 		return v.State == history.Undecided || !slices.ContainsFunc(hadVersion, func(m *history.Machine) bool { return same.Assign(m).Target == nil })
 	})
 
@@ -257,7 +257,7 @@ func versionBefore(r *history.Release, from *history.Revision, machines []*histo
 	case v == nil:
 		return nil, fault.New(fault.NotFound, wire.CodeNotFound, "%s has no good version before %s", r.Name, from.Version).
 			WithSteps(remedy.Fix("publish a new version"))
-	case len(r.Gaps) > 0 && r.Gaps[0].Number > v.Number:
+	case len(r.Gaps) > 0 && r.Gaps[0].RevisionNumber > v.Number:
 		return nil, r.GapError(r.Gaps[0])
 	case v.State == history.Undecided:
 		return nil, history.UndecidedError(v)

@@ -11,7 +11,7 @@ import (
 // RollbackMethod says how a rollback is carried out.
 type RollbackMethod int
 
-// Values of Method.
+// Values of RollbackMethod.
 const (
 	MethodRepublish         RollbackMethod = iota // publish the earlier version again, which supersedes the bad one
 	MethodAbort                                   // stop the rollout, and send orders only to the machines from MachinesToRollBack
@@ -21,7 +21,7 @@ const (
 // Method chooses how to carry out the rollback.
 func (rollback Rollback) Method(r *history.Release) RollbackMethod {
 	switch {
-	case !canAbort(r, rollback):
+	case !canRollBackByAborting(r, rollback):
 		return MethodRepublish
 	case goesPastGoodVersion(r, rollback):
 		return MethodAbortAndRepublish
@@ -33,25 +33,25 @@ func (rollback Rollback) Method(r *history.Release) RollbackMethod {
 // applies to all of the version's machines. It must therefore not be stored while the rollout continues on machines
 // that the rollback does not select.
 func (rollback Rollback) AbortVerdict(r *history.Release) (history.VerdictDoc, bool) {
-	verdict := history.VerdictDoc{State: history.Cancelled, Aborted: true}
+	verdict := history.VerdictDoc{State: history.Cancelled, AbortedByRollback: true}
 	if rollback.From.State == history.Failed {
 		verdict.State = history.Failed
 	}
-	return verdict, rollback.From.IsFailedOrCancelled() || coversRing(r, rollback)
+	return verdict, rollback.From.IsFailedOrCancelled() || rollbackCoversRing(r, rollback)
 }
 
 // LimitedTo narrows an aborting rollback to the machines that need an order. They come from MachinesToRollBack, and there must
 // be at least one. If they are too many to list by name, the rollback keeps its whole selection.
 func (rollback Rollback) LimitedTo(r *history.Release, machines []*history.Machine) Rollback {
-	if coversRing(r, rollback) {
+	if rollbackCoversRing(r, rollback) {
 		rollback.abortedNumber = rollback.From.Number
 	}
 
 	sparesSome := len(machines) < len(r.MachinesOf(rollback.Selection))
 	if sparesSome && len(machines) <= wire.MaxAboutNames {
 		rollback.Selection = rollback.Selection.LimitedTo(machines)
-		if own, err := versionBefore(r, rollback.From, machines); err == nil &&
-			!rollback.HasExplicitTarget { // without the spared machines, the previous version may be a different one
+		if own, err := previousGoodVersion(r, rollback.From, machines); err == nil &&
+			!rollback.HasExplicitToVersion { // without the spared machines, the previous version may be a different one
 			rollback.To = own
 		}
 	}
@@ -62,7 +62,7 @@ func (rollback Rollback) LimitedTo(r *history.Release, machines []*history.Machi
 // Body returns the body for the rollback's new revision: a copy of the earlier version's command and files, with the
 // rollback's selection.
 func (rollback Rollback) Body() *history.Body {
-	work := *rollback.To.Content
+	work := *rollback.To.OpenedBody
 	work.Machines = rollback.Selection
 	return &work
 }
@@ -71,62 +71,62 @@ func (rollback Rollback) Body() *history.Body {
 // and keeps its author, and records which version it undoes. It returns the orders to send.
 func (rollback Rollback) FillRevision(r *history.Release, v *history.Revision) *Delivery {
 	from, previous := rollback.From, rollback.To
-	v.Rollback = true
-	v.Files = previous.Files
-	v.SetID = previous.SetID
-	v.Reach = cmp.Or(previous.PromotedVersion, previous).Reach
+	v.MarkedAsRollback = true
+	v.FilesRevision = previous.FilesRevision
+	v.EntrySetID = previous.EntrySetID
+	v.ReachOfOriginalAuthor = cmp.Or(previous.PromotedVersion, previous).ReachOfOriginalAuthor
 	if previous.AuthorKey() != v.Signer {
-		v.Author = previous.AuthorKey()
+		v.AuthorFingerprint = previous.AuthorKey()
 	}
 	if !history.IsGood(from) { // if the command repeats an unfinished rollback, the new rollback takes its place
-		v.Aborts = cmp.Or(rollback.abortedNumber, from.Aborts)
+		v.AbortsNumber = cmp.Or(rollback.abortedNumber, from.AbortsNumber)
 	}
 
-	v.TakesBack = max(from.TakesBack, previous.TakesBack)
-	if from.HidesEarlier() && shouldRecordTakenBack(r, rollback) {
-		v.TakesBack = from.Mark().Number
+	v.TakesBackNumber = max(from.TakesBackNumber, previous.TakesBackNumber)
+	if from.IsGoodOrUndecided() && shouldRecordTakenBack(r, rollback) {
+		v.TakesBackNumber = from.Mark().Number
 	}
 
-	d := NewDelivery(v, history.Filter(r.Machines, r.LimitToAuthorAccess(v, v.Selects)))
-	d.UserSelection = rollback.UserSelection
+	d := NewDelivery(v, history.Filter(r.TeamMachines, r.LimitToAuthorAccess(v, v.Selects)))
+	d.TypedSelection = rollback.TypedSelection
 	d.RenewExpiry(r.Rights.Now)
 	return d
 }
 
-// AddAbort adds the machines that an aborting rollback selects but sends no order: those whose waiting orders it
+// AddCancelledAndFrozen adds the machines that an aborting rollback selects but sends no order: those whose waiting orders it
 // cancels, and frozen ones.
-func (p *Preview) AddAbort(r *history.Release, rollback Rollback) {
-	if isRolledBack(r, rollback.From) {
+func (p *Preview) AddCancelledAndFrozen(r *history.Release, rollback Rollback) {
+	if isAbortComplete(r, rollback.From) {
 		p.Warnings = append(p.Warnings, rollback.From.Mark().String()+" was already rolled back; to roll back further, specify machine names or a selector")
 	}
 	for _, m := range p.MachinesWithoutOutcome(r.MachinesOf(rollback.Selection)) {
 		if waiting := WaitingOrdersFor(m, rollback.From); len(waiting) > 0 {
 			p.AddCancellations(m, waiting)
 		} else if r.IsFrozen(m) {
-			p.Add(m, Outcome{Effect: FrozenEffect(m, r.Name)})
+			p.AddOutcome(m, Outcome{Effect: SkippedAsFrozenEffect(m, r.Name)})
 		}
 	}
 }
 
-// ConfirmWarning returns a warning if the previewed rollback may not be what the user meant, and otherwise "".
-func (rollback Rollback) ConfirmWarning(r *history.Release, p *Preview) string {
-	if rollback.HasExplicitTarget {
+// ConfirmationWarning returns a warning if the previewed rollback may not be what the user meant, and otherwise "".
+func (rollback Rollback) ConfirmationWarning(r *history.Release, p *Preview) string {
+	if rollback.HasExplicitToVersion {
 		return ""
 	}
 	return cmp.Or(secondRollbackWarning(r, rollback), frozenRollbackWarning(r, p))
 }
 
-// PendingRollback handles a user who repeats fleet release back with another --window. If the latest change is a good
+// PlanRollbackResend handles a user who repeats fleet release back with another --window. If the latest change is a good
 // rollback, it returns new orders for the selected machines that have not started it yet, and otherwise nil. "typed"
 // can be nil, and "to" can be empty.
-func PendingRollback(r *history.Release, typed *history.Selection, to string) *Delivery {
-	v := r.Latest()
-	machines := r.Machines
-	all := r.Candidates()
+func PlanRollbackResend(r *history.Release, typed *history.Selection, to string) *Delivery {
+	v := r.LatestVersionChange()
+	machines := r.TeamMachines
+	all := r.AssignableVersions()
 	if typed != nil {
-		machines, _ = typed.SelectStrict(r.Machines) // ChooseRollback reports any error
+		machines, _ = typed.SelectStrict(r.TeamMachines) // ChooseRollback reports any error
 		v = history.Find(all, func(v *history.Revision) bool { return slices.ContainsFunc(machines, v.Selects) })
-		if slices.ContainsFunc(machines, func(m *history.Machine) bool { return cmp.Or(all.Assign(m).Latest, v) != v }) {
+		if slices.ContainsFunc(machines, func(m *history.Machine) bool { return cmp.Or(all.Assign(m).LatestSelecting, v) != v }) {
 			return nil // another ring may still need its rollback
 		}
 	}
@@ -135,14 +135,14 @@ func PendingRollback(r *history.Release, typed *history.Selection, to string) *D
 		return nil
 	}
 
-	d := newCatchUp(v, history.Filter(machines, func(m *history.Machine) bool {
-		o := m.OrderFor(v)
+	d := newCatchUpDelivery(v, history.Filter(machines, func(m *history.Machine) bool {
+		o := m.LatestOrderFor(v)
 		waits := o != nil && o.State == wire.OrderWaiting
-		return all.Assign(m).Latest == v && (waits || m.LacksVersion(v))
+		return all.Assign(m).LatestSelecting == v && (waits || m.LacksVersionAndOrder(v))
 	}), r.Rights.Now)
 
 	if typed != nil {
-		d.UserSelection = *typed
+		d.TypedSelection = *typed
 	}
 
 	d.DropFrozen(r)
@@ -156,7 +156,7 @@ func PendingRollback(r *history.Release, typed *history.Selection, to string) *D
 // canResendRollback reports whether v, which can be nil, is a good rollback that machines can still install. If "to" is
 // not empty, the rollback must return to that version.
 func canResendRollback(r *history.Release, v *history.Revision, to string) bool {
-	if v == nil || !r.IsComplete() {
+	if v == nil || !r.HasNoBlockingGap() {
 		return false
 	}
 	isGoodRollback := v.IsRollback() && history.IsGood(v)

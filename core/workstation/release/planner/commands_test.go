@@ -28,8 +28,8 @@ func (c command) has(flag string) bool {
 	return has
 }
 
-func (c command) window() orderspec.Window {
-	return orderspec.Window{Daily: c.flags["window"], DailySet: c.has("window")}
+func (c command) window() orderspec.TimingFlags {
+	return orderspec.TimingFlags{DailyWindow: c.flags["window"], DailyWindowSet: c.has("window")}
 }
 
 // selectionOf reads one selector, or names. It returns nil for no words.
@@ -38,7 +38,7 @@ func selectionOf(words []string) *history.Selection {
 	case len(words) == 0:
 		return nil
 	case strings.Contains(words[0], "="):
-		return &history.Selection{Selector: words[0]}
+		return &history.Selection{LabelSelector: words[0]}
 	}
 	return &history.Selection{Names: words}
 }
@@ -78,19 +78,19 @@ func (tm *team) play(story string) string {
 
 func (tm *team) publish(c command) error {
 	r := tm.r
-	draft := Publication{Version: c.words[0], Machines: *cmp.Or(selectionOf(c.words[1:]), &history.Selection{Selector: "role=kiosk"}), RemoveUnselected: c.has("only")}
+	draft := Publication{Version: c.words[0], Machines: *cmp.Or(selectionOf(c.words[1:]), &history.Selection{LabelSelector: "role=kiosk"}), RemoveUnselected: c.has("only")}
 	draft.Machines.Except = strings.Fields(strings.ReplaceAll(c.flags["except"], ",", " "))
-	draft.Scope = []byte(draft.Machines.String())
+	draft.ScopeDigest = []byte(draft.Machines.String())
 	draft.WindowChosen = c.has("window")
 
 	work := &history.Body{Work: orderspec.Work{Argv: []wire.Exact{"deploy"}}, Machines: draft.Machines}
 	if c.has("each") {
-		work.Work.Each = "each"
+		work.Work.EachName = "each"
 	}
 
-	key, _ := teamlist.FindKey(r.Rights.Keys, cmp.Or(c.flags["as"], "member"))
+	key, _ := teamlist.FindKey(r.Rights.CurrentKeys, cmp.Or(c.flags["as"], "member"))
 	machines, err := draft.SelectMachines(r, key)
-	if err := cmp.Or(err, new(c.window()).ApplyDaily(&work.Work), draft.CheckMayRepublish(r, key)); err != nil {
+	if err := cmp.Or(err, new(c.window()).ParseDailyWindowInto(&work.Work), draft.CheckJobNotUndoingRollback(r, key)); err != nil {
 		return err
 	}
 
@@ -129,15 +129,15 @@ func (tm *team) promote(c command) error {
 		tm.logf("doubt")
 	}
 
-	opts := PromoteOptions{Pacing: func(int, bool) wire.Pacing { return wire.Pacing{} }, Window: new(c.window())}
+	opts := PromoteOptions{Pacing: func(int, bool) wire.Pacing { return wire.Pacing{} }, Timing: new(c.window())}
 	work, err := p.Body(tm.r, opts)
 	return cmp.Or(err, tm.storeAndSend(p.FillRevision(tm.r, tm.newRevision(p.Version.Version, work), opts), c))
 }
 
 func (tm *team) back(c command) error {
 	r, typed := tm.r, selectionOf(c.words)
-	if d := PendingRollback(r, typed, c.flags["to"]); d != nil && c.has("window") {
-		_, err := d.ChooseWindow(r, c.window())
+	if d := PlanRollbackResend(r, typed, c.flags["to"]); d != nil && c.has("window") {
+		_, err := d.ApplyWindowOrExplain(r, c.window())
 		tm.logf("hurries")
 		tm.send(d)
 		return err
@@ -150,14 +150,14 @@ func (tm *team) back(c command) error {
 	if err != nil {
 		return err
 	}
-	if rollback.ConfirmWarning(r, new(Preview)) != "" {
+	if rollback.ConfirmationWarning(r, new(Preview)) != "" {
 		tm.logf("doubt")
 	}
 
 	method, machines := rollback.Method(r), MachinesToRollBack(r, rollback)
 	if method != MethodRepublish {
 		if verdict, ends := rollback.AbortVerdict(r); ends {
-			rollback.From.Verdict = &history.SignedVerdict{Doc: verdict, Signer: "member"}
+			rollback.From.MemberVerdict = &history.SignedVerdict{Doc: verdict, Signer: "member"}
 			tm.end(rollback.From, verdict.State)
 			tm.logf("aborts %s", rollback.From.Version)
 		}
@@ -171,7 +171,7 @@ func (tm *team) back(c command) error {
 	}
 
 	d := rollback.FillRevision(r, tm.newRevision(rollback.To.Version, rollback.Body()))
-	notes, err := d.ChooseWindow(r, c.window())
+	notes, err := d.ApplyWindowOrExplain(r, c.window())
 	if len(notes) > 0 {
 		tm.logf("waits")
 	}
@@ -185,7 +185,7 @@ func (tm *team) retry(c command) error {
 	for _, name := range c.words[1:] {
 		repeats[name] = true
 	}
-	d, err := PlanRetry(tm.r, tm.revision(c.words[0]).Batch, repeats, RetryOptions{Window: new(c.window())}, tm.r.Rights.Now)
+	d, err := PlanRetry(tm.r, tm.revision(c.words[0]).Batch, repeats, RetryOptions{Timing: new(c.window())}, tm.r.Rights.Now)
 	if err == nil {
 		tm.send(d)
 	}
@@ -201,7 +201,7 @@ func (tm *team) sync(c command) error {
 	req := SyncRequest{RetryFailed: c.has("failed")}
 	if len(c.words) > 0 {
 		req.OnlyMachines = map[string]bool{c.words[0]: true}
-		req.ChangedLabels = []string{releasestate.FreezeLabel, releasestate.WindowLabel}
+		req.ChangedLabelKeys = []string{releasestate.FreezeLabel, releasestate.WindowLabel}
 	}
 	if c.has("kept") {
 		req.AdoptedVersions = map[int64]bool{tm.revision(c.flags["kept"]).Number: true}
@@ -210,8 +210,8 @@ func (tm *team) sync(c command) error {
 }
 
 func (tm *team) again(c command) error {
-	req := SyncRequest{Reinstall: selectionOf(c.words), OnlyMachines: map[string]bool{}, Window: c.window()}
-	machines, err := ChooseReinstalls(tm.r, *req.Reinstall, c.has("each"))
+	req := SyncRequest{ReinstallSelection: selectionOf(c.words), OnlyMachines: map[string]bool{}, ReinstallTiming: c.window()}
+	machines, err := ChooseReinstalls(tm.r, *req.ReinstallSelection, c.has("each"))
 	if err != nil {
 		return err
 	}
@@ -233,34 +233,34 @@ var reasonNames = map[Reason]string{NotSelected: "unselected", VersionCancelled:
 
 // runSync stops after the step that --cut names: "copies" or "cancellations".
 func (tm *team) runSync(req SyncRequest, c command) error {
-	moves, err := FindMoves(tm.r, req, tm)
+	moves, err := FindEntryMoves(tm.r, req, tm)
 	p := New(tm.r, req)
-	p.Moves = moves
-	p.PlaneMachines = map[string]*history.Machine{}
+	p.EntryMovesByMachine = moves
+	p.PlaneViewByMachine = map[string]*history.Machine{}
 	for _, m := range p.MachinesToCrossCheck() { // --plane=NAME gives it the labels of that machine there
-		p.PlaneMachines[m.ID] = tm.r.MachineNamed(c.flags["plane"])
+		p.PlaneViewByMachine[m.ID] = tm.r.MachineNamed(c.flags["plane"])
 	}
-	for _, content := range p.EntryCopies() {
+	for _, content := range p.ReplacementsForMoves() {
 		tm.storeReplacement(content)
 	}
 	if err != nil || c.flags["cut"] == "copies" {
 		return err
 	}
 
-	plan, err := p.Sync()
-	for _, miss := range plan.Missed {
+	plan, err := p.PlanSync()
+	for _, miss := range plan.MissedMachines {
 		tm.logf("%s %s", miss.Machine, miss.Error.Code)
 	}
 	for _, each := range plan.Cancellations {
-		cancel(each.Machine, each.Order)
-		tm.logf("%s loses %s (%s)", each.Machine.Name, cmp.Or(each.Order.Release.Version, "removal"), reasonNames[each.Reason])
+		cancel(each.Machine, each.OrderToCancel)
+		tm.logf("%s loses %s (%s)", each.Machine.Name, cmp.Or(each.OrderToCancel.Release.Version, "removal"), reasonNames[each.Reason])
 	}
 	if c.has("cut") {
 		return err
 	}
 	for _, d := range plan.Deliveries {
-		if plan.WindowAppliesTo(d) {
-			d.ChooseWindow(tm.r, req.Window)
+		if plan.WindowFlagAppliesTo(d) {
+			d.ApplyWindowOrExplain(tm.r, req.ReinstallTiming)
 		}
 		tm.send(d)
 	}
@@ -270,16 +270,16 @@ func (tm *team) runSync(req SyncRequest, c command) error {
 // list logs what needs attention. With a name, it logs that machine's state instead.
 func (tm *team) list(c command) error {
 	sum, err := Summarize(tm.r)
-	Diagnose(tm.r, tm, &sum)
+	AddSyncObstacles(tm.r, tm, &sum)
 	for _, m := range sum.Machines {
 		var obstacle string
 		if m.SyncObstacle != nil {
 			obstacle = m.SyncObstacle.Code
 		}
 		if slices.Contains(c.words, m.Name) {
-			tm.logf("%s, target %s, %s", m.State, cmp.Or(m.Target, "none"), cmp.Or(m.Why, "-"))
-		} else if len(c.words) == 0 && m.Remedy+m.ForeignEntry+obstacle != "" {
-			tm.logf("%s: %s %s %s", m.Name, m.Remedy, m.ForeignEntry, obstacle)
+			tm.logf("%s, target %s, %s", m.State, cmp.Or(m.TargetVersion, "none"), cmp.Or(m.Why, "-"))
+		} else if len(c.words) == 0 && m.RemedyKind+m.ForeignEntryName+obstacle != "" {
+			tm.logf("%s: %s %s %s", m.Name, m.RemedyKind, m.ForeignEntryName, obstacle)
 		}
 	}
 
@@ -287,7 +287,7 @@ func (tm *team) list(c command) error {
 		return err
 	}
 
-	for _, name := range sum.OutdatedMachines {
+	for _, name := range sum.MachinesToCancelOrRemove {
 		tm.logf("%s: outdated", name)
 	}
 
@@ -296,14 +296,14 @@ func (tm *team) list(c command) error {
 	}
 
 	for _, halt := range sum.HaltedVersions {
-		tm.logf("%s halts %v, back %v", halt.Version, halt.WaitingMachines, cmp.Or(halt.Rollback, new(RollbackHint)).Args)
+		tm.logf("%s halts %v, back %v", halt.Version, halt.WaitingMachines, cmp.Or(halt.RollbackHint, new(RollbackHint)).Args)
 	}
 
 	if sum.RollbackArgs != nil {
 		tm.logf("back %v", sum.RollbackArgs)
 	}
-	if sum.Problem != nil {
-		tm.logf("%s", sum.Problem.Code)
+	if sum.BlockingProblem != nil {
+		tm.logf("%s", sum.BlockingProblem.Code)
 	}
 
 	return err
@@ -327,30 +327,30 @@ func (tm *team) setVersion(c command) error {
 	r, v := tm.r, tm.revision(c.words[0])
 	switch c.words[1] {
 	case "held":
-		v.HeldErr = history.HeldError(v, "its author has left")
+		v.AuthorRightsErr = history.OnHoldError(v, "its author has left")
 	case "adopted":
 		v.Signer = "promoted"
 	case "by": // the third word is the key that has stored its entries
-		v.EntriesBy = c.words[2]
-		r.Objects = append(r.Objects, history.Object{Kind: history.KindEntries, Number: v.Entries, SignerTag: history.SignerTag(v.EntriesBy)})
+		v.EntriesSignedBy = c.words[2]
+		r.AuthorizedObjects = append(r.AuthorizedObjects, history.Object{Kind: history.KindEntries, RevisionNumber: v.EntriesRevision, SignerTag: history.SignerTag(v.EntriesSignedBy)})
 	case "removal":
 		v.Version, v.State = "", history.Good
 	case "secret-env":
-		v.Content.Env = map[string]wire.Exact{"TOKEN": "1"}
+		v.OpenedBody.Env = map[string]wire.Exact{"TOKEN": "1"}
 	case "forgotten":
 		v.Batch = nil
 	case "damaged":
-		v.Content, v.UnreadableErr = nil, fault.New(fault.Failure, "damaged", "it is damaged")
+		v.OpenedBody, v.UnreadableErr = nil, fault.New(fault.Failure, "damaged", "it is damaged")
 	case "sealed":
-		v.Content, v.UnreadableErr = nil, fault.New(fault.Refused, "no_team_key", "%w", history.ErrNoTeamKey)
+		v.OpenedBody, v.UnreadableErr = nil, fault.New(fault.Refused, "no_team_key", "%w", history.ErrNoTeamKey)
 	case "pruned":
-		delete(tm.entries, v.Entries)
-		r.Objects = slices.DeleteFunc(r.Objects, func(o history.Object) bool { return o.Number == v.Entries })
+		delete(tm.entries, v.EntriesRevision)
+		r.AuthorizedObjects = slices.DeleteFunc(r.AuthorizedObjects, func(o history.Object) bool { return o.RevisionNumber == v.EntriesRevision })
 	case "missing", "lost": // a member has accepted the second
 		r.Revisions = slices.DeleteFunc(r.Revisions, func(other *history.Revision) bool { return other == v })
-		r.Gaps = []history.Gap{{Number: v.Number}}
+		r.Gaps = []history.Gap{{RevisionNumber: v.Number}}
 		if c.words[1] == "lost" {
-			r.Indexes = append(r.Indexes, r.IndexWithoutGaps(history.Header{Number: r.NextNumber(r.Rights.Now)}, 0))
+			r.Indexes = append(r.Indexes, r.IndexAcceptingGaps(history.Header{Number: r.NextNumber(r.Rights.Now)}, 0))
 			r.Gaps = nil
 		}
 	default:
@@ -363,7 +363,7 @@ func (tm *team) setVersion(c command) error {
 // changeMachines applies a verb to the named machines, or to all.
 func (tm *team) changeMachines(c command) {
 	if len(c.words) == 0 {
-		c.words = history.NamesOf(tm.r.Machines)
+		c.words = history.NamesOf(tm.r.TeamMachines)
 	}
 
 	for _, name := range c.words {
@@ -392,10 +392,10 @@ func (tm *team) changeMachines(c command) {
 		case "old-agent":
 			m.Report.SupportsRings = false
 		case "old-plane":
-			tm.r.PlaneHasRings, tm.r.PlaneHasBases = false, false
-			tm.r.PlaneHasSwaps = false
+			tm.r.PlaneSupportsRings, tm.r.PlaneStoresOrderBasis = false, false
+			tm.r.PlaneSupportsSwaps = false
 		case "left-failing":
-			tm.r.LeftFailing = append(tm.r.LeftFailing, tm.revision(c.flags["version"]).Number)
+			tm.r.VersionsLeftFailing = append(tm.r.VersionsLeftFailing, tm.revision(c.flags["version"]).Number)
 		case "old-team":
 			tm.r.HasRings = false
 		case "no-basis":

@@ -11,20 +11,20 @@ import (
 
 // SyncRequest holds the options of a sync. The zero value is a plain fleet release sync of all machines.
 type SyncRequest struct {
-	RetryFailed  bool // repeat orders that have failed
-	WithEach     bool
-	OnlyMachines map[string]bool // the IDs of the machines; nil for all
-	// Reinstall is the selection of --again, or nil. Those machines install their version again.
-	Reinstall *history.Selection
-	Window    orderspec.Window // only Daily is used, and only with Reinstall
+	RetryFailed        bool // repeat orders that have failed
+	SendEachToUnjoined bool
+	OnlyMachines       map[string]bool // the IDs of the machines; nil for all
+	// ReinstallSelection is the selection of --again, or nil. Those machines install their version again.
+	ReinstallSelection *history.Selection
+	ReinstallTiming    orderspec.TimingFlags // only Daily is used, and only with ReinstallSelection
 	// AdoptedVersions holds the numbers of the versions that just got a new author. Their health checks and waiting orders are
 	// sent again, because machines stop those of a key that is removed.
 	AdoptedVersions map[int64]bool
-	// ChangedLabels lists the label keys that this command just set or removed. For an order without a wire.OrderBasis,
+	// ChangedLabelKeys lists the label keys that this command just set or removed. For an order without a wire.OrderBasis,
 	// that is the only way to tell that a label changed.
-	ChangedLabels []string
-	// FormerName is the previous name of the machine in OnlyMachines, if this command just renamed it.
-	FormerName string
+	ChangedLabelKeys []string
+	// NameBeforeRename is the previous name of the machine in OnlyMachines, if this command just renamed it.
+	NameBeforeRename string
 }
 
 // AppliesTo reports whether the request applies to a machine.
@@ -32,31 +32,31 @@ func (req SyncRequest) AppliesTo(m *history.Machine) bool {
 	return req.OnlyMachines == nil || req.OnlyMachines[m.ID]
 }
 
-// mayOrder reports whether a sync may send the machine an order. After a failure, the user must ask with --failed or
+// isNotBlockedByFailure reports whether a sync may send the machine an order. After a failure, the user must ask with --failed or
 // --again. Otherwise a sync run from cron would repeat the failure forever.
-func (req SyncRequest) mayOrder(m MachineState) bool {
-	return m.State != releasestate.Failed || req.RetryFailed || req.Reinstall != nil
+func (req SyncRequest) isNotBlockedByFailure(m MachineState) bool {
+	return m.State != releasestate.Failed || req.RetryFailed || req.ReinstallSelection != nil
 }
 
 // Planner decides for the machines of one release. Its methods change nothing.
 type Planner struct {
 	SyncRequest
-	// Moves is the result of FindMoves. Without it, no machine counts as moved.
-	Moves map[string]EntryMove
-	// PlaneMachines holds, by ID, the machines from MachinesToCrossCheck with the plane's copy of their names and labels, to compare with
+	// EntryMovesByMachine is the result of FindEntryMoves. Without it, no machine counts as moved.
+	EntryMovesByMachine map[string]EntryMove
+	// PlaneViewByMachine holds, by ID, the machines from MachinesToCrossCheck with the plane's copy of their names and labels, to compare with
 	// the signed ones. It can be nil.
-	PlaneMachines map[string]*history.Machine
+	PlaneViewByMachine map[string]*history.Machine
 
-	release                *history.Release
-	candidates             history.Candidates
-	membershipVersions     history.Candidates                   // nil if no machine may leave
-	healthByNumber         map[int64]releasestate.VersionHealth // see healthOf
-	replacedVersionsByName map[string][]int64                   // see replacedVersions
+	release                   *history.Release
+	assignableVersions        history.AssignableVersions
+	membershipVersions        history.AssignableVersions           // nil if no machine may leave
+	healthByVersionNumber     map[int64]releasestate.VersionHealth // see healthByVersionNumber
+	predecessorVersionsByName map[string][]int64                   // see predecessorVersionsByName
 }
 
 // New returns the planner for a release, at the time at which the release was read.
 func New(r *history.Release, req SyncRequest) *Planner {
-	return &Planner{SyncRequest: req, release: r, candidates: r.Candidates(), membershipVersions: membershipVersions(r), healthByNumber: healthOf(r), replacedVersionsByName: replacedVersions(r)}
+	return &Planner{SyncRequest: req, release: r, assignableVersions: r.AssignableVersions(), membershipVersions: membershipVersions(r), healthByVersionNumber: healthByVersionNumber(r), predecessorVersionsByName: predecessorVersionsByName(r)}
 }
 
 // Reason says why a machine gets an order, or why its order is cancelled. The package comment gives the rule for each
@@ -91,16 +91,16 @@ const Disputed Reason = "the plane and this workstation disagree about the machi
 
 // Decision is one action on one machine.
 type Decision struct {
-	Action  Action
-	Reason  Reason
-	Version *history.Revision // for ActionInstall and ActionRenewCheck
-	Order   wire.OrderRecord  // for ActionCancelOrder
+	Action        Action
+	Reason        Reason
+	Version       *history.Revision // for ActionInstall and ActionRenewCheck
+	OrderToCancel wire.OrderRecord  // for ActionCancelOrder
 }
 
 // Decide returns what a sync does to one machine: first the waiting orders to cancel, and then the orders that the
 // machine needs once those are gone.
 func (p *Planner) Decide(m *history.Machine) (decisions []Decision) {
-	if p.isDisputed(m) {
+	if p.hasNameOrLabelDispute(m) {
 		return []Decision{{Action: ActionSkip, Reason: Disputed}}
 	}
 
@@ -108,7 +108,7 @@ func (p *Planner) Decide(m *history.Machine) (decisions []Decision) {
 	cancelOutdated := func(m *history.Machine) {
 		for _, o := range m.WaitingOrders(p.release.Name) {
 			if reason := p.whyOutdated(m, o); reason != "" {
-				decisions = append(decisions, Decision{Action: ActionCancelOrder, Reason: reason, Order: o})
+				decisions = append(decisions, Decision{Action: ActionCancelOrder, Reason: reason, OrderToCancel: o})
 				cancelled[o.ID] = true
 			}
 		}
@@ -122,24 +122,24 @@ func (p *Planner) Decide(m *history.Machine) (decisions []Decision) {
 		decisions = append(decisions, Decision{Action: ActionLeave, Reason: NotSelected})
 	}
 
-	m = m.WithOutdatedCancelled(func(o wire.OrderRecord) bool { return cancelled[o.ID] || p.countsAsOutdated(o) })
-	if a := p.candidates.Assign(m); a.Latest != nil {
-		decisions = append(decisions, p.ordersFor(stateOf(p.release, m, a))...)
+	m = m.WithOutdatedCancelled(func(o wire.OrderRecord) bool { return cancelled[o.ID] || p.shouldReplaceEndedOrder(o) })
+	if a := p.assignableVersions.Assign(m); a.LatestSelecting != nil {
+		decisions = append(decisions, p.missingOrders(stateOf(p.release, m, a))...)
 	}
 
 	return decisions
 }
 
-// ordersFor returns the orders that a machine lacks.
-func (p *Planner) ordersFor(m MachineState) (orders []Decision) {
-	if m.NeedsLastGood && p.mayOrder(m) && !p.awaitsUnsentRollback(m.Machine) && !p.wouldDowngrade(m) {
+// missingOrders returns the orders that a machine lacks.
+func (p *Planner) missingOrders(m MachineState) (orders []Decision) {
+	if m.NeedsLastGood && p.isNotBlockedByFailure(m) && !p.awaitsUnsentRollback(m.Machine) && !p.wouldDowngrade(m) {
 		orders = append(orders, Decision{Action: ActionInstall, Reason: Behind, Version: m.Target})
 	}
 
-	switch v := cmp.Or(m.currentVersion(), p.interimVersion(m)); {
+	switch v := cmp.Or(m.installedTargetOrTrial(), p.versionWhileUpdateWaits(m)); {
 	case v == nil:
 	case m.InstalledVersion.Number == 0: // v is its former version
-		if p.mustReinstall(m, v) {
+		if p.needsFormerVersionOrder(m, v) {
 			orders = append(orders, Decision{Action: ActionInstall, Reason: Behind, Version: v})
 		}
 	default:
@@ -148,21 +148,21 @@ func (p *Planner) ordersFor(m MachineState) (orders []Decision) {
 		}
 	}
 
-	if m.NeedsNewTrialOrder && m.Latest.Batch != nil {
-		orders = append(orders, Decision{Action: ActionInstall, Reason: Missed, Version: m.Latest})
+	if m.NeedsNewTrialOrder && m.LatestSelecting.Batch != nil {
+		orders = append(orders, Decision{Action: ActionInstall, Reason: Missed, Version: m.LatestSelecting})
 	}
-	if v := p.outdatedHotfix(m); v != nil {
+	if v := p.hotfixNeedingNewOrder(m); v != nil {
 		orders = append(orders, Decision{Action: ActionInstall, Reason: Hotfix, Version: v})
 	}
 
 	return orders
 }
 
-// outdatedHotfix returns the hotfix that a frozen machine needs a new order for, because fleet cancelled its previous
+// hotfixNeedingNewOrder returns the hotfix that a frozen machine needs a new order for, because fleet cancelled its previous
 // order as outdated. It returns nil if there is none. The plane's record of the old order is not enough, because the
 // plane could then override a freeze. The signed revision must also list the machine in Overrides.
-func (p *Planner) outdatedHotfix(m MachineState) *history.Revision {
-	o := m.OrderFor(m.Latest)
+func (p *Planner) hotfixNeedingNewOrder(m MachineState) *history.Revision {
+	o := m.LatestOrderFor(m.LatestSelecting)
 	if !m.frozen || !releasestate.WasCancelledAsOutdated(o) {
 		return nil
 	}
@@ -178,19 +178,19 @@ func (p *Planner) outdatedHotfix(m MachineState) *history.Revision {
 	return nil
 }
 
-// interimVersion returns the version that a machine keeps while its update is delayed, either by a window or because the
+// versionWhileUpdateWaits returns the version that a machine keeps while its update is delayed, either by a window or because the
 // new version is unhealthy. An urgent repair, such as a new secret, can then reinstall that version instead of waiting
 // for the update. It returns nil if no update is delayed, or if the installed version cannot be installed again.
-func (p *Planner) interimVersion(m MachineState) *history.Revision {
-	isBehind := m.Target != nil && m.Target.Content != nil && p.release.VersionOn(m.Machine).Number < m.Target.Mark().Number
+func (p *Planner) versionWhileUpdateWaits(m MachineState) *history.Revision {
+	isBehind := m.Target != nil && m.Target.OpenedBody != nil && p.release.InstalledOrFormerVersion(m.Machine).Number < m.Target.Mark().Number
 	if !isBehind || !m.Report.SupportsRings {
 		return nil
 	}
 
-	hasWindow := m.Labels[releasestate.WindowLabel] != "" || !m.Target.Content.Work.Window.IsZero()
-	waitsForWindow := hasWindow && !p.Window.DailySet // with --window, the repair would start no earlier than the update
-	isNamed := p.Reinstall != nil && p.Reinstall.ListsByName(m.Machine)
-	waitsForHealth := p.healthByNumber[m.Target.Mark().Number].BlocksRollout() && !isNamed
+	hasWindow := m.Labels[releasestate.WindowLabel] != "" || !m.Target.OpenedBody.Work.Window.IsZero()
+	waitsForWindow := hasWindow && !p.ReinstallTiming.DailyWindowSet // with --window, the repair would start no earlier than the update
+	isNamed := p.ReinstallSelection != nil && p.ReinstallSelection.ListsByName(m.Machine)
+	waitsForHealth := p.healthByVersionNumber[m.Target.Mark().Number].BlocksRollout() && !isNamed
 	if !waitsForWindow && !waitsForHealth {
 		return nil
 	}
@@ -208,7 +208,7 @@ func (p *Planner) interimVersion(m MachineState) *history.Revision {
 
 // checkInstallable returns an error unless a member may sign orders that install a version.
 func checkInstallable(r *history.Release, v *history.Revision) error {
-	if err := cmp.Or(r.CheckUsable(v), r.CheckNoLaterGap(v)); err != nil {
+	if err := cmp.Or(r.CheckNotHeldOrUndecided(v), r.CheckNoLaterGap(v)); err != nil {
 		return err
 	}
 	return r.CheckFilesStored(v)
@@ -217,12 +217,12 @@ func checkInstallable(r *history.Release, v *history.Revision) error {
 // decideRepair decides whether a machine must reinstall the version that it already has, or restart that version's
 // health check.
 func (p *Planner) decideRepair(m MachineState, installed *history.Revision) (Action, Reason) {
-	lastRepair := m.ReinstallOrder(p.release.Name)
+	lastRepair := m.OpenOrFailedReinstall(p.release.Name)
 	mayRepair := !releasestate.IsOrderOpen(lastRepair) && !releasestate.NeedsManualRetry(lastRepair)
 	switch {
-	case p.Reinstall != nil, p.RetryFailed && releasestate.NeedsManualRetry(lastRepair):
+	case p.ReinstallSelection != nil, p.RetryFailed && releasestate.NeedsManualRetry(lastRepair):
 		return ActionInstall, Asked
-	case mayRepair && lacksReplacedEntry(p.release, m.Machine): // only the deploy script can install a new secret
+	case mayRepair && needsReplacementEntry(p.release, m.Machine): // only the deploy script can install a new secret
 		return ActionInstall, ReplacedEntry
 	case mayRepair && m.InstalledVersion.HealthCheckStopped:
 		return ActionRenewCheck, CheckStopped

@@ -12,65 +12,65 @@ import (
 // Delivery describes the orders to send for one version: which machines get them, when, and in which batch. It is plain
 // data.
 type Delivery struct {
-	Version  *history.Revision
-	Content  history.Body // a copy of the version's, with the window and the pacing of these orders
-	Machines []*history.Machine
+	Version   *history.Revision
+	OrderBody history.Body // a copy of the version's, with the window and the pacing of these orders
+	Machines  []*history.Machine
 	// At most one of the next two fields is set. If neither is, the orders form the batch that publishes the version.
 	IsCatchUp     bool        // they form a batch of their own, whose failure does not count against the version
 	ExistingBatch *wire.Batch // they are added to this batch
 	// IsReinstall means that the machines already have this version, so the batch's results do not affect its state.
 	IsReinstall bool
-	// UserSelection is the selection that the user typed. A machine that it lists by name gets its order even if it is frozen.
-	UserSelection   history.Selection
-	reinstall       *history.Selection // see SyncRequest.Reinstall
-	inheritsVersion map[string]bool    // by ID; see Planner.inheritsVersion
+	// TypedSelection is the selection that the user typed. A machine that it lists by name gets its order even if it is frozen.
+	TypedSelection           history.Selection
+	reinstallSelection       *history.Selection // see SyncRequest.ReinstallSelection
+	inheritsVersionByMachine map[string]bool    // by ID; see Planner.inheritsVersionByMachine
 
 	Options
-	FromDraft       bool // the command line has the files of the version
-	UploadsOwnFiles bool // a job cannot read the stored version, so its orders use the job's own files
+	FilesFromCommandLine bool // the command line has the files of the version
+	UsesJobsOwnFiles     bool // a job cannot read the stored version, so its orders use the job's own files
 }
 
 // NewDelivery returns the batch that publishes a version. v.Content must not be nil.
 func NewDelivery(v *history.Revision, machines []*history.Machine) *Delivery {
-	return &Delivery{Version: v, Content: *v.Content, Machines: machines}
+	return &Delivery{Version: v, OrderBody: *v.OpenedBody, Machines: machines}
 }
 
 // RenewExpiry gives the orders a new expiry time, because the published time may have passed. They keep their --window.
 func (d *Delivery) RenewExpiry(now time.Time) {
-	work := &d.Content.Work
-	work.Until = time.Time{}
+	work := &d.OrderBody.Work
+	work.ValidUntil = time.Time{}
 	if !work.NotBefore.After(now) {
 		work.NotBefore = time.Time{}
 	}
 	work.Lifetime = history.OrderLifetime
 }
 
-// newCatchUp returns a batch that gives a version to machines that lack it.
-func newCatchUp(v *history.Revision, machines []*history.Machine, now time.Time) *Delivery {
+// newCatchUpDelivery returns a batch that gives a version to machines that lack it.
+func newCatchUpDelivery(v *history.Revision, machines []*history.Machine, now time.Time) *Delivery {
 	d := NewDelivery(v, machines)
 	d.IsCatchUp = true
 	d.RenewExpiry(now)
 	return d
 }
 
-// newRound returns orders to add to an existing batch at the plane.
-func newRound(v *history.Revision, machines []*history.Machine, live *wire.Batch, now time.Time) *Delivery {
+// newDeliveryInBatch returns orders to add to an existing batch at the plane.
+func newDeliveryInBatch(v *history.Revision, machines []*history.Machine, live *wire.Batch, now time.Time) *Delivery {
 	d := NewDelivery(v, machines)
 	d.ExistingBatch = live
 	d.RenewExpiry(now)
 	return d
 }
 
-// newControlDelivery returns a batch that installs nothing. Its orders tell machines to restart the health check of the version
+// newCheckOrLeaveDelivery returns a batch that installs nothing. Its orders tell machines to restart the health check of the version
 // with this mark or, if the mark has no version name, to leave the release.
 //
 // Every order needs a command, so "command" is a placeholder. A machine runs it when it leaves the release. For a
 // health check, it runs only if the plane lied and the machine does not have that version.
-func newControlDelivery(mark wire.ReleaseMark, author, command string, machines []*history.Machine, now time.Time) *Delivery {
-	v := &history.Revision{Signer: author, Content: &history.Body{Work: orderspec.Work{Argv: []wire.Exact{wire.Exact(command)}, InTurn: true, Release: &mark}}}
+func newCheckOrLeaveDelivery(mark wire.ReleaseMark, author, command string, machines []*history.Machine, now time.Time) *Delivery {
+	v := &history.Revision{Signer: author, OpenedBody: &history.Body{Work: orderspec.Work{Argv: []wire.Exact{wire.Exact(command)}, InTurn: true, Release: &mark}}}
 	v.Header = history.Header{Release: mark.Name, Number: mark.Number}
 	v.Version = mark.Version
-	d := newCatchUp(v, machines, now)
+	d := newCatchUpDelivery(v, machines, now)
 	d.IsReinstall = true
 	return d
 }
@@ -79,7 +79,7 @@ func newControlDelivery(mark wire.ReleaseMark, author, command string, machines 
 // need not cancel the other orders.
 func (d *Delivery) dropPacingIfNoneJoined() {
 	if !slices.ContainsFunc(d.Machines, func(m *history.Machine) bool { return m.Report.Admission == nil }) {
-		d.Content.Pacing = wire.Pacing{}
+		d.OrderBody.Pacing = wire.Pacing{}
 	}
 }
 
@@ -87,7 +87,7 @@ func (d *Delivery) dropPacingIfNoneJoined() {
 // machines already in it. If the batch is running and all the machines are new to it, they join the current round.
 // Otherwise a new round starts.
 func RoundFor(live *wire.Batch, targets map[string]bool, machines []*history.Machine) int {
-	if IsRunning(live) && !slices.ContainsFunc(machines, func(m *history.Machine) bool { return targets[m.ID] }) {
+	if IsActiveOrPaused(live) && !slices.ContainsFunc(machines, func(m *history.Machine) bool { return targets[m.ID] }) {
 		return live.Round
 	}
 	return live.Round + 1
@@ -98,40 +98,40 @@ func (d *Delivery) Action() Action {
 	switch {
 	case d.Version.IsRemoval():
 		return ActionLeave
-	case d.IsReinstall && d.Content.Env[wire.ReinstallEnvVar] == "":
+	case d.IsReinstall && d.OrderBody.Env[wire.ReinstallEnvVar] == "":
 		return ActionRenewCheck
 	}
 	return ActionInstall
 }
 
-// IsRunning reports whether a batch can still hand out orders.
-func IsRunning(live *wire.Batch) bool {
+// IsActiveOrPaused reports whether a batch can still hand out orders.
+func IsActiveOrPaused(live *wire.Batch) bool {
 	return live.State == wire.BatchActive || live.State == wire.BatchPaused
 }
 
 // Options holds the command-line flags that affect the orders, but are not stored in the version.
 type Options struct {
-	ExpiryChosen, WindowChosen, WithEach bool // see batch.Job
+	ExpiryChosen, WindowChosen, SendEachToUnjoined bool // see batch.Job
 }
 
 // ApplyOptions gives the orders the selection, the times and the options of a command line.
 func (d *Delivery) ApplyOptions(draft Publication, typed orderspec.Work) {
-	d.Content.Work.NotBefore = typed.NotBefore
-	d.Content.Work.Until = typed.Until
-	d.Content.Work.Lifetime = typed.Lifetime
+	d.OrderBody.Work.NotBefore = typed.NotBefore
+	d.OrderBody.Work.ValidUntil = typed.ValidUntil
+	d.OrderBody.Work.Lifetime = typed.Lifetime
 	d.Options = draft.Options
-	d.UserSelection = draft.Machines
+	d.TypedSelection = draft.Machines
 }
 
-// Ring returns the description of the version's ring that the plane needs for its releases page.
-func (d *Delivery) Ring() *wire.ReleaseRing {
+// RingForPlane returns the description of the version's ring that the plane needs for its releases page.
+func (d *Delivery) RingForPlane() *wire.ReleaseRing {
 	v := d.Version
-	ring := &wire.ReleaseRing{OthersKeepEarlier: v.Rings && !v.Only, RepeatsVersion: d.IsReinstall}
-	if v.Promotes != 0 {
+	ring := &wire.ReleaseRing{OthersKeepEarlier: v.UsesRings && !v.KeepsOnlySelected, RepeatsVersion: d.IsReinstall}
+	if v.PromotesNumber != 0 {
 		ring.PromotionNumber = v.Number
 	}
-	for _, part := range d.Content.Machines.Alternatives() {
-		ring.Scopes = append(ring.Scopes, wire.ReleaseScope{LabelSelector: part.Selector, Names: part.Names, Except: part.Except})
+	for _, part := range d.OrderBody.Machines.Alternatives() {
+		ring.Scopes = append(ring.Scopes, wire.ReleaseScope{LabelSelector: part.LabelSelector, Names: part.Names, Except: part.Except})
 	}
 	return ring
 }

@@ -40,7 +40,7 @@ func (tm *team) delete(c command) error {
 	if successor, isReplaced := m.Labels[naming.ReplacedByLabel]; isReplaced {
 		tm.r.SuccessorNameByID[m.ID] = successor
 	}
-	tm.r.Machines = history.Filter(tm.r.Machines, func(other *history.Machine) bool { return other != m })
+	tm.r.TeamMachines = history.Filter(tm.r.TeamMachines, func(other *history.Machine) bool { return other != m })
 	return nil
 }
 
@@ -48,7 +48,7 @@ func (tm *team) delete(c command) error {
 func (tm *team) rename(c command) error {
 	former, name := c.words[0], c.words[1]
 	tm.machine(former).Name = name
-	for _, old := range tm.r.Machines {
+	for _, old := range tm.r.TeamMachines {
 		if old.Labels[naming.ReplacedByLabel] == former {
 			old.Labels[naming.ReplacedByLabel] = name
 		}
@@ -66,20 +66,20 @@ func (tm *team) rename(c command) error {
 // reread opens the selections again, as each command does. Without it, the versions act as if they had recorded no IDs.
 func (tm *team) reread() {
 	for _, v := range slices.Backward(tm.r.Revisions) {
-		body := *v.Content
+		body := *v.OpenedBody
 		body.Machines = tm.signed[v]
-		tm.r.SetBody(v, body)
+		tm.r.SetAndValidateBody(v, body)
 	}
-	tm.r.ResolveClashes()
+	tm.r.ResolveNameClashes()
 }
 
 func (tm *team) inService() []*history.Machine {
-	return history.Filter(tm.r.Machines, func(m *history.Machine) bool { return !m.IsRetired() })
+	return history.Filter(tm.r.TeamMachines, func(m *history.Machine) bool { return !m.IsReplacedOrExpired() })
 }
 
 // deleteReplaced deletes one of the replaced machines, if there is any.
 func (ref *referee) deleteReplaced() {
-	if old := history.NamesOf(history.Filter(ref.r.Machines, (*history.Machine).IsRetired)); old != nil {
+	if old := history.NamesOf(history.Filter(ref.r.TeamMachines, (*history.Machine).IsReplacedOrExpired)); old != nil {
 		ref.do("delete " + ref.pick(old...))
 	}
 }
@@ -87,11 +87,11 @@ func (ref *referee) deleteReplaced() {
 // checkInherited verifies that exactly the replacements whose predecessors ran a good version pass its health hold.
 func (ref *referee) checkInherited(d *Delivery, m *history.Machine, o wire.OrderRecord) {
 	ranIt := func(old *history.Machine) bool {
-		return old.Labels[naming.ReplacedByLabel] == m.Name && old.Installed("till").Number == o.Release.Number
+		return old.Labels[naming.ReplacedByLabel] == m.Name && old.InstalledVersion("till").Number == o.Release.Number
 	}
 	key := fmt.Sprint(m.ID, o.Release.Number)
-	isFirst := d.IsCatchUp && m.Installed("till").Number == 0
-	want := isFirst && (ref.inherited[key] || slices.ContainsFunc(ref.r.Machines, ranIt))
+	isFirst := d.IsCatchUp && m.InstalledVersion("till").Number == 0
+	want := isFirst && (ref.inherited[key] || slices.ContainsFunc(ref.r.TeamMachines, ranIt))
 	ref.inherited[key] = o.ReleaseBasis.InheritedVersion
 	if o.ReleaseBasis.InheritedVersion != want && !o.ReleaseBasis.Urgent { // an urgent order passes anyway
 		ref.failf("the order of %s for %s is marked as inherited: %v, want %v", m.Name, o.Release, o.ReleaseBasis.InheritedVersion, want)
@@ -109,7 +109,7 @@ func (ref *referee) checkHeldCanBeFreed() {
 
 		halt := sum.HaltedVersions[0]
 		line := "publish fix" + fmt.Sprint(len(ref.story))
-		if halt.CanSync {
+		if halt.CanForceWithAgain {
 			line = "again " + strings.Join(halt.WaitingMachines, " ")
 			for _, name := range halt.WaitingMachines {
 				ref.askedAgain[name] = true
@@ -163,9 +163,9 @@ func TestReleasesFollowDevicesInRandomHistories(t *testing.T) { // R53
 
 				isAmbiguous := ref.r.MachineNamed("a") != nil && !isNamed["a"]
 				had := map[string]bool{}
-				for _, m := range ref.r.Machines {
+				for _, m := range ref.r.TeamMachines {
 					place := cmp.Or(m.Labels[naming.ReplacedByLabel], m.Name)
-					had[place] = had[place] || m.Installed("till").Number != 0
+					had[place] = had[place] || m.InstalledVersion("till").Number != 0
 				}
 
 				ref.do("sync; install")
@@ -178,7 +178,7 @@ func TestReleasesFollowDevicesInRandomHistories(t *testing.T) { // R53
 					if isAmbiguous && (m.Name == "a" || isNamed[m.Name]) {
 						want = had[m.Name]
 					}
-					if has := m.Installed("till").Number != 0; has != want {
+					if has := m.InstalledVersion("till").Number != 0; has != want {
 						ref.failf("%s has the release: %v, want %v", m.Name, has, want)
 					}
 				}

@@ -14,22 +14,22 @@ import (
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
-// Diagnose adds to a summary the problems that show only in the per-machine files, such as a machine that has none.
+// AddSyncObstacles adds to a summary the problems that show only in the per-machine files, such as a machine that has none.
 // Without it, fleet would suggest a sync that cannot help.
-func Diagnose(r *history.Release, sets EntrySets, sum *Summary) {
-	if sum.Problem != nil {
+func AddSyncObstacles(r *history.Release, sets EntrySets, sum *Summary) {
+	if sum.BlockingProblem != nil {
 		return
 	}
 
-	moves, err := FindMoves(r, SyncRequest{}, sets)
+	moves, err := FindEntryMoves(r, SyncRequest{}, sets)
 	if err != nil { // a sync fails in the same way
 		sum.setProblem(err)
 		return
 	}
 
 	p := New(r, SyncRequest{})
-	p.Moves = moves
-	sum.OutdatedMachines = p.outdatedMachines()
+	p.EntryMovesByMachine = moves
+	sum.MachinesToCancelOrRemove = p.machinesToCancelOrRemove()
 
 	states, _ := MachineStates(r) // the summary begins with these machines, in this order
 	for i, m := range states {
@@ -37,42 +37,42 @@ func Diagnose(r *history.Release, sets EntrySets, sum *Summary) {
 		move := moves[m.ID]
 		canMove := move.NewEntry.Name != ""
 		if canMove {
-			shown.Remedy = cmp.Or(shown.Remedy, RemedySync)
+			shown.RemedyKind = cmp.Or(shown.RemedyKind, RemedySync)
 		}
 
-		if move.HasFormerEntry && (canMove || !shown.OnItsWay) {
-			shown.ForeignEntry = move.FormerName
-			shown.Why = "still has the per-machine file " + move.FormerName
+		if move.FormerEntryInstalled && (canMove || !shown.OrderOnItsWay) {
+			shown.ForeignEntryName = move.FormerNameOrLabel
+			shown.Why = "still has the per-machine file " + move.FormerNameOrLabel
 		}
 
-		needsFrozenVersion := r.InheritedVersion(m.Machine) != "" || (m.frozen && r.FormerVersion(m.Machine).Number != 0)
+		needsFrozenVersion := r.InheritedFrozenVersion(m.Machine) != "" || (m.frozen && r.ApplicableFormerVersion(m.Machine).Number != 0)
 		switch {
 		case p.wouldDowngrade(m):
 			shown.SyncObstacle = errDowngrade(r, m)
-			shown.Why = "ran the later version " + phrase.Sanitize(r.FormerVersion(m.Machine).Version) + " under its former ID"
-		case needsFrozenVersion && r.FrozenVersion(m.Machine) == nil && !shown.OnItsWay:
+			shown.Why = "ran the later version " + phrase.Sanitize(r.ApplicableFormerVersion(m.Machine).Version) + " under its former ID"
+		case needsFrozenVersion && r.FrozenVersion(m.Machine) == nil && !shown.OrderOnItsWay:
 			shown.SyncObstacle = errFrozenWithoutVersion(r, m.Machine)
-		case cannotGetNewEntry(r, m) && !shown.OnItsWay:
+		case isTooOldForNewEntry(r, m) && !shown.OrderOnItsWay:
 			shown.SyncObstacle = fault.Of(tooold.Agent(m.DisplayName(), "to get the per-machine file for its new label or name"))
-		case m.Target == nil, m.Target.Content == nil, shown.Remedy == RemedyEach:
-		case shown.Remedy == RemedySync, shown.Remedy == RemedyFailed, r.HasLossAfter(m.Target): // a restore can lose a per-machine file that was added later
+		case m.Target == nil, m.Target.OpenedBody == nil, shown.RemedyKind == RemedyEach:
+		case shown.RemedyKind == RemedySync, shown.RemedyKind == RemedyFailed, r.HasAcceptedLossAfter(m.Target): // a restore can lose a per-machine file that was added later
 			shown.SyncObstacle = fault.Of(syncObstacle(r, sets, m))
 		}
 	}
 }
 
-// cannotGetNewEntry reports whether a machine needs a different per-machine file after a change of name or label, but cannot
+// isTooOldForNewEntry reports whether a machine needs a different per-machine file after a change of name or label, but cannot
 // get it because its agent is too old to reinstall the current version.
-func cannotGetNewEntry(r *history.Release, m MachineState) bool {
+func isTooOldForNewEntry(r *history.Release, m MachineState) bool {
 	isCopy := func(v *history.Revision) bool {
-		return v.CopiedFrom != 0 && v.Number > m.InstalledVersion.Number && v.Selects(m.Machine)
+		return v.CopiedFromSet != 0 && v.Number > m.InstalledVersion.Number && v.Selects(m.Machine)
 	}
 	return !m.Report.SupportsRings && m.isUpToDate() && slices.ContainsFunc(r.Revisions, isCopy)
 }
 
 func errFrozenWithoutVersion(r *history.Release, m *history.Machine) *fault.Error {
 	return fault.New(fault.Refused, "frozen", "%s is %s, and %s has no good version that it can install while frozen",
-		m.DisplayName(), FrozenEffect(m, r.Name).Reason, r.Name).
+		m.DisplayName(), SkippedAsFrozenEffect(m, r.Name).Reason, r.Name).
 		WithSteps(
 			remedy.Fix("publish a version with fleet run --release and specify the machine by name"),
 			remedy.Fix("or unfreeze it", "label", m.DisplayName(), releasestate.FreezeLabel+"-"),
@@ -85,13 +85,13 @@ const CodeUnjoined = "not_joined"
 
 // syncObstacle returns why a sync cannot give a machine its good version, or nil.
 func syncObstacle(r *history.Release, sets EntrySets, m MachineState) error {
-	if err := r.CheckFilesStored(m.Target); err != nil || (m.Target.Entries == 0 && !m.Target.Content.HasSecretEnv()) {
+	if err := r.CheckFilesStored(m.Target); err != nil || (m.Target.EntriesRevision == 0 && !m.Target.OpenedBody.HasSecretEnv()) {
 		return err
 	}
 	if _, unconfirmed := m.Labels[naming.UnconfirmedLabel]; unconfirmed {
 		return fault.New(fault.Refused, orderspec.CodeWithheld, "%s has not been confirmed", m.DisplayName())
 	}
-	if m.Target.Entries == 0 {
+	if m.Target.EntriesRevision == 0 {
 		return nil
 	}
 
@@ -107,10 +107,10 @@ func syncObstacle(r *history.Release, sets EntrySets, m MachineState) error {
 	return err
 }
 
-func (p *Planner) outdatedMachines() []string {
-	return history.NamesOf(history.Filter(p.release.Machines, func(m *history.Machine) bool {
+func (p *Planner) machinesToCancelOrRemove() []string {
+	return history.NamesOf(history.Filter(p.release.TeamMachines, func(m *history.Machine) bool {
 		return slices.ContainsFunc(p.Decide(m), func(d Decision) bool {
-			return d.Action == ActionCancelOrder || (d.Action == ActionLeave && canLeaveRelease(p.release, m))
+			return d.Action == ActionCancelOrder || (d.Action == ActionLeave && supportsLeavingRelease(p.release, m))
 		})
 	}))
 }
@@ -122,10 +122,10 @@ type UnsentRevision struct {
 	RepeatArgs []string // for fleet, to repeat a rollback or a promotion; nil for a publication
 }
 
-func findUnsent(r *history.Release, machines []MachineState) (list []UnsentRevision) {
+func findUnsentRevisions(r *history.Release, machines []MachineState) (list []UnsentRevision) {
 	lacking := map[*history.Revision][]*history.Machine{}
 	for _, m := range machines {
-		if v := m.Latest; isUnsent(v) && v.Content != nil && m.Target != nil && m.LacksVersion(v) {
+		if v := m.LatestSelecting; isBatchUnsent(v) && v.OpenedBody != nil && m.Target != nil && m.LacksVersionAndOrder(v) {
 			lacking[v] = append(lacking[v], m.Machine)
 		}
 	}
@@ -138,9 +138,9 @@ func findUnsent(r *history.Release, machines []MachineState) (list []UnsentRevis
 		unsent := UnsentRevision{Version: v.Version}
 		selection := commandLineSelection(r, v.Selection(), lacking[v]).Args()
 		switch {
-		case v.Promotes != 0:
+		case v.PromotesNumber != 0:
 			unsent.RepeatArgs = append([]string{"release", "promote", v.Mark().String()}, selection...)
-		case v.IsRollback() && v == r.Latest():
+		case v.IsRollback() && v == r.LatestVersionChange():
 			unsent.RepeatArgs = []string{"release", "back", r.Name}
 		case v.IsRollback():
 			unsent.RepeatArgs = append([]string{"release", "back", r.Name}, selection...)
@@ -152,5 +152,5 @@ func findUnsent(r *history.Release, machines []MachineState) (list []UnsentRevis
 	return list
 }
 
-// isUnsent reports whether a revision reached the depot, but its batch never reached the plane.
-func isUnsent(v *history.Revision) bool { return v.State == history.Unproven && v.Batch == nil }
+// isBatchUnsent reports whether a revision reached the depot, but its batch never reached the plane.
+func isBatchUnsent(v *history.Revision) bool { return v.State == history.Unproven && v.Batch == nil }

@@ -10,8 +10,8 @@
 //
 // Every decision follows from stored facts: the release's documents, the labels, and the basis that the plane stores
 // with each order (see outdated.go). So if a command is interrupted, the next sync reaches the same decisions, and a
-// second sync finds nothing to do. Summarize and Diagnose run the same code, so fleet shows what a sync would do. The
-// one exception is a revision's first batch, which only the original command can submit (see Unsent).
+// second sync finds nothing to do. Summarize and AddSyncObstacles run the same code, so fleet shows what a sync would do. The
+// one exception is a revision's first batch, which only the original command can submit (see UnsentRevision).
 //
 // # Rules
 //
@@ -55,6 +55,6 @@
 // A device that is admitted again and has a window reinstalls its former version immediately, to get its new per-machine file,
 // and updates during the window (former.go). If the depot no longer has that version, it keeps the old file until then.
 //
-// Patches are built for at least 64 KiB of files, from the three most common versions on the target machines (PatchBases).
+// Patches are built for at least 64 KiB of files, from the three most common versions on the target machines (ChoosePatchBases).
 // More are built later if a returning machine needs one.
 package planner

@@ -19,22 +19,22 @@ const (
 
 // InstalledFiles describes the files that a machine has installed, from which a patch can start.
 type InstalledFiles struct {
-	Machine       string
+	MachineName   string
 	VersionNumber int64 // of the installed version, or 0
 	// ArchiveDigest is the digest of that version's archive. It is empty if the command cannot read it.
 	ArchiveDigest     string
 	AgentLacksPatches bool // it applies no patches
 }
 
-// IsUnreadable reports whether the machine could use a patch, if only the command could read its installed files.
-func (m InstalledFiles) IsUnreadable() bool {
+// HasUnreadableBase reports whether the machine could use a patch, if only the command could read its installed files.
+func (m InstalledFiles) HasUnreadableBase() bool {
 	return m.VersionNumber != 0 && m.ArchiveDigest == "" && !m.AgentLacksPatches
 }
 
-// PatchBases chooses the archives to make patches from: up to maxPatchBases of those that the most machines have, preferring
+// ChoosePatchBases chooses the archives to make patches from: up to maxPatchBases of those that the most machines have, preferring
 // the later version in a tie. It skips the digests in "covered", which are the target itself and the bases of existing
 // patches.
-func PatchBases(covered []string, machines []InstalledFiles) []string {
+func ChoosePatchBases(covered []string, machines []InstalledFiles) []string {
 	counts := map[string]int{}
 	latest := map[string]int64{}
 	for _, m := range machines {
@@ -83,7 +83,7 @@ func (m InstalledFiles) whyFullDownload(useful []string) string {
 		return "no earlier version is installed"
 	case m.AgentLacksPatches:
 		return "the agent is too old for patches"
-	case m.IsUnreadable():
+	case m.HasUnreadableBase():
 		return "this key cannot read the files of the installed version"
 	case !slices.Contains(useful, m.ArchiveDigest):
 		return "there is no patch from the installed version"
@@ -101,7 +101,7 @@ func FullDownloadNotes(size int64, useful []string, machines []InstalledFiles) (
 	names := map[string][]string{}
 	for _, m := range machines {
 		if why := m.whyFullDownload(useful); why != "" {
-			names[why] = append(names[why], m.Machine)
+			names[why] = append(names[why], m.MachineName)
 		}
 	}
 

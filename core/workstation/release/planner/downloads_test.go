@@ -12,21 +12,21 @@ import (
 func holdingsOf(letters string) (machines []InstalledFiles) {
 	for _, letter := range letters {
 		files := strings.ToLower(string(letter))
-		machines = append(machines, InstalledFiles{Machine: files, VersionNumber: int64(letter), ArchiveDigest: strings.Trim(files, "-"), AgentLacksPatches: files != string(letter)})
+		machines = append(machines, InstalledFiles{MachineName: files, VersionNumber: int64(letter), ArchiveDigest: strings.Trim(files, "-"), AgentLacksPatches: files != string(letter)})
 	}
 	return machines
 }
 
 func TestBasesOfPatches(t *testing.T) { // R53
 	for machines, want := range map[string]string{"": "", "-t": "", "A": "", "aab": "ab", "ab": "ba", "aabcd": "adc", "ppabc": "cba"} {
-		if got := strings.Join(PatchBases([]string{"t", "p"}, holdingsOf(machines)), ""); got != want {
+		if got := strings.Join(ChoosePatchBases([]string{"t", "p"}, holdingsOf(machines)), ""); got != want {
 			t.Errorf("%s: got %q, want %q", machines, got, want)
 		}
 	}
 }
 
 func TestPlanNamesWholeDownloads(t *testing.T) {
-	machines := append(holdingsOf("abcA-"), InstalledFiles{Machine: "new"})
+	machines := append(holdingsOf("abcA-"), InstalledFiles{MachineName: "new"})
 	notes := FullDownloadNotes(MinPatchableSize, []string{"a"}, machines)
 	ends := []string{
 		"no earlier version is installed: new",

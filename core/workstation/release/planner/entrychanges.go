@@ -18,30 +18,30 @@ import (
 
 // EntryChanges collects the names of the per-machine files that a command would change, for its preview.
 type EntryChanges struct {
-	Changed  []string
-	Reverted []string // the changed files that would get back an earlier value
+	ChangedNames  []string
+	RevertedNames []string // the changed files that would get back an earlier value
 }
 
 // AddIfChanged adds a per-machine file to c.Changed if its new content, "next", differs from "present". It also adds the
-// file to c.Returned if an earlier --each had the same content, which may be a leaked secret. A machine's first file is
+// file to c.RevertedNames if an earlier --each had the same content, which may be a leaked secret. A machine's first file is
 // not a change, and earlier files that cannot be read are ignored.
 func (c *EntryChanges) AddIfChanged(r *history.Release, sets EntrySets, present, next NamedEntry) {
-	if present.Name == "" || next.Name == "" || orderspec.SameEntry(present.Archive, next.Archive) || slices.Contains(c.Changed, next.Name) {
+	if present.Name == "" || next.Name == "" || orderspec.HaveSameFiles(present.Archive, next.Archive) || slices.Contains(c.ChangedNames, next.Name) {
 		return
 	}
 
-	c.Changed = append(c.Changed, next.Name)
+	c.ChangedNames = append(c.ChangedNames, next.Name)
 	wasRetired := func(source *history.Revision) bool {
-		if source.Entries != source.Number || source.Number >= r.OriginalSet(present.Source.Entries) {
+		if source.EntriesRevision != source.Number || source.Number >= r.OriginalEntrySet(present.Source.EntriesRevision) {
 			return false
 		}
 		entries, _ := sets.Entries(source)
 		return slices.ContainsFunc([]string{next.Name, present.Name}, func(name string) bool {
-			return entries[name].Archive != nil && orderspec.SameEntry(entries[name].Archive, next.Archive)
+			return entries[name].Archive != nil && orderspec.HaveSameFiles(entries[name].Archive, next.Archive)
 		})
 	}
 	if slices.ContainsFunc(r.Revisions, wasRetired) {
-		c.Reverted = append(c.Reverted, next.Name)
+		c.RevertedNames = append(c.RevertedNames, next.Name)
 	}
 }
 
@@ -53,27 +53,29 @@ func (c *EntryChanges) AddIfReplaced(r *history.Release, sets EntrySets, m Machi
 		return false
 	}
 	c.AddIfChanged(r, sets, present, next)
-	return !orderspec.SameEntry(present.Archive, next.Archive)
+	return !orderspec.HaveSameFiles(present.Archive, next.Archive)
 }
 
-// ConfirmWarning returns a warning if some files would revert to an earlier value, which may be a leaked secret, and otherwise
+// RevertWarning returns a warning if some files would revert to an earlier value, which may be a leaked secret, and otherwise
 // "".
-func (c *EntryChanges) ConfirmWarning() string {
-	if len(c.Reverted) == 0 {
+func (c *EntryChanges) RevertWarning() string {
+	if len(c.RevertedNames) == 0 {
 		return ""
 	}
-	return "these per-machine files would revert to an earlier value: " + strings.Join(nameset.FoldIntoRanges(c.Reverted), ", ")
+	return "these per-machine files would revert to an earlier value: " + strings.Join(nameset.FoldIntoRanges(c.RevertedNames), ", ")
 }
 
-// AddEntryChanges warns about the per-machine files that a new revision would change, including those for machines that
+// AddEntryChangeWarnings warns about the per-machine files that a new revision would change, including those for machines that
 // do not exist yet.
-func (p *Preview) AddEntryChanges(r *history.Release, sets EntrySets, d *Delivery) {
+func (p *Preview) AddEntryChangeWarnings(r *history.Release, sets EntrySets, d *Delivery) {
 	v := d.Version
-	all := r.Candidates()
-	hasOwnEach := v.Entries == v.Number
+	all := r.AssignableVersions()
+	hasOwnEach := v.EntriesRevision == v.Number
 	if checkReadable(all) != nil {
-		last := history.Find(r.Revisions, func(other *history.Revision) bool { return other.Entries == other.Number && other.CopiedFrom == 0 })
-		if hasOwnEach && last != nil && last.NewEntries {
+		last := history.Find(r.Revisions, func(other *history.Revision) bool {
+			return other.EntriesRevision == other.Number && other.CopiedFromSet == 0
+		})
+		if hasOwnEach && last != nil && last.OnlyNewEntries {
 			p.AddConfirmWarning(fmt.Sprintf("%s replaced per-machine files in %s, and a job cannot verify that --each contains the new ones",
 				r.Rights.PersonOf(last.Signer), r.Name))
 		}
@@ -82,7 +84,7 @@ func (p *Preview) AddEntryChanges(r *history.Release, sets EntrySets, d *Deliver
 
 	var changes EntryChanges
 	compare := func(before *history.Revision, name string, m *history.Machine) {
-		if before != nil && before.Entries != v.Entries { // the orders report the errors
+		if before != nil && before.EntriesRevision != v.EntriesRevision { // the orders report the errors
 			present, _ := readEntry(r, sets, before, name, m)
 			next, _ := readEntry(r, sets, v, name, m)
 			changes.AddIfChanged(r, sets, present, next)
@@ -95,29 +97,31 @@ func (p *Preview) AddEntryChanges(r *history.Release, sets EntrySets, d *Deliver
 
 	if hasOwnEach {
 		entries, _ := sets.Entries(v)
-		before := history.Find(all, func(other *history.Revision) bool { return history.IsGood(other) && bytes.Equal(other.Scope, v.Scope) })
+		before := history.Find(all, func(other *history.Revision) bool {
+			return history.IsGood(other) && bytes.Equal(other.ScopeDigest, v.ScopeDigest)
+		})
 		for name := range entries {
 			compare(before, name, r.MachineNamed(name))
 		}
 	}
 
-	if len(changes.Changed) > 0 {
-		p.Warnings = append(p.Warnings, "these per-machine files would change: "+strings.Join(nameset.FoldIntoRanges(changes.Changed), ", "))
+	if len(changes.ChangedNames) > 0 {
+		p.Warnings = append(p.Warnings, "these per-machine files would change: "+strings.Join(nameset.FoldIntoRanges(changes.ChangedNames), ", "))
 	}
-	p.AddConfirmWarning(changes.ConfirmWarning())
+	p.AddConfirmWarning(changes.RevertWarning())
 }
 
-// CheckOnlyAdds returns an error if --each would change a machine's existing per-machine file, because that requires
+// CheckNoEntryChanged returns an error if --each would change a machine's existing per-machine file, because that requires
 // --again. "differing" holds the files from the directory that differ from the version's own set. It returns the names
 // of those that match no machine.
-func CheckOnlyAdds(r *history.Release, sets EntrySets, v *history.Revision, differing map[string][]byte, dir string) (unused []string, _ error) {
+func CheckNoEntryChanged(r *history.Release, sets EntrySets, v *history.Revision, differing map[string][]byte, dir string) (unused []string, _ error) {
 	var changed []string
 	for _, name := range slices.SortedFunc(maps.Keys(differing), nameset.CompareNatural) {
 		current, err := EntryNamed(r, sets, v, name)
 		switch {
 		case err != nil:
 			return nil, err
-		case orderspec.SameEntry(current.Archive, differing[name]):
+		case orderspec.HaveSameFiles(current.Archive, differing[name]):
 		case !r.HasMachineForEntry(name):
 			unused = append(unused, name)
 		default:
@@ -147,23 +151,23 @@ func CheckOnlyAdds(r *history.Release, sets EntrySets, v *history.Revision, diff
 		)
 }
 
-// SetsToExtend returns the versions that fleet release sync --each adds its new per-machine files to: the latest
+// VersionsToAddEntriesTo returns the versions that fleet release sync --each adds its new per-machine files to: the latest
 // version, and the others that machines can still get. It omits versions that have no per-machine files.
-func SetsToExtend(r *history.Release) ([]*history.Revision, error) {
-	if err := cmp.Or(r.CheckComplete(), r.CheckExists()); err != nil {
+func VersionsToAddEntriesTo(r *history.Release) ([]*history.Revision, error) {
+	if err := cmp.Or(r.CheckNoBlockingGap(), r.CheckExists()); err != nil {
 		return nil, err
 	}
 
 	// Skip held versions. They get no orders anyway, and one in another ring must not block adding files to the rest.
 	usable := slices.DeleteFunc(r.VersionsInForce(), func(v *history.Revision) bool { return r.CheckNotHeld(v) != nil })
-	versions := slices.DeleteFunc(append([]*history.Revision{r.Latest()}, usable...), func(v *history.Revision) bool { return v.Entries == 0 })
+	versions := slices.DeleteFunc(append([]*history.Revision{r.LatestVersionChange()}, usable...), func(v *history.Revision) bool { return v.EntriesRevision == 0 })
 	if len(versions) == 0 {
-		return nil, ErrNoEntries(r.Latest())
+		return nil, ErrNoEntries(r.LatestVersionChange())
 	}
 
 	for _, v := range versions { // after a rollback, a later set has replaced the version's own
-		for _, source := range r.EntrySetsFor(v, nil) {
-			if source.Entries > v.Entries && !source.NewEntries && r.CheckEntrySigners(source) == nil {
+		for _, source := range r.EntrySourceRevisions(v, nil) {
+			if source.EntriesRevision > v.EntriesRevision && !source.OnlyNewEntries && r.CheckEntrySigners(source) == nil {
 				versions = append(versions, source)
 			}
 		}
@@ -172,13 +176,13 @@ func SetsToExtend(r *history.Release) ([]*history.Revision, error) {
 	return versions, r.CheckNotHeld(versions[0])
 }
 
-// NextVersionsOfJobs returns stand-ins for the version that a job may publish next. Without --each, that version
+// NextJobVersionStandIns returns stand-ins for the version that a job may publish next. Without --each, that version
 // inherits the per-machine files of the latest version or of the latest good one, so there are up to two. A job cannot
 // encrypt those files for machines, so a member uses the stand-ins to do that in advance.
-func NextVersionsOfJobs(r *history.Release) (next []*history.Revision) {
+func NextJobVersionStandIns(r *history.Release) (next []*history.Revision) {
 	for _, before := range slices.Compact([]*history.Revision{r.Versions()[0], r.LastGood()}) {
-		if before != nil && before.Entries != 0 && r.CheckEntrySigners(before) == nil {
-			next = append(next, &history.Revision{VersionDoc: history.VersionDoc{Header: history.Header{Number: r.LastNumber() + 1}, SetID: before.SetID}})
+		if before != nil && before.EntriesRevision != 0 && r.CheckEntrySigners(before) == nil {
+			next = append(next, &history.Revision{VersionDoc: history.VersionDoc{Header: history.Header{Number: r.LastNumber() + 1}, EntrySetID: before.EntrySetID}})
 		}
 	}
 	return next

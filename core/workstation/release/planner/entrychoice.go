@@ -19,8 +19,8 @@ type EntryQuery struct {
 	Labels map[string]string
 }
 
-// EntryLookupFunc is the callback with which FindEntry looks for a per-machine file in the set of the revision "source". It
-// must return an error with orderspec.CodeNoEntry if no file matches. FindEntry does not return the file itself, so the
+// EntryLookupFunc is the callback with which FindEntrySetNumber looks for a per-machine file in the set of the revision "source". It
+// must return an error with orderspec.CodeNoEntry if no file matches. FindEntrySetNumber does not return the file itself, so the
 // callback must remember the last one that it found.
 type EntryLookupFunc func(source *history.Revision, q EntryQuery) error
 
@@ -36,38 +36,38 @@ const (
 	stopAtHeldSet                   // the machine gets no order
 )
 
-// entrySearch holds the arguments of one FindEntry call.
+// entrySearch holds the arguments of one FindEntrySetNumber call.
 type entrySearch struct {
-	release    *history.Release
-	installing *history.Revision
-	name       string
-	machine    *history.Machine    // nil for a label, or for a future machine
-	sources    []*history.Revision // see history.Release.EntrySetsFor
-	lookUp     EntryLookupFunc
+	release          *history.Release
+	versionToInstall *history.Revision
+	entryName        string
+	machine          *history.Machine    // nil for a label, or for a future machine
+	sources          []*history.Revision // see history.Release.EntrySourceRevisions
+	lookUp           EntryLookupFunc
 }
 
 // actionFor decides whether the search may take a per-machine file from the set of "source", which is one of s.sources, and
 // if not, whether it continues with older sets.
 func (s entrySearch) actionFor(source *history.Revision) setAction {
 	r, m := s.release, s.machine
-	isFallback := source.Entries < s.installing.Entries
-	isPruned := len(r.ObjectsOf(history.KindEntries, source.Entries)) == 0
+	isFallback := source.EntriesRevision < s.versionToInstall.EntriesRevision
+	isPruned := len(r.ObjectsOf(history.KindEntries, source.EntriesRevision)) == 0
 	isHeld := r.CheckEntrySigners(source) != nil
-	isRetired := s.isRetired(source) && !s.keepsOwnEntry(source)
+	isRetired := s.isSetObsolete(source) && !s.rollbackKeepsCurrentSet(source)
 	isUnusableFallback := isFallback && (isHeld || isPruned)
 
 	isOver := isRetired || isUnusableFallback
 	switch {
-	case m != nil && source.NewEntries && !source.Selects(m):
+	case m != nil && source.OnlyNewEntries && !source.Selects(m):
 		return skipSet
-	case m != nil && !r.Rights.HadAccessTo(source.EntriesBy, m.AudienceKey): // a key with --on must not bring files to other machines
+	case m != nil && !r.Rights.HadAccessToMachine(source.EntriesSignedBy, m.AudienceKey): // a key with --on must not bring files to other machines
 		return skipOutOfReach
-	case isOver && source.NewEntries && source.CopiedFrom == 0 &&
-		source.Content != nil: // this set replaced a secret that may have leaked, so the older sets are not safe
+	case isOver && source.OnlyNewEntries && source.CopiedFromSet == 0 &&
+		source.OpenedBody != nil: // this set replaced a secret that may have leaked, so the older sets are not safe
 		return endSearch
 	case isOver:
 		return skipSet
-	case isHeld && !r.Rights.HadFullAccess(source.EntriesBy): // a removed job must not block the rollback of its version
+	case isHeld && !r.Rights.HadFullAccess(source.EntriesSignedBy): // a removed job must not block the rollback of its version
 		return supersedeSet
 	case isHeld: // a former member may have replaced a leaked secret, so the earlier secret is not safe
 		return stopAtHeldSet
@@ -76,43 +76,43 @@ func (s entrySearch) actionFor(source *history.Revision) setAction {
 	return readSet
 }
 
-// isRetired reports whether a set is obsolete, because a later version in s.sources replaced it with its own --each.
-func (s entrySearch) isRetired(source *history.Revision) bool {
+// isSetObsolete reports whether a set is obsolete, because a later version in s.sources replaced it with its own --each.
+func (s entrySearch) isSetObsolete(source *history.Revision) bool {
 	return slices.ContainsFunc(s.sources, func(later *history.Revision) bool {
-		owner := cmp.Or(s.release.Revision(later.Entries), later)
-		counts := later == s.installing || history.IsGood(later)
-		if later.NewEntries || !counts || !s.release.RetiresSet(owner, source.Entries, s.machine) {
+		owner := cmp.Or(s.release.Revision(later.EntriesRevision), later)
+		counts := later == s.versionToInstall || history.IsGood(later)
+		if later.OnlyNewEntries || !counts || !s.release.ObsoletesEntrySet(owner, source.EntriesRevision, s.machine) {
 			return false
 		}
-		return s.release.Rights.HadFullAccess(later.EntriesBy) || s.release.CheckEntrySigners(later) == nil
+		return s.release.Rights.HadFullAccess(later.EntriesSignedBy) || s.release.CheckEntrySigners(later) == nil
 	})
 }
 
-// keepsOwnEntry reports whether a rollback may give the machine its per-machine file from the set of "source", even if a
+// rollbackKeepsCurrentSet reports whether a rollback may give the machine its per-machine file from the set of "source", even if a
 // later --each has replaced that set. It may if the machine's current file came from that set, because the machine then
 // gets no older secret than it has.
-func (s entrySearch) keepsOwnEntry(source *history.Revision) bool {
-	return s.machine != nil && s.installing.IsRollback() && s.machine.Installed(s.release.Name).EachEntryNumber == source.Entries
+func (s entrySearch) rollbackKeepsCurrentSet(source *history.Revision) bool {
+	return s.machine != nil && s.versionToInstall.IsRollback() && s.machine.InstalledVersion(s.release.Name).EachEntryNumber == source.EntriesRevision
 }
 
 func (s entrySearch) query(source *history.Revision) EntryQuery {
-	if s.machine == nil || s.isRetired(source) {
-		return EntryQuery{Name: s.name}
+	if s.machine == nil || s.isSetObsolete(source) {
+		return EntryQuery{Name: s.entryName}
 	}
-	if s.release.OriginalSet(source.Entries) < s.release.OldestOwnEntrySet(s.machine) {
+	if s.release.OriginalEntrySet(source.EntriesRevision) < s.release.OldestOwnEntrySet(s.machine) {
 		return EntryQuery{Labels: s.machine.Labels}
 	}
-	return EntryQuery{s.name, s.machine.Labels}
+	return EntryQuery{s.entryName, s.machine.Labels}
 }
 
-// FindEntry finds a machine's per-machine file for installing v. It calls lookUp() for each set that applies, the newest
+// FindEntrySetNumber finds a machine's per-machine file for installing v. It calls take() for each set that applies, the newest
 // first, until one has a file. It returns the set number to put in the order, which the machine uses to refuse older
 // files. m is nil if the name is a label, or belongs to no machine yet.
-func FindEntry(r *history.Release, v *history.Revision, name string, m *history.Machine, take EntryLookupFunc) (number int64, missing error) {
-	s := entrySearch{r, v, name, m, r.EntrySetsFor(v, m), take}
+func FindEntrySetNumber(r *history.Release, v *history.Revision, name string, m *history.Machine, take EntryLookupFunc) (number int64, missing error) {
+	s := entrySearch{r, v, name, m, r.EntrySourceRevisions(v, m), take}
 	for i, source := range s.sources {
-		if m != nil && source.NewEntries && source.Content != nil && source.Selects(m) {
-			number = max(number, source.Entries) // even if the file comes from an older set, or every sync would send it again
+		if m != nil && source.OnlyNewEntries && source.OpenedBody != nil && source.Selects(m) {
+			number = max(number, source.EntriesRevision) // even if the file comes from an older set, or every sync would send it again
 		}
 
 		switch s.actionFor(source) {
@@ -120,23 +120,23 @@ func FindEntry(r *history.Release, v *history.Revision, name string, m *history.
 		case skipOutOfReach:
 			missing = fault.New(fault.NotFound, orderspec.CodeNoEntry,
 				"no order was created because the per-machine files in %s were signed by a key that has no access to the machine", r.Name).
-				WithSteps(reinstallWithEachStep("to give it a per-machine file", r, name))
+				WithSteps(againWithEachHint("to give it a per-machine file", r, name))
 		case supersedeSet:
-			number = max(number, source.Entries)
+			number = max(number, source.EntriesRevision)
 		case endSearch:
 			return 0, cmp.Or(missing, errNoCurrentEntry(r, name))
 		case stopAtHeldSet:
 			return 0, r.CheckEntrySigners(source)
 		case readSet:
 			err := take(source, s.query(source))
-			if err == nil && source.CopiedFrom != 0 {
+			if err == nil && source.CopiedFromSet != 0 {
 				err = s.preferLaterEntry(s.sources[i:])
 			}
-			if err == nil && source.NewEntries {
-				err = s.preferOwnEntry(s.sources[i:])
+			if err == nil && source.OnlyNewEntries {
+				err = s.preferMachineNamedEntry(s.sources[i:])
 			}
 			if fault.CodeOf(err) != orderspec.CodeNoEntry {
-				return max(number, source.Entries), err
+				return max(number, source.EntriesRevision), err
 			}
 			missing = cmp.Or(missing, err)
 		}
@@ -147,20 +147,20 @@ func FindEntry(r *history.Release, v *history.Revision, name string, m *history.
 
 func errNoCurrentEntry(r *history.Release, machine string) error {
 	return fault.New(fault.NotFound, orderspec.CodeNoEntry, "no order was created because %s has no current per-machine file for the machine", r.Name).
-		WithSteps(reinstallWithEachStep("to give it a per-machine file", r, machine))
+		WithSteps(againWithEachHint("to give it a per-machine file", r, machine))
 }
 
-func reinstallWithEachStep(text string, r *history.Release, machine string) remedy.Step {
+func againWithEachHint(text string, r *history.Release, machine string) remedy.Step {
 	return remedy.Fix(text, "release", "sync", r.Name, "--again", machine, "--each", "DIR").WithPlaceholder()
 }
 
 // preferLaterEntry is called after a file was found in sources[0], a set that was copied for a renamed or relabeled
-// machine (see Planner.EntryCopies). Such a set has a new number but old content, so a set with a lower number can hold a
+// machine (see Planner.ReplacementsForMoves). Such a set has a new number but old content, so a set with a lower number can hold a
 // newer secret. preferLaterEntry looks for a file that was published after the original, and takes that one instead.
 // The order keeps the copy's number, because the machine refuses a lower one.
 func (s entrySearch) preferLaterEntry(sources []*history.Revision) error {
 	for _, source := range sources[1:] {
-		isLater := s.release.OriginalSet(source.Entries) > sources[0].CopiedFrom
+		isLater := s.release.OriginalEntrySet(source.EntriesRevision) > sources[0].CopiedFromSet
 		if !isLater || s.actionFor(source) != readSet {
 			continue
 		}
@@ -171,11 +171,11 @@ func (s entrySearch) preferLaterEntry(sources []*history.Revision) error {
 	return nil
 }
 
-// preferOwnEntry is called after a file was found in sources[0], a set that replaced per-machine files without a new
+// preferMachineNamedEntry is called after a file was found in sources[0], a set that replaced per-machine files without a new
 // version. That file may be named after a label, but a file named after the machine takes precedence even if it is
-// older. preferOwnEntry therefore looks for such a file, and stops after the first set that was published with a
+// older. preferMachineNamedEntry therefore looks for such a file, and stops after the first set that was published with a
 // version.
-func (s entrySearch) preferOwnEntry(sources []*history.Revision) error {
+func (s entrySearch) preferMachineNamedEntry(sources []*history.Revision) error {
 	for _, source := range sources {
 		if s.actionFor(source) == readSet {
 			err := s.lookUp(source, EntryQuery{Name: s.query(source).Name})
@@ -183,7 +183,7 @@ func (s entrySearch) preferOwnEntry(sources []*history.Revision) error {
 				return err
 			}
 		}
-		if !source.NewEntries {
+		if !source.OnlyNewEntries {
 			break
 		}
 	}
@@ -191,15 +191,15 @@ func (s entrySearch) preferOwnEntry(sources []*history.Revision) error {
 	return nil
 }
 
-// CheckEntryNumber returns an error if "number", the result of FindEntry, is lower than the set number of the
+// CheckEntryNotOlder returns an error if "number", the result of FindEntrySetNumber, is lower than the set number of the
 // per-machine file that the machine already has. The machine would refuse such an order. m can be nil.
-func CheckEntryNumber(r *history.Release, m *history.Machine, number int64) error {
+func CheckEntryNotOlder(r *history.Release, m *history.Machine, number int64) error {
 	if m == nil || number >= installedEntrySet(r, m) {
 		return nil
 	}
 	return fault.New(fault.Refused, wire.OrderEntryOlder,
 		"no order was created: the depot's per-machine file for %s may be older than the machine's copy", r.Name).
-		WithSteps(reinstallWithEachStep("to send the file again", r, m.DisplayName()), remedy.Fix("or publish a new version with --each"))
+		WithSteps(againWithEachHint("to send the file again", r, m.DisplayName()), remedy.Fix("or publish a new version with --each"))
 }
 
 // EntrySets gives the planner access to a release's per-machine files in the depot. They can be large, so it reads only the
@@ -207,9 +207,9 @@ func CheckEntryNumber(r *history.Release, m *history.Machine, number int64) erro
 type EntrySets interface {
 	// Entries returns the files in a revision's set, keyed by machine name or by KEY=VALUE.
 	Entries(source *history.Revision) (map[string]history.Entry, error)
-	// EncryptedFor returns a function that reports whether the file with a given name in that set was ever encrypted for
+	// EncryptedForFunc returns a function that reports whether the file with a given name in that set was ever encrypted for
 	// the machine.
-	EncryptedFor(source *history.Revision, m *history.Machine) (func(name string) bool, error)
+	EncryptedForFunc(source *history.Revision, m *history.Machine) (func(name string) bool, error)
 }
 
 // NamedEntry is a per-machine file, with its name in the --each directory and the revision whose set holds it. The zero
@@ -232,10 +232,10 @@ func EntryNamed(r *history.Release, sets EntrySets, v *history.Revision, name st
 }
 
 func readEntry(r *history.Release, sets EntrySets, v *history.Revision, name string, m *history.Machine) (entry NamedEntry, _ error) {
-	if v == nil || v.Entries == 0 {
+	if v == nil || v.EntriesRevision == 0 {
 		return entry, nil
 	}
-	_, err := FindEntry(r, v, name, m, entry.lookupIn(sets))
+	_, err := FindEntrySetNumber(r, v, name, m, entry.fillingLookupFunc(sets))
 	if err == nil {
 		return entry, nil
 	}
@@ -245,14 +245,14 @@ func readEntry(r *history.Release, sets EntrySets, v *history.Revision, name str
 	return NamedEntry{}, err
 }
 
-func (entry *NamedEntry) lookupIn(sets EntrySets) EntryLookupFunc {
+func (entry *NamedEntry) fillingLookupFunc(sets EntrySets) EntryLookupFunc {
 	return func(source *history.Revision, q EntryQuery) error {
 		entries, err := sets.Entries(source)
 		if err != nil {
 			return err
 		}
 		exists := func(name string) bool { return entries[name].Archive != nil }
-		chosen, err := orderspec.ChooseEntry(q.Name, q.Labels, exists)
+		chosen, err := orderspec.ChoosePerMachineFile(q.Name, q.Labels, exists)
 		if !exists(chosen) {
 			return cmp.Or(err, error(fault.New(fault.NotFound, orderspec.CodeNoEntry, "no per-machine file")))
 		}

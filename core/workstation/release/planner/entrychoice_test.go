@@ -66,7 +66,7 @@ func TestWhichSecretMachineGets(t *testing.T) { // R53
 		r := historytest.NewReleaseWithRings(strings.Split(c.history, ";")...)
 		historytest.AddEntrySets(r, "member", c.signers)
 		if c.copiedFrom != 0 {
-			r.Revision(3).CopiedFrom = c.copiedFrom
+			r.Revision(3).CopiedFromSet = c.copiedFrom
 		}
 
 		m := r.MachineNamed("stable")
@@ -76,12 +76,12 @@ func TestWhichSecretMachineGets(t *testing.T) { // R53
 		}
 
 		var chosen int64
-		number, err := FindEntry(r, r.Revision(c.installs), "stable", m, func(set *history.Revision, q EntryQuery) error {
+		number, err := FindEntrySetNumber(r, r.Revision(c.installs), "stable", m, func(set *history.Revision, q EntryQuery) error {
 			needsLabel := c.copiedFrom != 0 && q.Labels == nil
-			if needsLabel || slices.Contains(c.lacking, set.Entries) {
+			if needsLabel || slices.Contains(c.lacking, set.EntriesRevision) {
 				return fault.New(fault.NotFound, orderspec.CodeNoEntry, "no entry")
 			}
-			chosen = set.Entries
+			chosen = set.EntriesRevision
 			return nil
 		})
 

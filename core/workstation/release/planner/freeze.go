@@ -19,8 +19,8 @@ import (
 // A machine with the fleet.freeze label changes its version only if a command selects it by name. Other versions still
 // select it but send it no order, so it stays in the release, and catches up when the label is removed.
 
-// Unfrozen returns the machines that are not frozen, or that the typed selection lists by name.
-func Unfrozen(r *history.Release, machines []*history.Machine, typed history.Selection) []*history.Machine {
+// UnfrozenOrNamed returns the machines that are not frozen, or that the typed selection lists by name.
+func UnfrozenOrNamed(r *history.Release, machines []*history.Machine, typed history.Selection) []*history.Machine {
 	return history.Filter(machines, func(m *history.Machine) bool { return !r.IsFrozen(m) || typed.ListsByName(m) })
 }
 
@@ -42,41 +42,41 @@ func (d *Delivery) breaksFreeze(r *history.Release, m *history.Machine) bool {
 // DropFrozen removes the frozen machines from the delivery, except those that the user selected by name, and returns
 // them. It is called for every batch, so no command can bypass a freeze.
 func (d *Delivery) DropFrozen(r *history.Release) (frozen []*history.Machine) {
-	stays := func(m *history.Machine) bool { return d.breaksFreeze(r, m) && !d.UserSelection.ListsByName(m) }
+	stays := func(m *history.Machine) bool { return d.breaksFreeze(r, m) && !d.TypedSelection.ListsByName(m) }
 	frozen = history.Filter(d.Machines, stays)
 	d.Machines = slices.DeleteFunc(slices.Clone(d.Machines), stays)
 	return frozen
 }
 
-// RecordFrozen notes in a new revision which frozen machines get no order (Deferred), and which get one despite their
+// RecordFrozenInRevision notes in a new revision which frozen machines get no order (Deferred), and which get one despite their
 // freeze (Overrides). "frozen" is the result of DropFrozen. It returns an error if every machine was skipped, because
 // the version could then never become good.
-func (d *Delivery) RecordFrozen(r *history.Release, frozen []*history.Machine) error {
+func (d *Delivery) RecordFrozenInRevision(r *history.Release, frozen []*history.Machine) error {
 	v := d.Version
-	if len(d.Machines) == 0 && len(frozen) > 0 && v.HasBatch() {
+	if len(d.Machines) == 0 && len(frozen) > 0 && v.NeedsProvingBatch() {
 		return errAllFrozen(v, frozen)
 	}
 	if d.ChangesVersion() {
-		v.Replaces = r.FrozenVersionNumbers(d.Machines)
+		v.HotfixReplaces = r.FrozenVersionNumbers(d.Machines)
 	}
 
 	for _, m := range d.Machines {
 		if d.breaksFreeze(r, m) {
-			v.Overrides = append(v.Overrides, m.ID)
+			v.FreezeOverrides = append(v.FreezeOverrides, m.ID)
 		}
 	}
 
 	for _, m := range frozen {
-		v.Deferred = append(v.Deferred, m.ID)
+		v.DeferredFrozenIDs = append(v.DeferredFrozenIDs, m.ID)
 	}
 
 	return nil
 }
 
-// hasLabelWindow reports whether a machine's fleet.window label would apply to this order. It does not for repairs,
+// windowLabelWouldApply reports whether a machine's fleet.window label would apply to this order. It does not for repairs,
 // removals, the initial setup or a device's former version. The caller checks for --window.
-func (d *Delivery) hasLabelWindow(r *history.Release, m *history.Machine) bool {
-	reinstalls := r.FormerVersion(m) == d.Version.Mark()
+func (d *Delivery) windowLabelWouldApply(r *history.Release, m *history.Machine) bool {
+	reinstalls := r.ApplicableFormerVersion(m) == d.Version.Mark()
 	return d.ChangesVersion() && !r.IsInitialSetup(m) && !reinstalls
 }
 
@@ -84,34 +84,34 @@ func (d *Delivery) hasLabelWindow(r *history.Release, m *history.Machine) bool {
 // label overrides the window stored in the version, whose publisher may never have seen the label. A --window on this
 // command overrides both.
 func (d *Delivery) UsesLabelWindow(r *history.Release, m *history.Machine) bool {
-	return d.hasLabelWindow(r, m) && !d.WindowChosen
+	return d.windowLabelWouldApply(r, m) && !d.WindowChosen
 }
 
-func (d *Delivery) followsLabel(r *history.Release, m *history.Machine) bool {
-	return d.hasLabelWindow(r, m) && m.Labels[releasestate.WindowLabel] != ""
+func (d *Delivery) hasApplicableWindowLabel(r *history.Release, m *history.Machine) bool {
+	return d.windowLabelWouldApply(r, m) && m.Labels[releasestate.WindowLabel] != ""
 }
 
-// VersionWindow returns the version's own window, or "" if every machine has a label that overrides it.
-func (d *Delivery) VersionWindow(r *history.Release) wire.DailyWindow {
-	if slices.ContainsFunc(d.Machines, func(m *history.Machine) bool { return !d.followsLabel(r, m) }) {
-		return d.Content.Work.Window
+// WindowUnlessAllOverridden returns the version's own window, or "" if every machine has a label that overrides it.
+func (d *Delivery) WindowUnlessAllOverridden(r *history.Release) wire.DailyWindow {
+	if slices.ContainsFunc(d.Machines, func(m *history.Machine) bool { return !d.hasApplicableWindowLabel(r, m) }) {
+		return d.OrderBody.Work.Window
 	}
 	return ""
 }
 
-// ChooseWindow applies the user's --window to the orders. Without that flag, it returns notes about the windows that
+// ApplyWindowOrExplain applies the user's --window to the orders. Without that flag, it returns notes about the windows that
 // will delay them.
-func (d *Delivery) ChooseWindow(r *history.Release, typed orderspec.Window) (notes []string, _ error) {
-	d.WindowChosen = typed.DailySet
-	if typed.DailySet {
-		return nil, typed.ApplyDaily(&d.Content.Work)
+func (d *Delivery) ApplyWindowOrExplain(r *history.Release, typed orderspec.TimingFlags) (notes []string, _ error) {
+	d.WindowChosen = typed.DailyWindowSet
+	if typed.DailyWindowSet {
+		return nil, typed.ParseDailyWindowInto(&d.OrderBody.Work)
 	}
 
 	const advice = "; to start immediately, add --window any"
-	if kept := d.VersionWindow(r); !kept.IsZero() {
+	if kept := d.WindowUnlessAllOverridden(r); !kept.IsZero() {
 		notes = append(notes, fmt.Sprintf("the orders for %s will wait for its window %s", d.Version.Mark(), kept)+advice)
 	}
-	if slices.ContainsFunc(d.Machines, func(m *history.Machine) bool { return d.followsLabel(r, m) }) {
+	if slices.ContainsFunc(d.Machines, func(m *history.Machine) bool { return d.hasApplicableWindowLabel(r, m) }) {
 		notes = append(notes, "machines change versions only during their "+releasestate.WindowLabel+advice)
 	}
 
@@ -139,29 +139,31 @@ func (p *Preview) AddOverrideWarnings(r *history.Release, d *Delivery) {
 	}
 
 	overridden := names(func(m *history.Machine) bool {
-		return d.WindowChosen && d.hasLabelWindow(r, m) && releasestate.WindowDiffersFromLabel(m.Labels, d.Content.Work.Window)
+		return d.WindowChosen && d.windowLabelWouldApply(r, m) && releasestate.WindowDiffersFromLabel(m.Labels, d.OrderBody.Work.Window)
 	})
 	if overridden != "" {
 		p.AddConfirmWarning(fmt.Sprintf("--window overrides %s on %s", releasestate.WindowLabel, overridden))
 	}
-	if !d.ChangesVersion() || !healthOf(r)[mark.Number].BlocksRollout() {
+	if !d.ChangesVersion() || !healthByVersionNumber(r)[mark.Number].BlocksRollout() {
 		return
 	}
 
 	warning := fmt.Sprintf("warning: %s failed its health check, and no machine passes it", mark)
-	if held := names(func(m *history.Machine) bool { return !d.isUrgent(m) && !d.inheritsVersion[m.ID] }); held != "" && r.PlaneHasBases {
+	if held := names(func(m *history.Machine) bool {
+		return !d.isExemptFromHealthHold(m) && !d.inheritsVersionByMachine[m.ID]
+	}); held != "" && r.PlaneStoresOrderBasis {
 		warning += ", so the orders of " + held + " wait; to see what to do, run: fleet overview"
 	}
 
 	p.Warnings = append(p.Warnings, warning)
-	if heirs := names(func(m *history.Machine) bool { return d.inheritsVersion[m.ID] }); heirs != "" {
+	if heirs := names(func(m *history.Machine) bool { return d.inheritsVersionByMachine[m.ID] }); heirs != "" {
 		p.Warnings = append(p.Warnings, fmt.Sprintf("%s goes to %s despite its health check, because the replaced hardware ran it", mark, heirs))
 	}
 }
 
-// FrozenEffect returns the preview's entry for a machine that gets no order because it is frozen.
-func FrozenEffect(m *history.Machine, release string) Effect {
-	version := cmp.Or(m.Installed(release).Version, m.Labels[releasestate.FrozenAtPrefix+release], phrase.Sanitize(m.VersionFromFormerID(release).Version), "no version")
+// SkippedAsFrozenEffect returns the preview's entry for a machine that gets no order because it is frozen.
+func SkippedAsFrozenEffect(m *history.Machine, release string) Effect {
+	version := cmp.Or(m.InstalledVersion(release).Version, m.Labels[releasestate.FrozenAtPrefix+release], phrase.Sanitize(m.VersionFromFormerID(release).Version), "no version")
 	return Effect{Action: ActionSkip, Reason: "frozen at " + version}
 }
 
@@ -184,28 +186,28 @@ func pinToFrozenVersion(r *history.Release, m *history.Machine, a history.Assign
 	a.Target = v
 	// A later version matters to a frozen machine only if the machine has an order for it, as with a hotfix.
 	ordered := func(other *history.Revision) bool {
-		return other.Mark().Number > v.Mark().Number && m.OrderFor(other) != nil
+		return other.Mark().Number > v.Mark().Number && m.LatestOrderFor(other) != nil
 	}
-	a.Latest = cmp.Or(history.Find(r.Revisions, ordered), v)
+	a.LatestSelecting = cmp.Or(history.Find(r.Revisions, ordered), v)
 	return a
 }
 
 // DisplayState returns the state for fleet release ls.
 func (s MachineState) DisplayState() string {
-	lacksEntry := s.State == releasestate.Behind && s.currentVersion() != nil
+	lacksEntry := s.State == releasestate.Behind && s.installedTargetOrTrial() != nil
 	if !s.frozen || s.NeedsLastGood || lacksEntry {
 		return s.State
 	}
 	return s.StateWhileFrozen(s.InstalledVersion)
 }
 
-// shouldRecordTakenBack reports whether to record rollback.From as taken back (see history.FullMemberFields.TakesBack). It returns false
+// shouldRecordTakenBack reports whether to record rollback.From as taken back (see history.FullMemberFields.TakesBackNumber). It returns false
 // if all of the rollback's machines are frozen at other versions. They are not running rollback.From, so the rollback
 // says nothing against it.
 func shouldRecordTakenBack(r *history.Release, rollback Rollback) bool {
 	machines := r.MachinesOf(rollback.Selection)
 	skipped := history.Filter(machines, func(m *history.Machine) bool {
-		return r.IsFrozen(m) && m.Installed(r.Name).Number != rollback.From.Mark().Number
+		return r.IsFrozen(m) && m.InstalledVersion(r.Name).Number != rollback.From.Mark().Number
 	})
 	return len(skipped) == 0 || len(skipped) < len(machines)
 }
@@ -214,12 +216,12 @@ func shouldRecordTakenBack(r *history.Release, rollback Rollback) bool {
 // skipped the version that it would go "back" to.
 func frozenRollbackWarning(r *history.Release, plan *Preview) string {
 	frozen := map[string]bool{}
-	for _, m := range r.Machines {
+	for _, m := range r.TeamMachines {
 		frozen[m.ID] = r.IsFrozen(m)
 	}
 	for _, o := range plan.Outcomes {
-		if frozen[o.ID] && o.Action == ActionInstall && o.From != o.To {
-			return fmt.Sprintf("%s is frozen and may never have had %s; use --to VERSION to choose another version", o.Name, o.To)
+		if frozen[o.MachineID] && o.Action == ActionInstall && o.FromVersion != o.ToVersion {
+			return fmt.Sprintf("%s is frozen and may never have had %s; use --to VERSION to choose another version", o.MachineName, o.ToVersion)
 		}
 	}
 	return ""
@@ -232,7 +234,7 @@ func RejoinRingSteps(r *history.Release, machines []MachineState) (steps []remed
 	var changes []change
 	names := map[change][]string{}
 
-	rings := slices.DeleteFunc(r.Candidates(), func(v *history.Revision) bool { return v.Content == nil || v.Selection().HasOnlyExactNames() })
+	rings := slices.DeleteFunc(r.AssignableVersions(), func(v *history.Revision) bool { return v.OpenedBody == nil || v.Selection().HasOnlyExactNames() })
 	for _, m := range machines {
 		c := change{m.Target, rings.Assign(m.Machine).Target}
 		if m.frozen || c.to == nil || !history.IsGood(c.to) || c.from.Version == c.to.Version {

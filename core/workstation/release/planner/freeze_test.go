@@ -123,7 +123,7 @@ func TestHintEndsHotfix(t *testing.T) { // R53
 }
 
 func TestRollbackOfFrozenMachine(t *testing.T) { // R53
-	question := func(tm *team) int64 { return tm.r.Latest().TakesBack }
+	question := func(tm *team) int64 { return tm.r.LatestVersionChange().TakesBackNumber }
 	ask(t, "publish v1; install; label a fleet.freeze=all; publish v2; install; ", question, stories{
 		"with the others":              {"back", "2"},
 		"alone, it takes nothing back": {"back a", "0"},
@@ -167,12 +167,12 @@ func TestRollbackDoubtsOnlyAnotherVersionOnFrozenMachine(t *testing.T) {
 	tm := newTeam()
 	tm.play("publish v1; install; label a fleet.freeze=all")
 	for outcome, doubts := range map[Outcome]bool{
-		{ID: "a", Effect: Effect{Action: ActionInstall, To: "v2"}}:             true,
-		{ID: "b", Effect: Effect{Action: ActionInstall, To: "v2"}}:             false,
-		{ID: "a", Effect: Effect{Action: ActionCancelOrder, To: "v2"}}:         false,
-		{ID: "a", Effect: Effect{Action: ActionInstall, From: "v1", To: "v1"}}: false,
+		{MachineID: "a", Effect: Effect{Action: ActionInstall, ToVersion: "v2"}}:                    true,
+		{MachineID: "b", Effect: Effect{Action: ActionInstall, ToVersion: "v2"}}:                    false,
+		{MachineID: "a", Effect: Effect{Action: ActionCancelOrder, ToVersion: "v2"}}:                false,
+		{MachineID: "a", Effect: Effect{Action: ActionInstall, FromVersion: "v1", ToVersion: "v1"}}: false,
 	} {
-		if got := (Rollback{From: tm.r.Latest()}).ConfirmWarning(tm.r, &Preview{Outcomes: []Outcome{outcome}}); (got != "") != doubts {
+		if got := (Rollback{From: tm.r.LatestVersionChange()}).ConfirmationWarning(tm.r, &Preview{Outcomes: []Outcome{outcome}}); (got != "") != doubts {
 			t.Errorf("%+v: got %q", outcome, got)
 		}
 	}

@@ -28,7 +28,7 @@ func TestUnhealthyVersionStopsSpreading(t *testing.T) { // R53
 
 func TestReplacementPassesOnlyItsHealthHold(t *testing.T) { // R53
 	exempt := func(tm *team) (names []string) {
-		for _, m := range tm.r.Machines {
+		for _, m := range tm.r.TeamMachines {
 			if slices.ContainsFunc(m.WaitingOrders("till"), func(o wire.OrderRecord) bool { return o.ReleaseBasis.InheritedVersion }) {
 				names = append(names, m.Name)
 			}

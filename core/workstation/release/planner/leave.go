@@ -12,41 +12,41 @@ import (
 // membershipVersions returns the versions that decide which machines belong to the release. A machine that none of them
 // selects must leave it. If fleet cannot be sure of those versions, because the release has a gap or is unreadable, it
 // returns nil, and no machine leaves. The same applies to a team that is not upgraded.
-func membershipVersions(r *history.Release) history.Candidates {
-	if !r.HasRings || !r.IsComplete() || checkReadable(r.Candidates()) != nil {
+func membershipVersions(r *history.Release) history.AssignableVersions {
+	if !r.HasRings || !r.HasNoBlockingGap() || checkReadable(r.AssignableVersions()) != nil {
 		return nil
 	}
-	if floor := r.Revision(r.FloorNumber()); floor != nil && (!history.IsGood(floor) || r.TrustOf(floor.Signer) != history.TrustFull) {
+	if floor := r.Revision(r.OldestAssignableNumber()); floor != nil && (!history.IsGood(floor) || r.TrustOf(floor.Signer) != history.TrustFull) {
 		return r.Versions() // ignore the floor, because only a current member's good revision may remove machines
 	}
-	return r.Candidates()
+	return r.AssignableVersions()
 }
 
 // knowsMembership reports whether fleet can be sure which versions select a machine. If not, it must not take the machine
 // out of the release.
 func (p *Planner) knowsMembership(m *history.Machine) bool {
-	if len(p.membershipVersions) == 0 || m.IsRetired() {
+	if len(p.membershipVersions) == 0 || m.IsReplacedOrExpired() {
 		return false
 	}
-	if other := p.PlaneMachines[m.ID]; other != nil && p.candidates.Assign(other) != p.candidates.Assign(m) {
+	if other := p.PlaneViewByMachine[m.ID]; other != nil && p.assignableVersions.Assign(other) != p.assignableVersions.Assign(m) {
 		return false // a colleague may have changed its name or labels, and this workstation is out of date
 	}
-	known := cmp.Or(p.membershipVersions.Assign(m).Target, p.release.Revision(m.Installed(p.release.Name).Number)) // only a gap after this version matters
+	known := cmp.Or(p.membershipVersions.Assign(m).Target, p.release.Revision(m.InstalledVersion(p.release.Name).Number)) // only a gap after this version matters
 	return p.release.CheckNoLaterGap(known) == nil
 }
 
 func (p *Planner) belongsToRelease(m *history.Machine) bool {
-	return p.membershipVersions.Assign(m).Latest != nil
+	return p.membershipVersions.Assign(m).LatestSelecting != nil
 }
 
-// isUnselected reports whether a waiting order contradicts the current selections. Either it installs a version that no
+// orderContradictsSelection reports whether a waiting order contradicts the current selections. Either it installs a version that no
 // longer selects the machine, or it removes the release from a machine that is selected again.
-func (p *Planner) isUnselected(m *history.Machine, o wire.OrderRecord) bool {
+func (p *Planner) orderContradictsSelection(m *history.Machine, o wire.OrderRecord) bool {
 	switch {
 	case !p.knowsMembership(m):
 		return false
 	case o.Release.IsRemoval():
-		return p.belongsToRelease(m) && o.Release.Number == m.Installed(p.release.Name).Number
+		return p.belongsToRelease(m) && o.Release.Number == m.InstalledVersion(p.release.Name).Number
 	}
 	selects := func(v *history.Revision) bool { return v.Mark() == *o.Release && v.Selects(m) }
 	return !p.belongsToRelease(m) || !slices.ContainsFunc(p.release.Revisions, selects)
@@ -55,10 +55,10 @@ func (p *Planner) isUnselected(m *history.Machine, o wire.OrderRecord) bool {
 // mustLeaveRelease reports whether a machine needs an order to leave the release: it has a version installed, no version
 // selects it any more, and it has no such order yet.
 func (p *Planner) mustLeaveRelease(m *history.Machine) bool {
-	if m.Installed(p.release.Name).Number == 0 || p.belongsToRelease(m) || !p.knowsMembership(m) || runsLostVersion(p.release, m, nil) {
+	if m.InstalledVersion(p.release.Name).Number == 0 || p.belongsToRelease(m) || !p.knowsMembership(m) || runsLostVersion(p.release, m, nil) {
 		return false
 	}
-	if isDroppedByRename(p.release, m, p.FormerName) { // fleet rename warns instead
+	if isDroppedByRename(p.release, m, p.NameBeforeRename) { // fleet rename warns instead
 		return false
 	}
 	return !slices.ContainsFunc(slices.Concat(m.Report.Orders, m.Report.RepeatInstallOrders), func(o wire.OrderRecord) bool {
@@ -67,18 +67,18 @@ func (p *Planner) mustLeaveRelease(m *history.Machine) bool {
 	})
 }
 
-func canLeaveRelease(r *history.Release, m *history.Machine) bool {
-	return m.Report.SupportsRings && r.PlaneHasRings
+func supportsLeavingRelease(r *history.Release, m *history.Machine) bool {
+	return m.Report.SupportsRings && r.PlaneSupportsRings
 }
 
-// ExcludedByOnly returns the IDs of the machines that a good version with --only takes out of the release. v can be nil.
-func ExcludedByOnly(r *history.Release, v *history.Revision) map[string]bool {
+// MachinesDroppedByOnlyFlag returns the IDs of the machines that a good version with --only takes out of the release. v can be nil.
+func MachinesDroppedByOnlyFlag(r *history.Release, v *history.Revision) map[string]bool {
 	ids := map[string]bool{}
-	if v == nil || !v.Only || !history.IsGood(v) {
+	if v == nil || !v.KeepsOnlySelected || !history.IsGood(v) {
 		return ids
 	}
 	for _, m := range New(r, SyncRequest{}).MachinesToCrossCheck() {
-		if r.Candidates().Assign(m).Latest == nil {
+		if r.AssignableVersions().Assign(m).LatestSelecting == nil {
 			ids[m.ID] = true
 		}
 	}

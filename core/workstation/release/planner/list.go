@@ -16,15 +16,15 @@ import (
 type Summary struct {
 	Name string `json:"name"`
 	// Latest is the version that was published last. Good is the latest good one, and For has its machines.
-	Latest *VersionSummary   `json:"latest"`
-	Good   *VersionSummary   `json:"good"`
-	For    history.Selection `json:"for"`
+	Latest      *VersionSummary   `json:"latest"`
+	LatestGood  *VersionSummary   `json:"good"`
+	SelectedFor history.Selection `json:"for"`
 	// Rings has the versions that machines should have, the latest first. A machine counts for the first one that selects it.
 	Rings []Ring `json:"rings"`
-	// UnselectedCounts counts the machines that keep a lost version, and are in no ring.
-	UnselectedCounts Counts `json:"-"`
-	// BackTo is the version to which fleet release back would return. It is empty if that command would refuse.
-	BackTo string `json:"back_to,omitempty"`
+	// RinglessLostVersionCounts counts the machines that keep a lost version, and are in no ring.
+	RinglessLostVersionCounts Counts `json:"-"`
+	// RollBackTo is the version to which fleet release back would return. It is empty if that command would refuse.
+	RollBackTo string `json:"back_to,omitempty"`
 	// RollbackArgs holds the arguments of the fleet release back command that helps the first machine with RemedyBack. It
 	// is nil if no rollback is possible.
 	RollbackArgs []string `json:"-"`
@@ -33,8 +33,8 @@ type Summary struct {
 	// MachinesWithLostEntry names the machines whose next version must be published with --each, because the depot lost their
 	// per-machine files.
 	MachinesWithLostEntry []string `json:"-"`
-	// OutdatedMachines names the machines for which a sync would cancel an order, or remove the release.
-	OutdatedMachines []string `json:"-"`
+	// MachinesToCancelOrRemove names the machines for which a sync would cancel an order, or remove the release.
+	MachinesToCancelOrRemove []string `json:"-"`
 	// HaltedVersions lists the versions whose orders the plane is holding, because their health check fails on every machine
 	// that has them.
 	HaltedVersions []HaltedVersion `json:"-"`
@@ -42,10 +42,10 @@ type Summary struct {
 	Ambiguities []Ambiguity `json:"-"`
 	// UnsentRevisions lists the versions that were stored, but whose batch never reached the plane.
 	UnsentRevisions []UnsentRevision `json:"-"`
-	// Problem says why fleet cannot create orders for the release, such as a gap or a held version.
-	Problem      *wire.ErrorDetail `json:"problem,omitempty"`
-	ProblemSteps []remedy.Step     `json:"-"`
-	// HeldReason says why a version in force is held. It is set even if Problem reports something else.
+	// BlockingProblem says why fleet cannot create orders for the release, such as a gap or a held version.
+	BlockingProblem *wire.ErrorDetail `json:"problem,omitempty"`
+	ProblemSteps    []remedy.Step     `json:"-"`
+	// HeldReason says why a version in force is held. It is set even if BlockingProblem reports something else.
 	HeldReason string           `json:"-"`
 	Counts     Counts           `json:"counts"`
 	Machines   []MachineSummary `json:"machines"`
@@ -61,14 +61,14 @@ type Ring struct {
 
 // VersionSummary describes a version.
 type VersionSummary struct {
-	Version  string             `json:"version"`
-	Number   int64              `json:"number"`
-	SignedAt wire.Time          `json:"signed_at"`
-	SignedBy string             `json:"signed_by"`
-	State    string             `json:"state"` // Good, Unproven, Failed, Cancelled or Undecided
-	Batch    string             `json:"batch"` // as PERSON:ID; empty if the plane does not have it
-	For      *history.Selection `json:"for,omitempty"`
-	Promoted bool               `json:"promoted,omitempty"` // the other fields describe a promotion of the version
+	Version      string             `json:"version"`
+	Number       int64              `json:"number"`
+	SignedAt     wire.Time          `json:"signed_at"`
+	SignedBy     string             `json:"signed_by"`
+	State        string             `json:"state"` // Good, Unproven, Failed, Cancelled or Undecided
+	Batch        string             `json:"batch"` // as PERSON:ID; empty if the plane does not have it
+	PublishedFor *history.Selection `json:"for,omitempty"`
+	Promoted     bool               `json:"promoted,omitempty"` // the other fields describe a promotion of the version
 }
 
 // Counts counts the machines of a release by their states.
@@ -100,41 +100,41 @@ func (c *Counts) add(state string) {
 
 // MachineSummary is the state of one machine in a release.
 type MachineSummary struct {
-	ID       string `json:"id"`
-	Name     string `json:"name"`
-	Presence string `json:"presence"`
-	State    string `json:"state"`   // see package releasestate
-	Version  string `json:"version"` // empty if it has none
-	Target   string `json:"target"`  // the version that it should have; empty if no good version selects it
-	// Order is the ID of the machine's pending or failed order. Why explains the machine's state to the user.
-	Order    string `json:"order,omitempty"`
-	OnItsWay bool   `json:"on_its_way"`
-	Why      string `json:"why,omitempty"`
-	// CheckStopped means that the machine no longer runs the version's health check. It then counts as unhealthy.
-	CheckStopped bool `json:"check_stopped,omitempty"`
-	// Lost means that the depot has lost the machine's version. The machine keeps it until a later version selects it.
-	Lost bool `json:"lost,omitempty"`
-	// MayLackPromotion means that the depot may have lost the promotion that gave the machine its version.
-	MayLackPromotion bool `json:"-"`
-	// Remedy names the command that would fix the machine, as one of the Remedy constants. It is empty if the machine
+	ID               string `json:"id"`
+	Name             string `json:"name"`
+	Presence         string `json:"presence"`
+	State            string `json:"state"`   // see package releasestate
+	InstalledVersion string `json:"version"` // empty if it has none
+	TargetVersion    string `json:"target"`  // the version that it should have; empty if no good version selects it
+	// OpenOrFailedOrder is the ID of the machine's pending or failed order. Why explains the machine's state to the user.
+	OpenOrFailedOrder string `json:"order,omitempty"`
+	OrderOnItsWay     bool   `json:"on_its_way"`
+	Why               string `json:"why,omitempty"`
+	// HealthCheckStopped means that the machine no longer runs the version's health check. It then counts as unhealthy.
+	HealthCheckStopped bool `json:"check_stopped,omitempty"`
+	// RunsLostVersion means that the depot has lost the machine's version. The machine keeps it until a later version selects it.
+	RunsLostVersion bool `json:"lost,omitempty"`
+	// PromotionMayBeLost means that the depot may have lost the promotion that gave the machine its version.
+	PromotionMayBeLost bool `json:"-"`
+	// RemedyKind names the command that would fix the machine, as one of the RemedyKind constants. It is empty if the machine
 	// is fine, or if only a new version would help.
-	Remedy string `json:"remedy,omitempty"`
-	// ForeignEntry is set if the machine still has the per-machine file for a name or KEY=VALUE label that it no longer
+	RemedyKind string `json:"remedy,omitempty"`
+	// ForeignEntryName is set if the machine still has the per-machine file for a name or KEY=VALUE label that it no longer
 	// has. It holds that name or label.
-	ForeignEntry string `json:"foreign_entry,omitempty"`
-	// SyncObstacle says why Remedy would fail. Only Diagnose sets it.
+	ForeignEntryName string `json:"foreign_entry,omitempty"`
+	// SyncObstacle says why RemedyKind would fail. Only AddSyncObstacles sets it.
 	SyncObstacle *fault.Error `json:"-"`
-	// FailsCheck means that the health check of the installed version is failing, whatever State says.
-	FailsCheck bool `json:"-"`
+	// FailsHealthCheck means that the health check of the installed version is failing, whatever State says.
+	FailsHealthCheck bool `json:"-"`
 	// OrderAwaitingWindow is the machine's pending order, if it is waiting for its window.
 	OrderAwaitingWindow *wire.OrderRecord `json:"-"`
-	// Rollback is the command that rolls back the version whose health check fails on the machine. It is nil if the check
+	// RollbackHint is the command that rolls back the version whose health check fails on the machine. It is nil if the check
 	// passes, or no rollback is possible.
-	Rollback *RollbackHint `json:"-"`
+	RollbackHint *RollbackHint `json:"-"`
 	wire.MachineRef
 }
 
-// Values of MachineSummary.Remedy.
+// Values of MachineSummary.RemedyKind.
 const (
 	RemedySync   = "sync"   // fleet release sync
 	RemedyFailed = "failed" // fleet release sync --failed
@@ -143,10 +143,10 @@ const (
 	RemedyBack   = "back"   // fleet release back
 )
 
-// MachinesBehind returns the names of the machines that are missing their good version, and have no pending order.
-func (s Summary) MachinesBehind() (names []string) {
+// MachinesBehindWithoutOrder returns the names of the machines that are missing their good version, and have no pending order.
+func (s Summary) MachinesBehindWithoutOrder() (names []string) {
 	for _, m := range s.Machines {
-		if m.Target != "" && m.State == releasestate.Behind && !m.OnItsWay {
+		if m.TargetVersion != "" && m.State == releasestate.Behind && !m.OrderOnItsWay {
 			names = append(names, m.Name)
 		}
 	}
@@ -155,20 +155,20 @@ func (s Summary) MachinesBehind() (names []string) {
 
 // Summarize describes a release. It returns an error only if this workstation cannot read the release.
 func Summarize(r *history.Release) (Summary, error) {
-	problem := cmp.Or(r.CheckComplete(), CheckNotAllLost(r))
+	problem := cmp.Or(r.CheckNoBlockingGap(), CheckNotAllLost(r))
 	sum := Summary{Name: r.Name, Rings: []Ring{}, Machines: []MachineSummary{}}
 	if r.Exists() {
-		err := addRings(r, &sum)
+		err := fillSummary(r, &sum)
 		if errors.Is(err, history.ErrNoTeamKey) {
 			return sum, err
 		}
 		problem = cmp.Or(problem, err)
 	}
 
-	for _, m := range machinesOnLostVersions(r) {
+	for _, m := range ringlessOnLostVersions(r) {
 		described := describeLostVersionMachine(r, m)
 		sum.Counts.add(described.State)
-		sum.UnselectedCounts.add(described.State)
+		sum.RinglessLostVersionCounts.add(described.State)
 		sum.Machines = append(sum.Machines, described)
 	}
 
@@ -180,38 +180,38 @@ func Summarize(r *history.Release) (Summary, error) {
 }
 
 func (s *Summary) setProblem(err error) {
-	s.Problem = new(ErrorDetailOf(err))
+	s.BlockingProblem = new(ErrorDetailOf(err))
 	s.ProblemSteps = fault.Of(err).Steps()
 }
 
-// addRings adds the release's versions, rings and machines to a summary. If it returns a problem, such as a held
+// fillSummary adds the release's versions, rings and machines to a summary. If it returns a problem, such as a held
 // version, it has still filled in as much as it could.
-func addRings(r *history.Release, sum *Summary) (problem error) {
+func fillSummary(r *history.Release, sum *Summary) (problem error) {
 	machines, err := MachineStates(r)
 	if err != nil {
 		return err
 	}
 
-	sum.Latest = describeVersion(r, r.Latest())
-	sum.Good = describeVersion(r, r.LastGood())
-	if selection := cmp.Or(sum.Good, sum.Latest).For; selection != nil {
-		sum.For = *selection
+	sum.Latest = describeVersion(r, r.LatestVersionChange())
+	sum.LatestGood = describeVersion(r, r.LastGood())
+	if selection := cmp.Or(sum.LatestGood, sum.Latest).PublishedFor; selection != nil {
+		sum.SelectedFor = *selection
 	}
 
 	if back, err := ChooseRollback(r, nil); err == nil {
-		sum.BackTo = back.To.Version
+		sum.RollBackTo = back.To.Version
 	}
 
 	sum.LostRollback = findLostRollback(r, machines)
 	p := New(r, SyncRequest{})
-	sum.OutdatedMachines = p.outdatedMachines()
-	sum.HaltedVersions = findHalts(r)
+	sum.MachinesToCancelOrRemove = p.machinesToCancelOrRemove()
+	sum.HaltedVersions = findHaltedVersions(r)
 	for _, a := range findAmbiguities(r) {
-		a.Steps = resolutionSteps(r, a)
+		a.ResolutionSteps = resolutionSteps(r, a)
 		sum.Ambiguities = append(sum.Ambiguities, a)
 	}
 
-	sum.UnsentRevisions = findUnsent(r, machines)
+	sum.UnsentRevisions = findUnsentRevisions(r, machines)
 	counts := map[*history.Revision]*Counts{}
 	for _, v := range r.VersionsInForce() {
 		counts[v] = new(Counts)
@@ -219,7 +219,7 @@ func addRings(r *history.Release, sum *Summary) (problem error) {
 
 	backHints := map[*history.Revision]*RollbackHint{}
 	for _, m := range machines {
-		ring := cmp.Or(m.Target, m.Latest)
+		ring := cmp.Or(m.Target, m.LatestSelecting)
 		if counts[ring] == nil {
 			counts[ring] = new(Counts)
 		}
@@ -227,39 +227,39 @@ func addRings(r *history.Release, sum *Summary) (problem error) {
 		problem = cmp.Or(problem, r.CheckNoLaterGap(ring))
 		counts[ring].add(m.DisplayState())
 		sum.Counts.add(m.DisplayState())
-		described := m.describe()
-		described.Remedy = p.remedyFor(m)
-		described.MayLackPromotion = mayLackPromotion(r, m)
-		if m.RunsLostVersion && needsLostEach(r, m.Machine, m.Target) && !described.OnItsWay {
+		described := m.summary()
+		described.RemedyKind = p.remedyFor(m)
+		described.PromotionMayBeLost = promotionMayBeLost(r, m)
+		if m.RunsLostVersion && wouldLackLostEntry(r, m.Machine, m.Target) && !described.OrderOnItsWay {
 			sum.MachinesWithLostEntry = append(sum.MachinesWithLostEntry, m.DisplayName())
 		}
 
-		if m.failsCheckAtTarget() {
+		if m.isUnhealthyAtTarget() {
 			if _, known := backHints[ring]; !known {
 				backHints[ring] = rollbackHintFor(r, ring)
 			}
-			described.Rollback = backHints[ring]
+			described.RollbackHint = backHints[ring]
 		} else if m.RunsLostVersion && m.State == releasestate.Unhealthy {
-			described.Rollback = rollbackHintFromLost(r, m.Machine)
+			described.RollbackHint = rollbackHintFromLost(r, m.Machine)
 		}
 
 		sum.Machines = append(sum.Machines, described)
 	}
 
-	if i := slices.IndexFunc(sum.Machines, func(m MachineSummary) bool { return m.Remedy == RemedyBack }); i >= 0 {
+	if i := slices.IndexFunc(sum.Machines, func(m MachineSummary) bool { return m.RemedyKind == RemedyBack }); i >= 0 {
 		sum.RollbackArgs = rollbackArgs(r, sum.Machines[i].Name)
-		if sum.BackTo != "" && sum.Latest.State != history.Good && sum.Latest.State != history.Unproven && sum.Machines[i].State == releasestate.Failed {
+		if sum.RollBackTo != "" && sum.Latest.State != history.Good && sum.Latest.State != history.Unproven && sum.Machines[i].State == releasestate.Failed {
 			sum.RollbackArgs = []string{r.Name} // one command for all machines of the bad version
 		}
 	}
 
-	for _, v := range r.Candidates() {
+	for _, v := range r.AssignableVersions() {
 		if counts[v] != nil {
-			awaited := slices.ContainsFunc(r.Machines, func(m *history.Machine) bool { return releasestate.IsOrderOpen(m.OrderFor(v)) })
+			awaited := slices.ContainsFunc(r.TeamMachines, func(m *history.Machine) bool { return releasestate.IsOrderOpen(m.LatestOrderFor(v)) })
 			sum.Rings = append(sum.Rings, Ring{*describeVersion(r, v), *counts[v], awaited})
-			err := r.CheckUsable(v)
+			err := r.CheckNotHeldOrUndecided(v)
 			code := fault.CodeOf(err)
-			if (code == history.CodeHeld || code == history.CodeUndecided) && *counts[v] == (Counts{}) && v != r.Latest() {
+			if (code == history.CodeHeld || code == history.CodeUndecided) && *counts[v] == (Counts{}) && v != r.LatestVersionChange() {
 				continue // later versions have all its machines, so it blocks nothing
 			}
 			if code == history.CodeHeld {
@@ -267,20 +267,20 @@ func addRings(r *history.Release, sum *Summary) (problem error) {
 			}
 		}
 
-		if counts[v] != nil || (v == r.Latest() && v.State == history.Unproven) {
-			problem = cmp.Or(problem, r.CheckUsable(v))
+		if counts[v] != nil || (v == r.LatestVersionChange() && v.State == history.Unproven) {
+			problem = cmp.Or(problem, r.CheckNotHeldOrUndecided(v))
 		}
 	}
 
 	return problem
 }
 
-// remedyFor returns MachineSummary.Remedy. It runs the same code as a sync, so that fleet never suggests a sync that
+// remedyFor returns MachineSummary.RemedyKind. It runs the same code as a sync, so that fleet never suggests a sync that
 // would do nothing.
 func (p *Planner) remedyFor(m MachineState) string {
 	r := p.release
 	decisions := p.Decide(m.Machine)
-	getsOrder := len(decisions) > 0 && decisions[0].Version != nil // a machine whose order must be cancelled first is in Summary.OutdatedMachines
+	getsOrder := len(decisions) > 0 && decisions[0].Version != nil // a machine whose order must be cancelled first is in Summary.MachinesToCancelOrRemove
 	switch {
 	case !getsOrder && (releasestate.IsOrderOpen(m.OpenOrFailedOrder) || m.DisplayState() == releasestate.Frozen):
 		return ""
@@ -288,7 +288,7 @@ func (p *Planner) remedyFor(m MachineState) string {
 		return RemedyEach
 	case getsOrder:
 		return RemedySync
-	case len(p.withRetryFailed().ordersFor(m)) > 0:
+	case len(p.withRetryFailed().missingOrders(m)) > 0:
 		return RemedyFailed
 	case m.State == releasestate.Current, m.State == releasestate.Behind, m.Target == nil, m.RunsLostVersion && m.State != releasestate.Failed:
 		return ""
@@ -314,34 +314,34 @@ func rollbackArgs(r *history.Release, machine string) []string {
 	return nil
 }
 
-func (s MachineState) describe() MachineSummary {
+func (s MachineState) summary() MachineSummary {
 	sum := MachineSummary{
-		ID:       s.ID,
-		Name:     s.DisplayName(),
-		Presence: s.Report.Presence,
-		State:    s.DisplayState(),
-		Version:  s.InstalledVersion.Version,
-		OnItsWay: releasestate.IsOrderOpen(s.OpenOrFailedOrder),
-		Why:      s.explain(),
+		ID:               s.ID,
+		Name:             s.DisplayName(),
+		Presence:         s.Report.Presence,
+		State:            s.DisplayState(),
+		InstalledVersion: s.InstalledVersion.Version,
+		OrderOnItsWay:    releasestate.IsOrderOpen(s.OpenOrFailedOrder),
+		Why:              s.explain(),
 	}
 
-	sum.Lost = s.RunsLostVersion
-	sum.FailsCheck = s.failsCheck()
+	sum.RunsLostVersion = s.RunsLostVersion
+	sum.FailsHealthCheck = s.failsHealthCheck()
 	next := s.OpenOrFailedOrder
-	if repair := s.ReinstallOrder(s.InstalledVersion.Name); releasestate.IsOrderOpen(repair) {
+	if repair := s.OpenOrFailedReinstall(s.InstalledVersion.Name); releasestate.IsOrderOpen(repair) {
 		next = repair
 	}
 	if releasestate.IsOrderOpen(next) && slices.Contains(next.WaitsFor, wire.OrderOutsideWindow) {
 		sum.OrderAwaitingWindow = next
 	}
 
-	sum.CheckStopped = s.InstalledVersion.HealthCheckStopped
+	sum.HealthCheckStopped = s.InstalledVersion.HealthCheckStopped
 	sum.MachineRef = wire.NewMachineRef(s.ID, s.Name)
 	if s.Target != nil && s.Target.State == history.Good {
-		sum.Target = s.Target.Version
+		sum.TargetVersion = s.Target.Version
 	}
 	if s.OpenOrFailedOrder != nil {
-		sum.Order = s.OpenOrFailedOrder.ID
+		sum.OpenOrFailedOrder = s.OpenOrFailedOrder.ID
 	}
 
 	return sum
@@ -360,9 +360,9 @@ func describeVersion(r *history.Release, v *history.Revision) *VersionSummary {
 		State:    v.State,
 	}
 
-	sum.Promoted = v.Promotes != 0
-	if v.Content != nil {
-		sum.For = new(v.Selection())
+	sum.Promoted = v.PromotesNumber != 0
+	if v.OpenedBody != nil {
+		sum.PublishedFor = new(v.Selection())
 	}
 	if v.Batch != nil {
 		sum.Batch = wire.ActorName(v.Batch.Actor, v.Batch.Submitter) + ":" + v.BatchID()
@@ -373,30 +373,30 @@ func describeVersion(r *history.Release, v *history.Revision) *VersionSummary {
 
 // Concerns is what needs attention in a team's releases.
 type Concerns struct {
-	// Behind has, by release, the machines that lack its good version and have no order on its way.
-	Behind map[string][]string `json:"behind,omitempty"`
-	// Stopped names the releases for which fleet cannot create orders. See Summary.Problem.
-	Stopped []string `json:"stopped,omitempty"`
-	// Error says why the releases could not be read.
-	Error string `json:"error,omitempty"`
+	// MachinesBehindByRelease has, by release, the machines that lack its good version and have no order on its way.
+	MachinesBehindByRelease map[string][]string `json:"behind,omitempty"`
+	// StoppedReleases names the releases for which fleet cannot create orders. See Summary.BlockingProblem.
+	StoppedReleases []string `json:"stopped,omitempty"`
+	// ReadError says why the releases could not be read.
+	ReadError string `json:"error,omitempty"`
 }
 
 // ConcernsOf condenses the results of release.ListIfAny. It returns nil if nothing needs attention.
 func ConcernsOf(list []Summary, err error) *Concerns {
 	if err != nil {
-		return &Concerns{Error: fault.Of(err).Msg}
+		return &Concerns{ReadError: fault.Of(err).Msg}
 	}
 
-	found := &Concerns{Behind: map[string][]string{}}
+	found := &Concerns{MachinesBehindByRelease: map[string][]string{}}
 	for _, r := range list {
-		if r.Problem != nil {
-			found.Stopped = append(found.Stopped, r.Name)
-		} else if names := r.MachinesBehind(); names != nil {
-			found.Behind[r.Name] = names
+		if r.BlockingProblem != nil {
+			found.StoppedReleases = append(found.StoppedReleases, r.Name)
+		} else if names := r.MachinesBehindWithoutOrder(); names != nil {
+			found.MachinesBehindByRelease[r.Name] = names
 		}
 	}
 
-	if len(found.Behind)+len(found.Stopped) == 0 {
+	if len(found.MachinesBehindByRelease)+len(found.StoppedReleases) == 0 {
 		return nil
 	}
 

@@ -16,32 +16,32 @@ import (
 // runsLostVersion reports whether a machine still runs a version that the depot lost, and that is newer than its target.
 // "target" can be nil.
 func runsLostVersion(r *history.Release, m *history.Machine, target *history.Revision) bool {
-	has := m.Installed(r.Name).Number
-	return r.IsLost(has) && has > r.FloorNumber() && (target == nil || has > target.Mark().Number)
+	has := m.InstalledVersion(r.Name).Number
+	return r.IsLossAccepted(has) && has > r.OldestAssignableNumber() && (target == nil || has > target.Mark().Number)
 }
 
-// machinesOnLostVersions returns the machines that run a lost version, and that no remaining version selects.
-func machinesOnLostVersions(r *history.Release) []*history.Machine {
-	all := r.Candidates()
-	return history.Filter(r.Machines, func(m *history.Machine) bool {
-		isRemoved := r.Latest() != nil && r.Latest().IsRemoval() && r.LastNumber() > m.Installed(r.Name).Number
-		return runsLostVersion(r, m, nil) && all.Assign(m).Latest == nil && !isRemoved
+// ringlessOnLostVersions returns the machines that run a lost version, and that no remaining version selects.
+func ringlessOnLostVersions(r *history.Release) []*history.Machine {
+	all := r.AssignableVersions()
+	return history.Filter(r.TeamMachines, func(m *history.Machine) bool {
+		isRemoved := r.LatestVersionChange() != nil && r.LatestVersionChange().IsRemoval() && r.LastNumber() > m.InstalledVersion(r.Name).Number
+		return runsLostVersion(r, m, nil) && all.Assign(m).LatestSelecting == nil && !isRemoved
 	})
 }
 
-// describeLostVersionMachine returns the summary of a machine from machinesOnLostVersions.
+// describeLostVersionMachine returns the summary of a machine from ringlessOnLostVersions.
 func describeLostVersionMachine(r *history.Release, m *history.Machine) MachineSummary {
-	s := MachineState{Machine: m, InstalledVersion: m.Installed(r.Name), RunsLostVersion: true}
+	s := MachineState{Machine: m, InstalledVersion: m.InstalledVersion(r.Name), RunsLostVersion: true}
 	s.State = releasestate.Ahead
 	if s.InstalledVersion.Unhealthy || s.InstalledVersion.HealthCheckStopped {
 		s.State = releasestate.Unhealthy
 	}
-	return s.describe()
+	return s.summary()
 }
 
 // CheckNotAllLost returns an error if the depot has lost every version of the release, while machines still run one.
 func CheckNotAllLost(r *history.Release) error {
-	keepers := machinesOnLostVersions(r)
+	keepers := ringlessOnLostVersions(r)
 	if r.Exists() || len(keepers) == 0 {
 		return nil
 	}
@@ -57,23 +57,23 @@ func CheckNotAllLost(r *history.Release) error {
 // installedEntrySet returns the number of the set that the machine's per-machine file came from. An old agent does not report it,
 // so if the machine runs a lost version, fleet assumes the worst: that the file came with that version.
 func installedEntrySet(r *history.Release, m *history.Machine) int64 {
-	has := m.Installed(r.Name)
-	if has.EachEntryNumber == 0 && r.IsLost(has.Number) {
+	has := m.InstalledVersion(r.Name)
+	if has.EachEntryNumber == 0 && r.IsLossAccepted(has.Number) {
 		return has.Number
 	}
 	return has.EachEntryNumber
 }
 
-// needsLostEach reports whether the machine got its per-machine file with a lost version, and v has no per-machine
+// wouldLackLostEntry reports whether the machine got its per-machine file with a lost version, and v has no per-machine
 // files, so that v would run without the secret. v can be nil.
-func needsLostEach(r *history.Release, m *history.Machine, v *history.Revision) bool {
-	return (v == nil || v.Entries == 0) && runsLostVersion(r, m, nil) && r.IsLost(m.Installed(r.Name).EachEntryNumber)
+func wouldLackLostEntry(r *history.Release, m *history.Machine, v *history.Revision) bool {
+	return (v == nil || v.EntriesRevision == 0) && runsLostVersion(r, m, nil) && r.IsLossAccepted(m.InstalledVersion(r.Name).EachEntryNumber)
 }
 
-// checkEachNotLost returns an error if a new version would have inherited per-machine files that the depot has lost.
+// checkEntriesNotLost returns an error if a new version would have inherited per-machine files that the depot has lost.
 // The user must pass --each again.
-func checkEachNotLost(r *history.Release, v *history.Revision, machines []*history.Machine) error {
-	needing := history.Filter(machines, func(m *history.Machine) bool { return needsLostEach(r, m, v) })
+func checkEntriesNotLost(r *history.Release, v *history.Revision, machines []*history.Machine) error {
+	needing := history.Filter(machines, func(m *history.Machine) bool { return wouldLackLostEntry(r, m, v) })
 	if len(needing) == 0 {
 		return nil
 	}
@@ -85,28 +85,28 @@ func checkEachNotLost(r *history.Release, v *history.Revision, machines []*histo
 // hasLostEntry reports whether the depot lost the machine's current per-machine file, and has no newer one. Machines
 // refuse older files, so it would get no order for the next version.
 func hasLostEntry(r *history.Release, m MachineState) bool {
-	if m.Target == nil || m.Target.Entries == 0 || !r.IsLost(installedEntrySet(r, m.Machine)) {
+	if m.Target == nil || m.Target.EntriesRevision == 0 || !r.IsLossAccepted(installedEntrySet(r, m.Machine)) {
 		return false
 	}
-	return history.Find(r.EntrySetsFor(m.Target, m.Machine), func(v *history.Revision) bool {
-		return v.Entries > installedEntrySet(r, m.Machine) && (!v.NewEntries || v.Selects(m.Machine))
+	return history.Find(r.EntrySourceRevisions(m.Target, m.Machine), func(v *history.Revision) bool {
+		return v.EntriesRevision > installedEntrySet(r, m.Machine) && (!v.OnlyNewEntries || v.Selects(m.Machine))
 	}) == nil
 }
 
-// mayLackPromotion reports whether the depot may have lost a promotion to this machine. The sign is that the machine
+// promotionMayBeLost reports whether the depot may have lost a promotion to this machine. The sign is that the machine
 // runs a newer version than it should have, and that a member accepted the loss of revisions from after that version.
-func mayLackPromotion(r *history.Release, m MachineState) bool {
+func promotionMayBeLost(r *history.Release, m MachineState) bool {
 	v := r.Revision(m.InstalledVersion.Number)
 	if v == nil || m.Target == nil || v.Number <= m.Target.Mark().Number {
 		return false
 	}
 	isLater := func(s history.RevisionRange) bool { return s.First > v.Number }
-	return slices.ContainsFunc(r.LostRanges(), isLater) && v == r.LatestVersionNamed(v.Version) && v.TakesBack == 0 && checkPromotable(r, v) == nil
+	return slices.ContainsFunc(r.AcceptedLossRanges(), isLater) && v == r.LatestVersionNamed(v.Version) && v.TakesBackNumber == 0 && checkPromotable(r, v) == nil
 }
 
-// lostVersionOf returns a placeholder for a machine's lost version, from which a rollback can start.
-func lostVersionOf(r *history.Release, m *history.Machine) *history.Revision {
-	has := m.Installed(r.Name)
+// lostVersionPlaceholder returns a placeholder for a machine's lost version, from which a rollback can start.
+func lostVersionPlaceholder(r *history.Release, m *history.Machine) *history.Revision {
+	has := m.InstalledVersion(r.Name)
 	return &history.Revision{VersionDoc: history.VersionDoc{Header: history.Header{Release: r.Name, Number: has.Number}, Version: phrase.Sanitize(has.Version)}}
 }
 
@@ -114,19 +114,19 @@ func lostVersionOf(r *history.Release, m *history.Machine) *history.Revision {
 // lost. The sign is that the machine runs a lost revision that is newer than "target", but has the name of an earlier
 // good version. "target" can be nil.
 func hasLostRollback(r *history.Release, m *history.Machine, target *history.Revision) bool {
-	name := m.Installed(r.Name).Version
-	if target == nil || target.TakesBack != 0 || target.Version == name || !runsLostVersion(r, m, target) {
+	name := m.InstalledVersion(r.Name).Version
+	if target == nil || target.TakesBackNumber != 0 || target.Version == name || !runsLostVersion(r, m, target) {
 		return false
 	}
 	return history.Find(r.Versions(), func(v *history.Revision) bool {
-		return v.Version == name && v.HidesEarlier() && v.Mark().Number < target.Mark().Number
+		return v.Version == name && v.IsGoodOrUndecided() && v.Mark().Number < target.Mark().Number
 	}) != nil
 }
 
 // LostRollback describes a rollback that the depot has lost. Until someone repeats it, other machines get the version that
 // was rolled back.
 type LostRollback struct {
-	From        string
+	FromVersion string
 	Machines    []string        // the machines that were rolled back
 	RepeatHints []*RollbackHint // for the whole ring, and for these machines alone, because the selection is lost too
 }
@@ -146,7 +146,7 @@ func findLostRollback(r *history.Release, machines []MachineState) *LostRollback
 		return nil
 	}
 
-	lost := &LostRollback{From: from.Version, Machines: names}
+	lost := &LostRollback{FromVersion: from.Version, Machines: names}
 	ring := rollbackHintFor(r, from)
 	if ring != nil {
 		lost.RepeatHints = append(lost.RepeatHints, ring)
@@ -161,7 +161,7 @@ func findLostRollback(r *history.Release, machines []MachineState) *LostRollback
 
 // rollbackHintByName returns the command that rolls back the named machines, or nil if one command cannot do that.
 func rollbackHintByName(r *history.Release, names ...string) *RollbackHint {
-	rollback, err := chooseRollback(r, &history.Selection{Names: names})
+	rollback, err := chooseRollbackUnchecked(r, &history.Selection{Names: names})
 	if err != nil {
 		return nil
 	}
@@ -172,7 +172,7 @@ func rollbackHintByName(r *history.Release, names ...string) *RollbackHint {
 // rollbackHintFromLost returns the command that rolls back machines that share a lost version, or nil if there is no other
 // version to go back to.
 func rollbackHintFromLost(r *history.Release, machines ...*history.Machine) *RollbackHint {
-	has := machines[0].Installed(r.Name)
+	has := machines[0].InstalledVersion(r.Name)
 	back := rollbackHintByName(r, history.NamesOf(machines)...)
 	if back == nil || back.To == has.Version {
 		return nil
@@ -181,15 +181,15 @@ func rollbackHintFromLost(r *history.Release, machines ...*history.Machine) *Rol
 	return back
 }
 
-// checkLatestNotLost returns an error if fleet release back without a selection is ambiguous, because a machine runs a
+// checkNoLostVersionConflict returns an error if fleet release back without a selection is ambiguous, because a machine runs a
 // version that the depot has lost. Either the lost version is the newest, so the user may mean to roll back that one,
 // or the rollback would overwrite it. A machine is no obstacle if its lost version has the name that the rollback
 // returns to, as when the user repeats a lost rollback.
-func checkLatestNotLost(r *history.Release, rollback Rollback) error {
-	all := r.Candidates()
-	returning, _ := rollback.Selection.Select(r.Machines) // SetBody has parsed each part
-	for _, m := range r.Machines {
-		has := m.Installed(r.Name)
+func checkNoLostVersionConflict(r *history.Release, rollback Rollback) error {
+	all := r.AssignableVersions()
+	returning, _ := rollback.Selection.Select(r.TeamMachines) // SetAndValidateBody has parsed each part
+	for _, m := range r.TeamMachines {
+		has := m.InstalledVersion(r.Name)
 		if !runsLostVersion(r, m, all.Assign(m).Target) || has.Version == rollback.To.Version {
 			continue
 		}
@@ -197,7 +197,7 @@ func checkLatestNotLost(r *history.Release, rollback Rollback) error {
 			continue
 		}
 
-		same := history.Filter(r.Machines, func(other *history.Machine) bool { return other.Installed(r.Name).Number == has.Number })
+		same := history.Filter(r.TeamMachines, func(other *history.Machine) bool { return other.InstalledVersion(r.Name).Number == has.Number })
 		first := remedy.Fix("to replace the lost version, publish a new version for " + phrase.JoinNamesTruncated(history.NamesOf(same)))
 		if back := rollbackHintFromLost(r, same...); back != nil {
 			first = back.Step("to")
@@ -205,7 +205,7 @@ func checkLatestNotLost(r *history.Release, rollback Rollback) error {
 
 		return fault.Usagef("%s has version %s, which is missing from the depot; specify which machines to roll back",
 			m.DisplayName(), phrase.Sanitize(has.String())).
-			WithSteps(first, rollbackStep(r, rollback.From))
+			WithSteps(first, rollbackRemedyStep(r, rollback.From))
 	}
 
 	return nil
@@ -214,10 +214,10 @@ func checkLatestNotLost(r *history.Release, rollback Rollback) error {
 // checkNoneOnLostVersion returns an error if one of these machines cannot be rolled back, because it runs a lost version and no
 // other version selects it.
 func checkNoneOnLostVersion(r *history.Release, machines []*history.Machine) error {
-	for _, m := range machinesOnLostVersions(r) {
+	for _, m := range ringlessOnLostVersions(r) {
 		if slices.Contains(machines, m) {
 			return fault.New(fault.Refused, history.CodeMissing, "version %s is missing from the depot, and no other version targets %s",
-				phrase.Sanitize(m.Installed(r.Name).String()), m.DisplayName()).
+				phrase.Sanitize(m.InstalledVersion(r.Name).String()), m.DisplayName()).
 				WithSteps(remedy.Fix("publish a version for that machine with fleet run --release"))
 		}
 	}

@@ -33,20 +33,20 @@ type MachineState struct {
 //     also be the release's latest.
 //   - The release has rings, and the machine has some version installed.
 func MachineStates(r *history.Release) (machines []MachineState, _ error) {
-	all := r.Candidates()
+	all := r.AssignableVersions()
 	if err := checkReadable(all); err != nil {
 		return nil, err
 	}
 
 	noGood := history.Find(all, history.IsGood) == nil
-	for _, m := range r.Machines {
+	for _, m := range r.TeamMachines {
 		a := all.Assign(m)
-		if a.Latest == nil {
+		if a.LatestSelecting == nil {
 			continue
 		}
-		isTried := a.Latest.State == history.Unproven || noGood
-		awaitsFirst := isTried && (r.HasRings || a.Latest == r.Latest())
-		hasBadVersion := r.HasRings && m.Installed(r.Name).Number != 0
+		isTried := a.LatestSelecting.State == history.Unproven || noGood
+		awaitsFirst := isTried && (r.HasRings || a.LatestSelecting == r.LatestVersionChange())
+		hasBadVersion := r.HasRings && m.InstalledVersion(r.Name).Number != 0
 		if a.Target != nil || awaitsFirst || hasBadVersion {
 			machines = append(machines, stateOf(r, m, a))
 		}
@@ -57,8 +57,8 @@ func MachineStates(r *history.Release) (machines []MachineState, _ error) {
 
 func stateOf(r *history.Release, m *history.Machine, a history.Assignment) MachineState {
 	a = pinToFrozenVersion(r, m, a)
-	has := m.Installed(r.Name)
-	versions := releasestate.Release{Latest: a.Latest.Mark(), LatestOnTrial: a.Latest.State == history.Unproven}
+	has := m.InstalledVersion(r.Name)
+	versions := releasestate.Release{Latest: a.LatestSelecting.Mark(), LatestOnTrial: a.LatestSelecting.State == history.Unproven}
 	if a.Target != nil {
 		versions.LastGood = new(a.Target.Mark())
 	}
@@ -72,14 +72,14 @@ func stateOf(r *history.Release, m *history.Machine, a history.Assignment) Machi
 	}
 
 	s := MachineState{m, versions.MachineStatus(has, m.Report.Orders), a, has, lost, r.IsFrozen(m)}
-	s.NeedsNewTrialOrder = s.NeedsNewTrialOrder || s.wasDeferred()
+	s.NeedsNewTrialOrder = s.NeedsNewTrialOrder || s.missedRolloutWhileFrozen()
 	if s.frozen {
 		s.NeedsLastGood = s.NeedsLastGood && r.FrozenVersion(m) != nil // only a machine with a new ID can be missing the version that it is frozen at
 		s.NeedsNewTrialOrder = false
 	}
 
 	installed := r.Revision(has.Number)
-	repeat := m.ReinstallOrder(r.Name)
+	repeat := m.OpenOrFailedReinstall(r.Name)
 	switch {
 	case s.State == releasestate.Ahead && installed != nil && (installed.State == history.Failed || installed.State == history.Cancelled):
 		s.State = releasestate.Failed
@@ -93,7 +93,7 @@ func stateOf(r *history.Release, m *history.Machine, a history.Assignment) Machi
 		s.OpenOrFailedOrder = repeat
 	}
 
-	if s.isUpToDate() && lacksReplacedEntry(r, m) {
+	if s.isUpToDate() && needsReplacementEntry(r, m) {
 		s.State = releasestate.Behind
 	}
 
@@ -106,32 +106,32 @@ func (s MachineState) isUpToDate() bool {
 
 // checkReadable returns an error if one of the versions cannot be decrypted because this workstation does not have the
 // team key.
-func checkReadable(versions history.Candidates) error {
+func checkReadable(versions history.AssignableVersions) error {
 	if v := history.Find(versions, func(v *history.Revision) bool { return errors.Is(v.UnreadableErr, history.ErrNoTeamKey) }); v != nil {
 		return v.UnreadableErr
 	}
 	return nil
 }
 
-// wasDeferred reports whether the machine was frozen when its latest version was published, and so still has no order
+// missedRolloutWhileFrozen reports whether the machine was frozen when its latest version was published, and so still has no order
 // in that version's unfinished rollout.
-func (s MachineState) wasDeferred() bool {
-	return s.Latest.State == history.Unproven && slices.Contains(s.Latest.Deferred, s.ID) && s.LacksVersion(s.Latest) && s.OrderFor(s.Latest) == nil
+func (s MachineState) missedRolloutWhileFrozen() bool {
+	return s.LatestSelecting.State == history.Unproven && slices.Contains(s.LatestSelecting.DeferredFrozenIDs, s.ID) && s.LacksVersionAndOrder(s.LatestSelecting) && s.LatestOrderFor(s.LatestSelecting) == nil
 }
 
-// currentVersion returns the machine's installed version if that is its target, or the unproven version that it is trying.
+// installedTargetOrTrial returns the machine's installed version if that is its target, or the unproven version that it is trying.
 // Otherwise it returns nil.
-func (s MachineState) currentVersion() *history.Revision {
+func (s MachineState) installedTargetOrTrial() *history.Revision {
 	switch {
 	case s.Target != nil && s.InstalledVersion.Number == s.Target.Mark().Number:
 		return s.Target
-	case s.Latest.State == history.Unproven && s.InstalledVersion.Number == s.Latest.Mark().Number:
-		return s.Latest
+	case s.LatestSelecting.State == history.Unproven && s.InstalledVersion.Number == s.LatestSelecting.Mark().Number:
+		return s.LatestSelecting
 	}
 	return nil
 }
 
-// explain explains a state in a few words.
+// explain describes the reason for a state in a few words.
 func (s MachineState) explain() string {
 	switch {
 	case s.OpenOrFailedOrder != nil && s.OpenOrFailedOrder.Code == "" && s.OpenOrFailedOrder.Exit != nil:
@@ -145,10 +145,10 @@ func (s MachineState) explain() string {
 	case s.RunsLostVersion && !s.InstalledVersion.HealthCheckStopped:
 		return "keeps a version that the depot has lost"
 	case s.State == releasestate.Ahead:
-		return "should have " + cmp.Or(s.Target, s.Latest).Version
+		return "should have " + cmp.Or(s.Target, s.LatestSelecting).Version
 	case s.InstalledVersion.HealthCheckStopped:
 		return "its health check has stopped"
-	case s.State == releasestate.Behind && s.currentVersion() != nil:
+	case s.State == releasestate.Behind && s.installedTargetOrTrial() != nil:
 		return "is missing its new per-machine file"
 	case s.State == releasestate.Behind:
 		return "no order on its way"

@@ -18,37 +18,37 @@ import (
 
 // EntryMove describes a machine that no longer has the name or label for which it got its per-machine file.
 type EntryMove struct {
-	FormerName     string     // that former name or label
-	HasFormerEntry bool       // the machine has installed a version with the former file
-	NewEntry       NamedEntry // the file for its current name or labels; empty if there is none
+	FormerNameOrLabel    string     // that former name or label
+	FormerEntryInstalled bool       // the machine has installed a version with the former file
+	NewEntry             NamedEntry // the file for its current name or labels; empty if there is none
 }
 
-func (m EntryMove) lacksNewEntry() bool { return m.FormerName != "" && m.NewEntry.Name == "" }
+func (m EntryMove) lacksNewEntry() bool { return m.FormerNameOrLabel != "" && m.NewEntry.Name == "" }
 
 // isRename reports whether the move was caused by a rename, and not by a label change.
 func (m EntryMove) isRename(machine *history.Machine) bool {
-	return m.FormerName != "" && (!orderspec.IsLabelEntry(m.FormerName) || machine.HasLabel(m.FormerName))
+	return m.FormerNameOrLabel != "" && (!orderspec.IsLabelEntry(m.FormerNameOrLabel) || machine.HasLabel(m.FormerNameOrLabel))
 }
 
-// FindMoves returns, by ID, the request's machines that no longer have the name or label for which they got their
+// FindEntryMoves returns, by ID, the request's machines that no longer have the name or label for which they got their
 // per-machine file.
-func FindMoves(r *history.Release, req SyncRequest, sets EntrySets) (map[string]EntryMove, error) {
+func FindEntryMoves(r *history.Release, req SyncRequest, sets EntrySets) (map[string]EntryMove, error) {
 	moves := map[string]EntryMove{}
-	if !r.HasRings || !r.IsComplete() {
+	if !r.HasRings || !r.HasNoBlockingGap() {
 		return moves, nil
 	}
 
 	machines, err := MachineStates(r)
-	all := r.Candidates()
+	all := r.AssignableVersions()
 	for _, m := range machines {
 		if !req.AppliesTo(m.Machine) {
 			continue
 		}
-		move, err := findMove(r, sets, m, all.Assign(m.Machine))
+		move, err := findEntryMove(r, sets, m, all.Assign(m.Machine))
 		if err != nil && fault.CodeOf(err) != history.CodeMissing { // the orders that need the lost files report the error
 			return nil, err
 		}
-		if move.FormerName != "" {
+		if move.FormerNameOrLabel != "" {
 			moves[m.ID] = move
 		}
 	}
@@ -56,35 +56,35 @@ func FindMoves(r *history.Release, req SyncRequest, sets EntrySets) (map[string]
 	return moves, err
 }
 
-// findMove detects whether a machine was renamed or relabeled since it got its per-machine file, and finds the file
+// findEntryMove detects whether a machine was renamed or relabeled since it got its per-machine file, and finds the file
 // that it needs now. "unfrozen" is the machine's assignment ignoring any freeze, because even a frozen machine must get
 // the latest file.
-func findMove(r *history.Release, sets EntrySets, m MachineState, unfrozen history.Assignment) (move EntryMove, err error) {
+func findEntryMove(r *history.Release, sets EntrySets, m MachineState, unfrozen history.Assignment) (move EntryMove, err error) {
 	var next []*history.Revision
-	if unfrozen.Latest.State == history.Unproven {
-		next = append(next, unfrozen.Latest)
+	if unfrozen.LatestSelecting.State == history.Unproven {
+		next = append(next, unfrozen.LatestSelecting)
 	}
 
 	next = slices.DeleteFunc(append(next, unfrozen.Target), func(v *history.Revision) bool { return v == nil || r.CheckNotHeld(v) != nil })
 	versions := append([]*history.Revision{r.Revision(m.InstalledVersion.Number)}, next...)
 	for _, o := range m.WaitingOrders(r.Name) {
-		if v := r.RevisionOf(o); v != nil && hasEntryByName(o) && r.CheckNotHeld(v) == nil && !slices.Contains(versions, v) {
+		if v := r.RevisionOf(o); v != nil && usesMachineNamedEntry(o) && r.CheckNotHeld(v) == nil && !slices.Contains(versions, v) {
 			versions = append(versions, v)
 		}
 	}
 
 	for i, v := range versions {
-		if move.FormerName, err = formerEntry(r, sets, v, m.Machine); err != nil {
+		if move.FormerNameOrLabel, err = staleEntryName(r, sets, v, m.Machine); err != nil {
 			return move, err
 		}
-		if move.FormerName != "" {
-			move.HasFormerEntry = i == 0
+		if move.FormerNameOrLabel != "" {
+			move.FormerEntryInstalled = i == 0
 			break
 		}
 	}
 
 	for _, v := range next {
-		if move.FormerName == "" || move.NewEntry.Name != "" {
+		if move.FormerNameOrLabel == "" || move.NewEntry.Name != "" {
 			break
 		}
 		if move.NewEntry, err = entryOf(r, sets, v, m.Machine); err != nil && fault.CodeOf(err) != orderspec.CodeEntryAmbiguous {
@@ -95,32 +95,32 @@ func findMove(r *history.Release, sets EntrySets, m MachineState, unfrozen histo
 	return move, nil
 }
 
-// formerEntry returns the name of the per-machine file that was last encrypted for a machine, if the machine no longer
+// staleEntryName returns the name of the per-machine file that was last encrypted for a machine, if the machine no longer
 // has that name or label, and otherwise "". v can be nil.
 //
 // The search stops at a copy for the current name, because trying every name for every machine takes quadratic time.
 // That has one cost: if a machine is renamed, a version is published before the next sync, and the machine is renamed
 // back, the second rename goes unnoticed until the next order.
-func formerEntry(r *history.Release, sets EntrySets, v *history.Revision, m *history.Machine) (string, error) {
-	if v == nil || v.Entries == 0 {
+func staleEntryName(r *history.Release, sets EntrySets, v *history.Revision, m *history.Machine) (string, error) {
+	if v == nil || v.EntriesRevision == 0 {
 		return "", nil
 	}
 
-	has := m.Installed(r.Name)
+	has := m.InstalledVersion(r.Name)
 	isNew := has.Number == 0 && len(m.WaitingOrders(r.Name)) == 0
-	for _, source := range r.EntrySetsFor(v, m) {
-		if has.Number == v.Mark().Number && !source.NewEntries && source.Entries > max(has.EachEntryNumber, v.Entries) {
+	for _, source := range r.EntrySourceRevisions(v, m) {
+		if has.Number == v.Mark().Number && !source.OnlyNewEntries && source.EntriesRevision > max(has.EachEntryNumber, v.EntriesRevision) {
 			continue // the machine has not installed this set
 		}
 
-		isReplacement := source.NewEntries && source.Content != nil
+		isReplacement := source.OnlyNewEntries && source.OpenedBody != nil
 		replaces := isReplacement && source.Selects(m)
 		isForOthers := isReplacement && !replaces && source.Selection().HasOnlyExactNames()
-		if isForOthers && !usesSet(r, m, source.Entries) {
+		if isForOthers && !hasOrAwaitsEntrySet(r, m, source.EntriesRevision) {
 			continue // saves reading a set for other machines
 		}
 
-		isSealed, err := sets.EncryptedFor(source, m)
+		isSealed, err := sets.EncryptedForFunc(source, m)
 		if err != nil || isSealed(m.Name) {
 			return "", err
 		}
@@ -131,7 +131,7 @@ func formerEntry(r *history.Release, sets EntrySets, v *history.Revision, m *his
 		}
 
 		isCurrent := false
-		isPending := replaces && source.Entries > has.EachEntryNumber // not installed yet, so a matching file in this set will replace the old one
+		isPending := replaces && source.EntriesRevision > has.EachEntryNumber // not installed yet, so a matching file in this set will replace the old one
 		for name := range entries {
 			mayHave := !isNew || orderspec.IsLabelEntry(name) // saves trying each name for each new machine
 			if mayHave && isSealed(name) {
@@ -151,46 +151,46 @@ func formerEntry(r *history.Release, sets EntrySets, v *history.Revision, m *his
 	return "", nil
 }
 
-// hasEntryByName reports whether an order's per-machine file was chosen by the machine's name, and not by a label.
-func hasEntryByName(o wire.OrderRecord) bool {
+// usesMachineNamedEntry reports whether an order's per-machine file was chosen by the machine's name, and not by a label.
+func usesMachineNamedEntry(o wire.OrderRecord) bool {
 	return o.ReleaseBasis != nil && o.ReleaseBasis.EachEntryName != "" && !orderspec.IsLabelEntry(o.ReleaseBasis.EachEntryName)
 }
 
-// usesSet reports whether a machine has, or is waiting for, a per-machine file from the set with this number.
-func usesSet(r *history.Release, m *history.Machine, number int64) bool {
+// hasOrAwaitsEntrySet reports whether a machine has, or is waiting for, a per-machine file from the set with this number.
+func hasOrAwaitsEntrySet(r *history.Release, m *history.Machine, number int64) bool {
 	brings := func(o wire.OrderRecord) bool {
 		return o.ReleaseBasis != nil && o.ReleaseBasis.EachEntryNumber == number
 	}
-	return m.Installed(r.Name).EachEntryNumber == number || slices.ContainsFunc(m.WaitingOrders(r.Name), brings)
+	return m.InstalledVersion(r.Name).EachEntryNumber == number || slices.ContainsFunc(m.WaitingOrders(r.Name), brings)
 }
 
 // EntryReplacement is the content of a revision that installs no new version, and only changes some machines' per-machine
 // files.
 type EntryReplacement struct {
-	Template   *history.Revision // supplies the version's name and the EachName
-	Machines   history.Selection
-	Archives   map[string][]byte
-	CopiedFrom int64 // see history.FullMemberFields
+	Template       *history.Revision // supplies the version's name and the EachName
+	Machines       history.Selection
+	ArchivesByName map[string][]byte
+	CopiedFromSet  int64 // see history.FullMemberFields
 }
 
-// EntryCopies returns the revisions to store so that renamed or relabeled machines get the per-machine files for their new
+// ReplacementsForMoves returns the revisions to store so that renamed or relabeled machines get the per-machine files for their new
 // names or labels. The depot already has those files, but they must be copied into a new set. A machine reports only
 // the number of its file's set, and refuses a lower number. Without a new number, fleet could not tell whether the
 // machine has switched files.
-func (p *Planner) EntryCopies() (copies []EntryReplacement) {
+func (p *Planner) ReplacementsForMoves() (copies []EntryReplacement) {
 	r := p.release
-	for _, m := range r.Machines {
-		entry := p.Moves[m.ID].NewEntry
-		if entry.Name == "" || p.isDisputed(m) {
+	for _, m := range r.TeamMachines {
+		entry := p.EntryMovesByMachine[m.ID].NewEntry
+		if entry.Name == "" || p.hasNameOrLabelDispute(m) {
 			continue
 		}
-		i := slices.IndexFunc(copies, func(c EntryReplacement) bool { return c.Template.SetID == entry.Source.SetID })
+		i := slices.IndexFunc(copies, func(c EntryReplacement) bool { return c.Template.EntrySetID == entry.Source.EntrySetID })
 		if i < 0 {
 			i = len(copies)
-			copies = append(copies, EntryReplacement{Template: entry.Source, Archives: map[string][]byte{}, CopiedFrom: r.OriginalSet(entry.Source.Entries)})
+			copies = append(copies, EntryReplacement{Template: entry.Source, ArchivesByName: map[string][]byte{}, CopiedFromSet: r.OriginalEntrySet(entry.Source.EntriesRevision)})
 		}
 		copies[i].Machines.Names = append(copies[i].Machines.Names, m.Name)
-		copies[i].Archives[entry.Name] = entry.Archive
+		copies[i].ArchivesByName[entry.Name] = entry.Archive
 	}
 
 	return copies
@@ -205,13 +205,13 @@ func (c EntryReplacement) Body() *history.Body {
 // FillRevision turns v, a new revision that was created from Body, into one that only changes per-machine files. The files
 // form a new set with v's number. v is good immediately, because it has no batch whose results could prove it.
 func (c EntryReplacement) FillRevision(r *history.Release, v *history.Revision) {
-	v.NewEntries = true
-	v.CopiedFrom = c.CopiedFrom
+	v.OnlyNewEntries = true
+	v.CopiedFromSet = c.CopiedFromSet
 	v.State = history.Good
-	v.SetID = history.SetID{Entries: v.Number, EachName: c.Template.EachName, EntriesBy: v.Signer}
-	v.OwnFrom = map[string]int64{}
-	for _, m := range history.Filter(r.Machines, v.Selects) {
-		v.OwnFrom[m.ID] = r.OldestOwnEntrySet(m)
+	v.EntrySetID = history.EntrySetID{EntriesRevision: v.Number, EachName: c.Template.EachName, EntriesSignedBy: v.Signer}
+	v.OwnEntryFromSet = map[string]int64{}
+	for _, m := range history.Filter(r.TeamMachines, v.Selects) {
+		v.OwnEntryFromSet[m.ID] = r.OldestOwnEntrySet(m)
 	}
 }
 
@@ -221,21 +221,21 @@ func (c EntryReplacement) FillRevision(r *history.Release, v *history.Revision) 
 // machines that have the label now but that the user did not select. "partial" lists the labels for which such machines
 // keep the old file.
 func NewEntryReplacement(r *history.Release, machines []MachineState, archives map[string][]byte) (c EntryReplacement, partial []string) {
-	c = EntryReplacement{Template: machines[0].Target, Archives: archives}
+	c = EntryReplacement{Template: machines[0].Target, ArchivesByName: archives}
 	for _, m := range machines {
 		c.Machines.Names = append(c.Machines.Names, m.Name)
 	}
 
 	others := r.MachinesOf(history.Selection{Except: c.Machines.Names})
-	all := r.Candidates()
+	all := r.AssignableVersions()
 	for _, name := range slices.Sorted(maps.Keys(archives)) {
 		if !orderspec.IsLabelEntry(name) {
 			continue
 		}
 
-		label := history.Selection{Selector: name}
+		label := history.Selection{LabelSelector: name}
 		for _, m := range others {
-			if m.HasLabel(name) && all.Assign(m).Latest != nil {
+			if m.HasLabel(name) && all.Assign(m).LatestSelecting != nil {
 				label.Except = append(label.Except, m.ID)
 			}
 		}
@@ -249,16 +249,16 @@ func NewEntryReplacement(r *history.Release, machines []MachineState, archives m
 	return c, partial
 }
 
-// lacksReplacedEntry reports whether the machine needs to reinstall its version, because a member has since replaced its
+// needsReplacementEntry reports whether the machine needs to reinstall its version, because a member has since replaced its
 // per-machine file.
-func lacksReplacedEntry(r *history.Release, m *history.Machine) bool {
-	has := m.Installed(r.Name)
+func needsReplacementEntry(r *history.Release, m *history.Machine) bool {
+	has := m.InstalledVersion(r.Name)
 	installed := r.Revision(has.Number)
-	return m.Report.SupportsRings && installed != nil && installed.Entries != 0 && hasReplacement(r, m, max(has.EachEntryNumber, installed.Entries))
+	return m.Report.SupportsRings && installed != nil && installed.EntriesRevision != 0 && wasEntryReplaced(r, m, max(has.EachEntryNumber, installed.EntriesRevision))
 }
 
-// hasReplacement reports whether a member has replaced the per-machine file that a machine got from the set with this
+// wasEntryReplaced reports whether a member has replaced the per-machine file that a machine got from the set with this
 // number.
-func hasReplacement(r *history.Release, m *history.Machine, entry int64) bool {
-	return slices.ContainsFunc(r.Revisions, func(v *history.Revision) bool { return v.NewEntries && v.Entries > entry && v.Selects(m) })
+func wasEntryReplaced(r *history.Release, m *history.Machine, entry int64) bool {
+	return slices.ContainsFunc(r.Revisions, func(v *history.Revision) bool { return v.OnlyNewEntries && v.EntriesRevision > entry && v.Selects(m) })
 }

@@ -106,9 +106,9 @@ func TestPlanNamesChangedEntries(t *testing.T) { // R53
 
 func TestSetsThatGetFurtherEntries(t *testing.T) { // R53
 	question := func(tm *team) (numbers []int64) {
-		versions, _ := SetsToExtend(tm.r)
+		versions, _ := VersionsToAddEntriesTo(tm.r)
 		for _, v := range versions {
-			numbers = append(numbers, v.Entries)
+			numbers = append(numbers, v.EntriesRevision)
 		}
 		return slices.Compact(numbers)
 	}
@@ -122,7 +122,7 @@ func TestSetsThatGetFurtherEntries(t *testing.T) { // R53
 }
 
 func TestMemberSealsForNextVersionOfJob(t *testing.T) { // R53
-	question := func(tm *team) int { return len(NextVersionsOfJobs(tm.r)) }
+	question := func(tm *team) int { return len(NextJobVersionStandIns(tm.r)) }
 	ask(t, "", question, stories{
 		"no entries": {"publish v1", "0"},
 		"entries":    {"publish v1 --each=a:1", "1"},
@@ -148,7 +148,7 @@ func TestAgainSaysWhoseEntryChanges(t *testing.T) { // R53
 }
 
 func TestWhichEntriesVersionInherits(t *testing.T) { // R53
-	question := func(tm *team) int64 { return tm.r.Latest().Entries }
+	question := func(tm *team) int64 { return tm.r.LatestVersionChange().EntriesRevision }
 	ask(t, "publish v1 --each=site=x:x1,site=y:y1,c:c1; install; ", question, stories{
 		"not those of another ring's trial": {"publish v2 a --each=a:2; publish v3 b", "1"},
 		"those of its own ring's":           {"publish v2 a --each=a:2; publish v3 a", "2"},
@@ -157,9 +157,9 @@ func TestWhichEntriesVersionInherits(t *testing.T) { // R53
 
 func TestWhoHasMoved(t *testing.T) { // R53
 	question := func(tm *team) (left []string) {
-		moves, _ := FindMoves(tm.r, SyncRequest{}, tm)
+		moves, _ := FindEntryMoves(tm.r, SyncRequest{}, tm)
 		for _, move := range moves {
-			left = append(left, move.FormerName, secretOf(move.NewEntry))
+			left = append(left, move.FormerNameOrLabel, secretOf(move.NewEntry))
 		}
 		return left
 	}

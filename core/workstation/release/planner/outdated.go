@@ -15,15 +15,15 @@ import (
 // with the order, as its basis (wire.OrderBasis).
 //
 // Orders from an older fleet, or at an older plane, have no basis. For those, fleet notices a changed window or freeze
-// only in the command that changes the label (Request.ChangedLabels).
+// only in the command that changes the label (SyncRequest.ChangedLabelKeys).
 
 // whyOutdated returns the reason to cancel a waiting order, or "" if the order still applies.
 func (p *Planner) whyOutdated(m *history.Machine, o wire.OrderRecord) Reason {
 	v := p.release.RevisionOf(o)
-	changesVersion := o.Release.Number != m.Installed(p.release.Name).Number
+	changesVersion := o.Release.Number != m.InstalledVersion(p.release.Name).Number
 	hasEntry := o.ReleaseBasis != nil && o.ReleaseBasis.EachEntryNumber != 0
 	switch {
-	case p.isUnselected(m, o):
+	case p.orderContradictsSelection(m, o):
 		return NotSelected
 	case o.Release.IsRemoval():
 		return ""
@@ -31,15 +31,15 @@ func (p *Planner) whyOutdated(m *history.Machine, o wire.OrderRecord) Reason {
 		return VersionCancelled
 	case changesVersion && breaksFreeze(p.release, m, *o.Release) && !isHotfix(o, v, m):
 		return Frozen
-	case p.hasForeignEntry(m, o):
+	case p.orderHasStaleEntryName(m, o):
 		return ForeignEntry
-	case p.Reinstall != nil:
+	case p.ReinstallSelection != nil:
 		return Asked
-	case hasEntry && hasReplacement(p.release, m, o.ReleaseBasis.EachEntryNumber), hasEntry && changesVersion && p.hasRetiredEntry(m, o):
+	case hasEntry && wasEntryReplaced(p.release, m, o.ReleaseBasis.EachEntryNumber), hasEntry && changesVersion && p.orderHasObsoleteEntry(m, o):
 		return ReplacedEntry
-	case changesVersion && !p.release.IsInitialSetup(m) && p.hasOtherWindow(m, o, v):
+	case changesVersion && !p.release.IsInitialSetup(m) && p.orderHasOutdatedWindow(m, o, v):
 		return OtherWindow
-	case p.hasOtherAuthor(o):
+	case p.authorChangedSinceOrder(o):
 		return OtherAuthor
 	case releasestate.IsHeldAsOutdated(o):
 		return HeldByPlane
@@ -50,14 +50,14 @@ func (p *Planner) whyOutdated(m *history.Machine, o wire.OrderRecord) Reason {
 	return ""
 }
 
-// countsAsOutdated reports whether a sync should send a new order in place of one that was cancelled or refused,
+// shouldReplaceEndedOrder reports whether a sync should send a new order in place of one that was cancelled or refused,
 // although its code is not wire.OrderOutdated. There are two cases. The command changes the fleet.freeze label, and the
 // cancelled order has no basis that would show whether a freeze caused it. Or the version has a new author, so the
 // removal of the old author's key may be why the order never ran.
-func (p *Planner) countsAsOutdated(o wire.OrderRecord) bool {
+func (p *Planner) shouldReplaceEndedOrder(o wire.OrderRecord) bool {
 	lacksReason := o.State == wire.OrderCancelled && o.Code == "" && o.ReleaseBasis == nil
 	neverRan := o.State == wire.OrderRefused || o.State == wire.OrderCancelled
-	return (lacksReason && slices.Contains(p.ChangedLabels, releasestate.FreezeLabel)) || (neverRan && p.hasOtherAuthor(o))
+	return (lacksReason && slices.Contains(p.ChangedLabelKeys, releasestate.FreezeLabel)) || (neverRan && p.authorChangedSinceOrder(o))
 }
 
 // isHotfix reports whether a user created an order on purpose despite the machine's freeze. v can be nil.
@@ -73,25 +73,25 @@ func overridesFreeze(v *history.Revision, m *history.Machine) bool {
 	if v == nil {
 		return false
 	}
-	byOlderProgram := v.Overrides == nil && len(v.Replaces) > 0
-	return slices.Contains(v.Overrides, m.ID) || (byOlderProgram && v.TypedSelection().ListsByName(m))
+	byOlderProgram := v.FreezeOverrides == nil && len(v.HotfixReplaces) > 0
+	return slices.Contains(v.FreezeOverrides, m.ID) || (byOlderProgram && v.UserSelection().ListsByName(m))
 }
 
-func (p *Planner) hasForeignEntry(m *history.Machine, o wire.OrderRecord) bool {
+func (p *Planner) orderHasStaleEntryName(m *history.Machine, o wire.OrderRecord) bool {
 	if o.ReleaseBasis == nil {
-		return p.Moves[m.ID].FormerName != ""
+		return p.EntryMovesByMachine[m.ID].FormerNameOrLabel != ""
 	}
-	if hasEntryByName(o) {
+	if usesMachineNamedEntry(o) {
 		return o.ReleaseBasis.EachEntryName != m.Name
 	}
 	return o.ReleaseBasis.EachEntryName != "" && !m.HasLabel(o.ReleaseBasis.EachEntryName)
 }
 
-// hasOtherWindow reports whether an order has the wrong window, because the machine's fleet.window label changed after
+// orderHasOutdatedWindow reports whether an order has the wrong window, because the machine's fleet.window label changed after
 // the order was signed. v can be nil.
-func (p *Planner) hasOtherWindow(m *history.Machine, o wire.OrderRecord, v *history.Revision) bool {
+func (p *Planner) orderHasOutdatedWindow(m *history.Machine, o wire.OrderRecord, v *history.Revision) bool {
 	label := m.Labels[releasestate.WindowLabel]
-	hasChanged := slices.Contains(p.ChangedLabels, releasestate.WindowLabel)
+	hasChanged := slices.Contains(p.ChangedLabelKeys, releasestate.WindowLabel)
 	wasTyped := v == nil || v.IsRollback() || o.ID != o.Batch // only a rollback or a retry can have a --window that its version does not store
 	if o.ReleaseBasis != nil {
 		hasChanged = o.ReleaseBasis.WindowLabelValue != label
@@ -100,11 +100,11 @@ func (p *Planner) hasOtherWindow(m *history.Machine, o wire.OrderRecord, v *hist
 	if label != "" {
 		return hasChanged && releasestate.WindowDiffersFromLabel(m.Labels, o.Window)
 	}
-	return hasChanged && !wasTyped && o.Window != v.Content.Work.Window
+	return hasChanged && !wasTyped && o.Window != v.OpenedBody.Work.Window
 }
 
-// hasOtherAuthor reports whether a member has become the author of an order's version since the order was signed.
-func (p *Planner) hasOtherAuthor(o wire.OrderRecord) bool {
+// authorChangedSinceOrder reports whether a member has become the author of an order's version since the order was signed.
+func (p *Planner) authorChangedSinceOrder(o wire.OrderRecord) bool {
 	if !history.IsOrderOf(o, p.release.Name) {
 		return false
 	}
@@ -112,12 +112,12 @@ func (p *Planner) hasOtherAuthor(o wire.OrderRecord) bool {
 	return p.AdoptedVersions[o.Release.Number] || (v != nil && o.ReleaseBasis != nil && o.ReleaseBasis.AuthorKeyID != history.SignerTag(v.AuthorKey()))
 }
 
-// Basis returns the facts that the plane stores with a machine's order, so that a later sync can tell if the order is
+// OrderBasis returns the facts that the plane stores with a machine's order, so that a later sync can tell if the order is
 // outdated. The caller adds those about the per-machine file.
-func (d *Delivery) Basis(r *history.Release, m *history.Machine) *wire.OrderBasis {
+func (d *Delivery) OrderBasis(r *history.Release, m *history.Machine) *wire.OrderBasis {
 	return &wire.OrderBasis{
-		Urgent:           d.isUrgent(m),
-		InheritedVersion: d.inheritsVersion[m.ID],
+		Urgent:           d.isExemptFromHealthHold(m),
+		InheritedVersion: d.inheritsVersionByMachine[m.ID],
 		IsHotfix:         d.breaksFreeze(r, m),
 		IsFirstSetUp:     r.IsInitialSetup(m),
 		WindowLabelValue: m.Labels[releasestate.WindowLabel],
@@ -127,18 +127,18 @@ func (d *Delivery) Basis(r *history.Release, m *history.Machine) *wire.OrderBasi
 }
 
 // MachinesToCrossCheck returns the machines from which a sync would take something away: a waiting order, a per-machine file or the
-// release. The caller fetches the plane's view of them into PlaneMachines, so that Decide can skip disputed ones.
+// release. The caller fetches the plane's view of them into PlaneViewByMachine, so that Decide can skip disputed ones.
 func (p *Planner) MachinesToCrossCheck() []*history.Machine {
-	return history.Filter(p.release.Machines, func(m *history.Machine) bool {
+	return history.Filter(p.release.TeamMachines, func(m *history.Machine) bool {
 		outdated := func(o wire.OrderRecord) bool { return p.whyOutdated(m, o) != "" }
-		return p.AppliesTo(m) && (p.Moves[m.ID].FormerName != "" || p.mustLeaveRelease(m) || slices.ContainsFunc(m.WaitingOrders(p.release.Name), outdated))
+		return p.AppliesTo(m) && (p.EntryMovesByMachine[m.ID].FormerNameOrLabel != "" || p.mustLeaveRelease(m) || slices.ContainsFunc(m.WaitingOrders(p.release.Name), outdated))
 	})
 }
 
-// isDisputed reports whether the plane and the team directory disagree about a name or label that affects a machine's
+// hasNameOrLabelDispute reports whether the plane and the team directory disagree about a name or label that affects a machine's
 // orders. A colleague may have made a change that this workstation has not received yet, and a sync must not undo it.
-func (p *Planner) isDisputed(m *history.Machine) bool {
-	other := p.PlaneMachines[m.ID]
+func (p *Planner) hasNameOrLabelDispute(m *history.Machine) bool {
+	other := p.PlaneViewByMachine[m.ID]
 	if other == nil {
 		return false
 	}
@@ -146,15 +146,17 @@ func (p *Planner) isDisputed(m *history.Machine) bool {
 		return true
 	}
 
-	hasFormerName := func(o wire.OrderRecord) bool { return hasEntryByName(o) && o.ReleaseBasis.EachEntryName != m.Name }
-	isRenamed := p.Moves[m.ID].isRename(m) || slices.ContainsFunc(m.WaitingOrders(p.release.Name), hasFormerName)
+	hasFormerName := func(o wire.OrderRecord) bool {
+		return usesMachineNamedEntry(o) && o.ReleaseBasis.EachEntryName != m.Name
+	}
+	isRenamed := p.EntryMovesByMachine[m.ID].isRename(m) || slices.ContainsFunc(m.WaitingOrders(p.release.Name), hasFormerName)
 	if isRenamed && other.Name != m.Name {
 		return true
 	}
 
-	labels := []string{releasestate.FreezeLabel, releasestate.WindowLabel, p.Moves[m.ID].FormerName}
+	labels := []string{releasestate.FreezeLabel, releasestate.WindowLabel, p.EntryMovesByMachine[m.ID].FormerNameOrLabel}
 	for _, o := range m.WaitingOrders(p.release.Name) {
-		if o.ReleaseBasis != nil && !hasEntryByName(o) {
+		if o.ReleaseBasis != nil && !usesMachineNamedEntry(o) {
 			labels = append(labels, o.ReleaseBasis.EachEntryName)
 		}
 	}
@@ -170,22 +172,22 @@ func (p *Planner) isDisputed(m *history.Machine) bool {
 // would undo a colleague's change.
 func (p *Planner) isHeldByDispute(m, atPlane *history.Machine) bool {
 	inherited := releasestate.FrozenAtPrefix + p.release.Name
-	return atPlane.Name != m.Name || atPlane.Labels[inherited] != m.Labels[inherited] || p.candidates.Assign(atPlane) != p.candidates.Assign(m)
+	return atPlane.Name != m.Name || atPlane.Labels[inherited] != m.Labels[inherited] || p.assignableVersions.Assign(atPlane) != p.assignableVersions.Assign(m)
 }
 
-// hasRetiredEntry reports whether a waiting order for an earlier version carries a per-machine file that the machine's
+// orderHasObsoleteEntry reports whether a waiting order for an earlier version carries a per-machine file that the machine's
 // target version has since replaced.
-func (p *Planner) hasRetiredEntry(m *history.Machine, o wire.OrderRecord) bool {
-	target := p.candidates.Assign(m).Target
-	if target == nil || o.Release.Number >= target.Mark().Number || !m.LacksVersion(target) || p.release.IsFrozen(m) {
+func (p *Planner) orderHasObsoleteEntry(m *history.Machine, o wire.OrderRecord) bool {
+	target := p.assignableVersions.Assign(m).Target
+	if target == nil || o.Release.Number >= target.Mark().Number || !m.LacksVersionAndOrder(target) || p.release.IsFrozen(m) {
 		return false
 	}
-	return p.release.RetiresSet(cmp.Or(p.release.Revision(target.Entries), target), o.ReleaseBasis.EachEntryNumber, m)
+	return p.release.ObsoletesEntrySet(cmp.Or(p.release.Revision(target.EntriesRevision), target), o.ReleaseBasis.EachEntryNumber, m)
 }
 
 // awaitsUnsentRollback reports whether the machine's latest revision is a rollback whose command was interrupted before
 // it submitted the orders.
 func (p *Planner) awaitsUnsentRollback(m *history.Machine) bool {
-	v := p.candidates.Assign(m).Latest
-	return v != nil && v.IsRollback() && isUnsent(v) && !p.release.IsFrozen(m)
+	v := p.assignableVersions.Assign(m).LatestSelecting
+	return v != nil && v.IsRollback() && isBatchUnsent(v) && !p.release.IsFrozen(m)
 }

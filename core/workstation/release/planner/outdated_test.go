@@ -22,14 +22,14 @@ func TestSyncResolvesOrdersThatThePlaneHolds(t *testing.T) { // R53
 // recheck holds the orders that the plane would hold, and verifies that a machine may claim each of the others now.
 func (ref *referee) recheck() {
 	health := ref.trackHealth()
-	for _, m := range ref.r.Machines {
+	for _, m := range ref.r.TeamMachines {
 		eachOrder(m, func(o *wire.OrderRecord) {
 			o.WaitsFor = nil
 			if o.State != wire.OrderWaiting || o.Release.IsRemoval() {
 				return
 			}
 
-			repeats := o.Release.Number == m.Installed("till").Number
+			repeats := o.Release.Number == m.InstalledVersion("till").Number
 			pending := releasestate.PendingOrder{Version: *o.Release, SigningBasis: o.ReleaseBasis, Window: o.Window, IsReapply: repeats}
 			if pending.ConflictsWithMachine(m.Name, m.Labels) {
 				o.WaitsFor = []string{wire.OrderOutdated}
@@ -55,7 +55,7 @@ func (ref *referee) trackHealth() map[int64]releasestate.VersionHealth {
 	}
 
 	for _, m := range ref.inService() {
-		before, has := ref.reported[m.ID], m.Installed("till")
+		before, has := ref.reported[m.ID], m.InstalledVersion("till")
 		if before.Number != has.Number {
 			ref.leftFailing[before.Number] = before.Unhealthy
 		}
@@ -67,10 +67,10 @@ func (ref *referee) trackHealth() map[int64]releasestate.VersionHealth {
 		health[has.Number] = releasestate.VersionHealth{AnyPassing: h.AnyPassing || !has.Unhealthy, AnyFailing: h.AnyFailing || has.Unhealthy}
 	}
 
-	ref.r.LeftFailing = nil
+	ref.r.VersionsLeftFailing = nil
 	for number, left := range ref.leftFailing {
 		if left {
-			ref.r.LeftFailing = append(ref.r.LeftFailing, number)
+			ref.r.VersionsLeftFailing = append(ref.r.VersionsLeftFailing, number)
 		}
 		h := health[number]
 		h.AbandonedWhileFailing = left
@@ -94,7 +94,7 @@ func (ref *referee) claim(verb, name string) {
 // checkHalts verifies that the list of releases names exactly the machines that wait for an unhealthy version.
 func (ref *referee) checkHalts() {
 	sum, _ := Summarize(ref.r)
-	for _, m := range ref.r.Machines {
+	for _, m := range ref.r.TeamMachines {
 		named := slices.ContainsFunc(sum.HaltedVersions, func(h HaltedVersion) bool { return slices.Contains(h.WaitingMachines, m.Name) })
 		if held := waitsForHealth(m); held != named {
 			ref.failf("the order of %s is held: %v, but listed as held: %v", m.Name, held, named)
@@ -116,7 +116,7 @@ func (ref *referee) checkClaim(m *history.Machine, o wire.OrderRecord) {
 }
 
 func (ref *referee) checkNothingHeld() {
-	for _, m := range ref.r.Machines {
+	for _, m := range ref.r.TeamMachines {
 		if slices.ContainsFunc(m.WaitingOrders("till"), releasestate.IsHeldAsOutdated) {
 			ref.failf("the plane still holds an order of %s after a sync", m.Name)
 		}

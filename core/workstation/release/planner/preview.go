@@ -43,19 +43,19 @@ var actionOrder = []Action{ActionInstall, ActionRenewCheck, ActionLeave, ActionC
 
 // Effect is an action, with the versions before and after it.
 type Effect struct {
-	Action Action           `json:"action"`
-	From   string           `json:"from"`         // the installed version; empty if there is none
-	To     string           `json:"to,omitempty"` // the version of the order
-	Reason string           `json:"reason,omitempty"`
-	Window wire.DailyWindow `json:"window,omitempty"` // of the order
+	Action      Action           `json:"action"`
+	FromVersion string           `json:"from"`         // the installed version; empty if there is none
+	ToVersion   string           `json:"to,omitempty"` // the version of the order
+	Reason      string           `json:"reason,omitempty"`
+	Window      wire.DailyWindow `json:"window,omitempty"` // of the order
 }
 
 // Outcome is an effect on one machine. A machine with two orders has two outcomes.
 type Outcome struct {
 	Effect
-	ID, Name    string
-	NotSelected bool  // the machine belongs to the release, but the command does not select it
-	Err         error // set if skipping the machine makes the command fail
+	MachineID, MachineName string
+	NotSelected            bool  // the machine belongs to the release, but the command does not select it
+	Err                    error // set if skipping the machine makes the command fail
 }
 
 // Change is one effect with the names of all its machines.
@@ -64,8 +64,8 @@ type Change struct {
 	Machines []string `json:"machines"`
 }
 
-// Changes groups the outcomes, with the orders first.
-func (p *Preview) Changes() []Change {
+// GroupOutcomesByEffect groups the outcomes, with the orders first.
+func (p *Preview) GroupOutcomesByEffect() []Change {
 	changes := []Change{}
 	index := map[Effect]int{}
 	for _, o := range p.Outcomes {
@@ -75,11 +75,11 @@ func (p *Preview) Changes() []Change {
 			index[o.Effect] = i
 			changes = append(changes, Change{Effect: o.Effect})
 		}
-		changes[i].Machines = append(changes[i].Machines, o.Name)
+		changes[i].Machines = append(changes[i].Machines, o.MachineName)
 	}
 
 	slices.SortStableFunc(changes, func(x, y Change) int {
-		return cmp.Or(cmp.Compare(slices.Index(actionOrder, x.Action), slices.Index(actionOrder, y.Action)), nameset.CompareNatural(y.From, x.From))
+		return cmp.Or(cmp.Compare(slices.Index(actionOrder, x.Action), slices.Index(actionOrder, y.Action)), nameset.CompareNatural(y.FromVersion, x.FromVersion))
 	})
 	return changes
 }
@@ -89,17 +89,17 @@ func (p *Preview) HasAction(wanted ...Action) bool {
 	return slices.ContainsFunc(p.Outcomes, func(o Outcome) bool { return slices.Contains(wanted, o.Action) })
 }
 
-// Add records an outcome for a machine, filling in its ID, name and installed version.
-func (p *Preview) Add(m *history.Machine, o Outcome) {
-	o.ID, o.Name = m.ID, m.DisplayName()
-	o.From = m.Installed(p.Version.Name).Version
+// AddOutcome records an outcome for a machine, filling in its ID, name and installed version.
+func (p *Preview) AddOutcome(m *history.Machine, o Outcome) {
+	o.MachineID, o.MachineName = m.ID, m.DisplayName()
+	o.FromVersion = m.InstalledVersion(p.Version.Name).Version
 	p.Outcomes = append(p.Outcomes, o)
 }
 
 // AddCancellations adds an outcome for each of these waiting orders.
 func (p *Preview) AddCancellations(m *history.Machine, orders []wire.OrderRecord) {
 	for _, o := range orders {
-		p.Add(m, Outcome{Effect: Effect{Action: ActionCancelOrder, To: o.Release.Version}})
+		p.AddOutcome(m, Outcome{Effect: Effect{Action: ActionCancelOrder, ToVersion: o.Release.Version}})
 	}
 }
 
@@ -107,7 +107,7 @@ func (p *Preview) AddCancellations(m *history.Machine, orders []wire.OrderRecord
 func (p *Preview) MachinesWithoutOutcome(machines []*history.Machine) []*history.Machine {
 	listed := map[string]bool{}
 	for _, o := range p.Outcomes {
-		listed[o.ID] = true
+		listed[o.MachineID] = true
 	}
 	return history.Filter(machines, func(m *history.Machine) bool { return !listed[m.ID] })
 }
@@ -115,14 +115,14 @@ func (p *Preview) MachinesWithoutOutcome(machines []*history.Machine) []*history
 // AddUnchanged adds those of the selected machines that have no outcome yet.
 func (p *Preview) AddUnchanged(selected []*history.Machine) {
 	for _, m := range p.MachinesWithoutOutcome(selected) {
-		p.Add(m, Outcome{Effect: p.unchangedEffect(m)})
+		p.AddOutcome(m, Outcome{Effect: p.unchangedEffect(m)})
 	}
 }
 
 // AddUnselected adds the rest of the release's machines.
 func (p *Preview) AddUnselected(r *history.Release) {
 	for _, m := range p.MachinesWithoutOutcome(releaseMachines(r)) {
-		p.Add(m, Outcome{Effect: p.unchangedEffect(m), NotSelected: true})
+		p.AddOutcome(m, Outcome{Effect: p.unchangedEffect(m), NotSelected: true})
 	}
 }
 
@@ -133,7 +133,7 @@ func (p *Preview) unchangedEffect(m *history.Machine) Effect {
 		}
 	}
 
-	switch has := m.Installed(p.Version.Name).Version; has {
+	switch has := m.InstalledVersion(p.Version.Name).Version; has {
 	case "":
 		return Effect{Action: ActionUnchanged, Reason: "has no version"}
 	case p.Version.Version:
@@ -146,13 +146,13 @@ func (p *Preview) unchangedEffect(m *history.Machine) Effect {
 // releaseMachines returns the machines that have the release installed or should have it. A job cannot read selections, so it
 // gets only the former.
 func releaseMachines(r *history.Release) []*history.Machine {
-	all := r.Candidates()
-	return history.Filter(r.Machines, func(m *history.Machine) bool {
-		if m.Installed(r.Name).Version != "" {
-			return !m.IsRetired()
+	all := r.AssignableVersions()
+	return history.Filter(r.TeamMachines, func(m *history.Machine) bool {
+		if m.InstalledVersion(r.Name).Version != "" {
+			return !m.IsReplacedOrExpired()
 		}
 		target := all.Assign(m).Target
-		return target != nil && target.Content != nil
+		return target != nil && target.OpenedBody != nil
 	})
 }
 

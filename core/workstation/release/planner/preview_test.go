@@ -11,20 +11,20 @@ import (
 func TestSyncAccountsForMachine(t *testing.T) { // R53
 	question := func(tm *team) (lines []string) {
 		p := New(tm.r, SyncRequest{OnlyMachines: map[string]bool{"a": true}})
-		p.Moves, _ = FindMoves(tm.r, p.SyncRequest, tm)
-		plan, _ := p.Sync()
+		p.EntryMovesByMachine, _ = FindEntryMoves(tm.r, p.SyncRequest, tm)
+		plan, _ := p.PlanSync()
 
 		preview := &Preview{Version: wire.ReleaseMark{Name: "till"}}
 		for _, c := range plan.Cancellations {
-			preview.AddCancellations(c.Machine, []wire.OrderRecord{c.Order})
+			preview.AddCancellations(c.Machine, []wire.OrderRecord{c.OrderToCancel})
 		}
 
 		for _, d := range plan.Deliveries {
-			preview.Add(d.Machines[0], Outcome{Effect: Effect{Action: d.Action()}})
+			preview.AddOutcome(d.Machines[0], Outcome{Effect: Effect{Action: d.Action()}})
 		}
 
 		p.CompletePreview(preview, plan)
-		for _, change := range preview.Changes() {
+		for _, change := range preview.GroupOutcomesByEffect() {
 			lines = append(lines, string(change.Action)+":"+change.Reason)
 		}
 
@@ -56,7 +56,7 @@ func TestWhoBelongsToRelease(t *testing.T) { // R53
 func TestWhoLacksOrder(t *testing.T) { // R53
 	question := func(tm *team) []string {
 		sum, _ := Summarize(tm.r)
-		return sum.MachinesBehind()
+		return sum.MachinesBehindWithoutOrder()
 	}
 	ask(t, "publish v1; ", question, stories{
 		"no good version":  {"expired", "[]"},
@@ -65,7 +65,7 @@ func TestWhoLacksOrder(t *testing.T) { // R53
 }
 
 func TestOnlyDisplacesOtherMachines(t *testing.T) { // R53
-	question := func(tm *team) int { return len(ExcludedByOnly(tm.r, tm.r.Revision(2))) }
+	question := func(tm *team) int { return len(MachinesDroppedByOnlyFlag(tm.r, tm.r.Revision(2))) }
 	ask(t, "publish v1; install; ", question, stories{
 		"no such version": {"", "0"},
 		"a good version":  {"publish v2 a --only; install", "2"},
@@ -76,7 +76,7 @@ func TestOnlyDisplacesOtherMachines(t *testing.T) { // R53
 
 func TestPlaneLearnsWhetherEarlierVersionsStay(t *testing.T) { // R53
 	question := func(tm *team) []bool {
-		return []bool{NewDelivery(tm.r.Latest(), nil).Ring().OthersKeepEarlier, tm.r.Latest().Only}
+		return []bool{NewDelivery(tm.r.LatestVersionChange(), nil).RingForPlane().OthersKeepEarlier, tm.r.LatestVersionChange().KeepsOnlySelected}
 	}
 	ask(t, "", question, stories{
 		"a ring":      {"publish v1", "[true false]"},
@@ -88,7 +88,7 @@ func TestPlaneLearnsWhetherEarlierVersionsStay(t *testing.T) { // R53
 func TestMachineLeavesOnlyIfPlaneAgrees(t *testing.T) { // R53
 	question := func(tm *team) string {
 		p := New(tm.r, SyncRequest{OnlyMachines: map[string]bool{"a": true}})
-		p.PlaneMachines = map[string]*history.Machine{"a": tm.machine("b")}
+		p.PlaneViewByMachine = map[string]*history.Machine{"a": tm.machine("b")}
 		return historytest.NamesOf(p.MachinesToCrossCheck())
 	}
 	ask(t, "publish v1; install; ", question, stories{
@@ -100,7 +100,7 @@ func TestMachineLeavesOnlyIfPlaneAgrees(t *testing.T) { // R53
 }
 
 func TestWhenReleaseCanBeRemoved(t *testing.T) { // R53
-	question := func(tm *team) bool { return CheckRemovable(tm.r) == nil }
+	question := func(tm *team) bool { return CheckSomethingToRemove(tm.r) == nil }
 	ask(t, "", question, stories{
 		"it never existed":      {"", "false"},
 		"it is removed":         {"publish v1; expired; set 1 removal; other-order", "false"},

@@ -23,16 +23,16 @@ type Promotion struct {
 	// AlreadyCovered means that the version already covers this selection, so there is nothing to do.
 	AlreadyCovered bool
 
-	Machines       []*history.Machine // those that get an order
-	Warnings       []string
-	UserSelection  history.Selection // see Delivery.UserSelection
-	ConfirmWarning string            // see Preview.ConfirmWarnings
+	MachinesToOrder []*history.Machine // those that get an order
+	Warnings        []string
+	TypedSelection  history.Selection // see Delivery.TypedSelection
+	ConfirmWarning  string            // see Preview.ConfirmWarnings
 }
 
 // ChoosePromotion decides which machines fleet release promote gives a version to. If "typed" is nil, it uses the
 // selections of all the earlier versions in force.
 func ChoosePromotion(r *history.Release, version string, typed *history.Selection) (p Promotion, _ error) {
-	if err := cmp.Or(r.RequireRings("fleet release promote"), r.CheckComplete()); err != nil {
+	if err := cmp.Or(r.RequireRingSupport("fleet release promote"), r.CheckNoBlockingGap()); err != nil {
 		return p, err
 	}
 
@@ -60,11 +60,11 @@ func ChoosePromotion(r *history.Release, version string, typed *history.Selectio
 	p.Version = v
 	switch {
 	case typed != nil:
-		if _, err := typed.SelectStrict(r.Machines); err != nil {
+		if _, err := typed.SelectStrict(r.TeamMachines); err != nil {
 			return p, err
 		}
 		p.Selection = *typed
-		p.UserSelection = *typed
+		p.TypedSelection = *typed
 	case len(earlier) > 0:
 		p.Selection = history.AnyOf(earlier)
 	case len(own) > 0:
@@ -74,21 +74,21 @@ func ChoosePromotion(r *history.Release, version string, typed *history.Selectio
 			WithSteps(remedy.Inspect("", "release", "ls", r.Name))
 	}
 
-	resolvesName := typed != nil && isAmbiguous(r, v)
+	resolvesName := typed != nil && hasUnresolvedNameClash(r, v)
 	p.AlreadyCovered = p.Selection.IsCoveredBy(own) && !resolvesName
 	matches, err := p.Selection.Matcher()
 	if err != nil || p.AlreadyCovered {
 		return p, err
 	}
 
-	selected := history.Filter(r.Machines, r.LimitToAuthorAccess(v, matches))
-	for _, other := range r.Candidates() {
+	selected := history.Filter(r.TeamMachines, r.LimitToAuthorAccess(v, matches))
+	for _, other := range r.AssignableVersions() {
 		waits := func(m *history.Machine) bool {
-			return releasestate.IsOrderOpen(m.OrderFor(v)) && m.OrderFor(v).Batch == other.BatchID()
+			return releasestate.IsOrderOpen(m.LatestOrderFor(v)) && m.LatestOrderFor(v).Batch == other.BatchID()
 		}
 		if other.PromotedVersion == v && other.State == history.Unproven && slices.ContainsFunc(selected, waits) {
 			return p, fault.New(fault.NotYet, "not_yet", "a promotion of %s is in progress", v.Mark()).
-				WithSteps(remedy.Inspect("", "order", "wait", other.Submitter+":"+other.BatchID()))
+				WithSteps(remedy.Inspect("", "order", "wait", other.BatchSubmitter+":"+other.BatchID()))
 		}
 	}
 
@@ -97,13 +97,13 @@ func ChoosePromotion(r *history.Release, version string, typed *history.Selectio
 		return p, err
 	}
 
-	p.Machines = r.MachinesLacking(v, selected)
-	if len(p.Machines) == 0 {
+	p.MachinesToOrder = r.MachinesLacking(v, selected)
+	if len(p.MachinesToOrder) == 0 {
 		return p, checkNotSuperseded(r, v, selected)
 	}
 
 	p.Warnings = warnings
-	if rings := describeRings(r, Unfrozen(r, p.Machines, p.UserSelection)); typed == nil && len(rings) > 1 {
+	if rings := describeRings(r, UnfrozenOrNamed(r, p.MachinesToOrder, p.TypedSelection)); typed == nil && len(rings) > 1 {
 		p.ConfirmWarning = fmt.Sprintf("without a selection, %s would go to %d rings: %s", v.Mark(), len(rings), strings.Join(rings, "; "))
 	}
 
@@ -113,9 +113,9 @@ func ChoosePromotion(r *history.Release, version string, typed *history.Selectio
 // describeRings groups machines by the version that they should have now, and returns a phrase such as "v4 on k1, k2"
 // for each group.
 func describeRings(r *history.Release, machines []*history.Machine) (rings []string) {
-	all := r.Candidates()
+	all := r.AssignableVersions()
 	// The machines that have returned from an aborted version still belong to their earlier ring.
-	published := slices.DeleteFunc(r.Candidates(), func(v *history.Revision) bool { return v.Aborts != 0 })
+	published := slices.DeleteFunc(r.AssignableVersions(), func(v *history.Revision) bool { return v.AbortsNumber != 0 })
 
 	names := map[*history.Revision][]string{}
 	for _, m := range machines {
@@ -135,12 +135,12 @@ func describeRings(r *history.Release, machines []*history.Machine) (rings []str
 // checkPilotHealth checks a version's health before it is promoted. It returns an error if the plane would hold the new
 // orders because the version is unhealthy everywhere, and a warning if the health check fails on only some machines.
 func checkPilotHealth(r *history.Release, v *history.Revision) (warnings []string, _ error) {
-	failing := history.NamesOf(history.Filter(r.Machines, func(m *history.Machine) bool {
-		has := m.Installed(r.Name)
-		return !m.IsRetired() && has.Number == v.Number && releasestate.FailsHealthCheck(has)
+	failing := history.NamesOf(history.Filter(r.TeamMachines, func(m *history.Machine) bool {
+		has := m.InstalledVersion(r.Name)
+		return !m.IsReplacedOrExpired() && has.Number == v.Number && releasestate.FailsHealthCheck(has)
 	}))
 
-	if !healthOf(r)[v.Number].BlocksRollout() {
+	if !healthByVersionNumber(r)[v.Number].BlocksRollout() {
 		if len(failing) > 0 {
 			warnings = append(warnings, fmt.Sprintf("the health check for %s is failing on %s", v.Mark(), phrase.JoinNamesTruncated(failing)))
 		}
@@ -165,7 +165,7 @@ func checkPilotHealth(r *history.Release, v *history.Revision) (warnings []strin
 // checkNotSuperseded is called for a promotion that would create no orders. It returns an error if the reason is that a
 // newly selected machine should have a later version, because the promotion would then never reach that machine.
 func checkNotSuperseded(r *history.Release, v *history.Revision, machines []*history.Machine) error {
-	all := r.Candidates()
+	all := r.AssignableVersions()
 	for _, m := range machines {
 		if target := all.Assign(m).Target; target != nil && target.Mark().Number > v.Number && !v.Selects(m) {
 			return fault.New(fault.Refused, wire.OrderReplaced,
@@ -177,7 +177,7 @@ func checkNotSuperseded(r *history.Release, v *history.Revision, machines []*his
 }
 
 func checkPromotable(r *history.Release, v *history.Revision) error {
-	if err := cmp.Or(r.CheckUsable(v), r.CheckNoLaterGap(v)); err != nil {
+	if err := cmp.Or(r.CheckNotHeldOrUndecided(v), r.CheckNoLaterGap(v)); err != nil {
 		return err
 	}
 
@@ -185,9 +185,9 @@ func checkPromotable(r *history.Release, v *history.Revision) error {
 	switch {
 	case v.State != history.Good:
 		why = history.DescribeState(v.State)
-	case v.Number < r.FloorNumber():
+	case v.Number < r.OldestAssignableNumber():
 		why = "was superseded by a later version"
-	case !slices.Contains(r.VersionsInForce(), v) && history.Find(r.Revisions, func(later *history.Revision) bool { return later.TakesBack == v.Number }) != nil:
+	case !slices.Contains(r.VersionsInForce(), v) && history.Find(r.Revisions, func(later *history.Revision) bool { return later.TakesBackNumber == v.Number }) != nil:
 		why = "was rolled back"
 	default:
 		return r.CheckFilesStored(v)
@@ -200,9 +200,9 @@ func checkPromotable(r *history.Release, v *history.Revision) error {
 type PromoteOptions struct {
 	// Pacing returns the pacing for this many machines. "phased" is true if the version has --verify, --undo or
 	// --reboot.
-	Pacing   func(machines int, phased bool) wire.Pacing
-	Window   *orderspec.Window
-	WithEach bool
+	Pacing             func(machines int, phased bool) wire.Pacing
+	Timing             *orderspec.TimingFlags
+	SendEachToUnjoined bool
 }
 
 // Body returns the body for the promotion's new revision: the promoted version's command and files, with the
@@ -210,13 +210,13 @@ type PromoteOptions struct {
 func (p Promotion) Body(r *history.Release, opts PromoteOptions) (*history.Body, error) {
 	d := NewDelivery(p.Version, nil)
 	d.RenewExpiry(r.Rights.Now)
-	work := &d.Content
-	err := opts.Window.Apply(&work.Work, r.Rights.Now)
-	if !opts.Window.ExpiresSet {
+	work := &d.OrderBody
+	err := opts.Timing.ParseInto(&work.Work, r.Rights.Now)
+	if !opts.Timing.ExpiresSet {
 		work.Work.Lifetime = history.OrderLifetime
 	}
 	work.Machines = p.Selection
-	work.Pacing = opts.Pacing(len(Unfrozen(r, p.Machines, p.UserSelection)), work.Work.Phases != nil)
+	work.Pacing = opts.Pacing(len(UnfrozenOrNamed(r, p.MachinesToOrder, p.TypedSelection)), work.Work.Phases != nil)
 	return work, err
 }
 
@@ -224,13 +224,13 @@ func (p Promotion) Body(r *history.Release, opts PromoteOptions) (*history.Body,
 // version and that version's files. It returns the orders to send.
 func (p Promotion) FillRevision(r *history.Release, v *history.Revision, opts PromoteOptions) *Delivery {
 	v.PromotedVersion = p.Version
-	v.Promotes = p.Version.Number
-	v.Files = p.Version.Files
-	v.SetID = p.Version.SetID
-	v.NoOrders = len(Unfrozen(r, p.Machines, p.UserSelection)) == 0
-	v.Content.Work.Release = new(v.Mark())
-	d := NewDelivery(v, p.Machines)
-	d.UserSelection = p.UserSelection
-	d.Options = Options{ExpiryChosen: opts.Window.ExpiresSet, WindowChosen: opts.Window.DailySet, WithEach: opts.WithEach}
+	v.PromotesNumber = p.Version.Number
+	v.FilesRevision = p.Version.FilesRevision
+	v.EntrySetID = p.Version.EntrySetID
+	v.PromotedWithNoOrders = len(UnfrozenOrNamed(r, p.MachinesToOrder, p.TypedSelection)) == 0
+	v.OpenedBody.Work.Release = new(v.Mark())
+	d := NewDelivery(v, p.MachinesToOrder)
+	d.TypedSelection = p.TypedSelection
+	d.Options = Options{ExpiryChosen: opts.Timing.ExpiresSet, WindowChosen: opts.Timing.DailyWindowSet, SendEachToUnjoined: opts.SendEachToUnjoined}
 	return d
 }

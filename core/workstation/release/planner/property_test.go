@@ -124,7 +124,7 @@ func (ref *referee) checkSecret(m *history.Machine, o wire.OrderRecord) {
 }
 
 func (ref *referee) checkFreeze(m *history.Machine, o wire.OrderRecord) {
-	has := m.Installed("till").Number
+	has := m.InstalledVersion("till").Number
 	frozenAt, replacesFrozen := m.Labels[releasestate.FrozenAtPrefix+"till"]
 	if has == 0 && (!replacesFrozen || frozenAt == o.Release.Version) { // the first set-up
 		return
@@ -143,14 +143,14 @@ func (ref *referee) checkOrder(d *Delivery, m *history.Machine, o wire.OrderReco
 	for _, later := range ref.published {
 		v, from := ref.r.Revision(later), ref.published[secret]
 		keepsOwn := d.Version.IsRollback() && strings.HasPrefix(secret, m.Name+"@") && secret == secretOf(ref.installed[m.ID])
-		if !keepsOwn && from != 0 && from < later && later <= o.Release.Number && v != nil && v.Entries == later && !v.NewEntries && history.IsGood(v) {
+		if !keepsOwn && from != 0 && from < later && later <= o.Release.Number && v != nil && v.EntriesRevision == later && !v.OnlyNewEntries && history.IsGood(v) {
 			ref.failf("%s falls back to the retired secret %s", m.Name, secret)
 		}
 	}
 
 	if strings.Contains(ref.story[len(ref.story)-1], "--window") {
 		ref.typedOver[m.ID+o.ID] = m.Labels[releasestate.WindowLabel]
-		if m.Labels[releasestate.WindowLabel] != "" && m.Installed("till").Number != 0 && !strings.Contains(strings.Join(ref.log, ""), "--window overrides") {
+		if m.Labels[releasestate.WindowLabel] != "" && m.InstalledVersion("till").Number != 0 && !strings.Contains(strings.Join(ref.log, ""), "--window overrides") {
 			ref.failf("the window of %s is overridden in silence", m.Name)
 		}
 	}
@@ -167,7 +167,7 @@ func (ref *referee) checkOrder(d *Delivery, m *history.Machine, o wire.OrderReco
 func (ref *referee) checkWindow(m *history.Machine, o wire.OrderRecord) {
 	label := m.Labels[releasestate.WindowLabel]
 	want, _ := releasestate.WindowFromLabels(m.Labels)
-	if has := m.Installed("till").Number; has == 0 || has == o.Release.Number || ref.typedOver[m.ID+o.ID] == label {
+	if has := m.InstalledVersion("till").Number; has == 0 || has == o.Release.Number || ref.typedOver[m.ID+o.ID] == label {
 		want = ""
 	}
 	if o.Window != want {
@@ -185,7 +185,7 @@ func (ref *referee) checkSync() {
 
 	ref.checkNothingHeld()
 	ref.checkHalts()
-	for _, m := range ref.r.Machines {
+	for _, m := range ref.r.TeamMachines {
 		for _, o := range m.WaitingOrders("till") {
 			ref.checkSecret(m, o)
 			ref.checkFreeze(m, o)
@@ -194,7 +194,7 @@ func (ref *referee) checkSync() {
 	}
 
 	// The planner learns only from the plane that it holds a new order. The machine may then need its installed version again.
-	if slices.ContainsFunc(ref.r.Machines, waitsForHealth) {
+	if slices.ContainsFunc(ref.r.TeamMachines, waitsForHealth) {
 		attention = ref.play("ls")
 		if did := ref.do("sync"); !strings.Contains(attention, ": sync") && changeInLog.MatchString(did) {
 			ref.failf("nothing asks for a second sync, which does %q", did)

@@ -21,7 +21,7 @@ type Publication struct {
 	Machines         history.Selection
 	RemoveUnselected bool   // machines outside the selection leave the release
 	AcceptGap        bool   // publish although the depot lacks a version
-	Scope            []byte // see history.VersionDoc; only FindRepeated needs it
+	ScopeDigest      []byte // see history.VersionDoc; only FindRepeatedRevision needs it
 	Options
 }
 
@@ -37,7 +37,7 @@ func AddLeavingMachines(r *history.Release, plan *Preview, draft Publication) {
 	}
 
 	for _, m := range dropped {
-		plan.Add(m, Outcome{Effect: Effect{Action: ActionLeave, Reason: "once " + draft.Version + " is good"}, NotSelected: true})
+		plan.AddOutcome(m, Outcome{Effect: Effect{Action: ActionLeave, Reason: "once " + draft.Version + " is good"}, NotSelected: true})
 	}
 
 	plan.Warnings = append(plan.Warnings, fmt.Sprintf("once %s is good, these machines will leave %s: %s",
@@ -48,15 +48,15 @@ func AddLeavingMachines(r *history.Release, plan *Preview, draft Publication) {
 	}
 }
 
-// rolledBackBy returns the key that rolled back the version with this name. It returns "" if nobody did, or if a member
+// keyThatRolledBack returns the key that rolled back the version with this name. It returns "" if nobody did, or if a member
 // has published or promoted the version again since.
-func rolledBackBy(r *history.Release, version string) string {
+func keyThatRolledBack(r *history.Release, version string) string {
 	for _, v := range r.Revisions {
-		left := r.Revision(v.TakesBack)
+		left := r.Revision(v.TakesBackNumber)
 		switch {
 		case v.Version == version && v.IsAborted():
-			return v.Verdict.Signer
-		case v.Version == version && !v.NewEntries && r.Rights.HadFullAccess(v.Signer):
+			return v.MemberVerdict.Signer
+		case v.Version == version && !v.OnlyNewEntries && r.Rights.HadFullAccess(v.Signer):
 			return ""
 		case left != nil && left.Version == version:
 			return v.Signer
@@ -71,10 +71,10 @@ func rolledBackBy(r *history.Release, version string) string {
 // findPublication then returns the original revision, if other machines still have it.
 func findPublication(r *history.Release, name string) *history.Revision {
 	last := r.LatestVersionNamed(name)
-	if last == nil || last.Aborts == 0 {
+	if last == nil || last.AbortsNumber == 0 {
 		return last
 	}
-	if v := history.Find(r.VersionsInForce(), func(v *history.Revision) bool { return v.Version == name && v.Aborts == 0 }); v != nil {
+	if v := history.Find(r.VersionsInForce(), func(v *history.Revision) bool { return v.Version == name && v.AbortsNumber == 0 }); v != nil {
 		return cmp.Or(v.PromotedVersion, v)
 	}
 	return last
@@ -89,12 +89,12 @@ func inheritEntries(r *history.Release, v *history.Revision) error {
 	before := r.Versions()[0]
 	if r.HasRings { // the files of a failed or unproven version must not spread to other rings
 		before = cmp.Or(history.Find(r.Versions(), func(other *history.Revision) bool {
-			return other.Entries != 0 && (other.State == history.Good || !other.Rings || bytes.Equal(other.Scope, v.Scope))
+			return other.EntriesRevision != 0 && (other.State == history.Good || !other.UsesRings || bytes.Equal(other.ScopeDigest, v.ScopeDigest))
 		}), before)
 	}
 
-	v.SetID, v.Content.Work.Each = before.SetID, before.EachName
-	if slices.ContainsFunc(v.Content.Work.Files, func(name orderspec.FileName) bool { return name.String() == string(v.EachName) }) {
+	v.EntrySetID, v.OpenedBody.Work.EachName = before.EntrySetID, before.EachName
+	if slices.ContainsFunc(v.OpenedBody.Work.Files, func(name orderspec.FileName) bool { return name.String() == string(v.EachName) }) {
 		return fault.Usagef("--file and the per-machine files of %s both use the base name %s", r.Name, string(v.EachName))
 	}
 
@@ -106,9 +106,9 @@ func ErrNoEntries(v *history.Revision) error {
 	return fault.Usagef("%s has no per-machine files", v.Mark()).WithSteps(remedy.Fix("publish a new version with --each"))
 }
 
-// FindRepeated handles publishing a version name that already exists. It returns the existing revision if the command only
+// FindRepeatedRevision handles publishing a version name that already exists. It returns the existing revision if the command only
 // has to send that revision's missing orders, nil if it must store a new revision, and an error if the content differs.
-func (draft Publication) FindRepeated(r *history.Release, work *history.Body) (*history.Revision, error) {
+func (draft Publication) FindRepeatedRevision(r *history.Release, work *history.Body) (*history.Revision, error) {
 	earlier := draft.earlierPublication(r)
 	if err := draft.checkSameContent(earlier, work); err != nil || !draft.repeats(r, earlier) {
 		return nil, err
@@ -119,31 +119,31 @@ func (draft Publication) FindRepeated(r *history.Release, work *history.Body) (*
 // FillRevision turns v, a new revision with the draft's command, into a version. It records where the version's files and
 // per-machine files are stored, and which gaps it accepts. It returns the orders to send.
 func (draft Publication) FillRevision(r *history.Release, v *history.Revision, machines []*history.Machine) (d *Delivery, err error) {
-	work := v.Content.Work
-	v.Only = draft.RemoveUnselected && r.HasRings
-	for _, g := range r.OpenGaps() {
-		v.Lost = append(v.Lost, g.Number)
+	work := v.OpenedBody.Work
+	v.KeepsOnlySelected = draft.RemoveUnselected && r.HasRings
+	for _, g := range r.BlockingGaps() {
+		v.AcceptedLostNumbers = append(v.AcceptedLostNumbers, g.RevisionNumber)
 	}
 
 	if len(work.Files) > 0 {
-		v.Files = v.Number
+		v.FilesRevision = v.Number
 	}
 
-	if work.Each != "" {
-		v.SetID = history.SetID{Entries: v.Number, EachName: work.Each, EntriesBy: v.Signer}
+	if work.EachName != "" {
+		v.EntrySetID = history.EntrySetID{EntriesRevision: v.Number, EachName: work.EachName, EntriesSignedBy: v.Signer}
 	} else {
 		err = inheritEntries(r, v)
 	}
 
 	d = NewDelivery(v, machines)
 	d.ApplyOptions(draft, work)
-	d.FromDraft = true
-	return d, cmp.Or(err, checkEachNotLost(r, v, machines))
+	d.FilesFromCommandLine = true
+	return d, cmp.Or(err, checkEntriesNotLost(r, v, machines))
 }
 
 // SelectMachines returns the machines that a draft selects, limited to those that the publishing key has access to.
 func (draft Publication) SelectMachines(r *history.Release, own teamlist.Key) ([]*history.Machine, error) {
-	machines, err := draft.Machines.SelectStrict(r.Machines)
+	machines, err := draft.Machines.SelectStrict(r.TeamMachines)
 	if err != nil {
 		return nil, err
 	}
@@ -154,19 +154,19 @@ func (draft Publication) SelectMachines(r *history.Release, own teamlist.Key) ([
 	return machines, nil
 }
 
-// CheckMayUseOnly returns an error if a limited key uses --only, because a job must not take machines out of the release.
-func (draft Publication) CheckMayUseOnly(own teamlist.Key) error {
+// CheckMayUseOnlyFlag returns an error if a limited key uses --only, because a job must not take machines out of the release.
+func (draft Publication) CheckMayUseOnlyFlag(own teamlist.Key) error {
 	if !draft.RemoveUnselected {
 		return nil
 	}
-	return history.RequireFull(own, "--only")
+	return history.RequireFullAccess(own, "--only")
 }
 
 // CheckGaps returns an error if a revision is missing from the depot, unless a full member passes --accept-gap.
 func (draft Publication) CheckGaps(r *history.Release, own teamlist.Key) error {
-	missing := r.CheckComplete()
+	missing := r.CheckNoBlockingGap()
 	if missing != nil && draft.AcceptGap {
-		missing = history.RequireFull(own, "--accept-gap")
+		missing = history.RequireFullAccess(own, "--accept-gap")
 	}
 	if missing != nil && !history.HasFullAccess(own.Signer) && r.HasRings {
 		return r.WithAskMemberHint(missing)
@@ -174,14 +174,14 @@ func (draft Publication) CheckGaps(r *history.Release, own teamlist.Key) error {
 	return missing
 }
 
-// CheckMayRepublish returns an error if a job publishes a version that a member rolled back. Otherwise, rerunning a CI
+// CheckJobNotUndoingRollback returns an error if a job publishes a version that a member rolled back. Otherwise, rerunning a CI
 // job would undo the rollback.
-func (draft Publication) CheckMayRepublish(r *history.Release, own teamlist.Key) error {
+func (draft Publication) CheckJobNotUndoingRollback(r *history.Release, own teamlist.Key) error {
 	version := draft.Version
 	if history.HasFullAccess(own.Signer) {
 		return nil
 	}
-	member := rolledBackBy(r, version)
+	member := keyThatRolledBack(r, version)
 	if member == "" {
 		return nil
 	}
@@ -195,7 +195,7 @@ func (draft Publication) CheckMayRepublish(r *history.Release, own teamlist.Key)
 func (draft Publication) earlierPublication(r *history.Release) *history.Revision {
 	last := findPublication(r, draft.Version)
 	ofOtherRing := history.Find(r.Versions(), func(v *history.Revision) bool {
-		return v.Version == draft.Version && v.Promotes == 0 && !bytes.Equal(v.Scope, last.Scope) && draft.repeats(r, v)
+		return v.Version == draft.Version && v.PromotesNumber == 0 && !bytes.Equal(v.ScopeDigest, last.ScopeDigest) && draft.repeats(r, v)
 	})
 	return cmp.Or(ofOtherRing, last)
 }
@@ -203,22 +203,22 @@ func (draft Publication) earlierPublication(r *history.Release) *history.Revisio
 // repeats reports whether a draft merely publishes v again, so that only the missing orders need to be sent. With
 // rings, publishing the same version for other machines is a new revision instead.
 func (draft Publication) repeats(r *history.Release, v *history.Revision) bool {
-	if !r.IsComplete() || !canRepeat(r, v) {
+	if !r.HasNoBlockingGap() || !canReuseRevision(r, v) {
 		return false
 	}
-	return !v.Rings || ((v.Only || !draft.RemoveUnselected) && bytes.Equal(v.Scope, draft.Scope))
+	return !v.UsesRings || ((v.KeepsOnlySelected || !draft.RemoveUnselected) && bytes.Equal(v.ScopeDigest, draft.ScopeDigest))
 }
 
 // checkSameContent returns an error unless a draft has the same command, files and options as v, the existing version with its
 // name. Only the window may differ, and only if the draft selects other machines.
 func (draft Publication) checkSameContent(v *history.Revision, work *history.Body) error {
 	digest, err := work.Digest(v)
-	same := bytes.Equal(digest, v.Digest)
-	if !same && v.Rings && !bytes.Equal(v.Scope, draft.Scope) {
+	same := bytes.Equal(digest, v.ContentDigest)
+	if !same && v.UsesRings && !bytes.Equal(v.ScopeDigest, draft.ScopeDigest) {
 		digest, err = work.WithoutWindow().Digest(v)
-		same = bytes.Equal(digest, v.Digest) || bytes.Equal(digest, v.DigestWithoutWindow)
+		same = bytes.Equal(digest, v.ContentDigest) || bytes.Equal(digest, v.DigestWithoutWindow)
 	}
-	if err == nil && (!same || (work.Work.Each != "" && v.Entries == 0)) {
+	if err == nil && (!same || (work.Work.EachName != "" && v.EntriesRevision == 0)) {
 		return fault.New(fault.Refused, CodeVersionDiffers,
 			"%s was already published with different scripts, files, options or machines, and versions cannot be changed", v.Mark()).
 			WithSteps(remedy.Fix("publish this as a new version"))

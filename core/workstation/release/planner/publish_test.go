@@ -38,8 +38,8 @@ func TestRightsToPublish(t *testing.T) { // R53
 			}
 
 			tm.r.HasRings = !test.noRings
-			key, _ := teamlist.FindKey(tm.r.Rights.Keys, test.key)
-			err := cmp.Or(test.draft.CheckMayUseOnly(key), test.draft.CheckGaps(tm.r, key))
+			key, _ := teamlist.FindKey(tm.r.Rights.CurrentKeys, test.key)
+			err := cmp.Or(test.draft.CheckMayUseOnlyFlag(key), test.draft.CheckGaps(tm.r, key))
 			got := cmp.Or(fault.Of(err), new(fault.Error))
 			if got.Code != test.code || strings.Contains(got.Hint, "a member with full access (") != test.asksMember {
 				t.Errorf("got %q with the hint %q", got.Code, got.Hint)

@@ -8,13 +8,13 @@ import (
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
-// CheckRemovable returns an error if fleet release rm has nothing to remove. Unlike CheckExists, it accepts a release
+// CheckSomethingToRemove returns an error if fleet release rm has nothing to remove. Unlike CheckExists, it accepts a release
 // whose removal is unfinished, or that the depot lost while machines still run it.
-func CheckRemovable(r *history.Release) error {
-	if removal := r.Latest(); removal != nil && (len(r.Revisions) > 1 || len(MachinesNeedingRemoval(r, removal)) > 0) {
+func CheckSomethingToRemove(r *history.Release) error {
+	if removal := r.LatestVersionChange(); removal != nil && (len(r.Revisions) > 1 || len(MachinesNeedingRemoval(r, removal)) > 0) {
 		return nil
 	}
-	if slices.ContainsFunc(r.Machines, func(m *history.Machine) bool { return runsLostVersion(r, m, nil) }) {
+	if slices.ContainsFunc(r.TeamMachines, func(m *history.Machine) bool { return runsLostVersion(r, m, nil) }) {
 		return nil
 	}
 	return r.CheckExists()
@@ -26,8 +26,8 @@ func MachinesNeedingRemoval(r *history.Release, removal *history.Revision) []*hi
 	waits := func(o wire.OrderRecord) bool {
 		return history.IsOrderOf(o, r.Name) && releasestate.IsOrderOpen(&o)
 	}
-	return history.Filter(r.Machines, func(m *history.Machine) bool {
-		concerned := m.Installed(r.Name).Version != "" || slices.ContainsFunc(m.Report.Orders, waits)
-		return concerned && !m.IsAdmissionExpired() && !releasestate.IsOrderOpen(m.OrderFor(removal))
+	return history.Filter(r.TeamMachines, func(m *history.Machine) bool {
+		concerned := m.InstalledVersion(r.Name).Version != "" || slices.ContainsFunc(m.Report.Orders, waits)
+		return concerned && !m.IsAdmissionExpired() && !releasestate.IsOrderOpen(m.LatestOrderFor(removal))
 	})
 }

@@ -12,7 +12,7 @@ import (
 func isDroppedByRename(r *history.Release, m *history.Machine, former string) bool {
 	namesFormer := func(part history.Selection) bool { return slices.Contains(part.Names, former) }
 	return slices.ContainsFunc(r.Versions(), func(v *history.Revision) bool {
-		isInstalled := v.Content != nil && v.Mark().Number == m.Installed(r.Name).Number
+		isInstalled := v.OpenedBody != nil && v.Mark().Number == m.InstalledVersion(r.Name).Number
 		return isInstalled && !v.Selects(m) && slices.ContainsFunc(v.Selection().Alternatives(), namesFormer)
 	})
 }
@@ -26,12 +26,12 @@ func RenameWarning(r *history.Release, m *history.Machine, former string) string
 			r.Name, former, m.Name)
 	}
 
-	v := r.Candidates().Assign(m).Latest
-	if v == nil || v.Content == nil {
+	v := r.AssignableVersions().Assign(m).LatestSelecting
+	if v == nil || v.OpenedBody == nil {
 		return ""
 	}
 
-	for name, id := range v.Content.MachineIDs {
+	for name, id := range v.OpenedBody.MachineIDsByName {
 		if id == m.ID && name != m.Name {
 			return fmt.Sprintf(
 				"warning: %s was published for the name %s, so a sync by an older fleet would remove it from %s; upgrade fleet on every workstation",

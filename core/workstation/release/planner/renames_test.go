@@ -15,13 +15,13 @@ func TestSecretsFollowRandomRenames(t *testing.T) { // R53
 
 			free := "d"
 			for i := range 2 + seed%15 {
-				name := ref.r.Machines[ref.dice.IntN(3)].Name
+				name := ref.r.TeamMachines[ref.dice.IntN(3)].Name
 				switch ref.dice.IntN(9) {
 				case 0, 1:
 					ref.do("rename " + name + " " + free)
 					free = name
 				case 2:
-					ref.checkSync() // see the limit of formerEntry
+					ref.checkSync() // see the limit of staleEntryName
 					ref.do(fmt.Sprint("publish v", i+1, ref.pick("", each())))
 				case 3:
 					ref.do("again " + name + ref.each(0, name))
@@ -49,7 +49,7 @@ func TestRenameWarnsInsteadOfRemovingRelease(t *testing.T) { // R53
 		t.Errorf("got the warning %q", warning)
 	}
 
-	if decisions := New(tm.r, SyncRequest{FormerName: "a"}).Decide(m); len(decisions) > 0 {
+	if decisions := New(tm.r, SyncRequest{NameBeforeRename: "a"}).Decide(m); len(decisions) > 0 {
 		t.Errorf("the rename decides %v", decisions)
 	}
 	if did := tm.play("sync"); did != "x leaves" {

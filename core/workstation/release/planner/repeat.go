@@ -22,21 +22,23 @@ type Repetition struct {
 	MachinesWithOpenOrders []*history.Machine
 }
 
-// canRepeat reports whether publishing v again can reuse its revision, instead of storing a new one. A version that is
+// canReuseRevision reports whether publishing v again can reuse its revision, instead of storing a new one. A version that is
 // not good needs a new revision once the plane has forgotten its batch, because machines would refuse the same order
 // IDs.
-func canRepeat(r *history.Release, v *history.Revision) bool {
-	if v == r.Latest() {
+func canReuseRevision(r *history.Release, v *history.Revision) bool {
+	if v == r.LatestVersionChange() {
 		return v.State == history.Good || v.Batch != nil
 	}
-	lastOfRing := history.Find(r.Versions(), func(other *history.Revision) bool { return bytes.Equal(other.Scope, v.Scope) && !other.IsAborted() })
-	leadsItsRing := v.Rings && v == lastOfRing
+	lastOfRing := history.Find(r.Versions(), func(other *history.Revision) bool {
+		return bytes.Equal(other.ScopeDigest, v.ScopeDigest) && !other.IsAborted()
+	})
+	leadsItsRing := v.UsesRings && v == lastOfRing
 	isInForce := v.State == history.Good && slices.Contains(r.VersionsInForce(), v)
 	return leadsItsRing && isInForce && r.CheckNoLaterGap(v) == nil
 }
 
 // PlanRepetition returns the orders that are missing for a version that is published again. The draft must have the
-// same content as "given", and canRepeat must be true.
+// same content as "given", and canReuseRevision must be true.
 func PlanRepetition(
 	r *history.Release,
 	given *history.Revision,
@@ -52,8 +54,8 @@ func PlanRepetition(
 
 	var err error
 	if isJob {
-		work.Work.Release, work.Work.Each = new(v.Mark()), v.EachName
-		v.Content = work
+		work.Work.Release, work.Work.EachName = new(v.Mark()), v.EachName
+		v.OpenedBody = work
 		err = r.CheckEntrySigners(&v)
 	} else {
 		err = r.CheckNotHeld(&v)
@@ -65,17 +67,17 @@ func PlanRepetition(
 	var repeat Repetition
 	lacking := r.MachinesLacking(given, machines)
 	if v.State == history.Good {
-		repeat.Delivery = newCatchUp(&v, lacking, now)
+		repeat.Delivery = newCatchUpDelivery(&v, lacking, now)
 	} else {
-		repeat.Delivery = newRound(&v, lacking, v.Batch, now)
+		repeat.Delivery = newDeliveryInBatch(&v, lacking, v.Batch, now)
 	}
 
 	repeat.ApplyOptions(draft, work.Work)
-	repeat.FromDraft = isJob
-	repeat.UploadsOwnFiles = isJob
-	if len(Unfrozen(r, lacking, draft.Machines)) == 0 || !repeat.IsCatchUp { // a command can wait for only one batch
+	repeat.FilesFromCommandLine = isJob
+	repeat.UsesJobsOwnFiles = isJob
+	if len(UnfrozenOrNamed(r, lacking, draft.Machines)) == 0 || !repeat.IsCatchUp { // a command can wait for only one batch
 		repeat.MachinesWithOpenOrders = history.Filter(machines, func(m *history.Machine) bool {
-			return releasestate.IsOrderOpen(m.OrderFor(&v)) && m.OrderFor(&v).Batch == v.BatchID()
+			return releasestate.IsOrderOpen(m.LatestOrderFor(&v)) && m.LatestOrderFor(&v).Batch == v.BatchID()
 		})
 	}
 
@@ -87,12 +89,12 @@ func PlanRepetition(
 func (repeat Repetition) WindowWarnings() []string {
 	v := repeat.Version
 	unchanged := history.Filter(repeat.MachinesWithOpenOrders, func(m *history.Machine) bool {
-		o := m.OrderFor(v)
-		return o.ClaimedAt == nil && o.Window != v.Content.Work.Window
+		o := m.LatestOrderFor(v)
+		return o.ClaimedAt == nil && o.Window != v.OpenedBody.Work.Window
 	})
 	if !repeat.WindowChosen || len(unchanged) == 0 {
 		return nil
 	}
 	return []string{fmt.Sprintf("warning: --window does not affect the waiting orders for %s; first run: fleet order cancel %s",
-		phrase.JoinNamesTruncated(history.NamesOf(unchanged)), printable.ShellCommand(v.Submitter+":"+v.BatchID()))}
+		phrase.JoinNamesTruncated(history.NamesOf(unchanged)), printable.ShellCommand(v.BatchSubmitter+":"+v.BatchID()))}
 }

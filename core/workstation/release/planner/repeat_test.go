@@ -33,16 +33,16 @@ func TestVersionThatIsGivenAgainAddsOnlyWhatIsMissing(t *testing.T) { // R53
 			historytest.AddMachine(r, "failed", 1, "2 refused")
 		}
 
-		typed := *r.Latest().Content
+		typed := *r.LatestVersionChange().OpenedBody
 		typed.Work.Release = nil
 		if c.asJob {
-			r.Latest().Content, r.Latest().UnreadableErr = nil, history.ErrNoTeamKey
+			r.LatestVersionChange().OpenedBody, r.LatestVersionChange().UnreadableErr = nil, history.ErrNoTeamKey
 		}
 
-		window := orderspec.Work{NotBefore: historytest.Now.Add(time.Hour), Until: historytest.Now.Add(2 * time.Hour), Lifetime: time.Minute}
+		window := orderspec.Work{NotBefore: historytest.Now.Add(time.Hour), ValidUntil: historytest.Now.Add(2 * time.Hour), Lifetime: time.Minute}
 		typed.Work = window
-		draft := Publication{Options: Options{WithEach: true, ExpiryChosen: true}}
-		got, err := PlanRepetition(r, r.Latest(), draft, &typed, r.Machines, historytest.Now)
+		draft := Publication{Options: Options{SendEachToUnjoined: true, ExpiryChosen: true}}
+		got, err := PlanRepetition(r, r.LatestVersionChange(), draft, &typed, r.TeamMachines, historytest.Now)
 		if historytest.CodeOf(err) != c.code {
 			t.Errorf("%s: PlanRepetition: got %v, want code %v", name, err, c.code)
 		}
@@ -53,15 +53,15 @@ func TestVersionThatIsGivenAgainAddsOnlyWhatIsMissing(t *testing.T) { // R53
 		if describeDelivery(got.Delivery) != c.want || historytest.NamesOf(got.MachinesWithOpenOrders) != c.waits {
 			t.Errorf("%s: got %q, and waits for %q", name, describeDelivery(got.Delivery), historytest.NamesOf(got.MachinesWithOpenOrders))
 		}
-		if got.UploadsOwnFiles != c.asJob || got.FromDraft != c.asJob {
-			t.Errorf("%s: uploads files: %v; has them: %v", name, got.UploadsOwnFiles, got.FromDraft)
+		if got.UsesJobsOwnFiles != c.asJob || got.FilesFromCommandLine != c.asJob {
+			t.Errorf("%s: uploads files: %v; has them: %v", name, got.UsesJobsOwnFiles, got.FilesFromCommandLine)
 		}
 
-		work := got.Content.Work
-		if work.NotBefore != window.NotBefore || work.Until != window.Until || work.Lifetime != window.Lifetime || !got.WithEach || !got.ExpiryChosen {
+		work := got.OrderBody.Work
+		if work.NotBefore != window.NotBefore || work.ValidUntil != window.ValidUntil || work.Lifetime != window.Lifetime || !got.SendEachToUnjoined || !got.ExpiryChosen {
 			t.Errorf("%s: the orders lack an option of the command line", name)
 		}
-		if work.Release == nil || *work.Release != r.Mark() {
+		if work.Release == nil || *work.Release != r.LatestMark() {
 			t.Errorf("%s: the orders are for %v", name, work.Release)
 		}
 	}
@@ -77,7 +77,7 @@ func TestOnlyLatestVersionThatCanBeProvedKeepsItsNumber(t *testing.T) {
 		if !c.hasBatch {
 			v.Batch = nil
 		}
-		if canRepeat(r, v) != c.want {
+		if canReuseRevision(r, v) != c.want {
 			t.Errorf("%+v: got the opposite", c)
 		}
 	}
@@ -99,7 +99,7 @@ func TestRetryOrdersOnlyMachinesThatLackVersion(t *testing.T) {
 		v := r.Revision(c.number)
 		v.Batch.About = &wire.BatchAbout{Release: new(v.Mark())}
 		repeats := map[string]bool{"failed": true, "fixed": true, "waiting": true, "left": false}
-		d, err := PlanRetry(r, v.Batch, repeats, RetryOptions{AddNewMachines: c.addNew, Window: new(orderspec.Window)}, historytest.Now)
+		d, err := PlanRetry(r, v.Batch, repeats, RetryOptions{AddNewMachines: c.addNew, Timing: new(orderspec.TimingFlags)}, historytest.Now)
 		if historytest.CodeOf(err) != c.code || err == nil && describeDelivery(d) != c.want {
 			t.Errorf("%+v: got %+v, %v", c, d, err)
 		}
@@ -113,7 +113,7 @@ func TestOnlyNewMachinesJoinRunningRound(t *testing.T) {
 	}{{wire.BatchActive, "new", 1}, {wire.BatchPaused, "new", 1}, {wire.BatchActive, "member", 2}, {wire.BatchFailed, "new", 2}} {
 		r := historytest.NewRelease()
 		historytest.AddMachine(r, c.machine, 0)
-		if got := RoundFor(&wire.Batch{State: c.state, Round: 1}, map[string]bool{"member": true}, r.Machines); got != c.want {
+		if got := RoundFor(&wire.Batch{State: c.state, Round: 1}, map[string]bool{"member": true}, r.TeamMachines); got != c.want {
 			t.Errorf("%+v: got the round %d", c, got)
 		}
 	}
@@ -141,9 +141,9 @@ func TestPromotionThatAddsNothing(t *testing.T) { // R53
 func TestVersionNeverChanges(t *testing.T) { // R53
 	tm := newTeam()
 	tm.play("publish v1 --window=sun; install")
-	v := tm.r.Latest()
-	v.Digest, _ = v.Content.Digest(v)
-	v.DigestWithoutWindow, _ = v.Content.WithoutWindow().Digest(v)
+	v := tm.r.LatestVersionChange()
+	v.ContentDigest, _ = v.OpenedBody.Digest(v)
+	v.DigestWithoutWindow, _ = v.OpenedBody.WithoutWindow().Digest(v)
 
 	for name, c := range map[string]struct {
 		scope, code string
@@ -151,13 +151,13 @@ func TestVersionNeverChanges(t *testing.T) { // R53
 		repeats     bool
 	}{
 		"the same":           {"role=kiosk", "", func(*orderspec.Work) {}, true},
-		"first entries":      {"role=kiosk", CodeVersionDiffers, func(w *orderspec.Work) { w.Each = "each" }, false},
+		"first entries":      {"role=kiosk", CodeVersionDiffers, func(w *orderspec.Work) { w.EachName = "each" }, false},
 		"no window":          {"role=kiosk", CodeVersionDiffers, func(w *orderspec.Work) { w.Window = "" }, false},
 		"for other machines": {"a", "", func(w *orderspec.Work) { w.Window = "" }, false},
 	} {
-		work := *v.Content
+		work := *v.OpenedBody
 		c.change(&work.Work)
-		got, err := Publication{Version: "v1", Scope: []byte(c.scope)}.FindRepeated(tm.r, &work)
+		got, err := Publication{Version: "v1", ScopeDigest: []byte(c.scope)}.FindRepeatedRevision(tm.r, &work)
 		if historytest.CodeOf(err) != c.code || (got == v) != c.repeats {
 			t.Errorf("%s: got %v, %v", name, got != nil, err)
 		}

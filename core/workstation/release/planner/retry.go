@@ -15,9 +15,9 @@ import (
 
 // RetryOptions says what a retry repeats, and when.
 type RetryOptions struct {
-	AddNewMachines bool // also order the selected machines that are not in the batch
-	WithEach       bool
-	Window         *orderspec.Window
+	AddNewMachines     bool // also order the selected machines that are not in the batch
+	SendEachToUnjoined bool
+	Timing             *orderspec.TimingFlags
 }
 
 // PlanRetry returns the orders for retrying a release's batch. "repeats" has an element for each machine in the batch,
@@ -36,7 +36,7 @@ func PlanRetry(r *history.Release, live *wire.Batch, repeats map[string]bool, op
 	if err := r.CheckExists(); err != nil {
 		return nil, err
 	}
-	if err := r.CheckComplete(); err != nil {
+	if err := r.CheckNoBlockingGap(); err != nil {
 		return nil, err
 	}
 
@@ -46,9 +46,9 @@ func PlanRetry(r *history.Release, live *wire.Batch, repeats map[string]bool, op
 	}
 
 	v := history.Find(r.Revisions, func(v *history.Revision) bool { return v.Mark() == mark && strings.HasPrefix(live.ID, v.BatchID()) })
-	concerns := func(m MachineState) bool { return m.Latest == v || m.Target == v }
-	if v == nil || (v != r.Latest() && !slices.ContainsFunc(s, concerns) && !slices.Contains(r.VersionsInForce(), v)) {
-		return nil, fault.New(fault.Refused, wire.OrderReplaced, "this batch's version was superseded by %s", r.Mark()).
+	concerns := func(m MachineState) bool { return m.LatestSelecting == v || m.Target == v }
+	if v == nil || (v != r.LatestVersionChange() && !slices.ContainsFunc(s, concerns) && !slices.Contains(r.VersionsInForce(), v)) {
+		return nil, fault.New(fault.Refused, wire.OrderReplaced, "this batch's version was superseded by %s", r.LatestMark()).
 			WithSteps(remedy.Fix("", "release", "sync", "--failed", r.Name))
 	}
 
@@ -56,18 +56,18 @@ func PlanRetry(r *history.Release, live *wire.Batch, repeats map[string]bool, op
 		return nil, err
 	}
 
-	machines := history.Filter(r.MachinesLacking(v, r.Machines), func(m *history.Machine) bool {
+	machines := history.Filter(r.MachinesLacking(v, r.TeamMachines), func(m *history.Machine) bool {
 		repeat, inBatch := repeats[m.ID]
 		return (repeat || (!inBatch && opts.AddNewMachines)) && v.Selects(m)
 	})
 
-	d := newRound(v, machines, live, now)
+	d := newDeliveryInBatch(v, machines, live, now)
 	if len(machines) == 0 {
 		return d, nil
 	}
 
-	d.WithEach = opts.WithEach
-	d.WindowChosen = opts.Window.DailySet
-	d.ExpiryChosen = opts.Window.ExpiresSet
-	return d, opts.Window.Apply(&d.Content.Work, now)
+	d.SendEachToUnjoined = opts.SendEachToUnjoined
+	d.WindowChosen = opts.Timing.DailyWindowSet
+	d.ExpiryChosen = opts.Timing.ExpiresSet
+	return d, opts.Timing.ParseInto(&d.OrderBody.Work, now)
 }

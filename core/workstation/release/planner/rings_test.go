@@ -25,7 +25,7 @@ func TestMachineGetsLatestGoodVersionThatSelectsIt(t *testing.T) { // R53
 		"v4 good role=kiosk old;v5 good ring=beta old;v6 good ring=beta":              "v6 pilot",
 		"v4 good role=kiosk old;v5 good ring=beta":                                    "v4 stable, v5 pilot",
 	} {
-		plan, err := New(historytest.NewReleaseWithRings(strings.Split(revisions, ";")...), SyncRequest{}).Sync()
+		plan, err := New(historytest.NewReleaseWithRings(strings.Split(revisions, ";")...), SyncRequest{}).PlanSync()
 		var got []string
 		for _, d := range plan.Deliveries {
 			got = append(got, d.Version.Version+" "+historytest.NamesOf(d.Machines))
@@ -56,13 +56,13 @@ func TestRollbackConcernsOneRing(t *testing.T) { // R53
 		r := historytest.NewReleaseWithRings(strings.Split(historytest.StableAndBeta+c.later, ";")...)
 		var typed *history.Selection
 		if c.selector != "" {
-			typed = &history.Selection{Selector: c.selector}
+			typed = &history.Selection{LabelSelector: c.selector}
 		}
 
 		rollback, err := ChooseRollback(r, typed)
 		got := historytest.CodeOf(err)
 		if err == nil {
-			machines, _ := rollback.Selection.Select(r.Machines)
+			machines, _ := rollback.Selection.Select(r.TeamMachines)
 			got = rollback.To.Version + " " + historytest.NamesOf(machines)
 		}
 
@@ -80,24 +80,24 @@ func TestEachHiddenRevisionShows(t *testing.T) { // R53
 
 		complete := func() bool {
 			r.Gaps = r.FindGaps(nil, wire.ReleaseReport{})
-			return r.IsComplete()
+			return r.HasNoBlockingGap()
 		}
 		if complete() {
 			t.Errorf("the loss of revision %d does not show", hidden)
 		}
 
-		r.Indexes = []history.IndexDoc{{Header: history.Header{Number: 5}, Kept: []int64{hidden, 5}}}
+		r.Indexes = []history.IndexDoc{{Header: history.Header{Number: 5}, KeptRevisions: []int64{hidden, 5}}}
 		if complete() {
 			t.Errorf("an index that keeps revision %d excuses its loss", hidden)
 		}
 
-		r.Indexes[0].Kept = []int64{5}
+		r.Indexes[0].KeptRevisions = []int64{5}
 		if !complete() {
 			t.Errorf("revision %d was removed on purpose, and is a gap", hidden)
 		}
 
 		r.Indexes = nil
-		r.Latest().Lost = []int64{hidden}
+		r.LatestVersionChange().AcceptedLostNumbers = []int64{hidden}
 		if !complete() {
 			t.Errorf("the confirmed loss of revision %d stops the release", hidden)
 		}
@@ -109,27 +109,27 @@ func TestEachHiddenRevisionShows(t *testing.T) { // R53
 }
 
 func TestOnlyMemberTakesMachinesOutOfRelease(t *testing.T) { // R53
-	job := historytest.Rights.Keys[1]
+	job := historytest.Rights.CurrentKeys[1]
 	for name, c := range map[string]struct {
 		kind   string
 		change func(*history.Release)
 		leaves bool
 	}{
 		"a member":            {"only", func(*history.Release) {}, true},
-		"a job without rings": {"old", func(r *history.Release) { historytest.SetJobKey(r, job) }, false},
+		"a job without rings": {"old", func(r *history.Release) { historytest.SignLatestAsJob(r, job) }, false},
 		"a narrowed member": {"only", func(r *history.Release) {
-			historytest.SetJobKey(r, job, teamlist.Key{Signer: wire.Signer{Fingerprint: "job"}})
+			historytest.SignLatestAsJob(r, job, teamlist.Key{Signer: wire.Signer{Fingerprint: "job"}})
 		}, false},
 		"an unsigned cancel": {"only", func(r *history.Release) {
-			r.Latest().VersionStatus = history.VersionStatus{State: history.Undecided, CanariesSucceeded: true}
+			r.LatestVersionChange().VersionStatus = history.VersionStatus{State: history.Undecided, CanariesSucceeded: true}
 		}, false},
 	} {
 		r := historytest.NewReleaseWithRings("v4 good role=kiosk old", "v5 good ring=beta "+c.kind)
 		c.change(r)
-		if r.Candidates().Assign(r.Machines[0]).Target != nil {
+		if r.AssignableVersions().Assign(r.TeamMachines[0]).Target != nil {
 			t.Errorf("%s: the ended version is back", name)
 		}
-		r.Machines[0].Report.HasReleases = []wire.MachineRelease{{ReleaseMark: r.Revision(1).Mark()}}
+		r.TeamMachines[0].Report.HasReleases = []wire.MachineRelease{{ReleaseMark: r.Revision(1).Mark()}}
 		if got := len(New(r, SyncRequest{}).MachinesToCrossCheck()) > 0; got != c.leaves {
 			t.Errorf("%s: the machine leaves: %v", name, got)
 		}
@@ -138,7 +138,7 @@ func TestOnlyMemberTakesMachinesOutOfRelease(t *testing.T) { // R53
 
 func TestPromotionThatReachesNobodyIsRefused(t *testing.T) {
 	r := historytest.NewReleaseWithRings("v4 good role=kiosk", "v5 good ring=beta", "hotfix good site=north")
-	r.Machines[1].Report.HasReleases = []wire.MachineRelease{{ReleaseMark: r.Revision(2).Mark()}}
+	r.TeamMachines[1].Report.HasReleases = []wire.MachineRelease{{ReleaseMark: r.Revision(2).Mark()}}
 	if _, err := ChoosePromotion(r, "v5", nil); historytest.CodeOf(err) != wire.OrderReplaced {
 		t.Errorf(`ChoosePromotion(r, "v5", nil): got %v, want code wire.OrderReplaced`, err)
 	}

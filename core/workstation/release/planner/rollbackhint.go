@@ -30,22 +30,22 @@ func (h *RollbackHint) Step(prefix string) remedy.Step {
 
 // rollbackHintFor returns the command that rolls back a good version's machines, or nil if they cannot be rolled back.
 func rollbackHintFor(r *history.Release, v *history.Revision) *RollbackHint {
-	if !history.IsGood(v) || v.Content == nil {
+	if !history.IsGood(v) || v.OpenedBody == nil {
 		return nil
 	}
 
 	ring := defaultRollbackSelection(r, v)
-	machines, _ := ring.Select(r.Machines) // SetBody has parsed each part
+	machines, _ := ring.Select(r.TeamMachines) // SetAndValidateBody has parsed each part
 	typed := new(withoutLostVersionMachines(r, commandLineSelection(r, ring, machines), v))
 	machines, _ = typed.Select(machines)
 
 	args := append([]string{r.Name}, typed.Args()...)
-	if !r.HasRings || !r.PlaneHasRings {
+	if !r.HasRings || !r.PlaneSupportsRings {
 		typed = nil
 		args = args[:1]
 	}
 
-	rollback, err := chooseRollback(r, typed)
+	rollback, err := chooseRollbackUnchecked(r, typed)
 	if err != nil || len(machines) == 0 || rollback.From.Mark() != v.Mark() {
 		return nil
 	}
@@ -54,7 +54,7 @@ func rollbackHintFor(r *history.Release, v *history.Revision) *RollbackHint {
 }
 
 func hasMachineWithoutVersion(r *history.Release, machines []*history.Machine) bool {
-	return slices.ContainsFunc(machines, func(m *history.Machine) bool { return m.Installed(r.Name).Number == 0 })
+	return slices.ContainsFunc(machines, func(m *history.Machine) bool { return m.InstalledVersion(r.Name).Number == 0 })
 }
 
 // withoutLostVersionMachines removes from a selection the machines that run a lost version newer than v (see runsLostVersion), because
@@ -64,7 +64,7 @@ func hasMachineWithoutVersion(r *history.Release, machines []*history.Machine) b
 // It excludes machines by ID rather than by name. If one of them is later reinstalled under the same name, the rollback
 // then covers the new machine, which would otherwise get v.
 func withoutLostVersionMachines(r *history.Release, ring history.Selection, v *history.Revision) history.Selection {
-	machines, _ := ring.Select(r.Machines) // SetBody has parsed each part
+	machines, _ := ring.Select(r.TeamMachines) // SetAndValidateBody has parsed each part
 	var keepers []string
 	for _, m := range machines {
 		if runsLostVersion(r, m, v) && !hasLostRollback(r, m, v) {
@@ -85,30 +85,34 @@ func commandLineSelection(r *history.Release, ring history.Selection, machines [
 	if ring.HasOnlyExactNames() {
 		return history.Selection{Names: history.NamesOf(machines)}
 	}
-	all := r.Candidates()
-	others := history.Filter(r.Machines, func(m *history.Machine) bool { return all.Assign(m).Latest != nil && !slices.Contains(machines, m) })
+	all := r.AssignableVersions()
+	others := history.Filter(r.TeamMachines, func(m *history.Machine) bool {
+		return all.Assign(m).LatestSelecting != nil && !slices.Contains(machines, m)
+	})
 	return history.Selection{Except: history.NamesOf(others)}
 }
 
-// failsCheck reports whether the health check of the machine's installed version is running and failing.
-func (s MachineState) failsCheck() bool { return releasestate.FailsHealthCheck(s.InstalledVersion) }
-
-// failsCheckAtTarget reports whether the machine has the version that it should have, and that version's health check fails.
-func (s MachineState) failsCheckAtTarget() bool {
-	return s.failsCheck() && s.Target != nil && s.InstalledVersion.Number == s.Target.Mark().Number
+// failsHealthCheck reports whether the health check of the machine's installed version is running and failing.
+func (s MachineState) failsHealthCheck() bool {
+	return releasestate.FailsHealthCheck(s.InstalledVersion)
 }
 
-// isTargetSuspect reports whether a user who rolls back these machines must mean their current good version, and not a
+// isUnhealthyAtTarget reports whether the machine has the version that it should have, and that version's health check fails.
+func (s MachineState) isUnhealthyAtTarget() bool {
+	return s.failsHealthCheck() && s.Target != nil && s.InstalledVersion.Number == s.Target.Mark().Number
+}
+
+// isTargetVersionUnhealthy reports whether a user who rolls back these machines must mean their current good version, and not a
 // later version that failed. It assumes so if all of them run their good version, and its health check fails on at
 // least one.
-func isTargetSuspect(r *history.Release, machines []*history.Machine) (fails bool) {
-	all := r.Candidates()
+func isTargetVersionUnhealthy(r *history.Release, machines []*history.Machine) (fails bool) {
+	all := r.AssignableVersions()
 	for _, m := range machines {
 		s := stateOf(r, m, all.Assign(m))
-		if s.Target == nil || s.Latest.State == history.Unproven || !s.isUpToDate() {
+		if s.Target == nil || s.LatestSelecting.State == history.Unproven || !s.isUpToDate() {
 			return false
 		}
-		fails = fails || s.failsCheckAtTarget()
+		fails = fails || s.isUnhealthyAtTarget()
 	}
 	return fails
 }
@@ -127,22 +131,22 @@ func checkRollbackUnambiguous(r *history.Release, last *history.Revision) error 
 		return err
 	}
 
-	lastFails := slices.ContainsFunc(machines, func(m MachineState) bool { return m.failsCheckAtTarget() && m.Target.Mark() == last.Mark() })
+	lastFails := slices.ContainsFunc(machines, func(m MachineState) bool { return m.isUnhealthyAtTarget() && m.Target.Mark() == last.Mark() })
 	for _, m := range machines {
-		if m.Target == nil || m.Target.TakesBack != 0 {
+		if m.Target == nil || m.Target.TakesBackNumber != 0 {
 			continue
 		}
-		if m.Target.Mark().Number > last.Mark().Number || (m.failsCheckAtTarget() && !lastFails) {
+		if m.Target.Mark().Number > last.Mark().Number || (m.isUnhealthyAtTarget() && !lastFails) {
 			return fault.Usagef("cannot tell whether to roll back %s or %s; select the machines explicitly", m.Target.Version, last.Version).
-				WithSteps(rollbackStep(r, m.Target), rollbackStep(r, last))
+				WithSteps(rollbackRemedyStep(r, m.Target), rollbackRemedyStep(r, last))
 		}
 	}
 
 	return nil
 }
 
-// rollbackStep returns the step that rolls back one version.
-func rollbackStep(r *history.Release, v *history.Revision) remedy.Step {
+// rollbackRemedyStep returns the step that rolls back one version.
+func rollbackRemedyStep(r *history.Release, v *history.Revision) remedy.Step {
 	if back := rollbackHintFor(r, v); back != nil {
 		return back.Step("to")
 	}

@@ -15,8 +15,8 @@ import (
 // installedRelease is NewReleaseWithRings after each machine has installed its version. The check fails on the machines in "unhealthy".
 func installedRelease(revisions, unhealthy string) *history.Release {
 	r := historytest.NewReleaseWithRings(strings.Split(revisions, ";")...)
-	for _, m := range r.Machines {
-		if v := r.Candidates().Assign(m).Target; v != nil {
+	for _, m := range r.TeamMachines {
+		if v := r.AssignableVersions().Assign(m).Target; v != nil {
 			m.Report.HasReleases = []wire.MachineRelease{{ReleaseMark: v.Mark(), Unhealthy: strings.Contains(unhealthy, m.Name)}}
 		}
 	}
@@ -60,14 +60,14 @@ func TestFailingCheckHasRollbackForItsRing(t *testing.T) { // R53
 		"v4 good role=kiosk": "",
 	} {
 		var sum Summary
-		if err := addRings(installedRelease(revisions, "pilot"), &sum); err != nil {
+		if err := fillSummary(installedRelease(revisions, "pilot"), &sum); err != nil {
 			t.Fatal(err)
 		}
 
 		got := ""
 		for _, m := range sum.Machines {
-			if m.Rollback != nil {
-				got += m.Rollback.To + ": " + strings.Join(m.Rollback.Args, " ")
+			if m.RollbackHint != nil {
+				got += m.RollbackHint.To + ": " + strings.Join(m.RollbackHint.Args, " ")
 			}
 		}
 
@@ -91,19 +91,19 @@ func TestPromotionHeedsChecksOfPilots(t *testing.T) { // R53
 
 func TestFailedRepairDoesNotHideFailingCheck(t *testing.T) { // R53
 	r := installedRelease(historytest.StableAndBeta, "pilot")
-	r.Machines[1].Report.RepeatInstallOrders = []wire.OrderRecord{{State: wire.OrderDone, Exit: new(1), Release: new(r.Mark())}}
+	r.TeamMachines[1].Report.RepeatInstallOrders = []wire.OrderRecord{{State: wire.OrderDone, Exit: new(1), Release: new(r.LatestMark())}}
 	if _, err := ChoosePromotion(r, "v5", nil); historytest.CodeOf(err) != "version_not_good" {
 		t.Errorf("the promotion gets %v", err)
 	}
 	var sum Summary
-	if err := addRings(r, &sum); err != nil || sum.Counts.Failed != 1 || sum.Machines[1].Rollback == nil {
+	if err := fillSummary(r, &sum); err != nil || sum.Counts.Failed != 1 || sum.Machines[1].RollbackHint == nil {
 		t.Errorf("want a failed machine with a rollback, got %+v, %v", sum.Machines, err)
 	}
 }
 
 func TestRollbackHintOfLatestVersion(t *testing.T) { // R53
 	question := func(tm *team) []string {
-		if hint := rollbackHintFor(tm.r, tm.r.Latest()); hint != nil {
+		if hint := rollbackHintFor(tm.r, tm.r.LatestVersionChange()); hint != nil {
 			return hint.Args
 		}
 		return nil
@@ -146,9 +146,9 @@ func TestEmptyMachineIsNotRolledBack(t *testing.T) {
 	tm := newTeam()
 	tm.play("publish v1; install; publish v2; install; join d; sync")
 	for hint, want := range map[*RollbackHint]string{
-		rollbackHintByName(tm.r, "a"):        "to roll a back from v2 to v1",
-		rollbackHintByName(tm.r, "d"):        "to install v1 instead of v2 on d",
-		rollbackHintFor(tm.r, tm.r.Latest()): "to install v1 instead of v2 on a, b, c",
+		rollbackHintByName(tm.r, "a"):                     "to roll a back from v2 to v1",
+		rollbackHintByName(tm.r, "d"):                     "to install v1 instead of v2 on d",
+		rollbackHintFor(tm.r, tm.r.LatestVersionChange()): "to install v1 instead of v2 on a, b, c",
 	} {
 		if got := hint.Step("to").Text; !strings.HasPrefix(got, want) {
 			t.Errorf("got %q, want %q", got, want)

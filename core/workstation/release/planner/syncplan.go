@@ -18,12 +18,12 @@ import (
 
 // SyncPlan has the decisions for all machines of a request, grouped into batches.
 type SyncPlan struct {
-	Cancellations []Cancellation
-	Deliveries    []*Delivery
-	Machines      []MachineState     // the machines of the release that the request is for
-	Missed        []MissedMachine    // the machines that cannot get their orders
-	CannotLeave   []*history.Machine // their agents or the plane are too old
-	NoGoodVersion bool               // some machines are concerned, and there is no version that they could get
+	Cancellations  []Cancellation
+	Deliveries     []*Delivery
+	Machines       []MachineState     // the machines of the release that the request is for
+	MissedMachines []MissedMachine    // the machines that cannot get their orders
+	TooOldToLeave  []*history.Machine // their agents or the plane are too old
+	NoGoodVersion  bool               // some machines are concerned, and there is no version that they could get
 }
 
 // Cancellation is a Decision with the action ActionCancelOrder.
@@ -60,13 +60,13 @@ func (d Decision) batchKey() batchKey {
 	return batchKey{d.Version, catchUpBatch}
 }
 
-// Sync plans a sync of all the request's machines. If it returns an error, the plan still holds the part that can be
+// PlanSync plans a sync of all the request's machines. If it returns an error, the plan still holds the part that can be
 // done.
-func (p *Planner) Sync() (plan SyncPlan, _ error) {
+func (p *Planner) PlanSync() (plan SyncPlan, _ error) {
 	r := p.release
 	batches := map[batchKey][]*history.Machine{}
 	leaving := map[int64][]*history.Machine{}
-	for _, m := range history.Filter(r.Machines, p.AppliesTo) {
+	for _, m := range history.Filter(r.TeamMachines, p.AppliesTo) {
 		for _, d := range p.Decide(m) {
 			switch {
 			case d.Action == ActionSkip:
@@ -74,14 +74,14 @@ func (p *Planner) Sync() (plan SyncPlan, _ error) {
 					WithSteps(remedy.Fix(phrase.GitPullHint), remedy.Inspect("if they still differ", "overview")))
 			case d.Action == ActionCancelOrder:
 				plan.Cancellations = append(plan.Cancellations, Cancellation{d, m})
-			case d.Action == ActionLeave && !canLeaveRelease(r, m):
-				plan.CannotLeave = append(plan.CannotLeave, m)
+			case d.Action == ActionLeave && !supportsLeavingRelease(r, m):
+				plan.TooOldToLeave = append(plan.TooOldToLeave, m)
 			case d.Action == ActionLeave:
-				number := m.Installed(r.Name).Number
+				number := m.InstalledVersion(r.Name).Number
 				leaving[number] = append(leaving[number], m)
 			case d.batchKey().kind == repairBatch && !m.Report.SupportsRings:
 				plan.addMissed(m, tooold.Agent(m.DisplayName(), "for --again"))
-			case d.batchKey().kind == repairBatch && p.Moves[m.ID].lacksNewEntry(): // it has no current file, and a repair could send it an obsolete one
+			case d.batchKey().kind == repairBatch && p.EntryMovesByMachine[m.ID].lacksNewEntry(): // it has no current file, and a repair could send it an obsolete one
 				plan.addMissed(m, errNoCurrentEntry(r, m.DisplayName()))
 			default:
 				batches[d.batchKey()] = append(batches[d.batchKey()], m)
@@ -89,7 +89,7 @@ func (p *Planner) Sync() (plan SyncPlan, _ error) {
 		}
 	}
 
-	if err := r.CheckComplete(); err != nil || r.Latest() == nil {
+	if err := r.CheckNoBlockingGap(); err != nil || r.LatestVersionChange() == nil {
 		return plan, err
 	}
 	if !r.Exists() {
@@ -114,22 +114,22 @@ func (p *Planner) Sync() (plan SyncPlan, _ error) {
 	// An order to leave the release carries the number of the installed version, not a new one, so that the machine can
 	// accept that version again if it rejoins.
 	for _, number := range slices.Sorted(maps.Keys(leaving)) {
-		plan.Deliveries = append(plan.Deliveries, newControlDelivery(wire.ReleaseMark{Name: r.Name, Number: number}, "", "true", leaving[number], r.Rights.Now))
+		plan.Deliveries = append(plan.Deliveries, newCheckOrLeaveDelivery(wire.ReleaseMark{Name: r.Name, Number: number}, "", "true", leaving[number], r.Rights.Now))
 	}
 
-	err = p.addBatches(&plan, batches)
+	err = p.addDeliveries(&plan, batches)
 	return plan, err
 }
 
 func (plan *SyncPlan) addMissed(m *history.Machine, why error) {
-	plan.Missed = append(plan.Missed, MissedMachine{m.DisplayName(), ErrorDetailOf(why), wire.NewMachineRef(m.ID, m.Name)})
+	plan.MissedMachines = append(plan.MissedMachines, MissedMachine{m.DisplayName(), ErrorDetailOf(why), wire.NewMachineRef(m.ID, m.Name)})
 }
 
 // replacedOrdersWindow returns the window of the orders for v that are being replaced, so that the new orders keep it. The
 // --window of a rollback or a retry is stored only in its orders, not in the version.
 func replacedOrdersWindow(v *history.Revision, machines []*history.Machine) (window wire.DailyWindow) {
 	for _, m := range machines {
-		o := m.OrderFor(v)
+		o := m.LatestOrderFor(v)
 		isReplaced := releasestate.IsOrderOpen(o) || releasestate.WasCancelledAsOutdated(o)
 		if isReplaced && o.ReleaseBasis != nil && o.ReleaseBasis.WindowLabelValue == "" {
 			window = cmp.Or(window, o.Window)
@@ -138,16 +138,16 @@ func replacedOrdersWindow(v *history.Revision, machines []*history.Machine) (win
 	return window
 }
 
-// addBatches adds a delivery to the plan for each batch, skipping versions that cannot be installed, such as held ones.
+// addDeliveries adds a delivery to the plan for each batch, skipping versions that cannot be installed, such as held ones.
 // If machines need such a version, it returns the error for the latest one.
-func (p *Planner) addBatches(plan *SyncPlan, batches map[batchKey][]*history.Machine) (err error) {
+func (p *Planner) addDeliveries(plan *SyncPlan, batches map[batchKey][]*history.Machine) (err error) {
 	targets := map[*history.Revision]bool{}
 	for _, m := range plan.Machines {
-		targets[cmp.Or(m.Target, m.Latest)] = true
+		targets[cmp.Or(m.Target, m.LatestSelecting)] = true
 	}
 
-	for _, v := range slices.Backward(p.candidates) {
-		unusable := cmp.Or(p.release.CheckUsable(v), p.release.CheckNoLaterGap(v))
+	for _, v := range slices.Backward(p.assignableVersions) {
+		unusable := cmp.Or(p.release.CheckNotHeldOrUndecided(v), p.release.CheckNoLaterGap(v))
 		if len(batches[batchKey{v, catchUpBatch}])+len(batches[batchKey{v, repairBatch}]) > 0 {
 			unusable = checkInstallable(p.release, v)
 		}
@@ -160,13 +160,13 @@ func (p *Planner) addBatches(plan *SyncPlan, batches map[batchKey][]*history.Mac
 
 			if len(group) > 0 && unusable == nil {
 				d := batchKey{v, kind}.delivery(group, p.release.Rights.Now)
-				d.Content.Work.Window = cmp.Or(d.Content.Work.Window, replacedOrdersWindow(v, group))
-				d.WithEach = p.WithEach
-				d.UserSelection = v.TypedSelection() // Decide gives a frozen machine only its hotfix
-				d.reinstall = p.Reinstall
-				d.inheritsVersion = map[string]bool{}
+				d.OrderBody.Work.Window = cmp.Or(d.OrderBody.Work.Window, replacedOrdersWindow(v, group))
+				d.SendEachToUnjoined = p.SendEachToUnjoined
+				d.TypedSelection = v.UserSelection() // Decide gives a frozen machine only its hotfix
+				d.reinstallSelection = p.ReinstallSelection
+				d.inheritsVersionByMachine = map[string]bool{}
 				for _, m := range group {
-					d.inheritsVersion[m.ID] = kind == catchUpBatch && p.inheritsVersion(m, v)
+					d.inheritsVersionByMachine[m.ID] = kind == catchUpBatch && p.replacesMachineThatRan(m, v)
 				}
 				plan.Deliveries = append(plan.Deliveries, d)
 			}
@@ -180,38 +180,38 @@ func (key batchKey) delivery(machines []*history.Machine, now time.Time) *Delive
 	v := key.version
 	switch key.kind {
 	case roundBatch:
-		return newRound(v, machines, v.Batch, now)
+		return newDeliveryInBatch(v, machines, v.Batch, now)
 	case checkBatch:
-		return newControlDelivery(v.Mark(), v.AuthorKey(), "false", machines, now)
+		return newCheckOrLeaveDelivery(v.Mark(), v.AuthorKey(), "false", machines, now)
 	}
 
-	d := newCatchUp(v, machines, now)
+	d := newCatchUpDelivery(v, machines, now)
 	d.dropPacingIfNoneJoined()
 	if key.kind == repairBatch {
 		d.IsReinstall = true
-		d.Content.Env = map[string]wire.Exact{wire.ReinstallEnvVar: "1"}
-		maps.Copy(d.Content.Env, v.Content.Env)
+		d.OrderBody.Env = map[string]wire.Exact{wire.ReinstallEnvVar: "1"}
+		maps.Copy(d.OrderBody.Env, v.OpenedBody.Env)
 	}
 
 	return d
 }
 
-// WindowAppliesTo reports whether the --window of a sync applies to one of its batches. The flag is used only with --again,
+// WindowFlagAppliesTo reports whether the --window of a sync applies to one of its batches. The flag is used only with --again,
 // and then applies to every batch, with one exception. If the sync also repairs machines, orders that continue the
 // rollout of an unproven version keep their own window, because the user chose --window for the repair.
-func (plan SyncPlan) WindowAppliesTo(d *Delivery) bool {
+func (plan SyncPlan) WindowFlagAppliesTo(d *Delivery) bool {
 	repairs := slices.ContainsFunc(plan.Deliveries, func(d *Delivery) bool { return d.IsReinstall })
-	return d.reinstall != nil && (!repairs || d.ExistingBatch == nil)
+	return d.reinstallSelection != nil && (!repairs || d.ExistingBatch == nil)
 }
 
 // WindowConfirmWarnings returns the Preview.ConfirmWarnings that the request's --window would cause, so that a command can ask the user
 // before it stores anything.
 func (p *Planner) WindowConfirmWarnings() []string {
 	var preview Preview
-	plan, _ := p.Sync() // the real plan reports all errors
+	plan, _ := p.PlanSync() // the real plan reports all errors
 	for _, d := range plan.Deliveries {
-		if plan.WindowAppliesTo(d) {
-			d.ChooseWindow(p.release, p.Window)
+		if plan.WindowFlagAppliesTo(d) {
+			d.ApplyWindowOrExplain(p.release, p.ReinstallTiming)
 			preview.AddOverrideWarnings(p.release, d)
 		}
 	}
@@ -221,29 +221,29 @@ func (p *Planner) WindowConfirmWarnings() []string {
 // CompletePreview completes the preview of a sync. It adds the machines that get no order, with the reason, and names the
 // new per-machine file of each machine that has moved.
 func (p *Planner) CompletePreview(preview *Preview, plan SyncPlan) {
-	for _, v := range findUnsent(p.release, plan.Machines) {
+	for _, v := range findUnsentRevisions(p.release, plan.Machines) {
 		if v.RepeatArgs != nil {
 			preview.Hints = append(preview.Hints, remedy.Fix("no machine has an order for "+p.release.Name+"="+v.Version+"; to repeat the command", v.RepeatArgs...))
 		}
 	}
 
 	for _, a := range findAmbiguities(p.release) {
-		if slices.ContainsFunc(a.clash.Machines, p.AppliesTo) {
-			preview.Hints = append(preview.Hints, remedy.Inspect(a.Problem+"; to settle it, see", "release", "ls", p.release.Name))
+		if slices.ContainsFunc(a.clash.AffectedMachines, p.AppliesTo) {
+			preview.Hints = append(preview.Hints, remedy.Inspect(a.Description+"; to settle it, see", "release", "ls", p.release.Name))
 		}
 	}
 
 	listed := map[string]bool{}
 	for i, o := range preview.Outcomes {
-		listed[o.ID] = true
-		if name := p.Moves[o.ID].NewEntry.Name; name != "" && o.Action == ActionInstall {
+		listed[o.MachineID] = true
+		if name := p.EntryMovesByMachine[o.MachineID].NewEntry.Name; name != "" && o.Action == ActionInstall {
 			preview.Outcomes[i].Reason = strings.TrimSuffix("with the per-machine file "+name+", "+o.Reason, ", ")
 		}
 	}
 
 	for _, m := range plan.Machines {
 		if !listed[m.ID] {
-			preview.Add(m.Machine, Outcome{Effect: cmp.Or(p.whySkipped(m), preview.unchangedEffect(m.Machine))})
+			preview.AddOutcome(m.Machine, Outcome{Effect: cmp.Or(p.whySkipped(m), preview.unchangedEffect(m.Machine))})
 		}
 	}
 }
@@ -251,15 +251,15 @@ func (p *Planner) CompletePreview(preview *Preview, plan SyncPlan) {
 // whySkipped explains why a machine gets no order. It returns the zero value if the machine needs none.
 func (p *Planner) whySkipped(m MachineState) Effect {
 	switch {
-	case len(p.ordersFor(m)) > 0:
+	case len(p.missingOrders(m)) > 0:
 		return Effect{Action: ActionSkip, Reason: "an error prevents creating its order"}
 	case p.wouldDowngrade(m):
 		return Effect{Action: ActionSkip, Reason: "ran a later version under its former ID"}
-	case p.Moves[m.ID].HasFormerEntry:
-		return Effect{Action: ActionSkip, Reason: "still has the per-machine file " + p.Moves[m.ID].FormerName}
+	case p.EntryMovesByMachine[m.ID].FormerEntryInstalled:
+		return Effect{Action: ActionSkip, Reason: "still has the per-machine file " + p.EntryMovesByMachine[m.ID].FormerNameOrLabel}
 	case m.DisplayState() == releasestate.Frozen:
-		return FrozenEffect(m.Machine, p.release.Name)
-	case len(p.withRetryFailed().ordersFor(m)) > 0:
+		return SkippedAsFrozenEffect(m.Machine, p.release.Name)
+	case len(p.withRetryFailed().missingOrders(m)) > 0:
 		return Effect{Action: ActionSkip, Reason: "its order failed and is retried only by fleet release sync --failed"}
 	}
 
@@ -285,21 +285,21 @@ func ErrorDetailOf(err error) wire.ErrorDetail {
 	return wire.ErrorDetail{Code: f.Code, Message: f.Msg, Hint: f.Hint}
 }
 
-// planRemoval is Planner.Sync for a release that was removed.
+// planRemoval is Planner.PlanSync for a release that was removed.
 func planRemoval(r *history.Release, opts SyncRequest, now time.Time) (plan SyncPlan, _ error) {
-	v := r.Latest()
+	v := r.LatestVersionChange()
 	machines := history.Filter(MachinesNeedingRemoval(r, v), func(m *history.Machine) bool {
-		return opts.AppliesTo(m) && (opts.RetryFailed || !releasestate.NeedsManualRetry(m.OrderFor(v)))
+		return opts.AppliesTo(m) && (opts.RetryFailed || !releasestate.NeedsManualRetry(m.LatestOrderFor(v)))
 	})
 	if len(machines) == 0 {
 		return plan, nil
 	}
 
-	if err := v.CheckPublisher(); err != nil {
+	if err := v.UnreadableOrAuthorErr(); err != nil {
 		return plan, fault.Of(err).WithSteps(remedy.Remove("to remove it yourself, with all its versions, files and secrets", "release", "rm", v.Release).
 			Destroying("the release and its health check on all machines"))
 	}
 
-	plan.Deliveries = []*Delivery{newCatchUp(v, machines, now)}
+	plan.Deliveries = []*Delivery{newCatchUpDelivery(v, machines, now)}
 	return plan, nil
 }

@@ -41,7 +41,7 @@ func TestSyncGivesEachMachineItsVersion(t *testing.T) { // R53
 		"a removal has failed":            {versions: "v1 good,- good", has: 1, order: "2 refused"},
 		"a removal with --failed":         {versions: "v1 good,- good", has: 1, order: "2 refused", opts: SyncRequest{RetryFailed: true}, want: "2 catch-up: kiosk"},
 		"a removal for other machines":    {versions: "v1 good,- good", has: 1, opts: SyncRequest{OnlyMachines: map[string]bool{}}},
-		"--again after a failure":         {versions: "v1 good", order: "1 refused", opts: SyncRequest{Reinstall: new(history.Selection)}, want: "1 catch-up: kiosk"},
+		"--again after a failure":         {versions: "v1 good", order: "1 refused", opts: SyncRequest{ReinstallSelection: new(history.Selection)}, want: "1 catch-up: kiosk"},
 		"an installed version is held":    {versions: "v1 good gone", has: 1, code: history.CodeHeld},
 		"no version counts":               {versions: "v1 good stranger"},
 	} {
@@ -49,7 +49,7 @@ func TestSyncGivesEachMachineItsVersion(t *testing.T) { // R53
 		historytest.AddMachine(r, "kiosk", c.has, c.order)
 		historytest.AddMachine(r, "outside", 0)
 		historytest.AddMachine(r, "unused", 0).Report.Admission = &wire.ReleaseAdmission{Expired: true}
-		plan, err := New(r, c.opts).Sync()
+		plan, err := New(r, c.opts).PlanSync()
 
 		var got []string
 		for _, d := range plan.Deliveries {
@@ -65,19 +65,19 @@ func TestOrdersForAdmissionsLastAndNeedNoCanary(t *testing.T) {
 	r := historytest.NewRelease("v1 good")
 	historytest.AddMachine(r, "spare", 0).Report.Admission = &wire.ReleaseAdmission{ExpiresAt: wire.Time{Time: historytest.Now.AddDate(0, 0, 20)}}
 	for _, canaries := range []int{0, 1} {
-		plan, err := New(r, SyncRequest{}).Sync()
+		plan, err := New(r, SyncRequest{}).PlanSync()
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := plan.Deliveries[0].Content; got.Pacing.Canary != canaries || got.Work.Lifetime <= 20*24*time.Hour {
-			t.Errorf("for %s: the pacing %+v, and orders that last %s", historytest.NamesOf(r.Machines), got.Pacing, got.Work.Lifetime)
+		if got := plan.Deliveries[0].OrderBody; got.Pacing.Canary != canaries || got.Work.Lifetime <= 20*24*time.Hour {
+			t.Errorf("for %s: the pacing %+v, and orders that last %s", historytest.NamesOf(r.TeamMachines), got.Pacing, got.Work.Lifetime)
 		}
 		historytest.AddMachine(r, "kiosk", 0)
 	}
 }
 
 func TestWhenMachineRepeatsItsVersion(t *testing.T) { // R53
-	again := SyncRequest{Reinstall: new(history.Selection)}
+	again := SyncRequest{ReinstallSelection: new(history.Selection)}
 	kept := SyncRequest{AdoptedVersions: map[int64]bool{1: true}}
 	for name, c := range map[string]struct {
 		newEntry, checkStopped, noCheck, oldAgent bool
@@ -107,9 +107,9 @@ func TestWhenMachineRepeatsItsVersion(t *testing.T) { // R53
 
 		r := historytest.NewReleaseWithRings(revisions...)
 		v := r.Revision(1)
-		v.Content.Work.Phases = new(wire.OrderPhases)
+		v.OpenedBody.Work.Phases = new(wire.OrderPhases)
 		if !c.noCheck {
-			v.Content.Work.Phases.Verify = new(wire.OrderScript)
+			v.OpenedBody.Work.Phases.Verify = new(wire.OrderScript)
 		}
 
 		m := r.MachineNamed("pilot")
@@ -119,10 +119,10 @@ func TestWhenMachineRepeatsItsVersion(t *testing.T) { // R53
 			m.Report.RepeatInstallOrders = []wire.OrderRecord{{State: c.repeat, Release: new(v.Mark())}}
 		}
 
-		plan, err := New(r, c.opts).Sync()
-		got := strings.Repeat("missed", len(plan.Missed))
+		plan, err := New(r, c.opts).PlanSync()
+		got := strings.Repeat("missed", len(plan.MissedMachines))
 		for _, d := range plan.Deliveries {
-			got += map[wire.Exact]string{"deploy": "install", "false": "check"}[d.Content.Work.Argv[0]]
+			got += map[wire.Exact]string{"deploy": "install", "false": "check"}[d.OrderBody.Work.Argv[0]]
 		}
 		if got != c.want || err != nil {
 			t.Errorf("%s: got %q, %v", name, got, err)
@@ -140,22 +140,24 @@ func TestRepairDoesNotWaitForWindowOfUpdate(t *testing.T) { // R53
 		"it does not wait": {func(_ *history.Release, m *history.Machine, _ *SyncRequest) {
 			delete(m.Labels, releasestate.WindowLabel)
 		}, onlyUpdates},
-		"--window":               {func(_ *history.Release, _ *history.Machine, s *SyncRequest) { s.Window.DailySet = true }, onlyUpdates},
-		"nothing needs a repair": {func(_ *history.Release, _ *history.Machine, s *SyncRequest) { s.Reinstall = nil }, onlyUpdates},
+		"--window":               {func(_ *history.Release, _ *history.Machine, s *SyncRequest) { s.ReinstallTiming.DailyWindowSet = true }, onlyUpdates},
+		"nothing needs a repair": {func(_ *history.Release, _ *history.Machine, s *SyncRequest) { s.ReinstallSelection = nil }, onlyUpdates},
 		"an old agent":           {func(_ *history.Release, m *history.Machine, _ *SyncRequest) { m.Report.SupportsRings = false }, onlyUpdates},
 		"it has left its ring":   {func(_ *history.Release, m *history.Machine, _ *SyncRequest) { delete(m.Labels, "ring") }, onlyUpdates},
 		"its version has failed": {func(r *history.Release, _ *history.Machine, _ *SyncRequest) { r.Revision(1).State = history.Failed }, onlyUpdates},
-		"its version is held":    {func(r *history.Release, _ *history.Machine, _ *SyncRequest) { r.Revision(1).VouchedBy = "gone" }, onlyUpdates},
+		"its version is held": {func(r *history.Release, _ *history.Machine, _ *SyncRequest) {
+			r.Revision(1).GoodOnlyByVerdictOf = "gone"
+		}, onlyUpdates},
 	} {
 		r := historytest.NewReleaseWithRings("v1 good ring=beta", "v2 good role=kiosk")
 		m := r.MachineNamed("pilot")
 		m.Labels[releasestate.WindowLabel] = "sun"
 		m.Report.SupportsRings = true
 		m.Report.HasReleases = []wire.MachineRelease{{ReleaseMark: r.Revision(1).Mark()}}
-		opts := SyncRequest{Reinstall: new(history.Selection), OnlyMachines: map[string]bool{m.ID: true}}
+		opts := SyncRequest{ReinstallSelection: new(history.Selection), OnlyMachines: map[string]bool{m.ID: true}}
 		c.change(r, m, &opts)
 
-		plan, err := New(r, opts).Sync()
+		plan, err := New(r, opts).PlanSync()
 		var got []string
 		for _, d := range plan.Deliveries {
 			got = append(got, describeDelivery(d))
@@ -182,9 +184,9 @@ func TestSyncSaysWhenNoVersionIsGood(t *testing.T) {
 		r := historytest.NewRelease(c.version)
 		historytest.AddMachine(r, "kiosk", 0, c.order)
 		if c.forgotten {
-			r.Latest().Batch = nil
+			r.LatestVersionChange().Batch = nil
 		}
-		if plan, _ := New(r, c.opts).Sync(); plan.NoGoodVersion != c.want {
+		if plan, _ := New(r, c.opts).PlanSync(); plan.NoGoodVersion != c.want {
 			t.Errorf("%s: got %v", name, plan.NoGoodVersion)
 		}
 	}

@@ -31,7 +31,7 @@ type team struct {
 }
 
 func newTeam() *team {
-	r := &history.Release{Name: "till", Rights: historytest.Rights, HasRings: true, PlaneHasRings: true, PlaneHasBases: true, PlaneHasSwaps: true}
+	r := &history.Release{Name: "till", Rights: historytest.Rights, HasRings: true, PlaneSupportsRings: true, PlaneStoresOrderBasis: true, PlaneSupportsSwaps: true}
 	r.Rights.Now = time.UnixMilli(0)
 	tm := &team{r: r, entries: map[int64]map[string]history.Entry{}, sealed: map[string]bool{}, secrets: map[string]NamedEntry{}}
 	tm.installed = map[string]NamedEntry{}
@@ -55,17 +55,17 @@ func (tm *team) machine(name string) *history.Machine {
 }
 
 func sealedKey(source *history.Revision, m *history.Machine, name string) string {
-	return fmt.Sprint(source.Entries, m.ID, "/", name)
+	return fmt.Sprint(source.EntriesRevision, m.ID, "/", name)
 }
 
 func (tm *team) Entries(source *history.Revision) (map[string]history.Entry, error) {
-	if tm.entries[source.Entries] == nil {
+	if tm.entries[source.EntriesRevision] == nil {
 		return nil, fault.New(fault.Refused, history.CodeMissing, "the set is lost")
 	}
-	return tm.entries[source.Entries], nil
+	return tm.entries[source.EntriesRevision], nil
 }
 
-func (tm *team) EncryptedFor(source *history.Revision, m *history.Machine) (func(string) bool, error) {
+func (tm *team) EncryptedForFunc(source *history.Revision, m *history.Machine) (func(string) bool, error) {
 	return func(name string) bool { return tm.sealed[sealedKey(source, m, name)] }, nil
 }
 
@@ -98,41 +98,41 @@ func (tm *team) newRevision(version string, work *history.Body) *history.Revisio
 	if err != nil {
 		panic(err)
 	}
-	v.Scope = []byte(work.Machines.String())
+	v.ScopeDigest = []byte(work.Machines.String())
 	tm.signed[v] = work.Machines
 	return v
 }
 
 func (tm *team) storeSet(v *history.Revision, archives map[string][]byte) {
-	tm.entries[v.Entries] = map[string]history.Entry{}
+	tm.entries[v.EntriesRevision] = map[string]history.Entry{}
 	for name, archive := range archives {
-		tm.entries[v.Entries][name] = history.Entry{Archive: archive}
+		tm.entries[v.EntriesRevision][name] = history.Entry{Archive: archive}
 	}
-	tm.r.Objects = append(tm.r.Objects, history.Object{Kind: history.KindEntries, Number: v.Entries, SignerTag: history.SignerTag(v.Signer)})
+	tm.r.AuthorizedObjects = append(tm.r.AuthorizedObjects, history.Object{Kind: history.KindEntries, RevisionNumber: v.EntriesRevision, SignerTag: history.SignerTag(v.Signer)})
 }
 
 func (tm *team) storeReplacement(c EntryReplacement) {
 	v := tm.newRevision(c.Template.Version, c.Body())
 	c.FillRevision(tm.r, v)
-	tm.storeSet(v, c.Archives)
+	tm.storeSet(v, c.ArchivesByName)
 	tm.r.Revisions = slices.Insert(tm.r.Revisions, 0, v)
 }
 
 // storeAndSend stores a new version, promotion or rollback. If the command is cut, it submits no batch.
 func (tm *team) storeAndSend(d *Delivery, c command) error {
 	v := d.Version
-	if err := d.RecordFrozen(tm.r, d.DropFrozen(tm.r)); err != nil {
+	if err := d.RecordFrozenInRevision(tm.r, d.DropFrozen(tm.r)); err != nil {
 		return err
 	}
 
 	var preview Preview
-	preview.AddEntryChanges(tm.r, tm, d)
+	preview.AddEntryChangeWarnings(tm.r, tm, d)
 	tm.log = slices.Concat(tm.log, preview.Warnings, preview.ConfirmWarnings)
 	tm.r.Revisions = slices.Insert(tm.r.Revisions, 0, v)
 
 	v.State = history.Unproven
 	switch {
-	case !v.HasBatch():
+	case !v.NeedsProvingBatch():
 		v.State = history.Good
 	case !c.has("cut"):
 		v.Batch = &wire.Batch{ID: v.BatchID(), About: v.Selection().BatchAbout(v.Mark())}
@@ -151,7 +151,7 @@ func (tm *team) send(d *Delivery) {
 	tm.log = slices.Concat(tm.log, preview.Warnings, preview.ConfirmWarnings)
 
 	for _, m := range d.Machines {
-		o := wire.OrderRecord{State: wire.OrderWaiting, Release: new(v.Mark()), Window: d.Content.Work.Window, ReleaseBasis: d.Basis(r, m)}
+		o := wire.OrderRecord{State: wire.OrderWaiting, Release: new(v.Mark()), Window: d.OrderBody.Work.Window, ReleaseBasis: d.OrderBasis(r, m)}
 		o.Batch = v.BatchID()
 		if d.IsCatchUp {
 			o.Batch += fmt.Sprint("-", len(tm.secrets))
@@ -174,7 +174,7 @@ func (tm *team) send(d *Delivery) {
 
 		tm.secrets[m.ID+o.ID] = entry
 		list := &m.Report.Orders
-		if o.Release.Number == m.Installed(r.Name).Number {
+		if o.Release.Number == m.InstalledVersion(r.Name).Number {
 			list = &m.Report.RepeatInstallOrders
 		}
 
@@ -187,11 +187,11 @@ func (tm *team) send(d *Delivery) {
 }
 
 func (tm *team) seal(v *history.Revision, m *history.Machine, basis *wire.OrderBasis) (entry NamedEntry, err error) {
-	if v.Entries == 0 {
+	if v.EntriesRevision == 0 {
 		return entry, nil
 	}
-	basis.EachEntryNumber, err = FindEntry(tm.r, v, m.Name, m, entry.lookupIn(tm))
-	if err := cmp.Or(err, CheckEntryNumber(tm.r, m, basis.EachEntryNumber)); err != nil {
+	basis.EachEntryNumber, err = FindEntrySetNumber(tm.r, v, m.Name, m, entry.fillingLookupFunc(tm))
+	if err := cmp.Or(err, CheckEntryNotOlder(tm.r, m, basis.EachEntryNumber)); err != nil {
 		return entry, err
 	}
 	tm.sealed[sealedKey(entry.Source, m, entry.Name)] = true
@@ -239,7 +239,7 @@ func (tm *team) finish(m *history.Machine, exit int) {
 		return
 	}
 
-	has := wire.MachineRelease{ReleaseMark: *last.Release, EachEntryNumber: m.Installed(tm.r.Name).EachEntryNumber}
+	has := wire.MachineRelease{ReleaseMark: *last.Release, EachEntryNumber: m.InstalledVersion(tm.r.Name).EachEntryNumber}
 	if last.ReleaseBasis != nil {
 		has.EachEntryNumber = max(has.EachEntryNumber, last.ReleaseBasis.EachEntryNumber)
 	}
@@ -253,7 +253,7 @@ func (tm *team) finish(m *history.Machine, exit int) {
 // end closes the batch of a version.
 func (tm *team) end(v *history.Revision, state string) {
 	v.State = state
-	for _, m := range tm.r.Machines {
+	for _, m := range tm.r.TeamMachines {
 		eachOrder(m, func(o *wire.OrderRecord) {
 			if o.State == wire.OrderWaiting && o.Batch == v.BatchID() {
 				o.State, o.Code = wire.OrderCancelled, wire.OrderBatchFailed

@@ -29,7 +29,7 @@ func TestLastGoodAndRollback(t *testing.T) { // R53
 		{"v1 good,- good,v2 unproven", 0, 0, 0, wire.CodeNotFound},
 	} {
 		r := historytest.NewRelease(strings.Split(c.versions, ",")...)
-		r.Latest().TakesBack = c.takesBack
+		r.LatestVersionChange().TakesBackNumber = c.takesBack
 		rollback, err := ChooseRollback(r, nil)
 		back := rollback.To
 		if good := historytest.NumberOf(r.LastGood()); good != c.good || historytest.NumberOf(back) != c.back || historytest.CodeOf(err) != c.code {

@@ -10,9 +10,9 @@ import (
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
-// WindowNotes warns if a version without --window could be installed at a time of day that the user seems to want to
+// MissingWindowWarnings warns if a version without --window could be installed at a time of day that the user seems to want to
 // avoid: the command has --not-before, or the previous version had a window.
-func WindowNotes(r *history.Release, work orderspec.Work, machines []*history.Machine) (notes []string) {
+func MissingWindowWarnings(r *history.Release, work orderspec.Work, machines []*history.Machine) (notes []string) {
 	if !work.Window.IsZero() {
 		return nil
 	}
@@ -21,29 +21,29 @@ func WindowNotes(r *history.Release, work orderspec.Work, machines []*history.Ma
 			"the time of day in --not-before does not apply to machines that come online or join later; to restrict them too, use --window 02:00-04:00")
 	}
 
-	all := r.Candidates()
+	all := r.AssignableVersions()
 	for _, m := range machines {
 		if _, has := m.Labels[releasestate.WindowLabel]; has {
 			continue
 		}
-		if v := all.Assign(m).Target; v != nil && v.Content != nil && !v.Content.Work.Window.IsZero() {
-			return append(notes, fmt.Sprintf("%s has --window %s, but these orders have no window", v.Mark(), v.Content.Work.Window))
+		if v := all.Assign(m).Target; v != nil && v.OpenedBody != nil && !v.OpenedBody.Work.Window.IsZero() {
+			return append(notes, fmt.Sprintf("%s has --window %s, but these orders have no window", v.Mark(), v.OpenedBody.Work.Window))
 		}
 	}
 
 	return notes
 }
 
-// DowngradeNotes warns if a plan replaces a version with one that was first published before it.
-func DowngradeNotes(r *history.Release, p *Preview) (notes []string) {
+// DowngradeWarnings warns if a plan replaces a version with one that was first published before it.
+func DowngradeWarnings(r *history.Release, p *Preview) (notes []string) {
 	firstPublished := map[string]int64{}
 	for _, v := range r.Versions() {
 		firstPublished[v.Version] = v.Mark().Number
 	}
-	for _, change := range p.Changes() {
-		if number, isOld := firstPublished[change.To]; isOld && number < firstPublished[change.From] {
+	for _, change := range p.GroupOutcomesByEffect() {
+		if number, isOld := firstPublished[change.ToVersion]; isOld && number < firstPublished[change.FromVersion] {
 			notes = append(notes, fmt.Sprintf("warning: %s will be downgraded from %s to the earlier version %s on %s",
-				r.Name, change.From, change.To, phrase.JoinNamesTruncated(nameset.FoldIntoRanges(change.Machines))))
+				r.Name, change.FromVersion, change.ToVersion, phrase.JoinNamesTruncated(nameset.FoldIntoRanges(change.Machines))))
 		}
 	}
 	return notes

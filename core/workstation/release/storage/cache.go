@@ -34,9 +34,9 @@ type documentCache map[string]cachedDocument
 
 // cachedDocument is a document whose signature is verified.
 type cachedDocument struct {
-	File   []byte    `json:"file"`
-	Signer string    `json:"signer"`
-	At     time.Time `json:"at"` // as in the listing; zero if this command has written the document
+	SignedFile []byte    `json:"file"`
+	Signer     string    `json:"signer"`
+	ListedAt   time.Time `json:"at"` // as in the listing; zero if this command has written the document
 
 	justDownloaded bool // just downloaded and verified, as opposed to read from the cache file, which may be corrupt
 }
@@ -61,15 +61,15 @@ func newReadCache(client *batch.Client) ReadCache {
 		verdicts:         map[history.Object]history.SignedDoc[history.VerdictDoc]{},
 		indexes:          map[history.Object]history.SignedDoc[history.IndexDoc]{},
 		isResultVerified: map[history.SignedResult]bool{},
-		isFirstJobRun:    client.Dirs.Job != nil && len(known) == 0,
+		isFirstJobRun:    client.Dirs.JobInvitation != nil && len(known) == 0,
 	}
 }
 
 // matchesListing reports whether the cached copy can be used for an object that the depot lists: its size and time match the
 // listing, and its content matches the digest in the name.
 func (d cachedDocument) matchesListing(o history.Object, listed depot.ShelfItem) bool {
-	isListed := int64(len(d.File)) == listed.Size && (d.At.IsZero() || d.At.Equal(listed.StoredAt))
-	return isListed && (d.justDownloaded || history.Header{Kind: o.Kind, Release: o.Release, Number: o.Number}.ObjectOf(d.File, d.Signer) == o)
+	isListed := int64(len(d.SignedFile)) == listed.Size && (d.ListedAt.IsZero() || d.ListedAt.Equal(listed.StoredAt))
+	return isListed && (d.justDownloaded || history.Header{Kind: o.Kind, Release: o.Release, Number: o.RevisionNumber}.ObjectOf(d.SignedFile, d.Signer) == o)
 }
 
 func isCacheable(o history.Object) bool {
@@ -88,7 +88,7 @@ func (c documentCache) splitCached(objects []history.Object, listing map[string]
 	valid = documentCache{}
 	for _, o := range objects {
 		if d, known := c[o.Name]; known && d.matchesListing(o, listing[o.Name]) {
-			d.At = listing[o.Name].StoredAt
+			d.ListedAt = listing[o.Name].StoredAt
 			valid[o.Name] = d
 		} else if isCacheable(o) {
 			lacking = append(lacking, o)
@@ -103,7 +103,7 @@ func (s *Shelf) loadDocuments(ctx context.Context, releases []*history.Release) 
 	var lacking []history.Object
 	for _, r := range releases {
 		before := s.loadCache(r.Name)
-		valid, rest := before.splitCached(r.Objects, s.listing)
+		valid, rest := before.splitCached(r.AuthorizedObjects, s.listing)
 		s.cacheByRelease[r.Name] = valid
 		lacking = append(lacking, rest...)
 		if changes := len(rest) > 0 || len(valid) < len(before); changes && !s.isFirstJobRun {
@@ -111,19 +111,19 @@ func (s *Shelf) loadDocuments(ctx context.Context, releases []*history.Release) 
 		}
 	}
 
-	return s.download(ctx, lacking, func(o history.Object, file teamlist.SignedFile) error {
+	return s.downloadEach(ctx, lacking, func(o history.Object, file teamlist.SignedFile) error {
 		signer, err := file.VerifySignature()
 		if err == nil {
-			s.cacheByRelease[o.Release][o.Name] = cachedDocument{File: file, Signer: signer, At: s.listing[o.Name].StoredAt, justDownloaded: true}
-		} else if o.Kind == history.KindIndex { // remember it, or match would take it for a new index and empty the cache every time
+			s.cacheByRelease[o.Release][o.Name] = cachedDocument{SignedFile: file, Signer: signer, ListedAt: s.listing[o.Name].StoredAt, justDownloaded: true}
+		} else if o.Kind == history.KindIndex { // remember it, or splitCached would take it for a new index and empty the cache every time
 			s.cacheByRelease[o.Release][o.Name] = cachedDocument{}
 		}
 		return err
 	})
 }
 
-// download calls accept() for each object that still exists, and warns about those that accept() refuses.
-func (s *Shelf) download(ctx context.Context, objects []history.Object, accept func(history.Object, teamlist.SignedFile) error) error {
+// downloadEach calls accept() for each object that still exists, and warns about those that accept() refuses.
+func (s *Shelf) downloadEach(ctx context.Context, objects []history.Object, accept func(history.Object, teamlist.SignedFile) error) error {
 	err := depot.ReadMany(ctx, s.Store, namesOfObjects(objects), func(item depot.ShelfItem, file []byte) {
 		o, _ := history.ParseObject(item.Name) // it is one of the objects
 		if err := accept(o, file); err != nil {
@@ -133,9 +133,9 @@ func (s *Shelf) download(ctx context.Context, objects []history.Object, accept f
 	return localstate.WrapDepotError(err)
 }
 
-// cachedDocuments returns the parsed documents for objects that fetch has loaded. It remembers them in "parsed", so
+// parseCachedDocuments returns the parsed documents for objects that loadDocuments has read. It remembers them in "parsed", so
 // that each is parsed only once.
-func cachedDocuments[T history.Document](s *Shelf, objects []history.Object, parsed map[history.Object]history.SignedDoc[T]) (docs []history.SignedDoc[T]) {
+func parseCachedDocuments[T history.Document](s *Shelf, objects []history.Object, parsed map[history.Object]history.SignedDoc[T]) (docs []history.SignedDoc[T]) {
 	for _, o := range objects {
 		cached, exists := s.cacheByRelease[o.Release][o.Name]
 		if !exists || cached.Signer == "" {
@@ -143,7 +143,7 @@ func cachedDocuments[T history.Document](s *Shelf, objects []history.Object, par
 		}
 
 		if _, known := parsed[o]; !known {
-			doc, err := parseDocument[T](s.Team.Chain.Identity, o, cached.File, cached.Signer)
+			doc, err := parseDocument[T](s.Team.Chain.IdentityDigest, o, cached.SignedFile, cached.Signer)
 			if err != nil {
 				s.warnInvalid(o, err)
 				continue
@@ -158,14 +158,14 @@ func cachedDocuments[T history.Document](s *Shelf, objects []history.Object, par
 }
 
 func cachePath(client *batch.Client, release string) (string, error) {
-	state, err := client.Dirs.TeamStateDir(client.Plane.Team().List.Team)
+	state, err := client.Dirs.TeamStateDir(client.Plane.Team().MemberList.TeamID)
 	return filepath.Join(state, cacheDir, release+".json"), err
 }
 
 // loadCache returns nil if the cache is missing, damaged or too large.
 func (s *Shelf) loadCache(release string) documentCache {
 	cache, loaded := s.cacheByRelease[release]
-	if loaded || s.Client.SkipsCache {
+	if loaded || s.Client.SkipsReleaseCache {
 		return cache
 	}
 	path, err := cachePath(s.Client, release)
@@ -196,15 +196,15 @@ func readJSON[T documentCache | excerpt](path string, limit int64, into *T) bool
 func (s *Shelf) saveCache(release string) {
 	if e := s.excerpts[release]; e != nil {
 		e.Documents = s.cacheByRelease[release]
-		saveJSON(s.Client, release+excerptSuffix, e)
+		saveCacheFile(s.Client, release+excerptSuffix, e)
 		return
 	}
-	saveJSON(s.Client, release, s.cacheByRelease[release])
+	saveCacheFile(s.Client, release, s.cacheByRelease[release])
 }
 
-// saveJSON atomically replaces a cache file, and only logs a failure. It takes no lock, because if two commands race,
+// saveCacheFile atomically replaces a cache file, and only logs a failure. It takes no lock, because if two commands race,
 // either one's file is valid.
-func saveJSON[T documentCache | *excerpt](client *batch.Client, name string, value T) {
+func saveCacheFile[T documentCache | *excerpt](client *batch.Client, name string, value T) {
 	path, err := cachePath(client, name)
 	if err == nil {
 		err = os.MkdirAll(filepath.Dir(path), 0o700)

@@ -16,7 +16,7 @@ func TestCacheNeverAddsToWhatDepotLists(t *testing.T) { // R53
 	index := history.Header{Kind: history.KindIndex, Release: "till", Number: 1}.ObjectOf([]byte("two"), "key")
 	listing := map[string]depot.ShelfItem{version.Name: {Size: 3, StoredAt: at}, index.Name: {Size: 3, StoredAt: at}}
 
-	intact := cachedDocument{File: []byte("one"), Signer: "key", At: at}
+	intact := cachedDocument{SignedFile: []byte("one"), Signer: "key", ListedAt: at}
 	for name, c := range map[string]struct {
 		cached         cachedDocument
 		listed         []history.Object
@@ -25,9 +25,9 @@ func TestCacheNeverAddsToWhatDepotLists(t *testing.T) { // R53
 		"unchanged":         {intact, []history.Object{version}, 1, 0},
 		"lost by the depot": {intact, nil, 0, 0},
 		"new index":         {intact, []history.Object{version, index}, 0, 2},
-		"stored again":      {cachedDocument{File: []byte("one"), Signer: "key", At: at.Add(-time.Hour)}, []history.Object{version}, 0, 1},
-		"damaged copy":      {cachedDocument{File: []byte("ohe"), Signer: "key", At: at}, []history.Object{version}, 0, 1},
-		"other signer":      {cachedDocument{File: []byte("one"), Signer: "other", At: at}, []history.Object{version}, 0, 1},
+		"stored again":      {cachedDocument{SignedFile: []byte("one"), Signer: "key", ListedAt: at.Add(-time.Hour)}, []history.Object{version}, 0, 1},
+		"damaged copy":      {cachedDocument{SignedFile: []byte("ohe"), Signer: "key", ListedAt: at}, []history.Object{version}, 0, 1},
+		"other signer":      {cachedDocument{SignedFile: []byte("one"), Signer: "other", ListedAt: at}, []history.Object{version}, 0, 1},
 	} {
 		valid, lacking := documentCache{version.Name: c.cached}.splitCached(c.listed, listing)
 		if len(valid) != c.valid || len(lacking) != c.lacking {

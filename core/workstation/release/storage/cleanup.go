@@ -9,29 +9,29 @@ import (
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
-// CleanUp stores any missing verdicts, and then prunes the release. If the depot is too full for the verdicts, it prunes
+// StoreVerdictsAndPrune stores any missing verdicts, and then prunes the release. If the depot is too full for the verdicts, it prunes
 // first. "usage" can be nil.
-func (s *Shelf) CleanUp(ctx context.Context, r *history.Release, usage *depot.Usage) error {
-	if !r.IsComplete() {
+func (s *Shelf) StoreVerdictsAndPrune(ctx context.Context, r *history.Release, usage *depot.Usage) error {
+	if !r.HasNoBlockingGap() {
 		return nil
 	}
 
-	err := s.WriteVerdicts(ctx, r)
+	err := s.StoreMissingVerdicts(ctx, r)
 	switch {
 	case depot.IsFull(err):
-		if err := s.RemoveUnneeded(ctx, r, history.MinGoodKept); err != nil {
+		if err := s.Prune(ctx, r, history.MinGoodKept); err != nil {
 			return err
 		}
-		return s.WriteVerdicts(ctx, r)
+		return s.StoreMissingVerdicts(ctx, r)
 	case err != nil:
 		return err
 	}
 
-	return s.RemoveUnneeded(ctx, r, r.GoodVersionsToKeep(usage))
+	return s.Prune(ctx, r, r.GoodVersionsToKeep(usage))
 }
 
-// RemoveUnneeded prunes a release, and keeps the files of this many good versions. A job removes only its own objects.
-func (s *Shelf) RemoveUnneeded(ctx context.Context, r *history.Release, good int) error {
+// Prune prunes a release, and keeps the files of this many good versions. A job removes only its own objects.
+func (s *Shelf) Prune(ctx context.Context, r *history.Release, good int) error {
 	own, err := s.SigningKey(r)
 	if err != nil {
 		return err
@@ -44,7 +44,7 @@ func (s *Shelf) RemoveUnneeded(ctx context.Context, r *history.Release, good int
 	}
 
 	var oldIndexes []history.Object
-	if stays.NeedsIndex {
+	if stays.NeedsSignedIndex {
 		oldIndexes, err = s.writeIndex(ctx, r, stays.KeepDocuments)
 	}
 	if depot.IsFull(err) { // only removing documents needs an index, so still remove the files
@@ -72,12 +72,12 @@ func (s *Shelf) RemoveUnneeded(ctx context.Context, r *history.Release, good int
 // PruneIfDue prunes a release that has many old revisions. It runs as a side effect of a member's other commands, so it
 // only logs a failure.
 func (s *Shelf) PruneIfDue(ctx context.Context, r *history.Release) {
-	if !r.HasOldDocuments() {
+	if !r.IsDueForPruning() {
 		return
 	}
-	err := s.WriteVerdicts(ctx, r)
+	err := s.StoreMissingVerdicts(ctx, r)
 	if err == nil {
-		err = s.RemoveUnneeded(ctx, r, history.MaxGoodKept)
+		err = s.Prune(ctx, r, history.MaxGoodKept)
 	}
 	if err != nil {
 		s.Client.Progress.Verbosef("cannot remove the old documents of %s: %v", r.Name, err)
@@ -86,12 +86,12 @@ func (s *Shelf) PruneIfDue(ctx context.Context, r *history.Release) {
 
 // writeIndex records which revisions stay. It returns the earlier indexes, which the caller can remove.
 func (s *Shelf) writeIndex(ctx context.Context, r *history.Release, revisions []*history.Revision) (replaced []history.Object, _ error) {
-	index := history.IndexDoc{Header: s.NewHeader(history.KindIndex, r.Name, r.LastNumber()), Lost: r.LostRanges()}
+	index := history.IndexDoc{Header: s.NewHeader(history.KindIndex, r.Name, r.LastNumber()), AcceptedLostRanges: r.AcceptedLossRanges()}
 	for _, v := range revisions {
-		index.Kept = append(index.Kept, v.Number)
-		index.Kept = append(index.Kept, slices.DeleteFunc(slices.Clone(v.Lost),
-			r.WasPrunedOrLost)...) // keep these as gaps, so that a rollback cannot skip a lost version unnoticed
+		index.KeptRevisions = append(index.KeptRevisions, v.Number)
+		index.KeptRevisions = append(index.KeptRevisions, slices.DeleteFunc(slices.Clone(v.AcceptedLostNumbers),
+			r.IsExplainedByIndex)...) // keep these as gaps, so that a rollback cannot skip a lost version unnoticed
 	}
-	replaced = slices.DeleteFunc(r.ObjectsOf(history.KindIndex, 0), func(o history.Object) bool { return o.Number >= index.Number })
-	return replaced, WriteDocument(ctx, s, r, index, "the index of "+r.Name)
+	replaced = slices.DeleteFunc(r.ObjectsOf(history.KindIndex, 0), func(o history.Object) bool { return o.RevisionNumber >= index.Number })
+	return replaced, SignAndStoreDocument(ctx, s, r, index, "the index of "+r.Name)
 }

@@ -20,38 +20,38 @@ import (
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
-// maxConcurrentCopies limits the objects that a Copy holds in memory.
+// maxConcurrentCopies limits the objects that a DepotCopier holds in memory.
 const maxConcurrentCopies = 8
 
-// Copy copies a team's releases and batch records to another depot. It only adds objects, so it is safe to interrupt
+// DepotCopier copies a team's releases and batch records to another depot. It only adds objects, so it is safe to interrupt
 // and repeat. It stores a version after its files, so an unfinished copy shows as a gap. Readers verify the objects, as
 // they do in any depot.
-type Copy struct {
+type DepotCopier struct {
 	From, To depot.Shelf
-	// Reserve returns a reservation in the destination. It is called only if there is something to copy.
-	Reserve func() (depot.Reservation, error)
-	// FreeBytes returns the space that the destination has left for files, or math.MaxInt64 if that is unknown.
-	FreeBytes func() int64
-	// RecordExpiry returns when a batch record expires, which a listing does not say.
-	RecordExpiry func(item depot.ShelfItem, file []byte) time.Time
+	// ReserveDestination returns a reservation in the destination. It is called only if there is something to copy.
+	ReserveDestination func() (depot.Reservation, error)
+	// DestinationFreeBytes returns the space that the destination has left for files, or math.MaxInt64 if that is unknown.
+	DestinationFreeBytes func() int64
+	// BatchRecordExpiry returns when a batch record expires, which a listing does not say.
+	BatchRecordExpiry func(item depot.ShelfItem, file []byte) time.Time
 	// OnProgress is called after each object, but never concurrently. The sizes are in bytes.
 	OnProgress func(copied, total int64)
 }
 
-// CopyResult is the result of a Copy, including a failed one.
+// CopyResult is the result of a DepotCopier, including a failed one.
 type CopyResult struct {
-	SourceListed bool     // the source has listed its objects
-	Completed    []string // the releases that the copy completed
-	Unfinished   []string // the releases that the destination may still be missing
+	SourceListed       bool     // the source has listed its objects
+	CompletedReleases  []string // the releases that the copy completed
+	UnfinishedReleases []string // the releases that the destination may still be missing
 }
 
-// copyRun is the state of one Copy.Run.
+// copyRun is the state of one DepotCopier.Run.
 type copyRun struct {
-	Copy
+	DepotCopier
 	reservation depot.Reservation
 
 	mu                      sync.Mutex
-	pendingByRelease        map[string]int // the number of objects to copy, by release
+	objectsLeftByRelease    map[string]int // the number of objects to copy, by release
 	copiedBytes, totalBytes int64
 }
 
@@ -68,25 +68,25 @@ func (s copyStages) add(stage int, item depot.ShelfItem) copyStages {
 
 // Run copies the objects that the destination is missing. If a release fails, Run continues with the others, and returns
 // the first error.
-func (c Copy) Run(ctx context.Context) (CopyResult, error) {
+func (c DepotCopier) Run(ctx context.Context) (CopyResult, error) {
 	items, err := c.From.List(ctx, "")
 	if err != nil {
 		return CopyResult{}, fmt.Errorf("cannot read the previous depot: %w", err)
 	}
 
 	present, err := c.To.List(ctx, "")
-	run := &copyRun{Copy: c, pendingByRelease: map[string]int{}}
+	run := &copyRun{DepotCopier: c, objectsLeftByRelease: map[string]int{}}
 	releases, records := run.planMissing(items, present)
 	if err == nil {
 		err = run.copyAll(ctx, releases, records)
 	}
 
 	result := CopyResult{SourceListed: true}
-	for _, release := range slices.Sorted(maps.Keys(run.pendingByRelease)) {
-		if run.pendingByRelease[release] == 0 {
-			result.Completed = append(result.Completed, release)
+	for _, release := range slices.Sorted(maps.Keys(run.objectsLeftByRelease)) {
+		if run.objectsLeftByRelease[release] == 0 {
+			result.CompletedReleases = append(result.CompletedReleases, release)
 		} else {
-			result.Unfinished = append(result.Unfinished, release)
+			result.UnfinishedReleases = append(result.UnfinishedReleases, release)
 		}
 	}
 
@@ -123,7 +123,7 @@ func (c *copyRun) planMissing(items, present []depot.ShelfItem) (releases map[st
 
 		c.totalBytes += item.Size
 		if inRelease {
-			c.pendingByRelease[o.Release]++
+			c.objectsLeftByRelease[o.Release]++
 		}
 	}
 
@@ -134,7 +134,7 @@ func (c *copyRun) copyAll(ctx context.Context, releases map[string]copyStages, r
 	if c.totalBytes == 0 {
 		return nil
 	}
-	if c.reservation, err = c.Reserve(); err != nil {
+	if c.reservation, err = c.ReserveDestination(); err != nil {
 		return err
 	}
 
@@ -157,7 +157,7 @@ func (c *copyRun) copyRelease(ctx context.Context, name string, objects copyStag
 		size += depot.QuotaCost(item.Size)
 	}
 
-	if free := c.FreeBytes(); size > free {
+	if free := c.DestinationFreeBytes(); size > free {
 		return fault.New(fault.Refused, "depot_refused", "release %s needs %s, but the new depot has only %s left",
 			name, printable.Size(size), printable.Size(free)).
 			WithSteps(remedy.Fix("the depot's operator can free disk space or raise --max-gib"))
@@ -198,7 +198,7 @@ func (c *copyRun) copyObject(ctx context.Context, item depot.ShelfItem) error {
 
 	var until time.Time
 	if strings.HasPrefix(item.Name, depot.ShelfRecordsPrefix) {
-		until = c.RecordExpiry(item, data)
+		until = c.BatchRecordExpiry(item, data)
 		if until.Before(time.Now()) { // a bucket removes records late
 			return nil
 		}
@@ -212,7 +212,7 @@ func (c *copyRun) recordProgress(item depot.ShelfItem) {
 	defer c.mu.Unlock()
 
 	if o, inRelease := history.ParseObject(item.Name); inRelease {
-		c.pendingByRelease[o.Release]--
+		c.objectsLeftByRelease[o.Release]--
 	}
 	c.copiedBytes += item.Size
 	c.OnProgress(c.copiedBytes, c.totalBytes)

@@ -53,22 +53,22 @@ func TestCopyContinuesAndSkipsTemporaryObjects(t *testing.T) { // R53
 	from.until["releases/till/patch-abc-0"] = tomorrow
 	from.until["batches/a/expired"] = time.Now().Add(-time.Hour)
 	to := &namesShelf{until: map[string]time.Time{}, refused: piece}
-	c := Copy{
-		From:         from,
-		To:           to,
-		Reserve:      func() (depot.Reservation, error) { return nil, nil },
-		FreeBytes:    func() int64 { return math.MaxInt64 },
-		RecordExpiry: func(item depot.ShelfItem, _ []byte) time.Time { return from.until[item.Name] },
-		OnProgress:   func(_, _ int64) {},
+	c := DepotCopier{
+		From:                 from,
+		To:                   to,
+		ReserveDestination:   func() (depot.Reservation, error) { return nil, nil },
+		DestinationFreeBytes: func() int64 { return math.MaxInt64 },
+		BatchRecordExpiry:    func(item depot.ShelfItem, _ []byte) time.Time { return from.until[item.Name] },
+		OnProgress:           func(_, _ int64) {},
 	}
 
 	got, err := c.Run(t.Context())
-	if _, hasVersion := to.until[version]; err == nil || hasVersion || !slices.Equal(got.Unfinished, []string{"till"}) {
+	if _, hasVersion := to.until[version]; err == nil || hasVersion || !slices.Equal(got.UnfinishedReleases, []string{"till"}) {
 		t.Fatalf("got %+v, %v and %v; want till to be unfinished, and no version without its files", got, err, to.until)
 	}
 
 	to.refused = ""
-	if got, err = c.Run(t.Context()); err != nil || !slices.Equal(got.Completed, []string{"till"}) {
+	if got, err = c.Run(t.Context()); err != nil || !slices.Equal(got.CompletedReleases, []string{"till"}) {
 		t.Fatalf("got %+v, %v; want till to be copied", got, err)
 	}
 	if !maps.Equal(to.until, want) || to.puts != len(want) {
@@ -87,18 +87,18 @@ func TestOneReleaseDoesNotBlockCopyOfOthers(t *testing.T) { // R53
 		"small depot":   {"", 2 * depot.QuotaCost(1), "app needs", 2},
 	} {
 		to := &namesShelf{until: map[string]time.Time{}, refused: c.refused}
-		got, err := Copy{
+		got, err := DepotCopier{
 			From: &namesShelf{until: map[string]time.Time{
 				"releases/app/version.1.a.b": {}, "releases/app/files.1.0": {}, "releases/app/files.1.1": {},
 				"releases/till/version.1.a.b": {}, "releases/till/files.1.0": {},
 			}},
-			To:         to,
-			Reserve:    func() (depot.Reservation, error) { return nil, nil },
-			FreeBytes:  func() int64 { return c.free },
-			OnProgress: func(_, _ int64) {},
+			To:                   to,
+			ReserveDestination:   func() (depot.Reservation, error) { return nil, nil },
+			DestinationFreeBytes: func() int64 { return c.free },
+			OnProgress:           func(_, _ int64) {},
 		}.Run(t.Context())
 
-		if err == nil || !strings.Contains(err.Error(), c.wantError) || !slices.Equal(got.Completed, []string{"till"}) || to.puts != c.wantPuts {
+		if err == nil || !strings.Contains(err.Error(), c.wantError) || !slices.Equal(got.CompletedReleases, []string{"till"}) || to.puts != c.wantPuts {
 			t.Errorf("%s: got %+v and %v after %d uploads, want only till to be copied", name, got, err, to.puts)
 		}
 	}

@@ -11,8 +11,8 @@ import (
 
 var errMalformed = errors.New("its content does not match its name")
 
-// OpenDocument verifies and parses an object. It skips unknown fields.
-func OpenDocument[T history.Document](team teamlist.Digest, o history.Object, file teamlist.SignedFile) (s history.SignedDoc[T], err error) {
+// VerifyAndParseDocument verifies and parses an object. It skips unknown fields.
+func VerifyAndParseDocument[T history.Document](team teamlist.Digest, o history.Object, file teamlist.SignedFile) (s history.SignedDoc[T], err error) {
 	if len(file) > depot.MaxObjectBytes {
 		return s, errMalformed
 	}
@@ -23,10 +23,10 @@ func OpenDocument[T history.Document](team teamlist.Digest, o history.Object, fi
 	return parseDocument[T](team, o, file, signer)
 }
 
-// parseDocument is OpenDocument for a file whose signature is verified.
+// parseDocument is VerifyAndParseDocument for a file whose signature is verified.
 func parseDocument[T history.Document](team teamlist.Digest, o history.Object, file teamlist.SignedFile, signer string) (history.SignedDoc[T], error) {
 	s := history.SignedDoc[T]{Signer: signer}
-	want := history.Header{Kind: history.KindPrefix + o.Kind, Team: team, Release: o.Release, Number: o.Number}
+	want := history.Header{Kind: history.KindPrefix + o.Kind, Team: team, Release: o.Release, Number: o.RevisionNumber}
 	if json.Unmarshal(file.SignedText(), &s.Doc) != nil || s.Doc.DocHeader() != want || want.ObjectOf(file, s.Signer) != o {
 		return s, errMalformed
 	}

@@ -42,7 +42,7 @@ func TestDocumentCountsOnlyUnderItsOwnName(t *testing.T) { // R53
 		t.Fatalf("%s is parsed as %+v", own.Name, parsed)
 	}
 
-	if s, err := OpenDocument[history.VersionDoc](testTeam, own, file); err != nil || s.Doc.Version != "v4" {
+	if s, err := VerifyAndParseDocument[history.VersionDoc](testTeam, own, file); err != nil || s.Doc.Version != "v4" {
 		t.Fatalf(`got Doc %v, error %v; want Doc.Version = "v4" and no error`, s.Doc, err)
 	}
 
@@ -53,17 +53,17 @@ func TestDocumentCountsOnlyUnderItsOwnName(t *testing.T) { // R53
 		"signer":  strings.Replace(own.Name, own.SignerTag, history.SignerTag("SHA256:other"), 1),
 	} {
 		moved, _ := history.ParseObject(name)
-		if _, err := OpenDocument[history.VersionDoc](testTeam, moved, file); err == nil {
+		if _, err := VerifyAndParseDocument[history.VersionDoc](testTeam, moved, file); err == nil {
 			t.Errorf("the document counts with another %s", what)
 		}
 	}
 
-	if _, err := OpenDocument[history.VersionDoc]("sha256:other", own, file); err == nil {
+	if _, err := VerifyAndParseDocument[history.VersionDoc]("sha256:other", own, file); err == nil {
 		t.Error("the document counts for another team")
 	}
 
 	changed := teamlist.SignedFile(strings.Replace(string(file), "v4", "v5", 1))
-	if _, err := OpenDocument[history.VersionDoc](testTeam, own, changed); err == nil {
+	if _, err := VerifyAndParseDocument[history.VersionDoc](testTeam, own, changed); err == nil {
 		t.Error("a changed document counts")
 	}
 }
@@ -74,14 +74,14 @@ func FuzzDocument(f *testing.F) {
 	f.Add("releases/../version.-1.x.y", []byte(`{"number":"7"}`))
 
 	f.Fuzz(func(t *testing.T, name string, text []byte) {
-		if o, valid := history.ParseObject(name); valid && (o.Number <= 0 || !strings.HasPrefix(name, history.ShelfPrefix+o.Release+"/")) {
+		if o, valid := history.ParseObject(name); valid && (o.RevisionNumber <= 0 || !strings.HasPrefix(name, history.ShelfPrefix+o.Release+"/")) {
 			t.Errorf("%q is parsed as %+v", name, o)
 		}
 		file, o := signed(t, text)
-		if s, err := OpenDocument[history.VersionDoc](testTeam, o, file); err == nil && s.Doc.Header != testHeader {
+		if s, err := VerifyAndParseDocument[history.VersionDoc](testTeam, o, file); err == nil && s.Doc.Header != testHeader {
 			t.Errorf("%q counts as %+v", text, testHeader)
 		}
-		if _, err := OpenDocument[history.VersionDoc](testTeam, o, text); err == nil {
+		if _, err := VerifyAndParseDocument[history.VersionDoc](testTeam, o, text); err == nil {
 			t.Errorf("%q counts without a signature", text)
 		}
 	})

@@ -27,19 +27,19 @@ type EntrySet struct {
 	shelf   *Shelf
 	release *history.Release
 	now     time.Time
-	history.SetID
+	history.EntrySetID
 
-	ByName       map[string]history.Entry        // by the name of the machine, or by KEY=VALUE; nil until they are read
-	copiesByTag  map[string]*wire.PerMachineFile // by copyTag; nil until they are read
-	recentCopies map[string]*wire.PerMachineFile // see history.CopiesDoc.IsRecent
+	ByName                map[string]history.Entry        // by the name of the machine, or by KEY=VALUE; nil until they are read
+	copiesByTag           map[string]*wire.PerMachineFile // by copyTag; nil until they are read
+	usableAdmissionCopies map[string]*wire.PerMachineFile // see history.CopiesDoc.AdmissionCopiesUsable
 	// The next two fields hold what UploadNew has yet to write to the depot.
-	NewEntries map[string]history.Entry
-	newCopies  map[string]*wire.PerMachineFile
+	EntriesToUpload map[string]history.Entry
+	copiesToUpload  map[string]*wire.PerMachineFile
 }
 
 // NewEntrySet returns a handle to a set. It reads nothing yet.
-func NewEntrySet(s *Shelf, r *history.Release, id history.SetID, now time.Time) *EntrySet {
-	return &EntrySet{shelf: s, release: r, now: now, SetID: id, NewEntries: map[string]history.Entry{}, newCopies: map[string]*wire.PerMachineFile{}}
+func NewEntrySet(s *Shelf, r *history.Release, id history.EntrySetID, now time.Time) *EntrySet {
+	return &EntrySet{shelf: s, release: r, now: now, EntrySetID: id, EntriesToUpload: map[string]history.Entry{}, copiesToUpload: map[string]*wire.PerMachineFile{}}
 }
 
 // copyTag returns the key under which a machine's copy of a per-machine file is stored. It is a hash, so it reveals
@@ -50,11 +50,11 @@ func copyTag(audienceKey orderformat.AudienceKey, name string) string {
 	return hex.EncodeToString(sum[:16])
 }
 
-// acceptedObjects returns the set's documents of one kind whose names claim a signer that may add files to it. The
+// objectsOfTrustedSigners returns the set's documents of one kind whose names claim a signer that may add files to it. The
 // caller still verifies the signatures.
-func (s *EntrySet) acceptedObjects(kind string) []history.Object {
-	return slices.DeleteFunc(s.release.ObjectsOf(kind, s.Entries), func(o history.Object) bool {
-		return !s.release.TrustsEntriesFrom(s.SetID, s.release.Rights.SignerOf(o))
+func (s *EntrySet) objectsOfTrustedSigners(kind string) []history.Object {
+	return slices.DeleteFunc(s.release.ObjectsOf(kind, s.EntriesRevision), func(o history.Object) bool {
+		return !s.release.TrustsEntriesFrom(s.EntrySetID, s.release.Rights.ClaimedSignerOf(o))
 	})
 }
 
@@ -64,20 +64,20 @@ func (s *EntrySet) ReadCopies(ctx context.Context) error {
 		return nil
 	}
 
-	docs, err := readDocuments[history.CopiesDoc](ctx, s.shelf, s.acceptedObjects(history.KindCopies))
+	docs, err := readDocuments[history.CopiesDoc](ctx, s.shelf, s.objectsOfTrustedSigners(history.KindCopies))
 	if err != nil {
 		return err
 	}
 
 	s.copiesByTag = map[string]*wire.PerMachineFile{}
-	s.recentCopies = map[string]*wire.PerMachineFile{}
+	s.usableAdmissionCopies = map[string]*wire.PerMachineFile{}
 	for _, d := range docs {
-		if !s.release.TrustsEntriesFrom(s.SetID, d.Signer) {
+		if !s.release.TrustsEntriesFrom(s.EntrySetID, d.Signer) {
 			continue
 		}
-		maps.Copy(s.copiesByTag, d.Doc.Copies)
-		if d.Doc.IsRecent(s.now) {
-			maps.Copy(s.recentCopies, d.Doc.Copies)
+		maps.Copy(s.copiesByTag, d.Doc.SealedCopiesByTag)
+		if d.Doc.AdmissionCopiesUsable(s.now) {
+			maps.Copy(s.usableAdmissionCopies, d.Doc.SealedCopiesByTag)
 		}
 	}
 
@@ -90,12 +90,12 @@ func (s *EntrySet) ReadEntries(ctx context.Context) error {
 		return nil
 	}
 
-	docs, err := readDocuments[history.EntriesDoc](ctx, s.shelf, s.acceptedObjects(history.KindEntries))
+	docs, err := readDocuments[history.EntriesDoc](ctx, s.shelf, s.objectsOfTrustedSigners(history.KindEntries))
 	if err != nil {
 		return err
 	}
 
-	if begun := s.release.Revision(s.Entries); begun != nil && len(docs) < begun.EntryParts {
+	if begun := s.release.Revision(s.EntriesRevision); begun != nil && len(docs) < begun.EntryPartsCount {
 		return fault.New(fault.Refused, history.CodeMissing, "the depot is missing per-machine files for %s", begun.Mark()).
 			WithSteps(remedy.Fix("restore the depot, or publish a new version with --each"))
 	}
@@ -103,10 +103,10 @@ func (s *EntrySet) ReadEntries(ctx context.Context) error {
 	slices.SortFunc(docs, func(x, y history.SignedDoc[history.EntriesDoc]) int { return y.Doc.At.Compare(x.Doc.At) })
 	entries := map[string]history.Entry{}
 	for _, d := range docs {
-		if !s.release.TrustsEntriesFrom(s.SetID, d.Signer) {
+		if !s.release.TrustsEntriesFrom(s.EntrySetID, d.Signer) {
 			continue
 		}
-		part, err := unseal[map[string]history.Entry](s.shelf, d.Doc.Sealed)
+		part, err := unseal[map[string]history.Entry](s.shelf, d.Doc.SealedEntries)
 		if err != nil {
 			return err
 		}
@@ -122,8 +122,8 @@ const maxEntriesBytes = 64 << 20
 
 // WarnUnmatched tells the user about new per-machine files that match no machine, because they may be stray or misnamed.
 func (s *EntrySet) WarnUnmatched() {
-	unknown := maps.Clone(s.NewEntries)
-	for _, m := range s.release.Machines {
+	unknown := maps.Clone(s.EntriesToUpload)
+	for _, m := range s.release.TeamMachines {
 		delete(unknown, m.Name)
 		for key, value := range m.Labels {
 			delete(unknown, key+"="+value)
@@ -151,17 +151,17 @@ func (s *EntrySet) AddMissing(ctx context.Context, dir batch.EachDir) (changed m
 	changed = map[string][]byte{}
 	for _, file := range files {
 		name := file.Name()
-		if !orderspec.IsEntryName(name) || (orderspec.IsIgnoredName(name) && s.release.MachineNamed(name) == nil) {
+		if !orderspec.IsEntryName(name) || (orderspec.IsHiddenOrSystemFile(name) && s.release.MachineNamed(name) == nil) {
 			continue
 		}
 
 		if orderspec.IsLabelEntry(name) { // without rings, a relabeled machine would not get its new file
-			if err := s.release.RequireRings("the per-machine file " + name); err != nil {
+			if err := s.release.RequireRingSupport("the per-machine file " + name); err != nil {
 				return nil, err
 			}
 		}
 
-		archive, err := dir.Archive(name, s.EachName)
+		archive, err := dir.PackMachineFile(name, s.EachName)
 		if err != nil && !s.release.HasMachineForEntry(name) {
 			s.shelf.Client.Progress.Notef("fleet: skipping %s, which is not a valid machine name: %s", name, err)
 			continue
@@ -175,9 +175,9 @@ func (s *EntrySet) AddMissing(ctx context.Context, dir batch.EachDir) (changed m
 		}
 
 		if known, has := s.ByName[name]; !has {
-			s.ByName[name] = history.Entry{Archive: archive, Digest: rand.Text()}
-			s.NewEntries[name] = s.ByName[name]
-		} else if !orderspec.SameEntry(known.Archive, archive) {
+			s.ByName[name] = history.Entry{Archive: archive, RandomDigest: rand.Text()}
+			s.EntriesToUpload[name] = s.ByName[name]
+		} else if !orderspec.HaveSameFiles(known.Archive, archive) {
 			changed[name] = archive
 		}
 	}
@@ -192,12 +192,12 @@ func (s *EntrySet) SealedEntry(ctx context.Context, to batch.EachReceiver) (each
 		return nil, "", err
 	}
 
-	name, chosen, err := s.release.ChooseCopy(history.CopySearch{
-		Set:         s.SetID,
-		Name:        to.Name,
-		Labels:      to.Labels,
-		UnjoinedErr: to.UnjoinedErr,
-		StoredCopy:  func(name string) history.CopyKind { return s.storedCopy(to, name) },
+	name, chosen, err := s.release.ChooseEntryCopy(history.CopySearch{
+		Set:            s.EntrySetID,
+		MachineName:    to.Name,
+		Labels:         to.SignedLabels,
+		UnjoinedErr:    to.UnjoinedErr,
+		StoredCopyKind: func(name string) history.CopyKind { return s.storedCopyKind(to, name) },
 		LoadEntries: func() (map[string]history.Entry, error) {
 			err := s.ReadEntries(ctx)
 			return s.ByName, err
@@ -210,7 +210,7 @@ func (s *EntrySet) SealedEntry(ctx context.Context, to batch.EachReceiver) (each
 	case chosen == history.CurrentKeyCopy:
 		return s.copiesByTag[copyTag(to.AudienceKey, name)], name, nil
 	case chosen == history.AdmissionCopy:
-		return s.recentCopies[copyTag(to.OneTimeKey, name)], name, nil
+		return s.usableAdmissionCopies[copyTag(to.AdmissionAudienceKey, name)], name, nil
 	}
 
 	each, err = s.sealCopy(to.AudienceKey, name)
@@ -219,24 +219,24 @@ func (s *EntrySet) SealedEntry(ctx context.Context, to batch.EachReceiver) (each
 
 func (s *EntrySet) sealCopy(audienceKey orderformat.AudienceKey, name string) (*wire.PerMachineFile, error) {
 	entry := s.ByName[name]
-	each, err := batch.SealEach(s.EachName, entry.Archive, entry.Digest, audienceKey)
+	each, err := batch.SealEach(s.EachName, entry.Archive, entry.RandomDigest, audienceKey)
 	if err != nil {
 		return nil, err
 	}
 	tag := copyTag(audienceKey, name)
 	s.copiesByTag[tag] = each
-	s.newCopies[tag] = each
+	s.copiesToUpload[tag] = each
 	return each, nil
 }
 
-// storedCopy reports what kind of copy of the named file the depot has for a machine.
-func (s *EntrySet) storedCopy(to batch.EachReceiver, name string) history.CopyKind {
+// storedCopyKind reports what kind of copy of the named file the depot has for a machine.
+func (s *EntrySet) storedCopyKind(to batch.EachReceiver, name string) history.CopyKind {
 	fits := func(each *wire.PerMachineFile) bool { return each != nil && each.Name == s.EachName }
 	if fits(s.copiesByTag[copyTag(to.AudienceKey, name)]) {
 		return history.CurrentKeyCopy
 	}
-	switch tag := copyTag(to.OneTimeKey, name); {
-	case fits(s.recentCopies[tag]):
+	switch tag := copyTag(to.AdmissionAudienceKey, name); {
+	case fits(s.usableAdmissionCopies[tag]):
 		return history.AdmissionCopy
 	case fits(s.copiesByTag[tag]):
 		return history.ExpiredCopy
@@ -247,44 +247,44 @@ func (s *EntrySet) storedCopy(to batch.EachReceiver, name string) history.CopyKi
 // IsSealedFor reports whether the named file was ever encrypted for a machine, with either its current encryption key
 // or its admission's one-time key.
 func (s *EntrySet) IsSealedFor(to batch.EachReceiver, name string) bool {
-	return s.storedCopy(to, name) != history.NoCopy
+	return s.storedCopyKind(to, name) != history.NoCopy
 }
 
 // UploadNew uploads the per-machine files and copies that were added since the last call.
 func (s *EntrySet) UploadNew(ctx context.Context) error {
-	if len(s.NewEntries) > 0 {
-		if err := s.shelf.CheckMaySeal(ctx); err != nil {
+	if len(s.EntriesToUpload) > 0 {
+		if err := s.shelf.CheckMemberListCurrent(ctx); err != nil {
 			return err
 		}
 	}
 
 	r := s.release
-	for _, part := range splitBySize(s.NewEntries, func(e history.Entry) int { return len(e.Archive) }) {
-		sealed, err := Seal(s.shelf, part)
+	for _, part := range splitBySize(s.EntriesToUpload, func(e history.Entry) int { return len(e.Archive) }) {
+		sealed, err := SealForTeam(s.shelf, part)
 		if err != nil {
 			return err
 		}
-		if err := WriteDocument(ctx, s.shelf, r, history.EntriesDoc{
-			Header: s.shelf.NewHeader(history.KindEntries, r.Name, s.Entries),
-			At:     time.Now().UTC(),
-			Sealed: sealed,
+		if err := SignAndStoreDocument(ctx, s.shelf, r, history.EntriesDoc{
+			Header:        s.shelf.NewHeader(history.KindEntries, r.Name, s.EntriesRevision),
+			At:            time.Now().UTC(),
+			SealedEntries: sealed,
 		}, "the per-machine files of "+r.Name); err != nil {
 			return err
 		}
 	}
 
-	clear(s.NewEntries)
-	for _, part := range splitBySize(s.newCopies, func(e *wire.PerMachineFile) int { return len(e.SealedArchive) }) {
-		if err := WriteDocument(ctx, s.shelf, r, history.CopiesDoc{
-			Header: s.shelf.NewHeader(history.KindCopies, r.Name, s.Entries),
-			At:     time.Now().UTC(),
-			Copies: part,
+	clear(s.EntriesToUpload)
+	for _, part := range splitBySize(s.copiesToUpload, func(e *wire.PerMachineFile) int { return len(e.SealedArchive) }) {
+		if err := SignAndStoreDocument(ctx, s.shelf, r, history.CopiesDoc{
+			Header:            s.shelf.NewHeader(history.KindCopies, r.Name, s.EntriesRevision),
+			At:                time.Now().UTC(),
+			SealedCopiesByTag: part,
 		}, "the machines' copies of the per-machine files of "+r.Name); err != nil {
 			return err
 		}
 	}
 
-	clear(s.newCopies)
+	clear(s.copiesToUpload)
 	return nil
 }
 

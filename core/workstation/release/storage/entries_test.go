@@ -42,10 +42,10 @@ func TestJobPassesOnEntryOfAdmissionFor24Days(t *testing.T) { // R53
 	sealedAt := time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)
 	now := sealedAt
 	store := readOnlyShelf{files: map[string][]byte{}}
-	s := &Shelf{Store: store, Client: &batch.Client{Depot: &localstate.Depot{Key: jobKey}},
-		Team: &teamdir.View{Chain: &teamdir.ChainView{Identity: testTeam, Key: teamKey.PublicKey()}}}
+	s := &Shelf{Store: store, Client: &batch.Client{Depot: &localstate.Depot{DecryptionKey: jobKey}},
+		Team: &teamdir.View{Chain: &teamdir.ChainView{IdentityDigest: testTeam, TeamPublicKey: teamKey.PublicKey()}}}
 	r := &history.Release{Name: "till"}
-	set := history.SetID{Entries: 7, EachName: "secrets"}
+	set := history.EntrySetID{EntriesRevision: 7, EachName: "secrets"}
 
 	memberWrites := func(h history.Header, doc any) {
 		text, err := json.Marshal(doc)
@@ -56,19 +56,19 @@ func TestJobPassesOnEntryOfAdmissionFor24Days(t *testing.T) { // R53
 		r.Rights = history.NewRights([]teamlist.Key{{Signer: wire.Signer{Fingerprint: member}}}, nil, nil, now)
 		o := h.ObjectOf(file, member)
 		store.files[o.Name] = file
-		r.Objects = append(r.Objects, o)
+		r.AuthorizedObjects = append(r.AuthorizedObjects, o)
 	}
 
 	memberSeals := func(audienceKey orderformat.AudienceKey, digest string) {
-		h := s.NewHeader(history.KindCopies, r.Name, set.Entries)
+		h := s.NewHeader(history.KindCopies, r.Name, set.EntriesRevision)
 		memberWrites(h, history.CopiesDoc{
-			Header: h,
-			At:     now,
-			Copies: map[string]*wire.PerMachineFile{copyTag(audienceKey, "kiosk"): {Name: set.EachName, Digest: digest}},
+			Header:            h,
+			At:                now,
+			SealedCopiesByTag: map[string]*wire.PerMachineFile{copyTag(audienceKey, "kiosk"): {Name: set.EachName, Digest: digest}},
 		})
 	}
 
-	kiosk := batch.EachReceiver{Name: "kiosk", AudienceKey: orderformat.AudienceKey{Audience: "own"}, OneTimeKey: orderformat.AudienceKey{Audience: "admission"}}
+	kiosk := batch.EachReceiver{Name: "kiosk", AudienceKey: orderformat.AudienceKey{Audience: "own"}, AdmissionAudienceKey: orderformat.AudienceKey{Audience: "admission"}}
 	jobGets := func(want string) {
 		t.Helper()
 		each, _, err := NewEntrySet(s, r, set, now).SealedEntry(t.Context(), kiosk)
@@ -81,13 +81,13 @@ func TestJobPassesOnEntryOfAdmissionFor24Days(t *testing.T) { // R53
 		}
 	}
 
-	entries, err := Seal(s, map[string]history.Entry{"kiosk": {Archive: []byte("secret")}})
+	entries, err := SealForTeam(s, map[string]history.Entry{"kiosk": {Archive: []byte("secret")}})
 	must(err)
-	h := s.NewHeader(history.KindEntries, r.Name, set.Entries)
-	memberWrites(h, history.EntriesDoc{Header: h, At: now, Sealed: entries})
+	h := s.NewHeader(history.KindEntries, r.Name, set.EntriesRevision)
+	memberWrites(h, history.EntriesDoc{Header: h, At: now, SealedEntries: entries})
 	jobGets("no per-machine file in till")
 
-	memberSeals(kiosk.OneTimeKey, "copy for the one-time key")
+	memberSeals(kiosk.AdmissionAudienceKey, "copy for the one-time key")
 	now = sealedAt.Add(24*24*time.Hour - time.Second)
 	jobGets("copy for the one-time key")
 	now = now.Add(time.Second)

@@ -33,29 +33,29 @@ const excerptSuffix = ".excerpt"
 
 // excerpt records which revisions of a long release a listing can skip, and caches the documents of the others.
 type excerpt struct {
-	Head      int64         `json:"head"`    // the excerpt skips the revisions up to this number,
-	Kept      []int64       `json:"kept"`    // except for these
-	Missing   []int64       `json:"missing"` // the result of missingNumbers for the whole release
-	Digest    string        `json:"digest"`  // see Shelf.excerptDigest
-	Usable    []int64       `json:"usable"`  // the kept revisions that were good and not held
-	Documents documentCache `json:"documents"`
+	SkippedHeadNumber int64         `json:"head"`    // the excerpt skips the revisions up to this number,
+	KeptRevisions     []int64       `json:"kept"`    // except for these
+	MissingNumbers    []int64       `json:"missing"` // the result of unknownNumbersOnMachines for the whole release
+	ValidityDigest    string        `json:"digest"`  // see Shelf.excerptDigest
+	UsableRevisions   []int64       `json:"usable"`  // the kept revisions that were good and not held
+	Documents         documentCache `json:"documents"`
 
-	skipped []history.Object
+	skippedObjects []history.Object
 }
 
 func (e *excerpt) skips(o history.Object) bool {
 	isDocument := o.Kind == history.KindVersion || o.Kind == history.KindVerdict
-	return isDocument && o.Number <= e.Head && !slices.Contains(e.Kept, o.Number)
+	return isDocument && o.RevisionNumber <= e.SkippedHeadNumber && !slices.Contains(e.KeptRevisions, o.RevisionNumber)
 }
 
-func isUsable(r *history.Release, v *history.Revision) bool {
+func isGoodAndNotHeld(r *history.Release, v *history.Revision) bool {
 	return v != nil && history.IsGood(v) && r.CheckNotHeld(v) == nil
 }
 
-// missingNumbers returns the numbers that machines have or await, and for which the release has no revision.
-func missingNumbers(r *history.Release) (numbers []int64) {
-	for _, m := range r.Machines {
-		has := m.Installed(r.Name)
+// unknownNumbersOnMachines returns the numbers that machines have or await, and for which the release has no revision.
+func unknownNumbersOnMachines(r *history.Release) (numbers []int64) {
+	for _, m := range r.TeamMachines {
+		has := m.InstalledVersion(r.Name)
 		numbers = append(numbers, has.Number, has.EachEntryNumber, m.VersionFromFormerID(r.Name).Number)
 		for _, o := range m.Report.Orders {
 			if history.IsOrderOf(o, r.Name) && releasestate.IsOrderOpen(&o) {
@@ -70,22 +70,24 @@ func missingNumbers(r *history.Release) (numbers []int64) {
 // isValidFor reports whether the excerpt is still valid for a release that was just read with it. It is not if there is a
 // gap, a machine needs a skipped revision, or a kept version is no longer usable.
 func (e *excerpt) isValidFor(r *history.Release) bool {
-	needsMore := slices.ContainsFunc(missingNumbers(r), func(number int64) bool { return !slices.Contains(e.Missing, number) })
-	lostGood := slices.ContainsFunc(e.Usable, func(number int64) bool { return !isUsable(r, r.Revision(number)) })
+	needsMore := slices.ContainsFunc(unknownNumbersOnMachines(r), func(number int64) bool { return !slices.Contains(e.MissingNumbers, number) })
+	lostGood := slices.ContainsFunc(e.UsableRevisions, func(number int64) bool { return !isGoodAndNotHeld(r, r.Revision(number)) })
 	return len(r.Gaps) == 0 && !needsMore && !lostGood
 }
 
 // explainsGap reports whether a gap is only a revision that the excerpt skips. e can be nil.
 func (e *excerpt) explainsGap(gap history.Gap) bool {
-	return e != nil && slices.ContainsFunc(e.skipped, func(o history.Object) bool { return o.Kind == history.KindVersion && o.Number == gap.Number })
+	return e != nil && slices.ContainsFunc(e.skippedObjects, func(o history.Object) bool {
+		return o.Kind == history.KindVersion && o.RevisionNumber == gap.RevisionNumber
+	})
 }
 
 // excerptDigest hashes the team's keys and directory revision, and the depot's listing of the skipped objects. If the
 // result changes, the excerpt is discarded.
 func (s *Shelf) excerptDigest(r *history.Release, skipped []history.Object) string {
 	h := sha256.New()
-	keys, _ := json.Marshal(r.Rights.Keys) // cannot fail
-	fmt.Fprintln(h, s.Team.Chain.Pin, s.Team.Revision, string(keys))
+	keys, _ := json.Marshal(r.Rights.CurrentKeys) // cannot fail
+	fmt.Fprintln(h, s.Team.Chain.CurrentListPin, s.Team.MachinesRevision, string(keys))
 
 	var line []byte
 	for _, o := range skipped {
@@ -122,9 +124,9 @@ func (s *Shelf) ReadForListing(ctx context.Context, names []string) ([]*history.
 	return releases, err
 }
 
-// applyExcerpt loads a release's excerpt and, if its digest still matches, removes the skipped objects from r.Objects,
+// dropObjectsExcerptSkips loads a release's excerpt and, if its digest still matches, removes the skipped objects from r.Objects,
 // so that they are never opened.
-func (s *Shelf) applyExcerpt(r *history.Release) {
+func (s *Shelf) dropObjectsExcerptSkips(r *history.Release) {
 	if s.excerpts == nil {
 		return
 	}
@@ -136,59 +138,59 @@ func (s *Shelf) applyExcerpt(r *history.Release) {
 	}
 
 	var kept []history.Object
-	e.skipped = make([]history.Object, 0, len(r.Objects))
-	for _, o := range r.Objects {
+	e.skippedObjects = make([]history.Object, 0, len(r.AuthorizedObjects))
+	for _, o := range r.AuthorizedObjects {
 		if e.skips(o) {
-			e.skipped = append(e.skipped, o)
+			e.skippedObjects = append(e.skippedObjects, o)
 		} else {
 			kept = append(kept, o)
 		}
 	}
 
-	if e.Digest != s.excerptDigest(r, e.skipped) {
+	if e.ValidityDigest != s.excerptDigest(r, e.skippedObjects) {
 		s.removeExcerpt(r.Name)
 		return
 	}
 
-	r.Objects = kept
+	r.AuthorizedObjects = kept
 	s.cacheByRelease[r.Name] = e.Documents
 	s.excerpts[r.Name] = e
 }
 
 // updateExcerpt saves a new excerpt if the release has enough old revisions that a member would prune it.
 func (s *Shelf) updateExcerpt(r *history.Release) {
-	isUnreadable := func(v *history.Revision) bool { return v.Content == nil }
-	if !r.HasOldDocuments() || len(r.Gaps) > 0 || slices.ContainsFunc(r.Revisions, isUnreadable) {
+	isUnreadable := func(v *history.Revision) bool { return v.OpenedBody == nil }
+	if !r.IsDueForPruning() || len(r.Gaps) > 0 || slices.ContainsFunc(r.Revisions, isUnreadable) {
 		return
 	}
 
 	stays, allowed := r.PlanPruning(history.MaxGoodKept, true)
-	if !allowed || !stays.NeedsIndex {
+	if !allowed || !stays.NeedsSignedIndex {
 		return
 	}
 
-	e := &excerpt{Head: r.LastNumber(), Missing: missingNumbers(r), Documents: maps.Clone(s.cacheByRelease[r.Name])}
+	e := &excerpt{SkippedHeadNumber: r.LastNumber(), MissingNumbers: unknownNumbersOnMachines(r), Documents: maps.Clone(s.cacheByRelease[r.Name])}
 	for _, v := range stays.KeepDocuments {
-		e.Kept = append(e.Kept, v.Number)
-		if isUsable(r, v) {
-			e.Usable = append(e.Usable, v.Number)
+		e.KeptRevisions = append(e.KeptRevisions, v.Number)
+		if isGoodAndNotHeld(r, v) {
+			e.UsableRevisions = append(e.UsableRevisions, v.Number)
 		}
 	}
 
 	if earlier := s.excerpts[r.Name]; earlier != nil {
-		e.skipped = slices.Clone(earlier.skipped)
+		e.skippedObjects = slices.Clone(earlier.skippedObjects)
 	}
 
-	for _, o := range r.Objects {
+	for _, o := range r.AuthorizedObjects {
 		if e.skips(o) {
-			e.skipped = append(e.skipped, o)
+			e.skippedObjects = append(e.skippedObjects, o)
 			delete(e.Documents, o.Name)
 		}
 	}
 
-	slices.SortFunc(e.skipped, func(a, b history.Object) int { return strings.Compare(a.Name, b.Name) }) // as in a listing
-	e.Digest = s.excerptDigest(r, e.skipped)
-	saveJSON(s.Client, r.Name+excerptSuffix, e)
+	slices.SortFunc(e.skippedObjects, func(a, b history.Object) int { return strings.Compare(a.Name, b.Name) }) // as in a listing
+	e.ValidityDigest = s.excerptDigest(r, e.skippedObjects)
+	saveCacheFile(s.Client, r.Name+excerptSuffix, e)
 }
 
 func (s *Shelf) removeExcerpt(release string) {

@@ -14,11 +14,11 @@ func TestExcerptFitsOnlyWhileNothingNeedsOldVersions(t *testing.T) { // R53
 		return wire.ReleaseMark{Name: "till", Version: "v", Number: number}
 	}
 	has := func(release wire.MachineRelease) func(*history.Release) {
-		return func(r *history.Release) { r.Machines[0].Report.HasReleases = []wire.MachineRelease{release} }
+		return func(r *history.Release) { r.TeamMachines[0].Report.HasReleases = []wire.MachineRelease{release} }
 	}
 	order := func(state string) func(*history.Release) {
 		return func(r *history.Release) {
-			r.Machines[0].Report.Orders = []wire.OrderRecord{{State: state, Release: new(mark(skipped))}}
+			r.TeamMachines[0].Report.Orders = []wire.OrderRecord{{State: state, Release: new(mark(skipped))}}
 		}
 	}
 
@@ -34,13 +34,15 @@ func TestExcerptFitsOnlyWhileNothingNeedsOldVersions(t *testing.T) { // R53
 		"that order has expired":            {order(wire.OrderExpired), true},
 		"an unproven version fails":         {func(r *history.Release) { r.Revision(3).State = history.Failed }, true},
 		"a good version fails":              {func(r *history.Release) { r.Revision(2).State = history.Failed }, false},
-		"a good version is held":            {func(r *history.Release) { r.Revision(2).HeldErr = history.HeldError(r.Revision(2), "its key expired") }, false},
-		"the depot loses a kept version":    {func(r *history.Release) { r.Gaps = []history.Gap{{Number: 4}} }, false},
+		"a good version is held": {func(r *history.Release) {
+			r.Revision(2).AuthorRightsErr = history.OnHoldError(r.Revision(2), "its key expired")
+		}, false},
+		"the depot loses a kept version": {func(r *history.Release) { r.Gaps = []history.Gap{{RevisionNumber: 4}} }, false},
 	} {
 		r := historytest.NewReleaseWithRings("v1 good role=kiosk", "v2 good role=kiosk", "v3 unproven role=kiosk")
 		r.Revisions = r.Revisions[:2]
 		c.change(r)
-		e := excerpt{Head: 3, Kept: []int64{2, 3}, Usable: []int64{2}, Missing: []int64{longLost}}
+		e := excerpt{SkippedHeadNumber: 3, KeptRevisions: []int64{2, 3}, UsableRevisions: []int64{2}, MissingNumbers: []int64{longLost}}
 		if got := e.isValidFor(r); got != c.want {
 			t.Errorf("%s: the excerpt fits: %v, want %v", name, got, c.want)
 		}

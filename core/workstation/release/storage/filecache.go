@@ -25,22 +25,22 @@ const (
 
 type fileCache struct {
 	depot.Shelf
-	dir, team string
+	dir, teamIdentity string
 }
 
-// CachedFiles returns the shelf wrapped in a local cache of every object that is read or written through it. A cached
+// CachingShelf returns the shelf wrapped in a local cache of every object that is read or written through it. A cached
 // copy can be corrupt, so after an error, read from s.Store instead.
-func (s *Shelf) CachedFiles() depot.Shelf {
+func (s *Shelf) CachingShelf() depot.Shelf {
 	cache, err := s.Client.Dirs.Cache()
 	dir := filepath.Join(cache, fileCacheDir)
 	if err != nil || os.MkdirAll(dir, 0o700) != nil {
 		return s.Store
 	}
-	return fileCache{s.Store, dir, string(s.Team.Chain.Identity)}
+	return fileCache{s.Store, dir, string(s.Team.Chain.IdentityDigest)}
 }
 
 func (c fileCache) path(name string) string {
-	return filepath.Join(c.dir, fmt.Sprintf("%x", sha256.Sum256([]byte(c.team+"/"+name))))
+	return filepath.Join(c.dir, fmt.Sprintf("%x", sha256.Sum256([]byte(c.teamIdentity+"/"+name))))
 }
 
 func (c fileCache) Get(ctx context.Context, name string) ([]byte, error) {

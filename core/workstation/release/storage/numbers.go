@@ -16,7 +16,7 @@ const seenRevisionsFile = "releases.json"
 
 // ReadSeenRevisions returns the content and the path of seenRevisionsFile.
 func ReadSeenRevisions(client *batch.Client) (numbers map[string]int64, path string, err error) {
-	state, err := client.Dirs.TeamStateDir(client.Plane.Team().List.Team)
+	state, err := client.Dirs.TeamStateDir(client.Plane.Team().MemberList.TeamID)
 	if err != nil {
 		return nil, "", err
 	}
@@ -43,7 +43,7 @@ func writeSeenRevisions(client *batch.Client, releases []*history.Release) error
 	numbers := maps.Clone(before)
 	for _, r := range releases {
 		if r.LastNumber() != 0 {
-			numbers[r.Name] = r.HighestSeenNumber(numbers[r.Name])
+			numbers[r.Name] = r.NumberToRemember(numbers[r.Name])
 		}
 	}
 

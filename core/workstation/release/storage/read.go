@@ -30,7 +30,7 @@ func (s *Shelf) Read(ctx context.Context, names []string) ([]*history.Release, e
 		return nil, err
 	}
 
-	report, err := client.Results.Releases(ctx)
+	report, err := client.Verified.ReleaseReport(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -40,7 +40,7 @@ func (s *Shelf) Read(ctx context.Context, names []string) ([]*history.Release, e
 		return nil, err
 	}
 
-	absent, err := readAbsentMachines(client, machines)
+	absent, err := successorNamesOfAbsent(client, machines)
 	if err != nil {
 		return nil, err
 	}
@@ -52,22 +52,22 @@ func (s *Shelf) Read(ctx context.Context, names []string) ([]*history.Release, e
 
 	now := time.Now()
 	seen := history.VersionMentions(remembered, machines, report, now)
-	objects = slices.DeleteFunc(objects, func(o history.Object) bool { return history.IsFutureNumber(o.Number, now) })
+	objects = slices.DeleteFunc(objects, func(o history.Object) bool { return history.IsFutureNumber(o.RevisionNumber, now) })
 	if len(names) == 0 {
 		names = releaseNames(objects, seen)
 	}
 
-	keys := history.NewRights(accepted.Keys, client.Plane.Team().List.FormerKeys, history.ListedKeys(accepted), now)
+	keys := history.NewRights(accepted.Keys, client.Plane.Team().MemberList.FormerKeys, history.AllKeysEverListed(accepted), now)
 	var releases []*history.Release
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
-		r := &history.Release{Name: name, Machines: machines, Rights: keys, HasRings: client.Plane.Team().Mode().IsUpgraded(), PlaneHasRings: report.SupportsRings}
-		r.PlaneHasBases = report.SupportsOrderBases
-		r.PlaneHasSwaps = report.SupportsMachineSwaps
-		r.LeftFailing = report.VersionsLeftFailing[name]
+		r := &history.Release{Name: name, TeamMachines: machines, Rights: keys, HasRings: client.Plane.Team().Mode().IsUpgraded(), PlaneSupportsRings: report.SupportsRings}
+		r.PlaneStoresOrderBasis = report.SupportsOrderBases
+		r.PlaneSupportsSwaps = report.SupportsMachineSwaps
+		r.VersionsLeftFailing = report.VersionsLeftFailing[name]
 		r.SuccessorNameByID = absent
-		r.Reinstalled = client.Reinstalled
+		r.ReleasesBeforeReinstall = client.ReleasesBeforeReinstall
 		r.AddObjects(objects)
-		s.applyExcerpt(r)
+		s.dropObjectsExcerptSkips(r)
 		releases = append(releases, r)
 	}
 
@@ -76,16 +76,16 @@ func (s *Shelf) Read(ctx context.Context, names []string) ([]*history.Release, e
 	}
 
 	for _, r := range releases {
-		s.openVersions(r)
+		s.addDocumentsAndDecrypt(r)
 		r.Gaps = slices.DeleteFunc(r.FindGaps(seen, report), s.excerpts[r.Name].explainsGap)
 	}
 
-	if err := judgeReleases(ctx, s, releases); err != nil {
+	if err := decideRevisionStates(ctx, s, releases); err != nil {
 		return nil, err
 	}
 
 	for _, r := range releases {
-		r.ResolveClashes()
+		r.ResolveNameClashes()
 	}
 
 	slices.SortStableFunc(releases, func(x, y *history.Release) int { return cmp.Compare(x.FirstNumber(), y.FirstNumber()) })
@@ -128,10 +128,10 @@ func readMachines(p *localstate.Plane, report wire.ReleaseReport) (machines []*h
 	return slices.CompactFunc(machines, func(x, y *history.Machine) bool { return x.ID == y.ID }), nil
 }
 
-// readAbsentMachines builds history.Release.SuccessorNameByID from the team's deleted machines, and those in the directory that the plane
+// successorNamesOfAbsent builds history.Release.SuccessorNameByID from the team's deleted machines, and those in the directory that the plane
 // did not list.
-func readAbsentMachines(client *batch.Client, listed []*history.Machine) (map[string]string, error) {
-	absent, deletedErr := client.Dirs.SuccessorNames(client.Plane.Team())
+func successorNamesOfAbsent(client *batch.Client, listed []*history.Machine) (map[string]string, error) {
+	absent, deletedErr := client.Dirs.SuccessorNamesByDeletedID(client.Plane.Team())
 	entries, err := client.Plane.TeamEntries().All()
 	for _, e := range entries {
 		absent[e.ID] = cmp.Or(e.Labels[naming.ReplacedByLabel], e.Name)
@@ -142,11 +142,11 @@ func readAbsentMachines(client *batch.Client, listed []*history.Machine) (map[st
 	return absent, cmp.Or(deletedErr, err)
 }
 
-// openVersions gives a release the documents that fetch has read, and decrypts their bodies.
-func (s *Shelf) openVersions(r *history.Release) {
-	versions := cachedDocuments(s, r.ObjectsOf(history.KindVersion, 0), s.versions)
-	verdicts := cachedDocuments(s, r.ObjectsOf(history.KindVerdict, 0), s.verdicts)
-	indexes := cachedDocuments(s, r.ObjectsOf(history.KindIndex, 0), s.indexes)
+// addDocumentsAndDecrypt gives a release the documents that loadDocuments has read, and decrypts their bodies.
+func (s *Shelf) addDocumentsAndDecrypt(r *history.Release) {
+	versions := parseCachedDocuments(s, r.ObjectsOf(history.KindVersion, 0), s.versions)
+	verdicts := parseCachedDocuments(s, r.ObjectsOf(history.KindVerdict, 0), s.verdicts)
+	indexes := parseCachedDocuments(s, r.ObjectsOf(history.KindIndex, 0), s.indexes)
 	for _, index := range indexes {
 		r.Indexes = append(r.Indexes, index.Doc)
 	}
@@ -166,18 +166,18 @@ func (s *Shelf) openVersions(r *history.Release) {
 // ones, which still tells it whether they are corrupt.
 func (s *Shelf) decryptBodies(r *history.Release) {
 	var noKey error
-	if len(r.Revisions) > history.KeptRevisions && s.hasNoKeys() {
-		noKey = s.noKeyError()
+	if len(r.Revisions) > history.KeptRevisions && s.cannotDecrypt() {
+		noKey = s.noTeamKeyError()
 	}
 
 	for i, v := range slices.Backward(r.Revisions) { // a promotion needs the body of its version
-		v.PromotedVersion = r.Revision(v.Promotes)
+		v.PromotedVersion = r.Revision(v.PromotesNumber)
 		if noKey != nil && i >= history.KeptRevisions {
 			v.UnreadableErr = noKey
-		} else if opened, err := unseal[history.Body](s, v.Body); err != nil {
+		} else if opened, err := unseal[history.Body](s, v.SealedBody); err != nil {
 			v.UnreadableErr = err
 		} else {
-			r.SetBody(v, opened)
+			r.SetAndValidateBody(v, opened)
 		}
 	}
 }

@@ -21,26 +21,26 @@ const MaxConcurrentRequests = 16
 
 // evidenceReader collects the evidence about versions. It is safe for concurrent use.
 type evidenceReader struct {
-	client         *batch.Client
-	claimedResults map[*history.Revision]history.Results
-	batches        map[wire.BatchName]*wire.Batch // see planeclient.Client.LookUpBatches
+	client            *batch.Client
+	jobVerdictResults map[*history.Revision]history.Results
+	batches           map[wire.BatchName]*wire.Batch // see planeclient.Client.LookUpBatches
 
-	mu               sync.Mutex // guards proven, and the client, which can learn a machine's key
+	mu               sync.Mutex // guards isResultVerified, and the client, which can learn a machine's key
 	isResultVerified map[history.SignedResult]bool
 }
 
-// judgeReleases sets the state of each revision, in two passes. The first uses only the stored verdicts, which shows
+// decideRevisionStates sets the state of each revision, in two passes. The first uses only the stored verdicts, which shows
 // which batches are needed, so that one request can fetch them all from the plane. The second adds the plane's
 // evidence.
-func judgeReleases(ctx context.Context, s *Shelf, releases []*history.Release) (err error) {
-	e := &evidenceReader{client: s.Client, isResultVerified: s.isResultVerified, claimedResults: map[*history.Revision]history.Results{}}
+func decideRevisionStates(ctx context.Context, s *Shelf, releases []*history.Release) (err error) {
+	e := &evidenceReader{client: s.Client, isResultVerified: s.isResultVerified, jobVerdictResults: map[*history.Revision]history.Results{}}
 	var names []wire.BatchName
 	for _, r := range releases {
 		for _, v := range r.Revisions {
-			e.claimedResults[v] = e.verifyClaim(ctx, v)
-			v.VersionStatus = r.DecideStatus(v, history.Evidence{JobResults: e.claimedResults[v]})
+			e.jobVerdictResults[v] = e.verifiedJobResults(ctx, v)
+			v.VersionStatus = r.DecideStatus(v, history.Evidence{JobVerdictResults: e.jobVerdictResults[v]})
 		}
-		for v := range r.EachUnresolved {
+		for v := range r.EachNeedingBatchLookup {
 			names = append(names, v.BatchName())
 		}
 	}
@@ -52,15 +52,15 @@ func judgeReleases(ctx context.Context, s *Shelf, releases []*history.Release) (
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(MaxConcurrentRequests)
 	for _, r := range releases {
-		group.Go(func() error { return e.judgeWithPlane(ctx, r) })
+		group.Go(func() error { return e.decideStatesWithPlane(ctx, r) })
 	}
 
 	return group.Wait()
 }
 
-func (e *evidenceReader) judgeWithPlane(ctx context.Context, r *history.Release) error {
-	for v := range r.EachUnresolved {
-		found := history.Evidence{JobResults: e.claimedResults[v]}
+func (e *evidenceReader) decideStatesWithPlane(ctx context.Context, r *history.Release) error {
+	for v := range r.EachNeedingBatchLookup {
+		found := history.Evidence{JobVerdictResults: e.jobVerdictResults[v]}
 		if err := e.collectEvidence(ctx, r, v, &found); err != nil {
 			return err
 		}
@@ -75,24 +75,24 @@ func (e *evidenceReader) batchOf(ctx context.Context, v *history.Revision) (*wir
 	if live, known := e.batches[v.BatchName()]; known {
 		return live, nil
 	}
-	live, err := e.client.Client.Batch(ctx, v.Submitter, v.BatchID())
+	live, err := e.client.Client.Batch(ctx, v.BatchSubmitter, v.BatchID())
 	if err != nil && fault.Of(err).ExitStatus == fault.NotFound {
 		return nil, nil
 	}
 	return &live, err
 }
 
-// verifyClaim returns the results in a job's verdict that machines of the team have signed for this version.
-func (e *evidenceReader) verifyClaim(ctx context.Context, v *history.Revision) (verified history.Results) {
+// verifiedJobResults returns the results in a job's verdict that machines of the team have signed for this version.
+func (e *evidenceReader) verifiedJobResults(ctx context.Context, v *history.Revision) (verified history.Results) {
 	if v.JobVerdict == nil {
 		return nil
 	}
 
 	doc := v.JobVerdict.Doc
-	proving := v.ProvingOrderIDs(doc.Round)
+	proving := v.ProvingOrderIDs(doc.BatchRound)
 	for _, result := range doc.Results[:min(len(doc.Results), history.MaxResults)] {
-		if slices.Contains(proving, result.Order) && e.isSignedByTeam(ctx, result) {
-			verified.Add(result)
+		if slices.Contains(proving, result.Order) && e.isSignedByTeamMachine(ctx, result) {
+			verified.AddIfRelevant(result)
 		}
 		if doc.State == history.Good && verified.Successes() >= v.SuccessesNeeded() { // the spare results change nothing
 			break
@@ -122,7 +122,7 @@ func (e *evidenceReader) collectEvidence(ctx context.Context, r *history.Release
 	}
 
 	proving := v.ProvingOrderIDs(live.Round)
-	err = e.client.Results.EachOrder(ctx, wire.OrderFilter{BatchID: live.ID, Submitter: live.Submitter}, func(o wire.OrderRecord, _ int) error {
+	err = e.client.Verified.EachOrder(ctx, wire.OrderFilter{BatchID: live.ID, Submitter: live.Submitter}, func(o wire.OrderRecord, _ int) error {
 		found.PlaneReportsFailure = found.PlaneReportsFailure || (o.Failed() && !releasestate.HasOrderExpired(&o))
 		if !slices.Contains(proving, o.ID) {
 			return nil
@@ -142,8 +142,8 @@ func (e *evidenceReader) collectEvidence(ctx context.Context, r *history.Release
 			return nil
 		}
 
-		if result := (history.SignedResult{Machine: o.Machine, Order: o.ID, Exit: *o.Exit, Proof: o.ResultProof}); e.isSignedByTeam(ctx, result) {
-			found.SignedResults.Add(result)
+		if result := (history.SignedResult{Machine: o.Machine, Order: o.ID, ExitCode: *o.Exit, Proof: o.ResultProof}); e.isSignedByTeamMachine(ctx, result) {
+			found.SignedResults.AddIfRelevant(result)
 		}
 
 		return nil
@@ -155,9 +155,9 @@ func (e *evidenceReader) collectEvidence(ctx context.Context, r *history.Release
 	return err
 }
 
-// isSignedByTeam reports whether a result is signed by one of the team's machines. It is false if this workstation does
+// isSignedByTeamMachine reports whether a result is signed by one of the team's machines. It is false if this workstation does
 // not know that machine's key.
-func (e *evidenceReader) isSignedByTeam(ctx context.Context, result history.SignedResult) bool {
+func (e *evidenceReader) isSignedByTeamMachine(ctx context.Context, result history.SignedResult) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if !e.isResultVerified[result] {
@@ -177,9 +177,9 @@ func (e *evidenceReader) verifyResult(ctx context.Context, result history.Signed
 	}
 
 	key, err := p.MachineKeys().SigningKey(result.Machine)
-	if err == nil && key == "" && e.client.LearnAdmittedKey(ctx, result.Machine) == nil { // it may have joined since, and left its keys at the plane
+	if err == nil && key == "" && e.client.LearnKeyAfterJoin(ctx, result.Machine) == nil { // it may have joined since, and left its keys at the plane
 		key, err = p.MachineKeys().SigningKey(result.Machine)
 	}
 
-	return err == nil && key != "" && orderformat.Result{MachineID: result.Machine, OrderID: result.Order, ExitStatus: result.Exit}.SignedBy(key, result.Proof)
+	return err == nil && key != "" && orderformat.Result{MachineID: result.Machine, OrderID: result.Order, ExitStatus: result.ExitCode}.SignedBy(key, result.Proof)
 }

@@ -48,7 +48,7 @@ func readerOf(t *testing.T, entries string, o wire.OrderRecord) *evidenceReader 
 	}
 	t.Cleanup(func() { client.Close() })
 
-	finder := &batch.Finder{Plane: p, Client: client, Results: batch.NewResults(p, client)}
+	finder := &batch.Finder{Plane: p, Client: client, Verified: batch.NewVerifyingClient(p, client)}
 	return &evidenceReader{client: &batch.Client{Finder: finder}, isResultVerified: map[history.SignedResult]bool{}}
 }
 
@@ -72,7 +72,7 @@ func TestOnlyResultsSignedByTeamMachinesCount(t *testing.T) { // R53
 		"other order":      {inTeam, key.Public(), key, "x", 0},
 	} {
 		r := historytest.NewRelease("v1 unproven")
-		v := r.Latest()
+		v := r.LatestVersionChange()
 		o := wire.OrderRecord{Machine: machine, ID: v.ProvingOrderIDs(0)[0] + c.idSuffix, State: wire.OrderDone, Exit: new(0)}
 		if c.signer != nil {
 			o.ResultProof, _ = orderformat.Result{MachineID: machine, OrderID: o.ID}.SignProof(c.signer, orderformat.ResultTicket{})
@@ -91,7 +91,7 @@ func TestOnlyResultsSignedByTeamMachinesCount(t *testing.T) { // R53
 
 		claimed := []history.SignedResult{{Machine: machine, Order: o.ID, Proof: o.ResultProof}}
 		v.JobVerdict = &history.SignedVerdict{Doc: history.VerdictDoc{State: history.Good, Results: claimed}}
-		if got := e.verifyClaim(t.Context(), v); len(got) != c.want {
+		if got := e.verifiedJobResults(t.Context(), v); len(got) != c.want {
 			t.Errorf("%s: got %d results from a job's verdict, want %d", name, len(got), c.want)
 		}
 	}

@@ -44,14 +44,14 @@ func (k publicOnly) PublicKey() (ssh.PublicKey, error) { return k.public, nil }
 func TestRequireFullRejectsLimitedAndForeignKeys(t *testing.T) { // R53
 	public, _ := ssh.NewPublicKey(make(ed25519.PublicKey, ed25519.PublicKeySize))
 	own := ssh.FingerprintSHA256(public)
-	s := &Shelf{Client: &batch.Client{Key: publicOnly{public: public}}}
+	s := &Shelf{Client: &batch.Client{SigningKey: publicOnly{public: public}}}
 	for name, listed := range map[string]wire.Signer{
 		"full":        {Fingerprint: own},
 		"orders only": {Fingerprint: own, OrdersOnly: true},
 		"limited":     {Fingerprint: own, OrdersOnly: true, Limits: &wire.SignerLimits{PublishableReleases: []string{"till"}}},
 		"foreign":     {Fingerprint: "other"},
 	} {
-		r := &history.Release{Name: "till", Rights: history.Rights{Keys: []teamlist.Key{{Signer: listed}}}}
+		r := &history.Release{Name: "till", Rights: history.Rights{CurrentKeys: []teamlist.Key{{Signer: listed}}}}
 		if err := s.RequireFullKey(r, "promotion"); (err == nil) != (name == "full") {
 			t.Errorf("%s: got %v", name, err)
 		}
@@ -59,14 +59,14 @@ func TestRequireFullRejectsLimitedAndForeignKeys(t *testing.T) { // R53
 }
 
 func TestNoPerMachineFileIsAddedWhileListIsInDoubt(t *testing.T) { // R46
-	p := statetest.InTeam(t)
-	p.Team().Chain.Withheld = true
+	p := statetest.NewPlaneInTeam(t)
+	p.Team().Chain.ListWithheld = true
 	set := &EntrySet{shelf: &Shelf{Team: p.Team(), Client: &batch.Client{Finder: &batch.Finder{Plane: p}}}, release: new(history.Release)}
 	if err := set.UploadNew(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	set.NewEntries = map[string]history.Entry{"web": {}}
-	if err := set.UploadNew(t.Context()); fault.CodeOf(err) != fault.CodeOf(localstate.TeamUndecidedError(p.Team())) {
+	set.EntriesToUpload = map[string]history.Entry{"web": {}}
+	if err := set.UploadNew(t.Context()); fault.CodeOf(err) != fault.CodeOf(localstate.ForkedOrBehindError(p.Team())) {
 		t.Errorf("got %v", err)
 	}
 }
@@ -77,13 +77,13 @@ func TestJobReadsOnlyFilesOfItsOwnVersion(t *testing.T) { // R53
 		t.Fatal(err)
 	}
 
-	s := &Shelf{Team: new(teamdir.View), Client: &batch.Client{Depot: &localstate.Depot{Key: key}}}
+	s := &Shelf{Team: new(teamdir.View), Client: &batch.Client{Depot: &localstate.Depot{DecryptionKey: key}}}
 	job := wire.Signer{Fingerprint: "job", OrdersOnly: true, Limits: &wire.SignerLimits{PublishableReleases: []string{"till"}}}
-	r := &history.Release{Name: "till", Rights: history.Rights{Keys: []teamlist.Key{{Signer: job}, {Signer: wire.Signer{Fingerprint: "member"}}}}}
+	r := &history.Release{Name: "till", Rights: history.Rights{CurrentKeys: []teamlist.Key{{Signer: job}, {Signer: wire.Signer{Fingerprint: "member"}}}}}
 	body := &history.Body{Files: &depot.ShelfArchive{Prefix: "files"}, Env: map[string]wire.Exact{"TOKEN": "secret"}}
 	files, _ := json.Marshal(body.Files)
 	for signer, want := range map[string]string{"job": string(files), "member": ""} {
-		sealed, err := s.SealFilesForJobs(r, &history.Revision{Signer: signer, Content: body})
+		sealed, err := s.SealFilesForJobs(r, &history.Revision{Signer: signer, OpenedBody: body})
 		if got, _ := key.Open(sealed); err != nil || string(got) != want {
 			t.Errorf("%s: got %q, error %v", signer, got, err)
 		}

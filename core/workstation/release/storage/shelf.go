@@ -36,13 +36,13 @@ type Shelf struct {
 	excerpts map[string]*excerpt
 	ReadCache
 
-	noKeyWarning sync.Once
+	noSigningKeyWarning sync.Once
 }
 
 // NewShelf returns the shelf of the client's team. It contacts nothing.
 func NewShelf(client *batch.Client) *Shelf {
 	team := client.Plane.Team()
-	return &Shelf{Store: client.Depot.Shelf(string(team.Chain.Identity)), Team: team, Client: client, ReadCache: newReadCache(client)}
+	return &Shelf{Store: client.Depot.Shelf(string(team.Chain.IdentityDigest)), Team: team, Client: client, ReadCache: newReadCache(client)}
 }
 
 // List lists the release objects in the depot, skipping names that it does not recognize. If exactly one release is
@@ -69,8 +69,8 @@ func (s *Shelf) List(ctx context.Context, releases ...string) (objects []history
 // readDocuments reads and verifies objects, without the cache. It skips objects that were just removed, and warns about invalid objects.
 func readDocuments[T history.Document](ctx context.Context, s *Shelf, objects []history.Object) (docs []history.SignedDoc[T], _ error) {
 	opened := map[history.Object]history.SignedDoc[T]{}
-	err := s.download(ctx, objects, func(o history.Object, file teamlist.SignedFile) error {
-		doc, err := OpenDocument[T](s.Team.Chain.Identity, o, file)
+	err := s.downloadEach(ctx, objects, func(o history.Object, file teamlist.SignedFile) error {
+		doc, err := VerifyAndParseDocument[T](s.Team.Chain.IdentityDigest, o, file)
 		if err == nil {
 			opened[o] = doc
 		}
@@ -99,21 +99,21 @@ func namesOfObjects(objects []history.Object) (names []string) {
 
 // NewHeader returns the header for a new document.
 func (s *Shelf) NewHeader(kind, release string, number int64) history.Header {
-	return history.Header{Kind: history.KindPrefix + kind, Team: s.Team.Chain.Identity, Release: release, Number: number}
+	return history.Header{Kind: history.KindPrefix + kind, Team: s.Team.Chain.IdentityDigest, Release: release, Number: number}
 }
 
-// WriteDocument signs a document, stores it in the depot, and adds it to r.Objects. "what" describes it in the prompt
+// SignAndStoreDocument signs a document, stores it in the depot, and adds it to r.Objects. "what" describes it in the prompt
 // to touch a security key.
-func WriteDocument[T history.Document](ctx context.Context, s *Shelf, r *history.Release, doc T, what string) error {
+func SignAndStoreDocument[T history.Document](ctx context.Context, s *Shelf, r *history.Release, doc T, what string) error {
 	text, err := json.Marshal(doc)
 	if err != nil {
 		return err
 	}
-	return s.WriteEncoded(ctx, r, doc.DocHeader(), append(text, '\n'), what)
+	return s.SignAndStoreEncoded(ctx, r, doc.DocHeader(), append(text, '\n'), what)
 }
 
-// WriteEncoded is WriteDocument for a document that is encoded already.
-func (s *Shelf) WriteEncoded(ctx context.Context, r *history.Release, h history.Header, text []byte, what string) error {
+// SignAndStoreEncoded is SignAndStoreDocument for a document that is encoded already.
+func (s *Shelf) SignAndStoreEncoded(ctx context.Context, r *history.Release, h history.Header, text []byte, what string) error {
 	reservation, err := s.Reserve(ctx)
 	if err != nil {
 		return err
@@ -124,7 +124,7 @@ func (s *Shelf) WriteEncoded(ctx context.Context, r *history.Release, h history.
 		return err
 	}
 
-	key := s.Client.Key
+	key := s.Client.SigningKey
 	if touch, _ := key.NeedsTouch(); touch { // SigningKey has reported the error
 		s.Client.Progress.Notef("touch your security key to sign %s", what)
 	}
@@ -137,16 +137,16 @@ func (s *Shelf) WriteEncoded(ctx context.Context, r *history.Release, h history.
 	o := h.ObjectOf(file, own.Fingerprint)
 	store := s.Store
 	if o.Kind == history.KindVersion || o.Kind == history.KindEntries {
-		store = depot.WithListDigest(store, string(s.Team.Chain.Pin))
+		store = depot.WithListDigest(store, string(s.Team.Chain.CurrentListPin))
 	}
 
 	if err := store.Put(ctx, reservation, o.Name, file, time.Time{}); err != nil {
 		return localstate.WrapDepotError(fmt.Errorf("cannot store %s: %w", what, err))
 	}
 
-	r.Objects = append(r.Objects, o)
+	r.AuthorizedObjects = append(r.AuthorizedObjects, o)
 	if cache := s.cacheByRelease[r.Name]; cache != nil && isCacheable(o) {
-		cache[o.Name] = cachedDocument{File: file, Signer: own.Fingerprint}
+		cache[o.Name] = cachedDocument{SignedFile: file, Signer: own.Fingerprint}
 	}
 
 	return nil
@@ -172,7 +172,7 @@ func (s *Shelf) Remove(ctx context.Context, r *history.Release, objects []histor
 		removed[o] = true
 	}
 
-	r.Objects = slices.DeleteFunc(r.Objects, func(o history.Object) bool { return removed[o] })
+	r.AuthorizedObjects = slices.DeleteFunc(r.AuthorizedObjects, func(o history.Object) bool { return removed[o] })
 	return nil
 }
 
@@ -184,13 +184,13 @@ func (s *Shelf) Reserve(ctx context.Context) (depot.Reservation, error) {
 
 // SigningKey returns the key that signs for this command, with its rights.
 func (s *Shelf) SigningKey(r *history.Release) (teamlist.Key, error) {
-	public, err := s.Client.Key.PublicKey()
+	public, err := s.Client.SigningKey.PublicKey()
 	if err != nil && s.Client.DryRun { // a dry run needs no key, and then shows what a full member would do
-		if i := slices.IndexFunc(r.Rights.Keys, func(key teamlist.Key) bool { return r.TrustOf(key.Fingerprint) == history.TrustFull }); i >= 0 {
-			s.noKeyWarning.Do(func() {
+		if i := slices.IndexFunc(r.Rights.CurrentKeys, func(key teamlist.Key) bool { return r.TrustOf(key.Fingerprint) == history.TrustFull }); i >= 0 {
+			s.noSigningKeyWarning.Do(func() {
 				s.Client.Progress.Notef("fleet: warning: without --dry-run, this command needs a key: %s", fault.Of(err).Msg)
 			})
-			return r.Rights.Keys[i], nil
+			return r.Rights.CurrentKeys[i], nil
 		}
 	}
 	if err != nil {
@@ -198,7 +198,7 @@ func (s *Shelf) SigningKey(r *history.Release) (teamlist.Key, error) {
 	}
 
 	fingerprint := ssh.FingerprintSHA256(public)
-	key, counts := teamlist.FindKey(r.Rights.Keys, fingerprint)
+	key, counts := teamlist.FindKey(r.Rights.CurrentKeys, fingerprint)
 	if !counts {
 		return key, fault.New(fault.Refused, wire.CodeForbidden, "the key %s is not in the team, so it cannot sign a release", fingerprint).
 			WithSteps(
@@ -216,28 +216,28 @@ func (s *Shelf) RequireFullKey(r *history.Release, what string) error {
 	if err != nil {
 		return err
 	}
-	return history.RequireFull(key, what)
+	return history.RequireFullAccess(key, what)
 }
 
-// CheckMaySeal returns an error if this workstation's member list is out of date. Seal would then encrypt with a team
+// CheckMemberListCurrent returns an error if this workstation's member list is out of date. Seal would then encrypt with a team
 // key that a removed member may still have.
-func (s *Shelf) CheckMaySeal(ctx context.Context) error {
-	return s.Client.Plane.MemberLists().CheckLatestOfTeam(ctx, s.Client.Client, s.Client.Depot)
+func (s *Shelf) CheckMemberListCurrent(ctx context.Context) error {
+	return s.Client.Plane.MemberLists().CheckNoNewerListInTeam(ctx, s.Client.Client, s.Client.Depot)
 }
 
-// Seal encrypts a value with the team key, and also for the members' workstations that have not received that key.
-func Seal[T history.Body | map[string]history.Entry](s *Shelf, value T) ([]byte, error) {
+// SealForTeam encrypts a value with the team key, and also for the members' workstations that have not received that key.
+func SealForTeam[T history.Body | map[string]history.Entry](s *Shelf, value T) ([]byte, error) {
 	text, err := json.Marshal(value)
 	if err != nil {
 		return nil, err
 	}
-	return depot.Seal(append([]string{s.Team.Chain.Key}, s.Team.Chain.Unsealed...), text)
+	return depot.Seal(append([]string{s.Team.Chain.TeamPublicKey}, s.Team.Chain.UnsealedWorkstations...), text)
 }
 
 func unseal[T history.Body | map[string]history.Entry](s *Shelf, sealed []byte) (value T, err error) {
-	text, err := s.Client.Depot.Key.Open(sealed)
+	text, err := s.Client.Depot.DecryptionKey.Open(sealed)
 	if errors.Is(err, depot.ErrNotRecipient) {
-		return value, s.noKeyError()
+		return value, s.noTeamKeyError()
 	}
 	if err != nil || json.Unmarshal(text, &value) != nil {
 		return value, errors.New("the encrypted part of the release is corrupt")
@@ -247,25 +247,25 @@ func unseal[T history.Body | map[string]history.Entry](s *Shelf, sealed []byte) 
 
 // isMemberWorkstation reports whether this is a member's workstation, as opposed to a job.
 func (s *Shelf) isMemberWorkstation() bool {
-	return slices.Contains(s.Team.WorkstationAgeKeys(), s.Client.Depot.Key.PublicKey())
+	return slices.Contains(s.Team.WorkstationAgeKeys(), s.Client.Depot.DecryptionKey.PublicKey())
 }
 
-// hasNoKeys reports whether this workstation or job cannot decrypt anything from Seal.
-func (s *Shelf) hasNoKeys() bool {
-	teamKeys, err := s.Client.Dirs.TeamKeys(s.Team)
+// cannotDecrypt reports whether this workstation or job cannot decrypt anything from SealForTeam.
+func (s *Shelf) cannotDecrypt() bool {
+	teamKeys, err := s.Client.Dirs.TeamDecryptionKeys(s.Team)
 	return err == nil && len(teamKeys) == 0 && !s.isMemberWorkstation()
 }
 
-func (s *Shelf) noKeyError() error {
-	steps := remedy.FromText(cmp.Or(s.Client.Depot.KeyAdvice, phrase.GitPullHint))
+func (s *Shelf) noTeamKeyError() error {
+	steps := remedy.FromText(cmp.Or(s.Client.Depot.MissingTeamKeyHint, phrase.GitPullHint))
 	if !s.isMemberWorkstation() {
 		steps = append(steps, remedy.Inspect("jobs never receive that key; a job can see the machines' versions with", "release", "ls"))
 	}
 	return fault.New(fault.Refused, "no_team_key", "%w", history.ErrNoTeamKey).WithSteps(steps...)
 }
 
-// ScopeDigest returns the digest of a selection, for VersionDoc.Scope.
+// ScopeDigest returns the digest of a selection, for VersionDoc.ScopeDigest.
 func (s *Shelf) ScopeDigest(r *history.Release, machines history.Selection) []byte {
 	text, _ := json.Marshal(machines) // cannot fail
-	return orderspec.SlowDigest(fmt.Appendf(nil, "fleet ring %s %s", s.Team.Chain.Identity, r.Name), text)
+	return orderspec.SlowDigest(fmt.Appendf(nil, "fleet ring %s %s", s.Team.Chain.IdentityDigest, r.Name), text)
 }

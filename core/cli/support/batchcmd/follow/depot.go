@@ -34,7 +34,7 @@ type DepotReader struct {
 	MissingKeyAdvice string // see localstate.Depot
 	Plane            Plane
 	// LookupAudienceKey returns a machine's stored encryption key and audience. The audience locates its output in the depot.
-	LookupAudienceKey func(machine string) (localstate.AudienceKey, error)
+	LookupAudienceKey func(machine string) (localstate.AudienceKeyRecord, error)
 	// LookupSigningKey returns the key that must have signed the output of an order, or "". The function can be nil.
 	LookupSigningKey func(machine, batch, order string) (machinekey.Public, error)
 	// LookupOneTimeKeys returns the one-time keys of a machine's admission, to which orders were addressed before it joined. The
@@ -56,8 +56,8 @@ func NewDepotReader(d *localstate.Depot, f *batch.Finder) *DepotReader {
 	if d == nil {
 		return nil
 	}
-	return &DepotReader{Storage: d, DecryptionKey: d.Key, MissingKeyAdvice: d.KeyAdvice, Plane: f.Results, LookupAudienceKey: f.Plane.MachineKeys().AudienceKey, LookupSigningKey: f.Store.ResultSigningKey,
-		LookupOneTimeKeys: f.Plane.Admissions().OneTimeKeys, StoreAdmittedKeys: f.LearnAdmittedKey, NonUploadingMachines: map[string]bool{}}
+	return &DepotReader{Storage: d, DecryptionKey: d.DecryptionKey, MissingKeyAdvice: d.MissingTeamKeyHint, Plane: f.Verified, LookupAudienceKey: f.Plane.MachineKeys().AudienceKey, LookupSigningKey: f.Store.RequiredResultKey,
+		LookupOneTimeKeys: f.Plane.Admissions().OneTimeKeys, StoreAdmittedKeys: f.LearnKeyAfterJoin, NonUploadingMachines: map[string]bool{}}
 }
 
 const (

@@ -79,8 +79,8 @@ func (s *shelf) Order(context.Context, string, string) (wire.OrderRecord, error)
 }
 
 func (s *shelf) reader() *DepotReader {
-	address := func(string) (localstate.AudienceKey, error) {
-		return localstate.AudienceKey{Value: s.audience + "." + s.key.PublicKey()}, nil
+	address := func(string) (localstate.AudienceKeyRecord, error) {
+		return localstate.AudienceKeyRecord{Value: s.audience + "." + s.key.PublicKey()}, nil
 	}
 	d := &DepotReader{Storage: s, DecryptionKey: s.key, Plane: s, LookupAudienceKey: address}
 	d.LookupSigningKey = func(_, _, _ string) (machinekey.Public, error) { return s.recorded, nil }

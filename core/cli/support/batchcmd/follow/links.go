@@ -139,10 +139,10 @@ func (l *SSHAccess) checkLoginNotRefused(one *fanout.MachineCall) error {
 	case err != nil: // opening the link reports it
 	case p.Login().HasLimitedKey():
 		return fault.New(fault.Unreachable, wire.CodeAuthFailed, "a limited key cannot log in over SSH")
-	case one.Link.UsesSudo() && p.Links().RefusedWithin(*one.Link, loginRefusalWindow):
+	case one.Link.UsesSudo() && p.Links().LoginRefusedWithin(*one.Link, loginRefusalWindow):
 		return fault.New(fault.Unreachable, wire.CodeSudoPassword, "sudo failed during your last SSH login").
 			WithSteps(remedy.Fix("to log in", "sessions", one.DisplayName()))
-	case p.Links().RefusedWithin(*one.Link, loginRefusalWindow):
+	case p.Links().LoginRefusedWithin(*one.Link, loginRefusalWindow):
 		return fault.New(fault.Unreachable, wire.CodeAuthFailed, "your last SSH login was refused").
 			WithSteps(remedy.Fix("to try again", "sessions", one.DisplayName()))
 	}

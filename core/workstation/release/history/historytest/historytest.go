@@ -19,22 +19,22 @@ func ReleaseAfterLoss(revisions ...string) (r *history.Release, pilot *history.M
 	r = NewReleaseWithRings(revisions...)
 	pilot = r.MachineNamed("pilot")
 	pilot.Report.HasReleases = []wire.MachineRelease{{ReleaseMark: wire.ReleaseMark{Name: r.Name, Version: "v9", Number: 9}}}
-	r.Indexes = []history.IndexDoc{r.IndexWithoutGaps(history.Header{Number: 20}, 0)}
+	r.Indexes = []history.IndexDoc{r.IndexAcceptingGaps(history.Header{Number: 20}, 0)}
 	return r, pilot
 }
 
 // AddEntrySets stores each set of entries with the usual signer, or with the signer for its number. "-" leaves the set out.
 func AddEntrySets(r *history.Release, usual string, signers map[int64]string) {
 	for _, v := range r.Revisions {
-		if v.Entries == 0 {
+		if v.EntriesRevision == 0 {
 			continue
 		}
-		v.EntriesBy = cmp.Or(signers[v.Entries], usual)
-		if v.EntriesBy == "-" {
-			v.EntriesBy = usual
+		v.EntriesSignedBy = cmp.Or(signers[v.EntriesRevision], usual)
+		if v.EntriesSignedBy == "-" {
+			v.EntriesSignedBy = usual
 			continue
 		}
-		r.Objects = append(r.Objects, history.Object{Kind: history.KindEntries, Number: v.Entries, SignerTag: history.SignerTag(v.EntriesBy)})
+		r.AuthorizedObjects = append(r.AuthorizedObjects, history.Object{Kind: history.KindEntries, RevisionNumber: v.EntriesRevision, SignerTag: history.SignerTag(v.EntriesSignedBy)})
 	}
 }
 
@@ -84,7 +84,7 @@ func NewRelease(versions ...string) *history.Release {
 		}
 
 		v.VersionStatus = history.VersionStatus{State: words[1], Batch: &wire.Batch{ID: v.BatchID()}}
-		r.SetBody(v, history.Body{
+		r.SetAndValidateBody(v, history.Body{
 			Work:     orderspec.Work{Argv: []wire.Exact{"deploy"}},
 			Pacing:   wire.Pacing{Canary: 1},
 			Machines: history.Selection{Except: []string{"outside"}},
@@ -110,7 +110,7 @@ func AddMachine(r *history.Release, name string, has int64, orders ...string) *h
 		m.Report.Orders = append(m.Report.Orders, wire.OrderRecord{State: state, Batch: v.BatchID(), Release: new(v.Mark())})
 	}
 
-	r.Machines = append(r.Machines, m)
+	r.TeamMachines = append(r.TeamMachines, m)
 	return m
 }
 
@@ -150,31 +150,31 @@ func NumberOf(v *history.Revision) int64 {
 //   - entries: only replaces per-machine files
 //   - each: a version that has per-machine files
 func NewReleaseWithRings(revisions ...string) *history.Release {
-	r := &history.Release{Name: "till", Rights: Rights, HasRings: true, PlaneHasRings: true}
+	r := &history.Release{Name: "till", Rights: Rights, HasRings: true, PlaneSupportsRings: true}
 	for i, text := range revisions {
 		words := append(strings.Fields(text), "")
 		kind := words[3]
 		doc := history.VersionDoc{
-			Header:   history.Header{Release: r.Name, Number: int64(i + 1)},
-			Version:  words[0],
-			Rings:    kind != "old",
-			Previous: int64(i),
-			Scope:    []byte(words[2]),
+			Header:         history.Header{Release: r.Name, Number: int64(i + 1)},
+			Version:        words[0],
+			UsesRings:      kind != "old",
+			PreviousNumber: int64(i),
+			ScopeDigest:    []byte(words[2]),
 		}
 
-		doc.Only, doc.NewEntries = kind == "only", kind == "entries"
+		doc.KeepsOnlySelected, doc.OnlyNewEntries = kind == "only", kind == "entries"
 		if kind == "promotion" {
-			doc.Promotes = r.LatestVersionNamed(doc.Version).Number
+			doc.PromotesNumber = r.LatestVersionNamed(doc.Version).Number
 		}
 		if kind == "entries" || kind == "each" {
-			doc.Entries = doc.Number
+			doc.EntriesRevision = doc.Number
 		}
 
 		r.AddRevision(history.SignedDoc[history.VersionDoc]{Doc: doc, Signer: "member"})
 		v := r.Revisions[0]
-		v.PromotedVersion = r.Revision(v.Promotes)
+		v.PromotedVersion = r.Revision(v.PromotesNumber)
 		v.VersionStatus = history.VersionStatus{State: words[1], Batch: &wire.Batch{ID: v.BatchID()}}
-		r.SetBody(v, history.Body{Work: orderspec.Work{Argv: []wire.Exact{"deploy"}}, Machines: history.Selection{Selector: words[2]}})
+		r.SetAndValidateBody(v, history.Body{Work: orderspec.Work{Argv: []wire.Exact{"deploy"}}, Machines: history.Selection{LabelSelector: words[2]}})
 	}
 
 	r.PropagateStateToPromotions()
@@ -187,28 +187,28 @@ func NewReleaseWithRings(revisions ...string) *history.Release {
 // StableAndBeta has the revisions of two rings, with semicolons between them.
 const StableAndBeta = "v4 good role=kiosk;v5 good ring=beta"
 
-// SetJobKey adds rights to the key "job", which has signed the latest revision.
-func SetJobKey(r *history.Release, now teamlist.Key, before ...teamlist.Key) {
-	r.Rights = history.NewRights([]teamlist.Key{Rights.Keys[0], now}, nil, before, Now)
-	r.Latest().Signer = "job"
-	r.SetBody(r.Latest(), *r.Latest().Content)
+// SignLatestAsJob adds rights to the key "job", which has signed the latest revision.
+func SignLatestAsJob(r *history.Release, now teamlist.Key, before ...teamlist.Key) {
+	r.Rights = history.NewRights([]teamlist.Key{Rights.CurrentKeys[0], now}, nil, before, Now)
+	r.LatestVersionChange().Signer = "job"
+	r.SetAndValidateBody(r.LatestVersionChange(), *r.LatestVersionChange().OpenedBody)
 }
 
-// ViewAsJob makes the release look as it does to a job, which does not have the team key.
-func ViewAsJob(r *history.Release) {
+// MakeBodiesUnreadable makes the release look as it does to a job, which does not have the team key.
+func MakeBodiesUnreadable(r *history.Release) {
 	for _, v := range r.Revisions {
-		v.Content, v.UnreadableErr = nil, history.ErrNoTeamKey
+		v.OpenedBody, v.UnreadableErr = nil, history.ErrNoTeamKey
 		v.Selects = func(*history.Machine) bool { return true }
 	}
 }
 
-// SignedByLocalJob returns a change that gives these revisions to a job for other machines.
-func SignedByLocalJob(numbers ...int64) func(*history.Release) {
+// SignedByOtherMachinesJob returns a change that gives these revisions to a job for other machines.
+func SignedByOtherMachinesJob(numbers ...int64) func(*history.Release) {
 	return func(r *history.Release) {
 		for _, number := range numbers {
 			v := r.Revision(number)
 			v.Signer = "local"
-			r.SetBody(v, *v.Content)
+			r.SetAndValidateBody(v, *v.OpenedBody)
 		}
 	}
 }
@@ -216,7 +216,7 @@ func SignedByLocalJob(numbers ...int64) func(*history.Release) {
 // ResultsWithExitCodes returns one result for each exit code, each from a different machine.
 func ResultsWithExitCodes(codes ...int) (all history.Results) {
 	for i, code := range codes {
-		all.Add(history.SignedResult{Machine: strconv.Itoa(i), Exit: code})
+		all.AddIfRelevant(history.SignedResult{Machine: strconv.Itoa(i), ExitCode: code})
 	}
 	return all
 }
