@@ -59,7 +59,7 @@ func (p *honestPlane) queue() (queue []order.QueueEntry) {
 	return queue
 }
 
-func (p *honestPlane) checkedIn() bool { return order.MayNeedAnnouncement(p.queue()) }
+func (p *honestPlane) checkedIn() bool { return order.MayHaveOrderToAnnounce(p.queue()) }
 
 // send delivers a request, delays it, or loses it or its answer.
 func (p *honestPlane) send(request func()) error {
@@ -92,9 +92,9 @@ func (p *honestPlane) ClaimOrder(_ context.Context, c wire.OrderClaim) (*wire.Or
 			return
 		}
 		o := p.find(queue[i].ID)
-		o.Claim(p.now)
+		o.MarkClaimed(p.now)
 		p.note("the plane hands out %s", o.ID)
-		offer = wire.OrderOffer{OrderID: o.ID, ClaimNumber: o.Claims, SealedOrder: p.sealed[o.ID], MoreWaiting: true}
+		offer = wire.OrderOffer{OrderID: o.ID, ClaimNumber: o.TotalClaims, SealedOrder: p.sealed[o.ID], MoreWaiting: true}
 	})
 
 	return &offer, err
@@ -134,7 +134,7 @@ func (p *honestPlane) submit(id string) {
 	p.orders, p.sealed[id] = append(p.orders, order.New(s, person, "dana", p.now)), sealed
 }
 
-var person = machine.Requester{Actor: "person:dana", Person: "dana"}
+var person = machine.Requester{AuditActor: "person:dana", Person: "dana"}
 
 func newWorld(t testing.TB, seed uint64) *world {
 	return &world{TB: t, rng: rand.New(rand.NewPCG(seed, 0)), now: time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC),

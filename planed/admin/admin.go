@@ -35,22 +35,22 @@ type Status struct {
 	StartedAt            wire.Time      `json:"started_at"`
 	CAPin                string         `json:"ca_pin,omitempty"` // empty if the plane runs with --tls-cert
 	CertificateExpiresAt *wire.Time     `json:"certificate_expires_at"`
-	IntervalS            float64        `json:"interval_s"`
-	MinGapS              float64        `json:"min_gap_s"`
+	CheckInIntervalS     float64        `json:"interval_s"`
+	CheckInMinGapS       float64        `json:"min_gap_s"`
 	TestFloorS           float64        `json:"test_floor_s,omitempty"`
 	Machines             int            `json:"machines"`
-	Tombstones           int            `json:"tombstones"`
+	MachineTombstones    int            `json:"tombstones"`
 	Persons              int            `json:"persons"`
 	Tokens               int            `json:"tokens"`
 	Connections          int64          `json:"connections"`
-	KeepConnections      int64          `json:"keep_connections"`
+	MaxKeepConnections   int64          `json:"keep_connections"`
 	StoreBytes           int64          `json:"store_bytes"`
-	StoreQueued          int            `json:"store_queued"`
-	StoreError           string         `json:"store_error,omitempty"`  // error of the last write; empty if it succeeded
-	StoreUnread          bool           `json:"store_unread,omitempty"` // the database is unavailable, so the counts and the audit head are unknown
+	StoreQueuedOps       int            `json:"store_queued"`
+	StoreWriteError      string         `json:"store_error,omitempty"`  // error of the last write; empty if it succeeded
+	StoreUnreadable      bool           `json:"store_unread,omitempty"` // the database is unavailable, so the counts and the audit head are unknown
 	StoreFlushedAt       *wire.Time     `json:"store_flushed_at"`
 	AuditHead            wire.AuditHead `json:"audit_head"`
-	RolledBack           bool           `json:"rolled_back,omitempty"` // see wire.Rollback
+	StoreRolledBack      bool           `json:"rolled_back,omitempty"` // see wire.Rollback
 	AuditEntries         int64          `json:"audit_entries"`         // number of audit entries in the store
 	AuditBytes           int64          `json:"audit_bytes"`           // size of the audit entries in bytes
 	NotifyError          string         `json:"notify_error,omitempty"`
@@ -62,27 +62,27 @@ type Status struct {
 
 // GateStatus describes the gate token and its rotation.
 type GateStatus struct {
-	Version  int64  `json:"version"` // the version that machines should hold
-	Retiring int64  `json:"retiring,omitempty"`
-	Rotation string `json:"rotation,omitempty"` // the step of the running rotation
-	Problem  string `json:"problem,omitempty"`
-	// Refused counts the requests that the gate has refused since RefusedSince.
+	TargetVersion   int64  `json:"version"` // the version that machines should hold
+	RetiringVersion int64  `json:"retiring,omitempty"`
+	RotationStep    string `json:"rotation,omitempty"` // the step of the running rotation
+	Problem         string `json:"problem,omitempty"`
+	// RefusedRequests counts the requests that the gate has refused since RefusedSince.
 	// It is reset to 0 after a period without refusals.
-	Refused      int64      `json:"refused"`
-	RefusedSince *wire.Time `json:"refused_since"`
+	RefusedRequests int64      `json:"refused"`
+	RefusedSince    *wire.Time `json:"refused_since"`
 }
 
 // SchemaStatus names the Status document.
 const SchemaStatus = "fleet.plane-status/v1"
 
-// CheckReport is the output of `planed check` (schema fleet.plane-check/v1).
-type CheckReport struct {
+// StoreCheckReport is the output of `planed check` (schema fleet.plane-check/v1).
+type StoreCheckReport struct {
 	Schema   string   `json:"schema"`
 	OK       bool     `json:"ok"`
 	Problems []string `json:"problems"`
 }
 
-// SchemaCheckReport names the CheckReport document.
+// SchemaCheckReport names the StoreCheckReport document.
 const SchemaCheckReport = "fleet.plane-check/v1"
 
 // RecoveredOwner is the output of `planed recover-owner` (schema fleet.plane-recovered/v1).
@@ -90,10 +90,10 @@ type RecoveredOwner struct {
 	Schema     string `json:"schema"`
 	Owner      string `json:"owner"`
 	InviteFile string `json:"invite_file"`
-	// Alone is true if the new invitation is now the only way to log in as an owner.
-	Alone       bool       `json:"alone,omitempty"`
-	Keys        []OwnerKey `json:"keys,omitempty"`         // keys that can still log in as the owner
-	OtherOwners []string   `json:"other_owners,omitempty"` // other owners who can log in
+	// InvitedAlone is true if the new invitation is now the only way to log in as an owner.
+	InvitedAlone  bool       `json:"alone,omitempty"`
+	RemainingKeys []OwnerKey `json:"keys,omitempty"`         // keys that can still log in as the owner
+	OtherOwners   []string   `json:"other_owners,omitempty"` // other owners who can log in
 }
 
 // OwnerKey is an SSH key of an owner.
@@ -107,10 +107,10 @@ const SchemaRecovered = "fleet.plane-recovered/v1"
 
 // AuditExported is the result of exporting the audit log (schema fleet.audit-exported/v1).
 type AuditExported struct {
-	Schema string         `json:"schema"`
-	File   string         `json:"file"`
-	First  uint64         `json:"first"` // sequence number of the first exported entry
-	Head   wire.AuditHead `json:"head"`  // the last entry
+	Schema   string         `json:"schema"`
+	File     string         `json:"file"`
+	FirstSeq uint64         `json:"first"` // sequence number of the first exported entry
+	Head     wire.AuditHead `json:"head"`  // the last entry
 }
 
 // SchemaExported names the AuditExported document.
@@ -118,9 +118,9 @@ const SchemaExported = "fleet.audit-exported/v1"
 
 // AuditPruned is the result of pruning the audit log (schema fleet.audit-pruned/v1).
 type AuditPruned struct {
-	Schema  string         `json:"schema"`
-	Removed uint64         `json:"removed"` // number of removed entries
-	Through wire.AuditHead `json:"through"` // the last removed entry
+	Schema        string         `json:"schema"`
+	RemovedCount  uint64         `json:"removed"` // number of removed entries
+	PrunedThrough wire.AuditHead `json:"through"` // the last removed entry
 }
 
 // SchemaPruned names the AuditPruned document.
@@ -129,27 +129,27 @@ const SchemaPruned = "fleet.audit-pruned/v1"
 // Service is what a running plane offers to its administrator.
 type Service interface {
 	Status(ctx context.Context) (Status, error)
-	// Pause makes the plane release its store and respond with 503 until `planed migrate` finishes. If dsnFile
-	// is set, Pause fails unless the plane can reach the database named in that file.
-	Pause(ctx context.Context, dsnFile string) error
+	// PauseForMigration makes the plane release its store and respond with 503 until `planed migrate` finishes. If dsnFile
+	// is set, PauseForMigration fails unless the plane can reach the database named in that file.
+	PauseForMigration(ctx context.Context, dsnFile string) error
 	Maintenance
 }
 
 // Maintenance holds the operations that are available whether or not the plane is running.
 type Maintenance interface {
-	CheckStore(ctx context.Context) (CheckReport, error)
+	CheckStore(ctx context.Context) (StoreCheckReport, error)
 	Backup(ctx context.Context, w io.Writer) error
 	// ExportAudit writes the audit log, one entry as JSON per line.
 	ExportAudit(ctx context.Context, w io.Writer) error
 	// PruneAudit removes the audit entries up to and including "through". The caller must have a verified
 	// copy of them. "first" is the number of the first entry in that copy.
 	PruneAudit(ctx context.Context, first uint64, through wire.AuditHead) (AuditPruned, error)
-	// RecoverOwner creates an invitation for an owner. If alone is true, it also locks all other
+	// InviteRecoveryOwner creates an invitation for an owner. If alone is true, it also locks all other
 	// owners and removes the keys, sessions and tokens of the invited owner. Only the holder of the
 	// invitation can then log in as an owner.
-	RecoverOwner(ctx context.Context, owner string, alone bool) (RecoveredOwner, error)
+	InviteRecoveryOwner(ctx context.Context, owner string, alone bool) (RecoveredOwner, error)
 	// RecoverRollback resolves a rollback of the store.
-	RecoverRollback(ctx context.Context, r restore.Recovery) (*restore.Report, error)
+	RecoverRollback(ctx context.Context, r restore.RecoverySource) (*restore.Report, error)
 	// MachinesBehindOnRoots returns the machines that have not confirmed the latest change of the trust roots.
 	MachinesBehindOnRoots(ctx context.Context) (MachineSample, error)
 }
@@ -200,7 +200,7 @@ func Handler(s Service) http.Handler {
 	})
 
 	mux.HandleFunc("POST /pause", func(w http.ResponseWriter, r *http.Request) {
-		writeResult(w, struct{}{}, s.Pause(r.Context(), r.URL.Query().Get("dsn_file")))
+		writeResult(w, struct{}{}, s.PauseForMigration(r.Context(), r.URL.Query().Get("dsn_file")))
 	})
 	mux.HandleFunc("GET /behind-on-roots", func(w http.ResponseWriter, r *http.Request) {
 		v, err := s.MachinesBehindOnRoots(r.Context())
@@ -221,7 +221,7 @@ func Handler(s Service) http.Handler {
 	})
 
 	mux.HandleFunc("POST /recover-owner", func(w http.ResponseWriter, r *http.Request) {
-		v, err := s.RecoverOwner(r.Context(), r.URL.Query().Get("owner"), r.URL.Query().Get("alone") == "true")
+		v, err := s.InviteRecoveryOwner(r.Context(), r.URL.Query().Get("owner"), r.URL.Query().Get("alone") == "true")
 		writeResult(w, v, err)
 	})
 
@@ -233,8 +233,8 @@ func Handler(s Service) http.Handler {
 func streamHandler(f func(context.Context, io.Writer) error) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/octet-stream")
-		out := &startedWriter{Writer: w}
-		if err := f(r.Context(), out); err != nil && !out.started {
+		out := &writeTracker{Writer: w}
+		if err := f(r.Context(), out); err != nil && !out.hasWritten {
 			writeResult(w, nil, err)
 		} else if err != nil {
 			// Abort the connection, so that the client does not mistake a partial
@@ -244,14 +244,14 @@ func streamHandler(f func(context.Context, io.Writer) error) http.HandlerFunc {
 	}
 }
 
-// startedWriter records whether anything was written.
-type startedWriter struct {
+// writeTracker records whether anything was written.
+type writeTracker struct {
 	io.Writer
-	started bool
+	hasWritten bool
 }
 
-func (w *startedWriter) Write(b []byte) (int, error) {
-	w.started = true
+func (w *writeTracker) Write(b []byte) (int, error) {
+	w.hasWritten = true
 	return w.Writer.Write(b)
 }
 
@@ -293,7 +293,7 @@ func Dial(dir, name string) (*Client, error) {
 			return nil, err
 		}
 
-		if err := checkServerUser(conn.(*net.UnixConn), dir); err != nil {
+		if err := checkServerUID(conn.(*net.UnixConn), dir); err != nil {
 			conn.Close()
 			return nil, err
 		}
@@ -317,10 +317,10 @@ func Dial(dir, name string) (*Client, error) {
 	}}}, nil
 }
 
-// checkServerUser returns an error unless the process that serves the socket runs as this account or as
+// checkServerUID returns an error unless the process that serves the socket runs as this account or as
 // root. If this process runs as root, it also accepts a server that runs as the owner of the data
 // directory.
-func checkServerUser(conn *net.UnixConn, dir string) error {
+func checkServerUID(conn *net.UnixConn, dir string) error {
 	uids := []int{os.Getuid(), 0}
 	if uids[0] == 0 {
 		st, err := os.Stat(dir)
@@ -373,8 +373,8 @@ func (c *Client) Status(ctx context.Context) (Status, error) {
 	return requestJSON[Status](ctx, c, "GET", "/status")
 }
 
-// Pause implements Service.
-func (c *Client) Pause(ctx context.Context, dsnFile string) error {
+// PauseForMigration implements Service.
+func (c *Client) PauseForMigration(ctx context.Context, dsnFile string) error {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
 	if _, err := requestJSON[struct{}](ctx, c, "POST", "/pause?dsn_file="+url.QueryEscape(dsnFile)); err != nil {
@@ -388,12 +388,12 @@ func (c *Client) Pause(ctx context.Context, dsnFile string) error {
 }
 
 // CheckStore verifies the store.
-func (c *Client) CheckStore(ctx context.Context) (CheckReport, error) {
-	return requestJSON[CheckReport](ctx, c, "POST", "/check")
+func (c *Client) CheckStore(ctx context.Context) (StoreCheckReport, error) {
+	return requestJSON[StoreCheckReport](ctx, c, "POST", "/check")
 }
 
-// RecoverOwner creates an invitation for an owner. See Service.
-func (c *Client) RecoverOwner(ctx context.Context, owner string, alone bool) (RecoveredOwner, error) {
+// InviteRecoveryOwner creates an invitation for an owner. See Service.
+func (c *Client) InviteRecoveryOwner(ctx context.Context, owner string, alone bool) (RecoveredOwner, error) {
 	return requestJSON[RecoveredOwner](ctx, c, "POST", "/recover-owner?owner="+url.QueryEscape(owner)+"&alone="+strconv.FormatBool(alone))
 }
 

@@ -9,7 +9,7 @@ import (
 func TestDocumentsMatchGoldenFiles(t *testing.T) {
 	golden.Documents(t, map[string]any{
 		"plane-status":    Status{Schema: SchemaStatus},
-		"plane-check":     CheckReport{Schema: SchemaCheckReport},
+		"plane-check":     StoreCheckReport{Schema: SchemaCheckReport},
 		"plane-recovered": RecoveredOwner{Schema: SchemaRecovered},
 		"audit-exported":  AuditExported{Schema: SchemaExported},
 		"audit-pruned":    AuditPruned{Schema: SchemaPruned},

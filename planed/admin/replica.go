@@ -18,15 +18,15 @@ type Replica struct {
 	Features   []string  `json:"features,omitempty"`
 	StartedAt  wire.Time `json:"started_at"`
 	ReportedAt wire.Time `json:"reported_at"`
-	// Accepts maps each kind of material, such as "gate", to the versions that the replica accepts.
-	Accepts map[string][]int64 `json:"accepts"`
-	// Waiting describes each thing that the replica is waiting for, such as the database or its audit sink.
-	Waiting []string `json:"waiting"`
-	// Settings holds the `planed serve` flags that should be the same on all replicas.
-	Settings map[string]string `json:"settings"`
-	// AuditCopied is the sequence number of the last entry copied to the replica's audit sink. It is nil if the
+	// AcceptsVersions maps each kind of material, such as "gate", to the versions that the replica accepts.
+	AcceptsVersions map[string][]int64 `json:"accepts"`
+	// WaitingFor describes each thing that the replica is waiting for, such as the database or its audit sink.
+	WaitingFor []string `json:"waiting"`
+	// ServeSettings holds the `planed serve` flags that should be the same on all replicas.
+	ServeSettings map[string]string `json:"settings"`
+	// AuditCopiedSeq is the sequence number of the last entry copied to the replica's audit sink. It is nil if the
 	// replica has no sink.
-	AuditCopied *uint64 `json:"audit_copied,omitempty"`
+	AuditCopiedSeq *uint64 `json:"audit_copied,omitempty"`
 }
 
 // The states of a Replica.
@@ -41,9 +41,9 @@ const (
 // SettingDifferences describes each setting in which a serving replica differs from the first one in the list.
 func SettingDifferences(all []Replica) (found []string) {
 	for _, r := range all {
-		for _, flag := range slices.Sorted(maps.Keys(r.Settings)) {
-			if own, known := all[0].Settings[flag]; known && own != r.Settings[flag] && r.State == ReplicaServing {
-				found = append(found, fmt.Sprintf("--%s is %s on %s, but %s on %s", flag, own, all[0].Name, r.Settings[flag], r.Name))
+		for _, flag := range slices.Sorted(maps.Keys(r.ServeSettings)) {
+			if own, known := all[0].ServeSettings[flag]; known && own != r.ServeSettings[flag] && r.State == ReplicaServing {
+				found = append(found, fmt.Sprintf("--%s is %s on %s, but %s on %s", flag, own, all[0].Name, r.ServeSettings[flag], r.Name))
 			}
 		}
 	}

@@ -18,9 +18,9 @@ const maxReportBytes = 256 << 20
 func recoverRollbackHandler(s Maintenance) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		query := r.URL.Query()
-		recovery := restore.Recovery{SkipReplay: query.Get("accept") == "true", LogName: query.Get("log")}
-		if recovery.LogName != "" {
-			recovery.Log = r.Body
+		recovery := restore.RecoverySource{SkipReplay: query.Get("accept") == "true", AuditLogName: query.Get("log")}
+		if recovery.AuditLogName != "" {
+			recovery.AuditLog = r.Body
 		}
 		report, err := s.RecoverRollback(r.Context(), recovery)
 		io.Copy(io.Discard, r.Body) // a client that is still sending would miss the response
@@ -29,9 +29,9 @@ func recoverRollbackHandler(s Maintenance) http.HandlerFunc {
 }
 
 // RecoverRollback implements Maintenance.
-func (c *Client) RecoverRollback(ctx context.Context, r restore.Recovery) (*restore.Report, error) {
-	query := url.Values{"accept": {strconv.FormatBool(r.SkipReplay)}, "log": {r.LogName}}
-	resp, err := c.do(ctx, "POST", "/recover-rollback?"+query.Encode(), r.Log)
+func (c *Client) RecoverRollback(ctx context.Context, r restore.RecoverySource) (*restore.Report, error) {
+	query := url.Values{"accept": {strconv.FormatBool(r.SkipReplay)}, "log": {r.AuditLogName}}
+	resp, err := c.do(ctx, "POST", "/recover-rollback?"+query.Encode(), r.AuditLog)
 	if err != nil {
 		return nil, err
 	}

@@ -10,8 +10,8 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// limitedRoutes has the only routes that a limited person may use, each with the scope that the session's key needs.
-var limitedRoutes = map[string]string{
+// limitedKeyRouteScopes has the only routes that a limited person may use, each with the scope that the session's key needs.
+var limitedKeyRouteScopes = map[string]string{
 	"GET " + wire.PathWhoami:                                wire.ScopeRead,
 	"GET " + wire.PathMachines:                              wire.ScopeRead,
 	"GET " + wire.PathMachines + "/{id}":                    wire.ScopeRead,
@@ -36,16 +36,16 @@ var limitedRoutes = map[string]string{
 	"POST " + wire.PathBatches + "/{submitter}/{id}/cancel": wire.ScopeOrder,
 }
 
-var errLimited = &httpError{http.StatusForbidden, wire.ErrorDetail{Code: wire.CodeForbidden,
+var errLimitedKey = &httpError{http.StatusForbidden, wire.ErrorDetail{Code: wire.CodeForbidden,
 	Message: "your key is limited and does not allow this operation", Hint: "run fleet team status to see what the key allows"}}
 
-// passesRouteLimits reports whether the caller is not limited, or has a key that may use the route.
-func passesRouteLimits(rt *Route, p store.Principal) bool {
-	return p.Role != wire.RoleLimited || (p.Kind == "person" && slices.Contains(p.Scopes, limitedRoutes[rt.Method+" "+rt.Path]))
+// passesLimitedKeyCheck reports whether the caller is not limited, or has a key that may use the route.
+func passesLimitedKeyCheck(rt *Route, p store.Principal) bool {
+	return p.Role != wire.RoleLimited || (p.Kind == "person" && slices.Contains(p.Scopes, limitedKeyRouteScopes[rt.Method+" "+rt.Path]))
 }
 
-// setAccess handles POST /v1/persons/{name}/access.
-func (a *API) setAccess(c *call, req wire.AccessRequest) error {
+// setPersonRoleAndKeys handles POST /v1/persons/{name}/access.
+func (a *API) setPersonRoleAndKeys(c *call, req wire.AccessRequest) error {
 	limited := req.Role == wire.RoleLimited
 	switch {
 	case !limited && !wire.IsAssignableRole(req.Role):
@@ -70,8 +70,8 @@ func (a *API) setAccess(c *call, req wire.AccessRequest) error {
 			return badRequestf(`"until" is out of range`)
 		}
 
-		change.Access = append(change.Access, store.AccessKey{Fingerprint: key.Fingerprint, Key: key.AuthorizedKey, Until: k.ValidUntil.Time, View: k.ViewOnly,
-			Publishes: machine.PublishScope{Releases: k.PublishableReleases, Machines: k.ReleaseMachineIDs}})
+		change.AccessKeys = append(change.AccessKeys, store.AccessKey{Fingerprint: key.Fingerprint, Key: key.AuthorizedKey, Until: k.ValidUntil.Time, ViewOnly: k.ViewOnly,
+			PublishScope: machine.PublishScope{Releases: k.PublishableReleases, Machines: k.ReleaseMachineIDs}})
 	}
 
 	return a.changePerson(c, change, wire.PersonRoleSet)

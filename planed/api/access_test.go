@@ -24,7 +24,7 @@ func limitedSession(t *testing.T, w *world, person, limits string) (string, erro
 	key, err := login.ParseKey(aKey)
 	must(t, err)
 	session, now := secret.New("fs_"), w.clock.Now()
-	_, err = w.store.Login(t.Context(), store.Login{Fingerprint: key.Fingerprint, Session: session.Digest(), At: now, ExpiresAt: now.Add(time.Hour)})
+	_, err = w.store.Login(t.Context(), store.Login{Fingerprint: key.Fingerprint, NewSessionDigest: session.Digest(), At: now, ExpiresAt: now.Add(time.Hour)})
 	return session.Reveal(), err
 }
 

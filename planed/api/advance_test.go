@@ -24,7 +24,7 @@ func joinBody(installation string, sealed int) string {
 }
 
 func TestAdmissionInAdvanceHasLimits(t *testing.T) { // R7, R8
-	w := newWorld(t, machine.Policy{Interval: time.Minute})
+	w := newWorld(t, machine.Policy{ConfiguredInterval: time.Minute})
 	want := func(status int, words, method, path, bearer, body string) []byte {
 		t.Helper()
 		rec := w.do(method, path, bearer, body)

@@ -16,7 +16,7 @@ const (
 // not tell in time, it returns true, because a needless claim costs only a request.
 func (a *API) shouldAnnounceOrder(ctx context.Context, machine string, now time.Time) bool {
 	select {
-	case a.queueReadSlots <- struct{}{}:
+	case a.orderQueueReadSlots <- struct{}{}:
 	default:
 		return true
 	}
@@ -30,10 +30,10 @@ func (a *API) shouldAnnounceOrder(ctx context.Context, machine string, now time.
 		announces := true
 		defer func() {
 			recover() // a damaged page panics; the machine's claim meets the same page, and its handler logs that
-			<-a.queueReadSlots
+			<-a.orderQueueReadSlots
 			answer <- announces
 		}()
-		should, err := a.Store.ShouldClaim(ctx, machine, now)
+		should, err := a.Store.ShouldAnnounceOrder(ctx, machine, now)
 		announces = should || err != nil
 	}()
 

@@ -35,12 +35,12 @@ import (
 
 // Config configures an API.
 type Config struct {
-	Store   store.Store
-	URL     string // URL of the plane, in the form that wire.NormalizePlaneURL returns
-	Policy  machine.Policy
-	Version string
-	Log     hclog.Logger
-	Now     func() time.Time
+	Store         store.Store
+	URL           string // URL of the plane, in the form that wire.NormalizePlaneURL returns
+	CheckInPolicy machine.Policy
+	Version       string
+	Log           hclog.Logger
+	Now           func() time.Time
 	// RequireTouch makes people touch a security key for each admission and approval.
 	RequireTouch bool
 	// MachineCA issues and reads machine certificates. MTLSURL is the URL of the
@@ -49,26 +49,26 @@ type Config struct {
 	MachineCA           Authority
 	MTLSURL             string
 	CertificateLifetime time.Duration
-	// Pages maps patterns of http.ServeMux to the web pages.
-	Pages map[string]http.Handler
+	// WebPages maps patterns of http.ServeMux to the web pages.
+	WebPages map[string]http.Handler
 	// PagesURL is the URL at which browsers reach the pages. If it is empty, they use the URL of the plane.
 	PagesURL string
 	// ExpiryWatch finds the certificates and tokens that expire soon. It can be nil.
 	ExpiryWatch *expirywarn.Watch
-	// MaxConcurrent is the maximum number of concurrent requests per class of caller (see callerClass). Zero
+	// MaxConcurrentPerClass is the maximum number of concurrent requests per class of caller (see callerClass). Zero
 	// means 1024. Excess requests get a 503, so that they do not slow down those in progress (R19).
-	MaxConcurrent int
+	MaxConcurrentPerClass int
 	// Gate protects the machine endpoints. If it is nil, they need no gate token.
 	Gate *gatetoken.Gate
-	// SignedURL and Trust supply the plane's current URL and trust roots, which a rotation can change. If SignedURL is
-	// nil, the URL is fixed at Config.URL. If Trust is nil, the roots are fixed.
-	SignedURL *signedconfig.URL
-	Trust     *signedconfig.Trust
-	// KeepAlive reports whether to keep the connection alive after a response. If it is nil, connections are always
+	// RotatableURL and TrustRoots supply the plane's current URL and trust roots, which a rotation can change. If RotatableURL is
+	// nil, the URL is fixed at Config.URL. If TrustRoots is nil, the roots are fixed.
+	RotatableURL *signedconfig.URL
+	TrustRoots   *signedconfig.Trust
+	// ShouldKeepAlive reports whether to keep the connection alive after a response. If it is nil, connections are always
 	// kept alive.
-	KeepAlive func() bool
-	// OnOwnInterval, if set, gets the context of a check-in and the interval of a machine that has its own.
-	OnOwnInterval func(context.Context, time.Duration)
+	ShouldKeepAlive func() bool
+	// OnCustomInterval, if set, gets the context of a check-in and the interval of a machine that has its own.
+	OnCustomInterval func(context.Context, time.Duration)
 	// OnCheckInShed, if set, is called when the plane rejects a machine's check-in because it is overloaded.
 	OnCheckInShed func()
 	// Replica represents this process among the plane's replicas. It is nil if the store does not support
@@ -76,59 +76,59 @@ type Config struct {
 	Replica *replica.Instance
 	// RestoreMark keeps people out of a restored plane. It can be nil.
 	RestoreMark *restoremark.Mark
-	// RollbackWatch issues and judges receipts. It can be nil.
-	RollbackWatch *rollback.Detector
-	// AddHostFacts sets what only the process knows: Backup without its Overdue, LowDisk and CannotNotify. It can be nil.
-	AddHostFacts func(*wire.Overview)
+	// RollbackDetector issues and judges receipts. It can be nil.
+	RollbackDetector *rollback.Detector
+	// AddHostOverview sets what only the process knows: Backup without its Overdue, LowDisk and CannotNotify. It can be nil.
+	AddHostOverview func(*wire.Overview)
 }
 
 // API is the HTTP interface of the plane.
 type API struct {
 	Config
-	loginVerifier    login.Verifier
-	loginLimiter     login.Limiter
-	metrics          *metrics
-	health           health
-	runningByClass   [numCallerClasses]atomic.Int64
-	callPool         sync.Pool
-	storeErrLoggedAt atomic.Int64 // when a store error was last logged, in Unix seconds
-	rotationEngines  map[string]*rotation.Engine
-	gatedPaths       []string // paths that require a gate token
-	bodies           bodyTracker
-	quota            quota
-	concurrency      concurrencyLimiter
-	isOwnURLFunc     func(string) bool // a.isOwnURL, cached to avoid allocating a method value on every check-in
+	loginVerifier     login.Verifier
+	loginLimiter      login.FailureLimiter
+	metrics           *metrics
+	healthState       health
+	runningByClass    [numCallerClasses]atomic.Int64
+	callPool          sync.Pool
+	storeErrLoggedAt  atomic.Int64 // when a store error was last logged, in Unix seconds
+	rotationEngines   map[string]*rotation.Engine
+	gatedPaths        []string // paths that require a gate token
+	incomingBodies    bodyTracker
+	changeQuota       changeRateLimiter
+	callerConcurrency concurrencyLimiter
+	isOwnURLFunc      func(string) bool // a.isOwnURL, cached to avoid allocating a method value on every check-in
 
-	queueReadSlots chan struct{} // has an element for each check-in that reads a queue
+	orderQueueReadSlots chan struct{} // has an element for each check-in that reads a queue
 }
 
 // New returns an API.
 func New(c Config) *API {
-	if c.MaxConcurrent == 0 {
-		c.MaxConcurrent = 1024
+	if c.MaxConcurrentPerClass == 0 {
+		c.MaxConcurrentPerClass = 1024
 	}
 	if c.OnCheckInShed == nil {
 		c.OnCheckInShed = func() {}
 	}
-	if c.OnOwnInterval == nil {
-		c.OnOwnInterval = func(context.Context, time.Duration) {}
+	if c.OnCustomInterval == nil {
+		c.OnCustomInterval = func(context.Context, time.Duration) {}
 	}
 
-	if c.KeepAlive == nil {
-		c.KeepAlive = func() bool { return true }
+	if c.ShouldKeepAlive == nil {
+		c.ShouldKeepAlive = func() bool { return true }
 	}
 	if c.CertificateLifetime == 0 {
 		c.CertificateLifetime = DefaultCertificateLifetime
 	}
 
-	a := &API{Config: c, queueReadSlots: make(chan struct{}, maxQueueReads)}
-	a.loginVerifier = login.Verifier{URL: c.URL, URLs: a.ownURLs, Now: c.Now}
+	a := &API{Config: c, orderQueueReadSlots: make(chan struct{}, maxQueueReads)}
+	a.loginVerifier = login.Verifier{PlaneURL: c.URL, AllPlaneURLs: a.allPlaneURLs, Now: c.Now}
 	if c.Replica != nil {
 		a.loginVerifier.NonceKey = c.Replica.Shared.DeriveKey("nonces")
 	}
 
-	a.loginLimiter = login.Limiter{Now: c.Now}
-	a.metrics = newMetrics(c.Store, c.Policy, c.CertificateLifetime, c.Now)
+	a.loginLimiter = login.FailureLimiter{Now: c.Now}
+	a.metrics = newMetrics(c.Store, c.CheckInPolicy, c.CertificateLifetime, c.Now)
 	a.metrics.registry.MustRegister(&problemGauges{api: a})
 	if c.ExpiryWatch != nil {
 		a.metrics.registry.MustRegister(expiringCollector{watch: c.ExpiryWatch, now: c.Now})
@@ -142,38 +142,38 @@ func New(c Config) *API {
 	}
 
 	a.callPool.New = func() any { return new(call) }
-	a.quota.now = c.Now
-	a.bodies = bodyTracker{budgetBytes: bodyBudgetBytes, now: c.Now}
+	a.changeQuota.now = c.Now
+	a.incomingBodies = bodyTracker{budgetBytes: bodyBudgetBytes, now: c.Now}
 	a.isOwnURLFunc = a.isOwnURL
 	return a
 }
 
 // SweepExpired drops expired entries: used nonces, failed logins and quota buckets. Call it about once a minute.
 func (a *API) SweepExpired() {
-	a.loginVerifier.Sweep()
+	a.loginVerifier.SweepExpiredNonces()
 	a.loginLimiter.Sweep()
-	a.quota.sweep()
+	a.changeQuota.dropFullBuckets()
 }
 
 // call holds the state and buffers for one request. These structs are pooled, so a handler must not keep one
 // after returning.
 type call struct {
-	w                http.ResponseWriter
-	r                *http.Request
-	body             []byte
-	bodyComplete     bool // the body was read to its end
-	principal        store.Principal
-	credentialDigest secret.Digest // digest of the session or token
-	gateUse          gatetoken.Use // the presented gate token
-	releaseSlots     func()        // releases the request's concurrency slots; nil if it holds none
-	useAttributed    bool          // a known machine sent the request, so do not record an unknown caller with Store.RecordCallerUse
-	usedRetiringURL  bool          // the request was sent to a plane URL that is being retired
-	isMachineClass   bool          // the request was assigned to machineClass
+	w                   http.ResponseWriter
+	r                   *http.Request
+	body                []byte
+	bodyFullyRead       bool // the body was read to its end
+	principal           store.Principal
+	credentialDigest    secret.Digest            // digest of the session or token
+	gateTokenUse        gatetoken.PresentedToken // the presented gate token
+	releaseSlots        func()                   // releases the request's concurrency slots; nil if it holds none
+	attributedToMachine bool                     // a known machine sent the request, so do not record an unknown caller with Store.RecordRetiringUseByPath
+	usedRetiringURL     bool                     // the request was sent to a plane URL that is being retired
+	isMachineClass      bool                     // the request was assigned to machineClass
 
-	receipts          *rollback.Detector // set if the caller's receipt was judged, so that it may get a new one
-	needsFreshReceipt bool               // the new receipt must cover the latest change
+	receiptIssuer      *rollback.Detector // set if the caller's receipt was judged, so that it may get a new one
+	needsLatestReceipt bool               // the new receipt must cover the latest change
 
-	answerBuf []byte // buffer for the answer to a check-in
+	checkInAnswerBuf []byte // buffer for the answer to a check-in
 }
 
 // recycleCall returns the call to the pool, unless its buffer is unusually large.
@@ -181,7 +181,7 @@ func (a *API) recycleCall(c *call) {
 	if cap(c.body) > maxPooledBuffer {
 		return
 	}
-	*c = call{body: c.body[:0], answerBuf: c.answerBuf}
+	*c = call{body: c.body[:0], checkInAnswerBuf: c.checkInAnswerBuf}
 	a.callPool.Put(c)
 }
 
@@ -190,19 +190,19 @@ func (c *call) ctx() context.Context { return c.r.Context() }
 // requester returns the caller's identity, for passing to the store.
 func (c *call) requester() machine.Requester {
 	if c.r.Method == http.MethodGet {
-		return c.principal.AsReader(c.credentialDigest)
+		return c.principal.AsReadRequester(c.credentialDigest)
 	}
-	return c.principal.AsActor(c.credentialDigest)
+	return c.principal.AsRequester(c.credentialDigest)
 }
 
 // maxPooledBuffer is the maximum size of a buffer that is kept for reuse, in bytes.
-const maxPooledBuffer = largeBody
+const maxPooledBuffer = authFirstBodyBytes
 
 // routeHandler returns the HTTP handler for a route, wrapped with authentication and request limits.
 func (a *API) routeHandler(rt *Route) http.Handler {
 	counters := a.metrics.countersFor(rt)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if !a.KeepAlive() {
+		if !a.ShouldKeepAlive() {
 			w.Header()["Connection"] = closeHeader
 		}
 
@@ -210,7 +210,7 @@ func (a *API) routeHandler(rt *Route) http.Handler {
 		defer a.recycleCall(c)
 
 		c.w, c.r = w, r
-		a.judgeReceipt(rt, c)
+		a.checkRollbackReceipt(rt, c)
 
 		// Check the gate token and the host name before reading the body.
 		err := a.ensureFreshState(rt, c)
@@ -218,30 +218,30 @@ func (a *API) routeHandler(rt *Route) http.Handler {
 		if err == nil && rt.Caller.needsGateToken() && a.Gate != nil {
 			passed, err = a.passesGate(rt, c)
 		}
-		if err == nil && rt.Caller.needsGateToken() && (!passed || (a.SignedURL != nil && !a.isAcceptedHost(c))) {
-			counters.refused(http.StatusUnauthorized).Inc()
+		if err == nil && rt.Caller.needsGateToken() && (!passed || (a.RotatableURL != nil && !a.isAcceptedHost(c))) {
+			counters.counterForStatus(http.StatusUnauthorized).Inc()
 			abandonBody(w, r)
 			writeError(w, http.StatusUnauthorized, errUnauthorized.detail)
 			return
 		}
-		// Read the body before the request counts towards MaxConcurrent. Otherwise,
+		// Read the body before the request counts towards MaxConcurrentPerClass. Otherwise,
 		// slow senders could use up this limit.
 		if err == nil {
-			err = a.authenticateAndRead(rt, c)
+			err = a.authenticateAndReadBody(rt, c)
 		}
 
 		if c.releaseSlots != nil {
 			defer c.releaseSlots()
 		}
 		if err == nil {
-			err = a.admitAndRun(rt, c)
+			err = a.applyLimitsAndRun(rt, c)
 		}
-		if c.gateUse.Retiring {
-			a.recordRetiringUse(rt, c)
+		if c.gateTokenUse.Retiring {
+			a.recordRetiringGateUse(rt, c)
 		}
 
-		if c.usedRetiringURL && !c.useAttributed {
-			a.Store.RecordCallerUse(wire.MaterialURL, rt.Path, a.Now())
+		if c.usedRetiringURL && !c.attributedToMachine {
+			a.Store.RecordRetiringUseByPath(wire.MaterialURL, rt.Path, a.Now())
 		}
 		if err == nil {
 			counters.ok.Inc()
@@ -249,11 +249,11 @@ func (a *API) routeHandler(rt *Route) http.Handler {
 		}
 
 		status, detail := a.errorResponse(err)
-		counters.refused(status).Inc()
-		a.metrics.refusals.WithLabelValues(detail.Code).Inc()
+		counters.counterForStatus(status).Inc()
+		a.metrics.refusalsByCode.WithLabelValues(detail.Code).Inc()
 
 		setRetryAfter(w, status, err)
-		if status == http.StatusServiceUnavailable && isLostCheckIn(rt, c, err) {
+		if status == http.StatusServiceUnavailable && mayHaveLostCheckIn(rt, c, err) {
 			a.OnCheckInShed()
 		}
 
@@ -263,7 +263,7 @@ func (a *API) routeHandler(rt *Route) http.Handler {
 		if cut {
 			w.Header()["Connection"] = closeHeader
 		}
-		if !c.bodyComplete {
+		if !c.bodyFullyRead {
 			abandonBody(w, r)
 		}
 		writeError(w, status, detail)
@@ -272,10 +272,10 @@ func (a *API) routeHandler(rt *Route) http.Handler {
 
 var closeHeader = []string{"close"}
 
-func (a *API) admitAndRun(rt *Route, c *call) error {
+func (a *API) applyLimitsAndRun(rt *Route, c *call) error {
 	class := a.classOf(rt, c)
 	c.isMachineClass = class == machineClass
-	if n := a.runningByClass[class].Add(1); n > a.concurrencyLimit(class) && rt.Path != wire.PathHealthz {
+	if n := a.runningByClass[class].Add(1); n > a.classConcurrencyLimit(class) && rt.Path != wire.PathHealthz {
 		a.runningByClass[class].Add(-1)
 		a.metrics.requestsShed.Inc()
 		return errOverloaded
@@ -288,7 +288,7 @@ func (a *API) admitAndRun(rt *Route, c *call) error {
 
 	// The session or token can become invalid while the body arrives or the request waits, so check
 	// it again.
-	if err := a.authenticatePerson(rt, c); err != nil {
+	if err := a.authorizeUserOrToken(rt, c); err != nil {
 		return err
 	}
 
@@ -297,12 +297,12 @@ func (a *API) admitAndRun(rt *Route, c *call) error {
 	readingPosts := []string{wire.PathResolve, wire.PathEvents, wire.PathOrderSupport, wire.PathBatchLookup}
 	onlyReads := rt.Method == http.MethodGet || slices.Contains(readingPosts, rt.Path)
 	if !onlyReads && rt.Path != wire.PathLogout {
-		from := changeAccounts(c.credentialDigest, c.principal)
+		from := changeBuckets(c.credentialDigest, c.principal)
 		if rt.Path == wire.PathMachines || rt.Path == wire.PathEnrollmentApprove {
-			from = admissionAccounts(c.credentialDigest, c.principal)
+			from = admissionBuckets(c.credentialDigest, c.principal)
 		}
 
-		changes := requestCost(c.body)
+		changes := quotaCostOfBody(c.body)
 		if rt.Path == wire.PathOrders || rt.Path == wire.PathBatches || rt.Path == wire.PathOrderStops {
 			// Charge an order as a single change, whatever its size. Its encrypted text is not written to the
 			// audit log, and package order already limits the size. The handlers charge for further orders.
@@ -318,17 +318,17 @@ func (a *API) admitAndRun(rt *Route, c *call) error {
 }
 
 // chargeQuota takes credit for changes from a person's quota.
-func (a *API) chargeQuota(changes int, from []quotaAccount) error {
-	if wait := a.quota.charge(changes, a.Store.CountMachines(), from); wait > 0 {
+func (a *API) chargeQuota(changes int, from []quotaBucket) error {
+	if wait := a.changeQuota.charge(changes, a.Store.CountMachines(), from); wait > 0 {
 		return &rateLimitError{wait, "rate limit exceeded: too many changes from this login session, key, token or user"}
 	}
 	return nil
 }
 
-// ChargeAdmission charges one enrollment approval or denial to a browser session's quota. If the quota is exhausted,
+// ChargeAdmissionQuota charges one enrollment approval or denial to a browser session's quota. If the quota is exhausted,
 // it charges nothing and returns how long the person must wait.
-func (a *API) ChargeAdmission(session secret.Digest, who store.Principal) (wait time.Duration) {
-	return a.quota.charge(1, a.Store.CountMachines(), admissionAccounts(session, who))
+func (a *API) ChargeAdmissionQuota(session secret.Digest, who store.Principal) (wait time.Duration) {
+	return a.changeQuota.charge(1, a.Store.CountMachines(), admissionBuckets(session, who))
 }
 
 func mayUseRoute(rt *Route, p store.Principal) bool {
@@ -424,7 +424,7 @@ func writeJSON(w http.ResponseWriter, status int, v any) error {
 var noStoreHeader = []string{"no-store"}
 
 func (c *call) respond(v any) error {
-	c.setReceiptHeader()
+	c.setRollbackReceiptHeader()
 	return writeJSON(c.w, http.StatusOK, v)
 }
 
@@ -440,7 +440,7 @@ func (c *call) respondOrFail(v any, err error) error {
 // that rejected clients do not all retry at once (R19).
 func retryAfterSeconds(err error) int {
 	var limited *rateLimitError
-	var often *store.LimitError
+	var often *store.RateLimitError
 	var wait time.Duration
 	switch {
 	case errors.As(err, &limited):
@@ -454,9 +454,9 @@ func retryAfterSeconds(err error) int {
 	return int(math.Ceil(wait.Seconds())) // round up, so that the client does not retry too early
 }
 
-// validityError returns the fixed response to a refused credential (R22), and nil if the
+// credentialRefusal returns the fixed response to a refused credential (R22), and nil if the
 // credential was accepted.
-func validityError(s machinecred.Validity, machine string) error {
+func credentialRefusal(s machinecred.Validity, machine string) error {
 	switch s {
 	case machinecred.Current, machinecred.Next:
 		return nil

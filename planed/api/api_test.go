@@ -54,21 +54,21 @@ func newWorld(t testing.TB, policy machine.Policy) *world {
 		role := map[string]string{"owner": wire.RoleOwner, "member": wire.RoleMember}[person]
 		inv, sess := secret.New("fi_"), secret.New("fs_")
 		must(t, st.Invite(t.Context(), store.Invitation{
-			Actor:     "local:init",
-			Digest:    inv.Digest(),
-			Person:    person,
-			Role:      role,
-			At:        w.clock.Now(),
-			ExpiresAt: w.clock.Now().Add(time.Hour),
+			InvitedBy:     "local:init",
+			Digest:        inv.Digest(),
+			InvitedPerson: person,
+			Role:          role,
+			At:            w.clock.Now(),
+			ExpiresAt:     w.clock.Now().Add(time.Hour),
 		}))
 
 		_, err := st.Login(t.Context(), store.Login{
-			Fingerprint: "SHA256:" + person,
-			Key:         "k",
-			Invitation:  inv.Digest(),
-			Session:     sess.Digest(),
-			At:          w.clock.Now(),
-			ExpiresAt:   w.clock.Now().Add(sessionLifetime),
+			Fingerprint:      "SHA256:" + person,
+			Key:              "k",
+			Invitation:       inv.Digest(),
+			NewSessionDigest: sess.Digest(),
+			At:               w.clock.Now(),
+			ExpiresAt:        w.clock.Now().Add(sessionLifetime),
 		})
 
 		must(t, err)
@@ -88,7 +88,7 @@ func newWorld(t testing.TB, policy machine.Policy) *world {
 			Scopes:    scopes,
 			CreatedAt: w.clock.Now(),
 			ExpiresAt: w.clock.Now().Add(time.Hour),
-		}, tok.Digest(), machine.Requester{Actor: "person:owner"}))
+		}, tok.Digest(), machine.Requester{AuditActor: "person:owner"}))
 
 		w.creds["token:"+sc] = tok.Reveal()
 	}
@@ -105,7 +105,7 @@ func (w *world) start(policy machine.Policy) {
 	must(w.t, err)
 	w.t.Cleanup(func() { st.Close() })
 	w.store = st
-	w.api = New(Config{Store: st, URL: "https://plane.example", Policy: policy, Version: "1.0.0", Log: hclog.NewNullLogger(), Now: w.clock.Now,
+	w.api = New(Config{Store: st, URL: "https://plane.example", CheckInPolicy: policy, Version: "1.0.0", Log: hclog.NewNullLogger(), Now: w.clock.Now,
 		MachineCA: anAuthority(w.t), MTLSURL: "https://plane.example:9443"})
 	w.h = w.api.Handler()
 }
@@ -122,11 +122,11 @@ func (w *world) loginAs(person string) {
 	w.t.Helper()
 	sess := secret.New("fs_")
 	_, err := w.store.Login(w.t.Context(), store.Login{
-		Fingerprint: "SHA256:" + person,
-		Key:         "k",
-		Session:     sess.Digest(),
-		At:          w.clock.Now(),
-		ExpiresAt:   w.clock.Now().Add(sessionLifetime),
+		Fingerprint:      "SHA256:" + person,
+		Key:              "k",
+		NewSessionDigest: sess.Digest(),
+		At:               w.clock.Now(),
+		ExpiresAt:        w.clock.Now().Add(sessionLifetime),
 	})
 	must(w.t, err)
 	w.creds[person] = sess.Reveal()
@@ -136,9 +136,9 @@ func (w *world) admit(person string) (string, secret.Text) {
 	w.t.Helper()
 	k := secret.New("fm_")
 	a, err := w.store.Admit(w.t.Context(), machine.Admission{
-		By:           machine.Requester{Actor: "person:" + person, Person: person},
-		Installation: secret.New("").Digest(),
-		Credential:   k.Digest(),
+		By:               machine.Requester{AuditActor: "person:" + person, Person: person},
+		Installation:     secret.New("").Digest(),
+		CredentialDigest: k.Digest(),
 	}, w.clock.Now())
 	must(w.t, err)
 	return a.Row.ID, k
@@ -275,7 +275,7 @@ func TestRoutesAllowOnlyListedPrincipals(t *testing.T) { // R8
 		"POST /v1/tokens":                 `{"name":"new","scopes":["read"],"expires_s":60}`,
 	}
 
-	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
+	w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
 	for _, rt := range Routes {
 		name := rt.Method + " " + rt.Path
 		allowed, ok := may[name]
@@ -304,7 +304,7 @@ func TestRoutesAllowOnlyListedPrincipals(t *testing.T) { // R8
 			after, err := w.store.AuditHead(t.Context())
 			must(t, err)
 			if after != before { // the change could affect later requests
-				w = newWorld(t, machine.Policy{Interval: 30 * time.Second})
+				w = newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
 			}
 		}
 	}
@@ -332,7 +332,7 @@ func TestTokensCannotCreateAnything(t *testing.T) { // R8
 }
 
 func TestUnknownCredentialsGetSame401(t *testing.T) { // R22, R24
-	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
+	w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
 	mark := []string{wire.HeaderCheckIn, "instance=a; seq=1"}
 	want := `{"error":{"code":"unauthorized"}}` + "\n"
 	for _, bearer := range []string{
@@ -366,7 +366,7 @@ func (w *world) row(id string) *machine.Row {
 // The requests contain the ID of another machine in the query, the headers and the
 // body.
 func TestBodyCannotChangeOtherMachine(t *testing.T) { // R13
-	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
+	w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
 	before := w.row(w.mine)
 	digest := secret.New("fm_").Digest().Hex()
 	body := `{"machine":"` + w.mine + `","id":"` + w.mine + `","name":"` + w.mine +
@@ -383,7 +383,7 @@ func TestBodyCannotChangeOtherMachine(t *testing.T) { // R13
 	}
 
 	r := w.row(w.id)
-	if r.Owner != "owner" || r.Name != "" || r.Reported.Said != wire.ReportedStopping || r.Credential.Next.Hex() != digest {
+	if r.Owner != "owner" || r.Name != "" || r.Reported.SaidLifecycle != wire.ReportedStopping || r.Credential.StagedSecret.Hex() != digest {
 		t.Errorf("machine record: got %+v, want only the lifecycle and staged credential changed", r)
 	}
 
@@ -395,7 +395,7 @@ func TestBodyCannotChangeOtherMachine(t *testing.T) { // R13
 }
 
 func TestBadInputIsExplained(t *testing.T) {
-	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
+	w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
 	owner := w.creds["owner"]
 	d := secret.New("").Digest().Hex()
 	empty := (secret.Text{}).Digest().Hex()
@@ -488,10 +488,10 @@ func TestBadInputIsExplained(t *testing.T) {
 }
 
 func TestOverloadGetsRetryAfter(t *testing.T) { // R19
-	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
+	w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
 	refused := 0
 	w.api.OnCheckInShed = func() { refused++ }
-	w.api.runningByClass[machineClass].Store(w.api.concurrencyLimit(machineClass))
+	w.api.runningByClass[machineClass].Store(w.api.classConcurrencyLimit(machineClass))
 
 	rec := w.checkIn(w.id, w.key, "instance=a; seq=1", "{}")
 	if rec.Code != http.StatusServiceUnavailable || rec.Header().Get("Retry-After") == "" {
@@ -505,8 +505,8 @@ func TestOverloadGetsRetryAfter(t *testing.T) { // R19
 		t.Errorf("machines lock people out: login %d, list %d", login.Code, list.Code)
 	}
 
-	w.api.runningByClass[publicClass].Store(w.api.concurrencyLimit(publicClass))
-	w.api.runningByClass[personClass].Store(w.api.concurrencyLimit(personClass))
+	w.api.runningByClass[publicClass].Store(w.api.classConcurrencyLimit(publicClass))
+	w.api.runningByClass[personClass].Store(w.api.classConcurrencyLimit(personClass))
 	if rec := w.do("GET", wire.PathHealthz, "", ""); rec.Code != 200 {
 		t.Errorf("GET PathHealthz: got status %v, want 200", rec.Code)
 	}
@@ -518,7 +518,7 @@ func TestOverloadGetsRetryAfter(t *testing.T) { // R19
 }
 
 func TestCheckInAnswerContainsTestFloor(t *testing.T) { // R9
-	w := newWorld(t, machine.Policy{Interval: 2 * time.Second, TestFloor: 500 * time.Millisecond})
+	w := newWorld(t, machine.Policy{ConfiguredInterval: 2 * time.Second, TestMinInterval: 500 * time.Millisecond})
 	rec := w.checkIn(w.id, w.key, "instance=a; seq=1", "{}")
 	var a wire.CheckAnswer
 	must(t, json.Unmarshal(rec.Body.Bytes(), &a))
@@ -530,7 +530,7 @@ func TestCheckInAnswerContainsTestFloor(t *testing.T) { // R9
 // The plane builds the answer without an encoder. The answer must equal the encoded
 // wire type.
 func TestCheckInAnswerMatchesWireType(t *testing.T) {
-	w := newWorld(t, machine.Policy{Interval: 45 * time.Second, TestFloor: time.Second})
+	w := newWorld(t, machine.Policy{ConfiguredInterval: 45 * time.Second, TestMinInterval: time.Second})
 	for _, kind := range []string{"", "logs", "rotate", "probe"} {
 		if kind != "" {
 			if rec := w.do("POST", wire.PathMachines+"/"+w.id+"/requests", w.creds["owner"], `{"kind":"`+kind+`"}`); rec.Code != 200 {
@@ -561,7 +561,7 @@ func TestCheckInAnswerMatchesWireType(t *testing.T) {
 }
 
 func TestDocumentsMatchGoldenFiles(t *testing.T) {
-	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
+	w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
 	w.checkIn(w.id, w.key, "instance=a; seq=1",
 		`{"boot":"b","name":"web-1.example","version":"1.4.0","os":"linux","arch":"amd64","scope":"user","service_manager":"systemd","lifecycle":{"state":"running","reason":null},"readiness":{"blockers":[{"code":"linger_disabled","detail":"sessions end at logout","remedy":"loginctl enable-linger"},{"code":"clock_skew","severity":"warn"}]}}`)
 	w.do("POST", wire.PathMachines+"/"+w.id+"/labels", w.creds["owner"], `{"set":{"env":"prod"}}`)
@@ -605,11 +605,11 @@ func maskHashes(s string) string {
 }
 
 func TestMetricsContainNoNames(t *testing.T) { // R18
-	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
+	w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
 	w.checkIn(w.id, w.key, "instance=a; seq=1", `{"name":"webserver"}`)
 	w.do("GET", wire.PathMachines+"/"+w.id, w.creds["owner"], "")
 	rec := httptest.NewRecorder()
-	w.api.MetricsHandler().ServeHTTP(rec, httptest.NewRequest("GET", "/metrics", nil))
+	w.api.MetricsAndPprofHandler().ServeHTTP(rec, httptest.NewRequest("GET", "/metrics", nil))
 
 	out, _ := io.ReadAll(rec.Body)
 	for _, never := range []string{w.id, "webserver", "192.0.2.1", "owner"} {
@@ -628,12 +628,12 @@ func TestMetricsContainNoNames(t *testing.T) { // R18
 func (w *world) metrics() string {
 	w.t.Helper()
 	rec := httptest.NewRecorder()
-	w.api.MetricsHandler().ServeHTTP(rec, httptest.NewRequest("GET", "/metrics", nil))
+	w.api.MetricsAndPprofHandler().ServeHTTP(rec, httptest.NewRequest("GET", "/metrics", nil))
 	return rec.Body.String()
 }
 
 func TestCheckURLOfPlaneStaysReadable(t *testing.T) { // R18
-	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
+	w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
 	w.api.URL, w.api.MTLSURL = "https://192.0.2.1:8443", "https://192.0.2.1:9443"
 	for i, c := range []struct{ reported, want string }{
 		{"https://192.0.2.1:8443", "https://192.0.2.1:8443"},

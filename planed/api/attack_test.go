@@ -40,7 +40,7 @@ func (w *world) target(rt Route) string {
 
 // Every route gets a body of 10 MiB, with and without a Content-Length.
 func TestRoutesReadNoMoreThanMaxBody(t *testing.T) {
-	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
+	w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
 	for _, rt := range Routes {
 		for _, who := range []string{"nobody", "owner", "machine"} {
 			for _, said := range []int64{-1, 10 << 20} {
@@ -93,7 +93,7 @@ func TestHeadersAndBodyCannotClaimIdentity(t *testing.T) { // R13, R27
 			continue
 		}
 
-		w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
+		w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
 		digest := secret.New("fm_").Digest().Hex()
 		body := ""
 		if rt.MaxBody > 0 {
@@ -136,7 +136,7 @@ var hostile = []string{
 // Every path parameter and every name field gets each of the hostile names. The plane must refuse
 // them without failing or changing anything.
 func TestHostileNamesAreRefused(t *testing.T) {
-	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
+	w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
 	before, mine := w.row(w.id), w.row(w.mine)
 	ask := func(method, path, body string) {
 		t.Helper()
@@ -228,7 +228,7 @@ func quoted(s string) string {
 // All wrong secrets get the same answer, whether the machine, person or token
 // exists or not. This includes secrets that are nearly correct.
 func TestWrongSecretsGetSameAnswer(t *testing.T) { // R22, R24
-	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
+	w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
 	answers := map[string]string{}
 	near := w.key.Reveal()
 	for name, bearer := range map[string]string{

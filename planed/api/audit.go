@@ -26,7 +26,7 @@ func (a *API) listAudit(c *call) error {
 		case "since":
 			f.Since, err = time.Parse(time.RFC3339Nano, v[0])
 		case "after":
-			f.After, err = strconv.ParseUint(v[0], 10, 63)
+			f.AfterSeq, err = strconv.ParseUint(v[0], 10, 63)
 		case "limit":
 			f.Limit, err = strconv.Atoi(v[0])
 			if f.Limit < 1 || f.Limit > maxAuditPageSize {
@@ -66,7 +66,7 @@ func (a *API) listAudit(c *call) error {
 				return nil
 			}
 
-			f.After, f.Limit = doc.Entries[len(doc.Entries)-1].Seq, min(left, auditChunkSize)
+			f.AfterSeq, f.Limit = doc.Entries[len(doc.Entries)-1].Seq, min(left, auditChunkSize)
 			more, err := a.Store.Audit(c.ctx(), f)
 			if err != nil {
 				return err

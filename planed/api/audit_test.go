@@ -29,13 +29,13 @@ func (p *pieces) Write(b []byte) (int, error) {
 
 // Many slow clients can read the audit log at the same time, so the plane must not hold a whole response in memory.
 func TestAuditLogIsSentInPieces(t *testing.T) {
-	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
+	w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
 	for i := range 2*auditChunkSize + 10 {
 		labels := &store.LabelChange{Set: map[string]string{"a": strconv.Itoa(i)}}
 		for k := range naming.MaxLabels - 1 {
 			labels.Set[strings.Repeat("k", 50)+strconv.Itoa(k)] = strings.Repeat("v", 50) + strconv.Itoa(i)
 		}
-		_, err := w.store.Edit(t.Context(), w.id, store.Change{By: machine.Requester{Actor: "person:owner", IsOwner: true}, At: w.clock.Now(), Label: labels})
+		_, err := w.store.EditMachine(t.Context(), w.id, store.MachineChange{By: machine.Requester{AuditActor: "person:owner", HasOwnerRole: true}, At: w.clock.Now(), Label: labels})
 		must(t, err)
 	}
 

@@ -41,17 +41,17 @@ func checkBatch(s *wire.BatchSubmission) error {
 	return nil
 }
 
-// chargeChanges charges the caller's quota for a request that makes n changes. admitAndRun has charged the first.
-func (a *API) chargeChanges(c *call, n int) error {
-	return a.chargeQuota(n-1, changeAccounts(c.credentialDigest, c.principal))
+// chargeExtraChanges charges the caller's quota for a request that makes n changes. applyLimitsAndRun has charged the first.
+func (a *API) chargeExtraChanges(c *call, n int) error {
+	return a.chargeQuota(n-1, changeBuckets(c.credentialDigest, c.principal))
 }
 
-// setPollingHeader sets wire.HeaderPolling. The header only improves a message, so a failure omits it.
-func (a *API) setPollingHeader(c *call, machine string) {
+// setPollIntervalHeader sets wire.HeaderPolling. The header only improves a message, so a failure omits it.
+func (a *API) setPollIntervalHeader(c *call, machine string) {
 	if c.r.Header.Get(wire.HeaderInteractive) == "" {
 		return
 	}
-	if interval, err := a.Store.PollInterval(c.ctx(), machine, a.Now()); err == nil && interval < order.IdlePollInterval {
+	if interval, err := a.Store.OrderPollInterval(c.ctx(), machine, a.Now()); err == nil && interval < order.IdlePollInterval {
 		c.w.Header().Set(wire.HeaderPolling, strconv.FormatFloat(interval.Seconds(), 'f', 0, 64))
 	}
 }
@@ -68,12 +68,12 @@ func (a *API) submitBatch(c *call, s wire.BatchSubmission) error {
 	}
 
 	for i := range s.Orders {
-		if err := checkSubmission(&s.Orders[i], now); err != nil {
+		if err := checkOrderSubmission(&s.Orders[i], now); err != nil {
 			return err
 		}
 	}
 
-	if err := a.chargeChanges(c, len(s.Orders)); err != nil {
+	if err := a.chargeExtraChanges(c, len(s.Orders)); err != nil {
 		return err
 	}
 
@@ -84,7 +84,7 @@ func (a *API) submitBatch(c *call, s wire.BatchSubmission) error {
 			Hint: "see the batch with fleet order show " + s.BatchID + ", or choose another ID"}}
 	}
 	if errors.Is(err, order.ErrNotYours) && c.requester().IsLimited {
-		return errLimited
+		return errLimitedKey
 	}
 	if errors.Is(err, order.ErrNotYours) {
 		return &httpError{http.StatusForbidden, wire.ErrorDetail{Code: wire.CodeForbidden, Message: err.Error(),
@@ -103,12 +103,12 @@ func (a *API) submitBatch(c *call, s wire.BatchSubmission) error {
 		}
 	}
 
-	results, err := a.orderResults(c, did)
+	results, err := a.orderResultViews(c, did)
 	return c.respondOrFail(wire.BatchSubmitted{Results: results}, err)
 }
 
-// orderResults converts the results of a request about several orders to their wire form.
-func (a *API) orderResults(c *call, did []store.OrderResult) ([]wire.OrderResult, error) {
+// orderResultViews converts the results of a request about several orders to their wire form.
+func (a *API) orderResultViews(c *call, did []store.OrderResult) ([]wire.OrderResult, error) {
 	var orders []*order.Order
 	for _, r := range did {
 		if r.Err == nil {
@@ -177,8 +177,8 @@ func (a *API) lookUpBatches(c *call, lookup wire.BatchLookup) error {
 	return c.respond(wire.Batches{Schema: wire.SchemaBatches, Batches: found})
 }
 
-// batchPath returns the submitter and the batch ID from the path of the request.
-func (c *call) batchPath() (submitter, id string, err error) {
+// parseBatchPath returns the submitter and the batch ID from the path of the request.
+func (c *call) parseBatchPath() (submitter, id string, err error) {
 	submitter, id = c.r.PathValue("submitter"), c.r.PathValue("id")
 	if err := wire.CheckName(submitter); err != nil {
 		return "", "", badRequestf("submitter: %s", err)
@@ -199,7 +199,7 @@ func wrapBatchNotFound(err error, submitter, id string) error {
 
 // getBatch handles GET /v1/batches/{submitter}/{id}.
 func (a *API) getBatch(c *call) error {
-	submitter, id, err := c.batchPath()
+	submitter, id, err := c.parseBatchPath()
 	if err != nil {
 		return err
 	}
@@ -210,7 +210,7 @@ func (a *API) getBatch(c *call) error {
 
 // cancelBatch handles POST /v1/batches/{submitter}/{id}/cancel.
 func (a *API) cancelBatch(c *call) error {
-	submitter, id, err := c.batchPath()
+	submitter, id, err := c.parseBatchPath()
 	if err != nil {
 		return err
 	}
@@ -218,7 +218,7 @@ func (a *API) cancelBatch(c *call) error {
 	return c.respondOrFail(did, wrapBatchNotFound(err, submitter, id))
 }
 
-func checkStop(s wire.SealedStop) error {
+func checkSealedStop(s wire.SealedStop) error {
 	switch {
 	case !wire.IsMachineID(s.MachineID):
 		return badRequestf("%.64q is not a machine ID", s.MachineID)
@@ -232,19 +232,19 @@ func checkStop(s wire.SealedStop) error {
 	return nil
 }
 
-// stopOrders handles POST /v1/orders/stops. The machine decides whether it obeys a stop (R37).
-func (a *API) stopOrders(c *call, s wire.StopSubmissions) error {
+// submitOrderStops handles POST /v1/orders/stops. The machine decides whether it obeys a stop (R37).
+func (a *API) submitOrderStops(c *call, s wire.StopSubmissions) error {
 	if len(s.Stops) == 0 || len(s.Stops) > wire.MaxOrdersPerRequest {
 		return badRequestf(`"stops" must have 1 to %d elements`, wire.MaxOrdersPerRequest)
 	}
 
 	for _, stop := range s.Stops {
-		if err := checkStop(stop); err != nil {
+		if err := checkSealedStop(stop); err != nil {
 			return err
 		}
 	}
 
-	if err := a.chargeChanges(c, len(s.Stops)); err != nil {
+	if err := a.chargeExtraChanges(c, len(s.Stops)); err != nil {
 		return err
 	}
 
@@ -257,17 +257,17 @@ func (a *API) stopOrders(c *call, s wire.StopSubmissions) error {
 		switch {
 		case r.Err != nil:
 			did[i].Err = errNoOrder(s.Stops[i].MachineID, s.Stops[i].OrderID)
-		case r.Order.IsHeldByMachine():
-			a.metrics.orders.stops.Inc()
+		case r.Order.IsClaimedOrRunning():
+			a.metrics.orders.stopRequests.Inc()
 		}
 	}
 
-	results, err := a.orderResults(c, did)
+	results, err := a.orderResultViews(c, did)
 	return c.respondOrFail(wire.StopsSubmitted{Results: results}, err)
 }
 
-// getOrderSupport handles POST /v1/orders/support.
-func (a *API) getOrderSupport(c *call, req wire.OrderSupportRequest) error {
+// getOrderFeatureSupport handles POST /v1/orders/support.
+func (a *API) getOrderFeatureSupport(c *call, req wire.OrderSupportRequest) error {
 	if len(req.MachineIDs) > wire.MaxOrderSupportMachines {
 		return badRequestf(`"machines" can have at most %d elements`, wire.MaxOrderSupportMachines)
 	}
@@ -300,7 +300,7 @@ func (a *API) getOrderSupport(c *call, req wire.OrderSupportRequest) error {
 	}
 
 	for _, feature := range wire.OrderFeatures {
-		if !a.hidesFeature(feature) {
+		if !a.replicaLacksFeature(feature) {
 			out.SetMachinesWithout(feature, lacking[feature])
 		}
 	}

@@ -41,7 +41,7 @@ func (w *world) checkInAsNewAgent(blockers string) {
 }
 
 func TestBatchIsSubmittedReadStoppedAndCancelled(t *testing.T) {
-	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
+	w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
 	w.checkInAsNewAgent("")
 	unknown := wire.NewMachineID()
 	support := answer[wire.OrderSupport](w, "token:order", "POST", wire.PathOrderSupport, wire.OrderSupportRequest{MachineIDs: []string{w.id, w.mine, unknown}})
@@ -106,7 +106,7 @@ func TestBatchIsSubmittedReadStoppedAndCancelled(t *testing.T) {
 }
 
 func TestBadBatchIsRefusedWhole(t *testing.T) {
-	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
+	w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
 	for words, change := range map[string]func(*wire.BatchSubmission){
 		"not a batch ID":     func(s *wire.BatchSubmission) { s.BatchID = "a/b" },
 		"between 0 and":      func(s *wire.BatchSubmission) { s.Pacing.Parallel = -1 },
@@ -131,13 +131,13 @@ func TestBadBatchIsRefusedWhole(t *testing.T) {
 		t.Errorf("an order with new rules outside a batch: %d", code)
 	}
 
-	if n := w.store.CountOrders(); n.Waiting != 0 {
+	if n := w.store.CountUnfinishedOrders(); n.Waiting != 0 {
 		t.Errorf("CountOrders: got %+v, want Waiting = 0", n)
 	}
 }
 
 func TestEachOrderOfBatchCostsQuota(t *testing.T) {
-	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
+	w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
 	sub := w.batchFor("up", slices.Repeat([]string{wire.NewMachineID()}, wire.MaxOrdersPerRequest)...)
 	for range minQuota / wire.MaxOrdersPerRequest {
 		answer[wire.BatchSubmitted](w, "member", "POST", wire.PathBatches, sub)
@@ -148,7 +148,7 @@ func TestEachOrderOfBatchCostsQuota(t *testing.T) {
 }
 
 func TestOverviewNamesMachinesWithStuckOrders(t *testing.T) {
-	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
+	w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
 	const full = `{"code":"disk_floor","severity":"block"}`
 	stuck := func(who, blockers string, want int) {
 		t.Helper()
@@ -175,7 +175,7 @@ func TestOverviewNamesMachinesWithStuckOrders(t *testing.T) {
 }
 
 func TestRemovingTokenCountsItsOrders(t *testing.T) {
-	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
+	w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
 	answer[wire.BatchSubmitted](w, "token:order", "POST", wire.PathBatches, w.batchFor("up", w.id, w.mine))
 	if did := answer[wire.TokenDeleted](w, "owner", "DELETE", wire.PathTokens+"/order", nil); did.CancelledOrders != 2 {
 		t.Errorf("did = %+v, want did.Orders = 2", did)
@@ -184,7 +184,7 @@ func TestRemovingTokenCountsItsOrders(t *testing.T) {
 
 // FuzzOrderBodies sends each input to every route that takes a document about orders.
 func FuzzOrderBodies(f *testing.F) {
-	w := newWorld(f, machine.Policy{Interval: 30 * time.Second})
+	w := newWorld(f, machine.Policy{ConfiguredInterval: 30 * time.Second})
 	paced := w.batchFor("up", w.id, w.mine)
 	paced.Pacing = wire.Pacing{Canary: 1, MaxFailed: 2}
 	paced.Orders[0].InTurn = true
@@ -216,7 +216,7 @@ func FuzzOrderBodies(f *testing.F) {
 func FuzzOrderFilter(f *testing.F) {
 	f.Add("batch=up&failed=true&ended_since=2026-01-02T03:04:05Z&after=7")
 	f.Add("id=a/b&failed=2&since=&batch=&batch=")
-	w := newWorld(f, machine.Policy{Interval: 30 * time.Second})
+	w := newWorld(f, machine.Policy{ConfiguredInterval: 30 * time.Second})
 	answer[wire.BatchSubmitted](w, "owner", "POST", wire.PathBatches, w.batchFor("up", w.id, w.mine))
 
 	f.Fuzz(func(t *testing.T, query string) {

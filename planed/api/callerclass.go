@@ -33,21 +33,21 @@ func (a *API) classOf(rt *Route, c *call) callerClass {
 	return personClass
 }
 
-// concurrencyLimit returns the limit on concurrent requests for a class. Machines get half of MaxConcurrent, so that they
+// classConcurrencyLimit returns the limit on concurrent requests for a class. Machines get half of MaxConcurrentPerClass, so that they
 // cannot fill the store's write queue.
-func (a *API) concurrencyLimit(class callerClass) int64 {
+func (a *API) classConcurrencyLimit(class callerClass) int64 {
 	if class == machineClass {
-		return int64(a.MaxConcurrent+1) / 2
+		return int64(a.MaxConcurrentPerClass+1) / 2
 	}
-	return int64(a.MaxConcurrent)
+	return int64(a.MaxConcurrentPerClass)
 }
 
-// isLostCheckIn reports whether a request that failed with status 503 may have made a machine miss a check-in. This
+// mayHaveLostCheckIn reports whether a request that failed with status 503 may have made a machine miss a check-in. This
 // includes certificate requests, because some machines need a new certificate before they can check in. It
 // excludes failures that a client can cause by disconnecting or sending slowly.
-func isLostCheckIn(rt *Route, c *call, err error) bool {
+func mayHaveLostCheckIn(rt *Route, c *call, err error) bool {
 	isCheckIn := rt.Path == wire.PathCheckIn || rt.Path == wire.PathCertificate
-	return isCheckIn && (c.isMachineClass || err == errCutOff) && c.ctx().Err() == nil
+	return isCheckIn && (c.isMachineClass || err == errReplicaCutOff) && c.ctx().Err() == nil
 }
 
 // RecordShedConnection records that the plane has closed a machine's connection because of overload.

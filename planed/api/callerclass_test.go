@@ -18,14 +18,14 @@ func TestUnauthenticatedCallersDoNotCountAsRefusedMachines(t *testing.T) { // R1
 	if gated := a.classOf(rt, c); open != machineClass || gated != publicClass {
 		t.Errorf("a request without a gate token has class %d on an open plane, and %d on a gated one", open, gated)
 	}
-	if isLostCheckIn(rt, c, errOverloaded) {
+	if mayHaveLostCheckIn(rt, c, errOverloaded) {
 		t.Error("an abandoned body counts")
 	}
 
-	if c.isMachineClass = true; !isLostCheckIn(rt, c, errOverloaded) {
+	if c.isMachineClass = true; !mayHaveLostCheckIn(rt, c, errOverloaded) {
 		t.Error("a full class does not count")
 	}
-	if hangUp(); isLostCheckIn(rt, c, errOverloaded) {
+	if hangUp(); mayHaveLostCheckIn(rt, c, errOverloaded) {
 		t.Error("a caller that hung up counts")
 	}
 }

@@ -47,13 +47,13 @@ func (a *API) issueCertificate(c *call) error {
 		return err
 	}
 
-	asked, err := ca.ParseRequest(req.CSR)
+	asked, err := ca.ParseCertRequest(req.CSR)
 	if err != nil {
 		return badRequestf("%s", err)
 	}
 
-	id, bearer := machineBearer(c.r)
-	toBearer, err := verifySwitch(req.BearerSwitch, asked, id)
+	id, bearer := parseMachineBearer(c.r)
+	toBearer, err := verifyBearerSwitch(req.BearerSwitch, asked, id)
 	if err != nil {
 		return err
 	}
@@ -70,18 +70,18 @@ func (a *API) issueCertificate(c *call) error {
 
 	now := a.Now().Truncate(time.Millisecond)
 	until := now.Add(a.CertificateLifetime).Truncate(time.Second)
-	did, err := a.Store.Certify(c.ctx(), store.Certification{Machine: id, MinInterval: a.Policy.MinInterval(), CertRequest: machine.CertRequest{
-		Bearer: bearer, PresentedKey: presented, NewKey: secret.Digest(asked.KeyDigest), ExpiresAt: until, At: now, MTLSUnreachable: req.MTLSUnreachable, Switch: toBearer}})
+	did, err := a.Store.AuthorizeCertificate(c.ctx(), store.Certification{Machine: id, RateLimitInterval: a.CheckInPolicy.MinInterval(), CertRequest: machine.CertRequest{
+		BearerDigest: bearer, ClientCertKeyDigest: presented, NewKeyDigest: secret.Digest(asked.KeyDigest), CertExpiresAt: until, At: now, MTLSUnreachable: req.MTLSUnreachable, SwitchToBearer: toBearer}})
 	if err != nil {
 		a.metrics.certificates.refused.Inc()
 		return err
 	}
 
-	if did.Validity == machinecred.Next {
-		a.metrics.rotationsConfirmed.Inc()
+	if did.PresentedValidity == machinecred.Next {
+		a.metrics.credRotationsConfirmed.Inc()
 	}
 
-	if err := a.checkValidity(c, did.Validity, id); err != nil {
+	if err := a.refuseAndNoteOutdated(c, did.PresentedValidity, id); err != nil {
 		a.metrics.certificates.refused.Inc()
 		return err
 	}
@@ -92,12 +92,12 @@ func (a *API) issueCertificate(c *call) error {
 	}
 
 	a.metrics.certificates.issued.Inc()
-	return c.respond(wire.CertificateAnswer{MachineID: id, TokenGeneration: did.Generation, ChainPEM: chain, MTLSURL: a.MTLSURL,
-		IssuedAt: now.UTC(), ExpiresAt: leaf.NotAfter.UTC(), BearerSwitchRequestedAt: did.SwitchRequestedAt})
+	return c.respond(wire.CertificateAnswer{MachineID: id, TokenGeneration: did.BearerGeneration, ChainPEM: chain, MTLSURL: a.MTLSURL,
+		IssuedAt: now.UTC(), ExpiresAt: leaf.NotAfter.UTC(), BearerSwitchRequestedAt: did.BearerSwitchRequestedAt})
 }
 
-// verifySwitch checks that the key of the request signed the switch, which can be nil.
-func verifySwitch(s *wire.BearerSwitch, key ca.CertRequest, id string) (*machine.BearerSwitch, error) {
+// verifyBearerSwitch checks that the key of the request signed the switch, which can be nil.
+func verifyBearerSwitch(s *wire.BearerSwitch, key ca.CertRequest, id string) (*machine.BearerSwitch, error) {
 	if s == nil {
 		return nil, nil
 	}
@@ -108,7 +108,7 @@ func verifySwitch(s *wire.BearerSwitch, key ca.CertRequest, id string) (*machine
 	if !ecdsa.VerifyASN1(key.PublicKey, s.HashToSign(id), s.Signature) {
 		return nil, badRequestf("the switch is not signed by the key of the certificate request")
 	}
-	return &machine.BearerSwitch{RequestedAt: s.RequestedAt, Generation: s.NewGeneration, Digest: next}, nil
+	return &machine.BearerSwitch{RequestedAt: s.RequestedAt, NewGeneration: s.NewGeneration, NewTokenDigest: next}, nil
 }
 
 // getTrustBundle handles GET /v1/spiffe/bundle.

@@ -36,7 +36,7 @@ var authority = sync.OnceValues(func() (*ca.Authority, error) {
 	}
 
 	inter, err := ca.NewIntermediate(root, rootKey, key, now)
-	return &ca.Authority{Root: root, Intermediate: inter, IntermediateKey: key, URL: "https://plane.example", Now: time.Now, TrustDomain: "plane.example"}, err
+	return &ca.Authority{Root: root, Intermediate: inter, IntermediateKey: key, PlaneURL: "https://plane.example", Now: time.Now, TrustDomain: "plane.example"}, err
 })
 
 func anAuthority(t testing.TB) *ca.Authority {
@@ -65,7 +65,7 @@ func aRequest(t testing.TB) string {
 // The request must then stay open. If a person withdraws the request, a key that was certified for the move can no
 // longer be used.
 func TestMachineMovesOnlyToRequestedCredentialKind(t *testing.T) { // R16, R27
-	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
+	w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
 	ask := func(kind string) wire.Machine {
 		t.Helper()
 		body, _ := json.Marshal(wire.AskRequest{Kind: "rotate", CredentialKind: kind})
@@ -127,8 +127,8 @@ func TestMachineMovesOnlyToRequestedCredentialKind(t *testing.T) { // R16, R27
 	}
 
 	row, err := w.store.Machine(t.Context(), w.id)
-	if err != nil || !row.Credential.Keys.Next.IsZero() || row.Credential.Keys.Enabled {
-		t.Errorf("Machine: got row.Credential.Keys %+v, error %v; want no staged key and no mutual TLS", row.Credential.Keys, err)
+	if err != nil || !row.Credential.MTLS.StagedKey.IsZero() || row.Credential.MTLS.Enabled {
+		t.Errorf("Machine: got row.Credential.Keys %+v, error %v; want no staged key and no mutual TLS", row.Credential.MTLS, err)
 	}
 
 	if code := certify(); code != http.StatusUnauthorized {
@@ -148,29 +148,29 @@ func TestMachineMovesOnlyToRequestedCredentialKind(t *testing.T) { // R16, R27
 }
 
 func TestMetricsCountCertificatesByExpiry(t *testing.T) {
-	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
-	by := machine.Requester{Actor: "person:owner", Person: "owner", IsOwner: true}
-	if _, err := w.store.Edit(t.Context(), w.id, store.Change{
+	w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
+	by := machine.Requester{AuditActor: "person:owner", Person: "owner", HasOwnerRole: true}
+	if _, err := w.store.EditMachine(t.Context(), w.id, store.MachineChange{
 		By:      by,
 		At:      w.clock.Now(),
-		Request: &machine.Request{Kind: "rotate", CredentialKind: machinecred.MutualTLS},
+		Request: &machine.Request{Kind: "rotate", TargetCredentialKind: machinecred.MutualTLS},
 	}); err != nil {
 		t.Fatal(err)
 	}
 
 	key := [32]byte{1}
-	if did, err := w.store.Certify(t.Context(), store.Certification{
+	if did, err := w.store.AuthorizeCertificate(t.Context(), store.Certification{
 		Machine:     w.id,
-		CertRequest: machine.CertRequest{Bearer: w.key.Digest(), NewKey: key, ExpiresAt: w.clock.Now().Add(90 * time.Minute), At: w.clock.Now()},
-	}); err != nil || did.Validity != machinecred.Current {
+		CertRequest: machine.CertRequest{BearerDigest: w.key.Digest(), NewKeyDigest: key, CertExpiresAt: w.clock.Now().Add(90 * time.Minute), At: w.clock.Now()},
+	}); err != nil || did.PresentedValidity != machinecred.Current {
 		t.Fatalf("Certify: got did %v, error %v; want did.Standing = %v and no error", did, err, machinecred.Current)
 	}
 
 	if did, err := w.store.CheckIn(t.Context(), store.CheckIn{
 		Machine: w.id,
-		CheckIn: machine.CheckIn{Presented: machine.PresentedCredential{Digest: key, IsKey: true}, At: w.clock.Now(),
+		CheckIn: machine.CheckIn{Presented: machine.PresentedCredential{Digest: key, IsCertKey: true}, At: w.clock.Now(),
 			Header: wire.CheckInHeader{AgentRunID: "a", Seq: 1}},
-		Body: func() (*wire.CheckBody, error) { return &wire.CheckBody{}, nil },
+		DecodeBody: func() (*wire.CheckBody, error) { return &wire.CheckBody{}, nil },
 	}); err != nil || did.Validity != machinecred.Next {
 		t.Fatalf("Check: got did %v, error %v; want did.Standing = %v and no error", did, err, machinecred.Next)
 	}

@@ -18,9 +18,9 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// machineBearer parses a machine's bearer token and returns the machine ID and the secret's digest. It returns
+// parseMachineBearer parses a machine's bearer token and returns the machine ID and the secret's digest. It returns
 // a digest even for a malformed token, so that the token is refused exactly like a wrong secret (R22).
-func machineBearer(r *http.Request) (id string, presented secret.Digest) {
+func parseMachineBearer(r *http.Request) (id string, presented secret.Digest) {
 	token, _ := bearerToken(r)
 	id, s, _ := strings.Cut(token.Reveal(), ".")
 	return id, secret.FromString(s).Digest()
@@ -33,11 +33,11 @@ func machineBearer(r *http.Request) (id string, presented secret.Digest) {
 func (a *API) identifyMachine(r *http.Request) (id string, by machine.PresentedCredential) {
 	if c := verifiedClientCert(r.TLS); c != nil {
 		if id, err := a.MachineCA.MachineID(c, a.Now()); err == nil {
-			return id, machine.PresentedCredential{Digest: secret.Digest(ca.KeyDigest(c)), IsKey: true}
+			return id, machine.PresentedCredential{Digest: secret.Digest(ca.KeyDigest(c)), IsCertKey: true}
 		}
-		return "", machine.PresentedCredential{IsKey: true}
+		return "", machine.PresentedCredential{IsCertKey: true}
 	}
-	id, presented := machineBearer(r)
+	id, presented := parseMachineBearer(r)
 	return id, machine.Bearer(presented)
 }
 
@@ -62,73 +62,73 @@ func (a *API) handleCheckIn(c *call) error {
 	id, by := a.identifyMachine(c.r)
 	now := a.Now()
 	checkIn.Presented, checkIn.At = by, now
-	checkIn.NextMark, checkIn.IsOwnURL = newEchoMark(), a.isOwnURLFunc
-	checkIn.GateVersion, checkIn.GateRetiring = c.gateUse.Version, c.gateUse.Retiring
-	checkIn.TargetVersions.URL, checkIn.RollingBack.URL = a.signedState(wire.MaterialURL).CheckInVersions()
-	checkIn.TargetVersions.Trust, checkIn.RollingBack.Trust = a.signedState(wire.MaterialTrust).CheckInVersions()
+	checkIn.MarkToEcho, checkIn.IsPlaneURL = newEchoMark(), a.isOwnURLFunc
+	checkIn.GateTokenVersion, checkIn.GateTokenRetiring = c.gateTokenUse.Version, c.gateTokenUse.Retiring
+	checkIn.RotationTargets.URL, checkIn.RollingBackVersions.URL = a.signedSettingTarget(wire.MaterialURL).CheckInVersions()
+	checkIn.RotationTargets.Trust, checkIn.RollingBackVersions.Trust = a.signedSettingTarget(wire.MaterialTrust).CheckInVersions()
 
 	did, err := a.Store.CheckIn(c.ctx(), store.CheckIn{
-		Machine: id, MinInterval: a.Policy.MinInterval(), CheckIn: checkIn,
-		Body: func() (*wire.CheckBody, error) {
+		Machine: id, RateLimitInterval: a.CheckInPolicy.MinInterval(), CheckIn: checkIn,
+		DecodeBody: func() (*wire.CheckBody, error) {
 			var b wire.CheckBody
 			return &b, decodeLenient(c.body, &b)
 		},
 	})
 
-	c.useAttributed = did.Validity == machinecred.Current || did.Validity == machinecred.Next || did.Validity == machinecred.Behind
+	c.attributedToMachine = did.Validity == machinecred.Current || did.Validity == machinecred.Next || did.Validity == machinecred.Behind
 	if err != nil {
-		if !errors.As(err, new(*store.LimitError)) {
+		if !errors.As(err, new(*store.RateLimitError)) {
 			a.metrics.checkInsFailed.Inc()
 		}
 		return err
 	}
 
-	if did.NeedFull {
+	if did.NeedsFullCheckIn {
 		c.w.WriteHeader(http.StatusResetContent)
 		return nil
 	}
 
-	a.metrics.checkIns[did.Validity].Inc()
+	a.metrics.checkInsByValidity[did.Validity].Inc()
 	switch did.Validity {
 	case machinecred.Current:
 	case machinecred.Next:
-		a.metrics.rotationsConfirmed.Inc()
+		a.metrics.credRotationsConfirmed.Inc()
 	default:
-		return a.checkValidity(c, did.Validity, id)
+		return a.refuseAndNoteOutdated(c, did.Validity, id)
 	}
 
 	a.metrics.observeClockSkew(checkIn.Header.MachineTime, now)
-	c.setReceiptHeader()
+	c.setRollbackReceiptHeader()
 
 	did.HasOrders = did.HasOrders && a.shouldAnnounceOrder(c.ctx(), id, now)
-	interval := a.Policy.CurrentInterval()
-	if did.Interval != 0 {
-		interval = max(interval, a.clampOwnInterval(did.Interval, by))
-		a.OnOwnInterval(c.ctx(), interval)
+	interval := a.CheckInPolicy.CurrentInterval()
+	if did.OwnInterval != 0 {
+		interval = max(interval, a.clampCustomInterval(did.OwnInterval, by))
+		a.OnCustomInterval(c.ctx(), interval)
 	}
 
 	if checkIn.IsShort && !a.needsFullAnswer(c, &did) {
-		pace := wire.ShortIntervalFields(interval, a.Policy.MinInterval(), a.Policy.TestFloor)
-		writeShortAnswer(c, wire.ShortCheckInAnswer{MachineID: id, CredentialGeneration: did.Generation, EchoMark: checkIn.NextMarkBytes(), PlaneTime: now, IntervalFields: pace})
+		pace := wire.ShortIntervalFields(interval, a.CheckInPolicy.MinInterval(), a.CheckInPolicy.TestMinInterval)
+		writeShortAnswer(c, wire.ShortCheckInAnswer{MachineID: id, CredentialGeneration: did.CredentialGeneration, EchoMark: checkIn.MarkToEchoBytes(), PlaneTime: now, IntervalFields: pace})
 		return nil
 	}
 
-	b := append(c.answerBuf[:0], `{"machine":"`...)
+	b := append(c.checkInAnswerBuf[:0], `{"machine":"`...)
 	b = append(b, id...)
 	b = append(b, `","generation":`...)
-	b = strconv.AppendInt(b, did.Generation, 10)
-	b = appendIntervals(b, a.Policy, interval)
+	b = strconv.AppendInt(b, did.CredentialGeneration, 10)
+	b = appendIntervals(b, a.CheckInPolicy, interval)
 	b = append(b, `,"mark":"`...)
-	b = append(b, checkIn.NextMarkBytes()...)
+	b = append(b, checkIn.MarkToEchoBytes()...)
 	b = append(b, `","plane_time":"`...)
 	b = now.UTC().AppendFormat(b, "2006-01-02T15:04:05.000Z")
 
 	b = append(b, '"')
-	if did.Asked != (machine.PendingRequests{}) {
-		b = appendPendingRequests(b, did.Asked, did.TargetKind)
+	if did.PendingRequests != (machine.PendingRequests{}) {
+		b = appendPendingRequests(b, did.PendingRequests, did.TargetCredentialKind)
 	}
 
-	b = a.appendWantedVersions(b, c.gateUse.Version, did.Versions)
+	b = a.appendVersionsToFetch(b, c.gateTokenUse.Version, did.ReportedMaterialVersions)
 	if did.HasOrders {
 		b = append(b, `,"orders_waiting":true`...)
 	}
@@ -146,25 +146,25 @@ func (a *API) handleCheckIn(c *call) error {
 	h["Content-Type"] = jsonContentType
 	h.Set("Date", now.UTC().Format(http.TimeFormat))
 	c.w.Write(b)
-	c.answerBuf = b
+	c.checkInAnswerBuf = b
 	return nil
 }
 
-// clampOwnInterval limits the interval that a user set for a machine. A machine renews its certificate only after a check-in.
-func (a *API) clampOwnInterval(own machine.OwnInterval, by machine.PresentedCredential) time.Duration {
-	if by.IsKey {
+// clampCustomInterval limits the interval that a user set for a machine. A machine renews its certificate only after a check-in.
+func (a *API) clampCustomInterval(own machine.OwnInterval, by machine.PresentedCredential) time.Duration {
+	if by.IsCertKey {
 		return min(own.Duration(), a.CertificateLifetime/4)
 	}
 	return own.Duration()
 }
 
-// checkValidity is like validityError, for the requests with which a rejected machine tries to return. It records an outdated
+// refuseAndNoteOutdated is like credentialRefusal, for the requests with which a rejected machine tries to return. It records an outdated
 // credential. If that fails, the machine's next request repeats it.
-func (a *API) checkValidity(c *call, s machinecred.Validity, id string) error {
+func (a *API) refuseAndNoteOutdated(c *call, s machinecred.Validity, id string) error {
 	if s == machinecred.Behind || s == machinecred.Barred {
-		a.Store.NoteBehind(c.ctx(), id, a.Policy, a.Now())
+		a.Store.RecordStaleCredential(c.ctx(), id, a.CheckInPolicy, a.Now())
 	}
-	return validityError(s, id)
+	return credentialRefusal(s, id)
 }
 
 // readCheckIn reads what a check-in of either form says about itself.
@@ -190,19 +190,19 @@ func readCheckIn(c *call) (machine.CheckIn, error) {
 
 // needsFullAnswer reports whether the answer to a check-in has anything that a wire.ShortCheckInAnswer cannot hold.
 func (a *API) needsFullAnswer(c *call, did *store.CheckInResult) bool {
-	return did.HasOrders || did.DiskForgot || did.Asked != (machine.PendingRequests{}) || len(a.appendWantedVersions(c.answerBuf[:0], c.gateUse.Version, did.Versions)) > 0
+	return did.HasOrders || did.DiskForgot || did.PendingRequests != (machine.PendingRequests{}) || len(a.appendVersionsToFetch(c.checkInAnswerBuf[:0], c.gateTokenUse.Version, did.ReportedMaterialVersions)) > 0
 }
 
 func writeShortAnswer(c *call, answer wire.ShortCheckInAnswer) {
-	c.answerBuf = answer.AppendHeaderValue(c.answerBuf[:0])
+	c.checkInAnswerBuf = answer.AppendHeaderValue(c.checkInAnswerBuf[:0])
 	h := c.w.Header()
-	h[wire.HeaderCheckIn] = []string{string(c.answerBuf)}
+	h[wire.HeaderCheckIn] = []string{string(c.checkInAnswerBuf)}
 	h["Date"] = nil // net/http then sends none
 	c.w.WriteHeader(http.StatusNoContent)
 }
 
-// appendWantedVersions adds the versions of material that the machine should fetch.
-func (a *API) appendWantedVersions(b []byte, gate int64, versions machine.MaterialVersions) []byte {
+// appendVersionsToFetch adds the versions of material that the machine should fetch.
+func (a *API) appendVersionsToFetch(b []byte, gate int64, versions machine.MaterialVersions) []byte {
 	next := `,"want":{"`
 	add := func(kind string, version int64, ok bool) {
 		if ok {
@@ -217,9 +217,9 @@ func (a *API) appendWantedVersions(b []byte, gate int64, versions machine.Materi
 		add(wire.MaterialGate, v, ok)
 	}
 
-	v, ok := a.signedState(wire.MaterialURL).VersionToFetch(versions.URL)
+	v, ok := a.signedSettingTarget(wire.MaterialURL).VersionToFetch(versions.URL)
 	add(wire.MaterialURL, v, ok)
-	v, ok = a.signedState(wire.MaterialTrust).VersionToFetch(versions.Trust)
+	v, ok = a.signedSettingTarget(wire.MaterialTrust).VersionToFetch(versions.Trust)
 	add(wire.MaterialTrust, v, ok)
 	if next == `,"` {
 		b = append(b, '}')
@@ -234,9 +234,9 @@ func appendIntervals(b []byte, p machine.Policy, interval time.Duration) []byte 
 	b = appendSeconds(b, interval)
 	b = append(b, `,"min_gap_s":`...)
 	b = appendSeconds(b, p.MinInterval())
-	if p.TestFloor > 0 {
+	if p.TestMinInterval > 0 {
 		b = append(b, `,"test_floor_s":`...)
-		b = appendSeconds(b, p.TestFloor)
+		b = appendSeconds(b, p.TestMinInterval)
 	}
 	return b
 }
@@ -263,7 +263,7 @@ func appendPendingRequests(b []byte, asked machine.PendingRequests, toward machi
 	for _, q := range []struct {
 		name string
 		at   time.Time
-	}{{"logs", asked.Logs}, {"rotate", asked.Rotate}, {"probe", asked.Probe}} {
+	}{{"logs", asked.LogsRequestedAt}, {"rotate", asked.RotateRequestedAt}, {"probe", asked.ProbeRequestedAt}} {
 		if q.at.IsZero() {
 			continue
 		}
@@ -276,12 +276,12 @@ func appendPendingRequests(b []byte, asked machine.PendingRequests, toward machi
 		sep = ","
 	}
 
-	if asked.LogLines > 0 && !asked.Logs.IsZero() {
+	if asked.LogLines > 0 && !asked.LogsRequestedAt.IsZero() {
 		b = append(b, `,"log_lines":`...)
 		b = strconv.AppendInt(b, int64(asked.LogLines), 10)
 	}
 
-	if word := machine.KindName(toward); word != "" && !asked.Rotate.IsZero() {
+	if word := machine.CredentialKindName(toward); word != "" && !asked.RotateRequestedAt.IsZero() {
 		b = append(b, `,"rotate_kind":"`...)
 		b = append(b, word...)
 		b = append(b, '"')
@@ -290,8 +290,8 @@ func appendPendingRequests(b []byte, asked machine.PendingRequests, toward machi
 	return append(b, '}')
 }
 
-// rotateCredential handles POST /v1/credential/rotate (R20).
-func (a *API) rotateCredential(c *call) error {
+// stageCredentialRotation handles POST /v1/credential/rotate (R20).
+func (a *API) stageCredentialRotation(c *call) error {
 	var req wire.RotateRequest
 	if err := decodeLenient(c.body, &req); err != nil {
 		return err
@@ -302,35 +302,35 @@ func (a *API) rotateCredential(c *call) error {
 		return badRequestf("%s", err)
 	}
 
-	join, err := parseJoining(req.Join)
+	join, err := parseJoinRequest(req.Join)
 	if err != nil {
 		return err
 	}
 
 	id, by := a.identifyMachine(c.r)
-	did, err := a.Store.Rotate(c.ctx(), store.Rotation{
-		Machine: id, Presented: by, Generation: req.NewGeneration, Digest: digest, Join: join, At: a.Now(), MinInterval: a.Policy.MinInterval(),
+	did, err := a.Store.StageRotation(c.ctx(), store.CredentialRotation{
+		Machine: id, Presented: by, NewGeneration: req.NewGeneration, NewSecretDigest: digest, Join: join, At: a.Now(), RateLimitInterval: a.CheckInPolicy.MinInterval(),
 	})
-	if did.Validity == machinecred.Next {
-		a.metrics.rotationsConfirmed.Inc()
+	if did.PresentedValidity == machinecred.Next {
+		a.metrics.credRotationsConfirmed.Inc()
 	}
 	if did.Staged {
-		a.metrics.rotationsStaged.Inc()
+		a.metrics.credRotationsStaged.Inc()
 	}
 	if err != nil {
 		return err
 	}
 
-	a.attributeRetiringUse(c, id, did.Validity)
-	if err := validityError(did.Validity, id); err != nil {
+	a.attributeRetiringUse(c, id, did.PresentedValidity)
+	if err := credentialRefusal(did.PresentedValidity, id); err != nil {
 		return err
 	}
 
 	return c.respond(wire.RotateAnswer{MachineID: id, NewGeneration: req.NewGeneration, Joined: did.Joined})
 }
 
-// parseJoining checks RotateRequest.Join, which can be nil.
-func parseJoining(j *wire.Joining) (*machine.JoinRequest, error) {
+// parseJoinRequest checks RotateRequest.Join, which can be nil.
+func parseJoinRequest(j *wire.Joining) (*machine.JoinRequest, error) {
 	if j == nil {
 		return nil, nil
 	}

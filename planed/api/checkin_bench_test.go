@@ -70,8 +70,8 @@ func BenchmarkAuthenticate(b *testing.B) {
 		if passed, _ := a.passesGate(&Route{Path: wire.PathCheckIn}, c); !passed {
 			b.Fatal("the gate is closed")
 		}
-		_, presented := machineBearer(c.r)
-		if row.Classify(presented) != machinecred.Current {
+		_, presented := parseMachineBearer(c.r)
+		if row.ClassifySecret(presented) != machinecred.Current {
 			b.Fatal("the credential is refused")
 		}
 	}
@@ -79,7 +79,7 @@ func BenchmarkAuthenticate(b *testing.B) {
 
 // leaveOrders submits one order for the machine with this ID, and one for each of n-1 new machines.
 func leaveOrders(b *testing.B, st *bolt.Store, id string, n int) {
-	by, now := machine.Requester{Actor: "person:dana", Person: "dana"}, time.Now()
+	by, now := machine.Requester{AuditActor: "person:dana", Person: "dana"}, time.Now()
 	var wg sync.WaitGroup
 	for first := range 256 { // submit in parallel, so that the store commits many changes together
 		wg.Go(func() {
@@ -87,9 +87,9 @@ func leaveOrders(b *testing.B, st *bolt.Store, id string, n int) {
 				to := id
 				if i > 0 {
 					did, err := st.Admit(b.Context(), machine.Admission{
-						By:           by,
-						Installation: secret.New("").Digest(),
-						Credential:   secret.New("fm_").Digest(),
+						By:               by,
+						Installation:     secret.New("").Digest(),
+						CredentialDigest: secret.New("fm_").Digest(),
 					}, now)
 					if err != nil {
 						b.Error(err)
@@ -117,20 +117,20 @@ func benchmarkCheckIn(b *testing.B, g *gatetoken.Gate, token string, orders int,
 	defer st.Close()
 
 	a := New(Config{
-		Gate:   g,
-		Store:  st,
-		URL:    "https://plane.example",
-		Policy: machine.Policy{Interval: 30 * time.Second},
-		Log:    hclog.NewNullLogger(),
-		Now:    time.Now,
+		Gate:          g,
+		Store:         st,
+		URL:           "https://plane.example",
+		CheckInPolicy: machine.Policy{ConfiguredInterval: 30 * time.Second},
+		Log:           hclog.NewNullLogger(),
+		Now:           time.Now,
 	})
 
 	h := a.Handler()
 	s := secret.New("fm_")
 	did, err := st.Admit(context.Background(), machine.Admission{
-		By:           machine.Requester{Person: "dana"},
-		Installation: secret.New("").Digest(),
-		Credential:   s.Digest(),
+		By:               machine.Requester{Person: "dana"},
+		Installation:     secret.New("").Digest(),
+		CredentialDigest: s.Digest(),
 	}, time.Now())
 	if err != nil {
 		b.Fatal(err)

@@ -13,7 +13,7 @@ import (
 
 func TestCloneGetsNoOrdersAfterThreeAlternations(t *testing.T) { // R28
 	for alternations, want := range map[int]string{2: "job", 3: ""} {
-		w := newWorld(t, machine.Policy{Interval: time.Minute})
+		w := newWorld(t, machine.Policy{ConfiguredInterval: time.Minute})
 		var marks [2]string
 		for i := range len(marks) + alternations {
 			host := i % 2

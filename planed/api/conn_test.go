@@ -55,7 +55,7 @@ func (w *world) served() (addr string, deadlines *atomic.Int64) {
 // If a long list left a deadline on its connection, the deadline would interrupt
 // later requests.
 func TestListSetsNoDeadlineOnConnection(t *testing.T) {
-	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
+	w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
 	for range 300 {
 		w.admit("owner")
 	}
@@ -82,7 +82,7 @@ func TestListSetsNoDeadlineOnConnection(t *testing.T) {
 // If a request has both a Content-Length and a Transfer-Encoding, the bytes after it can belong to
 // another client. The plane must not answer them.
 func TestConnectionClosesAfterRequestWithTwoLengths(t *testing.T) {
-	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
+	w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
 	addr, _ := w.served()
 	for _, path := range []string{wire.PathCheckIn, wire.PathRotate, "/none"} {
 		c, err := net.Dial("tcp", addr)

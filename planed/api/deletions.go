@@ -15,13 +15,13 @@ func (a *API) deleteMachines(c *call, req wire.DeletionsRequest) error {
 		return badRequestf("machines must be a list of at most %d machine IDs", wire.MaxDeletions)
 	}
 
-	unpaid := max(0, len(req.MachineIDs)-requestCost(c.body))
-	if wait := a.quota.charge(unpaid, a.Store.CountMachines(), changeAccounts(c.credentialDigest, c.principal)); wait > 0 {
+	unpaid := max(0, len(req.MachineIDs)-quotaCostOfBody(c.body))
+	if wait := a.changeQuota.charge(unpaid, a.Store.CountMachines(), changeBuckets(c.credentialDigest, c.principal)); wait > 0 {
 		return &rateLimitError{wait, "rate limit exceeded: too many changes from this login session, key or user"}
 	}
 
 	// Run only one bulk deletion at a time, to leave room for check-ins in the store's queue.
-	leave, err := a.concurrency.acquire(c.ctx(), []accountLimit{{wire.PathDeletions, 1}})
+	leave, err := a.callerConcurrency.acquire(c.ctx(), []accountLimit{{wire.PathDeletions, 1}})
 	if err != nil {
 		return err
 	}
@@ -30,7 +30,7 @@ func (a *API) deleteMachines(c *call, req wire.DeletionsRequest) error {
 	var group sync.WaitGroup
 	for i, id := range req.MachineIDs {
 		group.Go(func() {
-			if r, err := a.Store.Edit(c.ctx(), id, store.Change{By: c.requester(), At: a.Now(), Delete: true}); err == nil {
+			if r, err := a.Store.EditMachine(c.ctx(), id, store.MachineChange{By: c.requester(), At: a.Now(), Delete: true}); err == nil {
 				deleted[i] = wire.DeleteAnswer{Machine: r.ID, Name: r.Name, At: wire.Time{Time: r.Deleted.At}}
 			}
 		})

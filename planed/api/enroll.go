@@ -19,10 +19,10 @@ func parseDigest(field, s string) (secret.Digest, error) {
 	return d, nil
 }
 
-// enroll handles POST /v1/enroll. Anyone can request enrollment, and a flood of requests cannot lock other
+// requestEnrollment handles POST /v1/enroll. Anyone can request enrollment, and a flood of requests cannot lock other
 // machines out (see package enroll). Nothing is audited until a person approves or denies the request, so
 // anonymous callers cannot fill the audit log.
-func (a *API) enroll(c *call) error {
+func (a *API) requestEnrollment(c *call) error {
 	var req wire.EnrollRequest
 	if err := decodeLenient(c.body, &req); err != nil {
 		return err
@@ -32,21 +32,21 @@ func (a *API) enroll(c *call) error {
 	}
 
 	now := a.Now()
-	r := enroll.Request{Report: enroll.SanitizeReport(req.Report), SealedAudienceKey: req.SealedAudienceKey, At: now, ExpiresAt: now.Add(enroll.RequestLifetime),
-		From: a.loginLimiter.NetworkDigest(c.r.RemoteAddr)}
+	r := enroll.Request{Report: enroll.SanitizeReport(req.Report), SealedAudienceKey: req.SealedAudienceKey, RequestedAt: now, ExpiresAt: now.Add(enroll.RequestLifetime),
+		SourceNetwork: a.loginLimiter.NetworkDigest(c.r.RemoteAddr)}
 
 	var err error
-	if r.Installation, err = parseDigest("installation_digest", req.InstallationDigest); err != nil {
+	if r.InstallationDigest, err = parseDigest("installation_digest", req.InstallationDigest); err != nil {
 		return err
 	}
 
-	if r.Credential, err = parseDigest("credential_digest", req.CredentialDigest); err != nil {
+	if r.CredentialDigest, err = parseDigest("credential_digest", req.CredentialDigest); err != nil {
 		return err
 	}
-	if r.Poll, err = parseDigest("poll_digest", req.PollSecretDigest); err != nil {
+	if r.PollSecretDigest, err = parseDigest("poll_digest", req.PollSecretDigest); err != nil {
 		return err
 	}
-	if r.Poll == r.Credential {
+	if r.PollSecretDigest == r.CredentialDigest {
 		return badRequestf("poll_digest must differ from credential_digest")
 	}
 
@@ -54,7 +54,7 @@ func (a *API) enroll(c *call) error {
 	for range 4 { // try again if the code is taken, which is very unlikely among 2^40 codes
 		code = enroll.NewCode()
 		d, _, _ := enroll.DigestCode(code)
-		if err = a.Store.Enroll(c.ctx(), d, r); !errors.Is(err, store.ErrExists) {
+		if err = a.Store.AddEnrollmentRequest(c.ctx(), d, r); !errors.Is(err, store.ErrExists) {
 			break
 		}
 	}
@@ -74,7 +74,7 @@ func (a *API) pollEnrollment(c *call) error {
 		return errUnauthorized
 	}
 
-	p, err := a.Store.Poll(c.ctx(), token.Digest(), a.Now())
+	p, err := a.Store.PollEnrollment(c.ctx(), token.Digest(), a.Now())
 	switch {
 	case errors.Is(err, store.ErrNotFound):
 		return errUnauthorized
@@ -84,7 +84,7 @@ func (a *API) pollEnrollment(c *call) error {
 		return c.respond(wire.EnrollPollAnswer{Status: wire.EnrollWaiting, PollIntervalS: enroll.PollInterval.Seconds()})
 	}
 
-	return c.respond(wire.EnrollPollAnswer{Status: wire.EnrollApproved, MachineID: p.Machine, CredentialGeneration: p.Generation, MachineName: p.Name, Owner: p.Owner,
+	return c.respond(wire.EnrollPollAnswer{Status: wire.EnrollApproved, MachineID: p.Machine, CredentialGeneration: p.CredentialGeneration, MachineName: p.MachineName, Owner: p.Owner,
 		SealedSignerKey: p.SealedSigner})
 }
 
@@ -109,15 +109,15 @@ func enrollCodeError(err error) error {
 	return err
 }
 
-// lookAtEnrollment handles POST /v1/enrollments/look.
-func (a *API) lookAtEnrollment(c *call, req wire.CodeRequest) error {
+// getEnrollmentByCode handles POST /v1/enrollments/look.
+func (a *API) getEnrollmentByCode(c *call, req wire.CodeRequest) error {
 	d, normal, _ := enroll.DigestCode(req.Code) // treat an empty or malformed code like any other wrong guess
 	r, err := a.Store.LookUpCode(c.ctx(), d, c.requester(), a.Now())
 	if err != nil {
 		return enrollCodeError(err)
 	}
 	return c.respond(wire.Enrollment{Schema: wire.SchemaEnrollment, Code: wire.FormatEnrollCode(normal), Unproven: true, Report: r.Report,
-		RequestedAt: wire.Time{Time: r.At}, ExpiresAt: wire.Time{Time: r.ExpiresAt}, SealedAudienceKey: r.SealedAudienceKey})
+		RequestedAt: wire.Time{Time: r.RequestedAt}, ExpiresAt: wire.Time{Time: r.ExpiresAt}, SealedAudienceKey: r.SealedAudienceKey})
 }
 
 // approveEnrollment handles POST /v1/enrollments/approve.
@@ -136,12 +136,12 @@ func (a *API) approveEnrollment(c *call, req wire.CodeRequest) error {
 		return badRequestf("sealed_signer is longer than %d bytes", wire.MaxSealedSigner)
 	}
 
-	by, err := a.verifyTouch(c, req.TouchProof, wire.ApproveTouchSubject(normal))
+	by, err := a.verifyTouchIfRequired(c, req.TouchProof, wire.ApproveTouchSubject(normal))
 	if err != nil {
 		return err
 	}
 
-	return a.decideEnrollment(c, store.Decision{By: by, Code: d, Approve: true, Name: req.MachineName, Labels: req.Labels, SealedSigner: req.SealedSignerKey})
+	return a.decideEnrollment(c, store.EnrollmentDecision{By: by, CodeDigest: d, Approve: true, MachineName: req.MachineName, Labels: req.Labels, SealedSigner: req.SealedSignerKey})
 }
 
 // denyEnrollment handles POST /v1/enrollments/deny.
@@ -150,12 +150,12 @@ func (a *API) denyEnrollment(c *call, req wire.CodeRequest) error {
 	if req.MachineName != "" || len(req.Labels) > 0 || req.TouchProof != nil || req.SealedSignerKey != nil {
 		return badRequestf("a denial must contain only the code")
 	}
-	return a.decideEnrollment(c, store.Decision{By: c.requester(), Code: d})
+	return a.decideEnrollment(c, store.EnrollmentDecision{By: c.requester(), CodeDigest: d})
 }
 
-func (a *API) decideEnrollment(c *call, d store.Decision) error {
+func (a *API) decideEnrollment(c *call, d store.EnrollmentDecision) error {
 	d.At = a.Now()
-	did, err := a.Store.Decide(c.ctx(), d)
+	did, err := a.Store.DecideEnrollment(c.ctx(), d)
 	if err != nil {
 		return enrollCodeError(err)
 	}
@@ -169,11 +169,11 @@ func (a *API) decideEnrollment(c *call, d store.Decision) error {
 // webLinkLifetime is how long an unused link to the web pages is valid.
 const webLinkLifetime = 2 * time.Minute
 
-// createWebLink handles POST /v1/web/links.
-func (a *API) createWebLink(c *call) error {
+// createSignInLink handles POST /v1/web/links.
+func (a *API) createSignInLink(c *call) error {
 	link := secret.New("fl_")
 	now := a.Now()
-	if err := a.Store.CreateLink(c.ctx(), c.requester(), c.principal.Key, link.Digest(), now, now.Add(webLinkLifetime)); err != nil {
+	if err := a.Store.CreateSignInLink(c.ctx(), c.requester(), c.principal.LoginKeyFingerprint, link.Digest(), now, now.Add(webLinkLifetime)); err != nil {
 		return err
 	}
 	return c.respond(wire.WebLink{Schema: wire.SchemaWebLink, SignInURL: a.currentURL() + wire.PathSignInPage + "?link=" + link.Reveal(),

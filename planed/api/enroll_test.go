@@ -79,7 +79,7 @@ func (w *world) deadCodes() map[string]waiting {
 
 // The test compares the complete answers.
 func TestAllInvalidCodesGetSameAnswer(t *testing.T) { // R7
-	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
+	w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
 	dead := w.deadCodes()
 	dead["no code at all"] = waiting{code: "hello", poll: secret.FromString("hello")}
 
@@ -120,7 +120,7 @@ func TestAllInvalidCodesGetSameAnswer(t *testing.T) { // R7
 // kind of invalid code, it would answer about a hundred times faster. The test compares median times, which vary by a
 // much smaller factor even on a busy host.
 func TestAllInvalidCodesTakeSameTime(t *testing.T) { // R7
-	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
+	w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
 	dead := w.deadCodes()
 	took := map[string][]time.Duration{}
 	for i := range 60 {
@@ -154,7 +154,7 @@ func TestAllInvalidCodesTakeSameTime(t *testing.T) { // R7
 }
 
 func TestApproveAdmitsForPersonAndCleansReport(t *testing.T) { // R7, R8, R13
-	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
+	w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
 	m := w.enroll(secret.New(""),
 		`{"host":"ip-192-0-2-17","account":"root\u001b[2J","os":"linux","arch":"amd64","version":"9","scope":"galaxy","service_manager":"../../x","owner":"owner","machine":"`+w.id+`"}`)
 	var look wire.Enrollment
@@ -189,7 +189,7 @@ func TestApproveAdmitsForPersonAndCleansReport(t *testing.T) { // R7, R8, R13
 }
 
 func TestApproveRequiresTouch(t *testing.T) {
-	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
+	w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
 	w.api.RequireTouch = true
 	key := newSK(t, "ed25519", 1)
 	w.giveKey("member", key)
@@ -221,7 +221,7 @@ func TestApproveRequiresTouch(t *testing.T) {
 // person can still approve both: the machine that asked before the flood, and the one that asks
 // after it.
 func TestFloodFromSameAddressKeepsNoMachineOut(t *testing.T) {
-	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
+	w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
 	approved := func(m waiting) bool {
 		return w.codeRequest(wire.PathEnrollmentApprove, w.creds["member"], m.code).Code == http.StatusOK
 	}
@@ -243,7 +243,7 @@ func TestFloodFromSameAddressKeepsNoMachineOut(t *testing.T) {
 }
 
 func TestEnrollRefusesEmptySecrets(t *testing.T) { // R24
-	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
+	w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
 	good, none := secret.New("x").Digest().Hex(), secret.Text{}.Digest().Hex()
 	for _, d := range [][3]string{{none, good, good}, {good, none, good}, {good, good, none},
 		{good, good, good}, {"", good, good}, {good, "x", good}, {strings.Repeat("0", 64), good, good}} {
@@ -259,7 +259,7 @@ func TestEnrollRefusesEmptySecrets(t *testing.T) { // R24
 }
 
 func TestSealedValuesOfLongCodeHaveLimits(t *testing.T) {
-	w := newWorld(t, machine.Policy{Interval: time.Minute})
+	w := newWorld(t, machine.Policy{ConfiguredInterval: time.Minute})
 	tooLong := func(limit int) string { return base64.StdEncoding.EncodeToString(make([]byte, limit+1)) }
 	code := w.enroll(secret.New(""), aReport).code
 	for field, rec := range map[string]*httptest.ResponseRecorder{

@@ -4,8 +4,8 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// listEvents handles POST /v1/events.
-func (a *API) listEvents(c *call, req wire.EventsRequest) error {
+// listMachineEvents handles POST /v1/events.
+func (a *API) listMachineEvents(c *call, req wire.EventsRequest) error {
 	if len(req.MachineIDs) > wire.MaxPageSize {
 		return badRequestf("too many machines (limit %d)", wire.MaxPageSize)
 	}

@@ -22,19 +22,19 @@ type expiringCollector struct {
 var (
 	expiringDesc = prometheus.NewDesc("fleet_expiring",
 		"Certificates of the plane and tokens that expire soon, and certificates that have expired.", []string{"kind"}, nil)
-	expiresDesc = prometheus.NewDesc("fleet_plane_certificate_end_timestamp_seconds", "When a certificate of the plane expires.", []string{"kind"}, nil)
+	planeCertExpiryDesc = prometheus.NewDesc("fleet_plane_certificate_end_timestamp_seconds", "When a certificate of the plane expires.", []string{"kind"}, nil)
 )
 
 func (expiringCollector) Describe(ch chan<- *prometheus.Desc) {
 	ch <- expiringDesc
-	ch <- expiresDesc
+	ch <- planeCertExpiryDesc
 }
 
 func (e expiringCollector) Collect(ch chan<- prometheus.Metric) {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
 
-	soon, err := e.watch.Expiring(ctx, machine.Requester{IsOwner: true}, e.now())
+	soon, err := e.watch.Expiring(ctx, machine.Requester{HasOwnerRole: true}, e.now())
 	counts := map[string]float64{}
 	for _, s := range soon {
 		counts[s.Kind]++
@@ -46,12 +46,12 @@ func (e expiringCollector) Collect(ch chan<- prometheus.Metric) {
 		}
 	}
 
-	for kind, c := range e.watch.Certificates() {
-		ch <- prometheus.MustNewConstMetric(expiresDesc, prometheus.GaugeValue, float64(c.NotAfter.Unix()), kind)
+	for kind, c := range e.watch.CertificatesByKind() {
+		ch <- prometheus.MustNewConstMetric(planeCertExpiryDesc, prometheus.GaugeValue, float64(c.NotAfter.Unix()), kind)
 	}
 }
 
-func (a *API) addExpiring(ctx context.Context, by machine.Requester, doc *wire.Overview) (err error) {
+func (a *API) addExpiringCertsAndTokens(ctx context.Context, by machine.Requester, doc *wire.Overview) (err error) {
 	doc.Expiring, err = a.ExpiryWatch.Expiring(ctx, by, a.Now())
 	return err
 }
@@ -63,10 +63,10 @@ func (a *API) addExpiringKeys(ctx context.Context, by machine.Requester, doc *wi
 	return err
 }
 
-// warnOfTokenExpiry tells a job that its token expires soon.
-func (a *API) warnOfTokenExpiry(c *call) {
-	token := store.Token{Name: c.principal.Name, Scopes: c.principal.Scopes, CreatedAt: c.principal.CreatedAt, ExpiresAt: c.principal.ExpiresAt}
-	if c.principal.Kind == "token" && expirywarn.ShouldWarnJob(token, a.Now()) {
+// setHeaderIfTokenExpiring tells a job that its token expires soon.
+func (a *API) setHeaderIfTokenExpiring(c *call) {
+	token := store.Token{Name: c.principal.Name, Scopes: c.principal.Scopes, CreatedAt: c.principal.TokenCreatedAt, ExpiresAt: c.principal.ExpiresAt}
+	if c.principal.Kind == "token" && expirywarn.TokenNeedsWarning(token, a.Now()) {
 		c.setTokenExpiryHeader(token)
 	}
 }

@@ -15,14 +15,14 @@ import (
 // machineFilter is the parsed query of GET /v1/machines.
 type machineFilter struct {
 	store.Selection
-	match string
-	limit int // page size, or 0 for the whole list
-	after wire.MachineSortKey
+	nameOrIDMatch string
+	limit         int // page size, or 0 for the whole list
+	after         wire.MachineSortKey
 }
 
-// parseQuery copies each parameter to its field. An unknown parameter is an error, because ignoring
+// bindBoundedQuery copies each parameter to its field. An unknown parameter is an error, because ignoring
 // it would select too many machines.
-func parseQuery(q url.Values, fields map[string]*string) error {
+func bindBoundedQuery(q url.Values, fields map[string]*string) error {
 	for k, v := range q {
 		at := fields[k]
 		if at == nil {
@@ -36,12 +36,12 @@ func parseQuery(q url.Values, fields map[string]*string) error {
 	return nil
 }
 
-// parseFilter adds the conditions of a query to sel.
-func parseFilter(q url.Values, sel store.Selection) (machineFilter, error) {
+// parseMachineFilter adds the conditions of a query to sel.
+func parseMachineFilter(q url.Values, sel store.Selection) (machineFilter, error) {
 	f := machineFilter{Selection: sel}
 	var selector, accepting, limit, after string
-	err := parseQuery(q, map[string]*string{
-		"match": &f.match, "selector": &selector, "presence": &f.Presence, "lifecycle": &f.Lifecycle, "readiness": &f.Readiness,
+	err := bindBoundedQuery(q, map[string]*string{
+		"match": &f.nameOrIDMatch, "selector": &selector, "presence": &f.Presence, "lifecycle": &f.Lifecycle, "readiness": &f.Readiness,
 		"blocker": &f.Blocker, "agent_version": &f.AgentVersion, "owner": &f.Owner, "accepting": &accepting, "limit": &limit, "after": &after,
 	})
 	if err != nil {
@@ -49,7 +49,7 @@ func parseFilter(q url.Values, sel store.Selection) (machineFilter, error) {
 	}
 
 	if accepting != "" {
-		f.Accepting = new(accepting == "true")
+		f.AcceptsWork = new(accepting == "true")
 	}
 
 	f.Labels, err = wire.ParseSelector(selector)
@@ -64,7 +64,7 @@ func (f *machineFilter) parsePage(limit, after string) (err error) {
 	if limit == "" && after == "" {
 		return nil
 	}
-	if f.match != "" {
+	if f.nameOrIDMatch != "" {
 		return errors.New(`cannot use "match" with "limit" or "after"`)
 	}
 	if f.limit, err = strconv.Atoi(limit); err != nil || f.limit < 1 || f.limit > wire.MaxPageSize {

@@ -16,7 +16,7 @@ func FuzzCheckIn(f *testing.F) {
 	f.Add(";;=", "[")
 
 	f.Fuzz(func(t *testing.T, mark, body string) {
-		w := newWorld(t, machine.Policy{Interval: 30 * time.Second}) // a shared plane would soon limit the machine's rate
+		w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second}) // a shared plane would soon limit the machine's rate
 		if strings.ContainsAny(mark, "\r\n\x00") {
 			return
 		}
@@ -46,7 +46,7 @@ func FuzzPersonBodies(f *testing.F) {
 	f.Add(`{"set":{"a":"b"},"remove":["c"]}`)
 	f.Add(`{"name":"t","scopes":["read"],"expires_s":1e308}`)
 	f.Add(`{"nonce":"x","url":"https://plane.example","public_key":"ssh-ed25519 AAAA","signature":"-----BEGIN SSH SIGNATURE-----"}`)
-	w := newWorld(f, machine.Policy{Interval: 30 * time.Second})
+	w := newWorld(f, machine.Policy{ConfiguredInterval: 30 * time.Second})
 
 	f.Fuzz(func(t *testing.T, body string) {
 		w.t = t

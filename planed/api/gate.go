@@ -17,47 +17,47 @@ type selfTestKey struct{}
 // because a proxy in front of the plane might validate a different one than the plane does.
 func (a *API) passesGate(rt *Route, c *call) (ok bool, err error) {
 	if h := c.r.Header[wire.HeaderGate]; len(h) == 1 {
-		c.gateUse, ok = a.Gate.Verify(h[0])
+		c.gateTokenUse, ok = a.Gate.Verify(h[0])
 		if !ok {
 			ok, err = a.acceptsJoinToken(rt, c, h[0])
 		}
 	}
 
 	switch {
-	case err != nil, ok && !c.gateUse.Retiring:
+	case err != nil, ok && !c.gateTokenUse.Retiring:
 	case c.r.Context().Value(selfTestKey{}) != nil:
-		c.gateUse.Retiring = false // do not record a self-test as a use of the old token
+		c.gateTokenUse.Retiring = false // do not record a self-test as a use of the old token
 	case !ok:
 		a.metrics.gateRefused.Inc()
-		a.Gate.Refusals.Add(a.Now(), a.Policy.AbsenceTimeout())
+		a.Gate.Refusals.Add(a.Now(), a.CheckInPolicy.AbsenceTimeout())
 	}
 
 	return ok, err
 }
 
-// recordRetiringUse updates the metrics when a request uses the old gate token during a rotation. It also records the
+// recordRetiringGateUse updates the metrics when a request uses the old gate token during a rotation. It also records the
 // use in the store, unless the handler has already attributed it to a known machine.
-func (a *API) recordRetiringUse(rt *Route, c *call) {
-	if c.useAttributed {
-		a.metrics.retiringGateMachine.Inc()
+func (a *API) recordRetiringGateUse(rt *Route, c *call) {
+	if c.attributedToMachine {
+		a.metrics.retiringGateMachineUses.Inc()
 		return
 	}
-	a.metrics.retiringGateUnknown.Inc()
-	a.Store.RecordCallerUse(wire.MaterialGate, rt.Path, a.Now())
+	a.metrics.retiringGateUnknownUses.Inc()
+	a.Store.RecordRetiringUseByPath(wire.MaterialGate, rt.Path, a.Now())
 }
 
 // attributeRetiringUse attributes a use of the retiring gate token to a machine. Handlers that require a gate token call it
 // after they verify the machine's credential. The check-in handler is the exception, because Store.CheckIn records
 // the use itself.
 func (a *API) attributeRetiringUse(c *call, id string, s machinecred.Validity) {
-	if (!c.gateUse.Retiring && !c.usedRetiringURL) || s == machinecred.Unknown || s == machinecred.Revoked {
+	if (!c.gateTokenUse.Retiring && !c.usedRetiringURL) || s == machinecred.Unknown || s == machinecred.Revoked {
 		return
 	}
 	// Do not record a use of the retiring URL here. That is recorded when one of the machine's check-ins reports the
 	// URL.
-	c.useAttributed = true
-	if c.gateUse.Retiring {
-		a.Store.RecordMachineUse(wire.MaterialGate, id, a.Now())
+	c.attributedToMachine = true
+	if c.gateTokenUse.Retiring {
+		a.Store.RecordRetiringUse(wire.MaterialGate, id, a.Now())
 	}
 }
 
@@ -78,7 +78,7 @@ func (a *API) recentGateRefusals() *wire.GateRefused {
 	if a.Gate == nil {
 		return nil
 	}
-	n, since := a.Gate.Refusals.Recent(a.Now(), a.Policy.AbsenceTimeout())
+	n, since := a.Gate.Refusals.Recent(a.Now(), a.CheckInPolicy.AbsenceTimeout())
 	if n == 0 {
 		return nil
 	}
@@ -90,15 +90,15 @@ func (a *API) recentGateRefusals() *wire.GateRefused {
 // longer available, the answer contains the current version number.
 func (a *API) getMaterial(c *call) error {
 	id, presented := a.identifyMachine(c.r)
-	s, err := a.Store.AuthenticateFetch(c.ctx(), id, presented, a.Now(), a.Policy.MinInterval())
+	s, err := a.Store.AuthenticateFetch(c.ctx(), id, presented, a.Now(), a.CheckInPolicy.MinInterval())
 	if err != nil {
 		return err
 	}
 	if s == machinecred.Next {
-		a.metrics.rotationsConfirmed.Inc()
+		a.metrics.credRotationsConfirmed.Inc()
 	}
 
-	if err := a.checkValidity(c, s, id); err != nil {
+	if err := a.refuseAndNoteOutdated(c, s, id); err != nil {
 		return err
 	}
 
@@ -130,8 +130,8 @@ func (a *API) getMaterial(c *call) error {
 // currentMaterial returns the material that machines should hold. Its value is empty if there is none.
 func (a *API) currentMaterial(kind string) wire.Material {
 	m := wire.Material{Schema: wire.SchemaMaterial, Kind: kind}
-	if now := a.signedState(kind); now != nil {
-		m.Version, m.Value, m.Signature = now.Version, now.Signed.Statement, now.Signed.Signature
+	if now := a.signedSettingTarget(kind); now != nil {
+		m.Version, m.Value, m.Signature = now.Version, now.Statement.Statement, now.Statement.Signature
 	} else if v := a.currentGateToken(); v != nil && kind == wire.MaterialGate {
 		m.Version, m.Value = v.Version, v.Value
 	}

@@ -30,11 +30,11 @@ func twoTokens(t testing.TB) (file string, g *gatetoken.Gate, old, fresh string)
 	g = gatetoken.New(file, "")
 	f, err := g.ReadFiles()
 	must(t, err)
-	g.SetLoaded(f)
+	g.SetLoadedTokens(f)
 
-	one, two := f.Holdings()
-	s := rotation.State{Kind: wire.MaterialGate, Version: 2, Digest: two.Digest, SecondaryVersion: 1, SecondaryDigest: one.Digest, HighestVersion: 2}
-	g.Apply(s)
+	one, two := f.VersionDigests()
+	s := rotation.State{Kind: wire.MaterialGate, CurrentVersion: 2, Digest: two.Digest, SecondaryVersion: 1, SecondaryDigest: one.Digest, HighestVersion: 2}
+	g.ActivateVersions(s)
 	return file, g, valueIn(t, file), valueIn(t, file+".secondary")
 }
 
@@ -51,24 +51,24 @@ func valueIn(t testing.TB, file string) string {
 // test calls Pass.
 func gatedWorld(t *testing.T) (w *world, e *rotation.Engine, old string) {
 	t.Helper()
-	w = newWorld(t, machine.Policy{Interval: 30 * time.Second})
+	w = newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
 	file := filepath.Join(t.TempDir(), "gate")
 	must(t, gatetoken.CreateFile(file, 1))
 	g := gatetoken.New(file, "")
-	e = &rotation.Engine{Kind: wire.MaterialGate, Store: w.store, ReplicaID: "plane", QuietPeriod: w.api.Policy.RotationQuietPeriod, Log: hclog.NewNullLogger(), Now: w.clock.Now,
-		Material: gatetoken.SharedSetting{Gate: g, Store: w.store, Pool: gatetoken.FilePool(file + ".pool"), Log: hclog.NewNullLogger(),
-			SelfTest: func(ctx context.Context, v string) (bool, error) { return SelfTestGate(ctx, w.h, v, "") }}}
+	e = &rotation.Engine{SettingKind: wire.MaterialGate, Store: w.store, ReplicaID: "plane", QuietPeriod: w.api.CheckInPolicy.RotationQuietPeriod, Log: hclog.NewNullLogger(), Now: w.clock.Now,
+		Material: gatetoken.SharedSetting{Gate: g, Store: w.store, TokenPool: gatetoken.FilePool(file + ".pool"), Log: hclog.NewNullLogger(),
+			TestTokenRefused: func(ctx context.Context, v string) (bool, error) { return SelfTestGate(ctx, w.h, v, "") }}}
 	e.Init()
-	must(t, e.Reload(t.Context()))
+	must(t, e.ReloadFromFiles(t.Context()))
 
 	w.api = New(Config{
-		Gate:    g,
-		Store:   w.store,
-		URL:     "https://plane.example",
-		Policy:  w.api.Policy,
-		Version: "1.0.0",
-		Log:     hclog.NewNullLogger(),
-		Now:     w.clock.Now,
+		Gate:          g,
+		Store:         w.store,
+		URL:           "https://plane.example",
+		CheckInPolicy: w.api.CheckInPolicy,
+		Version:       "1.0.0",
+		Log:           hclog.NewNullLogger(),
+		Now:           w.clock.Now,
 	})
 
 	w.api.RegisterRotation(e)
@@ -327,7 +327,7 @@ func TestRotationRefusesMembersAndBadInput(t *testing.T) { // R8, R26
 		}
 	}
 
-	open := newWorld(t, machine.Policy{Interval: 30 * time.Second})
+	open := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
 	if rec := open.do("POST", wire.PathRotations+"/gate", open.creds["owner"], `{"action":"start"}`); rec.Code != http.StatusConflict ||
 		!strings.Contains(rec.Body.String(), "planed gate new") {
 		t.Errorf("without a gate: %d %s", rec.Code, rec.Body)

@@ -22,9 +22,9 @@ const (
 )
 
 var (
-	errDraining   = &httpError{http.StatusServiceUnavailable, wire.ErrorDetail{Code: wire.CodeBusy, Message: "this planed is stopping"}}
-	errExpired    = &httpError{http.StatusServiceUnavailable, wire.ErrorDetail{Code: wire.CodeBusy, Message: "the certificate of this planed has expired"}}
-	errNoDatabase = &httpError{http.StatusServiceUnavailable, wire.ErrorDetail{Code: wire.CodeBusy, Message: "this planed cannot write to its database"}}
+	errDraining    = &httpError{http.StatusServiceUnavailable, wire.ErrorDetail{Code: wire.CodeBusy, Message: "this planed is stopping"}}
+	errCertExpired = &httpError{http.StatusServiceUnavailable, wire.ErrorDetail{Code: wire.CodeBusy, Message: "the certificate of this planed has expired"}}
+	errNoDatabase  = &httpError{http.StatusServiceUnavailable, wire.ErrorDetail{Code: wire.CodeBusy, Message: "this planed cannot write to its database"}}
 )
 
 // health decides whether a load balancer should send requests to this process. An overloaded process still
@@ -37,20 +37,20 @@ type health struct {
 	pingFailed bool
 }
 
-// Drain makes /healthz fail from now on. All other routes keep working.
-func (a *API) Drain() { a.health.draining.Store(true) }
+// StartFailingHealthz makes /healthz fail from now on. All other routes keep working.
+func (a *API) StartFailingHealthz() { a.healthState.draining.Store(true) }
 
-// checkHealth returns nil if this process can serve requests. Otherwise, the error gives the reason.
-func (a *API) checkHealth() error {
-	h := &a.health
+// checkReadyToServe returns nil if this process can serve requests. Otherwise, the error gives the reason.
+func (a *API) checkReadyToServe() error {
+	h := &a.healthState
 	if h.draining.Load() {
 		return errDraining
 	}
 	if a.Replica != nil && !a.Replica.Ready() {
-		return errCutOff
+		return errReplicaCutOff
 	}
 	if a.ExpiryWatch.IsChainExpired(a.Now()) {
-		return errExpired
+		return errCertExpired
 	}
 
 	h.mu.Lock()
@@ -73,7 +73,7 @@ func (a *API) checkHealth() error {
 }
 
 func (a *API) healthz(c *call) error {
-	if err := a.checkHealth(); err != nil {
+	if err := a.checkReadyToServe(); err != nil {
 		return err
 	}
 	c.w.Header()["Content-Type"] = []string{"text/plain; charset=utf-8"}
@@ -81,8 +81,8 @@ func (a *API) healthz(c *call) error {
 	return nil
 }
 
-// MetricsHandler serves /metrics and the profiles below /debug/pprof/.
-func (a *API) MetricsHandler() http.Handler {
+// MetricsAndPprofHandler serves /metrics and the profiles below /debug/pprof/.
+func (a *API) MetricsAndPprofHandler() http.Handler {
 	mux := a.MetricsWithoutProfiles()
 	mux.HandleFunc("GET /debug/pprof/{name}", serveProfile)
 	return mux
@@ -92,7 +92,7 @@ func (a *API) MetricsHandler() http.Handler {
 func (a *API) MetricsWithoutProfiles() *http.ServeMux {
 	own := prometheus.NewRegistry()
 	own.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "fleet_healthy", Help: "1 if /healthz succeeds."}, func() float64 {
-		if a.checkHealth() != nil {
+		if a.checkReadyToServe() != nil {
 			return 0
 		}
 		return 1

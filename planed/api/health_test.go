@@ -26,7 +26,7 @@ func (p *pinged) MachineStats(context.Context, store.Selection, string) (store.M
 }
 
 func TestHealthFollowsDatabase(t *testing.T) {
-	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
+	w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
 	db, config := &pinged{Store: w.store}, w.api.Config
 	config.Store = db
 	a := New(config)
@@ -46,7 +46,7 @@ func TestHealthFollowsDatabase(t *testing.T) {
 		}
 
 		rec := httptest.NewRecorder()
-		a.MetricsHandler().ServeHTTP(rec, httptest.NewRequest("GET", "/metrics", nil))
+		a.MetricsAndPprofHandler().ServeHTTP(rec, httptest.NewRequest("GET", "/metrics", nil))
 		if !strings.Contains(rec.Body.String(), "\nfleet_healthy "+step.metric) {
 			t.Errorf("step %d: want fleet_healthy %s, got %.300s", i, step.metric, rec.Body)
 		}

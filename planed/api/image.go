@@ -9,8 +9,8 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// enrollImage handles POST /v1/enroll/image. Anybody can send it, and it admits nothing (see package enroll).
-func (a *API) enrollImage(c *call) error {
+// requestImageEnrollment handles POST /v1/enroll/image. Anybody can send it, and it admits nothing (see package enroll).
+func (a *API) requestImageEnrollment(c *call) error {
 	credential, ok := bearerToken(c.r)
 	if !ok {
 		return errUnauthorized
@@ -29,7 +29,7 @@ func (a *API) enrollImage(c *call) error {
 		return err
 	}
 
-	m, err := a.Store.AdmittedAs(c.ctx(), installation, credential.Digest())
+	m, err := a.Store.FindAdmittedMachine(c.ctx(), installation, credential.Digest())
 	if err != nil {
 		return err
 	}
@@ -39,33 +39,33 @@ func (a *API) enrollImage(c *call) error {
 
 	now := a.Now()
 	unknown := secret.New("").Digest() // no code and no poll secret finds the request
-	r := enroll.Request{Installation: installation, Credential: credential.Digest(), Poll: unknown, SealedRequest: req.SealedIdentity,
-		At: now, ExpiresAt: now.Add(enroll.ImageRequestLifetime), From: a.loginLimiter.NetworkDigest(c.r.RemoteAddr)}
+	r := enroll.Request{InstallationDigest: installation, CredentialDigest: credential.Digest(), PollSecretDigest: unknown, SealedImageRequest: req.SealedIdentity,
+		RequestedAt: now, ExpiresAt: now.Add(enroll.ImageRequestLifetime), SourceNetwork: a.loginLimiter.NetworkDigest(c.r.RemoteAddr)}
 	if m.Machine != "" {
 		// The earlier request would be listed again after the machine's first rotation. An expired one replaces it.
 		r.ExpiresAt = now
-		if err := a.Store.Enroll(c.ctx(), unknown, r); err != nil && !errors.Is(err, store.ErrEnrollmentsFull) {
+		if err := a.Store.AddEnrollmentRequest(c.ctx(), unknown, r); err != nil && !errors.Is(err, store.ErrEnrollmentsFull) {
 			return err
 		}
-		return c.respond(wire.EnrollPollAnswer{Status: wire.EnrollApproved, MachineID: m.Machine, CredentialGeneration: m.Generation, MachineName: m.Name, Owner: m.Owner})
+		return c.respond(wire.EnrollPollAnswer{Status: wire.EnrollApproved, MachineID: m.Machine, CredentialGeneration: m.CredentialGeneration, MachineName: m.MachineName, Owner: m.Owner})
 	}
 
-	if err := a.Store.Enroll(c.ctx(), unknown, r); err != nil {
+	if err := a.Store.AddEnrollmentRequest(c.ctx(), unknown, r); err != nil {
 		return err
 	}
 
 	return c.respond(wire.EnrollPollAnswer{Status: wire.EnrollWaiting, PollIntervalS: enroll.PollInterval.Seconds()})
 }
 
-// listImageRequests handles GET /v1/enrollments/images.
-func (a *API) listImageRequests(c *call) error {
-	requests, err := a.Store.ImageRequests(c.ctx(), a.Now())
+// listImageJoinRequests handles GET /v1/enrollments/images.
+func (a *API) listImageJoinRequests(c *call) error {
+	requests, err := a.Store.PendingImageRequests(c.ctx(), a.Now())
 	if err != nil {
 		return err
 	}
 	answer := wire.ImageRequests{SealedIdentities: make([][]byte, len(requests)), IsGated: a.currentGateToken() != nil, AcceptsJoinTokens: a.Replica.PeersSupport(wire.FeatureJoinTokens)}
 	for i, r := range requests {
-		answer.SealedIdentities[i] = r.SealedRequest
+		answer.SealedIdentities[i] = r.SealedImageRequest
 	}
 	return c.respond(answer)
 }

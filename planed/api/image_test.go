@@ -13,7 +13,7 @@ import (
 )
 
 func TestCopyOfImageIsNotAdmittedByAsking(t *testing.T) { // R7, R8
-	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
+	w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
 	ask := func(size, status int, words string) {
 		t.Helper()
 		body, err := json.Marshal(wire.ImageRequest{InstallationDigest: secret.New("").Digest().Hex(), SealedIdentity: make([]byte, size)})

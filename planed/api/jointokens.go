@@ -21,7 +21,7 @@ func (a *API) acceptsJoinToken(rt *Route, c *call, value string) (bool, error) {
 		return false, nil
 	}
 
-	admitted, err := a.Store.JoinToken(c.ctx(), secret.FromString(value).Digest(), a.Now())
+	admitted, err := a.Store.MachineForJoinToken(c.ctx(), secret.FromString(value).Digest(), a.Now())
 	if errors.Is(err, store.ErrNotFound) {
 		return false, nil
 	}
@@ -33,9 +33,9 @@ func (a *API) acceptsJoinToken(rt *Route, c *call, value string) (bool, error) {
 	return admitted == "" || (rt.Path == wire.PathRotate && caller == admitted), nil
 }
 
-// admissionToken returns the digest of the request's join token. It returns zero if there is none, or if a replica would
+// joinTokenDigest returns the digest of the request's join token. It returns zero if there is none, or if a replica would
 // refuse the token.
-func (a *API) admissionToken(req wire.AdmitRequest) (secret.Digest, error) {
+func (a *API) joinTokenDigest(req wire.AdmitRequest) (secret.Digest, error) {
 	if req.JoinTokenDigest == "" || !a.Replica.PeersSupport(wire.FeatureJoinTokens) {
 		return secret.Digest{}, nil
 	}

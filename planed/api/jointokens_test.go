@@ -77,10 +77,10 @@ func TestJoinTokenOfAdmissionServesOneMachineUntilItExpires(t *testing.T) { // R
 
 func TestJobLearnsOfTokenEnd(t *testing.T) {
 	const day = 24 * time.Hour
-	w := newWorld(t, machine.Policy{Interval: time.Minute})
+	w := newWorld(t, machine.Policy{ConfiguredInterval: time.Minute})
 	value := secret.New("ft_")
 	token := store.Token{Name: "cron", Owner: "owner", Scopes: []string{"read", "rotate"}, CreatedAt: w.clock.Now(), ExpiresAt: w.clock.Now().Add(30 * day)}
-	must(t, w.store.CreateToken(t.Context(), token, value.Digest(), machine.Requester{Actor: "person:owner"}))
+	must(t, w.store.CreateToken(t.Context(), token, value.Digest(), machine.Requester{AuditActor: "person:owner"}))
 
 	for _, step := range []struct {
 		later  time.Duration

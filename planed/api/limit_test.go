@@ -40,7 +40,7 @@ func (r *rotator) rotate() (status int, after string) {
 // A machine that rotates its credential in a loop for an hour must not fill the audit log. The machine must still
 // count as present, and the rate limit must not affect other callers.
 func TestMachineCannotRotateFasterThanOncePerInterval(t *testing.T) {
-	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
+	w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
 	r := &rotator{world: w, id: w.id, secret: w.key, generation: 1}
 	first, err := w.store.AuditHead(t.Context())
 	must(t, err)
@@ -77,7 +77,7 @@ func TestMachineCannotRotateFasterThanOncePerInterval(t *testing.T) {
 // Only requests with an accepted credential count toward a machine's rate limit. Otherwise, anybody who knows the
 // machine's ID could lock it out.
 func TestUnauthenticatedCallersCannotUseUpMachineCredit(t *testing.T) {
-	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
+	w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
 	wrong := w.id + "." + secret.New("fm_").Reveal()
 	for i := range 200 {
 		w.do("POST", wire.PathCheckIn, wrong, `{}`, wire.HeaderCheckIn, fmt.Sprintf("instance=x%d; seq=1", i))
@@ -96,7 +96,7 @@ func TestUnauthenticatedCallersCannotUseUpMachineCredit(t *testing.T) {
 // A check-in with the same body as the previous one changes no row, so it does not count toward the machine's rate
 // limit.
 func TestPlainCheckInsAreNotLimited(t *testing.T) {
-	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
+	w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
 	for i := range 500 {
 		if rec := w.checkIn(w.id, w.key, fmt.Sprintf("instance=a; seq=%d", i+1), `{}`); rec.Code != http.StatusOK {
 			t.Fatalf("check %d: %d %s", i, rec.Code, rec.Body)
@@ -105,7 +105,7 @@ func TestPlainCheckInsAreNotLimited(t *testing.T) {
 }
 
 func TestRetryAfterIsNeverTooEarly(t *testing.T) {
-	for _, err := range []error{&rateLimitError{wait: 1500 * time.Millisecond}, &store.LimitError{Wait: 1500 * time.Millisecond}} {
+	for _, err := range []error{&rateLimitError{wait: 1500 * time.Millisecond}, &store.RateLimitError{Wait: 1500 * time.Millisecond}} {
 		if s := retryAfterSeconds(err); s != 2 {
 			t.Errorf("a client that must wait for 1.5 seconds is told %d", s)
 		}

@@ -11,25 +11,27 @@ import (
 )
 
 // selectAll returns a selection of all machines at the present time.
-func (a *API) selectAll() store.Selection { return store.Selection{Policy: a.Policy, Now: a.Now()} }
+func (a *API) selectAll() store.Selection {
+	return store.Selection{Policy: a.CheckInPolicy, Now: a.Now()}
+}
 
 // listMachines handles GET /v1/machines. wire.MachineFilter describes the query.
 func (a *API) listMachines(c *call) error {
-	f, err := parseFilter(c.r.URL.Query(), a.selectAll())
+	f, err := parseMachineFilter(c.r.URL.Query(), a.selectAll())
 	if err != nil {
 		return badRequestf("%s", err)
 	}
 
 	head := wire.Machines{Schema: wire.SchemaMachines, PlaneTime: wire.Time{Time: f.Now}, GateRefused: a.recentGateRefusals(), Machines: []wire.Machine{}}
 	switch {
-	case f.match != "":
+	case f.nameOrIDMatch != "":
 		err := a.resolveMachineArg(c, f, &head)
 		return c.respondOrFail(head, err)
 	case f.limit > 0:
 		return a.writeMachinePage(c, f, head)
 	}
 
-	return a.listByID(c, f.Selection, head)
+	return a.writeAllSortedByID(c, f.Selection, head)
 }
 
 // maxPageBytes limits the size of one page of a machine list, because the client holds the whole page in memory.
@@ -46,7 +48,7 @@ func (a *API) writeMachinePage(c *call, f machineFilter, head wire.Machines) err
 
 	head.Paged = true
 	epoch := a.Store.Epoch()
-	return a.streamList(c, head, func(l *arrayWriter) error {
+	return a.streamWithArrayWriter(c, head, func(l *arrayWriter) error {
 		end := min(len(keys), f.limit)
 		var m wire.Machine
 		err := a.Store.ReadMachines(c.ctx(), f.Selection, keys[:end], func(r *machine.Row) error {
@@ -54,7 +56,7 @@ func (a *API) writeMachinePage(c *call, f machineFilter, head wire.Machines) err
 				end = slices.IndexFunc(keys, func(p wire.MachineSortKey) bool { return p.ID == r.ID })
 				return errPageFull
 			}
-			m = r.View(a.Policy, epoch, f.Now)
+			m = r.View(a.CheckInPolicy, epoch, f.Now)
 			return l.add(&m)
 		})
 		if err != nil && !errors.Is(err, errPageFull) {
@@ -74,9 +76,9 @@ const maxSortedIDs = 10_000
 
 func compareByID(p, q wire.MachineSortKey) int { return strings.Compare(p.ID, q.ID) }
 
-// listByID sends all selected machines in one answer, ordered by ID. If there are too many to sort, it scans
+// writeAllSortedByID sends all selected machines in one answer, ordered by ID. If there are too many to sort, it scans
 // all rows instead, since the store keeps them in ID order.
-func (a *API) listByID(c *call, sel store.Selection, head wire.Machines) error {
+func (a *API) writeAllSortedByID(c *call, sel store.Selection, head wire.Machines) error {
 	keys, err := a.Store.FindMachines(c.ctx(), sel, wire.MachineSortKey{}, maxSortedIDs)
 	if err != nil {
 		return err
@@ -88,7 +90,7 @@ func (a *API) listByID(c *call, sel store.Selection, head wire.Machines) error {
 			if current.Now = a.Now(); !current.Matches(r, epoch) { // refresh the time: a list can take minutes
 				return nil
 			}
-			return add(r.View(a.Policy, epoch, current.Now))
+			return add(r.View(a.CheckInPolicy, epoch, current.Now))
 		}
 
 		if len(keys) == maxSortedIDs {

@@ -18,12 +18,12 @@ import (
 
 // listWorld returns a world with two unnamed machines, and n machines named web-000, web-001 and so on.
 func listWorld(t testing.TB, n int, labels map[string]string) *world {
-	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
+	w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
 	var group sync.WaitGroup
 	for i := range n {
 		group.Go(func() {
-			a := machine.Admission{By: machine.Requester{Actor: "person:owner", Person: "owner"}, Name: fmt.Sprintf("web-%03d", i), Labels: labels,
-				Installation: secret.New("").Digest(), Credential: secret.New("").Digest()}
+			a := machine.Admission{By: machine.Requester{AuditActor: "person:owner", Person: "owner"}, Name: fmt.Sprintf("web-%03d", i), Labels: labels,
+				Installation: secret.New("").Digest(), CredentialDigest: secret.New("").Digest()}
 			if _, err := w.store.Admit(t.Context(), a, w.clock.Now()); err != nil {
 				t.Error(err)
 			}

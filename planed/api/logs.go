@@ -11,20 +11,20 @@ import (
 
 // uploadLog handles POST /v1/uploads/logs (R16).
 func (a *API) uploadLog(c *call) error {
-	receipt, err := a.storeLog(c)
+	receipt, err := a.storeUploadedLog(c)
 	switch {
 	case err != nil:
-		a.metrics.uploads.refused.Inc()
+		a.metrics.logUploads.refused.Inc()
 	case receipt.Stored:
-		a.metrics.uploads.stored.Inc()
+		a.metrics.logUploads.stored.Inc()
 	default:
-		a.metrics.uploads.ignored.Inc()
+		a.metrics.logUploads.ignored.Inc()
 	}
 	return c.respondOrFail(receipt, err)
 }
 
-func (a *API) storeLog(c *call) (wire.LogReceipt, error) {
-	from, q := a.machineRequest(c), c.r.URL.Query()
+func (a *API) storeUploadedLog(c *call) (wire.LogReceipt, error) {
+	from, q := a.newMachineRequest(c), c.r.URL.Query()
 	if !a.Store.KnowsCredential(from.Machine, from.Presented) {
 		return wire.LogReceipt{}, errUnauthorized
 	}
@@ -35,7 +35,7 @@ func (a *API) storeLog(c *call) (wire.LogReceipt, error) {
 	}
 
 	did, err := a.Store.UploadLog(c.ctx(), store.LogUpload{MachineRequest: from, RequestedAt: request,
-		Content: func() ([]byte, bool, error) {
+		DecodeContent: func() ([]byte, bool, error) {
 			text, err := logtext.Decompress(c.body)
 			if err != nil {
 				return nil, false, badRequestf("%s", err)
@@ -47,23 +47,23 @@ func (a *API) storeLog(c *call) (wire.LogReceipt, error) {
 		return wire.LogReceipt{}, err
 	}
 
-	a.attributeRetiringUse(c, from.Machine, did.Validity)
-	return wire.LogReceipt{MachineID: from.Machine, Stored: did.Stored}, validityError(did.Validity, from.Machine)
+	a.attributeRetiringUse(c, from.Machine, did.CredentialValidity)
+	return wire.LogReceipt{MachineID: from.Machine, Stored: did.Stored}, credentialRefusal(did.CredentialValidity, from.Machine)
 }
 
 // getUploadedLog handles GET /v1/machines/{id}/log.
 func (a *API) getUploadedLog(c *call) error {
-	id, err := c.machineID()
+	id, err := c.pathMachineID()
 	if err != nil {
 		return err
 	}
 
-	log, err := a.Store.Log(c.ctx(), id, c.requester(), a.Now())
+	log, err := a.Store.UploadedLog(c.ctx(), id, c.requester(), a.Now())
 	if err != nil {
 		return wrapMachineNotFound(err, id)
 	}
 
-	text, err := logtext.Decompress(log.Packed)
+	text, err := logtext.Decompress(log.Compressed)
 	return c.respondOrFail(wire.Log{Schema: wire.SchemaLog, MachineID: id, RequestedAt: wire.Time{Time: log.RequestedAt},
 		UploadedAt: wire.Time{Time: log.UploadedAt}, ExpiresAt: wire.Time{Time: log.UploadedAt.Add(wire.LogLifetime)},
 		Truncated: log.Truncated, Text: string(text)}, err)

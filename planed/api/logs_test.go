@@ -13,7 +13,7 @@ import (
 )
 
 func TestBadUploadsLeaveRequestOpen(t *testing.T) { // R16, R18
-	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
+	w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
 	at := wire.PathMachines + "/" + w.id
 	w.do("POST", at+"/requests", w.creds["token:logs"], `{"kind":"logs","lines":7}`)
 	good, _ := logtext.CompressTail([]byte("2026-01-02T03:04:05.000Z cannot reach 192.0.2.1:443\n"))
@@ -46,7 +46,7 @@ func TestBadUploadsLeaveRequestOpen(t *testing.T) { // R16, R18
 	}
 
 	rec := httptest.NewRecorder()
-	w.api.MetricsHandler().ServeHTTP(rec, httptest.NewRequest("GET", "/metrics", nil))
+	w.api.MetricsAndPprofHandler().ServeHTTP(rec, httptest.NewRequest("GET", "/metrics", nil))
 	for _, want := range []string{`"stored"} 1`, `"ignored"} 1`, `"refused"} 4`} {
 		if !strings.Contains(rec.Body.String(), "fleet_log_uploads_total{result="+want) {
 			t.Errorf("the metrics lack %s", want)
@@ -55,7 +55,7 @@ func TestBadUploadsLeaveRequestOpen(t *testing.T) { // R16, R18
 }
 
 func TestNewRunIsNotReadyBeforeItsProbes(t *testing.T) { // R15
-	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
+	w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
 	for _, c := range [][3]string{
 		{"instance=a; seq=1", `{"readiness":{}}`, wire.Ready},
 		{"instance=b; seq=1", `{}`, wire.ReadinessUnknown},

@@ -14,11 +14,11 @@ import (
 )
 
 func (a *API) machineView(r *machine.Row) wire.Machine {
-	return r.View(a.Policy, a.Store.Epoch(), a.Now())
+	return r.View(a.CheckInPolicy, a.Store.Epoch(), a.Now())
 }
 
-// machineID returns the machine ID in the path of the request.
-func (c *call) machineID() (string, error) {
+// pathMachineID returns the machine ID in the path of the request.
+func (c *call) pathMachineID() (string, error) {
 	id := c.r.PathValue("id")
 	if !wire.IsMachineID(id) {
 		return "", badRequestf("%.64q is not a machine ID", id)
@@ -27,7 +27,7 @@ func (c *call) machineID() (string, error) {
 }
 
 func (a *API) getMachine(c *call) error {
-	id, err := c.machineID()
+	id, err := c.pathMachineID()
 	if err != nil {
 		return err
 	}
@@ -39,7 +39,7 @@ func (a *API) getMachine(c *call) error {
 
 	m := a.machineView(r)
 	m.SealedAudienceKey = r.SealedAudienceKey()
-	a.setPollingHeader(c, id)
+	a.setPollIntervalHeader(c, id)
 	return c.respond(m)
 }
 
@@ -91,7 +91,7 @@ func (a *API) admitMachine(c *call, req wire.AdmitRequest) error {
 		expires = a.Now().Add(time.Duration(req.AdmissionExpiresS * float64(time.Second)))
 	}
 
-	joinToken, err := a.admissionToken(req)
+	joinToken, err := a.joinTokenDigest(req)
 	if err != nil {
 		return err
 	}
@@ -104,14 +104,14 @@ func (a *API) admitMachine(c *call, req wire.AdmitRequest) error {
 		return badRequestf("cannot use again with expires_s")
 	}
 
-	by, err := a.verifyTouch(c, req.TouchProof, wire.AdmitTouchSubject(inst.Hex(), cred.Hex()))
+	by, err := a.verifyTouchIfRequired(c, req.TouchProof, wire.AdmitTouchSubject(inst.Hex(), cred.Hex()))
 	if err != nil {
 		return err
 	}
 
 	did, err := a.Store.Admit(c.ctx(), machine.Admission{
-		By: by, Installation: inst, Credential: cred, Name: req.MachineName, Labels: req.Labels,
-		Scope: req.InstallScope, ServiceManager: req.ServiceManager, ExpiresAt: expires, JoinToken: joinToken, FormerIdentity: again,
+		By: by, Installation: inst, CredentialDigest: cred, Name: req.MachineName, Labels: req.Labels,
+		InstallScope: req.InstallScope, ServiceManager: req.ServiceManager, AdvanceExpiresAt: expires, JoinToken: joinToken, FormerIdentity: again,
 	}, a.Now())
 	if err != nil {
 		return err
@@ -168,24 +168,24 @@ func checkLabels(set map[string]string, remove []string) error {
 }
 
 // editMachine applies a change to the machine named in the request path.
-func (a *API) editMachine(c *call, ch store.Change) (*machine.Row, error) {
-	id, err := c.machineID()
+func (a *API) editMachine(c *call, ch store.MachineChange) (*machine.Row, error) {
+	id, err := c.pathMachineID()
 	if err != nil {
 		return nil, err
 	}
 
 	ch.By, ch.At = c.requester(), a.Now()
-	if ch.Transfer != nil {
-		if ch.By, err = a.verifySignedChange(c); err != nil {
+	if ch.TransferTo != nil {
+		if ch.By, err = a.verifyRightsChange(c); err != nil {
 			return nil, err
 		}
 	}
 
-	r, err := a.Store.Edit(c.ctx(), id, ch)
+	r, err := a.Store.EditMachine(c.ctx(), id, ch)
 	return r, wrapMachineNotFound(err, id)
 }
 
-func (a *API) editAndRespond(c *call, ch store.Change) error {
+func (a *API) editAndRespond(c *call, ch store.MachineChange) error {
 	r, err := a.editMachine(c, ch)
 	if err != nil {
 		return err
@@ -194,7 +194,7 @@ func (a *API) editAndRespond(c *call, ch store.Change) error {
 }
 
 func (a *API) deleteMachine(c *call) error {
-	r, err := a.editMachine(c, store.Change{Delete: true})
+	r, err := a.editMachine(c, store.MachineChange{Delete: true})
 	if err != nil {
 		return err
 	}
@@ -205,7 +205,7 @@ func (a *API) renameMachine(c *call, req wire.RenameRequest) error {
 	if err := checkName(req.Name); err != nil {
 		return err
 	}
-	return a.editAndRespond(c, store.Change{Rename: &req.Name})
+	return a.editAndRespond(c, store.MachineChange{NewName: &req.Name})
 }
 
 // transferMachine handles POST /v1/machines/{id}/transfer.
@@ -213,14 +213,14 @@ func (a *API) transferMachine(c *call, req wire.TransferRequest) error {
 	if err := wire.CheckName(req.ToOwner); err != nil {
 		return badRequestf("to: %s", err)
 	}
-	return a.editAndRespond(c, store.Change{Transfer: &req.ToOwner, KeepOrders: req.KeepWaitingOrders})
+	return a.editAndRespond(c, store.MachineChange{TransferTo: &req.ToOwner, KeepOrdersOnTransfer: req.KeepWaitingOrders})
 }
 
 func (a *API) labelMachine(c *call, req wire.LabelRequest) error {
 	if err := checkLabels(req.Set, req.RemoveKeys); err != nil {
 		return err
 	}
-	return a.editAndRespond(c, store.Change{Label: &store.LabelChange{Set: req.Set, Remove: req.RemoveKeys}})
+	return a.editAndRespond(c, store.MachineChange{Label: &store.LabelChange{Set: req.Set, Remove: req.RemoveKeys}})
 }
 
 // maxOlderThan is the maximum value of the request field "older_than_s".
@@ -229,8 +229,8 @@ const maxOlderThan = 100 * 365 * 24 * time.Hour
 // requestScopes maps each kind of request to the scope that a token needs for it.
 var requestScopes = map[string]string{wire.RequestLogs: wire.ScopeLogs, wire.RequestProbe: wire.ScopeLogs, wire.RequestRotate: wire.ScopeRotate}
 
-// addMachineRequest handles POST /v1/machines/{id}/requests.
-func (a *API) addMachineRequest(c *call, req wire.AskRequest) error {
+// queueMachineRequest handles POST /v1/machines/{id}/requests.
+func (a *API) queueMachineRequest(c *call, req wire.AskRequest) error {
 	scope, ok := requestScopes[req.Kind]
 	if !ok {
 		return badRequestf("kind must be probe, logs or rotate, not %.64q", req.Kind)
@@ -254,7 +254,7 @@ func (a *API) addMachineRequest(c *call, req wire.AskRequest) error {
 		return badRequestf(`"older_than_s" can be used only if "kind" is "rotate"`)
 	}
 
-	kind, err := machine.ParseKind(req.CredentialKind)
+	kind, err := machine.ParseCredentialKind(req.CredentialKind)
 	switch {
 	case err != nil:
 		return badRequestf("credential_kind must be %s or %s, not %.64q", wire.KindBearer, wire.KindMTLS, req.CredentialKind)
@@ -264,7 +264,7 @@ func (a *API) addMachineRequest(c *call, req wire.AskRequest) error {
 		return errNoMTLS
 	}
 
-	return a.editAndRespond(c, store.Change{
-		Request: &machine.Request{Kind: req.Kind, LogLines: req.LogLines, OlderThan: time.Duration(older * float64(time.Second)), CredentialKind: kind},
+	return a.editAndRespond(c, store.MachineChange{
+		Request: &machine.Request{Kind: req.Kind, LogLines: req.LogLines, RotateIfOlderThan: time.Duration(older * float64(time.Second)), TargetCredentialKind: kind},
 	})
 }

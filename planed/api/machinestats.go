@@ -49,15 +49,15 @@ func (c *machineStatsCollector) Collect(ch chan<- prometheus.Metric) {
 		return
 	}
 
-	codes := slices.SortedFunc(maps.Keys(n.Blockers), func(a, b string) int { return cmp.Or(n.Blockers[b]-n.Blockers[a], cmp.Compare(a, b)) })
+	codes := slices.SortedFunc(maps.Keys(n.MachinesByBlocker), func(a, b string) int { return cmp.Or(n.MachinesByBlocker[b]-n.MachinesByBlocker[a], cmp.Compare(a, b)) })
 	for _, rare := range codes[min(len(codes), maxBlockerSeries):] {
-		delete(n.Blockers, rare)
+		delete(n.MachinesByBlocker, rare)
 	}
 
 	for desc, counts := range map[*prometheus.Desc]map[string]int{
 		presenceDesc: {wire.Present: n.Present, wire.Absent: n.Absent, wire.Never: n.NeverCheckedIn},
 		stateDesc:    {"accepting": n.Accepting, "blocked": n.Blocked, "stopped": n.Stopped, "clone_suspected": n.SuspectedClones, "silent": n.Silent},
-		blockerDesc:  n.Blockers,
+		blockerDesc:  n.MachinesByBlocker,
 	} {
 		for label, count := range counts {
 			ch <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, float64(count), label)

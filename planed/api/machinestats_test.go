@@ -11,7 +11,7 @@ import (
 )
 
 func TestMetricsCountMachinesByPresenceStateAndBlocker(t *testing.T) {
-	w := newWorld(t, machine.Policy{Interval: 30 * time.Second}) // its two machines never check in
+	w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second}) // its two machines never check in
 	report := func(machines int, body string) {
 		for range machines {
 			id, key := w.admit("owner")

@@ -19,25 +19,25 @@ import (
 // metrics are the counters of the plane. No label contains a machine, a person or
 // an address.
 type metrics struct {
-	registry           *prometheus.Registry
-	checkIns           [machinecred.Barred + 1]prometheus.Counter // number of check-ins, indexed by machinecred.Validity
-	checkInsFailed     prometheus.Counter
-	rotationsStaged    prometheus.Counter
-	rotationsConfirmed prometheus.Counter
-	requestsShed       prometheus.Counter
-	unknownRoute       prometheus.Counter
-	requests           *prometheus.CounterVec
-	refusals           *prometheus.CounterVec
-	skewAhead          prometheus.Observer // skew of machine clocks that are ahead
-	skewBehind         prometheus.Observer
-	gateRefused        prometheus.Counter
+	registry               *prometheus.Registry
+	checkInsByValidity     [machinecred.Barred + 1]prometheus.Counter // number of check-ins, indexed by machinecred.Validity
+	checkInsFailed         prometheus.Counter
+	credRotationsStaged    prometheus.Counter
+	credRotationsConfirmed prometheus.Counter
+	requestsShed           prometheus.Counter
+	unknownRoute           prometheus.Counter
+	requests               *prometheus.CounterVec
+	refusalsByCode         *prometheus.CounterVec
+	clockSkewAhead         prometheus.Observer // skew of machine clocks that are ahead
+	clockSkewBehind        prometheus.Observer
+	gateRefused            prometheus.Counter
 	// Requests that still use the old gate token during a rotation, from machines and from unknown callers.
-	retiringGateMachine, retiringGateUnknown prometheus.Counter
+	retiringGateMachineUses, retiringGateUnknownUses prometheus.Counter
 
-	rotations    *rotationCollector // nil until the first rotation engine is registered
-	certificates struct{ issued, refused prometheus.Counter }
-	orders       orderCounters
-	uploads      struct{ stored, ignored, refused prometheus.Counter }
+	settingRotations *settingRotationCollector // nil until the first rotation engine is registered
+	certificates     struct{ issued, refused prometheus.Counter }
+	orders           orderCounters
+	logUploads       struct{ stored, ignored, refused prometheus.Counter }
 }
 
 // errorCodes lists all error codes. Their counters are initialized to 0 at startup, because Prometheus does not
@@ -54,7 +54,7 @@ func newMetrics(st store.Store, p machine.Policy, certificateLifetime time.Durat
 		machinecred.Unknown: "unauthorized", machinecred.Current: "current", machinecred.Next: "next",
 		machinecred.Behind: "behind", machinecred.Revoked: "revoked", machinecred.Barred: "barred",
 	} {
-		m.checkIns[s] = checkIns.WithLabelValues(name)
+		m.checkInsByValidity[s] = checkIns.WithLabelValues(name)
 	}
 
 	m.checkInsFailed = prometheus.NewCounter(prometheus.CounterOpts{
@@ -64,7 +64,7 @@ func newMetrics(st store.Store, p machine.Policy, certificateLifetime time.Durat
 		Help: "Credential rotations: generations that were staged, and generations that were confirmed by their first use.",
 	}, []string{"step"})
 
-	m.rotationsStaged, m.rotationsConfirmed = rotations.WithLabelValues("staged"), rotations.WithLabelValues("confirmed")
+	m.credRotationsStaged, m.credRotationsConfirmed = rotations.WithLabelValues("staged"), rotations.WithLabelValues("confirmed")
 	certificates := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "fleet_certificates_total", Help: "Requests for machine certificates, by result."}, []string{"result"})
 	m.certificates.issued, m.certificates.refused = certificates.WithLabelValues("issued"), certificates.WithLabelValues("refused")
@@ -76,27 +76,27 @@ func newMetrics(st store.Store, p machine.Policy, certificateLifetime time.Durat
 		Name: "fleet_gate_refused_total", Help: "Requests with a missing or wrong gate token."})
 	retiring := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "fleet_gate_retiring_uses_total", Help: "Uses of the retiring gate token, by authenticated machines and by unknown callers."}, []string{"caller"})
-	m.retiringGateMachine, m.retiringGateUnknown = retiring.WithLabelValues("machine"), retiring.WithLabelValues("unknown")
+	m.retiringGateMachineUses, m.retiringGateUnknownUses = retiring.WithLabelValues("machine"), retiring.WithLabelValues("unknown")
 	m.unknownRoute = m.requests.WithLabelValues("unknown", "404")
 
-	m.refusals = prometheus.NewCounterVec(prometheus.CounterOpts{
+	m.refusalsByCode = prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "fleet_refusals_total", Help: "Refused requests, by error code."}, []string{"code"})
 	for _, code := range errorCodes {
-		m.refusals.WithLabelValues(code)
+		m.refusalsByCode.WithLabelValues(code)
 	}
 
 	skew := prometheus.NewHistogramVec(prometheus.HistogramOpts{
 		Name: "fleet_clock_skew_seconds", Help: "Clock difference between a machine and the plane, at each accepted check-in.",
 		Buckets: []float64{0.1, 1, 10, 60, 600, 3600, 86400, 30 * 86400, 365 * 86400}}, []string{"way"})
-	m.skewAhead, m.skewBehind = skew.WithLabelValues("ahead"), skew.WithLabelValues("behind")
+	m.clockSkewAhead, m.clockSkewBehind = skew.WithLabelValues("ahead"), skew.WithLabelValues("behind")
 	orders := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "fleet_orders_total", Help: "Orders that were submitted and claimed, and the states that machines reported."}, []string{"event"})
 	m.orders = orderCounters{vec: orders, submitted: orders.WithLabelValues("submitted"), claimed: orders.WithLabelValues("claimed")}
-	m.orders.stops = prometheus.NewCounter(prometheus.CounterOpts{
+	m.orders.stopRequests = prometheus.NewCounter(prometheus.CounterOpts{
 		Name: "fleet_order_stops_total", Help: "Accepted requests to stop a running order on a machine."})
 	m.orders.emptyClaims = prometheus.NewCounter(prometheus.CounterOpts{
 		Name: "fleet_order_empty_claims_total", Help: "Claims that got neither an order nor a stop, for example because a batch held the order back."})
-	m.registry.MustRegister(m.orders.stops, m.orders.emptyClaims)
+	m.registry.MustRegister(m.orders.stopRequests, m.orders.emptyClaims)
 	for _, state := range []string{wire.OrderWaiting, wire.OrderRunning, wire.OrderDone, wire.OrderRefused, wire.OrderInterrupted} {
 		orders.WithLabelValues(state)
 	}
@@ -106,10 +106,10 @@ func newMetrics(st store.Store, p machine.Policy, certificateLifetime time.Durat
 		Help: "Uploads of logs, by result: stored, ignored (no matching request for logs was open), or refused.",
 	}, []string{"result"})
 
-	m.uploads.stored, m.uploads.ignored, m.uploads.refused = uploads.WithLabelValues(
+	m.logUploads.stored, m.logUploads.ignored, m.logUploads.refused = uploads.WithLabelValues(
 		"stored"), uploads.WithLabelValues("ignored"), uploads.WithLabelValues("refused")
-	m.registry.MustRegister(orders, uploads, &openOrdersCollector{st}, checkIns, m.checkInsFailed, rotations, certificates, &pendingRotationsCollector{st, p},
-		&certExpiryCollector{st, certificateLifetime, now}, &machineStatsCollector{st, p, now}, m.requestsShed, m.requests, m.refusals, skew, m.gateRefused, retiring,
+	m.registry.MustRegister(orders, uploads, &openOrdersCollector{st}, checkIns, m.checkInsFailed, rotations, certificates, &credRotationsCollector{st, p},
+		&certExpiryCollector{st, certificateLifetime, now}, &machineStatsCollector{st, p, now}, m.requestsShed, m.requests, m.refusalsByCode, skew, m.gateRefused, retiring,
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), &storeStatsCollector{st, now})
 	return m
 }
@@ -135,7 +135,7 @@ var statGauges = []struct {
 	{prometheus.NewDesc("fleet_audit_bytes", "Size of the audit log.", nil, nil),
 		func(s store.Stats, _ time.Time) float64 { return float64(s.AuditBytes) }},
 	{prometheus.NewDesc("fleet_store_queue", "Operations waiting for a commit.", nil, nil),
-		func(s store.Stats, _ time.Time) float64 { return float64(s.Queued) }},
+		func(s store.Stats, _ time.Time) float64 { return float64(s.QueuedWrites) }},
 	{prometheus.NewDesc("fleet_store_write_error", "1 if the last write failed.", nil, nil),
 		func(s store.Stats, _ time.Time) float64 {
 			if s.WriteError != "" {
@@ -168,12 +168,12 @@ func (c *storeStatsCollector) Collect(ch chan<- prometheus.Metric) {
 // orderCounters counts how many orders were submitted and claimed, and how often machines reported
 // each state of an order.
 type orderCounters struct {
-	vec                *prometheus.CounterVec
-	submitted, claimed prometheus.Counter
-	stops, emptyClaims prometheus.Counter
+	vec                       *prometheus.CounterVec
+	submitted, claimed        prometheus.Counter
+	stopRequests, emptyClaims prometheus.Counter
 }
 
-func (c orderCounters) countReport(state string) { c.vec.WithLabelValues(state).Inc() }
+func (c orderCounters) countReportedState(state string) { c.vec.WithLabelValues(state).Inc() }
 
 // openOrdersCollector collects metrics on unfinished orders.
 type openOrdersCollector struct{ store store.Store }
@@ -190,67 +190,67 @@ func (*openOrdersCollector) Describe(ch chan<- *prometheus.Desc) {
 }
 
 func (c *openOrdersCollector) Collect(ch chan<- prometheus.Metric) {
-	n := c.store.CountOrders()
+	n := c.store.CountUnfinishedOrders()
 	ch <- prometheus.MustNewConstMetric(openOrdersDesc, prometheus.GaugeValue, float64(n.Waiting), wire.OrderWaiting)
 	ch <- prometheus.MustNewConstMetric(openOrdersDesc, prometheus.GaugeValue, float64(n.Claimed), wire.OrderClaimed)
-	ch <- prometheus.MustNewConstMetric(orderBytesDesc, prometheus.GaugeValue, float64(n.Bytes))
+	ch <- prometheus.MustNewConstMetric(orderBytesDesc, prometheus.GaugeValue, float64(n.UnfinishedBytes))
 }
 
-// pendingRotationsCollector collects metrics on pending credential rotations. It reads all states at once, so that the numbers
+// credRotationsCollector collects metrics on pending credential rotations. It reads all states at once, so that the numbers
 // are consistent.
-type pendingRotationsCollector struct {
+type credRotationsCollector struct {
 	store  store.Store
 	policy machine.Policy
 }
 
-var pendingDesc = prometheus.NewDesc("fleet_rotations_pending",
+var pendingRotationsDesc = prometheus.NewDesc("fleet_rotations_pending",
 	"Machines that were asked to rotate and have not done so yet (requested), machines with a staged generation (staged), and machines in either state that keep checking in but do not finish the rotation (stuck).",
 	[]string{"state"}, nil)
 
-func (*pendingRotationsCollector) Describe(ch chan<- *prometheus.Desc) { ch <- pendingDesc }
+func (*credRotationsCollector) Describe(ch chan<- *prometheus.Desc) { ch <- pendingRotationsDesc }
 
-func (c *pendingRotationsCollector) Collect(ch chan<- prometheus.Metric) {
-	n := c.store.PendingRotations(c.policy)
+func (c *credRotationsCollector) Collect(ch chan<- prometheus.Metric) {
+	n := c.store.CountPendingRotations(c.policy)
 	for state, count := range map[string]int{"requested": n.Requested, "staged": n.Staged, "stuck": n.Stuck} {
-		ch <- prometheus.MustNewConstMetric(pendingDesc, prometheus.GaugeValue, float64(count), state)
+		ch <- prometheus.MustNewConstMetric(pendingRotationsDesc, prometheus.GaugeValue, float64(count), state)
 	}
 }
 
 // registerRotation registers the metrics of a rotation engine. Register all engines before the first scrape.
 func (m *metrics) registerRotation(e *rotation.Engine, now func() time.Time) {
-	if m.rotations == nil {
-		m.rotations = &rotationCollector{now: now}
-		m.registry.MustRegister(m.rotations)
+	if m.settingRotations == nil {
+		m.settingRotations = &settingRotationCollector{now: now}
+		m.registry.MustRegister(m.settingRotations)
 	}
-	m.rotations.engines = append(m.rotations.engines, e)
+	m.settingRotations.engines = append(m.settingRotations.engines, e)
 }
 
-// rotationCollector is a Prometheus collector that reports the progress of each rotation engine.
-type rotationCollector struct {
+// settingRotationCollector is a Prometheus collector that reports the progress of each rotation engine.
+type settingRotationCollector struct {
 	engines []*rotation.Engine
 	now     func() time.Time
 }
 
 var (
-	stepDesc = prometheus.NewDesc("fleet_rotation_step",
+	rotationStepDesc = prometheus.NewDesc("fleet_rotation_step",
 		"1 for the current step of a shared setting's rotation, 0 for the others. The step is idle if no rotation is running.", []string{"kind", "step"}, nil)
-	stepAgeDesc = prometheus.NewDesc("fleet_rotation_step_age_seconds",
+	rotationStepAgeDesc = prometheus.NewDesc("fleet_rotation_step_age_seconds",
 		"Time since the current step of the rotation began, or 0 if no rotation is running.", []string{"kind"}, nil)
-	ageDesc = prometheus.NewDesc("fleet_rotation_age_seconds",
+	rotationAgeDesc = prometheus.NewDesc("fleet_rotation_age_seconds",
 		"Time since the rotation began, or 0 if no rotation is running.", []string{"kind"}, nil)
 	stragglersDesc = prometheus.NewDesc("fleet_rotation_stragglers",
 		"Machines that have not presented the target version and are not excluded with --leave, or 0 if no rotation is running.", []string{"kind"}, nil)
-	versionDesc = prometheus.NewDesc("fleet_rotation_version",
+	rotationVersionDesc = prometheus.NewDesc("fleet_rotation_version",
 		"The version that machines should hold.", []string{"kind"}, nil)
 )
 
-func (*rotationCollector) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{stepDesc, stepAgeDesc, ageDesc, stragglersDesc, versionDesc} {
+func (*settingRotationCollector) Describe(ch chan<- *prometheus.Desc) {
+	for _, d := range []*prometheus.Desc{rotationStepDesc, rotationStepAgeDesc, rotationAgeDesc, stragglersDesc, rotationVersionDesc} {
 		ch <- d
 	}
 }
 
-func (c *rotationCollector) Collect(ch chan<- prometheus.Metric) {
+func (c *settingRotationCollector) Collect(ch chan<- prometheus.Metric) {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
 	defer cancel()
 	for _, e := range c.engines {
@@ -258,15 +258,15 @@ func (c *rotationCollector) Collect(ch chan<- prometheus.Metric) {
 	}
 }
 
-func (c *rotationCollector) collectEngine(ctx context.Context, ch chan<- prometheus.Metric, e *rotation.Engine) {
-	kind := e.Kind
+func (c *settingRotationCollector) collectEngine(ctx context.Context, ch chan<- prometheus.Metric, e *rotation.Engine) {
+	kind := e.SettingKind
 	gauge := func(d *prometheus.Desc, v float64, labels ...string) {
 		ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, append([]string{kind}, labels...)...)
 	}
 
 	s, err := e.Store.RotationState(ctx, kind)
 	if err != nil {
-		ch <- prometheus.NewInvalidMetric(stepDesc, err)
+		ch <- prometheus.NewInvalidMetric(rotationStepDesc, err)
 		return
 	}
 
@@ -274,7 +274,7 @@ func (c *rotationCollector) collectEngine(ctx context.Context, ch chan<- prometh
 	if s.Running() {
 		in = s.Run.Step
 		stepAge, age = c.now().Sub(s.Run.StepStartedAt).Seconds(), c.now().Sub(s.Run.StartedAt).Seconds()
-		tally, err := e.Store.TallyMachines(ctx, kind, s.HasTargetValue, s.Excluded())
+		tally, err := e.Store.TallyMachinesByVersion(ctx, kind, s.HasTargetValue, s.Excluded())
 		if err != nil {
 			return
 		}
@@ -286,51 +286,51 @@ func (c *rotationCollector) collectEngine(ctx context.Context, ch chan<- prometh
 		if step == in {
 			v = 1
 		}
-		gauge(stepDesc, v, step)
+		gauge(rotationStepDesc, v, step)
 	}
 
-	gauge(stepAgeDesc, stepAge)
-	gauge(ageDesc, age)
+	gauge(rotationStepAgeDesc, stepAge)
+	gauge(rotationAgeDesc, age)
 	gauge(stragglersDesc, float64(behind))
-	gauge(versionDesc, float64(s.TargetVersion()))
+	gauge(rotationVersionDesc, float64(s.TargetVersion()))
 }
 
 // certExpiryCollector collects the remaining lifetimes of machine certificates. If all machines renew their certificates
 // in time, no certificate has much less than half of its lifetime left.
 type certExpiryCollector struct {
-	store    store.Store
-	lifetime time.Duration
-	now      func() time.Time
+	store        store.Store
+	certLifetime time.Duration
+	now          func() time.Time
 }
 
 var (
-	overdueDesc = prometheus.NewDesc("fleet_machine_certificates_overdue",
+	overdueCertsDesc = prometheus.NewDesc("fleet_machine_certificates_overdue",
 		"Machines whose certificate is still valid, but has less than a third of --certificate-life and at most an hour left.", nil, nil)
-	expiriesDesc = prometheus.NewDesc("fleet_machine_certificate_remaining_seconds",
+	certRemainingDesc = prometheus.NewDesc("fleet_machine_certificate_remaining_seconds",
 		"Machines that use mutual TLS, by the remaining lifetime of their latest certificate. An expired certificate has a remaining lifetime of 0.", nil, nil)
 	expiryBounds = []time.Duration{0, 10 * time.Minute, 30 * time.Minute, time.Hour, 2 * time.Hour, 3 * time.Hour, 4 * time.Hour,
 		6 * time.Hour, 8 * time.Hour, 12 * time.Hour, 24 * time.Hour, 48 * time.Hour}
 )
 
 func (*certExpiryCollector) Describe(ch chan<- *prometheus.Desc) {
-	ch <- expiriesDesc
-	ch <- overdueDesc
+	ch <- certRemainingDesc
+	ch <- overdueCertsDesc
 }
 
 func (c *certExpiryCollector) Collect(ch chan<- prometheus.Metric) {
-	overdue := min(time.Hour, c.lifetime/3)
+	overdue := min(time.Hour, c.certLifetime/3)
 	n, err := c.store.CertificateLifetimes(c.now(), append(slices.Clone(expiryBounds), overdue))
 	if err != nil {
 		return
 	}
 
-	expired := n.CountByBound[0]
-	ch <- prometheus.MustNewConstMetric(overdueDesc, prometheus.GaugeValue, float64(n.CountByBound[len(expiryBounds)]-expired))
+	expired := n.CumulativeCounts[0]
+	ch <- prometheus.MustNewConstMetric(overdueCertsDesc, prometheus.GaugeValue, float64(n.CumulativeCounts[len(expiryBounds)]-expired))
 	buckets := make(map[float64]uint64, len(expiryBounds))
 	for i, b := range expiryBounds {
-		buckets[b.Seconds()] = n.CountByBound[i]
+		buckets[b.Seconds()] = n.CumulativeCounts[i]
 	}
-	ch <- prometheus.MustNewConstHistogram(expiriesDesc, uint64(n.Machines), n.TotalSecondsLeft, buckets)
+	ch <- prometheus.MustNewConstHistogram(certRemainingDesc, uint64(n.Machines), n.TotalSecondsLeft, buckets)
 }
 
 // routeCounters are the counters of a route, one for each status. The counter for
@@ -346,7 +346,7 @@ func (m *metrics) countersFor(rt *Route) routeCounters {
 	return routeCounters{m.requests.WithLabelValues(name, "200"), m.requests, name}
 }
 
-func (c routeCounters) refused(status int) prometheus.Counter {
+func (c routeCounters) counterForStatus(status int) prometheus.Counter {
 	return c.vec.WithLabelValues(c.route, strconv.Itoa(status))
 }
 
@@ -357,8 +357,8 @@ func (m *metrics) observeClockSkew(machine, now time.Time) {
 		return
 	}
 	if off := machine.Sub(now).Seconds(); off >= 0 {
-		m.skewAhead.Observe(off)
+		m.clockSkewAhead.Observe(off)
 	} else {
-		m.skewBehind.Observe(-off)
+		m.clockSkewBehind.Observe(-off)
 	}
 }

@@ -13,7 +13,7 @@ import (
 )
 
 func TestRefusalsAreCountedByCode(t *testing.T) { // R22
-	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
+	w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
 	line := func(code, n string) string { return `fleet_refusals_total{code="` + code + `"} ` + n + "\n" }
 	for _, code := range errorCodes {
 		if out := w.metrics(); !strings.Contains(out, line(code, "0")) {
@@ -58,7 +58,7 @@ func TestRefusalsAreCountedByCode(t *testing.T) { // R22
 }
 
 func TestClockSkewIsMeasuredForAcceptedCheckIns(t *testing.T) { // R18, R27
-	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
+	w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
 	at := func(off time.Duration) string {
 		return wire.CheckInHeader{AgentRunID: "a", Seq: 1, MachineTime: w.clock.Now().Add(off)}.String()
 	}

@@ -19,8 +19,8 @@ const maxCandidates = 100
 // matches only that machine. Any other argument is tried first as an exact name, and then as the prefix of a
 // name or ID, unless it is a retired name.
 func (a *API) resolveMachineArg(c *call, f machineFilter, doc *wire.Machines) error {
-	if wire.IsMachineID(f.match) {
-		r, err := a.Store.Machine(c.ctx(), f.match)
+	if wire.IsMachineID(f.nameOrIDMatch) {
+		r, err := a.Store.Machine(c.ctx(), f.nameOrIDMatch)
 		if errors.Is(err, store.ErrNotFound) {
 			return nil
 		}
@@ -31,14 +31,14 @@ func (a *API) resolveMachineArg(c *call, f machineFilter, doc *wire.Machines) er
 	}
 
 	sel := f.Selection
-	keys, retired, err := a.findByName(c.ctx(), &sel, f.match, true, maxCandidates)
+	keys, retired, err := a.findByName(c.ctx(), &sel, f.nameOrIDMatch, true, maxCandidates)
 	doc.NameRetired = retired
 
 	switch {
 	case err != nil:
 		return err
 	case len(keys) == 0:
-		doc.SimilarNames = wire.SimilarNames(f.match, func(name string) bool {
+		doc.SimilarNames = wire.SimilarNames(f.nameOrIDMatch, func(name string) bool {
 			found, _ := a.Store.FindMachines(c.ctx(), store.Selection{Name: name}, wire.MachineSortKey{}, 1) // on error, just omit the suggestion
 			return len(found) > 0
 		})
@@ -67,12 +67,12 @@ func (a *API) findByName(ctx context.Context, sel *store.Selection, word string,
 		return keys, false, err
 	}
 
-	retired, err = a.Store.IsNameRetired(ctx, word)
+	retired, err = a.Store.IsFormerMachineName(ctx, word)
 	if err != nil || retired {
 		return nil, retired, err
 	}
 
-	sel.Name, sel.Prefix = "", word
+	sel.Name, sel.NameOrIDPrefix = "", word
 	keys, err = a.Store.FindMachines(ctx, *sel, wire.MachineSortKey{}, limit)
 	return keys, false, err
 }
@@ -152,12 +152,12 @@ func (a *API) completeNames(c *call) error {
 }
 
 // completeLabels handles GET /v1/labels.
-func (a *API) completeLabels(c *call) error { return c.writeCompletions(a.Store.Labels) }
+func (a *API) completeLabels(c *call) error { return c.writeCompletions(a.Store.CompleteLabels) }
 
 // writeCompletions sends the words that start with the "prefix" query parameter, in sorted order.
 func (c *call) writeCompletions(find func(ctx context.Context, prefix string, limit int) ([]string, error)) error {
 	var prefix string
-	if err := parseQuery(c.r.URL.Query(), map[string]*string{"prefix": &prefix}); err != nil {
+	if err := bindBoundedQuery(c.r.URL.Query(), map[string]*string{"prefix": &prefix}); err != nil {
 		return badRequestf("%s", err)
 	}
 	words, err := find(c.ctx(), prefix, wire.MaxPageSize+1)

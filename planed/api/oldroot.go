@@ -10,24 +10,24 @@ import (
 // maxRootsHeader limits wire.HeaderRoots, in bytes. A client names at most four roots.
 const maxRootsHeader = 128
 
-// warnOfOldRoot records which roots a job trusts. It warns the job only after a rotation, which could still be aborted.
-func (a *API) warnOfOldRoot(c *call) {
+// recordRootsAndWarn records which roots a job trusts. It warns the job only after a rotation, which could still be aborted.
+func (a *API) recordRootsAndWarn(c *call) {
 	roots := c.r.Header.Get(wire.HeaderRoots)
-	if c.principal.Kind != "token" || a.Trust == nil || len(roots) > maxRootsHeader {
+	if c.principal.Kind != "token" || a.TrustRoots == nil || len(roots) > maxRootsHeader {
 		return
 	}
 	a.Store.RecordTokenRoots(c.credentialDigest, roots)
-	if a.Trust.IsClientOutdated(roots) && !a.Trust.Target().IsRotating {
+	if a.TrustRoots.ClientLacksTargetRoot(roots) && !a.TrustRoots.Target().IsRotating {
 		c.w.Header().Set(wire.HeaderRootReplaced, "true")
 	}
 }
 
-// oldRootTokens returns wire.MaterialRotation.OldRootTokens.
-func (a *API) oldRootTokens(c *call) (names []string, err error) {
+// tokensTrustingOldRoot returns wire.MaterialRotation.OldRootTokens.
+func (a *API) tokensTrustingOldRoot(c *call) (names []string, err error) {
 	tokens, err := a.Store.Tokens(c.ctx())
 	for _, t := range tokens {
 		visible := c.principal.Role == wire.RoleOwner || c.principal.Person == t.Owner
-		if visible && a.Now().Before(t.ExpiresAt) && a.Trust.IsClientOutdated(t.Roots) {
+		if visible && a.Now().Before(t.ExpiresAt) && a.TrustRoots.ClientLacksTargetRoot(t.LastTrustedRoots) {
 			names = append(names, t.Name)
 		}
 	}

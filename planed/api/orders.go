@@ -26,7 +26,7 @@ func isDigest(s string) bool {
 	return err == nil
 }
 
-func checkSubmission(s *wire.OrderSubmission, now time.Time) error {
+func checkOrderSubmission(s *wire.OrderSubmission, now time.Time) error {
 	switch {
 	case !wire.IsMachineID(s.MachineID):
 		return badRequestf("%.64q is not a machine ID", s.MachineID)
@@ -65,7 +65,7 @@ func (a *API) submitOrder(c *call, s wire.OrderSubmission) error {
 	}
 
 	now := a.Now()
-	if err := checkSubmission(&s, now); err != nil {
+	if err := checkOrderSubmission(&s, now); err != nil {
 		return err
 	}
 
@@ -77,10 +77,10 @@ func (a *API) submitOrder(c *call, s wire.OrderSubmission) error {
 		a.metrics.orders.submitted.Inc()
 	}
 
-	return a.writeOrder(c, o)
+	return a.respondWithOrder(c, o)
 }
 
-func (a *API) writeOrder(c *call, o *order.Order) error {
+func (a *API) respondWithOrder(c *call, o *order.Order) error {
 	views, err := a.orderViews(c, []*order.Order{o})
 	if err != nil {
 		return err
@@ -102,7 +102,7 @@ func (a *API) orderViews(c *call, orders []*order.Order) ([]wire.OrderRecord, er
 		return nil, err
 	}
 
-	now, opened := a.Now(), a.Store.Epoch().OpenedAt
+	now, opened := a.Now(), a.Store.Epoch().StoreOpenedAt
 	views := make([]wire.OrderRecord, len(orders))
 	for i, o := range orders {
 		switch r := rows[o.Machine]; {
@@ -184,8 +184,8 @@ func parseOrderFilter(q url.Values) (store.OrderFilter, error) {
 
 	f.Failed = failed == "true"
 	f.Unresolved = unresolved == "true"
-	f.Relays = relays == "true"
-	if f.Since, err = parseQueryTime("since", since); err != nil {
+	f.OnlyStartedRelays = relays == "true"
+	if f.SubmittedSince, err = parseQueryTime("since", since); err != nil {
 		return f, err
 	}
 
@@ -194,7 +194,7 @@ func parseOrderFilter(q url.Values) (store.OrderFilter, error) {
 	}
 
 	if after != "" {
-		if f.Before, err = strconv.ParseUint(after, 10, 64); err != nil || f.Before == 0 {
+		if f.BeforeNumber, err = strconv.ParseUint(after, 10, 64); err != nil || f.BeforeNumber == 0 {
 			return f, errors.New(`the parameter "after" must be the value of "next" from the previous page`)
 		}
 	}
@@ -224,8 +224,8 @@ func (a *API) listOrders(c *call) error {
 	return c.respondOrFail(out, err)
 }
 
-// orderPath returns the machine ID and the order ID from the path of the request.
-func (c *call) orderPath() (machine, id string, err error) {
+// parseOrderPath returns the machine ID and the order ID from the path of the request.
+func (c *call) parseOrderPath() (machine, id string, err error) {
 	machine, id = c.r.PathValue("machine"), c.r.PathValue("id")
 	if !wire.IsMachineID(machine) {
 		return "", "", badRequestf("%.64q is not a machine ID", machine)
@@ -242,7 +242,7 @@ func errNoOrder(machine, id string) error {
 
 // getOrder handles GET /v1/orders/{machine}/{id}.
 func (a *API) getOrder(c *call) error {
-	machine, id, err := c.orderPath()
+	machine, id, err := c.parseOrderPath()
 	if err != nil {
 		return err
 	}
@@ -255,12 +255,12 @@ func (a *API) getOrder(c *call) error {
 		return errNoOrder(machine, id)
 	}
 
-	return a.writeOrder(c, all[0])
+	return a.respondWithOrder(c, all[0])
 }
 
 // cancelOrder handles POST /v1/orders/{machine}/{id}/cancel.
 func (a *API) cancelOrder(c *call) error {
-	machine, id, err := c.orderPath()
+	machine, id, err := c.parseOrderPath()
 	if err != nil {
 		return err
 	}
@@ -279,11 +279,11 @@ func (a *API) cancelOrder(c *call) error {
 		return wrapOrderError(err, machine, id)
 	}
 
-	return a.writeOrder(c, o)
+	return a.respondWithOrder(c, o)
 }
 
-// dismissOrders handles POST /v1/orders/dismissals.
-func (a *API) dismissOrders(c *call, d wire.Dismissal) error {
+// dismissFailedOrders handles POST /v1/orders/dismissals.
+func (a *API) dismissFailedOrders(c *call, d wire.Dismissal) error {
 	switch {
 	case d.All && d.Submitter+d.BatchID != "":
 		return badRequestf(`cannot use "all" with "submitter" or "batch"`)
@@ -292,7 +292,7 @@ func (a *API) dismissOrders(c *call, d wire.Dismissal) error {
 	case d.MachineID != "" && !wire.IsMachineID(d.MachineID):
 		return badRequestf("%.64q is not a machine ID", d.MachineID)
 	}
-	n, err := a.Store.DismissOrders(c.ctx(), d, c.requester(), a.Now())
+	n, err := a.Store.DismissFailedOrders(c.ctx(), d, c.requester(), a.Now())
 	return c.respondOrFail(wire.Dismissed{Schema: wire.SchemaDismissed, Orders: n}, err)
 }
 
@@ -318,10 +318,10 @@ func wrapOrderError(err error, machine, id string) error {
 	return r
 }
 
-// machineRequest identifies the machine that sent a request about its orders or its log.
-func (a *API) machineRequest(c *call) store.MachineRequest {
+// newMachineRequest identifies the machine that sent a request about its orders or its log.
+func (a *API) newMachineRequest(c *call) store.MachineRequest {
 	id, by := a.identifyMachine(c.r)
-	return store.MachineRequest{Machine: id, Presented: by, At: a.Now(), MinInterval: a.Policy.MinInterval(), Interval: a.Policy.CurrentInterval()}
+	return store.MachineRequest{Machine: id, Presented: by, At: a.Now(), RateLimitInterval: a.CheckInPolicy.MinInterval(), CheckInInterval: a.CheckInPolicy.CurrentInterval()}
 }
 
 // maxClaimListLen is the maximum length of OrderClaim.HaveClaimedOrders, and also of OrderClaim.BusyWorkspaceDigests.
@@ -344,18 +344,18 @@ func (a *API) claimOrder(c *call) error {
 		return err
 	}
 
-	from := a.machineRequest(c)
+	from := a.newMachineRequest(c)
 	did, err := a.Store.ClaimOrder(c.ctx(), from, order.ClaimOf(&req))
 	if err != nil {
 		return err
 	}
 
-	a.attributeRetiringUse(c, from.Machine, did.Validity)
-	if err := validityError(did.Validity, from.Machine); err != nil {
+	a.attributeRetiringUse(c, from.Machine, did.CredentialValidity)
+	if err := credentialRefusal(did.CredentialValidity, from.Machine); err != nil {
 		return err
 	}
 
-	c.needsFreshReceipt = did.NeedsReceipt
+	c.needsLatestReceipt = did.NeedsFreshReceipt
 	out := wire.OrderOffer{MoreWaiting: did.HasMore, NextClaimS: did.NextPollIn.Seconds(), SupportsBatches: true, Stops: did.Stops, Recalls: did.Recalls}
 	if did.Order == nil && len(did.Stops) == 0 {
 		a.metrics.orders.emptyClaims.Inc()
@@ -364,20 +364,20 @@ func (a *API) claimOrder(c *call) error {
 	if o := did.Order; o != nil {
 		a.metrics.orders.claimed.Inc()
 		out.OrderID = o.ID
-		out.ClaimNumber = o.Claims
+		out.ClaimNumber = o.TotalClaims
 		out.WorkspaceDigest = o.WorkspaceDigest
-		out.SealedOrder = did.Sealed
+		out.SealedOrder = did.SealedOrder
 		out.LeaseS = order.Lease.Seconds()
 	}
 
 	return c.respond(out)
 }
 
-// renewOrder handles POST /v1/orders/{id}/renew.
-func (a *API) renewOrder(c *call) error { return a.applyOrderReport(c, nil) }
+// renewOrderLease handles POST /v1/orders/{id}/renew.
+func (a *API) renewOrderLease(c *call) error { return a.applyReportAndRenew(c, nil) }
 
-// reportOrder handles POST /v1/orders/{id}/state.
-func (a *API) reportOrder(c *call) error {
+// reportOrderState handles POST /v1/orders/{id}/state.
+func (a *API) reportOrderState(c *call) error {
 	var r wire.OrderReport
 	if err := decodeLenient(c.body, &r); err != nil {
 		return err
@@ -397,10 +397,10 @@ func (a *API) reportOrder(c *call) error {
 		return badRequestf("%.64q is not a state that a machine can report", r.State)
 	}
 
-	return a.applyOrderReport(c, &r)
+	return a.applyReportAndRenew(c, &r)
 }
 
-func (a *API) applyOrderReport(c *call, r *wire.OrderReport) error {
+func (a *API) applyReportAndRenew(c *call, r *wire.OrderReport) error {
 	if r != nil && !a.Replica.PeersSupport(wire.FeatureProofs) { // see features
 		r.ResultProof = wire.ResultProof{}
 	}
@@ -410,27 +410,27 @@ func (a *API) applyOrderReport(c *call, r *wire.OrderReport) error {
 		return badRequestf("%.64q is not an order ID", id)
 	}
 
-	from := a.machineRequest(c)
-	did, err := a.Store.ReportOrder(c.ctx(), from, id, r)
+	from := a.newMachineRequest(c)
+	did, err := a.Store.ApplyOrderReport(c.ctx(), from, id, r)
 	if err != nil {
 		return err
 	}
 
-	a.attributeRetiringUse(c, from.Machine, did.Validity)
-	if err := validityError(did.Validity, from.Machine); err != nil {
+	a.attributeRetiringUse(c, from.Machine, did.CredentialValidity)
+	if err := credentialRefusal(did.CredentialValidity, from.Machine); err != nil {
 		return err
 	}
 
 	var out wire.OrderLease
 	if o := did.Order; o != nil {
 		if did.Changed {
-			a.metrics.orders.countReport(o.State)
+			a.metrics.orders.countReportedState(o.State)
 		}
 		if !o.Ended() && o.State != wire.OrderWaiting {
 			out.LeaseS = order.Lease.Seconds()
-			out.RenewAfterS = o.RenewalInterval(did.Interval).Seconds()
+			out.RenewAfterS = o.SoakRenewalInterval(did.CheckInInterval).Seconds()
 		}
-		if left := o.Extra.Return.UpAt.Sub(from.At); left > 0 {
+		if left := o.Extra.ReturnCondition.MustBeUpAt.Sub(from.At); left > 0 {
 			out.CheckInAfterS = left.Seconds()
 		}
 	}

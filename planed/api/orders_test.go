@@ -42,7 +42,7 @@ func (w *world) as(who, method, path string, body, out any) int {
 }
 
 func TestOrderTravelsToMachineAndBack(t *testing.T) { // R36, R38, R39
-	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
+	w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
 	announced := func() bool {
 		rec := w.checkIn(w.id, w.key, "instance=a; seq=1", `{"lifecycle":{"state":"running"}}`)
 		if rec.Code != http.StatusOK {
@@ -137,7 +137,7 @@ func TestOrderTravelsToMachineAndBack(t *testing.T) { // R36, R38, R39
 // A laptop that sleeps for months gets a new order every night. The plane refuses the first order
 // that exceeds a limit. Other persons and machines are not affected.
 func TestTooManyOrdersAreRefusedWithExplanation(t *testing.T) {
-	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
+	w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
 	refused := ""
 	for i := 0; refused == "" && i < 1000; i++ {
 		b, err := json.Marshal(submission(w.id, "night-"+strconv.Itoa(i), w.clock.Now().Add(time.Hour)))
@@ -162,13 +162,13 @@ func TestTooManyOrdersAreRefusedWithExplanation(t *testing.T) {
 }
 
 func TestLockNamesMachinesThatAcceptTheKey(t *testing.T) { // R37
-	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
+	w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
 	key := "SHA256:" + base64.RawStdEncoding.EncodeToString(make([]byte, 32))
 	_, err := w.store.ChangePerson(t.Context(), store.PersonChange{
-		By:     machine.Requester{Actor: "local:test", IsOwner: true},
-		At:     w.clock.Now(),
-		Name:   "member",
-		AddKey: &store.Key{Fingerprint: key, Key: "k"},
+		By:         machine.Requester{AuditActor: "local:test", HasOwnerRole: true},
+		At:         w.clock.Now(),
+		PersonName: "member",
+		AddKey:     &store.Key{Fingerprint: key, Key: "k"},
 	})
 
 	must(t, err)
@@ -199,12 +199,12 @@ func TestLockNamesMachinesThatAcceptTheKey(t *testing.T) { // R37
 // A machine has sent the same body in every check-in since before the plane was updated. The updated plane must parse
 // this body again, because it reads fields that the older plane ignored.
 func TestUpdatedPlaneReadsNewFieldsOfKnownBody(t *testing.T) {
-	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
+	w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
 	body := `{"lifecycle":{"state":"running"},"signers":["SHA256:` + base64.RawStdEncoding.EncodeToString(make([]byte, 32)) + `"]}`
 	sum := sha256.Sum256([]byte(body))
 	_, err := w.store.CheckIn(t.Context(), store.CheckIn{Machine: w.id, CheckIn: machine.CheckIn{Presented: machine.Bearer(w.key.Digest()),
 		Header: wire.CheckInHeader{AgentRunID: "a", Seq: 1}, BodyDigest: [16]byte(sum[:16]), At: w.clock.Now()}, // an older planed computes the digest without bodyFormat
-		Body: func() (*wire.CheckBody, error) {
+		DecodeBody: func() (*wire.CheckBody, error) {
 			return &wire.CheckBody{Lifecycle: wire.Lifecycle{State: wire.ReportedRunning}}, nil
 		}})
 

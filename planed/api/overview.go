@@ -16,31 +16,31 @@ func (a *API) getOverview(c *call) error {
 }
 
 func (a *API) wholeOverview(ctx context.Context, by machine.Requester) (wire.Overview, error) {
-	return a.buildOverview(ctx, by, a.addMachines, a.addOrders, a.addRotations, a.addExpiring, a.addSessions)
+	return a.buildOverview(ctx, by, a.addMachineOverview, a.addFailedAndPausedBatches, a.addRotationOverview, a.addExpiringCertsAndTokens, a.addMachineSessionCounts)
 }
 
-// ServerOverview returns the part of the overview that is about the server itself, and about keys.
-func (a *API) ServerOverview(ctx context.Context, by machine.Requester) (wire.Overview, error) {
+// ServerOnlyOverview returns the part of the overview that is about the server itself, and about keys.
+func (a *API) ServerOnlyOverview(ctx context.Context, by machine.Requester) (wire.Overview, error) {
 	return a.buildOverview(ctx, by)
 }
 
 // NotifierOverview leaves out orders and certificates, which the notifier follows by itself.
 func (a *API) NotifierOverview(ctx context.Context) (wire.Overview, error) {
-	return a.buildOverview(ctx, machine.Requester{IsOwner: true}, a.addMachines, a.addRotations)
+	return a.buildOverview(ctx, machine.Requester{HasOwnerRole: true}, a.addMachineOverview, a.addRotationOverview)
 }
 
 // buildOverview returns the facts about the server, with further parts.
 func (a *API) buildOverview(ctx context.Context, by machine.Requester, parts ...func(context.Context, machine.Requester, *wire.Overview) error) (wire.Overview, error) {
 	doc := wire.Overview{Schema: wire.SchemaOverview, GateRefused: a.recentGateRefusals(), CannotWriteStore: a.Store.Stats().WriteError != ""}
-	if a.AddHostFacts != nil {
-		a.AddHostFacts(&doc)
+	if a.AddHostOverview != nil {
+		a.AddHostOverview(&doc)
 	}
 
 	if b := doc.Backup; b != nil {
 		b.Overdue = b.At == nil || b.TakenBeforeRotation || a.Now().Sub(b.At.Time).Abs() > wire.BackupOverdueAfter
 	}
 
-	for _, add := range append(parts, a.addExpiringKeys, a.addRollback) {
+	for _, add := range append(parts, a.addExpiringKeys, a.addRollbackStatus) {
 		if err := add(ctx, by, &doc); err != nil {
 			return doc, err
 		}
@@ -50,10 +50,10 @@ func (a *API) buildOverview(ctx context.Context, by machine.Requester, parts ...
 }
 
 func (a *API) attentionFinder(by machine.Requester) attention.Finder {
-	return attention.Finder{Orders: a.Store, Policy: a.Policy, By: by, Now: a.Now()}
+	return attention.Finder{Orders: a.Store, Policy: a.CheckInPolicy, By: by, Now: a.Now()}
 }
 
-func (a *API) addMachines(ctx context.Context, by machine.Requester, doc *wire.Overview) error {
+func (a *API) addMachineOverview(ctx context.Context, by machine.Requester, doc *wire.Overview) error {
 	finder := a.attentionFinder(by)
 	all := a.selectAll()
 	all.Now = finder.Now
@@ -64,7 +64,7 @@ func (a *API) addMachines(ctx context.Context, by machine.Requester, doc *wire.O
 	}
 
 	doc.Machines = wire.MachineCounts(stats.Counts)
-	if doc.Concerns, err = finder.Concerns(ctx, a.Store, stats, wire.MaxOverviewNames); err != nil {
+	if doc.Concerns, err = finder.MachineConcerns(ctx, a.Store, stats, wire.MaxOverviewNames); err != nil {
 		return err
 	}
 
@@ -87,7 +87,7 @@ func (a *API) addMachines(ctx context.Context, by machine.Requester, doc *wire.O
 	return err
 }
 
-func (a *API) addOrders(ctx context.Context, by machine.Requester, doc *wire.Overview) error {
+func (a *API) addFailedAndPausedBatches(ctx context.Context, by machine.Requester, doc *wire.Overview) error {
 	finder := a.attentionFinder(by)
 	var err error
 	doc.FailedOrders, doc.FailedBatches, err = finder.FailedBatches(ctx, a.Store)
@@ -98,7 +98,7 @@ func (a *API) addOrders(ctx context.Context, by machine.Requester, doc *wire.Ove
 	return err
 }
 
-func (a *API) addRotations(ctx context.Context, _ machine.Requester, doc *wire.Overview) error {
+func (a *API) addRotationOverview(ctx context.Context, _ machine.Requester, doc *wire.Overview) error {
 	doc.Stragglers = map[string]int{}
 	for _, kind := range slices.Sorted(maps.Keys(a.rotationEngines)) {
 		s, err := a.Store.RotationState(ctx, kind)
@@ -110,7 +110,7 @@ func (a *API) addRotations(ctx context.Context, _ machine.Requester, doc *wire.O
 		}
 
 		if s.Running() {
-			tally, err := a.Store.TallyMachines(ctx, kind, s.HasTargetValue, s.Excluded())
+			tally, err := a.Store.TallyMachinesByVersion(ctx, kind, s.HasTargetValue, s.Excluded())
 			if err != nil {
 				return err
 			}
@@ -121,7 +121,7 @@ func (a *API) addRotations(ctx context.Context, _ machine.Requester, doc *wire.O
 	return nil
 }
 
-func (a *API) addSessions(ctx context.Context, _ machine.Requester, doc *wire.Overview) error {
+func (a *API) addMachineSessionCounts(ctx context.Context, _ machine.Requester, doc *wire.Overview) error {
 	selection := a.selectAll()
 	selection.Blocker = machine.SessionsIndexCode
 	selection.Presence = wire.Present

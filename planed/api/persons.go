@@ -17,17 +17,17 @@ import (
 func (c *call) personView(p store.PersonInfo) wire.Person {
 	v := wire.Person{
 		Name: p.Name, Role: p.Role, Locked: !p.LockedAt.IsZero(), LockedAt: wire.TimeOrNil(p.LockedAt), LockedBy: p.LockedBy,
-		CreatedAt: wire.Time{Time: p.CreatedAt}, LastLogin: wire.TimeOrNil(p.LastLogin), Sessions: p.Sessions,
-		Keys: make([]wire.PersonKey, 0, len(p.Keys)), TokenNames: p.Tokens,
+		CreatedAt: wire.Time{Time: p.CreatedAt}, LastLogin: wire.TimeOrNil(p.LastLogin), Sessions: p.SessionCount,
+		Keys: make([]wire.PersonKey, 0, len(p.Keys)), TokenNames: p.TokenNames,
 	}
-	if v.TokenNames == nil || (!c.requester().IsOwner && p.Name != c.principal.Person) {
+	if v.TokenNames == nil || (!c.requester().HasOwnerRole && p.Name != c.principal.Person) {
 		v.TokenNames = []string{}
 	}
 
 	for _, k := range p.Keys {
 		kind, _, _ := strings.Cut(k.Key, " ")
 		v.Keys = append(v.Keys, wire.PersonKey{Fingerprint: k.Fingerprint, Type: kind,
-			AddedAt: wire.Time{Time: k.AddedAt}, LastUsed: wire.TimeOrNil(k.LastUsed), CanVouchAt: wire.TimeOrNil(k.VouchesAt), AddedWithKeys: k.AddedWith})
+			AddedAt: wire.Time{Time: k.AddedAt}, LastUsed: wire.TimeOrNil(k.LastLoginAt), CanVouchAt: wire.TimeOrNil(k.CanAuthorizeAt), AddedWithKeys: k.AddedByKeys})
 	}
 
 	return v
@@ -52,8 +52,8 @@ func (a *API) listPersons(c *call) error {
 	return c.respond(out)
 }
 
-// personName returns the person's name from the request path.
-func (c *call) personName() (string, error) {
+// pathPersonName returns the person's name from the request path.
+func (c *call) pathPersonName() (string, error) {
 	name := c.r.PathValue("name")
 	if err := wire.CheckName(name); err != nil {
 		return "", badRequestf("name: %s", err)
@@ -63,7 +63,7 @@ func (c *call) personName() (string, error) {
 
 // getPerson handles GET /v1/persons/{name}.
 func (a *API) getPerson(c *call) error {
-	name, err := c.personName()
+	name, err := c.pathPersonName()
 	if err != nil {
 		return err
 	}
@@ -102,9 +102,9 @@ func (a *API) unlockPerson(c *call) error {
 	return a.changePerson(c, store.PersonChange{Unlock: true}, wire.PersonUnlocked)
 }
 
-// unlockSince handles POST /v1/persons/{name}/unlock-since. It is separate from the plain unlock route, because
+// unlockAndRevokeSince handles POST /v1/persons/{name}/unlock-since. It is separate from the plain unlock route, because
 // older planes ignore that route's body and would unlock the person without removing any keys.
-func (a *API) unlockSince(c *call, req wire.UnlockRequest) error {
+func (a *API) unlockAndRevokeSince(c *call, req wire.UnlockRequest) error {
 	if req.RemoveKeysSince.IsZero() {
 		return badRequestf(`"since" is missing`)
 	}
@@ -114,7 +114,7 @@ func (a *API) unlockSince(c *call, req wire.UnlockRequest) error {
 	if len(req.KeepKeys) > store.MaxKeys {
 		return badRequestf(`"keep" must contain at most %d fingerprints`, store.MaxKeys)
 	}
-	return a.changePerson(c, store.PersonChange{Unlock: true, RevokeSince: req.RemoveKeysSince.Time, KeepKeys: req.KeepKeys}, wire.PersonUnlocked)
+	return a.changePerson(c, store.PersonChange{Unlock: true, RevokeAddedSince: req.RemoveKeysSince.Time, KeepKeys: req.KeepKeys}, wire.PersonUnlocked)
 }
 
 func checkRole(role string) error {
@@ -136,9 +136,9 @@ func (a *API) removePerson(c *call) error {
 	return a.changePerson(c, store.PersonChange{Remove: true}, wire.PersonRemoved)
 }
 
-// addKey handles POST /v1/persons/{name}/keys. An owner can add a key to any person. Others can add
+// addPersonKey handles POST /v1/persons/{name}/keys. An owner can add a key to any person. Others can add
 // keys only to themselves.
-func (a *API) addKey(c *call, req wire.KeyRequest) error {
+func (a *API) addPersonKey(c *call, req wire.KeyRequest) error {
 	key, err := login.ParseKey(req.PublicKey)
 	if err != nil {
 		return err
@@ -146,7 +146,7 @@ func (a *API) addKey(c *call, req wire.KeyRequest) error {
 	return a.changePerson(c, store.PersonChange{AddKey: &store.Key{Fingerprint: key.Fingerprint, Key: key.AuthorizedKey}}, wire.PersonKeyAdded)
 }
 
-func (a *API) removeKey(c *call) error {
+func (a *API) removePersonKey(c *call) error {
 	fp := c.r.PathValue("fingerprint")
 	if !strings.HasPrefix(fp, "SHA256:") || len(fp) > 64 {
 		return badRequestf("the key must be given by its fingerprint, SHA256:…")
@@ -155,42 +155,42 @@ func (a *API) removeKey(c *call) error {
 }
 
 func (a *API) changePerson(c *call, ch store.PersonChange, word string) error {
-	name, err := c.personName()
+	name, err := c.pathPersonName()
 	if err != nil {
 		return err
 	}
 
-	if ch.By, err = a.verifySignedChange(c); err != nil {
+	if ch.By, err = a.verifyRightsChange(c); err != nil {
 		return err
 	}
 
-	ch.At, ch.Name = a.Now(), name
+	ch.At, ch.PersonName = a.Now(), name
 	did, err := a.Store.ChangePerson(c.ctx(), ch)
 	if err != nil {
 		return err
 	}
 
 	out := wire.PersonChanged{Schema: wire.SchemaPersonChanged, Name: name, Change: word,
-		EndedSessions: did.Sessions, RevokedTokens: did.Tokens, RevokedInvitations: did.Invitations, RemovedKeys: did.Keys}
+		EndedSessions: did.EndedSessions, RevokedTokens: did.RevokedTokens, RevokedInvitations: did.VoidedInvitations, RemovedKeys: did.RevokedKeys}
 	if out.RevokedTokens == nil {
 		out.RevokedTokens = []string{}
 	}
 
-	out.CancelledOrders = did.Orders
-	if !ch.Lock && !ch.Remove && len(did.Distrusted) == 0 {
+	out.CancelledOrders = did.CancelledOrders
+	if !ch.Lock && !ch.Remove && len(did.DistrustedKeys) == 0 {
 		return c.respond(out)
 	}
 
-	err = a.addRemainingAccess(c, name, did.Distrusted, &out)
+	err = a.reportRemainingAccess(c, name, did.DistrustedKeys, &out)
 	return c.respondOrFail(out, err)
 }
 
 // maxSignerOn is the maximum length of PersonChanged.StillSignerOn.
 const maxSignerOn = 1000
 
-// addRemainingAccess adds two facts to the response "out": how many machines a locked or removed person still owns, and
+// reportRemainingAccess adds two facts to the response "out": how many machines a locked or removed person still owns, and
 // which machines still accept orders signed with one of the given keys.
-func (a *API) addRemainingAccess(c *call, person string, keys []string, out *wire.PersonChanged) error {
+func (a *API) reportRemainingAccess(c *call, person string, keys []string, out *wire.PersonChanged) error {
 	return a.Store.EachMachine(c.ctx(), func(r *machine.Row) error {
 		if r.Owner == person && (out.Change == wire.PersonLocked || out.Change == wire.PersonRemoved) {
 			out.StillOwnedMachines++

@@ -114,10 +114,10 @@ func (w *world) touch(k ssh.Signer, namespace string, msg func(nonce string) []b
 func (w *world) giveKey(person string, k ssh.Signer) {
 	w.t.Helper()
 	_, err := w.store.ChangePerson(w.t.Context(), store.PersonChange{
-		By:     machine.Requester{Actor: "person:owner", Person: "owner", IsOwner: true},
-		At:     w.clock.Now(),
-		Name:   person,
-		AddKey: &store.Key{Fingerprint: ssh.FingerprintSHA256(k.PublicKey()), Key: authorized(k)},
+		By:         machine.Requester{AuditActor: "person:owner", Person: "owner", HasOwnerRole: true},
+		At:         w.clock.Now(),
+		PersonName: person,
+		AddKey:     &store.Key{Fingerprint: ssh.FingerprintSHA256(k.PublicKey()), Key: authorized(k)},
 	})
 	must(w.t, err)
 }
@@ -126,7 +126,7 @@ func (w *world) giveKey(person string, k ssh.Signer) {
 // other signatures and keys, which must all be refused.
 func TestAdmitRequiresTouch(t *testing.T) { // R8
 	for _, kind := range []string{"ed25519", "ecdsa"} {
-		w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
+		w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
 		w.api.RequireTouch = true
 		good, untouched, others := newSK(t, kind, 1), newSK(t, kind, 0), newSK(t, kind, 1)
 		_, soft, err := ed25519.GenerateKey(rand.Reader)
@@ -186,7 +186,7 @@ func TestAdmitRequiresTouch(t *testing.T) { // R8
 }
 
 func TestRemoveKeyWithAnyFingerprint(t *testing.T) {
-	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
+	w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
 	for range 40 { // try many keys, because only some fingerprints contain a slash or a plus
 		k := newSK(t, "ed25519", 1)
 		w.giveKey("member", k)
@@ -198,7 +198,7 @@ func TestRemoveKeyWithAnyFingerprint(t *testing.T) {
 }
 
 func TestLockEndsSession(t *testing.T) { // R8
-	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
+	w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
 	if rec := w.do("GET", wire.PathWhoami, w.creds["member"], ""); rec.Code != http.StatusOK {
 		t.Fatalf("GET PathWhoami: got status %v, want status 200", rec.Code)
 	}

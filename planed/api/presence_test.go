@@ -12,7 +12,7 @@ import (
 // The outage is longer than the silence after which a machine counts as absent. A machine that was present before the
 // outage must still be present after the restart.
 func TestOutageKeepsPresence(t *testing.T) { // R9, R19
-	policy := machine.Policy{Interval: 30 * time.Second}
+	policy := machine.Policy{ConfiguredInterval: 30 * time.Second}
 	w := newWorld(t, policy)
 	silent, silentKey := w.admit("owner")
 	expect := func(when, id, presence, lifecycle string) {

@@ -19,15 +19,15 @@ var problemsDesc = prometheus.NewDesc("fleet_problems", "Machines, orders and ot
 type problemGauges struct {
 	api *API
 
-	mu      sync.Mutex
-	cached  wire.Overview
-	expires time.Time
+	mu             sync.Mutex
+	cached         wire.Overview
+	cacheExpiresAt time.Time
 }
 
 func (*problemGauges) Describe(ch chan<- *prometheus.Desc) { ch <- problemsDesc }
 
 func (g *problemGauges) Collect(ch chan<- prometheus.Metric) {
-	doc, err := g.overview()
+	doc, err := g.cachedOverview()
 	if err != nil { // the other metrics must still arrive, and they show that the store fails
 		return
 	}
@@ -37,8 +37,8 @@ func (g *problemGauges) Collect(ch chan<- prometheus.Metric) {
 	}
 }
 
-// overview caches a result for twenty times as long as it took, so that frequent scrapes cannot keep a large plane busy.
-func (g *problemGauges) overview() (wire.Overview, error) {
+// cachedOverview caches a result for twenty times as long as it took, so that frequent scrapes cannot keep a large plane busy.
+func (g *problemGauges) cachedOverview() (wire.Overview, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
 
@@ -46,14 +46,14 @@ func (g *problemGauges) overview() (wire.Overview, error) {
 	defer g.mu.Unlock()
 
 	started := g.api.Now()
-	if started.Before(g.expires) {
+	if started.Before(g.cacheExpiresAt) {
 		return g.cached, nil
 	}
 
-	doc, err := g.api.wholeOverview(ctx, machine.Requester{IsOwner: true})
+	doc, err := g.api.wholeOverview(ctx, machine.Requester{HasOwnerRole: true})
 	if err == nil {
 		g.cached = doc
-		g.expires = started.Add(20 * g.api.Now().Sub(started))
+		g.cacheExpiresAt = started.Add(20 * g.api.Now().Sub(started))
 	}
 
 	return doc, err

@@ -8,7 +8,7 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// quota limits how many changes people can make. Most changes add an entry to the audit log. Without a limit,
+// changeRateLimiter limits how many changes people can make. Most changes add an entry to the audit log. Without a limit,
 // somebody with a stolen session could fill the disk.
 //
 // Each change takes credit from three rate-limit buckets: one for the session or token, one for the key that
@@ -27,10 +27,10 @@ import (
 //
 // Admitting a machine thus adds more credit than it costs, so these buckets cannot limit admissions. Each
 // admission is therefore also charged to a second set of buckets with a fixed capacity.
-type quota struct {
-	now             func() time.Time
-	mu              sync.Mutex
-	fullAtByAccount map[string]time.Time // when each bucket will be full again, by name
+type changeRateLimiter struct {
+	now                func() time.Time
+	mu                 sync.Mutex
+	refilledAtByBucket map[string]time.Time // when each bucket will be full again, by name
 	// peakMachines is the peak fleet size. It is reset when all buckets are full. Bucket capacity is based on the
 	// peak so that it does not shrink during a bulk deletion.
 	peakMachines int
@@ -41,43 +41,43 @@ const (
 	quotaPerMachine = 4
 )
 
-// quotaAccount describes one rate-limit bucket.
-type quotaAccount struct {
+// quotaBucket describes one rate-limit bucket.
+type quotaBucket struct {
 	name           string
 	capacityFactor int  // capacity, as a multiple of the capacity of a session's bucket
 	fixedCapacity  bool // the capacity does not depend on the number of machines
 }
 
-// changeAccounts returns the rate-limit buckets for a change made with a session or token, smallest first.
-func changeAccounts(with secret.Digest, p store.Principal) []quotaAccount {
-	all := loginAccounts(p.Key, p.Person)
-	if p.Key == "" {
+// changeBuckets returns the rate-limit buckets for a change made with a session or token, smallest first.
+func changeBuckets(with secret.Digest, p store.Principal) []quotaBucket {
+	all := loginBuckets(p.LoginKeyFingerprint, p.Person)
+	if p.LoginKeyFingerprint == "" {
 		all[0].name = "tokens of " + p.Person
 	}
-	return append([]quotaAccount{{name: string(with[:]), capacityFactor: 1}}, all...)
+	return append([]quotaBucket{{name: string(with[:]), capacityFactor: 1}}, all...)
 }
 
-// admissionAccounts returns the rate-limit buckets for a request that can admit a machine.
-func admissionAccounts(with secret.Digest, p store.Principal) []quotaAccount {
-	all := changeAccounts(with, p)
+// admissionBuckets returns the rate-limit buckets for a request that can admit a machine.
+func admissionBuckets(with secret.Digest, p store.Principal) []quotaBucket {
+	all := changeBuckets(with, p)
 	for _, a := range all {
-		all = append(all, quotaAccount{"admissions of " + a.name, a.capacityFactor, true})
+		all = append(all, quotaBucket{"admissions of " + a.name, a.capacityFactor, true})
 	}
 	return all
 }
 
-// loginAccounts returns the rate-limit buckets for a login.
-func loginAccounts(key, person string) []quotaAccount {
-	return []quotaAccount{{name: "key " + key, capacityFactor: 10}, {name: "person " + person, capacityFactor: 20}}
+// loginBuckets returns the rate-limit buckets for a login.
+func loginBuckets(key, person string) []quotaBucket {
+	return []quotaBucket{{name: "key " + key, capacityFactor: 10}, {name: "person " + person, capacityFactor: 20}}
 }
 
-// requestCost returns how many credits a request costs. A long body costs more, because the labels and names in it
+// quotaCostOfBody returns how many credits a request costs. A long body costs more, because the labels and names in it
 // end up in the audit log.
-func requestCost(body []byte) int { return 1 + len(body)>>10 }
+func quotaCostOfBody(body []byte) int { return 1 + len(body)>>10 }
 
 // charge deducts one credit per change from each bucket. If any bucket has too little credit, charge deducts
 // nothing and returns how long the caller must wait. "machines" is the current size of the fleet.
-func (q *quota) charge(changes, machines int, from []quotaAccount) (wait time.Duration) {
+func (q *changeRateLimiter) charge(changes, machines int, from []quotaBucket) (wait time.Duration) {
 	now := q.now()
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -91,7 +91,7 @@ func (q *quota) charge(changes, machines int, from []quotaAccount) (wait time.Du
 		}
 
 		last := now.Add(time.Duration(a.capacityFactor*most) * time.Second)
-		full := q.fullAtByAccount[a.name]
+		full := q.refilledAtByBucket[a.name]
 		switch {
 		case full.Before(now):
 			full = now
@@ -106,28 +106,28 @@ func (q *quota) charge(changes, machines int, from []quotaAccount) (wait time.Du
 	if wait > 0 {
 		return wait
 	}
-	if q.fullAtByAccount == nil {
-		q.fullAtByAccount = map[string]time.Time{}
+	if q.refilledAtByBucket == nil {
+		q.refilledAtByBucket = map[string]time.Time{}
 	}
 
 	for i, a := range from {
-		q.fullAtByAccount[a.name] = after[i]
+		q.refilledAtByBucket[a.name] = after[i]
 	}
 
 	return 0
 }
 
-// sweep forgets the buckets that are full.
-func (q *quota) sweep() {
+// dropFullBuckets forgets the buckets that are full.
+func (q *changeRateLimiter) dropFullBuckets() {
 	now := q.now()
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	for name, full := range q.fullAtByAccount {
+	for name, full := range q.refilledAtByBucket {
 		if !full.After(now) {
-			delete(q.fullAtByAccount, name)
+			delete(q.refilledAtByBucket, name)
 		}
 	}
-	if len(q.fullAtByAccount) == 0 {
+	if len(q.refilledAtByBucket) == 0 {
 		q.peakMachines = 0
 	}
 }

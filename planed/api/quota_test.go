@@ -17,10 +17,10 @@ import (
 
 func TestSessionCanChangeEveryMachineButNotForever(t *testing.T) {
 	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
-	q := quota{now: func() time.Time { return now }}
+	q := changeRateLimiter{now: func() time.Time { return now }}
 	const machines = 50_000
-	dana := store.Principal{Person: "dana", Key: "SHA256:d"}
-	thief, person := changeAccounts(secret.New("fs_").Digest(), dana), changeAccounts(secret.New("fs_").Digest(), dana)
+	dana := store.Principal{Person: "dana", LoginKeyFingerprint: "SHA256:d"}
+	thief, person := changeBuckets(secret.New("fs_").Digest(), dana), changeBuckets(secret.New("fs_").Digest(), dana)
 	for i := range quotaPerMachine * machines {
 		if wait := q.charge(1, machines, thief); wait != 0 {
 			t.Fatalf("change %d must wait for %s", i, wait)
@@ -39,8 +39,8 @@ func TestSessionCanChangeEveryMachineButNotForever(t *testing.T) {
 		t.Errorf("one second later, %s are left", wait)
 	}
 
-	if q.sweep(); len(q.fullAtByAccount) != 3 {
-		t.Errorf("%d accounts are remembered, want those of the thief's session, the key and the person", len(q.fullAtByAccount))
+	if q.dropFullBuckets(); len(q.refilledAtByBucket) != 3 {
+		t.Errorf("%d accounts are remembered, want those of the thief's session, the key and the person", len(q.refilledAtByBucket))
 	}
 }
 
@@ -48,8 +48,8 @@ func TestSessionCanChangeEveryMachineButNotForever(t *testing.T) {
 // nevertheless.
 func TestAdmissionsDoNotPayForThemselves(t *testing.T) {
 	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
-	q := quota{now: func() time.Time { return now }}
-	thief := admissionAccounts(secret.New("fs_").Digest(), store.Principal{Person: "dana", Key: "SHA256:d"})
+	q := changeRateLimiter{now: func() time.Time { return now }}
+	thief := admissionBuckets(secret.New("fs_").Digest(), store.Principal{Person: "dana", LoginKeyFingerprint: "SHA256:d"})
 
 	machines := 0
 	for ; q.charge(1, machines, thief) == 0; machines++ {
@@ -68,8 +68,8 @@ func TestAdmissionsDoNotPayForThemselves(t *testing.T) {
 
 func TestSessionCanDeleteAllMachinesAtOnce(t *testing.T) {
 	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
-	q := quota{now: func() time.Time { return now }}
-	from := changeAccounts(secret.New("fs_").Digest(), store.Principal{Person: "dana", Key: "SHA256:d"})
+	q := changeRateLimiter{now: func() time.Time { return now }}
+	from := changeBuckets(secret.New("fs_").Digest(), store.Principal{Person: "dana", LoginKeyFingerprint: "SHA256:d"})
 	for machines := 50_000; machines > 0; machines-- {
 		if wait := q.charge(1, machines, from); wait != 0 {
 			t.Fatalf("with %d machines left, the next deletion must wait for %s", machines, wait)
@@ -79,11 +79,11 @@ func TestSessionCanDeleteAllMachinesAtOnce(t *testing.T) {
 
 // A change with long labels costs more, because the audit log contains the labels.
 func TestLongChangesCountMore(t *testing.T) {
-	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
+	w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
 	used := func(body string) time.Duration {
-		w.api.quota.fullAtByAccount = nil
+		w.api.changeQuota.refilledAtByBucket = nil
 		w.do("POST", wire.PathMachines+"/"+w.mine+"/labels", w.creds["member"], body)
-		return w.api.quota.fullAtByAccount["person member"].Sub(w.clock.Now())
+		return w.api.changeQuota.refilledAtByBucket["person member"].Sub(w.clock.Now())
 	}
 	if short, long := used(`{"set":{"a":"b"}}`), used(`{"set":{"a":"b"}}`+strings.Repeat(" ", 10<<10)); short != time.Second || long != 11*time.Second {
 		t.Errorf("a short change costs %s and a long one %s", short, long)
@@ -91,7 +91,7 @@ func TestLongChangesCountMore(t *testing.T) {
 }
 
 func TestNewSessionsDoNotBringUnlimitedChanges(t *testing.T) {
-	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
+	w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
 	used, other := newSoftKey(t), newSoftKey(t)
 	w.giveKey("member", used)
 	w.giveKey("member", other)
@@ -112,7 +112,7 @@ func TestNewSessionsDoNotBringUnlimitedChanges(t *testing.T) {
 		t.Fatal("cannot log in and rename a machine:", code)
 	}
 
-	spend(t, &w.api.quota, ssh.FingerprintSHA256(used.PublicKey()), "member")
+	spend(t, &w.api.changeQuota, ssh.FingerprintSHA256(used.PublicKey()), "member")
 	if code := rename(session); code != http.StatusTooManyRequests {
 		t.Errorf("a change gets %d", code)
 	}
@@ -126,7 +126,7 @@ func TestNewSessionsDoNotBringUnlimitedChanges(t *testing.T) {
 
 	// Using up the second key's credit also exhausts the person's overall credit. Adding a new key does not restore
 	// it.
-	spend(t, &w.api.quota, ssh.FingerprintSHA256(other.PublicKey()), "member")
+	spend(t, &w.api.changeQuota, ssh.FingerprintSHA256(other.PublicKey()), "member")
 	added := newSoftKey(t)
 	w.giveKey("member", added)
 	if _, code := logIn(added); code != http.StatusTooManyRequests {
@@ -139,10 +139,10 @@ func TestNewSessionsDoNotBringUnlimitedChanges(t *testing.T) {
 }
 
 // spend uses up the credit of a key. It makes each change in a new session.
-func spend(t *testing.T, q *quota, key, person string) {
+func spend(t *testing.T, q *changeRateLimiter, key, person string) {
 	t.Helper()
 	for n := 0; ; n++ {
-		wait := q.charge(1, 1, changeAccounts(secret.New("").Digest(), store.Principal{Key: key, Person: person}))
+		wait := q.charge(1, 1, changeBuckets(secret.New("").Digest(), store.Principal{LoginKeyFingerprint: key, Person: person}))
 		switch {
 		case wait > 0 && n > 9*minQuota:
 			return
@@ -153,8 +153,8 @@ func spend(t *testing.T, q *quota, key, person string) {
 }
 
 func TestSessionWithoutCreditCanOnlyRead(t *testing.T) {
-	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
-	w.api.quota.fullAtByAccount = map[string]time.Time{changeAccounts(secret.FromString(w.creds["member"]).Digest(), store.Principal{})[0].name: w.clock.Now().Add(24 * time.Hour)}
+	w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
+	w.api.changeQuota.refilledAtByBucket = map[string]time.Time{changeBuckets(secret.FromString(w.creds["member"]).Digest(), store.Principal{})[0].name: w.clock.Now().Add(24 * time.Hour)}
 	old := w.creds["member"]
 	path := wire.PathMachines + "/" + w.mine
 	rename := func(who string) int {

@@ -19,7 +19,7 @@ func (a *API) requestReadmission(c *call) error {
 	if err := decodeLenient(c.body, &req); err != nil {
 		return err
 	}
-	if err := a.checkReadmission(req); err != nil {
+	if err := a.checkReadmissionFields(req); err != nil {
 		return err
 	}
 
@@ -30,17 +30,17 @@ func (a *API) requestReadmission(c *call) error {
 
 	now := a.Now()
 	unknown := secret.New("").Digest() // no code and no poll secret finds the request
-	r := enroll.Request{Installation: secret.FromString(string(whole)).Digest(), Poll: unknown, Readmission: &req,
-		At: now, ExpiresAt: now.Add(wire.ReadmissionLifetime)} // with an earlier expiry, a flood could hide its traces
-	if a.hasGateToken(c) { // all other callers count as one network, so a flood from them evicts their own requests first
-		r.From = a.loginLimiter.NetworkDigest(c.r.RemoteAddr)
+	r := enroll.Request{InstallationDigest: secret.FromString(string(whole)).Digest(), PollSecretDigest: unknown, Readmission: &req,
+		RequestedAt: now, ExpiresAt: now.Add(wire.ReadmissionLifetime)} // with an earlier expiry, a flood could hide its traces
+	if a.wouldPassGate(c) { // all other callers count as one network, so a flood from them evicts their own requests first
+		r.SourceNetwork = a.loginLimiter.NetworkDigest(c.r.RemoteAddr)
 	}
 
-	return c.respondOrFail(wire.ReadmissionAnswer{PlaneTime: now.UTC()}, a.Store.Enroll(c.ctx(), unknown, r))
+	return c.respondOrFail(wire.ReadmissionAnswer{PlaneTime: now.UTC()}, a.Store.AddEnrollmentRequest(c.ctx(), unknown, r))
 }
 
-// hasGateToken reports whether the caller would pass the gate.
-func (a *API) hasGateToken(c *call) bool {
+// wouldPassGate reports whether the caller would pass the gate.
+func (a *API) wouldPassGate(c *call) bool {
 	if a.Gate == nil {
 		return true
 	}
@@ -48,8 +48,8 @@ func (a *API) hasGateToken(c *call) bool {
 	return ok
 }
 
-// checkReadmission limits every field.
-func (a *API) checkReadmission(req wire.Readmission) error {
+// checkReadmissionFields limits every field.
+func (a *API) checkReadmissionFields(req wire.Readmission) error {
 	if _, err := a.parseFormerIdentity(&req.FormerIdentity); err != nil {
 		return err
 	}
@@ -71,10 +71,10 @@ func (a *API) checkReadmission(req wire.Readmission) error {
 
 // listReadmissions handles GET /v1/enrollments/again.
 func (a *API) listReadmissions(c *call) error {
-	if !c.principal.AsActor(c.credentialDigest).ManagesAll() {
+	if !c.principal.AsRequester(c.credentialDigest).ManagesAll() {
 		return errForbidden
 	}
-	requests, err := a.Store.Readmissions(c.ctx(), a.Now())
+	requests, err := a.Store.PendingReadmissions(c.ctx(), a.Now())
 	return c.respondOrFail(wire.Readmissions{Requests: append([]wire.Readmission{}, requests...), QueueCrowded: len(requests) >= enroll.PendingAfterEviction}, err)
 }
 
@@ -89,12 +89,12 @@ func (a *API) parseFormerIdentity(f *wire.FormerIdentity) (_ *machine.FormerIden
 		return nil, badRequestf("generation must be from 1 to %d", math.MaxInt32)
 	}
 
-	identity := &machine.FormerIdentity{ID: f.MachineID, Generation: f.CredentialGeneration}
+	identity := &machine.FormerIdentity{ID: f.MachineID, CredentialGeneration: f.CredentialGeneration}
 	if f.MTLSKeyDigest != "" {
-		identity.Key, err = parseDigest("key_digest", f.MTLSKeyDigest)
+		identity.MTLSKeyDigest, err = parseDigest("key_digest", f.MTLSKeyDigest)
 	}
 	if a.MTLSURL == "" {
-		identity.Key = secret.Digest{}
+		identity.MTLSKeyDigest = secret.Digest{}
 	}
 	return identity, err
 }

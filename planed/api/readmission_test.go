@@ -54,8 +54,8 @@ func TestReadmissionsGetSameAnswerWithoutGateToken(t *testing.T) { // R22, R57
 
 	for range enroll.MaxPending {
 		unknown := secret.New("").Digest()
-		must(t, w.store.Enroll(t.Context(), unknown, enroll.Request{Installation: unknown, Poll: unknown, Readmission: &list.Requests[0],
-			At: w.clock.Now(), ExpiresAt: w.clock.Now().Add(time.Hour)}))
+		must(t, w.store.AddEnrollmentRequest(t.Context(), unknown, enroll.Request{InstallationDigest: unknown, PollSecretDigest: unknown, Readmission: &list.Requests[0],
+			RequestedAt: w.clock.Now(), ExpiresAt: w.clock.Now().Add(time.Hour)}))
 	}
 
 	must(t, json.Unmarshal(w.do("GET", wire.PathReadmissions, w.creds["owner"], "").Body.Bytes(), &list))
@@ -65,7 +65,7 @@ func TestReadmissionsGetSameAnswerWithoutGateToken(t *testing.T) { // R22, R57
 }
 
 func TestMalformedReadmissionIsRefused(t *testing.T) { // R57
-	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
+	w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
 	for name, change := range map[string]func(*wire.Readmission){
 		"no credential":   func(r *wire.Readmission) { r.CredentialDigest = "" },
 		"bad ID":          func(r *wire.Readmission) { r.MachineID = "kiosk" },
@@ -82,7 +82,7 @@ func TestMalformedReadmissionIsRefused(t *testing.T) { // R57
 }
 
 func TestReadmittedMachineKeepsMutualTLSIfPlaneHasIt(t *testing.T) { // R27, R57
-	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
+	w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
 	for listener, want := range map[string]int{"https://plane.example:9443": http.StatusUnauthorized, "": http.StatusOK} {
 		w.api.MTLSURL = listener
 		credential := secret.New("fm_")
@@ -102,7 +102,7 @@ func TestReadmittedMachineKeepsMutualTLSIfPlaneHasIt(t *testing.T) { // R27, R57
 }
 
 func TestReadmittedMachineIsNotReportedAsNew(t *testing.T) { // R57
-	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
+	w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
 	again := &wire.FormerIdentity{MachineID: wire.NewMachineID(), CredentialGeneration: 1}
 	body, err := json.Marshal(wire.AdmitRequest{InstallationDigest: secret.New("").Digest().Hex(), CredentialDigest: secret.New("").Digest().Hex(), AgainAs: again})
 	must(t, err)

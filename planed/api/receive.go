@@ -25,15 +25,15 @@ import (
 //     that was announced.
 //   - All incomplete bodies share one budget (see bodyTracker).
 
-// largeBody is the body size above which the plane verifies a machine's credential before reading the body. A
+// authFirstBodyBytes is the body size above which the plane verifies a machine's credential before reading the body. A
 // check-in's body is usually much smaller, and reading it is cheaper than the extra lookup.
-const largeBody = 4 << 10
+const authFirstBodyBytes = 4 << 10
 
-// authenticateAndRead authenticates the caller as far as the headers allow, and then reads the body.
-func (a *API) authenticateAndRead(rt *Route, c *call) error {
-	c.bodyComplete = c.r.ContentLength == 0
+// authenticateAndReadBody authenticates the caller as far as the headers allow, and then reads the body.
+func (a *API) authenticateAndReadBody(rt *Route, c *call) error {
+	c.bodyFullyRead = c.r.ContentLength == 0
 	if !rt.Caller.handlerAuthenticates() {
-		if err := a.authenticatePerson(rt, c); err != nil {
+		if err := a.authorizeUserOrToken(rt, c); err != nil {
 			return err
 		}
 
@@ -41,21 +41,21 @@ func (a *API) authenticateAndRead(rt *Route, c *call) error {
 		// logout needs no slot, because somebody who has stolen the session may be holding all of its slots.
 		if rt.Path != wire.PathLogout {
 			var err error
-			if c.releaseSlots, err = a.concurrency.acquire(c.ctx(), a.concurrencyLimits(c.credentialDigest, c.principal)); err != nil {
+			if c.releaseSlots, err = a.callerConcurrency.acquire(c.ctx(), a.callerConcurrencyLimits(c.credentialDigest, c.principal)); err != nil {
 				a.metrics.requestsShed.Inc()
 				return err
 			}
 		}
 	}
 
-	if c.bodyComplete {
+	if c.bodyFullyRead {
 		return nil
 	}
 
-	if (rt.Caller == Machine || rt.Caller == UngatedMachine) && (c.r.ContentLength > largeBody || c.r.ContentLength < 0) {
+	if (rt.Caller == Machine || rt.Caller == UngatedMachine) && (c.r.ContentLength > authFirstBodyBytes || c.r.ContentLength < 0) {
 		if id, by := a.identifyMachine(c.r); !a.Store.KnowsCredential(id, by) {
 			if rt.Path == wire.PathCheckIn {
-				a.metrics.checkIns[machinecred.Unknown].Inc()
+				a.metrics.checkInsByValidity[machinecred.Unknown].Inc()
 			}
 			return errUnauthorized
 		}
@@ -64,9 +64,9 @@ func (a *API) authenticateAndRead(rt *Route, c *call) error {
 	return a.readBody(c, rt.MaxBody)
 }
 
-// authenticatePerson finds the person or token that sent the request, and checks that this caller is allowed
+// authorizeUserOrToken finds the person or token that sent the request, and checks that this caller is allowed
 // to use the route.
-func (a *API) authenticatePerson(rt *Route, c *call) error {
+func (a *API) authorizeUserOrToken(rt *Route, c *call) error {
 	token, ok := bearerToken(c.r)
 	if !ok {
 		return errUnauthorized
@@ -74,7 +74,7 @@ func (a *API) authenticatePerson(rt *Route, c *call) error {
 
 	c.credentialDigest = token.Digest()
 	p, err := a.Store.Principal(c.ctx(), c.credentialDigest, a.Now())
-	if err := a.checkRestored(rt, p); err != nil {
+	if err := a.checkCallerAfterRestore(rt, p); err != nil {
 		return err
 	}
 
@@ -88,16 +88,16 @@ func (a *API) authenticatePerson(rt *Route, c *call) error {
 		return err
 	}
 
-	if !passesRouteLimits(rt, p) {
-		return errLimited
+	if !passesLimitedKeyCheck(rt, p) {
+		return errLimitedKey
 	}
 	if !mayUseRoute(rt, p) {
 		return errForbidden
 	}
 
 	c.principal = p
-	a.warnOfTokenExpiry(c)
-	a.warnOfOldRoot(c)
+	a.setHeaderIfTokenExpiring(c)
+	a.recordRootsAndWarn(c)
 	return nil
 }
 
@@ -112,8 +112,8 @@ func (a *API) readBody(c *call, limit int64) (err error) {
 	var in *incomingBody
 	defer func() {
 		c.body = b
-		if in != nil && a.bodies.untrack(in) {
-			c.bodyComplete, err = false, errOverloaded
+		if in != nil && a.incomingBodies.untrack(in) {
+			c.bodyFullyRead, err = false, errOverloaded
 			a.metrics.requestsShed.Inc()
 		}
 	}()
@@ -129,16 +129,16 @@ func (a *API) readBody(c *call, limit int64) (err error) {
 		case int64(len(b)) > limit:
 			return errTooLarge
 		case err == io.EOF:
-			c.bodyComplete = true
+			c.bodyFullyRead = true
 			return nil
 		case err != nil:
 			return badRequestf("the request body is incomplete")
 		}
 
 		if in == nil {
-			in = a.bodies.track(c.w)
+			in = a.incomingBodies.track(c.w)
 		}
-		a.bodies.recordProgress(in, n, cap(b))
+		a.incomingBodies.recordProgress(in, n, cap(b))
 	}
 }
 
@@ -192,7 +192,7 @@ const (
 // plane abandons the slowest bodies and closes their connections.
 //
 // Slowness is measured as lag: how far a body has fallen behind a minimum transfer rate (the constant
-// "pace"). The lag grows as time passes and shrinks as bytes arrive, but never drops below zero. It therefore
+// minBodyRate). The lag grows as time passes and shrinks as bytes arrive, but never drops below zero. It therefore
 // stays small on a fast enough link, and grows if somebody sends all but the last byte at once and then
 // waits.
 type bodyTracker struct {
@@ -205,14 +205,16 @@ type bodyTracker struct {
 
 // incomingBody tracks a request body that is still being received.
 type incomingBody struct {
-	w         http.ResponseWriter
-	size      int           // size of its buffer in bytes
-	lag       time.Duration // how far the transfer was behind the minimum rate at the last update
-	updatedAt time.Time
-	abandoned bool
+	w                http.ResponseWriter
+	bufferBytes      int           // size of its buffer in bytes
+	lagBehindMinRate time.Duration // how far the transfer was behind the minimum rate at the last update
+	updatedAt        time.Time
+	abandoned        bool
 }
 
-func (in *incomingBody) lagAt(now time.Time) time.Duration { return in.lag + now.Sub(in.updatedAt) }
+func (in *incomingBody) lagAt(now time.Time) time.Duration {
+	return in.lagBehindMinRate + now.Sub(in.updatedAt)
+}
 
 func (b *bodyTracker) track(w http.ResponseWriter) *incomingBody {
 	in := &incomingBody{w: w, updatedAt: b.now()}
@@ -235,10 +237,10 @@ func (b *bodyTracker) recordProgress(in *incomingBody, n, size int) {
 		return
 	}
 
-	in.lag = max(0, in.lagAt(now)-time.Duration(n)*time.Second/minBodyRate)
+	in.lagBehindMinRate = max(0, in.lagAt(now)-time.Duration(n)*time.Second/minBodyRate)
 	in.updatedAt = now
-	b.bufferedBytes += size - in.size
-	in.size = size
+	b.bufferedBytes += size - in.bufferBytes
+	in.bufferBytes = size
 	if b.bufferedBytes > b.budgetBytes {
 		b.abandonSlowest(now)
 	}
@@ -265,7 +267,7 @@ func (b *bodyTracker) abandonSlowest(now time.Time) {
 }
 
 func (b *bodyTracker) remove(in *incomingBody) {
-	b.bufferedBytes -= in.size
+	b.bufferedBytes -= in.bufferBytes
 	delete(b.inFlight, in)
 }
 

@@ -47,7 +47,7 @@ func headersOnly(t *testing.T, addr, method, path, bearer string, length int64) 
 }
 
 func TestUnauthenticatedCallersAreRefusedBeforeTheirBodyIsRead(t *testing.T) {
-	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
+	w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
 	addr, _ := w.served()
 	for _, rt := range Routes {
 		if rt.MaxBody == 0 || rt.Caller == Public || rt.Caller == Enrolling {
@@ -73,12 +73,12 @@ func TestUnauthenticatedCallersAreRefusedBeforeTheirBodyIsRead(t *testing.T) {
 
 // A deleted machine learns that it was deleted, even if its check is large. // R22
 func TestLargeCheckInOfDeletedMachineIsAnsweredWithRevoked(t *testing.T) {
-	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
-	body := `{"lifecycle":{"state":"running"},"boot":"` + strings.Repeat("x", 2*largeBody) + `"}`
+	w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
+	body := `{"lifecycle":{"state":"running"},"boot":"` + strings.Repeat("x", 2*authFirstBodyBytes) + `"}`
 	if rec := w.checkIn(w.id, w.key, "instance=a; seq=1", body); rec.Code != http.StatusOK {
 		t.Fatalf("check: got status %d, body %s; want status 200", rec.Code, rec.Body)
 	}
-	_, err := w.store.Edit(t.Context(), w.id, store.Change{By: machine.Requester{Actor: "person:owner", IsOwner: true}, At: w.clock.Now(), Delete: true})
+	_, err := w.store.EditMachine(t.Context(), w.id, store.MachineChange{By: machine.Requester{AuditActor: "person:owner", HasOwnerRole: true}, At: w.clock.Now(), Delete: true})
 	must(t, err)
 	if rec := w.checkIn(w.id, w.key, "instance=a; seq=2", body); rec.Code != http.StatusGone {
 		t.Errorf("check: got status %d, body %s; want status 410", rec.Code, rec.Body)
@@ -137,8 +137,8 @@ func (s *slow) Read(b []byte) (int, error) {
 // gets an answer.
 func TestSlowestBodiesAreGivenUpWhenTheBudgetIsUsed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
-		w.api.bodies = bodyTracker{budgetBytes: 64 << 10, now: time.Now}
+		w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
+		w.api.incomingBodies = bodyTracker{budgetBytes: 64 << 10, now: time.Now}
 		var wg sync.WaitGroup
 		defer wg.Wait()
 
@@ -165,11 +165,11 @@ func TestSlowestBodiesAreGivenUpWhenTheBudgetIsUsed(t *testing.T) {
 			honest.arrive(400)
 			time.Sleep(250 * time.Millisecond)
 
-			w.api.bodies.mu.Lock()
-			buffered := w.api.bodies.bufferedBytes
-			w.api.bodies.mu.Unlock()
+			w.api.incomingBodies.mu.Lock()
+			buffered := w.api.incomingBodies.bufferedBytes
+			w.api.incomingBodies.mu.Unlock()
 
-			if buffered > w.api.bodies.budgetBytes {
+			if buffered > w.api.incomingBodies.budgetBytes {
 				t.Fatalf("%d bytes are held", buffered)
 			}
 		}
@@ -244,9 +244,9 @@ func w64(s string) string { return s + strings.Repeat("x", 64) }
 // The web pages handle only a few requests at once. Unauthenticated callers who send forms slowly must not occupy these slots and
 // keep people out.
 func TestPageRunsOnlyWithCompleteForm(t *testing.T) { // R19
-	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
+	w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
 	forms := make(chan string, 2)
-	w.api.Pages = map[string]http.Handler{"POST /form": http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+	w.api.WebPages = map[string]http.Handler{"POST /form": http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		forms <- r.PostFormValue("code")
 	})}
 	h := w.api.Handler()

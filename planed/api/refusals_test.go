@@ -120,7 +120,7 @@ func TestTokensAndInvitationsHaveMaximumLifetime(t *testing.T) { // R8
 }
 
 func TestRestoredPlaneServesOnlyMachinesAndInvitedKey(t *testing.T) { // R54
-	w := newWorld(t, machine.Policy{Interval: time.Minute})
+	w := newWorld(t, machine.Policy{ConfiguredInterval: time.Minute})
 	former, invited := w.newUser("mo", wire.RoleOwner), newSoftKey(t)
 	invite := secret.New("fi_")
 	w.api.RestoreMark = restoremark.ForDataDir(t.TempDir())
@@ -139,7 +139,7 @@ func TestRestoredPlaneServesOnlyMachinesAndInvitedKey(t *testing.T) { // R54
 }
 
 func TestDeletedMachineIsRevokedOnEveryRoute(t *testing.T) { // R22, R23
-	w := newWorld(t, machine.Policy{Interval: time.Minute})
+	w := newWorld(t, machine.Policy{ConfiguredInterval: time.Minute})
 	w.checkIn(w.id, w.key, "instance=a; seq=1", "{}")
 	w.expect("deletion", w.do("DELETE", wire.PathMachines+"/"+w.id, w.creds["owner"], ""), http.StatusOK)
 	body := fmt.Sprintf(`{"generation":2,"digest":%q,"state":"running","csr":%q}`, secret.New("").Digest().Hex(), aRequest(t))
@@ -166,7 +166,7 @@ func (s failingStore) Principal(context.Context, secret.Digest, time.Time) (stor
 }
 
 func TestStoreErrorIsNoRejection(t *testing.T) { // R22
-	w := newWorld(t, machine.Policy{Interval: time.Minute})
+	w := newWorld(t, machine.Policy{ConfiguredInterval: time.Minute})
 	for _, err := range []error{store.ErrStorage, store.ErrBusy, store.ErrClosed, store.ErrEnrollmentsFull, context.DeadlineExceeded} {
 		w.api.Store = failingStore{w.store, err}
 		for _, rec := range []*httptest.ResponseRecorder{w.checkIn(w.id, w.key, "instance=a; seq=1", "{}"), w.do("GET", wire.PathWhoami, w.creds["owner"], "")} {
@@ -178,7 +178,7 @@ func TestStoreErrorIsNoRejection(t *testing.T) { // R22
 }
 
 func TestOnlyCurrentCertificateIdentifiesMTLSMachine(t *testing.T) { // R27
-	w := newWorld(t, machine.Policy{Interval: time.Minute})
+	w := newWorld(t, machine.Policy{ConfiguredInterval: time.Minute})
 	w.checkIn(w.id, w.key, "instance=a; seq=1", "{}")
 	answer[wire.Machine](w, "owner", "POST", wire.PathMachines+"/"+w.id+"/requests", wire.AskRequest{Kind: "rotate", CredentialKind: wire.KindMTLS})
 	own := wire.CertificateRequest{CSR: aRequest(t)}
@@ -205,7 +205,7 @@ func TestOnlyCurrentCertificateIdentifiesMTLSMachine(t *testing.T) { // R27
 	expired, otherKey := *leaf, *leaf
 	expired.NotAfter = w.clock.Now()
 	otherKey.RawSubjectPublicKeyInfo = []byte("other")
-	key, err := ca.ParseRequest(own.CSR)
+	key, err := ca.ParseCertRequest(own.CSR)
 	must(t, err)
 
 	_, otherMachine, err := anAuthority(t).IssueMachineCert(key, w.mine, w.clock.Now(), leaf.NotAfter)
@@ -230,7 +230,7 @@ func TestOnlyCurrentCertificateIdentifiesMTLSMachine(t *testing.T) { // R27
 func TestReceiptRevealsLostChange(t *testing.T) { // R55
 	current, behind := newWorld(t, machine.Policy{}), newWorld(t, machine.Policy{})
 	for _, w := range []*world{current, behind} {
-		w.api.RollbackWatch = &rollback.Detector{Store: w.store, Key: []byte("key"), Log: w.api.Log}
+		w.api.RollbackDetector = &rollback.Detector{Store: w.store, ReceiptMACKey: []byte("key"), Log: w.api.Log}
 	}
 
 	receiptFor := func(who, path, body string) string {
@@ -267,22 +267,22 @@ func TestRefusedLoginLogsNoAddress(t *testing.T) { // R18
 
 func TestUserGetsDocumentedShareOfPlane(t *testing.T) { // R19
 	w := newWorld(t, machine.Policy{})
-	session, who := secret.New("fs_").Digest(), store.Principal{Person: "dana", Key: "k"}
-	all := changeAccounts(session, who)
+	session, who := secret.New("fs_").Digest(), store.Principal{Person: "dana", LoginKeyFingerprint: "k"}
+	all := changeBuckets(session, who)
 	for _, c := range []struct {
-		of              quotaAccount
+		of              quotaBucket
 		machines, burst int
 	}{{all[0], 0, 10_000}, {all[0], 5000, 20_000}, {all[2], 0, 200_000}} {
-		q := quota{now: w.clock.Now}
-		if wait := q.charge(c.burst+1, c.machines, []quotaAccount{c.of}); wait != time.Second {
+		q := changeRateLimiter{now: w.clock.Now}
+		if wait := q.charge(c.burst+1, c.machines, []quotaBucket{c.of}); wait != time.Second {
 			t.Errorf("change %d waits %v, want a second", c.burst+1, wait)
 		}
 	}
 
-	if got := w.api.concurrencyLimits(session, who)[2].maxConcurrent; got != w.api.MaxConcurrent/16 {
-		t.Errorf("a user gets %d of %d requests", got, w.api.MaxConcurrent)
+	if got := w.api.callerConcurrencyLimits(session, who)[2].maxConcurrent; got != w.api.MaxConcurrentPerClass/16 {
+		t.Errorf("a user gets %d of %d requests", got, w.api.MaxConcurrentPerClass)
 	}
-	if got := w.api.bodies.budgetBytes; got != 16<<20 {
+	if got := w.api.incomingBodies.budgetBytes; got != 16<<20 {
 		t.Errorf("incomplete bodies share %d bytes", got)
 	}
 }
@@ -290,7 +290,7 @@ func TestUserGetsDocumentedShareOfPlane(t *testing.T) { // R19
 func TestOneApprovalAdmitsOneDevice(t *testing.T) { // R7
 	w := newWorld(t, machine.Policy{})
 	for credential, want := range map[secret.Digest]string{w.key.Digest(): w.id, {1}: ""} {
-		got, err := w.store.AdmittedAs(t.Context(), w.row(w.id).Installation, credential)
+		got, err := w.store.FindAdmittedMachine(t.Context(), w.row(w.id).InstallationDigest, credential)
 		if err != nil || got.Machine != want {
 			t.Errorf("got %+v, %v; want machine %q", got, err, want)
 		}

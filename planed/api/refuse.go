@@ -51,9 +51,9 @@ var (
 // errorResponse is the only place that turns errors into responses.
 func (a *API) errorResponse(err error) (int, wire.ErrorDetail) {
 	var r *httpError
-	var gone *store.GoneError
+	var gone *store.MachineDeletedError
 	var limited *rateLimitError
-	var often *store.LimitError
+	var often *store.RateLimitError
 	var others *store.OthersKeyError
 
 	detail := func(code string) wire.ErrorDetail { return wire.ErrorDetail{Code: code, Message: err.Error()} }
@@ -92,7 +92,7 @@ func (a *API) errorResponse(err error) (int, wire.ErrorDetail) {
 	case errors.As(err, &others):
 		return http.StatusConflict, wire.ErrorDetail{Code: wire.CodeConflict, Message: err.Error(),
 			Hint: "log in with another key (--key FILE), or ask an owner to remove this key from the other user: fleet person key rm " +
-				others.Owner + " " + others.Key}
+				others.KeyOwner + " " + others.Key}
 	case errors.Is(err, store.ErrKeyRemoved):
 		return http.StatusConflict, wire.ErrorDetail{Code: wire.CodeConflict, Message: err.Error(),
 			Hint: "create another key with ssh-keygen -t ed25519 -f ~/.ssh/id_fleet, and add --key ~/.ssh/id_fleet to the login"}

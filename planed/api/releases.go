@@ -11,13 +11,13 @@ import (
 // listReleases handles GET /v1/releases. It reads the orders before the machines, so an order that succeeds in between shows
 // as its version.
 func (a *API) listReleases(c *call) error {
-	now, opened := a.Now(), a.Store.Epoch().OpenedAt
+	now, opened := a.Now(), a.Store.Epoch().StoreOpenedAt
 	found, err := a.Store.Releases(c.ctx(), c.requester(), now)
 	if err != nil {
 		return err
 	}
 
-	report := wire.ReleaseReport{Latest: order.HighestMarks(found.Releases, found.Orders, now), Machines: []wire.ReleaseMachine{}}
+	report := wire.ReleaseReport{Latest: order.LatestKnownVersions(found.Releases, found.LatestOrders, now), Machines: []wire.ReleaseMachine{}}
 	report.GoodPromotions = order.Promotions(found.Releases)
 	report.SupportsRings = a.Replica.PeersSupport(wire.FeatureRings)
 	report.SupportsOrderBases = a.Replica.PeersSupport(wire.FeatureBases)
@@ -25,7 +25,7 @@ func (a *API) listReleases(c *call) error {
 	report.VersionsLeftFailing = found.LeftFailing
 
 	orders := map[string][]*order.Order{}
-	for _, o := range found.Orders {
+	for _, o := range found.LatestOrders {
 		orders[o.Machine] = append(orders[o.Machine], o)
 	}
 
@@ -35,7 +35,7 @@ func (a *API) listReleases(c *call) error {
 		if m.Admission != nil {
 			entry.Admission = &wire.ReleaseAdmission{ExpiresAt: m.Admission.ExpiresAt, Expired: m.Admission.Expired}
 		}
-		entry.FormerReleases = r.Reported.Former
+		entry.FormerReleases = r.Reported.FormerReleases
 		entry.FormerMachineID = r.Reported.FormerID
 		entry.Orders = order.ViewMissingVersionOrders(orders[m.ID], &m, now, opened)
 		entry.RepeatInstallOrders = order.ViewReinstallOrders(orders[m.ID], &m, now, opened)

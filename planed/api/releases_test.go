@@ -33,7 +33,7 @@ func versionBatch(mark wire.ReleaseMark, now time.Time, machines ...string) *wir
 }
 
 func TestReportHasVersionsAndOrdersThatMachinesLack(t *testing.T) { // R51
-	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
+	w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
 	now := w.clock.Now()
 	publish := func(who, version string, signed time.Time, machines ...string) int {
 		mark := wire.ReleaseMark{Name: "till", Version: version, Number: signed.UnixMilli()}
@@ -87,7 +87,7 @@ func BenchmarkReleaseReport(b *testing.B) {
 			return bolt.Open(filepath.Join(b.TempDir(), "plane.db"), bolt.Options{Create: true, Now: clock})
 		},
 		"postgres": func(b *testing.B) (storetest.Importer, error) {
-			return postgres.Open(b.Context(), secret.FromString(pgtest.NewDatabase(b).DSN()), postgres.Options{Create: true, Now: clock})
+			return postgres.Open(b.Context(), secret.FromString(pgtest.NewDatabase(b).DSN()), postgres.Options{CreateIfEmpty: true, Now: clock})
 		},
 	}
 
@@ -110,7 +110,7 @@ func benchmarkReleaseReport(b *testing.B, s storetest.Importer, machines int) {
 	token := secret.New("ft_")
 	must(b, s.CreateToken(ctx, store.Token{Name: "read", Owner: storetest.Owner.Person, Scopes: []string{wire.ScopeRead}, CreatedAt: now,
 		ExpiresAt: now.Add(time.Hour)}, token.Digest(), storetest.Owner))
-	handler := New(Config{Store: s, URL: "https://plane.example", Policy: machine.Policy{Interval: 30 * time.Second}, Log: hclog.NewNullLogger(),
+	handler := New(Config{Store: s, URL: "https://plane.example", CheckInPolicy: machine.Policy{ConfiguredInterval: 30 * time.Second}, Log: hclog.NewNullLogger(),
 		Now: func() time.Time { return now }, MachineCA: anAuthority(b)}).Handler()
 
 	measure := func(name string, has, orders int) {
@@ -136,7 +136,7 @@ func benchmarkReleaseReport(b *testing.B, s storetest.Importer, machines int) {
 	var ids []string
 	for _, box := range boxes {
 		ids = append(ids, box.ID)
-		_, err := s.CheckIn(ctx, store.CheckIn{Machine: box.ID, Body: func() (*wire.CheckBody, error) { return &wire.CheckBody{Releases: versions}, nil },
+		_, err := s.CheckIn(ctx, store.CheckIn{Machine: box.ID, DecodeBody: func() (*wire.CheckBody, error) { return &wire.CheckBody{Releases: versions}, nil },
 			CheckIn: machine.CheckIn{Presented: box.Request().Presented, Header: wire.CheckInHeader{AgentRunID: "i", Seq: 1}, BodyDigest: [16]byte{1}, At: now}})
 		must(b, err)
 	}

@@ -12,7 +12,7 @@ import (
 )
 
 func TestOrderIsRenewedNextToReplicaWithoutProofs(t *testing.T) {
-	w, dir := newWorld(t, machine.Policy{Interval: time.Minute}), t.TempDir()
+	w, dir := newWorld(t, machine.Policy{ConfiguredInterval: time.Minute}), t.TempDir()
 	sharedState, err := replica.OpenSharedState(t.Context(), w.store, dir)
 	must(t, err)
 	_, err = replica.Update(t.Context(), sharedState, "replica/old", func(r *admin.Replica) bool {
@@ -24,5 +24,5 @@ func TestOrderIsRenewedNextToReplicaWithoutProofs(t *testing.T) {
 	r := httptest.NewRequest("POST", "/", nil)
 	r.SetPathValue("id", "job")
 	r.Header.Set("Authorization", "Bearer "+w.creds["machine"])
-	must(t, w.replica(dir, "new").api.renewOrder(&call{w: httptest.NewRecorder(), r: r}))
+	must(t, w.replica(dir, "new").api.renewOrderLease(&call{w: httptest.NewRecorder(), r: r}))
 }

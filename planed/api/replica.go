@@ -10,7 +10,7 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-var errCutOff = &httpError{http.StatusServiceUnavailable, wire.ErrorDetail{Code: wire.CodeBusy,
+var errReplicaCutOff = &httpError{http.StatusServiceUnavailable, wire.ErrorDetail{Code: wire.CodeBusy,
 	Message: "this replica of the plane cannot use its database", Hint: "run planed status on the plane's host for details"}}
 
 // isStoreUnavailable reports whether err means that the store could not answer. Such an error does not imply that
@@ -28,12 +28,12 @@ func (a *API) ensureFreshState(rt *Route, c *call) error {
 	case a.Replica == nil:
 		return nil
 	case !a.Replica.Ready():
-		return errCutOff
+		return errReplicaCutOff
 	case !rt.Caller.needsGateToken():
 		return nil
 	}
 
-	_, refused := a.SignedURL.HostStatus(c.r.Host)
+	_, refused := a.RotatableURL.HostRetirementStatus(c.r.Host)
 	if h := c.r.Header[wire.HeaderGate]; a.Gate != nil && len(h) == 1 && !refused {
 		_, ok := a.Gate.Verify(h[0])
 		refused = !ok && !wire.IsJoinToken(h[0]) // no replica caches join tokens
@@ -51,7 +51,7 @@ func (a *API) refreshSharedSettings(c *call) error {
 	if a.Replica == nil {
 		return nil
 	}
-	return a.Replica.Refresh(c.ctx())
+	return a.Replica.WaitUntilCurrent(c.ctx())
 }
 
 // useNonce marks a signed nonce as used. It returns login.ErrNonce if any replica has already accepted it.

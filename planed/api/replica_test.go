@@ -21,8 +21,8 @@ func (w *world) replica(dir, name string) *world {
 	config := w.api.Config
 	config.Replica = &replica.Instance{
 		Shared: sharedState, Log: config.Log,
-		CatchUp:  func(context.Context) error { return nil },
-		Describe: func() admin.Replica { return admin.Replica{Name: name} },
+		ReloadCachedState: func(context.Context) error { return nil },
+		BuildReport:       func() admin.Replica { return admin.Replica{Name: name} },
 	}
 
 	must(w.t, config.Replica.Join(w.t.Context()))

@@ -24,8 +24,8 @@ var closedWhileRestored = []string{
 	"GET " + wire.PathOverview, "POST " + wire.PathOrders, "POST " + wire.PathBatches, "POST " + wire.PathTokens, "POST " + wire.PathWebLinks,
 }
 
-// checkRestoredKey refuses a key that a restored plane does not serve (R54).
-func (a *API) checkRestoredKey(fingerprint string) error {
+// checkKeyAfterRestore refuses a key that a restored plane does not serve (R54).
+func (a *API) checkKeyAfterRestore(fingerprint string) error {
 	err := a.RestoreMark.CheckKeyAdmitted(fingerprint)
 	if errors.Is(err, restoremark.ErrRestored) {
 		return errRestored
@@ -33,16 +33,16 @@ func (a *API) checkRestoredKey(fingerprint string) error {
 	return err
 }
 
-// checkRestored also refuses a caller whose session is unknown, so that nobody is told to log in again in vain.
-func (a *API) checkRestored(rt *Route, who store.Principal) error {
+// checkCallerAfterRestore also refuses a caller whose session is unknown, so that nobody is told to log in again in vain.
+func (a *API) checkCallerAfterRestore(rt *Route, who store.Principal) error {
 	if who.Kind != "person" || slices.Contains(closedWhileRestored, rt.Method+" "+rt.Path) {
-		return a.checkRestoredKey("")
+		return a.checkKeyAfterRestore("")
 	}
-	return a.checkRestoredKey(who.Key)
+	return a.checkKeyAfterRestore(who.LoginKeyFingerprint)
 }
 
-// claimRestore handles POST /v1/restore.
-func (a *API) claimRestore(c *call, req wire.RestoreClaim) error {
+// claimRestoredPlane handles POST /v1/restore.
+func (a *API) claimRestoredPlane(c *call, req wire.RestoreClaim) error {
 	if err := wire.CheckName(req.PersonName); err != nil {
 		return badRequestf("name: %s", err)
 	}
@@ -59,13 +59,13 @@ func (a *API) claimRestore(c *call, req wire.RestoreClaim) error {
 
 	state, err := a.RestoreMark.AdmitKey(secret.FromString(req.InviteSecret), public)
 	if errors.Is(err, restoremark.ErrWrongSecret) {
-		return a.refuseLogin(c, &httpError{http.StatusForbidden, wire.ErrorDetail{Code: wire.CodeForbidden, Message: err.Error()}}, key.Fingerprint)
+		return a.recordFailedLogin(c, &httpError{http.StatusForbidden, wire.ErrorDetail{Code: wire.CodeForbidden, Message: err.Error()}}, key.Fingerprint)
 	}
 	if err != nil || state == nil {
 		return c.respondOrFail(wire.RestoreState{}, err)
 	}
 
-	raised, err := a.makeOwner(c.ctx(), req.PersonName, store.AccessKey{Fingerprint: key.Fingerprint, Key: key.AuthorizedKey})
+	raised, err := a.makeOwnerAfterRestore(c.ctx(), req.PersonName, store.AccessKey{Fingerprint: key.Fingerprint, Key: key.AuthorizedKey})
 	return c.respondOrFail(wire.RestoreState{
 		Restored:      true,
 		BackupAt:      wire.Time{Time: state.BackupAt},
@@ -74,15 +74,15 @@ func (a *API) claimRestore(c *call, req wire.RestoreClaim) error {
 	}, err)
 }
 
-func (a *API) makeOwner(ctx context.Context, name string, key store.AccessKey) (*wire.RaisedPerson, error) {
+func (a *API) makeOwnerAfterRestore(ctx context.Context, name string, key store.AccessKey) (*wire.RaisedPerson, error) {
 	persons, _, err := a.Store.Persons(ctx, a.Now())
 	if err != nil {
 		return nil, err
 	}
 
-	changes, raised := ownerChanges(persons, name, key)
+	changes, raised := planOwnerPromotion(persons, name, key)
 	for _, change := range changes {
-		change.By = machine.Requester{Actor: "local:restore", IsOwner: true}
+		change.By = machine.Requester{AuditActor: "local:restore", HasOwnerRole: true}
 		change.At = a.Now()
 		if _, err := a.Store.ChangePerson(ctx, change); err != nil {
 			return nil, err
@@ -92,15 +92,15 @@ func (a *API) makeOwner(ctx context.Context, name string, key store.AccessKey) (
 	return raised, nil
 }
 
-// ownerChanges returns the changes that let a key log in as an owner. No other key gains a right by them. The team's list
+// planOwnerPromotion returns the changes that let a key log in as an owner. No other key gains a right by them. The team's list
 // brings back the keys that the person should have.
-func ownerChanges(persons []store.PersonInfo, name string, key store.AccessKey) (changes []store.PersonChange, raised *wire.RaisedPerson) {
+func planOwnerPromotion(persons []store.PersonInfo, name string, key store.AccessKey) (changes []store.PersonChange, raised *wire.RaisedPerson) {
 	for _, p := range persons {
 		i := slices.IndexFunc(p.Keys, func(k store.Key) bool { return k.Fingerprint == key.Fingerprint })
 		switch {
 		case i < 0 || p.Name == name:
-		case p.Keys[i].LastUsed.IsZero(): // anybody can add a public key to their own account
-			changes = append(changes, store.PersonChange{Name: p.Name, RemoveKey: key.Fingerprint})
+		case p.Keys[i].LastLoginAt.IsZero(): // anybody can add a public key to their own account
+			changes = append(changes, store.PersonChange{PersonName: p.Name, RemoveKey: key.Fingerprint})
 		default:
 			name = p.Name
 		}
@@ -111,20 +111,22 @@ func ownerChanges(persons []store.PersonInfo, name string, key store.AccessKey) 
 			continue
 		}
 
-		raised = &wire.RaisedPerson{Name: name, FormerRole: p.Role, RevokedTokens: p.Tokens}
+		raised = &wire.RaisedPerson{Name: name, FormerRole: p.Role, RevokedTokens: p.TokenNames}
 		for _, other := range p.Keys {
 			if other.Fingerprint != key.Fingerprint {
-				changes = append(changes, store.PersonChange{Name: name, RemoveKey: other.Fingerprint})
+				changes = append(changes, store.PersonChange{PersonName: name, RemoveKey: other.Fingerprint})
 				raised.RemovedKeys = append(raised.RemovedKeys, other.Fingerprint)
 			}
 		}
 
-		changes = append(changes, store.PersonChange{Name: name, Lock: true}) // this ends the tokens
-		changes = append(changes, store.PersonChange{Name: name, Unlock: true})
+		changes = append(changes, store.PersonChange{PersonName: name, Lock: true}) // this ends the tokens
+		changes = append(changes, store.PersonChange{PersonName: name, Unlock: true})
 	}
 
-	return append(changes, store.PersonChange{Name: name, Role: wire.RoleOwner, Access: []store.AccessKey{key}}), raised
+	return append(changes, store.PersonChange{PersonName: name, Role: wire.RoleOwner, AccessKeys: []store.AccessKey{key}}), raised
 }
 
-// endRestore handles DELETE /v1/restore.
-func (a *API) endRestore(c *call) error { return c.respondOrFail(struct{}{}, a.RestoreMark.Remove()) }
+// removeRestoreMark handles DELETE /v1/restore.
+func (a *API) removeRestoreMark(c *call) error {
+	return c.respondOrFail(struct{}{}, a.RestoreMark.Remove())
+}

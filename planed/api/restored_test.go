@@ -17,7 +17,7 @@ import (
 )
 
 func TestRestoredPlaneRefusesEveryRightOfTheBackup(t *testing.T) { // R54
-	w := newWorld(t, machine.Policy{Interval: time.Minute})
+	w := newWorld(t, machine.Policy{ConfiguredInterval: time.Minute})
 	invite := secret.New("fi_")
 	w.api.RestoreMark = restoremark.ForDataDir(t.TempDir())
 	must(t, w.api.RestoreMark.Set(restoremark.State{SecretDigest: invite.Digest().Hex()}))
@@ -50,10 +50,10 @@ func TestRestoredPlaneRefusesEveryRightOfTheBackup(t *testing.T) { // R54
 }
 
 func TestBackupIsOverdueAfterThreeDays(t *testing.T) {
-	w := newWorld(t, machine.Policy{Interval: time.Minute})
+	w := newWorld(t, machine.Policy{ConfiguredInterval: time.Minute})
 	now := w.clock.Now()
 	for at, want := range map[time.Time]bool{now.Add(-72 * time.Hour): false, now.Add(-73 * time.Hour): true, {}: true, now.AddDate(1, 0, 0): true} {
-		w.api.AddHostFacts = func(doc *wire.Overview) { doc.Backup = &wire.BackupState{At: wire.TimeOrNil(at)} }
+		w.api.AddHostOverview = func(doc *wire.Overview) { doc.Backup = &wire.BackupState{At: wire.TimeOrNil(at)} }
 		if got := answer[wire.Overview](w, "owner", "GET", wire.PathOverview, nil).Backup; got.Overdue != want || (got.At == nil) != at.IsZero() {
 			t.Errorf("%s: got %+v", at, got)
 		}

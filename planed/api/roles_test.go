@@ -19,7 +19,7 @@ func TestOperatorManagesMachinesAndNothingElse(t *testing.T) { // R8
 	}
 	session, token := w.creds["member"], secret.New("ft_")
 	k := store.Token{Name: "own", Owner: "member", Scopes: []string{wire.ScopeRotate}, CreatedAt: w.clock.Now(), ExpiresAt: w.clock.Now().Add(time.Hour)}
-	must(t, w.store.CreateToken(t.Context(), k, token.Digest(), machine.Requester{Actor: "person:member"}))
+	must(t, w.store.CreateToken(t.Context(), k, token.Digest(), machine.Requester{AuditActor: "person:member"}))
 
 	others := wire.PathMachines + "/" + w.id
 	for _, c := range []struct {

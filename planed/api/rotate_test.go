@@ -16,7 +16,7 @@ import (
 
 // The test follows a credential rotation through the API and the metrics.
 func TestMachineRotatesCredentialOnRequest(t *testing.T) { // R16, R20
-	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
+	w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
 	w.checkIn(w.id, w.key, "instance=a; seq=1", `{}`)
 	tok := secret.New("ft_") // valid for longer than this test needs
 
@@ -27,7 +27,7 @@ func TestMachineRotatesCredentialOnRequest(t *testing.T) { // R16, R20
 		CreatedAt: w.clock.Now(),
 		ExpiresAt: w.clock.Now().Add(24 * time.Hour),
 	},
-		tok.Digest(), machine.Requester{Actor: "person:owner"}))
+		tok.Digest(), machine.Requester{AuditActor: "person:owner"}))
 
 	ask := func(body string) wire.Machine {
 		t.Helper()
@@ -42,7 +42,7 @@ func TestMachineRotatesCredentialOnRequest(t *testing.T) { // R16, R20
 	metrics := func(lines ...string) {
 		t.Helper()
 		rec := httptest.NewRecorder()
-		w.api.MetricsHandler().ServeHTTP(rec, httptest.NewRequest("GET", "/metrics", nil))
+		w.api.MetricsAndPprofHandler().ServeHTTP(rec, httptest.NewRequest("GET", "/metrics", nil))
 		out, _ := io.ReadAll(rec.Body)
 		for _, l := range lines {
 			if !strings.Contains(string(out), "\n"+l+"\n") {
@@ -82,8 +82,8 @@ func TestMachineRotatesCredentialOnRequest(t *testing.T) { // R16, R20
 
 	stage()
 	stage() // the machine repeats the request if the answer was lost
-	if r := w.row(w.id); !r.StagedAt.Equal(w.clock.Now()) {
-		t.Fatalf("staging time: got %v, want the current time", r.StagedAt)
+	if r := w.row(w.id); !r.CredentialStagedAt.Equal(w.clock.Now()) {
+		t.Fatalf("staging time: got %v, want the current time", r.CredentialStagedAt)
 	}
 
 	metrics(`fleet_rotations_total{step="staged"} 1`, `fleet_rotations_total{step="confirmed"} 0`,

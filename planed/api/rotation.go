@@ -24,7 +24,7 @@ const (
 
 // RegisterRotation registers a rotation engine with the API. It must be called before Handler.
 func (a *API) RegisterRotation(e *rotation.Engine) {
-	a.rotationEngines[e.Kind] = e
+	a.rotationEngines[e.SettingKind] = e
 	a.metrics.registerRotation(e, a.Now)
 }
 
@@ -47,21 +47,21 @@ func (a *API) getRotation(c *call) error {
 	if err != nil {
 		return err
 	}
-	if c.mayControlRotation(e.Kind) && a.SignedURL != nil && e.Kind == wire.MaterialURL && a.SignedURL.RecordOwnerRequest(c.r.Host) {
+	if c.mayControlRotation(e.SettingKind) && a.RotatableURL != nil && e.SettingKind == wire.MaterialURL && a.RotatableURL.RecordOwnerReachedHost(c.r.Host) {
 		e.Kick()
 	}
 
-	s, err := a.Store.RotationState(c.ctx(), e.Kind)
+	s, err := a.Store.RotationState(c.ctx(), e.SettingKind)
 	if err != nil {
 		return err
 	}
 
 	doc, err := a.rotationView(c.ctx(), e, s)
-	if e.Kind == wire.MaterialURL && doc.Step == wire.StepWiden {
+	if e.SettingKind == wire.MaterialURL && doc.Step == wire.StepWiden {
 		doc.RequestHost = c.r.Host
 	}
-	if err == nil && e.Kind == wire.MaterialTrust {
-		doc.OldRootTokens, err = a.oldRootTokens(c)
+	if err == nil && e.SettingKind == wire.MaterialTrust {
+		doc.OldRootTokens, err = a.tokensTrustingOldRoot(c)
 	}
 
 	return c.respondOrFail(doc, err)
@@ -93,7 +93,7 @@ func (a *API) controlRotation(c *call) error {
 		return err
 	}
 
-	change, err := a.parseRotationChange(c, e.Kind, req)
+	change, err := a.parseRotationChange(c, e.SettingKind, req)
 	if err != nil {
 		return err
 	}
@@ -110,8 +110,8 @@ type rotationChange = func(*rotation.State) ([]audit.Event, error)
 
 // parseRotationChange turns a request into a function that updates the rotation state.
 func (a *API) parseRotationChange(c *call, kind string, req wire.RotationRequest) (rotationChange, error) {
-	by, now := c.requester().Actor, a.Now()
-	signing, err := a.parseSigning(c, kind, req)
+	by, now := c.requester().AuditActor, a.Now()
+	signing, err := a.verifyRotationStatement(c, kind, req)
 	if err != nil {
 		return nil, err
 	}
@@ -128,18 +128,18 @@ func (a *API) parseRotationChange(c *call, kind string, req wire.RotationRequest
 	}
 
 	for _, who := range req.LeaveBehind {
-		if err := a.checkLeaveArg(c.ctx(), who); err != nil {
+		if err := a.checkLeaveBehindArg(c.ctx(), who); err != nil {
 			return nil, err
 		}
 	}
 
 	switch req.Action {
 	case wire.RotationStart:
-		b := rotation.StartRequest{By: by, Drill: req.Drill, Duration: defaultDrillDuration, Signing: signing}
+		b := rotation.StartRequest{By: by, Drill: req.Drill, DrillDuration: defaultDrillDuration, SignedNewValue: signing}
 		if req.MaxDrillS != 0 {
-			b.Duration = time.Duration(req.MaxDrillS * float64(time.Second))
+			b.DrillDuration = time.Duration(req.MaxDrillS * float64(time.Second))
 		}
-		if b.Duration <= 0 || b.Duration > maxDrillDuration || (req.MaxDrillS != 0 && !req.Drill) {
+		if b.DrillDuration <= 0 || b.DrillDuration > maxDrillDuration || (req.MaxDrillS != 0 && !req.Drill) {
 			return nil, badRequestf("drill_s sets the length of a drill: it requires drill=true and must be at most %d seconds", int(maxDrillDuration.Seconds()))
 		}
 
@@ -170,9 +170,9 @@ func (a *API) parseRotationChange(c *call, kind string, req wire.RotationRequest
 	return nil, badRequestf("unknown action %.32q", req.Action)
 }
 
-// checkLeaveArg validates an argument of --leave. The argument must be something that a rotation can wait for: an
+// checkLeaveBehindArg validates an argument of --leave. The argument must be something that a rotation can wait for: an
 // existing machine, or a path that requires a gate token.
-func (a *API) checkLeaveArg(ctx context.Context, who string) error {
+func (a *API) checkLeaveBehindArg(ctx context.Context, who string) error {
 	if strings.HasPrefix(who, "/") {
 		if slices.Contains(a.gatedPaths, who) {
 			return nil
@@ -189,46 +189,46 @@ func (a *API) checkLeaveArg(ctx context.Context, who string) error {
 // rotationView converts the state of a rotation into an API response.
 func (a *API) rotationView(ctx context.Context, e *rotation.Engine, s rotation.State) (wire.MaterialRotation, error) {
 	now := a.Now()
-	doc := wire.MaterialRotation{Schema: wire.SchemaMaterialRotation, Kind: e.Kind, State: wire.RotationIdle, Version: s.Version,
-		TargetVersion: s.TargetVersion(), RetiringVersion: s.RetiringVersion(), Problem: e.Problem(),
+	doc := wire.MaterialRotation{Schema: wire.SchemaMaterialRotation, Kind: e.SettingKind, State: wire.RotationIdle, Version: s.CurrentVersion,
+		TargetVersion: s.TargetVersion(), RetiringVersion: s.RetiringVersion(), Problem: e.LastPassError(),
 		LeaveBehind: []string{}, Stragglers: []wire.RotationStraggler{}, MissedDrill: []wire.RotationStraggler{}, Replicas: []wire.RotationReplica{}}
 
-	tally, err := a.Store.TallyMachines(ctx, e.Kind, s.HasTargetValue, s.Excluded())
+	tally, err := a.Store.TallyMachinesByVersion(ctx, e.SettingKind, s.HasTargetValue, s.Excluded())
 	if err != nil {
 		return doc, err
 	}
 
-	callers, err := a.Store.UsageByPath(ctx, e.Kind)
+	callers, err := a.Store.RetiringUsesByPath(ctx, e.SettingKind)
 	if err != nil {
 		return doc, err
 	}
 
-	doc.MachineCounts = wire.RotationMachines{All: tally.Total, Moved: tally.Moved, LeftBehind: tally.Excluded}
-	f := rotation.Facts{MachinesBehind: tally.Behind, LastUseAt: tally.LastUseAt, TrackedSince: a.Store.UsesTrackedSince(), QuietPeriod: e.QuietPeriod()}
+	doc.MachineCounts = wire.RotationMachines{All: tally.Total, Moved: tally.OnTargetVersion, LeftBehind: tally.Excluded}
+	f := rotation.Facts{MachinesBehind: tally.Behind, LastRetiringUseAt: tally.LastRetiringUseAt, UsesTrackedSince: a.Store.UsesTrackedSince(), QuietPeriod: e.QuietPeriod()}
 	doc.OldVersionUses = wire.RotationUses{Count: tally.RetiringUses, NeededFlatS: e.QuietPeriod().Seconds()}
 	for _, c := range callers {
 		doc.OldVersionUses.Count += c.Uses
-		if !s.IsExcluded(c.Path) && c.LastUseAt.After(f.LastUseAt) {
-			f.LastUseAt = c.LastUseAt
+		if !s.IsExcluded(c.Path) && c.LastUseAt.After(f.LastRetiringUseAt) {
+			f.LastRetiringUseAt = c.LastUseAt
 		}
 	}
 
-	doc.OldVersionUses.LastUsedAt = wire.TimeOrNil(f.LastUseAt)
-	replicas, err := a.Store.ReplicaReports(ctx, e.Kind, now.Add(-rotation.ReplicaTTL))
+	doc.OldVersionUses.LastUsedAt = wire.TimeOrNil(f.LastRetiringUseAt)
+	replicas, err := a.Store.ReplicaReports(ctx, e.SettingKind, now.Add(-rotation.ReplicaTTL))
 	if err != nil {
 		return doc, err
 	}
 
 	for _, r := range replicas {
-		doc.Replicas = append(doc.Replicas, wire.RotationReplica{ID: r.ID, AcceptedVersions: r.Versions, ReportedAt: wire.Time{Time: r.At}})
+		doc.Replicas = append(doc.Replicas, wire.RotationReplica{ID: r.ReplicaID, AcceptedVersions: r.AcceptedVersions, ReportedAt: wire.Time{Time: r.At}})
 	}
 
-	if e.Kind != wire.MaterialGate {
-		high, err := a.highestReportedVersion(ctx, e.Kind)
+	if e.SettingKind != wire.MaterialGate {
+		high, err := a.highestReportedVersion(ctx, e.SettingKind)
 		if err != nil {
 			return doc, err
 		}
-		a.addSigningInputs(&doc, s, high)
+		a.addNextStatementInputs(&doc, s, high)
 	}
 
 	r := s.Run
@@ -236,11 +236,11 @@ func (a *API) rotationView(ctx context.Context, e *rotation.Engine, s rotation.S
 		return doc, nil
 	}
 
-	doc.State, doc.FromVersion, doc.ToVersion, doc.StartedBy, doc.Drill, doc.RollingBack = r.Outcome, r.From, r.To, r.StartedBy, r.Drill, r.RollingBack
-	doc.StartedAt, doc.StepStartedAt, doc.RefusalProvedAt, doc.EndedAt = wire.TimeOrNil(r.StartedAt), wire.TimeOrNil(r.StepStartedAt), wire.TimeOrNil(r.ProvedAt), wire.TimeOrNil(r.EndedAt)
+	doc.State, doc.FromVersion, doc.ToVersion, doc.StartedBy, doc.Drill, doc.RollingBack = r.Outcome, r.FromVersion, r.ToVersion, r.StartedBy, r.Drill, r.RollingBack
+	doc.StartedAt, doc.StepStartedAt, doc.RefusalProvedAt, doc.EndedAt = wire.TimeOrNil(r.StartedAt), wire.TimeOrNil(r.StepStartedAt), wire.TimeOrNil(r.RefusalProvedAt), wire.TimeOrNil(r.EndedAt)
 	doc.LeaveBehind = append(doc.LeaveBehind, r.Excluded...)
 	if !s.Running() {
-		return doc, a.addDrillMisses(ctx, &doc, r.Stragglers)
+		return doc, a.addDrillStragglers(ctx, &doc, r.DrillStragglers)
 	}
 
 	doc.State, doc.Step = wire.RotationRunning, r.Step
@@ -259,14 +259,14 @@ func (a *API) rotationView(ctx context.Context, e *rotation.Engine, s rotation.S
 	}
 
 	if r.RollingBack {
-		if err := a.addDrillMisses(ctx, &doc, r.Stragglers); err != nil {
+		if err := a.addDrillStragglers(ctx, &doc, r.DrillStragglers); err != nil {
 			return doc, err
 		}
 	}
 
 	f.RecordReplicas(r, replicas)
 	doc.WaitingFor = s.WaitsFor(f, now)
-	if e.Kind == wire.MaterialURL && r.Step == wire.StepWiden {
+	if e.SettingKind == wire.MaterialURL && r.Step == wire.StepWiden {
 		doc.WaitingFor = "an owner to run fleet rotate url and reach the plane at " + doc.ToValue
 	}
 
@@ -302,8 +302,8 @@ func (a *API) stragglerView(kind string, r *machine.Row, left bool) wire.Rotatio
 		OldVersionUses: uses.Count, LastUsed: wire.TimeOrNil(uses.LastAt), LeftBehind: left}
 }
 
-// addDrillMisses lists the machines and API paths that kept using the old gate token during a drill.
-func (a *API) addDrillMisses(ctx context.Context, doc *wire.MaterialRotation, names []string) error {
+// addDrillStragglers lists the machines and API paths that kept using the old gate token during a drill.
+func (a *API) addDrillStragglers(ctx context.Context, doc *wire.MaterialRotation, names []string) error {
 	for _, who := range names {
 		if strings.HasPrefix(who, "/") {
 			doc.MissedDrill = append(doc.MissedDrill, wire.RotationStraggler{Endpoint: who})
@@ -311,7 +311,7 @@ func (a *API) addDrillMisses(ctx context.Context, doc *wire.MaterialRotation, na
 		}
 
 		r, err := a.Store.Machine(ctx, who)
-		var gone *store.GoneError
+		var gone *store.MachineDeletedError
 		switch {
 		case errors.Is(err, store.ErrNotFound), errors.As(err, &gone):
 			continue

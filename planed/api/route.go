@@ -63,33 +63,33 @@ var Routes = []Route{
 	{"GET", wire.PathVersion, Public, nil, 0, (*API).getVersion},
 
 	{"POST", wire.PathCheckIn, Machine, nil, wire.MaxCheckInBodyBytes, (*API).handleCheckIn},
-	{"POST", wire.PathRotate, Machine, nil, smallBody, (*API).rotateCredential},
+	{"POST", wire.PathRotate, Machine, nil, smallBody, (*API).stageCredentialRotation},
 	{"POST", wire.PathLogUpload, Machine, nil, wire.MaxLogBytes, (*API).uploadLog},
 	{"GET", wire.PathMaterial + "/{kind}/{version}", UngatedMachine, nil, 0, (*API).getMaterial},
 
 	{"POST", wire.PathCertificate, UngatedMachine, nil, smallBody, (*API).issueCertificate},
 	{"GET", wire.PathTrustBundle, Public, nil, 0, (*API).getTrustBundle},
 
-	{"POST", wire.PathEnroll, Enrolling, nil, enrollBody, (*API).enroll},
+	{"POST", wire.PathEnroll, Enrolling, nil, enrollBody, (*API).requestEnrollment},
 	{"POST", wire.PathEnrollPoll, Enrolling, nil, tinyBody, (*API).pollEnrollment},
-	{"POST", wire.PathEnrollImage, Enrolling, nil, enrollBody, (*API).enrollImage},
-	{"GET", wire.PathImageRequests, Person, nil, 0, (*API).listImageRequests},
+	{"POST", wire.PathEnrollImage, Enrolling, nil, enrollBody, (*API).requestImageEnrollment},
+	{"GET", wire.PathImageRequests, Person, nil, 0, (*API).listImageJoinRequests},
 	{"POST", wire.PathEnrollAgain, Public, nil, tinyBody, (*API).requestReadmission},
 	{"GET", wire.PathReadmissions, Person, nil, 0, (*API).listReadmissions},
 	{"GET", wire.PathJoinTokens, Scoped, readScope, 0, (*API).listJoinTokens},
 	{"POST", wire.PathJoinTokens, Person, nil, smallBody, withJSONBody((*API).addImageToken)},
 	{"DELETE", wire.PathJoinTokens + "/{digest}", Person, nil, smallBody, (*API).revokeImageToken},
-	{"POST", wire.PathEnrollmentLook, Person, nil, smallBody, withJSONBody((*API).lookAtEnrollment)},
+	{"POST", wire.PathEnrollmentLook, Person, nil, smallBody, withJSONBody((*API).getEnrollmentByCode)},
 	{"POST", wire.PathEnrollmentApprove, Person, nil, adminBody, withJSONBody((*API).approveEnrollment)},
 	{"POST", wire.PathEnrollmentDeny, Person, nil, smallBody, withJSONBody((*API).denyEnrollment)},
-	{"POST", wire.PathWebLinks, Person, nil, smallBody, (*API).createWebLink},
+	{"POST", wire.PathWebLinks, Person, nil, smallBody, (*API).createSignInLink},
 
 	{"POST", wire.PathChallenge, Public, nil, tinyBody, (*API).issueChallenge},
 	{"POST", wire.PathLogin, Public, nil, loginBody, (*API).login},
 	{"POST", wire.PathLogout, Person, nil, smallBody, (*API).logout},
 	{"GET", wire.PathWhoami, SessionOrToken, nil, 0, (*API).whoami},
-	{"POST", wire.PathRestore, Public, nil, loginBody, withJSONBody((*API).claimRestore)},
-	{"DELETE", wire.PathRestore, Owner, nil, tinyBody, (*API).endRestore},
+	{"POST", wire.PathRestore, Public, nil, loginBody, withJSONBody((*API).claimRestoredPlane)},
+	{"DELETE", wire.PathRestore, Owner, nil, tinyBody, (*API).removeRestoreMark},
 
 	{"GET", wire.PathMachines, Scoped, readScope, 0, (*API).listMachines},
 	{"POST", wire.PathMachines, Person, nil, adminBody, withJSONBody((*API).admitMachine)},
@@ -99,12 +99,12 @@ var Routes = []Route{
 	{"POST", wire.PathMachines + "/{id}/rename", Person, nil, adminBody, withJSONBody((*API).renameMachine)},
 	{"POST", wire.PathMachines + "/{id}/transfer", Person, nil, smallBody, withJSONBody((*API).transferMachine)},
 	{"POST", wire.PathMachines + "/{id}/labels", Person, nil, adminBody, withJSONBody((*API).labelMachine)},
-	{"POST", wire.PathMachines + "/{id}/requests", Scoped, []string{wire.ScopeRotate, wire.ScopeLogs}, smallBody, withJSONBody((*API).addMachineRequest)},
+	{"POST", wire.PathMachines + "/{id}/requests", Scoped, []string{wire.ScopeRotate, wire.ScopeLogs}, smallBody, withJSONBody((*API).queueMachineRequest)},
 	{"GET", wire.PathMachines + "/{id}/log", Scoped, []string{wire.ScopeLogs}, 0, (*API).getUploadedLog},
 	{"GET", wire.PathNames, Scoped, readScope, 0, (*API).completeNames},
 	{"GET", wire.PathLabels, Scoped, readScope, 0, (*API).completeLabels},
 	{"POST", wire.PathResolve, Scoped, readScope, maxResolveBody, withJSONBody((*API).resolveNames)},
-	{"POST", wire.PathEvents, Scoped, readScope, adminBody, withJSONBody((*API).listEvents)},
+	{"POST", wire.PathEvents, Scoped, readScope, adminBody, withJSONBody((*API).listMachineEvents)},
 	{"GET", wire.PathOverview, Scoped, readScope, 0, (*API).getOverview},
 
 	{"GET", wire.PathRotations + "/{kind}", Scoped, readScope, 0, (*API).getRotation},
@@ -114,9 +114,9 @@ var Routes = []Route{
 	{"GET", wire.PathOrders, Scoped, readOrderScope, 0, (*API).listOrders},
 	{"GET", wire.PathOrders + "/{machine}/{id}", Scoped, readOrderScope, 0, (*API).getOrder},
 	{"POST", wire.PathOrders + "/{machine}/{id}/cancel", Scoped, orderScope, smallBody, (*API).cancelOrder},
-	{"POST", wire.PathOrderStops, Scoped, orderScope, wire.MaxBatchRequestBytes, withJSONBody((*API).stopOrders)},
-	{"POST", wire.PathOrderDismissals, Person, nil, smallBody, withJSONBody((*API).dismissOrders)},
-	{"POST", wire.PathOrderSupport, Scoped, readOrderScope, maxSupportBody, withJSONBody((*API).getOrderSupport)},
+	{"POST", wire.PathOrderStops, Scoped, orderScope, wire.MaxBatchRequestBytes, withJSONBody((*API).submitOrderStops)},
+	{"POST", wire.PathOrderDismissals, Person, nil, smallBody, withJSONBody((*API).dismissFailedOrders)},
+	{"POST", wire.PathOrderSupport, Scoped, readOrderScope, maxSupportBody, withJSONBody((*API).getOrderFeatureSupport)},
 	{"POST", wire.PathBatches, Scoped, orderScope, wire.MaxBatchRequestBytes, withJSONBody((*API).submitBatch)},
 	{"GET", wire.PathBatches, Scoped, readOrderScope, 0, (*API).listBatches},
 	{"GET", wire.PathBatches + "/{submitter}/{id}", Scoped, readOrderScope, 0, (*API).getBatch},
@@ -124,8 +124,8 @@ var Routes = []Route{
 	{"POST", wire.PathBatchLookup, Scoped, readOrderScope, wire.MaxBatchLookup * 256, withJSONBody((*API).lookUpBatches)},
 	{"GET", wire.PathReleases, Scoped, readOrderScope, 0, (*API).listReleases},
 	{"POST", wire.PathOrderClaim, Machine, nil, claimBody, (*API).claimOrder},
-	{"POST", wire.PathOrderRenew, Machine, nil, tinyBody, (*API).renewOrder},
-	{"POST", wire.PathOrderState, Machine, nil, smallBody, (*API).reportOrder},
+	{"POST", wire.PathOrderRenew, Machine, nil, tinyBody, (*API).renewOrderLease},
+	{"POST", wire.PathOrderState, Machine, nil, smallBody, (*API).reportOrderState},
 
 	{"GET", wire.PathAudit, Scoped, readScope, 0, (*API).listAudit},
 	{"GET", wire.PathAuditHead, Scoped, readScope, 0, (*API).getAuditHead},
@@ -136,11 +136,11 @@ var Routes = []Route{
 	{"DELETE", wire.PathPersons + "/{name}", Owner, nil, smallBody, (*API).removePerson},
 	{"POST", wire.PathPersons + "/{name}/lock", Owner, nil, smallBody, (*API).lockPerson},
 	{"POST", wire.PathPersons + "/{name}/unlock", Owner, nil, smallBody, (*API).unlockPerson},
-	{"POST", wire.PathPersons + "/{name}/unlock-since", Owner, nil, smallBody, withJSONBody((*API).unlockSince)},
+	{"POST", wire.PathPersons + "/{name}/unlock-since", Owner, nil, smallBody, withJSONBody((*API).unlockAndRevokeSince)},
 	{"POST", wire.PathPersons + "/{name}/role", Owner, nil, smallBody, withJSONBody((*API).setRole)},
-	{"POST", wire.PathPersons + "/{name}/access", Owner, nil, adminBody, withJSONBody((*API).setAccess)},
-	{"POST", wire.PathPersons + "/{name}/keys", Person, nil, adminBody, withJSONBody((*API).addKey)},
-	{"DELETE", wire.PathPersons + "/{name}/keys/{fingerprint}", Person, nil, smallBody, (*API).removeKey},
+	{"POST", wire.PathPersons + "/{name}/access", Owner, nil, adminBody, withJSONBody((*API).setPersonRoleAndKeys)},
+	{"POST", wire.PathPersons + "/{name}/keys", Person, nil, adminBody, withJSONBody((*API).addPersonKey)},
+	{"DELETE", wire.PathPersons + "/{name}/keys/{fingerprint}", Person, nil, smallBody, (*API).removePersonKey},
 	{"GET", wire.PathTokens, Person, nil, 0, (*API).listTokens},
 	{"POST", wire.PathTokens, Person, nil, smallBody, withJSONBody((*API).createToken)},
 	{"DELETE", wire.PathTokens + "/{name}", Person, nil, smallBody, (*API).deleteToken},
@@ -150,7 +150,7 @@ var Routes = []Route{
 const listCompression = 2
 
 // Handler serves all routes and the web pages.
-func (a *API) Handler() http.Handler { return a.handler(func(*Route) bool { return true }, a.Pages) }
+func (a *API) Handler() http.Handler { return a.handler(func(*Route) bool { return true }, a.WebPages) }
 
 // MachineHandler serves the routes for machines. The mutual TLS listener uses it.
 func (a *API) MachineHandler() http.Handler {
@@ -186,7 +186,7 @@ func (a *API) handler(serves func(*Route) bool, pages map[string]http.Handler) h
 
 	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
 		a.metrics.unknownRoute.Inc()
-		a.metrics.refusals.WithLabelValues(wire.CodeNotFound).Inc()
+		a.metrics.refusalsByCode.WithLabelValues(wire.CodeNotFound).Inc()
 		abandonBody(w, r)
 		writeError(w, http.StatusNotFound, wire.ErrorDetail{Code: wire.CodeNotFound, Message: "no such path"})
 	})

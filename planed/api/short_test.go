@@ -50,7 +50,7 @@ func (s *shortSender) machine() (m wire.Machine) {
 	return m
 }
 
-var thirtySeconds = machine.Policy{Interval: 30 * time.Second}
+var thirtySeconds = machine.Policy{ConfiguredInterval: 30 * time.Second}
 
 func TestShortCheckInCountsAsCheckIn(t *testing.T) { // R9, R45
 	w := newWorld(t, thirtySeconds)

@@ -20,24 +20,24 @@ import (
 
 // currentURL returns the current URL of the plane.
 func (a *API) currentURL() string {
-	if a.SignedURL == nil {
+	if a.RotatableURL == nil {
 		return a.URL
 	}
-	return a.SignedURL.Current()
+	return a.RotatableURL.Advertised()
 }
 
-// ownURLs returns the current, former and upcoming URLs of the plane.
-func (a *API) ownURLs() []string {
-	if a.SignedURL == nil {
+// allPlaneURLs returns the current, former and upcoming URLs of the plane.
+func (a *API) allPlaneURLs() []string {
+	if a.RotatableURL == nil {
 		return []string{a.URL}
 	}
-	return a.SignedURL.All()
+	return a.RotatableURL.All()
 }
 
 // isOwnURL reports whether a URL belongs to this plane. Machines that use mutual TLS may use any of the plane's
 // host names with the port of MTLSURL.
 func (a *API) isOwnURL(at string) bool {
-	own := a.ownURLs()
+	own := a.allPlaneURLs()
 	if at == a.currentURL() || slices.Contains(own, at) {
 		return true
 	}
@@ -53,27 +53,27 @@ func (a *API) isOwnURL(at string) bool {
 	})
 }
 
-// signedState returns the current state of the signed material of the given kind (URL or trust roots), or nil.
-func (a *API) signedState(kind string) *signedconfig.Target {
+// signedSettingTarget returns the current state of the signed material of the given kind (URL or trust roots), or nil.
+func (a *API) signedSettingTarget(kind string) *signedconfig.Target {
 	switch {
-	case kind == wire.MaterialURL && a.SignedURL != nil:
-		return a.SignedURL.Target()
-	case kind == wire.MaterialTrust && a.Trust != nil:
-		return a.Trust.Target()
+	case kind == wire.MaterialURL && a.RotatableURL != nil:
+		return a.RotatableURL.Target()
+	case kind == wire.MaterialTrust && a.TrustRoots != nil:
+		return a.TrustRoots.Target()
 	}
 	return nil
 }
 
 // isAcceptedHost reports whether the request was sent to a URL that the plane accepts.
 func (a *API) isAcceptedHost(c *call) bool {
-	retiring, refused := a.SignedURL.HostStatus(c.r.Host)
+	retiring, refused := a.RotatableURL.HostRetirementStatus(c.r.Host)
 	c.usedRetiringURL = retiring && !refused && c.r.Context().Value(selfTestKey{}) == nil
 	return !refused
 }
 
-// parseSigning parses and validates the signed statement in a rotation request. This validation only gives the user
+// verifyRotationStatement parses and validates the signed statement in a rotation request. This validation only gives the user
 // early feedback. Security does not depend on it, because machines verify every statement themselves.
-func (a *API) parseSigning(c *call, kind string, req wire.RotationRequest) (*rotation.SignedValue, error) {
+func (a *API) verifyRotationStatement(c *call, kind string, req wire.RotationRequest) (*rotation.SignedValue, error) {
 	given := rotation.SignedStatement{Statement: req.Statement, Signature: req.Signature}
 	if kind == wire.MaterialGate || req.Action == wire.RotationLeave {
 		if !given.IsZero() {
@@ -110,7 +110,7 @@ func (a *API) parseSigning(c *call, kind string, req wire.RotationRequest) (*rot
 			return nil, err
 		}
 		if !s.Running() {
-			if err := a.checkStatement(s, st); err != nil {
+			if err := a.checkRotationStatement(s, st); err != nil {
 				return nil, conflictf("cannot use the signed statement: %s", err)
 			}
 		}
@@ -127,9 +127,9 @@ func (a *API) parseSigning(c *call, kind string, req wire.RotationRequest) (*rot
 		return nil, conflictf("the statement is signed with the key %s, which does not belong to any user of this plane", key)
 	case err != nil:
 		return nil, err
-	case a.Now().Before(k.VouchesAt):
-		return nil, &rightschange.KeyTooNewError{Key: key, ValidFrom: k.VouchesAt}
-	case person == c.principal.Person: // the key is the caller's, and steer has already checked that the caller is an owner
+	case a.Now().Before(k.CanAuthorizeAt):
+		return nil, &rightschange.KeyTooNewError{Key: key, ValidFrom: k.CanAuthorizeAt}
+	case person == c.principal.Person: // the key is the caller's, and controlRotation has already checked that the caller is an owner
 		return &signing, nil
 	}
 
@@ -143,11 +143,11 @@ func (a *API) parseSigning(c *call, kind string, req wire.RotationRequest) (*rot
 	return &signing, err
 }
 
-func (a *API) checkStatement(s rotation.State, st *wire.MaterialStatement) error {
+func (a *API) checkRotationStatement(s rotation.State, st *wire.MaterialStatement) error {
 	if st.Kind == wire.MaterialURL {
-		return a.SignedURL.CheckRotation(st)
+		return a.RotatableURL.CheckRotation(st)
 	}
-	return a.Trust.CheckRotation(s, st)
+	return a.TrustRoots.CheckRotation(s, st)
 }
 
 func conflictf(format string, args ...any) error {
@@ -159,15 +159,15 @@ func conflictf(format string, args ...any) error {
 // version.
 func (a *API) highestReportedVersion(ctx context.Context, kind string) (high int64, err error) {
 	most := wire.MaxStatementVersion(a.Now()) - 1
-	_, err = a.Store.TallyMachines(ctx, kind, func(version int64) bool {
+	_, err = a.Store.TallyMachinesByVersion(ctx, kind, func(version int64) bool {
 		high = max(high, min(version, most))
 		return true
 	}, nil)
 	return high, err
 }
 
-// addSigningInputs adds the values that a person needs to sign the next statement.
-func (a *API) addSigningInputs(doc *wire.MaterialRotation, s rotation.State, reported int64) {
+// addNextStatementInputs adds the values that a person needs to sign the next statement.
+func (a *API) addNextStatementInputs(doc *wire.MaterialRotation, s rotation.State, reported int64) {
 	value := func(g rotation.SignedStatement) string {
 		if st, _, err := signedconfig.ParseStatement(doc.Kind, g); err == nil {
 			return st.URLOrRoots()
@@ -175,8 +175,8 @@ func (a *API) addSigningInputs(doc *wire.MaterialRotation, s rotation.State, rep
 		return ""
 	}
 
-	doc.NextVersion, doc.PlaneURLs = max(s.HighestVersion, reported)+1, a.ownURLs()
-	doc.Value = a.storedMaterial(doc.Kind, s)
+	doc.NextVersion, doc.PlaneURLs = max(s.HighestVersion, reported)+1, a.allPlaneURLs()
+	doc.Value = a.storedURLOrRoot(doc.Kind, s)
 	if r := s.Run; r != nil {
 		doc.FromValue, doc.ToValue = value(r.FromSigned), value(r.ToSigned)
 		if doc.FromValue == "" && s.Running() {
@@ -185,11 +185,11 @@ func (a *API) addSigningInputs(doc *wire.MaterialRotation, s rotation.State, rep
 	}
 }
 
-// storedMaterial returns the URL or trust roots stored in the plane's data directory. The value changes when a rotation
+// storedURLOrRoot returns the URL or trust roots stored in the plane's data directory. The value changes when a rotation
 // ends.
-func (a *API) storedMaterial(kind string, s rotation.State) string {
+func (a *API) storedURLOrRoot(kind string, s rotation.State) string {
 	if kind == wire.MaterialURL {
-		return a.SignedURL.InUse()
+		return a.RotatableURL.InPlaneFile()
 	}
-	return a.Trust.RootInUse(s)
+	return a.TrustRoots.RootPEMInUse(s)
 }

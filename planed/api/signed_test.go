@@ -21,10 +21,10 @@ import (
 func (w *world) newUser(name, role string) ssh.Signer {
 	key, invitation, session := newSoftKey(w.t), secret.New("fi_").Digest(), secret.New("fs_")
 	now, until := w.clock.Now(), w.clock.Now().Add(time.Hour)
-	must(w.t, w.store.Invite(w.t.Context(), store.Invitation{Actor: "local:init", Digest: invitation, Person: name, Role: role, At: now, ExpiresAt: until}))
+	must(w.t, w.store.Invite(w.t.Context(), store.Invitation{InvitedBy: "local:init", Digest: invitation, InvitedPerson: name, Role: role, At: now, ExpiresAt: until}))
 	_, err := w.store.Login(w.t.Context(), store.Login{
 		Fingerprint: ssh.FingerprintSHA256(key.PublicKey()), Key: authorized(key),
-		Invitation: invitation, Session: session.Digest(), At: now, ExpiresAt: until,
+		Invitation: invitation, NewSessionDigest: session.Digest(), At: now, ExpiresAt: until,
 	})
 	must(w.t, err)
 	return key
@@ -57,13 +57,13 @@ func TestStatementRequiresOwnersSignature(t *testing.T) { // R26
 	} {
 		signature, err := artifact.Sign(text, c.by, c.namespace)
 		must(t, err)
-		_, err = w.api.parseSigning(caller, c.kind, wire.RotationRequest{Action: wire.RotationAbort, Statement: string(text), Signature: string(signature)})
+		_, err = w.api.verifyRotationStatement(caller, c.kind, wire.RotationRequest{Action: wire.RotationAbort, Statement: string(text), Signature: string(signature)})
 		if (err == nil) != (c.refusal == "") || (err != nil && !strings.Contains(err.Error(), c.refusal)) {
 			t.Errorf("%s: got %v, want the refusal %q", name, err, c.refusal)
 		}
 	}
 
-	_, err = w.api.parseSigning(caller, wire.MaterialURL, wire.RotationRequest{Action: wire.RotationStart})
+	_, err = w.api.verifyRotationStatement(caller, wire.MaterialURL, wire.RotationRequest{Action: wire.RotationStart})
 	if err == nil || !strings.Contains(err.Error(), "requires a signed statement") {
 		t.Errorf("starting a move without a statement: got %v, want a refusal that asks for one", err)
 	}
@@ -75,7 +75,7 @@ func TestTokenAsksOnlyWithinItsScope(t *testing.T) { // R8
 		for _, scope := range []string{wire.ScopeRead, wire.ScopeRotate, wire.ScopeLogs} {
 			c := &call{principal: store.Principal{Kind: "token", Scopes: []string{scope}}}
 			// The invalid line count stops a permitted request before it changes anything.
-			if err := w.api.addMachineRequest(c, wire.AskRequest{Kind: kind, LogLines: -1}); errors.Is(err, errForbidden) == (scope == needed) {
+			if err := w.api.queueMachineRequest(c, wire.AskRequest{Kind: kind, LogLines: -1}); errors.Is(err, errForbidden) == (scope == needed) {
 				t.Errorf("%s with scope %s: got %v", kind, scope, err)
 			}
 		}

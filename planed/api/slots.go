@@ -11,9 +11,9 @@ import (
 
 // concurrencyLimiter limits the concurrent requests per session, token, key and person. A request runs until the caller has
 // read the answer, and lists can be long. Without this limit, somebody with a single token could reach
-// MaxConcurrent by reading many lists slowly. The plane would then refuse the requests of all other people.
+// MaxConcurrentPerClass by reading many lists slowly. The plane would then refuse the requests of all other people.
 //
-// Requests over the limit are queued. Queued requests do not count towards MaxConcurrent.
+// Requests over the limit are queued. Queued requests do not count towards MaxConcurrentPerClass.
 type concurrencyLimiter struct {
 	mu             sync.Mutex
 	queueByAccount map[string]*requestQueue
@@ -21,7 +21,7 @@ type concurrencyLimiter struct {
 
 // requestQueue tracks the running and waiting requests of one session, token, key or person.
 type requestQueue struct {
-	running          chan struct{} // contains one element for each running request
+	runningSlots     chan struct{} // contains one element for each running request
 	runningOrWaiting int           // number of requests that run or wait
 }
 
@@ -35,14 +35,14 @@ type accountLimit struct {
 	maxConcurrent int
 }
 
-// concurrencyLimits returns the concurrency limits that apply to a session or token. Each person may use a sixteenth of
-// MaxConcurrent. The limits per session and per key are lower, so a thief who has stolen either cannot block
+// callerConcurrencyLimits returns the concurrency limits that apply to a session or token. Each person may use a sixteenth of
+// MaxConcurrentPerClass. The limits per session and per key are lower, so a thief who has stolen either cannot block
 // the requests that would revoke it.
-func (a *API) concurrencyLimits(with secret.Digest, who store.Principal) []accountLimit {
+func (a *API) callerConcurrencyLimits(with secret.Digest, who store.Principal) []accountLimit {
 	var all []accountLimit
 	part := 64
-	for _, account := range changeAccounts(with, who) {
-		all = append(all, accountLimit{account.name, max(1, a.MaxConcurrent/part)})
+	for _, account := range changeBuckets(with, who) {
+		all = append(all, accountLimit{account.name, max(1, a.MaxConcurrentPerClass/part)})
 		part /= 2
 	}
 	return all
@@ -57,7 +57,7 @@ func (s *concurrencyLimiter) acquire(ctx context.Context, shares []accountLimit)
 	for i, sh := range shares {
 		q := s.joinQueue(sh)
 		select {
-		case q.running <- struct{}{}:
+		case q.runningSlots <- struct{}{}:
 		case <-ctx.Done():
 			s.leaveQueue(sh, false)
 			s.release(shares[:i])
@@ -78,7 +78,7 @@ func (s *concurrencyLimiter) joinQueue(sh accountLimit) *requestQueue {
 
 	q := s.queueByAccount[sh.account]
 	if q == nil {
-		q = &requestQueue{running: make(chan struct{}, sh.maxConcurrent)}
+		q = &requestQueue{runningSlots: make(chan struct{}, sh.maxConcurrent)}
 		s.queueByAccount[sh.account] = q
 	}
 
@@ -100,7 +100,7 @@ func (s *concurrencyLimiter) leaveQueue(sh accountLimit, ran bool) {
 	defer s.mu.Unlock()
 	q := s.queueByAccount[sh.account]
 	if ran {
-		<-q.running
+		<-q.runningSlots
 	}
 	if q.runningOrWaiting--; q.runningOrWaiting == 0 {
 		delete(s.queueByAccount, sh.account)

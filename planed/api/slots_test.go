@@ -38,7 +38,7 @@ func (n *noticed) Read(b []byte) (int, error) {
 
 func TestSlowReadersOfOnePersonBlockNobodyElse(t *testing.T) { // R19
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
+		w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
 		get := func(token string, to http.ResponseWriter) {
 			r := httptest.NewRequest("GET", wire.PathMachines, nil)
 			r.Header.Set("Authorization", "Bearer "+token)
@@ -47,7 +47,7 @@ func TestSlowReadersOfOnePersonBlockNobodyElse(t *testing.T) { // R19
 
 		var readers sync.WaitGroup
 		resume := make(chan struct{})
-		slow := make([]slowReader, w.api.MaxConcurrent)
+		slow := make([]slowReader, w.api.MaxConcurrentPerClass)
 		for i := range slow {
 			slow[i] = slowReader{httptest.NewRecorder(), resume}
 			readers.Go(func() { get(w.creds["token:all"], slow[i]) })
@@ -66,7 +66,7 @@ func TestSlowReadersOfOnePersonBlockNobodyElse(t *testing.T) { // R19
 
 		// A thief uses up all slots of a stolen session. The person must still be able to end this
 		// session.
-		for range w.api.MaxConcurrent {
+		for range w.api.MaxConcurrentPerClass {
 			readers.Go(func() { get(w.creds["member"], slowReader{httptest.NewRecorder(), resume}) })
 		}
 

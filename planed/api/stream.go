@@ -15,7 +15,7 @@ import (
 type arrayWriter struct {
 	out          *bufio.Writer
 	elementBuf   bytes.Buffer
-	enc          *json.Encoder // writes to row
+	enc          *json.Encoder // writes to elementBuf
 	bytesWritten int           // total size of the elements so far, in bytes
 	nextCursor   string        // if set, sent as the "next" field after the array
 }
@@ -39,17 +39,17 @@ var listBuffers = sync.Pool{New: func() any { return bufio.NewWriterSize(nil, 64
 // streamArray sends a document whose last field is an array, without holding the whole array in memory. head is the
 // document with an empty array. The callback must call add once per element.
 func (a *API) streamArray(c *call, head any, each func(add func(any) error) error) error {
-	return a.streamList(c, head, func(l *arrayWriter) error { return each(l.add) })
+	return a.streamWithArrayWriter(c, head, func(l *arrayWriter) error { return each(l.add) })
 }
 
-// streamList is like stream, but gives the callback access to the list itself.
-func (a *API) streamList(c *call, head any, fill func(*arrayWriter) error) error {
+// streamWithArrayWriter is like streamArray, but gives the callback the writer itself.
+func (a *API) streamWithArrayWriter(c *call, head any, fill func(*arrayWriter) error) error {
 	start, err := json.Marshal(head)
 	if err != nil {
 		return err
 	}
 
-	c.setReceiptHeader()
+	c.setRollbackReceiptHeader()
 	h := c.w.Header()
 	h["Content-Type"] = jsonContentType
 	h["Cache-Control"] = noStoreHeader

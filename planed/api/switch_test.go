@@ -29,7 +29,7 @@ func TestRecordedSwitchCannotBeAltered(t *testing.T) { // R27
 	} {
 		s, id := signed, "m_1"
 		alter(&s, &id)
-		if _, err := verifySwitch(&s, ca.CertRequest{PublicKey: &key.PublicKey}, id); (err == nil) != (name == "") {
+		if _, err := verifyBearerSwitch(&s, ca.CertRequest{PublicKey: &key.PublicKey}, id); (err == nil) != (name == "") {
 			t.Errorf("with another %q, the error is %v; only the unaltered switch should pass", name, err)
 		}
 	}

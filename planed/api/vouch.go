@@ -11,12 +11,12 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// verifySignedChange identifies the caller of a request that changes access rights, and verifies the request's signature.
+// verifyRightsChange identifies the caller of a request that changes access rights, and verifies the request's signature.
 // If the request is unsigned, the store decides whether the caller logged in recently enough. See package
-// vouch.
-func (a *API) verifySignedChange(c *call) (machine.Requester, error) {
+// rightschange.
+func (a *API) verifyRightsChange(c *call) (machine.Requester, error) {
 	by := c.requester()
-	by.Proof.NeedsTouch = a.RequireTouch
+	by.RightsProof.NeedsTouch = a.RequireTouch
 	h := c.r.Header[wire.HeaderSignature]
 	if len(h) == 0 {
 		return by, nil
@@ -28,9 +28,9 @@ func (a *API) verifySignedChange(c *call) (machine.Requester, error) {
 	}
 
 	path := c.r.URL.EscapedPath()
-	s, err := a.loginVerifier.VerifyChange(given, wire.NewAccessChange(c.r.Method, path, c.body), path)
+	s, err := a.loginVerifier.VerifyRightsChange(given, wire.NewAccessChange(c.r.Method, path, c.body), path)
 	if err == nil {
-		err = a.checkSigningKey(c, s)
+		err = a.checkKeyAndUseNonce(c, s)
 	}
 	if err != nil {
 		a.Log.Warn("did not accept the signature for a change of rights", "person", c.principal.Person, "reason", err.Error())
@@ -40,7 +40,7 @@ func (a *API) verifySignedChange(c *call) (machine.Requester, error) {
 		return by, err
 	}
 
-	by.Proof.Key, by.Proof.Touched = s.Fingerprint, s.Touched
+	by.RightsProof.SignerFingerprint, by.RightsProof.Touched = s.Fingerprint, s.SecurityKeyTouched
 	return by, nil
 }
 
@@ -52,24 +52,24 @@ func isSignatureError(err error) bool {
 
 var errOthersKey = errors.New("the key belongs to another user")
 
-// checkSigningKey checks that the signing key belongs to the caller and is old enough to vouch for changes (see package
-// vouch). It also marks the nonce as used.
-func (a *API) checkSigningKey(c *call, s login.VerifiedSignature) error {
+// checkKeyAndUseNonce checks that the signing key belongs to the caller and is old enough to vouch for changes (see package
+// rightschange). It also marks the nonce as used.
+func (a *API) checkKeyAndUseNonce(c *call, s login.VerifiedSignature) error {
 	owner, key, err := a.Store.KeyOwner(c.ctx(), s.Fingerprint)
 	switch {
 	case err != nil && !errors.Is(err, store.ErrNotFound):
 		return err
 	case err != nil || owner != c.principal.Person:
 		return errOthersKey
-	case a.Now().Before(key.VouchesAt):
-		return &rightschange.KeyTooNewError{Key: key.Fingerprint, ValidFrom: key.VouchesAt}
+	case a.Now().Before(key.CanAuthorizeAt):
+		return &rightschange.KeyTooNewError{Key: key.Fingerprint, ValidFrom: key.CanAuthorizeAt}
 	}
 	return a.useNonce(c, s)
 }
 
-// verifyTouch identifies the person who is admitting or approving a machine. If RequireTouch is set, the person
+// verifyTouchIfRequired identifies the person who is admitting or approving a machine. If RequireTouch is set, the person
 // must also touch a security key, so a stolen login session is not enough to admit a machine.
-func (a *API) verifyTouch(c *call, t *wire.Touch, subject string) (machine.Requester, error) {
+func (a *API) verifyTouchIfRequired(c *call, t *wire.Touch, subject string) (machine.Requester, error) {
 	by := c.requester()
 	if !a.RequireTouch {
 		return by, nil
@@ -80,7 +80,7 @@ func (a *API) verifyTouch(c *call, t *wire.Touch, subject string) (machine.Reque
 
 	s, err := a.loginVerifier.VerifyTouch(*t, subject)
 	if err == nil {
-		err = a.checkSigningKey(c, s)
+		err = a.checkKeyAndUseNonce(c, s)
 	}
 	if err != nil {
 		a.Log.Warn("did not accept the security key's signature for an admission", "person", c.principal.Person, "reason", err.Error())
@@ -90,7 +90,7 @@ func (a *API) verifyTouch(c *call, t *wire.Touch, subject string) (machine.Reque
 		return by, err
 	}
 
-	by.Proof = rightschange.Proof{Key: s.Fingerprint, Touched: s.Touched, NeedsTouch: true}
+	by.RightsProof = rightschange.Proof{SignerFingerprint: s.Fingerprint, Touched: s.SecurityKeyTouched, NeedsTouch: true}
 	return by, nil
 }
 

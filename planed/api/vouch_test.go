@@ -118,7 +118,7 @@ func TestOldSessionChangesNoRights(t *testing.T) {
 			continue
 		}
 
-		w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
+		w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
 		person := "member"
 		if strings.Contains(rt.Path, "/tokens/") {
 			person = "read"
@@ -141,7 +141,7 @@ func TestOldSessionChangesNoRights(t *testing.T) {
 
 // A signature by a key of the same person allows one change. // R37
 func TestSignatureAllowsOneChange(t *testing.T) {
-	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
+	w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
 	own, others := newSoftKey(t), newSoftKey(t)
 	w.giveKey("owner", own)
 	w.giveKey("member", others)
@@ -188,7 +188,7 @@ func TestSignatureAllowsOneChange(t *testing.T) {
 }
 
 func TestOneSignatureTransfersManyMachines(t *testing.T) {
-	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
+	w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
 	own := newSoftKey(t)
 	w.giveKey("owner", own)
 	w.clock.Advance(rightschange.NewKeyWaitPeriod)
@@ -211,7 +211,7 @@ func TestOneSignatureTransfersManyMachines(t *testing.T) {
 // With RequireTouch, changes of rights need a touch too. Otherwise, a thief with a software
 // key of the person could register a key that signs as if it was touched.
 func TestChangesOfRightsRequireTouch(t *testing.T) {
-	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
+	w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
 	w.api.RequireTouch = true
 	soft, untouched, hard := newSoftKey(t), newSK(t, "ed25519", 0), newSK(t, "ed25519", 1)
 	w.giveKey("owner", soft)
@@ -251,7 +251,7 @@ func TestChangesOfRightsRequireTouch(t *testing.T) {
 // Unauthenticated callers cannot keep a person out, neither with wrong logins from the person's own
 // address nor with valid signatures by unknown keys.
 func TestUnauthenticatedCallersLockNobodyOut(t *testing.T) {
-	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
+	w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
 	own, attacker := newSoftKey(t), newSoftKey(t)
 	w.giveKey("owner", own)
 	early := w.loginRequest(attacker)
@@ -283,7 +283,7 @@ func TestUnauthenticatedCallersLockNobodyOut(t *testing.T) {
 }
 
 func TestMembersSeeOnlyTheirOwnTokens(t *testing.T) {
-	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
+	w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
 	if rec := w.do("POST", wire.PathTokens, w.creds["member"], `{"name":"mine","scopes":["read"],"expires_s":60}`); rec.Code != http.StatusOK {
 		t.Fatalf("POST PathTokens: got status %v, body %v; want status 200", rec.Code, rec.Body)
 	}

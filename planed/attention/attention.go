@@ -19,14 +19,14 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// IndexedKinds lists the concerns that the index of machines can find, the most urgent first.
-var IndexedKinds = slices.DeleteFunc(slices.Clone(alertkind.Kinds), func(k alertkind.Kind) bool {
+// IndexedConcernKinds lists the concerns that the index of machines can find, the most urgent first.
+var IndexedConcernKinds = slices.DeleteFunc(slices.Clone(alertkind.Kinds), func(k alertkind.Kind) bool {
 	return k.MachineConcern == nil || k.Name == wire.ConcernStuck
 })
 
-// Candidates selects the machines that can have a concern of IndexedKinds, unless RemainingGrace or ShouldHaveRestarted excuses them. The caller sets the
+// CandidateSelection selects the machines that can have a concern of IndexedConcernKinds, unless RemainingAllowedAbsence or ShouldHaveRestarted excuses them. The caller sets the
 // policy and the time.
-func Candidates(kind string) store.Selection {
+func CandidateSelection(kind string) store.Selection {
 	m := alertkind.ByName(kind).MachineConcern
 	return store.Selection{Presence: m.PresenceFilter, Lifecycle: m.LifecycleFilter, Readiness: m.ReadinessFilter, Blocker: m.BlockerFilter, CloneSuspected: m.OnlyClones}
 }
@@ -37,9 +37,9 @@ func DiskIsLow(free, total, auditLog int64) bool {
 	return free < min(total/10, 1<<30)+2*auditLog
 }
 
-// RemainingGrace returns how much longer a machine may stay absent before it needs attention. It ignores a bad value of the
+// RemainingAllowedAbsence returns how much longer a machine may stay absent before it needs attention. It ignores a bad value of the
 // label, which an older planed accepts.
-func RemainingGrace(r *machine.Row, now time.Time) time.Duration {
+func RemainingAllowedAbsence(r *machine.Row, now time.Time) time.Duration {
 	allowed, _ := naming.AllowedSilence(r.Labels)
 	return max(0, allowed-max(0, now.Sub(r.LastCheckIn)))
 }

@@ -14,11 +14,11 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// OrderStore is the part of the plane's store that Finder.StuckMachines, EachFailure and PausedBatches read.
+// OrderStore is the part of the plane's store that Finder.MachinesWithStuckOrders, EachUnresolvedFailure and PausedBatches read.
 type OrderStore interface {
 	Epoch() machine.Epoch
 	Orders(ctx context.Context, f store.OrderFilter, by machine.Requester) ([]*order.Order, uint64, error)
-	OverdueOrders(ctx context.Context, sel store.Selection, by machine.Requester, f func(*order.Order, *machine.Row)) error
+	EachOverdueOrder(ctx context.Context, sel store.Selection, by machine.Requester, f func(*order.Order, *machine.Row)) error
 	Batches(ctx context.Context, f store.BatchFilter, by machine.Requester) ([]wire.Batch, error)
 }
 
@@ -35,16 +35,16 @@ func (s Finder) withPolicyAndTime(sel store.Selection) store.Selection {
 	return sel
 }
 
-// Concerns returns each kind of concern that a machine has, with up to "names" machines. The result is never nil. The
+// MachineConcerns returns each kind of concern that a machine has, with up to "names" machines. The result is never nil. The
 // stats must count all machines.
-func (s Finder) Concerns(ctx context.Context, lists store.Lists, stats store.MachineStats, names int) ([]wire.Concern, error) {
+func (s Finder) MachineConcerns(ctx context.Context, lists store.Lists, stats store.MachineStats, names int) ([]wire.Concern, error) {
 	inState := map[string]int{wire.ConcernSilent: stats.Silent, wire.ConcernDown: stats.Stopped, wire.ConcernBlocked: stats.Blocked,
 		wire.ConcernClone: stats.SuspectedClones, wire.ConcernNever: stats.NeverCheckedIn}
 	concerns := []wire.Concern{}
-	for _, kind := range IndexedKinds {
+	for _, kind := range IndexedConcernKinds {
 		atMost := inState[kind.Name]
 		if code := kind.MachineConcern.BlockerFilter; code != "" {
-			atMost = stats.Blockers[code]
+			atMost = stats.MachinesByBlocker[code]
 		}
 		if atMost == 0 {
 			continue
@@ -59,7 +59,7 @@ func (s Finder) Concerns(ctx context.Context, lists store.Lists, stats store.Mac
 		}
 	}
 
-	stuck, err := s.StuckMachines(ctx)
+	stuck, err := s.MachinesWithStuckOrders(ctx)
 	if len(stuck) > 0 {
 		concerns = append(concerns, concernOf(wire.ConcernStuck, stuck, len(stuck), names))
 	}
@@ -73,22 +73,22 @@ func concernOf(kind string, keys []wire.MachineSortKey, count, names int) wire.C
 
 // findConcern reads the rows of only those machines that may have an excuse.
 func (s Finder) findConcern(ctx context.Context, lists store.Lists, kind string, count, names int) (wire.Concern, error) {
-	sel := s.withPolicyAndTime(Candidates(kind))
+	sel := s.withPolicyAndTime(CandidateSelection(kind))
 	if kind == wire.ConcernDown {
 		down, err := machinesWhere(ctx, lists, sel, func(r *machine.Row) bool {
-			return ShouldHaveRestarted(r.Reported.Reason) && RemainingGrace(r, s.Now) == 0 && r.Reported.BehindSince.IsZero() && r.Reported.NoMTLSSince.IsZero()
+			return ShouldHaveRestarted(r.Reported.StopReason) && RemainingAllowedAbsence(r, s.Now) == 0 && r.Reported.CredentialBehindSince.IsZero() && r.Reported.NoMTLSSince.IsZero()
 		})
 		return concernOf(kind, down, len(down), names), err
 	}
 
 	if kind == wire.ConcernMTLS { // a laptop may be behind any firewall while it is allowed to be away
-		cutOff, err := machinesWhere(ctx, lists, sel, func(r *machine.Row) bool { return RemainingGrace(r, s.Now) == 0 })
+		cutOff, err := machinesWhere(ctx, lists, sel, func(r *machine.Row) bool { return RemainingAllowedAbsence(r, s.Now) == 0 })
 		return concernOf(kind, cutOff, len(cutOff), names), err
 	}
 
 	excused := map[wire.MachineSortKey]bool{}
 	if kind == wire.ConcernSilent {
-		if err := s.addAllowedAbsences(ctx, lists, sel, excused); err != nil {
+		if err := s.addExcusedMachines(ctx, lists, sel, excused); err != nil {
 			return wire.Concern{}, err
 		}
 
@@ -110,17 +110,17 @@ func (s Finder) findConcern(ctx context.Context, lists store.Lists, kind string,
 	return concernOf(kind, first, count-len(excused), names), err
 }
 
-// addAllowedAbsences adds the selected machines that are within their allowed silence to the set.
-func (s Finder) addAllowedAbsences(ctx context.Context, lists store.Lists, sel store.Selection, set map[wire.MachineSortKey]bool) error {
+// addExcusedMachines adds the selected machines that are within their allowed silence to the set.
+func (s Finder) addExcusedMachines(ctx context.Context, lists store.Lists, sel store.Selection, set map[wire.MachineSortKey]bool) error {
 	const prefix = naming.SilenceLabel + "="
-	labels, err := lists.Labels(ctx, prefix, store.MaxGroups)
+	labels, err := lists.CompleteLabels(ctx, prefix, store.MaxGroups)
 	if err != nil {
 		return err
 	}
 
 	for _, label := range labels {
 		sel.Labels = wire.Selector{{Key: naming.SilenceLabel, Value: label[len(prefix):]}}
-		asleep, err := machinesWhere(ctx, lists, sel, func(r *machine.Row) bool { return RemainingGrace(r, s.Now) > 0 })
+		asleep, err := machinesWhere(ctx, lists, sel, func(r *machine.Row) bool { return RemainingAllowedAbsence(r, s.Now) > 0 })
 		if err != nil {
 			return err
 		}
@@ -147,10 +147,10 @@ func machinesWhere(ctx context.Context, lists store.Lists, sel store.Selection, 
 	return found, err
 }
 
-// StuckMachines returns the machines that are present, but whose orders do not proceed, sorted by name.
-func (s Finder) StuckMachines(ctx context.Context) ([]wire.MachineSortKey, error) {
+// MachinesWithStuckOrders returns the machines that are present, but whose orders do not proceed, sorted by name.
+func (s Finder) MachinesWithStuckOrders(ctx context.Context) ([]wire.MachineSortKey, error) {
 	stuck := map[wire.MachineSortKey]bool{}
-	err := s.Orders.OverdueOrders(ctx, s.withPolicyAndTime(store.Selection{Presence: wire.Present}), s.By, func(o *order.Order, r *machine.Row) {
+	err := s.Orders.EachOverdueOrder(ctx, s.withPolicyAndTime(store.Selection{Presence: wire.Present}), s.By, func(o *order.Order, r *machine.Row) {
 		if m := r.View(s.Policy, s.Orders.Epoch(), s.Now); o.IsStuck(&m, s.Now) {
 			stuck[wire.MachineSortKey{Name: m.Name, ID: m.ID}] = true
 		}
@@ -158,8 +158,8 @@ func (s Finder) StuckMachines(ctx context.Context) ([]wire.MachineSortKey, error
 	return slices.SortedFunc(maps.Keys(stuck), wire.MachineSortKey.Compare), err
 }
 
-// EachFailure calls visit() for each failed order that needs attention, the latest first.
-func (s Finder) EachFailure(ctx context.Context, visit func(*order.Order)) error {
+// EachUnresolvedFailure calls visit() for each failed order that needs attention, the latest first.
+func (s Finder) EachUnresolvedFailure(ctx context.Context, visit func(*order.Order)) error {
 	filter := store.OrderFilter{Unresolved: true, Limit: wire.MaxPageSize, Now: s.Now}
 	for {
 		page, next, err := s.Orders.Orders(ctx, filter, s.By)
@@ -169,7 +169,7 @@ func (s Finder) EachFailure(ctx context.Context, visit func(*order.Order)) error
 		if err != nil || next == 0 {
 			return err
 		}
-		filter.Before = next
+		filter.BeforeNumber = next
 	}
 }
 
@@ -181,7 +181,7 @@ type MachineStore interface {
 // FailedBatches returns wire.Overview.FailedOrders and FailedBatches.
 func (s Finder) FailedBatches(ctx context.Context, from MachineStore) (orders int, batches []wire.FailedBatch, _ error) {
 	var machines []string
-	err := s.EachFailure(ctx, func(o *order.Order) {
+	err := s.EachUnresolvedFailure(ctx, func(o *order.Order) {
 		orders++
 		i := slices.IndexFunc(batches, func(b wire.FailedBatch) bool { return b.Submitter == o.Submitter && b.ID == o.BatchOrID() })
 		if i < 0 && len(batches) == wire.MaxOverviewNames {
@@ -201,18 +201,18 @@ func (s Finder) FailedBatches(ctx context.Context, from MachineStore) (orders in
 
 		b := &batches[i]
 		b.Count++
-		b.EndedAt.Time = order.Later(b.EndedAt.Time, o.EffectiveEnd(s.Now))
+		b.EndedAt.Time = order.Later(b.EndedAt.Time, o.EndedOrExpiredAt(s.Now))
 		if o.Code == wire.OrderNotAllowed {
 			b.NotAllowed++
 		}
-		if o.LacksFiles {
+		if o.LacksFetchedFiles {
 			b.LackFetchedFiles++
 		}
 
-		if o.IsVoided() {
+		if o.IsVoidedByRestore() {
 			b.VoidedByRestore++
 		}
-		if o.Retrying {
+		if o.RetryPending {
 			b.Retrying++
 		}
 

@@ -54,7 +54,7 @@ func TestOnlyUnexcusedMachinesNeedAttention(t *testing.T) {
 		{"full", "", storetest.Running("disk_floor"), now},
 	} {
 		key := secret.FromString(m.name).Digest()
-		admission := machine.Admission{By: storetest.Owner, Name: m.name, Installation: secret.New("").Digest(), Credential: key}
+		admission := machine.Admission{By: storetest.Owner, Name: m.name, Installation: secret.New("").Digest(), CredentialDigest: key}
 		if m.silence != "" {
 			admission.Labels = map[string]string{naming.SilenceLabel: m.silence}
 		}
@@ -66,21 +66,21 @@ func TestOnlyUnexcusedMachinesNeedAttention(t *testing.T) {
 
 		checkIn := machine.CheckIn{Presented: machine.Bearer(key), Header: wire.CheckInHeader{AgentRunID: "i", Seq: 1}, BodyDigest: [16]byte{1}, At: m.at}
 		if _, err := s.CheckIn(ctx, store.CheckIn{
-			Machine: admitted.Row.ID,
-			CheckIn: checkIn,
-			Body:    func() (*wire.CheckBody, error) { return &m.body, nil },
+			Machine:    admitted.Row.ID,
+			CheckIn:    checkIn,
+			DecodeBody: func() (*wire.CheckBody, error) { return &m.body, nil },
 		}); err != nil {
 			t.Fatal(err)
 		}
 	}
 
-	finder := attention.Finder{Orders: s, Policy: machine.Policy{Interval: 30 * time.Second}, By: storetest.Owner, Now: now}
+	finder := attention.Finder{Orders: s, Policy: machine.Policy{ConfiguredInterval: 30 * time.Second}, By: storetest.Owner, Now: now}
 	stats, err := s.MachineStats(ctx, store.Selection{Policy: finder.Policy, Now: now}, "")
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	concerns, err := finder.Concerns(ctx, s, stats, 1)
+	concerns, err := finder.MachineConcerns(ctx, s, stats, 1)
 	var got []string
 	for _, c := range concerns {
 		got = append(got, fmt.Sprint(c.Kind, " ", c.Count, " ", c.FirstMachines[0].Name))

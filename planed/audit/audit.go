@@ -39,12 +39,12 @@ func NextEntry(head wire.AuditHead, e Event) wire.AuditEntry {
 		PrevHash: head.Hash,
 	}
 
-	entry.Hash, _ = entry.ComputeHash() // Sum fails only if Prev is not a hash, which cannot happen here
+	entry.Hash, _ = entry.ComputeHash() // this fails only if Prev is not a hash, which cannot happen here
 	return entry
 }
 
-// Head is the head of a chain that ends with e.
-func Head(e wire.AuditEntry) wire.AuditHead { return wire.AuditHead{Seq: e.Seq, Hash: e.Hash} }
+// HeadAt is the head of a chain that ends with e.
+func HeadAt(e wire.AuditEntry) wire.AuditHead { return wire.AuditHead{Seq: e.Seq, Hash: e.Hash} }
 
 // VerifyNext returns the head of the chain after appending e, or an error if e does not follow the given
 // head.
@@ -59,5 +59,5 @@ func VerifyNext(head wire.AuditHead, e wire.AuditEntry) (wire.AuditHead, error) 
 	case !ok || e.Hash != sum:
 		return head, fmt.Errorf("audit entry %d was altered: its content does not match its hash", e.Seq)
 	}
-	return Head(e), nil
+	return HeadAt(e), nil
 }

@@ -28,7 +28,7 @@ func chain(n int) []wire.AuditEntry {
 			Subject: fmt.Sprint(i),
 			Detail:  map[string]string{"b": "<2>", "a": "1"},
 		})
-		all, head = append(all, e), Head(e)
+		all, head = append(all, e), HeadAt(e)
 	}
 
 	return all
@@ -57,7 +57,7 @@ func TestAlteredChainIsDetected(t *testing.T) {
 		"removed": func(c []wire.AuditEntry) []wire.AuditEntry { return append(c[:2:2], c[3:]...) },
 		"swapped": func(c []wire.AuditEntry) []wire.AuditEntry { c[2], c[3] = c[3], c[2]; return c },
 		"relinked": func(c []wire.AuditEntry) []wire.AuditEntry {
-			e := NextEntry(Head(c[1]), Event{Actor: "person:mo"})
+			e := NextEntry(HeadAt(c[1]), Event{Actor: "person:mo"})
 			c[2] = e
 			return c
 		},
@@ -82,12 +82,12 @@ func (s *source) EntriesAfter(_ context.Context, seq uint64) (wire.Audit, <-chan
 	end := min(len(s.entries), int(seq)+2)
 	log := wire.Audit{Head: Genesis, Entries: s.entries[min(int(seq), end):end]}
 	if len(s.entries) > 0 {
-		log.Head = Head(s.entries[len(s.entries)-1])
+		log.Head = HeadAt(s.entries[len(s.entries)-1])
 	}
 	return log, s.changed, nil
 }
 
-func (s *source) SetSinkFileAside(context.Context, wire.AuditEntry) error {
+func (s *source) RenameDivergedSinkFile(context.Context, wire.AuditEntry) error {
 	if s.file == "" {
 		return errors.New("the log has not gone back in time")
 	}
@@ -101,7 +101,7 @@ func TestSinkStartsOverAfterRollback(t *testing.T) {
 				before := chain(5)
 				after := slices.Clone(before[:2])
 				for len(after) < entries {
-					after = append(after, NextEntry(Head(after[len(after)-1]), Event{At: time.Now(), Action: "other"}))
+					after = append(after, NextEntry(HeadAt(after[len(after)-1]), Event{At: time.Now(), Action: "other"}))
 				}
 
 				src := &source{entries: before, changed: make(chan struct{}), file: filepath.Join(t.TempDir(), "audit.log")}
@@ -118,7 +118,7 @@ func TestSinkStartsOverAfterRollback(t *testing.T) {
 				for path, want := range map[string][]wire.AuditEntry{src.file + ".aside": before, src.file: after} {
 					text, _ := os.ReadFile(path)
 					got, err := VerifyCopy(bytes.NewReader(text), func(wire.AuditEntry) bool { return true })
-					if err != nil || got.First != 1 || got.Last != Head(want[len(want)-1]) {
+					if err != nil || got.FirstSeq != 1 || got.Last != HeadAt(want[len(want)-1]) {
 						t.Errorf("%s has the entries %+v (%v), want a whole log of %d", path, got, err, len(want))
 					}
 				}
@@ -205,7 +205,7 @@ func TestSinkContinuesInNewFileAfterReopen(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		s.Reopen()
+		s.RequestReopen()
 		synctest.Wait()
 		src.grow(all)
 		if s.Err() == nil || os.Remove(file) != nil {

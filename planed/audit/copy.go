@@ -15,9 +15,9 @@ import (
 // maxLineBytes is the maximum line length in an exported audit log, in bytes.
 const maxLineBytes = 1 << 20
 
-// Read reads a copy of the audit log: one JSON entry per line, as written by the sink, "planed audit
+// ReadCopy reads a copy of the audit log: one JSON entry per line, as written by the sink, "planed audit
 // export" and "fleet audit --jsonl". It calls f for every entry. Errors contain the line number.
-func Read(r io.Reader, f func(wire.AuditEntry) error) error {
+func ReadCopy(r io.Reader, f func(wire.AuditEntry) error) error {
 	lines := bufio.NewScanner(textfile.NewReader(r))
 	lines.Buffer(nil, maxLineBytes)
 	for n := 1; lines.Scan(); n++ {
@@ -45,23 +45,23 @@ func Read(r io.Reader, f func(wire.AuditEntry) error) error {
 
 // VerifiedRange is the range of audit entries that VerifyCopy has verified.
 type VerifiedRange struct {
-	First uint64         // number of the first entry; 0 if there is none
-	Last  wire.AuditHead // the last entry; its Seq is 0 if there is none
+	FirstSeq uint64         // number of the first entry; 0 if there is none
+	Last     wire.AuditHead // the last entry; its Seq is 0 if there is none
 }
 
-// errStopReading is returned by a callback to stop Read early.
+// errStopReading is returned by a callback to stop ReadCopy early.
 var errStopReading = errors.New("enough")
 
 // VerifyCopy verifies the hash chain in a copy of the audit log. It stops at the first entry for which
 // "want" returns false.
 func VerifyCopy(r io.Reader, want func(wire.AuditEntry) bool) (c VerifiedRange, err error) {
 	head := Genesis
-	err = Read(r, func(e wire.AuditEntry) error {
+	err = ReadCopy(r, func(e wire.AuditEntry) error {
 		if !want(e) {
 			return errStopReading
 		}
-		if c.First == 0 {
-			if c.First = e.Seq; e.Seq > 1 { // the log was pruned before it was copied, so start the chain at this entry's Prev
+		if c.FirstSeq == 0 {
+			if c.FirstSeq = e.Seq; e.Seq > 1 { // the log was pruned before it was copied, so start the chain at this entry's Prev
 				head = wire.AuditHead{Seq: e.Seq - 1, Hash: e.PrevHash}
 			}
 		}

@@ -14,7 +14,7 @@ func copyOf(n int) (lines []string, heads []wire.AuditHead) {
 	head := Genesis
 	for range n {
 		e := NextEntry(head, Event{At: time.Unix(1, 0), Actor: "person:dana", Action: "machine.admit", Subject: "machine:x"})
-		head = Head(e)
+		head = HeadAt(e)
 		b, _ := json.Marshal(e)
 		lines, heads = append(lines, string(b)), append(heads, head)
 	}
@@ -27,12 +27,12 @@ func TestReadCopyVerifiesTheChain(t *testing.T) {
 		return func(e wire.AuditEntry) bool { return e.Seq < seq }
 	}
 	c, err := VerifyCopy(strings.NewReader(strings.Join(lines, "\n")), before(5))
-	if err != nil || c.First != 1 || c.Last != heads[3] {
+	if err != nil || c.FirstSeq != 1 || c.Last != heads[3] {
 		t.Errorf("ReadCopy: got %+v, error %v; want entries from 1 up to the expected head", c, err)
 	}
 
 	c, err = VerifyCopy(strings.NewReader(strings.Join(lines[2:], "\n")), before(99))
-	if err != nil || c.First != 3 || c.Last != heads[5] {
+	if err != nil || c.FirstSeq != 3 || c.Last != heads[5] {
 		t.Errorf("ReadCopy: got %+v, error %v; want entries from 3 up to the expected head", c, err)
 	}
 
@@ -55,7 +55,7 @@ func FuzzReadCopy(f *testing.F) {
 	f.Add("{}\n")
 	f.Fuzz(func(t *testing.T, s string) {
 		c, err := VerifyCopy(strings.NewReader(s), func(wire.AuditEntry) bool { return true })
-		if err == nil && c.Last.Seq < c.First {
+		if err == nil && c.Last.Seq < c.FirstSeq {
 			t.Errorf("ReadCopy: got %+v, want an error or a range in order", c)
 		}
 	})

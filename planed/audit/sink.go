@@ -23,8 +23,8 @@ type Source interface {
 	// EntriesAfter returns the log's head, and up to a few hundred entries that follow the entry with the number seq. It also
 	// returns a channel that is closed when the log changes.
 	EntriesAfter(ctx context.Context, seq uint64) (wire.Audit, <-chan struct{}, error)
-	// SetSinkFileAside renames the sink's file, whose last entry the log no longer contains.
-	SetSinkFileAside(ctx context.Context, last wire.AuditEntry) error
+	// RenameDivergedSinkFile renames the sink's file, whose last entry the log no longer contains.
+	RenameDivergedSinkFile(ctx context.Context, last wire.AuditEntry) error
 }
 
 // Sink copies the audit log to a file or to syslog, as one line of JSON per entry.
@@ -66,10 +66,10 @@ func OpenSink(target string, head wire.AuditHead) (*Sink, error) {
 		return &Sink{lastCopied: wire.AuditEntry{Seq: head.Seq}, write: func(b []byte) error { _, err := w.Write(b); return err }, close: w.Close}, nil
 	}
 
-	return openFile(target)
+	return openFileSink(target)
 }
 
-func openFile(target string) (*Sink, error) {
+func openFileSink(target string) (*Sink, error) {
 	if st, err := os.Stat(target); err == nil && !st.Mode().IsRegular() {
 		return nil, fmt.Errorf("cannot open the audit sink: %s is not a regular file", target)
 	}
@@ -79,7 +79,7 @@ func openFile(target string) (*Sink, error) {
 		return nil, fmt.Errorf("cannot open the audit sink: %w", err)
 	}
 
-	last, end, err := lastEntry(f)
+	last, end, err := trimToLastEntry(f)
 	if err != nil {
 		f.Close()
 		return nil, fmt.Errorf("cannot read the audit sink %s: %w", target, err)
@@ -98,9 +98,9 @@ func openFile(target string) (*Sink, error) {
 	}}, nil
 }
 
-// Reopen makes Run open the file again, as log rotation requires. The new file continues with the next entry.
+// RequestReopen makes Run open the file again, as log rotation requires. The new file continues with the next entry.
 // Reopen does not block, and does nothing for other sinks.
-func (s *Sink) Reopen() {
+func (s *Sink) RequestReopen() {
 	select {
 	case s.reopenRequests <- struct{}{}:
 	default:
@@ -108,7 +108,7 @@ func (s *Sink) Reopen() {
 }
 
 func (s *Sink) reopenFile() error {
-	next, err := openFile(s.path)
+	next, err := openFileSink(s.path)
 	if err != nil {
 		return err
 	}
@@ -126,9 +126,9 @@ func (s *Sink) CopiedSeq() uint64 { return s.copiedSeq.Load() }
 // Close closes the sink. It is needed only if Run was never called.
 func (s *Sink) Close() error { return s.close() }
 
-// lastEntry finds the last complete entry of the file and removes any incomplete line that a crash or a
+// trimToLastEntry finds the last complete entry of the file and removes any incomplete line that a crash or a
 // full disk left after it. end is the new size of the file.
-func lastEntry(f *os.File) (last wire.AuditEntry, end int64, err error) {
+func trimToLastEntry(f *os.File) (last wire.AuditEntry, end int64, err error) {
 	r := bufio.NewReaderSize(f, 64<<10)
 	for {
 		line, err := r.ReadBytes('\n')
@@ -166,10 +166,10 @@ func (s *Sink) Run(ctx context.Context, src Source) {
 	s.copiedSeq.Store(s.lastCopied.Seq)
 	for {
 		log, more, err := src.EntriesAfter(ctx, s.lastCopied.Seq)
-		diverged := err == nil && !s.isContinuedBy(log)
+		diverged := err == nil && !s.matchesLogChain(log)
 		switch {
 		case diverged:
-			err = s.StartOver(ctx, src, log.Head)
+			err = s.ResetAfterDivergence(ctx, src, log.Head)
 		case err == nil:
 			err = s.writeEntries(log.Entries)
 		}
@@ -194,8 +194,8 @@ func (s *Sink) Run(ctx context.Context, src Source) {
 	}
 }
 
-// isContinuedBy reports whether a page of the log continues what was copied. It does not if the store has gone back in time.
-func (s *Sink) isContinuedBy(log wire.Audit) bool {
+// matchesLogChain reports whether a page of the log continues what was copied. It does not if the store has gone back in time.
+func (s *Sink) matchesLogChain(log wire.Audit) bool {
 	switch {
 	case log.Head.Seq < s.lastCopied.Seq:
 		return false
@@ -207,14 +207,14 @@ func (s *Sink) isContinuedBy(log wire.Audit) bool {
 	return len(log.Entries) == 0 || log.Entries[0].Seq > s.lastCopied.Seq+1 || log.Entries[0].PrevHash == s.lastCopied.Hash
 }
 
-// StartOver sets the file aside, so that Run copies the whole log to a new one. Other sinks continue with the entry at head.
+// ResetAfterDivergence sets the file aside, so that Run copies the whole log to a new one. Other sinks continue with the entry at head.
 // It must not be called during Run.
-func (s *Sink) StartOver(ctx context.Context, src Source, head wire.AuditHead) error {
+func (s *Sink) ResetAfterDivergence(ctx context.Context, src Source, head wire.AuditHead) error {
 	if s.path == "" {
 		s.lastCopied = wire.AuditEntry{Seq: max(head.Seq, 1) - 1}
 		return nil
 	}
-	if err := src.SetSinkFileAside(ctx, s.lastCopied); err != nil {
+	if err := src.RenameDivergedSinkFile(ctx, s.lastCopied); err != nil {
 		return fmt.Errorf("the store has lost entries, and the --audit-sink file cannot be set aside: %w", err)
 	}
 	s.lastCopied = wire.AuditEntry{}

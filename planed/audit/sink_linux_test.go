@@ -76,7 +76,7 @@ func fullDisk(t *testing.T) {
 	}
 	defer f.Close()
 
-	if last, _, err := lastEntry(f); err != nil || Head(last) != Head(all[len(all)-1]) {
+	if last, _, err := trimToLastEntry(f); err != nil || HeadAt(last) != HeadAt(all[len(all)-1]) {
 		t.Errorf("%+v, %v", last, err)
 	}
 }

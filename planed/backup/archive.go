@@ -23,8 +23,8 @@ import (
 // digester computes what the signature covers.
 type digester struct{ hash.Hash }
 
-// hashFile returns the content of the next file. The caller must read all of it.
-func (d digester) hashFile(name string, size int64, content io.Reader) io.Reader {
+// hashingReader returns the content of the next file. The caller must read all of it.
+func (d digester) hashingReader(name string, size int64, content io.Reader) io.Reader {
 	fmt.Fprintf(d, "%d %s %d\n", len(name), name, size)
 	return io.TeeReader(content, d)
 }
@@ -60,16 +60,16 @@ func (w *Writer) Add(name string, content []byte) error {
 }
 
 func (w *Writer) add(name string, size int64, content io.Reader) error {
-	return tarfiles.Add(w.archive, name, size, w.digest.hashFile(name, size, content))
+	return tarfiles.Add(w.archive, name, size, w.digest.hashingReader(name, size, content))
 }
 
-// AddPart writes the files of a tar archive below a directory, which they cannot leave.
-func (w *Writer) AddPart(dir string, part io.Reader) error {
+// AddTarUnderDir writes the files of a tar archive below a directory, which they cannot leave.
+func (w *Writer) AddTarUnderDir(dir string, part io.Reader) error {
 	return tarfiles.Walk(part, func(name string, size int64, content io.Reader) error { return w.add(dir+"/"+name, size, content) })
 }
 
-// Finish ends the backup. sign() returns the result of Sign.
-func (w *Writer) Finish(sign func(digest string) ([]byte, error)) error {
+// SignAndClose ends the backup. sign() returns the result of SignDigest.
+func (w *Writer) SignAndClose(sign func(digest string) ([]byte, error)) error {
 	text, err := sign(w.digest.hexDigest())
 	if err != nil {
 		return err
@@ -86,8 +86,8 @@ type Archive struct {
 	size      int64
 }
 
-// Open verifies a backup against the key's pin.
-func Open(file io.ReaderAt, size int64, key recoverykey.Key) (*Archive, error) {
+// DecryptAndVerify verifies a backup against the key's pin.
+func DecryptAndVerify(file io.ReaderAt, size int64, key recoverykey.Key) (*Archive, error) {
 	identity, err := age.ParseX25519Identity(key.Private.Reveal())
 	if err != nil {
 		return nil, recoverykey.ErrInvalid
@@ -138,7 +138,7 @@ func (a *Archive) verify() (pin string, err error) {
 		case name == signatureFile && size <= maxSignature:
 			signed, err = io.ReadAll(content)
 		default:
-			_, err = io.Copy(io.Discard, digest.hashFile(name, size, content))
+			_, err = io.Copy(io.Discard, digest.hashingReader(name, size, content))
 		}
 		return err
 	})
@@ -186,8 +186,8 @@ func (a *Archive) ReadFile(wanted string, limit int64) (text []byte, err error) 
 	return nil, err
 }
 
-// WritePart writes the tar archive that Writer.AddPart has got.
-func (a *Archive) WritePart(w io.Writer, dir string) error {
+// WriteDirAsTar writes the tar archive that Writer.AddTarUnderDir has got.
+func (a *Archive) WriteDirAsTar(w io.Writer, dir string) error {
 	part := tar.NewWriter(w)
 	err := a.Walk(func(name string, size int64, content io.Reader) error {
 		if within, found := strings.CutPrefix(name, dir+"/"); found {

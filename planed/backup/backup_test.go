@@ -41,7 +41,7 @@ func newAuthority() *ca.Authority {
 func newBackup(t testing.TB, a *ca.Authority, key recoverykey.Key, content string) *bytes.Reader {
 	var file bytes.Buffer
 	w := must(NewWriter(&file, key.AgeRecipient))
-	err := errors.Join(w.Add("plane/ab", []byte(content)), w.Finish(func(digest string) ([]byte, error) { return Sign(a, digest) }))
+	err := errors.Join(w.Add("plane/ab", []byte(content)), w.SignAndClose(func(digest string) ([]byte, error) { return SignDigest(a, digest) }))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -66,10 +66,10 @@ func TestBackupIsCompressed(t *testing.T) {
 		t.Errorf("the backup has %d bytes", file.Size())
 	}
 
-	if got := must(must(Open(file, file.Size(), key)).ReadFile("plane/ab", 2<<20)); string(got) != content {
+	if got := must(must(DecryptAndVerify(file, file.Size(), key)).ReadFile("plane/ab", 2<<20)); string(got) != content {
 		t.Error("the content has changed")
 	}
-	if _, err := Open(file, file.Size()-1, key); fault.CodeOf(err) != "backup_altered" {
+	if _, err := DecryptAndVerify(file, file.Size()-1, key); fault.CodeOf(err) != "backup_altered" {
 		t.Errorf("a backup that is cut short gives %v", err)
 	}
 }
@@ -121,7 +121,7 @@ func TestOpenAcceptsOnlyWhatThePlaneHasSigned(t *testing.T) {
 		"file after":    {encrypt(key, slices.Concat(plain[:len(plain)-1024], added)), "backup_altered"},
 		"unsigned":      {encrypt(key, added), "backup_altered"},
 	} {
-		if _, err := Open(bytes.NewReader(c.file), int64(len(c.file)), key); fault.CodeOf(err) != c.code {
+		if _, err := DecryptAndVerify(bytes.NewReader(c.file), int64(len(c.file)), key); fault.CodeOf(err) != c.code {
 			t.Errorf("%s: got %v, want the code %q", name, err, c.code)
 		}
 	}
@@ -133,7 +133,7 @@ func TestPartCannotLeaveItsDirectory(t *testing.T) {
 		{Name: "x", Typeflag: tar.TypeSymlink, Linkname: "/etc"}, {Name: "x", Typeflag: tar.TypeLink, Linkname: "y"}, {Name: "x", Typeflag: tar.TypeFifo},
 	} {
 		w := must(NewWriter(io.Discard, must(recoverykey.New("")).AgeRecipient))
-		if w.AddPart("plane", bytes.NewReader(entry(h))) == nil {
+		if w.AddTarUnderDir("plane", bytes.NewReader(entry(h))) == nil {
 			t.Errorf("took %+v", h)
 		}
 	}
@@ -146,7 +146,7 @@ func FuzzOpen(f *testing.F) {
 	f.Add(must(io.ReadAll(decrypt(key, newBackup(f, a, key, "the content")))))
 	f.Fuzz(func(t *testing.T, plain []byte) {
 		file := encrypt(key, plain)
-		if archive, err := Open(bytes.NewReader(file), int64(len(file)), key); err == nil && string(must(archive.ReadFile("plane/ab", 100))) != "the content" {
+		if archive, err := DecryptAndVerify(bytes.NewReader(file), int64(len(file)), key); err == nil && string(must(archive.ReadFile("plane/ab", 100))) != "the content" {
 			t.Error("opened other content")
 		}
 	})
@@ -156,7 +156,7 @@ func TestDirLimitsItsUseOfTheDisk(t *testing.T) {
 	free := int64(1 << 40)
 	d := Dir{Path: t.TempDir(), FreeBytes: func(string) (int64, error) { return free, nil }}
 	add := func(day int) (string, error) {
-		return d.Add(time.Date(2026, 1, day, 3, 15, 0, 0, time.UTC), func(w io.Writer) error {
+		return d.WriteAndPrune(time.Date(2026, 1, day, 3, 15, 0, 0, time.UTC), func(w io.Writer) error {
 			_, err := fmt.Fprint(w, day)
 			return err
 		})

@@ -39,9 +39,9 @@ func FreeBytes(path string) (int64, error) {
 	return disk.FreeBytes, err
 }
 
-// Add stores what write() writes, removes old backups, and returns the new one's path. Everybody may read it, so that copying it
+// WriteAndPrune stores what write() writes, removes old backups, and returns the new one's path. Everybody may read it, so that copying it
 // off the host needs no root.
-func (d Dir) Add(now time.Time, write func(io.Writer) error) (string, error) {
+func (d Dir) WriteAndPrune(now time.Time, write func(io.Writer) error) (string, error) {
 	partial := filepath.Join(d.Path, partialFile)
 	if err := durable.Remove(partial); err != nil {
 		return "", err
@@ -95,20 +95,20 @@ func (d Dir) writeFile(path string, write func(io.Writer) error) error {
 		return err
 	}
 	defer file.Close()
-	buffered := bufio.NewWriterSize(diskLimitWriter{d, file}, 1<<20)
+	buffered := bufio.NewWriterSize(minFreeSpaceWriter{d, file}, 1<<20)
 	if err := write(buffered); err != nil {
 		return err
 	}
 	return errors.Join(buffered.Flush(), durable.ChmodIfSupported(file, 0o644), file.Sync())
 }
 
-// diskLimitWriter is a writer that fails before the disk is full.
-type diskLimitWriter struct {
+// minFreeSpaceWriter is a writer that fails before the disk is full.
+type minFreeSpaceWriter struct {
 	dir  Dir
 	file *os.File
 }
 
-func (s diskLimitWriter) Write(p []byte) (int, error) {
+func (s minFreeSpaceWriter) Write(p []byte) (int, error) {
 	if free, err := s.dir.FreeBytes(s.dir.Path); err == nil && free-int64(len(p)) < minFreeBytes {
 		return 0, fmt.Errorf("it would leave less than %d MiB free in %s: %w", minFreeBytes>>20, s.dir.Path, syscall.ENOSPC)
 	}

@@ -10,7 +10,7 @@
 //
 //   - Open returns nothing of a file until all of it has matched the signature, and the root has matched the pin. It writes
 //     nothing, and its memory does not depend on the file.
-//   - An Archive keeps the file's age key, so a file that changes after Open gives an error, and never other content.
+//   - An Archive keeps the file's age key, so a file that changes after DecryptAndVerify gives an error, and never other content.
 //   - The server has only the public recovery key. Only root reads that key, so the plane's account can neither open
 //     a backup nor make one that the recovery key opens.
 //   - A backup gets its name only when it is complete and on the disk. The latest one is never removed to make room.

@@ -12,7 +12,7 @@ import (
 func TestBackupIsFlushed(t *testing.T) {
 	flushtest.Run(t, func(disk *flushtest.Disk) {
 		d := Dir{Path: disk.Watch(t.TempDir()), FreeBytes: func(string) (int64, error) { return 1 << 40, nil }}
-		must(d.Add(time.Now(), func(w io.Writer) error {
+		must(d.WriteAndPrune(time.Now(), func(w io.Writer) error {
 			_, err := io.WriteString(w, "backup")
 			return err
 		}))

@@ -19,13 +19,13 @@ const (
 )
 
 type signature struct {
-	Root         []byte `json:"root"` // DER
-	Intermediate []byte `json:"intermediate"`
-	SSHSIG       string `json:"sshsig"`
+	RootCert         []byte `json:"root"` // DER
+	IntermediateCert []byte `json:"intermediate"`
+	SSHSIG           string `json:"sshsig"`
 }
 
-// Sign returns the content of signature.json for the digest that Writer.Finish provides.
-func Sign(authority *ca.Authority, digest string) ([]byte, error) {
+// SignDigest returns the content of signature.json for the digest that Writer.SignAndClose provides.
+func SignDigest(authority *ca.Authority, digest string) ([]byte, error) {
 	signer, err := ssh.NewSignerFromSigner(authority.IntermediateKey)
 	if err != nil {
 		return nil, err
@@ -44,8 +44,8 @@ func verifySignature(text []byte, digest string) (pin string, err error) {
 		return "", errors.New("it has no signature")
 	}
 
-	root, rootErr := x509.ParseCertificate(s.Root)
-	intermediate, intermediateErr := x509.ParseCertificate(s.Intermediate)
+	root, rootErr := x509.ParseCertificate(s.RootCert)
+	intermediate, intermediateErr := x509.ParseCertificate(s.IntermediateCert)
 	sig, sigErr := sshsig.Unarmor([]byte(s.SSHSIG))
 	if errors.Join(rootErr, intermediateErr, sigErr) != nil || !intermediate.IsCA || intermediate.CheckSignatureFrom(root) != nil {
 		return "", errors.New("its signature is malformed")

@@ -20,7 +20,7 @@
 // While a root is being replaced, both roots are trusted, and the trust bundle contains both.
 // Authority.Root is the root that issued Authority.Intermediate, and Authority.ExtraRoots holds the other one. The
 // intermediate keeps its key and is cross-signed by the other root; that second certificate is in
-// Authority.CrossCerts. A client that trusts either root can therefore verify every certificate that the
+// Authority.CrossSignedIntermediates. A client that trusts either root can therefore verify every certificate that the
 // intermediate issues.
 //
 // The package must not depend on HTTP, the store or machine logic.
@@ -174,21 +174,21 @@ type Authority struct {
 	Root            *x509.Certificate
 	Intermediate    *x509.Certificate
 	IntermediateKey crypto.Signer // the intermediate CA's private key
-	URL             string
+	PlaneURL        string
 	ExtraURLs       []string // additional URLs that the server certificate must cover
 	Now             func() time.Time
 	// ExtraRoots lists additional root CAs that are trusted to verify machine certificates. A root listed in RetiredRoots
 	// is never trusted, even if it also appears in Root or ExtraRoots.
 	ExtraRoots, RetiredRoots []*x509.Certificate
-	// CrossCerts holds the certificates with which other roots have cross-signed the intermediate. A client
+	// CrossSignedIntermediates holds the certificates with which other roots have cross-signed the intermediate. A client
 	// that trusts one of those roots can verify everything that the intermediate issues.
-	CrossCerts []*x509.Certificate
+	CrossSignedIntermediates []*x509.Certificate
 	// TrustDomain is the trust domain in the SPIFFE IDs of machines. It stays the
 	// same when the URL changes.
 	TrustDomain string
 
-	mu   sync.Mutex
-	leaf *tls.Certificate
+	mu               sync.Mutex
+	cachedServerCert *tls.Certificate
 }
 
 // ServerCertificate returns the chain that the server presents. It includes the root,
@@ -198,8 +198,8 @@ func (s *Authority) ServerCertificate() (*tls.Certificate, error) {
 	defer s.mu.Unlock()
 
 	now := s.Now()
-	if s.leaf != nil && s.leaf.Leaf.NotAfter.Sub(now) > leafLifetime-leafRenewalMargin && now.After(s.leaf.Leaf.NotBefore) {
-		return s.leaf, nil
+	if s.cachedServerCert != nil && s.cachedServerCert.Leaf.NotAfter.Sub(now) > leafLifetime-leafRenewalMargin && now.After(s.cachedServerCert.Leaf.NotBefore) {
+		return s.cachedServerCert, nil
 	}
 
 	leaf, err := s.issueServerCert(now)
@@ -207,18 +207,18 @@ func (s *Authority) ServerCertificate() (*tls.Certificate, error) {
 		return nil, fmt.Errorf("cannot issue the server certificate: %w", err)
 	}
 
-	s.leaf = leaf
+	s.cachedServerCert = leaf
 	return leaf, nil
 }
 
-// MatchesHint reports whether a client that sends this hint (cahint.ALPNForKeyID) can verify ServerCertificate.
-func (s *Authority) MatchesHint(hint string) bool {
+// MatchesRootHint reports whether a client that sends this hint (cahint.ALPNForKeyID) can verify ServerCertificate.
+func (s *Authority) MatchesRootHint(hint string) bool {
 	issuedByIt := func(c *x509.Certificate) bool { return cahint.ALPNForKeyID(c.AuthorityKeyId) == hint }
-	return hint == cahint.Any || issuedByIt(s.Intermediate) || slices.ContainsFunc(s.CrossCerts, issuedByIt)
+	return hint == cahint.Any || issuedByIt(s.Intermediate) || slices.ContainsFunc(s.CrossSignedIntermediates, issuedByIt)
 }
 
-// template returns a certificate template that expires no later than the intermediate.
-func (s *Authority) template(name string, from, until time.Time, use x509.ExtKeyUsage) *x509.Certificate {
+// leafTemplate returns a certificate template that expires no later than the intermediate.
+func (s *Authority) leafTemplate(name string, from, until time.Time, use x509.ExtKeyUsage) *x509.Certificate {
 	if from.Before(s.Intermediate.NotBefore) {
 		from = s.Intermediate.NotBefore
 	}
@@ -243,8 +243,8 @@ func (s *Authority) issueServerCert(now time.Time) (*tls.Certificate, error) {
 		return nil, err
 	}
 
-	tmpl := s.template("fleet plane", now.Add(-backdate), now.Add(leafLifetime), x509.ExtKeyUsageServerAuth)
-	for _, at := range append([]string{s.URL}, s.ExtraURLs...) {
+	tmpl := s.leafTemplate("fleet plane", now.Add(-backdate), now.Add(leafLifetime), x509.ExtKeyUsageServerAuth)
+	for _, at := range append([]string{s.PlaneURL}, s.ExtraURLs...) {
 		u, err := url.Parse(at)
 		if err != nil {
 			return nil, err
@@ -263,7 +263,7 @@ func (s *Authority) issueServerCert(now time.Time) (*tls.Certificate, error) {
 	}
 
 	c := &tls.Certificate{Certificate: [][]byte{cert.Raw, s.Intermediate.Raw}, PrivateKey: key, Leaf: cert}
-	for _, more := range append(append(slices.Clone(s.CrossCerts), s.Root), s.ExtraRoots...) {
+	for _, more := range append(append(slices.Clone(s.CrossSignedIntermediates), s.Root), s.ExtraRoots...) {
 		c.Certificate = append(c.Certificate, more.Raw)
 	}
 

@@ -27,7 +27,7 @@ func TestIdentifyAcceptsOnlyCurrentMachineCertificate(t *testing.T) { // R27
 		"not valid yet": func(c *x509.Certificate) { c.NotBefore = now.Add(time.Second) },
 	} {
 		c := &x509.Certificate{ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}, NotBefore: now, NotAfter: now}
-		c.URIs = append(c.URIs, MachineURI(s.TrustDomain, id))
+		c.URIs = append(c.URIs, MachineSPIFFEID(s.TrustDomain, id))
 		if got, err := s.MachineID(c, now); got != id || err != nil {
 			t.Fatalf("got %q, error %v; want %q", got, err, id)
 		}
@@ -64,7 +64,7 @@ func TestRequestProvesItsKeyAndAsksForNothing(t *testing.T) { // R27
 		}
 
 		der[len(der)-1] ^= c.flip
-		_, err = ParseRequest(string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: der})))
+		_, err = ParseCertRequest(string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: der})))
 		if (err == nil) != (name == "valid") {
 			t.Errorf("%s: got %v", name, err)
 		}

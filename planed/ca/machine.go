@@ -26,9 +26,9 @@ const machineBackdate = time.Hour
 // P-256 key has about 350 bytes.
 const maxCSR = 4 << 10
 
-// machinePath is the part of a SPIFFE ID between the trust domain and the machine
+// spiffeMachinePrefix is the part of a SPIFFE ID between the trust domain and the machine
 // ID.
-const machinePath = "/machine/"
+const spiffeMachinePrefix = "/machine/"
 
 // TrustDomain returns the plane's SPIFFE trust domain: the host name from its URL, with any characters that
 // SPIFFE forbids replaced.
@@ -49,9 +49,9 @@ func TrustDomain(plane string) string {
 	return strings.Map(clean, strings.ToLower(u.Hostname()))
 }
 
-// MachineURI is the SPIFFE ID of a machine.
-func MachineURI(trustDomain, machine string) *url.URL {
-	return &url.URL{Scheme: "spiffe", Host: trustDomain, Path: machinePath + machine}
+// MachineSPIFFEID is the SPIFFE ID of a machine.
+func MachineSPIFFEID(trustDomain, machine string) *url.URL {
+	return &url.URL{Scheme: "spiffe", Host: trustDomain, Path: spiffeMachinePrefix + machine}
 }
 
 // KeyDigest identifies a public key by the digest of its SubjectPublicKeyInfo.
@@ -66,9 +66,9 @@ type CertRequest struct {
 	KeyDigest [sha256.Size]byte // digest of the key, as KeyDigest computes it
 }
 
-// ParseRequest parses a PKCS #10 request in PEM. It refuses a request that names a
+// ParseCertRequest parses a PKCS #10 request in PEM. It refuses a request that names a
 // subject, because the plane decides which machine the certificate is for.
-func ParseRequest(text string) (CertRequest, error) {
+func ParseCertRequest(text string) (CertRequest, error) {
 	if len(text) > maxCSR {
 		return CertRequest{}, errors.New("the certificate request is too long")
 	}
@@ -106,13 +106,13 @@ const maxMachineCrossCerts = 2
 // intermediate if that expires earlier. The returned PEM chain holds the machine's certificate, followed by the
 // intermediate and its cross-signed copies.
 func (s *Authority) IssueMachineCert(r CertRequest, machine string, now, until time.Time) (chain string, leaf *x509.Certificate, err error) {
-	tmpl := s.template(machine, now.Add(-machineBackdate), until, x509.ExtKeyUsageClientAuth)
-	tmpl.URIs = []*url.URL{MachineURI(s.TrustDomain, machine)}
+	tmpl := s.leafTemplate(machine, now.Add(-machineBackdate), until, x509.ExtKeyUsageClientAuth)
+	tmpl.URIs = []*url.URL{MachineSPIFFEID(s.TrustDomain, machine)}
 	if leaf, err = issue(tmpl, s.Intermediate, r.PublicKey, s.IntermediateKey); err != nil {
 		return "", nil, fmt.Errorf("cannot issue a machine certificate: %w", err)
 	}
 	chain = string(EncodeCert(leaf)) + string(EncodeCert(s.Intermediate))
-	for _, c := range s.CrossCerts[:min(len(s.CrossCerts), maxMachineCrossCerts)] {
+	for _, c := range s.CrossSignedIntermediates[:min(len(s.CrossSignedIntermediates), maxMachineCrossCerts)] {
 		chain += string(EncodeCert(c))
 	}
 	return chain, leaf, nil
@@ -135,8 +135,8 @@ func (s *Authority) MachineID(c *x509.Certificate, now time.Time) (machine strin
 	}
 
 	u := c.URIs[0]
-	id, ok := strings.CutPrefix(u.Path, machinePath)
-	if !ok || !wire.IsMachineID(id) || u.String() != MachineURI(s.TrustDomain, id).String() {
+	id, ok := strings.CutPrefix(u.Path, spiffeMachinePrefix)
+	if !ok || !wire.IsMachineID(id) || u.String() != MachineSPIFFEID(s.TrustDomain, id).String() {
 		return "", errNotMachineCert
 	}
 
@@ -165,7 +165,7 @@ func (s *Authority) RootPool() *x509.CertPool {
 	for _, r := range s.TrustedRoots() {
 		p.AddCert(r)
 	}
-	if len(s.CrossCerts) > 0 {
+	if len(s.CrossSignedIntermediates) > 0 {
 		// Trust the intermediate itself too. A machine presents the chain that it received with its
 		// certificate, and the root of that chain may have been replaced since.
 		p.AddCert(s.Intermediate)
@@ -176,7 +176,7 @@ func (s *Authority) RootPool() *x509.CertPool {
 // bundleRefresh is how often other SPIFFE trust domains should fetch the plane's trust bundle.
 const bundleRefresh = time.Hour
 
-// TrustBundle returns the trust bundle in the format of SPIFFE bundle endpoints (SPIFFE Trust Domain and TrustBundle,
+// TrustBundle returns the trust bundle in the format of SPIFFE bundle endpoints (SPIFFE Trust Domain and Bundle,
 // section 4). It is a JWK set with one key per root CA. The key's "x5c" field holds the root certificate.
 func (s *Authority) TrustBundle() ([]byte, error) {
 	type jwk struct {

@@ -67,7 +67,7 @@ func FuzzParseRequest(f *testing.F) {
 	f.Add("-----BEGIN CERTIFICATE REQUEST-----\n-----END CERTIFICATE REQUEST-----\n")
 
 	f.Fuzz(func(t *testing.T, text string) {
-		r, err := ParseRequest(text)
+		r, err := ParseCertRequest(text)
 		if err == nil && (r.PublicKey == nil || r.KeyDigest == [32]byte{}) {
 			t.Fatal("a request without a key was accepted")
 		}

@@ -24,12 +24,12 @@ func (s *Authority) SelfTest(now time.Time, roots ...*x509.Certificate) error {
 		return err
 	}
 
-	u, err := url.Parse(s.URL)
+	u, err := url.Parse(s.PlaneURL)
 	if err != nil {
 		return err
 	}
 
-	if err := verify(leaf, pool, u.Hostname(), x509.ExtKeyUsageServerAuth, now); err != nil {
+	if err := verifyChain(leaf, pool, u.Hostname(), x509.ExtKeyUsageServerAuth, now); err != nil {
 		return fmt.Errorf("cannot verify a server certificate: %w", err)
 	}
 
@@ -45,14 +45,14 @@ func (s *Authority) SelfTest(now time.Time, roots ...*x509.Certificate) error {
 	}
 
 	own := &tls.Certificate{Certificate: [][]byte{c.Raw, s.Intermediate.Raw}, Leaf: c}
-	for _, more := range s.CrossCerts {
+	for _, more := range s.CrossSignedIntermediates {
 		own.Certificate = append(own.Certificate, more.Raw)
 	}
 
-	if err := verify(own, pool, "", x509.ExtKeyUsageClientAuth, now); err != nil {
+	if err := verifyChain(own, pool, "", x509.ExtKeyUsageClientAuth, now); err != nil {
 		return fmt.Errorf("cannot verify a machine certificate: %w", err)
 	}
-	if verify(own, pool, "", x509.ExtKeyUsageServerAuth, now) == nil {
+	if verifyChain(own, pool, "", x509.ExtKeyUsageServerAuth, now) == nil {
 		return errors.New("a machine certificate would be accepted as a server certificate")
 	}
 	if got, err := s.MachineID(c, now); err != nil || got != id {
@@ -62,7 +62,7 @@ func (s *Authority) SelfTest(now time.Time, roots ...*x509.Certificate) error {
 	return nil
 }
 
-func verify(c *tls.Certificate, roots *x509.CertPool, host string, use x509.ExtKeyUsage, now time.Time) error {
+func verifyChain(c *tls.Certificate, roots *x509.CertPool, host string, use x509.ExtKeyUsage, now time.Time) error {
 	rest := x509.NewCertPool()
 	for _, raw := range c.Certificate[1:] {
 		i, err := x509.ParseCertificate(raw)
@@ -99,7 +99,7 @@ func (s *Authority) RehearseRootRotation(now time.Time) error {
 		return err
 	}
 
-	next := &Authority{Root: root, Intermediate: inter, IntermediateKey: key, URL: s.URL, Now: s.Now, TrustDomain: s.TrustDomain, ExtraRoots: s.TrustedRoots()}
+	next := &Authority{Root: root, Intermediate: inter, IntermediateKey: key, PlaneURL: s.PlaneURL, Now: s.Now, TrustDomain: s.TrustDomain, ExtraRoots: s.TrustedRoots()}
 	for _, side := range []*Authority{s, next} {
 		if err := side.SelfTest(now, next.TrustedRoots()...); err != nil {
 			return fmt.Errorf("cannot verify certificates while both roots are trusted: %w", err)

@@ -8,9 +8,9 @@
 //   - The interval shrinks while machines are still waiting out the old one. The plane therefore records each
 //     interval before sending it, and derives the presence limit from the longest recorded interval. Once no
 //     replica sends an interval any more, it stays recorded until its presence limit has passed.
-//   - The interval grows, and the longer limit would make absent machines present. See machine.Pace.AbsentBefore.
+//   - The interval grows, and the longer limit would make absent machines present. See machine.Pace.AlreadyAbsent.
 //   - An overloaded plane refuses check-ins, often before it knows who sent them. A refusal is therefore treated
-//     as an outage that affects all present machines. See machine.Pace.Grace.
+//     as an outage that affects all present machines. See machine.Pace.OverloadGrace.
 //   - The plane restarts, or replicas have different settings. The record of intervals is therefore durable
 //     and shared between replicas.
 //   - The record cannot be written. The plane then uses its copy in memory, and the interval does not grow.
@@ -36,8 +36,8 @@ const DefaultRate = 1000
 // updateTimeout is the timeout for updating the stored record.
 const updateTimeout = 5 * time.Second
 
-// Fleet is what a Pacer needs from the store.
-type Fleet interface {
+// FleetStore is what a Pacer needs from the store.
+type FleetStore interface {
 	CountMachines() int
 	Epoch() machine.Epoch
 }
@@ -48,37 +48,37 @@ type UpdateFunc func(ctx context.Context, change func(old []byte) ([]byte, error
 
 // Pacer computes the check-in interval and publishes it in Policy.LivePace.
 type Pacer struct {
-	Policy       machine.Policy
-	TargetRate   int           // target check-ins per second across all replicas; 0 disables growth
-	MaxInterval  time.Duration // upper limit for the growth of the interval
-	Fleet        Fleet
-	UpdateRecord UpdateFunc
-	Now          func() time.Time
-	Log          hclog.Logger
+	Policy               machine.Policy
+	TargetCheckInsPerSec int           // target check-ins per second across all replicas; 0 disables growth
+	MaxInterval          time.Duration // upper limit for the growth of the interval
+	Fleet                FleetStore
+	UpdateStoredState    UpdateFunc
+	Now                  func() time.Time
+	Log                  hclog.Logger
 
-	refusedSinceStep atomic.Bool
-	lastRecord       record    // the record as of the last call to Step
-	saveFailed       bool      // the last step could not update the stored record
-	refusalUnsaved   bool      // the plane has rejected a check-in, but has not saved that fact yet
-	lastStepAt       time.Time // when Step last ran
+	overloadedSinceStep atomic.Bool
+	lastState           pacerState // the record as of the last call to RecomputeInterval
+	saveFailed          bool       // the last step could not update the stored record
+	overloadUnsaved     bool       // the plane has rejected a check-in, but has not saved that fact yet
+	lastStepAt          time.Time  // when RecomputeInterval last ran
 }
 
-// RecordRefusal records that the plane rejected a machine's request because of overload. It is safe for concurrent
+// RecordOverload records that the plane rejected a machine's request because of overload. It is safe for concurrent
 // use.
-func (p *Pacer) RecordRefusal() { p.refusedSinceStep.Store(true) }
+func (p *Pacer) RecordOverload() { p.overloadedSinceStep.Store(true) }
 
 // intervalFor returns the check-in interval for n machines. The interval grows in multiples of Policy.MinInterval, so that
 // it does not change with every new machine.
 func (p *Pacer) intervalFor(n int) time.Duration {
-	if p.TargetRate == 0 || float64(n) <= float64(p.TargetRate)*p.Policy.Interval.Seconds() {
-		return p.Policy.Interval
+	if p.TargetCheckInsPerSec == 0 || float64(n) <= float64(p.TargetCheckInsPerSec)*p.Policy.ConfiguredInterval.Seconds() {
+		return p.Policy.ConfiguredInterval
 	}
 	floor := p.Policy.MinInterval()
-	steps := math.Ceil(float64(n) / float64(p.TargetRate) / floor.Seconds())
-	return max(p.Policy.Interval, min(p.MaxInterval, time.Duration(steps)*floor))
+	steps := math.Ceil(float64(n) / float64(p.TargetCheckInsPerSec) / floor.Seconds())
+	return max(p.Policy.ConfiguredInterval, min(p.MaxInterval, time.Duration(steps)*floor))
 }
 
-// Run calls Step repeatedly until ctx ends.
+// Run calls RecomputeInterval repeatedly until ctx ends.
 func (p *Pacer) Run(ctx context.Context) {
 	t := time.NewTicker(max(p.Policy.MinInterval()/4, 50*time.Millisecond))
 	defer t.Stop()
@@ -87,38 +87,38 @@ func (p *Pacer) Run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-t.C:
-			p.Step(ctx)
+			p.RecomputeInterval(ctx)
 		}
 	}
 }
 
-// Step recomputes the check-in interval, saves it and publishes it in Policy.LivePace. Call it once before the plane
+// RecomputeInterval recomputes the check-in interval, saves it and publishes it in Policy.LivePace. Call it once before the plane
 // starts serving requests.
-func (p *Pacer) Step(ctx context.Context) {
+func (p *Pacer) RecomputeInterval(ctx context.Context) {
 	limited, cancel := context.WithTimeout(ctx, updateTimeout)
 	defer cancel()
 
 	n, was, now := p.Fleet.CountMachines(), p.Policy.CurrentInterval(), p.Now().UTC().Truncate(time.Microsecond)
-	f := stepInputs{policy: p.Policy, interval: was, epoch: p.Fleet.Epoch(), now: now, lastStepAt: p.lastStepAt, noMachines: n == 0}
+	f := stepInputs{policy: p.Policy, nextInterval: was, epoch: p.Fleet.Epoch(), now: now, lastStepAt: p.lastStepAt, noMachines: n == 0}
 	// While the database is unreachable, the store reports an ongoing outage: its epoch always opens at the current
 	// time. That keeps this replica from marking machines absent. Return early, so that the outage is not saved in
 	// the shared record, because other replicas may have kept serving.
-	if !f.epoch.OpenedAt.Before(now) && !p.lastStepAt.IsZero() {
+	if !f.epoch.StoreOpenedAt.Before(now) && !p.lastStepAt.IsZero() {
 		return
 	}
 
-	if f.refusedSinceStep = p.refusedSinceStep.Swap(false); f.refusedSinceStep { // publish the refusal now, because saving can be slow
-		p.Policy.LivePace.Store(p.lastRecord.next(f).pace(was))
+	if f.overloadedSinceStep = p.overloadedSinceStep.Swap(false); f.overloadedSinceStep { // publish the refusal now, because saving can be slow
+		p.Policy.LivePace.Store(p.lastState.next(f).pace(was))
 	}
 
-	f.interval, p.lastStepAt, p.refusalUnsaved = p.intervalFor(n), now, p.refusalUnsaved || f.refusedSinceStep
-	known, next := p.lastRecord, record{}
-	err := p.UpdateRecord(limited, func(old []byte) ([]byte, error) {
-		if stored, ok := parseRecord(old); ok {
+	f.nextInterval, p.lastStepAt, p.overloadUnsaved = p.intervalFor(n), now, p.overloadUnsaved || f.overloadedSinceStep
+	known, next := p.lastState, pacerState{}
+	err := p.UpdateStoredState(limited, func(old []byte) ([]byte, error) {
+		if stored, ok := parsePacerState(old); ok {
 			known = stored
 		}
 		f := f
-		f.refusedSinceStep = p.refusalUnsaved
+		f.overloadedSinceStep = p.overloadUnsaved
 		next = known.next(f)
 		return json.Marshal(next)
 	})
@@ -127,15 +127,15 @@ func (p *Pacer) Step(ctx context.Context) {
 			p.Log.Warn("cannot lengthen the check interval, because it cannot be saved", "error", err.Error())
 		}
 		if p.saveFailed {
-			known = p.lastRecord
+			known = p.lastState
 		}
-		f.interval = max(p.Policy.Interval, min(f.interval, known.longestInterval()))
+		f.nextInterval = max(p.Policy.ConfiguredInterval, min(f.nextInterval, known.longestInterval()))
 		next = known.next(f)
 	}
 
-	p.lastRecord, p.saveFailed, p.refusalUnsaved = next, err != nil, p.refusalUnsaved && err != nil
-	p.Policy.LivePace.Store(next.pace(f.interval))
-	if f.interval != was {
-		p.Log.Info("the check interval has changed", "interval", f.interval.String(), "machines", n)
+	p.lastState, p.saveFailed, p.overloadUnsaved = next, err != nil, p.overloadUnsaved && err != nil
+	p.Policy.LivePace.Store(next.pace(f.nextInterval))
+	if f.nextInterval != was {
+		p.Log.Info("the check interval has changed", "interval", f.nextInterval.String(), "machines", n)
 	}
 }

@@ -54,12 +54,12 @@ func newWorld(t *testing.T, machines int, rates ...int) *world {
 }
 
 func (w *world) restart(down time.Duration, rates ...int) {
-	w.epoch = machine.Epoch{LastAliveAt: w.now, OpenedAt: w.now.Add(down)}
-	w.now, w.planes = w.epoch.OpenedAt, nil
+	w.epoch = machine.Epoch{DowntimeStartedAt: w.now, StoreOpenedAt: w.now.Add(down)}
+	w.now, w.planes = w.epoch.StoreOpenedAt, nil
 	for _, rate := range rates {
-		p := &Pacer{Policy: machine.Policy{Interval: 30 * time.Second, LivePace: new(atomic.Pointer[machine.Pace])}, TargetRate: rate, MaxInterval: wire.MaxCheckInInterval,
-			Fleet: w, UpdateRecord: w.update, Now: func() time.Time { return w.now }, Log: hclog.NewNullLogger()}
-		p.Step(w.Context())
+		p := &Pacer{Policy: machine.Policy{ConfiguredInterval: 30 * time.Second, LivePace: new(atomic.Pointer[machine.Pace])}, TargetCheckInsPerSec: rate, MaxInterval: wire.MaxCheckInInterval,
+			Fleet: w, UpdateStoredState: w.update, Now: func() time.Time { return w.now }, Log: hclog.NewNullLogger()}
+		p.RecomputeInterval(w.Context())
 		w.planes = append(w.planes, p)
 	}
 }
@@ -67,7 +67,7 @@ func (w *world) restart(down time.Duration, rates ...int) {
 func (w *world) pass(d time.Duration) {
 	for end := w.now.Add(d); w.now.Before(end); w.now = w.now.Add(5 * time.Second) {
 		for _, p := range w.planes {
-			p.Step(w.Context())
+			p.RecomputeInterval(w.Context())
 		}
 	}
 }
@@ -154,7 +154,7 @@ func TestRefusedMachinesStayPresent(t *testing.T) { // R19
 	w := newWorld(t, 10, 1000, 1000)
 	overload := func(minutes int) {
 		for range minutes {
-			w.planes[0].RecordRefusal()
+			w.planes[0].RecordOverload()
 			w.pass(time.Minute)
 		}
 	}
@@ -196,7 +196,7 @@ func TestCutOffReplicaRevivesNoMachine(t *testing.T) {
 	w := newWorld(t, 10, 1000, 1000)
 	last, cut := w.now, w.planes[1]
 	cut.Fleet = cutOff{w, w.now}
-	cut.RecordRefusal()
+	cut.RecordOverload()
 	w.pass(10 * time.Minute)
 	cut.Fleet = w
 	w.pass(10 * time.Second)
@@ -209,14 +209,16 @@ type cutOff struct {
 	since time.Time
 }
 
-func (c cutOff) Epoch() machine.Epoch { return machine.Epoch{OpenedAt: c.now, LastAliveAt: c.since} }
+func (c cutOff) Epoch() machine.Epoch {
+	return machine.Epoch{StoreOpenedAt: c.now, DowntimeStartedAt: c.since}
+}
 
 func TestPersistentProblemHidesNoDeadMachine(t *testing.T) { // R19
 	w := newWorld(t, 60_000, 1000)
 	last := w.now
 	w.machines = 10
 	for range 30 {
-		w.planes[0].RecordRefusal()
+		w.planes[0].RecordOverload()
 		w.pass(time.Minute)
 		w.restart(3*time.Second, 1000)
 	}

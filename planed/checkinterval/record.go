@@ -18,109 +18,109 @@ const (
 	maxGraceFactor = 10
 )
 
-// record is the persistent state of a Pacer. It does not change while the fleet is steady.
-type record struct {
-	Sent         []sentInterval `json:"sent"`
-	Opened       time.Time      `json:"opened"` // start of the latest machine.Epoch
-	AbsentBefore machine.Cutoff `json:"lapsed,omitzero"`
-	Grace        machine.Cutoff `json:"spared,omitzero"`
-	// Down is the plane's total downtime since Grace was set. It is excluded from the maxGraceFactor limit.
-	Down time.Duration `json:"down_ns,omitzero"`
+// pacerState is the persistent state of a Pacer. It does not change while the fleet is steady.
+type pacerState struct {
+	SentIntervals []sentInterval             `json:"sent"`
+	EpochOpenedAt time.Time                  `json:"opened"` // start of the latest machine.Epoch
+	AbsentBefore  machine.PresenceAdjustment `json:"lapsed,omitzero"`
+	OverloadGrace machine.PresenceAdjustment `json:"spared,omitzero"`
+	// DowntimeSinceGrace is the plane's total downtime since OverloadGrace was set. It is excluded from the maxGraceFactor limit.
+	DowntimeSinceGrace time.Duration `json:"down_ns,omitzero"`
 }
 
 // sentInterval is a check-in interval that the plane has sent and that machines may still be using.
 type sentInterval struct {
 	Interval time.Duration `json:"interval_ns"`
-	// Ended is when a replica stopped sending this interval. Any other replica that still sends the interval
+	// SendingEndedAt is when a replica stopped sending this interval. Any other replica that still sends the interval
 	// clears this field.
-	Ended time.Time `json:"ended,omitzero"`
+	SendingEndedAt time.Time `json:"ended,omitzero"`
 }
 
-// stepInputs holds the inputs from which Pacer.Step computes the next record.
+// stepInputs holds the inputs from which Pacer.RecomputeInterval computes the next record.
 type stepInputs struct {
-	policy           machine.Policy
-	interval         time.Duration // the interval that this plane is about to send
-	epoch            machine.Epoch
-	now              time.Time
-	lastStepAt       time.Time // when this process last ran Step, or zero
-	refusedSinceStep bool      // the plane has rejected a machine because of overload since the last Step
-	noMachines       bool      // the fleet has no machines
+	policy              machine.Policy
+	nextInterval        time.Duration // the interval that this plane is about to send
+	epoch               machine.Epoch
+	now                 time.Time
+	lastStepAt          time.Time // when this process last ran RecomputeInterval, or zero
+	overloadedSinceStep bool      // the plane has rejected a machine because of overload since the last RecomputeInterval
+	noMachines          bool      // the fleet has no machines
 }
 
-// parseRecord reads a stored record. ok is false if the record is missing or damaged.
-func parseRecord(b []byte) (r record, ok bool) {
+// parsePacerState reads a stored record. ok is false if the record is missing or damaged.
+func parsePacerState(b []byte) (r pacerState, ok bool) {
 	ok = len(b) <= maxRecord && json.Unmarshal(b, &r) == nil
 	return r, ok && r.longestInterval() > 0
 }
 
-func (r record) longestInterval() (d time.Duration) {
-	for _, s := range r.Sent {
+func (r pacerState) longestInterval() (d time.Duration) {
+	for _, s := range r.SentIntervals {
 		d = max(d, s.Interval)
 	}
 	return d
 }
 
-func (r record) pace(interval time.Duration) *machine.Pace {
-	return &machine.Pace{Interval: interval, LongestInterval: r.longestInterval(), AbsentBefore: r.AbsentBefore, Grace: r.Grace}
+func (r pacerState) pace(interval time.Duration) *machine.Pace {
+	return &machine.Pace{CheckInInterval: interval, LongestInterval: r.longestInterval(), AlreadyAbsent: r.AbsentBefore, OverloadGrace: r.OverloadGrace}
 }
 
 // presenceCutoff returns the cutoff for presence under r: machines that last checked in before the cutoff are absent.
-func (r record) presenceCutoff(f stepInputs) machine.Cutoff {
+func (r pacerState) presenceCutoff(f stepInputs) machine.PresenceAdjustment {
 	f.policy.LivePace = new(atomic.Pointer[machine.Pace])
-	f.policy.LivePace.Store(r.pace(f.interval))
-	return machine.Cutoff{Check: f.policy.PresenceCutoff(f.now, f.epoch).UTC(), At: f.now}
+	f.policy.LivePace.Store(r.pace(f.nextInterval))
+	return machine.PresenceAdjustment{LastCheckInCutoff: f.policy.PresenceCutoff(f.now, f.epoch).UTC(), AdjustedAt: f.now}
 }
 
 // extendGrace merges c into r.Grace, the grace period during which machines are not marked absent.
-func (r *record) extendGrace(c machine.Cutoff) {
-	if r.Grace.At.IsZero() || c.Check.Before(r.Grace.Check) {
-		r.Grace.Check = c.Check
+func (r *pacerState) extendGrace(c machine.PresenceAdjustment) {
+	if r.OverloadGrace.AdjustedAt.IsZero() || c.LastCheckInCutoff.Before(r.OverloadGrace.LastCheckInCutoff) {
+		r.OverloadGrace.LastCheckInCutoff = c.LastCheckInCutoff
 	}
-	r.Grace.At = later(r.Grace.At, c.At)
+	r.OverloadGrace.AdjustedAt = later(r.OverloadGrace.AdjustedAt, c.AdjustedAt)
 }
 
 // next returns the next record, computed from r and the inputs f.
-func (r record) next(f stepInputs) record {
-	r.Sent = slices.Clone(r.Sent)
-	if len(r.Sent) == 0 {
-		r.Sent = []sentInterval{{Interval: f.policy.Interval}}
+func (r pacerState) next(f stepInputs) pacerState {
+	r.SentIntervals = slices.Clone(r.SentIntervals)
+	if len(r.SentIntervals) == 0 {
+		r.SentIntervals = []sentInterval{{Interval: f.policy.ConfiguredInterval}}
 	}
 	silence := f.policy.AbsenceTimeoutFor(r.longestInterval())
 	r.clearFutureTimes(f.now.Add(f.policy.MinInterval() + time.Minute))
 
 	// When the plane starts, give machines the same grace period as after overload. They then stay present even
 	// if the plane stops again before their next check-in.
-	if f.epoch.OpenedAt.After(r.Opened) {
-		if up := later(f.epoch.LastAliveAt, later(f.lastStepAt, r.Grace.At)); !up.IsZero() {
-			r.Down += max(0, f.epoch.OpenedAt.Sub(up))
+	if f.epoch.StoreOpenedAt.After(r.EpochOpenedAt) {
+		if up := later(f.epoch.DowntimeStartedAt, later(f.lastStepAt, r.OverloadGrace.AdjustedAt)); !up.IsZero() {
+			r.DowntimeSinceGrace += max(0, f.epoch.StoreOpenedAt.Sub(up))
 		}
-		r.Opened, f.refusedSinceStep = f.epoch.OpenedAt.UTC(), true
-		if f.epoch.LastAliveAt.Before(r.AbsentBefore.At.Add(-time.Minute)) { // the store was restored from an older backup
-			r.AbsentBefore = machine.Cutoff{}
+		r.EpochOpenedAt, f.overloadedSinceStep = f.epoch.StoreOpenedAt.UTC(), true
+		if f.epoch.DowntimeStartedAt.Before(r.AbsentBefore.AdjustedAt.Add(-time.Minute)) { // the store was restored from an older backup
+			r.AbsentBefore = machine.PresenceAdjustment{}
 		}
 	}
-	if f.refusedSinceStep && !f.noMachines {
+	if f.overloadedSinceStep && !f.noMachines {
 		r.extendGrace(r.presenceCutoff(f))
-		r.Grace.Check = later(r.Grace.Check, f.now.Add(-r.Down-maxGraceFactor*silence))
-	} else if f.now.Sub(r.Grace.At) > silence {
-		r.Grace, r.Down = machine.Cutoff{}, 0
+		r.OverloadGrace.LastCheckInCutoff = later(r.OverloadGrace.LastCheckInCutoff, f.now.Add(-r.DowntimeSinceGrace-maxGraceFactor*silence))
+	} else if f.now.Sub(r.OverloadGrace.AdjustedAt) > silence {
+		r.OverloadGrace, r.DowntimeSinceGrace = machine.PresenceAdjustment{}, 0
 	}
-	if f.policy.AbsenceTimeoutFor(f.interval) > silence {
+	if f.policy.AbsenceTimeoutFor(f.nextInterval) > silence {
 		r.AbsentBefore = r.presenceCutoff(f)
 	}
 
-	kept := []sentInterval{{Interval: f.interval}}
-	for _, s := range r.Sent {
-		if s.Interval == f.interval {
+	kept := []sentInterval{{Interval: f.nextInterval}}
+	for _, s := range r.SentIntervals {
+		if s.Interval == f.nextInterval {
 			continue
 		}
-		if s.Ended.IsZero() {
+		if s.SendingEndedAt.IsZero() {
 			s = sentInterval{min(s.Interval, wire.MaxCheckInInterval), f.now} // machines cap the interval at wire.MaxCheckInInterval
 		}
 
-		since := s.Ended
-		if r.Grace.Check.Before(s.Ended) { // a machine whose check-ins were rejected may still use the old interval
-			since = later(since, r.Grace.At)
+		since := s.SendingEndedAt
+		if r.OverloadGrace.LastCheckInCutoff.Before(s.SendingEndedAt) { // a machine whose check-ins were rejected may still use the old interval
+			since = later(since, r.OverloadGrace.AdjustedAt)
 		}
 
 		known := slices.ContainsFunc(kept, func(k sentInterval) bool { return k.Interval == s.Interval })
@@ -128,26 +128,26 @@ func (r record) next(f stepInputs) record {
 			kept = append(kept, s)
 		}
 	}
-	r.Sent = kept
+	r.SentIntervals = kept
 	return r
 }
 
 // clearFutureTimes clears each time in r that is later than limit. Such a time means that the clock was set back.
-func (r *record) clearFutureTimes(limit time.Time) {
-	for _, c := range []*machine.Cutoff{&r.AbsentBefore, &r.Grace} {
-		if c.At.After(limit) {
-			*c = machine.Cutoff{}
+func (r *pacerState) clearFutureTimes(limit time.Time) {
+	for _, c := range []*machine.PresenceAdjustment{&r.AbsentBefore, &r.OverloadGrace} {
+		if c.AdjustedAt.After(limit) {
+			*c = machine.PresenceAdjustment{}
 		}
 	}
 
-	for i := range r.Sent {
-		if r.Sent[i].Ended.After(limit) {
-			r.Sent[i].Ended = time.Time{}
+	for i := range r.SentIntervals {
+		if r.SentIntervals[i].SendingEndedAt.After(limit) {
+			r.SentIntervals[i].SendingEndedAt = time.Time{}
 		}
 	}
 
-	if r.Opened.After(limit) {
-		r.Opened = time.Time{}
+	if r.EpochOpenedAt.After(limit) {
+		r.EpochOpenedAt = time.Time{}
 	}
 }
 

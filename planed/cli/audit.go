@@ -20,8 +20,8 @@ import (
 )
 
 type pruneOptions struct {
-	before       string
-	exportedFile string
+	beforeSeqOrTime string
+	exportedFile    string
 }
 
 func auditCommand() *command.Command {
@@ -36,8 +36,8 @@ func auditCommand() *command.Command {
 					"the newest entries that form a valid chain are exported.",
 				Flags: append(command.JSONFlags(false), dataFlag()),
 				Run: func(ctx context.Context, c *command.Call) error {
-					err := withMaintenance(c, func(_ string, _ datadir.Plane, m admin.Maintenance) error {
-						return exportAndVerify(c, func(w io.Writer) error { return m.ExportAudit(ctx, w) })
+					err := withMaintenance(c, func(_ string, _ datadir.PlaneConfig, m admin.Maintenance) error {
+						return exportAndVerifyAudit(c, func(w io.Writer) error { return m.ExportAudit(ctx, w) })
 					})
 					if damage, ok := errors.AsType[*store.DamagedError](err); ok {
 						return exportDamagedAudit(c, damage)
@@ -56,7 +56,7 @@ run fleet audit verify first. Afterwards, the first release of planed cannot ope
 store, and its fleet cannot verify the log. The store's file does not shrink, but
 the freed space is reused.`,
 				Flags: append(command.JSONFlags(false), dataFlag(),
-					command.String(&prune.before, "before", "",
+					command.String(&prune.beforeSeqOrTime, "before", "",
 						"remove the entries before `SEQ|TIME`: an entry's number, a date (UTC), a date and time (this host's zone), or RFC 3339"),
 					command.String(&prune.exportedFile, "exported", "", "`FILE` to which the entries were exported")),
 				Run: func(ctx context.Context, c *command.Call) error { return pruneAudit(ctx, c, prune) },
@@ -65,11 +65,11 @@ the freed space is reused.`,
 	}
 }
 
-// exportAndVerify calls export() to write the log to a new file, verifies this file and prints the result.
-func exportAndVerify(c *command.Call, export func(io.Writer) error) error {
+// exportAndVerifyAudit calls export() to write the log to a new file, verifies this file and prints the result.
+func exportAndVerifyAudit(c *command.Call, export func(io.Writer) error) error {
 	file := c.Arg(0)
 	x := admin.AuditExported{Schema: admin.SchemaExported, File: file}
-	err := createFile(file, "export the audit log", func(f *os.File) error {
+	err := createNewFileAtomically(file, "export the audit log", func(f *os.File) error {
 		if err := export(f); err != nil {
 			return err
 		}
@@ -77,28 +77,28 @@ func exportAndVerify(c *command.Call, export func(io.Writer) error) error {
 			return err
 		}
 		c, err := audit.VerifyCopy(f, func(wire.AuditEntry) bool { return true })
-		x.First, x.Head = c.First, c.Last
+		x.FirstSeq, x.Head = c.FirstSeq, c.Last
 		return err
 	})
 
 	return c.PrintResult(x, err, func() error {
-		_, err := c.Stdout.Printf("wrote the audit entries %d to %d to %s\n", x.First, x.Head.Seq, x.File)
+		_, err := c.Stdout.Printf("wrote the audit entries %d to %d to %s\n", x.FirstSeq, x.Head.Seq, x.File)
 		return err
 	})
 }
 
 func pruneAudit(ctx context.Context, c *command.Call, opts pruneOptions) error {
 	file := opts.exportedFile
-	if file == "" || opts.before == "" {
+	if file == "" || opts.beforeSeqOrTime == "" {
 		return fault.Usagef("--before and --exported are required").WithHint("export the log first: planed audit export --data DIR FILE")
 	}
 
-	seq, want, err := parseBefore(opts.before)
+	seq, want, err := parsePruneCutoff(opts.beforeSeqOrTime)
 	if err != nil {
 		return err
 	}
 
-	return withMaintenance(c, func(_ string, _ datadir.Plane, m admin.Maintenance) error {
+	return withMaintenance(c, func(_ string, _ datadir.PlaneConfig, m admin.Maintenance) error {
 		f, err := os.Open(file)
 		if err != nil {
 			return fmt.Errorf("cannot read the exported audit log: %w", err)
@@ -116,21 +116,21 @@ func pruneAudit(ctx context.Context, c *command.Call, opts pruneOptions) error {
 				WithHint("export the log again, or use a lower --before")
 		}
 
-		r, err := m.PruneAudit(ctx, copied.First, copied.Last)
+		r, err := m.PruneAudit(ctx, copied.FirstSeq, copied.Last)
 		return c.PrintResult(r, err, func() error {
-			if r.Removed == 0 {
+			if r.RemovedCount == 0 {
 				_, err := c.Stdout.Println("there is nothing to remove")
 				return err
 			}
-			_, err := c.Stdout.Printf("removed %d audit entries; the log now begins with entry %d\n", r.Removed, r.Through.Seq+1)
+			_, err := c.Stdout.Printf("removed %d audit entries; the log now begins with entry %d\n", r.RemovedCount, r.PrunedThrough.Seq+1)
 			return err
 		})
 	})
 }
 
-// parseBefore parses --before, which is an entry number or a time. It returns the number (0 for a time) and a
+// parsePruneCutoff parses --before, which is an entry number or a time. It returns the number (0 for a time) and a
 // predicate that selects the audit entries to remove.
-func parseBefore(s string) (seq uint64, want func(wire.AuditEntry) bool, err error) {
+func parsePruneCutoff(s string) (seq uint64, want func(wire.AuditEntry) bool, err error) {
 	if seq, err := strconv.ParseUint(s, 10, 63); err == nil && seq > 0 {
 		return seq, func(e wire.AuditEntry) bool { return e.Seq < seq }, nil
 	}

@@ -31,7 +31,7 @@ func (unreadablePlane) MachinesBehindOnRoots(context.Context) (admin.MachineSamp
 }
 
 func TestRenewalRefusesIfMachinesAreUnknown(t *testing.T) { // R26
-	if refuseMachinesBehind(t.Context(), unreadablePlane{}) == nil {
+	if checkMachinesOnCurrentRoot(t.Context(), unreadablePlane{}) == nil {
 		t.Error("got no error")
 	}
 }
@@ -52,7 +52,7 @@ func (d caDir) must(err error) {
 func (d caDir) file(name string) string { return filepath.Join(d.path, name) }
 
 func (d caDir) authority() (*ca.Authority, error) {
-	p, err := datadir.Load(d.path)
+	p, err := datadir.LoadPlaneConfig(d.path)
 	d.must(err)
 	return datadir.LoadAuthority(d.path, p)
 }
@@ -86,7 +86,7 @@ func (d caDir) newRoot() {
 
 func (d caDir) replaceRoot() {
 	d.newRoot()
-	d.must(datadir.UseNextRoot(d.path))
+	d.must(datadir.SwitchToNextRoot(d.path))
 	d.must(os.Rename(d.file(datadir.FileNextRootKey), d.file("root.key")))
 }
 
@@ -96,12 +96,12 @@ func (d caDir) leaveKioskBehind() {
 	d.must(err)
 	defer st.Close()
 
-	_, err = st.Admit(d.t.Context(), machine.Admission{By: machine.Requester{Actor: "person:dana", Person: "dana"}, Name: "kiosk",
-		Installation: secret.New("").Digest(), Credential: secret.New("").Digest()}, time.Now())
+	_, err = st.Admit(d.t.Context(), machine.Admission{By: machine.Requester{AuditActor: "person:dana", Person: "dana"}, Name: "kiosk",
+		Installation: secret.New("").Digest(), CredentialDigest: secret.New("").Digest()}, time.Now())
 	d.must(err)
 	_, err = st.UpdateRotation(d.t.Context(), wire.MaterialTrust, secret.Digest{}, func(s *rotation.State) ([]audit.Event, error) {
-		s.Version = 2
-		s.Signed = rotation.SignedStatement{Statement: "statement", Signature: "signature"}
+		s.CurrentVersion = 2
+		s.CurrentStatement = rotation.SignedStatement{Statement: "statement", Signature: "signature"}
 		return nil, nil
 	})
 	d.must(err)

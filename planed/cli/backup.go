@@ -51,28 +51,28 @@ func runBackup(ctx context.Context, c *command.Call, file string) error {
 		return fault.Usagef("cannot write a backup to a terminal").WithHint("redirect standard output, or specify a file")
 	}
 
-	return withMaintenance(c, func(dir string, _ datadir.Plane, m admin.Maintenance) error {
+	return withMaintenance(c, func(dir string, _ datadir.PlaneConfig, m admin.Maintenance) error {
 		if file == "-" {
 			return streamBackup(ctx, c.Stdout.Raw(), dir, m)
 		}
 		if st, err := os.Stat(file); err == nil && st.IsDir() {
 			file = filepath.Join(file, "plane-"+time.Now().UTC().Format("20060102T150405.000Z")+".db")
 		}
-		return backUpStore(ctx, file, dir, m)
+		return writeBackupAndChecksum(ctx, file, dir, m)
 	})
 }
 
-// backUpStore writes a backup and its checksum to new files.
-func backUpStore(ctx context.Context, file, dir string, m admin.Maintenance) error {
-	return createFile(file, "write the backup", func(f *os.File) error {
-		if err := fillBackup(ctx, f, dir, m); err != nil {
+// writeBackupAndChecksum writes a backup and its checksum to new files.
+func writeBackupAndChecksum(ctx context.Context, file, dir string, m admin.Maintenance) error {
+	return createNewFileAtomically(file, "write the backup", func(f *os.File) error {
+		if err := writeMarkedBackup(ctx, f, dir, m); err != nil {
 			return err
 		}
 		sum := sha256.New()
 		if _, err := io.Copy(sum, f); err != nil {
 			return err
 		}
-		// Write the checksum before createFile gives the backup its final name. Every complete
+		// Write the checksum before createNewFileAtomically gives the backup its final name. Every complete
 		// backup therefore has a checksum.
 		line := fmt.Sprintf("%x  %s\n", sum.Sum(nil), filepath.Base(file))
 		return durable.WriteFile(file+restore.SumSuffix, []byte(line), 0o600)
@@ -87,7 +87,7 @@ func streamBackup(ctx context.Context, w io.Writer, dir string, m admin.Maintena
 	}
 	defer f.Close()
 
-	err = fillBackup(ctx, f, dir, m)
+	err = writeMarkedBackup(ctx, f, dir, m)
 	os.Remove(f.Name()) // before the copy, because a closed pipe ends the process
 	if err == nil {
 		_, err = io.Copy(w, f)
@@ -99,12 +99,12 @@ func streamBackup(ctx context.Context, w io.Writer, dir string, m admin.Maintena
 	return nil
 }
 
-// fillBackup writes a backup to an empty file, and rewinds the file.
-func fillBackup(ctx context.Context, f *os.File, dir string, m admin.Maintenance) error {
+// writeMarkedBackup writes a backup to an empty file, and rewinds the file.
+func writeMarkedBackup(ctx context.Context, f *os.File, dir string, m admin.Maintenance) error {
 	if err := m.Backup(ctx, f); err != nil {
 		return err
 	}
-	if err := datadir.MarkBackup(dir, f.Name(), time.Now()); err != nil {
+	if err := datadir.MarkFileAsBackup(dir, f.Name(), time.Now()); err != nil {
 		return err
 	}
 	_, err := f.Seek(0, io.SeekStart)

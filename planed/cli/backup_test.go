@@ -55,13 +55,13 @@ func TestBackupOnStandardOutputIsRestoredOnNewHost(t *testing.T) {
 func TestRestoreKnowsRootOfBackup(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		change     func(*store.Root) // changes what the backup says
+		change     func(*store.RootCertInfo) // changes what the backup says
 		otherPlane bool
 		refusal    string
 	}{
-		"another plane":                       {func(*store.Root) {}, true, "another plane"},
-		"another plane, backup without root":  {func(r *store.Root) { *r = store.Root{} }, true, "another plane"},
-		"the same plane, backup without root": {func(r *store.Root) { *r = store.Root{} }, false, ""},
+		"another plane":                       {func(*store.RootCertInfo) {}, true, "another plane"},
+		"another plane, backup without root":  {func(r *store.RootCertInfo) { *r = store.RootCertInfo{} }, true, "another plane"},
+		"the same plane, backup without root": {func(r *store.RootCertInfo) { *r = store.RootCertInfo{} }, false, ""},
 		"the saved files are outdated":        {rotatedBy(time.Hour), false, "is outdated: the backup requires root"},
 		"the root was rotated since":          {rotatedBy(-time.Hour), false, ""},
 	} {
@@ -69,10 +69,10 @@ func TestRestoreKnowsRootOfBackup(t *testing.T) {
 			p := initPlane(t, filepath.Join(t.TempDir(), "data"))
 			backup := filepath.Join(t.TempDir(), "backup")
 			succeed(t, os.WriteFile(backup, []byte(wantExit(t, 0, "", "backup", "--data", p.dir, "-")), 0o600))
-			root, err := datadir.RootOf(p.dir)
+			root, err := datadir.RootCAInfo(p.dir)
 			succeed(t, err)
 			c.change(&root)
-			succeed(t, bolt.MarkBackup(backup, time.Now(), root))
+			succeed(t, bolt.CompactAndMarkBackup(backup, time.Now(), root))
 			if c.otherPlane {
 				p = initPlane(t, filepath.Join(t.TempDir(), "data"))
 			}
@@ -93,9 +93,9 @@ func TestRestoreKnowsRootOfBackup(t *testing.T) {
 	}
 }
 
-func rotatedBy(d time.Duration) func(*store.Root) {
-	return func(r *store.Root) {
-		r.Pin = "sha256:other"
+func rotatedBy(d time.Duration) func(*store.RootCertInfo) {
+	return func(r *store.RootCertInfo) {
+		r.CAPin = "sha256:other"
 		r.ValidFrom = r.ValidFrom.Add(d)
 	}
 }

@@ -18,7 +18,7 @@ import (
 )
 
 func runServerBackup(ctx context.Context, c *command.Call) error {
-	if dir := givenDataDir(c); dir != "" && dir != setup.PlaneDir {
+	if dir := dataFlagValue(c); dir != "" && dir != setup.PlaneDir {
 		return fault.Usagef("--server requires a plane created by planed setup in %s", setup.PlaneDir)
 	}
 
@@ -31,7 +31,7 @@ func runServerBackup(ctx context.Context, c *command.Call) error {
 	case path == "" || path == "-":
 		err = fault.Usagef("with --server, FILE must be the name of a new file")
 	default:
-		err = createFile(path, "write the backup", func(f *os.File) error { return setup.WriteBackup(ctx, f, say) })
+		err = createNewFileAtomically(path, "write the backup", func(f *os.File) error { return setup.WriteBackup(ctx, f, say) })
 	}
 	if err != nil {
 		return err
@@ -55,13 +55,13 @@ func isServerBackup(path string) bool {
 
 // Package setup runs the following commands under the plane's account.
 
-func savePartCommand() *command.Command {
+func savePlanePartCommand() *command.Command {
 	return &command.Command{
 		Name: "save-part", Summary: "print the plane's part of a server's backup", Hidden: true,
 		Flags: command.Flags{dataFlag()},
 		Run: func(ctx context.Context, c *command.Call) error {
-			return withMaintenance(c, func(dir string, _ datadir.Plane, m admin.Maintenance) error {
-				return restore.SavePlane(ctx, c.Stdout.Raw(), dir, m, time.Now())
+			return withMaintenance(c, func(dir string, _ datadir.PlaneConfig, m admin.Maintenance) error {
+				return restore.WritePlaneBackup(ctx, c.Stdout.Raw(), dir, m, time.Now())
 			})
 		},
 	}
@@ -86,7 +86,7 @@ func runSignBackup(_ context.Context, c *command.Call) error {
 		return err
 	}
 
-	signature, err := backup.Sign(authority, c.Arg(0))
+	signature, err := backup.SignDigest(authority, c.Arg(0))
 	if err != nil {
 		return err
 	}
@@ -95,33 +95,33 @@ func runSignBackup(_ context.Context, c *command.Call) error {
 	return err
 }
 
-func restorePartCommand() *command.Command {
+func restorePlanePartCommand() *command.Command {
 	var replay bool
-	o := restore.PlaneOptions{Now: time.Now}
+	o := restore.PlaneRestoreOptions{Now: time.Now}
 	return &command.Command{
 		Name: "restore-part", ArgsUsage: "[DIGEST]", Summary: "read the plane's part of a server's backup", Hidden: true, MaxArgs: 1,
-		Flags: command.Flags{requiredDataFlag(), databaseLostFlag(&o.DatabaseLost),
+		Flags: command.Flags{requiredDataFlag(), databaseLostFlag(&o.AcceptLostDatabase),
 			command.Bool(&replay, "replay-audit", "read a copy of the audit log from file descriptor 3")},
-		Run: func(ctx context.Context, c *command.Call) error { return runRestorePart(ctx, c, o, replay) },
+		Run: func(ctx context.Context, c *command.Call) error { return runRestorePlanePart(ctx, c, o, replay) },
 	}
 }
 
-func runRestorePart(ctx context.Context, c *command.Call, o restore.PlaneOptions, replay bool) (err error) {
+func runRestorePlanePart(ctx context.Context, c *command.Call, o restore.PlaneRestoreOptions, replay bool) (err error) {
 	if o.Dir, err = dataDir(c); err != nil {
 		return err
 	}
 
 	if c.Arg(0) != "" {
-		if o.Invitation, err = secret.ParseDigest(c.Arg(0)); err != nil {
+		if o.UnlockSecretDigest, err = secret.ParseDigest(c.Arg(0)); err != nil {
 			return err
 		}
 	}
 
 	if replay {
-		o.Audit = os.NewFile(3, "the audit log")
+		o.AuditLogToReplay = os.NewFile(3, "the audit log")
 	}
 
-	report, err := restore.LoadPlane(ctx, c.InterruptibleStdin(), o)
+	report, err := restore.RestorePlaneBackup(ctx, c.InterruptibleStdin(), o)
 	if err != nil {
 		return err
 	}

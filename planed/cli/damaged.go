@@ -13,8 +13,8 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// checkDamagedStore implements `planed check` for a damaged store. It reports which audit entries can be salvaged.
-func checkDamagedStore(c *command.Call, damage *store.DamagedError) error {
+// reportDamagedStore implements `planed check` for a damaged store. It reports which audit entries can be salvaged.
+func reportDamagedStore(c *command.Call, damage *store.DamagedError) error {
 	dir := filepath.Dir(damage.Path)
 	r, err := datadir.SalvageAudit(dir, io.Discard)
 	if err != nil {
@@ -22,7 +22,7 @@ func checkDamagedStore(c *command.Call, damage *store.DamagedError) error {
 	}
 
 	if c.WantsJSON() {
-		if err := c.PrintJSON(admin.CheckReport{Schema: admin.SchemaCheckReport, Problems: []string{damage.Error()}}); err != nil {
+		if err := c.PrintJSON(admin.StoreCheckReport{Schema: admin.SchemaCheckReport, Problems: []string{damage.Error()}}); err != nil {
 			return err
 		}
 	}
@@ -37,7 +37,7 @@ func checkDamagedStore(c *command.Call, damage *store.DamagedError) error {
 		describeSalvageable(r), command.Quote(dir), command.Quote(filepath.Join(dir, "saved-audit.jsonl")), rest)
 }
 
-func describeSalvageable(r store.Salvageable) string {
+func describeSalvageable(r store.SalvageableAudit) string {
 	words := fmt.Sprintf("the audit entries %d to %d can be recovered", r.FirstEntry, r.LastEntry)
 	if r.MayBeTruncated {
 		return words + ", but later ones may be lost, including any deletions and locks that they recorded"
@@ -47,7 +47,7 @@ func describeSalvageable(r store.Salvageable) string {
 
 // exportDamagedAudit implements `planed audit export` for a damaged store.
 func exportDamagedAudit(c *command.Call, damage *store.DamagedError) error {
-	return exportAndVerify(c, func(w io.Writer) error {
+	return exportAndVerifyAudit(c, func(w io.Writer) error {
 		r, err := datadir.SalvageAudit(filepath.Dir(damage.Path), w)
 		if err != nil {
 			return err

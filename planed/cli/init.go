@@ -40,7 +40,7 @@ func initCommand() *command.Command {
 }
 
 func runInit(ctx context.Context, c *command.Call, opts initOptions) error {
-	dir := givenDataDir(c)
+	dir := dataFlagValue(c)
 	switch {
 	case dir == "":
 		return fault.Usagef("--data DIR is missing").WithHint("planed init --data DIR --url https://HOST:PORT")

@@ -47,15 +47,15 @@ func App(version string) *command.App {
 			serveCommand(version),
 			gateCommand(),
 			statusCommand(),
-			checkCommand(),
+			checkStoreCommand(),
 			auditCommand(),
 			backupCommand(),
 			restoreCommand(),
-			savePartCommand(),
+			savePlanePartCommand(),
 			signBackupCommand(),
-			restorePartCommand(),
+			restorePlanePartCommand(),
 			migrateCommand(),
-			recoverCommand(),
+			recoverOwnerCommand(),
 			recoverRollbackCommand(),
 			caCommand(),
 			{
@@ -91,8 +91,8 @@ func preserveFileOwner(commands []*command.Command) {
 		}
 
 		k.Run = func(ctx context.Context, c *command.Call) error {
-			datadir.UndoFSGroup(givenDataDir(c))
-			after := datadir.PreserveFileOwner(givenDataDir(c))
+			datadir.UndoFSGroupPermissions(dataFlagValue(c))
+			after := datadir.ChownNewFilesAfter(dataFlagValue(c))
 			err := run(ctx, c)
 			if own := after(); err == nil && own != nil {
 				err = fmt.Errorf("cannot change the owner of a new file: %w", own)
@@ -112,9 +112,9 @@ func bindDataFlag(into *string, usual string) command.Flag {
 	return command.String(into, "data", usual, "the plane's data directory `DIR`")
 }
 
-// givenDataDir returns the value of --data as it was typed, or its default if that directory has a plane. Otherwise,
+// dataFlagValue returns the value of --data as it was typed, or its default if that directory has a plane. Otherwise,
 // and if the command has no such flag, it returns "".
-func givenDataDir(c *command.Call) (dir string) {
+func dataFlagValue(c *command.Call) (dir string) {
 	var set bool
 	c.Bind(command.Flags{bindDataFlag(&dir, "").TrackSet(&set)})
 	if set || dir == "" {
@@ -126,9 +126,9 @@ func givenDataDir(c *command.Call) (dir string) {
 	return dir
 }
 
-// dataDir returns the result of givenDataDir as an absolute path, or an error if there is none.
+// dataDir returns the result of dataFlagValue as an absolute path, or an error if there is none.
 func dataDir(c *command.Call) (string, error) {
-	dir := givenDataDir(c)
+	dir := dataFlagValue(c)
 	if dir == "" {
 		return "", fault.Usagef("--data DIR is missing").
 			WithHint("use the directory that was given to planed init; for the service, that is %s", setup.PlaneDir)
@@ -137,12 +137,12 @@ func dataDir(c *command.Call) (string, error) {
 }
 
 // openDataDir opens the data directory given by --data. This also works while the plane is running.
-func openDataDir(c *command.Call) (string, datadir.Plane, error) {
+func openDataDir(c *command.Call) (string, datadir.PlaneConfig, error) {
 	dir, err := dataDir(c)
 	if err != nil {
-		return "", datadir.Plane{}, err
+		return "", datadir.PlaneConfig{}, err
 	}
-	p, err := datadir.Open(dir)
+	p, err := datadir.LoadPlaneConfigWithHint(dir)
 	return dir, p, err
 }
 

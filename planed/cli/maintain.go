@@ -25,7 +25,7 @@ import (
 
 // withMaintenance runs the maintenance task f. If planed is running, f works through its admin socket. Otherwise, f
 // works directly on the store.
-func withMaintenance(c *command.Call, f func(dir string, p datadir.Plane, m admin.Maintenance) error) error {
+func withMaintenance(c *command.Call, f func(dir string, p datadir.PlaneConfig, m admin.Maintenance) error) error {
 	dir, p, err := openDataDir(c)
 	if err != nil {
 		return err
@@ -44,7 +44,7 @@ func withMaintenance(c *command.Call, f func(dir string, p datadir.Plane, m admi
 		return err
 	}
 	defer st.Close()
-	return f(dir, p, server.Offline{Dir: dir, Store: st})
+	return f(dir, p, server.OfflineAdmin{Dir: dir, Store: st})
 }
 
 func statusCommand() *command.Command {
@@ -83,7 +83,7 @@ func printStatus(out *command.Text, s admin.Status) error {
 	w, flush := out.Buffered()
 	line := func(k, format string, args ...any) { w.Printf("%-12s %s\n", k, fmt.Sprintf(format, args...)) }
 	stored := line
-	if s.StoreUnread {
+	if s.StoreUnreadable {
 		stored = func(k, _ string, _ ...any) { line(k, "unknown") }
 	}
 
@@ -93,22 +93,22 @@ func printStatus(out *command.Text, s admin.Status) error {
 		line("ca_pin", "%s", s.CAPin)
 	}
 
-	stored("machines", "%d, and %d deleted", s.Machines, s.Tombstones)
+	stored("machines", "%d, and %d deleted", s.Machines, s.MachineTombstones)
 	stored("principals", "users: %d, tokens: %d", s.Persons, s.Tokens)
-	line("interval", "%gs, minimum %gs", s.IntervalS, s.MinGapS)
+	line("interval", "%gs, minimum %gs", s.CheckInIntervalS, s.CheckInMinGapS)
 	if s.TestFloorS > 0 {
 		line("test_floor", "%gs: for test labs only", s.TestFloorS)
 	}
 
-	line("connections", "%d open, at most %d stay open between requests", s.Connections, s.KeepConnections)
-	stored("store", "%.1f MiB, %d operations waiting", float64(s.StoreBytes)/(1<<20), s.StoreQueued)
+	line("connections", "%d open, at most %d stay open between requests", s.Connections, s.MaxKeepConnections)
+	stored("store", "%.1f MiB, %d operations waiting", float64(s.StoreBytes)/(1<<20), s.StoreQueuedOps)
 	if g := s.Gate; g != nil {
-		words := fmt.Sprintf("version %d", g.Version)
-		if g.Retiring != 0 {
-			words += fmt.Sprintf(", version %d is retiring", g.Retiring)
+		words := fmt.Sprintf("version %d", g.TargetVersion)
+		if g.RetiringVersion != 0 {
+			words += fmt.Sprintf(", version %d is retiring", g.RetiringVersion)
 		}
-		if g.Rotation != "" {
-			words += ", rotation: " + g.Rotation
+		if g.RotationStep != "" {
+			words += ", rotation: " + g.RotationStep
 		}
 
 		line("gate", "%s", words)
@@ -116,14 +116,14 @@ func printStatus(out *command.Text, s admin.Status) error {
 			line("gate_problem", "%s", g.Problem)
 		}
 		if g.RefusedSince != nil {
-			line("gate_refused", "%d requests since %s; machines with the wrong gate token appear absent", g.Refused, g.RefusedSince.DisplayLocal())
+			line("gate_refused", "%d requests since %s; machines with the wrong gate token appear absent", g.RefusedRequests, g.RefusedSince.DisplayLocal())
 		}
 	}
 
-	if s.StoreError != "" {
-		line("store_error", "%s", s.StoreError)
+	if s.StoreWriteError != "" {
+		line("store_error", "%s", s.StoreWriteError)
 	}
-	if s.RolledBack {
+	if s.StoreRolledBack {
 		line("rollback", "the store has lost entries, and older orders are held; see planed help recover-rollback")
 	}
 
@@ -145,11 +145,11 @@ func printStatus(out *command.Text, s admin.Status) error {
 		if r.Self {
 			name += " (this one)"
 		}
-		for _, kind := range slices.Sorted(maps.Keys(r.Accepts)) {
-			accepts += fmt.Sprintf(", %s %v", kind, r.Accepts[kind])
+		for _, kind := range slices.Sorted(maps.Keys(r.AcceptsVersions)) {
+			accepts += fmt.Sprintf(", %s %v", kind, r.AcceptsVersions[kind])
 		}
 		line("replica", "%s: %s, version %s%s, reported %s", name, r.State, r.Version, accepts, r.ReportedAt.DisplayLocal())
-		for _, words := range r.Waiting {
+		for _, words := range r.WaitingFor {
 			line("", "  waits for %s", words)
 		}
 	}
@@ -161,12 +161,12 @@ func printStatus(out *command.Text, s admin.Status) error {
 	return flush()
 }
 
-func checkCommand() *command.Command {
+func checkStoreCommand() *command.Command {
 	return &command.Command{
 		Name: "check", Summary: "verify the store and the audit chain",
 		Flags: append(command.JSONFlags(false), dataFlag()),
 		Run: func(ctx context.Context, c *command.Call) error {
-			err := withMaintenance(c, func(_ string, _ datadir.Plane, m admin.Maintenance) error {
+			err := withMaintenance(c, func(_ string, _ datadir.PlaneConfig, m admin.Maintenance) error {
 				r, err := m.CheckStore(ctx)
 				if err != nil {
 					return err
@@ -194,7 +194,7 @@ func checkCommand() *command.Command {
 			})
 
 			if damage, ok := errors.AsType[*store.DamagedError](err); ok {
-				return checkDamagedStore(c, damage)
+				return reportDamagedStore(c, damage)
 			}
 
 			return err
@@ -202,10 +202,10 @@ func checkCommand() *command.Command {
 	}
 }
 
-// createFile creates a file with mode 0600, and never replaces an existing one. write() fills and verifies a
+// createNewFileAtomically creates a file with mode 0600, and never replaces an existing one. write() fills and verifies a
 // temporary file, which then gets the final name. The "does" argument describes the task in error messages, for
 // example "write the backup".
-func createFile(path, does string, write func(f *os.File) error) error {
+func createNewFileAtomically(path, does string, write func(f *os.File) error) error {
 	if _, err := os.Lstat(path); err == nil {
 		return fault.New(fault.Refused, wire.CodeConflict, "cannot %s: %s already exists and is never overwritten", does, path)
 	}
@@ -235,8 +235,8 @@ func createFile(path, does string, write func(f *os.File) error) error {
 }
 
 type restoreOptions struct {
-	file                string
-	replayAudit         string
+	backupFile          string
+	replayAuditFile     string
 	databaseLost        bool
 	acceptLostDeletions bool
 	acceptOtherRoot     bool
@@ -245,7 +245,7 @@ type restoreOptions struct {
 func restoreCommand() *command.Command {
 	var opts restoreOptions
 	return &command.Command{
-		Name: "restore", ArgsUsage: "FILE", Summary: "replace the plane's store with a backup", MinArgs: 1, MaxArgs: 1, Positional: []*string{&opts.file},
+		Name: "restore", ArgsUsage: "FILE", Summary: "replace the plane's store with a backup", MinArgs: 1, MaxArgs: 1, Positional: []*string{&opts.backupFile},
 		Help: `Stop the plane first. Before anything changes, FILE is verified, as is FILE.sha256 if it
 exists. All sessions and invitations become invalid, and machines waiting for approval
 must request it again.
@@ -265,7 +265,7 @@ The previous store is kept in the data directory as ` + restore.FormerFile + `.
 A PostgreSQL plane is also restored to a file. Stop all replicas first. Afterwards, move the
 store to a new database with planed migrate.`,
 		Flags: append(command.JSONFlags(false), requiredDataFlag(),
-			command.String(&opts.replayAudit, "replay-audit", "",
+			command.String(&opts.replayAuditFile, "replay-audit", "",
 				"read a copy of the audit log from `FILE`, and apply the deletions, locks and cancellations made since the backup"),
 			databaseLostFlag(&opts.databaseLost),
 			command.Bool(&opts.acceptOtherRoot, "accept-other-root", "restore even if the machines do not trust the root in the data directory"),
@@ -276,18 +276,18 @@ store to a new database with planed migrate.`,
 				return err
 			}
 
-			o := restore.Options{Dir: dir, BackupFile: opts.file, AuditFile: opts.replayAudit, SkipReplay: opts.acceptLostDeletions,
-				DatabaseLost: opts.databaseLost, OtherRoot: opts.acceptOtherRoot, Now: time.Now}
-			if isServerBackup(opts.file) {
-				return fault.Usagef("%s is the backup of a whole server", opts.file).
-					WithHint("%s", command.Quote("sudo", "planed", "setup", "--restore", opts.file))
+			o := restore.Options{Dir: dir, BackupFile: opts.backupFile, AuditFile: opts.replayAuditFile, SkipReplay: opts.acceptLostDeletions,
+				AcceptLostDatabase: opts.databaseLost, AcceptOtherRoot: opts.acceptOtherRoot, Now: time.Now}
+			if isServerBackup(opts.backupFile) {
+				return fault.Usagef("%s is the backup of a whole server", opts.backupFile).
+					WithHint("%s", command.Quote("sudo", "planed", "setup", "--restore", opts.backupFile))
 			}
 			if (o.AuditFile == "") != o.SkipReplay {
 				return fault.Usagef("use either --replay-audit FILE or --accept-lost-deletions").
 					WithHint("the backup does not contain the deletions and locks made after it; see planed help restore")
 			}
 
-			if _, err := datadir.Open(dir); err != nil {
+			if _, err := datadir.LoadPlaneConfigWithHint(dir); err != nil {
 				return fault.Of(err).WithHint("%s", restore.MissingFilesHint(dir))
 			}
 
@@ -307,52 +307,52 @@ func printRestored(out *command.Text, r *restore.Report) error {
 
 func printRestoreReport(r *restore.Report, line func(subject, format string, args ...any)) {
 	age := "made at an unknown time"
-	if r.AgeS != nil {
+	if r.BackupAgeS != nil {
 		age = "made " + r.BackupAt.DisplayLocal()
-		if *r.AgeS >= 0 { // a negative age means that the clock was set back
-			age += fmt.Sprintf(", %s ago", time.Duration(*r.AgeS*float64(time.Second)).Round(time.Second))
+		if *r.BackupAgeS >= 0 { // a negative age means that the clock was set back
+			age += fmt.Sprintf(", %s ago", time.Duration(*r.BackupAgeS*float64(time.Second)).Round(time.Second))
 		}
 	}
-	line("backup", "%s, audit entry %d", age, r.Head.Seq)
-	printLosses(r, line)
+	line("backup", "%s, audit entry %d", age, r.BackupAuditHead.Seq)
+	printLostAndReplayed(r, line)
 }
 
-// printLosses prints the part of a report that a restore shares with the recovery from a rollback.
-func printLosses(r *restore.Report, line func(subject, format string, args ...any)) {
-	line("invalidated", "%d sessions, %d invitations, %d waiting machines", r.Sessions, r.Invitations, r.Enrollments)
+// printLostAndReplayed prints the part of a report that a restore shares with the recovery from a rollback.
+func printLostAndReplayed(r *restore.Report, line func(subject, format string, args ...any)) {
+	line("invalidated", "%d sessions, %d invitations, %d waiting machines", r.VoidedSessions, r.VoidedInvitations, r.VoidedEnrollments)
 	line("unknown", "all tokens that are newer than the backup, including the join tokens of images and admissions")
-	if r.OtherRoot {
+	if r.AcceptedOtherRoot {
 		line("root", "the machines do not trust the root in the data directory; install each of them again")
 	}
-	if r.Orders > 0 {
-		line("cancelled", "%d orders, because they may have run since the backup was made; run fleet to see what is left to do", r.Orders)
+	if r.VoidedOrders > 0 {
+		line("cancelled", "%d orders, because they may have run since the backup was made; run fleet to see what is left to do", r.VoidedOrders)
 	}
 
 	if p := r.Replayed; p == nil {
 		line("replayed", "nothing, so machines and tokens that were deleted after the backup work again, and users who were locked after it are unlocked")
 		line("undone", "any rotation after the backup; if a credential, gate token or root had leaked, it is valid again, so repeat its fleet rotate")
 	} else {
-		line("replayed", "%d audit entries, up to entry %d of %s", p.Entries, p.Until.Seq, p.At.DisplayLocal())
+		line("replayed", "%d audit entries, up to entry %d of %s", p.Entries, p.UntilEntry.Seq, p.LastEntryAt.DisplayLocal())
 		for _, part := range []struct {
 			name  string
 			words []string
-		}{{"deleted", p.Deleted}, {"locked", p.Locked}, {"removed", p.Removed}, {"key", p.Keys}, {"token", p.Tokens}} {
+		}{{"deleted", p.DeletedMachines}, {"locked", p.LockedPersons}, {"removed", p.RemovedPersons}, {"key", p.RemovedKeys}, {"token", p.DeletedTokens}} {
 			for _, word := range part.words {
 				line(part.name, "%s", word)
 			}
 		}
 
-		for _, l := range p.Lost {
+		for _, l := range p.LostMachines {
 			line("lost", "%s %s: %s; if this machine has not reconnected after ten minutes, install it again (delete it first if fleet ls lists it)",
 				l.Machine, l.Name, l.Why)
 		}
 
-		for _, words := range describeUnfinished(p.Unfinished) {
+		for _, words := range describeLostOrders(p.UnfinishedOrders) {
 			line("lost order", "%s", words)
 		}
 
-		for _, u := range p.Undone {
-			line("undone", "%s", describeUndone(u))
+		for _, u := range p.UndoneRotations {
+			line("undone", "%s", describeUndoneRotation(u))
 		}
 
 		for _, n := range p.NotApplied {
@@ -360,23 +360,23 @@ func printLosses(r *restore.Report, line func(subject, format string, args ...an
 		}
 	}
 
-	if r.Former != "" {
-		line("previous", "%s", r.Former)
+	if r.FormerStorePath != "" {
+		line("previous", "%s", r.FormerStorePath)
 	}
 
-	switch r.Database {
+	switch r.DatabaseOutcome {
 	case restore.DatabaseRetired:
 		line("database", "the old data stays in PostgreSQL, but replicas will no longer use it")
 	case restore.DatabaseUnusable:
 		line("database", "unavailable; if it comes back, drop it before you start a replica")
 	}
 
-	if r.Database != "" {
+	if r.DatabaseOutcome != "" {
 		line("next", "the store is now a file; to run replicas, move the store to a new database with planed migrate --from")
 	}
 }
 
-func describeUndone(u restore.UndoneRotation) string {
+func describeUndoneRotation(u restore.UndoneRotation) string {
 	switch u.Kind {
 	case wire.MaterialGate:
 		return "gate token: unless its file has the latest token, a retired one is valid again, and the plane starts a new rotation"
@@ -386,24 +386,24 @@ func describeUndone(u restore.UndoneRotation) string {
 		return "root: if the data directory is as old as the backup, the retired root is in use again; repeat planed ca new-root and fleet rotate ca"
 	}
 
-	words := u.Machine + " " + u.Name + ": its old credential is valid again; "
+	words := u.Machine + " " + u.MachineName + ": its old credential is valid again; "
 	switch {
-	case !u.Requested:
+	case !u.RedoRequested:
 		return words + "it was a suspected clone, so shut down the copy, then run fleet rotate " + u.Machine
-	case u.CredentialKind != "":
-		return words + "a rotation to " + u.CredentialKind + " is requested"
+	case u.NewCredentialKind != "":
+		return words + "a rotation to " + u.NewCredentialKind + " is requested"
 	}
 
 	return words + "a rotation is requested"
 }
 
-type recoverOptions struct {
-	owner      string
-	lockOthers bool
+type recoverOwnerOptions struct {
+	owner           string
+	lockOtherOwners bool
 }
 
-func recoverCommand() *command.Command {
-	var opts recoverOptions
+func recoverOwnerCommand() *command.Command {
+	var opts recoverOwnerOptions
 	return &command.Command{
 		Name: "recover-owner", Summary: "invite an owner when all owners have lost their keys",
 		Help: "The invitation is written to owner.invite in the data directory, with mode 0600. It works\n" +
@@ -411,21 +411,21 @@ func recoverCommand() *command.Command {
 			"The existing keys and the other owners stay. If any of them may be compromised, add --lock-others.",
 		Flags: append(command.JSONFlags(false), dataFlag(),
 			command.String(&opts.owner, "owner", "", "`NAME` of the owner (default: the one given to planed init)"),
-			command.Bool(&opts.lockOthers, "lock-others", "lock all other owners, and remove the invited owner's old keys, sessions and tokens")),
+			command.Bool(&opts.lockOtherOwners, "lock-others", "lock all other owners, and remove the invited owner's old keys, sessions and tokens")),
 		Run: func(ctx context.Context, c *command.Call) error {
-			return withMaintenance(c, func(_ string, p datadir.Plane, m admin.Maintenance) error {
+			return withMaintenance(c, func(_ string, p datadir.PlaneConfig, m admin.Maintenance) error {
 				owner := opts.owner
 				if owner == "" {
-					owner = p.Owner
+					owner = p.FirstOwner
 				}
 
 				if err := wire.CheckName(owner); err != nil {
 					return fault.Usagef("--owner: %s", err)
 				}
 
-				alone := opts.lockOthers
-				r, err := m.RecoverOwner(ctx, owner, alone)
-				if err == nil && alone && !r.Alone {
+				alone := opts.lockOtherOwners
+				r, err := m.InviteRecoveryOwner(ctx, owner, alone)
+				if err == nil && alone && !r.InvitedAlone {
 					return fault.New(fault.Refused, wire.CodeConflict, "no users were locked: the running planed is too old for --lock-others").
 						WithHint("restart planed, and run this command again")
 				}
@@ -438,14 +438,14 @@ func recoverCommand() *command.Command {
 						c.Notef("The previous keys, logins and tokens of %s have been revoked. Create a new token for each job that used one of them: fleet token add", r.Owner)
 					}
 
-					for _, k := range r.Keys {
+					for _, k := range r.RemainingKeys {
 						c.Notef("This key can still log in as %s: %s, added at %s", r.Owner, k.Fingerprint, k.AddedAt.DisplayLocal())
 					}
 
 					if len(r.OtherOwners) > 0 {
 						c.Notef("Other owners: %s", strings.Join(r.OtherOwners, ", "))
 					}
-					if len(r.Keys)+len(r.OtherOwners) > 0 {
+					if len(r.RemainingKeys)+len(r.OtherOwners) > 0 {
 						c.Notef("If any of these keys or owners may be compromised, run this command again with --lock-others.")
 					}
 

@@ -11,9 +11,9 @@ import (
 )
 
 type migrateOptions struct {
-	from    string
-	to      string
-	dsnFile string
+	fromDataDir string
+	toDataDir   string
+	dsnFile     string
 }
 
 func migrateCommand() *command.Command {
@@ -30,8 +30,8 @@ copy, then continues with the new store. If the command is interrupted, run it a
 The plane reads FILE every time it starts, so keep the file, with mode 0600. When run as root,
 this command acts as the owner of DIR.`,
 		Flags: append(command.JSONFlags(false),
-			command.String(&opts.from, "from", "", "move from the data directory `DIR` to PostgreSQL"),
-			command.String(&opts.to, "to", "", "move from PostgreSQL to the data directory `DIR`"),
+			command.String(&opts.fromDataDir, "from", "", "move from the data directory `DIR` to PostgreSQL"),
+			command.String(&opts.toDataDir, "to", "", "move from PostgreSQL to the data directory `DIR`"),
 			command.String(&opts.dsnFile, "postgres-dsn-file", "", "read the database connection string from `FILE`")),
 		Run: func(ctx context.Context, c *command.Call) error { return runMigrate(ctx, c, opts) },
 	}
@@ -39,23 +39,23 @@ this command acts as the owner of DIR.`,
 
 func runMigrate(ctx context.Context, c *command.Call, opts migrateOptions) error {
 	switch {
-	case (opts.from == "") == (opts.to == ""):
+	case (opts.fromDataDir == "") == (opts.toDataDir == ""):
 		return fault.Usagef("use either --from DIR or --to DIR")
 	case opts.dsnFile == "":
 		return fault.Usagef("--postgres-dsn-file FILE is missing")
 	}
 
-	dir, err := filepath.Abs(opts.from + opts.to)
+	dir, err := filepath.Abs(opts.fromDataDir + opts.toDataDir)
 	if err != nil {
 		return err
 	}
 
-	if err := datadir.BecomeOwner(dir); err != nil {
+	if err := datadir.RunAsDirOwner(dir); err != nil {
 		return err
 	}
 
 	move := storemove.ToPostgres
-	if opts.to != "" {
+	if opts.toDataDir != "" {
 		move = storemove.ToFile
 	}
 
@@ -64,8 +64,8 @@ func runMigrate(ctx context.Context, c *command.Call, opts migrateOptions) error
 		if client == nil {
 			return err
 		}
-		if opts.to != "" {
-			return client.Pause(ctx, "")
+		if opts.toDataDir != "" {
+			return client.PauseForMigration(ctx, "")
 		}
 
 		abs, err := filepath.Abs(opts.dsnFile)
@@ -73,23 +73,23 @@ func runMigrate(ctx context.Context, c *command.Call, opts migrateOptions) error
 			return err
 		}
 
-		return client.Pause(ctx, abs)
+		return client.PauseForMigration(ctx, abs)
 	}
 
 	var r *storemove.Report
 	const hint = "nothing is lost; to finish the migration, or if the plane still responds with 503, run the same command again"
 	err = runWithGracefulStop(ctx, c, hint, func(ctx context.Context) (err error) {
-		r, err = move(ctx, storemove.Options{Dir: dir, DSNFile: opts.dsnFile, Pause: pause})
+		r, err = move(ctx, storemove.Options{DataDir: dir, DSNFile: opts.dsnFile, PausePlane: pause})
 		return err
 	})
 
 	return c.PrintResult(r, err, func() error {
-		if r.Head == nil {
+		if r.AuditHead == nil {
 			c.Notef("An earlier run of planed migrate already copied and verified the records.")
 		} else {
-			printCounts(c.Stdout, r)
+			printMigratedTableCounts(c.Stdout, r)
 		}
-		if opts.to == "" {
+		if opts.toDataDir == "" {
 			c.Notef("The store is in PostgreSQL. If the plane is not running, start it with: planed serve --data %s", command.Quote(dir))
 		} else {
 			c.Notef("The store is in %s. Stop the other replicas, and remove --postgres-dsn-file from planed serve.", filepath.Join(dir, datadir.FileStore))
@@ -98,12 +98,12 @@ func runMigrate(ctx context.Context, c *command.Call, opts migrateOptions) error
 	})
 }
 
-func printCounts(out *command.Text, r *storemove.Report) {
+func printMigratedTableCounts(out *command.Text, r *storemove.Report) {
 	out.Printf("%-14s %10s %10s\n", "TABLE", "SOURCE", "TARGET")
 	for _, t := range r.Tables {
-		if t.Source > 0 {
-			out.Printf("%-14s %10d %10d\n", t.Table, t.Source, t.Target)
+		if t.SourceRecords > 0 {
+			out.Printf("%-14s %10d %10d\n", t.Table, t.SourceRecords, t.TargetRecords)
 		}
 	}
-	out.Printf("All copied records match the source. The audit chain is valid up to entry %d.\n", r.Head.Seq)
+	out.Printf("All copied records match the source. The audit chain is valid up to entry %d.\n", r.AuditHead.Seq)
 }

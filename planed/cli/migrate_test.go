@@ -141,7 +141,7 @@ func TestRunningPlaneMovesToPostgresAndBack(t *testing.T) { // R19, R23
 	if status, _, _ := deleted.checkIn(dialIfRunning); status == http.StatusOK {
 		t.Error("the deleted machine is back")
 	}
-	if stays.receipt == wire.NoReceipt || p.status().RolledBack {
+	if stays.receipt == wire.NoReceipt || p.status().StoreRolledBack {
 		t.Errorf("the machine must get receipts, and the migrations must not count as a rollback; its receipt is %q", stays.receipt)
 	}
 	wantExit(t, 0, "consistent", "check", "--data", p.dir)

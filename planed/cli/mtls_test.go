@@ -49,7 +49,7 @@ func TestForeignCertificatesAreRefused(t *testing.T) { // R13, R27
 	for name, cert := range map[string]tls.Certificate{
 		"of another authority": forge(t, anotherCA(t), m.id, m.key, nil),
 		"signed by itself": func() tls.Certificate {
-			der, err := x509.CreateCertificate(rand.Reader, &x509.Certificate{SerialNumber: big.NewInt(1), URIs: []*url.URL{ca.MachineURI("localhost", m.id)},
+			der, err := x509.CreateCertificate(rand.Reader, &x509.Certificate{SerialNumber: big.NewInt(1), URIs: []*url.URL{ca.MachineSPIFFEID("localhost", m.id)},
 				NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour), ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}},
 				&x509.Certificate{SerialNumber: big.NewInt(1)}, m.key.Public(), m.key)
 			if err != nil {
@@ -69,7 +69,7 @@ func TestForeignCertificatesAreRefused(t *testing.T) { // R13, R27
 		"without a purpose":       forge(t, ours, m.id, m.key, func(c *x509.Certificate) { c.ExtKeyUsage = nil }),
 		"of another trust domain": forge(t, ours, m.id, m.key, func(c *x509.Certificate) { c.URIs[0].Host = "elsewhere" }),
 		"with two names": forge(t, ours, m.id, m.key, func(c *x509.Certificate) {
-			c.URIs = append(c.URIs, ca.MachineURI("localhost", other.id))
+			c.URIs = append(c.URIs, ca.MachineSPIFFEID("localhost", other.id))
 		}),
 		"with a host's name too":            forge(t, ours, m.id, m.key, func(c *x509.Certificate) { c.DNSNames = []string{"localhost"} }),
 		"with a longer path":                forge(t, ours, m.id, m.key, func(c *x509.Certificate) { c.URIs[0].Path += "/x" }),
@@ -113,7 +113,7 @@ func TestForeignCertificatesAreRefused(t *testing.T) { // R13, R27
 	req.Header.Set("Authorization", "Bearer "+other.id+"."+other.secret.Reveal())
 	req.Header.Set(wire.HeaderCheckIn, "instance=z; seq=1")
 	for _, h := range []string{"X-Fleet-Machine", "X-Forwarded-Client-Cert", "X-SSL-Client-S-DN", "X-Client-Cert"} {
-		req.Header.Set(h, `By=spiffe://localhost;URI=`+ca.MachineURI("localhost", other.id).String())
+		req.Header.Set(h, `By=spiffe://localhost;URI=`+ca.MachineSPIFFEID("localhost", other.id).String())
 	}
 
 	resp, err := m.with(m.cert).Do(req)
@@ -443,7 +443,7 @@ func TestCertificateRequestWithSubjectIsRefused(t *testing.T) { // R13
 	block.Bytes[len(block.Bytes)-1] ^= 1
 
 	for name, body := range map[string]string{
-		"another's SPIFFE id": csr(t, &x509.CertificateRequest{URIs: []*url.URL{ca.MachineURI("localhost", other.id)}}, m.key),
+		"another's SPIFFE id": csr(t, &x509.CertificateRequest{URIs: []*url.URL{ca.MachineSPIFFEID("localhost", other.id)}}, m.key),
 		"a host":              csr(t, &x509.CertificateRequest{DNSNames: []string{"localhost"}}, m.key),
 		"a subject":           csr(t, &x509.CertificateRequest{Subject: pkix.Name{CommonName: other.id}}, rsaLike),
 		"another curve":       csr(t, &x509.CertificateRequest{}, p384),

@@ -182,7 +182,7 @@ func (m *mtlsBox) over(c tls.Certificate, path, body string) (int, string) {
 // authority reads the keys of the plane, like an attacker on its host.
 func (p *plane) authority() *ca.Authority {
 	p.t.Helper()
-	plane, err := datadir.Load(p.dir)
+	plane, err := datadir.LoadPlaneConfig(p.dir)
 	if err != nil {
 		p.t.Fatal(err)
 	}
@@ -197,7 +197,7 @@ func (p *plane) authority() *ca.Authority {
 func forge(t *testing.T, under *ca.Authority, id string, key *ecdsa.PrivateKey, change func(*x509.Certificate)) tls.Certificate {
 	t.Helper()
 	now := time.Now()
-	tmpl := &x509.Certificate{SerialNumber: big.NewInt(7), Subject: pkix.Name{CommonName: id}, URIs: []*url.URL{ca.MachineURI("localhost", id)},
+	tmpl := &x509.Certificate{SerialNumber: big.NewInt(7), Subject: pkix.Name{CommonName: id}, URIs: []*url.URL{ca.MachineSPIFFEID("localhost", id)},
 		NotBefore: now.Add(-time.Hour), NotAfter: now.Add(time.Hour), KeyUsage: x509.KeyUsageDigitalSignature, BasicConstraintsValid: true,
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}}
 	if change != nil {

@@ -14,9 +14,9 @@ const schemaNewRoot = "fleet.plane-new-root/v1"
 
 // newRootDoc is the document fleet.plane-new-root/v1. It describes a root that is ready for `fleet rotate ca`.
 type newRootDoc struct {
-	Schema  string         `json:"schema"`
-	Root    certificateDoc `json:"root"`
-	RootKey string         `json:"root_key"` // path of the key file
+	Schema      string         `json:"schema"`
+	Root        certificateDoc `json:"root"`
+	RootKeyPath string         `json:"root_key"` // path of the key file
 }
 
 type newRootOptions struct {

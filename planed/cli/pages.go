@@ -8,17 +8,17 @@ import (
 	"fleet.example/fleet/planed/server"
 )
 
-// pagesOptions are the flags of planed serve that give the web pages a second name.
-type pagesOptions struct {
-	url, cert, key string
+// webPagesOptions are the flags of planed serve that give the web pages a second name.
+type webPagesOptions struct {
+	url, certFile, keyFile string
 }
 
 // apply checks the options, and copies them to o. o.Plane must be set.
-func (p pagesOptions) apply(o *server.Options) error {
+func (p webPagesOptions) apply(o *server.Options) error {
 	switch {
-	case (p.cert == "") != (p.key == ""):
+	case (p.certFile == "") != (p.keyFile == ""):
 		return fault.Usagef("--pages-tls-cert and --pages-tls-key must be used together")
-	case p.url == "" && p.cert != "":
+	case p.url == "" && p.certFile != "":
 		return fault.Usagef("--pages-tls-cert requires --pages-url")
 	case p.url == "":
 		return nil
@@ -30,9 +30,9 @@ func (p pagesOptions) apply(o *server.Options) error {
 	}
 
 	o.PagesURL = url
-	o.PagesCertFile = p.cert
-	o.PagesKeyFile = p.key
-	if p.cert == "" {
+	o.PagesCertFile = p.certFile
+	o.PagesKeyFile = p.keyFile
+	if p.certFile == "" {
 		return nil
 	}
 
@@ -41,7 +41,7 @@ func (p pagesOptions) apply(o *server.Options) error {
 		return fault.Usagef("--pages-tls-cert requires a host name in --pages-url, because browsers do not send IP addresses in the TLS handshake")
 	}
 
-	for _, own := range append([]string{o.Plane.URL}, o.Plane.Former...) {
+	for _, own := range append([]string{o.Plane.URL}, o.Plane.FormerURLs...) {
 		if wire.URLHostname(own) == host {
 			return fault.Usagef("cannot use --pages-tls-cert: --pages-url has the same host as the plane URL %s", own)
 		}

@@ -146,12 +146,12 @@ func restoreAndReplay(t *testing.T, p *plane) {
 	if err := json.Unmarshal([]byte(out), &r); err != nil || exit != 0 {
 		t.Fatalf("json.Unmarshal: got output %v, stderr %q, error %v; want exit 0 and no error", out, errOut, err)
 	}
-	if !r.Checked || r.BackupAt == nil || r.Sessions != 2 || r.Invitations != 1 || r.Former == "" {
+	if !r.ChecksumVerified || r.BackupAt == nil || r.VoidedSessions != 2 || r.VoidedInvitations != 1 || r.FormerStorePath == "" {
 		t.Errorf("restore report: got %+v, want a checked backup with 2 sessions, 1 invitation and the former store", r)
 	}
-	if got := r.Replayed; !slices.Equal(got.Deleted, []string{boxes["deleted"].id}) || !slices.Equal(got.Locked, []string{"mo"}) ||
-		!slices.Equal(got.Tokens, []string{"ci"}) || len(got.NotApplied) != 0 || len(got.Lost) != 2 ||
-		got.Lost[0].Machine != boxes["twice"].id || got.Lost[1].Machine != late.id {
+	if got := r.Replayed; !slices.Equal(got.DeletedMachines, []string{boxes["deleted"].id}) || !slices.Equal(got.LockedPersons, []string{"mo"}) ||
+		!slices.Equal(got.DeletedTokens, []string{"ci"}) || len(got.NotApplied) != 0 || len(got.LostMachines) != 2 ||
+		got.LostMachines[0].Machine != boxes["twice"].id || got.LostMachines[1].Machine != late.id {
 		t.Errorf("%+v", got)
 	}
 	if _, errOut, exit := planed(t, "check", "--data", p.dir); exit != 0 {

@@ -16,7 +16,7 @@ import (
 )
 
 type rollbackOptions struct {
-	replayAudit         string
+	replayAuditFile     string
 	acceptLostDeletions bool
 }
 
@@ -36,41 +36,41 @@ It then cancels the held orders, lists the lost, unfinished orders, and invalida
 sessions and invitations. The plane can keep running. If you find a more complete log later, run
 the command again with --replay-audit.`,
 		Flags: append(command.JSONFlags(false), dataFlag(),
-			command.String(&opts.replayAudit, "replay-audit", "", "read the audit log from before the rollback from `FILE`"),
+			command.String(&opts.replayAuditFile, "replay-audit", "", "read the audit log from before the rollback from `FILE`"),
 			command.Bool(&opts.acceptLostDeletions, "accept-lost-deletions", "recover without a copy of the audit log")),
 		Run: func(ctx context.Context, c *command.Call) error { return runRecoverRollback(ctx, c, opts) },
 	}
 }
 
 func runRecoverRollback(ctx context.Context, c *command.Call, opts rollbackOptions) error {
-	recovery := restore.Recovery{LogName: opts.replayAudit, SkipReplay: opts.acceptLostDeletions}
-	if opts.replayAudit != "" {
+	recovery := restore.RecoverySource{AuditLogName: opts.replayAuditFile, SkipReplay: opts.acceptLostDeletions}
+	if opts.replayAuditFile != "" {
 		if opts.acceptLostDeletions {
 			return fault.Usagef("cannot use --replay-audit with --accept-lost-deletions")
 		}
-		file, err := os.Open(opts.replayAudit)
+		file, err := os.Open(opts.replayAuditFile)
 		if err != nil {
 			return fmt.Errorf("cannot read the audit log: %w", err)
 		}
 		defer file.Close()
-		recovery.Log = file
+		recovery.AuditLog = file
 	}
 
-	return withMaintenance(c, func(_ string, _ datadir.Plane, m admin.Maintenance) error {
+	return withMaintenance(c, func(_ string, _ datadir.PlaneConfig, m admin.Maintenance) error {
 		report, err := m.RecoverRollback(ctx, recovery)
-		return c.PrintResult(report, err, func() error { return printRecovered(c.Stdout, report) })
+		return c.PrintResult(report, err, func() error { return printRollbackRecovery(c.Stdout, report) })
 	})
 }
 
-func printRecovered(out *command.Text, r *restore.Report) error {
+func printRollbackRecovery(out *command.Text, r *restore.Report) error {
 	w, flush := out.Buffered()
 	line := func(subject, format string, args ...any) {
 		w.Printf("%-12s %s\n", subject, fmt.Sprintf(format, args...))
 	}
-	line("backup", "the state that the store returned to; the lost audit log reached at least entry %d", r.LostEntry)
-	printLosses(r, line)
-	if r.Replayed != nil && r.Replayed.Until.Seq < r.LostEntry {
-		line("incomplete", "the log ends before entry %d; run this command again with --replay-audit and a complete copy, or repeat any later removals, locks and rotations", r.LostEntry)
+	line("backup", "the state that the store returned to; the lost audit log reached at least entry %d", r.HighestLostEntry)
+	printLostAndReplayed(r, line)
+	if r.Replayed != nil && r.Replayed.UntilEntry.Seq < r.HighestLostEntry {
+		line("incomplete", "the log ends before entry %d; run this command again with --replay-audit and a complete copy, or repeat any later removals, locks and rotations", r.HighestLostEntry)
 	}
 
 	if !r.ReplayOnly {
@@ -80,8 +80,8 @@ func printRecovered(out *command.Text, r *restore.Report) error {
 	return flush()
 }
 
-// describeUnfinished returns a line for each batch. Machines that may have run it get a separate line.
-func describeUnfinished(orders []restore.UnfinishedOrder) (lines []string) {
+// describeLostOrders returns a line for each batch. Machines that may have run it get a separate line.
+func describeLostOrders(orders []restore.UnfinishedOrder) (lines []string) {
 	type group struct{ batch, submitter, advice string }
 	machines := map[group][]string{}
 	for _, o := range orders {
@@ -89,7 +89,7 @@ func describeUnfinished(orders []restore.UnfinishedOrder) (lines []string) {
 		if o.Claimed {
 			g.advice = "it may have run, so check before you submit it again"
 		}
-		machines[g] = append(machines[g], cmp.Or(o.Name, o.Machine))
+		machines[g] = append(machines[g], cmp.Or(o.MachineName, o.Machine))
 	}
 
 	for g, names := range machines {

@@ -213,7 +213,7 @@ func TestMachineWitnessesRollback(t *testing.T) {
 	p.term()
 	p.start() // a new process issues a receipt for its current head
 	b.mustCheckIn(dialIfRunning)
-	if p.status().RolledBack {
+	if p.status().StoreRolledBack {
 		t.Fatal("a restart counts as a rollback")
 	}
 
@@ -222,11 +222,11 @@ func TestMachineWitnessesRollback(t *testing.T) {
 		t.Fatal(err)
 	}
 	p.start()
-	if p.status().RolledBack {
+	if p.status().StoreRolledBack {
 		t.Fatal("the plane reports a rollback before any witness has spoken")
 	}
 	b.checkIn(dialIfRunning)
-	if !p.status().RolledBack {
+	if !p.status().StoreRolledBack {
 		t.Error("the plane ignores a machine's receipt for an entry that it lost")
 	}
 }
@@ -235,7 +235,7 @@ func TestSinkOfEarlierPlaneIsNoRollback(t *testing.T) {
 	t.Parallel()
 	earlier := newPlane(t)
 	sink := earlier.auditCopy(earlier.owner(), "audit.jsonl")
-	if p := newPlane(t, "--audit-sink", sink); p.status().RolledBack {
+	if p := newPlane(t, "--audit-sink", sink); p.status().StoreRolledBack {
 		t.Error("a new plane takes its predecessor's log for a rollback")
 	}
 	if _, err := os.Stat(sink + ".before-restore.1"); err != nil {

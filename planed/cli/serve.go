@@ -34,34 +34,34 @@ type serveOptions struct {
 	dsnFile                string
 	replicaName            string
 	metricsListen          string
-	metricsRemote          bool
+	allowRemoteMetrics     bool
 	mtlsListen             string
 	mtlsURL                string
-	certificateLifetime    time.Duration
-	checkInterval          time.Duration
-	checkRate              int
+	machineCertLifetime    time.Duration
+	checkInInterval        time.Duration
+	maxCheckInsPerSec      int
 	tlsCert                string
 	tlsKey                 string
-	pages                  pagesOptions
+	pages                  webPagesOptions
 	gateTokenFile          string
 	gateTokenSecondaryFile string
-	keepConnections        int64
+	maxKeptAliveConns      int64
 	drainDelay             time.Duration
 	requireTouch           bool
 	auditSink              string
 	notifyProgram          string
-	notifyGroup            bool
+	groupNotifications     bool
 	logLevel               string
 	logJSON                bool
-	testFloor              time.Duration
-	testSilence            time.Duration
+	testMinInterval        time.Duration
+	testAbsenceTimeout     time.Duration
 
 	// These are true if the flag of that name is set.
-	checkIntervalSet       bool
-	checkRateSet           bool
-	notifyGroupSet         bool
+	checkInIntervalSet     bool
+	checkInRateSet         bool
+	groupNotificationsSet  bool
 	mtlsURLSet             bool
-	certificateLifetimeSet bool
+	machineCertLifetimeSet bool
 }
 
 func serveCommand(version string) *command.Command {
@@ -81,7 +81,7 @@ func serveCommand(version string) *command.Command {
 				err = runServe(ctx, o)
 			}
 			if f := fault.Of(err); f != nil && f.Hint == "" && c.Getenv("INVOCATION_ID") != "" { // systemd sets the variable
-				return f.WithHint("%s", sandboxHint(err))
+				return f.WithHint("%s", systemdSandboxHint(err))
 			}
 			return err
 		},
@@ -95,21 +95,21 @@ func (opts *serveOptions) flags() command.Flags {
 		command.String(&opts.auditSink, "audit-sink", "",
 			"copy the audit log to `FILE`, to standard output if the value is -, or to the system log if it is syslog"),
 		command.String(&opts.notifyProgram, "notify", "", "run `PROGRAM` with a JSON document on standard input when something needs attention"),
-		command.Bool(&opts.notifyGroup, "notify-group",
-			"send one notification for all machines with the same cause (default: on for mail, chats and new planes)").TrackSet(&opts.notifyGroupSet),
+		command.Bool(&opts.groupNotifications, "notify-group",
+			"send one notification for all machines with the same cause (default: on for mail, chats and new planes)").TrackSet(&opts.groupNotificationsSet),
 		command.Bool(&opts.requireTouch, "require-touch", "require a touch of a security key to admit and approve machines"),
 		command.String(&opts.logLevel, "log-level", "info", "debug, info, warn or error"),
 		command.Bool(&opts.logJSON, "log-json", "write the log as JSON Lines"),
-		command.Int(&opts.keepConnections, "keep-connections", 8192, "keep at most `N` connections open between requests"),
+		command.Int(&opts.maxKeptAliveConns, "keep-connections", 8192, "keep at most `N` connections open between requests"),
 		command.String(&opts.metricsListen, "metrics-listen", "", "serve /metrics and /debug/pprof/ on the loopback address `ADDR`"),
-		command.Bool(&opts.metricsRemote, "metrics-remote", "allow any address in --metrics-listen, and disable profiling"),
+		command.Bool(&opts.allowRemoteMetrics, "metrics-remote", "allow any address in --metrics-listen, and disable profiling"),
 	}
 
 	checkIns := command.Flags{
-		command.Duration(&opts.checkInterval, "check-interval", 30*time.Second, "machines check in every `D`").TrackSet(&opts.checkIntervalSet),
-		command.Int(&opts.checkRate, "check-rate", checkinterval.DefaultRate,
+		command.Duration(&opts.checkInInterval, "check-interval", 30*time.Second, "machines check in every `D`").TrackSet(&opts.checkInIntervalSet),
+		command.Int(&opts.maxCheckInsPerSec, "check-rate", checkinterval.DefaultRate,
 			"lengthen the check-in interval to keep the plane under `N` check-ins per second; the interval is fixed if N is 0, or if --check-interval is given without this flag").
-			TrackSet(&opts.checkRateSet),
+			TrackSet(&opts.checkInRateSet),
 		command.String(&opts.gateTokenFile, "gate-token-file", "", "require the gate token in `FILE` from machines (create it with planed gate new)"),
 		command.String(&opts.gateTokenSecondaryFile, "gate-token-secondary-file", "",
 			"also accept the token in `FILE`; a rotation writes the new token to this file (default: the path of --gate-token-file plus .secondary)"),
@@ -119,13 +119,13 @@ func (opts *serveOptions) flags() command.Flags {
 		command.String(&opts.tlsCert, "tls-cert", "", "use the certificate chain in `FILE` instead of the plane's own"),
 		command.String(&opts.tlsKey, "tls-key", "", "read the key for --tls-cert from `FILE`"),
 		command.String(&opts.pages.url, "pages-url", "", "send browsers to `URL`, a second name of the plane for its web pages"),
-		command.String(&opts.pages.cert, "pages-tls-cert", "", "use the certificate chain in `FILE` for the name in --pages-url"),
-		command.String(&opts.pages.key, "pages-tls-key", "", "read the key for --pages-tls-cert from `FILE`"),
+		command.String(&opts.pages.certFile, "pages-tls-cert", "", "use the certificate chain in `FILE` for the name in --pages-url"),
+		command.String(&opts.pages.keyFile, "pages-tls-key", "", "read the key for --pages-tls-cert from `FILE`"),
 		command.String(&opts.mtlsListen, "mtls-listen", "", "listen on `ADDR` for mutual TLS; load balancers must pass TLS through"),
 		command.String(&opts.mtlsURL, "mtls-url", "",
 			"`URL` at which machines reach --mtls-listen (default: host of the plane's URL, port of ADDR)").TrackSet(&opts.mtlsURLSet),
-		command.Duration(&opts.certificateLifetime, "certificate-life", api.DefaultCertificateLifetime,
-			"machine certificates are valid for `D`").TrackSet(&opts.certificateLifetimeSet),
+		command.Duration(&opts.machineCertLifetime, "certificate-life", api.DefaultCertificateLifetime,
+			"machine certificates are valid for `D`").TrackSet(&opts.machineCertLifetimeSet),
 	}
 
 	replicas := command.Flags{
@@ -137,8 +137,8 @@ func (opts *serveOptions) flags() command.Flags {
 	}
 
 	labs := command.Flags{
-		command.Duration(&opts.testFloor, "test-floor", 0, "lower the minimum time between check-ins from 10 s to `D`"),
-		command.Duration(&opts.testSilence, "test-silence", 0,
+		command.Duration(&opts.testMinInterval, "test-floor", 0, "lower the minimum time between check-ins from 10 s to `D`"),
+		command.Duration(&opts.testAbsenceTimeout, "test-silence", 0,
 			"a machine stays present for at least `D` after a check-in (default: twelve times --test-floor)"),
 	}
 
@@ -153,39 +153,39 @@ func serverOptions(c *command.Call, opts serveOptions, version string) (*server.
 	}
 
 	o := &server.Options{
-		Dir: dir, Listen: strings.Fields(strings.Join(opts.listen, " ")), MetricsListen: opts.metricsListen, MetricsRemote: opts.metricsRemote,
-		Policy:   machine.Policy{Interval: opts.checkInterval, TestFloor: opts.testFloor, TestSilence: opts.testSilence},
+		Dir: dir, ListenAddrs: strings.Fields(strings.Join(opts.listen, " ")), MetricsListen: opts.metricsListen, MetricsRemote: opts.allowRemoteMetrics,
+		Policy:   machine.Policy{ConfiguredInterval: opts.checkInInterval, TestMinInterval: opts.testMinInterval, TestMinAbsenceTimeout: opts.testAbsenceTimeout},
 		CertFile: opts.tlsCert, KeyFile: opts.tlsKey,
-		GateFile: opts.gateTokenFile, GateSecondary: opts.gateTokenSecondaryFile,
-		KeepConnections: opts.keepConnections, RequireTouch: opts.requireTouch, AuditSink: opts.auditSink, Version: version,
+		GateTokenFile: opts.gateTokenFile, SecondaryGateTokenFile: opts.gateTokenSecondaryFile,
+		MaxKeepAliveConns: opts.maxKeptAliveConns, RequireTouch: opts.requireTouch, AuditSinkPath: opts.auditSink, Version: version,
 	}
 	if (o.CertFile == "") != (o.KeyFile == "") {
 		return nil, fault.Usagef("--tls-cert and --tls-key must be used together")
 	}
 
-	if o.Policy.TestFloor > machine.IntervalFloor {
-		return nil, fault.Usagef("--test-floor must be at most %s, not %s", machine.IntervalFloor, o.Policy.TestFloor)
+	if o.Policy.TestMinInterval > machine.IntervalFloor {
+		return nil, fault.Usagef("--test-floor must be at most %s, not %s", machine.IntervalFloor, o.Policy.TestMinInterval)
 	}
-	if o.Policy.TestSilence != 0 && o.Policy.TestFloor == 0 {
+	if o.Policy.TestMinAbsenceTimeout != 0 && o.Policy.TestMinInterval == 0 {
 		return nil, fault.Usagef("--test-silence requires --test-floor")
 	}
-	if o.Policy.Interval < o.Policy.MinInterval() {
-		return nil, fault.Usagef("--check-interval must be at least %s, not %s", o.Policy.MinInterval(), o.Policy.Interval)
+	if o.Policy.ConfiguredInterval < o.Policy.MinInterval() {
+		return nil, fault.Usagef("--check-interval must be at least %s, not %s", o.Policy.MinInterval(), o.Policy.ConfiguredInterval)
 	}
 
-	if opts.checkRateSet || !opts.checkIntervalSet {
-		o.CheckInRate = opts.checkRate
+	if opts.checkInRateSet || !opts.checkInIntervalSet {
+		o.TargetCheckInRate = opts.maxCheckInsPerSec
 	}
-	if o.CheckInRate < 0 {
+	if o.TargetCheckInRate < 0 {
 		return nil, fault.Usagef("--check-rate must not be negative")
 	}
-	if o.GateSecondary != "" && o.GateFile == "" {
+	if o.SecondaryGateTokenFile != "" && o.GateTokenFile == "" {
 		return nil, fault.Usagef("--gate-token-secondary-file requires --gate-token-file")
 	}
 
 	// Make the paths absolute, because the plane reads the files again later and
 	// the working directory may have changed by then.
-	for _, f := range []*string{&o.GateFile, &o.GateSecondary} {
+	for _, f := range []*string{&o.GateTokenFile, &o.SecondaryGateTokenFile} {
 		if *f != "" {
 			if *f, err = filepath.Abs(*f); err != nil {
 				return nil, err
@@ -194,20 +194,20 @@ func serverOptions(c *command.Call, opts serveOptions, version string) (*server.
 	}
 
 	o.MTLSListen = opts.mtlsListen
-	o.CertificateLifetime = opts.certificateLifetime
-	if o.MTLSListen == "" && (opts.mtlsURLSet || opts.certificateLifetimeSet) {
+	o.CertificateLifetime = opts.machineCertLifetime
+	if o.MTLSListen == "" && (opts.mtlsURLSet || opts.machineCertLifetimeSet) {
 		return nil, fault.Usagef("--mtls-url and --certificate-life require --mtls-listen")
 	}
 
-	if err := checkCertificateLifetime(o.CertificateLifetime, o.Policy.TestFloor); err != nil {
+	if err := checkCertificateLifetime(o.CertificateLifetime, o.Policy.TestMinInterval); err != nil {
 		return nil, err
 	}
 
-	o.DrainDelay = opts.drainDelay
-	if o.DrainDelay > time.Minute {
+	o.ShutdownDelay = opts.drainDelay
+	if o.ShutdownDelay > time.Minute {
 		return nil, fault.Usagef("--drain-delay must be at most 1m")
 	}
-	if o.KeepConnections < 0 {
+	if o.MaxKeepAliveConns < 0 {
 		return nil, fault.Usagef("--keep-connections must not be negative")
 	}
 	if o.MetricsRemote && o.MetricsListen == "" {
@@ -220,7 +220,7 @@ func serverOptions(c *command.Call, opts serveOptions, version string) (*server.
 		}
 	}
 
-	o.ExpectsBackups = setup.ManagesDir(o.Dir)
+	o.ExpectsBackups = setup.IsSetupManagedDir(o.Dir)
 	if program := opts.notifyProgram; program != "" {
 		if o.NotifyProgram, err = exec.LookPath(program); err != nil {
 			return nil, fault.Usagef("--notify: cannot run %q: %s", program, errors.Unwrap(err)).WithHint("specify a single executable file, without arguments")
@@ -233,13 +233,13 @@ func serverOptions(c *command.Call, opts serveOptions, version string) (*server.
 	}
 
 	o.Log = hclog.New(&hclog.LoggerOptions{Name: "planed", Level: level, Output: c.Stderr.ProgramOutputWriter(), JSONFormat: opts.logJSON, DisableTime: logsToJournal(c)})
-	if o.Plane, err = datadir.Open(dir); err != nil {
+	if o.Plane, err = datadir.LoadPlaneConfigWithHint(dir); err != nil {
 		return nil, err
 	}
 
-	o.NotifyGroup = opts.notifyGroup
-	if !opts.notifyGroupSet {
-		o.NotifyGroup = o.Plane.NotifyGroup || notify.Program(o.NotifyProgram).IsMailOrChat(c.Getenv)
+	o.NotifyGroupAllKinds = opts.groupNotifications
+	if !opts.groupNotificationsSet {
+		o.NotifyGroupAllKinds = o.Plane.NotifyGroupDefault || notify.Program(o.NotifyProgram).IsMailOrChat(c.Getenv)
 	}
 
 	if o.MTLSURL, err = parseMTLSURL(opts.mtlsURL, o.Plane); err != nil {
@@ -248,17 +248,17 @@ func serverOptions(c *command.Call, opts serveOptions, version string) (*server.
 	if err := opts.pages.apply(o); err != nil {
 		return nil, err
 	}
-	if len(o.Listen) == 0 {
-		o.Listen = []string{defaultListenAddr(o.Plane.URL)}
+	if len(o.ListenAddrs) == 0 {
+		o.ListenAddrs = []string{defaultListenAddr(o.Plane.URL)}
 	}
 
 	o.DSNFile = opts.dsnFile
-	o.Replica = opts.replicaName
-	if o.Replica == "" {
+	o.ReplicaName = opts.replicaName
+	if o.ReplicaName == "" {
 		host, _ := os.Hostname()
-		_, port, _ := net.SplitHostPort(o.Listen[0])
-		o.Replica = host + ":" + port
-	} else if err := wire.CheckName(o.Replica); err != nil {
+		_, port, _ := net.SplitHostPort(o.ListenAddrs[0])
+		o.ReplicaName = host + ":" + port
+	} else if err := wire.CheckName(o.ReplicaName); err != nil {
 		return nil, fault.Usagef("--replica-name: %s", err)
 	}
 
@@ -313,7 +313,7 @@ func runServe(ctx context.Context, o *server.Options) error {
 		}
 	}
 	s, err := server.StartWhenReady(ctx, o)
-	for ; s != nil; s = s.Resume(ctx) {
+	for ; s != nil; s = s.RestartAfterMigration(ctx) {
 		if err := s.Run(ctx, hup); !errors.Is(err, server.ErrPaused) {
 			return err
 		}
@@ -322,7 +322,7 @@ func runServe(ctx context.Context, o *server.Options) error {
 }
 
 // parseMTLSURL checks the value of --mtls-url. The plane's certificate must cover the URL's host.
-func parseMTLSURL(given string, plane datadir.Plane) (string, error) {
+func parseMTLSURL(given string, plane datadir.PlaneConfig) (string, error) {
 	if given == "" {
 		return "", nil
 	}
@@ -332,7 +332,7 @@ func parseMTLSURL(given string, plane datadir.Plane) (string, error) {
 		return "", fault.Usagef("--mtls-url: %s", err)
 	}
 
-	for _, own := range append([]string{plane.URL}, plane.Former...) {
+	for _, own := range append([]string{plane.URL}, plane.FormerURLs...) {
 		if wire.URLHostname(at) == wire.URLHostname(own) {
 			return at, nil
 		}

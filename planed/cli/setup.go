@@ -16,10 +16,10 @@ import (
 
 type setupOptions struct {
 	setup.Options
-	restore setup.RestoreOptions
-	unpack  string
+	restore   setup.RestoreOptions
+	unpackDir string
 
-	webhookFile, passwordFile string
+	webhookFile, smtpPasswordFile string
 }
 
 func setupCommand() *command.Command {
@@ -54,26 +54,26 @@ new invitation. If you have no team, add --replay-audit or --accept-lost-deletio
 		Flags: append(command.JSONFlags(false),
 			command.String(&opts.URL, "url", "", "`URL` at which machines and users reach the plane: https://HOST[:PORT]"),
 			command.String(&opts.DepotURL, "depot-url", "", "`URL` at which they reach the depot (default: its current URL, or https://HOST:8444)"),
-			command.String(&opts.Owner, "owner", "", "`NAME` of the first owner (default: the account that ran sudo, or admin)"),
+			command.String(&opts.OwnerToInvite, "owner", "", "`NAME` of the first owner (default: the account that ran sudo, or admin)"),
 			command.String(&opts.InviteFile, "invite-out", "fleet.invite", "write the invitation to `FILE`"),
 			command.Bool(&opts.NewInvitation, "new-invitation", "write a new invitation even if a user has already logged in"),
 			command.String(&opts.RecoveryKeyPath, "recovery-key", "", "recovery key `FILE` (default: fleet-recovery.key, next to the invitation)"),
 			command.Bool(&opts.NewRecoveryKey, "new-recovery-key", "write a new recovery key for all future backups"),
 		).With(opts.notifyFlags().InHelpSection("notifications")...).With(command.Flags{
-			command.String(&opts.restore.File, "restore", "", "restore the server from the backup in `FILE`"),
+			command.String(&opts.restore.BackupFile, "restore", "", "restore the server from the backup in `FILE`"),
 		}.With(opts.restoreFlags()...).InHelpSection("a restore")...),
 		Run: func(ctx context.Context, c *command.Call) error { return runSetup(ctx, c, opts) },
 	}
 }
 
 func runSetup(ctx context.Context, c *command.Call, opts setupOptions) (err error) {
-	if err := opts.checkRestore(c); err != nil {
+	if err := opts.checkRestoreFlags(c); err != nil {
 		return err
 	}
 	if err := opts.readNotifySecrets(c); err != nil {
 		return err
 	}
-	if err := wire.CheckName(opts.Owner); err != nil && opts.Owner != "" {
+	if err := wire.CheckName(opts.OwnerToInvite); err != nil && opts.OwnerToInvite != "" {
 		return fault.Usagef("--owner: %s", err)
 	}
 
@@ -82,7 +82,7 @@ func runSetup(ctx context.Context, c *command.Call, opts setupOptions) (err erro
 		opts.DefaultOwner = "admin"
 	}
 
-	opts.InviteUID, _ = strconv.Atoi(c.Getenv("SUDO_UID")) // without sudo, root keeps the file
+	opts.InviteFileOwnerUID, _ = strconv.Atoi(c.Getenv("SUDO_UID")) // without sudo, root keeps the file
 	if opts.InviteFile, err = filepath.Abs(opts.InviteFile); err != nil {
 		return err
 	}
@@ -97,7 +97,7 @@ func runSetup(ctx context.Context, c *command.Call, opts setupOptions) (err erro
 		}
 	}
 
-	if opts.restore.File != "" {
+	if opts.restore.BackupFile != "" {
 		return runSetupRestore(ctx, c, opts)
 	}
 
@@ -110,24 +110,24 @@ func runSetup(ctx context.Context, c *command.Call, opts setupOptions) (err erro
 		return err
 	}
 
-	printWarnings(c, result.URLErrors)
+	printURLWarnings(c, result.UnreachableURLErrors)
 	if !c.WantsJSON() {
 		printNextSteps(c, result, opts.InviteFile)
 		return nil
 	}
 
-	return printPlane(c, result, opts.InviteFile)
+	return printPlaneJSON(c, result, opts.InviteFile)
 }
 
-func printPlane(c *command.Call, result *setup.Result, inviteFile string) error {
+func printPlaneJSON(c *command.Call, result *setup.Result, inviteFile string) error {
 	doc := wire.PlaneInitResult{Schema: wire.SchemaPlane, URL: result.Plane.URL, CAPin: result.Plane.CAPin}
-	if result.Invited {
+	if result.WroteInvitation {
 		doc.InviteFile = inviteFile
 	}
 	return c.PrintJSON(doc)
 }
 
-func printWarnings(c *command.Call, doubts []error) {
+func printURLWarnings(c *command.Call, doubts []error) {
 	for _, doubt := range doubts {
 		c.Notef("planed: warning: %s", doubt)
 	}
@@ -137,21 +137,21 @@ func printWarnings(c *command.Call, doubts []error) {
 }
 
 func printNextSteps(c *command.Call, result *setup.Result, inviteFile string) {
-	c.Notef("\nAllow TCP traffic to port %s through the firewall.", strings.Join(result.Ports, " and port "))
+	c.Notef("\nAllow TCP traffic to port %s through the firewall.", strings.Join(result.PublicPorts, " and port "))
 	if result.RootKeyPath != "" {
 		c.Notef("Move %s off this host, into a password manager or onto an offline disk. Only planed ca needs it.", result.RootKeyPath)
 	}
 	if result.RecoveryKeyPath != "" {
 		c.Notef("Move %s off this host, into a password manager. Backups cannot be decrypted without it.", result.RecoveryKeyPath)
 	}
-	if result.LatestBackup != "" {
-		source := result.LatestBackup
+	if result.LatestBackupSCPPath != "" {
+		source := result.LatestBackupSCPPath
 		if account := c.Getenv("SUDO_USER"); account != "" {
 			source = account + "@" + source
 		}
 		c.Notef("Copy the backup to another computer every day: scp %s new.backup && mv new.backup latest.backup", command.Quote(source))
 	}
-	if result.Invited {
+	if result.WroteInvitation {
 		c.Notef("Copy the invitation to your workstation, then run: fleet login --invite-file %s", command.Quote(filepath.Base(inviteFile)))
 	}
 }

@@ -14,31 +14,31 @@ import (
 func (opts *setupOptions) notifyFlags() command.Flags {
 	return command.Flags{
 		command.String(&opts.webhookFile, "webhook-file", "", "post to the webhook whose URL is in `FILE`"),
-		command.Choice(&opts.Notify.Format, "webhook-format", "",
+		command.Choice(&opts.Notify.WebhookFormat, "webhook-format", "",
 			"post `FORMAT`: plain for ntfy, text for a chat that rejects other fields, or json (default: chosen by the URL)", "json", "text", "plain"),
-		command.String(&opts.Notify.To, "mail-to", "", "send mail to `ADDRESS`"),
-		command.String(&opts.Notify.From, "mail-from", "", "the sender's `ADDRESS` (default: same as --mail-to)"),
-		command.String(&opts.Notify.SMTP, "smtp", "", "`URL` of the mail server: smtps://HOST[:PORT] or smtp://HOST[:PORT]"),
-		command.String(&opts.Notify.User, "smtp-user", "", "log in to the mail server as `NAME` (default: the sender)"),
-		command.String(&opts.passwordFile, "smtp-password-file", "", "log in with the password in `FILE`; the server must offer TLS"),
-		command.Bool(&opts.Notify.Off, "no-notify", "remove these settings"),
+		command.String(&opts.Notify.MailTo, "mail-to", "", "send mail to `ADDRESS`"),
+		command.String(&opts.Notify.MailFrom, "mail-from", "", "the sender's `ADDRESS` (default: same as --mail-to)"),
+		command.String(&opts.Notify.SMTPURL, "smtp", "", "`URL` of the mail server: smtps://HOST[:PORT] or smtp://HOST[:PORT]"),
+		command.String(&opts.Notify.SMTPUser, "smtp-user", "", "log in to the mail server as `NAME` (default: the sender)"),
+		command.String(&opts.smtpPasswordFile, "smtp-password-file", "", "log in with the password in `FILE`; the server must offer TLS"),
+		command.Bool(&opts.Notify.TurnOff, "no-notify", "remove these settings"),
 	}
 }
 
 func (opts *setupOptions) readNotifySecrets(c *command.Call) (err error) {
-	if given := c.FirstGivenFlag(opts.notifyFlags()); given != "" && opts.restore.File != "" {
+	if given := c.FirstGivenFlag(opts.notifyFlags()); given != "" && opts.restore.BackupFile != "" {
 		return fault.Usagef("--restore cannot be used with --%s", strings.TrimLeft(given, "-")).
 			WithHint("the backup includes the notification settings; to change them, run planed setup after the restore")
 	}
-	if opts.Notify.Webhook, err = readSecretFlag("--webhook-file", opts.webhookFile); err != nil {
+	if opts.Notify.Webhook, err = readSecretFileFlag("--webhook-file", opts.webhookFile); err != nil {
 		return err
 	}
-	opts.Notify.Password, err = readSecretFlag("--smtp-password-file", opts.passwordFile)
+	opts.Notify.SMTPPassword, err = readSecretFileFlag("--smtp-password-file", opts.smtpPasswordFile)
 	return err
 }
 
-// readSecretFlag keeps the path out of its errors, because a person may have typed the secret in its place.
-func readSecretFlag(flag, path string) (none secret.Text, _ error) {
+// readSecretFileFlag keeps the path out of its errors, because a person may have typed the secret in its place.
+func readSecretFileFlag(flag, path string) (none secret.Text, _ error) {
 	if path == "" {
 		return none, nil
 	}

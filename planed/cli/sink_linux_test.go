@@ -156,7 +156,7 @@ func TestShortenedAuditLogIsDetected(t *testing.T) {
 	} {
 		edit(t, p.dir, func(tx *bbolt.Tx) error { return harm(tx.Bucket([]byte("audit"))) })
 		p.start()
-		if !p.status().RolledBack {
+		if !p.status().StoreRolledBack {
 			t.Errorf("%s: the plane reports no rollback", name)
 		}
 

@@ -11,9 +11,9 @@ import (
 	"syscall"
 )
 
-// sandboxHint suggests a fix if the systemd sandbox in planed/setup/units/planed.service may have caused err. Otherwise
+// systemdSandboxHint suggests a fix if the systemd sandbox in planed/setup/units/planed.service may have caused err. Otherwise
 // it returns "".
-func sandboxHint(err error) string {
+func systemdSandboxHint(err error) string {
 	const add = "run systemctl edit planed, and add the following to the [Service] section:\n"
 	denied, missing := errors.Is(err, fs.ErrPermission), errors.Is(err, fs.ErrNotExist)
 	if op, ok := errors.AsType[*net.OpError](err); ok && denied && op.Op == "listen" && op.Net == "tcp" {

@@ -23,7 +23,7 @@ func TestUnitHintNamesSandboxSetting(t *testing.T) {
 		open("/tmpfiles/cert.pem", syscall.ENOENT):                      "",
 		open("/etc/cert.pem", syscall.EACCES):                           "needs access to /etc/cert.pem",
 	} {
-		got := sandboxHint(fmt.Errorf("cannot start: %w", err))
+		got := systemdSandboxHint(fmt.Errorf("cannot start: %w", err))
 		if !strings.Contains(got, want) || (want == "" && got != "") {
 			t.Errorf("%v: got hint %q, want %q", err, got, want)
 		}

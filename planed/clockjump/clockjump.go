@@ -33,32 +33,32 @@ const (
 
 // record is the content of the file.
 type record struct {
-	Trusted time.Time     `json:"trusted"`    // the last trusted reading of the clock
-	Doubted time.Duration `json:"doubted_ns"` // how long the plane has run since then
+	LastTrustedTime time.Time     `json:"trusted"`    // the last trusted reading of the clock
+	DoubtedRuntime  time.Duration `json:"doubted_ns"` // how long the plane has run since then
 }
 
 // Guard watches the clock of one plane. It is safe for concurrent use.
 type Guard struct {
-	file string
+	statePath string
 
 	mu         sync.Mutex
 	record     record
-	lastCallAt time.Time // when TrustsClock or Open last ran, with a monotonic reading
+	lastCallAt time.Time // when CheckClockTrusted or Open last ran, with a monotonic reading
 }
 
 // Open reads the file. lastRan is used if the file has no time.
 func Open(file string, lastRan time.Time) *Guard {
-	g := &Guard{file: file, lastCallAt: time.Now()}
+	g := &Guard{statePath: file, lastCallAt: time.Now()}
 	b, err := textfile.ReadDecoded(file, 1<<10)
-	if err != nil || json.Unmarshal(b, &g.record) != nil || g.record.Trusted.IsZero() {
-		g.record = record{Trusted: lastRan}
+	if err != nil || json.Unmarshal(b, &g.record) != nil || g.record.LastTrustedTime.IsZero() {
+		g.record = record{LastTrustedTime: lastRan}
 	}
 	return g
 }
 
-// TrustsClock reports whether records may be deleted because they are too old at the time "now". Call it about once an hour.
+// CheckClockTrusted reports whether records may be deleted because they are too old at the time "now". Call it about once an hour.
 // A nil *Guard trusts every time.
-func (g *Guard) TrustsClock(now time.Time) bool {
+func (g *Guard) CheckClockTrusted(now time.Time) bool {
 	if g == nil {
 		return true
 	}
@@ -66,17 +66,17 @@ func (g *Guard) TrustsClock(now time.Time) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 
-	g.record.Doubted += time.Since(g.lastCallAt)
+	g.record.DoubtedRuntime += time.Since(g.lastCallAt)
 	g.lastCallAt = time.Now()
 	now = now.Round(0)
-	jump := now.Sub(g.record.Trusted.Add(g.record.Doubted)).Abs()
-	trusted := jump <= jumpThreshold || g.record.Doubted >= min(jump, acceptJumpAfter)
+	jump := now.Sub(g.record.LastTrustedTime.Add(g.record.DoubtedRuntime)).Abs()
+	trusted := jump <= jumpThreshold || g.record.DoubtedRuntime >= min(jump, acceptJumpAfter)
 	if trusted {
-		g.record = record{Trusted: now.UTC()}
+		g.record = record{LastTrustedTime: now.UTC()}
 	}
 
 	if b, err := json.Marshal(g.record); err == nil {
-		durable.WriteFile(g.file, b, 0o600) // the package comment says why an error is harmless
+		durable.WriteFile(g.statePath, b, 0o600) // the package comment says why an error is harmless
 	}
 
 	return trusted

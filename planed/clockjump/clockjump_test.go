@@ -15,13 +15,13 @@ func hoursUntilTrust(file string, off time.Duration) (hours int) {
 	for {
 		g := Open(file, time.Now().Add(off))
 		for range 10 {
-			if g.TrustsClock(time.Now().Add(off)) {
+			if g.CheckClockTrusted(time.Now().Add(off)) {
 				return hours
 			}
 			time.Sleep(time.Hour)
 			hours++
 		}
-		g.TrustsClock(time.Now().Add(off))
+		g.CheckClockTrusted(time.Now().Add(off))
 	}
 }
 
@@ -29,7 +29,7 @@ func TestJumpIsTrustedOnlyAfterRunningThatLong(t *testing.T) {
 	for off, want := range map[time.Duration]int{time.Hour: 0, 15 * time.Hour: 15, twoYears: 168, -twoYears: 168} {
 		synctest.Test(t, func(t *testing.T) {
 			file := filepath.Join(t.TempDir(), "clock.json")
-			Open(file, time.Now()).TrustsClock(time.Now())
+			Open(file, time.Now()).CheckClockTrusted(time.Now())
 			if got := hoursUntilTrust(file, off); got != want {
 				t.Errorf("a jump by %s is trusted after %d hours, want %d", off, got, want)
 			}
@@ -42,10 +42,10 @@ func TestCorrectedClockIsTrustedAtOnce(t *testing.T) {
 	if err := os.WriteFile(file, []byte(`{"trusted":`), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if Open(file, time.Now()).TrustsClock(time.Now().Add(twoYears)) {
+	if Open(file, time.Now()).CheckClockTrusted(time.Now().Add(twoYears)) {
 		t.Error("a jump is trusted if the file is damaged")
 	}
-	if !Open(file, time.Now().Add(twoYears)).TrustsClock(time.Now()) {
+	if !Open(file, time.Now().Add(twoYears)).CheckClockTrusted(time.Now()) {
 		t.Error("the corrected clock is not trusted")
 	}
 }

@@ -12,23 +12,23 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// HiddenRetryAt is the stored retry time of an order that needs the rules of batches. A planed without batches skips
+// FarFutureRetryAt is the stored retry time of an order that needs the rules of batches. A planed without batches skips
 // such an order in a claim, but still announces it, so that the machine asks again.
 //
 // It serves the planed of 1edeeb83.
-var HiddenRetryAt = time.Date(9000, 1, 1, 0, 0, 0, 0, time.UTC)
+var FarFutureRetryAt = time.Date(9000, 1, 1, 0, 0, 0, 0, time.UTC)
 
-// HasReadSigners reports whether an agent that sends no wire.SignerKinds has read its signers. Until then, its check-ins
+// OldAgentHasReadSigners reports whether an agent that sends no wire.SignerKinds has read its signers. Until then, its check-ins
 // omit them as if there were none.
 //
 // It serves the agents of d764ad5 and 1edeeb83.
-func HasReadSigners(b *wire.CheckBody) bool {
+func OldAgentHasReadSigners(b *wire.CheckBody) bool {
 	unreadable := func(b wire.Blocker) bool { return b.Code == wire.OrderSignersUnreadable }
 	return b.Readiness != nil && len(b.AgentOwnBlockerCodes) == 0 && !slices.ContainsFunc(b.Readiness.Blockers, unreadable)
 }
 
-// CannotNameRoot reports whether a TLS hello with these application protocols comes from an agent that names no root,
+// IsAgentWithoutRootHint reports whether a TLS hello with these application protocols comes from an agent that names no root,
 // whatever it trusts. Browsers, fleet and later agents all offer a protocol.
 //
 // It serves the agents of d764ad5 and 1edeeb83.
-func CannotNameRoot(protocols []string) bool { return len(protocols) == 0 }
+func IsAgentWithoutRootHint(protocols []string) bool { return len(protocols) == 0 }

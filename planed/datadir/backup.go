@@ -15,7 +15,7 @@ import (
 const fileLastBackup = "backup.json"
 
 // BackupFiles are the files that a server's backup has beside the store. A root key is never among them.
-var BackupFiles = slices.Concat(SharedFiles, []string{filePresented, FilePace, FileNotified, FileReplicaKey})
+var BackupFiles = slices.Concat(ReplicaSharedFiles, []string{filePresented, FilePace, FileNotified, FileReplicaKey})
 
 // BackupRecord describes a server's last backup. The zero value only says that the plane should have backups.
 type BackupRecord struct {
@@ -28,7 +28,7 @@ type BackupRecord struct {
 }
 
 // RecordBackup notes the time of the server's last backup, and the plane that the backup has.
-func RecordBackup(dir string, at time.Time, saved Plane) error {
+func RecordBackup(dir string, at time.Time, saved PlaneConfig) error {
 	return durable.WriteFile(filepath.Join(dir, fileLastBackup), marshalIndented(BackupRecord{At: at.UTC(), URL: saved.URL, CAPin: saved.CAPin}), 0o600)
 }
 
@@ -38,7 +38,7 @@ func LastBackup(dir string) (last BackupRecord, isOn bool) {
 	if err != nil || json.Unmarshal(text, &last) != nil {
 		return BackupRecord{}, !errors.Is(err, fs.ErrNotExist)
 	}
-	if now, err := Load(dir); err == nil && last.URL != "" {
+	if now, err := LoadPlaneConfig(dir); err == nil && last.URL != "" {
 		last.PredatesRotation = now.URL != last.URL || now.CAPin != last.CAPin
 	}
 	return last, true

@@ -49,38 +49,38 @@ const (
 	FileSocket          = "admin.sock"
 )
 
-// SharedFiles are the files that are identical on all replicas of a plane. Root keys are never shared.
-var SharedFiles = []string{FilePlane, FileRootCert, fileIntermediate, fileIntermediateKey, FileRoots, fileNextRoot, fileNextIntermediate, fileFormerIntermediate}
+// ReplicaSharedFiles are the files that are identical on all replicas of a plane. Root keys are never shared.
+var ReplicaSharedFiles = []string{FilePlane, FileRootCert, fileIntermediate, fileIntermediateKey, FileRoots, fileNextRoot, fileNextIntermediate, fileFormerIntermediate}
 
 // InvitationLifetime is how long an owner's invitation is valid.
 const InvitationLifetime = 7 * 24 * time.Hour
 
 const maxFile = 64 << 10
 
-// Plane is the content of plane.json.
-type Plane struct {
-	Schema    string    `json:"schema"`
-	URL       string    `json:"url"`
-	CAPin     string    `json:"ca_pin"`
-	Owner     string    `json:"owner"` // the name that planed recover-owner invites by default
-	CreatedAt wire.Time `json:"created_at"`
-	// TrustDomain is the trust domain in the SPIFFE IDs of machines. Old files lack this field, so Load derives
+// PlaneConfig is the content of plane.json.
+type PlaneConfig struct {
+	Schema     string    `json:"schema"`
+	URL        string    `json:"url"`
+	CAPin      string    `json:"ca_pin"`
+	FirstOwner string    `json:"owner"` // the name that planed recover-owner invites by default
+	CreatedAt  wire.Time `json:"created_at"`
+	// TrustDomain is the trust domain in the SPIFFE IDs of machines. Old files lack this field, so LoadPlaneConfig derives
 	// it from the URL.
 	TrustDomain string `json:"trust_domain,omitempty"`
-	// Former lists the plane's previous URLs, newest first. Some machines may still use them.
-	Former []string `json:"former,omitempty"`
-	// NotifyGroup is the default of planed serve --notify-group. Planes that released versions created do not have it, because
+	// FormerURLs lists the plane's previous URLs, newest first. Some machines may still use them.
+	FormerURLs []string `json:"former,omitempty"`
+	// NotifyGroupDefault is the default of planed serve --notify-group. Planes that released versions created do not have it, because
 	// their program may expect one event for each machine.
-	NotifyGroup bool `json:"notify_group,omitempty"`
+	NotifyGroupDefault bool `json:"notify_group,omitempty"`
 }
 
 const schemaPlaneFile = "fleet.plane-file/v1"
 
 // initPlan is the content of init.json. It records Init's options so that an interrupted run can resume.
 type initPlan struct {
-	URL     string `json:"url"`
-	Owner   string `json:"owner"`
-	RootKey string `json:"root_key"` // absolute path
+	URL         string `json:"url"`
+	Owner       string `json:"owner"`
+	RootKeyPath string `json:"root_key"` // absolute path
 }
 
 // InitOptions are the options of Init.
@@ -94,7 +94,7 @@ type InitOptions struct {
 
 // InitResult describes what Init created.
 type InitResult struct {
-	Plane          Plane
+	Plane          PlaneConfig
 	RootKeyPath    string
 	InvitationPath string // path of the file with the invitation
 }
@@ -112,7 +112,7 @@ func Init(ctx context.Context, o InitOptions) (InitResult, error) {
 	}
 	defer unlock()
 
-	p, err := beginInit(&o)
+	p, err := checkAndRecordInit(&o)
 	if err != nil {
 		return InitResult{}, err
 	}
@@ -121,7 +121,7 @@ func Init(ctx context.Context, o InitOptions) (InitResult, error) {
 		return InitResult{}, err
 	}
 
-	root, rootKey, err := makeRoot(o.Dir, p.RootKey, o.Now)
+	root, rootKey, err := loadOrCreateRoot(o.Dir, p.RootKeyPath, o.Now)
 	if err != nil {
 		return InitResult{}, err
 	}
@@ -145,15 +145,15 @@ func Init(ctx context.Context, o InitOptions) (InitResult, error) {
 		return InitResult{}, err
 	}
 
-	plane := Plane{Schema: schemaPlaneFile, URL: o.URL, CAPin: ca.Pin(root), Owner: o.Owner, CreatedAt: wire.Time{Time: o.Now},
-		TrustDomain: ca.TrustDomain(o.URL), NotifyGroup: true}
+	plane := PlaneConfig{Schema: schemaPlaneFile, URL: o.URL, CAPin: ca.Pin(root), FirstOwner: o.Owner, CreatedAt: wire.Time{Time: o.Now},
+		TrustDomain: ca.TrustDomain(o.URL), NotifyGroupDefault: true}
 	if err := durable.WriteNewFile(filepath.Join(o.Dir, FilePlane), marshalIndented(plane), 0o600); err != nil {
 		return InitResult{}, err
 	}
 
 	// init.json has no meaning once plane.json exists.
 	durable.Remove(filepath.Join(o.Dir, fileInit))
-	return InitResult{Plane: plane, RootKeyPath: p.RootKey, InvitationPath: file}, nil
+	return InitResult{Plane: plane, RootKeyPath: p.RootKeyPath, InvitationPath: file}, nil
 }
 
 func lockForInit(dir string) (func(), error) {
@@ -168,20 +168,20 @@ func lockForInit(dir string) (func(), error) {
 	return func() { f.Close() }, nil
 }
 
-// beginInit checks that the directory is safe to initialize, and records the options in init.json. If an
-// interrupted Init has already written that file, beginInit keeps it.
-func beginInit(o *InitOptions) (initPlan, error) {
-	p := initPlan{URL: o.URL, Owner: o.Owner, RootKey: o.RootKeyPath}
-	if p.RootKey == "" {
-		p.RootKey = filepath.Join(o.Dir, fileRootKey)
+// checkAndRecordInit checks that the directory is safe to initialize, and records the options in init.json. If an
+// interrupted Init has already written that file, checkAndRecordInit keeps it.
+func checkAndRecordInit(o *InitOptions) (initPlan, error) {
+	p := initPlan{URL: o.URL, Owner: o.Owner, RootKeyPath: o.RootKeyPath}
+	if p.RootKeyPath == "" {
+		p.RootKeyPath = filepath.Join(o.Dir, fileRootKey)
 	}
 
 	var err error
-	if p.RootKey, err = filepath.Abs(p.RootKey); err != nil {
+	if p.RootKeyPath, err = filepath.Abs(p.RootKeyPath); err != nil {
 		return p, err
 	}
 
-	if old, err := Load(o.Dir); err == nil {
+	if old, err := LoadPlaneConfig(o.Dir); err == nil {
 		return p, fault.New(fault.Refused, wire.CodeConflict, "%s is already the data directory of the plane %s", o.Dir, old.URL).
 			WithHint("start the plane with planed serve --data %s, or create a new invitation with planed recover-owner --data %[1]s", command.Quote(o.Dir))
 	} else if !errors.Is(err, fs.ErrNotExist) {
@@ -197,7 +197,7 @@ func beginInit(o *InitOptions) (initPlan, error) {
 		if begun != p {
 			return p, fault.New(fault.Refused, wire.CodeConflict,
 				"an interrupted planed init left %s incomplete; it was started with URL %s, owner %s and root key %s",
-				o.Dir, begun.URL, begun.Owner, begun.RootKey).
+				o.Dir, begun.URL, begun.Owner, begun.RootKeyPath).
 				WithHint("run planed init again with these values to finish, or remove %s to start over", o.Dir)
 		}
 		return p, nil
@@ -224,8 +224,8 @@ func beginInit(o *InitOptions) (initPlan, error) {
 		}
 	}
 
-	if _, err := os.Lstat(p.RootKey); err == nil {
-		return p, fault.New(fault.Refused, wire.CodeConflict, "%s already exists; a root key is never overwritten", p.RootKey)
+	if _, err := os.Lstat(p.RootKeyPath); err == nil {
+		return p, fault.New(fault.Refused, wire.CodeConflict, "%s already exists; a root key is never overwritten", p.RootKeyPath)
 	}
 	if err := makePrivate(o.Dir); err != nil {
 		return p, err
@@ -242,9 +242,9 @@ func marshalIndented(v any) []byte {
 	return append(b, '\n')
 }
 
-// makeRoot creates the root CA's key and then its certificate. If an interrupted Init has already written them,
-// makeRoot reuses them.
-func makeRoot(dir, keyFile string, now time.Time) (*x509.Certificate, *ecdsa.PrivateKey, error) {
+// loadOrCreateRoot creates the root CA's key and then its certificate. If an interrupted Init has already written them,
+// loadOrCreateRoot reuses them.
+func loadOrCreateRoot(dir, keyFile string, now time.Time) (*x509.Certificate, *ecdsa.PrivateKey, error) {
 	var key *ecdsa.PrivateKey
 	b, err := durable.ReadPrivate(keyFile, maxFile)
 	switch {
@@ -284,7 +284,7 @@ func makeRoot(dir, keyFile string, now time.Time) (*x509.Certificate, *ecdsa.Pri
 func InviteOwner(ctx context.Context, st store.Principals, dir, owner, actor string, alone bool, now time.Time) (file string, err error) {
 	inv := secret.New("fi_")
 	err = st.Invite(ctx, store.Invitation{
-		Actor: actor, Digest: inv.Digest(), Person: owner, Role: wire.RoleOwner, At: now, ExpiresAt: now.Add(InvitationLifetime), LockOutOthers: alone,
+		InvitedBy: actor, Digest: inv.Digest(), InvitedPerson: owner, Role: wire.RoleOwner, At: now, ExpiresAt: now.Add(InvitationLifetime), LockOutOtherOwners: alone,
 	})
 	if err != nil {
 		return "", err
@@ -293,9 +293,9 @@ func InviteOwner(ctx context.Context, st store.Principals, dir, owner, actor str
 	return file, durable.WriteFile(file, []byte(inv.Reveal()+"\n"), 0o600)
 }
 
-// Load reads plane.json.
-func Load(dir string) (Plane, error) {
-	var p Plane
+// LoadPlaneConfig reads plane.json.
+func LoadPlaneConfig(dir string) (PlaneConfig, error) {
+	var p PlaneConfig
 	file := filepath.Join(dir, FilePlane)
 	b, err := textfile.ReadDecoded(file, 1<<20)
 	if err != nil {
@@ -320,9 +320,9 @@ func Load(dir string) (Plane, error) {
 	return p, nil
 }
 
-// Update modifies plane.json atomically.
-func Update(dir string, change func(*Plane)) (Plane, error) {
-	p, err := Load(dir)
+// UpdatePlaneConfig modifies plane.json atomically.
+func UpdatePlaneConfig(dir string, change func(*PlaneConfig)) (PlaneConfig, error) {
+	p, err := LoadPlaneConfig(dir)
 	if err != nil {
 		return p, err
 	}
@@ -333,9 +333,9 @@ func Update(dir string, change func(*Plane)) (Plane, error) {
 	return p, nil
 }
 
-// Open is like Load, but adds a hint to the error if dir is not an initialized data directory.
-func Open(dir string) (Plane, error) {
-	p, err := Load(dir)
+// LoadPlaneConfigWithHint is like LoadPlaneConfig, but adds a hint to the error if dir is not an initialized data directory.
+func LoadPlaneConfigWithHint(dir string) (PlaneConfig, error) {
+	p, err := LoadPlaneConfig(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		e := fault.New(fault.NotFound, wire.CodeNotFound, "%s is not the data directory of a plane", dir)
 		if _, err := os.Stat(filepath.Join(dir, fileInit)); err == nil {
@@ -357,8 +357,8 @@ func (e *IntermediateError) Error() string { return e.Err.Error() }
 func (e *IntermediateError) Unwrap() error { return e.Err }
 
 // LoadAuthority loads the plane's certificate authority. If only the intermediate is unusable, it returns both an
-// *IntermediateError and a Server without Intermediate and Key, so that the caller can still renew it.
-func LoadAuthority(dir string, p Plane) (*ca.Authority, error) {
+// *IntermediateError and an Authority without Intermediate and IntermediateKey, so that the caller can still renew it.
+func LoadAuthority(dir string, p PlaneConfig) (*ca.Authority, error) {
 	root, err := readCert(dir, FileRootCert)
 	if err != nil {
 		return nil, err
@@ -370,7 +370,7 @@ func LoadAuthority(dir string, p Plane) (*ca.Authority, error) {
 		return nil, err
 	}
 
-	// A new root is in use as soon as plane.json pins it. If a crash interrupted UseNextRoot after that, the
+	// A new root is in use as soon as plane.json pins it. If a crash interrupted SwitchToNextRoot after that, the
 	// new certificates are still in the *.next.pem files.
 	if ca.Pin(root) != p.CAPin && next != nil && ca.Pin(next) == p.CAPin {
 		root, next = next, nil
@@ -388,7 +388,7 @@ func LoadAuthority(dir string, p Plane) (*ca.Authority, error) {
 	file := filepath.Join(dir, fileIntermediateKey)
 	key, keyErr := keystore.Open(context.Background(), file)
 	if keyErr == nil && (interErr != nil || !keyMatchesCert(key, inter)) {
-		c, err := finishRenewal(dir, root, key)
+		c, err := installStagedIntermediate(dir, root, key)
 		if err != nil {
 			return nil, fmt.Errorf("cannot finish an interrupted renewal: %w", err)
 		}
@@ -405,12 +405,12 @@ func LoadAuthority(dir string, p Plane) (*ca.Authority, error) {
 		more = append(more, next)
 	}
 
-	a := &ca.Authority{Root: root, URL: p.URL, Now: time.Now, ExtraRoots: more, TrustDomain: p.TrustDomain}
+	a := &ca.Authority{Root: root, PlaneURL: p.URL, Now: time.Now, ExtraRoots: more, TrustDomain: p.TrustDomain}
 	if keyErr != nil {
 		return a, &IntermediateError{fmt.Errorf("cannot open the intermediate certificate's key: %w", keyErr)}
 	}
 
-	a.CrossCerts = slices.DeleteFunc(cross, func(c *x509.Certificate) bool { return !keyMatchesCert(key, c) || c.Equal(inter) })
+	a.CrossSignedIntermediates = slices.DeleteFunc(cross, func(c *x509.Certificate) bool { return !keyMatchesCert(key, c) || c.Equal(inter) })
 	switch {
 	case interErr != nil:
 		return a, &IntermediateError{interErr}

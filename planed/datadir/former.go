@@ -16,15 +16,15 @@ import (
 // maxFormerRoots limits the former roots that still verify the plane. Each adds a certificate to every handshake.
 const maxFormerRoots = 16
 
-// formerCerts returns the certificates that former roots have issued for an intermediate, newest first.
-func formerCerts(dir string) ([]*x509.Certificate, error) {
+// formerRootCrossCerts returns the certificates that former roots have issued for an intermediate, newest first.
+func formerRootCrossCerts(dir string) ([]*x509.Certificate, error) {
 	return readExtraRoots(filepath.Join(dir, fileFormerIntermediate))
 }
 
-// saveFormerCert adds the intermediate's certificate from a root that the plane gives up, so that a machine which has only
+// saveFormerRootCrossCert adds the intermediate's certificate from a root that the plane gives up, so that a machine which has only
 // that root can still return. It drops the certificates of earlier intermediates, which verify nothing.
-func saveFormerCert(dir string, issued *x509.Certificate) error {
-	earlier, err := formerCerts(dir)
+func saveFormerRootCrossCert(dir string, issued *x509.Certificate) error {
+	earlier, err := formerRootCrossCerts(dir)
 	if err != nil {
 		return err
 	}
@@ -49,8 +49,8 @@ const (
 
 const filePresented = "presented"
 
-// LastPresented returns what RecordPresented has written.
-func LastPresented(dir string) (PresentedCerts, error) {
+// LastPresentedCerts returns what RecordPresentedCerts has written.
+func LastPresentedCerts(dir string) (PresentedCerts, error) {
 	b, err := os.ReadFile(filepath.Join(dir, filePresented))
 	if errors.Is(err, fs.ErrNotExist) {
 		return PresentedUnknown, nil
@@ -58,7 +58,7 @@ func LastPresented(dir string) (PresentedCerts, error) {
 	return PresentedCerts(strings.TrimSpace(string(b))), err
 }
 
-// RecordPresented records which certificates the plane presents.
-func RecordPresented(dir string, p PresentedCerts) error {
+// RecordPresentedCerts records which certificates the plane presents.
+func RecordPresentedCerts(dir string, p PresentedCerts) error {
 	return durable.WriteFile(filepath.Join(dir, filePresented), []byte(p+"\n"), 0o644)
 }

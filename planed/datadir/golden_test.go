@@ -8,6 +8,6 @@ import (
 
 func TestDocumentsMatchGoldenFiles(t *testing.T) {
 	golden.Documents(t, map[string]any{
-		"plane-file": Plane{Schema: schemaPlaneFile},
+		"plane-file": PlaneConfig{Schema: schemaPlaneFile},
 	})
 }

@@ -9,10 +9,10 @@ import (
 	"syscall"
 )
 
-// PreserveFileOwner ensures that files created by the root user belong to the data directory's owner, because planed
-// runs as that account and must read them. Call PreserveFileOwner before running a command, and call the returned
+// ChownNewFilesAfter ensures that files created by the root user belong to the data directory's owner, because planed
+// runs as that account and must read them. Call ChownNewFilesAfter before running a command, and call the returned
 // function afterwards. Files that belonged to root before the command are left alone.
-func PreserveFileOwner(dir string) (after func() error) {
+func ChownNewFilesAfter(dir string) (after func() error) {
 	nothing := func() error { return nil }
 	st, err := os.Stat(dir)
 	if os.Geteuid() != 0 || dir == "" || err != nil {
@@ -41,16 +41,16 @@ func rootOwnedFiles(dir string) map[string]fs.FileInfo {
 	entries, _ := os.ReadDir(dir)
 	files := map[string]fs.FileInfo{}
 	for _, e := range entries {
-		if st, err := e.Info(); err == nil && isRootOwned(st) {
+		if st, err := e.Info(); err == nil && isRootOwnedSingleLink(st) {
 			files[e.Name()] = st
 		}
 	}
 	return files
 }
 
-// isRootOwned reports whether a regular file belongs to root and has no other hard link. Without the link check, the
-// directory's owner could hard-link a system file into the directory and trick PreserveFileOwner into handing it over.
-func isRootOwned(st fs.FileInfo) bool {
+// isRootOwnedSingleLink reports whether a regular file belongs to root and has no other hard link. Without the link check, the
+// directory's owner could hard-link a system file into the directory and trick ChownNewFilesAfter into handing it over.
+func isRootOwnedSingleLink(st fs.FileInfo) bool {
 	sys, ok := st.Sys().(*syscall.Stat_t)
 	return ok && st.Mode().IsRegular() && sys.Uid == 0 && sys.Nlink == 1
 }
@@ -61,16 +61,16 @@ func chownRootFile(path string, uid, gid int) error {
 		return err
 	}
 	defer f.Close()
-	if st, err := f.Stat(); err != nil || !isRootOwned(st) { // check again: the file may have been replaced since rootOwnedFiles saw it
+	if st, err := f.Stat(); err != nil || !isRootOwnedSingleLink(st) { // check again: the file may have been replaced since rootOwnedFiles saw it
 		return err
 	}
 	return f.Chown(uid, gid)
 }
 
-// BecomeOwner switches to the account that owns dir, if the process runs as root. Unlike PreserveFileOwner, it leaves
+// RunAsDirOwner switches to the account that owns dir, if the process runs as root. Unlike ChownNewFilesAfter, it leaves
 // no root-owned files behind if the process is killed. The process also gets the same access to files and
 // databases as the plane.
-func BecomeOwner(dir string) error {
+func RunAsDirOwner(dir string) error {
 	st, err := os.Stat(dir)
 	if os.Geteuid() != 0 || err != nil {
 		return nil

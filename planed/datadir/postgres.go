@@ -30,7 +30,7 @@ type postgresFile struct {
 
 // StableID returns a stable ID that ties a database to this plane. It uses the plane's creation time, because the
 // URL and the root certificate can change.
-func (p Plane) StableID() string { return p.CreatedAt.String() }
+func (p PlaneConfig) StableID() string { return p.CreatedAt.String() }
 
 // DSNFile returns the path of the file with the plane's connection string, or "" if the store is in plane.db.
 func DSNFile(dir string) (string, error) {
@@ -92,7 +92,7 @@ func UsePostgres(dir, dsnFile string) error {
 }
 
 func openPostgres(dir, dsnFile string, opts postgres.Options) (store.Store, error) {
-	p, err := Load(dir)
+	p, err := LoadPlaneConfig(dir)
 	if err != nil {
 		return nil, err
 	}
@@ -102,8 +102,8 @@ func openPostgres(dir, dsnFile string, opts postgres.Options) (store.Store, erro
 		return nil, err
 	}
 
-	opts.Dir = dir
-	opts.Origin = p.StableID()
+	opts.TempDir = dir
+	opts.PlaneIdentity = p.StableID()
 	s, err := postgres.Open(context.Background(), dsn, opts)
 	if err == nil {
 		return s, nil
@@ -130,12 +130,12 @@ func ReloadDSN(ctx context.Context, dir string, st *postgres.Store) error {
 	if err != nil {
 		return err
 	}
-	return st.Relogin(ctx, dsn)
+	return st.ReloadDBCredentials(ctx, dsn)
 }
 
 // ConnectPostgres returns a handle to the PostgreSQL database named in dsnFile, for use by the plane in dir.
-func ConnectPostgres(dir, dsnFile string) (*postgres.Database, error) {
-	p, err := Open(dir)
+func ConnectPostgres(dir, dsnFile string) (*postgres.MigrationDB, error) {
+	p, err := LoadPlaneConfigWithHint(dir)
 	if err != nil {
 		return nil, err
 	}

@@ -32,42 +32,42 @@ func OpenRootKey(ctx context.Context, dir, name string) (crypto.Signer, error) {
 	return k, nil
 }
 
-// Renewal is a new intermediate CA that has not been installed yet.
-type Renewal struct {
-	Certificate *x509.Certificate
-	Key         crypto.Signer
-	keyFile     []byte
+// PendingIntermediate is a new intermediate CA that has not been installed yet.
+type PendingIntermediate struct {
+	Certificate    *x509.Certificate
+	Key            crypto.Signer
+	keyFileContent []byte
 }
 
 // NewIntermediate creates an intermediate certificate in memory, signed by the root. If uri is empty, it generates a
 // key. Otherwise uri names a key in a hardware token. If that key is missing and "create" is true, the key is created
 // in the token.
-func NewIntermediate(ctx context.Context, root *x509.Certificate, rootKey crypto.Signer, uri string, create bool, now time.Time) (*Renewal, error) {
+func NewIntermediate(ctx context.Context, root *x509.Certificate, rootKey crypto.Signer, uri string, create bool, now time.Time) (*PendingIntermediate, error) {
 	pub, ok := rootKey.Public().(*ecdsa.PublicKey)
 	if !ok || !pub.Equal(root.PublicKey) {
 		return nil, errors.New("the private key does not match the root certificate")
 	}
 
-	r := &Renewal{}
+	r := &PendingIntermediate{}
 	if uri == "" {
 		key, err := ca.NewKey()
 		if err != nil {
 			return nil, err
 		}
-		if r.keyFile, err = ca.EncodeKey(key); err != nil {
+		if r.keyFileContent, err = ca.EncodeKey(key); err != nil {
 			return nil, err
 		}
 		r.Key = key
 	} else {
 		open := keystore.Open
 		if create {
-			open = keystore.Create
+			open = keystore.OpenOrCreateTokenKey
 		}
 		key, err := open(ctx, uri)
 		if err != nil {
 			return nil, err
 		}
-		r.Key, r.keyFile = key, []byte(uri+"\n")
+		r.Key, r.keyFileContent = key, []byte(uri+"\n")
 	}
 
 	var err error
@@ -76,13 +76,13 @@ func NewIntermediate(ctx context.Context, root *x509.Certificate, rootKey crypto
 }
 
 // Install installs the intermediate in the data directory. It writes the certificate under a temporary name, then
-// writes the key, and then renames the certificate. If a crash prevents the rename, finishRenewal() completes it the
+// writes the key, and then renames the certificate. If a crash prevents the rename, installStagedIntermediate() completes it the
 // next time the authority is read.
-func (r *Renewal) Install(dir string) error {
+func (r *PendingIntermediate) Install(dir string) error {
 	if err := durable.WriteFile(filepath.Join(dir, fileStagedIntermediate), ca.EncodeCert(r.Certificate), 0o644); err != nil {
 		return err
 	}
-	if err := durable.WriteFile(filepath.Join(dir, fileIntermediateKey), r.keyFile, 0o600); err != nil {
+	if err := durable.WriteFile(filepath.Join(dir, fileIntermediateKey), r.keyFileContent, 0o600); err != nil {
 		return err
 	}
 	return durable.Rename(filepath.Join(dir, fileStagedIntermediate), filepath.Join(dir, fileIntermediate))
@@ -99,7 +99,7 @@ func NextRootKey(ctx context.Context, dir string, next *x509.Certificate) crypto
 
 // CrossSignWithNextRoot has the next root certify the new intermediate too, so that its rotation can continue. Call it before Install,
 // and only if the old intermediate no longer works.
-func (r *Renewal) CrossSignWithNextRoot(dir string, next *x509.Certificate, key crypto.Signer, now time.Time) error {
+func (r *PendingIntermediate) CrossSignWithNextRoot(dir string, next *x509.Certificate, key crypto.Signer, now time.Time) error {
 	cross, err := ca.CrossSign(r.Certificate, next, key, now)
 	if err != nil {
 		return err
@@ -107,9 +107,9 @@ func (r *Renewal) CrossSignWithNextRoot(dir string, next *x509.Certificate, key 
 	return durable.WriteFile(filepath.Join(dir, fileNextIntermediate), ca.EncodeCert(cross), 0o644)
 }
 
-// finishRenewal completes an interrupted renewal of the intermediate CA by installing the staged certificate. It
+// installStagedIntermediate completes an interrupted renewal of the intermediate CA by installing the staged certificate. It
 // returns nil if no certificate is staged, or if the staged one does not match the given key and root.
-func finishRenewal(dir string, root *x509.Certificate, key crypto.Signer) (*x509.Certificate, error) {
+func installStagedIntermediate(dir string, root *x509.Certificate, key crypto.Signer) (*x509.Certificate, error) {
 	b, err := os.ReadFile(filepath.Join(dir, fileStagedIntermediate))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil

@@ -16,7 +16,7 @@ import (
 )
 
 // These files exist during a root CA rotation. CreateNextRoot writes the next root certificate and a cross-signed copy
-// of the intermediate. UseNextRoot commits the switch by atomically updating the pin in plane.json, and then
+// of the intermediate. SwitchToNextRoot commits the switch by atomically updating the pin in plane.json, and then
 // renames both files to their final names. If a crash interrupts the renames, the next call repeats them. In
 // the meantime, LoadAuthority uses the pin to pick the right files.
 const (
@@ -64,7 +64,7 @@ func readRotationCerts(dir string) (next *x509.Certificate, cross []*x509.Certif
 		return nil, nil, err
 	}
 
-	former, err := formerCerts(dir)
+	former, err := formerRootCrossCerts(dir)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -75,10 +75,10 @@ func readRotationCerts(dir string) (next *x509.Certificate, cross []*x509.Certif
 	return next, append(cross, former...), nil
 }
 
-// CreateNextRoot creates the next root CA, without replacing the current one. It writes the key to keyFile with mode
+// CreateNextRoot creates the next root CA, without replacing the current one. It writes the key to keyFileContent with mode
 // 0600, and never overwrites an existing file.
 func CreateNextRoot(dir, keyFile string, now time.Time) (*x509.Certificate, error) {
-	p, err := Open(dir)
+	p, err := LoadPlaneConfigWithHint(dir)
 	if err != nil {
 		return nil, err
 	}
@@ -94,7 +94,7 @@ func CreateNextRoot(dir, keyFile string, now time.Time) (*x509.Certificate, erro
 	if err != nil {
 		return nil, err
 	}
-	if len(a.CrossCerts) >= maxFormerRoots {
+	if len(a.CrossSignedIntermediates) >= maxFormerRoots {
 		return nil, fault.New(fault.Refused, wire.CodeConflict, "too many previous root certificates are still valid (limit %d)", maxFormerRoots).
 			WithHint("run planed ca renew to invalidate them; it lists any machines that would be cut off")
 	}
@@ -133,20 +133,20 @@ func CreateNextRoot(dir, keyFile string, now time.Time) (*x509.Certificate, erro
 	return root, durable.WriteFile(filepath.Join(dir, fileNextRoot), ca.EncodeCert(root), 0o644)
 }
 
-// UseNextRoot switches the plane to the next root.
-func UseNextRoot(dir string) error {
+// SwitchToNextRoot switches the plane to the next root.
+func SwitchToNextRoot(dir string) error {
 	next, err := NextRoot(dir)
 	if err != nil || next == nil {
 		return err
 	}
-	if _, err := Update(dir, func(p *Plane) { p.CAPin = ca.Pin(next) }); err != nil {
+	if _, err := UpdatePlaneConfig(dir, func(p *PlaneConfig) { p.CAPin = ca.Pin(next) }); err != nil {
 		return err
 	}
-	return cleanUpRoots(dir, next)
+	return finishRootSwitch(dir, next)
 }
 
-// cleanUpRoots moves the next root's files to their final names. plane.json must already pin that root.
-func cleanUpRoots(dir string, root *x509.Certificate) error {
+// finishRootSwitch moves the next root's files to their final names. plane.json must already pin that root.
+func finishRootSwitch(dir string, root *x509.Certificate) error {
 	at := func(name string) string { return filepath.Join(dir, name) }
 	inter, err := readCertIfExists(dir, fileIntermediate)
 	if err != nil {
@@ -154,7 +154,7 @@ func cleanUpRoots(dir string, root *x509.Certificate) error {
 	}
 
 	if inter != nil && inter.CheckSignatureFrom(root) != nil {
-		if err := saveFormerCert(dir, inter); err != nil {
+		if err := saveFormerRootCrossCert(dir, inter); err != nil {
 			return err
 		}
 		if err := durable.Rename(at(fileNextIntermediate), at(fileIntermediate)); err != nil {
@@ -168,7 +168,7 @@ func cleanUpRoots(dir string, root *x509.Certificate) error {
 // DropNextRoot removes the next root, unless it is already in use. It does not
 // remove the key of that root. The root keeps verifying the plane, because a machine may have moved to it.
 func DropNextRoot(dir string) error {
-	p, err := Load(dir)
+	p, err := LoadPlaneConfig(dir)
 	if err != nil {
 		return err
 	}
@@ -176,12 +176,12 @@ func DropNextRoot(dir string) error {
 	if next, err := NextRoot(dir); err != nil {
 		return err
 	} else if next != nil && ca.Pin(next) == p.CAPin {
-		return cleanUpRoots(dir, next)
+		return finishRootSwitch(dir, next)
 	}
 
 	issued, err := readCertIfExists(dir, fileNextIntermediate)
 	if err == nil && issued != nil {
-		err = saveFormerCert(dir, issued)
+		err = saveFormerRootCrossCert(dir, issued)
 	}
 	if err != nil {
 		return err

@@ -37,7 +37,7 @@ func copyDir(t *testing.T, from string) string {
 
 func authority(t *testing.T, dir string) *ca.Authority {
 	t.Helper()
-	p, err := Load(dir)
+	p, err := LoadPlaneConfig(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -109,17 +109,17 @@ func TestRootReplacementSurvivesCrashAtEveryStep(t *testing.T) { // R26, R27
 
 		verifies(cut, old)
 		if got := authority(t, cut); !got.Root.Equal(old) || len(got.TrustedRoots()) != 1 || n < 2 && got.SelfTest(now, root) != nil {
-			t.Errorf("%d files removed: %d trusted, %d cross", n, len(got.TrustedRoots()), len(got.CrossCerts))
+			t.Errorf("%d files removed: %d trusted, %d cross", n, len(got.TrustedRoots()), len(got.CrossSignedIntermediates))
 		}
 	}
 
-	// Perform the steps of UseNextRoot by hand, and simulate a crash after plane.json is written and after each
+	// Perform the steps of SwitchToNextRoot by hand, and simulate a crash after plane.json is written and after each
 	// rename.
 	done := copyDir(t, dir)
 	at := func(dir, name string) string { return filepath.Join(dir, name) }
 	steps := []func(){
 		func() {
-			if _, err := Update(done, func(p *Plane) { p.CAPin = ca.Pin(root) }); err != nil {
+			if _, err := UpdatePlaneConfig(done, func(p *PlaneConfig) { p.CAPin = ca.Pin(root) }); err != nil {
 				t.Fatal(err)
 			}
 		},
@@ -138,7 +138,7 @@ func TestRootReplacementSurvivesCrashAtEveryStep(t *testing.T) { // R26, R27
 
 	for n, step := range steps {
 		step()
-		for _, mend := range []func(string) error{UseNextRoot, DropNextRoot} {
+		for _, mend := range []func(string) error{SwitchToNextRoot, DropNextRoot} {
 			cut := copyDir(t, done)
 			verifies(cut, root, old)
 			if got := authority(t, cut); !got.Root.Equal(root) || len(got.TrustedRoots()) != 1 {
@@ -151,8 +151,8 @@ func TestRootReplacementSurvivesCrashAtEveryStep(t *testing.T) { // R26, R27
 
 			verifies(cut, root, old)
 			got := authority(t, cut)
-			if next, err := NextRoot(cut); err != nil || next != nil || !got.Root.Equal(root) || len(got.CrossCerts) != 1 {
-				t.Fatalf("after step %d: %v, %v, %d cross", n, next, err, len(got.CrossCerts))
+			if next, err := NextRoot(cut); err != nil || next != nil || !got.Root.Equal(root) || len(got.CrossSignedIntermediates) != 1 {
+				t.Fatalf("after step %d: %v, %v, %d cross", n, next, err, len(got.CrossSignedIntermediates))
 			}
 
 			if b, err := os.ReadFile(at(cut, FileRootCert)); err != nil || string(b) != string(ca.EncodeCert(root)) {
@@ -176,7 +176,7 @@ func TestEveryFormerRootVerifiesThePlane(t *testing.T) { // R26
 		}
 
 		roots = append(roots, root)
-		end := UseNextRoot
+		end := SwitchToNextRoot
 		if i%3 == 2 {
 			end = DropNextRoot
 		}

@@ -31,16 +31,16 @@ func createStore(dir string) (store.Store, error) {
 
 // OpenStore opens the plane's store in dir. Set `offline` for maintenance while the plane is stopped. An offline
 // store does not update the record of when the plane was last running, and does not load machines into memory
-// (bolt.Options.SkipLoad).
+// (bolt.Options.SkipLoadingMachines).
 func OpenStore(dir string, offline bool) (store.Store, error) {
-	clock := clockjump.Open(filepath.Join(dir, fileClock), lastModified(dir))
+	clock := clockjump.Open(filepath.Join(dir, fileClock), estimateLastRun(dir))
 	if dsnFile, err := DSNFile(dir); err != nil {
 		return nil, err
 	} else if dsnFile != "" {
-		return openPostgres(dir, dsnFile, postgres.Options{Offline: offline, Clock: clock})
+		return openPostgres(dir, dsnFile, postgres.Options{Offline: offline, ClockJumpGuard: clock})
 	}
 
-	s, err := openStore(filepath.Join(dir, FileStore), bolt.Options{Offline: offline, SkipLoad: offline, Clock: clock})
+	s, err := openStore(filepath.Join(dir, FileStore), bolt.Options{Offline: offline, SkipLoadingMachines: offline, ClockJumpGuard: clock})
 	if errors.As(err, new(*store.DamagedError)) {
 		return nil, fault.New(fault.Failure, fault.CodeFailure, "cannot open the store: %w", err).
 			WithHint("run planed check --data %s to see what can be recovered, then restore the store from a backup", command.Quote(dir))
@@ -59,8 +59,8 @@ func OpenStore(dir string, offline bool) (store.Store, error) {
 	return s, err
 }
 
-// lastModified estimates when the plane last ran, from the times of its directory and its store.
-func lastModified(dir string) (last time.Time) {
+// estimateLastRun estimates when the plane last ran, from the times of its directory and its store.
+func estimateLastRun(dir string) (last time.Time) {
 	for _, path := range []string{dir, filepath.Join(dir, FileStore)} {
 		if st, err := os.Stat(path); err == nil && st.ModTime().After(last) {
 			last = st.ModTime()
@@ -70,32 +70,32 @@ func lastModified(dir string) (last time.Time) {
 }
 
 // SalvageAudit writes the newest readable audit entries of a damaged store to w, one per line.
-func SalvageAudit(dir string, w io.Writer) (store.Salvageable, error) {
-	return bolt.Salvage(filepath.Join(dir, FileStore), w)
+func SalvageAudit(dir string, w io.Writer) (store.SalvageableAudit, error) {
+	return bolt.SalvageAuditLog(filepath.Join(dir, FileStore), w)
 }
 
 // OpenBackup opens a copy of a backup file, to turn it into a store.
 func OpenBackup(path string, now func() time.Time) (store.Backup, error) {
-	return openStore(path, bolt.Options{Offline: true, SkipLoad: true, AllowBackup: true, Now: now})
+	return openStore(path, bolt.Options{Offline: true, SkipLoadingMachines: true, AllowBackup: true, Now: now})
 }
 
-// MarkBackup marks a file written by store.Maintenance.Backup as a backup, so that no plane opens it as a live
+// MarkFileAsBackup marks a file written by store.Maintenance.Backup as a backup, so that no plane opens it as a live
 // store. It also records the root of the plane in dir.
-func MarkBackup(dir, path string, at time.Time) error {
-	root, err := RootOf(dir)
+func MarkFileAsBackup(dir, path string, at time.Time) error {
+	root, err := RootCAInfo(dir)
 	if err != nil {
 		return err
 	}
-	return bolt.MarkBackup(path, at, root)
+	return bolt.CompactAndMarkBackup(path, at, root)
 }
 
-// RootOf describes the root that the plane in dir uses.
-func RootOf(dir string) (store.Root, error) {
-	p, err := Load(dir)
+// RootCAInfo describes the root that the plane in dir uses.
+func RootCAInfo(dir string) (store.RootCertInfo, error) {
+	p, err := LoadPlaneConfig(dir)
 	if err != nil {
-		return store.Root{}, err
+		return store.RootCertInfo{}, err
 	}
-	root := store.Root{Pin: p.CAPin, PlaneCreated: p.CreatedAt.Time}
+	root := store.RootCertInfo{CAPin: p.CAPin, PlaneCreated: p.CreatedAt.Time}
 	for _, file := range []string{FileRootCert, fileNextRoot} { // a backup must work even if these files are damaged
 		if c, err := readCert(dir, file); err == nil && ca.Pin(c) == p.CAPin {
 			root.ValidFrom = c.NotBefore

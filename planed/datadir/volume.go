@@ -23,12 +23,12 @@ func makePrivate(dir string) error {
 	return fmt.Errorf("cannot restrict access to %s: %w", dir, err)
 }
 
-// UndoFSGroup makes the plane's files private again after Kubernetes has mounted a volume with fsGroup. At each mount,
+// UndoFSGroupPermissions makes the plane's files private again after Kubernetes has mounted a volume with fsGroup. At each mount,
 // the kubelet lets that group read and write every file, and gives every directory the mode g+rwxs.
 //
 // It changes only files that have exactly these marks and belong to this account. A secret that is readable for any other
 // reason is still refused. It ignores errors, because the reader of a file reports a wrong mode.
-func UndoFSGroup(dir string) {
+func UndoFSGroupPermissions(dir string) {
 	const marked = fs.ModeSetgid | 0o070
 	st, err := os.Stat(dir)
 	if err != nil || st.Mode()&marked != marked {

@@ -34,7 +34,7 @@ func TestUndoFSGroupChangesOnlyWhatKubeletChanged(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		UndoFSGroup(dir)
+		UndoFSGroupPermissions(dir)
 		st, err := os.Stat(file)
 		if err != nil {
 			t.Fatal(err)

@@ -108,33 +108,33 @@ func DigestCode(typed string) (d secret.Digest, normal string, ok bool) {
 
 // Request is a machine's pending request to join the fleet.
 type Request struct {
-	Installation      secret.Digest
-	Credential        secret.Digest
-	Poll              secret.Digest
-	Report            wire.EnrollReport
-	SealedAudienceKey []byte // opaque to the plane; nil if the machine shows no long code
-	SealedRequest     []byte // opaque to the plane; nil unless the machine is a copy of an image
+	InstallationDigest secret.Digest
+	CredentialDigest   secret.Digest
+	PollSecretDigest   secret.Digest
+	Report             wire.EnrollReport
+	SealedAudienceKey  []byte // opaque to the plane; nil if the machine shows no long code
+	SealedImageRequest []byte // opaque to the plane; nil unless the machine is a copy of an image
 	// Readmission is set if the machine asks for its former ID. Installation then only identifies the request.
 	Readmission *wire.Readmission
-	At          time.Time
+	RequestedAt time.Time
 	ExpiresAt   time.Time
-	// From identifies the network of the request. It is a keyed digest that only
+	// SourceNetwork identifies the network of the request. It is a keyed digest that only
 	// shows whether two requests come from the same network. It is kept in memory
 	// only (R18).
-	From Network
+	SourceNetwork NetworkDigest
 }
 
-// Network is a keyed digest of a network prefix. Zero means unknown.
-type Network [16]byte
+// NetworkDigest is a keyed digest of a network prefix. Zero means unknown.
+type NetworkDigest [16]byte
 
-// IsPending reports whether the request has not expired yet.
-func (r *Request) IsPending(now time.Time) bool { return now.Before(r.ExpiresAt) }
+// IsUnexpired reports whether the request has not expired yet.
+func (r *Request) IsUnexpired(now time.Time) bool { return now.Before(r.ExpiresAt) }
 
 // SanitizeReport sanitizes a machine's description of itself for storage and display. It limits the length and
 // removes control characters and network addresses (R14, R18).
 func SanitizeReport(r wire.EnrollReport) wire.EnrollReport {
 	for _, s := range []*string{&r.Host, &r.Account, &r.OS, &r.Arch, &r.Version, &r.Scope, &r.ServiceManager} {
-		*s = machine.SanitizeWord(*s)
+		*s = machine.SanitizeShortText(*s)
 	}
 	if r.Scope != "user" && r.Scope != "system" {
 		r.Scope = ""

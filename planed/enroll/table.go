@@ -13,10 +13,10 @@ import (
 // PendingRequest is a pending enrollment request, together with the state that a Table tracks for it.
 type PendingRequest struct {
 	Request
-	Code       secret.Digest
-	LastPollAt time.Time // time of the last poll, or of the request if there was no poll yet
-	Viewed     bool      // a person has viewed the request, so it must not be evicted
-	Decided    bool      // the request was approved or denied, and the store is saving that decision
+	CodeDigest   secret.Digest
+	LastPollAt   time.Time // time of the last poll, or of the request if there was no poll yet
+	ViewedByUser bool      // a person has viewed the request, so it must not be evicted
+	Decided      bool      // the request was approved or denied, and the store is saving that decision
 }
 
 // Table holds the requests that wait for approval: at most MaxPending, and at most one for each
@@ -26,43 +26,43 @@ type Table struct {
 }
 
 // Add inserts a request, replacing any with the same installation ID or poll secret. If the table is full, Add
-// evicts other requests. It returns false if all of them are protected from eviction (see PendingRequest.Viewed).
+// evicts other requests. It returns false if all of them are protected from eviction (see PendingRequest.ViewedByUser).
 func (t *Table) Add(w *PendingRequest) bool {
 	if t.byPoll == nil {
 		*t = Table{map[secret.Digest]*PendingRequest{}, map[secret.Digest]*PendingRequest{}, map[secret.Digest]*PendingRequest{}}
 	}
 
-	for _, old := range []*PendingRequest{t.byInstallation[w.Installation], t.byPoll[w.Poll]} {
+	for _, old := range []*PendingRequest{t.byInstallation[w.InstallationDigest], t.byPoll[w.PollSecretDigest]} {
 		if old != nil {
 			t.Remove(old)
 		}
 	}
 
 	if len(t.byPoll) >= MaxPending {
-		t.evict(w.At)
+		t.evict(w.RequestedAt)
 	}
 	if len(t.byPoll) >= MaxPending {
 		return false
 	}
 
-	t.byPoll[w.Poll], t.byCode[w.Code], t.byInstallation[w.Installation] = w, w, w
+	t.byPoll[w.PollSecretDigest], t.byCode[w.CodeDigest], t.byInstallation[w.InstallationDigest] = w, w, w
 	return true
 }
 
 // Remove removes a request, if it is still in the table.
 func (t *Table) Remove(w *PendingRequest) {
-	if t.byPoll[w.Poll] == w {
-		delete(t.byPoll, w.Poll)
-		delete(t.byCode, w.Code)
-		delete(t.byInstallation, w.Installation)
+	if t.byPoll[w.PollSecretDigest] == w {
+		delete(t.byPoll, w.PollSecretDigest)
+		delete(t.byCode, w.CodeDigest)
+		delete(t.byInstallation, w.InstallationDigest)
 	}
 }
 
 // ByCode returns the request with this code, or nil.
 func (t *Table) ByCode(d secret.Digest) *PendingRequest { return t.byCode[d] }
 
-// ByPoll returns the request with this poll secret, or nil.
-func (t *Table) ByPoll(d secret.Digest) *PendingRequest { return t.byPoll[d] }
+// ByPollSecret returns the request with this poll secret, or nil.
+func (t *Table) ByPollSecret(d secret.Digest) *PendingRequest { return t.byPoll[d] }
 
 // All returns all requests.
 func (t *Table) All() iter.Seq[*PendingRequest] { return maps.Values(t.byPoll) }
@@ -70,7 +70,7 @@ func (t *Table) All() iter.Seq[*PendingRequest] { return maps.Values(t.byPoll) }
 // Expire removes the expired requests.
 func (t *Table) Expire(now time.Time) {
 	for w := range t.All() {
-		if !w.IsPending(now) {
+		if !w.IsUnexpired(now) {
 			t.Remove(w)
 		}
 	}
@@ -86,10 +86,10 @@ func (t *Table) evict(now time.Time) {
 	all := slices.SortedFunc(t.All(), func(a, b *PendingRequest) int { return b.LastPollAt.Compare(a.LastPollAt) })
 	rank := map[*PendingRequest]int{} // position of a request within its network: 1 for the most recently polled
 
-	counts := map[Network]int{}
+	counts := map[NetworkDigest]int{}
 	for _, w := range all {
-		counts[w.From]++
-		rank[w] = counts[w.From]
+		counts[w.SourceNetwork]++
+		rank[w] = counts[w.SourceNetwork]
 	}
 
 	slices.SortStableFunc(all, func(a, b *PendingRequest) int { return cmp.Compare(rank[b], rank[a]) })
@@ -97,7 +97,7 @@ func (t *Table) evict(now time.Time) {
 		if len(t.byPoll) <= PendingAfterEviction {
 			return
 		}
-		if !w.Viewed {
+		if !w.ViewedByUser {
 			t.Remove(w)
 		}
 	}

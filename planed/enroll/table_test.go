@@ -21,11 +21,11 @@ func (f *flooded) digest() (d secret.Digest) {
 	return d
 }
 
-func (f *flooded) add(from Network) *PendingRequest {
+func (f *flooded) add(from NetworkDigest) *PendingRequest {
 	f.now = f.now.Add(time.Microsecond)
 	w := &PendingRequest{
-		Request:    Request{Installation: f.digest(), Poll: f.digest(), At: f.now, ExpiresAt: f.now.Add(RequestLifetime), From: from},
-		Code:       f.digest(),
+		Request:    Request{InstallationDigest: f.digest(), PollSecretDigest: f.digest(), RequestedAt: f.now, ExpiresAt: f.now.Add(RequestLifetime), SourceNetwork: from},
+		CodeDigest: f.digest(),
 		LastPollAt: f.now,
 	}
 	if !f.Add(w) {
@@ -35,7 +35,7 @@ func (f *flooded) add(from Network) *PendingRequest {
 }
 
 func (f *flooded) has(w *PendingRequest) bool {
-	return w != nil && f.ByPoll(w.Poll) == w && f.ByCode(w.Code) == w
+	return w != nil && f.ByPollSecret(w.PollSecretDigest) == w && f.ByCode(w.CodeDigest) == w
 }
 
 // Attackers fill the table from several networks. A request must stay in the table if it comes from a network without
@@ -45,15 +45,15 @@ func TestFloodRemovesOnlySilentRequestsOfLargeNetworks(t *testing.T) {
 		f := flooded{now: start}
 		flood := func(n int) {
 			for i := range n {
-				if f.add(Network{1, byte(i % networks)}) == nil {
+				if f.add(NetworkDigest{1, byte(i % networks)}) == nil {
 					t.Fatal("a request was refused")
 				}
 			}
 		}
 
 		flood(MaxPending)
-		alone, near, looked := f.add(Network{2}), f.add(Network{1}), f.add(Network{1})
-		looked.Viewed = true
+		alone, near, looked := f.add(NetworkDigest{2}), f.add(NetworkDigest{1}), f.add(NetworkDigest{1})
+		looked.ViewedByUser = true
 
 		share := (MaxPending - MaxPending/16) / networks // how many requests each network keeps
 		for range 3 {
@@ -76,13 +76,13 @@ func TestFloodRemovesOnlySilentRequestsOfLargeNetworks(t *testing.T) {
 func TestTableIsFullOnlyIfPeopleLookedAtAllRequests(t *testing.T) {
 	f := flooded{now: start}
 	for range MaxPending {
-		f.add(Network{}).Viewed = true
+		f.add(NetworkDigest{}).ViewedByUser = true
 	}
-	if f.add(Network{1}) != nil {
+	if f.add(NetworkDigest{1}) != nil {
 		t.Error("a request was removed although a person has looked at it")
 	}
 	f.now = f.now.Add(RequestLifetime)
-	if f.add(Network{1}) == nil {
+	if f.add(NetworkDigest{1}) == nil {
 		t.Error("expired requests make no room")
 	}
 }

@@ -20,7 +20,7 @@ const (
 	// warningPeriod is how long before the end a warning starts. It is at most a quarter of the whole lifetime, because ACME
 	// clients renew when a third is left.
 	warningPeriod = 14 * day
-	// caWarningPeriod replaces notice for the root and the intermediate, whose renewal needs a key from a safe.
+	// caWarningPeriod replaces warningPeriod for the root and the intermediate, whose renewal needs a key from a safe.
 	caWarningPeriod = 90 * day
 	// shortTokenLifetime is the lifetime up to which a token is meant to run out, and causes no warning.
 	shortTokenLifetime = 2 * day
@@ -31,9 +31,9 @@ var Kinds = []string{wire.ExpiryCertificate, wire.ExpiryPages, wire.ExpiryInterm
 
 // Watch finds what expires soon. A nil *Watch finds nothing.
 type Watch struct {
-	// Certificates returns the certificates in use, by wire.Expiry.Kind.
-	Certificates func() map[string]*x509.Certificate
-	Tokens       func(context.Context) ([]store.Token, error)
+	// CertificatesByKind returns the certificates in use, by wire.Expiry.Kind.
+	CertificatesByKind func() map[string]*x509.Certificate
+	Tokens             func(context.Context) ([]store.Token, error)
 }
 
 // Expiring returns the certificates and tokens that need a warning, the earliest first. It lists the tokens that "by" may
@@ -44,7 +44,7 @@ func (w *Watch) Expiring(ctx context.Context, by machine.Requester, now time.Tim
 	}
 
 	var soon []wire.Expiry
-	certificates := w.Certificates()
+	certificates := w.CertificatesByKind()
 	for _, kind := range Kinds {
 		c := certificates[kind]
 		if c == nil {
@@ -61,7 +61,7 @@ func (w *Watch) Expiring(ctx context.Context, by machine.Requester, now time.Tim
 
 	tokens, err := w.Tokens(ctx)
 	for _, t := range tokens {
-		visible := by.IsOwner || t.Owner == by.Person
+		visible := by.HasOwnerRole || t.Owner == by.Person
 		isLongLived := t.ExpiresAt.Sub(t.CreatedAt) > shortTokenLifetime
 		if visible && isLongLived && now.Before(t.ExpiresAt) && isWarningDue(t.CreatedAt, t.ExpiresAt, now, warningPeriod) {
 			soon = append(soon, wire.Expiry{Kind: wire.ExpiryToken, Name: t.Name, ExpiresAt: wire.Time{Time: t.ExpiresAt}})
@@ -72,8 +72,8 @@ func (w *Watch) Expiring(ctx context.Context, by machine.Requester, now time.Tim
 	return soon, err
 }
 
-// ShouldWarnJob reports whether the job that uses a token needs a warning.
-func ShouldWarnJob(t store.Token, now time.Time) bool {
+// TokenNeedsWarning reports whether the job that uses a token needs a warning.
+func TokenNeedsWarning(t store.Token, now time.Time) bool {
 	return t.ExpiresAt.Sub(t.CreatedAt) > shortTokenLifetime && t.ExpiresAt.Sub(now) <= wire.JobExpiryNotice
 }
 
@@ -87,7 +87,7 @@ func (w *Watch) IsChainExpired(now time.Time) bool {
 	if w == nil {
 		return false
 	}
-	certificates := w.Certificates()
+	certificates := w.CertificatesByKind()
 	expired := func(kind string) bool { return certificates[kind] != nil && now.After(certificates[kind].NotAfter) }
 	if certificates[wire.ExpiryCertificate] != nil {
 		return expired(wire.ExpiryCertificate)

@@ -22,7 +22,7 @@ func TestExpiring(t *testing.T) {
 	}
 
 	w := &Watch{
-		Certificates: func() map[string]*x509.Certificate {
+		CertificatesByKind: func() map[string]*x509.Certificate {
 			return map[string]*x509.Certificate{
 				wire.ExpiryCertificate:  certificate(6*day, 2*day), // its ACME client renews it now
 				wire.ExpiryPages:        certificate(90*day, -day),
@@ -51,7 +51,7 @@ func TestExpiring(t *testing.T) {
 		t.Errorf("got %q, %v", got, err)
 	}
 
-	if all, _ := w.Expiring(t.Context(), machine.Requester{IsOwner: true}, now); len(all) != len(want)+1 {
+	if all, _ := w.Expiring(t.Context(), machine.Requester{HasOwnerRole: true}, now); len(all) != len(want)+1 {
 		t.Errorf("an owner sees %+v", all)
 	}
 	if w.IsChainExpired(now) || !w.IsChainExpired(now.Add(3*day)) {

@@ -4,7 +4,7 @@
 //
 // The token is in files on the host of the plane. Each file has one line with a version and a value. The plane
 // can always accept two values, so that machines do not have to change at the same moment in a rotation. A
-// version is accepted only if the rotation state allows it and the plane holds it (see Material). An unreadable,
+// version is accepted only if the rotation state allows it and the plane holds it (see SharedSetting). An unreadable,
 // empty or malformed file is an error, both at the start and at a reload, and an unset value matches nothing
 // (R24, R26).
 //
@@ -47,7 +47,7 @@ type token struct {
 	value   secret.Text
 }
 
-func (t *token) holding() rotation.VersionDigest {
+func (t *token) versionDigest() rotation.VersionDigest {
 	return rotation.VersionDigest{Version: t.version, Digest: t.value.Digest()}
 }
 
@@ -62,15 +62,15 @@ func (t *token) equal(other *token) bool {
 	if t == nil || other == nil {
 		return t == other
 	}
-	return t.holding() == other.holding()
+	return t.versionDigest() == other.versionDigest()
 }
 
 // SchemaFile is the JSON schema name of File.
 const SchemaFile = "fleet.gate-file/v1"
 
-// File is the document fleet.gate-file/v1. It says where a token was written, but omits the token's
+// CreatedFileDoc is the document fleet.gate-file/v1. It says where a token was written, but omits the token's
 // value.
-type File struct {
+type CreatedFileDoc struct {
 	Schema  string `json:"schema"`
 	File    string `json:"file"`
 	Version int64  `json:"version"`
@@ -106,19 +106,19 @@ func readToken(path string) (*token, error) {
 
 var errEmpty = errors.New("run planed gate new FILE to create a token")
 
-// Files holds the tokens that were read from the gate token files.
-type Files struct {
+// FileTokens holds the tokens that were read from the gate token files.
+type FileTokens struct {
 	primary, secondary *token
-	// needsCleanup is true if the files on disk need cleaning up. Either a crash in EraseAllExcept left the same token in both
+	// needsRewrite is true if the files on disk need cleaning up. Either a crash in EraseAllExcept left the same token in both
 	// files, or this replica has not yet written the current tokens to disk.
-	needsCleanup bool
+	needsRewrite bool
 }
 
-func (f Files) tokens() []*token {
+func (f FileTokens) tokens() []*token {
 	return slices.DeleteFunc([]*token{f.primary, f.secondary}, func(t *token) bool { return t == nil })
 }
 
-func (f Files) byVersion(version int64) *token {
+func (f FileTokens) byVersion(version int64) *token {
 	for _, t := range f.tokens() {
 		if t.version == version {
 			return t
@@ -127,12 +127,12 @@ func (f Files) byVersion(version int64) *token {
 	return nil
 }
 
-func (f Files) hasSameTokens(other Files) bool {
+func (f FileTokens) hasSameTokens(other FileTokens) bool {
 	return f.primary.equal(other.primary) && f.secondary.equal(other.secondary)
 }
 
-// Use describes the gate token that a request presented.
-type Use struct {
+// PresentedToken describes the gate token that a request presented.
+type PresentedToken struct {
 	Version  int64 // 0 if the plane requires no gate token
 	Retiring bool  // the plane will soon refuse this version
 }
@@ -152,15 +152,15 @@ type Gate struct {
 	primaryPath, secondaryPath string // paths
 
 	mu     sync.Mutex
-	loaded Files
+	loaded FileTokens
 
-	accepted   atomic.Pointer[acceptedTokens]
-	revertedAt atomic.Pointer[time.Time] // when the files last contained a retired token, or nil
+	accepted        atomic.Pointer[acceptedTokens]
+	filesRevertedAt atomic.Pointer[time.Time] // when the files last contained a retired token, or nil
 	// Refusals counts requests with a missing or wrong token. It helps to diagnose machines that appear absent.
-	Refusals Refusals
+	Refusals RefusalCounter
 }
 
-// New returns a gate for these files. It refuses every token until Apply is called.
+// New returns a gate for these files. It refuses every token until ActivateVersions is called.
 func New(primary, secondary string) *Gate {
 	if secondary == "" {
 		secondary = primary + ".secondary"
@@ -172,11 +172,11 @@ func New(primary, secondary string) *Gate {
 
 // ReadFiles reads the files. A secondary file that is missing, empty or equal to the
 // primary one is ignored.
-func (g *Gate) ReadFiles() (Files, error) {
-	var f Files
+func (g *Gate) ReadFiles() (FileTokens, error) {
+	var f FileTokens
 	var err error
 	if f.primary, err = readToken(g.primaryPath); err != nil {
-		return Files{}, err
+		return FileTokens{}, err
 	}
 
 	f.secondary, err = readToken(g.secondaryPath)
@@ -184,34 +184,34 @@ func (g *Gate) ReadFiles() (Files, error) {
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, errEmpty):
 		f.secondary = nil
 	case err != nil:
-		return Files{}, err
+		return FileTokens{}, err
 	case secret.Match(f.secondary.value.Digest(), f.primary.value.Digest()) >= 0:
-		f.secondary, f.needsCleanup = nil, true
+		f.secondary, f.needsRewrite = nil, true
 	case f.secondary.version == f.primary.version:
-		return Files{}, fmt.Errorf("cannot use the gate tokens: %s and %s contain different values for version %d", g.primaryPath, g.secondaryPath, f.primary.version)
+		return FileTokens{}, fmt.Errorf("cannot use the gate tokens: %s and %s contain different values for version %d", g.primaryPath, g.secondaryPath, f.primary.version)
 	}
 
 	return f, nil
 }
 
-// Holdings returns the version and digest of the token in each file.
-func (f Files) Holdings() (primary rotation.VersionDigest, secondary *rotation.VersionDigest) {
+// VersionDigests returns the version and digest of the token in each file.
+func (f FileTokens) VersionDigests() (primary rotation.VersionDigest, secondary *rotation.VersionDigest) {
 	if f.secondary != nil {
-		h := f.secondary.holding()
+		h := f.secondary.versionDigest()
 		secondary = &h
 	}
-	return f.primary.holding(), secondary
+	return f.primary.versionDigest(), secondary
 }
 
-// SetLoaded stores the tokens that ReadFiles returned. The next Apply decides which of them
+// SetLoadedTokens stores the tokens that ReadFiles returned. The next ActivateVersions decides which of them
 // are accepted.
-func (g *Gate) SetLoaded(f Files) {
+func (g *Gate) SetLoadedTokens(f FileTokens) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.loaded = f
 }
 
-func (g *Gate) loadedFiles() Files {
+func (g *Gate) loadedTokens() FileTokens {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.loaded
@@ -221,18 +221,18 @@ func (g *Gate) loadedFiles() Files {
 // likely to revert it again.
 const revertWarningWindow = 24 * time.Hour
 
-// RecentlyReverted reports whether a retired token was recently written to the files. A reload with correct files resets it.
-func (g *Gate) RecentlyReverted() bool {
-	at := g.revertedAt.Load()
+// FilesRecentlyReverted reports whether a retired token was recently written to the files. A reload with correct files resets it.
+func (g *Gate) FilesRecentlyReverted() bool {
+	at := g.filesRevertedAt.Load()
 	return at != nil && time.Since(*at) < revertWarningWindow
 }
 
-// Apply updates the set of accepted tokens and returns their versions. A token is accepted if it is in a token
+// ActivateVersions updates the set of accepted tokens and returns their versions. A token is accepted if it is in a token
 // file and the rotation state s allows its version.
-func (g *Gate) Apply(s rotation.State) (versions []int64) {
+func (g *Gate) ActivateVersions(s rotation.State) (versions []int64) {
 	a := &acceptedTokens{retiringVersion: s.RetiringVersion(), targetVersion: s.TargetVersion()}
-	for _, t := range g.loadedFiles().tokens() {
-		h := t.holding()
+	for _, t := range g.loadedTokens().tokens() {
+		h := t.versionDigest()
 		if !s.Accepts(h.Version, h.Digest) {
 			continue
 		}
@@ -249,21 +249,21 @@ func (g *Gate) Apply(s rotation.State) (versions []int64) {
 
 // Verify checks the gate token that a caller presented. It returns the token's version and whether it is
 // accepted.
-func (g *Gate) Verify(presented string) (Use, bool) {
+func (g *Gate) Verify(presented string) (PresentedToken, bool) {
 	a := g.accepted.Load()
 	// Copy the value to the stack, because converting the string would allocate.
 	var b [maxTokenLen]byte
 	if len(presented) > len(b) {
-		return Use{}, false
+		return PresentedToken{}, false
 	}
 
 	i := secret.Match(sha256.Sum256(b[:copy(b[:], presented)]), a.digests[0], a.digests[1])
 	if i < 0 {
-		return Use{}, false
+		return PresentedToken{}, false
 	}
 
 	v := a.versions[i]
-	return Use{v, v == a.retiringVersion}, true
+	return PresentedToken{v, v == a.retiringVersion}, true
 }
 
 // VersionToFetch returns the token version that a machine should fetch, given the version that it has. ok is false if the
@@ -284,20 +284,20 @@ func (g *Gate) TargetToken() (v wire.CredentialGate, ok bool) {
 
 // EraseAllExcept removes all versions except the given one from the files.
 func (g *Gate) EraseAllExcept(keep int64) error {
-	only := Files{primary: g.loadedFiles().byVersion(keep)}
+	only := FileTokens{primary: g.loadedTokens().byVersion(keep)}
 	if only.primary == nil {
 		return fmt.Errorf("gate token version %d not found on the plane", keep)
 	}
 	if err := g.writeFiles(only); err != nil {
 		return err
 	}
-	g.SetLoaded(only)
+	g.SetLoadedTokens(only)
 	return nil
 }
 
 // writeFiles updates the token files that differ from f. After a crash between the two files, the secondary one is
 // outdated, or equals the primary one and is ignored.
-func (g *Gate) writeFiles(f Files) error {
+func (g *Gate) writeFiles(f FileTokens) error {
 	if err := writeToken(g.primaryPath, f.primary); err != nil {
 		return err
 	}
@@ -321,12 +321,12 @@ func writeToken(path string, t *token) error {
 	return nil
 }
 
-// HoldsOnly reports whether the files contain exactly one token, and that token has the given version.
-func (g *Gate) HoldsOnly(version int64) bool {
+// HoldsOnlyVersion reports whether the files contain exactly one token, and that token has the given version.
+func (g *Gate) HoldsOnlyVersion(version int64) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	h := g.loaded
-	return h.primary != nil && h.primary.version == version && h.secondary == nil && !h.needsCleanup
+	return h.primary != nil && h.primary.version == version && h.secondary == nil && !h.needsRewrite
 }
 
 // explainReadOnly adds a remedy to an EROFS error, which the sandbox of the systemd unit can cause. The remedy

@@ -16,7 +16,7 @@ import (
 )
 
 func TestDocumentsMatchGoldenFiles(t *testing.T) {
-	golden.Documents(t, map[string]any{"gate-file": File{Schema: SchemaFile}})
+	golden.Documents(t, map[string]any{"gate-file": CreatedFileDoc{Schema: SchemaFile}})
 }
 
 func write(t *testing.T, path, content string) {
@@ -119,7 +119,7 @@ func TestEmptyOrEqualSecondaryCountsAsNone(t *testing.T) { // R26
 				t.Fatal(err)
 			}
 
-			primary, secondary := f.Holdings()
+			primary, secondary := f.VersionDigests()
 			if secondary != nil || primary.Version != 1 || primary.Digest != secret.FromString(oldValue).Digest() {
 				t.Fatalf("Holdings: got primary %+v, secondary %+v; want only the primary token at version 1", primary, secondary)
 			}
@@ -142,7 +142,7 @@ func loaded(t *testing.T) (*Gate, string, string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	g.SetLoaded(f)
+	g.SetLoadedTokens(f)
 	return g, p, s
 }
 
@@ -151,18 +151,18 @@ func rolling(t *testing.T) rotation.State {
 	t.Helper()
 	now := time.Now()
 	s := rotation.State{Kind: "gate"}
-	if _, err := s.Adopt(holding(1, oldValue), nil, now); err != nil {
+	if _, err := s.AdoptLocalValues(holding(1, oldValue), nil, now); err != nil {
 		t.Fatal(err)
 	}
 
 	if _, err := s.Start(rotation.StartRequest{By: "person:dana"}, now); err != nil {
 		t.Fatal(err)
 	}
-	if err := s.RecordNewValue(holding(2, newValue)); err != nil {
+	if err := s.RecordNewDigest(holding(2, newValue)); err != nil {
 		t.Fatal(err)
 	}
 
-	s.Advance(rotation.Facts{ReplicasReady: true}, now)
+	s.Advance(rotation.Facts{ReplicasAcceptBoth: true}, now)
 	return s
 }
 
@@ -176,9 +176,9 @@ func TestGateAcceptsOnlyVersionsOfState(t *testing.T) { // R26
 		}
 	}
 
-	judge(oldValue, 0, false) // before Apply, nothing is accepted
+	judge(oldValue, 0, false) // before ActivateVersions, nothing is accepted
 	s := rolling(t)
-	g.Apply(s)
+	g.ActivateVersions(s)
 	judge(oldValue, 1, true)
 	judge(newValue, 2, false)
 	for _, wrong := range []string{"", " ", oldValue + "x", oldValue[:len(oldValue)-1], "1 " + oldValue, "fg_"} {
@@ -193,7 +193,7 @@ func TestGateAcceptsOnlyVersionsOfState(t *testing.T) { // R26
 	}
 
 	s.Run.Step = "narrow"
-	g.Apply(s)
+	g.ActivateVersions(s)
 	judge(oldValue, 0, false)
 	judge(newValue, 2, false)
 }
@@ -210,14 +210,14 @@ func TestGateRefusesOtherValueWithKnownNumber(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	primary, secondary := f.Holdings()
+	primary, secondary := f.VersionDigests()
 	var retired *rotation.RetiredError
-	if _, err := s.Adopt(primary, secondary, time.Now()); !errors.As(err, &retired) || !retired.Reused {
+	if _, err := s.AdoptLocalValues(primary, secondary, time.Now()); !errors.As(err, &retired) || !retired.VersionReused {
 		t.Fatalf("adopted: %v", err)
 	}
 
-	g.SetLoaded(f)
-	if got := g.Apply(s); len(got) != 1 || got[0] != 2 {
+	g.SetLoadedTokens(f)
+	if got := g.ActivateVersions(s); len(got) != 1 || got[0] != 2 {
 		t.Fatalf("accepted: %v", got)
 	}
 }
@@ -225,14 +225,14 @@ func TestGateRefusesOtherValueWithKnownNumber(t *testing.T) {
 func TestMakeTwiceReturnsSameToken(t *testing.T) { // R26
 	p, s := paths(t)
 	write(t, p, line("1", oldValue))
-	g := SharedSetting{Gate: New(p, ""), Pool: FilePool(p + ".pool")}
+	g := SharedSetting{Gate: New(p, ""), TokenPool: FilePool(p + ".pool")}
 	first, err := g.PrepareVersion(2)
 	if err != nil {
 		t.Fatal(err)
 	}
 
 	// After a crash, another process finds the same value.
-	other := SharedSetting{Gate: New(p, s), Pool: g.Pool}
+	other := SharedSetting{Gate: New(p, s), TokenPool: g.TokenPool}
 	again, err := other.PrepareVersion(2)
 	if err != nil || again != first {
 		t.Fatalf("%+v after %+v: %v", again, first, err)
@@ -261,7 +261,7 @@ func TestEraseLeavesOneVersion(t *testing.T) { // R26
 		}
 
 		tok, err := readToken(p)
-		if err != nil || tok.version != keep || !g.HoldsOnly(keep) {
+		if err != nil || tok.version != keep || !g.HoldsOnlyVersion(keep) {
 			t.Fatalf("read(p): got tok %+v, error %v; want only the kept version", tok, err)
 		}
 
@@ -275,7 +275,7 @@ func TestEraseLeavesOneVersion(t *testing.T) { // R26
 // proves nothing.
 func TestProveFailsDuringOutage(t *testing.T) { // R26
 	g, _, _ := loaded(t)
-	g.Apply(rolling(t))
+	g.ActivateVersions(rolling(t))
 	for name, test := range map[string]struct {
 		refuses map[string]bool
 		err     error
@@ -286,7 +286,7 @@ func TestProveFailsDuringOutage(t *testing.T) { // R26
 		"none refused":     {nil, nil, false},
 		"nothing answered": {nil, errors.New("no answer"), false},
 	} {
-		m := SharedSetting{Gate: g, SelfTest: func(_ context.Context, v string) (bool, error) { return test.refuses[v], test.err }}
+		m := SharedSetting{Gate: g, TestTokenRefused: func(_ context.Context, v string) (bool, error) { return test.refuses[v], test.err }}
 		if err := m.VerifyRefused(t.Context(), 1); (err == nil) != test.good {
 			t.Errorf("%s: Prove(1): got %v, want an error only during an outage", name, err)
 		}
@@ -294,7 +294,7 @@ func TestProveFailsDuringOutage(t *testing.T) { // R26
 }
 
 func TestRefusalCountRestartsAfterPause(t *testing.T) { // R22
-	var r Refusals
+	var r RefusalCounter
 	at := time.Unix(1000, 0)
 	if n, since := r.Recent(at, time.Minute); n != 0 || !since.IsZero() {
 		t.Fatalf("refusals: got %v, since %v; want none", n, since)
@@ -341,7 +341,7 @@ func FuzzFile(f *testing.F) {
 			t.Fatal(err)
 		}
 
-		if back, err := readToken(again); err != nil || back.holding() != tok.holding() {
+		if back, err := readToken(again); err != nil || back.versionDigest() != tok.versionDigest() {
 			t.Fatalf("%q does not come back: %v", content, err)
 		}
 	})
@@ -349,8 +349,8 @@ func FuzzFile(f *testing.F) {
 
 func BenchmarkJudge(b *testing.B) {
 	g := New("a", "b")
-	g.SetLoaded(Files{primary: &token{1, secret.FromString(oldValue)}, secondary: &token{2, secret.FromString(newValue)}})
-	g.Apply(rotation.State{Version: 2, Digest: secret.FromString(newValue).Digest(), SecondaryVersion: 1, SecondaryDigest: secret.FromString(oldValue).Digest()})
+	g.SetLoadedTokens(FileTokens{primary: &token{1, secret.FromString(oldValue)}, secondary: &token{2, secret.FromString(newValue)}})
+	g.ActivateVersions(rotation.State{CurrentVersion: 2, Digest: secret.FromString(newValue).Digest(), SecondaryVersion: 1, SecondaryDigest: secret.FromString(oldValue).Digest()})
 	b.ReportAllocs()
 	for b.Loop() {
 		if _, ok := g.Verify(oldValue); !ok {
@@ -365,12 +365,12 @@ func TestChooseKeepsTokensInUse(t *testing.T) { // R26
 		v[version] = &token{version, secret.New(prefix)}
 	}
 
-	idle := rotation.State{Version: 2, Digest: v[2].value.Digest(), HighestVersion: 2}
-	manual := rotation.State{Version: 2, Digest: v[2].value.Digest(), SecondaryVersion: 3, SecondaryDigest: v[3].value.Digest(), HighestVersion: 3}
-	swapped := rotation.State{Version: 3, Digest: manual.SecondaryDigest, SecondaryVersion: 2, SecondaryDigest: manual.Digest, HighestVersion: 3}
+	idle := rotation.State{CurrentVersion: 2, Digest: v[2].value.Digest(), HighestVersion: 2}
+	manual := rotation.State{CurrentVersion: 2, Digest: v[2].value.Digest(), SecondaryVersion: 3, SecondaryDigest: v[3].value.Digest(), HighestVersion: 3}
+	swapped := rotation.State{CurrentVersion: 3, Digest: manual.SecondaryDigest, SecondaryVersion: 2, SecondaryDigest: manual.Digest, HighestVersion: 3}
 	running := idle
 	running.HighestVersion = 3
-	running.Run = &rotation.Run{From: 2, FromDigest: idle.Digest, To: 3, ToDigest: manual.SecondaryDigest, Step: "roll"}
+	running.Run = &rotation.Run{FromVersion: 2, FromDigest: idle.Digest, ToVersion: 3, ToDigest: manual.SecondaryDigest, Step: "roll"}
 
 	for name, test := range map[string]struct {
 		state       rotation.State
@@ -398,8 +398,8 @@ func TestChooseKeepsTokensInUse(t *testing.T) { // R26
 		for _, version := range test.pool {
 			pool = append(pool, v[version])
 		}
-		got := tokensToAdopt(test.state, Files{primary: v[test.found[0]], secondary: v[test.found[1]]}, pool, test.edited)
-		if !got.hasSameTokens(Files{primary: v[test.want[0]], secondary: v[test.want[1]]}) {
+		got := tokensToAdopt(test.state, FileTokens{primary: v[test.found[0]], secondary: v[test.found[1]]}, pool, test.edited)
+		if !got.hasSameTokens(FileTokens{primary: v[test.want[0]], secondary: v[test.want[1]]}) {
 			t.Errorf("%s: got %v and %v, want versions %v", name, got.primary, got.secondary, test.want)
 		}
 	}

@@ -25,45 +25,45 @@ import (
 // outside a rotation and reloaded the plane.
 type SharedSetting struct {
 	*Gate
-	Store rotation.Store
-	Pool  Pool
-	Log   hclog.Logger
+	Store     rotation.Store
+	TokenPool TokenPool
+	Log       hclog.Logger
 	// IsReplica means that other processes may have changed the state while this one was stopped.
 	IsReplica bool
-	// SelfTest sends a test request with the given token to the plane and reports whether the gate refused it.
-	SelfTest func(ctx context.Context, value string) (refused bool, err error)
+	// TestTokenRefused sends a test request with the given token to the plane and reports whether the gate refused it.
+	TestTokenRefused func(ctx context.Context, value string) (refused bool, err error)
 }
 
 var _ rotation.SharedSetting = SharedSetting{}
 
 // isRetired reports whether the state has used up t's version, and has no further need for t.
 func isRetired(s rotation.State, t *token) bool {
-	unrecorded := s.Running() && s.Run.To == t.version && s.Run.ToDigest.IsZero()
-	return t.version <= s.HighestVersion && !unrecorded && !slices.Contains(s.ValuesToKeep(), t.holding())
+	unrecorded := s.Running() && s.Run.ToVersion == t.version && s.Run.ToDigest.IsZero()
+	return t.version <= s.HighestVersion && !unrecorded && !slices.Contains(s.ValuesToKeep(), t.versionDigest())
 }
 
-// hasRetired reports whether the files contain a token that an earlier rotation retired.
-func (f Files) hasRetired(s rotation.State) bool {
+// hasRetiredToken reports whether the files contain a token that an earlier rotation retired.
+func (f FileTokens) hasRetiredToken(s rotation.State) bool {
 	return slices.ContainsFunc(f.tokens(), func(t *token) bool {
 		narrowing := s.Running() && t.version == s.RetiringVersion()
 		return isRetired(s, t) && !narrowing
 	})
 }
 
-// undoesSwap reports whether the files contain only the old token, although machines are already being given the new one.
-func (f Files) undoesSwap(s rotation.State) bool {
-	return f.secondary == nil && f.primary.version == s.SecondaryVersion && s.SecondaryVersion < s.Version
+// hasOnlyOldToken reports whether the files contain only the old token, although machines are already being given the new one.
+func (f FileTokens) hasOnlyOldToken(s rotation.State) bool {
+	return f.secondary == nil && f.primary.version == s.SecondaryVersion && s.SecondaryVersion < s.CurrentVersion
 }
 
-// isAheadOf reports whether the files contain a version newer than any that the rotation state has seen.
-func (f Files) isAheadOf(s rotation.State) bool {
+// hasVersionNewerThan reports whether the files contain a version newer than any that the rotation state has seen.
+func (f FileTokens) hasVersionNewerThan(s rotation.State) bool {
 	return slices.ContainsFunc(f.tokens(), func(t *token) bool { return t.version > s.HighestVersion })
 }
 
 // pickTokens picks the primary and secondary token for state s. ok is false if an accepted token is missing.
-func pickTokens(s rotation.State, tokens []*token) (f Files, ok bool) {
+func pickTokens(s rotation.State, tokens []*token) (f FileTokens, ok bool) {
 	for _, h := range s.ValuesToKeep() {
-		i := slices.IndexFunc(tokens, func(t *token) bool { return t.holding() == h })
+		i := slices.IndexFunc(tokens, func(t *token) bool { return t.versionDigest() == h })
 		switch {
 		case i < 0 && s.Accepts(h.Version, h.Digest):
 			return f, false
@@ -79,7 +79,7 @@ func pickTokens(s rotation.State, tokens []*token) (f Files, ok bool) {
 }
 
 // tokensToAdopt returns the tokens that the state should adopt at a start or reload. The result is empty if all are retired.
-func tokensToAdopt(s rotation.State, found Files, pool []*token, edited bool) Files {
+func tokensToAdopt(s rotation.State, found FileTokens, pool []*token, edited bool) FileTokens {
 	usable := found
 	if found.secondary != nil && isRetired(s, found.secondary) {
 		usable.secondary = nil
@@ -92,8 +92,8 @@ func tokensToAdopt(s rotation.State, found Files, pool []*token, edited bool) Fi
 	case s.Running(), isRetired(s, found.primary): // the files cannot decide
 	case !complete:
 		return usable
-	case found.undoesSwap(s):
-	case usable.hasSameTokens(found) && (edited || found.isAheadOf(s)):
+	case found.hasOnlyOldToken(s):
+	case usable.hasSameTokens(found) && (edited || found.hasVersionNewerThan(s)):
 		return found
 	}
 
@@ -101,15 +101,15 @@ func tokensToAdopt(s rotation.State, found Files, pool []*token, edited bool) Fi
 		return current
 	}
 	if len(pool) == 0 {
-		return Files{}
+		return FileTokens{}
 	}
 
 	// The store was restored from a backup whose token is gone. The newest token is the one that machines use.
-	return Files{primary: slices.MaxFunc(pool, func(a, b *token) int { return cmp.Compare(a.version, b.version) })}
+	return FileTokens{primary: slices.MaxFunc(pool, func(a, b *token) int { return cmp.Compare(a.version, b.version) })}
 }
 
-// Load implements rotation.SharedSetting. If the files are outdated, it returns the plane's current tokens instead.
-func (m SharedSetting) Load() (primary rotation.VersionDigest, secondary *rotation.VersionDigest, hold func(), err error) {
+// ReadLocalValues implements rotation.SharedSetting. If the files are outdated, it returns the plane's current tokens instead.
+func (m SharedSetting) ReadLocalValues() (primary rotation.VersionDigest, secondary *rotation.VersionDigest, hold func(), err error) {
 	ctx := context.Background()
 	found, err := m.ReadFiles()
 	if err != nil {
@@ -121,8 +121,8 @@ func (m SharedSetting) Load() (primary rotation.VersionDigest, secondary *rotati
 		return primary, nil, nil, err
 	}
 
-	held := m.loadedFiles()
-	pool, err := m.Pool.addAndPrune(ctx, s, append(held.tokens(), found.tokens()...))
+	held := m.loadedTokens()
+	pool, err := m.TokenPool.addAndPrune(ctx, s, append(held.tokens(), found.tokens()...))
 	if err != nil {
 		return primary, nil, nil, err
 	}
@@ -135,40 +135,40 @@ func (m SharedSetting) Load() (primary rotation.VersionDigest, secondary *rotati
 			found.primary.version, m.primaryPath, s.HighestVersion+1)
 	}
 
-	m.revertedAt.Store(nil)
-	if edited && (found.hasRetired(s) || found.undoesSwap(s)) {
-		m.recordReverted(s, found)
+	m.filesRevertedAt.Store(nil)
+	if edited && (found.hasRetiredToken(s) || found.hasOnlyOldToken(s)) {
+		m.warnFilesReverted(s, found)
 	} else if !use.hasSameTokens(found) {
 		m.Log.Warn("the gate token files do not match the plane's rotation state; using the plane's own tokens",
 			"found", found.primary.version, "current", s.TargetVersion())
 	}
 
-	primary, secondary = use.Holdings()
-	return primary, secondary, func() { m.SetLoaded(found) }, nil
+	primary, secondary = use.VersionDigests()
+	return primary, secondary, func() { m.SetLoadedTokens(found) }, nil
 }
 
 // wasEditedExternally reports whether someone other than the plane changed the files since it held their tokens.
-func (m SharedSetting) wasEditedExternally(s rotation.State, found, held Files) bool {
+func (m SharedSetting) wasEditedExternally(s rotation.State, found, held FileTokens) bool {
 	switch {
 	case held.primary == nil: // the process is starting
 		return !m.IsReplica
 	case found.hasSameTokens(held):
 		return false
-	case held.needsCleanup: // the plane could not write the files, so only the end of a manual rotation counts
-		return found.secondary == nil && found.primary.version == max(s.Version, s.SecondaryVersion)
+	case held.needsRewrite: // the plane could not write the files, so only the end of a manual rotation counts
+		return found.secondary == nil && found.primary.version == max(s.CurrentVersion, s.SecondaryVersion)
 	}
 	return true
 }
 
-func (m SharedSetting) recordReverted(s rotation.State, found Files) {
-	if !m.RecentlyReverted() {
+func (m SharedSetting) warnFilesReverted(s rotation.State, found FileTokens) {
+	if !m.FilesRecentlyReverted() {
 		message := "the gate token file was reverted to a retired version; keeping the current token"
-		if found.primary != nil && found.primary.version == s.Version && isRetired(s, found.primary) {
+		if found.primary != nil && found.primary.version == s.CurrentVersion && isRetired(s, found.primary) {
 			message = "the gate token file has a new value under the current version; keeping the current token until the version is raised"
 		}
 		m.Log.Warn(message, "file", m.primaryPath, "found", found.primary.version, "current", s.TargetVersion(), "next_free_version", s.HighestVersion+1)
 	}
-	m.revertedAt.Store(new(time.Now()))
+	m.filesRevertedAt.Store(new(time.Now()))
 }
 
 // PrepareVersion implements rotation.SharedSetting. It prefers a token that an operator has put into the files. All replicas
@@ -179,7 +179,7 @@ func (m SharedSetting) PrepareVersion(version int64) (rotation.VersionDigest, er
 		return rotation.VersionDigest{}, err
 	}
 
-	made, err := m.Pool.addIfAbsent(context.Background(), cmp.Or(found.byVersion(version), &token{version, secret.New(prefix)}))
+	made, err := m.TokenPool.addIfAbsent(context.Background(), cmp.Or(found.byVersion(version), &token{version, secret.New(prefix)}))
 	if err != nil {
 		return rotation.VersionDigest{}, err
 	}
@@ -189,14 +189,14 @@ func (m SharedSetting) PrepareVersion(version int64) (rotation.VersionDigest, er
 		err = writeToken(m.secondaryPath, made)
 	}
 
-	return made.holding(), err
+	return made.versionDigest(), err
 }
 
-// Follow implements rotation.Follower. A plane that cannot write its files still accepts the right tokens.
+// FetchRequiredValues implements rotation.Follower. A plane that cannot write its files still accepts the right tokens.
 // The write error surfaces later, when EraseAllExcept runs.
-func (m SharedSetting) Follow(ctx context.Context, s rotation.State) error {
-	held := m.loadedFiles()
-	pool, err := m.Pool.addAndPrune(ctx, s, held.tokens())
+func (m SharedSetting) FetchRequiredValues(ctx context.Context, s rotation.State) error {
+	held := m.loadedTokens()
+	pool, err := m.TokenPool.addAndPrune(ctx, s, held.tokens())
 	if err != nil {
 		return err
 	}
@@ -207,28 +207,28 @@ func (m SharedSetting) Follow(ctx context.Context, s rotation.State) error {
 	}
 
 	found, _ := m.ReadFiles() // unreadable files count as empty
-	reverted := !held.needsCleanup && !found.hasSameTokens(held) && found.hasRetired(s)
+	reverted := !held.needsRewrite && !found.hasSameTokens(held) && found.hasRetiredToken(s)
 	if reverted {
-		m.recordReverted(s, found)
+		m.warnFilesReverted(s, found)
 	} else if want.hasSameTokens(held) {
 		return nil
 	}
 
-	if found.isAheadOf(s) {
-		want.needsCleanup = true // an operator has added a new token, but has not reloaded the plane yet
+	if found.hasVersionNewerThan(s) {
+		want.needsRewrite = true // an operator has added a new token, but has not reloaded the plane yet
 	} else if err := m.writeFiles(want); err != nil {
 		m.Log.Error("cannot write the gate token", "error", err.Error())
-		want.needsCleanup = true
+		want.needsRewrite = true
 	}
 
-	m.SetLoaded(want)
+	m.SetLoadedTokens(want)
 	return nil
 }
 
 // VerifyRefused verifies that the plane rejects a retired token by sending a test request with it. A token that has
 // already been erased needs no test, because the plane accepts only tokens that it holds.
 func (m SharedSetting) VerifyRefused(ctx context.Context, retired int64) error {
-	t := m.loadedFiles().byVersion(retired)
+	t := m.loadedTokens().byVersion(retired)
 	if t == nil {
 		return nil
 	}
@@ -236,7 +236,7 @@ func (m SharedSetting) VerifyRefused(ctx context.Context, retired int64) error {
 	// First check that the current token is accepted. Otherwise, an outage in which the plane rejects every
 	// token would pass this test.
 	if good, ok := m.TargetToken(); ok {
-		refused, err := m.SelfTest(ctx, good.Value)
+		refused, err := m.TestTokenRefused(ctx, good.Value)
 		if err != nil {
 			return err
 		}
@@ -245,7 +245,7 @@ func (m SharedSetting) VerifyRefused(ctx context.Context, retired int64) error {
 		}
 	}
 
-	refused, err := m.SelfTest(ctx, t.value.Reveal())
+	refused, err := m.TestTokenRefused(ctx, t.value.Reveal())
 	if err != nil {
 		return err
 	}

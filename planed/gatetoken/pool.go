@@ -14,15 +14,15 @@ import (
 	"fleet.example/fleet/planed/rotation"
 )
 
-// Pool atomically updates the plane's own copy of its tokens, and returns the result. The callback reports whether
+// TokenPool atomically updates the plane's own copy of its tokens, and returns the result. The callback reports whether
 // it changed the list. Replicas keep the pool in their database.
-type Pool func(ctx context.Context, change func(*[]wire.CredentialGate) bool) ([]wire.CredentialGate, error)
+type TokenPool func(ctx context.Context, change func(*[]wire.CredentialGate) bool) ([]wire.CredentialGate, error)
 
 const maxPoolFile = 64 << 10
 
 // FilePool returns the pool of a plane without replicas: a private file with one token per line. It skips damaged
 // lines, which the next update replaces with the tokens in use. It is not safe for concurrent use.
-func FilePool(path string) Pool {
+func FilePool(path string) TokenPool {
 	return func(_ context.Context, change func(*[]wire.CredentialGate) bool) (values []wire.CredentialGate, _ error) {
 		text, err := durable.ReadUserSecretFile(path, maxPoolFile)
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -54,7 +54,7 @@ func FilePool(path string) Pool {
 
 // addAndPrune adds tokens to the pool, removes the retired ones, and returns the pool. The state may be stale, because
 // a retired version never becomes valid again.
-func (p Pool) addAndPrune(ctx context.Context, s rotation.State, add []*token) (pool []*token, err error) {
+func (p TokenPool) addAndPrune(ctx context.Context, s rotation.State, add []*token) (pool []*token, err error) {
 	values, err := p(ctx, func(values *[]wire.CredentialGate) bool {
 		before := slices.Clone(*values)
 		for _, t := range add {
@@ -74,7 +74,7 @@ func (p Pool) addAndPrune(ctx context.Context, s rotation.State, add []*token) (
 }
 
 // addIfAbsent adds t to the pool unless the pool already contains its version. It returns the pool's token.
-func (p Pool) addIfAbsent(ctx context.Context, t *token) (chosen *token, err error) {
+func (p TokenPool) addIfAbsent(ctx context.Context, t *token) (chosen *token, err error) {
 	_, err = p(ctx, func(values *[]wire.CredentialGate) bool {
 		if i := slices.IndexFunc(*values, func(v wire.CredentialGate) bool { return v.Version == t.version }); i >= 0 {
 			chosen = tokenOf((*values)[i])

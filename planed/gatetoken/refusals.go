@@ -5,15 +5,15 @@ import (
 	"time"
 )
 
-// Refusals is an in-memory count of the requests that the gate refused. It resets after a period without
+// RefusalCounter is an in-memory count of the requests that the gate refused. It resets after a period without
 // refusals.
-type Refusals struct {
+type RefusalCounter struct {
 	count           atomic.Int64
 	firstAt, lastAt atomic.Int64 // times in nanoseconds since 1970
 }
 
 // Add counts a refusal. If the previous refusal is older than "quiet", the count restarts.
-func (r *Refusals) Add(now time.Time, quiet time.Duration) {
+func (r *RefusalCounter) Add(now time.Time, quiet time.Duration) {
 	n := now.UnixNano()
 	if last := r.lastAt.Swap(n); n-last > int64(quiet) {
 		r.firstAt.Store(n)
@@ -24,7 +24,7 @@ func (r *Refusals) Add(now time.Time, quiet time.Duration) {
 
 // Recent returns the number of refusals and the time of the first one. If the last refusal is older than
 // "quiet", the number is 0.
-func (r *Refusals) Recent(now time.Time, quiet time.Duration) (n int64, since time.Time) {
+func (r *RefusalCounter) Recent(now time.Time, quiet time.Duration) (n int64, since time.Time) {
 	if now.UnixNano()-r.lastAt.Load() > int64(quiet) {
 		return 0, time.Time{}
 	}

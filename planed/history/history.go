@@ -26,18 +26,18 @@ const (
 
 // Log is the stored history of one machine, or of the plane. Its times are Unix seconds.
 type Log struct {
-	Began   int64   `json:"began,omitempty"`   // for the plane: when it began to record
-	Dropped int64   `json:"dropped,omitempty"` // the latest end of an entry that MaxEntries has removed
-	Entries []Entry `json:"entries"`
+	RecordingBegan int64   `json:"began,omitempty"`   // for the plane: when it began to record
+	DroppedThrough int64   `json:"dropped,omitempty"` // the latest end of an entry that MaxEntries has removed
+	Entries        []Entry `json:"entries"`
 }
 
 // Entry is the stored form of a wire.Event.
 type Entry struct {
-	Kind   string `json:"kind"`
-	Open   bool   `json:"open,omitempty"` // the period has not ended
-	At     int64  `json:"at"`
-	Until  int64  `json:"until,omitempty"`
-	Detail string `json:"detail,omitempty"`
+	Kind       string `json:"kind"`
+	PeriodOpen bool   `json:"open,omitempty"` // the period has not ended
+	AtUnix     int64  `json:"at"`
+	UntilUnix  int64  `json:"until,omitempty"`
+	Detail     string `json:"detail,omitempty"`
 }
 
 // add makes room at the cost of the most frequent kind, so that a bad link does not displace the versions.
@@ -56,28 +56,28 @@ func (l *Log) add(e Entry) {
 	}
 
 	i := slices.IndexFunc(l.Entries, func(old Entry) bool { return counts[old.Kind] == most })
-	l.Dropped = max(l.Dropped, l.Entries[i].At, l.Entries[i].Until)
+	l.DroppedThrough = max(l.DroppedThrough, l.Entries[i].AtUnix, l.Entries[i].UntilUnix)
 	l.Entries = slices.Delete(l.Entries, i, i+1)
 }
 
-// openPeriod returns the open period of a kind, or nil.
-func (l *Log) openPeriod(kind string) *Entry {
-	if i := slices.IndexFunc(l.Entries, func(e Entry) bool { return e.Open && e.Kind == kind }); i >= 0 {
+// findOpenPeriod returns the open period of a kind, or nil.
+func (l *Log) findOpenPeriod(kind string) *Entry {
+	if i := slices.IndexFunc(l.Entries, func(e Entry) bool { return e.PeriodOpen && e.Kind == kind }); i >= 0 {
 		return &l.Entries[i]
 	}
 	return nil
 }
 
 func (l *Log) endPeriod(kind string, at int64) {
-	if e := l.openPeriod(kind); e != nil {
-		e.Open = false
-		e.Until = max(e.At, at) // the clock can have been set back
+	if e := l.findOpenPeriod(kind); e != nil {
+		e.PeriodOpen = false
+		e.UntilUnix = max(e.AtUnix, at) // the clock can have been set back
 	}
 }
 
 // PresenceObservation is an observation of one machine.
 type PresenceObservation struct {
-	Machine     string
+	MachineID   string
 	Absent      bool
 	LastCheckIn time.Time
 	StopReason  string // why its agent has stopped, or ""
@@ -85,8 +85,8 @@ type PresenceObservation struct {
 
 // AbsentSince returns the start of the open absence, or the zero time.
 func (l *Log) AbsentSince() time.Time {
-	if e := l.openPeriod(wire.EventAbsent); e != nil {
-		return time.Unix(e.At, 0)
+	if e := l.findOpenPeriod(wire.EventAbsent); e != nil {
+		return time.Unix(e.AtUnix, 0)
 	}
 	return time.Time{}
 }
@@ -107,20 +107,20 @@ func (l *Log) RecordPresence(p PresenceObservation) {
 	if p.StopReason != "" {
 		detail = "stopped: " + p.StopReason
 	}
-	l.add(Entry{Kind: wire.EventAbsent, Open: true, At: at, Detail: detail})
+	l.add(Entry{Kind: wire.EventAbsent, PeriodOpen: true, AtUnix: at, Detail: detail})
 }
 
 // RecordPlaneStart notes that the plane records events, and the outage before that unless it is zero. It merges outages that overlap.
 func (l *Log) RecordPlaneStart(outage machine.Epoch, now time.Time) {
-	l.Began = cmp.Or(l.Began, now.Unix())
-	if outage.LastAliveAt.IsZero() {
+	l.RecordingBegan = cmp.Or(l.RecordingBegan, now.Unix())
+	if outage.DowntimeStartedAt.IsZero() {
 		return
 	}
 
-	e := Entry{Kind: wire.EventPlaneDown, At: outage.LastAliveAt.Unix(), Until: outage.OpenedAt.Unix()}
+	e := Entry{Kind: wire.EventPlaneDown, AtUnix: outage.DowntimeStartedAt.Unix(), UntilUnix: outage.StoreOpenedAt.Unix()}
 	for i, old := range l.Entries {
-		if e.At <= old.Until && old.At <= e.Until {
-			l.Entries[i].Until = max(old.Until, e.Until)
+		if e.AtUnix <= old.UntilUnix && old.AtUnix <= e.UntilUnix {
+			l.Entries[i].UntilUnix = max(old.UntilUnix, e.UntilUnix)
 			return
 		}
 	}
@@ -130,15 +130,15 @@ func (l *Log) RecordPlaneStart(outage machine.Epoch, now time.Time) {
 // Events returns the entries that have not ended before "since".
 func (l *Log) Events(of wire.MachineSortKey, since, now time.Time) (events []wire.Event) {
 	for _, e := range l.Entries {
-		event := wire.Event{At: wire.Time{Time: time.Unix(e.At, 0)}, Machine: of.ID, Name: of.Name, Kind: e.Kind, Detail: e.Detail}
+		event := wire.Event{At: wire.Time{Time: time.Unix(e.AtUnix, 0)}, Machine: of.ID, Name: of.Name, Kind: e.Kind, Detail: e.Detail}
 		switch {
-		case e.Open:
-			event.DurationS = new(max(0, now.Unix()-e.At))
-		case max(e.At, e.Until) < since.Unix():
+		case e.PeriodOpen:
+			event.DurationS = new(max(0, now.Unix()-e.AtUnix))
+		case max(e.AtUnix, e.UntilUnix) < since.Unix():
 			continue
-		case e.Until != 0:
-			event.EndedAt = wire.TimeOrNil(time.Unix(e.Until, 0))
-			event.DurationS = new(e.Until - e.At)
+		case e.UntilUnix != 0:
+			event.EndedAt = wire.TimeOrNil(time.Unix(e.UntilUnix, 0))
+			event.DurationS = new(e.UntilUnix - e.AtUnix)
 		}
 		events = append(events, event)
 	}

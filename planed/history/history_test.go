@@ -12,27 +12,27 @@ import (
 
 var start = time.Unix(1000, 0)
 
-func reportWith(version string, blockers ...wire.Blocker) Report {
+func reportWith(version string, blockers ...wire.Blocker) MachineSnapshot {
 	releases := []wire.MachineRelease{{ReleaseMark: wire.ReleaseMark{Name: "app", Version: version}}}
-	return ReportOf(&machine.Row{Reported: machine.Reported{Releases: releases, Blockers: blockers}})
+	return SnapshotOf(&machine.Row{Reported: machine.Reported{Releases: releases, Blockers: blockers}})
 }
 
 func TestBadLinkDisplacesOnlyAbsences(t *testing.T) {
 	var l Log
-	l.RecordReport(reportWith("1"), reportWith("2"), start)
+	l.RecordSnapshotChanges(reportWith("1"), reportWith("2"), start)
 	for i := range 2 * MaxEntries {
 		l.RecordPresence(PresenceObservation{Absent: i%2 == 0, LastCheckIn: start.Add(time.Duration(i) * time.Hour)})
 	}
-	if len(l.Entries) != MaxEntries || l.Entries[0].Detail != "app=2, was 1" || l.Dropped != start.Add(time.Hour).Unix() {
-		t.Errorf("%d entries, the first is %v, dropped until %d", len(l.Entries), l.Entries[0], l.Dropped)
+	if len(l.Entries) != MaxEntries || l.Entries[0].Detail != "app=2, was 1" || l.DroppedThrough != start.Add(time.Hour).Unix() {
+		t.Errorf("%d entries, the first is %v, dropped until %d", len(l.Entries), l.Entries[0], l.DroppedThrough)
 	}
 }
 
 func TestPeriodWhoseEndWasMissedIsDropped(t *testing.T) {
 	var l Log
 	failing := reportWith("1", wire.Blocker{Code: wire.CodeHealthFailing})
-	l.RecordReport(reportWith("1"), failing, start)
-	l.RecordReport(reportWith("1"), failing, start.Add(time.Hour))
+	l.RecordSnapshotChanges(reportWith("1"), failing, start)
+	l.RecordSnapshotChanges(reportWith("1"), failing, start.Add(time.Hour))
 	if got := l.Events(wire.MachineSortKey{}, start, start.Add(3*time.Hour)); len(got) != 1 || got[0].Duration() != "2h00m" {
 		t.Errorf("got %+v", got)
 	}
@@ -53,7 +53,7 @@ func TestFailedUpdateIsEvent(t *testing.T) {
 	}
 
 	for range 2 {
-		log.RecordReport(Report{}, Report{agentFailure: "it kept crashing"}, time.Time{})
+		log.RecordSnapshotChanges(MachineSnapshot{}, MachineSnapshot{agentRollbackReason: "it kept crashing"}, time.Time{})
 	}
 
 	var got []string

@@ -14,30 +14,30 @@ import (
 	"fleet.example/fleet/planed/order"
 )
 
-// Report is the part of a machine's report whose changes are events.
-type Report struct {
-	agentVersion     string
-	agentFailure     string            // why the machine has returned to its previous agent, or ""
-	versionByRelease map[string]string // the versions, by name
-	detailByKind     map[string]string // the details of the present states, by wire.Event.Kind
+// MachineSnapshot is the part of a machine's report whose changes are events.
+type MachineSnapshot struct {
+	agentVersion        string
+	agentRollbackReason string            // why the machine has returned to its previous agent, or ""
+	versionByRelease    map[string]string // the versions, by name
+	problemDetailByKind map[string]string // the details of the present states, by wire.Event.Kind
 }
 
-// ReportOf returns a copy of what the machine has last reported.
-func ReportOf(row *machine.Row) Report {
-	r := Report{agentVersion: row.Reported.Version, versionByRelease: map[string]string{}, detailByKind: map[string]string{}}
+// SnapshotOf returns a copy of what the machine has last reported.
+func SnapshotOf(row *machine.Row) MachineSnapshot {
+	r := MachineSnapshot{agentVersion: row.Reported.Version, versionByRelease: map[string]string{}, problemDetailByKind: map[string]string{}}
 	for _, release := range row.Reported.Releases {
 		r.versionByRelease[release.Name] = release.Version
 	}
 
 	add := func(kind, detail string) {
-		r.detailByKind[kind] = strings.TrimPrefix(r.detailByKind[kind]+"; "+detail, "; ")
+		r.problemDetailByKind[kind] = strings.TrimPrefix(r.problemDetailByKind[kind]+"; "+detail, "; ")
 	}
 	for _, b := range row.Reported.Blockers {
 		switch {
 		case b.Code == wire.CodeHealthFailing:
 			add(wire.EventUnhealthy, cmp.Or(strings.TrimPrefix(b.Detail, "the health check "), b.Code))
 		case b.Code == wire.CodeVersionFailed:
-			r.agentFailure = cmp.Or(b.Detail, b.Code)
+			r.agentRollbackReason = cmp.Or(b.Detail, b.Code)
 		case b.Blocks():
 			add(wire.EventBlocked, b.Code)
 		}
@@ -47,17 +47,17 @@ func ReportOf(row *machine.Row) Report {
 }
 
 // Differs reports whether the change to a later report is an event.
-func (r Report) Differs(later Report) bool {
-	return r.agentChanged(later) || r.agentFailed(later) || !maps.Equal(r.versionByRelease, later.versionByRelease) || !maps.Equal(r.detailByKind, later.detailByKind)
+func (r MachineSnapshot) Differs(later MachineSnapshot) bool {
+	return r.agentVersionChanged(later) || r.hasNewAgentFailure(later) || !maps.Equal(r.versionByRelease, later.versionByRelease) || !maps.Equal(r.problemDetailByKind, later.problemDetailByKind)
 }
 
-// agentChanged is false for a machine's first check-in.
-func (r Report) agentChanged(later Report) bool {
+// agentVersionChanged is false for a machine's first check-in.
+func (r MachineSnapshot) agentVersionChanged(later MachineSnapshot) bool {
 	return r.agentVersion != "" && r.agentVersion != later.agentVersion
 }
 
-func (r Report) agentFailed(later Report) bool {
-	return later.agentFailure != "" && later.agentFailure != r.agentFailure
+func (r MachineSnapshot) hasNewAgentFailure(later MachineSnapshot) bool {
+	return later.agentRollbackReason != "" && later.agentRollbackReason != r.agentRollbackReason
 }
 
 // RecordFailedInstall adds an order that has just ended, if it has failed to install a version of a release or of the agent.
@@ -76,58 +76,58 @@ func (l *Log) RecordFailedInstall(o *order.Order) {
 	if o.Code == "" && o.Exit != nil {
 		cause = fmt.Sprint("exit code ", *o.Exit)
 	}
-	l.add(Entry{Kind: wire.EventUpdateFailed, At: o.EndedAt.Unix(), Detail: what + ": " + cause})
+	l.add(Entry{Kind: wire.EventUpdateFailed, AtUnix: o.EndedAt.Unix(), Detail: what + ": " + cause})
 }
 
 // DropStalePeriods removes the open periods that the machine's report contradicts. An older planed has seen their end, so their length
 // is unknown.
-func (l *Log) DropStalePeriods(present Report) {
+func (l *Log) DropStalePeriods(present MachineSnapshot) {
 	l.Entries = slices.DeleteFunc(l.Entries, func(e Entry) bool {
-		return e.Open && e.Kind != wire.EventAbsent && present.detailByKind[e.Kind] == ""
+		return e.PeriodOpen && e.Kind != wire.EventAbsent && present.problemDetailByKind[e.Kind] == ""
 	})
 }
 
 // OpenMissingPeriods begins the periods of a report whose start an older planed has seen. "known" is a time at which they held.
-func (l *Log) OpenMissingPeriods(present Report, known time.Time) {
+func (l *Log) OpenMissingPeriods(present MachineSnapshot, known time.Time) {
 	for _, kind := range []string{wire.EventUnhealthy, wire.EventBlocked} {
-		if detail := present.detailByKind[kind]; detail != "" && l.openPeriod(kind) == nil {
-			l.add(Entry{Kind: kind, Open: true, At: known.Unix(), Detail: detail + " (its start is not recorded)"})
+		if detail := present.problemDetailByKind[kind]; detail != "" && l.findOpenPeriod(kind) == nil {
+			l.add(Entry{Kind: kind, PeriodOpen: true, AtUnix: known.Unix(), Detail: detail + " (its start is not recorded)"})
 		}
 	}
 }
 
-// RecordReport adds the differences between two reports.
-func (l *Log) RecordReport(before, after Report, now time.Time) {
+// RecordSnapshotChanges adds the differences between two reports.
+func (l *Log) RecordSnapshotChanges(before, after MachineSnapshot, now time.Time) {
 	at := now.Unix()
 	l.DropStalePeriods(before)
-	if before.agentChanged(after) {
-		l.add(Entry{Kind: wire.EventAgent, At: at, Detail: after.agentVersion + ", was " + before.agentVersion})
+	if before.agentVersionChanged(after) {
+		l.add(Entry{Kind: wire.EventAgent, AtUnix: at, Detail: after.agentVersion + ", was " + before.agentVersion})
 	}
-	if before.agentFailed(after) {
-		l.recordFailedAgent("agent: "+after.agentFailure, at)
+	if before.hasNewAgentFailure(after) {
+		l.recordFailedAgentUpdate("agent: "+after.agentRollbackReason, at)
 	}
 
 	names := maps.Clone(before.versionByRelease)
 	maps.Copy(names, after.versionByRelease)
 	for _, name := range slices.Sorted(maps.Keys(names)) {
 		if before.versionByRelease[name] != after.versionByRelease[name] {
-			l.add(Entry{Kind: wire.EventRelease, At: at, Detail: describeVersion(name, before.versionByRelease[name], after.versionByRelease[name])})
+			l.add(Entry{Kind: wire.EventRelease, AtUnix: at, Detail: describeVersionChange(name, before.versionByRelease[name], after.versionByRelease[name])})
 		}
 	}
 
 	for _, kind := range []string{wire.EventUnhealthy, wire.EventBlocked} {
-		detail := after.detailByKind[kind]
-		if detail == before.detailByKind[kind] {
+		detail := after.problemDetailByKind[kind]
+		if detail == before.problemDetailByKind[kind] {
 			continue
 		}
 		l.endPeriod(kind, at)
 		if detail != "" {
-			l.add(Entry{Kind: kind, Open: true, At: at, Detail: detail})
+			l.add(Entry{Kind: kind, PeriodOpen: true, AtUnix: at, Detail: detail})
 		}
 	}
 }
 
-func describeVersion(name, before, after string) string {
+func describeVersionChange(name, before, after string) string {
 	switch {
 	case before == "":
 		return name + "=" + after
@@ -137,8 +137,8 @@ func describeVersion(name, before, after string) string {
 	return name + "=" + after + ", was " + before
 }
 
-// recordFailedAgent skips a warning that an agent only repeats after its restart.
-func (l *Log) recordFailedAgent(detail string, at int64) {
+// recordFailedAgentUpdate skips a warning that an agent only repeats after its restart.
+func (l *Log) recordFailedAgentUpdate(detail string, at int64) {
 	for _, e := range slices.Backward(l.Entries) {
 		if e.Kind == wire.EventAgent {
 			break
@@ -147,5 +147,5 @@ func (l *Log) recordFailedAgent(detail string, at int64) {
 			return
 		}
 	}
-	l.add(Entry{Kind: wire.EventUpdateFailed, At: at, Detail: detail})
+	l.add(Entry{Kind: wire.EventUpdateFailed, AtUnix: at, Detail: detail})
 }

@@ -37,7 +37,7 @@ func isPKCS11URI(name string) bool { return strings.HasPrefix(name, schemeP11) }
 // Open opens a key. name is a file path, a file: URI or a pkcs11: URI.
 func Open(ctx context.Context, name string) (crypto.Signer, error) {
 	if isPKCS11URI(name) {
-		return open(ctx, name, false)
+		return openTokenKey(ctx, name, false)
 	}
 
 	path := strings.TrimPrefix(name, schemeFile)
@@ -47,7 +47,7 @@ func Open(ctx context.Context, name string) (crypto.Signer, error) {
 	}
 
 	if uri := strings.TrimSpace(string(textfile.Decode(b))); isPKCS11URI(uri) && !strings.Contains(uri, "\n") {
-		return open(ctx, uri, false)
+		return openTokenKey(ctx, uri, false)
 	}
 
 	k, err := ca.DecodeKey(b)
@@ -58,10 +58,12 @@ func Open(ctx context.Context, name string) (crypto.Signer, error) {
 	return k, nil
 }
 
-// Create opens a key in a hardware token, creating the key if it does not exist.
-func Create(ctx context.Context, uri string) (crypto.Signer, error) { return open(ctx, uri, true) }
+// OpenOrCreateTokenKey opens a key in a hardware token, creating the key if it does not exist.
+func OpenOrCreateTokenKey(ctx context.Context, uri string) (crypto.Signer, error) {
+	return openTokenKey(ctx, uri, true)
+}
 
-func open(ctx context.Context, uri string, create bool) (crypto.Signer, error) {
+func openTokenKey(ctx context.Context, uri string, create bool) (crypto.Signer, error) {
 	if strings.Contains(uri, "pin-value=") {
 		return nil, fault.Usagef("the PIN of a hardware token must not be in its URI").
 			WithHint("write the PIN to a private file and add it to the URI: …?module-path=…&pin-source=FILE")

@@ -46,12 +46,12 @@ func TestKeyInTokenSignsCertificates(t *testing.T) {
 		t.Fatal("a missing key was opened")
 	}
 
-	key, err := Create(t.Context(), uri)
+	key, err := OpenOrCreateTokenKey(t.Context(), uri)
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	again, err := Create(t.Context(), uri)
+	again, err := OpenOrCreateTokenKey(t.Context(), uri)
 	if err != nil || !key.Public().(*ecdsa.PublicKey).Equal(again.Public()) {
 		t.Fatal("a second key was created", err)
 	}
@@ -81,7 +81,7 @@ func TestKeyInTokenSignsCertificates(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	s := &ca.Authority{Root: root, Intermediate: inter, IntermediateKey: again, URL: "https://plane.example", Now: time.Now, TrustDomain: "plane.example"}
+	s := &ca.Authority{Root: root, Intermediate: inter, IntermediateKey: again, PlaneURL: "https://plane.example", Now: time.Now, TrustDomain: "plane.example"}
 	if err := s.SelfTest(now, root); err != nil {
 		t.Error(err)
 	}

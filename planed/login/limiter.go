@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// Limiter limits the number of failed attempts from each source address.
-type Limiter struct {
+// FailureLimiter limits the number of failed attempts from each source address.
+type FailureLimiter struct {
 	Now func() time.Time
 
 	keyOnce          sync.Once
@@ -32,7 +32,7 @@ const (
 	maxSources           = 8192
 )
 
-func (l *Limiter) sourceDigest(remote string) [16]byte {
+func (l *FailureLimiter) sourceAddrDigest(remote string) [16]byte {
 	id := remote
 	if ap, err := netip.ParseAddrPort(remote); err == nil {
 		a := ap.Addr().Unmap()
@@ -49,7 +49,7 @@ func (l *Limiter) sourceDigest(remote string) [16]byte {
 }
 
 // keyedDigest returns an HMAC of id, using a key that only this process knows.
-func (l *Limiter) keyedDigest(id string) [16]byte {
+func (l *FailureLimiter) keyedDigest(id string) [16]byte {
 	l.keyOnce.Do(func() { rand.Read(l.hmacKey[:]) })
 	h := hmac.New(sha256.New, l.hmacKey[:])
 	h.Write([]byte(id))
@@ -59,7 +59,7 @@ func (l *Limiter) keyedDigest(id string) [16]byte {
 // NetworkDigest returns a digest of the network to which an address belongs. It groups addresses more
 // coarsely than RecordFailure does (/24 for IPv4, /48 for IPv6), because somebody with one address in a network
 // can easily get others.
-func (l *Limiter) NetworkDigest(remote string) [16]byte {
+func (l *FailureLimiter) NetworkDigest(remote string) [16]byte {
 	if ap, err := netip.ParseAddrPort(remote); err == nil {
 		a := ap.Addr().Unmap()
 		bits := 24
@@ -74,8 +74,8 @@ func (l *Limiter) NetworkDigest(remote string) [16]byte {
 }
 
 // RecordFailure counts a failure. If the source has too many, RecordFailure returns how long it must wait.
-func (l *Limiter) RecordFailure(remote string) (wait time.Duration) {
-	src := l.sourceDigest(remote)
+func (l *FailureLimiter) RecordFailure(remote string) (wait time.Duration) {
+	src := l.sourceAddrDigest(remote)
 	now := l.Now()
 
 	l.mu.Lock()
@@ -102,13 +102,13 @@ func (l *Limiter) RecordFailure(remote string) (wait time.Duration) {
 }
 
 // Sweep deletes the failure counts that are older than limitWindow.
-func (l *Limiter) Sweep() {
+func (l *FailureLimiter) Sweep() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.expire(l.Now())
 }
 
-func (l *Limiter) expire(now time.Time) {
+func (l *FailureLimiter) expire(now time.Time) {
 	for s, f := range l.failuresBySource {
 		if now.Sub(f.windowStart) >= limitWindow {
 			delete(l.failuresBySource, s)
@@ -118,7 +118,7 @@ func (l *Limiter) expire(now time.Time) {
 
 // makeRoom makes room to track another source address. It removes expired entries first. If the table is still too
 // full, as in a distributed attack, it removes arbitrary entries.
-func (l *Limiter) makeRoom(now time.Time) {
+func (l *FailureLimiter) makeRoom(now time.Time) {
 	l.expire(now)
 	for s := range l.failuresBySource {
 		if len(l.failuresBySource) < maxSources {

@@ -73,18 +73,18 @@ var (
 
 // Verifier issues nonces and verifies signatures over them.
 type Verifier struct {
-	URL string // URL of this plane; a signature for another plane is refused
-	// URLs returns all current and former URLs of the plane. nil means that URL is
+	PlaneURL string // URL of this plane; a signature for another plane is refused
+	// AllPlaneURLs returns all current and former AllPlaneURLs of the plane. nil means that URL is
 	// the only one.
-	URLs func() []string
-	Now  func() time.Time
+	AllPlaneURLs func() []string
+	Now          func() time.Time
 	// NonceKey is the HMAC key that authenticates nonces. If it is nil, the Verifier generates a random key.
 	NonceKey *[32]byte
 
-	initOnce  sync.Once
-	nonceKey  [32]byte
-	mu        sync.Mutex
-	usedByKey map[string]usedNonces // used nonces, keyed by the signing key's fingerprint
+	initOnce        sync.Once
+	nonceKey        [32]byte
+	mu              sync.Mutex
+	usedNoncesByKey map[string]usedNonces // used nonces, keyed by the signing key's fingerprint
 }
 
 // usedNonces maps the nonces that one SSH key has signed to their expiry times, in Unix milliseconds. The
@@ -100,24 +100,24 @@ func (v *Verifier) init() {
 		if rand.Read(v.nonceKey[:]); v.NonceKey != nil {
 			v.nonceKey = *v.NonceKey
 		}
-		v.usedByKey = map[string]usedNonces{}
+		v.usedNoncesByKey = map[string]usedNonces{}
 	})
 }
 
-func (v *Verifier) mac(head []byte) []byte {
+func (v *Verifier) nonceMAC(head []byte) []byte {
 	h := hmac.New(sha256.New, v.nonceKey[:])
 	h.Write(head)
 	return h.Sum(nil)[:16]
 }
 
-// Challenge returns a new nonce.
-func (v *Verifier) Challenge() wire.ChallengeAnswer {
+// NewChallenge returns a new nonce.
+func (v *Verifier) NewChallenge() wire.ChallengeAnswer {
 	v.init()
 	now := v.Now()
 	head := binary.BigEndian.AppendUint64(make([]byte, 0, 40), uint64(now.UnixMilli()))
 	head = head[:24]
 	rand.Read(head[8:])
-	nonce := append(head, v.mac(head)...)
+	nonce := append(head, v.nonceMAC(head)...)
 	return wire.ChallengeAnswer{
 		Nonce:     base64.RawURLEncoding.EncodeToString(nonce),
 		ExpiresAt: wire.Time{Time: now.Add(nonceLifetime)},
@@ -135,15 +135,15 @@ type Key struct {
 // Verifier.UseNonce, which makes sure that its nonce is used only once.
 type VerifiedSignature struct {
 	Key
-	Touched bool // the key is a security key, and the person touched it
+	SecurityKeyTouched bool // the key is a security key, and the person touched it
 
-	nonce     [24]byte
-	path      string // the request path if the request changes access rights; otherwise empty
-	expiresAt time.Time
+	nonce          [24]byte
+	requestPath    string // the request path if the request changes access rights; otherwise empty
+	nonceExpiresAt time.Time
 }
 
 func (s *VerifiedSignature) nonceUse() nonceUse {
-	sum := sha256.Sum256(append(s.nonce[:], s.path...))
+	sum := sha256.Sum256(append(s.nonce[:], s.requestPath...))
 	return nonceUse(sum[:16])
 }
 
@@ -151,7 +151,7 @@ func (s *VerifiedSignature) nonceUse() nonceUse {
 func (s *VerifiedSignature) NonceUseID() (id []byte, expires time.Time) {
 	use := s.nonceUse()
 	sum := sha256.Sum256(append(use[:], s.Fingerprint...))
-	return sum[:16], s.expiresAt
+	return sum[:16], s.nonceExpiresAt
 }
 
 // VerifyLogin verifies the nonce and the signature of a login.
@@ -166,7 +166,7 @@ func (v *Verifier) VerifyLogin(r wire.LoginRequest) (VerifiedSignature, error) {
 	}
 	// Build the expected message from this plane's own URL, even if the request names a different one. This
 	// rejects signatures that were made for another plane (R37).
-	return v.verify(r.Nonce, pub, sig, wire.NamespaceLogin, wire.LoginTextToSign(r.Nonce, v.resolveURL(r.PlaneURL)))
+	return v.verify(r.Nonce, pub, sig, wire.NamespaceLogin, wire.LoginTextToSign(r.Nonce, v.knownURLOrDefault(r.PlaneURL)))
 }
 
 // VerifyTouch verifies that a security key was touched for one admission. The signature covers
@@ -183,16 +183,16 @@ func (v *Verifier) VerifyTouch(t wire.Touch, subject string) (VerifiedSignature,
 	}
 
 	s, err := v.verify(t.Nonce, pub, sig, wire.NamespaceAdmit, v.messagesForURLs(func(url string) []byte { return wire.AdmitTextToSign(t.Nonce, url, subject) })...)
-	if err == nil && !s.Touched {
+	if err == nil && !s.SecurityKeyTouched {
 		err = ErrNoTouch
 	}
 
 	return s, err
 }
 
-// VerifyChange verifies the signature on a request that changes access rights. The nonce is valid once per request
+// VerifyRightsChange verifies the signature on a request that changes access rights. The nonce is valid once per request
 // path, so that one signature can authorize a batch of machine transfers.
-func (v *Verifier) VerifyChange(cs wire.ChangeSignature, c wire.AccessChange, path string) (VerifiedSignature, error) {
+func (v *Verifier) VerifyRightsChange(cs wire.ChangeSignature, c wire.AccessChange, path string) (VerifiedSignature, error) {
 	sig, err := sshsig.ParseSignature(cs.Signature)
 	if err != nil {
 		return VerifiedSignature{}, ErrSignature
@@ -202,24 +202,24 @@ func (v *Verifier) VerifyChange(cs wire.ChangeSignature, c wire.AccessChange, pa
 		return VerifiedSignature{}, err
 	}
 	s, err := v.verify(cs.Nonce, pub, sig, wire.NamespaceChange, v.messagesForURLs(func(url string) []byte { return wire.ChangeTextToSign(cs.Nonce, url, c) })...)
-	s.path = path
+	s.requestPath = path
 	return s, err
 }
 
-// resolveURL returns the URL that the client used if it is one of the plane's URLs, and
+// knownURLOrDefault returns the URL that the client used if it is one of the plane's AllPlaneURLs, and
 // otherwise v.URL.
-func (v *Verifier) resolveURL(dialled string) string {
-	if v.URLs != nil && slices.Contains(v.URLs(), dialled) {
+func (v *Verifier) knownURLOrDefault(dialled string) string {
+	if v.AllPlaneURLs != nil && slices.Contains(v.AllPlaneURLs(), dialled) {
 		return dialled
 	}
-	return v.URL
+	return v.PlaneURL
 }
 
-// messagesForURLs calls "message" for each of the plane's URLs and returns the results.
+// messagesForURLs calls "message" for each of the plane's AllPlaneURLs and returns the results.
 func (v *Verifier) messagesForURLs(message func(url string) []byte) [][]byte {
-	urls := []string{v.URL}
-	if v.URLs != nil {
-		urls = v.URLs()
+	urls := []string{v.PlaneURL}
+	if v.AllPlaneURLs != nil {
+		urls = v.AllPlaneURLs()
 	}
 	var all [][]byte
 	for _, url := range urls {
@@ -248,7 +248,7 @@ func (v *Verifier) verify(nonce string, pub ssh.PublicKey, sig *sshsig.Signature
 	}
 	for _, msg := range messages {
 		if sshsig.Verify(bytes.NewReader(msg), sig, pub, sig.HashAlgorithm, namespace) == nil {
-			return VerifiedSignature{Key: keyOf(pub), Touched: hasUserPresence(pub, sig.Signature), nonce: head, expiresAt: expires}, nil
+			return VerifiedSignature{Key: keyOf(pub), SecurityKeyTouched: hasUserPresence(pub, sig.Signature), nonce: head, nonceExpiresAt: expires}, nil
 		}
 	}
 	return VerifiedSignature{}, ErrSignature
@@ -308,7 +308,7 @@ func (v *Verifier) parseNonce(nonce string) (head [24]byte, expires time.Time, e
 	}
 
 	raw, err := base64.RawURLEncoding.Strict().DecodeString(nonce)
-	if err != nil || len(raw) != 40 || !hmac.Equal(raw[24:], v.mac(raw[:24])) { // check the length again, because the decoder skips line breaks
+	if err != nil || len(raw) != 40 || !hmac.Equal(raw[24:], v.nonceMAC(raw[:24])) { // check the length again, because the decoder skips line breaks
 		return head, expires, ErrNonce
 	}
 
@@ -328,7 +328,7 @@ func (v *Verifier) UseNonce(s VerifiedSignature) error {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 
-	of, use := v.usedByKey[s.Fingerprint], s.nonceUse()
+	of, use := v.usedNoncesByKey[s.Fingerprint], s.nonceUse()
 	if _, ok := of[use]; ok {
 		return ErrNonce
 	}
@@ -342,10 +342,10 @@ func (v *Verifier) UseNonce(s VerifiedSignature) error {
 
 	if of == nil {
 		of = usedNonces{}
-		v.usedByKey[s.Fingerprint] = of
+		v.usedNoncesByKey[s.Fingerprint] = of
 	}
 
-	of[use] = s.expiresAt.UnixMilli()
+	of[use] = s.nonceExpiresAt.UnixMilli()
 	return nil
 }
 
@@ -353,7 +353,7 @@ func (v *Verifier) UseNonce(s VerifiedSignature) error {
 func (v *Verifier) ReleaseNonce(s VerifiedSignature) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	delete(v.usedByKey[s.Fingerprint], s.nonceUse())
+	delete(v.usedNoncesByKey[s.Fingerprint], s.nonceUse())
 }
 
 func (u usedNonces) expire(now time.Time) {
@@ -364,15 +364,15 @@ func (u usedNonces) expire(now time.Time) {
 	}
 }
 
-// Sweep forgets expired nonces.
-func (v *Verifier) Sweep() {
+// SweepExpiredNonces forgets expired nonces.
+func (v *Verifier) SweepExpiredNonces() {
 	v.init()
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	now := v.Now()
-	for key, of := range v.usedByKey {
+	for key, of := range v.usedNoncesByKey {
 		if of.expire(now); len(of) == 0 {
-			delete(v.usedByKey, key)
+			delete(v.usedNoncesByKey, key)
 		}
 	}
 }

@@ -28,7 +28,7 @@ const plane = "https://plane.example"
 
 func newVerifier() (*Verifier, *time.Time) {
 	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
-	return &Verifier{URL: plane, Now: func() time.Time { return now }}, &now
+	return &Verifier{PlaneURL: plane, Now: func() time.Time { return now }}, &now
 }
 
 func request(t *testing.T, key ssh.Signer, nonce, url, namespace string) wire.LoginRequest {
@@ -100,7 +100,7 @@ func keys(t *testing.T) map[string]ssh.Signer {
 func TestVerifyAcceptsAllSupportedKeyTypes(t *testing.T) { // R37
 	v, _ := newVerifier()
 	for name, key := range keys(t) {
-		got, err := v.VerifyLogin(request(t, key, v.Challenge().Nonce, plane, wire.NamespaceLogin))
+		got, err := v.VerifyLogin(request(t, key, v.NewChallenge().Nonce, plane, wire.NamespaceLogin))
 		if err != nil || got.Fingerprint != ssh.FingerprintSHA256(key.PublicKey()) {
 			t.Errorf("%s: Verify: got %v, want the signer's fingerprint", name, err)
 		}
@@ -110,7 +110,7 @@ func TestVerifyAcceptsAllSupportedKeyTypes(t *testing.T) { // R37
 func TestSignatureWorksForOneNoncePlaneAndPurpose(t *testing.T) { // R37
 	v, now := newVerifier()
 	key := keys(t)["ed25519"]
-	nonce := v.Challenge().Nonce
+	nonce := v.NewChallenge().Nonce
 	good := request(t, key, nonce, plane, wire.NamespaceLogin)
 	for name, c := range map[string]struct {
 		r    wire.LoginRequest
@@ -118,7 +118,7 @@ func TestSignatureWorksForOneNoncePlaneAndPurpose(t *testing.T) { // R37
 	}{
 		"another plane's URL": {request(t, key, nonce, "https://other.example", wire.NamespaceLogin), ErrSignature},
 		"another namespace":   {request(t, key, nonce, plane, wire.NamespaceOrder), ErrSignature},
-		"another nonce":       {func() wire.LoginRequest { r := good; r.Nonce = v.Challenge().Nonce; return r }(), ErrSignature},
+		"another nonce":       {func() wire.LoginRequest { r := good; r.Nonce = v.NewChallenge().Nonce; return r }(), ErrSignature},
 		"a made-up nonce":     {request(t, key, strings.Repeat("A", len(nonce)), plane, wire.NamespaceLogin), ErrNonce},
 		"another key": {func() wire.LoginRequest {
 			r := good
@@ -141,7 +141,7 @@ func TestSignatureWorksForOneNoncePlaneAndPurpose(t *testing.T) { // R37
 		t.Fatal("a nonce was used twice:", err)
 	}
 
-	late := request(t, key, v.Challenge().Nonce, plane, wire.NamespaceLogin)
+	late := request(t, key, v.NewChallenge().Nonce, plane, wire.NamespaceLogin)
 	*now = now.Add(nonceLifetime)
 	if _, err := v.VerifyLogin(late); !errors.Is(err, ErrNonce) {
 		t.Fatal("an expired nonce:", err)
@@ -161,24 +161,24 @@ func take(v *Verifier, r wire.LoginRequest) error {
 func TestUsedNoncesAreCountedPerKey(t *testing.T) {
 	v, now := newVerifier()
 	of := keys(t)
-	busy, err := v.VerifyLogin(request(t, of["ed25519"], v.Challenge().Nonce, plane, wire.NamespaceLogin))
+	busy, err := v.VerifyLogin(request(t, of["ed25519"], v.NewChallenge().Nonce, plane, wire.NamespaceLogin))
 	if err != nil {
 		t.Fatal(err)
 	}
 
 	for i := range max(maxUsedNonces, 100_000) { // one signature can transfer 100,000 machines, and each of them uses the nonce once
-		busy.path = fmt.Sprint(i)
+		busy.requestPath = fmt.Sprint(i)
 		if err := v.UseNonce(busy); err != nil {
 			t.Fatalf("Use failed: %v, %v", i, err)
 		}
 	}
 
-	busy.path = "one more"
+	busy.requestPath = "one more"
 	if err := v.UseNonce(busy); !errors.Is(err, ErrTooManyNonces) {
 		t.Fatal("the table of a key has no limit:", err)
 	}
 
-	if err := take(v, request(t, of["ecdsa"], v.Challenge().Nonce, plane, wire.NamespaceLogin)); err != nil {
+	if err := take(v, request(t, of["ecdsa"], v.NewChallenge().Nonce, plane, wire.NamespaceLogin)); err != nil {
 		t.Fatal("another key is locked out:", err)
 	}
 
@@ -187,8 +187,8 @@ func TestUsedNoncesAreCountedPerKey(t *testing.T) {
 		t.Fatal("expired nonces count:", err)
 	}
 
-	v.Sweep()
-	if len(v.usedByKey) != 0 {
+	v.SweepExpiredNonces()
+	if len(v.usedNoncesByKey) != 0 {
 		t.Fatal("expired nonces are kept")
 	}
 }
@@ -200,7 +200,7 @@ func TestShortRSAIsRefused(t *testing.T) {
 		t.Skip("this version of Go cannot create short RSA keys")
 	}
 	v, _ := newVerifier()
-	if _, err := v.VerifyLogin(request(t, signerOf(t, rs), v.Challenge().Nonce, plane, wire.NamespaceLogin)); !errors.Is(err, ErrKey) {
+	if _, err := v.VerifyLogin(request(t, signerOf(t, rs), v.NewChallenge().Nonce, plane, wire.NamespaceLogin)); !errors.Is(err, ErrKey) {
 		t.Fatalf("Verify: got %v, want ErrKey", err)
 	}
 }
@@ -208,7 +208,7 @@ func TestShortRSAIsRefused(t *testing.T) {
 func TestLimiterForgetsSources(t *testing.T) { // R18
 	tier.Slow(t)
 	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
-	l := &Limiter{Now: func() time.Time { return now }}
+	l := &FailureLimiter{Now: func() time.Time { return now }}
 	for i := range maxFailuresPerSource {
 		if wait := l.RecordFailure(fmt.Sprintf("192.0.2.1:%d", i)); wait != 0 {
 			t.Fatal("limited too early:", i, wait)
@@ -245,7 +245,7 @@ func FuzzVerify(f *testing.F) {
 	f.Fuzz(func(t *testing.T, nonce, key, sig string) {
 		v, _ := newVerifier()
 		if nonce == "fresh" {
-			nonce = v.Challenge().Nonce
+			nonce = v.NewChallenge().Nonce
 		}
 		if _, err := v.VerifyLogin(wire.LoginRequest{Nonce: nonce, PlaneURL: plane, PublicKey: key, Signature: sig}); err == nil {
 			t.Error("a login without a key")

@@ -52,7 +52,7 @@ func TestSignatureWorksForOneProtocol(t *testing.T) { // R37
 				if err != nil {
 					return err
 				}
-				s, err := v.VerifyChange(wire.ChangeSignature{Nonce: nonce, Signature: parsed.Marshal()}, change, change.Path)
+				s, err := v.VerifyRightsChange(wire.ChangeSignature{Nonce: nonce, Signature: parsed.Marshal()}, change, change.Path)
 				if err != nil {
 					return err
 				}
@@ -73,7 +73,7 @@ func TestSignatureWorksForOneProtocol(t *testing.T) { // R37
 		for _, namespace := range namespaces {
 			for from, other := range protocols {
 				v, _ := newVerifier()
-				nonce := v.Challenge().Nonce
+				nonce := v.NewChallenge().Nonce
 				armored, err := armor(other.says(nonce), p.key, namespace)
 				if err != nil {
 					continue // an empty namespace cannot be signed

@@ -17,7 +17,7 @@ var fixedKey = ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
 func TestTouchRequiresSecurityKeyAndPresence(t *testing.T) { // R8
 	v, _ := newVerifier()
 	for want, key := range map[error]ssh.Signer{nil: touchKey{fixedKey}, ErrNoTouch: signerOf(t, fixedKey)} {
-		nonce := v.Challenge().Nonce
+		nonce := v.NewChallenge().Nonce
 		signature, err := artifact.Sign(wire.AdmitTextToSign(nonce, plane, "web"), key, wire.NamespaceAdmit)
 		if err != nil {
 			t.Fatal(err)
@@ -57,7 +57,7 @@ func TestSignerVerifiesMessageAndPurpose(t *testing.T) { // R37
 func TestNonceIsValidOnlyNearItsTime(t *testing.T) { // R37
 	for age, want := range map[time.Duration]error{-61 * time.Second: ErrNonce, -time.Minute: nil, 119 * time.Second: nil, 2 * time.Minute: ErrNonce} {
 		v, now := newVerifier()
-		r := request(t, signerOf(t, fixedKey), v.Challenge().Nonce, plane, wire.NamespaceLogin)
+		r := request(t, signerOf(t, fixedKey), v.NewChallenge().Nonce, plane, wire.NamespaceLogin)
 		*now = now.Add(age)
 		if _, err := v.VerifyLogin(r); !errors.Is(err, want) {
 			t.Errorf("age %v: got %v, want %v", age, err, want)
@@ -77,9 +77,9 @@ func TestLoginKeyIsOneKeyWithoutOptions(t *testing.T) { // R8
 func TestLimiterKeepsKeyedHashForTenMinutes(t *testing.T) { // R18
 	const source = "192.0.2.1:1"
 	now := time.Now()
-	l := &Limiter{Now: func() time.Time { return now }}
+	l := &FailureLimiter{Now: func() time.Time { return now }}
 	l.RecordFailure(source)
-	if l.sourceDigest(source) == new(Limiter).sourceDigest(source) {
+	if l.sourceAddrDigest(source) == new(FailureLimiter).sourceAddrDigest(source) {
 		t.Error("two limiters compute the same hash")
 	}
 

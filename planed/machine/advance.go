@@ -13,8 +13,8 @@ import (
 // AdvanceAdmission is the state of a machine that a person admitted in advance. Stores persist it as JSON.
 //
 // The invariant: at most one installation ever checks in with an admission, and only before it expires. While the admission
-// is unused, the row accepts generation 1, which is in the file, for Row.Join only. Join stages a secret of the machine,
-// together with its installation and its sealed audience and key. A later Join replaces all three, so a machine can start over
+// is unused, the row accepts generation 1, which is in the file, for Row.JoinWithAdmission only. Join stages a secret of the machine,
+// together with its installation and its sealed audience and key. A later JoinWithAdmission replaces all three, so a machine can start over
 // after a crash. The first use of the staged secret ends the admission, and makes generation 1 outdated.
 //
 // The credential is not marked as proven before that. Stores therefore take every request to the row, and answer none
@@ -31,8 +31,8 @@ func (a AdvanceAdmission) isExpired(now time.Time) bool {
 	return a.IsUnused() && !now.Before(a.ExpiresAt)
 }
 
-// refuses reports whether an unused admission keeps a secret with this validity from ordinary requests.
-func (a AdvanceAdmission) refuses(s machinecred.Validity, now time.Time) bool {
+// refusesCredential reports whether an unused admission keeps a secret with this validity from ordinary requests.
+func (a AdvanceAdmission) refusesCredential(s machinecred.Validity, now time.Time) bool {
 	return (a.IsUnused() && s == machinecred.Current) || (a.isExpired(now) && s == machinecred.Next)
 }
 
@@ -52,14 +52,14 @@ type JoinRequest struct {
 // ErrOtherRecord means that a joining installation already belongs to another machine record.
 var ErrOtherRecord = errors.New("this installation is already admitted as another machine")
 
-// Join is like Rotate, for the first request of a machine whose admission is unused.
-func (r *Row) Join(by PresentedCredential, generation int64, digest secret.Digest, j JoinRequest, now time.Time) (did RotationOutcome, ev []audit.Event, err error) {
-	if by.Validity(&r.Credential) != machinecred.Current || r.Advance.isExpired(now) {
-		return RotationOutcome{Validity: machinecred.Unknown}, nil, nil
+// JoinWithAdmission is like Rotate, for the first request of a machine whose admission is unused.
+func (r *Row) JoinWithAdmission(by PresentedCredential, generation int64, digest secret.Digest, j JoinRequest, now time.Time) (did RotationOutcome, ev []audit.Event, err error) {
+	if by.Validity(&r.Credential) != machinecred.Current || r.AdvanceAdmission.isExpired(now) {
+		return RotationOutcome{PresentedValidity: machinecred.Unknown}, nil, nil
 	}
 
-	did.Validity = machinecred.Current
-	did.Staged, err = r.Credential.Rotate(generation, digest)
+	did.PresentedValidity = machinecred.Current
+	did.Staged, err = r.Credential.StageSecret(generation, digest)
 	if err != nil {
 		return did, nil, err
 	}
@@ -69,16 +69,16 @@ func (r *Row) Join(by PresentedCredential, generation int64, digest secret.Diges
 		return did, nil, nil
 	}
 
-	did.Changed = true
-	r.Installation = j.Installation
-	r.Advance.SealedAudienceKey = j.SealedAudienceKey
-	return did, r.events(now, r.actor(), "credential.rotate", map[string]string{"generation": itoa(generation)}), nil
+	did.RowChanged = true
+	r.InstallationDigest = j.Installation
+	r.AdvanceAdmission.SealedAudienceKey = j.SealedAudienceKey
+	return did, r.singleEvent(now, r.actor(), "credential.rotate", map[string]string{"generation": itoa(generation)}), nil
 }
 
 // SealedAudienceKey returns the sealed order audience and key, once it is certain which installation is the machine.
 func (r *Row) SealedAudienceKey() []byte {
-	if r.Advance.IsUnused() {
+	if r.AdvanceAdmission.IsUnused() {
 		return nil
 	}
-	return r.Advance.SealedAudienceKey
+	return r.AdvanceAdmission.SealedAudienceKey
 }

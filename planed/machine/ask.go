@@ -18,11 +18,11 @@ type Request struct {
 	Kind string
 	// LogLines is the number of log lines to upload. 0 means wire.DefaultLogLines.
 	LogLines int
-	// OlderThan restricts a rotation to credentials that are at least this old.
-	OlderThan time.Duration
-	// CredentialKind is the kind of credential that the machine should have after a
+	// RotateIfOlderThan restricts a rotation to credentials that are at least this old.
+	RotateIfOlderThan time.Duration
+	// TargetCredentialKind is the kind of credential that the machine should have after a
 	// rotation. NoKind keeps the current kind.
-	CredentialKind machinecred.Kind
+	TargetCredentialKind machinecred.Kind
 }
 
 // AddRequest records a request for the machine to pick up at its next check-in (R16). If a pending request of the same
@@ -36,11 +36,11 @@ func (r *Row) AddRequest(by Requester, req Request, now time.Time) ([]audit.Even
 	var replaces bool
 	switch req.Kind {
 	case wire.RequestLogs:
-		at, replaces = &r.Pending.Logs, cmp.Or(req.LogLines, wire.DefaultLogLines) > cmp.Or(r.Pending.LogLines, wire.DefaultLogLines)
+		at, replaces = &r.PendingRequests.LogsRequestedAt, cmp.Or(req.LogLines, wire.DefaultLogLines) > cmp.Or(r.PendingRequests.LogLines, wire.DefaultLogLines)
 	case wire.RequestProbe:
-		at, replaces = &r.Pending.Probe, true // always replace a pending request: its probes may already have run
+		at, replaces = &r.PendingRequests.ProbeRequestedAt, true // always replace a pending request: its probes may already have run
 	case wire.RequestRotate:
-		at, replaces = &r.Pending.Rotate, r.differsFromTargetKind(req.CredentialKind)
+		at, replaces = &r.PendingRequests.RotateRequestedAt, r.differsFromTargetKind(req.TargetCredentialKind)
 	default:
 		return nil, ErrNoKind
 	}
@@ -49,10 +49,10 @@ func (r *Row) AddRequest(by Requester, req Request, now time.Time) ([]audit.Even
 		return nil, nil
 	}
 
-	if req.Kind == wire.RequestRotate && req.OlderThan > 0 {
-		// If IssuedAt is in the future, the clock was changed. The age of the credential is then unknown, so
+	if req.Kind == wire.RequestRotate && req.RotateIfOlderThan > 0 {
+		// If CredentialIssuedAt is in the future, the clock was changed. The age of the credential is then unknown, so
 		// treat it as old.
-		if age := now.Sub(r.IssuedAt); age >= 0 && age < req.OlderThan {
+		if age := now.Sub(r.CredentialIssuedAt); age >= 0 && age < req.RotateIfOlderThan {
 			return nil, nil
 		}
 		if r.CloneSuspected {
@@ -63,9 +63,9 @@ func (r *Row) AddRequest(by Requester, req Request, now time.Time) ([]audit.Even
 	// The machine sends this time back to identify the request, so it is truncated
 	// to the precision of times in JSON.
 	v := now.UTC().Truncate(time.Millisecond)
-	// Give a new rotation request a timestamp after IssuedAt, even if the clock was set back. All completed
-	// requests predate IssuedAt, so the machine cannot mistake the new request for one of them.
-	if earliest := r.IssuedAt.UTC().Truncate(time.Millisecond).Add(time.Millisecond); req.Kind == wire.RequestRotate && v.Before(earliest) {
+	// Give a new rotation request a timestamp after CredentialIssuedAt, even if the clock was set back. All completed
+	// requests predate CredentialIssuedAt, so the machine cannot mistake the new request for one of them.
+	if earliest := r.CredentialIssuedAt.UTC().Truncate(time.Millisecond).Add(time.Millisecond); req.Kind == wire.RequestRotate && v.Before(earliest) {
 		v = earliest
 	}
 
@@ -76,53 +76,53 @@ func (r *Row) AddRequest(by Requester, req Request, now time.Time) ([]audit.Even
 
 	*at = v
 	if req.Kind == wire.RequestLogs {
-		r.Pending.LogLines = req.LogLines
+		r.PendingRequests.LogLines = req.LogLines
 	}
 
 	detail := map[string]string{"kind": req.Kind}
-	if req.Kind == wire.RequestRotate && req.CredentialKind != machinecred.NoKind {
-		r.Credential.RequestKind(req.CredentialKind)
-		detail["rung"] = KindName(req.CredentialKind)
+	if req.Kind == wire.RequestRotate && req.TargetCredentialKind != machinecred.NoKind {
+		r.Credential.RequestKind(req.TargetCredentialKind)
+		detail["rung"] = CredentialKindName(req.TargetCredentialKind)
 	}
 
-	return r.events(now, by.Actor, "machine.request", detail), nil
+	return r.singleEvent(now, by.AuditActor, "machine.request", detail), nil
 }
 
-// Revival describes what happened to a machine's credential after the backup that is being restored.
-type Revival struct {
-	Rotated        bool             // a rotation was requested or completed
-	Kind           machinecred.Kind // the kind that was last requested, or NoKind
-	CloneSuspected bool             // the machine was a suspected clone, so a copy has a valid credential
+// RestoredCredential describes what happened to a machine's credential after the backup that is being restored.
+type RestoredCredential struct {
+	RotatedSinceBackup bool             // a rotation was requested or completed
+	RequestedKind      machinecred.Kind // the kind that was last requested, or NoKind
+	CloneSuspected     bool             // the machine was a suspected clone, so a copy has a valid credential
 }
 
-// Revive restores the suspicion of a clone, marks a retired credential as valid again, and requests a rotation. The
+// ReviveCredential restores the suspicion of a clone, marks a retired credential as valid again, and requests a rotation. The
 // request is always a new one, because a retired secret may have answered a pending one. A suspected clone gets none:
 // a user must decide which host keeps the identity.
-func (r *Row) Revive(by Requester, v Revival, now time.Time) ([]audit.Event, error) {
+func (r *Row) ReviveCredential(by Requester, v RestoredCredential, now time.Time) ([]audit.Event, error) {
 	var events []audit.Event
-	r.Pending.Rotate = time.Time{}
+	r.PendingRequests.RotateRequestedAt = time.Time{}
 	if v.CloneSuspected {
 		r.CloneSuspected = true
-		events = r.events(now, by.Actor, "machine.clone_suspected", nil)
+		events = r.singleEvent(now, by.AuditActor, "machine.clone_suspected", nil)
 	}
 
-	if v.Rotated {
-		r.RevivedAt = now.UTC()
-		events = append(events, r.event(now, by.Actor, "credential.revive", nil))
+	if v.RotatedSinceBackup {
+		r.CredentialRevivedAt = now.UTC()
+		events = append(events, r.event(now, by.AuditActor, "credential.revive", nil))
 	}
 
 	if r.CloneSuspected {
-		r.Credential.RequestKind(cmp.Or(v.Kind, r.Credential.Keys.RequestedKind))
+		r.Credential.RequestKind(cmp.Or(v.RequestedKind, r.Credential.MTLS.RequestedKind))
 		return events, nil
 	}
 
-	asked, err := r.AddRequest(by, Request{Kind: wire.RequestRotate, CredentialKind: v.Kind}, now)
+	asked, err := r.AddRequest(by, Request{Kind: wire.RequestRotate, TargetCredentialKind: v.RequestedKind}, now)
 	return append(events, asked...), err
 }
 
 // differsFromTargetKind reports whether kind differs from the credential kind that the machine uses or is switching to.
 func (r *Row) differsFromTargetKind(kind machinecred.Kind) bool {
-	k := &r.Credential.Keys
+	k := &r.Credential.MTLS
 	to := k.RequestedKind
 	if to == machinecred.NoKind {
 		to = machinecred.Bearer
@@ -136,10 +136,10 @@ func (r *Row) differsFromTargetKind(kind machinecred.Kind) bool {
 // ClearLogRequest clears the open log request if its timestamp equals the given one (R16). It reports whether the
 // request was cleared.
 func (r *Row) ClearLogRequest(request time.Time) bool {
-	if r.Pending.Logs.IsZero() || !r.Pending.Logs.Equal(request) {
+	if r.PendingRequests.LogsRequestedAt.IsZero() || !r.PendingRequests.LogsRequestedAt.Equal(request) {
 		return false
 	}
-	r.Pending.Logs, r.Pending.LogLines = time.Time{}, 0
+	r.PendingRequests.LogsRequestedAt, r.PendingRequests.LogLines = time.Time{}, 0
 	return true
 }
 

@@ -11,14 +11,14 @@ import "time"
 // RecordStaleCredential records that someone presented a credential that the machine once had. It reports whether the row
 // changed. It ignores a machine that checked in recently, so a rejected copy causes no writes while the original runs.
 func (r *Row) RecordStaleCredential(p Policy, now time.Time) (changed bool) {
-	if r.Deleted != nil || r.LastCheckIn.IsZero() || !r.Reported.BehindSince.IsZero() {
+	if r.Deleted != nil || r.LastCheckIn.IsZero() || !r.Reported.CredentialBehindSince.IsZero() {
 		return false
 	}
 	// Half of the limit, so that the cause is known by the time the machine counts as absent.
-	if now.Sub(r.LastCheckIn) <= p.WithOwnInterval(r.Reported.Interval).AbsenceTimeout()/2 {
+	if now.Sub(r.LastCheckIn) <= p.WithOwnInterval(r.Reported.OwnInterval).AbsenceTimeout()/2 {
 		return false
 	}
-	r.Reported.BehindSince = now.UTC()
-	r.Reported.Digest = BodyDigest{} // the next accepted check-in must reach RecordCheckIn
+	r.Reported.CredentialBehindSince = now.UTC()
+	r.Reported.BodyDigest = BodyDigest{} // the next accepted check-in must reach RecordCheckIn
 	return true
 }

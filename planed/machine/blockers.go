@@ -10,7 +10,7 @@ import (
 // readiness is what the machine last reported.
 func (r *Row) allBlockers() []wire.Blocker {
 	all := append([]wire.Blocker{}, r.Reported.Blockers...)
-	if since := r.Reported.BehindSince; !since.IsZero() {
+	if since := r.Reported.CredentialBehindSince; !since.IsZero() {
 		all = append(all, wire.Blocker{Code: wire.ConcernBehind, Severity: wire.SeverityWarn, Since: wire.TimeOrNil(since),
 			Detail: "a host is using an outdated credential for this machine; its disk was restored or copied",
 			Remedy: "restore the newer credential files in the agent's data directory, or delete the machine and install it again"})
@@ -22,7 +22,7 @@ func (r *Row) allBlockers() []wire.Blocker {
 			Remedy: "open that port in the firewall, or run fleet rotate MACHINE --kind bearer"})
 	}
 
-	if since := r.RevivedAt; !since.IsZero() {
+	if since := r.CredentialRevivedAt; !since.IsZero() {
 		all = append(all, wire.Blocker{Code: wire.ConcernRevived, Severity: wire.SeverityWarn, Since: wire.TimeOrNil(since),
 			Detail: "restoring the plane from a backup undid a rotation, so the old credential is valid again",
 			Remedy: "run fleet rotate MACHINE --wait"})
@@ -31,9 +31,9 @@ func (r *Row) allBlockers() []wire.Blocker {
 	return all
 }
 
-// BlockerCodes returns the codes under which a store indexes the machine. They can repeat. BlockerApplies says
+// IndexedBlockerCodes returns the codes under which a store indexes the machine. They can repeat. BlockerApplies says
 // which of them count.
-func (r *Row) BlockerCodes() (codes []string) {
+func (r *Row) IndexedBlockerCodes() (codes []string) {
 	for _, b := range r.allBlockers() {
 		codes = append(codes, b.Code)
 	}
@@ -47,7 +47,7 @@ func (r *Row) BlockerCodes() (codes []string) {
 // It is not a blocker, and no count of blockers includes it.
 const SessionsIndexCode = "#sessions"
 
-// BlockerApplies reports whether a code of BlockerCodes applies to a machine with this presence.
+// BlockerApplies reports whether a code of IndexedBlockerCodes applies to a machine with this presence.
 func BlockerApplies(code, presence string) bool {
 	return presence == wire.Absent || !slices.Contains(CausesOfAbsence, code)
 }

@@ -25,25 +25,25 @@ type CheckIn struct {
 	Presented  PresentedCredential
 	Header     wire.CheckInHeader
 	BodyDigest [16]byte // digest of the exact bytes of the body
-	NextMark   [16]byte // the value that the plane's response asks the machine to echo (see CloneDetector)
+	MarkToEcho [16]byte // the value that the plane's response asks the machine to echo (see CloneDetector)
 	At         time.Time
-	// IsShort is true for a wire.ShortCheckIn. Only the start of BodyDigest is then known, and only the start of NextMark is sent.
+	// IsShort is true for a wire.ShortCheckIn. Only the start of BodyDigest is then known, and only the start of MarkToEcho is sent.
 	IsShort bool
-	// CloneDetected is true if two machines appear to share this identity (see CloneDetector). IsLate is true if the check-in arrived
-	// after a newer one from the same agentd process (see Sequence). The store sets both fields.
-	CloneDetected, IsLate bool
-	// GateVersion is the version of the presented gate token, 0 for none. GateRetiring is true if the
+	// CloneDetected is true if two machines appear to share this identity (see CloneDetector). IsOutOfOrder is true if the check-in arrived
+	// after a newer one from the same agentd process (see CheckInSequence). The store sets both fields.
+	CloneDetected, IsOutOfOrder bool
+	// GateTokenVersion is the version of the presented gate token, 0 for none. GateTokenRetiring is true if the
 	// plane will soon refuse this version.
-	GateVersion  int64
-	GateRetiring bool
-	// TargetVersions holds the versions that machines should have during a rotation of the URL or trust roots. It is 0 at
-	// other times. If a check-in reports a different version, that counts as a use of the old version. RollingBack is set
+	GateTokenVersion  int64
+	GateTokenRetiring bool
+	// RotationTargets holds the versions that machines should have during a rotation of the URL or trust roots. It is 0 at
+	// other times. If a check-in reports a different version, that counts as a use of the old version. RollingBackVersions is set
 	// only during a rollback, and holds the version that is being rolled back. A machine with a lower version needs
 	// no update, so its check-ins do not count as uses.
-	TargetVersions, RollingBack MaterialVersions
-	// IsOwnURL reports whether a URL belongs to the plane. The plane removes network addresses from reported text
-	// (R18), except in such URLs. If IsOwnURL is nil, the plane removes all addresses.
-	IsOwnURL func(url string) bool
+	RotationTargets, RollingBackVersions MaterialVersions
+	// IsPlaneURL reports whether a URL belongs to the plane. The plane removes network addresses from reported text
+	// (R18), except in such URLs. If IsPlaneURL is nil, the plane removes all addresses.
+	IsPlaneURL func(url string) bool
 }
 
 // MatchesBody reports whether the check-in's body is the one with this digest.
@@ -54,68 +54,68 @@ func (c *CheckIn) MatchesBody(digest BodyDigest) bool {
 	return c.BodyDigest == digest
 }
 
-// NextMarkBytes returns the mark of the plane's response.
-func (c *CheckIn) NextMarkBytes() []byte {
+// MarkToEchoBytes returns the mark of the plane's response.
+func (c *CheckIn) MarkToEchoBytes() []byte {
 	if c.IsShort {
-		return c.NextMark[:wire.ShortMarkLen]
+		return c.MarkToEcho[:wire.ShortMarkLen]
 	}
-	return c.NextMark[:]
+	return c.MarkToEcho[:]
 }
 
 // CheckInOutcome is the result of RecordCheckIn.
 type CheckInOutcome struct {
-	Validity machinecred.Validity
-	Changed  bool // the row must be written
-	Events   []audit.Event
+	Validity   machinecred.Validity
+	RowChanged bool // the row must be written
+	Events     []audit.Event
 }
 
 // RecordCheckIn applies a check-in to the row. If the check-in arrived out of order, RecordCheckIn records only the use of the
 // credential and any evidence of a clone (R12).
 func (r *Row) RecordCheckIn(c CheckIn, body *wire.CheckBody) CheckInOutcome {
-	validity, events, changed := r.RecordUse(c.Presented, c.At)
-	h := CheckInOutcome{Validity: validity, Events: events, Changed: changed}
+	validity, events, changed := r.RecordCredentialUse(c.Presented, c.At)
+	h := CheckInOutcome{Validity: validity, Events: events, RowChanged: changed}
 	if validity != machinecred.Current && validity != machinecred.Next {
 		return h
 	}
 
 	if c.CloneDetected && !r.CloneSuspected {
-		r.CloneSuspected, h.Changed = true, true
+		r.CloneSuspected, h.RowChanged = true, true
 		h.Events = append(h.Events, r.event(c.At, r.actor(), "machine.clone_suspected", nil))
 	}
 
-	if c.IsLate {
+	if c.IsOutOfOrder {
 		return h
 	}
 
-	same := r.Reported.Instance == c.Header.AgentRunID && r.Reported.Digest == c.BodyDigest && r.Reported.Said != ""
-	if r.Reported.Instance != c.Header.AgentRunID {
-		r.Reported.Stale = !r.Reported.ProbedAt.IsZero() // after agentd restarts, the machine is not ready until it probes again (R15)
+	same := r.Reported.AgentInstance == c.Header.AgentRunID && r.Reported.BodyDigest == c.BodyDigest && r.Reported.SaidLifecycle != ""
+	if r.Reported.AgentInstance != c.Header.AgentRunID {
+		r.Reported.ProbesStale = !r.Reported.ProbedAt.IsZero() // after agentd restarts, the machine is not ready until it probes again (R15)
 	}
 
-	r.Reported.Instance, r.Reported.Seq = c.Header.AgentRunID, c.Header.Seq
+	r.Reported.AgentInstance, r.Reported.CheckInSeq = c.Header.AgentRunID, c.Header.Seq
 	r.LastCheckIn = c.At
-	if r.GateVersion != c.GateVersion {
-		r.GateVersion, h.Changed = c.GateVersion, true
+	if r.GateTokenVersion != c.GateTokenVersion {
+		r.GateTokenVersion, h.RowChanged = c.GateTokenVersion, true
 	}
 
-	if wanted := r.wantedInterval(); r.Reported.Interval != wanted {
-		r.Reported.Interval, h.Changed = wanted, true
+	if wanted := r.intervalFromLabel(); r.Reported.OwnInterval != wanted {
+		r.Reported.OwnInterval, h.RowChanged = wanted, true
 	}
 	if same {
 		return h
 	}
 
-	h.Changed = true
-	r.Reported.Digest = c.BodyDigest
-	r.Reported.BehindSince = time.Time{}
+	h.RowChanged = true
+	r.Reported.BodyDigest = c.BodyDigest
+	r.Reported.CredentialBehindSince = time.Time{}
 	r.Reported.NoMTLSSince = time.Time{}
-	r.Versions = versionsOf(body.HaveMaterialVersions)
+	r.MaterialVersions = materialVersionsOf(body.HaveMaterialVersions)
 	before := r.Reported
 	r.copyReport(c, body)
 
-	h.Events = append(h.Events, r.changeEvents(&before, c.At)...)
+	h.Events = append(h.Events, r.versionAndSignerEvents(&before, c.At)...)
 	r.clearEchoedRequests(body.EchoedRequests)
-	if ev := r.adoptName(body.HostName, c.At); ev != nil {
+	if ev := r.adoptNameIfUnnamed(body.HostName, c.At); ev != nil {
 		h.Events = append(h.Events, *ev)
 	}
 
@@ -137,31 +137,31 @@ func (r *Row) copyReport(c CheckIn, b *wire.CheckBody) {
 		}
 	}
 
-	if said != t.Said || reason != t.Reason {
-		t.Since = now
+	if said != t.SaidLifecycle || reason != t.StopReason {
+		t.LifecycleSince = now
 	}
 
-	t.Said, t.Reason = said, reason
-	if SanitizeWord(b.BootID) != t.Boot { // two copies of a disk also count alike
-		t.Forgot = b.BootCount != 0 && b.BootCount == t.Boots && !r.CloneSuspected
+	t.SaidLifecycle, t.StopReason = said, reason
+	if SanitizeShortText(b.BootID) != t.BootID { // two copies of a disk also count alike
+		t.DiskForgotWrites = b.BootCount != 0 && b.BootCount == t.Boots && !r.CloneSuspected
 	}
 	if b.BootCount != 0 {
 		t.Boots = b.BootCount
 	}
 
-	t.Boot, t.Proxy = SanitizeWord(b.BootID), b.UsesProxy
-	t.Version, t.OS, t.Arch, t.CheckURL = SanitizeWord(b.AgentVersion), SanitizeWord(b.OS), SanitizeWord(b.Arch), sanitizeText(b.CheckInURL, c.IsOwnURL)
+	t.BootID, t.Proxy = SanitizeShortText(b.BootID), b.UsesProxy
+	t.Version, t.OS, t.Arch, t.CheckURL = SanitizeShortText(b.AgentVersion), SanitizeShortText(b.OS), SanitizeShortText(b.Arch), sanitizeText(b.CheckInURL, c.IsPlaneURL)
 	if b.InstallScope != "" {
-		t.Scope = SanitizeWord(b.InstallScope)
+		t.Scope = SanitizeShortText(b.InstallScope)
 	}
 	if b.ServiceManager != "" {
-		t.ServiceManager = SanitizeWord(b.ServiceManager)
+		t.ServiceManager = SanitizeShortText(b.ServiceManager)
 	}
 
 	t.Capacity, t.FeatureAnswers = validCapacity(b.Capacity), supportedFeatures(b.FeatureAnswers)
 	t.recordSigners(b)
 	t.Releases = sanitizeReleases(b.Releases)
-	t.Former = sanitizeReleases(b.FormerReleases)
+	t.FormerReleases = sanitizeReleases(b.FormerReleases)
 	t.FormerID = ""
 	if wire.IsMachineID(b.FormerMachineID) {
 		t.FormerID = b.FormerMachineID
@@ -183,10 +183,10 @@ func (r *Row) copyReport(c CheckIn, b *wire.CheckBody) {
 				found = append(found, old)
 			}
 		}
-		t.Blockers = sanitizeBlockers(t.Blockers, found, now, c.IsOwnURL)
+		t.Blockers = sanitizeBlockers(t.Blockers, found, now, c.IsPlaneURL)
 	} else if b.Readiness != nil {
-		t.Blockers = sanitizeBlockers(t.Blockers, b.Readiness.Blockers, now, c.IsOwnURL)
-		t.ProbedAt, t.Stale = now, false
+		t.Blockers = sanitizeBlockers(t.Blockers, b.Readiness.Blockers, now, c.IsPlaneURL)
+		t.ProbedAt, t.ProbesStale = now, false
 	}
 
 	if reason == wire.ReasonUninstall { // the agent drains itself first, and no later check-in could clear a blocker
@@ -224,7 +224,7 @@ func sanitizeStopReason(s string) string {
 	return wire.ReasonSignal
 }
 
-// sanitizeBlockers sanitizes the reported blockers for storage. A blocker that was already stored keeps its Since time.
+// sanitizeBlockers sanitizes the reported blockers for storage. A blocker that was already stored keeps its start time.
 func sanitizeBlockers(old, found []wire.Blocker, now time.Time, ownURL func(string) bool) []wire.Blocker {
 	since := make(map[string]*wire.Time, len(old))
 	for _, b := range old {
@@ -262,27 +262,27 @@ func (r *Row) clearEchoedRequests(echo wire.Requests) {
 		r.ClearLogRequest(*echo.LogsRequestedAt)
 	}
 
-	clear(&r.Pending.Probe, echo.ProbeRequestedAt)
+	clear(&r.PendingRequests.ProbeRequestedAt, echo.ProbeRequestedAt)
 	// Keep the request pending until the machine uses the requested credential kind. Older versions of agentd
 	// ignore the kind and only rotate their secret.
-	if r.Credential.HasRequestedKind() {
-		pending := !r.Pending.Rotate.IsZero()
-		clear(&r.Pending.Rotate, echo.RotateRequestedAt)
-		isReplaced := !r.IssuedAt.Before(r.RevivedAt) // whoever holds the revived credential can send the echo
-		if pending && r.Pending.Rotate.IsZero() && isReplaced {
-			r.RevivedAt = time.Time{}
+	if r.Credential.UsesRequestedKind() {
+		pending := !r.PendingRequests.RotateRequestedAt.IsZero()
+		clear(&r.PendingRequests.RotateRequestedAt, echo.RotateRequestedAt)
+		isReplaced := !r.CredentialIssuedAt.Before(r.CredentialRevivedAt) // whoever holds the revived credential can send the echo
+		if pending && r.PendingRequests.RotateRequestedAt.IsZero() && isReplaced {
+			r.CredentialRevivedAt = time.Time{}
 		}
-		if r.Pending.Rotate.IsZero() {
-			r.Credential.Keys.RequestedKind = machinecred.NoKind
+		if r.PendingRequests.RotateRequestedAt.IsZero() {
+			r.Credential.MTLS.RequestedKind = machinecred.NoKind
 		}
 	}
 }
 
-func (r *Row) adoptName(suggested string, now time.Time) *audit.Event {
+func (r *Row) adoptNameIfUnnamed(suggested string, now time.Time) *audit.Event {
 	if r.NamedBy != NamedByNobody {
 		return nil
 	}
-	name := suggestedName(suggested)
+	name := nameFromHostname(suggested)
 	if name == "" {
 		return nil
 	}
@@ -291,9 +291,9 @@ func (r *Row) adoptName(suggested string, now time.Time) *audit.Event {
 	return &ev
 }
 
-// suggestedName turns a host name into a display name. It returns "" if the name is
+// nameFromHostname turns a host name into a display name. It returns "" if the name is
 // not usable, for example because it looks like an address or is localhost (R14).
-func suggestedName(host string) string {
+func nameFromHostname(host string) string {
 	if len(host) > 255 || redact.LooksLikeAddress(host) {
 		return ""
 	}
@@ -311,9 +311,9 @@ func suggestedName(host string) string {
 		b = append(b, c)
 	}
 
-	name := trimEdge(string(b))
+	name := trimNameSeparators(string(b))
 	if len(name) > 63 {
-		name = trimEdge(name[:63])
+		name = trimNameSeparators(name[:63])
 	}
 	if name == "localhost" || redact.LooksLikeAddress(name) || wire.CheckName(name) != nil {
 		return ""
@@ -322,7 +322,7 @@ func suggestedName(host string) string {
 	return name
 }
 
-func trimEdge(s string) string {
+func trimNameSeparators(s string) string {
 	for s != "" && (s[0] == '-' || s[0] == '_') {
 		s = s[1:]
 	}
@@ -422,5 +422,5 @@ func SanitizeCode(s string) string {
 
 func itoa(n int64) string { return strconv.FormatInt(n, 10) }
 
-// SanitizeWord makes a short value safe to store and display.
-func SanitizeWord(s string) string { return sanitize(s, maxWordLen, nil) }
+// SanitizeShortText makes a short value safe to store and display.
+func SanitizeShortText(s string) string { return sanitize(s, maxWordLen, nil) }

@@ -21,8 +21,8 @@ package machine
 // A store may keep a CloneDetector in memory only. After a restart, the plane recognizes the chains
 // again within a few check-ins.
 type CloneDetector struct {
-	latest, other chain
-	switches      uint8
+	latestChain, previousChain chain
+	chainSwitches              uint8
 }
 
 // cloneSwitches is how many times check-ins must switch between two chains before CloneDetector reports a clone. It is 3 because a
@@ -30,10 +30,10 @@ type CloneDetector struct {
 const cloneSwitches = 3
 
 // chain identifies a chain of check-ins (see CloneDetector) by its latest check-in. The zero value means that no check-in has arrived.
-type chain struct{ instanceHash, mark, echo uint64 }
+type chain struct{ instanceHash, issuedMark, echoedMark uint64 }
 
 func (c chain) isContinuedBy(run, echo uint64) bool {
-	return c.instanceHash == run && echo != 0 && (echo == c.mark || echo == c.echo)
+	return c.instanceHash == run && echo != 0 && (echo == c.issuedMark || echo == c.echoedMark)
 }
 
 // Observe records an accepted check-in. "echo" is the mark that the check-in echoed, and "given" is the new mark in the
@@ -42,15 +42,15 @@ func (d *CloneDetector) Observe(run, echo string, given []byte) bool {
 	r, e := fnvHash(run), fnvHash(echo)
 	now := chain{r, fnvHash(given), e}
 	switch {
-	case d.latest.isContinuedBy(r, e):
-		d.latest = now
+	case d.latestChain.isContinuedBy(r, e):
+		d.latestChain = now
 		return false
-	case d.other.isContinuedBy(r, e):
-		d.latest, d.other = now, d.latest
-		d.switches = min(d.switches+1, cloneSwitches)
-		return d.switches == cloneSwitches
+	case d.previousChain.isContinuedBy(r, e):
+		d.latestChain, d.previousChain = now, d.latestChain
+		d.chainSwitches = min(d.chainSwitches+1, cloneSwitches)
+		return d.chainSwitches == cloneSwitches
 	default:
-		d.latest, d.other, d.switches = now, d.latest, 0
+		d.latestChain, d.previousChain, d.chainSwitches = now, d.latestChain, 0
 		return false
 	}
 }
@@ -67,12 +67,12 @@ func fnvHash[T string | []byte](s T) uint64 {
 	return h
 }
 
-// Sequence tracks the sequence numbers of a machine's check-ins, to detect check-ins that arrive out of order. A
+// CheckInSequence tracks the sequence numbers of a machine's check-ins, to detect check-ins that arrive out of order. A
 // store need not persist it.
-type Sequence struct {
-	instanceHash uint64 // hash of the agentd process's instance ID
-	seq          uint64 // sequence number of the last check-in that arrived in order
-	lateSeq      uint64 // sequence number of the last out-of-order check-in; reset to 0 when seq changes
+type CheckInSequence struct {
+	instanceHash   uint64 // hash of the agentd process's instance ID
+	lastInOrderSeq uint64 // sequence number of the last check-in that arrived in order
+	lastLateSeq    uint64 // sequence number of the last out-of-order check-in; reset to 0 when seq changes
 }
 
 // ObserveLate records an accepted check-in and reports whether it arrived after a newer check-in from the same agentd
@@ -81,12 +81,12 @@ type Sequence struct {
 // A single check-in with a lower number than the newest one is assumed to be delayed. If the next check-in continues
 // upwards from that lower number (say 9, then 4, then 5), it is not late: the machine was reverted to a memory
 // snapshot and is counting on from there.
-func (s *Sequence) ObserveLate(run string, seq uint64) bool {
+func (s *CheckInSequence) ObserveLate(run string, seq uint64) bool {
 	r := fnvHash(run)
-	if s.instanceHash == r && seq < s.seq && (s.lateSeq == 0 || seq <= s.lateSeq) {
-		s.lateSeq = seq
+	if s.instanceHash == r && seq < s.lastInOrderSeq && (s.lastLateSeq == 0 || seq <= s.lastLateSeq) {
+		s.lastLateSeq = seq
 		return true
 	}
-	*s = Sequence{r, seq, 0}
+	*s = CheckInSequence{r, seq, 0}
 	return false
 }

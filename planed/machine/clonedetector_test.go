@@ -108,7 +108,7 @@ func TestCloneIsDetectedWithinThreeCheckIns(t *testing.T) { // R28
 }
 
 func TestSequenceDistinguishesLateCheckInFromSnapshot(t *testing.T) { // R12, R28
-	var s Sequence
+	var s CheckInSequence
 	for i, c := range []struct {
 		run  string
 		seq  uint64

@@ -64,6 +64,6 @@ func (r *Row) RecordFacts(reported map[string]string) bool {
 	if received == nil || maps.Equal(received, r.Reported.Facts) {
 		return false
 	}
-	r.Reported.Facts, r.Reported.Digest = received, BodyDigest{}
+	r.Reported.Facts, r.Reported.BodyDigest = received, BodyDigest{}
 	return true
 }

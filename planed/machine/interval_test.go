@@ -31,13 +31,13 @@ func TestOwnLimitHoldsWhenPlaneChangesItsPace(t *testing.T) { // R9, R19
 		present, absent int // minutes since the last check-in
 	}{
 		"steady":       {present: 20, absent: 21},
-		"limit raised": {pace: Pace{LongestInterval: time.Hour, AbsentBefore: Cutoff{Check: ago(12), At: ago(10)}}, present: 30, absent: 31},
-		"overload":     {pace: Pace{Grace: Cutoff{Check: ago(62), At: ago(1)}}, present: 80, absent: 83},
-		"outage":       {epoch: Epoch{OpenedAt: ago(15), LastAliveAt: ago(60)}, present: 80, absent: 81},
+		"limit raised": {pace: Pace{LongestInterval: time.Hour, AlreadyAbsent: PresenceAdjustment{LastCheckInCutoff: ago(12), AdjustedAt: ago(10)}}, present: 30, absent: 31},
+		"overload":     {pace: Pace{OverloadGrace: PresenceAdjustment{LastCheckInCutoff: ago(62), AdjustedAt: ago(1)}}, present: 80, absent: 83},
+		"outage":       {epoch: Epoch{StoreOpenedAt: ago(15), DowntimeStartedAt: ago(60)}, present: 80, absent: 81},
 	} {
-		c.pace.Interval = 30 * time.Second
-		c.pace.LongestInterval = max(c.pace.LongestInterval, c.pace.Interval)
-		p := Policy{Interval: 30 * time.Second, LivePace: new(atomic.Pointer[Pace])}
+		c.pace.CheckInInterval = 30 * time.Second
+		c.pace.LongestInterval = max(c.pace.LongestInterval, c.pace.CheckInInterval)
+		p := Policy{ConfiguredInterval: 30 * time.Second, LivePace: new(atomic.Pointer[Pace])}
 		p.LivePace.Store(&c.pace)
 		for minutes, want := range map[int]string{c.present: wire.Present, c.absent: wire.Absent} {
 			if got, _ := p.WithOwnInterval(10).Presence(ago(minutes), now, c.epoch); got != want {

@@ -14,7 +14,7 @@ var t0 = time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 func newRow(t *testing.T) (*Row, secret.Digest) {
 	t.Helper()
 	d := secret.New("fm_").Digest()
-	r, ev := New(wire.NewMachineID(), Admission{By: Requester{Actor: "person:dana", Person: "dana"}, Installation: secret.New("").Digest(), Credential: d}, t0)
+	r, ev := New(wire.NewMachineID(), Admission{By: Requester{AuditActor: "person:dana", Person: "dana"}, Installation: secret.New("").Digest(), CredentialDigest: d}, t0)
 	if len(ev) != 1 || ev[0].Action != "machine.admit" {
 		t.Fatalf(`New: got %v, want 1 entry and ev[0].Action = "machine.admit"`, ev)
 	}
@@ -36,13 +36,13 @@ func TestSilenceIsLongerForLongerIntervals(t *testing.T) { // R9
 		p    Policy
 		want time.Duration
 	}{
-		{Policy{Interval: 30 * time.Second}, 2 * time.Minute},
-		{Policy{Interval: 50 * time.Second}, 2 * time.Minute},
-		{Policy{Interval: 5 * time.Minute}, 10*time.Minute + 20*time.Second},
-		{Policy{Interval: time.Second, TestFloor: time.Second}, 12 * time.Second},
-		{Policy{Interval: time.Second, TestFloor: time.Second, TestSilence: time.Minute}, time.Minute},
-		{Policy{Interval: time.Second, TestFloor: time.Second, TestSilence: time.Second}, 4 * time.Second},
-		{Policy{Interval: 30 * time.Second, TestFloor: time.Second}, 62 * time.Second},
+		{Policy{ConfiguredInterval: 30 * time.Second}, 2 * time.Minute},
+		{Policy{ConfiguredInterval: 50 * time.Second}, 2 * time.Minute},
+		{Policy{ConfiguredInterval: 5 * time.Minute}, 10*time.Minute + 20*time.Second},
+		{Policy{ConfiguredInterval: time.Second, TestMinInterval: time.Second}, 12 * time.Second},
+		{Policy{ConfiguredInterval: time.Second, TestMinInterval: time.Second, TestMinAbsenceTimeout: time.Minute}, time.Minute},
+		{Policy{ConfiguredInterval: time.Second, TestMinInterval: time.Second, TestMinAbsenceTimeout: time.Second}, 4 * time.Second},
+		{Policy{ConfiguredInterval: 30 * time.Second, TestMinInterval: time.Second}, 62 * time.Second},
 	} {
 		if got := c.p.AbsenceTimeout(); got != c.want {
 			t.Errorf("%+v: %s, want %s", c.p, got, c.want)
@@ -51,10 +51,10 @@ func TestSilenceIsLongerForLongerIntervals(t *testing.T) { // R9
 }
 
 func TestOutageOfPlaneMakesNoMachineAbsent(t *testing.T) { // R9, R19
-	p := Policy{Interval: 30 * time.Second}
+	p := Policy{ConfiguredInterval: 30 * time.Second}
 	alive := t0.Add(time.Hour)
 	opened := alive.Add(time.Hour) // an outage of one hour
-	e := Epoch{OpenedAt: opened, LastAliveAt: alive}
+	e := Epoch{StoreOpenedAt: opened, DowntimeStartedAt: alive}
 	for _, c := range []struct {
 		name string
 		last time.Time
@@ -73,13 +73,13 @@ func TestOutageOfPlaneMakesNoMachineAbsent(t *testing.T) { // R9, R19
 		}
 	}
 
-	if got, _ := p.Presence(t0, t0.Add(3*time.Minute), Epoch{OpenedAt: t0.Add(-time.Hour)}); got != wire.Absent {
+	if got, _ := p.Presence(t0, t0.Add(3*time.Minute), Epoch{StoreOpenedAt: t0.Add(-time.Hour)}); got != wire.Absent {
 		t.Error("a new store must not make a machine present:", got)
 	}
 }
 
 func TestLifecycleIsStoppedOnlyAfterCheckInThatSaysSo(t *testing.T) { // R12
-	p, e := Policy{Interval: 30 * time.Second}, Epoch{OpenedAt: t0.Add(-time.Hour)}
+	p, e := Policy{ConfiguredInterval: 30 * time.Second}, Epoch{StoreOpenedAt: t0.Add(-time.Hour)}
 	r, d := newRow(t)
 	state := func(now time.Time) string { return r.View(p, e, now).Lifecycle.State }
 	if got := state(t0); got != wire.LifecycleNever {
@@ -115,13 +115,13 @@ func TestLifecycleIsStoppedOnlyAfterCheckInThatSaysSo(t *testing.T) { // R12
 	odd := "whatever\x1b[2J"
 	stop.Lifecycle.StopReason = &odd
 	hear(t, r, d, 4, t0.Add(50*time.Hour), stop)
-	if r.Reported.Reason != wire.ReasonSignal {
-		t.Errorf("Reported.Reason = %v, want wire.ReasonSignal", r.Reported.Reason)
+	if r.Reported.StopReason != wire.ReasonSignal {
+		t.Errorf("Reported.Reason = %v, want wire.ReasonSignal", r.Reported.StopReason)
 	}
 }
 
 func TestCheckInWithoutReadinessKeepsBlockers(t *testing.T) { // R15
-	p, e := Policy{Interval: 30 * time.Second}, Epoch{OpenedAt: t0}
+	p, e := Policy{ConfiguredInterval: 30 * time.Second}, Epoch{StoreOpenedAt: t0}
 	r, d := newRow(t)
 	hear(t, r, d, 1, t0, wire.CheckBody{Lifecycle: wire.Lifecycle{State: wire.ReportedRunning}})
 	if v := r.View(p, e, t0); v.Readiness.State != wire.ReadinessUnknown || v.Accepting {
@@ -153,7 +153,7 @@ func TestCheckInWithoutReadinessKeepsBlockers(t *testing.T) { // R15
 }
 
 func TestAgentsOwnBlockerBeforeProbesKeepsOthers(t *testing.T) { // R15
-	p, e := Policy{Interval: 30 * time.Second}, Epoch{OpenedAt: t0}
+	p, e := Policy{ConfiguredInterval: 30 * time.Second}, Epoch{StoreOpenedAt: t0}
 	r, d := newRow(t)
 	hear(t, r, d, 1, t0, body(wire.ReportedRunning, wire.Blocker{Code: "disk_floor"}))
 	own := body(wire.ReportedRunning, wire.Blocker{Code: "listener_unusable", Severity: wire.SeverityWarn})
@@ -184,9 +184,9 @@ func TestReportedTextIsCleaned(t *testing.T) { // R13, R18
 	b.AgentVersion = strings.Repeat("9", 1000)
 	b.BootID = "fe80::1%eth0"
 	hear(t, r, d, 1, t0, b)
-	if len(r.Reported.Blockers) != maxBlockers || len(r.Reported.Version) != maxWordLen || r.Reported.Boot != "[address]" {
+	if len(r.Reported.Blockers) != maxBlockers || len(r.Reported.Version) != maxWordLen || r.Reported.BootID != "[address]" {
 		t.Errorf(`got %d, %d, Reported.Boot %q; want len(r.Reported.Blockers) = %v, len(r.Reported.Version) = %v and Reported.Boot = "[address]"`,
-			len(r.Reported.Blockers), len(r.Reported.Version), r.Reported.Boot, maxBlockers, maxWordLen)
+			len(r.Reported.Blockers), len(r.Reported.Version), r.Reported.BootID, maxBlockers, maxWordLen)
 	}
 
 	x := r.Reported.Blockers[0]
@@ -203,7 +203,7 @@ func TestSuggestedNameIsCleanHostNameOrEmpty(t *testing.T) { // R14
 		"52-54-00-12-34-56": "", strings.Repeat("x", 80): strings.Repeat("x", 63), "é": "", strings.Repeat("y", 300): "",
 		"m_abcdefghijklmnopqrstuvwxyz": "",
 	} {
-		if got := suggestedName(in); got != want {
+		if got := nameFromHostname(in); got != want {
 			t.Errorf("suggestedName(%q) = %q, want %q", in, got, want)
 		}
 	}
@@ -212,7 +212,7 @@ func TestSuggestedNameIsCleanHostNameOrEmpty(t *testing.T) { // R14
 func FuzzSuggestedName(f *testing.F) {
 	f.Add("Web-1.example.org")
 	f.Fuzz(func(t *testing.T, s string) {
-		if n := suggestedName(s); n != "" && wire.CheckName(n) != nil {
+		if n := nameFromHostname(s); n != "" && wire.CheckName(n) != nil {
 			t.Errorf("%q → %q", s, n)
 		}
 	})
@@ -221,13 +221,13 @@ func FuzzSuggestedName(f *testing.F) {
 func TestTombstoneDropsReportedData(t *testing.T) { // R23
 	r, d := newRow(t)
 	hear(t, r, d, 1, t0, body(wire.ReportedRunning, wire.Blocker{Code: "x", Detail: "y"}))
-	if _, err := r.Label(Requester{IsOwner: true}, map[string]string{"a": "b"}, nil, t0); err != nil {
+	if _, err := r.UpdateLabels(Requester{HasOwnerRole: true}, map[string]string{"a": "b"}, nil, t0); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := r.Delete(Requester{Actor: "person:dana", IsOwner: true}, t0); err != nil {
+	if _, err := r.MakeTombstone(Requester{AuditActor: "person:dana", HasOwnerRole: true}, t0); err != nil {
 		t.Fatal(err)
 	}
-	if r.Labels != nil || r.Reported.Version != "" || len(r.Reported.Blockers) != 0 || !r.Installation.IsZero() || r.DeletedView() == nil {
+	if r.Labels != nil || r.Reported.Version != "" || len(r.Reported.Blockers) != 0 || !r.InstallationDigest.IsZero() || r.DeletedView() == nil {
 		t.Errorf("tombstone: got %+v, want no labels or reported data", r)
 	}
 }
@@ -235,13 +235,13 @@ func TestTombstoneDropsReportedData(t *testing.T) { // R23
 // A jump of the plane's clock changes no machine's presence: a present machine stays present, and an absent one stays
 // absent.
 func TestClockJumpOfPlaneKeepsPresence(t *testing.T) { // R9, R19
-	p := Policy{Interval: 30 * time.Second}
+	p := Policy{ConfiguredInterval: 30 * time.Second}
 	for name, step := range map[string]time.Duration{
 		"10 minutes ahead": 10 * time.Minute, "a year ahead": 8760 * time.Hour, "10 minutes back": -10 * time.Minute, "a year back": -8760 * time.Hour,
 	} {
 		// The clock jumps after an hour.
 		before, after := t0.Add(time.Hour), t0.Add(time.Hour+time.Second+step)
-		e := Epoch{OpenedAt: t0}.afterElapsed(before, after.Sub(before), time.Second)
+		e := Epoch{StoreOpenedAt: t0}.afterClockDrift(before, after.Sub(before), time.Second)
 		present, silent := before.Add(-20*time.Second), before.Add(-30*time.Minute)
 		for _, c := range []struct {
 			what string
@@ -263,8 +263,8 @@ func TestClockJumpOfPlaneKeepsPresence(t *testing.T) { // R9, R19
 }
 
 func TestSmallClockCorrectionDoesNotCountAsRestart(t *testing.T) {
-	e := Epoch{OpenedAt: t0}
-	if got := e.afterElapsed(t0, time.Hour+5*time.Second, time.Hour); got != e {
+	e := Epoch{StoreOpenedAt: t0}
+	if got := e.afterClockDrift(t0, time.Hour+5*time.Second, time.Hour); got != e {
 		t.Errorf("afterParts: got %+v, want %+v", got, e)
 	}
 	now := time.Now()

@@ -5,37 +5,37 @@ import "time"
 // Pace holds the current check-in interval and the adjustments that keep machines' presence accurate under
 // changing load. A checkinterval.Pacer recomputes it while the plane runs. A published Pace is immutable.
 type Pace struct {
-	Interval        time.Duration // the interval that this plane sends to machines
+	CheckInInterval time.Duration // the interval that this plane sends to machines
 	LongestInterval time.Duration // the longest interval that a machine may still be using
-	// AbsentBefore prevents absent machines from appearing present again when the timeout (Policy.AbsenceTimeout) is raised.
-	// AbsentBefore.At is when the timeout was raised. Machines that last checked in before AbsentBefore.Check had already
+	// AlreadyAbsent prevents absent machines from appearing present again when the timeout (Policy.AbsenceTimeout) is raised.
+	// AlreadyAbsent.At is when the timeout was raised. Machines that last checked in before AlreadyAbsent.Check had already
 	// timed out.
-	AbsentBefore Cutoff
-	// Grace keeps machines present while an overloaded plane refuses their check-ins. It applies to machines that
-	// last checked in at or after Grace.Check. Their silence is measured from Grace.At, the time of the latest
+	AlreadyAbsent PresenceAdjustment
+	// OverloadGrace keeps machines present while an overloaded plane refuses their check-ins. It applies to machines that
+	// last checked in at or after OverloadGrace.Check. Their silence is measured from OverloadGrace.At, the time of the latest
 	// refusal.
-	Grace Cutoff
+	OverloadGrace PresenceAdjustment
 }
 
-// Cutoff holds the two times that define Pace.AbsentBefore or Pace.Grace. At is when the adjustment of presence was made.
+// PresenceAdjustment holds the two times that define Pace.AlreadyAbsent or Pace.OverloadGrace. At is when the adjustment of presence was made.
 // Check is compared with a machine's last check-in, to decide whether the adjustment applies to that machine. The zero
 // value has no effect.
-type Cutoff struct {
-	Check time.Time `json:"check"`
-	At    time.Time `json:"at"`
+type PresenceAdjustment struct {
+	LastCheckInCutoff time.Time `json:"check"`
+	AdjustedAt        time.Time `json:"at"`
 }
 
-// adjustAbsentAt applies p.AbsentBefore and p.Grace to "end", the time at which a machine would otherwise become absent.
+// adjustAbsentAt applies p.AlreadyAbsent and p.Grace to "end", the time at which a machine would otherwise become absent.
 func (p *Pace) adjustAbsentAt(end, last, now time.Time, silence time.Duration) time.Time {
-	// Ignore p.AbsentBefore if it lies in the future. The clock was then set back, and even new check-ins would look too
+	// Ignore p.AlreadyAbsent if it lies in the future. The clock was then set back, and even new check-ins would look too
 	// old.
-	if last.Before(p.AbsentBefore.Check) && now.After(p.AbsentBefore.At) {
-		if end.After(p.AbsentBefore.At) {
-			return p.AbsentBefore.At
+	if last.Before(p.AlreadyAbsent.LastCheckInCutoff) && now.After(p.AlreadyAbsent.AdjustedAt) {
+		if end.After(p.AlreadyAbsent.AdjustedAt) {
+			return p.AlreadyAbsent.AdjustedAt
 		}
 		return end
 	}
-	if graceEnd := p.Grace.At.Add(silence); graceEnd.After(end) && !last.Before(p.Grace.Check) && !last.After(now) {
+	if graceEnd := p.OverloadGrace.AdjustedAt.Add(silence); graceEnd.After(end) && !last.Before(p.OverloadGrace.LastCheckInCutoff) && !last.After(now) {
 		return graceEnd
 	}
 	return end
@@ -43,8 +43,8 @@ func (p *Pace) adjustAbsentAt(end, last, now time.Time, silence time.Duration) t
 
 // pace returns the current Pace, or nil if the interval is fixed.
 func (p Policy) pace() *Pace {
-	if p.ownPace != nil || p.LivePace == nil {
-		return p.ownPace
+	if p.perMachinePace != nil || p.LivePace == nil {
+		return p.perMachinePace
 	}
 	return p.LivePace.Load()
 }
@@ -52,9 +52,9 @@ func (p Policy) pace() *Pace {
 // CurrentInterval returns the interval that the plane sends to machines.
 func (p Policy) CurrentInterval() time.Duration {
 	if pace := p.pace(); pace != nil {
-		return pace.Interval
+		return pace.CheckInInterval
 	}
-	return p.Interval
+	return p.ConfiguredInterval
 }
 
 // LongestInterval returns the longest interval that a machine may still be using. It exceeds CurrentInterval after the
@@ -63,5 +63,5 @@ func (p Policy) LongestInterval() time.Duration {
 	if pace := p.pace(); pace != nil {
 		return pace.LongestInterval
 	}
-	return p.Interval
+	return p.ConfiguredInterval
 }

@@ -17,7 +17,7 @@ import "time"
 //
 // The zero RateLimiter has its full credit.
 type RateLimiter struct {
-	fullAt int64 // when the machine will have its full credit again, in microseconds since 1970
+	fullCreditAtMicros int64 // when the machine will have its full credit again, in microseconds since 1970
 }
 
 // Cost is the cost of a request, in units of Policy.MinInterval/4.
@@ -41,20 +41,20 @@ func (l *RateLimiter) Charge(cost Cost, minInterval time.Duration, now time.Time
 
 	at, unit := now.UnixMicro(), max(1, minInterval.Microseconds()/4)
 	last := at + int64(maxCredit)*unit
-	if l.fullAt > last { // the clock was set back; do not penalize the machine for that
-		l.fullAt = at
+	if l.fullCreditAtMicros > last { // the clock was set back; do not penalize the machine for that
+		l.fullCreditAtMicros = at
 	}
 
-	full := max(l.fullAt, at) + int64(cost)*unit
+	full := max(l.fullCreditAtMicros, at) + int64(cost)*unit
 	if full > last {
 		return time.Duration(full-last) * time.Microsecond
 	}
 
-	l.fullAt = full
+	l.fullCreditAtMicros = full
 	return 0
 }
 
 // Refund refunds what Charge charged for a request.
 func (l *RateLimiter) Refund(cost Cost, minInterval time.Duration) {
-	l.fullAt -= int64(cost) * max(1, minInterval.Microseconds()/4)
+	l.fullCreditAtMicros -= int64(cost) * max(1, minInterval.Microseconds()/4)
 }

@@ -11,7 +11,7 @@ import (
 func TestRotationByAgeSkipsSuspectedClone(t *testing.T) { // R28
 	for suspected, want := range map[bool]error{false: nil, true: ErrCloneSuspected} {
 		r := Row{CloneSuspected: suspected}
-		_, err := r.AddRequest(Requester{IsOwner: true}, Request{Kind: wire.RequestRotate, OlderThan: time.Hour}, time.Now())
+		_, err := r.AddRequest(Requester{HasOwnerRole: true}, Request{Kind: wire.RequestRotate, RotateIfOlderThan: time.Hour}, time.Now())
 		if !errors.Is(err, want) {
 			t.Errorf("got %v, want %v", err, want)
 		}
@@ -21,9 +21,9 @@ func TestRotationByAgeSkipsSuspectedClone(t *testing.T) { // R28
 func TestRestoreDoesNotRotateSuspectedClone(t *testing.T) { // R28
 	for _, cloned := range []bool{false, true} {
 		var r Row
-		_, err := r.Revive(Requester{IsOwner: true}, Revival{Rotated: true, CloneSuspected: cloned}, time.Now())
-		if err != nil || r.Pending.Rotate.IsZero() != cloned {
-			t.Errorf("cloned %t: got request %v, error %v", cloned, r.Pending.Rotate, err)
+		_, err := r.ReviveCredential(Requester{HasOwnerRole: true}, RestoredCredential{RotatedSinceBackup: true, CloneSuspected: cloned}, time.Now())
+		if err != nil || r.PendingRequests.RotateRequestedAt.IsZero() != cloned {
+			t.Errorf("cloned %t: got request %v, error %v", cloned, r.PendingRequests.RotateRequestedAt, err)
 		}
 	}
 }
@@ -31,14 +31,14 @@ func TestRestoreDoesNotRotateSuspectedClone(t *testing.T) { // R28
 func TestOnlyExactEchoClearsRequest(t *testing.T) { // R16
 	at := time.Now()
 	for _, off := range []time.Duration{0, -time.Millisecond, time.Millisecond} {
-		r, echo := Row{Pending: PendingRequests{Logs: at, Probe: at, Rotate: at}}, at.Add(off)
-		want := r.Pending
+		r, echo := Row{PendingRequests: PendingRequests{LogsRequestedAt: at, ProbeRequestedAt: at, RotateRequestedAt: at}}, at.Add(off)
+		want := r.PendingRequests
 		if off == 0 {
 			want = PendingRequests{}
 		}
 		r.clearEchoedRequests(wire.Requests{LogsRequestedAt: &echo, ProbeRequestedAt: &echo, RotateRequestedAt: &echo})
-		if r.Pending != want {
-			t.Errorf("echo off by %v: got %+v", off, r.Pending)
+		if r.PendingRequests != want {
+			t.Errorf("echo off by %v: got %+v", off, r.PendingRequests)
 		}
 	}
 }

@@ -25,14 +25,14 @@ func (r *Row) RecordReleases(reported []wire.MachineRelease) bool {
 	if reported == nil || slices.Equal(received, r.Reported.Releases) {
 		return false
 	}
-	r.Reported.Releases, r.Reported.Digest = received, BodyDigest{}
+	r.Reported.Releases, r.Reported.BodyDigest = received, BodyDigest{}
 	return true
 }
 
 // VersionOnDisk returns the number of the machine's version of a release, or else of the version that it had under a former
 // ID. It returns 0 if there is neither.
 func (r *Row) VersionOnDisk(release string) int64 {
-	for _, v := range slices.Concat(r.Reported.Releases, r.Reported.Former) {
+	for _, v := range slices.Concat(r.Reported.Releases, r.Reported.FormerReleases) {
 		if v.Name == release {
 			return v.Number
 		}

@@ -16,8 +16,8 @@ func TestOnlyRequestedRotationClearsCloneAfterRestore(t *testing.T) { // R20
 		"a repetition after a restore":   {revived: now, wantSuspected: true},
 		"a new rotation after a restore": {revived: now, requested: now},
 	} {
-		r := Row{CloneSuspected: true, RevivedAt: c.revived, Pending: PendingRequests{Rotate: c.requested}}
-		r.recordIssued(now)
+		r := Row{CloneSuspected: true, CredentialRevivedAt: c.revived, PendingRequests: PendingRequests{RotateRequestedAt: c.requested}}
+		r.recordNewCredential(now)
 		if r.CloneSuspected != c.wantSuspected {
 			t.Errorf("%s: CloneSuspected is %v", name, r.CloneSuspected)
 		}

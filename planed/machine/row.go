@@ -38,35 +38,35 @@ const (
 
 // Row is everything that the plane stores about a machine.
 type Row struct {
-	ID           string
-	Owner        string // a person's name
-	Name         string
-	NamedBy      NamedBy
-	Labels       map[string]string
-	AdmittedAt   time.Time
-	Advance      AdvanceAdmission
-	Installation secret.Digest
-	Credential   machinecred.Row
-	IssuedAt     time.Time // when the current generation was admitted or first used
-	StagedAt     time.Time // when the next credential generation was staged; zero if none is pending
-	RevivedAt    time.Time // see Revive; zero once the machine has rotated again
-	CertifiedTo  time.Time // when the latest certificate expires; zero without mutual TLS
-	Reported     Reported
-	Pending      PendingRequests
-	LastCheckIn  time.Time // zero before the first check-in. Saved with a delay, so a crash can lose the latest value
-	BehindAt     time.Time // when a superseded secret was last presented. Only in memory, so a restart forgets it
-	BarredAt     time.Time // when the machine last sent its secret although it must use mutual TLS. Not persisted
+	ID                  string
+	Owner               string // a person's name
+	Name                string
+	NamedBy             NamedBy
+	Labels              map[string]string
+	AdmittedAt          time.Time
+	AdvanceAdmission    AdvanceAdmission
+	InstallationDigest  secret.Digest
+	Credential          machinecred.Row
+	CredentialIssuedAt  time.Time // when the current generation was admitted or first used
+	CredentialStagedAt  time.Time // when the next credential generation was staged; zero if none is pending
+	CredentialRevivedAt time.Time // see ReviveCredential; zero once the machine has rotated again
+	CertExpiresAt       time.Time // when the latest certificate expires; zero without mutual TLS
+	Reported            Reported
+	PendingRequests     PendingRequests
+	LastCheckIn         time.Time // zero before the first check-in. Saved with a delay, so a crash can lose the latest value
+	StaleSecretSeenAt   time.Time // when a superseded secret was last presented. Only in memory, so a restart forgets it
+	BarredBearerSeenAt  time.Time // when the machine last sent its secret although it must use mutual TLS. Not persisted
 	// CloneSuspected is true if two machines seem to share this identity. A credential rotation or readmission
-	// clears the flag, because afterwards only one of the machines can authenticate. See recordIssued for an exception.
+	// clears the flag, because afterwards only one of the machines can authenticate. See recordNewCredential for an exception.
 	CloneSuspected bool
-	// GateVersion is the version of the gate token that was last presented, 0 for none.
-	GateVersion int64
-	GateUses    RetiringUses
-	// Versions contains the versions of the plane's URL and trust roots that the machine last reported.
-	Versions                     MaterialVersions
-	URLUses, TrustUses           RetiringUses
-	Deleted                      *Deletion
-	WaitingOrders, ClaimedOrders int // numbers of waiting and claimed orders. Only in memory
+	// GateTokenVersion is the version of the gate token that was last presented, 0 for none.
+	GateTokenVersion int64
+	RetiringGateUses RetiringUses
+	// MaterialVersions contains the versions of the plane's URL and trust roots that the machine last reported.
+	MaterialVersions                   MaterialVersions
+	RetiringURLUses, RetiringTrustUses RetiringUses
+	Deleted                            *Deletion
+	WaitingOrders, ClaimedOrders       int // numbers of waiting and claimed orders. Only in memory
 }
 
 // MaterialVersions contains a machine's versions of the two signed materials: the plane's URL and the trust roots. A
@@ -80,8 +80,8 @@ type MaterialVersions struct {
 // maxReportedVersion is the highest URL or trust-root version that a machine may report.
 const maxReportedVersion = 1<<31 - 1
 
-// versionsOf extracts the URL and trust-root versions from the version map in a check-in.
-func versionsOf(have map[string]int64) MaterialVersions {
+// materialVersionsOf extracts the URL and trust-root versions from the version map in a check-in.
+func materialVersionsOf(have map[string]int64) MaterialVersions {
 	bound := func(v int64) int64 {
 		if v < 0 || v > maxReportedVersion {
 			return 0
@@ -95,22 +95,22 @@ func versionsOf(have map[string]int64) MaterialVersions {
 func (r *Row) MaterialVersion(kind string) int64 {
 	switch kind {
 	case wire.MaterialURL:
-		return r.Versions.URL
+		return r.MaterialVersions.URL
 	case wire.MaterialTrust:
-		return r.Versions.Trust
+		return r.MaterialVersions.Trust
 	}
-	return r.GateVersion
+	return r.GateTokenVersion
 }
 
 // RetiringUsesOf returns how often, and when, the machine used the old version of a material during its rotation.
 func (r *Row) RetiringUsesOf(kind string) RetiringUses {
 	switch kind {
 	case wire.MaterialURL:
-		return r.URLUses
+		return r.RetiringURLUses
 	case wire.MaterialTrust:
-		return r.TrustUses
+		return r.RetiringTrustUses
 	}
-	return r.GateUses
+	return r.RetiringGateUses
 }
 
 // RetiringUses counts how often a machine has used the version that a rotation is replacing. Like LastCheckIn, it is
@@ -124,29 +124,29 @@ type RetiringUses struct {
 // wire types unchanged. To add a field, you therefore only need to edit core/protocol/wire and Row.copyReport, and to increment
 // bodyFormat.
 type Reported struct {
-	Instance string     `json:"instance,omitempty"` // identifies one run of agentd
-	Seq      uint64     `json:"seq,omitempty"`      // sequence number of the last check-in that changed the row; resets when agentd restarts
-	Digest   BodyDigest `json:"body,omitzero"`
-	Said     string     `json:"said,omitempty"` // "" (never), wire.ReportedRunning or wire.ReportedStopping
-	Reason   string     `json:"reason,omitempty"`
-	Since    time.Time  `json:"since,omitzero"` // when Said or Reason last changed
-	Boot     string     `json:"boot,omitempty"`
-	Boots    int64      `json:"boots,omitempty"`  // the last wire.CheckBody.BootCount other than 0
-	Forgot   bool       `json:"forgot,omitempty"` // see wire.CheckAnswer.DiskForgotBoot
+	AgentInstance    string     `json:"instance,omitempty"` // identifies one run of agentd
+	CheckInSeq       uint64     `json:"seq,omitempty"`      // sequence number of the last check-in that changed the row; resets when agentd restarts
+	BodyDigest       BodyDigest `json:"body,omitzero"`
+	SaidLifecycle    string     `json:"said,omitempty"` // "" (never), wire.ReportedRunning or wire.ReportedStopping
+	StopReason       string     `json:"reason,omitempty"`
+	LifecycleSince   time.Time  `json:"since,omitzero"` // when SaidLifecycle or StopReason last changed
+	BootID           string     `json:"boot,omitempty"`
+	Boots            int64      `json:"boots,omitempty"`  // the last wire.CheckBody.BootCount other than 0
+	DiskForgotWrites bool       `json:"forgot,omitempty"` // see wire.CheckAnswer.DiskForgotBoot
 	wire.MachineAgent
-	Blockers    []wire.Blocker        `json:"blockers,omitempty"`
-	ProbedAt    time.Time             `json:"probed_at,omitzero"`     // zero until a check-in reports readiness
-	Signers     []string              `json:"signers,omitempty"`      // fingerprints of the keys whose orders the machine accepts
-	SignerKinds *wire.SignerKinds     `json:"signer_kinds,omitempty"` // nil if the agent does not tell them
-	Stale       bool                  `json:"stale,omitempty"`        // agentd has restarted since ProbedAt
-	Capacity    *wire.Capacity        `json:"capacity,omitempty"`
-	Facts       map[string]string     `json:"facts,omitempty"`
-	Releases    []wire.MachineRelease `json:"releases,omitempty"`
-	Former      []wire.MachineRelease `json:"former_releases,omitempty"`
-	FormerID    string                `json:"former_id,omitempty"`
-	Interval    OwnInterval           `json:"interval_min,omitempty"` // from the plane's answer to the last check-in
-	BehindSince time.Time             `json:"behind_since,omitzero"`  // see RecordStaleCredential
-	NoMTLSSince time.Time             `json:"no_mtls_since,omitzero"` // see recordMTLSUnreachable
+	Blockers              []wire.Blocker        `json:"blockers,omitempty"`
+	ProbedAt              time.Time             `json:"probed_at,omitzero"`     // zero until a check-in reports readiness
+	Signers               []string              `json:"signers,omitempty"`      // fingerprints of the keys whose orders the machine accepts
+	SignerKinds           *wire.SignerKinds     `json:"signer_kinds,omitempty"` // nil if the agent does not tell them
+	ProbesStale           bool                  `json:"stale,omitempty"`        // agentd has restarted since ProbedAt
+	Capacity              *wire.Capacity        `json:"capacity,omitempty"`
+	Facts                 map[string]string     `json:"facts,omitempty"`
+	Releases              []wire.MachineRelease `json:"releases,omitempty"`
+	FormerReleases        []wire.MachineRelease `json:"former_releases,omitempty"`
+	FormerID              string                `json:"former_id,omitempty"`
+	OwnInterval           OwnInterval           `json:"interval_min,omitempty"` // from the plane's answer to the last check-in
+	CredentialBehindSince time.Time             `json:"behind_since,omitzero"`  // see RecordStaleCredential
+	NoMTLSSince           time.Time             `json:"no_mtls_since,omitzero"` // see recordMTLSUnreachable
 }
 
 // BodyDigest is the digest of a check-in's body. If it is the same as in the last
@@ -181,8 +181,8 @@ func (d *BodyDigest) UnmarshalText(b []byte) error {
 
 // PendingRequests holds the times of requests that the machine has not answered yet (R16).
 type PendingRequests struct {
-	Logs, Rotate, Probe time.Time
-	LogLines            int // number of log lines requested; 0 means wire.DefaultLogLines
+	LogsRequestedAt, RotateRequestedAt, ProbeRequestedAt time.Time
+	LogLines                                             int // number of log lines requested; 0 means wire.DefaultLogLines
 }
 
 // Deletion records when and by whom a machine was deleted.
@@ -194,21 +194,21 @@ type Deletion struct {
 // Requester identifies who requests a change. It comes from the authenticated identity and
 // never from the content of a request.
 type Requester struct {
-	Actor      string // as in the audit log: person:dana, token:ci
-	Person     string // the person, or the owner of the token
-	IsOwner    bool   // the person has the "owner" role
-	IsOperator bool   // the person has the "operator" role
-	IsLimited  bool   // the person has the "limited" role, and so no right from owning a machine
-	Publishes  PublishScope
-	// CreatedAt is when the person was created. It tells the person from an earlier one with the same name. The store sets
+	AuditActor   string // as in the audit log: person:dana, token:ci
+	Person       string // the person, or the owner of the token
+	HasOwnerRole bool   // the person has the "owner" role
+	IsOperator   bool   // the person has the "operator" role
+	IsLimited    bool   // the person has the "limited" role, and so no right from owning a machine
+	PublishScope PublishScope
+	// PersonCreatedAt is when the person was created. It tells the person from an earlier one with the same name. The store sets
 	// it where it is needed.
-	CreatedAt time.Time
-	// Session is the digest of the caller's login session or token. The store revalidates it inside the write
+	PersonCreatedAt time.Time
+	// SessionDigest is the digest of the caller's login session or token. The store revalidates it inside the write
 	// transaction, in case it has just been revoked. It is zero for planed commands run on the plane's host.
-	Session secret.Digest
-	// Proof shows that the person authorized this request (see package rightschange). Changes to access rights require
+	SessionDigest secret.Digest
+	// RightsProof shows that the person authorized this request (see package rightschange). Changes to access rights require
 	// it in addition to a valid session.
-	Proof rightschange.Proof
+	RightsProof rightschange.Proof
 }
 
 // PublishScope says where the versions of a limited person count like those of an operator (see wire.AccessKey).
@@ -217,17 +217,17 @@ type PublishScope struct {
 	Machines []string `json:"machines,omitempty"`
 }
 
-// CoversMachine reports whether that is so on the machine with this ID.
+// CoversMachine reports whether the scope includes the machine with this ID.
 func (p PublishScope) CoversMachine(id string) bool {
 	return len(p.Machines) == 0 || slices.Contains(p.Machines, id)
 }
 
 // ManagesAll reports whether the person manages all machines and sees all orders. It gives no right over persons or
 // their tokens.
-func (by Requester) ManagesAll() bool { return by.IsOwner || by.IsOperator }
+func (by Requester) ManagesAll() bool { return by.HasOwnerRole || by.IsOperator }
 
-// HasOwnerRights reports whether the person has the rights of a machine's owner, given that owner's name.
-func (by Requester) HasOwnerRights(owner string) bool {
+// HasMachineOwnerRights reports whether the person has the rights of a machine's owner, given that owner's name.
+func (by Requester) HasMachineOwnerRights(owner string) bool {
 	return !by.IsLimited && by.Person != "" && by.Person == owner
 }
 
@@ -239,7 +239,7 @@ var (
 )
 
 func (r *Row) checkManagedBy(by Requester) error {
-	if by.ManagesAll() || by.HasOwnerRights(r.Owner) {
+	if by.ManagesAll() || by.HasMachineOwnerRights(r.Owner) {
 		return nil
 	}
 	return ErrNotYours
@@ -247,42 +247,42 @@ func (r *Row) checkManagedBy(by Requester) error {
 
 // Admission is a request to admit an installation.
 type Admission struct {
-	By             Requester
-	Installation   secret.Digest
-	Credential     secret.Digest
-	Name           string
-	Labels         map[string]string
-	Scope          string
-	ServiceManager string
-	ExpiresAt      time.Time       // set for an admission in advance
-	JoinToken      secret.Digest   // can be set for such an admission; only a new machine gets it
-	FormerIdentity *FormerIdentity // set if a restore has forgotten the machine
+	By               Requester
+	Installation     secret.Digest
+	CredentialDigest secret.Digest
+	Name             string
+	Labels           map[string]string
+	InstallScope     string
+	ServiceManager   string
+	AdvanceExpiresAt time.Time       // set for an admission in advance
+	JoinToken        secret.Digest   // can be set for such an admission; only a new machine gets it
+	FormerIdentity   *FormerIdentity // set if a restore has forgotten the machine
 }
 
 // New returns the row of a new machine.
 func New(id string, a Admission, now time.Time) (*Row, []audit.Event) {
 	r := &Row{
-		ID:           id,
-		Owner:        a.By.Person,
-		AdmittedAt:   now,
-		Installation: a.Installation,
-		Credential:   machinecred.NewRow(a.Credential),
-		IssuedAt:     now,
+		ID:                 id,
+		Owner:              a.By.Person,
+		AdmittedAt:         now,
+		InstallationDigest: a.Installation,
+		Credential:         machinecred.NewRow(a.CredentialDigest),
+		CredentialIssuedAt: now,
 	}
 
 	r.applyAdmission(a)
 	detail := map[string]string{"owner": r.Owner, "name": r.Name}
-	if r.Advance.IsUnused() {
-		detail["expires_at"] = r.Advance.ExpiresAt.Format(time.RFC3339)
+	if r.AdvanceAdmission.IsUnused() {
+		detail["expires_at"] = r.AdvanceAdmission.ExpiresAt.Format(time.RFC3339)
 	}
 
-	return r, r.events(now, a.By.Actor, "machine.admit", detail)
+	return r, r.singleEvent(now, a.By.AuditActor, "machine.admit", detail)
 }
 
-// Admit readmits an installation that already has a row (R6, R23).
-func (r *Row) Admit(a Admission, now time.Time) (machinecred.AdmitOutcome, []audit.Event, error) {
+// Readmit readmits an installation that already has a row (R6, R23).
+func (r *Row) Readmit(a Admission, now time.Time) (machinecred.AdmitOutcome, []audit.Event, error) {
 	before := r.Credential
-	outcome := r.Credential.Admit(a.Credential)
+	outcome := r.Credential.Readmit(a.CredentialDigest)
 	if outcome != machinecred.AdmitReplaced {
 		return outcome, nil, nil
 	}
@@ -292,21 +292,21 @@ func (r *Row) Admit(a Admission, now time.Time) (machinecred.AdmitOutcome, []aud
 		return 0, nil, err
 	}
 
-	r.IssuedAt, r.StagedAt, r.CloneSuspected = now, time.Time{}, false
+	r.CredentialIssuedAt, r.CredentialStagedAt, r.CloneSuspected = now, time.Time{}, false
 	r.applyAdmission(a)
-	return outcome, r.events(now, a.By.Actor, "machine.readmit", map[string]string{"owner": r.Owner, "name": r.Name}), nil
+	return outcome, r.singleEvent(now, a.By.AuditActor, "machine.readmit", map[string]string{"owner": r.Owner, "name": r.Name}), nil
 }
 
 func (r *Row) applyAdmission(a Admission) {
-	r.Advance = AdvanceAdmission{ExpiresAt: a.ExpiresAt.UTC()}
+	r.AdvanceAdmission = AdvanceAdmission{ExpiresAt: a.AdvanceExpiresAt.UTC()}
 	if a.Name != "" {
 		r.Name, r.NamedBy = a.Name, NamedByPerson
 	}
 	if len(a.Labels) > 0 {
 		r.setLabels(maps.Clone(a.Labels))
 	}
-	if a.Scope != "" {
-		r.Reported.Scope = a.Scope
+	if a.InstallScope != "" {
+		r.Reported.Scope = a.InstallScope
 	}
 
 	if a.ServiceManager != "" {
@@ -324,11 +324,11 @@ func (r *Row) Rename(by Requester, name string, now time.Time) ([]audit.Event, e
 	}
 	old := r.Name
 	r.Name, r.NamedBy = name, NamedByPerson
-	return r.events(now, by.Actor, "machine.rename", map[string]string{"from": old, "to": name}), nil
+	return r.singleEvent(now, by.AuditActor, "machine.rename", map[string]string{"from": old, "to": name}), nil
 }
 
-// Label sets and removes labels.
-func (r *Row) Label(by Requester, set map[string]string, remove []string, now time.Time) ([]audit.Event, error) {
+// UpdateLabels sets and removes labels.
+func (r *Row) UpdateLabels(by Requester, set map[string]string, remove []string, now time.Time) ([]audit.Event, error) {
 	if err := r.checkManagedBy(by); err != nil {
 		return nil, err
 	}
@@ -361,11 +361,11 @@ func (r *Row) Label(by Requester, set map[string]string, remove []string, now ti
 	}
 
 	r.setLabels(labels)
-	return r.events(now, by.Actor, "machine.label", detail), nil
+	return r.singleEvent(now, by.AuditActor, "machine.label", detail), nil
 }
 
-// KindName returns the wire name of a credential kind, or "" for NoKind.
-func KindName(r machinecred.Kind) string {
+// CredentialKindName returns the wire name of a credential kind, or "" for NoKind.
+func CredentialKindName(r machinecred.Kind) string {
 	switch r {
 	case machinecred.Bearer:
 		return wire.KindBearer
@@ -375,8 +375,8 @@ func KindName(r machinecred.Kind) string {
 	return ""
 }
 
-// ParseKind parses what KindName returns.
-func ParseKind(s string) (machinecred.Kind, error) {
+// ParseCredentialKind parses what CredentialKindName returns.
+func ParseCredentialKind(s string) (machinecred.Kind, error) {
 	switch s {
 	case "":
 		return machinecred.NoKind, nil
@@ -399,94 +399,94 @@ func (r *Row) Transfer(by Requester, to string, now time.Time) ([]audit.Event, e
 	}
 	from := r.Owner
 	r.Owner = to
-	return r.events(now, by.Actor, "machine.transfer", map[string]string{"owner": to, "from": from}), nil
+	return r.singleEvent(now, by.AuditActor, "machine.transfer", map[string]string{"owner": to, "from": from}), nil
 }
 
-// Delete turns the row into its tombstone. The tombstone keeps what is needed to
+// MakeTombstone turns the row into its tombstone. The tombstone keeps what is needed to
 // tell the machine that it was deleted, and to tell people when and by whom.
-func (r *Row) Delete(by Requester, now time.Time) ([]audit.Event, error) {
+func (r *Row) MakeTombstone(by Requester, now time.Time) ([]audit.Event, error) {
 	if err := r.checkManagedBy(by); err != nil {
 		return nil, err
 	}
 
-	r.Credential.Delete()
-	r.Deleted = &Deletion{At: now, By: by.Actor}
-	r.Installation = secret.Digest{}
-	r.Advance = AdvanceAdmission{}
-	r.Labels, r.Reported, r.Pending, r.StagedAt, r.CloneSuspected = nil, Reported{}, PendingRequests{}, time.Time{}, false
-	r.RevivedAt = time.Time{}
-	r.GateVersion = 0
-	r.GateUses = RetiringUses{}
-	r.Versions = MaterialVersions{}
-	r.URLUses = RetiringUses{}
-	r.TrustUses = RetiringUses{}
-	r.CertifiedTo = time.Time{}
-	return r.events(now, by.Actor, "machine.delete", map[string]string{"name": r.Name, "owner": r.Owner}), nil
+	r.Credential.MarkDeleted()
+	r.Deleted = &Deletion{At: now, By: by.AuditActor}
+	r.InstallationDigest = secret.Digest{}
+	r.AdvanceAdmission = AdvanceAdmission{}
+	r.Labels, r.Reported, r.PendingRequests, r.CredentialStagedAt, r.CloneSuspected = nil, Reported{}, PendingRequests{}, time.Time{}, false
+	r.CredentialRevivedAt = time.Time{}
+	r.GateTokenVersion = 0
+	r.RetiringGateUses = RetiringUses{}
+	r.MaterialVersions = MaterialVersions{}
+	r.RetiringURLUses = RetiringUses{}
+	r.RetiringTrustUses = RetiringUses{}
+	r.CertExpiresAt = time.Time{}
+	return r.singleEvent(now, by.AuditActor, "machine.delete", map[string]string{"name": r.Name, "owner": r.Owner}), nil
 }
 
-// Rotate stages the next generation at the machine's own request. It first records the use of the presented
+// StageRotation stages the next generation at the machine's own request. It first records the use of the presented
 // secret or certificate. As in a check-in, presenting a staged generation makes that generation current.
-func (r *Row) Rotate(by PresentedCredential, generation int64, digest secret.Digest, now time.Time) (did RotationOutcome, ev []audit.Event, err error) {
-	s, ev, used := r.RecordUse(by, now)
-	did.Validity = s
+func (r *Row) StageRotation(by PresentedCredential, generation int64, digest secret.Digest, now time.Time) (did RotationOutcome, ev []audit.Event, err error) {
+	s, ev, used := r.RecordCredentialUse(by, now)
+	did.PresentedValidity = s
 	if s != machinecred.Current && s != machinecred.Next {
 		return did, nil, nil
 	}
 	staged, err := r.stageCredential(generation, digest, now)
 	did.Staged = len(staged) > 0
-	did.Changed = used || did.Staged
+	did.RowChanged = used || did.Staged
 	return did, append(ev, staged...), err
 }
 
 // stageCredential returns an event if the digest is new.
 func (r *Row) stageCredential(generation int64, digest secret.Digest, now time.Time) ([]audit.Event, error) {
-	if staged, err := r.Credential.Rotate(generation, digest); !staged {
+	if staged, err := r.Credential.StageSecret(generation, digest); !staged {
 		return nil, err
 	}
-	// If this digest replaces one that was staged but never used, it is still the same rotation, so keep StagedAt.
-	if r.StagedAt.IsZero() {
-		r.StagedAt = now
+	// If this digest replaces one that was staged but never used, it is still the same rotation, so keep CredentialStagedAt.
+	if r.CredentialStagedAt.IsZero() {
+		r.CredentialStagedAt = now
 	}
-	return r.events(now, r.actor(), "credential.rotate", map[string]string{"generation": itoa(generation)}), nil
+	return r.singleEvent(now, r.actor(), "credential.rotate", map[string]string{"generation": itoa(generation)}), nil
 }
 
 // RotationOutcome is the outcome of a machine's request to rotate its credential or to get a certificate.
 type RotationOutcome struct {
-	Validity machinecred.Validity // the credential's validity before the request; Next means that it is now CurrentInterval
-	Staged   bool                 // the digest or key was staged by this request
-	Changed  bool                 // the row must be written
-	// SwitchRequestedAt is set by Certify: see wire.CertificateAnswer.BearerSwitchRequestedAt.
-	SwitchRequestedAt time.Time
-	Joined            bool // Row.Join has accepted the request
+	PresentedValidity machinecred.Validity // the credential's validity before the request; Next means that it is now the current one
+	Staged            bool                 // the digest or key was staged by this request
+	RowChanged        bool                 // the row must be written
+	// BearerSwitchRequestedAt is set by AuthorizeCertificate: see wire.CertificateAnswer.BearerSwitchRequestedAt.
+	BearerSwitchRequestedAt time.Time
+	Joined                  bool // Row.JoinWithAdmission has accepted the request
 }
 
 // PresentedCredential is what a machine presented: its secret or a certificate.
 type PresentedCredential struct {
-	Digest secret.Digest // digest of the secret, or of the certificate's key
-	IsKey  bool          // Digest is the digest of a key, not of a secret
+	Digest    secret.Digest // digest of the secret, or of the certificate's key
+	IsCertKey bool          // Digest is the digest of a key, not of a secret
 }
 
-// Bearer returns the proof of a machine that presented the secret with this digest.
+// Bearer returns the credential of a machine that presented the secret with this digest.
 func Bearer(d secret.Digest) PresentedCredential { return PresentedCredential{Digest: d} }
 
 // Validity classifies the presented secret or certificate against the stored credential r.
 func (p PresentedCredential) Validity(r *machinecred.Row) machinecred.Validity {
-	if p.IsKey {
+	if p.IsCertKey {
 		return r.ClassifyKey(p.Digest)
 	}
-	return r.Classify(p.Digest)
+	return r.ClassifySecret(p.Digest)
 }
 
-// RecordUse records that the machine authenticated with p. It is for requests that do not otherwise modify the row.
+// RecordCredentialUse records that the machine authenticated with p. It is for requests that do not otherwise modify the row.
 // "changed" reports whether the row must be saved.
-func (r *Row) RecordUse(p PresentedCredential, now time.Time) (s machinecred.Validity, ev []audit.Event, changed bool) {
-	if r.Advance.refuses(p.Validity(&r.Credential), now) {
+func (r *Row) RecordCredentialUse(p PresentedCredential, now time.Time) (s machinecred.Validity, ev []audit.Event, changed bool) {
+	if r.AdvanceAdmission.refusesCredential(p.Validity(&r.Credential), now) {
 		return machinecred.Unknown, nil, false
 	}
 
-	was := r.Credential.Keys.Enabled
-	use := r.Credential.RecordUse
-	if p.IsKey {
+	was := r.Credential.MTLS.Enabled
+	use := r.Credential.RecordSecretUse
+	if p.IsCertKey {
 		use = r.Credential.RecordKeyUse
 	}
 
@@ -495,38 +495,38 @@ func (r *Row) RecordUse(p PresentedCredential, now time.Time) (s machinecred.Val
 		return s, nil, changed
 	}
 
-	r.recordIssued(now)
-	r.Advance.ExpiresAt = time.Time{}
-	if p.IsKey {
-		ev = r.events(now, r.actor(), "credential.key", nil)
+	r.recordNewCredential(now)
+	r.AdvanceAdmission.ExpiresAt = time.Time{}
+	if p.IsCertKey {
+		ev = r.singleEvent(now, r.actor(), "credential.key", nil)
 	} else {
-		r.StagedAt = time.Time{}
-		ev = r.promotionEvents(now)
+		r.CredentialStagedAt = time.Time{}
+		ev = r.credentialPromotedEvents(now)
 	}
 
-	if is := r.Credential.Keys.Enabled; is != was {
+	if is := r.Credential.MTLS.Enabled; is != was {
 		kind := machinecred.Bearer
 		if is {
 			kind = machinecred.MutualTLS
 		} else {
-			r.CertifiedTo = time.Time{}
+			r.CertExpiresAt = time.Time{}
 		}
-		ev = append(ev, r.event(now, r.actor(), "credential.rung", map[string]string{"to": KindName(kind)}))
+		ev = append(ev, r.event(now, r.actor(), "credential.rung", map[string]string{"to": CredentialKindName(kind)}))
 	}
 
 	return s, ev, true
 }
 
-// recordIssued records that the machine uses a new credential, which normally locks out a copy. After a restore, however,
+// recordNewCredential records that the machine uses a new credential, which normally locks out a copy. After a restore, however,
 // a machine repeats the forgotten rotation without a request, and its copy has that credential too.
-func (r *Row) recordIssued(now time.Time) {
-	isRepetition := !r.RevivedAt.IsZero() && r.Pending.Rotate.IsZero()
-	r.IssuedAt = now
+func (r *Row) recordNewCredential(now time.Time) {
+	isRepetition := !r.CredentialRevivedAt.IsZero() && r.PendingRequests.RotateRequestedAt.IsZero()
+	r.CredentialIssuedAt = now
 	r.CloneSuspected = r.CloneSuspected && isRepetition
 }
 
-func (r *Row) promotionEvents(now time.Time) []audit.Event {
-	return r.events(now, r.actor(), "credential.promote", map[string]string{"generation": itoa(r.Credential.Generation)})
+func (r *Row) credentialPromotedEvents(now time.Time) []audit.Event {
+	return r.singleEvent(now, r.actor(), "credential.promote", map[string]string{"generation": itoa(r.Credential.Generation)})
 }
 
 func (r *Row) actor() string { return "machine:" + r.ID }
@@ -540,7 +540,7 @@ func (r *Row) event(now time.Time, actor, action string, detail map[string]strin
 	return audit.Event{At: now, Actor: actor, Action: action, Subject: "machine:" + r.ID, Detail: detail}
 }
 
-func (r *Row) events(now time.Time, actor, action string, detail map[string]string) []audit.Event {
+func (r *Row) singleEvent(now time.Time, actor, action string, detail map[string]string) []audit.Event {
 	return []audit.Event{r.event(now, actor, action, detail)}
 }
 

@@ -17,7 +17,7 @@ const maxAuditedSigners = 16
 // it reported before, so they stay.
 func (t *Reported) recordSigners(b *wire.CheckBody) {
 	reported := validFingerprints(b.SignerFingerprints)
-	if len(reported) == 0 && !hasReadSigners(b) {
+	if len(reported) == 0 && !isSignerListComplete(b) {
 		if t.SignerKinds != nil || b.SignerKinds != nil {
 			t.SignerKinds = signerKindsOf(t.Signers, t.SignerKinds)
 			t.SignerKinds.Incomplete = true
@@ -36,12 +36,12 @@ func (t *Reported) recordSigners(b *wire.CheckBody) {
 	}
 }
 
-// hasReadSigners reports whether a check-in without signers means that the machine has none.
-func hasReadSigners(b *wire.CheckBody) bool {
+// isSignerListComplete reports whether a check-in without signers means that the machine has none.
+func isSignerListComplete(b *wire.CheckBody) bool {
 	if b.SignerKinds != nil {
 		return !b.SignerKinds.Incomplete
 	}
-	return compat.HasReadSigners(b)
+	return compat.OldAgentHasReadSigners(b)
 }
 
 func isSignersUnreadable(b wire.Blocker) bool { return b.Code == wire.OrderSignersUnreadable }
@@ -91,9 +91,9 @@ func (r *Row) ReportedSigners() *wire.MachineSigners {
 	return report
 }
 
-// changeEvents returns the audit events for a changed version and changed signers. The first check-in changes neither.
-func (r *Row) changeEvents(before *Reported, now time.Time) (events []audit.Event) {
-	if before.Said == "" {
+// versionAndSignerEvents returns the audit events for a changed version and changed signers. The first check-in changes neither.
+func (r *Row) versionAndSignerEvents(before *Reported, now time.Time) (events []audit.Event) {
+	if before.SaidLifecycle == "" {
 		return nil
 	}
 	if from, to := before.Version, r.Reported.Version; from != to && from != "" && to != "" {

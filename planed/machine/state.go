@@ -24,16 +24,16 @@ const (
 
 // Traits returns the traits of the row.
 func (r *Row) Traits() (t Traits) {
-	if r.Reported.Said == wire.ReportedStopping {
+	if r.Reported.SaidLifecycle == wire.ReportedStopping {
 		t |= saidStopping
-	} else if r.Reported.Said != "" {
+	} else if r.Reported.SaidLifecycle != "" {
 		t |= saidRunning
 	}
 
 	if slices.ContainsFunc(r.Reported.Blockers, func(b wire.Blocker) bool { return b.Severity == wire.SeverityBlock }) {
 		t |= hasBlocker
 	}
-	if !r.Reported.ProbedAt.IsZero() && !r.Reported.Stale {
+	if !r.Reported.ProbedAt.IsZero() && !r.Reported.ProbesStale {
 		t |= hasFreshProbe
 	}
 	if r.CloneSuspected {
@@ -46,7 +46,7 @@ func (r *Row) Traits() (t Traits) {
 // State is the state of a machine as people see it. The fields take the same values as in wire.Machine.
 type State struct {
 	Presence, Lifecycle, Readiness string
-	Accepting, CloneSuspected      bool
+	AcceptsWork, CloneSuspected    bool
 }
 
 // State returns the state of a machine with these traits and this presence.
@@ -67,7 +67,7 @@ func (t Traits) State(presence string) State {
 		s.Readiness = wire.Ready
 	}
 
-	s.Accepting = !s.CloneSuspected && presence == wire.Present && s.Lifecycle == wire.LifecycleRunning && s.Readiness == wire.Ready
+	s.AcceptsWork = !s.CloneSuspected && presence == wire.Present && s.Lifecycle == wire.LifecycleRunning && s.Readiness == wire.Ready
 	return s
 }
 

@@ -8,7 +8,7 @@ import (
 
 // View returns what the API shows about the machine.
 func (r *Row) View(p Policy, e Epoch, now time.Time) wire.Machine {
-	p = p.WithOwnInterval(r.Reported.Interval)
+	p = p.WithOwnInterval(r.Reported.OwnInterval)
 	m := wire.Machine{
 		Schema:    wire.SchemaMachine,
 		ID:        r.ID,
@@ -20,28 +20,28 @@ func (r *Row) View(p Policy, e Epoch, now time.Time) wire.Machine {
 		Credential: wire.MachineCredential{
 			Kind:         wire.KindBearer,
 			Generation:   r.Credential.Generation,
-			NextPending:  !r.Credential.Next.IsZero(),
-			IssuedAt:     wire.TimeOrNil(r.IssuedAt),
-			NextStagedAt: wire.TimeOrNil(r.StagedAt),
-			BehindAt:     wire.TimeOrNil(r.BehindAt),
-			BarredAt:     wire.TimeOrNil(r.BarredAt),
+			NextPending:  !r.Credential.StagedSecret.IsZero(),
+			IssuedAt:     wire.TimeOrNil(r.CredentialIssuedAt),
+			NextStagedAt: wire.TimeOrNil(r.CredentialStagedAt),
+			BehindAt:     wire.TimeOrNil(r.StaleSecretSeenAt),
+			BarredAt:     wire.TimeOrNil(r.BarredBearerSeenAt),
 		},
 		Agent:    r.Reported.MachineAgent,
 		Orders:   wire.MachineOrders{Waiting: r.WaitingOrders, Running: r.ClaimedOrders},
-		Requests: wire.MachineRequests{Logs: wire.TimeOrNil(r.Pending.Logs), Rotate: wire.TimeOrNil(r.Pending.Rotate), ProbeRequestedAt: wire.TimeOrNil(r.Pending.Probe)},
+		Requests: wire.MachineRequests{Logs: wire.TimeOrNil(r.PendingRequests.LogsRequestedAt), Rotate: wire.TimeOrNil(r.PendingRequests.RotateRequestedAt), ProbeRequestedAt: wire.TimeOrNil(r.PendingRequests.ProbeRequestedAt)},
 		Capacity: r.Reported.Capacity,
 		Facts:    r.Reported.Facts,
 		Releases: r.Reported.Releases,
 	}
 
-	if r.Credential.Keys.Enabled {
-		m.Credential.Kind, m.Credential.ExpiresAt = wire.KindMTLS, wire.TimeOrNil(r.CertifiedTo)
+	if r.Credential.MTLS.Enabled {
+		m.Credential.Kind, m.Credential.ExpiresAt = wire.KindMTLS, wire.TimeOrNil(r.CertExpiresAt)
 	}
-	if to := KindName(r.Credential.Keys.RequestedKind); to != "" && m.Requests.Rotate != nil {
+	if to := CredentialKindName(r.Credential.MTLS.RequestedKind); to != "" && m.Requests.Rotate != nil {
 		m.Requests.RotateToKind = &to
 	}
 
-	m.Admission = r.Advance.view(now)
+	m.Admission = r.AdvanceAdmission.view(now)
 	if m.Labels == nil {
 		m.Labels = map[string]string{}
 	}
@@ -54,22 +54,22 @@ func (r *Row) View(p Policy, e Epoch, now time.Time) wire.Machine {
 	var absentSince time.Time
 	m.Presence, absentSince = p.Presence(r.LastCheckIn, now, e)
 	state := r.Traits().State(m.Presence)
-	m.Lifecycle = r.lifecycle(state.Lifecycle, absentSince)
+	m.Lifecycle = r.lifecycleView(state.Lifecycle, absentSince)
 	m.Readiness = wire.MachineReadiness{State: state.Readiness, Blockers: r.applicableBlockers(m.Presence), At: wire.TimeOrNil(r.Reported.ProbedAt)}
-	m.CloneSuspected, m.Accepting = state.CloneSuspected, state.Accepting
+	m.CloneSuspected, m.Accepting = state.CloneSuspected, state.AcceptsWork
 	return m
 }
 
-func (r *Row) lifecycle(state string, absentSince time.Time) wire.MachineLifecycle {
+func (r *Row) lifecycleView(state string, absentSince time.Time) wire.MachineLifecycle {
 	l := wire.MachineLifecycle{State: state}
 	if state == wire.LifecycleNever {
 		return l
 	}
 
-	l.LastSaidState, l.Since = new(r.Reported.Said), wire.TimeOrNil(r.Reported.Since)
+	l.LastSaidState, l.Since = new(r.Reported.SaidLifecycle), wire.TimeOrNil(r.Reported.LifecycleSince)
 	switch {
-	case state == wire.LifecycleStopped && r.Reported.Reason != "":
-		l.Reason = new(r.Reported.Reason)
+	case state == wire.LifecycleStopped && r.Reported.StopReason != "":
+		l.Reason = new(r.Reported.StopReason)
 	case state == wire.LifecycleUnknown:
 		l.Since = wire.TimeOrNil(absentSince)
 	}

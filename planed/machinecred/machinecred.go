@@ -8,7 +8,7 @@
 // The invariant: at least one of the secrets on the machine's disk is accepted by the
 // row. It does not have to be the newest one. The machine tries the next generation,
 // then the current one, then the previous one, so a refused secret only costs it one
-// more check-in. The row accepts Current and, if it is set, Next.
+// more check-in. The row accepts CurrentSecret and, if it is set, StagedSecret.
 //
 // The invariant does not cover machines that were deleted, disks that were copied or
 // reverted, and a store that was restored from an old backup (see package restore).
@@ -20,17 +20,17 @@
 //     n+1. It has already fsynced secret n+1 next to secret n. The row accepts n
 //     before the request and both afterwards. So it does not matter whether the
 //     request or the answer arrives. Repeating the request changes nothing.
-//   - use(n+1) makes n+1 the current generation. From then on, the row refuses n, and Classify returns
+//   - use(n+1) makes n+1 the current generation. From then on, the row refuses n, and ClassifySecret returns
 //     Behind. The machine has n+1 on its disk, because it has just presented it, and keeps it at least
 //     until n+2 has been accepted. So it does not matter whether the answer arrives.
 //   - use(n) while n+1 is staged changes nothing. The row accepts n until n+1 has been used. The
 //     machine can therefore lose the file with secret n+1 without harm, as long as it has not
 //     presented that secret.
 //   - rotate(n, d') after rotate(n, d), before n+1 was used, replaces d by d' in
-//     Next. A machine sends d' only if it has lost the secret that matches d, and it then still has
-//     secret n. If a delayed copy of the first request arrives after that, Next is d again, and the row
+//     StagedSecret. A machine sends d' only if it has lost the secret that matches d, and it then still has
+//     secret n. If a delayed copy of the first request arrives after that, StagedSecret is d again, and the row
 //     refuses the newest secret on the disk, which matches d'. The machine then presents n, which is
-//     accepted, and sends d' again. Current does not change meanwhile, because only a use of Next
+//     accepted, and sends d' again. CurrentSecret does not change meanwhile, because only a use of StagedSecret
 //     changes it.
 //   - Only the holder of the current generation can start a rotation. So a thief
 //     with a superseded secret cannot change the row. If two machines share one
@@ -69,7 +69,7 @@
 //     and supersedes the key, again in one write. Generation n cannot do this, because it may have been
 //     stolen long ago. Until n+1 is used, the certificate is accepted.
 //   - If the listener is unreachable, the machine stages generation n+1 in a renewal instead. Its key then signs the
-//     user's request and the new digest (see machine.Row.Certify), so neither a stolen token nor a recorded renewal suffices.
+//     user's request and the new digest (see machine.Row.AuthorizeCertificate), so neither a stolen token nor a recorded renewal suffices.
 //   - A superseded key is never certified again, no matter who asks. A machine
 //     whose disk was reverted or copied is told that it is behind.
 //
@@ -93,13 +93,13 @@ const MaxSuperseded = 2
 
 // Row is the credential part of a machine's row.
 type Row struct {
-	Generation   int64                        // generation of Current; the first one is 1
-	Current      secret.Digest                // digest of the current secret; zero only in UnknownRow
-	Next         secret.Digest                // digest of the secret with Generation+1; zero if none is staged
-	Superseded   [MaxSuperseded]secret.Digest // digests of earlier secrets, newest first; zero if there is none
-	EverAccepted bool                         // a credential of this row has been accepted at least once
-	Deleted      bool
-	Keys         MTLSState
+	Generation        int64                        // generation of CurrentSecret; the first one is 1
+	CurrentSecret     secret.Digest                // digest of the current secret; zero only in UnknownRow
+	StagedSecret      secret.Digest                // digest of the secret with Generation+1; zero if none is staged
+	SupersededSecrets [MaxSuperseded]secret.Digest // digests of earlier secrets, newest first; zero if there is none
+	EverAccepted      bool                         // a credential of this row has been accepted at least once
+	Deleted           bool
+	MTLS              MTLSState
 }
 
 // UnknownRow is the placeholder row for an unknown machine ID. It rejects every secret.
@@ -118,20 +118,20 @@ const (
 	Barred  // the secret is correct, but the machine must use mutual TLS; gets the same 401 as Unknown
 )
 
-// Classify classifies a presented secret by its digest, without modifying the row. If the machine uses mutual TLS,
+// ClassifySecret classifies a presented secret by its digest, without modifying the row. If the machine uses mutual TLS,
 // even a correct secret is Barred, unless it is the new secret that the machine staged to switch back to bearer
 // authentication.
-func (r *Row) Classify(presented secret.Digest) Validity {
-	s := r.classify(presented)
-	movesToBearer := s == Next && r.Keys.RequestedKind == Bearer
-	if !r.Keys.Enabled || s == Unknown || s == Revoked || movesToBearer {
+func (r *Row) ClassifySecret(presented secret.Digest) Validity {
+	s := r.classifyIgnoringMTLS(presented)
+	movesToBearer := s == Next && r.MTLS.RequestedKind == Bearer
+	if !r.MTLS.Enabled || s == Unknown || s == Revoked || movesToBearer {
 		return s
 	}
 	return Barred
 }
 
-func (r *Row) classify(presented secret.Digest) Validity {
-	return r.validityOfMatch(secret.Match(presented, r.Current, r.Next, r.Superseded[0], r.Superseded[1]))
+func (r *Row) classifyIgnoringMTLS(presented secret.Digest) Validity {
+	return r.validityOfMatch(secret.Match(presented, r.CurrentSecret, r.StagedSecret, r.SupersededSecrets[0], r.SupersededSecrets[1]))
 }
 
 // validityOfMatch converts the index of the matching secret or key to a Validity: 0 is the current one, 1 is
@@ -151,15 +151,15 @@ func (r *Row) validityOfMatch(i int) Validity {
 	}
 }
 
-// RecordUse records that a secret was presented and returns the validity that it had before this use. The
+// RecordSecretUse records that a secret was presented and returns the validity that it had before this use. The
 // first use of the next generation makes it the current one. changed reports whether the row must be
 // written.
-func (r *Row) RecordUse(presented secret.Digest) (s Validity, changed bool) {
-	s = r.Classify(presented)
+func (r *Row) RecordSecretUse(presented secret.Digest) (s Validity, changed bool) {
+	s = r.ClassifySecret(presented)
 	switch s {
 	case Next:
 		r.promoteNext()
-		if r.Keys.Enabled {
+		if r.MTLS.Enabled {
 			r.revertToBearer()
 		}
 		return s, true
@@ -173,30 +173,30 @@ func (r *Row) RecordUse(presented secret.Digest) (s Validity, changed bool) {
 }
 
 func (r *Row) promoteNext() {
-	copy(r.Superseded[1:], r.Superseded[:MaxSuperseded-1])
-	r.Superseded[0] = r.Current
-	r.Current, r.Next = r.Next, secret.Digest{}
+	copy(r.SupersededSecrets[1:], r.SupersededSecrets[:MaxSuperseded-1])
+	r.SupersededSecrets[0] = r.CurrentSecret
+	r.CurrentSecret, r.StagedSecret = r.StagedSecret, secret.Digest{}
 	r.Generation++
 	r.EverAccepted = true
 }
 
-// Errors returned by Rotate. It is safe for them to be specific, because only authenticated machines see them.
+// Errors returned by StageSecret. It is safe for them to be specific, because only authenticated machines see them.
 var (
 	ErrGeneration = errors.New("the new generation must be the current generation plus one")
 	ErrReused     = errors.New("the digest belongs to an earlier generation")
 	ErrNoDigest   = errors.New("the digest is empty")
 )
 
-// Rotate stages digest as the next generation. The caller must have passed the
-// presented secret to RecordUse in the same transaction, which ensures that this secret is the current one.
+// StageSecret stages digest as the next generation. The caller must have passed the
+// presented secret to RecordSecretUse in the same transaction, which ensures that this secret is the current one.
 // Repeating a request gives the same result.
-func (r *Row) Rotate(generation int64, digest secret.Digest) (changed bool, err error) {
+func (r *Row) StageSecret(generation int64, digest secret.Digest) (changed bool, err error) {
 	if digest.IsZero() {
 		return false, ErrNoDigest
 	}
 
 	// Use Match instead of ==, because it compares digests in constant time.
-	switch i := secret.Match(digest, r.Current, r.Next, r.Superseded[0], r.Superseded[1]); {
+	switch i := secret.Match(digest, r.CurrentSecret, r.StagedSecret, r.SupersededSecrets[0], r.SupersededSecrets[1]); {
 	case i == 0 && generation == r.Generation, i == 1 && generation == r.Generation+1:
 		return false, nil
 	case i >= 0 && i != 1:
@@ -205,11 +205,11 @@ func (r *Row) Rotate(generation int64, digest secret.Digest) (changed bool, err 
 		return false, ErrGeneration
 	}
 
-	r.Next = digest
+	r.StagedSecret = digest
 	return true, nil
 }
 
-// AdmitOutcome is the outcome of admitting a machine. It is AdmitNew for a new machine; Row.Admit returns the
+// AdmitOutcome is the outcome of admitting a machine. It is AdmitNew for a new machine; Row.Readmit returns the
 // other values.
 type AdmitOutcome int
 
@@ -221,22 +221,22 @@ const (
 )
 
 // NewRow returns the row of a new machine.
-func NewRow(digest secret.Digest) Row { return Row{Generation: 1, Current: digest} }
+func NewRow(digest secret.Digest) Row { return Row{Generation: 1, CurrentSecret: digest} }
 
-// Admit readmits an installation that already has a row. It replaces the stored credential only if the machine
+// Readmit readmits an installation that already has a row. It replaces the stored credential only if the machine
 // has never authenticated with it (R6).
-func (r *Row) Admit(digest secret.Digest) AdmitOutcome {
-	switch i := secret.Match(digest, r.Current, r.Next); {
+func (r *Row) Readmit(digest secret.Digest) AdmitOutcome {
+	switch i := secret.Match(digest, r.CurrentSecret, r.StagedSecret); {
 	case i >= 0:
 		return AdmitUnchanged
 	case r.EverAccepted:
 		return AdmitInUse
 	}
 	// The replaced secret was never used, so no machine depends on it.
-	r.Current, r.Next = digest, secret.Digest{}
+	r.CurrentSecret, r.StagedSecret = digest, secret.Digest{}
 	return AdmitReplaced
 }
 
-// Delete marks the row as deleted. The row keeps its digests, so that the plane can still recognize the machine
+// MarkDeleted marks the row as deleted. The row keeps its digests, so that the plane can still recognize the machine
 // and tell it about the deletion.
-func (r *Row) Delete() { r.Deleted = true }
+func (r *Row) MarkDeleted() { r.Deleted = true }

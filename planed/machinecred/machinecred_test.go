@@ -47,7 +47,7 @@ func TestMachineIsNeverLockedOutWithBearer(t *testing.T) { // R20, R21
 
 		// present sends one request. If answered is true, the machine gets the answer.
 		present := func(s secret.Text, answered bool) Validity {
-			st, _ := row.RecordUse(s.Digest())
+			st, _ := row.RecordSecretUse(s.Digest())
 			if answered && (st == Current || st == Next) {
 				m.accepted(s)
 			}
@@ -60,7 +60,7 @@ func TestMachineIsNeverLockedOutWithBearer(t *testing.T) { // R20, R21
 					if m.current != s && !m.current.Empty() && m.next.Empty() {
 						// The row accepted an older secret, so the machine stages
 						// its newest secret again.
-						if _, err := row.Rotate(row.Generation+1, m.current.Digest()); err != nil && err != ErrReused {
+						if _, err := row.StageSecret(row.Generation+1, m.current.Digest()); err != nil && err != ErrReused {
 							t.Fatalf("the later digest is refused: %v", err)
 						}
 						m.next, m.current, m.previous = m.current, s, secret.Text{}
@@ -92,10 +92,10 @@ func TestMachineIsNeverLockedOutWithBearer(t *testing.T) { // R20, R21
 					return
 				}
 
-				if _, err := row.Rotate(gen, d); err != nil {
+				if _, err := row.StageSecret(gen, d); err != nil {
 					t.Fatalf("rotate: %v", err)
 				}
-				if changed, err := row.Rotate(gen, d); changed || err != nil {
+				if changed, err := row.StageSecret(gen, d); changed || err != nil {
 					t.Fatalf("the same request again: %v %v", changed, err)
 				}
 			},
@@ -114,8 +114,8 @@ func TestMachineIsNeverLockedOutWithBearer(t *testing.T) { // R20, R21
 				}
 				l := late[0]
 				late = late[1:]
-				if st, _ := row.RecordUse(l.by); st == Current || st == Next {
-					row.Rotate(l.gen, l.d)
+				if st, _ := row.RecordSecretUse(l.by); st == Current || st == Next {
+					row.StageSecret(l.gen, l.d)
 				}
 			},
 			"staged file lost": func(t *rapid.T) {
@@ -125,13 +125,13 @@ func TestMachineIsNeverLockedOutWithBearer(t *testing.T) { // R20, R21
 				for _, l := range late {
 					presented = presented || l.by == d
 				}
-				if !m.next.Empty() && !presented && row.Classify(m.current.Digest()) == Current {
+				if !m.next.Empty() && !presented && row.ClassifySecret(m.current.Digest()) == Current {
 					m.next = secret.Text{}
 				}
 			},
 			"backup": func(t *rapid.T) { backup = row },
 			"restore": func(t *rapid.T) {
-				if row.Generation-backup.Generation <= 1 && row.Classify(m.current.Digest()) == Current {
+				if row.Generation-backup.Generation <= 1 && row.ClassifySecret(m.current.Digest()) == Current {
 					row = backup
 				}
 			},
@@ -169,7 +169,7 @@ func TestRowMatchesModel(t *testing.T) { // R20
 				}
 
 				s := secret.New("fm_")
-				changed, err := row.Rotate(int64(current+1), s.Digest())
+				changed, err := row.StageSecret(int64(current+1), s.Digest())
 				if !changed || err != nil {
 					t.Fatalf("Rotate: got changed %v, error %v; want changed = true and no error", changed, err)
 				}
@@ -182,17 +182,17 @@ func TestRowMatchesModel(t *testing.T) { // R20
 			},
 			"rotate wrong": func(t *rapid.T) {
 				gen := rapid.SampledFrom([]int{-1, 0, current, current + 2, current + 7}).Draw(t, "generation")
-				if _, err := row.Rotate(int64(gen), secret.New("").Digest()); err != ErrGeneration {
+				if _, err := row.StageSecret(int64(gen), secret.New("").Digest()); err != ErrGeneration {
 					t.Fatalf("Rotate: got %v, want %v", err, ErrGeneration)
 				}
-				if _, err := row.Rotate(int64(current+1), secret.Digest{}); err != ErrNoDigest {
+				if _, err := row.StageSecret(int64(current+1), secret.Digest{}); err != ErrNoDigest {
 					t.Fatalf("Rotate: got %v, want %v", err, ErrNoDigest)
 				}
 			},
 			"use": func(t *rapid.T) {
 				gen := rapid.IntRange(1, len(secrets)).Draw(t, "generation")
 				before := row
-				st, changed := row.RecordUse(secrets[gen-1].Digest())
+				st, changed := row.RecordSecretUse(secrets[gen-1].Digest())
 				if st != want(gen) {
 					t.Fatalf("generation %d: standing %d, want %d", gen, st, want(gen))
 				}
@@ -206,15 +206,15 @@ func TestRowMatchesModel(t *testing.T) { // R20
 			},
 			"delete": func(t *rapid.T) {
 				if rapid.IntRange(0, 20).Draw(t, "n") == 0 {
-					row.Delete()
+					row.MarkDeleted()
 					deleted = true
 				}
 			},
 			"": func(t *rapid.T) {
-				if row.Generation != int64(current) || row.Next.IsZero() == staged {
+				if row.Generation != int64(current) || row.StagedSecret.IsZero() == staged {
 					t.Fatalf("row %+v, model %d %v", row, current, staged)
 				}
-				if row.Classify(secret.New("fm_").Digest()) != Unknown || row.Classify(secret.Digest{}) != Unknown {
+				if row.ClassifySecret(secret.New("fm_").Digest()) != Unknown || row.ClassifySecret(secret.Digest{}) != Unknown {
 					t.Fatal("an unknown secret was accepted")
 				}
 			},
@@ -225,27 +225,27 @@ func TestRowMatchesModel(t *testing.T) { // R20
 func TestAdmitKeepsProvenCredential(t *testing.T) { // R6, R23
 	a, b, c := secret.New("fm_").Digest(), secret.New("fm_").Digest(), secret.New("fm_").Digest()
 	row := NewRow(a)
-	if got := row.Admit(a); got != AdmitUnchanged {
+	if got := row.Readmit(a); got != AdmitUnchanged {
 		t.Errorf("Admit: got %v, want %v", got, AdmitUnchanged)
 	}
 
-	if got := row.Admit(b); got != AdmitReplaced || row.Classify(a) != Unknown || row.Classify(b) != Current || row.Generation != 1 {
+	if got := row.Readmit(b); got != AdmitReplaced || row.ClassifySecret(a) != Unknown || row.ClassifySecret(b) != Current || row.Generation != 1 {
 		t.Errorf("Admit: got %v, row %v; want the credential replaced at generation 1", got, row)
 	}
 
-	row.RecordUse(b)
-	if got := row.Admit(c); got != AdmitInUse || row.Classify(c) != Unknown {
+	row.RecordSecretUse(b)
+	if got := row.Readmit(c); got != AdmitInUse || row.ClassifySecret(c) != Unknown {
 		t.Errorf("Admit: got %v, row %v; want the proven credential kept", got, row)
 	}
 
-	if got := row.Admit(b); got != AdmitUnchanged {
+	if got := row.Readmit(b); got != AdmitUnchanged {
 		t.Errorf("Admit: got %v, want %v", got, AdmitUnchanged)
 	}
 }
 
 func TestNobodyAcceptsNoSecret(t *testing.T) { // R24
 	for _, d := range []secret.Digest{{}, (secret.Text{}).Digest(), secret.New("fm_").Digest()} {
-		if st := UnknownRow.Classify(d); st != Unknown {
+		if st := UnknownRow.ClassifySecret(d); st != Unknown {
 			t.Errorf("%v: Judge: got %d, want %v", d, st, Unknown)
 		}
 	}

@@ -20,19 +20,19 @@ const (
 type MTLSState struct {
 	Enabled       bool          // the machine uses mutual TLS
 	RequestedKind Kind          // the credential kind that a person asked the machine to switch to; cleared after the switch
-	Current       secret.Digest // digest of the key whose certificates are in use; zero without mutual TLS
-	Next          secret.Digest // digest of a key that is certified but not used yet; zero if there is none
-	Previous      secret.Digest // digest of the previous key, which is never certified again
+	CurrentKey    secret.Digest // digest of the key whose certificates are in use; zero without mutual TLS
+	StagedKey     secret.Digest // digest of a key that is certified but not used yet; zero if there is none
+	PreviousKey   secret.Digest // digest of the previous key, which is never certified again
 }
 
 // ClassifyKey returns the validity of a certificate with this key. The caller must have verified the
 // certificate, because ClassifyKey compares only its key.
 func (r *Row) ClassifyKey(key secret.Digest) Validity {
-	return r.validityOfMatch(secret.Match(key, r.Keys.Current, r.Keys.Next, r.Keys.Previous))
+	return r.validityOfMatch(secret.Match(key, r.MTLS.CurrentKey, r.MTLS.StagedKey, r.MTLS.PreviousKey))
 }
 
-// RecordKeyUse records that a certificate was presented, as RecordUse does for a secret. The first use of
-// Keys.Next makes it the current key. For a machine that has been using its bearer secret, this also
+// RecordKeyUse records that a certificate was presented, as RecordSecretUse does for a secret. The first use of
+// MTLS.StagedKey makes it the current key. For a machine that has been using its bearer secret, this also
 // completes the move to mutual TLS.
 func (r *Row) RecordKeyUse(key secret.Digest) (s Validity, changed bool) {
 	s = r.ClassifyKey(key)
@@ -40,12 +40,12 @@ func (r *Row) RecordKeyUse(key secret.Digest) (s Validity, changed bool) {
 		return s, false
 	}
 
-	k := &r.Keys
-	if !k.Current.IsZero() {
-		k.Previous = k.Current
+	k := &r.MTLS
+	if !k.CurrentKey.IsZero() {
+		k.PreviousKey = k.CurrentKey
 	}
 
-	k.Current, k.Next, k.Enabled = key, secret.Digest{}, true
+	k.CurrentKey, k.StagedKey, k.Enabled = key, secret.Digest{}, true
 	if k.RequestedKind == MutualTLS {
 		k.RequestedKind = NoKind
 	}
@@ -56,40 +56,40 @@ func (r *Row) RecordKeyUse(key secret.Digest) (s Validity, changed bool) {
 
 // revertToBearer moves the machine back from mutual TLS to bearer, and supersedes its key.
 func (r *Row) revertToBearer() {
-	r.Keys = MTLSState{Previous: r.Keys.Current}
+	r.MTLS = MTLSState{PreviousKey: r.MTLS.CurrentKey}
 }
 
 // RequestKind records a request to switch the machine to the given credential kind. If this cancels an unfinished
 // switch to mutual TLS, RequestKind also discards the key that was certified for that switch.
 func (r *Row) RequestKind(to Kind) {
-	r.Keys.RequestedKind = to
-	if to == Bearer && !r.Keys.Enabled {
-		r.Keys.Next = secret.Digest{}
+	r.MTLS.RequestedKind = to
+	if to == Bearer && !r.MTLS.Enabled {
+		r.MTLS.StagedKey = secret.Digest{}
 	}
 }
 
-// HasRequestedKind reports whether the machine already uses the kind of credential that was last requested.
-func (r *Row) HasRequestedKind() bool {
-	t := r.Keys.RequestedKind
-	return t == NoKind || (t == MutualTLS) == r.Keys.Enabled
+// UsesRequestedKind reports whether the machine already uses the kind of credential that was last requested.
+func (r *Row) UsesRequestedKind() bool {
+	t := r.MTLS.RequestedKind
+	return t == NoKind || (t == MutualTLS) == r.MTLS.Enabled
 }
 
 // ErrSuperseded is the error for a request to certify a key that was replaced. This keeps a machine with a
 // reverted or cloned disk from reviving an old key.
 var ErrSuperseded = errors.New("this key was replaced by a newer one")
 
-// Certify judges a request for a certificate. All parameters are digests: "bearer" is the presented secret, "presentedKey" is
+// AuthorizeCertificate judges a request for a certificate. All parameters are digests: "bearer" is the presented secret, "presentedKey" is
 // the key that authenticated the connection (zero without a client certificate), and "key" is the key to certify. The
-// caller must have checked that the machine holds the key to certify. If the request is accepted, Certify records the
-// use of the secret, like RecordUse, and stores the key if it is new. If the request is refused, nothing changes.
-func (r *Row) Certify(bearer, presentedKey, key secret.Digest) (s Validity, changed bool, err error) {
-	s = r.classify(bearer)
+// caller must have checked that the machine holds the key to certify. If the request is accepted, AuthorizeCertificate records the
+// use of the secret, like RecordSecretUse, and stores the key if it is new. If the request is refused, nothing changes.
+func (r *Row) AuthorizeCertificate(bearer, presentedKey, key secret.Digest) (s Validity, changed bool, err error) {
+	s = r.classifyIgnoringMTLS(bearer)
 	if s != Current && s != Next {
 		return s, false, nil
 	}
 
-	k := &r.Keys
-	switch secret.Match(key, k.Current, k.Next, k.Previous) {
+	k := &r.MTLS
+	switch secret.Match(key, k.CurrentKey, k.StagedKey, k.PreviousKey) {
 	case 0, 1:
 	case 2:
 		return s, false, ErrSuperseded
@@ -101,7 +101,7 @@ func (r *Row) Certify(bearer, presentedKey, key secret.Digest) (s Validity, chan
 		default:
 			return Barred, false, nil
 		}
-		k.Next, changed = key, true
+		k.StagedKey, changed = key, true
 	}
 
 	if s == Next {

@@ -15,14 +15,14 @@ func TestMachineIsNeverLockedOutWithMutualTLS(t *testing.T) { // R20, R27
 	rapid.Check(t, func(t *rapid.T) {
 		first := secret.New("fm_").Digest()
 		r := NewRow(first)
-		r.RecordUse(first)
+		r.RecordSecretUse(first)
 		bearers := []secret.Digest{first} // all secrets so far, the newest last
 		var key, next secret.Digest       // on the disk of the machine
 		has := func(d secret.Digest, of ...secret.Digest) bool { return secret.Match(d, of...) >= 0 }
 
 		current := func() secret.Digest {
 			for _, b := range bearers {
-				if has(b, r.Current) {
+				if has(b, r.CurrentSecret) {
 					return b
 				}
 			}
@@ -37,12 +37,12 @@ func TestMachineIsNeverLockedOutWithMutualTLS(t *testing.T) { // R20, R27
 					next = secret.New("k").Digest()
 				}
 			},
-			"renew": func(*rapid.T) { r.Certify(current(), secret.Digest{}, key) },
+			"renew": func(*rapid.T) { r.AuthorizeCertificate(current(), secret.Digest{}, key) },
 			"certify": func(*rapid.T) {
 				if next.IsZero() {
 					return
 				}
-				if _, _, err := r.Certify(bearers[len(bearers)-1], key, next); err == ErrSuperseded {
+				if _, _, err := r.AuthorizeCertificate(bearers[len(bearers)-1], key, next); err == ErrSuperseded {
 					next = secret.Digest{}
 				}
 			},
@@ -53,46 +53,46 @@ func TestMachineIsNeverLockedOutWithMutualTLS(t *testing.T) { // R20, R27
 			},
 			"use key": func(*rapid.T) { r.RecordKeyUse(key) },
 			"rotate": func(t *rapid.T) {
-				by := r.Classify(current()) == Current || r.ClassifyKey(key) == Current
+				by := r.ClassifySecret(current()) == Current || r.ClassifyKey(key) == Current
 				d := secret.New("fm_").Digest()
-				if !by || !r.Next.IsZero() {
+				if !by || !r.StagedSecret.IsZero() {
 					return
 				}
 				bearers = append(bearers, d) // the secret is on the disk before its digest is sent
 				if rapid.Bool().Draw(t, "arrives") {
-					if _, err := r.Rotate(r.Generation+1, d); err != nil {
+					if _, err := r.StageSecret(r.Generation+1, d); err != nil {
 						t.Fatal(err)
 					}
 				}
 			},
-			"use bearer": func(t *rapid.T) { r.RecordUse(rapid.SampledFrom(bearers).Draw(t, "bearer")) },
+			"use bearer": func(t *rapid.T) { r.RecordSecretUse(rapid.SampledFrom(bearers).Draw(t, "bearer")) },
 			"thief": func(t *rapid.T) {
 				was := r
 				for _, b := range bearers {
-					s, _, _ := r.Certify(b, secret.Digest{}, secret.New("thief").Digest())
-					climbs := !was.Keys.Enabled && was.Keys.RequestedKind == MutualTLS
+					s, _, _ := r.AuthorizeCertificate(b, secret.Digest{}, secret.New("thief").Digest())
+					climbs := !was.MTLS.Enabled && was.MTLS.RequestedKind == MutualTLS
 					if !climbs && (s == Current || s == Next) {
 						t.Fatal("a bearer alone got a certificate for another key")
 					}
 					r = was
-					if was.Keys.Enabled && has(b, was.Current, was.Superseded[0], was.Superseded[1]) && (r.Classify(b) == Current || r.Classify(b) == Next) {
+					if was.MTLS.Enabled && has(b, was.CurrentSecret, was.SupersededSecrets[0], was.SupersededSecrets[1]) && (r.ClassifySecret(b) == Current || r.ClassifySecret(b) == Next) {
 						t.Fatal("with mutual TLS, a used bearer secret is accepted")
 					}
 				}
 			},
 			"": func(t *rapid.T) {
-				if r.Keys.Enabled {
+				if r.MTLS.Enabled {
 					for _, k := range []secret.Digest{key, next} {
 						if s := r.ClassifyKey(k); s == Current || s == Next {
-							if got, _, err := r.Certify(current(), secret.Digest{}, k); err == nil && got == Current {
+							if got, _, err := r.AuthorizeCertificate(current(), secret.Digest{}, k); err == nil && got == Current {
 								return
 							}
 						}
 					}
-					t.Fatalf("with mutual TLS, nothing on the disk is accepted: %+v", r.Keys)
+					t.Fatalf("with mutual TLS, nothing on the disk is accepted: %+v", r.MTLS)
 				}
 
-				if s := r.Classify(current()); s != Current {
+				if s := r.ClassifySecret(current()); s != Current {
 					t.Fatalf("without mutual TLS, the standing of the bearer secret is %d", s)
 				}
 			},

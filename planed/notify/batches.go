@@ -35,7 +35,7 @@ type failedBatch struct {
 // batch only once in a round of the notifier.
 func (n *Notifier) failedBatchOf(ctx context.Context, o *order.Order, now time.Time) (*failedBatch, error) {
 	name := batchName{o.Submitter, o.Extra.Batch}
-	if b, read := n.batches[name]; read || name.id == "" {
+	if b, read := n.failedBatchCache[name]; read || name.id == "" {
 		return b, nil
 	}
 
@@ -63,15 +63,15 @@ func (n *Notifier) failedBatchOf(ctx context.Context, o *order.Order, now time.T
 
 	// An order that has expired has no end until the store has noticed that.
 	failed = slices.DeleteFunc(failed, func(o *order.Order) bool {
-		return o.EndedAt.IsZero() || o.Extra.Round != doc.Round || !o.NeedsAttention(now) || o.Extra.Resolved
+		return o.EndedAt.IsZero() || o.Extra.RetryRound != doc.Round || !o.NeedsAttention(now) || o.Extra.FailureResolved
 	})
 	if len(failed) > 0 {
 		b.firstFailure = slices.MinFunc(failed, func(x, y *order.Order) int {
-			return cmp.Or(x.EndedAt.Compare(y.EndedAt), cmp.Compare(x.Number, y.Number))
+			return cmp.Or(x.EndedAt.Compare(y.EndedAt), cmp.Compare(x.SeqNumber, y.SeqNumber))
 		})
 	}
 
-	n.batches[name] = b
+	n.failedBatchCache[name] = b
 	return b, nil
 }
 

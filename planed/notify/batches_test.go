@@ -21,8 +21,8 @@ func (p *plane) Batch(context.Context, string, string, machine.Requester, time.T
 func (p *plane) fail(id string) {
 	p.locked(func() {
 		p.batch.Counts.Failed++
-		p.orders = append(p.orders, &order.Order{Number: uint64(len(p.orders)), Machine: "web", ID: id, Submitter: p.batch.Submitter,
-			State: wire.OrderDone, Exit: new(7), EndedAt: time.Now(), Extra: order.Extra{Batch: p.batch.ID, Round: p.batch.Round}})
+		p.orders = append(p.orders, &order.Order{SeqNumber: uint64(len(p.orders)), Machine: "web", ID: id, Submitter: p.batch.Submitter,
+			State: wire.OrderDone, Exit: new(7), EndedAt: time.Now(), Extra: order.Extra{Batch: p.batch.ID, RetryRound: p.batch.Round}})
 	})
 }
 
@@ -74,7 +74,7 @@ func TestFailureThatUserWatchedIsNotReported(t *testing.T) {
 				p.batch.EndedAt = wire.TimeOrNil(time.Now())
 			})
 			p.expect(15 * time.Second)
-			p.locked(func() { p.orders[0].Extra.Resolved = true })
+			p.locked(func() { p.orders[0].Extra.FailureResolved = true })
 			p.expect(time.Hour)
 		})
 	}
@@ -93,7 +93,7 @@ func TestFailureAfterDismissalIsReported(t *testing.T) {
 	withPlane(t, func(p *plane) {
 		p.locked(func() { p.batch = newBatch(50) })
 		p.fail("watched")
-		p.locked(func() { p.orders[0].Extra.Resolved = true })
+		p.locked(func() { p.orders[0].Extra.FailureResolved = true })
 		p.expect(time.Hour)
 		p.fail("laptop")
 		p.expect(3*time.Minute, "batch nightly of dana failed on 2 of 50 machines, first on web: exit code 7")

@@ -32,20 +32,20 @@ func failingChecks(m *wire.Machine) reportedChecks {
 	return checks
 }
 
-func (n *Notifier) reportChecks(ctx context.Context) error {
-	if len(n.checksBacklog) == 0 {
-		for id, reported := range n.state.Reported {
+func (n *Notifier) findNewFailingChecks(ctx context.Context) error {
+	if len(n.unhealthyToRecheck) == 0 {
+		for id, reported := range n.state.ReportedByMachine {
 			if reported&unhealthy != 0 {
-				n.checksBacklog = append(n.checksBacklog, id)
+				n.unhealthyToRecheck = append(n.unhealthyToRecheck, id)
 			}
 		}
 	}
 
 	started := time.Now()
-	for range min(len(n.checksBacklog), checksPerRound) {
-		id := n.checksBacklog[0]
-		n.checksBacklog = n.checksBacklog[1:]
-		if err := n.reportChecksOf(ctx, id, started); err != nil || time.Since(started) > sendBudget {
+	for range min(len(n.unhealthyToRecheck), checksPerRound) {
+		id := n.unhealthyToRecheck[0]
+		n.unhealthyToRecheck = n.unhealthyToRecheck[1:]
+		if err := n.findNewFailingChecksOf(ctx, id, started); err != nil || time.Since(started) > sendBudget {
 			return err
 		}
 	}
@@ -53,18 +53,18 @@ func (n *Notifier) reportChecks(ctx context.Context) error {
 	return nil
 }
 
-// reportChecksOf adds the condition newFailingCheck to n.unreported, from where reportMachines sends it.
-func (n *Notifier) reportChecksOf(ctx context.Context, id string, now time.Time) error {
-	if n.state.Reported[id]&unhealthy == 0 {
+// findNewFailingChecksOf adds the condition newFailingCheck to n.unreported, from where reportMachineProblems sends it.
+func (n *Notifier) findNewFailingChecksOf(ctx context.Context, id string, now time.Time) error {
+	if n.state.ReportedByMachine[id]&unhealthy == 0 {
 		return nil
 	}
 
-	doc, err := n.newNotification(ctx, id, new(pendingEvent))
+	doc, err := n.newMachineNotification(ctx, id, new(pendingEvent))
 	if doc == nil {
 		return err
 	}
 
-	known := n.state.Checks[id] // nil if an older planed has reported the machine
+	known := n.state.ReportedChecks[id] // nil if an older planed has reported the machine
 	current := failingChecks(&doc.Machine)
 	fresh := maps.Clone(current)
 	maps.DeleteFunc(fresh, func(detail string, _ time.Time) bool {
@@ -74,14 +74,14 @@ func (n *Notifier) reportChecksOf(ctx context.Context, id string, now time.Time)
 
 	c := condition{id, newFailingCheck}
 	if known != nil && len(fresh) > 0 {
-		s := cmp.Or(n.unreported[c], &pendingEvent{noticedAt: now})
-		s.checks = fresh
-		s.detail = fresh.names()
-		n.unreported[c] = s
+		s := cmp.Or(n.unreportedConditions[c], &pendingEvent{noticedAt: now})
+		s.failingChecks = fresh
+		s.causeDetail = fresh.names()
+		n.unreportedConditions[c] = s
 		return nil
 	}
 
-	delete(n.unreported, c)
+	delete(n.unreportedConditions, c)
 	for detail, passing := range known { // a check that flaps is reported once
 		passing = cmp.Or(passing, now)
 		if _, fails := current[detail]; !fails && now.Sub(passing) < n.debounceDelay(unhealthy, false) {
@@ -90,7 +90,7 @@ func (n *Notifier) reportChecksOf(ctx context.Context, id string, now time.Time)
 	}
 
 	n.stateDirty = n.stateDirty || !maps.Equal(known, current)
-	n.state.Checks[id] = current
+	n.state.ReportedChecks[id] = current
 	return nil
 }
 

@@ -34,22 +34,22 @@ const (
 
 // cause is what the machines of one event have in common.
 type cause struct {
-	kind    problem
-	isStart bool
-	detail  string // the codes of the blockers, or the names of the failing checks
+	kind         problem
+	problemBegan bool
+	detail       string // the codes of the blockers, or the names of the failing checks
 }
 
 // groupKey keeps machines apart that must wait for different events, because a rejected one would hold back the whole group.
 type groupKey struct {
 	cause
-	queuedAfter int // see lastQueuedPositions
+	afterOutboxPosition int // see lastQueuedPositions
 }
 
-// group collects the waiting conditions with one groupKey.
-type group struct {
-	ready        []condition
-	firstReadyAt time.Time // when the first of them became ready
-	expected     int       // how many more absences or returns may become ready soon
+// conditionGroup collects the waiting conditions with one groupKey.
+type conditionGroup struct {
+	readyConditions []condition
+	firstReadyAt    time.Time // when the first of them became ready
+	expectedMore    int       // how many more absences or returns may become ready soon
 }
 
 // quietPeriod is the period after an event in which its cause sends no further one.
@@ -59,67 +59,67 @@ type quietPeriod struct {
 }
 
 // findGroups judges the waiting conditions that are due, and sorts them by cause.
-func (n *Notifier) findGroups(ctx context.Context, now time.Time) (map[groupKey]*group, error) {
-	groups := map[groupKey]*group{}
+func (n *Notifier) findGroups(ctx context.Context, now time.Time) (map[groupKey]*conditionGroup, error) {
+	groups := map[groupKey]*conditionGroup{}
 	lastQueued := n.lastQueuedPositions()
-	for c, s := range n.unreported {
-		unjudged := s.readyAt.IsZero() && !now.Before(s.dueAt)
+	for c, s := range n.unreportedConditions {
+		unjudged := s.readyAt.IsZero() && !now.Before(s.notBefore)
 		if unjudged && ctx.Err() == nil && time.Since(now) <= sendBudget {
-			if err := n.evaluateCondition(ctx, c, s, now); err != nil {
+			if err := n.markReadyOrPostpone(ctx, c, s, now); err != nil {
 				return nil, err
 			}
 			unjudged = false
 		}
 
-		if n.unreported[c] == nil {
+		if n.unreportedConditions[c] == nil {
 			continue
 		}
 
-		why := cause{c.kind, n.hasBegun(c), s.detail}
-		key := groupKey{why, lastQueued[condition{c.machine, c.kind.topic()}]}
-		g := cmp.Or(groups[key], new(group))
+		why := cause{c.kind, n.isProblemStart(c), s.causeDetail}
+		key := groupKey{why, lastQueued[condition{c.machine, c.kind.messageTopic()}]}
+		g := cmp.Or(groups[key], new(conditionGroup))
 		groups[key] = g
 
 		switch {
 		case !s.readyAt.IsZero():
-			g.ready = append(g.ready, c)
+			g.readyConditions = append(g.readyConditions, c)
 			if g.firstReadyAt.IsZero() || s.readyAt.Before(g.firstReadyAt) {
 				g.firstReadyAt = s.readyAt
 			}
-		case c.kind == absent && (unjudged || !why.isStart):
-			g.expected++
+		case c.kind == absent && (unjudged || !why.problemBegan):
+			g.expectedMore++
 		}
 	}
 
 	for key, absences := range groups {
-		if key.kind != absent || !key.isStart || len(absences.ready) == 0 {
+		if key.kind != absent || !key.problemBegan || len(absences.readyConditions) == 0 {
 			continue
 		}
 		late, err := n.countNearlyAbsent(ctx, now)
 		if err != nil {
 			return nil, err
 		}
-		absences.expected += late
+		absences.expectedMore += late
 	}
 
 	return groups, nil
 }
 
 // reportsAsGroup reports whether the group is large enough to be reported as a whole.
-func (n *Notifier) reportsAsGroup(why cause, g *group) bool {
+func (n *Notifier) reportsAsGroup(why cause, g *conditionGroup) bool {
 	if n.GroupAllKinds {
-		return len(g.ready) > 1
+		return len(g.readyConditions) > 1
 	}
-	return why.kind == absent && len(g.ready) >= minWaveSize
+	return why.kind == absent && len(g.readyConditions) >= minWaveSize
 }
 
 // awaitsMoreMachines reports whether the group should wait for more machines.
-func (n *Notifier) awaitsMoreMachines(why cause, g *group, now time.Time) bool {
-	longestWait := n.absenceSpread() + n.Policy.MinInterval()
-	if !why.isStart {
+func (n *Notifier) awaitsMoreMachines(why cause, g *conditionGroup, now time.Time) bool {
+	longestWait := n.absenceWaveDuration() + n.Policy.MinInterval()
+	if !why.problemBegan {
 		longestWait = 3 * n.Policy.AbsenceTimeout() // after an outage, each machine first finishes its backoff
 	}
-	expectsWave := g.expected > 0 && len(g.ready)+g.expected >= minWaveSize && now.Sub(g.firstReadyAt) < longestWait
+	expectsWave := g.expectedMore > 0 && len(g.readyConditions)+g.expectedMore >= minWaveSize && now.Sub(g.firstReadyAt) < longestWait
 	hasNoRoom := n.reportsAsGroup(why, g) && len(n.state.Outbox) >= maxOutbox
 	return expectsWave || hasNoRoom || now.Before(n.quietByCause[why].until)
 }
@@ -130,20 +130,20 @@ func (n *Notifier) startQuietPeriod(why cause, now time.Time) {
 		return
 	}
 	maps.DeleteFunc(n.quietByCause, func(_ cause, q quietPeriod) bool { return now.Sub(q.until) > q.length })
-	length := min(max(n.absenceSpread(), 2*n.quietByCause[why].length), maxQuietRounds*n.Policy.MinInterval())
+	length := min(max(n.absenceWaveDuration(), 2*n.quietByCause[why].length), maxQuietRounds*n.Policy.MinInterval())
 	n.quietByCause[why] = quietPeriod{now.Add(length), length}
 }
 
-// absenceSpread is the time within which machines that went silent together all become absent. A machine that checks in
+// absenceWaveDuration is the time within which machines that went silent together all become absent. A machine that checks in
 // regularly is still present after this time.
-func (n *Notifier) absenceSpread() time.Duration {
+func (n *Notifier) absenceWaveDuration() time.Duration {
 	return n.Policy.LongestInterval() + n.Policy.MinInterval()
 }
 
 // countNearlyAbsent returns how many present machines are about to become absent.
 func (n *Notifier) countNearlyAbsent(ctx context.Context, now time.Time) (int, error) {
 	var counts [2]int
-	for i, at := range []time.Time{now, now.Add(n.absenceSpread())} {
+	for i, at := range []time.Time{now, now.Add(n.absenceWaveDuration())} {
 		found, err := n.Store.FindMachines(ctx, store.Selection{Presence: wire.Absent, Policy: n.Policy, Now: at}, wire.MachineSortKey{}, math.MaxInt)
 		if err != nil {
 			return 0, err
@@ -155,9 +155,9 @@ func (n *Notifier) countNearlyAbsent(ctx context.Context, now time.Time) (int, e
 
 // queueGroup puts the event of a group into the outbox. It stays there even if the machines recover before it can be sent,
 // as they do when the plane itself was cut off.
-func (n *Notifier) queueGroup(ctx context.Context, why cause, g *group, now time.Time) error {
-	machines := &wire.MachineGroup{Count: len(g.ready), Cause: why.detail}
-	if why.kind == absent && why.isStart && len(g.ready) >= minWaveSize {
+func (n *Notifier) queueGroup(ctx context.Context, why cause, g *conditionGroup, now time.Time) error {
+	machines := &wire.MachineGroup{Count: len(g.readyConditions), Cause: why.detail}
+	if why.kind == absent && why.problemBegan && len(g.readyConditions) >= minWaveSize {
 		present, err := n.Store.FindMachines(ctx, store.Selection{Presence: wire.Present, Policy: n.Policy, Now: now}, wire.MachineSortKey{}, 1)
 		if err != nil {
 			return err
@@ -167,38 +167,38 @@ func (n *Notifier) queueGroup(ctx context.Context, why cause, g *group, now time
 
 	var all []wire.MachineSortKey
 	var ids []string
-	for _, c := range g.ready {
+	for _, c := range g.readyConditions {
 		ids = append(ids, c.machine)
-		all = append(all, wire.MachineSortKey{Name: n.unreported[c].name, ID: c.machine})
+		all = append(all, wire.MachineSortKey{Name: n.unreportedConditions[c].machineName, ID: c.machine})
 		n.markReported(c)
 	}
 
 	slices.SortFunc(all, wire.MachineSortKey.Compare)
 	machines.FirstMachines = slices.Clone(all[:min(len(all), wire.MaxGroupNames)])
-	event, predicate := why.describe()
+	event, predicate := why.groupEventAndPhrase()
 	summary := fmt.Sprintf("%d machines %s: %s", len(all), predicate, sampleNames(all, len(all)))
 	if machines.PlaneCutOff {
 		summary = fmt.Sprintf("%d machines are absent and none is present: the plane seems to be cut off from the network", len(all))
 	}
 
-	n.enqueue(queuedEvent{Event: event, At: g.firstReadyAt, Summary: summary, Group: machines, Machines: ids, Topic: why.kind.topic()})
+	n.enqueue(queuedEvent{Event: event, At: g.firstReadyAt, Summary: summary, Group: machines, Machines: ids, ProblemTopic: why.kind.messageTopic()})
 	n.startQuietPeriod(why, now)
 	return nil
 }
 
-// describe returns the event for a group, and what its summary says about the machines.
-func (why cause) describe() (event, predicate string) {
+// groupEventAndPhrase returns the event for a group, and what its summary says about the machines.
+func (why cause) groupEventAndPhrase() (event, predicate string) {
 	detail := ""
 	if why.detail != "" {
 		detail = " (" + why.detail + ")"
 	}
 
 	switch {
-	case why.kind == absent && why.isStart:
+	case why.kind == absent && why.problemBegan:
 		return wire.NotifyManyAbsent, "are absent"
 	case why.kind == absent:
 		return wire.NotifyManyReturned, "have returned"
-	case why.kind == blocked && why.isStart:
+	case why.kind == blocked && why.problemBegan:
 		return wire.NotifyManyBlocked, "are blocked" + detail
 	case why.kind == blocked:
 		return wire.NotifyManyUnblocked, "are no longer blocked"
@@ -208,7 +208,7 @@ func (why cause) describe() (event, predicate string) {
 		return wire.NotifyManyClones, "seem to be cloned"
 	case why.kind == newFailingCheck:
 		return wire.NotifyManyWarnings, "have another warning " + wire.CodeHealthFailing + detail
-	case why.isStart:
+	case why.problemBegan:
 		return wire.NotifyManyWarnings, "have the warning " + selectionByProblem[why.kind].Blocker + detail
 	}
 

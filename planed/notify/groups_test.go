@@ -108,7 +108,7 @@ func TestExpiryIsReportedAheadAndWhenItHappens(t *testing.T) {
 		certificate := &x509.Certificate{NotBefore: time.Now(), NotAfter: time.Now().Add(8 * time.Hour)}
 		p.stop()
 		p.watch = &expirywarn.Watch{
-			Certificates: func() map[string]*x509.Certificate {
+			CertificatesByKind: func() map[string]*x509.Certificate {
 				return map[string]*x509.Certificate{wire.ExpiryCertificate: certificate}
 			},
 			Tokens: func(context.Context) ([]store.Token, error) { return nil, nil },

@@ -30,8 +30,8 @@ const (
 	newFailingCheck
 )
 
-// topic returns message.topic for one kind of problem.
-func (t problem) topic() problem {
+// messageTopic returns message.topic for one kind of problem.
+func (t problem) messageTopic() problem {
 	if t == newFailingCheck {
 		return unhealthy
 	}
@@ -41,11 +41,11 @@ func (t problem) topic() problem {
 // selectionByProblem maps each kind of problem to the selection that finds the affected machines. Notifier.stuckMachines has the rest.
 var selectionByProblem = map[problem]store.Selection{
 	absent:        {Presence: wire.Absent},
-	blocked:       attention.Candidates(wire.ConcernBlocked),
-	cloned:        attention.Candidates(wire.ConcernClone),
-	versionFailed: attention.Candidates(wire.ConcernVersion),
-	unhealthy:     attention.Candidates(wire.ConcernHealth),
-	depotBlocked:  attention.Candidates(wire.ConcernDepot),
+	blocked:       attention.CandidateSelection(wire.ConcernBlocked),
+	cloned:        attention.CandidateSelection(wire.ConcernClone),
+	versionFailed: attention.CandidateSelection(wire.ConcernVersion),
+	unhealthy:     attention.CandidateSelection(wire.ConcernHealth),
+	depotBlocked:  attention.CandidateSelection(wire.ConcernDepot),
 }
 
 // condition is one kind of problem on one machine.
@@ -71,7 +71,7 @@ func (n *Notifier) debounceDelay(kind problem, begins bool) time.Duration {
 // n.unreported.
 func (n *Notifier) findChangedConditions(ctx context.Context, now time.Time) error {
 	current := map[string]problem{}
-	for id := range n.state.Reported {
+	for id := range n.state.ReportedByMachine {
 		current[id] = 0
 	}
 
@@ -96,7 +96,7 @@ func (n *Notifier) findChangedConditions(ctx context.Context, now time.Time) err
 		if has&absent != 0 {
 			known &^= blocked | versionFailed | unhealthy | depotBlocked // report no change of an absent machine's blockers, because they are outdated
 		}
-		differs := has ^ n.state.Reported[id]
+		differs := has ^ n.state.ReportedByMachine[id]
 
 		for kind := absent; kind <= depotBlocked; kind <<= 1 {
 			switch c := (condition{id, kind}); {
@@ -111,17 +111,17 @@ func (n *Notifier) findChangedConditions(ctx context.Context, now time.Time) err
 		}
 	}
 
-	for c, s := range n.unreported {
+	for c, s := range n.unreportedConditions {
 		if c.kind == newFailingCheck && current[c.machine]&unhealthy != 0 {
 			waiting[c] = s
 		}
 	}
 
-	n.unreported = waiting
+	n.unreportedConditions = waiting
 	return nil
 }
 
-func (n *Notifier) reportMachines(ctx context.Context) error {
+func (n *Notifier) reportMachineProblems(ctx context.Context) error {
 	now := time.Now()
 	if err := n.findChangedConditions(ctx, now); err != nil {
 		return err
@@ -134,7 +134,7 @@ func (n *Notifier) reportMachines(ctx context.Context) error {
 
 	for key, g := range groups {
 		switch why := key.cause; {
-		case len(g.ready) == 0, n.awaitsMoreMachines(why, g, now):
+		case len(g.readyConditions) == 0, n.awaitsMoreMachines(why, g, now):
 			delete(groups, key)
 		case n.reportsAsGroup(why, g):
 			if err := n.queueGroup(ctx, why, g, now); err != nil {
@@ -146,10 +146,10 @@ func (n *Notifier) reportMachines(ctx context.Context) error {
 
 	var singles []message
 	for key, g := range groups {
-		for _, c := range g.ready {
-			if s := n.unreported[c]; s != nil {
+		for _, c := range g.readyConditions {
+			if s := n.unreportedConditions[c]; s != nil {
 				send := func() (bool, error) { return n.reportCondition(ctx, c, key.cause, now) }
-				singles = append(singles, message{pendingEvent: s, subjects: []string{c.machine}, topic: c.kind.topic(), send: send})
+				singles = append(singles, message{pendingEvent: s, subjects: []string{c.machine}, topic: c.kind.messageTopic(), send: send})
 			}
 		}
 	}
@@ -161,27 +161,27 @@ func (n *Notifier) reportMachines(ctx context.Context) error {
 
 // reportCondition sends the notification about a condition of one machine, if it still applies.
 func (n *Notifier) reportCondition(ctx context.Context, c condition, why cause, now time.Time) (done bool, _ error) {
-	s := n.unreported[c]
+	s := n.unreportedConditions[c]
 	if s == nil {
 		return true, nil
 	}
 
 	// Judge it again, because it may have waited for a group or for another attempt.
-	if err := n.evaluateCondition(ctx, c, s, now); err != nil || s.readyAt.IsZero() {
+	if err := n.markReadyOrPostpone(ctx, c, s, now); err != nil || s.readyAt.IsZero() {
 		return true, err
 	}
 
-	doc, err := n.newNotification(ctx, c.machine, s)
+	doc, err := n.newMachineNotification(ctx, c.machine, s)
 	if doc == nil {
 		return true, err
 	}
 
-	fillNotification(doc, cause{why.kind, why.isStart, s.detail})
+	setEventAndSummary(doc, cause{why.kind, why.problemBegan, s.causeDetail})
 	if !n.sendIfLeader(ctx, doc, s) {
 		return false, nil
 	}
-	if why.isStart {
-		withdrawRecoveries(n.state.Outbox, c.kind.topic(), c.machine)
+	if why.problemBegan {
+		withdrawRecoveries(n.state.Outbox, c.kind.messageTopic(), c.machine)
 	}
 
 	n.markReported(c)
@@ -189,42 +189,42 @@ func (n *Notifier) reportCondition(ctx context.Context, c condition, why cause, 
 	return true, nil
 }
 
-// hasBegun reports whether a waiting condition has begun. If not, it has ended.
-func (n *Notifier) hasBegun(c condition) bool {
-	return n.state.Reported[c.machine]&c.kind == 0 || n.unreported[c].isRelapse
+// isProblemStart reports whether a waiting condition has begun. If not, it has ended.
+func (n *Notifier) isProblemStart(c condition) bool {
+	return n.state.ReportedByMachine[c.machine]&c.kind == 0 || n.unreportedConditions[c].isRelapse
 }
 
 func (n *Notifier) markReported(c condition) {
-	if c.kind != newFailingCheck && !n.unreported[c].isRelapse {
-		n.state.Reported[c.machine] ^= c.kind
+	if c.kind != newFailingCheck && !n.unreportedConditions[c].isRelapse {
+		n.state.ReportedByMachine[c.machine] ^= c.kind
 	}
 
-	switch checks := n.unreported[c].checks; {
-	case n.state.Reported[c.machine]&unhealthy == 0:
-		delete(n.state.Checks, c.machine)
-		delete(n.unreported, condition{c.machine, newFailingCheck})
+	switch checks := n.unreportedConditions[c].failingChecks; {
+	case n.state.ReportedByMachine[c.machine]&unhealthy == 0:
+		delete(n.state.ReportedChecks, c.machine)
+		delete(n.unreportedConditions, condition{c.machine, newFailingCheck})
 	case c.kind == unhealthy:
-		n.state.Checks[c.machine] = checks
+		n.state.ReportedChecks[c.machine] = checks
 	case c.kind == newFailingCheck:
-		maps.Copy(n.state.Checks[c.machine], checks)
+		maps.Copy(n.state.ReportedChecks[c.machine], checks)
 	}
 
-	if n.state.Reported[c.machine] == 0 {
-		delete(n.state.Reported, c.machine)
+	if n.state.ReportedByMachine[c.machine] == 0 {
+		delete(n.state.ReportedByMachine, c.machine)
 	}
 
-	delete(n.unreported, c)
+	delete(n.unreportedConditions, c)
 	n.stateDirty = true
 }
 
-// evaluateCondition decides whether a condition is worth reporting, and sets s.readyAt and its cause accordingly.
-func (n *Notifier) evaluateCondition(ctx context.Context, c condition, s *pendingEvent, now time.Time) error {
+// markReadyOrPostpone decides whether a condition is worth reporting, and sets s.readyAt and its cause accordingly.
+func (n *Notifier) markReadyOrPostpone(ctx context.Context, c condition, s *pendingEvent, now time.Time) error {
 	row, err := n.machineRow(ctx, c.machine)
 	if err != nil {
 		return err
 	}
 
-	begins := n.hasBegun(c)
+	begins := n.isProblemStart(c)
 	endsSilently := !begins && (c.kind == cloned || c.kind == stuck)
 	if row == nil || endsSilently {
 		s.readyAt = time.Time{}
@@ -236,24 +236,24 @@ func (n *Notifier) evaluateCondition(ctx context.Context, c condition, s *pendin
 	switch m := row.View(n.Policy, n.Store.Epoch(), now); {
 	case c.kind == absent && begins:
 		// Poll from time to time, because the label can change.
-		wait = min(attention.RemainingGrace(row, now), n.Policy.AbsenceTimeout())
+		wait = min(attention.RemainingAllowedAbsence(row, now), n.Policy.AbsenceTimeout())
 	case c.kind == absent:
 		wait = n.timeUntilStable(row, s.noticedAt, now)
 	case c.kind == blocked && begins:
-		s.detail = blockerCodes(&m)
+		s.causeDetail = joinBlockingCodes(&m)
 	case c.kind == unhealthy && begins:
-		s.checks = failingChecks(&m)
-		s.detail = s.checks.names()
+		s.failingChecks = failingChecks(&m)
+		s.causeDetail = s.failingChecks.names()
 	}
 
 	if wait > 0 {
 		s.readyAt = time.Time{}
-		s.dueAt = now.Add(wait)
+		s.notBefore = now.Add(wait)
 		return nil
 	}
 
 	s.readyAt = cmp.Or(s.readyAt, now)
-	s.name = row.Name
+	s.machineName = row.Name
 	return nil
 }
 
@@ -261,7 +261,7 @@ func (n *Notifier) evaluateCondition(ctx context.Context, c condition, s *pendin
 // Presence is not enough, because it outlasts the last check-in by the whole presence limit. The machine must have checked in
 // after the debounce delay, and must not have missed a check-in since.
 func (n *Notifier) timeUntilStable(row *machine.Row, noticed, now time.Time) time.Duration {
-	policy := n.Policy.WithOwnInterval(row.Reported.Interval)
+	policy := n.Policy.WithOwnInterval(row.Reported.OwnInterval)
 	stableAt := noticed.Add(policy.AbsenceTimeout() * 3 / 2)
 	if row.LastCheckIn.Before(stableAt) || now.Sub(row.LastCheckIn) > policy.LongestInterval()+2*policy.MinInterval() {
 		return max(stableAt.Sub(now), policy.MinInterval()/2)
@@ -269,7 +269,7 @@ func (n *Notifier) timeUntilStable(row *machine.Row, noticed, now time.Time) tim
 	return 0
 }
 
-func blockerCodes(m *wire.Machine) string {
+func joinBlockingCodes(m *wire.Machine) string {
 	var codes []string
 	for _, b := range m.Readiness.Blockers {
 		if b.Blocks() {
@@ -279,9 +279,9 @@ func blockerCodes(m *wire.Machine) string {
 	return strings.Join(codes, ", ")
 }
 
-// fillNotification fills in doc.Event and doc.Summary.
-func fillNotification(doc *wire.Notification, why cause) {
-	kind, begins := why.kind, why.isStart
+// setEventAndSummary fills in doc.Event and doc.Summary.
+func setEventAndSummary(doc *wire.Notification, why cause) {
+	kind, begins := why.kind, why.problemBegan
 	m := doc.Machine
 	name := cmp.Or(m.Name, m.ID)
 	switch {

@@ -59,8 +59,8 @@ type Store interface {
 // Election elects the replica that sends notifications, and stores the Notifier's state. See replica.Election.
 type Election interface {
 	TryLead(ctx context.Context) (term int64)
-	Load(ctx context.Context) ([]byte, error)
-	Save(ctx context.Context, term int64, state []byte) error
+	LoadState(ctx context.Context) ([]byte, error)
+	SaveState(ctx context.Context, term int64, state []byte) error
 }
 
 // Config configures a Notifier. All fields except Election and ExpiryWatch are required.
@@ -68,15 +68,15 @@ type Config struct {
 	Store       Store
 	Policy      machine.Policy
 	StateFile   string        // path of the file that records what has been reported
-	URL         func() string // returns the URL of the plane
+	PlaneURL    func() string // returns the URL of the plane
 	Send        func(context.Context, *wire.Notification) error
 	Log         hclog.Logger
 	Election    Election
 	ExpiryWatch *expirywarn.Watch
 	// GroupAllKinds allows groups of every kind. Without it, a program gets the events that released planes send.
 	GroupAllKinds bool
-	// HasDatabase, if set, reports whether this replica can use its database.
-	HasDatabase func() bool
+	// IsDatabaseUsable, if set, reports whether this replica can use its database.
+	IsDatabaseUsable func() bool
 	// Overview returns the facts for the kinds of problem that have no events of their own.
 	Overview func(context.Context) (wire.Overview, error)
 }
@@ -84,34 +84,34 @@ type Config struct {
 // Notifier finds events and sends them one after another.
 type Notifier struct {
 	Config
-	lastSendErr      atomic.Pointer[string]
-	state            state
-	leaderTerm       int64                       // the leadership term (see Election.TryLead) in which the state was loaded
-	stateDirty       bool                        // the state has unsaved changes
-	unreported       map[condition]*pendingEvent // conditions whose start or end has not been reported yet
-	expiryPolledAt   time.Time                   // when reportExpiring last polled
-	problemsPolledAt time.Time                   // when reportProblems last polled
-	problemChangedAt map[string]time.Time        // since when a problem has differed from state.Problems, by the same key
-	stuckPolledAt    time.Time                   // when findStuck last polled
-	stuckMachines    []wire.MachineSortKey       // the machines that it found
-	batches          map[batchName]*failedBatch  // the batches that were read in this round
-	checksBacklog    []string                    // the machines that reportChecks looks at next
-	quietByCause     map[cause]quietPeriod
-	retry            retryTimer
-	holdBySubject    map[string]messageHold // by subject, in this round
-	outage           outage
-	sessionsDue      map[string]*pendingEvent // when reportSessions may send again, by machine ID
+	lastSendErr           atomic.Pointer[string]
+	state                 state
+	leaderTerm            int64                       // the leadership term (see Election.TryLead) in which the state was loaded
+	stateDirty            bool                        // the state has unsaved changes
+	unreportedConditions  map[condition]*pendingEvent // conditions whose start or end has not been reported yet
+	expiryPolledAt        time.Time                   // when queueExpiryWarnings last polled
+	problemsPolledAt      time.Time                   // when queueOverviewProblems last polled
+	problemChangedAt      map[string]time.Time        // since when a problem has differed from state.ReportedProblems, by the same key
+	stuckPolledAt         time.Time                   // when pollStuckAndPaused last polled
+	stuckMachines         []wire.MachineSortKey       // the machines that it found
+	failedBatchCache      map[batchName]*failedBatch  // the batches that were read in this round
+	unhealthyToRecheck    []string                    // the machines that findNewFailingChecks looks at next
+	quietByCause          map[cause]quietPeriod
+	retry                 retryTimer
+	holdBySubject         map[string]messageHold // by subject, in this round
+	databaseOutage        databaseOutage
+	sessionEventByMachine map[string]*pendingEvent // when reportWaitingSessions may send again, by machine ID
 }
 
 // pendingEvent is an event that waits to be sent.
 type pendingEvent struct {
-	noticedAt, dueAt time.Time
-	readyAt          time.Time // when it was found worth reporting; this orders the messages
+	noticedAt, notBefore time.Time
+	readyAt              time.Time // when it was found worth reporting; this orders the messages
 	deliveryHistory
 	// The remaining fields are for a condition.
-	name   string         // of the machine
-	detail string         // see cause
-	checks reportedChecks // the failing checks that the event reports
+	machineName   string         // of the machine
+	causeDetail   string         // see cause
+	failingChecks reportedChecks // the failing checks that the event reports
 
 	isRelapse         bool // see scheduleRelapse
 	endsUnsentRelapse bool // this recovery ends a relapse that was not sent
@@ -122,13 +122,13 @@ type pendingEvent struct {
 const sendBudget = 10 * time.Second
 
 // asOwner lets the notifier see all orders.
-var asOwner = machine.Requester{IsOwner: true}
+var asOwner = machine.Requester{HasOwnerRole: true}
 
 // Open returns a Notifier that resumes where the previous one stopped.
 func Open(ctx context.Context, c Config) (*Notifier, error) {
-	n := &Notifier{Config: c, unreported: map[condition]*pendingEvent{}, quietByCause: map[cause]quietPeriod{}}
+	n := &Notifier{Config: c, unreportedConditions: map[condition]*pendingEvent{}, quietByCause: map[cause]quietPeriod{}}
 	if c.Election != nil {
-		n.isLeader(ctx)
+		n.tryLeadAndLoad(ctx)
 		return n, nil
 	}
 	return n, n.loadState(ctx)
@@ -148,12 +148,12 @@ func (n *Notifier) Run(ctx context.Context) {
 
 		n.retry.beginRound()
 		n.holdBySubject = map[string]messageHold{}
-		if n.reportOutage(ctx) || !n.isLeader(ctx) {
+		if n.reportDatabaseOutage(ctx) || !n.tryLeadAndLoad(ctx) {
 			continue
 		}
 
-		if err := errors.Join(n.reportExpiring(ctx), n.reportProblems(ctx), n.findStuck(ctx), n.reportChecks(ctx),
-			n.reportMachines(ctx), n.reportSessions(ctx), n.reportOrders(ctx)); err != nil && ctx.Err() == nil {
+		if err := errors.Join(n.queueExpiryWarnings(ctx), n.queueOverviewProblems(ctx), n.pollStuckAndPaused(ctx), n.findNewFailingChecks(ctx),
+			n.reportMachineProblems(ctx), n.reportWaitingSessions(ctx), n.reportFailedOrders(ctx)); err != nil && ctx.Err() == nil {
 			n.Log.Error("cannot read the store for notifications", "error", err.Error())
 		}
 		n.saveState()
@@ -163,20 +163,20 @@ func (n *Notifier) Run(ctx context.Context) {
 // machineRow returns the row of a machine, or nil if the machine was deleted.
 func (n *Notifier) machineRow(ctx context.Context, id string) (*machine.Row, error) {
 	row, err := n.Store.Machine(ctx, id)
-	if _, gone := errors.AsType[*store.GoneError](err); gone || errors.Is(err, store.ErrNotFound) {
+	if _, gone := errors.AsType[*store.MachineDeletedError](err); gone || errors.Is(err, store.ErrNotFound) {
 		return nil, nil
 	}
 	return row, err
 }
 
-// newNotification returns a notification about a machine, or nil if the machine was deleted. The caller fills in the
+// newMachineNotification returns a notification about a machine, or nil if the machine was deleted. The caller fills in the
 // event.
-func (n *Notifier) newNotification(ctx context.Context, id string, s *pendingEvent) (*wire.Notification, error) {
+func (n *Notifier) newMachineNotification(ctx context.Context, id string, s *pendingEvent) (*wire.Notification, error) {
 	row, err := n.machineRow(ctx, id)
 	if row == nil || err != nil {
 		return nil, err
 	}
-	return &wire.Notification{Schema: wire.SchemaNotification, NoticedAt: wire.Time{Time: s.noticedAt}, PlaneURL: n.URL(),
+	return &wire.Notification{Schema: wire.SchemaNotification, NoticedAt: wire.Time{Time: s.noticedAt}, PlaneURL: n.PlaneURL(),
 		Machine: row.View(n.Policy, n.Store.Epoch(), time.Now())}, nil
 }
 

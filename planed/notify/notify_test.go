@@ -67,9 +67,9 @@ func withPlane(t *testing.T, test func(*plane)) {
 
 func (p *plane) start() {
 	ctx, cancel := context.WithCancel(p.t.Context())
-	n, err := Open(ctx, Config{Store: p, Policy: machine.Policy{Interval: 30 * time.Second}, StateFile: p.file,
-		URL: func() string { return "https://plane.example" }, Send: p.send, Log: hclog.NewNullLogger(), ExpiryWatch: p.watch, Overview: p.overview,
-		GroupAllKinds: p.grouped, HasDatabase: p.hasDatabase, Election: p.election})
+	n, err := Open(ctx, Config{Store: p, Policy: machine.Policy{ConfiguredInterval: 30 * time.Second}, StateFile: p.file,
+		PlaneURL: func() string { return "https://plane.example" }, Send: p.send, Log: hclog.NewNullLogger(), ExpiryWatch: p.watch, Overview: p.overview,
+		GroupAllKinds: p.grouped, IsDatabaseUsable: p.hasDatabase, Election: p.election})
 	if err != nil {
 		p.t.Fatal(err)
 	}
@@ -148,10 +148,10 @@ func (p *plane) Machine(_ context.Context, id string) (*machine.Row, error) {
 	defer p.mu.Unlock()
 
 	if _, ok := p.problems[id]; !ok {
-		return nil, &store.GoneError{Deleted: &wire.Deleted{Machine: id}}
+		return nil, &store.MachineDeletedError{Deleted: &wire.Deleted{Machine: id}}
 	}
 
-	reported := machine.Reported{Interval: p.own, Blockers: []wire.Blocker{{Code: "disk_floor"}, {Code: "clock_skew", Severity: wire.SeverityWarn}}}
+	reported := machine.Reported{OwnInterval: p.own, Blockers: []wire.Blocker{{Code: "disk_floor"}, {Code: "clock_skew", Severity: wire.SeverityWarn}}}
 	reported.Releases = p.has
 	reported.Facts = map[string]string{wire.FactSessionsWaiting: strconv.Itoa(p.sessions.Waiting), wire.FactSessionsUnread: strconv.Itoa(p.sessions.FinishedUnread)}
 	reported.Facts[wire.FactSessionNotices] = strconv.Itoa(p.sessionNotices)
@@ -165,7 +165,7 @@ func (p *plane) Machine(_ context.Context, id string) (*machine.Row, error) {
 	}
 
 	if p.reason != "" {
-		reported.Said, reported.Reason = wire.ReportedStopping, p.reason
+		reported.SaidLifecycle, reported.StopReason = wire.ReportedStopping, p.reason
 	}
 
 	return &machine.Row{ID: id, Labels: p.labels[id], LastCheckIn: cmp.Or(p.last[id], time.Now()), Reported: reported}, nil
@@ -184,9 +184,9 @@ func (p *plane) Audit(_ context.Context, f store.AuditFilter) (a wire.Audit, _ e
 	defer p.mu.Unlock()
 
 	a.Head.Seq = uint64(len(p.orders))
-	for i, o := range p.orders[f.After:] {
+	for i, o := range p.orders[f.AfterSeq:] {
 		a.Entries = append(a.Entries, wire.AuditEntry{
-			Seq:     f.After + uint64(i) + 1,
+			Seq:     f.AfterSeq + uint64(i) + 1,
 			Action:  "order.end",
 			Subject: "machine:web",
 			Detail:  map[string]string{"order": o.ID},

@@ -30,43 +30,43 @@ const (
 
 // collectEndedOrders scans new audit entries for orders that have ended.
 func (n *Notifier) collectEndedOrders(ctx context.Context) error {
-	for len(n.state.Orders) < maxOrderBacklog {
-		log, err := n.Store.Audit(ctx, store.AuditFilter{After: n.state.Audit, Limit: auditPageSize})
+	for len(n.state.UnreportedOrders) < maxOrderBacklog {
+		log, err := n.Store.Audit(ctx, store.AuditFilter{AfterSeq: n.state.LastAuditSeq, Limit: auditPageSize})
 		if err != nil {
 			return err
 		}
 
 		if len(log.Entries) == 0 {
-			n.state.Audit = min(n.state.Audit, log.Head.Seq) // a rollback shortens the log
+			n.state.LastAuditSeq = min(n.state.LastAuditSeq, log.Head.Seq) // a rollback shortens the log
 			return nil
 		}
 
 		for _, e := range log.Entries {
 			if e.Action == "order.end" {
-				n.state.Orders = append(n.state.Orders, endedOrder{Machine: strings.TrimPrefix(e.Subject, "machine:"), ID: e.Detail["order"]})
+				n.state.UnreportedOrders = append(n.state.UnreportedOrders, endedOrder{Machine: strings.TrimPrefix(e.Subject, "machine:"), ID: e.Detail["order"]})
 			}
-			n.state.Audit, n.stateDirty = e.Seq, true
+			n.state.LastAuditSeq, n.stateDirty = e.Seq, true
 		}
 	}
 
 	return nil
 }
 
-func (n *Notifier) reportOrders(ctx context.Context) error {
+func (n *Notifier) reportFailedOrders(ctx context.Context) error {
 	if err := n.collectEndedOrders(ctx); err != nil {
 		return err
 	}
 
 	now := time.Now()
-	n.batches = map[batchName]*failedBatch{}
-	for i := 0; i < len(n.state.Orders) && ctx.Err() == nil && time.Since(now) <= sendBudget; {
-		e := &n.state.Orders[i]
-		done, err := n.reportOrder(ctx, e, now)
+	n.failedBatchCache = map[batchName]*failedBatch{}
+	for i := 0; i < len(n.state.UnreportedOrders) && ctx.Err() == nil && time.Since(now) <= sendBudget; {
+		e := &n.state.UnreportedOrders[i]
+		done, err := n.reportOrderIfFailed(ctx, e, now)
 		switch {
 		case err != nil:
 			return err
 		case done:
-			n.state.Orders, n.stateDirty = slices.Delete(n.state.Orders, i, i+1), true
+			n.state.UnreportedOrders, n.stateDirty = slices.Delete(n.state.UnreportedOrders, i, i+1), true
 		default:
 			if e.failures > 0 {
 				n.holdLaterMessages(message{pendingEvent: &e.pendingEvent, subjects: []string{e.Machine}})
@@ -78,8 +78,8 @@ func (n *Notifier) reportOrders(ctx context.Context) error {
 	return nil
 }
 
-// reportOrder sends a notification if the order has failed, and no other order stands for its batch.
-func (n *Notifier) reportOrder(ctx context.Context, e *endedOrder, now time.Time) (done bool, err error) {
+// reportOrderIfFailed sends a notification if the order has failed, and no other order stands for its batch.
+func (n *Notifier) reportOrderIfFailed(ctx context.Context, e *endedOrder, now time.Time) (done bool, err error) {
 	if n.isHeld([]string{e.Machine}, 0) || !n.retry.allowSend(&e.deliveryHistory) {
 		return false, nil
 	}
@@ -97,22 +97,22 @@ func (n *Notifier) reportOrder(ctx context.Context, e *endedOrder, now time.Time
 	switch {
 	case err != nil:
 		return false, err
-	case batch == nil && found[0].Extra.Resolved:
+	case batch == nil && found[0].Extra.FailureResolved:
 		return true, nil
 	case batch == nil:
-	case batch.firstFailure == nil || batch.firstFailure.Number != found[0].Number:
+	case batch.firstFailure == nil || batch.firstFailure.SeqNumber != found[0].SeqNumber:
 		return true, nil
 	case n.awaitsMoreResults(batch, now):
 		return false, nil
 	}
 
 	e.noticedAt = found[0].EndedAt
-	doc, err := n.newNotification(ctx, e.Machine, &e.pendingEvent)
+	doc, err := n.newMachineNotification(ctx, e.Machine, &e.pendingEvent)
 	if doc == nil {
 		return true, err
 	}
 
-	o := found[0].View(nil, doc.Machine.Name, now, n.Store.Epoch().OpenedAt)
+	o := found[0].View(nil, doc.Machine.Name, now, n.Store.Epoch().StoreOpenedAt)
 	why := cmp.Or(o.Code, o.State)
 	if o.Exit != nil {
 		why = fmt.Sprint("exit code ", *o.Exit)

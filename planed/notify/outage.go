@@ -15,38 +15,38 @@ const (
 	followerOutageRounds = 90 // rounds
 )
 
-// outage is what a replica knows about its database.
-type outage struct {
-	lastLeaderAt  time.Time // when this replica last was the leader
-	reported      bool      // the last event said that the database is unavailable
-	pendingChange *pendingEvent
+// databaseOutage is what a replica knows about its database.
+type databaseOutage struct {
+	lastWasLeaderAt time.Time // when this replica last was the leader
+	reportedAsDown  bool      // the last event said that the database is unavailable
+	pendingChange   *pendingEvent
 }
 
-// reportOutage reports the start and the end of an outage, and returns true while it lasts.
-func (n *Notifier) reportOutage(ctx context.Context) (isDown bool) {
-	o, now := &n.outage, time.Now()
-	isDown = n.HasDatabase != nil && !n.HasDatabase()
-	if isDown == o.reported {
+// reportDatabaseOutage reports the start and the end of an outage, and returns true while it lasts.
+func (n *Notifier) reportDatabaseOutage(ctx context.Context) (isDown bool) {
+	o, now := &n.databaseOutage, time.Now()
+	isDown = n.IsDatabaseUsable != nil && !n.IsDatabaseUsable()
+	if isDown == o.reportedAsDown {
 		o.pendingChange = nil
 		return isDown
 	}
 
 	if o.pendingChange == nil {
 		delay := leaderOutageRounds * n.Policy.MinInterval()
-		if wasLeader := now.Sub(o.lastLeaderAt) < delay+time.Minute; isDown && !wasLeader {
+		if wasLeader := now.Sub(o.lastWasLeaderAt) < delay+time.Minute; isDown && !wasLeader {
 			delay = followerOutageRounds * n.Policy.MinInterval()
 		}
-		o.pendingChange = &pendingEvent{noticedAt: now, dueAt: now.Add(delay)}
+		o.pendingChange = &pendingEvent{noticedAt: now, notBefore: now.Add(delay)}
 	}
 
-	doc := &wire.Notification{Schema: wire.SchemaNotification, Event: wire.NotifyProblem, NoticedAt: wire.Time{Time: o.pendingChange.noticedAt}, PlaneURL: n.URL(),
+	doc := &wire.Notification{Schema: wire.SchemaNotification, Event: wire.NotifyProblem, NoticedAt: wire.Time{Time: o.pendingChange.noticedAt}, PlaneURL: n.PlaneURL(),
 		ProblemKind: outageKind, Summary: "a replica of the plane cannot use its database, and rejects all machines and users"}
 	if !isDown {
 		doc.Event, doc.Summary = wire.NotifyResolved, "resolved: "+doc.Summary
 	}
 
-	if !now.Before(o.pendingChange.dueAt) && n.retry.allowSend(&o.pendingChange.deliveryHistory) && n.send(ctx, doc, o.pendingChange) {
-		o.reported = isDown
+	if !now.Before(o.pendingChange.notBefore) && n.retry.allowSend(&o.pendingChange.deliveryHistory) && n.send(ctx, doc, o.pendingChange) {
+		o.reportedAsDown = isDown
 		o.pendingChange = nil
 	}
 

@@ -9,9 +9,9 @@ import (
 // fixedElection is a replica that always or never leads.
 type fixedElection int64
 
-func (d fixedElection) TryLead(context.Context) int64           { return int64(d) }
-func (fixedElection) Load(context.Context) ([]byte, error)      { return nil, nil }
-func (fixedElection) Save(context.Context, int64, []byte) error { return nil }
+func (d fixedElection) TryLead(context.Context) int64                { return int64(d) }
+func (fixedElection) LoadState(context.Context) ([]byte, error)      { return nil, nil }
+func (fixedElection) SaveState(context.Context, int64, []byte) error { return nil }
 
 func TestOutageOfDatabaseIsReported(t *testing.T) {
 	const summary = "a replica of the plane cannot use its database, and rejects all machines and users"

@@ -11,18 +11,18 @@ import (
 
 // queuedEvent is an event that is not about one machine. It waits in the saved state until it is sent.
 type queuedEvent struct {
-	Event   string             `json:"event"`
-	At      time.Time          `json:"at"`
-	Summary string             `json:"summary"`
-	Group   *wire.MachineGroup `json:"group,omitempty"`
-	Expiry  *wire.Expiry       `json:"expiry,omitempty"`
-	Batch   *wire.Batch        `json:"batch,omitempty"`
-	Kind    string             `json:"kind,omitempty"`
-	// Machines has the IDs of the whole group, and Topic their problem. Released planes save neither.
-	Machines []string `json:"machines,omitempty"`
-	Topic    problem  `json:"topic,omitempty"`
+	Event       string             `json:"event"`
+	At          time.Time          `json:"at"`
+	Summary     string             `json:"summary"`
+	Group       *wire.MachineGroup `json:"group,omitempty"`
+	Expiry      *wire.Expiry       `json:"expiry,omitempty"`
+	Batch       *wire.Batch        `json:"batch,omitempty"`
+	ProblemKind string             `json:"kind,omitempty"`
+	// Machines has the IDs of the whole group, and ProblemTopic their problem. Released planes save neither.
+	Machines     []string `json:"machines,omitempty"`
+	ProblemTopic problem  `json:"topic,omitempty"`
 	pendingEvent
-	done bool
+	sentOrWithdrawn bool
 }
 
 const (
@@ -42,7 +42,7 @@ func (n *Notifier) enqueue(event queuedEvent) {
 func (q *queuedEvent) subjectsAndTopic() (subjects []string, topic problem) {
 	switch {
 	case q.Machines != nil:
-		return q.Machines, q.Topic
+		return q.Machines, q.ProblemTopic
 	case q.Group != nil:
 		for _, m := range q.Group.FirstMachines {
 			subjects = append(subjects, m.ID)
@@ -51,8 +51,8 @@ func (q *queuedEvent) subjectsAndTopic() (subjects []string, topic problem) {
 			subjects = append(subjects, everyMachine)
 		}
 		return subjects, anyProblem
-	case q.Kind != "":
-		return []string{q.Kind}, anyProblem
+	case q.ProblemKind != "":
+		return []string{q.ProblemKind}, anyProblem
 	}
 
 	return []string{q.Event}, 0
@@ -68,27 +68,27 @@ func (n *Notifier) sendWithOutbox(ctx context.Context, singles []message) error 
 		messages = append(messages, m)
 	}
 	err := n.sendInOrder(ctx, append(messages, singles...))
-	n.state.Outbox = slices.DeleteFunc(n.state.Outbox, func(q queuedEvent) bool { return q.done })
+	n.state.Outbox = slices.DeleteFunc(n.state.Outbox, func(q queuedEvent) bool { return q.sentOrWithdrawn })
 	return err
 }
 
 func (n *Notifier) sendQueued(ctx context.Context, index int) (done bool) {
 	q := &n.state.Outbox[index]
-	doc := &wire.Notification{Schema: wire.SchemaNotification, Event: q.Event, NoticedAt: wire.Time{Time: q.At}, PlaneURL: n.URL(),
-		Summary: q.Summary, Group: q.Group, Expiry: q.Expiry, Batch: q.Batch, ProblemKind: q.Kind}
+	doc := &wire.Notification{Schema: wire.SchemaNotification, Event: q.Event, NoticedAt: wire.Time{Time: q.At}, PlaneURL: n.PlaneURL(),
+		Summary: q.Summary, Group: q.Group, Expiry: q.Expiry, Batch: q.Batch, ProblemKind: q.ProblemKind}
 	if !n.sendIfLeader(ctx, doc, &q.pendingEvent) {
 		return false
 	}
 
 	wasDropped := n.retry.failedInThisRound(&q.deliveryHistory)
 	if q.Event == wire.NotifyProblem && wasDropped { // a problem that lasts is queued again
-		maps.DeleteFunc(n.state.Problems, func(_, summary string) bool { return summary == q.Summary })
+		maps.DeleteFunc(n.state.ReportedProblems, func(_, summary string) bool { return summary == q.Summary })
 	}
 	if !q.isRecovery() {
-		withdrawRecoveries(n.state.Outbox[:index], q.Topic, q.Machines...)
+		withdrawRecoveries(n.state.Outbox[:index], q.ProblemTopic, q.Machines...)
 	}
 
-	q.done = true
+	q.sentOrWithdrawn = true
 	n.stateDirty = true
 	return true
 }
@@ -98,14 +98,14 @@ func (n *Notifier) lastQueuedPositions() map[condition]int {
 	last := map[condition]int{}
 	for i, q := range n.state.Outbox {
 		for _, id := range q.Machines {
-			last[condition{id, q.Topic}] = i + 1
+			last[condition{id, q.ProblemTopic}] = i + 1
 		}
 	}
 	return last
 }
 
-// reportExpiring queues one event when a certificate or token is about to expire, and one when a certificate has expired.
-func (n *Notifier) reportExpiring(ctx context.Context) error {
+// queueExpiryWarnings queues one event when a certificate or token is about to expire, and one when a certificate has expired.
+func (n *Notifier) queueExpiryWarnings(ctx context.Context) error {
 	now := time.Now()
 	if now.Sub(n.expiryPolledAt) < expiryIntervalRounds*n.Policy.MinInterval() {
 		return nil
@@ -119,7 +119,7 @@ func (n *Notifier) reportExpiring(ctx context.Context) error {
 	n.expiryPolledAt = now
 	var warned []wire.Expiry
 	for _, e := range soon {
-		known := slices.ContainsFunc(n.state.Warned, func(w wire.Expiry) bool { return w.Summary() == e.Summary() })
+		known := slices.ContainsFunc(n.state.WarnedExpiries, func(w wire.Expiry) bool { return w.Summary() == e.Summary() })
 		if !known && len(n.state.Outbox) >= maxOutbox {
 			continue
 		}
@@ -129,7 +129,7 @@ func (n *Notifier) reportExpiring(ctx context.Context) error {
 		warned = append(warned, e)
 	}
 
-	n.stateDirty = n.stateDirty || len(warned) != len(n.state.Warned)
-	n.state.Warned = warned
+	n.stateDirty = n.stateDirty || len(warned) != len(n.state.WarnedExpiries)
+	n.state.WarnedExpiries = warned
 	return nil
 }

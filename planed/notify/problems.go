@@ -19,8 +19,8 @@ const (
 	resolvedAfterRounds = 60
 )
 
-// reportProblems queues the start and the end of each problem whose kind has no events of its own.
-func (n *Notifier) reportProblems(ctx context.Context) error {
+// queueOverviewProblems queues the start and the end of each problem whose kind has no events of its own.
+func (n *Notifier) queueOverviewProblems(ctx context.Context) error {
 	now := time.Now()
 	if now.Sub(n.problemsPolledAt) < problemsIntervalRounds*n.Policy.MinInterval() {
 		return nil
@@ -41,7 +41,7 @@ func (n *Notifier) reportProblems(ctx context.Context) error {
 		return false
 	}
 
-	gone := maps.Clone(n.state.Problems)
+	gone := maps.Clone(n.state.ReportedProblems)
 	for _, kind := range alertkind.Kinds {
 		if kind.NotifyMode == alertkind.OwnEvents {
 			continue
@@ -49,25 +49,25 @@ func (n *Notifier) reportProblems(ctx context.Context) error {
 		for _, p := range kind.FindProblems(&doc, now) {
 			key := kind.Name + "/" + p.DedupKey
 			delete(gone, key)
-			if n.state.Problems[key] == "" && isDue(key, kind.NotifyDelay+p.ExtraNotifyDelay) {
-				n.state.Problems[key] = p.Summary
-				n.enqueue(queuedEvent{Event: wire.NotifyProblem, At: now, Kind: kind.Name, Summary: p.Summary})
+			if n.state.ReportedProblems[key] == "" && isDue(key, kind.NotifyDelay+p.ExtraNotifyDelay) {
+				n.state.ReportedProblems[key] = p.Summary
+				n.enqueue(queuedEvent{Event: wire.NotifyProblem, At: now, ProblemKind: kind.Name, Summary: p.Summary})
 			}
 		}
 	}
 	for _, key := range slices.Sorted(maps.Keys(gone)) {
 		if isDue(key, resolvedAfterRounds*n.Policy.MinInterval()) {
-			n.markResolved(key, now)
+			n.queueResolvedAndForget(key, now)
 		}
 	}
 	return nil
 }
 
-func (n *Notifier) markResolved(key string, now time.Time) {
+func (n *Notifier) queueResolvedAndForget(key string, now time.Time) {
 	kind, _, _ := strings.Cut(key, "/")
 	if alertkind.ByName(kind).NotifyMode == alertkind.StartAndEnd {
-		n.enqueue(queuedEvent{Event: wire.NotifyResolved, At: now, Kind: kind, Summary: "resolved: " + n.state.Problems[key]})
+		n.enqueue(queuedEvent{Event: wire.NotifyResolved, At: now, ProblemKind: kind, Summary: "resolved: " + n.state.ReportedProblems[key]})
 	}
-	delete(n.state.Problems, key)
+	delete(n.state.ReportedProblems, key)
 	n.stateDirty = true
 }

@@ -17,16 +17,16 @@ var histories = flag.Int("histories", 40, "the number of random histories")
 
 // claims says what each event tells the receiver about its machines.
 var claims = map[string]cause{
-	wire.NotifyAbsent:        {kind: absent, isStart: true},
-	wire.NotifyManyAbsent:    {kind: absent, isStart: true},
+	wire.NotifyAbsent:        {kind: absent, problemBegan: true},
+	wire.NotifyManyAbsent:    {kind: absent, problemBegan: true},
 	wire.NotifyReturned:      {kind: absent},
 	wire.NotifyManyReturned:  {kind: absent},
-	wire.NotifyBlocked:       {kind: blocked, isStart: true},
-	wire.NotifyManyBlocked:   {kind: blocked, isStart: true},
+	wire.NotifyBlocked:       {kind: blocked, problemBegan: true},
+	wire.NotifyManyBlocked:   {kind: blocked, problemBegan: true},
 	wire.NotifyUnblocked:     {kind: blocked},
 	wire.NotifyManyUnblocked: {kind: blocked},
-	wire.NotifyWarning:       {kind: unhealthy, isStart: true},
-	wire.NotifyManyWarnings:  {kind: unhealthy, isStart: true},
+	wire.NotifyWarning:       {kind: unhealthy, problemBegan: true},
+	wire.NotifyManyWarnings:  {kind: unhealthy, problemBegan: true},
 	wire.NotifyRecovered:     {kind: unhealthy},
 	wire.NotifyManyRecovered: {kind: unhealthy},
 }
@@ -92,19 +92,19 @@ func (p *plane) checkBeliefs() {
 		for _, m := range machines {
 			c := condition{m.ID, claim.kind}
 			if !isAccepted {
-				if !claim.isStart {
+				if !claim.problemBegan {
 					rejected[c]++
 				}
 				continue
 			}
 
 			had := believed[m.ID]&claim.kind != 0
-			isRelapse := had && claim.isStart && rejected[c] >= overtakeAfterFailures
+			isRelapse := had && claim.problemBegan && rejected[c] >= overtakeAfterFailures
 			delete(rejected, c)
 			if isRelapse {
 				continue
 			}
-			if had == claim.isStart {
+			if had == claim.problemBegan {
 				p.t.Fatalf("%q is repeated or out of order for %s, in %q", doc.Summary, m.ID, p.sent)
 			}
 			believed[m.ID] ^= claim.kind

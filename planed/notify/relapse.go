@@ -26,7 +26,7 @@ func withdrawRecoveries(earlier []queuedEvent, topic problem, machines ...string
 	}
 
 	for i := range earlier {
-		if q := &earlier[i]; !q.done && q.isRecovery() && q.Topic == topic {
+		if q := &earlier[i]; !q.sentOrWithdrawn && q.isRecovery() && q.ProblemTopic == topic {
 			q.removeMachines(relapsed)
 		}
 	}
@@ -39,7 +39,7 @@ func (q *queuedEvent) removeMachines(ids map[string]bool) {
 		return
 	}
 	if len(rest) == 0 {
-		q.done = true
+		q.sentOrWithdrawn = true
 		return
 	}
 
@@ -50,34 +50,34 @@ func (q *queuedEvent) removeMachines(ids map[string]bool) {
 	q.Machines = rest
 	q.Group = &wire.MachineGroup{Count: len(rest), FirstMachines: named}
 
-	why := cause{kind: q.Topic}
+	why := cause{kind: q.ProblemTopic}
 	if len(rest) == 1 {
 		single := wire.Notification{Machine: wire.Machine{ID: named[0].ID, Name: named[0].Name}}
-		fillNotification(&single, why)
+		setEventAndSummary(&single, why)
 		q.Summary = single.Summary
 		return
 	}
-	_, predicate := why.describe()
+	_, predicate := why.groupEventAndPhrase()
 	q.Summary = fmt.Sprintf("%d machines %s: %s", len(rest), predicate, sampleNames(named, len(rest)))
 }
 
 // scheduleRelapse takes a condition that the machine has, and that counts as reported. If the receiver has kept rejecting a
 // recovery in between, it returns the schedule for reporting the condition again. Otherwise it returns nil.
 func (n *Notifier) scheduleRelapse(c condition, now time.Time) *pendingEvent {
-	switch s := n.unreported[c]; {
+	switch s := n.unreportedConditions[c]; {
 	case s == nil, s.isRelapse:
 		return s
 	case s.failures >= overtakeAfterFailures, s.endsUnsentRelapse:
-		return &pendingEvent{noticedAt: now, dueAt: now.Add(n.debounceDelay(c.kind, true)), isRelapse: true}
+		return &pendingEvent{noticedAt: now, notBefore: now.Add(n.debounceDelay(c.kind, true)), isRelapse: true}
 	}
 	return nil
 }
 
 // scheduleChange returns the schedule for a condition that has begun or ended since it was last reported.
 func (n *Notifier) scheduleChange(c condition, begins bool, now time.Time) *pendingEvent {
-	s := n.unreported[c]
+	s := n.unreportedConditions[c]
 	if s != nil && !s.isRelapse {
 		return s
 	}
-	return &pendingEvent{noticedAt: now, dueAt: now.Add(n.debounceDelay(c.kind, begins)), endsUnsentRelapse: s != nil}
+	return &pendingEvent{noticedAt: now, notBefore: now.Add(n.debounceDelay(c.kind, begins)), endsUnsentRelapse: s != nil}
 }

@@ -20,9 +20,9 @@ const (
 
 // deliveryHistory is the history of one message. It is not saved, so a restart treats every message as new.
 type deliveryHistory struct {
-	firstFailureAt time.Time
-	lastFailureSeq int64 // the value of retryTimer.failureSeq after it; 0 for a new message
-	failures       int
+	firstFailureAt    time.Time
+	lastFailureNumber int64 // the value of retryTimer.lastFailureNumber after it; 0 for a new message
+	failures          int
 }
 
 func (d *deliveryHistory) shouldDrop(round time.Duration) bool {
@@ -31,53 +31,53 @@ func (d *deliveryHistory) shouldDrop(round time.Duration) bool {
 
 // retryTimer decides which messages may be sent.
 type retryTimer struct {
-	delay       time.Duration
-	retryAt     time.Time
-	newFailures int  // of new messages, since the last success
-	probeFailed bool // a new message has failed in this delay
+	delay              time.Duration
+	retryAt            time.Time
+	newMessageFailures int  // of new messages, since the last success
+	newMessageFailed   bool // a new message has failed in this delay
 
 	// Failures are numbered, and the following fields hold such numbers.
-	failureSeq       int64 // the latest
-	seqAtRoundStart  int64 // the latest when this round began
-	seqAtLastFire    int64 // the latest when the timer fired
-	oldestWaitingSeq int64 // the oldest whose message is waiting in this round
-	nextRetrySeq     int64 // the one whose message may be retried in this round, even if the receiver is down
+	lastFailureNumber    int64 // the latest
+	failuresAtRoundStart int64 // the latest when this round began
+	failuresAtLastFire   int64 // the latest when the timer fired
+	oldestWaitingFailure int64 // the oldest whose message is waiting in this round
+	failureToRetry       int64 // the one whose message may be retried in this round, even if the receiver is down
 }
 
 func (t *retryTimer) beginRound() {
-	t.seqAtRoundStart = t.failureSeq
-	t.nextRetrySeq = 0
+	t.failuresAtRoundStart = t.lastFailureNumber
+	t.failureToRetry = 0
 	if !time.Now().Before(t.retryAt) {
-		t.seqAtLastFire = t.failureSeq
-		if !t.probeFailed {
-			t.nextRetrySeq = t.oldestWaitingSeq
+		t.failuresAtLastFire = t.lastFailureNumber
+		if !t.newMessageFailed {
+			t.failureToRetry = t.oldestWaitingFailure
 		}
-		t.probeFailed = false
+		t.newMessageFailed = false
 	}
-	t.oldestWaitingSeq = 0
+	t.oldestWaitingFailure = 0
 }
 
 // allowSend reports whether a message may be sent now, and notes that it is waiting.
 func (t *retryTimer) allowSend(d *deliveryHistory) bool {
-	isDown := t.newFailures >= downAfterFailures
+	isDown := t.newMessageFailures >= downAfterFailures
 	if d.failures == 0 {
-		return !isDown || !t.probeFailed
+		return !isDown || !t.newMessageFailed
 	}
-	if t.oldestWaitingSeq == 0 || d.lastFailureSeq < t.oldestWaitingSeq {
-		t.oldestWaitingSeq = d.lastFailureSeq
+	if t.oldestWaitingFailure == 0 || d.lastFailureNumber < t.oldestWaitingFailure {
+		t.oldestWaitingFailure = d.lastFailureNumber
 	}
 	if isDown {
-		return d.lastFailureSeq == t.nextRetrySeq
+		return d.lastFailureNumber == t.failureToRetry
 	}
-	return d.lastFailureSeq <= t.seqAtLastFire
+	return d.lastFailureNumber <= t.failuresAtLastFire
 }
 
 func (t *retryTimer) failedInThisRound(d *deliveryHistory) bool {
-	return d.lastFailureSeq > t.seqAtRoundStart
+	return d.lastFailureNumber > t.failuresAtRoundStart
 }
 
 func (t *retryTimer) recordSuccess() {
-	t.newFailures = 0
+	t.newMessageFailures = 0
 	t.delay = 0
 }
 
@@ -94,11 +94,11 @@ func (t *retryTimer) recordFailure(d *deliveryHistory, round time.Duration) {
 
 	if isNew {
 		d.firstFailureAt = now
-		t.newFailures++
-		t.probeFailed = true
+		t.newMessageFailures++
+		t.newMessageFailed = true
 	}
 
-	t.failureSeq++
-	d.lastFailureSeq = t.failureSeq
+	t.lastFailureNumber++
+	d.lastFailureNumber = t.lastFailureNumber
 	d.failures++
 }

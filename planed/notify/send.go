@@ -33,10 +33,10 @@ type message struct {
 
 // messageHold says which messages about a subject must wait for the rest of the round.
 type messageHold struct {
-	all    bool
-	topics problem
-	// rejectedRecoveries has the topics of rejected recoveries. They hold back only messages whose topic is unknown.
-	rejectedRecoveries problem
+	holdsAllTopics bool
+	heldTopics     problem
+	// rejectedRecoveryTopics has the topics of rejected recoveries. They hold back only messages whose topic is unknown.
+	rejectedRecoveryTopics problem
 }
 
 // sendInOrder sends messages, oldest first, for at most sendBudget.
@@ -61,26 +61,26 @@ func (n *Notifier) sendInOrder(ctx context.Context, messages []message) error {
 }
 
 func (n *Notifier) isHeld(subjects []string, topic problem) bool {
-	return n.holdBySubject[everyMachine].all || slices.ContainsFunc(subjects, func(subject string) bool {
+	return n.holdBySubject[everyMachine].holdsAllTopics || slices.ContainsFunc(subjects, func(subject string) bool {
 		h := n.holdBySubject[subject]
-		return h.all || h.topics&topic != 0 || (topic == anyProblem && h.rejectedRecoveries != 0)
+		return h.holdsAllTopics || h.heldTopics&topic != 0 || (topic == anyProblem && h.rejectedRecoveryTopics != 0)
 	})
 }
 
 // holdLaterMessages holds back the messages that must follow m.
 func (n *Notifier) holdLaterMessages(m message) {
 	// Any failure in this round counts, because a receiver that seems down gets only one retry per round.
-	keepsFailing := m.failures >= overtakeAfterFailures && n.retry.failureSeq > n.retry.seqAtRoundStart
+	keepsFailing := m.failures >= overtakeAfterFailures && n.retry.lastFailureNumber > n.retry.failuresAtRoundStart
 	followsRejected := n.isHeld(m.subjects, anyProblem) && !n.isHeld(m.subjects, 0)
 	isStuckToo := m.failures > 0 || n.isHeld(m.subjects, m.topic)
 	mayBePassed := keepsFailing || (followsRejected && isStuckToo)
 	for _, subject := range m.subjects {
 		h := n.holdBySubject[subject]
-		h.all = h.all || !mayBePassed
+		h.holdsAllTopics = h.holdsAllTopics || !mayBePassed
 		if m.isRecovery && keepsFailing {
-			h.rejectedRecoveries |= m.topic
+			h.rejectedRecoveryTopics |= m.topic
 		} else {
-			h.topics |= m.topic
+			h.heldTopics |= m.topic
 		}
 		n.holdBySubject[subject] = h
 	}

@@ -14,29 +14,29 @@ import (
 
 // state is the content of Config.StateFile.
 type state struct {
-	Reported map[string]problem `json:"reported"` // by machine ID
-	Audit    uint64             `json:"audit"`    // the last audit entry that was read
-	Orders   []endedOrder       `json:"orders"`
+	ReportedByMachine map[string]problem `json:"reported"` // by machine ID
+	LastAuditSeq      uint64             `json:"audit"`    // the last audit entry that was read
+	UnreportedOrders  []endedOrder       `json:"orders"`
 	// An older planed ignores the following fields.
-	Outbox []queuedEvent `json:"outbox,omitempty"`
-	Warned []wire.Expiry `json:"warned,omitempty"` // the expiries that were put into Outbox and still apply
-	Paused []string      `json:"paused,omitempty"` // the same for paused batches, as SUBMITTER/ID
-	// Problems has the summaries of the other reported problems, by KIND/SUBJECT.
-	Problems map[string]string `json:"problems,omitempty"`
-	// Checks has the failing checks of the machines that were reported as unhealthy, by machine ID.
-	Checks map[string]reportedChecks `json:"checks,omitempty"`
-	// Sessions has the reported counts, by machine ID.
-	Sessions map[string]wire.SessionCounts `json:"sessions,omitempty"`
-	// SessionNotices has the reported wire.FactSessionNotices of the same machines.
-	SessionNotices map[string]uint64 `json:"session_notices,omitempty"`
+	Outbox                []queuedEvent `json:"outbox,omitempty"`
+	WarnedExpiries        []wire.Expiry `json:"warned,omitempty"` // the expiries that were put into Outbox and still apply
+	ReportedPausedBatches []string      `json:"paused,omitempty"` // the same for paused batches, as SUBMITTER/ID
+	// ReportedProblems has the summaries of the other reported problems, by KIND/SUBJECT.
+	ReportedProblems map[string]string `json:"problems,omitempty"`
+	// ReportedChecks has the failing checks of the machines that were reported as unhealthy, by machine ID.
+	ReportedChecks map[string]reportedChecks `json:"checks,omitempty"`
+	// ReportedSessions has the reported counts, by machine ID.
+	ReportedSessions map[string]wire.SessionCounts `json:"sessions,omitempty"`
+	// ReportedSessionNotices has the reported wire.FactSessionNotices of the same machines.
+	ReportedSessionNotices map[string]uint64 `json:"session_notices,omitempty"`
 }
 
 // maxStateBytes is the maximum size of the state file, in bytes. A million absent machines need 33 MB.
 const maxStateBytes = 512 << 20
 
-// isLeader reports whether this replica sends the notifications. If the replica has just become the leader,
-// isLeader first loads the previous leader's state.
-func (n *Notifier) isLeader(ctx context.Context) bool {
+// tryLeadAndLoad reports whether this replica sends the notifications. If the replica has just become the leader,
+// tryLeadAndLoad first loads the previous leader's state.
+func (n *Notifier) tryLeadAndLoad(ctx context.Context) bool {
 	if n.Election == nil {
 		return true
 	}
@@ -54,7 +54,7 @@ func (n *Notifier) isLeader(ctx context.Context) bool {
 		n.lastSendErr.Store(nil) // only the leader can clear it by sending
 	}
 	if term != 0 {
-		n.outage.lastLeaderAt = time.Now()
+		n.databaseOutage.lastWasLeaderAt = time.Now()
 	}
 
 	return term != 0
@@ -66,7 +66,7 @@ func (n *Notifier) loadState(ctx context.Context) error {
 	var b []byte
 	last, err := n.Store.AuditHead(ctx)
 	if err == nil && n.Election != nil {
-		b, err = n.Election.Load(ctx)
+		b, err = n.Election.LoadState(ctx)
 	}
 	if err != nil {
 		return err
@@ -74,7 +74,7 @@ func (n *Notifier) loadState(ctx context.Context) error {
 
 	n.stuckPolledAt = time.Time{}
 	n.state = state{}
-	n.unreported = map[condition]*pendingEvent{}
+	n.unreportedConditions = map[condition]*pendingEvent{}
 	n.stateDirty = n.Election != nil && b == nil
 	if b == nil {
 		b, err = durable.ReadPrivate(n.StateFile, maxStateBytes)
@@ -86,29 +86,29 @@ func (n *Notifier) loadState(ctx context.Context) error {
 		if !errors.Is(err, fs.ErrNotExist) {
 			n.Log.Warn("cannot read which notifications were sent; some will be sent again", "file", n.StateFile, "error", err.Error())
 		}
-		n.state, n.stateDirty = state{Audit: last.Seq}, true
+		n.state, n.stateDirty = state{LastAuditSeq: last.Seq}, true
 	}
 
-	if n.state.Reported == nil {
-		n.state.Reported = map[string]problem{}
+	if n.state.ReportedByMachine == nil {
+		n.state.ReportedByMachine = map[string]problem{}
 	}
-	if n.state.Checks == nil {
-		n.state.Checks = map[string]reportedChecks{}
+	if n.state.ReportedChecks == nil {
+		n.state.ReportedChecks = map[string]reportedChecks{}
 	}
-	if n.state.Sessions == nil {
-		n.state.Sessions = map[string]wire.SessionCounts{}
-	}
-
-	if n.state.SessionNotices == nil {
-		n.state.SessionNotices = map[string]uint64{}
+	if n.state.ReportedSessions == nil {
+		n.state.ReportedSessions = map[string]wire.SessionCounts{}
 	}
 
-	n.sessionsDue = map[string]*pendingEvent{}
-	if n.state.Problems == nil {
-		n.state.Problems = map[string]string{}
+	if n.state.ReportedSessionNotices == nil {
+		n.state.ReportedSessionNotices = map[string]uint64{}
 	}
 
-	n.state.Audit = min(n.state.Audit, last.Seq) // a restore shortens the audit log
+	n.sessionEventByMachine = map[string]*pendingEvent{}
+	if n.state.ReportedProblems == nil {
+		n.state.ReportedProblems = map[string]string{}
+	}
+
+	n.state.LastAuditSeq = min(n.state.LastAuditSeq, last.Seq) // a restore shortens the audit log
 	n.saveState()
 	return nil
 }
@@ -121,7 +121,7 @@ func (n *Notifier) saveState() {
 
 	b, err := json.Marshal(n.state)
 	if err == nil && n.Election != nil {
-		if err = n.Election.Save(context.Background(), n.leaderTerm, b); err == nil { // must also work during shutdown
+		if err = n.Election.SaveState(context.Background(), n.leaderTerm, b); err == nil { // must also work during shutdown
 			os.Remove(n.StateFile) // the local file is now stale, and would cause duplicate notifications after a restore
 		}
 	} else if err == nil {

@@ -14,15 +14,15 @@ import (
 // order.
 const stuckIntervalRounds = 6
 
-// findStuck updates n.stuckMachines, and queues one event for each batch that has paused.
-func (n *Notifier) findStuck(ctx context.Context) error {
+// pollStuckAndPaused updates n.stuckMachines, and queues one event for each batch that has paused.
+func (n *Notifier) pollStuckAndPaused(ctx context.Context) error {
 	now := time.Now()
 	if now.Sub(n.stuckPolledAt) < stuckIntervalRounds*n.Policy.MinInterval() {
 		return nil
 	}
 
 	finder := attention.Finder{Orders: n.Store, Policy: n.Policy, By: asOwner, Now: now}
-	machines, err := finder.StuckMachines(ctx)
+	machines, err := finder.MachinesWithStuckOrders(ctx)
 	if err != nil {
 		return err
 	}
@@ -37,7 +37,7 @@ func (n *Notifier) findStuck(ctx context.Context) error {
 	var paused []string
 	for _, b := range batches {
 		name := b.Submitter + "/" + b.ID
-		known := slices.Contains(n.state.Paused, name)
+		known := slices.Contains(n.state.ReportedPausedBatches, name)
 		if !known && len(n.state.Outbox) >= maxOutbox {
 			continue
 		}
@@ -49,7 +49,7 @@ func (n *Notifier) findStuck(ctx context.Context) error {
 		paused = append(paused, name)
 	}
 
-	n.stateDirty = n.stateDirty || len(paused) != len(n.state.Paused)
-	n.state.Paused = paused
+	n.stateDirty = n.stateDirty || len(paused) != len(n.state.ReportedPausedBatches)
+	n.state.ReportedPausedBatches = paused
 	return nil
 }

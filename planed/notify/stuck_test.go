@@ -11,7 +11,7 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-func (p *plane) OverdueOrders(_ context.Context, _ store.Selection, _ machine.Requester, f func(*order.Order, *machine.Row)) error {
+func (p *plane) EachOverdueOrder(_ context.Context, _ store.Selection, _ machine.Requester, f func(*order.Order, *machine.Row)) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for id, t := range p.problems {
@@ -97,7 +97,7 @@ func TestOrderThatPersonStoppedIsNotReported(t *testing.T) {
 		p.locked(func() {
 			for _, code := range []string{wire.OrderStopped, wire.OrderKilled, wire.OrderUndone, wire.OrderUndoFailed} {
 				p.orders = append(p.orders, &order.Order{Machine: "web", ID: code, State: wire.OrderDone, Exit: new(1), Code: code,
-					Extra: order.Extra{Stop: wire.StopAccepted}})
+					Extra: order.Extra{StopStatus: wire.StopAccepted}})
 			}
 		})
 		p.expect(time.Hour, "order undo_failed failed on web: exit code 1, undo_failed")

@@ -42,52 +42,52 @@ func FastPollDelay(sinceLast time.Duration) time.Duration { return max(FastPollI
 // Batch is what the plane knows about the orders that one user has submitted under one ID. Stores keep it in this
 // JSON format.
 type Batch struct {
-	Number      uint64      `json:"-"` // the number of its first order
-	ID          string      `json:"id"`
-	Submitter   string      `json:"submitter"`
-	Actor       string      `json:"actor,omitempty"` // see wire.Batch
-	NamedAt     time.Time   `json:"named_at"`        // see Extra
-	SubmittedAt time.Time   `json:"submitted_at"`
-	Pacing      wire.Pacing `json:"pacing,omitzero"`
-	Size        int         `json:"size"`     // see wire.Batch
-	Machines    int         `json:"machines"` // how many machines have an order
-	Round       int         `json:"round,omitempty"`
-	Owners      []string    `json:"owners,omitempty"`      // every Order.Owner that its orders have had
-	Interactive bool        `json:"interactive,omitempty"` // its latest order came with wire.HeaderInteractive
+	FirstOrderNumber   uint64      `json:"-"` // the number of its first order
+	ID                 string      `json:"id"`
+	Submitter          string      `json:"submitter"`
+	Actor              string      `json:"actor,omitempty"` // see wire.Batch
+	SubmitterNamedAt   time.Time   `json:"named_at"`        // see Extra
+	SubmittedAt        time.Time   `json:"submitted_at"`
+	Pacing             wire.Pacing `json:"pacing,omitzero"`
+	ExpectedSize       int         `json:"size"`     // see wire.Batch
+	MachinesWithOrders int         `json:"machines"` // how many machines have an order
+	RetryRound         int         `json:"round,omitempty"`
+	MachineOwners      []string    `json:"owners,omitempty"`      // every Order.MachineOwner that its orders have had
+	Interactive        bool        `json:"interactive,omitempty"` // its latest order came with wire.HeaderInteractive
 
-	// Closed is wire.BatchFailed or wire.BatchCancelled once the batch has stopped delivering orders, and otherwise "".
-	Closed   string    `json:"closed,omitempty"`
-	ClosedAt time.Time `json:"closed_at,omitzero"`
-	ClosedBy string    `json:"closed_by,omitempty"` // the actor, as in the audit log
+	// ClosedState is wire.BatchFailed or wire.BatchCancelled once the batch has stopped delivering orders, and otherwise "".
+	ClosedState string    `json:"closed,omitempty"`
+	ClosedAt    time.Time `json:"closed_at,omitzero"`
+	ClosedBy    string    `json:"closed_by,omitempty"` // the actor, as in the audit log
 
 	// The next five fields are kept only for a paced batch. The counts begin at 0 in each round.
 	ClaimedOrders []Slot     `json:"flight,omitempty"`
-	Holds         []SlotHold `json:"holds,omitempty"`
+	SlotHolds     []SlotHold `json:"holds,omitempty"`
 	Succeeded     int        `json:"succeeded,omitempty"`
 	Failed        int        `json:"failed,omitempty"`
-	Slow          bool       `json:"slow,omitempty"` // some orders have succeeded, and none within SlotPollWindow
+	OrdersAreSlow bool       `json:"slow,omitempty"` // some orders have succeeded, and none within SlotPollWindow
 
 	Kind string `json:"kind,omitempty"` // see wire.BatchAbout
 	// The next six fields are kept only for a release. The first three repeat those of the batch's wire.BatchAbout.
-	Release   *wire.ReleaseMark `json:"release,omitempty"`
-	CatchesUp bool              `json:"catches_up,omitempty"`
-	Promotion int64             `json:"promotion,omitempty"`
-	Managed   bool              `json:"managed,omitempty"` // its submitter had RankManager
-	Worked    bool              `json:"worked,omitempty"`  // an order has succeeded
-	Listed    bool              `json:"listed,omitempty"`  // the last call of Release.Judge recorded the batch as good
+	Release            *wire.ReleaseMark `json:"release,omitempty"`
+	CatchesUp          bool              `json:"catches_up,omitempty"`
+	PromotionNumber    int64             `json:"promotion,omitempty"`
+	Managed            bool              `json:"managed,omitempty"` // its submitter had RankManager
+	WorkedOnAnyMachine bool              `json:"worked,omitempty"`  // an order has succeeded
+	ListedAsGood       bool              `json:"listed,omitempty"`  // the last call of Release.UpdateGoodVersions recorded the batch as good
 
-	Open   int          `json:"open,omitempty"`   // how many orders have Extra.Open
-	Result *BatchResult `json:"result,omitempty"` // nil while Open is not 0
+	OpenOrders int          `json:"open,omitempty"`   // how many orders have Extra.CountedAsOpen
+	Result     *BatchResult `json:"result,omitempty"` // nil while OpenOrders is not 0
 }
 
 // Slot is one unit of a paced batch's concurrency, taken by an order that its machine has claimed. For example, --parallel 10 allows
 // ten slots. The times are in Unix milliseconds.
 type Slot struct {
-	Number uint64 `json:"n"`
-	Heard  int64  `json:"heard"` // the machine was not silent at this time
-	// SilentAt is when the plane found the machine silent, or 0. Order.IsSilent is false for a while after the plane
+	OrderNumber  uint64 `json:"n"`
+	HeardAtMilli int64  `json:"heard"` // the machine was not silent at this time
+	// SilentAtMilli is when the plane found the machine silent, or 0. Order.IsSilent is false for a while after the plane
 	// restarts, so this is stored to keep a restart from resuming a paused batch.
-	SilentAt int64 `json:"silent_at,omitempty"`
+	SilentAtMilli int64 `json:"silent_at,omitempty"`
 	// SilentBeforeRound means that the machine was already silent when the batch was retried. Neither its silence nor
 	// its result counts in the new round.
 	SilentBeforeRound bool `json:"excused,omitempty"`
@@ -96,24 +96,26 @@ type Slot struct {
 // BatchResult describes a batch whose orders have all ended, so that a list of batches need not read the orders.
 type BatchResult struct {
 	Tally
-	NotedAt time.Time `json:"noted_at"` // when the plane found that the last order has ended
+	EndNotedAt time.Time `json:"noted_at"` // when the plane found that the last order has ended
 }
 
 // NewBatch returns a batch without orders. The store must set its number.
 func NewBatch(s *wire.BatchSubmission, by machine.Requester, now time.Time) *Batch {
-	b := &Batch{ID: s.BatchID, Submitter: by.Person, Actor: actorIn(by.Person, by), NamedAt: Later(now, by.CreatedAt), SubmittedAt: now.UTC(), Pacing: s.Pacing}
+	b := &Batch{ID: s.BatchID, Submitter: by.Person, Actor: actorUnlessSubmitter(by.Person, by), SubmitterNamedAt: Later(now, by.PersonCreatedAt), SubmittedAt: now.UTC(), Pacing: s.Pacing}
 	if s.About != nil {
 		b.Kind = s.About.Kind
 		b.Release = s.About.Release
 		b.CatchesUp = s.About.IsCatchUp
 		b.Managed = b.Release != nil && managesRelease(by, b.Release)
-		b.Promotion = s.About.PromotionNumber()
+		b.PromotionNumber = s.About.PromotionNumber()
 	}
 	return b
 }
 
 // SubmittedBy reports whether this user submitted the batch, and not an earlier user with the same name.
-func (b *Batch) SubmittedBy(by machine.Requester) bool { return isPerson(by, b.Submitter, b.NamedAt) }
+func (b *Batch) SubmittedBy(by machine.Requester) bool {
+	return isSamePerson(by, b.Submitter, b.SubmitterNamedAt)
+}
 
 // FullyVisibleTo reports whether a user is allowed to see every order of the batch.
 func (b *Batch) FullyVisibleTo(by machine.Requester) bool {
@@ -121,7 +123,7 @@ func (b *Batch) FullyVisibleTo(by machine.Requester) bool {
 }
 
 // IsSmall reports whether the batch is small enough that its machines are told to poll again soon. See MaxSmallBatchSize.
-func (b *Batch) IsSmall() bool { return b.Size <= MaxSmallBatchSize }
+func (b *Batch) IsSmall() bool { return b.ExpectedSize <= MaxSmallBatchSize }
 
 // FreesSlotSoon reports whether a slot is likely to become free within SlotPollWindow, so that waiting machines should
 // keep polling. Otherwise they learn of a free slot at a regular check-in, so that a long wait causes no extra traffic
@@ -129,12 +131,12 @@ func (b *Batch) IsSmall() bool { return b.Size <= MaxSmallBatchSize }
 func (b *Batch) FreesSlotSoon(now time.Time) bool {
 	last := b.SubmittedAt
 	for _, p := range b.ClaimedOrders {
-		last = Later(last, time.UnixMilli(p.Heard))
+		last = Later(last, time.UnixMilli(p.HeardAtMilli))
 	}
-	for _, h := range b.Holds {
-		last = Later(last, h.EndedAt)
+	for _, h := range b.SlotHolds {
+		last = Later(last, h.OrderEndedAt)
 	}
-	return !b.Slow && now.Sub(last).Abs() < SlotPollWindow
+	return !b.OrdersAreSlow && now.Sub(last).Abs() < SlotPollWindow
 }
 
 // CheckSubmission returns an error unless the submission can add orders to the batch.
@@ -142,7 +144,7 @@ func (b *Batch) CheckSubmission(s *wire.BatchSubmission) error {
 	switch {
 	case s.Pacing != b.Pacing:
 		return ErrPacing
-	case s.RetryRound > b.Round+1, s.RetryRound > 0 && b.Machines == 0:
+	case s.RetryRound > b.RetryRound+1, s.RetryRound > 0 && b.MachinesWithOrders == 0:
 		return ErrRound
 	}
 	return nil
@@ -152,43 +154,43 @@ func (b *Batch) CheckSubmission(s *wire.BatchSubmission) error {
 // from an earlier round. The first order of a new round resets the pacing.
 func (b *Batch) Add(o *Order, s *wire.BatchSubmission, replaces bool, by machine.Requester) (events []audit.Event) {
 	b.Interactive = s.Interactive
-	if s.RetryRound > b.Round {
+	if s.RetryRound > b.RetryRound {
 		b.beginRound(s.RetryRound)
-		events = append(events, b.event(o.SubmittedAt, by.Actor, "batch.retry"))
+		events = append(events, b.event(o.SubmittedAt, by.AuditActor, "batch.retry"))
 	}
 
 	if !replaces {
-		b.Machines++
+		b.MachinesWithOrders++
 	}
 
-	b.Size = max(b.Size, s.Size, b.Machines)
+	b.ExpectedSize = max(b.ExpectedSize, s.Size, b.MachinesWithOrders)
 	o.Extra.Batch = b.ID
-	o.Extra.BatchNumber = b.Number
-	o.Extra.Round = b.Round
+	o.Extra.BatchNumber = b.FirstOrderNumber
+	o.Extra.RetryRound = b.RetryRound
 	o.Extra.Kind = b.Kind
 	o.Extra.Release = b.Release
-	o.Extra.NeedsBatches = o.Extra.NeedsBatches || b.Pacing != wire.Pacing{} || b.Release != nil
+	o.Extra.NeedsBatchAwarePlane = o.Extra.NeedsBatchAwarePlane || b.Pacing != wire.Pacing{} || b.Release != nil
 	return events
 }
 
 func (b *Batch) beginRound(round int) {
-	b.Round = round
-	b.Closed, b.ClosedBy = "", ""
+	b.RetryRound = round
+	b.ClosedState, b.ClosedBy = "", ""
 	b.ClosedAt = time.Time{}
 	b.Succeeded, b.Failed = 0, 0
-	b.Slow = false
+	b.OrdersAreSlow = false
 	for i, p := range b.ClaimedOrders {
-		b.ClaimedOrders[i].SilentBeforeRound = p.SilentBeforeRound || p.SilentAt != 0
+		b.ClaimedOrders[i].SilentBeforeRound = p.SilentBeforeRound || p.SilentAtMilli != 0
 	}
 
-	b.Holds = slices.DeleteFunc(b.Holds, func(h SlotHold) bool { return h.SilentAt != 0 })
-	for i := range b.Holds {
-		b.Holds[i].Succeeded, b.Holds[i].Failed = false, false
+	b.SlotHolds = slices.DeleteFunc(b.SlotHolds, func(h SlotHold) bool { return h.SilentAtMilli != 0 })
+	for i := range b.SlotHolds {
+		b.SlotHolds[i].CountedAsSucceeded, b.SlotHolds[i].CountedAsFailed = false, false
 	}
 }
 
 func (b *Batch) event(now time.Time, actor, action string) audit.Event {
-	detail := map[string]string{"batch": b.ID, "submitter": b.Submitter, "round": strconv.Itoa(b.Round)}
+	detail := map[string]string{"batch": b.ID, "submitter": b.Submitter, "round": strconv.Itoa(b.RetryRound)}
 	return audit.Event{At: now, Actor: actor, Action: action, Subject: "batch:" + b.Submitter + "/" + b.ID, Detail: detail}
 }
 
@@ -198,45 +200,45 @@ func (b *Batch) isPacingActive() bool {
 }
 
 func (b *Batch) slotIndex(number uint64) int {
-	return slices.IndexFunc(b.ClaimedOrders, func(p Slot) bool { return p.Number == number })
+	return slices.IndexFunc(b.ClaimedOrders, func(p Slot) bool { return p.OrderNumber == number })
 }
 
-// RecordOrderChange updates the batch's counts and slots, and o.Extra.Open. Call it once after each change to an order's state or
+// RecordOrderChange updates the batch's counts and slots, and o.Extra.CountedAsOpen. Call it once after each change to an order's state or
 // owner.
 func (b *Batch) RecordOrderChange(o *Order, now time.Time) []audit.Event {
 	switch {
-	case o.Extra.Open && o.Ended():
-		b.Open--
-	case !o.Extra.Open && !o.Ended():
-		b.Open++
+	case o.Extra.CountedAsOpen && o.Ended():
+		b.OpenOrders--
+	case !o.Extra.CountedAsOpen && !o.Ended():
+		b.OpenOrders++
 	}
 
-	o.Extra.Open = !o.Ended()
+	o.Extra.CountedAsOpen = !o.Ended()
 	b.Result = nil
-	b.Worked = b.Worked || (b.Release != nil && o.Succeeded())
-	if !slices.Contains(b.Owners, o.Owner) {
-		b.Owners = append(b.Owners, o.Owner)
+	b.WorkedOnAnyMachine = b.WorkedOnAnyMachine || (b.Release != nil && o.Succeeded())
+	if !slices.Contains(b.MachineOwners, o.MachineOwner) {
+		b.MachineOwners = append(b.MachineOwners, o.MachineOwner)
 	}
 
-	i := b.slotIndex(o.Number)
-	if o.IsHeldByMachine() {
+	i := b.slotIndex(o.SeqNumber)
+	if o.IsClaimedOrRunning() {
 		if i < 0 && b.isPacingActive() {
-			b.ClaimedOrders = append(b.ClaimedOrders, Slot{Number: o.Number, Heard: Later(o.ClaimedAt, o.StartedAt).UnixMilli()})
+			b.ClaimedOrders = append(b.ClaimedOrders, Slot{OrderNumber: o.SeqNumber, HeardAtMilli: Later(o.ClaimedAt, o.StartedAt).UnixMilli()})
 		}
 		return nil
 	}
 
 	silentBeforeRound := i >= 0 && b.ClaimedOrders[i].SilentBeforeRound
-	b.freeSlot(o.Number)
+	b.freeSlot(o.SeqNumber)
 	if silentBeforeRound || !b.isPacingActive() {
 		return nil
 	}
 
 	failed := b.Failed
 	events := b.countResult(o, now)
-	if o.Ended() && o.Extra.Return != (ReturnCondition{}) {
-		b.Holds = append(b.Holds, SlotHold{Number: o.Number, Machine: o.Machine, EndedAt: o.EndedAt, Return: o.Extra.Return,
-			Succeeded: o.Succeeded(), Failed: b.Failed > failed})
+	if o.Ended() && o.Extra.ReturnCondition != (ReturnCondition{}) {
+		b.SlotHolds = append(b.SlotHolds, SlotHold{OrderNumber: o.SeqNumber, Machine: o.Machine, OrderEndedAt: o.EndedAt, ReturnCondition: o.Extra.ReturnCondition,
+			CountedAsSucceeded: o.Succeeded(), CountedAsFailed: b.Failed > failed})
 	}
 
 	return events
@@ -245,26 +247,26 @@ func (b *Batch) RecordOrderChange(o *Order, now time.Time) []audit.Event {
 // RemoveOrder removes an order from the batch after its record was deleted. "current" is true if no retry has replaced it.
 func (b *Batch) RemoveOrder(number uint64, extra Extra, current bool) {
 	b.freeSlot(number)
-	if extra.Open {
-		b.Open--
+	if extra.CountedAsOpen {
+		b.OpenOrders--
 	}
 	if current {
-		b.Machines--
-		b.Size--
+		b.MachinesWithOrders--
+		b.ExpectedSize--
 	}
 }
 
 // freeSlot frees the slot of an order without counting a result.
 func (b *Batch) freeSlot(number uint64) {
-	b.ClaimedOrders = slices.DeleteFunc(b.ClaimedOrders, func(p Slot) bool { return p.Number == number })
-	b.Holds = slices.DeleteFunc(b.Holds, func(h SlotHold) bool { return h.Number == number })
+	b.ClaimedOrders = slices.DeleteFunc(b.ClaimedOrders, func(p Slot) bool { return p.OrderNumber == number })
+	b.SlotHolds = slices.DeleteFunc(b.SlotHolds, func(h SlotHold) bool { return h.OrderNumber == number })
 }
 
 // countResult adds the result of an order, if it has one, and closes the batch if the pacing says so.
 func (b *Batch) countResult(o *Order, now time.Time) []audit.Event {
 	switch {
 	case o.Succeeded():
-		b.Slow = (b.Slow || b.Succeeded == 0) && o.EndedAt.Sub(o.ClaimedAt) >= SlotPollWindow
+		b.OrdersAreSlow = (b.OrdersAreSlow || b.Succeeded == 0) && o.EndedAt.Sub(o.ClaimedAt) >= SlotPollWindow
 		b.Succeeded++
 		return nil
 	case o.State == wire.OrderWaiting, o.State == wire.OrderCancelled, o.State == wire.OrderExpired:
@@ -277,7 +279,7 @@ func (b *Batch) countResult(o *Order, now time.Time) []audit.Event {
 
 func (b *Batch) countFailure(now time.Time) []audit.Event {
 	b.Failed++
-	if b.Closed != "" || !b.isTooManyFailures(b.Failed) {
+	if b.ClosedState != "" || !b.isTooManyFailures(b.Failed) {
 		return nil
 	}
 	b.close(wire.BatchFailed, "plane", now)
@@ -290,41 +292,41 @@ func (b *Batch) isTooManyFailures(failures int) bool {
 }
 
 func (b *Batch) close(state, actor string, now time.Time) {
-	b.Closed, b.ClosedBy = state, actor
+	b.ClosedState, b.ClosedBy = state, actor
 	b.ClosedAt = now.UTC()
 }
 
 // Cancel closes the batch at a user's request. It does nothing if the batch is already closed, or if all its orders
 // were submitted and have ended. The store must then withdraw its waiting orders.
 func (b *Batch) Cancel(by machine.Requester, now time.Time) []audit.Event {
-	if b.Closed != "" || (b.Open == 0 && b.Machines >= b.Size) {
+	if b.ClosedState != "" || (b.OpenOrders == 0 && b.MachinesWithOrders >= b.ExpectedSize) {
 		return nil
 	}
-	b.close(wire.BatchCancelled, by.Actor, now)
-	return []audit.Event{b.event(now, by.Actor, "batch.cancel")}
+	b.close(wire.BatchCancelled, by.AuditActor, now)
+	return []audit.Event{b.event(now, by.AuditActor, "batch.cancel")}
 }
 
-// WithdrawOrder cancels an order of a closed batch.
-func (b *Batch) WithdrawOrder(o *Order, now time.Time) []audit.Event {
-	if b.Closed == wire.BatchFailed {
-		return o.Withdraw(wire.OrderBatchFailed, b.ClosedBy, now)
+// WithdrawAfterClose cancels an order of a closed batch.
+func (b *Batch) WithdrawAfterClose(o *Order, now time.Time) []audit.Event {
+	if b.ClosedState == wire.BatchFailed {
+		return o.EndAsCancelled(wire.OrderBatchFailed, b.ClosedBy, now)
 	}
-	return o.Withdraw("", b.ClosedBy, now)
+	return o.EndAsCancelled("", b.ClosedBy, now)
 }
 
-// OverdueOrders returns the numbers of the orders whose machines count as silent unless they have renewed their claims. The
+// OrdersPastLease returns the numbers of the orders whose machines count as silent unless they have renewed their claims. The
 // store needs to load the renewal times of only these orders for UpdateSilence.
-func (b *Batch) OverdueOrders(now time.Time) (numbers []uint64) {
+func (b *Batch) OrdersPastLease(now time.Time) (numbers []uint64) {
 	for _, p := range b.ClaimedOrders {
-		if p.isOverdue(now) {
-			numbers = append(numbers, p.Number)
+		if p.isPastLease(now) {
+			numbers = append(numbers, p.OrderNumber)
 		}
 	}
 	return numbers
 }
 
-func (p Slot) isOverdue(now time.Time) bool {
-	return p.SilentAt != 0 || now.Sub(time.UnixMilli(p.Heard)) > Lease
+func (p Slot) isPastLease(now time.Time) bool {
+	return p.SilentAtMilli != 0 || now.Sub(time.UnixMilli(p.HeardAtMilli)) > Lease
 }
 
 // UpdateSilence updates which of the batch's machines are silent, and reports whether anything changed. renewed() returns when
@@ -332,55 +334,55 @@ func (p Slot) isOverdue(now time.Time) bool {
 func (b *Batch) UpdateSilence(renewed func(number uint64) time.Time, now, opened time.Time) (changed bool) {
 	for i := range b.ClaimedOrders {
 		p := &b.ClaimedOrders[i]
-		if !p.isOverdue(now) {
+		if !p.isPastLease(now) {
 			continue
 		}
 
-		was := p.SilentAt
-		last := renewed(p.Number)
-		if p.SilentAt != 0 && last.UnixMilli() >= p.SilentAt {
-			p.SilentAt = 0
+		was := p.SilentAtMilli
+		last := renewed(p.OrderNumber)
+		if p.SilentAtMilli != 0 && last.UnixMilli() >= p.SilentAtMilli {
+			p.SilentAtMilli = 0
 		}
-		if p.SilentAt == 0 && now.Sub(Later(last, opened)) > Lease {
-			p.SilentAt = now.UnixMilli()
+		if p.SilentAtMilli == 0 && now.Sub(Later(last, opened)) > Lease {
+			p.SilentAtMilli = now.UnixMilli()
 		}
 
-		changed = changed || p.SilentAt != was
+		changed = changed || p.SilentAtMilli != was
 	}
 
 	return changed
 }
 
-// IsOrderSilent reports whether UpdateSilence or UpdateHolds has found the machine of this order silent.
+// IsOrderSilent reports whether UpdateSilence or UpdateSlotHolds has found the machine of this order silent.
 func (b *Batch) IsOrderSilent(number uint64) bool {
 	i := b.slotIndex(number)
-	return (i >= 0 && b.ClaimedOrders[i].SilentAt != 0) ||
-		slices.ContainsFunc(b.Holds, func(h SlotHold) bool { return h.Number == number && h.SilentAt != 0 })
+	return (i >= 0 && b.ClaimedOrders[i].SilentAtMilli != 0) ||
+		slices.ContainsFunc(b.SlotHolds, func(h SlotHold) bool { return h.OrderNumber == number && h.SilentAtMilli != 0 })
 }
 
-// HoldReason returns the reason why the batch's pacing holds back its waiting orders, or "" if one more can be delivered. It
-// ignores Closed.
-func (b *Batch) HoldReason() string {
+// PacingHoldReason returns the reason why the batch's pacing holds back its waiting orders, or "" if one more can be delivered. It
+// ignores ClosedState.
+func (b *Batch) PacingHoldReason() string {
 	var occupied, silent int
 	for _, p := range b.ClaimedOrders {
 		switch {
-		case p.SilentAt == 0:
+		case p.SilentAtMilli == 0:
 			occupied++
 		case !p.SilentBeforeRound:
 			silent++
 		}
 	}
 
-	for _, h := range b.Holds {
+	for _, h := range b.SlotHolds {
 		switch {
-		case h.SilentAt == 0:
+		case h.SilentAtMilli == 0:
 			occupied++
-		case !h.Failed:
+		case !h.CountedAsFailed:
 			silent++
 		}
 	}
 
-	pacing, proven := b.Pacing, b.provenSuccesses()
+	pacing, proven := b.Pacing, b.returnedSuccesses()
 	switch {
 	case b.isTooManyFailures(b.Failed + silent):
 		return wire.OrderWaitsBatchPaused
@@ -395,11 +397,11 @@ func (b *Batch) HoldReason() string {
 	return ""
 }
 
-// Finish records the result of a batch whose orders have all ended. A batch of one machine gets no audit event, because
+// RecordResult records the result of a batch whose orders have all ended. A batch of one machine gets no audit event, because
 // the event of its order says the same.
-func (b *Batch) Finish(t Tally, now time.Time) []audit.Event {
+func (b *Batch) RecordResult(t Tally, now time.Time) []audit.Event {
 	b.Result = &BatchResult{t, now.UTC()}
-	if b.Size < 2 {
+	if b.ExpectedSize < 2 {
 		return nil
 	}
 	e := b.event(now, "plane", "batch.end")
@@ -411,5 +413,5 @@ func (b *Batch) Finish(t Tally, now time.Time) []audit.Event {
 
 // EndedSince reports whether the batch was closed, or the plane noticed that its last order had ended, at or after t.
 func (b *Batch) EndedSince(t time.Time) bool {
-	return (b.Closed != "" && !b.ClosedAt.Before(t)) || (b.Result != nil && !b.Result.NotedAt.Before(t))
+	return (b.ClosedState != "" && !b.ClosedAt.Before(t)) || (b.Result != nil && !b.Result.EndNotedAt.Before(t))
 }

@@ -26,13 +26,13 @@
 //
 // # Invariants of a batch (R42)
 //
-//   - A waiting order is handed out only if its batch is not closed and Batch.HoldReason is empty. The same transaction adds
+//   - A waiting order is handed out only if its batch is not closed and Batch.PacingHoldReason is empty. The same transaction adds
 //     the order to Batch.ClaimedOrders, so two claims cannot take one slot.
 //   - An order leaves Batch.ClaimedOrders only when its record says that the machine does not have it. Its result is counted
 //     in the same step, and therefore once.
 //   - Silence frees a slot and can pause a batch, but never closes it. A machine that reports again has its slot
 //     back, so more orders than Pacing.Parallel can run for a while. No order is handed out during that time.
-//   - A machine that must return after its order (see Return) keeps its slot in Batch.Holds, and its success opens no
+//   - A machine that must return after its order (see ReturnCondition) keeps its slot in Batch.SlotHolds, and its success opens no
 //     gate until then. Only the machine's row says whether it has returned, so a check-in knows nothing about batches, and
 //     it does not matter which replica or which version of the agent the check-in comes from.
 //   - WaitList only says when a machine asks. It never decides who gets a slot, so losing it costs only time.
@@ -45,8 +45,8 @@
 //     machine. That is computed from the queue at each claim (see ApplyReleaseRules), so the earlier order is free again however
 //     the later one ends.
 //   - The plane cannot read an order, so it cannot verify its mark (release and version). Until a machine confirms it, a mark acts only on
-//     orders that its submitter may cancel (see Rank), and only until its own order has ended.
-//   - A waiting order is not handed out while its basis conflicts with the machine's row (see QueueEntry.ConflictsWith). That is
+//     orders that its submitter may cancel (see SubmitterRank), and only until its own order has ended.
+//   - A waiting order is not handed out while its basis conflicts with the machine's row (see QueueEntry.BasisConflictsWith). That is
 //     also computed at each claim, so undoing the change frees the order. The plane neither changes nor cancels it.
 //   - The plane only spares a machine work. The machine itself refuses a lower number (R51), so a planed that drops
 //     Extra.Release cannot move it back.
@@ -56,15 +56,15 @@
 // Such a planed can share the database. It takes reports, cancels and expires orders, and writes neither Extra nor a
 // Batch.
 //
-//   - It never hands out an order with Extra.NeedsBatches. The stored RetryAt makes it skip the order. If a machine
+//   - It never hands out an order with Extra.NeedsBatchAwarePlane. The stored RetryAt makes it skip the order. If a machine
 //     gives the order back to that planed, it overwrites RetryAt, but it cannot find the encrypted text, which is in
 //     another table. At worst, it then cancels the order.
-//   - A store compares Batch.ClaimedOrders with the orders' records before it asks Batch.HoldReason. A result that only such a planed
+//   - A store compares Batch.ClaimedOrders with the orders' records before it asks Batch.PacingHoldReason. A result that only such a planed
 //     has seen therefore counts before the next order is handed out.
 //
 // # Running alongside a planed without holds
 //
-// Such a planed drops Batch.Holds and Extra.Return when it rewrites a record. A result is included in Batch.Succeeded or
+// Such a planed drops Batch.SlotHolds and Extra.ReturnCondition when it rewrites a record. A result is included in Batch.Succeeded or
 // Batch.Failed immediately, so the batch then continues as if the machine had returned, and no result is lost or counted twice.
 //
 // # Asking for a slot
@@ -81,7 +81,7 @@
 // checks in from its old boot after 20 minutes, the shutdown was cancelled. In a batch without pacing, a machine that
 // powers off is not awaited.
 //
-// The machines of a MaxSmallBatchSize poll after they claim an order, and again after they finish it. The delay starts at 2 seconds,
+// The machines of a small batch poll after they claim an order, and again after they finish it. The delay starts at 2 seconds,
 // and grows to 5 for a user at a terminal, or to 12 for a script or a command with --no-input.
 //
 // # Taken IDs

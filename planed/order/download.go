@@ -5,9 +5,9 @@ import (
 	"fleet.example/fleet/planed/machine"
 )
 
-// RecordDownload stores the download progress from a report that ApplyReport has applied. Unlike the state, progress can
+// RecordDownloadProgress stores the download progress from a report that ApplyReport has applied. Unlike the state, progress can
 // change any number of times, so the caller must not treat such a report as a change of state.
-func (o *Order) RecordDownload(r *wire.OrderReport) (changed bool) {
+func (o *Order) RecordDownloadProgress(r *wire.OrderReport) (changed bool) {
 	if r.DownloadProgress == nil || !o.isDownloading() {
 		return false
 	}
@@ -19,8 +19,8 @@ func (o *Order) RecordDownload(r *wire.OrderReport) (changed bool) {
 		d.StuckReason = machine.SanitizeCode(d.StuckReason)
 	}
 
-	changed = d != o.Extra.Download
-	o.Extra.Download = d
+	changed = d != o.Extra.DownloadProgress
+	o.Extra.DownloadProgress = d
 	return changed
 }
 

@@ -15,73 +15,73 @@ import (
 // the database, and drops unknown fields when it rewrites an Order, so stores keep the Extra as a separate record, in
 // this JSON format. They are zero for an order that such a planed accepted.
 type Extra struct {
-	Machine     string `json:"machine,omitempty"`
-	Batch       string `json:"batch,omitempty"` // the ID of the batch
-	BatchNumber uint64 `json:"batch_number,omitempty"`
-	Round       int    `json:"round,omitempty"`
-	Retried     bool   `json:"retried,omitempty"` // a later round has replaced the order
-	Open        bool   `json:"open,omitempty"`    // the order is included in Batch.Open
+	Machine             string `json:"machine,omitempty"`
+	Batch               string `json:"batch,omitempty"` // the ID of the batch
+	BatchNumber         uint64 `json:"batch_number,omitempty"`
+	RetryRound          int    `json:"round,omitempty"`
+	RetriedInLaterRound bool   `json:"retried,omitempty"` // a later round has replaced the order
+	CountedAsOpen       bool   `json:"open,omitempty"`    // the order is included in Batch.OpenOrders
 
-	// NeedsBatches means that a planed without batches must not hand out the order.
-	NeedsBatches bool      `json:"guarded,omitempty"`
-	InTurn       bool      `json:"in_turn,omitempty"`
-	Repair       bool      `json:"repair,omitempty"`
-	Relay        bool      `json:"meeting,omitempty"` // the order opens a relayed connection; an older planed drops this, and treats it as a repair
-	NotBefore    time.Time `json:"not_before,omitzero"`
-	Window       Window    `json:"window,omitzero"`
-	RetryAt      time.Time `json:"retry_at,omitzero"` // the real Order.RetryAt of an order with NeedsBatches
+	// NeedsBatchAwarePlane means that a planed without batches must not hand out the order.
+	NeedsBatchAwarePlane bool      `json:"guarded,omitempty"`
+	RunsInTurn           bool      `json:"in_turn,omitempty"`
+	Repair               bool      `json:"repair,omitempty"`
+	OpensRelay           bool      `json:"meeting,omitempty"` // the order opens a relayed connection; an older planed drops this, and treats it as a repair
+	NotBefore            time.Time `json:"not_before,omitzero"`
+	Window               Window    `json:"window,omitzero"`
+	RetryAt              time.Time `json:"retry_at,omitzero"` // the real Order.RetryAt of an order with NeedsBatchAwarePlane
 
-	Kind         string            `json:"kind,omitempty"`          // from the wire.BatchAbout of the batch
-	Release      *wire.ReleaseMark `json:"release,omitempty"`       // likewise
-	ReleaseSince int64             `json:"release_since,omitempty"` // see Release.Since
-	Rank         SubmitterRank     `json:"rank,omitempty"`          // set only for a release
-	HadRelease   bool              `json:"had_release,omitempty"`   // the machine had a version of the release at the submission
-	// Repeats means that the machine already had this version when the order was submitted, possibly under a former ID.
-	Repeats bool `json:"repeats,omitempty"`
-	// Basis holds the facts that a release order was signed for. It is nil if an older fleet submitted the order, or an
+	Kind                string            `json:"kind,omitempty"`          // from the wire.BatchAbout of the batch
+	Release             *wire.ReleaseMark `json:"release,omitempty"`       // likewise
+	ReleaseSinceVersion int64             `json:"release_since,omitempty"` // see Release.SinceVersion
+	SubmitterRank       SubmitterRank     `json:"rank,omitempty"`          // set only for a release
+	MachineHadRelease   bool              `json:"had_release,omitempty"`   // the machine had a version of the release at the submission
+	// RepeatsInstalledVersion means that the machine already had this version when the order was submitted, possibly under a former ID.
+	RepeatsInstalledVersion bool `json:"repeats,omitempty"`
+	// SignedBasis holds the facts that a release order was signed for. It is nil if an older fleet submitted the order, or an
 	// older planed rewrote it.
-	Basis *wire.OrderBasis `json:"basis,omitempty"`
-	// Selector extends Basis: see releasestate.PendingOrder.MatchedSelector.
-	Selector string `json:"selector,omitempty"`
+	SignedBasis *wire.OrderBasis `json:"basis,omitempty"`
+	// BasisSelector extends SignedBasis: see releasestate.PendingOrder.MatchedSelector.
+	BasisSelector string `json:"selector,omitempty"`
 
-	Token string `json:"token,omitempty"` // the digest of the token that submitted the order
-	Key   string `json:"key,omitempty"`   // the fingerprint of the key whose login submitted the order
-	Actor string `json:"actor,omitempty"` // see wire.OrderRecord.Actor
-	// Colleague is the user who added the order, if they added it to another user's batch. Order.Submitter is then the
+	SubmitterTokenDigest string `json:"token,omitempty"` // the digest of the token that submitted the order
+	SubmitterLoginKey    string `json:"key,omitempty"`   // the fingerprint of the key whose login submitted the order
+	Actor                string `json:"actor,omitempty"` // see wire.OrderRecord.Actor
+	// AddedByColleague is the user who added the order, if they added it to another user's batch. Order.Submitter is then the
 	// batch's owner.
-	Colleague string `json:"colleague,omitempty"`
+	AddedByColleague string `json:"colleague,omitempty"`
 
 	// A removed user's name can be given to someone else, who must not inherit the order. So the name from EffectivePerson means
-	// whoever had it at NamedAt, and Order.Owner means whoever had that name at OwnedAt.
-	NamedAt time.Time `json:"named_at,omitzero"`
-	OwnedAt time.Time `json:"owned_at,omitzero"`
-	// Disowned means that the machine was transferred while it had the order. It must not get the order again.
-	Disowned bool `json:"disowned,omitempty"`
+	// whoever had it at SubmitterNamedAt, and Order.MachineOwner means whoever had that name at OwnedAt.
+	SubmitterNamedAt time.Time `json:"named_at,omitzero"`
+	OwnedAt          time.Time `json:"owned_at,omitzero"`
+	// DisownedByTransfer means that the machine was transferred while it had the order. It must not get the order again.
+	DisownedByTransfer bool `json:"disowned,omitempty"`
 
 	// AwaitsIdle means that only the machine's sessions kept this order from starting, at the last claim.
 	AwaitsIdle bool `json:"awaits_idle,omitempty"`
 
-	Holds string `json:"holds,omitempty"` // see MachineHoldReason
-	Stop  string `json:"stop,omitempty"`  // see wire.OrderRecord.StopStatus
-	Phase string `json:"phase,omitempty"` // see wire.OrderRecord.Phase
-	// RenewedAt stores Order.RenewedAt if the next renewal is more than Lease away. A store may forget other renewals
+	MachineHoldsReason string `json:"holds,omitempty"` // see MachineHoldReason
+	StopStatus         string `json:"stop,omitempty"`  // see wire.OrderRecord.StopStatus
+	Phase              string `json:"phase,omitempty"` // see wire.OrderRecord.Phase
+	// RenewedAt stores Order.LeaseRenewedAt if the next renewal is more than Lease away. A store may forget other renewals
 	// when the plane restarts, because those machines report again before they count as silent.
 	RenewedAt time.Time `json:"renewed_at,omitzero"`
 
-	Download wire.OrderDownload `json:"download,omitzero"` // the last one that the machine has reported
+	DownloadProgress wire.OrderDownload `json:"download,omitzero"` // the last one that the machine has reported
 
-	Return     ReturnCondition    `json:"return,omitzero"`     // set with the result
-	Proof      wire.ResultProof   `json:"proof,omitzero"`      // likewise
-	Warning    string             `json:"warning,omitempty"`   // likewise
-	Downloaded wire.OrderDownload `json:"downloaded,omitzero"` // likewise
-	Cause      string             `json:"cause,omitempty"`     // likewise
+	ReturnCondition ReturnCondition    `json:"return,omitzero"`     // set with the result
+	ResultProof     wire.ResultProof   `json:"proof,omitzero"`      // likewise
+	Warning         string             `json:"warning,omitempty"`   // likewise
+	DownloadedTotal wire.OrderDownload `json:"downloaded,omitzero"` // likewise
+	FailureCause    string             `json:"cause,omitempty"`     // likewise
 
-	// NeedsDecision means that a user must retry or dismiss the order if it is IsVoided. An older planed does not set it, so
+	// NeedsDecisionIfVoided means that a user must retry or dismiss the order if it is IsVoidedByRestore. An older planed does not set it, so
 	// an upgrade raises no alarm about an earlier restore.
-	NeedsDecision bool `json:"needs_decision,omitempty"`
-	// Resolved means that a user has dismissed the failure, or that a later order has succeeded in its place. An older
+	NeedsDecisionIfVoided bool `json:"needs_decision,omitempty"`
+	// FailureResolved means that a user has dismissed the failure, or that a later order has succeeded in its place. An older
 	// planed drops it if it rewrites the record, and the failure then needs attention again.
-	Resolved bool `json:"resolved,omitempty"`
+	FailureResolved bool `json:"resolved,omitempty"`
 }
 
 // ForStorage returns the order in the form that a store must write. If the order needs batches, it gets a special RetryAt
@@ -89,9 +89,9 @@ type Extra struct {
 func (o *Order) ForStorage() Order {
 	stored := *o
 	stored.Extra.RetryAt = time.Time{}
-	if o.Extra.NeedsBatches && !o.Ended() {
+	if o.Extra.NeedsBatchAwarePlane && !o.Ended() {
 		stored.Extra.RetryAt = o.RetryAt
-		stored.RetryAt = compat.HiddenRetryAt
+		stored.RetryAt = compat.FarFutureRetryAt
 	}
 	return stored
 }
@@ -99,7 +99,7 @@ func (o *Order) ForStorage() Order {
 // AttachExtra completes an order that was read from a store. It reverses ForStorage.
 func (o *Order) AttachExtra(extra Extra) {
 	o.Extra = extra
-	if o.RetryAt.Equal(compat.HiddenRetryAt) {
+	if o.RetryAt.Equal(compat.FarFutureRetryAt) {
 		o.RetryAt = extra.RetryAt
 	}
 }
@@ -112,9 +112,11 @@ func (e *QueueEntry) AttachExtra(extra Extra) {
 	}
 }
 
-// IsBatchStale reports whether the order's batch is out of date, because a planed without batches ended or reopened the
+// IsBatchCountStale reports whether the order's batch is out of date, because a planed without batches ended or reopened the
 // order without calling Batch.RecordOrderChange.
-func (o *Order) IsBatchStale() bool { return o.Extra.BatchNumber != 0 && o.Extra.Open == o.Ended() }
+func (o *Order) IsBatchCountStale() bool {
+	return o.Extra.BatchNumber != 0 && o.Extra.CountedAsOpen == o.Ended()
+}
 
 // Later returns the later of two times, in UTC.
 func Later(a, b time.Time) time.Time {
@@ -124,46 +126,46 @@ func Later(a, b time.Time) time.Time {
 	return b.UTC()
 }
 
-// isPerson reports whether the caller is the user who had this name at that time.
-func isPerson(by machine.Requester, name string, at time.Time) bool {
-	return by.Person != "" && by.Person == name && !at.Before(by.CreatedAt)
+// isSamePerson reports whether the caller is the user who had this name at that time.
+func isSamePerson(by machine.Requester, name string, at time.Time) bool {
+	return by.Person != "" && by.Person == name && !at.Before(by.PersonCreatedAt)
 }
 
 // SubmittedBy reports whether this user submitted the order, and not an earlier user with the same name.
 func (o *Order) SubmittedBy(by machine.Requester) bool {
-	return isPerson(by, o.Extra.EffectivePerson(o.Submitter), Later(o.SubmittedAt, o.Extra.NamedAt))
+	return isSamePerson(by, o.Extra.EffectivePerson(o.Submitter), Later(o.SubmittedAt, o.Extra.SubmitterNamedAt))
 }
 
 // EffectivePerson returns the user whose permissions apply to the order: the colleague who added it, or else the given
 // Order.Submitter.
-func (x Extra) EffectivePerson(submitter string) string { return cmp.Or(x.Colleague, submitter) }
+func (x Extra) EffectivePerson(submitter string) string { return cmp.Or(x.AddedByColleague, submitter) }
 
-// actorIn returns the Extra.Actor of an order in the submitter's batch.
-func actorIn(submitter string, by machine.Requester) string {
-	if by.Actor == "person:"+submitter {
+// actorUnlessSubmitter returns the Extra.Actor of an order in the submitter's batch.
+func actorUnlessSubmitter(submitter string, by machine.Requester) string {
+	if by.AuditActor == "person:"+submitter {
 		return ""
 	}
-	return by.Actor
+	return by.AuditActor
 }
 
 // AssignToSubmitter files a new order under the submitter of the batch that it joins, and records who actually submitted it.
 func (o *Order) AssignToSubmitter(submitter string, by machine.Requester) {
 	o.Submitter = submitter
-	o.Extra.Actor = actorIn(submitter, by)
+	o.Extra.Actor = actorUnlessSubmitter(submitter, by)
 	if submitter != by.Person {
-		o.Extra.Colleague = by.Person
+		o.Extra.AddedByColleague = by.Person
 	}
 }
 
 // VisibleTo reports whether a user is allowed to see the order, and to cancel it.
 func (o *Order) VisibleTo(by machine.Requester) bool {
-	return by.ManagesAll() || o.SubmittedBy(by) || isPerson(by, o.Submitter, Later(o.SubmittedAt, o.Extra.NamedAt)) ||
-		(!by.IsLimited && isPerson(by, o.Owner, Later(o.SubmittedAt, o.Extra.OwnedAt)))
+	return by.ManagesAll() || o.SubmittedBy(by) || isSamePerson(by, o.Submitter, Later(o.SubmittedAt, o.Extra.SubmitterNamedAt)) ||
+		(!by.IsLimited && isSamePerson(by, o.MachineOwner, Later(o.SubmittedAt, o.Extra.OwnedAt)))
 }
 
 // TrustedSubmitters says which of two users who want the same order ID have a key that the machine trusts: the one whose order has
 // the ID, and the one submitting a new order.
-type TrustedSubmitters struct{ HolderTrusted, NewcomerTrusted bool }
+type TrustedSubmitters struct{ IDHolderTrusted, NewcomerTrusted bool }
 
 // MustYieldID reports whether the order must give up its ID to another user's new order. Any user can submit an order for
 // any machine, even one that will refuse it. Without this rule, they could take the IDs that the machine's real signers
@@ -177,19 +179,19 @@ func (o *Order) MustYieldID(by machine.Requester, trusted TrustedSubmitters, now
 	case wire.OrderRefused:
 		return true
 	case wire.OrderCancelled, wire.OrderExpired:
-		return o.Claims == 0 || !trusted.HolderTrusted // the machine may have started a signer's order that it has claimed
+		return o.TotalClaims == 0 || !trusted.IDHolderTrusted // the machine may have started a signer's order that it has claimed
 	case wire.OrderWaiting:
-		return !trusted.HolderTrusted && (trusted.NewcomerTrusted || o.VisibleTo(by))
+		return !trusted.IDHolderTrusted && (trusted.NewcomerTrusted || o.VisibleTo(by))
 	}
 
 	return false
 }
 
-// displacedIDSeparator separates an ID from the suffix that GiveUpID adds. No valid ID contains it.
+// displacedIDSeparator separates an ID from the suffix that RenameToFreeID adds. No valid ID contains it.
 const displacedIDSeparator = "~"
 
-// GiveUpID changes the ID under which an ended order is stored, so that another order can have it.
-func (o *Order) GiveUpID() { o.ID += displacedIDSeparator + strconv.FormatUint(o.Number, 10) }
+// RenameToFreeID changes the ID under which an ended order is stored, so that another order can have it.
+func (o *Order) RenameToFreeID() { o.ID += displacedIDSeparator + strconv.FormatUint(o.SeqNumber, 10) }
 
 // OriginalID returns the ID with which the order was submitted.
 func (o *Order) OriginalID() string {

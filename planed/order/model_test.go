@@ -70,16 +70,16 @@ func (m *model) claim(have []string) *Order {
 	}
 
 	for {
-		i := NextToDeliver(queue, Claim{OrderIDs: have, Idle: len(have) == 0}, m.now)
+		i := NextToDeliver(queue, Claim{HeldOrderIDs: have, MachineIdle: len(have) == 0}, m.now)
 		if i < 0 {
 			return nil
 		}
 		o := m.find(queue[i].ID)
 		if !m.locked {
-			o.Claim(m.now)
+			o.MarkClaimed(m.now)
 			return o
 		}
-		o.Withdraw(wire.OrderPersonLocked, "plane", m.now)
+		o.EndAsCancelled(wire.OrderPersonLocked, "plane", m.now)
 		queue = slices.Delete(queue, i, i+1)
 	}
 }
@@ -113,7 +113,7 @@ func (m *model) exchange(faults bool) {
 	var claims int64
 	if !m.request(faults, func() {
 		if o := m.claim(have); o != nil {
-			got, claims = o, o.Claims
+			got, claims = o, o.TotalClaims
 		}
 	}) || got == nil {
 		return

@@ -11,19 +11,19 @@ import (
 
 // Claim is what a machine reports when it asks for an order.
 type Claim struct {
-	OrderIDs         []string // see wire.OrderClaim
+	HeldOrderIDs     []string // see wire.OrderClaim
 	BusyWorkspaces   []Digest
-	Idle             bool
+	MachineIdle      bool
 	HoldReason       string
 	StopReceipts     []wire.StopReceipt
 	SupportsRecall   bool
-	DayShiftS        int32
+	LocalTimeShiftS  int32
 	ignoreRetryDelay bool // also consider orders whose retry delay has not passed yet
 }
 
 // ClaimOf converts a machine's claim request from its wire format.
 func ClaimOf(c *wire.OrderClaim) Claim {
-	out := Claim{OrderIDs: c.HaveClaimedOrders, Idle: c.MachineIdle, StopReceipts: c.StopReceipts, SupportsRecall: c.SupportsRecalls, DayShiftS: c.TimeOfDayShiftS}
+	out := Claim{HeldOrderIDs: c.HaveClaimedOrders, MachineIdle: c.MachineIdle, StopReceipts: c.StopReceipts, SupportsRecall: c.SupportsRecalls, LocalTimeShiftS: c.TimeOfDayShiftS}
 	if holds := cmp.Or(c.HoldReason, c.VendorHoldReason); holds != "" {
 		out.HoldReason = machine.SanitizeCode(holds)
 	}
@@ -36,17 +36,17 @@ func ClaimOf(c *wire.OrderClaim) Claim {
 // OmitsDelivered reports whether the plane delivered the order, but the machine's claim does not list it. The response may have
 // been lost.
 func (c *Claim) OmitsDelivered(e *QueueEntry) bool {
-	return e.Claimed && !slices.Contains(c.OrderIDs, e.ID)
+	return e.Claimed && !slices.Contains(c.HeldOrderIDs, e.ID)
 }
 
-// Refuses reports whether the machine has said that it cannot start such an order now.
-func (c *Claim) Refuses(e *QueueEntry) bool { return reasonBlocksOrder(c.HoldReason, e.Extra) }
+// HoldReasonBlocks reports whether the machine has said that it cannot start such an order now.
+func (c *Claim) HoldReasonBlocks(e *QueueEntry) bool { return reasonBlocksOrder(c.HoldReason, e.Extra) }
 
 // reasonBlocksOrder reports whether the reason that a machine gave for starting no orders applies to an order with this Extra.
 // For example, a full disk does not block a repair.
 func reasonBlocksOrder(reason string, extra Extra) bool {
 	switch {
-	case reason == "", extra.Relay:
+	case reason == "", extra.OpensRelay:
 		return false
 	case extra.Repair:
 		return !wire.IsBypassedByRepair(reason)
@@ -64,14 +64,14 @@ func (e *QueueEntry) Expired(now time.Time) bool { return !e.Claimed && !now.Bef
 // held, because delaying them is the greater risk. An uninstall is held: it may have been cancelled, and cannot be undone.
 func (e *QueueEntry) HeldByRollback(lastOrder uint64) bool {
 	isUrgent := e.Extra.Repair || e.Extra.Kind == wire.KindSigners
-	return e.Number <= lastOrder && !isUrgent
+	return e.OrderNumber <= lastOrder && !isUrgent
 }
 
 // isNotYetEligible reports whether the order cannot start yet, whatever the other orders do. It may be waiting for its start time
 // or window, an earlier release, its version to become healthy, a sync to replace it, or the recovery from a database
 // rollback.
 func (e *QueueEntry) isNotYetEligible(now time.Time) bool {
-	return e.AwaitsEarlierRelease || e.Unhealthy || e.BasisConflicts || (e.HeldForRollback && !e.Claimed) || e.isBeforeStartTime(now)
+	return e.AwaitsEarlierRelease || e.VersionUnhealthy || e.BasisConflicts || (e.HeldForRollback && !e.Claimed) || e.isBeforeStartTime(now)
 }
 
 // isBeforeStartTime reports whether the order waits for its earliest start, or for its window.
@@ -79,10 +79,10 @@ func (e *QueueEntry) isBeforeStartTime(now time.Time) bool {
 	return !e.Claimed && (now.Before(e.Extra.NotBefore) || e.Extra.Window.opensIn(now) > 0)
 }
 
-// isReady reports whether the order waits, and only its batch or other orders can hold it back.
-func (e *QueueEntry) isReady(c Claim, now time.Time) bool {
+// isReadyExceptPacing reports whether the order waits, and only its batch or other orders can hold it back.
+func (e *QueueEntry) isReadyExceptPacing(c Claim, now time.Time) bool {
 	due := !e.isNotYetEligible(now) && !now.Before(e.RetryAt)
-	return !e.Claimed && due && !e.isSuperseded() && !c.Refuses(e)
+	return !e.Claimed && due && !e.isSuperseded() && !c.HoldReasonBlocks(e)
 }
 
 // holdsQueuePosition reports whether the order holds its position in the machine's queue, so that later orders may have to wait for
@@ -108,7 +108,7 @@ func (e *QueueEntry) holdsQueuePosition(now time.Time) bool {
 //   - An order that a vendor's blocker holds lets maintenance of the agent go first.
 //   - An agent update that waits only for sessions lets commands and releases go first (see mayOvertakeUpdate).
 //   - An agent update that does not wait for sessions still runs beside no other order.
-//   - An order whose time has not come holds none back, except as in orderFirstInstalls. Neither does one
+//   - An order whose time has not come holds none back, except as in holdLaterFirstInstalls. Neither does one
 //     that waits for a later version (see ApplyReleaseRules).
 func NextToDeliver(queue []QueueEntry, c Claim, now time.Time) int {
 	used := occupancyOf(queue, c, now)
@@ -122,11 +122,11 @@ func NextToDeliver(queue []QueueEntry, c Claim, now time.Time) int {
 			if !isCandidate || e.Expired(now) || e.isNotYetEligible(now) {
 				continue
 			}
-			if !e.isDelayed(c, now) && !used.blocks(e) {
+			if !e.isBlockedOrDelayed(c, now) && !used.blocks(e) {
 				return i
 			}
 
-			yieldsTurn := c.Refuses(e) && wire.IsVendorBlockerCode(c.HoldReason)
+			yieldsTurn := c.HoldReasonBlocks(e) && wire.IsVendorBlockerCode(c.HoldReason)
 			if e.holdsQueuePosition(now) && !yieldsTurn {
 				used.busyWorkspaces[e.WorkspaceDigest] = true
 				used.blockLaterOrders(e, c, now)
@@ -137,26 +137,26 @@ func NextToDeliver(queue []QueueEntry, c Claim, now time.Time) int {
 	return -1
 }
 
-// isDelayed reports whether a blocker, a retry delay or the batch's pacing keeps the order from starting.
-func (e *QueueEntry) isDelayed(c Claim, now time.Time) bool {
+// isBlockedOrDelayed reports whether a blocker, a retry delay or the batch's pacing keeps the order from starting.
+func (e *QueueEntry) isBlockedOrDelayed(c Claim, now time.Time) bool {
 	awaitsRetry := !c.ignoreRetryDelay && now.Before(e.RetryAt)
 	awaitsBatch := !e.Claimed && e.HoldReason != ""
-	return c.Refuses(e) || awaitsRetry || awaitsBatch
+	return c.HoldReasonBlocks(e) || awaitsRetry || awaitsBatch
 }
 
 // occupancy is what a machine's sessions and earlier orders are using.
 type occupancy struct {
-	busyWorkspaces    map[Digest]bool
-	hasSessions       bool // the machine is not idle
-	hasRunningOrder   bool // an order is running
-	hasExclusiveOrder bool // an order that excludes others is running
-	inTurnBlocked     bool // an order that runs in turn must wait
-	waitingUpdate     bool // like turn, but see mayOvertakeUpdate
+	busyWorkspaces       map[Digest]bool
+	hasSessions          bool // the machine is not idle
+	hasRunningOrder      bool // an order is running
+	hasExclusiveOrder    bool // an order that excludes others is running
+	inTurnBlocked        bool // an order that runs in turn must wait
+	updateAwaitsSessions bool // like inTurnBlocked, but see mayOvertakeUpdate
 }
 
 // occupancyOf accounts for the machine's sessions and claimed orders.
 func occupancyOf(queue []QueueEntry, c Claim, now time.Time) occupancy {
-	used := occupancy{busyWorkspaces: map[Digest]bool{}, hasSessions: !c.Idle}
+	used := occupancy{busyWorkspaces: map[Digest]bool{}, hasSessions: !c.MachineIdle}
 	for _, d := range c.BusyWorkspaces {
 		used.busyWorkspaces[d] = true
 	}
@@ -166,12 +166,12 @@ func occupancyOf(queue []QueueEntry, c Claim, now time.Time) occupancy {
 		if e.Claimed && e.holdsQueuePosition(now) {
 			used.inTurnBlocked = true
 		}
-		if !e.Claimed || c.OmitsDelivered(e) || e.Extra.Relay {
+		if !e.Claimed || c.OmitsDelivered(e) || e.Extra.OpensRelay {
 			continue
 		}
 
 		used.hasRunningOrder = true
-		used.hasExclusiveOrder = used.hasExclusiveOrder || e.excludesOrders()
+		used.hasExclusiveOrder = used.hasExclusiveOrder || e.runsExclusively()
 		if e.holdsQueuePosition(now) {
 			used.busyWorkspaces[e.WorkspaceDigest] = true
 		}
@@ -185,17 +185,17 @@ func (used occupancy) blocks(e *QueueEntry) bool {
 	switch {
 	case e.Extra.Repair:
 		return false
-	case used.hasExclusiveOrder, e.excludesOrders() && used.hasRunningOrder, e.Alone && used.hasSessions:
+	case used.hasExclusiveOrder, e.runsExclusively() && used.hasRunningOrder, e.RunsAlone && used.hasSessions:
 		return true
 	case e.WorkspaceDigest != Digest{} && used.busyWorkspaces[e.WorkspaceDigest]:
 		return true
 	}
-	turnTaken := used.inTurnBlocked || (used.waitingUpdate && !e.mayOvertakeUpdate())
-	return !e.Claimed && e.Extra.InTurn && turnTaken
+	turnTaken := used.inTurnBlocked || (used.updateAwaitsSessions && !e.mayOvertakeUpdate())
+	return !e.Claimed && e.Extra.RunsInTurn && turnTaken
 }
 
-// excludesOrders reports whether the order needs a machine on which no other order is running.
-func (e *QueueEntry) excludesOrders() bool { return e.Alone || e.Extra.Kind == wire.KindUpdate }
+// runsExclusively reports whether the order needs a machine on which no other order is running.
+func (e *QueueEntry) runsExclusively() bool { return e.RunsAlone || e.Extra.Kind == wire.KindUpdate }
 
 // mayOvertakeUpdate reports whether the order may start before an earlier agent update that waits only for sessions (R42).
 // A rollback must not, because it is meant to undo that update. The plane cannot tell a rollback from other upkeep, or
@@ -207,28 +207,28 @@ func (e *QueueEntry) mayOvertakeUpdate() bool {
 // blockLaterOrders makes later orders wait behind e, which cannot start yet. The exception is an agent update that is waiting
 // only for sessions to end: a forgotten shell can delay it for weeks, so most orders may pass it.
 func (used *occupancy) blockLaterOrders(e *QueueEntry, c Claim, now time.Time) {
-	awaitsSessions := !e.Claimed && e.Alone && !c.Idle && !e.isDelayed(c, now)
+	awaitsSessions := !e.Claimed && e.RunsAlone && !c.MachineIdle && !e.isBlockedOrDelayed(c, now)
 	if e.Extra.Kind == wire.KindUpdate && awaitsSessions {
-		used.waitingUpdate = true
+		used.updateAwaitsSessions = true
 		return
 	}
 	used.inTurnBlocked = true
 }
 
-// MayNeedAnnouncement reports whether the plane must look at the machine's queue on each check-in, because there may be an order to
+// MayHaveOrderToAnnounce reports whether the plane must look at the machine's queue on each check-in, because there may be an order to
 // announce. It does not know which sessions are running.
 //
-// It is always true if an order with Extra.NeedsBatches is waiting. The time or other machines decide when such an
+// It is always true if an order with Extra.NeedsBatchAwarePlane is waiting. The time or other machines decide when such an
 // order can start, and neither changes this machine's queue.
-func MayNeedAnnouncement(queue []QueueEntry) bool {
-	c := Claim{Idle: true, ignoreRetryDelay: true}
+func MayHaveOrderToAnnounce(queue []QueueEntry) bool {
+	c := Claim{MachineIdle: true, ignoreRetryDelay: true}
 	for i := range queue {
 		e := &queue[i]
-		if e.Extra.Stop == wire.StopSent || (!e.Claimed && (e.HiddenFromOldPlane || e.Extra.NeedsBatches)) {
+		if e.Extra.StopStatus == wire.StopSent || (!e.Claimed && (e.HiddenFromOldPlane || e.Extra.NeedsBatchAwarePlane)) {
 			return true
 		}
 		if e.Claimed {
-			c.OrderIDs = append(c.OrderIDs, e.ID)
+			c.HeldOrderIDs = append(c.HeldOrderIDs, e.ID)
 		}
 	}
 	return NextToDeliver(queue, c, time.Time{}) >= 0
@@ -236,25 +236,25 @@ func MayNeedAnnouncement(queue []QueueEntry) bool {
 
 // LikelyClaim returns the claim that the machine would send if it asked now, as far as its queue tells.
 func LikelyClaim(queue []QueueEntry) Claim {
-	c := Claim{Idle: true, HoldReason: MachineHoldReason(queue)}
+	c := Claim{MachineIdle: true, HoldReason: MachineHoldReason(queue)}
 	for i := range queue {
 		if queue[i].Claimed {
-			c.OrderIDs = append(c.OrderIDs, queue[i].ID)
-		} else if w := queue[i].Extra.Window; w.Known {
-			c.DayShiftS = w.ShiftS
+			c.HeldOrderIDs = append(c.HeldOrderIDs, queue[i].ID)
+		} else if w := queue[i].Extra.Window; w.ShiftKnown {
+			c.LocalTimeShiftS = w.LocalTimeShiftS
 		}
 	}
 	return c
 }
 
-// AwaitsSlot reports whether the machine should keep polling between check-ins, because one of its orders may soon get
+// ShouldPollForSlot reports whether the machine should keep polling between check-ins, because one of its orders may soon get
 // a slot.
-func AwaitsSlot(queue []QueueEntry, c Claim, now time.Time) bool {
+func ShouldPollForSlot(queue []QueueEntry, c Claim, now time.Time) bool {
 	return ShouldFastPoll(queue, c, now) || firstAwaitingSlot(queue, c, now) != nil
 }
 
-// RetryIn returns how long the machine should wait before it asks for an order again.
-func RetryIn(queue []QueueEntry, now time.Time) time.Duration {
+// NextPollDelay returns how long the machine should wait before it asks for an order again.
+func NextPollDelay(queue []QueueEntry, now time.Time) time.Duration {
 	wait := IdlePollInterval
 	for i := range queue {
 		e := &queue[i]
@@ -271,10 +271,10 @@ func RetryIn(queue []QueueEntry, now time.Time) time.Duration {
 func ShouldFastPoll(queue []QueueEntry, c Claim, now time.Time) bool {
 	for i := range queue {
 		e := &queue[i]
-		if !e.InSmallBatch || !e.FreesSlotSoon || !e.isReady(c, now) {
+		if !e.InSmallBatch || !e.BatchFreesSlotSoon || !e.isReadyExceptPacing(c, now) {
 			continue
 		}
-		if e.HoldReason != "" || (e.Extra.InTurn && waitsForOtherOrder(queue, e, now)) {
+		if e.HoldReason != "" || (e.Extra.RunsInTurn && waitsForOtherOrder(queue, e, now)) {
 			return true
 		}
 	}

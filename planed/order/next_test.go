@@ -16,7 +16,7 @@ func ruledQueue(list string) []QueueEntry {
 		e := &all[i]
 		words := strings.Fields(e.ID)
 		e.WorkspaceDigest = Digest{} // queue takes each unknown word for a workspace
-		e.Extra.InTurn = slices.Contains(words, "turn")
+		e.Extra.RunsInTurn = slices.Contains(words, "turn")
 		e.Extra.Repair = slices.Contains(words, "repair")
 		for _, kind := range []string{wire.KindUpdate, wire.KindUpkeep, wire.KindRun, wire.KindSigners} {
 			if slices.Contains(words, kind) {
@@ -29,7 +29,7 @@ func ruledQueue(list string) []QueueEntry {
 		}
 
 		e.InSmallBatch = slices.Contains(words, "small")
-		e.FreesSlotSoon = !slices.Contains(words, "slow")
+		e.BatchFreesSlotSoon = !slices.Contains(words, "slow")
 		if slices.Contains(words, "tonight") {
 			e.Extra.NotBefore = now.Add(time.Minute)
 		}
@@ -45,10 +45,10 @@ func ruledQueue(list string) []QueueEntry {
 }
 
 func holding(q []QueueEntry, holds string) Claim {
-	c := Claim{Idle: true, HoldReason: holds}
+	c := Claim{MachineIdle: true, HoldReason: holds}
 	for _, e := range q {
 		if e.Claimed {
-			c.OrderIDs = append(c.OrderIDs, e.ID)
+			c.HeldOrderIDs = append(c.HeldOrderIDs, e.ID)
 		}
 	}
 	return c
@@ -112,7 +112,7 @@ func TestOrderBehindPausedBatchSaysSo(t *testing.T) {
 		"paused,repair":       "",
 	} {
 		q := ruledQueue(list)
-		last := example(q[len(q)-1].Number)
+		last := example(q[len(q)-1].OrderNumber)
 		last.SetWaitReasons(q, now)
 		if got := strings.Join(last.WaitReasons, ","); got != want {
 			t.Errorf("%s: the last order waits for %q, want %q", list, got, want)
@@ -122,7 +122,7 @@ func TestOrderBehindPausedBatchSaysSo(t *testing.T) {
 
 func TestGuardSurvivesStorage(t *testing.T) {
 	o := example(1)
-	o.Extra.NeedsBatches = true
+	o.Extra.NeedsBatchAwarePlane = true
 	o.RetryAt = now.Add(time.Second)
 
 	stored := o.ForStorage()
@@ -183,12 +183,12 @@ func TestOrdersPassUpdateThatWaitsForShell(t *testing.T) { // R42
 		t.Run(c.name, func(t *testing.T) {
 			q := ruledQueue(c.queue)
 			claim := holding(q, "")
-			claim.Idle = c.idle
+			claim.MachineIdle = c.idle
 			if got := NextToDeliver(q, claim, now); got != c.want {
 				t.Errorf("got entry %d, want %d", got, c.want)
 			}
 
-			RecordClaim(q, claim, now)
+			RecordClaimInQueue(q, claim, now)
 			last := len(q) - 1
 			if got, want := waitsForOtherOrder(q, &q[last], now), c.want != last; got != want {
 				t.Errorf("the last order is shown as waiting: got %t, want %t", got, want)

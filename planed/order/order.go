@@ -34,25 +34,25 @@ var (
 // Order is what the plane knows about an order. Stores keep it in this JSON format. The encrypted
 // text is stored separately.
 type Order struct {
-	Number          uint64 `json:"-"` // sequence number, assigned by the store
-	Machine         string `json:"machine"`
-	ID              string `json:"id"`
-	Submitter       string `json:"submitter"` // a user's name
-	Owner           string `json:"owner"`     // the machine's owner at submission; updated by a transfer with KeepOrders
-	Content         string `json:"content"`   // Content, Replaces and WorkspaceDigest are digests: see wire.OrderSubmission
-	Replaces        string `json:"replaces,omitempty"`
-	WorkspaceDigest string `json:"lane,omitempty"`
-	Alone           bool   `json:"alone,omitempty"`
-	Size            int64  `json:"size"` // size of the encrypted text, in bytes
+	SeqNumber         uint64 `json:"-"` // sequence number, assigned by the store
+	Machine           string `json:"machine"`
+	ID                string `json:"id"`
+	Submitter         string `json:"submitter"` // a user's name
+	MachineOwner      string `json:"owner"`     // the machine's owner at submission; updated by a transfer with KeepOrders
+	ContentDigest     string `json:"content"`   // for these three digests, see wire.OrderSubmission
+	ReplacesKeyDigest string `json:"replaces,omitempty"`
+	WorkspaceDigest   string `json:"lane,omitempty"`
+	RunsAlone         bool   `json:"alone,omitempty"`
+	SealedSize        int64  `json:"size"` // size of the encrypted text, in bytes
 
-	State   string `json:"state"`
-	Blocker string `json:"blocker,omitempty"` // the blocker that made the machine return the order to the queue
-	Code    string `json:"code,omitempty"`    // why the order ended without a result
-	Exit    *int   `json:"exit,omitempty"`
-	Claims  int64  `json:"claims,omitempty"` // how many times the order was handed out
-	// LacksFiles means that the order has the warning wire.OrderFetchFailed. It lets a search skip all other successes
+	State          string `json:"state"`
+	RequeueBlocker string `json:"blocker,omitempty"` // the blocker that made the machine return the order to the queue
+	Code           string `json:"code,omitempty"`    // why the order ended without a result
+	Exit           *int   `json:"exit,omitempty"`
+	TotalClaims    int64  `json:"claims,omitempty"` // how many times the order was handed out
+	// LacksFetchedFiles means that the order has the warning wire.OrderFetchFailed. It lets a search skip all other successes
 	// without reading their Extra.
-	LacksFiles bool `json:"lacks_files,omitempty"`
+	LacksFetchedFiles bool `json:"lacks_files,omitempty"`
 
 	SubmittedAt time.Time `json:"submitted_at"`
 	ExpiresAt   time.Time `json:"expires_at"`
@@ -61,41 +61,41 @@ type Order struct {
 	EndedAt     time.Time `json:"ended_at,omitzero"`
 	RetryAt     time.Time `json:"retry_at,omitzero"` // the machine does not get the order again before this time
 
-	RenewedAt   time.Time `json:"-"` // when the machine last reported that it has the order, plus SilenceGrace
-	FoundSilent bool      `json:"-"` // the batch has found the machine silent, and it has not reported since
-	Awaits      string    `json:"-"` // see Return.Awaits; set by the store
-	Retrying    bool      `json:"-"` // a retry is on its way; set by the store for an unresolved failure
-	Extra       Extra     `json:"-"` // stored separately
-	WaitReasons []string  `json:"-"` // why the queue or the batch holds the order back; set by SetWaitReasons
+	LeaseRenewedAt time.Time `json:"-"` // when the machine last reported that it has the order, plus SilenceGrace
+	FoundSilent    bool      `json:"-"` // the batch has found the machine silent, and it has not reported since
+	AwaitedEvent   string    `json:"-"` // see ReturnCondition.AwaitedEvent; set by the store
+	RetryPending   bool      `json:"-"` // a retry is on its way; set by the store for an unresolved failure
+	Extra          Extra     `json:"-"` // stored separately
+	WaitReasons    []string  `json:"-"` // why the queue or the batch holds the order back; set by SetWaitReasons
 }
 
 // New returns a new order. The store must set its number.
 func New(s *wire.OrderSubmission, by machine.Requester, owner string, now time.Time) *Order {
-	extra := Extra{Machine: s.MachineID, InTurn: s.InTurn, Repair: s.Repair, Relay: s.IsRelay, NotBefore: s.NotBefore.UTC(), NamedAt: Later(now, by.CreatedAt)}
+	extra := Extra{Machine: s.MachineID, RunsInTurn: s.InTurn, Repair: s.Repair, OpensRelay: s.IsRelay, NotBefore: s.NotBefore.UTC(), SubmitterNamedAt: Later(now, by.PersonCreatedAt)}
 	extra.Window.Daily = s.Window
-	extra.Basis = s.ReleaseBasis
-	extra.NeedsBatches = s.InTurn || s.Repair || !s.NotBefore.IsZero() || !s.Window.IsZero()
+	extra.SignedBasis = s.ReleaseBasis
+	extra.NeedsBatchAwarePlane = s.InTurn || s.Repair || !s.NotBefore.IsZero() || !s.Window.IsZero()
 
 	return &Order{
-		Extra:           extra,
-		Machine:         s.MachineID,
-		ID:              s.ID,
-		Submitter:       by.Person,
-		Owner:           owner,
-		Content:         s.ContentDigest,
-		Replaces:        s.ReplacesDigest,
-		WorkspaceDigest: s.WorkspaceDigest,
-		Alone:           s.Alone,
-		Size:            int64(len(s.SealedOrder)),
-		State:           wire.OrderWaiting,
-		SubmittedAt:     now.UTC(),
-		ExpiresAt:       s.ExpiresAt.UTC(),
+		Extra:             extra,
+		Machine:           s.MachineID,
+		ID:                s.ID,
+		Submitter:         by.Person,
+		MachineOwner:      owner,
+		ContentDigest:     s.ContentDigest,
+		ReplacesKeyDigest: s.ReplacesDigest,
+		WorkspaceDigest:   s.WorkspaceDigest,
+		RunsAlone:         s.Alone,
+		SealedSize:        int64(len(s.SealedOrder)),
+		State:             wire.OrderWaiting,
+		SubmittedAt:       now.UTC(),
+		ExpiresAt:         s.ExpiresAt.UTC(),
 	}
 }
 
 // SubmittedEvent returns the audit event for a new order.
 func (o *Order) SubmittedEvent(by machine.Requester) audit.Event {
-	return o.event(o.SubmittedAt, by.Actor, "order.submit", "")
+	return o.event(o.SubmittedAt, by.AuditActor, "order.submit", "")
 }
 
 func (o *Order) event(now time.Time, actor, action, code string) audit.Event {
@@ -110,7 +110,7 @@ func (o *Order) event(now time.Time, actor, action, code string) audit.Event {
 		detail["submitted_by"] = o.Extra.Actor
 	}
 
-	if o.Extra.Relay {
+	if o.Extra.OpensRelay {
 		detail["kind"] = wire.RelaySubcommand
 	}
 	if code != "" {
@@ -123,16 +123,16 @@ func (o *Order) event(now time.Time, actor, action, code string) audit.Event {
 // Ended reports whether the order has ended.
 func (o *Order) Ended() bool { return wire.IsEndedOrderState(o.State) }
 
-// IsHeldByMachine reports whether the machine has the order.
-func (o *Order) IsHeldByMachine() bool {
+// IsClaimedOrRunning reports whether the machine has the order.
+func (o *Order) IsClaimedOrRunning() bool {
 	return o.State == wire.OrderClaimed || o.State == wire.OrderRunning
 }
 
 // Succeeded reports whether the command has run to its end with exit code 0.
 func (o *Order) Succeeded() bool { return o.State == wire.OrderDone && o.Exit != nil && *o.Exit == 0 }
 
-// EffectiveEnd returns when the order ended or expired, or the zero time if it has done neither.
-func (o *Order) EffectiveEnd(now time.Time) time.Time {
+// EndedOrExpiredAt returns when the order ended or expired, or the zero time if it has done neither.
+func (o *Order) EndedOrExpiredAt(now time.Time) time.Time {
 	if o.StateAt(now) == wire.OrderExpired {
 		return o.ExpiresAt
 	}
@@ -154,7 +154,7 @@ func (o *Order) Failed(now time.Time) bool {
 	state := o.StateAt(now)
 	finished := wire.IsEndedOrderState(state) && state != wire.OrderCancelled
 	exitedZero := o.Exit != nil && *o.Exit == 0
-	return finished && !exitedZero && !o.Extra.Relay
+	return finished && !exitedZero && !o.Extra.OpensRelay
 }
 
 // IsSilent reports whether the machine has the order, but has not reported about it within Lease, or
@@ -162,16 +162,16 @@ func (o *Order) Failed(now time.Time) bool {
 // "opened" is when the plane started. Silence before then is ignored, because the plane could not
 // receive reports. However, an order that was found silent before then stays silent (see Order.FoundSilent).
 func (o *Order) IsSilent(now, opened time.Time) bool {
-	if o.Awaits != "" {
+	if o.AwaitedEvent != "" {
 		return o.FoundSilent || isReturnOverdue(o.EndedAt, now, opened)
 	}
 	last := o.ClaimedAt
-	for _, t := range []time.Time{o.RenewedAt, opened} {
+	for _, t := range []time.Time{o.LeaseRenewedAt, opened} {
 		if t.After(last) {
 			last = t
 		}
 	}
-	return o.IsHeldByMachine() && (o.FoundSilent || now.Sub(last) > Lease)
+	return o.IsClaimedOrRunning() && (o.FoundSilent || now.Sub(last) > Lease)
 }
 
 // SilenceGrace returns how much longer than Lease the machine may go without reporting before it counts as silent. An order
@@ -182,7 +182,7 @@ func (o *Order) IsSilent(now, opened time.Time) bool {
 // "interval" is the time between the machine's check-ins. If a renewal fails, the machine repeats it after the next
 // one.
 func (o *Order) SilenceGrace(interval time.Duration) time.Duration {
-	if renewal := o.RenewalInterval(interval); renewal > 0 {
+	if renewal := o.SoakRenewalInterval(interval); renewal > 0 {
 		return max(wire.DefaultVerifyTimeout, renewal+interval)
 	}
 	if wire.PhaseRank(o.Extra.Phase) >= wire.PhaseRank(wire.PhaseScript) {
@@ -195,25 +195,25 @@ func (o *Order) SilenceGrace(interval time.Duration) time.Duration {
 // idle machine's traffic (R45).
 const checkInsPerRenewal = 6
 
-// RenewalInterval returns how often a machine with this check-in interval should renew its claim during a soak, and 0 in other
+// SoakRenewalInterval returns how often a machine with this check-in interval should renew its claim during a soak, and 0 in other
 // phases (wire.OrderLease.RenewAfterS). A soak can take a day, so frequent renewals would undo the savings of a long
 // interval.
-func (o *Order) RenewalInterval(interval time.Duration) time.Duration {
+func (o *Order) SoakRenewalInterval(interval time.Duration) time.Duration {
 	if o.Extra.Phase != wire.PhaseSoak {
 		return 0
 	}
 	return max(Lease/3, checkInsPerRenewal*interval)
 }
 
-// Claim records that the order was delivered to its machine. Only the first delivery is audited, because a
+// MarkClaimed records that the order was delivered to its machine. Only the first delivery is audited, because a
 // machine can return and reclaim an order many times.
-func (o *Order) Claim(now time.Time) []audit.Event {
-	o.Claims++
+func (o *Order) MarkClaimed(now time.Time) []audit.Event {
+	o.TotalClaims++
 	if o.State == wire.OrderWaiting {
-		o.State, o.Blocker, o.ClaimedAt, o.RetryAt = wire.OrderClaimed, "", now.UTC(), time.Time{}
-		o.Extra.Holds = ""
+		o.State, o.RequeueBlocker, o.ClaimedAt, o.RetryAt = wire.OrderClaimed, "", now.UTC(), time.Time{}
+		o.Extra.MachineHoldsReason = ""
 	}
-	if o.Claims > 1 {
+	if o.TotalClaims > 1 {
 		return nil
 	}
 	return []audit.Event{o.event(now, "machine:"+o.Machine, "order.claim", "")}
@@ -228,20 +228,20 @@ func (o *Order) Requeue() { o.State = wire.OrderWaiting }
 func (o *Order) isOutcomeCertain() bool {
 	switch o.State {
 	case wire.OrderCancelled, wire.OrderExpired:
-		return o.Claims == 0 && !o.MayHaveRun()
+		return o.TotalClaims == 0 && !o.MayHaveRunBeforeRestore()
 	case wire.OrderInterrupted:
 		return o.Code == ""
 	}
 	return o.Ended()
 }
 
-// MayHaveRun reports whether only the machine knows what became of the order: see wire.OrderRecord.OutcomeLostInRestore.
-func (o *Order) MayHaveRun() bool { return o.Code == wire.OrderPlaneRestored }
+// MayHaveRunBeforeRestore reports whether only the machine knows what became of the order: see wire.OrderRecord.MayHaveRunBeforeRestore.
+func (o *Order) MayHaveRunBeforeRestore() bool { return o.Code == wire.OrderPlaneRestored }
 
 // ApplyReport applies a status report from the machine. It ignores duplicates. It also ignores a "not started"
 // report that belongs to an earlier claim of this order (see wire.OrderReport.ClaimNumber).
 func (o *Order) ApplyReport(r *wire.OrderReport, now time.Time) (changed bool, events []audit.Event) {
-	late := r.ClaimNumber != 0 && r.ClaimNumber != o.Claims && (r.State == wire.OrderWaiting || r.State == wire.OrderRefused)
+	late := r.ClaimNumber != 0 && r.ClaimNumber != o.TotalClaims && (r.State == wire.OrderWaiting || r.State == wire.OrderRefused)
 	if o.isOutcomeCertain() || late {
 		return false, nil
 	}
@@ -249,18 +249,18 @@ func (o *Order) ApplyReport(r *wire.OrderReport, now time.Time) (changed bool, e
 	switch r.State {
 	case wire.OrderWaiting:
 		// A machine reports a start just before it happens, and retracts that if it could not create the session.
-		unstarted := o.State == wire.OrderRunning && r.ClaimNumber == o.Claims
+		unstarted := o.State == wire.OrderRunning && r.ClaimNumber == o.TotalClaims
 		if o.State != wire.OrderClaimed && !unstarted {
 			return false, nil
 		}
 
 		o.StartedAt = time.Time{}
-		o.State, o.Blocker, o.RetryAt = wire.OrderWaiting, machine.SanitizeCode(r.Code), now.UTC().Add(retryDelay)
-		if r.Code == wire.OrderOutsideWindow && o.Extra.Window.Known {
-			o.Blocker = "" // SetWaitReasons names this reason for as long as it holds
+		o.State, o.RequeueBlocker, o.RetryAt = wire.OrderWaiting, machine.SanitizeCode(r.Code), now.UTC().Add(retryDelay)
+		if r.Code == wire.OrderOutsideWindow && o.Extra.Window.ShiftKnown {
+			o.RequeueBlocker = "" // SetWaitReasons names this reason for as long as it holds
 		}
 
-		o.Extra.Window = o.Extra.Window.withHold(o.Blocker != "", now)
+		o.Extra.Window = o.Extra.Window.withMissRecorded(o.RequeueBlocker != "", now)
 		if r.Code == wire.CodeClockSkew {
 			o.RetryAt = now.UTC().Add(wire.ClockSkewRetryDelay)
 		}
@@ -275,7 +275,7 @@ func (o *Order) ApplyReport(r *wire.OrderReport, now time.Time) (changed bool, e
 			o.EndedAt = time.Time{}
 		}
 
-		if changed && o.Extra.Relay {
+		if changed && o.Extra.OpensRelay {
 			events = append(events, o.event(now, "machine:"+o.Machine, "meeting.begin", ""))
 		}
 
@@ -300,10 +300,10 @@ func (o *Order) ApplyReport(r *wire.OrderReport, now time.Time) (changed bool, e
 		state, code = wire.OrderInterrupted, wire.OrderForgotten
 	case answersRecall && o.Code == wire.OrderForgotten:
 		return false, nil // a duplicate
-	case state == wire.OrderRefused && r.Code == wire.OrderJournalLost && o.MayHaveRun():
+	case state == wire.OrderRefused && r.Code == wire.OrderJournalLost && o.MayHaveRunBeforeRestore():
 		return false, nil // the machine does not know either
 	case state == wire.OrderRefused && r.Code == wire.OrderNotRun && o.StartedAt.IsZero():
-		if !o.MayHaveRun() {
+		if !o.MayHaveRunBeforeRestore() {
 			return false, nil // a duplicate
 		}
 		state, code = wire.OrderCancelled, wire.OrderNotRun
@@ -315,7 +315,7 @@ func (o *Order) ApplyReport(r *wire.OrderReport, now time.Time) (changed bool, e
 	case state == wire.OrderDone:
 		o.Exit = r.ExitCode
 		if r.ResultProof.WithinSizeLimit() {
-			o.Extra.Proof = r.ResultProof
+			o.Extra.ResultProof = r.ResultProof
 		}
 
 		o.Extra.Phase = ""
@@ -331,13 +331,13 @@ func (o *Order) ApplyReport(r *wire.OrderReport, now time.Time) (changed bool, e
 
 		if r.WarningOrCause != "" && o.Exit != nil && *o.Exit == 0 {
 			o.Extra.Warning = machine.SanitizeCode(r.WarningOrCause)
-			o.LacksFiles = r.WarningOrCause == wire.OrderFetchFailed
+			o.LacksFetchedFiles = r.WarningOrCause == wire.OrderFetchFailed
 		} else if r.WarningOrCause != "" {
-			o.Extra.Cause = machine.SanitizeCode(r.WarningOrCause)
+			o.Extra.FailureCause = machine.SanitizeCode(r.WarningOrCause)
 		}
 
 		if d := r.DownloadProgress; d != nil {
-			o.Extra.Downloaded = wire.OrderDownload{ReceivedBytes: max(d.ReceivedBytes, 0), SizeBytes: max(d.SizeBytes, 0)}
+			o.Extra.DownloadedTotal = wire.OrderDownload{ReceivedBytes: max(d.ReceivedBytes, 0), SizeBytes: max(d.SizeBytes, 0)}
 		}
 		if o.StartedAt.IsZero() { // the report of the start was lost
 			o.StartedAt = cmp.Or(o.ClaimedAt, now.UTC()) // after a restore, the claim can be lost too
@@ -345,7 +345,7 @@ func (o *Order) ApplyReport(r *wire.OrderReport, now time.Time) (changed bool, e
 	}
 
 	if !wire.IsVoidedByRestore(state, code) {
-		o.Extra.Resolved = false // nobody has seen this result
+		o.Extra.FailureResolved = false // nobody has seen this result
 	}
 
 	return true, o.end(state, code, "machine:"+o.Machine, now)
@@ -355,13 +355,13 @@ func (o *Order) ApplyReport(r *wire.OrderReport, now time.Time) (changed bool, e
 // running order becomes interrupted, because its result is unknown.
 func (o *Order) EndWithoutReport(code, actor string, now time.Time) []audit.Event {
 	if o.State == wire.OrderWaiting {
-		return o.Withdraw(code, actor, now)
+		return o.EndAsCancelled(code, actor, now)
 	}
 	return o.end(wire.OrderInterrupted, code, actor, now)
 }
 
-// Withdraw cancels an order that its machine is not currently holding.
-func (o *Order) Withdraw(code, actor string, now time.Time) []audit.Event {
+// EndAsCancelled cancels an order that its machine is not currently holding.
+func (o *Order) EndAsCancelled(code, actor string, now time.Time) []audit.Event {
 	return o.end(wire.OrderCancelled, code, actor, now)
 }
 
@@ -371,7 +371,7 @@ func (o *Order) Expire(now time.Time) []audit.Event {
 }
 
 func (o *Order) end(state, code, actor string, now time.Time) []audit.Event {
-	o.State, o.Code, o.EndedAt, o.Blocker, o.RetryAt = state, code, now.UTC(), "", time.Time{}
+	o.State, o.Code, o.EndedAt, o.RequeueBlocker, o.RetryAt = state, code, now.UTC(), "", time.Time{}
 	return []audit.Event{o.event(now, actor, "order.end", code)}
 }
 
@@ -387,26 +387,26 @@ func (o *Order) Cancel(by machine.Requester, code string, silent bool, now time.
 	case state == wire.OrderRunning, state == wire.OrderClaimed && !silent:
 		return nil, ErrStarted
 	}
-	return o.Withdraw(code, by.Actor, now), nil
+	return o.EndAsCancelled(code, by.AuditActor, now), nil
 }
 
-// AskToStop records that a user asked to stop an order that its machine has claimed.
-func (o *Order) AskToStop(by machine.Requester, now time.Time) audit.Event {
-	o.Extra.Stop = wire.StopSent
-	return o.event(now, by.Actor, "order.stop", "")
+// RecordStopRequest records that a user asked to stop an order that its machine has claimed.
+func (o *Order) RecordStopRequest(by machine.Requester, now time.Time) audit.Event {
+	o.Extra.StopStatus = wire.StopSent
+	return o.event(now, by.AuditActor, "order.stop", "")
 }
 
 // RecordStopReceipt records the machine's receipt for the stop.
 func (o *Order) RecordStopReceipt(r wire.StopReceipt, now time.Time) []audit.Event {
 	if r.RefusedReason == "" {
-		o.Extra.Stop = wire.StopAccepted
+		o.Extra.StopStatus = wire.StopAccepted
 		return nil
 	}
-	o.Extra.Stop = machine.SanitizeCode(r.RefusedReason)
-	if o.Extra.Stop == wire.StopSent { // the plane would announce a stop that it no longer has
-		o.Extra.Stop = wire.OrderRefused
+	o.Extra.StopStatus = machine.SanitizeCode(r.RefusedReason)
+	if o.Extra.StopStatus == wire.StopSent { // the plane would announce a stop that it no longer has
+		o.Extra.StopStatus = wire.OrderRefused
 	}
-	return []audit.Event{o.event(now, "machine:"+o.Machine, "order.stop_refused", o.Extra.Stop)}
+	return []audit.Event{o.event(now, "machine:"+o.Machine, "order.stop_refused", o.Extra.StopStatus)}
 }
 
 // View returns what the API shows about the order. m is the order's machine. If m is nil, the result
@@ -426,32 +426,32 @@ func (o *Order) View(m *wire.Machine, name string, now, opened time.Time) wire.O
 		StartedAt:          wire.TimeOrNil(o.StartedAt),
 		EndedAt:            wire.TimeOrNil(o.EndedAt),
 		ExpiresAt:          wire.Time{Time: o.ExpiresAt},
-		SizeBytes:          o.Size,
-		Alone:              o.Alone,
+		SizeBytes:          o.SealedSize,
+		Alone:              o.RunsAlone,
 		Batch:              o.Extra.Batch,
-		WasRetried:         o.Extra.Retried,
+		WasRetried:         o.Extra.RetriedInLaterRound,
 		Repair:             o.Extra.Repair,
-		IsRelay:            o.Extra.Relay,
+		IsRelay:            o.Extra.OpensRelay,
 		NotBefore:          wire.TimeOrNil(o.Extra.NotBefore),
-		StopStatus:         o.Extra.Stop,
-		ShutdownPending:    o.Extra.Return.Shutdown,
-		Awaits:             o.Awaits,
+		StopStatus:         o.Extra.StopStatus,
+		ShutdownPending:    o.Extra.ReturnCondition.ShutdownPending,
+		Awaits:             o.AwaitedEvent,
 		Kind:               o.Extra.Kind,
 		Release:            o.Extra.Release,
-		ResultProof:        o.Extra.Proof,
+		ResultProof:        o.Extra.ResultProof,
 		Warning:            o.Extra.Warning,
-		VerifyFailureCause: o.Extra.Cause,
+		VerifyFailureCause: o.Extra.FailureCause,
 		Window:             o.Extra.Window.Daily,
 	}
 
 	if !o.Succeeded() { // an older planed takes a result and leaves the phase as it is
 		v.Phase = o.Extra.Phase
 	}
-	if d := o.Extra.Download; o.isDownloading() && d.SizeBytes > 0 {
+	if d := o.Extra.DownloadProgress; o.isDownloading() && d.SizeBytes > 0 {
 		v.DownloadProgress = &d
 	}
-	if o.Extra.Downloaded.SizeBytes > 0 {
-		v.DownloadedTotal = new(o.Extra.Downloaded)
+	if o.Extra.DownloadedTotal.SizeBytes > 0 {
+		v.DownloadedTotal = new(o.Extra.DownloadedTotal)
 	}
 
 	switch {

@@ -15,9 +15,9 @@ import (
 
 var (
 	now   = time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
-	mo    = machine.Requester{Actor: "person:mo", Person: "mo"}
-	ola   = machine.Requester{Actor: "person:ola", Person: "ola"}
-	admin = machine.Requester{Actor: "person:dana", Person: "dana", IsOwner: true}
+	mo    = machine.Requester{AuditActor: "person:mo", Person: "mo"}
+	ola   = machine.Requester{AuditActor: "person:ola", Person: "ola"}
+	admin = machine.Requester{AuditActor: "person:dana", Person: "dana", HasOwnerRole: true}
 )
 
 func example(number uint64) *Order {
@@ -27,7 +27,7 @@ func example(number uint64) *Order {
 		ExpiresAt:   wire.Time{Time: now.Add(time.Hour)},
 		SealedOrder: make([]byte, 100),
 	}, mo, "ola", now)
-	o.Number = number
+	o.SeqNumber = number
 	return o
 }
 
@@ -40,7 +40,7 @@ func report(t *testing.T, o *Order, r wire.OrderReport, want string) {
 
 func TestRepeatedReportChangesNothing(t *testing.T) { // R38
 	o, exit := example(1), 3
-	o.Claim(now)
+	o.MarkClaimed(now)
 	for _, r := range []wire.OrderReport{{State: wire.OrderRunning}, {State: wire.OrderDone, ExitCode: &exit}} {
 		if changed, _ := o.ApplyReport(&r, now); !changed {
 			t.Errorf("the report %s changes nothing", r.State)
@@ -61,10 +61,10 @@ func TestRepeatedReportChangesNothing(t *testing.T) { // R38
 // arrives a second time.
 func TestLateReportDoesNotGiveOrderBack(t *testing.T) { // R38
 	o := example(1)
-	o.Claim(now)
-	back := wire.OrderReport{State: wire.OrderWaiting, ClaimNumber: o.Claims, Code: "disk_floor"}
+	o.MarkClaimed(now)
+	back := wire.OrderReport{State: wire.OrderWaiting, ClaimNumber: o.TotalClaims, Code: "disk_floor"}
 	report(t, o, back, wire.OrderWaiting)
-	o.Claim(now)
+	o.MarkClaimed(now)
 	report(t, o, back, wire.OrderClaimed)
 	report(t, o, wire.OrderReport{State: wire.OrderRunning}, wire.OrderRunning)
 	report(t, o, wire.OrderReport{State: wire.OrderWaiting, Code: "disk_floor"}, wire.OrderRunning)
@@ -74,12 +74,12 @@ func TestMachineKnowsBetterHowClaimedOrderEnded(t *testing.T) { // R38
 	exit := 0
 	done := wire.OrderReport{State: wire.OrderDone, ExitCode: &exit}
 	o := example(1)
-	o.Claim(now)
-	o.Withdraw(wire.OrderPersonLocked, "plane", now)
+	o.MarkClaimed(now)
+	o.EndAsCancelled(wire.OrderPersonLocked, "plane", now)
 	report(t, o, done, wire.OrderDone)
 
 	o = example(1)
-	o.Claim(now)
+	o.MarkClaimed(now)
 	o.EndWithoutReport(wire.OrderPlaneRestored, "plane", now)
 	report(t, o, wire.OrderReport{State: wire.OrderRunning}, wire.OrderRunning)
 	o = example(1)
@@ -91,7 +91,7 @@ func TestMachineKnowsBetterHowClaimedOrderEnded(t *testing.T) { // R38
 // plane must record such an order as interrupted, not as refused.
 func TestStartedOrderIsNotRefused(t *testing.T) { // R38
 	o := example(1)
-	o.Claim(now)
+	o.MarkClaimed(now)
 	report(t, o, wire.OrderReport{State: wire.OrderRunning}, wire.OrderRunning)
 	report(t, o, wire.OrderReport{State: wire.OrderRefused, Code: wire.OrderUnreadable}, wire.OrderInterrupted)
 }
@@ -104,7 +104,7 @@ func TestOnlyWaitingOrderCanBeCancelled(t *testing.T) {
 		return err
 	}
 
-	claim := func(o *Order) { o.Claim(now) }
+	claim := func(o *Order) { o.MarkClaimed(now) }
 	run := func(o *Order) { claim(o); o.ApplyReport(&wire.OrderReport{State: wire.OrderRunning}, now) }
 	expire := func(o *Order) { o.ExpiresAt = now }
 	for name, c := range map[string]struct{ got, want error }{
@@ -136,13 +136,13 @@ func TestOnlySubmitterAndOwnersSeeOrder(t *testing.T) {
 // letter that names the order's workspace.
 func queue(words ...string) (all []QueueEntry) {
 	for i, w := range words {
-		e := QueueEntry{Number: uint64(i), ID: w, Submitter: "mo", ExpiresAt: now.Add(time.Hour)}
+		e := QueueEntry{OrderNumber: uint64(i), ID: w, Submitter: "mo", ExpiresAt: now.Add(time.Hour)}
 		for _, f := range strings.Fields(w) {
 			switch f {
 			case "claimed", "lost":
 				e.Claimed = true
 			case "alone":
-				e.Alone = true
+				e.RunsAlone = true
 			case "back":
 				e.RetryAt = now.Add(time.Second)
 			case "expired":
@@ -179,10 +179,10 @@ func TestNextOrder(t *testing.T) { // R38
 		{"back", true, -1},
 	} {
 		q := queue(strings.Split(c.queue, ",")...)
-		claim := Claim{Idle: c.idle, BusyWorkspaces: []Digest{{'b'}}}
+		claim := Claim{MachineIdle: c.idle, BusyWorkspaces: []Digest{{'b'}}}
 		for _, e := range q {
 			if strings.HasPrefix(e.ID, "claimed") {
-				claim.OrderIDs = append(claim.OrderIDs, e.ID)
+				claim.HeldOrderIDs = append(claim.HeldOrderIDs, e.ID)
 			}
 		}
 		if got := NextToDeliver(q, claim, now); got != c.want {
@@ -201,12 +201,12 @@ func TestCheckInAnnouncesOrdersThatCanStart(t *testing.T) {
 		"claimed,alone": false,
 		"claimed,plain": true,
 	} {
-		if got := MayNeedAnnouncement(queue(strings.Split(words, ",")...)); got != want {
+		if got := MayHaveOrderToAnnounce(queue(strings.Split(words, ",")...)); got != want {
 			t.Errorf("%s: Waiting: got %v, want %v", words, got, want)
 		}
 	}
 
-	if wait := RetryIn(queue("back", "plain"), now); wait != time.Second {
+	if wait := NextPollDelay(queue("back", "plain"), now); wait != time.Second {
 		t.Errorf("RetryIn: got %v, want time.Second", wait)
 	}
 }
@@ -218,16 +218,16 @@ func TestOrderReplacesOnlyWhatSubmitterMayCancel(t *testing.T) {
 		want []uint64
 	}{{mo, []uint64{1}}, {ola, []uint64{1, 2}}, {admin, []uint64{1, 2}}} { // the machine belongs to ola
 		first, second, claimed, other := example(1), example(2), example(3), example(4)
-		first.Replaces, second.Replaces, claimed.Replaces, other.Replaces = key, key, key, strings.Repeat("cd", 32)
+		first.ReplacesKeyDigest, second.ReplacesKeyDigest, claimed.ReplacesKeyDigest, other.ReplacesKeyDigest = key, key, key, strings.Repeat("cd", 32)
 		second.Submitter = "eve"
-		claimed.Claim(now)
+		claimed.MarkClaimed(now)
 		o := example(5)
-		o.Submitter, o.Replaces = c.by.Person, key
-		replaced, err := AdmitToQueue([]QueueEntry{first.QueueEntry(), second.QueueEntry(), claimed.QueueEntry(), other.QueueEntry()}, o, c.by, Usage{})
+		o.Submitter, o.ReplacesKeyDigest = c.by.Person, key
+		replaced, err := CheckLimitsAndReplaced([]QueueEntry{first.QueueEntry(), second.QueueEntry(), claimed.QueueEntry(), other.QueueEntry()}, o, c.by, Usage{})
 
 		var got []uint64
 		for _, e := range replaced {
-			got = append(got, e.Number)
+			got = append(got, e.OrderNumber)
 		}
 		if err != nil || !slices.Equal(got, c.want) {
 			t.Errorf("%s replaces %v, want %v (%v)", c.by.Person, got, c.want, err)
@@ -255,7 +255,7 @@ func TestLimitsOfUnfinishedOrders(t *testing.T) {
 		{"submitter full", nil, Usage{SubmitterBytes: maxSubmitterBytes}, "of mo would need"},
 		{"plane full", nil, Usage{PlaneBytes: maxPlaneBytes}, "at this plane would need"},
 	} {
-		_, err := AdmitToQueue(c.queue, example(1), mo, c.held)
+		_, err := CheckLimitsAndReplaced(c.queue, example(1), mo, c.held)
 		var full *QueueFullError
 		if c.words == "" && err != nil || c.words != "" && (!errors.As(err, &full) || !strings.Contains(err.Error(), c.words)) {
 			t.Errorf("%s: submitting an order: got %v, want a limit error only where this case expects one", c.name, err)
@@ -265,8 +265,8 @@ func TestLimitsOfUnfinishedOrders(t *testing.T) {
 
 func FuzzEntry(f *testing.F) {
 	o := example(1)
-	o.WorkspaceDigest, o.Replaces, o.RetryAt = strings.Repeat("ab", 32), strings.Repeat("cd", 32), now
-	o.Claim(now)
+	o.WorkspaceDigest, o.ReplacesKeyDigest, o.RetryAt = strings.Repeat("ab", 32), strings.Repeat("cd", 32), now
+	o.MarkClaimed(now)
 
 	b, err := o.QueueEntry().MarshalBinary()
 	if err != nil {
@@ -290,8 +290,8 @@ func FuzzEntry(f *testing.F) {
 func TestRelayNeverFails(t *testing.T) { // R50
 	for _, relay := range []bool{false, true} {
 		o := example(1)
-		o.Extra.Relay = relay
-		o.Claim(now)
+		o.Extra.OpensRelay = relay
+		o.MarkClaimed(now)
 		report(t, o, wire.OrderReport{State: wire.OrderDone, ExitCode: new(wire.ExitRelayStopped)}, wire.OrderDone)
 		shown := wire.OrderRecord{State: o.State, Exit: o.Exit, IsRelay: relay}
 		if o.Failed(now) == relay || shown.Failed() == relay {

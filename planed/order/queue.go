@@ -15,33 +15,33 @@ import (
 // QueueEntry holds the fields that the plane needs to manage the queue of a machine. It is derived from the
 // Order. A queue can have thousands of entries, so they are stored in a compact binary format.
 type QueueEntry struct {
-	Number             uint64
+	OrderNumber        uint64
 	ID                 string
 	Submitter          string
 	Claimed            bool // the machine has claimed the order
-	Alone              bool
+	RunsAlone          bool
 	Size               int64
 	ExpiresAt          time.Time
 	RetryAt            time.Time
 	WorkspaceDigest    Digest
-	Replaces           Digest
+	ReplacesKeyDigest  Digest
 	HiddenFromOldPlane bool // the stored entry makes a planed without batches skip the order
 
 	// The remaining fields are not encoded. The store sets them from the order's Extra and from its batch.
-	Extra           Extra
-	HoldReason      string          // see Batch.HoldReason
-	BatchClosed     bool            // the batch is closed
-	InSmallBatch    bool            // see Batch.IsSmall
-	FreesSlotSoon   bool            // see Batch.FreesSlotSoon
-	Pollers         int             // see Batch.Pollers
-	VersionEstimate VersionEstimate // see Batch.VersionEstimate
-	Unhealthy       bool            // the order RespectsHealthHold, and releasestate.VersionHealth holds its version
-	BasisConflicts  bool            // see ConflictsWith
-	HeldForRollback bool            // see HeldByRollback
+	Extra              Extra
+	HoldReason         string          // see Batch.PacingHoldReason
+	BatchClosed        bool            // the batch is closed
+	InSmallBatch       bool            // see Batch.IsSmall
+	BatchFreesSlotSoon bool            // see Batch.BatchFreesSlotSoon
+	BatchPollers       int             // see Batch.PollersPerInterval
+	VersionEstimate    VersionEstimate // see Batch.VersionEstimate
+	VersionUnhealthy   bool            // the order RespectsHealthHold, and releasestate.VersionHealth holds its version
+	BasisConflicts     bool            // see BasisConflictsWith
+	HeldForRollback    bool            // see HeldByRollback
 	// ApplyReleaseRules sets the last three fields.
-	AwaitsEarlierRelease bool   // see orderFirstInstalls
-	Replaced             bool   // the order must be cancelled for a later version
-	QueuePosition        uint64 // if not 0, the position in the queue, instead of Number
+	AwaitsEarlierRelease   bool   // see holdLaterFirstInstalls
+	ReplacedByLaterVersion bool   // the order must be cancelled for a later version
+	PositionOverride       uint64 // if not 0, the position in the queue, instead of OrderNumber
 }
 
 // Digest is one of the digests in wire.OrderSubmission, truncated to 16 bytes. It is zero if the
@@ -56,9 +56,9 @@ func digestOf(s string) (d Digest) {
 
 // QueueEntry returns the order's entry in the queue of its machine.
 func (o *Order) QueueEntry() QueueEntry {
-	return QueueEntry{Number: o.Number, ID: o.ID, Submitter: o.Submitter, Claimed: o.State != wire.OrderWaiting, Alone: o.Alone, Size: o.Size,
-		ExpiresAt: o.ExpiresAt, RetryAt: o.RetryAt, WorkspaceDigest: digestOf(o.WorkspaceDigest), Replaces: digestOf(o.Replaces),
-		HiddenFromOldPlane: o.Extra.NeedsBatches, Extra: o.Extra}
+	return QueueEntry{OrderNumber: o.SeqNumber, ID: o.ID, Submitter: o.Submitter, Claimed: o.State != wire.OrderWaiting, RunsAlone: o.RunsAlone, Size: o.SealedSize,
+		ExpiresAt: o.ExpiresAt, RetryAt: o.RetryAt, WorkspaceDigest: digestOf(o.WorkspaceDigest), ReplacesKeyDigest: digestOf(o.ReplacesKeyDigest),
+		HiddenFromOldPlane: o.Extra.NeedsBatchAwarePlane, Extra: o.Extra}
 }
 
 const (
@@ -68,24 +68,24 @@ const (
 
 const fixedBytes = 1 + 3*8 + 2*16
 
-// MarshalBinary encodes the entry. It omits Number, which is already part of the entry's key in the store.
+// MarshalBinary encodes the entry. It omits OrderNumber, which is already part of the entry's key in the store.
 func (e QueueEntry) MarshalBinary() ([]byte, error) {
 	var flags byte
 	if e.Claimed {
 		flags |= flagClaimed
 	}
-	if e.Alone {
+	if e.RunsAlone {
 		flags |= flagAlone
 	}
 	if e.HiddenFromOldPlane {
-		e.RetryAt = compat.HiddenRetryAt
+		e.RetryAt = compat.FarFutureRetryAt
 	}
 
 	b := append(make([]byte, 0, fixedBytes+1+len(e.ID)+len(e.Submitter)), flags)
 	b = binary.BigEndian.AppendUint64(b, uint64(e.Size))
 	b = binary.BigEndian.AppendUint64(b, uint64(toMilli(e.ExpiresAt)))
 	b = binary.BigEndian.AppendUint64(b, uint64(toMilli(e.RetryAt)))
-	b = append(append(b, e.WorkspaceDigest[:]...), e.Replaces[:]...)
+	b = append(append(b, e.WorkspaceDigest[:]...), e.ReplacesKeyDigest[:]...)
 	b = append(append(b, byte(len(e.ID))), e.ID...)
 	return append(b, e.Submitter...), nil
 }
@@ -99,15 +99,15 @@ func (e *QueueEntry) UnmarshalBinary(b []byte) error {
 	}
 
 	at := func(i int) uint64 { return binary.BigEndian.Uint64(b[1+8*i:]) }
-	e.Claimed, e.Alone, e.Size = b[0]&flagClaimed != 0, b[0]&flagAlone != 0, int64(at(0))
+	e.Claimed, e.RunsAlone, e.Size = b[0]&flagClaimed != 0, b[0]&flagAlone != 0, int64(at(0))
 	e.ExpiresAt, e.RetryAt = fromMilli(int64(at(1))), fromMilli(int64(at(2)))
-	e.HiddenFromOldPlane = e.RetryAt.Equal(compat.HiddenRetryAt)
+	e.HiddenFromOldPlane = e.RetryAt.Equal(compat.FarFutureRetryAt)
 	if e.HiddenFromOldPlane {
 		e.RetryAt = time.Time{}
 	}
 
 	copy(e.WorkspaceDigest[:], b[25:])
-	copy(e.Replaces[:], b[41:])
+	copy(e.ReplacesKeyDigest[:], b[41:])
 	id := int(b[fixedBytes])
 	e.ID, e.Submitter = string(b[fixedBytes+1:fixedBytes+1+id]), string(b[fixedBytes+1+id:])
 	return nil
@@ -157,17 +157,17 @@ type Usage struct {
 	SubmitterBytes int64 // the share that belongs to the new order's submitter
 }
 
-// AdmitToQueue checks a new order against the queue limits, and returns the waiting orders that it supersedes. An
-// order is superseded if it has the same Replaces key and the submitter is allowed to cancel it. The queue must
+// CheckLimitsAndReplaced checks a new order against the queue limits, and returns the waiting orders that it supersedes. An
+// order is superseded if it has the same ReplacesKeyDigest key and the submitter is allowed to cancel it. The queue must
 // not contain expired orders.
-func AdmitToQueue(queue []QueueEntry, o *Order, by machine.Requester, usage Usage) (replaced []QueueEntry, err error) {
+func CheckLimitsAndReplaced(queue []QueueEntry, o *Order, by machine.Requester, usage Usage) (replaced []QueueEntry, err error) {
 	e := o.QueueEntry()
 	var all, own int
 	var allBytes, ownBytes int64
 	for _, q := range queue {
 		mine := q.Submitter == o.Submitter
-		sameKey := e.Replaces != (Digest{}) && q.Replaces == e.Replaces
-		mayCancel := mine || by.ManagesAll() || by.HasOwnerRights(o.Owner)
+		sameKey := e.ReplacesKeyDigest != (Digest{}) && q.ReplacesKeyDigest == e.ReplacesKeyDigest
+		mayCancel := mine || by.ManagesAll() || by.HasMachineOwnerRights(o.MachineOwner)
 		if !q.Claimed && sameKey && mayCancel {
 			replaced = append(replaced, q)
 			usage.PlaneBytes -= q.Size

@@ -8,7 +8,7 @@ import (
 )
 
 func TestJobManagesOnlyItsReleaseOnItsMachines(t *testing.T) { // R51
-	job := machine.Requester{Person: "ci", IsLimited: true, Publishes: machine.PublishScope{Releases: []string{"till"}, Machines: []string{"pilot"}}}
+	job := machine.Requester{Person: "ci", IsLimited: true, PublishScope: machine.PublishScope{Releases: []string{"till"}, Machines: []string{"pilot"}}}
 	for _, c := range []struct {
 		machine, release, version string
 		want                      SubmitterRank
@@ -18,7 +18,7 @@ func TestJobManagesOnlyItsReleaseOnItsMachines(t *testing.T) { // R51
 		{"pilot", "menu", "v1", RankOther},
 		{"pilot", "till", "", RankOther},
 	} {
-		o := &Order{Machine: c.machine, Owner: "ci"}
+		o := &Order{Machine: c.machine, MachineOwner: "ci"}
 		o.Extra.Release = &wire.ReleaseMark{Name: c.release, Version: c.version}
 		if got := RankOf(job, o); got != c.want {
 			t.Errorf("%+v: got %d", c, got)

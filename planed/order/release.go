@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	// MaxReleases is how many releases a plane remembers. Release.EvictsBefore decides which it forgets first.
+	// MaxReleases is how many releases a plane remembers. Release.IsEvictedBefore decides which it forgets first.
 	MaxReleases = 256
 	// goodVersionsPerRing is how many good versions the plane remembers for each ring. It needs several, because the latest can
 	// still fail.
@@ -36,9 +36,9 @@ const (
 // RankOf returns the rank of a user's order for a version.
 func RankOf(by machine.Requester, o *Order) SubmitterRank {
 	switch {
-	case managesRelease(by, o.Extra.Release) && by.Publishes.CoversMachine(o.Machine):
+	case managesRelease(by, o.Extra.Release) && by.PublishScope.CoversMachine(o.Machine):
 		return RankManager
-	case by.HasOwnerRights(o.Owner):
+	case by.HasMachineOwnerRights(o.MachineOwner):
 		return RankOwner
 	}
 	return RankOther
@@ -47,33 +47,33 @@ func RankOf(by machine.Requester, o *Order) SubmitterRank {
 // managesRelease reports whether a user's version may displace everyone else's orders for that release. A limited user
 // qualifies only for the releases that they may publish, and never for a removal.
 func managesRelease(by machine.Requester, mark *wire.ReleaseMark) bool {
-	return by.ManagesAll() || (!mark.IsRemoval() && slices.Contains(by.Publishes.Releases, mark.Name))
+	return by.ManagesAll() || (!mark.IsRemoval() && slices.Contains(by.PublishScope.Releases, mark.Name))
 }
 
 // Release is what the plane remembers of a release, also after its batches are gone. Stores keep it in this JSON format.
 type Release struct {
-	// Since is the first version number that the plane saw after the release was last removed. A machine installs
+	// SinceVersion is the first version number that the plane saw after the release was last removed. A machine installs
 	// releases in the order of these numbers, the oldest first.
-	Since  int64             `json:"since"`
-	Batch  uint64            `json:"batch"`          // the number of the first batch that published Latest
-	Latest wire.BatchAbout   `json:"latest"`         // has the highest mark
-	Good   []wire.BatchAbout `json:"good,omitempty"` // the latest first
-	// Promoting is the number of the batch of the last promotion, or 0.
-	Promoting uint64 `json:"promoting,omitempty"`
-	// Managed means that a batch with Batch.Managed has published this release. From then on, only such batches change
+	SinceVersion      int64             `json:"since"`
+	LatestBatchNumber uint64            `json:"batch"`          // the number of the first batch that published LatestVersion
+	LatestVersion     wire.BatchAbout   `json:"latest"`         // has the highest mark
+	GoodVersions      []wire.BatchAbout `json:"good,omitempty"` // the latest first
+	// PromotingBatch is the number of the batch of the last promotion, or 0.
+	PromotingBatch uint64 `json:"promoting,omitempty"`
+	// ManagedBatchesOnly means that a batch with LatestBatchNumber.Managed has published this release. From then on, only such batches change
 	// this record, so that other users cannot falsify it.
-	Managed bool `json:"managed,omitempty"`
-	// Proven is the latest version that a machine has confirmed installing from an order with RankManager, or nil.
-	Proven *wire.ReleaseMark `json:"proven,omitempty"`
+	ManagedBatchesOnly bool `json:"managed,omitempty"`
+	// LatestProvenVersion is the latest version that a machine has confirmed installing from an order with RankManager, or nil.
+	LatestProvenVersion *wire.ReleaseMark `json:"proven,omitempty"`
 }
 
-// EvictsBefore reports whether the plane should forget r before "other" when it reaches MaxReleases. Unmanaged releases
+// IsEvictedBefore reports whether the plane should forget r before "other" when it reaches MaxReleases. Unmanaged releases
 // go first, then removed ones, then those that were updated longest ago.
-func (r *Release) EvictsBefore(other *Release) bool {
-	own, others := r.Latest.Release, other.Latest.Release
+func (r *Release) IsEvictedBefore(other *Release) bool {
+	own, others := r.LatestVersion.Release, other.LatestVersion.Release
 	switch {
-	case r.Managed != other.Managed:
-		return other.Managed
+	case r.ManagedBatchesOnly != other.ManagedBatchesOnly:
+		return other.ManagedBatchesOnly
 	case own.IsRemoval() != others.IsRemoval():
 		return own.IsRemoval()
 	}
@@ -82,56 +82,56 @@ func (r *Release) EvictsBefore(other *Release) bool {
 
 // RecordBatch takes note of a new batch of the release.
 func (r *Release) RecordBatch(b *Batch, about wire.BatchAbout) {
-	mark, latest := about.Release, r.Latest.Release
+	mark, latest := about.Release, r.LatestVersion.Release
 	switch {
-	case r.Managed && !b.Managed:
-	case latest == nil, b.Managed && !r.Managed, latest.IsRemoval() && mark.Number > latest.Number:
-		*r = Release{Since: mark.Number, Batch: b.Number, Latest: about, Managed: b.Managed, Proven: r.Proven}
-	case b.Promotion != 0 && !b.CatchesUp && mark.Number <= latest.Number:
-		r.Promoting = b.Number
+	case r.ManagedBatchesOnly && !b.Managed:
+	case latest == nil, b.Managed && !r.ManagedBatchesOnly, latest.IsRemoval() && mark.Number > latest.Number:
+		*r = Release{SinceVersion: mark.Number, LatestBatchNumber: b.FirstOrderNumber, LatestVersion: about, ManagedBatchesOnly: b.Managed, LatestProvenVersion: r.LatestProvenVersion}
+	case b.PromotionNumber != 0 && !b.CatchesUp && mark.Number <= latest.Number:
+		r.PromotingBatch = b.FirstOrderNumber
 	case mark.Number > latest.Number:
-		r.Batch = b.Number
-		r.Latest = about
-	case mark.Number == latest.Number && b.Promotion == 0:
-		r.Latest = about
+		r.LatestBatchNumber = b.FirstOrderNumber
+		r.LatestVersion = about
+	case mark.Number == latest.Number && b.PromotionNumber == 0:
+		r.LatestVersion = about
 	}
 }
 
-// UpdateGood updates r.Good after a batch's version became good, or stopped being good.
-func (r *Release) UpdateGood(b *Batch, about wire.BatchAbout, good bool) {
+// UpdateGoodVersions updates r.Good after a batch's version became good, or stopped being good.
+func (r *Release) UpdateGoodVersions(b *Batch, about wire.BatchAbout, good bool) {
 	number := about.Release.Number
-	lacksRight := r.Managed && !b.Managed
+	lacksRight := r.ManagedBatchesOnly && !b.Managed
 	provesNothing := about.RepeatsVersion() || (!good && about.IsCatchUp)
-	if lacksRight || number < r.Since || provesNothing {
+	if lacksRight || number < r.SinceVersion || provesNothing {
 		return
 	}
 
-	r.Good = slices.DeleteFunc(r.Good, func(a wire.BatchAbout) bool {
-		return a.Release.Number == number && (a.PromotionNumber() == b.Promotion || (!good && b.Promotion == 0))
+	r.GoodVersions = slices.DeleteFunc(r.GoodVersions, func(a wire.BatchAbout) bool {
+		return a.Release.Number == number && (a.PromotionNumber() == b.PromotionNumber || (!good && b.PromotionNumber == 0))
 	})
 	if !good {
 		return
 	}
 
-	r.Good = append(r.Good, about)
-	slices.SortStableFunc(r.Good, func(a, b wire.BatchAbout) int { return cmp.Compare(b.Release.Number, a.Release.Number) })
+	r.GoodVersions = append(r.GoodVersions, about)
+	slices.SortStableFunc(r.GoodVersions, func(a, b wire.BatchAbout) int { return cmp.Compare(b.Release.Number, a.Release.Number) })
 	inRing := 0
 
-	r.Good = slices.DeleteFunc(r.Good, func(a wire.BatchAbout) bool {
+	r.GoodVersions = slices.DeleteFunc(r.GoodVersions, func(a wire.BatchAbout) bool {
 		if about.Ring != nil && !a.SameScopes(&about) {
 			return false
 		}
 		inRing++
 		return inRing > goodVersionsPerRing
 	})
-	r.Good = r.Good[:min(len(r.Good), maxGoodVersions)]
+	r.GoodVersions = r.GoodVersions[:min(len(r.GoodVersions), maxGoodVersions)]
 }
 
 // Promotions returns wire.ReleaseReport.GoodPromotions.
 func Promotions(releases []Release) (marks []wire.ReleaseMark) {
 	for _, r := range releases {
-		for _, about := range r.Good {
-			if r.Managed && about.PromotionNumber() != 0 {
+		for _, about := range r.GoodVersions {
+			if r.ManagedBatchesOnly && about.PromotionNumber() != 0 {
 				marks = append(marks, wire.ReleaseMark{Name: about.Release.Name, Version: about.Release.Version, Number: about.PromotionNumber()})
 			}
 		}
@@ -139,10 +139,10 @@ func Promotions(releases []Release) (marks []wire.ReleaseMark) {
 	return marks
 }
 
-// HighestMarks returns the latest known version of each release, for wire.ReleaseReport.Latest. It counts versions that
+// LatestKnownVersions returns the latest known version of each release, for wire.ReleaseReport.Latest. It counts versions that
 // a machine has confirmed, and those in unfinished orders with RankManager. No machine confirms a version that a
 // submitter made up, so it disappears once its orders end.
-func HighestMarks(releases []Release, orders []*Order, now time.Time) []wire.ReleaseMark {
+func LatestKnownVersions(releases []Release, orders []*Order, now time.Time) []wire.ReleaseMark {
 	highest := map[string]wire.ReleaseMark{}
 	note := func(mark *wire.ReleaseMark) {
 		if mark != nil && mark.Number > highest[mark.Name].Number {
@@ -151,11 +151,11 @@ func HighestMarks(releases []Release, orders []*Order, now time.Time) []wire.Rel
 	}
 
 	for _, r := range releases {
-		note(r.Proven)
+		note(r.LatestProvenVersion)
 	}
 
 	for _, o := range orders {
-		if o.Extra.Rank == RankManager && !wire.IsEndedOrderState(o.StateAt(now)) {
+		if o.Extra.SubmitterRank == RankManager && !wire.IsEndedOrderState(o.StateAt(now)) {
 			note(o.Extra.Release)
 		}
 	}
@@ -181,7 +181,7 @@ func ViewMissingVersionOrders(orders []*Order, m *wire.Machine, now, opened time
 // ViewReinstallOrders returns the machine's orders that reinstall its current version, for wire.ReleaseMachine.RepeatInstallOrders.
 func ViewReinstallOrders(orders []*Order, m *wire.Machine, now, opened time.Time) (repeats []wire.OrderRecord) {
 	for _, o := range orders {
-		if mark := o.Extra.Release; o.Extra.Repeats && mark.Number == m.Release(mark.Name).Number {
+		if mark := o.Extra.Release; o.Extra.RepeatsInstalledVersion && mark.Number == m.Release(mark.Name).Number {
 			repeats = append(repeats, o.viewWithBasis(m, now, opened))
 		}
 	}
@@ -190,33 +190,33 @@ func ViewReinstallOrders(orders []*Order, m *wire.Machine, now, opened time.Time
 
 func (o *Order) viewWithBasis(m *wire.Machine, now, opened time.Time) wire.OrderRecord {
 	v := o.View(m, m.Name, now, opened)
-	v.ReleaseBasis = o.Extra.Basis
+	v.ReleaseBasis = o.Extra.SignedBasis
 	return v
 }
 
-// HasBasis reports whether the order is waiting and must be compared with its machine's name and labels.
-func (e *QueueEntry) HasBasis() bool {
-	return !e.Claimed && e.Extra.Release != nil && e.Extra.Basis != nil
+// NeedsBasisCheck reports whether the order is waiting and must be compared with its machine's name and labels.
+func (e *QueueEntry) NeedsBasisCheck() bool {
+	return !e.Claimed && e.Extra.Release != nil && e.Extra.SignedBasis != nil
 }
 
-// ConflictsWith reports whether an order with HasBasis was signed for a name or labels that its machine no longer has.
-func (e *QueueEntry) ConflictsWith(m *machine.Row) bool {
+// BasisConflictsWith reports whether an order with NeedsBasisCheck was signed for a name or labels that its machine no longer has.
+func (e *QueueEntry) BasisConflictsWith(m *machine.Row) bool {
 	t := &e.Extra
-	pending := releasestate.PendingOrder{Version: *t.Release, SigningBasis: t.Basis, Window: t.Window.Daily, IsReapply: t.Repeats, MatchedSelector: t.Selector}
+	pending := releasestate.PendingOrder{Version: *t.Release, SigningBasis: t.SignedBasis, Window: t.Window.Daily, IsReapply: t.RepeatsInstalledVersion, MatchedSelector: t.BasisSelector}
 	return pending.ConflictsWithMachine(m.Name, m.Labels)
 }
 
 // RespectsHealthHold reports whether the order must wait if its version's health check fails on every machine that has it.
 func (e *QueueEntry) RespectsHealthHold() bool {
-	return e.isRoutine() && !e.Extra.Basis.InheritedVersion
+	return e.isNonUrgentVersionChange() && !e.Extra.SignedBasis.InheritedVersion
 }
 
-// isRoutine reports whether a waiting order changes its machine's version, and is not urgent. An order without a basis does
+// isNonUrgentVersionChange reports whether a waiting order changes its machine's version, and is not urgent. An order without a basis does
 // not count, because it may be a rollback.
-func (e *QueueEntry) isRoutine() bool {
+func (e *QueueEntry) isNonUrgentVersionChange() bool {
 	t := &e.Extra
-	spreadsVersion := t.Release != nil && !t.Release.IsRemoval() && !t.Repeats
-	return !e.Claimed && spreadsVersion && t.Basis != nil && !t.Basis.Urgent
+	spreadsVersion := t.Release != nil && !t.Release.IsRemoval() && !t.RepeatsInstalledVersion
+	return !e.Claimed && spreadsVersion && t.SignedBasis != nil && !t.SignedBasis.Urgent
 }
 
 // VersionEstimate is the plane's own estimate of whether a batch's version is good. Workstations do not rely on it: they decide
@@ -233,11 +233,11 @@ const (
 // VersionEstimate returns the estimate for a batch that the store has reviewed.
 func (b *Batch) VersionEstimate() VersionEstimate {
 	switch {
-	case b.Release == nil, b.Closed != "":
+	case b.Release == nil, b.ClosedState != "":
 		return VersionUnproven
-	case b.CatchesUp, b.Worked && !b.awaitsCanaries():
+	case b.CatchesUp, b.WorkedOnAnyMachine && !b.awaitsCanaries():
 		return VersionGood
-	case len(b.ClaimedOrders)+len(b.Holds) > 0:
+	case len(b.ClaimedOrders)+len(b.SlotHolds) > 0:
 		return VersionOnTrial
 	}
 	return VersionUnproven
@@ -246,15 +246,15 @@ func (b *Batch) VersionEstimate() VersionEstimate {
 // RevokesVersion reports whether the batch published a version that succeeded somewhere, and so may have counted as good, but
 // has since failed or been cancelled.
 func (b *Batch) RevokesVersion() bool {
-	return b.Release != nil && !b.CatchesUp && b.Worked && b.Closed != ""
+	return b.Release != nil && !b.CatchesUp && b.WorkedOnAnyMachine && b.ClosedState != ""
 }
 
 // MustCloseWith reports whether b must be closed along with "closed", a batch for which RevokesVersion is true. It must if it is
 // still delivering the same version, as a catch-up or a promotion, and the submitter of "closed" may cancel it.
 func (b *Batch) MustCloseWith(closed *Batch) bool {
 	mayCancel := closed.Managed || (!b.Managed && b.Submitter == closed.Submitter)
-	follows := (b.CatchesUp && b.Promotion == closed.Promotion) || (b.Promotion != 0 && closed.Promotion == 0)
-	return follows && *b.Release == *closed.Release && b.Open > 0 && mayCancel
+	follows := (b.CatchesUp && b.PromotionNumber == closed.PromotionNumber) || (b.PromotionNumber != 0 && closed.PromotionNumber == 0)
+	return follows && *b.Release == *closed.Release && b.OpenOrders > 0 && mayCancel
 }
 
 // isSuperseded reports whether the order is held because the machine also has an order for a later version.
@@ -265,10 +265,10 @@ func (e *QueueEntry) isSuperseded() bool { return e.HoldReason == wire.OrderWait
 //
 // A waiting order is held behind an order for a later version of the same release, if that order's SubmitterRank allows it. Of
 // the held orders, the latest good one stays queued in case the later version fails, and so does a later one whose
-// canaries are running. The others are marked Replaced, and a removal replaces them all. An order that reinstalls the
+// canaries are running. The others are marked ReplacedByLaterVersion, and a removal replaces them all. An order that reinstalls the
 // machine's current version is a repair, so it does not wait for the window or start time of later versions.
 //
-// Orders for different releases are then sorted by Extra.ReleaseSince. None passes an ordinary order, because a user
+// Orders for different releases are then sorted by Extra.ReleaseSinceVersion. None passes an ordinary order, because a user
 // may rely on that sequence. An order with RankOther changes places only with its submitter's other orders.
 func ApplyReleaseRules(queue []QueueEntry, now time.Time) {
 	byName := map[string][]*QueueEntry{}
@@ -280,23 +280,23 @@ func ApplyReleaseRules(queue []QueueEntry, now time.Time) {
 	}
 
 	for _, versions := range byName {
-		supersede(versions, now)
+		supersedeOlderVersions(versions, now)
 	}
 
 	if len(byName) > 1 {
 		sortByReleaseAge(queue)
 	}
-	orderFirstInstalls(queue, now)
+	holdLaterFirstInstalls(queue, now)
 }
 
-// orderFirstInstalls makes a new machine install its releases oldest first, even if one is delayed. If the first
+// holdLaterFirstInstalls makes a new machine install its releases oldest first, even if one is delayed. If the first
 // installation of an older release is waiting, for example for its window, those of newer releases wait too
 // (AwaitsEarlierRelease). Meanwhile they do not block other orders.
-func orderFirstInstalls(queue []QueueEntry, now time.Time) {
+func holdLaterFirstInstalls(queue []QueueEntry, now time.Time) {
 	var delayed []*QueueEntry
 	for i := range queue {
 		e := &queue[i]
-		isDelayed := e.Unhealthy || e.BasisConflicts || e.isBeforeStartTime(now)
+		isDelayed := e.VersionUnhealthy || e.BasisConflicts || e.isBeforeStartTime(now)
 		canStillRun := !e.Expired(now) && !e.BatchClosed && !e.isSuperseded()
 		if e.isFirstInstall() && isDelayed && canStillRun {
 			delayed = append(delayed, e)
@@ -306,8 +306,8 @@ func orderFirstInstalls(queue []QueueEntry, now time.Time) {
 	for i := range queue {
 		e := &queue[i]
 		e.AwaitsEarlierRelease = e.isFirstInstall() && slices.ContainsFunc(delayed, func(other *QueueEntry) bool {
-			isEarlier := other.Extra.Release.Name != e.Extra.Release.Name && other.Extra.ReleaseSince < e.Extra.ReleaseSince
-			mustWait := e.isRoutine() || other.BasisConflicts || other.isBeforeStartTime(now)
+			isEarlier := other.Extra.Release.Name != e.Extra.Release.Name && other.Extra.ReleaseSinceVersion < e.Extra.ReleaseSinceVersion
+			mustWait := e.isNonUrgentVersionChange() || other.BasisConflicts || other.isBeforeStartTime(now)
 			return isEarlier && canSwap(other, e) && mustWait
 		})
 	}
@@ -315,26 +315,26 @@ func orderFirstInstalls(queue []QueueEntry, now time.Time) {
 
 // isFirstInstall reports whether the order is waiting, and is for a release that its machine did not have at submission.
 func (e *QueueEntry) isFirstInstall() bool {
-	return !e.Claimed && e.Extra.Release != nil && !e.Extra.Release.IsRemoval() && !e.Extra.HadRelease
+	return !e.Claimed && e.Extra.Release != nil && !e.Extra.Release.IsRemoval() && !e.Extra.MachineHadRelease
 }
 
-// supersede takes a machine's orders for one release, and holds or replaces those for which there is a later version.
+// supersedeOlderVersions takes a machine's orders for one release, and holds or replaces those for which there is a later version.
 // See ApplyReleaseRules.
-func supersede(orders []*QueueEntry, now time.Time) {
+func supersedeOlderVersions(orders []*QueueEntry, now time.Time) {
 	slices.SortFunc(orders, func(a, b *QueueEntry) int {
-		return cmp.Or(cmp.Compare(b.Extra.Release.Number, a.Extra.Release.Number), cmp.Compare(b.Number, a.Number))
+		return cmp.Or(cmp.Compare(b.Extra.Release.Number, a.Extra.Release.Number), cmp.Compare(b.OrderNumber, a.OrderNumber))
 	})
-	var ranked laterOrders // those that count against everybody's orders
+	var ranked laterVersionOrders // those that count against everybody's orders
 
-	own := map[string]laterOrders{}
+	own := map[string]laterVersionOrders{}
 	for _, e := range orders {
 		mark, mine := e.Extra.Release, own[e.Submitter]
-		repairsFirst := e.Extra.Repeats && !e.isNotYetEligible(now) && mark.Number >= max(ranked.highestDueVersion, mine.highestDueVersion)
+		repairsFirst := e.Extra.RepeatsInstalledVersion && !e.isNotYetEligible(now) && mark.Number >= max(ranked.highestDueVersion, mine.highestDueVersion)
 		if !e.Claimed && !repairsFirst && mark.Number < max(ranked.highestVersion, mine.highestVersion) {
 			e.HoldReason = wire.OrderWaitsLaterRelease
-			e.Replaced = ranked.hasFallbackOrRemoval || mine.hasFallbackOrRemoval || (e.VersionEstimate == VersionUnproven && !mark.IsRemoval())
+			e.ReplacedByLaterVersion = ranked.hasFallbackOrRemoval || mine.hasFallbackOrRemoval || (e.VersionEstimate == VersionUnproven && !mark.IsRemoval())
 		}
-		if e.Extra.Rank == RankOther {
+		if e.Extra.SubmitterRank == RankOther {
 			own[e.Submitter] = mine.add(e, now)
 		} else {
 			ranked = ranked.add(e, now)
@@ -342,19 +342,19 @@ func supersede(orders []*QueueEntry, now time.Time) {
 	}
 }
 
-// laterOrders summarizes the orders that supersede has already visited, which are those for later versions.
-type laterOrders struct {
+// laterVersionOrders summarizes the orders that supersede has already visited, which are those for later versions.
+type laterVersionOrders struct {
 	highestVersion       int64 // their highest number
 	highestDueVersion    int64 // the highest number of those whose time has come, and that wait for no other
 	hasFallbackOrRemoval bool  // one of them is the fallback, or a removal
 }
 
-func (l laterOrders) add(e *QueueEntry, now time.Time) laterOrders {
+func (l laterVersionOrders) add(e *QueueEntry, now time.Time) laterVersionOrders {
 	mark := e.Extra.Release
 	if !e.isNotYetEligible(now) && !e.isSuperseded() {
 		l.highestDueVersion = max(l.highestDueVersion, mark.Number)
 	}
-	return laterOrders{max(l.highestVersion, mark.Number), l.highestDueVersion, l.hasFallbackOrRemoval || mark.IsRemoval() || (e.isSuperseded() && e.VersionEstimate == VersionGood)}
+	return laterVersionOrders{max(l.highestVersion, mark.Number), l.highestDueVersion, l.hasFallbackOrRemoval || mark.IsRemoval() || (e.isSuperseded() && e.VersionEstimate == VersionGood)}
 }
 
 // sortByReleaseAge sorts each group of consecutive waiting release orders, so that older releases come first.
@@ -369,12 +369,14 @@ func sortByReleaseAge(queue []QueueEntry) {
 		queue = queue[end:]
 		var turns []uint64
 		for i := range run {
-			turns = append(turns, run[i].Number)
+			turns = append(turns, run[i].OrderNumber)
 		}
 
-		slices.SortStableFunc(run, func(a, b QueueEntry) int { return cmp.Compare(a.Extra.ReleaseSince, b.Extra.ReleaseSince) })
+		slices.SortStableFunc(run, func(a, b QueueEntry) int {
+			return cmp.Compare(a.Extra.ReleaseSinceVersion, b.Extra.ReleaseSinceVersion)
+		})
 		for i := range run {
-			run[i].QueuePosition = turns[i]
+			run[i].PositionOverride = turns[i]
 		}
 	}
 }
@@ -383,19 +385,19 @@ func canSwap(a, b *QueueEntry) bool {
 	switch {
 	case a.Claimed, b.Claimed, a.Extra.Release == nil, b.Extra.Release == nil:
 		return false
-	case a.Extra.Rank == RankOther || b.Extra.Rank == RankOther:
-		return a.Extra.Rank == b.Extra.Rank && a.Submitter == b.Submitter
+	case a.Extra.SubmitterRank == RankOther || b.Extra.SubmitterRank == RankOther:
+		return a.Extra.SubmitterRank == b.Extra.SubmitterRank && a.Submitter == b.Submitter
 	}
 	return true
 }
 
-// ConfirmedBy reports whether the releases that a machine reported with o's result confirm the version that o's
+// IsVersionConfirmedBy reports whether the releases that a machine reported with o's result confirm the version that o's
 // submitter claimed. Unlike the plane, the machine reads the version from the signed order.
-func (o *Order) ConfirmedBy(reported []wire.MachineRelease) bool {
+func (o *Order) IsVersionConfirmedBy(reported []wire.MachineRelease) bool {
 	mark := *o.Extra.Release
 	i := slices.IndexFunc(reported, func(r wire.MachineRelease) bool { return r.Name == mark.Name })
 	if mark.IsRemoval() {
-		return o.Extra.HadRelease && reported != nil && i < 0
+		return o.Extra.MachineHadRelease && reported != nil && i < 0
 	}
 	return i >= 0 && reported[i].ReleaseMark == mark
 }

@@ -18,7 +18,7 @@ func TestTerminatedOrderNeverSucceeds(t *testing.T) { // R43
 
 func TestStartOfRelayIsAudited(t *testing.T) { // R50
 	for _, relay := range []bool{false, true} {
-		o := Order{State: wire.OrderClaimed, Extra: Extra{Relay: relay}}
+		o := Order{State: wire.OrderClaimed, Extra: Extra{OpensRelay: relay}}
 		_, events := o.ApplyReport(&wire.OrderReport{State: wire.OrderRunning}, now)
 		if audited := len(events) == 1 && events[0].Action == "meeting.begin"; audited != relay {
 			t.Errorf("relay %t: got %+v", relay, events)
@@ -29,7 +29,7 @@ func TestStartOfRelayIsAudited(t *testing.T) { // R50
 func TestRelayPassesDrainAndBlocksNothing(t *testing.T) { // R50
 	for _, relay := range []bool{false, true} {
 		q := ruledQueue("claimed repair,alone")
-		q[0].Extra.Relay = relay
+		q[0].Extra.OpensRelay = relay
 		if reasonBlocksOrder(wire.CodeDraining, q[0].Extra) == relay {
 			t.Errorf("relay %t: a drain must hold only other orders", relay)
 		}

@@ -30,66 +30,66 @@ func CanaryUptime(minInterval time.Duration) time.Duration { return minInterval 
 // reboot, or stay up for a while. This stops the rollout of a change that reports success and then kills the machine.
 // The zero value requires nothing.
 type ReturnCondition struct {
-	Shutdown bool   `json:"shutdown,omitempty"` // see wire.OrderReport.ShutdownPending
-	Boot     string `json:"boot,omitempty"`     // the boot that this shutdown ends
-	// Optional means that the batch's pacing does not depend on the machine, so the plane does not wait for it if it
+	ShutdownPending      bool   `json:"shutdown,omitempty"` // see wire.OrderReport.ShutdownPending
+	BootIDBeforeShutdown string `json:"boot,omitempty"`     // the boot that this shutdown ends
+	// OptionalIfPoweredOff means that the batch's pacing does not depend on the machine, so the plane does not wait for it if it
 	// powers off.
-	Optional bool      `json:"optional,omitempty"`
-	UpAt     time.Time `json:"up_at,omitzero"` // for a canary: the machine must check in at this time or later
+	OptionalIfPoweredOff bool      `json:"optional,omitempty"`
+	MustBeUpAt           time.Time `json:"up_at,omitzero"` // for a canary: the machine must check in at this time or later
 }
 
 // bootID returns an ID for the machine's current boot. If the machine reports none, each start of its agent counts as a
 // boot.
-func bootID(r *machine.Row) string { return cmp.Or(r.Reported.Boot, r.Reported.Instance) }
+func bootID(r *machine.Row) string { return cmp.Or(r.Reported.BootID, r.Reported.AgentInstance) }
 
-// SetReturnCondition sets o.Extra.Return when the machine reports a result. b is nil if the order has no batch. Call it before
+// SetReturnCondition sets o.Extra.ReturnCondition when the machine reports a result. b is nil if the order has no batch. Call it before
 // Batch.RecordOrderChange.
 func (o *Order) SetReturnCondition(report *wire.OrderReport, r *machine.Row, b *Batch, minInterval time.Duration) {
-	o.Extra.Return = ReturnCondition{}
+	o.Extra.ReturnCondition = ReturnCondition{}
 	if report.ShutdownPending {
-		o.Extra.Return = ReturnCondition{Shutdown: true, Boot: bootID(r), Optional: b == nil || !b.isPacingActive()}
+		o.Extra.ReturnCondition = ReturnCondition{ShutdownPending: true, BootIDBeforeShutdown: bootID(r), OptionalIfPoweredOff: b == nil || !b.isPacingActive()}
 	}
 	// An agent without wire.FeatureBatches does not report that it is being uninstalled, so the plane would wait
 	// forever for such a canary.
 	watched := slices.Contains(r.Reported.FeatureAnswers, wire.FeatureBatches)
 	isCanary := b != nil && b.awaitsCanaries()
 	if watched && isCanary && o.Succeeded() && minInterval > 0 {
-		o.Extra.Return.UpAt = o.EndedAt.Add(CanaryUptime(minInterval))
+		o.Extra.ReturnCondition.MustBeUpAt = o.EndedAt.Add(CanaryUptime(minInterval))
 	}
 }
 
-// Awaits returns what the plane is still waiting for after an order that ended at this time: wire.AwaitsBoot,
+// AwaitedEvent returns what the plane is still waiting for after an order that ended at this time: wire.AwaitsBoot,
 // wire.AwaitsCheckIn, or "" if the machine has returned. It waits for nothing if the agent was uninstalled.
-func (w ReturnCondition) Awaits(r *machine.Row, ended time.Time) string {
-	stopped := r.Reported.Said == wire.ReportedStopping
+func (w ReturnCondition) AwaitedEvent(r *machine.Row, ended time.Time) string {
+	stopped := r.Reported.SaidLifecycle == wire.ReportedStopping
 	switch {
-	case stopped && r.Reported.Reason == wire.ReasonUninstall:
-	case stopped && r.Reported.Reason != wire.ReasonReboot && w.Optional:
-	case w.Shutdown && bootID(r) == w.Boot && r.LastCheckIn.Sub(ended) < shutdownCancelledAfter:
+	case stopped && r.Reported.StopReason == wire.ReasonUninstall:
+	case stopped && r.Reported.StopReason != wire.ReasonReboot && w.OptionalIfPoweredOff:
+	case w.ShutdownPending && bootID(r) == w.BootIDBeforeShutdown && r.LastCheckIn.Sub(ended) < shutdownCancelledAfter:
 		return wire.AwaitsBoot
-	case r.LastCheckIn.Before(w.UpAt), stopped && r.Reported.Since.Before(w.UpAt.Add(maxShutdownDuration)):
+	case r.LastCheckIn.Before(w.MustBeUpAt), stopped && r.Reported.LifecycleSince.Before(w.MustBeUpAt.Add(maxShutdownDuration)):
 		return wire.AwaitsCheckIn
 	}
 	return ""
 }
 
-// SlotHold keeps an order's slot in the batch after the order has ended, until its machine has returned. See Return.
+// SlotHold keeps an order's slot in the batch after the order has ended, until its machine has returned. See ReturnCondition.
 type SlotHold struct {
-	Number  uint64          `json:"n"`
-	Machine string          `json:"machine"`
-	EndedAt time.Time       `json:"ended_at"`
-	Return  ReturnCondition `json:"return"`
-	// Succeeded and Failed say which count of the batch includes the result. Neither does if it is from an earlier round.
-	Succeeded bool  `json:"succeeded,omitempty"`
-	Failed    bool  `json:"failed,omitempty"`
-	SilentAt  int64 `json:"silent_at,omitempty"` // as in Slot
+	OrderNumber     uint64          `json:"n"`
+	Machine         string          `json:"machine"`
+	OrderEndedAt    time.Time       `json:"ended_at"`
+	ReturnCondition ReturnCondition `json:"return"`
+	// CountedAsSucceeded and CountedAsFailed say which count of the batch includes the result. Neither does if it is from an earlier round.
+	CountedAsSucceeded bool  `json:"succeeded,omitempty"`
+	CountedAsFailed    bool  `json:"failed,omitempty"`
+	SilentAtMilli      int64 `json:"silent_at,omitempty"` // as in Slot
 }
 
-// provenSuccesses returns how many orders have succeeded on machines that have returned.
-func (b *Batch) provenSuccesses() int {
+// returnedSuccesses returns how many orders have succeeded on machines that have returned.
+func (b *Batch) returnedSuccesses() int {
 	n := b.Succeeded
-	for _, h := range b.Holds {
-		if h.Succeeded {
+	for _, h := range b.SlotHolds {
+		if h.CountedAsSucceeded {
 			n--
 		}
 	}
@@ -97,31 +97,31 @@ func (b *Batch) provenSuccesses() int {
 }
 
 // awaitsCanaries reports whether the batch still waits for canaries.
-func (b *Batch) awaitsCanaries() bool { return b.provenSuccesses() < b.Pacing.Canary }
+func (b *Batch) awaitsCanaries() bool { return b.returnedSuccesses() < b.Pacing.Canary }
 
-// UpdateHolds frees the slots of the machines that have returned, and finds those that are silent. A machine that was
+// UpdateSlotHolds frees the slots of the machines that have returned, and finds those that are silent. A machine that was
 // deleted before it returned has failed. "rows" has the machines of b.Holds, and "opened" is as in Order.IsSilent.
-func (b *Batch) UpdateHolds(rows map[string]*machine.Row, now, opened time.Time) (changed bool, events []audit.Event) {
+func (b *Batch) UpdateSlotHolds(rows map[string]*machine.Row, now, opened time.Time) (changed bool, events []audit.Event) {
 	gone := func(h SlotHold) bool { return rows[h.Machine] == nil || rows[h.Machine].Deleted != nil }
-	before := len(b.Holds)
+	before := len(b.SlotHolds)
 	var lost int
 
-	b.Holds = slices.DeleteFunc(b.Holds, func(h SlotHold) bool {
-		if gone(h) && h.Succeeded {
+	b.SlotHolds = slices.DeleteFunc(b.SlotHolds, func(h SlotHold) bool {
+		if gone(h) && h.CountedAsSucceeded {
 			lost++
 		}
-		return gone(h) || h.Return.Awaits(rows[h.Machine], h.EndedAt) == ""
+		return gone(h) || h.ReturnCondition.AwaitedEvent(rows[h.Machine], h.OrderEndedAt) == ""
 	})
 
-	changed = len(b.Holds) != before
+	changed = len(b.SlotHolds) != before
 	b.Succeeded -= lost
 	for range lost {
 		events = append(events, b.countFailure(now)...)
 	}
 
-	for i := range b.Holds {
-		if h := &b.Holds[i]; h.SilentAt == 0 && isReturnOverdue(h.EndedAt, now, opened) {
-			h.SilentAt = now.UnixMilli()
+	for i := range b.SlotHolds {
+		if h := &b.SlotHolds[i]; h.SilentAtMilli == 0 && isReturnOverdue(h.OrderEndedAt, now, opened) {
+			h.SilentAtMilli = now.UnixMilli()
 			changed = true
 		}
 	}

@@ -37,7 +37,7 @@ func (t *Tally) Add(o *Order, now, opened time.Time) {
 	if state == wire.OrderDone && o.Exit != nil {
 		t.Counts.ByExitCode[*o.Exit]++
 	}
-	t.LastEnd = Later(t.LastEnd, o.EffectiveEnd(now))
+	t.LastEnd = Later(t.LastEnd, o.EndedOrExpiredAt(now))
 }
 
 // Running returns how many of the orders are with their machines.
@@ -49,11 +49,11 @@ func (t *Tally) allEnded() bool { return t.Counts.States[wire.OrderWaiting]+t.Ru
 
 func (b *Batch) state(t Tally) string {
 	switch {
-	case b.Closed != "":
-		return b.Closed
+	case b.ClosedState != "":
+		return b.ClosedState
 	case t.allEnded():
 		return wire.BatchDone
-	case b.HoldReason() == wire.OrderWaitsBatchPaused:
+	case b.PacingHoldReason() == wire.OrderWaitsBatchPaused:
 		return wire.BatchPaused
 	}
 	return wire.BatchActive
@@ -61,10 +61,10 @@ func (b *Batch) state(t Tally) string {
 
 // View returns what the API shows about the batch. The tally must count the current orders that the user may see.
 func (b *Batch) View(t Tally, by machine.Requester) wire.Batch {
-	v := wire.Batch{ID: b.ID, Submitter: b.Submitter, Actor: b.Actor, State: b.state(t), Pacing: b.Pacing, Size: t.Counts.All, Round: b.Round,
+	v := wire.Batch{ID: b.ID, Submitter: b.Submitter, Actor: b.Actor, State: b.state(t), Pacing: b.Pacing, Size: t.Counts.All, Round: b.RetryRound,
 		SubmittedAt: wire.Time{Time: b.SubmittedAt}, Counts: t.Counts}
 	if b.FullyVisibleTo(by) {
-		v.Size = max(v.Size, b.Size)
+		v.Size = max(v.Size, b.ExpectedSize)
 	}
 	if t.allEnded() {
 		v.EndedAt = wire.TimeOrNil(t.LastEnd)

@@ -9,16 +9,16 @@ import (
 )
 
 const (
-	// maxPollers limits Batch.Pollers, and therefore how often one batch's machines poll the plane.
+	// maxPollers limits Batch.PollersPerInterval, and therefore how often one batch's machines poll the plane.
 	maxPollers = 100
 	// waitersPerPoller is how many machines can be on the wait list for each poller. It keeps the longest wait under a minute, because an
 	// agent takes a longer wait to mean that it should stop polling.
 	waitersPerPoller = 25
 )
 
-// Pollers returns how many of the batch's waiting machines should poll in each period of FastPollInterval: as many as the batch has
+// PollersPerInterval returns how many of the batch's waiting machines should poll in each period of FastPollInterval: as many as the batch has
 // slots, but at least MaxSmallBatchSize and at most maxPollers.
-func (b *Batch) Pollers() int {
+func (b *Batch) PollersPerInterval() int {
 	slots := b.Pacing.Parallel
 	if slots == 0 {
 		slots = max(b.Pacing.Canary, b.Pacing.MaxFailed+b.Succeeded)
@@ -27,7 +27,7 @@ func (b *Batch) Pollers() int {
 }
 
 // WaitList spreads out the polling of machines that are waiting for a slot in a paced batch, so that the plane gets about
-// Batch.Pollers claims per FastPollInterval, however many machines wait. For example, with 10 pollers, the 100th machine on the list is
+// Batch.PollersPerInterval claims per FastPollInterval, however many machines wait. For example, with 10 pollers, the 100th machine on the list is
 // told to wait for 10 times FastPollInterval. A machine joins the list by polling, so an absent one delays nobody.
 //
 // A position on the list is only advice on timing, and gives no right to a slot. Each replica keeps its own lists in
@@ -52,7 +52,7 @@ func firstAwaitingSlot(queue []QueueEntry, c Claim, now time.Time) *QueueEntry {
 	for i := range queue {
 		e := &queue[i]
 		paced := e.HoldReason == wire.OrderWaitsCanary || e.HoldReason == wire.OrderWaitsSlot
-		if paced && e.FreesSlotSoon && e.isReady(c, now) && !waitsForOtherOrder(queue, e, now) {
+		if paced && e.BatchFreesSlotSoon && e.isReadyExceptPacing(c, now) && !waitsForOtherOrder(queue, e, now) {
 			return e
 		}
 	}
@@ -70,13 +70,13 @@ func (l *WaitList) join(e *QueueEntry, now time.Time) time.Duration {
 		l.nextPollAt[e.Extra.BatchNumber] = waiters
 	}
 
-	delete(waiters, e.Number)
-	if len(waiters) >= waitersPerPoller*e.Pollers {
+	delete(waiters, e.OrderNumber)
+	if len(waiters) >= waitersPerPoller*e.BatchPollers {
 		return IdlePollInterval
 	}
 
-	wait := max(FastPollInterval, FastPollInterval*time.Duration(len(waiters)+1)/time.Duration(e.Pollers))
-	waiters[e.Number] = now.Add(wait)
+	wait := max(FastPollInterval, FastPollInterval*time.Duration(len(waiters)+1)/time.Duration(e.BatchPollers))
+	waiters[e.OrderNumber] = now.Add(wait)
 	return wait
 }
 
@@ -84,7 +84,7 @@ func (l *WaitList) join(e *QueueEntry, now time.Time) time.Duration {
 func (l *WaitList) Leave(o *Order) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	delete(l.nextPollAt[o.Extra.BatchNumber], o.Number)
+	delete(l.nextPollAt[o.Extra.BatchNumber], o.SeqNumber)
 }
 
 // sweep forgets the machines that have not asked at their time, or whose time is far ahead because the clock was set

@@ -26,7 +26,7 @@ func simulate(machines, parallel int, work, spread time.Duration) (took time.Dur
 
 	var waitList WaitList
 	var ends []time.Duration
-	pollers := (&Batch{Pacing: wire.Pacing{Parallel: parallel}}).Pollers()
+	pollers := (&Batch{Pacing: wire.Pacing{Parallel: parallel}}).PollersPerInterval()
 	for ; len(waiting)+len(ends) > 0; took += tick {
 		ends = slices.DeleteFunc(ends, func(end time.Duration) bool { return end <= took })
 		waiting = slices.DeleteFunc(waiting, func(b *box) bool {
@@ -41,11 +41,11 @@ func simulate(machines, parallel int, work, spread time.Duration) (took time.Dur
 
 			if len(ends) < parallel {
 				ends = append(ends, took+work)
-				waitList.Leave(&Order{Number: b.number})
+				waitList.Leave(&Order{SeqNumber: b.number})
 				return true
 			}
 
-			queue := []QueueEntry{{Number: b.number, HoldReason: wire.OrderWaitsSlot, FreesSlotSoon: true, Pollers: pollers, ExpiresAt: now.Add(time.Hour)}}
+			queue := []QueueEntry{{OrderNumber: b.number, HoldReason: wire.OrderWaitsSlot, BatchFreesSlotSoon: true, BatchPollers: pollers, ExpiresAt: now.Add(time.Hour)}}
 			b.ask = took + waitList.Join(queue, Claim{}, now.Add(took))
 			return false
 		})
@@ -80,7 +80,7 @@ func TestWaitListLeavesNoSlotIdleAtBoundedCost(t *testing.T) {
 func TestWaitListForgetsMachinesThatStopAsking(t *testing.T) {
 	var waitList WaitList
 	join := func(number uint64, gate string, at time.Time) time.Duration {
-		return waitList.Join([]QueueEntry{{Number: number, HoldReason: gate, FreesSlotSoon: true, Pollers: MaxSmallBatchSize, ExpiresAt: now.Add(time.Hour)}}, Claim{}, at)
+		return waitList.Join([]QueueEntry{{OrderNumber: number, HoldReason: gate, BatchFreesSlotSoon: true, BatchPollers: MaxSmallBatchSize, ExpiresAt: now.Add(time.Hour)}}, Claim{}, at)
 	}
 	for number := range uint64(waitersPerPoller * MaxSmallBatchSize) {
 		if wait := join(number, wire.OrderWaitsSlot, now); wait >= time.Minute {

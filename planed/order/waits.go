@@ -12,25 +12,25 @@ import (
 // of the oldest waiting order, so that it disappears with the orders that it explains.
 func MachineHoldReason(queue []QueueEntry) string {
 	for i := range queue {
-		if e := &queue[i]; !e.Claimed && e.Extra.Holds != "" {
-			return e.Extra.Holds
+		if e := &queue[i]; !e.Claimed && e.Extra.MachineHoldsReason != "" {
+			return e.Extra.MachineHoldsReason
 		}
 	}
 	return ""
 }
 
-// RecordClaim copies what a claim says about the machine into the Extra of its waiting orders: why it starts no orders,
+// RecordClaimInQueue copies what a claim says about the machine into the Extra of its waiting orders: why it starts no orders,
 // whether its sessions block one, and its local time. It returns the entries that changed, which the store must write.
-func RecordClaim(queue []QueueEntry, c Claim, now time.Time) (changed []QueueEntry) {
+func RecordClaimInQueue(queue []QueueEntry, c Claim, now time.Time) (changed []QueueEntry) {
 	before := make([]Window, len(queue))
 	for i := range queue {
 		if e := &queue[i]; !e.Claimed {
 			before[i] = e.Extra.Window
-			e.Extra.Window = e.Extra.Window.withClaimTime(c)
+			e.Extra.Window = e.Extra.Window.withShiftFromClaim(c)
 		}
 	}
 
-	orderFirstInstalls(queue, now) // a window may have moved
+	holdLaterFirstInstalls(queue, now) // a window may have moved
 	holds := c.HoldReason
 	held := indexHeldBySessions(queue, c, now)
 	for i := range queue {
@@ -38,13 +38,13 @@ func RecordClaim(queue []QueueEntry, c Claim, now time.Time) (changed []QueueEnt
 		if e.Claimed {
 			continue
 		}
-		if e.Extra.Window.Known && !now.Before(e.RetryAt) { // until RetryAt, the reason in the machine's report stands
-			e.Extra.Window = e.Extra.Window.withHold(i == held || heldByMachine(queue, e, c, now), now)
+		if e.Extra.Window.ShiftKnown && !now.Before(e.RetryAt) { // until RetryAt, the reason in the machine's report stands
+			e.Extra.Window = e.Extra.Window.withMissRecorded(i == held || blockedOnlyByMachine(queue, e, c, now), now)
 		}
 
-		if e.Extra.Holds != holds || e.Extra.Window != before[i] || e.Extra.AwaitsIdle != (i == held) {
+		if e.Extra.MachineHoldsReason != holds || e.Extra.Window != before[i] || e.Extra.AwaitsIdle != (i == held) {
 			e.Extra.AwaitsIdle = i == held
-			e.Extra.Holds = holds
+			e.Extra.MachineHoldsReason = holds
 			changed = append(changed, *e)
 		}
 		holds = ""
@@ -53,26 +53,26 @@ func RecordClaim(queue []QueueEntry, c Claim, now time.Time) (changed []QueueEnt
 	return changed
 }
 
-// heldByMachine reports whether only a blocker or a running order keeps an order from starting. Waiting for the batch or
+// blockedOnlyByMachine reports whether only a blocker or a running order keeps an order from starting. Waiting for the batch or
 // for an earlier release is part of the plan, and does not count.
-func heldByMachine(queue []QueueEntry, own *QueueEntry, c Claim, now time.Time) bool {
+func blockedOnlyByMachine(queue []QueueEntry, own *QueueEntry, c Claim, now time.Time) bool {
 	if own.HoldReason != "" || own.isNotYetEligible(now) {
 		return false
 	}
-	i := slices.IndexFunc(queue, func(e QueueEntry) bool { return e.Claimed && e.precedes(own, now) })
+	i := slices.IndexFunc(queue, func(e QueueEntry) bool { return e.Claimed && e.mustEndBefore(own, now) })
 	if i >= 0 {
 		return queue[i].Extra.Release == nil
 	}
-	return c.Refuses(own)
+	return c.HoldReasonBlocks(own)
 }
 
 // indexHeldBySessions returns the index of the order that would start if the machine had no sessions, or -1.
 func indexHeldBySessions(queue []QueueEntry, c Claim, now time.Time) int {
-	if c.Idle {
+	if c.MachineIdle {
 		return -1
 	}
-	c.Idle = true
-	if i := NextToDeliver(queue, c, now); i >= 0 && queue[i].Alone && !queue[i].Extra.Repair {
+	c.MachineIdle = true
+	if i := NextToDeliver(queue, c, now); i >= 0 && queue[i].RunsAlone && !queue[i].Extra.Repair {
 		return i
 	}
 	return -1
@@ -81,7 +81,7 @@ func indexHeldBySessions(queue []QueueEntry, c Claim, now time.Time) int {
 // waitsForOtherOrder reports whether another order of the machine must end before this one can start.
 func waitsForOtherOrder(queue []QueueEntry, own *QueueEntry, now time.Time) bool {
 	for i := range queue {
-		if queue[i].precedes(own, now) {
+		if queue[i].mustEndBefore(own, now) {
 			return true
 		}
 	}
@@ -92,31 +92,31 @@ func waitsForOtherOrder(queue []QueueEntry, own *QueueEntry, now time.Time) bool
 // machine stays silent.
 func waitsForPausedBatch(queue []QueueEntry, own *QueueEntry, now time.Time) bool {
 	for i := range queue {
-		if e := &queue[i]; !e.Claimed && e.HoldReason == wire.OrderWaitsBatchPaused && e.precedes(own, now) {
+		if e := &queue[i]; !e.Claimed && e.HoldReason == wire.OrderWaitsBatchPaused && e.mustEndBefore(own, now) {
 			return true
 		}
 	}
 	return false
 }
 
-// precedes reports whether e must end before another order of the same machine can start.
-func (e *QueueEntry) precedes(own *QueueEntry, now time.Time) bool {
-	if own.Extra.Repair || e.Extra.Relay || e.Number == own.Number {
+// mustEndBefore reports whether e must end before another order of the same machine can start.
+func (e *QueueEntry) mustEndBefore(own *QueueEntry, now time.Time) bool {
+	if own.Extra.Repair || e.Extra.OpensRelay || e.OrderNumber == own.OrderNumber {
 		return false
 	}
 	if !e.Claimed && e.Extra.Kind == wire.KindUpdate && e.Extra.AwaitsIdle && own.mayOvertakeUpdate() {
 		return false // see occupancy.blockLaterOrders
 	}
-	isSequential := own.Extra.InTurn || (own.WorkspaceDigest != Digest{} && e.WorkspaceDigest == own.WorkspaceDigest)
-	before := e.holdsQueuePosition(now) && (e.Claimed || cmp.Or(e.QueuePosition, e.Number) < cmp.Or(own.QueuePosition, own.Number))
-	excludes := e.Claimed && (e.excludesOrders() || own.excludesOrders())
+	isSequential := own.Extra.RunsInTurn || (own.WorkspaceDigest != Digest{} && e.WorkspaceDigest == own.WorkspaceDigest)
+	before := e.holdsQueuePosition(now) && (e.Claimed || cmp.Or(e.PositionOverride, e.OrderNumber) < cmp.Or(own.PositionOverride, own.OrderNumber))
+	excludes := e.Claimed && (e.runsExclusively() || own.runsExclusively())
 	return (isSequential && before) || excludes
 }
 
 // SetWaitReasons sets o.WaitReasons for a waiting order in this queue.
 func (o *Order) SetWaitReasons(queue []QueueEntry, now time.Time) {
 	o.WaitReasons = nil
-	i := slices.IndexFunc(queue, func(e QueueEntry) bool { return e.Number == o.Number })
+	i := slices.IndexFunc(queue, func(e QueueEntry) bool { return e.OrderNumber == o.SeqNumber })
 	if i < 0 {
 		return
 	}
@@ -142,7 +142,7 @@ func (o *Order) SetWaitReasons(queue []QueueEntry, now time.Time) {
 		o.WaitReasons = append(o.WaitReasons, wire.OrderOutdated)
 	}
 
-	if e.Unhealthy {
+	if e.VersionUnhealthy {
 		o.WaitReasons = append(o.WaitReasons, wire.OrderWaitsHealth)
 	}
 	if e.AwaitsEarlierRelease {
@@ -195,7 +195,7 @@ func (o *Order) machineWaitReasons(m *wire.Machine, now time.Time) (codes []stri
 		}
 	}
 
-	add(o.Blocker)
+	add(o.RequeueBlocker)
 	for _, code := range o.WaitReasons {
 		add(code)
 	}
@@ -212,9 +212,9 @@ func isRebooting(l wire.MachineLifecycle, now time.Time) bool {
 	return l.Reason != nil && *l.Reason == wire.ReasonReboot && l.Since != nil && now.Sub(l.Since.Time) <= ReturnTimeout
 }
 
-// IsOverdue reports whether the order has been waiting, or blocking its machine, for long enough to need attention. IsStuck
+// HasWaitedTooLong reports whether the order has been waiting, or blocking its machine, for long enough to need attention. IsStuck
 // also considers the machine and the reason.
-func (o *Order) IsOverdue(now time.Time) bool {
+func (o *Order) HasWaitedTooLong(now time.Time) bool {
 	if o.State == wire.OrderRunning {
 		return o.Code == wire.OrderSurvivors || (o.isDownloading() && o.Extra.Window.isLongClosed(now))
 	}
@@ -226,7 +226,7 @@ func (o *Order) IsOverdue(now time.Time) bool {
 // IsStuck reports whether the order needs a user's attention: see wire.Overview.StuckOrderMachines. An order that its batch
 // holds back is not stuck, whatever else it waits for.
 func (o *Order) IsStuck(m *wire.Machine, now time.Time) bool {
-	if m.Presence != wire.Present || m.Lifecycle.State == wire.LifecycleStopped || !o.IsOverdue(now) {
+	if m.Presence != wire.Present || m.Lifecycle.State == wire.LifecycleStopped || !o.HasWaitedTooLong(now) {
 		return false
 	}
 	if o.State == wire.OrderRunning {

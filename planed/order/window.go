@@ -16,16 +16,16 @@ const maxMissedWindows = 3
 // claim whenever its offset changes. Until the first claim, the window counts as closed, and the plane asks for a claim
 // at each check-in.
 type Window struct {
-	Daily  wire.DailyWindow `json:"daily"`
-	ShiftS int32            `json:"shift_s,omitempty"` // see wire.OrderClaim.TimeOfDayShiftS
-	Known  bool             `json:"known,omitempty"`   // a claim has set ShiftS
-	// MissedAt is the end of an opening in which the machine was busy or blocked, in Unix seconds, or 0. Until that time, it is
+	Daily           wire.DailyWindow `json:"daily"`
+	LocalTimeShiftS int32            `json:"shift_s,omitempty"` // see wire.OrderClaim.TimeOfDayShiftS
+	ShiftKnown      bool             `json:"known,omitempty"`   // a claim has set LocalTimeShiftS
+	// MissedAtUnix is the end of an opening in which the machine was busy or blocked, in Unix seconds, or 0. Until that time, it is
 	// cleared if the machine becomes free. An older planed drops it.
-	MissedAt int64 `json:"missed_at,omitempty"`
+	MissedAtUnix int64 `json:"missed_at,omitempty"`
 }
 
 // isOpeningUnknown reports whether there is a window, and the plane cannot tell when it opens.
-func (w Window) isOpeningUnknown() bool { return !w.Daily.IsZero() && !w.Known }
+func (w Window) isOpeningUnknown() bool { return !w.Daily.IsZero() && !w.ShiftKnown }
 
 // opensIn returns 0 if the window is open, or if there is none.
 func (w Window) opensIn(now time.Time) time.Duration {
@@ -37,30 +37,32 @@ func (w Window) opensIn(now time.Time) time.Duration {
 
 // machineTime returns what the machine's clock shows at a time.
 func (w Window) machineTime(at time.Time) time.Time {
-	return at.UTC().Add(time.Duration(w.ShiftS) * time.Second)
+	return at.UTC().Add(time.Duration(w.LocalTimeShiftS) * time.Second)
 }
 
-// withClaimTime returns the window updated with the machine's local time from a claim.
-func (w Window) withClaimTime(c Claim) Window {
+// withShiftFromClaim returns the window updated with the machine's local time from a claim.
+func (w Window) withShiftFromClaim(c Claim) Window {
 	if w.Daily.IsZero() {
 		return w
 	}
-	w.ShiftS = c.DayShiftS
-	w.Known = true
+	w.LocalTimeShiftS = c.LocalTimeShiftS
+	w.ShiftKnown = true
 	return w
 }
 
 // wasMissed reports whether the window has closed while the machine was busy or blocked.
-func (w Window) wasMissed(now time.Time) bool { return w.MissedAt != 0 && now.Unix() >= w.MissedAt }
+func (w Window) wasMissed(now time.Time) bool {
+	return w.MissedAtUnix != 0 && now.Unix() >= w.MissedAtUnix
+}
 
-// withHold returns the window after recording whether the machine itself keeps the order from starting.
-func (w Window) withHold(held bool, now time.Time) Window {
-	if !w.Known || w.wasMissed(now) {
+// withMissRecorded returns the window after recording whether the machine itself keeps the order from starting.
+func (w Window) withMissRecorded(held bool, now time.Time) Window {
+	if !w.ShiftKnown || w.wasMissed(now) {
 		return w
 	}
-	w.MissedAt = 0
+	w.MissedAtUnix = 0
 	if held && w.opensIn(now) == 0 {
-		w.MissedAt = now.Add(w.Daily.ClosesIn(w.machineTime(now))).Unix()
+		w.MissedAtUnix = now.Add(w.Daily.ClosesIn(w.machineTime(now))).Unix()
 	}
 	return w
 }
@@ -84,5 +86,5 @@ func (w Window) stuckAfter(since time.Time) (wait time.Duration) {
 // isLongClosed reports whether the window is closed now, and was also closed wire.OrderStuckAfter ago. An order that is still
 // downloading then blocks its machine until the next window.
 func (w Window) isLongClosed(now time.Time) bool {
-	return w.Known && w.opensIn(now) > 0 && w.opensIn(now.Add(-wire.OrderStuckAfter)) > 0
+	return w.ShiftKnown && w.opensIn(now) > 0 && w.opensIn(now.Add(-wire.OrderStuckAfter)) > 0
 }

@@ -19,7 +19,7 @@ func TestOrderIsStuckAfterThreeWindows(t *testing.T) {
 }
 
 func TestDownloadBeyondItsWindowIsStuck(t *testing.T) {
-	o := Order{State: wire.OrderRunning, Extra: Extra{Phase: wire.PhaseDownload, Window: Window{Daily: "02:00-04:00", Known: true}}}
+	o := Order{State: wire.OrderRunning, Extra: Extra{Phase: wire.PhaseDownload, Window: Window{Daily: "02:00-04:00", ShiftKnown: true}}}
 	for hour, want := range map[int]bool{3: false, 4: false, 5: true} {
 		if got := o.IsStuck(&wire.Machine{Presence: wire.Present}, time.Date(2027, 1, 1, hour, 0, 0, 0, time.UTC)); got != want {
 			t.Errorf("at %d o'clock, stuck is %t", hour, got)
@@ -54,17 +54,17 @@ func TestFirstInstallationsKeepTheirSequence(t *testing.T) { // R51
 		now := time.Date(2027, 1, 1, c.hour, 0, 0, 0, time.UTC)
 		var queue []QueueEntry
 		for i, id := range []string{"base", "app", "other"} {
-			extra := Extra{InTurn: true, ReleaseSince: int64(i), Release: &wire.ReleaseMark{Name: id, Version: "v1", Number: 1}}
-			queue = append(queue, QueueEntry{Number: uint64(i + 1), ID: id, ExpiresAt: now.Add(time.Hour), Extra: extra})
+			extra := Extra{RunsInTurn: true, ReleaseSinceVersion: int64(i), Release: &wire.ReleaseMark{Name: id, Version: "v1", Number: 1}}
+			queue = append(queue, QueueEntry{OrderNumber: uint64(i + 1), ID: id, ExpiresAt: now.Add(time.Hour), Extra: extra})
 		}
 
-		queue[0].Extra.Window = Window{Daily: "02:00-04:00", Known: true}
-		queue[0].Extra.HadRelease = c.hasBase
+		queue[0].Extra.Window = Window{Daily: "02:00-04:00", ShiftKnown: true}
+		queue[0].Extra.MachineHadRelease = c.hasBase
 		queue[0].BasisConflicts = c.held
-		queue[1].Extra.HadRelease = c.hasApp
+		queue[1].Extra.MachineHadRelease = c.hasApp
 		queue[2].Extra.Release = nil
 		ApplyReleaseRules(queue, now)
-		if i := NextToDeliver(queue, Claim{Idle: true}, now); i < 0 || queue[i].ID != c.want {
+		if i := NextToDeliver(queue, Claim{MachineIdle: true}, now); i < 0 || queue[i].ID != c.want {
 			t.Errorf("%s: got order %d, want %s", name, i, c.want)
 		}
 	}
@@ -84,15 +84,15 @@ func TestReplacementPassesOnlyItsOwnHealthHold(t *testing.T) { // R53
 		var queue []QueueEntry
 		for i, basis := range []wire.OrderBasis{c.base, c.app} {
 			id := []string{"base", "app"}[i]
-			extra := Extra{InTurn: true, ReleaseSince: int64(i), Release: &wire.ReleaseMark{Name: id, Version: "v1", Number: 1}, Basis: &basis}
-			e := QueueEntry{Number: uint64(i + 1), ID: id, ExpiresAt: now.Add(time.Hour), Extra: extra}
-			e.Unhealthy = e.RespectsHealthHold() // both versions fail everywhere
+			extra := Extra{RunsInTurn: true, ReleaseSinceVersion: int64(i), Release: &wire.ReleaseMark{Name: id, Version: "v1", Number: 1}, SignedBasis: &basis}
+			e := QueueEntry{OrderNumber: uint64(i + 1), ID: id, ExpiresAt: now.Add(time.Hour), Extra: extra}
+			e.VersionUnhealthy = e.RespectsHealthHold() // both versions fail everywhere
 			queue = append(queue, e)
 		}
 
 		ApplyReleaseRules(queue, now)
 		got := ""
-		if i := NextToDeliver(queue, Claim{Idle: true}, now); i >= 0 {
+		if i := NextToDeliver(queue, Claim{MachineIdle: true}, now); i >= 0 {
 			got = queue[i].ID
 		}
 		if got != c.want {
@@ -102,7 +102,7 @@ func TestReplacementPassesOnlyItsOwnHealthHold(t *testing.T) { // R53
 }
 
 func TestWindowIsMissedOnlyIfTheMachineHeldTheOrder(t *testing.T) {
-	idle, session, fullDisk := Claim{Idle: true}, Claim{}, Claim{Idle: true, HoldReason: "disk_floor"}
+	idle, session, fullDisk := Claim{MachineIdle: true}, Claim{}, Claim{MachineIdle: true, HoldReason: "disk_floor"}
 	for name, c := range map[string]struct {
 		claims  map[int]Claim // by the hour; the window is open from 2 to 4
 		gate    string
@@ -120,21 +120,21 @@ func TestWindowIsMissedOnlyIfTheMachineHeldTheOrder(t *testing.T) {
 		"an earlier release":            {claims: map[int]Claim{3: {HoldReason: wire.CodeOrderAlone}}, running: &Extra{Release: &wire.ReleaseMark{}}},
 	} {
 		at := func(hour int) time.Time { return time.Date(2027, 1, 1, hour, 0, 0, 0, time.UTC) }
-		o := Order{Number: 2, State: wire.OrderWaiting, Alone: true, SubmittedAt: at(0), ExpiresAt: at(100), WaitReasons: []string{wire.OrderOutsideWindow}}
+		o := Order{SeqNumber: 2, State: wire.OrderWaiting, RunsAlone: true, SubmittedAt: at(0), ExpiresAt: at(100), WaitReasons: []string{wire.OrderOutsideWindow}}
 		o.Extra.Window.Daily = "02:00-04:00"
 		queue := []QueueEntry{o.QueueEntry()}
 		queue[0].HoldReason = c.gate
 		if c.running != nil {
-			queue = append(queue, QueueEntry{Number: 1, ID: "first", Claimed: true, Extra: *c.running})
+			queue = append(queue, QueueEntry{OrderNumber: 1, ID: "first", Claimed: true, Extra: *c.running})
 		}
 
 		for hour := range 7 {
 			if claim, ok := c.claims[hour]; ok {
-				claim.OrderIDs = []string{"first"}
-				for _, e := range RecordClaim(queue, claim, at(hour)) {
+				claim.HeldOrderIDs = []string{"first"}
+				for _, e := range RecordClaimInQueue(queue, claim, at(hour)) {
 					o.Extra = e.Extra
 				}
-				if again := RecordClaim(queue, claim, at(hour).Add(1500*time.Millisecond)); len(again) > 0 {
+				if again := RecordClaimInQueue(queue, claim, at(hour).Add(1500*time.Millisecond)); len(again) > 0 {
 					t.Errorf("%s: repeating a claim causes a write", name)
 				}
 			}
@@ -159,15 +159,15 @@ func TestRepairPassesLaterVersionOnlyUntilThatIsDue(t *testing.T) { // R51
 		now := time.Date(2027, 1, 1, c.hour, 0, 0, 0, time.UTC)
 		var queue []QueueEntry
 		for i, version := range []string{"v1", "v2"} {
-			extra := Extra{HadRelease: true, Rank: RankManager, Release: &wire.ReleaseMark{Name: "app", Version: version, Number: int64(i + 1)}}
-			queue = append(queue, QueueEntry{Number: uint64(i + 1), ID: version, ExpiresAt: now.Add(time.Hour), Extra: extra})
+			extra := Extra{MachineHadRelease: true, SubmitterRank: RankManager, Release: &wire.ReleaseMark{Name: "app", Version: version, Number: int64(i + 1)}}
+			queue = append(queue, QueueEntry{OrderNumber: uint64(i + 1), ID: version, ExpiresAt: now.Add(time.Hour), Extra: extra})
 		}
 
-		queue[0].Extra.Repeats = c.repairs
-		queue[1].Extra.Window = Window{Daily: "02:00-04:00", Known: true}
+		queue[0].Extra.RepeatsInstalledVersion = c.repairs
+		queue[1].Extra.Window = Window{Daily: "02:00-04:00", ShiftKnown: true}
 		ApplyReleaseRules(queue, now)
 		got := ""
-		if i := NextToDeliver(queue, Claim{Idle: true}, now); i >= 0 {
+		if i := NextToDeliver(queue, Claim{MachineIdle: true}, now); i >= 0 {
 			got = queue[i].ID
 		}
 		if got != c.want {

@@ -6,9 +6,9 @@
 //   - Reading the database reveals no secret. Records are encrypted with a key that exists only in the data
 //     directories (see SharedState). A replica of another plane cannot decrypt the records and does not start.
 //   - An outdated data directory changes nothing on the plane. The replica overwrites it with the current
-//     files (see Files) and gate tokens (see gatetoken.SharedSetting).
+//     files (see FileSyncer) and gate tokens (see gatetoken.SharedSetting).
 //   - A replica never refuses a request based on stale state. It caches the rotation states and reloads them
-//     every second. The API also reloads them before any refusal that depends on them (see Instance.Refresh).
+//     every second. The API also reloads them before any refusal that depends on them (see Instance.WaitUntilCurrent).
 //     If the reload fails, the answer is 503.
 //   - A replica that has been unable to read or write the store for ten seconds answers every request with
 //     503 (see Instance.Ready). It therefore accepts retired shared settings for at most ten seconds.

@@ -13,9 +13,9 @@ import (
 // step of the task. An Election is not safe for concurrent use.
 type Election struct {
 	Instance *Instance
-	Name     string
+	TaskName string
 
-	lastTerm int64 // the latest term in which this replica was the leader
+	lastLedTerm int64 // the latest term in which this replica was the leader
 }
 
 type leaderRecord struct {
@@ -26,42 +26,42 @@ type leaderRecord struct {
 // TryLead makes this replica the leader if there is no live leader. It returns the term, a number that grows
 // with each change of leader. It returns 0 if another replica leads or the leader is unknown.
 func (d *Election) TryLead(ctx context.Context) (term int64) {
-	me := d.Instance.Replicas()[0]
+	me := d.Instance.ReplicaStatuses()[0]
 	if me.State != admin.ReplicaServing {
 		return 0
 	}
 
-	h, err := Update(ctx, d.Instance.Shared, "duty/"+d.Name, func(h *leaderRecord) bool {
-		if h.Process == processID(me) || d.isAlive(ctx, h.Process) {
+	h, err := Update(ctx, d.Instance.Shared, "duty/"+d.TaskName, func(h *leaderRecord) bool {
+		if h.Process == processID(me) || d.isProcessAlive(ctx, h.Process) {
 			return false
 		}
-		h.Process, h.Term = processID(me), max(h.Term, d.lastTerm)+1
+		h.Process, h.Term = processID(me), max(h.Term, d.lastLedTerm)+1
 		return true
 	})
 	if err != nil || h.Process != processID(me) {
 		return 0
 	}
 
-	d.lastTerm = h.Term
+	d.lastLedTerm = h.Term
 	return h.Term
 }
 
-// isAlive reports whether the replica process "holder" may still be running. It reloads the status reports first,
+// isProcessAlive reports whether the replica process "holder" may still be running. It reloads the status reports first,
 // because a recently started process is missing from the cached ones.
-func (d *Election) isAlive(ctx context.Context, holder string) bool {
+func (d *Election) isProcessAlive(ctx context.Context, holder string) bool {
 	reports, _, err := d.Instance.readReports(ctx)
 	return err != nil || slices.ContainsFunc(reports, func(r admin.Replica) bool { return processID(r) == holder && r.State == admin.ReplicaServing })
 }
 
-// Load returns the progress that a leader last saved, or nil.
-func (d *Election) Load(ctx context.Context) ([]byte, error) {
-	r, err := d.Instance.Shared.read(ctx, "notes/"+d.Name)
+// LoadState returns the progress that a leader last saved, or nil.
+func (d *Election) LoadState(ctx context.Context) ([]byte, error) {
+	r, err := d.Instance.Shared.read(ctx, "notes/"+d.TaskName)
 	return r.Value, err
 }
 
-// Save stores the progress of the task. It fails unless this replica is still the leader in the given term.
-func (d *Election) Save(ctx context.Context, term int64, notes []byte) error {
-	r, err := d.Instance.Shared.read(ctx, "notes/"+d.Name)
+// SaveState stores the progress of the task. It fails unless this replica is still the leader in the given term.
+func (d *Election) SaveState(ctx context.Context, term int64, notes []byte) error {
+	r, err := d.Instance.Shared.read(ctx, "notes/"+d.TaskName)
 	if err != nil {
 		return err
 	}

@@ -25,7 +25,7 @@ import (
 
 const filesRecordName = "files"
 
-// Files keeps plane.json and the CA files identical on all replicas.
+// FileSyncer keeps plane.json and the CA files identical on all replicas.
 //
 // A shared record in the database holds the current files. Each version of this set of files is called an
 // edition, and each data directory remembers the last edition that it had. Local files that differ from the
@@ -37,7 +37,7 @@ const filesRecordName = "files"
 //
 // In all other cases, the shared files overwrite the local ones. The edition is saved last, so an interrupted
 // update is repeated at the next start.
-type Files struct {
+type FileSyncer struct {
 	Shared *SharedState
 	Dir    string
 	Log    hclog.Logger
@@ -65,9 +65,9 @@ func (c fileContents) digest() string {
 }
 
 type filesRecord struct {
-	Edition edition      `json:"edition"`
-	Current fileContents `json:"current"`
-	Known   []string     `json:"known"` // the contentID of every file version published so far
+	Edition         edition      `json:"edition"`
+	CurrentFiles    fileContents `json:"current"`
+	KnownContentIDs []string     `json:"known"` // the contentID of every file version published so far
 }
 
 func contentID(name string, content []byte) string {
@@ -75,14 +75,14 @@ func contentID(name string, content []byte) string {
 }
 
 func (r *filesRecord) wasPublished(name string, content []byte) bool {
-	return slices.Contains(r.Known, contentID(name, content))
+	return slices.Contains(r.KnownContentIDs, contentID(name, content))
 }
 
 // isRevertedBy reports whether a local file was reverted to earlier content. FileRoots is exempt, so that a
 // person can always remove a trusted root.
 func (r *filesRecord) isRevertedBy(local fileContents) bool {
 	for name, b := range local {
-		if name != datadir.FileRoots && !bytes.Equal(b, r.Current[name]) && (r.wasPublished(name, b) || isOlderCopy(b, r.Current[name])) {
+		if name != datadir.FileRoots && !bytes.Equal(b, r.CurrentFiles[name]) && (r.wasPublished(name, b) || isOlderCopy(b, r.CurrentFiles[name])) {
 			return true
 		}
 	}
@@ -96,16 +96,16 @@ func isOlderCopy(local, current []byte) bool {
 		b, err := ca.DecodeCert(current)
 		return err == nil && a.NotBefore.Before(b.NotBefore)
 	}
-	var a, b datadir.Plane
-	return json.Unmarshal(local, &a) == nil && json.Unmarshal(current, &b) == nil && slices.Contains(b.Former, a.URL) && !slices.Contains(a.Former, b.URL)
+	var a, b datadir.PlaneConfig
+	return json.Unmarshal(local, &a) == nil && json.Unmarshal(current, &b) == nil && slices.Contains(b.FormerURLs, a.URL) && !slices.Contains(a.FormerURLs, b.URL)
 }
 
 // Pull updates the local files if another replica has published a change.
-func (f *Files) Pull(ctx context.Context) error {
+func (f *FileSyncer) Pull(ctx context.Context) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	r, err := Update(store.WithUrgency(ctx), f.Shared, filesRecordName, func(*filesRecord) bool { return false })
-	if err != nil || (f.lastSynced != nil && f.lastSynced.equal(r.Current)) {
+	if err != nil || (f.lastSynced != nil && f.lastSynced.equal(r.CurrentFiles)) {
 		return err
 	}
 	return f.sync(ctx, false)
@@ -113,7 +113,7 @@ func (f *Files) Pull(ctx context.Context) error {
 
 // Publish publishes the local files to all replicas. If the local files are outdated, Publish replaces them with
 // the shared ones instead. Call it at startup and after a person has changed a file.
-func (f *Files) Publish(ctx context.Context) error {
+func (f *FileSyncer) Publish(ctx context.Context) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.sync(ctx, false)
@@ -121,9 +121,9 @@ func (f *Files) Publish(ctx context.Context) error {
 
 // sync synchronizes the directory with the shared record. "rotated" is true if a rotation has just changed
 // the files. Only a rotation may revert a file to earlier content.
-func (f *Files) sync(ctx context.Context, rotated bool) error {
+func (f *FileSyncer) sync(ctx context.Context, rotated bool) error {
 	local := fileContents{}
-	for _, name := range datadir.SharedFiles {
+	for _, name := range datadir.ReplicaSharedFiles {
 		if b, err := os.ReadFile(filepath.Join(f.Dir, name)); err == nil {
 			local[name] = b
 		} else if !errors.Is(err, fs.ErrNotExist) {
@@ -139,45 +139,45 @@ func (f *Files) sync(ctx context.Context, rotated bool) error {
 
 	var unusable error
 	r, err := Update(store.WithUrgency(ctx), f.Shared, filesRecordName, func(r *filesRecord) bool {
-		ahead := r.Current == nil || had.Number > r.Edition.Number
+		ahead := r.CurrentFiles == nil || had.Number > r.Edition.Number
 		if !ahead && had == r.Edition {
 			ahead = rotated || !r.isRevertedBy(local)
 		}
-		if !ahead || local.equal(r.Current) {
+		if !ahead || local.equal(r.CurrentFiles) {
 			return false
 		}
 
-		if unusable = f.validate(); unusable != nil {
+		if unusable = f.validateLocalFiles(); unusable != nil {
 			return false
 		}
-		if r.Current, r.Edition = local, had; had.Digest != local.digest() {
+		if r.CurrentFiles, r.Edition = local, had; had.Digest != local.digest() {
 			r.Edition = edition{had.Number + 1, local.digest()}
 		}
 
 		for name, content := range local {
 			if !r.wasPublished(name, content) {
-				r.Known = append(r.Known, contentID(name, content))
+				r.KnownContentIDs = append(r.KnownContentIDs, contentID(name, content))
 			}
 		}
 
 		return true
 	})
 
-	if f.lastSynced = nil; err != nil { // the next Follow compares again
+	if f.lastSynced = nil; err != nil { // the next Pull compares again
 		return err
 	}
-	if r.Current == nil {
+	if r.CurrentFiles == nil {
 		return unusable
 	}
 	if unusable != nil {
 		f.Log.Error("cannot use the files in the data directory", "error", unusable.Error())
 	}
 
-	if !local.equal(r.Current) {
+	if !local.equal(r.CurrentFiles) {
 		if had == r.Edition {
 			f.Log.Warn("files in the data directory were reverted or damaged; restoring them from the database")
 		}
-		if err := f.writeSharedFiles(&r, local); err != nil {
+		if err := f.overwriteLocalFiles(&r, local); err != nil {
 			return fmt.Errorf("cannot update the shared files in the data directory: %w", err)
 		}
 	}
@@ -189,23 +189,23 @@ func (f *Files) sync(ctx context.Context, rotated bool) error {
 		}
 	}
 
-	f.lastSynced = r.Current
+	f.lastSynced = r.CurrentFiles
 	return nil
 }
 
-func (f *Files) validate() error {
-	p, err := datadir.Load(f.Dir)
+func (f *FileSyncer) validateLocalFiles() error {
+	p, err := datadir.LoadPlaneConfig(f.Dir)
 	if err == nil {
 		_, err = datadir.LoadAuthority(f.Dir, p)
 	}
 	return err
 }
 
-// writeSharedFiles writes the shared files to the directory. If a local file has content that was never published, it
+// overwriteLocalFiles writes the shared files to the directory. If a local file has content that was never published, it
 // first saves it as NAME.replaced.
-func (f *Files) writeSharedFiles(r *filesRecord, local fileContents) (err error) {
-	for _, name := range datadir.SharedFiles {
-		path, old, current := filepath.Join(f.Dir, name), local[name], r.Current[name]
+func (f *FileSyncer) overwriteLocalFiles(r *filesRecord, local fileContents) (err error) {
+	for _, name := range datadir.ReplicaSharedFiles {
+		path, old, current := filepath.Join(f.Dir, name), local[name], r.CurrentFiles[name]
 		if bytes.Equal(old, current) && (old == nil) == (current == nil) {
 			continue
 		}
@@ -241,29 +241,29 @@ func (f *Files) writeSharedFiles(r *filesRecord, local fileContents) (err error)
 
 // SyncedSetting wraps m, which manages the plane's URL or trust roots, so that its files stay in sync across
 // replicas.
-func (f *Files) SyncedSetting(m rotation.SharedSetting) rotation.SharedSetting {
+func (f *FileSyncer) SyncedSetting(m rotation.SharedSetting) rotation.SharedSetting {
 	return syncedSetting{m, f}
 }
 
 type syncedSetting struct {
 	rotation.SharedSetting
-	files *Files
+	files *FileSyncer
 }
 
-// Load implements rotation.SharedSetting. It syncs the local files from the database first, so that the rotation
+// ReadLocalValues implements rotation.SharedSetting. It syncs the local files from the database first, so that the rotation
 // engine never adopts an outdated value.
-func (m syncedSetting) Load() (rotation.VersionDigest, *rotation.VersionDigest, func(), error) {
+func (m syncedSetting) ReadLocalValues() (rotation.VersionDigest, *rotation.VersionDigest, func(), error) {
 	if err := m.files.Pull(context.Background()); err != nil {
 		return rotation.VersionDigest{}, nil, nil, err
 	}
-	return m.SharedSetting.Load()
+	return m.SharedSetting.ReadLocalValues()
 }
 
-// Follow implements rotation.Follower.
-func (m syncedSetting) Follow(ctx context.Context, s rotation.State) error {
+// FetchRequiredValues implements rotation.Follower.
+func (m syncedSetting) FetchRequiredValues(ctx context.Context, s rotation.State) error {
 	err := m.files.Pull(ctx)
 	if inner, ok := m.SharedSetting.(rotation.Follower); ok && err == nil {
-		err = inner.Follow(ctx, s)
+		err = inner.FetchRequiredValues(ctx, s)
 	}
 	return err
 }

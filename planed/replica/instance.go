@@ -20,7 +20,7 @@ import (
 
 const (
 	roundInterval    = time.Second
-	minRoundInterval = 50 * time.Millisecond // minimum delay between rounds, so Refresh calls cannot flood the store
+	minRoundInterval = 50 * time.Millisecond // minimum delay between rounds, so WaitUntilCurrent calls cannot flood the store
 	maxStaleness     = 10 * time.Second      // how long a replica keeps serving after its last successful round
 	reportTTL        = time.Hour             // how long planed status lists a replica after its last report
 
@@ -32,19 +32,19 @@ const (
 type Instance struct {
 	Shared *SharedState
 	Log    hclog.Logger
-	// CatchUp reloads the replica's cached state from the store.
-	CatchUp func(context.Context) error
-	// Describe returns the report of this replica, without State and ReportedAt.
-	Describe func() admin.Replica
+	// ReloadCachedState reloads the replica's cached state from the store.
+	ReloadCachedState func(context.Context) error
+	// BuildReport returns the report of this replica, without State and ReportedAt.
+	BuildReport func() admin.Replica
 
 	kick         chan struct{}
 	lastReportAt atomic.Pointer[time.Time] // start time of the last round that published a report
 
-	mu              sync.Mutex
-	nextRound       *syncRound      // the upcoming round, which Refresh waits for
-	lastErr         error           // error of the last round, or nil
-	peers           []admin.Replica // cached reports of the other replicas
-	duplicateSeenAt time.Time       // when another process last reported under this replica's name
+	mu                  sync.Mutex
+	nextRound           *syncRound      // the upcoming round, which WaitUntilCurrent waits for
+	lastErr             error           // error of the last round, or nil
+	peers               []admin.Replica // cached reports of the other replicas
+	duplicateNameSeenAt time.Time       // when another process last reported under this replica's name
 }
 
 type syncRound struct {
@@ -56,7 +56,7 @@ type syncRound struct {
 func (m *Instance) Join(ctx context.Context) error {
 	m.kick, m.nextRound = make(chan struct{}, 1), &syncRound{done: make(chan struct{})}
 	m.lastReportAt.Store(new(time.Time))
-	return m.runRound(ctx)
+	return m.runSyncRound(ctx)
 }
 
 // Run periodically synchronizes with the database until ctx is done.
@@ -73,29 +73,29 @@ func (m *Instance) Run(ctx context.Context) {
 		case <-m.kick:
 		case <-time.After(roundInterval):
 		}
-		m.runRound(ctx)
+		m.runSyncRound(ctx)
 		time.Sleep(minRoundInterval)
 	}
 }
 
 // Leave tells the other replicas that this one has stopped. Call it after Run has returned.
 func (m *Instance) Leave(ctx context.Context) error {
-	return m.publishReport(ctx, admin.ReplicaStopped)
+	return m.exchangeReports(ctx, admin.ReplicaStopped)
 }
 
-func (m *Instance) runRound(running context.Context) error {
+func (m *Instance) runSyncRound(running context.Context) error {
 	ctx, cancel := context.WithTimeout(store.WithUrgency(running), maxStaleness)
 	defer cancel()
 	m.mu.Lock()
 	r, began := m.nextRound, time.Now()
 	m.nextRound = &syncRound{done: make(chan struct{})}
 	m.mu.Unlock()
-	r.err = m.CatchUp(ctx)
+	r.err = m.ReloadCachedState(ctx)
 	close(r.done)
 
 	err := r.err
 	if err == nil && began.Sub(*m.lastReportAt.Load()) >= roundInterval {
-		if err = m.publishReport(ctx, admin.ReplicaServing); err == nil {
+		if err = m.exchangeReports(ctx, admin.ReplicaServing); err == nil {
 			m.lastReportAt.Store(&began)
 		}
 	}
@@ -133,21 +133,21 @@ func (m *Instance) readReports(ctx context.Context) (all []admin.Replica, revisi
 	return all, revisions, err
 }
 
-// publishReport reads the other replicas' status reports and publishes this replica's own.
-func (m *Instance) publishReport(ctx context.Context, state string) error {
+// exchangeReports reads the other replicas' status reports and publishes this replica's own.
+func (m *Instance) exchangeReports(ctx context.Context, state string) error {
 	all, revisions, err := m.readReports(ctx)
 	if err != nil {
 		return err
 	}
 
 	me := m.ownReport(state)
-	mine := store.Record{Name: prefixReplica + me.Name, Revision: revisions[me.Name], Expires: me.ReportedAt.Add(reportTTL)}
+	mine := store.SharedRecord{Name: prefixReplica + me.Name, Revision: revisions[me.Name], Expires: me.ReportedAt.Add(reportTTL)}
 	hasDuplicate := !m.lastReportAt.Load().IsZero() && slices.ContainsFunc(all, func(r admin.Replica) bool { return r.Name == me.Name && processID(r) != processID(me) })
 	others := slices.DeleteFunc(all, func(r admin.Replica) bool { return r.Name == me.Name })
 
 	m.mu.Lock()
 	if m.peers = others; hasDuplicate {
-		m.duplicateSeenAt = time.Now()
+		m.duplicateNameSeenAt = time.Now()
 	}
 	m.mu.Unlock()
 
@@ -162,13 +162,13 @@ func (m *Instance) publishReport(ctx context.Context, state string) error {
 func processID(r admin.Replica) string { return fmt.Sprint(r.Name, " ", r.StartedAt.UnixMilli()) }
 
 func (m *Instance) ownReport(state string) admin.Replica {
-	me := m.Describe()
+	me := m.BuildReport()
 	me.Features = wire.PlaneFeatures
 	me.State, me.ReportedAt = state, wire.Time{Time: time.Now()}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if time.Since(m.duplicateSeenAt) < maxStaleness {
-		me.Waiting = append(me.Waiting, "a unique name: another process has the same --replica-name")
+	if time.Since(m.duplicateNameSeenAt) < maxStaleness {
+		me.WaitingFor = append(me.WaitingFor, "a unique name: another process has the same --replica-name")
 	}
 	return me
 }
@@ -188,9 +188,9 @@ func (m *Instance) PeersSupport(feature string) bool {
 // Ready reports whether the replica has recently read and written the store. It takes no lock.
 func (m *Instance) Ready() bool { return time.Since(*m.lastReportAt.Load()) < maxStaleness }
 
-// Refresh waits until the replica knows everything that the store contained at the time of the call.
+// WaitUntilCurrent waits until the replica knows everything that the store contained at the time of the call.
 // Concurrent calls share one read. Errors wrap store.ErrStorage.
-func (m *Instance) Refresh(ctx context.Context) (err error) {
+func (m *Instance) WaitUntilCurrent(ctx context.Context) (err error) {
 	m.mu.Lock()
 	r := m.nextRound
 	m.mu.Unlock()
@@ -216,8 +216,8 @@ func (m *Instance) Refresh(ctx context.Context) (err error) {
 	return nil
 }
 
-// Replicas returns this replica's status, followed by the cached reports of the others, sorted by name.
-func (m *Instance) Replicas() []admin.Replica {
+// ReplicaStatuses returns this replica's status, followed by the cached reports of the others, sorted by name.
+func (m *Instance) ReplicaStatuses() []admin.Replica {
 	me := m.ownReport(admin.ReplicaServing)
 	me.Self, me.ReportedAt.Time = true, *m.lastReportAt.Load()
 
@@ -225,9 +225,9 @@ func (m *Instance) Replicas() []admin.Replica {
 	defer m.mu.Unlock()
 
 	if m.lastErr != nil {
-		me.State, me.Waiting = admin.ReplicaWaiting, append(me.Waiting, "the database: "+m.lastErr.Error())
+		me.State, me.WaitingFor = admin.ReplicaWaiting, append(me.WaitingFor, "the database: "+m.lastErr.Error())
 	} else if !m.Ready() {
-		me.State, me.Waiting = admin.ReplicaWaiting, append(me.Waiting, "the database to respond")
+		me.State, me.WaitingFor = admin.ReplicaWaiting, append(me.WaitingFor, "the database to respond")
 	}
 
 	others := slices.SortedFunc(slices.Values(m.peers), func(a, b admin.Replica) int { return cmp.Compare(a.Name, b.Name) })

@@ -83,7 +83,7 @@ func (b *SharedState) DeriveKey(purpose string) *[32]byte {
 	return (*[32]byte)(h.Sum(nil))
 }
 
-func (b *SharedState) decrypt(r store.Record) ([]byte, error) {
+func (b *SharedState) decrypt(r store.SharedRecord) ([]byte, error) {
 	if n := b.aead.NonceSize(); len(r.Value) >= n {
 		if plain, err := b.aead.Open(nil, r.Value[:n], r.Value[n:], []byte(r.Name)); err == nil {
 			return plain, nil
@@ -93,7 +93,7 @@ func (b *SharedState) decrypt(r store.Record) ([]byte, error) {
 }
 
 // read returns a record with its value decrypted. If the record does not exist, the value is nil.
-func (b *SharedState) read(ctx context.Context, name string) (store.Record, error) {
+func (b *SharedState) read(ctx context.Context, name string) (store.SharedRecord, error) {
 	found, err := b.store.ListShared(ctx, name)
 	for _, r := range found {
 		if r.Name == name && err == nil {
@@ -101,11 +101,11 @@ func (b *SharedState) read(ctx context.Context, name string) (store.Record, erro
 			return r, err
 		}
 	}
-	return store.Record{Name: name}, err
+	return store.SharedRecord{Name: name}, err
 }
 
 // write encrypts and stores a record. The name is authenticated too, so records cannot be swapped.
-func (b *SharedState) write(ctx context.Context, r store.Record) error {
+func (b *SharedState) write(ctx context.Context, r store.SharedRecord) error {
 	nonce := make([]byte, b.aead.NonceSize())
 	rand.Read(nonce)
 	r.Value = b.aead.Seal(nonce, nonce, r.Value, []byte(r.Name))
@@ -137,7 +137,7 @@ func Update[T any](ctx context.Context, b *SharedState, name string, change func
 // ClaimNonce records the use of a nonce, and reports whether this is its first use on any replica.
 func (b *SharedState) ClaimNonce(ctx context.Context, use []byte, expires time.Time) (bool, error) {
 	const skew = 5 * time.Minute // keep the record after the expiry, because a replica with a slow clock still accepts the nonce
-	err := b.write(ctx, store.Record{Name: "nonce/" + hex.EncodeToString(use), Expires: expires.Add(skew)})
+	err := b.write(ctx, store.SharedRecord{Name: "nonce/" + hex.EncodeToString(use), Expires: expires.Add(skew)})
 	if errors.Is(err, store.ErrChanged) {
 		return false, nil
 	}

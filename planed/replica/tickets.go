@@ -15,21 +15,21 @@ const ticketPeriod = 12 * time.Hour
 // TicketKeys shares TLS session ticket keys, so that a client can resume its session on any replica. The keys
 // are random, and old ones are removed.
 type TicketKeys struct {
-	keys   tls.Config // used only as a container for the ticket keys
-	period int64
+	keyHolder    tls.Config // used only as a container for the ticket keys
+	periodNumber int64
 }
 
 // Configure makes a listener use the shared keys. SetSessionTicketKeys would not work, because net/http
 // copies the configuration.
 func (t *TicketKeys) Configure(c *tls.Config) {
-	c.WrapSession, c.UnwrapSession = t.keys.EncryptTicket, t.keys.DecryptTicket
+	c.WrapSession, c.UnwrapSession = t.keyHolder.EncryptTicket, t.keyHolder.DecryptTicket
 }
 
 // Rotate changes the keys if a new period has begun. The next period's key is accepted early, because the
 // replicas do not all switch keys at the same instant. Calls must not overlap.
 func (t *TicketKeys) Rotate(ctx context.Context, b *SharedState, now time.Time) error {
 	period := now.UnixNano() / int64(ticketPeriod)
-	if period == t.period {
+	if period == t.periodNumber {
 		return nil
 	}
 
@@ -47,8 +47,8 @@ func (t *TicketKeys) Rotate(ctx context.Context, b *SharedState, now time.Time) 
 		return !maps.Equal(before, *all)
 	})
 	if err == nil {
-		t.keys.SetSessionTicketKeys(keys)
-		t.period = period
+		t.keyHolder.SetSessionTicketKeys(keys)
+		t.periodNumber = period
 	}
 
 	return err

@@ -20,11 +20,11 @@ type voidedOrder struct {
 func (s *voidedOrder) CancelOrder(context.Context, string, string, string, machine.Requester, time.Time) (*order.Order, error) {
 	s.cancelled = true
 	o := &order.Order{State: wire.OrderCancelled, Code: wire.OrderPlaneRestored}
-	o.Extra.Retried = s.retried
+	o.Extra.RetriedInLaterRound = s.retried
 	return o, nil
 }
 
-func (s *voidedOrder) DismissOrders(context.Context, wire.Dismissal, machine.Requester, time.Time) (int, error) {
+func (s *voidedOrder) DismissFailedOrders(context.Context, wire.Dismissal, machine.Requester, time.Time) (int, error) {
 	s.dismissed = true
 	return 1, nil
 }

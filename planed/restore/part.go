@@ -37,9 +37,9 @@ type Copier interface {
 	Backup(ctx context.Context, w io.Writer) error
 }
 
-// SavePlane writes the plane's part of a server's backup. It needs room for a copy of the store in dir, and must not run twice
+// WritePlaneBackup writes the plane's part of a server's backup. It needs room for a copy of the store in dir, and must not run twice
 // at the same time.
-func SavePlane(ctx context.Context, w io.Writer, dir string, store Copier, now time.Time) error {
+func WritePlaneBackup(ctx context.Context, w io.Writer, dir string, store Copier, now time.Time) error {
 	saving := filepath.Join(dir, savingFile) // with a fixed name, killed runs leave at most one copy
 	file, err := os.OpenFile(saving, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
@@ -50,7 +50,7 @@ func SavePlane(ctx context.Context, w io.Writer, dir string, store Copier, now t
 	if err := errors.Join(store.Backup(ctx, file), file.Close()); err != nil {
 		return err
 	}
-	if err := datadir.MarkBackup(dir, saving, now); err != nil {
+	if err := datadir.MarkFileAsBackup(dir, saving, now); err != nil {
 		return err
 	}
 	if err := checkRestorable(ctx, saving, now); err != nil {
@@ -84,19 +84,19 @@ func checkRestorable(ctx context.Context, path string, now time.Time) error {
 	return errors.Join(err, st.Close())
 }
 
-// PlaneOptions are the options of LoadPlane.
-type PlaneOptions struct {
+// PlaneRestoreOptions are the options of RestorePlaneBackup.
+type PlaneRestoreOptions struct {
 	Dir string
-	// Invitation is the digest of the secret that opens the plane (package restoremark). If it is zero, the plane is open.
-	Invitation   secret.Digest
-	Audit        io.Reader // a copy of the audit log to replay, or nil
-	DatabaseLost bool      // as in Options
-	Now          func() time.Time
+	// UnlockSecretDigest is the digest of the secret that opens the plane (package restoremark). If it is zero, the plane is open.
+	UnlockSecretDigest secret.Digest
+	AuditLogToReplay   io.Reader // a copy of the audit log to replay, or nil
+	AcceptLostDatabase bool      // as in Options
+	Now                func() time.Time
 }
 
-// LoadPlane restores what SavePlane has written. A directory that has a plane keeps its own keys, which are at least as new.
-// After an interruption, the plane must not start until LoadPlane has been repeated.
-func LoadPlane(ctx context.Context, part io.Reader, o PlaneOptions) (*Report, error) {
+// RestorePlaneBackup restores what WritePlaneBackup has written. A directory that has a plane keeps its own keys, which are at least as new.
+// After an interruption, the plane must not start until RestorePlaneBackup has been repeated.
+func RestorePlaneBackup(ctx context.Context, part io.Reader, o PlaneRestoreOptions) (*Report, error) {
 	unpacked := filepath.Join(o.Dir, unpackingDir)
 	release, err := lockUnpacking(ctx, o.Dir)
 	if err != nil {
@@ -113,15 +113,15 @@ func LoadPlane(ctx context.Context, part io.Reader, o PlaneOptions) (*Report, er
 		return nil, fmt.Errorf("cannot unpack the plane: %w", err)
 	}
 
-	run := Options{Dir: o.Dir, BackupFile: filepath.Join(unpacked, PartStore), SkipReplay: o.Audit == nil, DatabaseLost: o.DatabaseLost, Now: o.Now}
-	if o.Audit != nil {
+	run := Options{Dir: o.Dir, BackupFile: filepath.Join(unpacked, PartStore), SkipReplay: o.AuditLogToReplay == nil, AcceptLostDatabase: o.AcceptLostDatabase, Now: o.Now}
+	if o.AuditLogToReplay != nil {
 		run.AuditFile = filepath.Join(unpacked, "audit.log")
-		if err := tarfiles.WriteFileDurably(run.AuditFile, o.Audit); err != nil {
+		if err := tarfiles.WriteFileDurably(run.AuditFile, o.AuditLogToReplay); err != nil {
 			return nil, err
 		}
 	}
 
-	if err := placeFiles(unpacked, o.Dir); err != nil {
+	if err := installPlaneFilesIfMissing(unpacked, o.Dir); err != nil {
 		return nil, err
 	}
 	if err := SetAside(filepath.Join(o.Dir, FormerFile), ""); err != nil {
@@ -129,9 +129,9 @@ func LoadPlane(ctx context.Context, part io.Reader, o PlaneOptions) (*Report, er
 	}
 
 	mark := restoremark.ForDataDir(o.Dir)
-	run.isRepeated = mark.CheckKeyAdmitted("") != nil
-	state := restoremark.State{SecretDigest: o.Invitation.Hex(), RestoredAt: o.Now().UTC()}
-	if !o.Invitation.IsZero() { // the old store is never without the mark
+	run.followsUnopenedRestore = mark.CheckKeyAdmitted("") != nil
+	state := restoremark.State{SecretDigest: o.UnlockSecretDigest.Hex(), RestoredAt: o.Now().UTC()}
+	if !o.UnlockSecretDigest.IsZero() { // the old store is never without the mark
 		if err := mark.Set(state); err != nil {
 			return nil, err
 		}
@@ -149,7 +149,7 @@ func LoadPlane(ctx context.Context, part io.Reader, o PlaneOptions) (*Report, er
 		state.BackupAt = report.BackupAt.Time
 	}
 
-	if o.Invitation.IsZero() {
+	if o.UnlockSecretDigest.IsZero() {
 		return report, mark.Remove()
 	}
 
@@ -189,9 +189,9 @@ func unpack(part io.Reader, into string) error {
 	return err
 }
 
-// placeFiles moves plane.json last, so that a directory which has that file has all.
-func placeFiles(unpacked, dir string) error {
-	if plane, err := datadir.Load(dir); err == nil {
+// installPlaneFilesIfMissing moves plane.json last, so that a directory which has that file has all.
+func installPlaneFilesIfMissing(unpacked, dir string) error {
+	if plane, err := datadir.LoadPlaneConfig(dir); err == nil {
 		if _, err := datadir.LoadAuthority(dir, plane); err == nil {
 			return nil
 		}
@@ -218,11 +218,11 @@ func SetAside(path, suffix string) error {
 	if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	return durable.Rename(path, UnusedPath(path+suffix))
+	return durable.Rename(path, NextNumberedPath(path+suffix))
 }
 
-// UnusedPath returns a path with the first number that no file has.
-func UnusedPath(path string) string {
+// NextNumberedPath returns a path with the first number that no file has.
+func NextNumberedPath(path string) string {
 	for n := 1; ; n++ {
 		numbered := fmt.Sprintf("%s.%d", path, n)
 		if _, err := os.Lstat(numbered); err != nil {

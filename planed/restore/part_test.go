@@ -43,20 +43,20 @@ func openStore(t *testing.T, dir string) store.Store {
 
 func save(t *testing.T, dir string, st store.Store) []byte {
 	var part bytes.Buffer
-	must(t, SavePlane(t.Context(), &part, dir, st, time.Now()))
+	must(t, WritePlaneBackup(t.Context(), &part, dir, st, time.Now()))
 	return part.Bytes()
 }
 
-var local = machine.Requester{Actor: "local:test", IsOwner: true}
+var local = machine.Requester{AuditActor: "local:test", HasOwnerRole: true}
 
 // addUser adds a user whose key has the user's name as its fingerprint.
 func addUser(t *testing.T, st store.Store, name string) {
 	_, err := st.ChangePerson(t.Context(), store.PersonChange{
-		By:     local,
-		At:     time.Now(),
-		Name:   name,
-		Role:   wire.RoleOwner,
-		Access: []store.AccessKey{{Fingerprint: name, Key: name}},
+		By:         local,
+		At:         time.Now(),
+		PersonName: name,
+		Role:       wire.RoleOwner,
+		AccessKeys: []store.AccessKey{{Fingerprint: name, Key: name}},
 	})
 	must(t, err)
 }
@@ -94,11 +94,11 @@ func TestRunVerifiesRootAndChecksum(t *testing.T) { // R54
 	run("own root", "", Options{Dir: unpacked})
 	other := newPlane(t, now.Add(time.Hour))
 	run("other plane", "other_root", Options{Dir: other})
-	run("other plane, accepted", "", Options{Dir: other, OtherRoot: true})
+	run("other plane, accepted", "", Options{Dir: other, AcceptOtherRoot: true})
 
 	for age, code := range map[time.Duration]string{time.Hour: "other_root", -time.Hour: ""} {
 		rotated := newPlane(t, now.Add(-age))
-		_, err := datadir.Update(rotated, func(p *datadir.Plane) { p.CreatedAt.Time = now })
+		_, err := datadir.UpdatePlaneConfig(rotated, func(p *datadir.PlaneConfig) { p.CreatedAt.Time = now })
 		must(t, err)
 		run("root older by "+age.String(), code, Options{Dir: rotated})
 	}
@@ -113,16 +113,16 @@ func TestRestoredPlaneIsLockedAndForgetsSessions(t *testing.T) { // R54, R55
 	st := openStore(t, dir)
 	addUser(t, st, "mo")
 	session, invitation := secret.New("fs_").Digest(), secret.New("fi_").Digest()
-	_, err := st.Login(ctx, store.Login{Fingerprint: "mo", Session: session, At: now, ExpiresAt: now.Add(time.Hour)})
+	_, err := st.Login(ctx, store.Login{Fingerprint: "mo", NewSessionDigest: session, At: now, ExpiresAt: now.Add(time.Hour)})
 	must(t, err)
-	must(t, st.Invite(ctx, store.Invitation{Digest: invitation, Person: "zoe", Role: wire.RoleOwner, At: now, ExpiresAt: now.Add(time.Hour)}))
+	must(t, st.Invite(ctx, store.Invitation{Digest: invitation, InvitedPerson: "zoe", Role: wire.RoleOwner, At: now, ExpiresAt: now.Add(time.Hour)}))
 
 	before, err := st.Timeline(ctx)
 	must(t, err)
 	part := save(t, dir, st)
 	for unlocks, want := range map[secret.Digest]error{{}: nil, {1}: restoremark.ErrRestored} {
 		into := t.TempDir()
-		_, err := LoadPlane(ctx, bytes.NewReader(part), PlaneOptions{Dir: into, Invitation: unlocks, Now: time.Now})
+		_, err := RestorePlaneBackup(ctx, bytes.NewReader(part), PlaneRestoreOptions{Dir: into, UnlockSecretDigest: unlocks, Now: time.Now})
 		must(t, err)
 		if err := restoremark.ForDataDir(into).CheckKeyAdmitted("mo"); !errors.Is(err, want) {
 			t.Errorf("lock: got %v, want %v", err, want)
@@ -133,10 +133,10 @@ func TestRestoredPlaneIsLockedAndForgetsSessions(t *testing.T) { // R54, R55
 			t.Errorf("session: got %v", err)
 		}
 
-		if _, err := restored.MayLogin(ctx, "zoe", invitation, now); !errors.Is(err, store.ErrLoginRefused) {
+		if _, err := restored.PersonForLogin(ctx, "zoe", invitation, now); !errors.Is(err, store.ErrLoginRefused) {
 			t.Errorf("invitation: got %v", err)
 		}
-		if after, err := restored.Timeline(ctx); after.Epoch <= before.Epoch {
+		if after, err := restored.Timeline(ctx); after.EpochMilli <= before.EpochMilli {
 			t.Errorf("earlier receipts still count: got %+v, %v", after, err)
 		}
 	}
@@ -152,21 +152,21 @@ func TestRestoreReplaysRemovalsFromIntactLog(t *testing.T) { // R23, R54
 	}
 	token := secret.New("ft_").Digest()
 	must(t, st.CreateToken(ctx, store.Token{Name: "ci", Owner: "kept", CreatedAt: now, ExpiresAt: now.Add(time.Hour)}, token, local))
-	admitted, err := st.Admit(ctx, machine.Admission{By: machine.Requester{Person: "kept"}, Installation: secret.Digest{1}, Credential: secret.Digest{2}}, now)
+	admitted, err := st.Admit(ctx, machine.Admission{By: machine.Requester{Person: "kept"}, Installation: secret.Digest{1}, CredentialDigest: secret.Digest{2}}, now)
 	must(t, err)
 	part := save(t, dir, st)
 
-	for _, change := range []store.PersonChange{{Name: "locked", Lock: true}, {Name: "removed", Remove: true}, {Name: "keyless", RemoveKey: "keyless"}} {
+	for _, change := range []store.PersonChange{{PersonName: "locked", Lock: true}, {PersonName: "removed", Remove: true}, {PersonName: "keyless", RemoveKey: "keyless"}} {
 		change.By, change.At = local, now
 		_, err := st.ChangePerson(ctx, change)
 		must(t, err)
 	}
 	_, err = st.DeleteToken(ctx, "ci", local, now)
 	must(t, err)
-	late, err := st.Admit(ctx, machine.Admission{By: machine.Requester{Person: "kept"}, Installation: secret.Digest{3}, Credential: secret.Digest{4}}, now)
+	late, err := st.Admit(ctx, machine.Admission{By: machine.Requester{Person: "kept"}, Installation: secret.Digest{3}, CredentialDigest: secret.Digest{4}}, now)
 	must(t, err)
 	for _, id := range []string{admitted.Row.ID, late.Row.ID} {
-		_, err = st.Edit(ctx, id, store.Change{By: local, At: now, Delete: true})
+		_, err = st.EditMachine(ctx, id, store.MachineChange{By: local, At: now, Delete: true})
 		must(t, err)
 	}
 	page, err := st.Audit(ctx, store.AuditFilter{Limit: 100})
@@ -178,7 +178,7 @@ func TestRestoreReplaysRemovalsFromIntactLog(t *testing.T) { // R23, R54
 
 	into := t.TempDir()
 	restore := func(log string) error {
-		_, err := LoadPlane(ctx, bytes.NewReader(part), PlaneOptions{Dir: into, Invitation: secret.Digest{1}, Audit: strings.NewReader(log), Now: time.Now})
+		_, err := RestorePlaneBackup(ctx, bytes.NewReader(part), PlaneRestoreOptions{Dir: into, UnlockSecretDigest: secret.Digest{1}, AuditLogToReplay: strings.NewReader(log), Now: time.Now})
 		return err
 	}
 
@@ -198,7 +198,7 @@ func TestRestoreReplaysRemovalsFromIntactLog(t *testing.T) { // R23, R54
 	must(t, restore(log.String()))
 	restored := openStore(t, into)
 	for _, name := range users {
-		if _, err := restored.MayLogin(ctx, name, secret.Digest{}, now); (err == nil) != (name == "kept") {
+		if _, err := restored.PersonForLogin(ctx, name, secret.Digest{}, now); (err == nil) != (name == "kept") {
 			t.Errorf("login of %s user: got %v", name, err)
 		}
 	}
@@ -209,7 +209,7 @@ func TestRestoreReplaysRemovalsFromIntactLog(t *testing.T) { // R23, R54
 	if restored.CountMachines() != 0 {
 		t.Error("the deleted machine is back")
 	}
-	if _, err := restored.Machine(ctx, late.Row.ID); !errors.As(err, new(*store.GoneError)) { // R57
+	if _, err := restored.Machine(ctx, late.Row.ID); !errors.As(err, new(*store.MachineDeletedError)) { // R57
 		t.Errorf("got %v for a machine that was admitted and deleted after the backup, want its tombstone", err)
 	}
 	if problems, err := restored.Verify(ctx); err != nil || len(problems) > 0 {
@@ -222,13 +222,13 @@ func TestRecoveryRequiresLogOrConsentAndVoidsSessions(t *testing.T) { // R55
 	st := openStore(t, newPlane(t, now))
 	addUser(t, st, "mo")
 	session := secret.New("fs_").Digest()
-	_, err := st.Login(ctx, store.Login{Fingerprint: "mo", Session: session, At: now, ExpiresAt: now.Add(time.Hour)})
+	_, err := st.Login(ctx, store.Login{Fingerprint: "mo", NewSessionDigest: session, At: now, ExpiresAt: now.Add(time.Hour)})
 	must(t, err)
 
-	_, err = st.NoteRollback(ctx, store.Evidence{Epoch: time.Now().UnixMilli(), Entry: 99}, now)
+	_, err = st.RecordRollback(ctx, store.RollbackEvidence{Epoch: time.Now().UnixMilli(), LostEntrySeq: 99}, now)
 	must(t, err)
 	for _, accept := range []bool{false, true} {
-		if _, err := Recover(ctx, st, Recovery{SkipReplay: accept}, now); (err == nil) != accept {
+		if _, err := RecoverRollback(ctx, st, RecoverySource{SkipReplay: accept}, now); (err == nil) != accept {
 			t.Errorf("accept %t: got %v", accept, err)
 		}
 		if _, err := st.Principal(ctx, session, now); (err == nil) == accept {

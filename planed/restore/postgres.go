@@ -17,27 +17,27 @@ import (
 // data, but is marked as retired so that no replica uses it again. If the restore is interrupted after retiring
 // the database, the plane cannot start until the restore is rerun.
 
-// Values of Report.Database.
+// Values of Report.DatabaseOutcome.
 const (
 	DatabaseRetired  = "retired"
 	DatabaseUnusable = "unusable" // the restore could not retire the database
 )
 
-// retireDatabase marks the plane's PostgreSQL database, if any, so that replicas stop using it. If marking fails, the
+// retireDatabaseIfAny marks the plane's PostgreSQL database, if any, so that replicas stop using it. If marking fails, the
 // database may still be in use, so the restore continues only with --database-lost.
-func (o Options) retireDatabase(ctx context.Context, r *Report) error {
+func (o Options) retireDatabaseIfAny(ctx context.Context, r *Report) error {
 	dsnFile, err := datadir.DSNFile(o.Dir)
 	if dsnFile == "" {
 		return err
 	}
 
-	switch err := o.closeDatabase(ctx, dsnFile, r); {
+	switch err := o.copyAndRetireDatabase(ctx, dsnFile, r); {
 	case err == nil:
-		r.Database = DatabaseRetired
+		r.DatabaseOutcome = DatabaseRetired
 	case fault.Of(err).Code == wire.CodeConflict || ctx.Err() != nil:
 		return err
-	case o.DatabaseLost:
-		r.Database = DatabaseUnusable
+	case o.AcceptLostDatabase:
+		r.DatabaseOutcome = DatabaseUnusable
 	default:
 		return fault.New(fault.Refused, wire.CodeConflict, "cannot mark the plane's database as retired: %s", err).
 			WithHint("if the database is lost or damaged, stop all replicas and add --database-lost")
@@ -46,21 +46,21 @@ func (o Options) retireDatabase(ctx context.Context, r *Report) error {
 	return nil
 }
 
-func (o Options) closeDatabase(ctx context.Context, dsnFile string, r *Report) error {
+func (o Options) copyAndRetireDatabase(ctx context.Context, dsnFile string, r *Report) error {
 	db, err := datadir.ConnectPostgres(o.Dir, dsnFile)
 	if err != nil {
 		return err
 	}
 	defer db.Close()
 
-	status, err := db.Status(ctx, false)
+	status, err := db.UpgradeSchemaAndStatus(ctx, false)
 	if err != nil || status.State == postgres.Left {
 		return err
 	} else if status.State == postgres.Empty {
 		return postgres.ErrEmpty
 	}
 
-	if serving, err := db.IsServing(ctx); err != nil {
+	if serving, err := db.HasLiveReplica(ctx); err != nil {
 		return err
 	} else if serving {
 		return fault.New(fault.Refused, wire.CodeConflict, "the plane's database is in use").WithHint("stop all replicas first")
@@ -72,16 +72,16 @@ func (o Options) closeDatabase(ctx context.Context, dsnFile string, r *Report) e
 	}
 
 	if err := saveDatabaseCopy(ctx, db, former); err == nil {
-		r.Former = former
-	} else if !o.DatabaseLost {
+		r.FormerStorePath = former
+	} else if !o.AcceptLostDatabase {
 		return err
 	}
 
-	return db.SetStatus(ctx, status, postgres.Status{State: postgres.Left})
+	return db.CompareAndSetStatus(ctx, status, postgres.MigrationStatus{State: postgres.Left})
 }
 
 // saveDatabaseCopy copies the database to a file, so that a mistaken restore can be undone.
-func saveDatabaseCopy(ctx context.Context, db *postgres.Database, path string) error {
+func saveDatabaseCopy(ctx context.Context, db *postgres.MigrationDB, path string) error {
 	tmp, err := durable.CreateTemp(filepath.Split(path))
 	if err != nil {
 		return err
@@ -90,7 +90,7 @@ func saveDatabaseCopy(ctx context.Context, db *postgres.Database, path string) e
 	tmp.Close()
 	defer os.Remove(tmp.Name())
 
-	if err := bolt.Build(ctx, tmp.Name(), "", db.Dump); err != nil {
+	if err := bolt.BuildFromDump(ctx, tmp.Name(), "", db.Dump); err != nil {
 		return err
 	}
 	if err := os.Rename(tmp.Name(), path); err != nil {

@@ -17,7 +17,7 @@ func TestRestoredPlaneIsFlushed(t *testing.T) { // R55
 		part := save(t, dir, openStore(t, dir))
 
 		into := disk.Watch(t.TempDir())
-		_, err := LoadPlane(t.Context(), bytes.NewReader(part), PlaneOptions{Dir: into, Now: time.Now})
+		_, err := RestorePlaneBackup(t.Context(), bytes.NewReader(part), PlaneRestoreOptions{Dir: into, Now: time.Now})
 		must(t, err)
 		for _, name := range []string{datadir.FileStore, datadir.FilePlane, datadir.FileRootCert} {
 			disk.Require(filepath.Join(into, name))

@@ -23,38 +23,38 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// Recovery says where Recover finds the lost changes. The zero value selects the logs that the audit sink has set aside.
-type Recovery struct {
-	Log        io.Reader // a copy of the audit log, or nil
-	LogName    string    // for errors
-	SkipReplay bool      // replay nothing
+// RecoverySource says where RecoverRollback finds the lost changes. The zero value selects the logs that the audit sink has set aside.
+type RecoverySource struct {
+	AuditLog     io.Reader // a copy of the audit log, or nil
+	AuditLogName string    // for errors
+	SkipReplay   bool      // replay nothing
 }
 
 const (
-	// maxLostEntries limits the entries that Recover holds in memory.
+	// maxLostEntries limits the entries that RecoverRollback holds in memory.
 	maxLostEntries = 1_000_000
-	// logPage is how many entries Recover reads between two requests to the store.
+	// logPage is how many entries RecoverRollback reads between two requests to the store.
 	logPage = 1000
 )
 
-// Recover resolves a rollback of the store, which may be in use. It changes nothing until it has verified the whole log. It
+// RecoverRollback resolves a rollback of the store, which may be in use. It changes nothing until it has verified the whole log. It
 // clears the rollback last, so it can be repeated after an interruption. After that, it still accepts a more complete log.
-func Recover(ctx context.Context, st store.Store, from Recovery, now time.Time) (*Report, error) {
+func RecoverRollback(ctx context.Context, st store.Store, from RecoverySource, now time.Time) (*Report, error) {
 	timeline, err := st.Timeline(ctx)
 	if err != nil {
 		return nil, err
 	}
-	if timeline.Rollback == nil {
+	if timeline.UnresolvedRollback == nil {
 		return replayRemaining(ctx, st, from, timeline, now)
 	}
 
-	report := &Report{Schema: Schema, LostEntry: timeline.Rollback.LostEntry}
+	report := &Report{Schema: Schema, HighestLostEntry: timeline.UnresolvedRollback.HighestLostEntry}
 	if !from.SkipReplay {
-		lost, err := from.lostEntries(ctx, st, timeline.Rollback.Logs)
+		lost, err := from.lostEntries(ctx, st, timeline.UnresolvedRollback.SetAsideLogs)
 		if err != nil {
 			return nil, err
 		}
-		if err := replayInPlace(ctx, st, lost, 0, report, now); err != nil {
+		if err := replayOnLiveStore(ctx, st, lost, 0, report, now); err != nil {
 			return nil, err
 		}
 	}
@@ -63,7 +63,7 @@ func Recover(ctx context.Context, st store.Store, from Recovery, now time.Time) 
 		return nil, err
 	}
 
-	voided, err := st.ResolveRollback(ctx, timeline.Epoch, actor, now)
+	voided, err := st.ResolveRollback(ctx, timeline.EpochMilli, actor, now)
 	if errors.Is(err, store.ErrChanged) {
 		return nil, fault.New(fault.Refused, wire.CodeConflict, "the store was rolled back again").WithHint("run this command again")
 	}
@@ -76,17 +76,17 @@ var errNoRollback = fault.New(fault.Refused, wire.CodeConflict, "the plane has n
 	WithHint("if you rolled the store back, run fleet overview on a workstation that made a change shortly before, so that the plane notices")
 
 // replayRemaining replays the lost entries that a finished recovery did not have. It cancels no order and invalidates no login.
-func replayRemaining(ctx context.Context, st store.Store, from Recovery, timeline store.Timeline, now time.Time) (*Report, error) {
-	if from.Log == nil || timeline.Epoch == 0 {
+func replayRemaining(ctx context.Context, st store.Store, from RecoverySource, timeline store.Timeline, now time.Time) (*Report, error) {
+	if from.AuditLog == nil || timeline.EpochMilli == 0 {
 		return nil, errNoRollback
 	}
 
-	lost, err := readLostEntries(ctx, st, from.Log, from.LogName)
+	lost, err := readLostEntries(ctx, st, from.AuditLog, from.AuditLogName)
 	if err != nil {
 		return nil, err
 	}
 
-	later, err := changesSince(ctx, st, lost)
+	later, err := changesSinceRollback(ctx, st, lost)
 	if err != nil {
 		return nil, err
 	}
@@ -94,21 +94,21 @@ func replayRemaining(ctx context.Context, st store.Store, from Recovery, timelin
 		return nil, errNoRollback
 	}
 
-	done := slices.IndexFunc(lost, func(e wire.AuditEntry) bool { return audit.Head(e) == timeline.Replayed }) + 1
+	done := slices.IndexFunc(lost, func(e wire.AuditEntry) bool { return audit.HeadAt(e) == timeline.LastReplayedEntry }) + 1
 	last := lost[len(lost)-1]
-	if last.Seq <= timeline.Replayed.Seq {
+	if last.Seq <= timeline.LastReplayedEntry.Seq {
 		return nil, fault.New(fault.Refused, wire.CodeConflict,
-			"the plane has no unresolved rollback, and has already replayed up to entry %d", timeline.Replayed.Seq)
+			"the plane has no unresolved rollback, and has already replayed up to entry %d", timeline.LastReplayedEntry.Seq)
 	}
 
-	report := &Report{Schema: Schema, LostEntry: last.Seq, ReplayOnly: true}
-	return report, replayInPlace(ctx, st, lost, done, report, now)
+	report := &Report{Schema: Schema, HighestLostEntry: last.Seq, ReplayOnly: true}
+	return report, replayOnLiveStore(ctx, st, lost, done, report, now)
 }
 
-// lostEntries returns at least one entry. It reads the preserved logs that are on this host, unless there is a Log.
-func (from Recovery) lostEntries(ctx context.Context, st rollback.Log, preserved []string) ([]wire.AuditEntry, error) {
-	if from.Log != nil {
-		return readLostEntries(ctx, st, from.Log, from.LogName)
+// lostEntries returns at least one entry. It reads the preserved logs that are on this host, unless there is a AuditLog.
+func (from RecoverySource) lostEntries(ctx context.Context, st rollback.Log, preserved []string) ([]wire.AuditEntry, error) {
+	if from.AuditLog != nil {
+		return readLostEntries(ctx, st, from.AuditLog, from.AuditLogName)
 	}
 
 	var all []wire.AuditEntry
@@ -155,14 +155,14 @@ func readLostEntries(ctx context.Context, st rollback.Log, log io.Reader, name s
 
 	var tail []wire.AuditEntry
 	_, err := audit.VerifyCopy(log, func(e wire.AuditEntry) bool {
-		if len(tail) == logPage && contains(audit.Head(tail[logPage-1])) {
+		if len(tail) == logPage && contains(audit.HeadAt(tail[logPage-1])) {
 			tail = tail[:0]
 		}
 		tail = append(tail, e)
 		return len(tail) <= maxLostEntries
 	})
 
-	tail = tail[sort.Search(len(tail), func(i int) bool { return !contains(audit.Head(tail[i])) }):]
+	tail = tail[sort.Search(len(tail), func(i int) bool { return !contains(audit.HeadAt(tail[i])) }):]
 	switch {
 	case err != nil:
 	case len(tail) == 0:
@@ -191,25 +191,25 @@ var overriddenBy = map[string]string{"person.unlock": "person.lock", "person.rol
 // changeKey identifies the audit entries with one action and subject.
 type changeKey struct{ action, subject string }
 
-// subjectOf tells a machine's orders apart. Their entries all have the machine as their subject.
-func subjectOf(e wire.AuditEntry) string {
+// subjectWithOrderID tells a machine's orders apart. Their entries all have the machine as their subject.
+func subjectWithOrderID(e wire.AuditEntry) string {
 	if strings.HasPrefix(e.Action, "order.") {
 		return e.Subject + "/" + e.Detail["order"]
 	}
 	return e.Subject
 }
 
-// replayInPlace replays the lost entries, except for the first "done" of them.
-func replayInPlace(ctx context.Context, st store.Store, lost []wire.AuditEntry, done int, r *Report, now time.Time) error {
-	r.Head = wire.AuditHead{Seq: lost[0].Seq - 1, Hash: lost[0].PrevHash}
-	later, err := changesSince(ctx, st, lost)
+// replayOnLiveStore replays the lost entries, except for the first "done" of them.
+func replayOnLiveStore(ctx context.Context, st store.Store, lost []wire.AuditEntry, done int, r *Report, now time.Time) error {
+	r.BackupAuditHead = wire.AuditHead{Seq: lost[0].Seq - 1, Hash: lost[0].PrevHash}
+	later, err := changesSinceRollback(ctx, st, lost)
 	if err != nil {
 		return err
 	}
 
 	p := newReplay(st, r)
 	for _, e := range lost[done:] {
-		if !later[changeKey{"order.submit", subjectOf(e)}] { // otherwise the ID may belong to a newer order
+		if !later[changeKey{"order.submit", subjectWithOrderID(e)}] { // otherwise the ID may belong to a newer order
 			if err := repeatCancellation(ctx, st, e); err != nil {
 				return fmt.Errorf("cannot replay audit entry %d: %w", e.Seq, err)
 			}
@@ -222,17 +222,17 @@ func replayInPlace(ctx context.Context, st store.Store, lost []wire.AuditEntry, 
 	}
 
 	wasResubmitted := func(subject string, _ *UnfinishedOrder) bool { return later[changeKey{"order.submit", subject}] }
-	maps.DeleteFunc(p.unfinished, wasResubmitted)
+	maps.DeleteFunc(p.unfinishedOrders, wasResubmitted)
 
 	last := lost[len(lost)-1]
 	r.Replayed.Entries = len(lost) - done
-	r.Replayed.Until = audit.Head(last)
-	r.Replayed.At = new(wire.Time(last.At))
+	r.Replayed.UntilEntry = audit.HeadAt(last)
+	r.Replayed.LastEntryAt = new(wire.Time(last.At))
 	if err := p.finish(ctx, now); err != nil {
 		return err
 	}
 
-	return st.NoteReplayed(ctx, audit.Head(last))
+	return st.SetLastReplayedEntry(ctx, audit.HeadAt(last))
 }
 
 // repeatCancellation cancels an order if the entry says that a user had cancelled or replaced it. Otherwise fleet would offer
@@ -245,28 +245,28 @@ func repeatCancellation(ctx context.Context, st store.Orders, e wire.AuditEntry)
 		return nil
 	}
 
-	by := machine.Requester{Actor: e.Actor, IsOwner: true}
+	by := machine.Requester{AuditActor: e.Actor, HasOwnerRole: true}
 	o, err := st.CancelOrder(ctx, strings.TrimPrefix(e.Subject, "machine:"), e.Detail["order"], code, by, e.At.Time)
 	if errors.Is(err, store.ErrNotFound) || errors.Is(err, order.ErrStarted) || errors.Is(err, order.ErrEnded) {
 		return nil
 	}
 	// A restore, or a recovery from a shorter log, may have voided it first. A dismissal would also cover a retry's failure.
-	if err == nil && o.IsVoided() && !o.Extra.Retried {
-		_, err = st.DismissOrders(ctx, wire.Dismissal{Submitter: o.Submitter, BatchID: o.BatchOrID(), MachineID: o.Machine}, by, e.At.Time)
+	if err == nil && o.IsVoidedByRestore() && !o.Extra.RetriedInLaterRound {
+		_, err = st.DismissFailedOrders(ctx, wire.Dismissal{Submitter: o.Submitter, BatchID: o.BatchOrID(), MachineID: o.Machine}, by, e.At.Time)
 	}
 	return err
 }
 
-// changesSince returns the changes that were made after the rollback. It leaves out those of an earlier replay, which have the
+// changesSinceRollback returns the changes that were made after the rollback. It leaves out those of an earlier replay, which have the
 // time of their lost entry.
-func changesSince(ctx context.Context, st rollback.Log, lost []wire.AuditEntry) (map[changeKey]bool, error) {
+func changesSinceRollback(ctx context.Context, st rollback.Log, lost []wire.AuditEntry) (map[changeKey]bool, error) {
 	type timedChange struct {
 		changeKey
 		at int64
 	}
 
 	timed := func(e wire.AuditEntry) timedChange {
-		return timedChange{changeKey{e.Action, subjectOf(e)}, e.At.UnixMilli()}
+		return timedChange{changeKey{e.Action, subjectWithOrderID(e)}, e.At.UnixMilli()}
 	}
 
 	wasLost := map[timedChange]bool{}
@@ -277,10 +277,10 @@ func changesSince(ctx context.Context, st rollback.Log, lost []wire.AuditEntry) 
 	seq := lost[0].Seq - 1
 	changes := map[changeKey]bool{}
 	for {
-		page, err := st.Audit(ctx, store.AuditFilter{After: seq, Limit: logPage})
+		page, err := st.Audit(ctx, store.AuditFilter{AfterSeq: seq, Limit: logPage})
 		for _, e := range page.Entries {
 			if !wasLost[timed(e)] {
-				changes[changeKey{e.Action, subjectOf(e)}] = true
+				changes[changeKey{e.Action, subjectWithOrderID(e)}] = true
 			}
 			seq = e.Seq
 		}

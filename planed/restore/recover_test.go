@@ -19,11 +19,11 @@ func TestReplayInPlaceDoesNotUndoLaterChanges(t *testing.T) {
 	}
 	defer st.Close()
 
-	now, owner := time.Now(), machine.Requester{Actor: "local:test", IsOwner: true}
+	now, owner := time.Now(), machine.Requester{AuditActor: "local:test", HasOwnerRole: true}
 	for _, change := range []store.PersonChange{
-		{Name: "zoe", Role: wire.RoleOwner, Access: []store.AccessKey{{Fingerprint: "SHA256:z", Key: "z"}}},
-		{Name: "mo", Role: wire.RoleOperator, Access: []store.AccessKey{{Fingerprint: "SHA256:m", Key: "m"}}},
-		{Name: "mo", Lock: true},
+		{PersonName: "zoe", Role: wire.RoleOwner, AccessKeys: []store.AccessKey{{Fingerprint: "SHA256:z", Key: "z"}}},
+		{PersonName: "mo", Role: wire.RoleOperator, AccessKeys: []store.AccessKey{{Fingerprint: "SHA256:m", Key: "m"}}},
+		{PersonName: "mo", Lock: true},
 	} {
 		change.By, change.At = owner, now
 		if _, err := st.ChangePerson(t.Context(), change); err != nil {
@@ -34,7 +34,7 @@ func TestReplayInPlaceDoesNotUndoLaterChanges(t *testing.T) {
 	head, _ := st.AuditHead(t.Context())
 	unlock := wire.AuditEntry{Seq: head.Seq, Actor: "person:dana", Action: "person.unlock", Subject: "person:mo"}
 	var report Report
-	if err := replayInPlace(t.Context(), st, []wire.AuditEntry{unlock}, 0, &report, now); err != nil {
+	if err := replayOnLiveStore(t.Context(), st, []wire.AuditEntry{unlock}, 0, &report, now); err != nil {
 		t.Fatal(err)
 	}
 
@@ -48,10 +48,10 @@ func TestReplayInPlaceDoesNotUndoLaterChanges(t *testing.T) {
 		t.Fatal(err)
 	}
 	deletion := wire.AuditEntry{Seq: head.Seq, Actor: "person:dana", Action: "token.delete", Subject: "token:ci"}
-	if err := replayInPlace(t.Context(), st, []wire.AuditEntry{deletion}, 0, &report, now); err != nil {
+	if err := replayOnLiveStore(t.Context(), st, []wire.AuditEntry{deletion}, 0, &report, now); err != nil {
 		t.Fatal(err)
 	}
-	if len(report.Replayed.Tokens) != 0 {
+	if len(report.Replayed.DeletedTokens) != 0 {
 		t.Errorf("want the token that was created after the rollback to stay, got %+v", report.Replayed)
 	}
 }

@@ -60,38 +60,38 @@ type replayStore interface {
 
 // machineOutcome records what has happened to a machine since the backup.
 type machineOutcome struct {
-	admitted       bool // the machine was admitted or readmitted, so the backup lacks its credential
-	promotions     int
-	deleted        bool
-	rotated        bool   // a rotation was requested or completed
-	credentialKind string // the kind of credential that was last requested or used, if the log says
-	suspectedClone bool   // the machine was a suspected clone
+	admittedSinceBackup  bool // the machine was admitted or readmitted, so the backup lacks its credential
+	credentialPromotions int
+	deleted              bool
+	credentialRotated    bool   // a rotation was requested or completed
+	credentialKind       string // the kind of credential that was last requested or used, if the log says
+	suspectedClone       bool   // the machine was a suspected clone
 }
 
 type replay struct {
-	st             replayStore
-	report         *Replayed
-	machines       map[string]*machineOutcome
-	rotationByKind map[string]*rotation.State
-	machineOrder   []string
-	removedPersons map[string]bool // names of removed persons; later entries with such a name are about somebody else
+	st                replayStore
+	report            *Replayed
+	machines          map[string]*machineOutcome
+	rotationByKind    map[string]*rotation.State
+	machineIDsInOrder []string
+	removedPersons    map[string]bool // names of removed persons; later entries with such a name are about somebody else
 
-	unfinished map[string]*UnfinishedOrder // by subjectOf
+	unfinishedOrders map[string]*UnfinishedOrder // by subjectWithOrderID
 }
 
 // newReplay returns a replay that fills in r.Replayed.
 func newReplay(st replayStore, r *Report) *replay {
 	r.Replayed = &Replayed{
-		Deleted:    []string{},
-		Locked:     []string{},
-		Removed:    []string{},
-		Keys:       []string{},
-		Tokens:     []string{},
-		Lost:       []LostMachine{},
-		NotApplied: []NotApplied{},
+		DeletedMachines: []string{},
+		LockedPersons:   []string{},
+		RemovedPersons:  []string{},
+		RemovedKeys:     []string{},
+		DeletedTokens:   []string{},
+		LostMachines:    []LostMachine{},
+		NotApplied:      []NotApplied{},
 	}
 	return &replay{st: st, report: r.Replayed, machines: map[string]*machineOutcome{}, rotationByKind: map[string]*rotation.State{}, removedPersons: map[string]bool{},
-		unfinished: map[string]*UnfinishedOrder{}}
+		unfinishedOrders: map[string]*UnfinishedOrder{}}
 }
 
 // finish follows the last entry.
@@ -99,7 +99,7 @@ func (p *replay) finish(ctx context.Context, now time.Time) error {
 	if err := p.markUndoneRotations(ctx, now); err != nil {
 		return err
 	}
-	if err := p.listUnfinished(ctx); err != nil {
+	if err := p.reportUnfinishedOrders(ctx); err != nil {
 		return err
 	}
 	return p.reportLostMachines(ctx)
@@ -110,7 +110,7 @@ func (p *replay) outcomeFor(id string) *machineOutcome {
 	if f == nil {
 		f = &machineOutcome{}
 		p.machines[id] = f
-		p.machineOrder = append(p.machineOrder, id)
+		p.machineIDsInOrder = append(p.machineIDsInOrder, id)
 	}
 	return f
 }
@@ -118,11 +118,11 @@ func (p *replay) outcomeFor(id string) *machineOutcome {
 // apply replays an audit entry if it records a deletion, removal, lock, unlock, lowered role or transfer. It also
 // tracks what has happened to each machine since the backup.
 func (p *replay) apply(ctx context.Context, e wire.AuditEntry) error {
-	by := machine.Requester{Actor: e.Actor, IsOwner: true}
+	by := machine.Requester{AuditActor: e.Actor, HasOwnerRole: true}
 	kind, name, _ := strings.Cut(e.Subject, ":")
 	switch {
 	case kind == "machine":
-		p.trackOrder(e, name)
+		p.trackUnfinishedOrder(e, name)
 		return p.applyMachineEntry(ctx, e, name, by)
 	case kind == "material":
 		return p.applyRotationEntry(ctx, e, name)
@@ -137,7 +137,7 @@ func (p *replay) apply(ctx context.Context, e wire.AuditEntry) error {
 	case e.Action == "token.delete":
 		_, err := p.st.DeleteToken(ctx, name, by, e.At.Time)
 		if err == nil {
-			p.report.Tokens = append(p.report.Tokens, name)
+			p.report.DeletedTokens = append(p.report.DeletedTokens, name)
 		}
 		return ignoreErr(err, store.ErrNotFound) // the token was created after the backup, or its owner was removed
 	}
@@ -153,12 +153,12 @@ func (p *replay) applyMachineEntry(ctx context.Context, e wire.AuditEntry, id st
 	switch e.Action {
 	case "machine.admit", "machine.readmit":
 		f := p.outcomeFor(id)
-		f.admitted, f.promotions = true, 0
+		f.admittedSinceBackup, f.credentialPromotions = true, 0
 	case "credential.promote":
-		p.outcomeFor(id).promotions++
+		p.outcomeFor(id).credentialPromotions++
 	case "machine.transfer":
 		to := e.Detail["owner"]
-		_, err := p.st.Edit(ctx, id, store.Change{By: by, At: e.At.Time, Transfer: &to})
+		_, err := p.st.EditMachine(ctx, id, store.MachineChange{By: by, At: e.At.Time, TransferTo: &to})
 		if errors.Is(err, store.ErrNoPerson) || errors.Is(err, store.ErrLocked) {
 			p.reportNotApplied(e, err.Error())
 			return nil
@@ -166,9 +166,9 @@ func (p *replay) applyMachineEntry(ctx context.Context, e wire.AuditEntry, id st
 		return p.ignoreMissingMachine(err)
 	case "machine.delete":
 		p.outcomeFor(id).deleted = true
-		_, err := p.st.Edit(ctx, id, store.Change{By: by, At: e.At.Time, Delete: true})
+		_, err := p.st.EditMachine(ctx, id, store.MachineChange{By: by, At: e.At.Time, Delete: true})
 		if err == nil {
-			p.report.Deleted = append(p.report.Deleted, id)
+			p.report.DeletedMachines = append(p.report.DeletedMachines, id)
 		}
 		if errors.Is(err, store.ErrNotFound) {
 			return p.addTombstone(ctx, id, by, e.At.Time)
@@ -182,10 +182,10 @@ func (p *replay) applyMachineEntry(ctx context.Context, e wire.AuditEntry, id st
 // addTombstone keeps a machine that was admitted and deleted after the backup from being admitted again (R57). A tombstone
 // is a deleted row, so it first creates one whose credential nobody has.
 func (p *replay) addTombstone(ctx context.Context, id string, by machine.Requester, at time.Time) error {
-	_, err := p.st.Admit(ctx, machine.Admission{By: by, Installation: secret.New("").Digest(), Credential: secret.New("").Digest(),
-		FormerIdentity: &machine.FormerIdentity{ID: id, Generation: 1}}, at)
+	_, err := p.st.Admit(ctx, machine.Admission{By: by, Installation: secret.New("").Digest(), CredentialDigest: secret.New("").Digest(),
+		FormerIdentity: &machine.FormerIdentity{ID: id, CredentialGeneration: 1}}, at)
 	if err == nil {
-		_, err = p.st.Edit(ctx, id, store.Change{By: by, At: at, Delete: true})
+		_, err = p.st.EditMachine(ctx, id, store.MachineChange{By: by, At: at, Delete: true})
 	}
 	return err
 }
@@ -193,7 +193,7 @@ func (p *replay) addTombstone(ctx context.Context, id string, by machine.Request
 // ignoreMissingMachine ignores the errors for a machine that is missing from the backup or already deleted, since there is
 // nothing to replay for it. It returns other errors unchanged.
 func (p *replay) ignoreMissingMachine(err error) error {
-	var gone *store.GoneError
+	var gone *store.MachineDeletedError
 	if errors.As(err, &gone) {
 		return nil
 	}
@@ -201,16 +201,16 @@ func (p *replay) ignoreMissingMachine(err error) error {
 }
 
 func (p *replay) applyPersonEntry(ctx context.Context, e wire.AuditEntry, name string, by machine.Requester) error {
-	change := store.PersonChange{By: by, At: e.At.Time, Name: name}
+	change := store.PersonChange{By: by, At: e.At.Time, PersonName: name}
 	var list *[]string
 	word := name
 	switch e.Action {
 	case "person.lock":
-		change.Lock, list = true, &p.report.Locked
+		change.Lock, list = true, &p.report.LockedPersons
 	case "person.unlock":
 		change.Unlock = true
 	case "person.remove":
-		change.Remove, list, p.removedPersons[name] = true, &p.report.Removed, true
+		change.Remove, list, p.removedPersons[name] = true, &p.report.RemovedPersons, true
 	case "person.role":
 		known := wire.IsAssignableRole(e.Detail["role"]) || e.Detail["role"] == wire.RoleLimited
 		if !known || !wire.Outranks(e.Detail["from"], e.Detail["role"]) {
@@ -222,7 +222,7 @@ func (p *replay) applyPersonEntry(ctx context.Context, e wire.AuditEntry, name s
 		return nil
 	case "person.key_remove":
 		word = e.Detail["key"]
-		change.RemoveKey, list = word, &p.report.Keys
+		change.RemoveKey, list = word, &p.report.RemovedKeys
 	default:
 		return nil
 	}
@@ -233,7 +233,7 @@ func (p *replay) applyPersonEntry(ctx context.Context, e wire.AuditEntry, name s
 		// those machines could not be replayed, since the recipient is not in the backup.) Lock the person
 		// instead, which also denies them access.
 		p.reportNotApplied(e, "the user was locked instead of removed, because they own machines in the backup")
-		change.Remove, change.Lock, list = false, true, &p.report.Locked
+		change.Remove, change.Lock, list = false, true, &p.report.LockedPersons
 		_, err = p.st.ChangePerson(ctx, change)
 	}
 
@@ -245,7 +245,7 @@ func (p *replay) applyPersonEntry(ctx context.Context, e wire.AuditEntry, name s
 	case err == nil && list != nil:
 		*list = append(*list, word)
 	case err == nil && change.Unlock:
-		p.report.Locked = slices.DeleteFunc(p.report.Locked, func(s string) bool { return s == name }) // the person was unlocked again
+		p.report.LockedPersons = slices.DeleteFunc(p.report.LockedPersons, func(s string) bool { return s == name }) // the person was unlocked again
 	}
 
 	return ignoreErr(ignoreErr(err, store.ErrNoPerson), store.ErrNotFound)
@@ -265,7 +265,7 @@ func ignoreErr(err, what error) error {
 // reportLostMachines adds to the report the machines that the restored plane may no longer recognize. Some of them may still
 // be able to reconnect, if they have kept a credential that is in the backup.
 func (p *replay) reportLostMachines(ctx context.Context) error {
-	for _, id := range p.machineOrder {
+	for _, id := range p.machineIDsInOrder {
 		f := p.machines[id]
 		if f.deleted {
 			continue
@@ -280,7 +280,7 @@ func (p *replay) reportLostMachines(ctx context.Context) error {
 		known := 1 // the machine can still reconnect after this many rotations
 		if r != nil {
 			lost.Name = r.Name
-			if !r.Credential.Next.IsZero() {
+			if !r.Credential.StagedSecret.IsZero() {
 				known = 2
 			}
 		}
@@ -288,15 +288,15 @@ func (p *replay) reportLostMachines(ctx context.Context) error {
 		switch {
 		case r == nil:
 			lost.Why = "it was admitted after the backup (in a team, run fleet admit " + id + " --again)"
-		case f.admitted:
+		case f.admittedSinceBackup:
 			lost.Why = "it was admitted again after the backup"
-		case f.promotions > known:
-			lost.Why = fmt.Sprintf("its credential was rotated %d times after the backup", f.promotions)
+		case f.credentialPromotions > known:
+			lost.Why = fmt.Sprintf("its credential was rotated %d times after the backup", f.credentialPromotions)
 		default:
 			continue
 		}
 
-		p.report.Lost = append(p.report.Lost, lost)
+		p.report.LostMachines = append(p.report.LostMachines, lost)
 	}
 
 	return nil

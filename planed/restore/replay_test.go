@@ -15,7 +15,7 @@ func FuzzChain(f *testing.F) {
 	var entries []wire.AuditEntry
 	for _, action := range []string{"machine.admit", "machine.delete", "person.lock"} {
 		e := audit.NextEntry(head, audit.Event{At: time.Unix(1, 0), Actor: "person:dana", Action: action, Subject: "machine:m"})
-		head, entries = audit.Head(e), append(entries, e)
+		head, entries = audit.HeadAt(e), append(entries, e)
 	}
 
 	f.Add(uint8(1), uint8(1), uint64(2), "", "machine.delete")
@@ -23,7 +23,7 @@ func FuzzChain(f *testing.F) {
 	f.Fuzz(func(t *testing.T, from, which uint8, seq uint64, hash, action string) {
 		start := audit.Genesis
 		if n := int(from) % (len(entries) + 1); n > 0 {
-			start = audit.Head(entries[n-1])
+			start = audit.HeadAt(entries[n-1])
 		}
 
 		var applied []wire.AuditEntry

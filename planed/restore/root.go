@@ -16,11 +16,11 @@ func MissingFilesHint(dir string) string {
 		" (at least plane.json, root.pem, intermediate.pem and intermediate.key), and run this command again"
 }
 
-// checkRoot refuses a backup whose machines do not trust the root in the data directory. That is the root of another
+// checkMachinesTrustRoot refuses a backup whose machines do not trust the root in the data directory. That is the root of another
 // plane, or one that the plane had replaced before the backup. A newer root of the same plane is accepted, because the
 // machines have moved to it since.
-func (o Options) checkRoot(ctx context.Context, st store.Backup, r *Report) error {
-	here, err := datadir.RootOf(o.Dir)
+func (o Options) checkMachinesTrustRoot(ctx context.Context, st store.Backup, r *Report) error {
+	here, err := datadir.RootCAInfo(o.Dir)
 	if err != nil {
 		return fault.Of(err).WithHint("%s", MissingFilesHint(o.Dir))
 	}
@@ -30,8 +30,8 @@ func (o Options) checkRoot(ctx context.Context, st store.Backup, r *Report) erro
 		return err
 	}
 
-	r.CAPin = then.Pin
-	if then.Pin == "" {
+	r.CAPin = then.CAPin
+	if then.CAPin == "" {
 		then.PlaneCreated, err = planeCreatedAt(ctx, st)
 		if err != nil {
 			return err
@@ -40,20 +40,20 @@ func (o Options) checkRoot(ctx context.Context, st store.Backup, r *Report) erro
 
 	var refusal *fault.Error
 	switch {
-	case then.Pin == here.Pin:
+	case then.CAPin == here.CAPin:
 	case !then.PlaneCreated.IsZero() && then.PlaneCreated.Sub(here.PlaneCreated).Abs() > time.Millisecond:
 		refusal = fault.New(fault.Refused, "other_root",
 			"backup %s belongs to another plane: its machines do not trust the root certificate in %s", o.BackupFile, o.Dir)
 	case !here.ValidFrom.IsZero() && here.ValidFrom.Before(then.ValidFrom):
-		refusal = fault.New(fault.Refused, "other_root", "the root certificate in %s is outdated: the backup requires root %s", o.Dir, then.Pin)
+		refusal = fault.New(fault.Refused, "other_root", "the root certificate in %s is outdated: the backup requires root %s", o.Dir, then.CAPin)
 	}
 
 	if refusal == nil {
 		return nil
 	}
 
-	if o.OtherRoot {
-		r.OtherRoot = true
+	if o.AcceptOtherRoot {
+		r.AcceptedOtherRoot = true
 		return nil
 	}
 

@@ -12,31 +12,31 @@ import (
 // UnfinishedOrder is an order that only the audit log knows. The log does not contain its command, so only its submitter can
 // repeat it.
 type UnfinishedOrder struct {
-	Machine   string `json:"machine"`
-	Name      string `json:"name"` // empty if the machine is newer than the backup
-	Batch     string `json:"batch"`
-	Submitter string `json:"submitter"`
-	Claimed   bool   `json:"claimed"` // the machine received it, so it may have run
+	Machine     string `json:"machine"`
+	MachineName string `json:"name"` // empty if the machine is newer than the backup
+	Batch       string `json:"batch"`
+	Submitter   string `json:"submitter"`
+	Claimed     bool   `json:"claimed"` // the machine received it, so it may have run
 }
 
-// trackOrder updates p.unfinished for an audit entry about a machine.
-func (p *replay) trackOrder(e wire.AuditEntry, machine string) {
-	key := subjectOf(e)
+// trackUnfinishedOrder updates p.unfinished for an audit entry about a machine.
+func (p *replay) trackUnfinishedOrder(e wire.AuditEntry, machine string) {
+	key := subjectWithOrderID(e)
 	switch {
 	case e.Action == "order.submit" && e.Detail["kind"] != wire.RelaySubcommand:
 		batch := cmp.Or(e.Detail["batch"], e.Detail["order"])
-		p.unfinished[key] = &UnfinishedOrder{Machine: machine, Batch: batch, Submitter: e.Detail["submitter"]}
-	case e.Action == "order.claim" && p.unfinished[key] != nil:
-		p.unfinished[key].Claimed = true
+		p.unfinishedOrders[key] = &UnfinishedOrder{Machine: machine, Batch: batch, Submitter: e.Detail["submitter"]}
+	case e.Action == "order.claim" && p.unfinishedOrders[key] != nil:
+		p.unfinishedOrders[key].Claimed = true
 	case e.Action == "order.end":
-		delete(p.unfinished, key)
+		delete(p.unfinishedOrders, key)
 	}
 }
 
-// listUnfinished adds the unfinished orders to the report, except for those of deleted machines.
-func (p *replay) listUnfinished(ctx context.Context) error {
-	for _, key := range slices.Sorted(maps.Keys(p.unfinished)) {
-		o := *p.unfinished[key]
+// reportUnfinishedOrders adds the unfinished orders to the report, except for those of deleted machines.
+func (p *replay) reportUnfinishedOrders(ctx context.Context) error {
+	for _, key := range slices.Sorted(maps.Keys(p.unfinishedOrders)) {
+		o := *p.unfinishedOrders[key]
 		if f := p.machines[o.Machine]; f != nil && f.deleted {
 			continue
 		}
@@ -46,9 +46,9 @@ func (p *replay) listUnfinished(ctx context.Context) error {
 			return err
 		}
 		if r != nil {
-			o.Name = r.Name
+			o.MachineName = r.Name
 		}
-		p.report.Unfinished = append(p.report.Unfinished, o)
+		p.report.UnfinishedOrders = append(p.report.UnfinishedOrders, o)
 	}
 
 	return nil

@@ -41,10 +41,10 @@ func TestReplayListsLostOrdersThatNeverEnded(t *testing.T) { // R55
 			}
 
 			var report Report
-			if err := replayInPlace(t.Context(), st, lost, 0, &report, time.Now()); err != nil {
+			if err := replayOnLiveStore(t.Context(), st, lost, 0, &report, time.Now()); err != nil {
 				t.Fatal(err)
 			}
-			if got := report.Replayed.Unfinished; !slices.Equal(got, c.want) {
+			if got := report.Replayed.UnfinishedOrders; !slices.Equal(got, c.want) {
 				t.Errorf("got %+v, want %+v", got, c.want)
 			}
 		})

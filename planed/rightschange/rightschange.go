@@ -69,28 +69,28 @@ func (e *KeyTooNewError) Error() string {
 
 // Proof describes how a request was signed. The zero value stands for an unsigned request.
 type Proof struct {
-	Key        string // fingerprint of the key that signed the request, or ""
-	Touched    bool   // the request was signed with a security key, which was touched
-	NeedsTouch bool   // the plane requires the person to touch a security key
+	SignerFingerprint string // fingerprint of the key that signed the request, or ""
+	Touched           bool   // the request was signed with a security key, which was touched
+	NeedsTouch        bool   // the plane requires the person to touch a security key
 }
 
 // Signature describes a signature that was made with one of the person's keys.
 type Signature struct {
-	Key       string    // fingerprint
-	ValidFrom time.Time // when the key can first authorize changes; zero if it has no waiting period
-	SignedAt  time.Time // when the key signed
-	Touched   bool
+	KeyFingerprint string    // fingerprint
+	KeyValidFrom   time.Time // when the key can first authorize changes; zero if it has no waiting period
+	SignedAt       time.Time // when the key signed
+	Touched        bool
 }
 
-// Check returns nil if the signature authorizes a change at the given time.
-func (s Signature) Check(needsTouch bool, now time.Time) error {
+// CheckAuthorizes returns nil if the signature authorizes a change at the given time.
+func (s Signature) CheckAuthorizes(needsTouch bool, now time.Time) error {
 	switch old := now.Sub(s.SignedAt).Abs() >= RecentLoginWindow; { // Abs, because SignedAt is in the future if the clock was set back
 	case old && needsTouch:
 		return ErrTouchRequired
 	case old:
 		return ErrUnsigned
-	case s.SignedAt.Before(s.ValidFrom):
-		return &KeyTooNewError{Key: s.Key, ValidFrom: s.ValidFrom}
+	case s.SignedAt.Before(s.KeyValidFrom):
+		return &KeyTooNewError{Key: s.KeyFingerprint, ValidFrom: s.KeyValidFrom}
 	case needsTouch && !s.Touched:
 		return ErrTouchRequired
 	}

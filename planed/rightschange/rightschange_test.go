@@ -18,15 +18,15 @@ func TestSignatureCounts(t *testing.T) {
 		"a login nearly ten minutes ago":           {Signature{SignedAt: now.Add(-RecentLoginWindow + 1)}, false, nil},
 		"a login ten minutes ago":                  {Signature{SignedAt: now.Add(-RecentLoginWindow)}, false, ErrUnsigned},
 		"a login before the clock was set back":    {Signature{SignedAt: now.Add(RecentLoginWindow)}, false, ErrUnsigned},
-		"a young key":                              {Signature{SignedAt: now, ValidFrom: now.Add(1)}, false, &young},
-		"a key after its first hour":               {Signature{SignedAt: now, ValidFrom: now}, false, nil},
-		"a login by a key that was young then":     {Signature{SignedAt: now.Add(-time.Minute), ValidFrom: now.Add(-time.Second)}, false, &young},
+		"a young key":                              {Signature{SignedAt: now, KeyValidFrom: now.Add(1)}, false, &young},
+		"a key after its first hour":               {Signature{SignedAt: now, KeyValidFrom: now}, false, nil},
+		"a login by a key that was young then":     {Signature{SignedAt: now.Add(-time.Minute), KeyValidFrom: now.Add(-time.Second)}, false, &young},
 		"an old touch, where they are required":    {Signature{SignedAt: now.Add(-RecentLoginWindow), Touched: true}, true, ErrTouchRequired},
 		"a touch where touches are required":       {Signature{SignedAt: now, Touched: true}, true, nil},
 		"a signature where touches are required":   {Signature{SignedAt: now}, true, ErrTouchRequired},
 		"a touched login, where they are required": {Signature{SignedAt: now.Add(-time.Minute), Touched: true}, true, nil},
 	} {
-		err := c.s.Check(c.touch, now)
+		err := c.s.CheckAuthorizes(c.touch, now)
 		ok := err == nil
 		switch want := c.want.(type) {
 		case error:

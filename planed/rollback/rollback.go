@@ -10,7 +10,7 @@
 //     Presenting one needs no credential, because the rollback may have removed that credential.
 //   - A receipt names only a durable entry, so a crash cannot make it wrong.
 //   - A witness gets a new receipt only after its previous one was judged.
-//   - Each loss is reported once. A restore and a noticed rollback each begin a new store.Timeline.Epoch, and receipts from
+//   - Each loss is reported once. A restore and a noticed rollback each begin a new store.Timeline.EpochMilli, and receipts from
 //     earlier epochs are ignored. Rolling back again also rolls back the epoch, so that is noticed too.
 //   - A pruned head counts as contained.
 //
@@ -55,7 +55,7 @@ type Store interface {
 	Log
 	AuditHead(ctx context.Context) (wire.AuditHead, error)
 	Timeline(ctx context.Context) (store.Timeline, error)
-	NoteRollback(ctx context.Context, e store.Evidence, now time.Time) (bool, error)
+	RecordRollback(ctx context.Context, e store.RollbackEvidence, now time.Time) (bool, error)
 }
 
 // LogContains reports whether the log contains a head, or has pruned it. head.Hash can be a prefix of the hash.
@@ -64,7 +64,7 @@ func LogContains(ctx context.Context, log Log, head wire.AuditHead) (bool, error
 		return true, nil
 	}
 
-	page, err := log.Audit(ctx, store.AuditFilter{After: head.Seq - 1, Limit: 1})
+	page, err := log.Audit(ctx, store.AuditFilter{AfterSeq: head.Seq - 1, Limit: 1})
 	if err != nil || len(page.Entries) == 0 {
 		return false, err
 	}
@@ -81,111 +81,111 @@ func LogContains(ctx context.Context, log Log, head wire.AuditHead) (bool, error
 
 // Detector issues and judges receipts. It is safe for concurrent use.
 type Detector struct {
-	Store Store
-	Key   []byte // the same on all replicas, and across restarts
-	Log   hclog.Logger
+	Store         Store
+	ReceiptMACKey []byte // the same on all replicas, and across restarts
+	Log           hclog.Logger
 
-	latest atomic.Pointer[issuedReceipt]
+	latestReceipt atomic.Pointer[issuedReceipt]
 
-	mu       sync.Mutex
-	verified map[string]bool
+	mu              sync.Mutex
+	checkedReceipts map[string]bool
 }
 
 // issuedReceipt is the receipt that the Detector currently hands out.
 type issuedReceipt struct {
 	receipt
-	text   string
-	readAt time.Time
+	text        string
+	storeReadAt time.Time
 }
 
 // CheckReceipt records a rollback if the text is an authentic receipt for a lost entry. It ignores any other text. After an error, the
 // witness must keep its receipt.
 func (w *Detector) CheckReceipt(ctx context.Context, text, witness string) error {
-	r, ok := parseReceipt(w.Key, text)
-	if !ok || w.wasVerified(text) {
+	r, ok := parseReceipt(w.ReceiptMACKey, text)
+	if !ok || w.wasChecked(text) {
 		return nil
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
 
-	contained, err := w.verify(ctx, r, witness)
+	contained, err := w.checkAndRecordRollback(ctx, r, witness)
 	if err != nil {
 		return err
 	}
 
 	// Another replica may have issued a newer receipt than this one has. The witness must not trade it for an older one.
-	if old := w.latest.Load(); contained && old != nil && r.head.Seq > old.head.Seq {
-		w.latest.CompareAndSwap(old, &issuedReceipt{r, text, old.readAt})
+	if old := w.latestReceipt.Load(); contained && old != nil && r.head.Seq > old.head.Seq {
+		w.latestReceipt.CompareAndSwap(old, &issuedReceipt{r, text, old.storeReadAt})
 	}
 
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
-	if w.verified == nil || len(w.verified) == maxVerified {
-		w.verified = map[string]bool{}
+	if w.checkedReceipts == nil || len(w.checkedReceipts) == maxVerified {
+		w.checkedReceipts = map[string]bool{}
 	}
 
-	w.verified[text] = true
+	w.checkedReceipts[text] = true
 	return nil
 }
 
-func (w *Detector) wasVerified(text string) bool {
+func (w *Detector) wasChecked(text string) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.verified[text]
+	return w.checkedReceipts[text]
 }
 
-// verify reports whether the store contains the receipt's head, and records a rollback if that is news.
-func (w *Detector) verify(ctx context.Context, r receipt, witness string) (contained bool, err error) {
+// checkAndRecordRollback reports whether the store contains the receipt's head, and records a rollback if that is news.
+func (w *Detector) checkAndRecordRollback(ctx context.Context, r receipt, witness string) (contained bool, err error) {
 	if contained, err = LogContains(ctx, w.Store, r.head); contained || err != nil {
 		return contained, err
 	}
 	timeline, err := w.Store.Timeline(ctx)
-	if err != nil || r.epoch < timeline.Epoch {
+	if err != nil || r.epoch < timeline.EpochMilli {
 		return false, err
 	}
-	return false, w.RecordEvidence(ctx, store.Evidence{Epoch: r.epoch, Entry: r.head.Seq, Witness: witness})
+	return false, w.RecordEvidence(ctx, store.RollbackEvidence{Epoch: r.epoch, LostEntrySeq: r.head.Seq, Witness: witness})
 }
 
 // RecordEvidence records evidence that needs no authentication.
-func (w *Detector) RecordEvidence(ctx context.Context, e store.Evidence) error {
-	noted, err := w.Store.NoteRollback(ctx, e, time.Now())
+func (w *Detector) RecordEvidence(ctx context.Context, e store.RollbackEvidence) error {
+	noted, err := w.Store.RecordRollback(ctx, e, time.Now())
 	if noted {
-		w.Log.Error("the store has lost entries; holding older orders until planed recover-rollback runs", "entry", e.Entry, "witness", e.Witness)
+		w.Log.Error("the store has lost entries; holding older orders until planed recover-rollback runs", "entry", e.LostEntrySeq, "witness", e.Witness)
 	}
 	return err
 }
 
 // CheckOwnReceipt judges the latest receipt that this process has issued.
 func (w *Detector) CheckOwnReceipt(ctx context.Context) error {
-	own := w.latest.Load()
+	own := w.latestReceipt.Load()
 	if own == nil {
 		return nil
 	}
-	_, err := w.verify(ctx, own.receipt, "replica")
+	_, err := w.checkAndRecordRollback(ctx, own.receipt, "replica")
 	return err
 }
 
-// Receipt returns a receipt that is at most about a second old.
-func (w *Detector) Receipt(ctx context.Context) (string, error) {
-	old := w.latest.Load()
+// RecentReceipt returns a receipt that is at most about a second old.
+func (w *Detector) RecentReceipt(ctx context.Context) (string, error) {
+	old := w.latestReceipt.Load()
 	if old == nil {
-		return w.Refresh(ctx)
+		return w.RefreshReceipt(ctx)
 	}
-	// Renewing readAt first lets only one of many concurrent requests read the store.
-	if time.Since(old.readAt) < staleAfter || !w.latest.CompareAndSwap(old, &issuedReceipt{old.receipt, old.text, time.Now()}) {
+	// Renewing storeReadAt first lets only one of many concurrent requests read the store.
+	if time.Since(old.storeReadAt) < staleAfter || !w.latestReceipt.CompareAndSwap(old, &issuedReceipt{old.receipt, old.text, time.Now()}) {
 		return old.text, nil
 	}
-	return w.Refresh(ctx)
+	return w.RefreshReceipt(ctx)
 }
 
-// Refresh returns a receipt for the current head, after judging the previous one.
-func (w *Detector) Refresh(ctx context.Context) (string, error) {
+// RefreshReceipt returns a receipt for the current head, after judging the previous one.
+func (w *Detector) RefreshReceipt(ctx context.Context) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
 
-	old := w.latest.Load()
+	old := w.latestReceipt.Load()
 	// Read the epoch first. A later epoch with an earlier head would report a loss that was already acknowledged.
 	timeline, err := w.Store.Timeline(ctx)
 	if err != nil {
@@ -197,15 +197,15 @@ func (w *Detector) Refresh(ctx context.Context) (string, error) {
 		return "", err
 	}
 
-	next := &issuedReceipt{receipt: receipt{timeline.Epoch, head}, readAt: time.Now()}
-	next.text = next.encode(w.Key)
+	next := &issuedReceipt{receipt: receipt{timeline.EpochMilli, head}, storeReadAt: time.Now()}
+	next.text = next.encode(w.ReceiptMACKey)
 	if old != nil && old.text != next.text {
-		if _, err := w.verify(ctx, old.receipt, "replica"); err != nil {
+		if _, err := w.checkAndRecordRollback(ctx, old.receipt, "replica"); err != nil {
 			return "", err
 		}
 	}
 
 	// If this fails, the other goroutine's receipt stays until it is judged.
-	w.latest.CompareAndSwap(old, next)
+	w.latestReceipt.CompareAndSwap(old, next)
 	return next.text, nil
 }

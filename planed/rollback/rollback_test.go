@@ -29,35 +29,35 @@ func logOf(letters string) (entries []wire.AuditEntry) {
 	head := audit.Genesis
 	for _, letter := range letters {
 		entries = append(entries, audit.NextEntry(head, audit.Event{Action: string(letter)}))
-		head = audit.Head(entries[len(entries)-1])
+		head = audit.HeadAt(entries[len(entries)-1])
 	}
 	return entries
 }
 
 func (s *fakeStore) Audit(_ context.Context, f store.AuditFilter) (wire.Audit, error) {
-	return wire.Audit{Entries: slices.DeleteFunc(slices.Clone(s.entries), func(e wire.AuditEntry) bool { return e.Seq <= f.After })}, s.err
+	return wire.Audit{Entries: slices.DeleteFunc(slices.Clone(s.entries), func(e wire.AuditEntry) bool { return e.Seq <= f.AfterSeq })}, s.err
 }
 
 func (s *fakeStore) AuditHead(context.Context) (wire.AuditHead, error) {
-	return audit.Head(s.entries[len(s.entries)-1]), s.err
+	return audit.HeadAt(s.entries[len(s.entries)-1]), s.err
 }
 
 func (s *fakeStore) Timeline(context.Context) (store.Timeline, error) {
-	return store.Timeline{Epoch: s.epoch}, s.err
+	return store.Timeline{EpochMilli: s.epoch}, s.err
 }
 
-func (s *fakeStore) NoteRollback(_ context.Context, e store.Evidence, _ time.Time) (bool, error) {
+func (s *fakeStore) RecordRollback(_ context.Context, e store.RollbackEvidence, _ time.Time) (bool, error) {
 	s.noted++
 	s.epoch = e.Epoch + 1
 	return true, nil
 }
 
 func watchOf(s *fakeStore) *Detector {
-	return &Detector{Store: s, Key: testKey, Log: hclog.NewNullLogger()}
+	return &Detector{Store: s, ReceiptMACKey: testKey, Log: hclog.NewNullLogger()}
 }
 
 func TestOnlyAuthenticReceiptForLostEntryIsEvidence(t *testing.T) { // R55
-	issued, err := watchOf(&fakeStore{entries: logOf("abc"), epoch: 5}).Receipt(t.Context())
+	issued, err := watchOf(&fakeStore{entries: logOf("abc"), epoch: 5}).RecentReceipt(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -94,16 +94,16 @@ func TestOnlyAuthenticReceiptForLostEntryIsEvidence(t *testing.T) { // R55
 func TestReplicaKeepsItsEvidenceThroughOutage(t *testing.T) {
 	s := &fakeStore{entries: logOf("abc")}
 	w := watchOf(s)
-	issued, _ := w.Refresh(t.Context())
+	issued, _ := w.RefreshReceipt(t.Context())
 
 	s.err = store.ErrStorage
-	if _, err := w.Refresh(t.Context()); err == nil || w.CheckReceipt(t.Context(), issued, "client") == nil {
+	if _, err := w.RefreshReceipt(t.Context()); err == nil || w.CheckReceipt(t.Context(), issued, "client") == nil {
 		t.Error("want errors while the store is down, so that witnesses keep their receipts")
 	}
 
 	s.err, s.entries = nil, logOf("abxy")
 	for range 3 {
-		w.Refresh(t.Context())
+		w.RefreshReceipt(t.Context())
 	}
 
 	if s.noted != 1 {

@@ -26,28 +26,28 @@ const (
 
 // ReplicaReport is one replica's report on its progress in a rotation.
 type ReplicaReport struct {
-	ID       string    `json:"ID"`
-	Kind     string    `json:"Kind"`
-	Versions []int64   `json:"Versions"` // accepted versions
-	Run      time.Time `json:"Run"`
-	Step     string    `json:"Step"`
-	Proved   bool      `json:"Proved"` // the replica has verified that it rejects the retired value
-	Erased   bool      `json:"Erased"` // the replica's files contain only the target version
-	At       time.Time `json:"At"`
+	ReplicaID        string    `json:"ID"`
+	SettingKind      string    `json:"Kind"`
+	AcceptedVersions []int64   `json:"Versions"` // accepted versions
+	RunStartedAt     time.Time `json:"Run"`
+	Step             string    `json:"Step"`
+	ProvedRefusal    bool      `json:"Proved"` // the replica has verified that it rejects the retired value
+	ErasedOldValue   bool      `json:"Erased"` // the replica's files contain only the target version
+	At               time.Time `json:"At"`
 }
 
 // Tally counts machines by the version that they presented last.
 type Tally struct {
-	Total        int
-	Moved        int // machines that presented the target version
-	Excluded     int // machines that presented another version and are excluded with --leave
-	Behind       int // machines that presented another version and are not excluded
-	RetiringUses int64
-	LastUseAt    time.Time // last use of the retiring version by a machine that is not excluded
+	Total             int
+	OnTargetVersion   int // machines that presented the target version
+	Excluded          int // machines that presented another version and are excluded with --leave
+	Behind            int // machines that presented another version and are not excluded
+	RetiringUses      int64
+	LastRetiringUseAt time.Time // last use of the retiring version by a machine that is not excluded
 }
 
-// PathUsage counts the requests to one API path in which an unidentified client used the retiring value.
-type PathUsage struct {
+// RetiringPathUsage counts the requests to one API path in which an unidentified client used the retiring value.
+type RetiringPathUsage struct {
 	Path      string
 	Uses      int64 // number of uses of the retiring value
 	LastUseAt time.Time
@@ -60,14 +60,14 @@ type Store interface {
 	// If session is not zero, that login session must still be valid in the transaction. If f returns an
 	// error, nothing changes.
 	UpdateRotation(ctx context.Context, kind string, session secret.Digest, f func(*State) ([]audit.Event, error)) (State, error)
-	// TallyMachines counts the machines by the version that they presented last, and finds
+	// TallyMachinesByVersion counts the machines by the version that they presented last, and finds
 	// the last use of the retiring version. The callback "moved" reports whether a version is equivalent
 	// to the target, and "leave" lists the machines that are excluded with --leave.
-	TallyMachines(ctx context.Context, kind string, moved func(version int64) bool, leave []string) (Tally, error)
-	// UsageByPath returns the uses of the retiring version by unknown callers, grouped by path.
-	UsageByPath(ctx context.Context, kind string) ([]PathUsage, error)
+	TallyMachinesByVersion(ctx context.Context, kind string, moved func(version int64) bool, leave []string) (Tally, error)
+	// RetiringUsesByPath returns the uses of the retiring version by unknown callers, grouped by path.
+	RetiringUsesByPath(ctx context.Context, kind string) ([]RetiringPathUsage, error)
 	// MachinesBehind returns the sorted IDs of up to "limit" machines that are not on the target version yet. The
-	// callback "moved" works as in TallyMachines.
+	// callback "moved" works as in TallyMachinesByVersion.
 	MachinesBehind(ctx context.Context, kind string, moved func(version int64) bool, limit int) ([]string, error)
 	SaveReplicaReport(ctx context.Context, r ReplicaReport) error
 	ReplicaReports(ctx context.Context, kind string, since time.Time) ([]ReplicaReport, error)
@@ -78,25 +78,25 @@ type Store interface {
 // SharedSetting manages this replica's local copy of the value being rotated: the gate token, the URL or the trust
 // roots. Its methods are never called concurrently.
 type SharedSetting interface {
-	// Load reads the local values without activating them. Calling the returned "hold" function makes them
-	// available to the next Apply.
-	Load() (primary VersionDigest, secondary *VersionDigest, hold func(), err error)
+	// ReadLocalValues reads the local values without activating them. Calling the returned "hold" function makes them
+	// available to the next ActivateVersions.
+	ReadLocalValues() (primary VersionDigest, secondary *VersionDigest, hold func(), err error)
 	// PrepareVersion returns the version and the digest of the new value. A gate token is created if it does not
 	// exist yet; signed material must already exist.
 	PrepareVersion(version int64) (VersionDigest, error)
-	// Apply activates the locally held values that the rotation state allows, and returns their versions.
-	Apply(State) (versions []int64)
+	// ActivateVersions activates the locally held values that the rotation state allows, and returns their versions.
+	ActivateVersions(State) (versions []int64)
 	// VerifyRefused returns an error unless the retired version is refused.
 	VerifyRefused(ctx context.Context, retired int64) error
 	// EraseAllExcept deletes all locally stored versions except "keep".
 	EraseAllExcept(keep int64) error
-	// HoldsOnly reports whether the given version is the only one stored locally.
-	HoldsOnly(version int64) bool
+	// HoldsOnlyVersion reports whether the given version is the only one stored locally.
+	HoldsOnlyVersion(version int64) bool
 }
 
 // Engine drives the rotation of one kind of material on this replica, following the State in the store.
 type Engine struct {
-	Kind        string
+	SettingKind string
 	Store       Store
 	Material    SharedSetting
 	ReplicaID   string               // this replica's ID
@@ -107,10 +107,10 @@ type Engine struct {
 
 	kick chan struct{}
 
-	passLock       chanMutex // held while the Material is in use
-	provedRunStart time.Time // start time of the last rotation for which Material.Prove succeeded
-	provedRollback bool      // value of Run.RollingBack when Material.Prove last succeeded
-	lastReportAt   time.Time
+	passLock             chanMutex // held while the Material is in use
+	refusalProvedForRun  time.Time // start time of the last rotation for which Material.VerifyRefused succeeded
+	provedDuringRollback bool      // value of Run.RollingBack when Material.VerifyRefused last succeeded
+	lastReportAt         time.Time
 
 	mu               sync.Mutex
 	lastErrText      string
@@ -139,34 +139,34 @@ func (e *Engine) Kick() {
 	}
 }
 
-// Reload rereads the material from local files and updates the rotation state to match. If it returns an error,
+// ReloadFromFiles rereads the material from local files and updates the rotation state to match. If it returns an error,
 // nothing changes.
-func (e *Engine) Reload(ctx context.Context) error {
+func (e *Engine) ReloadFromFiles(ctx context.Context) error {
 	e.passLock.Lock()
 	defer e.passLock.Unlock()
 	for {
-		if err := e.reload(ctx); !errors.Is(err, errStateChanged) {
+		if err := e.reloadOnce(ctx); !errors.Is(err, errStateChanged) {
 			return err
 		}
 	}
 }
 
-func (e *Engine) reload(ctx context.Context) error {
-	before, err := e.Store.RotationState(ctx, e.Kind)
+func (e *Engine) reloadOnce(ctx context.Context) error {
+	before, err := e.Store.RotationState(ctx, e.SettingKind)
 	if err != nil {
 		return err
 	}
 
-	primary, secondary, hold, err := e.Material.Load()
+	primary, secondary, hold, err := e.Material.ReadLocalValues()
 	if err != nil {
 		return err
 	}
 
-	s, err := e.Store.UpdateRotation(ctx, e.Kind, secret.Digest{}, func(s *State) ([]audit.Event, error) {
+	s, err := e.Store.UpdateRotation(ctx, e.SettingKind, secret.Digest{}, func(s *State) ([]audit.Event, error) {
 		if s.position() != before.position() {
 			return nil, errStateChanged
 		}
-		events, err := s.Adopt(primary, secondary, e.Now())
+		events, err := s.AdoptLocalValues(primary, secondary, e.Now())
 		s.reconcileUndone()
 		return events, err
 	})
@@ -175,15 +175,15 @@ func (e *Engine) reload(ctx context.Context) error {
 	}
 
 	hold()
-	versions, err := e.apply(ctx, s)
+	versions, err := e.activateVersions(ctx, s)
 	if err != nil {
 		return err
 	}
 	if len(versions) == 0 {
-		return fmt.Errorf("no accepted version of the %s setting found on this host", e.Kind)
+		return fmt.Errorf("no accepted version of the %s setting found on this host", e.SettingKind)
 	}
 
-	e.Log.Info("material read", "kind", e.Kind, "accepted", versions)
+	e.Log.Info("material read", "kind", e.SettingKind, "accepted", versions)
 	e.lastReportAt = time.Time{}
 	e.Kick()
 	return nil
@@ -197,7 +197,7 @@ func (e *Engine) Run(ctx context.Context) {
 		wait := idleInterval
 		if running {
 			wait = max(e.PassDelay, min(4*time.Since(began), reportInterval)) // back off after a slow pass, to limit load on the store
-		} else if e.Problem() != "" {
+		} else if e.LastPassError() != "" {
 			wait = time.Second // the state could not be read
 		}
 
@@ -235,37 +235,37 @@ func (e *Engine) recordPassResult(err error) {
 	e.lastErrText = message
 	e.mu.Unlock()
 	if err != nil && !same {
-		e.Log.Warn("cannot read or advance the state of rotations", "kind", e.Kind, "error", message)
+		e.Log.Warn("cannot read or advance the state of rotations", "kind", e.SettingKind, "error", message)
 	}
 }
 
-// Problem returns the error message from the last call to RunPass, or "" if that call succeeded.
-func (e *Engine) Problem() string {
+// LastPassError returns the error message from the last call to RunPass, or "" if that call succeeded.
+func (e *Engine) LastPassError() string {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.lastErrText
 }
 
 func (e *Engine) advanceOnce(ctx context.Context) (s State, moved bool, err error) {
-	if s, err = e.Store.RotationState(ctx, e.Kind); err != nil {
+	if s, err = e.Store.RotationState(ctx, e.SettingKind); err != nil {
 		return s, false, err
 	}
 
-	if s.needsRedo() {
-		s, err = e.Store.UpdateRotation(ctx, e.Kind, secret.Digest{}, func(s *State) ([]audit.Event, error) { return s.replaceRevivedToken(e.Now()) })
+	if s.needsGateTokenRedo() {
+		s, err = e.Store.UpdateRotation(ctx, e.SettingKind, secret.Digest{}, func(s *State) ([]audit.Event, error) { return s.replaceRevivedToken(e.Now()) })
 		return s, err == nil, err
 	}
 
 	if s.Running() && s.Run.Step == wire.StepWiden && s.Run.ToDigest.IsZero() {
-		h, err := e.Material.PrepareVersion(s.Run.To)
+		h, err := e.Material.PrepareVersion(s.Run.ToVersion)
 		if err != nil {
 			return s, false, err
 		}
-		s, err = e.Store.UpdateRotation(ctx, e.Kind, secret.Digest{}, func(s *State) ([]audit.Event, error) { return nil, s.RecordNewValue(h) })
+		s, err = e.Store.UpdateRotation(ctx, e.SettingKind, secret.Digest{}, func(s *State) ([]audit.Event, error) { return nil, s.RecordNewDigest(h) })
 		return s, err == nil, err
 	}
 
-	versions, err := e.apply(ctx, s)
+	versions, err := e.activateVersions(ctx, s)
 	if err != nil {
 		return s, false, err
 	}
@@ -294,9 +294,9 @@ func (e *Engine) advanceOnce(ctx context.Context) (s State, moved bool, err erro
 	e.waitingFor = s.WaitsFor(f, e.Now())
 	e.mu.Unlock()
 
-	step, back, proved := s.Run.Step, s.Run.RollingBack, s.Run.ProvedAt
+	step, back, proved := s.Run.Step, s.Run.RollingBack, s.Run.RefusalProvedAt
 	run := s.Run // copied, because after a timeout the callback may still run while s is overwritten
-	s, err = e.Store.UpdateRotation(ctx, e.Kind, secret.Digest{}, func(now *State) ([]audit.Event, error) {
+	s, err = e.Store.UpdateRotation(ctx, e.SettingKind, secret.Digest{}, func(now *State) ([]audit.Event, error) {
 		// If the state has changed since the facts were gathered, do nothing.
 		sameRun := now.Running() && now.Run.StartedAt.Equal(run.StartedAt)
 		if !sameRun || now.Run.Step != step || now.Run.RollingBack != back ||
@@ -310,9 +310,9 @@ func (e *Engine) advanceOnce(ctx context.Context) (s State, moved bool, err erro
 		return s, false, err
 	}
 
-	moved = !s.Running() || s.Run.Step != step || s.Run.RollingBack != back || !s.Run.ProvedAt.Equal(proved)
+	moved = !s.Running() || s.Run.Step != step || s.Run.RollingBack != back || !s.Run.RefusalProvedAt.Equal(proved)
 	if moved {
-		e.Log.Info("rotation", "kind", e.Kind, "step", s.Run.Step, "back", s.Run.RollingBack, "from", s.Run.From, "to", s.Run.To, "ended", s.Run.Outcome)
+		e.Log.Info("rotation", "kind", e.SettingKind, "step", s.Run.Step, "back", s.Run.RollingBack, "from", s.Run.FromVersion, "to", s.Run.ToVersion, "ended", s.Run.Outcome)
 	}
 
 	return s, moved, nil
@@ -321,25 +321,25 @@ func (e *Engine) advanceOnce(ctx context.Context) (s State, moved bool, err erro
 // retireOldValue performs this replica's part of the final rotation step. It verifies that the retired value is
 // rejected, and erases that value once all replicas have verified the same. Apply must already have run.
 func (e *Engine) retireOldValue(ctx context.Context, s State) error {
-	if !e.hasProved(s) {
+	if !e.hasProvedRefusal(s) {
 		if err := e.Material.VerifyRefused(ctx, s.RetiringVersion()); err != nil {
 			return fmt.Errorf("cannot verify that retired version %d is rejected: %w", s.RetiringVersion(), err)
 		}
-		e.provedRunStart, e.provedRollback = s.Run.StartedAt, s.Run.RollingBack
+		e.refusalProvedForRun, e.provedDuringRollback = s.Run.StartedAt, s.Run.RollingBack
 	}
 
-	if s.Run.ProvedAt.IsZero() {
+	if s.Run.RefusalProvedAt.IsZero() {
 		return nil // keep the retired value until every replica has proved that it is refused
 	}
-	if e.Material.HoldsOnly(s.TargetVersion()) {
+	if e.Material.HoldsOnlyVersion(s.TargetVersion()) {
 		return nil
 	}
 
 	return e.Material.EraseAllExcept(s.TargetVersion())
 }
 
-func (e *Engine) hasProved(s State) bool {
-	return e.provedRunStart.Equal(s.Run.StartedAt) && !e.provedRunStart.IsZero() && e.provedRollback == s.Run.RollingBack
+func (e *Engine) hasProvedRefusal(s State) bool {
+	return e.refusalProvedForRun.Equal(s.Run.StartedAt) && !e.refusalProvedForRun.IsZero() && e.provedDuringRollback == s.Run.RollingBack
 }
 
 func (e *Engine) publishReport(ctx context.Context, s State, versions []int64) error {
@@ -348,11 +348,11 @@ func (e *Engine) publishReport(ctx context.Context, s State, versions []int64) e
 		return nil
 	}
 
-	r := ReplicaReport{ID: e.ReplicaID, Kind: e.Kind, Versions: versions, At: now}
+	r := ReplicaReport{ReplicaID: e.ReplicaID, SettingKind: e.SettingKind, AcceptedVersions: versions, At: now}
 	if s.Running() {
-		r.Run, r.Step = s.Run.StartedAt, s.Run.Step
-		r.Proved = s.Run.Step == wire.StepNarrow && e.hasProved(s)
-		r.Erased = s.Run.Step == wire.StepNarrow && e.Material.HoldsOnly(s.TargetVersion())
+		r.RunStartedAt, r.Step = s.Run.StartedAt, s.Run.Step
+		r.ProvedRefusal = s.Run.Step == wire.StepNarrow && e.hasProvedRefusal(s)
+		r.ErasedOldValue = s.Run.Step == wire.StepNarrow && e.Material.HoldsOnlyVersion(s.TargetVersion())
 	}
 
 	e.lastReportAt = now
@@ -361,27 +361,27 @@ func (e *Engine) publishReport(ctx context.Context, s State, versions []int64) e
 
 // collectFacts collects the inputs for State.Advance.
 func (e *Engine) collectFacts(ctx context.Context, s State) (Facts, error) {
-	f := Facts{TrackedSince: e.Store.UsesTrackedSince(), QuietPeriod: e.QuietPeriod()}
-	replicas, err := e.Store.ReplicaReports(ctx, e.Kind, e.Now().Add(-ReplicaTTL))
+	f := Facts{UsesTrackedSince: e.Store.UsesTrackedSince(), QuietPeriod: e.QuietPeriod()}
+	replicas, err := e.Store.ReplicaReports(ctx, e.SettingKind, e.Now().Add(-ReplicaTTL))
 	if err != nil {
 		return f, err
 	}
 
 	f.RecordReplicas(s.Run, replicas)
-	t, err := e.Store.TallyMachines(ctx, e.Kind, s.HasTargetValue, s.Excluded())
+	t, err := e.Store.TallyMachinesByVersion(ctx, e.SettingKind, s.HasTargetValue, s.Excluded())
 	if err != nil {
 		return f, err
 	}
 
-	f.MachinesBehind, f.LastUseAt = t.Behind, t.LastUseAt
-	callers, err := e.Store.UsageByPath(ctx, e.Kind)
+	f.MachinesBehind, f.LastRetiringUseAt = t.Behind, t.LastRetiringUseAt
+	callers, err := e.Store.RetiringUsesByPath(ctx, e.SettingKind)
 	if err != nil {
 		return f, err
 	}
 
 	for _, c := range callers {
-		if !s.IsExcluded(c.Path) && c.LastUseAt.After(f.LastUseAt) {
-			f.LastUseAt = c.LastUseAt
+		if !s.IsExcluded(c.Path) && c.LastUseAt.After(f.LastRetiringUseAt) {
+			f.LastRetiringUseAt = c.LastUseAt
 		}
 	}
 
@@ -397,12 +397,12 @@ func (e *Engine) collectFacts(ctx context.Context, s State) (Facts, error) {
 // findStragglers returns the machines that are not on the target version yet, and the paths at which unknown
 // callers recently used the retiring value.
 func (e *Engine) findStragglers(ctx context.Context, s State) ([]string, error) {
-	names, err := e.Store.MachinesBehind(ctx, e.Kind, s.HasTargetValue, MaxListed)
+	names, err := e.Store.MachinesBehind(ctx, e.SettingKind, s.HasTargetValue, MaxListed)
 	if err != nil {
 		return nil, err
 	}
 
-	callers, err := e.Store.UsageByPath(ctx, e.Kind)
+	callers, err := e.Store.RetiringUsesByPath(ctx, e.SettingKind)
 	if err != nil {
 		return nil, err
 	}
@@ -418,7 +418,7 @@ func (e *Engine) findStragglers(ctx context.Context, s State) ([]string, error) 
 
 // UpdateState applies f to the stored rotation state, and wakes the engine to act on the change.
 func (e *Engine) UpdateState(ctx context.Context, session secret.Digest, f func(*State) ([]audit.Event, error)) (State, error) {
-	s, err := e.Store.UpdateRotation(ctx, e.Kind, session, f)
+	s, err := e.Store.UpdateRotation(ctx, e.SettingKind, session, f)
 	e.Kick()
 	return s, err
 }

@@ -17,7 +17,7 @@ import (
 type shared struct {
 	state    State
 	tally    Tally
-	callers  []PathUsage
+	callers  []RetiringPathUsage
 	replicas map[string]ReplicaReport
 	since    time.Time
 }
@@ -33,17 +33,19 @@ func (s *shared) UpdateRotation(_ context.Context, _ string, _ secret.Digest, f 
 	return c.Clone(), nil
 }
 
-func (s *shared) TallyMachines(context.Context, string, func(int64) bool, []string) (Tally, error) {
+func (s *shared) TallyMachinesByVersion(context.Context, string, func(int64) bool, []string) (Tally, error) {
 	return s.tally, nil
 }
-func (s *shared) UsageByPath(context.Context, string) ([]PathUsage, error) { return s.callers, nil }
-func (s *shared) UsesTrackedSince() time.Time                              { return s.since }
+func (s *shared) RetiringUsesByPath(context.Context, string) ([]RetiringPathUsage, error) {
+	return s.callers, nil
+}
+func (s *shared) UsesTrackedSince() time.Time { return s.since }
 func (s *shared) MachinesBehind(context.Context, string, func(int64) bool, int) ([]string, error) {
 	return []string{"m_a"}, nil
 }
 
 func (s *shared) SaveReplicaReport(_ context.Context, r ReplicaReport) error {
-	s.replicas[r.ID] = r
+	s.replicas[r.ReplicaID] = r
 	return nil
 }
 
@@ -65,7 +67,7 @@ type held struct {
 	erasures int
 }
 
-func (h *held) Load() (VersionDigest, *VersionDigest, func(), error) {
+func (h *held) ReadLocalValues() (VersionDigest, *VersionDigest, func(), error) {
 	if len(h.all) > 1 {
 		return h.all[0], &h.all[1], func() {}, nil
 	}
@@ -85,7 +87,7 @@ func (h *held) PrepareVersion(version int64) (VersionDigest, error) {
 	return *h.makes, nil
 }
 
-func (h *held) Apply(s State) []int64 {
+func (h *held) ActivateVersions(s State) []int64 {
 	h.accepts = nil
 	for _, x := range h.all {
 		if s.Accepts(x.Version, x.Digest) {
@@ -107,12 +109,12 @@ func (h *held) EraseAllExcept(keep int64) error {
 	return nil
 }
 
-func (h *held) HoldsOnly(v int64) bool { return len(h.all) == 1 && h.all[0].Version == v }
+func (h *held) HoldsOnlyVersion(v int64) bool { return len(h.all) == 1 && h.all[0].Version == v }
 
 func replica(t *testing.T, st *shared, id string, h *held, now *time.Time) *Engine {
 	t.Helper()
 	e := &Engine{
-		Kind:        wire.MaterialGate,
+		SettingKind: wire.MaterialGate,
 		Store:       st,
 		Material:    h,
 		ReplicaID:   id,
@@ -122,7 +124,7 @@ func replica(t *testing.T, st *shared, id string, h *held, now *time.Time) *Engi
 	}
 
 	e.Init()
-	if err := e.Reload(t.Context()); err != nil {
+	if err := e.ReloadFromFiles(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 
@@ -153,7 +155,7 @@ func TestRotationWaitsForEveryReplica(t *testing.T) { // R26
 	}
 
 	b.all = append(b.all, two) // a person copies the new value to the host of b
-	if err := eb.Reload(t.Context()); err != nil {
+	if err := eb.ReloadFromFiles(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 
@@ -163,7 +165,7 @@ func TestRotationWaitsForEveryReplica(t *testing.T) { // R26
 		t.Fatalf("st.state.Run = %+v, want st.state.Run.Step = wire.StepRoll", st.state.Run)
 	}
 
-	st.tally = Tally{Total: 1, Moved: 1}
+	st.tally = Tally{Total: 1, OnTargetVersion: 1}
 	both()
 	b.proves = errors.New("version 1 is still accepted")
 	for range 8 { // both planes keep reporting
@@ -171,14 +173,14 @@ func TestRotationWaitsForEveryReplica(t *testing.T) { // R26
 		both()
 	}
 
-	if s := st.state.Run; s.Step != wire.StepNarrow || !s.ProvedAt.IsZero() || a.erasures != 0 || len(a.accepts) != 1 || eb.Problem() == "" {
-		t.Fatalf("%+v, %d erasures, %v, %q", s, a.erasures, a.accepts, eb.Problem())
+	if s := st.state.Run; s.Step != wire.StepNarrow || !s.RefusalProvedAt.IsZero() || a.erasures != 0 || len(a.accepts) != 1 || eb.LastPassError() == "" {
+		t.Fatalf("%+v, %d erasures, %v, %q", s, a.erasures, a.accepts, eb.LastPassError())
 	}
 
 	b.proves = nil
 	both()
 	both()
-	if st.state.Running() || st.state.Version != 2 || !a.HoldsOnly(2) || !b.HoldsOnly(2) {
+	if st.state.Running() || st.state.CurrentVersion != 2 || !a.HoldsOnlyVersion(2) || !b.HoldsOnlyVersion(2) {
 		t.Fatalf("rotation: got st.state.Run %+v, %+v, %+v; want it finished, with only version 2 on both replicas", st.state.Run, a, b)
 	}
 
@@ -187,7 +189,7 @@ func TestRotationWaitsForEveryReplica(t *testing.T) { // R26
 	a.makes = &three
 	ea.UpdateState(t.Context(), secret.Digest{}, func(s *State) ([]audit.Event, error) { return s.Start(StartRequest{By: "person:dana"}, now) })
 	if ea.RunPass(t.Context()); st.state.Run.Step == wire.StepWiden {
-		t.Fatalf("got st.state.Run %+v, %q; want st.state.Run.Step other than wire.StepWiden", st.state.Run, ea.Problem())
+		t.Fatalf("got st.state.Run %+v, %q; want st.state.Run.Step other than wire.StepWiden", st.state.Run, ea.LastPassError())
 	}
 }
 
@@ -199,13 +201,13 @@ func TestRotationContinuesWhenValueCanBeWritten(t *testing.T) { // R26
 	h := &held{all: []VersionDigest{one}}
 	e := replica(t, st, "a", h, &now)
 	e.UpdateState(t.Context(), secret.Digest{}, func(s *State) ([]audit.Event, error) { return s.Start(StartRequest{By: "person:dana"}, now) })
-	if !e.RunPass(t.Context()) || st.state.Run.Step != wire.StepWiden || e.Problem() == "" || len(h.accepts) != 1 {
-		t.Fatalf("rotation: got st.state.Run %+v, %q; want it held at the widen step with a problem", st.state.Run, e.Problem())
+	if !e.RunPass(t.Context()) || st.state.Run.Step != wire.StepWiden || e.LastPassError() == "" || len(h.accepts) != 1 {
+		t.Fatalf("rotation: got st.state.Run %+v, %q; want it held at the widen step with a problem", st.state.Run, e.LastPassError())
 	}
 
 	h.makes = &two
-	if e.RunPass(t.Context()); st.state.Run.Step == wire.StepWiden || e.Problem() != "" {
-		t.Fatalf("rotation: got st.state.Run %+v, %q; want it past the widen step without a problem", st.state.Run, e.Problem())
+	if e.RunPass(t.Context()); st.state.Run.Step == wire.StepWiden || e.LastPassError() != "" {
+		t.Fatalf("rotation: got st.state.Run %+v, %q; want it past the widen step without a problem", st.state.Run, e.LastPassError())
 	}
 }
 
@@ -214,15 +216,15 @@ func TestDrillReportsUnknownCallers(t *testing.T) { // R26
 	st := &shared{replicas: map[string]ReplicaReport{}, since: t0}
 	e := replica(t, st, "a", &held{all: []VersionDigest{one}, makes: &two}, &now)
 	e.UpdateState(t.Context(), secret.Digest{}, func(s *State) ([]audit.Event, error) {
-		return s.Start(StartRequest{By: "token:cron", Drill: true, Duration: time.Minute}, now)
+		return s.Start(StartRequest{By: "token:cron", Drill: true, DrillDuration: time.Minute}, now)
 	})
 
 	st.tally = Tally{Total: 1, Behind: 1}
 	e.RunPass(t.Context())
 	now = now.Add(time.Minute)
-	st.callers = []PathUsage{{Path: wire.PathEnroll, Uses: 1, LastUseAt: now.Add(-time.Second)}, {Path: wire.PathCheckIn, Uses: 1, LastUseAt: now.Add(-time.Hour)}}
+	st.callers = []RetiringPathUsage{{Path: wire.PathEnroll, Uses: 1, LastUseAt: now.Add(-time.Second)}, {Path: wire.PathCheckIn, Uses: 1, LastUseAt: now.Add(-time.Hour)}}
 	e.RunPass(t.Context())
-	if r := st.state.Run; !r.RollingBack || len(r.Stragglers) != 2 || r.Stragglers[0] != "m_a" || r.Stragglers[1] != wire.PathEnroll {
+	if r := st.state.Run; !r.RollingBack || len(r.DrillStragglers) != 2 || r.DrillStragglers[0] != "m_a" || r.DrillStragglers[1] != wire.PathEnroll {
 		t.Fatalf("drill: got %+v, want a rollback that names m_a and the enrollment route", r)
 	}
 }

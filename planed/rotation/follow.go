@@ -11,20 +11,20 @@ import (
 	"fleet.example/fleet/core/secret"
 )
 
-// Follower is a Material that gets values from other replicas.
+// Follower is a SharedSetting that gets values from other replicas.
 type Follower interface {
-	// Follow fetches the values that the state requires. The engine calls it before each Apply.
-	Follow(context.Context, State) error
+	// FetchRequiredValues fetches the values that the state requires. The engine calls it before each ActivateVersions.
+	FetchRequiredValues(context.Context, State) error
 }
 
 // ValuesToKeep returns the values that each replica must keep on disk, with the primary value first.
 func (s *State) ValuesToKeep() []VersionDigest {
-	kept := []VersionDigest{{s.Version, s.Digest}, {s.SecondaryVersion, s.SecondaryDigest}}
+	kept := []VersionDigest{{s.CurrentVersion, s.Digest}, {s.SecondaryVersion, s.SecondaryDigest}}
 	if s.Running() {
-		kept = []VersionDigest{{s.Run.From, s.Run.FromDigest}, {s.Run.To, s.Run.ToDigest}}
+		kept = []VersionDigest{{s.Run.FromVersion, s.Run.FromDigest}, {s.Run.ToVersion, s.Run.ToDigest}}
 	}
 	return slices.DeleteFunc(kept, func(h VersionDigest) bool {
-		return h.Digest.IsZero() || (s.Running() && !s.Run.ProvedAt.IsZero() && h.Version != s.TargetVersion())
+		return h.Digest.IsZero() || (s.Running() && !s.Run.RefusalProvedAt.IsZero() && h.Version != s.TargetVersion())
 	})
 }
 
@@ -33,13 +33,13 @@ type position struct {
 	version, secondaryVersion, highestVersion int64
 	step                                      string
 	toDigest                                  secret.Digest
-	isRollback, proved                        bool
+	isRollback, refusalProved                 bool
 }
 
 func (s *State) position() position {
-	p := position{version: s.Version, secondaryVersion: s.SecondaryVersion, highestVersion: s.HighestVersion}
+	p := position{version: s.CurrentVersion, secondaryVersion: s.SecondaryVersion, highestVersion: s.HighestVersion}
 	if r := s.Run; s.Running() {
-		p.step, p.toDigest, p.isRollback, p.proved = r.Step, r.ToDigest, r.RollingBack, !r.ProvedAt.IsZero()
+		p.step, p.toDigest, p.isRollback, p.refusalProved = r.Step, r.ToDigest, r.RollingBack, !r.RefusalProvedAt.IsZero()
 	}
 	return p
 }
@@ -47,15 +47,15 @@ func (s *State) position() position {
 // errStateChanged means that another replica changed the state while this one read its files.
 var errStateChanged = errors.New("another replica changed the state of the rotation")
 
-// apply makes this replica accept the versions that s allows, and returns them. The caller holds e.passLock.
-func (e *Engine) apply(ctx context.Context, s State) (versions []int64, err error) {
+// activateVersions makes this replica accept the versions that s allows, and returns them. The caller holds e.passLock.
+func (e *Engine) activateVersions(ctx context.Context, s State) (versions []int64, err error) {
 	if f, ok := e.Material.(Follower); ok {
-		if err := f.Follow(ctx, s); err != nil {
+		if err := f.FetchRequiredValues(ctx, s); err != nil {
 			return nil, err
 		}
 	}
 
-	versions = e.Material.Apply(s)
+	versions = e.Material.ActivateVersions(s)
 	e.mu.Lock()
 	defer e.mu.Unlock()
 
@@ -69,7 +69,7 @@ func (e *Engine) apply(ctx context.Context, s State) (versions []int64, err erro
 
 // CatchUp applies the changes that other replicas have made to the state.
 func (e *Engine) CatchUp(ctx context.Context) error {
-	s, err := e.Store.RotationState(ctx, e.Kind)
+	s, err := e.Store.RotationState(ctx, e.SettingKind)
 	e.mu.Lock()
 	current := e.appliedPosition == s.position()
 	e.mu.Unlock()
@@ -81,8 +81,8 @@ func (e *Engine) CatchUp(ctx context.Context) error {
 	defer e.passLock.Unlock()
 	defer e.Kick()
 
-	if s, err = e.Store.RotationState(ctx, e.Kind); err == nil { // reread, because RunPass may have applied a newer state
-		_, err = e.apply(ctx, s)
+	if s, err = e.Store.RotationState(ctx, e.SettingKind); err == nil { // reread, because RunPass may have applied a newer state
+		_, err = e.activateVersions(ctx, s)
 	}
 
 	return err
@@ -95,9 +95,9 @@ func (e *Engine) Progress() (accepted []int64, waiting string) {
 	return e.acceptedVersions, e.waitingFor
 }
 
-// Withdraw tells the other replicas not to wait for this one. Call it after Run has returned.
-func (e *Engine) Withdraw(ctx context.Context) error {
-	return e.Store.SaveReplicaReport(ctx, ReplicaReport{ID: e.ReplicaID, Kind: e.Kind, At: e.Now().Add(-2 * ReplicaTTL)})
+// WithdrawReplicaReport tells the other replicas not to wait for this one. Call it after Run has returned.
+func (e *Engine) WithdrawReplicaReport(ctx context.Context) error {
+	return e.Store.SaveReplicaReport(ctx, ReplicaReport{ReplicaID: e.ReplicaID, SettingKind: e.SettingKind, At: e.Now().Add(-2 * ReplicaTTL)})
 }
 
 // WaitsFor describes what is blocking the current rotation, as a phrase that follows "waiting for".
@@ -119,20 +119,20 @@ func (s *State) WaitsFor(f Facts, now time.Time) string {
 	return "the old version to be unused for " + f.QuietPeriod.String() + "; it has been unused for " + max(0, now.Sub(s.UnusedSince(f))).Round(time.Second).String()
 }
 
-// RecordReplicas fills in ReplicasReady, Proved, Erased and LateReplicas from the reports of the live replicas.
+// RecordReplicas fills in the facts about replicas from the reports of the live replicas.
 func (f *Facts) RecordReplicas(run *Run, replicas []ReplicaReport) {
-	f.ReplicasReady, f.Proved, f.Erased = len(replicas) > 0, len(replicas) > 0, len(replicas) > 0
+	f.ReplicasAcceptBoth, f.AllProvedRefusal, f.AllErasedOldValue = len(replicas) > 0, len(replicas) > 0, len(replicas) > 0
 	for _, r := range replicas {
-		ready := slices.Contains(r.Versions, run.From) && slices.Contains(r.Versions, run.To)
-		narrows := r.Run.Equal(run.StartedAt) && r.Step == wire.StepNarrow
-		proved, erased := narrows && r.Proved, narrows && r.Erased
-		f.ReplicasReady, f.Proved, f.Erased = f.ReplicasReady && ready, f.Proved && proved, f.Erased && erased
+		ready := slices.Contains(r.AcceptedVersions, run.FromVersion) && slices.Contains(r.AcceptedVersions, run.ToVersion)
+		narrows := r.RunStartedAt.Equal(run.StartedAt) && r.Step == wire.StepNarrow
+		proved, erased := narrows && r.ProvedRefusal, narrows && r.ErasedOldValue
+		f.ReplicasAcceptBoth, f.AllProvedRefusal, f.AllErasedOldValue = f.ReplicasAcceptBoth && ready, f.AllProvedRefusal && proved, f.AllErasedOldValue && erased
 		done := ready
 		if run.Step == wire.StepNarrow {
-			done = proved && (erased || run.ProvedAt.IsZero())
+			done = proved && (erased || run.RefusalProvedAt.IsZero())
 		}
 		if !done && len(replicas) > 1 {
-			f.LateReplicas = append(f.LateReplicas, r.ID)
+			f.LateReplicas = append(f.LateReplicas, r.ReplicaID)
 		}
 	}
 

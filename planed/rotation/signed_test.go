@@ -18,17 +18,17 @@ func begun(t *testing.T, step string) State {
 	t.Helper()
 	s := State{Kind: wire.MaterialURL}
 	a, b := says(1, "A"), says(2, "B")
-	if _, err := s.Adopt(a.VersionDigest, nil, t0); err != nil {
+	if _, err := s.AdoptLocalValues(a.VersionDigest, nil, t0); err != nil {
 		t.Fatal(err)
 	}
 
-	if _, err := s.Start(StartRequest{By: "person:dana", Signing: &b}, t0); err != nil {
+	if _, err := s.Start(StartRequest{By: "person:dana", SignedNewValue: &b}, t0); err != nil {
 		t.Fatal(err)
 	}
 	if !s.TargetStatement().IsZero() {
 		t.Fatal("machines are told in step widen")
 	}
-	if err := s.RecordNewValue(b.VersionDigest); err != nil {
+	if err := s.RecordNewDigest(b.VersionDigest); err != nil {
 		t.Fatal(err)
 	}
 
@@ -39,12 +39,12 @@ func begun(t *testing.T, step string) State {
 func TestStatementStartsOneRotation(t *testing.T) { // R26
 	a, b, c := says(1, "A"), says(2, "B"), says(3, "C")
 	s := State{Kind: wire.MaterialURL}
-	if _, err := s.Adopt(a.VersionDigest, nil, t0); err != nil {
+	if _, err := s.AdoptLocalValues(a.VersionDigest, nil, t0); err != nil {
 		t.Fatal(err)
 	}
 
 	var version *VersionError
-	if _, err := s.Start(StartRequest{Signing: &c}, t0); !errors.As(err, &version) || version.Next != 2 {
+	if _, err := s.Start(StartRequest{SignedNewValue: &c}, t0); !errors.As(err, &version) || version.Next != 2 {
 		t.Fatalf("Start: got %v, want a version error that names 2 as the next", err)
 	}
 
@@ -55,11 +55,11 @@ func TestStatementStartsOneRotation(t *testing.T) { // R26
 
 	again := b
 	again.SignedStatement.Signature = "another person's"
-	if ev, err := s.Start(StartRequest{Signing: &again}, t0); err != nil || len(ev) != 0 {
+	if ev, err := s.Start(StartRequest{SignedNewValue: &again}, t0); err != nil || len(ev) != 0 {
 		t.Fatal("the same value joins", ev, err)
 	}
 
-	if _, err := s.Start(StartRequest{Signing: &c}, t0); !errors.Is(err, ErrOtherRunning) {
+	if _, err := s.Start(StartRequest{SignedNewValue: &c}, t0); !errors.Is(err, ErrOtherRunning) {
 		t.Fatalf("Start: got %v, want ErrOther", err)
 	}
 }
@@ -100,9 +100,9 @@ func TestAbortNeedsSignatureOnceMachinesMayHaveNewValue(t *testing.T) { // R26
 		t.Fatal("narrowing must refuse only the aborted value")
 	}
 
-	s.Advance(Facts{Proved: true}, t0)
-	s.Advance(Facts{Erased: true}, t0)
-	if s.Running() || s.Version != 3 || s.Signed != back.SignedStatement || s.HighestVersion != 3 || s.Run.Outcome != wire.RotationAborted {
+	s.Advance(Facts{AllProvedRefusal: true}, t0)
+	s.Advance(Facts{AllErasedOldValue: true}, t0)
+	if s.Running() || s.CurrentVersion != 3 || s.CurrentStatement != back.SignedStatement || s.HighestVersion != 3 || s.Run.Outcome != wire.RotationAborted {
 		t.Fatalf("after the abort: got %+v, Run %+v; want an aborted rotation at signed version 3", s, s.Run)
 	}
 

@@ -15,19 +15,19 @@ import (
 
 // State is what the store keeps about the rotation of one kind of material.
 type State struct {
-	Kind    string
-	Version int64         // version in use while no rotation is running, or 0 if there is none yet
-	Digest  secret.Digest // digest of the value that Version refers to
+	Kind           string
+	CurrentVersion int64         // version in use while no rotation is running, or 0 if there is none yet
+	Digest         secret.Digest // digest of the value that CurrentVersion refers to
 	// SecondaryVersion is the version in the secondary file, or 0 if there is none. While no rotation is running,
-	// the plane accepts both Version and SecondaryVersion.
+	// the plane accepts both CurrentVersion and SecondaryVersion.
 	SecondaryVersion int64
 	SecondaryDigest  secret.Digest
 	HighestVersion   int64 // the highest version number so far; numbers are never reused
 	Run              *Run  // the current rotation, or the last one
-	// Signed is the signed statement that introduced Version. It is zero for the
+	// CurrentStatement is the signed statement that introduced CurrentVersion. It is zero for the
 	// gate token, and for a value that was never rotated.
-	Signed SignedStatement
-	Undone *Undone // nil unless a restore may have revived a value
+	CurrentStatement SignedStatement
+	UndoneByRestore  *UndoneRotations // nil unless a restore may have revived a value
 }
 
 // SignedStatement holds a statement that announces a new URL or new trust roots, and a person's signature over it. This
@@ -47,27 +47,27 @@ type SignedValue struct {
 
 // Run is one rotation.
 type Run struct {
-	From, To             int64
-	FromDigest, ToDigest secret.Digest // ToDigest is zero until the new value exists
-	FromSigned, ToSigned SignedStatement
-	Step                 string // one of wire's Step constants
-	RollingBack          bool   // the rotation goes back to From, after an abort or in the second half of a drill
-	Aborted              bool   // a person aborted the rotation
-	Drill                bool
-	DrillUntil           time.Time // for a drill: when to start rolling back
-	StartedBy            string
-	StartedAt            time.Time
-	StepStartedAt        time.Time
-	ProvedAt             time.Time // when every replica had verified that it refuses the retired value
-	EndedAt              time.Time // zero while the rotation is running
-	Outcome              string    // after the end: wire.RotationDone, RotationAborted or RotationDrilled
-	Excluded             []string
-	// Stragglers lists the clients that were still using the old version when a drill began to roll back. Each
+	FromVersion, ToVersion int64
+	FromDigest, ToDigest   secret.Digest // ToDigest is zero until the new value exists
+	FromSigned, ToSigned   SignedStatement
+	Step                   string // one of wire's Step constants
+	RollingBack            bool   // the rotation goes back to FromVersion, after an abort or in the second half of a drill
+	Aborted                bool   // a person aborted the rotation
+	Drill                  bool
+	DrillRollbackAt        time.Time // for a drill: when to start rolling back
+	StartedBy              string
+	StartedAt              time.Time
+	StepStartedAt          time.Time
+	RefusalProvedAt        time.Time // when every replica had verified that it refuses the retired value
+	EndedAt                time.Time // zero while the rotation is running
+	Outcome                string    // after the end: wire.RotationDone, RotationAborted or RotationDrilled
+	Excluded               []string
+	// DrillStragglers lists the clients that were still using the old version when a drill began to roll back. Each
 	// element is a machine ID or, for unidentified clients, an API path.
-	Stragglers []string
+	DrillStragglers []string
 }
 
-// MaxListed limits the number of machines and API paths in a rotation's lists, such as Run.Stragglers.
+// MaxListed limits the number of machines and API paths in a rotation's lists, such as Run.DrillStragglers.
 const MaxListed = 1000
 
 // Errors returned by State's methods.
@@ -95,12 +95,12 @@ func (s *State) Running() bool { return s.Run != nil && s.Run.EndedAt.IsZero() }
 // TargetVersion is the version that machines should hold now.
 func (s *State) TargetVersion() int64 {
 	if !s.Running() {
-		return s.Version
+		return s.CurrentVersion
 	}
 	if r := s.Run; r.RollingBack || r.Step == wire.StepWiden {
-		return r.From
+		return r.FromVersion
 	}
-	return s.Run.To
+	return s.Run.ToVersion
 }
 
 // HasTargetValue reports whether a machine on the given version already has the target value. Two versions can qualify:
@@ -114,14 +114,14 @@ func (s *State) HasTargetValue(version int64) bool {
 		return true
 	}
 	goesBack := s.Running() && s.Run.RollingBack
-	return goesBack && (s.Run.Drill || !s.Run.ToSigned.IsZero()) && version < s.Run.To
+	return goesBack && (s.Run.Drill || !s.Run.ToSigned.IsZero()) && version < s.Run.ToVersion
 }
 
 // RetiringVersion returns the version that the plane will soon refuse, or 0. The plane
 // counts the uses of this version.
 func (s *State) RetiringVersion() int64 {
 	if !s.Running() {
-		if s.SecondaryVersion != 0 && s.SecondaryVersion < s.Version {
+		if s.SecondaryVersion != 0 && s.SecondaryVersion < s.CurrentVersion {
 			return s.SecondaryVersion
 		}
 		return 0
@@ -129,12 +129,12 @@ func (s *State) RetiringVersion() int64 {
 
 	switch r := s.Run; {
 	case r.RollingBack:
-		return r.To
+		return r.ToVersion
 	case r.Step == wire.StepWiden:
 		return 0
 	}
 
-	return s.Run.From
+	return s.Run.FromVersion
 }
 
 // Accepts reports whether the plane accepts a value in this state. No other function decides this.
@@ -143,15 +143,15 @@ func (s *State) Accepts(version int64, digest secret.Digest) bool {
 		return false
 	}
 	if !s.Running() {
-		return (version == s.Version && digest == s.Digest) || (version == s.SecondaryVersion && digest == s.SecondaryDigest)
+		return (version == s.CurrentVersion && digest == s.Digest) || (version == s.SecondaryVersion && digest == s.SecondaryDigest)
 	}
 
 	r := s.Run
 	narrow := r.Step == wire.StepNarrow
-	if version == r.To && digest == r.ToDigest {
+	if version == r.ToVersion && digest == r.ToDigest {
 		return !narrow || !r.RollingBack
 	}
-	if version == r.From && digest == r.FromDigest {
+	if version == r.FromVersion && digest == r.FromDigest {
 		return !narrow || r.RollingBack
 	}
 
@@ -167,22 +167,22 @@ type VersionDigest struct {
 // RetiredError reports that a version cannot be used, because it was retired or its number was already assigned
 // to a different value.
 type RetiredError struct {
-	Kind    string
-	Version int64
-	Reused  bool
+	Kind          string
+	Version       int64
+	VersionReused bool
 }
 
 func (e *RetiredError) Error() string {
-	if e.Reused {
+	if e.VersionReused {
 		return fmt.Sprintf("version %d of the %s setting was already used for another value; use a new version number", e.Version, e.Kind)
 	}
 	return fmt.Sprintf("version %d of the %s setting was retired and is no longer accepted", e.Version, e.Kind)
 }
 
-// Adopt reconciles the state with the values found in the plane's files. A primary version above s.HighestVersion is a
+// AdoptLocalValues reconciles the state with the values found in the plane's files. A primary version above s.HighestVersion is a
 // manual replacement and takes effect immediately. Any other version must already be known to the state. On
 // error, the state is unchanged.
-func (s *State) Adopt(primary VersionDigest, secondary *VersionDigest, now time.Time) ([]audit.Event, error) {
+func (s *State) AdoptLocalValues(primary VersionDigest, secondary *VersionDigest, now time.Time) ([]audit.Event, error) {
 	if s.Running() && primary.Version > s.HighestVersion {
 		// A person replaced the value by hand, for example after it leaked. This ends the
 		// running rotation.
@@ -197,37 +197,37 @@ func (s *State) Adopt(primary VersionDigest, secondary *VersionDigest, now time.
 			if h == nil {
 				continue
 			}
-			if err := s.checkKnown(*h); err != nil {
+			if err := s.checkVersionInUse(*h); err != nil {
 				return nil, err
 			}
 		}
-		return s.adoptRemainingValue(primary, secondary, now)
+		return s.endRunIfValueMissing(primary, secondary, now)
 	}
 
-	if s.Version == 0 { // the plane uses this material for the first time
+	if s.CurrentVersion == 0 { // the plane uses this material for the first time
 		s.setVersions(primary, secondary)
 		return []audit.Event{s.auditEvent(now, "local:host", "adopt", map[string]string{"version": formatInt(primary.Version)})}, nil
 	}
 
 	if primary.Version <= s.HighestVersion {
-		if err := s.checkKnown(primary); err != nil {
+		if err := s.checkVersionInUse(primary); err != nil {
 			return nil, err
 		}
 	}
 
 	if secondary != nil && secondary.Version <= s.HighestVersion {
-		if err := s.checkKnown(*secondary); err != nil {
+		if err := s.checkVersionInUse(*secondary); err != nil {
 			return nil, err
 		}
 	}
 
 	before := *s
 	s.setVersions(primary, secondary)
-	if before.Version == s.Version && before.SecondaryVersion == s.SecondaryVersion {
+	if before.CurrentVersion == s.CurrentVersion && before.SecondaryVersion == s.SecondaryVersion {
 		return nil, nil
 	}
 
-	detail := map[string]string{"version": formatInt(s.Version), "from": formatInt(before.Version)}
+	detail := map[string]string{"version": formatInt(s.CurrentVersion), "from": formatInt(before.CurrentVersion)}
 	if s.SecondaryVersion != 0 {
 		detail["second"] = formatInt(s.SecondaryVersion)
 	}
@@ -235,12 +235,12 @@ func (s *State) Adopt(primary VersionDigest, secondary *VersionDigest, now time.
 	return []audit.Event{s.auditEvent(now, "local:host", "adopt", detail)}, nil
 }
 
-// adoptRemainingValue ends a running rotation if one of its two values is missing from the plane's host. A value can be missing
+// endRunIfValueMissing ends a running rotation if one of its two values is missing from the plane's host. A value can be missing
 // because somebody removed it, or because the store was restored from a backup that was made before the rotation
 // ended. Machines that use the missing value then fetch the remaining one.
-func (s *State) adoptRemainingValue(only VersionDigest, secondary *VersionDigest, now time.Time) ([]audit.Event, error) {
+func (s *State) endRunIfValueMissing(only VersionDigest, secondary *VersionDigest, now time.Time) ([]audit.Event, error) {
 	r := s.Run
-	if secondary != nil || (only.Version == r.From && r.ToDigest.IsZero()) {
+	if secondary != nil || (only.Version == r.FromVersion && r.ToDigest.IsZero()) {
 		return nil, nil
 	}
 
@@ -252,7 +252,7 @@ func (s *State) adoptRemainingValue(only VersionDigest, secondary *VersionDigest
 	}
 
 	r.EndedAt, r.Outcome = now, wire.RotationDone
-	if only.Version == r.From {
+	if only.Version == r.FromVersion {
 		r.Outcome = wire.RotationAborted
 		if r.Drill && r.RollingBack && !r.Aborted {
 			r.Outcome = wire.RotationDrilled
@@ -264,36 +264,36 @@ func (s *State) adoptRemainingValue(only VersionDigest, secondary *VersionDigest
 }
 
 func (s *State) setVersions(primary VersionDigest, secondary *VersionDigest) {
-	s.Signed = s.signedFor(primary.Version)
-	s.Version, s.Digest = primary.Version, primary.Digest
+	s.CurrentStatement = s.statementForVersion(primary.Version)
+	s.CurrentVersion, s.Digest = primary.Version, primary.Digest
 	s.SecondaryVersion, s.SecondaryDigest = 0, secret.Digest{}
 	if secondary != nil && secondary.Version != primary.Version {
 		s.SecondaryVersion, s.SecondaryDigest = secondary.Version, secondary.Digest
 	}
-	s.HighestVersion = max(s.HighestVersion, s.Version, s.SecondaryVersion)
+	s.HighestVersion = max(s.HighestVersion, s.CurrentVersion, s.SecondaryVersion)
 }
 
-// signedFor returns the statement of a version. The result is zero if the state has no such statement.
-func (s *State) signedFor(version int64) SignedStatement {
-	if version == s.Version {
-		return s.Signed
+// statementForVersion returns the statement of a version. The result is zero if the state has no such statement.
+func (s *State) statementForVersion(version int64) SignedStatement {
+	if version == s.CurrentVersion {
+		return s.CurrentStatement
 	}
-	if r := s.Run; r != nil && version == r.To {
+	if r := s.Run; r != nil && version == r.ToVersion {
 		return r.ToSigned
-	} else if r != nil && version == r.From {
+	} else if r != nil && version == r.FromVersion {
 		return r.FromSigned
 	}
 	return SignedStatement{}
 }
 
 // TargetStatement returns the signed statement for the version that machines should hold now.
-func (s *State) TargetStatement() SignedStatement { return s.signedFor(s.TargetVersion()) }
+func (s *State) TargetStatement() SignedStatement { return s.statementForVersion(s.TargetVersion()) }
 
-// checkKnown returns an error unless the version is in use and has this value.
-func (s *State) checkKnown(h VersionDigest) error {
-	live := []VersionDigest{{s.Version, s.Digest}, {s.SecondaryVersion, s.SecondaryDigest}}
+// checkVersionInUse returns an error unless the version is in use and has this value.
+func (s *State) checkVersionInUse(h VersionDigest) error {
+	live := []VersionDigest{{s.CurrentVersion, s.Digest}, {s.SecondaryVersion, s.SecondaryDigest}}
 	if s.Running() {
-		live = []VersionDigest{{s.Run.From, s.Run.FromDigest}, {s.Run.To, s.Run.ToDigest}}
+		live = []VersionDigest{{s.Run.FromVersion, s.Run.FromDigest}, {s.Run.ToVersion, s.Run.ToDigest}}
 	}
 
 	for _, l := range live {
@@ -315,11 +315,11 @@ func (s *State) SkipPastVersion(reported int64) { s.HighestVersion = max(s.Highe
 
 // StartRequest is a request to start a rotation.
 type StartRequest struct {
-	By       string
-	Drill    bool
-	Duration time.Duration // for a drill: how long to run before rolling back
-	// Signing is the new value with its signature. It is nil for the gate token.
-	Signing *SignedValue
+	By            string
+	Drill         bool
+	DrillDuration time.Duration // for a drill: how long to run before rolling back
+	// SignedNewValue is the new value with its signature. It is nil for the gate token.
+	SignedNewValue *SignedValue
 }
 
 // Start starts a rotation, or joins the running one.
@@ -330,40 +330,40 @@ func (s *State) Start(b StartRequest, now time.Time) ([]audit.Event, error) {
 			return nil, ErrDrillRunning
 		case !s.Run.Drill && b.Drill:
 			return nil, ErrRunning
-		case b.Signing != nil && (s.Run.RollingBack || (b.Signing.SignedStatement != s.Run.ToSigned && b.Signing.Digest != s.Run.ToDigest)):
+		case b.SignedNewValue != nil && (s.Run.RollingBack || (b.SignedNewValue.SignedStatement != s.Run.ToSigned && b.SignedNewValue.Digest != s.Run.ToDigest)):
 			return nil, ErrOtherRunning
 		}
 		return nil, nil
 	}
 
-	if s.Version == 0 {
+	if s.CurrentVersion == 0 {
 		return nil, ErrNoGateToken
 	}
-	if b.Signing != nil && b.Signing.Version != s.HighestVersion+1 {
-		return nil, &VersionError{b.Signing.Version, s.HighestVersion + 1}
+	if b.SignedNewValue != nil && b.SignedNewValue.Version != s.HighestVersion+1 {
+		return nil, &VersionError{b.SignedNewValue.Version, s.HighestVersion + 1}
 	}
 
-	r := &Run{From: s.Version, FromDigest: s.Digest, FromSigned: s.Signed, Step: wire.StepWiden, Drill: b.Drill, StartedBy: b.By, StartedAt: now, StepStartedAt: now}
+	r := &Run{FromVersion: s.CurrentVersion, FromDigest: s.Digest, FromSigned: s.CurrentStatement, Step: wire.StepWiden, Drill: b.Drill, StartedBy: b.By, StartedAt: now, StepStartedAt: now}
 	switch {
 	case b.Drill && s.SecondaryVersion != 0:
 		return nil, ErrRunning // a manual rotation is running
 	case b.Drill:
-		r.To = s.HighestVersion + 1
-		r.DrillUntil = now.Add(b.Duration)
-	case s.SecondaryVersion > s.Version:
-		r.To, r.ToDigest = s.SecondaryVersion, s.SecondaryDigest
+		r.ToVersion = s.HighestVersion + 1
+		r.DrillRollbackAt = now.Add(b.DrillDuration)
+	case s.SecondaryVersion > s.CurrentVersion:
+		r.ToVersion, r.ToDigest = s.SecondaryVersion, s.SecondaryDigest
 	case s.SecondaryVersion != 0: // finish a manual rotation
-		r.From, r.FromDigest, r.To, r.ToDigest = s.SecondaryVersion, s.SecondaryDigest, s.Version, s.Digest
+		r.FromVersion, r.FromDigest, r.ToVersion, r.ToDigest = s.SecondaryVersion, s.SecondaryDigest, s.CurrentVersion, s.Digest
 	default:
-		r.To = s.HighestVersion + 1
+		r.ToVersion = s.HighestVersion + 1
 	}
 
-	if b.Signing != nil {
-		r.ToSigned = b.Signing.SignedStatement
+	if b.SignedNewValue != nil {
+		r.ToSigned = b.SignedNewValue.SignedStatement
 	}
 
-	s.Run, s.HighestVersion = r, max(s.HighestVersion, r.To)
-	detail := map[string]string{"from": formatInt(r.From), "to": formatInt(r.To)}
+	s.Run, s.HighestVersion = r, max(s.HighestVersion, r.ToVersion)
+	detail := map[string]string{"from": formatInt(r.FromVersion), "to": formatInt(r.ToVersion)}
 	if r.Drill {
 		detail["drill"] = "true"
 	}
@@ -371,9 +371,9 @@ func (s *State) Start(b StartRequest, now time.Time) ([]audit.Event, error) {
 	return []audit.Event{s.auditEvent(now, b.By, "start", detail)}, nil
 }
 
-// RecordNewValue records the digest of the new value.
-func (s *State) RecordNewValue(h VersionDigest) error {
-	if !s.Running() || s.Run.To != h.Version {
+// RecordNewDigest records the digest of the new value.
+func (s *State) RecordNewDigest(h VersionDigest) error {
+	if !s.Running() || s.Run.ToVersion != h.Version {
 		return nil // ignore the value, because it belongs to another rotation
 	}
 	if r := s.Run; !r.ToDigest.IsZero() && r.ToDigest != h.Digest {
@@ -405,7 +405,7 @@ func (s *State) Abort(by string, again *SignedValue, now time.Time) ([]audit.Eve
 		case again.Digest != r.FromDigest:
 			return nil, ErrOtherRunning
 		}
-		r.From, r.FromSigned, s.HighestVersion = again.Version, again.SignedStatement, again.Version
+		r.FromVersion, r.FromSigned, s.HighestVersion = again.Version, again.SignedStatement, again.Version
 	}
 
 	s.Run.Aborted = true
@@ -415,13 +415,13 @@ func (s *State) Abort(by string, again *SignedValue, now time.Time) ([]audit.Eve
 func (s *State) startRollback(by string, missed []string, now time.Time) []audit.Event {
 	r := s.Run
 	fresh := r.Step == wire.StepWiden
-	r.RollingBack, r.Step, r.StepStartedAt, r.Stragglers = true, wire.StepRoll, now, missed
+	r.RollingBack, r.Step, r.StepStartedAt, r.DrillStragglers = true, wire.StepRoll, now, missed
 	if fresh {
 		// The roll step has not begun, so no machine has the new value yet.
 		r.Step = wire.StepNarrow
 	}
 
-	detail := map[string]string{"to": formatInt(r.From)}
+	detail := map[string]string{"to": formatInt(r.FromVersion)}
 	if len(missed) > 0 {
 		detail["missed"] = strconv.Itoa(len(missed))
 	}
@@ -482,21 +482,21 @@ func (s *State) Excluded() []string {
 
 // Facts holds the observations from which Advance decides whether a rotation can move to its next step.
 type Facts struct {
-	ReplicasReady  bool      // every live replica accepts both values
-	MachinesBehind int       // machines not yet on the target version, apart from excluded ones
-	LastUseAt      time.Time // when the retiring value was last used, if ever; ignores excluded machines and paths
-	TrackedSince   time.Time // when the store began tracking uses; earlier uses are unknown
-	QuietPeriod    time.Duration
-	Stragglers     []string // machines and API paths that still use the old value; at most MaxListed
-	Proved         bool     // every live replica has verified that it refuses the retired value
-	Erased         bool     // no live replica has the retired value on its host
-	LateReplicas   []string // replicas that hold up the current step; empty if there is only one replica
+	ReplicasAcceptBoth bool      // every live replica accepts both values
+	MachinesBehind     int       // machines not yet on the target version, apart from excluded ones
+	LastRetiringUseAt  time.Time // when the retiring value was last used, if ever; ignores excluded machines and paths
+	UsesTrackedSince   time.Time // when the store began tracking uses; earlier uses are unknown
+	QuietPeriod        time.Duration
+	Stragglers         []string // machines and API paths that still use the old value; at most MaxListed
+	AllProvedRefusal   bool     // every live replica has verified that it refuses the retired value
+	AllErasedOldValue  bool     // no live replica has the retired value on its host
+	LateReplicas       []string // replicas that hold up the current step; empty if there is only one replica
 }
 
 // UnusedSince returns the time since which the retiring value is known to have been unused.
 func (s *State) UnusedSince(f Facts) time.Time {
-	at := f.TrackedSince
-	for _, t := range []time.Time{f.LastUseAt, s.Run.StepStartedAt} {
+	at := f.UsesTrackedSince
+	for _, t := range []time.Time{f.LastRetiringUseAt, s.Run.StepStartedAt} {
 		if t.After(at) {
 			at = t
 		}
@@ -511,13 +511,13 @@ func (s *State) Advance(f Facts, now time.Time) ([]audit.Event, bool) {
 	}
 
 	r := s.Run
-	if r.Drill && !r.RollingBack && r.Step != wire.StepNarrow && !now.Before(r.DrillUntil) {
+	if r.Drill && !r.RollingBack && r.Step != wire.StepNarrow && !now.Before(r.DrillRollbackAt) {
 		return s.startRollback("plane", f.Stragglers, now), true
 	}
 
 	switch r.Step {
 	case wire.StepWiden:
-		if f.ReplicasReady && !r.ToDigest.IsZero() {
+		if f.ReplicasAcceptBoth && !r.ToDigest.IsZero() {
 			return s.enterStep(wire.StepRoll, now), true
 		}
 	case wire.StepRoll:
@@ -536,10 +536,10 @@ func (s *State) Advance(f Facts, now time.Time) ([]audit.Event, bool) {
 		}
 	case wire.StepNarrow:
 		switch {
-		case r.ProvedAt.IsZero() && f.Proved:
-			r.ProvedAt = now
+		case r.RefusalProvedAt.IsZero() && f.AllProvedRefusal:
+			r.RefusalProvedAt = now
 			return []audit.Event{s.auditEvent(now, "plane", "proved", map[string]string{"retired": formatInt(s.RetiringVersion())})}, true
-		case !r.ProvedAt.IsZero() && f.Erased:
+		case !r.RefusalProvedAt.IsZero() && f.AllErasedOldValue:
 			return s.finish(now), true
 		}
 	}
@@ -555,11 +555,11 @@ func (s *State) enterStep(to string, now time.Time) []audit.Event {
 func (s *State) finish(now time.Time) []audit.Event {
 	r := s.Run
 	retired := s.RetiringVersion()
-	s.Version, s.Digest, s.Signed = r.To, r.ToDigest, r.ToSigned
+	s.CurrentVersion, s.Digest, s.CurrentStatement = r.ToVersion, r.ToDigest, r.ToSigned
 
 	r.Outcome = wire.RotationDone
 	if r.RollingBack {
-		s.Version, s.Digest, s.Signed = r.From, r.FromDigest, r.FromSigned
+		s.CurrentVersion, s.Digest, s.CurrentStatement = r.FromVersion, r.FromDigest, r.FromSigned
 		r.Outcome = wire.RotationAborted
 		if r.Drill && !r.Aborted {
 			r.Outcome = wire.RotationDrilled
@@ -569,11 +569,11 @@ func (s *State) finish(now time.Time) []audit.Event {
 	s.SecondaryVersion, s.SecondaryDigest = 0, secret.Digest{}
 	r.EndedAt = now
 	s.reconcileUndone()
-	return []audit.Event{s.auditEvent(now, "plane", r.Outcome, map[string]string{"version": formatInt(s.Version), "retired": formatInt(retired)})}
+	return []audit.Event{s.auditEvent(now, "plane", r.Outcome, map[string]string{"version": formatInt(s.CurrentVersion), "retired": formatInt(retired)})}
 }
 
 func (s *State) auditEvent(now time.Time, by, what string, detail map[string]string) audit.Event {
-	if detail["version"] != "" && s.Kind != wire.MaterialGate { // a URL or root is no secret, and State.Replay needs it
+	if detail["version"] != "" && s.Kind != wire.MaterialGate { // a URL or root is no secret, and State.ReplayIntoUndone needs it
 		detail["digest"] = s.Digest.Hex()
 	}
 	return audit.Event{At: now, Actor: by, Action: "rotation." + what, Subject: "material:" + s.Kind, Detail: detail}
@@ -586,14 +586,14 @@ func (s *State) Clone() State {
 	c := *s
 	if s.Run != nil {
 		r := *s.Run
-		r.Excluded, r.Stragglers = slices.Clone(r.Excluded), slices.Clone(r.Stragglers)
+		r.Excluded, r.DrillStragglers = slices.Clone(r.Excluded), slices.Clone(r.DrillStragglers)
 		c.Run = &r
 	}
 
-	if s.Undone != nil {
-		u := *s.Undone
-		u.ValidVersions, u.Retired = slices.Clone(u.ValidVersions), slices.Clone(u.Retired)
-		c.Undone = &u
+	if s.UndoneByRestore != nil {
+		u := *s.UndoneByRestore
+		u.ValidVersions, u.RetiredDigests = slices.Clone(u.ValidVersions), slices.Clone(u.RetiredDigests)
+		c.UndoneByRestore = &u
 	}
 
 	return c

@@ -22,7 +22,7 @@ const flat = time.Minute
 func idle(t *testing.T) *State {
 	t.Helper()
 	s := &State{Kind: wire.MaterialGate}
-	if ev, err := s.Adopt(one, nil, t0); err != nil || len(ev) != 1 {
+	if ev, err := s.AdoptLocalValues(one, nil, t0); err != nil || len(ev) != 1 {
 		t.Fatalf("Adopt(one, nil, t0): got %v, error %v; want 1 entry in ev and no error", ev, err)
 	}
 	return s
@@ -32,19 +32,19 @@ func idle(t *testing.T) *State {
 func at(t *testing.T, step string, drill bool) *State {
 	t.Helper()
 	s := idle(t)
-	if _, err := s.Start(StartRequest{By: "person:dana", Drill: drill, Duration: time.Hour}, t0); err != nil {
+	if _, err := s.Start(StartRequest{By: "person:dana", Drill: drill, DrillDuration: time.Hour}, t0); err != nil {
 		t.Fatal(err)
 	}
 	if step == wire.StepWiden {
 		return s
 	}
 
-	if err := s.RecordNewValue(two); err != nil {
+	if err := s.RecordNewDigest(two); err != nil {
 		t.Fatal(err)
 	}
 
 	for s.Run.Step != step {
-		if _, ok := s.Advance(Facts{ReplicasReady: true, QuietPeriod: flat}, t0.Add(2*flat)); !ok && s.Run.Step == wire.StepProve {
+		if _, ok := s.Advance(Facts{ReplicasAcceptBoth: true, QuietPeriod: flat}, t0.Add(2*flat)); !ok && s.Run.Step == wire.StepProve {
 			s.Advance(Facts{QuietPeriod: flat}, t0.Add(4*flat))
 		}
 	}
@@ -106,11 +106,11 @@ func TestAdvanceNarrowsOnlyWithoutStragglers(t *testing.T) { // R26
 		"a straggler":                   {wire.StepRoll, Facts{MachinesBehind: 1, QuietPeriod: flat}, late, wire.StepRoll},
 		"none":                          {wire.StepRoll, Facts{QuietPeriod: flat}, late, wire.StepProve},
 		"a straggler is back":           {wire.StepProve, Facts{MachinesBehind: 1, QuietPeriod: flat}, late, wire.StepRoll},
-		"used recently":                 {wire.StepProve, Facts{QuietPeriod: flat, LastUseAt: late.Add(-flat)}, late, wire.StepProve},
-		"not used for longer":           {wire.StepProve, Facts{QuietPeriod: flat, LastUseAt: late.Add(-flat - time.Second)}, late, wire.StepNarrow},
-		"the store was opened recently": {wire.StepProve, Facts{QuietPeriod: flat, TrackedSince: late.Add(-flat)}, late, wire.StepProve},
+		"used recently":                 {wire.StepProve, Facts{QuietPeriod: flat, LastRetiringUseAt: late.Add(-flat)}, late, wire.StepProve},
+		"not used for longer":           {wire.StepProve, Facts{QuietPeriod: flat, LastRetiringUseAt: late.Add(-flat - time.Second)}, late, wire.StepNarrow},
+		"the store was opened recently": {wire.StepProve, Facts{QuietPeriod: flat, UsesTrackedSince: late.Add(-flat)}, late, wire.StepProve},
 		"the step has just begun":       {wire.StepProve, Facts{QuietPeriod: flat}, t0.Add(2 * flat), wire.StepProve},
-		"not every plane has proved":    {wire.StepNarrow, Facts{Erased: true}, late, wire.StepNarrow},
+		"not every plane has proved":    {wire.StepNarrow, Facts{AllErasedOldValue: true}, late, wire.StepNarrow},
 		"a straggler while narrowing":   {wire.StepNarrow, Facts{MachinesBehind: 1}, late, wire.StepNarrow},
 	} {
 		s := at(t, test.step, false)
@@ -124,14 +124,14 @@ func TestAdvanceNarrowsOnlyWithoutStragglers(t *testing.T) { // R26
 func TestRotationEndsAfterProofAndErasure(t *testing.T) { // R26
 	s := at(t, wire.StepNarrow, false)
 	now := t0.Add(time.Hour)
-	if ev, ok := s.Advance(Facts{Proved: true, Erased: true}, now); !ok || len(ev) != 1 || s.Run.ProvedAt != now || !s.Running() {
+	if ev, ok := s.Advance(Facts{AllProvedRefusal: true, AllErasedOldValue: true}, now); !ok || len(ev) != 1 || s.Run.RefusalProvedAt != now || !s.Running() {
 		t.Fatalf("Advance: got %v, Run %+v; want one event and a proved rotation that is still running", ev, s.Run)
 	}
 
-	if _, ok := s.Advance(Facts{Proved: true}, now); ok {
+	if _, ok := s.Advance(Facts{AllProvedRefusal: true}, now); ok {
 		t.Fatal("it ended before the retired value was erased")
 	}
-	if _, ok := s.Advance(Facts{Erased: true}, now); !ok || s.Running() || s.Run.Outcome != wire.RotationDone || s.Version != 2 || s.Digest != two.Digest {
+	if _, ok := s.Advance(Facts{AllErasedOldValue: true}, now); !ok || s.Running() || s.Run.Outcome != wire.RotationDone || s.CurrentVersion != 2 || s.Digest != two.Digest {
 		t.Fatalf("Advance: got %+v, want a finished rotation at version 2", s)
 	}
 	if s.Accepts(1, one.Digest) || !s.Accepts(2, two.Digest) || s.TargetVersion() != 2 || s.RetiringVersion() != 0 {
@@ -174,13 +174,13 @@ func TestAbortIsRefusedWhileNarrowing(t *testing.T) { // R26
 		t.Fatalf(`Abort("person:dana", nil, t0): got error %v, Run %+v; want narrowing to version 1`, err, s.Run)
 	}
 
-	s.Advance(Facts{Proved: true}, t0)
-	if s.Advance(Facts{Erased: true}, t0); s.Run.Outcome != wire.RotationAborted || s.Version != 1 {
+	s.Advance(Facts{AllProvedRefusal: true}, t0)
+	if s.Advance(Facts{AllErasedOldValue: true}, t0); s.Run.Outcome != wire.RotationAborted || s.CurrentVersion != 1 {
 		t.Fatalf("got Run %+v, want Run.Outcome = wire.RotationAborted and Version = 1", s.Run)
 	}
 
 	// The version number is never used again.
-	if s.Start(StartRequest{}, t0); s.Run.To != 3 {
+	if s.Start(StartRequest{}, t0); s.Run.ToVersion != 3 {
 		t.Fatalf("Run = %+v, want Run.To = 3", s.Run)
 	}
 	if _, err := at(t, wire.StepNarrow, false).Abort("person:dana", nil, t0); !errors.Is(err, ErrNarrowing) {
@@ -199,7 +199,7 @@ func TestDrillGoesBack(t *testing.T) { // R26
 	}
 
 	if ev, ok := s.Advance(Facts{MachinesBehind: 2, Stragglers: []string{"m_a", "m_b"}}, t0.Add(time.Hour)); !ok ||
-		!s.Run.RollingBack || len(s.Run.Stragglers) != 2 || s.TargetVersion() != 1 || ev[0].Detail["missed"] != "2" {
+		!s.Run.RollingBack || len(s.Run.DrillStragglers) != 2 || s.TargetVersion() != 1 || ev[0].Detail["missed"] != "2" {
 		t.Fatalf("Advance: got %+v, want a rollback to version 1 with 2 callers missed", s.Run)
 	}
 	if !s.HasTargetValue(0) || !s.HasTargetValue(1) || s.HasTargetValue(2) {
@@ -208,14 +208,14 @@ func TestDrillGoesBack(t *testing.T) { // R26
 
 	// Even if all machines have the new value, the drill returns to the old value instead of narrowing.
 	s = at(t, wire.StepProve, true)
-	if _, ok := s.Advance(Facts{QuietPeriod: flat}, t0.Add(10*flat)); !ok || !s.Run.RollingBack || len(s.Run.Stragglers) != 0 {
+	if _, ok := s.Advance(Facts{QuietPeriod: flat}, t0.Add(10*flat)); !ok || !s.Run.RollingBack || len(s.Run.DrillStragglers) != 0 {
 		t.Fatalf("Advance: got %+v, want ok = true, Run.Back = true and empty Run.Missed", s.Run)
 	}
 
 	s.Advance(Facts{QuietPeriod: flat}, t0.Add(10*flat))
 	s.Advance(Facts{QuietPeriod: flat}, t0.Add(20*flat))
-	s.Advance(Facts{Proved: true}, t0.Add(20*flat))
-	if s.Advance(Facts{Erased: true}, t0.Add(20*flat)); s.Run.Outcome != wire.RotationDrilled || s.Version != 1 || s.Accepts(2, two.Digest) {
+	s.Advance(Facts{AllProvedRefusal: true}, t0.Add(20*flat))
+	if s.Advance(Facts{AllErasedOldValue: true}, t0.Add(20*flat)); s.Run.Outcome != wire.RotationDrilled || s.CurrentVersion != 1 || s.Accepts(2, two.Digest) {
 		t.Fatalf("after the drill: got %+v, want only version 1 accepted", s.Run)
 	}
 }
@@ -258,8 +258,8 @@ func TestLeaveExcludesMachinesAndPaths(t *testing.T) { // R26
 func TestAdoptRefusesRetiredVersions(t *testing.T) { // R26
 	done := func() *State {
 		s := at(t, wire.StepNarrow, false)
-		s.Advance(Facts{Proved: true}, t0)
-		s.Advance(Facts{Erased: true}, t0)
+		s.Advance(Facts{AllProvedRefusal: true}, t0)
+		s.Advance(Facts{AllErasedOldValue: true}, t0)
 		return s
 	}
 
@@ -288,13 +288,13 @@ func TestAdoptRefusesRetiredVersions(t *testing.T) { // R26
 		"only the old one while it narrows":   {at(t, wire.StepNarrow, false), one, nil, true, 1, true},
 		"a third one during a rotation":       {at(t, wire.StepRoll, false), one, &three, true, 1, true},
 	} {
-		_, err := test.s.Adopt(test.primary, test.secondary, t0)
+		_, err := test.s.AdoptLocalValues(test.primary, test.secondary, t0)
 		var retired *RetiredError
 		if errors.As(err, &retired) != test.retired || (err != nil) != test.retired {
 			t.Errorf("%s: Adopt: got %v, want an error only for a retired version", name, err)
 		}
-		if test.s.Version != test.version || test.s.Running() != test.running {
-			t.Errorf("%s: version %d, running %v", name, test.s.Version, test.s.Running())
+		if test.s.CurrentVersion != test.version || test.s.Running() != test.running {
+			t.Errorf("%s: version %d, running %v", name, test.s.CurrentVersion, test.s.Running())
 		}
 	}
 }
@@ -305,7 +305,7 @@ func TestAdoptFollowsManualRotation(t *testing.T) { // R26
 	s := idle(t)
 	by := func(primary VersionDigest, secondary *VersionDigest) {
 		t.Helper()
-		if _, err := s.Adopt(primary, secondary, t0); err != nil {
+		if _, err := s.AdoptLocalValues(primary, secondary, t0); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -322,7 +322,7 @@ func TestAdoptFollowsManualRotation(t *testing.T) { // R26
 
 	// The engine can finish a manual rotation.
 	c := s.Clone()
-	if _, err := c.Start(StartRequest{}, t0); err != nil || c.Run.From != 1 || c.Run.To != 2 || c.Run.ToDigest != two.Digest {
+	if _, err := c.Start(StartRequest{}, t0); err != nil || c.Run.FromVersion != 1 || c.Run.ToVersion != 2 || c.Run.ToDigest != two.Digest {
 		t.Fatalf("Start: got Run %+v, error %v; want a rotation from 1 to the adopted version 2", c.Run, err)
 	}
 
@@ -331,24 +331,24 @@ func TestAdoptFollowsManualRotation(t *testing.T) { // R26
 		t.Fatalf("state: got %+v, want version 1 gone and nothing retiring", s)
 	}
 
-	if _, err := s.Adopt(two, &one, t0); err == nil {
+	if _, err := s.AdoptLocalValues(two, &one, t0); err == nil {
 		t.Fatal("a manually retired value is accepted again")
 	}
 }
 
 func TestMadeAcceptsOneValue(t *testing.T) {
 	s := at(t, wire.StepWiden, false)
-	if err := s.RecordNewValue(VersionDigest{9, three.Digest}); err != nil || !s.Run.ToDigest.IsZero() {
+	if err := s.RecordNewDigest(VersionDigest{9, three.Digest}); err != nil || !s.Run.ToDigest.IsZero() {
 		t.Fatal("the value of another rotation was accepted", err)
 	}
 
-	if err := s.RecordNewValue(two); err != nil {
+	if err := s.RecordNewDigest(two); err != nil {
 		t.Fatal(err)
 	}
-	if err := s.RecordNewValue(two); err != nil {
+	if err := s.RecordNewDigest(two); err != nil {
 		t.Fatal(err)
 	}
-	if err := s.RecordNewValue(VersionDigest{2, three.Digest}); err == nil {
+	if err := s.RecordNewDigest(VersionDigest{2, three.Digest}); err == nil {
 		t.Fatal("a second value was accepted")
 	}
 }

@@ -11,65 +11,65 @@ import (
 	"fleet.example/fleet/planed/audit"
 )
 
-// Undone is what the audit log says about the rotations that a restored store is missing. Whether a retired value is
+// UndoneRotations is what the audit log says about the rotations that a restored store is missing. Whether a retired value is
 // valid again also depends on the plane's files, so State.AcceptsRetiredValue decides that after the plane has read them.
-type Undone struct {
+type UndoneRotations struct {
 	HighestVersion int64 // the highest version in the log
 	// ValidVersions lists the gate token versions that the log leaves valid. All others up to HighestVersion were retired.
 	ValidVersions []int64
-	// Retired lists the URLs or roots that were retired. Their versions prove nothing, because a plane numbers the
+	// RetiredDigests lists the URLs or roots that were retired. Their versions prove nothing, because a plane numbers the
 	// values in its files itself.
-	Retired []secret.Digest
-	Redone  bool // the plane has started a gate rotation because of the restore
+	RetiredDigests []secret.Digest
+	RedoStarted    bool // the plane has started a gate rotation because of the restore
 }
 
-func (u *Undone) wasRetired(kind string, h VersionDigest) bool {
+func (u *UndoneRotations) wasRetired(kind string, h VersionDigest) bool {
 	if kind == wire.MaterialGate {
 		return h.Version <= u.HighestVersion && !slices.Contains(u.ValidVersions, h.Version)
 	}
-	return slices.Contains(u.Retired, h.Digest)
+	return slices.Contains(u.RetiredDigests, h.Digest)
 }
 
 // AcceptsRetiredValue reports whether the state accepts a value that was retired before a restore.
 func (s *State) AcceptsRetiredValue() bool {
-	return s.Undone != nil && slices.ContainsFunc(s.ValuesToKeep(), func(h VersionDigest) bool {
-		return s.Accepts(h.Version, h.Digest) && s.Undone.wasRetired(s.Kind, h)
+	return s.UndoneByRestore != nil && slices.ContainsFunc(s.ValuesToKeep(), func(h VersionDigest) bool {
+		return s.Accepts(h.Version, h.Digest) && s.UndoneByRestore.wasRetired(s.Kind, h)
 	})
 }
 
 // reconcileUndone keeps the log's versions from being reused, and forgets the log once no retired value is valid. Call it
 // only after the files were adopted, which can contain one of those versions.
 func (s *State) reconcileUndone() {
-	if s.Undone == nil {
+	if s.UndoneByRestore == nil {
 		return
 	}
-	s.SkipPastVersion(s.Undone.HighestVersion)
+	s.SkipPastVersion(s.UndoneByRestore.HighestVersion)
 	if !s.AcceptsRetiredValue() {
-		s.Undone = nil
+		s.UndoneByRestore = nil
 	}
 }
 
-// needsRedo is true only for the gate token, because a user must sign a URL or root.
-func (s *State) needsRedo() bool {
-	return s.Kind == wire.MaterialGate && !s.Running() && s.AcceptsRetiredValue() && !s.Undone.Redone
+// needsGateTokenRedo is true only for the gate token, because a user must sign a URL or root.
+func (s *State) needsGateTokenRedo() bool {
+	return s.Kind == wire.MaterialGate && !s.Running() && s.AcceptsRetiredValue() && !s.UndoneByRestore.RedoStarted
 }
 
 // replaceRevivedToken starts the rotation that replaces a revived gate token. It does so once, so that an owner can abort it.
 func (s *State) replaceRevivedToken(now time.Time) ([]audit.Event, error) {
-	if !s.needsRedo() {
+	if !s.needsGateTokenRedo() {
 		return nil, nil
 	}
-	s.Undone.Redone = true
+	s.UndoneByRestore.RedoStarted = true
 	return s.Start(StartRequest{By: "local:restore"}, now)
 }
 
-// Replay adds an audit entry about this material to s.Undone. The entry must be newer than s.
-func (s *State) Replay(e wire.AuditEntry) {
-	if s.Undone == nil {
-		s.Undone = &Undone{}
+// ReplayIntoUndone adds an audit entry about this material to s.Undone. The entry must be newer than s.
+func (s *State) ReplayIntoUndone(e wire.AuditEntry) {
+	if s.UndoneByRestore == nil {
+		s.UndoneByRestore = &UndoneRotations{}
 	}
 
-	u := s.Undone
+	u := s.UndoneByRestore
 	for _, h := range s.ValuesToKeep() {
 		if h.Version > u.HighestVersion {
 			u.ValidVersions = append(u.ValidVersions, h.Version)
@@ -85,34 +85,34 @@ func (s *State) Replay(e wire.AuditEntry) {
 	switch step := strings.TrimPrefix(e.Action, "rotation."); step {
 	case "start":
 		if e.Detail["drill"] == "" { // an unfinished rotation is lost too, so treat its old version as retired
-			u.ValidVersions, u.Redone = nil, false
+			u.ValidVersions, u.RedoStarted = nil, false
 		}
 		u.ValidVersions = append(u.ValidVersions, number("to"))
 	case "back":
 		u.ValidVersions = append(u.ValidVersions, number("to"))
 	case "adopt", wire.RotationDone, wire.RotationAborted, wire.RotationDrilled:
-		u.ValidVersions, u.Redone = []int64{number("version"), number("second")}, false
+		u.ValidVersions, u.RedoStarted = []int64{number("version"), number("second")}, false
 		if s.Kind != wire.MaterialGate {
-			s.replaySigned(step, e.Detail["digest"])
+			s.retireAllButInUse(step, e.Detail["digest"])
 		}
 	}
 }
 
-// replaySigned retires all known values except the one in use.
-func (s *State) replaySigned(step, inUse string) {
-	u := s.Undone
+// retireAllButInUse retires all known values except the one in use.
+func (s *State) retireAllButInUse(step, inUse string) {
+	u := s.UndoneByRestore
 	current, err := secret.ParseDigest(inUse)
 	if err != nil { // an older planed wrote the entry
 		if step != wire.RotationAborted {
-			u.Retired = append(u.Retired, s.Digest)
+			u.RetiredDigests = append(u.RetiredDigests, s.Digest)
 		}
 		return
 	}
 
 	for _, h := range s.ValuesToKeep() {
-		if !slices.Contains(u.Retired, h.Digest) {
-			u.Retired = append(u.Retired, h.Digest)
+		if !slices.Contains(u.RetiredDigests, h.Digest) {
+			u.RetiredDigests = append(u.RetiredDigests, h.Digest)
 		}
 	}
-	u.Retired = slices.DeleteFunc(u.Retired, func(d secret.Digest) bool { return d == current })
+	u.RetiredDigests = slices.DeleteFunc(u.RetiredDigests, func(d secret.Digest) bool { return d == current })
 }

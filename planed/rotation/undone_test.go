@@ -31,7 +31,7 @@ func TestReplayFindsRevivedValues(t *testing.T) { // R26
 		"URL that moved back":      {"url", []string{"done 2 b", "done 3 a"}, VersionDigest{1, value("a")}, false},
 		"log of an earlier planed": {"trust", []string{"done 2"}, VersionDigest{1, value("a")}, true},
 	} {
-		s := State{Kind: test.kind, Version: 1, Digest: value("a"), HighestVersion: 1}
+		s := State{Kind: test.kind, CurrentVersion: 1, Digest: value("a"), HighestVersion: 1}
 		for _, line := range test.log {
 			words := strings.Fields(line)
 			detail := map[string]string{"version": words[1]}
@@ -43,17 +43,17 @@ func TestReplayFindsRevivedValues(t *testing.T) { // R26
 			} else if len(words) == 3 {
 				detail["digest"] = value(words[2]).Hex()
 			}
-			s.Replay(wire.AuditEntry{Action: "rotation." + words[0], Detail: detail})
+			s.ReplayIntoUndone(wire.AuditEntry{Action: "rotation." + words[0], Detail: detail})
 		}
 
-		if _, err := s.Adopt(test.files, nil, time.Now()); err != nil {
+		if _, err := s.AdoptLocalValues(test.files, nil, time.Now()); err != nil {
 			t.Fatalf("%s: Adopt failed: %v", name, err)
 		}
 
 		s.reconcileUndone()
 		redoes := test.revived && test.kind == wire.MaterialGate
-		if s.AcceptsRetiredValue() != test.revived || s.needsRedo() != redoes || s.IsExcluded(wire.PathCheckIn) != redoes {
-			t.Errorf("%s: revived is %v, and needsRedo is %v", name, s.AcceptsRetiredValue(), s.needsRedo())
+		if s.AcceptsRetiredValue() != test.revived || s.needsGateTokenRedo() != redoes || s.IsExcluded(wire.PathCheckIn) != redoes {
+			t.Errorf("%s: revived is %v, and needsRedo is %v", name, s.AcceptsRetiredValue(), s.needsGateTokenRedo())
 		}
 		if s.HighestVersion < 2 {
 			t.Errorf("%s: version 2 can be used again", name)

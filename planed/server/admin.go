@@ -26,12 +26,12 @@ func (s *Server) Status(ctx context.Context) (admin.Status, error) {
 
 	o := s.opts
 	out := admin.Status{
-		Schema: admin.SchemaStatus, URL: s.url.Current(), Version: o.Version, PID: os.Getpid(),
-		StartedAt: wire.Time{Time: s.startedAt},
-		IntervalS: o.Policy.CurrentInterval().Seconds(), MinGapS: o.Policy.MinInterval().Seconds(), TestFloorS: o.Policy.TestFloor.Seconds(),
-		Machines: st.Machines, Tombstones: st.Tombstones, Persons: st.Persons, Tokens: st.Tokens,
-		Connections: s.openConns.Load(), KeepConnections: o.KeepConnections,
-		StoreBytes: st.SizeBytes, StoreQueued: st.Queued, StoreError: st.WriteError, StoreFlushedAt: wire.TimeOrNil(st.LastFlush),
+		Schema: admin.SchemaStatus, URL: s.urlSetting.Advertised(), Version: o.Version, PID: os.Getpid(),
+		StartedAt:        wire.Time{Time: s.startedAt},
+		CheckInIntervalS: o.Policy.CurrentInterval().Seconds(), CheckInMinGapS: o.Policy.MinInterval().Seconds(), TestFloorS: o.Policy.TestMinInterval.Seconds(),
+		Machines: st.Machines, MachineTombstones: st.Tombstones, Persons: st.Persons, Tokens: st.Tokens,
+		Connections: s.openConns.Load(), MaxKeepConnections: o.MaxKeepAliveConns,
+		StoreBytes: st.SizeBytes, StoreQueuedOps: st.QueuedWrites, StoreWriteError: st.WriteError, StoreFlushedAt: wire.TimeOrNil(st.LastFlush),
 		AuditHead: head, AuditEntries: st.AuditEntries, AuditBytes: st.AuditBytes,
 	}
 
@@ -42,22 +42,22 @@ func (s *Server) Status(ctx context.Context) (admin.Status, error) {
 		out.CertificateExpiresAt = wire.TimeOrNil(c.Leaf.NotAfter)
 	}
 	if s.replica != nil {
-		out.Replicas = s.replica.Replicas()
+		out.Replicas = s.replica.ReplicaStatuses()
 	}
 	if err != nil { // still return the status: it matters most while the database is unreachable
-		out.StoreError, out.StoreUnread = err.Error(), true
+		out.StoreWriteError, out.StoreUnreadable = err.Error(), true
 	} else if s.gate != nil {
-		g := &admin.GateStatus{Version: rot.TargetVersion(), Retiring: rot.RetiringVersion(), Problem: s.gateEngine.Problem()}
+		g := &admin.GateStatus{TargetVersion: rot.TargetVersion(), RetiringVersion: rot.RetiringVersion(), Problem: s.gateEngine.LastPassError()}
 		if rot.Running() {
-			g.Rotation = rot.Run.Step
+			g.RotationStep = rot.Run.Step
 		}
 		n, since := s.gate.Refusals.Recent(time.Now(), o.Policy.AbsenceTimeout())
-		g.Refused, g.RefusedSince = n, wire.TimeOrNil(since)
+		g.RefusedRequests, g.RefusedSince = n, wire.TimeOrNil(since)
 		out.Gate = g
 	}
 	if err == nil {
 		timeline, _ := s.store.Timeline(ctx) // the status is useful without it
-		out.RolledBack = timeline.Rollback != nil
+		out.StoreRolledBack = timeline.UnresolvedRollback != nil
 	}
 
 	out.Expiring = s.expiring(ctx)
@@ -65,8 +65,8 @@ func (s *Server) Status(ctx context.Context) (admin.Status, error) {
 		out.NotifyError = s.notifier.LastSendError()
 	}
 
-	if s.sink != nil {
-		if err := s.sink.Err(); err != nil {
+	if s.auditSink != nil {
+		if err := s.auditSink.Err(); err != nil {
 			out.AuditSinkError = err.Error()
 		}
 	}
@@ -86,19 +86,19 @@ func (s *Server) storeStatus(ctx context.Context) (st store.Stats, head wire.Aud
 }
 
 // CheckStore implements admin.Service.
-func (s *Server) CheckStore(ctx context.Context) (admin.CheckReport, error) {
+func (s *Server) CheckStore(ctx context.Context) (admin.StoreCheckReport, error) {
 	return verifyStore(ctx, s.store)
 }
 
-func verifyStore(ctx context.Context, st store.Maintenance) (admin.CheckReport, error) {
+func verifyStore(ctx context.Context, st store.Maintenance) (admin.StoreCheckReport, error) {
 	problems, err := st.Verify(ctx)
 	if err != nil {
-		return admin.CheckReport{}, err
+		return admin.StoreCheckReport{}, err
 	}
 	if problems == nil {
 		problems = []string{}
 	}
-	return admin.CheckReport{Schema: admin.SchemaCheckReport, OK: len(problems) == 0, Problems: problems}, nil
+	return admin.StoreCheckReport{Schema: admin.SchemaCheckReport, OK: len(problems) == 0, Problems: problems}, nil
 }
 
 // Backup implements admin.Service.
@@ -116,7 +116,7 @@ func exportAudit(ctx context.Context, st store.Auditor, w io.Writer) error {
 	out := json.NewEncoder(w)
 	out.SetEscapeHTML(false)
 	for after := uint64(0); ; {
-		doc, err := st.Audit(ctx, store.AuditFilter{After: after, Limit: exportPageSize})
+		doc, err := st.Audit(ctx, store.AuditFilter{AfterSeq: after, Limit: exportPageSize})
 		if err != nil {
 			return err
 		}
@@ -137,10 +137,10 @@ func exportAudit(ctx context.Context, st store.Auditor, w io.Writer) error {
 // PruneAudit implements admin.Service. It refuses to remove entries that the audit sink has not copied
 // yet.
 func (s *Server) PruneAudit(ctx context.Context, first uint64, through wire.AuditHead) (admin.AuditPruned, error) {
-	if s.sink != nil && s.sink.CopiedSeq() < through.Seq {
+	if s.auditSink != nil && s.auditSink.CopiedSeq() < through.Seq {
 		return admin.AuditPruned{}, fault.New(fault.Refused, wire.CodeConflict,
-			"cannot remove these entries: the audit sink has copied only the entries up to %d", s.sink.CopiedSeq()).
-			WithHint("run planed status to see the sink's error, or use --before %d", s.sink.CopiedSeq()+1)
+			"cannot remove these entries: the audit sink has copied only the entries up to %d", s.auditSink.CopiedSeq()).
+			WithHint("run planed status to see the sink's error, or use --before %d", s.auditSink.CopiedSeq()+1)
 	}
 	if err := s.checkSinksCopied(through.Seq); err != nil {
 		return admin.AuditPruned{}, err
@@ -149,15 +149,15 @@ func (s *Server) PruneAudit(ctx context.Context, first uint64, through wire.Audi
 }
 
 func pruneAudit(ctx context.Context, st store.Auditor, first uint64, through wire.AuditHead) (admin.AuditPruned, error) {
-	n, err := st.PruneAudit(ctx, store.AuditPrune{Actor: "local:audit-prune", At: time.Now(), From: first, Through: through})
+	n, err := st.PruneAudit(ctx, store.AuditPrune{Actor: "local:audit-prune", At: time.Now(), FirstExportedSeq: first, Through: through})
 	if errors.Is(err, store.ErrAuditCopyMismatch) {
 		err = fault.New(fault.Refused, "audit_not_exported", "%s", err).WithHint("export the log again with planed audit export")
 	}
-	return admin.AuditPruned{Schema: admin.SchemaPruned, Removed: n, Through: through}, err
+	return admin.AuditPruned{Schema: admin.SchemaPruned, RemovedCount: n, PrunedThrough: through}, err
 }
 
-// RecoverOwner implements admin.Service.
-func (s *Server) RecoverOwner(ctx context.Context, owner string, alone bool) (admin.RecoveredOwner, error) {
+// InviteRecoveryOwner implements admin.Service.
+func (s *Server) InviteRecoveryOwner(ctx context.Context, owner string, alone bool) (admin.RecoveredOwner, error) {
 	s.opts.Log.Warn("creating an invitation for an owner", "owner", owner)
 	return recoverOwner(ctx, s.store, s.opts.Dir, owner, alone)
 }
@@ -176,13 +176,13 @@ func recoverOwner(ctx context.Context, st store.Store, dir, owner string, alone 
 		return admin.RecoveredOwner{}, err
 	}
 
-	out := admin.RecoveredOwner{Schema: admin.SchemaRecovered, Owner: owner, InviteFile: file, Alone: alone}
+	out := admin.RecoveredOwner{Schema: admin.SchemaRecovered, Owner: owner, InviteFile: file, InvitedAlone: alone}
 	all, _, err := st.Persons(ctx, time.Now())
 	for _, p := range all {
 		switch {
 		case p.Name == owner:
 			for _, k := range p.Keys {
-				out.Keys = append(out.Keys, admin.OwnerKey{Fingerprint: k.Fingerprint, AddedAt: wire.Time{Time: k.AddedAt}})
+				out.RemainingKeys = append(out.RemainingKeys, admin.OwnerKey{Fingerprint: k.Fingerprint, AddedAt: wire.Time{Time: k.AddedAt}})
 			}
 		case p.Role == wire.RoleOwner && p.LockedAt.IsZero():
 			out.OtherOwners = append(out.OtherOwners, p.Name)
@@ -192,22 +192,22 @@ func recoverOwner(ctx context.Context, st store.Store, dir, owner string, alone 
 	return out, err
 }
 
-// Offline implements admin.Maintenance for use while the plane is stopped.
-type Offline struct {
+// OfflineAdmin implements admin.Maintenance for use while the plane is stopped.
+type OfflineAdmin struct {
 	Dir   string
 	Store store.Store
 }
 
-func (o Offline) CheckStore(ctx context.Context) (admin.CheckReport, error) {
+func (o OfflineAdmin) CheckStore(ctx context.Context) (admin.StoreCheckReport, error) {
 	return verifyStore(ctx, o.Store)
 }
-func (o Offline) Backup(ctx context.Context, w io.Writer) error { return o.Store.Backup(ctx, w) }
-func (o Offline) ExportAudit(ctx context.Context, w io.Writer) error {
+func (o OfflineAdmin) Backup(ctx context.Context, w io.Writer) error { return o.Store.Backup(ctx, w) }
+func (o OfflineAdmin) ExportAudit(ctx context.Context, w io.Writer) error {
 	return exportAudit(ctx, o.Store, w)
 }
-func (o Offline) PruneAudit(ctx context.Context, first uint64, through wire.AuditHead) (admin.AuditPruned, error) {
+func (o OfflineAdmin) PruneAudit(ctx context.Context, first uint64, through wire.AuditHead) (admin.AuditPruned, error) {
 	return pruneAudit(ctx, o.Store, first, through)
 }
-func (o Offline) RecoverOwner(ctx context.Context, owner string, alone bool) (admin.RecoveredOwner, error) {
+func (o OfflineAdmin) InviteRecoveryOwner(ctx context.Context, owner string, alone bool) (admin.RecoveredOwner, error) {
 	return recoverOwner(ctx, o.Store, o.Dir, owner, alone)
 }

@@ -9,7 +9,7 @@ import (
 	"fleet.example/fleet/planed/machine"
 )
 
-// certificatesInUse implements expirywarn.Watch.Certificates.
+// certificatesInUse implements expirywarn.Watch.CertificatesByKind.
 func (s *Server) certificatesInUse() map[string]*x509.Certificate {
 	inUse := map[string]*x509.Certificate{}
 	file, external := s.certs.(*fileCert)
@@ -34,7 +34,7 @@ func (s *Server) certificatesInUse() map[string]*x509.Certificate {
 func (s *Server) expiring(ctx context.Context) []wire.Expiry {
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()
-	soon, _ := s.expiry.Expiring(ctx, machine.Requester{IsOwner: true}, time.Now())
+	soon, _ := s.expiryWatch.Expiring(ctx, machine.Requester{HasOwnerRole: true}, time.Now())
 	return soon
 }
 

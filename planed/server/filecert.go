@@ -136,17 +136,17 @@ func (s *Server) openPagesCertificate() error {
 	return s.pagesCert.load(o.PagesURL)
 }
 
-// asksForPages reports whether a client gets the certificate of the pages. If the plane itself has or had that name,
+// wantsPagesCertificate reports whether a client gets the certificate of the pages. If the plane itself has or had that name,
 // its own certificate wins, because machines can trust no other.
-func (s *Server) asksForPages(hello *tls.ClientHelloInfo) bool {
+func (s *Server) wantsPagesCertificate(hello *tls.ClientHelloInfo) bool {
 	named := func(url string) bool { return strings.EqualFold(wire.URLHostname(url), hello.ServerName) }
-	return s.pagesCert != nil && named(s.opts.PagesURL) && !slices.ContainsFunc(s.url.All(), named)
+	return s.pagesCert != nil && named(s.opts.PagesURL) && !slices.ContainsFunc(s.urlSetting.All(), named)
 }
 
 // pageOrigins returns the URLs from which the pages accept forms.
 func (s *Server) pageOrigins() []string {
 	if s.opts.PagesURL == "" {
-		return s.url.All()
+		return s.urlSetting.All()
 	}
-	return append(slices.Clone(s.url.All()), s.opts.PagesURL)
+	return append(slices.Clone(s.urlSetting.All()), s.opts.PagesURL)
 }

@@ -39,13 +39,13 @@ import (
 // as long as its reader needs. Clients without a login session get only short answers and cannot
 // exploit this.
 type connGuard struct {
-	limits      connTimeouts
-	maxWeight   int    // limit on the total weight of all connections, or 0 for no limit
-	onShed      func() // optional; called when closing a connection may have aborted a check-in
-	rounds      atomic.Int64
-	mu          sync.Mutex
-	conns       map[*guardedConn]struct{}
-	totalWeight int // sum of the weights of conns
+	timeouts     connTimeouts
+	maxWeight    int    // limit on the total weight of all connections, or 0 for no limit
+	onShed       func() // optional; called when closing a connection may have aborted a check-in
+	currentRound atomic.Int64
+	mu           sync.Mutex
+	conns        map[*guardedConn]struct{}
+	totalWeight  int // sum of the weights of conns
 }
 
 // connTimeouts says how long a connection can stay in each state.
@@ -65,24 +65,24 @@ const guardInterval = 5 * time.Second
 const keepAliveAfter = 55 * time.Second
 
 func newGuard(l connTimeouts) *connGuard {
-	return &connGuard{limits: l, conns: map[*guardedConn]struct{}{}}
+	return &connGuard{timeouts: l, conns: map[*guardedConn]struct{}{}}
 }
 
 // guardedConn is a connection that the guard monitors for timeouts.
 type guardedConn struct {
 	net.Conn
-	g               *connGuard
+	guard           *connGuard
 	state           atomic.Int32 // an http.ConnState
 	stateSinceRound atomic.Int64 // the guard's round counter at the last state change
 	headerBytes     atomic.Int64 // handshake and header bytes received since the last answer
-	ownInterval     atomic.Int64 // the interval of a machine that has its own, as a time.Duration
+	machineInterval atomic.Int64 // the interval of a machine that has its own, as a time.Duration
 	headerKiB       int          // headerBytes converted to KiB; protected by g.mu
 
-	hello      []byte // see recordHello; only the reading goroutine uses these two
-	helloTaken bool
+	recordedHello []byte // see recordHello; only the reading goroutine uses these two
+	helloTaken    bool
 
-	isPerson       atomic.Bool                      // the client seems to be a person (see handshakeLimiter)
-	handshakeQueue atomic.Pointer[handshakeLimiter] // the queue in which this connection holds a handshake slot, or nil
+	isPerson        atomic.Bool                      // the client seems to be a person (see handshakeLimiter)
+	heldSlotLimiter atomic.Pointer[handshakeLimiter] // the queue in which this connection holds a handshake slot, or nil
 }
 
 // longHeadersKiB is the size, in KiB, above which a connection's headers are considered unusually long. The size
@@ -96,7 +96,7 @@ func (g *connGuard) wrapListener(l net.Listener) net.Listener { return guardList
 
 type guardListener struct {
 	net.Listener
-	g *connGuard
+	guard *connGuard
 }
 
 func (l guardListener) Accept() (net.Conn, error) {
@@ -109,14 +109,14 @@ func (l guardListener) Accept() (net.Conn, error) {
 		tcp.SetKeepAlivePeriod(keepAliveAfter) // if this fails, the connection only costs more bytes
 	}
 
-	d := &guardedConn{Conn: c, g: l.g}
+	d := &guardedConn{Conn: c, guard: l.guard}
 	d.setState(http.StateNew)
 
-	l.g.mu.Lock()
-	l.g.conns[d] = struct{}{}
-	l.g.totalWeight += d.weight()
-	over := l.g.pickEvictions(d)
-	l.g.mu.Unlock()
+	l.guard.mu.Lock()
+	l.guard.conns[d] = struct{}{}
+	l.guard.totalWeight += d.weight()
+	over := l.guard.pickEvictions(d)
+	l.guard.mu.Unlock()
 
 	for _, c := range over {
 		c.Close()
@@ -198,7 +198,7 @@ func (d *guardedConn) Read(b []byte) (int, error) {
 	if n > 0 && d.state.Load() != int32(http.StateActive) {
 		d.recordHello(b[:n])
 		if sent := d.headerBytes.Add(int64(n)); sent>>10 > (sent-int64(n))>>10 {
-			d.g.setHeaderSize(d, int(sent>>10))
+			d.guard.setHeaderSize(d, int(sent>>10))
 		}
 	}
 	return n, err
@@ -222,9 +222,9 @@ const reservedFDs = 64
 // Close can be called several times.
 func (d *guardedConn) Close() error {
 	d.releaseHandshakeSlot()
-	d.g.mu.Lock()
-	d.g.remove(d)
-	d.g.mu.Unlock()
+	d.guard.mu.Lock()
+	d.guard.remove(d)
+	d.guard.mu.Unlock()
 	return d.Conn.Close()
 }
 
@@ -233,16 +233,16 @@ func (d *guardedConn) Write(b []byte) (int, error) {
 	d.releaseHandshakeSlot()
 	n, err := d.Conn.Write(b)
 	if err == nil && d.state.Load() == int32(http.StateActive) {
-		d.stateSinceRound.Store(d.g.rounds.Load())
+		d.stateSinceRound.Store(d.guard.currentRound.Load())
 	}
 	return n, err
 }
 
 func (d *guardedConn) setState(st http.ConnState) {
 	d.state.Store(int32(st))
-	d.stateSinceRound.Store(d.g.rounds.Load())
+	d.stateSinceRound.Store(d.guard.currentRound.Load())
 	if st == http.StateIdle && d.headerBytes.Swap(0) >= 1<<10 {
-		d.g.setHeaderSize(d, 0)
+		d.guard.setHeaderSize(d, 0)
 	}
 }
 
@@ -267,11 +267,11 @@ func withConnection(ctx context.Context, c net.Conn) context.Context {
 	return context.WithValue(ctx, connectionKey{}, c)
 }
 
-// keepOpenForInterval keeps the connection of a request open for a machine with its own interval. With a new connection for
+// extendIdleForInterval keeps the connection of a request open for a machine with its own interval. With a new connection for
 // each check-in, a longer interval could cost the machine more bytes than the default.
-func keepOpenForInterval(ctx context.Context, interval time.Duration) {
+func extendIdleForInterval(ctx context.Context, interval time.Duration) {
 	if d, ok := ctx.Value(connectionKey{}).(*guardedConn); ok {
-		d.ownInterval.Store(int64(interval))
+		d.machineInterval.Store(int64(interval))
 	}
 }
 
@@ -291,13 +291,13 @@ func (g *connGuard) run(ctx context.Context) {
 
 // closeTimedOut closes the connections that have been in their current state for too long.
 func (g *connGuard) closeTimedOut() {
-	n := g.rounds.Add(1)
+	n := g.currentRound.Add(1)
 	var over []*guardedConn
 
 	g.mu.Lock()
 	for d := range g.conns {
 		// Subtract one round, because the connection may have changed state at the very end of round d.stateSinceRound.
-		if time.Duration(n-d.stateSinceRound.Load()-1)*guardInterval >= g.limits.forState(http.ConnState(d.state.Load()), time.Duration(d.ownInterval.Load())) {
+		if time.Duration(n-d.stateSinceRound.Load()-1)*guardInterval >= g.timeouts.forState(http.ConnState(d.state.Load()), time.Duration(d.machineInterval.Load())) {
 			over = append(over, d)
 		}
 	}

@@ -109,7 +109,7 @@ func TestConnectionOfMachineWithOwnIntervalStaysOpen(t *testing.T) { // R45
 	synctest.Test(t, func(t *testing.T) {
 		l := testLimits
 		l.checkInInterval = func() time.Duration { return 30 * time.Second }
-		_, dial := guardedServer(t, l, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { keepOpenForInterval(r.Context(), 10*time.Minute) }))
+		_, dial := guardedServer(t, l, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { extendIdleForInterval(r.Context(), 10*time.Minute) }))
 		c := dial()
 		io.WriteString(c, "GET / HTTP/1.1\r\nHost: x\r\n\r\n")
 		eventually(t, "the connection", endsAfter(t, c), 20*time.Minute+30*time.Second)

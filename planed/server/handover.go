@@ -39,15 +39,15 @@ func (s *Server) routeClientHello(hello *tls.ClientHelloInfo) (*tls.Config, erro
 
 // recordHello keeps a new connection's first bytes, because the depot needs them if the connection is handed over.
 func (d *guardedConn) recordHello(read []byte) {
-	if !d.helloTaken && len(d.hello) <= handover.MaxHelloBytes {
-		d.hello = append(d.hello, read...)
+	if !d.helloTaken && len(d.recordedHello) <= handover.MaxHelloBytes {
+		d.recordedHello = append(d.recordedHello, read...)
 	}
 }
 
 // takeHello stops the recording and returns it.
 func (d *guardedConn) takeHello() []byte {
-	hello := d.hello
-	d.hello = nil
+	hello := d.recordedHello
+	d.recordedHello = nil
 	d.helloTaken = true
 	return hello
 }

@@ -35,9 +35,9 @@ const handshakeWait = 5 * time.Second
 
 var errTooManyHandshakes = errors.New("too many handshakes")
 
-// newHandshakes returns the handshake queue for machines, with a separate queue for people inside it. At most a
+// newHandshakeLimiter returns the handshake queue for machines, with a separate queue for people inside it. At most a
 // quarter of the plane's connections can wait in the queue for machines.
-func newHandshakes(connections int, shed func()) *handshakeLimiter {
+func newHandshakeLimiter(connections int, shed func()) *handshakeLimiter {
 	turns := 2 * runtime.GOMAXPROCS(0)
 	people := &handshakeLimiter{slots: make(chan struct{}, turns), maxWaiting: int64(connections)}
 	return &handshakeLimiter{slots: make(chan struct{}, turns), peopleLimiter: people, maxWaiting: int64(min(1024, connections/4)), onShed: shed}
@@ -92,7 +92,7 @@ func (h *handshakeLimiter) admit(hello *tls.ClientHelloInfo) (*tls.Config, error
 		return nil, errTooManyHandshakes
 	}
 
-	d.handshakeQueue.Store(h)
+	d.heldSlotLimiter.Store(h)
 	// Let other goroutines run first. Otherwise, handshakes would queue in the scheduler, without a limit.
 	runtime.Gosched()
 	return nil, nil
@@ -121,7 +121,7 @@ func (h *handshakeLimiter) awaitSlot(limit int64) bool {
 
 // releaseHandshakeSlot releases the connection's handshake slot, if it holds one.
 func (d *guardedConn) releaseHandshakeSlot() {
-	if h := d.handshakeQueue.Load(); h != nil && d.handshakeQueue.CompareAndSwap(h, nil) {
+	if h := d.heldSlotLimiter.Load(); h != nil && d.heldSlotLimiter.CompareAndSwap(h, nil) {
 		<-h.slots
 	}
 }

@@ -26,7 +26,7 @@ func greeted(t *testing.T, g *connGuard, protocols ...string) *tls.ClientHelloIn
 func TestHandshakesOfMachinesDoNotDelayPeople(t *testing.T) { // R19
 	synctest.Test(t, func(t *testing.T) {
 		var shed atomic.Int64
-		g, h := newGuard(connTimeouts{}), newHandshakes(40, func() { shed.Add(1) })
+		g, h := newGuard(connTimeouts{}), newHandshakeLimiter(40, func() { shed.Add(1) })
 		admitted := make(chan net.Conn, cap(h.slots)+15)
 		for range cap(admitted) {
 			hello := greeted(t, g, planecert.Config("https://plane", "", nil).NextProtos...)
@@ -58,7 +58,7 @@ func TestHandshakesOfMachinesDoNotDelayPeople(t *testing.T) { // R19
 }
 
 func TestMachinesDoNotTakeTheConnectionsOfPeople(t *testing.T) { // R19
-	g, h := newGuard(connTimeouts{}), newHandshakes(64, nil)
+	g, h := newGuard(connTimeouts{}), newHandshakeLimiter(64, nil)
 	shed := 0
 	g.maxWeight, g.onShed = 64, func() { shed++ }
 	for range 10 {
@@ -67,7 +67,7 @@ func TestMachinesDoNotTakeTheConnectionsOfPeople(t *testing.T) { // R19
 		hello.Conn.(*guardedConn).releaseHandshakeSlot()
 	}
 
-	g.rounds.Add(1)
+	g.currentRound.Add(1)
 	for range 200 {
 		greeted(t, g)
 	}
@@ -98,7 +98,7 @@ func TestWhoWaitsBehindMachines(t *testing.T) { // R19
 		"health check":         {[]string{alpn.HTTP}, false, false},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			g, h := newGuard(connTimeouts{}), newHandshakes(40, func() {})
+			g, h := newGuard(connTimeouts{}), newHandshakeLimiter(40, func() {})
 			for range cap(h.slots) {
 				h.admit(greeted(t, g))
 			}

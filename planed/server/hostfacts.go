@@ -11,18 +11,18 @@ import (
 	"fleet.example/fleet/planed/datadir"
 )
 
-// waitsForNotifier starts the entry of admin.Replica.Waiting for a failing notifier. Released replicas write the same text.
+// waitsForNotifier starts the entry of admin.Replica.WaitingFor for a failing notifier. Released replicas write the same text.
 const waitsForNotifier = "its notification program: "
 
-// waitsForGateSource is the entry of admin.Replica.Waiting for a reverted gate token file.
+// waitsForGateSource is the entry of admin.Replica.WaitingFor for a reverted gate token file.
 const waitsForGateSource = "an update of the deployment that reverted its gate token file"
 
-// addHostFacts implements api.Config.AddHostFacts.
+// addHostFacts implements api.Config.AddHostOverview.
 func (s *Server) addHostFacts(doc *wire.Overview) {
 	doc.Backup = s.lastBackup()
 	doc.LowDisk = s.lowDisk()
-	doc.CannotNotify = s.cannotNotify()
-	doc.GateFileReverted = (s.gate != nil && s.gate.RecentlyReverted()) || s.anyReplicaWaitsFor(waitsForGateSource)
+	doc.CannotNotify = s.isNotifierFailing()
+	doc.GateFileReverted = (s.gate != nil && s.gate.FilesRecentlyReverted()) || s.anyReplicaWaitsFor(waitsForGateSource)
 }
 
 // lastBackup returns nil if the administrator arranges the backups.
@@ -49,8 +49,8 @@ func (s *Server) lowDisk() *wire.LowDisk {
 	return &wire.LowDisk{FreeBytes: disk.FreeBytes, AuditLogBytes: auditLog, OnlyInodesLow: !fewBytes}
 }
 
-// cannotNotify also asks the other replicas, because only one of them sends.
-func (s *Server) cannotNotify() bool {
+// isNotifierFailing also asks the other replicas, because only one of them sends.
+func (s *Server) isNotifierFailing() bool {
 	if s.replica == nil {
 		return s.notifier != nil && s.notifier.LastSendError() != ""
 	}
@@ -59,7 +59,7 @@ func (s *Server) cannotNotify() bool {
 
 func (s *Server) anyReplicaWaitsFor(prefix string) bool {
 	matches := func(reason string) bool { return strings.HasPrefix(reason, prefix) }
-	return s.replica != nil && slices.ContainsFunc(s.replica.Replicas(), func(r admin.Replica) bool {
-		return r.State == admin.ReplicaServing && slices.ContainsFunc(r.Waiting, matches)
+	return s.replica != nil && slices.ContainsFunc(s.replica.ReplicaStatuses(), func(r admin.Replica) bool {
+		return r.State == admin.ReplicaServing && slices.ContainsFunc(r.WaitingFor, matches)
 	})
 }

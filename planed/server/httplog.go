@@ -24,9 +24,9 @@ func (h *httpLog) Write(p []byte) (int, error) {
 	switch {
 	case strings.Contains(line, "panic"):
 		h.log.Error("a request failed", "error", line)
-	case strings.Contains(line, "client offered only unsupported versions") && isWarningDue(&h.oldTLSWarnedAt):
+	case strings.Contains(line, "client offered only unsupported versions") && claimWarningIfDue(&h.oldTLSWarnedAt):
 		h.log.Warn("refused a client that does not offer TLS 1.3", "hint", "if nginx is in front of the plane, add: proxy_ssl_protocols TLSv1.3;")
-	case strings.Contains(line, errHandoverFailed.Error()) && isWarningDue(&h.handoverWarnedAt):
+	case strings.Contains(line, errHandoverFailed.Error()) && claimWarningIfDue(&h.handoverWarnedAt):
 		h.log.Warn("a client cannot reach the depot through this port", "error", line, "hint", "check that depotd is running with its current unit")
 	default:
 		h.log.Debug("http", "event", line)
@@ -35,7 +35,7 @@ func (h *httpLog) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-func isWarningDue(warned *atomic.Pointer[time.Time]) bool {
+func claimWarningIfDue(warned *atomic.Pointer[time.Time]) bool {
 	last := warned.Load()
 	if last != nil && time.Since(*last) < warnInterval {
 		return false

@@ -31,33 +31,33 @@ type authority struct {
 // Current is the authority in use.
 func (a *authority) Current() *ca.Authority { return a.current.Load() }
 
-// Retire implements signedconfig.Authority.
-func (a *authority) Retire(roots []*x509.Certificate) error {
+// RetireRoots implements signedconfig.Authority.
+func (a *authority) RetireRoots(roots []*x509.Certificate) error {
 	a.mu.Lock()
 	a.retiredRoots = roots
 	a.mu.Unlock()
-	return a.load()
+	return a.reloadFiles()
 }
 
-func openAuthority(dir string, p datadir.Plane) (*authority, error) {
-	a := &authority{dir: dir, extraURLs: p.Former}
-	return a, a.load()
+func openAuthority(dir string, p datadir.PlaneConfig) (*authority, error) {
+	a := &authority{dir: dir, extraURLs: p.FormerURLs}
+	return a, a.reloadFiles()
 }
 
-// setURLs sets the URLs that the server certificate must cover.
-func (a *authority) setURLs(urls []string) error {
+// setCertURLsAndReload sets the URLs that the server certificate must cover.
+func (a *authority) setCertURLsAndReload(urls []string) error {
 	a.mu.Lock()
 	a.extraURLs = urls
 	a.mu.Unlock()
-	return a.load()
+	return a.reloadFiles()
 }
 
-// load reloads the CA files. Certificates issued by the previous intermediate stay valid.
-func (a *authority) load() error {
+// reloadFiles reloads the CA files. Certificates issued by the previous intermediate stay valid.
+func (a *authority) reloadFiles() error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 
-	p, err := datadir.Load(a.dir)
+	p, err := datadir.LoadPlaneConfig(a.dir)
 	if err != nil {
 		return err
 	}
@@ -120,7 +120,7 @@ func (s *Server) mtlsConfig() *tls.Config {
 		},
 	}
 
-	queue := newHandshakes(s.guard.maxWeight, s.api.RecordShedConnection)
+	queue := newHandshakeLimiter(s.guard.maxWeight, s.api.RecordShedConnection)
 	base.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		if _, err := queue.admit(hello); err != nil {
 			return nil, err
@@ -168,19 +168,19 @@ func (s *Server) listenMTLS() (net.Listener, error) {
 	return l, nil
 }
 
-// newMachineServer returns the server for the routes that machines use.
-func (s *Server) newMachineServer(from *http.Server) *http.Server {
+// newMTLSServer returns the server for the routes that machines use.
+func (s *Server) newMTLSServer(from *http.Server) *http.Server {
 	return &http.Server{Handler: s.api.MachineHandler(), MaxHeaderBytes: maxHeaderBytes, ErrorLog: from.ErrorLog, ConnState: s.trackConnState,
 		ConnContext: withConnection, Protocols: http1Only(), TLSConfig: s.mtlsConfig()}
 }
 
 func (s *Server) selectCertificate(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
-	if s.asksForPages(hello) {
+	if s.wantsPagesCertificate(hello) {
 		return s.pagesCert.ServerCertificate()
 	}
 
 	certs := s.certs
-	if s.wantsOwnCertificate(hello) {
+	if s.wantsPlaneCACertificate(hello) {
 		certs = s.authority
 	}
 

@@ -93,7 +93,7 @@ func TestMTLSListenerAcceptsOnlyOwnMachines(t *testing.T) { // R27
 		}
 	}
 
-	must(t, p.authority.Retire([]*x509.Certificate{p.authority.Current().Root}))
+	must(t, p.authority.RetireRoots([]*x509.Certificate{p.authority.Current().Root}))
 	if status, _ := p.send(p.opts.MTLSListener, valid, "GET", wire.PathHealthz); status != 0 {
 		t.Errorf("retired root: got status %d", status)
 	}

@@ -12,40 +12,40 @@ import (
 
 // Options are the settings of planed serve, checked and with defaults filled in.
 type Options struct {
-	Dir                 string
-	Replica             string // name of this process among the replicas
-	DSNFile             string // value of --postgres-dsn-file; if empty, the data directory determines the store
-	Plane               datadir.Plane
-	Listen              []string
-	MTLSListen          string
-	MTLSURL             string
-	CertificateLifetime time.Duration
-	MetricsListen       string
-	MetricsRemote       bool // other hosts can reach MetricsListen
-	Policy              machine.Policy
-	CheckInRate         int // target check-ins per second; 0 keeps the interval fixed
-	CertFile            string
-	KeyFile             string
-	PagesURL            string // a second URL for browsers, or ""
-	PagesCertFile       string
-	PagesKeyFile        string
-	KeepConnections     int64
-	DrainDelay          time.Duration
-	GateFile            string
-	GateSecondary       string
-	RequireTouch        bool
-	AuditSink           string
-	NotifyProgram       string // path of the notification program, or "" to disable notifications
-	NotifyGroup         bool   // see notify.Config.GroupAllKinds
-	ExpectsBackups      bool   // planed setup has made this server, so it needs attention without backups
-	Version             string
-	Log                 hclog.Logger
+	Dir                    string
+	ReplicaName            string // name of this process among the replicas
+	DSNFile                string // value of --postgres-dsn-file; if empty, the data directory determines the store
+	Plane                  datadir.PlaneConfig
+	ListenAddrs            []string
+	MTLSListen             string
+	MTLSURL                string
+	CertificateLifetime    time.Duration
+	MetricsListen          string
+	MetricsRemote          bool // other hosts can reach MetricsListen
+	Policy                 machine.Policy
+	TargetCheckInRate      int // target check-ins per second; 0 keeps the interval fixed
+	CertFile               string
+	KeyFile                string
+	PagesURL               string // a second URL for browsers, or ""
+	PagesCertFile          string
+	PagesKeyFile           string
+	MaxKeepAliveConns      int64
+	ShutdownDelay          time.Duration
+	GateTokenFile          string
+	SecondaryGateTokenFile string
+	RequireTouch           bool
+	AuditSinkPath          string
+	NotifyProgram          string // path of the notification program, or "" to disable notifications
+	NotifyGroupAllKinds    bool   // see notify.Config.GroupAllKinds
+	ExpectsBackups         bool   // planed setup has made this server, so it needs attention without backups
+	Version                string
+	Log                    hclog.Logger
 
-	// Listener, if it is not nil, takes the place of Listen. The plane then has no admin socket, so a simulation can run
+	// Listener, if it is not nil, takes the place of ListenAddrs. The plane then has no admin socket, so a simulation can run
 	// it without any socket of the system.
 	Listener net.Listener
 	// MTLSListener, if it is not nil, takes the place of the socket at MTLSListen.
 	MTLSListener net.Listener
 
-	keptListeners map[string]net.Listener // listeners that stay open while the plane is paused, by address
+	listenersKeptInPause map[string]net.Listener // listeners that stay open while the plane is paused, by address
 }

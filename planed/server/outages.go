@@ -17,10 +17,10 @@ import (
 // outageRecorder records the absences of machines and the outages of the plane. No request announces them, so it polls the index.
 // A round without a change writes nothing.
 type outageRecorder struct {
-	store       store.Store
-	policy      machine.Policy
-	epoch       *machine.Epoch       // the last one that was recorded
-	absentSince map[string]time.Time // a cache of store.Events.OpenAbsences; nil until it is loaded
+	store             store.Store
+	policy            machine.Policy
+	lastRecordedEpoch *machine.Epoch       // the last one that was recorded
+	absentSince       map[string]time.Time // a cache of store.Events.OpenAbsences; nil until it is loaded
 }
 
 // period is the time between two rounds, and the shortest outage of the plane that is recorded.
@@ -30,7 +30,7 @@ func (r *outageRecorder) period() time.Duration { return 3 * r.policy.MinInterva
 func (s *Server) recordOutages(ctx context.Context) {
 	hold := func(context.Context) int64 { return 1 }
 	if s.replica != nil {
-		hold = (&replica.Election{Instance: &s.replica.Instance, Name: "events"}).TryLead
+		hold = (&replica.Election{Instance: &s.replica.Instance, TaskName: "events"}).TryLead
 	}
 
 	r := outageRecorder{store: s.store, policy: s.opts.Policy}
@@ -63,13 +63,13 @@ func (r *outageRecorder) recordChanges(ctx context.Context) error {
 		return err
 	}
 
-	changed, err := r.findChanges(ctx)
+	changed, err := r.findPresenceChanges(ctx)
 	if err != nil {
 		return err
 	}
 
 	for group := range slices.Chunk(changed, 200) {
-		if err := r.recordMachines(ctx, group); err != nil {
+		if err := r.recordPresence(ctx, group); err != nil {
 			return err
 		}
 	}
@@ -79,25 +79,25 @@ func (r *outageRecorder) recordChanges(ctx context.Context) error {
 
 func (r *outageRecorder) recordPlaneOutage(ctx context.Context) error {
 	epoch := r.store.Epoch()
-	if r.epoch != nil && r.epoch.OpenedAt.Equal(epoch.OpenedAt) {
+	if r.lastRecordedEpoch != nil && r.lastRecordedEpoch.StoreOpenedAt.Equal(epoch.StoreOpenedAt) {
 		return nil
 	}
 
 	var outage machine.Epoch
-	if epoch.OpenedAt.Sub(epoch.LastAliveAt) >= r.period() {
+	if epoch.StoreOpenedAt.Sub(epoch.DowntimeStartedAt) >= r.period() {
 		outage = epoch
 	}
 
-	if err := r.store.RecordStart(ctx, outage, time.Now()); err != nil {
+	if err := r.store.RecordPlaneStart(ctx, outage, time.Now()); err != nil {
 		return err
 	}
 
-	r.epoch = &epoch
+	r.lastRecordedEpoch = &epoch
 	return nil
 }
 
-// findChanges returns the machines whose presence may differ from their history.
-func (r *outageRecorder) findChanges(ctx context.Context) (changed []wire.MachineSortKey, err error) {
+// findPresenceChanges returns the machines whose presence may differ from their history.
+func (r *outageRecorder) findPresenceChanges(ctx context.Context) (changed []wire.MachineSortKey, err error) {
 	isFirst := r.absentSince == nil // a machine can have returned and left again while nobody recorded
 	if isFirst {
 		if r.absentSince, err = r.store.OpenAbsences(ctx); err != nil {
@@ -125,8 +125,8 @@ func (r *outageRecorder) findChanges(ctx context.Context) (changed []wire.Machin
 	return changed, nil
 }
 
-// recordMachines leaves r.absentSince invalid if it fails.
-func (r *outageRecorder) recordMachines(ctx context.Context, group []wire.MachineSortKey) error {
+// recordPresence leaves r.absentSince invalid if it fails.
+func (r *outageRecorder) recordPresence(ctx context.Context, group []wire.MachineSortKey) error {
 	recorded := map[string]time.Time{}
 	for _, m := range group {
 		recorded[m.ID] = r.absentSince[m.ID]
@@ -135,13 +135,13 @@ func (r *outageRecorder) recordMachines(ctx context.Context, group []wire.Machin
 
 	var seen []history.PresenceObservation
 	err := r.store.ReadMachines(ctx, store.Selection{}, group, func(row *machine.Row) error {
-		presence, _ := r.policy.WithOwnInterval(row.Reported.Interval).Presence(row.LastCheckIn, time.Now(), r.store.Epoch())
+		presence, _ := r.policy.WithOwnInterval(row.Reported.OwnInterval).Presence(row.LastCheckIn, time.Now(), r.store.Epoch())
 		isRecorded := recorded[row.ID].Unix() == row.LastCheckIn.Unix()
 		if isRecorded || presence == wire.Absent {
 			r.absentSince[row.ID] = row.LastCheckIn
 		}
 		if !isRecorded {
-			seen = append(seen, history.PresenceObservation{Machine: row.ID, Absent: presence == wire.Absent, LastCheckIn: row.LastCheckIn, StopReason: row.Reported.Reason})
+			seen = append(seen, history.PresenceObservation{MachineID: row.ID, Absent: presence == wire.Absent, LastCheckIn: row.LastCheckIn, StopReason: row.Reported.StopReason})
 		}
 		return nil
 	})

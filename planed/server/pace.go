@@ -21,15 +21,15 @@ import (
 func (s *Server) openPacer() {
 	o := s.opts
 	o.Policy.LivePace = new(atomic.Pointer[machine.Pace])
-	s.pacer = &checkinterval.Pacer{Policy: o.Policy, TargetRate: o.CheckInRate, MaxInterval: wire.MaxCheckInInterval, Fleet: s.store, Now: time.Now, Log: o.Log,
-		UpdateRecord: checkinterval.FileUpdater(filepath.Join(o.Dir, datadir.FilePace))}
+	s.pacer = &checkinterval.Pacer{Policy: o.Policy, TargetCheckInsPerSec: o.TargetCheckInRate, MaxInterval: wire.MaxCheckInInterval, Fleet: s.store, Now: time.Now, Log: o.Log,
+		UpdateStoredState: checkinterval.FileUpdater(filepath.Join(o.Dir, datadir.FilePace))}
 	if s.replica != nil {
-		s.pacer.UpdateRecord = sharedPacerUpdate(s.replica.Shared, s.pacer.UpdateRecord)
+		s.pacer.UpdateStoredState = sharedPacerUpdate(s.replica.Shared, s.pacer.UpdateStoredState)
 	}
 	if o.MTLSListen != "" { // cap the interval, because machines renew their certificates only after a check-in
 		s.pacer.MaxInterval = min(s.pacer.MaxInterval, o.CertificateLifetime/4)
 	}
-	s.pacer.Step(context.Background())
+	s.pacer.RecomputeInterval(context.Background())
 }
 
 // sharedPacerUpdate stores the Pacer's state in the database, where all replicas see it. It also keeps a copy in a

@@ -23,16 +23,16 @@ import (
 // sockets stay open, and a small server answers 503 on them. A new Server then takes the sockets over, so no
 // connection is refused.
 
-// ErrPaused is returned by Run after a call to Pause. The caller of Run must then call Resume.
+// ErrPaused is returned by Run after a call to PauseForMigration. The caller of Run must then call RestartAfterMigration.
 var ErrPaused = errors.New("the plane is paused")
 
-// Pause implements admin.Service.
-func (s *Server) Pause(ctx context.Context, dsnFile string) error {
+// PauseForMigration implements admin.Service.
+func (s *Server) PauseForMigration(ctx context.Context, dsnFile string) error {
 	if dsnFile != "" { // test the connection here: this process may have different access than planed migrate
 		db, err := datadir.ConnectPostgres(s.opts.Dir, dsnFile)
 		if err == nil {
 			defer db.Close()
-			_, err = db.Status(ctx, false)
+			_, err = db.UpgradeSchemaAndStatus(ctx, false)
 		}
 		if err != nil {
 			return fault.New(fault.Refused, wire.CodeConflict, "the running planed cannot use the database: %s", err).
@@ -46,12 +46,12 @@ func (s *Server) Pause(ctx context.Context, dsnFile string) error {
 
 // listenOrReuse is like listenTCP, but reuses the socket if it was kept open during a pause.
 func (s *Server) listenOrReuse(addr, flag string) (l net.Listener, err error) {
-	if kept := s.opts.keptListeners[addr]; kept != nil {
+	if kept := s.opts.listenersKeptInPause[addr]; kept != nil {
 		l, err = dupListener(kept)
 	} else {
 		l, err = listenTCP(addr, flag)
 	}
-	s.sockets[addr] = l
+	s.listenerByAddr[addr] = l
 	return l, err
 }
 
@@ -68,12 +68,12 @@ func dupListener(l net.Listener) (net.Listener, error) {
 func (s *Server) serveWhilePaused() {
 	o := s.opts
 	o.Log.Info("pausing for planed migrate")
-	o.keptListeners = map[string]net.Listener{}
+	o.listenersKeptInPause = map[string]net.Listener{}
 	var wg sync.WaitGroup
 	var servers []*http.Server
 	ctx, cancel := context.WithCancel(context.Background())
 
-	for addr, own := range s.sockets {
+	for addr, own := range s.listenerByAddr {
 		l, err := dupListener(own)
 		if err != nil {
 			continue // this socket cannot be kept, so the next Server opens a new one
@@ -84,9 +84,9 @@ func (s *Server) serveWhilePaused() {
 			config = s.mtlsConfig()
 		}
 
-		srv := &http.Server{Handler: http.HandlerFunc(handlePaused), MaxHeaderBytes: maxHeaderBytes, ErrorLog: s.public.ErrorLog, ConnState: s.trackConnState,
+		srv := &http.Server{Handler: http.HandlerFunc(handlePaused), MaxHeaderBytes: maxHeaderBytes, ErrorLog: s.publicServer.ErrorLog, ConnState: s.trackConnState,
 			Protocols: http1Only(), TLSConfig: config}
-		o.keptListeners[addr], servers = l, append(servers, srv)
+		o.listenersKeptInPause[addr], servers = l, append(servers, srv)
 		wg.Go(func() { srv.ServeTLS(s.guard.wrapListener(l), "", "") })
 	}
 
@@ -106,7 +106,7 @@ func (s *Server) serveWhilePaused() {
 		}
 		cancel()
 		wg.Wait()
-		o.keptListeners = nil
+		o.listenersKeptInPause = nil
 	}
 }
 
@@ -128,9 +128,9 @@ func sleep(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// Resume waits until planed migrate has exited and the store can be opened. It returns a new Server, or nil
+// RestartAfterMigration waits until planed migrate has exited and the store can be opened. It returns a new Server, or nil
 // if ctx ends first.
-func (s *Server) Resume(ctx context.Context) *Server {
+func (s *Server) RestartAfterMigration(ctx context.Context) *Server {
 	defer s.stopPausedServer()
 	o, last := s.opts, ""
 	for ctx.Err() == nil {
@@ -141,7 +141,7 @@ func (s *Server) Resume(ctx context.Context) *Server {
 		}
 
 		var next *Server
-		if o.Plane, err = datadir.Load(o.Dir); err == nil {
+		if o.Plane, err = datadir.LoadPlaneConfig(o.Dir); err == nil {
 			next, err = Start(o)
 		}
 

@@ -18,11 +18,11 @@ import (
 // replicaState holds the Server fields that are used only when the plane runs as a replica on PostgreSQL.
 type replicaState struct {
 	replica.Instance
-	files   replica.Files
-	tickets replica.TicketKeys
+	fileSyncer replica.FileSyncer
+	tickets    replica.TicketKeys
 
-	mu        sync.Mutex
-	reloadErr error // error from the last reload of the shared CA files, or nil
+	mu          sync.Mutex
+	caReloadErr error // error from the last reload of the shared CA files, or nil
 }
 
 // openReplica syncs the data directory with the other replicas. It does nothing unless the store is PostgreSQL.
@@ -37,46 +37,46 @@ func (s *Server) openReplica() error {
 		return err
 	}
 
-	s.replica = &replicaState{Instance: replica.Instance{Shared: shared, Log: o.Log, CatchUp: s.catchUp, Describe: s.replicaReport},
-		files: replica.Files{Shared: shared, Dir: o.Dir, Log: o.Log}}
-	if err := s.replica.files.Publish(ctx); err != nil {
+	s.replica = &replicaState{Instance: replica.Instance{Shared: shared, Log: o.Log, ReloadCachedState: s.catchUp, BuildReport: s.replicaReport},
+		fileSyncer: replica.FileSyncer{Shared: shared, Dir: o.Dir, Log: o.Log}}
+	if err := s.replica.fileSyncer.Publish(ctx); err != nil {
 		return err
 	}
 
-	s.replica.files.OnUpdated = s.readSharedFiles
-	o.Plane, err = datadir.Load(o.Dir)
+	s.replica.fileSyncer.OnUpdated = s.reloadPlaneAndCA
+	o.Plane, err = datadir.LoadPlaneConfig(o.Dir)
 	return err
 }
 
-// readSharedFiles reloads plane.json and the CA files after they have changed.
-func (s *Server) readSharedFiles() {
-	p, err := datadir.Load(s.opts.Dir)
+// reloadPlaneAndCA reloads plane.json and the CA files after they have changed.
+func (s *Server) reloadPlaneAndCA() {
+	p, err := datadir.LoadPlaneConfig(s.opts.Dir)
 	if err == nil {
-		s.url.StagePlane(p)
-		err = s.authority.load()
+		s.urlSetting.SetPlaneConfig(p)
+		err = s.authority.reloadFiles()
 	}
 	if err != nil {
 		s.opts.Log.Error("cannot read the shared certificate authority, keeping the previous one", "error", err.Error())
 	}
 
-	for _, e := range s.engines {
+	for _, e := range s.rotationEngines {
 		e.Kick()
 	}
 
 	s.replica.mu.Lock()
 	defer s.replica.mu.Unlock()
-	s.replica.reloadErr = err
+	s.replica.caReloadErr = err
 }
 
-// publishFiles publishes local changes to the shared files, so that the other replicas get them.
-func (s *Server) publishFiles() {
+// publishSharedFiles publishes local changes to the shared files, so that the other replicas get them.
+func (s *Server) publishSharedFiles() {
 	if s.replica == nil {
 		return
 	}
-	if err := s.replica.files.Publish(context.Background()); err != nil {
+	if err := s.replica.fileSyncer.Publish(context.Background()); err != nil {
 		s.opts.Log.Error("cannot share the files with the other replicas yet", "error", err.Error())
 	}
-	s.readSharedFiles()
+	s.reloadPlaneAndCA()
 }
 
 // reloadDatabaseLogin reads the password of the database again. It does nothing unless the store is PostgreSQL.
@@ -93,11 +93,11 @@ func (s *Server) reloadDatabaseLogin() {
 }
 
 func (s *Server) catchUp(ctx context.Context) error {
-	s.rollbackDetector.Receipt(ctx) // judges the previous one; after an error, the next round does
-	if err := s.replica.files.Pull(ctx); err != nil {
+	s.rollbackDetector.RecentReceipt(ctx) // judges the previous one; after an error, the next round does
+	if err := s.replica.fileSyncer.Pull(ctx); err != nil {
 		return err
 	}
-	for _, e := range s.engines {
+	for _, e := range s.rotationEngines {
 		if err := e.CatchUp(ctx); err != nil {
 			return err
 		}
@@ -108,43 +108,43 @@ func (s *Server) catchUp(ctx context.Context) error {
 func (s *Server) replicaReport() admin.Replica {
 	o := s.opts
 	given := map[bool]string{true: "set", false: "not set"}
-	r := admin.Replica{Name: o.Replica, Version: o.Version, StartedAt: wire.Time{Time: s.startedAt}, Accepts: map[string][]int64{}, Waiting: []string{},
-		Settings: map[string]string{
-			"check-interval": o.Policy.Interval.String(), "test-floor": o.Policy.TestFloor.String(), "certificate-life": o.CertificateLifetime.String(),
-			"mtls-url": cmp.Or(o.MTLSURL, given[false]), "gate-token-file": given[o.GateFile != ""], "tls-cert": given[o.CertFile != ""],
-			"check-rate": fmt.Sprint(o.CheckInRate), "require-touch": given[o.RequireTouch], "notify": given[o.NotifyProgram != ""],
+	r := admin.Replica{Name: o.ReplicaName, Version: o.Version, StartedAt: wire.Time{Time: s.startedAt}, AcceptsVersions: map[string][]int64{}, WaitingFor: []string{},
+		ServeSettings: map[string]string{
+			"check-interval": o.Policy.ConfiguredInterval.String(), "test-floor": o.Policy.TestMinInterval.String(), "certificate-life": o.CertificateLifetime.String(),
+			"mtls-url": cmp.Or(o.MTLSURL, given[false]), "gate-token-file": given[o.GateTokenFile != ""], "tls-cert": given[o.CertFile != ""],
+			"check-rate": fmt.Sprint(o.TargetCheckInRate), "require-touch": given[o.RequireTouch], "notify": given[o.NotifyProgram != ""],
 		}}
 
-	for _, e := range s.engines {
+	for _, e := range s.rotationEngines {
 		accepted, waiting := e.Progress()
-		r.Accepts[e.Kind] = append([]int64{}, accepted...)
-		if problem := e.Problem(); problem != "" && s.store.Ping(context.Background()) == nil { // database errors are reported separately
+		r.AcceptsVersions[e.SettingKind] = append([]int64{}, accepted...)
+		if problem := e.LastPassError(); problem != "" && s.store.Ping(context.Background()) == nil { // database errors are reported separately
 			waiting = "a repair: " + problem
 		}
 		if waiting != "" {
-			r.Waiting = append(r.Waiting, fmt.Sprintf("%s (%s rotation)", waiting, e.Kind))
+			r.WaitingFor = append(r.WaitingFor, fmt.Sprintf("%s (%s rotation)", waiting, e.SettingKind))
 		}
 	}
 
-	if s.sink != nil {
-		r.AuditCopied = new(s.sink.CopiedSeq())
-		if err := s.sink.Err(); err != nil {
-			r.Waiting = append(r.Waiting, "its audit sink: "+err.Error())
+	if s.auditSink != nil {
+		r.AuditCopiedSeq = new(s.auditSink.CopiedSeq())
+		if err := s.auditSink.Err(); err != nil {
+			r.WaitingFor = append(r.WaitingFor, "its audit sink: "+err.Error())
 		}
 	}
 
 	if s.notifier != nil && s.notifier.LastSendError() != "" {
-		r.Waiting = append(r.Waiting, waitsForNotifier+s.notifier.LastSendError())
+		r.WaitingFor = append(r.WaitingFor, waitsForNotifier+s.notifier.LastSendError())
 	}
-	if s.gate != nil && s.gate.RecentlyReverted() {
-		r.Waiting = append(r.Waiting, waitsForGateSource)
+	if s.gate != nil && s.gate.FilesRecentlyReverted() {
+		r.WaitingFor = append(r.WaitingFor, waitsForGateSource)
 	}
 
 	s.replica.mu.Lock()
 	defer s.replica.mu.Unlock()
 
-	if err := s.replica.reloadErr; err != nil {
-		r.Waiting = append(r.Waiting, "a successful reload of the shared CA files ("+err.Error()+"); fix that error, then send SIGHUP")
+	if err := s.replica.caReloadErr; err != nil {
+		r.WaitingFor = append(r.WaitingFor, "a successful reload of the shared CA files ("+err.Error()+"); fix that error, then send SIGHUP")
 	}
 
 	return r
@@ -154,7 +154,7 @@ func (s *Server) replicaReport() admin.Replica {
 // change settings one replica at a time.
 func (s *Server) joinReplicas() error {
 	err := s.replica.Join(context.Background())
-	for _, d := range admin.SettingDifferences(s.replica.Replicas()) {
+	for _, d := range admin.SettingDifferences(s.replica.ReplicaStatuses()) {
 		s.opts.Log.Warn("the replicas have different settings", "setting", d)
 	}
 	return err
@@ -168,8 +168,8 @@ func (s *Server) leaveReplicas() {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
 	defer cancel()
-	for _, e := range s.engines {
-		e.Withdraw(ctx)
+	for _, e := range s.rotationEngines {
+		e.WithdrawReplicaReport(ctx)
 	}
 	s.replica.Leave(ctx)
 }
@@ -179,11 +179,11 @@ func (s *Server) checkSinksCopied(seq uint64) error {
 	if s.replica == nil {
 		return nil
 	}
-	for _, r := range s.replica.Replicas() {
-		if r.AuditCopied != nil && *r.AuditCopied < seq {
+	for _, r := range s.replica.ReplicaStatuses() {
+		if r.AuditCopiedSeq != nil && *r.AuditCopiedSeq < seq {
 			return fault.New(fault.Refused, wire.CodeConflict,
-				"cannot remove these entries: the audit sink of the replica %s has copied only the entries up to %d", r.Name, *r.AuditCopied).
-				WithHint("run planed status to see the state of that replica, or use --before %d", *r.AuditCopied+1)
+				"cannot remove these entries: the audit sink of the replica %s has copied only the entries up to %d", r.Name, *r.AuditCopiedSeq).
+				WithHint("run planed status to see the state of that replica, or use --before %d", *r.AuditCopiedSeq+1)
 		}
 	}
 	return nil

@@ -32,14 +32,14 @@ func (s *Server) receiptKey() []byte {
 }
 
 // RecoverRollback implements admin.Service.
-func (s *Server) RecoverRollback(ctx context.Context, r restore.Recovery) (*restore.Report, error) {
-	report, err := restore.Recover(ctx, s.store, r, time.Now())
+func (s *Server) RecoverRollback(ctx context.Context, r restore.RecoverySource) (*restore.Report, error) {
+	report, err := restore.RecoverRollback(ctx, s.store, r, time.Now())
 	if err == nil {
 		s.reloadEngines() // whether a rotation was undone depends on the files
 	}
 	return report, err
 }
 
-func (o Offline) RecoverRollback(ctx context.Context, r restore.Recovery) (*restore.Report, error) {
-	return restore.Recover(ctx, o.Store, r, time.Now())
+func (o OfflineAdmin) RecoverRollback(ctx context.Context, r restore.RecoverySource) (*restore.Report, error) {
+	return restore.RecoverRollback(ctx, o.Store, r, time.Now())
 }

@@ -61,9 +61,9 @@ type Server struct {
 	// authority is always set, even if the server certificate comes from --tls-cert.
 	authority        *authority
 	pagesCert        *fileCert // nil without --pages-tls-cert
-	expiry           *expirywarn.Watch
+	expiryWatch      *expirywarn.Watch
 	presentedCerts   datadir.PresentedCerts
-	sink             *audit.Sink
+	auditSink        *audit.Sink
 	rollbackDetector *rollback.Detector
 	notifier         *notify.Notifier // nil without --notify
 	startedAt        time.Time
@@ -73,22 +73,22 @@ type Server struct {
 	guard            *connGuard
 	gate             *gatetoken.Gate  // nil without --gate-token-file
 	gateEngine       *rotation.Engine // nil if gate is nil
-	url              *signedconfig.URL
-	trust            *signedconfig.Trust
-	engines          []*rotation.Engine // one for each kind of material that can be rotated
+	urlSetting       *signedconfig.URL
+	trustSetting     *signedconfig.Trust
+	rotationEngines  []*rotation.Engine // one for each kind of material that can be rotated
 	replica          *replicaState      // nil unless the store is PostgreSQL
 
-	public  *http.Server
-	mtls    *http.Server // nil without --mtls-listen
-	admin   *http.Server
-	metrics *http.Server // nil without --metrics-listen
+	publicServer  *http.Server
+	mtlsServer    *http.Server // nil without --mtls-listen
+	adminServer   *http.Server
+	metricsServer *http.Server // nil without --metrics-listen
 
 	listeners  []net.Listener // all open listeners, kept for shutdown
 	serveFuncs []func() error // one function per listener
 	serveErr   chan error     // receives the error if an HTTP server exits unexpectedly
 	wg         sync.WaitGroup
 
-	sockets          map[string]net.Listener // the listeners for machines and people, by address
+	listenerByAddr   map[string]net.Listener // the listeners for machines and people, by address
 	pauseOnce        sync.Once
 	stopPausedServer func() // stops the temporary server that answers while the plane is paused
 }
@@ -101,7 +101,7 @@ type certificates interface {
 // Start opens everything that a plane needs. If it returns an error, nothing stays
 // open.
 func Start(o *Options) (_ *Server, err error) {
-	s := &Server{opts: o, startedAt: time.Now(), serveErr: make(chan error, 4+len(o.Listen)), sockets: map[string]net.Listener{}}
+	s := &Server{opts: o, startedAt: time.Now(), serveErr: make(chan error, 4+len(o.ListenAddrs)), listenerByAddr: map[string]net.Listener{}}
 	defer extendStartTimeout(o.Log)()
 	defer func() {
 		if err == nil {
@@ -112,8 +112,8 @@ func Start(o *Options) (_ *Server, err error) {
 			l.Close()
 		}
 
-		if s.sink != nil {
-			s.sink.Close()
+		if s.auditSink != nil {
+			s.auditSink.Close()
 		}
 		if s.store != nil {
 			s.store.Close()
@@ -151,22 +151,22 @@ func Start(o *Options) (_ *Server, err error) {
 		s.listeners = append(s.listeners, mtls)
 	}
 
-	s.rollbackDetector = &rollback.Detector{Store: s.store, Key: s.receiptKey(), Log: o.Log}
-	if err = s.openSink(); err != nil {
+	s.rollbackDetector = &rollback.Detector{Store: s.store, ReceiptMACKey: s.receiptKey(), Log: o.Log}
+	if err = s.openAuditSink(); err != nil {
 		return nil, err
 	}
 
-	s.expiry = &expirywarn.Watch{Certificates: s.certificatesInUse, Tokens: s.store.Tokens}
+	s.expiryWatch = &expirywarn.Watch{CertificatesByKind: s.certificatesInUse, Tokens: s.store.Tokens}
 	s.openPacer()
 	shared, _ := s.store.(*postgres.Store)
 	if shared != nil {
 		shared.SetPolicy(o.Policy)
 	}
 
-	if err = s.choosePresentedCertificates(); err != nil {
+	if err = s.choosePresentedCerts(); err != nil {
 		return nil, err
 	}
-	if err = s.openMaterial(); err != nil {
+	if err = s.openRotationEngines(); err != nil {
 		return nil, err
 	}
 
@@ -179,7 +179,7 @@ func Start(o *Options) (_ *Server, err error) {
 
 	if s.replica != nil {
 		instance = &s.replica.Instance
-		election, formKey, ready = &replica.Election{Instance: instance, Name: "notify"}, instance.Shared.DeriveKey("forms"), instance.Ready
+		election, formKey, ready = &replica.Election{Instance: instance, TaskName: "notify"}, instance.Shared.DeriveKey("forms"), instance.Ready
 		if err = s.joinReplicas(); err != nil {
 			return nil, err
 		}
@@ -188,8 +188,8 @@ func Start(o *Options) (_ *Server, err error) {
 
 	if o.NotifyProgram != "" {
 		s.notifier, err = notify.Open(context.Background(), notify.Config{Store: s.store, Policy: o.Policy, StateFile: filepath.Join(o.Dir, datadir.FileNotified),
-			URL: s.url.Current, Send: notify.Program(o.NotifyProgram).Send, Log: o.Log, Election: election, ExpiryWatch: s.expiry,
-			GroupAllKinds: o.NotifyGroup, HasDatabase: ready,
+			PlaneURL: s.urlSetting.Advertised, Send: notify.Program(o.NotifyProgram).Send, Log: o.Log, Election: election, ExpiryWatch: s.expiryWatch,
+			GroupAllKinds: o.NotifyGroupAllKinds, IsDatabaseUsable: ready,
 			Overview: func(ctx context.Context) (wire.Overview, error) { return s.api.NotifierOverview(ctx) }})
 		if err != nil {
 			return nil, err
@@ -197,38 +197,38 @@ func Start(o *Options) (_ *Server, err error) {
 	}
 
 	s.api = api.New(api.Config{
-		Gate: s.gate, SignedURL: s.url, Trust: s.trust, Replica: instance,
-		Store: s.store, URL: o.Plane.URL, Policy: o.Policy, Version: o.Version, Log: o.Log, Now: time.Now, RequireTouch: o.RequireTouch,
+		Gate: s.gate, RotatableURL: s.urlSetting, TrustRoots: s.trustSetting, Replica: instance,
+		Store: s.store, URL: o.Plane.URL, CheckInPolicy: o.Policy, Version: o.Version, Log: o.Log, Now: time.Now, RequireTouch: o.RequireTouch,
 		MachineCA: s.authority, MTLSURL: o.MTLSURL, CertificateLifetime: o.CertificateLifetime,
-		Pages: web.New(web.Config{
-			Store:        s.store,
-			Policy:       o.Policy,
-			URL:          o.Plane.URL,
-			URLs:         s.pageOrigins,
-			Now:          time.Now,
-			Log:          o.Log,
-			RequireTouch: o.RequireTouch,
-			Key:          formKey,
-			Ready:        ready,
-			Expiry:       s.expiry,
+		WebPages: web.New(web.Config{
+			Store:           s.store,
+			MachinePolicy:   o.Policy,
+			PlaneURL:        o.Plane.URL,
+			AllPlaneURLs:    s.pageOrigins,
+			Now:             time.Now,
+			Log:             o.Log,
+			RequireKeyTouch: o.RequireTouch,
+			CSRFKey:         formKey,
+			ReplicaReady:    ready,
+			ExpiryWatch:     s.expiryWatch,
 			ServerOverview: func(ctx context.Context, by machine.Requester) (wire.Overview, error) {
-				return s.api.ServerOverview(ctx, by)
+				return s.api.ServerOnlyOverview(ctx, by)
 			},
-			DecisionDelay: func(session secret.Digest, who store.Principal) time.Duration {
-				return s.api.ChargeAdmission(session, who)
+			ApprovalRateLimit: func(session secret.Digest, who store.Principal) time.Duration {
+				return s.api.ChargeAdmissionQuota(session, who)
 			},
 		}).Handlers(),
-		PagesURL:      o.PagesURL,
-		RestoreMark:   restoremark.ForDataDir(o.Dir),
-		RollbackWatch: s.rollbackDetector,
-		AddHostFacts:  s.addHostFacts,
-		ExpiryWatch:   s.expiry,
-		OnCheckInShed: s.pacer.RecordRefusal,
-		OnOwnInterval: keepOpenForInterval,
-		KeepAlive:     func() bool { return s.openConns.Load() <= o.KeepConnections },
+		PagesURL:         o.PagesURL,
+		RestoreMark:      restoremark.ForDataDir(o.Dir),
+		RollbackDetector: s.rollbackDetector,
+		AddHostOverview:  s.addHostFacts,
+		ExpiryWatch:      s.expiryWatch,
+		OnCheckInShed:    s.pacer.RecordOverload,
+		OnCustomInterval: extendIdleForInterval,
+		ShouldKeepAlive:  func() bool { return s.openConns.Load() <= o.MaxKeepAliveConns },
 	})
 
-	for _, e := range s.engines {
+	for _, e := range s.rotationEngines {
 		s.api.RegisterRotation(e)
 	}
 
@@ -267,10 +267,10 @@ func (s *Server) listen(mtls net.Listener) error {
 	o := s.opts
 	errorLog := log.New(redact.Writer{W: &httpLog{log: o.Log}}, "", 0)
 	s.guard = newGuard(connTimeouts{firstRequest: 20 * time.Second, active: 80 * time.Second, idle: 2 * time.Minute, checkInInterval: o.Policy.LongestInterval})
-	s.guard.maxWeight, s.guard.onShed = maxConns(o.KeepConnections), s.api.RecordShedConnection
-	s.handshakes = newHandshakes(s.guard.maxWeight, s.api.RecordShedConnection)
+	s.guard.maxWeight, s.guard.onShed = maxConns(o.MaxKeepAliveConns), s.api.RecordShedConnection
+	s.handshakes = newHandshakeLimiter(s.guard.maxWeight, s.api.RecordShedConnection)
 
-	s.public = &http.Server{ // without time-outs, because the guard closes slow connections
+	s.publicServer = &http.Server{ // without time-outs, because the guard closes slow connections
 		Handler:        s.api.Handler(),
 		MaxHeaderBytes: maxHeaderBytes,
 		ErrorLog:       errorLog,
@@ -286,8 +286,8 @@ func (s *Server) listen(mtls net.Listener) error {
 
 	// Open the metrics listener first, so that it is ready as soon as the main port accepts connections.
 	if o.MetricsListen != "" {
-		s.metrics = &http.Server{
-			Handler:        s.api.MetricsHandler(),
+		s.metricsServer = &http.Server{
+			Handler:        s.api.MetricsAndPprofHandler(),
 			ErrorLog:       errorLog,
 			MaxHeaderBytes: maxHeaderBytes,
 			ConnState:      s.guard.onStateChange,
@@ -295,44 +295,44 @@ func (s *Server) listen(mtls net.Listener) error {
 		}
 
 		if o.MetricsRemote {
-			s.metrics.Handler = s.api.MetricsWithoutProfiles()
+			s.metricsServer.Handler = s.api.MetricsWithoutProfiles()
 		}
 
 		m, err := listenTCP(o.MetricsListen, "--metrics-listen")
 		if err != nil {
 			return err
 		}
-		s.addListener(m, func() error { return s.metrics.Serve(s.guard.wrapListener(m)) })
+		s.addListener(m, func() error { return s.metricsServer.Serve(s.guard.wrapListener(m)) })
 	}
 
 	if s.replica != nil {
-		s.replica.tickets.Configure(s.public.TLSConfig) // not needed for mutual TLS, which disables session resumption
+		s.replica.tickets.Configure(s.publicServer.TLSConfig) // not needed for mutual TLS, which disables session resumption
 	}
 
 	if mtls != nil {
-		s.mtls = s.newMachineServer(s.public)
-		s.serveFuncs = append(s.serveFuncs, func() error { return s.mtls.ServeTLS(s.guard.wrapListener(mtls), "", "") })
+		s.mtlsServer = s.newMTLSServer(s.publicServer)
+		s.serveFuncs = append(s.serveFuncs, func() error { return s.mtlsServer.ServeTLS(s.guard.wrapListener(mtls), "", "") })
 	}
 
 	if l := o.Listener; l != nil {
-		s.addListener(l, func() error { return s.public.ServeTLS(s.guard.wrapListener(l), "", "") })
+		s.addListener(l, func() error { return s.publicServer.ServeTLS(s.guard.wrapListener(l), "", "") })
 		return nil
 	}
 
-	for _, addr := range o.Listen {
+	for _, addr := range o.ListenAddrs {
 		l, err := s.listenOrReuse(addr, "--listen")
 		if err != nil {
 			return err
 		}
-		s.addListener(l, func() error { return s.public.ServeTLS(s.guard.wrapListener(l), "", "") })
+		s.addListener(l, func() error { return s.publicServer.ServeTLS(s.guard.wrapListener(l), "", "") })
 	}
 
-	s.admin = &http.Server{Handler: admin.Handler(s), ReadHeaderTimeout: 10 * time.Second, ErrorLog: errorLog, MaxHeaderBytes: maxHeaderBytes}
+	s.adminServer = &http.Server{Handler: admin.Handler(s), ReadHeaderTimeout: 10 * time.Second, ErrorLog: errorLog, MaxHeaderBytes: maxHeaderBytes}
 	a, err := admin.Listen(o.Dir, datadir.FileSocket)
 	if err != nil {
 		return err
 	}
-	s.addListener(a, func() error { return s.admin.Serve(a) })
+	s.addListener(a, func() error { return s.adminServer.Serve(a) })
 	return nil
 }
 
@@ -373,12 +373,12 @@ func (s *Server) Run(ctx context.Context, hup <-chan os.Signal) error {
 	s.wg.Go(func() { s.pacer.Run(work) })
 	s.wg.Go(func() { s.recordOutages(work) })
 	s.wg.Go(func() { s.logExpiring(work) })
-	for _, e := range s.engines {
+	for _, e := range s.rotationEngines {
 		s.wg.Go(func() { e.Run(store.WithUrgency(work)) })
 	}
 
-	if s.sink != nil {
-		s.wg.Go(func() { s.sink.Run(work, auditSource{s}) })
+	if s.auditSink != nil {
+		s.wg.Go(func() { s.auditSink.Run(work, auditSource{s}) })
 	}
 	if s.replica != nil {
 		s.wg.Go(func() { s.replica.Run(work) })
@@ -387,14 +387,14 @@ func (s *Server) Run(ctx context.Context, hup <-chan os.Signal) error {
 		s.wg.Go(func() { s.notifier.Run(work) })
 	}
 
-	if o.Policy.TestFloor > 0 {
-		o.Log.Warn("the minimum time between checks is lowered, which is for test labs only", "test_floor", o.Policy.TestFloor.String())
+	if o.Policy.TestMinInterval > 0 {
+		o.Log.Warn("the minimum time between checks is lowered, which is for test labs only", "test_floor", o.Policy.TestMinInterval.String())
 	}
-	if o.Policy.Interval > wire.MaxCheckInInterval {
-		o.Log.Warn("the check interval is longer than an hour; machines will check once an hour anyway", "interval", o.Policy.Interval.String())
+	if o.Policy.ConfiguredInterval > wire.MaxCheckInInterval {
+		o.Log.Warn("the check interval is longer than an hour; machines will check once an hour anyway", "interval", o.Policy.ConfiguredInterval.String())
 	}
 
-	if s.mtls != nil {
+	if s.mtlsServer != nil {
 		o.Log.Info("serving mutual TLS", "url", o.MTLSURL, "life", o.CertificateLifetime.String())
 		if wire.URLHostname(o.MTLSURL) != wire.URLHostname(o.Plane.URL) {
 			o.Log.Warn("--mtls-url uses one of the plane's former host names; machines that do not know this name will use the plane's current host name with the port of --mtls-url",
@@ -413,11 +413,11 @@ func (s *Server) Run(ctx context.Context, hup <-chan os.Signal) error {
 		daemon.SdNotify(false, daemon.SdNotifyStopping)
 	}
 
-	s.api.Drain()
+	s.api.StartFailingHealthz()
 	o.Log.Info("draining")
-	if err == nil && o.DrainDelay > 0 { // keep serving until the load balancer sees /healthz fail
-		s.public.SetKeepAlivesEnabled(false)
-		delay, cancel := context.WithTimeout(context.Background(), o.DrainDelay)
+	if err == nil && o.ShutdownDelay > 0 { // keep serving until the load balancer sees /healthz fail
+		s.publicServer.SetKeepAlivesEnabled(false)
+		delay, cancel := context.WithTimeout(context.Background(), o.ShutdownDelay)
 		defer cancel()
 		if err = s.runEventLoop(delay, hup); errors.Is(err, ErrPaused) {
 			err = nil // ignore the request to pause, since the plane is shutting down
@@ -427,7 +427,7 @@ func (s *Server) Run(ctx context.Context, hup <-chan os.Signal) error {
 	drain, cancel := context.WithTimeout(context.Background(), drainTimeout)
 	defer cancel()
 
-	for _, srv := range []*http.Server{s.public, s.mtls, s.admin, s.metrics} {
+	for _, srv := range []*http.Server{s.publicServer, s.mtlsServer, s.adminServer, s.metricsServer} {
 		if srv == nil {
 			continue
 		}
@@ -483,8 +483,8 @@ func (s *Server) runEventLoop(ctx context.Context, hup <-chan os.Signal) error {
 			s.reload()
 		case <-sweep.C:
 			s.api.SweepExpired()
-			if s.sink != nil && s.sink.Err() != nil {
-				s.opts.Log.Error("cannot copy the audit log", "to", s.opts.AuditSink, "error", s.sink.Err())
+			if s.auditSink != nil && s.auditSink.Err() != nil {
+				s.opts.Log.Error("cannot copy the audit log", "to", s.opts.AuditSinkPath, "error", s.auditSink.Err())
 			}
 		case <-watchdog:
 			daemon.SdNotify(false, daemon.SdNotifyWatchdog)
@@ -496,20 +496,20 @@ func (s *Server) runEventLoop(ctx context.Context, hup <-chan os.Signal) error {
 // content stays in use.
 func (s *Server) reload() {
 	s.reloadDatabaseLogin()
-	if s.sink != nil {
-		s.sink.Reopen()
+	if s.auditSink != nil {
+		s.auditSink.RequestReopen()
 	}
 
-	if err := s.authority.load(); err != nil {
+	if err := s.authority.reloadFiles(); err != nil {
 		s.opts.Log.Error("cannot reload the certificate authority, keeping the previous one", "error", err.Error())
 	} else {
 		s.opts.Log.Info("certificate authority reloaded")
-		s.publishFiles()
+		s.publishSharedFiles()
 	}
 
 	s.reloadEngines()
 	if f, ok := s.certs.(*fileCert); ok {
-		f.reload(s.url.Current())
+		f.reload(s.urlSetting.Advertised())
 	}
 	if s.pagesCert != nil {
 		s.pagesCert.reload(s.opts.PagesURL)
@@ -517,9 +517,9 @@ func (s *Server) reload() {
 }
 
 func (s *Server) reloadEngines() {
-	for _, e := range s.engines {
-		if err := e.Reload(context.Background()); err != nil {
-			s.opts.Log.Error("cannot reload rotated material, keeping the previous one", "kind", e.Kind, "error", err.Error())
+	for _, e := range s.rotationEngines {
+		if err := e.ReloadFromFiles(context.Background()); err != nil {
+			s.opts.Log.Error("cannot reload rotated material, keeping the previous one", "kind", e.SettingKind, "error", err.Error())
 		}
 	}
 }

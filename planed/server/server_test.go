@@ -27,8 +27,8 @@ func newPlane(t *testing.T) *Options {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &Options{Dir: dir, Plane: made.Plane, Listen: []string{"127.0.0.1:0"}, MetricsListen: "127.0.0.1:0",
-		Policy: machine.Policy{Interval: 30 * time.Second}, KeepConnections: 16, Log: hclog.NewNullLogger()}
+	return &Options{Dir: dir, Plane: made.Plane, ListenAddrs: []string{"127.0.0.1:0"}, MetricsListen: "127.0.0.1:0",
+		Policy: machine.Policy{ConfiguredInterval: 30 * time.Second}, MaxKeepAliveConns: 16, Log: hclog.NewNullLogger()}
 }
 
 // startServer runs a plane.
@@ -102,7 +102,7 @@ func TestMetricsPortClosesExcessAndSlowConnections(t *testing.T) {
 	slow := open()
 	io.WriteString(slow, "GET /metrics HTTP/1.1\r\nHost: localhost\r\nX-Slow: ")
 	scrape()
-	for range 2 + s.guard.limits.firstRequest/guardInterval {
+	for range 2 + s.guard.timeouts.firstRequest/guardInterval {
 		s.guard.closeTimedOut()
 	}
 	isClosed("a connection without a complete request", slow)
@@ -110,8 +110,8 @@ func TestMetricsPortClosesExcessAndSlowConnections(t *testing.T) {
 
 func TestFailedStartLeavesNothingOpen(t *testing.T) {
 	o := newPlane(t)
-	o.AuditSink = filepath.Join(o.Dir, "audit.jsonl")
-	o.Listen = append(o.Listen, "127.0.0.1:no-port")
+	o.AuditSinkPath = filepath.Join(o.Dir, "audit.jsonl")
+	o.ListenAddrs = append(o.ListenAddrs, "127.0.0.1:no-port")
 	if _, err := Start(o); err == nil {
 		t.Fatal("the plane started")
 	}

@@ -15,9 +15,9 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// openSink compares the audit sink with the store before the plane serves, so that a rollback holds orders from the start.
-func (s *Server) openSink() error {
-	path, ctx := s.opts.AuditSink, context.Background()
+// openAuditSink compares the audit sink with the store before the plane serves, so that a rollback holds orders from the start.
+func (s *Server) openAuditSink() error {
+	path, ctx := s.opts.AuditSinkPath, context.Background()
 	if path == "" {
 		return nil
 	}
@@ -27,16 +27,16 @@ func (s *Server) openSink() error {
 		return err
 	}
 
-	if s.sink, err = audit.OpenSink(path, head); err != nil {
+	if s.auditSink, err = audit.OpenSink(path, head); err != nil {
 		return err
 	}
 
-	last := s.sink.LastEntryAtOpen()
+	last := s.auditSink.LastEntryAtOpen()
 	if last.Hash == "" {
 		return nil
 	}
 
-	next, err := s.store.Audit(ctx, store.AuditFilter{After: last.Seq, Limit: 1})
+	next, err := s.store.Audit(ctx, store.AuditFilter{AfterSeq: last.Seq, Limit: 1})
 	if err != nil {
 		return err
 	}
@@ -47,9 +47,9 @@ func (s *Server) openSink() error {
 			WithHint("append the missing entries to %[1]s from a file that planed audit export wrote earlier, or move %[1]s away so that planed starts a new copy", path)
 	}
 
-	contained, err := rollback.LogContains(ctx, s.store, audit.Head(last))
+	contained, err := rollback.LogContains(ctx, s.store, audit.HeadAt(last))
 	if err == nil && !contained {
-		s.sink.StartOver(ctx, auditSource{s}, head) // after an error, Sink.Run tries again and reports it
+		s.auditSink.ResetAfterDivergence(ctx, auditSource{s}, head) // after an error, Sink.Run tries again and reports it
 	}
 
 	return err
@@ -60,21 +60,21 @@ type auditSource struct{ *Server }
 
 func (a auditSource) EntriesAfter(ctx context.Context, seq uint64) (wire.Audit, <-chan struct{}, error) {
 	changed := a.store.AuditChanged() // subscribe before reading, so that no new entry is missed
-	doc, err := a.store.Audit(ctx, store.AuditFilter{After: seq, Limit: 200})
+	doc, err := a.store.Audit(ctx, store.AuditFilter{AfterSeq: seq, Limit: 200})
 	return doc, changed, err
 }
 
-// SetSinkFileAside records the evidence before it renames the file, so that a crash loses neither. An entry's time serves as its
+// RenameDivergedSinkFile records the evidence before it renames the file, so that a crash loses neither. An entry's time serves as its
 // epoch, so a file from before a restore raises no alarm.
-func (a auditSource) SetSinkFileAside(ctx context.Context, last wire.AuditEntry) error {
-	path, err := filepath.Abs(a.opts.AuditSink)
+func (a auditSource) RenameDivergedSinkFile(ctx context.Context, last wire.AuditEntry) error {
+	path, err := filepath.Abs(a.opts.AuditSinkPath)
 	if err != nil {
 		return err
 	}
 
-	aside := restore.UnusedPath(path + ".before-restore")
+	aside := restore.NextNumberedPath(path + ".before-restore")
 	if isOwn := !last.At.Before(a.opts.Plane.CreatedAt.Time); isOwn { // an earlier plane on this host may have left the file
-		if err := a.rollbackDetector.RecordEvidence(ctx, store.Evidence{Epoch: last.At.UnixMilli(), Entry: last.Seq, Witness: "audit sink", Log: aside}); err != nil {
+		if err := a.rollbackDetector.RecordEvidence(ctx, store.RollbackEvidence{Epoch: last.At.UnixMilli(), LostEntrySeq: last.Seq, Witness: "audit sink", LogPath: aside}); err != nil {
 			return err
 		}
 	}

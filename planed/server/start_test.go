@@ -20,8 +20,8 @@ import (
 
 func TestStartEnablesChecksInAPI(t *testing.T) { // R26, R54, R55
 	o := newPlane(t)
-	o.GateFile = filepath.Join(o.Dir, "gate")
-	must(t, gatetoken.CreateFile(o.GateFile, 1))
+	o.GateTokenFile = filepath.Join(o.Dir, "gate")
+	must(t, gatetoken.CreateFile(o.GateTokenFile, 1))
 	o.RequireTouch = true
 	o.CertificateLifetime = time.Hour
 	must(t, restoremark.ForDataDir(o.Dir).Set(restoremark.State{SecretDigest: secret.New("fi_").Digest().Hex()}))
@@ -32,9 +32,9 @@ func TestStartEnablesChecksInAPI(t *testing.T) { // R26, R54, R55
 		"touch":            a.RequireTouch,
 		"certificate life": a.CertificateLifetime == time.Hour,
 		"restore lock":     errors.Is(a.RestoreMark.CheckKeyAdmitted(""), restoremark.ErrRestored),
-		"receipts":         a.RollbackWatch != nil && len(a.RollbackWatch.Key) >= 16,
-		"URL":              a.SignedURL != nil,
-		"roots":            a.Trust != nil,
+		"receipts":         a.RollbackDetector != nil && len(a.RollbackDetector.ReceiptMACKey) >= 16,
+		"URL":              a.RotatableURL != nil,
+		"roots":            a.TrustRoots != nil,
 	} {
 		if !enabled {
 			t.Errorf("%s: not enabled", name)
@@ -67,7 +67,7 @@ func TestHTTPErrorsContainNoAddresses(t *testing.T) { // R18
 
 	o.Log = hclog.New(&hclog.LoggerOptions{Output: file, Level: hclog.Debug})
 	p := runPlane(t, o)
-	for _, server := range []*http.Server{p.public, p.mtls, p.metrics} {
+	for _, server := range []*http.Server{p.publicServer, p.mtlsServer, p.metricsServer} {
 		server.ErrorLog.Print("http: TLS handshake error from 192.0.2.7:4711: EOF")
 	}
 
@@ -94,7 +94,7 @@ func TestMoveRequiresStatementForThisPlane(t *testing.T) { // R26
 	o := newPlane(t)
 	s := startServer(t, o)
 	for plane, want := range map[string]bool{o.Plane.URL: true, "https://other.example": false} {
-		if err := s.url.CheckRotation(&wire.MaterialStatement{PlaneURLs: []string{plane}, NewURL: "https://new.example"}); (err == nil) != want {
+		if err := s.urlSetting.CheckRotation(&wire.MaterialStatement{PlaneURLs: []string{plane}, NewURL: "https://new.example"}); (err == nil) != want {
 			t.Errorf("%s: got %v", plane, err)
 		}
 	}

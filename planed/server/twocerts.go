@@ -19,19 +19,19 @@ import (
 // Such a machine names its root in the TLS hello (cahint.ALPNForKeyID). An agent that cannot do so gets the certificate
 // that the plane's machines got before.
 
-// wantsOwnCertificate reports whether a client needs the certificate of the plane's own CA.
-func (s *Server) wantsOwnCertificate(hello *tls.ClientHelloInfo) bool {
-	if compat.CannotNameRoot(hello.SupportedProtos) {
+// wantsPlaneCACertificate reports whether a client needs the certificate of the plane's own CA.
+func (s *Server) wantsPlaneCACertificate(hello *tls.ClientHelloInfo) bool {
+	if compat.IsAgentWithoutRootHint(hello.SupportedProtos) {
 		return s.presentedCerts == datadir.PresentedBoth
 	}
-	return slices.ContainsFunc(hello.SupportedProtos, s.authority.Current().MatchesHint)
+	return slices.ContainsFunc(hello.SupportedProtos, s.authority.Current().MatchesRootHint)
 }
 
-// choosePresentedCertificates compares the certificates with those of the plane's last run, and warns if machines may lack theirs.
-// Call it before openMaterial, which gives a new plane its first version of the roots.
-func (s *Server) choosePresentedCertificates() error {
+// choosePresentedCerts compares the certificates with those of the plane's last run, and warns if machines may lack theirs.
+// Call it before openRotationEngines, which gives a new plane its first version of the roots.
+func (s *Server) choosePresentedCerts() error {
 	o, ctx := s.opts, context.Background()
-	last, err := datadir.LastPresented(o.Dir)
+	last, err := datadir.LastPresentedCerts(o.Dir)
 	if err != nil {
 		return err
 	}
@@ -59,11 +59,11 @@ func (s *Server) choosePresentedCertificates() error {
 	case !hasMachines:
 	case s.presentedCerts == datadir.PresentedBoth:
 		o.Log.Warn("machines that have pinned the plane's root keep getting its own certificate, and not that of --tls-cert; to move them, run fleet rotate ca --to system")
-	case s.presentedCerts == datadir.PresentedFile && roots.Version > 0:
+	case s.presentedCerts == datadir.PresentedFile && roots.CurrentVersion > 0:
 		o.Log.Warn("this plane has run without --tls-cert before; if older agents have pinned its root, they cannot connect until you have started the plane once without that flag")
 	case s.presentedCerts == datadir.PresentedOwn && last != datadir.PresentedUnknown:
 		unsure, err := machinesWhere(ctx, s.store, func(r *machine.Row) bool {
-			return !signedconfig.HoldsOwnRoot(roots, r.MaterialVersion(wire.MaterialTrust))
+			return !signedconfig.VersionTrustsPlaneRoot(roots, r.MaterialVersion(wire.MaterialTrust))
 		})
 		if err != nil {
 			return err
@@ -74,7 +74,7 @@ func (s *Server) choosePresentedCertificates() error {
 		}
 	}
 
-	if err := datadir.RecordPresented(o.Dir, s.presentedCerts); err != nil {
+	if err := datadir.RecordPresentedCerts(o.Dir, s.presentedCerts); err != nil {
 		o.Log.Error("cannot record which certificates the plane presents", "error", err.Error()) // a full disk must not prevent the start
 	}
 
@@ -87,7 +87,7 @@ func (s *Server) MachinesBehindOnRoots(ctx context.Context) (admin.MachineSample
 }
 
 // MachinesBehindOnRoots implements admin.Maintenance.
-func (o Offline) MachinesBehindOnRoots(ctx context.Context) (admin.MachineSample, error) {
+func (o OfflineAdmin) MachinesBehindOnRoots(ctx context.Context) (admin.MachineSample, error) {
 	return behindOnRoots(ctx, o.Store)
 }
 
@@ -96,7 +96,7 @@ func behindOnRoots(ctx context.Context, st store.Store) (admin.MachineSample, er
 	if err != nil || roots.TargetStatement().IsZero() { // without a statement, no machine was sent to another root
 		return admin.MachineSample{}, err
 	}
-	if roots.Running() && signedconfig.HoldsOwnRoot(roots, roots.TargetVersion()) { // any machine may have just moved to the pending root
+	if roots.Running() && signedconfig.VersionTrustsPlaneRoot(roots, roots.TargetVersion()) { // any machine may have just moved to the pending root
 		return machinesWhere(ctx, st, func(*machine.Row) bool { return true })
 	}
 	return machinesWhere(ctx, st, func(r *machine.Row) bool { return r.MaterialVersion(wire.MaterialTrust) != roots.TargetVersion() })

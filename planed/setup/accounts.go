@@ -25,8 +25,8 @@ func (u unit) programPath(ctx context.Context) string {
 	if found := programInUnit.FindStringSubmatch(u.property(ctx, "ExecStart")); found != nil && filepath.Base(found[1]) == string(u) {
 		return found[1]
 	}
-	if exists(u.localProgram()) { // the unit starts a wrapper
-		return u.localProgram()
+	if exists(u.localProgramPath()) { // the unit starts a wrapper
+		return u.localProgramPath()
 	}
 	return "/usr/bin/" + string(u)
 }
@@ -47,9 +47,9 @@ func ownerOf(info os.FileInfo) *syscall.Credential {
 	return &syscall.Credential{Uid: st.Uid, Gid: st.Gid}
 }
 
-// withDepotd gives use() a command of depotd, under the account that owns the depot's directory. systemd hides that directory
+// withDepotdCommand gives use() a command of depotd, under the account that owns the depot's directory. systemd hides that directory
 // from its owner outside of the service, so the command gets it as an open file.
-func withDepotd(ctx context.Context, verb string, use func(*exec.Cmd) error) error {
+func withDepotdCommand(ctx context.Context, verb string, use func(*exec.Cmd) error) error {
 	dir, err := os.Open(depotDir)
 	if err != nil {
 		return err

@@ -43,19 +43,19 @@ func withEnvFileValue(file, name, value string) string {
 	if value == "" {
 		return strings.Join(others, "")
 	}
-	return withLine(strings.Join(others, ""), name+"="+value+"\n")
+	return appendLine(strings.Join(others, ""), name+"="+value+"\n")
 }
 
-func withLine(file, line string) string {
+func appendLine(file, line string) string {
 	if file != "" && !strings.HasSuffix(file, "\n") {
 		file += "\n"
 	}
 	return file + line
 }
 
-// formerAddresses returns the addresses that the depot must keep serving besides the wanted one, because queued orders and
+// formerDepotAddrs returns the addresses that the depot must keep serving besides the wanted one, because queued orders and
 // invitations contain the URL of their time. The settings are those before the move.
-func formerAddresses(settings string, was, want urlLayout) []string {
+func formerDepotAddrs(settings string, was, want urlLayout) []string {
 	former := strings.Split(envFileValue(settings, formerListen), ",")
 	if was.depotURL != "" && !was.sharesPort() && portOf(was.depotURL) != portOf(want.depotURL) {
 		former = append(former, cmp.Or(envFileValue(settings, "LISTEN"), ":"+depotPort))
@@ -67,12 +67,12 @@ func formerAddresses(settings string, was, want urlLayout) []string {
 }
 
 func (s *installer) startDepot(ctx context.Context) error {
-	settings, err := readFile(depotSettingsFile)
+	settings, err := readFileOrEmpty(depotSettingsFile)
 	if err != nil {
 		return err
 	}
 
-	former := strings.Join(formerAddresses(settings, s.oldLayout, s.newLayout), ",")
+	former := strings.Join(formerDepotAddrs(settings, s.oldLayout, s.newLayout), ",")
 	settings = withEnvFileValue(settings, formerListen, former)
 	if listen := s.newLayout.listenAddrs()[depotUnit]; listen != s.oldLayout.listenAddrs()[depotUnit] || s.newLayout.sharesPort() { // else the person's address stays
 		settings = withEnvFileValue(settings, "LISTEN", listen)
@@ -81,16 +81,16 @@ func (s *installer) startDepot(ctx context.Context) error {
 		settings = withEnvFileValue(settings, "URL", s.newLayout.depotURL)
 	}
 
-	if err := depotUnit.writeSettings(ctx, depotSettingsFile, settings); err != nil {
+	if err := depotUnit.stopAndWriteIfChanged(ctx, depotSettingsFile, settings); err != nil {
 		return err
 	}
 
-	started, err := depotUnit.start(ctx)
+	started, err := depotUnit.enableAndStart(ctx)
 	if err != nil {
 		return err
 	}
 
-	if err := retryUntilStarted(ctx, func() error { return s.probeDepot(ctx, envFileValue(settings, "LISTEN")) }); err != nil {
+	if err := retryUntilStartTimeout(ctx, func() error { return s.probeDepot(ctx, envFileValue(settings, "LISTEN")) }); err != nil {
 		return depotUnit.wrapFailure(err)
 	}
 
@@ -106,8 +106,8 @@ func (s *installer) startDepot(ctx context.Context) error {
 	return nil
 }
 
-func (s *installer) readDepotPin() error {
-	text, err := readFile(depotIdentityFile)
+func (s *installer) loadDepotPin() error {
+	text, err := readFileOrEmpty(depotIdentityFile)
 	if err != nil {
 		return err
 	}
@@ -132,11 +132,11 @@ func (s *installer) readDepotPin() error {
 
 // probeDepot sets depotPin, and returns an error until the depot answers. "listen" is empty for the unit's default.
 func (s *installer) probeDepot(ctx context.Context, listen string) error {
-	if err := s.readDepotPin(); err != nil {
+	if err := s.loadDepotPin(); err != nil {
 		return err
 	}
 	if listen == "" {
 		listen = net.JoinHostPort("", depotPort)
 	}
-	return checkServer(ctx, listen, s.newLayout.depotURL, s.depotPin)
+	return checkServerPin(ctx, listen, s.newLayout.depotURL, s.depotPin)
 }

@@ -48,8 +48,8 @@ func (u unit) property(ctx context.Context, name string) string {
 
 func (u unit) isActive(ctx context.Context) bool { return u.property(ctx, "ActiveState") == "active" }
 
-// fileText returns the unit's file and its drop-ins. It has the credentials, which property cannot print.
-func (u unit) fileText(ctx context.Context) (string, error) {
+// textWithDropIns returns the unit's file and its drop-ins. It has the credentials, which property cannot print.
+func (u unit) textWithDropIns(ctx context.Context) (string, error) {
 	return runProgram(ctx, "systemctl", "cat", string(u))
 }
 
@@ -61,8 +61,8 @@ func (u unit) systemctl(ctx context.Context, verb string) error {
 	return nil
 }
 
-// start enables the unit and starts it. It returns false if the unit was running.
-func (u unit) start(ctx context.Context) (started bool, err error) {
+// enableAndStart enables the unit and starts it. It returns false if the unit was running.
+func (u unit) enableAndStart(ctx context.Context) (started bool, err error) {
 	if err := u.systemctl(ctx, "enable"); err != nil || u.isActive(ctx) {
 		return false, err
 	}
@@ -70,10 +70,10 @@ func (u unit) start(ctx context.Context) (started bool, err error) {
 	return true, u.systemctl(ctx, "restart")
 }
 
-// writeSettings writes a file with settings of the unit. It stops the unit before a change, so that a unit which runs has read
+// stopAndWriteIfChanged writes a file with settings of the unit. It stops the unit before a change, so that a unit which runs has read
 // the file, also after an interruption.
-func (u unit) writeSettings(ctx context.Context, path, text string) error {
-	if old, err := readFile(path); err != nil || old == text {
+func (u unit) stopAndWriteIfChanged(ctx context.Context, path, text string) error {
+	if old, err := readFileOrEmpty(path); err != nil || old == text {
 		return err
 	}
 	if err := u.systemctl(ctx, "stop"); err != nil {
@@ -122,8 +122,8 @@ func exists(path string) bool {
 	return err == nil
 }
 
-// readFile returns "" for a file that does not exist.
-func readFile(path string) (string, error) {
+// readFileOrEmpty returns "" for a file that does not exist.
+func readFileOrEmpty(path string) (string, error) {
 	text, err := textfile.ReadDecoded(path, maxFileSize)
 	if errors.Is(err, fs.ErrNotExist) {
 		return "", nil
@@ -173,9 +173,9 @@ func tryListen(addr string) error {
 	return listener.Close()
 }
 
-// checkServer returns an error unless the server at an address presents a certificate with this pin for the URL's host. It
+// checkServerPin returns an error unless the server at an address presents a certificate with this pin for the URL's host. It
 // sends no request. A plane presents its root.
-func checkServer(ctx context.Context, addr, url, pin string, moreProtocols ...string) error {
+func checkServerPin(ctx context.Context, addr, url, pin string, moreProtocols ...string) error {
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
 
@@ -194,8 +194,8 @@ func checkServer(ctx context.Context, addr, url, pin string, moreProtocols ...st
 	return errors.New("a different server responds at that address")
 }
 
-// retryUntilStarted calls try() until it succeeds, and otherwise returns its last error after startTimeout.
-func retryUntilStarted(ctx context.Context, try func() error) error {
+// retryUntilStartTimeout calls try() until it succeeds, and otherwise returns its last error after startTimeout.
+func retryUntilStartTimeout(ctx context.Context, try func() error) error {
 	deadline := time.Now().Add(startTimeout)
 	for {
 		err := try()

@@ -26,11 +26,11 @@ type hostFile struct {
 	Path string      `json:"path"`
 	Mode fs.FileMode `json:"mode"`
 	// ForPlane is true if the plane reads the file. The other two say what belongs to the plane's account.
-	ForPlane   bool `json:"for_plane,omitempty"`
-	OfPlane    bool `json:"of_plane,omitempty"`
-	DirOfPlane bool `json:"dir_of_plane,omitempty"`
-	// ChosenByPlane is true if that account can have chosen the path. Root then does not write there.
-	ChosenByPlane bool `json:"chosen_by_plane,omitempty"`
+	ForPlane           bool `json:"for_plane,omitempty"`
+	FileOfPlaneAccount bool `json:"of_plane,omitempty"`
+	DirOfPlaneAccount  bool `json:"dir_of_plane,omitempty"`
+	// PathChosenByPlane is true if that account can have chosen the path. Root then does not write there.
+	PathChosenByPlane bool `json:"chosen_by_plane,omitempty"`
 }
 
 // settingsFiles returns the paths of the files that only root chooses. Some may not exist.
@@ -82,7 +82,7 @@ func saveHostFiles(ctx context.Context, w *backup.Writer, paths []string, plane 
 		}
 
 		saved = append(saved, hostFile{Path: path, Mode: effectiveMode(path, info.Mode().Perm()), ForPlane: plane != nil,
-			OfPlane: isOfPlane(path), DirOfPlane: isOfPlane(filepath.Dir(path))})
+			FileOfPlaneAccount: isOfPlane(path), DirOfPlaneAccount: isOfPlane(filepath.Dir(path))})
 	}
 
 	return saved, nil
@@ -120,13 +120,13 @@ func effectiveMode(path string, mode fs.FileMode) fs.FileMode {
 // restoreSettings comes before restoreOptionFiles, because a setting can name the plane's account.
 func (r *restoration) restoreSettings(ctx context.Context) error {
 	var moved []string // the old host can have had the package, and this one the archive
-	for u, old := range r.manifest.Programs {
+	for u, old := range r.manifest.ProgramPaths {
 		if !exists(old) {
 			moved = append(moved, "ExecStart="+old, "ExecStart="+u.programPath(ctx))
 		}
 	}
 
-	err := r.eachHostFile(false, func(f hostFile, content []byte) error {
+	err := r.restoreMissingHostFiles(false, func(f hostFile, content []byte) error {
 		return writePublicFile(f.Path, []byte(strings.NewReplacer(moved...).Replace(string(content))), f.Mode.Perm())
 	})
 	if err != nil {
@@ -141,12 +141,12 @@ func (r *restoration) restoreOptionFiles(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return r.eachHostFile(true, func(f hostFile, content []byte) error { return f.install(ctx, content, account) })
+	return r.restoreMissingHostFiles(true, func(f hostFile, content []byte) error { return f.install(ctx, content, account) })
 }
 
-// eachHostFile skips a file that the host has, because that is newer, or a person's correction after a first attempt.
-func (r *restoration) eachHostFile(forPlane bool, place func(hostFile, []byte) error) error {
-	for _, f := range r.manifest.Files {
+// restoreMissingHostFiles skips a file that the host has, because that is newer, or a person's correction after a first attempt.
+func (r *restoration) restoreMissingHostFiles(forPlane bool, place func(hostFile, []byte) error) error {
+	for _, f := range r.manifest.HostFiles {
 		if f.ForPlane != forPlane {
 			continue
 		}
@@ -174,13 +174,13 @@ func (r *restoration) eachHostFile(forPlane bool, place func(hostFile, []byte) e
 // install gives the file its name only after its owner. It gets the plane's group, because this host may lack its former one.
 func (f hostFile) install(ctx context.Context, content []byte, plane *syscall.Credential) error {
 	dir := filepath.Dir(f.Path)
-	if f.DirOfPlane && !f.ChosenByPlane {
-		if err := makeDirFor(plane, dir); err != nil {
+	if f.DirOfPlaneAccount && !f.PathChosenByPlane {
+		if err := makePrivateDirFor(plane, dir); err != nil {
 			return err
 		}
 	}
 
-	if f.ChosenByPlane || !isControlledOnlyByRoot(dir) {
+	if f.PathChosenByPlane || !isControlledOnlyByRoot(dir) {
 		const write = `umask 077; mkdir -p "$1"; cat >"$2.new"; chmod "$3" "$2.new"; sync "$2.new"; mv "$2.new" "$2"; sync "$1"`
 		cmd := commandAs(ctx, plane, "sh", "-ec", write, "sh", dir, f.Path, fmt.Sprintf("%o", f.Mode.Perm()))
 		cmd.Stdin = bytes.NewReader(content)
@@ -199,7 +199,7 @@ func (f hostFile) install(ctx context.Context, content []byte, plane *syscall.Cr
 	defer os.Remove(file.Name())
 
 	uid := 0
-	if f.OfPlane {
+	if f.FileOfPlaneAccount {
 		uid = int(plane.Uid)
 	}
 
@@ -211,8 +211,8 @@ func (f hostFile) install(ctx context.Context, content []byte, plane *syscall.Cr
 	return durable.Rename(file.Name(), f.Path)
 }
 
-// makeDirFor creates a private directory of an account, unless it exists, or another account than root could redirect it.
-func makeDirFor(account *syscall.Credential, dir string) error {
+// makePrivateDirFor creates a private directory of an account, unless it exists, or another account than root could redirect it.
+func makePrivateDirFor(account *syscall.Credential, dir string) error {
 	if exists(dir) || !isControlledOnlyByRoot(dir) {
 		return nil
 	}

@@ -31,7 +31,7 @@ const (
 
 // readInvitation returns the invitation in the file of the options. Its Servers is nil if there is no file.
 func (s *installer) readInvitation() (invitation.Invitation, error) {
-	text, err := readFile(s.InviteFile)
+	text, err := readFileOrEmpty(s.InviteFile)
 	if text == "" || err != nil {
 		return invitation.Invitation{}, err
 	}
@@ -43,7 +43,7 @@ func (s *installer) readInvitation() (invitation.Invitation, error) {
 	return found, nil
 }
 
-func (s *installer) checkInviteFile(context.Context) error {
+func (s *installer) checkInvitePath(context.Context) error {
 	dir, err := filepath.EvalSymlinks(filepath.Dir(s.InviteFile))
 	if err != nil {
 		return fmt.Errorf("cannot write the invitation: %w", err)
@@ -56,15 +56,15 @@ func (s *installer) checkInviteFile(context.Context) error {
 	return err
 }
 
-// issueInvitation writes the invitation, and returns false if none is needed.
-func (s *installer) issueInvitation(ctx context.Context) (bool, error) {
-	if isRestorePending() {
+// issueInvitationIfNeeded writes the invitation, and returns false if none is needed.
+func (s *installer) issueInvitationIfNeeded(ctx context.Context) (bool, error) {
+	if isLockedAfterRestore() {
 		s.ReportStep("invitation",
 			"the server is waiting for fleet login --invite-file with the invitation from the restore; if that invitation is lost, repeat the restore")
 		return false, nil
 	}
 
-	used, err := hasPeople(ctx)
+	used, err := hasAnyoneLoggedIn(ctx)
 	if err != nil {
 		return false, err
 	}
@@ -74,12 +74,12 @@ func (s *installer) issueInvitation(ctx context.Context) (bool, error) {
 		return false, nil
 	}
 
-	if !used && cmp.Or(s.Owner, s.plane.Owner) != s.plane.Owner { // a second name would leave two open invitations
-		return false, fault.New(fault.Refused, wire.CodeConflict, "the plane has already invited %s as its first owner", s.plane.Owner).
-			WithHint("omit --owner, log in, and then run: fleet person add %s --role owner", s.Owner)
+	if !used && cmp.Or(s.OwnerToInvite, s.plane.FirstOwner) != s.plane.FirstOwner { // a second name would leave two open invitations
+		return false, fault.New(fault.Refused, wire.CodeConflict, "the plane has already invited %s as its first owner", s.plane.FirstOwner).
+			WithHint("omit --owner, log in, and then run: fleet person add %s --role owner", s.OwnerToInvite)
 	}
 
-	signers, err := readFile(depotSignersFile)
+	signers, err := readFileOrEmpty(depotSignersFile)
 	if err != nil {
 		return false, err
 	}
@@ -93,16 +93,16 @@ func (s *installer) issueInvitation(ctx context.Context) (bool, error) {
 	verb := "kept"
 	if !isCurrent || s.NewInvitation {
 		verb = "wrote"
-		if invited, atDepot, err = s.newInvitation(ctx, signers, used); err != nil {
+		if invited, atDepot, err = s.createInvitationAtServers(ctx, signers, used); err != nil {
 			return false, err
 		}
 	}
 
-	if err := s.putInvitation(invited.PlaneSecret, invited.Servers.DepotSecret); err != nil {
+	if err := s.writeInvitationFile(invited.PlaneSecret, invited.Servers.DepotSecret); err != nil {
 		return false, err
 	}
 
-	s.ReportStep("invitation", "%s %s for the owner %s; it is valid for one key, until %s", verb, s.InviteFile, cmp.Or(s.Owner, s.plane.Owner),
+	s.ReportStep("invitation", "%s %s for the owner %s; it is valid for one key, until %s", verb, s.InviteFile, cmp.Or(s.OwnerToInvite, s.plane.FirstOwner),
 		atDepot.ExpiresAt.Local().Format(time.DateTime))
 	if verb == "wrote" && s.oldLayout.planeURL != "" {
 		s.ReportStep("invitation", "the owner's previous invitation is no longer valid")
@@ -111,13 +111,13 @@ func (s *installer) issueInvitation(ctx context.Context) (bool, error) {
 	return true, nil
 }
 
-func (s *installer) putInvitation(atPlane, atDepot secret.Text) error {
+func (s *installer) writeInvitationFile(atPlane, atDepot secret.Text) error {
 	servers := &invitation.Servers{PlaneURL: s.newLayout.planeURL, PlaneCAPin: s.plane.CAPin, DepotURL: s.newLayout.depotURL, DepotPin: s.depotPin, DepotSecret: atDepot}
-	text := invitation.Invitation{PlaneSecret: atPlane, Servers: servers, ServerRestored: isRestorePending()}.Format()
+	text := invitation.Invitation{PlaneSecret: atPlane, Servers: servers, ServerRestored: isLockedAfterRestore()}.Format()
 	if err := durable.WriteFile(s.InviteFile, []byte(text.Reveal()+"\n"), 0o600); err != nil {
 		return fmt.Errorf("cannot write the invitation: %w", err)
 	}
-	return os.Lchown(s.InviteFile, s.InviteUID, -1)
+	return os.Lchown(s.InviteFile, s.InviteFileOwnerUID, -1)
 }
 
 // findUsableInvitation reports whether both servers would take an invitation that nobody has used.
@@ -133,9 +133,9 @@ func findUsableInvitation(invited invitation.Invitation, signers string) (invita
 	return invitation.DepotEntry{}, false
 }
 
-// newInvitation creates a secret at each server. The plane drops the owner's earlier invitation. At the depot, the earlier
+// createInvitationAtServers creates a secret at each server. The plane drops the owner's earlier invitation. At the depot, the earlier
 // ones expire. Their lines stay if they can stand for somebody's key, which none does until the plane is used.
-func (s *installer) newInvitation(ctx context.Context, signers string, used bool) (i invitation.Invitation, atDepot invitation.DepotEntry, err error) {
+func (s *installer) createInvitationAtServers(ctx context.Context, signers string, used bool) (i invitation.Invitation, atDepot invitation.DepotEntry, err error) {
 	i.Servers = &invitation.Servers{DepotSecret: secret.New("fd_")}
 	atDepot = invitation.DepotEntry{SecretDigest: i.Servers.DepotSecret.Digest(), ExpiresAt: time.Now().Add(datadir.InvitationLifetime)}
 	plane, err := admin.Dial(PlaneDir, datadir.FileSocket)
@@ -146,7 +146,7 @@ func (s *installer) newInvitation(ctx context.Context, signers string, used bool
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 
-	if _, err := plane.RecoverOwner(ctx, cmp.Or(s.Owner, s.plane.Owner), false); err != nil {
+	if _, err := plane.InviteRecoveryOwner(ctx, cmp.Or(s.OwnerToInvite, s.plane.FirstOwner), false); err != nil {
 		return i, atDepot, err
 	}
 	if i.PlaneSecret, err = readOwnerInvite(); err != nil {
@@ -159,7 +159,7 @@ func (s *installer) newInvitation(ctx context.Context, signers string, used bool
 	}
 
 	signers = invitation.ExpireDepotEntries(signers)
-	return i, atDepot, writeOrRemoveFile(depotSignersFile, withLine(signers, atDepot.SignersFileLine()))
+	return i, atDepot, writeOrRemoveFile(depotSignersFile, appendLine(signers, atDepot.SignersFileLine()))
 }
 
 // readOwnerInvite follows no link, because root must not read another file on behalf of the plane's account.

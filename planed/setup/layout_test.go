@@ -59,7 +59,7 @@ func TestMovedDepotKeepsFormerAddresses(t *testing.T) {
 		"back from nginx":  {"LISTEN=" + innerDepotAddr + "\n" + formerListen + "=:8444", "https://d", "https://a:8444", ""},
 		"the plane's port": {formerListen + "=:443", "https://a:8444", "https://a:8444", ""},
 	} {
-		got := formerAddresses(c.settings, urlLayout{"https://a", c.from}, urlLayout{"https://a", c.to})
+		got := formerDepotAddrs(c.settings, urlLayout{"https://a", c.from}, urlLayout{"https://a", c.to})
 		if strings.Join(got, ",") != c.want {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
 		}

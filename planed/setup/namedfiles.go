@@ -10,22 +10,22 @@ import (
 	"syscall"
 )
 
-// chosenFiles has the paths of the host's files for a backup, by the account that reads them. No path appears twice.
-type chosenFiles struct{ readByRoot, readByPlane, missing []string }
+// backupFilePaths has the paths of the host's files for a backup, by the account that reads them. No path appears twice.
+type backupFilePaths struct{ readByRoot, readByPlane, omitted []string }
 
-func (c *chosenFiles) add(list *[]string, path string) {
-	if !slices.Contains(slices.Concat(c.readByRoot, c.readByPlane, c.missing), path) {
+func (c *backupFilePaths) addIfUnlisted(list *[]string, path string) {
+	if !slices.Contains(slices.Concat(c.readByRoot, c.readByPlane, c.omitted), path) {
 		*list = append(*list, path)
 	}
 }
 
-// chooseHostFiles finds the files that the units name in flags, variables and credentials. Root reads no file that another
+// chooseFilesToBackUp finds the files that the units name in flags, variables and credentials. Root reads no file that another
 // account could redirect.
-func chooseHostFiles(ctx context.Context, options planeOptions, plane *syscall.Credential) (*chosenFiles, error) {
-	c := &chosenFiles{}
+func chooseFilesToBackUp(ctx context.Context, options planeOptions, plane *syscall.Credential) (*backupFilePaths, error) {
+	c := &backupFilePaths{}
 	for _, path := range settingsFiles(ctx) {
 		if strings.HasPrefix(path, "/run/") && exists(path) {
-			c.add(&c.missing, path)
+			c.addIfUnlisted(&c.omitted, path)
 		} else {
 			c.readByRoot = append(c.readByRoot, path)
 		}
@@ -33,28 +33,28 @@ func chooseHostFiles(ctx context.Context, options planeOptions, plane *syscall.C
 
 	for _, path := range options.referencedFiles() {
 		switch {
-		case isLoadedCredential(path):
+		case isSystemdCredentialPath(path):
 		case strings.HasPrefix(path, "/run/") && exists(path):
-			c.add(&c.missing, path)
+			c.addIfUnlisted(&c.omitted, path)
 		default:
-			c.add(&c.readByPlane, path)
+			c.addIfUnlisted(&c.readByPlane, path)
 		}
 	}
 
 	others := options.filesInVariables()
 	for _, u := range []unit{planeUnit, depotUnit} {
-		text, err := u.fileText(ctx)
+		text, err := u.textWithDropIns(ctx)
 		if err != nil {
 			return nil, err
 		}
 
-		for _, path := range credentialSources(text, "LoadCredentialEncrypted", "/etc/credstore.encrypted") {
-			c.add(&c.missing, path) // only this host can decrypt it
+		for _, path := range systemdCredentialSources(text, "LoadCredentialEncrypted", "/etc/credstore.encrypted") {
+			c.addIfUnlisted(&c.omitted, path) // only this host can decrypt it
 		}
 
-		for _, path := range credentialSources(text, "LoadCredential", "/etc/credstore") {
-			if isSmallFile(path) && isControlledOnlyByRoot(path) && !slices.Contains(others, path) {
-				c.add(&c.readByRoot, path)
+		for _, path := range systemdCredentialSources(text, "LoadCredential", "/etc/credstore") {
+			if isSmallPersistentFile(path) && isControlledOnlyByRoot(path) && !slices.Contains(others, path) {
+				c.addIfUnlisted(&c.readByRoot, path)
 			} else {
 				others = append(others, path)
 			}
@@ -62,21 +62,21 @@ func chooseHostFiles(ctx context.Context, options planeOptions, plane *syscall.C
 	}
 
 	for _, path := range others {
-		if isSmallFile(path) && commandAs(ctx, plane, "test", "-r", path).Run() == nil {
-			c.add(&c.readByPlane, path)
+		if isSmallPersistentFile(path) && commandAs(ctx, plane, "test", "-r", path).Run() == nil {
+			c.addIfUnlisted(&c.readByPlane, path)
 		} else {
-			c.add(&c.missing, path)
+			c.addIfUnlisted(&c.omitted, path)
 		}
 	}
 
 	return c, nil
 }
 
-// isLoadedCredential reports whether a path is systemd's copy of a credential. The backup has the source.
-func isLoadedCredential(path string) bool { return strings.HasPrefix(path, "/run/credentials/") }
+// isSystemdCredentialPath reports whether a path is systemd's copy of a credential. The backup has the source.
+func isSystemdCredentialPath(path string) bool { return strings.HasPrefix(path, "/run/credentials/") }
 
-// isSmallFile is false below /run, where a restored file would not survive a boot.
-func isSmallFile(path string) bool {
+// isSmallPersistentFile is false below /run, where a restored file would not survive a boot.
+func isSmallPersistentFile(path string) bool {
 	info, err := os.Stat(path)
 	return err == nil && info.Mode().IsRegular() && info.Size() <= maxFileSize && !strings.HasPrefix(path, "/run/")
 }
@@ -85,7 +85,7 @@ func isSmallFile(path string) bool {
 func (o planeOptions) filesInVariables() (paths []string) {
 	for _, variable := range o.environment() {
 		name, path, _ := strings.Cut(variable, "=")
-		if strings.HasPrefix(name, "PLANED_") || !filepath.IsAbs(path) || isLoadedCredential(path) {
+		if strings.HasPrefix(name, "PLANED_") || !filepath.IsAbs(path) || isSystemdCredentialPath(path) {
 			continue
 		}
 		if info, err := os.Stat(path); err == nil && info.Mode().IsRegular() {
@@ -95,8 +95,8 @@ func (o planeOptions) filesInVariables() (paths []string) {
 	return paths
 }
 
-// credentialSources returns the paths in the lines KEY=ID[:PATH] of a unit. A relative path is below "dir". See systemd.exec(5).
-func credentialSources(unitText, key, dir string) (paths []string) {
+// systemdCredentialSources returns the paths in the lines KEY=ID[:PATH] of a unit. A relative path is below "dir". See systemd.exec(5).
+func systemdCredentialSources(unitText, key, dir string) (paths []string) {
 	for line := range strings.Lines(unitText) {
 		name, value, _ := strings.Cut(line, "=")
 		id, path, _ := strings.Cut(strings.TrimSpace(value), ":")

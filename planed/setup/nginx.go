@@ -40,7 +40,7 @@ stream {
 }
 `
 
-func nginxFile() string {
+func nginxConfigPath() string {
 	if exists(nginxTopLevel) {
 		return nginxTopLevel + "/90-fleet.conf"
 	}
@@ -55,10 +55,10 @@ func (l urlLayout) nginxConfigText() string {
 	return fmt.Sprintf(nginxConfig, hostOf(l.depotURL), innerDepotAddr, innerPlaneAddr, listen)
 }
 
-// checkNginx lets nginx judge its configuration together with ours, and then restores the file.
-func (s *installer) checkNginx(ctx context.Context) error {
-	file := nginxFile()
-	old, err := readFile(file)
+// testNginxConfig lets nginx judge its configuration together with ours, and then restores the file.
+func (s *installer) testNginxConfig(ctx context.Context) error {
+	file := nginxConfigPath()
+	old, err := readFileOrEmpty(file)
 	if err != nil {
 		return err
 	}
@@ -95,17 +95,17 @@ func nginxHint(refusal string) string {
 
 // stopUsingNginx frees the port that the servers no longer share.
 func (s *installer) stopUsingNginx(ctx context.Context) error {
-	if !s.oldLayout.sharesPort() || s.newLayout.sharesPort() || !exists(nginxFile()) {
+	if !s.oldLayout.sharesPort() || s.newLayout.sharesPort() || !exists(nginxConfigPath()) {
 		return nil
 	}
-	if err := putNginxLimits(ctx, ""); err != nil {
+	if err := writeNginxLimitsDropIn(ctx, ""); err != nil {
 		return err
 	}
-	if err := writeOrRemoveFile(nginxFile(), ""); err != nil {
+	if err := writeOrRemoveFile(nginxConfigPath(), ""); err != nil {
 		return err
 	}
 
-	s.ReportStep("nginx", "removed %s", nginxFile())
+	s.ReportStep("nginx", "removed %s", nginxConfigPath())
 	if !nginxUnit.isActive(ctx) {
 		return nil
 	}
@@ -114,10 +114,10 @@ func (s *installer) stopUsingNginx(ctx context.Context) error {
 		return err
 	}
 
-	return retryUntilStarted(ctx, func() error { return tryListen(s.oldLayout.listenAddrs()[nginxUnit]) })
+	return retryUntilStartTimeout(ctx, func() error { return tryListen(s.oldLayout.listenAddrs()[nginxUnit]) })
 }
 
-func putNginxLimits(ctx context.Context, text string) error {
+func writeNginxLimitsDropIn(ctx context.Context, text string) error {
 	if err := writeOrRemoveFile(nginxDropIn, text); err != nil {
 		return err
 	}
@@ -139,14 +139,14 @@ func (s *installer) startNginx(ctx context.Context) error {
 	if !s.newLayout.sharesPort() {
 		return nil
 	}
-	if err := writeOrRemoveFile(nginxFile(), s.newLayout.nginxConfigText()); err != nil {
+	if err := writeOrRemoveFile(nginxConfigPath(), s.newLayout.nginxConfigText()); err != nil {
 		return err
 	}
-	if err := putNginxLimits(ctx, nginxLimits); err != nil {
+	if err := writeNginxLimitsDropIn(ctx, nginxLimits); err != nil {
 		return err
 	}
 
-	started, err := nginxUnit.start(ctx)
+	started, err := nginxUnit.enableAndStart(ctx)
 	if err == nil && !started {
 		if err := raiseNginxFileLimit(ctx); err != nil {
 			s.ReportStep("nginx", "keeps its current open file limit until you run systemctl restart nginx: %s", err)
@@ -159,13 +159,13 @@ func (s *installer) startNginx(ctx context.Context) error {
 
 	local := "127.0.0.1:" + portOf(s.newLayout.planeURL)
 	passes := func() error {
-		if err := checkServer(ctx, local, s.newLayout.planeURL, s.plane.CAPin); err != nil {
+		if err := checkServerPin(ctx, local, s.newLayout.planeURL, s.plane.CAPin); err != nil {
 			return err
 		}
-		return checkServer(ctx, local, s.newLayout.depotURL, s.depotPin)
+		return checkServerPin(ctx, local, s.newLayout.depotURL, s.depotPin)
 	}
 
-	if err := retryUntilStarted(ctx, passes); err != nil {
+	if err := retryUntilStartTimeout(ctx, passes); err != nil {
 		if isSELinuxEnforcing() { // by default, nginx may not connect to the inner ports
 			return fault.Of(nginxUnit.wrapFailure(err)).
 				WithHint("SELinux may be blocking nginx; run: sudo setsebool -P httpd_can_network_connect on\nthen run planed setup again")
@@ -173,6 +173,6 @@ func (s *installer) startNginx(ctx context.Context) error {
 		return nginxUnit.wrapFailure(err)
 	}
 
-	s.ReportStep("nginx", "forwards port %s to both services by host name, as configured in %s", portOf(s.newLayout.planeURL), nginxFile())
+	s.ReportStep("nginx", "forwards port %s to both services by host name, as configured in %s", portOf(s.newLayout.planeURL), nginxConfigPath())
 	return nil
 }

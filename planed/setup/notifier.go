@@ -29,9 +29,9 @@ const (
 	notifyDropInText = "# Written by planed setup.\n[Service]\nEnvironmentFile=" + notifySettings + "\n"
 )
 
-// checkNotifier comes before all changes.
-func (s *installer) checkNotifier(ctx context.Context) error {
-	if !s.Notify.isEnabled() && !s.Notify.Off {
+// checkNotifyPrerequisites comes before all changes.
+func (s *installer) checkNotifyPrerequisites(ctx context.Context) error {
+	if !s.Notify.isEnabled() && !s.Notify.TurnOff {
 		return nil
 	}
 	if _, err := exec.LookPath("curl"); err != nil && s.Notify.isEnabled() {
@@ -49,19 +49,19 @@ func (s *installer) checkNotifier(ctx context.Context) error {
 
 // configureNotifier replaces the settings only after they have delivered a test message.
 func (s *installer) configureNotifier(ctx context.Context) error {
-	if s.Notify.Off {
+	if s.Notify.TurnOff {
 		return s.removeNotifier(ctx)
 	}
 	if !s.Notify.isEnabled() {
 		return nil
 	}
 
-	account, err := s.planeAccount(ctx)
+	account, err := s.ensurePlaneAccount(ctx)
 	if err != nil {
 		return err
 	}
 
-	program, err := installNotifyScript(s.Notify.script())
+	program, err := installNotifyScript(s.Notify.scriptName())
 	if err != nil {
 		return err
 	}
@@ -71,24 +71,24 @@ func (s *installer) configureNotifier(ctx context.Context) error {
 			WithHint("the plane keeps its previous settings; correct the new ones and run this command again")
 	}
 
-	s.ReportStep("notify", "sent a test message to %s", s.Notify.recipient())
-	if err := s.saveNotifier(ctx, account, program); err != nil {
+	s.ReportStep("notify", "sent a test message to %s", s.Notify.describeRecipient())
+	if err := s.saveNotifySettings(ctx, account, program); err != nil {
 		return err
 	}
 
-	_, err = planeUnit.start(ctx)
+	_, err = planeUnit.enableAndStart(ctx)
 	return err
 }
 
-// saveNotifier stops the plane if its variables change.
-func (s *installer) saveNotifier(ctx context.Context, account *syscall.Credential, program string) error {
+// saveNotifySettings stops the plane if its variables change.
+func (s *installer) saveNotifySettings(ctx context.Context, account *syscall.Credential, program string) error {
 	settings := "# Written by planed setup.\nPLANED_NOTIFY=" + program + "\n"
-	for _, variable := range s.Notify.variables(notifyNetrc) {
+	for _, variable := range s.Notify.scriptEnv(notifyNetrc) {
 		settings += strings.Replace(variable, "=", "='", 1) + "'\n"
 	}
 
-	oldSettings, settingsErr := readFile(notifySettings)
-	oldNetrc, netrcErr := readFile(notifyNetrc)
+	oldSettings, settingsErr := readFileOrEmpty(notifySettings)
+	oldNetrc, netrcErr := readFileOrEmpty(notifyNetrc)
 	if err := cmp.Or(settingsErr, netrcErr); err != nil {
 		return err
 	}
@@ -100,8 +100,8 @@ func (s *installer) saveNotifier(ctx context.Context, account *syscall.Credentia
 		settings += grouped
 	}
 
-	s.backupIsOutdated = settings != oldSettings || s.Notify.netrc() != oldNetrc
-	if err := s.putNetrc(ctx, account, notifyNetrc); err != nil {
+	s.backupIsOutdated = settings != oldSettings || s.Notify.netrcText() != oldNetrc
+	if err := s.writeOrRemoveNetrc(ctx, account, notifyNetrc); err != nil {
 		return err
 	}
 
@@ -114,14 +114,14 @@ func (s *installer) saveNotifier(ctx context.Context, account *syscall.Credentia
 		}
 	}
 
-	return planeUnit.writeSettings(ctx, notifyDropIn, notifyDropInText)
+	return planeUnit.stopAndWriteIfChanged(ctx, notifyDropIn, notifyDropInText)
 }
 
-func (s *installer) putNetrc(ctx context.Context, account *syscall.Credential, path string) error {
-	if s.Notify.Password.Empty() {
+func (s *installer) writeOrRemoveNetrc(ctx context.Context, account *syscall.Credential, path string) error {
+	if s.Notify.SMTPPassword.Empty() {
 		return removeIfPresent(path)
 	}
-	return hostFile{Path: path, Mode: 0o400, OfPlane: true}.install(ctx, []byte(s.Notify.netrc()), account)
+	return hostFile{Path: path, Mode: 0o400, FileOfPlaneAccount: true}.install(ctx, []byte(s.Notify.netrcText()), account)
 }
 
 func removeIfPresent(path string) error {
@@ -133,11 +133,11 @@ func removeIfPresent(path string) error {
 
 func (s *installer) removeNotifier(ctx context.Context) error {
 	s.backupIsOutdated = exists(notifySettings)
-	if err := planeUnit.writeSettings(ctx, notifyDropIn, ""); err != nil {
+	if err := planeUnit.stopAndWriteIfChanged(ctx, notifyDropIn, ""); err != nil {
 		return err
 	}
 
-	if _, err := planeUnit.start(ctx); err != nil {
+	if _, err := planeUnit.enableAndStart(ctx); err != nil {
 		return err
 	}
 	if err := errors.Join(removeIfPresent(notifySettings), removeIfPresent(notifyNetrc)); err != nil {
@@ -179,7 +179,7 @@ func (s *installer) sendTestMessage(ctx context.Context, account *syscall.Creden
 		return err
 	}
 
-	oldSettings, err := readFile(notifySettings)
+	oldSettings, err := readFileOrEmpty(notifySettings)
 	if err != nil {
 		return err
 	}
@@ -190,7 +190,7 @@ func (s *installer) sendTestMessage(ctx context.Context, account *syscall.Creden
 		return strings.Contains(oldSettings, "\n"+name+"=")
 	})
 
-	if err := s.putNetrc(ctx, account, netrc); err != nil {
+	if err := s.writeOrRemoveNetrc(ctx, account, netrc); err != nil {
 		return err
 	}
 	defer os.Remove(netrc)
@@ -208,7 +208,7 @@ func (s *installer) sendTestMessage(ctx context.Context, account *syscall.Creden
 	cmd := commandAs(ctx, account, program)
 	cmd.Stdin = strings.NewReader(string(input) + "\n")
 	cmd.Env = []string{"PATH=/usr/local/bin:/usr/bin:/bin", "FLEET_EVENT=" + doc.Event, "FLEET_SUMMARY=" + doc.Summary}
-	cmd.Env = slices.Concat(cmd.Env, kept, s.Notify.variables(netrc))
+	cmd.Env = slices.Concat(cmd.Env, kept, s.Notify.scriptEnv(netrc))
 	_, err = commandOutput(cmd)
 	return err
 }

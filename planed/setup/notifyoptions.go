@@ -14,40 +14,40 @@ import (
 
 // NotifyOptions says where notifications go. The zero value keeps the present settings.
 type NotifyOptions struct {
-	Off     bool
-	Webhook secret.Text // a URL
-	Format  string      // the script's NOTIFY_FORMAT, or "" to let it choose by the URL
+	TurnOff       bool
+	Webhook       secret.Text // a URL
+	WebhookFormat string      // the script's NOTIFY_FORMAT, or "" to let it choose by the URL
 
-	To, From string // From can be empty
-	SMTP     string // a URL
-	User     string // if empty, the sender logs in
-	Password secret.Text
+	MailTo, MailFrom string // From can be empty
+	SMTPURL          string // a URL
+	SMTPUser         string // if empty, the sender logs in
+	SMTPPassword     secret.Text
 }
 
-func (o NotifyOptions) isEnabled() bool { return !o.Webhook.Empty() || o.To != "" }
+func (o NotifyOptions) isEnabled() bool { return !o.Webhook.Empty() || o.MailTo != "" }
 
 // check returns a usage error. It quotes no URL, because one can contain a secret.
 func (o NotifyOptions) check() error {
 	hasWebhook := !o.Webhook.Empty()
-	hasMail := o.To+o.From+o.SMTP+o.User != "" || !o.Password.Empty()
+	hasMail := o.MailTo+o.MailFrom+o.SMTPURL+o.SMTPUser != "" || !o.SMTPPassword.Empty()
 	switch {
-	case hasWebhook && hasMail, o.Off && (hasWebhook || hasMail):
+	case hasWebhook && hasMail, o.TurnOff && (hasWebhook || hasMail):
 		return fault.Usagef("use only one of --webhook-file, the mail flags and --no-notify")
 	case hasWebhook && !isURL(o.Webhook.Reveal(), "https", "http"):
 		return fault.Usagef("--webhook-file must contain one URL, such as https://hooks.example.com/fleet")
-	case o.Format != "" && !hasWebhook:
+	case o.WebhookFormat != "" && !hasWebhook:
 		return fault.Usagef("--webhook-format requires --webhook-file")
 	case !hasMail:
 		return nil
-	case o.To == "" || o.SMTP == "":
+	case o.MailTo == "" || o.SMTPURL == "":
 		return fault.Usagef("sending mail requires both --mail-to and --smtp")
-	case !isURL(o.SMTP, "smtps", "smtp") || strings.Contains(o.SMTP, "@"):
+	case !isURL(o.SMTPURL, "smtps", "smtp") || strings.Contains(o.SMTPURL, "@"):
 		return fault.Usagef("--smtp must be smtps://HOST[:PORT] or smtp://HOST[:PORT]").WithHint("to log in, add --smtp-user and --smtp-password-file")
-	case !isMailAddress(o.To) || !isMailAddress(o.sender()):
+	case !isMailAddress(o.MailTo) || !isMailAddress(o.sender()):
 		return fault.Usagef("--mail-to and --mail-from each take one address, such as ops@example.com")
-	case o.User != "" && o.Password.Empty():
+	case o.SMTPUser != "" && o.SMTPPassword.Empty():
 		return fault.Usagef("--smtp-user requires --smtp-password-file")
-	case strings.ContainsFunc(o.User+o.Password.Reveal(), unicode.IsControl):
+	case strings.ContainsFunc(o.SMTPUser+o.SMTPPassword.Reveal(), unicode.IsControl):
 		return fault.Usagef("the SMTP user name and password must each be a single line")
 	}
 
@@ -68,38 +68,38 @@ func isMailAddress(value string) bool {
 	return needsNoEscaping(value) && strings.Count(value, "@") == 1 && !strings.ContainsAny(value, "<>,")
 }
 
-func (o NotifyOptions) sender() string { return cmp.Or(o.From, o.To) }
+func (o NotifyOptions) sender() string { return cmp.Or(o.MailFrom, o.MailTo) }
 
-func (o NotifyOptions) recipient() string { return cmp.Or(o.To, "the webhook") }
+func (o NotifyOptions) describeRecipient() string { return cmp.Or(o.MailTo, "the webhook") }
 
-func (o NotifyOptions) script() string {
-	if o.To != "" {
+func (o NotifyOptions) scriptName() string {
+	if o.MailTo != "" {
 		return "mail.sh"
 	}
 	return "webhook.sh"
 }
 
-// variables returns the environment of the script. "netrc" is the path of the file with the password.
-func (o NotifyOptions) variables(netrc string) []string {
-	if o.To == "" {
+// scriptEnv returns the environment of the script. "netrc" is the path of the file with the password.
+func (o NotifyOptions) scriptEnv(netrc string) []string {
+	if o.MailTo == "" {
 		variables := []string{"NOTIFY_URL=" + o.Webhook.Reveal()}
-		if o.Format != "" {
-			variables = append(variables, "NOTIFY_FORMAT="+o.Format)
+		if o.WebhookFormat != "" {
+			variables = append(variables, "NOTIFY_FORMAT="+o.WebhookFormat)
 		}
 		return variables
 	}
-	if o.Password.Empty() {
+	if o.SMTPPassword.Empty() {
 		netrc = ""
 	}
-	return []string{"NOTIFY_SMTP=" + o.SMTP, "NOTIFY_FROM=" + o.sender(), "NOTIFY_TO=" + o.To, "NOTIFY_NETRC=" + netrc}
+	return []string{"NOTIFY_SMTP=" + o.SMTPURL, "NOTIFY_FROM=" + o.sender(), "NOTIFY_TO=" + o.MailTo, "NOTIFY_NETRC=" + netrc}
 }
 
-// netrc returns the text of that file, or "" without a password.
-func (o NotifyOptions) netrc() string {
-	if o.Password.Empty() {
+// netrcText returns the text of that file, or "" without a password.
+func (o NotifyOptions) netrcText() string {
+	if o.SMTPPassword.Empty() {
 		return ""
 	}
-	return fmt.Sprintf("machine %s login %s password %s\n", hostOf(o.SMTP), quoteNetrc(cmp.Or(o.User, o.sender())), quoteNetrc(o.Password.Reveal()))
+	return fmt.Sprintf("machine %s login %s password %s\n", hostOf(o.SMTPURL), quoteNetrc(cmp.Or(o.SMTPUser, o.sender())), quoteNetrc(o.SMTPPassword.Reveal()))
 }
 
 // quoteNetrc quotes only where it must, because curl before 7.84 takes quotes literally.

@@ -11,13 +11,13 @@ func TestBadNotifyOptionsAreRefusedWithoutTheirSecret(t *testing.T) {
 	const to, smtp = "ops@example.com", "smtps://mail.example.com"
 	for name, o := range map[string]NotifyOptions{
 		"no scheme":        {Webhook: secret.FromString("example.com/lentils")},
-		"webhook and mail": {Webhook: secret.FromString("https://example.com/lentils"), To: to, SMTP: smtp},
-		"on and off":       {Off: true, To: to, SMTP: smtp},
-		"no server":        {To: to},
-		"password in URL":  {To: to, SMTP: "smtps://ops:lentils@mail.example.com"},
-		"two addresses":    {To: to + "," + to, SMTP: smtp},
-		"no password":      {To: to, SMTP: smtp, User: "ops"},
-		"two lines":        {To: to, SMTP: smtp, Password: secret.FromString("ops\nlentils")},
+		"webhook and mail": {Webhook: secret.FromString("https://example.com/lentils"), MailTo: to, SMTPURL: smtp},
+		"on and off":       {TurnOff: true, MailTo: to, SMTPURL: smtp},
+		"no server":        {MailTo: to},
+		"password in URL":  {MailTo: to, SMTPURL: "smtps://ops:lentils@mail.example.com"},
+		"two addresses":    {MailTo: to + "," + to, SMTPURL: smtp},
+		"no password":      {MailTo: to, SMTPURL: smtp, SMTPUser: "ops"},
+		"two lines":        {MailTo: to, SMTPURL: smtp, SMTPPassword: secret.FromString("ops\nlentils")},
 	} {
 		if err := o.check(); err == nil || strings.Contains(err.Error(), "lentils") {
 			t.Errorf("%s: got %v", name, err)

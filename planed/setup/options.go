@@ -22,8 +22,8 @@ const (
 // planeOptions has the sources of the options of planed serve, as the unit gives them.
 type planeOptions struct {
 	commandLine string // as systemctl show prints ExecStart
-	variables   string // lines, as in an EnvironmentFile
-	config      string // the text of the file in PLANED_CONFIG
+	envText     string // lines, as in an EnvironmentFile
+	configText  string // the text of the file in PLANED_CONFIG
 }
 
 var variableInUnit = regexp.MustCompile(`"[^"]*"|\S+`)
@@ -31,20 +31,20 @@ var variableInUnit = regexp.MustCompile(`"[^"]*"|\S+`)
 func readPlaneOptions(ctx context.Context, account *syscall.Credential) (o planeOptions, err error) {
 	o.commandLine = planeUnit.property(ctx, "ExecStart")
 	for _, variable := range variableInUnit.FindAllString(planeUnit.property(ctx, "Environment"), -1) {
-		o.variables += strings.Trim(variable, `"`) + "\n"
+		o.envText += strings.Trim(variable, `"`) + "\n"
 	}
 
 	for _, file := range planeUnit.environmentFiles(ctx) {
-		text, err := readFile(file)
+		text, err := readFileOrEmpty(file)
 		if err != nil {
 			return o, err
 		}
-		o.variables += text + "\n"
+		o.envText += text + "\n"
 	}
 
 	if file := o.get("config"); exists(file) {
 		text, err := readAs(ctx, account, file)
-		o.config = string(text)
+		o.configText = string(text)
 		return o, err
 	}
 
@@ -62,14 +62,14 @@ func (u unit) environmentFiles(ctx context.Context) (paths []string) {
 // get returns the value of the flag with this name, or "".
 func (o planeOptions) get(name string) string {
 	variable := "PLANED_" + strings.ToUpper(strings.ReplaceAll(name, "-", "_"))
-	return cmp.Or(o.commandLineValue(name), envFileValue(o.variables, variable), o.configValue(name))
+	return cmp.Or(o.commandLineValue(name), envFileValue(o.envText, variable), o.configValue(name))
 }
 
 // environment returns the unit's variables as NAME=VALUE.
 func (o planeOptions) environment() (all []string) {
-	for line := range strings.Lines(o.variables) {
+	for line := range strings.Lines(o.envText) {
 		if name, _, found := strings.Cut(strings.TrimSpace(line), "="); found && !strings.ContainsAny(name, "#; ") {
-			all = append(all, name+"="+envFileValue(o.variables, name))
+			all = append(all, name+"="+envFileValue(o.envText, name))
 		}
 	}
 	return all
@@ -77,7 +77,7 @@ func (o planeOptions) environment() (all []string) {
 
 // commandLineValue takes a value up to the next flag, because systemd prints the words without their quotes.
 func (o planeOptions) commandLineValue(name string) string {
-	expanded := os.Expand(o.commandLine, func(variable string) string { return envFileValue(o.variables, variable) })
+	expanded := os.Expand(o.commandLine, func(variable string) string { return envFileValue(o.envText, variable) })
 	if found := regexp.MustCompile(` --?` + name + `[ =](.+?)( +-| +;|$)`).FindStringSubmatch(expanded); found != nil {
 		return found[1]
 	}
@@ -85,7 +85,7 @@ func (o planeOptions) commandLineValue(name string) string {
 }
 
 func (o planeOptions) configValue(name string) string {
-	for line := range strings.Lines(o.config) {
+	for line := range strings.Lines(o.configText) {
 		if key, value, _ := strings.Cut(line, "="); strings.TrimSpace(key) == name {
 			return strings.TrimSpace(value)
 		}
@@ -93,10 +93,10 @@ func (o planeOptions) configValue(name string) string {
 	return ""
 }
 
-// rootControlled leaves out a file of settings that the plane's account could have written.
-func (o planeOptions) rootControlled() planeOptions {
+// withoutUntrustedConfig leaves out a file of settings that the plane's account could have written.
+func (o planeOptions) withoutUntrustedConfig() planeOptions {
 	if !isControlledOnlyByRoot(o.get("config")) {
-		o.config = ""
+		o.configText = ""
 	}
 	return o
 }
@@ -120,14 +120,14 @@ func (o planeOptions) referencedFiles() (paths []string) {
 	return paths
 }
 
-// turnOnAudit gives the plane an audit file, unless a person has chosen where the log goes.
-func (s *installer) turnOnAudit(ctx context.Context) error {
+// ensureAuditSink gives the plane an audit file, unless a person has chosen where the log goes.
+func (s *installer) ensureAuditSink(ctx context.Context) error {
 	options, err := s.planeOptions(ctx)
 	switch {
 	case err != nil:
 		return err
 	case options.configValue("audit-sink") != "": // our variable would hide it
-		return planeUnit.writeSettings(ctx, auditDropIn, "")
+		return planeUnit.stopAndWriteIfChanged(ctx, auditDropIn, "")
 	case options.get("audit-sink") != "":
 		return nil
 	}
@@ -135,7 +135,7 @@ func (s *installer) turnOnAudit(ctx context.Context) error {
 	if err := restore.SetAside(auditFile, ".old"); err != nil { // the plane does not start with a file that its log does not continue
 		return err
 	}
-	if err := planeUnit.writeSettings(ctx, auditDropIn, auditDropInText); err != nil {
+	if err := planeUnit.stopAndWriteIfChanged(ctx, auditDropIn, auditDropInText); err != nil {
 		return err
 	}
 
@@ -144,7 +144,7 @@ func (s *installer) turnOnAudit(ctx context.Context) error {
 }
 
 func (s *installer) planeOptions(ctx context.Context) (planeOptions, error) {
-	account, err := s.planeAccount(ctx)
+	account, err := s.ensurePlaneAccount(ctx)
 	if err != nil {
 		return planeOptions{}, err
 	}

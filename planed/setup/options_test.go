@@ -9,8 +9,8 @@ import (
 func TestOptionsNameTheirFiles(t *testing.T) {
 	o := planeOptions{
 		commandLine: "{ path=/usr/bin/planed ; argv[]=/usr/bin/planed serve --notify /opt/my tools/mail --audit-sink - $MORE --tls-key=/k ; pid=0 }",
-		variables:   "MORE=--tls-cert /c\nPLANED_CONFIG=/etc/planed.conf\nPLANED_NOTIFY=/hidden\n",
-		config:      "# pages-tls-key = /old\ngate-token-file = /etc/gate\n",
+		envText:     "MORE=--tls-cert /c\nPLANED_CONFIG=/etc/planed.conf\nPLANED_NOTIFY=/hidden\n",
+		configText:  "# pages-tls-key = /old\ngate-token-file = /etc/gate\n",
 	}
 	want := []string{"/etc/planed.conf", "/opt/my tools/mail", "/c", "/k", "/etc/gate.secondary", "/etc/gate"}
 	if got := o.referencedFiles(); !slices.Equal(got, want) || o.get("audit-sink") != "-" {
@@ -25,8 +25,8 @@ func TestRootTakesNoPathFromFileThatOthersCanChange(t *testing.T) {
 	}
 
 	for config, want := range map[string]string{"/planed.conf": "/x", dir + "/planed.conf": ""} {
-		o := planeOptions{variables: "PLANED_CONFIG=" + config, config: "notify = /x"}
-		if got := o.rootControlled().get("notify"); got != want {
+		o := planeOptions{envText: "PLANED_CONFIG=" + config, configText: "notify = /x"}
+		if got := o.withoutUntrustedConfig().get("notify"); got != want {
 			t.Errorf("%s: got %q, want %q", config, got, want)
 		}
 	}
@@ -38,7 +38,7 @@ func TestRootTakesNoPathFromFileThatOthersCanChange(t *testing.T) {
 
 func TestUnitNamesSourcesOfCredentials(t *testing.T) {
 	const text = "LoadCredential=a:/old\nLoadCredential=\n#LoadCredential=b:/b\nLoadCredential = c:/etc/c\nLoadCredential=d\nLoadCredentialEncrypted=e:/e\n"
-	if got := credentialSources(text, "LoadCredential", "/store"); !slices.Equal(got, []string{"/etc/c", "/store/d"}) {
+	if got := systemdCredentialSources(text, "LoadCredential", "/store"); !slices.Equal(got, []string{"/etc/c", "/store/d"}) {
 		t.Errorf("got %q", got)
 	}
 }

@@ -30,15 +30,15 @@ const (
 	behindNginxDropInText = "# Written by planed setup. nginx has the public port.\n[Service]\nEnvironment=PLANED_LISTEN=" + innerPlaneAddr + "\n"
 )
 
-// hasPeople reports whether somebody has logged in to the plane.
-func hasPeople(ctx context.Context) (bool, error) {
+// hasAnyoneLoggedIn reports whether somebody has logged in to the plane.
+func hasAnyoneLoggedIn(ctx context.Context) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 
 	client, err := admin.Dial(PlaneDir, datadir.FileSocket)
 	if err == nil {
 		status, err := client.Status(ctx)
-		if err == nil && status.StoreUnread {
+		if err == nil && status.StoreUnreadable {
 			err = errors.New("the plane cannot read its store")
 		}
 		return status.Persons > 0, err
@@ -46,7 +46,7 @@ func hasPeople(ctx context.Context) (bool, error) {
 	if !errors.Is(err, admin.ErrNotRunning) {
 		return false, err
 	}
-	defer datadir.PreserveFileOwner(PlaneDir)()
+	defer datadir.ChownNewFilesAfter(PlaneDir)()
 
 	store, err := datadir.OpenStore(PlaneDir, true)
 	if err != nil {
@@ -58,12 +58,12 @@ func hasPeople(ctx context.Context) (bool, error) {
 	return len(people) > 0, err
 }
 
-// checkURL lets a person correct the URL for as long as nobody has used it.
-func (s *installer) checkURL(ctx context.Context) error {
+// checkURLChangeAllowed lets a person correct the URL for as long as nobody has used it.
+func (s *installer) checkURLChangeAllowed(ctx context.Context) error {
 	if s.oldLayout.planeURL == "" || s.oldLayout.planeURL == s.newLayout.planeURL {
 		return nil
 	}
-	used, err := hasPeople(ctx)
+	used, err := hasAnyoneLoggedIn(ctx)
 	if err != nil || !used {
 		return err
 	}
@@ -71,8 +71,8 @@ func (s *installer) checkURL(ctx context.Context) error {
 		WithHint("to keep it, run: planed setup --url %s\nto move it with its machines, see: fleet help rotate url", command.Quote(s.oldLayout.planeURL))
 }
 
-// planeAccount returns the account of the plane's unit. It creates the account if no package has done so.
-func (s *installer) planeAccount(ctx context.Context) (*syscall.Credential, error) {
+// ensurePlaneAccount returns the account of the plane's unit. It creates the account if no package has done so.
+func (s *installer) ensurePlaneAccount(ctx context.Context) (*syscall.Credential, error) {
 	name := planeUnit.property(ctx, "User")
 	if name == "" {
 		return nil, errors.New("the planed unit does not specify an account")
@@ -121,7 +121,7 @@ func groupsOf(ctx context.Context, account *user.User) (groups []uint32) {
 
 // makePlaneDir returns the plane's account, which then owns the data directory.
 func (s *installer) makePlaneDir(ctx context.Context) (*syscall.Credential, error) {
-	account, err := s.planeAccount(ctx)
+	account, err := s.ensurePlaneAccount(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -143,19 +143,19 @@ func (s *installer) createPlane(ctx context.Context) error {
 	}
 
 	self := "/proc/self/exe" // the account may have no access to the program's directory
-	if s.programByUnit[planeUnit] != "" {
-		self = planeUnit.localProgram()
+	if s.sourceProgramByUnit[planeUnit] != "" {
+		self = planeUnit.localProgramPath()
 	}
 
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), programTimeout) // an interrupt must not leave half a plane
 	defer cancel()
 
-	cmd := commandAs(ctx, account, self, "init", "--data", PlaneDir, "--url", s.newLayout.planeURL, "--owner", cmp.Or(s.Owner, s.DefaultOwner))
+	cmd := commandAs(ctx, account, self, "init", "--data", PlaneDir, "--url", s.newLayout.planeURL, "--owner", cmp.Or(s.OwnerToInvite, s.DefaultOwner))
 	if _, err := commandOutput(cmd); err != nil {
 		return fmt.Errorf("cannot create the plane: %w", err)
 	}
 
-	if s.plane, err = datadir.Load(PlaneDir); err != nil {
+	if s.plane, err = datadir.LoadPlaneConfig(PlaneDir); err != nil {
 		return err
 	}
 
@@ -169,14 +169,14 @@ func (s *installer) startPlane(ctx context.Context) error {
 		dropIn = behindNginxDropInText
 	}
 
-	if err := s.correctURL(ctx); err != nil {
+	if err := s.changeUnusedPlaneURL(ctx); err != nil {
 		return err
 	}
-	if err := planeUnit.writeSettings(ctx, planeDropIn, dropIn); err != nil {
+	if err := planeUnit.stopAndWriteIfChanged(ctx, planeDropIn, dropIn); err != nil {
 		return err
 	}
 
-	started, err := planeUnit.start(ctx)
+	started, err := planeUnit.enableAndStart(ctx)
 	if err != nil {
 		return err
 	}
@@ -185,8 +185,8 @@ func (s *installer) startPlane(ctx context.Context) error {
 	return nil
 }
 
-// correctURL gives an unused plane the wanted URL.
-func (s *installer) correctURL(ctx context.Context) (err error) {
+// changeUnusedPlaneURL gives an unused plane the wanted URL.
+func (s *installer) changeUnusedPlaneURL(ctx context.Context) (err error) {
 	if s.plane.URL == s.newLayout.planeURL {
 		return nil
 	}
@@ -194,8 +194,8 @@ func (s *installer) correctURL(ctx context.Context) (err error) {
 		return err
 	}
 
-	restoreOwner := datadir.PreserveFileOwner(PlaneDir)
-	s.plane, err = datadir.Update(PlaneDir, func(p *datadir.Plane) {
+	restoreOwner := datadir.ChownNewFilesAfter(PlaneDir)
+	s.plane, err = datadir.UpdatePlaneConfig(PlaneDir, func(p *datadir.PlaneConfig) {
 		p.URL = s.newLayout.planeURL
 		p.TrustDomain = ca.TrustDomain(s.newLayout.planeURL)
 	})
@@ -208,9 +208,9 @@ func (s *installer) correctURL(ctx context.Context) (err error) {
 	return nil
 }
 
-// ManagesDir reports whether a data directory belongs to a server as Run leaves it. Released versions of Run leave no mark of their
+// IsSetupManagedDir reports whether a data directory belongs to a server as Run leaves it. Released versions of Run leave no mark of their
 // own, so this looks for the depot's settings and both enabled services. The plane's account can call it.
-func ManagesDir(dir string) bool {
+func IsSetupManagedDir(dir string) bool {
 	const enabled = "/etc/systemd/system/multi-user.target.wants/"
 	return dir == PlaneDir && exists(depotSettingsFile) && exists(enabled+"planed.service") && exists(enabled+"depotd.service")
 }

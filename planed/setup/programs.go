@@ -26,20 +26,20 @@ const (
 //go:embed units
 var unitFiles embed.FS
 
-func (u unit) localProgram() string  { return filepath.Join(localBinDir, string(u)) }
-func (u unit) localUnitFile() string { return filepath.Join(localUnitDir, string(u)+".service") }
+func (u unit) localProgramPath() string { return filepath.Join(localBinDir, string(u)) }
+func (u unit) localUnitFile() string    { return filepath.Join(localUnitDir, string(u)+".service") }
 
-// isManagedBySetup reports whether the unit is missing, or an earlier Run has written it.
-func (u unit) isManagedBySetup(ctx context.Context, loadState string) bool {
+// isMissingOrFromSetup reports whether the unit is missing, or an earlier Run has written it.
+func (u unit) isMissingOrFromSetup(ctx context.Context, loadState string) bool {
 	if u == nginxUnit {
 		return false
 	}
-	text, _ := readFile(u.localUnitFile())
+	text, _ := readFileOrEmpty(u.localUnitFile())
 	return loadState == "not-found" || (strings.HasPrefix(text, ownUnitMark) && u.property(ctx, "FragmentPath") == u.localUnitFile())
 }
 
-// sourceProgram returns the path of the unit's program in the installation that runs now.
-func (u unit) sourceProgram() (string, error) {
+// sourceProgramPath returns the path of the unit's program in the installation that runs now.
+func (u unit) sourceProgramPath() (string, error) {
 	self, err := os.Executable()
 	if err != nil || u == planeUnit {
 		return self, err
@@ -55,7 +55,7 @@ func (u unit) sourceProgram() (string, error) {
 // installPrograms installs or upgrades the services that no package has brought.
 func (s *installer) installPrograms(ctx context.Context) error {
 	for _, u := range []unit{planeUnit, depotUnit} {
-		source := s.programByUnit[u]
+		source := s.sourceProgramByUnit[u]
 		if source == "" {
 			continue
 		}
@@ -67,7 +67,7 @@ func (s *installer) installPrograms(ctx context.Context) error {
 		if err != nil {
 			return fmt.Errorf("cannot install the service %s: %w", u, err)
 		}
-		if copied && !isSystemProgram(source) {
+		if copied && !isRootOwnedInUsrBin(source) {
 			s.ReportStep("program", "copied %s to %s; to upgrade it, install the package or run the new version's setup", source, localBinDir)
 		}
 	}
@@ -83,17 +83,17 @@ func (u unit) copyProgram(ctx context.Context, source string) (copied bool, err 
 		return false, err
 	}
 
-	old, _ := os.ReadFile(u.localProgram())
-	needsLink := isSystemProgram(source) && !isSameFile(u.localProgram(), source)
+	old, _ := os.ReadFile(u.localProgramPath())
+	needsLink := isRootOwnedInUsrBin(source) && !isSameFile(u.localProgramPath(), source)
 	if bytes.Equal(old, program) && !needsLink {
-		return false, u.stopIfReplaced(ctx)
+		return false, u.stopIfProgramReplaced(ctx)
 	}
 
-	next := u.localProgram() + ".new"
+	next := u.localProgramPath() + ".new"
 	defer os.Remove(next)
 
-	if isSystemProgram(source) { // a copy would hide the next version there
-		err = putLink(next, source)
+	if isRootOwnedInUsrBin(source) { // a copy would hide the next version there
+		err = replaceSymlink(next, source)
 	} else {
 		err = writePublicFile(next, program, 0o755)
 	}
@@ -107,19 +107,19 @@ func (u unit) copyProgram(ctx context.Context, source string) (copied bool, err 
 		}
 	}
 
-	if err := os.Rename(next, u.localProgram()); err != nil {
+	if err := os.Rename(next, u.localProgramPath()); err != nil {
 		return false, err
 	}
 
-	restoreSELinuxLabel(u.localProgram())
+	restoreSELinuxLabel(u.localProgramPath())
 	return true, durable.SyncDir(localBinDir)
 }
 
-// stopIfReplaced stops a unit whose program has been upgraded behind its link.
-func (u unit) stopIfReplaced(ctx context.Context) error {
+// stopIfProgramReplaced stops a unit whose program has been upgraded behind its link.
+func (u unit) stopIfProgramReplaced(ctx context.Context) error {
 	running := filepath.Join("/proc", u.property(ctx, "MainPID"), "exe")
-	target, _ := os.Readlink(u.localProgram()) // a copy has none
-	if target == "" || !exists(running) || isSameFile(running, u.localProgram()) {
+	target, _ := os.Readlink(u.localProgramPath()) // a copy has none
+	if target == "" || !exists(running) || isSameFile(running, u.localProgramPath()) {
 		return nil
 	}
 	return u.systemctl(ctx, "stop")
@@ -131,11 +131,11 @@ func isSameFile(a, b string) bool {
 	return errA == nil && errB == nil && os.SameFile(infoA, infoB)
 }
 
-func isSystemProgram(path string) bool {
+func isRootOwnedInUsrBin(path string) bool {
 	return filepath.Dir(path) == systemBinDir && isControlledOnlyByRoot(path)
 }
 
-func putLink(path, target string) error {
+func replaceSymlink(path, target string) error {
 	if err := makeDir(filepath.Dir(path)); err != nil {
 		return err
 	}
@@ -153,7 +153,7 @@ func (u unit) writeUnit(ctx context.Context) error {
 
 	text := ownUnitMark + strings.Replace(string(packaged), "ExecStart=/usr/bin", "ExecStart="+localBinDir, 1)
 	if exists(u.localUnitFile()) {
-		return u.writeSettings(ctx, u.localUnitFile(), text)
+		return u.stopAndWriteIfChanged(ctx, u.localUnitFile(), text)
 	}
 
 	if err := writeOrRemoveFile(u.localUnitFile(), text); err != nil {

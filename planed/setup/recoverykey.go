@@ -21,19 +21,19 @@ const (
 	recipientFile     = backupSettingsDir + "/recipient.json"
 )
 
-// recipient is what the server keeps of the recovery key.
-type recipient struct {
+// backupPublicKey is what the server keeps of the recovery key.
+type backupPublicKey struct {
 	Recipient string `json:"recipient"`
 	Pin       string `json:"ca_pin"` // the one in the key's file
 }
 
-func readRecipient() (r recipient, err error) {
+func readRecipient() (r backupPublicKey, err error) {
 	err = durable.ReadJSON(recipientFile, &r)
 	return r, err
 }
 
 func saveRecipient(key recoverykey.Key) error {
-	text, err := json.Marshal(recipient{key.AgeRecipient, key.PlaneCAPin})
+	text, err := json.Marshal(backupPublicKey{key.AgeRecipient, key.PlaneCAPin})
 	if err != nil {
 		return err
 	}
@@ -64,7 +64,7 @@ func (s *installer) needsRecoveryKey() bool { return s.NewRecoveryKey || !exists
 // leftoverRecoveryKey returns the key that an interrupted first run has written.
 func (s *installer) leftoverRecoveryKey() (key recoverykey.Key, found bool) {
 	info, err := os.Lstat(s.RecoveryKeyPath)
-	trustedOwner := err == nil && (ownerOf(info).Uid == 0 || int(ownerOf(info).Uid) == s.InviteUID)
+	trustedOwner := err == nil && (ownerOf(info).Uid == 0 || int(ownerOf(info).Uid) == s.InviteFileOwnerUID)
 	if !trustedOwner || s.NewRecoveryKey || info.Mode() != 0o600 {
 		return key, false
 	}
@@ -72,7 +72,7 @@ func (s *installer) leftoverRecoveryKey() (key recoverykey.Key, found bool) {
 	return key, err == nil && key.PlaneCAPin != "" && key.PlaneCAPin == s.plane.CAPin
 }
 
-func (s *installer) checkRecoveryKeyFile(context.Context) error {
+func (s *installer) checkRecoveryKeyPath(context.Context) error {
 	if _, found := s.leftoverRecoveryKey(); found || !s.needsRecoveryKey() {
 		return nil
 	}
@@ -106,7 +106,7 @@ func (s *installer) writeRecoveryKey() (err error) {
 		}
 	}
 
-	if err := os.Lchown(s.RecoveryKeyPath, s.InviteUID, -1); err != nil {
+	if err := os.Lchown(s.RecoveryKeyPath, s.InviteFileOwnerUID, -1); err != nil {
 		return err
 	}
 	if err := saveRecipient(key); err != nil {

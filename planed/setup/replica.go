@@ -32,18 +32,18 @@ func (s *installer) setUpReplica(ctx context.Context) (*Result, error) {
 		return nil, errOnReplica("write a recovery key", "sudo planed setup --new-recovery-key")
 	}
 
-	if err := runSteps(ctx, s.checkNoRestore, s.readLayout); err != nil {
+	if err := runSteps(ctx, s.checkNoUnfinishedRestore, s.loadOldAndNewLayout); err != nil {
 		return nil, err
 	}
 	s.newLayout.depotURL = ""
 
-	err := runSteps(ctx, s.checkUnits, s.checkURL, s.checkPorts, s.checkNotifier,
-		s.withRollback(s.installPrograms, s.turnOnAudit, s.startPlane),
+	err := runSteps(ctx, s.checkUnits, s.checkURLChangeAllowed, s.checkPorts, s.checkNotifyPrerequisites,
+		s.withRollback(s.installPrograms, s.ensureAuditSink, s.startPlane),
 		s.withRollback(s.configureNotifier))
 	if err != nil {
 		return nil, err
 	}
 
 	s.ReportStep("replica", "this host runs no depot and makes no backups; to start a separate, empty depot here, pass --depot-url")
-	return &Result{Plane: s.plane, Ports: []string{portOf(s.newLayout.planeURL)}}, ctx.Err()
+	return &Result{Plane: s.plane, PublicPorts: []string{portOf(s.newLayout.planeURL)}}, ctx.Err()
 }

@@ -29,27 +29,27 @@ const restoringFile = backupSettingsDir + "/restoring"
 
 // RestoreOptions are the further options of Restore.
 type RestoreOptions struct {
-	File string
-	Pin  string // replaces the pin in the recovery key's file
+	BackupFile    string
+	CAPinOverride string // replaces the pin in the recovery key's file
 	// With one of these, as in restore.Options, the server does not wait for a team's administrator.
 	AuditFile  string
 	SkipReplay bool
 
-	DatabaseLost bool // as in restore.Options
+	AcceptLostDatabase bool // as in restore.Options
 }
 
 // restoration is one run of Restore.
 type restoration struct {
 	*installer
 	RestoreOptions
-	key            recoverykey.Key
-	file           *os.File
+	recoveryKey    recoverykey.Key
+	backupFile     *os.File
 	archive        *backup.Archive
 	manifest       backupManifest
 	hasUnusedPlane bool // the host has another plane, where nobody has logged in
 
-	planeSecret, depotSecret secret.Text // empty unless the server waits for an administrator
-	report                   restore.Report
+	planeInviteSecret, depotInviteSecret secret.Text // empty unless the server waits for an administrator
+	report                               restore.Report
 }
 
 // Restore brings a server back from a backup, and starts it.
@@ -63,101 +63,101 @@ func Restore(ctx context.Context, o Options, from RestoreOptions) (*Result, erro
 	}
 	defer unlock()
 
-	s := &installer{Options: o, programByUnit: map[unit]string{}, isRestore: true}
+	s := &installer{Options: o, sourceProgramByUnit: map[unit]string{}, isRestore: true}
 	r := &restoration{installer: s, RestoreOptions: from}
-	if err := r.open(ctx); err != nil {
+	if err := r.openAndVerifyBackup(ctx); err != nil {
 		return nil, err
 	}
-	defer r.file.Close()
+	defer r.backupFile.Close()
 
 	waits := from.AuditFile == "" && !from.SkipReplay
 	if waits {
-		r.planeSecret = secret.New("fi_")
-		r.depotSecret = secret.New("fd_")
+		r.planeInviteSecret = secret.New("fi_")
+		r.depotInviteSecret = secret.New("fd_")
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, partTimeout)
 	defer cancel()
 
-	err = runSteps(ctx, r.checkExistingPlane, r.checkAuditFile, r.checkDSNFile, s.readLayout, s.checkUnits, s.checkPorts, s.checkInviteFile,
-		s.installPrograms, r.begin, r.moveUnusedPlaneAside, r.restoreSettings, r.restoreOptionFiles, r.restorePlane, r.restoreDepot,
-		r.adoptNewerURL, r.noteOtherURLs, r.writeInvitation, r.finish, r.checkStoreOption,
-		s.readLayout, s.stopUsingNginx, s.turnOnAudit, s.startPlane, s.startDepot, s.startNginx, s.startBackupTimer)
+	err = runSteps(ctx, r.checkPlaneAndChooseURLs, r.checkAuditFile, r.checkDSNFile, s.loadOldAndNewLayout, s.checkUnits, s.checkPorts, s.checkInvitePath,
+		s.installPrograms, r.stopAndMarkRestoring, r.moveUnusedPlaneAside, r.restoreSettings, r.restoreOptionFiles, r.restorePlane, r.restoreDepot,
+		r.adoptNewerURL, r.reportChangedURLs, r.writeInvitation, r.finish, r.checkNoPostgresOption,
+		s.loadOldAndNewLayout, s.stopUsingNginx, s.ensureAuditSink, s.startPlane, s.startDepot, s.startNginx, s.startBackupTimer)
 	if err != nil {
 		return nil, err
 	}
 
-	result := s.result(ctx)
-	result.Invited = waits
+	result := s.probeAndBuildResult(ctx)
+	result.WroteInvitation = waits
 	result.Restored = &r.report
 	return result, nil
 }
 
-// Unpack verifies a backup, and writes its files into a new directory. It needs neither root nor systemd.
-func Unpack(o Options, from RestoreOptions, dir string) (datadir.Plane, error) {
+// UnpackBackup verifies a backup, and writes its files into a new directory. It needs neither root nor systemd.
+func UnpackBackup(o Options, from RestoreOptions, dir string) (datadir.PlaneConfig, error) {
 	r := &restoration{installer: &installer{Options: o}, RestoreOptions: from}
-	if err := r.open(context.Background()); err != nil {
-		return datadir.Plane{}, err
+	if err := r.openAndVerifyBackup(context.Background()); err != nil {
+		return datadir.PlaneConfig{}, err
 	}
-	defer r.file.Close()
+	defer r.backupFile.Close()
 
 	if err := os.Mkdir(dir, 0o700); err != nil {
-		return datadir.Plane{}, fault.Of(err).WithHint("pass a directory that does not exist yet to --unpack")
+		return datadir.PlaneConfig{}, fault.Of(err).WithHint("pass a directory that does not exist yet to --unpack")
 	}
 
 	err := r.archive.Walk(func(name string, _ int64, content io.Reader) error {
 		return tarfiles.WriteFileDurably(filepath.Join(dir, name), content)
 	})
 	if err != nil {
-		return datadir.Plane{}, err
+		return datadir.PlaneConfig{}, err
 	}
 
 	return r.manifest.Plane, durable.WriteFile(filepath.Join(dir, depotPart, "depot.lock"), nil, 0o600) // depotd knows its directory by this file
 }
 
-// open verifies the backup. After a success, the caller must close r.file.
-func (r *restoration) open(ctx context.Context) (err error) {
-	if r.key, err = readRecoveryKey(r.RecoveryKeyPath); err != nil {
+// openAndVerifyBackup verifies the backup. After a success, the caller must close r.file.
+func (r *restoration) openAndVerifyBackup(ctx context.Context) (err error) {
+	if r.recoveryKey, err = readRecoveryKey(r.RecoveryKeyPath); err != nil {
 		return err
 	}
 
-	verifying := r.key
-	verifying.PlaneCAPin = cmp.Or(r.Pin, r.key.PlaneCAPin)
+	verifying := r.recoveryKey
+	verifying.PlaneCAPin = cmp.Or(r.CAPinOverride, r.recoveryKey.PlaneCAPin)
 	if verifying.PlaneCAPin == "" {
 		return fault.Usagef("%s is missing the line with the plane's pin", r.RecoveryKeyPath).
 			WithHint("pass the pin with --ca-pin; you can find it in the original fleet.invite")
 	}
 
-	if r.file, err = os.Open(r.File); err != nil {
+	if r.backupFile, err = os.Open(r.BackupFile); err != nil {
 		return fmt.Errorf("cannot read the backup: %w", err)
 	}
 
-	stop := context.AfterFunc(ctx, func() { r.file.Close() }) // verifying a large backup takes minutes
+	stop := context.AfterFunc(ctx, func() { r.backupFile.Close() }) // verifying a large backup takes minutes
 	defer stop()
 
-	if err := r.verify(verifying); err != nil {
-		r.file.Close()
-		return fmt.Errorf("cannot restore %s: %w", r.File, err)
+	if err := r.verifyAndReadManifest(verifying); err != nil {
+		r.backupFile.Close()
+		return fmt.Errorf("cannot restore %s: %w", r.BackupFile, err)
 	}
 
 	r.ReportStep("backup", "verified: %s as of %s", r.manifest.Plane.URL, printable.LocalTime(r.manifest.At))
-	for _, path := range r.manifest.Lacks {
+	for _, path := range r.manifest.LacksPaths {
 		r.ReportStep("backup", "does not include %s, which the options refer to; the server may not start until you put it there", path)
 	}
-	if r.manifest.DSNFile != "" {
-		r.ReportStep("backup", "does not include the connection string in %s; the restored plane does not use PostgreSQL, so stop the other replicas, then migrate it to an empty database", r.manifest.DSNFile)
+	if r.manifest.OmittedDSNFile != "" {
+		r.ReportStep("backup", "does not include the connection string in %s; the restored plane does not use PostgreSQL, so stop the other replicas, then migrate it to an empty database", r.manifest.OmittedDSNFile)
 	}
 
 	return nil
 }
 
-func (r *restoration) verify(key recoverykey.Key) error {
-	info, err := r.file.Stat()
+func (r *restoration) verifyAndReadManifest(key recoverykey.Key) error {
+	info, err := r.backupFile.Stat()
 	if err != nil {
 		return err
 	}
 
-	if r.archive, err = backup.Open(r.file, info.Size(), key); err != nil {
+	if r.archive, err = backup.DecryptAndVerify(r.backupFile, info.Size(), key); err != nil {
 		return err
 	}
 
@@ -172,28 +172,28 @@ func (r *restoration) verify(key recoverykey.Key) error {
 	return nil
 }
 
-// checkExistingPlane keeps a restore from replacing a plane that people use. It chooses the URLs.
-func (r *restoration) checkExistingPlane(ctx context.Context) error {
-	present, err := datadir.Load(PlaneDir)
+// checkPlaneAndChooseURLs keeps a restore from replacing a plane that people use. It chooses the URLs.
+func (r *restoration) checkPlaneAndChooseURLs(ctx context.Context) error {
+	present, err := datadir.LoadPlaneConfig(PlaneDir)
 	isSame := err == nil && present.CreatedAt.Equal(r.manifest.Plane.CreatedAt.Time)
 	switch {
-	case isSame && planeUnit.isActive(ctx) && !isRestorePending():
+	case isSame && planeUnit.isActive(ctx) && !isLockedAfterRestore():
 		return fault.New(fault.Refused, wire.CodeConflict, "this plane is running, and a restore would undo all its changes since the backup").
 			WithHint("to restore anyway, run systemctl stop planed, then run this command again\nto finish a restore that already started the plane, run: sudo planed setup")
 	case isSame: // the host's own URLs are at least as new
-		settings, err := readFile(depotSettingsFile)
+		settings, err := readFileOrEmpty(depotSettingsFile)
 		r.URL = cmp.Or(r.URL, present.URL)
-		r.DepotURL = cmp.Or(r.DepotURL, envFileValue(settings, "URL"), r.manifest.Depot)
+		r.DepotURL = cmp.Or(r.DepotURL, envFileValue(settings, "URL"), r.manifest.DepotURL)
 		return err
 	}
 
 	r.URL = cmp.Or(r.URL, r.manifest.Plane.URL)
-	r.DepotURL = cmp.Or(r.DepotURL, r.manifest.Depot)
-	if err != nil { // readLayout reports a damaged file
+	r.DepotURL = cmp.Or(r.DepotURL, r.manifest.DepotURL)
+	if err != nil { // loadOldAndNewLayout reports a damaged file
 		return nil
 	}
 
-	if used, err := hasPeople(ctx); err != nil || used {
+	if used, err := hasAnyoneLoggedIn(ctx); err != nil || used {
 		return cmp.Or[error](err, fault.New(fault.Refused, wire.CodeConflict, "this host already has another active plane at %s", present.URL).
 			WithHint("use another host, or stop planed and depotd, and move these away: %s", command.Quote(serverDirs()...)))
 	}
@@ -218,15 +218,15 @@ func (r *restoration) checkAuditFile(context.Context) error {
 // checkDSNFile refuses early, because the restore needs this file to retire the database, after it has stopped the services.
 func (r *restoration) checkDSNFile(context.Context) error {
 	file, _ := datadir.DSNFile(PlaneDir) // the restore reports a damaged record
-	if file == "" || r.hasUnusedPlane || r.DatabaseLost || exists(file) {
+	if file == "" || r.hasUnusedPlane || r.AcceptLostDatabase || exists(file) {
 		return nil
 	}
 	return fault.New(fault.NotFound, wire.CodeNotFound, "cannot reach the plane's database: %s is missing", file).
 		WithHint("put that file back, or stop all replicas and add --database-lost")
 }
 
-// checkStoreOption keeps the services off while the plane cannot start. A restored store is always a file.
-func (r *restoration) checkStoreOption(ctx context.Context) error {
+// checkNoPostgresOption keeps the services off while the plane cannot start. A restored store is always a file.
+func (r *restoration) checkNoPostgresOption(ctx context.Context) error {
 	options, err := r.planeOptions(ctx)
 	file := options.get("postgres-dsn-file")
 	if err != nil || file == "" {
@@ -238,8 +238,8 @@ func (r *restoration) checkStoreOption(ctx context.Context) error {
 				"then start the server with: sudo planed setup", PlaneDir, command.Quote(file))
 }
 
-func (s *installer) checkNoRestore(context.Context) error {
-	again, err := readFile(restoringFile)
+func (s *installer) checkNoUnfinishedRestore(context.Context) error {
+	again, err := readFileOrEmpty(restoringFile)
 	if err != nil || again == "" {
 		return err
 	}
@@ -247,8 +247,8 @@ func (s *installer) checkNoRestore(context.Context) error {
 		WithHint("%s\nto abandon a restore that has not changed any data, remove %s", again, restoringFile)
 }
 
-// begin keeps a reboot from starting half a server.
-func (r *restoration) begin(ctx context.Context) error {
+// stopAndMarkRestoring keeps a reboot from starting half a server.
+func (r *restoration) stopAndMarkRestoring(ctx context.Context) error {
 	for _, u := range []unit{planeUnit, depotUnit} {
 		if err := u.systemctl(ctx, "disable"); err != nil {
 			return err
@@ -289,16 +289,16 @@ func (r *restoration) moveUnusedPlaneAside(context.Context) error {
 	return nil
 }
 
-// pipePart gives a part of the backup to the command that restores it.
-func (r *restoration) pipePart(cmd *exec.Cmd, part string, opensWith secret.Text) ([]byte, error) {
+// pipePartToCommand gives a part of the backup to the command that restores it.
+func (r *restoration) pipePartToCommand(cmd *exec.Cmd, part string, opensWith secret.Text) ([]byte, error) {
 	if !opensWith.Empty() {
 		cmd.Args = append(cmd.Args, opensWith.Digest().Hex())
 	}
-	return runWithInput(cmd, func(w io.Writer) error { return r.archive.WritePart(w, part) })
+	return runWithInput(cmd, func(w io.Writer) error { return r.archive.WriteDirAsTar(w, part) })
 }
 
 func (r *restoration) restorePlane(ctx context.Context) error {
-	account, err := r.planeAccount(ctx)
+	account, err := r.ensurePlaneAccount(ctx)
 	if err != nil {
 		return err
 	}
@@ -314,16 +314,16 @@ func (r *restoration) restorePlane(ctx context.Context) error {
 		cmd.Args = append(cmd.Args, "--replay-audit")
 	}
 
-	if r.DatabaseLost {
+	if r.AcceptLostDatabase {
 		cmd.Args = append(cmd.Args, "--database-lost")
 	}
 
-	report, err := r.pipePart(cmd, planePart, r.planeSecret)
+	report, err := r.pipePartToCommand(cmd, planePart, r.planeInviteSecret)
 	if err != nil {
 		return err
 	}
 
-	if r.plane, err = datadir.Load(PlaneDir); err != nil {
+	if r.plane, err = datadir.LoadPlaneConfig(PlaneDir); err != nil {
 		return err
 	}
 
@@ -337,21 +337,21 @@ func (r *restoration) adoptNewerURL(context.Context) (err error) {
 	if was == r.newLayout.planeURL {
 		return nil
 	}
-	restoreOwner := datadir.PreserveFileOwner(PlaneDir)
-	r.plane, err = datadir.Update(PlaneDir, func(p *datadir.Plane) {
+	restoreOwner := datadir.ChownNewFilesAfter(PlaneDir)
+	r.plane, err = datadir.UpdatePlaneConfig(PlaneDir, func(p *datadir.PlaneConfig) {
 		p.URL = r.newLayout.planeURL
-		p.Former = slices.DeleteFunc(slices.Insert(p.Former, 0, was), func(url string) bool { return url == p.URL })
+		p.FormerURLs = slices.DeleteFunc(slices.Insert(p.FormerURLs, 0, was), func(url string) bool { return url == p.URL })
 	})
 	return cmp.Or(err, restoreOwner())
 }
 
-// noteOtherURLs gives the way back, because a repeated restore keeps the host's URLs.
-func (r *restoration) noteOtherURLs(context.Context) error {
+// reportChangedURLs gives the way back, because a repeated restore keeps the host's URLs.
+func (r *restoration) reportChangedURLs(context.Context) error {
 	const note = "has the URL %s; if the machines have not moved there, run systemctl stop planed, then run this command again with %s %s"
 	if r.newLayout.planeURL != r.manifest.Plane.URL {
 		r.ReportStep("plane", note, r.newLayout.planeURL, "--url", r.manifest.Plane.URL)
 	}
-	if saved, err := wire.NormalizePlaneURL(r.manifest.Depot); err == nil && r.newLayout.depotURL != saved {
+	if saved, err := wire.NormalizePlaneURL(r.manifest.DepotURL); err == nil && r.newLayout.depotURL != saved {
 		r.ReportStep("depot", note, r.newLayout.depotURL, "--depot-url", saved)
 	}
 	return nil
@@ -366,15 +366,15 @@ func (r *restoration) restoreDepot(ctx context.Context) error {
 		}
 	}
 
-	err := withDepotd(ctx, "restore-part", func(cmd *exec.Cmd) error {
-		_, err := r.pipePart(cmd, depotPart, r.depotSecret)
+	err := withDepotdCommand(ctx, "restore-part", func(cmd *exec.Cmd) error {
+		_, err := r.pipePartToCommand(cmd, depotPart, r.depotInviteSecret)
 		return err
 	})
 	if err != nil {
 		return err
 	}
 
-	if err := r.readDepotPin(); err != nil {
+	if err := r.loadDepotPin(); err != nil {
 		return err
 	}
 
@@ -383,10 +383,10 @@ func (r *restoration) restoreDepot(ctx context.Context) error {
 }
 
 func (r *restoration) writeInvitation(context.Context) error {
-	if r.planeSecret.Empty() {
+	if r.planeInviteSecret.Empty() {
 		return nil
 	}
-	if err := r.putInvitation(r.planeSecret, r.depotSecret); err != nil {
+	if err := r.writeInvitationFile(r.planeInviteSecret, r.depotInviteSecret); err != nil {
 		return err
 	}
 	r.ReportStep("invitation", "wrote %s; it is valid until the server is up to date", r.InviteFile)
@@ -396,7 +396,7 @@ func (r *restoration) writeInvitation(context.Context) error {
 // finish leaves a host on which Run can do the rest.
 func (r *restoration) finish(ctx context.Context) error {
 	if !exists(recipientFile) {
-		if err := saveRecipient(r.key); err != nil {
+		if err := saveRecipient(r.recoveryKey); err != nil {
 			return err
 		}
 		r.ReportStep("backup", "future backups are encrypted for %s; if you have since replaced that key, run: sudo planed setup --new-recovery-key --recovery-key new.key", r.RecoveryKeyPath)
@@ -405,16 +405,16 @@ func (r *restoration) finish(ctx context.Context) error {
 	if err := recordBackup(r.manifest.At, r.manifest.Plane); err != nil {
 		return err
 	}
-	if err := r.renewAuditFile(ctx); err != nil {
+	if err := r.moveAuditFileAside(ctx); err != nil {
 		return err
 	}
 
 	return durable.Remove(restoringFile)
 }
 
-// renewAuditFile makes room for a new copy of the audit log, because the restored log does not continue the old copy.
-func (r *restoration) renewAuditFile(ctx context.Context) error {
-	account, err := r.planeAccount(ctx)
+// moveAuditFileAside makes room for a new copy of the audit log, because the restored log does not continue the old copy.
+func (r *restoration) moveAuditFileAside(ctx context.Context) error {
+	account, err := r.ensurePlaneAccount(ctx)
 	if err != nil {
 		return err
 	}
@@ -426,7 +426,7 @@ func (r *restoration) renewAuditFile(ctx context.Context) error {
 	}
 
 	if sink != options.configValue("audit-sink") { // only root writes the unit
-		if err := makeDirFor(account, filepath.Dir(sink)); err != nil {
+		if err := makePrivateDirFor(account, filepath.Dir(sink)); err != nil {
 			return err
 		}
 	}
@@ -439,7 +439,7 @@ func (r *restoration) renewAuditFile(ctx context.Context) error {
 		return nil
 	}
 
-	aside := restore.UnusedPath(sink + ".before-restore")
+	aside := restore.NextNumberedPath(sink + ".before-restore")
 	if _, err := commandOutput(commandAs(ctx, account, "mv", sink, aside)); err != nil {
 		return err
 	}

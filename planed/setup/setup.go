@@ -28,41 +28,41 @@ const lockFile = "/run/planed-setup.lock"
 
 // Options are the options of Run. The URLs are as the person has typed them.
 type Options struct {
-	URL, DepotURL   string // DepotURL can be empty, and so can the URL of an existing plane
-	Owner           string // the name to invite; if empty, that of an existing plane, or else DefaultOwner
-	DefaultOwner    string
-	InviteFile      string // an absolute path
-	InviteUID       int    // the account that gets the file
-	NewInvitation   bool
-	RecoveryKeyPath string // the absolute path of its file
-	NewRecoveryKey  bool
-	Notify          NotifyOptions
+	URL, DepotURL      string // DepotURL can be empty, and so can the URL of an existing plane
+	OwnerToInvite      string // the name to invite; if empty, that of an existing plane, or else DefaultOwner
+	DefaultOwner       string
+	InviteFile         string // an absolute path
+	InviteFileOwnerUID int    // the account that gets the file
+	NewInvitation      bool
+	RecoveryKeyPath    string // the absolute path of its file
+	NewRecoveryKey     bool
+	Notify             NotifyOptions
 	// ReportStep reports a step when it is done.
 	ReportStep func(subject, format string, args ...any)
 }
 
 // Result describes the host after Run.
 type Result struct {
-	Plane datadir.Plane
-	// Invited is false if the plane has people already, and so Run has written no invitation.
-	Invited     bool
-	RootKeyPath string // the path of the root key, if it is still in the data directory
-	Ports       []string
+	Plane datadir.PlaneConfig
+	// WroteInvitation is false if the plane has people already, and so Run has written no invitation.
+	WroteInvitation bool
+	RootKeyPath     string // the path of the root key, if it is still in the data directory
+	PublicPorts     []string
 	// RecoveryKeyPath is the path of that key, if it is still on the host.
-	RecoveryKeyPath string
-	LatestBackup    string          // as an argument of scp; empty on a joined replica
-	Restored        *restore.Report // nil after Run
-	// URLErrors has an error for each URL that does not lead from this host to its server.
-	URLErrors []error
+	RecoveryKeyPath     string
+	LatestBackupSCPPath string          // as an argument of scp; empty on a joined replica
+	Restored            *restore.Report // nil after Run
+	// UnreachableURLErrors has an error for each URL that does not lead from this host to its server.
+	UnreachableURLErrors []error
 }
 
 // installer is one run.
 type installer struct {
 	Options
 	oldLayout, newLayout urlLayout
-	plane                datadir.Plane
+	plane                datadir.PlaneConfig
 	depotPin             string
-	programByUnit        map[unit]string // the programs of the units that Run installs
+	sourceProgramByUnit  map[unit]string // the programs of the units that Run installs
 	isRestore            bool
 	// backupIsOutdated means that this run has changed settings that a restore needs.
 	backupIsOutdated bool
@@ -70,7 +70,7 @@ type installer struct {
 
 // Run creates what is missing, and starts the services.
 func Run(ctx context.Context, o Options) (*Result, error) {
-	if err := cmp.Or(o.Notify.check(), checkTypedURL(o.URL)); err != nil {
+	if err := cmp.Or(o.Notify.check(), checkURLFlag(o.URL)); err != nil {
 		return nil, err
 	}
 
@@ -80,39 +80,39 @@ func Run(ctx context.Context, o Options) (*Result, error) {
 	}
 	defer unlock()
 
-	s := &installer{Options: o, programByUnit: map[unit]string{}}
+	s := &installer{Options: o, sourceProgramByUnit: map[unit]string{}}
 	if isJoinedReplica() && o.DepotURL == "" {
 		return s.setUpReplica(ctx)
 	}
 
-	err = runSteps(ctx, s.checkNoRestore, s.readLayout, s.checkUnits, s.checkURL, s.checkPorts, s.checkInviteFile, s.checkRecoveryKeyFile, s.checkNotifier,
-		s.withRollback(s.installPrograms, s.createPlane, s.stopUsingNginx, s.turnOnAudit, s.startPlane, s.startDepot, s.startNginx),
+	err = runSteps(ctx, s.checkNoUnfinishedRestore, s.loadOldAndNewLayout, s.checkUnits, s.checkURLChangeAllowed, s.checkPorts, s.checkInvitePath, s.checkRecoveryKeyPath, s.checkNotifyPrerequisites,
+		s.withRollback(s.installPrograms, s.createPlane, s.stopUsingNginx, s.ensureAuditSink, s.startPlane, s.startDepot, s.startNginx),
 		s.withRollback(s.configureNotifier))
 	if err != nil {
 		return nil, err
 	}
 
-	invited, err := s.issueInvitation(ctx)
+	invited, err := s.issueInvitationIfNeeded(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	if err := s.turnOnBackup(ctx); err != nil {
+	if err := s.enableBackupsAndRunIfDue(ctx); err != nil {
 		return nil, err
 	}
 
-	result := s.result(ctx)
-	result.Invited = invited
+	result := s.probeAndBuildResult(ctx)
+	result.WroteInvitation = invited
 	return result, ctx.Err()
 }
 
-// checkTypedURL accepts no URL if the host may have a plane, which has its own.
-func checkTypedURL(url string) error {
+// checkURLFlag accepts no URL if the host may have a plane, which has its own.
+func checkURLFlag(url string) error {
 	if url != "" {
 		_, err := parseURL("--url", url)
 		return err
 	}
-	if _, err := datadir.Load(PlaneDir); errors.Is(err, fs.ErrNotExist) && !exists(restoringFile) {
+	if _, err := datadir.LoadPlaneConfig(PlaneDir); errors.Is(err, fs.ErrNotExist) && !exists(restoringFile) {
 		return fault.Usagef("--url URL is missing").WithHint("planed setup --url https://HOST")
 	}
 	return nil
@@ -131,8 +131,8 @@ func runSteps(ctx context.Context, steps ...func(context.Context) error) error {
 	return nil
 }
 
-func (s *installer) result(ctx context.Context) *Result {
-	result := &Result{Plane: s.plane, Ports: slices.Compact([]string{portOf(s.newLayout.planeURL), portOf(s.newLayout.depotURL)})}
+func (s *installer) probeAndBuildResult(ctx context.Context) *Result {
+	result := &Result{Plane: s.plane, PublicPorts: slices.Compact([]string{portOf(s.newLayout.planeURL), portOf(s.newLayout.depotURL)})}
 	s.probeURLs(ctx, result)
 	if exists(rootKeyFile) {
 		result.RootKeyPath = rootKeyFile
@@ -140,13 +140,13 @@ func (s *installer) result(ctx context.Context) *Result {
 	if exists(s.RecoveryKeyPath) {
 		result.RecoveryKeyPath = s.RecoveryKeyPath
 	}
-	result.LatestBackup = net.JoinHostPort(hostOf(s.newLayout.planeURL), filepath.Join(BackupDir, backup.LatestLink)) // scp also needs brackets around IPv6
+	result.LatestBackupSCPPath = net.JoinHostPort(hostOf(s.newLayout.planeURL), filepath.Join(BackupDir, backup.LatestLink)) // scp also needs brackets around IPv6
 	return result
 }
 
 // lockHost lets one setup, backup or restore run at a time.
 func lockHost() (unlock func(), err error) {
-	if err := checkHost(); err != nil {
+	if err := checkSystemdAndRoot(); err != nil {
 		return nil, err
 	}
 
@@ -163,7 +163,7 @@ func lockHost() (unlock func(), err error) {
 	return func() { lock.Close() }, nil
 }
 
-func checkHost() error {
+func checkSystemdAndRoot() error {
 	if !exists("/run/systemd/system") {
 		return fault.New(fault.Refused, "no_systemd", "planed setup requires systemd, which is not running on this host").
 			WithHint("create the plane with planed init, and have your service manager run planed serve and depotd serve under separate accounts")
@@ -181,12 +181,12 @@ func sudoCommandLine() string {
 	return command.Quote(slices.Concat([]string{"sudo", cmp.Or(self, "planed")}, os.Args[1:])...)
 }
 
-func (s *installer) readLayout(context.Context) (err error) {
-	if s.plane, err = datadir.Load(PlaneDir); err != nil && !errors.Is(err, fs.ErrNotExist) {
+func (s *installer) loadOldAndNewLayout(context.Context) (err error) {
+	if s.plane, err = datadir.LoadPlaneConfig(PlaneDir); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 
-	settings, err := readFile(depotSettingsFile)
+	settings, err := readFileOrEmpty(depotSettingsFile)
 	if err != nil {
 		return err
 	}
@@ -207,12 +207,12 @@ func (s *installer) checkUnits(ctx context.Context) error {
 		state := u.property(ctx, "LoadState")
 		hint := "systemctl status " + string(u)
 		switch {
-		case u.isManagedBySetup(ctx, state):
-			source, err := u.sourceProgram()
+		case u.isMissingOrFromSetup(ctx, state):
+			source, err := u.sourceProgramPath()
 			if err != nil {
 				return err
 			}
-			s.programByUnit[u] = source
+			s.sourceProgramByUnit[u] = source
 			continue
 		case state == "loaded":
 			continue
@@ -226,14 +226,14 @@ func (s *installer) checkUnits(ctx context.Context) error {
 	}
 
 	if s.newLayout.sharesPort() {
-		return s.checkNginx(ctx)
+		return s.testNginxConfig(ctx)
 	}
 
 	return nil
 }
 
-// ownAddresses returns where our services listen now. A run that was interrupted can have moved only some of them.
-func (s *installer) ownAddresses(ctx context.Context) map[string]bool {
+// ownListenAddrs returns where our services listen now. A run that was interrupted can have moved only some of them.
+func (s *installer) ownListenAddrs(ctx context.Context) map[string]bool {
 	listeners := s.oldLayout.listenAddrs()
 	if exists(planeDropIn) {
 		listeners[planeUnit] = innerPlaneAddr
@@ -241,7 +241,7 @@ func (s *installer) ownAddresses(ctx context.Context) map[string]bool {
 		listeners[planeUnit] = ":" + portOf(s.oldLayout.planeURL)
 	}
 
-	if !exists(nginxFile()) {
+	if !exists(nginxConfigPath()) {
 		delete(listeners, nginxUnit)
 	}
 
@@ -250,7 +250,7 @@ func (s *installer) ownAddresses(ctx context.Context) map[string]bool {
 		ours[addr] = ours[addr] || u.isActive(ctx)
 	}
 
-	settings, _ := readFile(depotSettingsFile) // readLayout has reported any error
+	settings, _ := readFileOrEmpty(depotSettingsFile) // loadOldAndNewLayout has reported any error
 	for former := range strings.SplitSeq(envFileValue(settings, formerListen), ",") {
 		if _, port, err := net.SplitHostPort(former); err == nil && depotUnit.isActive(ctx) {
 			ours[":"+port] = true
@@ -262,7 +262,7 @@ func (s *installer) ownAddresses(ctx context.Context) map[string]bool {
 
 // checkPorts accepts a port that is in use only if one of our services has it.
 func (s *installer) checkPorts(ctx context.Context) error {
-	ours := s.ownAddresses(ctx)
+	ours := s.ownListenAddrs(ctx)
 	listeners := s.newLayout.listenAddrs()
 	for _, u := range slices.Sorted(maps.Keys(listeners)) {
 		err := tryListen(listeners[u])
@@ -289,7 +289,7 @@ func (s *installer) checkPorts(ctx context.Context) error {
 // probeURLs connects as a machine would. A failure is no error, because a host cannot always reach its own public address.
 func (s *installer) probeURLs(ctx context.Context, result *Result) {
 	try := func(url, port, pin string, moreProtocols ...string) error {
-		if err := checkServer(ctx, net.JoinHostPort(hostOf(url), port), url, pin, moreProtocols...); err != nil && ctx.Err() == nil {
+		if err := checkServerPin(ctx, net.JoinHostPort(hostOf(url), port), url, pin, moreProtocols...); err != nil && ctx.Err() == nil {
 			return fmt.Errorf("cannot reach %s from this host: %w", url, err)
 		}
 		return nil
@@ -297,22 +297,22 @@ func (s *installer) probeURLs(ctx context.Context, result *Result) {
 	plane, depot := s.newLayout.planeURL, s.newLayout.depotURL
 
 	if err := try(plane, portOf(plane), s.plane.CAPin); err != nil {
-		result.URLErrors = append(result.URLErrors, err)
+		result.UnreachableURLErrors = append(result.UnreachableURLErrors, err)
 	}
 
 	err := try(depot, portOf(depot), s.depotPin)
-	mayFallBack := portOf(plane) == "443" && !s.newLayout.sharesPort() && len(result.URLErrors) == 0
+	mayFallBack := portOf(plane) == "443" && !s.newLayout.sharesPort() && len(result.UnreachableURLErrors) == 0
 	switch {
 	case err == nil:
 	case mayFallBack && try(depot, "443", s.depotPin, alpn.Depot) == nil:
 		s.ReportStep("depot", "reachable on port 443; only older agents and workstations need port %s, which is blocked", portOf(depot))
-		result.Ports = []string{"443"}
+		result.PublicPorts = []string{"443"}
 	default:
-		result.URLErrors = append(result.URLErrors, err)
+		result.UnreachableURLErrors = append(result.UnreachableURLErrors, err)
 	}
 }
 
-// describeStarted returns how to report the result of unit.start.
+// describeStarted returns how to report the result of unit.enableAndStart.
 func describeStarted(started bool) string {
 	if started {
 		return "started"

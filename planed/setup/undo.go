@@ -19,9 +19,9 @@ var ErrUndoFailed = errors.New("machines may be unable to check in, because rest
 // checkpoint is the state of the services before a change. Setup replaces files only by renaming, so a hard link keeps the
 // previous version of each, with its owner, mode and label.
 type checkpoint struct {
-	files        map[unit][]string
-	wasActive    map[unit]bool
-	nginxEnabled bool
+	pathsByUnit     map[unit][]string
+	wasActive       map[unit]bool
+	nginxWasEnabled bool
 }
 
 func previousVersionPath(path string) string {
@@ -63,17 +63,17 @@ func (s *installer) withRollback(steps ...func(context.Context) error) func(cont
 
 func newCheckpoint(ctx context.Context) (*checkpoint, error) {
 	c := &checkpoint{
-		files: map[unit][]string{
-			planeUnit: {planeUnit.localProgram(), planeUnit.localUnitFile(), planeDropIn, auditDropIn, notifyDropIn, notifySettings, notifyNetrc},
-			depotUnit: {depotUnit.localProgram(), depotUnit.localUnitFile(), depotSettingsFile},
-			nginxUnit: {nginxFile(), nginxDropIn},
+		pathsByUnit: map[unit][]string{
+			planeUnit: {planeUnit.localProgramPath(), planeUnit.localUnitFile(), planeDropIn, auditDropIn, notifyDropIn, notifySettings, notifyNetrc},
+			depotUnit: {depotUnit.localProgramPath(), depotUnit.localUnitFile(), depotSettingsFile},
+			nginxUnit: {nginxConfigPath(), nginxDropIn},
 		},
-		wasActive:    map[unit]bool{},
-		nginxEnabled: nginxUnit.property(ctx, "UnitFileState") == "enabled",
+		wasActive:       map[unit]bool{},
+		nginxWasEnabled: nginxUnit.property(ctx, "UnitFileState") == "enabled",
 	}
 
 	c.discard() // a killed setup leaves its links behind
-	for u, paths := range c.files {
+	for u, paths := range c.pathsByUnit {
 		c.wasActive[u] = u.isActive(ctx)
 		for _, path := range paths {
 			if err := os.Link(path, previousVersionPath(path)); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -86,14 +86,14 @@ func newCheckpoint(ctx context.Context) (*checkpoint, error) {
 }
 
 func (c *checkpoint) discard() {
-	for _, paths := range c.files {
+	for _, paths := range c.pathsByUnit {
 		for _, path := range paths {
 			os.Remove(previousVersionPath(path))
 		}
 	}
 }
 
-func isChanged(path string) bool {
+func isChangedSinceCheckpoint(path string) bool {
 	now, errNow := os.Lstat(path)
 	before, errBefore := os.Lstat(previousVersionPath(path))
 	if errNow != nil || errBefore != nil {
@@ -107,13 +107,13 @@ func (c *checkpoint) restore(ctx context.Context) (changed bool, _ error) {
 	var errs []error
 	replaced := map[unit]bool{}
 	for _, u := range []unit{planeUnit, depotUnit, nginxUnit} {
-		replaced[u] = slices.ContainsFunc(c.files[u], isChanged)
+		replaced[u] = slices.ContainsFunc(c.pathsByUnit[u], isChangedSinceCheckpoint)
 		changed = changed || replaced[u] || c.wasActive[u] != u.isActive(ctx)
 		if replaced[u] && u != nginxUnit { // nginx may serve other sites
 			errs = append(errs, u.systemctl(ctx, "stop"))
 		}
-		for _, path := range c.files[u] {
-			errs = append(errs, restoreFile(path))
+		for _, path := range c.pathsByUnit[u] {
+			errs = append(errs, restorePreviousVersion(path))
 		}
 	}
 
@@ -128,8 +128,8 @@ func (c *checkpoint) restore(ctx context.Context) (changed bool, _ error) {
 
 	for _, u := range []unit{planeUnit, depotUnit} {
 		if c.wasActive[u] {
-			errs = append(errs, retryUntilStarted(ctx, func() error { // nginx frees its port a moment after the reload
-				_, err := u.start(ctx)
+			errs = append(errs, retryUntilStartTimeout(ctx, func() error { // nginx frees its port a moment after the reload
+				_, err := u.enableAndStart(ctx)
 				return err
 			}))
 		}
@@ -138,8 +138,8 @@ func (c *checkpoint) restore(ctx context.Context) (changed bool, _ error) {
 	return true, errors.Join(errs...)
 }
 
-func restoreFile(path string) error {
-	if !isChanged(path) {
+func restorePreviousVersion(path string) error {
+	if !isChangedSinceCheckpoint(path) {
 		return nil
 	}
 	if _, err := os.Lstat(previousVersionPath(path)); err != nil {
@@ -150,7 +150,7 @@ func restoreFile(path string) error {
 
 func (c *checkpoint) restoreNginx(ctx context.Context) error {
 	var err error
-	if !c.nginxEnabled {
+	if !c.nginxWasEnabled {
 		err = nginxUnit.systemctl(ctx, "disable")
 	}
 	if c.wasActive[nginxUnit] {

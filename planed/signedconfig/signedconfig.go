@@ -43,35 +43,35 @@ type StateReader interface {
 
 // Target describes the version of one material that machines should hold at present.
 type Target struct {
-	Version     int64
-	Signed      rotation.SignedStatement // the statement to fetch, or zero if there is none
-	IsRotating  bool                     // a rotation is running
-	IsRetiring  bool                     // a rotation is phasing out another version
-	RollingBack int64                    // during a rollback, machines on versions below this one need no update
+	Version             int64
+	Statement           rotation.SignedStatement // the statement to fetch, or zero if there is none
+	IsRotating          bool                     // a rotation is running
+	RetiresOtherVersion bool                     // a rotation is phasing out another version
+	RollingBackVersion  int64                    // during a rollback, machines on versions below this one need no update
 }
 
 // VersionToFetch returns the version that a machine should fetch. ok is false if the machine
 // has it, or if there is no statement to fetch.
 func (n *Target) VersionToFetch(has int64) (version int64, ok bool) {
-	if n == nil || n.Signed.IsZero() || n.Version == has {
+	if n == nil || n.Statement.IsZero() || n.Version == has {
 		return 0, false
 	}
 	return n.Version, true
 }
 
-// CheckInVersions returns the values for machine.CheckIn.TargetVersions and RollingBack: the target version, and the lowest version
+// CheckInVersions returns the values for machine.CheckIn.RotationTargets and RollingBackVersion: the target version, and the lowest version
 // that the rotation is phasing out. Both are 0 if no version is being phased out.
 func (n *Target) CheckInVersions() (wanted, rollingBack int64) {
-	if n == nil || !n.IsRetiring {
+	if n == nil || !n.RetiresOtherVersion {
 		return 0, 0
 	}
-	return n.Version, n.RollingBack
+	return n.Version, n.RollingBackVersion
 }
 
 func targetOf(s rotation.State) *Target {
-	n := &Target{Version: s.TargetVersion(), Signed: s.TargetStatement(), IsRotating: s.Running(), IsRetiring: s.RetiringVersion() != 0}
+	n := &Target{Version: s.TargetVersion(), Statement: s.TargetStatement(), IsRotating: s.Running(), RetiresOtherVersion: s.RetiringVersion() != 0}
 	if s.Running() && s.Run.RollingBack {
-		n.RollingBack = s.Run.To
+		n.RollingBackVersion = s.Run.ToVersion
 	}
 	return n
 }
@@ -111,18 +111,18 @@ func digestOf(st *wire.MaterialStatement) (secret.Digest, error) {
 	return rootDigest(root), nil
 }
 
-// localVersions returns the primary and secondary values in the plane's data directory, with the version numbers that
+// primaryAndSecondary returns the primary and secondary values in the plane's data directory, with the version numbers that
 // s assigns to them. "value" is the digest of the active value. "has" reports whether the value with a given
 // digest is available locally.
-func localVersions(s rotation.State, value secret.Digest, has func(secret.Digest) bool) (primary rotation.VersionDigest, secondary *rotation.VersionDigest) {
+func primaryAndSecondary(s rotation.State, value secret.Digest, has func(secret.Digest) bool) (primary rotation.VersionDigest, secondary *rotation.VersionDigest) {
 	known := func(d secret.Digest) int64 {
 		if r := s.Run; s.Running() && d == r.FromDigest {
-			return r.From
+			return r.FromVersion
 		} else if s.Running() && d == r.ToDigest {
-			return r.To
+			return r.ToVersion
 		}
-		if d == s.Digest && s.Version > 0 {
-			return s.Version
+		if d == s.Digest && s.CurrentVersion > 0 {
+			return s.CurrentVersion
 		}
 		return s.HighestVersion + 1 // an unknown value (the initial one, or a manual change) gets a new version
 	}
@@ -132,7 +132,7 @@ func localVersions(s rotation.State, value secret.Digest, has func(secret.Digest
 		return primary, nil
 	}
 
-	for _, h := range []rotation.VersionDigest{{Version: s.Run.From, Digest: s.Run.FromDigest}, {Version: s.Run.To, Digest: s.Run.ToDigest}} {
+	for _, h := range []rotation.VersionDigest{{Version: s.Run.FromVersion, Digest: s.Run.FromDigest}, {Version: s.Run.ToVersion, Digest: s.Run.ToDigest}} {
 		if h.Version != primary.Version && !h.Digest.IsZero() && has(h.Digest) {
 			return primary, &h
 		}

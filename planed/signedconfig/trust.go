@@ -23,8 +23,8 @@ import (
 // Authority is the plane's certificate authority.
 type Authority interface {
 	Current() *ca.Authority
-	// Retire stops trusting the given roots and reloads the CA files.
-	Retire(roots []*x509.Certificate) error
+	// RetireRoots stops trusting the given roots and reloads the CA files.
+	RetireRoots(roots []*x509.Certificate) error
 }
 
 // Trust holds the plane's trust roots. It implements rotation.SharedSetting.
@@ -34,11 +34,11 @@ type Trust struct {
 	Authority Authority
 	// CheckURLs checks that a signed statement lists all of the plane's URLs.
 	CheckURLs func(*wire.MaterialStatement) error
-	Clock     func() time.Time
+	Now       func() time.Time
 
 	target          atomic.Pointer[Target]
 	digestByVersion atomic.Pointer[map[int64]secret.Digest]
-	retiredRoots    []*x509.Certificate // the roots that were last passed to Authority.Retire
+	retiredRoots    []*x509.Certificate // the roots that were last passed to Authority.RetireRoots
 }
 
 var _ rotation.SharedSetting = (*Trust)(nil)
@@ -54,14 +54,16 @@ func usesSystemRoots(s rotation.State) bool {
 	return s.Digest == systemRoots
 }
 
-// HoldsOwnRoot reports whether a machine with this version of the roots is known to trust the plane's own root.
-func HoldsOwnRoot(s rotation.State, version int64) bool {
+// VersionTrustsPlaneRoot reports whether a machine with this version of the roots is known to trust the plane's own root.
+func VersionTrustsPlaneRoot(s rotation.State, version int64) bool {
 	st, _, err := ParseStatement(wire.MaterialTrust, s.TargetStatement())
 	return err == nil && st.Version == version && st.RootsPEM != wire.SystemRoots
 }
 
-// canUse reports whether the plane can use the value with this digest.
-func (t *Trust) canUse(d secret.Digest) bool { return d == systemRoots || t.findRoot(d) != nil }
+// hasRootForDigest reports whether the plane can use the value with this digest.
+func (t *Trust) hasRootForDigest(d secret.Digest) bool {
+	return d == systemRoots || t.findRoot(d) != nil
+}
 
 // Target is the version of the roots that machines should hold.
 func (t *Trust) Target() *Target { return t.target.Load() }
@@ -98,9 +100,9 @@ func (t *Trust) findRoot(d secret.Digest) *x509.Certificate {
 	return nil
 }
 
-// Load implements rotation.SharedSetting. It returns the roots that the certificate authority has
+// ReadLocalValues implements rotation.SharedSetting. It returns the roots that the certificate authority has
 // already read from its files.
-func (t *Trust) Load() (primary rotation.VersionDigest, secondary *rotation.VersionDigest, hold func(), err error) {
+func (t *Trust) ReadLocalValues() (primary rotation.VersionDigest, secondary *rotation.VersionDigest, hold func(), err error) {
 	s, err := t.Store.RotationState(context.Background(), wire.MaterialTrust)
 	if err != nil {
 		return primary, nil, nil, err
@@ -109,7 +111,7 @@ func (t *Trust) Load() (primary rotation.VersionDigest, secondary *rotation.Vers
 	if usesSystemRoots(s) {
 		value = systemRoots
 	}
-	primary, secondary = localVersions(s, value, t.canUse)
+	primary, secondary = primaryAndSecondary(s, value, t.hasRootForDigest)
 	return primary, secondary, func() {}, nil
 }
 
@@ -117,18 +119,18 @@ func (t *Trust) Load() (primary rotation.VersionDigest, secondary *rotation.Vers
 // statement. It does not create the root; "planed ca new-root" must already have done that.
 func (t *Trust) PrepareVersion(version int64) (rotation.VersionDigest, error) {
 	h, err := signedNewValue(t.Store, wire.MaterialTrust, version)
-	if err == nil && !t.canUse(h.Digest) {
+	if err == nil && !t.hasRootForDigest(h.Digest) {
 		return h, errors.New("the new root in the signed statement is no longer on the plane's host; run planed ca new-root to create one")
 	}
 	return h, err
 }
 
-// Apply implements rotation.SharedSetting. In the narrow step, the plane stops trusting the retired
+// ActivateVersions implements rotation.SharedSetting. In the narrow step, the plane stops trusting the retired
 // root.
-func (t *Trust) Apply(s rotation.State) (versions []int64) {
-	living := []rotation.VersionDigest{{Version: s.Version, Digest: s.Digest}}
+func (t *Trust) ActivateVersions(s rotation.State) (versions []int64) {
+	living := []rotation.VersionDigest{{Version: s.CurrentVersion, Digest: s.Digest}}
 	if s.Running() {
-		living = []rotation.VersionDigest{{Version: s.Run.From, Digest: s.Run.FromDigest}, {Version: s.Run.To, Digest: s.Run.ToDigest}}
+		living = []rotation.VersionDigest{{Version: s.Run.FromVersion, Digest: s.Run.FromDigest}, {Version: s.Run.ToVersion, Digest: s.Run.ToDigest}}
 	}
 
 	known := map[int64]secret.Digest{}
@@ -136,7 +138,7 @@ func (t *Trust) Apply(s rotation.State) (versions []int64) {
 	for _, h := range living {
 		known[h.Version] = h.Digest
 		switch {
-		case !t.canUse(h.Digest):
+		case !t.hasRootForDigest(h.Digest):
 		case s.Accepts(h.Version, h.Digest):
 			versions = append(versions, h.Version)
 		case s.Running() && s.Run.Step == wire.StepNarrow && s.Run.FromDigest != systemRoots && s.Run.ToDigest != systemRoots:
@@ -147,7 +149,7 @@ func (t *Trust) Apply(s rotation.State) (versions []int64) {
 	t.digestByVersion.Store(&known)
 	t.target.Store(targetOf(s))
 	if !slices.EqualFunc(retired, t.retiredRoots, (*x509.Certificate).Equal) {
-		if err := t.Authority.Retire(retired); err != nil {
+		if err := t.Authority.RetireRoots(retired); err != nil {
 			return nil // the retired roots are still trusted, so VerifyRefused will fail and the engine will report this
 		}
 		t.retiredRoots = retired
@@ -163,9 +165,9 @@ func (t *Trust) digestOfVersion(version int64) secret.Digest {
 	return secret.Digest{}
 }
 
-// IsClientOutdated reports whether a client that trusts these roots (wire.HeaderRoots) is missing the root that machines
+// ClientLacksTargetRoot reports whether a client that trusts these roots (wire.HeaderRoots) is missing the root that machines
 // should hold. It is false if the client or the machines use the system's roots.
-func (t *Trust) IsClientOutdated(roots string) bool {
+func (t *Trust) ClientLacksTargetRoot(roots string) bool {
 	if roots == "" {
 		return false
 	}
@@ -187,7 +189,7 @@ func (t *Trust) VerifyRefused(_ context.Context, retired int64) error {
 		return errors.New("the new root is missing")
 	}
 
-	if err := a.SelfTest(t.Clock(), kept); err != nil {
+	if err := a.SelfTest(t.Now(), kept); err != nil {
 		return fmt.Errorf("cannot verify certificates against the new root alone: %w", err)
 	}
 	if old := t.findRoot(t.digestOfVersion(retired)); old != nil && slices.ContainsFunc(a.TrustedRoots(), old.Equal) {
@@ -203,7 +205,7 @@ func (t *Trust) EraseAllExcept(keep int64) error {
 	switch {
 	case err != nil || next == nil:
 	case rootDigest(next) == t.digestOfVersion(keep):
-		err = datadir.UseNextRoot(t.Dir)
+		err = datadir.SwitchToNextRoot(t.Dir)
 	default:
 		err = datadir.DropNextRoot(t.Dir)
 	}
@@ -211,18 +213,18 @@ func (t *Trust) EraseAllExcept(keep int64) error {
 		return fmt.Errorf("cannot install the root: %w", err)
 	}
 
-	return t.Authority.Retire(t.retiredRoots)
+	return t.Authority.RetireRoots(t.retiredRoots)
 }
 
-// HoldsOnly reports whether the CA's only root is the one with the given version.
-func (t *Trust) HoldsOnly(version int64) bool {
+// HoldsOnlyVersion reports whether the CA's only root is the one with the given version.
+func (t *Trust) HoldsOnlyVersion(version int64) bool {
 	next, err := datadir.NextRoot(t.Dir)
 	value := t.digestOfVersion(version)
 	return err == nil && next == nil && (value == systemRoots || value == rootDigest(t.Authority.Current().Root))
 }
 
-// RootInUse returns the plane's root as PEM, or wire.SystemRoots if machines were moved to those.
-func (t *Trust) RootInUse(s rotation.State) string {
+// RootPEMInUse returns the plane's root as PEM, or wire.SystemRoots if machines were moved to those.
+func (t *Trust) RootPEMInUse(s rotation.State) string {
 	if usesSystemRoots(s) {
 		return wire.SystemRoots
 	}

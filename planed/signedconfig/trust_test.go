@@ -16,7 +16,7 @@ type fakeAuthority struct{ server ca.Authority }
 
 func (a *fakeAuthority) Current() *ca.Authority { return &a.server }
 
-func (a *fakeAuthority) Retire(roots []*x509.Certificate) error {
+func (a *fakeAuthority) RetireRoots(roots []*x509.Certificate) error {
 	a.server.RetiredRoots = roots
 	return nil
 }
@@ -57,8 +57,8 @@ func TestOldRootIsTrustedUntilRotationNarrows(t *testing.T) { // R26, R27
 	old, next := newRoot(t), newRoot(t)
 	for step, want := range map[string]bool{wire.StepWiden: true, wire.StepRoll: true, wire.StepNarrow: false} {
 		trust := Trust{Authority: &fakeAuthority{ca.Authority{Root: old, ExtraRoots: []*x509.Certificate{next}}}}
-		run := &rotation.Run{Step: step, From: 1, FromDigest: rootDigest(old), To: 2, ToDigest: rootDigest(next)}
-		trust.Apply(rotation.State{Version: 1, Digest: run.FromDigest, Run: run})
+		run := &rotation.Run{Step: step, FromVersion: 1, FromDigest: rootDigest(old), ToVersion: 2, ToDigest: rootDigest(next)}
+		trust.ActivateVersions(rotation.State{CurrentVersion: 1, Digest: run.FromDigest, Run: run})
 		if got := slices.Contains(trust.Authority.Current().TrustedRoots(), old); got != want {
 			t.Errorf("%s: got trusted %t", step, got)
 		}

@@ -24,25 +24,25 @@ const maxFormerURLs = 60
 type URL struct {
 	Dir   string
 	Store StateReader
-	// ProbeHost sends a test request to the plane using the given host name, and reports whether the plane
+	// IsHostRefused sends a test request to the plane using the given host name, and reports whether the plane
 	// refused it because of that name.
-	ProbeHost func(ctx context.Context, host string) (refused bool, err error)
-	// OnChange is called with all URLs that the certificate of the plane must cover.
-	OnChange func(urls []string)
+	IsHostRefused func(ctx context.Context, host string) (refused bool, err error)
+	// OnCertURLsChanged is called with all URLs that the certificate of the plane must cover.
+	OnCertURLsChanged func(urls []string)
 	// ReplicaReports returns each replica's rotation status. It is nil on a plane without replicas.
 	ReplicaReports func(ctx context.Context, kind string, since time.Time) ([]rotation.ReplicaReport, error)
 
-	mu          sync.Mutex
-	plane       datadir.Plane
-	reachedHost string // host of the new URL, once an owner has reached the plane there
-	current     atomic.Pointer[urlSet]
+	mu                 sync.Mutex
+	plane              datadir.PlaneConfig
+	hostReachedByOwner string // host of the new URL, once an owner has reached the plane there
+	current            atomic.Pointer[urlSet]
 }
 
 // urlSet holds the URLs of the plane and which of them are accepted. It is immutable; an update
 // replaces the whole value.
 type urlSet struct {
 	Target
-	url          string           // the URL that the plane gives to people and new machines
+	advertised   string           // the URL that the plane gives to people and new machines
 	all          []string         // all URLs, the one in plane.json first
 	byVersion    map[int64]string // URL of each version in use
 	refusedHosts []string         // check-ins that are sent to these hosts are refused
@@ -56,20 +56,20 @@ type urlSet struct {
 var _ rotation.SharedSetting = (*URL)(nil)
 
 // NewURL returns a URL that manages the address of the plane whose data directory is dir.
-func NewURL(dir string, p datadir.Plane, store StateReader) *URL {
+func NewURL(dir string, p datadir.PlaneConfig, store StateReader) *URL {
 	u := &URL{Dir: dir, Store: store, plane: p}
-	u.current.Store(&urlSet{url: p.URL, all: append([]string{p.URL}, p.Former...)})
+	u.current.Store(&urlSet{advertised: p.URL, all: append([]string{p.URL}, p.FormerURLs...)})
 	return u
 }
 
 // Target is the version of the URL that machines should hold.
 func (u *URL) Target() *Target { return &u.current.Load().Target }
 
-// Current is the URL that the plane gives to people and new machines.
-func (u *URL) Current() string { return u.current.Load().url }
+// Advertised is the URL that the plane gives to people and new machines.
+func (u *URL) Advertised() string { return u.current.Load().advertised }
 
-// InUse returns the URL in plane.json. Unlike All, it changes with EraseAllExcept, and therefore before a rotation is done.
-func (u *URL) InUse() string {
+// InPlaneFile returns the URL in plane.json. Unlike All, it changes with EraseAllExcept, and therefore before a rotation is done.
+func (u *URL) InPlaneFile() string {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	return u.plane.URL
@@ -87,9 +87,9 @@ func sameHost(a, b string) bool {
 	return b != "" && (same || addsDefaultPort)
 }
 
-// HostStatus reports whether the host name in a machine's request belongs to a URL that is retiring, or to
+// HostRetirementStatus reports whether the host name in a machine's request belongs to a URL that is retiring, or to
 // one that is already retired and must be refused.
-func (u *URL) HostStatus(host string) (retiring, refused bool) {
+func (u *URL) HostRetirementStatus(host string) (retiring, refused bool) {
 	p := u.current.Load()
 	if p.retiringHost == "" && len(p.refusedHosts) == 0 {
 		return false, false
@@ -97,44 +97,44 @@ func (u *URL) HostStatus(host string) (retiring, refused bool) {
 	return sameHost(host, p.retiringHost), slices.ContainsFunc(p.refusedHosts, func(h string) bool { return sameHost(host, h) })
 }
 
-// RecordOwnerRequest records that an owner's request arrived through the given host name. It reports whether a URL rotation
+// RecordOwnerReachedHost records that an owner's request arrived through the given host name. It reports whether a URL rotation
 // was waiting for this proof that the new URL works.
-func (u *URL) RecordOwnerRequest(host string) bool {
+func (u *URL) RecordOwnerReachedHost(host string) bool {
 	p := u.current.Load()
 	if !sameHost(host, p.upcomingHost) {
 		return false
 	}
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	first := u.reachedHost != p.upcomingHost
-	u.reachedHost = p.upcomingHost
+	first := u.hostReachedByOwner != p.upcomingHost
+	u.hostReachedByOwner = p.upcomingHost
 	return first
 }
 
-// Follow implements rotation.Follower. An owner's request to the new URL reaches only one replica. The other
+// FetchRequiredValues implements rotation.Follower. An owner's request to the new URL reaches only one replica. The other
 // replicas learn from that replica's report that the URL works.
-func (u *URL) Follow(ctx context.Context, s rotation.State) error {
+func (u *URL) FetchRequiredValues(ctx context.Context, s rotation.State) error {
 	if u.ReplicaReports == nil || !s.Running() || s.Run.Step != wire.StepWiden {
 		return nil
 	}
 	reports, err := u.ReplicaReports(ctx, wire.MaterialURL, s.Run.StartedAt.Add(-rotation.ReplicaTTL))
-	if slices.ContainsFunc(reports, func(r rotation.ReplicaReport) bool { return slices.Contains(r.Versions, s.Run.To) }) {
-		u.RecordOwnerRequest(u.current.Load().upcomingHost)
+	if slices.ContainsFunc(reports, func(r rotation.ReplicaReport) bool { return slices.Contains(r.AcceptedVersions, s.Run.ToVersion) }) {
+		u.RecordOwnerReachedHost(u.current.Load().upcomingHost)
 	}
 	return err
 }
 
-// StagePlane stores the content of plane.json for the next Apply.
-func (u *URL) StagePlane(p datadir.Plane) {
+// SetPlaneConfig stores the content of plane.json for the next ActivateVersions.
+func (u *URL) SetPlaneConfig(p datadir.PlaneConfig) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.plane = p
 }
 
-// Load implements rotation.SharedSetting. It reads the URL in use from plane.json, and the other URL of
+// ReadLocalValues implements rotation.SharedSetting. It reads the URL in use from plane.json, and the other URL of
 // a running rotation from the store.
-func (u *URL) Load() (primary rotation.VersionDigest, secondary *rotation.VersionDigest, hold func(), err error) {
-	p, err := datadir.Load(u.Dir)
+func (u *URL) ReadLocalValues() (primary rotation.VersionDigest, secondary *rotation.VersionDigest, hold func(), err error) {
+	p, err := datadir.LoadPlaneConfig(u.Dir)
 	if err != nil {
 		return primary, nil, nil, err
 	}
@@ -142,8 +142,8 @@ func (u *URL) Load() (primary rotation.VersionDigest, secondary *rotation.Versio
 	if err != nil {
 		return primary, nil, nil, err
 	}
-	primary, secondary = localVersions(s, digest(p.URL), func(secret.Digest) bool { return true })
-	return primary, secondary, func() { u.StagePlane(p) }, nil
+	primary, secondary = primaryAndSecondary(s, digest(p.URL), func(secret.Digest) bool { return true })
+	return primary, secondary, func() { u.SetPlaneConfig(p) }, nil
 }
 
 // PrepareVersion implements rotation.SharedSetting. There is nothing to create for a URL, so PrepareVersion just returns the version and
@@ -159,7 +159,7 @@ func signedNewValue(store StateReader, kind string, version int64) (rotation.Ver
 	if err != nil {
 		return rotation.VersionDigest{}, err
 	}
-	if !s.Running() || s.Run.To != version {
+	if !s.Running() || s.Run.ToVersion != version {
 		return rotation.VersionDigest{}, fmt.Errorf("no rotation to version %d of the %s setting is running", version, kind)
 	}
 
@@ -171,22 +171,22 @@ func signedNewValue(store StateReader, kind string, version int64) (rotation.Ver
 	return signing.VersionDigest, err
 }
 
-// Apply implements rotation.SharedSetting. It makes the plane reject check-ins sent to URLs that have been retired in
+// ActivateVersions implements rotation.SharedSetting. It makes the plane reject check-ins sent to URLs that have been retired in
 // s.
-func (u *URL) Apply(s rotation.State) (versions []int64) {
+func (u *URL) ActivateVersions(s rotation.State) (versions []int64) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 
-	p := &urlSet{Target: *targetOf(s), url: u.plane.URL, byVersion: map[int64]string{}}
-	own := append([]string{u.plane.URL}, u.plane.Former...)
-	living := []rotation.VersionDigest{{Version: s.Version, Digest: s.Digest}}
+	p := &urlSet{Target: *targetOf(s), advertised: u.plane.URL, byVersion: map[int64]string{}}
+	own := append([]string{u.plane.URL}, u.plane.FormerURLs...)
+	living := []rotation.VersionDigest{{Version: s.CurrentVersion, Digest: s.Digest}}
 	if s.Running() {
 		for _, g := range []rotation.SignedStatement{s.Run.ToSigned, s.Run.FromSigned} {
 			if st, _, err := ParseStatement(wire.MaterialURL, g); err == nil && !slices.Contains(own, st.NewURL) {
 				own = append(own, st.NewURL)
 			}
 		}
-		living = []rotation.VersionDigest{{Version: s.Run.From, Digest: s.Run.FromDigest}, {Version: s.Run.To, Digest: s.Run.ToDigest}}
+		living = []rotation.VersionDigest{{Version: s.Run.FromVersion, Digest: s.Run.FromDigest}, {Version: s.Run.ToVersion, Digest: s.Run.ToDigest}}
 	}
 
 	p.all = own
@@ -203,9 +203,9 @@ func (u *URL) Apply(s rotation.State) (versions []int64) {
 		}
 
 		accepted = append(accepted, own[i])
-		if s.Running() && s.Run.Step == wire.StepWiden && h.Version == s.Run.To {
+		if s.Running() && s.Run.Step == wire.StepWiden && h.Version == s.Run.ToVersion {
 			// Send machines to the new URL only after an owner has successfully connected to it.
-			if p.upcomingHost = hostOf(own[i]); u.reachedHost != p.upcomingHost {
+			if p.upcomingHost = hostOf(own[i]); u.hostReachedByOwner != p.upcomingHost {
 				continue
 			}
 		}
@@ -213,16 +213,16 @@ func (u *URL) Apply(s rotation.State) (versions []int64) {
 	}
 
 	if target := p.byVersion[s.TargetVersion()]; target != "" {
-		p.url = target
+		p.advertised = target
 	}
-	if s.Running() && s.Run.From > s.Run.To { // the rotation was aborted, and the old URL was signed with a higher version
-		p.abandonedURL = p.byVersion[s.Run.To]
+	if s.Running() && s.Run.FromVersion > s.Run.ToVersion { // the rotation was aborted, and the old URL was signed with a higher version
+		p.abandonedURL = p.byVersion[s.Run.ToVersion]
 	}
 	if old := p.byVersion[s.RetiringVersion()]; slices.Contains(accepted, old) {
 		p.retiringHost = hostOf(old)
 	}
 
-	if !p.Signed.IsZero() {
+	if !p.Statement.IsZero() {
 		for _, url := range own {
 			if !slices.Contains(accepted, url) {
 				p.refusedHosts = append(p.refusedHosts, hostOf(url))
@@ -231,8 +231,8 @@ func (u *URL) Apply(s rotation.State) (versions []int64) {
 	}
 
 	before := u.current.Swap(p)
-	if u.OnChange != nil && !slices.Equal(before.all, own) {
-		u.OnChange(own)
+	if u.OnCertURLsChanged != nil && !slices.Equal(before.all, own) {
+		u.OnCertURLsChanged(own)
 	}
 
 	return versions
@@ -246,17 +246,17 @@ func (u *URL) VerifyRefused(ctx context.Context, retired int64) error {
 		return nil // nothing can be tested, because one of the URLs is unknown
 	}
 
-	if refused, err := u.ProbeHost(ctx, hostOf(target)); err != nil {
+	if refused, err := u.IsHostRefused(ctx, hostOf(target)); err != nil {
 		return err
 	} else if refused {
 		return fmt.Errorf("URL %s was unexpectedly rejected", target)
 	}
 
-	if p.Signed.IsZero() {
+	if p.Statement.IsZero() {
 		return nil // the rotation was aborted before any machine was told the new URL
 	}
 
-	if refused, err := u.ProbeHost(ctx, hostOf(old)); err != nil {
+	if refused, err := u.IsHostRefused(ctx, hostOf(old)); err != nil {
 		return err
 	} else if !refused {
 		return fmt.Errorf("%s is still accepted", old)
@@ -274,35 +274,35 @@ func (u *URL) EraseAllExcept(keep int64) error {
 		return fmt.Errorf("version %d of the URL is unknown", keep)
 	}
 
-	p, err := datadir.Update(u.Dir, func(p *datadir.Plane) {
+	p, err := datadir.UpdatePlaneConfig(u.Dir, func(p *datadir.PlaneConfig) {
 		retired := cmp.Or(now.abandonedURL, p.URL)
 		if retired == url {
 			return
 		}
-		p.Former = append([]string{retired}, slices.DeleteFunc(p.Former, func(f string) bool { return f == url || f == retired })...)
-		p.Former = p.Former[:min(len(p.Former), maxFormerURLs)]
+		p.FormerURLs = append([]string{retired}, slices.DeleteFunc(p.FormerURLs, func(f string) bool { return f == url || f == retired })...)
+		p.FormerURLs = p.FormerURLs[:min(len(p.FormerURLs), maxFormerURLs)]
 		p.URL = url
 	})
 	if err != nil {
 		return err
 	}
 
-	u.StagePlane(p)
+	u.SetPlaneConfig(p)
 	return nil
 }
 
-// HoldsOnly reports whether the URL with this version is the current URL in plane.json. After an aborted rotation, it also
+// HoldsOnlyVersion reports whether the URL with this version is the current URL in plane.json. After an aborted rotation, it also
 // requires the abandoned URL to be in the list of former URLs.
-func (u *URL) HoldsOnly(version int64) bool {
+func (u *URL) HoldsOnlyVersion(version int64) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	now := u.current.Load()
-	return now.byVersion[version] == u.plane.URL && (now.abandonedURL == "" || slices.Contains(u.plane.Former, now.abandonedURL))
+	return now.byVersion[version] == u.plane.URL && (now.abandonedURL == "" || slices.Contains(u.plane.FormerURLs, now.abandonedURL))
 }
 
 // CheckRotation returns an error if a rotation to the URL in the statement could not succeed.
 func (u *URL) CheckRotation(st *wire.MaterialStatement) error {
-	if st.NewURL == u.Current() {
+	if st.NewURL == u.Advertised() {
 		return fmt.Errorf("the URL of the plane is already %s", st.NewURL)
 	}
 	return u.CheckListsAllURLs(st)

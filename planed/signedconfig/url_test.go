@@ -42,7 +42,7 @@ func statement(t *testing.T, version int64, url string) *rotation.SignedValue {
 	return &s
 }
 
-func initDir(t *testing.T) (string, datadir.Plane) {
+func initDir(t *testing.T) (string, datadir.PlaneConfig) {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "plane")
 	made, err := datadir.Init(t.Context(), datadir.InitOptions{Dir: dir, URL: urlA, Owner: "dana", Now: time.Now()})
@@ -55,22 +55,22 @@ func initDir(t *testing.T) (string, datadir.Plane) {
 // start loads the URL like a plane that starts.
 func start(t *testing.T, dir string, st *states) *URL {
 	t.Helper()
-	p, err := datadir.Load(dir)
+	p, err := datadir.LoadPlaneConfig(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
 
 	u := NewURL(dir, p, st)
-	primary, secondary, hold, err := u.Load()
+	primary, secondary, hold, err := u.ReadLocalValues()
 	if err == nil {
-		_, err = st.s.Adopt(primary, secondary, t0)
+		_, err = st.s.AdoptLocalValues(primary, secondary, t0)
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
 
 	hold()
-	u.Apply(st.s)
+	u.ActivateVersions(st.s)
 	return u
 }
 
@@ -84,33 +84,33 @@ func TestURLRotationSurvivesRestartAtEveryStep(t *testing.T) { // R26
 
 		judge := func(host string, retiring, refused bool) {
 			t.Helper()
-			if a, b := u.HostStatus(host); a != retiring || b != refused {
+			if a, b := u.HostRetirementStatus(host); a != retiring || b != refused {
 				t.Errorf("at %s in step %s: retiring %t, refused %t", host, st.s.Run.Step, a, b)
 			}
 		}
 
-		if v := u.Apply(st.s); !slices.Equal(v, []int64{1}) {
+		if v := u.ActivateVersions(st.s); !slices.Equal(v, []int64{1}) {
 			t.Fatalf("Apply: got %v, want [1]", v)
 		}
-		if _, err := st.s.Start(rotation.StartRequest{Signing: statement(t, 2, urlB)}, t0); err != nil {
+		if _, err := st.s.Start(rotation.StartRequest{SignedNewValue: statement(t, 2, urlB)}, t0); err != nil {
 			t.Fatal(err)
 		}
 
 		u = start(t, dir, st)
 		h, err := u.PrepareVersion(2)
-		if err != nil || st.s.RecordNewValue(h) != nil {
+		if err != nil || st.s.RecordNewDigest(h) != nil {
 			t.Fatalf("Make(2): got %v, want the new value made and recorded", err)
 		}
 
 		u = start(t, dir, st)
-		if v := u.Apply(st.s); !slices.Equal(v, []int64{1}) {
+		if v := u.ActivateVersions(st.s); !slices.Equal(v, []int64{1}) {
 			t.Fatal("the new URL is reported as ready before an owner reached it", v)
 		}
-		if u.RecordOwnerRequest("c.example") || !u.RecordOwnerRequest("B.example:8443") || u.RecordOwnerRequest("b.example:8443") {
+		if u.RecordOwnerReachedHost("c.example") || !u.RecordOwnerReachedHost("B.example:8443") || u.RecordOwnerReachedHost("b.example:8443") {
 			t.Fatal("Heard must report only the first request to the new URL")
 		}
 
-		if v := u.Apply(st.s); !slices.Equal(v, []int64{1, 2}) {
+		if v := u.ActivateVersions(st.s); !slices.Equal(v, []int64{1, 2}) {
 			t.Fatalf("Apply: got %v, want [1 2]", v)
 		}
 
@@ -119,8 +119,8 @@ func TestURLRotationSurvivesRestartAtEveryStep(t *testing.T) { // R26
 		judge("a.example", true, false)
 		judge("a.example:443", true, false)
 		judge("b.example:8443", false, false)
-		if v, ok := u.Target().VersionToFetch(0); !ok || v != 2 || u.Current() != urlB {
-			t.Fatalf("Want(0): got %v, %v; want version 2 at the new URL", v, u.Current())
+		if v, ok := u.Target().VersionToFetch(0); !ok || v != 2 || u.Advertised() != urlB {
+			t.Fatalf("Want(0): got %v, %v; want version 2 at the new URL", v, u.Advertised())
 		}
 
 		from, to, version := "a.example", "b.example:8443", int64(2)
@@ -137,35 +137,35 @@ func TestURLRotationSurvivesRestartAtEveryStep(t *testing.T) { // R26
 		u = start(t, dir, st)
 		judge(from, false, true)
 		judge(to, false, false)
-		u.ProbeHost = func(_ context.Context, host string) (bool, error) {
-			_, refused := u.HostStatus(host)
+		u.IsHostRefused = func(_ context.Context, host string) (bool, error) {
+			_, refused := u.HostRetirementStatus(host)
 			return refused, nil
 		}
 		if err := u.VerifyRefused(t.Context(), st.s.RetiringVersion()); err != nil {
 			t.Fatal(err)
 		}
 
-		st.s.Run.ProvedAt = t0
-		if u.HoldsOnly(version) {
+		st.s.Run.RefusalProvedAt = t0
+		if u.HoldsOnlyVersion(version) {
 			t.Fatal("the engine would end the rotation without writing plane.json")
 		}
 
 		if err := u.EraseAllExcept(version); err != nil {
 			t.Fatal(err)
 		}
-		if got := u.InUse(); got != "https://"+to {
+		if got := u.InPlaneFile(); got != "https://"+to {
 			t.Errorf("the rotation can end now, but the plane says that it uses %s", got)
 		}
 
 		// The plane is killed after it wrote plane.json, but before the store recorded the end of
 		// the rotation.
 		u = start(t, dir, st)
-		if !u.HoldsOnly(version) {
+		if !u.HoldsOnlyVersion(version) {
 			t.Fatal("the wrong URL is in plane.json")
 		}
 
 		judge(from, false, true)
-		st.s.Advance(rotation.Facts{Erased: true}, t0)
+		st.s.Advance(rotation.Facts{AllErasedOldValue: true}, t0)
 		if st.s.Running() {
 			t.Fatalf("rotation: got %+v, want it finished", st.s.Run)
 		}
@@ -174,8 +174,8 @@ func TestURLRotationSurvivesRestartAtEveryStep(t *testing.T) { // R26
 		judge(from, false, true)
 		judge(to, false, false)
 
-		p, err := datadir.Load(dir)
-		if err != nil || "https://"+to != p.URL || u.Current() != p.URL || !slices.Equal(p.Former, []string{"https://" + from}) {
+		p, err := datadir.LoadPlaneConfig(dir)
+		if err != nil || "https://"+to != p.URL || u.Advertised() != p.URL || !slices.Equal(p.FormerURLs, []string{"https://" + from}) {
 			t.Fatalf("Load: got %+v, error %v; want the new URL, with the old one as its only former URL", p, err)
 		}
 
@@ -191,23 +191,23 @@ func TestProveFailsDuringOutage(t *testing.T) { // R26
 	dir, _ := initDir(t)
 	st := &states{rotation.State{Kind: wire.MaterialURL}}
 	u := start(t, dir, st)
-	if _, err := st.s.Start(rotation.StartRequest{Signing: statement(t, 2, urlB)}, t0); err != nil {
+	if _, err := st.s.Start(rotation.StartRequest{SignedNewValue: statement(t, 2, urlB)}, t0); err != nil {
 		t.Fatal(err)
 	}
 
 	h, err := u.PrepareVersion(2)
-	if err != nil || st.s.RecordNewValue(h) != nil {
+	if err != nil || st.s.RecordNewDigest(h) != nil {
 		t.Fatalf("Make(2): got %v, want the new value made and recorded", err)
 	}
 
 	st.s.Run.Step = wire.StepNarrow
-	u.Apply(st.s)
+	u.ActivateVersions(st.s)
 	for name, present := range map[string]func(context.Context, string) (bool, error){
 		"all refused":  func(context.Context, string) (bool, error) { return true, nil },
 		"none refused": func(context.Context, string) (bool, error) { return false, nil },
 		"no answer":    func(context.Context, string) (bool, error) { return false, errors.New("no answer") },
 	} {
-		u.ProbeHost = present
+		u.IsHostRefused = present
 		if err := u.VerifyRefused(t.Context(), 1); err == nil {
 			t.Errorf("%s: proved", name)
 		}
@@ -219,17 +219,17 @@ func TestManuallyChangedURLIsUsed(t *testing.T) { // R26
 	dir, _ := initDir(t)
 	st := &states{rotation.State{Kind: wire.MaterialURL}}
 	start(t, dir, st)
-	if _, err := datadir.Update(dir, func(p *datadir.Plane) { p.URL = urlB }); err != nil {
+	if _, err := datadir.UpdatePlaneConfig(dir, func(p *datadir.PlaneConfig) { p.URL = urlB }); err != nil {
 		t.Fatal(err)
 	}
 
 	u := start(t, dir, st)
-	if st.s.Version != 2 || u.Current() != urlB {
+	if st.s.CurrentVersion != 2 || u.Advertised() != urlB {
 		t.Fatalf("start(dir, st): got %+v, want version 2 at the new URL", st.s)
 	}
 
 	// Without a statement, no machine is refused or told to move.
-	if _, refused := u.HostStatus("a.example"); refused {
+	if _, refused := u.HostRetirementStatus("a.example"); refused {
 		t.Error("a URL is refused")
 	}
 	if _, ok := u.Target().VersionToFetch(0); ok {

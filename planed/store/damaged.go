@@ -8,8 +8,8 @@ type DamagedError struct {
 
 func (e *DamagedError) Error() string { return e.Path + " is damaged: " + e.Problem }
 
-// Salvageable describes the readable part of a damaged store.
-type Salvageable struct {
+// SalvageableAudit describes the readable part of a damaged store.
+type SalvageableAudit struct {
 	// FirstEntry and LastEntry are the first and last sequence numbers of the newest intact part of the audit
 	// log. Both are 0 if no entry is readable.
 	FirstEntry, LastEntry uint64

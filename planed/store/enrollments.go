@@ -36,53 +36,53 @@ func (e *AlreadyAdmittedError) Error() string {
 	return "this installation is already admitted as " + e.Machine + ", and its credential works"
 }
 
-// Decision is what a person decided about a waiting machine.
-type Decision struct {
+// EnrollmentDecision is what a person decided about a waiting machine.
+type EnrollmentDecision struct {
 	By           machine.Requester
 	At           time.Time
-	Code         secret.Digest
+	CodeDigest   secret.Digest
 	Approve      bool // false denies the request
-	Name         string
+	MachineName  string
 	Labels       map[string]string
 	SealedSigner []byte // opaque to the plane; the machine gets it with the approval
 }
 
-// DecisionResult is the outcome of a Decision. AdmitResult is zero after a denial.
+// DecisionResult is the outcome of a EnrollmentDecision. AdmitResult is zero after a denial.
 type DecisionResult struct {
 	AdmitResult
 	Request enroll.Request
 }
 
-// PollResult is the answer to a waiting machine's poll. It is zero until a person decides.
-type PollResult struct {
-	Machine            string // empty until a person decides
-	Generation         int64
-	Name               string
-	Owner              string
-	SealedSigner       []byte
-	HasOtherCredential bool // only from AdmittedAs: the installation has a machine, whose credential is another one
+// EnrollmentStatus is the answer to a waiting machine's poll. It is zero until a person decides.
+type EnrollmentStatus struct {
+	Machine              string // empty until a person decides
+	CredentialGeneration int64
+	MachineName          string
+	Owner                string
+	SealedSigner         []byte
+	HasOtherCredential   bool // only from FindAdmittedMachine: the installation has a machine, whose credential is another one
 }
 
 // Enrollments is the part of a store that handles machines waiting for approval.
 type Enrollments interface {
-	// Enroll adds a request under the digest of its code. It returns ErrExists if the code is taken, or ErrEnrollmentsFull.
+	// AddEnrollmentRequest adds a request under the digest of its code. It returns ErrExists if the code is taken, or ErrEnrollmentsFull.
 	// The request replaces any pending one from the same installation, and can evict others if the table is full
 	// (see enroll.Table). Enroll does not wait for a disk write, because its callers are unauthenticated.
-	Enroll(ctx context.Context, code secret.Digest, r enroll.Request) error
+	AddEnrollmentRequest(ctx context.Context, code secret.Digest, r enroll.Request) error
 	// LookUpCode finds a waiting machine by the code that a person entered. If the code matches no machine, the
 	// failure is counted in the same transaction and the answer is ErrNoCode. A person over the limit gets a
 	// *TooManyGuessesError, and the code is not looked up.
 	LookUpCode(ctx context.Context, code secret.Digest, by machine.Requester, now time.Time) (enroll.Request, error)
-	// Decide approves or denies a waiting machine. It returns the same errors as
+	// DecideEnrollment approves or denies a waiting machine. It returns the same errors as
 	// LookUpCode, and *AlreadyAdmittedError.
-	Decide(ctx context.Context, d Decision) (DecisionResult, error)
-	// Poll returns the decision to the holder of the poll secret. An approval is returned only once. If the
+	DecideEnrollment(ctx context.Context, d EnrollmentDecision) (DecisionResult, error)
+	// PollEnrollment returns the decision to the holder of the poll secret. An approval is returned only once. If the
 	// request was denied, has expired or is unknown, the error is ErrNotFound.
-	Poll(ctx context.Context, poll secret.Digest, now time.Time) (PollResult, error)
-	// ImageRequests returns the requests with a SealedRequest that have not expired, without those that a person has admitted.
-	ImageRequests(ctx context.Context, now time.Time) ([]enroll.Request, error)
-	// Readmissions returns the Readmission of each request that has one and has not expired.
-	Readmissions(ctx context.Context, now time.Time) ([]wire.Readmission, error)
-	// AdmittedAs returns the machine that a person has admitted with this installation and credential, if any.
-	AdmittedAs(ctx context.Context, installation, credential secret.Digest) (PollResult, error)
+	PollEnrollment(ctx context.Context, poll secret.Digest, now time.Time) (EnrollmentStatus, error)
+	// PendingImageRequests returns the requests with a SealedRequest that have not expired, without those that a person has admitted.
+	PendingImageRequests(ctx context.Context, now time.Time) ([]enroll.Request, error)
+	// PendingReadmissions returns the Readmission of each request that has one and has not expired.
+	PendingReadmissions(ctx context.Context, now time.Time) ([]wire.Readmission, error)
+	// FindAdmittedMachine returns the machine that a person has admitted with this installation and credential, if any.
+	FindAdmittedMachine(ctx context.Context, installation, credential secret.Digest) (EnrollmentStatus, error)
 }

@@ -16,7 +16,7 @@ type Events interface {
 	Events(ctx context.Context, machines []string, since, now time.Time) (wire.Events, error)
 	// OpenAbsences returns the start of each recorded absence that has not ended, by machine ID.
 	OpenAbsences(ctx context.Context) (map[string]time.Time, error)
-	// RecordPresence and RecordStart apply the methods of history.Log with these names, in one transaction.
+	// RecordPresence and RecordPlaneStart apply the methods of history.Log with these names, in one transaction.
 	RecordPresence(ctx context.Context, seen []history.PresenceObservation) error
-	RecordStart(ctx context.Context, outage machine.Epoch, now time.Time) error
+	RecordPlaneStart(ctx context.Context, outage machine.Epoch, now time.Time) error
 }

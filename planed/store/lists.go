@@ -24,23 +24,23 @@ type Lists interface {
 	// MachineStats counts the selected machines. If label is not empty, it also counts them for each
 	// value of this label.
 	MachineStats(ctx context.Context, sel Selection, label string) (MachineStats, error)
-	// Labels returns up to limit completions for prefix, sorted. If prefix contains "=", they are existing
+	// CompleteLabels returns up to limit completions for prefix, sorted. If prefix contains "=", they are existing
 	// labels in the form KEY=VALUE. Otherwise, they are existing label keys.
-	Labels(ctx context.Context, prefix string, limit int) ([]string, error)
+	CompleteLabels(ctx context.Context, prefix string, limit int) ([]string, error)
 }
 
 // Selection selects machines. A machine must match every field that is not zero.
 type Selection struct {
-	Name         string // the exact name
-	Prefix       string // the start of the name or of the ID
-	NamePrefix   string // the start of the name
-	Owner        string
-	Labels       wire.Selector
-	Blocker      string // the code of a blocker of any severity
-	AgentVersion string
+	Name           string // the exact name
+	NameOrIDPrefix string // the start of the name or of the ID
+	NamePrefix     string // the start of the name
+	Owner          string
+	Labels         wire.Selector
+	Blocker        string // the code of a blocker of any severity
+	AgentVersion   string
 
 	Presence, Lifecycle, Readiness string
-	Accepting                      *bool
+	AcceptsWork                    *bool
 	CloneSuspected                 bool
 
 	// Policy and Now are used to compute each machine's presence.
@@ -51,11 +51,11 @@ type Selection struct {
 // Matches reports whether a row matches the selection. It is the reference implementation: an index must give
 // the same result.
 func (s *Selection) Matches(r *machine.Row, e machine.Epoch) bool {
-	presence, _ := s.Policy.WithOwnInterval(r.Reported.Interval).Presence(r.LastCheckIn, s.Now, e)
+	presence, _ := s.Policy.WithOwnInterval(r.Reported.OwnInterval).Presence(r.LastCheckIn, s.Now, e)
 	return r.Deleted == nil && matchesFilter(s.Name, r.Name) && strings.HasPrefix(r.Name, s.NamePrefix) &&
-		(strings.HasPrefix(r.Name, s.Prefix) || strings.HasPrefix(r.ID, s.Prefix)) &&
+		(strings.HasPrefix(r.Name, s.NameOrIDPrefix) || strings.HasPrefix(r.ID, s.NameOrIDPrefix)) &&
 		matchesFilter(s.Owner, r.Owner) && s.Labels.Match(r.Labels) && matchesFilter(s.AgentVersion, r.Reported.Version) &&
-		(s.Blocker == "" || slices.Contains(r.BlockerCodes(), s.Blocker)) &&
+		(s.Blocker == "" || slices.Contains(r.IndexedBlockerCodes(), s.Blocker)) &&
 		s.MatchesState(r.Traits().State(presence))
 }
 
@@ -65,30 +65,30 @@ func (s *Selection) MatchesState(st machine.State) bool {
 		return false
 	}
 	return matchesFilter(s.Presence, st.Presence) && matchesFilter(s.Lifecycle, st.Lifecycle) && matchesFilter(s.Readiness, st.Readiness) &&
-		(s.Accepting == nil || *s.Accepting == st.Accepting) && (!s.CloneSuspected || st.CloneSuspected)
+		(s.AcceptsWork == nil || *s.AcceptsWork == st.AcceptsWork) && (!s.CloneSuspected || st.CloneSuspected)
 }
 
 func matchesFilter(want, have string) bool { return want == "" || want == have }
 
-// MaxGroups limits the length of MachineStats.Groups and of MachineStats.Blockers.
+// MaxGroups limits the length of MachineStats.ByLabelValue and of MachineStats.MachinesByBlocker.
 const MaxGroups = 1000
 
 // MachineStats holds statistics on the selected machines.
 type MachineStats struct {
 	Counts
-	// Blockers maps each blocker code, including warnings, to the number of machines that report it.
-	Blockers map[string]int
-	// Groups has the counts for each value of the label passed to Lists.MachineStats. Ungrouped counts the machines that are in
+	// MachinesByBlocker maps each blocker code, including warnings, to the number of machines that report it.
+	MachinesByBlocker map[string]int
+	// ByLabelValue has the counts for each value of the label passed to Lists.MachineStats. Ungrouped counts the machines that are in
 	// no group, because they lack the label or because their value did not fit within the limit of MaxGroups groups.
-	Groups    map[string]*Counts
-	Ungrouped Counts
+	ByLabelValue map[string]*Counts
+	Ungrouped    Counts
 }
 
-// AddBlocker counts n machines with this presence under one of their machine.Row.BlockerCodes.
+// AddBlocker counts n machines with this presence under one of their machine.Row.IndexedBlockerCodes.
 func (c *MachineStats) AddBlocker(code, presence string, n int) {
-	fits := len(c.Blockers) < MaxGroups || c.Blockers[code] > 0
+	fits := len(c.MachinesByBlocker) < MaxGroups || c.MachinesByBlocker[code] > 0
 	if fits && code != machine.SessionsIndexCode && machine.BlockerApplies(code, presence) {
-		c.Blockers[code] += n
+		c.MachinesByBlocker[code] += n
 	}
 }
 
@@ -111,5 +111,5 @@ func (c *Counts) Add(s machine.State, n int) {
 	add(&c.Stopped, s.Lifecycle == wire.LifecycleStopped)
 	add(&c.Blocked, s.Readiness == wire.Blocked)
 	add(&c.SuspectedClones, s.CloneSuspected)
-	add(&c.Accepting, s.Accepting)
+	add(&c.Accepting, s.AcceptsWork)
 }

@@ -40,13 +40,13 @@ var (
 
 // OthersKeyError is the error for using an invitation with a key that another person already uses.
 type OthersKeyError struct {
-	Key     string // fingerprint
-	Owner   string // the person who uses the key
-	Invited string // the person whom the invitation is for
+	Key           string // fingerprint
+	KeyOwner      string // the person who uses the key
+	InvitedPerson string // the person whom the invitation is for
 }
 
 func (e *OthersKeyError) Error() string {
-	return "the invitation is for " + e.Invited + ", but this key belongs to " + e.Owner
+	return "the invitation is for " + e.InvitedPerson + ", but this key belongs to " + e.KeyOwner
 }
 
 // NoKeyError is the error for a fingerprint that matches none of the person's keys.
@@ -63,21 +63,21 @@ const MaxTokens = 1000
 
 // Key is one SSH key of a person.
 type Key struct {
-	Fingerprint string
-	Key         string // authorized_keys form, without comment
-	AddedAt     time.Time
-	LastUsed    time.Time // when a person last logged in with the key
-	VouchesAt   time.Time // when the key can first vouch for changes (see package rightschange); zero means at once
-	// AddedWith has the fingerprints of the keys that have added this one, also indirectly. Only a PersonInfo has it.
-	AddedWith []string
+	Fingerprint    string
+	Key            string // authorized_keys form, without comment
+	AddedAt        time.Time
+	LastLoginAt    time.Time // when a person last logged in with the key
+	CanAuthorizeAt time.Time // when the key can first vouch for changes (see package rightschange); zero means at once
+	// AddedByKeys has the fingerprints of the keys that have added this one, also indirectly. Only a PersonInfo has it.
+	AddedByKeys []string
 }
 
 // PersonInfo is everything that the store keeps about a person.
 type PersonInfo struct {
 	Person
-	Keys     []Key    // sorted by fingerprint
-	Sessions int      // number of valid sessions
-	Tokens   []string // names, sorted
+	Keys         []Key    // sorted by fingerprint
+	SessionCount int      // number of valid sessions
+	TokenNames   []string // names, sorted
 }
 
 // PendingInvitation describes an invitation that has not been accepted yet.
@@ -91,40 +91,40 @@ type PendingInvitation struct {
 // PersonChange is an owner's change to a person, or a person's change to their own
 // keys. Exactly one of Lock, Unlock, Remove, Role, AddKey and RemoveKey is set.
 type PersonChange struct {
-	By   machine.Requester
-	At   time.Time
-	Name string
+	By         machine.Requester
+	At         time.Time
+	PersonName string
 
-	Lock        bool
-	Unlock      bool
-	RevokeSince time.Time // for Unlock: if set, also remove the keys and tokens added since this time
-	KeepKeys    []string  // for Unlock: fingerprints of keys to exempt from that removal
-	Remove      bool
-	Role        string // the new role
-	AddKey      *Key
-	RemoveKey   string // a fingerprint
-	// Access goes with Role, and has the keys of a wire.AccessRequest.
-	Access []AccessKey
+	Lock             bool
+	Unlock           bool
+	RevokeAddedSince time.Time // for Unlock: if set, also remove the keys and tokens added since this time
+	KeepKeys         []string  // for Unlock: fingerprints of keys to exempt from that removal
+	Remove           bool
+	Role             string // the new role
+	AddKey           *Key
+	RemoveKey        string // a fingerprint
+	// AccessKeys goes with Role, and has the keys of a wire.AccessRequest.
+	AccessKeys []AccessKey
 }
 
 // AccessKey is a wire.AccessKey that the plane has parsed.
 type AccessKey struct {
 	Fingerprint, Key string
 	Until            time.Time
-	View             bool
-	Publishes        machine.PublishScope
+	ViewOnly         bool
+	PublishScope     machine.PublishScope
 }
 
 // PersonChangeResult reports what a PersonChange revoked or cancelled.
 type PersonChangeResult struct {
-	Sessions    int      // number of sessions that ended
-	Tokens      []string // names of tokens that ended
-	Invitations int      // number of voided invitations to or from the person
-	Keys        []string // fingerprints of the keys removed because of PersonChange.RevokeSince
-	Orders      int      // number of cancelled orders
-	// Distrusted lists the fingerprints of keys that machines should no longer trust: all of the person's keys
+	EndedSessions     int      // number of sessions that ended
+	RevokedTokens     []string // names of tokens that ended
+	VoidedInvitations int      // number of voided invitations to or from the person
+	RevokedKeys       []string // fingerprints of the keys removed because of PersonChange.RevokeAddedSince
+	CancelledOrders   int      // number of cancelled orders
+	// DistrustedKeys lists the fingerprints of keys that machines should no longer trust: all of the person's keys
 	// if the person was locked or removed, and otherwise only the removed keys.
-	Distrusted []string
+	DistrustedKeys []string
 }
 
 // Persons is the part of a store that handles persons.
@@ -140,17 +140,17 @@ type Persons interface {
 	ChangePerson(ctx context.Context, c PersonChange) (PersonChangeResult, error)
 }
 
-// AsActor returns the principal as the author of a change. The session is the digest of its login session or token.
-func (p Principal) AsActor(session secret.Digest) machine.Requester {
+// AsRequester returns the principal as the author of a change. The session is the digest of its login session or token.
+func (p Principal) AsRequester(session secret.Digest) machine.Requester {
 	return machine.Requester{
-		Actor: p.Kind + ":" + p.Name, Person: p.Person, Session: session,
-		IsOwner: p.Role == wire.RoleOwner, IsOperator: p.Role == wire.RoleOperator, IsLimited: p.Role == wire.RoleLimited, Publishes: p.Publishes,
+		AuditActor: p.Kind + ":" + p.Name, Person: p.Person, SessionDigest: session,
+		HasOwnerRole: p.Role == wire.RoleOwner, IsOperator: p.Role == wire.RoleOperator, IsLimited: p.Role == wire.RoleLimited, PublishScope: p.PublishScope,
 	}
 }
 
-// AsReader is By for a request that changes nothing. A limited person reads the states of all orders, as an operator does.
-func (p Principal) AsReader(session secret.Digest) machine.Requester {
-	by := p.AsActor(session)
+// AsReadRequester is like AsRequester, for a request that changes nothing. A limited person reads the states of all orders, as an operator does.
+func (p Principal) AsReadRequester(session secret.Digest) machine.Requester {
+	by := p.AsRequester(session)
 	by.IsOperator = by.IsOperator || by.IsLimited
 	return by
 }

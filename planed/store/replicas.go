@@ -9,8 +9,8 @@ import (
 // ErrChanged is returned by PutShared if another replica has changed the record.
 var ErrChanged = errors.New("another replica changed the record")
 
-// Record is a value that the replicas of a plane share. The store does not interpret the value.
-type Record struct {
+// SharedRecord is a value that the replicas of a plane share. The store does not interpret the value.
+type SharedRecord struct {
 	Name     string
 	Revision int64 // grows with each write; 0 if the record does not exist
 	Value    []byte
@@ -24,9 +24,9 @@ type Replicas interface {
 	Ping(ctx context.Context) error
 	// ListShared returns the records whose names start with prefix, in no particular order. It does not set their
 	// Expires field.
-	ListShared(ctx context.Context, prefix string) ([]Record, error)
+	ListShared(ctx context.Context, prefix string) ([]SharedRecord, error)
 	// PutShared writes a record if its stored revision is r.Revision. Otherwise, it returns ErrChanged.
-	PutShared(ctx context.Context, r Record) error
+	PutShared(ctx context.Context, r SharedRecord) error
 	// SweepShared removes the records that have expired.
 	SweepShared(ctx context.Context, now time.Time) error
 }

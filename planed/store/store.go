@@ -21,13 +21,13 @@
 //
 // Every method that acts for a machine takes the digest of the presented secret and verifies it in the
 // transaction that makes the change (R13). Every method that acts for a user takes a machine.Requester and checks
-// ownership in that transaction. A change to users's rights also needs a key that vouches for it (package
+// ownership in that transaction. A change to users' rights also needs a key that vouches for it (package
 // rightschange).
 //
 // # Limits
 //
-// CheckIn, Rotate, Certify, AuthenticateFetch, ClaimOrder and ReportOrder limit what one machine can make the plane write
-// or issue (machine.RateLimiter). Above the limit, they return a *LimitError. Only requests with an accepted
+// CheckIn, StageRotation, AuthorizeCertificate, AuthenticateFetch, ClaimOrder and ApplyOrderReport limit what one machine can make the plane write
+// or issue (machine.RateLimiter). Above the limit, they return a *RateLimitError. Only requests with an accepted
 // credential are charged, so nobody else can exhaust a machine's rate limit.
 package store
 
@@ -76,10 +76,10 @@ func (e *NewerFormatError) Error() string {
 		e.Path, e.Found, e.Max)
 }
 
-// LimitError means that a machine exceeded its rate limit (see machine.RateLimiter). The request changed nothing.
-type LimitError struct{ Wait time.Duration }
+// RateLimitError means that a machine exceeded its rate limit (see machine.RateLimiter). The request changed nothing.
+type RateLimitError struct{ Wait time.Duration }
 
-func (e *LimitError) Error() string { return "this machine is sending too many requests" }
+func (e *RateLimitError) Error() string { return "this machine is sending too many requests" }
 
 // ExpiredTokenError is the ErrNotFound for a token that has expired and is still listed.
 type ExpiredTokenError struct{ Token Token }
@@ -87,55 +87,55 @@ type ExpiredTokenError struct{ Token Token }
 func (e *ExpiredTokenError) Error() string { return "the token has expired" }
 func (e *ExpiredTokenError) Unwrap() error { return ErrNotFound }
 
-// GoneError is the error for a machine that was deleted.
-type GoneError struct{ Deleted *wire.Deleted }
+// MachineDeletedError is the error for a machine that was deleted.
+type MachineDeletedError struct{ Deleted *wire.Deleted }
 
-func (e *GoneError) Error() string { return "machine " + e.Deleted.Machine + " was deleted" }
+func (e *MachineDeletedError) Error() string { return "machine " + e.Deleted.Machine + " was deleted" }
 
-// CheckIn is one check-in from a machine. The Body function decodes the request body. It is called at most once, and
+// CheckIn is one check-in from a machine. The DecodeBody function decodes the request body. It is called at most once, and
 // only if the body could change the row.
 type CheckIn struct {
-	Machine     string
-	MinInterval time.Duration // Policy.MinInterval, for machine.RateLimiter; 0 disables the rate limit
+	Machine           string
+	RateLimitInterval time.Duration // Policy.RateLimitInterval, for machine.RateLimiter; 0 disables the rate limit
 	machine.CheckIn
-	Body func() (*wire.CheckBody, error)
+	DecodeBody func() (*wire.CheckBody, error)
 }
 
 // CheckInResult contains the values that the plane needs to answer a check-in.
 type CheckInResult struct {
-	Validity   machinecred.Validity
-	Generation int64 // current generation
-	Asked      machine.PendingRequests
-	TargetKind machinecred.Kind         // the target credential kind, if a rotation is requested
-	Versions   machine.MaterialVersions // the versions of signed material that the machine reported
-	HasOrders  bool                     // an order is waiting, and the machine may be able to start it
-	Interval   machine.OwnInterval      // the machine's own interval, if it has one
-	DiskForgot bool                     // see wire.CheckAnswer.DiskForgotBoot; certain to be set only if the check-in changes the row
-	NeedFull   bool                     // the check-in is short and would change the row, so the store has ignored it
+	Validity                 machinecred.Validity
+	CredentialGeneration     int64 // current generation
+	PendingRequests          machine.PendingRequests
+	TargetCredentialKind     machinecred.Kind         // the target credential kind, if a rotation is requested
+	ReportedMaterialVersions machine.MaterialVersions // the versions of signed material that the machine reported
+	HasOrders                bool                     // an order is waiting, and the machine may be able to start it
+	OwnInterval              machine.OwnInterval      // the machine's own interval, if it has one
+	DiskForgot               bool                     // see wire.CheckAnswer.DiskForgotBoot; certain to be set only if the check-in changes the row
+	NeedsFullCheckIn         bool                     // the check-in is short and would change the row, so the store has ignored it
 }
 
-// Rotation is a request to stage the next credential of a machine.
-type Rotation struct {
-	Machine     string
-	Presented   machine.PresentedCredential
-	Generation  int64
-	Digest      secret.Digest
-	Join        *machine.JoinRequest // set if the machine uses an admission in advance
-	At          time.Time
-	MinInterval time.Duration // Policy.MinInterval, for machine.RateLimiter; 0 disables the rate limit
+// CredentialRotation is a request to stage the next credential of a machine.
+type CredentialRotation struct {
+	Machine           string
+	Presented         machine.PresentedCredential
+	NewGeneration     int64
+	NewSecretDigest   secret.Digest
+	Join              *machine.JoinRequest // set if the machine uses an admission in advance
+	At                time.Time
+	RateLimitInterval time.Duration // Policy.RateLimitInterval, for machine.RateLimiter; 0 disables the rate limit
 }
 
 // Certification is a machine's request for a client certificate.
 type Certification struct {
-	Machine     string
-	MinInterval time.Duration // Policy.MinInterval, for machine.RateLimiter; 0 disables the rate limit
+	Machine           string
+	RateLimitInterval time.Duration // Policy.RateLimitInterval, for machine.RateLimiter; 0 disables the rate limit
 	machine.CertRequest
 }
 
 // CertifyResult is the outcome of a Certification.
 type CertifyResult struct {
 	machine.RotationOutcome
-	Generation int64 // generation of the presented bearer secret
+	BearerGeneration int64 // generation of the presented bearer secret
 }
 
 // AdmitResult is the outcome of an admission.
@@ -153,29 +153,29 @@ type Machines interface {
 	// API uses it only to decide whether to read a large request. Methods that change data verify the credential
 	// again.
 	KnowsCredential(id string, by machine.PresentedCredential) bool
-	// Rotate stages the next credential. It returns an error from package machinecred if the rotation itself is
+	// StageRotation stages the next credential. It returns an error from package machinecred if the rotation itself is
 	// refused.
-	Rotate(ctx context.Context, r Rotation) (machine.RotationOutcome, error)
-	// Certify decides whether the machine gets a certificate. It returns an error from package machinecred if the
+	StageRotation(ctx context.Context, r CredentialRotation) (machine.RotationOutcome, error)
+	// AuthorizeCertificate decides whether the machine gets a certificate. It returns an error from package machinecred if the
 	// key itself is refused.
-	Certify(ctx context.Context, c Certification) (CertifyResult, error)
-	// NoteBehind applies machine.Row.RecordStaleCredential. It writes only if that changes the row.
-	NoteBehind(ctx context.Context, id string, p machine.Policy, now time.Time) error
+	AuthorizeCertificate(ctx context.Context, c Certification) (CertifyResult, error)
+	// RecordStaleCredential applies machine.Row.RecordStaleCredential. It writes only if that changes the row.
+	RecordStaleCredential(ctx context.Context, id string, p machine.Policy, now time.Time) error
 	Admit(ctx context.Context, a machine.Admission, now time.Time) (AdmitResult, error)
-	// Edit applies a person's change to one row. It returns a *GoneError for a
+	// EditMachine applies a person's change to one row. It returns a *MachineDeletedError for a
 	// deleted machine and ErrNotFound for an unknown one.
-	Edit(ctx context.Context, id string, change Change) (*machine.Row, error)
+	EditMachine(ctx context.Context, id string, change MachineChange) (*machine.Row, error)
 	Machine(ctx context.Context, id string) (*machine.Row, error)
-	// IsNameRetired reports whether a machine had this name until it was renamed or deleted. Another machine may have it now.
-	IsNameRetired(ctx context.Context, name string) (bool, error)
+	// IsFormerMachineName reports whether a machine had this name until it was renamed or deleted. Another machine may have it now.
+	IsFormerMachineName(ctx context.Context, name string) (bool, error)
 	// CountMachines returns the number of machines that are not deleted, without reading the disk.
 	CountMachines() int
 	// EachMachine calls f for every machine that is not deleted, ordered by ID. No
 	// transaction and no lock is held while f runs.
 	EachMachine(ctx context.Context, f func(*machine.Row) error) error
 	Epoch() machine.Epoch
-	// PendingRotations counts the pending rotations without reading the disk.
-	PendingRotations(p machine.Policy) RotationCounts
+	// CountPendingRotations counts the pending rotations without reading the disk.
+	CountPendingRotations(p machine.Policy) RotationCounts
 	// CertificateLifetimes returns a histogram of the remaining lifetimes of machine certificates, without reading the
 	// disk. The "bounds" argument lists the upper bounds of the buckets, in ascending order.
 	CertificateLifetimes(now time.Time, bounds []time.Duration) (CertificateHistogram, error)
@@ -186,7 +186,7 @@ type Machines interface {
 type CertificateHistogram struct {
 	Machines         int
 	TotalSecondsLeft float64  // the sum of the remaining lifetimes, in seconds; a time.Duration would overflow
-	CountByBound     []uint64 // for each bound, how many certificates have at most this much time left
+	CumulativeCounts []uint64 // for each bound, how many certificates have at most this much time left
 }
 
 // RotationCounts holds the numbers of machines whose credential rotation is pending.
@@ -196,36 +196,36 @@ type RotationCounts struct {
 	Stuck     int // machines that keep sending check-ins but do not finish their rotation
 }
 
-// Change is a person's change to one machine. Exactly one of Rename, Label, Request, Revive, Transfer and Delete
+// MachineChange is a person's change to one machine. Exactly one of NewName, Label, Request, ReviveCredential, TransferTo and Delete
 // is set.
-type Change struct {
-	By       machine.Requester
-	At       time.Time
-	Rename   *string
-	Label    *LabelChange
-	Request  *machine.Request
-	Revive   *machine.Revival
-	Transfer *string // name of the new owner, who must exist (ErrNoPerson) and not be locked (ErrLocked)
-	Delete   bool
-	// KeepOrders makes a Transfer keep the machine's waiting orders. By default, they are cancelled.
-	KeepOrders bool
+type MachineChange struct {
+	By               machine.Requester
+	At               time.Time
+	NewName          *string
+	Label            *LabelChange
+	Request          *machine.Request
+	ReviveCredential *machine.RestoredCredential
+	TransferTo       *string // name of the new owner, who must exist (ErrNoPerson) and not be locked (ErrLocked)
+	Delete           bool
+	// KeepOrdersOnTransfer makes a TransferTo keep the machine's waiting orders. By default, they are cancelled.
+	KeepOrdersOnTransfer bool
 }
 
 // Apply applies the change to the row. If it returns no events, nothing changed.
-func (c Change) Apply(r *machine.Row) ([]audit.Event, error) {
+func (c MachineChange) Apply(r *machine.Row) ([]audit.Event, error) {
 	switch {
-	case c.Rename != nil:
-		return r.Rename(c.By, *c.Rename, c.At)
+	case c.NewName != nil:
+		return r.Rename(c.By, *c.NewName, c.At)
 	case c.Label != nil:
-		return r.Label(c.By, c.Label.Set, c.Label.Remove, c.At)
+		return r.UpdateLabels(c.By, c.Label.Set, c.Label.Remove, c.At)
 	case c.Request != nil:
 		return r.AddRequest(c.By, *c.Request, c.At)
-	case c.Revive != nil:
-		return r.Revive(c.By, *c.Revive, c.At)
-	case c.Transfer != nil:
-		return r.Transfer(c.By, *c.Transfer, c.At)
+	case c.ReviveCredential != nil:
+		return r.ReviveCredential(c.By, *c.ReviveCredential, c.At)
+	case c.TransferTo != nil:
+		return r.Transfer(c.By, *c.TransferTo, c.At)
 	case c.Delete:
-		return r.Delete(c.By, c.At)
+		return r.MakeTombstone(c.By, c.At)
 	}
 
 	return nil, errors.New("the change is empty")
@@ -250,52 +250,52 @@ type Person struct {
 // Principal describes the owner of a presented session secret or token, with their
 // current role.
 type Principal struct {
-	Kind      string   // "person" or "token"
-	Name      string   // name of the person or the token
-	Person    string   // the person, or the owner of the token
-	Role      string   // role of the person, or of the token's owner
-	Scopes    []string // of a token, or of the key of a limited person
-	Publishes machine.PublishScope
-	Key       string    // fingerprint of the key that opened the session
-	CreatedAt time.Time // set only for a token
-	ExpiresAt time.Time
+	Kind                string   // "person" or "token"
+	Name                string   // name of the person or the token
+	Person              string   // the person, or the owner of the token
+	Role                string   // role of the person, or of the token's owner
+	Scopes              []string // of a token, or of the key of a limited person
+	PublishScope        machine.PublishScope
+	LoginKeyFingerprint string    // fingerprint of the key that opened the session
+	TokenCreatedAt      time.Time // set only for a token
+	ExpiresAt           time.Time
 }
 
 // Login is a request for a new session.
 type Login struct {
-	Fingerprint string        // fingerprint of the key that signed
-	Key         string        // authorized_keys form, without comment
-	Invitation  secret.Digest // zero without an invitation
-	Touched     bool          // the key is a security key, and the person touched it
-	Session     secret.Digest
-	At          time.Time
-	ExpiresAt   time.Time
+	Fingerprint        string        // fingerprint of the key that signed
+	Key                string        // authorized_keys form, without comment
+	Invitation         secret.Digest // zero without an invitation
+	SecurityKeyTouched bool          // the key is a security key, and the person touched it
+	NewSessionDigest   secret.Digest
+	At                 time.Time
+	ExpiresAt          time.Time
 }
 
 // Invitation allows an unknown key to log in as a new or existing person.
 type Invitation struct {
-	Actor     string             // the inviting person, as in the audit log
-	Session   secret.Digest      // digest of the inviting session; zero for a command on the host of the plane
-	Proof     rightschange.Proof // see machine.Requester
-	Digest    secret.Digest
-	Person    string
-	Role      string
-	At        time.Time
-	ExpiresAt time.Time
-	// If LockOutOthers is set, storing the invitation locks all other owners and removes all keys, sessions
-	// and tokens of Person. No owner can then log in without this invitation.
-	LockOutOthers bool
+	InvitedBy      string             // the inviting person, as in the audit log
+	InviterSession secret.Digest      // digest of the inviting session; zero for a command on the host of the plane
+	Proof          rightschange.Proof // see machine.Requester
+	Digest         secret.Digest
+	InvitedPerson  string
+	Role           string
+	At             time.Time
+	ExpiresAt      time.Time
+	// If LockOutOtherOwners is set, storing the invitation locks all other owners and removes all keys, sessions
+	// and tokens of InvitedPerson. No owner can then log in without this invitation.
+	LockOutOtherOwners bool
 }
 
 // Token is an automation token without its secret.
 type Token struct {
-	Name      string
-	Owner     string
-	Scopes    []string
-	CreatedAt time.Time
-	ExpiresAt time.Time
-	LastUsed  time.Time
-	Roots     string // wire.HeaderRoots of the last request
+	Name             string
+	Owner            string
+	Scopes           []string
+	CreatedAt        time.Time
+	ExpiresAt        time.Time
+	LastUsed         time.Time
+	LastTrustedRoots string // wire.HeaderRoots of the last request
 }
 
 // SharedSettings is the part of a store that handles material rotations. It provides everything that a rotation
@@ -306,19 +306,19 @@ type SharedSettings interface {
 	// than Current or Next means that the credential was rejected. A staged credential becomes current on its
 	// first use.
 	AuthenticateFetch(ctx context.Context, id string, presented machine.PresentedCredential, now time.Time, minInterval time.Duration) (machinecred.Validity, error)
-	// RecordMachineUse and RecordCallerUse record that a request used the old version of a material during a rotation.
-	// RecordMachineUse is for authenticated machines. RecordCallerUse is for all other clients, which it groups by API
+	// RecordRetiringUse and RecordRetiringUseByPath record that a request used the old version of a material during a rotation.
+	// RecordRetiringUse is for authenticated machines. RecordRetiringUseByPath is for all other clients, which it groups by API
 	// path.
-	RecordMachineUse(kind, machine string, now time.Time)
-	RecordCallerUse(kind, path string, now time.Time)
+	RecordRetiringUse(kind, machine string, now time.Time)
+	RecordRetiringUseByPath(kind, path string, now time.Time)
 }
 
 // Principals is the part of a store that handles sessions, invitations and tokens.
 type Principals interface {
-	// MayLogin returns the owner of the key, or else the person whom the invitation is for. The error is
-	// ErrLoginRefused if neither is known. MayLogin only reads, so that unauthenticated callers cannot keep the
+	// PersonForLogin returns the owner of the key, or else the person whom the invitation is for. The error is
+	// ErrLoginRefused if neither is known. PersonForLogin only reads, so that unauthenticated callers cannot keep the
 	// writer busy.
-	MayLogin(ctx context.Context, fingerprint string, invitation secret.Digest, now time.Time) (person string, err error)
+	PersonForLogin(ctx context.Context, fingerprint string, invitation secret.Digest, now time.Time) (person string, err error)
 	// Login opens a session. It returns an *OthersKeyError if the key belongs to someone other than the invited
 	// person.
 	Login(ctx context.Context, l Login) (Person, error)
@@ -332,7 +332,7 @@ type Principals interface {
 	// orders it cancelled because they were submitted with the token.
 	DeleteToken(ctx context.Context, name string, by machine.Requester, now time.Time) (orders int, err error)
 	Tokens(ctx context.Context) ([]Token, error)
-	// RecordTokenRoots notes Token.Roots. Like LastUsed, it is written with a delay.
+	// RecordTokenRoots notes Token.LastTrustedRoots. Like LastUsed, it is written with a delay.
 	RecordTokenRoots(d secret.Digest, roots string)
 	// ExpiringKeys returns wire.Overview.ExpiringKeys. It leaves out locked persons.
 	ExpiringKeys(ctx context.Context, now time.Time) ([]wire.ExpiringKey, error)
@@ -340,10 +340,10 @@ type Principals interface {
 
 // AuditFilter selects audit entries. Fields with zero values are ignored.
 type AuditFilter struct {
-	After   uint64
-	Since   time.Time
-	Machine string
-	Limit   int
+	AfterSeq uint64
+	Since    time.Time
+	Machine  string
+	Limit    int
 }
 
 // AuditPrune asks to remove the oldest entries of the audit log, after they were
@@ -351,11 +351,11 @@ type AuditFilter struct {
 type AuditPrune struct {
 	Actor string
 	At    time.Time
-	// From is the sequence number of the first entry in the exported copy. Through identifies the last entry to
+	// FirstExportedSeq is the sequence number of the first entry in the exported copy. Through identifies the last entry to
 	// remove, with the hash that this entry has in the copy. That hash covers all earlier entries, so the store
 	// does not need to read the copy.
-	From    uint64
-	Through wire.AuditHead
+	FirstExportedSeq uint64
+	Through          wire.AuditHead
 }
 
 // Auditor is the audit log.
@@ -374,7 +374,7 @@ type Stats struct {
 	Machines, Tombstones, Persons, Tokens int
 	SizeBytes                             int64
 	AuditEntries, AuditBytes              int64 // number of audit entries, and their size in bytes
-	Queued                                int
+	QueuedWrites                          int
 	WriteError                            string // error of the last commit or flush; empty if it succeeded
 	LastFlush                             time.Time
 }
@@ -417,16 +417,16 @@ type Backup interface {
 	// time.
 	BackupAt() (time.Time, error)
 	// BackupRoot returns the root that the plane used at that time, or the zero value if the file does not say.
-	BackupRoot() (Root, error)
+	BackupRoot() (RootCertInfo, error)
 	// ConvertToLive turns the backup into a store that a plane can use. It voids every session, invitation, enrollment
 	// and order, because each may have been used or ended since the backup. It records the restore in the audit
 	// log.
 	ConvertToLive(ctx context.Context, actor string, now time.Time) (VoidedCounts, error)
 }
 
-// Root identifies a root certificate and the plane that uses it.
-type Root struct {
-	Pin          string    `json:"pin"`
+// RootCertInfo identifies a root certificate and the plane that uses it.
+type RootCertInfo struct {
+	CAPin        string    `json:"pin"`
 	ValidFrom    time.Time `json:"valid_from"`    // orders the roots of one plane; zero if it is unknown
 	PlaneCreated time.Time `json:"plane_created"` // identifies the plane across rotations
 }

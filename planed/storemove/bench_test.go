@@ -17,7 +17,7 @@ func BenchmarkMove(b *testing.B) {
 			start := time.Now()
 			r, err := move(b.Context(), o)
 			must(b, err)
-			b.ReportMetric(time.Since(start).Seconds(), "s-to-"+r.Store)
+			b.ReportMetric(time.Since(start).Seconds(), "s-to-"+r.TargetStore)
 		}
 	}
 }

@@ -11,7 +11,7 @@
 //	3. fence the file with the token         3. set "left", with the token
 //	4. set "live"                            4. remove the fence
 //
-// The quoted names are values of postgres.State. A fenced file has a mark that stops any planed from serving it.
+// The quoted names are values of postgres.MigrationState. A fenced file has a mark that stops any planed from serving it.
 //
 // After an interruption before step 3, the source has all data, and the next run starts again with a new token.
 // After step 3, both sides have the same token, and the next run does only step 4.
@@ -44,59 +44,59 @@ const Schema = "fleet.plane-migrated/v1"
 
 // Report is the result of a migration.
 type Report struct {
-	Schema string `json:"schema"`
-	Store  string `json:"store"` // where the plane is now: "postgres" or "file"
-	// Tables and Head are unset if this run only completed an interrupted migration that had already copied the
+	Schema      string `json:"schema"`
+	TargetStore string `json:"store"` // where the plane is now: "postgres" or "file"
+	// Tables and AuditHead are unset if this run only completed an interrupted migration that had already copied the
 	// records.
-	Tables []Count         `json:"tables"`
-	Head   *wire.AuditHead `json:"audit_head"`
+	Tables    []TableCounts   `json:"tables"`
+	AuditHead *wire.AuditHead `json:"audit_head"`
 }
 
 // Options are the options of ToPostgres and ToFile.
 type Options struct {
-	Dir     string
+	DataDir string
 	DSNFile string
-	// Pause asks a running plane to release its store. It is called only after connecting to the database has
+	// PausePlane asks a running plane to release its store. It is called only after connecting to the database has
 	// succeeded.
-	Pause func(context.Context) error
+	PausePlane func(context.Context) error
 
-	betweenSteps func() error // for tests: called between two steps
+	testHookBetweenSteps func() error // for tests: called between two steps
 }
 
-// move holds the state of one call to ToPostgres or ToFile.
-type move struct {
+// migration holds the state of one call to ToPostgres or ToFile.
+type migration struct {
 	Options
-	path   string // path of the bbolt file
-	db     *postgres.Database
-	status postgres.Status
-	report Report
+	boltPath string // path of the bbolt file
+	db       *postgres.MigrationDB
+	dbStatus postgres.MigrationStatus
+	report   Report
 }
 
 // ToPostgres moves the plane from its file to an empty database.
 func ToPostgres(ctx context.Context, o Options) (*Report, error) {
-	return run(ctx, o, "postgres", (*move).toPostgres)
+	return runMigration(ctx, o, "postgres", (*migration).toPostgres)
 }
 
 // ToFile moves the plane from its database to the file in the data directory.
 func ToFile(ctx context.Context, o Options) (*Report, error) {
-	return run(ctx, o, "file", (*move).toFile)
+	return runMigration(ctx, o, "file", (*migration).toFile)
 }
 
-func run(ctx context.Context, o Options, to string, f func(*move, context.Context) error) (*Report, error) {
-	db, err := datadir.ConnectPostgres(o.Dir, o.DSNFile)
+func runMigration(ctx context.Context, o Options, to string, f func(*migration, context.Context) error) (*Report, error) {
+	db, err := datadir.ConnectPostgres(o.DataDir, o.DSNFile)
 	if err != nil {
 		return nil, err
 	}
 	defer db.Close()
 
-	unlock, err := datadir.LockMigration(ctx, o.Dir)
+	unlock, err := datadir.LockMigration(ctx, o.DataDir)
 	if err != nil {
 		return nil, err
 	}
 	defer unlock()
 
-	m := &move{Options: o, db: db, path: filepath.Join(o.Dir, datadir.FileStore), report: Report{Schema: Schema, Store: to, Tables: []Count{}}}
-	if m.status, err = db.Status(ctx, to == "postgres"); errors.Is(err, postgres.ErrForeign) {
+	m := &migration{Options: o, db: db, boltPath: filepath.Join(o.DataDir, datadir.FileStore), report: Report{Schema: Schema, TargetStore: to, Tables: []TableCounts{}}}
+	if m.dbStatus, err = db.UpgradeSchemaAndStatus(ctx, to == "postgres"); errors.Is(err, postgres.ErrForeign) {
 		return nil, refusalError("%s", err)
 	} else if err != nil {
 		return nil, err
@@ -114,11 +114,11 @@ func refusalError(format string, args ...any) *fault.Error {
 }
 
 // runSteps runs the steps until one fails.
-func (m *move) runSteps(all ...func() error) error {
+func (m *migration) runSteps(all ...func() error) error {
 	for _, step := range all {
 		err := step()
-		if err == nil && m.betweenSteps != nil {
-			err = m.betweenSteps()
+		if err == nil && m.testHookBetweenSteps != nil {
+			err = m.testHookBetweenSteps()
 		}
 		if err != nil {
 			return err
@@ -130,8 +130,8 @@ func (m *move) runSteps(all ...func() error) error {
 // setStateGrace is how long a change of state may continue after an interrupt.
 const setStateGrace = 30 * time.Second
 
-// setState changes the database's state. It outlasts an interrupt, which could otherwise leave neither store live.
-func (m *move) setState(interruptible context.Context, state postgres.State, token string) error {
+// setDBState changes the database's state. It outlasts an interrupt, which could otherwise leave neither store live.
+func (m *migration) setDBState(interruptible context.Context, state postgres.MigrationState, token string) error {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(interruptible))
 	defer cancel()
 
@@ -141,37 +141,37 @@ func (m *move) setState(interruptible context.Context, state postgres.State, tok
 	})
 	defer stop()
 
-	to := postgres.Status{State: state, Token: token}
-	err := m.db.SetStatus(ctx, m.status, to)
+	to := postgres.MigrationStatus{State: state, MigrationToken: token}
+	err := m.db.CompareAndSetStatus(ctx, m.dbStatus, to)
 	if err == nil {
-		m.status = to
+		m.dbStatus = to
 	}
 
 	return err
 }
 
-// openFile opens a bbolt file. It waits up to a minute for a running plane to release the file.
-func openFile(ctx context.Context, path string) (*bolt.Store, error) {
+// openBoltWithRetry opens a bbolt file. It waits up to a minute for a running plane to release the file.
+func openBoltWithRetry(ctx context.Context, path string) (*bolt.Store, error) {
 	for end := time.Now().Add(time.Minute); ; {
-		s, err := bolt.Open(path, bolt.Options{Offline: true, SkipLoad: true, AllowFenced: true}) // waits a second for the lock
+		s, err := bolt.Open(path, bolt.Options{Offline: true, SkipLoadingMachines: true, AllowFenced: true}) // waits a second for the lock
 		if !errors.Is(err, bolt.ErrInUse) || ctx.Err() != nil || time.Now().After(end) {
 			return s, err
 		}
 	}
 }
 
-func (m *move) toPostgres(ctx context.Context) error {
-	used, err := datadir.DSNFile(m.Dir)
-	moved := refusalError("the plane in %s has already moved to another database", m.Dir).
-		WithHint("first move it back with planed migrate --to %s; if that database is lost, see planed help restore", command.Quote(m.Dir))
-	switch state := m.status.State; {
+func (m *migration) toPostgres(ctx context.Context) error {
+	used, err := datadir.DSNFile(m.DataDir)
+	moved := refusalError("the plane in %s has already moved to another database", m.DataDir).
+		WithHint("first move it back with planed migrate --to %s; if that database is lost, see planed help restore", command.Quote(m.DataDir))
+	switch state := m.dbStatus.State; {
 	case err != nil:
 		return err
 	case state == postgres.Live && used != "":
 		if same, err := m.hasSameDSN(used); !same && !errors.Is(err, fs.ErrNotExist) {
 			return cmp.Or[error](err, moved)
 		}
-		return datadir.SetDSNFile(m.Dir, m.DSNFile) // already migrated; save the DSN file's path, which may have changed
+		return datadir.SetDSNFile(m.DataDir, m.DSNFile) // already migrated; save the DSN file's path, which may have changed
 	case state == postgres.Empty && used != "":
 		return moved
 	case state != postgres.Empty && state != postgres.Arriving:
@@ -179,11 +179,11 @@ func (m *move) toPostgres(ctx context.Context) error {
 			WithHint("create a new database; planed never overwrites one")
 	}
 
-	if err := m.Pause(ctx); err != nil {
+	if err := m.PausePlane(ctx); err != nil {
 		return err
 	}
 
-	file, err := openFile(ctx, m.path)
+	file, err := openBoltWithRetry(ctx, m.boltPath)
 	if err != nil {
 		return err
 	}
@@ -192,13 +192,13 @@ func (m *move) toPostgres(ctx context.Context) error {
 	token := file.FenceToken()
 	if token == "" {
 		token = rand.Text()
-		var source inventory
+		var source dumpInventory
 		err = m.runSteps(
-			func() error { return m.setState(ctx, postgres.Arriving, token) },
-			func() error { return m.db.Load(ctx, token, source.observe(file.Dump)) },
-			func() error { return source.compare(ctx, m.db.Dump, &m.report) },
-			func() error { return file.Fence(token) })
-	} else if token != m.status.Token {
+			func() error { return m.setDBState(ctx, postgres.Arriving, token) },
+			func() error { return m.db.ReplaceWithDump(ctx, token, source.resetAndWrap(file.Dump)) },
+			func() error { return source.verifyCopy(ctx, m.db.Dump, &m.report) },
+			func() error { return file.SetFenceToken(token) })
+	} else if token != m.dbStatus.MigrationToken {
 		err = moved
 	}
 	if err != nil {
@@ -206,13 +206,13 @@ func (m *move) toPostgres(ctx context.Context) error {
 	}
 
 	return m.runSteps(
-		func() error { return datadir.SetDSNFile(m.Dir, m.DSNFile) },
-		func() error { return m.setState(ctx, postgres.Live, token) })
+		func() error { return datadir.SetDSNFile(m.DataDir, m.DSNFile) },
+		func() error { return m.setDBState(ctx, postgres.Live, token) })
 }
 
-func (m *move) toFile(ctx context.Context) error {
-	used, err := datadir.DSNFile(m.Dir)
-	switch state := m.status.State; {
+func (m *migration) toFile(ctx context.Context) error {
+	used, err := datadir.DSNFile(m.DataDir)
+	switch state := m.dbStatus.State; {
 	case err != nil:
 		return err
 	case state == postgres.Empty || state == postgres.Arriving:
@@ -220,7 +220,7 @@ func (m *move) toFile(ctx context.Context) error {
 	case used == "" && state == postgres.Left:
 		return nil
 	case used == "":
-		return refusalError("the plane in %s does not use PostgreSQL", m.Dir).WithHint("specify a replica's data directory")
+		return refusalError("the plane in %s does not use PostgreSQL", m.DataDir).WithHint("specify a replica's data directory")
 	}
 
 	// Accept only the connection string that the plane uses. Another one could name an outdated copy of the database,
@@ -229,45 +229,45 @@ func (m *move) toFile(ctx context.Context) error {
 		return cmp.Or[error](err, refusalError("the connection string in --postgres-dsn-file is not the one that the plane uses").
 			WithHint("use --postgres-dsn-file %s", command.Quote(used)))
 	}
-	if err := m.Pause(ctx); err != nil {
+	if err := m.PausePlane(ctx); err != nil {
 		return err
 	}
 
-	if m.status.State != postgres.Left {
+	if m.dbStatus.State != postgres.Left {
 		token := rand.Text()
 		err := m.runSteps(
-			func() error { return m.setState(ctx, postgres.Leaving, token) },
+			func() error { return m.setDBState(ctx, postgres.Leaving, token) },
 			func() error {
-				err := m.copyToFile(ctx, token)
+				err := m.copyToFencedFile(ctx, token)
 				if err != nil {
-					m.setState(ctx, postgres.Live, "") // if this rollback fails, the plane is down until planed migrate is rerun
+					m.setDBState(ctx, postgres.Live, "") // if this rollback fails, the plane is down until planed migrate is rerun
 				}
 				return err
 			},
-			func() error { return m.setState(ctx, postgres.Left, token) })
+			func() error { return m.setDBState(ctx, postgres.Left, token) })
 		if err != nil {
 			return err
 		}
 	}
 
-	return m.runSteps(func() error { return m.unfence(ctx) }, func() error { return datadir.SetDSNFile(m.Dir, "") })
+	return m.runSteps(func() error { return m.unfenceBoltFile(ctx) }, func() error { return datadir.SetDSNFile(m.DataDir, "") })
 }
 
-// copyToFile copies the database into the bbolt file. The file is fenced (marked as unusable) until the migration
+// copyToFencedFile copies the database into the bbolt file. The file is fenced (marked as unusable) until the migration
 // completes.
-func (m *move) copyToFile(ctx context.Context, token string) error {
-	switch old, err := bolt.ReadFenceToken(m.path); {
+func (m *migration) copyToFencedFile(ctx context.Context, token string) error {
+	switch old, err := bolt.ReadFenceToken(m.boltPath); {
 	case (err == nil && old == "") || errors.Is(err, bolt.ErrInUse):
-		return refusalError("%s is a working store, which planed never overwrites", m.path).WithHint("move it elsewhere")
+		return refusalError("%s is a working store, which planed never overwrites", m.boltPath).WithHint("move it elsewhere")
 	case err != nil && !errors.Is(err, fs.ErrNotExist):
-		return refusalError("cannot tell whether %s is a working store: %s", m.path, err).WithHint("move it elsewhere")
+		return refusalError("cannot tell whether %s is a working store: %s", m.boltPath, err).WithHint("move it elsewhere")
 	}
 
-	if err := durable.RemoveTempFilesOf(m.path); err != nil {
+	if err := durable.RemoveTempFilesOf(m.boltPath); err != nil {
 		return err
 	}
 
-	tmp, err := durable.CreateTemp(m.Dir, datadir.FileStore)
+	tmp, err := durable.CreateTemp(m.DataDir, datadir.FileStore)
 	if err != nil {
 		return err
 	}
@@ -275,30 +275,30 @@ func (m *move) copyToFile(ctx context.Context, token string) error {
 	tmp.Close()
 	defer os.Remove(tmp.Name())
 
-	var source inventory
-	if err := bolt.Build(ctx, tmp.Name(), token, source.observe(m.db.Dump)); err != nil {
+	var source dumpInventory
+	if err := bolt.BuildFromDump(ctx, tmp.Name(), token, source.resetAndWrap(m.db.Dump)); err != nil {
 		return err
 	}
 
-	file, err := openFile(ctx, tmp.Name())
+	file, err := openBoltWithRetry(ctx, tmp.Name())
 	if err != nil {
 		return err
 	}
 
-	if err := cmp.Or(source.compare(ctx, file.Dump, &m.report), file.Close()); err != nil {
+	if err := cmp.Or(source.verifyCopy(ctx, file.Dump, &m.report), file.Close()); err != nil {
 		return err
 	}
-	if err := os.Rename(tmp.Name(), m.path); err != nil {
+	if err := os.Rename(tmp.Name(), m.boltPath); err != nil {
 		return err
 	}
 
-	return durable.SyncDir(m.Dir)
+	return durable.SyncDir(m.DataDir)
 }
 
-func (m *move) unfence(ctx context.Context) error {
-	elsewhere := refusalError("the plane no longer uses this database, but its store was not moved to %s", m.Dir).
+func (m *migration) unfenceBoltFile(ctx context.Context) error {
+	elsewhere := refusalError("the plane no longer uses this database, but its store was not moved to %s", m.DataDir).
 		WithHint("use the same data directory as in the earlier migration or restore")
-	file, err := openFile(ctx, m.path)
+	file, err := openBoltWithRetry(ctx, m.boltPath)
 	if errors.Is(err, fs.ErrNotExist) {
 		return elsewhere
 	} else if err != nil {
@@ -306,15 +306,15 @@ func (m *move) unfence(ctx context.Context) error {
 	}
 	defer file.Close()
 
-	if token := file.FenceToken(); token != "" && token != m.status.Token {
+	if token := file.FenceToken(); token != "" && token != m.dbStatus.MigrationToken {
 		return elsewhere
 	}
 
-	return file.Fence("")
+	return file.SetFenceToken("")
 }
 
 // hasSameDSN reports whether the given file contains the same connection string as m.DSNFile.
-func (m *move) hasSameDSN(file string) (bool, error) {
+func (m *migration) hasSameDSN(file string) (bool, error) {
 	theirs, err := postgres.ReadDSN(file)
 	if err != nil {
 		return false, err

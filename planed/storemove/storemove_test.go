@@ -31,7 +31,7 @@ import (
 )
 
 func TestDocumentsMatchGoldenFiles(t *testing.T) {
-	golden.Documents(t, map[string]any{"plane-migrated": Report{Schema: Schema, Tables: []Count{{}}, Head: &wire.AuditHead{}}})
+	golden.Documents(t, map[string]any{"plane-migrated": Report{Schema: Schema, Tables: []TableCounts{{}}, AuditHead: &wire.AuditHead{}}})
 }
 
 func must(t testing.TB, err error) {
@@ -53,7 +53,7 @@ func newPlane(t testing.TB, machines int) Options {
 
 	head, err := s.AuditHead(ctx)
 	must(t, err)
-	_, err = s.PruneAudit(ctx, store.AuditPrune{At: now, From: 1, Through: head})
+	_, err = s.PruneAudit(ctx, store.AuditPrune{At: now, FirstExportedSeq: 1, Through: head})
 	must(t, err)
 	key := secret.New("").Digest()
 	var rows []*machine.Row
@@ -61,10 +61,10 @@ func newPlane(t testing.TB, machines int) Options {
 	var events []audit.Event
 	for range machines {
 		r, ev := machine.New(wire.NewMachineID(), machine.Admission{
-			By:           by,
-			Installation: secret.New("").Digest(),
-			Credential:   key,
-			Labels:       map[string]string{"a": "b"},
+			By:               by,
+			Installation:     secret.New("").Digest(),
+			CredentialDigest: key,
+			Labels:           map[string]string{"a": "b"},
 		}, now)
 		rows, events = append(rows, r), append(events, ev...)
 	}
@@ -76,15 +76,15 @@ func newPlane(t testing.TB, machines int) Options {
 	must(t, s.Import(ctx, nil, events))
 	id := rows[0].ID
 	_, err = s.CheckIn(ctx, store.CheckIn{Machine: id, CheckIn: machine.CheckIn{Presented: machine.Bearer(key), At: now},
-		Body: func() (*wire.CheckBody, error) { return new(storetest.Running("disk_floor")), nil }})
+		DecodeBody: func() (*wire.CheckBody, error) { return new(storetest.Running("disk_floor")), nil }})
 	must(t, err)
-	_, err = s.Edit(ctx, rows[1].ID, store.Change{By: by, At: now, Delete: true})
+	_, err = s.EditMachine(ctx, rows[1].ID, store.MachineChange{By: by, At: now, Delete: true})
 	must(t, err)
 
-	_, err = s.Edit(ctx, id, store.Change{By: by, At: now, Request: &machine.Request{Kind: wire.RequestLogs}})
+	_, err = s.EditMachine(ctx, id, store.MachineChange{By: by, At: now, Request: &machine.Request{Kind: wire.RequestLogs}})
 	must(t, err)
 	_, err = s.UploadLog(ctx, store.LogUpload{MachineRequest: store.MachineRequest{Machine: id, Presented: machine.Bearer(key), At: now},
-		RequestedAt: now, Content: func() ([]byte, bool, error) { return []byte("log"), false, nil }})
+		RequestedAt: now, DecodeContent: func() ([]byte, bool, error) { return []byte("log"), false, nil }})
 	must(t, err)
 
 	for _, name := range []string{"a", "b"} {
@@ -101,8 +101,8 @@ func newPlane(t testing.TB, machines int) Options {
 	about := &wire.BatchAbout{Kind: wire.KindRelease, All: true, Release: &wire.ReleaseMark{Name: "till", Version: "v1", Number: 1}}
 	_, err = s.SubmitBatch(ctx, &wire.BatchSubmission{BatchID: "c", About: about, Pacing: wire.Pacing{Canary: 1}, Orders: []wire.OrderSubmission{paced}}, by, now)
 	must(t, err)
-	must(t, s.Enroll(ctx, key, enroll.Request{Installation: key, Credential: key, Poll: key, At: now, ExpiresAt: now.Add(time.Hour)}))
-	return Options{Dir: dir, Pause: func(context.Context) error { return nil }}
+	must(t, s.AddEnrollmentRequest(ctx, key, enroll.Request{InstallationDigest: key, CredentialDigest: key, PollSecretDigest: key, RequestedAt: now, ExpiresAt: now.Add(time.Hour)}))
+	return Options{DataDir: dir, PausePlane: func(context.Context) error { return nil }}
 }
 
 func newDatabase(t testing.TB, o *Options) pgtest.Database {
@@ -135,12 +135,12 @@ func describe(t *testing.T, dir string) string {
 	work, err := json.Marshal([]any{batches, releases})
 	must(t, err)
 	n := s.Stats()
-	return fmt.Sprint(rows.Sum(nil), head, string(work), s.CountOrders(), n.Machines, n.Tombstones, n.AuditEntries, n.AuditBytes)
+	return fmt.Sprint(rows.Sum(nil), head, string(work), s.CountUnfinishedOrders(), n.Machines, n.Tombstones, n.AuditEntries, n.AuditBytes)
 }
 
 // serving reports which of the two stores a plane could open.
 func serving(t *testing.T, o Options, db pgtest.Database) (file, database bool) {
-	if s, err := bolt.Open(filepath.Join(o.Dir, datadir.FileStore), bolt.Options{Offline: true}); err == nil {
+	if s, err := bolt.Open(filepath.Join(o.DataDir, datadir.FileStore), bolt.Options{Offline: true}); err == nil {
 		file = s.Close() == nil
 	}
 	if s, err := postgres.Open(t.Context(), secret.FromString(db.DSN()), postgres.Options{Offline: true}); err == nil {
@@ -154,25 +154,25 @@ var bothWays = []func(context.Context, Options) (*Report, error){ToPostgres, ToF
 func TestPlaneMovesThereAndBackUnchanged(t *testing.T) {
 	o := newPlane(t, 5500) // so many that copying the machines takes two transactions
 	newDatabase(t, &o)
-	want := describe(t, o.Dir)
+	want := describe(t, o.DataDir)
 	for _, move := range bothWays {
 		r, err := move(t.Context(), o)
 		must(t, err)
-		if got := describe(t, o.Dir); got != want || r.Tables[0] != (Count{"machine", 5500, 5500}) {
-			t.Fatalf("in %s: %s, want %s; %+v", r.Store, got, want, r)
+		if got := describe(t, o.DataDir); got != want || r.Tables[0] != (TableCounts{"machine", 5500, 5500}) {
+			t.Fatalf("in %s: %s, want %s; %+v", r.TargetStore, got, want, r)
 		}
 	}
 }
 
 func TestInterruptedMoveCanBeRepeated(t *testing.T) { // R23
 	o := newPlane(t, 3)
-	want := describe(t, o.Dir)
+	want := describe(t, o.DataDir)
 	for steps, interrupted := 1, true; interrupted; steps++ {
 		db := newDatabase(t, &o)
 		interrupted = false
 		for way, move := range bothWays {
 			first, n := o, 0
-			first.betweenSteps = func() error {
+			first.testHookBetweenSteps = func() error {
 				if n++; n < steps {
 					return nil
 				}
@@ -187,8 +187,8 @@ func TestInterruptedMoveCanBeRepeated(t *testing.T) { // R23
 
 			_, err := move(t.Context(), o)
 			must(t, err)
-			if file, database := serving(t, o, db); file != (way == 1) || database == file || describe(t, o.Dir) != want {
-				t.Fatalf("move %d, repeated after %d steps: file %t, database %t, %s", way, steps, file, database, describe(t, o.Dir))
+			if file, database := serving(t, o, db); file != (way == 1) || database == file || describe(t, o.DataDir) != want {
+				t.Fatalf("move %d, repeated after %d steps: file %t, database %t, %s", way, steps, file, database, describe(t, o.DataDir))
 			}
 		}
 	}
@@ -205,14 +205,14 @@ func TestMoveRefusesToLoseOrReviveData(t *testing.T) { // R23
 	}
 	copied := func() Options {
 		c := o
-		c.Dir = t.TempDir()
-		must(t, os.CopyFS(c.Dir, os.DirFS(o.Dir)))
+		c.DataDir = t.TempDir()
+		must(t, os.CopyFS(c.DataDir, os.DirFS(o.DataDir)))
 		return c
 	}
 	sql := func(statement string) error { _, err := db.SQL(statement); return err }
 	refused(ToFile, o, "does not contain a plane")
 	stale, altering := copied(), o
-	altering.betweenSteps = func() error { return sql(`UPDATE record SET value = 'x' WHERE kind = 'log_text'`) }
+	altering.testHookBetweenSteps = func() error { return sql(`UPDATE record SET value = 'x' WHERE kind = 'log_text'`) }
 	refused(ToPostgres, altering, "log_text was not copied correctly")
 	_, err := ToPostgres(t.Context(), o)
 	must(t, err)
@@ -225,18 +225,18 @@ func TestMoveRefusesToLoseOrReviveData(t *testing.T) { // R23
 	fenced := copied()
 	newDatabase(t, &fenced)
 	refused(ToPostgres, fenced, "already moved")
-	err = datadir.UsePostgres(fenced.Dir, fenced.DSNFile)
-	if used, _ := datadir.DSNFile(fenced.Dir); err == nil || used != o.DSNFile {
+	err = datadir.UsePostgres(fenced.DataDir, fenced.DSNFile)
+	if used, _ := datadir.DSNFile(fenced.DataDir); err == nil || used != o.DSNFile {
 		t.Fatalf("a wrong file was recorded: %s, %v", used, err)
 	}
 	clone := stale
 	newDatabase(t, &clone)
 	_, err = ToPostgres(t.Context(), clone)
 	must(t, err)
-	clone.Dir = o.Dir
+	clone.DataDir = o.DataDir
 	refused(ToFile, clone, "not the one that the plane uses")
 	refused(ToPostgres, clone, "already moved")
-	must(t, datadir.SetDSNFile(fenced.Dir, ""))
+	must(t, datadir.SetDSNFile(fenced.DataDir, ""))
 	refused(ToPostgres, fenced, "already moved")
 
 	must(t, sql(`UPDATE audit SET seq = 99 WHERE seq = 3`))
@@ -246,7 +246,7 @@ func TestMoveRefusesToLoseOrReviveData(t *testing.T) { // R23
 	}
 	must(t, sql(`UPDATE audit SET seq = 3 WHERE seq = 99`))
 	unknown := copied() // ToFile must not overwrite a damaged file, which may be a store that can be repaired
-	must(t, os.Truncate(filepath.Join(unknown.Dir, datadir.FileStore), 3*4096))
+	must(t, os.Truncate(filepath.Join(unknown.DataDir, datadir.FileStore), 3*4096))
 	refused(ToFile, unknown, "cannot tell whether")
 	replica := copied()
 	_, err = ToFile(t.Context(), o)
@@ -264,12 +264,12 @@ func TestFencedFileCanBeRestored(t *testing.T) {
 	// The last step of a restore clears the data directory's DSN file setting. The loop sets it again before the
 	// second restore, to simulate that the first one was killed before that step.
 	for range 2 {
-		must(t, datadir.SetDSNFile(o.Dir, o.DSNFile))
-		_, err = restore.Run(t.Context(), restore.Options{Dir: o.Dir, BackupFile: filepath.Join(o.Dir, datadir.FileStore), SkipReplay: true, Now: time.Now})
+		must(t, datadir.SetDSNFile(o.DataDir, o.DSNFile))
+		_, err = restore.Run(t.Context(), restore.Options{Dir: o.DataDir, BackupFile: filepath.Join(o.DataDir, datadir.FileStore), SkipReplay: true, Now: time.Now})
 		must(t, err)
 	}
 
-	if token, err := bolt.ReadFenceToken(filepath.Join(o.Dir, restore.FormerFile)); err != nil || token != "" {
+	if token, err := bolt.ReadFenceToken(filepath.Join(o.DataDir, restore.FormerFile)); err != nil || token != "" {
 		t.Errorf("the previous store is no copy of the database: %q, %v", token, err)
 	}
 	if file, database := serving(t, o, db); !file || database {

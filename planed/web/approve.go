@@ -15,15 +15,15 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// showCodeForm handles GET /approve.
-func (p *Pages) showCodeForm(w http.ResponseWriter, _ *http.Request, v visitor) {
-	p.render(w, http.StatusOK, page{Title: "Approve a machine", Person: v.Person, Token: p.formToken(v), Form: "code"})
+// showApprovalCodeForm handles GET /approve.
+func (p *Pages) showApprovalCodeForm(w http.ResponseWriter, _ *http.Request, v signedInUser) {
+	p.render(w, http.StatusOK, pageData{Title: "Approve a machine", Person: v.Person, Token: p.csrfToken(v), Form: "code"})
 }
 
-// showCodeError explains why a code did not work. Used, expired, refused and unknown
+// showApprovalError explains why a code did not work. Used, expired, refused and unknown
 // codes look the same (R7).
-func (p *Pages) showCodeError(w http.ResponseWriter, v visitor, err error) {
-	out := page{Title: "Approve a machine", Person: v.Person, Token: p.formToken(v), Form: "code", Bad: true}
+func (p *Pages) showApprovalError(w http.ResponseWriter, v signedInUser, err error) {
+	out := pageData{Title: "Approve a machine", Person: v.Person, Token: p.csrfToken(v), Form: "code", Bad: true}
 	status := http.StatusServiceUnavailable
 	var blocked *store.TooManyGuessesError
 
@@ -40,7 +40,7 @@ func (p *Pages) showCodeError(w http.ResponseWriter, v visitor, err error) {
 		status, out.Message = http.StatusConflict, "This installation is already admitted as "+living.Machine+
 			", and its credential works. If the machine lost that credential, delete the machine first: fleet delete "+living.Machine
 	case errors.Is(err, store.ErrSessionEnded):
-		p.showSignedOut(w, http.StatusUnauthorized)
+		p.showSignInHelp(w, http.StatusUnauthorized)
 		return
 	case errors.Is(err, machine.ErrNotYours):
 		status, out.Message = http.StatusForbidden, "This installation belongs to another user."
@@ -52,30 +52,30 @@ func (p *Pages) showCodeError(w http.ResponseWriter, v visitor, err error) {
 	p.render(w, status, out)
 }
 
-// handleLook handles POST /approve/look.
-func (p *Pages) handleLook(w http.ResponseWriter, r *http.Request, v visitor) {
-	p.showReview(w, r, v, nil)
+// handleCodeLookup handles POST /approve/look.
+func (p *Pages) handleCodeLookup(w http.ResponseWriter, r *http.Request, v signedInUser) {
+	p.showApprovalReview(w, r, v, nil)
 }
 
-// showReview shows the waiting machine. If the submitted form was invalid, it also shows the error.
-func (p *Pages) showReview(w http.ResponseWriter, r *http.Request, v visitor, wrong error) {
+// showApprovalReview shows the waiting machine. If the submitted form was invalid, it also shows the error.
+func (p *Pages) showApprovalReview(w http.ResponseWriter, r *http.Request, v signedInUser, wrong error) {
 	d, normal, _ := enroll.DigestCode(r.PostFormValue("code"))
-	req, err := p.Store.LookUpCode(r.Context(), d, v.actor(), p.Now())
+	req, err := p.Store.LookUpCode(r.Context(), d, v.requester(), p.Now())
 	if err != nil {
-		p.showCodeError(w, v, err)
+		p.showApprovalError(w, v, err)
 		return
 	}
 
 	left := int((req.ExpiresAt.Sub(p.Now()) + time.Minute - 1) / time.Minute)
-	status, out := http.StatusOK, page{
+	status, out := http.StatusOK, pageData{
 		Title:   "Is this your machine?",
 		Person:  v.Person,
-		Token:   p.formToken(v),
+		Token:   p.csrfToken(v),
 		Form:    "review",
 		Code:    wire.FormatEnrollCode(normal),
 		Report:  req.Report,
 		Expires: strconv.Itoa(left),
-		Touch:   p.RequireTouch,
+		Touch:   p.RequireKeyTouch,
 		Name:    r.PostFormValue("name"),
 		Labels:  r.PostFormValue("labels"),
 	}
@@ -86,53 +86,53 @@ func (p *Pages) showReview(w http.ResponseWriter, r *http.Request, v visitor, wr
 	p.render(w, status, out)
 }
 
-// handleDecide handles POST /approve/decide.
-func (p *Pages) handleDecide(w http.ResponseWriter, r *http.Request, v visitor) {
+// handleApproveOrDeny handles POST /approve/decide.
+func (p *Pages) handleApproveOrDeny(w http.ResponseWriter, r *http.Request, v signedInUser) {
 	d, normal, _ := enroll.DigestCode(r.PostFormValue("code"))
-	dec := store.Decision{By: v.actor(), At: p.Now(), Code: d, Approve: r.PostFormValue("decision") == "approve"}
-	done := page{
+	dec := store.EnrollmentDecision{By: v.requester(), At: p.Now(), CodeDigest: d, Approve: r.PostFormValue("decision") == "approve"}
+	done := pageData{
 		Title:   "Denied",
 		Person:  v.Person,
-		Token:   p.formToken(v),
+		Token:   p.csrfToken(v),
 		Form:    "code",
 		Message: "The machine was denied. It is told only that its request was denied or has expired.",
 	}
 
 	switch {
 	case !dec.Approve && r.PostFormValue("decision") != "deny":
-		p.render(w, http.StatusBadRequest, page{
+		p.render(w, http.StatusBadRequest, pageData{
 			Title:   "Approve a machine",
 			Person:  v.Person,
-			Token:   p.formToken(v),
+			Token:   p.csrfToken(v),
 			Form:    "code",
 			Bad:     true,
 			Message: "Choose approve or deny.",
 		})
 		return
-	case dec.Approve && p.RequireTouch:
-		p.render(w, http.StatusForbidden, page{Title: "Approve a machine", Person: v.Person, Token: p.formToken(v), Form: "code", Bad: true,
+	case dec.Approve && p.RequireKeyTouch:
+		p.render(w, http.StatusForbidden, pageData{Title: "Approve a machine", Person: v.Person, Token: p.csrfToken(v), Form: "code", Bad: true,
 			Message: "This plane requires a touch of your security key, which this page cannot request. Run: fleet approve " + wire.FormatEnrollCode(normal)})
 		return
 	case dec.Approve:
 		var err error
-		if dec.Name, dec.Labels, err = nameAndLabels(r); err != nil {
-			p.showReview(w, r, v, err)
+		if dec.MachineName, dec.Labels, err = parseNameAndLabels(r); err != nil {
+			p.showApprovalReview(w, r, v, err)
 			return
 		}
 	}
 
-	if p.DecisionDelay != nil {
-		if wait := p.DecisionDelay(v.session, v.Principal); wait > 0 {
+	if p.ApprovalRateLimit != nil {
+		if wait := p.ApprovalRateLimit(v.sessionDigest, v.Principal); wait > 0 {
 			w.Header().Set("Retry-After", strconv.Itoa(int(wait/time.Second)+1))
-			p.render(w, http.StatusTooManyRequests, page{Title: "Approve a machine", Person: v.Person, Token: p.formToken(v), Form: "code", Bad: true,
+			p.render(w, http.StatusTooManyRequests, pageData{Title: "Approve a machine", Person: v.Person, Token: p.csrfToken(v), Form: "code", Bad: true,
 				Message: "You have made too many changes. Try again later."})
 			return
 		}
 	}
 
-	did, err := p.Store.Decide(r.Context(), dec)
+	did, err := p.Store.DecideEnrollment(r.Context(), dec)
 	if err != nil {
-		p.showCodeError(w, v, err)
+		p.showApprovalError(w, v, err)
 		return
 	}
 
@@ -142,7 +142,7 @@ func (p *Pages) handleDecide(w http.ResponseWriter, r *http.Request, v visitor) 
 		if len(did.Request.SealedAudienceKey) > 0 {
 			done.Message += " Before you send its first order, run the fleet host audience command that the machine prints. It accepts orders only from the signers in its bundle."
 		}
-		if p.nameIsTaken(r, did.Row) {
+		if p.hasDuplicateName(r, did.Row) {
 			done.Message += " Another machine also has the name " + did.Row.Name +
 				". Delete that machine, or rename the new one: fleet rename " + did.Row.ID + " NAME"
 		}
@@ -151,8 +151,8 @@ func (p *Pages) handleDecide(w http.ResponseWriter, r *http.Request, v visitor) 
 	p.render(w, http.StatusOK, done)
 }
 
-// nameAndLabels reads the machine's name and labels from the approval form.
-func nameAndLabels(r *http.Request) (name string, labels map[string]string, err error) {
+// parseNameAndLabels reads the machine's name and labels from the approval form.
+func parseNameAndLabels(r *http.Request) (name string, labels map[string]string, err error) {
 	if name = strings.TrimSpace(r.PostFormValue("name")); name != "" {
 		if err := naming.CheckName(name); err != nil {
 			return "", nil, err
@@ -171,8 +171,8 @@ func nameAndLabels(r *http.Request) (name string, labels map[string]string, err 
 	return name, labels, naming.CheckLabels(labels)
 }
 
-// nameIsTaken reports whether another machine has the same name.
-func (p *Pages) nameIsTaken(r *http.Request, row *machine.Row) bool {
-	found, _ := p.Store.FindMachines(r.Context(), p.withPolicy(store.Selection{Name: row.Name}), wire.MachineSortKey{}, 2)
+// hasDuplicateName reports whether another machine has the same name.
+func (p *Pages) hasDuplicateName(r *http.Request, row *machine.Row) bool {
+	found, _ := p.Store.FindMachines(r.Context(), p.withPolicyAndNow(store.Selection{Name: row.Name}), wire.MachineSortKey{}, 2)
 	return row.Name != "" && len(found) > 1
 }

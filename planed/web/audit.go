@@ -10,21 +10,21 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// shownEntry is an audit entry. Machine and Name are set if its subject is a machine.
-type shownEntry struct {
+// shownAuditEntry is an audit entry. Machine and Name are set if its subject is a machine.
+type shownAuditEntry struct {
 	wire.AuditEntry
 	Machine, Name string
 }
 
 // auditList is the data for the Audit page.
 type auditList struct {
-	Entries []shownEntry // newest first
-	Next    string       // link to older entries
+	Entries []shownAuditEntry // newest first
+	Next    string            // link to older entries
 }
 
-// auditData handles GET /audit.
-func (p *Pages) auditData(r *http.Request, _ visitor) (any, error) {
-	end, err := beforeParam(r)
+// auditPageData handles GET /audit.
+func (p *Pages) auditPageData(r *http.Request, _ signedInUser) (any, error) {
+	end, err := parseBeforeCursor(r)
 	if err != nil {
 		return nil, err
 	}
@@ -38,16 +38,16 @@ func (p *Pages) auditData(r *http.Request, _ visitor) (any, error) {
 	}
 
 	first := end - min(end-1, pageRows)
-	log, err := p.Store.Audit(r.Context(), store.AuditFilter{After: first - 1, Limit: pageRows})
+	log, err := p.Store.Audit(r.Context(), store.AuditFilter{AfterSeq: first - 1, Limit: pageRows})
 	out := &auditList{}
 	for _, e := range slices.Backward(log.Entries) {
 		if e.Seq >= end {
 			continue
 		}
-		shown := shownEntry{AuditEntry: e}
+		shown := shownAuditEntry{AuditEntry: e}
 		if id, ok := strings.CutPrefix(e.Subject, "machine:"); ok {
 			shown.Machine = id
-			_, shown.Name = p.machineOf(r.Context(), id)
+			_, shown.Name = p.machineAndName(r.Context(), id)
 		}
 		out.Entries = append(out.Entries, shown)
 	}

@@ -49,8 +49,8 @@ func abbreviateNames(names []string, count int) string {
 	return strings.Join(names, ", ")
 }
 
-// scopeOf says which machines were chosen, or returns "" if about does not say it. about can be nil.
-func scopeOf(about *wire.BatchAbout) string {
+// describeSelection says which machines were chosen, or returns "" if about does not say it. about can be nil.
+func describeSelection(about *wire.BatchAbout) string {
 	switch {
 	case about == nil:
 		return ""
@@ -60,17 +60,17 @@ func scopeOf(about *wire.BatchAbout) string {
 	return cmp.Or(about.LabelSelector, abbreviateNames(about.MachineNames, len(about.MachineNames)))
 }
 
-// describeBatch is showBatch with the scope. It names the machines of a batch that was not for a selector.
-func (p *Pages) describeBatch(ctx context.Context, b wire.Batch, v visitor) (shownBatch, error) {
-	shown := showBatch(b)
-	if shown.Scope = scopeOf(b.About); shown.Scope != "" && !b.About.IsCatchUp {
+// shownBatchWithScope is newShownBatch with the scope. It names the machines of a batch that was not for a selector.
+func (p *Pages) shownBatchWithScope(ctx context.Context, b wire.Batch, v signedInUser) (shownBatch, error) {
+	shown := newShownBatch(b)
+	if shown.Scope = describeSelection(b.About); shown.Scope != "" && !b.About.IsCatchUp {
 		return shown, nil
 	}
 
-	orders, _, err := p.Store.Orders(ctx, store.OrderFilter{Batch: b.ID, Submitter: b.Submitter, Limit: maxNames, Now: p.Now()}, v.actor())
+	orders, _, err := p.Store.Orders(ctx, store.OrderFilter{Batch: b.ID, Submitter: b.Submitter, Limit: maxNames, Now: p.Now()}, v.requester())
 	var names []string
 	for _, o := range orders {
-		_, name := p.machineOf(ctx, o.Machine)
+		_, name := p.machineAndName(ctx, o.Machine)
 		names = append(names, name)
 	}
 
@@ -79,7 +79,7 @@ func (p *Pages) describeBatch(ctx context.Context, b wire.Batch, v visitor) (sho
 	return shown, err
 }
 
-func showBatch(b wire.Batch) shownBatch {
+func newShownBatch(b wire.Batch) shownBatch {
 	states := b.Counts.States
 	return shownBatch{
 		Batch:     b,
@@ -89,15 +89,15 @@ func showBatch(b wire.Batch) shownBatch {
 	}
 }
 
-// barPart is one colored part of a progress bar, whose width is the number of orders.
-type barPart struct {
+// progressBarPart is one colored part of a progress bar, whose width is the number of orders.
+type progressBarPart struct {
 	Class     string
 	From, Len int
 }
 
 // Bar returns the parts of the batch's progress bar. The waiting orders are the rest.
-func (b shownBatch) Bar() []barPart {
-	return stackBarParts([]barPart{
+func (b shownBatch) Bar() []progressBarPart {
+	return stackBarParts([]progressBarPart{
 		{Class: "succeeded", Len: b.Counts.Succeeded},
 		{Class: "failed", Len: b.Counts.Failed},
 		{Class: "running", Len: b.Running},
@@ -106,7 +106,7 @@ func (b shownBatch) Bar() []barPart {
 }
 
 // stackBarParts lets each part begin where the one before it ends.
-func stackBarParts(parts []barPart) []barPart {
+func stackBarParts(parts []progressBarPart) []progressBarPart {
 	for i := 1; i < len(parts); i++ {
 		parts[i].From = parts[i-1].From + parts[i-1].Len
 	}
@@ -134,11 +134,11 @@ func (b shownBatch) DescribePacing() (descriptions []string) {
 type batchList struct{ Batches []shownBatch }
 
 // batchListData handles GET /batches. It shows the latest batches that the person is allowed to see.
-func (p *Pages) batchListData(r *http.Request, v visitor) (any, error) {
-	all, err := p.Store.Batches(r.Context(), store.BatchFilter{Limit: pageRows, Now: p.Now()}, v.actor())
+func (p *Pages) batchListData(r *http.Request, v signedInUser) (any, error) {
+	all, err := p.Store.Batches(r.Context(), store.BatchFilter{Limit: pageRows, Now: p.Now()}, v.requester())
 	out := &batchList{}
 	for _, b := range all {
-		shown, err := p.describeBatch(r.Context(), b, v)
+		shown, err := p.shownBatchWithScope(r.Context(), b, v)
 		if err != nil {
 			return nil, err
 		}
@@ -155,19 +155,19 @@ type batchPage struct {
 
 var errNoBatch = &pageError{http.StatusNotFound, "There is no such batch."}
 
-// batchData handles GET /batches/{submitter}/{id}.
-func (p *Pages) batchData(r *http.Request, v visitor) (any, error) {
+// batchPageData handles GET /batches/{submitter}/{id}.
+func (p *Pages) batchPageData(r *http.Request, v signedInUser) (any, error) {
 	submitter, id := r.PathValue("submitter"), r.PathValue("id")
 	if wire.CheckName(submitter) != nil || !wire.IsOrderID(id) {
 		return nil, badURLError("batch")
 	}
 
-	from, err := beforeParam(r)
+	from, err := parseBeforeCursor(r)
 	if err != nil {
 		return nil, err
 	}
 
-	b, err := p.Store.Batch(r.Context(), submitter, id, v.actor(), p.Now())
+	b, err := p.Store.Batch(r.Context(), submitter, id, v.requester(), p.Now())
 	if errors.Is(err, store.ErrNotFound) {
 		return nil, errNoBatch
 	}
@@ -176,13 +176,13 @@ func (p *Pages) batchData(r *http.Request, v visitor) (any, error) {
 	}
 
 	out := &batchPage{}
-	if out.Batch, err = p.describeBatch(r.Context(), b, v); err != nil {
+	if out.Batch, err = p.shownBatchWithScope(r.Context(), b, v); err != nil {
 		return nil, err
 	}
 
 	out.OfBatch = true
 	out.Failed = r.FormValue("state") == "failed"
-	filter := store.OrderFilter{Batch: id, Submitter: submitter, Failed: out.Failed, Before: from, Limit: pageRows}
+	filter := store.OrderFilter{Batch: id, Submitter: submitter, Failed: out.Failed, BeforeNumber: from, Limit: pageRows}
 	var next uint64
 	out.Orders, next, err = p.findOrders(r.Context(), filter, v)
 	if next != 0 {

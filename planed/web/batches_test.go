@@ -40,9 +40,9 @@ func (s *site) rollout(names ...string) {
 		{State: wire.OrderRunning, Phase: wire.PhaseSoak},
 	} {
 		from := store.MachineRequest{Machine: ids[names[i]], Presented: machine.Bearer(secret.FromString(names[i]).Digest()), At: now}
-		_, err = s.store.ClaimOrder(ctx, from, order.Claim{Idle: true})
+		_, err = s.store.ClaimOrder(ctx, from, order.Claim{MachineIdle: true})
 		must(s.t, err)
-		_, err = s.store.ReportOrder(ctx, from, batch.BatchID, &report)
+		_, err = s.store.ApplyOrderReport(ctx, from, batch.BatchID, &report)
 		must(s.t, err)
 	}
 }

@@ -20,15 +20,15 @@ const (
 // machinePage is the data for a machine's page.
 type machinePage struct {
 	wire.Machine
-	Days   []barDay     // the earliest first
-	Events []wire.Event // the latest first
-	More   bool         // the page leaves out some events
+	Days   []historyBarDay // the earliest first
+	Events []wire.Event    // the latest first
+	More   bool            // the page leaves out some events
 }
 
-// barDay is one day, in UTC, of the bar on a machine's page.
-type barDay struct{ Class, Title string }
+// historyBarDay is one day, in UTC, of the bar on a machine's page.
+type historyBarDay struct{ Class, Title string }
 
-func (p *Pages) withHistory(ctx context.Context, row *machine.Row) (*machinePage, error) {
+func (p *Pages) buildMachinePage(ctx context.Context, row *machine.Row) (*machinePage, error) {
 	now := p.Now()
 	first := now.UTC().Truncate(oneDay).AddDate(0, 0, 1-barDays)
 	doc, err := p.Store.Events(ctx, []string{row.ID}, first, now)
@@ -36,7 +36,7 @@ func (p *Pages) withHistory(ctx context.Context, row *machine.Row) (*machinePage
 		return nil, err
 	}
 
-	out := &machinePage{Machine: row.View(p.Policy, p.Store.Epoch(), now), More: len(doc.Events) > pageRows}
+	out := &machinePage{Machine: row.View(p.MachinePolicy, p.Store.Epoch(), now), More: len(doc.Events) > pageRows}
 	events := slices.DeleteFunc(doc.Events, func(e wire.Event) bool { return e.Machine == "" && e.At.Before(row.AdmittedAt) })
 	isRecorded := func(end time.Time) bool {
 		if doc.RecordedSince == nil || row.LastCheckIn.IsZero() {
@@ -47,7 +47,7 @@ func (p *Pages) withHistory(ctx context.Context, row *machine.Row) (*machinePage
 
 	for i := range barDays {
 		start := first.AddDate(0, 0, i)
-		out.Days = append(out.Days, describeDay(start, events, isRecorded(start.Add(oneDay))))
+		out.Days = append(out.Days, newHistoryBarDay(start, events, isRecorded(start.Add(oneDay))))
 	}
 
 	slices.Reverse(events)
@@ -55,8 +55,8 @@ func (p *Pages) withHistory(ctx context.Context, row *machine.Row) (*machinePage
 	return out, nil
 }
 
-// describeDay gives a day the class of its worst period.
-func describeDay(start time.Time, events []wire.Event, isRecorded bool) barDay {
+// newHistoryBarDay gives a day the class of its worst period.
+func newHistoryBarDay(start time.Time, events []wire.Event, isRecorded bool) historyBarDay {
 	seconds := map[string]int64{}
 	for _, e := range events {
 		if e.DurationS != nil {
@@ -78,10 +78,10 @@ func describeDay(start time.Time, events []wire.Event, isRecorded bool) barDay {
 	date := start.Format(time.DateOnly) + ": "
 	switch {
 	case worst != "":
-		return barDay{worst, date + strings.Join(parts, ", ")}
+		return historyBarDay{worst, date + strings.Join(parts, ", ")}
 	case isRecorded:
-		return barDay{"well", date + "no outage"}
+		return historyBarDay{"well", date + "no outage"}
 	}
 
-	return barDay{"unrecorded", date + "no record"}
+	return historyBarDay{"unrecorded", date + "no record"}
 }

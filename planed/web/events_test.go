@@ -19,8 +19,8 @@ func TestDayOfBarShowsItsPartOfAnOutage(t *testing.T) {
 		{Kind: wire.EventUnhealthy, At: wire.Time{Time: start}, DurationS: new(int64(600))},
 		{Kind: wire.EventAbsent, At: wire.Time{Time: start.Add(21 * time.Hour)}, DurationS: new(int64(8 * 3600))},
 	}
-	for i, want := range []barDay{{"absent", "2026-01-01: absent 3h, unhealthy 10m"}, {"absent", "2026-01-02: absent 5h"}, {"well", "2026-01-03: no outage"}} {
-		if got := describeDay(start.AddDate(0, 0, i), events, true); got != want {
+	for i, want := range []historyBarDay{{"absent", "2026-01-01: absent 3h, unhealthy 10m"}, {"absent", "2026-01-02: absent 5h"}, {"well", "2026-01-03: no outage"}} {
+		if got := newHistoryBarDay(start.AddDate(0, 0, i), events, true); got != want {
 			t.Errorf("got %v, want %v", got, want)
 		}
 	}
@@ -40,9 +40,9 @@ func TestHistoryAndProblemsFitScreensInChromium(t *testing.T) {
 	away := s.running("kiosk-2", "shop")
 	s.clock.Advance(25 * oneDay)
 	s.running("kiosk-at-the-station", "shop", wire.Blocker{Code: wire.CodeHealthFailing, Severity: wire.SeverityWarn, Detail: "the health check app=2.0 fails"})
-	must(t, s.store.RecordStart(t.Context(), machine.Epoch{LastAliveAt: ago(20), OpenedAt: ago(20).Add(time.Hour)}, ago(25)))
-	must(t, s.store.RecordPresence(t.Context(), []history.PresenceObservation{{Machine: away, Absent: true, LastCheckIn: ago(9)},
-		{Machine: away, LastCheckIn: ago(8)}, {Machine: away, Absent: true, LastCheckIn: ago(2), StopReason: wire.ReasonSignal}}))
+	must(t, s.store.RecordPlaneStart(t.Context(), machine.Epoch{DowntimeStartedAt: ago(20), StoreOpenedAt: ago(20).Add(time.Hour)}, ago(25)))
+	must(t, s.store.RecordPresence(t.Context(), []history.PresenceObservation{{MachineID: away, Absent: true, LastCheckIn: ago(9)},
+		{MachineID: away, LastCheckIn: ago(8)}, {MachineID: away, Absent: true, LastCheckIn: ago(2), StopReason: wire.ReasonSignal}}))
 	s.clock.Advance(5 * time.Minute)
 
 	b := s.chromium()

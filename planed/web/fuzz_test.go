@@ -18,7 +18,7 @@ func FuzzForms(f *testing.F) {
 	f.Add("token=1&code=ABCD-EFGH&decision=approve", "x")
 	f.Add("%zz;;&code=%00", "__Host-fleet=\xff")
 	f.Fuzz(func(t *testing.T, form, cookie string) {
-		p := New(Config{Store: nobody{}, URL: "https://plane", Now: time.Now, Log: hclog.NewNullLogger()})
+		p := New(Config{Store: nobody{}, PlaneURL: "https://plane", Now: time.Now, Log: hclog.NewNullLogger()})
 		mux := http.NewServeMux()
 		for pattern, h := range p.Handlers() {
 			mux.Handle(pattern, h)

@@ -8,8 +8,8 @@ import (
 )
 
 func TestLimitedKeyOpensOnlyStatusPages(t *testing.T) { // R46
-	limited := visitor{Principal: store.Principal{Role: wire.RoleLimited}}
-	member := visitor{Principal: store.Principal{Role: wire.RoleMember}}
+	limited := signedInUser{Principal: store.Principal{Role: wire.RoleLimited}}
+	member := signedInUser{Principal: store.Principal{Role: wire.RoleMember}}
 	for page, want := range map[string]bool{"/": true, "/machines/web": true, pathSignOut: true, "/audit": false, "/approve": false} {
 		if limited.mayOpen(page) != want || !member.mayOpen(page) {
 			t.Errorf("%s: got %t for a limited key, %t for a member", page, limited.mayOpen(page), member.mayOpen(page))

@@ -26,25 +26,25 @@ var stateFilters = allStateFilters()
 func allStateFilters() []stateFilter {
 	all := []stateFilter{
 		{"", "Any", store.Selection{}},
-		{"accepting", "Accepting", store.Selection{Accepting: new(true)}},
+		{"accepting", "Accepting", store.Selection{AcceptsWork: new(true)}},
 		{"stopped", "Stopped", store.Selection{Lifecycle: wire.LifecycleStopped}},
 	}
-	for _, kind := range attention.IndexedKinds {
-		all = append(all, stateFilter{stateKey(kind.Name), kind.MachineConcern.Title, attention.Candidates(kind.Name)})
+	for _, kind := range attention.IndexedConcernKinds {
+		all = append(all, stateFilter{stateFilterKey(kind.Name), kind.MachineConcern.Title, attention.CandidateSelection(kind.Name)})
 	}
 	return all
 }
 
-// stateKey returns the word for a kind of concern in the address of the page.
-func stateKey(kind string) string {
+// stateFilterKey returns the word for a kind of concern in the address of the page.
+func stateFilterKey(kind string) string {
 	if kind == wire.ConcernClone {
 		return "clone"
 	}
 	return kind
 }
 
-// stateOf returns the most important state of a machine as one word.
-func stateOf(m wire.Machine) string {
+// displayState returns the most important state of a machine as one word.
+func displayState(m wire.Machine) string {
 	switch {
 	case m.CloneSuspected:
 		return "clone"
@@ -53,19 +53,19 @@ func stateOf(m wire.Machine) string {
 	case m.Lifecycle.State != wire.LifecycleRunning:
 		return m.Lifecycle.State
 	}
-	return readinessOf(m.Readiness)
+	return displayReadiness(m.Readiness)
 }
 
-// readinessOf does not call a machine ready while one of its health checks fails.
-func readinessOf(r wire.MachineReadiness) string {
+// displayReadiness does not call a machine ready while one of its health checks fails.
+func displayReadiness(r wire.MachineReadiness) string {
 	if r.State == wire.Ready && r.FailsHealthCheck() {
 		return "unhealthy"
 	}
 	return r.State
 }
 
-// failingChecks returns what the machine says about each health check that fails.
-func failingChecks(r wire.MachineReadiness) (details []string) {
+// failingHealthChecks returns what the machine says about each health check that fails.
+func failingHealthChecks(r wire.MachineReadiness) (details []string) {
 	for _, b := range r.Blockers {
 		if b.Code == wire.CodeHealthFailing {
 			details = append(details, strings.TrimPrefix(b.Detail, "the health check "))
@@ -74,15 +74,15 @@ func failingChecks(r wire.MachineReadiness) (details []string) {
 	return details
 }
 
-// withPolicy adds the policy and the current time to sel, so that the store can compute presence.
-func (p *Pages) withPolicy(sel store.Selection) store.Selection {
-	sel.Policy, sel.Now = p.Policy, p.Now()
+// withPolicyAndNow adds the policy and the current time to sel, so that the store can compute presence.
+func (p *Pages) withPolicyAndNow(sel store.Selection) store.Selection {
+	sel.Policy, sel.Now = p.MachinePolicy, p.Now()
 	return sel
 }
 
 // findMachines returns at most limit machines. If there are more, next is the cursor for the following page.
 func (p *Pages) findMachines(ctx context.Context, sel store.Selection, after wire.MachineSortKey, limit int) (all []wire.Machine, next string, err error) {
-	sortKeys, err := p.Store.FindMachines(ctx, p.withPolicy(sel), after, limit+1)
+	sortKeys, err := p.Store.FindMachines(ctx, p.withPolicyAndNow(sel), after, limit+1)
 	if err != nil {
 		return nil, "", err
 	}
@@ -94,8 +94,8 @@ func (p *Pages) findMachines(ctx context.Context, sel store.Selection, after wir
 }
 
 func (p *Pages) readMachines(ctx context.Context, sel store.Selection, sortKeys []wire.MachineSortKey) (all []wire.Machine, err error) {
-	err = p.Store.ReadMachines(ctx, p.withPolicy(sel), sortKeys, func(r *machine.Row) error {
-		all = append(all, r.View(p.Policy, p.Store.Epoch(), p.Now()))
+	err = p.Store.ReadMachines(ctx, p.withPolicyAndNow(sel), sortKeys, func(r *machine.Row) error {
+		all = append(all, r.View(p.MachinePolicy, p.Store.Epoch(), p.Now()))
 		return nil
 	})
 	return all, err
@@ -110,7 +110,7 @@ type machineList struct {
 }
 
 // machineListData handles GET /machines.
-func (p *Pages) machineListData(r *http.Request, _ visitor) (_ any, err error) {
+func (p *Pages) machineListData(r *http.Request, _ signedInUser) (_ any, err error) {
 	field := func(name string) string { return strings.TrimSpace(r.FormValue(name)) }
 	out := &machineList{Name: field("name"), Labels: field("labels"), Owner: field("owner"), State: field("state"), States: stateFilters}
 	i := slices.IndexFunc(stateFilters, func(s stateFilter) bool { return s.Key == out.State })
@@ -125,7 +125,7 @@ func (p *Pages) machineListData(r *http.Request, _ visitor) (_ any, err error) {
 
 	sel := stateFilters[i].selection
 	if sel.NamePrefix, sel.Owner = out.Name, out.Owner; strings.HasPrefix(out.Name, wire.MachineIDPrefix) {
-		sel.NamePrefix, sel.Prefix = "", out.Name
+		sel.NamePrefix, sel.NameOrIDPrefix = "", out.Name
 	}
 
 	if sel.Labels, err = wire.ParseSelector(strings.ReplaceAll(out.Labels, ", ", ",")); err != nil {
@@ -138,10 +138,10 @@ func (p *Pages) machineListData(r *http.Request, _ visitor) (_ any, err error) {
 	return out, err
 }
 
-// machineData handles GET /machines/{id}.
-func (p *Pages) machineData(r *http.Request, _ visitor) (any, error) {
+// machinePageData handles GET /machines/{id}.
+func (p *Pages) machinePageData(r *http.Request, _ signedInUser) (any, error) {
 	row, err := p.Store.Machine(r.Context(), r.PathValue("id"))
-	if gone, ok := errors.AsType[*store.GoneError](err); ok {
+	if gone, ok := errors.AsType[*store.MachineDeletedError](err); ok {
 		return nil, &pageError{
 			http.StatusGone,
 			fmt.Sprintf("This machine was deleted by %s at %s UTC.", gone.Deleted.By, gone.Deleted.At.UTC().Format(time.DateTime)),
@@ -154,5 +154,5 @@ func (p *Pages) machineData(r *http.Request, _ visitor) (any, error) {
 		return nil, err
 	}
 
-	return p.withHistory(r.Context(), row)
+	return p.buildMachinePage(r.Context(), row)
 }

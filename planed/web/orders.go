@@ -36,47 +36,47 @@ type orderList struct {
 }
 
 // orderListData handles GET /orders. It shows the latest orders that the person is allowed to see.
-func (p *Pages) orderListData(r *http.Request, v visitor) (any, error) {
+func (p *Pages) orderListData(r *http.Request, v signedInUser) (any, error) {
 	out := &orderList{Machine: r.FormValue("machine"), Failed: r.FormValue("state") == "failed"}
 	if out.Machine != "" && !wire.IsMachineID(out.Machine) {
 		return nil, badURLError("machine ID")
 	}
 
-	n, err := beforeParam(r)
+	n, err := parseBeforeCursor(r)
 	if err != nil {
 		return nil, err
 	}
 
-	if out.Orders, n, err = p.findOrders(r.Context(), store.OrderFilter{Machine: out.Machine, Unresolved: out.Failed, Before: n, Limit: pageRows}, v); n != 0 {
+	if out.Orders, n, err = p.findOrders(r.Context(), store.OrderFilter{Machine: out.Machine, Unresolved: out.Failed, BeforeNumber: n, Limit: pageRows}, v); n != 0 {
 		out.Next = nextPageQuery(r, "before", strconv.FormatUint(n, 10))
 	}
 
 	return out, err
 }
 
-func (p *Pages) findOrders(ctx context.Context, f store.OrderFilter, v visitor) (shown []shownOrder, next uint64, err error) {
+func (p *Pages) findOrders(ctx context.Context, f store.OrderFilter, v signedInUser) (shown []shownOrder, next uint64, err error) {
 	f.Now = p.Now()
-	all, next, err := p.Store.Orders(ctx, f, v.actor())
-	return p.showOrders(ctx, all, f.Now), next, err
+	all, next, err := p.Store.Orders(ctx, f, v.requester())
+	return p.toShownOrders(ctx, all, f.Now), next, err
 }
 
-func (p *Pages) showOrders(ctx context.Context, all []*order.Order, now time.Time) (shown []shownOrder) {
+func (p *Pages) toShownOrders(ctx context.Context, all []*order.Order, now time.Time) (shown []shownOrder) {
 	for _, o := range all {
-		m, name := p.machineOf(ctx, o.Machine)
-		shown = append(shown, shownOrder{o.View(m, name, now, p.Store.Epoch().OpenedAt), o.Failed(now)})
+		m, name := p.machineAndName(ctx, o.Machine)
+		shown = append(shown, shownOrder{o.View(m, name, now, p.Store.Epoch().StoreOpenedAt), o.Failed(now)})
 	}
 	return shown
 }
 
-// machineOf returns a machine and its name. If the machine was deleted, it returns only the name. The name falls back
+// machineAndName returns a machine and its name. If the machine was deleted, it returns only the name. The name falls back
 // to the ID.
-func (p *Pages) machineOf(ctx context.Context, id string) (*wire.Machine, string) {
+func (p *Pages) machineAndName(ctx context.Context, id string) (*wire.Machine, string) {
 	row, err := p.Store.Machine(ctx, id)
-	if gone, ok := errors.AsType[*store.GoneError](err); ok {
+	if gone, ok := errors.AsType[*store.MachineDeletedError](err); ok {
 		return nil, cmp.Or(gone.Deleted.Name, id)
 	}
 	if err != nil {
 		return nil, id
 	}
-	return new(row.View(p.Policy, p.Store.Epoch(), p.Now())), cmp.Or(row.Name, id)
+	return new(row.View(p.MachinePolicy, p.Store.Epoch(), p.Now())), cmp.Or(row.Name, id)
 }

@@ -18,10 +18,10 @@ func TestPageListsOnlyOrdersThatPersonMaySee(t *testing.T) { // R39
 	ids := map[string]string{}
 	for _, name := range []string{"laptop", "server"} {
 		m, err := s.store.Admit(t.Context(), machine.Admission{
-			By:           s.by["dana"],
-			Installation: secret.New("").Digest(),
-			Credential:   secret.New("fm_").Digest(),
-			Name:         name,
+			By:               s.by["dana"],
+			Installation:     secret.New("").Digest(),
+			CredentialDigest: secret.New("fm_").Digest(),
+			Name:             name,
 		}, s.clock.Now())
 
 		must(t, err)
@@ -77,23 +77,23 @@ func (s *site) addMember(name string) {
 	t := s.t
 	inv, sess := secret.New("fi_"), secret.New("fs_")
 	must(t, s.store.Invite(t.Context(), store.Invitation{
-		Actor:     "local:init",
-		Digest:    inv.Digest(),
-		Person:    name,
-		Role:      wire.RoleMember,
-		At:        s.clock.Now(),
-		ExpiresAt: s.clock.Now().Add(time.Hour),
+		InvitedBy:     "local:init",
+		Digest:        inv.Digest(),
+		InvitedPerson: name,
+		Role:          wire.RoleMember,
+		At:            s.clock.Now(),
+		ExpiresAt:     s.clock.Now().Add(time.Hour),
 	}))
 
 	_, err := s.store.Login(t.Context(), store.Login{
-		Fingerprint: "SHA256:" + name,
-		Key:         "k",
-		Invitation:  inv.Digest(),
-		Session:     sess.Digest(),
-		At:          s.clock.Now(),
-		ExpiresAt:   s.clock.Now().Add(time.Hour),
+		Fingerprint:      "SHA256:" + name,
+		Key:              "k",
+		Invitation:       inv.Digest(),
+		NewSessionDigest: sess.Digest(),
+		At:               s.clock.Now(),
+		ExpiresAt:        s.clock.Now().Add(time.Hour),
 	})
 
 	must(t, err)
-	s.by[name] = machine.Requester{Actor: "person:" + name, Person: name, Session: sess.Digest()}
+	s.by[name] = machine.Requester{AuditActor: "person:" + name, Person: name, SessionDigest: sess.Digest()}
 }

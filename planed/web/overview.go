@@ -27,7 +27,7 @@ const (
 type overviewPage struct {
 	store.Counts
 	Problems    []alertkind.Problem // of the server
-	Attention   []card
+	Attention   []machineCard
 	Stragglers  map[string][]wire.Machine // by the kind of material
 	Failed      []failureGroup
 	FailedCount int
@@ -36,26 +36,26 @@ type overviewPage struct {
 	Expiring    []wire.Expiry
 	By          string   // the label key to group by
 	Keys        []string // the labels in use
-	Groups      []card
+	Groups      []machineCard
 }
 
-// card is a box on the Overview page that previews a list of machines.
-type card struct {
+// machineCard is a box on the Overview page that previews a list of machines.
+type machineCard struct {
 	Title, Link string
 	Count       int
 	Machines    []wire.Machine
 }
 
-func (p *Pages) buildCard(ctx context.Context, title string, count int, sel store.Selection, query url.Values) (c card, err error) {
-	c = card{Title: title, Link: "/machines?" + query.Encode(), Count: count}
+func (p *Pages) buildCard(ctx context.Context, title string, count int, sel store.Selection, query url.Values) (c machineCard, err error) {
+	c = machineCard{Title: title, Link: "/machines?" + query.Encode(), Count: count}
 	c.Machines, _, err = p.findMachines(ctx, sel, wire.MachineSortKey{}, cardRows)
 	return c, err
 }
 
 // overviewData handles GET /. The query parameter "by" names the label to group by.
-func (p *Pages) overviewData(r *http.Request, v visitor) (_ any, err error) {
+func (p *Pages) overviewData(r *http.Request, v signedInUser) (_ any, err error) {
 	ctx, out := r.Context(), &overviewPage{By: r.FormValue("by")}
-	if out.Keys, err = p.Store.Labels(ctx, "", maxKeys); err != nil {
+	if out.Keys, err = p.Store.CompleteLabels(ctx, "", maxKeys); err != nil {
 		return nil, err
 	}
 
@@ -67,24 +67,24 @@ func (p *Pages) overviewData(r *http.Request, v visitor) (_ any, err error) {
 		out.By = out.Keys[max(0, slices.Index(out.Keys, "env"))]
 	}
 
-	all := p.withPolicy(store.Selection{})
+	all := p.withPolicyAndNow(store.Selection{})
 	stats, err := p.Store.MachineStats(ctx, all, out.By)
 	if err != nil {
 		return nil, err
 	}
 
 	out.Counts = stats.Counts
-	finder := attention.Finder{Orders: p.Store, Policy: p.Policy, By: v.actor(), Now: all.Now}
-	if err := p.addConcerns(ctx, out, finder, stats); err != nil {
+	finder := attention.Finder{Orders: p.Store, Policy: p.MachinePolicy, By: v.requester(), Now: all.Now}
+	if err := p.addAttentionCards(ctx, out, finder, stats); err != nil {
 		return nil, err
 	}
 
-	if out.Stragglers, err = p.stragglers(ctx); err != nil {
+	if out.Stragglers, err = p.rotationStragglers(ctx); err != nil {
 		return nil, err
 	}
 
 	var failed []*order.Order
-	err = finder.EachFailure(ctx, func(o *order.Order) {
+	err = finder.EachUnresolvedFailure(ctx, func(o *order.Order) {
 		out.FailedCount++
 		if len(failed) < wire.MaxPageSize {
 			failed = append(failed, o)
@@ -101,17 +101,17 @@ func (p *Pages) overviewData(r *http.Request, v visitor) (_ any, err error) {
 	}
 
 	for _, b := range paused {
-		out.Paused = append(out.Paused, showBatch(b))
+		out.Paused = append(out.Paused, newShownBatch(b))
 	}
 
-	if out.Expiring, err = p.Expiry.Expiring(ctx, v.actor(), p.Now()); err != nil {
+	if out.Expiring, err = p.ExpiryWatch.Expiring(ctx, v.requester(), p.Now()); err != nil {
 		return nil, err
 	}
 	if out.Problems, err = p.serverProblems(ctx, v); err != nil {
 		return nil, err
 	}
 
-	out.Groups, err = p.groupCards(ctx, stats, out.By)
+	out.Groups, err = p.labelGroupCards(ctx, stats, out.By)
 	return out, err
 }
 
@@ -123,15 +123,15 @@ type failureGroup struct {
 
 // groupFailures returns up to cardRows groups, in the sequence of their first orders.
 func (p *Pages) groupFailures(ctx context.Context, failed []*order.Order, now time.Time) (groups []failureGroup) {
-	type cause struct {
+	type failureCause struct {
 		submitter, batch, state, code, phase string
 		exit                                 int
 	}
 
-	var causes []cause
-	ordersByCause := map[cause][]*order.Order{}
+	var causes []failureCause
+	ordersByCause := map[failureCause][]*order.Order{}
 	for _, o := range failed {
-		c := cause{o.Submitter, o.BatchOrID(), o.StateAt(now), o.Code, o.Extra.Phase, 0}
+		c := failureCause{o.Submitter, o.BatchOrID(), o.StateAt(now), o.Code, o.Extra.Phase, 0}
 		if o.Exit != nil {
 			c.exit = *o.Exit
 		}
@@ -143,7 +143,7 @@ func (p *Pages) groupFailures(ctx context.Context, failed []*order.Order, now ti
 
 	for _, c := range causes[:min(len(causes), cardRows)] {
 		all := ordersByCause[c]
-		first := p.showOrders(ctx, all[:min(len(all), maxNames)], now)
+		first := p.toShownOrders(ctx, all[:min(len(all), maxNames)], now)
 		var names []string
 		for _, o := range first {
 			names = append(names, o.MachineName)
@@ -155,19 +155,19 @@ func (p *Pages) groupFailures(ctx context.Context, failed []*order.Order, now ti
 	return groups
 }
 
-func (p *Pages) serverProblems(ctx context.Context, v visitor) (all []alertkind.Problem, _ error) {
+func (p *Pages) serverProblems(ctx context.Context, v signedInUser) (all []alertkind.Problem, _ error) {
 	if p.ServerOverview == nil {
 		return nil, nil
 	}
-	doc, err := p.ServerOverview(ctx, v.actor())
+	doc, err := p.ServerOverview(ctx, v.requester())
 	for _, kind := range alertkind.Kinds {
 		all = append(all, kind.FindProblems(&doc, p.Now())...)
 	}
 	return all, err
 }
 
-func (p *Pages) addConcerns(ctx context.Context, out *overviewPage, finder attention.Finder, stats store.MachineStats) error {
-	concerns, err := finder.Concerns(ctx, p.Store, stats, cardRows)
+func (p *Pages) addAttentionCards(ctx context.Context, out *overviewPage, finder attention.Finder, stats store.MachineStats) error {
+	concerns, err := finder.MachineConcerns(ctx, p.Store, stats, cardRows)
 	if err != nil {
 		return err
 	}
@@ -177,7 +177,7 @@ func (p *Pages) addConcerns(ctx context.Context, out *overviewPage, finder atten
 			out.Stuck = concern.FirstMachines
 			continue
 		}
-		c := card{Title: alertkind.ByName(concern.Kind).MachineConcern.Title, Link: "/machines?state=" + stateKey(concern.Kind), Count: concern.Count}
+		c := machineCard{Title: alertkind.ByName(concern.Kind).MachineConcern.Title, Link: "/machines?state=" + stateFilterKey(concern.Kind), Count: concern.Count}
 		if c.Machines, err = p.readMachines(ctx, store.Selection{}, concern.FirstMachines); err != nil {
 			return err
 		}
@@ -187,8 +187,8 @@ func (p *Pages) addConcerns(ctx context.Context, out *overviewPage, finder atten
 	return nil
 }
 
-// stragglers returns, for each rotation in progress, the first few machines that still use the old version.
-func (p *Pages) stragglers(ctx context.Context) (map[string][]wire.Machine, error) {
+// rotationStragglers returns, for each rotation in progress, the first few machines that still use the old version.
+func (p *Pages) rotationStragglers(ctx context.Context) (map[string][]wire.Machine, error) {
 	all := map[string][]wire.Machine{}
 	for _, kind := range []string{wire.MaterialGate, wire.MaterialURL, wire.MaterialTrust} {
 		s, err := p.Store.RotationState(ctx, kind)
@@ -220,8 +220,8 @@ func (p *Pages) stragglers(ctx context.Context) (map[string][]wire.Machine, erro
 	return all, nil
 }
 
-// groupCards returns one card per label value, up to maxGroups, and one more for all other machines.
-func (p *Pages) groupCards(ctx context.Context, stats store.MachineStats, key string) (cards []card, _ error) {
+// labelGroupCards returns one card per label value, up to maxGroups, and one more for all other machines.
+func (p *Pages) labelGroupCards(ctx context.Context, stats store.MachineStats, key string) (cards []machineCard, _ error) {
 	add := func(title, selector string, count int) error {
 		labels, err := wire.ParseSelector(selector)
 		if err != nil || count == 0 {
@@ -232,10 +232,10 @@ func (p *Pages) groupCards(ctx context.Context, stats store.MachineStats, key st
 		return err
 	}
 
-	values := slices.Sorted(maps.Keys(stats.Groups))
+	values := slices.Sorted(maps.Keys(stats.ByLabelValue))
 	title, others, rest := "All", []string{}, stats.All
 	for _, value := range values[:min(len(values), maxGroups)] {
-		count := stats.Groups[value].All
+		count := stats.ByLabelValue[value].All
 		if err := add(key+"="+value, key+"="+value, count); err != nil {
 			return nil, err
 		}

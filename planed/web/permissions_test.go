@@ -97,13 +97,13 @@ func (s *site) visitAs(kind string) (b *browser, token, link string) {
 	change := func(c store.PersonChange) {
 		c.By = s.by["dana"]
 		c.At = s.clock.Now()
-		c.Name = kind
+		c.PersonName = kind
 		_, err := s.store.ChangePerson(s.t.Context(), c)
 		must(s.t, err)
 	}
 
 	b = s.browser()
-	key := store.AccessKey{Fingerprint: "SHA256:" + kind, Key: "k", View: kind == "viewer"}
+	key := store.AccessKey{Fingerprint: "SHA256:" + kind, Key: "k", ViewOnly: kind == "viewer"}
 	switch kind {
 	case "stranger":
 		return b, "", "unknown"
@@ -113,14 +113,14 @@ func (s *site) visitAs(kind string) (b *browser, token, link string) {
 		key.Until = s.clock.Now().Add(time.Second)
 		fallthrough
 	case "limited", "viewer":
-		change(store.PersonChange{Role: wire.RoleLimited, Access: []store.AccessKey{key}})
+		change(store.PersonChange{Role: wire.RoleLimited, AccessKeys: []store.AccessKey{key}})
 	}
 
 	now := s.clock.Now()
-	login := store.Login{Fingerprint: key.Fingerprint, Key: key.Key, Session: secret.New("fs_").Digest(), At: now, ExpiresAt: now.Add(time.Hour)}
+	login := store.Login{Fingerprint: key.Fingerprint, Key: key.Key, NewSessionDigest: secret.New("fs_").Digest(), At: now, ExpiresAt: now.Add(time.Hour)}
 	_, err := s.store.Login(s.t.Context(), login) // a new role ends the earlier session
 	must(s.t, err)
-	s.by[kind] = machine.Requester{Person: kind, Session: login.Session}
+	s.by[kind] = machine.Requester{Person: kind, SessionDigest: login.NewSessionDigest}
 	token = b.signIn(kind)
 	link = s.link(kind).Reveal()
 

@@ -14,7 +14,7 @@ type personList struct {
 }
 
 // personListData handles GET /persons.
-func (p *Pages) personListData(r *http.Request, _ visitor) (any, error) {
+func (p *Pages) personListData(r *http.Request, _ signedInUser) (any, error) {
 	all, invited, err := p.Store.Persons(r.Context(), p.Now())
 	return personList{all, invited}, err
 }

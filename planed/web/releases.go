@@ -33,7 +33,7 @@ type shownRing struct {
 	Scope string
 	Count int // of the machines that should have it
 
-	selects func(*wire.Machine) bool
+	selectsMachine func(*wire.Machine) bool
 }
 
 // standingGroup counts the machines with one standing, and has the first pageRows of them.
@@ -57,10 +57,10 @@ type releaseMachine struct {
 // newShownRelease shows the machines of the good versions, and those of a version that is being tried. "closed" is as in
 // store.Releases.
 func newShownRelease(r order.Release, closed bool) *shownRelease {
-	shown := &shownRelease{Release: releasestate.Release{Latest: *r.Latest.Release, LatestOnTrial: !closed}, latestRing: newShownRing(r.Latest)}
+	shown := &shownRelease{Release: releasestate.Release{Latest: *r.LatestVersion.Release, LatestOnTrial: !closed}, latestRing: newShownRing(r.LatestVersion)}
 	shown.Scope = shown.latestRing.Scope
 	var floor int64
-	for _, about := range r.Good {
+	for _, about := range r.GoodVersions {
 		if about.Release.Number < floor {
 			break
 		}
@@ -70,9 +70,9 @@ func newShownRelease(r order.Release, closed bool) *shownRelease {
 		}
 	}
 
-	if len(r.Good) > 0 {
+	if len(r.GoodVersions) > 0 {
 		shown.Scope = shown.goodRings[0].Scope
-		shown.LastGood = r.Good[0].Release
+		shown.LastGood = r.GoodVersions[0].Release
 		shown.LatestOnTrial = !closed && shown.LastGood.Number < shown.Latest.Number
 	}
 
@@ -87,7 +87,7 @@ func newShownRing(about wire.BatchAbout) *shownRing {
 	var words []string
 	var tests []func(*wire.Machine) bool
 	for _, scope := range about.Scopes() {
-		text := scopeOf(&wire.BatchAbout{LabelSelector: scope.LabelSelector, MachineNames: scope.Names, All: scope.LabelSelector == "" && len(scope.Names) == 0})
+		text := describeSelection(&wire.BatchAbout{LabelSelector: scope.LabelSelector, MachineNames: scope.Names, All: scope.LabelSelector == "" && len(scope.Names) == 0})
 		if len(scope.Except) > 0 {
 			text += " except " + abbreviateNames(scope.Except, len(scope.Except))
 		}
@@ -95,7 +95,7 @@ func newShownRing(about wire.BatchAbout) *shownRing {
 		tests = append(tests, scopeMatcher(scope))
 	}
 
-	return &shownRing{ReleaseMark: *about.Release, Scope: strings.Join(words, " or "), selects: func(m *wire.Machine) bool {
+	return &shownRing{ReleaseMark: *about.Release, Scope: strings.Join(words, " or "), selectsMachine: func(m *wire.Machine) bool {
 		return slices.ContainsFunc(tests, func(test func(*wire.Machine) bool) bool { return test(m) })
 	}}
 }
@@ -139,19 +139,19 @@ func nameMatcher(words []string) func(*wire.Machine) bool {
 	}
 }
 
-// versionsFor returns the versions that select a machine, and counts it for its ring.
-func (r *shownRelease) versionsFor(m *wire.Machine) (versions releasestate.Release, belongs bool) {
+// selectVersionsAndCount returns the versions that select a machine, and counts it for its ring.
+func (r *shownRelease) selectVersionsAndCount(m *wire.Machine) (versions releasestate.Release, belongs bool) {
 	if _, replaced := m.Labels[naming.ReplacedByLabel]; replaced || (m.Admission != nil && m.Admission.Expired) {
 		return versions, false
 	}
 
-	if i := slices.IndexFunc(r.goodRings, func(ring *shownRing) bool { return ring.selects(m) }); i >= 0 {
+	if i := slices.IndexFunc(r.goodRings, func(ring *shownRing) bool { return ring.selectsMachine(m) }); i >= 0 {
 		r.goodRings[i].Count++
 		versions = releasestate.Release{Latest: r.goodRings[i].ReleaseMark, LastGood: &r.goodRings[i].ReleaseMark}
 		belongs = true
 	}
 
-	if r.latestRing.selects(m) {
+	if r.latestRing.selectsMachine(m) {
 		versions.Latest, versions.LatestOnTrial = r.Latest, r.LatestOnTrial
 		belongs = belongs || r.LatestOnTrial || r.LastGood == nil
 	}
@@ -159,9 +159,9 @@ func (r *shownRelease) versionsFor(m *wire.Machine) (versions releasestate.Relea
 	return versions, belongs
 }
 
-// add counts a machine with its wire.ReleaseMachine.Orders, if it belongs to the release.
-func (r *shownRelease) add(m *wire.Machine, orders []wire.OrderRecord) {
-	versions, belongs := r.versionsFor(m)
+// countMachine counts a machine with its wire.ReleaseMachine.Orders, if it belongs to the release.
+func (r *shownRelease) countMachine(m *wire.Machine, orders []wire.OrderRecord) {
+	versions, belongs := r.selectVersionsAndCount(m)
 	if !belongs {
 		return
 	}
@@ -188,9 +188,9 @@ func (r *shownRelease) add(m *wire.Machine, orders []wire.OrderRecord) {
 }
 
 // Bar returns the parts of the release's bar. The machines that are behind, ahead or frozen are the rest.
-func (r *shownRelease) Bar() []barPart {
+func (r *shownRelease) Bar() []progressBarPart {
 	count := func(state string) int { return r.Groups[slices.Index(standings, state)].Count }
-	return stackBarParts([]barPart{{Class: "succeeded", Len: count(releasestate.Current)}, {Class: "cancelled", Len: count(releasestate.Unhealthy)},
+	return stackBarParts([]progressBarPart{{Class: "succeeded", Len: count(releasestate.Current)}, {Class: "cancelled", Len: count(releasestate.Unhealthy)},
 		{Class: "failed", Len: count(releasestate.Failed)}})
 }
 
@@ -198,17 +198,17 @@ func (r *shownRelease) Bar() []barPart {
 type releaseList struct{ Releases []*shownRelease }
 
 // releaseListData handles GET /releases.
-func (p *Pages) releaseListData(r *http.Request, v visitor) (any, error) {
+func (p *Pages) releaseListData(r *http.Request, v signedInUser) (any, error) {
 	now := p.Now()
-	found, err := p.Store.Releases(r.Context(), v.actor(), now)
+	found, err := p.Store.Releases(r.Context(), v.requester(), now)
 	if err != nil {
 		return nil, err
 	}
 
 	out := &releaseList{}
 	for _, release := range found.Releases {
-		if !release.Latest.Release.IsRemoval() {
-			out.Releases = append(out.Releases, newShownRelease(release, found.Closed[release.Latest.Release.Name]))
+		if !release.LatestVersion.Release.IsRemoval() {
+			out.Releases = append(out.Releases, newShownRelease(release, found.LatestBatchClosed[release.LatestVersion.Release.Name]))
 		}
 	}
 
@@ -218,7 +218,7 @@ func (p *Pages) releaseListData(r *http.Request, v visitor) (any, error) {
 
 	orders := map[string][]*order.Order{}
 	inUse := map[string]bool{} // the plane hears of no removal if no machine has the release
-	for _, o := range found.Orders {
+	for _, o := range found.LatestOrders {
 		orders[o.Machine] = append(orders[o.Machine], o)
 		if o.StateAt(now) != wire.OrderCancelled {
 			inUse[o.Extra.Release.Name] = true
@@ -226,13 +226,13 @@ func (p *Pages) releaseListData(r *http.Request, v visitor) (any, error) {
 	}
 
 	err = p.Store.EachMachine(r.Context(), func(row *machine.Row) error {
-		m := row.View(p.Policy, p.Store.Epoch(), now)
+		m := row.View(p.MachinePolicy, p.Store.Epoch(), now)
 		for _, has := range m.Releases {
 			inUse[has.Name] = true
 		}
-		lacked := order.ViewMissingVersionOrders(orders[m.ID], &m, now, p.Store.Epoch().OpenedAt)
+		lacked := order.ViewMissingVersionOrders(orders[m.ID], &m, now, p.Store.Epoch().StoreOpenedAt)
 		for _, release := range out.Releases {
-			release.add(&m, lacked)
+			release.countMachine(&m, lacked)
 		}
 		return nil
 	})

@@ -53,9 +53,9 @@ func (s *site) shops(n int) map[string]string {
 			report = wire.OrderReport{State: wire.OrderDone, ExitCode: new(1), Code: wire.OrderUndone, Phase: wire.PhaseVerify}
 		}
 		from := store.MachineRequest{Machine: batch.Orders[i].MachineID, Presented: machine.Bearer(secret.FromString(name(i)).Digest()), At: now}
-		_, err = s.store.ClaimOrder(ctx, from, order.Claim{Idle: true})
+		_, err = s.store.ClaimOrder(ctx, from, order.Claim{MachineIdle: true})
 		must(s.t, err)
-		_, err = s.store.ReportOrder(ctx, from, batch.BatchID, &report)
+		_, err = s.store.ApplyOrderReport(ctx, from, batch.BatchID, &report)
 		must(s.t, err)
 	}
 
@@ -65,7 +65,7 @@ func (s *site) shops(n int) map[string]string {
 		Releases:  []wire.MachineRelease{{ReleaseMark: mark, Unhealthy: true}},
 	}
 
-	_, err = s.store.CheckIn(ctx, store.CheckIn{Machine: batch.Orders[6].MachineID, Body: func() (*wire.CheckBody, error) { return body, nil },
+	_, err = s.store.CheckIn(ctx, store.CheckIn{Machine: batch.Orders[6].MachineID, DecodeBody: func() (*wire.CheckBody, error) { return body, nil },
 		CheckIn: machine.CheckIn{
 			Presented:  machine.Bearer(secret.FromString(name(6)).Digest()),
 			Header:     wire.CheckInHeader{AgentRunID: "i", Seq: 2},
@@ -81,7 +81,7 @@ func TestPagesShowRelease(t *testing.T) {
 	s := newSite(t)
 	s.shops(9)
 	s.running("kiosk-100", "")
-	_, err := s.store.Edit(t.Context(), s.running("db-1", ""), store.Change{By: s.by["dana"], At: s.clock.Now(),
+	_, err := s.store.EditMachine(t.Context(), s.running("db-1", ""), store.MachineChange{By: s.by["dana"], At: s.clock.Now(),
 		Label: &store.LabelChange{Set: map[string]string{naming.SilenceLabel: "1h"}}})
 	must(t, err)
 
@@ -106,7 +106,7 @@ func TestPageOmitsReplacedMachine(t *testing.T) {
 	old := s.running("kiosk-100", "")
 	b := s.signedIn("dana")
 	b.do("GET", "/releases", nil).shows(t, http.StatusOK, "kiosk-100")
-	_, err := s.store.Edit(t.Context(), old, store.Change{By: s.by["dana"], At: s.clock.Now(),
+	_, err := s.store.EditMachine(t.Context(), old, store.MachineChange{By: s.by["dana"], At: s.clock.Now(),
 		Label: &store.LabelChange{Set: map[string]string{naming.ReplacedByLabel: "kiosk-001"}}})
 	must(t, err)
 	if page := b.do("GET", "/releases", nil); !strings.Contains(page.body, "kiosk-001") || strings.Contains(page.body, "kiosk-100") {
@@ -149,9 +149,9 @@ func TestPageCountsBadVersionAsFailed(t *testing.T) {
 
 	run := func(name string, mark wire.ReleaseMark, report wire.OrderReport) {
 		from := store.MachineRequest{Machine: ids[name], Presented: machine.Bearer(secret.FromString(name).Digest()), At: s.clock.Now()}
-		_, err := s.store.ClaimOrder(ctx, from, order.Claim{Idle: true})
+		_, err := s.store.ClaimOrder(ctx, from, order.Claim{MachineIdle: true})
 		must(t, err)
-		_, err = s.store.ReportOrder(ctx, from, mark.Version, &report)
+		_, err = s.store.ApplyOrderReport(ctx, from, mark.Version, &report)
 		must(t, err)
 	}
 
@@ -204,9 +204,9 @@ func TestPageShowsEachRing(t *testing.T) {
 			_, err := s.store.SubmitBatch(t.Context(), batch, s.by["dana"], now)
 			must(t, err)
 			from := store.MachineRequest{Machine: id, Presented: machine.Bearer(secret.FromString(name).Digest()), At: now}
-			_, err = s.store.ClaimOrder(t.Context(), from, order.Claim{Idle: true})
+			_, err = s.store.ClaimOrder(t.Context(), from, order.Claim{MachineIdle: true})
 			must(t, err)
-			_, err = s.store.ReportOrder(t.Context(), from, batch.BatchID, &wire.OrderReport{
+			_, err = s.store.ApplyOrderReport(t.Context(), from, batch.BatchID, &wire.OrderReport{
 				State:    wire.OrderDone,
 				ExitCode: new(0),
 				Releases: []wire.MachineRelease{{ReleaseMark: mark}},
@@ -231,7 +231,7 @@ func TestPageGroupsFrozenMachines(t *testing.T) {
 		"kiosk-010": "other",
 		"kiosk-100": "till", // it has no version to keep
 	} {
-		_, err := s.store.Edit(t.Context(), ids[name], store.Change{By: s.by["dana"], At: s.clock.Now(),
+		_, err := s.store.EditMachine(t.Context(), ids[name], store.MachineChange{By: s.by["dana"], At: s.clock.Now(),
 			Label: &store.LabelChange{Set: map[string]string{releasestate.FreezeLabel: release}}})
 		must(t, err)
 	}

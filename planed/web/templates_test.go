@@ -29,7 +29,7 @@ func TestTemplatesNameExistingFields(t *testing.T) {
 		template.Must(frame.New(name).Parse("view"))
 	}
 
-	if err := templatecheck.CheckHTML(frame, page{}); err != nil {
+	if err := templatecheck.CheckHTML(frame, pageData{}); err != nil {
 		t.Error(err)
 	}
 }

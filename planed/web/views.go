@@ -28,9 +28,9 @@ var templateFuncs = template.FuncMap{
 		return fault.ExplainHostPlaceholder(fault.FillMachineName(remedy, machineID))
 	},
 	"detail":    func(value string) string { return printable.Line(printable.ReformatRFC3339(value, time.UTC)) },
-	"state":     stateOf,
-	"readiness": readinessOf,
-	"failing":   failingChecks,
+	"state":     displayState,
+	"readiness": displayReadiness,
+	"failing":   failingHealthChecks,
 	"ago": func(seconds *float64) string {
 		if seconds == nil {
 			return "never"
@@ -47,8 +47,8 @@ var templateFuncs = template.FuncMap{
 
 // pageError is an error whose message is shown on the page.
 type pageError struct {
-	status  int
-	message string
+	httpStatus int
+	message    string
 }
 
 func (r *pageError) Error() string { return r.message }
@@ -57,17 +57,17 @@ func badURLError(part string) error {
 	return &pageError{http.StatusBadRequest, "This page's URL does not contain a valid " + part + "."}
 }
 
-// viewHandler returns the handler for a read-only page. The name serves as both the page title and the template name
-// in views.html. The read function supplies the template's data, and may return data along with a *refusal.
-func (p *Pages) viewHandler(name string, read func(*http.Request, visitor) (any, error)) http.HandlerFunc {
-	return p.requireSignIn(http.StatusOK, func(w http.ResponseWriter, r *http.Request, v visitor) {
+// readOnlyPageHandler returns the handler for a read-only page. The name serves as both the page title and the template name
+// in views.html. The read function supplies the template's data, and may return data along with a *pageError.
+func (p *Pages) readOnlyPageHandler(name string, read func(*http.Request, signedInUser) (any, error)) http.HandlerFunc {
+	return p.requireSignIn(http.StatusOK, func(w http.ResponseWriter, r *http.Request, v signedInUser) {
 		ctx, cancel := context.WithTimeout(r.Context(), viewTimeout)
 		defer cancel()
 
 		data, err := read(r.WithContext(ctx), v)
-		status, out := http.StatusOK, page{Title: name, Person: v.Person, Token: p.formToken(v), Bad: err != nil}
+		status, out := http.StatusOK, pageData{Title: name, Person: v.Person, Token: p.csrfToken(v), Bad: err != nil}
 		if refused, ok := errors.AsType[*pageError](err); ok {
-			status, out.Message = refused.status, refused.message
+			status, out.Message = refused.httpStatus, refused.message
 		} else if err != nil {
 			p.Log.Error("cannot read the store for a page", "page", name, "error", err.Error())
 			status, out.Message, data = http.StatusServiceUnavailable, "The plane is temporarily unavailable. Try again later.", nil
@@ -87,8 +87,8 @@ func nextPageQuery(r *http.Request, key, value string) string {
 	return "?" + q.Encode()
 }
 
-// beforeParam returns the query parameter that selects an older page, or 0.
-func beforeParam(r *http.Request) (uint64, error) {
+// parseBeforeCursor returns the query parameter that selects an older page, or 0.
+func parseBeforeCursor(r *http.Request) (uint64, error) {
 	text := r.FormValue("before")
 	n, err := strconv.ParseUint(text, 10, 63)
 	if err != nil && text != "" {

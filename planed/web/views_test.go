@@ -27,7 +27,7 @@ func (s *site) admit(name, env string) string {
 	if env != "" {
 		labels["env"] = env
 	}
-	m, err := s.store.Admit(s.t.Context(), machine.Admission{By: s.by["dana"], Installation: secret.New("").Digest(), Credential: secret.FromString(name).Digest(),
+	m, err := s.store.Admit(s.t.Context(), machine.Admission{By: s.by["dana"], Installation: secret.New("").Digest(), CredentialDigest: secret.FromString(name).Digest(),
 		Name: name, Labels: labels}, s.clock.Now())
 	must(s.t, err)
 	return m.Row.ID
@@ -43,7 +43,7 @@ func (s *site) running(name, env string, blockers ...wire.Blocker) string {
 	}
 
 	must(s.t, json.Unmarshal([]byte(`{"version":"1.0.0","os":"linux","arch":"amd64","facts":{"app":"<script>"},"lifecycle":{"state":"running"}}`), body))
-	_, err := s.store.CheckIn(s.t.Context(), store.CheckIn{Machine: id, Body: func() (*wire.CheckBody, error) { return body, nil },
+	_, err := s.store.CheckIn(s.t.Context(), store.CheckIn{Machine: id, DecodeBody: func() (*wire.CheckBody, error) { return body, nil },
 		CheckIn: machine.CheckIn{
 			Presented:  machine.Bearer(secret.FromString(name).Digest()),
 			Header:     wire.CheckInHeader{AgentRunID: "i", Seq: 1},
@@ -82,9 +82,9 @@ func (s *site) smallFleet() {
 			SealedOrder: []byte("text"),
 		}, s.by["dana"], now)
 		must(s.t, err)
-		_, err = s.store.ClaimOrder(ctx, laptop, order.Claim{Idle: true})
+		_, err = s.store.ClaimOrder(ctx, laptop, order.Claim{MachineIdle: true})
 		must(s.t, err)
-		_, err = s.store.ReportOrder(ctx, laptop, id, &wire.OrderReport{State: wire.OrderDone, ExitCode: &exit})
+		_, err = s.store.ApplyOrderReport(ctx, laptop, id, &wire.OrderReport{State: wire.OrderDone, ExitCode: &exit})
 		must(s.t, err)
 	}
 }
@@ -114,7 +114,7 @@ func TestOverviewBeginsWithProblems(t *testing.T) {
 	b.do("GET", "/?by=role", nil).shows(t, 200, "role=web 2 web-1 ready web-2 ready")
 
 	_, err := s.store.UpdateRotation(t.Context(), wire.MaterialGate, secret.Digest{}, func(st *rotation.State) ([]audit.Event, error) {
-		if _, err := st.Adopt(rotation.VersionDigest{Version: 1, Digest: secret.Digest{1}}, nil, s.clock.Now()); err != nil {
+		if _, err := st.AdoptLocalValues(rotation.VersionDigest{Version: 1, Digest: secret.Digest{1}}, nil, s.clock.Now()); err != nil {
 			return nil, err
 		}
 		return st.Start(rotation.StartRequest{By: "person:dana"}, s.clock.Now())
@@ -144,7 +144,7 @@ func TestViewsNeedSessionAndEscapeReports(t *testing.T) {
 
 	dana.do("GET", "/machines?labels=prod", nil).shows(t, 400, "env=prod")
 	dana.do("GET", "/machines/x", nil).shows(t, 404, "No machine has this ID")
-	_, err := s.store.Edit(t.Context(), id, store.Change{By: s.by["mo"], At: s.clock.Now(), Delete: true})
+	_, err := s.store.EditMachine(t.Context(), id, store.MachineChange{By: s.by["mo"], At: s.clock.Now(), Delete: true})
 	must(t, err)
 	dana.do("GET", "/machines/"+id, nil).shows(t, http.StatusGone, "deleted by person:mo")
 }
@@ -212,7 +212,7 @@ func TestFailedOrderNeedsAttentionUntilItIsDismissed(t *testing.T) {
 	b := s.browser()
 	b.signIn("dana")
 	b.do("GET", "/", nil).shows(t, 200, "Failed orders 2", "old on laptop expired "+now.Add(-21*day).UTC().Format(time.DateTime)+" UTC, batch dana:old")
-	_, err := s.store.DismissOrders(t.Context(), wire.Dismissal{Submitter: "dana", BatchID: "old"}, s.by["dana"], now)
+	_, err := s.store.DismissFailedOrders(t.Context(), wire.Dismissal{Submitter: "dana", BatchID: "old"}, s.by["dana"], now)
 	must(t, err)
 	b.do("GET", "/", nil).shows(t, 200, "Failed orders 1 recent on laptop expired")
 }

@@ -63,9 +63,9 @@ type Store interface {
 	store.Lists
 	Logout(ctx context.Context, session secret.Digest, now time.Time) error
 	LookUpCode(ctx context.Context, code secret.Digest, by machine.Requester, now time.Time) (enroll.Request, error)
-	Decide(ctx context.Context, d store.Decision) (store.DecisionResult, error)
+	DecideEnrollment(ctx context.Context, d store.EnrollmentDecision) (store.DecisionResult, error)
 	Orders(ctx context.Context, f store.OrderFilter, by machine.Requester) ([]*order.Order, uint64, error)
-	OverdueOrders(ctx context.Context, sel store.Selection, by machine.Requester, f func(*order.Order, *machine.Row)) error
+	EachOverdueOrder(ctx context.Context, sel store.Selection, by machine.Requester, f func(*order.Order, *machine.Row)) error
 	Batch(ctx context.Context, submitter, id string, by machine.Requester, now time.Time) (wire.Batch, error)
 	Batches(ctx context.Context, f store.BatchFilter, by machine.Requester) ([]wire.Batch, error)
 	Releases(ctx context.Context, by machine.Requester, now time.Time) (store.Releases, error)
@@ -82,25 +82,25 @@ type Store interface {
 
 // Config configures the pages.
 type Config struct {
-	Store  Store
-	Policy machine.Policy
-	URL    string // the plane's URL; forms are accepted only from this origin and those in URLs
-	// URLs returns all URLs of the plane. nil means that URL is the only one.
-	URLs func() []string
-	Now  func() time.Time
-	Log  hclog.Logger
-	// If RequireTouch is set, the pages refuse approvals, because a page cannot ask for the touch of a security key.
+	Store         Store
+	MachinePolicy machine.Policy
+	PlaneURL      string // the plane's URL; forms are accepted only from this origin and those in AllPlaneURLs
+	// AllPlaneURLs returns all AllPlaneURLs of the plane. nil means that URL is the only one.
+	AllPlaneURLs func() []string
+	Now          func() time.Time
+	Log          hclog.Logger
+	// If RequireKeyTouch is set, the pages refuse approvals, because a page cannot ask for the touch of a security key.
 	// The person is told to run fleet approve instead.
-	RequireTouch bool
-	// DecisionDelay applies the rate limit before each approval or denial. It returns how long the person must wait,
-	// or 0. If DecisionDelay is nil, there is no limit.
-	DecisionDelay func(session secret.Digest, who store.Principal) (wait time.Duration)
-	// Key is the HMAC key for form tokens. All replicas share it. If it is nil, New generates a random key.
-	Key *[32]byte
-	// Ready reports whether this replica is up to date. It can be nil.
-	Ready func() bool
-	// Expiry finds the certificates and tokens that expire soon. It can be nil.
-	Expiry *expirywarn.Watch
+	RequireKeyTouch bool
+	// ApprovalRateLimit applies the rate limit before each approval or denial. It returns how long the person must wait,
+	// or 0. If ApprovalRateLimit is nil, there is no limit.
+	ApprovalRateLimit func(session secret.Digest, who store.Principal) (wait time.Duration)
+	// CSRFKey is the HMAC key for form tokens. All replicas share it. If it is nil, New generates a random key.
+	CSRFKey *[32]byte
+	// ReplicaReady reports whether this replica is up to date. It can be nil.
+	ReplicaReady func() bool
+	// ExpiryWatch finds the certificates and tokens that expire soon. It can be nil.
+	ExpiryWatch *expirywarn.Watch
 	// ServerOverview returns the facts about the server itself. It can be nil.
 	ServerOverview func(context.Context, machine.Requester) (wire.Overview, error)
 }
@@ -123,23 +123,23 @@ const (
 // Pages are the web pages.
 type Pages struct {
 	Config
-	key       [32]byte // HMAC key for the form tokens
-	templates *template.Template
-	style     []byte
+	csrfKey    [32]byte // HMAC key for the form tokens
+	templates  *template.Template
+	stylesheet []byte
 
-	mu              sync.Mutex
-	runningByPerson map[string]int // requests in progress, by person
-	runningTotal    int            // their sum
+	mu                 sync.Mutex
+	requestsByPerson   map[string]int // requests in progress, by person
+	requestsInProgress int            // their sum
 }
 
 // New returns the pages.
 func New(c Config) *Pages {
-	p := &Pages{Config: c, runningByPerson: map[string]int{}, templates: template.Must(template.New("pages.html").Funcs(templateFuncs).ParseFS(files, "*.html"))}
-	if rand.Read(p.key[:]); c.Key != nil {
-		p.key = *c.Key
+	p := &Pages{Config: c, requestsByPerson: map[string]int{}, templates: template.Must(template.New("pages.html").Funcs(templateFuncs).ParseFS(files, "*.html"))}
+	if rand.Read(p.csrfKey[:]); c.CSRFKey != nil {
+		p.csrfKey = *c.CSRFKey
 	}
 	var err error
-	if p.style, err = files.ReadFile("style.css"); err != nil {
+	if p.stylesheet, err = files.ReadFile("style.css"); err != nil {
 		panic(err) // cannot happen, because the stylesheet is embedded
 	}
 	return p
@@ -150,24 +150,24 @@ func New(c Config) *Pages {
 // limit.
 func (p *Pages) Handlers() map[string]http.Handler {
 	return map[string]http.Handler{
-		"GET " + wire.PathApprovePage:   p.withHeaders(p.requireSignIn(http.StatusOK, p.showCodeForm)),
-		"POST " + pathLook:              p.withHeaders(p.formHandler(p.handleLook)),
-		"POST " + pathDecide:            p.withHeaders(p.formHandler(p.handleDecide)),
-		"GET " + wire.PathSignInPage:    p.withHeaders(p.showSignInButton),
-		"POST " + wire.PathSignInPage:   p.withHeaders(p.signIn),
-		"POST " + pathSignOut:           p.withHeaders(p.formHandler(p.signOut)),
-		"GET /{$}":                      p.withHeaders(p.viewHandler("Overview", p.overviewData)),
-		"GET /machines":                 p.withHeaders(p.viewHandler("Machines", p.machineListData)),
-		"GET /machines/{id}":            p.withHeaders(p.viewHandler("Machine", p.machineData)),
-		"GET /orders":                   p.withHeaders(p.viewHandler("Orders", p.orderListData)),
-		"GET /batches":                  p.withHeaders(p.viewHandler("Batches", p.batchListData)),
-		"GET /batches/{submitter}/{id}": p.withHeaders(p.viewHandler("Batch", p.batchData)),
-		"GET /releases":                 p.withHeaders(p.viewHandler("Releases", p.releaseListData)),
-		"GET /audit":                    p.withHeaders(p.viewHandler("Audit", p.auditData)),
-		"GET /persons":                  p.withHeaders(p.viewHandler("Users", p.personListData)),
-		"GET " + pathStyle: p.withHeaders(func(w http.ResponseWriter, _ *http.Request) {
+		"GET " + wire.PathApprovePage:   p.withHeadersIfReady(p.requireSignIn(http.StatusOK, p.showApprovalCodeForm)),
+		"POST " + pathLook:              p.withHeadersIfReady(p.protectedFormHandler(p.handleCodeLookup)),
+		"POST " + pathDecide:            p.withHeadersIfReady(p.protectedFormHandler(p.handleApproveOrDeny)),
+		"GET " + wire.PathSignInPage:    p.withHeadersIfReady(p.showSignInButton),
+		"POST " + wire.PathSignInPage:   p.withHeadersIfReady(p.signIn),
+		"POST " + pathSignOut:           p.withHeadersIfReady(p.protectedFormHandler(p.signOut)),
+		"GET /{$}":                      p.withHeadersIfReady(p.readOnlyPageHandler("Overview", p.overviewData)),
+		"GET /machines":                 p.withHeadersIfReady(p.readOnlyPageHandler("Machines", p.machineListData)),
+		"GET /machines/{id}":            p.withHeadersIfReady(p.readOnlyPageHandler("Machine", p.machinePageData)),
+		"GET /orders":                   p.withHeadersIfReady(p.readOnlyPageHandler("Orders", p.orderListData)),
+		"GET /batches":                  p.withHeadersIfReady(p.readOnlyPageHandler("Batches", p.batchListData)),
+		"GET /batches/{submitter}/{id}": p.withHeadersIfReady(p.readOnlyPageHandler("Batch", p.batchPageData)),
+		"GET /releases":                 p.withHeadersIfReady(p.readOnlyPageHandler("Releases", p.releaseListData)),
+		"GET /audit":                    p.withHeadersIfReady(p.readOnlyPageHandler("Audit", p.auditPageData)),
+		"GET /persons":                  p.withHeadersIfReady(p.readOnlyPageHandler("Users", p.personListData)),
+		"GET " + pathStyle: p.withHeadersIfReady(func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Content-Type", "text/css; charset=utf-8")
-			w.Write(p.style)
+			w.Write(p.stylesheet)
 		}),
 	}
 }
@@ -176,8 +176,8 @@ func (p *Pages) Handlers() map[string]http.Handler {
 // are sent to this plane, and nothing else.
 const contentSecurityPolicy = "default-src 'none'; style-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
 
-// withHeaders wraps f to set the common response headers.
-func (p *Pages) withHeaders(f http.HandlerFunc) http.Handler {
+// withHeadersIfReady wraps f to set the common response headers.
+func (p *Pages) withHeadersIfReady(f http.HandlerFunc) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		h := w.Header()
 		h.Set("Content-Security-Policy", contentSecurityPolicy)
@@ -189,7 +189,7 @@ func (p *Pages) withHeaders(f http.HandlerFunc) http.Handler {
 		h.Set("Cross-Origin-Opener-Policy", "same-origin")
 		h.Set("Cross-Origin-Resource-Policy", "same-origin")
 		h.Set("Cache-Control", "no-store")
-		if p.Ready != nil && !p.Ready() {
+		if p.ReplicaReady != nil && !p.ReplicaReady() {
 			p.showUnavailable(w)
 			return
 		}
@@ -198,8 +198,8 @@ func (p *Pages) withHeaders(f http.HandlerFunc) http.Handler {
 	})
 }
 
-// page is the data for the template.
-type page struct {
+// pageData is the data for the template.
+type pageData struct {
 	Title        string
 	Person       string // the signed-in person
 	Token        string // token for the forms
@@ -218,7 +218,7 @@ type page struct {
 	Data         any
 }
 
-func (p *Pages) render(w http.ResponseWriter, status int, v page) {
+func (p *Pages) render(w http.ResponseWriter, status int, v pageData) {
 	var b strings.Builder
 	if err := p.templates.Execute(&b, v); err != nil {
 		p.Log.Error("cannot render a page", "error", err.Error())
@@ -235,18 +235,18 @@ func (p *Pages) render(w http.ResponseWriter, status int, v page) {
 	w.Write([]byte(b.String())) // ignore the error: it means that the browser has closed the connection
 }
 
-// visitor is a signed-in person and their session.
-type visitor struct {
+// signedInUser is a signed-in person and their session.
+type signedInUser struct {
 	store.Principal
-	session secret.Digest
+	sessionDigest secret.Digest
 }
 
-func (v visitor) actor() machine.Requester {
-	return v.AsReader(v.session) // a limited person gets no page that changes anything
+func (v signedInUser) requester() machine.Requester {
+	return v.AsReadRequester(v.sessionDigest) // a limited person gets no page that changes anything
 }
 
-// mayOpen reports whether the visitor is not limited, or the page only shows states.
-func (v visitor) mayOpen(path string) bool {
+// mayOpen reports whether the user is not limited, or the page only shows states.
+func (v signedInUser) mayOpen(path string) bool {
 	section, _, _ := strings.Cut(strings.TrimPrefix(path, "/"), "/")
 	showsStates := slices.Contains([]string{"", "machines", "orders", "batches", "releases"}, section)
 	return v.Role != wire.RoleLimited || showsStates || path == pathSignOut
@@ -254,29 +254,29 @@ func (v visitor) mayOpen(path string) bool {
 
 // authenticate returns the signed-in person. If nobody is signed in, it sends the sign-in page with the given
 // status.
-func (p *Pages) authenticate(w http.ResponseWriter, r *http.Request, status int) (visitor, bool) {
+func (p *Pages) authenticate(w http.ResponseWriter, r *http.Request, status int) (signedInUser, bool) {
 	c, err := r.Cookie(cookieSession)
 	if err != nil || c.Value == "" {
-		p.showSignedOut(w, status)
-		return visitor{}, false
+		p.showSignInHelp(w, status)
+		return signedInUser{}, false
 	}
 
 	d := secret.FromString(c.Value).Digest()
 	who, err := p.Store.BrowserPrincipal(r.Context(), d, p.Now())
 	if errors.Is(err, store.ErrNotFound) {
-		p.showSignedOut(w, status)
+		p.showSignInHelp(w, status)
 	} else if err != nil {
 		p.showUnavailable(w)
 	}
 
-	return visitor{who, d}, err == nil
+	return signedInUser{who, d}, err == nil
 }
 
 // requireSignIn wraps f so that it runs only for a signed-in person. Anybody else gets the sign-in page with the given
 // status. requireSignIn also limits concurrent requests, because a long page stays in memory until the browser has read
 // it. Only requests from signed-in persons count toward the limit, so unauthenticated clients cannot exhaust it. A smaller limit
 // per person keeps any one person from exhausting it.
-func (p *Pages) requireSignIn(status int, f func(http.ResponseWriter, *http.Request, visitor)) http.HandlerFunc {
+func (p *Pages) requireSignIn(status int, f func(http.ResponseWriter, *http.Request, signedInUser)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		v, ok := p.authenticate(w, r, status)
 		if !ok {
@@ -284,58 +284,60 @@ func (p *Pages) requireSignIn(status int, f func(http.ResponseWriter, *http.Requ
 		}
 
 		if !v.mayOpen(r.URL.Path) {
-			p.render(w, http.StatusForbidden, page{Title: "Not allowed", Person: v.Person, Token: p.formToken(v), Bad: true,
+			p.render(w, http.StatusForbidden, pageData{Title: "Not allowed", Person: v.Person, Token: p.csrfToken(v), Bad: true,
 				Message: "Your key is limited. It can open only the pages for machines, releases and batches."})
 			return
 		}
 
-		if !p.acquireSlot(v.Person) {
-			p.render(w, http.StatusServiceUnavailable, page{Title: "Busy", Message: "The plane is overloaded. Try again in a few seconds."})
+		if !p.acquireRequestSlot(v.Person) {
+			p.render(w, http.StatusServiceUnavailable, pageData{Title: "Busy", Message: "The plane is overloaded. Try again in a few seconds."})
 			return
 		}
-		defer p.releaseSlot(v.Person)
+		defer p.releaseRequestSlot(v.Person)
 		f(w, r, v)
 	}
 }
 
-func (p *Pages) acquireSlot(person string) bool {
+func (p *Pages) acquireRequestSlot(person string) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.runningByPerson[person] == maxPerPerson || p.runningTotal == maxConcurrent {
+	if p.requestsByPerson[person] == maxPerPerson || p.requestsInProgress == maxConcurrent {
 		return false
 	}
-	p.runningByPerson[person]++
-	p.runningTotal++
+	p.requestsByPerson[person]++
+	p.requestsInProgress++
 	return true
 }
 
-func (p *Pages) releaseSlot(person string) {
+func (p *Pages) releaseRequestSlot(person string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.runningByPerson[person]--; p.runningByPerson[person] == 0 {
-		delete(p.runningByPerson, person)
+	if p.requestsByPerson[person]--; p.requestsByPerson[person] == 0 {
+		delete(p.requestsByPerson, person)
 	}
-	p.runningTotal--
+	p.requestsInProgress--
 }
 
 func (p *Pages) showUnavailable(w http.ResponseWriter) {
-	p.render(w, http.StatusServiceUnavailable, page{Title: "Busy", Message: "The plane is temporarily unavailable. Try again later."})
+	p.render(w, http.StatusServiceUnavailable, pageData{Title: "Busy", Message: "The plane is temporarily unavailable. Try again later."})
 }
 
-// deriveToken derives a form token from a cookie value.
-func (p *Pages) deriveToken(kind string, value []byte) string {
-	h := hmac.New(sha256.New, p.key[:])
+// deriveCSRFToken derives a form token from a cookie value.
+func (p *Pages) deriveCSRFToken(kind string, value []byte) string {
+	h := hmac.New(sha256.New, p.csrfKey[:])
 	h.Write([]byte(kind))
 	h.Write(value)
 	return hex.EncodeToString(h.Sum(nil))
 }
 
-func (p *Pages) formToken(v visitor) string { return p.deriveToken("session", v.session[:]) }
+func (p *Pages) csrfToken(v signedInUser) string {
+	return p.deriveCSRFToken("session", v.sessionDigest[:])
+}
 
-// isOwnForm reports whether a form comes from our own pages. It must have the right
+// passesCSRFCheck reports whether a form comes from our own pages. It must have the right
 // token and, if the browser reports an origin, the right origin.
-func (p *Pages) isOwnForm(r *http.Request, want string) bool {
-	if o := r.Header.Get("Origin"); o != "" && o != p.URL && (p.URLs == nil || !slices.Contains(p.URLs(), o)) {
+func (p *Pages) passesCSRFCheck(r *http.Request, want string) bool {
+	if o := r.Header.Get("Origin"); o != "" && o != p.PlaneURL && (p.AllPlaneURLs == nil || !slices.Contains(p.AllPlaneURLs(), o)) {
 		return false
 	}
 	if s := r.Header.Get("Sec-Fetch-Site"); s != "" && s != "same-origin" {
@@ -344,25 +346,25 @@ func (p *Pages) isOwnForm(r *http.Request, want string) bool {
 	return hmac.Equal([]byte(r.PostFormValue("token")), []byte(want))
 }
 
-// formHandler wraps the handler for a form submission. It calls f only if the person is signed in and the form comes
+// protectedFormHandler wraps the handler for a form submission. It calls f only if the person is signed in and the form comes
 // from this site.
-func (p *Pages) formHandler(f func(http.ResponseWriter, *http.Request, visitor)) http.HandlerFunc {
-	return p.requireSignIn(http.StatusUnauthorized, func(w http.ResponseWriter, r *http.Request, v visitor) {
+func (p *Pages) protectedFormHandler(f func(http.ResponseWriter, *http.Request, signedInUser)) http.HandlerFunc {
+	return p.requireSignIn(http.StatusUnauthorized, func(w http.ResponseWriter, r *http.Request, v signedInUser) {
 		if err := r.ParseForm(); err != nil {
-			p.render(w, http.StatusBadRequest, page{
+			p.render(w, http.StatusBadRequest, pageData{
 				Title:   "Approve a machine",
 				Bad:     true,
 				Person:  v.Person,
-				Token:   p.formToken(v),
+				Token:   p.csrfToken(v),
 				Form:    "code",
 				Message: "The form could not be read.",
 			})
 			return
 		}
 
-		if !p.isOwnForm(r, p.formToken(v)) {
+		if !p.passesCSRFCheck(r, p.csrfToken(v)) {
 			p.Log.Warn("refused a form from another site", "person", v.Person)
-			p.render(w, http.StatusForbidden, page{Title: "Approve a machine", Bad: true, Person: v.Person, Token: p.formToken(v), Form: "code",
+			p.render(w, http.StatusForbidden, pageData{Title: "Approve a machine", Bad: true, Person: v.Person, Token: p.csrfToken(v), Form: "code",
 				Message: "This form has expired or came from another site. Nothing was changed."})
 			return
 		}
@@ -370,35 +372,35 @@ func (p *Pages) formHandler(f func(http.ResponseWriter, *http.Request, visitor))
 	})
 }
 
-func (p *Pages) showSignedOut(w http.ResponseWriter, status int) {
-	p.render(w, status, page{Title: "Sign in", Form: "how"})
+func (p *Pages) showSignInHelp(w http.ResponseWriter, status int) {
+	p.render(w, status, pageData{Title: "Sign in", Form: "how"})
 }
 
 // showSignInButton handles GET /web/sign-in. It shows the sign-in button without using up the one-time link.
 func (p *Pages) showSignInButton(w http.ResponseWriter, r *http.Request) {
 	link := r.URL.Query().Get("link")
-	owner, err := p.Store.LinkOwner(r.Context(), secret.FromString(link).Digest(), p.Now())
+	owner, err := p.Store.SignInLinkOwner(r.Context(), secret.FromString(link).Digest(), p.Now())
 	if err != nil {
-		p.refuseLink(w, err)
+		p.showLinkError(w, err)
 		return
 	}
 	var raw [32]byte
 	rand.Read(raw[:])
 	value := base64.RawURLEncoding.EncodeToString(raw[:])
 	p.setCookie(w, cookieForm, value, signInFormLifetime)
-	p.render(w, http.StatusOK, page{Title: "Sign in", Form: "sign-in", Link: link, Owner: owner, Token: p.deriveToken("sign-in", []byte(value))})
+	p.render(w, http.StatusOK, pageData{Title: "Sign in", Form: "sign-in", Link: link, Owner: owner, Token: p.deriveCSRFToken("sign-in", []byte(value))})
 }
 
 // signInFormLifetime is how long the button on the sign-in page works.
 const signInFormLifetime = 5 * time.Minute
 
-func (p *Pages) refuseLink(w http.ResponseWriter, err error) {
+func (p *Pages) showLinkError(w http.ResponseWriter, err error) {
 	if !errors.Is(err, store.ErrNotFound) {
 		p.Log.Error("cannot sign in", "error", err.Error())
 		p.showUnavailable(w)
 		return
 	}
-	p.render(w, http.StatusNotFound, page{
+	p.render(w, http.StatusNotFound, pageData{
 		Title:   "Sign in",
 		Form:    "how",
 		Bad:     true,
@@ -409,8 +411,8 @@ func (p *Pages) refuseLink(w http.ResponseWriter, err error) {
 // signIn handles POST /web/sign-in.
 func (p *Pages) signIn(w http.ResponseWriter, r *http.Request) {
 	c, err := r.Cookie(cookieForm)
-	if err != nil || r.ParseForm() != nil || !p.isOwnForm(r, p.deriveToken("sign-in", []byte(c.Value))) {
-		p.render(w, http.StatusForbidden, page{
+	if err != nil || r.ParseForm() != nil || !p.passesCSRFCheck(r, p.deriveCSRFToken("sign-in", []byte(c.Value))) {
+		p.render(w, http.StatusForbidden, pageData{
 			Title:   "Sign in",
 			Form:    "how",
 			Bad:     true,
@@ -422,14 +424,14 @@ func (p *Pages) signIn(w http.ResponseWriter, r *http.Request) {
 	session := secret.New("fw_")
 	now := p.Now()
 	link := secret.FromString(r.PostFormValue("link")).Digest()
-	if _, err := p.Store.LinkOwner(r.Context(), link, now); err != nil { // its key may have expired since the button was shown
-		p.refuseLink(w, err)
+	if _, err := p.Store.SignInLinkOwner(r.Context(), link, now); err != nil { // its key may have expired since the button was shown
+		p.showLinkError(w, err)
 		return
 	}
 
-	who, err := p.Store.RedeemLink(r.Context(), link, session.Digest(), now, now.Add(SessionLifetime))
+	who, err := p.Store.RedeemSignInLink(r.Context(), link, session.Digest(), now, now.Add(SessionLifetime))
 	if err != nil {
-		p.refuseLink(w, err)
+		p.showLinkError(w, err)
 		return
 	}
 
@@ -440,13 +442,13 @@ func (p *Pages) signIn(w http.ResponseWriter, r *http.Request) {
 }
 
 // signOut handles POST /web/sign-out.
-func (p *Pages) signOut(w http.ResponseWriter, r *http.Request, v visitor) {
-	if err := p.Store.Logout(r.Context(), v.session, p.Now()); err != nil && !errors.Is(err, store.ErrNotFound) {
-		p.showCodeError(w, v, err)
+func (p *Pages) signOut(w http.ResponseWriter, r *http.Request, v signedInUser) {
+	if err := p.Store.Logout(r.Context(), v.sessionDigest, p.Now()); err != nil && !errors.Is(err, store.ErrNotFound) {
+		p.showApprovalError(w, v, err)
 		return
 	}
 	p.setCookie(w, cookieSession, "", 0)
-	p.render(w, http.StatusOK, page{Title: "Signed out", Form: "how", Message: "You are signed out."})
+	p.render(w, http.StatusOK, pageData{Title: "Signed out", Form: "how", Message: "You are signed out."})
 }
 
 // setCookie sets a cookie that browsers send only to this host, and never with cross-site requests. If "lifetime" is

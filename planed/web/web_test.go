@@ -54,32 +54,32 @@ func newSite(t *testing.T) *site {
 	for _, p := range []string{"dana", "mo"} {
 		inv, sess := secret.New("fi_"), secret.New("fs_")
 		must(t, s.store.Invite(t.Context(), store.Invitation{
-			Actor:     "local:init",
-			Digest:    inv.Digest(),
-			Person:    p,
-			Role:      wire.RoleOwner,
-			At:        s.clock.Now(),
-			ExpiresAt: s.clock.Now().Add(time.Hour),
+			InvitedBy:     "local:init",
+			Digest:        inv.Digest(),
+			InvitedPerson: p,
+			Role:          wire.RoleOwner,
+			At:            s.clock.Now(),
+			ExpiresAt:     s.clock.Now().Add(time.Hour),
 		}))
 
 		_, err := s.store.Login(t.Context(), store.Login{
-			Fingerprint: "SHA256:" + p,
-			Key:         "k",
-			Invitation:  inv.Digest(),
-			Session:     sess.Digest(),
-			At:          s.clock.Now(),
-			ExpiresAt:   s.clock.Now().Add(12 * time.Hour),
+			Fingerprint:      "SHA256:" + p,
+			Key:              "k",
+			Invitation:       inv.Digest(),
+			NewSessionDigest: sess.Digest(),
+			At:               s.clock.Now(),
+			ExpiresAt:        s.clock.Now().Add(12 * time.Hour),
 		})
 
 		must(t, err)
-		s.by[p] = machine.Requester{Actor: "person:" + p, Person: p, IsOwner: true, Session: sess.Digest()}
+		s.by[p] = machine.Requester{AuditActor: "person:" + p, Person: p, HasOwnerRole: true, SessionDigest: sess.Digest()}
 	}
 
 	mux := http.NewServeMux()
 	s.srv = httptest.NewTLSServer(mux)
 	t.Cleanup(s.srv.Close)
 
-	s.pages = New(Config{Store: s.store, Policy: machine.Policy{Interval: 30 * time.Second}, URL: s.srv.URL, Now: s.clock.Now, Log: hclog.NewNullLogger()})
+	s.pages = New(Config{Store: s.store, MachinePolicy: machine.Policy{ConfiguredInterval: 30 * time.Second}, PlaneURL: s.srv.URL, Now: s.clock.Now, Log: hclog.NewNullLogger()})
 	for pattern, h := range s.pages.Handlers() {
 		mux.Handle(pattern, h)
 	}
@@ -147,7 +147,7 @@ func (a answer) token(t *testing.T) string {
 func (s *site) link(person string) secret.Text {
 	s.t.Helper()
 	l := secret.New("fl_")
-	must(s.t, s.store.CreateLink(s.t.Context(), s.by[person], "SHA256:"+person, l.Digest(), s.clock.Now(), s.clock.Now().Add(2*time.Minute)))
+	must(s.t, s.store.CreateSignInLink(s.t.Context(), s.by[person], "SHA256:"+person, l.Digest(), s.clock.Now(), s.clock.Now().Add(2*time.Minute)))
 	return l
 }
 
@@ -168,13 +168,13 @@ func (s *site) waiting(report wire.EnrollReport) string {
 	code := enroll.NewCode()
 	d, _, _ := enroll.DigestCode(code)
 
-	must(s.t, s.store.Enroll(s.t.Context(), d, enroll.Request{
-		Installation: secret.New("").Digest(),
-		Credential:   secret.New("fm_").Digest(),
-		Poll:         secret.New("fp_").Digest(),
-		Report:       enroll.SanitizeReport(report),
-		At:           s.clock.Now(),
-		ExpiresAt:    s.clock.Now().Add(enroll.RequestLifetime),
+	must(s.t, s.store.AddEnrollmentRequest(s.t.Context(), d, enroll.Request{
+		InstallationDigest: secret.New("").Digest(),
+		CredentialDigest:   secret.New("fm_").Digest(),
+		PollSecretDigest:   secret.New("fp_").Digest(),
+		Report:             enroll.SanitizeReport(report),
+		RequestedAt:        s.clock.Now(),
+		ExpiresAt:          s.clock.Now().Add(enroll.RequestLifetime),
 	}))
 
 	return wire.FormatEnrollCode(code)
@@ -407,7 +407,7 @@ func TestLinkWorksOnceAndExpires(t *testing.T) {
 
 	// The API does not accept links or browser sessions, and the pages do not
 	// accept login sessions or links as browser sessions.
-	for _, d := range []secret.Digest{s.by["dana"].Session, secret.FromString(s.link("dana").Reveal()).Digest()} {
+	for _, d := range []secret.Digest{s.by["dana"].SessionDigest, secret.FromString(s.link("dana").Reveal()).Digest()} {
 		if _, err := s.store.BrowserPrincipal(t.Context(), d, s.clock.Now()); err == nil {
 			t.Error("a program's session or a link opens the pages")
 		}
@@ -434,7 +434,7 @@ func TestLockEndsBrowserSession(t *testing.T) { // R8
 	s := newSite(t)
 	b := s.browser()
 	token, code, link := b.signIn("dana"), s.waiting(box), s.link("dana").Reveal()
-	if _, err := s.store.ChangePerson(t.Context(), store.PersonChange{By: s.by["mo"], At: s.clock.Now(), Name: "dana", Lock: true}); err != nil {
+	if _, err := s.store.ChangePerson(t.Context(), store.PersonChange{By: s.by["mo"], At: s.clock.Now(), PersonName: "dana", Lock: true}); err != nil {
 		t.Fatal(err)
 	}
 
@@ -579,7 +579,7 @@ func TestPageIsSameForAllInvalidCodes(t *testing.T) { // R7
 
 func TestPagesCannotApproveWithRequireTouch(t *testing.T) {
 	s := newSite(t)
-	s.pages.RequireTouch = true
+	s.pages.RequireKeyTouch = true
 	b := s.browser()
 	token, code := b.signIn("dana"), s.waiting(box)
 	a := b.do("POST", "/approve/look", url.Values{"token": {token}, "code": {code}})
@@ -601,7 +601,7 @@ func TestPagesCannotApproveWithRequireTouch(t *testing.T) {
 func TestDecisionsOfBrowserSessionAreLimited(t *testing.T) {
 	s := newSite(t)
 	var asked string
-	s.pages.DecisionDelay = func(_ secret.Digest, who store.Principal) time.Duration { asked = who.Person; return time.Second }
+	s.pages.ApprovalRateLimit = func(_ secret.Digest, who store.Principal) time.Duration { asked = who.Person; return time.Second }
 	b := s.browser()
 	token, code := b.signIn("dana"), s.waiting(box)
 	a := b.do("POST", "/approve/decide", url.Values{"token": {token}, "code": {code}, "decision": {"approve"}})

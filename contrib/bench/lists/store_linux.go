@@ -20,7 +20,7 @@ func nameOf(i int) string { return fmt.Sprintf("node-%07d", i) }
 // fill adds n machines that have each sent one check-in. It writes the database keys in ascending order, which is much
 // quicker. The machine names are in random order.
 func fill(path string, n int) (err error) {
-	st, err := bolt.Open(path, bolt.Options{Offline: true, SkipLoad: true})
+	st, err := bolt.Open(path, bolt.Options{Offline: true, SkipLoadingMachines: true})
 	if err != nil {
 		return err
 	}
@@ -37,7 +37,7 @@ func fill(path string, n int) (err error) {
 		var events []audit.Event
 		for i := first; i < first+lot; i++ {
 			r, ev := newMachine(ids[i], numbers[i], n)
-			r.Installation, _ = secret.ParseDigest(fmt.Sprintf("%064x", i+1))
+			r.InstallationDigest, _ = secret.ParseDigest(fmt.Sprintf("%064x", i+1))
 			rows, events = append(rows, r), append(events, ev...)
 		}
 		err = st.Import(context.Background(), rows, events)
@@ -51,7 +51,7 @@ func fill(path string, n int) (err error) {
 // index. One machine in 1,000 is blocked.
 func newMachine(id string, i, n int) (*machine.Row, []audit.Event) {
 	key, at := secret.New("fm_").Digest(), time.Now().Add(-time.Hour)
-	r, events := machine.New(id, machine.Admission{By: machine.Requester{Actor: "person:dana", Person: "dana"}, Credential: key,
+	r, events := machine.New(id, machine.Admission{By: machine.Requester{AuditActor: "person:dana", Person: "dana"}, CredentialDigest: key,
 		Name: nameOf(i), Labels: map[string]string{"env": "prod", "rack": fmt.Sprint(i % (n / 100)), "lot": fmt.Sprint(i % (n / lot))}}, at)
 
 	body := &wire.CheckBody{

@@ -275,7 +275,7 @@ func startNoop(dir, plane string) (*target, error) {
 		return nil, err
 	}
 
-	p, err := datadir.Load(plane)
+	p, err := datadir.LoadPlaneConfig(plane)
 	if err != nil {
 		return nil, err
 	}

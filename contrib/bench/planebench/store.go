@@ -12,7 +12,7 @@ import (
 	"fleet.example/fleet/planed/store/bolt"
 )
 
-var dana = machine.Requester{Actor: "person:dana", Person: "dana"}
+var dana = machine.Requester{AuditActor: "person:dana", Person: "dana"}
 
 // admit adds n machines to a store before the plane opens it. With orders, one order waits for each.
 func admit(path string, n int, orders bool) ([]credential, error) {
@@ -35,7 +35,7 @@ func admit(path string, n int, orders bool) ([]credential, error) {
 				s := secret.New("fm_")
 				a, err := st.Admit(context.Background(), machine.Admission{
 					By:           dana,
-					Installation: secret.New("").Digest(), Credential: s.Digest(),
+					Installation: secret.New("").Digest(), CredentialDigest: s.Digest(),
 					Labels: map[string]string{"env": "prod"},
 				}, time.Now())
 				if err == nil && orders {

@@ -82,23 +82,23 @@ func (p *Plane) fill(ctx context.Context, st store.Store, n int) error {
 	now := time.Now()
 	invitation := secret.New("fi_")
 	if err := st.Invite(ctx, store.Invitation{
-		Actor:     "local:swarm",
-		Digest:    invitation.Digest(),
-		Person:    person,
-		Role:      wire.RoleOwner,
-		At:        now,
-		ExpiresAt: now.Add(time.Hour),
+		InvitedBy:     "local:swarm",
+		Digest:        invitation.Digest(),
+		InvitedPerson: person,
+		Role:          wire.RoleOwner,
+		At:            now,
+		ExpiresAt:     now.Add(time.Hour),
 	}); err != nil {
 		return err
 	}
 
 	if _, err := st.Login(ctx, store.Login{
-		Fingerprint: "SHA256:swarm",
-		Key:         "swarm",
-		Invitation:  invitation.Digest(),
-		Session:     p.session.Digest(),
-		At:          now,
-		ExpiresAt:   now.Add(12 * time.Hour),
+		Fingerprint:      "SHA256:swarm",
+		Key:              "swarm",
+		Invitation:       invitation.Digest(),
+		NewSessionDigest: p.session.Digest(),
+		At:               now,
+		ExpiresAt:        now.Add(12 * time.Hour),
 	}); err != nil {
 		return err
 	}
@@ -118,8 +118,8 @@ func (p *Plane) fill(ctx context.Context, st store.Store, n int) error {
 		wg.Go(func() {
 			for i := range next {
 				s := secret.New("fm_")
-				a, err := st.Admit(ctx, machine.Admission{By: machine.Requester{Actor: "person:" + person, Person: person, IsOwner: true},
-					Installation: secret.New("").Digest(), Credential: s.Digest(), Name: fmt.Sprintf("box-%d", i)}, now)
+				a, err := st.Admit(ctx, machine.Admission{By: machine.Requester{AuditActor: "person:" + person, Person: person, HasOwnerRole: true},
+					Installation: secret.New("").Digest(), CredentialDigest: s.Digest(), Name: fmt.Sprintf("box-%d", i)}, now)
 				if err != nil {
 					errs[w] = err
 					continue
@@ -145,12 +145,12 @@ func (p *Plane) Invite(ctx context.Context, n int) error {
 		now, invitation := time.Now(), secret.New("fi_")
 		p.Invitations = append(p.Invitations, invitation)
 		err = st.Invite(ctx, store.Invitation{
-			Actor:     "local:swarm",
-			Digest:    invitation.Digest(),
-			Person:    fmt.Sprintf("guest-%d", i),
-			Role:      wire.RoleMember,
-			At:        now,
-			ExpiresAt: now.Add(12 * time.Hour),
+			InvitedBy:     "local:swarm",
+			Digest:        invitation.Digest(),
+			InvitedPerson: fmt.Sprintf("guest-%d", i),
+			Role:          wire.RoleMember,
+			At:            now,
+			ExpiresAt:     now.Add(12 * time.Hour),
 		})
 	}
 

@@ -16,14 +16,14 @@ import (
 // These are the longest outages of a machine that had switched to a URL unnoticed when the move was aborted. They count
 // from the end of all other faults. docs/reference/credentials.md states them.
 var (
-	outageIfURLAnswers = 2*gatePolicy.Interval + time.Minute
-	outageIfURLIsGone  = 13*gatePolicy.Interval + time.Minute
+	outageIfURLAnswers = 2*gatePolicy.ConfiguredInterval + time.Minute
+	outageIfURLIsGone  = 13*gatePolicy.ConfiguredInterval + time.Minute
 )
 
 // switchedUnnoticed reports whether p is from an aborted move, and the plane has not heard that the machine has it. An abort
 // does not wait for such a machine.
 func (g *moveRun) switchedUnnoticed(b *box, p wire.PlaneEndpoint) bool {
-	return g.aborted[p.URLVersion] && g.row(b.id).Versions.URL < p.URLVersion
+	return g.aborted[p.URLVersion] && g.row(b.id).MaterialVersions.URL < p.URLVersion
 }
 
 // returnsInTime ends the faults of a machine that an abort has cut off, and measures its outage. Unlike healAndConverge, it does not
@@ -80,7 +80,7 @@ func runAbort(r *rapid.T, w *world) {
 	runUntil := func(what string, done func() bool) {
 		for end := time.Now().Add(time.Hour); !done(); synctest.Wait() {
 			if time.Now().After(end) {
-				r.Fatalf("%s does not happen: %+v, %s", what, g.state().Run, g.plane.engine.Problem())
+				r.Fatalf("%s does not happen: %+v, %s", what, g.state().Run, g.plane.engine.LastPassError())
 			}
 			g.owners()
 			g.pass()

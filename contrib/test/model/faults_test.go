@@ -152,7 +152,7 @@ func (g *rotating) repeat(steps int, before, holds func(), own actions) {
 			})
 		},
 		"plane killed": func(*rapid.T) { g.must(g.plane.kill()) },
-		"hangup":       func(*rapid.T) { g.must(g.plane.engine.Reload(context.Background())) },
+		"hangup":       func(*rapid.T) { g.must(g.plane.engine.ReloadFromFiles(context.Background())) },
 		"bad network": func(r *rapid.T) {
 			// The network does not delay messages here, because a delayed check-in from an earlier run of agentd would
 			// look as if the machine had been restored from a snapshot.
@@ -188,7 +188,7 @@ func (g *rotating) healAndConverge(before, holds func()) rotation.State {
 	holds()
 	s := g.state()
 	if s.Running() {
-		g.r.Fatalf("the rotation does not end: %+v, %s", s.Run, g.plane.engine.Problem())
+		g.r.Fatalf("the rotation does not end: %+v, %s", s.Run, g.plane.engine.LastPassError())
 	}
 
 	return s

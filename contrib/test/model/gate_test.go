@@ -109,20 +109,20 @@ func (g dyingGate) EraseAllExcept(keep int64) error {
 	return err
 }
 
-var gatePolicy = machine.Policy{Interval: 30 * time.Second}
+var gatePolicy = machine.Policy{ConfiguredInterval: 30 * time.Second}
 
 // openGate opens the gate and its rotation engine, as planed does when it starts.
 func (p *plane) openGate() error {
 	p.mortal = mortal{}
 	p.gate = gatetoken.New(p.gateFile, "")
-	p.engine = &rotation.Engine{Kind: wire.MaterialGate, Store: dyingStore{p.store, &p.mortal}, ReplicaID: "plane", QuietPeriod: gatePolicy.RotationQuietPeriod,
+	p.engine = &rotation.Engine{SettingKind: wire.MaterialGate, Store: dyingStore{p.store, &p.mortal}, ReplicaID: "plane", QuietPeriod: gatePolicy.RotationQuietPeriod,
 		Log: hclog.NewNullLogger(), Now: time.Now,
 		Material: dyingGate{gatetoken.SharedSetting{
-			Gate:  p.gate,
-			Store: p.store,
-			Pool:  gatetoken.FilePool(p.gateFile + ".pool"),
-			Log:   hclog.NewNullLogger(),
-			SelfTest: func(ctx context.Context, v string) (bool, error) {
+			Gate:      p.gate,
+			Store:     p.store,
+			TokenPool: gatetoken.FilePool(p.gateFile + ".pool"),
+			Log:       hclog.NewNullLogger(),
+			TestTokenRefused: func(ctx context.Context, v string) (bool, error) {
 				p.mu.Lock()
 				h := p.handler
 				p.mu.Unlock()
@@ -131,7 +131,7 @@ func (p *plane) openGate() error {
 		}, &p.mortal, p.gateFile}}
 
 	p.engine.Init()
-	return p.engine.Reload(context.Background())
+	return p.engine.ReloadFromFiles(context.Background())
 }
 
 // countRefused counts a check that was refused because of the gate token, if the machine
@@ -245,7 +245,7 @@ func runGate(r *rapid.T, w *world) {
 
 	start := func(by string, drill bool) {
 		g.steer(func(s *rotation.State) ([]audit.Event, error) {
-			return s.Start(rotation.StartRequest{By: by, Drill: drill, Duration: 5 * time.Minute}, time.Now())
+			return s.Start(rotation.StartRequest{By: by, Drill: drill, DrillDuration: 5 * time.Minute}, time.Now())
 		})
 	}
 
@@ -269,8 +269,8 @@ func (g *gateRun) healAndConverge() {
 	for _, b := range w.boxes {
 		st := b.agents[0].store.Status()
 		row := w.row(b.id)
-		if st.GateVersion != s.Version || st.WriteProblem != "" || row.GateVersion != s.Version || time.Since(row.LastCheckIn) > time.Minute {
-			g.r.Fatalf("%s holds version %d and presented %d, the plane has %d: %+v", b.id, st.GateVersion, row.GateVersion, s.Version, st)
+		if st.GateVersion != s.CurrentVersion || st.WriteProblem != "" || row.GateTokenVersion != s.CurrentVersion || time.Since(row.LastCheckIn) > time.Minute {
+			g.r.Fatalf("%s holds version %d and presented %d, the plane has %d: %+v", b.id, st.GateVersion, row.GateTokenVersion, s.CurrentVersion, st)
 		}
 		if left := files(b.disk); slices.Contains(left, "gate.next") {
 			g.r.Fatalf("%s still has the files of two gate tokens: %v", b.id, left)
@@ -278,8 +278,8 @@ func (g *gateRun) healAndConverge() {
 	}
 
 	for v, value := range g.values {
-		if _, ok := w.plane.gate.Verify(value); ok != (v == s.Version) {
-			g.r.Fatalf("gate token version %d: accepted is %v, and the plane's version is %d", v, ok, s.Version)
+		if _, ok := w.plane.gate.Verify(value); ok != (v == s.CurrentVersion) {
+			g.r.Fatalf("gate token version %d: accepted is %v, and the plane's version is %d", v, ok, s.CurrentVersion)
 		}
 	}
 

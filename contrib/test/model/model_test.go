@@ -222,7 +222,7 @@ func run(r *rapid.T, w *world) {
 		},
 		"delete": func(r *rapid.T) {
 			if rapid.IntRange(0, 3).Draw(r, "meant") == 0 {
-				w.edit(w.some(r).id, store.Change{Delete: true})
+				w.edit(w.some(r).id, store.MachineChange{Delete: true})
 			}
 		},
 		"": func(r *rapid.T) {
@@ -256,7 +256,7 @@ func healAndConverge(r *rapid.T, w *world) {
 		switch {
 		case st.State != wire.CredentialOK || st.WriteProblem != "" || st.MachineID != b.id || st.Generation != row.Credential.Generation:
 			r.Fatalf("%s does not reconnect: %+v, the plane has generation %d", b.id, st, row.Credential.Generation)
-		case !row.Pending.Rotate.IsZero() || !row.Credential.Next.IsZero() || row.Credential.Generation < 2:
+		case !row.PendingRequests.RotateRequestedAt.IsZero() || !row.Credential.StagedSecret.IsZero() || row.Credential.Generation < 2:
 			r.Fatalf("%s does not finish its rotation: %+v", b.id, row)
 		case time.Since(row.LastCheckIn) > time.Minute:
 			r.Fatalf("%s sends no checks", b.id)

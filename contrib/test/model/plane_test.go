@@ -25,7 +25,7 @@ import (
 	"fleet.example/fleet/planed/store/bolt"
 )
 
-var owner = machine.Requester{Actor: "person:dana", Person: "dana", IsOwner: true}
+var owner = machine.Requester{AuditActor: "person:dana", Person: "dana", HasOwnerRole: true}
 
 // plane is planed's API with its store. The store's file survives a kill unchanged.
 type plane struct {
@@ -86,7 +86,7 @@ func (p *plane) open(create bool) error {
 		}
 	}
 
-	a := api.New(api.Config{Gate: p.gate, SignedURL: p.urlSetting, Store: st, URL: "https://plane.example", Policy: machine.Policy{Interval: 30 * time.Second},
+	a := api.New(api.Config{Gate: p.gate, RotatableURL: p.urlSetting, Store: st, URL: "https://plane.example", CheckInPolicy: machine.Policy{ConfiguredInterval: 30 * time.Second},
 		Version: "1", Log: hclog.NewNullLogger(), Now: time.Now})
 	if p.engine != nil {
 		a.RegisterRotation(p.engine)

@@ -84,27 +84,27 @@ func (d dyingURL) EraseAllExcept(keep int64) error {
 // openURL opens the plane's URL and its rotation engine, as planed does when it starts.
 func (p *plane) openURL() error {
 	p.mortal = mortal{}
-	file, err := datadir.Load(p.dir)
+	file, err := datadir.LoadPlaneConfig(p.dir)
 	if err != nil {
 		return err
 	}
 
 	p.urlSetting = signedconfig.NewURL(p.dir, file, p.store)
-	p.urlSetting.ProbeHost = func(ctx context.Context, host string) (bool, error) {
+	p.urlSetting.IsHostRefused = func(ctx context.Context, host string) (bool, error) {
 		p.mu.Lock()
 		h := p.handler
 		p.mu.Unlock()
 		return api.SelfTestGate(ctx, h, "", host)
 	}
 
-	p.engine = &rotation.Engine{Kind: wire.MaterialURL, Store: dyingStore{p.store, &p.mortal}, ReplicaID: "plane", QuietPeriod: gatePolicy.RotationQuietPeriod,
+	p.engine = &rotation.Engine{SettingKind: wire.MaterialURL, Store: dyingStore{p.store, &p.mortal}, ReplicaID: "plane", QuietPeriod: gatePolicy.RotationQuietPeriod,
 		Log: hclog.NewNullLogger(), Now: time.Now, Material: dyingURL{p.urlSetting, &p.mortal}}
 	p.engine.Init()
-	return p.engine.Reload(context.Background())
+	return p.engine.ReloadFromFiles(context.Background())
 }
 
 func newMovingWorld(dir string, boxes int) (*world, error) {
-	b, err := json.Marshal(datadir.Plane{Schema: "fleet.plane-file/v1", URL: planeURLs[0], Owner: "dana"})
+	b, err := json.Marshal(datadir.PlaneConfig{Schema: "fleet.plane-file/v1", URL: planeURLs[0], FirstOwner: "dana"})
 	if err == nil {
 		err = os.WriteFile(filepath.Join(dir, datadir.FilePlane), b, 0o600)
 	}
@@ -171,7 +171,7 @@ func (g *moveRun) before(s rotation.State) string {
 func (g *moveRun) owners() {
 	for _, url := range planeURLs {
 		if !g.net.shutDoor(hostOf(url)) {
-			g.plane.urlSetting.RecordOwnerRequest(hostOf(url))
+			g.plane.urlSetting.RecordOwnerReachedHost(hostOf(url))
 		}
 	}
 }
@@ -188,7 +188,7 @@ func (g *moveRun) planeOf(image map[string]*inode) (p wire.PlaneEndpoint) {
 }
 
 func (g *moveRun) refuses(p wire.PlaneEndpoint) bool {
-	_, refused := g.plane.urlSetting.HostStatus(hostOf(p.URL))
+	_, refused := g.plane.urlSetting.HostRetirementStatus(hostOf(p.URL))
 	return refused
 }
 
@@ -213,13 +213,13 @@ func (g *moveRun) abort() {
 	again := g.sign(s.HighestVersion+1, url)
 	g.steer(func(s *rotation.State) ([]audit.Event, error) { return s.Abort("person:dana", again, time.Now()) })
 	if run := g.state().Run; run.Aborted {
-		g.aborted[run.To] = true
+		g.aborted[run.ToVersion] = true
 	}
 }
 
 func (g *moveRun) move(to string) {
 	if s := g.state(); !s.Running() && to != g.plane.urlSetting.All()[0] {
-		b := rotation.StartRequest{By: "person:dana", Signing: g.sign(s.HighestVersion+1, to)}
+		b := rotation.StartRequest{By: "person:dana", SignedNewValue: g.sign(s.HighestVersion+1, to)}
 		g.steer(func(s *rotation.State) ([]audit.Event, error) { return s.Start(b, time.Now()) })
 	}
 }
@@ -260,15 +260,15 @@ func runMove(r *rapid.T, w *world) {
 func (g *moveRun) healAndConverge() {
 	w := g.world
 	s := g.rotating.healAndConverge(g.owners, g.holds)
-	at := w.plane.urlSetting.Current()
+	at := w.plane.urlSetting.Advertised()
 	for _, b := range w.boxes {
 		row, st := w.row(b.id), b.agents[0].store.Status()
 		p := g.planeOf(b.disk.images()[0])
 		if p.URL != at || time.Since(row.LastCheckIn) > time.Minute || st.StatementRejection != "" {
 			g.r.Fatalf("%s uses the URL %s, and the plane's URL is %s; last check %s ago, %+v", b.id, p.URL, at, time.Since(row.LastCheckIn), st)
 		}
-		if !s.Signed.IsZero() && (p.URLVersion != s.Version || row.Versions.URL != s.Version) {
-			g.r.Fatalf("%s has version %d of the URL and reported %d, the plane has %d", b.id, p.URLVersion, row.Versions.URL, s.Version)
+		if !s.CurrentStatement.IsZero() && (p.URLVersion != s.CurrentVersion || row.MaterialVersions.URL != s.CurrentVersion) {
+			g.r.Fatalf("%s has version %d of the URL and reported %d, the plane has %d", b.id, p.URLVersion, row.MaterialVersions.URL, s.CurrentVersion)
 		}
 		if left := files(b.disk); slices.Contains(left, "plane.next") {
 			g.r.Fatalf("%s still has an unused statement: %v", b.id, left)
@@ -277,7 +277,7 @@ func (g *moveRun) healAndConverge() {
 
 	for _, url := range planeURLs {
 		status := w.plane.deliver(message{"POST", wire.PathCheckIn, http.Header{}, nil, hostOf(url)}).StatusCode
-		if _, refused := w.plane.urlSetting.HostStatus(hostOf(url)); refused != (status == http.StatusUnauthorized) || url == at && refused {
+		if _, refused := w.plane.urlSetting.HostRetirementStatus(hostOf(url)); refused != (status == http.StatusUnauthorized) || url == at && refused {
 			g.r.Fatalf("a check at %s gets status %d, and the plane's URL is %s", url, status, at)
 		}
 	}

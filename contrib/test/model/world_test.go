@@ -293,7 +293,7 @@ func (w *world) install(b *box, crash int) error {
 		token = &v
 	}
 
-	did, err := w.plane.store.Admit(context.Background(), machine.Admission{By: owner, Installation: b.installation, Credential: s.Digest()}, time.Now())
+	did, err := w.plane.store.Admit(context.Background(), machine.Admission{By: owner, Installation: b.installation, CredentialDigest: s.Digest()}, time.Now())
 	if err != nil {
 		return err
 	}
@@ -327,7 +327,7 @@ func (w *world) install(b *box, crash int) error {
 // the machine has already staged a new secret, because the machine must use that secret first.
 func (w *world) ask(b *box) {
 	r := w.row(b.id)
-	if r == nil || !r.Pending.Rotate.IsZero() {
+	if r == nil || !r.PendingRequests.RotateRequestedAt.IsZero() {
 		return
 	}
 
@@ -339,13 +339,13 @@ func (w *world) ask(b *box) {
 	if r.Credential.Generation > 1 && staged {
 		b.most++
 	}
-	w.edit(b.id, store.Change{Request: &machine.Request{Kind: wire.ScopeRotate}})
+	w.edit(b.id, store.MachineChange{Request: &machine.Request{Kind: wire.ScopeRotate}})
 }
 
 // edit applies a person's change. It does nothing for a deleted machine.
-func (w *world) edit(id string, ch store.Change) {
+func (w *world) edit(id string, ch store.MachineChange) {
 	ch.By, ch.At = owner, time.Now()
-	w.plane.store.Edit(context.Background(), id, ch)
+	w.plane.store.EditMachine(context.Background(), id, ch)
 }
 
 // row returns the plane's record of a machine, or nil if there is none.
@@ -394,7 +394,7 @@ func accepted(r *machine.Row, image map[string]*inode) bool {
 		if n := image[name]; n == nil || json.Unmarshal([]byte(n.data), &f) != nil || f.Machine != r.ID {
 			continue
 		}
-		switch r.Credential.Classify(secret.FromString(f.Secret).Digest()) {
+		switch r.Credential.ClassifySecret(secret.FromString(f.Secret).Digest()) {
 		case machinecred.Current, machinecred.Next:
 			return true
 		}
@@ -423,7 +423,7 @@ func (w *world) dead(rows map[string]*machine.Row) map[string][]known {
 		for d, k := range of {
 			// Also return a secret of the current generation if the plane does not know that secret. The plane has
 			// never accepted it, and must not accept it now.
-			if r == nil || k.generation < r.Credential.Generation || k.generation == r.Credential.Generation && r.Credential.Classify(d) == machinecred.Unknown {
+			if r == nil || k.generation < r.Credential.Generation || k.generation == r.Credential.Generation && r.Credential.ClassifySecret(d) == machinecred.Unknown {
 				out[id] = append(out[id], k)
 			}
 		}

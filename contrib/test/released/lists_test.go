@@ -30,9 +30,9 @@ func (w *workstation) admitMany(n int) {
 	group.SetLimit(256)
 	for i := range n {
 		group.Go(func() error {
-			_, err := st.Admit(w.t.Context(), machine.Admission{By: machine.Requester{Actor: "person:dana", Person: []string{"dana", "mo"}[i%2]},
+			_, err := st.Admit(w.t.Context(), machine.Admission{By: machine.Requester{AuditActor: "person:dana", Person: []string{"dana", "mo"}[i%2]},
 				Name: fmt.Sprintf("web-%04d", i), Labels: map[string]string{"lot": fmt.Sprint(i / 300)},
-				Installation: secret.New("").Digest(), Credential: secret.New("").Digest()}, time.Now())
+				Installation: secret.New("").Digest(), CredentialDigest: secret.New("").Digest()}, time.Now())
 			return err
 		})
 	}

@@ -40,8 +40,8 @@ func testReleasedPlanedOpensStoreWithOrders(t *testing.T, release Release) {
 		return s
 	}
 
-	s, by, now := open(), machine.Requester{Actor: "person:dana", Person: "dana", IsOwner: true}, time.Now()
-	m, err := s.Admit(t.Context(), machine.Admission{By: by, Installation: secret.New("").Digest(), Credential: secret.New("fm_").Digest()}, now)
+	s, by, now := open(), machine.Requester{AuditActor: "person:dana", Person: "dana", HasOwnerRole: true}, time.Now()
+	m, err := s.Admit(t.Context(), machine.Admission{By: by, Installation: secret.New("").Digest(), CredentialDigest: secret.New("fm_").Digest()}, now)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -58,7 +58,7 @@ func testReleasedPlanedOpensStoreWithOrders(t *testing.T, release Release) {
 		t.Fatal(err)
 	}
 
-	if n, err := s.DismissOrders(t.Context(), wire.Dismissal{All: true}, by, now); n != 1 || err != nil {
+	if n, err := s.DismissFailedOrders(t.Context(), wire.Dismissal{All: true}, by, now); n != 1 || err != nil {
 		t.Fatalf("DismissOrders: got %v, error %v; want 1 order and no error", n, err)
 	}
 
@@ -80,12 +80,12 @@ func testReleasedPlanedOpensStoreWithOrders(t *testing.T, release Release) {
 	defer s.Close()
 
 	all, _, err := s.Orders(t.Context(), store.OrderFilter{Limit: 9, Now: now}, by)
-	if err != nil || len(all) != 3 || !all[1].Extra.Resolved || all[0].State != wire.OrderWaiting ||
+	if err != nil || len(all) != 3 || !all[1].Extra.FailureResolved || all[0].State != wire.OrderWaiting ||
 		all[0].Extra.Batch != "b" || all[2].State != wire.OrderWaiting {
 		t.Errorf("Orders: got all %v, error %v; want a waiting order of batch b, a resolved one and another waiting one", all, err)
 	}
 
-	if found, err := s.Releases(t.Context(), by, now); err != nil || len(found.Releases) != 1 || len(found.Orders) != 1 {
+	if found, err := s.Releases(t.Context(), by, now); err != nil || len(found.Releases) != 1 || len(found.LatestOrders) != 1 {
 		t.Errorf("Releases: got found %v, error %v; want 1 entry in found.Releases, 1 entry in found.Orders and no error", found, err)
 	}
 	if problems, err := s.Verify(t.Context()); err != nil || len(problems) > 0 {

@@ -92,7 +92,7 @@ func (w *workstation) age(fingerprint string) {
 	defer st.Close()
 
 	session, then := secret.New("fs_"), time.Now().Add(-time.Hour)
-	l := store.Login{Fingerprint: fingerprint, Session: session.Digest(), At: then, ExpiresAt: then.Add(12 * time.Hour)}
+	l := store.Login{Fingerprint: fingerprint, NewSessionDigest: session.Digest(), At: then, ExpiresAt: then.Add(12 * time.Hour)}
 	if _, err := st.Login(w.t.Context(), l); err != nil {
 		w.t.Fatal(err)
 	}

@@ -117,7 +117,7 @@ func TestFailoverToStreamingStandby(t *testing.T) {
 	w.sheds()
 	w.ok(standby.Promote())
 	tr.finish()
-	if w.a.status().RolledBack {
+	if w.a.status().StoreRolledBack {
 		t.Error("a clean failover counts as a rollback")
 	}
 }
@@ -158,7 +158,7 @@ func TestFailoverToStandbyThatWasBehindIsNoticedAndReplayed(t *testing.T) {
 	w.expect(410, w.b.url, stolen.checkIn())
 	w.a.end(syscall.SIGTERM)
 	w.a.start()
-	if w.a.status().RolledBack {
+	if w.a.status().StoreRolledBack {
 		t.Error("the rollback is still reported after the recovery and a restart")
 	}
 }

@@ -49,7 +49,7 @@ func TestAuditLogIsReadAndNeverCut(t *testing.T) {
 		}
 		b, _ := os.ReadFile(path)
 		n := 0
-		if err := audit.Read(bytes.NewReader(b), func(wire.AuditEntry) error { n++; return nil }); err != nil || n != 2 {
+		if err := audit.ReadCopy(bytes.NewReader(b), func(wire.AuditEntry) error { n++; return nil }); err != nil || n != 2 {
 			t.Errorf("Read: got %v, error %v; want 2 entries and no error", n, err)
 		}
 	})

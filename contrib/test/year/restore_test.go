@@ -33,9 +33,9 @@ func (w *world) backUp() {
 	for _, v := range w.versions {
 		b.versions = append(b.versions, *v)
 	}
-	w.check(restore.SavePlane(w.t.Context(), b.plane, s.planeDir, s.plane, b.at))
+	w.check(restore.WritePlaneBackup(w.t.Context(), b.plane, s.planeDir, s.plane, b.at))
 	w.check(depotd.Backup(b.depot, s.depotDir))
-	w.check(datadir.RecordBackup(s.planeDir, b.at, datadir.Plane{}))
+	w.check(datadir.RecordBackup(s.planeDir, b.at, datadir.PlaneConfig{}))
 	s.backups = append(s.backups, b)
 }
 
@@ -60,7 +60,7 @@ func (w *world) replaceServer(b backup) string {
 	s.depotDir = w.newDir("depot")
 	s.pins.DepotSecret = secret.New("fd_")
 	atPlane := secret.New("fi_")
-	_, err := restore.LoadPlane(w.t.Context(), b.plane, restore.PlaneOptions{Dir: s.planeDir, Invitation: atPlane.Digest(), Now: time.Now})
+	_, err := restore.RestorePlaneBackup(w.t.Context(), b.plane, restore.PlaneRestoreOptions{Dir: s.planeDir, UnlockSecretDigest: atPlane.Digest(), Now: time.Now})
 	w.check(err)
 	w.check(depotd.Restore(b.depot, s.depotDir, s.pins.DepotSecret.Digest()))
 	w.startServer()

@@ -54,7 +54,7 @@ func (w *world) startServer() {
 	s := w.server
 	// In the story the plane has run all the time, so it must not take the pause for a jump of its clock, and keep old records.
 	w.write(s.planeDir, "clock.json", fmt.Sprintf(`{"trusted": %q}`, time.Now().Format(time.RFC3339)))
-	settings, err := datadir.Open(s.planeDir)
+	settings, err := datadir.LoadPlaneConfigWithHint(s.planeDir)
 	w.check(err)
 	depot, err := depotd.Open(depotd.Config{DataDir: s.depotDir, SignersFile: filepath.Join(w.dir, "signers"), LimitBytes: 1 << 30,
 		Log: slog.New(slog.DiscardHandler), Now: time.Now})
@@ -62,7 +62,7 @@ func (w *world) startServer() {
 
 	s.pins.DepotPin = depot.Pin()
 	s.plane, err = planed.Start(&planed.Options{Dir: s.planeDir, Plane: settings, Listener: w.network.listen(planeAddress),
-		Policy: policy.Policy{Interval: 30 * time.Second}, KeepConnections: 100, Version: programVersion, Log: noLog})
+		Policy: policy.Policy{ConfiguredInterval: 30 * time.Second}, MaxKeepAliveConns: 100, Version: programVersion, Log: noLog})
 	w.check(err)
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan error)

@@ -305,8 +305,8 @@ func (a *agedTeam) backUp(save func(io.Writer) error) (plain, compressed float64
 	a.check(save(io.MultiWriter(part, (*megabytes)(&plain))))
 	_, err = part.Seek(0, io.SeekStart)
 	a.check(err)
-	a.check(w.AddPart("part", part))
-	a.check(w.Finish(func(digest string) ([]byte, error) {
+	a.check(w.AddTarUnderDir("part", part))
+	a.check(w.SignAndClose(func(digest string) ([]byte, error) {
 		return exec.Command(bin("planed"), "sign-backup", "--data", a.plane.dir, digest).Output()
 	}))
 	return plain, compressed

@@ -191,8 +191,8 @@ func (h *planeHistory) readPatterns(tx *bbolt.Tx) error {
 	h.terms = last(kvstore.OrderExtras)
 
 	return tx.Bucket([]byte(kvstore.Audit)).ForEach(func(_, record []byte) error {
-		e, err := kvstore.DecodeEntry(record)
-		h.head = audit.Head(e)
+		e, err := kvstore.DecodeAuditEntry(record)
+		h.head = audit.HeadAt(e)
 		if e.Detail["order"] == h.order.text("id") && e.Subject == "machine:"+h.order.text("machine") {
 			h.events = append(h.events, audit.Event{Actor: e.Actor, Action: e.Action, Detail: e.Detail})
 		}
@@ -214,8 +214,8 @@ func (h *planeHistory) addEvents(id string) {
 			e.Subject = "machine:" + m.id
 			e.Detail["order"] = id
 			entry := audit.NextEntry(h.head, e)
-			h.head = audit.Head(entry)
-			h.put(kvstore.Audit, kvstore.SeqKey(entry.Seq), kvstore.EncodeEntry(entry))
+			h.head = audit.HeadAt(entry)
+			h.put(kvstore.Audit, kvstore.SeqKey(entry.Seq), kvstore.EncodeAuditEntry(entry))
 		}
 	}
 }

@@ -53,7 +53,7 @@ func fakePlaneAt(t *testing.T, now time.Time, h http.HandlerFunc) (url string, a
 	}
 
 	srv := httptest.NewUnstartedServer(h)
-	authority = &ca.Authority{Root: root, Intermediate: inter, IntermediateKey: interKey, URL: "https://127.0.0.1", Now: func() time.Time { return now }}
+	authority = &ca.Authority{Root: root, Intermediate: inter, IntermediateKey: interKey, PlaneURL: "https://127.0.0.1", Now: func() time.Time { return now }}
 	chain, err := authority.ServerCertificate()
 	if err != nil {
 		t.Fatal(err)

@@ -25,7 +25,7 @@ func (s *Store) Audit(ctx context.Context, f store.AuditFilter) (wire.Audit, err
 	}
 
 	a.Head = head
-	for from := f.After + 1; from <= head.Seq && (f.Limit == 0 || len(a.Entries) < f.Limit); {
+	for from := f.AfterSeq + 1; from <= head.Seq && (f.Limit == 0 || len(a.Entries) < f.Limit); {
 		if err := ctx.Err(); err != nil {
 			return a, err
 		}
@@ -61,7 +61,7 @@ func (s *Store) scanAudit(a *wire.Audit, f store.AuditFilter, from uint64) (next
 				continue
 			}
 
-			e, err := kvstore.DecodeEntry(v)
+			e, err := kvstore.DecodeAuditEntry(v)
 			if err != nil {
 				return err
 			}

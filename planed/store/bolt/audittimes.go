@@ -7,22 +7,22 @@ import (
 	"time"
 )
 
-// auditSpan is the granularity of the auditTimes index, which keeps one timestamp per this many audit entries.
+// auditSpan is the granularity of the auditTimeIndex index, which keeps one timestamp per this many audit entries.
 const auditSpan = 1024
 
-// auditTimes lets a search by time skip the old parts of the audit log. A binary search would miss entries,
+// auditTimeIndex lets a search by time skip the old parts of the audit log. A binary search would miss entries,
 // because times do not always ascend: a clock can be set back, and a restore replays changes with their
 // original times.
 //
-// For each span, auditTimes keeps an upper bound on the times of its entries. Open notes every entry while it
+// For each span, auditTimeIndex keeps an upper bound on the times of its entries. Open notes every entry while it
 // validates the file, and the writer notes each new entry before the commit. A failed commit can leave a bound
 // too high, which only makes a search read that span needlessly.
-type auditTimes struct {
+type auditTimeIndex struct {
 	mu           sync.Mutex
 	latestBySpan map[uint64]time.Time // by sequence number divided by auditSpan
 }
 
-func (a *auditTimes) record(seq uint64, at time.Time) {
+func (a *auditTimeIndex) record(seq uint64, at time.Time) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.latestBySpan == nil {
@@ -35,7 +35,7 @@ func (a *auditTimes) record(seq uint64, at time.Time) {
 
 // recordFromBucket is called for each record while Open validates the file. It parses only the start of an audit
 // entry. This is safe because the entry's hash depends on the field order, so that order never changes.
-func (a *auditTimes) recordFromBucket(bucket string, value []byte) {
+func (a *auditTimeIndex) recordFromBucket(bucket string, value []byte) {
 	if bucket != string(bucketAudit) {
 		return
 	}
@@ -48,7 +48,7 @@ func (a *auditTimes) recordFromBucket(bucket string, value []byte) {
 }
 
 // skipOlderSpans advances seq past any spans that contain only entries from before the given time.
-func (a *auditTimes) skipOlderSpans(seq uint64, since time.Time) uint64 {
+func (a *auditTimeIndex) skipOlderSpans(seq uint64, since time.Time) uint64 {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for {

@@ -17,12 +17,12 @@ func (b backend) View(_ context.Context, f func(kvstore.Reader) error) error {
 	return b.db.View(func(t *bbolt.Tx) error { return f(b.reader(t)) })
 }
 
-func (b backend) ViewMachine(ctx context.Context, f func(kvstore.Reader) error) error {
+func (b backend) ViewForMachineRequest(ctx context.Context, f func(kvstore.Reader) error) error {
 	return b.View(ctx, f)
 }
 
 func (b backend) Update(ctx context.Context, f func(kvstore.Tx) error) error {
-	return b.submitAndWait(ctx, func(t *tx) error { return f(t) })
+	return b.submitWithTimeout(ctx, func(t *tx) error { return f(t) })
 }
 
 func (b backend) UpdateMachine(ctx context.Context, f func(kvstore.Tx) error) error {
@@ -38,7 +38,7 @@ func (b backend) UpdateHot(_ context.Context, id string, at time.Time, f func(*k
 	if h == nil {
 		f(nobody)
 	} else {
-		b.applyLazyWrite(h.index, f(&h.Hot), at)
+		b.applyLazyWrite(h.slot, f(&h.Hot), at)
 	}
 	return nil
 }
@@ -64,15 +64,15 @@ func (t *tx) Get(table kvstore.Table, k []byte) []byte {
 // The file is mapped into memory, so there is nothing to prefetch.
 func (*tx) PrefetchKeys(kvstore.Table, [][]byte)     {}
 func (*tx) PrefetchPrefixes(kvstore.Table, [][]byte) {}
-func (*tx) PrefetchRenewals([]uint64)                {}
+func (*tx) PrefetchLeaseRenewals([]uint64)           {}
 
 func (t *tx) Put(table kvstore.Table, k, v []byte) error { return t.put([]byte(table), k, v) }
 func (t *tx) Delete(table kvstore.Table, k []byte) error { return t.del([]byte(table), k) }
 func (t *tx) Counter(table kvstore.Table) uint64         { return t.Bucket([]byte(table)).Sequence() }
 func (t *tx) SetCounter(table kvstore.Table, n uint64) {
-	t.recordWrite(t.Bucket([]byte(table)).SetSequence(n))
+	t.markWritten(t.Bucket([]byte(table)).SetSequence(n))
 }
-func (t *tx) ResetUses(kind string) error { return t.s.usesOf(kind).reset(t) }
+func (t *tx) ResetRetiringUses(kind string) error { return t.s.useTrackerFor(kind).reset(t) }
 
 func (t *tx) Scan(table kvstore.Table, r kvstore.Range, f func(k, v []byte) error) error {
 	bucket := t.Bucket([]byte(table))
@@ -83,9 +83,9 @@ func (t *tx) Scan(table kvstore.Table, r kvstore.Range, f func(k, v []byte) erro
 	c := bucket.Cursor()
 	step := c.Next
 	k, v := c.Seek(r.Prefix)
-	if r.Before != nil {
+	if r.ReverseBefore != nil {
 		step = c.Prev
-		if k, _ = c.Seek(r.Before); k == nil {
+		if k, _ = c.Seek(r.ReverseBefore); k == nil {
 			k, v = c.Last()
 		} else {
 			k, v = c.Prev()

@@ -20,22 +20,22 @@ import (
 // metaBackup is the key that holds the time of a backup. Only backup files have this key.
 var metaBackup = []byte("backup")
 
-// metaRoot is the key that holds a store.Root as JSON. Backups of older versions lack it.
+// metaRoot is the key that holds a store.RootCertInfo as JSON. Backups of older versions lack it.
 var metaRoot = []byte("backup_root")
 
-// BackupError is returned on an attempt to open a backup file as a live store. Using a backup directly would
+// BackupFileError is returned on an attempt to open a backup file as a live store. Using a backup directly would
 // revive every machine and token that was deleted after it was taken.
-type BackupError struct {
-	Path string
-	At   time.Time
+type BackupFileError struct {
+	Path     string
+	BackupAt time.Time
 }
 
-func (e *BackupError) Error() string {
-	return fmt.Sprintf("%s is a backup of the store as of %s; use planed restore to make it usable", e.Path, printable.LocalTime(e.At))
+func (e *BackupFileError) Error() string {
+	return fmt.Sprintf("%s is a backup of the store as of %s; use planed restore to make it usable", e.Path, printable.LocalTime(e.BackupAt))
 }
 
-// MarkBackup compacts a file written by Store.Backup, and marks it so that a plane refuses to use it without a restore.
-func MarkBackup(path string, at time.Time, root store.Root) error {
+// CompactAndMarkBackup compacts a file written by Store.Backup, and marks it so that a plane refuses to use it without a restore.
+func CompactAndMarkBackup(path string, at time.Time, root store.RootCertInfo) error {
 	encoded, err := json.Marshal(root)
 	if err != nil {
 		return err
@@ -78,7 +78,7 @@ func (s *Store) BackupAt() (at time.Time, err error) {
 }
 
 // BackupRoot implements store.Backup.
-func (s *Store) BackupRoot() (root store.Root, err error) {
+func (s *Store) BackupRoot() (root store.RootCertInfo, err error) {
 	err = s.db.View(func(t *bbolt.Tx) error {
 		encoded := t.Bucket(bucketMeta).Get(metaRoot)
 		if encoded == nil {
@@ -96,12 +96,12 @@ func (s *Store) ConvertToLive(ctx context.Context, actor string, now time.Time) 
 		return store.VoidedCounts{}, err
 	}
 
-	orders, err := s.VoidOrders(ctx, actor, now)
+	orders, err := s.VoidUnfinishedOrders(ctx, actor, now)
 	if err != nil {
 		return store.VoidedCounts{}, err
 	}
 
-	return kvstore.RunWithResult(ctx, s.submitAndWait, func(t *tx) (v store.VoidedCounts, err error) {
+	return kvstore.RunWithResult(ctx, s.submitWithTimeout, func(t *tx) (v store.VoidedCounts, err error) {
 		v.Orders = orders
 		made := backupTime(t.Tx)
 		for _, part := range []struct {
@@ -113,8 +113,8 @@ func (s *Store) ConvertToLive(ctx context.Context, actor string, now time.Time) 
 
 		t.del(bucketMeta, metaBackup)
 		t.del(bucketMeta, metaRoot)
-		t.fence("")
-		if err := kvstore.BeginEpoch(t, now); err != nil {
+		t.setFenceToken("")
+		if err := kvstore.BeginTimelineEpoch(t, now); err != nil {
 			return v, err
 		}
 
@@ -123,6 +123,6 @@ func (s *Store) ConvertToLive(ctx context.Context, actor string, now time.Time) 
 			detail["backup_at"] = made.Format(time.RFC3339)
 		}
 
-		return v, t.Append(audit.Event{At: now, Actor: actor, Action: "plane.restore", Subject: "plane", Detail: detail})
+		return v, t.AppendAudit(audit.Event{At: now, Actor: actor, Action: "plane.restore", Subject: "plane", Detail: detail})
 	})
 }

@@ -52,7 +52,7 @@ func (p *pacedStore) gets(box int, at time.Time) bool {
 	p.t.Helper()
 	req := p.boxes[box].Request()
 	req.At = at
-	offer, err := p.ClaimOrder(p.t.Context(), req, order.Claim{Idle: true})
+	offer, err := p.ClaimOrder(p.t.Context(), req, order.Claim{MachineIdle: true})
 	if err != nil {
 		p.t.Fatal(err)
 	}
@@ -75,7 +75,7 @@ func (p *pacedStore) verify() {
 // changeBatch edits the record of the batch.
 func (p *pacedStore) changeBatch(change func(*order.Batch)) {
 	p.t.Helper()
-	err := p.submitAndWait(p.t.Context(), func(t *tx) error {
+	err := p.submitWithTimeout(p.t.Context(), func(t *tx) error {
 		var b order.Batch
 		err := json.Unmarshal(t.Get(kvstore.Batches, kvstore.SeqKey(1)), &b)
 		change(&b)
@@ -110,14 +110,14 @@ func TestOrdersOfClosedBatchEndAfterCrash(t *testing.T) {
 	for name, finish := range map[string]func(*pacedStore){
 		"claims":  func(p *pacedStore) { p.gets(1, storetest.Base); p.gets(2, storetest.Base) },
 		"read":    func(p *pacedStore) { p.Batch(t.Context(), "dana", "up", storetest.Owner, storetest.Base) },
-		"cleanup": func(p *pacedStore) { p.Expire(t.Context(), storetest.Base) },
+		"cleanup": func(p *pacedStore) { p.DeleteExpired(t.Context(), storetest.Base) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			p := newPacedStore(t, wire.Pacing{Parallel: 3})
 			p.reopen(Options{Offline: true}) // without the cleanup that runs in the background
-			p.changeBatch(func(b *order.Batch) { b.Closed = wire.BatchFailed })
+			p.changeBatch(func(b *order.Batch) { b.ClosedState = wire.BatchFailed })
 			finish(p)
-			if n := p.CountOrders(); n.Waiting != 0 || n.Claimed != 1 {
+			if n := p.CountUnfinishedOrders(); n.Waiting != 0 || n.Claimed != 1 {
 				t.Errorf("CountOrders: got %+v, want Waiting = 0 and Claimed = 1", n)
 			}
 			p.verify()
@@ -127,7 +127,7 @@ func TestOrdersOfClosedBatchEndAfterCrash(t *testing.T) {
 
 func TestEndedOrderOfPacedBatchLosesItsCiphertext(t *testing.T) { // R39
 	p := newPacedStore(t, wire.Pacing{Canary: 1})
-	if _, err := p.ReportOrder(t.Context(), p.boxes[0].Request(), "up", &wire.OrderReport{State: wire.OrderDone, ExitCode: new(0)}); err != nil {
+	if _, err := p.ApplyOrderReport(t.Context(), p.boxes[0].Request(), "up", &wire.OrderReport{State: wire.OrderDone, ExitCode: new(0)}); err != nil {
 		t.Fatal(err)
 	}
 
@@ -144,7 +144,7 @@ func TestOldBatchLeavesNoRecord(t *testing.T) {
 	ctx, first := t.Context(), p.boxes[0]
 	_, err := p.StopOrders(ctx, []wire.SealedStop{{MachineID: first.ID, OrderID: "up", Sealed: []byte("stop")}}, storetest.Owner, storetest.Base)
 
-	_, notReported := p.ReportOrder(ctx, first.Request(), "up", &wire.OrderReport{State: wire.OrderDone, ExitCode: new(0)})
+	_, notReported := p.ApplyOrderReport(ctx, first.Request(), "up", &wire.OrderReport{State: wire.OrderDone, ExitCode: new(0)})
 	if err := errors.Join(err, notReported); err != nil {
 		t.Fatal(err)
 	}
@@ -154,7 +154,7 @@ func TestOldBatchLeavesNoRecord(t *testing.T) {
 		if _, err := p.Batch(ctx, "dana", "up", storetest.Owner, at); err != nil {
 			t.Fatalf("the batch is gone before %s: %v", at, err)
 		}
-		p.Expire(ctx, at)
+		p.DeleteExpired(ctx, at)
 		p.verify()
 	}
 
@@ -171,7 +171,7 @@ func TestOldBatchLeavesNoRecord(t *testing.T) {
 func TestRestoredBackupEndsBatch(t *testing.T) { // R38
 	p := newPacedStore(t, wire.Pacing{Parallel: 1})
 	p.Close()
-	if err := MarkBackup(p.path, storetest.Base, store.Root{}); err != nil {
+	if err := CompactAndMarkBackup(p.path, storetest.Base, store.RootCertInfo{}); err != nil {
 		t.Fatal(err)
 	}
 
@@ -192,7 +192,7 @@ func TestRestoredBackupKnowsReleaseAndItsCancelledOrder(t *testing.T) { // R51
 	o := wire.OrderSubmission{MachineID: p.boxes[1].ID, ID: "till", SealedOrder: []byte("text"), ExpiresAt: wire.Time{Time: storetest.Base.Add(time.Hour)}}
 	sub := &wire.BatchSubmission{BatchID: o.ID, About: &wire.BatchAbout{Kind: wire.KindRelease, All: true, Release: &mark}, Orders: []wire.OrderSubmission{o}}
 	_, err := p.SubmitBatch(ctx, sub, storetest.Owner, storetest.Base)
-	if err := errors.Join(err, p.Close(), MarkBackup(p.path, storetest.Base, store.Root{})); err != nil {
+	if err := errors.Join(err, p.Close(), CompactAndMarkBackup(p.path, storetest.Base, store.RootCertInfo{})); err != nil {
 		t.Fatal(err)
 	}
 
@@ -202,7 +202,7 @@ func TestRestoredBackupKnowsReleaseAndItsCancelledOrder(t *testing.T) { // R51
 	}
 
 	found, err := p.Releases(ctx, storetest.Owner, storetest.Base)
-	if err != nil || len(found.Releases) != 1 || len(found.Orders) != 1 || found.Orders[0].Code != wire.OrderPlaneRestored {
+	if err != nil || len(found.Releases) != 1 || len(found.LatestOrders) != 1 || found.LatestOrders[0].Code != wire.OrderPlaneRestored {
 		t.Errorf("Releases: got found %+v, error %v; want one release with its order canceled by the restore", found, err)
 	}
 	p.verify()
@@ -210,7 +210,7 @@ func TestRestoredBackupKnowsReleaseAndItsCancelledOrder(t *testing.T) { // R51
 
 func TestVerifyFindsAlteredBatch(t *testing.T) {
 	p := newPacedStore(t, wire.Pacing{})
-	p.changeBatch(func(b *order.Batch) { b.Open++ })
+	p.changeBatch(func(b *order.Batch) { b.OpenOrders++ })
 	if problems, err := p.Verify(t.Context()); err != nil || len(problems) != 1 {
 		t.Errorf("Verify: got problems %v, error %v; want 1 entry in problems and no error", problems, err)
 	}
@@ -221,7 +221,7 @@ func TestAddingTablesKeepsFence(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "plane.db")
 	s := open(t, path, Options{Create: true, Offline: true})
 	err := s.db.Update(func(t *bbolt.Tx) error { return t.DeleteBucket([]byte(kvstore.Batches)) })
-	if err := errors.Join(err, s.Fence("token"), s.Close()); err != nil {
+	if err := errors.Join(err, s.SetFenceToken("token"), s.Close()); err != nil {
 		t.Fatal(err)
 	}
 	open(t, path, Options{AllowFenced: true, Offline: true}).Close()

@@ -66,17 +66,17 @@ type Options struct {
 	// TombstoneTTL is how long a tombstone is kept after its credential was last
 	// presented; 0 means 400 days.
 	TombstoneTTL time.Duration
-	// Clock says when records may be deleted for their age. nil means always.
-	Clock *clockjump.Guard
-	Now   func() time.Time // nil means time.Now; several goroutines call it
+	// ClockJumpGuard says when records may be deleted for their age. nil means always.
+	ClockJumpGuard *clockjump.Guard
+	Now            func() time.Time // nil means time.Now; several goroutines call it
 	// AllowBackup lets Open accept a backup file. A restore sets this option.
 	AllowBackup bool
 	// AllowFenced lets Open accept a file that it would otherwise refuse with ErrFenced. planed migrate sets this
 	// option.
 	AllowFenced bool
-	// SkipLoad skips loading the machines into memory, so that a store of any size can be verified, copied or
+	// SkipLoadingMachines skips loading the machines into memory, so that a store of any size can be verified, copied or
 	// restored. Requests from machines and the store.Lists methods then behave as if the store were empty.
-	SkipLoad bool
+	SkipLoadingMachines bool
 }
 
 // Store is a store.Store in one bbolt file.
@@ -89,42 +89,42 @@ type Store struct {
 		sync.Mutex
 		current           machine.Epoch
 		updatedAt         time.Time // when the epoch was last updated
-		updatedAtRealTime time.Time // the same moment on the real clock; zero unless detectPauses runs
+		updatedAtRealTime time.Time // the same moment on the real clock; zero unless detectProcessPauses runs
 	}
-	shards      [numShards]shard
-	listIndex   index.Index
-	auditTimes  *auditTimes
-	enrollments enrollmentQueue
-	orders      orderCache
-	uses        [3]useTracker // one per kind of material, indexed like kvstore.MaterialKinds
-	reports     replicaReports
+	shards          [numShards]shard
+	listIndex       index.Index
+	auditTimes      *auditTimeIndex
+	enrollments     enrollmentQueue
+	orders          orderCache
+	retiringUses    [3]retiringUseTracker // one per kind of material, indexed like kvstore.MaterialKinds
+	rotationReports replicaReports
 
 	// Only the writer goroutine uses these fields.
-	auditHead wire.AuditHead
-	nextSlot  uint32
-	freeSlots []uint32
+	auditHead    wire.AuditHead
+	nextRowSlot  uint32
+	freeRowSlots []uint32
 
 	// checkInPages is copy-on-write: only the writer replaces it, and check-ins read it
 	// without a lock.
 	checkInPages atomic.Pointer[[]*checkInPage]
 
-	queueMu    sync.RWMutex // read-locked to send on queue, locked to close it
-	closing    bool
-	queue      chan *op
-	writerDone chan struct{} // closed when the writer has ended
-	stop       context.CancelFunc
+	queueMu     sync.RWMutex // read-locked to send on queue, locked to close it
+	queueClosed bool
+	writeQueue  chan *op
+	writerDone  chan struct{} // closed when the writer has ended
+	stopFlusher context.CancelFunc
 	// stopping is set during shutdown. It makes the final flush save the shutdown time even if nothing else
 	// changed.
-	stopping    atomic.Bool
-	shared      sharedRecords
-	flusherDone chan struct{} // closed when the flusher has ended
+	stopping      atomic.Bool
+	sharedRecords sharedRecords
+	flusherDone   chan struct{} // closed when the flusher has ended
 
 	auditMu      sync.Mutex
 	auditChanged chan struct{}
 
-	machineCount, tombstones atomic.Int64
-	auditEntries, auditBytes atomic.Int64 // number of audit entries, and their total size in bytes
-	status                   struct {
+	machineCount, tombstoneCount atomic.Int64
+	auditEntries, auditBytes     atomic.Int64 // number of audit entries, and their total size in bytes
+	status                       struct {
 		sync.Mutex
 		writeError string
 		lastFlush  time.Time
@@ -146,8 +146,8 @@ func Open(path string, opts Options) (*Store, error) {
 		opts.Now = time.Now
 	}
 
-	s := &Store{path: path, opts: opts, auditTimes: new(auditTimes), auditHead: audit.Genesis,
-		queue: make(chan *op, maxQueuedOps), writerDone: make(chan struct{}), flusherDone: make(chan struct{}),
+	s := &Store{path: path, opts: opts, auditTimes: new(auditTimeIndex), auditHead: audit.Genesis,
+		writeQueue: make(chan *op, maxQueuedOps), writerDone: make(chan struct{}), flusherDone: make(chan struct{}),
 		auditChanged: make(chan struct{})}
 	s.Core = kvstore.New(backend{s})
 	for i := range s.shards {
@@ -163,7 +163,7 @@ func Open(path string, opts Options) (*Store, error) {
 	case !st.Mode().IsRegular():
 		return nil, fmt.Errorf("cannot open the store: %s is not a regular file", path)
 	case st.Size() > 0 || !opts.Create:
-		if err := rows.read(); err != nil {
+		if err := rows.validateAndLoad(); err != nil {
 			return nil, err
 		}
 	}
@@ -182,7 +182,7 @@ func Open(path string, opts Options) (*Store, error) {
 		return nil, err
 	}
 
-	if err := s.prepare(opts.Create); err != nil {
+	if err := s.checkAndUpgradeFormat(opts.Create); err != nil {
 		db.Close()
 		return nil, err
 	}
@@ -190,7 +190,7 @@ func Open(path string, opts Options) (*Store, error) {
 	if at, err := s.BackupAt(); err != nil || (!at.IsZero() && !opts.AllowBackup) {
 		db.Close()
 		if err == nil {
-			err = &BackupError{path, at}
+			err = &BackupFileError{path, at}
 		}
 		return nil, err
 	}
@@ -201,9 +201,9 @@ func Open(path string, opts Options) (*Store, error) {
 	}
 
 	s.epochs.updatedAt = opts.Now()
-	s.epochs.current.OpenedAt = s.epochs.updatedAt.Round(0)
+	s.epochs.current.StoreOpenedAt = s.epochs.updatedAt.Round(0)
 	ctx, stop := context.WithCancel(context.Background())
-	s.stop = stop
+	s.stopFlusher = stop
 	go s.writeLoop()
 	if opts.Offline {
 		close(s.flusherDone)
@@ -214,8 +214,8 @@ func Open(path string, opts Options) (*Store, error) {
 	return s, nil
 }
 
-// prepare checks the format, creates missing buckets and upgrades old files.
-func (s *Store) prepare(create bool) error {
+// checkAndUpgradeFormat checks the format, creates missing buckets and upgrades old files.
+func (s *Store) checkAndUpgradeFormat(create bool) error {
 	has, fenced := 0, false
 	err := s.db.View(func(t *bbolt.Tx) error {
 		if b := t.Bucket(bucketMeta); b != nil {
@@ -285,30 +285,30 @@ func (s *Store) load(rows *loader) (err error) {
 
 	return s.db.View(func(t *bbolt.Tx) error {
 		if v := t.Bucket(bucketMeta).Get(metaAlive); len(v) == 8 {
-			s.epochs.current.LastAliveAt = time.UnixMicro(int64(binary.BigEndian.Uint64(v))).UTC()
+			s.epochs.current.DowntimeStartedAt = time.UnixMicro(int64(binary.BigEndian.Uint64(v))).UTC()
 		}
 
 		if _, v := t.Bucket(bucketAudit).Cursor().Last(); v != nil {
-			e, err := kvstore.DecodeEntry(v)
+			e, err := kvstore.DecodeAuditEntry(v)
 			if err != nil {
 				return err
 			}
-			s.auditHead = audit.Head(e)
+			s.auditHead = audit.HeadAt(e)
 			entries, size := loadAuditSize(t, e.Seq)
 			s.auditEntries.Store(entries)
 			s.auditBytes.Store(size)
 		}
 
-		if err := rows.finish(t); err != nil {
+		if err := rows.loadTimesAndFreeSlots(t); err != nil {
 			return err
 		}
 		if err := s.enrollments.load(t); err != nil {
 			return err
 		}
 
-		s.initUses()
-		for i := range s.uses {
-			if err := s.uses[i].load(t); err != nil {
+		s.initUseKeyPrefixes()
+		for i := range s.retiringUses {
+			if err := s.retiringUses[i].load(t); err != nil {
 				return err
 			}
 		}
@@ -317,13 +317,13 @@ func (s *Store) load(rows *loader) (err error) {
 			return err
 		}
 
-		return kvstore.CheckPeople(s.reader(t))
+		return kvstore.CheckAuthRecordsReadable(s.reader(t))
 	})
 }
 
-func (s *Store) adjustCounts(r *machine.Row, n int64) {
+func (s *Store) adjustMachineCounts(r *machine.Row, n int64) {
 	if r.Deleted != nil {
-		s.tombstones.Add(n)
+		s.tombstoneCount.Add(n)
 	} else {
 		s.machineCount.Add(n)
 	}
@@ -357,8 +357,8 @@ func (s *Store) Epoch() machine.Epoch {
 	now := s.opts.Now()
 	s.epochs.current = s.epochs.current.AfterClockJump(s.epochs.updatedAt, now)
 	if !s.epochs.updatedAtRealTime.IsZero() {
-		if time.Since(s.epochs.updatedAtRealTime) > s.pauseThreshold() {
-			s.epochs.current = machine.Epoch{OpenedAt: now.Round(0), LastAliveAt: s.epochs.updatedAt.Round(0)}
+		if time.Since(s.epochs.updatedAtRealTime) > s.processPauseThreshold() {
+			s.epochs.current = machine.Epoch{StoreOpenedAt: now.Round(0), DowntimeStartedAt: s.epochs.updatedAt.Round(0)}
 		}
 		s.epochs.updatedAtRealTime = time.Now()
 	}
@@ -372,14 +372,14 @@ func (s *Store) flushLoop(ctx context.Context, opened time.Time) {
 	var watcher sync.WaitGroup
 	defer watcher.Wait()
 
-	watcher.Go(func() { s.detectPauses(ctx) })
+	watcher.Go(func() { s.detectProcessPauses(ctx) })
 	tick := time.NewTicker(s.opts.FlushInterval)
 	defer tick.Stop()
 
 	prune := time.NewTicker(time.Hour)
 	defer prune.Stop()
 
-	s.prune(ctx, opened)
+	s.pruneExpired(ctx, opened)
 	for {
 		select {
 		case <-ctx.Done():
@@ -388,23 +388,25 @@ func (s *Store) flushLoop(ctx context.Context, opened time.Time) {
 			s.Flush(ctx) // ignore the error: Stats shows it, and the next tick writes the same pages again
 		case <-prune.C:
 			now := s.opts.Now()
-			s.prune(ctx, now)
+			s.pruneExpired(ctx, now)
 		}
 	}
 }
 
-// pauseThreshold returns how long the process must have stood still to count as paused. A stopped process, a frozen container
+// processPauseThreshold returns how long the process must have stood still to count as paused. A stopped process, a frozen container
 // and a paused virtual machine hear no check-ins, although both clocks can keep running.
-func (s *Store) pauseThreshold() time.Duration { return max(10*time.Second, 2*s.opts.FlushInterval) }
+func (s *Store) processPauseThreshold() time.Duration {
+	return max(10*time.Second, 2*s.opts.FlushInterval)
+}
 
-// detectPauses calls Epoch regularly until ctx ends, so that a gap between two calls shows a pause or a jump of the
+// detectProcessPauses calls Epoch regularly until ctx ends, so that a gap between two calls shows a pause or a jump of the
 // clock. It does nothing else, because a slow disk must not look like a pause.
-func (s *Store) detectPauses(ctx context.Context) {
+func (s *Store) detectProcessPauses(ctx context.Context) {
 	s.epochs.Lock()
 	s.epochs.updatedAtRealTime = time.Now()
 	s.epochs.Unlock()
 
-	tick := time.NewTicker(s.pauseThreshold() / 4)
+	tick := time.NewTicker(s.processPauseThreshold() / 4)
 	defer tick.Stop()
 
 	for {
@@ -425,11 +427,11 @@ func (s *Store) Flush(ctx context.Context) error {
 	if s.opts.Offline {
 		return nil
 	}
-	return cmp.Or(s.flushTimes(ctx), s.FlushTokens(ctx))
+	return cmp.Or(s.flushBufferedState(ctx), s.FlushTokenUses(ctx))
 }
 
-func (s *Store) flushTimes(ctx context.Context) error {
-	return s.submitAndWait(ctx, func(t *tx) error {
+func (s *Store) flushBufferedState(ctx context.Context) error {
+	return s.submitWithTimeout(ctx, func(t *tx) error {
 		now := s.opts.Now()
 		idle := true
 		for n, p := range *s.checkInPages.Load() {
@@ -443,8 +445,8 @@ func (s *Store) flushTimes(ctx context.Context) error {
 			t.put(bucketSeen, pageKey(n), p.encode())
 		}
 
-		for i := range s.uses {
-			some, err := s.uses[i].flush(t)
+		for i := range s.retiringUses {
+			some, err := s.retiringUses[i].flush(t)
 			if err != nil {
 				return err
 			}
@@ -475,7 +477,7 @@ func (s *Store) flushTimes(ctx context.Context) error {
 // Close flushes, ends the writer and closes the file.
 func (s *Store) Close() error {
 	s.queueMu.RLock()
-	closing := s.closing
+	closing := s.queueClosed
 	s.queueMu.RUnlock()
 
 	if closing {
@@ -483,7 +485,7 @@ func (s *Store) Close() error {
 	}
 
 	s.stopping.Store(true)
-	s.stop()
+	s.stopFlusher()
 	<-s.flusherDone
 
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
@@ -491,12 +493,12 @@ func (s *Store) Close() error {
 
 	flushErr := s.Flush(ctx)
 	s.queueMu.Lock()
-	if s.closing {
+	if s.queueClosed {
 		s.queueMu.Unlock()
 		return nil
 	}
-	s.closing = true
-	close(s.queue)
+	s.queueClosed = true
+	close(s.writeQueue)
 	s.queueMu.Unlock()
 
 	<-s.writerDone

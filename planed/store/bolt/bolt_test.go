@@ -114,20 +114,20 @@ func TestOfflineOpenKeepsEndOfLastRun(t *testing.T) { // R19
 	path := filepath.Join(t.TempDir(), "plane.db")
 	open(t, path, Options{Create: true}).Close()
 	s := open(t, path, Options{})
-	alive := s.Epoch().LastAliveAt
+	alive := s.Epoch().DowntimeStartedAt
 	s.Close()
 	s = open(t, path, Options{Offline: true})
 	s.Close()
 
 	s = open(t, path, Options{Offline: true})
-	if got := s.Epoch().LastAliveAt; got.Before(alive) || got.After(time.Now()) {
+	if got := s.Epoch().DowntimeStartedAt; got.Before(alive) || got.After(time.Now()) {
 		t.Fatalf("end of the last run: got alive %v, %+v; want a time between the last sign of life and now", alive, got)
 	}
 
-	first := s.Epoch().LastAliveAt
+	first := s.Epoch().DowntimeStartedAt
 	s.Close()
-	if s = open(t, path, Options{Offline: true}); !s.Epoch().LastAliveAt.Equal(first) {
-		t.Fatalf("end of the last run: got first %v, %v; want it unchanged", first, s.Epoch().LastAliveAt)
+	if s = open(t, path, Options{Offline: true}); !s.Epoch().DowntimeStartedAt.Equal(first) {
+		t.Fatalf("end of the last run: got first %v, %v; want it unchanged", first, s.Epoch().DowntimeStartedAt)
 	}
 }
 
@@ -140,12 +140,12 @@ func TestTombstoneExpiresAfterLastUse(t *testing.T) { // R23
 		defer s.Close()
 
 		sec := secret.New("fm_")
-		a, err := s.Admit(t.Context(), machine.Admission{By: storetest.Owner, Installation: secret.New("").Digest(), Credential: sec.Digest()}, time.Now())
+		a, err := s.Admit(t.Context(), machine.Admission{By: storetest.Owner, Installation: secret.New("").Digest(), CredentialDigest: sec.Digest()}, time.Now())
 		if err != nil {
 			t.Fatal(err)
 		}
 
-		if _, err := s.Edit(t.Context(), a.Row.ID, store.Change{By: storetest.Owner, At: time.Now(), Delete: true}); err != nil {
+		if _, err := s.EditMachine(t.Context(), a.Row.ID, store.MachineChange{By: storetest.Owner, At: time.Now(), Delete: true}); err != nil {
 			t.Fatal(err)
 		}
 
@@ -191,7 +191,7 @@ func TestExpiredTokenIsForgotten(t *testing.T) {
 
 		k := store.Token{Name: "ci", Owner: "mo", Scopes: []string{"read"}, CreatedAt: time.Now(), ExpiresAt: time.Now().Add(time.Hour)}
 		create := func() error {
-			return s.CreateToken(t.Context(), k, secret.New("ft_").Digest(), machine.Requester{Actor: "person:mo"})
+			return s.CreateToken(t.Context(), k, secret.New("ft_").Digest(), machine.Requester{AuditActor: "person:mo"})
 		}
 		if err := create(); err != nil {
 			t.Fatal(err)
@@ -216,7 +216,7 @@ func TestExpiredTokenIsForgotten(t *testing.T) {
 func TestPlainCheckInWritesNothing(t *testing.T) { // R17
 	s := open(t, filepath.Join(t.TempDir(), "db"), Options{Create: true, FlushInterval: time.Hour})
 	sec := secret.New("fm_")
-	a, err := s.Admit(t.Context(), machine.Admission{By: storetest.Owner, Installation: secret.New("").Digest(), Credential: sec.Digest()}, time.Now())
+	a, err := s.Admit(t.Context(), machine.Admission{By: storetest.Owner, Installation: secret.New("").Digest(), CredentialDigest: sec.Digest()}, time.Now())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -227,7 +227,7 @@ func TestPlainCheckInWritesNothing(t *testing.T) { // R17
 		b := storetest.Running()
 		c := store.CheckIn{Machine: a.Row.ID, CheckIn: machine.CheckIn{Presented: machine.Bearer(sec.Digest()), BodyDigest: [16]byte{1}, At: time.Now()}}
 		c.Header.AgentRunID, c.Header.Seq = "a", seq
-		c.Body = func() (*wire.CheckBody, error) { decoded++; return &b, nil }
+		c.DecodeBody = func() (*wire.CheckBody, error) { decoded++; return &b, nil }
 		if out, err := s.CheckIn(t.Context(), c); err != nil || out.Validity != machinecred.Current {
 			t.Fatalf("Check: got output %v, error %v; want out.Standing = %v and no error", out, err, machinecred.Current)
 		}
@@ -239,7 +239,7 @@ func TestPlainCheckInWritesNothing(t *testing.T) { // R17
 
 	// Block the writer. A check that needs it would hang.
 	held, release := make(chan struct{}), make(chan struct{})
-	go s.submitAndWait(t.Context(), func(*tx) error { close(held); <-release; return nil })
+	go s.submitWithTimeout(t.Context(), func(*tx) error { close(held); <-release; return nil })
 	<-held
 	for n := uint64(2); n < 100; n++ {
 		checkIn(n)
@@ -257,9 +257,9 @@ func TestPlainCheckInAllocatesNothing(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "plane.db"), Options{Create: true})
 	cred := secret.New("fm_")
 	did, err := s.Admit(t.Context(), machine.Admission{
-		By:           machine.Requester{Person: "dana"},
-		Installation: secret.New("").Digest(),
-		Credential:   cred.Digest(),
+		By:               machine.Requester{Person: "dana"},
+		Installation:     secret.New("").Digest(),
+		CredentialDigest: cred.Digest(),
 	}, storetest.Base)
 	if err != nil {
 		t.Fatal(err)
@@ -271,7 +271,7 @@ func TestPlainCheckInAllocatesNothing(t *testing.T) {
 
 	checkIn := func() {
 		seq++
-		c, err := s.CheckIn(t.Context(), store.CheckIn{Machine: did.Row.ID, Body: decode,
+		c, err := s.CheckIn(t.Context(), store.CheckIn{Machine: did.Row.ID, DecodeBody: decode,
 			CheckIn: machine.CheckIn{Presented: machine.Bearer(cred.Digest()), Header: wire.CheckInHeader{AgentRunID: "a", Seq: seq}, At: storetest.Base}})
 		if err != nil || c.Validity != machinecred.Current {
 			t.Fatalf("Check: got Standing %v, error %v; want Standing = %v and no error", c.Validity, err, machinecred.Current)
@@ -286,7 +286,7 @@ func TestPlainCheckInAllocatesNothing(t *testing.T) {
 
 func TestVerifyCountsAllProblems(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "plane.db"), Options{Create: true})
-	err := s.submitAndWait(t.Context(), func(x *tx) error {
+	err := s.submitWithTimeout(t.Context(), func(x *tx) error {
 		for i := range maxProblems + 3 {
 			x.put(bucketMachine, []byte{byte(i + 1)}, []byte("damaged"))
 		}

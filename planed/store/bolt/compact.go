@@ -56,7 +56,7 @@ func compactInto(target, source string) (size int64, _ error) {
 	defer from.Close()
 
 	free := int64(from.Stats().FreePageN) * int64(from.Info().PageSize)
-	if free < max(usedSize(from)/10, minFreeBytes) {
+	if free < max(dbSize(from)/10, minFreeBytes) {
 		return 0, nil
 	}
 
@@ -68,11 +68,11 @@ func compactInto(target, source string) (size int64, _ error) {
 
 	os.Remove(target)
 	err = bbolt.Compact(to, from, compactGroup)
-	return usedSize(to), err
+	return dbSize(to), err
 }
 
-// usedSize returns the number of bytes up to the last page of an open database.
-func usedSize(db *bbolt.DB) (size int64) {
+// dbSize returns the number of bytes up to the last page of an open database.
+func dbSize(db *bbolt.DB) (size int64) {
 	db.View(func(t *bbolt.Tx) error {
 		size = t.Size()
 		return nil

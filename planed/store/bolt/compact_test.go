@@ -26,20 +26,20 @@ func TestBackupShrinksAfterAuditLogIsPruned(t *testing.T) {
 	check(err)
 	defer s.Close()
 
-	check(s.submitAndWait(ctx, func(t *tx) error {
+	check(s.submitWithTimeout(ctx, func(t *tx) error {
 		t.SetCounter(kvstore.Orders, 7)
 		for range 4000 {
-			t.Append(audit.Event{At: time.Now(), Actor: "plane", Action: "order.end", Subject: strings.Repeat("x", 1000)})
+			t.AppendAudit(audit.Event{At: time.Now(), Actor: "plane", Action: "order.end", Subject: strings.Repeat("x", 1000)})
 		}
 		return nil
 	}))
 
-	check(s.submitAndWait(ctx, func(t *tx) error { return t.pruneAudit(1, 3990) }))
+	check(s.submitWithTimeout(ctx, func(t *tx) error { return t.pruneAudit(1, 3990) }))
 	file, err := os.Create(filepath.Join(t.TempDir(), "backup.db"))
 	check(err)
 	defer file.Close()
 
-	check(errors.Join(s.Backup(ctx, file), MarkBackup(file.Name(), time.Now(), store.Root{})))
+	check(errors.Join(s.Backup(ctx, file), CompactAndMarkBackup(file.Name(), time.Now(), store.RootCertInfo{})))
 	if info, _ := file.Stat(); info.Size() > 1<<20 {
 		t.Errorf("the backup has %d bytes", info.Size())
 	}
@@ -51,7 +51,7 @@ func TestBackupShrinksAfterAuditLogIsPruned(t *testing.T) {
 	check(err)
 	log, err := restored.Audit(ctx, store.AuditFilter{})
 	check(err)
-	orders, err := kvstore.RunWithResult(ctx, restored.submitAndWait, func(t *tx) (uint64, error) { return t.Counter(kvstore.Orders), nil })
+	orders, err := kvstore.RunWithResult(ctx, restored.submitWithTimeout, func(t *tx) (uint64, error) { return t.Counter(kvstore.Orders), nil })
 	if len(problems) > 0 || len(log.Entries) != 10 || orders != 7 {
 		t.Errorf("got %d entries, the counter %d and the problems %q: %v", len(log.Entries), orders, problems, err)
 	}

@@ -72,17 +72,17 @@ func (s *pageCheck) validateOpenDB(db *bbolt.DB) error {
 	return nil
 }
 
-// Salvage finds the newest audit entries of a damaged file that form a valid chain, and writes them
+// SalvageAuditLog finds the newest audit entries of a damaged file that form a valid chain, and writes them
 // to w, one per line. It does not change the file.
-func Salvage(path string, w io.Writer) (store.Salvageable, error) {
-	var r store.Salvageable
+func SalvageAuditLog(path string, w io.Writer) (store.SalvageableAudit, error) {
+	var r store.SalvageableAudit
 	err := walkAuditChains(path, &r, func([]byte) {})
 	if err != nil || r.FirstEntry == 0 {
 		return r, err
 	}
 
 	out := bufio.NewWriter(w) // Flush reports any write error
-	var at store.Salvageable
+	var at store.SalvageableAudit
 	err = walkAuditChains(path, &at, func(entry []byte) {
 		if at.FirstEntry == r.FirstEntry {
 			out.Write(entry)
@@ -95,7 +95,7 @@ func Salvage(path string, w io.Writer) (store.Salvageable, error) {
 
 // walkAuditChains calls f for each audit entry that has a valid hash. Before each call, it updates r to describe the unbroken
 // hash chain that ends with that entry.
-func walkAuditChains(path string, r *store.Salvageable, f func(entry []byte)) error {
+func walkAuditChains(path string, r *store.SalvageableAudit, f func(entry []byte)) error {
 	var head wire.AuditHead
 	s := pageCheck{
 		onUnreadable: func(bucket string) { r.MayBeTruncated = r.MayBeTruncated || bucket == string(bucketAudit) },
@@ -104,7 +104,7 @@ func walkAuditChains(path string, r *store.Salvageable, f func(entry []byte)) er
 				return
 			}
 
-			e, err := kvstore.DecodeEntry(value)
+			e, err := kvstore.DecodeAuditEntry(value)
 			before := wire.AuditHead{Seq: e.Seq - 1, Hash: e.PrevHash}
 			if err == nil {
 				_, err = audit.VerifyNext(before, e)
@@ -117,7 +117,7 @@ func walkAuditChains(path string, r *store.Salvageable, f func(entry []byte)) er
 				r.FirstEntry = e.Seq
 			}
 
-			r.LastEntry, head = e.Seq, audit.Head(e)
+			r.LastEntry, head = e.Seq, audit.HeadAt(e)
 			f(value)
 		},
 	}
@@ -126,6 +126,6 @@ func walkAuditChains(path string, r *store.Salvageable, f func(entry []byte)) er
 		return err
 	}
 
-	r.MayBeTruncated = r.MayBeTruncated || s.metaPageLost
+	r.MayBeTruncated = r.MayBeTruncated || s.metaPageUnreadable
 	return nil
 }

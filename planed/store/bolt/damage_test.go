@@ -25,8 +25,8 @@ func sample(t testing.TB) (file []byte, last uint64) {
 	defer s.Close()
 
 	var b bytes.Buffer
-	err = s.submitAndWait(t.Context(), func(x *tx) error {
-		return x.Append(slices.Repeat([]audit.Event{{At: time.Unix(1e9, 0), Actor: "local:test", Action: "test"}}, 40)...)
+	err = s.submitWithTimeout(t.Context(), func(x *tx) error {
+		return x.AppendAudit(slices.Repeat([]audit.Event{{At: time.Unix(1e9, 0), Actor: "local:test", Action: "test"}}, 40)...)
 	})
 
 	head, headErr := s.AuditHead(t.Context())
@@ -38,8 +38,8 @@ func sample(t testing.TB) (file []byte, last uint64) {
 }
 
 // tryFile checks that opening a file as a store does not crash. If Open refuses the file as damaged, tryFile salvages
-// the audit log, checks the salvaged entries, and returns the result of Salvage. Otherwise it returns nil.
-func tryFile(t *testing.T, file []byte) *store.Salvageable {
+// the audit log, checks the salvaged entries, and returns the result of SalvageAuditLog. Otherwise it returns nil.
+func tryFile(t *testing.T, file []byte) *store.SalvageableAudit {
 	path := filepath.Join(t.TempDir(), "plane.db")
 	if err := os.WriteFile(path, file, 0o600); err != nil {
 		t.Fatal(err)
@@ -55,9 +55,9 @@ func tryFile(t *testing.T, file []byte) *store.Salvageable {
 	}
 
 	var log bytes.Buffer
-	r, err := Salvage(path, &log)
+	r, err := SalvageAuditLog(path, &log)
 	copied, copyErr := audit.VerifyCopy(&log, func(wire.AuditEntry) bool { return true })
-	if err != nil || copyErr != nil || copied.First != r.FirstEntry || copied.Last.Seq != r.LastEntry {
+	if err != nil || copyErr != nil || copied.FirstSeq != r.FirstEntry || copied.Last.Seq != r.LastEntry {
 		t.Fatalf("Salvage: got %+v, copied %v, error %v, error %v; want no error, copied.First = %v and copied.Last.Seq = %v",
 			r, copied, err, copyErr, r.FirstEntry, r.LastEntry)
 	}

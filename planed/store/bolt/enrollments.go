@@ -17,15 +17,15 @@ import (
 // enrollmentQueue holds pending enrollment requests in memory. These requests are unauthenticated, so they are saved in
 // batches by Flush instead of causing one disk write each. Approvals and denials are committed immediately.
 type enrollmentQueue struct {
-	mu           sync.Mutex
-	pending      enroll.Table
-	readmissions enroll.Table // requests for readmission; machines repeat them, so they are never saved
-	dirty        bool         // there are requests that Flush has not written yet
+	mu                  sync.Mutex
+	pending             enroll.Table
+	readmissionRequests enroll.Table // requests for readmission; machines repeat them, so they are never saved
+	dirty               bool         // there are requests that Flush has not written yet
 }
 
 func (w *enrollmentQueue) load(t *bbolt.Tx) error {
 	return t.Bucket(bucketEnrollment).ForEach(func(k, v []byte) error {
-		r, err := kvstore.DecodeRequest(k, v)
+		r, err := kvstore.DecodeEnrollRequest(k, v)
 		if err == nil && r.Readmission == nil { // a move from PostgreSQL copies those too
 			w.pending.Add(r)
 		}
@@ -55,73 +55,73 @@ func (w *enrollmentQueue) flush(t *tx) (some bool, err error) {
 		if r.Decided {
 			continue
 		}
-		t.put(bucketEnrollment, []byte(r.Code.Hex()), kvstore.EncodeRequest(r.Request))
+		t.put(bucketEnrollment, []byte(r.CodeDigest.Hex()), kvstore.EncodeEnrollRequest(r.Request))
 	}
 
-	return true, t.err
+	return true, t.opWriteErr
 }
 
-// Enroll implements store.Enrollments.
-func (s *Store) Enroll(_ context.Context, code secret.Digest, r enroll.Request) error {
+// AddEnrollmentRequest implements store.Enrollments.
+func (s *Store) AddEnrollmentRequest(_ context.Context, code secret.Digest, r enroll.Request) error {
 	w := &s.enrollments
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
 	table := &w.pending
 	if r.Readmission != nil {
-		table = &w.readmissions
+		table = &w.readmissionRequests
 	}
 	if table.ByCode(code) != nil {
 		return store.ErrExists
 	}
-	if !table.Add(&enroll.PendingRequest{Request: r, Code: code, LastPollAt: r.At}) {
+	if !table.Add(&enroll.PendingRequest{Request: r, CodeDigest: code, LastPollAt: r.RequestedAt}) {
 		return store.ErrEnrollmentsFull
 	}
 
-	isRepeated := r.SealedRequest != nil || r.Readmission != nil // such requests must not keep the disk busy
+	isRepeated := r.SealedImageRequest != nil || r.Readmission != nil // such requests must not keep the disk busy
 	w.dirty = w.dirty || !isRepeated
 	return nil
 }
 
-// Readmissions implements store.Enrollments.
-func (s *Store) Readmissions(_ context.Context, now time.Time) (requests []wire.Readmission, _ error) {
+// PendingReadmissions implements store.Enrollments.
+func (s *Store) PendingReadmissions(_ context.Context, now time.Time) (requests []wire.Readmission, _ error) {
 	w := &s.enrollments
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for r := range w.readmissions.All() {
-		if r.IsPending(now) {
+	for r := range w.readmissionRequests.All() {
+		if r.IsUnexpired(now) {
 			requests = append(requests, *r.Readmission)
 		}
 	}
 	return requests, nil
 }
 
-// ImageRequests implements store.Enrollments.
-func (s *Store) ImageRequests(ctx context.Context, now time.Time) ([]enroll.Request, error) {
-	return s.WithoutAdmitted(ctx, s.enrollments.imageRequests(now))
+// PendingImageRequests implements store.Enrollments.
+func (s *Store) PendingImageRequests(ctx context.Context, now time.Time) ([]enroll.Request, error) {
+	return s.UnadmittedRequests(ctx, s.enrollments.imageRequests(now))
 }
 
 func (w *enrollmentQueue) imageRequests(now time.Time) (requests []enroll.Request) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for r := range w.pending.All() {
-		if r.SealedRequest != nil && r.IsPending(now) {
+		if r.SealedImageRequest != nil && r.IsUnexpired(now) {
 			requests = append(requests, r.Request)
 		}
 	}
 	return requests
 }
 
-// PinEnrollment implements kvstore.Tx.
-func (t *tx) PinEnrollment(code secret.Digest, now time.Time) *enroll.PendingRequest {
+// FindAndPinEnrollment implements kvstore.Tx.
+func (t *tx) FindAndPinEnrollment(code secret.Digest, now time.Time) *enroll.PendingRequest {
 	w := &t.s.enrollments
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	r := w.pending.ByCode(code)
-	if r == nil || r.Decided || !r.IsPending(now) {
+	if r == nil || r.Decided || !r.IsUnexpired(now) {
 		return nil
 	}
-	r.Viewed = true
+	r.ViewedByUser = true
 	return r
 }
 
@@ -139,13 +139,13 @@ func (t *tx) RemoveEnrollment(r *enroll.PendingRequest) {
 	t.updateAfterCommit(&w.mu, func() {
 		w.pending.Remove(r)
 	})
-	t.del(bucketEnrollment, []byte(r.Code.Hex()))
+	t.del(bucketEnrollment, []byte(r.CodeDigest.Hex()))
 }
 
-// Poll returns the status of a machine's enrollment request, identified by the digest of its poll secret.
-func (s *Store) Poll(ctx context.Context, poll secret.Digest, now time.Time) (store.PollResult, error) {
+// PollEnrollment returns the status of a machine's enrollment request, identified by the digest of its poll secret.
+func (s *Store) PollEnrollment(ctx context.Context, poll secret.Digest, now time.Time) (store.EnrollmentStatus, error) {
 	if s.enrollments.recordPoll(poll, now) {
-		return store.PollResult{}, nil
+		return store.EnrollmentStatus{}, nil
 	}
 	return s.TakeApproval(ctx, poll, now)
 }
@@ -154,8 +154,8 @@ func (s *Store) Poll(ctx context.Context, poll secret.Digest, now time.Time) (st
 func (w *enrollmentQueue) recordPoll(poll secret.Digest, now time.Time) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	r := w.pending.ByPoll(poll)
-	if r == nil || !r.IsPending(now) {
+	r := w.pending.ByPollSecret(poll)
+	if r == nil || !r.IsUnexpired(now) {
 		return false
 	}
 	r.LastPollAt = now
@@ -167,8 +167,8 @@ func (w *enrollmentQueue) expire(now time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for r := range w.pending.All() {
-		w.dirty = w.dirty || !r.IsPending(now)
+		w.dirty = w.dirty || !r.IsUnexpired(now)
 	}
 	w.pending.Expire(now)
-	w.readmissions.Expire(now)
+	w.readmissionRequests.Expire(now)
 }

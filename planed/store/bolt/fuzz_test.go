@@ -18,6 +18,6 @@ func FuzzRecords(f *testing.F) {
 				t.Errorf("a record that was read cannot be written: %v", err)
 			}
 		}
-		kvstore.DecodeEntry(b)
+		kvstore.DecodeAuditEntry(b)
 	})
 }

@@ -13,26 +13,26 @@ import (
 	"fleet.example/fleet/planed/store/kvstore"
 )
 
-func (s *Store) query(sel store.Selection) index.Query {
+func (s *Store) indexQuery(sel store.Selection) index.Query {
 	// The page always exists, because the writer creates it before it indexes the machine.
-	return index.Query{Selection: sel, Epoch: s.Epoch(), LastCheckIn: func(slot uint32) int64 {
+	return index.Query{Selection: sel, PlaneEpoch: s.Epoch(), LastCheckInMicros: func(slot uint32) int64 {
 		return (*s.checkInPages.Load())[slot/timesPerPage].times[slot%timesPerPage].Load()
 	}}
 }
 
 // FindMachines implements store.Lists.
 func (s *Store) FindMachines(ctx context.Context, sel store.Selection, after wire.MachineSortKey, limit int) ([]wire.MachineSortKey, error) {
-	return s.listIndex.Find(ctx, s.query(sel), after, limit)
+	return s.listIndex.Find(ctx, s.indexQuery(sel), after, limit)
 }
 
 // MachineStats implements store.Lists.
 func (s *Store) MachineStats(ctx context.Context, sel store.Selection, label string) (store.MachineStats, error) {
-	return s.listIndex.MachineStats(ctx, s.query(sel), label)
+	return s.listIndex.MachineStats(ctx, s.indexQuery(sel), label)
 }
 
-// Labels implements store.Lists.
-func (s *Store) Labels(_ context.Context, prefix string, limit int) ([]string, error) {
-	return s.listIndex.Labels(prefix, limit), nil
+// CompleteLabels implements store.Lists.
+func (s *Store) CompleteLabels(_ context.Context, prefix string, limit int) ([]string, error) {
+	return s.listIndex.CompleteLabels(prefix, limit), nil
 }
 
 // ReadMachines implements store.Lists.
@@ -43,7 +43,7 @@ func (s *Store) ReadMachines(ctx context.Context, sel store.Selection, keys []wi
 			return err
 		}
 
-		rows, err := s.rowsAt(part)
+		rows, err := s.readRows(part)
 		if err != nil {
 			return err
 		}
@@ -61,8 +61,8 @@ func (s *Store) ReadMachines(ctx context.Context, sel store.Selection, keys []wi
 	return nil
 }
 
-// rowsAt reads the given machines in one transaction, skipping any that no longer exist.
-func (s *Store) rowsAt(keys []wire.MachineSortKey) ([]*machine.Row, error) {
+// readRows reads the given machines in one transaction, skipping any that no longer exist.
+func (s *Store) readRows(keys []wire.MachineSortKey) ([]*machine.Row, error) {
 	rows := make([]*machine.Row, 0, len(keys))
 	err := s.db.View(func(t *bbolt.Tx) error {
 		c := t.Bucket(bucketMachine).Cursor()

@@ -17,10 +17,10 @@ import (
 )
 
 func TestSearchSkipsOldAuditEntries(t *testing.T) {
-	var times auditTimes
+	var times auditTimeIndex
 	for span, age := range []time.Duration{time.Hour, time.Hour, 0, time.Hour} {
 		times.recordFromBucket(string(bucketAudit),
-			kvstore.EncodeEntry(audit.NextEntry(wire.AuditHead{Seq: uint64(span) * auditSpan}, audit.Event{At: storetest.Base.Add(-age)})))
+			kvstore.EncodeAuditEntry(audit.NextEntry(wire.AuditHead{Seq: uint64(span) * auditSpan}, audit.Event{At: storetest.Base.Add(-age)})))
 	}
 	for from, want := range map[uint64]uint64{1: 2 * auditSpan, 2*auditSpan + 5: 2*auditSpan + 5, 3 * auditSpan: 4 * auditSpan} {
 		if got := times.skipOlderSpans(from, storetest.Base); got != want {
@@ -32,7 +32,7 @@ func TestSearchSkipsOldAuditEntries(t *testing.T) {
 func TestVerifyFindsLostPage(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "db")
 	verify := func() string {
-		s, err := Open(path, Options{Create: true, Offline: true, SkipLoad: true})
+		s, err := Open(path, Options{Create: true, Offline: true, SkipLoadingMachines: true})
 		if err != nil {
 			t.Fatal(err)
 		}

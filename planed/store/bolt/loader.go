@@ -16,16 +16,16 @@ import (
 // file is read only once at startup. Several goroutines decode the rows. The result is valid only if the file is
 // undamaged and no other process writes to it before the store takes its exclusive lock.
 type loader struct {
-	store *Store
-	txID  uint64 // the last transaction ID at the time of validation, or 0 for a new file
+	store         *Store
+	validatedTxID uint64 // the last transaction ID at the time of validation, or 0 for a new file
 
 	mu sync.Mutex
-	// pages holds one time per machine. While the rows are loaded, this is a placeholder: the issue time of the
+	// checkInPages holds one time per machine. While the rows are loaded, this is a placeholder: the issue time of the
 	// machine's credential, or 0 if the credential was never used. The finish method replaces it with the time of the
 	// last check-in.
-	pages     []*checkInPage
-	usedSlots slotSet
-	err       error // the first error from decoding a row
+	checkInPages []*checkInPage
+	usedSlots    slotSet
+	err          error // the first error from decoding a row
 }
 
 // rowBatch holds copies of records, because the buffers passed to pageCheck.onRecord are reused.
@@ -42,8 +42,8 @@ const (
 	maxSlot = 1 << 27
 )
 
-// read validates the file and loads its machines.
-func (l *loader) read() (err error) {
+// validateAndLoad validates the file and loads its machines.
+func (l *loader) validateAndLoad() (err error) {
 	s, workers := l.store, min(runtime.GOMAXPROCS(0), 4)
 	full, empty := make(chan *rowBatch, 4*workers), make(chan *rowBatch, 4*workers)
 	for range cap(empty) {
@@ -51,7 +51,7 @@ func (l *loader) read() (err error) {
 	}
 
 	b := <-empty
-	pass := pageCheck{inFileOrder: !s.opts.SkipLoad, onRecord: func(bucket string, key, value []byte) {
+	pass := pageCheck{inFileOrder: !s.opts.SkipLoadingMachines, onRecord: func(bucket string, key, value []byte) {
 		if s.auditTimes.recordFromBucket(bucket, value); bucket != string(bucketMachine) {
 			return
 		}
@@ -63,7 +63,7 @@ func (l *loader) read() (err error) {
 		}
 	}}
 
-	s.listIndex.Fill(func() {
+	s.listIndex.BulkLoad(func() {
 		var wg sync.WaitGroup
 		for range workers {
 			wg.Go(func() {
@@ -81,7 +81,7 @@ func (l *loader) read() (err error) {
 		wg.Wait()
 	})
 
-	l.txID = pass.txID
+	l.validatedTxID = pass.txID
 	return err
 }
 
@@ -106,51 +106,51 @@ func (l *loader) decode(b *rowBatch) {
 			return
 		}
 
-		for len(l.pages) <= int(slot/timesPerPage) {
-			l.pages = append(l.pages, &checkInPage{})
+		for len(l.checkInPages) <= int(slot/timesPerPage) {
+			l.checkInPages = append(l.checkInPages, &checkInPage{})
 		}
 
 		if r.Credential.EverAccepted {
-			l.pages[slot/timesPerPage].times[slot%timesPerPage].Store(r.IssuedAt.UnixMicro())
+			l.checkInPages[slot/timesPerPage].times[slot%timesPerPage].Store(r.CredentialIssuedAt.UnixMicro())
 		}
 
 		l.usedSlots.add(slot)
-		s.nextSlot = max(s.nextSlot, slot+1)
+		s.nextRowSlot = max(s.nextRowSlot, slot+1)
 		s.cacheRow(r, slot)
-		s.adjustCounts(r, 1)
+		s.adjustMachineCounts(r, 1)
 	}
 }
 
 // checkUnchanged returns an error if the file has been modified since it was validated.
 func (l *loader) checkUnchanged(t *bbolt.Tx) error {
-	if l.txID != 0 && l.txID != uint64(t.ID()) {
+	if l.validatedTxID != 0 && l.validatedTxID != uint64(t.ID()) {
 		return fmt.Errorf("cannot open the store: %w %s", ErrInUse, l.store.path)
 	}
 	return nil
 }
 
-// finish adds the times of the last check-ins, and finds the free slots.
-func (l *loader) finish(t *bbolt.Tx) error {
+// loadTimesAndFreeSlots adds the times of the last check-ins, and finds the free slots.
+func (l *loader) loadTimesAndFreeSlots(t *bbolt.Tx) error {
 	s := l.store
 	var stored *checkInPage
-	for slot := range s.nextSlot {
+	for slot := range s.nextRowSlot {
 		if slot%timesPerPage == 0 {
 			stored = &checkInPage{}
 			stored.decode(t.Bucket(bucketSeen).Get(pageKey(int(slot / timesPerPage))))
 		}
 
-		switch at, seen := &l.pages[slot/timesPerPage].times[slot%timesPerPage], stored.times[slot%timesPerPage].Load(); {
+		switch at, seen := &l.checkInPages[slot/timesPerPage].times[slot%timesPerPage], stored.times[slot%timesPerPage].Load(); {
 		case !l.usedSlots.has(slot):
-			s.freeSlots = append(s.freeSlots, slot)
+			s.freeRowSlots = append(s.freeRowSlots, slot)
 		case seen != 0:
 			at.Store(seen)
 		case at.Load() != 0:
 			// The machine has checked in, but the time was lost in a crash. Estimate it as the later of the
 			// credential's issue time and the time when the plane was last known to be running.
-			at.Store(max(at.Load(), s.epochs.current.LastAliveAt.UnixMicro()))
+			at.Store(max(at.Load(), s.epochs.current.DowntimeStartedAt.UnixMicro()))
 		}
 	}
 
-	s.checkInPages.Store(new(l.pages))
+	s.checkInPages.Store(new(l.checkInPages))
 	return l.err
 }

@@ -17,7 +17,7 @@ func TestOpenRefusesDamagedRow(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		err = s.submitAndWait(t.Context(), func(x *tx) error { return x.put(bucketMachine, []byte(wire.NewMachineID()), []byte(row)) })
+		err = s.submitWithTimeout(t.Context(), func(x *tx) error { return x.put(bucketMachine, []byte(wire.NewMachineID()), []byte(row)) })
 		if err := errors.Join(err, s.Close()); err != nil {
 			t.Fatal(err)
 		}

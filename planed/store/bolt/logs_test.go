@@ -26,13 +26,13 @@ func TestRemovedLogsMakeRoom(t *testing.T) {
 	upload := func(want error) (id string) {
 		t.Helper()
 		key := secret.New("fm_").Digest()
-		a, err := s.Admit(ctx, machine.Admission{By: storetest.Owner, Installation: secret.New("").Digest(), Credential: key}, now)
+		a, err := s.Admit(ctx, machine.Admission{By: storetest.Owner, Installation: secret.New("").Digest(), CredentialDigest: key}, now)
 		ok(err)
-		_, err = s.Edit(ctx, a.Row.ID, store.Change{By: storetest.Owner, At: now, Request: &machine.Request{Kind: wire.RequestLogs}})
+		_, err = s.EditMachine(ctx, a.Row.ID, store.MachineChange{By: storetest.Owner, At: now, Request: &machine.Request{Kind: wire.RequestLogs}})
 		ok(err)
 
 		_, err = s.UploadLog(ctx, store.LogUpload{MachineRequest: store.MachineRequest{Machine: a.Row.ID, Presented: machine.Bearer(key), At: now},
-			RequestedAt: now, Content: func() ([]byte, bool, error) { return []byte("log"), false, nil }})
+			RequestedAt: now, DecodeContent: func() ([]byte, bool, error) { return []byte("log"), false, nil }})
 		if !errors.Is(err, want) {
 			t.Fatalf("got %v, want %v", err, want)
 		}
@@ -40,15 +40,15 @@ func TestRemovedLogsMakeRoom(t *testing.T) {
 		return a.Row.ID
 	}
 
-	ok(s.submitAndWait(ctx, func(t *tx) error {
-		return t.recordWrite(t.Bucket([]byte(kvstore.LogTexts)).SetSequence(store.MaxLogBytes - 3))
+	ok(s.submitWithTimeout(ctx, func(t *tx) error {
+		return t.markWritten(t.Bucket([]byte(kvstore.LogTexts)).SetSequence(store.MaxLogBytes - 3))
 	})) // room for one log
 	first := upload(nil)
 	upload(store.ErrLogsFull)
-	_, err := s.Edit(ctx, first, store.Change{By: storetest.Owner, At: now, Delete: true})
+	_, err := s.EditMachine(ctx, first, store.MachineChange{By: storetest.Owner, At: now, Delete: true})
 	ok(err)
 	now = now.Add(-wire.LogLifetime)
 	upload(nil)
-	s.prune(ctx, storetest.Base)
+	s.pruneExpired(ctx, storetest.Base)
 	upload(nil)
 }

@@ -21,7 +21,7 @@ func (s *Store) CheckIn(ctx context.Context, c store.CheckIn) (store.CheckInResu
 	if done {
 		return out, err
 	}
-	return s.ApplyCheckIn(ctx, c, out)
+	return s.ApplyFullCheckIn(ctx, c, out)
 }
 
 // tryCheckInFastPath is the fast path for check-ins that do not modify the machine's row. It bypasses UpdateHot to avoid
@@ -32,8 +32,8 @@ func (s *Store) tryCheckInFastPath(c *store.CheckIn) (store.CheckInResult, bool,
 	if h == nil {
 		return store.CheckInResult{Validity: c.Presented.Validity(&machinecred.UnknownRow)}, true, nil
 	}
-	out, lazy, done, err := h.CheckIn(c)
-	s.applyLazyWrite(h.index, lazy, c.At)
+	out, lazy, done, err := h.TryFastCheckIn(c)
+	s.applyLazyWrite(h.slot, lazy, c.At)
 	return out, done, err
 }
 
@@ -42,9 +42,9 @@ func (s *Store) applyLazyWrite(index uint32, lazy kvstore.LazyWrite, at time.Tim
 	if lazy.UpdatesLastCheckIn {
 		s.setLastCheckIn(index, at)
 	}
-	for i, used := range lazy.UsedRetiring {
+	for i, used := range lazy.UsedRetiringSetting {
 		if used {
-			s.uses[i].recordUse(index, at)
+			s.retiringUses[i].recordUse(index, at)
 		}
 	}
 }
@@ -64,11 +64,11 @@ func (s *Store) KnowsCredential(id string, by machine.PresentedCredential) bool 
 // fillFromMemory fills in the fields of r that are kept in memory instead of in the stored record.
 func (s *Store) fillFromMemory(r *machine.Row, index uint32) {
 	r.LastCheckIn = s.lastCheckIn(index)
-	r.GateUses, r.URLUses, r.TrustUses = s.uses[0].forSlot(index), s.uses[1].forSlot(index), s.uses[2].forSlot(index)
+	r.RetiringGateUses, r.RetiringURLUses, r.RetiringTrustUses = s.retiringUses[0].usesForSlot(index), s.retiringUses[1].usesForSlot(index), s.retiringUses[2].usesForSlot(index)
 	sh, h := s.lockHotRow(r.ID)
 	defer sh.mu.Unlock()
 	if h != nil {
-		h.FillRow(r)
+		h.FillUnstoredFields(r)
 	}
 }
 
@@ -80,7 +80,7 @@ func (t *tx) Machine(id string) (*machine.Row, error) {
 	}
 	r, index, err := kvstore.DecodeMachine(id, v)
 	if err == nil {
-		t.slot = index
+		t.lastReadRowSlot = index
 		t.s.fillFromMemory(r, index)
 	}
 	return r, err
@@ -107,29 +107,29 @@ func (t *tx) Machines(ids []string) (map[string]*machine.Row, error) {
 
 // PutMachine implements kvstore.Tx.
 func (t *tx) PutMachine(r *machine.Row) {
-	index := t.slot
+	index := t.lastReadRowSlot
 	t.put(bucketMachine, []byte(r.ID), kvstore.EncodeMachine(r, index))
 	t.afterCommit = append(t.afterCommit, func() { t.s.cacheRow(r, index) })
 }
 
-// IsOutOfOrder implements kvstore.Tx. It compares sequence numbers in the order in which the writer runs operations.
-func (t *tx) IsOutOfOrder(id string, mark wire.CheckInHeader) bool {
+// IsLateCheckIn implements kvstore.Tx. It compares sequence numbers in the order in which the writer runs operations.
+func (t *tx) IsLateCheckIn(id string, mark wire.CheckInHeader) bool {
 	sh, h := t.s.lockHotRow(id)
 	defer sh.mu.Unlock()
-	return h != nil && h.Sequence.ObserveLate(mark.AgentRunID, mark.Seq)
+	return h != nil && h.CheckInSequence.ObserveLate(mark.AgentRunID, mark.Seq)
 }
 
 // WriteLazily implements kvstore.Tx.
 func (t *tx) WriteLazily(_ string, lazy kvstore.LazyWrite, at time.Time) {
-	index := t.slot
+	index := t.lastReadRowSlot
 	t.afterCommit = append(t.afterCommit, func() { t.s.applyLazyWrite(index, lazy, at) })
 }
 
-// CountDeletion implements kvstore.Tx.
-func (t *tx) CountDeletion() {
+// CountMachineDeletion implements kvstore.Tx.
+func (t *tx) CountMachineDeletion() {
 	t.afterCommit = append(t.afterCommit, func() {
 		t.s.machineCount.Add(-1)
-		t.s.tombstones.Add(1)
+		t.s.tombstoneCount.Add(1)
 	})
 }
 
@@ -153,13 +153,13 @@ func (t *tx) AddMachine(r *machine.Row) {
 	s := t.s
 	index := t.allocateSlot()
 	t.put(bucketMachine, []byte(r.ID), kvstore.EncodeMachine(r, index))
-	t.put(bucketInstallation, []byte(r.Installation.Hex()), []byte(r.ID))
+	t.put(bucketInstallation, []byte(r.InstallationDigest.Hex()), []byte(r.ID))
 	t.afterCommit = append(t.afterCommit, func() {
-		for i := range s.uses {
-			s.uses[i].clearSlot(index)
+		for i := range s.retiringUses {
+			s.retiringUses[i].clearSlot(index)
 		}
 		s.cacheRow(r, index)
-		s.adjustCounts(r, 1)
+		s.adjustMachineCounts(r, 1)
 	})
 }
 

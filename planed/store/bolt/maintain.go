@@ -15,7 +15,7 @@ import (
 
 // Stats implements store.Maintenance.
 func (s *Store) Stats() store.Stats {
-	st := store.Stats{Machines: s.CountMachines(), Tombstones: int(s.tombstones.Load()), Queued: len(s.queue),
+	st := store.Stats{Machines: s.CountMachines(), Tombstones: int(s.tombstoneCount.Load()), QueuedWrites: len(s.writeQueue),
 		AuditEntries: s.auditEntries.Load(), AuditBytes: max(0, s.auditBytes.Load())}
 	s.db.View(func(t *bbolt.Tx) error {
 		st.SizeBytes, st.Persons, st.Tokens = t.Size(), t.Bucket(bucketPerson).Stats().KeyN, t.Bucket(bucketToken).Stats().KeyN
@@ -75,7 +75,7 @@ func (s *Store) Verify(ctx context.Context) ([]string, error) {
 
 	if s.db.IsReadOnly() {
 		checkPages(nil)
-	} else if err := s.submit(ctx, checkPages); err != nil { // the file must not change during validation
+	} else if err := s.submitToWriter(ctx, checkPages); err != nil { // the file must not change during validation
 		return nil, err
 	}
 
@@ -94,7 +94,7 @@ func (s *Store) Verify(ctx context.Context) ([]string, error) {
 				return err
 			}
 
-			e, err := kvstore.DecodeEntry(v)
+			e, err := kvstore.DecodeAuditEntry(v)
 			if err != nil {
 				say("audit: %s", err)
 				return nil
@@ -103,7 +103,7 @@ func (s *Store) Verify(ctx context.Context) ([]string, error) {
 			next, err := audit.VerifyNext(head, e)
 			if err != nil {
 				say("%s", err)
-				next = audit.Head(e)
+				next = audit.HeadAt(e)
 			}
 
 			head = next
@@ -147,7 +147,7 @@ func verifyMachines(ctx context.Context, t *bbolt.Tx, say func(string, ...any)) 
 		}
 
 		indexes.add(index)
-		if r.Credential.Current.IsZero() {
+		if r.Credential.CurrentSecret.IsZero() {
 			say("machine %s has no credential", id)
 		}
 		if r.Deleted != nil {
@@ -155,7 +155,7 @@ func verifyMachines(ctx context.Context, t *bbolt.Tx, say func(string, ...any)) 
 		}
 
 		installed++
-		if got := t.Bucket(bucketInstallation).Get([]byte(r.Installation.Hex())); string(got) != id {
+		if got := t.Bucket(bucketInstallation).Get([]byte(r.InstallationDigest.Hex())); string(got) != id {
 			say("the index entry for the installation ID of machine %s is missing or points to another machine", id)
 		}
 
@@ -172,14 +172,14 @@ func verifyMachines(ctx context.Context, t *bbolt.Tx, say func(string, ...any)) 
 	return nil
 }
 
-// prune removes expired sessions, invitations, tokens and logs, and tombstones whose credential
+// pruneExpired removes expired sessions, invitations, tokens and logs, and tombstones whose credential
 // has not been presented for a long time.
-func (s *Store) prune(ctx context.Context, now time.Time) {
-	if !s.opts.Clock.TrustsClock(now) {
+func (s *Store) pruneExpired(ctx context.Context, now time.Time) {
+	if !s.opts.ClockJumpGuard.CheckClockTrusted(now) {
 		return
 	}
 
-	s.submitAndWait(ctx, func(t *tx) error { // ignore the error: Stats shows it, and prune runs again in an hour
+	s.submitWithTimeout(ctx, func(t *tx) error { // ignore the error: Stats shows it, and prune runs again in an hour
 		gone, err := s.expiredTombstones(t, now)
 		if err != nil {
 			return err
@@ -188,13 +188,13 @@ func (s *Store) prune(ctx context.Context, now time.Time) {
 			t.del(bucketMachine, []byte(id))
 			// Leave the row's index unused until the store is reopened, because an in-flight check-in could still
 			// write its timestamp at that index.
-			t.afterCommit = append(t.afterCommit, func() { s.evictRow(id); s.tombstones.Add(-1) })
+			t.afterCommit = append(t.afterCommit, func() { s.evictRow(id); s.tombstoneCount.Add(-1) })
 		}
 		return nil
 	})
 
 	s.enrollments.expire(now)
-	s.Expire(ctx, now)
+	s.DeleteExpired(ctx, now)
 }
 
 // expiredTombstones returns the tombstones that are old enough to drop. It finds the candidates in memory,
@@ -202,11 +202,11 @@ func (s *Store) prune(ctx context.Context, now time.Time) {
 func (s *Store) expiredTombstones(t *tx, now time.Time) (gone []string, err error) {
 	old := func(at time.Time) bool { return now.Sub(at) > s.opts.TombstoneTTL }
 	var silent []string
-	for i := 0; i < numShards && s.tombstones.Load() > 0; i++ {
+	for i := 0; i < numShards && s.tombstoneCount.Load() > 0; i++ {
 		sh := &s.shards[i]
 		sh.mu.Lock()
 		for k, at := range sh.positionByKey {
-			if h := &sh.slabs[at/rowsPerSlab][at%rowsPerSlab]; h.Credential.Deleted && old(s.lastCheckIn(h.index)) {
+			if h := &sh.slabs[at/rowsPerSlab][at%rowsPerSlab]; h.Credential.Deleted && old(s.lastCheckIn(h.slot)) {
 				silent = append(silent, idOf(k))
 			}
 		}

@@ -12,10 +12,10 @@ import (
 	"fleet.example/fleet/planed/store/kvstore"
 )
 
-// TallyMachines counts how many machines have moved to the target version and how many are behind, ignoring deleted
+// TallyMachinesByVersion counts how many machines have moved to the target version and how many are behind, ignoring deleted
 // ones. It locks one shard at a time, for microseconds.
-func (s *Store) TallyMachines(_ context.Context, kind string, here func(int64) bool, leave []string) (n rotation.Tally, _ error) {
-	uses := s.usesOf(kind)
+func (s *Store) TallyMachinesByVersion(_ context.Context, kind string, here func(int64) bool, leave []string) (n rotation.Tally, _ error) {
+	uses := s.useTrackerFor(kind)
 	for i := range s.shards {
 		sh := &s.shards[i]
 		sh.mu.Lock()
@@ -24,7 +24,7 @@ func (s *Store) TallyMachines(_ context.Context, kind string, here func(int64) b
 			if h.Credential.Deleted {
 				continue
 			}
-			kvstore.AddToTally(&n, 1, here(h.HeldVersion(kind)), uses.forSlot(h.index), func() bool { return slices.Contains(leave, idOf(k)) })
+			kvstore.AddToRotationTally(&n, 1, here(h.SettingVersion(kind)), uses.usesForSlot(h.slot), func() bool { return slices.Contains(leave, idOf(k)) })
 		}
 		sh.mu.Unlock()
 	}
@@ -55,7 +55,7 @@ func (s *Store) MachinesBehind(ctx context.Context, kind string, moved func(int6
 
 // UsesTrackedSince implements rotation.Store. It returns when the file was opened, because a crash may have lost usage
 // counts from before then.
-func (s *Store) UsesTrackedSince() time.Time { return s.Epoch().OpenedAt }
+func (s *Store) UsesTrackedSince() time.Time { return s.Epoch().StoreOpenedAt }
 
 // replicaReports holds this process's rotation reports. They need not be persisted, because a bbolt store has no
 // other replicas that could read them.
@@ -66,21 +66,21 @@ type replicaReports struct {
 
 // SaveReplicaReport records which versions of a material a running plane accepts.
 func (s *Store) SaveReplicaReport(_ context.Context, r rotation.ReplicaReport) error {
-	s.reports.mu.Lock()
-	defer s.reports.mu.Unlock()
-	if s.reports.byKind == nil {
-		s.reports.byKind = map[string]rotation.ReplicaReport{}
+	s.rotationReports.mu.Lock()
+	defer s.rotationReports.mu.Unlock()
+	if s.rotationReports.byKind == nil {
+		s.rotationReports.byKind = map[string]rotation.ReplicaReport{}
 	}
-	s.reports.byKind[r.Kind] = r
+	s.rotationReports.byKind[r.SettingKind] = r
 	return nil
 }
 
 // ReplicaReports returns this process's rotation report, unless it is older than "since". A bbolt store has no other
 // replicas, because only one process can open the file.
 func (s *Store) ReplicaReports(_ context.Context, kind string, since time.Time) ([]rotation.ReplicaReport, error) {
-	s.reports.mu.Lock()
-	defer s.reports.mu.Unlock()
-	if r, ok := s.reports.byKind[kind]; ok && !r.At.Before(since) {
+	s.rotationReports.mu.Lock()
+	defer s.rotationReports.mu.Unlock()
+	if r, ok := s.rotationReports.byKind[kind]; ok && !r.At.Before(since) {
 		return []rotation.ReplicaReport{r}, nil
 	}
 	return nil, nil

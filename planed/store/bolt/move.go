@@ -17,7 +17,7 @@ const formatFence = 1000
 // metaFence is the key of the fence token, which identifies the run of planed migrate that fenced the file.
 var metaFence = []byte("fence")
 
-// ErrFenced is the error for opening a fenced file without Options.AllowFenced or Options.Backup.
+// ErrFenced is the error for opening a fenced file without Options.AllowFenced or Options.AllowBackup.
 var ErrFenced = errors.New("the store has moved from this file to PostgreSQL")
 
 // ReadFenceToken returns a file's fence token, or "" if the file is not fenced.
@@ -46,13 +46,13 @@ func fenceTokenOf(db *bbolt.DB) (token string) {
 	return token
 }
 
-// Fence marks the file so that planed refuses to use it as a live store. The token identifies the migration. An
+// SetFenceToken marks the file so that planed refuses to use it as a live store. The token identifies the migration. An
 // empty token removes the mark.
-func (s *Store) Fence(token string) error {
-	return s.submit(context.Background(), func(t *tx) error { return t.fence(token) })
+func (s *Store) SetFenceToken(token string) error {
+	return s.submitToWriter(context.Background(), func(t *tx) error { return t.setFenceToken(token) })
 }
 
-func (t *tx) fence(token string) error {
+func (t *tx) setFenceToken(token string) error {
 	has := binary.BigEndian.Uint32(t.Bucket(bucketMeta).Get(metaFormat)) % formatFence
 	if token == "" {
 		t.del(bucketMeta, metaFence)
@@ -63,24 +63,24 @@ func (t *tx) fence(token string) error {
 	return t.put(bucketMeta, metaFormat, binary.BigEndian.AppendUint32(nil, has))
 }
 
-// Dump implements kvstore.Dump. It omits values that have not been flushed to the file yet.
-func (s *Store) Dump(ctx context.Context, f func(kvstore.Item) error) error {
+// Dump implements kvstore.DumpFunc. It omits values that have not been flushed to the file yet.
+func (s *Store) Dump(ctx context.Context, f func(kvstore.DumpItem) error) error {
 	return s.db.View(func(raw *bbolt.Tx) error {
 		t := &tx{Tx: raw, s: s}
-		if err := kvstore.DumpFacts(t, uint64At(t.Bucket(bucketMeta).Get(metaAlive), 0), f); err != nil {
+		if err := kvstore.DumpMetadata(t, uint64At(t.Bucket(bucketMeta).Get(metaAlive), 0), f); err != nil {
 			return err
 		}
 
 		seen := t.Bucket(bucketSeen)
 		for _, table := range append([]kvstore.Table{kvstore.Audit, kvstore.Machines, kvstore.Requests}, kvstore.Tables...) {
 			err := t.Scan(table, kvstore.Range{}, func(k, v []byte) error {
-				item := kvstore.Item{Table: table, Key: k, Value: v}
+				item := kvstore.DumpItem{Table: table, Key: k, Value: v}
 				if table == kvstore.Machines {
 					r, slot, err := kvstore.DecodeMachine(string(k), v)
 					if err != nil {
 						return err
 					}
-					item.Value, item.LastCheckIn = kvstore.EncodeMachine(r, 0), int64(uint64At(seen.Get(pageKey(int(slot/timesPerPage))), int(slot%timesPerPage)))
+					item.Value, item.LastCheckInMicros = kvstore.EncodeMachine(r, 0), int64(uint64At(seen.Get(pageKey(int(slot/timesPerPage))), int(slot%timesPerPage)))
 				}
 
 				if err := ctx.Err(); err != nil {
@@ -106,16 +106,16 @@ func uint64At(b []byte, n int) uint64 {
 	return binary.BigEndian.Uint64(b[8*n:])
 }
 
-// Build writes a dump to a file that is empty or does not exist, and fences the file with the token.
-func Build(ctx context.Context, path, token string, from kvstore.Dump) (err error) {
-	s, err := Open(path, Options{Create: true, Offline: true, SkipLoad: true})
+// BuildFromDump writes a dump to a file that is empty or does not exist, and fences the file with the token.
+func BuildFromDump(ctx context.Context, path, token string, from kvstore.DumpFunc) (err error) {
+	s, err := Open(path, Options{Create: true, Offline: true, SkipLoadingMachines: true})
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, s.Close()) }()
 
 	b := builder{tx: tx{s: s}}
-	return from.InGroups(ctx, func(group []kvstore.Item) error {
+	return from.InGroups(ctx, func(group []kvstore.DumpItem) error {
 		return s.db.Update(func(raw *bbolt.Tx) error {
 			b.Tx = raw
 			for _, item := range group {
@@ -124,18 +124,18 @@ func Build(ctx context.Context, path, token string, from kvstore.Dump) (err erro
 				}
 			}
 			b.putAuditSize()
-			return b.fence(token)
+			return b.setFenceToken(token)
 		})
 	})
 }
 
-// builder holds the state that Build carries from one transaction to the next.
+// builder holds the state that BuildFromDump carries from one transaction to the next.
 type builder struct {
 	tx
 	checkInPage []byte // the page of last check-in times that is being filled
 }
 
-func (b *builder) add(item kvstore.Item) error {
+func (b *builder) add(item kvstore.DumpItem) error {
 	b.Bucket([]byte(item.Table)).FillPercent = 0.9 // keys arrive in order, so pages need little spare room
 	switch item.Table {
 	case kvstore.Facts:
@@ -144,7 +144,7 @@ func (b *builder) add(item kvstore.Item) error {
 			b.put(bucketMeta, metaFormat, binary.BigEndian.AppendUint32(nil, formatPruned))
 		case key != kvstore.FactAlive:
 			b.SetCounter(kvstore.Table(key), uint64At(item.Value, 0))
-			return b.err
+			return b.opWriteErr
 		case uint64At(item.Value, 0) == 0:
 			return nil
 		}
@@ -159,7 +159,7 @@ func (b *builder) add(item kvstore.Item) error {
 		if slot%timesPerPage == 0 {
 			b.checkInPage = make([]byte, 8*timesPerPage)
 		}
-		binary.BigEndian.PutUint64(b.checkInPage[8*(slot%timesPerPage):], uint64(item.LastCheckIn))
+		binary.BigEndian.PutUint64(b.checkInPage[8*(slot%timesPerPage):], uint64(item.LastCheckInMicros))
 		b.put(bucketSeen, pageKey(int(slot/timesPerPage)), b.checkInPage)
 		item.Value = kvstore.EncodeMachine(r, slot)
 	}

@@ -87,8 +87,8 @@ func TestFormat1StoreIsUpgraded(t *testing.T) {
 		t.Fatalf(`Machine: got %+v, error %v; want Owner = "mo", Name = "box" and no error`, m, err)
 	}
 
-	by := machine.Requester{Actor: "person:dana", Person: "dana", IsOwner: true, Session: secret.FromString("fs_dana").Digest()}
-	if did, err := s.ChangePerson(ctx, store.PersonChange{By: by, At: now, Name: "mo", Lock: true}); err != nil || did.Sessions != 1 || len(did.Tokens) != 1 {
+	by := machine.Requester{AuditActor: "person:dana", Person: "dana", HasOwnerRole: true, SessionDigest: secret.FromString("fs_dana").Digest()}
+	if did, err := s.ChangePerson(ctx, store.PersonChange{By: by, At: now, PersonName: "mo", Lock: true}); err != nil || did.EndedSessions != 1 || len(did.RevokedTokens) != 1 {
 		t.Fatalf("ChangePerson: got did %v, error %v; want did.Sessions = 1, 1 entry in did.Tokens and no error", did, err)
 	}
 
@@ -137,7 +137,7 @@ func TestFormat2StoreSupportsRotation(t *testing.T) { // R26
 	ctx := t.Context()
 
 	const id = "m_rght2xwcprzortycik7mfmcnxm"
-	if m, err := s.Machine(ctx, id); err != nil || m.Name != "old" || m.GateVersion != 0 || m.Credential.Next.IsZero() {
+	if m, err := s.Machine(ctx, id); err != nil || m.Name != "old" || m.GateTokenVersion != 0 || m.Credential.StagedSecret.IsZero() {
 		t.Fatalf("Machine: got %+v, error %v; want the machine old with its staged credential and no gate version", m, err)
 	}
 
@@ -154,13 +154,13 @@ func TestFormat2StoreSupportsRotation(t *testing.T) { // R26
 	}
 
 	first := rotation.VersionDigest{Version: 1, Digest: secret.FromString("fg_first").Digest()}
-	steer(func(st *rotation.State) ([]audit.Event, error) { return st.Adopt(first, nil, now) })
+	steer(func(st *rotation.State) ([]audit.Event, error) { return st.AdoptLocalValues(first, nil, now) })
 	steer(func(st *rotation.State) ([]audit.Event, error) {
 		return st.Start(rotation.StartRequest{By: "person:dana"}, now)
 	})
 
-	tally, _ := s.TallyMachines(t.Context(), wire.MaterialGate, func(v int64) bool { return v == 2 }, nil)
-	if tally.Moved != 0 || tally.Behind != tally.Total || tally.Total < 2 {
+	tally, _ := s.TallyMachinesByVersion(t.Context(), wire.MaterialGate, func(v int64) bool { return v == 2 }, nil)
+	if tally.OnTargetVersion != 0 || tally.Behind != tally.Total || tally.Total < 2 {
 		t.Fatalf("Tally: got %+v, want tally.Moved = 0, tally.Behind = %v and tally.All at least 2", tally, tally.Total)
 	}
 
@@ -190,21 +190,21 @@ func TestFormat4RecordKeepsReports(t *testing.T) {
 
 	at := func(minute, ns int) time.Time { return time.Date(2026, 1, 2, 3, minute, 0, ns, time.UTC) }
 	want := machine.Reported{
-		Instance:     "a",
-		Seq:          9,
-		Digest:       machine.BodyDigest{1},
-		Said:         wire.ReportedStopping,
-		Reason:       wire.ReasonUpdate,
-		Since:        at(10, 123456789),
-		Boot:         "b",
-		MachineAgent: wire.MachineAgent{Version: "1.4.0", OS: "linux", Arch: "amd64", Scope: "user", ServiceManager: "systemd"},
+		AgentInstance:  "a",
+		CheckInSeq:     9,
+		BodyDigest:     machine.BodyDigest{1},
+		SaidLifecycle:  wire.ReportedStopping,
+		StopReason:     wire.ReasonUpdate,
+		LifecycleSince: at(10, 123456789),
+		BootID:         "b",
+		MachineAgent:   wire.MachineAgent{Version: "1.4.0", OS: "linux", Arch: "amd64", Scope: "user", ServiceManager: "systemd"},
 		Blockers: []wire.Blocker{
 			{Code: "clock_skew", Severity: wire.SeverityWarn, Detail: "d", Remedy: "r", Since: wire.TimeOrNil(at(11, 5e8))},
 		},
 		ProbedAt: at(12, 0),
 	}
-	if !reflect.DeepEqual(r.Reported, want) || r.Versions != (machine.MaterialVersions{URL: 2, Trust: 1}) {
-		t.Errorf("decoded record: got Told %+v, Versions %+v; want the stored report, with URL version 2 and trust version 1", r.Reported, r.Versions)
+	if !reflect.DeepEqual(r.Reported, want) || r.MaterialVersions != (machine.MaterialVersions{URL: 2, Trust: 1}) {
+		t.Errorf("decoded record: got Told %+v, Versions %+v; want the stored report, with URL version 2 and trust version 1", r.Reported, r.MaterialVersions)
 	}
 }
 
@@ -219,9 +219,9 @@ func TestOnlyRemovalOfAuditEntriesRaisesFormat(t *testing.T) {
 		}
 
 		_, err = s.Admit(t.Context(), machine.Admission{
-			By:           machine.Requester{Actor: "person:dana", Person: "dana"},
-			Installation: secret.New("").Digest(),
-			Credential:   secret.New("").Digest(),
+			By:               machine.Requester{AuditActor: "person:dana", Person: "dana"},
+			Installation:     secret.New("").Digest(),
+			CredentialDigest: secret.New("").Digest(),
 		}, time.Now())
 		if err != nil {
 			t.Fatal(err)
@@ -232,7 +232,7 @@ func TestOnlyRemovalOfAuditEntriesRaisesFormat(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if n, err := s.PruneAudit(t.Context(), store.AuditPrune{From: 1, Through: audit.Head(all.Entries[0]), At: time.Now()}); n != 1 || err != nil {
+			if n, err := s.PruneAudit(t.Context(), store.AuditPrune{FirstExportedSeq: 1, Through: audit.HeadAt(all.Entries[0]), At: time.Now()}); n != 1 || err != nil {
 				t.Fatalf("PruneAudit: got %v, error %v; want 1 entry removed", n, err)
 			}
 		}
@@ -252,9 +252,9 @@ func TestSizeOfOldAuditLogIsEstimated(t *testing.T) {
 	s := open(t, path, Options{Create: true})
 	for range 5 {
 		_, err := s.Admit(t.Context(), machine.Admission{
-			By:           machine.Requester{Actor: "person:dana", Person: "dana"},
-			Installation: secret.New("").Digest(),
-			Credential:   secret.New("").Digest(),
+			By:               machine.Requester{AuditActor: "person:dana", Person: "dana"},
+			Installation:     secret.New("").Digest(),
+			CredentialDigest: secret.New("").Digest(),
 		}, time.Now())
 		if err != nil {
 			t.Fatal(err)

@@ -26,26 +26,26 @@ func (s *Store) loadOrders(t *bbolt.Tx) error {
 	err := kvstore.EachOpenOrder(s.reader(t), "", func(machine string, e order.QueueEntry) error {
 		queued[machine] = true
 		s.orders.bytesBySubmitter[e.Submitter] += e.Size
-		s.orders.counts.Bytes += e.Size
+		s.orders.counts.UnfinishedBytes += e.Size
 		return nil
 	})
 	if err != nil {
 		return err
 	}
 
-	if err := kvstore.EachRecalled(s.reader(t), func(machine string) { queued[machine] = true }); err != nil {
+	if err := kvstore.EachRecalledMachine(s.reader(t), func(machine string) { queued[machine] = true }); err != nil {
 		return err
 	}
 
 	for machine := range queued {
-		queue, err := kvstore.QueueOf(s.reader(t), machine)
+		queue, err := kvstore.OpenOrdersOf(s.reader(t), machine)
 		if err != nil {
 			return err
 		}
 
 		for _, e := range queue {
 			if at := e.Extra.RenewedAt; !at.IsZero() {
-				s.orders.renewedAt[e.Number] = at
+				s.orders.renewedAt[e.OrderNumber] = at
 			}
 		}
 
@@ -68,45 +68,45 @@ func (s *Store) cacheQueueSummary(machine string, q kvstore.QueueSummary) {
 	}
 	s.orders.mu.Lock()
 	defer s.orders.mu.Unlock()
-	s.orders.counts.Waiting += int(q.Waiting) - int(h.Orders.Waiting)
-	s.orders.counts.Claimed += int(q.Claimed) - int(h.Orders.Claimed)
-	h.Orders = q
+	s.orders.counts.Waiting += int(q.Waiting) - int(h.QueueSummary.Waiting)
+	s.orders.counts.Claimed += int(q.Claimed) - int(h.QueueSummary.Claimed)
+	h.QueueSummary = q
 }
 
-// AdjustUsage implements kvstore.Tx.
-func (t *tx) AdjustUsage(submitter string, size int64) {
-	if t.usageDelta == nil {
-		t.usageDelta = map[string]int64{}
-		t.afterCommit = append(t.afterCommit, func() { t.s.applyUsageChanges(t.usageDelta) })
+// AdjustQueueUsage implements kvstore.Tx.
+func (t *tx) AdjustQueueUsage(submitter string, size int64) {
+	if t.orderBytesDelta == nil {
+		t.orderBytesDelta = map[string]int64{}
+		t.afterCommit = append(t.afterCommit, func() { t.s.applyOrderByteDeltas(t.orderBytesDelta) })
 	}
-	t.usageDelta[submitter] += size
+	t.orderBytesDelta[submitter] += size
 }
 
-// Usage implements kvstore.Tx.
-func (t *tx) Usage(submitter string) order.Usage {
+// QueueUsage implements kvstore.Tx.
+func (t *tx) QueueUsage(submitter string) order.Usage {
 	s := t.s
 	s.orders.mu.Lock()
 	defer s.orders.mu.Unlock()
-	h := order.Usage{PlaneBytes: s.orders.counts.Bytes, SubmitterBytes: s.orders.bytesBySubmitter[submitter] + t.usageDelta[submitter]}
-	for _, n := range t.usageDelta {
+	h := order.Usage{PlaneBytes: s.orders.counts.UnfinishedBytes, SubmitterBytes: s.orders.bytesBySubmitter[submitter] + t.orderBytesDelta[submitter]}
+	for _, n := range t.orderBytesDelta {
 		h.PlaneBytes += n
 	}
 	return h
 }
 
-func (s *Store) applyUsageChanges(changes map[string]int64) {
+func (s *Store) applyOrderByteDeltas(changes map[string]int64) {
 	s.orders.mu.Lock()
 	defer s.orders.mu.Unlock()
 	for submitter, n := range changes {
-		s.orders.counts.Bytes += n
+		s.orders.counts.UnfinishedBytes += n
 		if s.orders.bytesBySubmitter[submitter] += n; s.orders.bytesBySubmitter[submitter] == 0 {
 			delete(s.orders.bytesBySubmitter, submitter)
 		}
 	}
 }
 
-// CountOrders implements store.Orders.
-func (s *Store) CountOrders() store.OrderCounts {
+// CountUnfinishedOrders implements store.Orders.
+func (s *Store) CountUnfinishedOrders() store.OrderCounts {
 	s.orders.mu.Lock()
 	defer s.orders.mu.Unlock()
 	return s.orders.counts
@@ -117,8 +117,8 @@ func (t *tx) SetQueueSummary(machine string, q kvstore.QueueSummary) {
 	t.afterCommit = append(t.afterCommit, func() { t.s.cacheQueueSummary(machine, q) })
 }
 
-// SetRenewedAt implements kvstore.Tx.
-func (t *tx) SetRenewedAt(number uint64, at time.Time) {
+// SetLeaseRenewedAt implements kvstore.Tx.
+func (t *tx) SetLeaseRenewedAt(number uint64, at time.Time) {
 	t.updateAfterCommit(&t.s.orders.mu, func() {
 		if at.IsZero() {
 			delete(t.s.orders.renewedAt, number)
@@ -128,8 +128,8 @@ func (t *tx) SetRenewedAt(number uint64, at time.Time) {
 	})
 }
 
-// RenewedAt implements kvstore.Reader.
-func (t *tx) RenewedAt(number uint64) time.Time {
+// LeaseRenewedAt implements kvstore.Reader.
+func (t *tx) LeaseRenewedAt(number uint64) time.Time {
 	t.s.orders.mu.Lock()
 	defer t.s.orders.mu.Unlock()
 	return t.s.orders.renewedAt[number]

@@ -22,13 +22,13 @@ func TestRestoredBackupCancelsOrders(t *testing.T) { // R38
 	clock := func() time.Time { return storetest.Base }
 	s := open(t, path, Options{Create: true, Now: clock})
 	b := orderedBox(t, s, storetest.Base)
-	if did, err := s.ClaimOrder(t.Context(), b, order.Claim{Idle: true}); err != nil || did.Order == nil {
+	if did, err := s.ClaimOrder(t.Context(), b, order.Claim{MachineIdle: true}); err != nil || did.Order == nil {
 		t.Fatalf("ClaimOrder: got did %v, error %v; want did.Order set and no error", did, err)
 	}
 
 	submitOrder(t, s, b.Machine, "second", storetest.Base)
 	s.Close()
-	if err := MarkBackup(path, storetest.Base, store.Root{}); err != nil {
+	if err := CompactAndMarkBackup(path, storetest.Base, store.RootCertInfo{}); err != nil {
 		t.Fatal(err)
 	}
 
@@ -48,7 +48,7 @@ func TestRestoredBackupCancelsOrders(t *testing.T) { // R38
 		}
 	}
 
-	if did, err := s.ClaimOrder(t.Context(), b, order.Claim{Idle: true}); err != nil || did.Order != nil {
+	if did, err := s.ClaimOrder(t.Context(), b, order.Claim{MachineIdle: true}); err != nil || did.Order != nil {
 		t.Error("the machine gets an order of the backup:", did.Order, err)
 	}
 }
@@ -58,30 +58,30 @@ func orderedBox(t *testing.T, s *Store, now time.Time) store.MachineRequest {
 	t.Helper()
 	inv := secret.New("fi_")
 	err := s.Invite(t.Context(), store.Invitation{
-		Actor:     "local:init",
-		Digest:    inv.Digest(),
-		Person:    "dana",
-		Role:      wire.RoleOwner,
-		At:        now,
-		ExpiresAt: now.Add(time.Hour),
+		InvitedBy:     "local:init",
+		Digest:        inv.Digest(),
+		InvitedPerson: "dana",
+		Role:          wire.RoleOwner,
+		At:            now,
+		ExpiresAt:     now.Add(time.Hour),
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
 
 	if _, err = s.Login(t.Context(), store.Login{
-		Fingerprint: "SHA256:d",
-		Key:         "k",
-		Invitation:  inv.Digest(),
-		Session:     secret.New("fs_").Digest(),
-		At:          now,
-		ExpiresAt:   now.Add(time.Hour),
+		Fingerprint:      "SHA256:d",
+		Key:              "k",
+		Invitation:       inv.Digest(),
+		NewSessionDigest: secret.New("fs_").Digest(),
+		At:               now,
+		ExpiresAt:        now.Add(time.Hour),
 	}); err != nil {
 		t.Fatal(err)
 	}
 
 	cred := secret.New("fm_")
-	a, err := s.Admit(t.Context(), machine.Admission{By: storetest.Owner, Installation: secret.New("").Digest(), Credential: cred.Digest()}, now)
+	a, err := s.Admit(t.Context(), machine.Admission{By: storetest.Owner, Installation: secret.New("").Digest(), CredentialDigest: cred.Digest()}, now)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -119,7 +119,7 @@ func TestEndedOrderIsForgottenAfter30Days(t *testing.T) {
 		}
 
 		time.Sleep(3 * time.Hour)
-		if got, n := state(), s.CountOrders(); got != wire.OrderExpired || n.Waiting != 0 || n.Bytes != 0 {
+		if got, n := state(), s.CountUnfinishedOrders(); got != wire.OrderExpired || n.Waiting != 0 || n.UnfinishedBytes != 0 {
 			t.Errorf("after the expiry, the order is %s, and the store counts %+v", got, n)
 		}
 
@@ -142,24 +142,24 @@ func TestEndedOrderIsForgottenAfter30Days(t *testing.T) {
 func TestMachineRunsManyShortOrders(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "plane.db"), Options{Create: true, Now: func() time.Time { return storetest.Base }})
 	b := orderedBox(t, s, storetest.Base)
-	b.MinInterval = 10 * time.Second
+	b.RateLimitInterval = 10 * time.Second
 
 	exit := 0
 	for i := range 100 {
 		submitOrder(t, s, b.Machine, "o"+strconv.Itoa(i), storetest.Base)
-		did, err := s.ClaimOrder(t.Context(), b, order.Claim{Idle: true})
+		did, err := s.ClaimOrder(t.Context(), b, order.Claim{MachineIdle: true})
 		if err != nil || did.Order == nil {
 			t.Fatalf("ClaimOrder: got %v, did %v, error %v; want did.Order set and no error", i, did, err)
 		}
 		for _, r := range []wire.OrderReport{{State: wire.OrderRunning}, {State: wire.OrderDone, ExitCode: &exit}} {
-			if _, err := s.ReportOrder(t.Context(), b, did.Order.ID, &r); err != nil {
+			if _, err := s.ApplyOrderReport(t.Context(), b, did.Order.ID, &r); err != nil {
 				t.Fatalf("ReportOrder failed: %v, %v", i, err)
 			}
 		}
 	}
 
 	for range 100 {
-		if _, err := s.ReportOrder(t.Context(), b, "none", nil); errors.As(err, new(*store.LimitError)) {
+		if _, err := s.ApplyOrderReport(t.Context(), b, "none", nil); errors.As(err, new(*store.RateLimitError)) {
 			return
 		}
 	}

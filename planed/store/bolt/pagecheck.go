@@ -49,24 +49,24 @@ type pageCheck struct {
 	inFileOrder bool
 	postponed   []*postponedLeaf
 
-	problem      string           // the first problem found, or ""
-	txID         uint64           // the number of the last transaction in the file
-	metaPageLost bool             // one of the two meta pages is unreadable, possibly the newer one
-	usedPages    []bool           // whether each page is accounted for, indexed by page number
-	buffers      [maxDepth][]byte // one for each level of the tree
+	problem            string           // the first problem found, or ""
+	txID               uint64           // the number of the last transaction in the file
+	metaPageUnreadable bool             // one of the two meta pages is unreadable, possibly the newer one
+	usedPages          []bool           // whether each page is accounted for, indexed by page number
+	buffers            [maxDepth][]byte // one for each level of the tree
 }
 
-// subtree tracks the progress of validating one bucket.
-type subtree struct {
-	name       string // the bucket's name, or "" for the root bucket
+// bucketWalk tracks the progress of validating one bucket.
+type bucketWalk struct {
+	bucketName string // the bucket's name, or "" for the root bucket
 	lastKey    []byte // the most recent leaf key
 	lowerBound []byte // the most recent branch key, a lower bound for the keys that follow
 
 	leafDepth     int            // the depth of the first leaf, or 0 before it is read
-	lastPostponed *postponedLeaf // the leaf most recently queued for sweep; the next branch key is its upper bound
+	lastPostponed *postponedLeaf // the leaf most recently queued for readPostponed; the next branch key is its upper bound
 }
 
-func (s *pageCheck) reportProblem(format string, args ...any) {
+func (s *pageCheck) recordFirstProblem(format string, args ...any) {
 	if s.problem == "" {
 		s.problem = fmt.Sprintf(format, args...)
 	}
@@ -75,21 +75,21 @@ func (s *pageCheck) reportProblem(format string, args ...any) {
 func (s *pageCheck) run() {
 	meta := s.newestMeta()
 	if meta == nil {
-		s.reportProblem("its header is unreadable")
+		s.recordFirstProblem("its header is unreadable")
 		return
 	}
 
 	root, freelist, pages := u64(meta[16:]), u64(meta[32:]), u64(meta[40:])
 	if pages > s.size/s.pageSize {
-		s.reportProblem("it contains only %d of %d bytes", s.size, pages*s.pageSize)
+		s.recordFirstProblem("it contains only %d of %d bytes", s.size, pages*s.pageSize)
 	}
 
 	s.usedPages = make([]bool, min(pages, s.size/s.pageSize))
 	s.txID = u64(meta[48:])
-	s.walk(&subtree{}, root, 0)
+	s.walk(&bucketWalk{}, root, 0)
 	s.readPostponed()
 	if freelist != noFreelist && !s.markFreelist(s.readPage(freelist, 0)) {
-		s.reportProblem("the list of free pages is wrong")
+		s.recordFirstProblem("the list of free pages is wrong")
 	}
 }
 
@@ -102,7 +102,7 @@ func (s *pageCheck) newestMeta() (newest []byte) {
 		meta, sum := b[headerSize:], fnv.New64a()
 		sum.Write(meta[:metaSize-8])
 		if err != nil || sum.Sum64() != u64(meta[metaSize-8:]) {
-			s.metaPageLost = true
+			s.metaPageUnreadable = true
 		} else if newest == nil || u64(meta[48:]) > u64(newest[48:]) {
 			newest = meta
 		}
@@ -133,7 +133,7 @@ func (s *pageCheck) readPage(id uint64, depth int) []byte {
 		}
 		b = slices.Grow(b, int(s.pageSize))[:(n+1)*s.pageSize]
 		if _, err := s.file.ReadAt(b[n*s.pageSize:], int64((id+n)*s.pageSize)); err != nil {
-			s.reportProblem("%s", err)
+			s.recordFirstProblem("%s", err)
 			return nil
 		}
 		if u64(b) != id || id+u32(b[12:]) >= uint64(len(s.usedPages)) {
@@ -165,19 +165,19 @@ func (s *pageCheck) markFreelist(page []byte) bool {
 }
 
 // walk reads a page and all pages below it. It continues after damage.
-func (s *pageCheck) walk(t *subtree, id uint64, depth int) {
+func (s *pageCheck) walk(t *bucketWalk, id uint64, depth int) {
 	if page := s.readPage(id, depth); !s.walkBranch(t, page, depth) && !s.walkLeaf(t, page, depth) {
 		s.reportUnreadable(t, fmt.Sprintf("page %d", id))
 	}
 }
 
-func (s *pageCheck) reportUnreadable(t *subtree, part string) {
-	if t.name != "" {
-		part += fmt.Sprintf(" of the table %.40q", t.name)
+func (s *pageCheck) reportUnreadable(t *bucketWalk, part string) {
+	if t.bucketName != "" {
+		part += fmt.Sprintf(" of the table %.40q", t.bucketName)
 	}
-	s.reportProblem("%s is unreadable", part)
+	s.recordFirstProblem("%s is unreadable", part)
 	if s.onUnreadable != nil {
-		s.onUnreadable(t.name)
+		s.onUnreadable(t.bucketName)
 	}
 }
 
@@ -191,7 +191,7 @@ func elementCount(page []byte, kind uint64) (count uint64, ok bool) {
 	return count, (1+count)*headerSize <= uint64(len(page))
 }
 
-func (s *pageCheck) walkBranch(t *subtree, page []byte, depth int) bool {
+func (s *pageCheck) walkBranch(t *bucketWalk, page []byte, depth int) bool {
 	count, ok := elementCount(page, branchPage)
 	for i := uint64(1); ok && i <= count; i++ {
 		e := page[i*headerSize:]
@@ -200,7 +200,7 @@ func (s *pageCheck) walkBranch(t *subtree, page []byte, depth int) bool {
 			return false
 		}
 		t.lowerBound = append(t.lowerBound[:0], e[start:end]...)
-		if child := u64(e[8:]); !s.postpone(t, child, depth+1) {
+		if child := u64(e[8:]); !s.tryPostponeLeaf(t, child, depth+1) {
 			s.walk(t, child, depth+1)
 		}
 	}
@@ -208,7 +208,7 @@ func (s *pageCheck) walkBranch(t *subtree, page []byte, depth int) bool {
 	return ok && count > 0
 }
 
-func (s *pageCheck) walkLeaf(t *subtree, page []byte, depth int) bool {
+func (s *pageCheck) walkLeaf(t *bucketWalk, page []byte, depth int) bool {
 	count, ok := elementCount(page, leafPage)
 	t.leafDepth = cmp.Or(t.leafDepth, depth)
 	for i := uint64(1); ok && i <= count; i++ {
@@ -223,11 +223,11 @@ func (s *pageCheck) walkLeaf(t *subtree, page []byte, depth int) bool {
 		t.lastKey = append(t.lastKey[:0], e[start:middle]...)
 		switch value := e[middle:end]; {
 		case u32(e)&bucketElement != 0:
-			s.walkBucket(&subtree{name: string(t.lastKey)}, value, depth+1)
-		case t.name == "":
+			s.walkBucket(&bucketWalk{bucketName: string(t.lastKey)}, value, depth+1)
+		case t.bucketName == "":
 			return false
 		case s.onRecord != nil:
-			s.onRecord(t.name, t.lastKey, value)
+			s.onRecord(t.bucketName, t.lastKey, value)
 		}
 	}
 
@@ -236,7 +236,7 @@ func (s *pageCheck) walkLeaf(t *subtree, page []byte, depth int) bool {
 
 // walkBucket reads a bucket. A small bucket is stored inline: its root page number is 0, and its only leaf follows
 // the header.
-func (s *pageCheck) walkBucket(t *subtree, value []byte, depth int) {
+func (s *pageCheck) walkBucket(t *bucketWalk, value []byte, depth int) {
 	switch {
 	case len(value) < headerSize || depth >= maxDepth:
 		s.reportUnreadable(t, "the header")
@@ -247,7 +247,7 @@ func (s *pageCheck) walkBucket(t *subtree, value []byte, depth int) {
 	}
 }
 
-func (t *subtree) isInOrder(key []byte) bool {
+func (t *bucketWalk) isInOrder(key []byte) bool {
 	return bytes.Compare(key, t.lastKey) > 0 && bytes.Compare(key, t.lowerBound) >= 0
 }
 

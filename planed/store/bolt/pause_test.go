@@ -21,7 +21,7 @@ func TestPausedPlaneMakesNobodyAbsent(t *testing.T) { // R19
 		}
 		defer s.Close()
 		presence := func(last time.Time) string {
-			word, _ := machine.Policy{Interval: 30 * time.Second}.Presence(last, now(), s.Epoch())
+			word, _ := machine.Policy{ConfiguredInterval: 30 * time.Second}.Presence(last, now(), s.Epoch())
 			return word
 		}
 		early := now()

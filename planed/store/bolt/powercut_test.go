@@ -18,20 +18,20 @@ func TestChangesAreFlushedBeforeResponse(t *testing.T) { // R26, R55
 		disk.Watch(filepath.Dir(path))
 
 		// A receipt for an audit entry that a power cut can take would look like a rollback.
-		owner := machine.Requester{Actor: "local:test", IsOwner: true}
+		owner := machine.Requester{AuditActor: "local:test", HasOwnerRole: true}
 		key := store.AccessKey{Fingerprint: "mo", Key: "mo"}
 		if _, err := s.ChangePerson(t.Context(), store.PersonChange{
-			By:     owner,
-			At:     time.Now(),
-			Name:   "mo",
-			Role:   wire.RoleOwner,
-			Access: []store.AccessKey{key},
+			By:         owner,
+			At:         time.Now(),
+			PersonName: "mo",
+			Role:       wire.RoleOwner,
+			AccessKeys: []store.AccessKey{key},
 		}); err != nil {
 			t.Fatal(err)
 		}
 		disk.Require(path)
 
-		s.RecordCallerUse(wire.MaterialGate, wire.PathEnroll, time.Now())
+		s.RecordRetiringUseByPath(wire.MaterialGate, wire.PathEnroll, time.Now())
 		if err := s.Flush(t.Context()); err != nil {
 			t.Fatal(err)
 		}

@@ -31,24 +31,24 @@ var (
 
 // PruneAudit implements store.Auditor.
 func (s *Store) PruneAudit(ctx context.Context, p store.AuditPrune) (removed uint64, err error) {
-	first, err := kvstore.RunWithResult(ctx, s.submitAndWait, func(t *tx) (uint64, error) {
+	first, err := kvstore.RunWithResult(ctx, s.submitWithTimeout, func(t *tx) (uint64, error) {
 		first := firstAuditSeq(t.Tx)
 		if p.Through.Seq < first {
 			return first, nil
 		}
-		event, err := kvstore.PruneEvent(p, first, t.Bucket(bucketAudit).Get(kvstore.SeqKey(p.Through.Seq)))
+		event, err := kvstore.AuditPruneEvent(p, first, t.Bucket(bucketAudit).Get(kvstore.SeqKey(p.Through.Seq)))
 		if err != nil {
 			return 0, err
 		}
 		t.put(bucketMeta, metaFormat, binary.BigEndian.AppendUint32(nil, formatPruned))
-		return first, t.Append(event)
+		return first, t.AppendAudit(event)
 	})
 	if err != nil || p.Through.Seq < first {
 		return 0, err
 	}
 
 	for next := first; next <= p.Through.Seq; next += pruneGroup {
-		err := s.submitAndWait(ctx, func(t *tx) error { return t.pruneAudit(next, min(next+pruneGroup-1, p.Through.Seq)) })
+		err := s.submitWithTimeout(ctx, func(t *tx) error { return t.pruneAudit(next, min(next+pruneGroup-1, p.Through.Seq)) })
 		if err != nil {
 			return next - first, err
 		}
@@ -60,7 +60,7 @@ func (s *Store) PruneAudit(ctx context.Context, p store.AuditPrune) (removed uin
 // pruneAudit removes the entries with sequence numbers in the range [from, to].
 func (t *tx) pruneAudit(from, to uint64) error {
 	entries := t.Bucket(bucketAudit)
-	last, err := kvstore.DecodeEntry(entries.Get(kvstore.SeqKey(to)))
+	last, err := kvstore.DecodeAuditEntry(entries.Get(kvstore.SeqKey(to)))
 	if err != nil {
 		return err
 	}
@@ -71,8 +71,8 @@ func (t *tx) pruneAudit(from, to uint64) error {
 		t.del(bucketAudit, kvstore.SeqKey(seq))
 	}
 
-	head, err := json.Marshal(audit.Head(last))
-	t.recordWrite(err)
+	head, err := json.Marshal(audit.HeadAt(last))
+	t.markWritten(err)
 	t.put(bucketMeta, metaPruned, head)
 	return t.putAuditSize()
 }

@@ -28,7 +28,7 @@ func idOf(k machineKey) string { return wire.MachineIDPrefix + string(k[:]) }
 // hotRow is the part of a machine's row that is cached in memory.
 type hotRow struct {
 	kvstore.Hot
-	index uint32 // the machine's slot in Store.checkInPages
+	slot uint32 // the machine's slot in Store.checkInPages
 }
 
 const (
@@ -40,8 +40,8 @@ type shard struct {
 	mu            sync.Mutex
 	positionByKey map[machineKey]uint32 // each machine's position in "slabs"
 	slabs         []*[rowsPerSlab]hotRow
-	used          uint32
-	free          []uint32
+	nextPosition  uint32
+	freePositions []uint32
 }
 
 // find returns a row or nil. The caller must hold the lock while it uses the row.
@@ -55,11 +55,11 @@ func (sh *shard) find(k machineKey) *hotRow {
 
 func (sh *shard) add(k machineKey) *hotRow {
 	var n uint32
-	if last := len(sh.free) - 1; last >= 0 {
-		n, sh.free = sh.free[last], sh.free[:last]
+	if last := len(sh.freePositions) - 1; last >= 0 {
+		n, sh.freePositions = sh.freePositions[last], sh.freePositions[:last]
 	} else {
-		n = sh.used
-		sh.used++
+		n = sh.nextPosition
+		sh.nextPosition++
 		if n/rowsPerSlab == uint32(len(sh.slabs)) {
 			sh.slabs = append(sh.slabs, new([rowsPerSlab]hotRow))
 		}
@@ -89,7 +89,7 @@ func (s *Store) lockHotRow(id string) (*shard, *hotRow) {
 // cacheRow updates the in-memory copy of a machine's row after a commit.
 func (s *Store) cacheRow(r *machine.Row, index uint32) {
 	k, ok := keyOf(r.ID)
-	if !ok || s.opts.SkipLoad {
+	if !ok || s.opts.SkipLoadingMachines {
 		return
 	}
 
@@ -102,15 +102,15 @@ func (s *Store) cacheRow(r *machine.Row, index uint32) {
 	h := sh.find(k)
 	if h == nil {
 		h = sh.add(k)
-		h.index = index
-		h.Sequence.ObserveLate(r.Reported.Instance, r.Reported.Seq)
+		h.slot = index
+		h.CheckInSequence.ObserveLate(r.Reported.AgentInstance, r.Reported.CheckInSeq)
 	}
 	h.UpdateFromRow(r)
 }
 
-// PendingRotations counts the pending rotations. It locks one shard at a time, for
+// CountPendingRotations counts the pending rotations. It locks one shard at a time, for
 // microseconds.
-func (s *Store) PendingRotations(p machine.Policy) (n store.RotationCounts) {
+func (s *Store) CountPendingRotations(p machine.Policy) (n store.RotationCounts) {
 	for i := range s.shards {
 		sh := &s.shards[i]
 		sh.mu.Lock()
@@ -121,12 +121,12 @@ func (s *Store) PendingRotations(p machine.Policy) (n store.RotationCounts) {
 				n.Requested++
 			}
 
-			if h.StagedAt != 0 {
+			if h.CredentialStagedAt != 0 {
 				n.Staged++
-				since = h.StagedAt
+				since = h.CredentialStagedAt
 			}
 
-			if since != 0 && p.IsRotationStuck(time.UnixMilli(since), s.lastCheckIn(h.index)) {
+			if since != 0 && p.IsRotationStuck(time.UnixMilli(since), s.lastCheckIn(h.slot)) {
 				n.Stuck++
 			}
 		}
@@ -138,7 +138,7 @@ func (s *Store) PendingRotations(p machine.Policy) (n store.RotationCounts) {
 
 // CertificateLifetimes counts the machine certificates. It locks one shard at a time.
 func (s *Store) CertificateLifetimes(now time.Time, bounds []time.Duration) (store.CertificateHistogram, error) {
-	out := store.CertificateHistogram{CountByBound: make([]uint64, len(bounds))}
+	out := store.CertificateHistogram{CumulativeCounts: make([]uint64, len(bounds))}
 	for i := range s.shards {
 		sh := &s.shards[i]
 		sh.mu.Lock()
@@ -153,7 +153,7 @@ func (s *Store) CertificateLifetimes(now time.Time, bounds []time.Duration) (sto
 			out.TotalSecondsLeft += left.Seconds()
 			for j, bound := range bounds {
 				if left <= bound {
-					out.CountByBound[j]++
+					out.CumulativeCounts[j]++
 				}
 			}
 		}
@@ -174,7 +174,7 @@ func (s *Store) evictRow(id string) {
 	defer sh.mu.Unlock()
 	if n, ok := sh.positionByKey[k]; ok {
 		delete(sh.positionByKey, k)
-		sh.free = append(sh.free, n)
+		sh.freePositions = append(sh.freePositions, n)
 	}
 }
 

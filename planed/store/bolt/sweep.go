@@ -12,14 +12,14 @@ import (
 // whole file, so reading them in key order would cost one disk seek per leaf.
 type postponedLeaf struct {
 	id                     uint64
-	bucket                 *subtree
+	bucket                 *bucketWalk
 	lowerBound, upperBound []byte // the keys must be in [lowerBound, upperBound); the last leaf has no upper bound
 }
 
-// postpone tries to queue a child of a branch page for pageCheck.readPostponed to read later, and reports whether it did.
+// tryPostponeLeaf tries to queue a child of a branch page for pageCheck.readPostponed to read later, and reports whether it did.
 // t.lowerBound must hold the child's key.
-func (s *pageCheck) postpone(t *subtree, id uint64, depth int) bool {
-	if !s.inFileOrder || t.name == "" {
+func (s *pageCheck) tryPostponeLeaf(t *bucketWalk, id uint64, depth int) bool {
+	if !s.inFileOrder || t.bucketName == "" {
 		return false
 	}
 
@@ -41,9 +41,9 @@ func (s *pageCheck) postpone(t *subtree, id uint64, depth int) bool {
 func (s *pageCheck) readPostponed() {
 	slices.SortFunc(s.postponed, func(a, b *postponedLeaf) int { return cmp.Compare(a.id, b.id) })
 	s.inFileOrder, s.file = false, &readAhead{file: s.file}
-	var t subtree
+	var t bucketWalk
 	for i, p := range s.postponed {
-		t = subtree{name: p.bucket.name, lastKey: t.lastKey[:0], lowerBound: append(t.lowerBound[:0], p.lowerBound...)}
+		t = bucketWalk{bucketName: p.bucket.bucketName, lastKey: t.lastKey[:0], lowerBound: append(t.lowerBound[:0], p.lowerBound...)}
 		if s.walk(&t, p.id, p.bucket.leafDepth); p.upperBound != nil && bytes.Compare(t.lastKey, p.upperBound) >= 0 {
 			s.reportUnreadable(&t, fmt.Sprintf("page %d", p.id))
 		}

@@ -16,22 +16,22 @@ import (
 	"fleet.example/fleet/planed/store/kvstore"
 )
 
-// useTracker tracks which clients still present the retiring version of one kind of material. Counting only
+// retiringUseTracker tracks which clients still present the retiring version of one kind of material. Counting only
 // updates a page in memory. The pages are created on demand and flushed every few seconds.
-type useTracker struct {
-	// prefix distinguishes this material's keys in the "uses" bucket. It is empty for the gate token, for
+type retiringUseTracker struct {
+	// keyPrefix distinguishes this material's keys in the "uses" bucket. It is empty for the gate token, for
 	// compatibility with older files.
-	prefix string
-	mu     sync.Mutex // guards page creation and the fields "callers" and "dirty"
-	pages  atomic.Pointer[[]*usePage]
-	// callers holds the uses by unidentified callers, keyed by API path.
-	callers map[string]rotation.PathUsage
-	dirty   bool // the callers map has unflushed changes
+	keyPrefix string
+	mu        sync.Mutex // guards page creation and the fields "callers" and "dirty"
+	pages     atomic.Pointer[[]*retiringUsePage]
+	// usesByPath holds the uses by unidentified callers, keyed by API path.
+	usesByPath map[string]rotation.RetiringPathUsage
+	pathsDirty bool // the callers map has unflushed changes
 }
 
-// usePage records, for a range of machines, how often each one used the retiring version and when it last did
+// retiringUsePage records, for a range of machines, how often each one used the retiring version and when it last did
 // (in Unix microseconds).
-type usePage struct {
+type retiringUsePage struct {
 	dirty      atomic.Bool
 	count      [timesPerPage]atomic.Int64
 	lastUsedAt [timesPerPage]atomic.Int64
@@ -41,28 +41,28 @@ type usePage struct {
 // stored under prefix + callerKey + API path. Counts for machines are stored under prefix + 4-byte page number.
 const callerKey = "path:"
 
-func (s *Store) usesOf(kind string) *useTracker {
-	return &s.uses[max(0, slices.Index(kvstore.MaterialKinds, kind))]
+func (s *Store) useTrackerFor(kind string) *retiringUseTracker {
+	return &s.retiringUses[max(0, slices.Index(kvstore.MaterialKinds, kind))]
 }
 
-func (s *Store) initUses() {
-	for i := range s.uses {
+func (s *Store) initUseKeyPrefixes() {
+	for i := range s.retiringUses {
 		if i > 0 {
-			s.uses[i].prefix = kvstore.MaterialKinds[i] + ":"
+			s.retiringUses[i].keyPrefix = kvstore.MaterialKinds[i] + ":"
 		}
 	}
 }
 
 // trimPrefix removes the prefix from a key. ok is false if the key belongs to another
 // kind of material.
-func (u *useTracker) trimPrefix(key []byte) (rest string, ok bool) {
-	if u.prefix == "" {
+func (u *retiringUseTracker) trimPrefix(key []byte) (rest string, ok bool) {
+	if u.keyPrefix == "" {
 		return string(key), len(key) == 4 || strings.HasPrefix(string(key), callerKey)
 	}
-	return strings.CutPrefix(string(key), u.prefix)
+	return strings.CutPrefix(string(key), u.keyPrefix)
 }
 
-func (u *usePage) encode() []byte {
+func (u *retiringUsePage) encode() []byte {
 	b := make([]byte, 0, 16*timesPerPage)
 	for i := range u.count {
 		b = binary.BigEndian.AppendUint64(b, uint64(u.count[i].Load()))
@@ -71,45 +71,45 @@ func (u *usePage) encode() []byte {
 	return b
 }
 
-func (u *usePage) decode(b []byte) {
+func (u *retiringUsePage) decode(b []byte) {
 	for i := 0; i < timesPerPage && 16*i+16 <= len(b); i++ {
 		u.count[i].Store(int64(binary.BigEndian.Uint64(b[16*i:])))
 		u.lastUsedAt[i].Store(int64(binary.BigEndian.Uint64(b[16*i+8:])))
 	}
 }
 
-func (u *useTracker) loadPages() []*usePage {
+func (u *retiringUseTracker) currentPages() []*retiringUsePage {
 	if p := u.pages.Load(); p != nil {
 		return *p
 	}
 	return nil
 }
 
-// pageFor returns the usePage for the machine with the given row index, creating the page if necessary.
-func (u *useTracker) pageFor(index uint32) *usePage {
+// pageFor returns the retiringUsePage for the machine with the given row index, creating the page if necessary.
+func (u *retiringUseTracker) pageFor(index uint32) *retiringUsePage {
 	n := int(index / timesPerPage)
-	if all := u.loadPages(); n < len(all) && all[n] != nil {
+	if all := u.currentPages(); n < len(all) && all[n] != nil {
 		return all[n]
 	}
 
 	u.mu.Lock()
 	defer u.mu.Unlock()
 
-	all := slices.Clone(u.loadPages())
+	all := slices.Clone(u.currentPages())
 	for len(all) <= n {
 		all = append(all, nil)
 	}
 
 	if all[n] == nil {
-		all[n] = &usePage{}
+		all[n] = &retiringUsePage{}
 		u.pages.Store(&all)
 	}
 
 	return all[n]
 }
 
-func (u *useTracker) forSlot(index uint32) (g machine.RetiringUses) {
-	all := u.loadPages()
+func (u *retiringUseTracker) usesForSlot(index uint32) (g machine.RetiringUses) {
+	all := u.currentPages()
 	n := int(index / timesPerPage)
 	if n >= len(all) || all[n] == nil {
 		return g
@@ -122,8 +122,8 @@ func (u *useTracker) forSlot(index uint32) (g machine.RetiringUses) {
 }
 
 // clearSlot clears the usage counts for a row index, so that a new machine can reuse the index.
-func (u *useTracker) clearSlot(index uint32) {
-	all := u.loadPages()
+func (u *retiringUseTracker) clearSlot(index uint32) {
+	all := u.currentPages()
 	if n := int(index / timesPerPage); n < len(all) && all[n] != nil {
 		all[n].count[index%timesPerPage].Store(0)
 		all[n].lastUsedAt[index%timesPerPage].Store(0)
@@ -132,50 +132,50 @@ func (u *useTracker) clearSlot(index uint32) {
 }
 
 // recordUse records that the machine with the given row index presented the retiring version.
-func (u *useTracker) recordUse(index uint32, now time.Time) {
+func (u *retiringUseTracker) recordUse(index uint32, now time.Time) {
 	p := u.pageFor(index)
 	p.count[index%timesPerPage].Add(1)
 	p.lastUsedAt[index%timesPerPage].Store(now.UnixMicro())
 	p.dirty.Store(true)
 }
 
-// RecordMachineUse records that an authenticated machine presented the retiring version of a material.
-func (s *Store) RecordMachineUse(kind, id string, now time.Time) {
+// RecordRetiringUse records that an authenticated machine presented the retiring version of a material.
+func (s *Store) RecordRetiringUse(kind, id string, now time.Time) {
 	sh, h := s.lockHotRow(id)
 	defer sh.mu.Unlock()
 	if h != nil {
-		s.usesOf(kind).recordUse(h.index, now)
+		s.useTrackerFor(kind).recordUse(h.slot, now)
 	}
 }
 
-// RecordCallerUse counts one use of the retiring version of a material by a caller that is not a known
+// RecordRetiringUseByPath counts one use of the retiring version of a material by a caller that is not a known
 // machine. path is the API path of the request.
-func (s *Store) RecordCallerUse(kind, path string, now time.Time) {
-	u := s.usesOf(kind)
+func (s *Store) RecordRetiringUseByPath(kind, path string, now time.Time) {
+	u := s.useTrackerFor(kind)
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if u.callers == nil {
-		u.callers = map[string]rotation.PathUsage{}
+	if u.usesByPath == nil {
+		u.usesByPath = map[string]rotation.RetiringPathUsage{}
 	}
-	c := u.callers[path]
+	c := u.usesByPath[path]
 	c.Path, c.Uses, c.LastUseAt = path, c.Uses+1, now.UTC()
-	u.callers[path], u.dirty = c, true
+	u.usesByPath[path], u.pathsDirty = c, true
 }
 
-// UsageByPath returns how often unidentified callers presented the retiring version, sorted by API path.
-func (s *Store) UsageByPath(_ context.Context, kind string) ([]rotation.PathUsage, error) {
-	u := s.usesOf(kind)
+// RetiringUsesByPath returns how often unidentified callers presented the retiring version, sorted by API path.
+func (s *Store) RetiringUsesByPath(_ context.Context, kind string) ([]rotation.RetiringPathUsage, error) {
+	u := s.useTrackerFor(kind)
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	out := make([]rotation.PathUsage, 0, len(u.callers))
-	for _, c := range u.callers {
+	out := make([]rotation.RetiringPathUsage, 0, len(u.usesByPath))
+	for _, c := range u.usesByPath {
 		out = append(out, c)
 	}
-	slices.SortFunc(out, func(a, b rotation.PathUsage) int { return strings.Compare(a.Path, b.Path) })
+	slices.SortFunc(out, func(a, b rotation.RetiringPathUsage) int { return strings.Compare(a.Path, b.Path) })
 	return out, nil
 }
 
-func (u *useTracker) load(t *bbolt.Tx) error {
+func (u *retiringUseTracker) load(t *bbolt.Tx) error {
 	return t.Bucket(bucketUses).ForEach(func(k, v []byte) error {
 		key, ok := u.trimPrefix(k)
 		if !ok {
@@ -184,10 +184,10 @@ func (u *useTracker) load(t *bbolt.Tx) error {
 
 		if path, ok := strings.CutPrefix(key, callerKey); ok {
 			if len(v) == 16 {
-				if u.callers == nil {
-					u.callers = map[string]rotation.PathUsage{}
+				if u.usesByPath == nil {
+					u.usesByPath = map[string]rotation.RetiringPathUsage{}
 				}
-				u.callers[path] = rotation.PathUsage{Path: path, Uses: int64(binary.BigEndian.Uint64(v)),
+				u.usesByPath[path] = rotation.RetiringPathUsage{Path: path, Uses: int64(binary.BigEndian.Uint64(v)),
 					LastUseAt: time.UnixMicro(int64(binary.BigEndian.Uint64(v[8:]))).UTC()}
 			}
 			return nil
@@ -204,35 +204,35 @@ func (u *useTracker) load(t *bbolt.Tx) error {
 }
 
 // flush saves the changed usage counts. It runs inside Store.Flush's transaction.
-func (u *useTracker) flush(t *tx) (some bool, err error) {
-	for n, p := range u.loadPages() {
+func (u *retiringUseTracker) flush(t *tx) (some bool, err error) {
+	for n, p := range u.currentPages() {
 		// Clear the dirty flag before reading the page, so that a concurrent update marks the page dirty again.
 		if p == nil || !p.dirty.Swap(false) {
 			continue
 		}
 		some = true
 		t.onRollback = append(t.onRollback, func() { p.dirty.Store(true) })
-		t.put(bucketUses, append([]byte(u.prefix), pageKey(n)...), p.encode())
+		t.put(bucketUses, append([]byte(u.keyPrefix), pageKey(n)...), p.encode())
 	}
 
 	u.mu.Lock()
 	defer u.mu.Unlock()
 
-	if !u.dirty {
+	if !u.pathsDirty {
 		return some, nil
 	}
 
-	u.dirty = false
+	u.pathsDirty = false
 	t.onRollback = append(t.onRollback, func() {
 		u.mu.Lock()
 		defer u.mu.Unlock()
-		u.dirty = true
+		u.pathsDirty = true
 	})
 
-	for path, c := range u.callers {
+	for path, c := range u.usesByPath {
 		v := binary.BigEndian.AppendUint64(nil, uint64(c.Uses))
 		v = binary.BigEndian.AppendUint64(v, uint64(c.LastUseAt.UnixMicro()))
-		t.put(bucketUses, []byte(u.prefix+callerKey+path), v)
+		t.put(bucketUses, []byte(u.keyPrefix+callerKey+path), v)
 	}
 
 	return true, nil
@@ -241,7 +241,7 @@ func (u *useTracker) flush(t *tx) (some bool, err error) {
 // reset clears all usage counts when a different version starts to retire. It can also drop a use that is
 // recorded just after the commit. That is harmless: either the use was of the previous version, or the
 // machine's next check-in records it again.
-func (u *useTracker) reset(t *tx) error {
+func (u *retiringUseTracker) reset(t *tx) error {
 	var keys [][]byte
 	err := t.Bucket(bucketUses).ForEach(func(k, _ []byte) error {
 		if _, ok := u.trimPrefix(k); ok {
@@ -258,7 +258,7 @@ func (u *useTracker) reset(t *tx) error {
 	}
 
 	t.afterCommit = append(t.afterCommit, func() {
-		for _, p := range u.loadPages() {
+		for _, p := range u.currentPages() {
 			if p == nil {
 				continue
 			}
@@ -270,7 +270,7 @@ func (u *useTracker) reset(t *tx) error {
 
 		u.mu.Lock()
 		defer u.mu.Unlock()
-		u.callers, u.dirty = nil, false
+		u.usesByPath, u.pathsDirty = nil, false
 	})
 
 	return nil

@@ -33,39 +33,39 @@ type op struct {
 // tx is a write transaction that several operations share.
 type tx struct {
 	*bbolt.Tx
-	s           *Store
-	slot        uint32   // index of the row that tx.Machine returned most recently
-	opWrote     bool     // whether the current operation has written
-	err         error    // the current operation's first write error
-	afterCommit []func() // update the in-memory state after the commit
-	onRollback  []func() // restore the in-memory state if the commit fails
-	dirty       bool     // whether any operation in the transaction has written
-	auditHead   wire.AuditHead
-	auditTimes  *auditTimes
-	nextSlot    uint32   // lowest row index that has never been used
-	freeSlots   []uint32 // row indexes that were freed by removing tombstones
+	s               *Store
+	lastReadRowSlot uint32   // index of the row that tx.Machine returned most recently
+	currentOpWrote  bool     // whether the current operation has written
+	opWriteErr      error    // the current operation's first write error
+	afterCommit     []func() // update the in-memory state after the commit
+	onRollback      []func() // restore the in-memory state if the commit fails
+	dirty           bool     // whether any operation in the transaction has written
+	auditHead       wire.AuditHead
+	auditTimes      *auditTimeIndex
+	nextSlot        uint32   // lowest row index that has never been used
+	freeSlots       []uint32 // row indexes that were freed by removing tombstones
 
 	auditEntries, auditBytes int64 // number of audit entries, and their total size in bytes
 
-	usageDelta map[string]int64 // change in the total size of each submitter's unfinished orders
+	orderBytesDelta map[string]int64 // change in the total size of each submitter's unfinished orders
 }
 
-// put writes a record. Like tx.del and tx.Append, it returns the first write error of the current operation. Callers
+// put writes a record. Like tx.del and tx.AppendAudit, it returns the first write error of the current operation. Callers
 // can ignore the error, because the writer checks it too (see tryCommit).
 func (t *tx) put(bucket, k, v []byte) error {
-	return t.recordWrite(t.Bucket(bucket).Put(k, v))
+	return t.markWritten(t.Bucket(bucket).Put(k, v))
 }
 
 func (t *tx) del(bucket, k []byte) error {
-	return t.recordWrite(t.Bucket(bucket).Delete(k))
+	return t.markWritten(t.Bucket(bucket).Delete(k))
 }
 
-func (t *tx) recordWrite(err error) error {
-	t.opWrote, t.dirty = true, true
-	if t.err == nil {
-		t.err = err
+func (t *tx) markWritten(err error) error {
+	t.currentOpWrote, t.dirty = true, true
+	if t.opWriteErr == nil {
+		t.opWriteErr = err
 	}
-	return t.err
+	return t.opWriteErr
 }
 
 // updateAfterCommit schedules update to run after the commit, with mu held.
@@ -77,15 +77,15 @@ func (t *tx) updateAfterCommit(mu sync.Locker, update func()) {
 	})
 }
 
-// Append implements kvstore.Tx.
-func (t *tx) Append(events ...audit.Event) error {
+// AppendAudit implements kvstore.Tx.
+func (t *tx) AppendAudit(events ...audit.Event) error {
 	// Entries are only appended, so pages can be filled completely.
 	t.Bucket(bucketAudit).FillPercent = 1
 	for _, e := range events {
 		entry := audit.NextEntry(t.auditHead, e)
-		v := kvstore.EncodeEntry(entry)
+		v := kvstore.EncodeAuditEntry(entry)
 		t.put(bucketAudit, kvstore.SeqKey(entry.Seq), v)
-		t.auditHead = audit.Head(entry)
+		t.auditHead = audit.HeadAt(entry)
 		t.auditTimes.record(entry.Seq, entry.At.Time)
 		t.auditEntries++
 		t.auditBytes += int64(len(v))
@@ -95,27 +95,27 @@ func (t *tx) Append(events ...audit.Event) error {
 		t.putAuditSize()
 	}
 
-	return t.err
+	return t.opWriteErr
 }
 
-// submitAndWait passes an operation to the writer and waits until it is durable or refused. If the wait times out, the
+// submitWithTimeout passes an operation to the writer and waits until it is durable or refused. If the wait times out, the
 // operation may still run later.
-func (s *Store) submitAndWait(ctx context.Context, run func(t *tx) error) error {
+func (s *Store) submitWithTimeout(ctx context.Context, run func(t *tx) error) error {
 	ctx, cancel := context.WithTimeout(ctx, commitTimeout)
 	defer cancel()
-	return s.submit(ctx, run)
+	return s.submitToWriter(ctx, run)
 }
 
-func (s *Store) submit(ctx context.Context, run func(t *tx) error) error {
+func (s *Store) submitToWriter(ctx context.Context, run func(t *tx) error) error {
 	o := &op{run: run, done: make(chan error, 1)}
 	s.queueMu.RLock()
-	if s.closing {
+	if s.queueClosed {
 		s.queueMu.RUnlock()
 		return store.ErrClosed
 	}
 
 	select {
-	case s.queue <- o:
+	case s.writeQueue <- o:
 		s.queueMu.RUnlock()
 	default:
 		s.queueMu.RUnlock()
@@ -134,13 +134,13 @@ func (s *Store) submit(ctx context.Context, run func(t *tx) error) error {
 func (s *Store) writeLoop() {
 	defer close(s.writerDone)
 	batch := make([]*op, 0, maxBatchOps)
-	for o := range s.queue {
+	for o := range s.writeQueue {
 		batch = append(batch[:0], o)
 		timer := time.NewTimer(gatherDelay)
 	gather:
 		for len(batch) < maxBatchOps {
 			select {
-			case o, ok := <-s.queue:
+			case o, ok := <-s.writeQueue:
 				if !ok {
 					break gather
 				}
@@ -181,18 +181,18 @@ func (s *Store) tryCommit(batch []*op, answers []error, failed []bool) (again bo
 		return false, storageError(err)
 	}
 
-	t := &tx{Tx: raw, s: s, auditHead: s.auditHead, auditTimes: s.auditTimes, nextSlot: s.nextSlot, freeSlots: s.freeSlots, auditEntries: s.auditEntries.Load(), auditBytes: s.auditBytes.Load()}
+	t := &tx{Tx: raw, s: s, auditHead: s.auditHead, auditTimes: s.auditTimes, nextSlot: s.nextRowSlot, freeSlots: s.freeRowSlots, auditEntries: s.auditEntries.Load(), auditBytes: s.auditBytes.Load()}
 	for i, o := range batch {
 		if failed[i] {
 			continue
 		}
 
-		t.opWrote, t.err = false, nil
+		t.currentOpWrote, t.opWriteErr = false, nil
 		if answers[i] = o.run(t); answers[i] == nil {
-			answers[i] = t.err
+			answers[i] = t.opWriteErr
 		}
 
-		if answers[i] != nil && t.opWrote {
+		if answers[i] != nil && t.currentOpWrote {
 			failed[i] = true
 			answers[i] = storageError(answers[i])
 			t.rollback()
@@ -213,11 +213,11 @@ func (s *Store) tryCommit(batch []*op, answers []error, failed []bool) (again bo
 	}
 
 	changed := t.auditHead != s.auditHead
-	if t.nextSlot > s.nextSlot {
+	if t.nextSlot > s.nextRowSlot {
 		s.growCheckInPages(t.nextSlot)
 	}
 
-	s.nextSlot, s.freeSlots = t.nextSlot, t.freeSlots
+	s.nextRowSlot, s.freeRowSlots = t.nextSlot, t.freeSlots
 	s.auditEntries.Store(t.auditEntries)
 	s.auditBytes.Store(t.auditBytes)
 	for _, f := range t.afterCommit {

@@ -7,23 +7,23 @@ import (
 	"fleet.example/fleet/planed/machine"
 )
 
-// maxBlock is the maximum number of entries in a block.
-const maxBlock = 128
+// maxBlockEntries is the maximum number of entries in a block.
+const maxBlockEntries = 128
 
 // block holds consecutive entries. Their names and terms are packed into two shared slices, in entry order.
 type block struct {
-	entries []entry
-	names   []byte
-	terms   []term
+	entries     []machineEntry
+	packedNames []byte
+	packedTerms []termID
 }
 
-type entry struct {
-	slot              uint32
-	nameEnd, termsEnd int32 // positions in block.names and block.terms
+type machineEntry struct {
+	machineSlot       uint32
+	nameEnd, termsEnd int32 // positions in block.packedNames and block.packedTerms
 	traits            machine.Traits
-	interval          machine.OwnInterval
+	checkInInterval   machine.OwnInterval
 	hasBlockers       bool
-	id                [28]byte
+	machineID         [28]byte
 }
 
 // startOffsets returns where the name and the terms of entry i start.
@@ -36,16 +36,16 @@ func (b *block) startOffsets(i int) (name, terms int) {
 
 func (b *block) name(i int) []byte {
 	start, _ := b.startOffsets(i)
-	return b.names[start:b.entries[i].nameEnd]
+	return b.packedNames[start:b.entries[i].nameEnd]
 }
 
-func (b *block) termsOf(i int) []term {
+func (b *block) termsOf(i int) []termID {
 	_, start := b.startOffsets(i)
-	return b.terms[start:b.entries[i].termsEnd]
+	return b.packedTerms[start:b.entries[i].termsEnd]
 }
 
 func (b *block) sortKey(i int) wire.MachineSortKey {
-	return wire.MachineSortKey{Name: string(b.name(i)), ID: string(b.entries[i].id[:])}
+	return wire.MachineSortKey{Name: string(b.name(i)), ID: string(b.entries[i].machineID[:])}
 }
 
 // sortsAfter reports whether entry i comes after p.
@@ -53,15 +53,15 @@ func (b *block) sortsAfter(i int, p wire.MachineSortKey) bool {
 	if name := b.name(i); string(name) != p.Name {
 		return string(name) > p.Name
 	}
-	return string(b.entries[i].id[:]) > p.ID
+	return string(b.entries[i].machineID[:]) > p.ID
 }
 
-func (b *block) insert(i int, e entry, name string, terms []term) {
+func (b *block) insert(i int, e machineEntry, name string, terms []termID) {
 	nameAt, termsAt := b.startOffsets(i)
 	e.nameEnd, e.termsEnd = int32(nameAt), int32(termsAt)
 	b.entries = insertTight(b.entries, i, e)
-	b.names = insertTight(b.names, nameAt, []byte(name)...)
-	b.terms = insertTight(b.terms, termsAt, terms...)
+	b.packedNames = insertTight(b.packedNames, nameAt, []byte(name)...)
+	b.packedTerms = insertTight(b.packedTerms, termsAt, terms...)
 	b.shiftOffsets(i, len(name), len(terms))
 }
 
@@ -77,8 +77,8 @@ func (b *block) remove(i int) {
 	nameAt, termsAt := b.startOffsets(i)
 	nameEnd, termsEnd := b.startOffsets(i + 1)
 	b.entries = slices.Delete(b.entries, i, i+1)
-	b.names = slices.Delete(b.names, nameAt, nameEnd)
-	b.terms = slices.Delete(b.terms, termsAt, termsEnd)
+	b.packedNames = slices.Delete(b.packedNames, nameAt, nameEnd)
+	b.packedTerms = slices.Delete(b.packedTerms, termsAt, termsEnd)
 	b.shiftOffsets(i, nameAt-nameEnd, termsAt-termsEnd)
 }
 
@@ -94,8 +94,8 @@ func (b *block) shiftOffsets(i, names, terms int) {
 func (b *block) split() *block {
 	half := len(b.entries) / 2
 	nameAt, termsAt := b.startOffsets(half)
-	upper := &block{slices.Clone(b.entries[half:]), slices.Clone(b.names[nameAt:]), slices.Clone(b.terms[termsAt:])}
+	upper := &block{slices.Clone(b.entries[half:]), slices.Clone(b.packedNames[nameAt:]), slices.Clone(b.packedTerms[termsAt:])}
 	upper.shiftOffsets(0, -nameAt, -termsAt)
-	*b = block{slices.Clone(b.entries[:half]), slices.Clone(b.names[:nameAt]), slices.Clone(b.terms[:termsAt])}
+	*b = block{slices.Clone(b.entries[:half]), slices.Clone(b.packedNames[:nameAt]), slices.Clone(b.packedTerms[:termsAt])}
 	return upper
 }

@@ -30,8 +30,8 @@ type Index struct {
 	mu          sync.RWMutex
 	blocks      []*block
 	blockBySlot []*block // the block that holds each machine's entry, or nil; indexed by slot
-	terms       dictionary
-	filling     bool // Fill is running, so the entries are not sorted yet
+	terms       termDictionary
+	bulkLoading bool // Fill is running, so the entries are not sorted yet
 }
 
 // Put adds, updates or removes the index entry for r. slot is a small number that is unique to the machine.
@@ -43,16 +43,16 @@ func (x *Index) Put(r *machine.Row, slot uint32) {
 		x.blockBySlot = append(x.blockBySlot, make([]*block, missing)...)
 	}
 
-	terms := make([]term, 0, 16)
+	terms := make([]termID, 0, 16)
 	if r.Deleted == nil {
-		terms = x.terms.acquireAll(terms, r)
+		terms = x.terms.acquireRowTerms(terms, r)
 	}
 
 	if b := x.blockBySlot[slot]; b != nil {
-		i := slices.IndexFunc(b.entries, func(e entry) bool { return e.slot == slot })
+		i := slices.IndexFunc(b.entries, func(e machineEntry) bool { return e.machineSlot == slot })
 		x.terms.release(b.termsOf(i))
 		if r.Deleted == nil && string(b.name(i)) == r.Name && slices.Equal(b.termsOf(i), terms) {
-			b.entries[i].traits, b.entries[i].interval = r.Traits(), r.Reported.Interval
+			b.entries[i].traits, b.entries[i].checkInInterval = r.Traits(), r.Reported.OwnInterval
 			return
 		}
 		x.blockBySlot[slot] = nil
@@ -66,15 +66,15 @@ func (x *Index) Put(r *machine.Row, slot uint32) {
 	}
 }
 
-func (x *Index) insert(r *machine.Row, slot uint32, terms []term) {
-	e := entry{slot: slot, traits: r.Traits(), interval: r.Reported.Interval, hasBlockers: len(r.BlockerCodes()) > 0}
-	copy(e.id[:], r.ID)
-	if x.filling {
+func (x *Index) insert(r *machine.Row, slot uint32, terms []termID) {
+	e := machineEntry{machineSlot: slot, traits: r.Traits(), checkInInterval: r.Reported.OwnInterval, hasBlockers: len(r.IndexedBlockerCodes()) > 0}
+	copy(e.machineID[:], r.ID)
+	if x.bulkLoading {
 		x.append(e, r.Name, terms)
 		return
 	}
 
-	n, i := x.seek(wire.MachineSortKey{Name: r.Name, ID: r.ID})
+	n, i := x.seekAfter(wire.MachineSortKey{Name: r.Name, ID: r.ID})
 	if len(x.blocks) == 0 {
 		x.blocks = []*block{{}}
 	}
@@ -82,18 +82,18 @@ func (x *Index) insert(r *machine.Row, slot uint32, terms []term) {
 	b := x.blocks[n]
 	b.insert(i, e, r.Name, terms)
 	x.blockBySlot[slot] = b
-	if len(b.entries) > maxBlock {
+	if len(b.entries) > maxBlockEntries {
 		upper := b.split()
 		x.blocks = slices.Insert(x.blocks, n+1, upper)
 		for _, e := range upper.entries {
-			x.blockBySlot[e.slot] = upper
+			x.blockBySlot[e.machineSlot] = upper
 		}
 	}
 }
 
-// seek returns the block number and position at which the entries after p begin. The position can be the end of
+// seekAfter returns the block number and position at which the entries after p begin. The position can be the end of
 // the block.
-func (x *Index) seek(p wire.MachineSortKey) (n, i int) {
+func (x *Index) seekAfter(p wire.MachineSortKey) (n, i int) {
 	if len(x.blocks) == 0 {
 		return 0, 0
 	}

@@ -37,7 +37,7 @@ func randomRow(r *rand.Rand, id string) *machine.Row {
 		Deleted:        seldom(r, &machine.Deletion{}),
 	}
 
-	row.Reported = machine.Reported{Said: pick(r, "", wire.ReportedRunning, wire.ReportedStopping), ProbedAt: pick(r, time.Time{}, now),
+	row.Reported = machine.Reported{SaidLifecycle: pick(r, "", wire.ReportedRunning, wire.ReportedStopping), ProbedAt: pick(r, time.Time{}, now),
 		Blockers: seldom(r, []wire.Blocker{{Code: "disk"}}, []wire.Blocker{{Code: "disk", Severity: wire.SeverityBlock}, {Code: "disk"}})}
 	row.Reported.Version = pick(r, "", "1", "2")
 	return row
@@ -45,18 +45,18 @@ func randomRow(r *rand.Rand, id string) *machine.Row {
 
 func randomSelection(r *rand.Rand) store.Selection {
 	labels, _ := wire.ParseSelector(pick(r, "", "", "", "env=", "env!=prod", "env=prod,rack!=7", "rack=7", "no=such", "no!=such"))
-	return store.Selection{Name: seldom(r, "web", "web1", "x"), Prefix: seldom(r, "m", "m_a", "m1", "web1"), NamePrefix: seldom(r, "m", "web"),
+	return store.Selection{Name: seldom(r, "web", "web1", "x"), NameOrIDPrefix: seldom(r, "m", "m_a", "m1", "web1"), NamePrefix: seldom(r, "m", "web"),
 		Owner: seldom(r, "mo"), Labels: labels, Blocker: seldom(r, "disk"), AgentVersion: seldom(r, "2"), Presence: seldom(r, presences[:]...),
 		Lifecycle: seldom(r, wire.LifecycleUnknown, wire.LifecycleStopped), Readiness: seldom(r, wire.Blocked, wire.Ready),
-		Accepting: seldom(r, new(true), new(false)), CloneSuspected: seldom(r, true), Now: now}
+		AcceptsWork: seldom(r, new(true), new(false)), CloneSuspected: seldom(r, true), Now: now}
 }
 
 func TestIndexAgreesWithRows(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	var x Index
-	rows := make([]*machine.Row, 2*blocksPerLock*maxBlock)
+	rows := make([]*machine.Row, 2*blocksPerLock*maxBlockEntries)
 
-	x.Fill(func() {
+	x.BulkLoad(func() {
 		for slot := range rows {
 			rows[slot] = randomRow(r, wire.NewMachineID())
 			x.Put(rows[slot], uint32(slot))
@@ -72,16 +72,16 @@ func TestIndexAgreesWithRows(t *testing.T) {
 			x.Put(rows[slot], uint32(slot))
 		}
 
-		q := Query{Selection: randomSelection(r), LastCheckIn: func(slot uint32) int64 { return max(0, rows[slot].LastCheckIn.UnixMicro()) },
-			Epoch: machine.Epoch{OpenedAt: now.Add(-pick(r, time.Minute, time.Hour)), LastAliveAt: pick(r, time.Time{}, now.Add(-5*time.Minute), now.Add(time.Hour))}}
+		q := Query{Selection: randomSelection(r), LastCheckInMicros: func(slot uint32) int64 { return max(0, rows[slot].LastCheckIn.UnixMicro()) },
+			PlaneEpoch: machine.Epoch{StoreOpenedAt: now.Add(-pick(r, time.Minute, time.Hour)), DowntimeStartedAt: pick(r, time.Time{}, now.Add(-5*time.Minute), now.Add(time.Hour))}}
 		var want []wire.MachineSortKey
 		var counts store.Counts
 
 		blocked := 0
 		for _, row := range rows {
-			if q.Matches(row, q.Epoch) {
+			if q.Matches(row, q.PlaneEpoch) {
 				want = append(want, wire.MachineSortKey{Name: row.Name, ID: row.ID})
-				counts.Add(row.Traits().State(row.View(q.Policy, q.Epoch, now).Presence), 1)
+				counts.Add(row.Traits().State(row.View(q.Policy, q.PlaneEpoch, now).Presence), 1)
 				blocked += min(1, len(row.Reported.Blockers))
 			}
 		}
@@ -96,8 +96,8 @@ func TestIndexAgreesWithRows(t *testing.T) {
 		if !slices.Equal(got, want) {
 			t.Fatalf("%+v: found %d machines, want %d", q, len(got), len(want))
 		}
-		if c, _ := x.MachineStats(t.Context(), q, "rack"); c.Counts != counts || c.Blockers["disk"] != blocked || len(c.Groups) > store.MaxGroups {
-			t.Fatalf("%+v: counted %+v and %v in %d groups, want %+v and %d", q, c.Counts, c.Blockers, len(c.Groups), counts, blocked)
+		if c, _ := x.MachineStats(t.Context(), q, "rack"); c.Counts != counts || c.MachinesByBlocker["disk"] != blocked || len(c.ByLabelValue) > store.MaxGroups {
+			t.Fatalf("%+v: counted %+v and %v in %d groups, want %+v and %d", q, c.Counts, c.MachinesByBlocker, len(c.ByLabelValue), counts, blocked)
 		}
 	}
 
@@ -112,7 +112,7 @@ func TestIndexAgreesWithRows(t *testing.T) {
 }
 
 func TestSearchFindsUnchangedMachinesWhileOthersChange(t *testing.T) {
-	const stable = 2 * blocksPerLock * maxBlock
+	const stable = 2 * blocksPerLock * maxBlockEntries
 	r := rand.New(rand.NewPCG(3, 4))
 	var x Index
 	for slot := range uint32(stable) {
@@ -128,7 +128,7 @@ func TestSearchFindsUnchangedMachinesWhileOthersChange(t *testing.T) {
 		}
 	})
 
-	q := Query{Selection: store.Selection{Owner: "ola"}, LastCheckIn: func(uint32) int64 { return 0 }}
+	q := Query{Selection: store.Selection{Owner: "ola"}, LastCheckInMicros: func(uint32) int64 { return 0 }}
 	for range 50 {
 		if c, err := x.MachineStats(t.Context(), q, ""); err != nil || c.All != stable {
 			t.Fatalf(`Census(q, ""): got All %v, error %v; want All = %v and no error`, c.All, err, stable)
@@ -154,11 +154,11 @@ func BenchmarkMillion(b *testing.B) {
 	}
 
 	size := heap() - before
-	q := Query{Selection: store.Selection{Now: now}, LastCheckIn: func(slot uint32) int64 { return checkIns[slot] }}
+	q := Query{Selection: store.Selection{Now: now}, LastCheckInMicros: func(slot uint32) int64 { return checkIns[slot] }}
 	for name, run := range map[string]func(){
 		"census": func() { x.MachineStats(b.Context(), q, "") },
 		"groups": func() { x.MachineStats(b.Context(), q, "lot") },
-		"labels": func() { x.Labels("rack=", wire.MaxPageSize) },
+		"labels": func() { x.CompleteLabels("rack=", wire.MaxPageSize) },
 		"names":  func() { x.Find(b.Context(), q, wire.MachineSortKey{Name: "node-05"}, wire.MaxPageSize) },
 	} {
 		b.Run(name, func(b *testing.B) {

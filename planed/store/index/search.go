@@ -15,9 +15,9 @@ import (
 // check-ins, because a plain check-in must not wait for the index lock.
 type Query struct {
 	store.Selection
-	Epoch machine.Epoch
-	// LastCheckIn returns the time of a machine's last check-in in microseconds since 1970, or 0.
-	LastCheckIn func(slot uint32) int64
+	PlaneEpoch machine.Epoch
+	// LastCheckInMicros returns the time of a machine's last check-in in microseconds since 1970, or 0.
+	LastCheckInMicros func(slot uint32) int64
 }
 
 // Indexes into the presences array.
@@ -29,8 +29,8 @@ const (
 
 var presences = [...]string{present: wire.Present, absent: wire.Absent, never: wire.Never}
 
-// byState holds one value for each combination of traits and presence.
-type byState[T any] [machine.TraitsLimit][len(presences)]T
+// stateTable holds one value for each combination of traits and presence.
+type stateTable[T any] [machine.TraitsLimit][len(presences)]T
 
 // blocksPerLock is how many blocks a search reads before it releases the lock.
 const blocksPerLock = 32
@@ -40,23 +40,23 @@ type search struct {
 	Query
 	onMatch func(b *block, i, presence int) (more bool) // runs with the lock held
 
-	namePrefix          string // all selected names start with this text
-	required, forbidden []term // required and forbidden terms; valid only while the lock is held
-	prepared            bool   // whether prepare has set the fields below
-	selectedStates      byState[bool]
-	presentSince, now   int64 // a machine whose last check-in is between these times is present
+	namePrefix                    string   // all selected names start with this text
+	requiredTerms, forbiddenTerms []termID // required and forbidden terms; valid only while the lock is held
+	statesComputed                bool     // whether prepare has set the fields below
+	selectedStates                stateTable[bool]
+	presentSinceMicros, nowMicros int64 // a machine whose last check-in is between these times is present
 }
 
 // runSearch calls s.onMatch for each selected entry after the given sort key.
 func (x *Index) runSearch(ctx context.Context, s *search, after wire.MachineSortKey) error {
-	if s.namePrefix = cmp.Or(s.Name, s.NamePrefix); s.namePrefix == "" && !wire.MayBeMachineIDPrefix(s.Prefix) {
-		s.namePrefix = s.Prefix
+	if s.namePrefix = cmp.Or(s.Name, s.NamePrefix); s.namePrefix == "" && !wire.MayBeMachineIDPrefix(s.NameOrIDPrefix) {
+		s.namePrefix = s.NameOrIDPrefix
 	}
 	if after.Name < s.namePrefix {
 		after = wire.MachineSortKey{Name: s.namePrefix}
 	}
 
-	for more := true; more; after, more = x.searchBlocks(s, after) {
+	for more := true; more; after, more = x.searchNextBlocks(s, after) {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
@@ -65,16 +65,16 @@ func (x *Index) runSearch(ctx context.Context, s *search, after wire.MachineSort
 	return nil
 }
 
-// searchBlocks searches the next blocks. If more is true, the next step must resume after the returned sort key.
-func (x *Index) searchBlocks(s *search, after wire.MachineSortKey) (last wire.MachineSortKey, more bool) {
+// searchNextBlocks searches the next blocks. If more is true, the next step must resume after the returned sort key.
+func (x *Index) searchNextBlocks(s *search, after wire.MachineSortKey) (last wire.MachineSortKey, more bool) {
 	x.mu.RLock()
 	defer x.mu.RUnlock()
 
-	if s.resolveTerms(&x.terms); slices.Contains(s.required, 0) {
+	if s.resolveTerms(&x.terms); slices.Contains(s.requiredTerms, 0) {
 		return last, false
 	}
 
-	n, i := x.seek(after)
+	n, i := x.seekAfter(after)
 	for end := min(n+blocksPerLock, len(x.blocks)); n < end; n, i = n+1, 0 {
 		if !s.searchBlock(x.blocks[n], i) {
 			return last, false
@@ -90,39 +90,39 @@ func (x *Index) searchBlocks(s *search, after wire.MachineSortKey) (last wire.Ma
 }
 
 // resolveTerms finds the terms that an entry must have, and those that it must not have.
-func (s *search) resolveTerms(d *dictionary) {
-	s.required, s.forbidden = s.required[:0], s.forbidden[:0]
+func (s *search) resolveTerms(d *termDictionary) {
+	s.requiredTerms, s.forbiddenTerms = s.requiredTerms[:0], s.forbiddenTerms[:0]
 	for _, c := range s.Labels {
 		if t := d.termByPair[c.Key][c.Value]; !c.Negated {
-			s.required = append(s.required, t)
+			s.requiredTerms = append(s.requiredTerms, t)
 		} else if t != 0 {
-			s.forbidden = append(s.forbidden, t)
+			s.forbiddenTerms = append(s.forbiddenTerms, t)
 		}
 	}
 
 	for _, c := range [...][2]string{{keyOwner, s.Owner}, {keyVersion, s.AgentVersion}, {keyBlocker, s.Blocker}} {
 		if c[1] != "" {
-			s.required = append(s.required, d.termByPair[c[0]][c[1]])
+			s.requiredTerms = append(s.requiredTerms, d.termByPair[c[0]][c[1]])
 		}
 	}
 }
 
 // searchBlock searches a block from entry i on. It returns false if the search has ended.
 func (s *search) searchBlock(b *block, i int) bool {
-	possible := containsAll(b.terms, s.required)
-	byName, byTerms := s.namePrefix != "" || s.Prefix != "", len(s.required)+len(s.forbidden) > 0
-	candidates, more := make([]int, 0, maxBlock), true
+	possible := containsAll(b.packedTerms, s.requiredTerms)
+	byName, byTerms := s.namePrefix != "" || s.NameOrIDPrefix != "", len(s.requiredTerms)+len(s.forbiddenTerms) > 0
+	candidates, more := make([]int, 0, maxBlockEntries), true
 	for ; i < len(b.entries); i++ {
-		if more = !byName || !s.isPastRange(b.name(i)); !more || !possible {
+		if more = !byName || !s.isPastNameRange(b.name(i)); !more || !possible {
 			break
 		}
 
 		e := &b.entries[i]
-		if (byName && !s.selectsName(b.name(i), e.id[:])) || (byTerms && !s.selectsTerms(b.termsOf(i))) {
+		if (byName && !s.selectsNameOrID(b.name(i), e.machineID[:])) || (byTerms && !s.selectsTerms(b.termsOf(i))) {
 			continue
 		}
-		if !s.prepared {
-			s.prepare()
+		if !s.statesComputed {
+			s.precomputeStates()
 		}
 		if s.selectedStates[e.traits] != [len(presences)]bool{} {
 			candidates = append(candidates, i)
@@ -131,13 +131,13 @@ func (s *search) searchBlock(b *block, i int) bool {
 
 	// The last check-in times are scattered in memory. Reading them in a separate loop lets the processor fetch
 	// many at once.
-	var last [maxBlock]int64
+	var last [maxBlockEntries]int64
 	for n, i := range candidates {
-		last[n] = s.LastCheckIn(b.entries[i].slot)
+		last[n] = s.LastCheckInMicros(b.entries[i].machineSlot)
 	}
 
 	for n, i := range candidates {
-		if p := s.presence(last[n], b.entries[i].interval); s.selectedStates[b.entries[i].traits][p] && !s.onMatch(b, i, p) {
+		if p := s.presenceIndex(last[n], b.entries[i].checkInInterval); s.selectedStates[b.entries[i].traits][p] && !s.onMatch(b, i, p) {
 			return false
 		}
 	}
@@ -145,23 +145,23 @@ func (s *search) searchBlock(b *block, i int) bool {
 	return more
 }
 
-// isPastRange reports whether name sorts after every name that the query can match.
-func (s *search) isPastRange(name []byte) bool {
+// isPastNameRange reports whether name sorts after every name that the query can match.
+func (s *search) isPastNameRange(name []byte) bool {
 	return !hasPrefix(name, s.namePrefix) || (s.Name != "" && string(name) != s.Name)
 }
 
-func (s *search) selectsName(name, id []byte) bool {
-	return hasPrefix(name, s.NamePrefix) && (hasPrefix(name, s.Prefix) || hasPrefix(id, s.Prefix))
+func (s *search) selectsNameOrID(name, id []byte) bool {
+	return hasPrefix(name, s.NamePrefix) && (hasPrefix(name, s.NameOrIDPrefix) || hasPrefix(id, s.NameOrIDPrefix))
 }
 
-func (s *search) selectsTerms(have []term) bool {
-	return containsAll(have, s.required) && !slices.ContainsFunc(s.forbidden, func(t term) bool { return slices.Contains(have, t) })
+func (s *search) selectsTerms(have []termID) bool {
+	return containsAll(have, s.requiredTerms) && !slices.ContainsFunc(s.forbiddenTerms, func(t termID) bool { return slices.Contains(have, t) })
 }
 
-// prepare precomputes which states are selected. It runs lazily, so a search for an unknown name skips this
+// precomputeStates precomputes which states are selected. It runs lazily, so a search for an unknown name skips this
 // work.
-func (s *search) prepare() {
-	s.prepared, s.presentSince, s.now = true, s.Policy.PresenceCutoff(s.Now, s.Epoch).UnixMicro(), s.Now.UnixMicro()
+func (s *search) precomputeStates() {
+	s.statesComputed, s.presentSinceMicros, s.nowMicros = true, s.Policy.PresenceCutoff(s.Now, s.PlaneEpoch).UnixMicro(), s.Now.UnixMicro()
 	for traits := range machine.TraitsLimit {
 		for p, presence := range presences {
 			s.selectedStates[traits][p] = s.MatchesState(traits.State(presence))
@@ -169,14 +169,14 @@ func (s *search) prepare() {
 	}
 }
 
-func (s *search) presence(last int64, own machine.OwnInterval) int {
+func (s *search) presenceIndex(last int64, own machine.OwnInterval) int {
 	switch {
 	case last == 0:
 		return never
-	case last > s.now || own != 0:
-		presence, _ := s.Policy.WithOwnInterval(own).Presence(time.UnixMicro(last), s.Now, s.Epoch)
+	case last > s.nowMicros || own != 0:
+		presence, _ := s.Policy.WithOwnInterval(own).Presence(time.UnixMicro(last), s.Now, s.PlaneEpoch)
 		return slices.Index(presences[:], presence)
-	case last < s.presentSince:
+	case last < s.presentSinceMicros:
 		return absent
 	}
 	return present
@@ -186,7 +186,7 @@ func hasPrefix(b []byte, prefix string) bool {
 	return len(b) >= len(prefix) && string(b[:len(prefix)]) == prefix
 }
 
-func containsAll(have, want []term) bool {
+func containsAll(have, want []termID) bool {
 	for _, t := range want {
 		if !slices.Contains(have, t) {
 			return false
@@ -209,17 +209,17 @@ func (x *Index) Find(ctx context.Context, q Query, after wire.MachineSortKey, li
 
 // MachineStats implements store.Lists.MachineStats.
 func (x *Index) MachineStats(ctx context.Context, q Query, label string) (store.MachineStats, error) {
-	c := store.MachineStats{Blockers: map[string]int{}, Groups: map[string]*store.Counts{}}
-	groups, rest := map[string]*byState[int]{}, new(byState[int])
+	c := store.MachineStats{MachinesByBlocker: map[string]int{}, ByLabelValue: map[string]*store.Counts{}}
+	groups, rest := map[string]*stateTable[int]{}, new(stateTable[int])
 	err := x.runSearch(ctx, &search{Query: q, onMatch: func(b *block, i, presence int) bool {
 		group := rest
-		var terms []term
+		var terms []termID
 		if label != "" || b.entries[i].hasBlockers {
 			terms = b.termsOf(i)
 		}
 
 		for _, t := range terms {
-			switch m := &x.terms.pairs[t]; m.key {
+			switch m := &x.terms.pairByTerm[t]; m.key {
 			case keyOwner, keyVersion:
 			case keyBlocker:
 				c.AddBlocker(m.value, presences[presence], 1)
@@ -227,7 +227,7 @@ func (x *Index) MachineStats(ctx context.Context, q Query, label string) (store.
 				if g := groups[m.value]; g != nil {
 					group = g
 				} else if len(groups) < store.MaxGroups {
-					group = new(byState[int])
+					group = new(stateTable[int])
 					groups[m.value] = group
 				}
 			}
@@ -237,7 +237,7 @@ func (x *Index) MachineStats(ctx context.Context, q Query, label string) (store.
 		return true
 	}}, wire.MachineSortKey{})
 
-	sum := func(group *byState[int]) (counts store.Counts) {
+	sum := func(group *stateTable[int]) (counts store.Counts) {
 		for traits := range machine.TraitsLimit {
 			for p, n := range group[traits] {
 				state := traits.State(presences[p])
@@ -250,7 +250,7 @@ func (x *Index) MachineStats(ctx context.Context, q Query, label string) (store.
 
 	c.Ungrouped = sum(rest)
 	for value, group := range groups {
-		c.Groups[value] = new(sum(group))
+		c.ByLabelValue[value] = new(sum(group))
 	}
 
 	return c, err

@@ -7,8 +7,8 @@ import (
 	"fleet.example/fleet/planed/machine"
 )
 
-// term is a number that stands for a key-value pair. The value 0 is never assigned.
-type term uint32
+// termID is a number that stands for a key-value pair. The value 0 is never assigned.
+type termID uint32
 
 // Keys of the terms that are not labels. They cannot collide with label keys, which never start with "@".
 const (
@@ -18,12 +18,12 @@ const (
 	keyBlocker     = reservedPrefix + "blocker"
 )
 
-// dictionary holds the terms that are in use. It drops unused terms, because a machine can report a new version
+// termDictionary holds the terms that are in use. It drops unused terms, because a machine can report a new version
 // or blocker with every check-in.
-type dictionary struct {
-	termByPair map[string]map[string]term // by key and value
-	pairs      []termPair                 // by term
-	free       []term
+type termDictionary struct {
+	termByPair map[string]map[string]termID // by key and value
+	pairByTerm []termPair                   // by term
+	freeTerms  []termID
 }
 
 type termPair struct {
@@ -31,81 +31,81 @@ type termPair struct {
 	refCount   int
 }
 
-// acquireAll appends the terms of a row in ascending order, and increments their reference counts.
-func (d *dictionary) acquireAll(terms []term, r *machine.Row) []term {
+// acquireRowTerms appends the terms of a row in ascending order, and increments their reference counts.
+func (d *termDictionary) acquireRowTerms(terms []termID, r *machine.Row) []termID {
 	terms = append(terms, d.intern(keyOwner, r.Owner), d.intern(keyVersion, r.Reported.Version))
 	for key, value := range r.Labels {
 		terms = append(terms, d.intern(key, value))
 	}
 
-	for _, code := range r.BlockerCodes() {
+	for _, code := range r.IndexedBlockerCodes() {
 		terms = append(terms, d.intern(keyBlocker, code))
 	}
 
 	slices.Sort(terms)
 	terms = slices.Compact(terms) // two blockers can have the same code
 	for _, t := range terms {
-		d.pairs[t].refCount++
+		d.pairByTerm[t].refCount++
 	}
 
 	return terms
 }
 
 // intern returns the term for a key-value pair, assigning a new one if necessary.
-func (d *dictionary) intern(key, value string) term {
+func (d *termDictionary) intern(key, value string) termID {
 	if t := d.termByPair[key][value]; t != 0 {
 		return t
 	}
 	if d.termByPair == nil {
-		d.termByPair, d.pairs = map[string]map[string]term{}, make([]termPair, 1)
+		d.termByPair, d.pairByTerm = map[string]map[string]termID{}, make([]termPair, 1)
 	}
 
 	key, value = strings.Clone(key), strings.Clone(value) // a substring would keep its whole record in memory
-	t := term(len(d.pairs))
-	if last := len(d.free) - 1; last >= 0 {
-		t, d.free = d.free[last], d.free[:last]
+	t := termID(len(d.pairByTerm))
+	if last := len(d.freeTerms) - 1; last >= 0 {
+		t, d.freeTerms = d.freeTerms[last], d.freeTerms[:last]
 	} else {
-		d.pairs = append(d.pairs, termPair{})
+		d.pairByTerm = append(d.pairByTerm, termPair{})
 	}
 
 	if d.termByPair[key] == nil {
-		d.termByPair[key] = map[string]term{}
+		d.termByPair[key] = map[string]termID{}
 	}
 
-	d.termByPair[key][value], d.pairs[t] = t, termPair{key: key, value: value}
+	d.termByPair[key][value], d.pairByTerm[t] = t, termPair{key: key, value: value}
 	return t
 }
 
-func (d *dictionary) release(terms []term) {
+func (d *termDictionary) release(terms []termID) {
 	for _, t := range terms {
-		m := &d.pairs[t]
+		m := &d.pairByTerm[t]
 		if m.refCount--; m.refCount > 0 {
 			continue
 		}
 		if delete(d.termByPair[m.key], m.value); len(d.termByPair[m.key]) == 0 {
 			delete(d.termByPair, m.key)
 		}
-		*m, d.free = termPair{}, append(d.free, t)
+		*m, d.freeTerms = termPair{}, append(d.freeTerms, t)
 	}
 }
 
-// Labels implements store.Lists.Labels.
-func (x *Index) Labels(prefix string, limit int) []string {
+// CompleteLabels implements store.Lists.CompleteLabels.
+func (x *Index) CompleteLabels(prefix string, limit int) []string {
 	x.mu.RLock()
 	defer x.mu.RUnlock()
 	key, start, hasValue := strings.Cut(prefix, "=")
 	if !hasValue || strings.HasPrefix(key, reservedPrefix) {
-		return firstKeys(x.terms.termByPair, key, limit)
+		return smallestKeysWithPrefix(x.terms.termByPair, key, limit)
 	}
-	words := firstKeys(x.terms.termByPair[key], start, limit)
+	words := smallestKeysWithPrefix(x.terms.termByPair[key], start, limit)
 	for i := range words {
 		words[i] = key + "=" + words[i]
 	}
 	return words
 }
 
-// firstKeys returns, in sorted order, the first keys of m that start with prefix. It skips reserved keys.
-func firstKeys[V any](m map[string]V, prefix string, limit int) (keys []string) {
+// smallestKeysWithPrefix returns, in sorted order, the first keys of m that start with prefix. It skips reserved keys.
+func smallestKeysWithPrefix[V any](m map[string]V, prefix string, limit int) (keys []string) {
 	for k := range m {
 		pastLimit := len(keys) == limit && (limit == 0 || k > keys[limit-1])
 		if !strings.HasPrefix(k, prefix) || strings.HasPrefix(k, reservedPrefix) || pastLimit {

@@ -22,26 +22,26 @@ import (
 // batchCache.staleBatches names the batches that a transaction should update.
 type batchCache struct {
 	Reader
-	storeOpenedAt time.Time                // see order.Order.IsSilent
-	putOrder      func(*order.Order) error // takes note of an order that a planed without batches has changed
-	batches       map[uint64]*order.Batch  // nil for a batch that does not exist
-	reviewed      map[uint64]bool
-	changed       map[uint64]bool
-	needsCatchUp  map[uint64]bool // batches with an order that is unnoted, or that waits although the batch is closed
-	failed        []*order.Batch  // the batches that have failed in this operation
-	events        []audit.Event   // of the reviews
-	now           time.Time       // the time of the operation, as far as a review or the end of an order has shown it
+	storeOpenedAt      time.Time                // see order.Order.IsSilent
+	onOrderChanged     func(*order.Order) error // takes note of an order that a planed without batches has changed
+	batches            map[uint64]*order.Batch  // nil for a batch that does not exist
+	inFlightReviewed   map[uint64]bool
+	dirtyBatches       map[uint64]bool
+	needsReconcile     map[uint64]bool // batches with an order that is unnoted, or that waits although the batch is closed
+	newlyFailed        []*order.Batch  // the batches that have failed in this operation
+	pendingAuditEvents []audit.Event   // from reconciling the batches
+	latestTimeSeen     time.Time       // the time of the operation, as far as a review or the end of an order has shown it
 
-	unhealthy map[wire.ReleaseMark]bool // see isHeldForHealth
-	rows      map[string]*machine.Row   // see loadRows
+	heldForHealth map[wire.ReleaseMark]bool // see isHeldForHealth
+	machineRows   map[string]*machine.Row   // see loadMachineRows
 }
 
-// newBatchCache returns the cache for a snapshot.
-func (s *Core) newBatchCache(t Reader) *batchCache {
-	b := &batchCache{Reader: t, storeOpenedAt: s.backend.Epoch().OpenedAt, batches: map[uint64]*order.Batch{},
-		reviewed: map[uint64]bool{}, changed: map[uint64]bool{}, needsCatchUp: map[uint64]bool{}, unhealthy: map[wire.ReleaseMark]bool{},
-		rows: map[string]*machine.Row{}}
-	b.putOrder = func(o *order.Order) error {
+// newSnapshotBatchCache returns the cache for a snapshot.
+func (s *Core) newSnapshotBatchCache(t Reader) *batchCache {
+	b := &batchCache{Reader: t, storeOpenedAt: s.backend.Epoch().StoreOpenedAt, batches: map[uint64]*order.Batch{},
+		inFlightReviewed: map[uint64]bool{}, dirtyBatches: map[uint64]bool{}, needsReconcile: map[uint64]bool{}, heldForHealth: map[wire.ReleaseMark]bool{},
+		machineRows: map[string]*machine.Row{}}
+	b.onOrderChanged = func(o *order.Order) error {
 		_, err := b.recordOrderChange(o)
 		return err
 	}
@@ -50,19 +50,19 @@ func (s *Core) newBatchCache(t Reader) *batchCache {
 
 // batchCacheOf returns the cache of a transaction.
 func (s *Core) batchCacheOf(t *tx) *batchCache {
-	if t.cache == nil {
-		t.cache = s.newBatchCache(t.Tx)
-		t.cache.putOrder = func(o *order.Order) error { return s.putOrder(t, o) }
+	if t.batchCache == nil {
+		t.batchCache = s.newSnapshotBatchCache(t.Tx)
+		t.batchCache.onOrderChanged = func(o *order.Order) error { return s.putOrderStateChange(t, o) }
 	}
-	return t.cache
+	return t.batchCache
 }
 
 // staleBatches returns the batches whose records, or whose orders, are behind what the cache knows.
 func (b *batchCache) staleBatches() []uint64 {
-	return slices.AppendSeq(slices.Collect(maps.Keys(b.changed)), maps.Keys(b.needsCatchUp))
+	return slices.AppendSeq(slices.Collect(maps.Keys(b.dirtyBatches)), maps.Keys(b.needsReconcile))
 }
 
-func batchKey(submitter, id string) []byte { return []byte(id + "/" + submitter) }
+func batchIDKey(submitter, id string) []byte { return []byte(id + "/" + submitter) }
 
 func batchOrderKey(batch uint64, machine string) []byte { return append(SeqKey(batch), machine...) }
 
@@ -70,9 +70,9 @@ func decodeBatch(number, v []byte) (*order.Batch, error) {
 	if len(number) != 8 {
 		return nil, errors.New("the key of a batch is damaged")
 	}
-	b := &order.Batch{Number: binary.BigEndian.Uint64(number)}
+	b := &order.Batch{FirstOrderNumber: binary.BigEndian.Uint64(number)}
 	if err := json.Unmarshal(v, b); err != nil {
-		return nil, fmt.Errorf("cannot read batch %d: %s", b.Number, err)
+		return nil, fmt.Errorf("cannot read batch %d: %s", b.FirstOrderNumber, err)
 	}
 	return b, nil
 }
@@ -94,20 +94,20 @@ func (b *batchCache) byNumber(number uint64) (batch *order.Batch, err error) {
 
 // byID returns a person's batch with this ID, or nil.
 func (b *batchCache) byID(submitter, id string) (*order.Batch, error) {
-	number := b.Get(BatchIDs, batchKey(submitter, id))
+	number := b.Get(BatchIDs, batchIDKey(submitter, id))
 	if len(number) != 8 {
 		return nil, nil
 	}
 	return b.byNumber(binary.BigEndian.Uint64(number))
 }
 
-// currentOrder returns a machine's current order in a batch, or nil.
-func currentOrder(t Reader, batch uint64, machine string) (*order.Order, error) {
+// currentBatchOrder returns a machine's current order in a batch, or nil.
+func currentBatchOrder(t Reader, batch uint64, machine string) (*order.Order, error) {
 	number := t.Get(BatchOrders, batchOrderKey(batch, machine))
 	if number == nil {
 		return nil, nil
 	}
-	o, err := orderAt(t, number)
+	o, err := orderByNumberKey(t, number)
 	if errors.Is(err, store.ErrNotFound) {
 		return nil, nil
 	}
@@ -121,29 +121,29 @@ func (b *batchCache) recordOrderChange(o *order.Order) ([]audit.Event, error) {
 		return nil, err
 	}
 
-	b.now = order.Later(b.now, o.EndedAt)
-	open := batch.Closed == ""
-	events := batch.RecordOrderChange(o, b.now)
-	if open && batch.Closed != "" {
-		b.failed = append(b.failed, batch)
+	b.latestTimeSeen = order.Later(b.latestTimeSeen, o.EndedAt)
+	open := batch.ClosedState == ""
+	events := batch.RecordOrderChange(o, b.latestTimeSeen)
+	if open && batch.ClosedState != "" {
+		b.newlyFailed = append(b.newlyFailed, batch)
 	}
 
-	b.changed[batch.Number] = true
+	b.dirtyBatches[batch.FirstOrderNumber] = true
 	return events, nil
 }
 
-// reviewInFlight compares the orders in flight with their records, and finds out which machines are silent. Batch.HoldReason is
+// reconcileInFlight compares the orders in flight with their records, and finds out which machines are silent. Batch.PacingHoldReason is
 // correct only afterwards.
-func (b *batchCache) reviewInFlight(batch *order.Batch, now time.Time) error {
-	if b.reviewed[batch.Number] {
+func (b *batchCache) reconcileInFlight(batch *order.Batch, now time.Time) error {
+	if b.inFlightReviewed[batch.FirstOrderNumber] {
 		return nil
 	}
 
-	b.reviewed[batch.Number] = true
-	b.now = order.Later(b.now, now)
+	b.inFlightReviewed[batch.FirstOrderNumber] = true
+	b.latestTimeSeen = order.Later(b.latestTimeSeen, now)
 	var numbers []uint64
 	for _, p := range batch.ClaimedOrders {
-		numbers = append(numbers, p.Number)
+		numbers = append(numbers, p.OrderNumber)
 	}
 
 	b.PrefetchKeys(Orders, numberKeys(numbers))
@@ -153,20 +153,20 @@ func (b *batchCache) reviewInFlight(batch *order.Batch, now time.Time) error {
 		return bytes.Contains(v, []byte(`"state":"running"`)) || bytes.Contains(v, []byte(`"state":"claimed"`))
 	})
 
-	returned, err := ordersAt(b, numbers)
+	returned, err := ordersByNumber(b, numbers)
 	if err != nil {
 		return err
 	}
 
 	for _, o := range returned {
-		if err := b.putOrder(o); err != nil {
+		if err := b.onOrderChanged(o); err != nil {
 			return err
 		}
 	}
 
-	b.PrefetchRenewals(batch.OverdueOrders(now))
-	if batch.UpdateSilence(b.RenewedAt, now, b.storeOpenedAt) {
-		b.changed[batch.Number] = true
+	b.PrefetchLeaseRenewals(batch.OrdersPastLease(now))
+	if batch.UpdateSilence(b.LeaseRenewedAt, now, b.storeOpenedAt) {
+		b.dirtyBatches[batch.FirstOrderNumber] = true
 	}
 
 	return b.refreshHolds(batch, now)
@@ -175,7 +175,7 @@ func (b *batchCache) reviewInFlight(batch *order.Batch, now time.Time) error {
 // refreshHolds compares the holds of a batch with the rows of their machines.
 func (b *batchCache) refreshHolds(batch *order.Batch, now time.Time) error {
 	var machines []string
-	for _, h := range batch.Holds {
+	for _, h := range batch.SlotHolds {
 		machines = append(machines, h.Machine)
 	}
 
@@ -184,27 +184,27 @@ func (b *batchCache) refreshHolds(batch *order.Batch, now time.Time) error {
 		return err
 	}
 
-	open := batch.Closed == ""
-	changed, events := batch.UpdateHolds(rows, now, b.storeOpenedAt)
+	open := batch.ClosedState == ""
+	changed, events := batch.UpdateSlotHolds(rows, now, b.storeOpenedAt)
 	if changed {
-		b.changed[batch.Number] = true
+		b.dirtyBatches[batch.FirstOrderNumber] = true
 	}
-	if open && batch.Closed != "" {
-		b.failed = append(b.failed, batch)
+	if open && batch.ClosedState != "" {
+		b.newlyFailed = append(b.newlyFailed, batch)
 	}
 
-	b.events = append(b.events, events...)
+	b.pendingAuditEvents = append(b.pendingAuditEvents, events...)
 	return nil
 }
 
-// pacedQueue returns a machine's queue, with what the batches say about each order.
-func (b *batchCache) pacedQueue(machine string, now time.Time) ([]order.QueueEntry, error) {
-	queue, err := QueueOf(b, machine)
+// queueWithBatchState returns a machine's queue, with what the batches say about each order.
+func (b *batchCache) queueWithBatchState(machine string, now time.Time) ([]order.QueueEntry, error) {
+	queue, err := OpenOrdersOf(b, machine)
 	if err != nil {
 		return nil, err
 	}
 
-	if err := markRolledBack(b, queue); err != nil {
+	if err := markHeldForRollback(b, queue); err != nil {
 		return nil, err
 	}
 
@@ -226,35 +226,35 @@ func (b *batchCache) pacedQueue(machine string, now time.Time) ([]order.QueueEnt
 			continue
 		}
 
-		if err := b.reviewInFlight(batch, now); err != nil {
+		if err := b.reconcileInFlight(batch, now); err != nil {
 			return nil, err
 		}
 
-		if e.HasBasis() {
-			if err := b.loadRows(machine); err != nil {
+		if e.NeedsBasisCheck() {
+			if err := b.loadMachineRows(machine); err != nil {
 				return nil, err
 			}
-			e.BasisConflicts = b.rows[machine] != nil && e.ConflictsWith(b.rows[machine])
+			e.BasisConflicts = b.machineRows[machine] != nil && e.BasisConflictsWith(b.machineRows[machine])
 		}
 
 		if e.RespectsHealthHold() {
-			if e.Unhealthy, err = b.isHeldForHealth(*e.Extra.Release); err != nil {
+			if e.VersionUnhealthy, err = b.isHeldForHealth(*e.Extra.Release); err != nil {
 				return nil, err
 			}
 		}
 
 		e.InSmallBatch = batch.IsSmall()
-		e.FreesSlotSoon = batch.FreesSlotSoon(now)
+		e.BatchFreesSlotSoon = batch.FreesSlotSoon(now)
 		e.VersionEstimate = batch.VersionEstimate()
-		e.Pollers = batch.Pollers()
+		e.BatchPollers = batch.PollersPerInterval()
 
-		e.BatchClosed = batch.Closed != ""
+		e.BatchClosed = batch.ClosedState != ""
 		switch {
 		case !e.BatchClosed:
-			e.HoldReason = batch.HoldReason()
+			e.HoldReason = batch.PacingHoldReason()
 		case !e.Claimed:
 			e.HoldReason = wire.OrderBatchFailed
-			b.needsCatchUp[batch.Number] = true
+			b.needsReconcile[batch.FirstOrderNumber] = true
 		}
 	}
 
@@ -262,33 +262,33 @@ func (b *batchCache) pacedQueue(machine string, now time.Time) ([]order.QueueEnt
 	return queue, nil
 }
 
-// loadRows reads the rows that the cache does not have yet, in one query.
-func (b *batchCache) loadRows(machines ...string) error {
-	missing := slices.DeleteFunc(slices.Clone(machines), func(id string) bool { return b.rows[id] != nil })
+// loadMachineRows reads the rows that the cache does not have yet, in one query.
+func (b *batchCache) loadMachineRows(machines ...string) error {
+	missing := slices.DeleteFunc(slices.Clone(machines), func(id string) bool { return b.machineRows[id] != nil })
 	if len(missing) == 0 {
 		return nil
 	}
 	rows, err := b.Machines(missing)
-	maps.Copy(b.rows, rows)
+	maps.Copy(b.machineRows, rows)
 	return err
 }
 
 // fillSilenceInputs fills in what order.Order.IsSilent needs.
 func (b *batchCache) fillSilenceInputs(orders []*order.Order, now time.Time) error {
-	if err := b.findAwaited(orders); err != nil {
+	if err := b.fillAwaitedReturns(orders); err != nil {
 		return err
 	}
 
-	occupying := slices.DeleteFunc(slices.Clone(orders), func(o *order.Order) bool { return !o.IsHeldByMachine() && o.Awaits == "" })
+	occupying := slices.DeleteFunc(slices.Clone(orders), func(o *order.Order) bool { return !o.IsClaimedOrRunning() && o.AwaitedEvent == "" })
 	var numbers, batches []uint64
 	for _, o := range occupying {
-		numbers, batches = append(numbers, o.Number), append(batches, o.Extra.BatchNumber)
+		numbers, batches = append(numbers, o.SeqNumber), append(batches, o.Extra.BatchNumber)
 	}
 
-	b.PrefetchRenewals(numbers)
+	b.PrefetchLeaseRenewals(numbers)
 	b.PrefetchKeys(Batches, numberKeys(batches))
 	for _, o := range occupying {
-		o.RenewedAt = b.RenewedAt(o.Number)
+		o.LeaseRenewedAt = b.LeaseRenewedAt(o.SeqNumber)
 		batch, err := b.byNumber(o.Extra.BatchNumber)
 		if err != nil {
 			return err
@@ -297,22 +297,22 @@ func (b *batchCache) fillSilenceInputs(orders []*order.Order, now time.Time) err
 			continue
 		}
 
-		if err := b.reviewInFlight(batch, now); err != nil {
+		if err := b.reconcileInFlight(batch, now); err != nil {
 			return err
 		}
-		o.FoundSilent = batch.IsOrderSilent(o.Number)
+		o.FoundSilent = batch.IsOrderSilent(o.SeqNumber)
 	}
 
 	return nil
 }
 
-// findAwaited sets Order.Awaits.
-func (b *batchCache) findAwaited(orders []*order.Order) error {
-	expected := slices.DeleteFunc(slices.Clone(orders), func(o *order.Order) bool { return o.Extra.Return == order.ReturnCondition{} })
-	rows, err := b.Machines(machinesOf(expected))
+// fillAwaitedReturns sets Order.AwaitedEvent.
+func (b *batchCache) fillAwaitedReturns(orders []*order.Order) error {
+	expected := slices.DeleteFunc(slices.Clone(orders), func(o *order.Order) bool { return o.Extra.ReturnCondition == order.ReturnCondition{} })
+	rows, err := b.Machines(uniqueMachineIDs(expected))
 	for _, o := range expected {
 		if r := rows[o.Machine]; r != nil && r.Deleted == nil {
-			o.Awaits = o.Extra.Return.Awaits(r, o.EndedAt)
+			o.AwaitedEvent = o.Extra.ReturnCondition.AwaitedEvent(r, o.EndedAt)
 		}
 	}
 	return err
@@ -326,12 +326,12 @@ func (b *batchCache) fillViewFields(orders []*order.Order, now time.Time) error 
 	}
 
 	waiting := slices.DeleteFunc(slices.Clone(orders), func(o *order.Order) bool { return o.State != wire.OrderWaiting })
-	if _, err := prefetchQueues(b, machinesOf(waiting)); err != nil {
+	if _, err := prefetchQueues(b, uniqueMachineIDs(waiting)); err != nil {
 		return err
 	}
 
-	withBasis := slices.DeleteFunc(slices.Clone(waiting), func(o *order.Order) bool { return o.Extra.Basis == nil })
-	if err := b.loadRows(machinesOf(withBasis)...); err != nil {
+	withBasis := slices.DeleteFunc(slices.Clone(waiting), func(o *order.Order) bool { return o.Extra.SignedBasis == nil })
+	if err := b.loadMachineRows(uniqueMachineIDs(withBasis)...); err != nil {
 		return err
 	}
 
@@ -344,7 +344,7 @@ func (b *batchCache) fillViewFields(orders []*order.Order, now time.Time) error 
 	queues := map[string][]order.QueueEntry{}
 	for _, o := range waiting {
 		if queues[o.Machine] == nil {
-			queue, err := b.pacedQueue(o.Machine, now)
+			queue, err := b.queueWithBatchState(o.Machine, now)
 			if err != nil {
 				return err
 			}
@@ -356,23 +356,23 @@ func (b *batchCache) fillViewFields(orders []*order.Order, now time.Time) error 
 	return nil
 }
 
-// currentOrders returns the current order of each machine of a batch.
-func currentOrders(t Reader, batch uint64) ([]*order.Order, error) {
-	numbers, err := numbersUnder(t, BatchOrders, SeqKey(batch))
+// currentBatchOrders returns the current order of each machine of a batch.
+func currentBatchOrders(t Reader, batch uint64) ([]*order.Order, error) {
+	numbers, err := indexNumbersWithPrefix(t, BatchOrders, SeqKey(batch))
 	if err != nil {
 		return nil, err
 	}
-	return ordersAt(t, numbers)
+	return ordersByNumber(t, numbers)
 }
 
-// tally counts the current orders of a batch that a person may see.
-func (b *batchCache) tally(batch *order.Batch, by machine.Requester, now time.Time) (order.Tally, error) {
+// tallyVisibleOrders counts the current orders of a batch that a person may see.
+func (b *batchCache) tallyVisibleOrders(batch *order.Batch, by machine.Requester, now time.Time) (order.Tally, error) {
 	tally := order.NewTally()
-	if err := b.reviewInFlight(batch, now); err != nil {
+	if err := b.reconcileInFlight(batch, now); err != nil {
 		return tally, err
 	}
 
-	orders, err := currentOrders(b, batch.Number)
+	orders, err := currentBatchOrders(b, batch.FirstOrderNumber)
 	if err != nil {
 		return tally, err
 	}
@@ -382,8 +382,8 @@ func (b *batchCache) tally(batch *order.Batch, by machine.Requester, now time.Ti
 	}
 
 	for _, o := range orders {
-		if o.IsBatchStale() || (o.State == wire.OrderWaiting && batch.Closed != "") {
-			b.needsCatchUp[batch.Number] = true
+		if o.IsBatchCountStale() || (o.State == wire.OrderWaiting && batch.ClosedState != "") {
+			b.needsReconcile[batch.FirstOrderNumber] = true
 		}
 		if o.VisibleTo(by) {
 			tally.Add(o, now, b.storeOpenedAt)
@@ -393,39 +393,39 @@ func (b *batchCache) tally(batch *order.Batch, by machine.Requester, now time.Ti
 	return tally, nil
 }
 
-// putBatches writes the batches that a transaction has changed. It records the result of a batch whose last order has
+// putChangedBatches writes the batches that a transaction has changed. It records the result of a batch whose last order has
 // ended, and deletes a batch whose last order is gone.
-func (s *Core) putBatches(t *tx) error {
-	for _, number := range slices.Sorted(maps.Keys(t.cache.changed)) {
-		b := t.cache.batches[number]
-		if b.Machines == 0 {
+func (s *Core) putChangedBatches(t *tx) error {
+	for _, number := range slices.Sorted(maps.Keys(t.batchCache.dirtyBatches)) {
+		b := t.batchCache.batches[number]
+		if b.MachinesWithOrders == 0 {
 			t.dropBatch(b)
 			continue
 		}
 
-		if b.Open == 0 && b.Result == nil {
-			now := order.Later(t.cache.now, b.SubmittedAt)
-			tally, err := t.cache.tally(b, machine.Requester{IsOwner: true}, now)
+		if b.OpenOrders == 0 && b.Result == nil {
+			now := order.Later(t.batchCache.latestTimeSeen, b.SubmittedAt)
+			tally, err := t.batchCache.tallyVisibleOrders(b, machine.Requester{HasOwnerRole: true}, now)
 			if err != nil {
 				return err
 			}
-			t.Append(b.Finish(tally, now)...)
+			t.AppendAudit(b.RecordResult(tally, now)...)
 		}
 
-		if err := t.updateReleaseStatus(b); err != nil {
+		if err := t.updateReleaseGoodVersions(b); err != nil {
 			return err
 		}
 		t.Put(Batches, SeqKey(number), mustJSON(b))
 	}
 
-	return t.Append(t.cache.events...)
+	return t.AppendAudit(t.batchCache.pendingAuditEvents...)
 }
 
 func (t *tx) dropBatch(b *order.Batch) {
-	t.Delete(Batches, SeqKey(b.Number))
-	t.Delete(BatchAbouts, SeqKey(b.Number))
+	t.Delete(Batches, SeqKey(b.FirstOrderNumber))
+	t.Delete(BatchAbouts, SeqKey(b.FirstOrderNumber))
 	// A later person with the submitter's name can have a batch with the same ID.
-	if key := batchKey(b.Submitter, b.ID); bytes.Equal(t.Get(BatchIDs, key), SeqKey(b.Number)) {
+	if key := batchIDKey(b.Submitter, b.ID); bytes.Equal(t.Get(BatchIDs, key), SeqKey(b.FirstOrderNumber)) {
 		t.Delete(BatchIDs, key)
 	}
 }

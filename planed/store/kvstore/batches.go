@@ -19,24 +19,24 @@ import (
 // batchNumbersByID returns the numbers of the batches with this ID. An empty submitter selects all persons.
 func batchNumbersByID(t Reader, id, submitter string) ([]uint64, error) {
 	if submitter == "" {
-		return numbersUnder(t, BatchIDs, batchKey("", id))
+		return indexNumbersWithPrefix(t, BatchIDs, batchIDKey("", id))
 	}
-	number := t.Get(BatchIDs, batchKey(submitter, id))
+	number := t.Get(BatchIDs, batchIDKey(submitter, id))
 	if len(number) != 8 {
 		return nil, nil
 	}
 	return []uint64{binary.BigEndian.Uint64(number)}, nil
 }
 
-// ordersOfBatches returns the numbers of the current orders in the batches that batchNumbersByID finds.
-func ordersOfBatches(t Reader, id, submitter string) (all []uint64, err error) {
+// batchOrderNumbers returns the numbers of the current orders in the batches that batchNumbersByID finds.
+func batchOrderNumbers(t Reader, id, submitter string) (all []uint64, err error) {
 	batches, err := batchNumbersByID(t, id, submitter)
 	if err != nil {
 		return nil, err
 	}
 
 	for _, batch := range batches {
-		numbers, err := numbersUnder(t, BatchOrders, SeqKey(batch))
+		numbers, err := indexNumbersWithPrefix(t, BatchOrders, SeqKey(batch))
 		if err != nil {
 			return nil, err
 		}
@@ -62,8 +62,8 @@ func (s *Core) Batch(ctx context.Context, submitter, id string, by machine.Reque
 func (s *Core) Batches(ctx context.Context, f store.BatchFilter, by machine.Requester) ([]wire.Batch, error) {
 	all := []wire.Batch{}
 	var abouts map[uint64]*wire.BatchAbout
-	candidates, err := view(ctx, s, func(t Reader) (found []*order.Batch, err error) {
-		if by, err = withJoinTime(t, by); err != nil {
+	candidates, err := viewWithResult(ctx, s, func(t Reader) (found []*order.Batch, err error) {
+		if by, err = withPersonCreatedAt(t, by); err != nil {
 			return nil, err
 		}
 		if found, err = findBatches(t, f, by); err != nil {
@@ -85,21 +85,21 @@ func (s *Core) Batches(ctx context.Context, f store.BatchFilter, by machine.Requ
 		// have corrected an outcome.
 		if b.Result != nil && b.FullyVisibleTo(by) && f.ID == "" {
 			v := b.View(b.Result.Tally, by)
-			v.About = abouts[b.Number]
+			v.About = abouts[b.FirstOrderNumber]
 			all = append(all, v)
 			continue
 		}
 
-		v, stale, err := s.viewBatch(ctx, b.Number, by, f.Now)
-		if err == nil && s.catchUpAll(ctx, stale, f.Now) {
-			v, _, err = s.viewBatch(ctx, b.Number, by, f.Now)
+		v, stale, err := s.viewBatch(ctx, b.FirstOrderNumber, by, f.Now)
+		if err == nil && s.reconcileBatches(ctx, stale, f.Now) {
+			v, _, err = s.viewBatch(ctx, b.FirstOrderNumber, by, f.Now)
 		}
 		if err != nil {
 			return nil, err
 		}
 
 		if v.Counts.All > 0 && (!f.Paused || v.State == wire.BatchPaused) {
-			v.About = abouts[b.Number]
+			v.About = abouts[b.FirstOrderNumber]
 			all = append(all, v)
 		}
 	}
@@ -131,9 +131,9 @@ func findBatches(t Reader, f store.BatchFilter, by machine.Requester) (found []*
 		}
 
 		selected := (f.Submitter == "" || b.Submitter == f.Submitter) && (f.EndedSince.IsZero() || b.EndedSince(f.EndedSince))
-		isPaused := b.Closed == "" && b.Result == nil && b.HoldReason() == wire.OrderWaitsBatchPaused
+		isPaused := b.ClosedState == "" && b.Result == nil && b.PacingHoldReason() == wire.OrderWaitsBatchPaused
 		selected = selected && (!f.Paused || isPaused)
-		if selected && (b.FullyVisibleTo(by) || slices.Contains(b.Owners, by.Person)) {
+		if selected && (b.FullyVisibleTo(by) || slices.Contains(b.MachineOwners, by.Person)) {
 			found = append(found, b)
 		}
 
@@ -141,7 +141,7 @@ func findBatches(t Reader, f store.BatchFilter, by machine.Requester) (found []*
 	}
 
 	if f.ID == "" {
-		err = t.Scan(Batches, Range{Before: SeqKey(math.MaxInt64), Hint: hint}, consider)
+		err = t.Scan(Batches, Range{ReverseBefore: SeqKey(math.MaxInt64), ValueSubstringHint: hint}, consider)
 	} else {
 		err = eachBatchByID(t, f, consider)
 	}
@@ -166,15 +166,15 @@ func eachBatchByID(t Reader, f store.BatchFilter, visit func(k, v []byte) error)
 	return nil
 }
 
-// viewBatch also returns the batches that need catchUp. The view counts no order if the batch is gone.
+// viewBatch also returns the batches that need reconcileBatch. The view counts no order if the batch is gone.
 func (s *Core) viewBatch(ctx context.Context, number uint64, by machine.Requester, now time.Time) (v wire.Batch, stale []uint64, err error) {
 	err = s.backend.View(ctx, func(t Reader) error {
-		cache := s.newBatchCache(t)
+		cache := s.newSnapshotBatchCache(t)
 		b, err := cache.byNumber(number)
 		if b == nil {
 			return err
 		}
-		tally, err := cache.tally(b, by, now)
+		tally, err := cache.tallyVisibleOrders(b, by, now)
 		v = b.View(tally, by)
 		stale = cache.staleBatches()
 		return err
@@ -183,43 +183,43 @@ func (s *Core) viewBatch(ctx context.Context, number uint64, by machine.Requeste
 	return v, stale, err
 }
 
-// catchUpAll calls catchUp for each batch, and reports whether one call has succeeded. It ignores errors, so that a
+// reconcileBatches calls reconcileBatch for each batch, and reports whether one call has succeeded. It ignores errors, so that a
 // batch can be read while the store cannot write.
-func (s *Core) catchUpAll(ctx context.Context, numbers []uint64, now time.Time) (some bool) {
+func (s *Core) reconcileBatches(ctx context.Context, numbers []uint64, now time.Time) (some bool) {
 	slices.Sort(numbers)
 	for _, number := range slices.Compact(numbers) {
-		err := s.catchUp(ctx, number, now)
+		err := s.reconcileBatch(ctx, number, now)
 		some = some || err == nil
 	}
 	return some
 }
 
-// catchUp does the work on a batch that a crash has interrupted or that a planed without batches has left undone. It
+// reconcileBatch does the work on a batch that a crash has interrupted or that a planed without batches has left undone. It
 // takes note of the orders that have ended and of silent machines, and cancels the waiting orders of a closed batch.
-func (s *Core) catchUp(ctx context.Context, number uint64, now time.Time) error {
+func (s *Core) reconcileBatch(ctx context.Context, number uint64, now time.Time) error {
 	var unnoted []uint64
 	var outdated, closed bool
 	err := s.backend.View(ctx, func(t Reader) error {
-		cache := s.newBatchCache(t)
+		cache := s.newSnapshotBatchCache(t)
 		b, err := cache.byNumber(number)
 		if b == nil {
 			return err
 		}
 
-		orders, err := currentOrders(t, number)
+		orders, err := currentBatchOrders(t, number)
 		if err != nil {
 			return err
 		}
 
 		for _, o := range orders {
-			if o.IsBatchStale() {
-				unnoted = append(unnoted, o.Number)
+			if o.IsBatchCountStale() {
+				unnoted = append(unnoted, o.SeqNumber)
 			}
 		}
 
-		err = cache.reviewInFlight(b, now)
-		outdated = cache.changed[number]
-		closed = b.Closed != ""
+		err = cache.reconcileInFlight(b, now)
+		outdated = cache.dirtyBatches[number]
+		closed = b.ClosedState != ""
 		return err
 	})
 	if err != nil {
@@ -228,7 +228,7 @@ func (s *Core) catchUp(ctx context.Context, number uint64, now time.Time) error 
 
 	for outdated || len(unnoted) > 0 {
 		group := unnoted[:min(cleanupGroupSize, len(unnoted))]
-		if err := s.update(ctx, func(t *tx) error { return s.recordMissedOrders(t, number, group, now) }); err != nil {
+		if err := s.update(ctx, func(t *tx) error { return s.syncOrdersToBatch(t, number, group, now) }); err != nil {
 			return err
 		}
 		unnoted = unnoted[len(group):]
@@ -236,33 +236,33 @@ func (s *Core) catchUp(ctx context.Context, number uint64, now time.Time) error 
 	}
 
 	if closed {
-		_, err = s.cancelWaitingOrders(ctx, number, now)
+		_, err = s.cancelClosedBatchOrders(ctx, number, now)
 	}
 
 	return err
 }
 
-// recordMissedOrders reviews a batch, and tells it about those of the orders that it has missed.
-func (s *Core) recordMissedOrders(t *tx, batch uint64, numbers []uint64, now time.Time) error {
+// syncOrdersToBatch reviews a batch, and tells it about those of the orders that it has missed.
+func (s *Core) syncOrdersToBatch(t *tx, batch uint64, numbers []uint64, now time.Time) error {
 	b, err := s.batchCacheOf(t).byNumber(batch)
 	if b == nil {
 		return err
 	}
 
-	if err := t.cache.reviewInFlight(b, now); err != nil {
+	if err := t.batchCache.reconcileInFlight(b, now); err != nil {
 		return err
 	}
 
-	orders, err := ordersAt(t, numbers)
+	orders, err := ordersByNumber(t, numbers)
 	if err != nil {
 		return err
 	}
 
 	for _, o := range orders {
-		if !o.IsBatchStale() {
+		if !o.IsBatchCountStale() {
 			continue
 		}
-		if err := s.putOrder(t, o); err != nil {
+		if err := s.putOrderStateChange(t, o); err != nil {
 			return err
 		}
 	}
@@ -270,27 +270,27 @@ func (s *Core) recordMissedOrders(t *tx, batch uint64, numbers []uint64, now tim
 	return nil
 }
 
-// cancelWaitingOrders cancels the waiting orders of a batch, as long as the batch is closed. It first stops the batches that
+// cancelClosedBatchOrders cancels the waiting orders of a batch, as long as the batch is closed. It first stops the batches that
 // catch up with its version, because nothing repeats it once the batch is empty.
-func (s *Core) cancelWaitingOrders(ctx context.Context, number uint64, now time.Time) (cancelled int, err error) {
-	if err := s.stopCatchingUp(ctx, number, now); err != nil {
+func (s *Core) cancelClosedBatchOrders(ctx context.Context, number uint64, now time.Time) (cancelled int, err error) {
+	if err := s.cancelCatchUpBatches(ctx, number, now); err != nil {
 		return 0, err
 	}
-	return s.endWaiting(ctx, number, now, func(b *order.Batch, o *order.Order) []audit.Event {
-		if b.Closed == "" { // a retry has begun
+	return s.endWaitingBatchOrders(ctx, number, now, func(b *order.Batch, o *order.Order) []audit.Event {
+		if b.ClosedState == "" { // a retry has begun
 			return nil
 		}
-		return b.WithdrawOrder(o, now)
+		return b.WithdrawAfterClose(o, now)
 	})
 }
 
-// endWaiting calls "end" for each waiting order of a batch, in several small transactions. The function returns no
-// events for an order that it leaves alone. endWaiting returns how many orders it has ended.
-func (s *Core) endWaiting(ctx context.Context, batch uint64, now time.Time, end func(*order.Batch, *order.Order) []audit.Event) (total int, err error) {
-	waiting, err := view(ctx, s, func(t Reader) ([]*order.Order, error) { return currentOrders(t, batch) })
+// endWaitingBatchOrders calls "end" for each waiting order of a batch, in several small transactions. The function returns no
+// events for an order that it leaves alone. endWaitingBatchOrders returns how many orders it has ended.
+func (s *Core) endWaitingBatchOrders(ctx context.Context, batch uint64, now time.Time, end func(*order.Batch, *order.Order) []audit.Event) (total int, err error) {
+	waiting, err := viewWithResult(ctx, s, func(t Reader) ([]*order.Order, error) { return currentBatchOrders(t, batch) })
 	waiting = slices.DeleteFunc(waiting, func(o *order.Order) bool { return o.State != wire.OrderWaiting })
 	for group := range slices.Chunk(waiting, cleanupGroupSize) {
-		n, err := updateWithResult(ctx, s, func(t *tx) (int, error) { return s.endGroup(t, batch, group, now, end) })
+		n, err := updateWithResult(ctx, s, func(t *tx) (int, error) { return s.endWaitingOrderGroup(t, batch, group, now, end) })
 		if err != nil {
 			return total, err
 		}
@@ -299,22 +299,22 @@ func (s *Core) endWaiting(ctx context.Context, batch uint64, now time.Time, end 
 	return total, err
 }
 
-func (s *Core) endGroup(t *tx, batch uint64, group []*order.Order, now time.Time, end func(*order.Batch, *order.Order) []audit.Event) (ended int, err error) {
+func (s *Core) endWaitingOrderGroup(t *tx, batch uint64, group []*order.Order, now time.Time, end func(*order.Batch, *order.Order) []audit.Event) (ended int, err error) {
 	b, err := s.batchCacheOf(t).byNumber(batch)
 	if b == nil {
 		return 0, err
 	}
 
-	if _, err := prefetchQueues(t, machinesOf(group)); err != nil {
+	if _, err := prefetchQueues(t, uniqueMachineIDs(group)); err != nil {
 		return 0, err
 	}
 
 	var numbers []uint64
 	for _, o := range group {
-		numbers = append(numbers, o.Number)
+		numbers = append(numbers, o.SeqNumber)
 	}
 
-	orders, err := ordersAt(t, numbers) // read them again, because they can have changed since the snapshot
+	orders, err := ordersByNumber(t, numbers) // read them again, because they can have changed since the snapshot
 	if err != nil {
 		return 0, err
 	}
@@ -332,7 +332,7 @@ func (s *Core) endGroup(t *tx, batch uint64, group []*order.Order, now time.Time
 		if len(events) == 0 {
 			continue
 		}
-		if err := errors.Join(s.putOrder(t, o, events...), s.refreshQueueSummary(t, o.Machine)); err != nil {
+		if err := errors.Join(s.putOrderStateChange(t, o, events...), s.refreshQueueSummary(t, o.Machine)); err != nil {
 			return 0, err
 		}
 		if o.State == wire.OrderCancelled {
@@ -354,7 +354,7 @@ func (s *Core) CancelBatch(ctx context.Context, submitter, id string, by machine
 		if out.by, err = t.verifyCaller(by); err != nil {
 			return out, err
 		}
-		out.batch, err = s.closeBatch(t, submitter, id, out.by, now)
+		out.batch, err = s.closeBatchIfAllowed(t, submitter, id, out.by, now)
 		return out, err
 	})
 	if err != nil {
@@ -362,20 +362,20 @@ func (s *Core) CancelBatch(ctx context.Context, submitter, id string, by machine
 	}
 
 	if found.batch.FullyVisibleTo(found.by) {
-		out.Cancelled, err = s.cancelWaitingOrders(ctx, found.batch.Number, now)
+		out.Cancelled, err = s.cancelClosedBatchOrders(ctx, found.batch.FirstOrderNumber, now)
 	} else {
-		out.Cancelled, err = s.endWaiting(ctx, found.batch.Number, now, func(_ *order.Batch, o *order.Order) []audit.Event {
+		out.Cancelled, err = s.endWaitingBatchOrders(ctx, found.batch.FirstOrderNumber, now, func(_ *order.Batch, o *order.Order) []audit.Event {
 			if !o.VisibleTo(found.by) {
 				return nil
 			}
-			return o.Withdraw("", by.Actor, now)
+			return o.EndAsCancelled("", by.AuditActor, now)
 		})
 	}
 	if err != nil {
 		return out, err
 	}
 
-	v, _, err := s.viewBatch(ctx, found.batch.Number, found.by, now)
+	v, _, err := s.viewBatch(ctx, found.batch.FirstOrderNumber, found.by, now)
 	if err == nil && v.Counts.All == 0 {
 		err = store.ErrNotFound
 	}
@@ -384,13 +384,13 @@ func (s *Core) CancelBatch(ctx context.Context, submitter, id string, by machine
 	return out, err
 }
 
-// closeBatch returns a batch, and closes it if the person may see all of it.
-func (s *Core) closeBatch(t *tx, submitter, id string, by machine.Requester, now time.Time) (*order.Batch, error) {
+// closeBatchIfAllowed returns a batch, and closes it if the person may see all of it.
+func (s *Core) closeBatchIfAllowed(t *tx, submitter, id string, by machine.Requester, now time.Time) (*order.Batch, error) {
 	b, err := s.batchCacheOf(t).byID(submitter, id)
 	switch {
 	case err != nil:
 		return nil, err
-	case b == nil, !b.FullyVisibleTo(by) && !slices.Contains(b.Owners, by.Person):
+	case b == nil, !b.FullyVisibleTo(by) && !slices.Contains(b.MachineOwners, by.Person):
 		return nil, store.ErrNotFound
 	case !b.FullyVisibleTo(by):
 		return b, nil
@@ -398,8 +398,8 @@ func (s *Core) closeBatch(t *tx, submitter, id string, by machine.Requester, now
 
 	events := b.Cancel(by, now)
 	if len(events) > 0 {
-		t.cache.changed[b.Number] = true
+		t.batchCache.dirtyBatches[b.FirstOrderNumber] = true
 	}
 
-	return b, t.Append(events...)
+	return b, t.AppendAudit(events...)
 }

@@ -17,28 +17,28 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-type enrollmentRecord struct {
-	Installation      hexDigest         `json:"installation"`
-	Credential        hexDigest         `json:"credential"`
-	Poll              hexDigest         `json:"poll"`
-	Report            wire.EnrollReport `json:"report"`
-	SealedAudienceKey []byte            `json:"sealed_address,omitempty"`
-	SealedRequest     []byte            `json:"sealed_request,omitempty"`
-	Readmission       *wire.Readmission `json:"readmission,omitempty"`
-	At                time.Time         `json:"at"`
-	ExpiresAt         time.Time         `json:"expires_at"`
+type enrollRequestRecord struct {
+	InstallationDigest hexDigest         `json:"installation"`
+	CredentialDigest   hexDigest         `json:"credential"`
+	PollSecretDigest   hexDigest         `json:"poll"`
+	Report             wire.EnrollReport `json:"report"`
+	SealedAudienceKey  []byte            `json:"sealed_address,omitempty"`
+	SealedRequest      []byte            `json:"sealed_request,omitempty"`
+	Readmission        *wire.Readmission `json:"readmission,omitempty"`
+	RequestedAt        time.Time         `json:"at"`
+	ExpiresAt          time.Time         `json:"expires_at"`
 }
 
-// EncodeRequest returns the record of a request for approval. The record does not contain r.From.
-func EncodeRequest(r enroll.Request) []byte {
-	return mustJSON(enrollmentRecord{Installation: hexDigest(r.Installation), Credential: hexDigest(r.Credential),
-		Poll: hexDigest(r.Poll), Report: r.Report, SealedAudienceKey: r.SealedAudienceKey,
-		SealedRequest: r.SealedRequest, Readmission: r.Readmission, At: r.At.UTC(), ExpiresAt: r.ExpiresAt.UTC()})
+// EncodeEnrollRequest returns the record of a request for approval. The record does not contain r.From.
+func EncodeEnrollRequest(r enroll.Request) []byte {
+	return mustJSON(enrollRequestRecord{InstallationDigest: hexDigest(r.InstallationDigest), CredentialDigest: hexDigest(r.CredentialDigest),
+		PollSecretDigest: hexDigest(r.PollSecretDigest), Report: r.Report, SealedAudienceKey: r.SealedAudienceKey,
+		SealedRequest: r.SealedImageRequest, Readmission: r.Readmission, RequestedAt: r.RequestedAt.UTC(), ExpiresAt: r.ExpiresAt.UTC()})
 }
 
-// DecodeRequest reads what EncodeRequest wrote. key is the digest of the code, in hexadecimal.
-func DecodeRequest(key, value []byte) (*enroll.PendingRequest, error) {
-	var r enrollmentRecord
+// DecodeEnrollRequest reads what EncodeEnrollRequest wrote. key is the digest of the code, in hexadecimal.
+func DecodeEnrollRequest(key, value []byte) (*enroll.PendingRequest, error) {
+	var r enrollRequestRecord
 	code, err := secret.ParseDigest(string(key))
 	if err == nil {
 		err = json.Unmarshal(value, &r)
@@ -46,47 +46,47 @@ func DecodeRequest(key, value []byte) (*enroll.PendingRequest, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot read a request for approval: %s", err)
 	}
-	return &enroll.PendingRequest{Code: code, LastPollAt: r.At, Request: enroll.Request{Installation: secret.Digest(r.Installation),
-		Credential: secret.Digest(r.Credential), Poll: secret.Digest(r.Poll), Report: r.Report, SealedAudienceKey: r.SealedAudienceKey,
-		SealedRequest: r.SealedRequest, Readmission: r.Readmission, At: r.At, ExpiresAt: r.ExpiresAt}}, nil
+	return &enroll.PendingRequest{CodeDigest: code, LastPollAt: r.RequestedAt, Request: enroll.Request{InstallationDigest: secret.Digest(r.InstallationDigest),
+		CredentialDigest: secret.Digest(r.CredentialDigest), PollSecretDigest: secret.Digest(r.PollSecretDigest), Report: r.Report, SealedAudienceKey: r.SealedAudienceKey,
+		SealedImageRequest: r.SealedRequest, Readmission: r.Readmission, RequestedAt: r.RequestedAt, ExpiresAt: r.ExpiresAt}}, nil
 }
 
-type enrolledRecord struct {
-	Machine      string    `json:"machine"`
-	Generation   int64     `json:"generation"`
-	Name         string    `json:"name,omitempty"`
-	Owner        string    `json:"owner"`
-	SealedSigner []byte    `json:"sealed_signer,omitempty"`
-	ExpiresAt    time.Time `json:"expires_at"`
+type approvalRecord struct {
+	MachineID            string    `json:"machine"`
+	CredentialGeneration int64     `json:"generation"`
+	MachineName          string    `json:"name,omitempty"`
+	Owner                string    `json:"owner"`
+	SealedSigner         []byte    `json:"sealed_signer,omitempty"`
+	ExpiresAt            time.Time `json:"expires_at"`
 }
 
-type guessRecord struct {
-	At enroll.WrongGuesses `json:"at"`
+type wrongCodeRecord struct {
+	GuessedAt enroll.WrongGuesses `json:"at"`
 }
 
-// findByCode looks up a code that a person entered. If the code is wrong, find records the failed attempt and returns
+// tryEnrollmentCode looks up a code that a person entered. If the code is wrong, it records the failed attempt and returns
 // ErrNoCode as "refusal". Returning it as err would roll back the transaction and lose that record.
-func (s *Core) findByCode(t *tx, code secret.Digest, by machine.Requester, now time.Time) (r *enroll.PendingRequest, refusal, err error) {
-	if err := t.checkSessionValid(by.Session); err != nil {
+func (s *Core) tryEnrollmentCode(t *tx, code secret.Digest, by machine.Requester, now time.Time) (r *enroll.PendingRequest, refusal, err error) {
+	if err := t.checkSessionValid(by.SessionDigest); err != nil {
 		return nil, nil, err
 	}
 
-	g, _, err := get[guessRecord](t.Tx, Guesses, by.Person)
+	g, _, err := getRecord[wrongCodeRecord](t.Tx, Guesses, by.Person)
 	if err != nil {
 		return nil, nil, err
 	}
 
-	if wait := g.At.BlockedFor(now); wait > 0 {
+	if wait := g.GuessedAt.BlockedFor(now); wait > 0 {
 		return nil, &store.TooManyGuessesError{Wait: wait}, nil
 	}
-	if r := t.PinEnrollment(code, now); r != nil {
+	if r := t.FindAndPinEnrollment(code, now); r != nil {
 		return r, nil, nil
 	}
 
-	g.At = g.At.Add(now.UTC())
+	g.GuessedAt = g.GuessedAt.Add(now.UTC())
 	t.Put(Guesses, []byte(by.Person), mustJSON(g))
-	return nil, store.ErrNoCode, t.Append(audit.Event{At: now, Actor: by.Actor, Action: "person.wrong_code", Subject: "person:" + by.Person,
-		Detail: map[string]string{"within_an_hour": strconv.Itoa(len(g.At))}})
+	return nil, store.ErrNoCode, t.AppendAudit(audit.Event{At: now, Actor: by.AuditActor, Action: "person.wrong_code", Subject: "person:" + by.Person,
+		Detail: map[string]string{"within_an_hour": strconv.Itoa(len(g.GuessedAt))}})
 }
 
 // LookUpCode finds a waiting machine.
@@ -97,7 +97,7 @@ func (s *Core) LookUpCode(ctx context.Context, code secret.Digest, by machine.Re
 	}
 
 	out, err := updateWithResult(ctx, s, func(t *tx) (outcome, error) {
-		r, refusal, err := s.findByCode(t, code, by, now)
+		r, refusal, err := s.tryEnrollmentCode(t, code, by, now)
 		if r == nil {
 			return outcome{refusal: refusal}, err
 		}
@@ -110,15 +110,15 @@ func (s *Core) LookUpCode(ctx context.Context, code secret.Digest, by machine.Re
 	return out.Request, err
 }
 
-// Decide approves or denies a waiting machine.
-func (s *Core) Decide(ctx context.Context, d store.Decision) (store.DecisionResult, error) {
+// DecideEnrollment approves or denies a waiting machine.
+func (s *Core) DecideEnrollment(ctx context.Context, d store.EnrollmentDecision) (store.DecisionResult, error) {
 	type outcome struct {
 		store.DecisionResult
 		refusal error
 	}
 
 	out, err := updateWithResult(ctx, s, func(t *tx) (o outcome, err error) {
-		r, refusal, err := s.findByCode(t, d.Code, d.By, d.At)
+		r, refusal, err := s.tryEnrollmentCode(t, d.CodeDigest, d.By, d.At)
 		if r == nil {
 			return outcome{refusal: refusal}, err
 		}
@@ -133,11 +133,11 @@ func (s *Core) Decide(ctx context.Context, d store.Decision) (store.DecisionResu
 
 		if !d.Approve {
 			t.RemoveEnrollment(r)
-			return o, t.Append(audit.Event{At: d.At, Actor: d.By.Actor, Action: "enroll.deny", Subject: "enrollment", Detail: detail})
+			return o, t.AppendAudit(audit.Event{At: d.At, Actor: d.By.AuditActor, Action: "enroll.deny", Subject: "enrollment", Detail: detail})
 		}
 
-		did, err := s.admit(t, machine.Admission{By: d.By, Installation: r.Installation, Credential: r.Credential, Name: d.Name, Labels: d.Labels,
-			Scope: r.Report.Scope, ServiceManager: r.Report.ServiceManager}, d.At)
+		did, err := s.admit(t, machine.Admission{By: d.By, Installation: r.InstallationDigest, CredentialDigest: r.CredentialDigest, Name: d.MachineName, Labels: d.Labels,
+			InstallScope: r.Report.Scope, ServiceManager: r.Report.ServiceManager}, d.At)
 		if err != nil {
 			return o, err
 		}
@@ -148,18 +148,18 @@ func (s *Core) Decide(ctx context.Context, d store.Decision) (store.DecisionResu
 		}
 
 		o.AdmitResult = did
-		rec := enrolledRecord{
-			Machine:    did.Row.ID,
-			Generation: did.Row.Credential.Generation,
-			Name:       did.Row.Name,
-			Owner:      did.Row.Owner,
-			ExpiresAt:  d.At.Add(enroll.RequestLifetime).UTC(),
+		rec := approvalRecord{
+			MachineID:            did.Row.ID,
+			CredentialGeneration: did.Row.Credential.Generation,
+			MachineName:          did.Row.Name,
+			Owner:                did.Row.Owner,
+			ExpiresAt:            d.At.Add(enroll.RequestLifetime).UTC(),
 		}
 
 		rec.SealedSigner = d.SealedSigner
-		t.Put(Approvals, []byte(r.Poll.Hex()), mustJSON(rec))
+		t.Put(Approvals, []byte(r.PollSecretDigest.Hex()), mustJSON(rec))
 		t.RemoveEnrollment(r)
-		return o, t.Append(audit.Event{At: d.At, Actor: d.By.Actor, Action: "enroll.approve", Subject: "machine:" + did.Row.ID, Detail: detail})
+		return o, t.AppendAudit(audit.Event{At: d.At, Actor: d.By.AuditActor, Action: "enroll.approve", Subject: "machine:" + did.Row.ID, Detail: detail})
 	})
 	if err == nil {
 		err = out.refusal
@@ -170,21 +170,21 @@ func (s *Core) Decide(ctx context.Context, d store.Decision) (store.DecisionResu
 
 // TakeApproval returns an approval and deletes it. If there is none, it returns ErrNotFound. A store calls TakeApproval
 // when a machine polls for a request that is no longer pending.
-func (s *Core) TakeApproval(ctx context.Context, poll secret.Digest, now time.Time) (store.PollResult, error) {
-	approval := func(t Reader) (store.PollResult, error) {
-		r, ok, err := get[enrolledRecord](t, Approvals, poll.Hex())
+func (s *Core) TakeApproval(ctx context.Context, poll secret.Digest, now time.Time) (store.EnrollmentStatus, error) {
+	approval := func(t Reader) (store.EnrollmentStatus, error) {
+		r, ok, err := getRecord[approvalRecord](t, Approvals, poll.Hex())
 		if !ok || !now.Before(r.ExpiresAt) {
-			return store.PollResult{}, cmp.Or(err, store.ErrNotFound)
+			return store.EnrollmentStatus{}, cmp.Or(err, store.ErrNotFound)
 		}
-		return store.PollResult{Machine: r.Machine, Generation: r.Generation, Name: r.Name, Owner: r.Owner, SealedSigner: r.SealedSigner}, nil
+		return store.EnrollmentStatus{Machine: r.MachineID, CredentialGeneration: r.CredentialGeneration, MachineName: r.MachineName, Owner: r.Owner, SealedSigner: r.SealedSigner}, nil
 	}
 
 	// Read first, so that unauthenticated callers cannot keep the writer busy.
-	if out, err := view(ctx, s, approval); err != nil {
+	if out, err := viewWithResult(ctx, s, approval); err != nil {
 		return out, err
 	}
 
-	return updateWithResult(ctx, s, func(t *tx) (store.PollResult, error) {
+	return updateWithResult(ctx, s, func(t *tx) (store.EnrollmentStatus, error) {
 		out, err := approval(t)
 		if err != nil {
 			return out, err
@@ -193,39 +193,41 @@ func (s *Core) TakeApproval(ctx context.Context, poll secret.Digest, now time.Ti
 	})
 }
 
-// AdmittedAs implements store.Enrollments.
-func (s *Core) AdmittedAs(ctx context.Context, installation, credential secret.Digest) (store.PollResult, error) {
-	return view(ctx, s, func(t Reader) (store.PollResult, error) { return admittedAs(t, installation, credential) })
+// FindAdmittedMachine implements store.Enrollments.
+func (s *Core) FindAdmittedMachine(ctx context.Context, installation, credential secret.Digest) (store.EnrollmentStatus, error) {
+	return viewWithResult(ctx, s, func(t Reader) (store.EnrollmentStatus, error) {
+		return findAdmittedMachine(t, installation, credential)
+	})
 }
 
-func admittedAs(t Reader, installation, credential secret.Digest) (store.PollResult, error) {
+func findAdmittedMachine(t Reader, installation, credential secret.Digest) (store.EnrollmentStatus, error) {
 	id := t.Get(Installations, []byte(installation.Hex()))
 	if id == nil {
-		return store.PollResult{}, nil
+		return store.EnrollmentStatus{}, nil
 	}
 
 	r, err := t.Machine(string(id))
 	if err != nil {
-		return store.PollResult{}, err
+		return store.EnrollmentStatus{}, err
 	}
-	if r.Credential.Classify(credential) != machinecred.Current {
-		return store.PollResult{HasOtherCredential: true}, nil
+	if r.Credential.ClassifySecret(credential) != machinecred.Current {
+		return store.EnrollmentStatus{HasOtherCredential: true}, nil
 	}
 
-	return store.PollResult{Machine: r.ID, Generation: r.Credential.Generation, Name: r.Name, Owner: r.Owner}, nil
+	return store.EnrollmentStatus{Machine: r.ID, CredentialGeneration: r.Credential.Generation, MachineName: r.Name, Owner: r.Owner}, nil
 }
 
-// WithoutAdmitted returns the requests that no person has admitted yet.
-func (s *Core) WithoutAdmitted(ctx context.Context, requests []enroll.Request) ([]enroll.Request, error) {
-	return view(ctx, s, func(t Reader) (waiting []enroll.Request, err error) {
+// UnadmittedRequests returns the requests that no person has admitted yet.
+func (s *Core) UnadmittedRequests(ctx context.Context, requests []enroll.Request) ([]enroll.Request, error) {
+	return viewWithResult(ctx, s, func(t Reader) (waiting []enroll.Request, err error) {
 		keys := make([][]byte, len(requests))
 		for i, r := range requests {
-			keys[i] = []byte(r.Installation.Hex())
+			keys[i] = []byte(r.InstallationDigest.Hex())
 		}
 
 		t.PrefetchKeys(Installations, keys)
 		for _, r := range requests {
-			admitted, err := admittedAs(t, r.Installation, r.Credential)
+			admitted, err := findAdmittedMachine(t, r.InstallationDigest, r.CredentialDigest)
 			if err != nil {
 				return nil, err
 			}

@@ -20,7 +20,7 @@ const (
 
 // historyOf treats a damaged record as empty, because the history must never make a check-in fail.
 func historyOf(t Reader, key string) history.Log {
-	log, _, _ := get[history.Log](t, Histories, key)
+	log, _, _ := getRecord[history.Log](t, Histories, key)
 	return log
 }
 
@@ -34,14 +34,14 @@ func (t *tx) changeHistory(key string, change func(*history.Log)) {
 	}
 }
 
-func (t *tx) recordReport(r *machine.Row, before history.Report, now time.Time) {
-	if after := history.ReportOf(r); before.Differs(after) {
-		t.changeHistory(r.ID, func(log *history.Log) { log.RecordReport(before, after, now) })
+func (t *tx) recordReportInHistory(r *machine.Row, before history.MachineSnapshot, now time.Time) {
+	if after := history.SnapshotOf(r); before.Differs(after) {
+		t.changeHistory(r.ID, func(log *history.Log) { log.RecordSnapshotChanges(before, after, now) })
 	}
 }
 
-// rowsWithHistories returns the machines that are not deleted, and prefetches their histories.
-func rowsWithHistories(t Reader, ids []string) (map[string]*machine.Row, error) {
+// liveRowsForHistory returns the machines that are not deleted, and prefetches their histories.
+func liveRowsForHistory(t Reader, ids []string) (map[string]*machine.Row, error) {
 	var keys [][]byte
 	for _, id := range ids {
 		keys = append(keys, []byte(id))
@@ -56,25 +56,25 @@ func rowsWithHistories(t Reader, ids []string) (map[string]*machine.Row, error) 
 func (s *Core) RecordPresence(ctx context.Context, seen []history.PresenceObservation) error {
 	var ids []string
 	for _, p := range seen {
-		ids = append(ids, p.Machine)
+		ids = append(ids, p.MachineID)
 	}
 
 	return s.update(ctx, func(t *tx) error {
-		rows, err := rowsWithHistories(t, ids)
+		rows, err := liveRowsForHistory(t, ids)
 		if err != nil {
 			return err
 		}
 		for _, p := range seen {
-			if rows[p.Machine] != nil {
-				t.changeHistory(p.Machine, func(log *history.Log) { log.RecordPresence(p) })
+			if rows[p.MachineID] != nil {
+				t.changeHistory(p.MachineID, func(log *history.Log) { log.RecordPresence(p) })
 			}
 		}
 		return nil
 	})
 }
 
-// RecordStart implements store.Events.
-func (s *Core) RecordStart(ctx context.Context, outage machine.Epoch, now time.Time) error {
+// RecordPlaneStart implements store.Events.
+func (s *Core) RecordPlaneStart(ctx context.Context, outage machine.Epoch, now time.Time) error {
 	return s.update(ctx, func(t *tx) error {
 		t.changeHistory(planeHistoryKey, func(log *history.Log) { log.RecordPlaneStart(outage, now) })
 		return nil
@@ -83,9 +83,9 @@ func (s *Core) RecordStart(ctx context.Context, outage machine.Epoch, now time.T
 
 // OpenAbsences implements store.Events.
 func (s *Core) OpenAbsences(ctx context.Context) (map[string]time.Time, error) {
-	return view(ctx, s, func(t Reader) (map[string]time.Time, error) {
+	return viewWithResult(ctx, s, func(t Reader) (map[string]time.Time, error) {
 		open := map[string]time.Time{}
-		err := eachContaining(t, Histories, []byte(`"open":true`), func(id string, log history.Log) error {
+		err := eachRecordContaining(t, Histories, []byte(`"open":true`), func(id string, log history.Log) error {
 			if since := log.AbsentSince(); !since.IsZero() {
 				open[id] = since
 			}
@@ -97,23 +97,23 @@ func (s *Core) OpenAbsences(ctx context.Context) (map[string]time.Time, error) {
 
 // Events implements store.Events.
 func (s *Core) Events(ctx context.Context, ids []string, since, now time.Time) (wire.Events, error) {
-	return view(ctx, s, func(t Reader) (wire.Events, error) {
+	return viewWithResult(ctx, s, func(t Reader) (wire.Events, error) {
 		doc := wire.Events{Schema: wire.SchemaEvents, DroppedUntil: map[string]wire.Time{}, Events: []wire.Event{}}
 		plane := historyOf(t, planeHistoryKey)
-		if plane.Began != 0 {
-			doc.RecordedSince = wire.TimeOrNil(time.Unix(plane.Began, 0))
+		if plane.RecordingBegan != 0 {
+			doc.RecordedSince = wire.TimeOrNil(time.Unix(plane.RecordingBegan, 0))
 		}
 
 		doc.Events = append(doc.Events, plane.Events(wire.MachineSortKey{}, since, now)...)
 		for group := range slices.Chunk(ids, 50) {
-			rows, err := rowsWithHistories(t, group)
+			rows, err := liveRowsForHistory(t, group)
 			if err != nil {
 				return doc, err
 			}
 
 			for _, id := range group {
 				if r := rows[id]; r != nil {
-					addHistory(&doc, r, historyOf(t, id), since, now)
+					appendMachineEvents(&doc, r, historyOf(t, id), since, now)
 				}
 				doc.MachinesCovered++
 				if len(doc.Events) >= eventsSoftLimit {
@@ -128,12 +128,12 @@ func (s *Core) Events(ctx context.Context, ids []string, since, now time.Time) (
 	})
 }
 
-func addHistory(doc *wire.Events, r *machine.Row, log history.Log, since, now time.Time) {
-	present := history.ReportOf(r)
+func appendMachineEvents(doc *wire.Events, r *machine.Row, log history.Log, since, now time.Time) {
+	present := history.SnapshotOf(r)
 	log.DropStalePeriods(present)
 	log.OpenMissingPeriods(present, r.LastCheckIn)
 	doc.Events = append(doc.Events, log.Events(wire.MachineSortKey{Name: r.Name, ID: r.ID}, since, now)...)
-	if log.Dropped > max(0, since.Unix()) {
-		doc.DroppedUntil[r.ID] = wire.Time{Time: time.Unix(log.Dropped, 0)}
+	if log.DroppedThrough > max(0, since.Unix()) {
+		doc.DroppedUntil[r.ID] = wire.Time{Time: time.Unix(log.DroppedThrough, 0)}
 	}
 }

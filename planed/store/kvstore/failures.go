@@ -13,36 +13,36 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// filterUnresolved applies store.OrderFilter.Unresolved to failed orders.
-func filterUnresolved(t Reader, failed []*order.Order, now time.Time) (open []*order.Order, err error) {
-	failed = slices.DeleteFunc(failed, func(o *order.Order) bool { return o.Extra.Resolved || !o.NeedsAttention(now) })
+// keepUnresolvedFailures applies store.OrderFilter.Unresolved to failed orders.
+func keepUnresolvedFailures(t Reader, failed []*order.Order, now time.Time) (open []*order.Order, err error) {
+	failed = slices.DeleteFunc(failed, func(o *order.Order) bool { return o.Extra.FailureResolved || !o.NeedsAttention(now) })
 	if len(failed) == 0 {
 		return nil, nil
 	}
 
-	rows, err := t.Machines(machinesOf(failed))
+	rows, err := t.Machines(uniqueMachineIDs(failed))
 	if err != nil {
 		return nil, err
 	}
 
-	failed = slices.DeleteFunc(failed, func(o *order.Order) bool { return o.OutdatedOn(rows[o.Machine]) })
+	failed = slices.DeleteFunc(failed, func(o *order.Order) bool { return o.IsResultOutdatedOn(rows[o.Machine]) })
 	var versions [][]byte
 	for _, o := range failed {
 		if o.Extra.Release != nil {
-			versions = append(versions, versionKey(o.Extra))
+			versions = append(versions, releaseOrderKey(o.Extra))
 		}
 	}
 
-	prefetchTargets(t, ReleaseOrders, versions)
+	prefetchIndexedOrders(t, ReleaseOrders, versions)
 	for _, o := range failed {
 		latest, err := latestAttempt(t, o)
 		if err != nil {
 			return nil, err
 		}
-		if latest == nil || (latest.Number != o.Number && (latest.Succeeded() || latest.NeedsAttention(now))) {
+		if latest == nil || (latest.SeqNumber != o.SeqNumber && (latest.Succeeded() || latest.NeedsAttention(now))) {
 			continue
 		}
-		o.Retrying = !wire.IsEndedOrderState(latest.StateAt(now))
+		o.RetryPending = !wire.IsEndedOrderState(latest.StateAt(now))
 		open = append(open, o)
 	}
 
@@ -53,18 +53,18 @@ func filterUnresolved(t Reader, failed []*order.Order, now time.Time) (open []*o
 // the machine no longer needs the order's version, or if the record of the last attempt is deleted.
 func latestAttempt(t Reader, o *order.Order) (*order.Order, error) {
 	if o.Extra.Release == nil {
-		if o.Extra.Retried {
-			return currentOrder(t, o.Extra.BatchNumber, o.Machine)
+		if o.Extra.RetriedInLaterRound {
+			return currentBatchOrder(t, o.Extra.BatchNumber, o.Machine)
 		}
 		return o, nil
 	}
 
-	number := t.Get(ReleaseOrders, versionKey(o.Extra))
+	number := t.Get(ReleaseOrders, releaseOrderKey(o.Extra))
 	if number == nil {
 		return nil, nil
 	}
 
-	latest, err := orderAt(t, number)
+	latest, err := orderByNumberKey(t, number)
 	if errors.Is(err, store.ErrNotFound) {
 		return nil, nil
 	}
@@ -72,60 +72,60 @@ func latestAttempt(t Reader, o *order.Order) (*order.Order, error) {
 	return latest, err
 }
 
-// resolveFailuresBefore resolves the failed updates of an agent or a list that a later update has made good, and the failures
+// resolveSupersededFailures resolves the failed updates of an agent or a list that a later update has made good, and the failures
 // that a batch corrects (see wire.IsCorrectionOf). Any submitter can claim either, so a limited person's order resolves nothing of others.
-func (t *tx) resolveFailuresBefore(success *order.Order, now time.Time) error {
-	person, _, err := get[personRecord](t, Persons, success.Extra.EffectivePerson(success.Submitter))
+func (t *tx) resolveSupersededFailures(success *order.Order, now time.Time) error {
+	person, _, err := getRecord[personRecord](t, Persons, success.Extra.EffectivePerson(success.Submitter))
 	if err != nil {
 		return err
 	}
 
-	numbers, err := numbersUnder(t, OrderIDs, []byte(success.Machine))
+	numbers, err := indexNumbersWithPrefix(t, OrderIDs, []byte(success.Machine))
 	if err != nil {
 		return err
 	}
 
-	earlier, err := ordersAt(t, slices.DeleteFunc(numbers, func(n uint64) bool { return n >= success.Number }))
+	earlier, err := ordersByNumber(t, slices.DeleteFunc(numbers, func(n uint64) bool { return n >= success.SeqNumber }))
 	for _, o := range earlier {
-		counts := person.person("").Role != wire.RoleLimited || o.Submitter == success.Submitter
+		counts := person.toPerson("").Role != wire.RoleLimited || o.Submitter == success.Submitter
 		updates := o.UpdatesAgentOrMembers() && o.Extra.Kind == success.Extra.Kind
-		unresolved := (o.Failed(now) || o.IsVoided()) && !o.Extra.Resolved
+		unresolved := (o.Failed(now) || o.IsVoidedByRestore()) && !o.Extra.FailureResolved
 		if counts && (updates || wire.IsCorrectionOf(success.Extra.Batch, o.Extra.Batch)) && unresolved {
-			o.Extra.Resolved = true
-			t.putRecords(o)
+			o.Extra.FailureResolved = true
+			t.putOrderAndExtra(o)
 		}
 	}
 
 	return err
 }
 
-// resolveEarlierRuns resolves the failures of a recurring job on the machine where it has now succeeded. It stops at the job's
+// resolveEarlierJobFailures resolves the failures of a recurring job on the machine where it has now succeeded. It stops at the job's
 // previous success, which has resolved the rest, so that a frequent job does not read its whole history each time.
-func (t *tx) resolveEarlierRuns(success *order.Order, now time.Time) error {
-	numbers, err := numbersUnder(t, OrderIDs, []byte(success.Machine))
+func (t *tx) resolveEarlierJobFailures(success *order.Order, now time.Time) error {
+	numbers, err := indexNumbersWithPrefix(t, OrderIDs, []byte(success.Machine))
 	if err != nil {
 		return err
 	}
 
-	numbers = slices.DeleteFunc(numbers, func(n uint64) bool { return n >= success.Number })
+	numbers = slices.DeleteFunc(numbers, func(n uint64) bool { return n >= success.SeqNumber })
 	slices.Sort(numbers)
 	slices.Reverse(numbers)
 
 	for page := range slices.Chunk(numbers, minCandidates) {
-		earlier, err := ordersAt(t, page)
+		earlier, err := ordersByNumber(t, page)
 		if err != nil {
 			return err
 		}
 
 		reachedSuccess := false
 		for _, o := range earlier {
-			if !o.IsSameJob(success) {
+			if !o.IsSameRecurringJob(success) {
 				continue
 			}
-			reachedSuccess = reachedSuccess || (o.Succeeded() && !o.LacksFiles)
-			if o.NeedsAttention(now) && !o.Extra.Resolved {
-				o.Extra.Resolved = true
-				t.putRecords(o)
+			reachedSuccess = reachedSuccess || (o.Succeeded() && !o.LacksFetchedFiles)
+			if o.NeedsAttention(now) && !o.Extra.FailureResolved {
+				o.Extra.FailureResolved = true
+				t.putOrderAndExtra(o)
 			}
 		}
 
@@ -137,8 +137,8 @@ func (t *tx) resolveEarlierRuns(success *order.Order, now time.Time) error {
 	return nil
 }
 
-// DismissOrders implements store.Orders.
-func (s *Core) DismissOrders(ctx context.Context, d wire.Dismissal, by machine.Requester, now time.Time) (count int, _ error) {
+// DismissFailedOrders implements store.Orders.
+func (s *Core) DismissFailedOrders(ctx context.Context, d wire.Dismissal, by machine.Requester, now time.Time) (count int, _ error) {
 	filter := store.OrderFilter{Unresolved: true, Machine: d.MachineID, Limit: cleanupGroupSize, Now: now}
 	for {
 		page, next, err := s.Orders(ctx, filter, by)
@@ -149,12 +149,12 @@ func (s *Core) DismissOrders(ctx context.Context, d wire.Dismissal, by machine.R
 		var numbers []uint64
 		for _, o := range page {
 			if d.All || (o.Submitter == d.Submitter && o.BatchOrID() == d.BatchID) {
-				numbers = append(numbers, o.Number)
+				numbers = append(numbers, o.SeqNumber)
 			}
 		}
 
 		if len(numbers) > 0 {
-			n, err := updateWithResult(ctx, s, func(t *tx) (int, error) { return t.dismiss(numbers, by, now) })
+			n, err := updateWithResult(ctx, s, func(t *tx) (int, error) { return t.dismissFailedOrders(numbers, by, now) })
 			if err != nil {
 				return count, err
 			}
@@ -164,29 +164,29 @@ func (s *Core) DismissOrders(ctx context.Context, d wire.Dismissal, by machine.R
 		if next == 0 {
 			return count, nil
 		}
-		filter.Before = next
+		filter.BeforeNumber = next
 	}
 }
 
-// dismiss reads the orders again, because they can have changed since the search.
-func (t *tx) dismiss(numbers []uint64, by machine.Requester, now time.Time) (int, error) {
+// dismissFailedOrders reads the orders again, because they can have changed since the search.
+func (t *tx) dismissFailedOrders(numbers []uint64, by machine.Requester, now time.Time) (int, error) {
 	by, err := t.verifyCaller(by)
 	if err != nil {
 		return 0, err
 	}
 
-	orders, err := ordersAt(t, numbers)
+	orders, err := ordersByNumber(t, numbers)
 	if err != nil {
 		return 0, err
 	}
 
 	var events []audit.Event
 	for _, o := range orders {
-		if o.VisibleTo(by) && o.NeedsAttention(now) && !o.Extra.Resolved {
-			events = append(events, o.Dismiss(by, now))
-			t.putRecords(o)
+		if o.VisibleTo(by) && o.NeedsAttention(now) && !o.Extra.FailureResolved {
+			events = append(events, o.DismissFailure(by, now))
+			t.putOrderAndExtra(o)
 		}
 	}
 
-	return len(events), t.Append(events...)
+	return len(events), t.AppendAudit(events...)
 }

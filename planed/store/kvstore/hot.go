@@ -12,63 +12,63 @@ import (
 // Hot holds the parts of a row that a plain check-in needs. It takes about 300 bytes and contains no pointers, so
 // that a hundred thousand of them cost the garbage collector nothing. The zero value accepts no credential.
 type Hot struct {
-	Credential         machinecred.Row
-	bodyDigest         [16]byte
-	instance           [32]byte // instance ID of the agentd run, padded with zeros
-	logsRequestedAt    int64    // this field and the next two: when the action was requested, in Unix milliseconds, or 0
-	RotateRequestedAt  int64
-	probeRequestedAt   int64
-	StagedAt           int64 // when the next generation was staged, or 0
-	oldSecretSeenAt    int64 // when a superseded secret was last presented
-	barredSecretSeenAt int64 // when a secret was last presented in place of a required certificate
-	CertExpiresAt      int64 // when the latest certificate expires; 0 without mutual TLS
-	Sequence           machine.Sequence
-	clones             machine.CloneDetector
-	rateLimiter        machine.RateLimiter
-	uploadLimiter      machine.RateLimiter
-	gateVersion        int64 // version of the gate token that was last presented
-	urlVersion         int32 // versions of the URL and the trust roots that the machine reported
-	trustVersion       int32
-	logLines           int32
-	hasReportedState   bool
-	cloneSuspected     bool // copy of Row.CloneSuspected
-	interval           machine.OwnInterval
-	Orders             QueueSummary
+	Credential           machinecred.Row
+	checkInBodyDigest    [16]byte
+	agentInstanceID      [32]byte // instance ID of the agentd run, padded with zeros
+	logsRequestedAt      int64    // this field and the next two: when the action was requested, in Unix milliseconds, or 0
+	RotateRequestedAt    int64
+	probeRequestedAt     int64
+	CredentialStagedAt   int64 // when the next generation was staged, or 0
+	oldSecretSeenAt      int64 // when a superseded secret was last presented
+	barredSecretSeenAt   int64 // when a secret was last presented in place of a required certificate
+	CertExpiresAt        int64 // when the latest certificate expires; 0 without mutual TLS
+	CheckInSequence      machine.CheckInSequence
+	cloneDetector        machine.CloneDetector
+	rateLimiter          machine.RateLimiter
+	logUploadLimiter     machine.RateLimiter
+	gateTokenVersion     int64 // version of the gate token that was last presented
+	urlVersion           int32 // versions of the URL and the trust roots that the machine reported
+	trustRootsVersion    int32
+	requestedLogLines    int32
+	hasReportedLifecycle bool
+	cloneSuspected       bool // copy of Row.CloneSuspected
+	ownCheckInInterval   machine.OwnInterval
+	QueueSummary         QueueSummary
 }
 
 // UpdateFromRow updates h from a committed row.
 func (h *Hot) UpdateFromRow(r *machine.Row) {
 	h.Credential = r.Credential
-	h.bodyDigest = r.Reported.Digest
-	h.interval = r.Reported.Interval
-	h.instance = padInstanceID(r.Reported.Instance)
-	h.hasReportedState = r.Reported.Said != ""
+	h.checkInBodyDigest = r.Reported.BodyDigest
+	h.ownCheckInInterval = r.Reported.OwnInterval
+	h.agentInstanceID = padInstanceID(r.Reported.AgentInstance)
+	h.hasReportedLifecycle = r.Reported.SaidLifecycle != ""
 	if h.cloneSuspected && !r.CloneSuspected {
-		h.clones = machine.CloneDetector{}
+		h.cloneDetector = machine.CloneDetector{}
 	}
 
 	h.cloneSuspected = r.CloneSuspected
-	h.logsRequestedAt, h.RotateRequestedAt = unixMilli(r.Pending.Logs), unixMilli(r.Pending.Rotate)
-	h.probeRequestedAt, h.logLines = unixMilli(r.Pending.Probe), int32(r.Pending.LogLines)
-	h.StagedAt = unixMilli(r.StagedAt)
-	h.gateVersion = r.GateVersion
-	h.urlVersion = int32(r.Versions.URL)
-	h.trustVersion = int32(r.Versions.Trust)
+	h.logsRequestedAt, h.RotateRequestedAt = unixMilli(r.PendingRequests.LogsRequestedAt), unixMilli(r.PendingRequests.RotateRequestedAt)
+	h.probeRequestedAt, h.requestedLogLines = unixMilli(r.PendingRequests.ProbeRequestedAt), int32(r.PendingRequests.LogLines)
+	h.CredentialStagedAt = unixMilli(r.CredentialStagedAt)
+	h.gateTokenVersion = r.GateTokenVersion
+	h.urlVersion = int32(r.MaterialVersions.URL)
+	h.trustRootsVersion = int32(r.MaterialVersions.Trust)
 
 	h.CertExpiresAt = 0
-	if r.Credential.Keys.Enabled && r.Deleted == nil {
-		h.CertExpiresAt = unixMilli(r.CertifiedTo)
+	if r.Credential.MTLS.Enabled && r.Deleted == nil {
+		h.CertExpiresAt = unixMilli(r.CertExpiresAt)
 	}
 }
 
-// FillRow fills in the fields of r that are kept in h rather than in the stored record.
-func (h *Hot) FillRow(r *machine.Row) {
-	r.WaitingOrders, r.ClaimedOrders = int(h.Orders.Waiting), int(h.Orders.Claimed)
+// FillUnstoredFields fills in the fields of r that are kept in h rather than in the stored record.
+func (h *Hot) FillUnstoredFields(r *machine.Row) {
+	r.WaitingOrders, r.ClaimedOrders = int(h.QueueSummary.Waiting), int(h.QueueSummary.Claimed)
 	if h.oldSecretSeenAt != 0 {
-		r.BehindAt = time.UnixMilli(h.oldSecretSeenAt).UTC()
+		r.StaleSecretSeenAt = time.UnixMilli(h.oldSecretSeenAt).UTC()
 	}
 	if h.barredSecretSeenAt != 0 {
-		r.BarredAt = time.UnixMilli(h.barredSecretSeenAt).UTC()
+		r.BarredBearerSeenAt = time.UnixMilli(h.barredSecretSeenAt).UTC()
 	}
 }
 
@@ -77,62 +77,62 @@ var MaterialKinds = []string{wire.MaterialGate, wire.MaterialURL, wire.MaterialT
 
 // LazyWrite describes what a store must record about a request, besides its time. A crash may lose this data.
 type LazyWrite struct {
-	UpdatesLastCheckIn bool    // the request updates the time of the machine's last check-in
-	UsedRetiring       [3]bool // the machine used the retiring version of a material; indexed like MaterialKinds
+	UpdatesLastCheckIn  bool    // the request updates the time of the machine's last check-in
+	UsedRetiringSetting [3]bool // the machine used the retiring version of a material; indexed like MaterialKinds
 }
 
-// recordCheckIn fills in the lazy write for a check-in that was accepted and arrived in order.
-func (t *LazyWrite) recordCheckIn(versions machine.MaterialVersions, c *machine.CheckIn) {
+// fillFromCheckIn fills in the lazy write for a check-in that was accepted and arrived in order.
+func (t *LazyWrite) fillFromCheckIn(versions machine.MaterialVersions, c *machine.CheckIn) {
 	t.UpdatesLastCheckIn = true
-	t.UsedRetiring[1] = c.TargetVersions.URL != 0 && versions.URL != c.TargetVersions.URL && versions.URL >= c.RollingBack.URL
-	t.UsedRetiring[2] = c.TargetVersions.Trust != 0 && versions.Trust != c.TargetVersions.Trust && versions.Trust >= c.RollingBack.Trust
+	t.UsedRetiringSetting[1] = c.RotationTargets.URL != 0 && versions.URL != c.RotationTargets.URL && versions.URL >= c.RollingBackVersions.URL
+	t.UsedRetiringSetting[2] = c.RotationTargets.Trust != 0 && versions.Trust != c.RotationTargets.Trust && versions.Trust >= c.RollingBackVersions.Trust
 }
 
-// CheckIn answers the check-ins that change no row: plain, short and refused ones. For any other check-in, "done" is
-// false, and the caller must pass c to Core.ApplyCheckIn.
-func (h *Hot) CheckIn(c *store.CheckIn) (out store.CheckInResult, lazy LazyWrite, done bool, err error) {
+// TryFastCheckIn answers the check-ins that change no row: plain, short and refused ones. For any other check-in, "done" is
+// false, and the caller must pass c to Core.ApplyFullCheckIn.
+func (h *Hot) TryFastCheckIn(c *store.CheckIn) (out store.CheckInResult, lazy LazyWrite, done bool, err error) {
 	out = store.CheckInResult{
-		Validity:   c.Presented.Validity(&h.Credential),
-		Generation: h.Credential.Generation,
-		Asked:      h.pendingRequests(),
-		TargetKind: h.Credential.Keys.RequestedKind,
-		HasOrders:  h.Orders.Announce && !h.cloneSuspected,
-		Interval:   h.interval,
+		Validity:             c.Presented.Validity(&h.Credential),
+		CredentialGeneration: h.Credential.Generation,
+		PendingRequests:      h.pendingRequests(),
+		TargetCredentialKind: h.Credential.MTLS.RequestedKind,
+		HasOrders:            h.QueueSummary.AnnounceAtCheckIn && !h.cloneSuspected,
+		OwnInterval:          h.ownCheckInInterval,
 	}
 
-	lazy = h.recordRefusal(out.Validity, c.At)
-	lazy.UsedRetiring[0] = c.GateRetiring && (isAccepted(out.Validity) || out.Validity == machinecred.Behind)
-	if !isAccepted(out.Validity) {
+	lazy = h.recordRefusedCredential(out.Validity, c.At)
+	lazy.UsedRetiringSetting[0] = c.GateTokenRetiring && (isCredentialAccepted(out.Validity) || out.Validity == machinecred.Behind)
+	if !isCredentialAccepted(out.Validity) {
 		return out, lazy, true, nil
 	}
 
-	clones := h.clones
-	c.CloneDetected = clones.Observe(c.Header.AgentRunID, c.Header.LastMark, c.NextMarkBytes()) && !h.cloneSuspected
+	clones := h.cloneDetector
+	c.CloneDetected = clones.Observe(c.Header.AgentRunID, c.Header.LastMark, c.MarkToEchoBytes()) && !h.cloneSuspected
 	plain := out.Validity == machinecred.Current && h.Credential.EverAccepted && !c.CloneDetected &&
-		h.hasReportedState && h.instance == padInstanceID(c.Header.AgentRunID) && c.MatchesBody(h.bodyDigest) && h.gateVersion == c.GateVersion
+		h.hasReportedLifecycle && h.agentInstanceID == padInstanceID(c.Header.AgentRunID) && c.MatchesBody(h.checkInBodyDigest) && h.gateTokenVersion == c.GateTokenVersion
 	if c.IsShort && !plain {
 		// Leave h.clones as it is. Otherwise, the full check-in would look like a repetition and reveal no clone.
-		out.NeedFull = true
+		out.NeedsFullCheckIn = true
 		return out, lazy, true, nil
 	}
 
-	h.clones = clones
+	h.cloneDetector = clones
 	if !plain {
-		err = h.charge(machine.CostWrite, out.Validity, c.MinInterval, c.At)
+		err = h.chargeRateLimit(machine.CostWrite, out.Validity, c.RateLimitInterval, c.At)
 		lazy.UpdatesLastCheckIn = err != nil // a machine whose check-in is refused by the rate limit still counts as present
 		return out, lazy, err != nil, err
 	}
 
-	out.Versions = machine.MaterialVersions{URL: int64(h.urlVersion), Trust: int64(h.trustVersion)}
-	if !h.Sequence.ObserveLate(c.Header.AgentRunID, c.Header.Seq) {
-		lazy.recordCheckIn(out.Versions, &c.CheckIn)
+	out.ReportedMaterialVersions = machine.MaterialVersions{URL: int64(h.urlVersion), Trust: int64(h.trustRootsVersion)}
+	if !h.CheckInSequence.ObserveLate(c.Header.AgentRunID, c.Header.Seq) {
+		lazy.fillFromCheckIn(out.ReportedMaterialVersions, &c.CheckIn)
 	}
 
 	return out, lazy, true, nil
 }
 
-// recordRefusal records when a machine presented an old secret, or a secret instead of the required certificate.
-func (h *Hot) recordRefusal(validity machinecred.Validity, at time.Time) LazyWrite {
+// recordRefusedCredential records when a machine presented an old secret, or a secret instead of the required certificate.
+func (h *Hot) recordRefusedCredential(validity machinecred.Validity, at time.Time) LazyWrite {
 	switch validity {
 	case machinecred.Behind:
 		h.oldSecretSeenAt = unixMilli(at)
@@ -143,42 +143,42 @@ func (h *Hot) recordRefusal(validity machinecred.Validity, at time.Time) LazyWri
 	return LazyWrite{UpdatesLastCheckIn: validity == machinecred.Revoked}
 }
 
-// charge charges an authenticated request to the machine's rate limit.
-func (h *Hot) charge(p machine.Cost, validity machinecred.Validity, minInterval time.Duration, at time.Time) error {
+// chargeRateLimit charges an authenticated request to the machine's rate limit.
+func (h *Hot) chargeRateLimit(p machine.Cost, validity machinecred.Validity, minInterval time.Duration, at time.Time) error {
 	if validity == machinecred.Next {
 		p += machine.CostCredential
 	}
-	return limitError(h.rateLimiter.Charge(p, minInterval, at))
+	return rateLimitError(h.rateLimiter.Charge(p, minInterval, at))
 }
 
-func limitError(wait time.Duration) error {
+func rateLimitError(wait time.Duration) error {
 	if wait > 0 {
-		return &store.LimitError{Wait: wait}
+		return &store.RateLimitError{Wait: wait}
 	}
 	return nil
 }
 
-// HeldVersion returns the version of the given material that the machine last presented.
-func (h *Hot) HeldVersion(kind string) int64 {
+// SettingVersion returns the version of the given material that the machine last presented.
+func (h *Hot) SettingVersion(kind string) int64 {
 	switch kind {
 	case wire.MaterialURL:
 		return int64(h.urlVersion)
 	case wire.MaterialTrust:
-		return int64(h.trustVersion)
+		return int64(h.trustRootsVersion)
 	}
-	return h.gateVersion
+	return h.gateTokenVersion
 }
 
 func (h *Hot) pendingRequests() machine.PendingRequests {
 	var a machine.PendingRequests
 	if h.logsRequestedAt != 0 {
-		a.Logs, a.LogLines = time.UnixMilli(h.logsRequestedAt).UTC(), int(h.logLines)
+		a.LogsRequestedAt, a.LogLines = time.UnixMilli(h.logsRequestedAt).UTC(), int(h.requestedLogLines)
 	}
 	if h.probeRequestedAt != 0 {
-		a.Probe = time.UnixMilli(h.probeRequestedAt).UTC()
+		a.ProbeRequestedAt = time.UnixMilli(h.probeRequestedAt).UTC()
 	}
 	if h.RotateRequestedAt != 0 {
-		a.Rotate = time.UnixMilli(h.RotateRequestedAt).UTC()
+		a.RotateRequestedAt = time.UnixMilli(h.RotateRequestedAt).UTC()
 	}
 	return a
 }

@@ -14,17 +14,17 @@ import (
 
 // joinTokenRecord belongs either to an admission or to an image.
 type joinTokenRecord struct {
-	Machine   string    `json:"machine,omitempty"`
-	ExpiresAt time.Time `json:"expires_at,omitzero"`
+	AdmittedMachineID string    `json:"machine,omitempty"`
+	ExpiresAt         time.Time `json:"expires_at,omitzero"`
 
-	Image     string    `json:"image,omitempty"`
-	Key       string    `json:"key,omitempty"`
-	Maker     string    `json:"maker,omitempty"`
-	CreatedAt time.Time `json:"created_at,omitzero"`
+	ImageName      string    `json:"image,omitempty"`
+	ImagePublicKey string    `json:"key,omitempty"`
+	ImageMaker     string    `json:"maker,omitempty"`
+	CreatedAt      time.Time `json:"created_at,omitzero"`
 }
 
 func (r joinTokenRecord) expired(now time.Time) bool {
-	return r.Machine != "" && !now.Before(r.ExpiresAt)
+	return r.AdmittedMachineID != "" && !now.Before(r.ExpiresAt)
 }
 
 // checkUnusedJoinToken keeps a person from taking over a token whose digest they have read in the list.
@@ -35,27 +35,27 @@ func checkUnusedJoinToken(t Reader, d secret.Digest) error {
 	return nil
 }
 
-// addAdmissionToken stores the join token of a new machine's admission, if it has one.
-func (t *tx) addAdmissionToken(id string, a machine.Admission) error {
+// addAdmissionJoinToken stores the join token of a new machine's admission, if it has one.
+func (t *tx) addAdmissionJoinToken(id string, a machine.Admission) error {
 	if a.JoinToken.IsZero() {
 		return nil
 	}
 	if err := checkUnusedJoinToken(t.Tx, a.JoinToken); err != nil {
 		return err
 	}
-	return t.Put(JoinTokens, []byte(a.JoinToken.Hex()), mustJSON(joinTokenRecord{Machine: id, ExpiresAt: utc(a.ExpiresAt)}))
+	return t.Put(JoinTokens, []byte(a.JoinToken.Hex()), mustJSON(joinTokenRecord{AdmittedMachineID: id, ExpiresAt: utc(a.AdvanceExpiresAt)}))
 }
 
 // AddImageToken implements store.JoinTokens.
 func (s *Core) AddImageToken(ctx context.Context, d secret.Digest, name, key string, by machine.Requester, now time.Time) error {
-	return s.updateAs(ctx, by.Session, func(t *tx) error {
+	return s.updateIfSessionValid(ctx, by.SessionDigest, func(t *tx) error {
 		if err := checkUnusedJoinToken(t.Tx, d); err != nil {
 			return err
 		}
 
 		owned := 0
-		err := each(t.Tx, JoinTokens, func(_ string, r joinTokenRecord) error {
-			if r.Maker == by.Person {
+		err := eachRecord(t.Tx, JoinTokens, func(_ string, r joinTokenRecord) error {
+			if r.ImageMaker == by.Person {
 				owned++
 			}
 			return nil
@@ -68,68 +68,68 @@ func (s *Core) AddImageToken(ctx context.Context, d secret.Digest, name, key str
 			return store.ErrTooManyImages
 		}
 
-		t.Put(JoinTokens, []byte(d.Hex()), mustJSON(joinTokenRecord{Image: name, Key: key, Maker: by.Person, CreatedAt: utc(now)}))
-		return t.Append(imageEvent("image.create", name, d, by, now))
+		t.Put(JoinTokens, []byte(d.Hex()), mustJSON(joinTokenRecord{ImageName: name, ImagePublicKey: key, ImageMaker: by.Person, CreatedAt: utc(now)}))
+		return t.AppendAudit(imageEvent("image.create", name, d, by, now))
 	})
 }
 
 // RevokeImageToken implements store.JoinTokens.
 func (s *Core) RevokeImageToken(ctx context.Context, d secret.Digest, by machine.Requester, now time.Time) error {
-	return s.updateAs(ctx, by.Session, func(t *tx) error {
-		r, _, err := get[joinTokenRecord](t.Tx, JoinTokens, d.Hex())
-		if r.Image == "" {
+	return s.updateIfSessionValid(ctx, by.SessionDigest, func(t *tx) error {
+		r, _, err := getRecord[joinTokenRecord](t.Tx, JoinTokens, d.Hex())
+		if r.ImageName == "" {
 			return cmp.Or(err, store.ErrNotFound)
 		}
-		if !by.ManagesAll() && by.Person != r.Maker {
+		if !by.ManagesAll() && by.Person != r.ImageMaker {
 			return notYoursError("the image was created by another user")
 		}
 		t.Delete(JoinTokens, []byte(d.Hex()))
-		return t.Append(imageEvent("image.retire", r.Image, d, by, now))
+		return t.AppendAudit(imageEvent("image.retire", r.ImageName, d, by, now))
 	})
 }
 
 func imageEvent(action, name string, d secret.Digest, by machine.Requester, now time.Time) audit.Event {
-	return audit.Event{At: now, Actor: by.Actor, Action: action, Subject: "image:" + name, Detail: map[string]string{"digest": d.Hex()}}
+	return audit.Event{At: now, Actor: by.AuditActor, Action: action, Subject: "image:" + name, Detail: map[string]string{"digest": d.Hex()}}
 }
 
-// JoinToken implements store.JoinTokens.
-func (s *Core) JoinToken(ctx context.Context, d secret.Digest, now time.Time) (string, error) {
-	return view(ctx, s, func(t Reader) (string, error) {
-		r, found, err := get[joinTokenRecord](t, JoinTokens, d.Hex())
+// MachineForJoinToken implements store.JoinTokens.
+func (s *Core) MachineForJoinToken(ctx context.Context, d secret.Digest, now time.Time) (string, error) {
+	return viewWithResult(ctx, s, func(t Reader) (string, error) {
+		r, found, err := getRecord[joinTokenRecord](t, JoinTokens, d.Hex())
 		if !found || r.expired(now) {
 			return "", cmp.Or(err, store.ErrNotFound)
 		}
-		return r.Machine, nil
+		return r.AdmittedMachineID, nil
 	})
 }
 
 // JoinTokens implements store.JoinTokens.
 func (s *Core) JoinTokens(ctx context.Context, now time.Time) (wire.JoinTokens, error) {
-	return view(ctx, s, func(t Reader) (wire.JoinTokens, error) {
+	return viewWithResult(ctx, s, func(t Reader) (wire.JoinTokens, error) {
 		all := wire.JoinTokens{Images: []wire.ImageToken{}, AdmissionMachineIDs: []string{}}
-		err := each(t, JoinTokens, func(digest string, r joinTokenRecord) error {
+		err := eachRecord(t, JoinTokens, func(digest string, r joinTokenRecord) error {
 			switch {
-			case r.Image != "":
-				image := wire.ImageTokenRequest{TokenDigest: digest, ImageName: r.Image, ImagePublicKey: r.Key}
+			case r.ImageName != "":
+				image := wire.ImageTokenRequest{TokenDigest: digest, ImageName: r.ImageName, ImagePublicKey: r.ImagePublicKey}
 				all.Images = append(all.Images, wire.ImageToken{ImageTokenRequest: image, CreatedAt: wire.Time{Time: r.CreatedAt}})
 			case !r.expired(now):
-				all.AdmissionMachineIDs = append(all.AdmissionMachineIDs, r.Machine)
+				all.AdmissionMachineIDs = append(all.AdmissionMachineIDs, r.AdmittedMachineID)
 			}
 			return nil
 		})
 		if err == nil {
-			all.MaterialReplacedAt, err = replacements(t)
+			all.MaterialReplacedAt, err = settingReplacementTimes(t)
 		}
 
 		return all, err
 	})
 }
 
-// replacements returns wire.JoinTokens.MaterialReplacedAt.
-func replacements(t Reader) (map[string]wire.Time, error) {
+// settingReplacementTimes returns wire.JoinTokens.MaterialReplacedAt.
+func settingReplacementTimes(t Reader) (map[string]wire.Time, error) {
 	times := map[string]wire.Time{}
 	for _, kind := range []string{wire.MaterialGate, wire.MaterialURL, wire.MaterialTrust} {
-		at, _, err := get[time.Time](t, Replacements, kind)
+		at, _, err := getRecord[time.Time](t, Replacements, kind)
 		if err != nil {
 			return nil, err
 		}

@@ -10,22 +10,22 @@ import (
 )
 
 type keyRecord struct {
-	Person    string    `json:"person"`
-	Key       string    `json:"key"` // authorized_keys form
-	AddedAt   time.Time `json:"added_at"`
-	LastUsed  time.Time `json:"last_used,omitzero"`
-	VouchesAt time.Time `json:"vouches_at,omitzero"`
+	Person      string    `json:"person"`
+	PublicKey   string    `json:"key"` // authorized_keys form
+	AddedAt     time.Time `json:"added_at"`
+	LastUsed    time.Time `json:"last_used,omitzero"`
+	VouchesFrom time.Time `json:"vouches_at,omitzero"`
 }
 
-func (r keyRecord) key(fingerprint string) store.Key {
-	return store.Key{Fingerprint: fingerprint, Key: r.Key, AddedAt: r.AddedAt, LastUsed: r.LastUsed, VouchesAt: r.VouchesAt}
+func (r keyRecord) toKey(fingerprint string) store.Key {
+	return store.Key{Fingerprint: fingerprint, Key: r.PublicKey, AddedAt: r.AddedAt, LastLoginAt: r.LastUsed, CanAuthorizeAt: r.VouchesFrom}
 }
 
 // removedKeyRecord remembers a key that was removed from a person, so that an invitation does not bring it
 // back. The record is deleted when somebody adds the key again, or when the person is removed.
 type removedKeyRecord struct {
-	Person string    `json:"person"`
-	At     time.Time `json:"at"`
+	Person    string    `json:"person"`
+	RemovedAt time.Time `json:"at"`
 }
 
 // maxRemovedKeys is how many removed keys the store remembers per person. It forgets the oldest first.
@@ -34,9 +34,9 @@ const maxRemovedKeys = 256
 // keysOf returns the keys of a person, sorted by fingerprint.
 func keysOf(t Reader, person string) ([]store.Key, error) {
 	var keys []store.Key
-	err := each(t, Keys, func(k string, r keyRecord) error {
+	err := eachRecord(t, Keys, func(k string, r keyRecord) error {
 		if r.Person == person {
-			keys = append(keys, r.key(k))
+			keys = append(keys, r.toKey(k))
 		}
 		return nil
 	})
@@ -46,15 +46,15 @@ func keysOf(t Reader, person string) ([]store.Key, error) {
 // KeyOwner returns the owner of a key, and the key.
 func (s *Core) KeyOwner(ctx context.Context, fingerprint string) (person string, key store.Key, err error) {
 	err = s.backend.View(ctx, func(t Reader) error {
-		r, ok, err := get[keyRecord](t, Keys, fingerprint)
+		r, ok, err := getRecord[keyRecord](t, Keys, fingerprint)
 		if err != nil {
 			return err
 		}
-		p, exists, err := get[personRecord](t, Persons, r.Person)
+		p, exists, err := getRecord[personRecord](t, Persons, r.Person)
 		if err == nil && (!ok || !exists || p.isLocked()) {
 			err = store.ErrNotFound
 		}
-		person, key = r.Person, r.key(fingerprint)
+		person, key = r.Person, r.toKey(fingerprint)
 		return err
 	})
 
@@ -62,17 +62,17 @@ func (s *Core) KeyOwner(ctx context.Context, fingerprint string) (person string,
 }
 
 func (s *Core) addKey(t *tx, c store.PersonChange) error {
-	r, taken, err := get[keyRecord](t.Tx, Keys, c.AddKey.Fingerprint)
+	r, taken, err := getRecord[keyRecord](t.Tx, Keys, c.AddKey.Fingerprint)
 	switch {
 	case err != nil:
 		return err
-	case taken && r.Person == c.Name:
+	case taken && r.Person == c.PersonName:
 		return nil
 	case taken:
 		return store.ErrKeyTaken
 	}
 
-	ownKeys, err := keysOf(t.Tx, c.Name)
+	ownKeys, err := keysOf(t.Tx, c.PersonName)
 	if err != nil {
 		return err
 	}
@@ -80,23 +80,23 @@ func (s *Core) addKey(t *tx, c store.PersonChange) error {
 		return store.ErrTooManyKeys
 	}
 
-	if err := t.recordOrigin(c); err != nil {
+	if err := t.recordKeyOrigin(c); err != nil {
 		return err
 	}
 
-	rec := keyRecord{Person: c.Name, Key: c.AddKey.Key, AddedAt: c.At.UTC(), VouchesAt: c.At.Add(rightschange.NewKeyWaitPeriod).UTC()}
+	rec := keyRecord{Person: c.PersonName, PublicKey: c.AddKey.Key, AddedAt: c.At.UTC(), VouchesFrom: c.At.Add(rightschange.NewKeyWaitPeriod).UTC()}
 	t.Put(Keys, []byte(c.AddKey.Fingerprint), mustJSON(rec))
 	t.Delete(RemovedKeys, []byte(c.AddKey.Fingerprint))
-	return t.appendSigned(c.By.Proof, (*change)(&c).event("person.key_add", map[string]string{"key": c.AddKey.Fingerprint}))
+	return t.appendAuditWithSigner(c.By.RightsProof, (*personChange)(&c).auditEvent("person.key_add", map[string]string{"key": c.AddKey.Fingerprint}))
 }
 
 // removeKey removes a key and ends the login sessions that were opened with that key.
 func (s *Core) removeKey(t *tx, c store.PersonChange, out *store.PersonChangeResult) error {
-	r, ok, err := get[keyRecord](t.Tx, Keys, c.RemoveKey)
+	r, ok, err := getRecord[keyRecord](t.Tx, Keys, c.RemoveKey)
 	if err != nil {
 		return err
 	}
-	if !ok || r.Person != c.Name {
+	if !ok || r.Person != c.PersonName {
 		return store.ErrNotFound
 	}
 
@@ -104,13 +104,13 @@ func (s *Core) removeKey(t *tx, c store.PersonChange, out *store.PersonChangeRes
 		return err
 	}
 
-	*out, err = s.dropKey(t, c)
+	*out, err = s.forceRemoveKey(t, c)
 	return err
 }
 
-// dropKey removes c.RemoveKey without further checks.
-func (s *Core) dropKey(t *tx, c store.PersonChange) (store.PersonChangeResult, error) {
-	e, err := t.collectRevocations(c.Name, c.RemoveKey, false, time.Time{})
+// forceRemoveKey removes c.RemoveKey without further checks.
+func (s *Core) forceRemoveKey(t *tx, c store.PersonChange) (store.PersonChangeResult, error) {
+	e, err := t.collectRevocations(c.PersonName, c.RemoveKey, false, time.Time{})
 	if err != nil {
 		return store.PersonChangeResult{}, err
 	}
@@ -120,17 +120,17 @@ func (s *Core) dropKey(t *tx, c store.PersonChange) (store.PersonChangeResult, e
 	t.Delete(Keys, []byte(c.RemoveKey))
 	t.Delete(KeyLimits, []byte(c.RemoveKey))
 	t.Delete(KeyOrigins, []byte(c.RemoveKey))
-	return e.summary(), s.revoke(t, c, e, "person.key_remove")
+	return e.summary(), s.applyRevocations(t, c, e, "person.key_remove")
 }
 
 func (t *tx) recordRemovedKey(c store.PersonChange) error {
 	count, oldest, since := 0, "", time.Time{}
-	err := each(t.Tx, RemovedKeys, func(k string, r removedKeyRecord) error {
-		if r.Person != c.Name {
+	err := eachRecord(t.Tx, RemovedKeys, func(k string, r removedKeyRecord) error {
+		if r.Person != c.PersonName {
 			return nil
 		}
-		if count++; since.IsZero() || r.At.Before(since) {
-			oldest, since = k, r.At
+		if count++; since.IsZero() || r.RemovedAt.Before(since) {
+			oldest, since = k, r.RemovedAt
 		}
 		return nil
 	})
@@ -142,12 +142,12 @@ func (t *tx) recordRemovedKey(c store.PersonChange) error {
 		t.Delete(RemovedKeys, []byte(oldest))
 	}
 
-	return t.Put(RemovedKeys, []byte(c.RemoveKey), mustJSON(removedKeyRecord{Person: c.Name, At: c.At.UTC()}))
+	return t.Put(RemovedKeys, []byte(c.RemoveKey), mustJSON(removedKeyRecord{Person: c.PersonName, RemovedAt: c.At.UTC()}))
 }
 
-// keysAddedSince returns the fingerprints of the recently added keys that must be removed when c unlocks a person.
-func (t *tx) keysAddedSince(c store.PersonChange) ([]string, error) {
-	ownKeys, err := keysOf(t.Tx, c.Name)
+// recentKeysToRemove returns the fingerprints of the recently added keys that must be removed when c unlocks a person.
+func (t *tx) recentKeysToRemove(c store.PersonChange) ([]string, error) {
+	ownKeys, err := keysOf(t.Tx, c.PersonName)
 	if err != nil {
 		return nil, err
 	}
@@ -160,7 +160,7 @@ func (t *tx) keysAddedSince(c store.PersonChange) ([]string, error) {
 
 	var gone []string
 	for _, k := range ownKeys {
-		if !k.AddedAt.Before(c.RevokeSince) && !slices.Contains(c.KeepKeys, k.Fingerprint) {
+		if !k.AddedAt.Before(c.RevokeAddedSince) && !slices.Contains(c.KeepKeys, k.Fingerprint) {
 			gone = append(gone, k.Fingerprint)
 		}
 	}

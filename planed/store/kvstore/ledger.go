@@ -29,8 +29,8 @@ import (
 type Backend interface {
 	// View calls f at most once, with a consistent snapshot.
 	View(ctx context.Context, f func(Reader) error) error
-	// ViewMachine is like View, but is meant for requests from machines.
-	ViewMachine(ctx context.Context, f func(Reader) error) error
+	// ViewForMachineRequest is like View, but is meant for requests from machines.
+	ViewForMachineRequest(ctx context.Context, f func(Reader) error) error
 	// Update runs f in a transaction and returns when the changes are durable. f can run several times, and can
 	// still run after Update has returned an error.
 	Update(ctx context.Context, f func(Tx) error) error
@@ -44,9 +44,9 @@ type Backend interface {
 
 // Range selects records for Reader.Scan. The zero value selects all, in ascending order of their keys.
 type Range struct {
-	Prefix []byte // selects the keys with this prefix
-	Before []byte // selects the keys below this one, in descending order; cannot be combined with Prefix
-	Hint   []byte // the store may skip values that do not contain this text
+	Prefix             []byte // selects the keys with this prefix
+	ReverseBefore      []byte // selects the keys below this one, in descending order; cannot be combined with Prefix
+	ValueSubstringHint []byte // the store may skip values that do not contain this text
 }
 
 // Reader reads records. Keys and values are valid until the transaction ends.
@@ -57,16 +57,16 @@ type Reader interface {
 	Scan(table Table, r Range, f func(key, value []byte) error) error
 	// Machine returns a row or a tombstone, or else store.ErrNotFound.
 	Machine(id string) (*machine.Row, error)
-	// RenewedAt returns the time that Tx.SetRenewedAt recorded.
-	RenewedAt(number uint64) time.Time
+	// LeaseRenewedAt returns the time that Tx.SetLeaseRenewedAt recorded.
+	LeaseRenewedAt(number uint64) time.Time
 	// Machines returns the rows and tombstones with these IDs. They cannot be passed to Tx.PutMachine.
 	Machines(ids []string) (map[string]*machine.Row, error)
 
-	// The Prefetch methods announce calls of Get, of Scan with only a Prefix, and of RenewedAt, so that a store can read
+	// The Prefetch methods announce calls of Get, of Scan with only a Prefix, and of LeaseRenewedAt, so that a store can read
 	// many records in one round trip. They change no result.
 	PrefetchKeys(table Table, keys [][]byte)
 	PrefetchPrefixes(table Table, prefixes [][]byte)
-	PrefetchRenewals(numbers []uint64)
+	PrefetchLeaseRenewals(numbers []uint64)
 }
 
 // Tx is a transaction. Callers can ignore the errors of writes, because the backend checks them too.
@@ -77,57 +77,57 @@ type Tx interface {
 	// Counter returns the table's counter, which starts at 0.
 	Counter(table Table) uint64
 	SetCounter(table Table, n uint64)
-	// Append adds entries to the audit log.
-	Append(events ...audit.Event) error
+	// AppendAudit adds entries to the audit log.
+	AppendAudit(events ...audit.Event) error
 
 	// AddMachine writes the row of a new machine, and its record in Installations.
 	AddMachine(r *machine.Row)
-	// PutMachine, IsOutOfOrder and WriteLazily must be called for the row that Reader.Machine returned most recently. IsOutOfOrder
-	// reports whether a check-in arrived out of order (see machine.Sequence).
+	// PutMachine, IsLateCheckIn and WriteLazily must be called for the row that Reader.Machine returned most recently. IsLateCheckIn
+	// reports whether a check-in arrived out of order (see machine.CheckInSequence).
 	PutMachine(r *machine.Row)
-	IsOutOfOrder(id string, mark wire.CheckInHeader) bool
+	IsLateCheckIn(id string, mark wire.CheckInHeader) bool
 	WriteLazily(id string, lazy LazyWrite, at time.Time)
-	// CountDeletion records that a row became a tombstone.
-	CountDeletion()
+	// CountMachineDeletion records that a row became a tombstone.
+	CountMachineDeletion()
 	// OwnsMachines reports whether a person owns a machine that is not deleted.
 	OwnsMachines(person string) (bool, error)
-	// ResetUses resets the use counts for one kind of material.
-	ResetUses(kind string) error
+	// ResetRetiringUses resets the use counts for one kind of material.
+	ResetRetiringUses(kind string) error
 
-	// SetQueueSummary sets Hot.Orders.
+	// SetQueueSummary sets Hot.QueueSummary.
 	SetQueueSummary(machine string, q QueueSummary)
-	// AdjustUsage adjusts the total size of the submitter's unfinished orders by size, which can be negative.
-	AdjustUsage(submitter string, size int64)
-	Usage(submitter string) order.Usage
-	// SetRenewedAt records when the machine last confirmed that it holds an order. The zero time removes the record.
-	SetRenewedAt(number uint64, at time.Time)
+	// AdjustQueueUsage adjusts the total size of the submitter's unfinished orders by size, which can be negative.
+	AdjustQueueUsage(submitter string, size int64)
+	QueueUsage(submitter string) order.Usage
+	// SetLeaseRenewedAt records when the machine last confirmed that it holds an order. The zero time removes the record.
+	SetLeaseRenewedAt(number uint64, at time.Time)
 
-	// PinEnrollment returns the request for approval with this code, or nil. From then on, the request cannot be
+	// FindAndPinEnrollment returns the request for approval with this code, or nil. From then on, the request cannot be
 	// evicted: it stays until it is decided or expires.
-	PinEnrollment(code secret.Digest, now time.Time) *enroll.PendingRequest
+	FindAndPinEnrollment(code secret.Digest, now time.Time) *enroll.PendingRequest
 	// RemoveEnrollment removes a request that a person approved or denied.
 	RemoveEnrollment(r *enroll.PendingRequest)
 }
 
 // Core implements the methods of store.Store that are the same in all stores. It is safe for concurrent use.
 type Core struct {
-	backend   Backend
-	mu        sync.Mutex
-	tokenUses map[string]tokenUse // the last use of each token; FlushTokens writes and removes the entries
-	// waitLists is the only thing that an operation changes outside its transaction. Doing so twice does no harm.
-	waitLists order.WaitList
+	backend          Backend
+	mu               sync.Mutex
+	pendingTokenUses map[string]tokenUse // the last use of each token; FlushTokenUses writes and removes the entries
+	// batchSlotWaitLists is the only thing that an operation changes outside its transaction. Doing so twice does no harm.
+	batchSlotWaitLists order.WaitList
 
-	suspects failureCandidates
+	failureCandidates failureCandidates
 }
 
 // New returns the Core of a store.
-func New(b Backend) *Core { return &Core{backend: b, tokenUses: map[string]tokenUse{}} }
+func New(b Backend) *Core { return &Core{backend: b, pendingTokenUses: map[string]tokenUse{}} }
 
 // tx is the transaction for one attempt at an operation.
 type tx struct {
 	Tx
-	refund bool        // see transactWithRefund
-	cache  *batchCache // nil until the operation needs a batch: see Core.batchCacheOf
+	shouldRefundRateLimit bool        // see transactWithRefund
+	batchCache            *batchCache // nil until the operation needs a batch: see Core.batchCacheOf
 }
 
 // errStopScan ends a scan early.
@@ -138,8 +138,8 @@ func (s *Core) update(ctx context.Context, run func(*tx) error) error {
 	return err
 }
 
-// updateAs is like update, but first checks that the caller's session or token is still valid.
-func (s *Core) updateAs(ctx context.Context, session secret.Digest, run func(t *tx) error) error {
+// updateIfSessionValid is like update, but first checks that the caller's session or token is still valid.
+func (s *Core) updateIfSessionValid(ctx context.Context, session secret.Digest, run func(t *tx) error) error {
 	return s.update(ctx, func(t *tx) error {
 		if err := t.checkSessionValid(session); err != nil {
 			return err
@@ -153,8 +153,8 @@ func updateWithResult[T any](ctx context.Context, s *Core, run func(*tx) (T, err
 	return transact(ctx, s, s.backend.Update, run)
 }
 
-// updateMachine is like updateWithResult, but uses Backend.UpdateMachine.
-func updateMachine[T any](ctx context.Context, s *Core, run func(*tx) (T, error)) (T, error) {
+// updateMachineWithResult is like updateWithResult, but uses Backend.UpdateMachine.
+func updateMachineWithResult[T any](ctx context.Context, s *Core, run func(*tx) (T, error)) (T, error) {
 	return transact(ctx, s, s.backend.UpdateMachine, run)
 }
 
@@ -169,22 +169,22 @@ func transact[T any](ctx context.Context, s *Core, in func(context.Context, func
 	out, err := RunWithResult(ctx, in, func(raw Tx) (out outcome, err error) {
 		t := &tx{Tx: raw}
 		out.value, err = run(t)
-		if err != nil || t.cache == nil {
+		if err != nil || t.batchCache == nil {
 			return out, err
 		}
-		out.failed = t.cache.failed
-		return out, s.putBatches(t)
+		out.failed = t.batchCache.newlyFailed
+		return out, s.putChangedBatches(t)
 	})
 
 	for _, b := range out.failed {
-		// Ignore the error: the batch is closed, and catchUp cancels the remaining orders later.
-		s.cancelWaitingOrders(context.WithoutCancel(ctx), b.Number, b.ClosedAt)
+		// Ignore the error: the batch is closed, and reconcileBatch cancels the remaining orders later.
+		s.cancelClosedBatchOrders(context.WithoutCancel(ctx), b.FirstOrderNumber, b.ClosedAt)
 	}
 
 	return out.value, err
 }
 
-func view[T any](ctx context.Context, s *Core, run func(Reader) (T, error)) (T, error) {
+func viewWithResult[T any](ctx context.Context, s *Core, run func(Reader) (T, error)) (T, error) {
 	return RunWithResult(ctx, s.backend.View, run)
 }
 

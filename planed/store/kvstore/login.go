@@ -26,25 +26,25 @@ type personRecord struct {
 
 func (r personRecord) isLocked() bool { return !r.LockedAt.IsZero() }
 
-func (r personRecord) person(name string) store.Person {
+func (r personRecord) toPerson(name string) store.Person {
 	return store.Person{Name: name, Role: r.Role, CreatedAt: r.CreatedAt, LastLogin: r.LastLogin, LockedAt: r.LockedAt, LockedBy: r.LockedBy}
 }
 
 type sessionRecord struct {
-	Person string `json:"person"`
-	Key    string `json:"key"` // fingerprint
-	Kind   string `json:"kind,omitempty"`
-	// Login is set for sign-in links and browser sessions. It is the digest of the login session that created them.
-	Login     string    `json:"login,omitempty"`
-	Touched   bool      `json:"touched,omitempty"` // the person touched a security key to log in
-	CreatedAt time.Time `json:"created_at"`
-	ExpiresAt time.Time `json:"expires_at"`
+	Person         string `json:"person"`
+	KeyFingerprint string `json:"key"` // fingerprint
+	Kind           string `json:"kind,omitempty"`
+	// ParentLoginDigest is set for sign-in links and browser sessions. It is the digest of the login session that created them.
+	ParentLoginDigest  string    `json:"login,omitempty"`
+	SecurityKeyTouched bool      `json:"touched,omitempty"` // the person touched a security key to log in
+	CreatedAt          time.Time `json:"created_at"`
+	ExpiresAt          time.Time `json:"expires_at"`
 }
 
 type invitationRecord struct {
 	Person    string    `json:"person"`
 	Role      string    `json:"role"`
-	By        string    `json:"by"`
+	InvitedBy string    `json:"by"`
 	ExpiresAt time.Time `json:"expires_at"`
 }
 
@@ -64,7 +64,7 @@ func (s *Core) Login(ctx context.Context, l store.Login) (store.Person, error) {
 			return err
 		}
 
-		name, person, key, inv, known, invited := e.name, e.person, e.key, e.invitation, e.keyKnown, e.invited
+		name, person, key, inv, known, invited := e.personName, e.person, e.key, e.invitation, e.keyKnown, e.invitationValid
 		actor := "person:" + name
 		event := func(action string, detail map[string]string) {
 			events = append(events, audit.Event{At: l.At, Actor: actor, Action: action, Subject: actor, Detail: detail})
@@ -81,30 +81,30 @@ func (s *Core) Login(ctx context.Context, l store.Login) (store.Person, error) {
 		if invited {
 			if !e.personExists {
 				person = personRecord{Role: inv.Role, CreatedAt: l.At.UTC()}
-				event("person.create", map[string]string{"role": inv.Role, "invited_by": inv.By})
+				event("person.create", map[string]string{"role": inv.Role, "invited_by": inv.InvitedBy})
 			} else if wire.Outranks(inv.Role, person.Role) {
 				person.Role = inv.Role
-				event("person.role", map[string]string{"role": inv.Role, "invited_by": inv.By})
+				event("person.role", map[string]string{"role": inv.Role, "invited_by": inv.InvitedBy})
 			}
 
 			if !known {
-				event("person.key_add", map[string]string{"key": l.Fingerprint, "invited_by": inv.By})
+				event("person.key_add", map[string]string{"key": l.Fingerprint, "invited_by": inv.InvitedBy})
 			}
 
 			// The key can vouch for changes immediately, because the inviter has vouched for it.
-			key.VouchesAt = time.Time{}
+			key.VouchesFrom = time.Time{}
 		}
 
 		event("person.login", map[string]string{"key": l.Fingerprint})
-		drop, err := t.sessionsToEvict(name, maxSessions, func(r sessionRecord) bool { return r.Kind == "" && r.Key == l.Fingerprint })
+		drop, err := t.sessionsToEvict(name, maxSessions, func(r sessionRecord) bool { return r.Kind == "" && r.KeyFingerprint == l.Fingerprint })
 		if err != nil {
 			return err
 		}
 
 		if !known {
-			if gone, ok, err := get[removedKeyRecord](t.Tx, RemovedKeys, l.Fingerprint); err != nil {
+			if gone, ok, err := getRecord[removedKeyRecord](t.Tx, RemovedKeys, l.Fingerprint); err != nil {
 				return err
-			} else if ok && gone.Person == name && !strings.HasPrefix(inv.By, "local:") {
+			} else if ok && gone.Person == name && !strings.HasPrefix(inv.InvitedBy, "local:") {
 				return store.ErrKeyRemoved
 			}
 
@@ -115,7 +115,7 @@ func (s *Core) Login(ctx context.Context, l store.Login) (store.Person, error) {
 			if len(ownKeys) >= store.MaxKeys {
 				return store.ErrTooManyKeys
 			}
-			key = keyRecord{Person: name, Key: l.Key, AddedAt: l.At.UTC()}
+			key = keyRecord{Person: name, PublicKey: l.Key, AddedAt: l.At.UTC()}
 		}
 
 		person.LastLogin, key.LastUsed = l.At.UTC(), l.At.UTC()
@@ -128,15 +128,15 @@ func (s *Core) Login(ctx context.Context, l store.Login) (store.Person, error) {
 		for _, d := range drop {
 			t.Delete(Sessions, []byte(d))
 		}
-		rec := sessionRecord{Person: name, Key: l.Fingerprint, Touched: l.Touched, CreatedAt: l.At.UTC(), ExpiresAt: l.ExpiresAt.UTC()}
-		t.Put(Sessions, []byte(l.Session.Hex()), mustJSON(rec))
-		out = person.person(name)
+		rec := sessionRecord{Person: name, KeyFingerprint: l.Fingerprint, SecurityKeyTouched: l.SecurityKeyTouched, CreatedAt: l.At.UTC(), ExpiresAt: l.ExpiresAt.UTC()}
+		t.Put(Sessions, []byte(l.NewSessionDigest.Hex()), mustJSON(rec))
+		out = person.toPerson(name)
 		if !e.personExists { // a removed person with the same name may have left orders behind
-			if _, err := s.cancelLeftoverOrders(t, store.PersonChange{By: machine.Requester{Actor: actor}, At: l.At, Name: name}); err != nil {
+			if _, err := s.cancelWaitingOrdersOf(t, store.PersonChange{By: machine.Requester{AuditActor: actor}, At: l.At, PersonName: name}); err != nil {
 				return err
 			}
 		}
-		return t.Append(events...)
+		return t.AppendAudit(events...)
 	})
 	if err != nil {
 		return store.Person{}, err
@@ -147,13 +147,13 @@ func (s *Core) Login(ctx context.Context, l store.Login) (store.Person, error) {
 
 // loginLookup holds the key, invitation and person that the store found for a login attempt.
 type loginLookup struct {
-	name         string
-	person       personRecord
-	personExists bool // the person exists
-	key          keyRecord
-	keyKnown     bool // the key is known
-	invitation   invitationRecord
-	invited      bool // the invitation is valid for this person
+	personName      string
+	person          personRecord
+	personExists    bool // the person exists
+	key             keyRecord
+	keyKnown        bool // the key is known
+	invitation      invitationRecord
+	invitationValid bool // the invitation is valid for this person
 	// previousKeyOwner is the name of another person who registered this key but never logged in with it, or "". The
 	// login reassigns such a key to the person who is logging in.
 	previousKeyOwner string
@@ -162,20 +162,20 @@ type loginLookup struct {
 // lookUpLogin finds the person who can log in with this key or invitation. If the login is not allowed, it returns
 // store.ErrLoginRefused or a *store.OthersKeyError.
 func lookUpLogin(t Reader, fingerprint string, invitation secret.Digest, now time.Time) (e loginLookup, err error) {
-	if e.key, e.keyKnown, err = get[keyRecord](t, Keys, fingerprint); err != nil {
+	if e.key, e.keyKnown, err = getRecord[keyRecord](t, Keys, fingerprint); err != nil {
 		return e, err
 	}
-	if e.invitation, e.invited, err = get[invitationRecord](t, Invitations, invitation.Hex()); err != nil {
+	if e.invitation, e.invitationValid, err = getRecord[invitationRecord](t, Invitations, invitation.Hex()); err != nil {
 		return e, err
 	}
 
-	e.invited = e.invited && now.Before(e.invitation.ExpiresAt)
-	if e.keyKnown && e.invited && e.invitation.Person != e.key.Person {
+	e.invitationValid = e.invitationValid && now.Before(e.invitation.ExpiresAt)
+	if e.keyKnown && e.invitationValid && e.invitation.Person != e.key.Person {
 		// Registering a public key does not prove ownership, but logging in with it does. The invited person
 		// therefore takes over the key, unless its current owner has logged in with it.
 		if !e.key.LastUsed.IsZero() {
-			e.name = e.key.Person
-			return e, &store.OthersKeyError{Key: fingerprint, Owner: e.key.Person, Invited: e.invitation.Person}
+			e.personName = e.key.Person
+			return e, &store.OthersKeyError{Key: fingerprint, KeyOwner: e.key.Person, InvitedPerson: e.invitation.Person}
 		}
 		e.previousKeyOwner, e.key, e.keyKnown = e.key.Person, keyRecord{}, false
 	}
@@ -184,24 +184,24 @@ func lookUpLogin(t Reader, fingerprint string, invitation secret.Digest, now tim
 	// higher role.
 	switch {
 	case e.keyKnown:
-		e.name = e.key.Person
-	case e.invited:
-		e.name = e.invitation.Person
+		e.personName = e.key.Person
+	case e.invitationValid:
+		e.personName = e.invitation.Person
 	default:
 		return e, store.ErrLoginRefused
 	}
 
-	if e.person, e.personExists, err = get[personRecord](t, Persons, e.name); err != nil {
+	if e.person, e.personExists, err = getRecord[personRecord](t, Persons, e.personName); err != nil {
 		return e, err
 	}
-	if e.person.isLocked() || (!e.personExists && !e.invited) {
+	if e.person.isLocked() || (!e.personExists && !e.invitationValid) {
 		return e, store.ErrLoginRefused
 	}
-	if e.person.Role != wire.RoleLimited || e.invited {
+	if e.person.Role != wire.RoleLimited || e.invitationValid {
 		return e, nil
 	}
 
-	limit, found, err := get[limitRecord](t, KeyLimits, fingerprint)
+	limit, found, err := getRecord[keyLimitRecord](t, KeyLimits, fingerprint)
 	if err == nil && (!found || limit.isExpired(now)) {
 		return e, store.ErrLoginRefused
 	}
@@ -212,7 +212,7 @@ func lookUpLogin(t Reader, fingerprint string, invitation secret.Digest, now tim
 // keyTakeoverEvent returns the audit event for taking a key away from a person who never logged in with it. It returns an
 // error if that would leave no owner able to log in. The caller reassigns the key.
 func (t *tx) keyTakeoverEvent(from string, l store.Login) (audit.Event, error) {
-	p, _, err := get[personRecord](t.Tx, Persons, from)
+	p, _, err := getRecord[personRecord](t.Tx, Persons, from)
 	if err == nil && p.Role == wire.RoleOwner && !p.isLocked() {
 		err = t.checkOwnerRemains("", l.Fingerprint)
 	}
@@ -224,14 +224,14 @@ func (t *tx) keyTakeoverEvent(from string, l store.Login) (audit.Event, error) {
 	}, err
 }
 
-// MayLogin implements store.Principals.
-func (s *Core) MayLogin(ctx context.Context, fingerprint string, invitation secret.Digest, now time.Time) (person string, err error) {
+// PersonForLogin implements store.Principals.
+func (s *Core) PersonForLogin(ctx context.Context, fingerprint string, invitation secret.Digest, now time.Time) (person string, err error) {
 	err = s.backend.View(ctx, func(t Reader) error {
 		e, err := lookUpLogin(t, fingerprint, invitation, now)
 		if errors.As(err, new(*store.OthersKeyError)) {
 			err = nil // the key is known, so let the login proceed; Login will return this error
 		}
-		person = e.name
+		person = e.personName
 		return err
 	})
 	return person, err
@@ -240,7 +240,7 @@ func (s *Core) MayLogin(ctx context.Context, fingerprint string, invitation secr
 // Logout ends a session.
 func (s *Core) Logout(ctx context.Context, session secret.Digest, now time.Time) error {
 	return s.update(ctx, func(t *tx) error {
-		r, ok, err := get[sessionRecord](t.Tx, Sessions, session.Hex())
+		r, ok, err := getRecord[sessionRecord](t.Tx, Sessions, session.Hex())
 		if err != nil {
 			return err
 		}
@@ -249,39 +249,39 @@ func (s *Core) Logout(ctx context.Context, session secret.Digest, now time.Time)
 		}
 		t.Delete(Sessions, []byte(session.Hex()))
 		who := "person:" + r.Person
-		return t.Append(audit.Event{At: now, Actor: who, Action: "person.logout", Subject: who})
+		return t.AppendAudit(audit.Event{At: now, Actor: who, Action: "person.logout", Subject: who})
 	})
 }
 
 // Invite stores an invitation and voids a previous one for the same person.
 func (s *Core) Invite(ctx context.Context, i store.Invitation) error {
-	return s.updateAs(ctx, i.Session, func(t *tx) error {
-		if err := t.checkVouched(i.Session, i.Proof, i.At); err != nil {
+	return s.updateIfSessionValid(ctx, i.InviterSession, func(t *tx) error {
+		if err := t.checkKeyMayVouch(i.InviterSession, i.Proof, i.At); err != nil {
 			return err
 		}
 
-		if i.LockOutOthers {
-			if err := s.lockOtherOwners(t, i); err != nil {
+		if i.LockOutOtherOwners {
+			if err := s.lockOwnersResetInvitee(t, i); err != nil {
 				return err
 			}
 		}
 
-		if p, _, err := get[personRecord](t.Tx, Persons, i.Person); err != nil {
+		if p, _, err := getRecord[personRecord](t.Tx, Persons, i.InvitedPerson); err != nil {
 			return err
 		} else if p.isLocked() {
 			return store.ErrLocked
 		}
 
 		err := deleteWhere(t, Invitations, func(r invitationRecord) bool {
-			return r.Person == i.Person || !i.At.Before(r.ExpiresAt)
+			return r.Person == i.InvitedPerson || !i.At.Before(r.ExpiresAt)
 		})
 		if err != nil {
 			return err
 		}
 
-		rec := invitationRecord{Person: i.Person, Role: i.Role, By: i.Actor, ExpiresAt: i.ExpiresAt.UTC()}
+		rec := invitationRecord{Person: i.InvitedPerson, Role: i.Role, InvitedBy: i.InvitedBy, ExpiresAt: i.ExpiresAt.UTC()}
 		t.Put(Invitations, []byte(i.Digest.Hex()), mustJSON(rec))
-		return t.appendSigned(i.Proof, audit.Event{At: i.At, Actor: i.Actor, Action: "person.invite", Subject: "person:" + i.Person,
+		return t.appendAuditWithSigner(i.Proof, audit.Event{At: i.At, Actor: i.InvitedBy, Action: "person.invite", Subject: "person:" + i.InvitedPerson,
 			Detail: map[string]string{"role": i.Role, "expires": wire.Time{Time: i.ExpiresAt}.String()}})
 	})
 }
@@ -290,7 +290,7 @@ func (s *Core) Invite(ctx context.Context, i store.Invitation) error {
 // match the predicate, it picks the oldest.
 func (t *tx) sessionsToEvict(person string, limit int, is func(sessionRecord) bool) ([]string, error) {
 	created := map[string]time.Time{}
-	err := eachContaining(t.Tx, Sessions, mustJSON(person), func(k string, r sessionRecord) error {
+	err := eachRecordContaining(t.Tx, Sessions, mustJSON(person), func(k string, r sessionRecord) error {
 		if r.Person == person && is(r) {
 			created[k] = r.CreatedAt
 		}
@@ -302,17 +302,17 @@ func (t *tx) sessionsToEvict(person string, limit int, is func(sessionRecord) bo
 
 // Principal returns the owner of a session or token.
 func (s *Core) Principal(ctx context.Context, d secret.Digest, now time.Time) (store.Principal, error) {
-	return view(ctx, s, func(t Reader) (store.Principal, error) {
-		if who, err := sessionOwner(t, d, "", now); !errors.Is(err, store.ErrNotFound) {
+	return viewWithResult(ctx, s, func(t Reader) (store.Principal, error) {
+		if who, err := sessionPrincipal(t, d, "", now); !errors.Is(err, store.ErrNotFound) {
 			return who, err
 		}
-		return s.tokenOwner(t, d, now)
+		return s.authenticateToken(t, d, now)
 	})
 }
 
-// CheckPeople returns an error if the record of a person, session or token is unreadable.
-func CheckPeople(t Reader) error {
-	return cmp.Or(each(t, Persons, func(string, personRecord) error { return nil }),
-		each(t, Sessions, func(string, sessionRecord) error { return nil }),
-		each(t, Tokens, func(string, tokenRecord) error { return nil }))
+// CheckAuthRecordsReadable returns an error if the record of a person, session or token is unreadable.
+func CheckAuthRecordsReadable(t Reader) error {
+	return cmp.Or(eachRecord(t, Persons, func(string, personRecord) error { return nil }),
+		eachRecord(t, Sessions, func(string, sessionRecord) error { return nil }),
+		eachRecord(t, Tokens, func(string, tokenRecord) error { return nil }))
 }

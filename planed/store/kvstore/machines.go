@@ -17,44 +17,44 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// ApplyCheckIn applies a check-in that Hot.CheckIn could not answer. It verifies the credential again, against the row
-// (R25). The argument "screened" is the result of Hot.CheckIn.
-func (s *Core) ApplyCheckIn(ctx context.Context, c store.CheckIn, screened store.CheckInResult) (store.CheckInResult, error) {
-	body, err := c.Body()
+// ApplyFullCheckIn applies a check-in that Hot.TryFastCheckIn could not answer. It verifies the credential again, against the row
+// (R25). The argument "screened" is the result of Hot.TryFastCheckIn.
+func (s *Core) ApplyFullCheckIn(ctx context.Context, c store.CheckIn, screened store.CheckInResult) (store.CheckInResult, error) {
+	body, err := c.DecodeBody()
 	if err != nil {
 		return screened, err
 	}
 
-	did, err := updateMachine(ctx, s, func(t *tx) (did store.CheckInResult, err error) {
+	did, err := updateMachineWithResult(ctx, s, func(t *tx) (did store.CheckInResult, err error) {
 		r, err := t.Machine(c.Machine)
 		if err != nil {
 			return did, err
 		}
 
 		checkIn := c.CheckIn
-		checkIn.IsLate = t.IsOutOfOrder(r.ID, c.Header)
-		before := history.ReportOf(r)
+		checkIn.IsOutOfOrder = t.IsLateCheckIn(r.ID, c.Header)
+		before := history.SnapshotOf(r)
 		versions := r.Reported.Releases
 		outcome := r.RecordCheckIn(checkIn, body)
-		did = store.CheckInResult{Validity: outcome.Validity, Generation: r.Credential.Generation, Asked: r.Pending, TargetKind: r.Credential.Keys.RequestedKind,
-			Versions: r.Versions, HasOrders: screened.HasOrders, Interval: r.Reported.Interval, DiskForgot: r.Reported.Forgot}
-		if !isAccepted(outcome.Validity) {
+		did = store.CheckInResult{Validity: outcome.Validity, CredentialGeneration: r.Credential.Generation, PendingRequests: r.PendingRequests, TargetCredentialKind: r.Credential.MTLS.RequestedKind,
+			ReportedMaterialVersions: r.MaterialVersions, HasOrders: screened.HasOrders, OwnInterval: r.Reported.OwnInterval, DiskForgot: r.Reported.DiskForgotWrites}
+		if !isCredentialAccepted(outcome.Validity) {
 			return did, nil
 		}
 
-		if outcome.Changed {
+		if outcome.RowChanged {
 			t.PutMachine(r)
-			t.recordReport(r, before, c.At)
-			t.indexHealth(r.ID, versions, r.Reported.Releases)
+			t.recordReportInHistory(r, before, c.At)
+			t.updateVersionHealthIndex(r.ID, versions, r.Reported.Releases)
 		}
 
-		if !checkIn.IsLate {
+		if !checkIn.IsOutOfOrder {
 			var lazy LazyWrite
-			lazy.recordCheckIn(r.Versions, &checkIn)
+			lazy.fillFromCheckIn(r.MaterialVersions, &checkIn)
 			t.WriteLazily(r.ID, lazy, c.At)
 		}
 
-		return did, t.Append(outcome.Events...)
+		return did, t.AppendAudit(outcome.Events...)
 	})
 	if errors.Is(err, store.ErrStorage) || errors.Is(err, store.ErrBusy) {
 		// The transaction failed, but still try to record the time of the check-in. Otherwise the machine would look
@@ -68,80 +68,80 @@ func (s *Core) ApplyCheckIn(ctx context.Context, c store.CheckIn, screened store
 	return did, nil
 }
 
-// preauthenticate verifies a credential without a transaction, so that unauthenticated callers cannot keep the writer
+// authenticateAndCharge verifies a credential without a transaction, so that unauthenticated callers cannot keep the writer
 // busy. If the credential is accepted, it calls charge and returns its error.
-func (s *Core) preauthenticate(ctx context.Context, id string, at time.Time, judge func(*machinecred.Row) machinecred.Validity,
+func (s *Core) authenticateAndCharge(ctx context.Context, id string, at time.Time, judge func(*machinecred.Row) machinecred.Validity,
 	charge func(*Hot, machinecred.Validity) error) (validity machinecred.Validity, err error) {
 	var refusal error
 	err = s.backend.UpdateHot(ctx, id, at, func(h *Hot) LazyWrite {
-		if validity, refusal = judge(&h.Credential), nil; isAccepted(validity) {
+		if validity, refusal = judge(&h.Credential), nil; isCredentialAccepted(validity) {
 			refusal = charge(h, validity)
 		}
-		return h.recordRefusal(validity, at)
+		return h.recordRefusedCredential(validity, at)
 	})
 	return validity, cmp.Or(err, refusal)
 }
 
-// Rotate stages the next credential of a machine.
-func (s *Core) Rotate(ctx context.Context, rot store.Rotation) (machine.RotationOutcome, error) {
-	validity, err := s.preauthenticate(ctx, rot.Machine, rot.At, rot.Presented.Validity, func(h *Hot, validity machinecred.Validity) error {
+// StageRotation stages the next credential of a machine.
+func (s *Core) StageRotation(ctx context.Context, rot store.CredentialRotation) (machine.RotationOutcome, error) {
+	validity, err := s.authenticateAndCharge(ctx, rot.Machine, rot.At, rot.Presented.Validity, func(h *Hot, validity machinecred.Validity) error {
 		cost := machine.CostCredential
-		if secret.Match(rot.Digest, h.Credential.Current, h.Credential.Next) >= 0 {
+		if secret.Match(rot.NewSecretDigest, h.Credential.CurrentSecret, h.Credential.StagedSecret) >= 0 {
 			cost = machine.CostRead
 		}
-		return h.charge(cost, validity, rot.MinInterval, rot.At)
+		return h.chargeRateLimit(cost, validity, rot.RateLimitInterval, rot.At)
 	})
-	if err != nil || !isAccepted(validity) {
-		return machine.RotationOutcome{Validity: validity}, err
+	if err != nil || !isCredentialAccepted(validity) {
+		return machine.RotationOutcome{PresentedValidity: validity}, err
 	}
 
 	did, err := s.updateCredential(ctx, rot.Machine, rot.Presented, func(t *tx, r *machine.Row) (machine.RotationOutcome, []audit.Event, error) {
-		if rot.Join != nil && r.Advance.IsUnused() {
+		if rot.Join != nil && r.AdvanceAdmission.IsUnused() {
 			return t.applyJoin(r, rot)
 		}
-		return r.Rotate(rot.Presented, rot.Generation, rot.Digest, rot.At)
+		return r.StageRotation(rot.Presented, rot.NewGeneration, rot.NewSecretDigest, rot.At)
 	})
 
 	return did.RotationOutcome, err
 }
 
 // applyJoin applies the first request of a machine that was admitted in advance, and moves the row to its installation.
-func (t *tx) applyJoin(r *machine.Row, rot store.Rotation) (machine.RotationOutcome, []audit.Event, error) {
-	before := r.Installation
+func (t *tx) applyJoin(r *machine.Row, rot store.CredentialRotation) (machine.RotationOutcome, []audit.Event, error) {
+	before := r.InstallationDigest
 	key := []byte(rot.Join.Installation.Hex())
 	if id := t.Get(Installations, key); id != nil && string(id) != r.ID {
 		return machine.RotationOutcome{}, nil, fmt.Errorf("%w, %s", machine.ErrOtherRecord, id)
 	}
-	did, events, err := r.Join(rot.Presented, rot.Generation, rot.Digest, *rot.Join, rot.At)
-	if r.Installation != before {
+	did, events, err := r.JoinWithAdmission(rot.Presented, rot.NewGeneration, rot.NewSecretDigest, *rot.Join, rot.At)
+	if r.InstallationDigest != before {
 		t.Delete(Installations, []byte(before.Hex()))
 		t.Put(Installations, key, []byte(r.ID))
 	}
 	return did, events, err
 }
 
-// Certify decides whether the machine gets a certificate, and records the key to certify.
-func (s *Core) Certify(ctx context.Context, c store.Certification) (store.CertifyResult, error) {
+// AuthorizeCertificate decides whether the machine gets a certificate, and records the key to certify.
+func (s *Core) AuthorizeCertificate(ctx context.Context, c store.Certification) (store.CertifyResult, error) {
 	var trial machinecred.Row
 	judge := func(r *machinecred.Row) machinecred.Validity {
 		trial = *r
-		validity, _, _ := trial.Certify(c.Bearer, c.PresentedKey, c.NewKey)
+		validity, _, _ := trial.AuthorizeCertificate(c.BearerDigest, c.ClientCertKeyDigest, c.NewKeyDigest)
 		return validity
 	}
 
-	validity, err := s.preauthenticate(ctx, c.Machine, c.At, judge, func(h *Hot, validity machinecred.Validity) error {
+	validity, err := s.authenticateAndCharge(ctx, c.Machine, c.At, judge, func(h *Hot, validity machinecred.Validity) error {
 		cost := machine.CostWrite
-		if trial.Keys != h.Credential.Keys || c.Switch != nil { // the request brings a new key or token
+		if trial.MTLS != h.Credential.MTLS || c.SwitchToBearer != nil { // the request brings a new key or token
 			cost = machine.CostCredential
 		}
-		return h.charge(cost, validity, c.MinInterval, c.At)
+		return h.chargeRateLimit(cost, validity, c.RateLimitInterval, c.At)
 	})
-	if err != nil || !isAccepted(validity) {
-		return store.CertifyResult{RotationOutcome: machine.RotationOutcome{Validity: validity}}, err
+	if err != nil || !isCredentialAccepted(validity) {
+		return store.CertifyResult{RotationOutcome: machine.RotationOutcome{PresentedValidity: validity}}, err
 	}
 
-	return s.updateCredential(ctx, c.Machine, machine.Bearer(c.Bearer), func(_ *tx, r *machine.Row) (machine.RotationOutcome, []audit.Event, error) {
-		return r.Certify(c.CertRequest)
+	return s.updateCredential(ctx, c.Machine, machine.Bearer(c.BearerDigest), func(_ *tx, r *machine.Row) (machine.RotationOutcome, []audit.Event, error) {
+		return r.AuthorizeCertificate(c.CertRequest)
 	})
 }
 
@@ -155,10 +155,10 @@ func (s *Core) updateCredential(ctx context.Context, id string, by machine.Prese
 		refused error // does not roll back the transaction, so the use of the credential is still recorded
 	}
 
-	out, err := updateMachine(ctx, s, func(t *tx) (o outcome, err error) {
+	out, err := updateMachineWithResult(ctx, s, func(t *tx) (o outcome, err error) {
 		r, err := t.Machine(id)
 		if errors.Is(err, store.ErrNotFound) {
-			o.result.Validity = by.Validity(&machinecred.UnknownRow)
+			o.result.PresentedValidity = by.Validity(&machinecred.UnknownRow)
 			return o, nil
 		}
 		if err != nil {
@@ -167,13 +167,13 @@ func (s *Core) updateCredential(ctx context.Context, id string, by machine.Prese
 
 		var events []audit.Event
 		o.result.RotationOutcome, events, o.refused = decide(t, r)
-		o.result.Generation = r.Credential.Generation
-		if !o.result.Changed {
+		o.result.BearerGeneration = r.Credential.Generation
+		if !o.result.RowChanged {
 			return o, nil
 		}
 
 		t.PutMachine(r)
-		return o, t.Append(events...)
+		return o, t.AppendAudit(events...)
 	})
 	if err != nil {
 		return store.CertifyResult{}, err
@@ -182,12 +182,12 @@ func (s *Core) updateCredential(ctx context.Context, id string, by machine.Prese
 	return out.result, out.refused
 }
 
-// NoteBehind implements store.Machines.
-func (s *Core) NoteBehind(ctx context.Context, id string, p machine.Policy, now time.Time) error {
+// RecordStaleCredential implements store.Machines.
+func (s *Core) RecordStaleCredential(ctx context.Context, id string, p machine.Policy, now time.Time) error {
 	if r, err := s.Machine(ctx, id); err != nil || !r.RecordStaleCredential(p, now) {
 		return err
 	}
-	_, err := updateMachine(ctx, s, func(t *tx) (struct{}, error) {
+	_, err := updateMachineWithResult(ctx, s, func(t *tx) (struct{}, error) {
 		r, err := t.Machine(id)
 		if err == nil && r.RecordStaleCredential(p, now) {
 			t.PutMachine(r)
@@ -200,7 +200,7 @@ func (s *Core) NoteBehind(ctx context.Context, id string, p machine.Policy, now 
 // Admit creates or updates the machine record for an installation.
 func (s *Core) Admit(ctx context.Context, a machine.Admission, now time.Time) (store.AdmitResult, error) {
 	return updateWithResult(ctx, s, func(t *tx) (store.AdmitResult, error) {
-		if err := t.checkSessionValid(a.By.Session); err != nil {
+		if err := t.checkSessionValid(a.By.SessionDigest); err != nil {
 			return store.AdmitResult{}, err
 		}
 		return s.admit(t, a, now)
@@ -214,7 +214,7 @@ func (s *Core) admit(t *tx, a machine.Admission, now time.Time) (out store.Admit
 	}
 
 	if a.FormerIdentity != nil {
-		return t.recreate(a, now)
+		return t.readmitWithFormerID(a, now)
 	}
 
 	inst := []byte(a.Installation.Hex())
@@ -225,7 +225,7 @@ func (s *Core) admit(t *tx, a machine.Admission, now time.Time) (out store.Admit
 		}
 
 		name := r.Name
-		outcome, events, err := r.Admit(a, now)
+		outcome, events, err := r.Readmit(a, now)
 		if err != nil {
 			return out, err
 		}
@@ -236,22 +236,22 @@ func (s *Core) admit(t *tx, a machine.Admission, now time.Time) (out store.Admit
 		}
 
 		t.PutMachine(r)
-		t.retireName(name, r)
-		return out, t.Append(events...)
+		t.retireNameIfLost(name, r)
+		return out, t.AppendAudit(events...)
 	}
 
 	r, events := machine.New(wire.NewMachineID(), a, now)
-	if err := t.addAdmissionToken(r.ID, a); err != nil {
+	if err := t.addAdmissionJoinToken(r.ID, a); err != nil {
 		return out, err
 	}
 
 	out = store.AdmitResult{Row: r, Outcome: machinecred.AdmitNew}
 	t.AddMachine(r)
-	return out, t.Append(events...)
+	return out, t.AppendAudit(events...)
 }
 
-// recreate admits a machine under its former ID (R57).
-func (t *tx) recreate(a machine.Admission, now time.Time) (out store.AdmitResult, err error) {
+// readmitWithFormerID admits a machine under its former ID (R57).
+func (t *tx) readmitWithFormerID(a machine.Admission, now time.Time) (out store.AdmitResult, err error) {
 	if !a.By.ManagesAll() {
 		return out, notYoursError("only an operator or owner can admit a machine again")
 	}
@@ -264,7 +264,7 @@ func (t *tx) recreate(a machine.Admission, now time.Time) (out store.AdmitResult
 	case err != nil:
 		return out, err
 	case was.Deleted != nil:
-		return out, &store.GoneError{Deleted: was.DeletedView()}
+		return out, &store.MachineDeletedError{Deleted: was.DeletedView()}
 	default:
 		before = *was
 	}
@@ -274,7 +274,7 @@ func (t *tx) recreate(a machine.Admission, now time.Time) (out store.AdmitResult
 		return out, fmt.Errorf("%w, %s", machine.ErrOtherRecord, id)
 	}
 
-	r, events, err := machine.Recreate(was, a, now)
+	r, events, err := machine.RecreateAfterRestore(was, a, now)
 	if err != nil {
 		return out, err
 	}
@@ -282,38 +282,38 @@ func (t *tx) recreate(a machine.Admission, now time.Time) (out store.AdmitResult
 	if was == nil {
 		t.AddMachine(r)
 	} else {
-		t.Delete(Installations, []byte(before.Installation.Hex()))
+		t.Delete(Installations, []byte(before.InstallationDigest.Hex()))
 		t.Put(Installations, installation, []byte(r.ID))
 		t.PutMachine(r)
-		t.retireName(before.Name, r)
+		t.retireNameIfLost(before.Name, r)
 	}
 
-	return store.AdmitResult{Row: r, Outcome: machinecred.AdmitNew}, t.Append(events...)
+	return store.AdmitResult{Row: r, Outcome: machinecred.AdmitNew}, t.AppendAudit(events...)
 }
 
-// Edit applies a person's change to one row.
-func (s *Core) Edit(ctx context.Context, id string, ch store.Change) (*machine.Row, error) {
+// EditMachine applies a person's change to one row.
+func (s *Core) EditMachine(ctx context.Context, id string, ch store.MachineChange) (*machine.Row, error) {
 	var out *machine.Row
-	err := s.updateAs(ctx, ch.By.Session, func(t *tx) error {
+	err := s.updateIfSessionValid(ctx, ch.By.SessionDigest, func(t *tx) error {
 		r, err := t.Machine(id)
 		if err != nil {
 			return err
 		}
 
-		if ch.Transfer != nil {
-			if err := t.checkCanOwnMachine(*ch.Transfer); err != nil {
+		if ch.TransferTo != nil {
+			if err := t.checkCanOwnMachine(*ch.TransferTo); err != nil {
 				return err
 			}
 		}
 
 		if r.Deleted != nil {
-			return &store.GoneError{Deleted: r.DeletedView()}
+			return &store.MachineDeletedError{Deleted: r.DeletedView()}
 		}
 
 		name := r.Name
-		installation := r.Installation
+		installation := r.InstallationDigest
 		versions := r.Reported.Releases
-		wasReplaced := isReplaced(r)
+		wasReplaced := hasReplacedLabel(r)
 
 		events, err := ch.Apply(r)
 		if err != nil {
@@ -325,34 +325,34 @@ func (s *Core) Edit(ctx context.Context, id string, ch store.Change) (*machine.R
 			return nil
 		}
 
-		if ch.Transfer != nil {
-			if err := t.checkVouched(ch.By.Session, ch.By.Proof, ch.At); err != nil {
+		if ch.TransferTo != nil {
+			if err := t.checkKeyMayVouch(ch.By.SessionDigest, ch.By.RightsProof, ch.At); err != nil {
 				return err
 			}
 		}
 
 		t.PutMachine(r)
-		t.retireName(name, r)
-		if isReplaced(r) && !wasReplaced {
-			t.trackLeftFailing(versions, nil)
+		t.retireNameIfLost(name, r)
+		if hasReplacedLabel(r) && !wasReplaced {
+			t.trackAbandonedFailing(versions, nil)
 		}
 
 		if ch.Delete {
 			t.Delete(Installations, []byte(installation.Hex()))
 			t.dropLog(id)
 			t.Delete(Histories, []byte(id))
-			t.indexHealth(id, versions, nil)
-			t.CountDeletion()
+			t.updateVersionHealthIndex(id, versions, nil)
+			t.CountMachineDeletion()
 		}
 
-		t.appendSigned(ch.By.Proof, events...)
+		t.appendAuditWithSigner(ch.By.RightsProof, events...)
 		switch {
-		case ch.Transfer != nil:
-			return s.transferOrders(t, r, ch)
+		case ch.TransferTo != nil:
+			return s.cancelOrTransferOrders(t, r, ch)
 		case ch.Delete:
-			_, err := s.endMachineOrders(t, id, func(order.QueueEntry) bool { return true },
+			_, err := s.endMachineOrdersWhere(t, id, func(order.QueueEntry) bool { return true },
 				func(o *order.Order) []audit.Event {
-					return o.EndWithoutReport(wire.OrderMachineDeleted, ch.By.Actor, ch.At)
+					return o.EndWithoutReport(wire.OrderMachineDeleted, ch.By.AuditActor, ch.At)
 				})
 			return err
 		}
@@ -366,24 +366,24 @@ func (s *Core) Edit(ctx context.Context, id string, ch store.Change) (*machine.R
 	return out, nil
 }
 
-// retireName records the name that r had before a change, if the change took it away.
-func (t *tx) retireName(name string, r *machine.Row) {
+// retireNameIfLost records the name that r had before a change, if the change took it away.
+func (t *tx) retireNameIfLost(name string, r *machine.Row) {
 	isLost := r.Name != name || r.Deleted != nil
 	if name != "" && isLost {
 		t.Put(RetiredNames, []byte(name), []byte(r.ID))
 	}
 }
 
-// IsNameRetired implements store.Machines.
-func (s *Core) IsNameRetired(ctx context.Context, name string) (bool, error) {
-	return view(ctx, s, func(t Reader) (bool, error) { return t.Get(RetiredNames, []byte(name)) != nil, nil })
+// IsFormerMachineName implements store.Machines.
+func (s *Core) IsFormerMachineName(ctx context.Context, name string) (bool, error) {
+	return viewWithResult(ctx, s, func(t Reader) (bool, error) { return t.Get(RetiredNames, []byte(name)) != nil, nil })
 }
 
 // Machine reads one row.
 func (s *Core) Machine(ctx context.Context, id string) (*machine.Row, error) {
-	r, err := view(ctx, s, func(t Reader) (*machine.Row, error) { return t.Machine(id) })
+	r, err := viewWithResult(ctx, s, func(t Reader) (*machine.Row, error) { return t.Machine(id) })
 	if err == nil && r.Deleted != nil {
-		return nil, &store.GoneError{Deleted: r.DeletedView()}
+		return nil, &store.MachineDeletedError{Deleted: r.DeletedView()}
 	}
 	return r, err
 }

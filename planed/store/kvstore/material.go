@@ -18,66 +18,66 @@ import (
 
 // rotationRecord is the stored form of a rotation.State.
 type rotationRecord struct {
-	Version int64         `json:"version"`
-	Digest  hexDigest     `json:"digest,omitzero"`
-	Second  int64         `json:"second,omitempty"`
-	SDigest hexDigest     `json:"second_digest,omitzero"`
-	High    int64         `json:"high"`
-	Run     *runRecord    `json:"run,omitempty"`
-	Signed  signed        `json:"signed,omitzero"`
-	Undone  *undoneRecord `json:"undone,omitempty"`
+	Version          int64                 `json:"version"`
+	Digest           hexDigest             `json:"digest,omitzero"`
+	SecondaryVersion int64                 `json:"second,omitempty"`
+	SecondaryDigest  hexDigest             `json:"second_digest,omitzero"`
+	HighestVersion   int64                 `json:"high"`
+	Run              *rotationRunRecord    `json:"run,omitempty"`
+	SignedStatement  signedStatementRecord `json:"signed,omitzero"`
+	UndoneByRestore  *undoneRotationRecord `json:"undone,omitempty"`
 }
 
-// undoneRecord is the stored form of a rotation.Undone.
-type undoneRecord struct {
-	High    int64       `json:"high"`
-	Live    []int64     `json:"live,omitempty"`
-	Retired []hexDigest `json:"retired,omitempty"`
-	Redone  bool        `json:"redone,omitempty"`
+// undoneRotationRecord is the stored form of a rotation.UndoneRotations.
+type undoneRotationRecord struct {
+	HighestVersion int64       `json:"high"`
+	LiveVersions   []int64     `json:"live,omitempty"`
+	RetiredDigests []hexDigest `json:"retired,omitempty"`
+	Redone         bool        `json:"redone,omitempty"`
 }
 
-// signed is the stored form of a rotation.SignedStatement.
-type signed struct {
+// signedStatementRecord is the stored form of a rotation.SignedStatement.
+type signedStatementRecord struct {
 	Statement string `json:"statement"`
 	Signature string `json:"signature"`
 }
 
-type runRecord struct {
-	From       int64     `json:"from"`
-	To         int64     `json:"to"`
-	FromDigest hexDigest `json:"from_digest,omitzero"`
-	ToDigest   hexDigest `json:"to_digest,omitzero"`
-	Step       string    `json:"step"`
-	Back       bool      `json:"back,omitempty"`
-	Aborted    bool      `json:"aborted,omitempty"`
-	Drill      bool      `json:"drill,omitempty"`
-	Until      time.Time `json:"until,omitzero"`
-	By         string    `json:"by"`
-	StartedAt  time.Time `json:"started_at"`
-	StepAt     time.Time `json:"step_at"`
-	ProvedAt   time.Time `json:"proved_at,omitzero"`
-	EndedAt    time.Time `json:"ended_at,omitzero"`
-	Outcome    string    `json:"outcome,omitempty"`
-	Leave      []string  `json:"leave,omitempty"`
-	Missed     []string  `json:"missed,omitempty"`
-	FromSigned signed    `json:"from_signed,omitzero"`
-	ToSigned   signed    `json:"to_signed,omitzero"`
+type rotationRunRecord struct {
+	FromVersion     int64                 `json:"from"`
+	ToVersion       int64                 `json:"to"`
+	FromDigest      hexDigest             `json:"from_digest,omitzero"`
+	ToDigest        hexDigest             `json:"to_digest,omitzero"`
+	Step            string                `json:"step"`
+	RollingBack     bool                  `json:"back,omitempty"`
+	Aborted         bool                  `json:"aborted,omitempty"`
+	IsDrill         bool                  `json:"drill,omitempty"`
+	DrillUntil      time.Time             `json:"until,omitzero"`
+	StartedBy       string                `json:"by"`
+	StartedAt       time.Time             `json:"started_at"`
+	StepStartedAt   time.Time             `json:"step_at"`
+	ProvedAt        time.Time             `json:"proved_at,omitzero"`
+	EndedAt         time.Time             `json:"ended_at,omitzero"`
+	Outcome         string                `json:"outcome,omitempty"`
+	MachinesToLeave []string              `json:"leave,omitempty"`
+	MissedMachines  []string              `json:"missed,omitempty"`
+	FromSigned      signedStatementRecord `json:"from_signed,omitzero"`
+	ToSigned        signedStatementRecord `json:"to_signed,omitzero"`
 }
 
 func encodeRotation(s *rotation.State) []byte {
-	rec := rotationRecord{Version: s.Version, Digest: hexDigest(s.Digest), Second: s.SecondaryVersion, SDigest: hexDigest(s.SecondaryDigest), High: s.HighestVersion,
-		Signed: signed(s.Signed)}
+	rec := rotationRecord{Version: s.CurrentVersion, Digest: hexDigest(s.Digest), SecondaryVersion: s.SecondaryVersion, SecondaryDigest: hexDigest(s.SecondaryDigest), HighestVersion: s.HighestVersion,
+		SignedStatement: signedStatementRecord(s.CurrentStatement)}
 	if r := s.Run; r != nil {
-		rec.Run = &runRecord{From: r.From, To: r.To, FromDigest: hexDigest(r.FromDigest), ToDigest: hexDigest(r.ToDigest), Step: r.Step,
-			Back: r.RollingBack, Aborted: r.Aborted, Drill: r.Drill, Until: utc(r.DrillUntil), By: r.StartedBy, StartedAt: utc(r.StartedAt), StepAt: utc(r.StepStartedAt),
-			ProvedAt: utc(r.ProvedAt), EndedAt: utc(r.EndedAt), Outcome: r.Outcome, Leave: r.Excluded, Missed: r.Stragglers,
-			FromSigned: signed(r.FromSigned), ToSigned: signed(r.ToSigned)}
+		rec.Run = &rotationRunRecord{FromVersion: r.FromVersion, ToVersion: r.ToVersion, FromDigest: hexDigest(r.FromDigest), ToDigest: hexDigest(r.ToDigest), Step: r.Step,
+			RollingBack: r.RollingBack, Aborted: r.Aborted, IsDrill: r.Drill, DrillUntil: utc(r.DrillRollbackAt), StartedBy: r.StartedBy, StartedAt: utc(r.StartedAt), StepStartedAt: utc(r.StepStartedAt),
+			ProvedAt: utc(r.RefusalProvedAt), EndedAt: utc(r.EndedAt), Outcome: r.Outcome, MachinesToLeave: r.Excluded, MissedMachines: r.DrillStragglers,
+			FromSigned: signedStatementRecord(r.FromSigned), ToSigned: signedStatementRecord(r.ToSigned)}
 	}
 
-	if u := s.Undone; u != nil {
-		rec.Undone = &undoneRecord{High: u.HighestVersion, Live: u.ValidVersions, Redone: u.Redone}
-		for _, d := range u.Retired {
-			rec.Undone.Retired = append(rec.Undone.Retired, hexDigest(d))
+	if u := s.UndoneByRestore; u != nil {
+		rec.UndoneByRestore = &undoneRotationRecord{HighestVersion: u.HighestVersion, LiveVersions: u.ValidVersions, Redone: u.RedoStarted}
+		for _, d := range u.RetiredDigests {
+			rec.UndoneByRestore.RetiredDigests = append(rec.UndoneByRestore.RetiredDigests, hexDigest(d))
 		}
 	}
 
@@ -103,19 +103,19 @@ func decodeRotation(kind string, b []byte) (rotation.State, error) {
 		return s, fmt.Errorf("cannot read the state of the %s rotation: %s", kind, err)
 	}
 
-	s.Version, s.Digest, s.HighestVersion = rec.Version, secret.Digest(rec.Digest), rec.High
-	s.SecondaryVersion, s.SecondaryDigest, s.Signed = rec.Second, secret.Digest(rec.SDigest), rotation.SignedStatement(rec.Signed)
+	s.CurrentVersion, s.Digest, s.HighestVersion = rec.Version, secret.Digest(rec.Digest), rec.HighestVersion
+	s.SecondaryVersion, s.SecondaryDigest, s.CurrentStatement = rec.SecondaryVersion, secret.Digest(rec.SecondaryDigest), rotation.SignedStatement(rec.SignedStatement)
 	if r := rec.Run; r != nil {
-		s.Run = &rotation.Run{From: r.From, To: r.To, FromDigest: secret.Digest(r.FromDigest), ToDigest: secret.Digest(r.ToDigest), Step: r.Step,
-			RollingBack: r.Back, Aborted: r.Aborted, Drill: r.Drill, DrillUntil: r.Until, StartedBy: r.By, StartedAt: r.StartedAt, StepStartedAt: r.StepAt,
-			ProvedAt: r.ProvedAt, EndedAt: r.EndedAt, Outcome: r.Outcome, Excluded: r.Leave, Stragglers: r.Missed,
+		s.Run = &rotation.Run{FromVersion: r.FromVersion, ToVersion: r.ToVersion, FromDigest: secret.Digest(r.FromDigest), ToDigest: secret.Digest(r.ToDigest), Step: r.Step,
+			RollingBack: r.RollingBack, Aborted: r.Aborted, Drill: r.IsDrill, DrillRollbackAt: r.DrillUntil, StartedBy: r.StartedBy, StartedAt: r.StartedAt, StepStartedAt: r.StepStartedAt,
+			RefusalProvedAt: r.ProvedAt, EndedAt: r.EndedAt, Outcome: r.Outcome, Excluded: r.MachinesToLeave, DrillStragglers: r.MissedMachines,
 			FromSigned: rotation.SignedStatement(r.FromSigned), ToSigned: rotation.SignedStatement(r.ToSigned)}
 	}
 
-	if u := rec.Undone; u != nil {
-		s.Undone = &rotation.Undone{HighestVersion: u.High, ValidVersions: u.Live, Redone: u.Redone}
-		for _, d := range u.Retired {
-			s.Undone.Retired = append(s.Undone.Retired, secret.Digest(d))
+	if u := rec.UndoneByRestore; u != nil {
+		s.UndoneByRestore = &rotation.UndoneRotations{HighestVersion: u.HighestVersion, ValidVersions: u.LiveVersions, RedoStarted: u.Redone}
+		for _, d := range u.RetiredDigests {
+			s.UndoneByRestore.RetiredDigests = append(s.UndoneByRestore.RetiredDigests, secret.Digest(d))
 		}
 	}
 
@@ -162,12 +162,12 @@ func (s *Core) UpdateRotation(ctx context.Context, kind string, session secret.D
 		}
 
 		if now := st.RetiringVersion(); now != retiring && now != 0 {
-			if err := t.ResetUses(kind); err != nil {
+			if err := t.ResetRetiringUses(kind); err != nil {
 				return st, err
 			}
 		}
 
-		return st, t.Append(events...)
+		return st, t.AppendAudit(events...)
 	})
 }
 
@@ -175,18 +175,18 @@ func (s *Core) UpdateRotation(ctx context.Context, kind string, session secret.D
 func (s *Core) AuthenticateFetch(ctx context.Context, id string, presented machine.PresentedCredential, now time.Time, minInterval time.Duration) (machinecred.Validity, error) {
 	// Skip the transaction if the row would not change, that is, if the credential is wrong, or is current and
 	// has been used before. Anybody can send a wrong credential, so it must not cost a transaction.
-	if validity, done, err := s.authenticate(ctx, id, presented, now, minInterval); done || err != nil {
+	if validity, done, err := s.authenticateRead(ctx, id, presented, now, minInterval); done || err != nil {
 		return validity, err
 	}
-	return updateMachine(ctx, s, func(t *tx) (machinecred.Validity, error) {
-		_, validity, err := s.useCredential(t, id, presented, now)
+	return updateMachineWithResult(ctx, s, func(t *tx) (machinecred.Validity, error) {
+		_, validity, err := s.verifyAndRecordUse(t, id, presented, now)
 		return validity, err
 	})
 }
 
-// useCredential verifies a machine's credential and records that it was used. It changes nothing else in the row. If the
+// verifyAndRecordUse verifies a machine's credential and records that it was used. It changes nothing else in the row. If the
 // machine does not exist, the returned row is nil.
-func (s *Core) useCredential(t *tx, id string, presented machine.PresentedCredential, now time.Time) (*machine.Row, machinecred.Validity, error) {
+func (s *Core) verifyAndRecordUse(t *tx, id string, presented machine.PresentedCredential, now time.Time) (*machine.Row, machinecred.Validity, error) {
 	r, err := t.Machine(id)
 	if errors.Is(err, store.ErrNotFound) {
 		return nil, presented.Validity(&machinecred.UnknownRow), nil
@@ -195,44 +195,44 @@ func (s *Core) useCredential(t *tx, id string, presented machine.PresentedCreden
 		return nil, machinecred.Unknown, err
 	}
 
-	validity, events, changed := r.RecordUse(presented, now)
+	validity, events, changed := r.RecordCredentialUse(presented, now)
 	if !changed {
 		return r, validity, nil
 	}
 
 	t.PutMachine(r)
-	return r, validity, t.Append(events...)
+	return r, validity, t.AppendAudit(events...)
 }
 
-// authenticate verifies a machine's credential, and charges one read to the machine's rate limit. If done is
+// authenticateRead verifies a machine's credential, and charges one read to the machine's rate limit. If done is
 // true, no transaction is needed: the credential was refused, or its use does not change the row.
-func (s *Core) authenticate(
+func (s *Core) authenticateRead(
 	ctx context.Context, id string, presented machine.PresentedCredential, now time.Time, minInterval time.Duration,
 ) (validity machinecred.Validity, done bool, err error) {
-	validity, err = s.preauthenticate(ctx, id, now, presented.Validity, func(h *Hot, validity machinecred.Validity) error {
+	validity, err = s.authenticateAndCharge(ctx, id, now, presented.Validity, func(h *Hot, validity machinecred.Validity) error {
 		done = validity == machinecred.Current && h.Credential.EverAccepted
-		return h.charge(machine.CostRead, validity, minInterval, now)
+		return h.chargeRateLimit(machine.CostRead, validity, minInterval, now)
 	})
-	return validity, done || !isAccepted(validity), err
+	return validity, done || !isCredentialAccepted(validity), err
 }
 
-// AddToTally adds a group of machines to a rotation's tally. "moved" is true if the machines have the target version.
-// "left" reports whether they are excluded from the rotation. AddToTally calls "left" only for machines that could
+// AddToRotationTally adds a group of machines to a rotation's tally. "moved" is true if the machines have the target version.
+// "left" reports whether they are excluded from the rotation. AddToRotationTally calls "left" only for machines that could
 // delay the rotation.
-func AddToTally(n *rotation.Tally, machines int, moved bool, u machine.RetiringUses, left func() bool) {
+func AddToRotationTally(n *rotation.Tally, machines int, moved bool, u machine.RetiringUses, left func() bool) {
 	n.Total += machines
 	n.RetiringUses += u.Count
 	excluded := (!moved || u.Count > 0) && left()
 	switch {
 	case moved:
-		n.Moved += machines
+		n.OnTargetVersion += machines
 	case excluded:
 		n.Excluded += machines
 	default:
 		n.Behind += machines
 	}
 
-	if !excluded && u.LastAt.After(n.LastUseAt) {
-		n.LastUseAt = u.LastAt
+	if !excluded && u.LastAt.After(n.LastRetiringUseAt) {
+		n.LastRetiringUseAt = u.LastAt
 	}
 }

@@ -16,14 +16,14 @@ import (
 // changeOrders applies a change to orders. If the change ends them, the caller must call refreshQueueSummary for their
 // machines.
 func (s *Core) changeOrders(t *tx, all []order.QueueEntry, change func(*order.Order) []audit.Event) error {
-	prefetchOrders(t, entryKeys(all))
+	prefetchOrders(t, queueEntryOrderKeys(all))
 	for _, e := range all {
-		o, err := orderAt(t.Tx, SeqKey(e.Number))
+		o, err := orderByNumberKey(t.Tx, SeqKey(e.OrderNumber))
 		if err != nil {
 			return err
 		}
 		events := change(o)
-		if err := s.putOrder(t, o, events...); err != nil {
+		if err := s.putOrderStateChange(t, o, events...); err != nil {
 			return err
 		}
 	}
@@ -31,16 +31,16 @@ func (s *Core) changeOrders(t *tx, all []order.QueueEntry, change func(*order.Or
 	return nil
 }
 
-// endMachineOrders ends a machine's unfinished orders that match the predicate, and returns how many it ended.
-func (s *Core) endMachineOrders(t *tx, machine string, is func(order.QueueEntry) bool, end func(*order.Order) []audit.Event) (int, error) {
-	queue, err := QueueOf(t.Tx, machine)
+// endMachineOrdersWhere ends a machine's unfinished orders that match the predicate, and returns how many it ended.
+func (s *Core) endMachineOrdersWhere(t *tx, machine string, is func(order.QueueEntry) bool, end func(*order.Order) []audit.Event) (int, error) {
+	queue, err := OpenOrdersOf(t.Tx, machine)
 	if queue = slices.DeleteFunc(queue, func(e order.QueueEntry) bool { return !is(e) }); err != nil || len(queue) == 0 {
 		return 0, err
 	}
 	return len(queue), errors.Join(s.changeOrders(t, queue, end), s.refreshQueueSummary(t, machine))
 }
 
-// endOrdersOfMachines is like endMachineOrders for several machines.
+// endOrdersOfMachines is like endMachineOrdersWhere for several machines.
 func (s *Core) endOrdersOfMachines(t *tx, machines []string, is func(order.QueueEntry) bool, end func(*order.Order) []audit.Event) (total int, err error) {
 	keys, err := prefetchQueues(t, machines)
 	if err != nil {
@@ -49,7 +49,7 @@ func (s *Core) endOrdersOfMachines(t *tx, machines []string, is func(order.Queue
 
 	t.PrefetchKeys(Orders, keys)
 	for _, machine := range slices.Compact(slices.Clone(machines)) {
-		n, err := s.endMachineOrders(t, machine, is, end)
+		n, err := s.endMachineOrdersWhere(t, machine, is, end)
 		if total += n; err != nil {
 			return total, err
 		}
@@ -79,7 +79,7 @@ func machinesWithOpenOrders(t Reader, is func(order.QueueEntry) bool) (machines 
 			return err
 		}
 		page, pageMachines = append(page, e), append(pageMachines, machine)
-		if len(page) < orderPage {
+		if len(page) < orderPageSize {
 			return nil
 		}
 		return sift()
@@ -91,28 +91,28 @@ func machinesWithOpenOrders(t Reader, is func(order.QueueEntry) bool) (machines 
 	return machines, err
 }
 
-// cancelLeftoverOrders cancels a person's waiting orders. Such orders remain if the plane was interrupted while locking
+// cancelWaitingOrdersOf cancels a person's waiting orders. Such orders remain if the plane was interrupted while locking
 // or removing the person.
-func (s *Core) cancelLeftoverOrders(t *tx, c store.PersonChange) (int, error) {
-	machines, err := machinesWithOpenOrders(t, waitingOrdersOf(c.Name))
+func (s *Core) cancelWaitingOrdersOf(t *tx, c store.PersonChange) (int, error) {
+	machines, err := machinesWithOpenOrders(t, waitingOrderFilter(c.PersonName))
 	if err != nil {
 		return 0, err
 	}
-	return s.endOrdersOfMachines(t, machines, waitingOrdersOf(c.Name), cancelForLockout(c))
+	return s.endOrdersOfMachines(t, machines, waitingOrderFilter(c.PersonName), lockoutCanceller(c))
 }
 
-// orderPage is how many orders a search reads ahead.
-const orderPage = 512
+// orderPageSize is how many orders a search reads ahead.
+const orderPageSize = 512
 
 // cleanupGroupSize is the approximate number of orders or logs that one cleanup transaction handles.
 const cleanupGroupSize = 200
 
-// endMatchingOrders is like endMachineOrders for all machines. It searches in a read-only snapshot and writes in several small
+// endMatchingOrders is like endMachineOrdersWhere for all machines. It searches in a read-only snapshot and writes in several small
 // transactions, so that other changes do not have to wait long. Each transaction calls "selects" to get its
 // predicate.
 func (s *Core) endMatchingOrders(ctx context.Context, selects func(Reader) func(order.QueueEntry) bool,
 	end func(*order.Order) []audit.Event) (total int, err error) {
-	machines, err := view(ctx, s, func(t Reader) ([]string, error) { return machinesWithOpenOrders(t, selects(t)) })
+	machines, err := viewWithResult(ctx, s, func(t Reader) ([]string, error) { return machinesWithOpenOrders(t, selects(t)) })
 	for group := range slices.Chunk(machines, cleanupGroupSize) {
 		n, err := updateWithResult(ctx, s, func(t *tx) (int, error) { return s.endOrdersOfMachines(t, group, selects(t), end) })
 		if total += n; err != nil {
@@ -144,62 +144,62 @@ func (s *Core) CancelOrder(ctx context.Context, machine, id, code string, by mac
 		}
 
 		// Use the cache of a snapshot, because a refused cancel must not write.
-		if err := s.newBatchCache(t).fillSilenceInputs([]*order.Order{o}, now); err != nil {
+		if err := s.newSnapshotBatchCache(t).fillSilenceInputs([]*order.Order{o}, now); err != nil {
 			return nil, err
 		}
 
-		events, err := o.Cancel(by, code, o.IsSilent(now, s.backend.Epoch().OpenedAt), now)
+		events, err := o.Cancel(by, code, o.IsSilent(now, s.backend.Epoch().StoreOpenedAt), now)
 		if err != nil || len(events) == 0 {
 			return o, err
 		}
 
-		return o, errors.Join(s.putOrder(t, o, events...), s.refreshQueueSummary(t, machine))
+		return o, errors.Join(s.putOrderStateChange(t, o, events...), s.refreshQueueSummary(t, machine))
 	})
 }
 
-// transferOrders updates the orders of a machine that is being transferred. It cancels the waiting ones, or
+// cancelOrTransferOrders updates the orders of a machine that is being transferred. It cancels the waiting ones, or
 // keeps them for the new owner if ch.KeepOrders is true. The new owner sees all orders that remain.
-func (s *Core) transferOrders(t *tx, r *machine.Row, ch store.Change) error {
-	if !ch.KeepOrders {
-		_, err := s.endMachineOrders(t, r.ID, func(e order.QueueEntry) bool { return !e.Claimed },
+func (s *Core) cancelOrTransferOrders(t *tx, r *machine.Row, ch store.MachineChange) error {
+	if !ch.KeepOrdersOnTransfer {
+		_, err := s.endMachineOrdersWhere(t, r.ID, func(e order.QueueEntry) bool { return !e.Claimed },
 			func(o *order.Order) []audit.Event {
-				return o.EndWithoutReport(wire.OrderOwnerChanged, ch.By.Actor, ch.At)
+				return o.EndWithoutReport(wire.OrderOwnerChanged, ch.By.AuditActor, ch.At)
 			})
 		if err != nil {
 			return err
 		}
 	}
 
-	owner, _, err := get[personRecord](t, Persons, r.Owner)
+	owner, _, err := getRecord[personRecord](t, Persons, r.Owner)
 	if err != nil {
 		return err
 	}
 
-	queue, err := QueueOf(t, r.ID)
+	queue, err := OpenOrdersOf(t, r.ID)
 	if err != nil {
 		return err
 	}
 
 	return s.changeOrders(t, queue, func(o *order.Order) []audit.Event {
-		o.Owner = r.Owner
+		o.MachineOwner = r.Owner
 		o.Extra.OwnedAt = order.Later(ch.At, owner.CreatedAt)
-		if !ch.KeepOrders {
-			o.Extra.Disowned = true
-			t.Delete(sealedTable(o), SeqKey(o.Number)) // a planed without batches does not read Disowned
+		if !ch.KeepOrdersOnTransfer {
+			o.Extra.DisownedByTransfer = true
+			t.Delete(sealedOrderTable(o), SeqKey(o.SeqNumber)) // a planed without batches does not read Disowned
 		}
 		return nil
 	})
 }
 
-// revocationCode returns the code for cancelling an order whose token or key was removed, and otherwise "".
-func revocationCode(t Reader, submitter string, extra order.Extra) (string, error) {
-	if extra.Token != "" && t.Get(Tokens, []byte(extra.Token)) == nil {
+// revokedCredentialCode returns the code for cancelling an order whose token or key was removed, and otherwise "".
+func revokedCredentialCode(t Reader, submitter string, extra order.Extra) (string, error) {
+	if extra.SubmitterTokenDigest != "" && t.Get(Tokens, []byte(extra.SubmitterTokenDigest)) == nil {
 		return wire.OrderTokenRemoved, nil
 	}
-	if extra.Key == "" {
+	if extra.SubmitterLoginKey == "" {
 		return "", nil
 	}
-	key, _, err := get[keyRecord](t, Keys, extra.Key)
+	key, _, err := getRecord[keyRecord](t, Keys, extra.SubmitterLoginKey)
 	if err != nil || key.Person == extra.EffectivePerson(submitter) {
 		return "", err
 	}
@@ -214,13 +214,13 @@ func (s *Core) cancelRevokedOrders(ctx context.Context, submitter, actor string,
 			if e.Claimed || (submitter != "" && e.Extra.EffectivePerson(e.Submitter) != submitter) {
 				return false
 			}
-			code, _ := revocationCode(t, e.Submitter, e.Extra)
+			code, _ := revokedCredentialCode(t, e.Submitter, e.Extra)
 			return code != ""
 		}
 	}
 
 	n, _ := s.endMatchingOrders(ctx, selects, func(o *order.Order) []audit.Event {
-		if o.Extra.Token != "" {
+		if o.Extra.SubmitterTokenDigest != "" {
 			return o.EndWithoutReport(wire.OrderTokenRemoved, actor, now)
 		}
 		return o.EndWithoutReport(wire.OrderKeyRemoved, actor, now)

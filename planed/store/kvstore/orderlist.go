@@ -23,34 +23,36 @@ const orderScanLimit = 4096
 // orderSearch is one call of Core.Orders.
 type orderSearch struct {
 	store.OrderFilter
-	by     machine.Requester
-	found  []*order.Order
-	cursor uint64 // the search goes on below this number; 0 at the beginning and at the end
+	requester machine.Requester
+	found     []*order.Order
+	cursor    uint64 // the search goes on below this number; 0 at the beginning and at the end
 
-	suspects []uint64 // set if usesSuspects is true
+	failureCandidates []uint64 // set if usesFailureCandidates is true
 }
 
-// usesSuspects reports whether the search is for failures, and has no better index.
-func (q *orderSearch) usesSuspects() bool { return q.Failed && q.Machine == "" && q.Batch == "" }
+// usesFailureCandidates reports whether the search is for failures, and has no better index.
+func (q *orderSearch) usesFailureCandidates() bool {
+	return q.Failed && q.Machine == "" && q.Batch == ""
+}
 
 // Orders implements store.Orders.
 func (s *Core) Orders(ctx context.Context, f store.OrderFilter, by machine.Requester) (all []*order.Order, next uint64, err error) {
 	all, next, stale, err := s.findOrders(ctx, f, by)
-	if err != nil || !s.catchUpAll(ctx, stale, f.Now) {
+	if err != nil || !s.reconcileBatches(ctx, stale, f.Now) {
 		return all, next, err
 	}
 	all, next, _, err = s.findOrders(ctx, f, by)
 	return all, next, err
 }
 
-// findOrders also returns the batches that need catchUp.
+// findOrders also returns the batches that need reconcileBatch.
 func (s *Core) findOrders(ctx context.Context, f store.OrderFilter, by machine.Requester) (all []*order.Order, next uint64, stale []uint64, err error) {
 	f.Failed = f.Failed || f.Unresolved
 	f.IncludeMissingFiles = f.IncludeMissingFiles || f.Unresolved
-	q := &orderSearch{OrderFilter: f, by: by, cursor: f.Before}
-	if q.usesSuspects() {
-		isFirstPage := f.Before == 0
-		if q.suspects, err = s.suspects.current(ctx, s.backend, isFirstPage); err != nil {
+	q := &orderSearch{OrderFilter: f, requester: by, cursor: f.BeforeNumber}
+	if q.usesFailureCandidates() {
+		isFirstPage := f.BeforeNumber == 0
+		if q.failureCandidates, err = s.failureCandidates.refreshAndList(ctx, s.backend, isFirstPage); err != nil {
 			return nil, 0, nil, err
 		}
 	}
@@ -65,7 +67,7 @@ func (s *Core) findOrders(ctx context.Context, f store.OrderFilter, by machine.R
 			if err != nil {
 				return err
 			}
-			b := s.newBatchCache(t)
+			b := s.newSnapshotBatchCache(t)
 			err = b.fillViewFields(page, f.Now)
 			stale = append(stale, b.staleBatches()...)
 			return err
@@ -80,10 +82,10 @@ func (s *Core) findOrders(ctx context.Context, f store.OrderFilter, by machine.R
 
 // nextPage searches a limited number of records, and returns the orders that it has added to q.found.
 func (q *orderSearch) nextPage(t Reader) (page []*order.Order, err error) {
-	if q.by, err = withJoinTime(t, q.by); err != nil {
+	if q.requester, err = withPersonCreatedAt(t, q.requester); err != nil {
 		return nil, err
 	}
-	if page, err = q.candidates(t); err != nil {
+	if page, err = q.nextCandidates(t); err != nil {
 		return nil, err
 	}
 	if page, err = q.filterCandidates(t, page); err != nil {
@@ -91,7 +93,7 @@ func (q *orderSearch) nextPage(t Reader) (page []*order.Order, err error) {
 	}
 
 	if remaining := q.Limit - len(q.found); len(page) > remaining {
-		q.cursor = page[remaining].Number + 1
+		q.cursor = page[remaining].SeqNumber + 1
 		page = page[:remaining]
 	}
 
@@ -99,12 +101,12 @@ func (q *orderSearch) nextPage(t Reader) (page []*order.Order, err error) {
 	return page, nil
 }
 
-// candidates returns the next orders whose own records match the filter. They lack their extra fields.
-func (q *orderSearch) candidates(t Reader) (page []*order.Order, err error) {
-	own := []byte(`"` + q.by.Person + `"`)
+// nextCandidates returns the next orders whose own records match the filter. They lack their extra fields.
+func (q *orderSearch) nextCandidates(t Reader) (page []*order.Order, err error) {
+	own := []byte(`"` + q.requester.Person + `"`)
 	enough := max(q.Limit-len(q.found), minCandidates)
 	read := 0
-	err = q.olderOrders(t, func(k, v []byte) error {
+	err = q.eachOrderBelowCursor(t, func(k, v []byte) error {
 		if len(page) == enough || read == orderScanLimit {
 			return errStopScan
 		}
@@ -118,7 +120,7 @@ func (q *orderSearch) candidates(t Reader) (page []*order.Order, err error) {
 			return nil
 		}
 
-		foreign := !q.by.ManagesAll() && !bytes.Contains(v, own)
+		foreign := !q.requester.ManagesAll() && !bytes.Contains(v, own)
 		if foreign || (q.Failed && isPlainSuccess(v)) {
 			return nil
 		}
@@ -128,7 +130,7 @@ func (q *orderSearch) candidates(t Reader) (page []*order.Order, err error) {
 			return err
 		}
 
-		if o.SubmittedAt.Before(q.Since) {
+		if o.SubmittedAt.Before(q.SubmittedSince) {
 			q.cursor = 0
 			return errStopScan
 		}
@@ -158,7 +160,7 @@ const minCandidates = 64
 
 func (q *orderSearch) matches(o *order.Order) bool {
 	allows := func(want, have string) bool { return want == "" || want == have }
-	failed := o.Failed(q.Now) || (q.IncludeMissingFiles && o.LacksFiles) || (q.Unresolved && o.IsVoided())
+	failed := o.Failed(q.Now) || (q.IncludeMissingFiles && o.LacksFetchedFiles) || (q.Unresolved && o.IsVoidedByRestore())
 	return allows(q.Machine, o.Machine) && allows(q.ID, o.OriginalID()) && allows(q.State, o.StateAt(q.Now)) &&
 		(!q.Failed || failed) &&
 		(q.EndedSince.IsZero() || (wire.IsEndedOrderState(o.StateAt(q.Now)) && !cmp.Or(o.EndedAt, o.ExpiresAt).Before(q.EndedSince)))
@@ -168,25 +170,25 @@ func (q *orderSearch) matches(o *order.Order) bool {
 func (q *orderSearch) filterCandidates(t Reader, page []*order.Order) (kept []*order.Order, err error) {
 	var keys, retried [][]byte
 	for _, o := range page {
-		keys = append(keys, SeqKey(o.Number))
+		keys = append(keys, SeqKey(o.SeqNumber))
 	}
 
 	t.PrefetchKeys(OrderExtras, keys)
 	for _, o := range page {
-		extra, err := extraAt(t, o.Number)
+		extra, err := orderExtraByNumber(t, o.SeqNumber)
 		if err != nil {
 			return nil, err
 		}
 		o.AttachExtra(extra)
-		if q.Failed && extra.Retried {
+		if q.Failed && extra.RetriedInLaterRound {
 			retried = append(retried, batchOrderKey(extra.BatchNumber, o.Machine))
 		}
 	}
 
-	prefetchTargets(t, BatchOrders, retried)
+	prefetchIndexedOrders(t, BatchOrders, retried)
 	for _, o := range page {
-		if q.Failed && o.Extra.Retried {
-			current, err := currentOrder(t, o.Extra.BatchNumber, o.Machine)
+		if q.Failed && o.Extra.RetriedInLaterRound {
+			current, err := currentBatchOrder(t, o.Extra.BatchNumber, o.Machine)
 			if err != nil {
 				return nil, err
 			}
@@ -196,25 +198,25 @@ func (q *orderSearch) filterCandidates(t Reader, page []*order.Order) (kept []*o
 		}
 
 		named := q.Submitter == "" || q.Submitter == o.Submitter || q.Submitter == wire.ActorName(o.Extra.Actor, o.Submitter)
-		isStartedRelay := o.Extra.Relay && !o.StartedAt.IsZero()
-		if named && o.VisibleTo(q.by) && (!q.Relays || isStartedRelay) {
+		isStartedRelay := o.Extra.OpensRelay && !o.StartedAt.IsZero()
+		if named && o.VisibleTo(q.requester) && (!q.OnlyStartedRelays || isStartedRelay) {
 			kept = append(kept, o)
 		}
 	}
 
 	if q.Unresolved {
-		return filterUnresolved(t, kept, q.Now)
+		return keepUnresolvedFailures(t, kept, q.Now)
 	}
 
 	return kept, nil
 }
 
-// olderOrders calls f for the records below q.cursor that can match the filter, newest first. The value is nil if an index
+// eachOrderBelowCursor calls f for the records below q.cursor that can match the filter, newest first. The value is nil if an index
 // names an order that was deleted.
-func (q *orderSearch) olderOrders(t Reader, f func(key, value []byte) error) error {
+func (q *orderSearch) eachOrderBelowCursor(t Reader, f func(key, value []byte) error) error {
 	before := cmp.Or(q.cursor, math.MaxUint64)
-	if q.Machine == "" && q.Batch == "" && !q.usesSuspects() {
-		return t.Scan(Orders, Range{Before: SeqKey(before)}, f)
+	if q.Machine == "" && q.Batch == "" && !q.usesFailureCandidates() {
+		return t.Scan(Orders, Range{ReverseBefore: SeqKey(before)}, f)
 	}
 
 	numbers, err := q.indexedNumbers(t)
@@ -226,7 +228,7 @@ func (q *orderSearch) olderOrders(t Reader, f func(key, value []byte) error) err
 	slices.Sort(numbers)
 	slices.Reverse(numbers)
 
-	for keys := range slices.Chunk(numberKeys(numbers), orderPage) {
+	for keys := range slices.Chunk(numberKeys(numbers), orderPageSize) {
 		t.PrefetchKeys(Orders, keys)
 		for _, key := range keys {
 			if err := f(key, t.Get(Orders, key)); err != nil {
@@ -238,15 +240,15 @@ func (q *orderSearch) olderOrders(t Reader, f func(key, value []byte) error) err
 	return nil
 }
 
-// indexedNumbers returns the numbers of the orders of the filter's batch or machine, or of the suspects.
+// indexedNumbers returns the numbers of the orders of the filter's batch or machine, or of the failure candidates.
 func (q *orderSearch) indexedNumbers(t Reader) ([]uint64, error) {
 	switch {
-	case q.usesSuspects():
-		return slices.Clone(q.suspects), nil
+	case q.usesFailureCandidates():
+		return slices.Clone(q.failureCandidates), nil
 	case q.Batch != "":
-		return ordersOfBatches(t, q.Batch, q.Submitter)
+		return batchOrderNumbers(t, q.Batch, q.Submitter)
 	case q.ID == "":
-		return numbersUnder(t, OrderIDs, []byte(q.Machine))
+		return indexNumbersWithPrefix(t, OrderIDs, []byte(q.Machine))
 	}
 
 	number := t.Get(OrderIDs, orderKey(q.Machine, q.ID))
@@ -257,8 +259,8 @@ func (q *orderSearch) indexedNumbers(t Reader) ([]uint64, error) {
 	return []uint64{binary.BigEndian.Uint64(number)}, nil
 }
 
-// numbersUnder returns the numbers that an index has for the keys with this prefix.
-func numbersUnder(t Reader, index Table, prefix []byte) (numbers []uint64, err error) {
+// indexNumbersWithPrefix returns the numbers that an index has for the keys with this prefix.
+func indexNumbersWithPrefix(t Reader, index Table, prefix []byte) (numbers []uint64, err error) {
 	t.PrefetchPrefixes(index, [][]byte{prefix})
 	err = t.Scan(index, Range{Prefix: prefix}, func(_, v []byte) error {
 		if len(v) != 8 {
@@ -270,8 +272,8 @@ func numbersUnder(t Reader, index Table, prefix []byte) (numbers []uint64, err e
 	return numbers, err
 }
 
-// machinesOf returns the machines of these orders, each once.
-func machinesOf(orders []*order.Order) (ids []string) {
+// uniqueMachineIDs returns the machines of these orders, each once.
+func uniqueMachineIDs(orders []*order.Order) (ids []string) {
 	for _, o := range orders {
 		ids = append(ids, o.Machine)
 	}
@@ -281,5 +283,5 @@ func machinesOf(orders []*order.Order) (ids []string) {
 
 // MachinesByID implements store.Orders.
 func (s *Core) MachinesByID(ctx context.Context, ids []string) (map[string]*machine.Row, error) {
-	return view(ctx, s, func(t Reader) (map[string]*machine.Row, error) { return t.Machines(ids) })
+	return viewWithResult(ctx, s, func(t Reader) (map[string]*machine.Row, error) { return t.Machines(ids) })
 }

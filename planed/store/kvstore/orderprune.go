@@ -14,22 +14,22 @@ import (
 	"fleet.example/fleet/planed/order"
 )
 
-// pruneOrders ends waiting orders that have expired or must not be handed out. It also deletes the records of orders and
-// batches that ended long ago. If it fails, Stats shows the error, and pruneOrders runs again in an hour.
-func (s *Core) pruneOrders(ctx context.Context, now time.Time) {
+// expireAndPruneOrders ends waiting orders that have expired or must not be handed out. It also deletes the records of orders and
+// batches that ended long ago. If it fails, Stats shows the error, and expireAndPruneOrders runs again in an hour.
+func (s *Core) expireAndPruneOrders(ctx context.Context, now time.Time) {
 	s.endMatchingOrders(ctx, staticSelector(func(e order.QueueEntry) bool { return !e.Claimed && !now.Before(e.ExpiresAt) }),
 		func(o *order.Order) []audit.Event { return o.Expire(now) })
-	s.endMatchingOrders(ctx, waitingOrdersOfLocked, func(o *order.Order) []audit.Event { return o.EndWithoutReport(wire.OrderPersonLocked, "plane", now) })
+	s.endMatchingOrders(ctx, lockedSubmitterFilter, func(o *order.Order) []audit.Event { return o.EndWithoutReport(wire.OrderPersonLocked, "plane", now) })
 	s.cancelRevokedOrders(ctx, "", "plane", now)
-	s.catchUpOpenBatches(ctx, now)
-	s.removeInGroups(ctx, func(t *tx) (int, error) { return s.dropOrders(t, now) })
+	s.reconcileOpenBatches(ctx, now)
+	s.removeInGroups(ctx, func(t *tx) (int, error) { return s.dropOldEndedOrders(t, now) })
 	s.dropOrphanedExtras(ctx, now)
 	s.removeInGroups(ctx, func(t *tx) (int, error) { return t.dropExpiredFastPolls(now) })
 }
 
-// catchUpOpenBatches calls catchUp for each batch that has no result.
-func (s *Core) catchUpOpenBatches(ctx context.Context, now time.Time) {
-	open, _ := view(ctx, s, func(t Reader) (numbers []uint64, err error) {
+// reconcileOpenBatches calls reconcileBatch for each batch that has no result.
+func (s *Core) reconcileOpenBatches(ctx context.Context, now time.Time) {
+	open, _ := viewWithResult(ctx, s, func(t Reader) (numbers []uint64, err error) {
 		err = t.Scan(Batches, Range{}, func(k, v []byte) error {
 			if !bytes.Contains(v, []byte(`"result":`)) {
 				numbers = append(numbers, binary.BigEndian.Uint64(k))
@@ -38,18 +38,18 @@ func (s *Core) catchUpOpenBatches(ctx context.Context, now time.Time) {
 		})
 		return numbers, err
 	})
-	s.catchUpAll(ctx, open, now)
+	s.reconcileBatches(ctx, open, now)
 }
 
 // dropOrphanedExtras deletes the extra fields of the orders whose records are gone, and takes these orders out of their batches. It is
-// separate from dropOrders because a planed without batches deletes records, too.
+// separate from dropOldEndedOrders because a planed without batches deletes records, too.
 func (s *Core) dropOrphanedExtras(ctx context.Context, now time.Time) {
-	orphans, _ := view(ctx, s, func(t Reader) ([]uint64, error) { return orphanedExtras(t, now) })
+	orphans, _ := viewWithResult(ctx, s, func(t Reader) ([]uint64, error) { return orphanedExtras(t, now) })
 	for group := range slices.Chunk(orphans, cleanupGroupSize) {
 		s.update(ctx, func(t *tx) error {
 			t.PrefetchKeys(OrderExtras, numberKeys(group))
 			for _, number := range group {
-				if err := s.dropOrphan(t, number); err != nil {
+				if err := s.dropOrphanedExtra(t, number); err != nil {
 					return err
 				}
 			}
@@ -60,8 +60,8 @@ func (s *Core) dropOrphanedExtras(ctx context.Context, now time.Time) {
 
 func orphanedExtras(t Reader, now time.Time) (orphans []uint64, err error) {
 	var old []uint64
-	err = each(t, OrderExtras, func(k string, extra order.Extra) error {
-		if age := now.Sub(extra.NamedAt); age >= 0 && age < order.Retention { // as in dropOrders
+	err = eachRecord(t, OrderExtras, func(k string, extra order.Extra) error {
+		if age := now.Sub(extra.SubmitterNamedAt); age >= 0 && age < order.Retention { // as in dropOldEndedOrders
 			return errStopScan
 		}
 		old = append(old, binary.BigEndian.Uint64([]byte(k)))
@@ -71,7 +71,7 @@ func orphanedExtras(t Reader, now time.Time) (orphans []uint64, err error) {
 		return nil, err
 	}
 
-	for group := range slices.Chunk(old, orderPage) {
+	for group := range slices.Chunk(old, orderPageSize) {
 		t.PrefetchKeys(Orders, numberKeys(group))
 		for _, number := range group {
 			if t.Get(Orders, SeqKey(number)) == nil {
@@ -83,31 +83,31 @@ func orphanedExtras(t Reader, now time.Time) (orphans []uint64, err error) {
 	return orphans, nil
 }
 
-func (s *Core) dropOrphan(t *tx, number uint64) error {
-	extra, err := extraAt(t, number)
+func (s *Core) dropOrphanedExtra(t *tx, number uint64) error {
+	extra, err := orderExtraByNumber(t, number)
 	if err != nil {
 		return err
 	}
 
 	t.Delete(OrderExtras, SeqKey(number))
 	t.Delete(HiddenOrders, SeqKey(number))
-	t.unlistVersion(number, extra)
-	t.Delete(OrderStops, openKey(extra.Machine, number))
-	t.Delete(Recalls, openKey(extra.Machine, number))
+	t.unindexReleaseOrder(number, extra)
+	t.Delete(OrderStops, openOrderKey(extra.Machine, number))
+	t.Delete(Recalls, openOrderKey(extra.Machine, number))
 
 	b, err := s.batchCacheOf(t).byNumber(extra.BatchNumber)
 	if b == nil {
 		return err
 	}
 
-	key := batchOrderKey(b.Number, extra.Machine)
+	key := batchOrderKey(b.FirstOrderNumber, extra.Machine)
 	current := bytes.Equal(t.Get(BatchOrders, key), SeqKey(number))
 	if current {
 		t.Delete(BatchOrders, key)
 	}
 
 	b.RemoveOrder(number, extra, current)
-	t.cache.changed[b.Number] = true
+	t.batchCache.dirtyBatches[b.FirstOrderNumber] = true
 	return nil
 }
 
@@ -134,27 +134,27 @@ func (t *tx) dropExpiredFastPolls(now time.Time) (int, error) {
 	return len(over), nil
 }
 
-// waitingOrdersOfLocked selects the waiting orders whose submitter is locked.
-func waitingOrdersOfLocked(t Reader) func(order.QueueEntry) bool {
+// lockedSubmitterFilter selects the waiting orders whose submitter is locked.
+func lockedSubmitterFilter(t Reader) func(order.QueueEntry) bool {
 	locked := map[string]bool{}
-	each(t, Persons, func(name string, r personRecord) error { // on an error, the orders of persons not yet read stay waiting
+	eachRecord(t, Persons, func(name string, r personRecord) error { // on an error, the orders of persons not yet read stay waiting
 		locked[name] = r.isLocked()
 		return nil
 	})
 	return func(e order.QueueEntry) bool { return !e.Claimed && locked[e.Extra.EffectivePerson(e.Submitter)] }
 }
 
-// VoidOrders ends all unfinished orders of a restored store, because they may have been run or cancelled since
+// VoidUnfinishedOrders ends all unfinished orders of a restored store, because they may have been run or cancelled since
 // the backup. It returns how many it ended.
-func (s *Core) VoidOrders(ctx context.Context, actor string, now time.Time) (int, error) {
+func (s *Core) VoidUnfinishedOrders(ctx context.Context, actor string, now time.Time) (int, error) {
 	return s.endMatchingOrders(ctx, staticSelector(func(order.QueueEntry) bool { return true }),
 		func(o *order.Order) []audit.Event { return o.VoidForRestore(actor, now) })
 }
 
-// dropOrders deletes the records of orders that ended long ago. It keeps those that have published the latest version of a
+// dropOldEndedOrders deletes the records of orders that ended long ago. It keeps those that have published the latest version of a
 // release, because it is possible that no member has seen their signed results yet.
-func (s *Core) dropOrders(t *tx, now time.Time) (int, error) {
-	kept, err := latestOrders(t)
+func (s *Core) dropOldEndedOrders(t *tx, now time.Time) (int, error) {
+	kept, err := latestVersionOrderNumbers(t)
 	if err != nil {
 		return 0, err
 	}
@@ -186,7 +186,7 @@ func (s *Core) dropOrders(t *tx, now time.Time) (int, error) {
 	}
 
 	for _, o := range old {
-		t.Delete(Orders, SeqKey(o.Number))
+		t.Delete(Orders, SeqKey(o.SeqNumber))
 		t.Delete(OrderIDs, orderKey(o.Machine, o.ID))
 	}
 
@@ -211,7 +211,7 @@ func VerifyOrders(ctx context.Context, t Reader, say func(string, ...any)) error
 			say("the index entry for order %s on machine %s is missing or points to another order", o.ID, o.Machine)
 		}
 
-		queued := t.Get(OpenOrders, openKey(o.Machine, o.Number)) != nil
+		queued := t.Get(OpenOrders, openOrderKey(o.Machine, o.SeqNumber)) != nil
 		if queued {
 			open++
 		}
@@ -245,7 +245,7 @@ func verifyBatches(ctx context.Context, t Reader, say func(string, ...any)) erro
 		if err := json.Unmarshal(v, &extra); err != nil {
 			say("cannot read the terms of order %x: %s", k, err)
 		}
-		if extra.Open {
+		if extra.CountedAsOpen {
 			open[extra.BatchNumber]++
 		}
 		return ctx.Err()
@@ -261,16 +261,16 @@ func verifyBatches(ctx context.Context, t Reader, say func(string, ...any)) erro
 			return nil
 		}
 
-		current, err := numbersUnder(t, BatchOrders, k)
+		current, err := indexNumbersWithPrefix(t, BatchOrders, k)
 		if err != nil {
 			say("batch %s of %s: %s", b.ID, b.Submitter, err)
 		}
-		if len(current) != b.Machines || open[b.Number] != b.Open {
+		if len(current) != b.MachinesWithOrders || open[b.FirstOrderNumber] != b.OpenOrders {
 			say("batch %s of %s counts %d machines and %d unfinished orders, but has %d and %d",
-				b.ID, b.Submitter, b.Machines, b.Open, len(current), open[b.Number])
+				b.ID, b.Submitter, b.MachinesWithOrders, b.OpenOrders, len(current), open[b.FirstOrderNumber])
 		}
 
-		delete(open, b.Number)
+		delete(open, b.FirstOrderNumber)
 		return ctx.Err()
 	})
 	if err == nil && len(open) > 0 {

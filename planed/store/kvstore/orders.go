@@ -17,8 +17,8 @@ import (
 
 // QueueSummary summarizes a machine's order queue, so that the store can answer a check-in without reading the queue.
 type QueueSummary struct {
-	Waiting, Claimed uint16
-	Announce         bool // see order.MayNeedAnnouncement
+	Waiting, Claimed  uint16
+	AnnounceAtCheckIn bool // see order.MayHaveOrderToAnnounce
 }
 
 // SummarizeQueue summarizes a machine's queue.
@@ -27,24 +27,24 @@ func SummarizeQueue(queue []order.QueueEntry) (q QueueSummary) {
 		switch {
 		case !e.Claimed:
 			q.Waiting++
-		case !e.Extra.Relay:
+		case !e.Extra.OpensRelay:
 			q.Claimed++
 		}
 	}
-	q.Announce = order.MayNeedAnnouncement(queue)
+	q.AnnounceAtCheckIn = order.MayHaveOrderToAnnounce(queue)
 	return q
 }
 
 func orderKey(machine, id string) []byte { return []byte(machine + id) } // unique, because all machine IDs have the same length
 
-func openKey(machine string, number uint64) []byte {
+func openOrderKey(machine string, number uint64) []byte {
 	return binary.BigEndian.AppendUint64([]byte(machine), number)
 }
 
 func decodeOrder(number, v []byte) (*order.Order, error) {
-	o := &order.Order{Number: binary.BigEndian.Uint64(number)}
+	o := &order.Order{SeqNumber: binary.BigEndian.Uint64(number)}
 	if err := json.Unmarshal(v, o); err != nil {
-		return nil, fmt.Errorf("cannot read order %d: %s", o.Number, err)
+		return nil, fmt.Errorf("cannot read order %d: %s", o.SeqNumber, err)
 	}
 	return o, nil
 }
@@ -57,13 +57,13 @@ func numberKeys(numbers []uint64) [][]byte {
 	return keys
 }
 
-// extraAt returns the extra fields of an order. They are zero if it has none.
-func extraAt(t Reader, number uint64) (order.Extra, error) {
-	extra, _, err := get[order.Extra](t, OrderExtras, string(SeqKey(number)))
+// orderExtraByNumber returns the extra fields of an order. They are zero if it has none.
+func orderExtraByNumber(t Reader, number uint64) (order.Extra, error) {
+	extra, _, err := getRecord[order.Extra](t, OrderExtras, string(SeqKey(number)))
 	return extra, err
 }
 
-func orderAt(t Reader, number []byte) (*order.Order, error) {
+func orderByNumberKey(t Reader, number []byte) (*order.Order, error) {
 	v := t.Get(Orders, number)
 	if v == nil {
 		return nil, store.ErrNotFound
@@ -72,23 +72,23 @@ func orderAt(t Reader, number []byte) (*order.Order, error) {
 	if err != nil {
 		return nil, err
 	}
-	extra, err := extraAt(t, o.Number)
+	extra, err := orderExtraByNumber(t, o.SeqNumber)
 	o.AttachExtra(extra)
 	return o, err
 }
 
-// prefetchOrders prepares calls of orderAt.
+// prefetchOrders prepares calls of orderByNumberKey.
 func prefetchOrders(t Reader, keys [][]byte) {
 	t.PrefetchKeys(Orders, keys)
 	t.PrefetchKeys(OrderExtras, keys)
 }
 
-// ordersAt reads orders in a few round trips. It omits those whose records were deleted.
-func ordersAt(t Reader, numbers []uint64) (all []*order.Order, err error) {
+// ordersByNumber reads orders in a few round trips. It omits those whose records were deleted.
+func ordersByNumber(t Reader, numbers []uint64) (all []*order.Order, err error) {
 	keys := numberKeys(numbers)
 	prefetchOrders(t, keys)
 	for _, key := range keys {
-		o, err := orderAt(t, key)
+		o, err := orderByNumberKey(t, key)
 		if errors.Is(err, store.ErrNotFound) {
 			continue
 		}
@@ -101,8 +101,8 @@ func ordersAt(t Reader, numbers []uint64) (all []*order.Order, err error) {
 	return all, nil
 }
 
-// prefetchTargets reads the records that an index has for these keys, and prepares calls of orderAt for them.
-func prefetchTargets(t Reader, index Table, keys [][]byte) {
+// prefetchIndexedOrders reads the records that an index has for these keys, and prepares calls of orderByNumberKey for them.
+func prefetchIndexedOrders(t Reader, index Table, keys [][]byte) {
 	t.PrefetchKeys(index, keys)
 	var numbers [][]byte
 	for _, key := range keys {
@@ -119,7 +119,7 @@ func orderByID(t Reader, machine, id string) (*order.Order, error) {
 	if !wire.IsMachineID(machine) || number == nil {
 		return nil, store.ErrNotFound
 	}
-	return orderAt(t, number)
+	return orderByNumberKey(t, number)
 }
 
 // EachOpenOrder calls f for every unfinished order of a machine, the oldest first. If machine is empty, it visits
@@ -136,9 +136,9 @@ func EachOpenOrder(t Reader, machine string, f func(machine string, e order.Queu
 
 // attachExtras completes entries that EachOpenOrder has read.
 func attachExtras(t Reader, entries []order.QueueEntry) error {
-	t.PrefetchKeys(OrderExtras, entryKeys(entries))
+	t.PrefetchKeys(OrderExtras, queueEntryOrderKeys(entries))
 	for i := range entries {
-		extra, err := extraAt(t, entries[i].Number)
+		extra, err := orderExtraByNumber(t, entries[i].OrderNumber)
 		if err != nil {
 			return err
 		}
@@ -147,16 +147,16 @@ func attachExtras(t Reader, entries []order.QueueEntry) error {
 	return nil
 }
 
-func entryKeys(entries []order.QueueEntry) [][]byte {
+func queueEntryOrderKeys(entries []order.QueueEntry) [][]byte {
 	keys := make([][]byte, len(entries))
 	for i := range entries {
-		keys[i] = SeqKey(entries[i].Number)
+		keys[i] = SeqKey(entries[i].OrderNumber)
 	}
 	return keys
 }
 
-// QueueOf returns the unfinished orders of a machine with their extra fields, the oldest first.
-func QueueOf(t Reader, machine string) (queue []order.QueueEntry, err error) {
+// OpenOrdersOf returns the unfinished orders of a machine with their extra fields, the oldest first.
+func OpenOrdersOf(t Reader, machine string) (queue []order.QueueEntry, err error) {
 	err = EachOpenOrder(t, machine, func(_ string, e order.QueueEntry) error {
 		queue = append(queue, e)
 		return nil
@@ -167,7 +167,7 @@ func QueueOf(t Reader, machine string) (queue []order.QueueEntry, err error) {
 	return queue, attachExtras(t, queue)
 }
 
-// prefetchQueues prepares calls of QueueOf, and returns the keys of the orders in the queues.
+// prefetchQueues prepares calls of OpenOrdersOf, and returns the keys of the orders in the queues.
 func prefetchQueues(t Reader, machines []string) (keys [][]byte, err error) {
 	machines = slices.Compact(slices.Sorted(slices.Values(machines)))
 	prefixes := make([][]byte, len(machines))
@@ -179,7 +179,7 @@ func prefetchQueues(t Reader, machines []string) (keys [][]byte, err error) {
 	t.PrefetchPrefixes(Recalls, prefixes)
 	for _, id := range machines {
 		err := EachOpenOrder(t, id, func(_ string, e order.QueueEntry) error {
-			keys = append(keys, SeqKey(e.Number))
+			keys = append(keys, SeqKey(e.OrderNumber))
 			return nil
 		})
 		if err != nil {
@@ -193,7 +193,7 @@ func prefetchQueues(t Reader, machines []string) (keys [][]byte, err error) {
 
 // refreshQueueSummary updates the summary of a machine's queue. Call it after the last change to that queue.
 func (s *Core) refreshQueueSummary(t *tx, machine string) error {
-	queue, err := QueueOf(t.Tx, machine)
+	queue, err := OpenOrdersOf(t.Tx, machine)
 	if err != nil {
 		return err
 	}
@@ -206,79 +206,79 @@ func (s *Core) refreshQueueSummary(t *tx, machine string) error {
 func SummarizeWithRecalls(t Reader, machine string, queue []order.QueueEntry) (QueueSummary, error) {
 	queued := SummarizeQueue(queue)
 	asked, err := pendingRecalls(t, machine)
-	queued.Announce = queued.Announce || len(asked) > 0
+	queued.AnnounceAtCheckIn = queued.AnnounceAtCheckIn || len(asked) > 0
 	return queued, err
 }
 
-// sealedTable returns the table that has the order's encrypted text.
-func sealedTable(o *order.Order) Table {
-	if o.Extra.NeedsBatches {
+// sealedOrderTable returns the table that has the order's encrypted text.
+func sealedOrderTable(o *order.Order) Table {
+	if o.Extra.NeedsBatchAwarePlane {
 		return HiddenOrders
 	}
 	return SealedOrders
 }
 
-// putRecords writes an order and its extra fields, and nothing that is derived from them.
-func (t *tx) putRecords(o *order.Order) {
+// putOrderAndExtra writes an order and its extra fields, and nothing that is derived from them.
+func (t *tx) putOrderAndExtra(o *order.Order) {
 	stored := o.ForStorage()
-	t.Put(Orders, SeqKey(o.Number), mustJSON(stored))
-	t.putExtra(o.Number, stored.Extra)
+	t.Put(Orders, SeqKey(o.SeqNumber), mustJSON(stored))
+	t.putExtra(o.SeqNumber, stored.Extra)
 }
 
 func (t *tx) putExtra(number uint64, extra order.Extra) {
 	t.Put(OrderExtras, SeqKey(number), mustJSON(extra))
 }
 
-// putOrder writes an order whose state or owner has changed, and the events of that change. It tells the order's batch.
-// If the order has ended, putOrder deletes the encrypted text.
-func (s *Core) putOrder(t *tx, o *order.Order, events ...audit.Event) error {
+// putOrderStateChange writes an order whose state or owner has changed, and the events of that change. It tells the order's batch.
+// If the order has ended, putOrderStateChange deletes the encrypted text.
+func (s *Core) putOrderStateChange(t *tx, o *order.Order, events ...audit.Event) error {
 	ofBatch, err := s.batchCacheOf(t).recordOrderChange(o)
 	if err != nil {
 		return err
 	}
 
-	t.putRecords(o)
-	open := openKey(o.Machine, o.Number)
+	t.putOrderAndExtra(o)
+	open := openOrderKey(o.Machine, o.SeqNumber)
 	was := t.Get(OpenOrders, open) != nil
 	switch {
 	case !o.Ended():
 		entry, _ := o.QueueEntry().MarshalBinary() // never fails
 		t.Put(OpenOrders, open, entry)
 		if !was {
-			t.AdjustUsage(o.Submitter, o.Size)
+			t.AdjustQueueUsage(o.Submitter, o.SealedSize)
 		}
-		return t.Append(slices.Concat(events, ofBatch)...)
+		return t.AppendAudit(slices.Concat(events, ofBatch)...)
 	case was:
 		t.Delete(OpenOrders, open)
-		t.AdjustUsage(o.Submitter, -o.Size)
+		t.AdjustQueueUsage(o.Submitter, -o.SealedSize)
 	}
 
-	t.Delete(sealedTable(o), SeqKey(o.Number))
+	t.Delete(sealedOrderTable(o), SeqKey(o.SeqNumber))
 	if o.Code == wire.OrderReplaced {
-		t.unlistVersion(o.Number, o.Extra)
+		t.unindexReleaseOrder(o.SeqNumber, o.Extra)
 	}
-	if was && (o.MayHaveRun() || needsRecallRecord(o)) {
+	if was && (o.MayHaveRunBeforeRestore() || needsRecallRecord(o)) {
 		t.Put(Recalls, open, []byte(o.ID))
 	}
-	if o.Extra.Stop == wire.StopSent {
+	if o.Extra.StopStatus == wire.StopSent {
 		t.Delete(OrderStops, open)
 	}
 
-	t.SetRenewedAt(o.Number, time.Time{})
-	return t.Append(slices.Concat(events, ofBatch)...)
+	t.SetLeaseRenewedAt(o.SeqNumber, time.Time{})
+	return t.AppendAudit(slices.Concat(events, ofBatch)...)
 }
 
-// withJoinTime returns the caller with By.CreatedAt filled in.
-func withJoinTime(t Reader, by machine.Requester) (machine.Requester, error) {
-	p, _, err := get[personRecord](t, Persons, by.Person)
-	by.CreatedAt = p.CreatedAt
+// withPersonCreatedAt returns the caller with CreatedAt filled in.
+func withPersonCreatedAt(t Reader, by machine.Requester) (machine.Requester, error) {
+	p, _, err := getRecord[personRecord](t, Persons, by.Person)
+	by.PersonCreatedAt = p.CreatedAt
 	return by, err
 }
 
-// verifyCaller checks that the caller's session or token is still valid, and fills in By.CreatedAt.
+// verifyCaller checks that the caller's session or token is still valid, and fills in CreatedAt.
 func (t *tx) verifyCaller(by machine.Requester) (machine.Requester, error) {
-	if err := t.checkSessionValid(by.Session); err != nil {
+	if err := t.checkSessionValid(by.SessionDigest); err != nil {
 		return by, err
 	}
-	return withJoinTime(t, by)
+	return withPersonCreatedAt(t, by)
 }

@@ -7,46 +7,46 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// originRecord says which keys have brought a key to the plane (R49). It has a table of its own, because an older replica
+// keyOriginRecord says which keys have brought a key to the plane (R49). It has a table of its own, because an older replica
 // writes a keyRecord again at each login, without the fields that it does not know.
-type originRecord struct {
+type keyOriginRecord struct {
 	// AddedAt is that of the keyRecord. It differs if an older replica has removed the key and added it again.
 	AddedAt time.Time `json:"added_at"`
-	// With has the keys that added the key, and all that added those. A key in between can be removed without a gap.
-	With []string `json:"with"`
+	// AddedWithKeys has the keys that added the key, and all that added those. A key in between can be removed without a gap.
+	AddedWithKeys []string `json:"with"`
 }
 
-// maxOrigins limits originRecord.With. The earliest keys stay.
+// maxOrigins limits keyOriginRecord.AddedWithKeys. The earliest keys stay.
 const maxOrigins = 64
 
-// originsOf returns the fingerprints of the keys that have added a key, the earliest first.
-func originsOf(t Reader, fingerprint string, addedAt time.Time) ([]string, error) {
-	r, _, err := get[originRecord](t, KeyOrigins, fingerprint)
+// ancestorKeysOf returns the fingerprints of the keys that have added a key, the earliest first.
+func ancestorKeysOf(t Reader, fingerprint string, addedAt time.Time) ([]string, error) {
+	r, _, err := getRecord[keyOriginRecord](t, KeyOrigins, fingerprint)
 	if err != nil || !r.AddedAt.Equal(addedAt) {
 		return nil, err
 	}
-	return r.With, nil
+	return r.AddedWithKeys, nil
 }
 
-// recordOrigin names the key of the caller's session, and the key that has signed the request.
-func (t *tx) recordOrigin(c store.PersonChange) error {
-	session, _, err := get[sessionRecord](t.Tx, Sessions, c.By.Session.Hex())
+// recordKeyOrigin names the key of the caller's session, and the key that has signed the request.
+func (t *tx) recordKeyOrigin(c store.PersonChange) error {
+	session, _, err := getRecord[sessionRecord](t.Tx, Sessions, c.By.SessionDigest.Hex())
 	if err != nil {
 		return err
 	}
 
 	var with []string
-	for _, adder := range []string{session.Key, c.By.Proof.Key} {
+	for _, adder := range []string{session.KeyFingerprint, c.By.RightsProof.SignerFingerprint} {
 		if adder == "" {
 			continue
 		}
 
-		key, _, err := get[keyRecord](t.Tx, Keys, adder)
+		key, _, err := getRecord[keyRecord](t.Tx, Keys, adder)
 		if err != nil {
 			return err
 		}
 
-		earlier, err := originsOf(t.Tx, adder, key.AddedAt)
+		earlier, err := ancestorKeysOf(t.Tx, adder, key.AddedAt)
 		if err != nil {
 			return err
 		}
@@ -62,5 +62,5 @@ func (t *tx) recordOrigin(c store.PersonChange) error {
 		return nil
 	}
 
-	return t.Put(KeyOrigins, []byte(c.AddKey.Fingerprint), mustJSON(originRecord{AddedAt: c.At.UTC(), With: with}))
+	return t.Put(KeyOrigins, []byte(c.AddKey.Fingerprint), mustJSON(keyOriginRecord{AddedAt: c.At.UTC(), AddedWithKeys: with}))
 }

@@ -12,14 +12,14 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// OverdueOrders implements store.Orders.
-func (s *Core) OverdueOrders(ctx context.Context, sel store.Selection, by machine.Requester, f func(*order.Order, *machine.Row)) error {
-	machines, err := view(ctx, s, queuedMachines)
+// EachOverdueOrder implements store.Orders.
+func (s *Core) EachOverdueOrder(ctx context.Context, sel store.Selection, by machine.Requester, f func(*order.Order, *machine.Row)) error {
+	machines, err := viewWithResult(ctx, s, queuedMachines)
 	if err != nil {
 		return err
 	}
 
-	for group := range slices.Chunk(machines, orderPage) {
+	for group := range slices.Chunk(machines, orderPageSize) {
 		var overdue []*order.Order
 		var rows map[string]*machine.Row
 		err := s.backend.View(ctx, func(t Reader) (err error) {
@@ -62,7 +62,7 @@ func queuedMachines(t Reader) (machines []string, err error) {
 }
 
 func (s *Core) overdueOn(t Reader, machines []string, by machine.Requester, now time.Time) (overdue []*order.Order, err error) {
-	if by, err = withJoinTime(t, by); err != nil {
+	if by, err = withPersonCreatedAt(t, by); err != nil {
 		return nil, err
 	}
 
@@ -73,14 +73,14 @@ func (s *Core) overdueOn(t Reader, machines []string, by machine.Requester, now 
 
 	t.PrefetchKeys(Orders, keys)
 	for _, key := range keys {
-		o, err := orderAt(t, key)
+		o, err := orderByNumberKey(t, key)
 		if err != nil {
 			return nil, err
 		}
-		if o.IsOverdue(now) && o.VisibleTo(by) {
+		if o.HasWaitedTooLong(now) && o.VisibleTo(by) {
 			overdue = append(overdue, o)
 		}
 	}
 
-	return overdue, s.newBatchCache(t).fillViewFields(overdue, now)
+	return overdue, s.newSnapshotBatchCache(t).fillViewFields(overdue, now)
 }

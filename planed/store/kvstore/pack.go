@@ -15,56 +15,56 @@ import (
 
 // The lengths, in bytes, of a summary and a pulse in the first version of the encoding. Anything shorter is
 // damaged.
-const minSummary, minPulse = 346, 106
+const minSummaryLen, minPulseLen = 346, 106
 
-// SummaryInterval is the position of the byte with a machine's own interval. A summary ends before it if the machine
+// SummaryIntervalOffset is the position of the byte with a machine's own interval. A summary ends before it if the machine
 // has none, so that every version of planed derives the same summary from such a row.
-const SummaryInterval = minSummary
+const SummaryIntervalOffset = minSummaryLen
 
-func (h *Hot) summaryFields() [26]any {
-	c, k := &h.Credential, &h.Credential.Keys
-	return [...]any{&c.Generation, &c.Current, &c.Next, &c.Superseded[0], &c.Superseded[1], &c.EverAccepted, &c.Deleted,
-		&k.Enabled, (*uint8)(&k.RequestedKind), &k.Current, &k.Next, &k.Previous, &h.bodyDigest, (*secret.Digest)(&h.instance),
-		&h.logsRequestedAt, &h.RotateRequestedAt, &h.probeRequestedAt, &h.StagedAt, &h.CertExpiresAt, &h.gateVersion, &h.urlVersion, &h.trustVersion, &h.logLines, &h.hasReportedState, &h.cloneSuspected,
-		(*uint8)(&h.interval)}
+func (h *Hot) rowDerivedFields() [26]any {
+	c, k := &h.Credential, &h.Credential.MTLS
+	return [...]any{&c.Generation, &c.CurrentSecret, &c.StagedSecret, &c.SupersededSecrets[0], &c.SupersededSecrets[1], &c.EverAccepted, &c.Deleted,
+		&k.Enabled, (*uint8)(&k.RequestedKind), &k.CurrentKey, &k.StagedKey, &k.PreviousKey, &h.checkInBodyDigest, (*secret.Digest)(&h.agentInstanceID),
+		&h.logsRequestedAt, &h.RotateRequestedAt, &h.probeRequestedAt, &h.CredentialStagedAt, &h.CertExpiresAt, &h.gateTokenVersion, &h.urlVersion, &h.trustRootsVersion, &h.requestedLogLines, &h.hasReportedLifecycle, &h.cloneSuspected,
+		(*uint8)(&h.ownCheckInInterval)}
 }
 
-func (h *Hot) pulseFields() [15]any {
-	l, s := h.clones.FieldPointers(), h.Sequence.FieldPointers()
-	return [...]any{&h.oldSecretSeenAt, &h.barredSecretSeenAt, h.rateLimiter.FieldPointer(), h.uploadLimiter.FieldPointer(), &h.cloneSuspected, s[0], s[1], s[2], l[0], l[1], l[2], l[3], l[4], l[5], l[6]}
+func (h *Hot) perRequestFields() [15]any {
+	l, s := h.cloneDetector.FieldPointers(), h.CheckInSequence.FieldPointers()
+	return [...]any{&h.oldSecretSeenAt, &h.barredSecretSeenAt, h.rateLimiter.FieldPointer(), h.logUploadLimiter.FieldPointer(), &h.cloneSuspected, s[0], s[1], s[2], l[0], l[1], l[2], l[3], l[4], l[5], l[6]}
 }
 
-// Summary encodes the fields that UpdateFromRow sets.
-func (h *Hot) Summary() []byte {
-	fields := h.summaryFields()
+// PackRowSummary encodes the fields that UpdateFromRow sets.
+func (h *Hot) PackRowSummary() []byte {
+	fields := h.rowDerivedFields()
 	summary := pack(make([]byte, 0, 352), fields[:])
-	if h.interval == 0 {
-		return summary[:SummaryInterval]
+	if h.ownCheckInInterval == 0 {
+		return summary[:SummaryIntervalOffset]
 	}
 	return summary
 }
 
-// Pulse encodes the fields that can change with every request. The result has a fixed length.
-func (h *Hot) Pulse() []byte {
-	fields := h.pulseFields()
+// PackPulse encodes the fields that can change with every request. The result has a fixed length.
+func (h *Hot) PackPulse() []byte {
+	fields := h.perRequestFields()
 	return pack(make([]byte, 0, 112), fields[:])
 }
 
-// Unpack decodes the results of Summary and Pulse into h.
+// Unpack decodes the results of PackRowSummary and PackPulse into h.
 func (h *Hot) Unpack(summary, pulse []byte) error {
-	s, p := h.summaryFields(), h.pulseFields()
-	if len(summary) < minSummary || len(pulse) < minPulse {
+	s, p := h.rowDerivedFields(), h.perRequestFields()
+	if len(summary) < minSummaryLen || len(pulse) < minPulseLen {
 		return errors.New("the summary of a machine is damaged")
 	}
 
-	*h = Hot{Orders: h.Orders}
+	*h = Hot{QueueSummary: h.QueueSummary}
 	unpack(pulse, p[:])
 	suspected := h.cloneSuspected
 	unpack(summary, s[:])
 
 	// As in UpdateFromRow, reset the clone detection (machine.CloneDetector) when the machine is no longer a suspected clone.
 	if suspected && !h.cloneSuspected {
-		h.clones = machine.CloneDetector{}
+		h.cloneDetector = machine.CloneDetector{}
 	}
 
 	return nil

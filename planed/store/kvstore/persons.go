@@ -19,7 +19,7 @@ import (
 // checkCanOwnMachine checks whether the named person can be given a machine. It returns an error if the person does not exist
 // or is locked.
 func (t *tx) checkCanOwnMachine(name string) error {
-	p, ok, err := get[personRecord](t.Tx, Persons, name)
+	p, ok, err := getRecord[personRecord](t.Tx, Persons, name)
 	switch {
 	case err != nil:
 		return err
@@ -35,9 +35,9 @@ func (t *tx) checkCanOwnMachine(name string) error {
 func (s *Core) Persons(ctx context.Context, now time.Time) (all []store.PersonInfo, waiting []store.PendingInvitation, err error) {
 	err = s.backend.View(ctx, func(t Reader) error {
 		at := map[string]int{}
-		err := each(t, Persons, func(k string, r personRecord) error {
+		err := eachRecord(t, Persons, func(k string, r personRecord) error {
 			at[k] = len(all)
-			all = append(all, store.PersonInfo{Person: r.person(k)})
+			all = append(all, store.PersonInfo{Person: r.toPerson(k)})
 			return nil
 		})
 		if err != nil {
@@ -50,9 +50,9 @@ func (s *Core) Persons(ctx context.Context, now time.Time) (all []store.PersonIn
 			}
 		}
 
-		err = each(t, Keys, func(k string, r keyRecord) error {
+		err = eachRecord(t, Keys, func(k string, r keyRecord) error {
 			of(r.Person, func(p *store.PersonInfo) {
-				p.Keys = append(p.Keys, r.key(k))
+				p.Keys = append(p.Keys, r.toKey(k))
 			})
 			return nil
 		})
@@ -62,16 +62,16 @@ func (s *Core) Persons(ctx context.Context, now time.Time) (all []store.PersonIn
 
 		for _, p := range all {
 			for i, k := range p.Keys {
-				if p.Keys[i].AddedWith, err = originsOf(t, k.Fingerprint, k.AddedAt); err != nil {
+				if p.Keys[i].AddedByKeys, err = ancestorKeysOf(t, k.Fingerprint, k.AddedAt); err != nil {
 					return err
 				}
 			}
 		}
 
-		err = each(t, Sessions, func(_ string, r sessionRecord) error {
-			ended, err := loginEnded(t, r)
+		err = eachRecord(t, Sessions, func(_ string, r sessionRecord) error {
+			ended, err := parentLoginEnded(t, r)
 			if err == nil && !ended && now.Before(r.ExpiresAt) && r.Kind != kindLink {
-				of(r.Person, func(p *store.PersonInfo) { p.Sessions++ })
+				of(r.Person, func(p *store.PersonInfo) { p.SessionCount++ })
 			}
 			return err
 		})
@@ -79,24 +79,24 @@ func (s *Core) Persons(ctx context.Context, now time.Time) (all []store.PersonIn
 			return err
 		}
 
-		err = each(t, Tokens, func(_ string, r tokenRecord) error {
-			of(r.Owner, func(p *store.PersonInfo) { p.Tokens = append(p.Tokens, r.Name) })
+		err = eachRecord(t, Tokens, func(_ string, r tokenRecord) error {
+			of(r.Owner, func(p *store.PersonInfo) { p.TokenNames = append(p.TokenNames, r.Name) })
 			return nil
 		})
 		if err != nil {
 			return err
 		}
 
-		return each(t, Invitations, func(_ string, r invitationRecord) error {
+		return eachRecord(t, Invitations, func(_ string, r invitationRecord) error {
 			if now.Before(r.ExpiresAt) {
-				waiting = append(waiting, store.PendingInvitation{Person: r.Person, Role: r.Role, By: r.By, ExpiresAt: r.ExpiresAt})
+				waiting = append(waiting, store.PendingInvitation{Person: r.Person, Role: r.Role, By: r.InvitedBy, ExpiresAt: r.ExpiresAt})
 			}
 			return nil
 		})
 	})
 
 	for i := range all {
-		slices.Sort(all[i].Tokens)
+		slices.Sort(all[i].TokenNames)
 	}
 
 	slices.SortFunc(waiting, func(a, b store.PendingInvitation) int { return strings.Compare(a.Person, b.Person) })
@@ -113,24 +113,24 @@ func (s *Core) ChangePerson(ctx context.Context, c store.PersonChange) (store.Pe
 		// The lock or removal is committed, so ClaimOrder no longer hands out this person's orders. If
 		// cancelling them is interrupted, the store cancels the rest when the person is unlocked, or when the
 		// name is reused.
-		out.Orders, _ = s.endMatchingOrders(ctx, staticSelector(waitingOrdersOf(c.Name)), cancelForLockout(c))
+		out.CancelledOrders, _ = s.endMatchingOrders(ctx, staticSelector(waitingOrderFilter(c.PersonName)), lockoutCanceller(c))
 	}
-	if err == nil && (c.RemoveKey != "" || len(out.Keys)+len(out.Tokens) > 0) {
-		out.Orders += s.cancelRevokedOrders(ctx, c.Name, c.By.Actor, c.At)
+	if err == nil && (c.RemoveKey != "" || len(out.RevokedKeys)+len(out.RevokedTokens) > 0) {
+		out.CancelledOrders += s.cancelRevokedOrders(ctx, c.PersonName, c.By.AuditActor, c.At)
 	}
 
 	return out, err
 }
 
-// waitingOrdersOf selects the waiting orders of a person.
-func waitingOrdersOf(person string) func(order.QueueEntry) bool {
+// waitingOrderFilter selects the waiting orders of a person.
+func waitingOrderFilter(person string) func(order.QueueEntry) bool {
 	return func(e order.QueueEntry) bool { return e.Extra.EffectivePerson(e.Submitter) == person && !e.Claimed }
 }
 
-// cancelForLockout returns a function that cancels an order because its submitter was locked or removed.
-func cancelForLockout(c store.PersonChange) func(*order.Order) []audit.Event {
+// lockoutCanceller returns a function that cancels an order because its submitter was locked or removed.
+func lockoutCanceller(c store.PersonChange) func(*order.Order) []audit.Event {
 	return func(o *order.Order) []audit.Event {
-		return o.EndWithoutReport(wire.OrderPersonLocked, c.By.Actor, c.At)
+		return o.EndWithoutReport(wire.OrderPersonLocked, c.By.AuditActor, c.At)
 	}
 }
 
@@ -142,25 +142,25 @@ func (e notYoursError) Error() string { return string(e) }
 func (notYoursError) Unwrap() error { return machine.ErrNotYours }
 
 func (s *Core) changePerson(t *tx, c store.PersonChange, out *store.PersonChangeResult) error {
-	if err := t.checkSessionValid(c.By.Session); err != nil {
+	if err := t.checkSessionValid(c.By.SessionDigest); err != nil {
 		return err
 	}
 
-	own := c.By.Person == c.Name && (c.AddKey != nil || c.RemoveKey != "")
-	if !c.By.IsOwner && !own {
+	own := c.By.Person == c.PersonName && (c.AddKey != nil || c.RemoveKey != "")
+	if !c.By.HasOwnerRole && !own {
 		return notYoursError("only an owner can change another user")
 	}
 
-	if err := t.checkVouchedChange(c); err != nil {
+	if err := t.checkPersonChangeVouched(c); err != nil {
 		return err
 	}
 
-	p, ok, err := get[personRecord](t.Tx, Persons, c.Name)
+	p, ok, err := getRecord[personRecord](t.Tx, Persons, c.PersonName)
 	if err != nil {
 		return err
 	}
-	if len(c.Access) > 0 {
-		return s.setAccess(t, c, out)
+	if len(c.AccessKeys) > 0 {
+		return s.setRoleAndKeys(t, c, out)
 	}
 
 	if !ok {
@@ -175,7 +175,7 @@ func (s *Core) changePerson(t *tx, c store.PersonChange, out *store.PersonChange
 		return s.lockPerson(t, c, p, out)
 	case c.Unlock:
 		err := s.unlockPerson(t, c, p, out)
-		out.Distrusted = out.Keys
+		out.DistrustedKeys = out.RevokedKeys
 		return err
 	case c.Remove:
 		return s.removePerson(t, c, out)
@@ -185,24 +185,24 @@ func (s *Core) changePerson(t *tx, c store.PersonChange, out *store.PersonChange
 		return s.addKey(t, c)
 	case c.RemoveKey != "":
 		err := s.removeKey(t, c, out)
-		out.Distrusted = []string{c.RemoveKey}
+		out.DistrustedKeys = []string{c.RemoveKey}
 		return err
 	}
 
 	return errors.New("the change is empty")
 }
 
-func (c *change) event(action string, detail map[string]string) audit.Event {
-	return audit.Event{At: c.At, Actor: c.By.Actor, Action: action, Subject: "person:" + c.Name, Detail: detail}
+func (c *personChange) auditEvent(action string, detail map[string]string) audit.Event {
+	return audit.Event{At: c.At, Actor: c.By.AuditActor, Action: action, Subject: "person:" + c.PersonName, Detail: detail}
 }
 
-// change wraps store.PersonChange to add a method for building audit events.
-type change store.PersonChange
+// personChange wraps store.PersonChange to add a method for building audit events.
+type personChange store.PersonChange
 
 // checkOwnerRemains returns store.ErrLastOwner if removing the given person or keys would leave no owner able to log in.
 func (t *tx) checkOwnerRemains(without string, keys ...string) error {
 	keyed := map[string]bool{}
-	err := each(t.Tx, Keys, func(k string, r keyRecord) error {
+	err := eachRecord(t.Tx, Keys, func(k string, r keyRecord) error {
 		if !slices.Contains(keys, k) {
 			keyed[r.Person] = true
 		}
@@ -213,7 +213,7 @@ func (t *tx) checkOwnerRemains(without string, keys ...string) error {
 	}
 
 	left := false
-	err = each(t.Tx, Persons, func(k string, r personRecord) error {
+	err = eachRecord(t.Tx, Persons, func(k string, r personRecord) error {
 		isActiveOwner := r.Role == wire.RoleOwner && !r.isLocked() && keyed[k]
 		left = left || (k != without && isActiveOwner)
 		return nil
@@ -227,11 +227,11 @@ func (t *tx) checkOwnerRemains(without string, keys ...string) error {
 
 func (s *Core) lockPerson(t *tx, c store.PersonChange, p personRecord, out *store.PersonChangeResult) error {
 	if p.isLocked() { // machines may still trust the keys, and a repeated lock must name them too
-		keys, err := keysOf(t.Tx, c.Name)
-		out.Distrusted = fingerprints(keys)
+		keys, err := keysOf(t.Tx, c.PersonName)
+		out.DistrustedKeys = fingerprints(keys)
 		return err
 	}
-	if err := t.checkOwnerRemains(c.Name); err != nil {
+	if err := t.checkOwnerRemains(c.PersonName); err != nil {
 		return err
 	}
 	return s.forceLockPerson(t, c, p, out)
@@ -239,29 +239,29 @@ func (s *Core) lockPerson(t *tx, c store.PersonChange, p personRecord, out *stor
 
 // forceLockPerson is like lockPerson, but does not check that another owner can log in.
 func (s *Core) forceLockPerson(t *tx, c store.PersonChange, p personRecord, out *store.PersonChangeResult) error {
-	e, err := t.collectRevocations(c.Name, "", true, time.Time{})
+	e, err := t.collectRevocations(c.PersonName, "", true, time.Time{})
 	if err != nil {
 		return err
 	}
 
-	keys, err := keysOf(t.Tx, c.Name)
+	keys, err := keysOf(t.Tx, c.PersonName)
 	if err != nil {
 		return err
 	}
 
-	p.LockedAt, p.LockedBy = c.At.UTC(), c.By.Actor
-	t.Put(Persons, []byte(c.Name), mustJSON(p))
+	p.LockedAt, p.LockedBy = c.At.UTC(), c.By.AuditActor
+	t.Put(Persons, []byte(c.PersonName), mustJSON(p))
 	*out = e.summary()
-	out.Distrusted = fingerprints(keys)
-	return s.revoke(t, c, e, "person.lock")
+	out.DistrustedKeys = fingerprints(keys)
+	return s.applyRevocations(t, c, e, "person.lock")
 }
 
-// lockOtherOwners makes the invitation the only way to log in as an owner. It locks all other owners and removes the
+// lockOwnersResetInvitee makes the invitation the only way to log in as an owner. It locks all other owners and removes the
 // invited person's keys.
-func (s *Core) lockOtherOwners(t *tx, i store.Invitation) error {
+func (s *Core) lockOwnersResetInvitee(t *tx, i store.Invitation) error {
 	owners := map[string]personRecord{}
-	err := each(t.Tx, Persons, func(name string, r personRecord) error {
-		if r.Role == wire.RoleOwner || name == i.Person {
+	err := eachRecord(t.Tx, Persons, func(name string, r personRecord) error {
+		if r.Role == wire.RoleOwner || name == i.InvitedPerson {
 			owners[name] = r
 		}
 		return nil
@@ -271,7 +271,7 @@ func (s *Core) lockOtherOwners(t *tx, i store.Invitation) error {
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(owners)) {
-		c := store.PersonChange{By: machine.Requester{Actor: i.Actor}, At: i.At, Name: name}
+		c := store.PersonChange{By: machine.Requester{AuditActor: i.InvitedBy}, At: i.At, PersonName: name}
 		p := owners[name]
 		if !p.isLocked() {
 			if err := s.forceLockPerson(t, c, p, &store.PersonChangeResult{}); err != nil {
@@ -279,7 +279,7 @@ func (s *Core) lockOtherOwners(t *tx, i store.Invitation) error {
 			}
 		}
 
-		if name != i.Person {
+		if name != i.InvitedPerson {
 			continue
 		}
 
@@ -290,7 +290,7 @@ func (s *Core) lockOtherOwners(t *tx, i store.Invitation) error {
 
 		for _, k := range keys {
 			c.RemoveKey = k.Fingerprint
-			if _, err := s.dropKey(t, c); err != nil {
+			if _, err := s.forceRemoveKey(t, c); err != nil {
 				return err
 			}
 		}
@@ -305,14 +305,14 @@ func (s *Core) lockOtherOwners(t *tx, i store.Invitation) error {
 	return nil
 }
 
-// unlockPerson lets a person log in again. If c.Since is set, it first removes the person's keys and tokens that are
-// newer than c.Since, and all invitations to or from the person. (If the person is locked, the tokens and
+// unlockPerson lets a person log in again. If c.RevokeSince is set, it first removes the person's keys and tokens that are
+// newer than c.RevokeSince, and all invitations to or from the person. (If the person is locked, the tokens and
 // invitations are already gone.)
 func (s *Core) unlockPerson(t *tx, c store.PersonChange, p personRecord, out *store.PersonChangeResult) error {
 	var gone []string
-	if !c.RevokeSince.IsZero() {
+	if !c.RevokeAddedSince.IsZero() {
 		var err error
-		if gone, err = t.keysAddedSince(c); err != nil {
+		if gone, err = t.recentKeysToRemove(c); err != nil {
 			return err
 		}
 		if err := t.checkOwnerRemains("", gone...); err != nil {
@@ -322,59 +322,59 @@ func (s *Core) unlockPerson(t *tx, c store.PersonChange, p personRecord, out *st
 
 	for _, key := range gone {
 		c.RemoveKey = key
-		did, err := s.dropKey(t, c)
+		did, err := s.forceRemoveKey(t, c)
 		if err != nil {
 			return err
 		}
-		out.Sessions += did.Sessions
+		out.EndedSessions += did.EndedSessions
 	}
 
-	out.Keys, c.RemoveKey = gone, ""
-	if !p.isLocked() && c.RevokeSince.IsZero() {
+	out.RevokedKeys, c.RemoveKey = gone, ""
+	if !p.isLocked() && c.RevokeAddedSince.IsZero() {
 		return nil
 	}
 
-	t.Delete(Guesses, []byte(c.Name)) // reset the count of wrong enrollment codes, which a thief may have entered
+	t.Delete(Guesses, []byte(c.PersonName)) // reset the count of wrong enrollment codes, which a thief may have entered
 	if !p.isLocked() {
-		e, err := t.collectRevocations(c.Name, "", true, c.RevokeSince)
+		e, err := t.collectRevocations(c.PersonName, "", true, c.RevokeAddedSince)
 		if err != nil {
 			return err
 		}
-		e.sessions = nil // the sessions of the removed keys have already ended, and the others stay
-		out.Tokens, out.Invitations = e.tokenNames, len(e.invitations)
-		if len(e.tokenNames)+len(e.invitations) == 0 {
+		e.sessionDigests = nil // the sessions of the removed keys have already ended, and the others stay
+		out.RevokedTokens, out.VoidedInvitations = e.tokenNames, len(e.invitationDigests)
+		if len(e.tokenNames)+len(e.invitationDigests) == 0 {
 			return nil
 		}
-		return s.revoke(t, c, e, "person.unlock")
+		return s.applyRevocations(t, c, e, "person.unlock")
 	}
 
 	p.LockedAt, p.LockedBy = time.Time{}, ""
-	t.Put(Persons, []byte(c.Name), mustJSON(p))
+	t.Put(Persons, []byte(c.PersonName), mustJSON(p))
 	var err error
-	if out.Orders, err = s.cancelLeftoverOrders(t, c); err != nil {
+	if out.CancelledOrders, err = s.cancelWaitingOrdersOf(t, c); err != nil {
 		return err
 	}
 
-	return t.appendSigned(c.By.Proof, (*change)(&c).event("person.unlock", nil))
+	return t.appendAuditWithSigner(c.By.RightsProof, (*personChange)(&c).auditEvent("person.unlock", nil))
 }
 
 func (s *Core) removePerson(t *tx, c store.PersonChange, out *store.PersonChangeResult) error {
-	if err := t.checkOwnerRemains(c.Name); err != nil {
+	if err := t.checkOwnerRemains(c.PersonName); err != nil {
 		return err
 	}
 
-	if owns, err := t.OwnsMachines(c.Name); err != nil {
+	if owns, err := t.OwnsMachines(c.PersonName); err != nil {
 		return err
 	} else if owns {
 		return store.ErrOwnsMachines
 	}
 
-	e, err := t.collectRevocations(c.Name, "", true, time.Time{})
+	e, err := t.collectRevocations(c.PersonName, "", true, time.Time{})
 	if err != nil {
 		return err
 	}
 
-	keys, err := keysOf(t.Tx, c.Name)
+	keys, err := keysOf(t.Tx, c.PersonName)
 	if err != nil {
 		return err
 	}
@@ -386,14 +386,14 @@ func (s *Core) removePerson(t *tx, c store.PersonChange, out *store.PersonChange
 	}
 
 	// Also forget the removed keys, because another person can get the same name later.
-	if err := deleteWhere(t, RemovedKeys, func(r removedKeyRecord) bool { return r.Person == c.Name }); err != nil {
+	if err := deleteWhere(t, RemovedKeys, func(r removedKeyRecord) bool { return r.Person == c.PersonName }); err != nil {
 		return err
 	}
 
-	t.Delete(Persons, []byte(c.Name))
+	t.Delete(Persons, []byte(c.PersonName))
 	*out = e.summary()
-	out.Distrusted = fingerprints(keys)
-	return s.revoke(t, c, e, "person.remove")
+	out.DistrustedKeys = fingerprints(keys)
+	return s.applyRevocations(t, c, e, "person.remove")
 }
 
 func fingerprints(keys []store.Key) (all []string) {
@@ -405,27 +405,27 @@ func fingerprints(keys []store.Key) (all []string) {
 
 // uninvite voids the invitation for a person who never logged in.
 func (s *Core) uninvite(t *tx, c store.PersonChange, out *store.PersonChangeResult) error {
-	e, err := t.collectRevocations(c.Name, "", true, time.Time{})
+	e, err := t.collectRevocations(c.PersonName, "", true, time.Time{})
 	if err != nil {
 		return err
 	}
-	if len(e.invitations) == 0 {
+	if len(e.invitationDigests) == 0 {
 		return store.ErrNoPerson
 	}
 	*out = e.summary()
-	return s.revoke(t, c, e, "person.uninvite")
+	return s.applyRevocations(t, c, e, "person.uninvite")
 }
 
 // revocations are the sessions, tokens and invitations that end when a person is locked
 // or removed, or when a key is removed.
 type revocations struct {
-	sessions, tokens, invitations []string
-	tokenNames                    []string          // names of the tokens
-	detail                        map[string]string // further details for the audit log
+	sessionDigests, tokenDigests, invitationDigests []string
+	tokenNames                                      []string          // names of the tokens
+	auditDetail                                     map[string]string // further details for the audit log
 }
 
 func (e *revocations) summary() store.PersonChangeResult {
-	return store.PersonChangeResult{Sessions: len(e.sessions), Tokens: e.tokenNames, Invitations: len(e.invitations)}
+	return store.PersonChangeResult{EndedSessions: len(e.sessionDigests), RevokedTokens: e.tokenNames, VoidedInvitations: len(e.invitationDigests)}
 }
 
 // collectRevocations collects a person's sessions for revocation, or only those opened with "key" if it is not empty. If
@@ -433,9 +433,9 @@ func (e *revocations) summary() store.PersonChangeResult {
 // tokens from "since" onward, and all invitations to or from the person.
 func (t *tx) collectRevocations(person, key string, everything bool, since time.Time) (*revocations, error) {
 	e := &revocations{}
-	err := each(t.Tx, Sessions, func(k string, r sessionRecord) error {
-		if r.Person == person && (key == "" || r.Key == key) {
-			e.sessions = append(e.sessions, k)
+	err := eachRecord(t.Tx, Sessions, func(k string, r sessionRecord) error {
+		if r.Person == person && (key == "" || r.KeyFingerprint == key) {
+			e.sessionDigests = append(e.sessionDigests, k)
 		}
 		return nil
 	})
@@ -443,9 +443,9 @@ func (t *tx) collectRevocations(person, key string, everything bool, since time.
 		return e, err
 	}
 
-	err = each(t.Tx, Tokens, func(k string, r tokenRecord) error {
+	err = eachRecord(t.Tx, Tokens, func(k string, r tokenRecord) error {
 		if r.Owner == person && !r.CreatedAt.Before(since) {
-			e.tokens, e.tokenNames = append(e.tokens, k), append(e.tokenNames, r.Name)
+			e.tokenDigests, e.tokenNames = append(e.tokenDigests, k), append(e.tokenNames, r.Name)
 		}
 		return nil
 	})
@@ -454,18 +454,18 @@ func (t *tx) collectRevocations(person, key string, everything bool, since time.
 	}
 
 	slices.Sort(e.tokenNames)
-	return e, each(t.Tx, Invitations, func(k string, r invitationRecord) error {
-		if r.Person == person || r.By == "person:"+person {
-			e.invitations = append(e.invitations, k)
+	return e, eachRecord(t.Tx, Invitations, func(k string, r invitationRecord) error {
+		if r.Person == person || r.InvitedBy == "person:"+person {
+			e.invitationDigests = append(e.invitationDigests, k)
 		}
 		return nil
 	})
 }
 
-// revoke deletes the sessions, tokens and invitations in e, and records this in the audit log.
-func (s *Core) revoke(t *tx, c store.PersonChange, e *revocations, action string) error {
+// applyRevocations deletes the sessions, tokens and invitations in e, and records this in the audit log.
+func (s *Core) applyRevocations(t *tx, c store.PersonChange, e *revocations, action string) error {
 	detail := map[string]string{}
-	maps.Copy(detail, e.detail)
+	maps.Copy(detail, e.auditDetail)
 	if c.RemoveKey != "" {
 		detail["key"] = c.RemoveKey
 	}
@@ -474,7 +474,7 @@ func (s *Core) revoke(t *tx, c store.PersonChange, e *revocations, action string
 		table Table
 		keys  []string
 		name  string
-	}{{Sessions, e.sessions, "sessions"}, {Tokens, e.tokens, "tokens"}, {Invitations, e.invitations, "invitations"}} {
+	}{{Sessions, e.sessionDigests, "sessions"}, {Tokens, e.tokenDigests, "tokens"}, {Invitations, e.invitationDigests, "invitations"}} {
 		for _, k := range part.keys {
 			t.Delete(part.table, []byte(k))
 		}
@@ -483,11 +483,11 @@ func (s *Core) revoke(t *tx, c store.PersonChange, e *revocations, action string
 		}
 	}
 
-	events := []audit.Event{(*change)(&c).event(action, detail)}
+	events := []audit.Event{(*personChange)(&c).auditEvent(action, detail)}
 	for _, name := range e.tokenNames {
-		events = append(events, audit.Event{At: c.At, Actor: c.By.Actor, Action: "token.delete", Subject: "token:" + name,
+		events = append(events, audit.Event{At: c.At, Actor: c.By.AuditActor, Action: "token.delete", Subject: "token:" + name,
 			Detail: map[string]string{"because": action}})
 	}
 
-	return t.appendSigned(c.By.Proof, events...)
+	return t.appendAuditWithSigner(c.By.RightsProof, events...)
 }

@@ -13,8 +13,8 @@ import (
 // polling for a user, and released replicas still find the record that they know.
 const interactiveSuffix = "/interactive"
 
-// startFastPoll lets the order's machine ask often for a while, if the order belongs to a small batch.
-func (s *Core) startFastPoll(t *tx, o *order.Order, now time.Time) error {
+// maybeStartFastPoll lets the order's machine ask often for a while, if the order belongs to a small batch.
+func (s *Core) maybeStartFastPoll(t *tx, o *order.Order, now time.Time) error {
 	b, err := s.batchCacheOf(t).byNumber(o.Extra.BatchNumber)
 	if b == nil || !b.IsSmall() {
 		return err
@@ -28,9 +28,9 @@ func (s *Core) startFastPoll(t *tx, o *order.Order, now time.Time) error {
 	return put(o.Machine+interactiveSuffix, order.InteractivePollWindow)
 }
 
-// PollInterval implements store.Orders.
-func (s *Core) PollInterval(ctx context.Context, machine string, now time.Time) (time.Duration, error) {
-	return RunWithResult(ctx, s.backend.ViewMachine, func(t Reader) (time.Duration, error) { return pollInterval(t, machine, now), nil })
+// OrderPollInterval implements store.Orders.
+func (s *Core) OrderPollInterval(ctx context.Context, machine string, now time.Time) (time.Duration, error) {
+	return RunWithResult(ctx, s.backend.ViewForMachineRequest, func(t Reader) (time.Duration, error) { return pollInterval(t, machine, now), nil })
 }
 
 func pollInterval(t Reader, machine string, now time.Time) time.Duration {

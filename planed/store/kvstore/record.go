@@ -23,69 +23,69 @@ func (d *hexDigest) UnmarshalText(b []byte) error {
 	return err
 }
 
-// record is the stored form of a machine's row. Rewriting a record drops unknown fields, which is why a store
+// machineRecord is the stored form of a machine's row. Rewriting a record drops unknown fields, which is why a store
 // refuses data in a newer format.
-type record struct {
-	Index        uint32                   `json:"index"` // the machine's slot in a bbolt store
-	Owner        string                   `json:"owner"`
-	Name         string                   `json:"name,omitempty"`
-	NamedBy      string                   `json:"named_by,omitempty"`
-	Labels       map[string]string        `json:"labels,omitempty"`
-	AdmittedAt   time.Time                `json:"admitted_at"`
-	Advance      machine.AdvanceAdmission `json:"advance,omitzero"`
-	Installation hexDigest                `json:"installation,omitzero"`
-	Credential   credential               `json:"credential"`
-	Reported     machine.Reported         `json:"told,omitzero"`
-	Logs         time.Time                `json:"logs,omitzero"`
-	Rotate       time.Time                `json:"rotate,omitzero"`
-	Probe        time.Time                `json:"probe,omitzero"`
-	LogLines     int                      `json:"log_lines,omitempty"`
-	Clone        bool                     `json:"clone_suspected,omitempty"`
-	Gate         int64                    `json:"gate,omitempty"`
-	Versions     machine.MaterialVersions `json:"held,omitzero"`
-	DeletedAt    time.Time                `json:"deleted_at,omitzero"`
-	DeletedBy    string                   `json:"deleted_by,omitempty"`
+type machineRecord struct {
+	SlotIndex           uint32                   `json:"index"` // the machine's slot in a bbolt store
+	Owner               string                   `json:"owner"`
+	Name                string                   `json:"name,omitempty"`
+	NamedBy             string                   `json:"named_by,omitempty"`
+	Labels              map[string]string        `json:"labels,omitempty"`
+	AdmittedAt          time.Time                `json:"admitted_at"`
+	AdvanceAdmission    machine.AdvanceAdmission `json:"advance,omitzero"`
+	InstallationDigest  hexDigest                `json:"installation,omitzero"`
+	Credential          credentialRecord         `json:"credential"`
+	Reported            machine.Reported         `json:"told,omitzero"`
+	LogsRequestedAt     time.Time                `json:"logs,omitzero"`
+	RotateRequestedAt   time.Time                `json:"rotate,omitzero"`
+	ProbeRequestedAt    time.Time                `json:"probe,omitzero"`
+	RequestedLogLines   int                      `json:"log_lines,omitempty"`
+	CloneSuspected      bool                     `json:"clone_suspected,omitempty"`
+	GateTokenVersion    int64                    `json:"gate,omitempty"`
+	HeldSettingVersions machine.MaterialVersions `json:"held,omitzero"`
+	DeletedAt           time.Time                `json:"deleted_at,omitzero"`
+	DeletedBy           string                   `json:"deleted_by,omitempty"`
 }
 
-type credential struct {
-	Generation int64       `json:"generation"`
-	Current    hexDigest   `json:"current"`
-	Next       hexDigest   `json:"next,omitzero"`
-	Superseded []hexDigest `json:"superseded,omitempty"`
-	Proven     bool        `json:"proven,omitempty"`
-	IssuedAt   time.Time   `json:"issued_at"`
-	StagedAt   time.Time   `json:"staged_at,omitzero"`
-	RevivedAt  time.Time   `json:"revived_at,omitzero"`
+type credentialRecord struct {
+	Generation        int64       `json:"generation"`
+	CurrentDigest     hexDigest   `json:"current"`
+	NextDigest        hexDigest   `json:"next,omitzero"`
+	SupersededDigests []hexDigest `json:"superseded,omitempty"`
+	ProvenByUse       bool        `json:"proven,omitempty"`
+	IssuedAt          time.Time   `json:"issued_at"`
+	NextStagedAt      time.Time   `json:"staged_at,omitzero"`
+	RevivedAt         time.Time   `json:"revived_at,omitzero"`
 
-	Mtls        bool      `json:"mtls,omitempty"`
-	Toward      uint8     `json:"toward,omitempty"` // machinecred.Kind
-	Key         hexDigest `json:"key,omitzero"`
-	NextKey     hexDigest `json:"next_key,omitzero"`
-	PastKey     hexDigest `json:"past_key,omitzero"`
-	CertifiedTo time.Time `json:"certified_to,omitzero"`
+	MTLSEnabled       bool      `json:"mtls,omitempty"`
+	TowardKind        uint8     `json:"toward,omitempty"` // machinecred.Kind
+	CertKeyDigest     hexDigest `json:"key,omitzero"`
+	NextCertKeyDigest hexDigest `json:"next_key,omitzero"`
+	PastCertKeyDigest hexDigest `json:"past_key,omitzero"`
+	CertifiedTo       time.Time `json:"certified_to,omitzero"`
 }
 
 // EncodeMachine encodes a row for storage. A bbolt store passes the machine's slot as the index; other stores
 // pass 0.
 func EncodeMachine(r *machine.Row, index uint32) []byte {
-	k := &r.Credential.Keys
-	rec := record{
-		Index: index, Owner: r.Owner, Name: r.Name, NamedBy: string(r.NamedBy), Labels: r.Labels,
-		AdmittedAt: r.AdmittedAt.UTC(), Advance: r.Advance, Installation: hexDigest(r.Installation),
-		Credential: credential{
-			Generation: r.Credential.Generation, Current: hexDigest(r.Credential.Current),
-			Next: hexDigest(r.Credential.Next), Proven: r.Credential.EverAccepted, IssuedAt: r.IssuedAt.UTC(), StagedAt: r.StagedAt.UTC(),
-			Mtls: k.Enabled, Toward: uint8(k.RequestedKind), Key: hexDigest(k.Current), NextKey: hexDigest(k.Next), PastKey: hexDigest(k.Previous),
-			CertifiedTo: r.CertifiedTo.UTC(), RevivedAt: r.RevivedAt.UTC(),
+	k := &r.Credential.MTLS
+	rec := machineRecord{
+		SlotIndex: index, Owner: r.Owner, Name: r.Name, NamedBy: string(r.NamedBy), Labels: r.Labels,
+		AdmittedAt: r.AdmittedAt.UTC(), AdvanceAdmission: r.AdvanceAdmission, InstallationDigest: hexDigest(r.InstallationDigest),
+		Credential: credentialRecord{
+			Generation: r.Credential.Generation, CurrentDigest: hexDigest(r.Credential.CurrentSecret),
+			NextDigest: hexDigest(r.Credential.StagedSecret), ProvenByUse: r.Credential.EverAccepted, IssuedAt: r.CredentialIssuedAt.UTC(), NextStagedAt: r.CredentialStagedAt.UTC(),
+			MTLSEnabled: k.Enabled, TowardKind: uint8(k.RequestedKind), CertKeyDigest: hexDigest(k.CurrentKey), NextCertKeyDigest: hexDigest(k.StagedKey), PastCertKeyDigest: hexDigest(k.PreviousKey),
+			CertifiedTo: r.CertExpiresAt.UTC(), RevivedAt: r.CredentialRevivedAt.UTC(),
 		},
-		Reported: r.Reported,
-		Logs:     r.Pending.Logs, Rotate: r.Pending.Rotate, Probe: r.Pending.Probe, LogLines: r.Pending.LogLines,
-		Clone: r.CloneSuspected, Gate: r.GateVersion, Versions: r.Versions,
+		Reported:        r.Reported,
+		LogsRequestedAt: r.PendingRequests.LogsRequestedAt, RotateRequestedAt: r.PendingRequests.RotateRequestedAt, ProbeRequestedAt: r.PendingRequests.ProbeRequestedAt, RequestedLogLines: r.PendingRequests.LogLines,
+		CloneSuspected: r.CloneSuspected, GateTokenVersion: r.GateTokenVersion, HeldSettingVersions: r.MaterialVersions,
 	}
 
-	for _, d := range r.Credential.Superseded {
+	for _, d := range r.Credential.SupersededSecrets {
 		if !d.IsZero() {
-			rec.Credential.Superseded = append(rec.Credential.Superseded, hexDigest(d))
+			rec.Credential.SupersededDigests = append(rec.Credential.SupersededDigests, hexDigest(d))
 		}
 	}
 
@@ -98,34 +98,34 @@ func EncodeMachine(r *machine.Row, index uint32) []byte {
 
 // DecodeMachine reads what EncodeMachine wrote.
 func DecodeMachine(id string, b []byte) (*machine.Row, uint32, error) {
-	var rec record
+	var rec machineRecord
 	if err := quickjson.Decode(b, &rec); err != nil {
 		return nil, 0, fmt.Errorf("cannot read the record of %s: %s", id, err)
 	}
 
 	r := &machine.Row{
 		ID: id, Owner: rec.Owner, Name: rec.Name, NamedBy: machine.NamedBy(rec.NamedBy), Labels: rec.Labels,
-		AdmittedAt: rec.AdmittedAt, Advance: rec.Advance, Installation: secret.Digest(rec.Installation),
+		AdmittedAt: rec.AdmittedAt, AdvanceAdmission: rec.AdvanceAdmission, InstallationDigest: secret.Digest(rec.InstallationDigest),
 		Credential: machinecred.Row{
-			Generation: rec.Credential.Generation, Current: secret.Digest(rec.Credential.Current),
-			Next: secret.Digest(rec.Credential.Next), EverAccepted: rec.Credential.Proven,
-			Keys: machinecred.MTLSState{Enabled: rec.Credential.Mtls, RequestedKind: machinecred.Kind(rec.Credential.Toward), Current: secret.Digest(rec.Credential.Key),
-				Next: secret.Digest(rec.Credential.NextKey), Previous: secret.Digest(rec.Credential.PastKey)},
+			Generation: rec.Credential.Generation, CurrentSecret: secret.Digest(rec.Credential.CurrentDigest),
+			StagedSecret: secret.Digest(rec.Credential.NextDigest), EverAccepted: rec.Credential.ProvenByUse,
+			MTLS: machinecred.MTLSState{Enabled: rec.Credential.MTLSEnabled, RequestedKind: machinecred.Kind(rec.Credential.TowardKind), CurrentKey: secret.Digest(rec.Credential.CertKeyDigest),
+				StagedKey: secret.Digest(rec.Credential.NextCertKeyDigest), PreviousKey: secret.Digest(rec.Credential.PastCertKeyDigest)},
 		},
-		IssuedAt: rec.Credential.IssuedAt, StagedAt: rec.Credential.StagedAt, CertifiedTo: rec.Credential.CertifiedTo, RevivedAt: rec.Credential.RevivedAt,
-		Reported:       rec.Reported,
-		Pending:        machine.PendingRequests{Logs: rec.Logs, Rotate: rec.Rotate, Probe: rec.Probe, LogLines: rec.LogLines},
-		CloneSuspected: rec.Clone, GateVersion: rec.Gate, Versions: rec.Versions,
+		CredentialIssuedAt: rec.Credential.IssuedAt, CredentialStagedAt: rec.Credential.NextStagedAt, CertExpiresAt: rec.Credential.CertifiedTo, CredentialRevivedAt: rec.Credential.RevivedAt,
+		Reported:        rec.Reported,
+		PendingRequests: machine.PendingRequests{LogsRequestedAt: rec.LogsRequestedAt, RotateRequestedAt: rec.RotateRequestedAt, ProbeRequestedAt: rec.ProbeRequestedAt, LogLines: rec.RequestedLogLines},
+		CloneSuspected:  rec.CloneSuspected, GateTokenVersion: rec.GateTokenVersion, MaterialVersions: rec.HeldSettingVersions,
 	}
-	// Old records lack StagedAt. Use IssuedAt instead, which is the earliest time at which the next secret can
+	// Old records lack NextStagedAt. Use IssuedAt instead, which is the earliest time at which the next secret can
 	// have been staged.
-	if r.StagedAt.IsZero() && !r.Credential.Next.IsZero() && rec.DeletedAt.IsZero() {
-		r.StagedAt = r.IssuedAt
+	if r.CredentialStagedAt.IsZero() && !r.Credential.StagedSecret.IsZero() && rec.DeletedAt.IsZero() {
+		r.CredentialStagedAt = r.CredentialIssuedAt
 	}
 
-	for i, d := range rec.Credential.Superseded {
+	for i, d := range rec.Credential.SupersededDigests {
 		if i < machinecred.MaxSuperseded {
-			r.Credential.Superseded[i] = secret.Digest(d)
+			r.Credential.SupersededSecrets[i] = secret.Digest(d)
 		}
 	}
 
@@ -134,7 +134,7 @@ func DecodeMachine(id string, b []byte) (*machine.Row, uint32, error) {
 		r.Credential.Deleted = true
 	}
 
-	return r, rec.Index, nil
+	return r, rec.SlotIndex, nil
 }
 
 func mustJSON(v any) []byte {
@@ -145,8 +145,8 @@ func mustJSON(v any) []byte {
 	return b
 }
 
-// DecodeEntry decodes a stored audit entry.
-func DecodeEntry(b []byte) (wire.AuditEntry, error) {
+// DecodeAuditEntry decodes a stored audit entry.
+func DecodeAuditEntry(b []byte) (wire.AuditEntry, error) {
 	var e wire.AuditEntry
 	if err := quickjson.Decode(b, &e); err != nil {
 		return e, fmt.Errorf("cannot read an audit entry: %s", err)
@@ -154,5 +154,5 @@ func DecodeEntry(b []byte) (wire.AuditEntry, error) {
 	return e, nil
 }
 
-// EncodeEntry encodes an audit entry for storage.
-func EncodeEntry(e wire.AuditEntry) []byte { return mustJSON(e) }
+// EncodeAuditEntry encodes an audit entry for storage.
+func EncodeAuditEntry(e wire.AuditEntry) []byte { return mustJSON(e) }

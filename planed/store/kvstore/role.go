@@ -12,36 +12,36 @@ import (
 // sessions, whose running requests were authenticated before the change.
 func (s *Core) setRole(t *tx, c store.PersonChange, p personRecord, out *store.PersonChangeResult) error {
 	if p.Role == wire.RoleOwner && c.Role != wire.RoleOwner {
-		if err := t.checkOwnerRemains(c.Name); err != nil {
+		if err := t.checkOwnerRemains(c.PersonName); err != nil {
 			return err
 		}
 	}
 
 	e := &revocations{}
 	if c.Role != wire.RoleOwner { // an open invitation could raise the role, even if the role stays the same
-		all, err := t.collectRevocations(c.Name, "", true, time.Time{})
+		all, err := t.collectRevocations(c.PersonName, "", true, time.Time{})
 		if err != nil {
 			return err
 		}
 
-		e.invitations = all.invitations
+		e.invitationDigests = all.invitationDigests
 		if wire.Outranks(p.Role, c.Role) {
-			e.sessions = all.sessions
+			e.sessionDigests = all.sessionDigests
 		}
 
 		if c.Role == wire.RoleLimited {
-			e.tokens = all.tokens
+			e.tokenDigests = all.tokenDigests
 			e.tokenNames = all.tokenNames
 		}
 	}
 
-	if p.Role == c.Role && len(e.invitations) == 0 {
+	if p.Role == c.Role && len(e.invitationDigests) == 0 {
 		return nil
 	}
 
-	e.detail = map[string]string{"role": c.Role, "from": p.Role}
+	e.auditDetail = map[string]string{"role": c.Role, "from": p.Role}
 	p.Role = c.Role
-	t.Put(Persons, []byte(c.Name), mustJSON(p))
+	t.Put(Persons, []byte(c.PersonName), mustJSON(p))
 	*out = e.summary()
-	return s.revoke(t, c, e, "person.role")
+	return s.applyRevocations(t, c, e, "person.role")
 }

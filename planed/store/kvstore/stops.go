@@ -30,7 +30,7 @@ func (s *Core) StopOrders(ctx context.Context, stops []wire.SealedStop, by machi
 			ids = append(ids, orderKey(stop.MachineID, stop.OrderID))
 		}
 
-		prefetchTargets(t, OrderIDs, ids)
+		prefetchIndexedOrders(t, OrderIDs, ids)
 		if _, err := prefetchQueues(t, machines); err != nil {
 			return nil, err
 		}
@@ -61,27 +61,27 @@ func (s *Core) stopOrder(t *tx, stop wire.SealedStop, by machine.Requester, now 
 	switch {
 	case !o.VisibleTo(by):
 		return nil, store.ErrNotFound
-	case o.IsHeldByMachine():
-		events = append(events, o.AskToStop(by, now))
-		t.Put(OrderStops, openKey(o.Machine, o.Number), stop.Sealed)
+	case o.IsClaimedOrRunning():
+		events = append(events, o.RecordStopRequest(by, now))
+		t.Put(OrderStops, openOrderKey(o.Machine, o.SeqNumber), stop.Sealed)
 	case o.StateAt(now) == wire.OrderWaiting:
-		events = o.Withdraw("", by.Actor, now)
+		events = o.EndAsCancelled("", by.AuditActor, now)
 	default:
 		return o, nil
 	}
 
-	o.Extra.Machine = o.Machine // dropOrphan needs it, and an order that a planed without batches has accepted lacks it
-	return o, errors.Join(s.putOrder(t, o, events...), s.refreshQueueSummary(t, o.Machine))
+	o.Extra.Machine = o.Machine // dropOrphanedExtra needs it, and an order that a planed without batches has accepted lacks it
+	return o, errors.Join(s.putOrderStateChange(t, o, events...), s.refreshQueueSummary(t, o.Machine))
 }
 
 // pendingStops returns the stops that a machine has not acknowledged, at most wire.MaxStops.
 func pendingStops(t Reader, machine string, queue []order.QueueEntry) (stops []wire.SealedStop) {
 	for i := range queue {
 		e := &queue[i]
-		if e.Extra.Stop != wire.StopSent || len(stops) == wire.MaxStops {
+		if e.Extra.StopStatus != wire.StopSent || len(stops) == wire.MaxStops {
 			continue
 		}
-		if sealed := t.Get(OrderStops, openKey(machine, e.Number)); sealed != nil {
+		if sealed := t.Get(OrderStops, openOrderKey(machine, e.OrderNumber)); sealed != nil {
 			stops = append(stops, wire.SealedStop{OrderID: e.ID, Sealed: bytes.Clone(sealed)})
 		}
 	}
@@ -99,16 +99,16 @@ func (t *tx) applyStopReceipts(req store.MachineRequest, receipts []wire.StopRec
 			return false, err
 		}
 
-		key := openKey(o.Machine, o.Number)
+		key := openOrderKey(o.Machine, o.SeqNumber)
 		sealed := t.Get(OrderStops, key)
 		digest := sha256.Sum256(sealed)
 		if sealed == nil || hex.EncodeToString(digest[:]) != receipt.SealedStopDigest {
 			continue
 		}
 
-		t.Append(o.RecordStopReceipt(receipt, req.At)...)
+		t.AppendAudit(o.RecordStopReceipt(receipt, req.At)...)
 		t.Delete(OrderStops, key)
-		t.putExtra(o.Number, o.Extra)
+		t.putExtra(o.SeqNumber, o.Extra)
 		some = true
 	}
 

@@ -32,30 +32,30 @@ func (s *Core) SubmitBatch(ctx context.Context, sub *wire.BatchSubmission, by ma
 // submission is the transaction that adds orders to a batch.
 type submission struct {
 	*wire.BatchSubmission
-	ledger          *Core
-	t               *tx
-	by              machine.Requester
-	now             time.Time
-	batch           *order.Batch // its number is 0 until it has an order
-	token, key      string       // see order.Extra
-	lastOrderNumber uint64       // the highest number of an order
-	since           int64        // see order.Release.Since; 0 until an order needs it
-	rows            map[string]*machine.Row
+	core                        *Core
+	tx                          *tx
+	requester                   machine.Requester
+	now                         time.Time
+	batch                       *order.Batch // its number is 0 until it has an order
+	tokenDigest, keyFingerprint string       // see order.Extra
+	lastOrderNumber             uint64       // the highest number of an order
+	releaseSince                int64        // see order.Release.SinceVersion; 0 until an order needs it
+	machineRows                 map[string]*machine.Row
 }
 
 // submit adds orders to a batch. If anyPacing is true, they join an existing batch whatever its pacing is.
 func (s *Core) submit(ctx context.Context, sub *wire.BatchSubmission, anyPacing bool, by machine.Requester, now time.Time) ([]store.OrderResult, error) {
 	return updateWithResult(ctx, s, func(t *tx) (results []store.OrderResult, err error) {
 		own := *sub
-		n := &submission{BatchSubmission: &own, ledger: s, t: t, now: now}
-		if err := n.begin(by, anyPacing); err != nil {
+		n := &submission{BatchSubmission: &own, core: s, tx: t, now: now}
+		if err := n.validateAndLoadBatch(by, anyPacing); err != nil {
 			return nil, err
 		}
 
 		before := n.lastOrderNumber
 		var orders []*order.Order
 		for i := range sub.Orders {
-			result, err := n.add(&sub.Orders[i])
+			result, err := n.addOrder(&sub.Orders[i])
 			if err != nil {
 				return nil, err
 			}
@@ -69,31 +69,31 @@ func (s *Core) submit(ctx context.Context, sub *wire.BatchSubmission, anyPacing 
 			t.SetCounter(Orders, n.lastOrderNumber)
 		}
 
-		return results, t.cache.fillViewFields(orders, now)
+		return results, t.batchCache.fillViewFields(orders, now)
 	})
 }
 
-// begin checks the caller and the batch, and reads what the orders need.
-func (n *submission) begin(by machine.Requester, anyPacing bool) (err error) {
-	if n.by, err = n.t.verifyCaller(by); err != nil {
+// validateAndLoadBatch checks the caller and the batch, and reads what the orders need.
+func (n *submission) validateAndLoadBatch(by machine.Requester, anyPacing bool) (err error) {
+	if n.requester, err = n.tx.verifyCaller(by); err != nil {
 		return err
 	}
-	if err := n.readCredential(); err != nil {
+	if err := n.identifyKeyOrToken(); err != nil {
 		return err
 	}
 
-	cache := n.ledger.batchCacheOf(n.t)
+	cache := n.core.batchCacheOf(n.tx)
 	if n.batch, err = cache.byID(cmp.Or(n.OriginalSubmitter, by.Person), n.BatchID); err != nil {
 		return err
 	}
 
 	switch ofColleague := n.OriginalSubmitter != "" && n.OriginalSubmitter != by.Person; {
-	case ofColleague && !n.by.ManagesAll():
+	case ofColleague && !n.requester.ManagesAll():
 		return order.ErrNotYours
 	case ofColleague && n.batch == nil:
 		return store.ErrNotFound
-	case !ofColleague && (n.batch == nil || !n.batch.SubmittedBy(n.by)):
-		n.batch = order.NewBatch(n.BatchSubmission, n.by, n.now)
+	case !ofColleague && (n.batch == nil || !n.batch.SubmittedBy(n.requester)):
+		n.batch = order.NewBatch(n.BatchSubmission, n.requester, n.now)
 	}
 
 	if anyPacing {
@@ -102,24 +102,24 @@ func (n *submission) begin(by machine.Requester, anyPacing bool) (err error) {
 	if err := n.batch.CheckSubmission(n.BatchSubmission); err != nil {
 		return err
 	}
-	if err := cache.reviewInFlight(n.batch, n.now); err != nil {
+	if err := cache.reconcileInFlight(n.batch, n.now); err != nil {
 		return err
 	}
 
-	n.lastOrderNumber = n.t.Counter(Orders)
+	n.lastOrderNumber = n.tx.Counter(Orders)
 	return n.prefetch()
 }
 
-// readCredential finds the token, or the key of the login, with which the person submits.
-func (n *submission) readCredential() error {
-	if n.by.Session.IsZero() {
+// identifyKeyOrToken finds the token, or the key of the login, with which the person submits.
+func (n *submission) identifyKeyOrToken() error {
+	if n.requester.SessionDigest.IsZero() {
 		return nil
 	}
-	session, isSession, err := get[sessionRecord](n.t, Sessions, n.by.Session.Hex())
+	session, isSession, err := getRecord[sessionRecord](n.tx, Sessions, n.requester.SessionDigest.Hex())
 	if isSession {
-		n.key = session.Key
+		n.keyFingerprint = session.KeyFingerprint
 	} else {
-		n.token = n.by.Session.Hex()
+		n.tokenDigest = n.requester.SessionDigest.Hex()
 	}
 	return err
 }
@@ -130,44 +130,44 @@ func (n *submission) prefetch() (err error) {
 	for _, o := range n.Orders {
 		machines = append(machines, o.MachineID)
 		ids = append(ids, orderKey(o.MachineID, o.ID))
-		current = append(current, batchOrderKey(n.batch.Number, o.MachineID))
+		current = append(current, batchOrderKey(n.batch.FirstOrderNumber, o.MachineID))
 	}
 
-	if n.rows, err = n.t.Machines(machines); err != nil {
+	if n.machineRows, err = n.tx.Machines(machines); err != nil {
 		return err
 	}
 
-	prefetchTargets(n.t, OrderIDs, ids)
-	if n.batch.Number != 0 {
-		prefetchTargets(n.t, BatchOrders, current)
+	prefetchIndexedOrders(n.tx, OrderIDs, ids)
+	if n.batch.FirstOrderNumber != 0 {
+		prefetchIndexedOrders(n.tx, BatchOrders, current)
 	}
 
-	keys, err := prefetchQueues(n.t, slices.DeleteFunc(machines, func(id string) bool { return n.rows[id] == nil }))
+	keys, err := prefetchQueues(n.tx, slices.DeleteFunc(machines, func(id string) bool { return n.machineRows[id] == nil }))
 	if n.batch.Release != nil || slices.ContainsFunc(n.Orders, func(o wire.OrderSubmission) bool { return o.ReplacesDigest != "" }) {
-		n.t.PrefetchKeys(Orders, keys)
+		n.tx.PrefetchKeys(Orders, keys)
 	}
 
 	return err
 }
 
-// add stores one order. A refusal is in the result, and has changed nothing.
-func (n *submission) add(sub *wire.OrderSubmission) (store.OrderResult, error) {
-	r := n.rows[sub.MachineID]
+// addOrder stores one order. A refusal is in the result, and has changed nothing.
+func (n *submission) addOrder(sub *wire.OrderSubmission) (store.OrderResult, error) {
+	r := n.machineRows[sub.MachineID]
 	switch {
 	case r == nil:
 		return store.OrderResult{Err: store.ErrNotFound}, nil
 	case r.Deleted != nil:
-		return store.OrderResult{Err: &store.GoneError{Deleted: r.DeletedView()}}, nil
+		return store.OrderResult{Err: &store.MachineDeletedError{Deleted: r.DeletedView()}}, nil
 	}
 
-	holder, err := orderByID(n.t, sub.MachineID, sub.ID)
+	holder, err := orderByID(n.tx, sub.MachineID, sub.ID)
 	if err != nil && !errors.Is(err, store.ErrNotFound) {
 		return store.OrderResult{}, err
 	}
 
 	if holder != nil {
 		yields, err := n.mustYieldID(holder, r)
-		same := holder.Content == sub.ContentDigest && holder.VisibleTo(n.by)
+		same := holder.ContentDigest == sub.ContentDigest && holder.VisibleTo(n.requester)
 		switch {
 		case err != nil:
 			return store.OrderResult{}, err
@@ -178,75 +178,77 @@ func (n *submission) add(sub *wire.OrderSubmission) (store.OrderResult, error) {
 		}
 	}
 
-	previous, err := n.existingOrder(sub.MachineID)
+	previous, err := n.existingBatchOrder(sub.MachineID)
 	if err != nil {
 		return store.OrderResult{}, err
 	}
-	if previous != nil && (n.RetryRound <= previous.Extra.Round || !wire.IsEndedOrderState(previous.StateAt(n.now))) {
+	if previous != nil && (n.RetryRound <= previous.Extra.RetryRound || !wire.IsEndedOrderState(previous.StateAt(n.now))) {
 		return store.OrderResult{Err: order.ErrInBatch}, nil
 	}
 
-	o := order.New(sub, n.by, r.Owner, n.now)
-	o.AssignToSubmitter(n.batch.Submitter, n.by)
-	o.Extra.Token, o.Extra.Key = n.token, n.key
+	o := order.New(sub, n.requester, r.Owner, n.now)
+	o.AssignToSubmitter(n.batch.Submitter, n.requester)
+	o.Extra.SubmitterTokenDigest, o.Extra.SubmitterLoginKey = n.tokenDigest, n.keyFingerprint
 
-	err = n.makeRoom(o)
+	err = n.checkLimitsAndEvict(o)
 	if errors.As(err, new(*order.QueueFullError)) {
 		return store.OrderResult{Err: err}, nil
 	}
 	if err == nil && holder != nil {
-		err = n.freeOrderID(holder.Number)
+		err = n.freeOrderID(holder.SeqNumber)
 	}
 	if err == nil && previous != nil {
-		err = n.markRetried(previous.Number)
+		err = n.markRetried(previous.SeqNumber)
 	}
 	if err != nil {
 		return store.OrderResult{}, err
 	}
 
-	return store.OrderResult{Order: o}, n.store(o, sub.SealedOrder)
+	return store.OrderResult{Order: o}, n.storeNewOrder(o, sub.SealedOrder)
 }
 
-// existingOrder returns the order that the batch has for a machine, or nil.
-func (n *submission) existingOrder(machine string) (*order.Order, error) {
-	if n.batch.Number == 0 {
+// existingBatchOrder returns the order that the batch has for a machine, or nil.
+func (n *submission) existingBatchOrder(machine string) (*order.Order, error) {
+	if n.batch.FirstOrderNumber == 0 {
 		return nil, nil
 	}
-	return currentOrder(n.t, n.batch.Number, machine)
+	return currentBatchOrder(n.tx, n.batch.FirstOrderNumber, machine)
 }
 
 // mustYieldID reports whether an order gives up its ID to this submission.
 func (n *submission) mustYieldID(holder *order.Order, r *machine.Row) (bool, error) {
-	if holder.SubmittedBy(n.by) {
+	if holder.SubmittedBy(n.requester) {
 		return false, nil
 	}
 
 	var trusted order.TrustedSubmitters
 	for _, fingerprint := range r.Reported.Signers {
-		key, _, err := get[keyRecord](n.t, Keys, fingerprint)
+		key, _, err := getRecord[keyRecord](n.tx, Keys, fingerprint)
 		if err != nil {
 			return false, err
 		}
-		trusted.HolderTrusted = trusted.HolderTrusted || (key.Person == holder.Submitter && holder.Submitter != n.by.Person)
-		trusted.NewcomerTrusted = trusted.NewcomerTrusted || key.Person == n.by.Person
+		trusted.IDHolderTrusted = trusted.IDHolderTrusted || (key.Person == holder.Submitter && holder.Submitter != n.requester.Person)
+		trusted.NewcomerTrusted = trusted.NewcomerTrusted || key.Person == n.requester.Person
 	}
 
-	return holder.MustYieldID(n.by, trusted, n.now), nil
+	return holder.MustYieldID(n.requester, trusted, n.now), nil
 }
 
-// isClosed reports whether the orders of this submission are stored as cancelled.
-func (n *submission) isClosed() bool { return n.batch.Closed != "" && n.RetryRound <= n.batch.Round }
+// isRoundClosed reports whether the orders of this submission are stored as cancelled.
+func (n *submission) isRoundClosed() bool {
+	return n.batch.ClosedState != "" && n.RetryRound <= n.batch.RetryRound
+}
 
-// makeRoom checks the limits for a new order. It then ends the machine's expired orders, and those that the new one
+// checkLimitsAndEvict checks the limits for a new order. It then ends the machine's expired orders, and those that the new one
 // replaces.
-func (n *submission) makeRoom(o *order.Order) error {
-	all, err := QueueOf(n.t, o.Machine)
+func (n *submission) checkLimitsAndEvict(o *order.Order) error {
+	all, err := OpenOrdersOf(n.tx, o.Machine)
 	if err != nil {
 		return err
 	}
 
 	var queue, over []order.QueueEntry
-	usage := n.t.Usage(o.Submitter)
+	usage := n.tx.QueueUsage(o.Submitter)
 	for _, e := range all {
 		if !e.Expired(n.now) {
 			queue = append(queue, e)
@@ -260,29 +262,29 @@ func (n *submission) makeRoom(o *order.Order) error {
 	}
 
 	var replaced []order.QueueEntry
-	if !n.isClosed() {
-		if replaced, err = order.AdmitToQueue(queue, o, n.by, usage); err != nil {
+	if !n.isRoundClosed() {
+		if replaced, err = order.CheckLimitsAndReplaced(queue, o, n.requester, usage); err != nil {
 			return err
 		}
 	}
 
 	return errors.Join(
-		n.ledger.changeOrders(n.t, over, func(old *order.Order) []audit.Event { return old.Expire(n.now) }),
-		n.ledger.changeOrders(n.t, replaced, func(old *order.Order) []audit.Event {
-			return old.EndWithoutReport(wire.OrderReplaced, n.by.Actor, n.now)
+		n.core.changeOrders(n.tx, over, func(old *order.Order) []audit.Event { return old.Expire(n.now) }),
+		n.core.changeOrders(n.tx, replaced, func(old *order.Order) []audit.Event {
+			return old.EndWithoutReport(wire.OrderReplaced, n.requester.AuditActor, n.now)
 		}))
 }
 
 // endIfWaiting reads an order that must make way, and ends it if it still waits. Afterwards, its batch knows that it has ended.
 func (n *submission) endIfWaiting(number uint64) (*order.Order, error) {
-	o, err := orderAt(n.t, SeqKey(number))
+	o, err := orderByNumberKey(n.tx, SeqKey(number))
 	switch {
 	case err != nil:
 		return nil, err
 	case !o.Ended():
-		return o, n.ledger.putOrder(n.t, o, o.Withdraw(wire.OrderIDTaken, n.by.Actor, n.now)...)
-	case o.IsBatchStale():
-		return o, n.ledger.putOrder(n.t, o)
+		return o, n.core.putOrderStateChange(n.tx, o, o.EndAsCancelled(wire.OrderIDTaken, n.requester.AuditActor, n.now)...)
+	case o.IsBatchCountStale():
+		return o, n.core.putOrderStateChange(n.tx, o)
 	}
 	return o, nil
 }
@@ -293,9 +295,9 @@ func (n *submission) freeOrderID(number uint64) error {
 	if err != nil {
 		return err
 	}
-	o.GiveUpID()
-	n.t.putRecords(o)
-	return n.t.Put(OrderIDs, orderKey(o.Machine, o.ID), SeqKey(number))
+	o.RenameToFreeID()
+	n.tx.putOrderAndExtra(o)
+	return n.tx.Put(OrderIDs, orderKey(o.Machine, o.ID), SeqKey(number))
 }
 
 func (n *submission) markRetried(number uint64) error {
@@ -303,41 +305,41 @@ func (n *submission) markRetried(number uint64) error {
 	if err != nil {
 		return err
 	}
-	o.Extra.Retried = true
-	n.t.putExtra(number, o.Extra)
+	o.Extra.RetriedInLaterRound = true
+	n.tx.putExtra(number, o.Extra)
 	return nil
 }
 
-// store writes a new order, and creates the batch if this is its first one.
-func (n *submission) store(o *order.Order, sealed []byte) error {
-	t := n.t
+// storeNewOrder writes a new order, and creates the batch if this is its first one.
+func (n *submission) storeNewOrder(o *order.Order, sealed []byte) error {
+	t := n.tx
 	n.lastOrderNumber++
-	o.Number = n.lastOrderNumber
-	number := SeqKey(o.Number)
-	if n.batch.Number == 0 {
-		n.batch.Number = o.Number
-		t.cache.batches[o.Number] = n.batch
-		t.Put(BatchIDs, batchKey(o.Submitter, n.BatchID), number)
+	o.SeqNumber = n.lastOrderNumber
+	number := SeqKey(o.SeqNumber)
+	if n.batch.FirstOrderNumber == 0 {
+		n.batch.FirstOrderNumber = o.SeqNumber
+		t.batchCache.batches[o.SeqNumber] = n.batch
+		t.Put(BatchIDs, batchIDKey(o.Submitter, n.BatchID), number)
 		t.PrefetchPrefixes(BatchOrders, [][]byte{number})
-		if err := t.putAbout(n.batch, n.About); err != nil {
+		if err := t.putAboutAndRelease(n.batch, n.About); err != nil {
 			return err
 		}
 	}
 
-	targetKey := batchOrderKey(n.batch.Number, o.Machine)
-	events := n.batch.Add(o, n.BatchSubmission, t.Get(BatchOrders, targetKey) != nil, n.by)
-	events = append(events, o.SubmittedEvent(n.by))
+	targetKey := batchOrderKey(n.batch.FirstOrderNumber, o.Machine)
+	events := n.batch.Add(o, n.BatchSubmission, t.Get(BatchOrders, targetKey) != nil, n.requester)
+	events = append(events, o.SubmittedEvent(n.requester))
 	t.Put(BatchOrders, targetKey, number)
 	t.Put(OrderIDs, orderKey(o.Machine, o.ID), number)
-	if n.batch.Closed == "" {
-		t.Put(sealedTable(o), number, sealed)
+	if n.batch.ClosedState == "" {
+		t.Put(sealedOrderTable(o), number, sealed)
 	} else {
-		events = append(events, n.batch.WithdrawOrder(o, n.now)...)
+		events = append(events, n.batch.WithdrawAfterClose(o, n.now)...)
 	}
 
 	if o.Extra.Release != nil {
-		return n.storeVersion(o, events)
+		return n.storeReleaseOrder(o, events)
 	}
 
-	return errors.Join(n.ledger.putOrder(t, o, events...), n.ledger.refreshQueueSummary(t, o.Machine))
+	return errors.Join(n.core.putOrderStateChange(t, o, events...), n.core.refreshQueueSummary(t, o.Machine))
 }

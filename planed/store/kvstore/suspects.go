@@ -20,7 +20,7 @@ import (
 type failureCandidates struct {
 	mu             sync.Mutex
 	scannedThrough orderStamp // each order up to this one is cleared, deleted or in numbers
-	numbers        []uint64
+	orderNumbers   []uint64
 	storeOpenedAt  time.Time // see machine.Epoch
 }
 
@@ -30,7 +30,7 @@ type orderStamp struct {
 	submittedAt int64 // in Unix nanoseconds
 }
 
-// scanTimeout limits one update of the suspects.
+// scanTimeout limits one update of the failure candidates.
 const scanTimeout = 2 * time.Minute
 
 // cannotFail reports whether a record is deleted, or shows that its order has not gone wrong and never will.
@@ -51,11 +51,11 @@ func stampOf(key, record []byte) orderStamp {
 	if err != nil {
 		return orderStamp{}
 	}
-	return orderStamp{o.Number, o.SubmittedAt.UnixNano()}
+	return orderStamp{o.SeqNumber, o.SubmittedAt.UnixNano()}
 }
 
-// current returns the numbers of all orders that may have gone wrong. With "recheck", it drops those that were cleared since.
-func (s *failureCandidates) current(ctx context.Context, backend Backend, recheck bool) ([]uint64, error) {
+// refreshAndList returns the numbers of all orders that may have gone wrong. With "recheck", it drops those that were cleared since.
+func (s *failureCandidates) refreshAndList(ctx context.Context, backend Backend, recheck bool) ([]uint64, error) {
 	// If the caller gives up during the first scan, the next caller must not have to begin again.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), scanTimeout)
 	defer cancel()
@@ -68,13 +68,13 @@ func (s *failureCandidates) current(ctx context.Context, backend Backend, rechec
 	}
 
 	if recheck {
-		if err := s.dropCleared(ctx, backend); err != nil {
+		if err := s.dropNonFailures(ctx, backend); err != nil {
 			return nil, err
 		}
 	}
 
-	err := s.addNew(ctx, backend)
-	return slices.Clone(s.numbers), err
+	err := s.scanNewOrders(ctx, backend)
+	return slices.Clone(s.orderNumbers), err
 }
 
 func (s *failureCandidates) resetIfStale(ctx context.Context, backend Backend) error {
@@ -83,17 +83,17 @@ func (s *failureCandidates) resetIfStale(ctx context.Context, backend Backend) e
 	if err != nil {
 		return err
 	}
-	if opened := backend.Epoch().OpenedAt; stored.number == 0 || stored != s.scannedThrough || !opened.Equal(s.storeOpenedAt) {
+	if opened := backend.Epoch().StoreOpenedAt; stored.number == 0 || stored != s.scannedThrough || !opened.Equal(s.storeOpenedAt) {
 		s.scannedThrough = orderStamp{}
-		s.numbers = nil
+		s.orderNumbers = nil
 		s.storeOpenedAt = opened
 	}
 	return nil
 }
 
-func (s *failureCandidates) dropCleared(ctx context.Context, backend Backend) error {
+func (s *failureCandidates) dropNonFailures(ctx context.Context, backend Backend) error {
 	var kept []uint64
-	for keys := range slices.Chunk(numberKeys(s.numbers), orderScanLimit) {
+	for keys := range slices.Chunk(numberKeys(s.orderNumbers), orderScanLimit) {
 		err := backend.View(ctx, func(t Reader) error {
 			t.PrefetchKeys(Orders, keys)
 			for _, key := range keys {
@@ -108,47 +108,47 @@ func (s *failureCandidates) dropCleared(ctx context.Context, backend Backend) er
 		}
 	}
 
-	s.numbers = kept
+	s.orderNumbers = kept
 	return nil
 }
 
-// addNew reads the orders after s.scannedThrough, the newest first.
-func (s *failureCandidates) addNew(ctx context.Context, backend Backend) error {
-	scan := suspectScan{after: s.scannedThrough.number, before: math.MaxUint64, latest: s.scannedThrough, hasMore: true}
+// scanNewOrders reads the orders after s.scannedThrough, the newest first.
+func (s *failureCandidates) scanNewOrders(ctx context.Context, backend Backend) error {
+	scan := failureCandidateScan{afterOrderNumber: s.scannedThrough.number, beforeOrderNumber: math.MaxUint64, newestOrder: s.scannedThrough, hasMore: true}
 	for scan.hasMore {
-		if err := backend.View(ctx, scan.step); err != nil {
+		if err := backend.View(ctx, scan.scanNextChunk); err != nil {
 			return err
 		}
 	}
-	s.scannedThrough = scan.latest
-	s.numbers = append(s.numbers, scan.found...)
+	s.scannedThrough = scan.newestOrder
+	s.orderNumbers = append(s.orderNumbers, scan.candidateNumbers...)
 	return nil
 }
 
-// suspectScan finds the suspects between two numbers.
-type suspectScan struct {
-	after, before uint64
-	latest        orderStamp
-	found         []uint64
-	hasMore       bool
+// failureCandidateScan finds the failure candidates between two numbers.
+type failureCandidateScan struct {
+	afterOrderNumber, beforeOrderNumber uint64
+	newestOrder                         orderStamp
+	candidateNumbers                    []uint64
+	hasMore                             bool
 }
 
-// step reads up to orderScanLimit records.
-func (s *suspectScan) step(t Reader) error {
+// scanNextChunk reads up to orderScanLimit records.
+func (s *failureCandidateScan) scanNextChunk(t Reader) error {
 	read := 0
-	err := t.Scan(Orders, Range{Before: SeqKey(s.before)}, func(k, v []byte) error {
+	err := t.Scan(Orders, Range{ReverseBefore: SeqKey(s.beforeOrderNumber)}, func(k, v []byte) error {
 		number := binary.BigEndian.Uint64(k)
-		if number <= s.after || read == orderScanLimit {
+		if number <= s.afterOrderNumber || read == orderScanLimit {
 			return errStopScan
 		}
-		if s.before == math.MaxUint64 {
-			s.latest = stampOf(k, v)
+		if s.beforeOrderNumber == math.MaxUint64 {
+			s.newestOrder = stampOf(k, v)
 		}
 		if !cannotFail(k, v) {
-			s.found = append(s.found, number)
+			s.candidateNumbers = append(s.candidateNumbers, number)
 		}
 
-		s.before = number
+		s.beforeOrderNumber = number
 		read++
 		return nil
 	})

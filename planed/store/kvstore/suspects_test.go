@@ -27,7 +27,7 @@ func (o *orderTable) Get(_ Table, key []byte) []byte {
 }
 
 func (o *orderTable) Scan(table Table, r Range, f func(k, v []byte) error) (err error) {
-	for n := min(binary.BigEndian.Uint64(r.Before), uint64(len(o.records))) - 1; n > 0 && err == nil; n-- {
+	for n := min(binary.BigEndian.Uint64(r.ReverseBefore), uint64(len(o.records))) - 1; n > 0 && err == nil; n-- {
 		err = f(SeqKey(n), o.Get(table, SeqKey(n)))
 	}
 	return err
@@ -43,7 +43,7 @@ func TestSearchForFailuresReadsEachSuccessOnce(t *testing.T) {
 	expect := func(maxRead int, want ...uint64) {
 		t.Helper()
 		table.read = 0
-		got, err := s.current(t.Context(), table, true)
+		got, err := s.refreshAndList(t.Context(), table, true)
 		slices.Sort(got)
 		if err != nil || !slices.Equal(got, want) || table.read > maxRead {
 			t.Errorf("got %v from %d records, want %v from %d: %v", got, table.read, want, maxRead, err)

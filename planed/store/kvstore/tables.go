@@ -19,16 +19,16 @@ const (
 	Sessions      Table = "session"      // digest → sessionRecord
 	Invitations   Table = "invitation"   // digest → invitationRecord
 	Tokens        Table = "token"        // digest → tokenRecord
-	Approvals     Table = "enrolled"     // digest of the poll secret → enrolledRecord
-	Guesses       Table = "guess"        // person → guessRecord
+	Approvals     Table = "enrolled"     // digest of the poll secret → approvalRecord
+	Guesses       Table = "guess"        // person → wrongCodeRecord
 	Rotations     Table = "rotation"     // kind of material → rotationRecord
-	Logs          Table = "log"          // machine ID → logRecord
+	Logs          Table = "log"          // machine ID → logUploadRecord
 	LogTexts      Table = "log_text"     // machine ID → packed log; the counter is the total size in bytes
 
 	// Every planed knows these four records of an order.
 	Orders       Table = "order"        // number → order.Order; the counter is the highest number
 	OrderIDs     Table = "order_id"     // machine ID and order ID → number
-	OpenOrders   Table = "open_order"   // machine ID and number → order.JournalEntry, until the order has ended
+	OpenOrders   Table = "open_order"   // machine ID and number → order.QueueEntry, until the order has ended
 	SealedOrders Table = "sealed_order" // number → encrypted text, until the order has ended
 
 	// A planed without batches neither reads nor changes the remaining tables.
@@ -40,25 +40,25 @@ const (
 	Batches      Table = "batch"         // number → order.Batch
 	BatchIDs     Table = "batch_id"      // ID, "/" and submitter → number
 	BatchOrders  Table = "batch_order"   // number of the batch and machine ID → number of the current order
-	KeyOrigins   Table = "key_origin"    // fingerprint → originRecord
+	KeyOrigins   Table = "key_origin"    // fingerprint → keyOriginRecord
 
 	// A planed without releases neither reads nor changes these.
 	BatchAbouts   Table = "batch_about"   // number of the batch → wire.BatchAbout
 	Releases      Table = "release"       // name → order.Release
-	ReleaseOrders Table = "release_order" // machine ID, name, "/" and number of a version that is not installed → number of its latest order; see versionKey
+	ReleaseOrders Table = "release_order" // machine ID, name, "/" and number of a version that is not installed → number of its latest order; see releaseOrderKey
 
 	// A planed without join tokens neither reads nor changes these.
 	JoinTokens   Table = "join_token"  // digest → joinTokenRecord
 	Replacements Table = "replacement" // kind of material → when its present value took over
 
 	// A planed without limited persons neither reads nor changes this.
-	KeyLimits Table = "key_limit" // fingerprint → limitRecord
+	KeyLimits Table = "key_limit" // fingerprint → keyLimitRecord
 
 	// A planed without events neither reads nor changes this.
 	Histories Table = "history" // machine ID, or planeHistoryKey → history.Log
 
 	// A planed without wire.FeatureBases neither reads nor changes this.
-	VersionHealth Table = "version_health" // see healthPrefix, and machine ID → machine ID
+	VersionHealth Table = "version_health" // see versionHealthPrefix, and machine ID → machine ID
 
 	// A planed that does not retire names neither reads nor changes this.
 	RetiredNames Table = "retired_name" // name → ID of the last machine that lost it, by a rename or a deletion
@@ -76,13 +76,13 @@ var Tables = []Table{Installations, Persons, Keys, RemovedKeys, Sessions, Invita
 // SeqKey returns the key of an order or audit entry with this number.
 func SeqKey(n uint64) []byte { return binary.BigEndian.AppendUint64(nil, n) }
 
-func each[R any](t Reader, table Table, f func(k string, r R) error) error {
-	return eachContaining(t, table, nil, f)
+func eachRecord[R any](t Reader, table Table, f func(k string, r R) error) error {
+	return eachRecordContaining(t, table, nil, f)
 }
 
-// eachContaining is like each, but decodes only the records whose JSON contains the text.
-func eachContaining[R any](t Reader, table Table, text []byte, f func(k string, r R) error) error {
-	return t.Scan(table, Range{Hint: text}, func(k, v []byte) error {
+// eachRecordContaining is like each, but decodes only the records whose JSON contains the text.
+func eachRecordContaining[R any](t Reader, table Table, text []byte, f func(k string, r R) error) error {
+	return t.Scan(table, Range{ValueSubstringHint: text}, func(k, v []byte) error {
 		if !bytes.Contains(v, text) {
 			return nil
 		}
@@ -97,7 +97,7 @@ func eachContaining[R any](t Reader, table Table, text []byte, f func(k string, 
 // deleteWhere deletes all matching records from a table.
 func deleteWhere[R any](t *tx, table Table, is func(R) bool) error {
 	var keys []string // collect the keys first, because the table must not change while it is read
-	err := each(t.Tx, table, func(k string, r R) error {
+	err := eachRecord(t.Tx, table, func(k string, r R) error {
 		if is(r) {
 			keys = append(keys, k)
 		}
@@ -109,7 +109,7 @@ func deleteWhere[R any](t *tx, table Table, is func(R) bool) error {
 	return err
 }
 
-func get[R any](t Reader, table Table, k string) (r R, ok bool, err error) {
+func getRecord[R any](t Reader, table Table, k string) (r R, ok bool, err error) {
 	v := t.Get(table, []byte(k))
 	if v == nil {
 		return r, false, nil

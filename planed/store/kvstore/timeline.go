@@ -15,54 +15,54 @@ import (
 
 const timelineKey = "timeline"
 
-// maxLogs limits store.Rollback.Logs.
-const maxLogs = 64
+// maxRollbackLogs limits store.Rollback.SetAsideLogs.
+const maxRollbackLogs = 64
 
 func timelineOf(t Reader) (store.Timeline, error) {
-	timeline, _, err := get[store.Timeline](t, PlaneFacts, timelineKey)
+	timeline, _, err := getRecord[store.Timeline](t, PlaneFacts, timelineKey)
 	return timeline, err
 }
 
 // Timeline implements store.Timelines.
 func (s *Core) Timeline(ctx context.Context) (store.Timeline, error) {
-	return RunWithResult(ctx, s.backend.ViewMachine, timelineOf)
+	return RunWithResult(ctx, s.backend.ViewForMachineRequest, timelineOf)
 }
 
-// BeginEpoch acknowledges the loss of everything that a restored store does not contain. A rollback that was unresolved in
+// BeginTimelineEpoch acknowledges the loss of everything that a restored store does not contain. A rollback that was unresolved in
 // the backup stays unresolved, because the restore does not bring its changes back.
-func BeginEpoch(t Tx, now time.Time) error {
+func BeginTimelineEpoch(t Tx, now time.Time) error {
 	timeline, err := timelineOf(t)
 	if err != nil {
 		return err
 	}
-	timeline.Epoch = max(timeline.Epoch+1, now.UnixMilli())
+	timeline.EpochMilli = max(timeline.EpochMilli+1, now.UnixMilli())
 	return t.Put(PlaneFacts, []byte(timelineKey), mustJSON(timeline))
 }
 
-// NoteRollback implements store.Timelines.
-func (s *Core) NoteRollback(ctx context.Context, e store.Evidence, now time.Time) (bool, error) {
+// RecordRollback implements store.Timelines.
+func (s *Core) RecordRollback(ctx context.Context, e store.RollbackEvidence, now time.Time) (bool, error) {
 	return updateWithResult(ctx, s, func(t *tx) (bool, error) {
 		timeline, err := timelineOf(t)
-		isNew := e.Epoch >= timeline.Epoch
-		if err != nil || (!isNew && timeline.Rollback == nil) {
+		isNew := e.Epoch >= timeline.EpochMilli
+		if err != nil || (!isNew && timeline.UnresolvedRollback == nil) {
 			return false, err
 		}
 
-		r := cmp.Or(timeline.Rollback, &store.Rollback{NoticedAt: now.UTC()})
-		r.LostEntry = max(r.LostEntry, e.Entry)
-		if e.Log != "" && !slices.Contains(r.Logs, e.Log) && len(r.Logs) < maxLogs {
-			r.Logs = append(r.Logs, e.Log)
+		r := cmp.Or(timeline.UnresolvedRollback, &store.Rollback{NoticedAt: now.UTC()})
+		r.HighestLostEntry = max(r.HighestLostEntry, e.LostEntrySeq)
+		if e.LogPath != "" && !slices.Contains(r.SetAsideLogs, e.LogPath) && len(r.SetAsideLogs) < maxRollbackLogs {
+			r.SetAsideLogs = append(r.SetAsideLogs, e.LogPath)
 		}
 
 		if isNew {
-			timeline.Epoch = max(e.Epoch+1, now.UnixMilli())
-			timeline.Replayed = wire.AuditHead{}
-			r.LastOrder = t.Counter(Orders)
-			detail := map[string]string{"lost_entry": strconv.FormatUint(e.Entry, 10), "witness": e.Witness}
-			t.Append(audit.Event{At: now, Actor: "plane", Action: "plane.rollback", Subject: "plane", Detail: detail})
+			timeline.EpochMilli = max(e.Epoch+1, now.UnixMilli())
+			timeline.LastReplayedEntry = wire.AuditHead{}
+			r.LastHeldOrder = t.Counter(Orders)
+			detail := map[string]string{"lost_entry": strconv.FormatUint(e.LostEntrySeq, 10), "witness": e.Witness}
+			t.AppendAudit(audit.Event{At: now, Actor: "plane", Action: "plane.rollback", Subject: "plane", Detail: detail})
 		}
 
-		timeline.Rollback = r
+		timeline.UnresolvedRollback = r
 		return isNew, t.Put(PlaneFacts, []byte(timelineKey), mustJSON(timeline))
 	})
 }
@@ -70,11 +70,11 @@ func (s *Core) NoteRollback(ctx context.Context, e store.Evidence, now time.Time
 // ResolveRollback implements store.Timelines. It clears the rollback last, so that it can be repeated after an interruption.
 func (s *Core) ResolveRollback(ctx context.Context, epoch int64, actor string, now time.Time) (store.VoidedCounts, error) {
 	before, err := s.Timeline(ctx)
-	if err != nil || before.Rollback == nil {
+	if err != nil || before.UnresolvedRollback == nil {
 		return store.VoidedCounts{}, err
 	}
 
-	isHeld := func(e order.QueueEntry) bool { return e.HeldByRollback(before.Rollback.LastOrder) }
+	isHeld := func(e order.QueueEntry) bool { return e.HeldByRollback(before.UnresolvedRollback.LastHeldOrder) }
 	orders, err := s.endMatchingOrders(ctx, staticSelector(isHeld), func(o *order.Order) []audit.Event { return o.VoidForRestore(actor, now) })
 	if err != nil {
 		return store.VoidedCounts{}, err
@@ -86,7 +86,7 @@ func (s *Core) ResolveRollback(ctx context.Context, epoch int64, actor string, n
 		if err != nil {
 			return voided, err
 		}
-		if timeline.Epoch != epoch {
+		if timeline.EpochMilli != epoch {
 			return voided, store.ErrChanged
 		}
 
@@ -100,35 +100,35 @@ func (s *Core) ResolveRollback(ctx context.Context, epoch int64, actor string, n
 			}
 		}
 
-		timeline.Rollback = nil
+		timeline.UnresolvedRollback = nil
 		t.Put(PlaneFacts, []byte(timelineKey), mustJSON(timeline))
-		return voided, t.Append(audit.Event{At: now, Actor: actor, Action: "plane.recover", Subject: "plane"})
+		return voided, t.AppendAudit(audit.Event{At: now, Actor: actor, Action: "plane.recover", Subject: "plane"})
 	})
 }
 
-// NoteReplayed implements store.Timelines.
-func (s *Core) NoteReplayed(ctx context.Context, last wire.AuditHead) error {
+// SetLastReplayedEntry implements store.Timelines.
+func (s *Core) SetLastReplayedEntry(ctx context.Context, last wire.AuditHead) error {
 	return s.backend.Update(ctx, func(t Tx) error {
 		timeline, err := timelineOf(t)
 		if err != nil {
 			return err
 		}
-		timeline.Replayed = last
+		timeline.LastReplayedEntry = last
 		return t.Put(PlaneFacts, []byte(timelineKey), mustJSON(timeline))
 	})
 }
 
-// markRolledBack sets Entry.HeldForRollback in a queue.
-func markRolledBack(t Reader, queue []order.QueueEntry) error {
+// markHeldForRollback sets QueueEntry.HeldForRollback in a queue.
+func markHeldForRollback(t Reader, queue []order.QueueEntry) error {
 	if len(queue) == 0 {
 		return nil
 	}
 	timeline, err := timelineOf(t)
-	if timeline.Rollback == nil {
+	if timeline.UnresolvedRollback == nil {
 		return err
 	}
 	for i := range queue {
-		queue[i].HeldForRollback = queue[i].HeldByRollback(timeline.Rollback.LastOrder)
+		queue[i].HeldForRollback = queue[i].HeldByRollback(timeline.UnresolvedRollback.LastHeldOrder)
 	}
 	return nil
 }

@@ -16,24 +16,24 @@ import (
 
 // VersionHealth lists the machines that have each version, by the result of its check. It is only an index. An older planed
 // does not maintain it, so a reader verifies each machine against its row, and each changed report adds what is missing.
-// The table also has one leftFailingKey for each release with a version that machines gave up while it was failing.
+// The table also has one abandonedFailingKey for each release with a version that machines gave up while it was failing.
 
-// healthPrefix begins the keys of the machines that have a version, and whose check fails or does not fail.
-func healthPrefix(mark wire.ReleaseMark, fails bool) []byte {
+// versionHealthPrefix begins the keys of the machines that have a version, and whose check fails or does not fail.
+func versionHealthPrefix(mark wire.ReleaseMark, fails bool) []byte {
 	return fmt.Appendf(nil, "%s/%d/%t/", mark.Name, mark.Number, fails)
 }
 
-func healthKeys(machine string, releases []wire.MachineRelease) (keys [][]byte) {
+func versionHealthKeys(machine string, releases []wire.MachineRelease) (keys [][]byte) {
 	for _, has := range releases {
-		keys = append(keys, append(healthPrefix(has.ReleaseMark, releasestate.FailsHealthCheck(has)), machine...))
+		keys = append(keys, append(versionHealthPrefix(has.ReleaseMark, releasestate.FailsHealthCheck(has)), machine...))
 	}
 	return keys
 }
 
-// indexHealth records a change of the versions that a machine reports.
-func (t *tx) indexHealth(machine string, before, after []wire.MachineRelease) {
-	t.trackLeftFailing(before, after)
-	keys := healthKeys(machine, after)
+// updateVersionHealthIndex records a change of the versions that a machine reports.
+func (t *tx) updateVersionHealthIndex(machine string, before, after []wire.MachineRelease) {
+	t.trackAbandonedFailing(before, after)
+	keys := versionHealthKeys(machine, after)
 	if len(keys) > 1 {
 		t.PrefetchKeys(VersionHealth, keys)
 	}
@@ -44,43 +44,43 @@ func (t *tx) indexHealth(machine string, before, after []wire.MachineRelease) {
 		}
 	}
 
-	for _, old := range healthKeys(machine, before) {
+	for _, old := range versionHealthKeys(machine, before) {
 		if !slices.ContainsFunc(keys, func(key []byte) bool { return bytes.Equal(key, old) }) {
 			t.Delete(VersionHealth, old)
 		}
 	}
 }
 
-// maxLeftFailing limits the versions that leftFailing remembers for one release.
-const maxLeftFailing = 32
+// maxAbandonedFailing limits the versions that abandonedFailingVersions remembers for one release.
+const maxAbandonedFailing = 32
 
-// leftFailingKey cannot collide with a healthPrefix, which has a number after the name.
-func leftFailingKey(release string) []byte { return []byte(release + "/left") }
+// abandonedFailingKey cannot collide with a versionHealthPrefix, which has a number after the name.
+func abandonedFailingKey(release string) []byte { return []byte(release + "/left") }
 
-// leftFailing returns the numbers of a release's versions with releasestate.VersionHealth.AbandonedWhileFailing, oldest first.
-func leftFailing(t Reader, release string) (numbers []int64) {
-	for word := range strings.FieldsSeq(string(t.Get(VersionHealth, leftFailingKey(release)))) {
+// abandonedFailingVersions returns the numbers of a release's versions with releasestate.VersionHealth.AbandonedWhileFailing, oldest first.
+func abandonedFailingVersions(t Reader, release string) (numbers []int64) {
+	for word := range strings.FieldsSeq(string(t.Get(VersionHealth, abandonedFailingKey(release)))) {
 		number, _ := strconv.ParseInt(word, 10, 64) // no version has the number 0
 		numbers = append(numbers, number)
 	}
 	return numbers
 }
 
-// setLeftFailing updates releasestate.VersionHealth.AbandonedWhileFailing. It ignores releases that the plane does not know, so that
+// setAbandonedFailing updates releasestate.VersionHealth.AbandonedWhileFailing. It ignores releases that the plane does not know, so that
 // machines cannot fill the table.
-func (t *tx) setLeftFailing(mark wire.ReleaseMark, left bool) {
-	numbers := leftFailing(t.Tx, mark.Name)
+func (t *tx) setAbandonedFailing(mark wire.ReleaseMark, left bool) {
+	numbers := abandonedFailingVersions(t.Tx, mark.Name)
 	switch i := slices.Index(numbers, mark.Number); {
 	case !left && i >= 0:
 		numbers = slices.Delete(numbers, i, i+1)
 	case left && i < 0 && t.Get(Releases, []byte(mark.Name)) != nil:
-		numbers = append(numbers[max(0, len(numbers)+1-maxLeftFailing):], mark.Number)
+		numbers = append(numbers[max(0, len(numbers)+1-maxAbandonedFailing):], mark.Number)
 	default:
 		return
 	}
 
 	if len(numbers) == 0 {
-		t.Delete(VersionHealth, leftFailingKey(mark.Name))
+		t.Delete(VersionHealth, abandonedFailingKey(mark.Name))
 		return
 	}
 
@@ -88,48 +88,48 @@ func (t *tx) setLeftFailing(mark wire.ReleaseMark, left bool) {
 	for _, number := range numbers {
 		words = append(words, strconv.FormatInt(number, 10))
 	}
-	t.Put(VersionHealth, leftFailingKey(mark.Name), []byte(strings.Join(words, " ")))
+	t.Put(VersionHealth, abandonedFailingKey(mark.Name), []byte(strings.Join(words, " ")))
 }
 
-// trackLeftFailing remembers the versions that a machine gives up while failing, and forgets those that pass.
-func (t *tx) trackLeftFailing(before, after []wire.MachineRelease) {
+// trackAbandonedFailing remembers the versions that a machine gives up while failing, and forgets those that pass.
+func (t *tx) trackAbandonedFailing(before, after []wire.MachineRelease) {
 	for _, old := range before {
 		if !slices.ContainsFunc(after, func(has wire.MachineRelease) bool { return has.ReleaseMark == old.ReleaseMark }) {
-			t.setLeftFailing(old.ReleaseMark, releasestate.FailsHealthCheck(old))
+			t.setAbandonedFailing(old.ReleaseMark, releasestate.FailsHealthCheck(old))
 		}
 	}
 	for _, has := range after {
 		if !releasestate.FailsHealthCheck(has) && !slices.Contains(before, has) {
-			t.setLeftFailing(has.ReleaseMark, false)
+			t.setAbandonedFailing(has.ReleaseMark, false)
 		}
 	}
 }
 
 // isHeldForHealth returns releasestate.VersionHealth.BlocksRollout for a version.
 func (b *batchCache) isHeldForHealth(mark wire.ReleaseMark) (held bool, err error) {
-	if held, known := b.unhealthy[mark]; known {
+	if held, known := b.heldForHealth[mark]; known {
 		return held, nil
 	}
 
-	health := releasestate.VersionHealth{AbandonedWhileFailing: slices.Contains(leftFailing(b, mark.Name), mark.Number)}
-	if health.AnyFailing, err = anyMachineReports(b, mark, true); err != nil {
+	health := releasestate.VersionHealth{AbandonedWhileFailing: slices.Contains(abandonedFailingVersions(b, mark.Name), mark.Number)}
+	if health.AnyFailing, err = anyMachineReportsHealth(b, mark, true); err != nil {
 		return false, err
 	}
 	if health.BlocksRollout() { // otherwise a passing machine changes nothing
-		health.AnyPassing, err = anyMachineReports(b, mark, false)
+		health.AnyPassing, err = anyMachineReportsHealth(b, mark, false)
 	}
 
-	b.unhealthy[mark] = health.BlocksRollout()
+	b.heldForHealth[mark] = health.BlocksRollout()
 	return health.BlocksRollout(), err
 }
 
-func isReplaced(r *machine.Row) bool {
+func hasReplacedLabel(r *machine.Row) bool {
 	_, replaced := r.Labels[naming.ReplacedByLabel]
 	return replaced
 }
 
-// anyMachineReports reports whether a machine in service has a version with this result of its check.
-func anyMachineReports(t Reader, mark wire.ReleaseMark, fails bool) (bool, error) {
+// anyMachineReportsHealth reports whether a machine in service has a version with this result of its check.
+func anyMachineReportsHealth(t Reader, mark wire.ReleaseMark, fails bool) (bool, error) {
 	agrees := func(has wire.MachineRelease) bool {
 		return has.ReleaseMark == mark && releasestate.FailsHealthCheck(has) == fails
 	}
@@ -137,7 +137,7 @@ func anyMachineReports(t Reader, mark wire.ReleaseMark, fails bool) (bool, error
 	// The first machine nearly always decides, so do not list thousands.
 	for limit := 1; ; limit *= 16 {
 		var ids []string
-		err := t.Scan(VersionHealth, Range{Prefix: healthPrefix(mark, fails)}, func(_, id []byte) error {
+		err := t.Scan(VersionHealth, Range{Prefix: versionHealthPrefix(mark, fails)}, func(_, id []byte) error {
 			ids = append(ids, string(id))
 			if len(ids) == limit {
 				return errStopScan
@@ -150,7 +150,7 @@ func anyMachineReports(t Reader, mark wire.ReleaseMark, fails bool) (bool, error
 
 		rows, err := t.Machines(ids)
 		for _, r := range rows {
-			if r.Deleted == nil && !isReplaced(r) && slices.ContainsFunc(r.Reported.Releases, agrees) {
+			if r.Deleted == nil && !hasReplacedLabel(r) && slices.ContainsFunc(r.Reported.Releases, agrees) {
 				return true, nil
 			}
 		}

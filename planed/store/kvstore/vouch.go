@@ -22,22 +22,22 @@ func (t *tx) checkSessionValid(d secret.Digest) error {
 	}
 
 	who := ""
-	if r, ok, err := get[sessionRecord](t.Tx, Sessions, d.Hex()); err != nil {
+	if r, ok, err := getRecord[sessionRecord](t.Tx, Sessions, d.Hex()); err != nil {
 		return err
 	} else if ok {
 		who = r.Person
-		if ended, err := loginEnded(t.Tx, r); err != nil {
+		if ended, err := parentLoginEnded(t.Tx, r); err != nil {
 			return err
 		} else if ended {
 			return store.ErrSessionEnded
 		}
-	} else if r, ok, err := get[tokenRecord](t.Tx, Tokens, d.Hex()); err != nil {
+	} else if r, ok, err := getRecord[tokenRecord](t.Tx, Tokens, d.Hex()); err != nil {
 		return err
 	} else if ok {
 		who = r.Owner
 	}
 
-	p, ok, err := get[personRecord](t.Tx, Persons, who)
+	p, ok, err := getRecord[personRecord](t.Tx, Persons, who)
 	switch {
 	case err != nil:
 		return err
@@ -48,15 +48,15 @@ func (t *tx) checkSessionValid(d secret.Digest) error {
 	return nil
 }
 
-// checkVouched returns an error from package rightschange unless the caller's SSH key may authorize (vouch for) a change. It
+// checkKeyMayVouch returns an error from package rightschange unless the caller's SSH key may authorize (vouch for) a change. It
 // checks the key that signed the request or, for an unsigned request, the key that opened the session. Commands
 // run on the plane's host have no session and need no key.
-func (t *tx) checkVouched(session secret.Digest, p rightschange.Proof, now time.Time) error {
+func (t *tx) checkKeyMayVouch(session secret.Digest, p rightschange.Proof, now time.Time) error {
 	if session.IsZero() {
 		return nil
 	}
 
-	r, ok, err := get[sessionRecord](t.Tx, Sessions, session.Hex())
+	r, ok, err := getRecord[sessionRecord](t.Tx, Sessions, session.Hex())
 	if err != nil {
 		return err
 	}
@@ -64,12 +64,12 @@ func (t *tx) checkVouched(session secret.Digest, p rightschange.Proof, now time.
 		return rightschange.ErrUnsigned // tokens and browser sessions cannot make such changes
 	}
 
-	s := rightschange.Signature{Key: r.Key, SignedAt: r.CreatedAt, Touched: r.Touched}
-	if p.Key != "" {
-		s = rightschange.Signature{Key: p.Key, SignedAt: now, Touched: p.Touched}
+	s := rightschange.Signature{KeyFingerprint: r.KeyFingerprint, SignedAt: r.CreatedAt, Touched: r.SecurityKeyTouched}
+	if p.SignerFingerprint != "" {
+		s = rightschange.Signature{KeyFingerprint: p.SignerFingerprint, SignedAt: now, Touched: p.Touched}
 	}
 
-	k, ok, err := get[keyRecord](t.Tx, Keys, s.Key)
+	k, ok, err := getRecord[keyRecord](t.Tx, Keys, s.KeyFingerprint)
 	if err != nil {
 		return err
 	}
@@ -77,38 +77,38 @@ func (t *tx) checkVouched(session secret.Digest, p rightschange.Proof, now time.
 		return rightschange.ErrUnsigned
 	}
 
-	s.ValidFrom = k.VouchesAt
-	return s.Check(p.NeedsTouch, now)
+	s.KeyValidFrom = k.VouchesFrom
+	return s.CheckAuthorizes(p.NeedsTouch, now)
 }
 
-// appendSigned appends the events of a change that a key vouched for. If the request was signed, each event
+// appendAuditWithSigner appends the events of a change that a key vouched for. If the request was signed, each event
 // records the signing key.
-func (t *tx) appendSigned(p rightschange.Proof, events ...audit.Event) error {
+func (t *tx) appendAuditWithSigner(p rightschange.Proof, events ...audit.Event) error {
 	for i := range events {
-		if p.Key != "" {
+		if p.SignerFingerprint != "" {
 			detail := maps.Clone(events[i].Detail)
 			if detail == nil {
 				detail = map[string]string{}
 			}
-			detail["signed_by"] = p.Key
+			detail["signed_by"] = p.SignerFingerprint
 			events[i].Detail = detail
 		}
 	}
-	return t.Append(events...)
+	return t.AppendAudit(events...)
 }
 
-// checkVouchedChange is like checkVouched, for a change to a person. Even if the plane requires security keys, a person who
+// checkPersonChangeVouched is like checkKeyMayVouch, for a change to a person. Even if the plane requires security keys, a person who
 // has none yet can add one by signing with an ordinary key.
-func (t *tx) checkVouchedChange(c store.PersonChange) error {
-	p := c.By.Proof
-	if p.NeedsTouch && c.AddKey != nil && c.By.Person == c.Name && isSecurityKey(*c.AddKey) {
-		ownKeys, err := keysOf(t.Tx, c.Name)
+func (t *tx) checkPersonChangeVouched(c store.PersonChange) error {
+	p := c.By.RightsProof
+	if p.NeedsTouch && c.AddKey != nil && c.By.Person == c.PersonName && isSecurityKey(*c.AddKey) {
+		ownKeys, err := keysOf(t.Tx, c.PersonName)
 		if err != nil {
 			return err
 		}
 		p.NeedsTouch = slices.ContainsFunc(ownKeys, isSecurityKey)
 	}
-	return t.checkVouched(c.By.Session, p, c.At)
+	return t.checkKeyMayVouch(c.By.SessionDigest, p, c.At)
 }
 
 func isSecurityKey(k store.Key) bool { return strings.HasPrefix(k.Key, "sk-") }
@@ -116,8 +116,8 @@ func isSecurityKey(k store.Key) bool { return strings.HasPrefix(k.Key, "sk-") }
 // checkAdmissionSigner returns an error if the key that signed an admission may no longer vouch for changes. It accepts an
 // unsigned admission, because the API layer decides whether a signature is required.
 func (t *tx) checkAdmissionSigner(by machine.Requester, now time.Time) error {
-	if by.Proof.Key == "" {
+	if by.RightsProof.SignerFingerprint == "" {
 		return nil
 	}
-	return t.checkVouched(by.Session, by.Proof, now)
+	return t.checkKeyMayVouch(by.SessionDigest, by.RightsProof, now)
 }

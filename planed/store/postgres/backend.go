@@ -20,19 +20,19 @@ import (
 // backend implements kvstore.Backend.
 type backend struct{ *Store }
 
-// changes tracks what kvstore's operations have done in a transaction.
-type changes struct {
-	wrote      bool          // the current operation has written
-	lastRead   storedMachine // set by the latest call to tx.Machine
-	pendingRow *machine.Row  // the row to write at commit; used only when the ledger lock is not held
-	lazyWrites []queuedLazyWrite
+// txChanges tracks what kvstore's operations have done in a transaction.
+type txChanges struct {
+	operationWrote    bool          // the current operation has written
+	lastReadMachine   storedMachine // set by the latest call to tx.Machine
+	pendingMachineRow *machine.Row  // the row to write at commit; used only when the ledger lock is not held
+	lazyWrites        []queuedLazyWrite
 }
 
 // queuedLazyWrite holds the arguments of a call to kvstore.Tx.WriteLazily.
 type queuedLazyWrite struct {
-	id   string
-	lazy kvstore.LazyWrite
-	at   time.Time
+	machineID string
+	lazy      kvstore.LazyWrite
+	at        time.Time
 }
 
 var (
@@ -41,46 +41,46 @@ var (
 )
 
 func (b backend) View(ctx context.Context, f func(kvstore.Reader) error) error {
-	return b.run(ctx, viewing, func(t *tx) error { return f(t) })
+	return b.runTx(ctx, viewMode, func(t *tx) error { return f(t) })
 }
 
-func (b backend) ViewMachine(ctx context.Context, f func(kvstore.Reader) error) error {
-	m := viewing
-	m.forMachine = true
-	return b.run(ctx, m, func(t *tx) error { return f(t) })
+func (b backend) ViewForMachineRequest(ctx context.Context, f func(kvstore.Reader) error) error {
+	m := viewMode
+	m.forMachineRequest = true
+	return b.runTx(ctx, m, func(t *tx) error { return f(t) })
 }
 
 func (b backend) Update(ctx context.Context, f func(kvstore.Tx) error) error {
-	return b.update(ctx, func(t *tx) error { return f(t) })
+	return b.submitUpdate(ctx, func(t *tx) error { return f(t) })
 }
 
-func (s *Store) update(ctx context.Context, f func(*tx) error) error {
+func (s *Store) submitUpdate(ctx context.Context, f func(*tx) error) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*roundTripTimeout)
 	defer cancel()
-	return s.updates.submit(ctx, f)
+	return s.ledgerUpdates.submitAndWait(ctx, f)
 }
 
 // UpdateMachine first tries f without the ledger lock.
 func (b backend) UpdateMachine(ctx context.Context, f func(kvstore.Tx) error) error {
-	err := b.run(ctx, txMode{forMachine: true}, func(t *tx) error {
+	err := b.runTx(ctx, txMode{forMachineRequest: true}, func(t *tx) error {
 		if f(t) != nil { // without the lock, f may have failed because its reads were inconsistent
 			return errNeedsLock
 		}
 
 		written := true
-		if t.pendingRow != nil {
+		if t.pendingMachineRow != nil {
 			t.queueTimeouts()
-			t.writeMachine(t.pendingRow).Exec(func(tag pgconn.CommandTag) error {
+			t.queueMachineUpdate(t.pendingMachineRow).Exec(func(tag pgconn.CommandTag) error {
 				written = tag.RowsAffected() == 1
 				return nil
 			})
 		}
 
-		if t.send() != nil || !written {
+		if t.sendQueued() != nil || !written {
 			return errNeedsLock
 		}
 
-		b.uses.addLazyWrites(t.lazyWrites)
+		b.retiringUses.addFromLazyWrites(t.lazyWrites)
 		return nil
 	})
 	if errors.Is(err, errNeedsLock) {
@@ -90,65 +90,65 @@ func (b backend) UpdateMachine(ctx context.Context, f func(kvstore.Tx) error) er
 	return err
 }
 
-// commit runs a group of operations in one transaction. If an operation fails after writing, commit rolls back
+// commitJobGroup runs a group of operations in one transaction. If an operation fails after writing, commit rolls back
 // and retries the group without that operation.
-func (s *Store) commit(ctx context.Context, group []*job[func(*tx) error]) error {
+func (s *Store) commitJobGroup(ctx context.Context, group []*job[func(*tx) error]) error {
 	var done *tx
 	err := errRetryGroup
 	for errors.Is(err, errRetryGroup) {
-		err = s.runLocked(ctx, locking, func(t *tx) error {
+		err = s.runWithLedgerLock(ctx, ledgerLockMode, func(t *tx) error {
 			done = t
 			for i, j := range group {
-				t.wrote = false
-				t.cache = cache{}
-				if j.err = j.work(t); j.err != nil && t.wrote && t.err == nil {
+				t.operationWrote = false
+				t.cache = operationCache{}
+				if j.err = j.payload(t); j.err != nil && t.operationWrote && t.firstErr == nil {
 					j.err = fmt.Errorf("%w: %s", store.ErrStorage, j.err)
 					group = slices.Concat(group[:i], group[i+1:])
 					return errRetryGroup
 				}
 			}
-			return t.err
+			return t.firstErr
 		})
 	}
 	if err == nil {
-		s.uses.addLazyWrites(done.lazyWrites)
-		s.status.setPlaneRow(done.plane)
+		s.retiringUses.addFromLazyWrites(done.lazyWrites)
+		s.status.setPlaneRow(done.planeRow)
 	}
 
-	s.status.recordAttempt(&s.status.lastCommit, err)
+	s.status.recordAttempt(&s.status.commitResult, err)
 	return err
 }
 
-// runLocked is like run, for a mode that takes the ledger lock. f can change t.plane.
-func (s *Store) runLocked(ctx context.Context, m txMode, f func(*tx) error) error {
-	return s.run(ctx, m, func(t *tx) error {
-		if t.send() != nil {
-			return t.err
+// runWithLedgerLock is like run, for a mode that takes the ledger lock. f can change t.plane.
+func (s *Store) runWithLedgerLock(ctx context.Context, m txMode, f func(*tx) error) error {
+	return s.runTx(ctx, m, func(t *tx) error {
+		if t.sendQueued() != nil {
+			return t.firstErr
 		}
 
-		before := t.plane
+		before := t.planeRow
 		if err := f(t); err != nil {
 			return err
 		}
 
-		if p := t.plane; p != before {
-			t.exec(`UPDATE plane SET state = $1, token = $2, audit_seq = $3, audit_hash = $4, audit_bytes = $5, machines = $6, tombstones = $7`,
-				p.State, p.Token, p.head.Seq, p.head.Hash, p.auditBytes, p.machines, p.tombstones)
+		if p := t.planeRow; p != before {
+			t.queueExec(`UPDATE plane SET state = $1, token = $2, audit_seq = $3, audit_hash = $4, audit_bytes = $5, machines = $6, tombstones = $7`,
+				p.State, p.MigrationToken, p.auditHead.Seq, p.auditHead.Hash, p.auditBytes, p.machineCount, p.tombstoneCount)
 		}
 
 		return nil
 	})
 }
 
-// execLocked queues a statement that needs the ledger lock.
-func (t *tx) execLocked(sql string, in ...any) error {
-	if t.wrote = true; !t.mode.takesLock {
-		t.err = cmp.Or(t.err, errNeedsLock)
+// queueLockedWrite queues a statement that needs the ledger lock.
+func (t *tx) queueLockedWrite(sql string, in ...any) error {
+	if t.operationWrote = true; !t.mode.takesLedgerLock {
+		t.firstErr = cmp.Or(t.firstErr, errNeedsLock)
 	}
-	if t.queue.Len() >= 1000 { // send now, because a larger batch might exceed the round-trip timeout
-		t.send()
+	if t.queuedStatements.Len() >= 1000 { // send now, because a larger batch might exceed the round-trip timeout
+		t.sendQueued()
 	}
-	return t.exec(sql, in...)
+	return t.queueExec(sql, in...)
 }
 
 // WriteLazily queues writes that record which retiring material the machine used. It does not write the time of the
@@ -169,17 +169,17 @@ func (t *tx) Get(table kvstore.Table, key []byte) (value []byte) {
 }
 
 func (t *tx) Put(table kvstore.Table, key, value []byte) error {
-	t.cache.forTable(table).set(key, notNull(value))
-	return t.execLocked(`INSERT INTO record (kind, key, value) VALUES ($1, $2, $3) ON CONFLICT (kind, key) DO UPDATE SET value = excluded.value`,
-		table, key, notNull(value))
+	t.cache.forTable(table).set(key, emptyIfNil(value))
+	return t.queueLockedWrite(`INSERT INTO record (kind, key, value) VALUES ($1, $2, $3) ON CONFLICT (kind, key) DO UPDATE SET value = excluded.value`,
+		table, key, emptyIfNil(value))
 }
 
 func (t *tx) Delete(table kvstore.Table, key []byte) error {
 	t.cache.forTable(table).set(key, nil)
-	return t.execLocked(`DELETE FROM record WHERE kind = $1 AND key = $2`, table, key)
+	return t.queueLockedWrite(`DELETE FROM record WHERE kind = $1 AND key = $2`, table, key)
 }
 
-func notNull(b []byte) []byte {
+func emptyIfNil(b []byte) []byte {
 	if b == nil {
 		return []byte{}
 	}
@@ -193,20 +193,20 @@ func prefixEnd(prefix []byte) []byte { return append(slices.Clip(prefix), 0xff) 
 // Scan fetches a whole page of records before it calls f, so that f can run its own queries on the connection.
 func (t *tx) Scan(table kvstore.Table, r kvstore.Range, f func(key, value []byte) error) error {
 	const perPage = 512
-	if done, err := t.cache.forTable(table).scan(r, f); done {
+	if done, err := t.cache.forTable(table).scanIfCached(r, f); done {
 		return err
 	}
 
-	from, to, direction := notNull(r.Prefix), prefixEnd(r.Prefix), "ASC"
-	if r.Before != nil {
-		to, direction = r.Before, "DESC"
+	from, to, direction := emptyIfNil(r.Prefix), prefixEnd(r.Prefix), "ASC"
+	if r.ReverseBefore != nil {
+		to, direction = r.ReverseBefore, "DESC"
 	}
 
 	for {
 		var page [][2][]byte
 		var key, value []byte
 		err := t.query(`SELECT key, value FROM record WHERE kind = $1 AND key >= $2 AND key < $3 AND position($4::bytea IN value) > 0
-			ORDER BY key `+direction+` LIMIT `+strconv.Itoa(perPage), args{table, from, to, notNull(r.Hint)}, args{&key, &value}, func() error {
+			ORDER BY key `+direction+` LIMIT `+strconv.Itoa(perPage), args{table, from, to, emptyIfNil(r.ValueSubstringHint)}, args{&key, &value}, func() error {
 			page = append(page, [2][]byte{key, value})
 			return nil
 		})
@@ -218,7 +218,7 @@ func (t *tx) Scan(table kvstore.Table, r kvstore.Range, f func(key, value []byte
 			return err
 		}
 
-		if r.Before != nil {
+		if r.ReverseBefore != nil {
 			to = key
 		} else {
 			from = append(slices.Clip(key), 0)
@@ -233,38 +233,38 @@ func (t *tx) Counter(table kvstore.Table) (n uint64) {
 
 const setCounter = `INSERT INTO counter (name, n) VALUES ($1, $2) ON CONFLICT (name) DO UPDATE SET n = excluded.n`
 
-func (t *tx) SetCounter(table kvstore.Table, n uint64) { t.execLocked(setCounter, table, n) }
+func (t *tx) SetCounter(table kvstore.Table, n uint64) { t.queueLockedWrite(setCounter, table, n) }
 
 func (t *tx) SetQueueSummary(machine string, q kvstore.QueueSummary) {
-	t.execLocked(`UPDATE machine SET waiting = $2, claimed = $3, announce = $4 WHERE id = $1`, []byte(machine), q.Waiting, q.Claimed, q.Announce)
+	t.queueLockedWrite(`UPDATE machine SET waiting = $2, claimed = $3, announce = $4 WHERE id = $1`, []byte(machine), q.Waiting, q.Claimed, q.AnnounceAtCheckIn)
 }
 
-func (t *tx) AdjustUsage(submitter string, size int64) {
-	t.cache.usage.add(submitter, size)
-	t.execLocked(`INSERT INTO held (submitter, size) VALUES ($1, $2) ON CONFLICT (submitter) DO UPDATE SET size = held.size + excluded.size`,
+func (t *tx) AdjustQueueUsage(submitter string, size int64) {
+	t.cache.queueUsage.add(submitter, size)
+	t.queueLockedWrite(`INSERT INTO held (submitter, size) VALUES ($1, $2) ON CONFLICT (submitter) DO UPDATE SET size = held.size + excluded.size`,
 		[]byte(submitter), size)
 }
 
-func (t *tx) Usage(submitter string) (h order.Usage) {
-	if usage := t.cache.usage; usage != nil && usage.submitter == submitter {
+func (t *tx) QueueUsage(submitter string) (h order.Usage) {
+	if usage := t.cache.queueUsage; usage != nil && usage.submitter == submitter {
 		return usage.Usage
 	}
 	t.query(`SELECT coalesce(sum(size), 0)::bigint, coalesce(sum(size) FILTER (WHERE submitter = $1), 0)::bigint FROM held`,
 		args{[]byte(submitter)}, args{&h.PlaneBytes, &h.SubmitterBytes}, nil)
-	t.cache.usage = &submitterUsage{h, submitter}
+	t.cache.queueUsage = &submitterQueueUsage{h, submitter}
 	return h
 }
 
-func (t *tx) SetRenewedAt(number uint64, at time.Time) {
-	delete(t.cache.renewedAt, number)
+func (t *tx) SetLeaseRenewedAt(number uint64, at time.Time) {
+	delete(t.cache.leaseRenewedMicros, number)
 	if at.IsZero() {
-		t.execLocked(`DELETE FROM renewal WHERE number = $1`, number)
+		t.queueLockedWrite(`DELETE FROM renewal WHERE number = $1`, number)
 		return
 	}
-	t.exec(`INSERT INTO renewal (number, at) VALUES ($1, $2) ON CONFLICT (number) DO UPDATE SET at = excluded.at`, number, micros(at))
+	t.queueExec(`INSERT INTO renewal (number, at) VALUES ($1, $2) ON CONFLICT (number) DO UPDATE SET at = excluded.at`, number, unixMicros(at))
 }
 
-func (t *tx) RenewedAt(number uint64) time.Time {
-	t.PrefetchRenewals([]uint64{number})
-	return timeOf(t.cache.renewedAt[number])
+func (t *tx) LeaseRenewedAt(number uint64) time.Time {
+	t.PrefetchLeaseRenewals([]uint64{number})
+	return timeFromMicros(t.cache.leaseRenewedMicros[number])
 }

@@ -56,7 +56,7 @@ func TestLargeBatchNeedsFewRoundTrips(t *testing.T) {
 		few("listing", err)
 	}
 
-	few("finding overdue orders", s.OverdueOrders(ctx, store.Selection{Now: storetest.Base.Add(time.Hour)}, by, func(*order.Order, *machine.Row) {}))
+	few("finding overdue orders", s.EachOverdueOrder(ctx, store.Selection{Now: storetest.Base.Add(time.Hour)}, by, func(*order.Order, *machine.Row) {}))
 	_, err = s.CancelBatch(ctx, by.Person, "up", by, storetest.Base)
 	few("cancelling", err)
 }
@@ -65,12 +65,12 @@ func TestEmptyClaimNeedsNoLedgerLock(t *testing.T) {
 	s := open(t, pgtest.NewDatabase(t).DSN(), Options{Now: atBase})
 	boxes := storetest.ManyBoxes(t, s, 2)
 	storetest.SubmitTo(t, s, "up", wire.Pacing{Canary: 1}, boxes)
-	if offer, err := s.ClaimOrder(t.Context(), boxes[0].Request(), order.Claim{Idle: true}); err != nil || offer.Order == nil {
+	if offer, err := s.ClaimOrder(t.Context(), boxes[0].Request(), order.Claim{MachineIdle: true}); err != nil || offer.Order == nil {
 		t.Fatalf("ClaimOrder: got offer %v, error %v; want offer.Order set and no error", offer, err)
 	}
 
-	err := s.update(t.Context(), func(*tx) error {
-		offer, err := s.ClaimOrder(t.Context(), boxes[1].Request(), order.Claim{Idle: true})
+	err := s.submitUpdate(t.Context(), func(*tx) error {
+		offer, err := s.ClaimOrder(t.Context(), boxes[1].Request(), order.Claim{MachineIdle: true})
 		if offer.Order != nil {
 			t.Error("the machine gets its order before the canary has succeeded")
 		}
@@ -88,14 +88,14 @@ func TestReplicasShareBatchSlots(t *testing.T) {
 	var claims sync.WaitGroup
 	for i, b := range boxes {
 		claims.Go(func() {
-			if _, err := replicas[i%2].ClaimOrder(t.Context(), b.Request(), order.Claim{Idle: true}); err != nil {
+			if _, err := replicas[i%2].ClaimOrder(t.Context(), b.Request(), order.Claim{MachineIdle: true}); err != nil {
 				t.Error(err)
 			}
 		})
 	}
 
 	claims.Wait()
-	if n := replicas[0].CountOrders(); n.Claimed != 3 {
+	if n := replicas[0].CountUnfinishedOrders(); n.Claimed != 3 {
 		t.Errorf("CountOrders: got %+v, want Claimed = 3", n)
 	}
 }

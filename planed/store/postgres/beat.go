@@ -25,16 +25,16 @@ const (
 // dbStatus is what a replica last learned about the database. It may be stale, so it is never used to deny access.
 type dbStatus struct {
 	sync.Mutex
-	epoch                                    epochRow
-	heartbeatAt                              time.Time // when the last heartbeat succeeded, on the real clock
-	clockAtHeartbeat                         time.Time // Options.Now at that moment
-	policy                                   machine.Policy
-	isServing                                func() bool // see SetServing; nil means always
-	plane                                    planeRow
-	auditChanged                             chan struct{} // closed when plane.head changes
-	lastHeartbeat, lastHotUpdate, lastCommit attemptResult
-	stats                                    store.Stats
-	sizeReadAt                               time.Time // when stats.SizeBytes was read
+	epoch                                          epochRow
+	lastHeartbeatOKAt                              time.Time // when the last heartbeat succeeded, on the real clock
+	clockAtHeartbeat                               time.Time // Options.Now at that moment
+	presencePolicy                                 machine.Policy
+	isServing                                      func() bool // see SetServing; nil means always
+	planeRow                                       planeRow
+	auditChanged                                   chan struct{} // closed when plane.head changes
+	heartbeatResult, hotUpdateResult, commitResult attemptResult
+	cachedStats                                    store.Stats
+	dbSizeReadAt                                   time.Time // when stats.SizeBytes was read
 }
 
 // attemptResult is the result of the most recent attempt to write a heartbeat, record check-ins or commit.
@@ -61,95 +61,95 @@ func (st *dbStatus) recordAttempt(o *attemptResult, err error) {
 func (st *dbStatus) heartbeatErr() error {
 	st.Lock()
 	defer st.Unlock()
-	return st.lastHeartbeat.err
+	return st.heartbeatResult.err
 }
 
 func (st *dbStatus) setPlaneRow(p planeRow) {
 	st.Lock()
 	defer st.Unlock()
-	if p.head != st.plane.head {
+	if p.auditHead != st.planeRow.auditHead {
 		close(st.auditChanged)
 		st.auditChanged = make(chan struct{})
 	}
-	st.plane = p
+	st.planeRow = p
 }
 
 // epochRow is the row of the "epoch" table.
-type epochRow struct{ beat, alive, opened, down int64 }
+type epochRow struct{ beatDBClockMicros, lastAliveMicros, openedAtMicros, downSinceMicros int64 }
 
 // afterOutage returns a copy of e that records an outage ending now.
 func (e epochRow) afterOutage(now time.Time, silence time.Duration) epochRow {
-	if up := e.alive - e.opened; e.opened != 0 && up < silence.Microseconds() {
+	if up := e.lastAliveMicros - e.openedAtMicros; e.openedAtMicros != 0 && up < silence.Microseconds() {
 		// The plane was up too briefly for every machine to send a check-in, so merge this outage with the previous
 		// one.
-		e.down += max(0, up)
+		e.downSinceMicros += max(0, up)
 	} else {
-		e.down = cmp.Or(e.alive, micros(now))
+		e.downSinceMicros = cmp.Or(e.lastAliveMicros, unixMicros(now))
 	}
-	e.opened = micros(now)
+	e.openedAtMicros = unixMicros(now)
 	return e
 }
 
 // clockJumped reports whether this replica's clock has jumped since the last heartbeat.
 func (st *dbStatus) clockJumped(now time.Time) bool {
-	return !st.clockAtHeartbeat.IsZero() && !machine.Epoch{}.AfterClockJump(st.clockAtHeartbeat, now).OpenedAt.IsZero()
+	return !st.clockAtHeartbeat.IsZero() && !machine.Epoch{}.AfterClockJump(st.clockAtHeartbeat, now).StoreOpenedAt.IsZero()
 }
 
 // readEpoch returns the row in the "epoch" table and the database's current time.
 func (t *tx) readEpoch() (e epochRow, clock int64) {
 	var now time.Time
-	t.query(`SELECT beat, alive, opened, down, clock_timestamp() FROM epoch`, nil, args{&e.beat, &e.alive, &e.opened, &e.down, &now}, nil)
-	return e, micros(now)
+	t.query(`SELECT beat, alive, opened, down, clock_timestamp() FROM epoch`, nil, args{&e.beatDBClockMicros, &e.lastAliveMicros, &e.openedAtMicros, &e.downSinceMicros, &now}, nil)
+	return e, unixMicros(now)
 }
 
-// isStale reports whether the last heartbeat is so old that the plane is down.
-func (e epochRow) isStale(clock int64) bool {
-	return timeOf(clock).Sub(timeOf(e.beat)).Abs() > outageThreshold
+// isHeartbeatStale reports whether the last heartbeat is so old that the plane is down.
+func (e epochRow) isHeartbeatStale(clock int64) bool {
+	return timeFromMicros(clock).Sub(timeFromMicros(e.beatDBClockMicros)).Abs() > outageThreshold
 }
 
 // heartbeat writes a heartbeat, and reads what the other replicas have changed.
 func (s *Store) heartbeat(ctx context.Context) error {
 	st := &s.status
 	st.Lock()
-	policy, jumped := st.policy, st.clockJumped(s.opts.Now())
-	deaf := st.lastHotUpdate.recentErr() != nil || (st.isServing != nil && !st.isServing())
-	blocked := slices.ContainsFunc([]attemptResult{st.lastHeartbeat, st.lastHotUpdate, st.lastCommit}, func(o attemptResult) bool { return hasCode(o.recentErr(), "57014") })
+	policy, jumped := st.presencePolicy, st.clockJumped(s.opts.Now())
+	deaf := st.hotUpdateResult.recentErr() != nil || (st.isServing != nil && !st.isServing())
+	blocked := slices.ContainsFunc([]attemptResult{st.heartbeatResult, st.hotUpdateResult, st.commitResult}, func(o attemptResult) bool { return hasSQLState(o.recentErr(), "57014") })
 	st.Unlock()
 
 	if blocked { // a statement ran out of time
 		s.terminateFrozenConns(ctx)
 	}
 
-	err := s.run(ctx, checkInMode, func(t *tx) error {
+	err := s.runTx(ctx, checkInMode, func(t *tx) error {
 		learned := time.Now()
 		e, clock := t.readEpoch()
 		now := s.opts.Now()
-		if e.isStale(clock) || jumped {
+		if e.isHeartbeatStale(clock) || jumped {
 			e = e.afterOutage(now, policy.AbsenceTimeout())
 		}
 
-		e.alive = micros(now)
+		e.lastAliveMicros = unixMicros(now)
 		if !deaf { // the plane counts as up only if a replica can record check-ins
 			// The UPDATE below changes nothing if another replica wrote a heartbeat first, unless this replica's
 			// clock has jumped. The other replica has already recorded any outage.
 			t.queueTimeouts()
-			t.exec(`SELECT set_config('synchronous_commit', 'off', true)`)
-			t.exec(`UPDATE epoch SET beat = $1, alive = $2, opened = $3, down = $4 WHERE beat = $5 OR $6`, clock, e.alive, e.opened, e.down, e.beat, jumped)
+			t.queueExec(`SELECT set_config('synchronous_commit', 'off', true)`)
+			t.queueExec(`UPDATE epoch SET beat = $1, alive = $2, opened = $3, down = $4 WHERE beat = $5 OR $6`, clock, e.lastAliveMicros, e.openedAtMicros, e.downSinceMicros, e.beatDBClockMicros, jumped)
 		}
 
-		if t.send() != nil {
-			return t.err
+		if t.sendQueued() != nil {
+			return t.firstErr
 		}
 
-		st.setPlaneRow(t.plane)
+		st.setPlaneRow(t.planeRow)
 		st.Lock()
 		defer st.Unlock()
 
-		st.epoch, st.heartbeatAt, st.clockAtHeartbeat = e, learned, now
+		st.epoch, st.lastHeartbeatOKAt, st.clockAtHeartbeat = e, learned, now
 		return nil
 	})
 
-	st.recordAttempt(&st.lastHeartbeat, err)
+	st.recordAttempt(&st.heartbeatResult, err)
 	return err
 }
 
@@ -158,7 +158,7 @@ func (s *Store) heartbeat(ctx context.Context) error {
 func (s *Store) SetPolicy(p machine.Policy) {
 	s.status.Lock()
 	defer s.status.Unlock()
-	s.status.policy = p
+	s.status.presencePolicy = p
 }
 
 // SetServing gives the store a function that reports whether this replica answers check-ins. While it returns false,
@@ -176,10 +176,10 @@ func (s *Store) Epoch() machine.Epoch {
 	st.Lock()
 	defer st.Unlock()
 	e := st.epoch
-	if time.Since(st.heartbeatAt) > outageThreshold || st.clockJumped(now) {
-		e = e.afterOutage(now, st.policy.AbsenceTimeout())
+	if time.Since(st.lastHeartbeatOKAt) > outageThreshold || st.clockJumped(now) {
+		e = e.afterOutage(now, st.presencePolicy.AbsenceTimeout())
 	}
-	return machine.Epoch{OpenedAt: timeOf(e.opened), LastAliveAt: timeOf(e.down)}
+	return machine.Epoch{StoreOpenedAt: timeFromMicros(e.openedAtMicros), DowntimeStartedAt: timeFromMicros(e.downSinceMicros)}
 }
 
 // Ping implements store.Replicas. It returns an error if the last heartbeat failed, or if recording check-ins has
@@ -187,14 +187,14 @@ func (s *Store) Epoch() machine.Epoch {
 func (s *Store) Ping(context.Context) error {
 	s.status.Lock()
 	defer s.status.Unlock()
-	return cmp.Or(s.status.lastHeartbeat.err, s.status.lastHotUpdate.recentErr())
+	return cmp.Or(s.status.heartbeatResult.err, s.status.hotUpdateResult.recentErr())
 }
 
 // CountMachines implements store.Machines. Changes by other replicas become visible at the next heartbeat.
 func (s *Store) CountMachines() int {
 	s.status.Lock()
 	defer s.status.Unlock()
-	return int(s.status.plane.machines)
+	return int(s.status.planeRow.machineCount)
 }
 
 // AuditChanged implements store.Auditor. Entries from other replicas are noticed at the next heartbeat.

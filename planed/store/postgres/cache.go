@@ -8,29 +8,29 @@ import (
 	"fleet.example/fleet/planed/store/kvstore"
 )
 
-// cache holds what one operation has read, prefetched and written, so that an operation on many orders needs few round
+// operationCache holds what one operation has read, prefetched and written, so that an operation on many orders needs few round
 // trips. It cannot be outdated in a snapshot, or while the operation holds the ledger lock, which every write to a
 // record takes. A renewal needs no lock, so one that arrives during the operation counts as arriving after it.
-type cache struct {
-	tables    map[kvstore.Table]*tableCache
-	renewedAt map[uint64]int64
-	usage     *submitterUsage
+type operationCache struct {
+	tables             map[kvstore.Table]*tableCache
+	leaseRenewedMicros map[uint64]int64
+	queueUsage         *submitterQueueUsage
 }
 
 // tableCache is the known part of one table.
 type tableCache struct {
 	values map[string][]byte // nil means that the record does not exist
-	// prefixes has the keys under each prefix that was read in full. The keys of deleted records can remain.
-	prefixes map[string]map[string]bool
+	// keysByLoadedPrefix has the keys under each prefix that was read in full. The keys of deleted records can remain.
+	keysByLoadedPrefix map[string]map[string]bool
 }
 
-// submitterUsage is a result of tx.Usage.
-type submitterUsage struct {
+// submitterQueueUsage is a result of tx.QueueUsage.
+type submitterQueueUsage struct {
 	order.Usage
 	submitter string
 }
 
-func (h *submitterUsage) add(submitter string, size int64) {
+func (h *submitterQueueUsage) add(submitter string, size int64) {
 	if h == nil {
 		return
 	}
@@ -40,20 +40,20 @@ func (h *submitterUsage) add(submitter string, size int64) {
 	}
 }
 
-func (c *cache) forTable(table kvstore.Table) *tableCache {
+func (c *operationCache) forTable(table kvstore.Table) *tableCache {
 	if c.tables == nil {
 		c.tables = map[kvstore.Table]*tableCache{}
 	}
 	if c.tables[table] == nil {
-		c.tables[table] = &tableCache{values: map[string][]byte{}, prefixes: map[string]map[string]bool{}}
+		c.tables[table] = &tableCache{values: map[string][]byte{}, keysByLoadedPrefix: map[string]map[string]bool{}}
 	}
 	return c.tables[table]
 }
 
 // prefixSetsFor returns the key sets of the known prefixes of a key.
 func (r *tableCache) prefixSetsFor(key []byte) (sets []map[string]bool) {
-	for n := 1; n <= len(key) && len(r.prefixes) > 0; n++ {
-		if set := r.prefixes[string(key[:n])]; set != nil {
+	for n := 1; n <= len(key) && len(r.keysByLoadedPrefix) > 0; n++ {
+		if set := r.keysByLoadedPrefix[string(key[:n])]; set != nil {
 			sets = append(sets, set)
 		}
 	}
@@ -72,9 +72,9 @@ func (r *tableCache) set(key, value []byte) {
 	}
 }
 
-// scan does what tx.Scan does if the range is a known prefix. Otherwise, "done" is false.
-func (r *tableCache) scan(in kvstore.Range, f func(key, value []byte) error) (done bool, err error) {
-	set := r.prefixes[string(in.Prefix)]
+// scanIfCached does what tx.Scan does if the range is a known prefix. Otherwise, "done" is false.
+func (r *tableCache) scanIfCached(in kvstore.Range, f func(key, value []byte) error) (done bool, err error) {
+	set := r.keysByLoadedPrefix[string(in.Prefix)]
 	if set == nil {
 		return false, nil
 	}
@@ -113,7 +113,7 @@ func (t *tx) PrefetchKeys(table kvstore.Table, keys [][]byte) {
 	t.query(`SELECT q.key, r.value FROM unnest($2::bytea[]) AS q (key),
 		LATERAL (SELECT value FROM record WHERE kind = $1 AND key = q.key LIMIT 1) r`,
 		args{table, unknown}, args{&key, &value}, func() error {
-			records.set(key, notNull(value))
+			records.set(key, emptyIfNil(value))
 			return nil
 		})
 }
@@ -122,9 +122,9 @@ func (t *tx) PrefetchPrefixes(table kvstore.Table, prefixes [][]byte) {
 	records := t.cache.forTable(table)
 	var from, to [][]byte
 	for _, prefix := range prefixes {
-		if len(prefix) > 0 && records.prefixes[string(prefix)] == nil {
+		if len(prefix) > 0 && records.keysByLoadedPrefix[string(prefix)] == nil {
 			from, to = append(from, prefix), append(to, prefixEnd(prefix))
-			records.prefixes[string(prefix)] = map[string]bool{}
+			records.keysByLoadedPrefix[string(prefix)] = map[string]bool{}
 		}
 	}
 
@@ -136,21 +136,21 @@ func (t *tx) PrefetchPrefixes(table kvstore.Table, prefixes [][]byte) {
 	t.query(`SELECT r.key, r.value FROM unnest($2::bytea[], $3::bytea[]) AS q (low, high),
 		LATERAL (SELECT key, value FROM record WHERE kind = $1 AND key >= q.low AND key < q.high ORDER BY key) r`,
 		args{table, from, to}, args{&key, &value}, func() error {
-			records.set(key, notNull(value))
+			records.set(key, emptyIfNil(value))
 			return nil
 		})
 }
 
-func (t *tx) PrefetchRenewals(numbers []uint64) {
-	if t.cache.renewedAt == nil {
-		t.cache.renewedAt = map[uint64]int64{}
+func (t *tx) PrefetchLeaseRenewals(numbers []uint64) {
+	if t.cache.leaseRenewedMicros == nil {
+		t.cache.leaseRenewedMicros = map[uint64]int64{}
 	}
 
 	var unknown []int64
 	for _, number := range numbers {
-		if _, known := t.cache.renewedAt[number]; !known {
+		if _, known := t.cache.leaseRenewedMicros[number]; !known {
 			unknown = append(unknown, int64(number))
-			t.cache.renewedAt[number] = 0
+			t.cache.leaseRenewedMicros[number] = 0
 		}
 	}
 
@@ -162,7 +162,7 @@ func (t *tx) PrefetchRenewals(numbers []uint64) {
 	var at int64
 	t.query(`SELECT q.number, r.at FROM unnest($1::bigint[]) AS q (number),
 		LATERAL (SELECT at FROM renewal WHERE number = q.number LIMIT 1) r`, args{unknown}, args{&number, &at}, func() error {
-		t.cache.renewedAt[number] = at
+		t.cache.leaseRenewedMicros[number] = at
 		return nil
 	})
 }

@@ -20,7 +20,7 @@ import (
 // hotUpdate holds the arguments of a call to kvstore.Backend.UpdateHot.
 type hotUpdate struct {
 	queuedLazyWrite
-	f func(*kvstore.Hot) kvstore.LazyWrite
+	apply func(*kvstore.Hot) kvstore.LazyWrite
 }
 
 // UpdateHot ignores ctx, because f must not run after UpdateHot has returned. The wait is still bounded, because the
@@ -30,7 +30,7 @@ func (b backend) UpdateHot(_ context.Context, id string, at time.Time, f func(*k
 		f(new(kvstore.Hot))
 		return nil
 	}
-	return b.hotUpdates.submit(context.Background(), &hotUpdate{queuedLazyWrite{id: id, at: at}, f})
+	return b.hotUpdates.submitAndWait(context.Background(), &hotUpdate{queuedLazyWrite{machineID: id, at: at}, f})
 }
 
 // CheckIn authenticates and records a check-in.
@@ -38,10 +38,10 @@ func (s *Store) CheckIn(ctx context.Context, c store.CheckIn) (out store.CheckIn
 	var done bool
 	var refusal error
 	err = backend{s}.UpdateHot(ctx, c.Machine, c.At, func(h *kvstore.Hot) (lazy kvstore.LazyWrite) {
-		if out, lazy, done, refusal = h.CheckIn(&c); !done {
-			// Record the time of the check-in here rather than in ApplyCheckIn. Writing it there would lock a row that other
-			// check-ins need until ApplyCheckIn commits, and that commit can wait a long time for a standby server.
-			lazy.UpdatesLastCheckIn = !h.Sequence.ObserveLate(c.Header.AgentRunID, c.Header.Seq)
+		if out, lazy, done, refusal = h.TryFastCheckIn(&c); !done {
+			// Record the time of the check-in here rather than in ApplyFullCheckIn. Writing it there would lock a row that other
+			// check-ins need until ApplyFullCheckIn commits, and that commit can wait a long time for a standby server.
+			lazy.UpdatesLastCheckIn = !h.CheckInSequence.ObserveLate(c.Header.AgentRunID, c.Header.Seq)
 		}
 		return lazy
 	})
@@ -49,7 +49,7 @@ func (s *Store) CheckIn(ctx context.Context, c store.CheckIn) (out store.CheckIn
 		return out, cmp.Or(err, refusal)
 	}
 
-	return s.ApplyCheckIn(ctx, c, out)
+	return s.ApplyFullCheckIn(ctx, c, out)
 }
 
 // KnowsCredential implements store.Machines. If the database fails, KnowsCredential returns true, so that nobody is refused wrongly.
@@ -64,24 +64,24 @@ func (s *Store) KnowsCredential(id string, by machine.PresentedCredential) (know
 // runHotUpdates runs a batch of queued UpdateHot calls. It retries a call if another replica wrote the same row
 // concurrently.
 func (s *Store) runHotUpdates(ctx context.Context, group []*job[*hotUpdate]) error {
-	slices.SortStableFunc(group, func(a, b *job[*hotUpdate]) int { return strings.Compare(a.work.id, b.work.id) })
+	slices.SortStableFunc(group, func(a, b *job[*hotUpdate]) int { return strings.Compare(a.payload.machineID, b.payload.machineID) })
 	for n := 0; n < maxAttempts && len(group) > 0; n++ {
 		var lost map[string]bool
-		err := s.run(ctx, checkInMode, func(t *tx) (err error) {
+		err := s.runTx(ctx, checkInMode, func(t *tx) (err error) {
 			lost, err = t.applyHotUpdates(group)
 			return err
 		})
 
-		if s.status.recordAttempt(&s.status.lastHotUpdate, err); err != nil {
+		if s.status.recordAttempt(&s.status.hotUpdateResult, err); err != nil {
 			return err
 		}
 
 		var again []*job[*hotUpdate]
 		for _, j := range group {
-			if j.err = nil; lost[j.work.id] {
+			if j.err = nil; lost[j.payload.machineID] {
 				j.err, again = store.ErrBusy, append(again, j)
 			} else {
-				s.uses.addLazyWrites([]queuedLazyWrite{j.work.queuedLazyWrite})
+				s.retiringUses.addFromLazyWrites([]queuedLazyWrite{j.payload.queuedLazyWrite})
 			}
 		}
 
@@ -94,9 +94,9 @@ func (s *Store) runHotUpdates(ctx context.Context, group []*job[*hotUpdate]) err
 // hotRow holds one machine's state while tx.applyHotUpdates runs.
 type hotRow struct {
 	kvstore.Hot
-	turn, heard  int64
-	pulse        []byte // the value read from the database; nil for an unknown machine
-	heardChanged bool   // the "heard" field has changed
+	turnCounter, heardAtMicros int64
+	storedPulse                []byte // the value read from the database; nil for an unknown machine
+	heardChanged               bool   // the time of the last check-in has changed
 }
 
 // disableSeqScan disables sequential scans. The server would otherwise choose one while the tables are small, and keep
@@ -108,8 +108,8 @@ const disableSeqScan = `SELECT set_config('enable_seqscan', 'off', true)`
 func (t *tx) applyHotUpdates(group []*job[*hotUpdate]) (lost map[string]bool, err error) {
 	ids := make([][]byte, 0, len(group))
 	for i, j := range group {
-		if i == 0 || j.work.id != group[i-1].work.id {
-			ids = append(ids, []byte(j.work.id))
+		if i == 0 || j.payload.machineID != group[i-1].payload.machineID {
+			ids = append(ids, []byte(j.payload.machineID))
 		}
 	}
 
@@ -117,13 +117,13 @@ func (t *tx) applyHotUpdates(group []*job[*hotUpdate]) (lost map[string]bool, er
 	var n int64
 	var read hotRow
 	var summary pgtype.DriverBytes
-	t.exec(disableSeqScan)
+	t.queueExec(disableSeqScan)
 
 	err = t.query(`SELECT q.n, m.summary, m.announce, s.turn, s.heard, s.pulse FROM unnest($1::bytea[]) WITH ORDINALITY AS q (id, n),
 		LATERAL (SELECT summary, announce FROM machine WHERE id = q.id LIMIT 1) m,
 		LATERAL (SELECT turn, heard, pulse FROM seen WHERE id = q.id LIMIT 1) s`,
-		args{ids}, args{&n, &summary, &read.Orders.Announce, &read.turn, &read.heard, &read.pulse}, func() error {
-			if read.Unpack(summary, read.pulse) == nil {
+		args{ids}, args{&n, &summary, &read.QueueSummary.AnnounceAtCheckIn, &read.turnCounter, &read.heardAtMicros, &read.storedPulse}, func() error {
+			if read.Unpack(summary, read.storedPulse) == nil {
 				rows[n-1] = read
 			} else {
 				lost[string(ids[n-1])] = true // a damaged row must not stop the others
@@ -136,27 +136,27 @@ func (t *tx) applyHotUpdates(group []*job[*hotUpdate]) (lost map[string]bool, er
 
 	i := 0
 	for _, j := range group {
-		v := j.work
-		if v.id != string(ids[i]) {
+		v := j.payload
+		if v.machineID != string(ids[i]) {
 			i++
 		}
-		if v.lazy = v.f(&rows[i].Hot); v.lazy.UpdatesLastCheckIn {
-			rows[i].heard, rows[i].heardChanged = micros(v.at), true
+		if v.lazy = v.apply(&rows[i].Hot); v.lazy.UpdatesLastCheckIn {
+			rows[i].heardAtMicros, rows[i].heardChanged = unixMicros(v.at), true
 		}
 	}
 
-	return lost, t.writeSeen(ids, rows, lost)
+	return lost, t.writeChangedHotRows(ids, rows, lost)
 }
 
-// writeSeen writes the changed rows to the "seen" table. If another replica has written a row in the meantime,
-// writeSeen skips that row and adds its ID to the "lost" set.
-func (t *tx) writeSeen(ids [][]byte, rows []hotRow, lost map[string]bool) error {
+// writeChangedHotRows writes the changed rows to the "seen" table. If another replica has written a row in the meantime,
+// writeChangedHotRows skips that row and adds its ID to the "lost" set.
+func (t *tx) writeChangedHotRows(ids [][]byte, rows []hotRow, lost map[string]bool) error {
 	var changed, pulses [][]byte
 	var turns, times []int64
 	for i := range rows {
 		r := &rows[i]
-		if pulse := r.Pulse(); r.pulse != nil && (r.heardChanged || !bytes.Equal(pulse, r.pulse)) {
-			changed, pulses, turns, times = append(changed, ids[i]), append(pulses, pulse), append(turns, r.turn), append(times, r.heard)
+		if pulse := r.PackPulse(); r.storedPulse != nil && (r.heardChanged || !bytes.Equal(pulse, r.storedPulse)) {
+			changed, pulses, turns, times = append(changed, ids[i]), append(pulses, pulse), append(turns, r.turnCounter), append(times, r.heardAtMicros)
 			lost[string(ids[i])] = true
 		}
 	}
@@ -166,7 +166,7 @@ func (t *tx) writeSeen(ids [][]byte, rows []hotRow, lost map[string]bool) error 
 	}
 
 	t.queueTimeouts()
-	t.exec(disableSeqScan + `, set_config('synchronous_commit', 'off', true)`) // losing these writes in a crash is acceptable
+	t.queueExec(disableSeqScan + `, set_config('synchronous_commit', 'off', true)`) // losing these writes in a crash is acceptable
 	var id pgtype.DriverBytes
 
 	return t.query(`UPDATE seen SET turn = seen.turn + 1, heard = q.heard, pulse = q.pulse

@@ -36,7 +36,7 @@ func admit(t testing.TB, s *Store, n int) (boxes []*box) {
 	var rows []*machine.Row
 	for range n {
 		b := &box{id: wire.NewMachineID(), run: "a", key: secret.New("").Digest()}
-		r, _ := machine.New(b.id, machine.Admission{By: storetest.Owner, Installation: b.key, Credential: b.key, Name: b.id[2:]}, time.Now())
+		r, _ := machine.New(b.id, machine.Admission{By: storetest.Owner, Installation: b.key, CredentialDigest: b.key, Name: b.id[2:]}, time.Now())
 		r.RecordCheckIn(machine.CheckIn{Presented: machine.Bearer(b.key), Header: wire.CheckInHeader{AgentRunID: b.run}}, new(storetest.Running()))
 		rows, boxes = append(rows, r), append(boxes, b)
 	}
@@ -47,10 +47,10 @@ func admit(t testing.TB, s *Store, n int) (boxes []*box) {
 func (b *box) checkIn(s *Store, at time.Time) (machinecred.Validity, error) {
 	b.seq++
 	c := machine.CheckIn{Presented: machine.Bearer(b.key), Header: wire.CheckInHeader{AgentRunID: b.run, Seq: b.seq, LastMark: b.mark}, BodyDigest: [16]byte{b.body}, At: at}
-	rand.Read(c.NextMark[:])
-	b.mark = string(c.NextMark[:])
-	did, err := s.CheckIn(context.Background(), store.CheckIn{Machine: b.id, MinInterval: b.minInterval, CheckIn: c,
-		Body: func() (*wire.CheckBody, error) { return new(storetest.Running()), nil }})
+	rand.Read(c.MarkToEcho[:])
+	b.mark = string(c.MarkToEcho[:])
+	did, err := s.CheckIn(context.Background(), store.CheckIn{Machine: b.id, RateLimitInterval: b.minInterval, CheckIn: c,
+		DecodeBody: func() (*wire.CheckBody, error) { return new(storetest.Running()), nil }})
 	return did.Validity, err
 }
 
@@ -125,7 +125,7 @@ func TestChangeWithoutLockDoesNotUndoDeletion(t *testing.T) { // R25
 	s := twoReplicas(t)
 	b := admit(t, s[0], 1)[0]
 	remove := sync.OnceValue(func() error {
-		_, err := s[1].Edit(t.Context(), b.id, store.Change{By: storetest.Owner, At: time.Now(), Delete: true})
+		_, err := s[1].EditMachine(t.Context(), b.id, store.MachineChange{By: storetest.Owner, At: time.Now(), Delete: true})
 		return err
 	})
 
@@ -157,7 +157,7 @@ func TestOnlyOutageOfWholePlaneStopsSilence(t *testing.T) { // R19
 	db, clock := pgtest.NewDatabase(t), storetest.NewClock(storetest.Base)
 	s := open(t, db.DSN(), Options{Now: clock.Now, Offline: true}) // the test sends the heartbeats
 	b := admit(t, s, 1)[0]
-	policy := machine.Policy{Interval: 5 * time.Minute}
+	policy := machine.Policy{ConfiguredInterval: 5 * time.Minute}
 	s.SetPolicy(policy)
 
 	// outage lets time pass without a heartbeat.
@@ -183,11 +183,11 @@ func TestOnlyOutageOfWholePlaneStopsSilence(t *testing.T) { // R19
 	// Between two outages, the plane runs for less than one interval. The machine's next check-in may not have been due
 	// in that time, so the machine stays present.
 	clock.Advance(3 * time.Minute)
-	sql(t, db, fmt.Sprint("UPDATE epoch SET alive = ", micros(clock.Now())))
+	sql(t, db, fmt.Sprint("UPDATE epoch SET alive = ", unixMicros(clock.Now())))
 	outage(time.Hour)
 	want(wire.Present)
 	clock.Advance(time.Hour)
-	sql(t, db, fmt.Sprint("UPDATE epoch SET alive = ", micros(clock.Now()))) // another replica was up meanwhile
+	sql(t, db, fmt.Sprint("UPDATE epoch SET alive = ", unixMicros(clock.Now()))) // another replica was up meanwhile
 	s = open(t, db.DSN(), Options{Now: clock.Now})
 	want(wire.Absent)
 }

@@ -34,7 +34,7 @@ var (
 // an address.
 type dbError struct {
 	cause       error
-	code        string // the SQLSTATE, if the server answered
+	sqlState    string // the SQLSTATE, if the server answered
 	connLost    bool   // the connection is unusable, and the others to this server probably are too
 	isPermanent bool   // retrying later will not help
 }
@@ -53,7 +53,7 @@ var remedies = map[string]string{
 // poolerRemedy is the remedy for a prepared statement that exists twice, or not at all.
 const poolerRemedy = "; behind PgBouncer, add default_query_exec_mode=cache_describe to the connection string"
 
-// wrapDBError turns a pgx error into a *failure.
+// wrapDBError turns a pgx error into a *dbError.
 func wrapDBError(err error) error {
 	if err == nil {
 		return nil
@@ -65,13 +65,13 @@ func wrapDBError(err error) error {
 	if e, ok := errors.AsType[*pgconn.PgError](err); ok {
 		if e.Code == "08P01" && strings.HasPrefix(e.Message, "unsupported startup parameter") {
 			return &dbError{
-				code:        e.Code,
+				sqlState:    e.Code,
 				isPermanent: true,
 				cause:       fmt.Errorf("PgBouncer reports: %s; remove it from the connection string, and set it with ALTER ROLE … SET", redact.Addresses(e.Message)),
 			}
 		}
 		class := e.Code[:min(2, len(e.Code))]
-		return &dbError{cause: fmt.Errorf("the database reports: %s (SQLSTATE %s)%s", redact.Addresses(e.Message), e.Code, remedies[e.Code]), code: e.Code,
+		return &dbError{cause: fmt.Errorf("the database reports: %s (SQLSTATE %s)%s", redact.Addresses(e.Message), e.Code, remedies[e.Code]), sqlState: e.Code,
 			connLost:    e.Code == "25006" || strings.HasPrefix(e.Code, "57P"),    // read-only, or shutting down
 			isPermanent: slices.Contains([]string{"28", "3D", "3F", "42"}, class)} // bad login, database, schema or privileges
 	}
@@ -100,14 +100,14 @@ func wrapDBError(err error) error {
 	return &dbError{cause: errors.New("cannot reach the database: " + why), connLost: true}
 }
 
-func hasCode(err error, codes ...string) bool {
+func hasSQLState(err error, codes ...string) bool {
 	f, ok := errors.AsType[*dbError](err)
-	return ok && slices.Contains(codes, f.code)
+	return ok && slices.Contains(codes, f.sqlState)
 }
 
-// isConflict reports whether the server rolled a transaction back because of a serialization error, a deadlock or
+// isRetryableConflict reports whether the server rolled a transaction back because of a serialization error, a deadlock or
 // an idle-in-transaction timeout.
-func isConflict(err error) bool { return hasCode(err, "40001", "40P01", "25P03") }
+func isRetryableConflict(err error) bool { return hasSQLState(err, "40001", "40P01", "25P03") }
 
 // unwrapPermanent unwraps a permanent failure, so that it no longer matches store.ErrStorage and callers do not retry.
 func unwrapPermanent(err error) error {

@@ -91,14 +91,14 @@ func TestConnectionCanBreakAtEveryMessage(t *testing.T) { // R38
 	head, err := s.AuditHead(t.Context())
 	must(t, err)
 	problems, err := s.Verify(t.Context())
-	if n := s.CountOrders(); orders < 20 || n.Waiting != orders || n.Bytes != int64(orders) || head.Seq != uint64(orders) || err != nil || problems != nil {
+	if n := s.CountUnfinishedOrders(); orders < 20 || n.Waiting != orders || n.UnfinishedBytes != int64(orders) || head.Seq != uint64(orders) || err != nil || problems != nil {
 		t.Errorf("%d orders were submitted: %+v, %d audit entries, %q, %v", orders, n, head.Seq, problems, err)
 	}
 }
 
 func TestHangingReplicaLosesItsLocks(t *testing.T) {
 	for name, hang := range map[string]func(*tx){
-		"between statements": func(t *tx) { t.send() },
+		"between statements": func(t *tx) { t.sendQueued() },
 		"while it receives":  func(t *tx) { t.conn.PgConn().Exec(t.ctx, `SELECT repeat('x', 1000000) FROM generate_series(1, 200)`) },
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -106,7 +106,7 @@ func TestHangingReplicaLosesItsLocks(t *testing.T) {
 			dsn := pgtest.NewDatabase(t).DSN()
 			b := admit(t, open(t, dsn, Options{Offline: true}), 1)[0]
 			s := [2]*Store{openWithTimeouts(t, dsn, Options{}), openWithTimeouts(t, dsn, Options{})}
-			err := s[0].runLocked(t.Context(), txMode{begin: beginWrite, takesLock: true, noRetry: true}, func(x *tx) error {
+			err := s[0].runWithLedgerLock(t.Context(), txMode{beginSQL: beginWrite, takesLedgerLock: true, noRetry: true}, func(x *tx) error {
 				x.Machine(b.id)
 				hang(x)
 				b.want(t, s[1], machinecred.Current)
@@ -139,8 +139,8 @@ func TestOutdatedStandbyRefusesNobody(t *testing.T) { // R19
 		_, checkInErr := b.checkIn(s, time.Now())
 		_, read := s.Machine(t.Context(), b.id)
 		_, session := s.Principal(t.Context(), b.key, time.Now())
-		_, poll := s.Poll(t.Context(), b.key, time.Now())
-		_, tally := s.TallyMachines(t.Context(), wire.MaterialGate, func(int64) bool { return true }, nil)
+		_, poll := s.PollEnrollment(t.Context(), b.key, time.Now())
+		_, tally := s.TallyMachinesByVersion(t.Context(), wire.MaterialGate, func(int64) bool { return true }, nil)
 		if !unavailable(checkInErr) || !unavailable(read) || !unavailable(session) || !unavailable(poll) ||
 			!s.KnowsCredential(b.id, machine.Bearer(b.key)) || !unavailable(tally) {
 			t.Fatal(checkInErr, read, session, poll, tally)
@@ -160,7 +160,7 @@ func TestMigrationsRunOnceAndNameOldestPlaned(t *testing.T) {
 		var wg sync.WaitGroup
 		for range 4 {
 			wg.Go(func() {
-				if s, err := Open(t.Context(), secret.FromString(dsn), Options{Create: true, longTimeouts: true, migrations: append(embeddedMigrations(), more...)}); err != nil {
+				if s, err := Open(t.Context(), secret.FromString(dsn), Options{CreateIfEmpty: true, longTimeouts: true, migrations: append(embeddedMigrations(), more...)}); err != nil {
 					t.Error(err)
 				} else {
 					s.Close()
@@ -207,12 +207,12 @@ func TestTombstoneStaysWhileItsMachineChecksIn(t *testing.T) { // R23
 	s, now := open(t, pgtest.NewDatabase(t).DSN(), Options{}), time.Now()
 	boxes := admit(t, s, 3)
 	for _, b := range boxes[:2] {
-		_, err := s.Edit(t.Context(), b.id, store.Change{By: storetest.Owner, At: now, Delete: true})
+		_, err := s.EditMachine(t.Context(), b.id, store.MachineChange{By: storetest.Owner, At: now, Delete: true})
 		must(t, err)
 	}
 
 	boxes[0].checkIn(s, now.Add(2*time.Hour))
-	s.expire(t.Context(), now.Add(kvstore.TombstoneTTL+time.Hour))
+	s.pruneExpired(t.Context(), now.Add(kvstore.TombstoneTTL+time.Hour))
 	for i, want := range []machinecred.Validity{machinecred.Revoked, machinecred.Unknown, machinecred.Current} {
 		boxes[i].want(t, s, want)
 	}
@@ -261,7 +261,7 @@ func TestSlowListsAndMachinesLeaveRoomForPeople(t *testing.T) { // R19
 
 	for i := range 20 {
 		wg.Go(func() {
-			s.run(t.Context(), []txMode{scanning, {forMachine: true}}[i%2], func(*tx) error {
+			s.runTx(t.Context(), []txMode{scanMode, {forMachineRequest: true}}[i%2], func(*tx) error {
 				holding <- struct{}{}
 				<-release
 				return nil
@@ -269,7 +269,7 @@ func TestSlowListsAndMachinesLeaveRoomForPeople(t *testing.T) { // R19
 		})
 	}
 
-	for range cap(s.scanSem) + cap(s.machineSem) {
+	for range cap(s.slowQuerySem) + cap(s.machineRequestSem) {
 		<-holding
 	}
 
@@ -298,7 +298,7 @@ func TestReplicaThatDoesNotServeWritesNoHeartbeat(t *testing.T) { // R19
 func TestCallerThatGivesUpClosesNoOtherConnection(t *testing.T) {
 	s := open(t, pgtest.NewDatabase(t).DSN(), Options{Offline: true})
 	process := func() (pid int) {
-		must(t, s.run(t.Context(), checkInMode, func(x *tx) error { return x.query(`SELECT pg_backend_pid()`, nil, args{&pid}, nil) }))
+		must(t, s.runTx(t.Context(), checkInMode, func(x *tx) error { return x.query(`SELECT pg_backend_pid()`, nil, args{&pid}, nil) }))
 		return pid
 	}
 
@@ -306,7 +306,7 @@ func TestCallerThatGivesUpClosesNoOtherConnection(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 	defer cancel()
 
-	if err := s.slowQuery(ctx, `SELECT pg_sleep(20)`, nil, nil, nil); !unavailable(err) {
+	if err := s.querySlowScan(ctx, `SELECT pg_sleep(20)`, nil, nil, nil); !unavailable(err) {
 		t.Fatalf("scan: got %v, want an unavailable store", err)
 	}
 	if process() != before {

@@ -14,8 +14,8 @@ import (
 // writing a row, so the jobs in a batch share them.
 type jobQueue[T any] struct {
 	queueOptions
-	jobs chan *job[T]
-	done chan struct{}
+	jobs       chan *job[T]
+	workerDone chan struct{}
 }
 
 type queueOptions struct {
@@ -27,7 +27,7 @@ type queueOptions struct {
 }
 
 type job[T any] struct {
-	work     T
+	payload  T
 	err      error // set by the worker
 	ctx      context.Context
 	queuedAt time.Time
@@ -37,12 +37,12 @@ type job[T any] struct {
 // startJobQueue starts a worker that calls run for each group. If that call fails, every job in the group gets its
 // error.
 func startJobQueue[T any](ctx context.Context, owner *sync.WaitGroup, p queueOptions, run func(context.Context, []*job[T]) error) *jobQueue[T] {
-	l := &jobQueue[T]{queueOptions: p, jobs: make(chan *job[T], p.maxQueued), done: make(chan struct{})}
+	l := &jobQueue[T]{queueOptions: p, jobs: make(chan *job[T], p.maxQueued), workerDone: make(chan struct{})}
 	owner.Go(func() {
-		defer close(l.done)
+		defer close(l.workerDone)
 		var next time.Time
 		for ctx.Err() == nil {
-			group := l.gather(ctx, next)
+			group := l.gatherGroup(ctx, next)
 			if len(group) == 0 {
 				continue
 			}
@@ -63,8 +63,8 @@ func startJobQueue[T any](ctx context.Context, owner *sync.WaitGroup, p queueOpt
 	return l
 }
 
-// gather waits for a job, and collects more until the given time. It refuses jobs that have waited too long.
-func (l *jobQueue[T]) gather(ctx context.Context, until time.Time) (group []*job[T]) {
+// gatherGroup waits for a job, and collects more until the given time. It refuses jobs that have waited too long.
+func (l *jobQueue[T]) gatherGroup(ctx context.Context, until time.Time) (group []*job[T]) {
 	// Sleeping in steps is cheaper than waking up for each job.
 	for time.Until(until) > 0 && (l.alwaysDelay || len(l.jobs) < l.maxGroup) {
 		time.Sleep(min(time.Until(until), l.gatherDelay/4))
@@ -87,10 +87,10 @@ func (l *jobQueue[T]) gather(ctx context.Context, until time.Time) (group []*job
 	return group
 }
 
-// submit queues a job and waits for its result. Cancelling ctx ends the wait, but does not stop a job that has
+// submitAndWait queues a job and waits for its result. Cancelling ctx ends the wait, but does not stop a job that has
 // already started.
-func (l *jobQueue[T]) submit(ctx context.Context, work T) error {
-	j := &job[T]{work: work, ctx: ctx, queuedAt: time.Now(), done: make(chan struct{})}
+func (l *jobQueue[T]) submitAndWait(ctx context.Context, work T) error {
+	j := &job[T]{payload: work, ctx: ctx, queuedAt: time.Now(), done: make(chan struct{})}
 	select {
 	case l.jobs <- j:
 	default:
@@ -100,7 +100,7 @@ func (l *jobQueue[T]) submit(ctx context.Context, work T) error {
 	select {
 	case <-j.done:
 		return j.err
-	case <-l.done:
+	case <-l.workerDone:
 		return store.ErrClosed
 	case <-ctx.Done():
 		return fmt.Errorf("%w: %w", store.ErrBusy, ctx.Err())

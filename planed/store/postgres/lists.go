@@ -17,31 +17,33 @@ import (
 // presences gives each presence a number. A machine's state is encoded as 3 × traits + presence.
 var presences = [...]string{wire.Present, wire.Absent, wire.Never}
 
-func stateOf(number int) machine.State { return machine.Traits(number / 3).State(presences[number%3]) }
+func decodeMachineState(number int) machine.State {
+	return machine.Traits(number / 3).State(presences[number%3])
+}
 
-// queryBuilder builds the SQL for a selection.
-type queryBuilder struct {
+// selectionSQLBuilder builds the SQL for a selection.
+type selectionSQLBuilder struct {
 	store.Selection
 	epoch  machine.Epoch
 	params args
 }
 
-// intParam and text add an argument and return its placeholder.
-func (q *queryBuilder) intParam(n int64) string   { return q.addParam(n, "bigint") }
-func (q *queryBuilder) textParam(s string) string { return q.addParam([]byte(s), "bytea") }
+// intParam and textParam add an argument and return its placeholder.
+func (q *selectionSQLBuilder) intParam(n int64) string   { return q.addParam(n, "bigint") }
+func (q *selectionSQLBuilder) textParam(s string) string { return q.addParam([]byte(s), "bytea") }
 
-func (q *queryBuilder) addParam(v any, kind string) string {
+func (q *selectionSQLBuilder) addParam(v any, kind string) string {
 	q.params = append(q.params, v)
 	return fmt.Sprintf("$%d::%s", len(q.params), kind)
 }
 
-func (q *queryBuilder) hasPrefixSQL(column, prefix string) string {
+func (q *selectionSQLBuilder) hasPrefixSQL(column, prefix string) string {
 	return fmt.Sprintf("%s >= %s AND %[1]s < %[3]s", column, q.textParam(prefix), q.textParam(string(prefixEnd([]byte(prefix)))))
 }
 
-// stateSQL returns an SQL expression that computes a machine's encoded state (see presences). The expression must
+// encodedStateSQL returns an SQL expression that computes a machine's encoded state (see presences). The expression must
 // give the same presence as machine.Policy.Presence.
-func (q *queryBuilder) stateSQL() string {
+func (q *selectionSQLBuilder) encodedStateSQL() string {
 	const presence = "CASE WHEN heard BETWEEN %s AND %s OR heard >= %s THEN 0 ELSE 1 END"
 	common := q.presenceCutoffs(q.Policy)
 	var byMinutes [len(common)][]int64
@@ -52,16 +54,16 @@ func (q *queryBuilder) stateSQL() string {
 	}
 
 	own := func(i int) string {
-		return fmt.Sprintf("(%s)[get_byte(summary, %d)]", q.addParam(byMinutes[i], "bigint[]"), kvstore.SummaryInterval)
+		return fmt.Sprintf("(%s)[get_byte(summary, %d)]", q.addParam(byMinutes[i], "bigint[]"), kvstore.SummaryIntervalOffset)
 	}
-	return fmt.Sprintf("3 * traits + CASE WHEN heard = 0 THEN 2 WHEN length(summary) > %d THEN %s ELSE %s END", kvstore.SummaryInterval,
+	return fmt.Sprintf("3 * traits + CASE WHEN heard = 0 THEN 2 WHEN length(summary) > %d THEN %s ELSE %s END", kvstore.SummaryIntervalOffset,
 		fmt.Sprintf(presence, own(0), own(1), own(2)),
 		fmt.Sprintf(presence, q.intParam(common[0]), q.intParam(common[1]), q.intParam(common[2])))
 }
 
 // presenceCutoffs returns three times. Under the policy p, a machine is present if its last check-in is between the first two,
 // or not before the third.
-func (q *queryBuilder) presenceCutoffs(p machine.Policy) [3]int64 {
+func (q *selectionSQLBuilder) presenceCutoffs(p machine.Policy) [3]int64 {
 	// first returns the earliest check-in time in [from, to) that would make a machine present.
 	first := func(from, to int64) int64 {
 		return from + int64(sort.Search(int(to-from), func(n int) bool {
@@ -76,7 +78,7 @@ func (q *queryBuilder) presenceCutoffs(p machine.Policy) [3]int64 {
 
 // fromWhereSQL returns the FROM and WHERE clauses. The server drops the join if the query uses no column from the "seen"
 // table.
-func (q *queryBuilder) fromWhereSQL() string {
+func (q *selectionSQLBuilder) fromWhereSQL() string {
 	where := []string{"deleted_at = 0"}
 	for _, c := range [][2]string{{"name = %s", q.Name}, {"owner = %s", q.Owner}, {"version = %s", q.AgentVersion}, {"%s = ANY(blockers)", q.Blocker}} {
 		if c[1] != "" {
@@ -87,8 +89,8 @@ func (q *queryBuilder) fromWhereSQL() string {
 	if q.NamePrefix != "" {
 		where = append(where, q.hasPrefixSQL("name", q.NamePrefix))
 	}
-	if q.Prefix != "" {
-		where = append(where, "("+q.hasPrefixSQL("name", q.Prefix)+" OR "+q.hasPrefixSQL("id", q.Prefix)+")")
+	if q.NameOrIDPrefix != "" {
+		where = append(where, "("+q.hasPrefixSQL("name", q.NameOrIDPrefix)+" OR "+q.hasPrefixSQL("id", q.NameOrIDPrefix)+")")
 	}
 
 	labels := map[bool][][]byte{}
@@ -105,13 +107,13 @@ func (q *queryBuilder) fromWhereSQL() string {
 
 	all, states := int(machine.TraitsLimit)*len(presences), []int{}
 	for n := range all {
-		if q.MatchesState(stateOf(n)) {
+		if q.MatchesState(decodeMachineState(n)) {
 			states = append(states, n)
 		}
 	}
 
 	if len(states) < all {
-		where = append(where, q.stateSQL()+" = ANY("+q.addParam(states, "bigint[]")+")")
+		where = append(where, q.encodedStateSQL()+" = ANY("+q.addParam(states, "bigint[]")+")")
 	}
 
 	return " FROM machine LEFT JOIN seen USING (id) WHERE " + strings.Join(where, " AND ")
@@ -119,12 +121,12 @@ func (q *queryBuilder) fromWhereSQL() string {
 
 // FindMachines implements store.Lists.
 func (s *Store) FindMachines(ctx context.Context, sel store.Selection, after wire.MachineSortKey, limit int) (found []wire.MachineSortKey, err error) {
-	q := queryBuilder{Selection: sel, epoch: s.Epoch()}
+	q := selectionSQLBuilder{Selection: sel, epoch: s.Epoch()}
 	sql := "SELECT name, id" + q.fromWhereSQL() + " AND (name, id) > (" + q.textParam(after.Name) + ", " +
 		q.textParam(after.ID) + ") ORDER BY name, id LIMIT " + q.intParam(int64(max(0, limit)))
 	var name, id []byte
 
-	read := s.slowQuery
+	read := s.querySlowScan
 	if sel.Name != "" { // commands that name a machine must not wait for slow list queries
 		read = s.query
 	}
@@ -139,31 +141,31 @@ func (s *Store) FindMachines(ctx context.Context, sel store.Selection, after wir
 
 // MachineStats implements store.Lists.
 func (s *Store) MachineStats(ctx context.Context, sel store.Selection, label string) (store.MachineStats, error) {
-	c := store.MachineStats{Blockers: map[string]int{}, Groups: map[string]*store.Counts{}}
-	q := queryBuilder{Selection: sel, epoch: s.Epoch()}
+	c := store.MachineStats{MachinesByBlocker: map[string]int{}, ByLabelValue: map[string]*store.Counts{}}
+	q := selectionSQLBuilder{Selection: sel, epoch: s.Epoch()}
 	group := "NULL::bytea"
 	if label != "" {
 		group = "(SELECT l FROM unnest(labels) AS u (l) WHERE " + q.hasPrefixSQL("l", label+"=") + " LIMIT 1)"
 	}
 
-	sql := "SELECT " + group + ", " + q.stateSQL() + ", blockers, count(*)" + q.fromWhereSQL() + " GROUP BY 1, 2, 3 ORDER BY 1"
+	sql := "SELECT " + group + ", " + q.encodedStateSQL() + ", blockers, count(*)" + q.fromWhereSQL() + " GROUP BY 1, 2, 3 ORDER BY 1"
 	var pair []byte
 	var blockers [][]byte
 	var state, n int
 
-	err := s.slowQuery(ctx, sql, q.params, args{&pair, &state, &blockers, &n}, func() error {
+	err := s.querySlowScan(ctx, sql, q.params, args{&pair, &state, &blockers, &n}, func() error {
 		counts := &c.Ungrouped
 		if value, ok := strings.CutPrefix(string(pair), label+"="); ok {
-			if c.Groups[value] == nil && len(c.Groups) < store.MaxGroups {
-				c.Groups[value] = new(store.Counts)
+			if c.ByLabelValue[value] == nil && len(c.ByLabelValue) < store.MaxGroups {
+				c.ByLabelValue[value] = new(store.Counts)
 			}
-			counts = cmp.Or(c.Groups[value], counts)
+			counts = cmp.Or(c.ByLabelValue[value], counts)
 		}
 
-		counts.Add(stateOf(state), n)
-		c.Add(stateOf(state), n)
+		counts.Add(decodeMachineState(state), n)
+		c.Add(decodeMachineState(state), n)
 		for _, code := range blockers {
-			c.AddBlocker(string(code), stateOf(state).Presence, n)
+			c.AddBlocker(string(code), decodeMachineState(state).Presence, n)
 		}
 
 		return nil
@@ -172,9 +174,9 @@ func (s *Store) MachineStats(ctx context.Context, sel store.Selection, label str
 	return c, err
 }
 
-// Labels implements store.Lists.
-func (s *Store) Labels(ctx context.Context, prefix string, limit int) (words []string, err error) {
-	var q queryBuilder
+// CompleteLabels implements store.Lists.
+func (s *Store) CompleteLabels(ctx context.Context, prefix string, limit int) (words []string, err error) {
+	var q selectionSQLBuilder
 	column := "l"
 	if !strings.Contains(prefix, "=") {
 		column = "substring(l, 1, position('='::bytea IN l) - 1)"
@@ -183,7 +185,7 @@ func (s *Store) Labels(ctx context.Context, prefix string, limit int) (words []s
 	sql := "SELECT DISTINCT " + column + " FROM machine, unnest(labels) AS u (l) WHERE " +
 		q.hasPrefixSQL("l", prefix) + " ORDER BY 1 LIMIT " + q.intParam(int64(max(0, limit)))
 	var word []byte
-	err = s.slowQuery(ctx, sql, q.params, args{&word}, func() error {
+	err = s.querySlowScan(ctx, sql, q.params, args{&word}, func() error {
 		words = append(words, string(word))
 		return nil
 	})
@@ -191,37 +193,37 @@ func (s *Store) Labels(ctx context.Context, prefix string, limit int) (words []s
 	return words, err
 }
 
-// queryStats runs a query for statistics. It fails immediately if the last heartbeat failed.
-func (s *Store) queryStats(sql string, in, out args, f func() error) error {
+// queryIfHealthy runs a query for statistics. It fails immediately if the last heartbeat failed.
+func (s *Store) queryIfHealthy(sql string, in, out args, f func() error) error {
 	if err := s.status.heartbeatErr(); err != nil {
 		return err
 	}
-	return s.slowQuery(context.Background(), sql, in, out, f)
+	return s.querySlowScan(context.Background(), sql, in, out, f)
 }
 
-// CountOrders implements store.Orders. The result is zero while the database is unavailable.
-func (s *Store) CountOrders() (n store.OrderCounts) {
-	s.queryStats(`SELECT coalesce(sum(waiting), 0)::bigint, coalesce(sum(claimed), 0)::bigint, (SELECT coalesce(sum(size), 0)::bigint FROM held)
-		FROM machine WHERE waiting + claimed > 0`, nil, args{&n.Waiting, &n.Claimed, &n.Bytes}, nil)
+// CountUnfinishedOrders implements store.Orders. The result is zero while the database is unavailable.
+func (s *Store) CountUnfinishedOrders() (n store.OrderCounts) {
+	s.queryIfHealthy(`SELECT coalesce(sum(waiting), 0)::bigint, coalesce(sum(claimed), 0)::bigint, (SELECT coalesce(sum(size), 0)::bigint FROM held)
+		FROM machine WHERE waiting + claimed > 0`, nil, args{&n.Waiting, &n.Claimed, &n.UnfinishedBytes}, nil)
 	return n
 }
 
-// PendingRotations implements store.Machines. The result is zero while the database is unavailable.
-func (s *Store) PendingRotations(p machine.Policy) (n store.RotationCounts) {
-	s.queryStats(`SELECT count(nullif(rotate_at, 0)), count(nullif(staged_at, 0)), count(*) FILTER (WHERE heard - coalesce(nullif(staged_at, 0), rotate_at) > $1)
+// CountPendingRotations implements store.Machines. The result is zero while the database is unavailable.
+func (s *Store) CountPendingRotations(p machine.Policy) (n store.RotationCounts) {
+	s.queryIfHealthy(`SELECT count(nullif(rotate_at, 0)), count(nullif(staged_at, 0)), count(*) FILTER (WHERE heard - coalesce(nullif(staged_at, 0), rotate_at) > $1)
 		FROM machine JOIN seen USING (id) WHERE rotate_at + staged_at <> 0`, args{p.AbsenceTimeout().Microseconds()}, args{&n.Requested, &n.Staged, &n.Stuck}, nil)
 	return n
 }
 
 // CertificateLifetimes implements store.Machines.
 func (s *Store) CertificateLifetimes(now time.Time, bounds []time.Duration) (store.CertificateHistogram, error) {
-	c := store.CertificateHistogram{CountByBound: make([]uint64, len(bounds))}
-	var q queryBuilder
-	sql, out := "SELECT count(*), coalesce(sum(greatest(0, certified_to - "+q.intParam(micros(now))+")), 0)::float8 / 1e6", args{&c.Machines, &c.TotalSecondsLeft}
+	c := store.CertificateHistogram{CumulativeCounts: make([]uint64, len(bounds))}
+	var q selectionSQLBuilder
+	sql, out := "SELECT count(*), coalesce(sum(greatest(0, certified_to - "+q.intParam(unixMicros(now))+")), 0)::float8 / 1e6", args{&c.Machines, &c.TotalSecondsLeft}
 	for i, bound := range bounds {
-		sql += ", count(*) FILTER (WHERE certified_to <= " + q.intParam(micros(now.Add(bound))) + ")"
-		out = append(out, &c.CountByBound[i])
+		sql += ", count(*) FILTER (WHERE certified_to <= " + q.intParam(unixMicros(now.Add(bound))) + ")"
+		out = append(out, &c.CumulativeCounts[i])
 	}
-	err := s.queryStats(sql+" FROM machine WHERE certified_to <> 0", q.params, out, nil)
+	err := s.queryIfHealthy(sql+" FROM machine WHERE certified_to <> 0", q.params, out, nil)
 	return c, err
 }

@@ -11,9 +11,9 @@ import (
 	"fleet.example/fleet/core/secret"
 )
 
-// Relogin makes new connections use the user, the password and the TLS files of dsn. Open connections stay as they
+// ReloadDBCredentials makes new connections use the user, the password and the TLS files of dsn. Open connections stay as they
 // are. If dsn does not work, or names another database, the previous values stay in use.
-func (s *Store) Relogin(ctx context.Context, dsn secret.Text) error {
+func (s *Store) ReloadDBCredentials(ctx context.Context, dsn secret.Text) error {
 	c, err := parseDSN(dsn)
 	if err != nil {
 		return err
@@ -25,8 +25,8 @@ func (s *Store) Relogin(ctx context.Context, dsn secret.Text) error {
 		return errors.New("switching to another server or database requires a restart")
 	}
 
-	copyLogin(&trial.Config, next)
-	ctx, cancel := context.WithTimeout(ctx, s.opts.timeoutFor(roundTripTimeout))
+	copyDBCredentials(&trial.Config, next)
+	ctx, cancel := context.WithTimeout(ctx, s.opts.effectiveTimeout(roundTripTimeout))
 	defer cancel()
 
 	conn, err := pgconn.ConnectConfig(ctx, &trial.Config)
@@ -35,19 +35,19 @@ func (s *Store) Relogin(ctx context.Context, dsn secret.Text) error {
 	}
 
 	conn.Close(ctx)
-	s.login.Store(next)
+	s.reloadedCredentials.Store(next)
 	return nil
 }
 
-// useLatestLogin is the pools' BeforeConnect.
-func (s *Store) useLatestLogin(_ context.Context, c *pgx.ConnConfig) error {
-	if latest := s.login.Load(); latest != nil {
-		copyLogin(&c.Config, latest.Copy())
+// applyLatestCredentials is the pools' BeforeConnect.
+func (s *Store) applyLatestCredentials(_ context.Context, c *pgx.ConnConfig) error {
+	if latest := s.reloadedCredentials.Load(); latest != nil {
+		copyDBCredentials(&c.Config, latest.Copy())
 	}
 	return nil
 }
 
-func copyLogin(to, from *pgconn.Config) {
+func copyDBCredentials(to, from *pgconn.Config) {
 	to.User = from.User
 	to.Password = from.Password
 	to.TLSConfig = from.TLSConfig

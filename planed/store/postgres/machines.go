@@ -18,29 +18,29 @@ import (
 	"fleet.example/fleet/planed/store/kvstore"
 )
 
-// table holds the name of an SQL table and the columns that an INSERT sets.
-type table struct{ name, columns string }
+// insertTable holds the name of an SQL table and the columns that an INSERT sets.
+type insertTable struct{ name, columnList string }
 
 var (
-	machineTable = table{"machine", "id, " + machineColumns}
-	seenTable    = table{"seen", "id, heard, pulse"}
-	auditTable   = table{"audit", "seq, at, subject, actor, entry"}
-	recordTable  = table{"record", "kind, key, value"}
-	requestTable = table{"request", "code, installation, poll, network, heard, expires, record"}
+	machineTable = insertTable{"machine", "id, " + machineColumns}
+	seenTable    = insertTable{"seen", "id, heard, pulse"}
+	auditTable   = insertTable{"audit", "seq, at, subject, actor, entry"}
+	recordTable  = insertTable{"record", "kind, key, value"}
+	requestTable = insertTable{"request", "code, installation, poll, network, heard, expires, record"}
 )
 
 const machineColumns = "summary, name, owner, version, labels, blockers, traits, deleted_at, gate, url, trust, rotate_at, staged_at, certified_to, record"
 
-func (t table) insertSQL() string {
+func (t insertTable) insertSQL() string {
 	placeholders := "$1"
-	for n := range strings.Count(t.columns, ",") {
+	for n := range strings.Count(t.columnList, ",") {
 		placeholders += ", $" + strconv.Itoa(n+2)
 	}
-	return "INSERT INTO " + t.name + " (" + t.columns + ") VALUES (" + placeholders + ")"
+	return "INSERT INTO " + t.name + " (" + t.columnList + ") VALUES (" + placeholders + ")"
 }
 
-// machineValues returns the values to insert into machineTable.
-func machineValues(r *machine.Row) args {
+// machineInsertArgs returns the values to insert into machineTable.
+func machineInsertArgs(r *machine.Row) args {
 	var h kvstore.Hot
 	h.UpdateFromRow(r)
 	labels, blockers := [][]byte{}, [][]byte{}
@@ -48,25 +48,25 @@ func machineValues(r *machine.Row) args {
 		labels = append(labels, []byte(key+"="+r.Labels[key]))
 	}
 
-	for _, code := range r.BlockerCodes() {
+	for _, code := range r.IndexedBlockerCodes() {
 		blockers = append(blockers, []byte(code))
 	}
 
 	slices.SortFunc(blockers, bytes.Compare)
 	var deleted int64
 	if r.Deleted != nil {
-		deleted = micros(r.Deleted.At)
+		deleted = unixMicros(r.Deleted.At)
 	}
 
-	return args{[]byte(r.ID), h.Summary(), []byte(r.Name), []byte(r.Owner), []byte(r.Reported.Version), labels, slices.CompactFunc(blockers, bytes.Equal),
-		int64(r.Traits()), deleted, r.GateVersion, r.Versions.URL, r.Versions.Trust, h.RotateRequestedAt * 1000, h.StagedAt * 1000, h.CertExpiresAt * 1000, kvstore.EncodeMachine(r, 0)}
+	return args{[]byte(r.ID), h.PackRowSummary(), []byte(r.Name), []byte(r.Owner), []byte(r.Reported.Version), labels, slices.CompactFunc(blockers, bytes.Equal),
+		int64(r.Traits()), deleted, r.GateTokenVersion, r.MaterialVersions.URL, r.MaterialVersions.Trust, h.RotateRequestedAt * 1000, h.CredentialStagedAt * 1000, h.CertExpiresAt * 1000, kvstore.EncodeMachine(r, 0)}
 }
 
-// seenValues returns the values to insert into seenTable for a new machine.
-func seenValues(r *machine.Row, heard int64) args {
+// seenInsertArgs returns the values to insert into seenTable for a new machine.
+func seenInsertArgs(r *machine.Row, heard int64) args {
 	var h kvstore.Hot
-	h.Sequence.ObserveLate(r.Reported.Instance, r.Reported.Seq)
-	return args{[]byte(r.ID), heard, h.Pulse()}
+	h.CheckInSequence.ObserveLate(r.Reported.AgentInstance, r.Reported.CheckInSeq)
+	return args{[]byte(r.ID), heard, h.PackPulse()}
 }
 
 // storedMachine holds the stored fields that are not part of machine.Row.
@@ -81,12 +81,12 @@ func (t *tx) machinesWhere(where string, in ...any) (rows []*machine.Row, err er
 	var heard int64
 	var uses [3][]int64
 
-	sql, m := `SELECT m.id, m.record, m.summary, m.revision, m.waiting, m.claimed, s.pulse, s.heard`, &t.lastRead
+	sql, m := `SELECT m.id, m.record, m.summary, m.revision, m.waiting, m.claimed, s.pulse, s.heard`, &t.lastReadMachine
 	for _, kind := range kvstore.MaterialKinds {
-		sql += `, (SELECT ARRAY[n, at] FROM used WHERE kind = '` + kind + `' AND caller = false AND who = m.id AND round = ` + roundSQL("'"+kind+"'") + `)`
+		sql += `, (SELECT ARRAY[n, at] FROM used WHERE kind = '` + kind + `' AND caller = false AND who = m.id AND round = ` + useRoundSQL("'"+kind+"'") + `)`
 	}
 
-	out := args{&id, &record, &summary, &m.revision, &m.Orders.Waiting, &m.Orders.Claimed, &pulse, &heard, &uses[0], &uses[1], &uses[2]}
+	out := args{&id, &record, &summary, &m.revision, &m.QueueSummary.Waiting, &m.QueueSummary.Claimed, &pulse, &heard, &uses[0], &uses[1], &uses[2]}
 	err = t.query(sql+` FROM machine m, LATERAL (SELECT pulse, heard FROM seen WHERE id = m.id LIMIT 1) s WHERE `+where, in, out, func() error {
 		r, _, err := kvstore.DecodeMachine(string(id), record)
 		if err != nil {
@@ -97,11 +97,11 @@ func (t *tx) machinesWhere(where string, in ...any) (rows []*machine.Row, err er
 			return err
 		}
 
-		m.FillRow(r)
-		r.LastCheckIn = timeOf(heard)
-		for i, u := range []*machine.RetiringUses{&r.GateUses, &r.URLUses, &r.TrustUses} {
+		m.FillUnstoredFields(r)
+		r.LastCheckIn = timeFromMicros(heard)
+		for i, u := range []*machine.RetiringUses{&r.RetiringGateUses, &r.RetiringURLUses, &r.RetiringTrustUses} {
 			if uses[i] != nil {
-				*u = machine.RetiringUses{Count: uses[i][0], LastAt: timeOf(uses[i][1])}
+				*u = machine.RetiringUses{Count: uses[i][0], LastAt: timeFromMicros(uses[i][1])}
 			}
 		}
 
@@ -114,7 +114,7 @@ func (t *tx) machinesWhere(where string, in ...any) (rows []*machine.Row, err er
 
 func (t *tx) Machine(id string) (*machine.Row, error) {
 	where := `m.id = $1`
-	if t.mode.takesLock {
+	if t.mode.takesLedgerLock {
 		where += ` FOR UPDATE OF m` // lock the row, because UpdateMachine can write it without the ledger lock
 	}
 	rows, err := t.machinesWhere(where, []byte(id))
@@ -135,9 +135,9 @@ func (t *tx) Machines(ids []string) (map[string]*machine.Row, error) {
 		keys[i] = []byte(id)
 	}
 
-	last := t.lastRead
+	last := t.lastReadMachine
 	rows, err := t.machinesWhere(`m.id = ANY($1::bytea[])`, keys)
-	t.lastRead = last
+	t.lastReadMachine = last
 	for _, r := range rows {
 		found[r.ID] = r
 	}
@@ -145,34 +145,34 @@ func (t *tx) Machines(ids []string) (map[string]*machine.Row, error) {
 	return found, err
 }
 
-func (t *tx) IsOutOfOrder(_ string, mark wire.CheckInHeader) bool {
-	return t.lastRead.Sequence.ObserveLate(mark.AgentRunID, mark.Seq)
+func (t *tx) IsLateCheckIn(_ string, mark wire.CheckInHeader) bool {
+	return t.lastReadMachine.CheckInSequence.ObserveLate(mark.AgentRunID, mark.Seq)
 }
 
 func (t *tx) PutMachine(r *machine.Row) {
-	if t.wrote = true; t.mode.takesLock {
-		t.writeMachine(r)
+	if t.operationWrote = true; t.mode.takesLedgerLock {
+		t.queueMachineUpdate(r)
 	} else {
-		t.pendingRow = r
+		t.pendingMachineRow = r
 	}
 }
 
-func (t *tx) writeMachine(r *machine.Row) *pgx.QueuedQuery {
-	t.lastRead.revision++
-	return t.queue.Queue(`UPDATE machine SET (`+machineColumns+`, revision) = ($2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17)
-		WHERE id = $1 AND revision = $17::bigint - 1`, append(machineValues(r), t.lastRead.revision)...)
+func (t *tx) queueMachineUpdate(r *machine.Row) *pgx.QueuedQuery {
+	t.lastReadMachine.revision++
+	return t.queuedStatements.Queue(`UPDATE machine SET (`+machineColumns+`, revision) = ($2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17)
+		WHERE id = $1 AND revision = $17::bigint - 1`, append(machineInsertArgs(r), t.lastReadMachine.revision)...)
 }
 
 func (t *tx) AddMachine(r *machine.Row) {
-	t.execLocked(machineTable.insertSQL(), machineValues(r)...)
-	t.execLocked(seenTable.insertSQL(), seenValues(r, 0)...)
-	t.Put(kvstore.Installations, []byte(r.Installation.Hex()), []byte(r.ID))
-	t.plane.machines++
+	t.queueLockedWrite(machineTable.insertSQL(), machineInsertArgs(r)...)
+	t.queueLockedWrite(seenTable.insertSQL(), seenInsertArgs(r, 0)...)
+	t.Put(kvstore.Installations, []byte(r.InstallationDigest.Hex()), []byte(r.ID))
+	t.planeRow.machineCount++
 }
 
-func (t *tx) CountDeletion() {
-	t.plane.machines--
-	t.plane.tombstones++
+func (t *tx) CountMachineDeletion() {
+	t.planeRow.machineCount--
+	t.planeRow.tombstoneCount++
 }
 
 func (t *tx) OwnsMachines(person string) (owns bool, err error) {
@@ -183,11 +183,11 @@ func (t *tx) OwnsMachines(person string) (owns bool, err error) {
 // Import adds new rows and their audit events in one transaction. It does not check permissions. Benchmarks use
 // it, because admitting a million machines one by one takes too long.
 func (s *Store) Import(ctx context.Context, rows []*machine.Row, events []audit.Event) error {
-	return s.updates.submit(ctx, func(t *tx) error {
+	return s.ledgerUpdates.submitAndWait(ctx, func(t *tx) error {
 		for _, r := range rows {
 			t.AddMachine(r)
 		}
-		return t.Append(events...)
+		return t.AppendAudit(events...)
 	})
 }
 
@@ -198,7 +198,7 @@ const rowsPerRead = 128
 // eachMachineWhere calls f for each row that matches an SQL condition. No database connection is held while f runs.
 func (s *Store) eachMachineWhere(ctx context.Context, f func(*machine.Row) error, where string, in ...any) error {
 	var rows []*machine.Row
-	err := s.run(ctx, reading, func(t *tx) (err error) {
+	err := s.runTx(ctx, autocommitMode, func(t *tx) (err error) {
 		rows, err = t.machinesWhere(where, in...)
 		return err
 	})

@@ -24,10 +24,10 @@ import (
 func (s *Store) Stats() store.Stats {
 	st, now := &s.status, s.opts.Now()
 	st.Lock()
-	n, sized := st.stats, st.sizeReadAt
+	n, sized := st.cachedStats, st.dbSizeReadAt
 	st.Unlock()
 
-	// These queries are quick, so they do not use Store.queryStats, which would make them wait behind slow list queries.
+	// These queries are quick, so they do not use Store.queryIfHealthy, which would make them wait behind slow list queries.
 	ctx, err := context.Background(), st.heartbeatErr()
 	if err == nil {
 		err = s.query(ctx, `SELECT machines, tombstones, audit_bytes, audit_seq + 1 - (SELECT coalesce(min(seq), 1) FROM audit),
@@ -42,55 +42,55 @@ func (s *Store) Stats() store.Stats {
 	st.Lock()
 	defer st.Unlock()
 
-	st.stats, st.sizeReadAt = n, sized
-	n.Queued, n.LastFlush = len(s.updates.jobs), timeOf(st.epoch.alive)
-	if err := cmp.Or(err, st.lastHotUpdate.recentErr(), st.lastCommit.recentErr()); err != nil {
+	st.cachedStats, st.dbSizeReadAt = n, sized
+	n.QueuedWrites, n.LastFlush = len(s.ledgerUpdates.jobs), timeFromMicros(st.epoch.lastAliveMicros)
+	if err := cmp.Or(err, st.hotUpdateResult.recentErr(), st.commitResult.recentErr()); err != nil {
 		n.WriteError = err.Error()
 	}
 
 	return n
 }
 
-// expire deletes expired records. It ignores errors, because every replica calls it again an hour later.
-func (s *Store) expire(ctx context.Context, now time.Time) {
-	if !s.opts.Clock.TrustsClock(now) {
+// pruneExpired deletes expired records. It ignores errors, because every replica calls it again an hour later.
+func (s *Store) pruneExpired(ctx context.Context, now time.Time) {
+	if !s.opts.ClockJumpGuard.CheckClockTrusted(now) {
 		return
 	}
 
-	s.Expire(ctx, now)
-	s.exec(ctx, `DELETE FROM request WHERE expires <= $1`, micros(now))
-	s.exec(ctx, `DELETE FROM report WHERE at < $1`, micros(now.Add(-24*time.Hour)))
-	s.exec(ctx, `DELETE FROM renewal WHERE at < $1`, micros(now.Add(-order.Retention)))
+	s.DeleteExpired(ctx, now)
+	s.exec(ctx, `DELETE FROM request WHERE expires <= $1`, unixMicros(now))
+	s.exec(ctx, `DELETE FROM report WHERE at < $1`, unixMicros(now.Add(-24*time.Hour)))
+	s.exec(ctx, `DELETE FROM renewal WHERE at < $1`, unixMicros(now.Add(-order.Retention)))
 
 	for n := int64(pruneGroup); n == pruneGroup; {
-		n, _ = kvstore.RunWithResult(ctx, s.update, func(t *tx) (int64, error) {
+		n, _ = kvstore.RunWithResult(ctx, s.submitUpdate, func(t *tx) (int64, error) {
 			var ids [][]byte
 			t.query(
 				`SELECT array_agg(id) FROM (SELECT id FROM machine JOIN seen USING (id) WHERE deleted_at <> 0 AND deleted_at < $1 AND heard < $1 LIMIT $2) old`,
-				args{micros(now.Add(-kvstore.TombstoneTTL)), pruneGroup}, args{&ids}, nil)
-			t.execLocked(`DELETE FROM machine WHERE id = ANY($1)`, ids)
-			t.execLocked(`DELETE FROM seen WHERE id = ANY($1)`, ids)
-			t.execLocked(`DELETE FROM used WHERE kind = ANY($2) AND caller = false AND who = ANY($1)`, ids, kvstore.MaterialKinds)
-			t.plane.tombstones -= int64(len(ids))
+				args{unixMicros(now.Add(-kvstore.TombstoneTTL)), pruneGroup}, args{&ids}, nil)
+			t.queueLockedWrite(`DELETE FROM machine WHERE id = ANY($1)`, ids)
+			t.queueLockedWrite(`DELETE FROM seen WHERE id = ANY($1)`, ids)
+			t.queueLockedWrite(`DELETE FROM used WHERE kind = ANY($2) AND caller = false AND who = ANY($1)`, ids, kvstore.MaterialKinds)
+			t.planeRow.tombstoneCount -= int64(len(ids))
 			return int64(len(ids)), nil
 		})
 	}
 }
 
-// Dump implements kvstore.Dump. It reads a snapshot, so it does not block any replica.
-func (s *Store) Dump(ctx context.Context, f func(kvstore.Item) error) error {
-	return s.run(ctx, dumping, func(t *tx) error {
+// Dump implements kvstore.DumpFunc. It reads a snapshot, so it does not block any replica.
+func (s *Store) Dump(ctx context.Context, f func(kvstore.DumpItem) error) error {
+	return s.runTx(ctx, dumpMode, func(t *tx) error {
 		e, _ := t.readEpoch()
-		if t.err != nil {
-			return t.err
+		if t.firstErr != nil {
+			return t.firstErr
 		}
 
-		err := kvstore.DumpFacts(t, uint64(e.alive), f)
-		var item kvstore.Item
+		err := kvstore.DumpMetadata(t, uint64(e.lastAliveMicros), f)
+		var item kvstore.DumpItem
 		var seq uint64
 
 		dump := func(table kvstore.Table, sql string, in, out args) {
-			if item = (kvstore.Item{Table: table}); err != nil {
+			if item = (kvstore.DumpItem{Table: table}); err != nil {
 				return
 			}
 			err = t.query(sql+` ORDER BY 1`, in, out, func() error {
@@ -102,7 +102,7 @@ func (s *Store) Dump(ctx context.Context, f func(kvstore.Item) error) error {
 		}
 
 		dump(kvstore.Audit, `SELECT seq, entry FROM audit`, nil, args{&seq, &item.Value})
-		dump(kvstore.Machines, `SELECT id, record, coalesce(heard, 0) FROM machine LEFT JOIN seen USING (id)`, nil, args{&item.Key, &item.Value, &item.LastCheckIn})
+		dump(kvstore.Machines, `SELECT id, record, coalesce(heard, 0) FROM machine LEFT JOIN seen USING (id)`, nil, args{&item.Key, &item.Value, &item.LastCheckInMicros})
 		dump(kvstore.Requests, `SELECT code, record FROM request`, nil, args{&item.Key, &item.Value})
 		for _, table := range kvstore.Tables {
 			dump(table, `SELECT key, value FROM record WHERE kind = $1`, args{table}, args{&item.Key, &item.Value})
@@ -112,15 +112,15 @@ func (s *Store) Dump(ctx context.Context, f func(kvstore.Item) error) error {
 	})
 }
 
-// withSnapshotFile copies one snapshot to a temporary bbolt file, and calls f with that file.
-func (s *Store) withSnapshotFile(ctx context.Context, f func(*os.File) error) error {
-	file, err := durable.CreateTemp(s.opts.Dir, "snapshot")
+// withBoltSnapshot copies one snapshot to a temporary bbolt file, and calls f with that file.
+func (s *Store) withBoltSnapshot(ctx context.Context, f func(*os.File) error) error {
+	file, err := durable.CreateTemp(s.opts.TempDir, "snapshot")
 	if err != nil {
 		return err
 	}
 	defer os.Remove(file.Name())
 	defer file.Close()
-	if err := bolt.Build(ctx, file.Name(), "", s.Dump); err != nil {
+	if err := bolt.BuildFromDump(ctx, file.Name(), "", s.Dump); err != nil {
 		return err
 	}
 	return f(file)
@@ -128,7 +128,7 @@ func (s *Store) withSnapshotFile(ctx context.Context, f func(*os.File) error) er
 
 // Backup writes a bbolt file, so that the backup format and the restore procedure are the same for all stores.
 func (s *Store) Backup(ctx context.Context, w io.Writer) error {
-	return s.withSnapshotFile(ctx, func(file *os.File) error {
+	return s.withBoltSnapshot(ctx, func(file *os.File) error {
 		_, err := io.Copy(w, file)
 		return err
 	})
@@ -137,8 +137,8 @@ func (s *Store) Backup(ctx context.Context, w io.Writer) error {
 // Verify checks the derived columns and totals that are specific to PostgreSQL. It then verifies the records as
 // a restore would.
 func (s *Store) Verify(ctx context.Context) (problems []string, err error) {
-	err = s.run(ctx, dumping, func(t *tx) error {
-		return t.verify(func(format string, a ...any) {
+	err = s.runTx(ctx, dumpMode, func(t *tx) error {
+		return t.verifyDerivedData(func(format string, a ...any) {
 			if len(problems) < 100 {
 				problems = append(problems, fmt.Sprintf(format, a...))
 			}
@@ -148,8 +148,8 @@ func (s *Store) Verify(ctx context.Context) (problems []string, err error) {
 		return problems, err
 	}
 
-	err = s.withSnapshotFile(ctx, func(file *os.File) error {
-		copied, err := bolt.Open(file.Name(), bolt.Options{Offline: true, SkipLoad: true})
+	err = s.withBoltSnapshot(ctx, func(file *os.File) error {
+		copied, err := bolt.Open(file.Name(), bolt.Options{Offline: true, SkipLoadingMachines: true})
 		if damage, ok := errors.AsType[*store.DamagedError](err); ok {
 			problems = []string{damage.Problem}
 			return nil
@@ -164,13 +164,13 @@ func (s *Store) Verify(ctx context.Context) (problems []string, err error) {
 	return problems, err
 }
 
-// verify compares the derived columns and the totals with the records.
-func (t *tx) verify(say func(string, ...any)) error {
+// verifyDerivedData compares the derived columns and the totals with the records.
+func (t *tx) verifyDerivedData(say func(string, ...any)) error {
 	var id, record []byte
 	var seen bool
 	var machines, tombstones, queued, n int64
 	out := args{&id, &record, &seen, &n}
-	for _, v := range machineValues(new(machine.Row))[1:] {
+	for _, v := range machineInsertArgs(new(machine.Row))[1:] {
 		out = append(out, reflect.New(reflect.TypeOf(v)).Interface())
 	}
 
@@ -191,7 +191,7 @@ func (t *tx) verify(say func(string, ...any)) error {
 			say("machine %s has no row in the \"seen\" table", id)
 		}
 
-		want, names := machineValues(r)[1:], strings.Split(machineColumns, ", ")
+		want, names := machineInsertArgs(r)[1:], strings.Split(machineColumns, ", ")
 		for i, name := range names[:len(names)-1] {
 			if !reflect.DeepEqual(reflect.ValueOf(out[4+i]).Elem().Interface(), want[i]) {
 				say("the column %s of machine %s contradicts its record", name, id)
@@ -201,8 +201,8 @@ func (t *tx) verify(say func(string, ...any)) error {
 		return nil
 	})
 
-	if p := t.plane; p.machines != machines || p.tombstones != tombstones {
-		say("the recorded totals are %d machines and %d tombstones, but the actual totals are %d and %d", p.machines, p.tombstones, machines, tombstones)
+	if p := t.planeRow; p.machineCount != machines || p.tombstoneCount != tombstones {
+		say("the recorded totals are %d machines and %d tombstones, but the actual totals are %d and %d", p.machineCount, p.tombstoneCount, machines, tombstones)
 	}
 	if t.query(`SELECT count(*) FROM record WHERE kind = $1`, args{kvstore.OpenOrders}, args{&n}, nil); n != queued {
 		say("the per-machine counts add up to %d unfinished orders, but the queues have %d", queued, n)
@@ -210,14 +210,14 @@ func (t *tx) verify(say func(string, ...any)) error {
 
 	last := audit.Genesis
 	t.query(`SELECT entry FROM audit ORDER BY seq DESC LIMIT 1`, nil, args{&record}, func() error {
-		e, err := kvstore.DecodeEntry(record)
-		last = audit.Head(e)
+		e, err := kvstore.DecodeAuditEntry(record)
+		last = audit.HeadAt(e)
 		return err
 	})
 
-	if last != t.plane.head {
-		say("the audit log does not end with its recorded head, entry %d", t.plane.head.Seq)
+	if last != t.planeRow.auditHead {
+		say("the audit log does not end with its recorded head, entry %d", t.planeRow.auditHead.Seq)
 	}
 
-	return t.err
+	return t.firstErr
 }

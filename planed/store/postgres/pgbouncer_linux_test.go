@@ -84,7 +84,7 @@ func TestErrorBehindPgBouncerNamesSettingThatWorks(t *testing.T) {
 	// The second store finds the prepared statements of the first one.
 	openTwice := func(dsn string) error {
 		for range 2 {
-			s, err := Open(t.Context(), secret.FromString(dsn), Options{Create: true, longTimeouts: true})
+			s, err := Open(t.Context(), secret.FromString(dsn), Options{CreateIfEmpty: true, longTimeouts: true})
 			if err != nil {
 				return err
 			}

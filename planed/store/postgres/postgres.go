@@ -20,24 +20,24 @@ import (
 
 // Options configures Open. The zero value suits a plane in normal operation.
 type Options struct {
-	Create bool // turn an empty database into an empty plane
+	CreateIfEmpty bool // turn an empty database into an empty plane
 	// Offline opens the store for maintenance. The store then sends no heartbeat, and can read a primary server
 	// that has turned read-only.
 	Offline bool
-	// Origin identifies the caller's plane. If it is set, Open refuses a database that belongs to another plane.
-	Origin string
-	Dir    string           // for temporary files; "" means the system's temporary directory
-	Now    func() time.Time // nil means time.Now; several goroutines call it
-	// Clock says when records may be deleted for their age. nil means always.
-	Clock *clockjump.Guard
+	// PlaneIdentity identifies the caller's plane. If it is set, Open refuses a database that belongs to another plane.
+	PlaneIdentity string
+	TempDir       string           // for temporary files; "" means the system's temporary directory
+	Now           func() time.Time // nil means time.Now; several goroutines call it
+	// ClockJumpGuard says when records may be deleted for their age. nil means always.
+	ClockJumpGuard *clockjump.Guard
 
 	longTimeouts bool          // allow a minute for a connection, for each statement, and between two statements
 	gatherDelay  time.Duration // how long to collect check-ins or approval requests into one batch; 0 means 20 ms
 	migrations   []string      // nil means the embedded ones
 }
 
-// timeoutFor returns the timeout to use in place of d.
-func (o *Options) timeoutFor(d time.Duration) time.Duration {
+// effectiveTimeout returns the timeout to use in place of d.
+func (o *Options) effectiveTimeout(d time.Duration) time.Duration {
 	if o.longTimeouts {
 		return max(d, time.Minute)
 	}
@@ -47,33 +47,33 @@ func (o *Options) timeoutFor(d time.Duration) time.Duration {
 // Store is a store.Store in a PostgreSQL database.
 type Store struct {
 	*kvstore.Core
-	opts        Options
-	pool        *pgxpool.Pool
-	checkInPool *pgxpool.Pool // for check-ins and heartbeats, so that slow queries cannot make machines look absent
-	writerPool  *pgxpool.Pool // for changes under the ledger lock
-	anyState    bool          // the store belongs to a Database, so it works in any State
+	opts                 Options
+	pool                 *pgxpool.Pool
+	checkInPool          *pgxpool.Pool // for check-ins and heartbeats, so that slow queries cannot make machines look absent
+	writerPool           *pgxpool.Pool // for changes under the ledger lock
+	ignoreMigrationState bool          // the store belongs to a MigrationDB, so it works in any State
 
-	login atomic.Pointer[pgconn.Config] // set by Relogin
+	reloadedCredentials atomic.Pointer[pgconn.Config] // set by ReloadDBCredentials
 
-	machineSem, scanSem chan struct{} // see poolFor
+	machineRequestSem, slowQuerySem chan struct{} // see poolFor
 
-	hotUpdates   *jobQueue[*hotUpdate]
-	updates      *jobQueue[func(*tx) error]
-	requests     *jobQueue[*enroll.PendingRequest]
-	readmissions *jobQueue[*enroll.PendingRequest] // requests for readmission, which need no gate token and must not delay the others
-	networks     networkLabels
-	uses         useBuffer
-	status       dbStatus
+	hotUpdates         *jobQueue[*hotUpdate]
+	ledgerUpdates      *jobQueue[func(*tx) error]
+	enrollRequestQueue *jobQueue[*enroll.PendingRequest]
+	readmissionQueue   *jobQueue[*enroll.PendingRequest] // requests for readmission, which need no gate token and must not delay the others
+	networkPseudonyms  networkPseudonyms
+	retiringUses       retiringUseBuffer
+	status             dbStatus
 
-	stop      context.CancelFunc
-	workers   sync.WaitGroup
-	closeOnce sync.Once
+	stopWorkers context.CancelFunc
+	workers     sync.WaitGroup
+	closeOnce   sync.Once
 }
 
 var _ store.Store = (*Store)(nil)
 
-// connect returns a store that has no connection and no workers yet.
-func connect(dsn secret.Text, opts Options) (*Store, error) {
+// newUnconnectedStore returns a store that has no connection and no workers yet.
+func newUnconnectedStore(dsn secret.Text, opts Options) (*Store, error) {
 	c, err := parseDSN(dsn)
 	if err != nil {
 		return nil, err
@@ -85,18 +85,18 @@ func connect(dsn secret.Text, opts Options) (*Store, error) {
 		opts.migrations = embeddedMigrations()
 	}
 
-	s := &Store{opts: opts, stop: func() {}}
+	s := &Store{opts: opts, stopWorkers: func() {}}
 	s.Core = kvstore.New(backend{s})
 	s.status.auditChanged = make(chan struct{})
 	if !strings.Contains(dsn.Reveal(), "pool_max_conns") {
 		c.MaxConns = 8
 	}
 
-	c.PingTimeout = opts.timeoutFor(connectTimeout)
-	c.ConnConfig.ConnectTimeout = cmp.Or(c.ConnConfig.ConnectTimeout, opts.timeoutFor(connectTimeout))
+	c.PingTimeout = opts.effectiveTimeout(connectTimeout)
+	c.ConnConfig.ConnectTimeout = cmp.Or(c.ConnConfig.ConnectTimeout, opts.effectiveTimeout(connectTimeout))
 	c.ConnConfig.RuntimeParams["application_name"] = cmp.Or(c.ConnConfig.RuntimeParams["application_name"], "planed")
 	c.ConnConfig.ValidateConnect = s.rejectStandby
-	c.BeforeConnect = s.useLatestLogin
+	c.BeforeConnect = s.applyLatestCredentials
 
 	sized := func(n int32) *pgxpool.Pool {
 		own := c.Copy()
@@ -107,52 +107,52 @@ func connect(dsn secret.Text, opts Options) (*Store, error) {
 
 	s.pool, s.checkInPool, s.writerPool = sized(c.MaxConns), sized(3), sized(1)
 	share := max(1, (c.MaxConns-1)/2)
-	s.machineSem, s.scanSem = make(chan struct{}, share), make(chan struct{}, share)
+	s.machineRequestSem, s.slowQuerySem = make(chan struct{}, share), make(chan struct{}, share)
 	return s, nil
 }
 
 // Open opens the store and applies missing migrations. The error wraps store.ErrStorage or store.ErrBusy only if
 // a later attempt may succeed.
 func Open(ctx context.Context, dsn secret.Text, opts Options) (*Store, error) {
-	s, err := connect(dsn, opts)
+	s, err := newUnconnectedStore(dsn, opts)
 	if err != nil {
 		return nil, err
 	}
 
-	if err := s.prepare(ctx); err != nil {
-		s.disconnect()
+	if err := s.migrateAndVerify(ctx); err != nil {
+		s.stopAndClosePools()
 		return nil, unwrapPermanent(err)
 	}
 
 	work, stop := context.WithCancel(context.Background())
-	s.stop = stop
+	s.stopWorkers = stop
 	gatherDelay := cmp.Or(opts.gatherDelay, 20*time.Millisecond)
 	s.hotUpdates = startJobQueue(work, &s.workers, queueOptions{maxQueued: 8192, maxGroup: 256, gatherDelay: gatherDelay}, s.runHotUpdates)
-	s.updates = startJobQueue(work, &s.workers, queueOptions{maxQueued: 1024, maxGroup: 32}, s.commit)
-	s.requests = startJobQueue(work, &s.workers, queueOptions{maxQueued: 256, maxGroup: 8, gatherDelay: gatherDelay, alwaysDelay: true}, s.enrollAll)
-	s.readmissions = startJobQueue(work, &s.workers, queueOptions{maxQueued: 256, maxGroup: 8, gatherDelay: 2 * gatherDelay, alwaysDelay: true}, s.enrollAll)
-	s.networks.reset()
-	s.runPeriodically(work, enroll.RequestLifetime, s.networks.reset)
+	s.ledgerUpdates = startJobQueue(work, &s.workers, queueOptions{maxQueued: 1024, maxGroup: 32}, s.commitJobGroup)
+	s.enrollRequestQueue = startJobQueue(work, &s.workers, queueOptions{maxQueued: 256, maxGroup: 8, gatherDelay: gatherDelay, alwaysDelay: true}, s.insertEnrollRequests)
+	s.readmissionQueue = startJobQueue(work, &s.workers, queueOptions{maxQueued: 256, maxGroup: 8, gatherDelay: 2 * gatherDelay, alwaysDelay: true}, s.insertEnrollRequests)
+	s.networkPseudonyms.reset()
+	s.runPeriodically(work, enroll.RequestLifetime, s.networkPseudonyms.reset)
 	if !opts.Offline {
 		s.runPeriodically(work, heartbeatInterval, func() { s.heartbeat(work) })
-		s.runPeriodically(work, time.Second, func() { s.flushUses(work) }) // ignore the error: unwritten counts stay for the next flush
-		s.runPeriodically(work, 5*time.Second, func() { s.FlushTokens(work) })
+		s.runPeriodically(work, time.Second, func() { s.flushRetiringUses(work) }) // ignore the error: unwritten counts stay for the next flush
+		s.runPeriodically(work, 5*time.Second, func() { s.FlushTokenUses(work) })
 		opened := s.opts.Now()
-		s.workers.Go(func() { s.expire(work, opened) })
-		s.runPeriodically(work, time.Hour, func() { s.expire(work, s.opts.Now()) })
+		s.workers.Go(func() { s.pruneExpired(work, opened) })
+		s.runPeriodically(work, time.Hour, func() { s.pruneExpired(work, s.opts.Now()) })
 	}
 
 	return s, nil
 }
 
-func (s *Store) prepare(ctx context.Context) error {
-	if err := s.migrate(ctx, s.opts.Create); err != nil {
+func (s *Store) migrateAndVerify(ctx context.Context) error {
+	if err := s.migrateSchema(ctx, s.opts.CreateIfEmpty); err != nil {
 		return err
 	}
 
-	if s.opts.Create {
-		err := s.run(ctx, unguarded, func(t *tx) error {
-			return t.exec(`UPDATE plane SET state = $1 WHERE state = $2`, Live, Empty)
+	if s.opts.CreateIfEmpty {
+		err := s.runTx(ctx, unguardedMode, func(t *tx) error {
+			return t.queueExec(`UPDATE plane SET state = $1 WHERE state = $2`, Live, Empty)
 		})
 		if err != nil {
 			return err
@@ -160,7 +160,7 @@ func (s *Store) prepare(ctx context.Context) error {
 	}
 
 	if s.opts.Offline {
-		return s.run(ctx, reading, func(*tx) error { return nil })
+		return s.runTx(ctx, autocommitMode, func(*tx) error { return nil })
 	}
 
 	return s.heartbeat(ctx)
@@ -189,7 +189,7 @@ func (s *Store) Flush(ctx context.Context) error {
 	if _, err := s.exec(ctx, setCounter, "flush", 0); err != nil {
 		return err
 	}
-	return cmp.Or(s.flushUses(ctx), s.FlushTokens(ctx))
+	return cmp.Or(s.flushRetiringUses(ctx), s.FlushTokenUses(ctx))
 }
 
 // Close flushes buffered values if the database is healthy, and closes the connections.
@@ -197,13 +197,13 @@ func (s *Store) Close() error {
 	if ctx := context.Background(); s.Ping(ctx) == nil {
 		s.Flush(ctx) // ignore the error: these values need not be durable
 	}
-	s.disconnect()
+	s.stopAndClosePools()
 	return nil
 }
 
-func (s *Store) disconnect() {
+func (s *Store) stopAndClosePools() {
 	s.closeOnce.Do(func() {
-		s.stop()
+		s.stopWorkers()
 		s.workers.Wait()
 		s.pool.Close()
 		s.checkInPool.Close()
@@ -211,15 +211,15 @@ func (s *Store) disconnect() {
 	})
 }
 
-// micros returns t in microseconds since 1970, or 0 for the zero time.
-func micros(t time.Time) int64 {
+// unixMicros returns t in microseconds since 1970, or 0 for the zero time.
+func unixMicros(t time.Time) int64 {
 	if t.IsZero() {
 		return 0
 	}
 	return t.UnixMicro()
 }
 
-func timeOf(micros int64) time.Time {
+func timeFromMicros(micros int64) time.Time {
 	if micros == 0 {
 		return time.Time{}
 	}

@@ -31,10 +31,10 @@ func open(t testing.TB, dsn string, o Options) *Store {
 
 func openWithTimeouts(t testing.TB, dsn string, o Options) *Store {
 	t.Helper()
-	o.Create, o.gatherDelay = true, cmp.Or(o.gatherDelay, time.Millisecond)
+	o.CreateIfEmpty, o.gatherDelay = true, cmp.Or(o.gatherDelay, time.Millisecond)
 	s, err := Open(t.Context(), secret.FromString(dsn), o)
 	must(t, err)
-	t.Cleanup(s.disconnect)
+	t.Cleanup(s.stopAndClosePools)
 	return s
 }
 
@@ -51,7 +51,7 @@ func (f fixture) Open(t *testing.T) store.Store {
 // Crash disconnects the replica without a flush, then kills and restarts the PostgreSQL server. In the model test, it
 // skips the restart, because that test calls Crash hundreds of times.
 func (f fixture) Crash(t *testing.T, s store.Store) {
-	s.(*Store).disconnect()
+	s.(*Store).stopAndClosePools()
 	if !strings.Contains(t.Name(), "Model") {
 		must(t, f.db.Server.Restart())
 	}

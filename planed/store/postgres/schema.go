@@ -26,16 +26,16 @@ func embeddedMigrations() (all []string) {
 
 // schemaVersion returns the last migration that was applied, or 0.
 func (s *Store) schemaVersion(ctx context.Context) (has int, err error) {
-	err = s.run(ctx, unguarded, func(t *tx) error { return t.query(`SELECT version FROM plane`, nil, args{&has}, nil) })
-	if hasCode(err, "42P01") { // no such table
+	err = s.runTx(ctx, unguardedMode, func(t *tx) error { return t.query(`SELECT version FROM plane`, nil, args{&has}, nil) })
+	if hasSQLState(err, "42P01") { // no such table
 		return 0, nil
 	}
 	return has, err
 }
 
-// migrate applies the missing migrations, each in one transaction. If several replicas try at once, one succeeds
+// migrateSchema applies the missing migrations, each in one transaction. If several replicas try at once, one succeeds
 // and the others see that the migration is already applied.
-func (s *Store) migrate(ctx context.Context, create bool) error {
+func (s *Store) migrateSchema(ctx context.Context, create bool) error {
 	var last error
 	for tried := -1; ; {
 		has, err := s.schemaVersion(ctx)
@@ -49,26 +49,26 @@ func (s *Store) migrate(ctx context.Context, create bool) error {
 		}
 
 		tried = has
-		last = s.run(ctx, txMode{begin: beginWrite, timeout: 10 * time.Minute, idleTimeout: roundTripTimeout, unguarded: true}, func(t *tx) error {
+		last = s.runTx(ctx, txMode{beginSQL: beginWrite, roundTripTimeout: 10 * time.Minute, idleTimeout: roundTripTimeout, skipPlaneCheck: true}, func(t *tx) error {
 			// Use a short timeout, because all check-ins are blocked while a migration waits for a table lock.
 			if has > 0 {
-				t.exec(`SELECT set_config('lock_timeout', '3000', true)`)
-				if t.execCount(`SELECT 1 FROM plane WHERE version = $1 FOR UPDATE`, has) == 0 {
+				t.queueExec(`SELECT set_config('lock_timeout', '3000', true)`)
+				if t.execRowsAffected(`SELECT 1 FROM plane WHERE version = $1 FOR UPDATE`, has) == 0 {
 					return nil
 				}
 			}
 
-			if t.send() != nil {
-				return t.err
+			if t.sendQueued() != nil {
+				return t.firstErr
 			}
 
-			ctx, cancel := context.WithTimeout(ctx, t.mode.timeout)
+			ctx, cancel := context.WithTimeout(ctx, t.mode.roundTripTimeout)
 			defer cancel()
 
 			_, err := t.conn.Exec(ctx, s.opts.migrations[has])
 			// Update the version after the migration has run, because some databases commit schema changes
 			// immediately.
-			t.exec(`UPDATE plane SET version = $1`, has+1)
+			t.queueExec(`UPDATE plane SET version = $1`, has+1)
 			return wrapDBError(err)
 		})
 	}

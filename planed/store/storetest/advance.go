@@ -15,8 +15,8 @@ import (
 func admitInAdvance(t *testing.T, s store.Store) *Box {
 	t.Helper()
 	b := &Box{Secret: secret.New("fm_"), Instance: "a", Body: Running()}
-	a, err := s.Admit(t.Context(), machine.Admission{By: Owner, Installation: secret.New("").Digest(), Credential: b.Secret.Digest(),
-		ExpiresAt: Base.Add(time.Hour)}, Base)
+	a, err := s.Admit(t.Context(), machine.Admission{By: Owner, Installation: secret.New("").Digest(), CredentialDigest: b.Secret.Digest(),
+		AdvanceExpiresAt: Base.Add(time.Hour)}, Base)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -33,14 +33,14 @@ type joiner struct {
 func newJoiner(address string) joiner { return joiner{secret.New(""), secret.New("fm_"), address} }
 
 func (j joiner) try(t *testing.T, s store.Store, b *Box, at time.Time) (machine.RotationOutcome, error) {
-	return s.Rotate(t.Context(), store.Rotation{Machine: b.ID, Presented: machine.Bearer(b.Secret.Digest()), Generation: 2, Digest: j.own.Digest(), At: at,
+	return s.StageRotation(t.Context(), store.CredentialRotation{Machine: b.ID, Presented: machine.Bearer(b.Secret.Digest()), NewGeneration: 2, NewSecretDigest: j.own.Digest(), At: at,
 		Join: &machine.JoinRequest{Installation: j.installation.Digest(), SealedAudienceKey: []byte(j.address)}})
 }
 
 func (j joiner) join(t *testing.T, s store.Store, b *Box, at time.Time, want machinecred.Validity) {
 	t.Helper()
 	did, err := j.try(t, s, b, at)
-	if err != nil || did.Validity != want || did.Joined != (want == machinecred.Current) {
+	if err != nil || did.PresentedValidity != want || did.Joined != (want == machinecred.Current) {
 		t.Fatalf("got %+v, %v; want the standing %v", did, err, want)
 	}
 }
@@ -82,7 +82,7 @@ func admissionWorksOnce(t *testing.T, f Fixture) { // R7
 	}
 
 	// The record belongs to the installation that has joined.
-	again, err := s.Admit(t.Context(), machine.Admission{By: Owner, Installation: second.installation.Digest(), Credential: secret.New("").Digest()}, Base)
+	again, err := s.Admit(t.Context(), machine.Admission{By: Owner, Installation: second.installation.Digest(), CredentialDigest: secret.New("").Digest()}, Base)
 	if err != nil || again.Outcome != machinecred.AdmitInUse || again.Row.ID != b.ID {
 		t.Fatalf("%+v, %v", again, err)
 	}
@@ -114,7 +114,7 @@ func admissionExpires(t *testing.T, f Fixture) { // R7
 		}
 	}
 
-	if _, err := s.Edit(t.Context(), b.ID, store.Change{By: Owner, At: end, Delete: true}); err != nil {
+	if _, err := s.EditMachine(t.Context(), b.ID, store.MachineChange{By: Owner, At: end, Delete: true}); err != nil {
 		t.Fatal(err)
 	}
 	j.join(t, s, b, end, machinecred.Revoked)

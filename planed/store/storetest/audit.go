@@ -20,7 +20,7 @@ func manyEntries(t *testing.T, s store.Store, n int) {
 		wg.Go(func() {
 			for j := range n / 100 {
 				name := fmt.Sprintf("n%d-%d", i, j)
-				if _, err := s.Edit(t.Context(), b.ID, store.Change{By: Owner, At: Base, Rename: &name}); err != nil {
+				if _, err := s.EditMachine(t.Context(), b.ID, store.MachineChange{By: Owner, At: Base, NewName: &name}); err != nil {
 					t.Error(err)
 				}
 			}
@@ -45,7 +45,7 @@ func auditPrune(t *testing.T, f Fixture) {
 
 	last := all.Entries[4500]
 	prune := func(from uint64, through wire.AuditHead) (uint64, error) {
-		return s.PruneAudit(t.Context(), store.AuditPrune{Actor: "local:test", At: Base, From: from, Through: through})
+		return s.PruneAudit(t.Context(), store.AuditPrune{Actor: "local:test", At: Base, FirstExportedSeq: from, Through: through})
 	}
 
 	for name, c := range map[string]struct {
@@ -53,7 +53,7 @@ func auditPrune(t *testing.T, f Fixture) {
 		through wire.AuditHead
 	}{
 		"another chain":   {1, wire.AuditHead{Seq: last.Seq, Hash: last.PrevHash}},
-		"missing entries": {2, audit.Head(last)},
+		"missing entries": {2, audit.HeadAt(last)},
 		"a later entry":   {1, wire.AuditHead{Seq: 9999, Hash: last.Hash}},
 	} {
 		if n, err := prune(c.from, c.through); n != 0 || !errors.Is(err, store.ErrAuditCopyMismatch) {
@@ -64,7 +64,7 @@ func auditPrune(t *testing.T, f Fixture) {
 	if s.Stats() != before {
 		t.Errorf("a refused removal changed the log: %+v", s.Stats())
 	}
-	if n, err := prune(1, audit.Head(last)); n != last.Seq || err != nil {
+	if n, err := prune(1, audit.HeadAt(last)); n != last.Seq || err != nil {
 		t.Fatalf("%d entries removed, %v, want %d", n, err, last.Seq)
 	}
 
@@ -75,7 +75,7 @@ func auditPrune(t *testing.T, f Fixture) {
 			t.Fatal(err)
 		}
 
-		head, size := audit.Head(last), 0
+		head, size := audit.HeadAt(last), 0
 		for _, e := range rest.Entries {
 			if head, err = audit.VerifyNext(head, e); err != nil {
 				t.Fatalf("%s: %v", when, err)
@@ -98,7 +98,7 @@ func auditPrune(t *testing.T, f Fixture) {
 	}
 
 	check("after the removal")
-	if n, err := prune(1, audit.Head(last)); n != 0 || err != nil {
+	if n, err := prune(1, audit.HeadAt(last)); n != 0 || err != nil {
 		t.Errorf("repeating the prune removed %d entries, want 0: %v", n, err)
 	}
 

@@ -12,19 +12,19 @@ func changedMachineDoesNotGetOrder(t *testing.T, f Fixture) { // R53
 	frozen, moved, renamed, unselected, unexplained := r.boxes[0], r.boxes[1], r.boxes[2], r.boxes[3], r.boxes[4]
 	early := r.boxes[5] // is relabeled before the orders arrive
 
-	edit := func(b *Box, change store.Change) {
+	edit := func(b *Box, change store.MachineChange) {
 		change.By = Owner
 		change.At = r.now
-		if _, err := r.s.Edit(t.Context(), b.ID, change); err != nil {
+		if _, err := r.s.EditMachine(t.Context(), b.ID, change); err != nil {
 			t.Fatal(err)
 		}
 	}
 
 	label := func(b *Box, key, value string) {
-		edit(b, store.Change{Label: &store.LabelChange{Set: map[string]string{key: value}}})
+		edit(b, store.MachineChange{Label: &store.LabelChange{Set: map[string]string{key: value}}})
 	}
 	label(moved, "customer", "a")
-	edit(renamed, store.Change{Rename: new("till-1")})
+	edit(renamed, store.MachineChange{NewName: new("till-1")})
 	bases := map[*Box]*wire.OrderBasis{frozen: {}, moved: {EachEntryName: "customer=a"}, renamed: {EachEntryName: "till-1"}, unselected: {}, early: {}}
 	mark := version("till", 2)
 	about := &wire.BatchAbout{Kind: wire.KindRelease, LabelSelector: "role=kiosk", Release: &mark}
@@ -48,7 +48,7 @@ func changedMachineDoesNotGetOrder(t *testing.T, f Fixture) { // R53
 	label(unexplained, "fleet.freeze", "till")
 	label(moved, "customer", "b")
 	label(unselected, "role", "office")
-	edit(renamed, store.Change{Rename: new("till-2")})
+	edit(renamed, store.MachineChange{NewName: new("till-2")})
 	for b := range bases {
 		r.waits(b, "till2", wire.OrderOutdated)
 		r.gets(b, "")

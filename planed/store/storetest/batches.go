@@ -170,7 +170,7 @@ func (r *rollout) gets(b *Box, want string, have ...string) {
 
 func (r *rollout) report(b *Box, id string, report *wire.OrderReport) {
 	r.Helper()
-	if _, err := r.s.ReportOrder(r.Context(), b.request(r.now), id, report); err != nil {
+	if _, err := r.s.ApplyOrderReport(r.Context(), b.request(r.now), id, report); err != nil {
 		r.Fatal(err)
 	}
 }
@@ -281,7 +281,7 @@ func failedCanaryEndsBatchUntilRetry(t *testing.T, f Fixture) {
 	}
 	r.gets(b[3], "")
 	r.is(wire.BatchFailed, "cancelled:3 done:1")
-	if n := r.s.CountOrders(); n != (store.OrderCounts{}) || r.audited("batch.fail") != 1 {
+	if n := r.s.CountUnfinishedOrders(); n != (store.OrderCounts{}) || r.audited("batch.fail") != 1 {
 		t.Errorf("%+v, with %d entries for the failure", n, r.audited("batch.fail"))
 	}
 	ended, err := r.s.Batches(t.Context(), store.BatchFilter{EndedSince: Base, Limit: 9, Now: Base}, Owner)
@@ -349,7 +349,7 @@ func parallelClaimsShareTheSlots(t *testing.T, f Fixture) {
 	var claims sync.WaitGroup
 	for _, b := range r.boxes {
 		claims.Go(func() {
-			if _, err := r.s.ClaimOrder(t.Context(), b.request(Base.Add(time.Hour)), order.Claim{Idle: true}); err != nil {
+			if _, err := r.s.ClaimOrder(t.Context(), b.request(Base.Add(time.Hour)), order.Claim{MachineIdle: true}); err != nil {
 				t.Error(err)
 			}
 		})

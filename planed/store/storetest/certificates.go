@@ -18,7 +18,7 @@ import (
 func credentialKinds(t *testing.T, fx Fixture) { // R23, R27
 	ctx := t.Context()
 	s := fx.Open(t)
-	a, err := s.Admit(ctx, machine.Admission{By: Owner, Installation: secret.New("").Digest(), Credential: secret.FromString("fm_1").Digest(), Name: "box"}, Base)
+	a, err := s.Admit(ctx, machine.Admission{By: Owner, Installation: secret.New("").Digest(), CredentialDigest: secret.FromString("fm_1").Digest(), Name: "box"}, Base)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -33,7 +33,7 @@ func credentialKinds(t *testing.T, fx Fixture) { // R23, R27
 		did, err := s.CheckIn(ctx, store.CheckIn{
 			Machine: id,
 			CheckIn: machine.CheckIn{Presented: by, Header: wire.CheckInHeader{AgentRunID: "i", Seq: seq}, At: Base.Add(time.Minute)},
-			Body: func() (*wire.CheckBody, error) {
+			DecodeBody: func() (*wire.CheckBody, error) {
 				return &wire.CheckBody{Lifecycle: wire.Lifecycle{State: wire.ReportedRunning}}, nil
 			},
 		})
@@ -46,19 +46,19 @@ func credentialKinds(t *testing.T, fx Fixture) { // R23, R27
 
 	certify := func(bearer, presented, key secret.Digest) machinecred.Validity {
 		t.Helper()
-		did, err := s.Certify(ctx, store.Certification{
+		did, err := s.AuthorizeCertificate(ctx, store.Certification{
 			Machine:     id,
-			CertRequest: machine.CertRequest{Bearer: bearer, PresentedKey: presented, NewKey: key, ExpiresAt: Base.Add(8 * time.Hour), At: Base},
+			CertRequest: machine.CertRequest{BearerDigest: bearer, ClientCertKeyDigest: presented, NewKeyDigest: key, CertExpiresAt: Base.Add(8 * time.Hour), At: Base},
 		})
 		if err != nil && !errors.Is(err, machinecred.ErrSuperseded) {
 			t.Fatal(err)
 		}
-		return did.Validity
+		return did.PresentedValidity
 	}
 
 	ask := func(r machinecred.Kind) {
 		t.Helper()
-		if _, err := s.Edit(ctx, id, store.Change{By: Owner, At: Base, Request: &machine.Request{Kind: "rotate", CredentialKind: r}}); err != nil {
+		if _, err := s.EditMachine(ctx, id, store.MachineChange{By: Owner, At: Base, Request: &machine.Request{Kind: "rotate", TargetCredentialKind: r}}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -74,16 +74,16 @@ func credentialKinds(t *testing.T, fx Fixture) { // R23, R27
 			t.Errorf("%s: standing %d, want %d", what, got, want)
 		}
 	}
-	cert := machine.PresentedCredential{Digest: key, IsKey: true}
+	cert := machine.PresentedCredential{Digest: key, IsCertKey: true}
 
 	is("the bearer", checkIn(machine.Bearer(one)), machinecred.Current)
 	is("a first key that no person asked for", certify(one, secret.Digest{}, key), machinecred.Barred)
 	is("an unknown machine", func() machinecred.Validity {
-		did, err := s.Certify(ctx, store.Certification{Machine: "m_aaaaaaaaaaaaaaaaaaaaaaaaaa", CertRequest: machine.CertRequest{Bearer: one, NewKey: key}})
+		did, err := s.AuthorizeCertificate(ctx, store.Certification{Machine: "m_aaaaaaaaaaaaaaaaaaaaaaaaaa", CertRequest: machine.CertRequest{BearerDigest: one, NewKeyDigest: key}})
 		if err != nil {
 			t.Fatal(err)
 		}
-		return did.Validity
+		return did.PresentedValidity
 	}(), machinecred.Unknown)
 
 	ask(machinecred.MutualTLS)
@@ -101,26 +101,26 @@ func credentialKinds(t *testing.T, fx Fixture) { // R23, R27
 	is("a renewal", certify(one, secret.Digest{}, key), machinecred.Current)
 	is("a thief's key", certify(one, secret.Digest{}, thiefs), machinecred.Barred)
 	if n, err := s.CertificateLifetimes(Base, []time.Duration{time.Hour, 9 * time.Hour}); err != nil ||
-		n.Machines != 1 || n.CountByBound[0] != 0 || n.CountByBound[1] != 1 || n.TotalSecondsLeft != 8*3600 {
+		n.Machines != 1 || n.CumulativeCounts[0] != 0 || n.CumulativeCounts[1] != 1 || n.TotalSecondsLeft != 8*3600 {
 		t.Errorf("%+v", n)
 	}
 
 	m, err := s.Machine(ctx, id)
-	if err != nil || m.BarredAt.IsZero() || !m.CertifiedTo.Equal(Base.Add(8*time.Hour)) {
+	if err != nil || m.BarredBearerSeenAt.IsZero() || !m.CertExpiresAt.Equal(Base.Add(8*time.Hour)) {
 		t.Errorf("%+v %v", m, err)
 	}
 
-	if did, err := s.Rotate(ctx, store.Rotation{
-		Machine:    id,
-		Presented:  machine.Bearer(one),
-		Generation: 2,
-		Digest:     two,
-		At:         Base,
-	}); err != nil || did.Validity != machinecred.Barred {
+	if did, err := s.StageRotation(ctx, store.CredentialRotation{
+		Machine:         id,
+		Presented:       machine.Bearer(one),
+		NewGeneration:   2,
+		NewSecretDigest: two,
+		At:              Base,
+	}); err != nil || did.PresentedValidity != machinecred.Barred {
 		t.Error(did, err)
 	}
 
-	if did, err := s.Rotate(ctx, store.Rotation{Machine: id, Presented: cert, Generation: 2, Digest: two, At: Base}); err != nil || !did.Staged {
+	if did, err := s.StageRotation(ctx, store.CredentialRotation{Machine: id, Presented: cert, NewGeneration: 2, NewSecretDigest: two, At: Base}); err != nil || !did.Staged {
 		t.Error(did, err)
 	}
 
@@ -137,17 +137,17 @@ func credentialKinds(t *testing.T, fx Fixture) { // R23, R27
 	}
 
 	ask(machinecred.MutualTLS)
-	if _, err := s.Certify(ctx, store.Certification{
+	if _, err := s.AuthorizeCertificate(ctx, store.Certification{
 		Machine:     id,
-		CertRequest: machine.CertRequest{Bearer: two, NewKey: key, At: Base},
+		CertRequest: machine.CertRequest{BearerDigest: two, NewKeyDigest: key, At: Base},
 	}); !errors.Is(err, machinecred.ErrSuperseded) {
 		t.Errorf("certifying the old key again: %v, want ErrSuperseded", err)
 	}
 
-	again := machine.PresentedCredential{Digest: thiefs, IsKey: true}
+	again := machine.PresentedCredential{Digest: thiefs, IsCertKey: true}
 	is("another key", certify(two, secret.Digest{}, thiefs), machinecred.Current)
 	is("the new key's first use", checkIn(again), machinecred.Next)
-	if _, err := s.Edit(ctx, id, store.Change{By: Owner, At: Base, Delete: true}); err != nil {
+	if _, err := s.EditMachine(ctx, id, store.MachineChange{By: Owner, At: Base, Delete: true}); err != nil {
 		t.Fatal(err)
 	}
 

@@ -34,7 +34,7 @@ func colleagueAddsRoundOnOwnRights(t *testing.T, f Fixture) { // R52
 		if err != nil {
 			t.Fatal(err)
 		}
-		return did.Orders
+		return did.CancelledOrders
 	}
 
 	if err := submit(job, "", 0); err != nil {

@@ -32,19 +32,19 @@ func (a applicant) digest() secret.Digest {
 }
 
 func (a applicant) ask(t testing.TB, s store.Store, at time.Time) error {
-	return a.askFrom(t, s, at, enroll.Network{})
+	return a.askFrom(t, s, at, enroll.NetworkDigest{})
 }
 
-func (a applicant) askFrom(t testing.TB, s store.Store, at time.Time, from enroll.Network) error {
-	return s.Enroll(t.Context(), a.digest(), enroll.Request{
-		Installation:      a.installation.Digest(),
-		Credential:        a.cred.Digest(),
-		Poll:              a.poll.Digest(),
-		Report:            wire.EnrollReport{Host: "box", Account: "ops", Scope: "user"},
-		SealedAudienceKey: []byte("address"),
-		At:                at,
-		ExpiresAt:         at.Add(enroll.RequestLifetime),
-		From:              from,
+func (a applicant) askFrom(t testing.TB, s store.Store, at time.Time, from enroll.NetworkDigest) error {
+	return s.AddEnrollmentRequest(t.Context(), a.digest(), enroll.Request{
+		InstallationDigest: a.installation.Digest(),
+		CredentialDigest:   a.cred.Digest(),
+		PollSecretDigest:   a.poll.Digest(),
+		Report:             wire.EnrollReport{Host: "box", Account: "ops", Scope: "user"},
+		SealedAudienceKey:  []byte("address"),
+		RequestedAt:        at,
+		ExpiresAt:          at.Add(enroll.RequestLifetime),
+		SourceNetwork:      from,
 	})
 }
 
@@ -63,9 +63,11 @@ func enrollments(t *testing.T, f Fixture) { // R7
 	s := f.Open(t)
 	ctx := t.Context()
 	decide := func(a applicant, by machine.Requester, approve bool) (store.DecisionResult, error) {
-		return s.Decide(ctx, store.Decision{By: by, At: Base, Code: a.digest(), Approve: approve, SealedSigner: []byte("signer")})
+		return s.DecideEnrollment(ctx, store.EnrollmentDecision{By: by, At: Base, CodeDigest: a.digest(), Approve: approve, SealedSigner: []byte("signer")})
 	}
-	poll := func(a applicant, at time.Time) (store.PollResult, error) { return s.Poll(ctx, a.poll.Digest(), at) }
+	poll := func(a applicant, at time.Time) (store.EnrollmentStatus, error) {
+		return s.PollEnrollment(ctx, a.poll.Digest(), at)
+	}
 
 	a := apply(t, s, Base)
 	if p, err := poll(a, Base); err != nil || p.Machine != "" {
@@ -86,18 +88,18 @@ func enrollments(t *testing.T, f Fixture) { // R7
 	s = f.Open(t)
 	did, err := decide(a, Member, true)
 	if err != nil || did.Outcome != machinecred.AdmitNew || did.Row.Owner != "mo" ||
-		string(did.Request.SealedAudienceKey) != "address" || did.Row.Credential.Current != a.cred.Digest() {
+		string(did.Request.SealedAudienceKey) != "address" || did.Row.Credential.CurrentSecret != a.cred.Digest() {
 		t.Fatal(did, err)
 	}
 
 	f.Crash(t, s)
 	s = f.Open(t)
-	if _, err := s.Poll(ctx, a.cred.Digest(), Base); !errors.Is(err, store.ErrNotFound) {
+	if _, err := s.PollEnrollment(ctx, a.cred.Digest(), Base); !errors.Is(err, store.ErrNotFound) {
 		t.Fatal("poll with the credential instead of the poll secret, want ErrNotFound:", err)
 	}
 
 	p, err := poll(a, Base)
-	if err != nil || p.Machine != did.Row.ID || p.Generation != 1 || p.Owner != "mo" || string(p.SealedSigner) != "signer" {
+	if err != nil || p.Machine != did.Row.ID || p.CredentialGeneration != 1 || p.Owner != "mo" || string(p.SealedSigner) != "signer" {
 		t.Fatal(p, err)
 	}
 
@@ -150,7 +152,7 @@ func enrollments(t *testing.T, f Fixture) { // R7
 		}
 	}
 
-	if r, err := s.LookUpCode(ctx, again.digest(), Owner, Base); err != nil || r.Credential != again.cred.Digest() {
+	if r, err := s.LookUpCode(ctx, again.digest(), Owner, Base); err != nil || r.CredentialDigest != again.cred.Digest() {
 		t.Fatal(r, err)
 	}
 
@@ -175,9 +177,9 @@ func enrollments(t *testing.T, f Fixture) { // R7
 	// Approval must fail for a machine that has already used its credential, and the request must stay pending
 	// (R23).
 	if c, err := s.CheckIn(ctx, store.CheckIn{
-		Machine: did.Row.ID,
-		CheckIn: machine.CheckIn{Presented: machine.Bearer(a.cred.Digest()), Header: wire.CheckInHeader{AgentRunID: "i", Seq: 1}, At: Base},
-		Body:    func() (*wire.CheckBody, error) { b := Running(); return &b, nil },
+		Machine:    did.Row.ID,
+		CheckIn:    machine.CheckIn{Presented: machine.Bearer(a.cred.Digest()), Header: wire.CheckInHeader{AgentRunID: "i", Seq: 1}, At: Base},
+		DecodeBody: func() (*wire.CheckBody, error) { b := Running(); return &b, nil },
 	}); err != nil || c.Validity != machinecred.Current {
 		t.Fatal(c, err)
 	}
@@ -253,7 +255,7 @@ func guesses(t *testing.T, f Fixture) { // R7
 
 	var blocked *store.TooManyGuessesError
 	_, lookErr := s.LookUpCode(ctx, real.digest(), Member, Base)
-	_, decideErr := s.Decide(ctx, store.Decision{By: Member, At: Base, Code: real.digest(), Approve: true})
+	_, decideErr := s.DecideEnrollment(ctx, store.EnrollmentDecision{By: Member, At: Base, CodeDigest: real.digest(), Approve: true})
 	if !errors.As(lookErr, &blocked) || !errors.As(decideErr, &blocked) {
 		t.Fatal("correct code after too many wrong ones, want BlockedError:", lookErr, decideErr)
 	}
@@ -272,7 +274,7 @@ func guesses(t *testing.T, f Fixture) { // R7
 	join(t, s, Member.Person, wire.RoleMember, "SHA256:m")
 
 	// A sole owner cannot be locked, so an unlock with Since must also work for a person who is not locked.
-	for _, unlock := range [][]store.PersonChange{{{Lock: true}, {Unlock: true}}, {{Unlock: true, RevokeSince: Base.Add(time.Hour)}}} {
+	for _, unlock := range [][]store.PersonChange{{{Lock: true}, {Unlock: true}}, {{Unlock: true, RevokeAddedSince: Base.Add(time.Hour)}}} {
 		for _, c := range unlock {
 			if _, err := s.ChangePerson(ctx, change(c, Member.Person)); err != nil {
 				t.Fatal(err)
@@ -295,7 +297,7 @@ func floods(t *testing.T, f Fixture) { // R7
 	machines := make([]applicant, 8)
 	for i := range machines {
 		machines[i] = newApplicant()
-		if err := machines[i].askFrom(t, s, Base, enroll.Network{byte(min(i, 1))}); err != nil { // machine 0 shares the flood's network
+		if err := machines[i].askFrom(t, s, Base, enroll.NetworkDigest{byte(min(i, 1))}); err != nil { // machine 0 shares the flood's network
 			t.Fatal(err)
 		}
 	}
@@ -324,7 +326,7 @@ func floods(t *testing.T, f Fixture) { // R7
 	wg.Wait()
 	kept := func() (n int) {
 		for _, a := range append(flood, machines...) {
-			if _, err := s.Poll(t.Context(), a.poll.Digest(), Base); err == nil {
+			if _, err := s.PollEnrollment(t.Context(), a.poll.Digest(), Base); err == nil {
 				n++
 			}
 		}
@@ -337,7 +339,7 @@ func floods(t *testing.T, f Fixture) { // R7
 	}
 
 	for i, a := range machines {
-		if _, err := s.Poll(t.Context(), a.poll.Digest(), Base); err != nil {
+		if _, err := s.PollEnrollment(t.Context(), a.poll.Digest(), Base); err != nil {
 			t.Errorf("the request from machine %d was evicted: %v", i, err)
 		}
 	}
@@ -348,7 +350,7 @@ func floods(t *testing.T, f Fixture) { // R7
 		t.Errorf("%d requests are pending after a restart, %d were pending before", after, before)
 	}
 
-	if d, err := s.Decide(t.Context(), store.Decision{By: Member, At: Base, Code: machines[0].digest(), Approve: true}); err != nil || d.Row == nil {
+	if d, err := s.DecideEnrollment(t.Context(), store.EnrollmentDecision{By: Member, At: Base, CodeDigest: machines[0].digest(), Approve: true}); err != nil || d.Row == nil {
 		t.Errorf("%+v, %v", d, err)
 	}
 }
@@ -362,23 +364,23 @@ func imageRequests(t *testing.T, f Fixture) { // R7
 	a := newApplicant()
 	for range 2 {
 		unknown := secret.New("").Digest()
-		r := enroll.Request{Installation: a.installation.Digest(), Credential: a.cred.Digest(), Poll: unknown, SealedRequest: []byte("sealed"),
-			At: Base, ExpiresAt: Base.Add(enroll.ImageRequestLifetime)}
-		if err := s.Enroll(ctx, unknown, r); err != nil {
+		r := enroll.Request{InstallationDigest: a.installation.Digest(), CredentialDigest: a.cred.Digest(), PollSecretDigest: unknown, SealedImageRequest: []byte("sealed"),
+			RequestedAt: Base, ExpiresAt: Base.Add(enroll.ImageRequestLifetime)}
+		if err := s.AddEnrollmentRequest(ctx, unknown, r); err != nil {
 			t.Fatal(err)
 		}
 	}
 
 	wantListed := func(at time.Time, want int) {
 		t.Helper()
-		if got, err := s.ImageRequests(ctx, at); err != nil || len(got) != want || (want > 0 && string(got[0].SealedRequest) != "sealed") {
+		if got, err := s.PendingImageRequests(ctx, at); err != nil || len(got) != want || (want > 0 && string(got[0].SealedImageRequest) != "sealed") {
 			t.Fatalf("want %d requests, got %+v, %v", want, got, err)
 		}
 	}
 
 	wantMachine := func(credential secret.Text, want string) {
 		t.Helper()
-		if got, err := s.AdmittedAs(ctx, a.installation.Digest(), credential.Digest()); err != nil || got.Machine != want {
+		if got, err := s.FindAdmittedMachine(ctx, a.installation.Digest(), credential.Digest()); err != nil || got.Machine != want {
 			t.Fatalf("want the machine %q, got %+v, %v", want, got, err)
 		}
 	}
@@ -387,12 +389,12 @@ func imageRequests(t *testing.T, f Fixture) { // R7
 	wantListed(Base.Add(enroll.ImageRequestLifetime), 0)
 	wantMachine(a.cred, "")
 
-	did, err := s.Admit(ctx, machine.Admission{By: Member, Installation: a.installation.Digest(), Credential: a.cred.Digest()}, Base)
+	did, err := s.Admit(ctx, machine.Admission{By: Member, Installation: a.installation.Digest(), CredentialDigest: a.cred.Digest()}, Base)
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	if got, err := s.AdmittedAs(ctx, a.installation.Digest(), secret.New("fm_").Digest()); err != nil || !got.HasOtherCredential {
+	if got, err := s.FindAdmittedMachine(ctx, a.installation.Digest(), secret.New("fm_").Digest()); err != nil || !got.HasOtherCredential {
 		t.Fatalf("want the installation taken for another credential, got %+v, %v", got, err)
 	}
 

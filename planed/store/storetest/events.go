@@ -38,8 +38,8 @@ func recordedEvents(t *testing.T, f Fixture) {
 	b.send(t, s, b.Secret, hour(1))
 
 	for range 2 {
-		err := errors.Join(s.RecordPresence(ctx, []history.PresenceObservation{{Machine: b.ID, Absent: true, LastCheckIn: hour(1)}}),
-			s.RecordStart(ctx, machine.Epoch{LastAliveAt: hour(2), OpenedAt: hour(4)}, hour(4)))
+		err := errors.Join(s.RecordPresence(ctx, []history.PresenceObservation{{MachineID: b.ID, Absent: true, LastCheckIn: hour(1)}}),
+			s.RecordPlaneStart(ctx, machine.Epoch{DowntimeStartedAt: hour(2), StoreOpenedAt: hour(4)}, hour(4)))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -53,7 +53,7 @@ func recordedEvents(t *testing.T, f Fixture) {
 		t.Fatal(open, err)
 	}
 
-	if _, err := s.Edit(ctx, b.ID, store.Change{By: Owner, At: hour(5), Delete: true}); err != nil {
+	if _, err := s.EditMachine(ctx, b.ID, store.MachineChange{By: Owner, At: hour(5), Delete: true}); err != nil {
 		t.Fatal(err)
 	}
 	if open, err := s.OpenAbsences(ctx); err != nil || len(open) > 0 {

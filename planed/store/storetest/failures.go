@@ -25,7 +25,7 @@ func (r *rollout) unresolved(want ...string) {
 
 func (r *rollout) dismisses(d wire.Dismissal, by machine.Requester, want int) {
 	r.Helper()
-	if n, err := r.s.DismissOrders(r.Context(), d, by, r.now); n != want || err != nil {
+	if n, err := r.s.DismissFailedOrders(r.Context(), d, by, r.now); n != want || err != nil {
 		r.Errorf("%+v dismisses %d orders, want %d: %v", d, n, want, err)
 	}
 }
@@ -51,7 +51,7 @@ func failureNeedsAttentionUntilResolved(t *testing.T, f Fixture) {
 	r.runs(b[2], "up.1", 0)
 	r.now = r.now.Add(21 * 24 * time.Hour)
 	r.unresolved("up.1", "up.1", "up")
-	if _, err := r.s.Edit(t.Context(), b[3].ID, store.Change{Delete: true, By: Owner, At: r.now}); err != nil {
+	if _, err := r.s.EditMachine(t.Context(), b[3].ID, store.MachineChange{Delete: true, By: Owner, At: r.now}); err != nil {
 		t.Fatal(err)
 	}
 	r.dismisses(wire.Dismissal{All: true}, Owner, 2)

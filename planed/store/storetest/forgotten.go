@@ -33,7 +33,7 @@ func startedOrderIsNeverHandedOutAgain(t *testing.T, f Fixture) { // R38
 	is("running ")
 	f.Crash(t, r.s)
 	r.s = f.Open(t)
-	if offer := r.offer(box, order.Claim{Idle: true}); offer.Order != nil {
+	if offer := r.offer(box, order.Claim{MachineIdle: true}); offer.Order != nil {
 		t.Fatal("the machine gets the order that it has forgotten")
 	}
 	is("interrupted forgotten")

@@ -13,12 +13,12 @@ import (
 func ownInterval(t *testing.T, f Fixture) { // R9
 	s := f.Open(t)
 	b := newBox(t, s, Owner)
-	policy := machine.Policy{Interval: 30 * time.Second}
+	policy := machine.Policy{ConfiguredInterval: 30 * time.Second}
 	at := func(minutes int) time.Time { return Base.Add(time.Hour + time.Duration(minutes)*time.Minute) }
-	label := func(change store.LabelChange) { mustEdit(t, s, b.ID, store.Change{Label: &change}) }
+	label := func(change store.LabelChange) { mustEdit(t, s, b.ID, store.MachineChange{Label: &change}) }
 	checkIn := func(minutes int, want machine.OwnInterval) {
 		t.Helper()
-		if got := b.send(t, s, b.Secret, at(minutes)).Interval; got != want {
+		if got := b.send(t, s, b.Secret, at(minutes)).OwnInterval; got != want {
 			t.Errorf("minute %d: the machine is told %d minutes, want %d", minutes, got, want)
 		}
 	}

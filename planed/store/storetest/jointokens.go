@@ -17,7 +17,7 @@ func joinTokens(t *testing.T, f Fixture) { // R26
 	s := f.Open(t)
 	token := secret.New(wire.JoinTokenPrefix).Digest()
 	adopt := func(kind string, h engine.VersionDigest, at time.Time) error {
-		_, err := s.UpdateRotation(t.Context(), kind, secret.Digest{}, func(st *engine.State) ([]audit.Event, error) { return st.Adopt(h, nil, at) })
+		_, err := s.UpdateRotation(t.Context(), kind, secret.Digest{}, func(st *engine.State) ([]audit.Event, error) { return st.AdoptLocalValues(h, nil, at) })
 		return err
 	}
 
@@ -33,13 +33,13 @@ func joinTokens(t *testing.T, f Fixture) { // R26
 		t.Errorf("got %+v and %v", all, err)
 	}
 
-	if _, err := s.JoinToken(t.Context(), token, later); err != nil {
+	if _, err := s.MachineForJoinToken(t.Context(), token, later); err != nil {
 		t.Error(err)
 	}
 	if err := s.RevokeImageToken(t.Context(), token, Member, later); err != nil {
 		t.Error(err)
 	}
-	if _, err := s.JoinToken(t.Context(), token, later); !errors.Is(err, store.ErrNotFound) {
+	if _, err := s.MachineForJoinToken(t.Context(), token, later); !errors.Is(err, store.ErrNotFound) {
 		t.Errorf("after the end, got %v", err)
 	}
 }

@@ -26,28 +26,28 @@ func ManyBoxes(t testing.TB, s Importer, n int) (boxes []*Box) {
 	invitation := secret.New("fi_").Digest()
 	until := Base.Add(time.Hour)
 	err := s.Invite(t.Context(), store.Invitation{
-		Actor:     "local:test",
-		Digest:    invitation,
-		Person:    Owner.Person,
-		Role:      wire.RoleOwner,
-		At:        Base,
-		ExpiresAt: until,
+		InvitedBy:     "local:test",
+		Digest:        invitation,
+		InvitedPerson: Owner.Person,
+		Role:          wire.RoleOwner,
+		At:            Base,
+		ExpiresAt:     until,
 	})
 	if err == nil {
 		_, err = s.Login(t.Context(), store.Login{
-			Fingerprint: "SHA256:d",
-			Key:         "k",
-			Invitation:  invitation,
-			Session:     secret.New("fs_").Digest(),
-			At:          Base,
-			ExpiresAt:   until,
+			Fingerprint:      "SHA256:d",
+			Key:              "k",
+			Invitation:       invitation,
+			NewSessionDigest: secret.New("fs_").Digest(),
+			At:               Base,
+			ExpiresAt:        until,
 		})
 	}
 
 	var rows []*machine.Row
 	for range n {
 		b := &Box{ID: wire.NewMachineID(), Secret: secret.New("fm_")}
-		r, _ := machine.New(b.ID, machine.Admission{By: Owner, Installation: secret.New("").Digest(), Credential: b.Secret.Digest()}, Base)
+		r, _ := machine.New(b.ID, machine.Admission{By: Owner, Installation: secret.New("").Digest(), CredentialDigest: b.Secret.Digest()}, Base)
 		r.Credential.EverAccepted = true
 		boxes, rows = append(boxes, b), append(rows, r)
 	}
@@ -134,5 +134,5 @@ func BenchmarkBatch(b *testing.B, s Importer) {
 		return err
 	})
 	later := store.Selection{Now: Base.Add(time.Hour)}
-	repeat("Overdue", func() error { return s.OverdueOrders(ctx, later, Owner, func(*order.Order, *machine.Row) {}) })
+	repeat("Overdue", func() error { return s.EachOverdueOrder(ctx, later, Owner, func(*order.Order, *machine.Row) {}) })
 }

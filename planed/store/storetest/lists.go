@@ -13,10 +13,10 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-func mustEdit(t *testing.T, s store.Store, id string, ch store.Change) {
+func mustEdit(t *testing.T, s store.Store, id string, ch store.MachineChange) {
 	t.Helper()
 	ch.By, ch.At = Owner, Base
-	if _, err := s.Edit(t.Context(), id, ch); err != nil {
+	if _, err := s.EditMachine(t.Context(), id, ch); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -47,7 +47,7 @@ func selectionFollowsChanges(t *testing.T, f Fixture) {
 	s, now := f.Open(t), Base.Add(time.Hour)
 	add := func(by machine.Requester, name, env string, lastCheckIn time.Time, blockers ...string) *Box {
 		b := newBox(t, s, by)
-		mustEdit(t, s, b.ID, store.Change{Label: &store.LabelChange{Set: map[string]string{"env": env}}})
+		mustEdit(t, s, b.ID, store.MachineChange{Label: &store.LabelChange{Set: map[string]string{"env": env}}})
 		b.Body = Running(blockers...)
 		b.Body.HostName, b.Body.AgentVersion = name, "v-"+env
 		b.send(t, s, b.Secret, lastCheckIn)
@@ -57,23 +57,23 @@ func selectionFollowsChanges(t *testing.T, f Fixture) {
 	add(Member, "web", "test", Base)
 	db := add(Owner, "db", "prod", now, "disk_floor")
 	moved, gone := add(Member, "old", "old", now), add(Owner, "gone", "old", now)
-	mustEdit(t, s, newBox(t, s, Owner).ID, store.Change{Rename: new("new")})
+	mustEdit(t, s, newBox(t, s, Owner).ID, store.MachineChange{NewName: new("new")})
 
 	old := store.Selection{Labels: wire.Selector{{Key: "env", Value: "old"}}}
 	outdated, err := s.FindMachines(t.Context(), old, wire.MachineSortKey{}, 9)
 	if err != nil || len(outdated) != 2 {
 		t.Fatal(outdated, err)
 	}
-	mustEdit(t, s, moved.ID, store.Change{Rename: new("web2")})
-	mustEdit(t, s, moved.ID, store.Change{Label: &store.LabelChange{Set: map[string]string{"rack": "7"}, Remove: []string{"env"}}})
-	mustEdit(t, s, gone.ID, store.Change{Delete: true})
+	mustEdit(t, s, moved.ID, store.MachineChange{NewName: new("web2")})
+	mustEdit(t, s, moved.ID, store.MachineChange{Label: &store.LabelChange{Set: map[string]string{"rack": "7"}, Remove: []string{"env"}}})
+	mustEdit(t, s, gone.ID, store.MachineChange{Delete: true})
 	if err := s.ReadMachines(t.Context(), old, outdated, func(r *machine.Row) error { return fmt.Errorf("%s is still selected", r.Name) }); err != nil {
 		t.Error(err)
 	}
 
 	check := func() {
 		for name, want := range map[string]bool{"old": true, "gone": true, "web": false, "web2": false, "new": false} {
-			if got, err := s.IsNameRetired(t.Context(), name); got != want || err != nil {
+			if got, err := s.IsFormerMachineName(t.Context(), name); got != want || err != nil {
 				t.Errorf("IsRetired(%q) = %t, %v, want %t", name, got, err, want)
 			}
 		}
@@ -85,8 +85,8 @@ func selectionFollowsChanges(t *testing.T, f Fixture) {
 			{store.Selection{}, "db new web web web2"},
 			{store.Selection{Name: "web"}, "web web"},
 			{store.Selection{Name: "old"}, ""},
-			{store.Selection{Prefix: "we"}, "web web web2"},
-			{store.Selection{Prefix: db.ID[:20]}, "db"},
+			{store.Selection{NameOrIDPrefix: "we"}, "web web web2"},
+			{store.Selection{NameOrIDPrefix: db.ID[:20]}, "db"},
 			{store.Selection{NamePrefix: "m"}, ""},
 			{store.Selection{Owner: "mo"}, "web web2"},
 			{old, ""},
@@ -97,7 +97,7 @@ func selectionFollowsChanges(t *testing.T, f Fixture) {
 			{store.Selection{Presence: wire.Never}, "new"},
 			{store.Selection{Lifecycle: wire.LifecycleUnknown}, "web"},
 			{store.Selection{Readiness: wire.Blocked}, "db"},
-			{store.Selection{Accepting: new(true)}, "web web2"},
+			{store.Selection{AcceptsWork: new(true)}, "web web2"},
 		} {
 			c.sel.Now = now
 			if got := selected(t, s, c.sel); got != c.want {
@@ -107,12 +107,12 @@ func selectionFollowsChanges(t *testing.T, f Fixture) {
 
 		c, err := s.MachineStats(t.Context(), store.Selection{Now: now}, "env")
 		if err != nil || c.Counts != (store.Counts{All: 5, Present: 3, Absent: 1, NeverCheckedIn: 1, Silent: 1, Blocked: 1, Accepting: 2}) ||
-			len(c.Groups) != 2 || c.Groups["prod"].Blocked != 1 || c.Groups["test"].Silent != 1 || c.Ungrouped.All != 2 || c.Blockers["disk_floor"] != 1 {
+			len(c.ByLabelValue) != 2 || c.ByLabelValue["prod"].Blocked != 1 || c.ByLabelValue["test"].Silent != 1 || c.Ungrouped.All != 2 || c.MachinesByBlocker["disk_floor"] != 1 {
 			t.Errorf("%+v, %v", c, err)
 		}
 
 		for prefix, want := range map[string]string{"": "env rack", "r": "rack", "env=": "env=prod env=test", "env=t": "env=test", "@owner=": ""} {
-			if got, err := s.Labels(t.Context(), prefix, 2); err != nil || strings.Join(got, " ") != want {
+			if got, err := s.CompleteLabels(t.Context(), prefix, 2); err != nil || strings.Join(got, " ") != want {
 				t.Errorf("labels for %q: %q, %v", prefix, got, err)
 			}
 		}
@@ -137,7 +137,7 @@ func auditSinceWithClockSetBack(t *testing.T, f Fixture) {
 		for range 210 {
 			group.Go(func() {
 				for range 10 {
-					a := machine.Admission{By: Owner, Installation: secret.New("").Digest(), Credential: secret.New("").Digest()}
+					a := machine.Admission{By: Owner, Installation: secret.New("").Digest(), CredentialDigest: secret.New("").Digest()}
 					if _, err := s.Admit(t.Context(), a, Base); err != nil {
 						t.Error(err)
 					}
@@ -161,7 +161,7 @@ func auditSinceWithClockSetBack(t *testing.T, f Fixture) {
 }
 
 func behindMarksOnlyAbsent(t *testing.T, f Fixture) { // R22
-	s, policy := f.Open(t), machine.Policy{Interval: 30 * time.Second}
+	s, policy := f.Open(t), machine.Policy{ConfiguredInterval: 30 * time.Second}
 	defer s.Close()
 
 	b := newBox(t, s, Owner)
@@ -180,7 +180,7 @@ func behindMarksOnlyAbsent(t *testing.T, f Fixture) { // R22
 		{"back, and absent again", func(at time.Time) error { b.send(t, s, b.Secret, at); return nil }, 6 * time.Minute, time.Hour, false},
 	} {
 		if step.do == nil {
-			step.do = func(at time.Time) error { return s.NoteBehind(t.Context(), b.ID, policy, at) }
+			step.do = func(at time.Time) error { return s.RecordStaleCredential(t.Context(), b.ID, policy, at) }
 		}
 		if err := step.do(last.Add(step.at)); err != nil {
 			t.Fatal(err)
@@ -190,7 +190,7 @@ func behindMarksOnlyAbsent(t *testing.T, f Fixture) { // R22
 		stats, err := s.MachineStats(t.Context(), all, "")
 		view := row(t, s, b.ID).View(policy, s.Epoch(), all.Now)
 		all.Blocker = wire.ConcernBehind
-		found, counted, listed := selected(t, s, all) != "", stats.Blockers[all.Blocker] == 1, len(view.Readiness.Blockers) == 1
+		found, counted, listed := selected(t, s, all) != "", stats.MachinesByBlocker[all.Blocker] == 1, len(view.Readiness.Blockers) == 1
 		if got := [3]bool{found, counted, listed}; err != nil || got != [3]bool{step.shown, step.shown, step.shown} {
 			t.Errorf("%s: found, counted and listed are %v: %v", step.name, got, err)
 		}

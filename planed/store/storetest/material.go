@@ -23,14 +23,14 @@ func gated(t *testing.T, s store.Store, b *Box, version int64, retiring bool, at
 	b.Seq++
 	did, err := s.CheckIn(t.Context(), store.CheckIn{Machine: b.ID,
 		CheckIn: machine.CheckIn{
-			Presented:    machine.Bearer(b.Secret.Digest()),
-			Header:       wire.CheckInHeader{AgentRunID: b.Instance, Seq: b.Seq},
-			BodyDigest:   [16]byte{1},
-			At:           at,
-			GateVersion:  version,
-			GateRetiring: retiring,
+			Presented:         machine.Bearer(b.Secret.Digest()),
+			Header:            wire.CheckInHeader{AgentRunID: b.Instance, Seq: b.Seq},
+			BodyDigest:        [16]byte{1},
+			At:                at,
+			GateTokenVersion:  version,
+			GateTokenRetiring: retiring,
 		},
-		Body: func() (*wire.CheckBody, error) { return &b.Body, nil }})
+		DecodeBody: func() (*wire.CheckBody, error) { return &b.Body, nil }})
 	if err != nil || did.Validity != machinecred.Current {
 		t.Fatal(did, err)
 	}
@@ -53,13 +53,13 @@ var (
 // rollTo starts a rotation from version 1 to version 2 and advances it to the "roll" step.
 func rollTo(t *testing.T, s store.Store) {
 	t.Helper()
-	steer(t, s, func(st *engine.State) ([]audit.Event, error) { return st.Adopt(one, nil, Base) })
+	steer(t, s, func(st *engine.State) ([]audit.Event, error) { return st.AdoptLocalValues(one, nil, Base) })
 	steer(t, s, func(st *engine.State) ([]audit.Event, error) {
-		return st.Start(engine.StartRequest{By: Owner.Actor}, Base)
+		return st.Start(engine.StartRequest{By: Owner.AuditActor}, Base)
 	})
-	steer(t, s, func(st *engine.State) ([]audit.Event, error) { return nil, st.RecordNewValue(two) })
+	steer(t, s, func(st *engine.State) ([]audit.Event, error) { return nil, st.RecordNewDigest(two) })
 	steer(t, s, func(st *engine.State) ([]audit.Event, error) {
-		ev, _ := st.Advance(engine.Facts{ReplicasReady: true}, Base)
+		ev, _ := st.Advance(engine.Facts{ReplicasAcceptBoth: true}, Base)
 		return ev, nil
 	})
 }
@@ -80,29 +80,29 @@ func gateUses(t *testing.T, f Fixture) { // R26
 		gated(t, s, behind, 1, true, Base.Add(time.Duration(4+i)*time.Second))
 	}
 
-	if _, err := s.Edit(t.Context(), deleted.ID, store.Change{By: Owner, At: Base, Delete: true}); err != nil {
+	if _, err := s.EditMachine(t.Context(), deleted.ID, store.MachineChange{By: Owner, At: Base, Delete: true}); err != nil {
 		t.Fatal(err)
 	}
 
-	s.RecordCallerUse(wire.MaterialGate, wire.PathEnroll, Base.Add(5*time.Second))
-	s.RecordCallerUse(wire.MaterialGate, wire.PathEnroll, Base.Add(6*time.Second))
-	s.RecordMachineUse(wire.MaterialGate, behind.ID, Base.Add(7*time.Second))
-	s.RecordMachineUse(wire.MaterialGate, wire.NewMachineID(), Base) // unknown machine
+	s.RecordRetiringUseByPath(wire.MaterialGate, wire.PathEnroll, Base.Add(5*time.Second))
+	s.RecordRetiringUseByPath(wire.MaterialGate, wire.PathEnroll, Base.Add(6*time.Second))
+	s.RecordRetiringUse(wire.MaterialGate, behind.ID, Base.Add(7*time.Second))
+	s.RecordRetiringUse(wire.MaterialGate, wire.NewMachineID(), Base) // unknown machine
 
 	look := func(s store.Store) {
 		t.Helper()
-		got, err := s.TallyMachines(t.Context(), wire.MaterialGate, holding(2), nil)
-		if want := (engine.Tally{Total: 2, Moved: 1, Behind: 1, RetiringUses: 5, LastUseAt: Base.Add(7 * time.Second)}); err != nil || got != want {
+		got, err := s.TallyMachinesByVersion(t.Context(), wire.MaterialGate, holding(2), nil)
+		if want := (engine.Tally{Total: 2, OnTargetVersion: 1, Behind: 1, RetiringUses: 5, LastRetiringUseAt: Base.Add(7 * time.Second)}); err != nil || got != want {
 			t.Errorf("tally %+v, want %+v", got, want)
 		}
 
-		got, err = s.TallyMachines(t.Context(), wire.MaterialGate, holding(2), []string{behind.ID})
-		if want := (engine.Tally{Total: 2, Moved: 1, Excluded: 1, RetiringUses: 5, LastUseAt: Base.Add(2 * time.Second)}); err != nil || got != want {
+		got, err = s.TallyMachinesByVersion(t.Context(), wire.MaterialGate, holding(2), []string{behind.ID})
+		if want := (engine.Tally{Total: 2, OnTargetVersion: 1, Excluded: 1, RetiringUses: 5, LastRetiringUseAt: Base.Add(2 * time.Second)}); err != nil || got != want {
 			t.Errorf("tally with an excluded machine %+v, want %+v", got, want)
 		}
 
-		if c, err := s.UsageByPath(t.Context(), wire.MaterialGate); err != nil || len(c) != 1 ||
-			c[0] != (engine.PathUsage{Path: wire.PathEnroll, Uses: 2, LastUseAt: Base.Add(6 * time.Second)}) {
+		if c, err := s.RetiringUsesByPath(t.Context(), wire.MaterialGate); err != nil || len(c) != 1 ||
+			c[0] != (engine.RetiringPathUsage{Path: wire.PathEnroll, Uses: 2, LastUseAt: Base.Add(6 * time.Second)}) {
 			t.Errorf("callers: %+v", c)
 		}
 		if names, err := s.MachinesBehind(t.Context(), wire.MaterialGate, holding(2), 10); err != nil || !slices.Equal(names, []string{behind.ID}) {
@@ -110,7 +110,7 @@ func gateUses(t *testing.T, f Fixture) { // R26
 		}
 
 		r, err := s.Machine(t.Context(), behind.ID)
-		if err != nil || r.GateVersion != 1 || r.GateUses != (machine.RetiringUses{Count: 4, LastAt: Base.Add(7 * time.Second)}) {
+		if err != nil || r.GateTokenVersion != 1 || r.RetiringGateUses != (machine.RetiringUses{Count: 4, LastAt: Base.Add(7 * time.Second)}) {
 			t.Errorf("%+v, %v", r, err)
 		}
 	}
@@ -126,26 +126,26 @@ func gateUses(t *testing.T, f Fixture) { // R26
 
 	// A crash loses the unflushed use counts, but keeps the version that the machine last presented.
 	gated(t, s, behind, 2, false, Base.Add(8*time.Second))
-	s.RecordMachineUse(wire.MaterialGate, behind.ID, Base.Add(9*time.Second))
+	s.RecordRetiringUse(wire.MaterialGate, behind.ID, Base.Add(9*time.Second))
 	f.Crash(t, s)
 
 	s = f.Open(t)
-	if r, err := s.Machine(t.Context(), behind.ID); err != nil || r.GateVersion != 2 {
+	if r, err := s.Machine(t.Context(), behind.ID); err != nil || r.GateTokenVersion != 2 {
 		t.Errorf("%+v, %v", r, err)
 	}
 
 	// Aborting changes which version is retiring, so the use count restarts at zero.
-	steer(t, s, func(st *engine.State) ([]audit.Event, error) { return st.Abort(Owner.Actor, nil, Base) })
-	if got, err := s.TallyMachines(t.Context(), wire.MaterialGate, holding(1), nil); err != nil || got.RetiringUses != 0 || got.Behind != 2 || !got.LastUseAt.IsZero() {
+	steer(t, s, func(st *engine.State) ([]audit.Event, error) { return st.Abort(Owner.AuditActor, nil, Base) })
+	if got, err := s.TallyMachinesByVersion(t.Context(), wire.MaterialGate, holding(1), nil); err != nil || got.RetiringUses != 0 || got.Behind != 2 || !got.LastRetiringUseAt.IsZero() {
 		t.Errorf("after the abort: %+v", got)
 	}
 
-	if c, err := s.UsageByPath(t.Context(), wire.MaterialGate); err != nil || len(c) != 0 {
+	if c, err := s.RetiringUsesByPath(t.Context(), wire.MaterialGate); err != nil || len(c) != 0 {
 		t.Errorf("after the abort: %+v", c)
 	}
 
-	s.RecordMachineUse(wire.MaterialGate, behind.ID, Base)
-	if got, err := s.TallyMachines(t.Context(), wire.MaterialGate, holding(1), nil); err != nil || got.RetiringUses != 1 || !got.LastUseAt.Equal(Base) {
+	s.RecordRetiringUse(wire.MaterialGate, behind.ID, Base)
+	if got, err := s.TallyMachinesByVersion(t.Context(), wire.MaterialGate, holding(1), nil); err != nil || got.RetiringUses != 1 || !got.LastRetiringUseAt.Equal(Base) {
 		t.Errorf("after one new use: %+v, %v", got, err)
 	}
 	s.Close()
@@ -182,7 +182,7 @@ func steering(t *testing.T, f Fixture) { // R26
 	}
 
 	if _, err := s.UpdateRotation(t.Context(), wire.MaterialGate, session, func(st *engine.State) ([]audit.Event, error) {
-		return st.Exclude(Owner.Actor, []string{wire.PathCheckIn}, Base)
+		return st.Exclude(Owner.AuditActor, []string{wire.PathCheckIn}, Base)
 	}); err != nil {
 		t.Fatal(err)
 	}
@@ -192,7 +192,7 @@ func steering(t *testing.T, f Fixture) { // R26
 	st, err = s.RotationState(t.Context(), wire.MaterialGate)
 	if err != nil || !st.Running() || st.TargetVersion() != 2 || st.RetiringVersion() != 1 ||
 		!st.IsExcluded(wire.PathCheckIn) || !st.Accepts(2, two.Digest) || st.Accepts(2, one.Digest) ||
-		!st.Run.StartedAt.Equal(Base) || st.Run.StartedBy != Owner.Actor {
+		!st.Run.StartedAt.Equal(Base) || st.Run.StartedBy != Owner.AuditActor {
 		t.Fatalf("%+v, %+v, %v", st, st.Run, err)
 	}
 
@@ -224,12 +224,12 @@ func materialStandings(t *testing.T, f Fixture) { // R20, R26
 	ask(b.ID, next, machinecred.Unknown)
 	ask(wire.NewMachineID(), b.Secret, machinecred.Unknown)
 	ask("m_", b.Secret, machinecred.Unknown)
-	if _, err := s.Rotate(t.Context(), store.Rotation{
-		Machine:    b.ID,
-		Presented:  machine.Bearer(b.Secret.Digest()),
-		Generation: 2,
-		Digest:     next.Digest(),
-		At:         Base,
+	if _, err := s.StageRotation(t.Context(), store.CredentialRotation{
+		Machine:         b.ID,
+		Presented:       machine.Bearer(b.Secret.Digest()),
+		NewGeneration:   2,
+		NewSecretDigest: next.Digest(),
+		At:              Base,
 	}); err != nil {
 		t.Fatal(err)
 	}
@@ -241,7 +241,7 @@ func materialStandings(t *testing.T, f Fixture) { // R20, R26
 	f.Crash(t, s)
 	s = f.Open(t)
 	ask(b.ID, b.Secret, machinecred.Behind)
-	if _, err := s.Edit(t.Context(), b.ID, store.Change{By: Owner, At: Base, Delete: true}); err != nil {
+	if _, err := s.EditMachine(t.Context(), b.ID, store.MachineChange{By: Owner, At: Base, Delete: true}); err != nil {
 		t.Fatal(err)
 	}
 

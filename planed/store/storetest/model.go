@@ -58,7 +58,7 @@ func model(t *testing.T, fresh func(t *testing.T) Fixture) { // R20, R23
 		rt.Repeat(map[string]func(*rapid.T){
 			"admit": func(rt *rapid.T) {
 				m := &modelBox{inst: secret.New("").Digest(), secrets: []secret.Text{secret.New("fm_")}, current: 1}
-				a, err := s.Admit(t.Context(), machine.Admission{By: Owner, Installation: m.inst, Credential: m.secrets[0].Digest()}, now)
+				a, err := s.Admit(t.Context(), machine.Admission{By: Owner, Installation: m.inst, CredentialDigest: m.secrets[0].Digest()}, now)
 				if err != nil || a.Outcome != machinecred.AdmitNew {
 					rt.Fatal(a, err)
 				}
@@ -72,7 +72,7 @@ func model(t *testing.T, fresh func(t *testing.T) Fixture) { // R20, R23
 				}
 
 				next := secret.New("fm_")
-				a, err := s.Admit(t.Context(), machine.Admission{By: Owner, Installation: m.inst, Credential: next.Digest()}, now)
+				a, err := s.Admit(t.Context(), machine.Admission{By: Owner, Installation: m.inst, CredentialDigest: next.Digest()}, now)
 				switch {
 				case err != nil || a.Row.ID != m.box.ID:
 					rt.Fatal(a, err)
@@ -108,9 +108,9 @@ func model(t *testing.T, fresh func(t *testing.T) Fixture) { // R20, R23
 			"rotate": func(rt *rapid.T) {
 				m := pick(rt)
 				next := secret.New("fm_")
-				did, err := s.Rotate(t.Context(), store.Rotation{Machine: m.box.ID, Presented: machine.Bearer(m.secrets[m.current-1].Digest()),
-					Generation: int64(m.current + 1), Digest: next.Digest(), At: now})
-				if err != nil || did.Validity != m.want(m.current) || did.Staged == m.deleted {
+				did, err := s.StageRotation(t.Context(), store.CredentialRotation{Machine: m.box.ID, Presented: machine.Bearer(m.secrets[m.current-1].Digest()),
+					NewGeneration: int64(m.current + 1), NewSecretDigest: next.Digest(), At: now})
+				if err != nil || did.PresentedValidity != m.want(m.current) || did.Staged == m.deleted {
 					rt.Fatal(did, err)
 				}
 				if !m.deleted {
@@ -120,8 +120,8 @@ func model(t *testing.T, fresh func(t *testing.T) Fixture) { // R20, R23
 			},
 			"delete": func(rt *rapid.T) {
 				m := pick(rt)
-				_, err := s.Edit(t.Context(), m.box.ID, store.Change{By: Owner, At: now, Delete: true})
-				var gone *store.GoneError
+				_, err := s.EditMachine(t.Context(), m.box.ID, store.MachineChange{By: Owner, At: now, Delete: true})
+				var gone *store.MachineDeletedError
 				if m.deleted != errors.As(err, &gone) || (!m.deleted && err != nil) {
 					rt.Fatal(err)
 				}
@@ -145,7 +145,7 @@ func model(t *testing.T, fresh func(t *testing.T) Fixture) { // R20, R23
 			"": func(rt *rapid.T) {
 				for _, m := range boxes {
 					r, err := s.Machine(t.Context(), m.box.ID)
-					var gone *store.GoneError
+					var gone *store.MachineDeletedError
 					switch {
 					case m.deleted:
 						if !errors.As(err, &gone) {

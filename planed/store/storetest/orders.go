@@ -46,16 +46,16 @@ func (b *Box) request(at time.Time) store.MachineRequest {
 // none.
 func (b *Box) claim(t *testing.T, s store.Store, at time.Time, have ...string) string {
 	t.Helper()
-	did, err := s.ClaimOrder(t.Context(), b.request(at), order.Claim{OrderIDs: have, Idle: len(have) == 0})
-	if err != nil || did.Validity != machinecred.Current {
-		t.Fatal(did.Validity, err)
+	did, err := s.ClaimOrder(t.Context(), b.request(at), order.Claim{HeldOrderIDs: have, MachineIdle: len(have) == 0})
+	if err != nil || did.CredentialValidity != machinecred.Current {
+		t.Fatal(did.CredentialValidity, err)
 	}
 	if did.Order == nil {
 		return ""
 	}
 
-	if want := "sealed " + did.Order.ID; string(did.Sealed) != want {
-		t.Errorf("the encrypted text is %q, want %q", did.Sealed, want)
+	if want := "sealed " + did.Order.ID; string(did.SealedOrder) != want {
+		t.Errorf("the encrypted text is %q, want %q", did.SealedOrder, want)
 	}
 
 	return did.Order.ID
@@ -63,7 +63,7 @@ func (b *Box) claim(t *testing.T, s store.Store, at time.Time, have ...string) s
 
 func (b *Box) report(t *testing.T, s store.Store, id string, r wire.OrderReport) {
 	t.Helper()
-	if did, err := s.ReportOrder(t.Context(), b.request(Base), id, &r); err != nil || did.Validity != machinecred.Current || did.Order == nil {
+	if did, err := s.ApplyOrderReport(t.Context(), b.request(Base), id, &r); err != nil || did.CredentialValidity != machinecred.Current || did.Order == nil {
 		t.Fatal(did, err)
 	}
 }
@@ -119,7 +119,7 @@ func ordersSurviveCrash(t *testing.T, f Fixture) { // R36, R38, R39
 	s = f.Open(t)
 	defer s.Close()
 
-	if n := s.CountOrders(); n.Waiting != 1 || n.Claimed != 1 || n.Bytes != int64(len("sealed b")+len("sealed c")) {
+	if n := s.CountUnfinishedOrders(); n.Waiting != 1 || n.Claimed != 1 || n.UnfinishedBytes != int64(len("sealed b")+len("sealed c")) {
 		t.Errorf("%+v", n)
 	}
 	if r := row(t, s, b.ID); r.WaitingOrders != 1 || r.ClaimedOrders != 1 {
@@ -149,35 +149,35 @@ func ordersNeedCredential(t *testing.T, f Fixture) { // R13, R20
 	submit(t, s, b, "a", Owner, nil)
 	unauthenticated := *b
 	unauthenticated.Secret = secret.New("fm_")
-	if did, err := s.ClaimOrder(t.Context(), unauthenticated.request(Base), order.Claim{Idle: true}); err != nil ||
-		did.Validity != machinecred.Unknown || did.Order != nil {
+	if did, err := s.ClaimOrder(t.Context(), unauthenticated.request(Base), order.Claim{MachineIdle: true}); err != nil ||
+		did.CredentialValidity != machinecred.Unknown || did.Order != nil {
 		t.Error(did, err)
 	}
 
-	if did, err := s.ReportOrder(t.Context(), unauthenticated.request(Base), "a", &wire.OrderReport{State: wire.OrderInterrupted}); err != nil ||
-		did.Validity != machinecred.Unknown || did.Order != nil {
+	if did, err := s.ApplyOrderReport(t.Context(), unauthenticated.request(Base), "a", &wire.OrderReport{State: wire.OrderInterrupted}); err != nil ||
+		did.CredentialValidity != machinecred.Unknown || did.Order != nil {
 		t.Error(did, err)
 	}
 
 	other := newBox(t, s, Owner)
-	if did, err := s.ReportOrder(t.Context(), other.request(Base), "a", &wire.OrderReport{State: wire.OrderInterrupted}); err != nil || did.Order != nil {
+	if did, err := s.ApplyOrderReport(t.Context(), other.request(Base), "a", &wire.OrderReport{State: wire.OrderInterrupted}); err != nil || did.Order != nil {
 		t.Errorf("a report from the wrong machine was not ignored: %v, %v", did.Order, err)
 	}
 
 	// Claiming an order with the next secret promotes that secret, just as a check-in does.
 	next := secret.New("fm_")
-	if _, err := s.Rotate(t.Context(), store.Rotation{
-		Machine:    b.ID,
-		Presented:  machine.Bearer(b.Secret.Digest()),
-		Generation: 2,
-		Digest:     next.Digest(),
-		At:         Base,
+	if _, err := s.StageRotation(t.Context(), store.CredentialRotation{
+		Machine:         b.ID,
+		Presented:       machine.Bearer(b.Secret.Digest()),
+		NewGeneration:   2,
+		NewSecretDigest: next.Digest(),
+		At:              Base,
 	}); err != nil {
 		t.Fatal(err)
 	}
 
 	b.Secret = next
-	if did, err := s.ClaimOrder(t.Context(), b.request(Base), order.Claim{Idle: true}); err != nil || did.Validity != machinecred.Next || did.Order == nil {
+	if did, err := s.ClaimOrder(t.Context(), b.request(Base), order.Claim{MachineIdle: true}); err != nil || did.CredentialValidity != machinecred.Next || did.Order == nil {
 		t.Error(did, err)
 	}
 
@@ -192,9 +192,9 @@ func sameOrderIsSubmittedOnce(t *testing.T, f Fixture) { // R38
 
 	b := newBox(t, s, Owner)
 	first := submit(t, s, b, "a", Member, nil)
-	sub := &wire.OrderSubmission{MachineID: b.ID, ID: "a", ContentDigest: first.Content, ExpiresAt: wire.Time{Time: Base.Add(2 * time.Hour)}, SealedOrder: []byte("later")}
+	sub := &wire.OrderSubmission{MachineID: b.ID, ID: "a", ContentDigest: first.ContentDigest, ExpiresAt: wire.Time{Time: Base.Add(2 * time.Hour)}, SealedOrder: []byte("later")}
 	o, created, err := s.SubmitOrder(t.Context(), sub, Member, Base.Add(time.Minute))
-	if err != nil || created || o.Number != first.Number || !o.ExpiresAt.Equal(first.ExpiresAt) {
+	if err != nil || created || o.SeqNumber != first.SeqNumber || !o.ExpiresAt.Equal(first.ExpiresAt) {
 		t.Error(o, created, err)
 	}
 
@@ -264,17 +264,17 @@ func ordersEndWithRights(t *testing.T, f Fixture) { // R8, R36
 	}
 
 	to := "dana"
-	edit := func(name string, ch store.Change) {
+	edit := func(name string, ch store.MachineChange) {
 		t.Helper()
 		ch.By, ch.At = Owner, Base
-		if _, err := s.Edit(ctx, boxes[name].ID, ch); err != nil {
+		if _, err := s.EditMachine(ctx, boxes[name].ID, ch); err != nil {
 			t.Fatal(err)
 		}
 	}
 
-	edit("moved", store.Change{Transfer: &to})
-	edit("kept", store.Change{Transfer: &to, KeepOrders: true})
-	edit("deleted", store.Change{Delete: true})
+	edit("moved", store.MachineChange{TransferTo: &to})
+	edit("kept", store.MachineChange{TransferTo: &to, KeepOrdersOnTransfer: true})
+	edit("deleted", store.MachineChange{Delete: true})
 	wantStates(t, s, boxes["moved"], Base, "waits cancelled owner_changed", "has claimed")
 	wantStates(t, s, boxes["kept"], Base, "waits waiting", "has claimed")
 	wantStates(t, s, boxes["deleted"], Base, "waits cancelled machine_deleted", "has interrupted machine_deleted")
@@ -283,7 +283,7 @@ func ordersEndWithRights(t *testing.T, f Fixture) { // R8, R36
 	}
 
 	did, err := s.ChangePerson(ctx, change(store.PersonChange{Lock: true}, "ola"))
-	if err != nil || did.Orders != 1 || !slices.Equal(did.Distrusted, []string{"SHA256:ola"}) {
+	if err != nil || did.CancelledOrders != 1 || !slices.Equal(did.DistrustedKeys, []string{"SHA256:ola"}) {
 		t.Errorf("%+v, %v", did, err)
 	}
 
@@ -308,7 +308,7 @@ func newPersonGetsNoOrders(t *testing.T, f Fixture) { // R8
 	join(t, s, "ola", wire.RoleMember, "SHA256:o")
 	b := newBox(t, s, Owner)
 	submit(t, s, b, "a", Other, nil)
-	if did, err := s.ChangePerson(t.Context(), change(store.PersonChange{Remove: true}, "ola")); err != nil || did.Orders != 1 {
+	if did, err := s.ChangePerson(t.Context(), change(store.PersonChange{Remove: true}, "ola")); err != nil || did.CancelledOrders != 1 {
 		t.Fatal(did, err)
 	}
 
@@ -332,7 +332,7 @@ func ordersExpire(t *testing.T, f Fixture) {
 		t.Errorf("the machine gets order %s after it expired", id)
 	}
 
-	if n := s.CountOrders(); n != (store.OrderCounts{}) {
+	if n := s.CountUnfinishedOrders(); n != (store.OrderCounts{}) {
 		t.Errorf("%+v", n)
 	}
 	clean(t, s)
@@ -362,7 +362,7 @@ func ordersAreListedInPages(t *testing.T, f Fixture) {
 			if next == 0 {
 				return ids
 			}
-			filter.Before = next
+			filter.BeforeNumber = next
 		}
 
 		t.Fatal("pagination does not terminate")
@@ -381,7 +381,7 @@ func ordersAreListedInPages(t *testing.T, f Fixture) {
 		{store.OrderFilter{Submitter: "ola"}, Member, nil},
 		{store.OrderFilter{ID: "o2"}, Owner, []string{"o2"}},
 		{store.OrderFilter{State: wire.OrderDone}, Owner, nil},
-		{store.OrderFilter{Since: Base.Add(time.Second)}, Owner, nil},
+		{store.OrderFilter{SubmittedSince: Base.Add(time.Second)}, Owner, nil},
 		{store.OrderFilter{Machine: b.ID, ID: "o3"}, Member, []string{"o3"}},
 		{store.OrderFilter{Machine: b.ID, ID: "o3"}, Other, nil},
 		{store.OrderFilter{Machine: b.ID, ID: "none"}, Owner, nil},

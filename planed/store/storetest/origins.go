@@ -15,14 +15,14 @@ func keyOrigins(t *testing.T, f Fixture) { // R49
 	s := f.Open(t)
 	join(t, s, "dana", wire.RoleOwner, "SHA256:d")
 	by := Member
-	by.Session = join(t, s, "mo", wire.RoleMember, "SHA256:lost").Digest()
+	by.SessionDigest = join(t, s, "mo", wire.RoleMember, "SHA256:lost").Digest()
 	at := Base
 
 	apply := func(c store.PersonChange) {
 		t.Helper()
 		c.By = by
 		c.At = at
-		c.Name = "mo"
+		c.PersonName = "mo"
 		if _, err := s.ChangePerson(t.Context(), c); err != nil {
 			t.Fatal(err)
 		}
@@ -35,7 +35,7 @@ func keyOrigins(t *testing.T, f Fixture) { // R49
 		t.Fatal(err)
 	}
 
-	by.Session = session.Digest()
+	by.SessionDigest = session.Digest()
 	apply(store.PersonChange{AddKey: &store.Key{Fingerprint: "SHA256:last", Key: "ssh-ed25519 AAAA"}})
 	apply(store.PersonChange{RemoveKey: "SHA256:between"})
 
@@ -46,7 +46,7 @@ func keyOrigins(t *testing.T, f Fixture) { // R49
 	origins := map[string][]string{}
 	for _, p := range persons {
 		for _, k := range p.Keys {
-			origins[k.Fingerprint] = k.AddedWith
+			origins[k.Fingerprint] = k.AddedByKeys
 		}
 	}
 	if !slices.Equal(origins["SHA256:last"], []string{"SHA256:lost", "SHA256:between"}) || origins["SHA256:lost"] != nil {

@@ -95,9 +95,9 @@ func (m *pacingModel) submit(t *rapid.T, boxes []*pacedBox) {
 
 // claim asks for an order and acknowledges a stop. If "lost" is true, the answer does not reach the machine.
 func (m *pacingModel) claim(t *rapid.T, b *pacedBox, lost bool) {
-	c := order.Claim{Idle: !b.has}
+	c := order.Claim{MachineIdle: !b.has}
 	if b.has {
-		c.OrderIDs = []string{b.order}
+		c.HeldOrderIDs = []string{b.order}
 	}
 
 	if b.state == wire.OrderClaimed && !b.has {
@@ -131,7 +131,7 @@ func (m *pacingModel) claim(t *rapid.T, b *pacedBox, lost bool) {
 
 func (m *pacingModel) report(t *rapid.T, b *pacedBox, r *wire.OrderReport) {
 	for range 2 { // the first answer is lost
-		if _, err := m.s.ReportOrder(m.ctx, b.request(m.now), b.order, r); err != nil {
+		if _, err := m.s.ApplyOrderReport(m.ctx, b.request(m.now), b.order, r); err != nil {
 			t.Fatal(err)
 		}
 	}

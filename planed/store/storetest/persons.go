@@ -20,12 +20,12 @@ func join(t testing.TB, s store.Store, person, role, key string) secret.Text {
 	t.Helper()
 	inv := secret.New("fi_")
 	if err := s.Invite(t.Context(), store.Invitation{
-		Actor:     "local:init",
-		Digest:    inv.Digest(),
-		Person:    person,
-		Role:      role,
-		At:        Base,
-		ExpiresAt: Base.Add(time.Hour),
+		InvitedBy:     "local:init",
+		Digest:        inv.Digest(),
+		InvitedPerson: person,
+		Role:          role,
+		At:            Base,
+		ExpiresAt:     Base.Add(time.Hour),
 	}); err != nil {
 		t.Fatal(err)
 	}
@@ -39,7 +39,7 @@ func join(t testing.TB, s store.Store, person, role, key string) secret.Text {
 }
 
 func change(c store.PersonChange, name string) store.PersonChange {
-	c.By, c.At, c.Name = Owner, Base.Add(time.Minute), name
+	c.By, c.At, c.PersonName = Owner, Base.Add(time.Minute), name
 	return c
 }
 
@@ -60,18 +60,18 @@ func personChanges(t *testing.T, f Fixture) { // R8
 	// Create an invitation as the person "mo", as an attacker with a stolen session might.
 	made := secret.New("fi_")
 	if err := s.Invite(ctx, store.Invitation{
-		Actor:     "person:mo",
-		Session:   mo.Digest(),
-		Digest:    made.Digest(),
-		Person:    "eve",
-		Role:      wire.RoleMember,
-		At:        Base,
-		ExpiresAt: Base.Add(time.Hour),
+		InvitedBy:      "person:mo",
+		InviterSession: mo.Digest(),
+		Digest:         made.Digest(),
+		InvitedPerson:  "eve",
+		Role:           wire.RoleMember,
+		At:             Base,
+		ExpiresAt:      Base.Add(time.Hour),
 	}); err != nil {
 		t.Fatal(err)
 	}
 
-	box, err := s.Admit(ctx, machine.Admission{By: Member, Installation: secret.New("").Digest(), Credential: secret.New("fm_").Digest(), Name: "box"}, Base)
+	box, err := s.Admit(ctx, machine.Admission{By: Member, Installation: secret.New("").Digest(), CredentialDigest: secret.New("fm_").Digest(), Name: "box"}, Base)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -91,7 +91,7 @@ func personChanges(t *testing.T, f Fixture) { // R8
 		}
 	}
 
-	add.Name, add.By = "dana", Owner
+	add.PersonName, add.By = "dana", Owner
 	if _, err := s.ChangePerson(ctx, add); !errors.Is(err, store.ErrKeyTaken) {
 		t.Fatal("adding a key of another person, want ErrKeyTaken:", err)
 	}
@@ -101,12 +101,12 @@ func personChanges(t *testing.T, f Fixture) { // R8
 		t.Fatal(err)
 	}
 
-	if who, k, err := s.KeyOwner(ctx, "SHA256:m2"); err != nil || who != "mo" || k.VouchesAt.IsZero() {
+	if who, k, err := s.KeyOwner(ctx, "SHA256:m2"); err != nil || who != "mo" || k.CanAuthorizeAt.IsZero() {
 		t.Fatal(who, k, err)
 	}
 
 	did, err := s.ChangePerson(ctx, change(store.PersonChange{RemoveKey: "SHA256:m2"}, "mo"))
-	if err != nil || did.Sessions != 1 {
+	if err != nil || did.EndedSessions != 1 {
 		t.Fatal(did, err)
 	}
 
@@ -119,7 +119,7 @@ func personChanges(t *testing.T, f Fixture) { // R8
 
 	// Lock the person.
 	did, err = s.ChangePerson(ctx, change(store.PersonChange{Lock: true}, "mo"))
-	if err != nil || did.Sessions != 1 || !slices.Equal(did.Tokens, []string{"ci"}) || did.Invitations != 1 {
+	if err != nil || did.EndedSessions != 1 || !slices.Equal(did.RevokedTokens, []string{"ci"}) || did.VoidedInvitations != 1 {
 		t.Fatal(did, err)
 	}
 
@@ -140,24 +140,24 @@ func personChanges(t *testing.T, f Fixture) { // R8
 	}
 
 	if err := s.Invite(ctx, store.Invitation{
-		Actor:     "person:dana",
-		Digest:    secret.New("fi_").Digest(),
-		Person:    "mo",
-		Role:      wire.RoleMember,
-		At:        Base,
-		ExpiresAt: Base.Add(time.Hour),
+		InvitedBy:     "person:dana",
+		Digest:        secret.New("fi_").Digest(),
+		InvitedPerson: "mo",
+		Role:          wire.RoleMember,
+		At:            Base,
+		ExpiresAt:     Base.Add(time.Hour),
 	}); !errors.Is(err, store.ErrLocked) {
 		t.Fatal("invitation for a locked person, want ErrLocked:", err)
 	}
 
 	// A request that was authenticated before the lock must fail if it reaches the store afterwards.
 	late := Member
-	late.Session = mo.Digest()
-	label := store.Change{By: late, At: Base, Label: &store.LabelChange{Set: map[string]string{"a": "b"}}}
-	_, editErr := s.Edit(ctx, box.Row.ID, label)
-	_, admitErr := s.Admit(ctx, machine.Admission{By: late, Installation: secret.New("").Digest(), Credential: secret.New("fm_").Digest()}, Base)
+	late.SessionDigest = mo.Digest()
+	label := store.MachineChange{By: late, At: Base, Label: &store.LabelChange{Set: map[string]string{"a": "b"}}}
+	_, editErr := s.EditMachine(ctx, box.Row.ID, label)
+	_, admitErr := s.Admit(ctx, machine.Admission{By: late, Installation: secret.New("").Digest(), CredentialDigest: secret.New("fm_").Digest()}, Base)
 
-	_, changeErr := s.ChangePerson(ctx, store.PersonChange{By: late, Name: "mo", AddKey: second, At: Base})
+	_, changeErr := s.ChangePerson(ctx, store.PersonChange{By: late, PersonName: "mo", AddKey: second, At: Base})
 	for i, err := range []error{
 		editErr,
 		admitErr,
@@ -165,12 +165,12 @@ func personChanges(t *testing.T, f Fixture) { // R8
 		s.CreateToken(ctx, k, secret.New("ft_").Digest(), late),
 		errorOf(s.DeleteToken(ctx, "ci", late, Base)),
 		s.Invite(ctx, store.Invitation{
-			Session:   mo.Digest(),
-			Digest:    secret.New("fi_").Digest(),
-			Person:    "x",
-			Role:      wire.RoleMember,
-			At:        Base,
-			ExpiresAt: Base.Add(time.Hour),
+			InviterSession: mo.Digest(),
+			Digest:         secret.New("fi_").Digest(),
+			InvitedPerson:  "x",
+			Role:           wire.RoleMember,
+			At:             Base,
+			ExpiresAt:      Base.Add(time.Hour),
 		}),
 	} {
 		if !errors.Is(err, store.ErrSessionEnded) {
@@ -193,12 +193,12 @@ func personChanges(t *testing.T, f Fixture) { // R8
 	}
 
 	all, _, err := s.Persons(ctx, Base)
-	if err != nil || len(all) != 2 || all[1].Name != "mo" || all[1].LockedBy != "person:dana" || len(all[1].Keys) != 1 || all[1].Sessions != 0 {
+	if err != nil || len(all) != 2 || all[1].Name != "mo" || all[1].LockedBy != "person:dana" || len(all[1].Keys) != 1 || all[1].SessionCount != 0 {
 		t.Fatal(all, err)
 	}
 
 	to := "mo"
-	if _, err := s.Edit(ctx, box.Row.ID, store.Change{By: Owner, At: Base, Transfer: &to}); !errors.Is(err, store.ErrLocked) {
+	if _, err := s.EditMachine(ctx, box.Row.ID, store.MachineChange{By: Owner, At: Base, TransferTo: &to}); !errors.Is(err, store.ErrLocked) {
 		t.Fatal("transfer to a locked person, want ErrLocked:", err)
 	}
 
@@ -220,16 +220,16 @@ func personChanges(t *testing.T, f Fixture) { // R8
 	}
 
 	to = "nobody"
-	if _, err := s.Edit(ctx, box.Row.ID, store.Change{By: Owner, At: Base, Transfer: &to}); !errors.Is(err, store.ErrNoPerson) {
+	if _, err := s.EditMachine(ctx, box.Row.ID, store.MachineChange{By: Owner, At: Base, TransferTo: &to}); !errors.Is(err, store.ErrNoPerson) {
 		t.Fatal("transfer to an unknown person, want ErrNoPerson:", err)
 	}
 
 	to = "dana"
-	if _, err := s.Edit(ctx, box.Row.ID, store.Change{By: Other, At: Base, Transfer: &to}); !errors.Is(err, machine.ErrNotYours) {
+	if _, err := s.EditMachine(ctx, box.Row.ID, store.MachineChange{By: Other, At: Base, TransferTo: &to}); !errors.Is(err, machine.ErrNotYours) {
 		t.Fatal("transfer by a person who does not own the machine, want ErrNotYours:", err)
 	}
 
-	if r, err := s.Edit(ctx, box.Row.ID, store.Change{By: Member, At: Base, Transfer: &to}); err != nil || r.Owner != "dana" || r.Name != "box" {
+	if r, err := s.EditMachine(ctx, box.Row.ID, store.MachineChange{By: Member, At: Base, TransferTo: &to}); err != nil || r.Owner != "dana" || r.Name != "box" {
 		t.Fatal(r, err)
 	}
 	if _, err := s.ChangePerson(ctx, change(store.PersonChange{Remove: true}, "mo")); err != nil {
@@ -250,12 +250,12 @@ func personChanges(t *testing.T, f Fixture) { // R8
 	// The invitation of a person who never logged in can be voided.
 	inv := secret.New("fi_")
 	if err := s.Invite(ctx, store.Invitation{
-		Actor:     "person:dana",
-		Digest:    inv.Digest(),
-		Person:    "zoe",
-		Role:      wire.RoleMember,
-		At:        Base,
-		ExpiresAt: Base.Add(time.Hour),
+		InvitedBy:     "person:dana",
+		Digest:        inv.Digest(),
+		InvitedPerson: "zoe",
+		Role:          wire.RoleMember,
+		At:            Base,
+		ExpiresAt:     Base.Add(time.Hour),
 	}); err != nil {
 		t.Fatal(err)
 	}
@@ -317,7 +317,7 @@ func someOwnerCanLogIn(t *testing.T, f Fixture) {
 		for range rapid.IntRange(1, 12).Draw(t, "steps") {
 			name := rapid.SampledFrom(names).Draw(t, "name")
 			key := fmt.Sprintf("SHA256:%s%d", name, rapid.IntRange(1, 2).Draw(t, "key"))
-			c := store.PersonChange{By: Owner, At: Base, Name: name}
+			c := store.PersonChange{By: Owner, At: Base, PersonName: name}
 			switch rapid.IntRange(0, 5).Draw(t, "what") {
 			case 0:
 				c.Lock = true
@@ -333,12 +333,12 @@ func someOwnerCanLogIn(t *testing.T, f Fixture) {
 				role := rapid.SampledFrom([]string{wire.RoleOwner, wire.RoleMember}).Draw(t, "role")
 				inv := secret.New("fi_")
 				if err := s.Invite(ctx, store.Invitation{
-					Actor:     "person:a",
-					Digest:    inv.Digest(),
-					Person:    name,
-					Role:      role,
-					At:        Base,
-					ExpiresAt: Base.Add(time.Hour),
+					InvitedBy:     "person:a",
+					Digest:        inv.Digest(),
+					InvitedPerson: name,
+					Role:          role,
+					At:            Base,
+					ExpiresAt:     Base.Add(time.Hour),
 				}); err != nil {
 					continue // a locked person cannot be invited
 				}
@@ -360,8 +360,8 @@ func someOwnerCanLogIn(t *testing.T, f Fixture) {
 
 		owners := 0
 		for _, p := range all {
-			if !p.LockedAt.IsZero() && p.Sessions > 0 {
-				t.Fatalf("%s is locked and has %d sessions", p.Name, p.Sessions)
+			if !p.LockedAt.IsZero() && p.SessionCount > 0 {
+				t.Fatalf("%s is locked and has %d sessions", p.Name, p.SessionCount)
 			}
 			if p.Role != wire.RoleOwner || !p.LockedAt.IsZero() || len(p.Keys) == 0 {
 				continue
@@ -397,12 +397,12 @@ func claimedKeys(t *testing.T, f Fixture) {
 	invited := func(person, key string) (store.Person, error) {
 		inv := secret.New("fi_")
 		if err := s.Invite(ctx, store.Invitation{
-			Actor:     "person:dana",
-			Digest:    inv.Digest(),
-			Person:    person,
-			Role:      wire.RoleMember,
-			At:        Base,
-			ExpiresAt: Base.Add(time.Hour),
+			InvitedBy:     "person:dana",
+			Digest:        inv.Digest(),
+			InvitedPerson: person,
+			Role:          wire.RoleMember,
+			At:            Base,
+			ExpiresAt:     Base.Add(time.Hour),
 		}); err != nil {
 			t.Fatal(err)
 		}
@@ -419,11 +419,11 @@ func claimedKeys(t *testing.T, f Fixture) {
 	}
 
 	var others *store.OthersKeyError
-	if p, err := invited("ola", "SHA256:m"); !errors.As(err, &others) || others.Owner != "mo" || others.Invited != "ola" {
+	if p, err := invited("ola", "SHA256:m"); !errors.As(err, &others) || others.KeyOwner != "mo" || others.InvitedPerson != "ola" {
 		t.Errorf("login with ola's invitation and mo's key: %q, %v, want OthersKeyError", p.Name, err)
 	}
 
-	add.Name, add.AddKey = "dana", &store.Key{Fingerprint: "SHA256:d2", Key: "ssh-ed25519 AAAA"}
+	add.PersonName, add.AddKey = "dana", &store.Key{Fingerprint: "SHA256:d2", Key: "ssh-ed25519 AAAA"}
 	if _, err := s.ChangePerson(ctx, add); err != nil {
 		t.Fatal(err)
 	}

@@ -63,10 +63,10 @@ func soakIsRenewedAtMachinesOwnPace(t *testing.T, f Fixture) { // R45, R47
 	r.submit(0, b...)
 	r.gets(b[0], "up")
 	from := b[0].request(r.now)
-	from.Interval = 10 * time.Minute
+	from.CheckInInterval = 10 * time.Minute
 
-	did, err := r.s.ReportOrder(t.Context(), from, "up", &wire.OrderReport{State: wire.OrderRunning, Phase: wire.PhaseSoak})
-	if err != nil || did.Order.RenewalInterval(did.Interval) != time.Hour {
+	did, err := r.s.ApplyOrderReport(t.Context(), from, "up", &wire.OrderReport{State: wire.OrderRunning, Phase: wire.PhaseSoak})
+	if err != nil || did.Order.SoakRenewalInterval(did.CheckInInterval) != time.Hour {
 		t.Fatalf("got %+v, %v, want a renewal after an hour", did, err)
 	}
 

@@ -61,12 +61,12 @@ func repairPassesHeldOrders(t *testing.T, f Fixture) {
 		t.Error("a check does not announce the repair")
 	}
 
-	if o := r.offer(b, order.Claim{OrderIDs: []string{"alone"}, HoldReason: "clock_skew"}).Order; o != nil {
+	if o := r.offer(b, order.Claim{HeldOrderIDs: []string{"alone"}, HoldReason: "clock_skew"}).Order; o != nil {
 		t.Errorf("a machine with a wrong clock gets %s", o.ID)
 	}
 
 	r.waits(b, "repair", "clock_skew")
-	if o := r.offer(b, order.Claim{OrderIDs: []string{"alone"}, HoldReason: "disk_floor"}).Order; o == nil || o.ID != "repair" {
+	if o := r.offer(b, order.Claim{HeldOrderIDs: []string{"alone"}, HoldReason: "disk_floor"}).Order; o == nil || o.ID != "repair" {
 		t.Fatalf("a machine with a full disk gets %+v", o)
 	}
 
@@ -95,7 +95,7 @@ func stopTravelsUntilAcknowledged(t *testing.T, f Fixture) { // R37
 	acknowledge := func(text, refused string) store.OrderOffer {
 		digest := sha256.Sum256([]byte(text))
 		return r.offer(b, order.Claim{
-			OrderIDs:     []string{"hangs"},
+			HeldOrderIDs: []string{"hangs"},
 			StopReceipts: []wire.StopReceipt{{OrderID: "hangs", SealedStopDigest: hex.EncodeToString(digest[:]), RefusedReason: refused}},
 		})
 	}
@@ -121,7 +121,7 @@ func stopTravelsUntilAcknowledged(t *testing.T, f Fixture) { // R37
 	if stops := acknowledge("second", wire.OrderSignerUnknown).Stops; len(stops) != 0 || r.tell(b).HasOrders {
 		t.Errorf("the stop is still offered or announced: %q", stops)
 	}
-	if got := r.orders(store.OrderFilter{ID: "hangs"}, Owner)[0].Extra.Stop; got != wire.OrderSignerUnknown {
+	if got := r.orders(store.OrderFilter{ID: "hangs"}, Owner)[0].Extra.StopStatus; got != wire.OrderSignerUnknown {
 		t.Errorf("the order's stop is %q", got)
 	}
 
@@ -151,9 +151,9 @@ func interactiveBatchFastPollsLonger(t *testing.T, f Fixture) { // R45
 	r.exits(b, "cron", 0)
 
 	req := b.request(r.now)
-	req.MinInterval = machine.IntervalFloor
+	req.RateLimitInterval = machine.IntervalFloor
 	for req.At.Before(until) {
-		offer, err := r.s.ClaimOrder(t.Context(), req, order.Claim{Idle: true})
+		offer, err := r.s.ClaimOrder(t.Context(), req, order.Claim{MachineIdle: true})
 		if err != nil || offer.NextPollIn > order.InteractivePollInterval {
 			t.Fatalf("%s before the end: %+v, %v", until.Sub(req.At), offer, err)
 		}
@@ -161,7 +161,7 @@ func interactiveBatchFastPollsLonger(t *testing.T, f Fixture) { // R45
 	}
 
 	for at, want := range map[time.Time]time.Duration{until.Add(-time.Second): order.InteractivePollInterval, until: order.IdlePollInterval} {
-		if got, err := r.s.PollInterval(t.Context(), b.ID, at); got != want || err != nil {
+		if got, err := r.s.OrderPollInterval(t.Context(), b.ID, at); got != want || err != nil {
 			t.Errorf("%s before the end: the machine polls every %s, want %s; error %v", until.Sub(at), got, want, err)
 		}
 	}
@@ -172,12 +172,12 @@ func smallBatchStartsFastPolling(t *testing.T, f Fixture) {
 	b := r.boxes[0]
 	r.submit(0, r.boxes...)
 	r.gets(b, "up")
-	if next := r.offer(r.boxes[1], order.Claim{Idle: true}).NextPollIn; next != order.FastPollInterval {
+	if next := r.offer(r.boxes[1], order.Claim{MachineIdle: true}).NextPollIn; next != order.FastPollInterval {
 		t.Errorf("the first machine that a large batch holds asks again after %s", next)
 	}
 
 	r.exits(b, "up", 0)
-	if next := r.offer(b, order.Claim{Idle: true}).NextPollIn; next != order.IdlePollInterval {
+	if next := r.offer(b, order.Claim{MachineIdle: true}).NextPollIn; next != order.IdlePollInterval {
 		t.Errorf("after a large batch, the machine asks again after %s", next)
 	}
 
@@ -187,13 +187,13 @@ func smallBatchStartsFastPolling(t *testing.T, f Fixture) {
 	r.exits(b, "small", 0)
 	until := r.now.Add(order.FastPollWindow)
 	req := b.request(r.now)
-	req.MinInterval = machine.IntervalFloor
+	req.RateLimitInterval = machine.IntervalFloor
 
 	claims := 0
 	for req.At.Before(until) {
 		wait := order.FastPollDelay(req.At.Sub(r.now)).Truncate(time.Millisecond)
 		for range 2 { // twice as often as the plane allows, which would use up the credit without a refund
-			if offer, err := r.s.ClaimOrder(t.Context(), req, order.Claim{Idle: true}); err != nil || offer.NextPollIn.Truncate(time.Millisecond) != wait {
+			if offer, err := r.s.ClaimOrder(t.Context(), req, order.Claim{MachineIdle: true}); err != nil || offer.NextPollIn.Truncate(time.Millisecond) != wait {
 				t.Fatalf("after %s: %+v, %v", req.At.Sub(r.now), offer, err)
 			}
 		}
@@ -206,7 +206,7 @@ func smallBatchStartsFastPolling(t *testing.T, f Fixture) {
 	}
 
 	r.now = until
-	if next := r.offer(b, order.Claim{Idle: true}).NextPollIn; next != order.IdlePollInterval {
+	if next := r.offer(b, order.Claim{MachineIdle: true}).NextPollIn; next != order.IdlePollInterval {
 		t.Errorf("after two minutes, the machine asks again after %s", next)
 	}
 }
@@ -219,9 +219,9 @@ func ordersEndWithTheirTokenOrKey(t *testing.T, f Fixture) {
 	login := func(key string) machine.Requester {
 		t.Helper()
 		by := Member
-		by.Session = secret.New("fs_").Digest()
+		by.SessionDigest = secret.New("fs_").Digest()
 		_, err := r.s.ChangePerson(ctx, change(store.PersonChange{AddKey: &store.Key{Fingerprint: key, Key: "k"}}, "mo"))
-		_, notIn := r.s.Login(ctx, store.Login{Fingerprint: key, Key: "k", Session: by.Session, At: Base, ExpiresAt: Base.Add(time.Hour)})
+		_, notIn := r.s.Login(ctx, store.Login{Fingerprint: key, Key: "k", NewSessionDigest: by.SessionDigest, At: Base, ExpiresAt: Base.Add(time.Hour)})
 		if err := errors.Join(err, notIn); err != nil {
 			t.Fatal(err)
 		}
@@ -230,8 +230,8 @@ func ordersEndWithTheirTokenOrKey(t *testing.T, f Fixture) {
 
 	token := func(name string, at time.Time) machine.Requester {
 		t.Helper()
-		by := machine.Requester{Actor: "token:" + name, Person: "mo", Session: secret.New("ft_").Digest()}
-		if err := r.s.CreateToken(ctx, store.Token{Name: name, Owner: "mo", CreatedAt: at, ExpiresAt: at.Add(time.Hour)}, by.Session, Member); err != nil {
+		by := machine.Requester{AuditActor: "token:" + name, Person: "mo", SessionDigest: secret.New("ft_").Digest()}
+		if err := r.s.CreateToken(ctx, store.Token{Name: name, Owner: "mo", CreatedAt: at, ExpiresAt: at.Add(time.Hour)}, by.SessionDigest, Member); err != nil {
 			t.Fatal(err)
 		}
 		return by
@@ -248,9 +248,9 @@ func ordersEndWithTheirTokenOrKey(t *testing.T, f Fixture) {
 		t.Errorf("removing the token cancels %d orders: %v", n, err)
 	}
 
-	for _, c := range []store.PersonChange{{RemoveKey: "SHA256:second"}, {Unlock: true, RevokeSince: Base.Add(time.Second), KeepKeys: []string{"SHA256:third"}}} {
-		if did, err := r.s.ChangePerson(ctx, change(c, "mo")); err != nil || did.Orders != 1 {
-			t.Errorf("%+v cancels %d orders: %v", c, did.Orders, err)
+	for _, c := range []store.PersonChange{{RemoveKey: "SHA256:second"}, {Unlock: true, RevokeAddedSince: Base.Add(time.Second), KeepKeys: []string{"SHA256:third"}}} {
+		if did, err := r.s.ChangePerson(ctx, change(c, "mo")); err != nil || did.CancelledOrders != 1 {
+			t.Errorf("%+v cancels %d orders: %v", c, did.CancelledOrders, err)
 		}
 	}
 
@@ -306,7 +306,7 @@ func newOwnerSeesRunningOrders(t *testing.T, f Fixture) {
 	r.gets(b, "up")
 	r.now = Base.Add(time.Minute)
 	r.joinAt("mo", "SHA256:m")
-	if _, err := r.s.Edit(t.Context(), b.ID, store.Change{By: Owner, At: r.now, Transfer: new("mo")}); err != nil {
+	if _, err := r.s.EditMachine(t.Context(), b.ID, store.MachineChange{By: Owner, At: r.now, TransferTo: new("mo")}); err != nil {
 		t.Fatal(err)
 	}
 
@@ -323,15 +323,15 @@ func newOwnerSeesRunningOrders(t *testing.T, f Fixture) {
 func (r *rollout) joinAt(name, key string) {
 	r.Helper()
 	invitation, until := secret.New("fi_").Digest(), r.now.Add(time.Hour)
-	err := r.s.Invite(r.Context(), store.Invitation{Actor: "local:test", Digest: invitation, Person: name, Role: wire.RoleMember, At: r.now, ExpiresAt: until})
+	err := r.s.Invite(r.Context(), store.Invitation{InvitedBy: "local:test", Digest: invitation, InvitedPerson: name, Role: wire.RoleMember, At: r.now, ExpiresAt: until})
 
 	_, notIn := r.s.Login(r.Context(), store.Login{
-		Fingerprint: key,
-		Key:         "k",
-		Invitation:  invitation,
-		Session:     secret.New("fs_").Digest(),
-		At:          r.now,
-		ExpiresAt:   until,
+		Fingerprint:      key,
+		Key:              "k",
+		Invitation:       invitation,
+		NewSessionDigest: secret.New("fs_").Digest(),
+		At:               r.now,
+		ExpiresAt:        until,
 	})
 
 	if err := errors.Join(err, notIn); err != nil {

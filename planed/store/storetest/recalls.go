@@ -12,12 +12,12 @@ import (
 
 // voider is the part of a store that a restore uses to end the orders.
 type voider interface {
-	VoidOrders(ctx context.Context, actor string, now time.Time) (int, error)
+	VoidUnfinishedOrders(ctx context.Context, actor string, now time.Time) (int, error)
 }
 
 func machinesSayWhatRanBeforeRestore(t *testing.T, f Fixture) { // R38
 	r, b := startedRollout(t, f, 5, wire.Pacing{Parallel: 1})
-	if _, err := r.s.(voider).VoidOrders(t.Context(), "local:restore", r.now); err != nil {
+	if _, err := r.s.(voider).VoidUnfinishedOrders(t.Context(), "local:restore", r.now); err != nil {
 		t.Fatal(err)
 	}
 
@@ -38,7 +38,7 @@ func machinesSayWhatRanBeforeRestore(t *testing.T, f Fixture) { // R38
 			t.Errorf("machine %d is not told to ask", i)
 		}
 
-		offer := r.offer(b[i], order.Claim{Idle: true, SupportsRecall: c.answer != nil})
+		offer := r.offer(b[i], order.Claim{MachineIdle: true, SupportsRecall: c.answer != nil})
 		if offer.Order != nil || (len(offer.Recalls) == 1) != (c.answer != nil) {
 			t.Fatalf("machine %d gets %+v", i, offer)
 		}
@@ -74,7 +74,7 @@ func cancelledOrderCausesOneClaim(t *testing.T, f Fixture) { // R45, R55
 		if got := r.tell(b).HasOrders; got != want {
 			t.Errorf("a check-in announces a claim: %t, want %t", got, want)
 		}
-		if offer := r.offer(b, order.Claim{Idle: true, SupportsRecall: true}); offer.NeedsReceipt != want || len(offer.Recalls) > 0 {
+		if offer := r.offer(b, order.Claim{MachineIdle: true, SupportsRecall: true}); offer.NeedsFreshReceipt != want || len(offer.Recalls) > 0 {
 			t.Errorf("a claim gets %+v, want NeedsReceipt %t and no question", offer, want)
 		}
 	}
@@ -105,7 +105,7 @@ func machineIsAskedBeforeRunningOrderIsForgotten(t *testing.T, f Fixture) { // R
 		r.report(b, "job", &wire.OrderReport{State: wire.OrderRunning})
 
 		for range 2 { // the plane's first response is lost
-			if offer := r.offer(b, order.Claim{Idle: true, SupportsRecall: true}); offer.Order != nil || len(offer.Recalls) != 1 {
+			if offer := r.offer(b, order.Claim{MachineIdle: true, SupportsRecall: true}); offer.Order != nil || len(offer.Recalls) != 1 {
 				t.Fatalf("machine %d gets %+v, want only a question", i, offer)
 			}
 			is("running ")

@@ -59,7 +59,7 @@ func (r *rollout) installs(b *Box, id string, marks ...wire.ReleaseMark) {
 func (r *rollout) knows(want ...wire.ReleaseMark) {
 	r.Helper()
 	found := r.releases()
-	if got := order.HighestMarks(found.Releases, found.Orders, r.now); !slices.Equal(got, want) {
+	if got := order.LatestKnownVersions(found.Releases, found.LatestOrders, r.now); !slices.Equal(got, want) {
 		r.Errorf("the highest marks are %#v, want %#v", got, want)
 	}
 }
@@ -77,7 +77,7 @@ func (r *rollout) releases() store.Releases {
 func (r *rollout) lacks(b *Box, want ...string) {
 	r.Helper()
 	var got []string
-	for _, o := range r.releases().Orders {
+	for _, o := range r.releases().LatestOrders {
 		if o.Machine == b.ID {
 			got = append(got, o.ID+" "+o.State)
 		}
@@ -144,7 +144,7 @@ func machineFallsBackToGoodVersion(t *testing.T, f Fixture) { // R51
 		t.Fatal(err)
 	}
 	r.gets(late, "till2")
-	if till := r.releases().Releases[0]; till.Latest.Release.Number != 4 || len(till.Good) != 1 || till.Good[0].Release.Number != 2 {
+	if till := r.releases().Releases[0]; till.LatestVersion.Release.Number != 4 || len(till.GoodVersions) != 1 || till.GoodVersions[0].Release.Number != 2 {
 		t.Errorf("the release is %+v", till)
 	}
 }
@@ -184,7 +184,7 @@ func markOfStrangerActsOnNoOtherOrder(t *testing.T, f Fixture) { // R51
 	r.wasReplaced(box, "os1")
 	r.knows(version("till", 2))
 	r.lacks(box, "till2 waiting")
-	if till := r.releases().Releases[1]; till.Since != 2 || *till.Latest.Release != version("till", 2) {
+	if till := r.releases().Releases[1]; till.SinceVersion != 2 || *till.LatestVersion.Release != version("till", 2) {
 		t.Errorf("the release is %+v", till)
 	}
 
@@ -229,7 +229,7 @@ func falseMarkEndsWithItsOrders(t *testing.T, f Fixture) { // R51
 
 // expirer is the hourly cleanup, which every store has from package kvstore.
 type expirer interface {
-	Expire(ctx context.Context, now time.Time)
+	DeleteExpired(ctx context.Context, now time.Time)
 }
 
 func releaseOutlivesItsBatches(t *testing.T, f Fixture) {
@@ -245,7 +245,7 @@ func releaseOutlivesItsBatches(t *testing.T, f Fixture) {
 		t.Helper()
 		for range 2 { // first the waiting order expires, then its record goes
 			r.now = r.now.Add(order.Retention + time.Hour)
-			r.s.(expirer).Expire(t.Context(), r.now)
+			r.s.(expirer).DeleteExpired(t.Context(), r.now)
 		}
 		if left := r.orders(store.OrderFilter{}, Owner); len(left) != want {
 			t.Errorf("%d orders are left, want %d", len(left), want)
@@ -255,8 +255,8 @@ func releaseOutlivesItsBatches(t *testing.T, f Fixture) {
 	leaves(2) // the latest version keeps its results
 	r.publish(wire.ReleaseMark{Name: "till", Number: 2}, Owner)
 	leaves(0)
-	if found := r.releases(); len(found.Orders) > 0 ||
-		!slices.ContainsFunc(found.Releases[0].Good, func(a wire.BatchAbout) bool { return *a.Release == mark }) {
+	if found := r.releases(); len(found.LatestOrders) > 0 ||
+		!slices.ContainsFunc(found.Releases[0].GoodVersions, func(a wire.BatchAbout) bool { return *a.Release == mark }) {
 		t.Errorf("the releases are %+v", found)
 	}
 }

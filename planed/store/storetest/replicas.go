@@ -23,7 +23,7 @@ func sharedRecords(t *testing.T, f Fixture) {
 		var wins, winner atomic.Int64
 		for i := range int64(8) {
 			wg.Go(func() {
-				err := s.PutShared(ctx, store.Record{Name: "a_/1", Revision: revision, Value: []byte{byte(i), 0, 255, byte(revision)}})
+				err := s.PutShared(ctx, store.SharedRecord{Name: "a_/1", Revision: revision, Value: []byte{byte(i), 0, 255, byte(revision)}})
 				if err == nil {
 					wins.Add(1)
 					winner.Store(i)
@@ -40,10 +40,10 @@ func sharedRecords(t *testing.T, f Fixture) {
 		}
 	}
 
-	if err := s.PutShared(ctx, store.Record{Name: "missing", Revision: 1, Value: []byte("x")}); !errors.Is(err, store.ErrChanged) {
+	if err := s.PutShared(ctx, store.SharedRecord{Name: "missing", Revision: 1, Value: []byte("x")}); !errors.Is(err, store.ErrChanged) {
 		t.Errorf("unexpected result when updating a missing record: %v", err)
 	}
-	if err := s.PutShared(ctx, store.Record{Name: "ab/1", Value: []byte("x"), Expires: Base}); err != nil {
+	if err := s.PutShared(ctx, store.SharedRecord{Name: "ab/1", Value: []byte("x"), Expires: Base}); err != nil {
 		t.Fatal(err)
 	}
 

@@ -20,8 +20,8 @@ func rotation(t *testing.T, f Fixture) { // R20
 	one, two := b.Secret, secret.New("fm_")
 	b.send(t, s, one, Base)
 	rotate := func(by secret.Text, gen int64, d secret.Digest) (machinecred.Validity, error) {
-		did, err := s.Rotate(t.Context(), store.Rotation{Machine: b.ID, Presented: machine.Bearer(by.Digest()), Generation: gen, Digest: d, At: Base})
-		return did.Validity, err
+		did, err := s.StageRotation(t.Context(), store.CredentialRotation{Machine: b.ID, Presented: machine.Bearer(by.Digest()), NewGeneration: gen, NewSecretDigest: d, At: Base})
+		return did.PresentedValidity, err
 	}
 
 	if st, err := rotate(secret.New("fm_"), 2, two.Digest()); err != nil || st != machinecred.Unknown {
@@ -37,14 +37,14 @@ func rotation(t *testing.T, f Fixture) { // R20
 	if _, err := rotate(one, 3, secret.New("fm_").Digest()); !errors.Is(err, machinecred.ErrGeneration) {
 		t.Fatal(err)
 	}
-	if out := b.send(t, s, one, Base); out.Validity != machinecred.Current || out.Generation != 1 {
+	if out := b.send(t, s, one, Base); out.Validity != machinecred.Current || out.CredentialGeneration != 1 {
 		t.Fatal(out)
 	}
-	if out := b.send(t, s, two, Base); out.Validity != machinecred.Next || out.Generation != 2 {
+	if out := b.send(t, s, two, Base); out.Validity != machinecred.Next || out.CredentialGeneration != 2 {
 		t.Fatal(out)
 	}
 
-	if out := b.send(t, s, two, Base); out.Validity != machinecred.Current || out.Generation != 2 {
+	if out := b.send(t, s, two, Base); out.Validity != machinecred.Current || out.CredentialGeneration != 2 {
 		t.Fatal(out)
 	}
 	if out := b.send(t, s, one, Base); out.Validity != machinecred.Behind {
@@ -65,7 +65,7 @@ func rotation(t *testing.T, f Fixture) { // R20
 		t.Fatal(st, err)
 	}
 
-	if r := row(t, s, b.ID); r.Credential.Generation != 3 || r.Credential.Next.IsZero() || !r.StagedAt.Equal(Base) || !r.BehindAt.Equal(Base) {
+	if r := row(t, s, b.ID); r.Credential.Generation != 3 || r.Credential.StagedSecret.IsZero() || !r.CredentialStagedAt.Equal(Base) || !r.StaleSecretSeenAt.Equal(Base) {
 		t.Fatalf("%+v", r)
 	}
 }
@@ -74,24 +74,24 @@ func rotationsUnderWay(t *testing.T, f Fixture) { // R16, R20
 	s := f.Open(t)
 	defer s.Close()
 
-	p := machine.Policy{Interval: 30 * time.Second} // machines are absent after 2 min of silence
+	p := machine.Policy{ConfiguredInterval: 30 * time.Second} // machines are absent after 2 min of silence
 	b := newBox(t, s, Owner)
 	b.send(t, s, b.Secret, Base)
 
 	want := func(when string, n store.RotationCounts) {
 		t.Helper()
-		if got := s.PendingRotations(p); got != n {
+		if got := s.CountPendingRotations(p); got != n {
 			t.Fatalf("%s: %+v, want %+v", when, got, n)
 		}
 	}
 
 	ask := func(at time.Time, older time.Duration) time.Time {
 		t.Helper()
-		r, err := s.Edit(t.Context(), b.ID, store.Change{By: Owner, At: at, Request: &machine.Request{Kind: "rotate", OlderThan: older}})
+		r, err := s.EditMachine(t.Context(), b.ID, store.MachineChange{By: Owner, At: at, Request: &machine.Request{Kind: "rotate", RotateIfOlderThan: older}})
 		if err != nil {
 			t.Fatal(err)
 		}
-		return r.Pending.Rotate
+		return r.PendingRequests.RotateRequestedAt
 	}
 
 	want("before", store.RotationCounts{})
@@ -111,12 +111,12 @@ func rotationsUnderWay(t *testing.T, f Fixture) { // R16, R20
 	want("keeps checking, but does not rotate", store.RotationCounts{Requested: 1, Stuck: 1})
 	two := secret.New("fm_")
 
-	did, err := s.Rotate(t.Context(), store.Rotation{
-		Machine:    b.ID,
-		Presented:  machine.Bearer(b.Secret.Digest()),
-		Generation: 2,
-		Digest:     two.Digest(),
-		At:         Base.Add(time.Hour + 3*time.Minute),
+	did, err := s.StageRotation(t.Context(), store.CredentialRotation{
+		Machine:         b.ID,
+		Presented:       machine.Bearer(b.Secret.Digest()),
+		NewGeneration:   2,
+		NewSecretDigest: two.Digest(),
+		At:              Base.Add(time.Hour + 3*time.Minute),
 	})
 	if err != nil || !did.Staged {
 		t.Fatal(did, err)
@@ -135,18 +135,18 @@ func rotationsUnderWay(t *testing.T, f Fixture) { // R16, R20
 	}
 
 	b.Body.EchoedRequests.RotateRequestedAt = nil
-	if _, err := s.Edit(t.Context(), b.ID, store.Change{By: Owner, At: Base, Delete: true}); err != nil {
+	if _, err := s.EditMachine(t.Context(), b.ID, store.MachineChange{By: Owner, At: Base, Delete: true}); err != nil {
 		t.Fatal(err)
 	}
 
 	want("deleted", store.RotationCounts{})
 	// If the clock was set back, a credential's issue time can be in the future. Such a credential counts as old
-	// enough for OlderThan, so its machine is asked to rotate.
+	// enough for RotateIfOlderThan, so its machine is asked to rotate.
 	c := newBox(t, s, Owner)
 	c.send(t, s, c.Secret, Base)
 
-	r, err := s.Edit(t.Context(), c.ID, store.Change{By: Owner, At: Base.Add(-time.Hour), Request: &machine.Request{Kind: "rotate", OlderThan: time.Hour}})
-	if err != nil || r.Pending.Rotate.IsZero() {
+	r, err := s.EditMachine(t.Context(), c.ID, store.MachineChange{By: Owner, At: Base.Add(-time.Hour), Request: &machine.Request{Kind: "rotate", RotateIfOlderThan: time.Hour}})
+	if err != nil || r.PendingRequests.RotateRequestedAt.IsZero() {
 		t.Fatal("after the clock was set back, the machine was not asked to rotate:", r, err)
 	}
 }
@@ -165,12 +165,12 @@ func askedAtOnce(t *testing.T, f Fixture) { // R16
 	var all sync.WaitGroup
 	for i := range many {
 		all.Go(func() {
-			r, err := s.Edit(t.Context(), b.ID, store.Change{By: Owner, At: Base.Add(time.Duration(i+1) * time.Second), Request: &machine.Request{Kind: "rotate"}})
+			r, err := s.EditMachine(t.Context(), b.ID, store.MachineChange{By: Owner, At: Base.Add(time.Duration(i+1) * time.Second), Request: &machine.Request{Kind: "rotate"}})
 			if err != nil {
 				t.Error(err)
 				return
 			}
-			got[i] = r.Pending.Rotate
+			got[i] = r.PendingRequests.RotateRequestedAt
 		})
 	}
 
@@ -182,8 +182,8 @@ func askedAtOnce(t *testing.T, f Fixture) { // R16
 	}
 
 	b.Body.EchoedRequests.RotateRequestedAt = &got[0]
-	if out := b.send(t, s, b.Secret, Base.Add(time.Hour)); !out.Asked.Rotate.IsZero() {
-		t.Fatal("a request is still open after the answer:", out.Asked)
+	if out := b.send(t, s, b.Secret, Base.Add(time.Hour)); !out.PendingRequests.RotateRequestedAt.IsZero() {
+		t.Fatal("a request is still open after the answer:", out.PendingRequests)
 	}
 }
 
@@ -195,7 +195,7 @@ func requests(t *testing.T, f Fixture) { // R16
 	b.send(t, s, b.Secret, Base)
 	ask := func(kind string, at time.Time) {
 		t.Helper()
-		if _, err := s.Edit(t.Context(), b.ID, store.Change{By: Owner, At: at, Request: &machine.Request{Kind: kind}}); err != nil {
+		if _, err := s.EditMachine(t.Context(), b.ID, store.MachineChange{By: Owner, At: at, Request: &machine.Request{Kind: kind}}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -203,24 +203,24 @@ func requests(t *testing.T, f Fixture) { // R16
 	ask("logs", Base)
 	ask("logs", Base.Add(time.Second)) // this request is merged into the first one
 	out := b.send(t, s, b.Secret, Base)
-	if !out.Asked.Logs.Equal(Base) || !out.Asked.Rotate.IsZero() {
-		t.Fatal(out.Asked)
+	if !out.PendingRequests.LogsRequestedAt.Equal(Base) || !out.PendingRequests.RotateRequestedAt.IsZero() {
+		t.Fatal(out.PendingRequests)
 	}
 
 	wrong := Base.Add(-time.Second)
 	b.Body.EchoedRequests.LogsRequestedAt = &wrong
-	if out = b.send(t, s, b.Secret, Base); !out.Asked.Logs.Equal(Base) {
+	if out = b.send(t, s, b.Secret, Base); !out.PendingRequests.LogsRequestedAt.Equal(Base) {
 		t.Fatal("an answer with the wrong timestamp cleared the request")
 	}
 
 	right := Base
 	b.Body.EchoedRequests.LogsRequestedAt = &right
-	if out = b.send(t, s, b.Secret, Base); !out.Asked.Logs.IsZero() {
-		t.Fatal(out.Asked)
+	if out = b.send(t, s, b.Secret, Base); !out.PendingRequests.LogsRequestedAt.IsZero() {
+		t.Fatal(out.PendingRequests)
 	}
 
 	ask("logs", Base.Add(time.Minute))
-	if out = b.send(t, s, b.Secret, Base); out.Asked.Logs.IsZero() {
+	if out = b.send(t, s, b.Secret, Base); out.PendingRequests.LogsRequestedAt.IsZero() {
 		t.Fatal("a newer request was cleared by an older answer")
 	}
 }

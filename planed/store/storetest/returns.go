@@ -33,8 +33,8 @@ func (r *rollout) checksIn(b *Box, boot string, body wire.CheckBody) store.Check
 func (r *rollout) ends(b *Box, code int, shutdown bool) {
 	r.Helper()
 	req := b.request(r.now)
-	req.MinInterval = machine.IntervalFloor
-	if _, err := r.s.ReportOrder(r.Context(), req, "up", &wire.OrderReport{State: wire.OrderDone, ExitCode: &code, ShutdownPending: shutdown}); err != nil {
+	req.RateLimitInterval = machine.IntervalFloor
+	if _, err := r.s.ApplyOrderReport(r.Context(), req, "up", &wire.OrderReport{State: wire.OrderDone, ExitCode: &code, ShutdownPending: shutdown}); err != nil {
 		r.Fatal(err)
 	}
 }
@@ -42,7 +42,7 @@ func (r *rollout) ends(b *Box, code int, shutdown bool) {
 // awaits checks what the plane shows about an order that is done.
 func (r *rollout) awaits(b *Box, want string, silent bool) {
 	r.Helper()
-	o := r.orders(store.OrderFilter{Machine: b.ID, ID: "up"}, Owner)[0].View(nil, "", r.now, r.s.Epoch().OpenedAt)
+	o := r.orders(store.OrderFilter{Machine: b.ID, ID: "up"}, Owner)[0].View(nil, "", r.now, r.s.Epoch().StoreOpenedAt)
 	if o.State != wire.OrderDone || o.Awaits != want || o.Silent != silent {
 		r.Fatalf("the order is %s, awaits %q, silent %v; want %q and %v", o.State, o.Awaits, o.Silent, want, silent)
 	}
@@ -59,7 +59,7 @@ func (r *rollout) paused() int {
 
 // longAfter moves the time past the wait for a machine, which begins anew when the store is opened.
 func (r *rollout) longAfter() {
-	r.now = order.Later(r.now, r.s.Epoch().OpenedAt).Add(order.ReturnTimeout + time.Second)
+	r.now = order.Later(r.now, r.s.Epoch().StoreOpenedAt).Add(order.ReturnTimeout + time.Second)
 }
 
 func rebootingMachineKeepsItsSlot(t *testing.T, f Fixture) {
@@ -178,7 +178,7 @@ func uninstalledCanaryCounts(t *testing.T, f Fixture) {
 func deletedCanaryFailsBatch(t *testing.T, f Fixture) {
 	r, b := startedRollout(t, f, 2, wire.Pacing{Canary: 1})
 	r.ends(b[0], 0, true)
-	if _, err := r.s.Edit(t.Context(), b[0].ID, store.Change{Delete: true, By: Owner, At: r.now}); err != nil {
+	if _, err := r.s.EditMachine(t.Context(), b[0].ID, store.MachineChange{Delete: true, By: Owner, At: r.now}); err != nil {
 		t.Fatal(err)
 	}
 	r.gets(b[1], "")

@@ -36,19 +36,19 @@ func authorOf(t *testing.T, s store.Store, session secret.Text) machine.Requeste
 	if err != nil {
 		t.Fatal(err)
 	}
-	return who.AsActor(session.Digest())
+	return who.AsRequester(session.Digest())
 }
 
 func inviteAs(t *testing.T, s store.Store, by machine.Requester, person, role string) secret.Text {
 	t.Helper()
 	invitation := secret.New("fi_")
 	err := s.Invite(t.Context(), store.Invitation{
-		Actor:     by.Actor,
-		Digest:    invitation.Digest(),
-		Person:    person,
-		Role:      role,
-		At:        Base,
-		ExpiresAt: Base.Add(time.Hour),
+		InvitedBy:     by.AuditActor,
+		Digest:        invitation.Digest(),
+		InvitedPerson: person,
+		Role:          role,
+		At:            Base,
+		ExpiresAt:     Base.Add(time.Hour),
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -77,7 +77,7 @@ func operatorManagesMachines(t *testing.T, s store.Store, dana, ola machine.Requ
 		t.Errorf("an operator sees %d orders of another person: %v", len(orders), err)
 	}
 
-	if _, err := s.Edit(ctx, box.ID, store.Change{By: ola, At: Base, Delete: true}); err != nil {
+	if _, err := s.EditMachine(ctx, box.ID, store.MachineChange{By: ola, At: Base, Delete: true}); err != nil {
 		t.Error("an operator cannot delete another person's machine:", err)
 	}
 
@@ -87,9 +87,9 @@ func operatorManagesMachines(t *testing.T, s store.Store, dana, ola machine.Requ
 	}
 
 	for _, c := range []store.PersonChange{
-		{Name: "dana", Lock: true},
-		{Name: "dana", AddKey: &store.Key{Fingerprint: "SHA256:x"}},
-		{Name: "ola", Role: wire.RoleOwner},
+		{PersonName: "dana", Lock: true},
+		{PersonName: "dana", AddKey: &store.Key{Fingerprint: "SHA256:x"}},
+		{PersonName: "ola", Role: wire.RoleOwner},
 	} {
 		c.By, c.At = ola, Base
 		if _, err := s.ChangePerson(ctx, c); !errors.Is(err, machine.ErrNotYours) {
@@ -97,7 +97,7 @@ func operatorManagesMachines(t *testing.T, s store.Store, dana, ola machine.Requ
 		}
 	}
 
-	_, err = s.ChangePerson(ctx, store.PersonChange{By: dana, At: Base, Name: "dana", Role: wire.RoleOperator})
+	_, err = s.ChangePerson(ctx, store.PersonChange{By: dana, At: Base, PersonName: "dana", Role: wire.RoleOperator})
 	if !errors.Is(err, store.ErrLastOwner) {
 		t.Error("the last owner becomes an operator:", err)
 	}
@@ -125,14 +125,14 @@ func lowerRoleAppliesAtOnce(t *testing.T, s store.Store, dana, _ machine.Request
 	toMo := inviteAs(t, s, dana, "mo", wire.RoleOwner)
 	fromMo := inviteAs(t, s, mo, "eve", wire.RoleOwner)
 
-	did, err := s.ChangePerson(ctx, store.PersonChange{By: dana, At: Base, Name: "mo", Role: wire.RoleOperator})
-	if err != nil || did.Sessions != 1 || did.Invitations != 2 {
+	did, err := s.ChangePerson(ctx, store.PersonChange{By: dana, At: Base, PersonName: "mo", Role: wire.RoleOperator})
+	if err != nil || did.EndedSessions != 1 || did.VoidedInvitations != 2 {
 		t.Fatalf("%+v, %v", did, err)
 	}
-	if by := authorOf(t, s, token); by.IsOwner || !by.IsOperator {
+	if by := authorOf(t, s, token); by.HasOwnerRole || !by.IsOperator {
 		t.Errorf("the token acts as %+v", by)
 	}
-	if _, err := s.ChangePerson(ctx, store.PersonChange{By: mo, At: Base, Name: "mo", Role: wire.RoleOwner}); !errors.Is(err, store.ErrSessionEnded) {
+	if _, err := s.ChangePerson(ctx, store.PersonChange{By: mo, At: Base, PersonName: "mo", Role: wire.RoleOwner}); !errors.Is(err, store.ErrSessionEnded) {
 		t.Error("a request that was authenticated before the change:", err)
 	}
 	l, _ := login("SHA256:m", toMo, Base)
@@ -146,7 +146,7 @@ func lowerRoleAppliesAtOnce(t *testing.T, s store.Store, dana, _ machine.Request
 }
 
 func onlyFirstSecurityKeyNeedsNoTouch(t *testing.T, s store.Store, dana, _ machine.Requester) {
-	dana.Proof = rightschange.Proof{Key: "SHA256:d", NeedsTouch: true}
+	dana.RightsProof = rightschange.Proof{SignerFingerprint: "SHA256:d", NeedsTouch: true}
 	for _, step := range []struct {
 		key  store.Key
 		want error
@@ -155,7 +155,7 @@ func onlyFirstSecurityKeyNeedsNoTouch(t *testing.T, s store.Store, dana, _ machi
 		{store.Key{Fingerprint: "SHA256:first", Key: "sk-ssh-ed25519@openssh.com AAAA"}, nil},
 		{store.Key{Fingerprint: "SHA256:second", Key: "sk-ssh-ed25519@openssh.com AAAA"}, rightschange.ErrTouchRequired},
 	} {
-		_, err := s.ChangePerson(t.Context(), store.PersonChange{By: dana, At: Base, Name: "dana", AddKey: &step.key})
+		_, err := s.ChangePerson(t.Context(), store.PersonChange{By: dana, At: Base, PersonName: "dana", AddKey: &step.key})
 		if !errors.Is(err, step.want) {
 			t.Errorf("%s: %v, want %v", step.key.Fingerprint, err, step.want)
 		}
@@ -167,8 +167,8 @@ func expiringKeys(t *testing.T, f Fixture) {
 	defer s.Close()
 
 	until := Base.AddDate(0, 0, 20)
-	_, err := s.ChangePerson(t.Context(), store.PersonChange{By: machine.Requester{Actor: "local:restore", IsOwner: true}, At: Base, Name: "ci", Role: wire.RoleLimited,
-		Access: []store.AccessKey{{Fingerprint: "SHA256:ends", Key: "a", Until: until}, {Fingerprint: "SHA256:stays", Key: "b"}}})
+	_, err := s.ChangePerson(t.Context(), store.PersonChange{By: machine.Requester{AuditActor: "local:restore", HasOwnerRole: true}, At: Base, PersonName: "ci", Role: wire.RoleLimited,
+		AccessKeys: []store.AccessKey{{Fingerprint: "SHA256:ends", Key: "a", Until: until}, {Fingerprint: "SHA256:stays", Key: "b"}}})
 	if err != nil {
 		t.Fatal(err)
 	}

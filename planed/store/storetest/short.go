@@ -13,7 +13,7 @@ func shortCheckIns(t *testing.T, f Fixture) { // R45
 	s := f.Open(t)
 	b := newBox(t, s, Owner)
 	b.send(t, s, b.Secret, Base)
-	stored := row(t, s, b.ID).Reported.Digest
+	stored := row(t, s, b.ID).Reported.BodyDigest
 
 	send := func(start []byte, at time.Time) store.CheckInResult {
 		b.Seq++
@@ -27,15 +27,15 @@ func shortCheckIns(t *testing.T, f Fixture) { // R45
 	}
 
 	accepted := Base.Add(time.Second)
-	if send(stored[:len(wire.ShortBodyDigest{})], accepted).NeedFull {
+	if send(stored[:len(wire.ShortBodyDigest{})], accepted).NeedsFullCheckIn {
 		t.Error("the store asks for a body that it has")
 	}
-	if !send([]byte("other!"), Base.Add(2*time.Second)).NeedFull {
+	if !send([]byte("other!"), Base.Add(2*time.Second)).NeedsFullCheckIn {
 		t.Error("the store accepts a short check for another body")
 	}
 
-	if r := row(t, s, b.ID); !r.LastCheckIn.Equal(accepted) || r.Reported.Digest != stored {
-		t.Errorf("the last check was at %s, want %s; the digest is %x, want %x", r.LastCheckIn, accepted, r.Reported.Digest, stored)
+	if r := row(t, s, b.ID); !r.LastCheckIn.Equal(accepted) || r.Reported.BodyDigest != stored {
+		t.Errorf("the last check was at %s, want %s; the digest is %x, want %x", r.LastCheckIn, accepted, r.Reported.BodyDigest, stored)
 	}
 }
 

@@ -31,9 +31,9 @@ type Fixture interface {
 
 // The people who make changes in the suite.
 var (
-	Owner  = machine.Requester{Actor: "person:dana", Person: "dana", IsOwner: true}
-	Member = machine.Requester{Actor: "person:mo", Person: "mo"}
-	Other  = machine.Requester{Actor: "person:ola", Person: "ola"}
+	Owner  = machine.Requester{AuditActor: "person:dana", Person: "dana", HasOwnerRole: true}
+	Member = machine.Requester{AuditActor: "person:mo", Person: "mo"}
+	Other  = machine.Requester{AuditActor: "person:ola", Person: "ola"}
 )
 
 // Run runs the suite. fresh() must return a new, empty store.
@@ -148,7 +148,7 @@ func newBox(t *testing.T, s store.Store, by machine.Requester) *Box {
 func admitBox(t *testing.T, s store.Store, by machine.Requester, at time.Time) *Box {
 	t.Helper()
 	b := &Box{Secret: secret.New("fm_"), Instance: "a", Body: Running()}
-	a, err := s.Admit(t.Context(), machine.Admission{By: by, Installation: secret.New("").Digest(), Credential: b.Secret.Digest()}, at)
+	a, err := s.Admit(t.Context(), machine.Admission{By: by, Installation: secret.New("").Digest(), CredentialDigest: b.Secret.Digest()}, at)
 	if err != nil || a.Outcome != machinecred.AdmitNew {
 		t.Fatal(a, err)
 	}
@@ -178,7 +178,7 @@ func (b *Box) raw(t *testing.T, s store.Store, sec secret.Text, seq uint64, at t
 			BodyDigest: [16]byte(digest[:16]),
 			At:         at,
 		},
-		Body: func() (*wire.CheckBody, error) { c := b.Body; return &c, nil },
+		DecodeBody: func() (*wire.CheckBody, error) { c := b.Body; return &c, nil },
 	})
 }
 
@@ -202,12 +202,12 @@ func machineLifecycle(t *testing.T, f Fixture) { // R23
 
 	at := Base.Add(time.Minute)
 	for i := range 3 {
-		if out := b.send(t, s, b.Secret, at.Add(time.Duration(i)*time.Second)); out.Validity != machinecred.Current || out.Generation != 1 {
+		if out := b.send(t, s, b.Secret, at.Add(time.Duration(i)*time.Second)); out.Validity != machinecred.Current || out.CredentialGeneration != 1 {
 			t.Fatalf("%+v", out)
 		}
 	}
 
-	if r := row(t, s, b.ID); !r.LastCheckIn.Equal(at.Add(2*time.Second)) || r.Reported.Said != wire.ReportedRunning {
+	if r := row(t, s, b.ID); !r.LastCheckIn.Equal(at.Add(2*time.Second)) || r.Reported.SaidLifecycle != wire.ReportedRunning {
 		t.Fatalf("%+v", r)
 	}
 	if out := b.send(t, s, secret.New("fm_"), at); out.Validity != machinecred.Unknown {
@@ -224,7 +224,7 @@ func machineLifecycle(t *testing.T, f Fixture) { // R23
 		t.Fatalf("%+v", out)
 	}
 
-	gone, err := s.Edit(t.Context(), b.ID, store.Change{By: Owner, At: at.Add(time.Hour), Delete: true})
+	gone, err := s.EditMachine(t.Context(), b.ID, store.MachineChange{By: Owner, At: at.Add(time.Hour), Delete: true})
 	if err != nil || gone.Deleted == nil {
 		t.Fatal(err)
 	}
@@ -233,11 +233,11 @@ func machineLifecycle(t *testing.T, f Fixture) { // R23
 		t.Fatalf("%+v", out)
 	}
 	_, err = s.Machine(t.Context(), b.ID)
-	var ge *store.GoneError
+	var ge *store.MachineDeletedError
 	if !errors.As(err, &ge) || ge.Deleted.By != "person:dana" || ge.Deleted.CredentialLastPresented == nil || !ge.Deleted.CredentialLastPresented.Equal(late) {
 		t.Fatalf("%v", err)
 	}
-	if _, err := s.Edit(t.Context(), b.ID, store.Change{By: Owner, At: at, Delete: true}); !errors.As(err, &ge) {
+	if _, err := s.EditMachine(t.Context(), b.ID, store.MachineChange{By: Owner, At: at, Delete: true}); !errors.As(err, &ge) {
 		t.Fatal(err)
 	}
 	if _, err := s.Machine(t.Context(), wire.NewMachineID()); !errors.Is(err, store.ErrNotFound) {
@@ -260,7 +260,7 @@ func admission(t *testing.T, f Fixture) { // R6, R23
 
 	inst := secret.New("").Digest()
 	admit := func(by machine.Requester, sec secret.Text) (store.AdmitResult, error) {
-		return s.Admit(t.Context(), machine.Admission{By: by, Installation: inst, Credential: sec.Digest(), Name: "web"}, Base)
+		return s.Admit(t.Context(), machine.Admission{By: by, Installation: inst, CredentialDigest: sec.Digest(), Name: "web"}, Base)
 	}
 	first, second, third := secret.New("fm_"), secret.New("fm_"), secret.New("fm_")
 	a, err := admit(Member, first)
@@ -295,7 +295,7 @@ func admission(t *testing.T, f Fixture) { // R6, R23
 		t.Fatal(out)
 	}
 
-	if _, err := s.Edit(t.Context(), id, store.Change{By: Member, At: Base, Delete: true}); err != nil {
+	if _, err := s.EditMachine(t.Context(), id, store.MachineChange{By: Member, At: Base, Delete: true}); err != nil {
 		t.Fatal(err)
 	}
 	if a, err = admit(Other, third); err != nil || a.Outcome != machinecred.AdmitNew || a.Row.ID == id || a.Row.Owner != "ola" {
@@ -313,7 +313,7 @@ func admissionRace(t *testing.T, f Fixture) { // R6: never a second machine for 
 	var wg sync.WaitGroup
 	for i := range ids {
 		wg.Go(func() {
-			a, err := s.Admit(t.Context(), machine.Admission{By: Owner, Installation: inst, Credential: secret.New("fm_").Digest()}, Base)
+			a, err := s.Admit(t.Context(), machine.Admission{By: Owner, Installation: inst, CredentialDigest: secret.New("fm_").Digest()}, Base)
 			if err == nil {
 				ids[i] = a.Row.ID
 			}
@@ -346,19 +346,19 @@ func sequence(t *testing.T, f Fixture) { // R12
 	say(1, Running(), 1)
 	say(2, Running(), 2)
 	say(5, Running(), 5) // a plain check-in, so its sequence number is only in memory
-	if r := say(3, Stopping(wire.ReasonPerson), 6); r.Reported.Said != wire.ReportedRunning || !r.LastCheckIn.Equal(at(5)) {
+	if r := say(3, Stopping(wire.ReasonPerson), 6); r.Reported.SaidLifecycle != wire.ReportedRunning || !r.LastCheckIn.Equal(at(5)) {
 		t.Fatalf("a late check changed something: %+v", r)
 	}
 
-	if r := say(6, Stopping(wire.ReasonPerson), 7); r.Reported.Said != wire.ReportedStopping || r.Reported.Reason != wire.ReasonPerson {
+	if r := say(6, Stopping(wire.ReasonPerson), 7); r.Reported.SaidLifecycle != wire.ReportedStopping || r.Reported.StopReason != wire.ReasonPerson {
 		t.Fatalf("%+v", r)
 	}
-	if r := say(4, Running(), 8); r.Reported.Said != wire.ReportedStopping {
+	if r := say(4, Running(), 8); r.Reported.SaidLifecycle != wire.ReportedStopping {
 		t.Fatalf("%+v", r)
 	}
 
 	b.Instance = "b"
-	if r := say(1, Running(), 9); r.Reported.Said != wire.ReportedRunning || !r.LastCheckIn.Equal(at(9)) {
+	if r := say(1, Running(), 9); r.Reported.SaidLifecycle != wire.ReportedRunning || !r.LastCheckIn.Equal(at(9)) {
 		t.Fatalf("%+v", r)
 	}
 }
@@ -369,24 +369,24 @@ func ownership(t *testing.T, f Fixture) { // R8, R13
 
 	b := newBox(t, s, Member)
 	name, kind := "x", "rotate"
-	for _, ch := range []store.Change{
-		{Rename: &name},
+	for _, ch := range []store.MachineChange{
+		{NewName: &name},
 		{Label: &store.LabelChange{Set: map[string]string{"a": "b"}}},
 		{Request: &machine.Request{Kind: kind}},
 		{Delete: true},
 	} {
 		ch.At = Base
-		for _, by := range []machine.Requester{Other, {Actor: "person:"}} {
+		for _, by := range []machine.Requester{Other, {AuditActor: "person:"}} {
 			ch.By = by
-			if _, err := s.Edit(t.Context(), b.ID, ch); !errors.Is(err, machine.ErrNotYours) {
-				t.Errorf("change by %s: %v, want ErrNotYours (%+v)", by.Actor, err, ch)
+			if _, err := s.EditMachine(t.Context(), b.ID, ch); !errors.Is(err, machine.ErrNotYours) {
+				t.Errorf("change by %s: %v, want ErrNotYours (%+v)", by.AuditActor, err, ch)
 			}
 		}
 	}
 
 	for _, by := range []machine.Requester{Member, Owner} {
 		n := "of-" + by.Person
-		if r, err := s.Edit(t.Context(), b.ID, store.Change{By: by, At: Base, Rename: &n}); err != nil || r.Name != n {
+		if r, err := s.EditMachine(t.Context(), b.ID, store.MachineChange{By: by, At: Base, NewName: &n}); err != nil || r.Name != n {
 			t.Error(err)
 		}
 	}
@@ -409,7 +409,7 @@ func names(t *testing.T, f Fixture) { // R14
 
 	c := newBox(t, s, Owner)
 	mine := "mine"
-	if _, err := s.Edit(t.Context(), c.ID, store.Change{By: Owner, At: Base, Rename: &mine}); err != nil {
+	if _, err := s.EditMachine(t.Context(), c.ID, store.MachineChange{By: Owner, At: Base, NewName: &mine}); err != nil {
 		t.Fatal(err)
 	}
 
@@ -433,7 +433,7 @@ func firstCheckInLost(t *testing.T, f Fixture) { // R19
 	s = f.Open(t)
 	defer s.Close()
 
-	p := machine.Policy{Interval: time.Minute}
+	p := machine.Policy{ConfiguredInterval: time.Minute}
 	if word, _ := p.Presence(row(t, s, b.ID).LastCheckIn, Base.Add(2*time.Second), s.Epoch()); word != wire.Present {
 		t.Errorf("after an outage of the plane, the machine is %s, want present: last check %v, %+v", word, row(t, s, b.ID).LastCheckIn, s.Epoch())
 	}
@@ -447,19 +447,19 @@ func reopen(t *testing.T, f Fixture) {
 	b.send(t, s, b.Secret, Base.Add(time.Minute))
 
 	two := secret.New("fm_")
-	if _, err := s.Rotate(t.Context(), store.Rotation{
-		Machine:    b.ID,
-		Presented:  machine.Bearer(b.Secret.Digest()),
-		Generation: 2,
-		Digest:     two.Digest(),
-		At:         Base,
+	if _, err := s.StageRotation(t.Context(), store.CredentialRotation{
+		Machine:         b.ID,
+		Presented:       machine.Bearer(b.Secret.Digest()),
+		NewGeneration:   2,
+		NewSecretDigest: two.Digest(),
+		At:              Base,
 	}); err != nil {
 		t.Fatal(err)
 	}
 
 	dead := newBox(t, s, Owner)
 	dead.send(t, s, dead.Secret, Base)
-	if _, err := s.Edit(t.Context(), dead.ID, store.Change{By: Owner, At: Base, Delete: true}); err != nil {
+	if _, err := s.EditMachine(t.Context(), dead.ID, store.MachineChange{By: Owner, At: Base, Delete: true}); err != nil {
 		t.Fatal(err)
 	}
 
@@ -469,7 +469,7 @@ func reopen(t *testing.T, f Fixture) {
 	}
 
 	s = f.Open(t)
-	if s.Epoch().LastAliveAt.IsZero() || s.Epoch().OpenedAt.Before(s.Epoch().LastAliveAt) {
+	if s.Epoch().DowntimeStartedAt.IsZero() || s.Epoch().StoreOpenedAt.Before(s.Epoch().DowntimeStartedAt) {
 		t.Errorf("%+v", s.Epoch())
 	}
 
@@ -514,7 +514,7 @@ func auditChain(t *testing.T, f Fixture) {
 		x.send(t, s, x.Secret, Base)
 	}
 
-	s.Edit(t.Context(), b.ID, store.Change{By: Owner, At: Base.Add(time.Hour), Delete: true})
+	s.EditMachine(t.Context(), b.ID, store.MachineChange{By: Owner, At: Base.Add(time.Hour), Delete: true})
 	all, err := s.Audit(t.Context(), store.AuditFilter{})
 	if err != nil {
 		t.Fatal(err)
@@ -543,7 +543,7 @@ func auditChain(t *testing.T, f Fixture) {
 		n int
 	}{
 		{store.AuditFilter{Machine: b.ID}, 3},
-		{store.AuditFilter{After: 3}, 2},
+		{store.AuditFilter{AfterSeq: 3}, 2},
 		{store.AuditFilter{Limit: 2}, 2},
 		{store.AuditFilter{Since: Base.Add(time.Minute)}, 1},
 	} {

@@ -24,7 +24,7 @@ func rollbackHoldsOlderOrders(t *testing.T, f Fixture) {
 
 	note := func(want bool) {
 		t.Helper()
-		if noted, err := r.s.NoteRollback(t.Context(), store.Evidence{Entry: 99}, r.now); noted != want || err != nil {
+		if noted, err := r.s.RecordRollback(t.Context(), store.RollbackEvidence{LostEntrySeq: 99}, r.now); noted != want || err != nil {
 			t.Fatalf("the evidence counts as new: %v (%v), want %v", noted, err, want)
 		}
 	}
@@ -45,7 +45,7 @@ func rollbackHoldsOlderOrders(t *testing.T, f Fixture) {
 		t.Fatal(err)
 	}
 
-	if _, err := r.s.ResolveRollback(t.Context(), timeline.Epoch, "local:restore", r.now); err != nil {
+	if _, err := r.s.ResolveRollback(t.Context(), timeline.EpochMilli, "local:restore", r.now); err != nil {
 		t.Fatal(err)
 	}
 
@@ -56,8 +56,8 @@ func rollbackHoldsOlderOrders(t *testing.T, f Fixture) {
 		}
 	}
 
-	if timeline, err := r.s.Timeline(t.Context()); timeline.Rollback != nil || err != nil {
-		t.Errorf("the rollback is still unresolved: %+v, %v", timeline.Rollback, err)
+	if timeline, err := r.s.Timeline(t.Context()); timeline.UnresolvedRollback != nil || err != nil {
+		t.Errorf("the rollback is still unresolved: %+v, %v", timeline.UnresolvedRollback, err)
 	}
 
 	r.unresolved(wire.KindUpkeep, "claimed", "plain")

@@ -76,7 +76,7 @@ func healthHoldOutlastsFixOfFailingMachine(t *testing.T, f Fixture) { // R53
 func healthHoldOutlastsRemovalOfFailingMachine(t *testing.T, f Fixture) { // R53
 	r := newRollout(t, f, 3, wire.Pacing{})
 	late := r.boxes[2]
-	removals := []store.Change{{Label: &store.LabelChange{Set: map[string]string{naming.ReplacedByLabel: "spare"}}}, {Delete: true}}
+	removals := []store.MachineChange{{Label: &store.LabelChange{Set: map[string]string{naming.ReplacedByLabel: "spare"}}}, {Delete: true}}
 	for i, removal := range removals {
 		sick, id := r.boxes[i], []string{"till", "menu"}[i]
 		mark := version(id, 2)
@@ -95,7 +95,7 @@ func healthHoldOutlastsRemovalOfFailingMachine(t *testing.T, f Fixture) { // R53
 		r.gets(sick, id)
 		r.report(sick, id, &wire.OrderReport{State: wire.OrderDone, ExitCode: new(0), Releases: []wire.MachineRelease{{ReleaseMark: mark, Unhealthy: true}}})
 		removal.By, removal.At = Owner, r.now
-		if _, err := r.s.Edit(t.Context(), sick.ID, removal); err != nil {
+		if _, err := r.s.EditMachine(t.Context(), sick.ID, removal); err != nil {
 			t.Fatal(err)
 		}
 

@@ -18,20 +18,20 @@ func rights(t testing.TB, s store.Store, by machine.Requester, at time.Time) map
 	t.Helper()
 	ctx := t.Context()
 	person := func(name string, c store.PersonChange) error {
-		c.By, c.At, c.Name = by, at, name
+		c.By, c.At, c.PersonName = by, at, name
 		_, err := s.ChangePerson(ctx, c)
 		return err
 	}
 
 	session := by
-	session.Proof = rightschange.Proof{}
-	box, err := s.Admit(ctx, machine.Admission{By: session, Installation: secret.New("").Digest(), Credential: secret.New("fm_").Digest()}, at)
+	session.RightsProof = rightschange.Proof{}
+	box, err := s.Admit(ctx, machine.Admission{By: session, Installation: secret.New("").Digest(), CredentialDigest: secret.New("fm_").Digest()}, at)
 	if err != nil {
 		t.Fatal("cannot admit a machine with only a session:", err)
 	}
 
 	to := "mo"
-	_, transfer := s.Edit(ctx, box.Row.ID, store.Change{By: by, At: at, Transfer: &to})
+	_, transfer := s.EditMachine(ctx, box.Row.ID, store.MachineChange{By: by, At: at, TransferTo: &to})
 	name := "t" + secret.New("").Digest().Hex()[:8]
 
 	return map[string]error{
@@ -41,8 +41,8 @@ func rights(t testing.TB, s store.Store, by machine.Requester, at time.Time) map
 		"lock a person":   person("mo", store.PersonChange{Lock: true}),
 		"unlock a person": person("mo", store.PersonChange{Unlock: true}),
 		"remove a person": person("ola", store.PersonChange{Remove: true}),
-		"invite": s.Invite(ctx, store.Invitation{Actor: by.Actor, Session: by.Session, Proof: by.Proof, Digest: secret.New("fi_").Digest(),
-			Person: "eve", Role: wire.RoleOwner, At: at, ExpiresAt: at.Add(time.Hour)}),
+		"invite": s.Invite(ctx, store.Invitation{InvitedBy: by.AuditActor, InviterSession: by.SessionDigest, Proof: by.RightsProof, Digest: secret.New("fi_").Digest(),
+			InvitedPerson: "eve", Role: wire.RoleOwner, At: at, ExpiresAt: at.Add(time.Hour)}),
 		"create a token": s.CreateToken(ctx, store.Token{
 			Name:      name,
 			Owner:     "dana",
@@ -64,11 +64,11 @@ func changesNeedAKey(t *testing.T, fresh func(*testing.T) Fixture) {
 	}{
 		"a recent login":                {rightschange.Proof{}, time.Minute, nil},
 		"an older login":                {rightschange.Proof{}, rightschange.RecentLoginWindow, rightschange.ErrUnsigned},
-		"a signature":                   {rightschange.Proof{Key: "SHA256:d"}, rightschange.RecentLoginWindow, nil},
-		"another person's signature":    {rightschange.Proof{Key: "SHA256:m"}, time.Minute, rightschange.ErrUnsigned},
-		"an unknown key's signature":    {rightschange.Proof{Key: "SHA256:x"}, time.Minute, rightschange.ErrUnsigned},
-		"no touch, but one is required": {rightschange.Proof{Key: "SHA256:d", NeedsTouch: true}, rightschange.RecentLoginWindow, rightschange.ErrTouchRequired},
-		"a touch, and one is required":  {rightschange.Proof{Key: "SHA256:d", Touched: true, NeedsTouch: true}, rightschange.RecentLoginWindow, nil},
+		"a signature":                   {rightschange.Proof{SignerFingerprint: "SHA256:d"}, rightschange.RecentLoginWindow, nil},
+		"another person's signature":    {rightschange.Proof{SignerFingerprint: "SHA256:m"}, time.Minute, rightschange.ErrUnsigned},
+		"an unknown key's signature":    {rightschange.Proof{SignerFingerprint: "SHA256:x"}, time.Minute, rightschange.ErrUnsigned},
+		"no touch, but one is required": {rightschange.Proof{SignerFingerprint: "SHA256:d", NeedsTouch: true}, rightschange.RecentLoginWindow, rightschange.ErrTouchRequired},
+		"a touch, and one is required":  {rightschange.Proof{SignerFingerprint: "SHA256:d", Touched: true, NeedsTouch: true}, rightschange.RecentLoginWindow, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := fresh(t).Open(t)
@@ -79,10 +79,10 @@ func changesNeedAKey(t *testing.T, fresh func(*testing.T) Fixture) {
 			join(t, s, "ola", wire.RoleMember, "SHA256:o")
 			join(t, s, "eli", wire.RoleMember, "SHA256:e")
 			if _, err := s.ChangePerson(t.Context(), store.PersonChange{
-				By:     Owner,
-				At:     Base,
-				Name:   "dana",
-				AddKey: &store.Key{Fingerprint: "SHA256:spare", Key: "sk-ssh-ed25519@openssh.com AAAA"},
+				By:         Owner,
+				At:         Base,
+				PersonName: "dana",
+				AddKey:     &store.Key{Fingerprint: "SHA256:spare", Key: "sk-ssh-ed25519@openssh.com AAAA"},
 			}); err != nil {
 				t.Fatal(err)
 			}
@@ -97,7 +97,7 @@ func changesNeedAKey(t *testing.T, fresh func(*testing.T) Fixture) {
 			}
 
 			by := Owner
-			by.Session, by.Proof = dana.Digest(), c.proof
+			by.SessionDigest, by.RightsProof = dana.Digest(), c.proof
 			for what, err := range rights(t, s, by, Base.Add(c.after)) {
 				if !errors.Is(err, c.want) {
 					t.Errorf("%s: %v, want %v", what, err, c.want)
@@ -116,7 +116,7 @@ func newKeysVouchLater(t *testing.T, f Fixture) {
 	ctx := t.Context()
 	join(t, s, "dana", wire.RoleOwner, "SHA256:d")
 	add := func(by machine.Requester, fp string, at time.Time) error {
-		_, err := s.ChangePerson(ctx, store.PersonChange{By: by, At: at, Name: "dana", AddKey: &store.Key{Fingerprint: fp, Key: "ssh-ed25519 AAAA"}})
+		_, err := s.ChangePerson(ctx, store.PersonChange{By: by, At: at, PersonName: "dana", AddKey: &store.Key{Fingerprint: fp, Key: "ssh-ed25519 AAAA"}})
 		return err
 	}
 
@@ -134,9 +134,9 @@ func newKeysVouchLater(t *testing.T, f Fixture) {
 		}
 
 		by := Owner
-		by.Session = session.Digest()
+		by.SessionDigest = session.Digest()
 		for _, key := range []string{"", "SHA256:new"} {
-			by.Proof.Key = key
+			by.RightsProof.SignerFingerprint = key
 			err := add(by, "SHA256:third", Base.Add(after))
 			if (after < rightschange.NewKeyWaitPeriod && !errors.As(err, &young)) || (after >= rightschange.NewKeyWaitPeriod && err != nil) {
 				t.Errorf("key added %s ago, request signed by %q: %v", after, key, err)
@@ -151,12 +151,12 @@ func newKeysVouchLater(t *testing.T, f Fixture) {
 
 	inv := secret.New("fi_")
 	if err := s.Invite(ctx, store.Invitation{
-		Actor:     "person:dana",
-		Digest:    inv.Digest(),
-		Person:    "dana",
-		Role:      wire.RoleOwner,
-		At:        Base,
-		ExpiresAt: Base.Add(time.Hour),
+		InvitedBy:     "person:dana",
+		Digest:        inv.Digest(),
+		InvitedPerson: "dana",
+		Role:          wire.RoleOwner,
+		At:            Base,
+		ExpiresAt:     Base.Add(time.Hour),
 	}); err != nil {
 		t.Fatal(err)
 	}
@@ -167,7 +167,7 @@ func newKeysVouchLater(t *testing.T, f Fixture) {
 	}
 
 	by := Owner
-	by.Session = session.Digest()
+	by.SessionDigest = session.Digest()
 	if err := add(by, "SHA256:fifth", Base); err != nil {
 		t.Error("a key from an invitation does not vouch:", err)
 	}
@@ -184,7 +184,7 @@ func removedKeysStayAway(t *testing.T, f Fixture) {
 	join(t, s, "mo", wire.RoleMember, "SHA256:old")
 	at := func(n time.Duration) time.Time { return Base.Add(n * time.Hour) }
 	do := func(n time.Duration, c store.PersonChange) (store.PersonChangeResult, error) {
-		c.By, c.At, c.Name = Owner, at(n), "mo"
+		c.By, c.At, c.PersonName = Owner, at(n), "mo"
 		return s.ChangePerson(ctx, c)
 	}
 
@@ -202,12 +202,12 @@ func removedKeysStayAway(t *testing.T, f Fixture) {
 	if _, err := do(4, store.PersonChange{Lock: true}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := do(5, store.PersonChange{Unlock: true, RevokeSince: at(2), KeepKeys: []string{"SHA256:mien"}}); !errors.As(err, new(*store.NoKeyError)) {
+	if _, err := do(5, store.PersonChange{Unlock: true, RevokeAddedSince: at(2), KeepKeys: []string{"SHA256:mien"}}); !errors.As(err, new(*store.NoKeyError)) {
 		t.Fatal("unlock with an unknown fingerprint in Keep: want NoKeyError, got", err)
 	}
 
-	did, err := do(5, store.PersonChange{Unlock: true, RevokeSince: at(2), KeepKeys: []string{"SHA256:mine"}})
-	if err != nil || !slices.Equal(did.Keys, []string{"SHA256:thief"}) {
+	did, err := do(5, store.PersonChange{Unlock: true, RevokeAddedSince: at(2), KeepKeys: []string{"SHA256:mine"}})
+	if err != nil || !slices.Equal(did.RevokedKeys, []string{"SHA256:thief"}) {
 		t.Fatalf("%+v %v", did, err)
 	}
 
@@ -224,12 +224,12 @@ func removedKeysStayAway(t *testing.T, f Fixture) {
 
 	inv := secret.New("fi_")
 	if err := s.Invite(ctx, store.Invitation{
-		Actor:     "person:dana",
-		Digest:    inv.Digest(),
-		Person:    "mo",
-		Role:      wire.RoleMember,
-		At:        at(5),
-		ExpiresAt: at(9),
+		InvitedBy:     "person:dana",
+		Digest:        inv.Digest(),
+		InvitedPerson: "mo",
+		Role:          wire.RoleMember,
+		At:            at(5),
+		ExpiresAt:     at(9),
 	}); err != nil {
 		t.Fatal(err)
 	}
@@ -256,17 +256,17 @@ func removedKeysStayAway(t *testing.T, f Fixture) {
 		}
 	}
 	if err := s.Invite(ctx, store.Invitation{
-		Actor:     "person:mo",
-		Digest:    secret.New("fi_").Digest(),
-		Person:    "eve",
-		Role:      wire.RoleMember,
-		At:        at(8),
-		ExpiresAt: at(99),
+		InvitedBy:     "person:mo",
+		Digest:        secret.New("fi_").Digest(),
+		InvitedPerson: "eve",
+		Role:          wire.RoleMember,
+		At:            at(8),
+		ExpiresAt:     at(99),
 	}); err != nil {
 		t.Fatal(err)
 	}
-	did, err = do(9, store.PersonChange{Unlock: true, RevokeSince: at(8)})
-	if err != nil || !slices.Equal(did.Tokens, []string{"new"}) || did.Invitations != 1 || did.Sessions != 0 {
+	did, err = do(9, store.PersonChange{Unlock: true, RevokeAddedSince: at(8)})
+	if err != nil || !slices.Equal(did.RevokedTokens, []string{"new"}) || did.VoidedInvitations != 1 || did.EndedSessions != 0 {
 		t.Errorf("%+v %v", did, err)
 	}
 }
@@ -280,14 +280,14 @@ func browserEndsWithLogin(t *testing.T, f Fixture) {
 	ctx := t.Context()
 	dana := join(t, s, "dana", wire.RoleOwner, "SHA256:d")
 	by := Owner
-	by.Session = dana.Digest()
+	by.SessionDigest = dana.Digest()
 
 	open := func(now time.Time) (secret.Text, error) {
 		link, web := secret.New("fl_"), secret.New("fw_")
-		if err := s.CreateLink(ctx, by, "SHA256:d", link.Digest(), now, now.Add(2*time.Minute)); err != nil {
+		if err := s.CreateSignInLink(ctx, by, "SHA256:d", link.Digest(), now, now.Add(2*time.Minute)); err != nil {
 			t.Fatal(err)
 		}
-		_, err := s.RedeemLink(ctx, link.Digest(), web.Digest(), now, now.Add(time.Hour))
+		_, err := s.RedeemSignInLink(ctx, link.Digest(), web.Digest(), now, now.Add(time.Hour))
 		return web, err
 	}
 
@@ -322,7 +322,7 @@ func browserEndsWithLogin(t *testing.T, f Fixture) {
 	}
 
 	late := Owner
-	late.Session = web.Digest()
+	late.SessionDigest = web.Digest()
 	if _, err := s.LookUpCode(ctx, secret.New("").Digest(), late, end.Add(-1)); !errors.Is(err, store.ErrSessionEnded) {
 		t.Error("request after the browser session ended, want ErrSessionEnded:", err)
 	}
@@ -350,8 +350,8 @@ func thiefEndsNoOtherSession(t *testing.T, f Fixture) {
 	link := func(session secret.Text) secret.Digest {
 		t.Helper()
 		by, link := Owner, secret.New("fl_").Digest()
-		by.Session = session.Digest()
-		if err := s.CreateLink(ctx, by, "SHA256:d", link, Base, Base.Add(2*time.Minute)); err != nil {
+		by.SessionDigest = session.Digest()
+		if err := s.CreateSignInLink(ctx, by, "SHA256:d", link, Base, Base.Add(2*time.Minute)); err != nil {
 			t.Fatal(err)
 		}
 		return link
@@ -360,7 +360,7 @@ func thiefEndsNoOtherSession(t *testing.T, f Fixture) {
 	own := open("SHA256:d", Base)
 	ownLink := link(own)
 	link(stolen)
-	if _, err := s.RedeemLink(ctx, ownLink, secret.New("fw_").Digest(), Base, Base.Add(time.Hour)); err != nil {
+	if _, err := s.RedeemSignInLink(ctx, ownLink, secret.New("fw_").Digest(), Base, Base.Add(time.Hour)); err != nil {
 		t.Error("a link from another login session was revoked:", err)
 	}
 
@@ -389,7 +389,7 @@ func recoveryEvictsThieves(t *testing.T, f Fixture) {
 
 	thief := &store.Key{Fingerprint: "SHA256:thief", Key: "ssh-ed25519 AAAA"}
 	for _, c := range []store.PersonChange{{AddKey: thief}, {RemoveKey: "SHA256:d"}, {Lock: true}} {
-		c.By, c.At, c.Name = Owner, Base, "dana"
+		c.By, c.At, c.PersonName = Owner, Base, "dana"
 		if _, err := s.ChangePerson(ctx, c); err != nil {
 			t.Fatal(err)
 		}
@@ -397,13 +397,13 @@ func recoveryEvictsThieves(t *testing.T, f Fixture) {
 
 	inv := secret.New("fi_")
 	if err := s.Invite(ctx, store.Invitation{
-		Actor:         "local:recover-owner",
-		Digest:        inv.Digest(),
-		Person:        "dana",
-		Role:          wire.RoleOwner,
-		At:            Base,
-		ExpiresAt:     Base.Add(time.Hour),
-		LockOutOthers: true,
+		InvitedBy:          "local:recover-owner",
+		Digest:             inv.Digest(),
+		InvitedPerson:      "dana",
+		Role:               wire.RoleOwner,
+		At:                 Base,
+		ExpiresAt:          Base.Add(time.Hour),
+		LockOutOtherOwners: true,
 	}); err != nil {
 		t.Fatal(err)
 	}

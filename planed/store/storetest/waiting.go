@@ -13,7 +13,7 @@ import (
 // wantAnnounced check-ins whether the answer to a check-in would announce an order.
 func (r *rollout) wantAnnounced(b *Box, want bool) {
 	r.Helper()
-	should, err := r.s.ShouldClaim(r.Context(), b.ID, r.now)
+	should, err := r.s.ShouldAnnounceOrder(r.Context(), b.ID, r.now)
 	if got := r.tell(b).HasOrders && should; err != nil || got != want {
 		r.Fatalf("after %s, a check announces an order: %v, %v", r.now.Sub(Base), got, err)
 	}
@@ -22,7 +22,7 @@ func (r *rollout) wantAnnounced(b *Box, want bool) {
 // wantPolls checks whether a claim gets nothing, and makes the machine ask again by itself.
 func (r *rollout) wantPolls(b *Box, want bool) {
 	r.Helper()
-	offer := r.offer(b, order.Claim{Idle: true})
+	offer := r.offer(b, order.Claim{MachineIdle: true})
 	if offer.Order != nil || (offer.NextPollIn < time.Minute) != want {
 		r.Fatalf("after %s, a claim gets %+v", r.now.Sub(Base), offer)
 	}
@@ -71,7 +71,7 @@ func orderOutsideItsWindowIsOutOfTheWay(t *testing.T, f Fixture) { // R45
 	r := newRollout(t, f, 1, wire.Pacing{})
 	b := r.boxes[0]
 	window, _ := wire.ParseDailyWindow(Base.Add(5*time.Hour).UTC().Format("15:04-") + Base.Add(6*time.Hour).UTC().Format("15:04"))
-	twoHoursEast := order.Claim{Idle: true, DayShiftS: 2 * 3600}
+	twoHoursEast := order.Claim{MachineIdle: true, LocalTimeShiftS: 2 * 3600}
 	r.single(b, "night", Owner, func(o *wire.OrderSubmission) { o.Window = window })
 	r.wantAnnounced(b, true) // the plane needs the machine's time of day
 	r.single(b, "later", Owner, inTurn)
@@ -97,7 +97,7 @@ func blockedMachineOnlyChecksIn(t *testing.T, f Fixture) { // R43, R45
 	b := r.boxes[0]
 	r.single(b, "plain", Owner, nil)
 	r.wantAnnounced(b, true)
-	r.offer(b, order.Claim{Idle: true, HoldReason: "disk_floor"})
+	r.offer(b, order.Claim{MachineIdle: true, HoldReason: "disk_floor"})
 	r.wantAnnounced(b, false)
 	r.single(b, "repair", Owner, func(o *wire.OrderSubmission) { o.Repair = true })
 	r.wantAnnounced(b, true)
@@ -107,7 +107,7 @@ func machineWithOwnIntervalNeverPolls(t *testing.T, f Fixture) { // R45
 	r := newRollout(t, f, 2, wire.Pacing{Canary: 1})
 	b := r.boxes[1]
 	change := store.LabelChange{Set: map[string]string{naming.CheckInIntervalLabel: "10m"}}
-	mustEdit(t, r.s, b.ID, store.Change{Label: &change})
+	mustEdit(t, r.s, b.ID, store.MachineChange{Label: &change})
 	r.tell(b)
 	r.submit(0, r.boxes...)
 	r.gets(r.boxes[0], "up")

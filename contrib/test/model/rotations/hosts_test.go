@@ -45,7 +45,7 @@ const (
 )
 
 var (
-	pacing = policy.Policy{Interval: interval, TestFloor: time.Second}
+	pacing = policy.Policy{ConfiguredInterval: interval, TestMinInterval: time.Second}
 	noLog  = hclog.NewNullLogger()
 )
 
@@ -223,12 +223,12 @@ func (w *world) chooseStore() {
 	}
 	dsnFile := w.fresh("dsn")
 	w.write(dsnFile, []byte(pgtest.NewDatabase(w.t).DSN()))
-	_, err := storemove.ToPostgres(w.t.Context(), storemove.Options{Dir: w.plane.dir, DSNFile: dsnFile, Pause: func(context.Context) error { return nil }})
+	_, err := storemove.ToPostgres(w.t.Context(), storemove.Options{DataDir: w.plane.dir, DSNFile: dsnFile, PausePlane: func(context.Context) error { return nil }})
 	w.check(err)
 }
 
-func (w *world) settings() datadir.Plane {
-	settings, err := datadir.Load(w.plane.dir)
+func (w *world) settings() datadir.PlaneConfig {
+	settings, err := datadir.LoadPlaneConfig(w.plane.dir)
 	w.check(err)
 	return settings
 }
@@ -242,9 +242,9 @@ func (w *world) startPlane() {
 	// The plane must not take a simulated month for a jump of its clock.
 	w.write(filepath.Join(p.dir, "clock.json"), fmt.Appendf(nil, `{"trusted": %q}`, time.Now().Format(time.RFC3339)))
 	public := w.network.listen("443")
-	started, err := server.Start(&server.Options{Dir: p.dir, Replica: "a", Plane: w.settings(), GateFile: p.gateFile, Listener: public,
+	started, err := server.Start(&server.Options{Dir: p.dir, ReplicaName: "a", Plane: w.settings(), GateTokenFile: p.gateFile, Listener: public,
 		MTLSListen: ":" + mtlsPort, MTLSListener: w.network.listen(mtlsPort), MTLSURL: w.settings().URL + ":" + mtlsPort, CertificateLifetime: time.Hour,
-		Policy: pacing, KeepConnections: 100, Version: "1.0.0", Log: noLog})
+		Policy: pacing, MaxKeepAliveConns: 100, Version: "1.0.0", Log: noLog})
 	if err != nil {
 		public.Close()
 		w.failf("the plane does not start: %v", err)
@@ -283,7 +283,7 @@ func (w *world) backUp() {
 	w.check(w.plane.server.Backup(w.t.Context(), &store))
 	b := backup{snapshot: store.Bytes(), store: w.fresh("backup"), dir: w.copyDir(w.plane.dir), gateDir: w.copyDir(filepath.Dir(w.plane.gateFile))}
 	w.write(b.store, store.Bytes())
-	w.check(datadir.MarkBackup(w.plane.dir, b.store, time.Now()))
+	w.check(datadir.MarkFileAsBackup(w.plane.dir, b.store, time.Now()))
 	w.plane.backup = b
 }
 

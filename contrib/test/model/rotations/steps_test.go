@@ -420,18 +420,18 @@ func (w *world) rollBack() {
 	}
 	w.checkInvariants()
 	w.tellf("the owner runs planed recover-rollback")
-	report, err := p.server.RecoverRollback(w.t.Context(), restore.Recovery{Log: &log, LogName: "log"})
+	report, err := p.server.RecoverRollback(w.t.Context(), restore.RecoverySource{AuditLog: &log, AuditLogName: "log"})
 	w.check(err)
 	w.afterReplay(report)
 }
 
 func (w *world) afterReplay(report *restore.Report) {
-	w.tellf("undone: %+v\n# lost: %+v", report.Replayed.Undone, report.Replayed.Lost)
+	w.tellf("undone: %+v\n# lost: %+v", report.Replayed.UndoneRotations, report.Replayed.LostMachines)
 	w.logIn()
 	w.updateCrontab()
 	for _, m := range w.machines {
 		m.snapshot = "" // the restored plane may never have seen its credential
-		m.lost = m.lost || slices.ContainsFunc(report.Replayed.Lost, func(l restore.LostMachine) bool { return l.Machine == m.id })
+		m.lost = m.lost || slices.ContainsFunc(report.Replayed.LostMachines, func(l restore.LostMachine) bool { return l.Machine == m.id })
 	}
 
 	w.checkSecrets(w.overview()) // before the plane has repeated the rotations
