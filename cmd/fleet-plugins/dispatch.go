@@ -44,7 +44,7 @@ func dispatch(args []string, version string, stdout, stderr io.Writer) int {
 	}
 
 	if name == firstparty.Program && len(args) == 3 && args[1] == osservice.ImageVerb {
-		if manager := firstparty.ImageManager(args[2]); manager != nil {
+		if manager := firstparty.ServiceManagerForImage(args[2]); manager != nil {
 			return osservice.PrepareImageMain(manager, stderr)
 		}
 	}
@@ -53,7 +53,7 @@ func dispatch(args []string, version string, stdout, stderr io.Writer) int {
 		return osservice.JoinServiceMain(args[2:], version, stderr)
 	}
 	if name == firstparty.Program && len(args) > 1 && args[1] == steps.ServiceVerb {
-		return maintain.ServiceStepMain(args[2:], version, agentLog, stdout, stderr)
+		return maintain.ServiceStepMain(args[2:], version, openAgentLog, stdout, stderr)
 	}
 	if name == firstparty.Program && len(args) > 1 && args[1] == maintain.Verb {
 		return maintain.Main(args[2:], version, stdout, stderr)
@@ -93,7 +93,7 @@ func dispatch(args []string, version string, stdout, stderr io.Writer) int {
 	return 0
 }
 
-func agentLog(data string) io.Writer { return logfile.Open(filepath.Join(data, agentpath.LogFile)) }
+func openAgentLog(data string) io.Writer { return logfile.Open(filepath.Join(data, agentpath.LogFile)) }
 
 // printPlugins prints one description per line.
 func printPlugins(w io.Writer, plugins []sdk.Plugin) error {

@@ -16,7 +16,7 @@ const Program = "fleet-plugins"
 
 // Plugins returns all of fleet's own plugins.
 func Plugins(version string) []sdk.Plugin {
-	return append(transports(version),
+	return append(transportPlugins(version),
 		sdk.Service(systemd.Describe(version), systemd.Manager{}),
 		sdk.Service(launchd.Describe(version), launchd.Manager{}),
 		sdk.Service(openrc.Describe(version), openrc.Manager{}),
@@ -34,7 +34,7 @@ func Descriptions(version string) []sdk.Description {
 	return all
 }
 
-// ImageManager returns the service manager with this name if disk images can have it, and otherwise nil.
-func ImageManager(name string) sdk.ServiceManager {
+// ServiceManagerForImage returns the service manager with this name if disk images can have it, and otherwise nil.
+func ServiceManagerForImage(name string) sdk.ServiceManager {
 	return map[string]sdk.ServiceManager{"systemd": systemd.Manager{}, "openrc": openrc.Manager{}}[name]
 }

@@ -4,4 +4,4 @@ package firstparty
 
 import "fleet.example/fleet/plugins/sdk"
 
-func transports(string) []sdk.Plugin { return nil }
+func transportPlugins(string) []sdk.Plugin { return nil }

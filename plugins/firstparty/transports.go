@@ -9,9 +9,9 @@ import (
 	"fleet.example/fleet/transports/proxyjump"
 )
 
-// transports returns the plugins that only a workstation needs. The fleet-plugins binary that is installed on
+// transportPlugins returns the plugins that only a workstation needs. The fleet-plugins binary that is installed on
 // machines is built without them, and therefore without an SSH client.
-func transports(version string) []sdk.Plugin {
+func transportPlugins(version string) []sdk.Plugin {
 	return []sdk.Plugin{
 		sdk.TransportPlugin(direct.Describe(version), direct.Transport{}),
 		sdk.TransportPlugin(proxyjump.Describe(version), &proxyjump.Transport{}),

@@ -15,9 +15,9 @@ import (
 	"fleet.example/fleet/plugins/sdk"
 )
 
-// Escape returns an account name as systemd writes it in the names of linger files and in the output of busctl
+// EscapeAccount returns an account name as systemd writes it in the names of linger files and in the output of busctl
 // (cescape in src/basic/escape.c). It does not handle control characters, which cannot occur in account names.
-func Escape(account string) string {
+func EscapeAccount(account string) string {
 	var b strings.Builder
 	for _, c := range []byte(account) {
 		switch {
@@ -39,24 +39,26 @@ func Lingers(ctx context.Context, h sdk.Host, account string) (bool, error) {
 	if account == "" || strings.Contains(account, "/") {
 		return false, fmt.Errorf("%w: invalid account name %q", sdk.ErrInvalid, account)
 	}
-	_, err := h.Stat(ctx, "/var/lib/systemd/linger/"+Escape(account))
+	_, err := h.Stat(ctx, "/var/lib/systemd/linger/"+EscapeAccount(account))
 	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil
 	}
 	return err == nil, err
 }
 
-// LingerCommand returns the command that enables lingering.
-func LingerCommand(account string) string { return "sudo loginctl enable-linger " + quote(account) }
+// EnableLingerCommand returns the command that enables lingering.
+func EnableLingerCommand(account string) string {
+	return "sudo loginctl enable-linger " + shellQuote(account)
+}
 
 // KillExemptionCommand returns the command that exempts accounts from KillUserProcesses.
 func KillExemptionCommand(accounts ...string) string {
 	const dir = "/etc/systemd/logind.conf.d"
-	return "sudo mkdir -p " + dir + ` && printf '[Login]\nKillExcludeUsers=%s\n' ` + quote(strings.Join(accounts, " ")) +
+	return "sudo mkdir -p " + dir + ` && printf '[Login]\nKillExcludeUsers=%s\n' ` + shellQuote(strings.Join(accounts, " ")) +
 		" | sudo tee -a " + dir + "/fleet.conf && sudo systemctl restart systemd-logind"
 }
 
-func quote(word string) string {
+func shellQuote(word string) string {
 	if !strings.ContainsFunc(word, func(r rune) bool {
 		return !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune("._-@", r)
 	}) {

@@ -19,7 +19,7 @@ type enumTable[W comparable, E comparable] []struct {
 	enum  E
 }
 
-func (t enumTable[W, E]) toEnum(w W) (e E) {
+func (t enumTable[W, E]) toProto(w W) (e E) {
 	for _, r := range t {
 		if r.value == w {
 			return r.enum
@@ -28,7 +28,7 @@ func (t enumTable[W, E]) toEnum(w W) (e E) {
 	return e
 }
 
-func (t enumTable[W, E]) toValue(e E, otherwise W) W {
+func (t enumTable[W, E]) fromProto(e E, otherwise W) W {
 	for _, r := range t {
 		if r.enum == e {
 			return r.value
@@ -77,7 +77,7 @@ func factsToWire(f Facts) *hostv1.Facts {
 	p := &hostv1.Facts{
 		Os: f.OS, Arch: f.Arch, OsRelease: f.OSRelease, Init: f.Init,
 		Uid: f.UID, User: f.User, Home: f.Home,
-		Privilege: privileges.toEnum(f.Privilege), Phase: phases.toEnum(f.Phase),
+		Privilege: privileges.toProto(f.Privilege), Phase: phases.toProto(f.Phase),
 		DataDir: f.DataDir, CredentialWriteError: f.CredentialWriteError,
 		Scope: string(f.Scope), ServiceManager: f.ServiceManager, ServiceNeeds: f.ServiceNeeds,
 	}
@@ -94,44 +94,44 @@ func factsFromWire(p *hostv1.Facts) Facts {
 	f := Facts{
 		OS: p.GetOs(), Arch: p.GetArch(), OSRelease: p.GetOsRelease(), Init: p.GetInit(),
 		UID: p.GetUid(), User: p.GetUser(), Home: p.GetHome(),
-		Privilege: privileges.toValue(p.GetPrivilege(), PrivilegeNone),
-		Phase:     phases.toValue(p.GetPhase(), PhaseUnconfirmed),
+		Privilege: privileges.fromProto(p.GetPrivilege(), PrivilegeNone),
+		Phase:     phases.fromProto(p.GetPhase(), PhaseUnconfirmed),
 		DataDir:   p.GetDataDir(), CredentialWriteError: p.GetCredentialWriteError(),
 		Scope: Scope(p.GetScope()), ServiceManager: p.GetServiceManager(), ServiceNeeds: p.GetServiceNeeds(),
 	}
 
 	if p.GetClockOffsetMs() != 0 || (p != nil && p.ClockOffsetMs != nil) {
-		d := clampMillis(p.GetClockOffsetMs())
+		d := durationFromMillis(p.GetClockOffsetMs())
 		f.ClockOffset = &d
 	}
 
 	return f
 }
 
-// clampMillis converts milliseconds to a duration. It limits values that would
+// durationFromMillis converts milliseconds to a duration. It limits values that would
 // overflow.
-func clampMillis(ms int64) time.Duration {
+func durationFromMillis(ms int64) time.Duration {
 	const most = math.MaxInt64 / int64(time.Millisecond)
 	return time.Duration(min(max(ms, -most), most)) * time.Millisecond
 }
 
-// millis converts a duration to milliseconds. It rounds up, so that a short timeout never becomes 0, which
+// ceilMillis converts a duration to milliseconds. It rounds up, so that a short timeout never becomes 0, which
 // would disable the timeout.
-func millis(d time.Duration) uint32 {
+func ceilMillis(d time.Duration) uint32 {
 	return uint32(min(max((d+time.Millisecond-1)/time.Millisecond, 0), 1<<31))
 }
 
 func specToWire(s Spec) *servicev1.Spec {
 	return &servicev1.Spec{
-		Name: s.Name, Scope: scopes.toEnum(s.Scope), User: s.User, Argv: s.Argv,
+		Name: s.Name, Scope: scopes.toProto(s.Scope), User: s.User, Argv: s.Argv,
 		DataDir: s.DataDir, RuntimeDir: s.RuntimeDir, LogFile: s.LogFile, Latch: s.Latch,
-		StartTimeoutS: seconds(s.StartTimeout), StopTimeoutS: seconds(s.StopTimeout), Details: s.Details,
+		StartTimeoutS: ceilSeconds(s.StartTimeout), StopTimeoutS: ceilSeconds(s.StopTimeout), Details: s.Details,
 	}
 }
 
 func specFromWire(p *servicev1.Spec) Spec {
 	return Spec{
-		Name: p.GetName(), Scope: scopes.toValue(p.GetScope(), ""), User: p.GetUser(), Argv: p.GetArgv(),
+		Name: p.GetName(), Scope: scopes.fromProto(p.GetScope(), ""), User: p.GetUser(), Argv: p.GetArgv(),
 		DataDir: p.GetDataDir(), RuntimeDir: p.GetRuntimeDir(), LogFile: p.GetLogFile(), Latch: p.GetLatch(),
 		StartTimeout: time.Duration(p.GetStartTimeoutS()) * time.Second,
 		StopTimeout:  time.Duration(p.GetStopTimeoutS()) * time.Second,
@@ -139,9 +139,9 @@ func specFromWire(p *servicev1.Spec) Spec {
 	}
 }
 
-// seconds converts a duration to seconds. It rounds up, so that a short timeout never becomes 0, which would
+// ceilSeconds converts a duration to seconds. It rounds up, so that a short timeout never becomes 0, which would
 // disable the timeout.
-func seconds(d time.Duration) uint32 {
+func ceilSeconds(d time.Duration) uint32 {
 	return uint32(min(max((d+time.Second-1)/time.Second, 0), math.MaxUint32))
 }
 
@@ -151,7 +151,7 @@ func detectionToWire(d Detection) *servicev1.DetectResponse {
 		LatchAware: d.LatchAware, Logs: d.Logs, Linger: d.Linger, Version: d.Version, Details: d.Details,
 	}
 	for _, s := range d.Scopes {
-		p.Scopes = append(p.Scopes, scopes.toEnum(s))
+		p.Scopes = append(p.Scopes, scopes.toProto(s))
 	}
 	return p
 }
@@ -162,7 +162,7 @@ func detectionFromWire(p *servicev1.DetectResponse) Detection {
 		LatchAware: p.GetLatchAware(), Logs: p.GetLogs(), Linger: p.GetLinger(), Version: p.GetVersion(), Details: p.GetDetails(),
 	}
 	for _, s := range p.GetScopes() {
-		if w := scopes.toValue(s, ""); w != "" {
+		if w := scopes.fromProto(s, ""); w != "" {
 			d.Scopes = append(d.Scopes, w)
 		}
 	}
@@ -196,7 +196,7 @@ func renderedFromWire(p *servicev1.RenderResponse) Rendered {
 
 func statusToWire(s Status) *servicev1.StatusResponse {
 	p := &servicev1.StatusResponse{
-		State: states.toEnum(s.State), Pid: uint32(max(s.PID, 0)), AtBoot: s.AtBoot,
+		State: states.toProto(s.State), Pid: uint32(max(s.PID, 0)), AtBoot: s.AtBoot,
 		Detail: strings.ToValidUTF8(s.Detail, "\uFFFD"), // the text can have any encoding, but protobuf requires UTF-8
 	}
 
@@ -214,7 +214,7 @@ func statusToWire(s Status) *servicev1.StatusResponse {
 
 func statusFromWire(p *servicev1.StatusResponse) Status {
 	s := Status{
-		State: states.toValue(p.GetState(), StateUnknown), PID: int(p.GetPid()), AtBoot: p.GetAtBoot(), Detail: p.GetDetail(),
+		State: states.fromProto(p.GetState(), StateUnknown), PID: int(p.GetPid()), AtBoot: p.GetAtBoot(), Detail: p.GetDetail(),
 	}
 	if p.GetSinceS() != 0 {
 		s.Since = time.Unix(p.GetSinceS(), 0).UTC()
@@ -228,13 +228,13 @@ func statusFromWire(p *servicev1.StatusResponse) Status {
 
 func hopToWire(h Hop) *transportv1.Hop {
 	return &transportv1.Hop{Id: h.ID, Host: h.Host, Port: uint32(max(h.Port, 0)), User: h.User,
-		KeyExchanges: h.KeyExchanges, Ciphers: h.Ciphers, Macs: h.MACs, ConnectTimeoutMs: millis(h.ConnectTimeout), Login: h.Login}
+		KeyExchanges: h.KeyExchanges, Ciphers: h.Ciphers, Macs: h.MACs, ConnectTimeoutMs: ceilMillis(h.ConnectTimeout), Login: h.Login}
 }
 
 func hopFromWire(p *transportv1.Hop) Hop {
 	return Hop{ID: p.GetId(), Host: p.GetHost(), Port: int(p.GetPort()), User: p.GetUser(),
 		KeyExchanges: p.GetKeyExchanges(), Ciphers: p.GetCiphers(), MACs: p.GetMacs(),
-		ConnectTimeout: clampMillis(int64(p.GetConnectTimeoutMs())), Login: p.GetLogin()}
+		ConnectTimeout: durationFromMillis(int64(p.GetConnectTimeoutMs())), Login: p.GetLogin()}
 }
 
 func hopsToWire(hs []Hop) (ps []*transportv1.Hop) {

@@ -85,7 +85,7 @@ func TestStatusWithInvalidUTF8IsTransferred(t *testing.T) {
 
 func TestShortTimeoutsNeverBecomeZero(t *testing.T) {
 	for d, want := range map[time.Duration]uint32{time.Nanosecond: 1, time.Second: 1, 1500 * time.Millisecond: 2, 0: 0, -time.Second: 0} {
-		if got := seconds(d); got != want {
+		if got := ceilSeconds(d); got != want {
 			t.Errorf("%v: %d, want %d", d, got, want)
 		}
 	}

@@ -250,8 +250,8 @@ func (d Description) Allows(argv []string) bool {
 	})
 }
 
-// withDefaults returns d with Schema, Kind and Protocols filled in.
-func (d Description) withDefaults(kind Kind) Description {
+// withKindAndProtocol returns d with Schema, Kind and Protocols filled in.
+func (d Description) withKindAndProtocol(kind Kind) Description {
 	d.Schema, d.Kind = SchemaDescription, kind
 	d.Protocols = []string{kind.Protocol()}
 	if d.Targets == nil {
@@ -263,8 +263,8 @@ func (d Description) withDefaults(kind Kind) Description {
 	return d
 }
 
-// write writes the description as JSON.
-func (d Description) write(w io.Writer) error {
+// writeJSON writes the description as JSON.
+func (d Description) writeJSON(w io.Writer) error {
 	e := json.NewEncoder(w)
 	e.SetEscapeHTML(false)
 	return e.Encode(d)

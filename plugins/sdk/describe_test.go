@@ -16,7 +16,7 @@ func description() Description {
 	return Description{
 		Name: "x", Version: "1.2.3", Targets: []string{"linux"}, Summary: "does x",
 		Commands: [][]string{{"id"}, {"systemctl", "show", "*"}, {"env", "XDG_RUNTIME_DIR=/run/user/*", "true"}},
-	}.withDefaults(KindProbe)
+	}.withKindAndProtocol(KindProbe)
 }
 
 func TestDescribeAndVersionNeedNoHost(t *testing.T) { // R41
@@ -114,7 +114,7 @@ func TestErrorsAreRecognizedAfterTransfer(t *testing.T) {
 
 func FuzzDescription(f *testing.F) {
 	var b bytes.Buffer
-	if err := description().write(&b); err != nil {
+	if err := description().writeJSON(&b); err != nil {
 		f.Fatal(err)
 	}
 
@@ -131,7 +131,7 @@ func FuzzDescription(f *testing.F) {
 		}
 
 		var out bytes.Buffer
-		if err := d.write(&out); err != nil {
+		if err := d.writeJSON(&out); err != nil {
 			t.Fatal(err)
 		}
 

@@ -16,12 +16,12 @@ const (
 	lineBreaks = "\n\r\v\f\u0085"
 )
 
-// validText replaces invalid UTF-8, which protobuf refuses to send.
-func validText(s string) string { return strings.ToValidUTF8(s, string(unicode.ReplacementChar)) }
+// toValidUTF8 replaces invalid UTF-8, which protobuf refuses to send.
+func toValidUTF8(s string) string { return strings.ToValidUTF8(s, string(unicode.ReplacementChar)) }
 
-// firstLine shortens a finding's text to one printable line. It never joins lines, because a remedy could then become
+// firstPrintableLine shortens a finding's text to one printable line. It never joins lines, because a remedy could then become
 // a different command. A long line may be cut within a word, and ends with cutMark.
-func firstLine(s string) string {
+func firstPrintableLine(s string) string {
 	if isPrintable(s, maxFindingText) {
 		return s
 	}

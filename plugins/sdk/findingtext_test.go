@@ -19,7 +19,7 @@ func TestFindingTextBecomesOnePrintableLine(t *testing.T) { // R15
 		{"cut inside a character", "x" + strings.Repeat("é", 600), "x" + strings.Repeat("é", 509) + " …"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			if got := firstLine(c.text); got != c.want {
+			if got := firstPrintableLine(c.text); got != c.want {
 				t.Errorf("got %q, want %q", got, c.want)
 			}
 		})
@@ -29,7 +29,7 @@ func TestFindingTextBecomesOnePrintableLine(t *testing.T) { // R15
 func FuzzFirstLine(f *testing.F) {
 	f.Add("md0\tdegraded\r\n\xffsdb1")
 	f.Fuzz(func(t *testing.T, text string) {
-		if got := firstLine(text); !isPrintable(got, maxFindingText) {
+		if got := firstPrintableLine(text); !isPrintable(got, maxFindingText) {
 			t.Errorf("got %q, want printable text within the limit", got)
 		}
 	})

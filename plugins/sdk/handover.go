@@ -17,10 +17,10 @@ const (
 	HandoverStream     = 'S' // the data of the connection follows
 )
 
-// handOver passes conn to the host that listens on `socket`. A TCP or UNIX connection is passed as a file
+// handOverConn passes conn to the host that listens on `socket`. A TCP or UNIX connection is passed as a file
 // descriptor. For other connections, the data is relayed until one end closes or `lifetime` ends. If the error is nil,
 // the caller must not use conn anymore. `detached` reports whether the connection works without the plugin.
-func handOver(ctx, lifetime context.Context, socket string, conn net.Conn) (detached bool, err error) {
+func handOverConn(ctx, lifetime context.Context, socket string, conn net.Conn) (detached bool, err error) {
 	var d net.Dialer
 	c, err := d.DialContext(ctx, "unix", socket)
 	if err != nil {
@@ -33,7 +33,7 @@ func handOver(ctx, lifetime context.Context, socket string, conn net.Conn) (deta
 		defer u.Close()
 		err := sendDescriptor(u, conn.(syscall.Conn))
 		if err == nil {
-			err = awaitReceipt(ctx, u)
+			err = awaitHostClose(ctx, u)
 		}
 		if err != nil {
 			return false, fmt.Errorf("cannot pass the connection to fleet: %w", err)
@@ -62,10 +62,10 @@ func handOver(ctx, lifetime context.Context, socket string, conn net.Conn) (deta
 // receiptTimeout is how long the host can take to receive a file descriptor.
 const receiptTimeout = 30 * time.Second
 
-// awaitReceipt waits until the host closes u, which every host does after it has received the file descriptor. The
+// awaitHostClose waits until the host closes u, which every host does after it has received the file descriptor. The
 // sender's descriptor must stay open until then: unp_gc in the kernel of macOS flushes a socket whose only reference
 // is a message in flight.
-func awaitReceipt(ctx context.Context, u *net.UnixConn) error {
+func awaitHostClose(ctx context.Context, u *net.UnixConn) error {
 	if err := u.SetReadDeadline(time.Now().Add(receiptTimeout)); err != nil {
 		return err
 	}

@@ -26,7 +26,7 @@ func TestConnectionWithoutDescriptorIsCopied(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
 
-	detached, err := handOver(ctx, ctx, socket, plugins)
+	detached, err := handOverConn(ctx, ctx, socket, plugins)
 	if err != nil || detached {
 		t.Fatalf("handOver(socket, plugins): got detached %v, error %v; want detached = false and no error", detached, err)
 	}
@@ -66,7 +66,7 @@ func TestHandoverWithoutHostFails(t *testing.T) {
 	plugins, far := net.Pipe()
 	defer far.Close()
 	defer plugins.Close()
-	if _, err := handOver(t.Context(), t.Context(), filepath.Join(t.TempDir(), "none"), plugins); err == nil {
+	if _, err := handOverConn(t.Context(), t.Context(), filepath.Join(t.TempDir(), "none"), plugins); err == nil {
 		t.Error("no error")
 	}
 }
@@ -94,7 +94,7 @@ func TestDescriptorStaysOpenUntilHostHasIt(t *testing.T) {
 
 	done := make(chan error, 1)
 	go func() {
-		_, err := handOver(ctx, t.Context(), hosts.Addr().String(), conn)
+		_, err := handOverConn(ctx, t.Context(), hosts.Addr().String(), conn)
 		done <- err
 	}()
 

@@ -21,17 +21,17 @@ import (
 // Machines holds the machines that a plugin can currently access. Each machine is added for the duration of one
 // call to the plugin, which refers to it by a random handle.
 type Machines struct {
-	desc     Description
-	mu       sync.Mutex
-	byHandle map[string]Host
+	pluginDesc Description
+	mu         sync.Mutex
+	byHandle   map[string]Host
 }
 
 // NewMachines returns an empty set of machines for the plugin that d describes.
 func NewMachines(d Description) *Machines {
-	return &Machines{desc: d, byHandle: map[string]Host{}}
+	return &Machines{pluginDesc: d, byHandle: map[string]Host{}}
 }
 
-func (m *Machines) add(h Host) (handle string, back func()) {
+func (m *Machines) addWithHandle(h Host) (handle string, back func()) {
 	handle = rand.Text()
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -54,18 +54,20 @@ func (m *Machines) get(handle string) (Host, error) {
 }
 
 // Register adds HostService for these machines to a gRPC server.
-func (m *Machines) Register(g *grpc.Server) { hostv1.RegisterHostServiceServer(g, hostServer{m: m}) }
+func (m *Machines) Register(g *grpc.Server) {
+	hostv1.RegisterHostServiceServer(g, hostServer{machines: m})
+}
 
 // hostServer serves a Host to a plugin. It enforces the rules that must hold for
 // every plugin and every implementation of Host: absolute paths, size limits, and
 // which commands a plugin can run before it is allowed to change the machine.
 type hostServer struct {
 	hostv1.UnimplementedHostServiceServer
-	m *Machines
+	machines *Machines
 }
 
 func (s hostServer) Facts(ctx context.Context, r *hostv1.FactsRequest) (*hostv1.FactsResponse, error) {
-	h, err := s.m.get(r.GetMachine())
+	h, err := s.machines.get(r.GetMachine())
 	if err != nil {
 		return nil, err
 	}
@@ -73,8 +75,8 @@ func (s hostServer) Facts(ctx context.Context, r *hostv1.FactsRequest) (*hostv1.
 	return &hostv1.FactsResponse{Facts: factsToWire(f)}, ErrorToWire(err)
 }
 
-// getForPath returns the machine with this handle, or an error if the path p is not absolute.
-func (m *Machines) getForPath(handle, p string) (Host, error) {
+// getIfPathAbsolute returns the machine with this handle, or an error if the path p is not absolute.
+func (m *Machines) getIfPathAbsolute(handle, p string) (Host, error) {
 	if !path.IsAbs(p) {
 		return nil, ErrorToWire(fmt.Errorf("%w: path %q is not absolute", ErrInvalid, p))
 	}
@@ -82,7 +84,7 @@ func (m *Machines) getForPath(handle, p string) (Host, error) {
 }
 
 func (s hostServer) Statfs(ctx context.Context, r *hostv1.StatfsRequest) (*hostv1.StatfsResponse, error) {
-	h, err := s.m.getForPath(r.GetMachine(), r.GetPath())
+	h, err := s.machines.getIfPathAbsolute(r.GetMachine(), r.GetPath())
 	if err != nil {
 		return nil, err
 	}
@@ -98,8 +100,8 @@ func (s hostServer) Statfs(ctx context.Context, r *hostv1.StatfsRequest) (*hostv
 	}, nil
 }
 
-// mayRun returns an error if the phase does not allow a command (R2).
-func (m *Machines) mayRun(f Facts, c Command) error {
+// checkCommandAllowed returns an error if the phase does not allow a command (R2).
+func (m *Machines) checkCommandAllowed(f Facts, c Command) error {
 	switch f.Phase {
 	case PhaseChange, PhaseResident:
 		return nil
@@ -110,15 +112,15 @@ func (m *Machines) mayRun(f Facts, c Command) error {
 		return fmt.Errorf("%w: a plugin can run commands as root only when a user has requested a change to the machine", ErrDenied)
 	case len(c.Stdin) > 0:
 		return fmt.Errorf("%w: a plugin can send standard input to commands only when a user has requested a change to the machine", ErrDenied)
-	case !m.desc.Allows(c.Argv):
-		return fmt.Errorf("%w: the description of %s does not list the command %q", ErrDenied, m.desc.FileName(), c.Argv)
+	case !m.pluginDesc.Allows(c.Argv):
+		return fmt.Errorf("%w: the description of %s does not list the command %q", ErrDenied, m.pluginDesc.FileName(), c.Argv)
 	}
 
 	return nil
 }
 
 func (s hostServer) Run(ctx context.Context, r *hostv1.RunRequest) (*hostv1.RunResponse, error) {
-	h, err := s.m.get(r.GetMachine())
+	h, err := s.machines.get(r.GetMachine())
 	if err != nil {
 		return nil, err
 	}
@@ -133,7 +135,7 @@ func (s hostServer) Run(ctx context.Context, r *hostv1.RunRequest) (*hostv1.RunR
 		return nil, ErrorToWire(err)
 	}
 
-	if err := s.m.mayRun(f, c); err != nil {
+	if err := s.machines.checkCommandAllowed(f, c); err != nil {
 		return nil, ErrorToWire(err)
 	}
 
@@ -157,7 +159,7 @@ func truncate(b []byte, limit int) ([]byte, bool) {
 }
 
 func (s hostServer) ReadFile(ctx context.Context, r *hostv1.ReadFileRequest) (*hostv1.ReadFileResponse, error) {
-	h, err := s.m.getForPath(r.GetMachine(), r.GetPath())
+	h, err := s.machines.getIfPathAbsolute(r.GetMachine(), r.GetPath())
 	if err != nil {
 		return nil, err
 	}
@@ -171,7 +173,7 @@ func (s hostServer) ReadFile(ctx context.Context, r *hostv1.ReadFileRequest) (*h
 }
 
 func (s hostServer) Stat(ctx context.Context, r *hostv1.StatRequest) (*hostv1.StatResponse, error) {
-	h, err := s.m.getForPath(r.GetMachine(), r.GetPath())
+	h, err := s.machines.getIfPathAbsolute(r.GetMachine(), r.GetPath())
 	if err != nil {
 		return nil, err
 	}
@@ -197,7 +199,7 @@ func (s hostServer) Stat(ctx context.Context, r *hostv1.StatRequest) (*hostv1.St
 }
 
 func (s hostServer) Progress(ctx context.Context, r *hostv1.ProgressRequest) (*hostv1.ProgressResponse, error) {
-	h, err := s.m.get(r.GetMachine())
+	h, err := s.machines.get(r.GetMachine())
 	if err != nil {
 		return nil, err
 	}
@@ -226,5 +228,5 @@ func RemoteProbe(cc grpc.ClientConnInterface, m *Machines) *ProbeClient {
 
 // RegisterTransportHost adds TransportHostService to a gRPC server.
 func RegisterTransportHost(g *grpc.Server, th TransportHost) {
-	transportv1.RegisterTransportHostServiceServer(g, transportHostServer{th: th})
+	transportv1.RegisterTransportHostServiceServer(g, transportHostServer{host: th})
 }

@@ -13,7 +13,7 @@ func TestRootAndInputRequireRequestedChange(t *testing.T) { // R2, R40
 		"with input": {Argv: id, Stdin: []byte("x")},
 	} {
 		for _, phase := range []Phase{PhaseUnconfirmed, PhaseExamine, PhaseChange} {
-			if err := m.mayRun(Facts{Phase: phase}, c); (err == nil) != (name == "listed" || phase == PhaseChange) {
+			if err := m.checkCommandAllowed(Facts{Phase: phase}, c); (err == nil) != (name == "listed" || phase == PhaseChange) {
 				t.Errorf("%s, %s: got %v", name, phase, err)
 			}
 		}
@@ -22,14 +22,14 @@ func TestRootAndInputRequireRequestedChange(t *testing.T) { // R2, R40
 
 func TestHandleNeedsAbsolutePathAndEndsWithItsCall(t *testing.T) { // R40
 	m := NewMachines(Description{})
-	handle, back := m.add(nil)
+	handle, back := m.addWithHandle(nil)
 	for path, want := range map[string]bool{"/etc": true, "etc": false} {
-		if _, err := m.getForPath(handle, path); (err == nil) != want {
+		if _, err := m.getIfPathAbsolute(handle, path); (err == nil) != want {
 			t.Errorf("%s: got %v", path, err)
 		}
 	}
 	back()
-	if _, err := m.getForPath(handle, "/etc"); err == nil {
+	if _, err := m.getIfPathAbsolute(handle, "/etc"); err == nil {
 		t.Error("the handle outlasts its call")
 	}
 }

@@ -13,17 +13,17 @@ import (
 // hostClient is the Host that a plugin gets. It forwards every call to the host
 // process.
 type hostClient struct {
-	c       hostv1.HostServiceClient
-	machine string
+	rpc        hostv1.HostServiceClient
+	hostHandle string
 }
 
 func (h hostClient) Facts(ctx context.Context) (Facts, error) {
-	r, err := h.c.Facts(ctx, &hostv1.FactsRequest{Machine: h.machine})
+	r, err := h.rpc.Facts(ctx, &hostv1.FactsRequest{Machine: h.hostHandle})
 	return factsFromWire(r.GetFacts()), ErrorFromWire(err)
 }
 
 func (h hostClient) Statfs(ctx context.Context, path string) (FSStat, error) {
-	r, err := h.c.Statfs(ctx, &hostv1.StatfsRequest{Machine: h.machine, Path: path})
+	r, err := h.rpc.Statfs(ctx, &hostv1.StatfsRequest{Machine: h.hostHandle, Path: path})
 	return FSStat{
 		BytesTotal: r.GetBytesTotal(), BytesFree: r.GetBytesFree(),
 		FilesTotal: r.GetFilesTotal(), FilesFree: r.GetFilesFree(), ReadOnly: r.GetReadOnly(),
@@ -31,19 +31,19 @@ func (h hostClient) Statfs(ctx context.Context, path string) (FSStat, error) {
 }
 
 func (h hostClient) Run(ctx context.Context, c Command) (Result, error) {
-	r, err := h.c.Run(ctx, &hostv1.RunRequest{
-		Machine: h.machine, Argv: c.Argv, AsRoot: c.AsRoot, Stdin: c.Stdin, OutputLimit: uint32(ClampRead(c.Limit)),
+	r, err := h.rpc.Run(ctx, &hostv1.RunRequest{
+		Machine: h.hostHandle, Argv: c.Argv, AsRoot: c.AsRoot, Stdin: c.Stdin, OutputLimit: uint32(ClampRead(c.Limit)),
 	})
 	return Result{Exit: int(r.GetExit()), Stdout: r.GetStdout(), Stderr: r.GetStderr(), Truncated: r.GetTruncated()}, ErrorFromWire(err)
 }
 
 func (h hostClient) ReadFile(ctx context.Context, path string, limit int) ([]byte, bool, error) {
-	r, err := h.c.ReadFile(ctx, &hostv1.ReadFileRequest{Machine: h.machine, Path: path, Limit: uint32(ClampRead(limit))})
+	r, err := h.rpc.ReadFile(ctx, &hostv1.ReadFileRequest{Machine: h.hostHandle, Path: path, Limit: uint32(ClampRead(limit))})
 	return r.GetContent(), r.GetTruncated(), ErrorFromWire(err)
 }
 
 func (h hostClient) Stat(ctx context.Context, path string) (FileInfo, error) {
-	r, err := h.c.Stat(ctx, &hostv1.StatRequest{Machine: h.machine, Path: path})
+	r, err := h.rpc.Stat(ctx, &hostv1.StatRequest{Machine: h.hostHandle, Path: path})
 	if err != nil {
 		return FileInfo{}, ErrorFromWire(err)
 	}
@@ -65,26 +65,26 @@ func (h hostClient) Stat(ctx context.Context, path string) (FileInfo, error) {
 func (h hostClient) Progress(ctx context.Context, message string) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	_, _ = h.c.Progress(ctx, &hostv1.ProgressRequest{Machine: h.machine, Message: message}) // a lost progress message does no harm
+	_, _ = h.rpc.Progress(ctx, &hostv1.ProgressRequest{Machine: h.hostHandle, Message: message}) // a lost progress message does no harm
 }
 
 // transportHostClient is the TransportHost that a plugin gets.
 type transportHostClient struct {
-	c transportv1.TransportHostServiceClient
+	rpc transportv1.TransportHostServiceClient
 }
 
 func (h transportHostClient) Resolve(ctx context.Context, alias string) (Resolved, error) {
-	r, err := h.c.Resolve(ctx, &transportv1.ResolveRequest{Alias: alias})
+	r, err := h.rpc.Resolve(ctx, &transportv1.ResolveRequest{Alias: alias})
 	return Resolved{Hop: hopFromWire(r.GetHop()), Jumps: hopsFromWire(r.GetJumps()), ProxyCommand: r.GetProxyCommand()}, ErrorFromWire(err)
 }
 
 func (h transportHostClient) HostKeyAlgorithms(ctx context.Context, hop string) ([]string, error) {
-	r, err := h.c.HostKeyAlgorithms(ctx, &transportv1.HostKeyAlgorithmsRequest{Hop: hop})
+	r, err := h.rpc.HostKeyAlgorithms(ctx, &transportv1.HostKeyAlgorithmsRequest{Hop: hop})
 	return r.GetAlgorithms(), ErrorFromWire(err)
 }
 
 func (h transportHostClient) VerifyHostKey(ctx context.Context, hop string, key []byte, remote string) error {
-	r, err := h.c.VerifyHostKey(ctx, &transportv1.VerifyHostKeyRequest{Hop: hop, Key: key, Remote: remote})
+	r, err := h.rpc.VerifyHostKey(ctx, &transportv1.VerifyHostKeyRequest{Hop: hop, Key: key, Remote: remote})
 	switch {
 	case err != nil:
 		return ErrorFromWire(err)
@@ -98,14 +98,14 @@ func (h transportHostClient) VerifyHostKey(ctx context.Context, hop string, key 
 }
 
 func (h transportHostClient) AgentSocket(ctx context.Context, hop string) (string, error) {
-	r, err := h.c.AgentSocket(ctx, &transportv1.AgentSocketRequest{Hop: hop})
+	r, err := h.rpc.AgentSocket(ctx, &transportv1.AgentSocketRequest{Hop: hop})
 	return r.GetPath(), ErrorFromWire(err)
 }
 
 func (h transportHostClient) Progress(ctx context.Context, message string) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	_, _ = h.c.Progress(ctx, &transportv1.ProgressRequest{Message: message})
+	_, _ = h.rpc.Progress(ctx, &transportv1.ProgressRequest{Message: message})
 }
 
 // outputTimeout is the time limit for passing one piece of output to the host. It allows for a busy workstation,
@@ -116,7 +116,7 @@ func (h transportHostClient) Output(ctx context.Context, data []byte) {
 	for len(data) > 0 {
 		n := min(len(data), maxOutput)
 		callCtx, cancel := context.WithTimeout(ctx, outputTimeout)
-		_, _ = h.c.Output(callCtx, &transportv1.OutputRequest{Data: data[:n]})
+		_, _ = h.rpc.Output(callCtx, &transportv1.OutputRequest{Data: data[:n]})
 		cancel()
 		data = data[n:]
 	}
@@ -129,5 +129,5 @@ const lostTimeout = time.Second
 func (h transportHostClient) Lost(ctx context.Context, hop, reason string) {
 	ctx, cancel := context.WithTimeout(ctx, lostTimeout)
 	defer cancel()
-	_, _ = h.c.Lost(ctx, &transportv1.LostRequest{Hop: hop, Reason: reason})
+	_, _ = h.rpc.Lost(ctx, &transportv1.LostRequest{Hop: hop, Reason: reason})
 }

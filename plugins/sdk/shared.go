@@ -20,22 +20,22 @@ func ForConnection(cc grpc.ClientConnInterface, id string) grpc.ClientConnInterf
 	if id == "" {
 		return cc
 	}
-	return connectionClient{cc, id}
+	return connTaggingClient{cc, id}
 }
 
-type connectionClient struct {
+type connTaggingClient struct {
 	grpc.ClientConnInterface
-	id string
+	connectionID string
 }
 
-func (c connectionClient) Invoke(ctx context.Context, method string, request, response any, opts ...grpc.CallOption) error {
-	ctx = metadata.AppendToOutgoingContext(ctx, connectionKey, c.id)
+func (c connTaggingClient) Invoke(ctx context.Context, method string, request, response any, opts ...grpc.CallOption) error {
+	ctx = metadata.AppendToOutgoingContext(ctx, connectionKey, c.connectionID)
 	return c.ClientConnInterface.Invoke(ctx, method, request, response, opts...)
 }
 
-func connectionOf(cc grpc.ClientConnInterface) string {
-	c, _ := cc.(connectionClient)
-	return c.id
+func connectionIDOf(cc grpc.ClientConnInterface) string {
+	c, _ := cc.(connTaggingClient)
+	return c.connectionID
 }
 
 // CallingConnection returns the ID of the connection for which a SharedTransport calls its TransportHost. It returns
@@ -62,12 +62,12 @@ func RemoteHangUp(ctx context.Context, cc grpc.ClientConnInterface, id string) e
 }
 
 func (s transportServer) Share(context.Context, *transportv1.ShareRequest) (*transportv1.ShareResponse, error) {
-	_, shared := s.t.(SharedTransport)
+	_, shared := s.transport.(SharedTransport)
 	return &transportv1.ShareResponse{Shared: shared}, nil
 }
 
 func (s transportServer) HangUp(_ context.Context, r *transportv1.HangUpRequest) (*transportv1.HangUpResponse, error) {
-	s.open.hangUp(r.GetConnection())
+	s.openConns.hangUp(r.GetConnection())
 	return &transportv1.HangUpResponse{}, nil
 }
 

@@ -9,8 +9,8 @@ import (
 // EnvStderr names the variable with the descriptor that the host offers for os.Stderr. Older hosts do not set it.
 const EnvStderr = "FLEET_PLUGIN_STDERR"
 
-// offeredStderr returns the pipe of EnvStderr, or nil. The plugin's children inherit neither the pipe nor the variable.
-func offeredStderr() *os.File {
+// takeHostStderrPipe returns the pipe of EnvStderr, or nil. The plugin's children inherit neither the pipe nor the variable.
+func takeHostStderrPipe() *os.File {
 	fd, err := strconv.Atoi(os.Getenv(EnvStderr))
 	if err != nil {
 		return nil

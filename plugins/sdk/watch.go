@@ -13,7 +13,7 @@ import (
 // RunDirPrefix is the name prefix of every plugin socket directory. See EnvRunDir.
 const RunDirPrefix = "fp"
 
-// watchHost makes the plugin exit when its host exits for any reason.
+// exitWhenHostExits makes the plugin exit when its host exits for any reason.
 //
 // Standard input is a pipe from the host. The host never writes to the pipe, so end of file means that the host
 // has exited. The plugin then removes the directory that holds both sides' sockets, and kills its own process
@@ -23,7 +23,7 @@ const RunDirPrefix = "fp"
 // The pipe is moved to another file descriptor, and standard input becomes
 // /dev/null. A program that the plugin runs can therefore neither read the pipe nor
 // keep it open.
-func watchHost() error {
+func exitWhenHostExits() error {
 	fd, err := syscall.Dup(0)
 	if err != nil {
 		return fmt.Errorf("cannot duplicate standard input: %w", err)

@@ -84,7 +84,7 @@ func classifyDialError(err error) error {
 
 type classifiedError struct {
 	error
-	kind error
+	sentinel error
 }
 
-func (m *classifiedError) Unwrap() []error { return []error{m.error, m.kind} }
+func (m *classifiedError) Unwrap() []error { return []error{m.error, m.sentinel} }

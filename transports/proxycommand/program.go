@@ -18,9 +18,9 @@ import (
 	"fleet.example/fleet/plugins/sdk"
 )
 
-// program is a running ProxyCommand.
-type program struct {
-	command       string
+// proxyProcess is a running ProxyCommand.
+type proxyProcess struct {
+	commandLine   string
 	cmd           *exec.Cmd
 	exitTimeout   time.Duration
 	startReturned chan struct{} // closed when cmd.Start has returned
@@ -30,12 +30,12 @@ type program struct {
 
 	mu             sync.Mutex
 	lastStderrLine string // last line on standard error
-	hungUp         bool   // hangUp was called, so the program's exit is not reported
+	stopRequested  bool   // hangUpOrKill was called, so the program's exit is not reported
 }
 
-// start starts the command with the person's shell, as ssh does. The program's standard
+// spawn starts the command with the person's shell, as ssh does. The program's standard
 // input and output are one end of a socket pair. start returns the other end.
-func (t *Transport) start(ctx context.Context, th sdk.TransportHost, proxy sdk.Proxy) (*program, *net.UnixConn, error) {
+func (t *Transport) spawn(ctx context.Context, th sdk.TransportHost, proxy sdk.Proxy) (*proxyProcess, *net.UnixConn, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, nil, err
 	}
@@ -66,7 +66,7 @@ func (t *Transport) start(ctx context.Context, th sdk.TransportHost, proxy sdk.P
 	cmd.SysProcAttr = &syscall.SysProcAttr{}
 	dieWithParent(cmd.SysProcAttr)
 
-	p := &program{command: proxy.Command, cmd: cmd, exitTimeout: cmp.Or(t.exitTimeout, exitTimeout),
+	p := &proxyProcess{commandLine: proxy.Command, cmd: cmd, exitTimeout: cmp.Or(t.exitTimeout, exitTimeout),
 		startReturned: make(chan struct{}), exited: make(chan struct{}), stderrDone: make(chan struct{})}
 	if !t.track(p) {
 		ours.Close()
@@ -172,7 +172,7 @@ const maxLine = 300
 
 // forwardStderr sends the program's standard error to the host process, and stores the last line for
 // error messages.
-func (p *program) forwardStderr(th sdk.TransportHost, r *os.File) {
+func (p *proxyProcess) forwardStderr(th sdk.TransportHost, r *os.File) {
 	defer close(p.stderrDone)
 	defer r.Close()
 
@@ -180,7 +180,7 @@ func (p *program) forwardStderr(th sdk.TransportHost, r *os.File) {
 	for {
 		n, err := r.Read(b)
 		if n > 0 {
-			p.recordLastLine(b[:n])
+			p.recordLastStderrLine(b[:n])
 			th.Output(context.Background(), bytes.Clone(b[:n]))
 		}
 		if err != nil {
@@ -189,7 +189,7 @@ func (p *program) forwardStderr(th sdk.TransportHost, r *os.File) {
 	}
 }
 
-func (p *program) recordLastLine(b []byte) {
+func (p *proxyProcess) recordLastStderrLine(b []byte) {
 	lines := strings.FieldsFunc(string(bytes.ToValidUTF8(b, []byte("?"))), func(r rune) bool { return r == '\n' || r == '\r' })
 	if len(lines) == 0 {
 		return
@@ -203,13 +203,13 @@ func (p *program) recordLastLine(b []byte) {
 	p.lastStderrLine = last
 }
 
-// onExit waits in the background until the program has ended. It then calls f() with a description of the
+// onUnexpectedExit waits in the background until the program has ended. It then calls f() with a description of the
 // exit, unless the transport itself stopped the program.
-func (p *program) onExit(f func(how string)) {
+func (p *proxyProcess) onUnexpectedExit(f func(how string)) {
 	go func() { // this goroutine ends when the program has ended; Transport.Close ends the program
 		<-p.exited
 		p.mu.Lock()
-		hung := p.hungUp
+		hung := p.stopRequested
 		p.mu.Unlock()
 		if !hung {
 			timer := time.NewTimer(p.exitTimeout)
@@ -221,7 +221,7 @@ func (p *program) onExit(f func(how string)) {
 
 // describeExit describes how the program exited, and quotes the last line of its standard error. A child process can
 // keep that pipe open, so it stops waiting for output when the "until" channel fires.
-func (p *program) describeExit(until <-chan time.Time) string {
+func (p *proxyProcess) describeExit(until <-chan time.Time) string {
 	select {
 	case <-p.stderrDone:
 	case <-until:
@@ -230,10 +230,10 @@ func (p *program) describeExit(until <-chan time.Time) string {
 	if p.exitErr != nil {
 		how = p.exitErr.Error()
 	}
-	return "ended: " + how + p.stderrTail()
+	return "ended: " + how + p.stderrSuffix()
 }
 
-func (p *program) stderrTail() string {
+func (p *proxyProcess) stderrSuffix() string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.lastStderrLine == "" {
@@ -243,7 +243,7 @@ func (p *program) stderrTail() string {
 }
 
 // connectError returns the error for a program that did not provide a connection.
-func (p *program) connectError(ctx context.Context, err error) error {
+func (p *proxyProcess) connectError(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
@@ -261,10 +261,10 @@ func (p *program) connectError(ctx context.Context, err error) error {
 		if errors.Is(err, errEnded) || errors.Is(err, syscall.ECONNRESET) {
 			err = errors.New("the program closed its standard output")
 		}
-		message = err.Error() + p.stderrTail()
+		message = err.Error() + p.stderrSuffix()
 	}
 
-	return &unreachableError{fmt.Errorf("proxy command %q: %s", p.command, message)}
+	return &unreachableError{fmt.Errorf("proxy command %q: %s", p.commandLine, message)}
 }
 
 // unreachableError marks an error as sdk.ErrUnreachable without changing its text.
@@ -272,10 +272,10 @@ type unreachableError struct{ error }
 
 func (unreachableError) Unwrap() error { return sdk.ErrUnreachable }
 
-// hangUp sends SIGHUP, as ssh does, and kills the program if it does not end.
-func (p *program) hangUp() {
+// hangUpOrKill sends SIGHUP, as ssh does, and kills the program if it does not end.
+func (p *proxyProcess) hangUpOrKill() {
 	p.mu.Lock()
-	p.hungUp = true
+	p.stopRequested = true
 	p.mu.Unlock()
 
 	if <-p.startReturned; p.cmd.Process == nil {

@@ -49,9 +49,9 @@ type Transport struct {
 	// Tests set these fields to replace the constants of the same names.
 	firstOutputWait, exitTimeout time.Duration
 
-	mu      sync.Mutex
-	closed  bool
-	running map[*program]bool
+	mu              sync.Mutex
+	closed          bool
+	runningPrograms map[*proxyProcess]bool
 }
 
 // Dial starts the program in target.Proxy and returns its standard input and output as a
@@ -74,7 +74,7 @@ func (*Transport) ServesManyConnections() {}
 // target.HungUp is closed.
 func (t *Transport) Start(ctx context.Context, th sdk.TransportHost, hop string, target sdk.Target) (net.Conn, error) {
 	proxy, timeout := target.Proxy, target.ConnectTimeout
-	p, conn, err := t.start(ctx, th, proxy)
+	p, conn, err := t.spawn(ctx, th, proxy)
 	if err != nil {
 		return nil, err
 	}
@@ -115,7 +115,7 @@ func (t *Transport) Start(ctx context.Context, th sdk.TransportHost, hop string,
 		return fail(p.connectError(ctx, err))
 	}
 
-	p.onExit(func(how string) { th.Lost(context.Background(), hop, "the proxy command "+how) })
+	p.onUnexpectedExit(func(how string) { th.Lost(context.Background(), hop, "the proxy command "+how) })
 	go func() { // this goroutine ends with the program
 		select {
 		case <-target.HungUp:
@@ -137,8 +137,8 @@ var errSilent = errors.New("timed out waiting for the program to send data")
 func (t *Transport) Close() error {
 	t.mu.Lock()
 	t.closed = true
-	var all []*program
-	for p := range t.running {
+	var all []*proxyProcess
+	for p := range t.runningPrograms {
 		all = append(all, p)
 	}
 	t.mu.Unlock()
@@ -152,27 +152,27 @@ func (t *Transport) Close() error {
 	return nil
 }
 
-func (t *Transport) stopProgram(p *program) {
-	p.hangUp()
+func (t *Transport) stopProgram(p *proxyProcess) {
+	p.hangUpOrKill()
 	t.untrack(p)
 }
 
-func (t *Transport) untrack(p *program) {
+func (t *Transport) untrack(p *proxyProcess) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	delete(t.running, p)
+	delete(t.runningPrograms, p)
 }
 
-func (t *Transport) track(p *program) bool {
+func (t *Transport) track(p *proxyProcess) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.closed {
 		return false
 	}
-	if t.running == nil {
-		t.running = map[*program]bool{}
+	if t.runningPrograms == nil {
+		t.runningPrograms = map[*proxyProcess]bool{}
 	}
-	t.running[p] = true
+	t.runningPrograms[p] = true
 	return true
 }
 

@@ -122,8 +122,8 @@ func TestPassesConformanceChecks(t *testing.T) {
 		}
 
 		tr.Close()
-		if len(tr.running) != 0 {
-			t.Errorf("%d programs are left", len(tr.running))
+		if len(tr.runningPrograms) != 0 {
+			t.Errorf("%d programs are left", len(tr.runningPrograms))
 		}
 	}
 }

@@ -23,42 +23,42 @@ const (
 	keepaliveTimeout = 2 * time.Second
 )
 
-// link is the login to one jump host. Its users are routes, and the links to the jump hosts behind it.
+// jumpHostLink is the login to one jump host. Its users are routes, and the links to the jump hosts behind it.
 //
 //   - For each Hop.Login, at most one login is in progress. Other connections wait for it.
 //   - If the jump host cannot be reached, the waiting connections fail with the same error. If a key was refused or the
 //     dial was canceled, the next one asks its host process, which decides whether it tries again.
 //   - Every connection has its host process verify the host key, also if the login exists already.
 //   - A link that has ended or stays silent gets no new users. Its present users keep it, because it may only be slow.
-type link struct {
-	transport *Transport
-	loginKey  string // Hop.Login
-	parent    *link  // the link to the previous jump host; nil for the first
+type jumpHostLink struct {
+	transport    *Transport
+	sharingKey   string        // Hop.Login
+	previousLink *jumpHostLink // the link to the previous jump host; nil for the first
 
-	// The connection that logs in sets these fields before it closes `ready`.
-	ready      chan struct{}
-	client     *ssh.Client // nil if the login has failed
-	hostKey    []byte
-	loginErr   error // the error that waiting connections share, if any
-	failedHop  int   // the index of the jump host that loginErr is about
-	keyRefused atomic.Bool
+	// The connection that logs in sets these fields before it closes loginDone.
+	loginDone      chan struct{}
+	client         *ssh.Client // nil if the login has failed
+	hostKey        []byte
+	loginErr       error // the error that waiting connections share, if any
+	failedHopIndex int   // the index of the jump host that loginErr is about
+	hostKeyRefused atomic.Bool
 
-	ended          chan struct{}          // closed when the SSH connection has ended
-	endErr         error                  // valid after `ended` is closed
-	programExit    atomic.Pointer[string] // how the ProxyCommand under the link has ended
-	lastReceivedAt atomic.Int64           // when data last arrived, in Unix nanoseconds: the wall clock also runs during a suspend
+	sshEnded          chan struct{}          // closed when the SSH connection has ended
+	endErr            error                  // valid after sshEnded is closed
+	proxyCommandExit  atomic.Pointer[string] // how the ProxyCommand under the link has ended
+	lastReceivedNanos atomic.Int64           // when data last arrived, in Unix nanoseconds: the wall clock also runs during a suspend
 
 	closeOnce sync.Once
 	closed    chan struct{}
 
 	// Transport.mu guards these fields.
-	users     int
+	refCount  int
 	idleTimer *time.Timer
 }
 
-// acquire returns the link for a Hop.Login, and counts the caller as a user. If the link is new, the caller must log
-// in, and then call markReady or markFailed.
-func (t *Transport) acquire(login string, parent *link) (l *link, isNew bool, err error) {
+// acquireLink returns the link for a Hop.Login, and counts the caller as a user. If the link is new, the caller must log
+// in, and then call markReady or markLoginFailed.
+func (t *Transport) acquireLink(login string, parent *jumpHostLink) (l *jumpHostLink, isNew bool, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
@@ -67,19 +67,19 @@ func (t *Transport) acquire(login string, parent *link) (l *link, isNew bool, er
 	}
 
 	l = t.sharedByLogin[login]
-	if l != nil && l.parent == parent {
-		l.users++
+	if l != nil && l.previousLink == parent {
+		l.refCount++
 		return l, false, nil
 	}
 
 	if t.openLinks == nil {
-		t.openLinks, t.sharedByLogin = map[*link]bool{}, map[string]*link{}
+		t.openLinks, t.sharedByLogin = map[*jumpHostLink]bool{}, map[string]*jumpHostLink{}
 	}
 
-	l = &link{transport: t, loginKey: login, parent: parent, users: 1,
-		ready: make(chan struct{}), ended: make(chan struct{}), closed: make(chan struct{})}
+	l = &jumpHostLink{transport: t, sharingKey: login, previousLink: parent, refCount: 1,
+		loginDone: make(chan struct{}), sshEnded: make(chan struct{}), closed: make(chan struct{})}
 	if parent != nil {
-		parent.users++
+		parent.refCount++
 	}
 	if login != "" {
 		t.sharedByLogin[login] = l
@@ -89,14 +89,14 @@ func (t *Transport) acquire(login string, parent *link) (l *link, isNew bool, er
 }
 
 // markReady makes a new link available to the connections that wait for it.
-func (l *link) markReady() error {
+func (l *jumpHostLink) markReady() error {
 	go func() { // this goroutine ends with the connection, which link.close closes
 		l.endErr = l.client.Wait()
 		l.stopSharing()
-		close(l.ended)
+		close(l.sshEnded)
 	}()
 
-	close(l.ready)
+	close(l.loginDone)
 	t := l.transport
 
 	t.mu.Lock()
@@ -110,17 +110,17 @@ func (l *link) markReady() error {
 	return nil
 }
 
-// markFailed wakes the connections that wait for a new link, and releases it.
-func (l *link) markFailed() {
+// markLoginFailed wakes the connections that wait for a new link, and releases it.
+func (l *jumpHostLink) markLoginFailed() {
 	l.stopSharing()
-	close(l.ready)
+	close(l.loginDone)
 	l.release()
 }
 
 // awaitLogin waits for another connection's login. If the link is not usable and the error is nil, the caller can try again.
-func (l *link) awaitLogin(ctx context.Context) (usable bool, err error) {
+func (l *jumpHostLink) awaitLogin(ctx context.Context) (usable bool, err error) {
 	select {
-	case <-l.ready:
+	case <-l.loginDone:
 	case <-ctx.Done():
 		return false, ctx.Err()
 	}
@@ -139,8 +139,8 @@ func (l *link) awaitLogin(ctx context.Context) (usable bool, err error) {
 }
 
 // isAlive reports whether the jump host still answers. A NAT can forget an idle connection without telling either end.
-func (l *link) isAlive(ctx context.Context) bool {
-	lastReceived := l.lastReceivedAt.Load()
+func (l *jumpHostLink) isAlive(ctx context.Context) bool {
+	lastReceived := l.lastReceivedNanos.Load()
 	if time.Since(time.Unix(0, lastReceived)).Abs() < freshWindow {
 		return !l.hasEnded()
 	}
@@ -158,29 +158,29 @@ func (l *link) isAlive(ctx context.Context) bool {
 	case err := <-answered:
 		return err == nil
 	case <-timer.C:
-		return l.lastReceivedAt.Load() != lastReceived // the answer can queue behind the data of other streams
+		return l.lastReceivedNanos.Load() != lastReceived // the answer can queue behind the data of other streams
 	case <-ctx.Done():
 		return false
 	}
 }
 
 // stopSharing keeps further connections from using the link.
-func (l *link) stopSharing() {
+func (l *jumpHostLink) stopSharing() {
 	t := l.transport
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.sharedByLogin[l.loginKey] == l {
-		delete(t.sharedByLogin, l.loginKey)
+	if t.sharedByLogin[l.sharingKey] == l {
+		delete(t.sharedByLogin, l.sharingKey)
 	}
 }
 
 // release removes one user. Without users, a shared link is closed after idleTimeout, and any other at once.
-func (l *link) release() {
+func (l *jumpHostLink) release() {
 	t := l.transport
 	t.mu.Lock()
-	l.users--
-	unused := l.users == 0
-	lingers := unused && t.sharedByLogin[l.loginKey] == l && !t.closed
+	l.refCount--
+	unused := l.refCount == 0
+	lingers := unused && t.sharedByLogin[l.sharingKey] == l && !t.closed
 	if lingers {
 		if l.idleTimer != nil {
 			l.idleTimer.Stop()
@@ -194,12 +194,12 @@ func (l *link) release() {
 	}
 }
 
-func (l *link) closeIfUnused() {
+func (l *jumpHostLink) closeIfUnused() {
 	t := l.transport
 	t.mu.Lock()
-	unused := l.users == 0
-	if unused && t.sharedByLogin[l.loginKey] == l {
-		delete(t.sharedByLogin, l.loginKey)
+	unused := l.refCount == 0
+	if unused && t.sharedByLogin[l.sharingKey] == l {
+		delete(t.sharedByLogin, l.sharingKey)
 	}
 	t.mu.Unlock()
 	if unused {
@@ -207,16 +207,16 @@ func (l *link) closeIfUnused() {
 	}
 }
 
-// l.close closes the connection and ends its ProxyCommand. The login must have ended.
-func (l *link) close() {
+// close closes the connection and ends its ProxyCommand. The login must have ended.
+func (l *jumpHostLink) close() {
 	l.closeOnce.Do(func() {
 		l.transport.mu.Lock()
 		delete(l.transport.openLinks, l)
 		l.transport.mu.Unlock()
 		close(l.closed)
 		// Release the parent first, for the reason that stream.Close gives.
-		if l.parent != nil {
-			l.parent.release()
+		if l.previousLink != nil {
+			l.previousLink.release()
 		}
 		if l.client != nil {
 			l.client.Close()
@@ -224,9 +224,9 @@ func (l *link) close() {
 	})
 }
 
-func (l *link) hasEnded() bool { return isClosed(l.ended) }
+func (l *jumpHostLink) hasEnded() bool { return isClosed(l.sshEnded) }
 
-func (l *link) isClosed() bool { return isClosed(l.closed) }
+func (l *jumpHostLink) isClosed() bool { return isClosed(l.closed) }
 
 func isClosed(c <-chan struct{}) bool {
 	select {
@@ -238,8 +238,8 @@ func isClosed(c <-chan struct{}) bool {
 }
 
 // lossReason says why the connection has ended.
-func (l *link) lossReason() string {
-	if how := l.programExit.Load(); how != nil {
+func (l *jumpHostLink) lossReason() string {
+	if how := l.proxyCommandExit.Load(); how != nil {
 		return *how
 	}
 	if l.endErr != nil {
@@ -251,25 +251,25 @@ func (l *link) lossReason() string {
 // activityConn records in its link when data arrives.
 type activityConn struct {
 	net.Conn
-	link *link
+	link *jumpHostLink
 }
 
 func (c activityConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
 	if n > 0 {
-		c.link.lastReceivedAt.Store(time.Now().UnixNano())
+		c.link.lastReceivedNanos.Store(time.Now().UnixNano())
 	}
 	return n, err
 }
 
-// programHost is the TransportHost of the ProxyCommand under a link. It reports to the connection that started the
+// proxyCommandHost is the TransportHost of the ProxyCommand under a link. It reports to the connection that started the
 // program, and keeps the report of the program's end for the link's other users.
-type programHost struct {
+type proxyCommandHost struct {
 	sdk.TransportHost
-	link *link
+	link *jumpHostLink
 }
 
-func (h programHost) Lost(ctx context.Context, hop, reason string) {
-	h.link.programExit.Store(&reason)
+func (h proxyCommandHost) Lost(ctx context.Context, hop, reason string) {
+	h.link.proxyCommandExit.Store(&reason)
 	h.TransportHost.Lost(ctx, hop, reason)
 }

@@ -76,7 +76,7 @@ func TestUnusedLoginIsClosed(t *testing.T) {
 
 	conn.Close()
 	select {
-	case <-conn.(*stream).route.links[0].ended:
+	case <-conn.(*targetStream).route.links[0].sshEnded:
 	case <-time.After(time.Minute):
 		t.Error("the login stays open")
 	}
@@ -102,7 +102,7 @@ func TestForgottenLoginIsReplaced(t *testing.T) {
 	}
 
 	nat.Forget()
-	first.(*stream).route.links[0].lastReceivedAt.Store(0) // as if the connection had been idle
+	first.(*targetStream).route.links[0].lastReceivedNanos.Store(0) // as if the connection had been idle
 	if _, err := dialBanner(t, tr, o, target); err != nil || len(o.asked) != 2 {
 		t.Errorf("logins at %v: %v", o.asked, err)
 	}

@@ -16,16 +16,18 @@ import (
 )
 
 // login logs in to a hop over conn, and stores the hop's host key in l.
-func (r *route) login(ctx context.Context, hop sdk.Hop, l *link, conn net.Conn, algorithms []string) (client *ssh.Client, _ error) {
-	banner := &sshlogin.Banner{Server: hopName(hop), Show: func(text string) { r.th.Output(ctx, []byte(text)) }}
+func (r *route) login(ctx context.Context, hop sdk.Hop, l *jumpHostLink, conn net.Conn, algorithms []string) (client *ssh.Client, _ error) {
+	banner := &sshlogin.Banner{Server: userAtHostPort(hop), Show: func(text string) { r.host.Output(ctx, []byte(text)) }}
 	defer func() { banner.End(client == nil && ctx.Err() == nil) }()
 
-	signer := &agentSigner{th: r.th, hop: hop.ID}
+	signer := &agentSigner{host: r.host, hopID: hop.ID}
 	defer signer.close()
 
 	watched := &sshlogin.Conn{Conn: activityConn{conn, l}}
 	login := &sshlogin.Login{}
-	login.Signers = func() ([]ssh.Signer, error) { return signer.keys(ctx, watched.Binding(login.SessionID())) }
+	login.Signers = func() ([]ssh.Signer, error) {
+		return signer.dialAndListSigners(ctx, watched.Binding(login.SessionID()))
+	}
 	keyed, judged := make(chan struct{}), make(chan struct{})
 	var accepted []byte
 
@@ -48,8 +50,8 @@ func (r *route) login(ctx context.Context, hop sdk.Hop, l *link, conn net.Conn, 
 
 			// The host process may ask a person whether to accept the key, which takes time. This call is
 			// therefore limited by the overall dial timeout rather than by loginTimeout.
-			err := r.th.VerifyHostKey(ctx, hop.ID, accepted, hopAddress(hop))
-			l.keyRefused.Store(err != nil)
+			err := r.host.VerifyHostKey(ctx, hop.ID, accepted, hopAddress(hop))
+			l.hostKeyRefused.Store(err != nil)
 			return err
 		},
 		AuthCallback:   login.Next,
@@ -86,7 +88,7 @@ func (r *route) login(ctx context.Context, hop sdk.Hop, l *link, conn net.Conn, 
 				if hung := watched.HungUp(r.err); hung != nil {
 					return nil, hung
 				}
-				return nil, trimSSHPrefix(r.err)
+				return nil, unwrapOnce(r.err)
 			}
 			l.hostKey = accepted
 			return r.client, nil
@@ -114,8 +116,8 @@ func (r *route) login(ctx context.Context, hop sdk.Hop, l *link, conn net.Conn, 
 	}
 }
 
-// trimSSHPrefix returns an error without the prefix that the SSH library adds.
-func trimSSHPrefix(err error) error {
+// unwrapOnce returns an error without the prefix that the SSH library adds.
+func unwrapOnce(err error) error {
 	if inner := errors.Unwrap(err); inner != nil {
 		return inner
 	}
@@ -125,27 +127,27 @@ func trimSSHPrefix(err error) error {
 // agentSigner signs the login to one hop by using an ssh-agent. It connects to the agent lazily, after the host key
 // has been accepted.
 type agentSigner struct {
-	th   sdk.TransportHost
-	hop  string
-	conn net.Conn
+	host         sdk.TransportHost
+	hopID        string
+	sshAgentConn net.Conn
 }
 
-func (s *agentSigner) keys(ctx context.Context, binding []byte) ([]ssh.Signer, error) {
-	path, err := s.th.AgentSocket(ctx, s.hop)
+func (s *agentSigner) dialAndListSigners(ctx context.Context, binding []byte) ([]ssh.Signer, error) {
+	path, err := s.host.AgentSocket(ctx, s.hopID)
 	if err != nil || path == "" {
 		return nil, err
 	}
 	var d net.Dialer
-	if s.conn, err = d.DialContext(ctx, "unix", path); err != nil {
+	if s.sshAgentConn, err = d.DialContext(ctx, "unix", path); err != nil {
 		return nil, fmt.Errorf("cannot connect to fleet's ssh-agent: %w", err)
 	}
-	client := agent.NewClient(s.conn)
+	client := agent.NewClient(s.sshAgentConn)
 	client.Extension(sshlogin.BindExtension, binding) // ignore a refusal: only keys from ssh-add -h need the binding
 	return client.Signers()
 }
 
 func (s *agentSigner) close() {
-	if s.conn != nil {
-		s.conn.Close()
+	if s.sshAgentConn != nil {
+		s.sshAgentConn.Close()
 	}
 }

@@ -42,15 +42,15 @@ const maxJumps = 16
 
 // Transport is the proxyjump transport. The zero value is ready to use.
 type Transport struct {
-	command proxycommand.Transport
+	proxyCommand proxycommand.Transport
 
 	// Tests set these fields to replace the constants of the same names.
 	idleTimeout, keepaliveTimeout time.Duration
 
 	mu            sync.Mutex
 	closed        bool
-	openLinks     map[*link]bool
-	sharedByLogin map[string]*link // the links that further connections can use, by Hop.Login
+	openLinks     map[*jumpHostLink]bool
+	sharedByLogin map[string]*jumpHostLink // the links that further connections can use, by Hop.Login
 }
 
 // ServesManyConnections makes Transport an sdk.SharedTransport.
@@ -66,7 +66,7 @@ func (t *Transport) Dial(ctx context.Context, th sdk.TransportHost, target sdk.T
 		return nil, fmt.Errorf("%w: more than %d jump hosts", sdk.ErrInvalid, maxJumps)
 	}
 
-	r := &route{th: th, transport: t, target: target}
+	r := &route{host: th, transport: t, target: target}
 	conn, at, err := r.dial(ctx)
 	if err != nil {
 		if hung := new(sshlogin.HungUp); errors.As(err, &hung) || errors.Is(err, io.EOF) {
@@ -79,10 +79,10 @@ func (t *Transport) Dial(ctx context.Context, th sdk.TransportHost, target sdk.T
 			th.Lost(ctx, at.ID, oneLine(err.Error()))
 		}
 		r.close() // after the report, so that the host process can keep waiting connections from repeating a refused login
-		return nil, fmt.Errorf("jump host %s: %w", hopName(at), err)
+		return nil, fmt.Errorf("jump host %s: %w", userAtHostPort(at), err)
 	}
 
-	return &stream{Conn: conn, route: r}, nil
+	return &targetStream{Conn: conn, route: r}, nil
 }
 
 // dial returns the stream to the target. If it fails, the second result is the hop that
@@ -105,23 +105,23 @@ func (r *route) dial(ctx context.Context) (net.Conn, sdk.Hop, error) {
 func (r *route) addLink(ctx context.Context, i int) (int, error) {
 	hop := r.target.Jumps[i]
 	for {
-		algorithms, err := r.th.HostKeyAlgorithms(ctx, hop.ID)
+		algorithms, err := r.host.HostKeyAlgorithms(ctx, hop.ID)
 		if err != nil {
 			return i, err
 		}
 
-		l, isNew, err := r.transport.acquire(hop.Login, r.lastLink())
+		l, isNew, err := r.transport.acquireLink(hop.Login, r.lastLink())
 		if err != nil {
 			return i, err
 		}
 		if isNew {
-			return r.establish(ctx, i, l, algorithms)
+			return r.dialAndLogIn(ctx, i, l, algorithms)
 		}
 
 		usable, err := l.awaitLogin(ctx)
 		if usable {
 			r.links = append(r.links, l)
-			return i, r.th.VerifyHostKey(ctx, hop.ID, l.hostKey, hopAddress(hop))
+			return i, r.host.VerifyHostKey(ctx, hop.ID, l.hostKey, hopAddress(hop))
 		}
 
 		l.release()
@@ -129,13 +129,13 @@ func (r *route) addLink(ctx context.Context, i int) (int, error) {
 		case ctx.Err() != nil:
 			return i, context.Cause(ctx)
 		case err != nil:
-			return l.failedHop, err
+			return l.failedHopIndex, err
 		}
 	}
 }
 
-// establish logs in to jump host i for a new link. Its results are those of addLink.
-func (r *route) establish(ctx context.Context, i int, l *link, algorithms []string) (at int, err error) {
+// dialAndLogIn logs in to jump host i for a new link. Its results are those of addLink.
+func (r *route) dialAndLogIn(ctx context.Context, i int, l *jumpHostLink, algorithms []string) (at int, err error) {
 	hop := r.target.Jumps[i]
 	err = sshlogin.Retry(ctx, func() error {
 		at = max(i-1, 0)
@@ -155,7 +155,7 @@ func (r *route) establish(ctx context.Context, i int, l *link, algorithms []stri
 		hung := new(sshlogin.HungUp)
 		return errors.As(err, &hung) && (i > 0 || r.target.Proxy.Command == "")
 	}, func(err error) {
-		r.th.Progress(ctx, fmt.Sprintf("jump host %s: %v, trying again", hopName(hop), err))
+		r.host.Progress(ctx, fmt.Sprintf("jump host %s: %v, trying again", userAtHostPort(hop), err))
 	})
 	if err == nil {
 		r.links = append(r.links, l)
@@ -163,25 +163,25 @@ func (r *route) establish(ctx context.Context, i int, l *link, algorithms []stri
 	}
 
 	r.failedLink = l
-	refused := l.keyRefused.Load() || sshlogin.Refused(err) != nil || sshlogin.TooManyKeys(err)
+	refused := l.hostKeyRefused.Load() || sshlogin.Refused(err) != nil || sshlogin.TooManyKeys(err)
 	if ctx.Err() == nil && !refused {
-		l.loginErr, l.failedHop = err, at
+		l.loginErr, l.failedHopIndex = err, at
 	}
 
 	return at, err
 }
 
 // dialHop connects to the jump host of a new link.
-func (r *route) dialHop(ctx context.Context, hop sdk.Hop, l *link) (net.Conn, error) {
-	if l.parent != nil {
-		return dialThrough(ctx, l.parent.client, hop)
+func (r *route) dialHop(ctx context.Context, hop sdk.Hop, l *jumpHostLink) (net.Conn, error) {
+	if l.previousLink != nil {
+		return dialThrough(ctx, l.previousLink.client, hop)
 	}
 	first := sdk.Target{Hop: hop, Proxy: r.target.Proxy, AddressFamily: r.target.AddressFamily,
 		BindAddress: r.target.BindAddress, ConnectTimeout: r.target.ConnectTimeout, HungUp: l.closed}
 	if first.Proxy.Command != "" {
-		return r.transport.command.Start(ctx, programHost{r.th, l}, hop.ID, first)
+		return r.transport.proxyCommand.Start(ctx, proxyCommandHost{r.host, l}, hop.ID, first)
 	}
-	return direct.Transport{}.Dial(ctx, r.th, first)
+	return direct.Transport{}.Dial(ctx, r.host, first)
 }
 
 const (
@@ -215,7 +215,7 @@ func dialThrough(ctx context.Context, client *ssh.Client, next sdk.Hop) (net.Con
 
 func hopAddress(h sdk.Hop) string { return net.JoinHostPort(h.Host, strconv.Itoa(h.Port)) }
 
-func hopName(h sdk.Hop) string { return h.User + "@" + hopAddress(h) }
+func userAtHostPort(h sdk.Hop) string { return h.User + "@" + hopAddress(h) }
 
 // Close closes the connections to all jump hosts, which ends all streams.
 func (t *Transport) Close() error {
@@ -226,5 +226,5 @@ func (t *Transport) Close() error {
 	for _, l := range all {
 		l.close()
 	}
-	return t.command.Close()
+	return t.proxyCommand.Close()
 }

@@ -190,7 +190,7 @@ func TestTransportDoesNotLogInToHopWithRefusedKey(t *testing.T) { // R2
 	o.refuse = "hop1"
 
 	_, _, err := dial(t, o, hops, hops[0])
-	if err == nil || !strings.Contains(err.Error(), hopName(hops[1])) || !strings.Contains(err.Error(), "host key unknown") {
+	if err == nil || !strings.Contains(err.Error(), userAtHostPort(hops[1])) || !strings.Contains(err.Error(), "host key unknown") {
 		t.Fatalf("dial(o, hops, hops[0]): got %v, want an error that names the hop and its unknown key", err)
 	}
 	if strings.Join(o.judged, " ") != "hop0 hop1" || strings.Join(o.asked, " ") != "hop0" {
@@ -226,7 +226,7 @@ func TestErrorNamesHopThatFailed(t *testing.T) {
 		"no server": {[]sdk.Hop{nowhere, hops[0]}, nowhere, "connection refused", hops[0]},
 	} {
 		_, _, err := dial(t, o, c.jumps, c.target)
-		if err == nil || !strings.Contains(err.Error(), "jump host "+hopName(c.at)+": ") ||
+		if err == nil || !strings.Contains(err.Error(), "jump host "+userAtHostPort(c.at)+": ") ||
 			!strings.Contains(strings.ToLower(err.Error()), strings.ToLower(c.message)) {
 			t.Errorf("%s: dial(o, c.jumps, c.target): got %v, want an error that names the failed jump host and the cause", what, err)
 		}

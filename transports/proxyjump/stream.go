@@ -16,30 +16,30 @@ import (
 
 // route holds the links that lead to one target, one per jump host, in order. Only its Dial changes it.
 type route struct {
-	th         sdk.TransportHost
+	host       sdk.TransportHost
 	transport  *Transport
 	target     sdk.Target
-	links      []*link
-	failedLink *link // a new link whose login has failed; other connections wait for it until the route is closed
+	links      []*jumpHostLink
+	failedLink *jumpHostLink // a new link whose login has failed; other connections wait for it until the route is closed
 
 	closed atomic.Bool
 }
 
 // lastLink returns the link to the farthest jump host that has been reached, or nil.
-func (r *route) lastLink() *link {
+func (r *route) lastLink() *jumpHostLink {
 	if len(r.links) == 0 {
 		return nil
 	}
 	return r.links[len(r.links)-1]
 }
 
-// r.close releases the links.
+// close releases the links.
 func (r *route) close() {
 	if r.closed.Swap(true) {
 		return
 	}
 	if r.failedLink != nil {
-		r.failedLink.markFailed()
+		r.failedLink.markLoginFailed()
 	}
 	for _, l := range slices.Backward(r.links) {
 		l.release()
@@ -62,7 +62,7 @@ func (r *route) firstLostHop() (sdk.Hop, string, bool) {
 	defer timer.Stop()
 
 	select {
-	case <-r.links[0].ended:
+	case <-r.links[0].sshEnded:
 	case <-timer.C:
 	}
 
@@ -75,20 +75,20 @@ func (r *route) firstLostHop() (sdk.Hop, string, bool) {
 	return sdk.Hop{}, "", false
 }
 
-// stream is the connection to the target through the jump hosts. If a jump host disconnects, Read reports that jump
+// targetStream is the connection to the target through the jump hosts. If a jump host disconnects, Read reports that jump
 // host to the host process, and then returns the error.
-type stream struct {
+type targetStream struct {
 	net.Conn
-	route      *route
-	reportOnce sync.Once
+	route          *route
+	reportLossOnce sync.Once
 }
 
-func (s *stream) Read(b []byte) (int, error) {
+func (s *targetStream) Read(b []byte) (int, error) {
 	n, err := s.Conn.Read(b)
 	if err != nil {
-		s.reportOnce.Do(func() {
+		s.reportLossOnce.Do(func() {
 			if hop, why, lost := s.route.firstLostHop(); lost {
-				s.route.th.Lost(context.Background(), hop.ID, why)
+				s.route.host.Lost(context.Background(), hop.ID, why)
 			}
 		})
 	}
@@ -96,7 +96,7 @@ func (s *stream) Read(b []byte) (int, error) {
 }
 
 // CloseWrite stops sending. Data can still be received.
-func (s *stream) CloseWrite() error {
+func (s *targetStream) CloseWrite() error {
 	if c, ok := s.Conn.(interface{ CloseWrite() error }); ok {
 		return c.CloseWrite()
 	}
@@ -105,7 +105,7 @@ func (s *stream) CloseWrite() error {
 
 // Close closes the stream and releases the connections to its jump hosts. It releases them first, because closing the
 // stream sends a message, which blocks while a dead connection is open.
-func (s *stream) Close() error {
+func (s *targetStream) Close() error {
 	s.route.close()
 	if err := s.Conn.Close(); !errors.Is(err, io.EOF) && !s.route.lastLink().isClosed() {
 		return err

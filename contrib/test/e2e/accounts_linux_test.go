@@ -79,7 +79,7 @@ install -d -o root -m 755 /home/kim/.config`)
 	if out := w.must("fleet", "exec", "kim", "--", "systemctl", "--user", "-P", "OOMPolicy", "show", "fleet-agent*"); out != "continue\n" {
 		t.Errorf("OOMPolicy is %q", out)
 	}
-	paste(logind.LingerCommand(kim))
+	paste(logind.EnableLingerCommand(kim))
 	if out := w.must("fleet", with("test", ecdsa)...); !regexp.MustCompile(`(?m)linger .* on$`).MatchString(out) {
 		t.Errorf("want an account that lingers, got %s", out)
 	}

@@ -77,7 +77,7 @@ func (Probe) Probe(ctx context.Context, h sdk.Host) ([]sdk.Finding, error) {
 
 	found := []sdk.Finding{}
 	for _, check := range []func(context.Context, sdk.Host, sdk.Facts) ([]sdk.Finding, error){
-		checkService, checkDisk, checkMemory, checkClock, checkCredential,
+		checkServiceNeeds, checkDiskAndInodes, checkMemory, checkClockSkew, checkCredentialWritable,
 	} {
 		fs, err := check(ctx, h, f)
 		if err != nil {
@@ -92,15 +92,15 @@ func (Probe) Probe(ctx context.Context, h sdk.Host) ([]sdk.Finding, error) {
 // checksByNeed maps each requirement that a service manager can declare to the function that checks it.
 var checksByNeed = map[string]func(context.Context, sdk.Host, sdk.Facts) ([]sdk.Finding, error){
 	sdk.NeedLinger:     checkLinger,
-	sdk.NeedLogin:      reportLoginBound,
-	sdk.NeedFirstLogin: reportAwaitsLogin,
+	sdk.NeedLogin:      reportStopsAtLogout,
+	sdk.NeedFirstLogin: warnStartNeedsLogin,
 	sdk.NeedBackground: checkLogoutKill,
-	sdk.NeedCrontab:    checkRebootEntry,
+	sdk.NeedCrontab:    checkCronRebootEntry,
 }
 
-// checkService checks whether the agent's service will still run after the account's last logout, and start after a
+// checkServiceNeeds checks whether the agent's service will still run after the account's last logout, and start after a
 // reboot. It checks only the requirements that the service manager plugin declares.
-func checkService(ctx context.Context, h sdk.Host, f sdk.Facts) ([]sdk.Finding, error) {
+func checkServiceNeeds(ctx context.Context, h sdk.Host, f sdk.Facts) ([]sdk.Finding, error) {
 	if f.Scope == "" { // the agent is not installed yet
 		return nil, nil
 	}
@@ -139,11 +139,11 @@ func checkLinger(ctx context.Context, h sdk.Host, f sdk.Facts) ([]sdk.Finding, e
 	return []sdk.Finding{{
 		Code: LingerDisabled, Severity: sdk.SeverityBlock,
 		Detail: "the agent and its sessions stop when the account's last login closes, and the agent does not start at boot",
-		Remedy: logind.LingerCommand(f.User),
+		Remedy: logind.EnableLingerCommand(f.User),
 	}}, nil
 }
 
-func reportLoginBound(context.Context, sdk.Host, sdk.Facts) ([]sdk.Finding, error) {
+func reportStopsAtLogout(context.Context, sdk.Host, sdk.Facts) ([]sdk.Finding, error) {
 	return []sdk.Finding{{
 		Code: LoginBoundService, Severity: sdk.SeverityBlock,
 		Detail: "the agent stops when the account's last login closes, and does not start at boot",
@@ -151,7 +151,7 @@ func reportLoginBound(context.Context, sdk.Host, sdk.Facts) ([]sdk.Finding, erro
 	}}, nil
 }
 
-func reportAwaitsLogin(context.Context, sdk.Host, sdk.Facts) ([]sdk.Finding, error) {
+func warnStartNeedsLogin(context.Context, sdk.Host, sdk.Facts) ([]sdk.Finding, error) {
 	return []sdk.Finding{{
 		Code: NotAtBoot, Severity: sdk.SeverityWarn,
 		Detail: "after a reboot, the agent does not start until the account logs in",
@@ -159,8 +159,8 @@ func reportAwaitsLogin(context.Context, sdk.Host, sdk.Facts) ([]sdk.Finding, err
 	}}, nil
 }
 
-// checkRebootEntry returns a finding if the crontab has no @reboot line that runs a program under DATA/service/.
-func checkRebootEntry(ctx context.Context, h sdk.Host, f sdk.Facts) ([]sdk.Finding, error) {
+// checkCronRebootEntry returns a finding if the crontab has no @reboot line that runs a program under DATA/service/.
+func checkCronRebootEntry(ctx context.Context, h sdk.Host, f sdk.Facts) ([]sdk.Finding, error) {
 	r, err := h.Run(ctx, sdk.Command{Argv: []string{"crontab", "-l"}, Limit: sdk.MaxRead})
 	why := "crontab is missing"
 	switch {
@@ -238,14 +238,14 @@ func killsAtLogout(settings, user string) bool {
 	if len(lines) < 3 || lines[0] != "b true" {
 		return false
 	}
-	only, exclude, name := lines[1], lines[2], `"`+logind.Escape(user)+`"`
+	only, exclude, name := lines[1], lines[2], `"`+logind.EscapeAccount(user)+`"`
 	if exclude == "as 0" {
 		exclude = `"root"` // the default, see logind.conf(5)
 	}
 	return !strings.Contains(exclude, name) && (only == "as 0" || strings.Contains(only, name))
 }
 
-func checkDisk(ctx context.Context, h sdk.Host, f sdk.Facts) (found []sdk.Finding, err error) {
+func checkDiskAndInodes(ctx context.Context, h sdk.Host, f sdk.Facts) (found []sdk.Finding, err error) {
 	st, err := h.Statfs(ctx, f.DataDir)
 	if err != nil {
 		return nil, fmt.Errorf("cannot determine the free disk space: %w", err)
@@ -342,7 +342,7 @@ func sysctlNumber(ctx context.Context, h sdk.Host, name string) (uint64, error) 
 	return strconv.ParseUint(strings.TrimSpace(string(r.Stdout)), 10, 64)
 }
 
-func checkClock(_ context.Context, _ sdk.Host, f sdk.Facts) ([]sdk.Finding, error) {
+func checkClockSkew(_ context.Context, _ sdk.Host, f sdk.Facts) ([]sdk.Finding, error) {
 	if f.ClockOffset == nil {
 		return nil, nil // the clocks were not compared yet
 	}
@@ -365,7 +365,7 @@ func checkClock(_ context.Context, _ sdk.Host, f sdk.Facts) ([]sdk.Finding, erro
 	}}, nil
 }
 
-func checkCredential(_ context.Context, _ sdk.Host, f sdk.Facts) ([]sdk.Finding, error) {
+func checkCredentialWritable(_ context.Context, _ sdk.Host, f sdk.Facts) ([]sdk.Finding, error) {
 	if f.CredentialWriteError == "" {
 		return nil, nil
 	}

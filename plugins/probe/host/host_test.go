@@ -159,7 +159,7 @@ func TestClockRemedyFitsSystem(t *testing.T) {
 		"systemsetup": {OS: "darwin", Init: "launchd"},
 	} {
 		facts.ClockOffset = &offset
-		found, err := checkClock(t.Context(), nil, facts)
+		found, err := checkClockSkew(t.Context(), nil, facts)
 		if err != nil || len(found) != 1 || !strings.Contains(found[0].Remedy, want) {
 			t.Errorf("want a remedy with %s, got %+v, %v", want, found, err)
 		}

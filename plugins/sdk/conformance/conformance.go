@@ -56,20 +56,20 @@ const respawnTimeout = 30 * time.Second
 
 // suite collects the results of the checks.
 type suite struct {
-	ctx    context.Context
-	checks []Check
+	ctx     context.Context
+	results []Check
 }
 
 type skipError string
 
 func (s skipError) Error() string { return string(s) }
 
-// check runs one check with a deadline.
-func (s *suite) check(name string, f func(ctx context.Context) error) {
-	s.checkWithTimeout(checkTimeout, name, f)
+// runCheck runs one check with a deadline.
+func (s *suite) runCheck(name string, f func(ctx context.Context) error) {
+	s.runCheckWithTimeout(checkTimeout, name, f)
 }
 
-func (s *suite) checkWithTimeout(d time.Duration, name string, f func(ctx context.Context) error) {
+func (s *suite) runCheckWithTimeout(d time.Duration, name string, f func(ctx context.Context) error) {
 	ctx, cancel := context.WithTimeout(s.ctx, d)
 	defer cancel()
 
@@ -83,25 +83,25 @@ func (s *suite) checkWithTimeout(d time.Duration, name string, f func(ctx contex
 		c.Detail = err.Error()
 	}
 
-	s.checks = append(s.checks, c)
+	s.results = append(s.results, c)
 }
 
 // auditingHost is a Host that counts a plugin's calls. It also rejects and records any command that is not allowed
 // before the host key is confirmed (see sdk.PhaseUnconfirmed).
 type auditingHost struct {
 	sdk.Host
-	desc  sdk.Description
-	phase sdk.Phase
+	pluginDesc sdk.Description
+	phase      sdk.Phase
 
-	mu         sync.Mutex
-	calls      int
-	violations []string
+	mu             sync.Mutex
+	callCount      int
+	deniedCommands []string
 }
 
 func (w *auditingHost) countCall() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.calls++
+	w.callCount++
 }
 
 func (w *auditingHost) Facts(ctx context.Context) (sdk.Facts, error) {
@@ -112,9 +112,9 @@ func (w *auditingHost) Facts(ctx context.Context) (sdk.Facts, error) {
 
 func (w *auditingHost) Run(ctx context.Context, c sdk.Command) (sdk.Result, error) {
 	w.countCall()
-	if w.phase == sdk.PhaseUnconfirmed && (c.AsRoot || len(c.Stdin) > 0 || !w.desc.Allows(c.Argv)) {
+	if w.phase == sdk.PhaseUnconfirmed && (c.AsRoot || len(c.Stdin) > 0 || !w.pluginDesc.Allows(c.Argv)) {
 		w.mu.Lock()
-		w.violations = append(w.violations, fmt.Sprintf("%q", c.Argv))
+		w.deniedCommands = append(w.deniedCommands, fmt.Sprintf("%q", c.Argv))
 		w.mu.Unlock()
 		return sdk.Result{}, sdk.ErrDenied
 	}

@@ -21,12 +21,12 @@ type Prober interface {
 // Local returns a Prober for a probe in this process.
 func Local(p sdk.Probe) Prober { return localProber{p} }
 
-type localProber struct{ p sdk.Probe }
+type localProber struct{ probe sdk.Probe }
 
-func (l localProber) Codes(context.Context) ([]string, error) { return l.p.Codes(), nil }
+func (l localProber) Codes(context.Context) ([]string, error) { return l.probe.Codes(), nil }
 
 func (l localProber) Probe(ctx context.Context, h sdk.Host) ([]sdk.Finding, error) {
-	return l.p.Probe(ctx, h)
+	return l.probe.Probe(ctx, h)
 }
 
 // ProbeEnv is the test environment for the Probe function.
@@ -41,7 +41,7 @@ var codePattern = regexp.MustCompile(`^([a-z0-9][a-z0-9-]*\.)?[a-z][a-z0-9]*(_[a
 func Probe(ctx context.Context, p Prober, env ProbeEnv) []Check {
 	s := &suite{ctx: ctx}
 	var codes []string
-	s.check("codes are valid and unique", func(ctx context.Context) (err error) {
+	s.runCheck("codes are valid and unique", func(ctx context.Context) (err error) {
 		if codes, err = p.Codes(ctx); err != nil {
 			return err
 		}
@@ -61,17 +61,17 @@ func Probe(ctx context.Context, p Prober, env ProbeEnv) []Check {
 		return nil
 	})
 
-	h := &auditingHost{Host: env.Host, desc: env.Description, phase: sdk.PhaseUnconfirmed}
-	s.check("only commands in the description run before the host key is confirmed", func(ctx context.Context) error {
+	h := &auditingHost{Host: env.Host, pluginDesc: env.Description, phase: sdk.PhaseUnconfirmed}
+	s.runCheck("only commands in the description run before the host key is confirmed", func(ctx context.Context) error {
 		_, err := p.Probe(ctx, h)
-		if len(h.violations) > 0 {
-			return fmt.Errorf("the plugin ran %s, which its description does not list", strings.Join(h.violations, ", "))
+		if len(h.deniedCommands) > 0 {
+			return fmt.Errorf("the plugin ran %s, which its description does not list", strings.Join(h.deniedCommands, ", "))
 		}
 		return err
 	})
 
-	resident := &auditingHost{Host: env.Host, desc: env.Description, phase: sdk.PhaseResident}
-	s.check("findings have a known code, a detail and a remedy", func(ctx context.Context) error {
+	resident := &auditingHost{Host: env.Host, pluginDesc: env.Description, phase: sdk.PhaseResident}
+	s.runCheck("findings have a known code, a detail and a remedy", func(ctx context.Context) error {
 		found, err := p.Probe(ctx, resident)
 		if err != nil {
 			return err
@@ -95,8 +95,8 @@ func Probe(ctx context.Context, p Prober, env ProbeEnv) []Check {
 		return nil
 	})
 
-	s.check("an unreachable machine causes an error", func(ctx context.Context) error { // R15
-		if resident.calls == 0 {
+	s.runCheck("an unreachable machine causes an error", func(ctx context.Context) error { // R15
+		if resident.callCount == 0 {
 			return skipError("the probe does not access the machine")
 		}
 		facts, err := resident.Facts(ctx)
@@ -109,12 +109,12 @@ func Probe(ctx context.Context, p Prober, env ProbeEnv) []Check {
 		return nil
 	})
 
-	s.check("calls return soon after their context ends", func(ctx context.Context) error {
+	s.runCheck("calls return soon after their context ends", func(ctx context.Context) error {
 		ctx, cancel := context.WithCancel(ctx)
 		cancel()
 		return expectPromptReturn("its context had ended", func() { _, _ = p.Probe(ctx, env.Host) })
 	})
-	return s.checks
+	return s.results
 }
 
 // expectPromptReturn returns an error if f runs longer than five seconds. The event argument describes what should have made f

@@ -43,11 +43,11 @@ var awkwardDirNames = []string{
 func Service(ctx context.Context, m sdk.ServiceManager, env ServiceEnv) []Check {
 	s := &suite{ctx: ctx}
 	var found sdk.Detection
-	s.check("only commands in the description run before the host key is confirmed", func(ctx context.Context) error {
-		h := &auditingHost{Host: env.Host, desc: env.Description, phase: sdk.PhaseUnconfirmed}
+	s.runCheck("only commands in the description run before the host key is confirmed", func(ctx context.Context) error {
+		h := &auditingHost{Host: env.Host, pluginDesc: env.Description, phase: sdk.PhaseUnconfirmed}
 		d, err := m.Detect(ctx, h)
-		if len(h.violations) > 0 {
-			return fmt.Errorf("the plugin ran %s, which its description does not list", strings.Join(h.violations, ", "))
+		if len(h.deniedCommands) > 0 {
+			return fmt.Errorf("the plugin ran %s, which its description does not list", strings.Join(h.deniedCommands, ", "))
 		}
 		found = d
 		return err
@@ -57,7 +57,7 @@ func Service(ctx context.Context, m sdk.ServiceManager, env ServiceEnv) []Check 
 		env.Spec.Details = found.Details
 	}
 
-	s.check("detect returns a score and a reason", func(context.Context) error {
+	s.runCheck("detect returns a score and a reason", func(context.Context) error {
 		switch {
 		case found.Score < 0 || found.Score > 100:
 			return fmt.Errorf("the score is %d, not between 0 and 100", found.Score)
@@ -69,7 +69,7 @@ func Service(ctx context.Context, m sdk.ServiceManager, env ServiceEnv) []Check 
 		return nil
 	})
 
-	s.check("render gives the same files for the same input", func(ctx context.Context) error {
+	s.runCheck("render gives the same files for the same input", func(ctx context.Context) error {
 		a, err := m.Render(ctx, env.Facts, env.Spec)
 		if err != nil {
 			return err
@@ -86,7 +86,7 @@ func Service(ctx context.Context, m sdk.ServiceManager, env ServiceEnv) []Check 
 		return checkRendered(a, env.Spec)
 	})
 
-	s.check("render handles directories with special characters", func(ctx context.Context) error {
+	s.runCheck("render handles directories with special characters", func(ctx context.Context) error {
 		var problems []string
 		for _, a := range awkwardDirNames {
 			spec := specInDir(env.Spec, path.Join("/srv", a))
@@ -102,7 +102,7 @@ func Service(ctx context.Context, m sdk.ServiceManager, env ServiceEnv) []Check 
 		return joinProblems(problems)
 	})
 
-	s.check("render refuses names and paths that would add lines to a service file", func(ctx context.Context) error {
+	s.runCheck("render refuses names and paths that would add lines to a service file", func(ctx context.Context) error {
 		var problems []string
 		for _, name := range []string{"", "../x", "a/b", "a b", "a\nb"} {
 			spec := env.Spec
@@ -115,7 +115,7 @@ func Service(ctx context.Context, m sdk.ServiceManager, env ServiceEnv) []Check 
 		for _, a := range []string{"line\nExecStartPre=/bin/injected", "cr\rinjected", "nul\x00injected", "not\xffutf8"} {
 			spec := specInDir(env.Spec, path.Join("/srv", a))
 			if _, err := m.Render(ctx, env.Facts, spec); err == nil {
-				problems = append(problems, fmt.Sprintf("the path %q was accepted in %s", a, unvalidatedFields(ctx, m, env, a)))
+				problems = append(problems, fmt.Sprintf("the path %q was accepted in %s", a, unvalidatedSpecFields(ctx, m, env, a)))
 			}
 		}
 
@@ -126,7 +126,7 @@ func Service(ctx context.Context, m sdk.ServiceManager, env ServiceEnv) []Check 
 		return nil
 	})
 
-	s.check("an unreachable machine has an unknown status", func(ctx context.Context) error {
+	s.runCheck("an unreachable machine has an unknown status", func(ctx context.Context) error {
 		st, err := m.Status(ctx, unreachableHost{env.Facts}, env.Spec)
 		if err == nil && st.State != sdk.StateUnknown {
 			return fmt.Errorf("the Status method returned state %q for an unreachable machine", st.State)
@@ -134,7 +134,7 @@ func Service(ctx context.Context, m sdk.ServiceManager, env ServiceEnv) []Check 
 		return nil
 	})
 
-	s.check("calls return soon after their context ends", func(ctx context.Context) error {
+	s.runCheck("calls return soon after their context ends", func(ctx context.Context) error {
 		ctx, cancel := context.WithCancel(ctx)
 		cancel()
 		return expectPromptReturn("its context had ended", func() { _, _ = m.Status(ctx, env.Host, env.Spec) })
@@ -142,11 +142,11 @@ func Service(ctx context.Context, m sdk.ServiceManager, env ServiceEnv) []Check 
 
 	checkStartable(s, m, env)
 	if !env.Live {
-		s.check("a test service", func(context.Context) error { return skipError("the test may not change anything here") })
-		return s.checks
+		s.runCheck("a test service", func(context.Context) error { return skipError("the test may not change anything here") })
+		return s.results
 	}
 
-	s.check("the service manager supports this machine", func(context.Context) error {
+	s.runCheck("the service manager supports this machine", func(context.Context) error {
 		if found.Score == 0 || !slices.Contains(found.Scopes, env.Spec.Scope) {
 			return fmt.Errorf("the service manager does not support scope %s on this machine: %s", env.Spec.Scope, found.Reason)
 		}
@@ -154,7 +154,7 @@ func Service(ctx context.Context, m sdk.ServiceManager, env ServiceEnv) []Check 
 	})
 
 	checkLifecycle(s, m, env, found)
-	return s.checks
+	return s.results
 }
 
 // joinProblems returns one error for all problems, or nil if there are none.
@@ -173,9 +173,9 @@ func specInDir(s sdk.Spec, dir string) sdk.Spec {
 	return s
 }
 
-// unvalidatedFields names the fields of the spec from which Render copies a bad text into its files. If there is none, it
+// unvalidatedSpecFields names the fields of the spec from which Render copies a bad text into its files. If there is none, it
 // names all fields in which specInDir() puts the text.
-func unvalidatedFields(ctx context.Context, m sdk.ServiceManager, env ServiceEnv, text string) string {
+func unvalidatedSpecFields(ctx context.Context, m sdk.ServiceManager, env ServiceEnv, text string) string {
 	bad := specInDir(env.Spec, path.Join("/srv", text))
 	var all, copied []string
 	for _, field := range []struct {
@@ -226,7 +226,7 @@ func checkRendered(r sdk.Rendered, spec sdk.Spec) error {
 
 // checkLifecycle registers, starts, stops and removes the service.
 func checkLifecycle(s *suite, m sdk.ServiceManager, env ServiceEnv, found sdk.Detection) {
-	h := &auditingHost{Host: env.Host, desc: env.Description, phase: sdk.PhaseChange}
+	h := &auditingHost{Host: env.Host, pluginDesc: env.Description, phase: sdk.PhaseChange}
 	standIns := standIns{env.Spec}
 	spec := standIns.wrappedSpec()
 
@@ -246,7 +246,7 @@ func checkLifecycle(s *suite, m sdk.ServiceManager, env ServiceEnv, found sdk.De
 	// If a step fails, the later steps are skipped, because they depend on it.
 	ok := true
 	step := func(name string, f func(ctx context.Context) error) {
-		s.checkWithTimeout(stepTimeout, name, func(ctx context.Context) error {
+		s.runCheckWithTimeout(stepTimeout, name, func(ctx context.Context) error {
 			if !ok {
 				return skipError("an earlier step failed")
 			}
@@ -284,7 +284,7 @@ func checkLifecycle(s *suite, m sdk.ServiceManager, env ServiceEnv, found sdk.De
 	})
 
 	step("the service starts, and its status shows it", func(ctx context.Context) error {
-		if err := env.Write(append(standIns.files(), r.Files...)); err != nil {
+		if err := env.Write(append(standIns.wrapperAndGuardFiles(), r.Files...)); err != nil {
 			return err
 		}
 		if err := m.Reload(ctx, h, spec); err != nil {
@@ -308,7 +308,7 @@ func checkLifecycle(s *suite, m sdk.ServiceManager, env ServiceEnv, found sdk.De
 		}
 
 		pid = st.PID
-		return standIns.awaitSession(ctx, h)
+		return standIns.awaitFakeSession(ctx, h)
 	})
 
 	step("starting a running service changes nothing", func(ctx context.Context) error {
@@ -339,10 +339,10 @@ func checkLifecycle(s *suite, m sdk.ServiceManager, env ServiceEnv, found sdk.De
 		name  string
 		check func(context.Context, sdk.Host) error
 	}{
-		{"the guard runs before each start", standIns.checkGuard},
-		{"sessions survive a restart", standIns.stopSession},
+		{"the guard runs before each start", standIns.checkGuardRan},
+		{"sessions survive a restart", standIns.checkAndKillSession},
 	} {
-		s.check(c.name, func(ctx context.Context) error {
+		s.runCheck(c.name, func(ctx context.Context) error {
 			if !ok {
 				return skipError("an earlier step failed")
 			}

@@ -13,10 +13,12 @@ import (
 
 // standIns replaces the guard and a session during the checks on a machine.
 type standIns struct {
-	spec sdk.Spec // the original spec
+	originalSpec sdk.Spec // the original spec
 }
 
-func (s standIns) pathOf(name string) string { return path.Join(s.spec.DataDir, "conformance-"+name) }
+func (s standIns) pathOf(name string) string {
+	return path.Join(s.originalSpec.DataDir, "conformance-"+name)
+}
 
 // wrapper starts one process as agentd starts a session, in a process group of its own, and then becomes the agent.
 const wrapper = `#!/bin/sh
@@ -31,23 +33,23 @@ exec "$@"
 
 // wrappedSpec returns the spec to register.
 func (s standIns) wrappedSpec() sdk.Spec {
-	spec := s.spec
+	spec := s.originalSpec
 	spec.Argv = append([]string{s.pathOf("wrapper")}, spec.Argv...)
 	return spec
 }
 
-func (s standIns) files() []sdk.File {
+func (s standIns) wrapperAndGuardFiles() []sdk.File {
 	const guard = `[ ! -O "$0" ] || echo "$1 own" >>"${0%/*}/conformance-guard"` + "\n"
 	return []sdk.File{
-		{Path: s.pathOf("wrapper"), Mode: 0o700, Owner: s.spec.User, Content: []byte(wrapper)},
-		{Path: s.spec.GuardFile(), Mode: 0o600, Owner: s.spec.User, Content: []byte(guard)},
+		{Path: s.pathOf("wrapper"), Mode: 0o700, Owner: s.originalSpec.User, Content: []byte(wrapper)},
+		{Path: s.originalSpec.GuardFile(), Mode: 0o600, Owner: s.originalSpec.User, Content: []byte(guard)},
 	}
 }
 
-// checkGuard returns an error unless the guard ran before both starts so far.
-func (s standIns) checkGuard(ctx context.Context, h sdk.Host) error {
+// checkGuardRan returns an error unless the guard ran before both starts so far.
+func (s standIns) checkGuardRan(ctx context.Context, h sdk.Host) error {
 	for { // a supervisor can report the service as running before its script has reached the guard
-		calls, _, _ := h.ReadFile(ctx, path.Join(path.Dir(s.spec.GuardFile()), "conformance-guard"), 0)
+		calls, _, _ := h.ReadFile(ctx, path.Join(path.Dir(s.originalSpec.GuardFile()), "conformance-guard"), 0)
 		if strings.Count(string(calls), "starting own\n") >= 2 {
 			return nil
 		}
@@ -57,8 +59,8 @@ func (s standIns) checkGuard(ctx context.Context, h sdk.Host) error {
 	}
 }
 
-// awaitSession waits until the wrapper has started the stand-in for a session.
-func (s standIns) awaitSession(ctx context.Context, h sdk.Host) error {
+// awaitFakeSession waits until the wrapper has started the stand-in for a session.
+func (s standIns) awaitFakeSession(ctx context.Context, h sdk.Host) error {
 	for {
 		if pid, _, _ := h.ReadFile(ctx, s.pathOf("wrapper.pid"), 0); len(pid) > 0 {
 			return nil
@@ -105,8 +107,8 @@ func waitPollDelay(ctx context.Context) bool {
 	}
 }
 
-// stopSession returns an error if the stand-in for a session is no longer running.
-func (s standIns) stopSession(ctx context.Context, h sdk.Host) error {
+// checkAndKillSession kills the stand-in for a session, and returns an error if it was no longer running.
+func (s standIns) checkAndKillSession(ctx context.Context, h sdk.Host) error {
 	const script = `pid=$(cat "$0") && state=$(cat "/proc/$pid/stat" 2>/dev/null || true) && case $state in *") Z "*) false ;; *) kill "$pid" ;; esac`
 	r, err := h.Run(ctx, sdk.Command{Argv: []string{"/bin/sh", "-c", script, s.pathOf("wrapper.pid")}})
 	if err == nil && r.Exit != 0 {

@@ -16,14 +16,14 @@ import (
 // checkStartable checks for mistakes that would keep the plugin from starting a service on any machine. It does not
 // change the test machine.
 func checkStartable(s *suite, m sdk.ServiceManager, env ServiceEnv) {
-	s.check("start and restart act on the machine and report a failure", func(ctx context.Context) error {
+	s.runCheck("start and restart act on the machine and report a failure", func(ctx context.Context) error {
 		acts := func(name string, do func(context.Context, sdk.Host, sdk.Spec) error) error {
 			h := &auditingHost{Host: unreachableHost{env.Facts}, phase: sdk.PhaseChange}
 			err := do(ctx, h, env.Spec)
 			h.mu.Lock()
 			defer h.mu.Unlock()
 			switch {
-			case h.calls == 0:
+			case h.callCount == 0:
 				return fmt.Errorf("%s does nothing on the machine (it made no Host calls, and returned: %v)", name, err)
 			case err == nil:
 				return fmt.Errorf("%s reports success although the machine is unreachable", name)
@@ -38,7 +38,7 @@ func checkStartable(s *suite, m sdk.ServiceManager, env ServiceEnv) {
 		return acts("Restart", m.Restart)
 	})
 
-	s.check("the service gets the agent's program and arguments", func(ctx context.Context) error {
+	s.runCheck("the service gets the agent's program and arguments", func(ctx context.Context) error {
 		const program, argument = "conformanceprogram", "conformanceargument"
 		spec := env.Spec
 		spec.Argv = []string{path.Join(spec.DataDir, program), "run", argument}
@@ -48,10 +48,10 @@ func checkStartable(s *suite, m sdk.ServiceManager, env ServiceEnv) {
 			return err
 		}
 
-		h := &recordingHost{unreachableHost: unreachableHost{env.Facts}, latch: spec.Latch}
+		h := &recordingHost{unreachableHost: unreachableHost{env.Facts}, latchPath: spec.Latch}
 		h.facts.Phase = sdk.PhaseChange
 		for _, f := range r.Files {
-			h.text.Write(f.Content)
+			h.recordedText.Write(f.Content)
 		}
 
 		// Some service managers receive the program on a command line instead of in a file. If the files lack the
@@ -74,22 +74,22 @@ func checkStartable(s *suite, m sdk.ServiceManager, env ServiceEnv) {
 // except the latch exists.
 type recordingHost struct {
 	unreachableHost
-	latch string
-	mu    sync.Mutex
-	text  strings.Builder
+	latchPath    string
+	mu           sync.Mutex
+	recordedText strings.Builder
 }
 
 func (h *recordingHost) Run(_ context.Context, c sdk.Command) (sdk.Result, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.text.Len() < 4*sdk.MaxRead {
-		h.text.WriteString(strings.Join(c.Argv, " ") + string(c.Stdin))
+	if h.recordedText.Len() < 4*sdk.MaxRead {
+		h.recordedText.WriteString(strings.Join(c.Argv, " ") + string(c.Stdin))
 	}
 	return sdk.Result{}, nil
 }
 
 func (h *recordingHost) Stat(_ context.Context, p string) (sdk.FileInfo, error) {
-	if p == h.latch {
+	if p == h.latchPath {
 		return sdk.FileInfo{}, fs.ErrNotExist
 	}
 	return sdk.FileInfo{Mode: 0o700}, nil
@@ -98,7 +98,7 @@ func (h *recordingHost) Stat(_ context.Context, p string) (sdk.FileInfo, error) 
 func (h *recordingHost) hasRecorded(word string) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return strings.Contains(h.text.String(), word)
+	return strings.Contains(h.recordedText.String(), word)
 }
 
 // explainNotRunning explains why a service is not running: it adds Start's error and a log excerpt to err. It works

@@ -40,8 +40,8 @@ func Transport(ctx context.Context, d Dialer, env TransportEnv) []Check {
 		}
 	}
 
-	s.check("the transport reads nothing, and data passes in both directions", func(ctx context.Context) error {
-		port, end, err := listen(echo)
+	s.runCheck("the transport reads nothing, and data passes in both directions", func(ctx context.Context) error {
+		port, end, err := startGreetingServer(echo)
 		if err != nil {
 			return skipError(err.Error())
 		}
@@ -54,7 +54,7 @@ func Transport(ctx context.Context, d Dialer, env TransportEnv) []Check {
 		defer c.Close()
 
 		_ = c.SetDeadline(time.Now().Add(10 * time.Second))
-		if err := expect(c, greeting); err != nil {
+		if err := expectRead(c, greeting); err != nil {
 			return err
 		}
 
@@ -84,8 +84,8 @@ func Transport(ctx context.Context, d Dialer, env TransportEnv) []Check {
 		return nil
 	})
 
-	s.check("the data of two connections is not mixed", func(ctx context.Context) error {
-		port, end, err := listen(echo)
+	s.runCheck("the data of two connections is not mixed", func(ctx context.Context) error {
+		port, end, err := startGreetingServer(echo)
 		if err != nil {
 			return skipError(err.Error())
 		}
@@ -103,7 +103,7 @@ func Transport(ctx context.Context, d Dialer, env TransportEnv) []Check {
 				return err
 			}
 
-			if err := expect(c, greeting+word); err != nil {
+			if err := expectRead(c, greeting+word); err != nil {
 				return err
 			}
 		}
@@ -111,8 +111,8 @@ func Transport(ctx context.Context, d Dialer, env TransportEnv) []Check {
 		return nil
 	})
 
-	s.check("the connection ends when the server closes it", func(ctx context.Context) error {
-		port, end, err := listen(func(c net.Conn) error { return nil })
+	s.runCheck("the connection ends when the server closes it", func(ctx context.Context) error {
+		port, end, err := startGreetingServer(func(c net.Conn) error { return nil })
 		if err != nil {
 			return skipError(err.Error())
 		}
@@ -130,8 +130,8 @@ func Transport(ctx context.Context, d Dialer, env TransportEnv) []Check {
 		return expectClosed(c)
 	})
 
-	s.check("connecting to a closed port gives an error with a text", func(ctx context.Context) error {
-		port, end, err := listen(func(net.Conn) error { return nil })
+	s.runCheck("connecting to a closed port gives an error with a text", func(ctx context.Context) error {
+		port, end, err := startGreetingServer(func(net.Conn) error { return nil })
 		if err != nil {
 			return skipError(err.Error())
 		}
@@ -149,7 +149,7 @@ func Transport(ctx context.Context, d Dialer, env TransportEnv) []Check {
 		return nil
 	})
 
-	s.check("calls return soon after their context ends", func(ctx context.Context) error {
+	s.runCheck("calls return soon after their context ends", func(ctx context.Context) error {
 		ctx, cancel := context.WithCancel(ctx)
 		cancel()
 		return expectPromptReturn("its context had ended", func() {
@@ -164,7 +164,7 @@ func Transport(ctx context.Context, d Dialer, env TransportEnv) []Check {
 	case sdk.WayProgram:
 		s.checkProxyCommand(d, env)
 	}
-	return s.checks
+	return s.results
 }
 
 const greeting = "SSH-2.0-greeting\r\n"
@@ -174,7 +174,7 @@ func echo(c net.Conn) error {
 	return err
 }
 
-func expect(c net.Conn, want string) error {
+func expectRead(c net.Conn, want string) error {
 	got := make([]byte, len(want))
 	if _, err := io.ReadFull(c, got); err != nil || string(got) != want {
 		return fmt.Errorf("read %q (error %v), but the server sent %q", got, err, want)
@@ -194,9 +194,9 @@ func expectClosed(c net.Conn) error {
 	return nil
 }
 
-// listen starts a server on the loopback interface. Like sshd, it speaks first, because a transport that wraps a
+// startGreetingServer starts a server on the loopback interface. Like sshd, it speaks first, because a transport that wraps a
 // command may wait for that to learn that it is connected. end() stops the server.
-func listen(serve func(net.Conn) error) (port int, end func(), err error) {
+func startGreetingServer(serve func(net.Conn) error) (port int, end func(), err error) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return 0, nil, err
@@ -236,8 +236,8 @@ type Hops interface {
 
 // checkJumpHosts checks connections through jump hosts.
 func (s *suite) checkJumpHosts(d Dialer, env TransportEnv) {
-	s.check("the transport does not log in to a jump host whose key is refused", func(ctx context.Context) error {
-		port, end, err := listen(echo)
+	s.runCheck("the transport does not log in to a jump host whose key is refused", func(ctx context.Context) error {
+		port, end, err := startGreetingServer(echo)
 		if err != nil {
 			return skipError(err.Error())
 		}
@@ -263,8 +263,8 @@ func (s *suite) checkJumpHosts(d Dialer, env TransportEnv) {
 		return nil
 	})
 
-	s.check("a lost jump host ends the connection and is reported", func(ctx context.Context) error {
-		port, end, err := listen(echo)
+	s.runCheck("a lost jump host ends the connection and is reported", func(ctx context.Context) error {
+		port, end, err := startGreetingServer(echo)
 		if err != nil {
 			return skipError(err.Error())
 		}
@@ -297,7 +297,7 @@ func (s *suite) checkJumpHosts(d Dialer, env TransportEnv) {
 
 // checkProxyCommand checks connections through a ProxyCommand.
 func (s *suite) checkProxyCommand(d Dialer, env TransportEnv) {
-	s.check("the output and the exit code of a failed program are reported", func(ctx context.Context) error {
+	s.runCheck("the output and the exit code of a failed program are reported", func(ctx context.Context) error {
 		t := env.Target("127.0.0.1", 1)
 		t.Proxy.Command = "echo conformance-word >&2 && exit 9"
 		t.Proxy.Command = "sh -c '" + t.Proxy.Command + "'"
@@ -321,9 +321,9 @@ func (s *suite) checkProxyCommand(d Dialer, env TransportEnv) {
 		return nil
 	})
 
-	s.check("closing the connection ends the program", func(ctx context.Context) error {
+	s.runCheck("closing the connection ends the program", func(ctx context.Context) error {
 		gone := make(chan struct{})
-		port, end, err := listen(func(c net.Conn) error {
+		port, end, err := startGreetingServer(func(c net.Conn) error {
 			defer close(gone)
 			return echo(c)
 		})

@@ -22,8 +22,8 @@ type Host struct {
 	// Program answers Run. If it is nil, no program exists on the machine.
 	Program func(sdk.Command) (sdk.Result, error)
 
-	mu       sync.Mutex
-	commands []sdk.Command
+	mu          sync.Mutex
+	ranCommands []sdk.Command
 }
 
 // NewHost returns a Linux machine without files or programs. Its account, dana, can use sudo.
@@ -47,7 +47,7 @@ func (h *Host) Spec(scope sdk.Scope) sdk.Spec {
 func (h *Host) Ran() []sdk.Command {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return slices.Clone(h.commands)
+	return slices.Clone(h.ranCommands)
 }
 
 // Facts implements sdk.Host.
@@ -64,7 +64,7 @@ func (h *Host) Run(ctx context.Context, c sdk.Command) (sdk.Result, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 
-	h.commands = append(h.commands, c)
+	h.ranCommands = append(h.ranCommands, c)
 	switch {
 	case ctx.Err() != nil:
 		return sdk.Result{}, ctx.Err()

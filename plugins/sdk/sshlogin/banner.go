@@ -25,10 +25,10 @@ type Banner struct {
 	// Show receives whole lines, which it must escape. It is not called after End has returned.
 	Show func(text string)
 
-	mu       sync.Mutex
-	pending  string
-	received int // bytes
-	stall    *time.Timer
+	mu            sync.Mutex
+	unshownText   string
+	bytesReceived int // bytes
+	stallTimer    *time.Timer
 }
 
 // Add is an ssh.BannerCallback. It never fails.
@@ -36,29 +36,29 @@ func (b *Banner) Add(message string) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 
-	message = message[:min(len(message), maxBanner-b.received)]
-	b.received += len(message)
-	b.pending += message
-	if b.stall == nil {
-		b.stall = time.AfterFunc(stallTimeout, func() { b.flush(true) })
+	message = message[:min(len(message), maxBanner-b.bytesReceived)]
+	b.bytesReceived += len(message)
+	b.unshownText += message
+	if b.stallTimer == nil {
+		b.stallTimer = time.AfterFunc(stallTimeout, func() { b.showOrDiscard(true) })
 	}
 	return nil
 }
 
 // End shows the remaining text if the login failed, and discards it otherwise. Call it after the handshake.
-func (b *Banner) End(failed bool) { b.flush(failed) }
+func (b *Banner) End(failed bool) { b.showOrDiscard(failed) }
 
-func (b *Banner) flush(show bool) {
+func (b *Banner) showOrDiscard(show bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 
-	if b.stall != nil {
-		b.stall.Stop()
-		b.stall = nil
+	if b.stallTimer != nil {
+		b.stallTimer.Stop()
+		b.stallTimer = nil
 	}
 
-	text := strings.TrimSpace(strings.ReplaceAll(b.pending, "\r\n", "\n"))
-	b.pending = ""
+	text := strings.TrimSpace(strings.ReplaceAll(b.unshownText, "\r\n", "\n"))
+	b.unshownText = ""
 	if show && text != "" { // indented, so that no line passes for one of fleet's
 		b.Show(bannerPrefix + b.Server + ":\n  " + strings.ReplaceAll(text, "\n", "\n  ") + "\n")
 	}

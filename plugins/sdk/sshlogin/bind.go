@@ -24,10 +24,10 @@ type Binding struct {
 func (c *Conn) Binding(sessionID []byte) []byte {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.exchange.signature == nil {
+	if c.kexSniffer.signature == nil {
 		return nil
 	}
-	return ssh.Marshal(Binding{HostKey: c.exchange.hostKey, SessionID: sessionID, Signature: c.exchange.signature})
+	return ssh.Marshal(Binding{HostKey: c.kexSniffer.hostKey, SessionID: sessionID, Signature: c.kexSniffer.signature})
 }
 
 // Message numbers of the key exchange (RFC 4253, section 12, and RFC 4419, section 5).
@@ -37,21 +37,21 @@ const (
 	msgGroupReply = 33
 )
 
-// maxUnparsed limits the line or packet that a keyExchange holds, in bytes. x/crypto/ssh accepts no longer packet.
+// maxUnparsed limits the line or packet that a keyExchangeSniffer holds, in bytes. x/crypto/ssh accepts no longer packet.
 const maxUnparsed = 256 << 10
 
-// keyExchange finds the server's signature in the first key exchange, which is not encrypted. x/crypto/ssh verifies
+// keyExchangeSniffer finds the server's signature in the first key exchange, which is not encrypted. x/crypto/ssh verifies
 // that signature, but does not reveal it. The ssh-agent verifies it too, so a wrong result can only fail a login.
-type keyExchange struct {
+type keyExchangeSniffer struct {
 	hostKey, signature []byte
 
-	unparsed   []byte
-	identified bool // the server's identification line has passed
-	done       bool
+	unparsed       []byte
+	sawVersionLine bool // the server's identification line has passed
+	done           bool
 }
 
 // observe takes the next bytes from the server.
-func (k *keyExchange) observe(p []byte) {
+func (k *keyExchangeSniffer) observe(p []byte) {
 	if k.done {
 		return
 	}
@@ -65,17 +65,17 @@ func (k *keyExchange) observe(p []byte) {
 }
 
 // parseNext consumes one line or packet. It returns false if that is not complete yet.
-func (k *keyExchange) parseNext() bool {
-	if !k.identified {
+func (k *keyExchangeSniffer) parseNext() bool {
+	if !k.sawVersionLine {
 		line, rest, complete := bytes.Cut(k.unparsed, []byte("\n"))
 		if complete {
-			k.identified = bytes.HasPrefix(line, []byte("SSH-"))
+			k.sawVersionLine = bytes.HasPrefix(line, []byte("SSH-"))
 			k.unparsed = rest
 		}
 		return complete
 	}
 
-	packet, rest, complete := cutString(k.unparsed) // a packet begins with its length, as a string does
+	packet, rest, complete := cutSSHString(k.unparsed) // a packet begins with its length, as a string does
 	if !complete {
 		return false
 	}
@@ -99,17 +99,17 @@ func (k *keyExchange) parseNext() bool {
 
 // parseReply reads the host key, the server's public value and the signature. The first message of a group exchange
 // has the same number, but only two fields.
-func (k *keyExchange) parseReply(fields []byte) {
-	hostKey, fields, _ := cutString(fields)
-	_, fields, _ = cutString(fields)
-	if signature, _, complete := cutString(fields); complete {
+func (k *keyExchangeSniffer) parseReply(fields []byte) {
+	hostKey, fields, _ := cutSSHString(fields)
+	_, fields, _ = cutSSHString(fields)
+	if signature, _, complete := cutSSHString(fields); complete {
 		k.hostKey = bytes.Clone(hostKey)
 		k.signature = bytes.Clone(signature)
 	}
 }
 
-// cutString splits off a string in SSH's wire format.
-func cutString(b []byte) (text, rest []byte, complete bool) {
+// cutSSHString splits off a string in SSH's wire format.
+func cutSSHString(b []byte) (text, rest []byte, complete bool) {
 	if len(b) < 4 || uint64(binary.BigEndian.Uint32(b)) > uint64(len(b)-4) {
 		return nil, nil, false
 	}

@@ -12,7 +12,7 @@ const exchange = "hello\r\nSSH-2.0-x\r\n" +
 	"\x00\x00\x00\x03\x01\x15."
 
 func TestSignatureIsFoundInKeyExchange(t *testing.T) {
-	var k keyExchange
+	var k keyExchangeSniffer
 	k.observe([]byte(exchange + "encrypted"))
 	if string(k.hostKey) != "K" || string(k.signature) != "S" || !k.done || k.unparsed != nil {
 		t.Errorf("key exchange: got %+v, want it complete, with host key K and signature S", k)
@@ -24,7 +24,7 @@ func FuzzKeyExchange(f *testing.F) {
 	f.Add([]byte("SSH-2.0-x\n\x00\x00\x00\x02\xff\x1f"))
 	f.Fuzz(func(t *testing.T, stream []byte) {
 		stream = stream[:min(len(stream), maxUnparsed)]
-		var atOnce, bytewise keyExchange
+		var atOnce, bytewise keyExchangeSniffer
 		atOnce.observe(stream)
 		for i := range stream {
 			bytewise.observe(stream[i : i+1])

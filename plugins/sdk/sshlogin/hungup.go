@@ -67,10 +67,10 @@ func sleepWithJitter(ctx context.Context, d time.Duration) bool {
 type Conn struct {
 	net.Conn
 
-	mu         sync.Mutex
-	head       []byte // the first bytes from the server, at most maxHead
-	identified bool
-	exchange   keyExchange
+	mu             sync.Mutex
+	firstBytes     []byte // the first bytes from the server, at most maxHead
+	sawVersionLine bool
+	kexSniffer     keyExchangeSniffer
 }
 
 const maxHead = 1 << 10
@@ -80,10 +80,10 @@ func (c *Conn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.exchange.observe(p[:n])
-	if !c.identified && n > 0 {
-		c.head = append(c.head, p[:min(n, maxHead-len(c.head))]...)
-		c.identified = bytes.HasPrefix(c.head, []byte("SSH-")) || bytes.Contains(c.head, []byte("\nSSH-")) || len(c.head) == maxHead
+	c.kexSniffer.observe(p[:n])
+	if !c.sawVersionLine && n > 0 {
+		c.firstBytes = append(c.firstBytes, p[:min(n, maxHead-len(c.firstBytes))]...)
+		c.sawVersionLine = bytes.HasPrefix(c.firstBytes, []byte("SSH-")) || bytes.Contains(c.firstBytes, []byte("\nSSH-")) || len(c.firstBytes) == maxHead
 	}
 	return n, err
 }
@@ -94,10 +94,10 @@ func (c *Conn) HungUp(err error) *HungUp {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	text := err.Error()
-	if c.identified || (!strings.HasSuffix(text, "EOF") && !strings.Contains(text, "connection reset")) {
+	if c.sawVersionLine || (!strings.HasSuffix(text, "EOF") && !strings.Contains(text, "connection reset")) {
 		return nil
 	}
-	lines := strings.FieldsFunc(strings.ToValidUTF8(string(c.head), "?"), func(r rune) bool { return r == '\n' || r == '\r' })
+	lines := strings.FieldsFunc(strings.ToValidUTF8(string(c.firstBytes), "?"), func(r rune) bool { return r == '\n' || r == '\r' })
 	if len(lines) == 0 {
 		return &HungUp{}
 	}

@@ -24,14 +24,14 @@ type Login struct {
 	// once, if the server accepts public keys at all.
 	Signers func() ([]ssh.Signer, error)
 
-	session          []byte
-	keys             []ssh.Signer
-	loaded           bool
-	nextKey          int // the index of the next key to offer
-	partialSuccesses int // how many keys were accepted without completing the login
-	lastSigned       int // the index of the last key that signed, or -1
-	failedKey        int // the index of the key that failed to sign, or -1
-	refusal          Refusal
+	sessionID         []byte
+	keys              []ssh.Signer
+	keysLoaded        bool
+	nextKeyIndex      int // the index of the next key to offer
+	partialSuccesses  int // how many keys were accepted without completing the login
+	lastSignedIndex   int // the index of the last key that signed, or -1
+	failedSignerIndex int // the index of the key that failed to sign, or -1
+	refusal           Refusal
 }
 
 // Refusal describes how a server refused a login. The handshake error wraps it.
@@ -66,40 +66,40 @@ func (r *Refusal) Error() string {
 // the remaining keys are still tried.
 func (l *Login) Next(c *ssh.ClientAuthContext) (ssh.AuthMethod, error) {
 	if c.Metadata != nil {
-		l.session = c.Metadata.SessionID()
+		l.sessionID = c.Metadata.SessionID()
 	}
 
 	l.refusal.Methods = c.AllowedMethods
 	if n := len(c.PartialSuccessMethods); n > l.partialSuccesses {
 		l.partialSuccesses = n
-		l.nextKey = l.lastSigned + 1 // the server accepted the key that just signed, but requires another key too
-	} else if l.loaded {
-		l.nextKey = len(l.keys)
-		if l.failedKey >= 0 {
-			l.nextKey = l.failedKey + 1
+		l.nextKeyIndex = l.lastSignedIndex + 1 // the server accepted the key that just signed, but requires another key too
+	} else if l.keysLoaded {
+		l.nextKeyIndex = len(l.keys)
+		if l.failedSignerIndex >= 0 {
+			l.nextKeyIndex = l.failedSignerIndex + 1
 		}
 	}
 
-	l.lastSigned, l.failedKey = -1, -1
+	l.lastSignedIndex, l.failedSignerIndex = -1, -1
 	l.refusal.Partial = l.partialSuccesses > 0
 	if !slices.Contains(c.AllowedMethods, publicKey) {
 		return nil, &l.refusal
 	}
 
-	if !l.loaded {
+	if !l.keysLoaded {
 		keys, err := l.Signers()
 		if err != nil {
 			return nil, err
 		}
-		l.keys, l.loaded, l.refusal.Keys = keys, true, len(keys)
+		l.keys, l.keysLoaded, l.refusal.Keys = keys, true, len(keys)
 	}
 
-	if l.nextKey >= len(l.keys) {
+	if l.nextKeyIndex >= len(l.keys) {
 		return nil, &l.refusal
 	}
 
 	var rest []ssh.Signer
-	for i := l.nextKey; i < len(l.keys); i++ {
+	for i := l.nextKeyIndex; i < len(l.keys); i++ {
 		rest = append(rest, &trackedSigner{l.keys[i], l, i})
 	}
 
@@ -107,18 +107,18 @@ func (l *Login) Next(c *ssh.ClientAuthContext) (ssh.AuthMethod, error) {
 }
 
 // SessionID returns the session identifier, for Conn.Binding. It is known when Signers is called.
-func (l *Login) SessionID() []byte { return l.session }
+func (l *Login) SessionID() []byte { return l.sessionID }
 
 // Accepted returns the key or certificate that completed a successful login, or nil if the server asked for none.
 func (l *Login) Accepted() ssh.PublicKey {
-	if !l.loaded || l.lastSigned < 0 {
+	if !l.keysLoaded || l.lastSignedIndex < 0 {
 		return nil
 	}
-	return l.keys[l.lastSigned].PublicKey()
+	return l.keys[l.lastSignedIndex].PublicKey()
 }
 
 // trackedSigner wraps a signer and records the outcome of each signing attempt in the Login. For an RSA key whose signer
-// does not list its algorithms, tracked offers only the SHA-2 algorithms.
+// does not list its algorithms, it offers only the SHA-2 algorithms.
 type trackedSigner struct {
 	ssh.Signer
 	login *Login
@@ -151,9 +151,9 @@ func (t *trackedSigner) SignWithAlgorithm(rand io.Reader, data []byte, algorithm
 	} else {
 		sig, err = t.Sign(rand, data)
 	}
-	t.login.lastSigned = t.index
+	t.login.lastSignedIndex = t.index
 	if err != nil {
-		t.login.failedKey = t.index
+		t.login.failedSignerIndex = t.index
 		t.login.refusal.Unsigned = append(t.login.refusal.Unsigned, err)
 	}
 	return sig, err

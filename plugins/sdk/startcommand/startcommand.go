@@ -21,7 +21,7 @@ func Of(ctx context.Context, m sdk.ServiceManager, f sdk.Facts, s sdk.Spec, r sd
 		return r.StartArgv
 	}
 
-	h := &simulatedHost{facts: f, latch: s.Latch}
+	h := &simulatedHost{facts: f, latchPath: s.Latch}
 	h.facts.Phase = sdk.PhaseChange
 	if f.UID != 0 {
 		h.facts.Privilege = sdk.PrivilegeSudo
@@ -44,11 +44,11 @@ func Of(ctx context.Context, m sdk.ServiceManager, f sdk.Facts, s sdk.Spec, r sd
 
 // simulatedHost is a machine on which every command succeeds without output, and every file but the latch exists.
 type simulatedHost struct {
-	facts sdk.Facts
-	latch string
+	facts     sdk.Facts
+	latchPath string
 
 	mu           sync.Mutex
-	commandCount int // of commands
+	commandCount int // calls of Run
 	lastCommand  sdk.Command
 }
 
@@ -64,7 +64,7 @@ func (h *simulatedHost) Run(_ context.Context, c sdk.Command) (sdk.Result, error
 }
 
 func (h *simulatedHost) Stat(_ context.Context, path string) (sdk.FileInfo, error) {
-	if path == h.latch {
+	if path == h.latchPath {
 		return sdk.FileInfo{}, fs.ErrNotExist
 	}
 	return sdk.FileInfo{Mode: 0o700}, nil

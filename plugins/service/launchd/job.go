@@ -28,6 +28,6 @@ var jobSteps = []string{
 
 // jobArgv returns the command that launchd runs.
 func jobArgv(f sdk.Facts, s sdk.Spec) []string {
-	shell := []string{"/bin/sh", "-c", strings.Join(jobSteps, "; "), "sh", s.GuardFile(), s.LogFile, Label(s), strings.Join(domains(f, s), " ")}
+	shell := []string{"/bin/sh", "-c", strings.Join(jobSteps, "; "), "sh", s.GuardFile(), s.LogFile, Label(s), strings.Join(candidateDomains(f, s), " ")}
 	return append(shell, s.Argv...)
 }

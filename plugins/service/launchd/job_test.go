@@ -68,7 +68,7 @@ func TestStatusAndRestartUseDomainOfRunningJob(t *testing.T) {
 	if err != nil || st.State != sdk.StateRunning || st.PID != 7 {
 		t.Errorf("got %+v, %v", st, err)
 	}
-	got := runWithTwoDomains(t, "agentd", kickArgv(sdk.Facts{UID: 501}, example(), "-k"))
+	got := runWithTwoDomains(t, "agentd", kickstartArgv(sdk.Facts{UID: 501}, example(), "-k"))
 	if !strings.HasPrefix(got, "kickstart -k user/501/") {
 		t.Errorf("the restart runs %q", got)
 	}

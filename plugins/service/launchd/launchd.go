@@ -41,8 +41,8 @@ func Describe(version string) sdk.Description {
 // Manager implements sdk.ServiceManager. Its zero value is ready to use.
 type Manager struct{}
 
-// job is a property list as described in launchd.plist(5).
-type job struct {
+// jobPlist is a property list as described in launchd.plist(5).
+type jobPlist struct {
 	Label                  string    `plist:"Label"`
 	ProgramArguments       []string  `plist:"ProgramArguments"`
 	UserName               string    `plist:"UserName,omitempty"`
@@ -115,7 +115,7 @@ func (Manager) Render(_ context.Context, f sdk.Facts, s sdk.Spec) (sdk.Rendered,
 		return sdk.Rendered{}, err
 	}
 
-	j := job{
+	j := jobPlist{
 		Label: Label(s), ProgramArguments: jobArgv(f, s), RunAtLoad: true, KeepAlive: keepAlive{SuccessfulExit: false},
 		ThrottleInterval: 10, AbandonProcessGroup: true, MaterializeDatalessFiles: true,
 		ProcessType: "Interactive", // launchd throttles every other type, and sessions inherit the limits
@@ -135,7 +135,7 @@ func (Manager) Render(_ context.Context, f sdk.Facts, s sdk.Spec) (sdk.Rendered,
 		if !path.IsAbs(f.Home) {
 			return sdk.Rendered{}, fmt.Errorf("%w: the account has no home directory", sdk.ErrInvalid)
 		}
-		out.StartArgv, out.RestartArgv = kickArgv(f, s), kickArgv(f, s, "-k")
+		out.StartArgv, out.RestartArgv = kickstartArgv(f, s), kickstartArgv(f, s, "-k")
 		j.LimitLoadToSessionType = []string{"Aqua", "Background"}
 		out.Caveats = append(out.Caveats,
 			"In user scope, the agent starts after a reboot only when the account logs in. If it was started in a desktop session, it stops with that session.")
@@ -186,9 +186,9 @@ func checkSpec(s sdk.Spec) error {
 	return nil
 }
 
-// domains returns the launchd domains for the job, the preferred one first. The domain "gui" exists while the
+// candidateDomains returns the launchd domains for the job, the preferred one first. The domain "gui" exists while the
 // account is logged in to the desktop. The domain "user" exists as soon as the account has any session.
-func domains(f sdk.Facts, s sdk.Spec) []string {
+func candidateDomains(f sdk.Facts, s sdk.Spec) []string {
 	if s.Scope == sdk.ScopeSystem {
 		return []string{"system"}
 	}
@@ -208,7 +208,7 @@ func findLoadedJob(ctx context.Context, h sdk.Host, s sdk.Spec) (f sdk.Facts, do
 		return f, "", "", err
 	}
 
-	for _, d := range domains(f, s) {
+	for _, d := range candidateDomains(f, s) {
 		r, err := h.Run(ctx, sdk.Command{Argv: []string{"launchctl", "print", d + "/" + Label(s)}})
 		if err != nil {
 			return f, "", "", err
@@ -217,7 +217,7 @@ func findLoadedJob(ctx context.Context, h sdk.Host, s sdk.Spec) (f sdk.Facts, do
 		printed := string(r.Stdout)
 		switch {
 		case r.Exit != 0:
-		case parsePrint(printed).State == sdk.StateRunning:
+		case parseLaunchctlPrint(printed).State == sdk.StateRunning:
 			return f, d, printed, nil
 		case domain == "":
 			domain, out = d, printed
@@ -309,7 +309,7 @@ func (m Manager) Disable(ctx context.Context, h sdk.Host, s sdk.Spec) error {
 		return err
 	}
 
-	for _, d := range domains(f, s) {
+	for _, d := range candidateDomains(f, s) {
 		if _, err := launchctl(ctx, h, s, "disable", d+"/"+Label(s)); err != nil {
 			return err
 		}
@@ -334,7 +334,7 @@ func (Manager) Status(ctx context.Context, h sdk.Host, s sdk.Spec) (sdk.Status, 
 
 	switch {
 	case d != "":
-		st = parsePrint(out)
+		st = parseLaunchctlPrint(out)
 	case statErr != nil:
 		st.State = sdk.StateAbsent
 	default:
@@ -345,7 +345,7 @@ func (Manager) Status(ctx context.Context, h sdk.Host, s sdk.Spec) (sdk.Status, 
 	return st, nil
 }
 
-func parsePrint(out string) sdk.Status {
+func parseLaunchctlPrint(out string) sdk.Status {
 	st := sdk.Status{State: sdk.StateUnknown}
 	for line := range strings.Lines(out) {
 		k, v, ok := strings.Cut(strings.TrimSpace(line), " = ")

@@ -184,7 +184,7 @@ func TestParsePrint(t *testing.T) {
 		"":                                                                                      sdk.StateUnknown,
 		"state = something new":                                                                 sdk.StateUnknown,
 	} {
-		if got := parsePrint(out); got.State != want {
+		if got := parseLaunchctlPrint(out); got.State != want {
 			t.Errorf("%q: %+v, want %s", out, got, want)
 		}
 	}
@@ -205,7 +205,7 @@ func FuzzPropertyList(f *testing.F) {
 			return
 		}
 
-		var got job
+		var got jobPlist
 		if _, err := plist.Unmarshal(r.Files[0].Content, &got); err != nil {
 			t.Fatalf("%v in\n%s", err, r.Files[0].Content)
 		}
@@ -215,7 +215,7 @@ func FuzzPropertyList(f *testing.F) {
 	})
 }
 
-// FuzzStatus checks that parsePrint returns a valid status for any output.
+// FuzzStatus checks that parseLaunchctlPrint returns a valid status for any output.
 func FuzzStatus(f *testing.F) {
 	for _, s := range []string{
 		"x = {\n\tstate = running\n\tpid = 7\n}",
@@ -227,7 +227,7 @@ func FuzzStatus(f *testing.F) {
 	}
 
 	f.Fuzz(func(t *testing.T, out string) {
-		st := parsePrint(out)
+		st := parseLaunchctlPrint(out)
 		switch st.State {
 		case sdk.StateUnknown, sdk.StateRunning, sdk.StateStarting, sdk.StateStopped, sdk.StateFailed, sdk.StateAbsent:
 		default:

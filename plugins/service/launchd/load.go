@@ -61,7 +61,7 @@ func bootout(ctx context.Context, h sdk.Host, s sdk.Spec) error {
 // bootstrap loads the job into the first domain that accepts it.
 func bootstrap(ctx context.Context, h sdk.Host, f sdk.Facts, s sdk.Spec) error {
 	return retryUntilStopTimeout(ctx, s, func() (again bool, last error) {
-		for _, d := range domains(f, s) {
+		for _, d := range candidateDomains(f, s) {
 			r, err := launchctl(ctx, h, s, "enable", d+"/"+Label(s))
 			if err == nil {
 				r, err = launchctl(ctx, h, s, "bootstrap", d, plistPath(f.Home, s))
@@ -93,7 +93,7 @@ for d in $domains; do case $(launchctl print "$d/$label" 2>/dev/null) in *"state
 for d in $domains; do launchctl print "$d/$label" >/dev/null 2>&1 && exec launchctl kickstart "$@" "$d/$label"; done
 for d in $domains; do launchctl bootstrap "$d" "$plist" && exit; done`
 
-// kickArgv returns the command with which the account starts the job on the machine.
-func kickArgv(f sdk.Facts, s sdk.Spec, flags ...string) []string {
-	return append([]string{"/bin/sh", "-c", kickScript, "sh", Label(s), plistPath(f.Home, s), strings.Join(domains(f, s), " ")}, flags...)
+// kickstartArgv returns the command with which the account starts the job on the machine.
+func kickstartArgv(f sdk.Facts, s sdk.Spec, flags ...string) []string {
+	return append([]string{"/bin/sh", "-c", kickScript, "sh", Label(s), plistPath(f.Home, s), strings.Join(candidateDomains(f, s), " ")}, flags...)
 }

@@ -40,19 +40,19 @@ func (Manager) Render(_ context.Context, _ sdk.Facts, s sdk.Spec) (sdk.Rendered,
 		Unit:      serviceName(s),
 		StartArgv: start,
 		Files: []sdk.File{
-			{Path: runScriptPath(s), Mode: 0o600, Owner: s.User, Content: runScript(s)},
-			{Path: initScriptPath(s), Mode: 0o755, Owner: "root", Content: initScript(s)},
+			{Path: runScriptPath(s), Mode: 0o600, Owner: s.User, Content: renderRunScript(s)},
+			{Path: initScriptPath(s), Mode: 0o755, Owner: "root", Content: renderInitScript(s)},
 		},
 	}, nil
 }
 
 const generatedNotice = "# Written by fleet. Changes are lost with the next install."
 
-func initScript(s sdk.Spec) []byte {
+func renderInitScript(s sdk.Spec) []byte {
 	runtimeDir := ":" // the agent creates a directory outside of /run itself
 	if strings.HasPrefix(s.RuntimeDir, "/run/") {
 		runtimeDir = fmt.Sprintf("(umask 022 && mkdir -p %s) && checkpath --quiet --directory --mode 0700 --owner %s %s",
-			quote(path.Dir(s.RuntimeDir)), s.User, quote(s.RuntimeDir))
+			shellQuote(path.Dir(s.RuntimeDir)), s.User, shellQuote(s.RuntimeDir))
 	}
 
 	// OpenRC passes command_args through eval, so the path is quoted twice.
@@ -76,13 +76,13 @@ depend() {
 start_pre() {
 	%s
 }
-`, generatedNotice, quote(quote(runScriptPath(s))), s.User, max(1, s.StopTimeout/time.Second), runtimeDir)
+`, generatedNotice, shellQuote(shellQuote(runScriptPath(s))), s.User, max(1, s.StopTimeout/time.Second), runtimeDir)
 }
 
-func runScript(s sdk.Spec) []byte {
+func renderRunScript(s sdk.Spec) []byte {
 	words := make([]string, len(s.Argv))
 	for i, a := range s.Argv {
-		words[i] = quote(a)
+		words[i] = shellQuote(a)
 	}
 
 	return fmt.Appendf(nil, `#!/bin/sh
@@ -94,7 +94,7 @@ if [ -f "$log" ] && [ "$(wc -c <"$log")" -gt 1048576 ]; then mv -f "$log" "$log.
 exec </dev/null >>"$log" 2>&1
 /bin/sh %s starting
 exec %s
-`, generatedNotice, quote(s.Latch), quote(s.LogFile), quote(s.GuardFile()), strings.Join(words, " "))
+`, generatedNotice, shellQuote(s.Latch), shellQuote(s.LogFile), shellQuote(s.GuardFile()), strings.Join(words, " "))
 }
 
 // checkSpec returns an error if the scripts cannot express the spec exactly.
@@ -132,5 +132,5 @@ func checkSpec(s sdk.Spec) error {
 	return nil
 }
 
-// quote quotes one word for a POSIX shell.
-func quote(s string) string { return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'" }
+// shellQuote quotes one word for a POSIX shell.
+func shellQuote(s string) string { return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'" }

@@ -22,23 +22,23 @@ func cronLineTag(s sdk.Spec) string {
 	return " # fleet:" + hex.EncodeToString(sum[:8])
 }
 
-// cronLine returns the line that starts the agent after a reboot. It refuses a path with % or
+// rebootCronLine returns the line that starts the agent after a reboot. It refuses a path with % or
 // a backslash, because cron replaces % by a line feed, and cron programs differ in how they
 // treat a backslash.
-func cronLine(s sdk.Spec) (string, error) {
-	if strings.ContainsAny(scriptPath(s), `%\`) {
+func rebootCronLine(s sdk.Spec) (string, error) {
+	if strings.ContainsAny(supervisorScriptPath(s), `%\`) {
 		return "", errors.New("a crontab cannot contain a path with % or a backslash")
 	}
-	return "@reboot /bin/sh " + quote(scriptPath(s)) + " start" + cronLineTag(s), nil
+	return "@reboot /bin/sh " + shellQuote(supervisorScriptPath(s)) + " start" + cronLineTag(s), nil
 }
 
-// markerPath returns the path of a marker file that records that the @reboot line is installed. The plugin relies
+// cronMarkerPath returns the path of a marker file that records that the @reboot line is installed. The plugin relies
 // on the marker when it cannot read the crontab.
-func markerPath(s sdk.Spec) string { return path.Join(s.DataDir, "service", s.Name+".crontab") }
+func cronMarkerPath(s sdk.Spec) string { return path.Join(s.DataDir, "service", s.Name+".crontab") }
 
-// setMarker creates the file at markerPath if `has` is true, and removes it otherwise.
-func setMarker(ctx context.Context, h sdk.Host, s sdk.Spec, has bool) error {
-	_, err := h.Stat(ctx, markerPath(s))
+// setCronMarker creates the file at cronMarkerPath if `has` is true, and removes it otherwise.
+func setCronMarker(ctx context.Context, h sdk.Host, s sdk.Spec, has bool) error {
+	_, err := h.Stat(ctx, cronMarkerPath(s))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
@@ -51,20 +51,20 @@ func setMarker(ctx context.Context, h sdk.Host, s sdk.Spec, has bool) error {
 		body, does = `umask 077 && mkdir -p "${1%/*}" && : >"$1"`, "create"
 	}
 
-	r, err := h.Run(ctx, sdk.Command{Argv: []string{"/bin/sh", "-c", body, "sh", markerPath(s)}})
+	r, err := h.Run(ctx, sdk.Command{Argv: []string{"/bin/sh", "-c", body, "sh", cronMarkerPath(s)}})
 	if err == nil && r.Exit != 0 {
-		err = fmt.Errorf("cannot %s %s: %s", does, markerPath(s), describeFailure(r))
+		err = fmt.Errorf("cannot %s %s: %s", does, cronMarkerPath(s), describeFailure(r))
 	}
 
 	return err
 }
 
 // mayHaveCronLine reports whether the crontab has the @reboot line. If the crontab cannot be read, it falls back to
-// the marker file at markerPath.
+// the marker file at cronMarkerPath.
 func mayHaveCronLine(ctx context.Context, h sdk.Host, s sdk.Spec) (bool, error) {
 	lines, err := readCrontab(ctx, h)
 	if errors.Is(err, sdk.ErrUnsupported) {
-		_, err = h.Stat(ctx, markerPath(s))
+		_, err = h.Stat(ctx, cronMarkerPath(s))
 		if errors.Is(err, fs.ErrNotExist) {
 			return false, nil
 		}
@@ -123,10 +123,10 @@ func splitLines(text string) []string {
 	return strings.Split(strings.TrimSuffix(text, "\n"), "\n")
 }
 
-// editCrontab replaces this installation's line in the crontab with `line`, or just removes it if `line` is empty.
+// setOwnCronLine replaces this installation's line in the crontab with `line`, or just removes it if `line` is empty.
 // It writes nothing if the crontab is already right, or if the existing lines cannot be read completely. If the
 // crontab cannot be changed, the error wraps ErrUnsupported and says why, and the other lines are unchanged.
-func editCrontab(ctx context.Context, h sdk.Host, s sdk.Spec, line string) error {
+func setOwnCronLine(ctx context.Context, h sdk.Host, s sdk.Spec, line string) error {
 	before, err := readCrontab(ctx, h)
 	if err != nil {
 		return err

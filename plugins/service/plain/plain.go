@@ -77,9 +77,9 @@ func (Manager) Detect(ctx context.Context, h sdk.Host) (sdk.Detection, error) {
 	return d, nil
 }
 
-// scriptPath returns the path of the script that supervises the agent. The script keeps its state files in the
+// supervisorScriptPath returns the path of the script that supervises the agent. The script keeps its state files in the
 // same directory.
-func scriptPath(s sdk.Spec) string { return path.Join(s.DataDir, "service", s.Name+".sh") }
+func supervisorScriptPath(s sdk.Spec) string { return path.Join(s.DataDir, "service", s.Name+".sh") }
 
 // Render returns the shell script that supervises the agent.
 func (Manager) Render(_ context.Context, _ sdk.Facts, s sdk.Spec) (sdk.Rendered, error) {
@@ -91,34 +91,34 @@ func (Manager) Render(_ context.Context, _ sdk.Facts, s sdk.Spec) (sdk.Rendered,
 	line := func(format string, args ...any) { fmt.Fprintf(&b, format+"\n", args...) }
 	line("#!/bin/sh")
 	line("# Written by fleet. Changes are lost with the next install or update.")
-	line("state=%s", quote(path.Join(s.DataDir, "service", s.Name)))
-	line("log=%s", quote(s.LogFile))
-	line("latch=%s", quote(s.Latch))
-	line("guard=%s", quote(s.GuardFile()))
+	line("state=%s", shellQuote(path.Join(s.DataDir, "service", s.Name)))
+	line("log=%s", shellQuote(s.LogFile))
+	line("latch=%s", shellQuote(s.Latch))
+	line("guard=%s", shellQuote(s.GuardFile()))
 	line("stop_s=%d", max(1, int(s.StopTimeout/time.Second)))
 	line("agent() {")
 
 	words := make([]string, len(s.Argv))
 	for i, a := range s.Argv {
-		words[i] = quote(a)
+		words[i] = shellQuote(a)
 	}
 
 	line("\texec %s", strings.Join(words, " "))
 	line("}")
 	b.WriteString(supervisorScript)
-	local := func(verb string) []string { return []string{"/bin/sh", scriptPath(s), verb} }
+	local := func(verb string) []string { return []string{"/bin/sh", supervisorScriptPath(s), verb} }
 
 	r := sdk.Rendered{
-		Unit:      scriptPath(s),
+		Unit:      supervisorScriptPath(s),
 		StartArgv: local("start"), StopArgv: local("stop"), RestartArgv: local("restart"),
-		Files: []sdk.File{{Path: scriptPath(s), Mode: 0o700, Owner: s.User, Content: []byte(b.String())}},
+		Files: []sdk.File{{Path: supervisorScriptPath(s), Mode: 0o700, Owner: s.User, Content: []byte(b.String())}},
 		Caveats: []string{
 			"If the script that supervises the agent is killed and the agent then fails, the agent is not restarted until the next reboot.",
 			"If the system kills all processes of an account at logout, it kills the agent too.",
 		},
 	}
 
-	if _, err := cronLine(s); err == nil { // ignore an error here, because Enable returns it
+	if _, err := rebootCronLine(s); err == nil { // ignore an error here, because Enable returns it
 		r.Caveats = append(r.Caveats, "The agent starts after a reboot only if a cron daemon runs @reboot lines.")
 	}
 
@@ -165,26 +165,26 @@ func checkSpec(s sdk.Spec) error {
 	return nil
 }
 
-// quote quotes one word for a POSIX shell.
-func quote(s string) string { return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'" }
+// shellQuote quotes one word for a POSIX shell.
+func shellQuote(s string) string { return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'" }
 
-// runScript runs the supervising script with one argument, such as start.
-func runScript(ctx context.Context, h sdk.Host, s sdk.Spec, verb string) (sdk.Result, error) {
+// runSupervisorScript runs the supervising script with one argument, such as start.
+func runSupervisorScript(ctx context.Context, h sdk.Host, s sdk.Spec, verb string) (sdk.Result, error) {
 	if err := checkSpec(s); err != nil {
 		return sdk.Result{}, err
 	}
-	r, err := h.Run(ctx, sdk.Command{Argv: []string{"/bin/sh", scriptPath(s), verb}})
+	r, err := h.Run(ctx, sdk.Command{Argv: []string{"/bin/sh", supervisorScriptPath(s), verb}})
 	if err != nil {
 		return r, err
 	}
 	if r.Exit != 0 {
-		return r, fmt.Errorf("%s %s failed with exit code %d: %s", scriptPath(s), verb, r.Exit, strings.TrimSpace(string(r.Stderr)))
+		return r, fmt.Errorf("%s %s failed with exit code %d: %s", supervisorScriptPath(s), verb, r.Exit, strings.TrimSpace(string(r.Stderr)))
 	}
 	return r, nil
 }
 
 func isScriptMissing(ctx context.Context, h sdk.Host, s sdk.Spec) (bool, error) {
-	_, err := h.Stat(ctx, scriptPath(s))
+	_, err := h.Stat(ctx, supervisorScriptPath(s))
 	if errors.Is(err, fs.ErrNotExist) {
 		return true, nil
 	}
@@ -200,20 +200,20 @@ func (Manager) Enable(ctx context.Context, h sdk.Host, s sdk.Spec) error {
 	if err := checkSpec(s); err != nil {
 		return err
 	}
-	line, err := cronLine(s)
+	line, err := rebootCronLine(s)
 	if err != nil {
 		return fmt.Errorf("%w: %w", sdk.ErrUnsupported, err)
 	}
-	if err := editCrontab(ctx, h, s, line); err != nil {
+	if err := setOwnCronLine(ctx, h, s, line); err != nil {
 		return err
 	}
-	return setMarker(ctx, h, s, true)
+	return setCronMarker(ctx, h, s, true)
 }
 
 // Start starts the supervising script in the background. It then waits up to five seconds until
 // the script has started the agent.
 func (Manager) Start(ctx context.Context, h sdk.Host, s sdk.Spec) error {
-	_, err := runScript(ctx, h, s, "start")
+	_, err := runSupervisorScript(ctx, h, s, "start")
 	return err
 }
 
@@ -222,27 +222,27 @@ func (Manager) Stop(ctx context.Context, h sdk.Host, s sdk.Spec) error {
 	if gone, err := isScriptMissing(ctx, h, s); err != nil || gone {
 		return err
 	}
-	_, err := runScript(ctx, h, s, "stop")
+	_, err := runSupervisorScript(ctx, h, s, "stop")
 	return err
 }
 
 // Restart stops and starts the agent.
 func (Manager) Restart(ctx context.Context, h sdk.Host, s sdk.Spec) error {
-	_, err := runScript(ctx, h, s, "restart")
+	_, err := runSupervisorScript(ctx, h, s, "restart")
 	return err
 }
 
 // Disable removes the @reboot line and stops the service. If the crontab cannot be edited, Disable returns that error
 // only if the line may still be there.
 func (m Manager) Disable(ctx context.Context, h sdk.Host, s sdk.Spec) error {
-	err := editCrontab(ctx, h, s, "")
+	err := setOwnCronLine(ctx, h, s, "")
 	if errors.Is(err, sdk.ErrUnsupported) {
 		if has, readErr := mayHaveCronLine(ctx, h, s); readErr == nil && !has {
 			err = nil
 		}
 	}
 	if err == nil {
-		err = setMarker(ctx, h, s, false)
+		err = setCronMarker(ctx, h, s, false)
 	}
 	return errors.Join(err, m.Stop(ctx, h, s))
 }
@@ -253,7 +253,7 @@ func hasCronLine(ctx context.Context, h sdk.Host, s sdk.Spec) (bool, error) {
 	if errors.Is(err, sdk.ErrUnsupported) {
 		return false, nil
 	}
-	line, lineErr := cronLine(s)
+	line, lineErr := rebootCronLine(s)
 	return lineErr == nil && slices.Contains(lines, line), err
 }
 
@@ -270,7 +270,7 @@ func (Manager) Status(ctx context.Context, h sdk.Host, s sdk.Spec) (sdk.Status, 
 		return st, nil
 	}
 
-	r, err := runScript(ctx, h, s, "status")
+	r, err := runSupervisorScript(ctx, h, s, "status")
 	if err != nil {
 		return st, err
 	}

@@ -35,7 +35,7 @@ func newWorld(t testing.TB, data string) *world.World {
 	w := world.New(t, data)
 	w.Bin("crontab", crontab)
 	t.Cleanup(func() { // stop the agent if a failed test left it running
-		if _, err := os.Stat(scriptPath(w.Spec())); err == nil {
+		if _, err := os.Stat(supervisorScriptPath(w.Spec())); err == nil {
 			_ = Manager{}.Stop(context.Background(), w.Host, w.Spec())
 		}
 	})
@@ -284,7 +284,7 @@ func TestOtherCrontabLinesStayUnchanged(t *testing.T) {
 		}
 	}
 
-	line, err := cronLine(s)
+	line, err := rebootCronLine(s)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -441,7 +441,7 @@ func TestCronLineStartsTheService(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	line, err := cronLine(w.Spec())
+	line, err := rebootCronLine(w.Spec())
 	if err != nil {
 		t.Fatal(err)
 	}

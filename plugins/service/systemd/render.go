@@ -58,7 +58,7 @@ func (Manager) Render(_ context.Context, f sdk.Facts, s sdk.Spec) (sdk.Rendered,
 	line := func(format string, args ...any) { fmt.Fprintf(&b, format+"\n", args...) }
 	line("# Written by fleet. If you edit this file, updates leave it alone. To change a setting, prefer systemctl edit.")
 	line("[Unit]")
-	line("Description=fleet agent%s", description(s))
+	line("Description=fleet agent%s", descriptionSuffix(s))
 	line("Documentation=man:systemd.service(5)")
 	if s.Scope == sdk.ScopeSystem {
 		line("After=network.target")
@@ -82,10 +82,10 @@ func (Manager) Render(_ context.Context, f sdk.Facts, s sdk.Spec) (sdk.Rendered,
 	line("Type=notify")
 	line("NotifyAccess=main")
 	if s.Scope == sdk.ScopeSystem && !envMayFork(f) {
-		line("ExecStart=%s", execStart(wrapInEnv(s.Argv)))
-		line("SyslogIdentifier=%s", quote(path.Base(s.Argv[0])))
+		line("ExecStart=%s", execStartLine(wrapInEnv(s.Argv)))
+		line("SyslogIdentifier=%s", quoteUnitWord(path.Base(s.Argv[0])))
 	} else {
-		line("ExecStart=%s", execStart(s.Argv))
+		line("ExecStart=%s", execStartLine(s.Argv))
 	}
 
 	// The "-" makes systemd ignore a guard that fails. Each ${…} is one argument, even if it is empty.
@@ -94,20 +94,20 @@ func (Manager) Render(_ context.Context, f sdk.Facts, s sdk.Spec) (sdk.Rendered,
 		guard = wrapInEnv(guard)
 	}
 
-	line("ExecStartPre=-%s starting", execStart(guard))
-	line("ExecStopPost=-%s ended ${EXIT_STATUS} ${SERVICE_RESULT}", execStart(guard))
+	line("ExecStartPre=-%s starting", execStartLine(guard))
+	line("ExecStopPost=-%s ended ${EXIT_STATUS} ${SERVICE_RESULT}", execStartLine(guard))
 	line("WatchdogSec=%d", watchdogSeconds)
 	line("Restart=always")
 	line("RestartSec=2")
 	line("KillMode=process")
 	line("Delegate=")
 	line("TasksMax=%s", tasksMax)
-	line("TimeoutStartSec=%d", wholeSeconds(s.StartTimeout, 90))
-	line("TimeoutStopSec=%d", wholeSeconds(s.StopTimeout, 30))
+	line("TimeoutStartSec=%d", ceilSecondsOr(s.StartTimeout, 90))
+	line("TimeoutStopSec=%d", ceilSecondsOr(s.StopTimeout, 30))
 	if s.Scope == sdk.ScopeSystem {
 		line("User=%s", unitUser(f, s))
 		if dir, ok := strings.CutPrefix(s.RuntimeDir, "/run/"); ok {
-			line("RuntimeDirectory=%s", quote(dir))
+			line("RuntimeDirectory=%s", quoteUnitWord(dir))
 			line("RuntimeDirectoryMode=0700")
 			line("RuntimeDirectoryPreserve=yes")
 		}
@@ -131,9 +131,9 @@ func (Manager) Render(_ context.Context, f sdk.Facts, s sdk.Spec) (sdk.Rendered,
 
 	// In system scope, only root can control the unit, so other accounts get only a start through sudo.
 	if s.Scope == sdk.ScopeUser || s.User == "root" {
-		out.StartArgv, out.StopArgv, out.RestartArgv = localSystemctl(s, "start"), localSystemctl(s, "stop"), localSystemctl(s, "restart")
+		out.StartArgv, out.StopArgv, out.RestartArgv = systemctlArgv(s, "start"), systemctlArgv(s, "stop"), systemctlArgv(s, "restart")
 	} else {
-		out.StartArgv = sdk.WithSudo(localSystemctl(s, "start")...)
+		out.StartArgv = sdk.WithSudo(systemctlArgv(s, "start")...)
 	}
 
 	file.Content = []byte(b.String())
@@ -161,22 +161,22 @@ func unitUser(f sdk.Facts, s sdk.Spec) string {
 	return escapeSpecifiers(s.User)
 }
 
-// localSystemctl returns a systemctl command that the account can run on the machine.
-func localSystemctl(s sdk.Spec, verb string) []string {
+// systemctlArgv returns a systemctl command that the account can run on the machine.
+func systemctlArgv(s sdk.Spec, verb string) []string {
 	if s.Scope == sdk.ScopeUser {
 		return []string{"systemctl", "--user", verb, unitName(s)}
 	}
 	return []string{"systemctl", verb, unitName(s)}
 }
 
-func description(s sdk.Spec) string {
+func descriptionSuffix(s sdk.Spec) string {
 	if s.Scope == sdk.ScopeSystem {
 		return " of " + escapeSpecifiers(s.User)
 	}
 	return ""
 }
 
-func wholeSeconds(d time.Duration, otherwise int) int {
+func ceilSecondsOr(d time.Duration, otherwise int) int {
 	if d <= 0 {
 		return otherwise
 	}
@@ -201,7 +201,7 @@ func checkSpec(s sdk.Spec) error {
 	if s.Name == "" || len(s.Name) > 63 || strings.HasPrefix(s.Name, ".") {
 		return bad("name %q", s.Name)
 	}
-	if err := checkUser(s.User); err != nil {
+	if err := checkAccountName(s.User); err != nil {
 		return err
 	}
 	if len(s.Argv) == 0 || !path.IsAbs(s.Argv[0]) {
@@ -213,7 +213,7 @@ func checkSpec(s sdk.Spec) error {
 	}
 
 	for _, v := range append([]string{s.Latch, s.RuntimeDir}, s.Argv...) {
-		if !isExpressible(v) {
+		if !isUnitFileSafe(v) {
 			return bad("%q contains control characters or is not UTF-8", v)
 		}
 	}
@@ -230,17 +230,17 @@ func checkSpec(s sdk.Spec) error {
 	return nil
 }
 
-// checkUser refuses account names that could be mistaken for a path or an option.
-func checkUser(u string) error {
+// checkAccountName refuses account names that could be mistaken for a path or an option.
+func checkAccountName(u string) error {
 	likePath := u == "." || u == ".." || strings.Contains(u, "/")
-	malformed := u == "" || len(u) > 255 || u != strings.TrimSpace(u) || !isExpressible(u)
+	malformed := u == "" || len(u) > 255 || u != strings.TrimSpace(u) || !isUnitFileSafe(u)
 	if likePath || strings.HasPrefix(u, "-") || malformed {
 		return fmt.Errorf("%w: invalid account name %q", sdk.ErrInvalid, u)
 	}
 	return nil
 }
 
-func isExpressible(s string) bool {
+func isUnitFileSafe(s string) bool {
 	return utf8.ValidString(s) && !strings.ContainsFunc(s, func(r rune) bool {
 		control := r < 0x20 || (r >= 0x7f && r < 0xa0)
 		return control || r == '\u2028' || r == '\u2029'
@@ -250,8 +250,8 @@ func isExpressible(s string) bool {
 // escapeSpecifiers escapes % in a value that is not quoted.
 func escapeSpecifiers(s string) string { return strings.ReplaceAll(s, "%", "%%") }
 
-// quote quotes one word as systemd.syntax(7) describes, and escapes %.
-func quote(s string) string {
+// quoteUnitWord quotes one word as systemd.syntax(7) describes, and escapes %.
+func quoteUnitWord(s string) string {
 	if s != "" && !strings.ContainsFunc(s, func(r rune) bool {
 		return !strings.ContainsRune(alphanumerics+"/._-+:,@%", r)
 	}) {
@@ -263,18 +263,18 @@ func quote(s string) string {
 
 // quoteArgument quotes an argument of ExecStart, where $ is special too.
 func quoteArgument(s string) string {
-	return strings.ReplaceAll(quote(s), "$", "$$")
+	return strings.ReplaceAll(quoteUnitWord(s), "$", "$$")
 }
 
-// execStart returns the command line for ExecStart. If the program's path contains a quote, backslash or dollar
+// execStartLine returns the command line for ExecStart. If the program's path contains a quote, backslash or dollar
 // sign, the command runs it through a shell. This is necessary because systemd 252 rejects quotes in that path,
 // and does not unescape $$ there.
-func execStart(argv []string) string {
+func execStartLine(argv []string) string {
 	words := make([]string, 0, len(argv)+3)
 	if strings.ContainsAny(argv[0], `"'$\`) {
 		words = append(words, "/bin/sh", "-c", `"exec \"$$0\" \"$$@\""`, quoteArgument(argv[0]))
 	} else {
-		words = append(words, quote(argv[0]))
+		words = append(words, quoteUnitWord(argv[0]))
 	}
 	for _, a := range argv[1:] {
 		words = append(words, quoteArgument(a))

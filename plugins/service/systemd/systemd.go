@@ -98,7 +98,7 @@ func (Manager) Detect(ctx context.Context, h sdk.Host) (sdk.Detection, error) {
 		d.Scopes = append(d.Scopes, sdk.ScopeUser)
 		d.Reason = "systemd " + d.Version + ", user manager " + word
 	default:
-		d.Reason = "systemd " + d.Version + ", the user manager is not responding" + stderrTail(user)
+		d.Reason = "systemd " + d.Version + ", the user manager is not responding" + stderrSuffix(user)
 	}
 
 	if len(d.Scopes) > 0 {
@@ -121,23 +121,23 @@ func parseVersion(out string) int {
 	return n
 }
 
-// userEnv returns a command prefix that sets the environment variables for "systemctl --user". An SSH session
+// userBusEnvPrefix returns a command prefix that sets the environment variables for "systemctl --user". An SSH session
 // lacks these variables unless pam_systemd is configured.
-func userEnv(uid uint32) []string {
+func userBusEnvPrefix(uid uint32) []string {
 	dir := "/run/user/" + strconv.FormatUint(uint64(uid), 10)
 	return []string{"env", "XDG_RUNTIME_DIR=" + dir, "DBUS_SESSION_BUS_ADDRESS=unix:path=" + dir + "/bus"}
 }
 
 func systemctl(ctx context.Context, h sdk.Host, f sdk.Facts, scope sdk.Scope, args ...string) (sdk.Result, error) {
 	if scope == sdk.ScopeUser {
-		return h.Run(ctx, sdk.Command{Argv: append(append(userEnv(f.UID), "systemctl", "--user"), args...)})
+		return h.Run(ctx, sdk.Command{Argv: append(append(userBusEnvPrefix(f.UID), "systemctl", "--user"), args...)})
 	}
 	return h.Run(ctx, sdk.Command{Argv: append([]string{"systemctl"}, args...)})
 }
 
-// systemctlChange runs a systemctl command that modifies the service. In system scope, the command runs as root. Options must
+// runMutatingSystemctl runs a systemctl command that modifies the service. In system scope, the command runs as root. Options must
 // precede the verb, because systemctl stops parsing options there if the account's environment sets POSIXLY_CORRECT.
-func systemctlChange(ctx context.Context, h sdk.Host, s sdk.Spec, args ...string) error {
+func runMutatingSystemctl(ctx context.Context, h sdk.Host, s sdk.Spec, args ...string) error {
 	f, err := h.Facts(ctx)
 	if err != nil {
 		return err
@@ -155,15 +155,15 @@ func systemctlChange(ctx context.Context, h sdk.Host, s sdk.Spec, args ...string
 	}
 
 	if r.Exit != 0 {
-		return fmt.Errorf("systemctl %s failed with exit code %d%s", strings.Join(args, " "), r.Exit, stderrTail(r))
+		return fmt.Errorf("systemctl %s failed with exit code %d%s", strings.Join(args, " "), r.Exit, stderrSuffix(r))
 	}
 
 	return nil
 }
 
-// stderrTail returns ": " and the last line of a program's standard error, or "" if there is
+// stderrSuffix returns ": " and the last line of a program's standard error, or "" if there is
 // none.
-func stderrTail(r sdk.Result) string {
+func stderrSuffix(r sdk.Result) string {
 	out := strings.TrimSpace(string(r.Stderr))
 	if out == "" {
 		return ""
@@ -174,18 +174,18 @@ func stderrTail(r sdk.Result) string {
 
 // Reload makes systemd read the unit files.
 func (Manager) Reload(ctx context.Context, h sdk.Host, s sdk.Spec) error {
-	return systemctlChange(ctx, h, s, "daemon-reload")
+	return runMutatingSystemctl(ctx, h, s, "daemon-reload")
 }
 
 // Enable makes the unit start at boot or, in user scope, with the user manager. The caller has
 // already called Reload, so systemd does not need to read the units again.
 func (Manager) Enable(ctx context.Context, h sdk.Host, s sdk.Spec) error {
-	return systemctlChange(ctx, h, s, "--no-reload", "enable", unitName(s))
+	return runMutatingSystemctl(ctx, h, s, "--no-reload", "enable", unitName(s))
 }
 
 // Start starts the unit. It needs no "systemctl reset-failed" first, because the unit has no start rate limit.
 func (Manager) Start(ctx context.Context, h sdk.Host, s sdk.Spec) error {
-	return systemctlChange(ctx, h, s, "start", unitName(s))
+	return runMutatingSystemctl(ctx, h, s, "start", unitName(s))
 }
 
 // Stop stops the agent but not its sessions, because the unit has KillMode=process.
@@ -194,12 +194,12 @@ func (Manager) Stop(ctx context.Context, h sdk.Host, s sdk.Spec) error {
 	if err == nil && st.State == sdk.StateAbsent {
 		return nil
 	}
-	return systemctlChange(ctx, h, s, "stop", unitName(s))
+	return runMutatingSystemctl(ctx, h, s, "stop", unitName(s))
 }
 
 // Restart restarts the unit.
 func (Manager) Restart(ctx context.Context, h sdk.Host, s sdk.Spec) error {
-	return systemctlChange(ctx, h, s, "restart", unitName(s))
+	return runMutatingSystemctl(ctx, h, s, "restart", unitName(s))
 }
 
 // Disable stops the unit and keeps it from starting at boot.
@@ -211,7 +211,7 @@ func (Manager) Disable(ctx context.Context, h sdk.Host, s sdk.Spec) error {
 	if st.State == sdk.StateAbsent {
 		return nil
 	}
-	return systemctlChange(ctx, h, s, "--now", "disable", unitName(s))
+	return runMutatingSystemctl(ctx, h, s, "--now", "disable", unitName(s))
 }
 
 // Status reads the properties of the unit.
@@ -234,7 +234,7 @@ func (Manager) Status(ctx context.Context, h sdk.Host, s sdk.Spec) (sdk.Status, 
 	}
 
 	if r.Exit != 0 {
-		unknown.Detail = fmt.Sprintf("systemctl show failed with exit code %d%s", r.Exit, stderrTail(r))
+		unknown.Detail = fmt.Sprintf("systemctl show failed with exit code %d%s", r.Exit, stderrSuffix(r))
 		return unknown, nil
 	}
 
@@ -321,7 +321,7 @@ func (Manager) Logs(ctx context.Context, h sdk.Host, s sdk.Spec, lines int) ([]b
 		return nil, err
 	}
 	if r.Exit != 0 {
-		return nil, fmt.Errorf("journalctl failed with exit code %d%s", r.Exit, stderrTail(r))
+		return nil, fmt.Errorf("journalctl failed with exit code %d%s", r.Exit, stderrSuffix(r))
 	}
 
 	return r.Stdout, nil
@@ -333,7 +333,7 @@ func (Manager) Linger(ctx context.Context, h sdk.Host, s sdk.Spec, enable bool) 
 	if s.Scope == sdk.ScopeSystem {
 		return sdk.Linger{Enabled: true}, nil
 	}
-	if err := checkUser(s.User); err != nil {
+	if err := checkAccountName(s.User); err != nil {
 		return sdk.Linger{}, err
 	}
 
@@ -360,5 +360,5 @@ func (Manager) Linger(ctx context.Context, h sdk.Host, s sdk.Spec, enable bool) 
 		return sdk.Linger{Enabled: on}, err
 	}
 
-	return sdk.Linger{Remedy: logind.LingerCommand(s.User)}, nil
+	return sdk.Linger{Remedy: logind.EnableLingerCommand(s.User)}, nil
 }

@@ -31,35 +31,35 @@ const user = "conformance"
 // called.
 type Host struct {
 	sdk.NoTransportHost
-	dir           string
-	keyring       agent.Agent
-	hops          []*hop
-	agentListener net.Listener
-	wg            sync.WaitGroup
+	socketDir        string
+	keyring          agent.Agent
+	hops             []*jumpServer
+	sshAgentListener net.Listener
+	wg               sync.WaitGroup
 
-	mu         sync.Mutex
-	refusedHop string
-	output     []byte
-	lostHop    string
-	changed    chan struct{} // closed and replaced each time the transport reports output or a lost connection
+	mu                 sync.Mutex
+	refusedKeyHopID    string
+	proxyCommandOutput []byte
+	lostHopID          string
+	reportArrived      chan struct{} // closed and replaced each time the transport reports output or a lost connection
 }
 
-// hop is one jump host.
-type hop struct {
-	id     string
-	l      net.Listener
-	key    ssh.PublicKey
-	config *ssh.ServerConfig
+// jumpServer is one jump host.
+type jumpServer struct {
+	id       string
+	listener net.Listener
+	hostKey  ssh.PublicKey
+	config   *ssh.ServerConfig
 
-	mu     sync.Mutex
-	conns  map[net.Conn]bool
-	logins int
-	closed bool
+	mu            sync.Mutex
+	conns         map[net.Conn]bool
+	loginAttempts int
+	closed        bool
 }
 
 // New starts n jump hosts.
 func New(n int) (_ *Host, err error) {
-	h := &Host{keyring: agent.NewKeyring(), changed: make(chan struct{})}
+	h := &Host{keyring: agent.NewKeyring(), reportArrived: make(chan struct{})}
 	defer func() {
 		if err != nil {
 			h.Close()
@@ -67,7 +67,7 @@ func New(n int) (_ *Host, err error) {
 	}()
 
 	// Create the directory directly in /tmp, because the path of a UNIX socket must be short.
-	if h.dir, err = os.MkdirTemp("/tmp", "fc"); err != nil {
+	if h.socketDir, err = os.MkdirTemp("/tmp", "fc"); err != nil {
 		return nil, fmt.Errorf("cannot create a directory for sockets: %w", err)
 	}
 
@@ -84,18 +84,18 @@ func New(n int) (_ *Host, err error) {
 	if err := h.keyring.Add(agent.AddedKey{PrivateKey: key}); err != nil {
 		return nil, err
 	}
-	if h.agentListener, err = net.Listen("unix", filepath.Join(h.dir, "agent")); err != nil {
+	if h.sshAgentListener, err = net.Listen("unix", filepath.Join(h.socketDir, "agent")); err != nil {
 		return nil, err
 	}
 
-	h.wg.Go(h.serveAgent)
+	h.wg.Go(h.serveSSHAgent)
 	for i := range n {
 		one, err := startHop(fmt.Sprintf("hop-%d", i+1), signer.PublicKey())
 		if err != nil {
 			return nil, err
 		}
 		h.hops = append(h.hops, one)
-		h.wg.Go(func() { one.accept(&h.wg) })
+		h.wg.Go(func() { one.acceptLoop(&h.wg) })
 	}
 
 	return h, nil
@@ -106,18 +106,18 @@ func (h *Host) Close() error {
 	for _, one := range h.hops {
 		one.close()
 	}
-	if h.agentListener != nil {
-		h.agentListener.Close()
+	if h.sshAgentListener != nil {
+		h.sshAgentListener.Close()
 	}
 	h.wg.Wait()
-	return os.Remove(h.dir) // closing the listener has removed its socket
+	return os.Remove(h.socketDir) // closing the listener has removed its socket
 }
 
 // Hops returns the jump hosts, starting with the one to connect to first.
 func (h *Host) Hops() []sdk.Hop {
 	var out []sdk.Hop
 	for _, one := range h.hops {
-		out = append(out, sdk.Hop{ID: one.id, Host: "127.0.0.1", Port: one.l.Addr().(*net.TCPAddr).Port, User: user})
+		out = append(out, sdk.Hop{ID: one.id, Host: "127.0.0.1", Port: one.listener.Addr().(*net.TCPAddr).Port, User: user})
 	}
 	return out
 }
@@ -126,23 +126,23 @@ func (h *Host) Hops() []sdk.Hop {
 func (h *Host) Refuse(id string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.refusedHop = id
+	h.refusedKeyHopID = id
 }
 
 // Logins returns how many login attempts a jump host has received.
 func (h *Host) Logins(id string) int {
-	one := h.find(id)
+	one := h.findHop(id)
 	if one == nil {
 		return 0
 	}
 	one.mu.Lock()
 	defer one.mu.Unlock()
-	return one.logins
+	return one.loginAttempts
 }
 
 // Drop closes every connection to and from the given jump host.
 func (h *Host) Drop(id string) {
-	if one := h.find(id); one != nil {
+	if one := h.findHop(id); one != nil {
 		one.closeConns()
 	}
 }
@@ -150,19 +150,19 @@ func (h *Host) Drop(id string) {
 // LostAt waits until the transport reports a lost connection, and returns the ID of
 // the jump host.
 func (h *Host) LostAt(ctx context.Context) string {
-	return h.await(ctx, func() (string, bool) { return h.lostHop, h.lostHop != "" })
+	return h.await(ctx, func() (string, bool) { return h.lostHopID, h.lostHopID != "" })
 }
 
 // Heard waits until the transport reports output from a ProxyCommand, and returns all output so far.
 func (h *Host) Heard(ctx context.Context) string {
-	return h.await(ctx, func() (string, bool) { return string(h.output), len(h.output) > 0 })
+	return h.await(ctx, func() (string, bool) { return string(h.proxyCommandOutput), len(h.proxyCommandOutput) > 0 })
 }
 
 func (h *Host) await(ctx context.Context, get func() (string, bool)) string {
 	for {
 		h.mu.Lock()
 		got, ok := get()
-		changed := h.changed
+		changed := h.reportArrived
 		h.mu.Unlock()
 
 		if ok {
@@ -181,11 +181,11 @@ func (h *Host) updateAndNotify(f func()) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	f()
-	close(h.changed)
-	h.changed = make(chan struct{})
+	close(h.reportArrived)
+	h.reportArrived = make(chan struct{})
 }
 
-func (h *Host) find(id string) *hop {
+func (h *Host) findHop(id string) *jumpServer {
 	for _, one := range h.hops {
 		if one.id == id {
 			return one
@@ -196,7 +196,7 @@ func (h *Host) find(id string) *hop {
 
 // HostKeyAlgorithms returns the algorithm of the jump hosts' keys.
 func (h *Host) HostKeyAlgorithms(_ context.Context, id string) ([]string, error) {
-	if h.find(id) == nil {
+	if h.findHop(id) == nil {
 		return nil, fmt.Errorf("%w: no hop %q", sdk.ErrInvalid, id)
 	}
 	return []string{ssh.KeyAlgoED25519}, nil
@@ -204,13 +204,13 @@ func (h *Host) HostKeyAlgorithms(_ context.Context, id string) ([]string, error)
 
 // VerifyHostKey accepts a jump host's key unless Refuse was called for that host.
 func (h *Host) VerifyHostKey(_ context.Context, id string, key []byte, _ string) error {
-	one := h.find(id)
+	one := h.findHop(id)
 	if one == nil {
 		return fmt.Errorf("%w: no hop %q", sdk.ErrInvalid, id)
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if id == h.refusedHop || string(key) != string(one.key.Marshal()) {
+	if id == h.refusedKeyHopID || string(key) != string(one.hostKey.Marshal()) {
 		return fmt.Errorf("%w: the host key of %s is not confirmed", sdk.ErrDenied, id)
 	}
 	return nil
@@ -218,10 +218,10 @@ func (h *Host) VerifyHostKey(_ context.Context, id string, key []byte, _ string)
 
 // AgentSocket returns the socket path of an ssh-agent whose key every jump host accepts.
 func (h *Host) AgentSocket(_ context.Context, id string) (string, error) {
-	if h.find(id) == nil {
+	if h.findHop(id) == nil {
 		return "", fmt.Errorf("%w: no hop %q", sdk.ErrInvalid, id)
 	}
-	return h.agentListener.Addr().String(), nil
+	return h.sshAgentListener.Addr().String(), nil
 }
 
 // maxOutput is how many bytes of ProxyCommand output a Host keeps.
@@ -229,18 +229,20 @@ const maxOutput = 64 << 10
 
 // Output records the output of a ProxyCommand.
 func (h *Host) Output(_ context.Context, data []byte) {
-	h.updateAndNotify(func() { h.output = append(h.output, data[:min(len(data), maxOutput-len(h.output))]...) })
+	h.updateAndNotify(func() {
+		h.proxyCommandOutput = append(h.proxyCommandOutput, data[:min(len(data), maxOutput-len(h.proxyCommandOutput))]...)
+	})
 }
 
 // Lost records the ID of the jump host whose connection was lost.
 func (h *Host) Lost(_ context.Context, id, _ string) {
-	h.updateAndNotify(func() { h.lostHop = id })
+	h.updateAndNotify(func() { h.lostHopID = id })
 }
 
-// serveAgent serves the ssh-agent until its listener closes.
-func (h *Host) serveAgent() {
+// serveSSHAgent serves the ssh-agent until its listener closes.
+func (h *Host) serveSSHAgent() {
 	for {
-		c, err := h.agentListener.Accept()
+		c, err := h.sshAgentListener.Accept()
 		if err != nil {
 			return
 		}
@@ -252,7 +254,7 @@ func (h *Host) serveAgent() {
 	}
 }
 
-func startHop(id string, who ssh.PublicKey) (*hop, error) {
+func startHop(id string, who ssh.PublicKey) (*jumpServer, error) {
 	_, key, err := ed25519.GenerateKey(rand.Reader)
 	if err != nil {
 		return nil, err
@@ -263,10 +265,10 @@ func startHop(id string, who ssh.PublicKey) (*hop, error) {
 		return nil, err
 	}
 
-	one := &hop{id: id, key: signer.PublicKey(), conns: map[net.Conn]bool{}}
+	one := &jumpServer{id: id, hostKey: signer.PublicKey(), conns: map[net.Conn]bool{}}
 	one.config = &ssh.ServerConfig{PublicKeyCallback: func(m ssh.ConnMetadata, k ssh.PublicKey) (*ssh.Permissions, error) {
 		one.mu.Lock()
-		one.logins++
+		one.loginAttempts++
 		one.mu.Unlock()
 		if m.User() != user || string(k.Marshal()) != string(who.Marshal()) {
 			return nil, errors.New("unknown key")
@@ -275,19 +277,19 @@ func startHop(id string, who ssh.PublicKey) (*hop, error) {
 	}}
 
 	one.config.AddHostKey(signer)
-	one.l, err = net.Listen("tcp", "127.0.0.1:0")
+	one.listener, err = net.Listen("tcp", "127.0.0.1:0")
 	return one, err
 }
 
-func (o *hop) close() {
-	o.l.Close()
+func (o *jumpServer) close() {
+	o.listener.Close()
 	o.mu.Lock()
 	o.closed = true
 	o.mu.Unlock()
 	o.closeConns()
 }
 
-func (o *hop) closeConns() {
+func (o *jumpServer) closeConns() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for c := range o.conns {
@@ -296,7 +298,7 @@ func (o *hop) closeConns() {
 }
 
 // trackConn records a connection, so that Close and Drop can close it.
-func (o *hop) trackConn(c net.Conn) bool {
+func (o *jumpServer) trackConn(c net.Conn) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.closed {
@@ -307,23 +309,23 @@ func (o *hop) trackConn(c net.Conn) bool {
 	return true
 }
 
-func (o *hop) untrackConn(c net.Conn) {
+func (o *jumpServer) closeAndUntrack(c net.Conn) {
 	c.Close()
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	delete(o.conns, c)
 }
 
-// accept accepts connections until the listener closes.
-func (o *hop) accept(wg *sync.WaitGroup) {
+// acceptLoop accepts connections until the listener closes.
+func (o *jumpServer) acceptLoop(wg *sync.WaitGroup) {
 	for {
-		c, err := o.l.Accept()
+		c, err := o.listener.Accept()
 		if err != nil {
 			return
 		}
 		if o.trackConn(c) {
 			wg.Go(func() {
-				defer o.untrackConn(c)
+				defer o.closeAndUntrack(c)
 				o.serve(c)
 			})
 		}
@@ -331,7 +333,7 @@ func (o *hop) accept(wg *sync.WaitGroup) {
 }
 
 // serve serves one connection until it closes.
-func (o *hop) serve(c net.Conn) {
+func (o *jumpServer) serve(c net.Conn) {
 	_ = c.SetDeadline(time.Now().Add(30 * time.Second))
 	conn, channels, requests, err := ssh.NewServerConn(c, o.config)
 	if err != nil {
@@ -368,7 +370,7 @@ func (o *hop) serve(c net.Conn) {
 				_ = ch.Reject(ssh.ConnectionFailed, "the server is shutting down")
 				return
 			}
-			defer o.untrackConn(far)
+			defer o.closeAndUntrack(far)
 
 			near, requests, err := ch.Accept()
 			if err != nil {
