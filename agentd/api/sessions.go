@@ -356,7 +356,7 @@ func (s *Server) handToSessionHost(ctx context.Context, id string, host *session
 }
 
 // proxySession copies bytes between a client and a session host until one side closes. `answer` contains the first
-// bytes from the session host, which it sends to the client first. When the client disconnects, it tells
+// bytes from the session host, which it sends to the client first. When the client disconnects, proxySession tells
 // the session host, which then ends the stream. A failed write to the session host does not end the relay,
 // because the final frame may still be on its way to the client.
 func proxySession(client, host net.Conn, answer []byte) {

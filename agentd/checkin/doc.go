@@ -12,7 +12,7 @@
 // A refusal never makes the loop discard a credential. The loop stops its check-ins only if the plane reports
 // twice, with `revoked`, that this machine was deleted (R22). Both answers must name this machine and come over
 // TLS that was verified with the plane's roots. They must be at least a minute apart, without another answer
-// between them. (In a test lab, the delay is six times the minimum check-in interval.) After the second answer, the
+// between them. (In a test lab, that minimum is six times the minimum check-in interval.) After the second answer, the
 // loop waits until a user installs the machine again.
 //
 // The plane may report a deletion that did not happen, for example if an attacker controls it. For 30 days, a

@@ -56,7 +56,7 @@ type Loop struct {
 	OnBlockerChange func()
 	// OnClockOffsetChange is called when the clock offset to the plane has changed by more than `skewThreshold` since the
 	// previous call (or from zero, at first). Calls are at least `minSkewInterval` apart, unless the machine's clock
-	// was set in between. It must not block.
+	// was set in between. The callback must not block.
 	OnClockOffsetChange func()
 	// OnAccepted, if it is not nil, is called with the plane's answer to each accepted check-in. It must
 	// not block.

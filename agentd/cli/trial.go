@@ -163,7 +163,7 @@ func (o *updateMonitor) agentExited() bool {
 }
 
 // commitVersion points `current` at a version that has passed its trial. If agentpath.SkippedVersionFile excludes this version from
-// automatic updates, it removes that file.
+// automatic updates, commitVersion removes that file.
 func commitVersion(data, artifact string) error {
 	current, next := filepath.Join(data, agentpath.CurrentLink), filepath.Join(agentpath.VersionsDir, artifact)
 	was, err := os.Readlink(current)

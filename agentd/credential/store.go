@@ -70,7 +70,7 @@ type Acceptance struct {
 const acceptanceSaveInterval = 12 * time.Hour
 
 // Rotator sends the digest of the machine's next secret to the plane, authenticating with c. If the plane
-// refuses c as outdated (wire.CodeBehind), the error's Behind method returns true.
+// refuses c as outdated (wire.CodeBehind), the error's IsCredentialBehind method returns true.
 type Rotator interface {
 	RegisterNextSecret(ctx context.Context, c Credential, req wire.RotateRequest) error
 }
@@ -300,7 +300,7 @@ func (s *Store) CredentialToPresent() (Credential, bool) {
 }
 
 // UpdateTestLabMode reports whether the machine is in a test lab, where the plane may allow more frequent check-ins (R9).
-// `testFloor` says whether the plane's latest answer allowed them. It returns true only if every answer since
+// `testFloor` says whether the plane's latest answer allowed them. The result is true only if every answer since
 // the install did, so a compromised plane cannot switch an ordinary machine to lab mode.
 func (s *Store) UpdateTestLabMode(testFloor bool) bool {
 	s.mu.Lock()
@@ -332,7 +332,7 @@ func (s *Store) MarkCertificateAccepted(machine string, generation int64, key st
 	}
 }
 
-// setAcceptanceLocked replaces the stored acceptance with r, after filling in r.Since and r.NoLab.
+// setAcceptanceLocked replaces the stored acceptance with r, after filling in r.AcceptedSince and r.NoLab.
 func (s *Store) setAcceptanceLocked(r Acceptance) {
 	r.NoLab, r.AcceptedSince = s.notInTestLab, r.ConfirmedAt
 	old := s.acceptance

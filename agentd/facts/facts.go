@@ -34,7 +34,7 @@ type Collector struct {
 	CountSessions func() (counts wire.SessionCounts, notices uint64)
 
 	last       atomic.Pointer[map[string]string]
-	refreshing atomic.Bool // a Collect that CollectWithTimeout has started has not returned
+	refreshing atomic.Bool // a Collect call started by CollectWithTimeout is still running
 
 	mu                 sync.Mutex // held during Collect
 	reportedBootTime   time.Time

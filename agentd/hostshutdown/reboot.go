@@ -61,7 +61,7 @@ func runsWithoutPassword(rules, name string) bool {
 }
 
 // Reboot requests a reboot. It usually returns before the machine is down. From version 257 on, systemd refuses even root
-// while there are DescribeInhibitors, unless `despiteInhibitors` is set.
+// while there are inhibitors (see DescribeInhibitors), unless `despiteInhibitors` is set.
 func Reboot(ctx context.Context, despiteInhibitors bool) error {
 	program, err := rebootProgram()
 	if err != nil {

@@ -82,7 +82,7 @@ func parseIDs(text string) (ids []int) {
 	return ids
 }
 
-// updateRecordedGroups returns the account's earlier groups, as recorded in g.File. It then updates the file to list the account's
+// updateRecordedGroups returns the account's earlier groups, as recorded in g.RecordFile. It then updates the file to list the account's
 // current groups, and the recorded groups that this process still has. Errors are ignored, because the comparison
 // also works without the file, only less accurately.
 func (g *GroupWatcher) updateRecordedGroups(own, now []int) []int {

@@ -75,7 +75,7 @@ func Capture(ctx context.Context, home string, env []string) *wire.SSHLoginEnv {
 	return capture(home, env, InheritedLimits(ctx))
 }
 
-// CaptureFromParent is like Capture, with the InitialEnviron variables of the shell that has started this process.
+// CaptureFromParent is like Capture, with the initial environment (see InitialEnviron) of the shell that started this process.
 func CaptureFromParent(ctx context.Context, home string, shell int) *wire.SSHLoginEnv {
 	return CaptureWithParentLimits(ctx, home, InitialEnviron(shell), shell)
 }

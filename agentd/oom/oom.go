@@ -1,4 +1,4 @@
-// Package oom asks Linux to spare agentd when memory runs out, and tells whether the kernel has killed a process for
+// Package oom asks Linux to protect agentd when memory runs out, and tells whether the kernel has killed a process for
 // that reason. On other systems, its functions do nothing.
 //
 // The invariant: only agentd itself is protected. A child inherits the score, so each child that runs someone's program

@@ -22,7 +22,7 @@ type Gate struct {
 	ApplyMemberLists func(text []byte, byFullSigner func() bool) error
 }
 
-// Verifier returns the signer of the machine that has signed the message in this namespace, or a NotStartedError error.
+// Verifier returns the signer of the machine that has signed the message in this namespace, or a NotStartedError.
 type Verifier func(namespace string, message, signature []byte) (wire.Signer, error)
 
 // Opener decrypts orders.

@@ -5,7 +5,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// CheckAuthor returns a NotStartedError error unless work of this key can still start on the machine with this audience.
+// CheckAuthor returns a NotStartedError unless work of this key can still start on the machine with this audience.
 // `release` is nil for other work than a version. It does not compare scripts, so that a new text
 // of an allowed script ends nothing that is published.
 func CheckAuthor(signers func() ([]wire.Signer, error), audience, fingerprint string, release *wire.ReleaseMark, now Clocks) error {

@@ -219,7 +219,7 @@ func (r *Runner) startOrRefuseOffer(ctx context.Context, offer *wire.OrderOffer)
 // of a change, or build on a change that is then undone.
 func excludesOthers(o *wire.Order) bool { return o.Alone || o.Phases != nil }
 
-// checkBlockers returns a NotStartedError error if a blocker holds this order.
+// checkBlockers returns a NotStartedError if a blocker holds this order.
 func (r *Runner) checkBlockers(o *wire.Order) error {
 	code := r.BlockerCode()
 	switch {
@@ -233,7 +233,7 @@ func (r *Runner) checkBlockers(o *wire.Order) error {
 	return waitingError(code)
 }
 
-// checkCapacity returns a NotStartedError error if the order cannot start beside the running ones.
+// checkCapacity returns a NotStartedError if the order cannot start beside the running ones.
 func (b workload) checkCapacity(o *wire.Order, workspaceDigest string) error {
 	ordinary := b.orderCount - b.repairCount
 	switch {

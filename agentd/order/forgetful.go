@@ -18,7 +18,7 @@ func (r *Runner) diskResetsOnReboot() bool {
 	return r.DiskResetsOnReboot != nil && r.DiskResetsOnReboot()
 }
 
-// checkSurvivesReboot returns a NotStartedError error if the order must go on after a boot that will erase it.
+// checkSurvivesReboot returns a NotStartedError if the order must go on after a boot that will erase it.
 func (r *Runner) checkSurvivesReboot(o *wire.Order) error {
 	if o.Phases != nil && o.Phases.Reboot && r.diskResetsOnReboot() {
 		return refusedError(wire.CodeDiskForgets)
@@ -27,7 +27,7 @@ func (r *Runner) checkSurvivesReboot(o *wire.Order) error {
 }
 
 // reportStartInAdvance reports an order as running before its session exists. Unless the journal will remember the order after
-// a boot, it returns a NotStartedError error if the plane has not confirmed the report.
+// a boot, it returns a NotStartedError if the plane has not confirmed the report.
 func (r *Runner) reportStartInAdvance(ctx context.Context, n JournalKey, remembered bool) error {
 	limit := confirmTimeout
 	if remembered {

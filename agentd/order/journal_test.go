@@ -21,7 +21,7 @@ func openJournal(t testing.TB, w *world) *Journal {
 	return j
 }
 
-// code returns the code of a NotStartedError error, the text of any other error, or "" for nil.
+// code returns the code of a NotStartedError, the text of any other error, or "" for nil.
 func code(err error) string {
 	var why *NotStartedError
 	if errors.As(err, &why) {

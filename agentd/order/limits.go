@@ -5,7 +5,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// applySignerLimits returns a NotStartedError error unless the signer may give this order, and then applies orderformat.RewriteForLimitedKey.
+// applySignerLimits returns a NotStartedError unless the signer may give this order, and then applies orderformat.RewriteForLimitedKey.
 func applySignerLimits(o *wire.Order, by wire.Signer) error {
 	if orderformat.CheckSignerLimits(by, o) != nil {
 		return refusedError(wire.OrderNotAllowed)
@@ -14,7 +14,7 @@ func applySignerLimits(o *wire.Order, by wire.Signer) error {
 	return nil
 }
 
-// checkSignerExpiry returns a NotStartedError error if the signer's time has run out. The time in the order does not count, because
+// checkSignerExpiry returns a NotStartedError if the signer's time has run out. The time in the order does not count, because
 // the signer chooses it.
 func checkSignerExpiry(by wire.Signer, now Clocks) error {
 	if by.Limits == nil || by.Limits.ValidUntil.IsZero() {

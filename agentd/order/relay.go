@@ -10,7 +10,7 @@ import (
 // maxRelays is how many relays can be open, in addition to all other orders.
 const maxRelays = 16
 
-// checkRelayAllowed returns a NotStartedError error if the order is a relay that this signer or this machine must not hold.
+// checkRelayAllowed returns a NotStartedError if the order is a relay that this signer or this machine must not hold.
 func (r *Runner) checkRelayAllowed(o *wire.Order, by wire.Signer) error {
 	switch {
 	case o.Relay == nil:

@@ -178,7 +178,7 @@ func (r *Runner) init() {
 }
 
 // OnCheckIn must be called after every accepted check-in. `announced` is the value of
-// wire.CheckAnswer.OrdersWaiting. It never blocks (R17).
+// wire.CheckAnswer.OrdersWaiting. OnCheckIn never blocks (R17).
 func (r *Runner) OnCheckIn(announced bool) {
 	r.init()
 	if announced {

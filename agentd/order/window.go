@@ -14,7 +14,7 @@ func (r *Runner) localNow() time.Time {
 	return r.Now().In(r.Zone())
 }
 
-// checkWindow returns a NotStartedError error outside the order's window.
+// checkWindow returns a NotStartedError outside the order's window.
 func (r *Runner) checkWindow(o *wire.Order) error {
 	if o.Window.IsOpen(r.localNow()) {
 		return nil

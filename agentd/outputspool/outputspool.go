@@ -4,7 +4,7 @@
 // files with Open.
 //
 // Offsets count the payload bytes of both streams together. The spool holds the contiguous
-// range [Oldest, EndOffset). It consists of segment files, so that the oldest output can be
+// range [OldestOffset, EndOffset). It consists of segment files, so that the oldest output can be
 // deleted a file at a time. A segment file is named by the offset of its first byte. It
 // contains records: one byte for the stream, a four-byte big-endian length, and the data.
 //
@@ -412,7 +412,7 @@ func (s *Spool) Close() {
 	}
 }
 
-// State describes the output in a spool. The spool holds the offsets [Oldest, EndOffset). State also counts the
+// State describes the output in a spool. The spool holds the offsets [OldestOffset, EndOffset). State also counts the
 // bytes that were lost before a client acknowledged them.
 type State struct {
 	OldestOffset, EndOffset, LostBytes int64

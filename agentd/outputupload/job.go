@@ -105,7 +105,7 @@ func (j *job) upload(ctx context.Context) error {
 		case !failing:
 			j.Log.Warn("cannot upload the output of an order; trying again", "order", j.checkpoint.OrderID, "error", err)
 		}
-		// After a silence, keep the writer, which is more patient on its next attempt.
+		// After an idle timeout, keep the writer, which waits longer on its next attempt.
 		if !errors.Is(err, depot.ErrIdleTimeout) || silences == maxIdleTimeouts {
 			j.disconnect()
 			silences = 0

@@ -81,7 +81,7 @@ const (
 	maxIdleHosts     = 4
 )
 
-// hostPool is the pool of reusable session hosts. Those in `idle` are idle. Each one in `busy` is running a
+// hostPool is the pool of reusable session hosts. Those in `idle` are waiting for a session. Each one in `busy` is running a
 // session, and a goroutine waits for that session to end.
 type hostPool struct {
 	mu          sync.Mutex

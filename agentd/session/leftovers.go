@@ -27,7 +27,7 @@ func DirsWithLeftoverFiles(sessions string) (dirs []string) {
 	return dirs
 }
 
-// RemoveLeftovers tries again to remove the files of DirsWithLeftoverFiles. The error says what stays.
+// RemoveLeftovers tries again to remove the files in the directories that DirsWithLeftoverFiles returns. The error lists what remains.
 func RemoveLeftovers(sessions string) error {
 	var errs []error
 	for _, dir := range DirsWithLeftoverFiles(sessions) {

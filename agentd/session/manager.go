@@ -118,7 +118,7 @@ type record struct {
 	HostToken          string     `json:"token"`
 	AcceptsHandover    bool       `json:"takes,omitempty"` // the session host supports frame.Take; older session hosts do not
 	OrderID            string     `json:"order,omitempty"` // the ID of the order that started the session
-	RunsAlone          bool       `json:"alone,omitempty"` // see OrderID.Alone
+	RunsAlone          bool       `json:"alone,omitempty"` // see Order.RunsAlone
 	Relay              *Relay     `json:"meeting,omitempty"`
 	StartedBy          wire.Actor `json:"by,omitzero"`
 	Name               string     `json:"name,omitempty"`

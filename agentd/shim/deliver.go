@@ -121,8 +121,8 @@ func (s *session) broadcastOutput(stream byte, framed []byte, end outputspool.Po
 
 // tryDirectSend sends `framed`, which contains the output from offset `at` to `end`, directly to this client. The
 // client must accept at least one record before the deadline `until`. Each time it does, the deadline is
-// extended. If the client is too slow, or has not received all earlier output, deliver wakes sendLoop(), which
-// reads the output from the spool. deliver returns the deadline for the next client.
+// extended. If the client is too slow, or has not received all earlier output, tryDirectSend wakes sendLoop(), which
+// reads the output from the spool. tryDirectSend returns the deadline for the next client.
 func (c *conn) tryDirectSend(framed []byte, at int64, end outputspool.Position, until time.Time) time.Time {
 	o := &c.sendState
 	select {
@@ -180,7 +180,7 @@ func (c *conn) sendLoop() {
 	defer c.sendState.close()
 	var buf []byte
 	for {
-		// Hold the lock until the client has caught up. This blocks deliver() and so pauses the command, for up
+		// Hold the lock until the client has caught up. This blocks tryDirectSend() and so pauses the command, for up
 		// to deliverTimeout. Otherwise the command could keep producing output, and a slower client would never
 		// catch up.
 		c.sendState.lock <- struct{}{}

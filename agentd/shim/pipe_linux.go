@@ -19,7 +19,7 @@ func enlargePipe(f *os.File, n int) {
 // killGroupIfHostDies makes the kernel kill a process group if this process dies before it calls release. It uses a pipe whose ends
 // are both open in this process. When one end is closed, the kernel sends SIGKILL to the group that is registered on
 // the other end (see F_SETOWN and F_SETSIG in fcntl(2)). The group is registered on both ends, because either end can
-// be closed first when this process dies. If the pipe cannot be created, it has no effect.
+// be closed first when this process dies. If the pipe cannot be created, killGroupIfHostDies has no effect.
 func killGroupIfHostDies(group int) (release func()) {
 	var ends [2]int
 	if unix.Pipe2(ends[:], unix.O_CLOEXEC) != nil {

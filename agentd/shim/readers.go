@@ -15,7 +15,7 @@ import (
 
 // firstPipeReader tracks the first client that is not a terminal, which must not miss any output. If it disconnects, the spool keeps
 // its unacknowledged output for reconnectWindow, regardless of other clients. During that time, another client
-// takes its role if it attaches at or after the last offset that it acknowledged. A first reader that will
+// takes its role by attaching at or after the first reader's last acknowledged offset. A first reader that will
 // not reconnect acknowledges the largest possible offset before it disconnects, so that no output is kept for it.
 type firstPipeReader struct {
 	isSet          bool

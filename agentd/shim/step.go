@@ -22,7 +22,7 @@ const stepArg = "--step"
 // stopFD is a pipe to the process of a step or a check, from its parent. Its end terminates the job.
 const stopFD = 3
 
-// resultFD is a pipe on which the process of a step writes its ReadLastResult.
+// resultFD is a pipe on which the process of a step writes its Result.
 const resultFD = 4
 
 // Step is one run of a script in an order with phases. It is a job inside the session's job, with a process of
@@ -30,7 +30,7 @@ const resultFD = 4
 // step has left running.
 type Step struct {
 	SessionDir    string        `json:"Dir"`     // the session's directory
-	Name          string        `json:"Name"`    // the name of the step's ReadLastResult in PhasesDir
+	Name          string        `json:"Name"`    // the name of the step's result file in PhasesDir
 	SessionCgroup string        `json:"Cgroup"`  // the session's cgroup, or ""
 	Timeout       time.Duration `json:"Timeout"` // 0 means no limit
 	// Repeatable means that the step can run again freely. Its result is not recorded, so it writes nothing to the disk.
@@ -46,7 +46,7 @@ func (s Step) ReadLastResult() (r Result, found bool) { return ReadResult(s.resu
 // RemoveResult removes the result of the last run.
 func (s Step) RemoveResult() { os.Remove(s.resultPath()) }
 
-// Run runs the command that cmd describes with its Args, SessionDir, Env and standard files. `program` is the path of
+// Run runs the command that cmd describes with its Args, Dir, Env and standard files. `program` is the path of
 // agentd-shim. The end of the context terminates the step, and Run returns when its job has ended.
 func (s Step) Run(ctx context.Context, program string, cmd *exec.Cmd) Result {
 	s.RemoveResult()
@@ -111,7 +111,7 @@ func startWithPipes(cmd *exec.Cmd) (stop, result *os.File, err error) {
 	return stop, result, nil
 }
 
-// stepMain is the process of a step. It returns ReadLastResult.Exit.
+// stepMain is the process of a step. It returns Result.Exit.
 func stepMain(text string, argv []string) (exit int) {
 	var s Step
 	if json.Unmarshal([]byte(text), &s) != nil {

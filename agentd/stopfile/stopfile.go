@@ -3,7 +3,7 @@
 // stop file, so that the service manager does not start agentd again.
 //
 // Stop and drain must also work when the disk is full or read-only. The latch is then kept in the
-// fallback directory (agentpath.Dirs.FallbackWriteDir), where it lasts until a reboot. Persist moves it to the data
+// fallback directory (agentpath.Dirs.FallbackWriteDir), where it lasts until a reboot. PersistFromFallback moves it to the data
 // directory when the disk works again.
 //
 // The package does not know how agentd reacts to a latch.

@@ -10,7 +10,7 @@ import (
 
 // With kqueue, fsnotify finds new entries by listing a directory and opening each entry. It stops at the first one that
 // it cannot open, such as the dangling symbolic link that Emacs uses as a lock, and reports nothing about the names
-// after it. Such a directory is "blocked". A fsnotifyScan lists blocked directories itself, every existenceCheckInterval.
+// after it. Such a directory is "blocked". An fsnotifyScan lists blocked directories itself, every existenceCheckInterval.
 
 // isUnreadableEntry reports whether fsnotify stops at this entry.
 func isUnreadableEntry(at string) bool { return unix.Access(at, unix.R_OK) != nil }

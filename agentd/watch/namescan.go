@@ -131,7 +131,7 @@ func (l *fsnotifyScan) reportAndWatchEntries(dir string) error {
 	return nil
 }
 
-// handleListedEntry emits an event for a directory entry. If the entry is a subdirectory, it also watches it.
+// handleListedEntry emits an event for a directory entry. If the entry is a subdirectory, the scan also watches it.
 func (l *fsnotifyScan) handleListedEntry(at string, dir bool) error {
 	l.markReported(at)
 	if l.listedEventType != wire.WatchExists || l.target.ReportExisting {

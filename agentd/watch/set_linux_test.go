@@ -231,7 +231,7 @@ func TestRemovedOrMovedDirectoryEndsWatch(t *testing.T) { // R35
 	}
 }
 
-// A watch with Target.Name set reports changes to whichever entry has that name at the time, and to no other entry.
+// A watch with Target.OnlyEntryName set reports changes to whichever entry has that name at the time, and to no other entry.
 func TestSingleFileIsWatchedByName(t *testing.T) { // R35
 	dir := t.TempDir()
 	must(t, os.WriteFile(dir+"/f", nil, 0o600), os.Mkdir(dir+"/d", 0o700))

@@ -191,7 +191,7 @@ func (l *inotifyScan) openVerifiedDir(n *dirNode) (int, error) {
 }
 
 // watchAndList watches a directory, lists it, and adds nodes for its subdirectories. If the directory is
-// being moved, it does nothing, because a later notice reports the new path.
+// being moved, watchAndList does nothing, because a later notice reports the new path.
 func (l *inotifyScan) watchAndList(n *dirNode) error {
 	fd, err := l.openAndWatch(n)
 	if err != nil {

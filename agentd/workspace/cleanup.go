@@ -12,7 +12,7 @@ import (
 	"fleet.example/fleet/core/system/rmtree"
 )
 
-// RunCleanupScript runs the cleanup script and keeps the workspace, which stays usable. If the script fails, so does RunCleanupScript.
+// RunCleanupScript runs the cleanup script and keeps the workspace, which stays usable. It returns an error if the script fails.
 // countSessions() returns the number of sessions in the workspace. If there are any, the script does not run.
 func (m *Manager) RunCleanupScript(ctx context.Context, name string, env map[string]string, countSessions func() (int, error)) (*wire.Workspace, error) {
 	h := m.retainLockEntry(name)

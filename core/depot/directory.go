@@ -68,7 +68,7 @@ type DirectoryPage struct {
 	// CursorRestarted means that the depot does not know the caller's cursor, and has begun with its first pack.
 	CursorRestarted bool `json:"restarted,omitempty"`
 
-	// SealedEnvelope is Envelope.SealedTeamKeys for the caller's key and invitation.
+	// SealedEnvelope is KeyEnvelope.SealedTeamKeys for the caller's key and invitation.
 	SealedEnvelope []byte `json:"envelope,omitempty"`
 	// CallerMayStore is true for a key with all rights. Served then has the invitations that need no envelope under Key.
 	CallerMayStore    bool     `json:"may_store,omitempty"`

@@ -12,10 +12,10 @@
 // This one mechanism lets a reader follow a stream, lets a writer continue it, and bounds the memory of both. It asks
 // of the storage only that it can put and get whole objects below a prefix, with a limit on the size of each. That is
 // also what a POST policy of S3 can express. The format does not depend on what a stream contains, or on its direction.
-// The stream StreamOutput has bodies of the type OutputPart, and StreamFetched has the pieces of an archive.
+// StreamOutput has bodies of the type OutputPart, and StreamFetched has the pieces of an archive.
 //
 // The files of a batch are uploaded once, to a slot with a random secret, and are encrypted for a key of their own. The
-// orders contain both. A machine gets them through URLs, which the stream StreamIndex lists. For a release, the index can
+// orders contain both. A machine gets them through URLs, which StreamIndex lists. For a release, the index can
 // also name a patch (see ArchiveOffer).
 //
 // What a team keeps for longer than an order lies on its Shelf, under names that the team chooses.
@@ -30,7 +30,7 @@
 //  3. Withholding shows. A reader takes the objects in sequence, and a stream is complete only with its last object.
 //  4. A number always stands for the same range of a stream. A writer records the range before the first attempt, so it
 //     does not matter whether the storage keeps the first copy of an object or the last. The exception is
-//     Writer.ReplaceOutput, after which the first object has the whole output.
+//     SlotWriter.ReplaceOutput, after which the first object has the whole output.
 //  5. Reading needs only the name, which cannot be guessed. Anyone who knows the machine's audience can derive it, and
 //     needs no record of the submission.
 //  6. Writing needs a token for the slot. Tokens derive from a SignedReservation, which the depot grants only for a user's SSH
@@ -44,7 +44,7 @@
 //  9. A transfer ends after silence, and never because of its size. It counts as making progress only if it gets further
 //     than before, so a server that ignores ranges or forgets uploads cannot keep it going for ever.
 //
-// Anyone who knows a machine's audience can compute the HMAC. A machine therefore also signs each object (Signer). A reader
+// Anyone who knows a machine's audience can compute the HMAC. A machine therefore also signs each object (MachineSigner). A reader
 // that does not have the machine's signing key cannot tell its output from that of a user who knows the audience and can
 // write to the depot.
 //

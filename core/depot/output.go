@@ -8,7 +8,7 @@ import (
 const (
 	// StreamOutput is the stream that has an order's standard output and standard error.
 	StreamOutput = "output"
-	// MaxPartBytes is how many bytes of output a OutputPart has at most. Such a part fits into an object even if each byte is a
+	// MaxPartBytes is how many bytes of output an OutputPart has at most. Such a part fits into an object even if each byte is a
 	// piece of its own.
 	MaxPartBytes = 1 << 20
 	// MaxOutputBytes is the limit of a slot that holds only output, in bytes. A machine keeps the last OutputReserveBytes bytes

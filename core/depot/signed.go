@@ -17,13 +17,13 @@ const signatureType = "fleet-machine-signature"
 // ErrUnsigned means that an object lacks the signature of its machine's recorded key.
 var ErrUnsigned = errors.New("the depot returned data that the machine did not sign: either it is forged, or the agent was rolled back")
 
-// MachineSigner signs the objects of a machine. With a nil key, they stay unsigned.
+// MachineSigner signs the objects of a machine. With a nil Key, they stay unsigned.
 type MachineSigner struct {
 	Machine string
 	Key     *machinekey.Key
 }
 
-// ExpectedSigner says whose signature an object needs. With an empty key, it needs none.
+// ExpectedSigner says whose signature an object needs. With an empty Key, it needs none.
 type ExpectedSigner struct {
 	Machine string
 	Key     machinekey.Public

@@ -65,7 +65,7 @@ type Env struct {
 	RemoveColleagueKeys bool
 
 	// ConfirmPlaneMove prints the given lines, the last of which is a yes/no question, and returns the person's answer.
-	// If Confirm is nil, Options.ReplacePlane takes effect without confirmation.
+	// If ConfirmPlaneMove is nil, Options.ReplacePlane takes effect without confirmation.
 	ConfirmPlaneMove func(ctx context.Context, lines ...string) (bool, error)
 
 	// OnUploadProgress is called with the progress of an upload, in bytes.

@@ -87,7 +87,7 @@ type Hello struct {
 	ExtraArtifactsDir string `json:"artifacts,omitempty"`
 }
 
-// Answer is a reply from fleet-host. It is the final reply to a request unless "Note", "HelperOutput", "NeedsRoute" or
+// Answer is a reply from fleet-host. It is the final reply to a request unless "VerboseNote", "HelperOutput", "NeedsRoute" or
 // "Superseded" is set.
 type Answer struct {
 	VerboseNote string `json:"note,omitempty"` // a diagnostic message, shown with -v

@@ -12,7 +12,7 @@ import (
 // (OpenSSH PROTOCOL, section 2.5).
 const hostKeysRequestName = "hostkeys-00@openssh.com"
 
-// maxAnnouncedKeys is the maximum number of keys that fleet reads from a hostKeysRequestName.
+// maxAnnouncedKeys is the maximum number of keys that fleet reads from such a request.
 const maxAnnouncedKeys = 64
 
 // logAnnouncedKeys forwards the server's global requests. If the server announces additional host keys, they are

@@ -23,7 +23,7 @@ func submission(machine, id string, expires time.Time) *wire.OrderSubmission {
 		SealedOrder: append(append([]byte{}, sealedPrefix...), id...)}
 }
 
-// as sends body as JSON, with the credential w.creds[principal]. It decodes a successful answer into out.
+// as sends body as JSON, with the credential w.creds[who]. It decodes a successful answer into out.
 func (w *world) as(who, method, path string, body, out any) int {
 	w.t.Helper()
 	text := ""

@@ -4,11 +4,11 @@
 //
 // The file is a tar archive of regular files, compressed with gzip and encrypted with age for the recovery key. Its last file, signature.json, has the
 // plane's root and intermediate certificates, and the intermediate's SSHSIG over a digest of the names, sizes and contents of all
-// other files, in their sequence. Open also reads the backups of older versions, which are not compressed.
+// other files, in their sequence. DecryptAndVerify also reads the backups of older versions, which are not compressed.
 //
 // # Invariants
 //
-//   - Open returns nothing of a file until all of it has matched the signature, and the root has matched the pin. It writes
+//   - DecryptAndVerify returns nothing of a file until all of it has matched the signature, and the root has matched the pin. It writes
 //     nothing, and its memory does not depend on the file.
 //   - An Archive keeps the file's age key, so a file that changes after DecryptAndVerify gives an error, and never other content.
 //   - The server has only the public recovery key. Only root reads that key, so the plane's account can neither open

@@ -71,7 +71,7 @@ func (r pacerState) presenceCutoff(f stepInputs) machine.PresenceAdjustment {
 	return machine.PresenceAdjustment{LastCheckInCutoff: f.policy.PresenceCutoff(f.now, f.epoch).UTC(), AdjustedAt: f.now}
 }
 
-// extendGrace merges c into r.Grace, the grace period during which machines are not marked absent.
+// extendGrace merges c into r.OverloadGrace, the grace period during which machines are not marked absent.
 func (r *pacerState) extendGrace(c machine.PresenceAdjustment) {
 	if r.OverloadGrace.AdjustedAt.IsZero() || c.LastCheckInCutoff.Before(r.OverloadGrace.LastCheckInCutoff) {
 		r.OverloadGrace.LastCheckInCutoff = c.LastCheckInCutoff

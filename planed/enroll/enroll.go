@@ -114,7 +114,7 @@ type Request struct {
 	Report             wire.EnrollReport
 	SealedAudienceKey  []byte // opaque to the plane; nil if the machine shows no long code
 	SealedImageRequest []byte // opaque to the plane; nil unless the machine is a copy of an image
-	// Readmission is set if the machine asks for its former ID. Installation then only identifies the request.
+	// Readmission is set if the machine asks for its former ID. InstallationDigest then only identifies the request.
 	Readmission *wire.Readmission
 	RequestedAt time.Time
 	ExpiresAt   time.Time

@@ -74,7 +74,7 @@ var (
 // Verifier issues nonces and verifies signatures over them.
 type Verifier struct {
 	PlaneURL string // URL of this plane; a signature for another plane is refused
-	// AllPlaneURLs returns all current and former AllPlaneURLs of the plane. nil means that URL is
+	// AllPlaneURLs returns all current and former URLs of the plane. nil means that PlaneURL is
 	// the only one.
 	AllPlaneURLs func() []string
 	Now          func() time.Time
@@ -206,8 +206,8 @@ func (v *Verifier) VerifyRightsChange(cs wire.ChangeSignature, c wire.AccessChan
 	return s, err
 }
 
-// knownURLOrDefault returns the URL that the client used if it is one of the plane's AllPlaneURLs, and
-// otherwise v.URL.
+// knownURLOrDefault returns the URL that the client used if it is in v.AllPlaneURLs, and
+// otherwise v.PlaneURL.
 func (v *Verifier) knownURLOrDefault(dialled string) string {
 	if v.AllPlaneURLs != nil && slices.Contains(v.AllPlaneURLs(), dialled) {
 		return dialled

@@ -171,7 +171,7 @@ func (r *Row) copyReport(c CheckIn, b *wire.CheckBody) {
 		t.Facts = sanitizeFacts(b.Facts)
 	}
 
-	// Until its probes have run, agentd can report only the blockers that it detects directly. b.Own lists
+	// Until its probes have run, agentd can report only the blockers that it detects directly. b.AgentOwnBlockerCodes lists
 	// their codes. Update just those blockers and keep the rest (R15).
 	if len(b.AgentOwnBlockerCodes) > 0 {
 		var found []wire.Blocker

@@ -8,11 +8,11 @@ type Pace struct {
 	CheckInInterval time.Duration // the interval that this plane sends to machines
 	LongestInterval time.Duration // the longest interval that a machine may still be using
 	// AlreadyAbsent prevents absent machines from appearing present again when the timeout (Policy.AbsenceTimeout) is raised.
-	// AlreadyAbsent.At is when the timeout was raised. Machines that last checked in before AlreadyAbsent.Check had already
+	// AlreadyAbsent.AdjustedAt is when the timeout was raised. Machines that last checked in before AlreadyAbsent.LastCheckInCutoff had already
 	// timed out.
 	AlreadyAbsent PresenceAdjustment
 	// OverloadGrace keeps machines present while an overloaded plane refuses their check-ins. It applies to machines that
-	// last checked in at or after OverloadGrace.Check. Their silence is measured from OverloadGrace.At, the time of the latest
+	// last checked in at or after OverloadGrace.LastCheckInCutoff. Their silence is measured from OverloadGrace.AdjustedAt, the time of the latest
 	// refusal.
 	OverloadGrace PresenceAdjustment
 }
@@ -25,7 +25,7 @@ type PresenceAdjustment struct {
 	AdjustedAt        time.Time `json:"at"`
 }
 
-// adjustAbsentAt applies p.AlreadyAbsent and p.Grace to "end", the time at which a machine would otherwise become absent.
+// adjustAbsentAt applies p.AlreadyAbsent and p.OverloadGrace to "end", the time at which a machine would otherwise become absent.
 func (p *Pace) adjustAbsentAt(end, last, now time.Time, silence time.Duration) time.Time {
 	// Ignore p.AlreadyAbsent if it lies in the future. The clock was then set back, and even new check-ins would look too
 	// old.

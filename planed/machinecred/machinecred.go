@@ -77,7 +77,7 @@
 //
 // A deleted row accepts nothing. It tells the holders of its last secrets that the
 // machine was deleted (R23). Everybody else learns nothing, not even from the time
-// that an answer takes: Classify always compares the same number of digests in
+// that an answer takes: ClassifySecret and ClassifyKey always compare the same number of digests in
 // constant time, and a store substitutes the row UnknownRow for a missing one (R24).
 package machinecred
 

@@ -129,7 +129,7 @@ func (p *plane) restartGrouped() {
 	p.start()
 }
 
-// spread gives machines a problem, one after the other.
+// spread gives one machine after another a problem.
 func (p *plane) spread(t problem, over time.Duration, ids []string) {
 	for _, id := range ids {
 		p.set(id, t)

@@ -21,7 +21,7 @@ var (
 
 const (
 	// MaxSmallBatchSize is the size of the largest batch whose machines the plane tells to poll again after FastPollInterval, instead of
-	// waiting for their next check-in. The code calls that fast polling.
+	// waiting for their next check-in. This is called fast polling.
 	MaxSmallBatchSize = 10
 	// FastPollInterval is how long a fast-polling machine waits between its claims.
 	FastPollInterval = wire.MinNextClaimS * time.Second

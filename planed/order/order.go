@@ -38,7 +38,7 @@ type Order struct {
 	Machine           string `json:"machine"`
 	ID                string `json:"id"`
 	Submitter         string `json:"submitter"` // a user's name
-	MachineOwner      string `json:"owner"`     // the machine's owner at submission; updated by a transfer with KeepOrders
+	MachineOwner      string `json:"owner"`     // the machine's owner at submission; updated by a transfer with KeepOrdersOnTransfer
 	ContentDigest     string `json:"content"`   // for these three digests, see wire.OrderSubmission
 	ReplacesKeyDigest string `json:"replaces,omitempty"`
 	WorkspaceDigest   string `json:"lane,omitempty"`

@@ -158,7 +158,7 @@ type Usage struct {
 }
 
 // CheckLimitsAndReplaced checks a new order against the queue limits, and returns the waiting orders that it supersedes. An
-// order is superseded if it has the same ReplacesKeyDigest key and the submitter is allowed to cancel it. The queue must
+// order is superseded if it has the same ReplacesKeyDigest and the submitter is allowed to cancel it. The queue must
 // not contain expired orders.
 func CheckLimitsAndReplaced(queue []QueueEntry, o *Order, by machine.Requester, usage Usage) (replaced []QueueEntry, err error) {
 	e := o.QueueEntry()

@@ -60,7 +60,7 @@ type Release struct {
 	GoodVersions      []wire.BatchAbout `json:"good,omitempty"` // the latest first
 	// PromotingBatch is the number of the batch of the last promotion, or 0.
 	PromotingBatch uint64 `json:"promoting,omitempty"`
-	// ManagedBatchesOnly means that a batch with LatestBatchNumber.Managed has published this release. From then on, only such batches change
+	// ManagedBatchesOnly means that a batch with Batch.Managed has published this release. From then on, only such batches change
 	// this record, so that other users cannot falsify it.
 	ManagedBatchesOnly bool `json:"managed,omitempty"`
 	// LatestProvenVersion is the latest version that a machine has confirmed installing from an order with RankManager, or nil.
@@ -97,7 +97,7 @@ func (r *Release) RecordBatch(b *Batch, about wire.BatchAbout) {
 	}
 }
 
-// UpdateGoodVersions updates r.Good after a batch's version became good, or stopped being good.
+// UpdateGoodVersions updates r.GoodVersions after a batch's version became good, or stopped being good.
 func (r *Release) UpdateGoodVersions(b *Batch, about wire.BatchAbout, good bool) {
 	number := about.Release.Number
 	lacksRight := r.ManagedBatchesOnly && !b.Managed

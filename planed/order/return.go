@@ -100,7 +100,7 @@ func (b *Batch) returnedSuccesses() int {
 func (b *Batch) awaitsCanaries() bool { return b.returnedSuccesses() < b.Pacing.Canary }
 
 // UpdateSlotHolds frees the slots of the machines that have returned, and finds those that are silent. A machine that was
-// deleted before it returned has failed. "rows" has the machines of b.Holds, and "opened" is as in Order.IsSilent.
+// deleted before it returned has failed. "rows" has the machines of b.SlotHolds, and "opened" is as in Order.IsSilent.
 func (b *Batch) UpdateSlotHolds(rows map[string]*machine.Row, now, opened time.Time) (changed bool, events []audit.Event) {
 	gone := func(h SlotHold) bool { return rows[h.Machine] == nil || rows[h.Machine].Deleted != nil }
 	before := len(b.SlotHolds)

@@ -105,7 +105,7 @@ func replayRemaining(ctx context.Context, st store.Store, from RecoverySource, t
 	return report, replayOnLiveStore(ctx, st, lost, done, report, now)
 }
 
-// lostEntries returns at least one entry. It reads the preserved logs that are on this host, unless there is a AuditLog.
+// lostEntries returns at least one entry. It reads the preserved logs that are on this host, unless from.AuditLog is set.
 func (from RecoverySource) lostEntries(ctx context.Context, st rollback.Log, preserved []string) ([]wire.AuditEntry, error) {
 	if from.AuditLog != nil {
 		return readLostEntries(ctx, st, from.AuditLog, from.AuditLogName)

@@ -1,5 +1,5 @@
 // Package rotation moves all machines from one version of a shared setting to the next.
-// There are three shared settings (the code calls each a SharedSetting): the gate token, the plane's URL and the trust
+// There are three shared settings (see SharedSetting): the gate token, the plane's URL and the trust
 // roots. One engine takes each of them through four steps:
 //
 //	widen   every running plane accepts the old and the new value

@@ -63,7 +63,7 @@ func (s *State) replaceRevivedToken(now time.Time) ([]audit.Event, error) {
 	return s.Start(StartRequest{By: "local:restore"}, now)
 }
 
-// ReplayIntoUndone adds an audit entry about this material to s.Undone. The entry must be newer than s.
+// ReplayIntoUndone adds an audit entry about this material to s.UndoneByRestore. The entry must be newer than s.
 func (s *State) ReplayIntoUndone(e wire.AuditEntry) {
 	if s.UndoneByRestore == nil {
 		s.UndoneByRestore = &UndoneRotations{}

@@ -47,7 +47,7 @@ type EnrollmentDecision struct {
 	SealedSigner []byte // opaque to the plane; the machine gets it with the approval
 }
 
-// DecisionResult is the outcome of a EnrollmentDecision. AdmitResult is zero after a denial.
+// DecisionResult is the outcome of an EnrollmentDecision. AdmitResult is zero after a denial.
 type DecisionResult struct {
 	AdmitResult
 	Request enroll.Request

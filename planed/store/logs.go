@@ -46,7 +46,7 @@ type Log struct {
 // either the open request, which the machine answers again, or the whole log.
 type Logs interface {
 	// UploadLog replaces the log of a machine. It returns a *RateLimitError if the machine uploads too often, and
-	// ErrLogsFull if the total size would exceed MaxLogBytes. An error from u.Content is returned unchanged.
+	// ErrLogsFull if the total size would exceed MaxLogBytes. An error from u.DecodeContent is returned unchanged.
 	// After an error, the request stays open.
 	UploadLog(ctx context.Context, u LogUpload) (LogUploadResult, error)
 	// UploadedLog returns a log that is younger than wire.LogLifetime, or else ErrNoLog. It can also return

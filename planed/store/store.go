@@ -147,7 +147,7 @@ type AdmitResult struct {
 // Machines is the part of a store that handles machines.
 type Machines interface {
 	// CheckIn authenticates and records a check-in. A rejected credential is not an error: the result then has a
-	// Validity other than Current or Next. An error from c.Body is returned unchanged.
+	// Validity other than Current or Next. An error from c.DecodeBody is returned unchanged.
 	CheckIn(ctx context.Context, c CheckIn) (CheckInResult, error)
 	// KnowsCredential reports whether "by" is a current or former credential of the machine, without reading the disk. The
 	// API uses it only to decide whether to read a large request. Methods that change data verify the credential
@@ -207,7 +207,7 @@ type MachineChange struct {
 	ReviveCredential *machine.RestoredCredential
 	TransferTo       *string // name of the new owner, who must exist (ErrNoPerson) and not be locked (ErrLocked)
 	Delete           bool
-	// KeepOrdersOnTransfer makes a TransferTo keep the machine's waiting orders. By default, they are cancelled.
+	// KeepOrdersOnTransfer makes a transfer keep the machine's waiting orders. By default, they are cancelled.
 	KeepOrdersOnTransfer bool
 }
 

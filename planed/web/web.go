@@ -85,7 +85,7 @@ type Config struct {
 	Store         Store
 	MachinePolicy machine.Policy
 	PlaneURL      string // the plane's URL; forms are accepted only from this origin and those in AllPlaneURLs
-	// AllPlaneURLs returns all AllPlaneURLs of the plane. nil means that URL is the only one.
+	// AllPlaneURLs returns all URLs of the plane. nil means that PlaneURL is the only one.
 	AllPlaneURLs func() []string
 	Now          func() time.Time
 	Log          hclog.Logger

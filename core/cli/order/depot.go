@@ -31,7 +31,7 @@ func (r outputReader) newOutputSource(finder *batch.Finder) follow.SSHOrDepotOut
 }
 
 // tryPrintWithDepot prints the output of one order over SSH or from the depot. It reports whether it handled the order.
-// Otherwise it has printed no output, and the caller tries SSH with the full timeout.
+// If not, it has printed no output, and the caller tries SSH with the full timeout.
 func (r outputReader) tryPrintWithDepot(ctx context.Context, c *factory.Call, finder *batch.Finder, o wire.OrderRecord) (handled bool, err error) {
 	if r.depot == nil {
 		return false, nil

@@ -172,7 +172,7 @@ func (m *ThroughputMeter) awaitWindowSaturation(ctx context.Context, connections
 
 // AddLanesAsNeeded opens parallel connections ("lanes") while the windows of SSH limit a copy. If the link limits it, lanes would only
 // lengthen the queue in which keystrokes wait. For each lane, AddLanesAsNeeded dials every agent in `endpoints` and passes the
-// connections to recordAndAppend(). The caller must end the context with the copy.
+// connections to add(). The caller must end the context with the copy.
 func AddLanesAsNeeded(ctx context.Context, endpoints []CopyEndpoint, meter *ThroughputMeter, add func([]net.Conn) error) {
 	var rtt time.Duration
 	for _, p := range endpoints {

@@ -40,7 +40,7 @@ const maxLogBytes = 64 << 20
 
 // FollowLogs writes the last n lines of the agent's log to w, and then new lines until the context ends or
 // w fails. If the connection is lost, for example because the agent restarts, it reconnects and continues
-// after the last byte that it received. It reports each reconnect through notifyUser(), and warns that lines
+// after the last byte that it received. It reports each reconnect through notice(), and warns that lines
 // may be missing if the agent cannot find the position in its log.
 func (c *Client) FollowLogs(ctx context.Context, n int, notice func(string), w io.Writer) error {
 	p := &reconnectLoop{onNotice: notice}
@@ -100,7 +100,7 @@ func (l *tailWriter) Write(p []byte) (int, error) {
 
 // WatchSessions requests the list of the machine's sessions at regular intervals, and calls each() with the
 // list. It returns when the context ends or each() fails. If the connection is lost, it reconnects, and
-// reports that through notifyUser().
+// reports that through notice().
 func (c *Client) WatchSessions(ctx context.Context, interval time.Duration, notice func(string), each func(*wire.Sessions) error) error {
 	p := &reconnectLoop{onNotice: notice}
 	return p.run(ctx, func() (useful bool, err error) {

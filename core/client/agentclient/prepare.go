@@ -23,7 +23,7 @@ type prepareOutputSink struct {
 	onUnsupported func()
 }
 
-// WithPrepareOutput returns a context that makes Run and CreateSession copy the output of the workspace's prepare script
+// WithPrepareOutput returns a context that makes RunSession and CreateSession copy the output of the workspace's prepare script
 // to "out". Both methods call silent() once if the agent seems too old to send that output.
 func WithPrepareOutput(ctx context.Context, out io.Writer, silent func()) context.Context {
 	return context.WithValue(ctx, prepareOutputKey{}, &prepareOutputSink{out, sync.OnceFunc(silent)})

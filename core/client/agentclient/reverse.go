@@ -48,7 +48,7 @@ func (l *RemoteListener) dialControlConn(ctx context.Context, address string) (_
 }
 
 // Serve runs until the context ends. It calls arrived() whenever a new connection is ready for Accept. After
-// a lost connection, Serve listens again at the same address, and tells the person through notifyUser().
+// a lost connection, Serve listens again at the same address, and tells the user through notice().
 func (l *RemoteListener) Serve(ctx context.Context, notice func(text string), arrived func()) error {
 	p := reconnectLoop{reconnectTimeout: ReconnectForever, onNotice: notice}
 	return p.run(ctx, func() (_ bool, err error) {

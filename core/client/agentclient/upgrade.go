@@ -30,7 +30,7 @@ type upgradeRequest struct {
 // sendOnOwnConn sends a request on its own connection. It is for streams, and for requests whose response may be
 // slow.
 //
-// If ctx ends before the response arrives, or if the response takes longer than "wait", it closes the
+// If ctx ends before the response arrives, or if the response takes longer than "wait", sendOnOwnConn closes the
 // connection, because SSH channels have no deadlines. After the response, ctx no longer matters.
 func (c *Client) sendOnOwnConn(
 	ctx context.Context, method, path string, token secret.Text, body []byte, upgrade upgradeRequest, wait time.Duration,

@@ -11,7 +11,7 @@ import (
 	"fleet.example/fleet/core/protocol/alpn"
 )
 
-// maxPooledPlanes is the maximum number of planes in a TransportPool pool.
+// maxPooledPlanes is the maximum number of planes in a TransportPool.
 const maxPooledPlanes = 16
 
 // TransportPool is a pool of connections to planes, for use by a process that runs many commands. Two clients

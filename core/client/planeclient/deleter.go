@@ -27,7 +27,7 @@ type deleteBatch struct {
 	err    error
 }
 
-// NewBatchDeleter returns a Deleter for one command.
+// NewBatchDeleter returns a BatchDeleter for one command.
 func (c *Client) NewBatchDeleter() *BatchDeleter {
 	return &BatchDeleter{client: c, singleRequestSlots: make(chan struct{}, 16)}
 }

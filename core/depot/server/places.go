@@ -173,7 +173,7 @@ func (p *relayPlaces) pairOrEnqueue(stream *relayStream, conn net.Conn) (taken b
 // interruptRead makes awaitPartner check the stream again. The caller holds relayPlaces.mu.
 func interruptRead(stream *relayStream) { stream.conn.SetReadDeadline(time.Unix(1, 0)) }
 
-// awaitPartner sends signs of life until the stream has a partner, has left, or has waited for too long. It reads from the stream
+// awaitPartner sends keepalives until the stream has a partner, has left, or has waited for too long. It reads from the stream
 // only to notice that it has left.
 func (p *relayPlaces) awaitPartner(stream *relayStream) (partner *relayStream, alive bool) {
 	end := time.Now().Add(partnerTimeout)

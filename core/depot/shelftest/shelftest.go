@@ -12,7 +12,7 @@ import (
 	"fleet.example/fleet/core/depot"
 )
 
-// Run checks the shelves of a depot that has room for 5 MiB. The client must reach the URL of the reservation's grants.
+// Run checks the shelves of a depot that has space for 5 MiB. The client must reach the URL of the reservation's grants.
 func Run(t *testing.T, storage depot.Storage, reservation depot.Reservation, client *depot.Client) {
 	t.Helper()
 	ctx := t.Context()

@@ -10,7 +10,7 @@
 //   - One rename switches the version. A power cut before it leads to the same decision again. A power cut right
 //     after it loses only the link `previous`.
 //   - Crashes count for one version during one boot, so power cuts add up to nothing.
-//   - A return is symmetric: the version that was left becomes the previous one. If the cause was outside of both
+//   - A rollback is symmetric: the version that was left becomes the previous one. If the cause was outside of both
 //     versions, the machine keeps trying both, and comes back when the cause ends.
 //
 // The script of one version must work with the directories of all others. It keeps its state in short symbolic links,

@@ -1,12 +1,12 @@
 // Package steps reads and changes an installation of agentd with shell scripts. A workstation runs these steps over SSH
-// (see package install, which also says why each of them can be repeated). A machine runs them on itself (see Local).
+// (see package install, which also says why each of them can be repeated). A machine runs them on itself (see LocalMaintainer).
 //
 // The state of a command has three parts. Each part knows only those before it:
 //
 //   - A Connection reaches the machine. It decides who holds the lock and how an archive travels.
 //   - An Installation is one data directory on that machine, with its versions, its service and its agent.
 //   - An operation is what the user asked for. It calls the methods of the installation in order, and records its
-//     steps in a Progress.
+//     steps in a StepRunner.
 //
 // # Service files
 //

@@ -93,7 +93,7 @@ func (inst *Installation) ManagerName() string {
 	return ""
 }
 
-// AgentService describes the agentd service to be managed through inst.Manager.
+// AgentService describes the agentd service to be managed through inst.ManagerPlugin.
 func (inst *Installation) AgentService() *osservice.Service {
 	s := inst.serviceFor(inst.ManagerPlugin)
 	s.Detection = inst.managerDetection

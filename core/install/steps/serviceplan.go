@@ -35,7 +35,7 @@ type serviceChange struct {
 	inst                   *Installation
 	req                    ServiceRequest
 	launchPlugin           func(ctx context.Context, version, name string) (osservice.ManagerPlugin, error)
-	possibleWriterVersions []string // the versions that may have written the old files; the last one is req.Version
+	possibleWriterVersions []string // the versions that may have written the old files; the last one is req.VersionID
 	onWorkstation          bool     // the step runs on the workstation, and must not trust the data directory
 	uneditedHashes         []servicestate.FileHash
 	savedLayouts           []savedLayout // only if the step runs on the workstation

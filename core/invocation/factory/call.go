@@ -13,7 +13,7 @@ type Call struct {
 	Factory *Factory
 }
 
-// AdaptRun adapts a function for use as a command.Command's AdaptRun. In strict mode, the function's context makes lookups accept
+// AdaptRun adapts a function for use as a command.Command's Run. In strict mode, the function's context makes lookups accept
 // only exact machine names.
 func AdaptRun(run func(context.Context, *Call) error) func(context.Context, *command.Call) error {
 	return func(ctx context.Context, c *command.Call) error {

@@ -302,7 +302,7 @@ func (c *Call) ReportOutputGap(n int64) {
 }
 
 // Writer returns a writer for one of the client's streams: frontend.Stdout, frontend.Stderr or frontend.Notice. Before
-// Begin, up to maxEarlyOutput bytes are buffered. If BeginSession is never called, this buffer is discarded, because
+// BeginSession, up to maxEarlyOutput bytes are buffered. If BeginSession is never called, this buffer is discarded, because
 // fleet-host reruns the command. After BeginSession, notices are written at once, and other output is buffered until
 // Flush is called or maxBufferedOutput is reached.
 func (c *Call) Writer(kind byte) io.Writer { return frameWriter{c, kind} }

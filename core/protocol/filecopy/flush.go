@@ -120,7 +120,7 @@ func (e *flushTracker) close() {
 	e.closeHeldFiles(e.awaitingCheckpoint)
 }
 
-// withFile passes an entry to withCodec().
+// withFile passes an entry to use().
 func (e *flushSet) withFile(root *os.File, at string, use func(*os.File) error) error {
 	if file := e.heldFiles[at]; file != nil {
 		return use(file)
@@ -202,7 +202,7 @@ func (e *flushSet) flush(root *os.File, writersIdle <-chan struct{}) error {
 	return cmp.Or(errs[:]...)
 }
 
-// withOpenEntry opens a file or directory below dir without following links, and passes it to withCodec(). It ignores a symbolic
+// withOpenEntry opens a file or directory below dir without following links, and passes it to use(). It ignores a symbolic
 // link, which is flushed with its directory.
 func withOpenEntry(dir *os.File, at string, use func(*os.File) error) error {
 	name, rest, isParent := strings.Cut(at, "/")

@@ -12,7 +12,7 @@ import (
 
 // FrameType is the first byte of a frame. It is followed by the length of the payload (four bytes, at most
 // MaxPayload) and the payload. All numbers are big-endian. Times are in Unix nanoseconds. Modes have the
-// nine permission bits of chmodOrActualMode(2). A "sum" is a 32-byte checksum. Both sides agree on its algorithm before
+// nine permission bits of chmod(2). A "sum" is a 32-byte checksum. Both sides agree on its algorithm before
 // the copy starts (see ChecksumAlgorithm).
 type FrameType byte
 

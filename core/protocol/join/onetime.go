@@ -17,7 +17,7 @@ type OneTimeKeys struct {
 	SigningSeed   secret.Text // of the key that signs the machine's own keys
 }
 
-// PublicKeys are the public keys of a machine, or those of a OneTimeKeys.
+// PublicKeys are the public keys of a machine, or the public halves of OneTimeKeys.
 type PublicKeys struct {
 	AudienceKey orderformat.AudienceKey
 	SigningKey  machinekey.Public

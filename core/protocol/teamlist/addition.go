@@ -62,7 +62,7 @@ func (a *KeyAddition) check() error {
 // AcceptedAddition is an addition that counts.
 type AcceptedAddition struct {
 	KeyAddition
-	SignedFile SignedFile // nil for one of BaseListDigest.LegacyAdditions
+	SignedFile SignedFile // nil for one of List.LegacyAdditions
 }
 
 // ErrAdditionRevoked means that an addition was valid once, and that a removal or a limit has ended it.

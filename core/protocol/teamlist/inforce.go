@@ -77,7 +77,7 @@ func (c *Chain) sshKeyMembershipAt(head *SignedList, files []SignedFile) *Member
 }
 
 // WithUpdate returns what the party holds after an update from anybody (invariant 2). An update that ends with an earlier list
-// is no error: only its additions count. HasList(u.Head) and CurrentList tell the two apart. Additions that do not count are dropped.
+// is no error: only its additions count. HasList(u.HeadDigest) and CurrentList tell the two apart. Additions that do not count are dropped.
 // "staged" has the lists that steps have brought, and can be nil.
 func (h *Membership) WithUpdate(u Update, staged *StagedLists) (*Membership, error) {
 	if u.FirstListDigest != h.CurrentList.FirstListDigest() {

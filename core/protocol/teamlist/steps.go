@@ -9,7 +9,7 @@ import (
 const directStepBytes = 2 << 20
 
 // StepUpdates returns the steps that bring a party from the list "known" to the one in force. Each has at most "budget" bytes of
-// lists, or a single list. The party applies them when it then gets UpdateSince(h.Head.Digest).
+// lists, or a single list. The party applies them when it then gets UpdateSince(h.CurrentList.Digest).
 func (h *Membership) StepUpdates(known Digest, budget int) (steps []Update) {
 	lacking := h.chain.ListsSince(known, h.CurrentList.Digest)
 	for reached := known; len(lacking) > 0; {
@@ -46,7 +46,7 @@ func (h *Membership) UpdatesToSend(known Digest) []Update {
 
 // StagedLists is the verified lists that steps have brought. They grant nothing (invariant 6).
 type StagedLists struct {
-	goalHead     Digest      // the Head of the last step
+	goalHead     Digest      // the HeadDigest of the last step
 	furthestList *SignedList // the StepEndDigest of the furthest step
 	// chain has the history of "reached". It can also have the other side of a fork, which a later step joins.
 	chain *Chain

@@ -19,7 +19,7 @@ type Setting struct {
 	FromName    string `json:"from"`   // the name of the flag, variable or file; empty for the other sources
 }
 
-// Values of Setting.Source, from highest to lowest precedence.
+// Values of Setting.SourceKind, from highest to lowest precedence.
 const (
 	SettingFlag     = "flag"
 	SettingVariable = "variable"

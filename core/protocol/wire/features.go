@@ -31,7 +31,7 @@ const (
 	FeatureSharedBatches = "shared_batches"
 	// FeatureAuthors means that an agent enforces Order.AuthorFingerprint, and stops the check of a release with its author's key.
 	FeatureAuthors = "authors"
-	// FeatureDismissals means that a plane has PathOrderDismissals, and accepts OrderFilter.Unresolved.
+	// FeatureDismissals means that a plane has PathOrderDismissals, and accepts OrderFilter.OnlyUnresolved.
 	FeatureDismissals = "dismissals"
 	// FeatureJoinTokens means that a plane accepts join tokens in HeaderGate.
 	FeatureJoinTokens = "join_tokens"

@@ -110,7 +110,7 @@ type Overview struct {
 	Blocked         []MachineSortKey `json:"blocked,omitempty"`
 	SuspectedClones []MachineSortKey `json:"clone_suspected,omitempty"`
 	NeverCheckedIn  []MachineSortKey `json:"never,omitempty"`
-	// FailedOrders counts the orders that OrderFilter.Unresolved selects for the caller. FailedBatches describes the latest
+	// FailedOrders counts the orders that OrderFilter.OnlyUnresolved selects for the caller. FailedBatches describes the latest
 	// MaxOverviewNames of their batches. A plane without FeatureDismissals counts the failures of one day, and names no batch.
 	FailedOrders  int           `json:"failed_orders"`
 	FailedBatches []FailedBatch `json:"failed_batches,omitempty"`

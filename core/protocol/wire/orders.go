@@ -29,13 +29,13 @@ type OrderSubmission struct {
 	MachineID       string `json:"machine"`
 	ID              string `json:"id"`
 	ContentDigest   string `json:"content"`            // the digest of the command and its options; an ID cannot be reused with a different digest
-	ReplacesDigest  string `json:"replaces,omitempty"` // the digest of AwaitOrderID.Replaces
-	WorkspaceDigest string `json:"lane,omitempty"`     // the digest of AwaitOrderID.Workspace; orders with the same digest run one after another
+	ReplacesDigest  string `json:"replaces,omitempty"` // the digest of Order.Replaces
+	WorkspaceDigest string `json:"lane,omitempty"`     // the digest of Order.Workspace; orders with the same digest run one after another
 	Alone           bool   `json:"alone,omitempty"`
-	// IsRelay is true if the order has an AwaitOrderID.Relay. Repair is then set too.
+	// IsRelay is true if the order has an Order.Relay. Repair is then set too.
 	IsRelay bool `json:"meeting,omitempty"`
-	// The next four fields repeat those of AwaitOrderID, so that the plane knows when to hand the order out. Only
-	// PathBatches accepts them. InTurn can be set for an agent that does not know AwaitOrderID.InTurn.
+	// The next four fields repeat those of Order, so that the plane knows when to hand the order out. Only
+	// PathBatches accepts them. InTurn can be set for an agent that does not know Order.InTurn.
 	InTurn      bool        `json:"in_turn,omitempty"`
 	Repair      bool        `json:"repair,omitempty"`
 	NotBefore   Time        `json:"not_before,omitzero"`
@@ -74,7 +74,7 @@ const (
 	OrderWorkspaceMissing = CodeWorkspaceMissing
 	OrderUnreadable       = "order_unreadable" // the order is damaged, or encrypted for a key that the machine does not have
 	OrderNotForMachine    = "wrong_machine"    // the order was signed for another machine or another installation
-	OrderReplaced         = "replaced"         // a later order has the same AwaitOrderID.Replaces; the plane also cancels with this code
+	OrderReplaced         = "replaced"         // a later order has the same Order.Replaces; the plane also cancels with this code
 	OrderSignedAhead      = "signed_ahead"     // Order.SignedAt is more than MaxOrderClockAhead in the future
 	// OrderJournalLost means that the machine cannot know whether it has already run the order,
 	// because it lost its journal of orders after the order was signed.
@@ -85,7 +85,7 @@ const (
 
 // Reasons why a command was cut off, as the code of an order that is done. The exit code of such an order is never 0.
 const (
-	OrderTimedOut = "timed_out" // the command reached AwaitOrderID.TimeoutS
+	OrderTimedOut = "timed_out" // the command reached Order.TimeoutS
 	// OrderStopped means that a person cancelled the order with an OrderStop. If the command had not started, the order
 	// is refused with this code.
 	OrderStopped  = "stopped"
@@ -110,7 +110,7 @@ const (
 	OrderSignersUnreadable = "signers_unreadable" // the machine cannot read the list of its signers
 	OrderShuttingDown      = "shutting_down"      // the machine is shutting down, or has a shutdown scheduled soon
 	OrderNotProbed         = "not_probed"         // the probes have not run since the agent started
-	OrderNotBefore         = "not_before"         // it is earlier than AwaitOrderID.NotBefore
+	OrderNotBefore         = "not_before"         // it is earlier than Order.NotBefore
 )
 
 // Reasons why the plane cancels an order.
@@ -164,7 +164,7 @@ func BlocksOrders(code string) bool {
 // holds neither repairs nor maintenance of the agent, which may be the only way to replace a faulty probe.
 func IsVendorBlockerCode(code string) bool { return strings.Contains(code, ".") }
 
-// IsBypassedByRepair reports whether an order with AwaitOrderID.Repair starts in spite of this reason for waiting.
+// IsBypassedByRepair reports whether an order with Order.Repair starts in spite of this reason for waiting.
 func IsBypassedByRepair(code string) bool {
 	switch code {
 	case "disk_floor", "memory_floor", "groups_changed", OrderNotProbed, CodeBusy, CodeOrderAlone:
@@ -221,7 +221,7 @@ type OrderRecord struct {
 	// StopStatus is empty unless a person has asked to end the running order. It is then StopSent, StopAccepted, or the
 	// code with which the machine refused, such as OrderSignerUnknown.
 	StopStatus string `json:"stop,omitempty"`
-	// Phase is the phase of a running order that has files or AwaitOrderID.Phases, as far as its machine could report it. If
+	// Phase is the phase of a running order that has files or Order.Phases, as far as its machine could report it. If
 	// such an order has failed, it is the phase that failed first.
 	Phase string `json:"phase,omitempty"`
 	// Warning is "", or a code such as WarningDepotUnreachable. Only an order that has succeeded has one.
@@ -327,7 +327,7 @@ type OrderClaim struct {
 	BusyWorkspaceDigests []string `json:"busy,omitempty"` // the digests (OrderSubmission.WorkspaceDigest) of the workspaces that are in use
 	MachineIdle          bool     `json:"idle,omitempty"` // the machine is idle, so it can start an exclusive order (Order.Alone)
 	// HoldReason is the reason why the machine cannot start an ordinary order now, or "". The plane shows it for the waiting
-	// orders, and hands out only an order with AwaitOrderID.Repair, if IsBypassedByRepair allows that.
+	// orders, and hands out only an order with Order.Repair, if IsBypassedByRepair allows that.
 	HoldReason string `json:"holds,omitempty"`
 	// VendorHoldReason takes the place of HoldReason if the reason IsVendorBlockerCode. It is a separate field because a released plane would
 	// hold repairs for an unknown code. Such a plane ignores it, and the machine gives back what it cannot start.

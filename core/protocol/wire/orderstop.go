@@ -20,7 +20,7 @@ type OrderStop struct {
 	Schema   string     `json:"schema"`
 	OrderID  string     `json:"order"` // the ID of the order
 	Machine  string     `json:"machine"`
-	Audience string     `json:"audience"` // as in OrderID
+	Audience string     `json:"audience"` // as in Order
 	SignedAt HashedTime `json:"signed_at"`
 }
 

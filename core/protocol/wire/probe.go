@@ -1,6 +1,6 @@
 package wire
 
-// SchemaFindings is the schema of Findings.
+// SchemaFindings is the schema of ProbeResults.
 const SchemaFindings = "fleet.findings/v1"
 
 // ProbeResults is what agentd-probes prints: the results of all probes.

@@ -47,7 +47,7 @@ type SessionRequest struct {
 	// Name must differ from the names of the caller's other running sessions. Older agents ignore it: see Sessions.HasNameSupport.
 	Name string `json:"name,omitempty"`
 	// StartsAttached tells the agent that a client will read the output from the start. It only affects the default
-	// for Spool.Policy.
+	// for Spool.OverflowPolicy.
 	StartsAttached bool         `json:"attached,omitempty"`
 	Spool          *SpoolPolicy `json:"spool,omitempty"`
 	// HangUpOnDisconnect says that nobody can return to the session. When its client is gone for good, the machine closes the

@@ -208,7 +208,7 @@ type MachineSigners struct {
 	ValidUntilByKey map[string]Time `json:"until,omitempty"`
 }
 
-// TextToSign returns the text that the machine signs. It covers all of the report but CheckInAgeS and Until. s.Team must not be nil.
+// TextToSign returns the text that the machine signs. It covers all of the report but CheckInAgeS and ValidUntilByKey. s.TeamReport must not be nil.
 func (s MachineSigners) TextToSign() []byte {
 	text := fmt.Appendf(nil, "team %q\nlist %q %d\nincomplete %t\n", s.TeamReport.TeamIdentity, s.TeamReport.MemberListDigest, s.TeamReport.ListNumber, s.Incomplete)
 	for _, key := range s.Signers {

@@ -99,7 +99,7 @@ func HasIgnoreMissingFlag(c *command.Call) (ignores bool) {
 	return ignores
 }
 
-// QuietFlag returns -q. It is for Selection.Quiet or Report.SetQuiet.
+// QuietFlag returns -q. It is for Selection.Quiet or Reporter.SetQuiet.
 func QuietFlag(into *bool) command.Flag {
 	return command.Bool(into, "quiet", "print a summary only if a machine fails; useful under cron").Alias("q")
 }

@@ -30,7 +30,7 @@ func NamesOneMachine(c *command.Call) bool {
 	return len(c.Args) == 1 && !IsMachineSet(c.Args[0]) && c.FirstGivenFlag(SelectionFlags()) == "" && !c.ListsSingleMachine()
 }
 
-// MachineArgs are MACHINE arguments, sorted by how they find machines.
+// MachineArgs holds the MACHINE arguments, grouped by how they find machines.
 type MachineArgs struct {
 	NamesOrPrefixes []string // an ID, a name or a prefix
 	ExactNames      []string // an ID or a name, from a range or a list; web-[1-2] must never mean web-10

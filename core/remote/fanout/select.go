@@ -37,7 +37,7 @@ type Selection struct {
 	// OnSuccess, if set, gets each success of a list immediately, with streams that do not disturb the live count.
 	OnSuccess func(*command.Call, Success)
 
-	filter      wire.MachineFilter // without NamesAndExceptions and Except
+	filter      wire.MachineFilter // without Names and ExceptNames
 	machineArgs MachineArgs
 	exceptNames []string // names, IDs and patterns
 	all         bool

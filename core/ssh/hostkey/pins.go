@@ -81,7 +81,7 @@ type Store struct {
 	path string
 	// Each new connection looks up pins several times, so the files are parsed only after a change.
 	ownPinsCache    durable.CachedJSON[pinFile]
-	teamCacheByPath sync.Map // from the path of a team's file to its *durable.CachedJSON[[]Entry]
+	teamCacheByPath sync.Map // from the path of a team's file to its *durable.CachedJSON[[]ServerPins]
 }
 
 // OpenStore returns the store in the person's state directory.

@@ -44,7 +44,7 @@ func WriteNewFile(path string, data []byte, mode fs.FileMode) error {
 	return writeWithRetries(path, data, mode, func(tmp string) error { return RenameNoReplace(tmp, path) })
 }
 
-// writeWithRetries calls writeOnce up to three times, because a RemoveTempFiles in another process can delete the temporary file.
+// writeWithRetries calls writeOnce up to three times, because RemoveTempFiles in another process can delete the temporary file.
 func writeWithRetries(path string, data []byte, mode fs.FileMode, put func(tmp string) error) error {
 	for try := 1; ; try++ {
 		retry, err := writeOnce(path, data, mode, put)

@@ -19,7 +19,7 @@ const (
 // Where terminals differ, it behaves like tmux. It ignores images, links and tab stops, and answers no queries.
 //
 // The invariant: the result does not depend on how the output is split into writes, and a new Screen of the same size
-// that is given a RenderFullWindow continues like the original. A Screen is not safe for concurrent use.
+// that is given the output of RenderFullWindow continues like the original. A Screen is not safe for concurrent use.
 type Screen struct {
 	// LineFeedImpliesReturn makes a line feed also return the cursor, for output that was not written to a terminal.
 	LineFeedImpliesReturn bool

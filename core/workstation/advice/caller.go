@@ -10,7 +10,7 @@ import (
 )
 
 // Caller describes the permissions of the user or job that asks for advice. Its methods whose names end in
-// ToAsk return the Step.WhoToAsk for a command that needs that role: "" if the caller can run it, and otherwise whom to ask.
+// ToAsk return the Step.WhoToAsk for a command that needs the role in their name: "" if the caller can run it, and otherwise whom to ask.
 type Caller struct {
 	Name               string // at the plane
 	PlaneRole          string // at the plane; empty for a token

@@ -44,7 +44,7 @@ func NewCancellation(before, after *FoundOrders) *Cancellation {
 	return s
 }
 
-// SendStops sends a stop request for each order in of.Claimed, and records the outcome in "of". It returns the machines
+// SendStops sends a stop request for each order in of.ClaimedOrders, and records the outcome in "of". It returns the machines
 // that are worth waiting for: those whose request was submitted and that are not silent.
 func (c *Client) SendStops(ctx context.Context, of *Cancellation) (stopping []lookup.Machine, err error) {
 	machines, err := c.MachinesOfOrders(of.ClaimedOrders)

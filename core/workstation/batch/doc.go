@@ -17,7 +17,7 @@
 //   - In a team with a chain and a depot, each Job is also recorded in the depot, so that colleagues can see and retry it.
 //     See teamrecord.go.
 //   - A stored command can never make fleet read a local file, because someone else may have written it. See work.go.
-//   - Every order that the plane returns passes through Results, which verifies the machine's signature (R48).
+//   - Every order that the plane returns passes through VerifyingClient, which verifies the machine's signature (R48).
 //
 // A command first reads, then decides, and then signs and sends. The decisions need no plane, depot or key: older.go decides
 // what an old agent or plane cannot handle, text.go what an order contains, retrychoice.go which machines a retry covers,

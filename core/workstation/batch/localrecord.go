@@ -70,7 +70,7 @@ func (p *Plan) correctLocalRecords(records []*pendingRecord) {
 	}
 }
 
-// splitOrderedAndMissed sorts the record's machines into r.Machines, which have the order, and r.Missed, which do not.
+// splitOrderedAndMissed sorts the record's machines into r.OrderedMachines, which have the order, and r.MissedMachines, which do not.
 func (r *pendingRecord) splitOrderedAndMissed(hasOrder func(*PendingOrder) bool) {
 	r.OrderedMachines = nil
 	r.MissedMachines = nil

@@ -56,7 +56,7 @@ type Finder struct {
 	Store    *Store
 	Verified VerifyingClient
 	Progress Printer
-	// CachedCallerName caches the result of Person. A caller that already knows the name can set it to save a request.
+	// CachedCallerName caches the result of CallerName. A caller that already knows the name can set it to save a request.
 	CachedCallerName string
 }
 
@@ -67,7 +67,7 @@ func NewFinder(p *localstate.Plane, client *planeclient.Client, progress Printer
 }
 
 // CallerName returns the user name under which the plane stores the caller's orders. For a token, that is the token's
-// owner. An older plane does not reveal the owner, so Person then returns the token's name.
+// owner. An older plane does not reveal the owner, so CallerName then returns the token's name.
 func (f *Finder) CallerName(ctx context.Context) (string, error) {
 	if f.CachedCallerName != "" {
 		return f.CachedCallerName, nil
@@ -171,7 +171,7 @@ func (f *Finder) FindBatch(ctx context.Context, ref OrderRef) (*wire.Batch, erro
 	if i := slices.IndexFunc(batches, func(b wire.Batch) bool {
 		return wire.ActorName(b.Actor, b.Submitter) == ref.Submitter
 	}); i >= 0 && !slices.Contains(submitters, ref.Submitter) {
-		return &batches[i], nil // ref.Person names a job, not the user who owns the batch
+		return &batches[i], nil // ref.Submitter names a job, not the user who owns the batch
 	}
 
 	submitter, err := f.chooseSubmitter(ctx, ref, submitters)
@@ -182,8 +182,8 @@ func (f *Finder) FindBatch(ctx context.Context, ref OrderRef) (*wire.Batch, erro
 	return nil, err
 }
 
-// BatchOwner returns the user who owns the batch that a reference names. That differs from ref.Person if ref.Person is
-// empty or is the name of a job. If there is no such batch, it returns ref.Person.
+// BatchOwner returns the user who owns the batch that a reference names. That differs from ref.Submitter if ref.Submitter is
+// empty or is the name of a job. If there is no such batch, it returns ref.Submitter.
 func (f *Finder) BatchOwner(ctx context.Context, ref OrderRef) (string, error) {
 	batch, err := f.FindBatch(ctx, ref)
 	if batch == nil {

@@ -201,7 +201,7 @@ func (po *PendingOrder) outputUploadGrant(reservation depot.Reservation) (wire.D
 // for a team key that a removed member may know. The orders can still be sent, because each machine checks the signer
 // against its own member list.
 func (c *Client) noteOutdatedMemberList(ctx context.Context, pending []*PendingOrder) {
-	// If it is unclear which member list is current (Chain.Withheld), attachMemberLists has already returned an error.
+	// If it is unclear which member list is current (Chain.ListWithheld), attachMemberLists has already returned an error.
 	if v := c.Plane.Team(); c.memberListOutdated || !v.Mode().HasChain() || v.Chain.ListWithheld {
 		return
 	}

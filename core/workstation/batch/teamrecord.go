@@ -35,8 +35,8 @@ import (
 type teamRecord struct {
 	Schema string `json:"schema"`
 	Team   string `json:"team"`
-	// In a stored record, Submission has no Submitter, Machines or MissedMachines. parseAndVerifyRecord derives the last two from
-	// Selected.
+	// In a stored record, Submission has no Submitter, OrderedMachines or MissedMachines. parseAndVerifyRecord derives the last two from
+	// SelectedMachines.
 	Submission
 	ExpiresAt        time.Time         `json:"expires_at"`
 	SelectedMachines []selectedMachine `json:"selected"`

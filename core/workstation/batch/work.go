@@ -22,7 +22,7 @@ type Submission struct {
 	// FirstOrder is the ID of the orders in the first round of the batch, and OrderID is their ID in this submission.
 	FirstOrder string `json:"stem"`
 	OrderID    string `json:"order"`
-	// OrderedMachines holds the IDs of the machines whose orders the plane accepted, or may have accepted. Missed lists the
+	// OrderedMachines holds the IDs of the machines whose orders the plane accepted, or may have accepted. MissedMachines lists the
 	// selected machines that got no order.
 	OrderedMachines []string              `json:"machines"`
 	MissedMachines  []wire.MachineSortKey `json:"missed,omitempty"`

@@ -13,7 +13,7 @@ import (
 const bucketFile = "depot-bucket.json"
 
 type uploadMethodCache struct {
-	DepotName string          `json:"depot"` // see DepotName.RecordID
+	DepotName string          `json:"depot"` // see Depot.RecordID
 	Uploads   s3.UploadMethod `json:"uploads"`
 }
 

@@ -49,7 +49,7 @@ func hasUnsyncedDownloads(dirs localstate.Dirs, v *teamdir.View) bool {
 }
 
 // restorePreviousLinks gives the machines back the links that they had before, with their pins, and reports whether any differed.
-// Nobody asks for a DownloadChanges, so it must not take a working route from a job: the new one may need approval or another login.
+// DownloadChanges runs without being requested, so it must not take a working route from a job: the new one may need approval or another login.
 func restorePreviousLinks(machines, before []teamdir.Machine) (kept bool) {
 	byID := map[string]teamdir.Machine{}
 	for _, m := range before {

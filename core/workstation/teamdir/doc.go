@@ -1,7 +1,7 @@
 // Package teamdir reads, verifies and writes a team's directory: the signed files that its members share.
 //
 // Each workstation has a copy of the directory, called its checkout. Git or the depot (the "carrier") keeps the copies in
-// sync, and neither is trusted. Read therefore verifies the checkout against what the workstation accepted last time, and
+// sync, and neither is trusted. ReadAndVerify therefore verifies the checkout against what the workstation accepted last time, and
 // returns the new accepted state. A Writer adds files.
 //
 // # Format

@@ -23,7 +23,7 @@ type DepotRemote interface {
 }
 
 // Mirror syncs a team's directory with the copy in the depot, like git pull and git push (invariants 8 to 10). It only
-// moves files; Read decides whether to trust them.
+// moves files; ReadAndVerify decides whether to trust them.
 //
 // A Mirror is not safe for concurrent use, but several processes can each have their own.
 type Mirror struct {
@@ -43,7 +43,7 @@ type Mirror struct {
 // again.
 type syncLedger struct {
 	DepotCursor string `json:"cursor"`
-	// FileDigests holds the digest of each file that this workstation has uploaded or fetched, by name. Lacking names those
+	// FileDigests holds the digest of each file that this workstation has uploaded or fetched, by name. LackingAtDepot names those
 	// that the depot has since lost.
 	FileDigests    map[string]string `json:"files"`
 	LackingAtDepot map[string]bool   `json:"lacking"`
@@ -303,7 +303,7 @@ func (m *Mirror) TeamKeysFromInvitation(a *AcceptedState) []*depot.AgeKey {
 }
 
 // unpack adds a pack's files to "into", skipping any whose name does not match its content. If the ring cannot decrypt
-// the pack's changes, unpack notes that in l.Skipped.
+// the pack's changes, unpack notes that in l.SkippedPackKeys.
 func (l *syncLedger) unpack(pack depot.DirectoryPack, ring *keyRing, into map[string]teamlist.SignedFile) {
 	add := func(files map[string][]byte, subs ...string) {
 		for name, f := range files {

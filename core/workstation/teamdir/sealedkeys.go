@@ -95,7 +95,7 @@ func (w Writer) ShareTeamKeys(again bool) (int, error) {
 	return w.dirWriter().writeSealedKeyFiles(w.TeamKeys, w.Accepted.View.WorkstationAgeKeys(), again)
 }
 
-// listKeys holds the private keys generated for a new member list. "directory" encrypts the team's files in the depot,
+// listKeys holds the private keys generated for a new member list. directoryKey encrypts the team's files in the depot,
 // and is nil if the team uses git.
 type listKeys struct{ teamKey, directoryKey *depot.AgeKey }
 

@@ -17,7 +17,7 @@ import (
 )
 
 // Writer signs new files and adds them to the team's directory. It gives each change the next number after those in
-// Accepted, but does not update Accepted. So the caller must ReadAndVerify the directory again between two changes to the same
+// Accepted, but does not update Accepted. So the caller must call ReadAndVerify again between two changes to the same
 // value, or both would get the same number.
 type Writer struct {
 	Accepted   *AcceptedState

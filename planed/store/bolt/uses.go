@@ -22,11 +22,11 @@ type retiringUseTracker struct {
 	// keyPrefix distinguishes this material's keys in the "uses" bucket. It is empty for the gate token, for
 	// compatibility with older files.
 	keyPrefix string
-	mu        sync.Mutex // guards page creation and the fields "callers" and "dirty"
+	mu        sync.Mutex // guards page creation and the fields usesByPath and pathsDirty
 	pages     atomic.Pointer[[]*retiringUsePage]
 	// usesByPath holds the uses by unidentified callers, keyed by API path.
 	usesByPath map[string]rotation.RetiringPathUsage
-	pathsDirty bool // the callers map has unflushed changes
+	pathsDirty bool // usesByPath has unflushed changes
 }
 
 // retiringUsePage records, for a range of machines, how often each one used the retiring version and when it last did

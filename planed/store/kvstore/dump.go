@@ -9,7 +9,7 @@ import (
 	"fleet.example/fleet/planed/order"
 )
 
-// These tables exist only in a DumpFunc. Each store keeps the same data in its own layout.
+// These tables exist only in a dump. Each store keeps the same data in its own layout.
 const (
 	Facts    Table = "meta"      // see DumpMetadata
 	Audit    Table = "audit"     // number → audit entry
@@ -23,7 +23,7 @@ const (
 	FactPruned = "audit_pruned" // the last removed audit entry, as wire.AuditHead; missing if there is none
 )
 
-// DumpItem is one record of a DumpFunc. Key and Value are valid only during the call that receives them.
+// DumpItem is one record of a dump. Key and Value are valid only during the call that receives them.
 type DumpItem struct {
 	Table             Table
 	Key, Value        []byte
@@ -36,7 +36,7 @@ type DumpItem struct {
 // outage.
 type DumpFunc func(ctx context.Context, f func(DumpItem) error) error
 
-// DumpMetadata passes the records of the Facts table to f. They are the first part of a DumpFunc.
+// DumpMetadata passes the records of the Facts table to f. They are the first part of a dump.
 func DumpMetadata(t Tx, alive uint64, f func(DumpItem) error) error {
 	for _, fact := range []DumpItem{
 		{Key: []byte(FactAlive), Value: SeqKey(alive)},

@@ -29,7 +29,7 @@ type enrollRequestRecord struct {
 	ExpiresAt          time.Time         `json:"expires_at"`
 }
 
-// EncodeEnrollRequest returns the record of a request for approval. The record does not contain r.From.
+// EncodeEnrollRequest returns the record of a request for approval. The record does not contain r.SourceNetwork.
 func EncodeEnrollRequest(r enroll.Request) []byte {
 	return mustJSON(enrollRequestRecord{InstallationDigest: hexDigest(r.InstallationDigest), CredentialDigest: hexDigest(r.CredentialDigest),
 		PollSecretDigest: hexDigest(r.PollSecretDigest), Report: r.Report, SealedAudienceKey: r.SealedAudienceKey,

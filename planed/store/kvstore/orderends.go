@@ -158,7 +158,7 @@ func (s *Core) CancelOrder(ctx context.Context, machine, id, code string, by mac
 }
 
 // cancelOrTransferOrders updates the orders of a machine that is being transferred. It cancels the waiting ones, or
-// keeps them for the new owner if ch.KeepOrders is true. The new owner sees all orders that remain.
+// keeps them for the new owner if ch.KeepOrdersOnTransfer is true. The new owner sees all orders that remain.
 func (s *Core) cancelOrTransferOrders(t *tx, r *machine.Row, ch store.MachineChange) error {
 	if !ch.KeepOrdersOnTransfer {
 		_, err := s.endMachineOrdersWhere(t, r.ID, func(e order.QueueEntry) bool { return !e.Claimed },

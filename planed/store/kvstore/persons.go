@@ -305,8 +305,8 @@ func (s *Core) lockOwnersResetInvitee(t *tx, i store.Invitation) error {
 	return nil
 }
 
-// unlockPerson lets a person log in again. If c.RevokeSince is set, it first removes the person's keys and tokens that are
-// newer than c.RevokeSince, and all invitations to or from the person. (If the person is locked, the tokens and
+// unlockPerson lets a person log in again. If c.RevokeAddedSince is set, it first removes the person's keys and tokens that are
+// newer than c.RevokeAddedSince, and all invitations to or from the person. (If the person is locked, the tokens and
 // invitations are already gone.)
 func (s *Core) unlockPerson(t *tx, c store.PersonChange, p personRecord, out *store.PersonChangeResult) error {
 	var gone []string

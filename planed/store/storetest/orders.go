@@ -238,7 +238,7 @@ func laterOrderReplacesEarlierOnes(t *testing.T, f Fixture) { // R38
 }
 
 // ordersEndWithRights tests that a waiting order is cancelled when its submitter is locked, when its machine is
-// deleted, or when the machine is transferred without KeepOrders.
+// deleted, or when the machine is transferred without KeepOrdersOnTransfer.
 func ordersEndWithRights(t *testing.T, f Fixture) { // R8, R36
 	s := f.Open(t)
 	defer s.Close()

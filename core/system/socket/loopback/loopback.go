@@ -58,7 +58,7 @@ type Conn struct {
 	tracker  *UnauthenticatedConns
 
 	mu          sync.Mutex
-	refusalSent bool // the RefusalResponse was sent
+	refusalSent bool // RefusalResponse was sent
 }
 
 // Close ends the connection.
@@ -161,7 +161,7 @@ func ConfigureServer(srv *http.Server) {
 
 // AdmitIfLocal is called by the server for each request with a valid token. It accepts the request unless the request
 // comes from a browser or has a non-loopback Host header. After the first accepted request, the client gets
-// the responses of the server instead of the RefusalResponse. If the connection is not a Conn, such as a UNIX socket,
+// the responses of the server instead of RefusalResponse. If the connection is not a Conn, such as a UNIX socket,
 // Admit accepts every request.
 func AdmitIfLocal(r *http.Request) bool {
 	c, ok := r.Context().Value(connContextKey{}).(*Conn)

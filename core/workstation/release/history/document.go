@@ -161,7 +161,7 @@ type FullMemberFields struct {
 	TakesBackNumber int64 `json:"takes_back,omitempty"`
 	// AbortsNumber is the number of the revision whose unfinished or failed rollout this rollback stops, or 0. Such a rollback normally
 	// selects only the machines that need an order: mainly those that may have started installing that revision, or that lack the
-	// version to return to. See planner.MachinesToRollBack and MarkedAsRollback.LimitedTo.
+	// version to return to. See planner.MachinesToRollBack and planner.Rollback.LimitedTo.
 	AbortsNumber int64 `json:"aborts,omitempty"`
 	// MarkedAsRollback is set by fleet release back. Older programs set only the two fields above, and not always.
 	MarkedAsRollback bool `json:"rollback,omitempty"`

@@ -152,7 +152,7 @@ func (r *Release) BlockingGaps() []Gap {
 }
 
 // acceptsLoss reports whether v was published with --accept-gap, and thereby accepted the loss of the revision with
-// this number. That is so if v.Lost lists the number. A restore also loses revisions that v's publisher never saw, and
+// this number. That is so if v.AcceptedLostNumbers lists the number. A restore also loses revisions that v's publisher never saw, and
 // so could not list. If v has rings and lists any number between its predecessor and itself, it therefore accepts every
 // number in that range.
 func (v *Revision) acceptsLoss(number int64) bool {

@@ -239,7 +239,7 @@ func objectUsedByFunc(versions []*Revision) func(Object) bool {
 	}
 }
 
-// CheckFilesStored returns an error unless the depot still has a version's files and per-machine files. v.Content must not be
+// CheckFilesStored returns an error unless the depot still has a version's files and per-machine files. v.OpenedBody must not be
 // nil.
 func (r *Release) CheckFilesStored(v *Revision) error {
 	lacksFiles := v.FilesRevision != 0 && len(slices.DeleteFunc(r.ObjectsOf(KindFiles, v.FilesRevision), Object.isPatch)) < len(v.OpenedBody.Files.ObjectMACs)

@@ -172,7 +172,7 @@ func (r *Release) ringKey(v *Revision) string {
 	return string(v.ScopeDigest) + v.OriginalAuthorKey()
 }
 
-// Selection returns the selection that a version was published for. v.Content must not be nil.
+// Selection returns the selection that a version was published for. v.OpenedBody must not be nil.
 func (v *Revision) Selection() Selection { return v.OpenedBody.Machines }
 
 // RequireRingSupport returns an error unless the team is upgraded and the plane supports rings. "what" names the command or

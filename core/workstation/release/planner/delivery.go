@@ -30,7 +30,7 @@ type Delivery struct {
 	UsesJobsOwnFiles     bool // a job cannot read the stored version, so its orders use the job's own files
 }
 
-// NewDelivery returns the batch that publishes a version. v.Content must not be nil.
+// NewDelivery returns the batch that publishes a version. v.OpenedBody must not be nil.
 func NewDelivery(v *history.Revision, machines []*history.Machine) *Delivery {
 	return &Delivery{Version: v, OrderBody: *v.OpenedBody, Machines: machines}
 }

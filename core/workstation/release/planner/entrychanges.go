@@ -22,7 +22,7 @@ type EntryChanges struct {
 	RevertedNames []string // the changed files that would get back an earlier value
 }
 
-// AddIfChanged adds a per-machine file to c.Changed if its new content, "next", differs from "present". It also adds the
+// AddIfChanged adds a per-machine file to c.ChangedNames if its new content, "next", differs from "present". It also adds the
 // file to c.RevertedNames if an earlier --each had the same content, which may be a leaked secret. A machine's first file is
 // not a change, and earlier files that cannot be read are ignored.
 func (c *EntryChanges) AddIfChanged(r *history.Release, sets EntrySets, present, next NamedEntry) {

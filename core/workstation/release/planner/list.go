@@ -15,7 +15,7 @@ import (
 // Summary is the state of one release, as fleet release ls --json prints it.
 type Summary struct {
 	Name string `json:"name"`
-	// Latest is the version that was published last. Good is the latest good one, and For has its machines.
+	// Latest is the version that was published last. LatestGood is the latest good one, and SelectedFor has its machines.
 	Latest      *VersionSummary   `json:"latest"`
 	LatestGood  *VersionSummary   `json:"good"`
 	SelectedFor history.Selection `json:"for"`
@@ -116,13 +116,13 @@ type MachineSummary struct {
 	RunsLostVersion bool `json:"lost,omitempty"`
 	// PromotionMayBeLost means that the depot may have lost the promotion that gave the machine its version.
 	PromotionMayBeLost bool `json:"-"`
-	// RemedyKind names the command that would fix the machine, as one of the RemedyKind constants. It is empty if the machine
+	// RemedyKind names the command that would fix the machine, as one of the Remedy constants. It is empty if the machine
 	// is fine, or if only a new version would help.
 	RemedyKind string `json:"remedy,omitempty"`
 	// ForeignEntryName is set if the machine still has the per-machine file for a name or KEY=VALUE label that it no longer
 	// has. It holds that name or label.
 	ForeignEntryName string `json:"foreign_entry,omitempty"`
-	// SyncObstacle says why RemedyKind would fail. Only AddSyncObstacles sets it.
+	// SyncObstacle says why the command in RemedyKind would fail. Only AddSyncObstacles sets it.
 	SyncObstacle *fault.Error `json:"-"`
 	// FailsHealthCheck means that the health check of the installed version is failing, whatever State says.
 	FailsHealthCheck bool `json:"-"`

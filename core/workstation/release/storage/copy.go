@@ -38,7 +38,7 @@ type DepotCopier struct {
 	OnProgress func(copied, total int64)
 }
 
-// CopyResult is the result of a DepotCopier, including a failed one.
+// CopyResult is the result of DepotCopier.Run, even if it fails.
 type CopyResult struct {
 	SourceListed       bool     // the source has listed its objects
 	CompletedReleases  []string // the releases that the copy completed
