@@ -55,9 +55,9 @@ type Recorder struct {
 	SyslogSocket string // the path of syslog's socket, or ""
 	Logger       hclog.Logger
 
-	mu             sync.Mutex
-	writesFailing  bool
-	lastAddedByKey map[string]time.Time
+	mu                  sync.Mutex
+	writesFailing       bool
+	recentActivityTimes map[string]time.Time
 }
 
 // NewRecorder returns the record of the agent with this data directory.
@@ -125,13 +125,13 @@ func (r *Recorder) AddUnlessRecent(ctx context.Context, a wire.Activity) {
 func (r *Recorder) markIfNotRecent(key string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if time.Since(r.lastAddedByKey[key]) < repeatWindow {
+	if time.Since(r.recentActivityTimes[key]) < repeatWindow {
 		return false
 	}
-	if r.lastAddedByKey == nil || len(r.lastAddedByKey) >= maxRecent {
-		r.lastAddedByKey = map[string]time.Time{}
+	if r.recentActivityTimes == nil || len(r.recentActivityTimes) >= maxRecent {
+		r.recentActivityTimes = map[string]time.Time{}
 	}
-	r.lastAddedByKey[key] = time.Now()
+	r.recentActivityTimes[key] = time.Now()
 	return true
 }
 

@@ -112,39 +112,39 @@ type Agent struct {
 
 	dataDirLock, lockedDataDir *os.File // nil until the data directory is locked; see Agent.isDataDirReplaced
 
-	credentials           *credential.Store
-	certs                 *certificate.Store
-	checkInLoop           atomic.Pointer[checkin.Loop]
-	readinessProbes       *readiness.Keeper
-	capacity              *capacity.Monitor
-	facts                 *facts.Collector
-	healthChecks          *health.Keeper
-	releases              *release.Keeper
-	releaseErrLogged      atomic.Bool // the log has the last failure of resolveReleaseAttempts
-	sessions              *session.Manager
-	workspaces            *workspace.Manager
-	orderRunner           atomic.Pointer[order.Runner] // nil until the journal of orders has been opened
-	journalOpenTried      <-chan struct{}              // see awaitOrderRunner
-	depotWatch            depotwatch.Watcher
-	depotPortHistory      depot.PortHistory
-	outputUploader        *outputupload.Uploader
-	apiTokens             *token.Set
-	groupWatcher          *login.GroupWatcher
-	groupRestartOnce      sync.Once // makes RestartIfGroupsChanged trigger the exit only once
-	draining              atomic.Bool
-	stoppedByUser         atomic.Bool
-	socketErr             atomic.Pointer[string]
-	probeFactsWrittenAt   atomic.Pointer[time.Time]    // nil if the next run of the probes must write its facts
-	diskUnwritableBlocker atomic.Pointer[wire.Blocker] // set while the data directory is read-only or over quota
-	loopbackErr           atomic.Pointer[string]
-	proxy                 atomic.Pointer[proxyState]
-	proxyWatch            proxywatch.Watcher
-	proxySource           *proxy.SettingSource
-	signerReport          atomic.Pointer[signerReport] // never nil after setUp
-	signerReportMu        sync.Mutex                   // keeps an earlier report from replacing a later one
-	orderJournalErr       atomic.Pointer[string]       // why this machine cannot run orders; nil if it can
-	servedLoopbackAddr    atomic.Pointer[string]       // address on which the loopback port is served
-	handingOver           atomic.Bool                  // the socket files must stay, because the next agentd process will use them
+	credentials              *credential.Store
+	certs                    *certificate.Store
+	checkInLoop              atomic.Pointer[checkin.Loop]
+	readinessProbes          *readiness.Keeper
+	capacity                 *capacity.Monitor
+	facts                    *facts.Collector
+	healthChecks             *health.Keeper
+	releases                 *release.Keeper
+	resolveAttemptsErrLogged atomic.Bool // the log has the last failure of resolveReleaseAttempts
+	sessions                 *session.Manager
+	workspaces               *workspace.Manager
+	orderRunner              atomic.Pointer[order.Runner] // nil until the journal of orders has been opened
+	journalOpenTried         <-chan struct{}              // see awaitOrderRunner
+	depotWatch               depotwatch.Watcher
+	depotPortHistory         depot.PortHistory
+	outputUploader           *outputupload.Uploader
+	apiTokens                *token.Set
+	groupWatcher             *login.GroupWatcher
+	groupRestartOnce         sync.Once // makes RestartIfGroupsChanged trigger the exit only once
+	draining                 atomic.Bool
+	stoppedByUser            atomic.Bool
+	socketListenErr          atomic.Pointer[string]
+	probeFactsWrittenAt      atomic.Pointer[time.Time]    // nil if the next run of the probes must write its facts
+	diskUnwritableBlocker    atomic.Pointer[wire.Blocker] // set while the data directory is read-only or over quota
+	loopbackErr              atomic.Pointer[string]
+	proxy                    atomic.Pointer[proxyState]
+	proxyWatch               proxywatch.Watcher
+	proxySource              *proxy.SettingSource
+	signerReport             atomic.Pointer[signerReport] // never nil after setUp
+	signerReportMu           sync.Mutex                   // keeps an earlier report from replacing a later one
+	orderJournalErr          atomic.Pointer[string]       // why this machine cannot run orders; nil if it can
+	servedLoopbackAddr       atomic.Pointer[string]       // address on which the loopback port is served
+	handingOver              atomic.Bool                  // the socket files must stay, because the next agentd process will use them
 
 	bootCount          int64                  // see wire.CheckBody.BootCount
 	volatileDiskReason atomic.Pointer[string] // the last result of volatile.Reason; never nil after setUp
@@ -155,7 +155,7 @@ type Agent struct {
 	cachedSigningKey      atomic.Pointer[machinekey.Key] // see signingKey
 	lastIntactJournalStat fs.FileInfo                    // the journal's file when repairJournalIfChanged last found it intact
 
-	logRequests, probeRequests *planeRequestHandler
+	logUploadRequests, probeRequests *planeRequestHandler
 
 	lifecycleActions chan lifecycleAction // requests to the main loop in Run
 
@@ -274,7 +274,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 			}
 
 			a.capacity.MeasureSoon()
-			a.healthChecks.RescanDirIfIdle()
+			a.healthChecks.RescanIfNoChecks()
 			a.readinessProbes.RecheckAgentBlockers()
 			stopfile.StopLatch(a.Dirs).PersistFromFallback()
 			stopfile.DrainLatch(a.Dirs).PersistFromFallback()
@@ -292,7 +292,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 			}
 			next = lifecycleAction{kind: actionStop, reason: a.signalStopReason(), fromSignal: true}
 			a.Log.Info("received a signal", "signal", sig.String(), "reason", next.reason)
-			a.sessions.PrepareForShutdown(hostshutdown.IsUnderway)
+			a.sessions.PrepareForOSShutdown(hostshutdown.IsUnderway)
 		case next = <-a.lifecycleActions:
 		}
 
@@ -370,7 +370,7 @@ func (a *Agent) setUp(ctx context.Context) error {
 	a.loadProxy()
 
 	a.credentials = credential.Open(credential.Dir(a.Dirs.Data))
-	a.refreshSignerReport() // for the first check-in; detectOwnBlockers reports an error
+	a.refreshSignerReport() // for the first check-in; repairAndDetectBlockers reports an error
 	a.certs = certificate.Open(credential.Dir(a.Dirs.Data), a.credentials.MachineID)
 	a.apiTokens = &token.Set{}
 
@@ -384,11 +384,11 @@ func (a *Agent) setUp(ctx context.Context) error {
 		a.HandoverSockets = &HandoverSockets{}
 	}
 
-	a.logRequests, a.probeRequests = newRequestHandler(), newRequestHandler()
+	a.logUploadRequests, a.probeRequests = newRequestHandler(), newRequestHandler()
 	a.facts = &facts.Collector{
-		CustomDir:     filepath.Join(a.Dirs.Data, agentpath.FactsDir),
-		Log:           a.Log,
-		CountSessions: func() (wire.SessionCounts, uint64) { return a.sessions.CountNeedingAttention(ctx) },
+		CustomDir:              filepath.Join(a.Dirs.Data, agentpath.FactsDir),
+		Log:                    a.Log,
+		CountAttentionSessions: func() (wire.SessionCounts, uint64) { return a.sessions.CountNeedingAttention(ctx) },
 	}
 
 	if err := os.Mkdir(a.facts.CustomDir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
@@ -397,7 +397,7 @@ func (a *Agent) setUp(ctx context.Context) error {
 
 	a.setUpReleases()
 	a.setUpHealth()
-	a.capacity = &capacity.Monitor{Measure: a.refreshAndMeasure, OnFloorCrossed: func() { a.readinessProbes.ProbeSoon() }}
+	a.capacity = &capacity.Monitor{Measure: a.refreshStateAndCapacity, OnFloorCrossed: func() { a.readinessProbes.ProbeSoon() }}
 	a.capacity.Init()
 	a.sessions = &session.Manager{SessionsDir: filepath.Join(a.Dirs.Data, agentpath.SessionsDir), RuntimeDir: a.Dirs.Runtime,
 		ShimPath: filepath.Join(a.programDir, "agentd-shim"), Account: a.Account, Getenv: a.Getenv, Umask: a.Umask,
@@ -418,13 +418,13 @@ func (a *Agent) setUp(ctx context.Context) error {
 	a.setUpProxyWatch()
 	a.sessions.CgroupsDelegated = a.underSystemd("user") || a.underSystemd("system")
 	a.sessions.Activity = activitylog.NewRecorder(a.Dirs.Data, a.Log)
-	a.sessions.MustDelayContinuation = a.mustDelayOrderResume
+	a.sessions.MustDelayUnfinished = a.mustDelayOrderResume
 	a.sessions.AdoptHostPIDs(a.PIDsToReap)
 	a.sessions.SweepSoon()
 	a.sessions.AdoptRunningOrders()
 
 	a.readinessProbes = &readiness.Keeper{ProbesProgram: filepath.Join(a.programDir, "agentd-probes"), DataDir: a.Dirs.Data,
-		Env: a.Account.SessionEnviron(a.Getenv), DetectAgentBlockers: a.detectOwnBlockers, Log: a.Log, OnBlockerChange: a.checkInSoon,
+		Env: a.Account.SessionEnviron(a.Getenv), DetectAgentBlockers: a.repairAndDetectBlockers, Log: a.Log, OnBlockerChange: a.checkInSoon,
 		WriteFacts: func() {
 			a.RestartIfGroupsChanged(ctx, true)
 			a.capacity.MeasureNow()
@@ -441,9 +441,9 @@ func (a *Agent) setUp(ctx context.Context) error {
 	return nil
 }
 
-// detectOwnBlockers returns the blockers that agentd itself detects (R30).
-func (a *Agent) detectOwnBlockers() []wire.Blocker {
-	out := append(a.repairAndListBlockers(), a.healthChecks.Blockers()...)
+// repairAndDetectBlockers returns the blockers that agentd itself detects (R30).
+func (a *Agent) repairAndDetectBlockers() []wire.Blocker {
+	out := append(a.repairAndReportDamage(), a.healthChecks.Blockers()...)
 	add := func(code, severity, detail, remedy string) {
 		out = append(out, wire.Blocker{Code: code, Severity: severity, Detail: detail, Remedy: remedy})
 	}
@@ -512,7 +512,7 @@ func (a *Agent) detectOwnBlockers() []wire.Blocker {
 	} else if b := a.depotWatch.Warning(); b != nil {
 		out = append(out, *b)
 	}
-	if e := a.socketErr.Load(); e != nil {
+	if e := a.socketListenErr.Load(); e != nil {
 		add("socket_unusable", wire.SeverityBlock, *e,
 			"make sure that the agent's account can write to its runtime directory; if the account has a new user ID, run fleet install again")
 	}

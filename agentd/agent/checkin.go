@@ -21,10 +21,10 @@ import (
 
 // checkInLoop is a running check-in loop.
 type checkInLoop struct {
-	loop          *checkin.Loop
-	planeReceipts *receipt.Keeper
-	cancel        context.CancelFunc
-	done          chan struct{}
+	loop             *checkin.Loop
+	rollbackReceipts *receipt.Keeper
+	cancel           context.CancelFunc
+	done             chan struct{}
 }
 
 // startCheckIns starts the check-in loop, unless the agent is stopped.
@@ -47,10 +47,10 @@ func (a *Agent) startCheckIns() *checkInLoop {
 		a.repairFilesIfChanged()
 	}
 
-	c := &checkInLoop{planeReceipts: receipts, cancel: cancel, done: make(chan struct{}), loop: &checkin.Loop{
+	c := &checkInLoop{rollbackReceipts: receipts, cancel: cancel, done: make(chan struct{}), loop: &checkin.Loop{
 		Credentials: a.credentials, BuildBody: a.checkInBody, Log: a.Log, OnBlockerChange: func() { a.readinessProbes.RecheckAgentBlockers() },
 		OnClockOffsetChange: a.readinessProbes.ProbeSoon, Clock: clock.New(clock.SystemSource()), OnAccepted: a.onCheckInAccepted,
-		OnFollowUpDone: worked, DiskResetsOnReboot: a.diskResetsOnReboot, OnFailed: a.proxyWatch.ReportFailure, SignReadmission: a.signReadmission,
+		OnFollowUpDone: worked, DiskResetsOnReboot: a.diskResetsOnReboot, OnFailed: a.proxyWatch.RequestFailoverTest, SignReadmission: a.signReadmission,
 		Dial: func(p credential.PlaneConfig, gate *wire.CredentialGate) (checkin.PlaneClient, error) {
 			return asWitness(plane.New(p, gate, a.proxy.Load().Setting))
 		},
@@ -88,7 +88,7 @@ func (c *checkInLoop) stopAndReport(log hclog.Logger, reason string) {
 	if err := c.loop.SendFinalCheckIn(reason); err != nil {
 		log.Warn("cannot report the stop to the plane", "error", err)
 	}
-	c.planeReceipts.Save()
+	c.rollbackReceipts.Save()
 }
 
 // checkInBody returns the content of a check-in. It reads only memory, never the disk (R17).
@@ -98,7 +98,7 @@ func (a *Agent) checkInBody() wire.CheckBody {
 
 	// Read the acknowledgements (EchoedRequests) before the probe results. Otherwise a check-in could acknowledge a probe
 	// request but carry results from before that request.
-	b.EchoedRequests.ProbeRequestedAt, b.EchoedRequests.LogsRequestedAt = a.probeRequests.lastAnsweredStamp.Load(), a.logRequests.lastAnsweredStamp.Load()
+	b.EchoedRequests.ProbeRequestedAt, b.EchoedRequests.LogsRequestedAt = a.probeRequests.lastAnsweredStamp.Load(), a.logUploadRequests.lastAnsweredStamp.Load()
 	b.Capacity = a.capacity.LastRounded()
 	b.Facts = a.facts.Last() // after the capacity: to the plane, a capacity without facts means that there are none
 	b.Releases = BuildReleaseReport(a.releases, a.healthChecks)
@@ -133,15 +133,15 @@ func (a *Agent) onCheckInAccepted(answer *wire.CheckAnswer) {
 	if answer.DiskForgotBoot && !a.planeSawDiskReset.Swap(true) {
 		a.readinessProbes.ProbeSoon()
 	}
-	a.logRequests.setPending(answer.Requests.LogsRequestedAt, answer.Requests.LogLines)
+	a.logUploadRequests.setPending(answer.Requests.LogsRequestedAt, answer.Requests.LogLines)
 	a.probeRequests.setPending(answer.Requests.ProbeRequestedAt, 0)
 	if r := a.orderRunner.Load(); r != nil {
 		r.OnCheckIn(answer.OrdersWaiting)
 	}
 }
 
-// refreshAndMeasure returns the exact capacity of the machine, and refreshes the facts and the releases. It may block on disk I/O.
-func (a *Agent) refreshAndMeasure() (wire.Capacity, error) {
+// refreshStateAndCapacity returns the exact capacity of the machine, and refreshes the facts and the releases. It may block on disk I/O.
+func (a *Agent) refreshStateAndCapacity() (wire.Capacity, error) {
 	a.resolveReleaseAttempts()
 	before := a.facts.Last()
 	a.facts.Collect()

@@ -32,7 +32,7 @@ func TestFailedRelaysAndDownloadsRaiseDepotWarning(t *testing.T) {
 		"depot responds with an error":    {command, stuck(wire.StuckFailing), false},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			watcher := &depotwatch.Watcher{OnWarningChange: func() {}, CheckedInSince: func(time.Time) bool { return true },
+			watcher := &depotwatch.Watcher{OnWarningChange: func() {}, CheckInAcceptedSince: func(time.Time) bool { return true },
 				Probe: func(context.Context, depot.Location) error { return depot.ErrUnreachable }}
 			watcher.Init()
 			go watcher.Run(t.Context())

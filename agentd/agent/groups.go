@@ -24,7 +24,7 @@ func (a *Agent) underSystemd(scope string) bool {
 func (a *Agent) RestartIfGroupsChanged(ctx context.Context, ask bool) bool {
 	if ask || a.groupWatcher.FilesChanged() {
 		before := a.groupWatcher.LastDifference()
-		a.groupWatcher.Compare(ctx)
+		a.groupWatcher.RefreshDifference(ctx)
 		if !reflect.DeepEqual(before, a.groupWatcher.LastDifference()) {
 			a.readinessProbes.RecheckAgentBlockers()
 		}

@@ -29,7 +29,7 @@ func TestLostGroupBlocksAndGainedGroupWarns(t *testing.T) { // R33
 	} {
 		t.Setenv("ACCOUNT_GROUPS", groups)
 		a := &Agent{groupWatcher: &login.GroupWatcher{AccountGroupsAtStart: []int{own, other}}}
-		a.groupWatcher.Compare(t.Context())
+		a.groupWatcher.RefreshDifference(t.Context())
 
 		got := ""
 		if b := a.groupsChangedBlocker(); b != nil {

@@ -27,17 +27,17 @@ const (
 type heartbeat struct {
 	interval      time.Duration
 	mainLoopPings chan<- struct{} // the main loop receives from it whenever it is free
-	touchDisk     func()          // returns once the disk has answered, with or without an error
+	probeDisk     func()          // returns once the disk has answered, with or without an error
 	onBeat        func()
 	onHung        func()
 
-	touchDiskDone chan struct{} // closed when the last call of touchDisk has returned; nil before the first call
+	diskProbeDone chan struct{} // closed when the last call of touchDisk has returned; nil before the first call
 }
 
 // startHeartbeat starts the heartbeat, and returns the channel for the main loop. stop() waits for the heartbeat's end.
 func (a *Agent) startHeartbeat() (pings <-chan struct{}, stop func()) {
 	loop := make(chan struct{})
-	h := &heartbeat{interval: heartbeatInterval, mainLoopPings: loop, touchDisk: a.touchDisk, onHung: crashWithStacks}
+	h := &heartbeat{interval: heartbeatInterval, mainLoopPings: loop, probeDisk: a.probeDiskWithWrite, onHung: crashWithStacks}
 	h.onBeat = func() { a.notifySystemd(daemon.SdNotifyWatchdog) }
 	if timeout, err := daemon.SdWatchdogEnabled(false); err == nil && timeout > 0 {
 		h.interval = min(h.interval, timeout/4)
@@ -93,19 +93,19 @@ func (h *heartbeat) mainLoopResponds(ctx context.Context) bool {
 // diskResponds reports whether a write returns within half an interval. A write cannot be cancelled, so its goroutine
 // lives as long as the disk hangs. No second one starts meanwhile.
 func (h *heartbeat) diskResponds(ctx context.Context) bool {
-	if h.touchDiskDone != nil {
+	if h.diskProbeDone != nil {
 		select {
-		case <-h.touchDiskDone:
+		case <-h.diskProbeDone:
 		default:
 			return false
 		}
 	}
 
 	done := make(chan struct{})
-	h.touchDiskDone = done
+	h.diskProbeDone = done
 	go func() {
 		defer close(done)
-		h.touchDisk()
+		h.probeDisk()
 	}()
 
 	select {
@@ -118,8 +118,8 @@ func (h *heartbeat) diskResponds(ctx context.Context) bool {
 	return false
 }
 
-// touchDisk writes to the data directory in a way that no cache can answer.
-func (a *Agent) touchDisk() {
+// probeDiskWithWrite writes to the data directory in a way that no cache can answer.
+func (a *Agent) probeDiskWithWrite() {
 	file, err := durable.CreateTemp(a.Dirs.Data, "heartbeat")
 	if err != nil {
 		return

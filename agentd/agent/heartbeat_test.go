@@ -21,7 +21,7 @@ func heartbeatFor(loop chan struct{}, disk func()) (longestSilence time.Duration
 		longestSilence = max(longestSilence, time.Since(last))
 		last = time.Now()
 	}
-	h := &heartbeat{interval: heartbeatInterval, mainLoopPings: loop, touchDisk: disk, onBeat: note, onHung: func() { hung = true }}
+	h := &heartbeat{interval: heartbeatInterval, mainLoopPings: loop, probeDisk: disk, onBeat: note, onHung: func() { hung = true }}
 	h.run(ctx)
 	note()
 	return longestSilence, hung

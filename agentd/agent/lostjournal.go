@@ -14,8 +14,8 @@ import (
 // A new journal of orders has a new key, so the machine refuses all orders until people know that key. It announces the
 // key in a blocker, in a form that the plane cannot forge (order.AudienceKey.RenewalAnnouncement).
 
-// journalKeyRecord is the content of the file that shows whether the journal was replaced.
-type journalKeyRecord struct {
+// journalPublicKeyRecord is the content of the file that shows whether the journal was replaced.
+type journalPublicKeyRecord struct {
 	Recipient string    `json:"recipient"`        // the public key of the journal that agentd has opened last
 	LostAt    time.Time `json:"lost_at,omitzero"` // when agentd found a journal with another key
 }
@@ -24,9 +24,9 @@ type journalKeyRecord struct {
 // damaged journal.
 func (a *Agent) detectLostJournal(recipient string, damaged bool) {
 	file := filepath.Join(a.Dirs.Data, agentpath.JournalPublicKeyFile)
-	var note journalKeyRecord
+	var note journalPublicKeyRecord
 	if b, err := durable.ReadPrivate(file, 1<<10); err != nil || json.Unmarshal(b, &note) != nil {
-		note = journalKeyRecord{}
+		note = journalPublicKeyRecord{}
 	}
 
 	if note.Recipient != recipient {
@@ -45,7 +45,7 @@ func (a *Agent) detectLostJournal(recipient string, damaged bool) {
 	}
 }
 
-// repairJournalIfChanged calls repairJournal if the journal's file has changed. It costs an idle agent one system call. Only detectOwnBlockers
+// repairJournalIfChanged calls repairJournal if the journal's file has changed. It costs an idle agent one system call. Only repairAndDetectBlockers
 // calls it, so calls do not overlap.
 func (a *Agent) repairJournalIfChanged() {
 	now, err := os.Stat(filepath.Join(a.Dirs.Data, agentpath.OrderJournalFile))

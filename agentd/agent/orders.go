@@ -34,7 +34,7 @@ func (a *Agent) runOrders(ctx context.Context, tried func()) {
 		a.Log.Warn("this machine cannot sign what it says", "error", err)
 	}
 
-	a.refreshSignerReport() // a new key signs the report; detectOwnBlockers reports an error
+	a.refreshSignerReport() // a new key signs the report; repairAndDetectBlockers reports an error
 	sessions := &orderSessions{sessions: a.sessions, workspaces: a.workspaces, outputUploader: a.outputUploader, depotRoute: a.depotRoute, dataDir: a.Dirs.Data,
 		planeNow: a.planeOrLocalTime, releases: a.releases, releaseChecks: releaseHealthChecks{a}, resolveReleaseAttempts: a.resolveReleaseAttempts, depotUses: newDepotUseTracker(&a.depotWatch)}
 	r := &order.Runner{Journal: j, Sessions: sessions, Dial: a.sharedOrderClient, BlockerCode: a.orderBlockerCode,
@@ -138,7 +138,7 @@ func (a *Agent) sharedOrderClient() (order.PlaneClient, error) {
 	if !ok {
 		return nil, errors.New("this connection does not support orders")
 	}
-	return factsReportingPlane{plane.OrderClient{Client: client, Credential: cred}, a}, nil
+	return resultEnrichingClient{plane.OrderClient{Client: client, Credential: cred}, a}, nil
 }
 
 // pauseOrderRequests suspends all requests about orders until the plane accepts another check-in.
@@ -230,7 +230,7 @@ func (a *Agent) PreventOrderStart(id string, at time.Time) error {
 	if r == nil {
 		return errors.New("the order journal is not open")
 	}
-	return r.Journal.ForbidIfSignedBy(order.JournalKey{MachineID: a.credentials.MachineID(), OrderID: id}, at)
+	return r.Journal.ForbidIfSignedBefore(order.JournalKey{MachineID: a.credentials.MachineID(), OrderID: id}, at)
 }
 
 // onOrderEnded tells the runner and the uploader that the session of an order has ended. It does not block.

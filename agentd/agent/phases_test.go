@@ -68,7 +68,7 @@ func TestDrainDoesNotDelayInterruptedUndo(t *testing.T) { // R47
 		}
 
 		resumed := false
-		s.sessions.MustDelayContinuation = func() bool { // the last check before a session host starts
+		s.sessions.MustDelayUnfinished = func() bool { // the last check before a session host starts
 			resumed = true
 			return true
 		}

@@ -64,7 +64,7 @@ func (a releaseHealthChecks) ownAndPreviousChecks(ctx context.Context, o *wire.O
 
 	checks := &orderrun.ReleaseChecks{EachFileDir: wire.Exact(a.releases.PerMachineFileDir(req.ID))}
 	if own := a.healthScriptFor(o, req); own != nil {
-		checks.OwnVersion = a.standaloneScript(ctx, req.ID, own)
+		checks.OwnVersion = a.buildVerifyScript(ctx, req.ID, own)
 	}
 
 	for _, v := range a.releases.Current() {
@@ -76,9 +76,9 @@ func (a releaseHealthChecks) ownAndPreviousChecks(ctx context.Context, o *wire.O
 	return checks
 }
 
-// transferAuthorship gives the check of a version that the machine has to the author of a new order of that version. A limited key
+// reassignCheckAuthor gives the check of a version that the machine has to the author of a new order of that version. A limited key
 // cannot adopt a check, because the script need not be one of its own.
-func (a releaseHealthChecks) transferAuthorship(o *wire.Order, signer wire.Signer) {
+func (a releaseHealthChecks) reassignCheckAuthor(o *wire.Order, signer wire.Signer) {
 	if signer.HasAllowlist() {
 		return
 	}
@@ -87,14 +87,14 @@ func (a releaseHealthChecks) transferAuthorship(o *wire.Order, signer wire.Signe
 	}
 }
 
-// standaloneScript has the variables and the directory of the check's order, but not the order's files.
-func (a releaseHealthChecks) standaloneScript(ctx context.Context, session string, c *release.HealthScript) *orderrun.VerifyScript {
+// buildVerifyScript has the variables and the directory of the check's order, but not the order's files.
+func (a releaseHealthChecks) buildVerifyScript(ctx context.Context, session string, c *release.HealthScript) *orderrun.VerifyScript {
 	dir := a.Account.ExpandHome(string(c.WorkDir))
 	if !filepath.IsAbs(dir) {
 		dir = filepath.Join(a.Account.Home, dir)
 	}
 
-	permanent := &orderrun.VerifyScript{Script: c.Script, ScriptPath: wire.Exact(a.releases.ScriptPath(session, c)), Argv: c.Argv, Dir: wire.Exact(dir)}
+	permanent := &orderrun.VerifyScript{Script: c.Script, ScriptPath: wire.Exact(a.releases.HealthScriptPath(session, c)), Argv: c.Argv, Dir: wire.Exact(dir)}
 	for _, variable := range a.healthCheckEnviron(ctx) {
 		permanent.Env = append(permanent.Env, wire.Exact(variable))
 	}
@@ -110,12 +110,12 @@ func (a releaseHealthChecks) standaloneScript(ctx context.Context, session strin
 func (a releaseHealthChecks) loadIfAuthorValid(ctx context.Context, v release.Version) (*orderrun.VerifyScript, error) {
 	c, _, err := a.releases.ReadHealthScript(v)
 	if err == nil && c.AuthorFingerprint() != "" {
-		err = order.CheckAuthor(a.readableSigners, OrderAudience(a.Dirs.Data), c.AuthorFingerprint(), &v.ReleaseMark, a.readClocks())
+		err = order.CheckAuthorStillValid(a.readableSigners, OrderAudience(a.Dirs.Data), c.AuthorFingerprint(), &v.ReleaseMark, a.readClocks())
 	}
 	if err != nil {
 		return nil, err
 	}
-	return a.standaloneScript(ctx, v.InstallSessionID, &c), nil
+	return a.buildVerifyScript(ctx, v.InstallSessionID, &c), nil
 }
 
 // forCurrentVersions returns the health checks of the current versions.

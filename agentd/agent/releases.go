@@ -35,7 +35,7 @@ func (a *Agent) resolveReleaseAttempts() {
 		return
 	}
 	err := a.releases.ResolveAttempts(func(session string) release.Outcome { return a.releaseOutcomeOf(session, r.Journal) })
-	if failed := err != nil; a.releaseErrLogged.Swap(failed) != failed && failed {
+	if failed := err != nil; a.resolveAttemptsErrLogged.Swap(failed) != failed && failed {
 		a.Log.Warn("cannot record the machine's releases; trying again", "error", err)
 	}
 }
@@ -68,11 +68,11 @@ func (s *orderSessions) startRelease(ctx context.Context, o *wire.Order, id stri
 	s.resolveReleaseAttempts()
 	switch err := s.releases.ReserveAttempt(o, id, s.planeNow()); {
 	case errors.Is(err, release.ErrAlreadyCurrent):
-		return s.startCommandSession(ctx, noOpOrder(o), id, func(wire.SessionRequest) error {
+		return s.startCommandSession(ctx, alreadyCurrentOrder(o), id, func(wire.SessionRequest) error {
 			if err := begin(); err != nil {
 				return err
 			}
-			s.releaseChecks.transferAuthorship(o, order.SignerOf(ctx))
+			s.releaseChecks.reassignCheckAuthor(o, order.SignerOf(ctx))
 			return nil
 		})
 	case err != nil:
@@ -107,8 +107,8 @@ func ReserveErrorToNotStarted(err error) error {
 	return err
 }
 
-// noOpOrder returns the order that takes the place of one whose version the machine has.
-func noOpOrder(o *wire.Order) *wire.Order {
+// alreadyCurrentOrder returns the order that takes the place of one whose version the machine has.
+func alreadyCurrentOrder(o *wire.Order) *wire.Order {
 	line := "agentd: this machine already has " + o.Release.String() + ", so nothing was run"
 	if o.Release.IsRemoval() {
 		line = "agentd: this machine has already removed the release " + o.Release.Name

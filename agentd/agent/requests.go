@@ -88,11 +88,11 @@ func (a *Agent) serveProbeRequests(ctx context.Context) {
 // serveLogRequests uploads the log when the plane asks, until the context ends.
 func (a *Agent) serveLogRequests(ctx context.Context) {
 	logged := ""
-	a.logRequests.run(ctx, func(r planeRequest) {
+	a.logUploadRequests.run(ctx, func(r planeRequest) {
 		switch err := a.uploadLogIfUnanswered(ctx, r); {
 		case err == nil:
 			logged = ""
-			a.logRequests.lastAnsweredStamp.Store(&r.requestedAt)
+			a.logUploadRequests.lastAnsweredStamp.Store(&r.requestedAt)
 		case ctx.Err() == nil && err.Error() != logged:
 			logged = err.Error()
 			a.Log.Warn("cannot upload the log; trying again after each check", "error", err)

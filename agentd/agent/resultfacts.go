@@ -12,15 +12,15 @@ import (
 // factsTimeout is how long a result waits for the facts.
 const factsTimeout = 2 * time.Second
 
-// factsReportingPlane is a connection that adds the machine's facts and releases to the result of each order, so that a person who has
+// resultEnrichingClient is a connection that adds the machine's facts and releases to the result of each order, so that a person who has
 // seen the result also sees what the order has changed.
-type factsReportingPlane struct {
+type resultEnrichingClient struct {
 	order.PlaneClient
 	agent *Agent
 }
 
 // ReportOrder implements order.PlaneClient.
-func (p factsReportingPlane) ReportOrder(ctx context.Context, id string, r wire.OrderReport) (*wire.OrderLease, error) {
+func (p resultEnrichingClient) ReportOrder(ctx context.Context, id string, r wire.OrderReport) (*wire.OrderLease, error) {
 	if r.State == wire.OrderDone || r.State == wire.OrderInterrupted {
 		p.agent.addWarningAndDownload(&r, id)
 		r.Facts = p.agent.facts.CollectWithTimeout(factsTimeout)

@@ -60,10 +60,10 @@ func isValidHostFile(content []byte) bool {
 	return bytes.Contains(content, []byte(" ")) && bytes.HasSuffix(content, []byte("\n"))
 }
 
-// serviceScripts lists the scripts in the data directory through which a service manager starts the agent, and those of
+// backedUpServiceScripts lists the scripts in the data directory through which a service manager starts the agent, and those of
 // which only a copy is left. Only a running agent can repair them. An installer stops the agent before it removes a
 // script, and records the new service before it starts the agent again.
-func serviceScripts(data string) (scripts []statebackup.File) {
+func backedUpServiceScripts(data string) (scripts []statebackup.File) {
 	entries, _ := os.ReadDir(filepath.Join(data, agentpath.ServiceDir)) // most service managers have no such directory
 	for _, entry := range entries {
 		name := filepath.Join(agentpath.ServiceDir, strings.TrimSuffix(entry.Name(), statebackup.Suffix))
@@ -82,7 +82,7 @@ func isSignerList(content []byte) bool {
 
 // RepairDataFiles repairs the damaged files in the data directory from their copies, and updates the other copies.
 func RepairDataFiles(data string) (statebackup.Result, error) {
-	return statebackup.RepairAndRefresh(data, slices.Concat(backedUpFiles, serviceScripts(data)), credential.Dir(data).Lock)
+	return statebackup.RepairAndRefresh(data, slices.Concat(backedUpFiles, backedUpServiceScripts(data)), credential.Dir(data).Lock)
 }
 
 // repairWarningLifetime is how long the plane shows that a file was repaired, unless agentd restarts.
@@ -168,8 +168,8 @@ func (a *Agent) damagedSignersRemedy(damaged []string) string {
 		printable.ShellCommand(a.Dirs.Data) + " -- " + printable.ShellCommand(remove...)
 }
 
-// repairAndListBlockers repairs what it can, and returns the blockers for damaged files.
-func (a *Agent) repairAndListBlockers() (out []wire.Blocker) {
+// repairAndReportDamage repairs what it can, and returns the blockers for damaged files.
+func (a *Agent) repairAndReportDamage() (out []wire.Blocker) {
 	damaged := a.repairFiles()
 	a.repairJournalIfChanged()
 	if i := slices.Index(damaged, enroll.ArtifactSignersFile); i >= 0 {

@@ -58,7 +58,7 @@ func (a *Agent) serveSockets(ctx context.Context) {
 		}
 		if err != nil {
 			msg := "cannot create the agent's socket: " + err.Error()
-			if old := a.socketErr.Swap(&msg); old == nil || *old != msg {
+			if old := a.socketListenErr.Swap(&msg); old == nil || *old != msg {
 				a.Log.Error("cannot create the sockets", "error", err)
 			}
 			a.readinessProbes.RecheckAgentBlockers()
@@ -69,7 +69,7 @@ func (a *Agent) serveSockets(ctx context.Context) {
 			continue
 		}
 
-		a.socketErr.Store(nil)
+		a.socketListenErr.Store(nil)
 		a.stopIfLatched() // `agentd stop` may have created the latch before the socket existed
 		a.readinessProbes.RecheckAgentBlockers()
 		sctx, cancel := context.WithCancel(ctx)
@@ -183,7 +183,7 @@ func (a *Agent) Identity() wire.Identity {
 		row.FirstCheckInPending = !a.stoppedByUser.Load() // the socket can open before the loop exists
 		if l := a.checkInLoop.Load(); l != nil {
 			row.FirstCheckInPending = l.IsFirstCheckInPending() // before Fresh, because the check-in can end in between
-			row.Fresh = l.HasRecentCheckIn()
+			row.Fresh = l.WasRecentlyAccepted()
 			if age, ok := l.LastAcceptedAge(); ok {
 				row.AgeS = age.Seconds()
 			}

@@ -19,7 +19,7 @@ import (
 func (a *Agent) memberListApplier(ctx context.Context) func([]byte, func() bool) error {
 	logins := func(list signerfile.TeamList) error {
 		return reserve.RetryFreeingSlots(a.Dirs.Data, func() error {
-			_, err := authorizedkeys.SyncTeamBlock(authorizedkeys.Path(a.Account.Home), authorizedkeys.AdjustListForSudo(a.Dirs.Data, list))
+			_, err := authorizedkeys.SyncTeamBlock(authorizedkeys.Path(a.Account.Home), authorizedkeys.SuppressBlockIfSudo(a.Dirs.Data, list))
 			return err
 		})
 	}
@@ -33,14 +33,14 @@ func (a *Agent) memberListApplier(ctx context.Context) func([]byte, func() bool)
 			return &order.NotStartedError{State: wire.OrderRefused, Code: wire.OrderUnreadable}
 		}
 
-		before, _ := signers.ListReadable(a.Dirs.Data) // detectOwnBlockers reports an error
+		before, _ := signers.ListReadable(a.Dirs.Data) // repairAndDetectBlockers reports an error
 		changed, err := signers.ApplyDelivery(ctx, a.Dirs.Data, signers.TeamListDelivery{Update: update, IsFromFullSigner: byFullSigner, UpdateAuthorizedKeys: logins})
 		if changed {
 			after, _ := signers.ListReadable(a.Dirs.Data)
 			list := wire.Actor{Name: "team list " + update.HeadDigest.Short(), NameSource: wire.SourceSignature}
 			a.sessions.Activity.AddSignerChanges(activitylog.WithActor(ctx, list), before, after)
 			a.Log.Info("an order has changed the team's keys", "list", update.HeadDigest.Short())
-			a.refreshSignerReport() // detectOwnBlockers reports an error
+			a.refreshSignerReport() // repairAndDetectBlockers reports an error
 		}
 		if errors.Is(err, teamlist.ErrGap) {
 			return &order.NotStartedError{State: wire.OrderRefused, Code: wire.OrderListsMissing}

@@ -49,15 +49,15 @@ func (w reportingDepotWriter) Put(ctx context.Context, o depot.Object, data []by
 
 func (a *Agent) setUpDepotWatch() {
 	a.depotWatch.Probe = func(ctx context.Context, at depot.Location) error { return reachDepot(ctx, at, a.depotRoute()) }
-	a.depotWatch.CheckedInSince = a.checkedInSince
+	a.depotWatch.CheckInAcceptedSince = a.checkInAcceptedSince
 	a.depotWatch.OnWarningChange = func() {
 		a.readinessProbes.RecheckAgentBlockers()
-		a.proxyWatch.ReportFailure()
+		a.proxyWatch.RequestFailoverTest()
 	}
 	a.depotWatch.Init()
 }
 
-func (a *Agent) checkedInSince(t time.Time) bool {
+func (a *Agent) checkInAcceptedSince(t time.Time) bool {
 	loop := a.checkInLoop.Load()
 	if loop == nil || a.stoppedByUser.Load() {
 		return false

@@ -51,8 +51,8 @@ func (s *Server) recordUnlessRecent(r *http.Request, a wire.Activity, err error)
 	s.Sessions.Activity.AddUnlessRecent(r.Context(), a)
 }
 
-// recordAttach records that a person can now type into another person's session.
-func (s *Server) recordAttach(r *http.Request, id string) {
+// recordOtherUserAttach records that a person can now type into another person's session.
+func (s *Server) recordOtherUserAttach(r *http.Request, id string) {
 	if by, isOrder := s.Sessions.StartedBy(id); !isOrder && by != activitylog.ActorOf(r.Context()) {
 		s.recordUnlessRecent(r, wire.Activity{SessionOrCopyID: id, Kind: wire.ActivityAttach}, nil)
 	}

@@ -107,10 +107,10 @@ func (s *Server) undrain(w http.ResponseWriter, _ *http.Request) error {
 // maxTrialTimeout is the longest time that a client can give a new version to prove that it works.
 const maxTrialTimeout = time.Hour
 
-// serveUpdate switches to another installed version. It refuses while sessions are running or workspaces are being
+// serveUpdateTrial switches to another installed version. It refuses while sessions are running or workspaces are being
 // prepared (R4), because such work may have begun since the client last asked for the status. A rollback
 // request sets `BesideSessions` to switch anyway.
-func (s *Server) serveUpdate(w http.ResponseWriter, r *http.Request) error {
+func (s *Server) serveUpdateTrial(w http.ResponseWriter, r *http.Request) error {
 	var req wire.UpdateRequest
 	if err := decodeJSONBody(w, r, &req); err != nil {
 		return err

@@ -60,8 +60,8 @@ func (c *checkpointCache) get(key string) keyedCheckpoint {
 	return keyedCheckpoint{}
 }
 
-// serveCheckpoint serves wire.TreeCheckpoint.
-func (s *Server) serveCheckpoint(w http.ResponseWriter, key string) error {
+// serveCopyCheckpoint serves wire.TreeCheckpoint.
+func (s *Server) serveCopyCheckpoint(w http.ResponseWriter, key string) error {
 	n, err := s.copies.beginAttempt(key, func() {}) // waits for the previous attempt's last flush
 	if err != nil {
 		return newStatusError(http.StatusTooManyRequests, wire.CodeBusy, err.Error())

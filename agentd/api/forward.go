@@ -93,7 +93,7 @@ func dialForwardTarget(ctx context.Context, f *files.Files, scope, to string) (n
 
 	var d net.Dialer
 	if strings.HasPrefix(to, "~/") || strings.HasPrefix(to, "/") {
-		at, release, err := f.SocketPath(to)
+		at, release, err := f.ResolveSocketForDial(to)
 		if err != nil {
 			return nil, err
 		}

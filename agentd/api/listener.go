@@ -217,8 +217,8 @@ func (l *Listener) popInheritedConn() net.Conn {
 	return c
 }
 
-// waitIdle waits until no request is being read or answered, or until the given time has passed.
-func (l *Listener) waitIdle(timeout time.Duration) {
+// waitForActiveRequests waits until no request is being read or answered, or until the given time has passed.
+func (l *Listener) waitForActiveRequests(timeout time.Duration) {
 	busy := func() bool { return slices.ContainsFunc(l.conns(), (*limitedConn).isNewOrActive) }
 	for end := time.Now().Add(timeout); busy() && time.Now().Before(end); {
 		time.Sleep(2 * time.Millisecond)

@@ -19,9 +19,9 @@ const (
 	prepareWriteTimeout = 2 * time.Minute
 )
 
-// withPrepareOutput returns the context for preparing the request's workspace. If the client sent
+// withPrepareScriptOutput returns the context for preparing the request's workspace. If the client sent
 // wire.HeaderPrepareOutput, the prepare script's output is streamed to the client.
-func withPrepareOutput(w http.ResponseWriter, r *http.Request) context.Context {
+func withPrepareScriptOutput(w http.ResponseWriter, r *http.Request) context.Context {
 	if r.Header.Get(wire.HeaderPrepareOutput) == "" {
 		return r.Context()
 	}

@@ -37,7 +37,7 @@ func Serve(ctx context.Context, srv *HTTP, l *Listener, handOver func() bool) {
 			srv.endStreams()
 			// Shutdown drops requests that have not been read completely, so wait for those requests first.
 			srv.SetKeepAlivesEnabled(false)
-			l.waitIdle(grace)
+			l.waitForActiveRequests(grace)
 		}
 
 		sctx, cancel := context.WithTimeout(context.Background(), grace)

@@ -104,7 +104,7 @@ func (s *Server) createSession(w http.ResponseWriter, r *http.Request) error {
 	leave := func() {}
 	if req.Workspace != "" {
 		var err error
-		if leave, err = s.enterWorkspace(withPrepareOutput(w, r), &req); err != nil {
+		if leave, err = s.prepareSessionWorkspace(withPrepareScriptOutput(w, r), &req); err != nil {
 			return err
 		}
 		defer leave()
@@ -242,7 +242,7 @@ func (s *Server) streamSession(w http.ResponseWriter, r *http.Request) error {
 		return sessionStatusError(err)
 	}
 
-	s.recordAttach(r, id)
+	s.recordOtherUserAttach(r, id)
 	return s.upgradeToStream(w, r, id, host, nil)
 }
 

@@ -15,8 +15,8 @@ const (
 	eventBatchBytes = 64 << 10
 )
 
-// serveWatch streams the changes of a file or directory until the client disconnects.
-func (s *Server) serveWatch(w http.ResponseWriter, r *http.Request) error {
+// streamFileChanges streams the changes of a file or directory until the client disconnects.
+func (s *Server) streamFileChanges(w http.ResponseWriter, r *http.Request) error {
 	q := r.URL.Query()
 	f, release, err := s.filesForToken(r)
 	if err != nil {

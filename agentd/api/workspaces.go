@@ -14,7 +14,7 @@ func (s *Server) listWorkspaces(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 
-	running, err := s.Sessions.RunningByWorkspace()
+	running, err := s.Sessions.CountRunningByWorkspace()
 	if err != nil {
 		return err
 	}
@@ -93,7 +93,7 @@ func (s *Server) deleteKeptWorkspace(w http.ResponseWriter, r *http.Request, kep
 	return writeJSON(w, wire.WorkspaceRemoved{Schema: wire.SchemaWorkspace, Name: keptName})
 }
 
-func (s *Server) cleanWorkspace(w http.ResponseWriter, r *http.Request) error {
+func (s *Server) runWorkspaceCleanup(w http.ResponseWriter, r *http.Request) error {
 	var req wire.RemoveWorkspaceRequest
 	if err := decodeJSONBody(w, r, &req); err != nil {
 		return err
@@ -116,13 +116,13 @@ func (s *Server) listUnsavedWork(w http.ResponseWriter, r *http.Request) error {
 }
 
 func (s *Server) countRunningSessions(workspace string) (int, error) {
-	n, err := s.Sessions.RunningByWorkspace()
+	n, err := s.Sessions.CountRunningByWorkspace()
 	return n[workspace], err
 }
 
-// enterWorkspace prepares the workspace of a request, and sets the request's directory and
+// prepareSessionWorkspace prepares the workspace of a request, and sets the request's directory and
 // environment accordingly. The caller must call leave() after the session has been created.
-func (s *Server) enterWorkspace(ctx context.Context, req *wire.SessionRequest) (leave func(), err error) {
+func (s *Server) prepareSessionWorkspace(ctx context.Context, req *wire.SessionRequest) (leave func(), err error) {
 	started := func() bool { // true if an earlier request has already started this session
 		_, err := s.Sessions.WorkspaceOf(req.ID)
 		return err == nil

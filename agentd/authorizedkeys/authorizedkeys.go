@@ -34,9 +34,9 @@ const (
 // Path returns sshd's default file for an account.
 func Path(home string) string { return filepath.Join(home, ".ssh", "authorized_keys") }
 
-// AdjustListForSudo returns the list for SyncTeamBlock. It asks for no new block if people reach the agent in "data" through sudo, because
+// SuppressBlockIfSudo returns the list for SyncTeamBlock. It asks for no new block if people reach the agent in "data" through sudo, because
 // the block would let them log in as root.
-func AdjustListForSudo(data string, list signerfile.TeamList) signerfile.TeamList {
+func SuppressBlockIfSudo(data string, list signerfile.TeamList) signerfile.TeamList {
 	if IsReachedViaSudo(data) {
 		list.SyncAuthorizedKeys = false
 	}

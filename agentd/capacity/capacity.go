@@ -38,9 +38,9 @@ type Monitor struct {
 	measureRequested, workStarted chan struct{}
 	last                          atomic.Pointer[wire.Capacity]
 
-	mu                sync.Mutex // held during a measurement, so that an older result never replaces a newer one
-	lastFloorsCrossed belowFloors
-	floorNotifiedAt   time.Time
+	mu                 sync.Mutex // held during a measurement, so that an older result never replaces a newer one
+	lastNotifiedFloors belowFloors
+	floorNotifiedAt    time.Time
 }
 
 // Init must be called before any other method.
@@ -102,15 +102,15 @@ func (r *Monitor) MeasureNow() {
 
 	before, below := r.LastRounded(), floorsBelow(c)
 	if before == nil {
-		before, r.lastFloorsCrossed = &wire.Capacity{}, below
+		before, r.lastNotifiedFloors = &wire.Capacity{}, below
 	}
 
 	c.Load = roundLoadSticky(before.Load, c.Load)
 	c.MemoryBytes = roundBytesSticky(before.MemoryBytes, c.MemoryBytes)
 	c.DiskBytes = roundBytesSticky(before.DiskBytes, c.DiskBytes)
 	r.last.Store(&c)
-	if below != r.lastFloorsCrossed && time.Since(r.floorNotifiedAt) >= minFloorNotifyInterval {
-		r.lastFloorsCrossed, r.floorNotifiedAt = below, time.Now()
+	if below != r.lastNotifiedFloors && time.Since(r.floorNotifiedAt) >= minFloorNotifyInterval {
+		r.lastNotifiedFloors, r.floorNotifiedAt = below, time.Now()
 		r.OnFloorCrossed()
 	}
 }

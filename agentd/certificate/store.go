@@ -169,8 +169,8 @@ func (s *Store) NeedsRenewal(h *KeyPair, now time.Time, plane string) bool {
 	return unusable || notYetValid || !now.Before(renewAt)
 }
 
-// MarkConnectionTested records that a test connection with the staged key h has succeeded.
-func (s *Store) MarkConnectionTested(h *KeyPair) {
+// MarkStagedKeyWorking records that a test connection with the staged key h has succeeded.
+func (s *Store) MarkStagedKeyWorking(h *KeyPair) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.testedNextKey = h
@@ -314,10 +314,10 @@ func (s *Store) CopyCurrentToLasting() error {
 // token.
 func (s *Store) RetireCurrent() error { return s.lockAndRetire(current) }
 
-// AbandonNext stops using the staged key, for example after the plane has refused to certify it. It renames
-// certificate.next to certificate.previous. If certificate.previous already exists, AbandonNext deletes the staged
+// RetireStagedKey stops using the staged key, for example after the plane has refused to certify it. It renames
+// certificate.next to certificate.previous. If certificate.previous already exists, RetireStagedKey deletes the staged
 // key instead, because the older key may be the only one that the plane knows.
-func (s *Store) AbandonNext() error { return s.lockAndRetire(next) }
+func (s *Store) RetireStagedKey() error { return s.lockAndRetire(next) }
 
 func (s *Store) lockAndRetire(i slot) error {
 	s.ioMu.Lock()

@@ -10,9 +10,9 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// postponeForCertificate is called instead of a check-in when the machine has no valid certificate to
+// postponeUntilCertRenewed is called instead of a check-in when the machine has no valid certificate to
 // present. It makes the worker request one, and the worker then triggers the check-in.
-func (l *Loop) postponeForCertificate() {
+func (l *Loop) postponeUntilCertRenewed() {
 	trySignal(l.wakeWorker)
 	l.lastCheckInURL = l.planeURL
 	now := l.Now()
@@ -51,7 +51,7 @@ func (l *Loop) recordClockProblem(err error) {
 func (l *Loop) recordUnauthorized() (deleted bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.unauthorizedCheckIn = true
+	l.mustRefetchGateToken = true
 	l.readmission.unauthorizedCheckIns++
 	trySignal(l.wakeWorker)
 	return l.gateFetchSawDeletion
@@ -121,8 +121,8 @@ func (l *Loop) handleCheckInFailure(cred credential.Credential, err error, now t
 	return l.pacer.delayAfterFailure()
 }
 
-// recordOffsetAndRequests records the clock offset and the open requests (R16) from the plane's answer.
-func (l *Loop) recordOffsetAndRequests(a *wire.CheckAnswer, now time.Time, took time.Duration) {
+// recordAcceptedAnswer records the clock offset and the open requests (R16) from the plane's answer.
+func (l *Loop) recordAcceptedAnswer(a *wire.CheckAnswer, now time.Time, took time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.lastAcceptedAt, l.elapsedAtLastAccept = now, l.Clock.Elapsed()

@@ -249,7 +249,7 @@ func TestPreviousPlaneGetsTokenOnlyForAMonth(t *testing.T) { // R26
 				return &fake{}, nil
 			}}
 
-			l.seekAtPreviousPlane(t.Context())
+			l.applyPreviousPlaneStatement(t.Context())
 			return asked
 		}
 

@@ -82,7 +82,7 @@ func (l *Loop) stageAndTestKey(ctx context.Context, through PlaneClient, request
 	}
 
 	l.setCertificateProblem("")
-	r.Certs.MarkConnectionTested(h)
+	r.Certs.MarkStagedKeyWorking(h)
 	return true, nil
 }
 
@@ -124,7 +124,7 @@ func (l *Loop) renewCertificateFor(ctx context.Context, client PlaneClient, h *c
 	}
 
 	if n := r.Certs.StagedKey(); n.HasSameKey(h) {
-		r.Certs.MarkConnectionTested(n)
+		r.Certs.MarkStagedKeyWorking(n)
 	}
 
 	l.mu.Lock()
@@ -182,7 +182,7 @@ func (l *Loop) obtainCertificateAt(ctx context.Context, through PlaneClient, cre
 			l.mu.Unlock()
 			l.CheckInSoon()
 		case no.HTTPStatus == 409 && h.HasSameKey(r.Certs.StagedKey()):
-			return errors.Join(err, r.Certs.AbandonNext()) // the plane has already replaced this key
+			return errors.Join(err, r.Certs.RetireStagedKey()) // the plane has already replaced this key
 		}
 	}
 	if err != nil {

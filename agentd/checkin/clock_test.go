@@ -159,13 +159,13 @@ func TestClockProblemLastsUntilPlaneAnswers(t *testing.T) { // R22, R27, R30
 func TestClockStepDoesNotMakeConfirmationFresh(t *testing.T) {
 	p := &fake{answer: ok(60)}
 	onHost(t, p, func(h *host, l *Loop) {
-		if !l.HasRecentCheckIn() {
+		if !l.WasRecentlyAccepted() {
 			t.Fatal("a confirmation from just now is not fresh")
 		}
 		p.set(refuse(plane.Refusal{Message: "out"}))
 		h.change(func() { h.ahead = -87600 * time.Hour })
 		time.Sleep(10 * time.Minute)
-		if l.HasRecentCheckIn() {
+		if l.WasRecentlyAccepted() {
 			t.Error("an old confirmation counts as fresh")
 		}
 	})
@@ -216,7 +216,7 @@ func TestFalsePlaneTimeRunsProbesAtMostOnceAMinute(t *testing.T) {
 
 func TestPlaneTimeOutlastsSettingOfClock(t *testing.T) { // R37
 	onHost(t, &fake{answer: ok(3600)}, func(h *host, l *Loop) {
-		l.recordOffsetAndRequests(&wire.CheckAnswer{PlaneTime: time.Now().Add(time.Hour)}, l.Now(), 0)
+		l.recordAcceptedAnswer(&wire.CheckAnswer{PlaneTime: time.Now().Add(time.Hour)}, l.Now(), 0)
 		h.change(func() { h.ahead, h.asleep = 1000*time.Hour, time.Minute })
 		if now, known := l.PlaneNow(); !known || time.Until(now) != time.Hour+time.Minute {
 			t.Errorf("the plane's time is %v, known %t", now, known)

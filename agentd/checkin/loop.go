@@ -79,7 +79,7 @@ type Loop struct {
 	Clock *clock.Watcher
 	Now   func() time.Time // reads the wall clock; defaults to the time from Clock, or to time.Now
 
-	instanceID       string
+	agentRunID       string
 	checkInRequested chan struct{}
 	wakeWorker       chan struct{}
 	reload           chan struct{}
@@ -87,7 +87,7 @@ type Loop struct {
 
 	// Only Run's goroutine uses these fields.
 	seq                  uint64
-	lastPlaneMark        string
+	lastEchoMark         string
 	bearerClient         PlaneClient
 	clientGateVersion    int64  // gate token version that l.client presents
 	planeURL             string // plane URL that l.client uses
@@ -98,39 +98,39 @@ type Loop struct {
 	firstRevokedAnswerAt time.Time // when the plane first answered `revoked`
 	recheckDeletionAt    time.Time // when a deleted machine next asks the plane to confirm the deletion
 
-	mu                    sync.Mutex
-	lastResult            wire.LastCheckIn
-	elapsedAtLastCheckIn  time.Duration // Clock.Elapsed at the last check-in; setting the clock does not change it
-	elapsedAtInit         time.Duration // Clock.Elapsed at Init
-	lastAcceptedAt        time.Time
-	elapsedAtLastAccept   time.Duration // Clock.Elapsed at the last accepted check-in
-	clockProblem          string        // the result of ClockProblem
-	clockOffset           *time.Duration
-	lastPlaneTime         time.Time     // the plane's clock at its last answer
-	elapsedAtPlaneTime    time.Duration // Clock.Elapsed at that answer
-	lastNotifiedOffset    time.Duration // the offset when OnClockOffsetChange was last called
-	elapsedAtOffsetNotice time.Duration // Clock.Elapsed when OnClockOffsetChange was last called
-	clockWasSet           bool          // the machine's clock has been set since OnClockOffsetChange was last called
-	openPlaneRequests     wire.Requests
-	wantGateVersion       int64                 // version of the gate token that the plane wants machines to use
-	wantSettingVersions   map[string]int64      // for each kind of material, the version that the plane wants machines to use
-	unansweredCount       int                   // check-ins in a row without an answer
-	mustAskPreviousPlane  bool                  // the worker must ask the previous plane for newer signed statements
-	mustSeekStatement     bool                  // a check-in was refused, so the worker must look for a newer signed statement
-	acceptedCredential    credential.Credential // credential that the last accepted check-in presented
-	unauthorizedCheckIn   bool                  // a check-in was refused, possibly because of the gate token
-	gateFetchSawDeletion  bool                  // a request for the gate token revealed that this machine was deleted
-	readmission           readmissionBackoff
-	workerClient          PlaneClient
-	stoppedAsDeleted      bool // the machine was deleted: no check-ins until recheckDeletionAt
-	acceptedAfterDeletion bool // the plane accepted a check-in although this machine is marked as deleted
+	mu                      sync.Mutex
+	lastResult              wire.LastCheckIn
+	elapsedAtLastCheckIn    time.Duration // Clock.Elapsed at the last check-in; setting the clock does not change it
+	elapsedAtInit           time.Duration // Clock.Elapsed at Init
+	lastAcceptedAt          time.Time
+	elapsedAtLastAccept     time.Duration // Clock.Elapsed at the last accepted check-in
+	clockProblem            string        // the result of ClockProblem
+	clockOffset             *time.Duration
+	lastPlaneTime           time.Time     // the plane's clock at its last answer
+	elapsedAtPlaneTime      time.Duration // Clock.Elapsed at that answer
+	lastNotifiedOffset      time.Duration // the offset when OnClockOffsetChange was last called
+	elapsedAtOffsetNotice   time.Duration // Clock.Elapsed when OnClockOffsetChange was last called
+	clockWasSet             bool          // the machine's clock has been set since OnClockOffsetChange was last called
+	openPlaneRequests       wire.Requests
+	wantGateVersion         int64                 // version of the gate token that the plane wants machines to use
+	wantSettingVersions     map[string]int64      // for each kind of material, the version that the plane wants machines to use
+	unansweredCount         int                   // check-ins in a row without an answer
+	mustAskPreviousPlane    bool                  // the worker must ask the previous plane for newer signed statements
+	mustFetchNewerStatement bool                  // a check-in was refused, so the worker must look for a newer signed statement
+	acceptedCredential      credential.Credential // credential that the last accepted check-in presented
+	mustRefetchGateToken    bool                  // a check-in was refused, possibly because of the gate token
+	gateFetchSawDeletion    bool                  // a request for the gate token revealed that this machine was deleted
+	readmission             readmissionBackoff
+	workerClient            PlaneClient
+	stoppedAsDeleted        bool // the machine was deleted: no check-ins until recheckDeletionAt
+	acceptedAfterDeletion   bool // the plane accepted a check-in although this machine is marked as deleted
 }
 
 // Init prepares the loop. It must be called before any other method.
 func (l *Loop) Init() {
 	var b [10]byte
 	rand.Read(b[:])
-	l.instanceID = strings.ToLower(base32.StdEncoding.EncodeToString(b[:]))
+	l.agentRunID = strings.ToLower(base32.StdEncoding.EncodeToString(b[:]))
 	l.checkInRequested, l.wakeWorker, l.reload, l.redial = make(chan struct{}, 1), make(chan struct{}, 1), make(chan struct{}, 1), make(chan struct{}, 1)
 	l.pacer = newPacer()
 
@@ -198,8 +198,8 @@ func (l *Loop) IsFirstCheckInPending() bool {
 	return l.lastResult.At.IsZero() && l.Clock.Elapsed()-l.elapsedAtInit < firstCheckInWindow
 }
 
-// HasRecentCheckIn reports whether the plane has accepted a check-in within the last two intervals plus 20 seconds.
-func (l *Loop) HasRecentCheckIn() bool {
+// WasRecentlyAccepted reports whether the plane has accepted a check-in within the last two intervals plus 20 seconds.
+func (l *Loop) WasRecentlyAccepted() bool {
 	age, ok := l.LastAcceptedAge()
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -240,7 +240,7 @@ func (l *Loop) Run(ctx context.Context) {
 
 	wg.Go(func() { l.runFollowUpWorker(wctx) })
 	l.dueAt = l.Now()
-	l.initFromStore()
+	l.resetClientAndDeletion()
 
 	for {
 		if !l.waitUntilDue(ctx) {
@@ -257,7 +257,7 @@ func (l *Loop) Run(ctx context.Context) {
 		if a, ok := l.chooseAuth(cred); ok {
 			l.checkIn(ctx, a)
 		} else {
-			l.postponeForCertificate()
+			l.postponeUntilCertRenewed()
 		}
 	}
 }
@@ -308,7 +308,7 @@ func (l *Loop) waitUntilDue(ctx context.Context) bool {
 		case <-l.checkInRequested:
 			l.dueAt, l.pacer.waitWasCutShort = now, true
 		case <-l.reload:
-			l.initFromStore()
+			l.resetClientAndDeletion()
 			l.pacer.consecutiveFailures, l.firstRevokedAnswerAt = 0, time.Time{}
 			l.dueAt = now
 		case <-l.redial:
@@ -320,8 +320,8 @@ func (l *Loop) waitUntilDue(ctx context.Context) bool {
 	}
 }
 
-// initFromStore sets up the loop's state. Call it each time Credentials has read the credential files.
-func (l *Loop) initFromStore() {
+// resetClientAndDeletion sets up the loop's state. Call it each time Credentials has read the credential files.
+func (l *Loop) resetClientAndDeletion() {
 	l.reopenClient()
 	l.mu.Lock()
 	l.stoppedAsDeleted = l.Credentials.Status().Revoked
@@ -414,14 +414,14 @@ func (l *Loop) checkIn(ctx context.Context, a checkInAuth) {
 	switch {
 	case err == nil:
 		l.firstRevokedAnswerAt = time.Time{}
-		l.lastPlaneMark = answer.EchoMark
+		l.lastEchoMark = answer.EchoMark
 		wait = l.pacer.delayAfterSuccess(answer, l.Credentials.UpdateTestLabMode(answer.TestIntervalFloorS > 0))
-		l.recordAccepted(a, answer.CredentialGeneration, now)
+		l.recordAcceptedAuth(a, answer.CredentialGeneration, now)
 		l.Credentials.MarkGateAccepted(l.clientGateVersion)
-		l.recordOffsetAndRequests(answer, now, time.Since(began))
+		l.recordAcceptedAnswer(answer, now, time.Since(began))
 
 		l.mu.Lock()
-		l.acceptedCredential, l.wantGateVersion, l.wantSettingVersions, l.unauthorizedCheckIn, l.gateFetchSawDeletion = a.bearer, answer.WantMaterialVersions[wire.MaterialGate], answer.WantMaterialVersions, false, false
+		l.acceptedCredential, l.wantGateVersion, l.wantSettingVersions, l.mustRefetchGateToken, l.gateFetchSawDeletion = a.bearer, answer.WantMaterialVersions[wire.MaterialGate], answer.WantMaterialVersions, false, false
 		l.readmission = readmissionBackoff{}
 		l.acceptedAfterDeletion = l.acceptedAfterDeletion || l.Credentials.Status().Revoked
 		l.mu.Unlock()
@@ -449,7 +449,7 @@ func (l *Loop) checkIn(ctx context.Context, a checkInAuth) {
 var errCertificateExpired = errors.New("the client certificate has expired; requesting another one")
 
 func (l *Loop) header() wire.CheckInHeader {
-	return wire.CheckInHeader{AgentRunID: l.instanceID, Seq: l.seq, LastMark: l.lastPlaneMark, MachineTime: l.Now()}
+	return wire.CheckInHeader{AgentRunID: l.agentRunID, Seq: l.seq, LastMark: l.lastEchoMark, MachineTime: l.Now()}
 }
 
 // skewThreshold is how far the clock offset must move before OnClockOffsetChange is called. Smaller changes are usually

@@ -41,8 +41,8 @@ func (l *Loop) countUnanswered(err error) {
 func (l *Loop) applyPlaneStatements(ctx context.Context, client PlaneClient) {
 	l.mu.Lock()
 	f, ok := l.mtlsClientOr(client).(credential.MaterialFetcher)
-	cred, want, seekStatement, askPrevious := l.acceptedCredential, l.wantSettingVersions, l.mustSeekStatement, l.mustAskPreviousPlane
-	l.mustSeekStatement, l.mustAskPreviousPlane = false, false
+	cred, want, seekStatement, askPrevious := l.acceptedCredential, l.wantSettingVersions, l.mustFetchNewerStatement, l.mustAskPreviousPlane
+	l.mustFetchNewerStatement, l.mustAskPreviousPlane = false, false
 	l.mu.Unlock()
 
 	ctx, cancel := context.WithTimeout(ctx, followUpTimeout)
@@ -52,7 +52,7 @@ func (l *Loop) applyPlaneStatements(ctx context.Context, client PlaneClient) {
 	var err error
 	switch {
 	case askPrevious:
-		moved, err = l.seekAtPreviousPlane(ctx)
+		moved, err = l.applyPreviousPlaneStatement(ctx)
 	case !ok:
 		return
 	case seekStatement:
@@ -77,9 +77,9 @@ func (l *Loop) applyPlaneStatements(ctx context.Context, client PlaneClient) {
 	}
 }
 
-// seekAtPreviousPlane requests newer signed statements from the previous plane, because the current
+// applyPreviousPlaneStatement requests newer signed statements from the previous plane, because the current
 // plane does not answer.
-func (l *Loop) seekAtPreviousPlane(ctx context.Context) (moved bool, err error) {
+func (l *Loop) applyPreviousPlaneStatement(ctx context.Context) (moved bool, err error) {
 	before := l.Credentials.PreviousPlane()
 	if before == nil {
 		return false, nil
@@ -99,7 +99,7 @@ func (l *Loop) seekAtPreviousPlane(ctx context.Context) (moved bool, err error) 
 	defer each.close()
 
 	each.bearerOnlyIfRejected = true
-	return l.Credentials.ApplyStatementFromPrevious(ctx, each, l.testNewPlane)
+	return l.Credentials.ApplyPreviousPlaneStatement(ctx, each, l.testNewPlane)
 }
 
 // acceptedOrPresentedKey returns the certificate that the plane has last accepted, or else the one that the machine would present. It

@@ -223,9 +223,9 @@ func (l *Loop) acceptedKeyPair() *certificate.KeyPair {
 	return nil
 }
 
-// recordAccepted records that the plane accepted a check-in with the given certificate or bearer token. `generation` is
+// recordAcceptedAuth records that the plane accepted a check-in with the given certificate or bearer token. `generation` is
 // the bearer token's current generation, according to the plane.
-func (l *Loop) recordAccepted(a checkInAuth, generation int64, now time.Time) {
+func (l *Loop) recordAcceptedAuth(a checkInAuth, generation int64, now time.Time) {
 	if a.keyPair == nil {
 		l.Credentials.MarkAccepted(a.bearer, now)
 	} else {
@@ -351,9 +351,9 @@ func (l *Loop) renewSoon() {
 	trySignal(l.wakeWorker)
 }
 
-// advanceRotation is called by the worker. It continues a rotation after an accepted check-in,
+// rotateOrRenewCredential is called by the worker. It continues a rotation after an accepted check-in,
 // and requests a certificate after a refusal.
-func (l *Loop) advanceRotation(ctx context.Context, client PlaneClient, req wire.Requests) (moved bool, err error) {
+func (l *Loop) rotateOrRenewCredential(ctx context.Context, client PlaneClient, req wire.Requests) (moved bool, err error) {
 	r := l.MutualTLS
 	if r == nil {
 		return l.Credentials.AdvanceRotation(ctx, client, req.RotateRequestedAt)
@@ -395,7 +395,7 @@ func (l *Loop) rotateAfterBearerCheckIn(ctx context.Context, client PlaneClient,
 	}
 
 	if h := certs.StagedKey(); h != nil && !wantsMTLS {
-		if err := certs.AbandonNext(); err != nil {
+		if err := certs.RetireStagedKey(); err != nil {
 			return false, err
 		}
 	}

@@ -31,7 +31,7 @@ func (l *Loop) switchToBearerIfOffered(ctx context.Context, client PlaneClient) 
 		return false, nil
 	}
 
-	if moved, err = l.Credentials.RotateAfterRenewal(ctx, bearerSwitchRotator{via, offer}, offer.tokenGeneration, offer.requestedAt); moved {
+	if moved, err = l.Credentials.RotateAfterCertRenewal(ctx, bearerSwitchRotator{via, offer}, offer.tokenGeneration, offer.requestedAt); moved {
 		l.mu.Lock()
 		r.switchingToBearer = true
 		l.mu.Unlock()

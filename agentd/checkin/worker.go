@@ -8,9 +8,9 @@ import (
 	"fleet.example/fleet/agentd/plane"
 )
 
-// advanceGateToken continues a rotation of the gate token after an accepted check-in. After a refused check-in, it finds out
+// syncGateToken continues a rotation of the gate token after an accepted check-in. After a refused check-in, it finds out
 // whether an outdated gate token caused the refusal.
-func (l *Loop) advanceGateToken(ctx context.Context, client PlaneClient) {
+func (l *Loop) syncGateToken(ctx context.Context, client PlaneClient) {
 	l.mu.Lock()
 	f, ok := l.mtlsClientOr(client).(credential.MaterialFetcher)
 	l.mu.Unlock()
@@ -20,8 +20,8 @@ func (l *Loop) advanceGateToken(ctx context.Context, client PlaneClient) {
 	}
 
 	l.mu.Lock()
-	cred, want, unauthorizedCheckIn := l.acceptedCredential, l.wantGateVersion, l.unauthorizedCheckIn
-	l.unauthorizedCheckIn = false
+	cred, want, unauthorizedCheckIn := l.acceptedCredential, l.wantGateVersion, l.mustRefetchGateToken
+	l.mustRefetchGateToken = false
 	l.mu.Unlock()
 
 	ctx, cancel := context.WithTimeout(ctx, followUpTimeout)
@@ -31,7 +31,7 @@ func (l *Loop) advanceGateToken(ctx context.Context, client PlaneClient) {
 	var err error
 
 	l.mu.Lock()
-	l.mustSeekStatement = unauthorizedCheckIn
+	l.mustFetchNewerStatement = unauthorizedCheckIn
 	l.mu.Unlock()
 
 	if unauthorizedCheckIn {
@@ -100,11 +100,11 @@ func (l *Loop) runFollowUpWorker(ctx context.Context) {
 		}
 
 		if client != nil {
-			l.advanceGateToken(ctx, client)
+			l.syncGateToken(ctx, client)
 			l.applyPlaneStatements(ctx, client)
 			l.askForReadmission(ctx, client)
 			wctx, cancel := context.WithTimeout(ctx, followUpTimeout)
-			moved, err := l.advanceRotation(wctx, client, requests)
+			moved, err := l.rotateOrRenewCredential(wctx, client, requests)
 			cancel()
 			if l.OnFollowUpDone != nil {
 				l.OnFollowUpDone()

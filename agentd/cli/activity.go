@@ -14,9 +14,9 @@ import (
 	"fleet.example/fleet/core/system/agentpath"
 )
 
-// activityRecordFor returns the activity record, and a context with the person who runs this command. These commands write the
+// actorContextAndRecorder returns the activity record, and a context with the person who runs this command. These commands write the
 // record themselves, because they also work while the agent does not run.
-func activityRecordFor(ctx context.Context, c *command.Call, d agentpath.Dirs) (context.Context, *activitylog.Recorder) {
+func actorContextAndRecorder(ctx context.Context, c *command.Call, d agentpath.Dirs) (context.Context, *activitylog.Recorder) {
 	var dir syscall.Stat_t
 	if syscall.Stat(d.Data, &dir) != nil || int(dir.Uid) != os.Geteuid() {
 		return ctx, nil // the agent could not write a file that root has created
@@ -38,7 +38,7 @@ func trackSignerChanges(ctx context.Context, c *command.Call, d agentpath.Dirs) 
 	before, _ := signers.ListReadable(d.Data) // the change reports a damaged file
 	return func() {
 		after, _ := signers.ListReadable(d.Data)
-		acting, record := activityRecordFor(ctx, c, d)
+		acting, record := actorContextAndRecorder(ctx, c, d)
 		record.AddSignerChanges(acting, before, after)
 		requestSignerReport(ctx, d)
 	}

@@ -230,7 +230,7 @@ func printReadiness(w *command.Text, s wire.AgentStatus) {
 func statusFromDisk(d agentpath.Dirs, version string) wire.AgentStatus {
 	st := credential.Open(credential.Dir(d.Data)).Status()
 	s := wire.AgentStatus{Schema: wire.SchemaAgent, State: "absent", StopLatched: stopfile.StopLatch(d).IsSet(), Machine: st.MachineID,
-		Version: artifactVersion(version), PlaneURL: st.PlaneURL, CredentialState: st.State, CredentialGeneration: st.Generation, Blockers: []wire.Blocker{},
+		Version: ownArtifactVersion(version), PlaneURL: st.PlaneURL, CredentialState: st.State, CredentialGeneration: st.Generation, Blockers: []wire.Blocker{},
 		DataDir: d.Data, SocketPath: filepath.Join(d.Runtime, agentpath.AgentSocket)}
 	if stopfile.DrainLatch(d).IsSet() {
 		s.Draining = true

@@ -93,9 +93,9 @@ func makeDataDir(data string) error {
 	return nil
 }
 
-// artifactVersion returns the version of the artifact that this program came in. Updates compare that version, and it
+// ownArtifactVersion returns the version of the artifact that this program came in. Updates compare that version, and it
 // can differ from the one that the program was built with. Outside an artifact, the result is "built".
-func artifactVersion(built string) string {
+func ownArtifactVersion(built string) string {
 	exe, err := os.Executable()
 	if err == nil {
 		exe, err = filepath.EvalSymlinks(exe)

@@ -163,7 +163,7 @@ func runEnroll(ctx context.Context, c *command.Call, opts enrollOptions, version
 		return err
 	}
 
-	bundle, err := e.verifyBundle()
+	bundle, err := e.verifyOwnBundle()
 	if err != nil {
 		return err
 	}
@@ -196,11 +196,11 @@ func runEnroll(ctx context.Context, c *command.Call, opts enrollOptions, version
 		}
 	}
 
-	if err := e.refuseOtherAdmission(machine); err != nil {
+	if err := e.checkAdmissionMatchesID(machine); err != nil {
 		return err
 	}
 
-	signers, err := e.readSigners(machine != "")
+	signers, err := e.readSignersFromFlags(machine != "")
 	if err != nil {
 		return err
 	}
@@ -274,8 +274,8 @@ func (e *enrollment) artifactSignersPath() string {
 	return cmp.Or(e.opts.artifactSignersFile, filepath.Join(e.dirs.Data, enroll.ArtifactSignersFile))
 }
 
-// verifyBundle verifies the artifact that this program is part of.
-func (e *enrollment) verifyBundle() (*enroll.Bundle, error) {
+// verifyOwnBundle verifies the artifact that this program is part of.
+func (e *enrollment) verifyOwnBundle() (*enroll.Bundle, error) {
 	file := e.artifactSignersPath()
 	b, err := artifact.ReadFileLimited(file, maxKeyFile)
 	if errors.Is(err, fs.ErrNotExist) && !e.opts.artifactSignersSet {
@@ -354,7 +354,7 @@ func (e *enrollment) ensureAdmitted(ctx context.Context, roots string, signers [
 	if err := e.writeSigners(ctx, signers); err != nil {
 		return err
 	}
-	if err := e.installCredential(ctx, creds, got.credential, e.opts.replaceOtherPlane || machine != ""); err != nil {
+	if err := e.installCredentialAndGate(ctx, creds, got.credential, e.opts.replaceOtherPlane || machine != ""); err != nil {
 		return err
 	}
 

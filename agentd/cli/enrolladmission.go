@@ -66,8 +66,8 @@ func makePrivate(file string) {
 	}
 }
 
-// refuseOtherAdmission returns an error if the machine is admitted, and the admission file is for another one.
-func (e *enrollment) refuseOtherAdmission(machine string) error {
+// checkAdmissionMatchesID returns an error if the machine is admitted, and the admission file is for another one.
+func (e *enrollment) checkAdmissionMatchesID(machine string) error {
 	if e.admission == nil || machine == "" || machine == e.admission.MachineID {
 		return nil
 	}

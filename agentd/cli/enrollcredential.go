@@ -11,9 +11,9 @@ import (
 
 const fetchGateTimeout = 15 * time.Second
 
-// installCredential stores a new credential. A join token opens no check-in, so the machine drops it and fetches the gate
+// installCredentialAndGate stores a new credential. A join token opens no check-in, so the machine drops it and fetches the gate
 // token. That request can be the first use of the credential, which must therefore be on the disk before.
-func (e *enrollment) installCredential(ctx context.Context, creds *credential.Store, doc *wire.Credential, replace bool) error {
+func (e *enrollment) installCredentialAndGate(ctx context.Context, creds *credential.Store, doc *wire.Credential, replace bool) error {
 	hadJoinToken := doc.GateToken != nil && wire.IsJoinToken(doc.GateToken.Value)
 	if hadJoinToken {
 		doc.GateToken = nil

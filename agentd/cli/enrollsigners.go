@@ -13,10 +13,10 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// readSigners returns the keys from the --signers file, or nil if no file is
+// readSignersFromFlags returns the keys from the --signers file, or nil if no file is
 // given. A machine that is not admitted yet falls back to --initial-signers. An admitted machine ignores
 // --initial-signers, so that rerunning a bundle cannot undo later changes to the signers.
-func (e *enrollment) readSigners(admitted bool) ([]wire.Signer, error) {
+func (e *enrollment) readSignersFromFlags(admitted bool) ([]wire.Signer, error) {
 	flag := "signers"
 	file := e.opts.signersFile
 	if file == "" && !admitted {

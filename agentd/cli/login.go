@@ -78,7 +78,7 @@ func (e *enrollment) saveLoginEnvIfMissing(ctx context.Context) {
 	if kept, _ := login.Load(e.dirs.Data); kept != nil {
 		return
 	}
-	l := login.CaptureGeneralVariables(ctx, e.account.Home, os.Environ())
+	l := login.CaptureAllowlistedEnv(ctx, e.account.Home, os.Environ())
 	l.Env = append(l.Env, wire.Bytes("SHELL="+e.account.Shell))
 	if err := login.Save(e.dirs.Data, l); err != nil {
 		e.Notef("cannot save this shell's umask and environment, so orders will not inherit them: %v", err)

@@ -17,7 +17,7 @@ as an order.`,
 }
 
 func runRollback(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
-	doc, err := runMaintenance(ctx, c, d, "rollback")
+	doc, err := runMaintenanceHelper(ctx, c, d, "rollback")
 	return c.PrintResult(doc, err, func() error {
 		_, err := c.Stdout.Println("rolled back to", cmp.Or(doc.Artifact.Version, doc.Artifact.SHA256))
 		return err

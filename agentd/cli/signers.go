@@ -51,7 +51,7 @@ func signersCommand() *command.Command {
 			signersSyncCommand(),
 			{Name: "show", Summary: "print the team's signed member lists, for fleet team merge", Hidden: true, Run: withDirs(printMemberListChain)},
 			{Name: "pin", Summary: "print the pin of the current member list, for fleet team sync", Hidden: true, Run: withDirs(printMemberListPin)},
-			{Name: "report", Summary: "make the agent report the keys to the plane now", Hidden: true, Run: withDirs(recordInstalledSigners)},
+			{Name: "report", Summary: "make the agent report the keys to the plane now", Hidden: true, Run: withDirs(logAndReportSigners)},
 		}}
 }
 
@@ -145,10 +145,10 @@ func (opts *signersRemoveOptions) run(ctx context.Context, c *command.Call, d ag
 	return cmp.Or(err, errIfRemovalTemporary(ctx, d))
 }
 
-// recordInstalledSigners is for fleet install, which writes the files itself.
-func recordInstalledSigners(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
+// logAndReportSigners is for fleet install, which writes the files itself.
+func logAndReportSigners(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
 	keys, _ := signers.ListReadable(d.Data)
-	acting, record := activityRecordFor(ctx, c, d)
+	acting, record := actorContextAndRecorder(ctx, c, d)
 	for _, key := range keys {
 		record.AddSignerAction(acting, "install", key)
 	}

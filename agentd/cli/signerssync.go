@@ -99,7 +99,7 @@ func printSignerChanges(c *command.Call, verb string, keys []wire.Signer) {
 func syncAuthorizedKeys(data, path string, list signerfile.TeamList) (changed bool, err error) {
 	var result authorizedkeys.SyncResult
 	err = reserve.RetryFreeingSlots(data, func() (err error) {
-		result, err = authorizedkeys.SyncTeamBlock(path, authorizedkeys.AdjustListForSudo(data, list))
+		result, err = authorizedkeys.SyncTeamBlock(path, authorizedkeys.SuppressBlockIfSudo(data, list))
 		return err
 	})
 	if err == nil && len(result.RemainingFormerKeys) > 0 {

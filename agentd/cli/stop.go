@@ -50,7 +50,7 @@ func stopAgent(ctx context.Context, c *command.Call, d agentpath.Dirs, version s
 		return err
 	}
 
-	acting, record := activityRecordFor(ctx, c, d)
+	acting, record := actorContextAndRecorder(ctx, c, d)
 	record.AddAgentStartOrStop(acting, "stop")
 	var s wire.AgentStatus
 	err := newMintClient(d.Runtime).call(ctx, "POST", wire.PathStop, wire.StopRequest{Reason: wire.ReasonPerson}, &s)
@@ -158,7 +158,7 @@ func startAgent(ctx context.Context, c *command.Call, d agentpath.Dirs, opts sta
 	}
 
 	if wasStopped {
-		acting, record := activityRecordFor(ctx, c, d)
+		acting, record := actorContextAndRecorder(ctx, c, d)
 		record.AddAgentStartOrStop(acting, "start")
 	}
 

@@ -90,7 +90,7 @@ func (opts *uninstallOptions) uninstall(ctx context.Context, c *command.Call, d 
 		}
 	}
 
-	doc, err := runMaintenance(ctx, c, d, opts.lostWorkArg(), action)
+	doc, err := runMaintenanceHelper(ctx, c, d, opts.lostWorkArg(), action)
 	if err == nil && asOrder {
 		err = opts.drainAndSpawnUninstall(ctx, d)
 	}
@@ -142,7 +142,7 @@ func (opts *uninstallOptions) finishUninstall(ctx context.Context, c *command.Ca
 		}
 	}
 
-	_, err := runMaintenance(ctx, c, d, opts.lostWorkArg(), "uninstall")
+	_, err := runMaintenanceHelper(ctx, c, d, opts.lostWorkArg(), "uninstall")
 	if _, gone := os.Lstat(d.Data); err == nil || gone != nil {
 		return err
 	}

@@ -19,7 +19,7 @@ import (
 )
 
 type updateOptions struct {
-	trustedKey            string
+	artifactSigningKey    string
 	noDowngrade           bool
 	skipSessionWait       bool
 	overwriteServiceFiles bool
@@ -42,7 +42,7 @@ While sessions are running, the update is deferred (exit code 8). The command ca
 order; its own session does not count. With --now, no session defers the update, and the command
 waits up to 30 minutes for other orders and workspace scripts.`,
 		Flags: command.JSONFlags(false).With(
-			command.String(&opts.trustedKey, "signed-by", "", "trust the public `KEY` for this update, instead of the keys that the machine trusts"),
+			command.String(&opts.artifactSigningKey, "signed-by", "", "trust the public `KEY` for this update, instead of the keys that the machine trusts"),
 			command.Bool(&opts.skipSessionWait, "now", "do not wait for sessions; they keep running"),
 			command.Bool(&opts.noDowngrade, "no-downgrade", "reject a version that is older than the running one"),
 			command.Strings(&opts.allowedPluginLosses.Remove, "remove-plugin", "accept a bundle without the plugin `KIND-NAME`"),
@@ -58,12 +58,12 @@ func (opts *updateOptions) run(ctx context.Context, c *command.Call, d agentpath
 	}
 	args := append(opts.allowedPluginLosses.UpdateFlags(), "--artifact-signers", filepath.Join(d.Data, enroll.ArtifactSignersFile),
 		"--overwrite-service-files="+strconv.FormatBool(opts.overwriteServiceFiles),
-		"--signed-by", opts.trustedKey, "--no-downgrade="+strconv.FormatBool(opts.noDowngrade), "--stay-up", opts.requiredUptime.String(), "update", c.Arg(0))
+		"--signed-by", opts.artifactSigningKey, "--no-downgrade="+strconv.FormatBool(opts.noDowngrade), "--stay-up", opts.requiredUptime.String(), "update", c.Arg(0))
 	if opts.skipSessionWait {
 		args = slices.Insert(args, 0, "--now")
 	}
 
-	doc, err := runMaintenance(ctx, c, d, args...)
+	doc, err := runMaintenanceHelper(ctx, c, d, args...)
 	return c.PrintResult(doc, err, func() error {
 		words := "updated to"
 		if !slices.ContainsFunc(doc.Steps, func(s wire.InstallStep) bool { return s.Name == "restart" }) {
@@ -158,7 +158,7 @@ func (e *enrollment) updateToBundle(ctx context.Context, b *enroll.Bundle) error
 
 	dir := artifact.VersionDir(e.dirs.Data, b.ArtifactID)
 	switchVersion := func() error {
-		_, err := runMaintenanceFrom(ctx, e.Call, e.dirs, dir, "--artifact-signers", e.artifactSignersPath(), "switch", filepath.Join(dir, artifact.ManifestFile))
+		_, err := runMaintenanceHelperIn(ctx, e.Call, e.dirs, dir, "--artifact-signers", e.artifactSignersPath(), "switch", filepath.Join(dir, artifact.ManifestFile))
 		return err
 	}
 
@@ -179,7 +179,7 @@ func (e *enrollment) switchServiceManager(ctx context.Context) error {
 	}
 
 	change := func() error {
-		_, err := runMaintenanceFrom(ctx, e.Call, e.dirs, filepath.Join(e.dirs.Data, agentpath.CurrentLink), "switch-manager", want)
+		_, err := runMaintenanceHelperIn(ctx, e.Call, e.dirs, filepath.Join(e.dirs.Data, agentpath.CurrentLink), "switch-manager", want)
 		return err
 	}
 

@@ -29,17 +29,17 @@ func ContinueThenKill(job StoppingSession, deadline time.Time) {
 	}
 }
 
-// HoldsIgnoredCache remembers that the plane ignores wire.OrderClaim.HoldReason. A machine that cannot start orders must not ask
+// HoldReasonIgnoredCache remembers that the plane ignores wire.OrderClaim.HoldReason. A machine that cannot start orders must not ask
 // such a plane, which would hand it one. The zero value assumes a plane that listens.
 //
 // It serves the planed of 1edeeb83.
-type HoldsIgnoredCache struct{ expiresAt time.Time }
+type HoldReasonIgnoredCache struct{ expiresAt time.Time }
 
 // holdsIgnoredLifetime is how long a plane is taken not to have been updated.
 const holdsIgnoredLifetime = time.Hour
 
 // RecordBatchSupport notes wire.OrderOffer.SupportsBatches of the plane's latest answer.
-func (p *HoldsIgnoredCache) RecordBatchSupport(batches bool) {
+func (p *HoldReasonIgnoredCache) RecordBatchSupport(batches bool) {
 	p.expiresAt = time.Time{}
 	if !batches {
 		p.expiresAt = time.Now().Add(holdsIgnoredLifetime)
@@ -47,4 +47,4 @@ func (p *HoldsIgnoredCache) RecordBatchSupport(batches bool) {
 }
 
 // IsLikelyIgnored reports whether the plane probably still ignores the field.
-func (p *HoldsIgnoredCache) IsLikelyIgnored() bool { return time.Now().Before(p.expiresAt) }
+func (p *HoldReasonIgnoredCache) IsLikelyIgnored() bool { return time.Now().Before(p.expiresAt) }

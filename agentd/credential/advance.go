@@ -27,9 +27,9 @@ func (s *Store) AdvanceRotation(ctx context.Context, r Rotator, request *time.Ti
 	return s.rotateFrom(ctx, r, acc, request)
 }
 
-// RotateAfterRenewal is like AdvanceRotation, but follows a certificate renewal in which the plane accepted this generation. It stages a successor
+// RotateAfterCertRenewal is like AdvanceRotation, but follows a certificate renewal in which the plane accepted this generation. It stages a successor
 // even if that generation was created for the same request, because only an unused token can end mutual TLS.
-func (s *Store) RotateAfterRenewal(ctx context.Context, r Rotator, generation int64, request time.Time) (moved bool, err error) {
+func (s *Store) RotateAfterCertRenewal(ctx context.Context, r Rotator, generation int64, request time.Time) (moved bool, err error) {
 	s.mu.Lock()
 	var acc *Credential
 	if presented := s.credentialBySlot[s.slotToPresent]; presented != nil && presented.Generation == generation {
@@ -91,7 +91,7 @@ func (s *Store) prepareRotation(acc *Credential, request *time.Time) (target *Cr
 	// generation; never replace it.
 	lost := s.reload()
 	s.mu.Lock()
-	loaded, damaged, record, blocked := s.credentialBySlot, s.damageBySlot, s.acceptance, s.diskErr
+	loaded, damaged, record, blocked := s.credentialBySlot, s.damageBySlot, s.acceptance, s.readOrSyncErr
 	stale := s.lastAccepted == nil
 	s.mu.Unlock()
 

@@ -175,10 +175,10 @@ func (s *Store) Install(doc *wire.Credential, force bool) (outcome string, err e
 func (s *Store) CheckReadable() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.diskErr == nil {
+	if s.readOrSyncErr == nil {
 		return nil
 	}
-	return fault.New(fault.Refused, "credential_unreadable", "cannot read this machine's credential: %s", s.diskErr).
+	return fault.New(fault.Refused, "credential_unreadable", "cannot read this machine's credential: %s", s.readOrSyncErr).
 		WithHint("make the file readable, or use --replace to install the new credential anyway")
 }
 

@@ -104,10 +104,10 @@ func (p *PlaneConfig) alreadyReflects(st *wire.MaterialStatement) bool {
 
 // statementAttempts tracks the attempts to apply signed statements. It is guarded by Store.mu.
 type statementAttempts struct {
-	failuresByKind   map[string]int // consecutive failed attempts, by statement kind
-	skipsLeftByKind  map[string]int // check-ins to wait before the next attempt, by statement kind
-	lastRejection    string         // why the last statement was not accepted
-	nextFileMayExist bool           // plane.next may exist
+	failuresByKind     map[string]int // consecutive failed attempts, by statement kind
+	skipsLeftByKind    map[string]int // check-ins to wait before the next attempt, by statement kind
+	lastRejection      string         // why the last statement was not accepted
+	stagedFileMayExist bool           // plane.next may exist
 }
 
 // maxFailures caps the exponential backoff, so that a failed statement is retried after at most 63 check-ins.
@@ -215,7 +215,7 @@ func (s *Store) ApplyWantedStatement(ctx context.Context, f MaterialFetcher, c C
 			continue
 		}
 
-		if s.skipForBackoff(kind) {
+		if s.consumeBackoffSkip(kind) {
 			skipped = true
 			continue
 		}
@@ -240,8 +240,8 @@ func (s *Store) ApplyNewerStatement(ctx context.Context, f MaterialFetcher, try 
 	return s.applyStatementFrom(ctx, f, try, currentPlane)
 }
 
-// ApplyStatementFromPrevious is like ApplyNewerStatement, for a MaterialFetcher that asks the previous plane.
-func (s *Store) ApplyStatementFromPrevious(ctx context.Context, f MaterialFetcher, try PlaneTester) (moved bool, err error) {
+// ApplyPreviousPlaneStatement is like ApplyNewerStatement, for a MaterialFetcher that asks the previous plane.
+func (s *Store) ApplyPreviousPlaneStatement(ctx context.Context, f MaterialFetcher, try PlaneTester) (moved bool, err error) {
 	return s.applyStatementFrom(ctx, f, try, previousPlane)
 }
 
@@ -329,13 +329,13 @@ func (s *Store) stageAndTestStatement(ctx context.Context, m *wire.Material, try
 		s.recordStatementFailure(m.Kind)
 		return false, s.recordStatementResult(fmt.Errorf("cannot accept version %d of the signed %s statement: %w", m.Version, m.Kind, err))
 	}
-	return s.testAndCommit(ctx, loaded, next, m, try, from)
+	return s.testAndCommitStatement(ctx, loaded, next, m, try, from)
 }
 
 // resumeStagedStatement continues with a statement that was staged before a crash.
 func (s *Store) resumeStagedStatement(ctx context.Context, try PlaneTester) (moved bool, err error) {
 	s.mu.Lock()
-	staged := s.statements.nextFileMayExist
+	staged := s.statements.stagedFileMayExist
 	s.mu.Unlock()
 
 	if !staged {
@@ -346,7 +346,7 @@ func (s *Store) resumeStagedStatement(ctx context.Context, try PlaneTester) (mov
 	if errors.Is(err, fs.ErrNotExist) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		s.statements.nextFileMayExist = false
+		s.statements.stagedFileMayExist = false
 		return false, nil
 	}
 
@@ -356,7 +356,7 @@ func (s *Store) resumeStagedStatement(ctx context.Context, try PlaneTester) (mov
 		if err = json.Unmarshal(b, &m); err == nil {
 			var next PlaneConfig
 			if next, err = s.verifiedConfigFrom(*p, &m); err == nil {
-				return s.testAndCommit(ctx, *p, next, &m, try, currentPlane)
+				return s.testAndCommitStatement(ctx, *p, next, &m, try, currentPlane)
 			}
 		}
 	}
@@ -390,14 +390,14 @@ func (s *Store) stageStatement(m *wire.Material) (loaded, next PlaneConfig, err 
 	}
 
 	s.mu.Lock()
-	s.statements.nextFileMayExist = true
+	s.statements.stagedFileMayExist = true
 	s.mu.Unlock()
 	return *p, next, ReplaceAndVerify(s.fs, nextPlaneFile, append(b, '\n'))
 }
 
-// testAndCommit tests the configuration from the staged statement. It commits the change if the test succeeds, and
+// testAndCommitStatement tests the configuration from the staged statement. It commits the change if the test succeeds, and
 // discards it otherwise.
-func (s *Store) testAndCommit(ctx context.Context, loaded, next PlaneConfig, m *wire.Material, try PlaneTester, from statementSource) (moved bool, err error) {
+func (s *Store) testAndCommitStatement(ctx context.Context, loaded, next PlaneConfig, m *wire.Material, try PlaneTester, from statementSource) (moved bool, err error) {
 	if next.URL != loaded.URL || next.RootsPEM != loaded.RootsPEM {
 		if err := try(ctx, next, m); err != nil {
 			if ctx.Err() != nil {
@@ -409,7 +409,7 @@ func (s *Store) testAndCommit(ctx context.Context, loaded, next PlaneConfig, m *
 		}
 	}
 
-	if err := s.commitPlane(loaded, m, from); err != nil {
+	if err := s.commitPlaneConfig(loaded, m, from); err != nil {
 		return false, s.recordStatementResult(fmt.Errorf("cannot store version %d of the signed %s statement: %w", m.Version, m.Kind, err))
 	}
 
@@ -417,8 +417,8 @@ func (s *Store) testAndCommit(ctx context.Context, loaded, next PlaneConfig, m *
 	return true, s.recordStatementResult(nil)
 }
 
-// commitPlane writes a successfully tested configuration to plane.json.
-func (s *Store) commitPlane(loaded PlaneConfig, m *wire.Material, from statementSource) error {
+// commitPlaneConfig writes a successfully tested configuration to plane.json.
+func (s *Store) commitPlaneConfig(loaded PlaneConfig, m *wire.Material, from statementSource) error {
 	s.ioMu.Lock()
 	defer s.ioMu.Unlock()
 
@@ -492,7 +492,7 @@ func (s *Store) removeNextPlaneFile() error {
 		return fmt.Errorf("cannot remove %s: %w", nextPlaneFile, err)
 	}
 	s.mu.Lock()
-	s.statements.nextFileMayExist = false
+	s.statements.stagedFileMayExist = false
 	s.mu.Unlock()
 	return nil
 }
@@ -517,7 +517,7 @@ func (s *Store) TrustsPreviousPlane() bool {
 	return samePrivateRoots || (age >= 0 && age < previousPlaneTrustWindow)
 }
 
-func (s *Store) skipForBackoff(kind string) bool {
+func (s *Store) consumeBackoffSkip(kind string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.statements.skipsLeftByKind[kind] == 0 {

@@ -86,24 +86,24 @@ type Store struct {
 	needsDirSync       bool
 	restoredFromMemory atomic.Bool // see TakeRestoredFromMemory
 
-	mu               sync.Mutex // guards the in-memory state; never held during disk access
-	credentialBySlot [numSlots]*Credential
-	damageBySlot     [numSlots]string
-	diskErr          error // why a file could not be read or synced
-	slotToPresent    slot
-	lastAccepted     *Credential // the credential that the plane accepted last
-	plane            *PlaneConfig
-	previousPlane    *PlaneConfig // see PreviousPlane
-	planeReplacedAt  time.Time    // when previousPlane was replaced
-	gateTokens       gateTokenState
-	statements       statementAttempts
-	planeFileProblem string
-	acceptance       *Acceptance
-	savedAcceptance  Acceptance
-	notInTestLab     bool        // see UpdateTestLabMode
-	revocation       *Acceptance // set if the plane has deleted this machine; its ConfirmedAt field says when agentd recorded that
-	credentialState  string
-	writeProblem     string // why the last write failed
+	mu                 sync.Mutex // guards the in-memory state; never held during disk access
+	credentialBySlot   [numSlots]*Credential
+	damageBySlot       [numSlots]string
+	readOrSyncErr      error // why a file could not be read or synced
+	slotToPresent      slot
+	lastAccepted       *Credential // the credential that the plane accepted last
+	plane              *PlaneConfig
+	previousPlane      *PlaneConfig // see PreviousPlane
+	planeReplacedAt    time.Time    // when previousPlane was replaced
+	gateTokens         gateTokenState
+	statements         statementAttempts
+	planeOrGateProblem string
+	acceptance         *Acceptance
+	savedAcceptance    Acceptance
+	notInTestLab       bool        // see UpdateTestLabMode
+	revocation         *Acceptance // set if the plane has deleted this machine; its ConfirmedAt field says when agentd recorded that
+	credentialState    string
+	writeProblem       string // why the last write failed
 }
 
 // Open reads the files. It never fails: Status reports a file that cannot be read,
@@ -203,14 +203,14 @@ func (s *Store) reload() (lost *Credential) {
 	same := s.credentialBySlot[s.slotToPresent].equal(loaded[s.slotToPresent])
 	s.credentialBySlot = loaded
 	s.damageBySlot = damaged
-	s.diskErr = blocked
-	s.planeFileProblem = planeErr
+	s.readOrSyncErr = blocked
+	s.planeOrGateProblem = planeErr
 	if !unread { // keep the old values if a file could not be read
 		s.plane, s.previousPlane, s.planeReplacedAt = plane, former, replacedAt
 		s.gateTokens.updateFromDisk(gates)
 	}
 
-	s.statements.nextFileMayExist = true // plane.next may exist; resumeStagedStatement finds out
+	s.statements.stagedFileMayExist = true // plane.next may exist; resumeStagedStatement finds out
 	machine := s.machineIDLocked()
 	s.revocation = nil
 	if deleted && (machine == "" || mark.MachineID == machine) {
@@ -437,8 +437,8 @@ func (s *Store) Status() Status {
 		}
 	}
 
-	if s.planeFileProblem != "" {
-		st.DamagedFiles = append(st.DamagedFiles, s.planeFileProblem)
+	if s.planeOrGateProblem != "" {
+		st.DamagedFiles = append(st.DamagedFiles, s.planeOrGateProblem)
 	}
 
 	if s.acceptance != nil {

@@ -38,8 +38,8 @@ const (
 type Watcher struct {
 	// Probe sends one small request to a depot. It must have its own deadline.
 	Probe func(context.Context, depot.Location) error
-	// CheckedInSince reports whether the plane has accepted a check-in since that time.
-	CheckedInSince func(time.Time) bool
+	// CheckInAcceptedSince reports whether the plane has accepted a check-in since that time.
+	CheckInAcceptedSince func(time.Time) bool
 	// OnWarningChange is called when the warning begins or ends.
 	OnWarningChange func()
 
@@ -149,7 +149,7 @@ func (w *Watcher) probeDuringOutage(ctx context.Context) {
 		o := *current
 		w.mu.Unlock()
 
-		if time.Since(o.probedAt) < o.probeDelay || !w.CheckedInSince(o.probedAt) {
+		if time.Since(o.probedAt) < o.probeDelay || !w.CheckInAcceptedSince(o.probedAt) {
 			continue
 		}
 		if err := w.Probe(ctx, o.depot); ctx.Err() == nil {

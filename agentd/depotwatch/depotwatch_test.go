@@ -62,7 +62,7 @@ func failingFor(t *testing.T, depotDown, planeDown time.Duration) *machine {
 	began := time.Now()
 	m := new(machine)
 	m.OnWarningChange = func() { m.changes.Add(1) }
-	m.CheckedInSince = func(since time.Time) bool {
+	m.CheckInAcceptedSince = func(since time.Time) bool {
 		last := time.Since(began).Truncate(30 * time.Second)
 		return last >= planeDown && began.Add(last).After(since)
 	}

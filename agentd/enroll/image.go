@@ -53,17 +53,19 @@ type storedApproval struct {
 	OwnSecret string                `json:"secret"`
 }
 
-func (c ImageEnrollment) approvalFile() string   { return filepath.Join(c.FirstBootDir, "approval") }
-func (c ImageEnrollment) credentialFile() string { return filepath.Join(c.FirstBootDir, "credential") }
+func (c ImageEnrollment) approvalFile() string { return filepath.Join(c.FirstBootDir, "approval") }
+func (c ImageEnrollment) requestSecretFile() string {
+	return filepath.Join(c.FirstBootDir, "credential")
+}
 
 // EnsureRequestSecret returns the secret with which the copy asks, and creates it at the first call. It outlasts a boot, so that a
 // machine still joins if it was off when somebody approved it.
 func (c ImageEnrollment) EnsureRequestSecret() (secret.Text, error) {
-	err := durable.WriteNewFile(c.credentialFile(), []byte(secret.New("fm_").Reveal()), 0o600)
+	err := durable.WriteNewFile(c.requestSecretFile(), []byte(secret.New("fm_").Reveal()), 0o600)
 	if err != nil && !errors.Is(err, fs.ErrExist) {
 		return secret.Text{}, err
 	}
-	b, err := durable.ReadPrivate(c.credentialFile(), 256)
+	b, err := durable.ReadPrivate(c.requestSecretFile(), 256)
 	return secret.FromString(string(b)), err
 }
 
@@ -76,7 +78,7 @@ func (c ImageEnrollment) Join(ctx context.Context, asking secret.Text, r join.Ap
 		got, err = c.rotateToOwnSecret(ctx, asking, a)
 	}
 	if errors.Is(err, ErrKeysTaken) {
-		err = errors.Join(err, c.removeKeys())
+		err = errors.Join(err, c.removeIdentityFiles())
 	}
 	return got, err
 }
@@ -159,11 +161,11 @@ func refusalCode(err error) string {
 	return ""
 }
 
-// removeKeys removes the files last by which the plane knows the copy, so an interrupted call leads to ErrKeysTaken again.
-func (c ImageEnrollment) removeKeys() error {
+// removeIdentityFiles removes the files last by which the plane knows the copy, so an interrupted call leads to ErrKeysTaken again.
+func (c ImageEnrollment) removeIdentityFiles() error {
 	data := func(name string) string { return filepath.Join(c.DataDir, name) }
 	for _, file := range []string{data(agentpath.JournalPublicKeyFile), data(agentpath.OrderJournalFile), data(agentpath.SigningKeyFile),
-		c.credentialFile(), data(agentpath.InstallationFile), c.approvalFile()} {
+		c.requestSecretFile(), data(agentpath.InstallationFile), c.approvalFile()} {
 		if err := durable.Remove(file); err != nil {
 			return err
 		}

@@ -30,8 +30,8 @@ const bootJitter = time.Minute
 type Collector struct {
 	CustomDir string // the directory of the custom facts
 	Log       hclog.Logger
-	// CountSessions is called only if the machine's owner has asked for the counts.
-	CountSessions func() (counts wire.SessionCounts, notices uint64)
+	// CountAttentionSessions is called only if the machine's owner has asked for the counts.
+	CountAttentionSessions func() (counts wire.SessionCounts, notices uint64)
 
 	last       atomic.Pointer[map[string]string]
 	refreshing atomic.Bool // a Collect call started by CollectWithTimeout is still running
@@ -92,7 +92,7 @@ func (r *Collector) Collect() {
 	facts[wire.FactBootTime] = r.stableBootTime(bootTime())
 	facts[wire.FactUTCOffset] = time.Now().In(clock.CurrentZone()).Format(wire.UTCOffsetLayout)
 	if facts[wire.FactReportSessions] == "yes" {
-		counts, notices := r.CountSessions()
+		counts, notices := r.CountAttentionSessions()
 		facts[wire.FactSessionsWaiting] = strconv.Itoa(counts.Waiting)
 		facts[wire.FactSessionsUnread] = strconv.Itoa(counts.FinishedUnread)
 		facts[wire.FactSessionNotices] = strconv.FormatUint(notices, 10)

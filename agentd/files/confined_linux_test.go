@@ -31,7 +31,7 @@ func TestConfinedSocketsAndWatchesStayInside(t *testing.T) { // R33
 
 	f := free.WithTree(tree, dir+"/site")
 	for at, want := range map[string]bool{dir + "/site": true, "in": true, "out": false, "../site2": false, dir + "/site2": false} {
-		_, release, socketErr := f.SocketPath(at + "/s")
+		_, release, socketErr := f.ResolveSocketForDial(at + "/s")
 		if socketErr == nil {
 			release()
 		}
@@ -44,7 +44,7 @@ func TestConfinedSocketsAndWatchesStayInside(t *testing.T) { // R33
 		}
 	}
 
-	if _, _, err := f.SocketPath("in"); code(err) != wire.CodeNotAFile {
+	if _, _, err := f.ResolveSocketForDial("in"); code(err) != wire.CodeNotAFile {
 		t.Errorf("directory as socket: got %v", err)
 	}
 }

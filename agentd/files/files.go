@@ -331,9 +331,9 @@ func (f *Files) List(p string, each func(*wire.FileInfo) error) error {
 	}
 }
 
-// containsHome reports whether the path leads to the home directory or to one of its parents, no
+// isHomeOrAncestor reports whether the path leads to the home directory or to one of its parents, no
 // matter how the path is written.
-func (f *Files) containsHome(at string) bool {
+func (f *Files) isHomeOrAncestor(at string) bool {
 	clean, home := path.Clean(at), path.Clean(f.Home)
 	if clean == "/" || clean == home || strings.HasPrefix(home, clean+"/") {
 		return true
@@ -368,7 +368,7 @@ func (f *Files) Remove(p, tag string, all bool) error {
 	if err != nil {
 		return err
 	}
-	if f.containsHome(at) {
+	if f.isHomeOrAncestor(at) {
 		return wire.NewRefusal(wire.CodeForbidden, "refusing to remove %s: it contains the account's home directory", at)
 	}
 

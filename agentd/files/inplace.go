@@ -72,9 +72,9 @@ func (w *writeOp) checkAndChmod(file *os.File) error {
 	return file.Chmod(*w.perm)
 }
 
-// explainError returns the error for a failed write. It names --in-place if that would work. st describes the existing
+// withInPlaceHint returns the error for a failed write. It names --in-place if that would work. st describes the existing
 // file, or is nil.
-func (w *writeOp) explainError(err error, st fs.FileInfo) error {
+func (w *writeOp) withInPlaceHint(err error, st fs.FileInfo) error {
 	if st == nil || w.request.OnConflict == wire.ConflictInPlace || !filecopy.MayWorkInPlace(err) || unix.Access(w.path, unix.W_OK) != nil {
 		return toRefusal(err, w.path)
 	}

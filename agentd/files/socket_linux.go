@@ -11,10 +11,10 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// SocketPath returns a path for connecting to the UNIX socket p. The path is valid until release() is called. In a
-// confined tree, SocketPath opens the socket file and returns its /proc/self/fd path. Connecting to p directly
+// ResolveSocketForDial returns a path for connecting to the UNIX socket p. The path is valid until release() is called. In a
+// confined tree, ResolveSocketForDial opens the socket file and returns its /proc/self/fd path. Connecting to p directly
 // would be unsafe, because a symlink could replace the socket in the meantime.
-func (f *Files) SocketPath(p string) (at string, release func(), err error) {
+func (f *Files) ResolveSocketForDial(p string) (at string, release func(), err error) {
 	if at, err = f.absolutePath(p); err != nil {
 		return "", nil, err
 	}

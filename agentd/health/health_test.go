@@ -141,9 +141,9 @@ func TestMachineWithoutChecksWaitsForPoll(t *testing.T) {
 			t.Error("the keeper has worked by itself")
 		}
 
-		m.RescanDirIfIdle()
+		m.RescanIfNoChecks()
 		m.after(0)
-		m.RescanDirIfIdle() // this must not shorten the minute
+		m.RescanIfNoChecks() // this must not shorten the minute
 		m.after(time.Minute)
 		m.RunNow(t.Context())
 		m.after(0, "till")

@@ -40,7 +40,7 @@ func CheckCanReboot(ctx context.Context) error {
 
 	// That test also passes for a rule that needs a password, as long as any other rule needs none.
 	rules, _ := run(ctx, "sudo", "-n", "-l")
-	if runsWithoutPassword(rules, filepath.Base(program)) {
+	if sudoAllowsWithoutPassword(rules, filepath.Base(program)) {
 		return nil
 	}
 
@@ -48,8 +48,8 @@ func CheckCanReboot(ctx context.Context) error {
 	return err
 }
 
-// runsWithoutPassword reports whether the output of sudo -l names a program after the tag NOPASSWD.
-func runsWithoutPassword(rules, name string) bool {
+// sudoAllowsWithoutPassword reports whether the output of sudo -l names a program after the tag NOPASSWD.
+func sudoAllowsWithoutPassword(rules, name string) bool {
 	for _, rule := range strings.Split(rules, "(") { // each rule begins with the account to run as, and can have several lines
 		_, free, _ := strings.Cut(rule, "NOPASSWD:")
 		free, _, _ = strings.Cut(free, " PASSWD:")

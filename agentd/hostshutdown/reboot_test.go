@@ -10,7 +10,7 @@ func TestOnlyRuleWithoutPasswordAllowsReboot(t *testing.T) {
 		"    (root) NOPASSWD: /usr/bin/apt-get\n    (root) /sbin/reboot":    false,
 		"    (root) NOPASSWD: /usr/bin/apt-get, PASSWD: /usr/sbin/reboot\n": false,
 	} {
-		if runsWithoutPassword(rules, "reboot") != want {
+		if sudoAllowsWithoutPassword(rules, "reboot") != want {
 			t.Errorf("%q: want %t", rules, want)
 		}
 	}

@@ -55,9 +55,9 @@ func (g *GroupWatcher) FilesChanged() bool { return g.lastGroupFileStamp.Load() 
 // LastDifference returns the result of the last comparison, or nil if the groups were the same.
 func (g *GroupWatcher) LastDifference() *GroupChange { return g.lastDifference.Load() }
 
-// Compare looks up the account's groups and compares them with those of this process. If the lookup fails, the
+// RefreshDifference looks up the account's groups and compares them with those of this process. If the lookup fails, the
 // previous result is kept.
-func (g *GroupWatcher) Compare(ctx context.Context) {
+func (g *GroupWatcher) RefreshDifference(ctx context.Context) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	defer g.lastGroupFileStamp.Store(groupFileStamp())
@@ -82,10 +82,10 @@ func parseIDs(text string) (ids []int) {
 	return ids
 }
 
-// updateRecordedGroups returns the account's earlier groups, as recorded in g.RecordFile. It then updates the file to list the account's
+// swapRecordedGroups returns the account's earlier groups, as recorded in g.RecordFile. It then updates the file to list the account's
 // current groups, and the recorded groups that this process still has. Errors are ignored, because the comparison
 // also works without the file, only less accurately.
-func (g *GroupWatcher) updateRecordedGroups(own, now []int) []int {
+func (g *GroupWatcher) swapRecordedGroups(own, now []int) []int {
 	if g.RecordFile == "" {
 		return nil
 	}
@@ -106,7 +106,7 @@ func (g *GroupWatcher) difference(own, now []int) *GroupChange {
 
 	c := GroupChange{Lost: without(own, now), Gained: without(now, own)}
 	if !g.FromServiceManager {
-		intended := without(own, slices.Concat(g.AccountGroupsAtStart, g.updateRecordedGroups(own, now)))
+		intended := without(own, slices.Concat(g.AccountGroupsAtStart, g.swapRecordedGroups(own, now)))
 		c.Lost, c.Gained = without(c.Lost, intended), without(c.Gained, g.AccountGroupsAtStart)
 	}
 

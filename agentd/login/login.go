@@ -61,7 +61,7 @@ func isInherited(name, value string) bool {
 
 // InitialEnviron returns the environment that the process `pid` started with. It can include variables that a shell
 // does not pass on; for example, dash drops functions exported by bash. If that environment cannot be read,
-// it returns os.MergeEnviron().
+// it returns os.Environ().
 func InitialEnviron(pid int) []string {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/environ", pid))
 	if err != nil || len(b) == 0 {

@@ -13,11 +13,11 @@ import (
 // systemEnvironmentFile is the file from which pam_env(8) sets the variables of every login.
 const systemEnvironmentFile = "/etc/environment"
 
-// CaptureGeneralVariables is like Capture, but for a shell in which a person has worked. Such a shell can hold secrets, and variables
-// of a terminal or a desktop. CaptureGeneralVariables therefore takes only the search path, the locale, the time zone, and the
+// CaptureAllowlistedEnv is like Capture, but for a shell in which a person has worked. Such a shell can hold secrets, and variables
+// of a terminal or a desktop. CaptureAllowlistedEnv therefore takes only the search path, the locale, the time zone, and the
 // variables that the system gives to every login.
-func CaptureGeneralVariables(ctx context.Context, home string, env []string) *wire.SSHLoginEnv {
-	return Capture(ctx, home, filterGeneralVariables(env, readSystemFile(systemEnvironmentFile)))
+func CaptureAllowlistedEnv(ctx context.Context, home string, env []string) *wire.SSHLoginEnv {
+	return Capture(ctx, home, filterAllowlistedEnv(env, readSystemFile(systemEnvironmentFile)))
 }
 
 // readSystemFile returns the start of a file that a system need not have, or "".
@@ -31,8 +31,8 @@ func readSystemFile(path string) string {
 	return string(text)
 }
 
-// filterGeneralVariables returns the variables that CaptureGeneralVariables takes. `system` is the text of systemEnvironmentFile.
-func filterGeneralVariables(env []string, system string) []string {
+// filterAllowlistedEnv returns the variables that CaptureAllowlistedEnv takes. `system` is the text of systemEnvironmentFile.
+func filterAllowlistedEnv(env []string, system string) []string {
 	names := []string{"PATH", "LANG", "LANGUAGE", "TZ"}
 	for line := range strings.Lines(system) {
 		if name, _, assigns := strings.Cut(strings.TrimPrefix(strings.TrimSpace(line), "export "), "="); assigns {

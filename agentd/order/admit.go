@@ -41,7 +41,7 @@ type Provenance struct {
 // order's ID according to the plane. All errors have type *NotStartedError.
 func (g *Gate) OpenAndVerify(id string, sealed []byte) (*wire.Order, Provenance, error) {
 	audience := g.AudienceKey.Audience // a one-time key has another one
-	g = g.withMatchingKey(sealed)
+	g = g.withMatchingDecryptionKey(sealed)
 	text, opened, by, err := g.decryptAndVerify(sealed)
 	if err != nil {
 		return nil, Provenance{}, err
@@ -76,7 +76,7 @@ func (g *Gate) OpenAndVerify(id string, sealed []byte) (*wire.Order, Provenance,
 
 // OpenAndVerifyStop decrypts and verifies a request to end the order `id`. All errors have type *NotStartedError.
 func (g *Gate) OpenAndVerifyStop(id string, sealed []byte) (*wire.OrderStop, wire.Signer, error) {
-	g = g.withMatchingKey(sealed)
+	g = g.withMatchingDecryptionKey(sealed)
 	text, _, by, err := g.decryptAndVerify(sealed)
 	if err != nil {
 		return nil, by, err
@@ -105,8 +105,8 @@ func (g *Gate) DecryptPerMachineFile(sealed []byte) ([]byte, error) {
 	return nil, err
 }
 
-// withMatchingKey returns the gate of the one-time key if a text is encrypted for that key, and otherwise g.
-func (g *Gate) withMatchingKey(sealed []byte) *Gate {
+// withMatchingDecryptionKey returns the gate of the one-time key if a text is encrypted for that key, and otherwise g.
+func (g *Gate) withMatchingDecryptionKey(sealed []byte) *Gate {
 	if g.OneTimeKey == nil {
 		return g
 	}

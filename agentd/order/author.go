@@ -5,10 +5,10 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// CheckAuthor returns a NotStartedError unless work of this key can still start on the machine with this audience.
+// CheckAuthorStillValid returns a NotStartedError unless work of this key can still start on the machine with this audience.
 // `release` is nil for other work than a version. It does not compare scripts, so that a new text
 // of an allowed script ends nothing that is published.
-func CheckAuthor(signers func() ([]wire.Signer, error), audience, fingerprint string, release *wire.ReleaseMark, now Clocks) error {
+func CheckAuthorStillValid(signers func() ([]wire.Signer, error), audience, fingerprint string, release *wire.ReleaseMark, now Clocks) error {
 	all, unreadable := signers()
 	author, found := signerfile.Find(all, fingerprint)
 	switch {
@@ -22,9 +22,9 @@ func CheckAuthor(signers func() ([]wire.Signer, error), audience, fingerprint st
 	return now.checkBefore(author.Limits.ValidUntil.Time, wire.OrderAuthorEnded)
 }
 
-func (r *Runner) checkAuthor(o *wire.Order) error {
+func (r *Runner) checkAuthorStillValid(o *wire.Order) error {
 	if o.AuthorFingerprint() == "" {
 		return nil
 	}
-	return CheckAuthor(r.Signers, r.Gate.AudienceKey.Audience, o.AuthorFingerprint(), o.Release, r.clocks())
+	return CheckAuthorStillValid(r.Signers, r.Gate.AudienceKey.Audience, o.AuthorFingerprint(), o.Release, r.clocks())
 }

@@ -28,7 +28,7 @@ func TestWorkEndsWithItsAuthor(t *testing.T) { // R51
 		"bad disk":      {unreadable: errors.New("input/output error"), want: waitingError(wire.OrderSignersUnreadable)},
 	} {
 		signers := func() ([]wire.Signer, error) { return c.signers, c.unreadable }
-		if got := CheckAuthor(signers, "audience", "ci", &wire.ReleaseMark{Name: "till"}, Clocks{now, now}); !reflect.DeepEqual(got, c.want) {
+		if got := CheckAuthorStillValid(signers, "audience", "ci", &wire.ReleaseMark{Name: "till"}, Clocks{now, now}); !reflect.DeepEqual(got, c.want) {
 			t.Errorf("%s: got %v, want %v", name, got, c.want)
 		}
 	}

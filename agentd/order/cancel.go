@@ -15,9 +15,9 @@ func cancelEntryKey(n JournalKey) JournalKey {
 	return JournalKey{n.MachineID, fmt.Sprintf("cancel.%x", sum[:16])}
 }
 
-// ForbidIfSignedBy records that no order with this name may start if it was signed by this time. It does not end an order that
+// ForbidIfSignedBefore records that no order with this name may start if it was signed by this time. It does not end an order that
 // has started. If the write fails, the next SaveIfChanged retries it.
-func (j *Journal) ForbidIfSignedBy(n JournalKey, at time.Time) error {
+func (j *Journal) ForbidIfSignedBefore(n JournalKey, at time.Time) error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 

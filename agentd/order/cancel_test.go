@@ -16,7 +16,7 @@ func TestCancelOutlastsRestartAndSparesLaterOrder(t *testing.T) { // R48
 
 	j, _, err := Open(file)
 	if err == nil {
-		err = j.ForbidIfSignedBy(JournalKey{o.Machine, o.ID}, now)
+		err = j.ForbidIfSignedBefore(JournalKey{o.Machine, o.ID}, now)
 	}
 	if err == nil {
 		j, _, err = Open(file)

@@ -19,8 +19,8 @@ type workload struct {
 	orderIDs             []string        // the IDs of these orders, for wire.OrderClaim.HaveClaimedOrders
 	busyWorkspaceDigests map[string]bool // digests of the workspaces in use; a workspace runs one order at a time
 	hasExclusive         bool            // one of these orders allows no other work to run alongside it
-	// `hasUnreportedRefusal` is true if an order failed to start and the plane has not been told yet.
-	hasUnreportedRefusal bool
+	// `hasUnreportedNotStarted` is true if an order failed to start and the plane has not been told yet.
+	hasUnreportedNotStarted bool
 }
 
 // workload returns the orders that are running or starting. It holds r.mu throughout, because an order can leave
@@ -53,7 +53,7 @@ func (r *Runner) workload() workload {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	b.hasUnreportedRefusal = len(r.notStartedReports) > 0
+	b.hasUnreportedNotStarted = len(r.notStartedReports) > 0
 	for n, e := range r.Journal.RunningOrUnconfirmed() {
 		if _, starts := r.starting[n]; !starts && e.State == wire.OrderRunning {
 			add(n, e.WorkspaceDigest, e.RunsAlone, e.Repair, e.Relay)
@@ -89,7 +89,7 @@ func (r *Runner) shouldClaim() bool {
 	r.mu.Lock()
 	wanted := shifted || r.ordersMayBeWaiting.Load() || !time.Now().Before(r.nextPollAt)
 	lastSentHolds := r.lastSentHoldReason
-	oldPlane := r.planeIgnoresHolds.IsLikelyIgnored()
+	oldPlane := r.planeIgnoresHoldReason.IsLikelyIgnored()
 	r.mu.Unlock()
 
 	if !wanted && lastSentHolds == "" {
@@ -111,7 +111,7 @@ func (r *Runner) shouldClaim() bool {
 // claim asks the plane for one order or for stops, and acts on the answer.
 func (r *Runner) claim(ctx context.Context, p PlaneClient) error {
 	b := r.workload()
-	if b.hasUnreportedRefusal {
+	if b.hasUnreportedNotStarted {
 		// Report the order that failed to start before claiming another. Otherwise the plane would hand out the
 		// same order again and then ignore the failure report as outdated.
 		return nil
@@ -151,7 +151,7 @@ func (r *Runner) claim(ctx context.Context, p PlaneClient) error {
 	r.nextPollAt = time.Now().Add(pollDelay(offer))
 	r.lastSentHoldReason = holds
 	r.lastSentTimeShift = shift
-	r.planeIgnoresHolds.RecordBatchSupport(offer.SupportsBatches)
+	r.planeIgnoresHoldReason.RecordBatchSupport(offer.SupportsBatches)
 	r.mu.Unlock()
 
 	r.verifyAndApplyStops(ctx, offer.Stops)
@@ -199,8 +199,8 @@ func (r *Runner) startOrRefuseOffer(ctx context.Context, offer *wire.OrderOffer)
 	}
 
 	// A blocker comes first, because the other verdicts need the plane's time.
-	err = cmp.Or(r.checkBlockers(o), r.checkRelayAllowed(o, by.Signer), checkSignerExpiry(by.Signer, s.fetchedAt), r.checkAuthor(o), err,
-		r.checkWindow(o), r.checkSurvivesReboot(o), b.checkCapacity(o, s.workspaceDigest))
+	err = cmp.Or(r.checkBlockers(o), r.checkRelayAllowed(o, by.Signer), checkSignerExpiry(by.Signer, s.fetchedAt), r.checkAuthorStillValid(o), err,
+		r.checkWindow(o), r.checkDiskSurvivesReboot(o), b.checkCapacity(o, s.workspaceDigest))
 	if err != nil {
 		r.warnOnChange("did not start order "+o.ID, err)
 		return r.queueNotStartedReport(o.ID, offer.ClaimNumber, err)
@@ -282,7 +282,7 @@ func (r *Runner) start(ctx context.Context, o *wire.Order, n JournalKey, s start
 	session, written := wire.NewSessionID(), false
 	err := r.Sessions.Start(ctx, o, session, func() error {
 		// Check again, because the preparation can take a long time.
-		if err := cmp.Or(ctx.Err(), r.checkBlockers(o), checkSignerExpiry(s.origin.Signer, r.clocks()), r.checkAuthor(o), r.checkWindow(o)); err != nil {
+		if err := cmp.Or(ctx.Err(), r.checkBlockers(o), checkSignerExpiry(s.origin.Signer, r.clocks()), r.checkAuthorStillValid(o), r.checkWindow(o)); err != nil {
 			return err
 		}
 		onDisk, err := r.Journal.RecordStart(o, s.origin, s.workspaceDigest, session, s.fetchedAt)

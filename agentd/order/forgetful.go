@@ -18,8 +18,8 @@ func (r *Runner) diskResetsOnReboot() bool {
 	return r.DiskResetsOnReboot != nil && r.DiskResetsOnReboot()
 }
 
-// checkSurvivesReboot returns a NotStartedError if the order must go on after a boot that will erase it.
-func (r *Runner) checkSurvivesReboot(o *wire.Order) error {
+// checkDiskSurvivesReboot returns a NotStartedError if the order must go on after a boot that will erase it.
+func (r *Runner) checkDiskSurvivesReboot(o *wire.Order) error {
 	if o.Phases != nil && o.Phases.Reboot && r.diskResetsOnReboot() {
 		return refusedError(wire.CodeDiskForgets)
 	}
@@ -43,7 +43,7 @@ func (r *Runner) reportStartInAdvance(ctx context.Context, n JournalKey, remembe
 
 // sendStartReport reports whether the plane has recorded the start. After a failure, the runner's loop repeats the report.
 func (r *Runner) sendStartReport(ctx context.Context, n JournalKey) bool {
-	if !r.planeReachable.Load() {
+	if !r.checkedInSinceFailure.Load() {
 		return false
 	}
 

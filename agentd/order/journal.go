@@ -45,10 +45,10 @@ type Journal struct {
 	privateKey    secret.Text // the private key (orderformat.DecryptionKey) as text; to save memory, it is parsed only when an order arrives
 	encryptionKey string
 
-	mu                sync.Mutex
-	expiryFloor       time.Time // orders that expire before this time are refused, because they may have run and been forgotten
-	orders            map[JournalKey]JournalEntry
-	hasUnsavedChanges bool // the file may lack the latest changes
+	mu                 sync.Mutex
+	prunedExpiryCutoff time.Time // orders that expire before this time are refused, because they may have run and been forgotten
+	orders             map[JournalKey]JournalEntry
+	hasUnsavedChanges  bool // the file may lack the latest changes
 	// storedDigest is the digest of the file as it was last read or written.
 	storedDigest [sha256.Size]byte
 }
@@ -139,7 +139,7 @@ func Open(f JournalFile) (_ *Journal, created bool, err error) {
 		return nil, false, err
 	}
 
-	j.privateKey, j.encryptionKey, j.expiryFloor, j.orders = key.Secret(), key.Recipient(), time.Time{}, map[JournalKey]JournalEntry{}
+	j.privateKey, j.encryptionKey, j.prunedExpiryCutoff, j.orders = key.Secret(), key.Recipient(), time.Time{}, map[JournalKey]JournalEntry{}
 	fresh := j.encode()
 	j.storedDigest = sha256.Sum256(fresh)
 
@@ -174,7 +174,7 @@ func (j *Journal) decode(b []byte) error {
 		return errDamaged
 	}
 
-	j.privateKey, j.encryptionKey, j.expiryFloor, j.orders = secret.FromString(d.PrivateKey), d.Recipient, d.ExpiryFloor.Time, d.Orders
+	j.privateKey, j.encryptionKey, j.prunedExpiryCutoff, j.orders = secret.FromString(d.PrivateKey), d.Recipient, d.ExpiryFloor.Time, d.Orders
 	j.storedDigest = sha256.Sum256(b)
 	if j.orders == nil {
 		j.orders = map[JournalKey]JournalEntry{}
@@ -184,7 +184,7 @@ func (j *Journal) decode(b []byte) error {
 }
 
 func (j *Journal) encode() []byte {
-	b, err := json.Marshal(journalDocument{journalSchema, j.privateKey.Reveal(), j.encryptionKey, wire.Time{Time: j.expiryFloor}, j.orders})
+	b, err := json.Marshal(journalDocument{journalSchema, j.privateKey.Reveal(), j.encryptionKey, wire.Time{Time: j.prunedExpiryCutoff}, j.orders})
 	if err != nil {
 		panic(err) // cannot happen: the document contains only strings, numbers and times
 	}
@@ -203,7 +203,7 @@ func checksumSuffix(content []byte) string { return fmt.Sprintf("\"%x\"}\n", sha
 func (j *Journal) HasNeverHeldOrder() bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	return len(j.orders) == 0 && j.expiryFloor.IsZero()
+	return len(j.orders) == 0 && j.prunedExpiryCutoff.IsZero()
 }
 
 // EncryptionKey returns the public key for encrypting orders to this machine.
@@ -284,7 +284,7 @@ func (j *Journal) checkCanStartLocked(o *wire.Order, now Clocks) error {
 	switch {
 	case o.SignedAt.After(now.Plane.Add(wire.MaxOrderClockAhead)):
 		return refusedError(wire.OrderSignedAhead)
-	case !o.ExpiresAt.After(j.expiryFloor):
+	case !o.ExpiresAt.After(j.prunedExpiryCutoff):
 		return refusedError(wire.OrderJournalLost)
 	}
 
@@ -404,11 +404,11 @@ func (j *Journal) ForbidStart(s *wire.OrderStop) error {
 	return j.save()
 }
 
-// ExpiryFloor returns a time by which every order that the journal has forgotten had expired.
-func (j *Journal) ExpiryFloor() time.Time {
+// PrunedExpiryCutoff returns a time by which every order that the journal has forgotten had expired.
+func (j *Journal) PrunedExpiryCutoff() time.Time {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	return j.expiryFloor
+	return j.prunedExpiryCutoff
 }
 
 // Lookup returns what the journal remembers about an order.
@@ -453,8 +453,8 @@ func (j *Journal) Prune(now time.Time) {
 		}
 
 		delete(j.orders, n)
-		if until.After(j.expiryFloor) {
-			j.expiryFloor = until
+		if until.After(j.prunedExpiryCutoff) {
+			j.prunedExpiryCutoff = until
 		}
 		j.hasUnsavedChanges = true // the next change or SaveIfChanged writes the file; until then, the forgotten orders stay in it
 	}

@@ -64,7 +64,7 @@ func (r *Runner) ReportNow(ctx context.Context) (sends bool) {
 	r.mu.Unlock()
 
 	r.wakeUp()
-	for r.planeReachable.Load() {
+	for r.checkedInSinceFailure.Load() {
 		r.mu.Lock()
 		steps := r.iterations
 		r.mu.Unlock()

@@ -28,5 +28,5 @@ func (r *Runner) mayHaveForgotten(a wire.OrderRecall) bool {
 	// The machine's clock has dated the loss, and the plane's the order. If they disagree, the loss can be the later one.
 	mayBeLater := !r.clocks().withinSkewThreshold() || r.JournalLostAt.Add(wire.MaxOrderClockAhead).After(a.SubmittedAt.Time)
 	lostSince := !r.JournalLostAt.IsZero() && mayBeLater
-	return lostSince || r.diskResetsOnReboot() || !a.ExpiresAt.After(r.Journal.ExpiryFloor())
+	return lostSince || r.diskResetsOnReboot() || !a.ExpiresAt.After(r.Journal.PrunedExpiryCutoff())
 }

@@ -123,25 +123,25 @@ type Runner struct {
 
 	// The next three fields are atomic because the OnCheckIn method sets them and must not block. It cannot take
 	// mu, which is held while the journal is written to disk.
-	acceptedCheckIns   atomic.Uint64 // the number of accepted check-ins
-	planeReachable     atomic.Bool   // the plane has accepted a check-in since the last failed request began
-	ordersMayBeWaiting atomic.Bool   // the plane may have an order for this machine
+	acceptedCheckIns      atomic.Uint64 // the number of accepted check-ins
+	checkedInSinceFailure atomic.Bool   // the plane has accepted a check-in since the last failed request began
+	ordersMayBeWaiting    atomic.Bool   // the plane may have an order for this machine
 
-	mu                 sync.Mutex
-	nextPollAt         time.Time                    // when to ask for orders even if the plane has announced none; zero means now
-	starting           map[JournalKey]startingOrder // claimed orders that are not in the journal yet
-	notStartedReports  []notStartedReport           // reports about orders that did not start
-	leaseRenewAt       map[JournalKey]time.Time     // when to renew the claims of running orders
-	progress           map[JournalKey]progress      // what the reports about running orders say
-	downloadReportedAt time.Time                    // see recordDownloadProgress
-	pendingStops       map[JournalKey]pendingStop   // verified stops that are not carried out yet
-	stopReceipts       []wire.StopReceipt           // for the next claim
-	lastSentHoldReason string                       // wire.OrderClaim.HoldReason of the last claim
-	lastSentTimeShift  time.Duration                // likewise for DayShiftS
-	planeIgnoresHolds  compat.HoldsIgnoredCache
-	checkInTimer       *time.Timer // calls RequestCheckIn; nil until the plane has asked for that
-	iterations         loopIterations
-	lastErrByMessage   map[string]string // for each log message, the error that was logged last
+	mu                     sync.Mutex
+	nextPollAt             time.Time                    // when to ask for orders even if the plane has announced none; zero means now
+	starting               map[JournalKey]startingOrder // claimed orders that are not in the journal yet
+	notStartedReports      []notStartedReport           // reports about orders that did not start
+	leaseRenewAt           map[JournalKey]time.Time     // when to renew the claims of running orders
+	progress               map[JournalKey]progress      // what the reports about running orders say
+	downloadReportedAt     time.Time                    // see recordDownloadProgress
+	pendingStops           map[JournalKey]pendingStop   // verified stops that are not carried out yet
+	stopReceipts           []wire.StopReceipt           // for the next claim
+	lastSentHoldReason     string                       // wire.OrderClaim.HoldReason of the last claim
+	lastSentTimeShift      time.Duration                // likewise for DayShiftS
+	planeIgnoresHoldReason compat.HoldReasonIgnoredCache
+	checkInTimer           *time.Timer // calls RequestCheckIn; nil until the plane has asked for that
+	iterations             loopIterations
+	lastErrByMessage       map[string]string // for each log message, the error that was logged last
 }
 
 // startingOrder is an order that is being started.
@@ -185,12 +185,12 @@ func (r *Runner) OnCheckIn(announced bool) {
 		r.ordersMayBeWaiting.Store(true)
 	}
 	r.acceptedCheckIns.Add(1)
-	r.planeReachable.Store(true)
+	r.checkedInSinceFailure.Store(true)
 	r.wakeUp()
 }
 
 // PauseUntilCheckIn suspends the runner's requests until the plane accepts another check-in (see Runner.OnCheckIn).
-func (r *Runner) PauseUntilCheckIn() { r.planeReachable.Store(false) }
+func (r *Runner) PauseUntilCheckIn() { r.checkedInSinceFailure.Store(false) }
 
 // OnSessionEnded makes the runner poll its sessions now. It never blocks.
 func (r *Runner) OnSessionEnded() {
@@ -254,12 +254,12 @@ func (r *Runner) step(ctx context.Context) (running bool) {
 		return running
 	}
 	if err != nil {
-		r.planeReachable.Store(false)
+		r.checkedInSinceFailure.Store(false)
 		r.ordersMayBeWaiting.Store(true) // the lost answer may have contained an order
 		// A check-in that has overtaken the request counts as the next one. It may be the very cause of the failure, if it
 		// was the first with a new credential.
 		if r.acceptedCheckIns.Load() != checkIns {
-			r.planeReachable.Store(true)
+			r.checkedInSinceFailure.Store(true)
 		}
 	}
 
@@ -379,7 +379,7 @@ func (r *Runner) recordEnd(n JournalKey, how Result) {
 // shouldConnect reports whether the runner should connect to the plane now: the plane can probably be reached, and
 // there is something to report or to ask.
 func (r *Runner) shouldConnect() bool {
-	if !r.planeReachable.Load() {
+	if !r.checkedInSinceFailure.Load() {
 		return false
 	}
 

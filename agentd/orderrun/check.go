@@ -56,8 +56,8 @@ func plainStrings(exact []wire.Exact) (plain []string) {
 	return plain
 }
 
-// keepPerMachineFile gives the check a copy of the machine's entry, which outlasts the order's files.
-func (h *carrier) keepPerMachineFile() error {
+// stageHealthCheckFile gives the check a copy of the machine's entry, which outlasts the order's files.
+func (h *carrier) stageHealthCheckFile() error {
 	checks := h.plan.Checks
 	if checks == nil || checks.OwnVersion == nil || h.plan.EachFile == nil {
 		return nil

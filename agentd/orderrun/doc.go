@@ -23,7 +23,7 @@
 //	              └─────────┴─────────┴────────┴──→ undo → (undo_reboot) → undo_verify → undone
 //
 // A failure during the undo or after it ends the order as undo_failed. Without an undo, a failure ends it as unverified.
-// An order without wire.Order.Phases has only the download. It then becomes an ordinary session (shim.MarkCommandStarting).
+// An order without wire.Order.Phases has only the download. It then becomes an ordinary session (shim.ClearUnfinishedAndNotify).
 //
 // # Why the order goes on
 //

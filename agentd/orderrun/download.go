@@ -32,8 +32,8 @@ const (
 	maxProgressInterval = time.Minute
 )
 
-// prepareFiles puts the files and the machine's entry into their directory.
-func (h *carrier) prepareFiles(ctx context.Context) error {
+// downloadAndUnpackFiles puts the files and the machine's entry into their directory.
+func (h *carrier) downloadAndUnpackFiles(ctx context.Context) error {
 	if shim.HasMarker(h.Dir, arrivedFile) {
 		return nil
 	}

@@ -51,7 +51,7 @@ func bringEntry(t *testing.T, entries string, guarded bool) error {
 	if err := errors.Join(json.Unmarshal(text, &h.plan), os.MkdirAll(filepath.Join(h.Dir, shim.PhasesDir), 0o700)); err != nil {
 		t.Fatal(err)
 	}
-	return h.prepareFiles(t.Context())
+	return h.downloadAndUnpackFiles(t.Context())
 }
 
 func TestFilesOfLimitedKeyCannotChangeItsScript(t *testing.T) { // R37, R52
@@ -96,7 +96,7 @@ func TestArchiveMustMatchHashInOrder(t *testing.T) { // R39, R53
 		if err := s.unpackAndVerify(bytes.NewReader(archive), t.TempDir()); (err == nil) != want {
 			t.Errorf("%s, downloaded: got %v", entries, err)
 		}
-		patched := s.newArchiveCopy()
+		patched := s.newArchiveWriter()
 		patched.Write(archive)
 		if err := patched.closeAndVerify(); (err == nil) != want {
 			t.Errorf("%s, patched: got %v", entries, err)
@@ -145,7 +145,7 @@ func TestFailedDownloadDoesNotCountAsArrival(t *testing.T) { // R39
 	}
 
 	for attempt := range 2 {
-		if err := h.prepareFiles(t.Context()); !errors.Is(err, syscall.ENOTDIR) {
+		if err := h.downloadAndUnpackFiles(t.Context()); !errors.Is(err, syscall.ENOTDIR) {
 			t.Errorf("attempt %d: got %v, want the download's error", attempt, err)
 		}
 	}

@@ -66,7 +66,7 @@ func (f *FetchFence) resolveAndOpen(path string) (*os.File, error) {
 		if slices.ContainsFunc(f.AllowedBelow, isAbove) { // it could be a symlink out of the other directory
 			continue
 		}
-		if top, err := resolveOwnSymlinks(dir); err == nil && signerfile.IsAtOrBelow(resolved, top) {
+		if top, err := resolveTrustedSymlinks(dir); err == nil && signerfile.IsAtOrBelow(resolved, top) {
 			return f.openResolved(resolved)
 		}
 	}
@@ -77,9 +77,9 @@ func (f *FetchFence) resolveAndOpen(path string) (*os.File, error) {
 // maxSymlinks is how many symlinks Linux follows in one path.
 const maxSymlinks = 40
 
-// resolveOwnSymlinks resolves an absolute path, but follows only the symlinks of root and of the agent's account. Another account
+// resolveTrustedSymlinks resolves an absolute path, but follows only the symlinks of root and of the agent's account. Another account
 // could otherwise replace an allowed directory with a symlink to any place.
-func resolveOwnSymlinks(path string) (string, error) {
+func resolveTrustedSymlinks(path string) (string, error) {
 	resolved, symlinks := "/", 0
 	for path != "" {
 		name, rest, _ := strings.Cut(path, "/")
@@ -96,7 +96,7 @@ func resolveOwnSymlinks(path string) (string, error) {
 		}
 
 		symlinks++
-		target, err := readOwnSymlink(next, info)
+		target, err := readTrustedSymlink(next, info)
 		if err != nil || symlinks > maxSymlinks {
 			return "", errOutsideFence
 		}
@@ -110,8 +110,8 @@ func resolveOwnSymlinks(path string) (string, error) {
 	return resolved, nil
 }
 
-// readOwnSymlink also asks who owns the symlink's directory, because that account can exchange the symlink at any time.
-func readOwnSymlink(path string, symlink fs.FileInfo) (string, error) {
+// readTrustedSymlink also asks who owns the symlink's directory, because that account can exchange the symlink at any time.
+func readTrustedSymlink(path string, symlink fs.FileInfo) (string, error) {
 	isOwn := func(info fs.FileInfo) bool {
 		owner := int(info.Sys().(*syscall.Stat_t).Uid)
 		return owner == 0 || owner == os.Geteuid()

@@ -45,7 +45,7 @@ func checkLimitedKeyFiles(dir string) error {
 			return err
 		}
 		name := path[len(dir)+1:]
-		if e.Type()&fs.ModeSymlink != 0 && leadsOutside(root, name) {
+		if e.Type()&fs.ModeSymlink != 0 && symlinkMayEscapeRoot(root, name) {
 			return fmt.Errorf("a limited key may not send the link %q, which points outside the order's files", name)
 		}
 		if name == e.Name() && isLoadedByInterpreters(root, name) {
@@ -55,8 +55,8 @@ func checkLimitedKeyFiles(dir string) error {
 	})
 }
 
-// leadsOutside reports whether a symlink leaves the root, or can do so once a script has created what it lacks.
-func leadsOutside(root *os.Root, symlink string) bool {
+// symlinkMayEscapeRoot reports whether a symlink leaves the root, or can do so once a script has created what it lacks.
+func symlinkMayEscapeRoot(root *os.Root, symlink string) bool {
 	_, err := root.Stat(symlink)
 	if !errors.Is(err, fs.ErrNotExist) {
 		return err != nil

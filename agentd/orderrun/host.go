@@ -126,7 +126,7 @@ func (h *carrier) stageFilesAndScripts(ctx context.Context) error {
 
 	if h.plan.hasFiles() {
 		h.savePhaseState(phaseState{Phase: wire.PhaseDownload}) // only for the report
-		if err := h.prepareFiles(ctx); err != nil {
+		if err := h.downloadAndUnpackFiles(ctx); err != nil {
 			return fmt.Errorf("its files were not received: %w", err)
 		}
 	}
@@ -134,7 +134,7 @@ func (h *carrier) stageFilesAndScripts(ctx context.Context) error {
 	if h.plan.Phases == nil {
 		return nil
 	}
-	if err := h.keepPerMachineFile(); err != nil {
+	if err := h.stageHealthCheckFile(); err != nil {
 		return fmt.Errorf("its health check cannot be stored: %w", err)
 	}
 	if err := shim.SyncTree(filepath.Join(h.Dir, shim.ScriptDir)); err != nil {

@@ -37,7 +37,7 @@ func (h *carrier) isSignerOrAuthorRejected(ctx context.Context) bool {
 	}
 
 	return slices.ContainsFunc(k.Fingerprints, func(fingerprint string) bool {
-		err := order.CheckAuthor(read, k.Audience, fingerprint, k.Release, order.Clocks{Machine: now, Plane: now})
+		err := order.CheckAuthorStillValid(read, k.Audience, fingerprint, k.Release, order.Clocks{Machine: now, Plane: now})
 		why, isNotStarted := errors.AsType[*order.NotStartedError](err)
 		return isNotStarted && why.State == wire.OrderRefused
 	})

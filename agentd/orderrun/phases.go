@@ -125,11 +125,11 @@ func (c *phaseRunner) phaseContext() (_ context.Context, release func()) {
 	if c.isUndoing() {
 		tolerated = 1
 	}
-	return cancelOnExtraStop(c.machine, tolerated)
+	return stopRequestContext(c.machine, tolerated)
 }
 
-// cancelOnExtraStop returns a context that ends when there are more requests to stop than `tolerated`.
-func cancelOnExtraStop(m machine, tolerated int) (_ context.Context, release func()) {
+// stopRequestContext returns a context that ends when there are more requests to stop than `tolerated`.
+func stopRequestContext(m machine, tolerated int) (_ context.Context, release func()) {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	poll := func() {
 		if len(m.stopRequestCauses()) > tolerated {
@@ -251,8 +251,8 @@ func (c *phaseRunner) reportPhase(ctx context.Context) {
 	c.machine.reportAndReachPlane(ctx)
 }
 
-// recordStart records that the phase starts its step or requests its reboot once more.
-func (c *phaseRunner) recordStart() error {
+// saveStepAttempt records that the phase starts its step or requests its reboot once more.
+func (c *phaseRunner) saveStepAttempt() error {
 	c.PhaseStarts++
 	c.LastBootID = c.currentBootID
 	return c.machine.savePhaseState(c.phaseState)
@@ -266,7 +266,7 @@ func (c *phaseRunner) runScript(ctx context.Context) {
 		if !c.awaitStartOrAbort(ctx) {
 			return
 		}
-		if err := c.recordStart(); err != nil {
+		if err := c.saveStepAttempt(); err != nil {
 			c.endWithoutRunning(ctx, "", fmt.Errorf("its start could not be recorded: %w", err))
 			return
 		}
@@ -300,7 +300,7 @@ func (c *phaseRunner) runUndo(ctx context.Context) {
 
 		c.machine.printf("undoing the change")
 		c.machine.clearStepResult(wire.PhaseUndo)
-		c.recordStart() // an undo that is not counted is better than none
+		c.saveStepAttempt() // an undo that is not counted is better than none
 		r = c.machine.runStep(ctx, wire.PhaseUndo, c.scriptTimeout)
 	}
 

@@ -51,7 +51,7 @@ func (c *phaseRunner) requestReboot(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if err := c.recordStart(); err != nil {
+		if err := c.saveStepAttempt(); err != nil {
 			return err
 		}
 		err = c.machine.reboot(ctx, inhibited)

@@ -154,7 +154,7 @@ func (s *Spool) Append(stream byte, recs ...[]byte) (n int, end Position, err er
 		rec[0] = stream
 		binary.BigEndian.PutUint32(rec[1:], uint32(len(rec)-Headroom))
 		if n == 0 {
-			if end, err = s.appendOne(rec); err != nil {
+			if end, err = s.appendOrWait(rec); err != nil {
 				return 0, end, err
 			}
 		} else if s.makeRoom(int64(len(rec))) && s.writeRecordToDisk(rec) == nil {
@@ -169,8 +169,8 @@ func (s *Spool) Append(stream byte, recs ...[]byte) (n int, end Position, err er
 	return n, end, nil
 }
 
-// appendOne stores one record. It waits until there is room.
-func (s *Spool) appendOne(rec []byte) (Position, error) {
+// appendOrWait stores one record. It waits until there is room.
+func (s *Spool) appendOrWait(rec []byte) (Position, error) {
 	for {
 		if s.closed {
 			return Position{}, ErrClosed
@@ -443,7 +443,7 @@ func (s *Spool) Cursor(from int64) *Cursor {
 }
 
 // segmentAt returns the segment that contains the byte at the given offset. If there is no such segment, the
-// result has start == -1. The segments must not change during the call.
+// result has startOffset == -1. The segments must not change during the call.
 func segmentAt(segs []segment, at int64) segment {
 	i := sort.Search(len(segs), func(i int) bool { return segs[i].endOffset > at })
 	if i == len(segs) {

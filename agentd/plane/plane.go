@@ -191,7 +191,7 @@ func (c *Client) CheckIn(ctx context.Context, cred credential.Credential, mark w
 }
 
 // validateAndSanitize validates the plane's response to a check-in. It returns an error if the response is for another
-// machine. A malformed interval, request or `Mark` field is merely cleared, because the machine can work without it.
+// machine. A malformed interval, request or `EchoMark` field is merely cleared, because the machine can work without it.
 func validateAndSanitize(a *wire.CheckAnswer, machine string) error {
 	if a.MachineID != machine {
 		return &Refusal{HTTPStatus: http.StatusOK, Message: "the response is for another machine"}
@@ -211,7 +211,7 @@ func validateAndSanitize(a *wire.CheckAnswer, machine string) error {
 		}
 	}
 
-	// The machine repeats a.Mark in a header of its next check-in. With a malformed mark, net/http
+	// The machine repeats a.EchoMark in a header of its next check-in. With a malformed mark, net/http
 	// might refuse to send that check-in.
 	if h, err := wire.ParseCheckInHeader("instance=x; seq=1; mark=" + a.EchoMark); err != nil || h.LastMark != a.EchoMark {
 		a.EchoMark = ""

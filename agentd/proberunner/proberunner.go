@@ -124,7 +124,7 @@ func run(o options, version string, builtIn BuiltInProbes, stdout, stderr io.Wri
 	return json.NewEncoder(stdout).Encode(doc)
 }
 
-// legacyServiceNeeds supplies default values for old service records, which lack the Needs field. New service managers
+// legacyServiceNeeds supplies default values for old service records, which lack the PersistenceNeeds field. New service managers
 // do not have to be added here.
 var legacyServiceNeeds = map[string][]string{
 	"systemd": {sdk.NeedLinger},

@@ -49,16 +49,16 @@ func (w *Watcher) Init() {
 // AreCredentialsRejected reports whether the proxy rejected its credentials in the last test.
 func (w *Watcher) AreCredentialsRejected() bool { return w.credentialsRejected.Load() }
 
-// ReportFailure reports a failure that the user hears about anyway. It leads to a test only if there is a next setting.
-func (w *Watcher) ReportFailure() { trySignal(w.failureReported) }
+// RequestFailoverTest reports a failure that the user hears about anyway. It leads to a test only if there is a next setting.
+func (w *Watcher) RequestFailoverTest() { trySignal(w.failureReported) }
 
-// ReportSuspectProxy is like ReportFailure, but also leads to a test without a next setting.
+// ReportSuspectProxy is like RequestFailoverTest, but also leads to a test without a next setting.
 func (w *Watcher) ReportSuspectProxy() {
 	w.proxySuspected.Store(true)
 	trySignal(w.failureReported)
 }
 
-// RetestNow is like ReportFailure, and skips the current delay. Call it when either setting may have changed.
+// RetestNow is like RequestFailoverTest, and skips the current delay. Call it when either setting may have changed.
 func (w *Watcher) RetestNow() { trySignal(w.retestRequested) }
 
 func trySignal(c chan struct{}) {

@@ -71,7 +71,7 @@ func TestWatcherSwitchesOnlyFromBrokenToWorkingSetting(t *testing.T) {
 						t.Fatal(err)
 					}
 				}
-				w.ReportFailure()
+				w.RequestFailoverTest()
 				if c.suspect {
 					w.ReportSuspectProxy()
 				}

@@ -68,7 +68,7 @@ type Keeper struct {
 	agentBlockersMu      sync.Mutex
 	findingsReplacedAt   time.Time                 // when blockersByProbe was last replaced; used only by Run's goroutine
 	userRequestedRun     bool                      // a caller of ProbeNow waits for this run; likewise
-	lastLoggedOutput     string                    // the last output that logOutputIfNew logged, without its numbers; likewise
+	lastLoggedStderr     string                    // the last output that logStderrIfNew logged, without its numbers; likewise
 	storedVendorBlockers map[string][]wire.Blocker // the content of storedFile; likewise
 
 	mu                    sync.Mutex
@@ -108,7 +108,7 @@ func (k *Keeper) probeLoop(ctx context.Context, probe func(context.Context)) {
 		}
 
 		wait := ProbeInterval
-		if k.isBlockedByProbes() {
+		if k.probesBlockOrFail() {
 			wait = retries.Next()
 		} else {
 			retries.Reset()
@@ -128,9 +128,9 @@ func (k *Keeper) probeLoop(ctx context.Context, probe func(context.Context)) {
 	}
 }
 
-// isBlockedByProbes reports whether a probe has found a blocking problem or has failed. It ignores the
+// probesBlockOrFail reports whether a probe has found a blocking problem or has failed. It ignores the
 // blockers that agentd itself detects, because they clear without a probe run.
-func (k *Keeper) isBlockedByProbes() bool {
+func (k *Keeper) probesBlockOrFail() bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for _, found := range k.blockersByProbe {
@@ -224,7 +224,7 @@ func (k *Keeper) probe(ctx context.Context) {
 	k.mu.Unlock()
 
 	k.mergeAndNotify()
-	k.storeBlockers(holding)
+	k.storeVendorBlockers(holding)
 }
 
 // RecheckAgentBlockers updates the blockers that agentd itself detects. It does not run the
@@ -341,7 +341,7 @@ func (k *Keeper) execProbes(ctx context.Context) (*wire.ProbeResults, error) {
 	out, errOut := &limitedBuffer{max: maxOutput}, &limitedBuffer{max: maxProbeLog}
 	cmd.Stdout, cmd.Stderr = out, errOut
 	err := oom.RunUnprotected(cmd)
-	k.logOutputIfNew(errOut.Bytes())
+	k.logStderrIfNew(errOut.Bytes())
 
 	switch {
 	case ctx.Err() != nil:
@@ -358,14 +358,14 @@ func (k *Keeper) execProbes(ctx context.Context) (*wire.ProbeResults, error) {
 // isHexOrDecimal matches the times, addresses and IDs in which the output of two runs differs.
 func isHexOrDecimal(r rune) bool { return unicode.Is(unicode.ASCII_Hex_Digit, r) }
 
-// logOutputIfNew copies the probes' log lines and panic stacks to the agent's log. A failing probe is retried every few
+// logStderrIfNew copies the probes' log lines and panic stacks to the agent's log. A failing probe is retried every few
 // seconds, so output that only repeats the previous run is left out.
-func (k *Keeper) logOutputIfNew(output []byte) {
+func (k *Keeper) logStderrIfNew(output []byte) {
 	shape := strings.Join(strings.FieldsFunc(string(output), isHexOrDecimal), "")
-	if shape == k.lastLoggedOutput {
+	if shape == k.lastLoggedStderr {
 		return
 	}
-	k.lastLoggedOutput = shape
+	k.lastLoggedStderr = shape
 	for line := range strings.Lines(string(output)) {
 		k.Log.Info(strings.TrimSpace(line))
 	}

@@ -34,8 +34,8 @@ func readStoredBlockers(data string) map[string][]wire.Blocker {
 	return vendorBlockers(stored)
 }
 
-// storeBlockers writes the findings if they have changed. After a failure, the next run of the probes tries again.
-func (k *Keeper) storeBlockers(blocks map[string][]wire.Blocker) {
+// storeVendorBlockers writes the findings if they have changed. After a failure, the next run of the probes tries again.
+func (k *Keeper) storeVendorBlockers(blocks map[string][]wire.Blocker) {
 	if sameFindingsIgnoringNumbers(blocks, k.storedVendorBlockers) {
 		return
 	}

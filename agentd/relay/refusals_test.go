@@ -85,7 +85,7 @@ func (e execSession) Accept() (ssh.Channel, <-chan *ssh.Request, error) {
 func TestGatewayRunsCommandOnlyIfSudoAllows(t *testing.T) { // R5
 	for _, allowed := range []bool{true, false} {
 		file := filepath.Join(t.TempDir(), "ran")
-		serverWhereSudo(allowed).serveSession(execSession{command: `>"$FILE"`}, []string{"FILE=" + file})
+		serverWhereSudo(allowed).serveExecSession(execSession{command: `>"$FILE"`}, []string{"FILE=" + file})
 		if _, err := os.Stat(file); (err == nil) != allowed {
 			t.Errorf("allowed %t: got %v", allowed, err)
 		}

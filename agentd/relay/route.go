@@ -15,8 +15,8 @@ type proxyChooser struct {
 	lastNeededProxy bool // the last connection needed the service's proxy
 }
 
-// tryEach calls connect() with each permitted setting, until one reaches the depot at the URL.
-func (r *proxyChooser) tryEach(url string, connect func(proxy.Setting) error) (err error) {
+// tryDirectAndProxy calls connect() with each permitted setting, until one reaches the depot at the URL.
+func (r *proxyChooser) tryDirectAndProxy(url string, connect func(proxy.Setting) error) (err error) {
 	setting, isStored, _ := r.source.Read() // the agent reports an unreadable file
 	if isStored || !setting.IsUsedFor(url) {
 		return connect(setting)

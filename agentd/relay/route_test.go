@@ -46,8 +46,8 @@ func TestRoutesOfTwoConnections(t *testing.T) {
 				}
 				return nil
 			}
-			r.tryEach(url, connect)
-			r.tryEach(url, connect)
+			r.tryDirectAndProxy(url, connect)
+			r.tryDirectAndProxy(url, connect)
 
 			if got := strings.Join(tried, " "); got != c.want {
 				t.Errorf("got %q, want %q", got, c.want)

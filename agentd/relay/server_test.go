@@ -35,8 +35,8 @@ func TestNoNewWorkAfterSudoRuleIsRemoved(t *testing.T) { // R5
 		s, later := serverWhereSudo(allowed), time.Now().Add(time.Hour)
 		for name, stream := range map[string]io.Reader{
 			"agent stream":         &useTrackingChannel{Channel: busyChannel{}, server: s},
-			"script after a pause": &scriptChannel{Channel: busyChannel{}, server: s, sudoCheckedAt: later},
-			"endless script":       &scriptChannel{Channel: busyChannel{}, server: s, lastInputAt: later},
+			"script after a pause": &sudoRecheckChannel{Channel: busyChannel{}, server: s, sudoCheckedAt: later},
+			"endless script":       &sudoRecheckChannel{Channel: busyChannel{}, server: s, lastInputAt: later},
 		} {
 			if n, err := stream.Read(make([]byte, 1)); (n == 1) != allowed {
 				t.Errorf("%s, allowed %t: read %d bytes, error %v", name, allowed, n, err)

@@ -63,8 +63,8 @@ func (c *sudoCheck) allows() bool {
 	return !c.refused
 }
 
-// recheckRefusal is like !allows(), but asks sudo only after a refusal. It is for streams that are opened in advance.
-func (c *sudoCheck) recheckRefusal() bool {
+// isStillRefused is like !allows(), but asks sudo only after a refusal. It is for streams that are opened in advance.
+func (c *sudoCheck) isStillRefused() bool {
 	if c == nil {
 		return false
 	}

@@ -21,10 +21,10 @@ func TestWhenGatewayAsksSudoAgain(t *testing.T) {
 			asked++
 			return false
 		}}
-		if check.recheckRefusal() || asked > 0 {
+		if check.isStillRefused() || asked > 0 {
 			t.Errorf("%s: an unused stream has asked sudo", name)
 		}
-		if allowed := check.allows(); allowed != (c.asks == 0) || check.recheckRefusal() == allowed || asked != c.asks {
+		if allowed := check.allows(); allowed != (c.asks == 0) || check.isStillRefused() == allowed || asked != c.asks {
 			t.Errorf("%s: allowed is %v after %d questions", name, allowed, asked)
 		}
 	}

@@ -34,8 +34,8 @@ func (HealthScript) Format(f fmt.State, _ rune) { fmt.Fprint(f, "[check]") }
 // AuthorFingerprint returns the fingerprint of the key that wrote the check. It is "" if an older agent has stored the check.
 func (c *HealthScript) AuthorFingerprint() string { return string(c.Env[wire.AuthorEnvVar]) }
 
-// ScriptPath returns the file of the script that a session's check has, or will have.
-func (k *Keeper) ScriptPath(session string, c *HealthScript) string {
+// HealthScriptPath returns the file of the script that a session's check has, or will have.
+func (k *Keeper) HealthScriptPath(session string, c *HealthScript) string {
 	return filepath.Join(k.ChecksDir, session, scriptDir, string(c.Argv[0]))
 }
 
@@ -78,7 +78,7 @@ func (k *Keeper) storeHealthScript(session string, c *HealthScript) error {
 	}
 	settings, _ := json.Marshal(c) // never fails: it has only strings
 	return errors.Join(
-		durable.WriteFile(k.ScriptPath(session, c), c.Script, 0o700),
+		durable.WriteFile(k.HealthScriptPath(session, c), c.Script, 0o700),
 		durable.WriteFile(filepath.Join(dir, settingsFile), settings, 0o600),
 		durable.SyncDir(k.ChecksDir))
 }
@@ -97,7 +97,7 @@ func (k *Keeper) ReadHealthScript(v Version) (c HealthScript, path string, err e
 		c.Env = map[string]wire.Exact{}
 	}
 
-	path = k.ScriptPath(v.InstallSessionID, &c)
+	path = k.HealthScriptPath(v.InstallSessionID, &c)
 	c.Script, err = durable.ReadPrivate(path, wire.MaxOrderInput)
 	return c, path, err
 }

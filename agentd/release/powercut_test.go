@@ -14,6 +14,6 @@ func TestHealthCheckIsFlushed(t *testing.T) { // R51
 		if err := k.storeHealthScript("s_1", check); err != nil {
 			t.Fatal(err)
 		}
-		disk.Require(k.ChecksDir, k.ScriptPath("s_1", check))
+		disk.Require(k.ChecksDir, k.HealthScriptPath("s_1", check))
 	})
 }

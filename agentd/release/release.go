@@ -298,7 +298,7 @@ func (k *Keeper) ResolveAttempts(outcomeOf func(session string) Outcome) error {
 		return nil
 	}
 
-	k.pruneRemoved()
+	k.pruneOldRemovalRecords()
 	err := k.save()
 	if changed {
 		k.cacheCurrentVersions()
@@ -308,8 +308,8 @@ func (k *Keeper) ResolveAttempts(outcomeOf func(session string) Outcome) error {
 	return err
 }
 
-// pruneRemoved applies maxRemovedReleases.
-func (k *Keeper) pruneRemoved() {
+// pruneOldRemovalRecords applies maxRemovedReleases.
+func (k *Keeper) pruneOldRemovalRecords() {
 	removed := slices.DeleteFunc(slices.Collect(maps.Values(k.state.Current)), func(v Version) bool { return !v.IsRemoval() })
 	slices.SortFunc(removed, func(a, b Version) int { return cmp.Compare(b.Number, a.Number) })
 	for _, v := range removed[min(len(removed), maxRemovedReleases):] {

@@ -17,8 +17,8 @@ import (
 	"fleet.example/fleet/core/system/socket"
 )
 
-// dialHost connects to a session host and sends the Hello frame. If the session host's socket was deleted, dial
-// asks the host to create the socket again. If the session host is about to exit, dial waits until it has
+// dialHost connects to a session host and sends the Hello frame. If the session host's socket was deleted, dialHost
+// asks the host to create the socket again. If the session host is about to exit, dialHost waits until it has
 // exited, so that the caller finds it either reachable or gone.
 func (m *Manager) dialHost(ctx context.Context, r *record) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, hostRequestTimeout)

@@ -168,7 +168,7 @@ func (m *Manager) updateLastStartFailure(err error) {
 	}
 }
 
-// startInDir starts a session in cfg.Dir. After any error but ErrHostStateUnknown, the command has not run and the directory
+// startInDir starts a session in cfg.SessionDir. After any error but ErrHostStateUnknown, the command has not run and the directory
 // is gone.
 func (m *Manager) startInDir(ctx context.Context, cfg *shim.Config) error {
 	cfg.Socket = m.socketOf(cfg.SessionDir)

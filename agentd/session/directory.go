@@ -40,7 +40,7 @@ func (m *Manager) fallbackSessionsDir() string { return filepath.Join(m.fallback
 
 // mayHaveFallbackSessions reports whether there may be sessions in fallbackSessionsDir, the fallback for a full or read-only disk.
 func (m *Manager) mayHaveFallbackSessions() bool {
-	m.fallbackDirCheck.Do(func() {
+	m.fallbackDirOnce.Do(func() {
 		if _, err := os.Lstat(m.fallbackSessionsDir()); err == nil {
 			m.fallbackDirExists.Store(true)
 		}

@@ -64,7 +64,7 @@ func (m *Manager) Outcome(id string) Outcome {
 		}
 	case state == shim.StateUnknown:
 		o.State = wire.SessionUnclear
-	case shim.HasMarker(dir, shim.ShutdownFile) && !m.isUserSession(id): // the shutdown killed the session host together with the command
+	case shim.HasMarker(dir, shim.ShutdownFile) && !m.isNonOrderSession(id): // the shutdown killed the session host together with the command
 		o.State, o.ExitCode = wire.SessionExited, exitKilled
 		if o.CutOffCause == "" {
 			o.CutOffCause = wire.OrderShutDown
@@ -76,8 +76,8 @@ func (m *Manager) Outcome(id string) Outcome {
 	return o
 }
 
-// isUserSession reports whether a session is known to have no order. Only an order needs an exit code where none was recorded.
-func (m *Manager) isUserSession(id string) bool {
+// isNonOrderSession reports whether a session is known to have no order. Only an order needs an exit code where none was recorded.
+func (m *Manager) isNonOrderSession(id string) bool {
 	r, err := m.load(id)
 	return err == nil && r.OrderID == ""
 }
@@ -242,10 +242,10 @@ func (m *Manager) onSessionEnded(id string, order bool) {
 	m.SweepSoon()
 }
 
-// PrepareForShutdown prepares the running sessions for a shutdown, if underway() says that there is one. agentd must do this,
+// PrepareForOSShutdown prepares the running sessions for a shutdown, if underway() says that there is one. agentd must do this,
 // because systemd kills the session hosts of a user's service without warning. An order that is killed afterwards has the
 // cause wire.OrderShutDown. Under systemd, the other sessions are told to end, and Close waits shutdownGrace for them.
-func (m *Manager) PrepareForShutdown(underway func(now time.Time) bool) {
+func (m *Manager) PrepareForOSShutdown(underway func(now time.Time) bool) {
 	running := m.runningSessions()
 	if len(running) == 0 || !underway(time.Now()) {
 		return
@@ -259,13 +259,13 @@ func (m *Manager) PrepareForShutdown(underway func(now time.Time) bool) {
 			m.Log.Warn("cannot record that the machine shuts down", "session", r.ID, "error", err)
 		}
 		if r.OrderID == "" {
-			m.background.Go(func() { m.endForShutdown(r) })
+			m.background.Go(func() { m.endForOSShutdown(r) })
 		}
 	}
 }
 
-// endForShutdown tells a session to end, and waits until it has ended or shutdownGrace is over.
-func (m *Manager) endForShutdown(r *record) {
+// endForOSShutdown tells a session to end, and waits until it has ended or shutdownGrace is over.
+func (m *Manager) endForOSShutdown(r *record) {
 	ctx, cancel := context.WithTimeout(context.Background(), shutdownGrace)
 	defer cancel()
 	err := m.recordCauseAndSignal(ctx, r, wire.OrderShutDown, "TERM")

@@ -184,7 +184,7 @@ func TestShutdownCutsOffCommand(t *testing.T) {
 
 	a = newAgent(t, programs.Dir(t, "agentd-shim"))
 	id = a.startUntilReady(trapsTerm)
-	a.PrepareForShutdown(func(time.Time) bool { return true })
+	a.PrepareForOSShutdown(func(time.Time) bool { return true })
 	kill(a, id, syscall.SIGKILL)
 	if !programs.Await(waitTimeout, func() bool { return a.Outcome(id).CutOffCause == wire.OrderShutDown }) {
 		t.Errorf("outcome: got %+v, want cut off by the shutdown", a.Outcome(id))

@@ -72,8 +72,8 @@ type Manager struct {
 	OnStarted func()
 	// OnOrderEnded, if it is not nil, is called after the session of an order has ended. It must not block.
 	OnOrderEnded func()
-	// MustDelayContinuation, if it is not nil, reports whether unfinished sessions must wait before they continue.
-	MustDelayContinuation func() bool
+	// MustDelayUnfinished, if it is not nil, reports whether unfinished sessions must wait before they continue.
+	MustDelayUnfinished func() bool
 
 	noticeTally *noticeTally // nil before the first CountNeedingAttention
 
@@ -86,7 +86,7 @@ type Manager struct {
 	preexistingLoaded bool                // true once maybeAliveIDs includes the sessions from before agentd started
 	exclusiveOrder    *exclusiveOrder     // the session of an order that excludes all other sessions, or nil
 	hostPIDs          unreapedHosts
-	resourceLimits    login.LimitComparer
+	limitComparer     login.LimitComparer
 	exitedByID        atomic.Pointer[map[string]*exitedEntry] // List's cache of ended sessions, by ID; copy-on-write
 
 	namedStartMu   sync.Mutex // held while a session with a name starts
@@ -95,7 +95,7 @@ type Manager struct {
 	cgroupsOnce     sync.Once
 	cgroupParentDir string // see cgroupParent
 
-	fallbackDirCheck  sync.Once
+	fallbackDirOnce   sync.Once
 	fallbackDirExists atomic.Bool // see mayHaveFallbackSessions
 
 	sweepPending atomic.Bool
@@ -269,7 +269,7 @@ func (m *Manager) loadPreexisting() {
 	m.preexistingLoaded = err == nil
 	for _, id := range ids {
 		m.maybeAliveIDs[id] = struct{}{}
-		m.classifyPreexisting(id)
+		m.restoreExclusiveOrRelay(id)
 	}
 }
 

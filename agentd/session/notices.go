@@ -49,11 +49,11 @@ func (m *Manager) CountNeedingAttention(ctx context.Context) (counts wire.Sessio
 		seen[key] = true
 	}
 
-	return counts, m.updateNoticeTotal(current)
+	return counts, m.countNewNotices(current)
 }
 
-// updateNoticeTotal adds the new entries to the total, and returns it.
-func (m *Manager) updateNoticeTotal(current []string) uint64 {
+// countNewNotices adds the new entries to the total, and returns it.
+func (m *Manager) countNewNotices(current []string) uint64 {
 	path := filepath.Join(filepath.Dir(m.SessionsDir), noticesFile)
 	if m.noticeTally == nil {
 		m.noticeTally = new(noticeTally)

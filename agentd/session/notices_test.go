@@ -19,7 +19,7 @@ func TestNoticesOnlyIncrease(t *testing.T) {
 		{"both ask again", "a b", 4},
 	} {
 		restarted := &Manager{SessionsDir: dir}
-		if got := restarted.updateNoticeTotal(strings.Fields(step.current)); got != step.want {
+		if got := restarted.countNewNotices(strings.Fields(step.current)); got != step.want {
 			t.Errorf("%s: the total is %d, want %d", step.name, got, step.want)
 		}
 	}

@@ -20,7 +20,7 @@ type Order struct {
 	// RunsAlone means that no other session is allowed to run at the same time.
 	RunsAlone bool
 	// Repair lets the session start beside an order that runs alone, and beyond the limit of sessions. It overrides
-	// RunsAlone.
+	// RunsRunsAlone.
 	Repair bool
 	// Script, if it is not empty, is run with its #! line, or else with sh. The request's Argv then holds the script's
 	// name and its arguments. The script is stored in the session's directory until the session ends.
@@ -73,7 +73,7 @@ func (m *Manager) checkCanStart(id string, o Order, besideOrder bool, starting m
 }
 
 // checkOrClaimExclusive returns an ExclusiveOrderError if the new session `id` cannot start because either it or a running session
-// must run alone. The caller has already added the new session to m.starting.
+// must run alone. The caller has already added the new session to m.startingIDs.
 func (m *Manager) checkOrClaimExclusive(id string, o Order) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -92,8 +92,8 @@ func (m *Manager) checkOrClaimExclusive(id string, o Order) error {
 		return nil
 	}
 
-	// Set m.exclusive first, and then count the other sessions. A session that starts at the same time
-	// therefore either sees m.exclusive and gives up, or is counted here.
+	// Set m.exclusiveOrder first, and then count the other sessions. A session that starts at the same time
+	// therefore either sees m.exclusiveOrder and gives up, or is counted here.
 	m.exclusiveOrder = &exclusiveOrder{id, o.ID}
 	others := maps.Clone(m.startingIDs)
 	delete(others, id)
@@ -109,9 +109,9 @@ func (m *Manager) checkOrClaimExclusive(id string, o Order) error {
 	return nil
 }
 
-// classifyPreexisting looks at a session that existed before this process started, and may still be running. It sets m.exclusive
+// restoreExclusiveOrRelay looks at a session that existed before this process started, and may still be running. It sets m.exclusiveOrder
 // if the session must run alone, and does not count a relay. The caller holds the mutex.
-func (m *Manager) classifyPreexisting(id string) {
+func (m *Manager) restoreExclusiveOrRelay(id string) {
 	if stateOf(m.dirOf(id)) == shim.StateGone {
 		return
 	}

@@ -71,7 +71,7 @@ func (m *Manager) sweep(now time.Time, free int64) {
 	}
 
 	for _, e := range selectForDeletion(all, free) {
-		// Leftovers reports the files of an order, without the names that its command has chosen (R39).
+		// DirsWithLeftoverFiles reports the files of an order, without the names that its command has chosen (R39).
 		if err := m.remove(e.id); err != nil && !shim.HasMarker(m.dirOf(e.id), shim.FilesDir) {
 			m.Log.Warn("cannot remove session", "session", e.id, "error", err)
 		}

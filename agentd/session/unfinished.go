@@ -80,7 +80,7 @@ func (m *Manager) startWithCarrier(ctx context.Context, r record, cfg *shim.Conf
 		return err
 	}
 
-	m.setCarrierConfig(cfg)
+	m.configureForCarrier(cfg)
 	cfg.SessionDir = dir
 	m.logStartActivity(ctx, r)
 	err = m.startInDir(ctx, cfg)
@@ -90,8 +90,8 @@ func (m *Manager) startWithCarrier(ctx context.Context, r record, cfg *shim.Conf
 	return err
 }
 
-// setCarrierConfig makes the carrier of this version start the command. The carrier reads the script from shim.SavedConfigFile.
-func (m *Manager) setCarrierConfig(cfg *shim.Config) {
+// configureForCarrier makes the carrier of this version start the command. The carrier reads the script from shim.SavedConfigFile.
+func (m *Manager) configureForCarrier(cfg *shim.Config) {
 	cfg.CarrierPath = filepath.Join(filepath.Dir(m.ShimPath), "agentd")
 	cfg.RuntimeDir = m.RuntimeDir
 	cfg.Script = nil
@@ -134,7 +134,7 @@ var (
 
 func (m *Manager) tryContinueUnfinished(id string, continued int) error {
 	dir := m.dirOf(id)
-	if (m.MustDelayContinuation != nil && m.MustDelayContinuation()) || !shim.IsUnfinished(dir) {
+	if (m.MustDelayUnfinished != nil && m.MustDelayUnfinished()) || !shim.IsUnfinished(dir) {
 		return errContinueLater
 	}
 
@@ -149,7 +149,7 @@ func (m *Manager) tryContinueUnfinished(id string, continued int) error {
 	}
 
 	os.Remove(filepath.Join(dir, shim.ShutdownFile))
-	m.setCarrierConfig(cfg)
+	m.configureForCarrier(cfg)
 	cfg.ContinuesUnfinished = true
 	cfg.SessionDir = dir
 	cfg.Cwd = "/" // the command's directory may not be mounted yet

@@ -16,9 +16,9 @@ func (m *Manager) WorkspaceOf(id string) (string, error) {
 	return r.Workspace, nil
 }
 
-// RunningByWorkspace returns the number of running sessions for each workspace. A session is considered running
+// CountRunningByWorkspace returns the number of running sessions for each workspace. A session is considered running
 // unless it is known to have ended.
-func (m *Manager) RunningByWorkspace() (map[string]int, error) { return m.countByWorkspace(false) }
+func (m *Manager) CountRunningByWorkspace() (map[string]int, error) { return m.countByWorkspace(false) }
 
 // CountUsingWorkspace returns the number of sessions that still use a workspace: the running sessions, and the
 // ended sessions whose session host is still sending output.

@@ -8,7 +8,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// If the record of a session cannot be read, the session could belong to any workspace. RunningByWorkspace must therefore
+// If the record of a session cannot be read, the session could belong to any workspace. CountRunningByWorkspace must therefore
 // return an error instead of a count.
 func TestUnreadableRecordFailsWorkspaceCount(t *testing.T) { // R34
 	m := &Manager{SessionsDir: t.TempDir(), RuntimeDir: t.TempDir()}
@@ -23,19 +23,19 @@ func TestUnreadableRecordFailsWorkspaceCount(t *testing.T) { // R34
 	}
 
 	m.startingIDs = map[string]bool{id: true}
-	if n, err := m.RunningByWorkspace(); err != nil || n["w"] != 1 || n["other"] != 0 {
+	if n, err := m.CountRunningByWorkspace(); err != nil || n["w"] != 1 || n["other"] != 0 {
 		t.Fatalf("RunningIn: got %v, error %v; want one session in w and none in other", n, err)
 	}
 
 	if err := os.WriteFile(filepath.Join(dir, recordFile), []byte("{"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if n, err := m.RunningByWorkspace(); err == nil {
+	if n, err := m.CountRunningByWorkspace(); err == nil {
 		t.Error("got a count in spite of the unreadable record:", n)
 	}
 
 	m.startingIDs = nil
-	if n, err := m.RunningByWorkspace(); err != nil || len(n) != 0 {
+	if n, err := m.CountRunningByWorkspace(); err != nil || len(n) != 0 {
 		t.Error("the session is over:", n, err)
 	}
 }

@@ -108,6 +108,6 @@ func superviseHealthCheck(cgroupDir string, argv []string) wire.SessionExit {
 	defer killGroupIfHostDies(j.leaderPID)()
 
 	go terminateOnStopPipe(j)
-	exit, _ := j.wait(caught, 0, func(terminationState) {})
+	exit, _ := j.waitWithTimeLimit(caught, 0, func(terminationState) {})
 	return exit
 }

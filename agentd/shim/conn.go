@@ -112,7 +112,7 @@ func (c *conn) run() {
 	case frame.Query:
 		c.nc.Write(frame.AppendJSON(nil, frame.Info, c.session.detailedInfo()))
 	case frame.Signal:
-		if err := c.session.signal(string(p)); err != nil {
+		if err := c.session.handleSignalRequest(string(p)); err != nil {
 			code := wire.CodeBadRequest
 			if errors.Is(err, errJobEnded) {
 				code = wire.CodeConflict
@@ -165,11 +165,11 @@ func (c *conn) attach(a frame.AttachRequest) (st outputspool.State, from int64, 
 		from = st.EndOffset
 	}
 
-	if err := c.claimInput(a); err != nil {
+	if err := c.claimInputWriter(a); err != nil {
 		return st, 0, err
 	}
 
-	c.dropOwedReplies(from, st.EndOffset) // the client strips the queries from missed output
+	c.forgetSkippedQueries(from, st.EndOffset) // the client strips the queries from missed output
 	s.stopHangUpTimer()
 	c.attachRequest = a
 	c.sendState.skipAhead = skipAheadState{needsRedraw: a.RequestRedraw}
@@ -180,8 +180,8 @@ func (c *conn) attach(a frame.AttachRequest) (st outputspool.State, from int64, 
 	return st, from, nil
 }
 
-// claimInput sets c.writer. The caller holds session.mu.
-func (c *conn) claimInput(a frame.AttachRequest) (err error) {
+// claimInputWriter sets c.inputWriter. The caller holds session.mu.
+func (c *conn) claimInputWriter(a frame.AttachRequest) (err error) {
 	if c.session.input == nil || a.InputWriterID == "" {
 		return nil
 	}
@@ -249,7 +249,7 @@ func (c *conn) serveAttached(r *frame.Reader, a frame.AttachRequest) {
 		<-received // read to the end first: closing TCP with unread input would discard the data that is still being sent
 	}
 	if c.sendState.sentExitStatus && a.ConfirmsReceipt {
-		<-received // session.drainClients limits this wait
+		<-received // session.awaitClientsGone limits this wait
 	}
 	if c.sendState.sentExitStatus && !c.closedByHost.Load() { // Received can be lost when fleet exits, so the client's own close counts too
 		c.session.createReadMarker(max(from, c.sendState.skipAhead.untranscribedGapEnd), st.OldestOffset)
@@ -298,7 +298,7 @@ func (c *conn) receiveLoop(r *frame.Reader, w *inputWriter) error {
 
 			if w == nil {
 				if c.session.input == nil {
-					c.acknowledgeInput(offset + int64(len(data))) // the command never started, so nobody will read the input
+					c.recordInputConsumed(offset + int64(len(data))) // the command never started, so nobody will read the input
 					continue
 				}
 				return errors.New("cannot accept input: the client attached without a writer name")
@@ -389,10 +389,10 @@ func (c *conn) queueControl(b []byte) {
 	c.wakeSender()
 }
 
-// acknowledgeInput records how many bytes of input the command has read. This number is sent to the
+// recordInputConsumed records how many bytes of input the command has read. This number is sent to the
 // client with the next frame, or at once if a quarter of the smallest window has been read since
 // the last report.
-func (c *conn) acknowledgeInput(consumed int64) {
+func (c *conn) recordInputConsumed(consumed int64) {
 	if c == nil {
 		return
 	}

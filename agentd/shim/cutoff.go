@@ -95,8 +95,8 @@ func HasMarker(dir, name string) bool {
 	return err == nil
 }
 
-// signal answers a request for a signal. The request comes from agentd, and not from an attached client.
-func (s *session) signal(name string) error {
+// handleSignalRequest answers a request for a signal. The request comes from agentd, and not from an attached client.
+func (s *session) handleSignalRequest(name string) error {
 	switch sig := signalNumber(name); {
 	case s.cmd == nil:
 		return errJobEnded
@@ -108,8 +108,8 @@ func (s *session) signal(name string) error {
 	return s.cmd.job.signalGroupByName(name)
 }
 
-// recordTermination tells agentd how far the end of the job has come.
-func (s *session) recordTermination(p terminationState) {
+// writeCutOffMarkers tells agentd how far the end of the job has come.
+func (s *session) writeCutOffMarkers(p terminationState) {
 	if p.cutOffCause == "" || s.isDirRemoved() {
 		return
 	}

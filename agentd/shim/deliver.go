@@ -10,11 +10,11 @@ import (
 )
 
 // Output reaches a client in one of two ways. If the client has received everything so far,
-// the goroutine that reads the command's output sends it on directly from memory (deliver).
+// the goroutine that reads the command's output sends it on directly from memory (tryDirectSend).
 // If the client lags behind, the client's own goroutine sends the contents of the spool until the
 // client has caught up (sendLoop).
 //
-// outbox.cursor is the only record of the client's position. outbox.lock must be held to write to the
+// sendState.cursor is the only record of the client's position. sendState.lock must be held to write to the
 // client and to change the position. Each byte is therefore sent once and in order.
 
 // deliverTimeout is how long the command waits for clients to accept one output record. All clients share this time.
@@ -37,7 +37,7 @@ type sendState struct {
 	skipAhead      skipAheadState
 	sentExitStatus bool
 
-	deliverTimedOutAt atomic.Int64 // when deliver last timed out, Unix nanoseconds
+	directSendTimedOutAt atomic.Int64 // when tryDirectSend last timed out, Unix nanoseconds
 }
 
 // open sets the frames to send first, and the cursor for the output that follows.
@@ -128,7 +128,7 @@ func (c *conn) tryDirectSend(framed []byte, at int64, end outputspool.Position, 
 	select {
 	case o.lock <- struct{}{}:
 	default:
-		if time.Since(time.Unix(0, o.deliverTimedOutAt.Load())) < lagRetryDelay {
+		if time.Since(time.Unix(0, o.directSendTimedOutAt.Load())) < lagRetryDelay {
 			c.wakeSender()
 			return until
 		}
@@ -139,7 +139,7 @@ func (c *conn) tryDirectSend(framed []byte, at int64, end outputspool.Position, 
 		select {
 		case o.lock <- struct{}{}:
 		case <-t.C:
-			o.deliverTimedOutAt.Store(time.Now().UnixNano())
+			o.directSendTimedOutAt.Store(time.Now().UnixNano())
 			c.wakeSender()
 			return until
 		}
@@ -174,7 +174,7 @@ func (c *conn) tryDirectSend(framed []byte, at int64, end outputspool.Position, 
 	return until
 }
 
-// sendLoop sends the output that deliver has not sent. It returns when the client has disconnected, or
+// sendLoop sends the output that tryDirectSend has not sent. It returns when the client has disconnected, or
 // has received all output and the exit status.
 func (c *conn) sendLoop() {
 	defer c.sendState.close()
@@ -246,7 +246,7 @@ func (c *conn) sendBacklogOnce(buf *[]byte) (again, over bool) {
 	}
 
 	if !c.session.hasExited() {
-		o.deliverTimedOutAt.Store(0)
+		o.directSendTimedOutAt.Store(0)
 		c.redrawIfCaughtUp()
 		return false, false
 	}

@@ -46,8 +46,8 @@ func (s *session) hangUpIfUnattached() {
 	s.spool.AllowDropping() // a pump may be waiting for room
 }
 
-// releaseOutputs closes the command's outputs. `inherited` says that a background process may still write to them.
-func (s *session) releaseOutputs(inherited bool) {
+// closeOrDiscardOutputs closes the command's outputs. `inherited` says that a background process may still write to them.
+func (s *session) closeOrDiscardOutputs(inherited bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if inherited && !s.hungUp {

@@ -44,10 +44,10 @@ type inputWriter struct {
 }
 
 type inputItem struct {
-	from        *inputWriter
-	data        []byte
-	writerBytes int // how many of the writer's bytes this item stands for
-	eof         bool
+	from          *inputWriter
+	data          []byte
+	unfilteredLen int // how many of the writer's bytes this item stands for
+	eof           bool
 
 	pooledBuffer *bulkBuffer // holds the data if it is from bulkBuffers
 }
@@ -90,7 +90,7 @@ func (in *input) claimWriter(name string, c *conn) (*inputWriter, int64, error) 
 	}
 
 	w.conn = c
-	c.acknowledgeInput(w.consumedBytes) // repeat the acknowledgement, which may have been lost with the previous connection
+	c.recordInputConsumed(w.consumedBytes) // repeat the acknowledgement, which may have been lost with the previous connection
 	return w, w.receivedBytes, nil
 }
 
@@ -145,16 +145,16 @@ func (in *input) enqueue(w *inputWriter, c *conn, offset int64, data []byte, eof
 	w.receivedBytes += int64(len(data))
 	if in.closed || in.stdin == nil {
 		w.consumedBytes = w.receivedBytes
-		w.conn.acknowledgeInput(w.consumedBytes)
+		w.conn.recordInputConsumed(w.consumedBytes)
 		return nil
 	}
 
 	switch {
 	case len(data) == 0:
 	case in.isTerminal:
-		in.queue = append(in.queue, inputItem{from: w, data: w.replyFilter.filter(data), writerBytes: len(data)})
+		in.queue = append(in.queue, inputItem{from: w, data: w.replyFilter.filter(data), unfilteredLen: len(data)})
 	default:
-		in.queuePiped(w, data)
+		in.queueForPipe(w, data)
 	}
 
 	if eof && !w.receivedEOF { // queue EOF only once, although a client that reconnects sends it again
@@ -170,17 +170,17 @@ func (in *input) enqueue(w *inputWriter, c *conn, offset int64, data []byte, eof
 	return nil
 }
 
-// queuePiped queues a copy of input for a command without a terminal. The caller holds the mutex.
-func (in *input) queuePiped(w *inputWriter, data []byte) {
+// queueForPipe queues a copy of input for a command without a terminal. The caller holds the mutex.
+func (in *input) queueForPipe(w *inputWriter, data []byte) {
 	if n := len(in.queue); n > 0 {
 		if last := &in.queue[n-1]; last.from == w && len(data) <= cap(last.data)-len(last.data) {
 			last.data = append(last.data, data...)
-			last.writerBytes += len(data)
+			last.unfilteredLen += len(data)
 			return
 		}
 	}
 
-	item := inputItem{from: w, writerBytes: len(data)}
+	item := inputItem{from: w, unfilteredLen: len(data)}
 	if len(data) >= frame.MaxData/4 {
 		item.pooledBuffer = bulkBuffers.Get().(*bulkBuffer)
 		item.data = item.pooledBuffer[:0]
@@ -197,7 +197,7 @@ func (in *input) queueHostInput(from *inputWriter, text string) {
 		return
 	}
 	from.receivedBytes += int64(len(text))
-	in.queue = append(in.queue, inputItem{from: from, data: []byte(text), writerBytes: len(text)})
+	in.queue = append(in.queue, inputItem{from: from, data: []byte(text), unfilteredLen: len(text)})
 	select {
 	case in.wake <- struct{}{}:
 	default:
@@ -247,8 +247,8 @@ func (in *input) run() {
 		}
 
 		in.mu.Lock()
-		next.from.consumedBytes += int64(next.writerBytes)
-		next.from.conn.acknowledgeInput(next.from.consumedBytes)
+		next.from.consumedBytes += int64(next.unfilteredLen)
+		next.from.conn.recordInputConsumed(next.from.consumedBytes)
 		in.mu.Unlock()
 		if err != nil { // the command has closed its input
 			in.close()
@@ -276,6 +276,6 @@ func (in *input) close() {
 
 	for _, w := range in.writers {
 		w.consumedBytes = w.receivedBytes
-		w.conn.acknowledgeInput(w.consumedBytes)
+		w.conn.recordInputConsumed(w.consumedBytes)
 	}
 }

@@ -99,7 +99,7 @@ func TestReconnectedWriterLearnsWhatWasRead(t *testing.T) { // R34
 	}
 
 	for _, taken := range []int64{frame.DefaultInputWindow - 1, frame.DefaultInputWindow} {
-		c.acknowledgeInput(taken)
+		c.recordInputConsumed(taken)
 		if b, _ := c.appendPendingControl(nil); !bytes.Equal(b, frame.AppendOffset(nil, frame.StdinAck, taken)) {
 			t.Errorf("got %q, want an acknowledgement of %d bytes", b, taken)
 		}
@@ -165,7 +165,7 @@ func TestPipedInputKeepsOrderAndOwner(t *testing.T) {
 
 	queued := map[*inputWriter]int64{}
 	for _, item := range in.queue {
-		queued[item.from] += int64(item.writerBytes)
+		queued[item.from] += int64(item.unfilteredLen)
 	}
 	for name, from := range in.writers {
 		if queued[from] != from.receivedBytes {

@@ -33,7 +33,7 @@ var errJobEnded = errors.New("the command has already exited")
 // A job that is not cut off ends with its command, and its other processes continue. A job that is cut off ends only
 // when it has no process left, so the session, and with it the order, runs as long as any of its work does.
 //
-// Only job.wait reaps children, and it holds the mutex to do so. While `exit` is nil, the command's PID therefore
+// Only job.waitWithTimeLimit reaps children, and it holds the mutex to do so. While `commandExit` is nil, the command's PID therefore
 // cannot be reused, and signalling its process group is safe. See signalRestOfJob for the remaining processes.
 type job struct {
 	leaderPID int    // the command's PID, which is also the ID of its process group
@@ -81,9 +81,9 @@ func (j *job) signalGroup(sig syscall.Signal) error {
 	return err
 }
 
-// signalAll signals every process of the job, and continues those that are stopped so that they can act on the
+// signalAndContinueAll signals every process of the job, and continues those that are stopped so that they can act on the
 // signal. It fails if it could signal none of them. The caller holds the mutex.
-func (j *job) signalAll(sig syscall.Signal) error {
+func (j *job) signalAndContinueAll(sig syscall.Signal) error {
 	signalled := 0 // the process group that has the signal already
 	err := j.signalGroup(sig)
 	if err == nil {
@@ -115,7 +115,7 @@ func (j *job) cutOffWithSignal(sig syscall.Signal) error {
 	if j.ended {
 		return errJobEnded
 	}
-	if err := j.signalAll(sig); err != nil {
+	if err := j.signalAndContinueAll(sig); err != nil {
 		return err
 	}
 
@@ -135,14 +135,14 @@ func (j *job) terminate(cause string) error {
 		return errJobEnded
 	}
 	if j.killAt.IsZero() {
-		j.signalAll(unix.SIGTERM) // processes that refuse it become survivors
+		j.signalAndContinueAll(unix.SIGTERM) // processes that refuse it become survivors
 		j.setCutOffCause(cause)
 		j.scheduleKill(j.killGrace)
 	}
 	return nil
 }
 
-// setCutOffCause keeps the first cause, and makes job.wait look at the job again. The caller holds the mutex.
+// setCutOffCause keeps the first cause, and makes job.waitWithTimeLimit look at the job again. The caller holds the mutex.
 func (j *job) setCutOffCause(cause string) {
 	if j.cutOffCause == "" {
 		j.cutOffCause = cause
@@ -166,10 +166,10 @@ type terminationState struct {
 	hasSurvivors bool
 }
 
-// wait waits until the job has ended, and returns how its command ended and why it was cut off, if it was. It
-// terminates the job after `limit`, unless that is 0; this time pauses while the machine is suspended. wait calls
+// waitWithTimeLimit waits until the job has ended, and returns how its command ended and why it was cut off, if it was. It
+// terminates the job after `limit`, unless that is 0; this time pauses while the machine is suspended. It calls
 // report() whenever the progress has changed.
-func (j *job) wait(from signals, limit time.Duration, report func(terminationState)) (_ wire.SessionExit, cause string) {
+func (j *job) waitWithTimeLimit(from caughtSignals, limit time.Duration, report func(terminationState)) (_ wire.SessionExit, cause string) {
 	var timeout, again <-chan time.Time
 	if limit > 0 && j.carrierIsUnfinished == nil {
 		timeout = time.After(limit)
@@ -235,7 +235,7 @@ func (j *job) reapAndSignal() (_ terminationState, delay time.Duration, over boo
 			return now, 0, true
 		}
 		if !j.sentSIGTERM { // a shell's background processes ignore SIGINT and SIGQUIT
-			j.signalAll(unix.SIGTERM)
+			j.signalAndContinueAll(unix.SIGTERM)
 		}
 		j.scheduleKill(j.killGrace)
 	}
@@ -249,7 +249,7 @@ func (j *job) reapAndSignal() (_ terminationState, delay time.Duration, over boo
 		return now, min(-overdue, maxPollInterval), false
 	}
 
-	j.signalAll(unix.SIGKILL)
+	j.signalAndContinueAll(unix.SIGKILL)
 	now.hasSurvivors = overdue >= survivorTimeout
 	return now, min(max(overdue/2, firstKillInterval), maxKillInterval), false
 }
@@ -265,12 +265,12 @@ func reap(ended func(pid int, exit wire.SessionExit)) (hasChildren bool) {
 		case err != nil || pid == 0:
 			return err == nil
 		default:
-			ended(pid, exitOf(status, &usage))
+			ended(pid, exitFromWaitStatus(status, &usage))
 		}
 	}
 }
 
-func exitOf(status syscall.WaitStatus, usage *syscall.Rusage) wire.SessionExit {
+func exitFromWaitStatus(status syscall.WaitStatus, usage *syscall.Rusage) wire.SessionExit {
 	e := wire.SessionExit{Code: status.ExitStatus(), MaxRSS: int64(usage.Maxrss)}
 	if status.Signaled() {
 		e.Code = 128 + int(status.Signal())

@@ -6,7 +6,7 @@ import (
 )
 
 // This file applies only to sessions that run orders. Such a session gets its input from the order, not from a
-// client, and may have a time limit. The session host handles both (see job.wait), so they work even while agentd is down.
+// client, and may have a time limit. The session host handles both (see job.waitWithTimeLimit), so they work even while agentd is down.
 // The command is also killed if the session host dies (see killGroupIfHostDies). Otherwise it could exceed its time limit, and run at
 // the same time as orders that must wait for it to end.
 

@@ -80,7 +80,7 @@ func awaitPlan(c *Config, pending <-chan programLookup) placeholderPlan {
 	found, cause := awaitCarrierLookup(c, pending)
 	plan := launchPlanFor(c, found)
 	if cause != "" {
-		plan.FailureExit.Code = ExitCodeBeforeStart(cause)
+		plan.FailureExit.Code = HungLookupExitCode(cause)
 	}
 	if plan.FailureExit != nil { // without a result, agentd would start another carrier
 		Result{ExitCode: plan.FailureExit.Code, CauseCode: cause}.Write(filepath.Join(c.SessionDir, ResultFile))
@@ -98,9 +98,9 @@ func launchPlanFor(c *Config, found programLookup) placeholderPlan {
 // ErrFileSystemUnresponsive means that a command was cut off before it could start.
 var ErrFileSystemUnresponsive = errors.New("a file system that the order needs did not respond")
 
-// ExitCodeBeforeStart returns the exit code of an order that ended with ErrFileSystemUnresponsive. A timeout then says nothing about the
+// HungLookupExitCode returns the exit code of an order that ended with ErrFileSystemUnresponsive. A timeout then says nothing about the
 // order's script, and must not count against a release's version.
-func ExitCodeBeforeStart(cause string) int {
+func HungLookupExitCode(cause string) int {
 	if cause == wire.OrderTimedOut {
 		return wire.ExitNotRun
 	}

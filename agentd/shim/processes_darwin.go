@@ -18,8 +18,8 @@ const maxPollInterval = 50 * time.Millisecond
 // becomeSubreaper does nothing.
 func becomeSubreaper() {}
 
-// processGroups returns the process groups in the command's POSIX session.
-func processGroups(leader int) (found []int) {
+// groupsInSession returns the process groups in the command's POSIX session.
+func groupsInSession(leader int) (found []int) {
 	all, _ := unix.SysctlKinfoProcSlice("kern.proc.all")
 	for i := range all {
 		group := int(all[i].Eproc.Pgid)
@@ -34,7 +34,7 @@ func processGroups(leader int) (found []int) {
 // signalRestOfJob signals and continues the job's processes outside the process group `except`. It reports whether it
 // reached any.
 func signalRestOfJob(leader, except int, sig syscall.Signal) (reached bool) {
-	for _, group := range processGroups(leader) {
+	for _, group := range groupsInSession(leader) {
 		if group != except && unix.Kill(-group, sig) == nil {
 			unix.Kill(-group, unix.SIGCONT)
 			reached = true
@@ -44,4 +44,4 @@ func signalRestOfJob(leader, except int, sig syscall.Signal) (reached bool) {
 }
 
 // hasProcessesLeft reports whether a job has a process after its command was reaped.
-func hasProcessesLeft(leader int, _ bool) bool { return len(processGroups(leader)) > 0 }
+func hasProcessesLeft(leader int, _ bool) bool { return len(groupsInSession(leader)) > 0 }

@@ -294,7 +294,7 @@ func TestClientLearnsOfShutdown(t *testing.T) {
 			if c.underway {
 				CreateMarker(s.cfg.SessionDir, ShutdownFile)
 			}
-			s.recordTermination(terminationState{cutOffCause: c.recorded})
+			s.writeCutOffMarkers(terminationState{cutOffCause: c.recorded})
 			s.publishExit(wire.SessionExit{Signal: c.signal}, c.cause)
 			got := receive(t, s, frame.AppendJSON(nil, frame.Attach, frame.AttachRequest{}))
 			if bytes.Contains(got, []byte(`"shutdown":true`)) != c.want {

@@ -97,8 +97,8 @@ func (c *conn) markUserActive() {
 	c.inputWriter.replyFilter.userActiveAt = time.Now()
 }
 
-// dropOwedReplies forgets the queries between two offsets, which the client's terminal never gets.
-func (c *conn) dropOwedReplies(from, to int64) {
+// forgetSkippedQueries forgets the queries between two offsets, which the client's terminal never gets.
+func (c *conn) forgetSkippedQueries(from, to int64) {
 	if c.inputWriter == nil {
 		return
 	}

@@ -100,7 +100,7 @@ func (s *session) recordFocusReport(input []byte) {
 // reportFocusChange tells the program if the first user arrived or the last one left. The caller holds session.mu.
 func (s *session) reportFocusChange() {
 	st := &s.terminalStandIn
-	isAttended := st.awaitsFirstClient || s.hasLiveUserBefore(math.MaxInt64)
+	isAttended := st.awaitsFirstClient || s.userGetsOutputBefore(math.MaxInt64)
 	if s.terminal == nil || isAttended == st.hasUser {
 		return
 	}
@@ -115,8 +115,8 @@ func (s *session) reportFocusChange() {
 	}
 }
 
-// hasLiveUserBefore reports whether a user's terminal gets live output from before an offset. The caller holds session.mu.
-func (s *session) hasLiveUserBefore(offset int64) bool {
+// userGetsOutputBefore reports whether a user's terminal gets live output from before an offset. The caller holds session.mu.
+func (s *session) userGetsOutputBefore(offset int64) bool {
 	for c := range s.conns {
 		if c.isInteractive() && !c.userAway.Load() && c.liveOutputStart < offset {
 			return true
@@ -136,7 +136,7 @@ func (s *session) answerOrDelegateQuery(q terminalQuery) {
 		if !st.hasUser {
 			st.tryQueueReply(syntheticReply{text: ansi.FocusOut})
 		}
-	case st.awaitsFirstClient || s.hasLiveUserBefore(q.endOffset):
+	case st.awaitsFirstClient || s.userGetsOutputBefore(q.endOffset):
 		s.chooseAnswerer(q)
 	case q.isAlwaysAnswered():
 		for c := range s.conns {
@@ -155,7 +155,7 @@ func (st *terminalStandIn) tryQueueReply(r syntheticReply) {
 	}
 }
 
-// injectRepliesLoop types the reports in order, until the command has exited. Live output does not wait for it.
+// injectRepliesLoop types the replies in order, until the command has exited. Live output does not wait for it.
 func (s *session) injectRepliesLoop() {
 	from := new(inputWriter)
 	firstClient := time.NewTimer(awayAfter)

@@ -140,7 +140,7 @@ func (s Step) supervise(argv []string) Result {
 	defer killGroupIfHostDies(j.leaderPID)()
 
 	go terminateOnStopPipe(j)
-	exit, cause := j.wait(caught, s.Timeout, func(p terminationState) { setSurvivorsMarker(s.SessionDir, p.hasSurvivors) })
+	exit, cause := j.waitWithTimeLimit(caught, s.Timeout, func(p terminationState) { setSurvivorsMarker(s.SessionDir, p.hasSurvivors) })
 	if cause != "" && exit.Code == 0 {
 		exit.Code = wire.ExitCutOff
 	}

@@ -17,7 +17,7 @@ const (
 	tailWindow = 256 << 10
 )
 
-// skipAheadState is guarded by outbox.lock, which the callers of the methods below hold.
+// skipAheadState is guarded by sendState.lock, which the callers of the methods below hold.
 type skipAheadState struct {
 	lagChecked          bool  // skipIfBehind has run
 	lastGapEnd          int64 // the end of the last gap
@@ -65,7 +65,7 @@ func (c *conn) skipIfBehind(b []byte) []byte {
 
 	o.cursor.Close()
 	o.cursor = c.session.spool.Cursor(skip.ToOffset)
-	c.dropOwedReplies(skip.FromOffset, skip.ToOffset)
+	c.forgetSkippedQueries(skip.FromOffset, skip.ToOffset)
 	o.skipAhead.lastGapEnd = skip.ToOffset
 	o.skipAhead.untranscribedGapEnd = skip.ToOffset
 	o.skipAhead.needsRedraw = true

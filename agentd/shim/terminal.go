@@ -45,12 +45,12 @@ type terminal struct {
 	scannedOffset     int64                // the offset after the output so far
 	tailCheckpoints   []terminalCheckpoint // those in the last tailSize bytes, and at least one
 	transcriptMarks   []terminalCheckpoint // for transcripts: one for each markInterval bytes and each new size, back to maxTranscriptScan
-	scannedQueries    []terminalQuery      // in the record that scan is reading
+	queriesInRecord   []terminalQuery      // in the record that scanOutput is reading
 	titleProcessGroup int                  // the foreground process group when the title last changed
 	lastKeystrokeAt   time.Time
 	alertedAt         time.Time // when the current alert began
 	size              windowSize
-	shrunkForRedraw   bool // see redraw
+	shrunkForRedraw   bool // see forceProgramRedraw
 }
 
 func newTerminal(master *os.File, size windowSize) *terminal {
@@ -99,8 +99,8 @@ func (t *terminal) scanOutput(record []byte) []terminalQuery {
 		t.escapeTracker.LastAlert = ""
 	}
 
-	asked := t.scannedQueries
-	t.scannedQueries = nil
+	asked := t.queriesInRecord
+	t.queriesInRecord = nil
 	return asked
 }
 
@@ -110,8 +110,8 @@ func (t *terminal) feedTracker(output []byte) {
 }
 
 func (t *terminal) recordQuery(kind ansi.TerminalQuery, end int) {
-	if len(t.scannedQueries) < maxOwedReplies {
-		t.scannedQueries = append(t.scannedQueries, terminalQuery{kind, t.scannedOffset + int64(end)})
+	if len(t.queriesInRecord) < maxOwedReplies {
+		t.queriesInRecord = append(t.queriesInRecord, terminalQuery{kind, t.scannedOffset + int64(end)})
 	}
 }
 
@@ -216,7 +216,7 @@ func (t *terminal) forceProgramRedraw() {
 	})
 }
 
-func (t *terminal) foregroundStatus() (status wire.SessionStatus) {
+func (t *terminal) programTitleAndAlert() (status wire.SessionStatus) {
 	if t == nil {
 		return status
 	}

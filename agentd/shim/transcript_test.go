@@ -142,7 +142,7 @@ func TestLongTranscriptIsCompressedForClientsThatAsk(t *testing.T) {
 		{"older client", listing, false, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			frames, skip := newRecording(t).transcript().appendFrames(nil, 0, c.text, c.asks)
+			frames, skip := newRecording(t).transcript().appendReplacementFrames(nil, 0, c.text, c.asks)
 			var got []byte
 			r := frame.NewReader(bytes.NewReader(frames))
 			for kind, p, _ := r.Next(); kind == frame.Transcript; kind, p, _ = r.Next() {

@@ -154,9 +154,9 @@ func ReadResult(path string) (r Result, found bool) {
 // beginSignal tells a session host that the command begins, and with it the time limit.
 const beginSignal = syscall.SIGUSR1
 
-// MarkCommandStarting makes an unfinished session an ordinary one, which ends with its command and never continues. The
+// ClearUnfinishedAndNotify makes an unfinished session an ordinary one, which ends with its command and never continues. The
 // carrier calls it right before it starts the command.
-func MarkCommandStarting(dir string) error {
+func ClearUnfinishedAndNotify(dir string) error {
 	if err := durable.Remove(filepath.Join(dir, SavedConfigFile)); err != nil {
 		return err
 	}
@@ -212,7 +212,7 @@ func (s *session) flushOutputLoop(ended <-chan struct{}) {
 	}
 }
 
-// leaveForNextHost takes the place of finish for an unfinished session. Its clients get no exit, so they connect again.
+// leaveForNextHost takes the place of publishExit for an unfinished session. Its clients get no exit, so they connect again.
 func (s *session) leaveForNextHost() {
 	s.spool.Close()
 	s.awaitsNextHost.Store(true)

@@ -106,7 +106,7 @@ func ApplyDelivery(ctx context.Context, data string, d TeamListDelivery) (change
 	if d.StepEndDigest != "" {
 		return false, stageListUpdate(ctx, data, d.Update)
 	}
-	if _, got, err := d.nextInForce(data); got == nil {
+	if _, got, err := d.membershipBeforeAndAfter(data); got == nil {
 		return false, err // most orders bring nothing new, and must not wait for a sync
 	}
 
@@ -116,7 +116,7 @@ func ApplyDelivery(ctx context.Context, data string, d TeamListDelivery) (change
 	}
 	defer unlock()
 
-	before, got, err := d.nextInForce(data)
+	before, got, err := d.membershipBeforeAndAfter(data)
 	if got == nil {
 		return false, err
 	}
@@ -126,10 +126,10 @@ func ApplyDelivery(ctx context.Context, data string, d TeamListDelivery) (change
 		return false, err
 	}
 
-	unrecorded := errors.Join(recordListNumber(data, got.TeamList), recordFutureRemovals(data, got.Membership.CurrentList.FormerKeys))
+	unrecorded := errors.Join(recordLastSeenList(data, got.TeamList), recordFutureDatedRemovals(data, got.Membership.CurrentList.FormerKeys))
 	change := teamListChangeOf(data, before, *got)
 	news := change.TeamList
-	news.Signers = changedKeys(have, before, got.Membership)
+	news.Signers = keysToGrant(have, before, got.Membership)
 	if _, _, err := SyncWithTeamList(data, news, false, LocalChangeNumber); err != nil {
 		return true, err
 	}
@@ -143,9 +143,9 @@ func ApplyDelivery(ctx context.Context, data string, d TeamListDelivery) (change
 	return true, errors.Join(d.UpdateAuthorizedKeys(logins), unrecorded, storeChain(data, before, got.Membership))
 }
 
-// nextInForce returns what the machine holds, and what it would hold. The latter is nil if the delivery changes nothing.
-func (d TeamListDelivery) nextInForce(data string) (before *teamlist.Membership, got *teamlist.SyncResult, err error) {
-	records := readTeamRecords(data)
+// membershipBeforeAndAfter returns what the machine holds, and what it would hold. The latter is nil if the delivery changes nothing.
+func (d TeamListDelivery) membershipBeforeAndAfter(data string) (before *teamlist.Membership, got *teamlist.SyncResult, err error) {
+	records := readLastSeenLists(data)
 	var next *teamlist.Membership
 	switch before = ReadTeamChain(data); {
 	case before != nil:
@@ -168,14 +168,16 @@ func (d TeamListDelivery) nextInForce(data string) (before *teamlist.Membership,
 		if !inTeam || list.CheckNotOlderThan(last) != nil {
 			return nil, nil, nil
 		}
-	} else if last.VersionNumber > list.Version || (next.CurrentList.Digest == before.CurrentList.Digest && slices.EqualFunc(before.Keys, next.Keys, sameKey)) {
+	} else if last.VersionNumber > list.Version || (next.CurrentList.Digest == before.CurrentList.Digest && slices.EqualFunc(before.Keys, next.Keys, sameKeyAndRights)) {
 		return nil, nil, nil
 	}
 
 	return before, &teamlist.SyncResult{Membership: next, TeamList: list}, nil
 }
 
-func sameKey(a, b teamlist.Key) bool { return a.Fingerprint == b.Fingerprint && a.SameRights(b.Signer) }
+func sameKeyAndRights(a, b teamlist.Key) bool {
+	return a.Fingerprint == b.Fingerprint && a.SameRights(b.Signer)
+}
 
 func hasFullSigner(keys []wire.Signer, fingerprint string) bool {
 	key, found := signerfile.Find(keys, fingerprint)
@@ -194,11 +196,11 @@ func listAdminsStillTrusted(have []wire.Signer, before, next *teamlist.Membershi
 	})
 }
 
-// changedKeys returns the keys that are new or have other rights. It leaves out a key that the machine lacks, if the key
+// keysToGrant returns the keys that are new or have other rights. It leaves out a key that the machine lacks, if the key
 // that has added it was taken off this machine or narrowed there.
-func changedKeys(have []wire.Signer, before, next *teamlist.Membership) (keys []wire.Signer) {
+func keysToGrant(have []wire.Signer, before, next *teamlist.Membership) (keys []wire.Signer) {
 	for _, key := range next.Keys {
-		if before != nil && slices.ContainsFunc(before.Keys, func(was teamlist.Key) bool { return sameKey(was, key) }) {
+		if before != nil && slices.ContainsFunc(before.Keys, func(was teamlist.Key) bool { return sameKeyAndRights(was, key) }) {
 			continue
 		}
 		origin, found := signerfile.Find(slices.Concat(keys, have), key.AddedWith)

@@ -50,7 +50,7 @@ func AddOrUpdate(data string, keys []wire.Signer, number ChangeNumber) (changed 
 	}
 
 	if len(superseded) > 0 {
-		if err := recordRemoval(data, superseded, number.justBefore()); err != nil {
+		if err := recordRemovalNumber(data, superseded, number.justBefore()); err != nil {
 			return nil, err
 		}
 	}
@@ -136,7 +136,7 @@ func Remove(data string, fingerprints []string, number ChangeNumber) (missing []
 	}
 
 	fingerprints = slices.Clone(missing)
-	failures := []error{recordRemoval(data, fingerprints, number)} // the keys go even without the record
+	failures := []error{recordRemovalNumber(data, fingerprints, number)} // the keys go even without the record
 	for _, l := range signersFiles {
 		have, err := l.remove(data, fingerprints)
 		failures = append(failures, err)

@@ -83,9 +83,9 @@ func checkNotRemovedSince(data string, keys []wire.Signer, number ChangeNumber) 
 	return nil
 }
 
-// recordFutureRemovals records a team's removals that lie in the future by the machine's clock, with the dates in the signed list. A
+// recordFutureDatedRemovals records a team's removals that lie in the future by the machine's clock, with the dates in the signed list. A
 // clock that is behind would date them too early, and so let a delayed order add the keys again.
-func recordFutureRemovals(data string, former []teamlist.FormerKey) error {
+func recordFutureDatedRemovals(data string, former []teamlist.FormerKey) error {
 	var fingerprints []string
 	latest := time.Time{}
 	for _, key := range former {
@@ -106,11 +106,11 @@ func recordFutureRemovals(data string, former []teamlist.FormerKey) error {
 		return err
 	}
 	defer unlock()
-	return recordRemoval(data, fingerprints, ChangeNumber(latest.UnixMilli()).justBefore())
+	return recordRemovalNumber(data, fingerprints, ChangeNumber(latest.UnixMilli()).justBefore())
 }
 
-// recordRemoval keeps the latest maxKeys removals. It replaces a damaged record, which must not prevent a removal.
-func recordRemoval(data string, fingerprints []string, number ChangeNumber) error {
+// recordRemovalNumber keeps the latest maxKeys removals. It replaces a damaged record, which must not prevent a removal.
+func recordRemovalNumber(data string, fingerprints []string, number ChangeNumber) error {
 	removed, _ := readRemovals(data)
 	if removed == nil {
 		removed = removalNumbers{}

@@ -26,20 +26,20 @@ const teamLockTimeout = time.Minute
 type TeamListChange struct {
 	// TeamList is derived from the chain, if there is one. Its former keys then include all keys that no longer count.
 	signerfile.TeamList
-	keptLoginKeys []string
+	keptAuthorizedKeys []string
 }
 
 // AuthorizedKeysList returns the list for authorized_keys, where an administrator can keep a former key.
 func (c TeamListChange) AuthorizedKeysList() signerfile.TeamList {
 	list := c.TeamList
-	list.RemovedFingerprints = slices.DeleteFunc(slices.Clone(list.RemovedFingerprints), func(f string) bool { return slices.Contains(c.keptLoginKeys, f) })
+	list.RemovedFingerprints = slices.DeleteFunc(slices.Clone(list.RemovedFingerprints), func(f string) bool { return slices.Contains(c.keptAuthorizedKeys, f) })
 	return list
 }
 
 func teamListChangeOf(data string, before *teamlist.Membership, got teamlist.SyncResult) TeamListChange {
 	c := TeamListChange{TeamList: got.TeamList}
 	if got.Membership != nil {
-		c.keptLoginKeys = got.Membership.CurrentList.KeptOutsideKeys
+		c.keptAuthorizedKeys = got.Membership.CurrentList.KeptOutsideKeys
 	}
 	if before == nil {
 		return c
@@ -51,7 +51,7 @@ func teamListChangeOf(data string, before *teamlist.Membership, got teamlist.Syn
 		}
 	}
 
-	have, _ := ListReadable(data) // Sync reports the error
+	have, _ := ListReadable(data) // SyncWithTeamList reports the error
 	for _, fingerprint := range before.KeysFromLimitedSigners {
 		if !hasKey(c.Signers, fingerprint) && !hasFullSigner(have, fingerprint) {
 			c.RemovedFingerprints = append(c.RemovedFingerprints, fingerprint)
@@ -74,7 +74,7 @@ func AcceptTeamList(ctx context.Context, data string, sent signerfile.TeamList, 
 	defer unlock()
 
 	before := ReadTeamChain(data)
-	last := readTeamRecords(data)[sent.TeamID]
+	last := readLastSeenLists(data)[sent.TeamID]
 	got, err := teamlist.VerifyReceivedList(before, readStagedLists(data), last, sent)
 	if errors.Is(err, signerfile.ErrOlderList) && before != nil && chainStoredAfter(data, number) {
 		inForce := before.TeamListWithUpdate(before.UpdateSince(before.CurrentList.Digest))
@@ -89,7 +89,7 @@ func AcceptTeamList(ctx context.Context, data string, sent signerfile.TeamList, 
 		return storeStaged(data, got.Staged)
 	}
 
-	unrecorded := recordListNumber(data, got.TeamList) // the keys change even without the record
+	unrecorded := recordLastSeenList(data, got.TeamList) // the keys change even without the record
 	return errors.Join(change(teamListChangeOf(data, before, got)), unrecorded, storeChain(data, before, got.Membership))
 }
 
@@ -112,17 +112,17 @@ func lockTeam(ctx context.Context, data string) (unlock func() error, err error)
 	return lock.Close, nil
 }
 
-// readTeamRecords returns the record of each team, by its ID. A damaged file counts as empty, because it must not prevent a
+// readLastSeenLists returns the record of each team, by its ID. A damaged file counts as empty, because it must not prevent a
 // removal. The record of removals still refuses a delayed order.
-func readTeamRecords(data string) (records map[string]signerfile.LastSeenList) {
+func readLastSeenLists(data string) (records map[string]signerfile.LastSeenList) {
 	if durable.ReadJSON(filepath.Join(data, agentpath.TeamListNumberFile), &records) != nil || records == nil {
 		return map[string]signerfile.LastSeenList{}
 	}
 	return records
 }
 
-func recordListNumber(data string, list signerfile.TeamList) error {
-	records := readTeamRecords(data)
+func recordLastSeenList(data string, list signerfile.TeamList) error {
+	records := readLastSeenLists(data)
 	records[list.TeamID] = list.AsLastSeen()
 	text, err := json.Marshal(records)
 	if err != nil {

@@ -101,13 +101,13 @@ func digestOfFiles(data string, names []string) (string, error) {
 	return digest(sums), nil
 }
 
-func (v *fileState) sameFile(o *fileState) bool {
+func (v *fileState) sameInodeOrMtime(o *fileState) bool {
 	return (v.Inode == o.Inode && v.BornUnixNano == o.BornUnixNano) || v.ChangedUnixNano == o.ChangedUnixNano
 }
 
 // isBitFlipOf reports whether v is the same file as `good`, and differs from it in exactly one bit.
 func (v *fileState) isBitFlipOf(good *fileState) bool {
-	if !v.sameFile(good) || len(v.Content) != len(good.Content) {
+	if !v.sameInodeOrMtime(good) || len(v.Content) != len(good.Content) {
 		return false
 	}
 	flipped := 0
@@ -120,5 +120,5 @@ func (v *fileState) isBitFlipOf(good *fileState) bool {
 // isTruncationOf reports whether v is the same file as `good`, and lacks more of its end than white space.
 func (v *fileState) isTruncationOf(good *fileState) bool {
 	rest, begins := bytes.CutPrefix(good.Content, v.Content)
-	return v.sameFile(good) && begins && len(bytes.TrimSpace(rest)) > 0
+	return v.sameInodeOrMtime(good) && begins && len(bytes.TrimSpace(rest)) > 0
 }

@@ -38,8 +38,8 @@ const (
 	actionReport
 )
 
-// finding is what RepairAndRefresh does about one file.
-type finding struct {
+// plannedAction is what RepairAndRefresh does about one file.
+type plannedAction struct {
 	File
 	action           action
 	original, backup *fileState
@@ -79,7 +79,7 @@ func RepairAndRefresh(data string, files []File, lock func() (unlock func(), err
 	return result, err
 }
 
-func decideActions(data string, files []File) (findings []finding, failures error) {
+func decideActions(data string, files []File) (findings []plannedAction, failures error) {
 	var missing []int
 	for _, file := range files {
 		f, err := decideAction(data, file)
@@ -102,9 +102,9 @@ func decideActions(data string, files []File) (findings []finding, failures erro
 	return findings, failures
 }
 
-func decideAction(data string, file File) (f finding, err error) {
+func decideAction(data string, file File) (f plannedAction, err error) {
 	path := filepath.Join(data, file.Name)
-	f = finding{File: file, backup: readCopy(path)}
+	f = plannedAction{File: file, backup: readCopy(path)}
 	f.original, err = readOriginal(path)
 	if err != nil {
 		return f, err
@@ -134,7 +134,7 @@ func decideAction(data string, file File) (f finding, err error) {
 		f.action = actionDeleteCopy // nothing was lost
 	case file.ReportOnly:
 		f.action = actionReport
-	case was.WitnessesDigest != witnesses, file.MayBeRemoved && (now == nil || !now.sameFile(was)):
+	case was.WitnessesDigest != witnesses, file.MayBeRemoved && (now == nil || !now.sameInodeOrMtime(was)):
 		f.action = actionDeleteCopy
 	default:
 		f.action = actionRepair
@@ -143,7 +143,7 @@ func decideAction(data string, file File) (f finding, err error) {
 	return f, nil
 }
 
-func (f finding) apply(path string) error {
+func (f plannedAction) apply(path string) error {
 	switch f.action {
 	case actionRefresh:
 		return durable.WriteFile(path+Suffix, f.original.encode(), 0o600)

@@ -88,7 +88,7 @@ func (l *fsnotifyScan) run(ctx context.Context, t *reporter) error {
 		case <-ctx.Done():
 			err = ctx.Err()
 		case <-pollTicker.C:
-			if err = l.target.checkExists(); err == nil {
+			if err = l.target.checkStillAtPath(); err == nil {
 				err = l.rescanPolledDirs()
 			}
 		case ev, ok := <-l.changes:

@@ -53,7 +53,7 @@ func (l *inotifyScan) run(ctx context.Context, t *reporter) error {
 			err = ctx.Err()
 		case <-l.queue.arrived:
 		case <-pollTicker.C:
-			err = l.target.checkExists()
+			err = l.target.checkStillAtPath()
 		}
 	}
 

@@ -236,7 +236,7 @@ func (l *inotifyScan) openAndWatch(n *dirNode) (int, error) {
 			}
 			err = errMoving
 		case owner != nil:
-			err = l.releaseStaleWatch(owner)
+			err = l.disownWatchIfMoved(owner)
 		}
 	}
 	if err != nil {
@@ -254,11 +254,11 @@ func (l *inotifyScan) openAndWatch(n *dirNode) (int, error) {
 // errTwoPaths means that a directory is already watched under another path.
 var errTwoPaths = errors.New("the directory is already watched under another path")
 
-// releaseStaleWatch handles a directory that is already watched under another path, by the node `owner`. If that path is
-// stale, the directory was moved and the notice is still queued. releaseStaleWatch then marks `owner` as unwatched, so that
-// the caller can use its inotify watch for the new path. If both paths are valid, one is a bind mount, and releaseStaleWatch
+// disownWatchIfMoved handles a directory that is already watched under another path, by the node `owner`. If that path is
+// stale, the directory was moved and the notice is still queued. disownWatchIfMoved then marks `owner` as unwatched, so that
+// the caller can use its inotify watch for the new path. If both paths are valid, one is a bind mount, and disownWatchIfMoved
 // returns errTwoPaths.
-func (l *inotifyScan) releaseStaleWatch(owner *dirNode) error {
+func (l *inotifyScan) disownWatchIfMoved(owner *dirNode) error {
 	if owner == l.cachedDir {
 		l.closeCachedDir()
 	}
@@ -296,7 +296,7 @@ func (l *inotifyScan) handleWatchError(n *dirNode, err error) error {
 	return l.report(wire.WatchEvent{Event: wire.WatchUnwatched, Path: wire.Bytes(n.relativePath()), IsDirectory: true, Reason: reason})
 }
 
-// maxListed limits how many names from one directory listing are kept in node.listedNames.
+// maxListed limits how many names from one directory listing are kept in dirNode.listedNames.
 const maxListed = 1 << 16
 
 // reportEntries reports the entries of a directory that is already watched.

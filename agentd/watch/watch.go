@@ -325,8 +325,8 @@ func (t *Target) includesTopLevel(name string) bool {
 // recursive reports whether subdirectories are watched too.
 func (t *Target) recursive() bool { return t.OnlyEntryName == "" && !t.Shallow }
 
-// checkExists returns an error if the directory has been removed, or has lost its path.
-func (t *Target) checkExists() error {
+// checkStillAtPath returns an error if the directory has been removed, or has lost its path.
+func (t *Target) checkStillAtPath() error {
 	if st, err := t.Dir.Stat(); err == nil && isRemoved(st) {
 		return goneError(t)
 	}

@@ -184,7 +184,7 @@ func (g *gitRunner) createCheckout(ctx context.Context, p wire.WorkspaceRepo, at
 	defer func() { err = errors.Join(err, rmtree.Remove(tmp)) }()
 
 	whole := filepath.Join(tmp, "checkout")
-	if err := g.cloneWithRetries(ctx, p.URL, whole); err != nil {
+	if err := g.cloneWithFallbacks(ctx, p.URL, whole); err != nil {
 		return cmp.Or(ctx.Err(), err)
 	}
 

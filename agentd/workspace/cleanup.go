@@ -123,7 +123,7 @@ func (m *Manager) Remove(
 	if err := forgetSessions(); err != nil {
 		return nil, fmt.Errorf("cannot remove the workspace's sessions: %w", err)
 	}
-	if done.KeptDir, err = m.deleteOrKeepRecord(r, keptName); err != nil {
+	if done.KeptDir, err = m.deleteOrRenameRecord(r, keptName); err != nil {
 		return nil, fmt.Errorf("cannot remove the workspace record: %w", err)
 	}
 

@@ -18,9 +18,9 @@ const (
 	sshRefusedKey  = "Permission denied ("
 )
 
-// cloneWithRetries clones a repository to the new directory `to`. It takes objects from another checkout of the repository, and
+// cloneWithFallbacks clones a repository to the new directory `to`. It takes objects from another checkout of the repository, and
 // copies them, so that the new checkout does not depend on the other one.
-func (g *gitRunner) cloneWithRetries(ctx context.Context, url, to string) error {
+func (g *gitRunner) cloneWithFallbacks(ctx context.Context, url, to string) error {
 	g.setSSHBatchMode(ctx, filepath.Dir(to))
 	sibling := g.manager.findAnyCheckoutOf(url)
 	clone := func() (tail string, err error) {
@@ -73,7 +73,7 @@ func (m *Manager) findAnyCheckoutOf(url string) string {
 	for _, w := range all {
 		for _, p := range w.Repos {
 			at := filepath.Join(w.Path, p.Dir)
-			if stripURLUser(p.URL) == url && !w.Removing && exists(filepath.Join(at, ".git")) {
+			if stripURLUser(p.URL) == url && !w.Removing && mayExist(filepath.Join(at, ".git")) {
 				return at
 			}
 		}
@@ -113,7 +113,7 @@ func (g *gitRunner) addToKnownHosts(ctx context.Context, url string) bool {
 }
 
 func (g *gitRunner) mayKnowHost(ctx context.Context, file, host string) bool {
-	if !exists(file) {
+	if !mayExist(file) {
 		return false
 	}
 	_, said, _ := run(ctx, command{argv: []string{"ssh-keygen", "-F", host, "-f", file}, env: g.env, timeout: g.readTimeout, wantStdout: true})
@@ -123,7 +123,7 @@ func (g *gitRunner) mayKnowHost(ctx context.Context, file, host string) bool {
 // initSubmodules clones the submodules of the checkout in dir, which will move to `at`. A failure is only a warning, because
 // many repositories have submodules that not everybody can read or needs.
 func (g *gitRunner) initSubmodules(ctx context.Context, url, dir, at string) {
-	if !exists(filepath.Join(dir, ".gitmodules")) {
+	if !mayExist(filepath.Join(dir, ".gitmodules")) {
 		return
 	}
 	if _, err := g.output(ctx, dir, "submodule", "--quiet", "update", "--init", "--recursive"); err != nil {

@@ -79,9 +79,9 @@ func (m *Manager) moveAside(ctx context.Context, r *record, to string) error {
 	return nil
 }
 
-// deleteOrKeepRecord ends a removal. It returns nil if the directory has not been moved aside.
-func (m *Manager) deleteOrKeepRecord(r *record, keptName string) (*wire.KeptWorkspace, error) {
-	if !exists(keptPath(r, keptName)) {
+// deleteOrRenameRecord ends a removal. It returns nil if the directory has not been moved aside.
+func (m *Manager) deleteOrRenameRecord(r *record, keptName string) (*wire.KeptWorkspace, error) {
+	if !mayExist(keptPath(r, keptName)) {
 		return nil, durable.Remove(m.recordPath(r.Name))
 	}
 
@@ -123,7 +123,7 @@ func (m *Manager) ListKept() []wire.KeptWorkspace {
 	for i := range all {
 		shortenExpiryIfDiskLow(&all[i])
 	}
-	return slices.DeleteFunc(all, func(k wire.KeptWorkspace) bool { return !exists(k.Path) })
+	return slices.DeleteFunc(all, func(k wire.KeptWorkspace) bool { return !mayExist(k.Path) })
 }
 
 // keptRecords skips what it cannot read, so such work is never deleted.
@@ -198,7 +198,7 @@ func (d diskSpace) keptRetention() time.Duration {
 	return retention
 }
 
-// shortenExpiryIfDiskLow moves Until forward if the disk is low already.
+// shortenExpiryIfDiskLow moves KeptUntil forward if the disk is low already.
 func shortenExpiryIfDiskLow(kept *wire.KeptWorkspace) {
 	kept.KeptUntil.Time = kept.KeptUntil.Add(diskOf(kept.Path).keptRetention() - retention)
 }

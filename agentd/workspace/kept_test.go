@@ -54,7 +54,7 @@ func TestRemoveKeepsWorkThatExistsNowhereElse(t *testing.T) {
 		path := w.create(wire.WorkspaceRequest{Name: name, Repos: []wire.WorkspaceRepo{{URL: w.repo}}, CleanupScript: c.cleanup}).Path
 		w.sh("cd " + path + " && " + c.work)
 		done := w.removeOrKeep(name)
-		if kept := done.KeptDir != nil && exists(done.KeptDir.Path+"/file"); kept != c.kept || exists(path) {
+		if kept := done.KeptDir != nil && mayExist(done.KeptDir.Path+"/file"); kept != c.kept || mayExist(path) {
 			t.Errorf("%s: Remove: got %+v, want the workspace gone and only unsaved work kept", name, done)
 		}
 	}
@@ -83,7 +83,7 @@ func TestInterruptedRemovalStillListsTheWork(t *testing.T) {
 	if _, err := w.Create(t.Context(), wire.WorkspaceRequest{Name: "b", RootDir: kept[0].Path}); code(err) != wire.CodeConflict {
 		t.Errorf("a workspace inside kept work: %v", err)
 	}
-	if err := w.DeleteKept(kept[0].Name); err != nil || exists(kept[0].Path) || !exists(kept[1].Path+"/notes") {
+	if err := w.DeleteKept(kept[0].Name); err != nil || mayExist(kept[0].Path) || !mayExist(kept[1].Path+"/notes") {
 		t.Errorf("Free(kept[0].Name): got error %v, %+v; want only the first kept directory removed", err, w.ListKept())
 	}
 }
@@ -110,7 +110,7 @@ func TestKeptWorkGoesWhenItIsOldOrTheDiskIsLow(t *testing.T) {
 		w.sh("head -c " + c.size + " /dev/urandom >" + w.create(wire.WorkspaceRequest{Name: name}).Path + "/notes")
 		kept := w.removeOrKeep(name).KeptDir
 		w.sweepKept(t.Context(), time.Now().Add(c.age), func(string) diskSpace { return c.disk })
-		if exists(kept.Path) != c.stays {
+		if mayExist(kept.Path) != c.stays {
 			t.Errorf("%s: want stays = %v", name, c.stays)
 		}
 	}

@@ -59,7 +59,7 @@ func TestCheckoutIsWhatWasAskedFor(t *testing.T) {
 			Repos:   []wire.WorkspaceRepo{{URL: "file://" + w.repo, Branch: c.ref}},
 		})
 		if err != nil {
-			if c.want != "" || !strings.Contains(err.Error(), c.says) || exists(w.Dir+"/"+name) {
+			if c.want != "" || !strings.Contains(err.Error(), c.says) || mayExist(w.Dir+"/"+name) {
 				t.Errorf("%s: Create: got %v, want an error only if expected, with its cause and no directory left", name, err)
 			}
 			continue

@@ -232,8 +232,8 @@ func scriptFailedError(what, workspace string, err error, tail string) *wire.Ref
 	return failure
 }
 
-// withRepairHint adds the ways around a prepare script that fails, because no command with -w can repair it.
-func (r *record) withRepairHint(failure *wire.Refusal) *wire.Refusal {
+// withPrepareScriptHint adds the ways around a prepare script that fails, because no command with -w can repair it.
+func (r *record) withPrepareScriptHint(failure *wire.Refusal) *wire.Refusal {
 	hint := "to replace the script, run fleet workspace create again with a different --prepare; " +
 		"to open a shell without running it, run: fleet shell MACHINE --dir " + printable.ShellCommand(r.Path)
 	if failure.Hint != "" {

@@ -51,7 +51,7 @@ func (m *Manager) findUnsaved(ctx context.Context, r *record) []wire.UnsavedChec
 	var in treeContents
 	in.scan(ctx, r.Path, false)
 	for _, p := range r.Repos { // excludeFromGit() has made the first checkout ignore the others
-		if at := filepath.Join(r.Path, p.Dir); p.Dir != "" && !exists(filepath.Join(at, ".git")) {
+		if at := filepath.Join(r.Path, p.Dir); p.Dir != "" && !mayExist(filepath.Join(at, ".git")) {
 			in.scan(ctx, at, false)
 		}
 	}
@@ -156,10 +156,10 @@ func (g *gitRunner) hasHiddenChange(ctx context.Context, dir, name, about string
 	at := filepath.Join(dir, name)
 	if isSubmodule := strings.Contains(about, " 160000 "); isSubmodule {
 		entries, _ := os.ReadDir(at) // scan reports an unreadable directory
-		return len(entries) > 0 && !exists(filepath.Join(at, ".git"))
+		return len(entries) > 0 && !mayExist(filepath.Join(at, ".git"))
 	}
 	isTakenAsUnchanged := strings.ContainsAny(about[:1], "hsS")
-	if !isTakenAsUnchanged || !exists(at) {
+	if !isTakenAsUnchanged || !mayExist(at) {
 		return false
 	}
 	object, err := g.output(ctx, dir, "hash-object", "--", name)
@@ -183,7 +183,7 @@ func (g *gitRunner) countUnpushedAndStashes(ctx context.Context, found *wire.Uns
 		doubt = cmp.Or(doubt, err, g.checkNoOutsideWorktrees(ctx, found.Path))
 	}
 
-	revisions := g.detachedHeadCommits(ctx, found.Path)
+	revisions := g.formerDetachedHeads(ctx, found.Path)
 	fetched, _ := durable.ReadPrivate(filepath.Join(shared, fetchedFile), maxStdout) // without it, more commits count
 	for object := range strings.FieldsSeq(string(fetched)) {
 		revisions = append(revisions, "^"+object)
@@ -208,8 +208,8 @@ func (g *gitRunner) countStashes(ctx context.Context, dir string) (int, error) {
 	return max(1, countLines(log)), err // the log can have expired
 }
 
-// detachedHeadCommits returns the commits that HEAD has left while it was detached.
-func (g *gitRunner) detachedHeadCommits(ctx context.Context, dir string) (commits []string) {
+// formerDetachedHeads returns the commits that HEAD has left while it was detached.
+func (g *gitRunner) formerDetachedHeads(ctx context.Context, dir string) (commits []string) {
 	log, _ := g.output(ctx, dir, "log", "--walk-reflogs", "--format=%gs", "HEAD", "--") // it fails before the first commit
 	for line := range strings.Lines(log) {
 		rest, isMove := strings.CutPrefix(line, "checkout: moving from ")
@@ -224,7 +224,7 @@ func (g *gitRunner) detachedHeadCommits(ctx context.Context, dir string) (commit
 // checkNoRebaseOrMerge returns an error if a git directory holds state that cannot be counted.
 func checkNoRebaseOrMerge(gitDir string) error {
 	for _, state := range []string{"rebase-merge", "rebase-apply", "MERGE_AUTOSTASH"} {
-		if exists(filepath.Join(gitDir, state)) {
+		if mayExist(filepath.Join(gitDir, state)) {
 			return errors.New("a rebase or a merge is in progress")
 		}
 	}
@@ -234,7 +234,7 @@ func checkNoRebaseOrMerge(gitDir string) error {
 func (g *gitRunner) checkNoOutsideWorktrees(ctx context.Context, dir string) error {
 	paths, err := g.linkedWorktrees(ctx, dir)
 	for _, path := range paths {
-		if exists(path) && !strings.HasPrefix(realPath(path), realPath(g.workspace.Path)+"/") {
+		if mayExist(path) && !strings.HasPrefix(realPath(path), realPath(g.workspace.Path)+"/") {
 			return fmt.Errorf("the worktree %s depends on this repository", path)
 		}
 	}
@@ -283,8 +283,8 @@ func countLines(text string) int {
 	return strings.Count(text, "\n") + 1
 }
 
-// exists reports whether a path may exist.
-func exists(path string) bool {
+// mayExist reports whether a path may exist.
+func mayExist(path string) bool {
 	_, err := os.Lstat(path)
 	return !errors.Is(err, fs.ErrNotExist)
 }

@@ -28,7 +28,7 @@ func (m *Manager) touchLastUsed(name string) {
 	}
 }
 
-// FillUsage fills in each workspace's Usage field. The caller must have set the Sessions fields. Each workspace
+// FillUsage fills in each workspace's Usage field. The caller must have set the RunningSessions fields. Each workspace
 // but the last gets at most half of the remaining time, so that a very large one cannot starve the others.
 func (m *Manager) FillUsage(ctx context.Context, list []wire.Workspace, kept []wire.KeptWorkspace) {
 	end := time.Now().Add(measureTimeout)

@@ -290,7 +290,7 @@ func (m *Manager) Create(ctx context.Context, req wire.WorkspaceRequest) (*wire.
 		return nil, wire.NewRefusal(wire.CodeConflict, "workspace %s is being removed", r.Name).
 			WithHint("to complete the removal, run fleet workspace rm MACHINE " + r.Name)
 	case err == nil:
-		return m.update(ctx, there, r, req)
+		return m.updateAndEnsureCheckouts(ctx, there, r, req)
 	case !errors.As(err, &gone):
 		return nil, err
 	}
@@ -308,8 +308,8 @@ func (m *Manager) Create(ctx context.Context, req wire.WorkspaceRequest) (*wire.
 	return created, nil
 }
 
-// update handles a request for a workspace that exists.
-func (m *Manager) update(ctx context.Context, stored, wanted *record, req wire.WorkspaceRequest) (_ *wire.Workspace, err error) {
+// updateAndEnsureCheckouts handles a request for a workspace that exists.
+func (m *Manager) updateAndEnsureCheckouts(ctx context.Context, stored, wanted *record, req wire.WorkspaceRequest) (_ *wire.Workspace, err error) {
 	r := *stored
 	r.Repos = m.adoptOriginURLs(ctx, stored, wanted.Repos)
 	if !wanted.sameLayout(&r) {
@@ -536,10 +536,10 @@ func (m *Manager) LockAndPrepare(ctx context.Context, name string, env map[strin
 	if r.PrepareScript != "" {
 		tail, err := m.runWorkspaceScript(ctx, r, "prepare", r.PrepareScript, env)
 		if missing := new(wire.Refusal); errors.As(err, &missing) { // the script could not be started
-			return nil, nil, r.withRepairHint(missing)
+			return nil, nil, r.withPrepareScriptHint(missing)
 		}
 		if err != nil {
-			return nil, nil, r.withRepairHint(scriptFailedError("prepare", name, err, tail))
+			return nil, nil, r.withPrepareScriptHint(scriptFailedError("prepare", name, err, tail))
 		}
 	}
 

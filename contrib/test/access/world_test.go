@@ -153,7 +153,7 @@ func (m *machine) starts(o wire.Order, signer person, now time.Time) bool {
 
 	_, by, err := m.gate.OpenAndVerify(o.ID, sealed)
 	if err == nil && signer != job {
-		err = agentorder.CheckAuthor(m.signers, o.Audience, job.key().Fingerprint, o.Release, agentorder.Clocks{Machine: now, Plane: now})
+		err = agentorder.CheckAuthorStillValid(m.signers, o.Audience, job.key().Fingerprint, o.Release, agentorder.Clocks{Machine: now, Plane: now})
 	}
 
 	return err == nil && !by.Expired(now)

@@ -195,7 +195,7 @@ func (b *boot) runCheck(v release.Version) health.Outcome {
 	switch {
 	case err != nil:
 		return health.CannotStartOutcome(err)
-	case order.CheckAuthor(b.readableSigners, b.runner.Gate.AudienceKey.Audience, stored.AuthorFingerprint(), &v.ReleaseMark, now) != nil:
+	case order.CheckAuthorStillValid(b.readableSigners, b.runner.Gate.AudienceKey.Audience, stored.AuthorFingerprint(), &v.ReleaseMark, now) != nil:
 		return health.Outcome{State: wire.HealthStopped}
 	case b.program(v.Name).crashed:
 		return health.Outcome{State: wire.HealthCritical}
