@@ -229,7 +229,7 @@ func (s *Server) authenticate(next http.Handler) http.Handler {
 
 		// A restart to pick up the account's new groups invalidates all tokens. If such a restart is pending,
 		// refuse the token now, so that the client asks for a new one.
-		if !valid || !loopback.AdmitIfLocal(r) || s.restartIfGroupsChanged(r, false) {
+		if !valid || !loopback.AdmitIfLocalNonBrowser(r) || s.restartIfGroupsChanged(r, false) {
 			writeError(w, newStatusError(http.StatusUnauthorized, wire.CodeUnauthorized, ""))
 			return
 		}

@@ -409,7 +409,7 @@ func (e *enrollment) relocateRuntimeDirIfNeeded(checked []byte) {
 	}
 	var chosen wire.ServiceRegistration
 	if json.Unmarshal(checked, &chosen) == nil && chosen.Manager != "systemd" {
-		e.dirs = e.dirs.WithoutUserManager(e.account.UID)
+		e.dirs = e.dirs.WithRuntimeOutsideRunUser(e.account.UID)
 	}
 }
 

@@ -97,7 +97,7 @@ func (opts *signersAddOptions) run(ctx context.Context, c *command.Call, d agent
 		c.Notef("warning: %s", warning)
 	}
 
-	if keys, err = opts.keyLimits.Apply(keys, time.Now()); err != nil {
+	if keys, err = opts.keyLimits.LimitKeys(keys, time.Now()); err != nil {
 		return err
 	}
 	if err := cmp.Or(refuseDroppingAllowlist(d.Data, keys), refuseIfDiskForgets(ctx, d)); err != nil {

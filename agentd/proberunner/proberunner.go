@@ -102,7 +102,7 @@ func run(o options, version string, builtIn BuiltInProbes, stdout, stderr io.Wri
 		return err
 	}
 
-	if !plugin.FitsSocketPathLimit(runBase) {
+	if !plugin.FitsSocketBaseLimit(runBase) {
 		runBase = "/tmp/fleet-probes-" + strconv.Itoa(os.Geteuid())
 		defer os.Remove(runBase) // fails harmlessly if another process still has files there
 	}

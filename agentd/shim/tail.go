@@ -54,7 +54,7 @@ func (c *conn) skipIfBehind(b []byte) []byte {
 	if c.session.terminal != nil {
 		start := c.session.terminal.oldestTailCheckpoint()
 		skip.ToOffset = start.offset
-		skip.ModeSequences = string(start.modes.RestoreSequences())
+		skip.ModeSequences = string(start.modes.ApplySequences())
 	} else {
 		skip.ToOffset = nextSafeStartOffset(c.session.spool.Cursor(end - tailSize))
 	}

@@ -61,7 +61,7 @@ func WithoutUnsupportedFlags(flags ...string) RerunChange {
 	return func(d *commandDraft) {
 		before := len(d.flags)
 		WithoutFlags(flags...)(d)
-		d.mustDescribe = d.mustDescribe || len(d.flags) < before
+		d.mustDescribeInWords = d.mustDescribeInWords || len(d.flags) < before
 	}
 }
 
@@ -99,7 +99,7 @@ func WithShellPrefix(text string) RerunChange {
 }
 
 // WithShortFlagsFirst writes the flags before the arguments and by their short names, as is usual for commands like rm.
-func WithShortFlagsFirst() RerunChange { return func(d *commandDraft) { d.usesShortFlags = true } }
+func WithShortFlagsFirst() RerunChange { return func(d *commandDraft) { d.shortFlagsFirst = true } }
 
 // CombineChanges combines several changes.
 func CombineChanges(all ...RerunChange) RerunChange {

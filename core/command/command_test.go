@@ -59,7 +59,7 @@ func run(t *testing.T, args ...string) (g *got, exit int, out, errOut string) {
 		GlobalFlags: Flags{String(new(string), "plane", "", "")},
 		Commands: []*Command{
 			{Name: "do", ArgsUsage: "[THING]…", Summary: "does", MaxArgs: -1, Flags: flags(), Run: action},
-			{Name: "one", ArgsUsage: "THING", Summary: "takes one", MinArgs: 1, MaxArgs: 1, Run: action, FailureExit: 255},
+			{Name: "one", ArgsUsage: "THING", Summary: "takes one", MinArgs: 1, MaxArgs: 1, Run: action, FailureExitOverride: 255},
 			{Name: "exec", ArgsUsage: "M -- CMD", Summary: "runs", MinArgs: 1, MaxArgs: 1, RestMode: RestRequired, Flags: flags(), Run: action},
 			{Name: "group", Summary: "groups", Sub: []*Command{{Name: "sub", Summary: "sub", MaxArgs: 0, Run: action}}},
 		},
@@ -445,7 +445,7 @@ func TestDistanceCountsTypos(t *testing.T) {
 }
 
 func TestHintKeepsFurtherMachinesBeforeDashes(t *testing.T) {
-	app := &App{Name: "t", BelongsBeforeDashes: func(word string) bool { return word == "mail" }, Commands: []*Command{{Name: "exec", MaxArgs: -1, RestMode: RestRequired}}}
+	app := &App{Name: "t", LooksLikeMachineArg: func(word string) bool { return word == "mail" }, Commands: []*Command{{Name: "exec", MaxArgs: -1, RestMode: RestRequired}}}
 	for _, want := range []string{"t exec db1 db2 -- hostname", "t exec db1 mail db3 -- uname -a", "t exec db1 -- mail", "t exec git1 -- git pull"} {
 		var errOut strings.Builder
 		app.Main(strings.Fields(strings.Replace(want, "--", "", 1)), IO{Stdout: io.Discard, Stderr: &errOut, Getenv: func(string) string { return "" }})

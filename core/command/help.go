@@ -180,8 +180,8 @@ func (a *App) showHelp(std IO, inv *invocation) int {
 
 // printPage prints a topic, or the entry of it that the arguments name.
 func (t *Topic) printPage(w io.Writer, args []string) error {
-	if t.EntryPage != nil && len(args) > 0 {
-		page, err := t.EntryPage(args[0])
+	if t.SubtopicPage != nil && len(args) > 0 {
+		page, err := t.SubtopicPage(args[0])
 		io.WriteString(w, page)
 		return err
 	}

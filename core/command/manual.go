@@ -57,7 +57,7 @@ func (a *App) manPages(section string) (pages []*manPage) {
 		p := begin(a.Name+"-"+t.Name, "7", t.Summary)
 		root.addItem(p.name+"(7)", t.Summary)
 		p.addSection("DESCRIPTION", t.Text)
-		if t.IndexRows != nil && t.EntryPage == nil {
+		if t.IndexRows != nil && t.SubtopicPage == nil {
 			for _, row := range t.IndexRows() {
 				p.addItem(row[0], row[1])
 			}

@@ -17,8 +17,8 @@ func (f Flag) DefaultOnInStrict() Flag {
 	return f
 }
 
-// ListsSingleMachine reports whether a command that accepts several machines must treat one machine as a list of one.
-func (c *Call) ListsSingleMachine() bool { return c.Strict && c.WantsJSON() }
+// PrintsOneMachineAsList reports whether a command that accepts several machines must treat one machine as a list of one.
+func (c *Call) PrintsOneMachineAsList() bool { return c.Strict && c.WantsJSON() }
 
 // applyStrict completes the parsed flags: it reads the variable of --strict, and turns on the flags that strict mode implies.
 func (inv *invocation) applyStrict(set *flag.FlagSet, sources map[string]FlagSource, getenv func(string) string) error {

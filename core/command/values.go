@@ -44,7 +44,7 @@ func (inv *invocation) parseFlags(getenv func(string) string) (values *cli.Conte
 	return cli.NewContext(nil, set, nil), sources, inv.applyStrict(set, sources, getenv)
 }
 
-// toCLIFlag returns the flag as urfave/cli declares it. It has no alias, because resolve has replaced aliases already.
+// toCLIFlag returns the flag as urfave/cli declares it. It has no alias, because parseCommandLine has replaced aliases already.
 func (f *Flag) toCLIFlag() cli.Flag {
 	var variables []string
 	if f.envVar != "" && f.name != strictFlag {
@@ -99,7 +99,7 @@ func (l *stringsValue) Get() any       { return l.values }
 // FlagSource says where the value of a flag comes from.
 type FlagSource int
 
-// Values of Source. A later one has priority over an earlier one.
+// Values of FlagSource. A later one has priority over an earlier one.
 const (
 	FromDefault FlagSource = iota
 	FromConfig

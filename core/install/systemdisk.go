@@ -19,7 +19,7 @@ func loadSystemDiskFacts(ctx context.Context, conn *ssh.Conn, f *hostshell.Facts
 	if err != nil {
 		return err
 	}
-	disk, err := conn.CollectFacts(ctx, hostshell.CheckDirForRoot(dirs.Data))
+	disk, err := conn.CollectFacts(ctx, hostshell.BaseDirForRoot(dirs.Data))
 	if err == nil {
 		disk.HasPasswordlessSudo, disk.GitVersion = f.HasPasswordlessSudo, f.GitVersion
 		*f = *disk
@@ -65,7 +65,7 @@ func checkSystemServiceWritable(ctx context.Context, conn *ssh.Conn, h *hostshel
 	}
 
 	for _, f := range rendered.Files {
-		disk, err := conn.CollectFacts(ctx, hostshell.CheckDirForRoot(path.Dir(f.Path)))
+		disk, err := conn.CollectFacts(ctx, hostshell.BaseDirForRoot(path.Dir(f.Path)))
 		if err != nil {
 			return err
 		}

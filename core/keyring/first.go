@@ -51,8 +51,8 @@ func NewChooser(c *command.Call, host *sshconfig.Config, accepted ssh.PublicKey)
 // Close closes the connections to ssh-agents.
 func (c *FirstKeyChooser) Close() { c.keys.close() }
 
-// AcceptedFingerprint returns the fingerprint of the key that the host accepted, or "".
-func (c *FirstKeyChooser) AcceptedFingerprint() string {
+// HostAcceptedFingerprint returns the fingerprint of the key that the host accepted, or "".
+func (c *FirstKeyChooser) HostAcceptedFingerprint() string {
 	if c.hostAcceptedKey == nil {
 		return ""
 	}
@@ -82,7 +82,7 @@ func (c *FirstKeyChooser) UsableKeys() (options []KeyOption, _ error) {
 	all, err := c.keys.usableKeys()
 	for _, key := range all {
 		option := c.optionFor(key.signer, "")
-		if option.Fingerprint == c.AcceptedFingerprint() {
+		if option.Fingerprint == c.HostAcceptedFingerprint() {
 			options = slices.Insert(options, 0, option)
 		} else {
 			options = append(options, option)
@@ -101,7 +101,7 @@ func (c *FirstKeyChooser) optionFor(key ssh.Signer, file string) KeyOption {
 	}
 
 	o.CertExpiry = c.keys.certExpiries[o.Fingerprint]
-	if o.CertExpiry.IsZero() && o.Fingerprint == c.AcceptedFingerprint() {
+	if o.CertExpiry.IsZero() && o.Fingerprint == c.HostAcceptedFingerprint() {
 		o.CertExpiry = fleetssh.CertificateExpiry(c.hostAcceptedKey)
 	}
 

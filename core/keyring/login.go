@@ -21,8 +21,8 @@ func OpenLoginKey(c *command.Call, flag, named string, known *localstate.Plane) 
 	return NewSource(flag, named).Open(c, known)
 }
 
-// findAnyFingerprint returns a key with one of these fingerprints. It prefers the key of the last login.
-func (k *keyring) findAnyFingerprint(flag string, fingerprints []string, known *localstate.Plane) (ssh.Signer, error) {
+// findKeyByFingerprints returns a key with one of these fingerprints. It prefers the key of the last login.
+func (k *keyring) findKeyByFingerprints(flag string, fingerprints []string, known *localstate.Plane) (ssh.Signer, error) {
 	if known != nil && slices.Contains(fingerprints, known.Login().KeyFingerprint()) {
 		fingerprints = append([]string{known.Login().KeyFingerprint()}, fingerprints...)
 		k.keyFiles = append(k.keyFiles, known.Login().KeyFile())

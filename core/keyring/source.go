@@ -97,7 +97,7 @@ func (s *Source) openIn(keys *keyring, known *localstate.Plane) (ssh.Signer, err
 	case s.readKeyBytes != nil:
 		return keys.signerFor(s)
 	case len(s.fingerprints) > 0:
-		return keys.findAnyFingerprint(s.settingName, s.fingerprints, known)
+		return keys.findKeyByFingerprints(s.settingName, s.fingerprints, known)
 	}
 	return keys.chooseDefault(s.settingName, known)
 }
@@ -115,7 +115,7 @@ func (s *Source) Fingerprint() string {
 
 	text, _ := s.readKeyBytes() // Open reports the error
 	public := publicKeyIn(text)
-	if public == nil && s.ReusablePath() != "" && secret.AppearsIn(string(text)) { // PEM and PKCS #8 encrypt the public key too
+	if public == nil && s.ReusablePath() != "" && secret.ContainsKeyOrToken(string(text)) { // PEM and PKCS #8 encrypt the public key too
 		text, _ = textfile.ReadDecoded(s.path+".pub", MaxFile)
 		public = publicKeyIn(text)
 	}
@@ -158,7 +158,7 @@ func (s *Source) fileOrAgentSigner(agentKeys []candidate) (ssh.Signer, error) {
 			load += "\n" + fleetssh.CreatePubFileHint(s.path)
 		}
 		return nil, fault.New(fault.Failure, "key_encrypted", "%s is encrypted", s.path).WithHint("%s", load)
-	case public != nil && !secret.AppearsIn(string(text)):
+	case public != nil && !secret.ContainsKeyOrToken(string(text)):
 		return nil, fault.New(fault.Failure, "key_not_in_agent", "the private key for %s is not in the ssh-agent", s.path)
 	case public != nil && strings.HasPrefix(public.Type(), "sk-"):
 		return nil, fault.New(fault.Failure, "key_not_in_agent", "the security key %s is not in the ssh-agent", s.path).WithHint("%s", load)
@@ -197,8 +197,8 @@ func publicKeyIn(text []byte) ssh.PublicKey {
 	return withoutCertificate(public)
 }
 
-// WithTriedKey adds the key that was tried to a server's refusal. It returns other errors unchanged.
-func WithTriedKey(err error, tried ssh.PublicKey, invited []string) error {
+// AddTriedKeyToError adds the key that was tried to a server's refusal. It returns other errors unchanged.
+func AddTriedKeyToError(err error, tried ssh.PublicKey, invited []string) error {
 	if !slices.Contains([]string{wire.CodeUnauthorized, "depot_refused", "invitation_ended"}, fault.CodeOf(err)) {
 		return err
 	}

@@ -17,9 +17,9 @@ import (
 	"fleet.example/fleet/core/workstation/localstate"
 )
 
-// SignStatement signs a statement about the plane's URL or root certificate, and says what it signs. "file" is the value
+// SignPlaneStatement signs a statement about the plane's URL or root certificate, and says what it signs. "file" is the value
 // of --key.
-func SignStatement(c *command.Call, p *localstate.Plane, file string, text []byte) (string, error) {
+func SignPlaneStatement(c *command.Call, p *localstate.Plane, file string, text []byte) (string, error) {
 	st, err := wire.ParseStatement(text)
 	if err != nil {
 		return "", fault.Usagef("cannot sign the statement: %s", err)

@@ -219,9 +219,9 @@ func (s *Client) Call(ctx context.Context, h Hello) (*Answer, error) {
 	return a, conn.Close()
 }
 
-// CallWithoutUpgrade is like Call, but never replaces an older fleet-host. It modifies s, so the caller must not
+// CallWithoutReplacingMux is like Call, but never replaces an older fleet-host. It modifies s, so the caller must not
 // use s for another request.
-func (s *Client) CallWithoutUpgrade(ctx context.Context, h Hello) (*Answer, error) {
+func (s *Client) CallWithoutReplacingMux(ctx context.Context, h Hello) (*Answer, error) {
 	s.clientBuild, s.reconnect = Build{}, nil
 	return s.Call(ctx, h)
 }

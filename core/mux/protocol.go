@@ -72,8 +72,8 @@ type Hello struct {
 	Sudo         bool               `json:"sudo,omitempty"`
 	SudoPassword *wire.SudoPassword `json:"password,omitempty"`
 
-	// QuestionsSocket is the socket at which the client answers a proxy command's questions (see package askpass), or "".
-	QuestionsSocket string `json:"questions,omitempty"`
+	// ProxyQuestionsSocket is the socket at which the client answers a proxy command's questions (see package askpass), or "".
+	ProxyQuestionsSocket string `json:"questions,omitempty"`
 	// Banners applies if this request starts a login.
 	Banners sshconfig.BannerPolicy `json:"banners,omitempty"`
 	// HelperStderr, if set, replaces Options.Stderr for this request, so that the output appears under the right machine.

@@ -91,8 +91,8 @@ func TestOldCopyThatHidesNewerPluginIsReported(t *testing.T) {
 			}
 		}
 
-		locked, _ := os.ReadFile(packager.PersonLockFile)
-		os.WriteFile(system.PersonLockFile, bytes.ReplaceAll(locked, []byte("1.0.0"), []byte(c.packaged)), 0o644)
+		locked, _ := os.ReadFile(packager.VendorLockFile)
+		os.WriteFile(system.VendorLockFile, bytes.ReplaceAll(locked, []byte("1.0.0"), []byte(c.packaged)), 0o644)
 		catalog.SearchDirs = append(catalog.SearchDirs, system.SearchDirs[1])
 
 		builds, warnings, err := catalog.VendorBuildsFor(runtime.GOOS, runtime.GOARCH)

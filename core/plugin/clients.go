@@ -8,9 +8,9 @@ import (
 	"fleet.example/fleet/plugins/sdk"
 )
 
-// Service is a running service manager plugin. It can manage services on several machines at
+// ServiceManagerProcess is a running service manager plugin. It can manage services on several machines at
 // once.
-type Service struct {
+type ServiceManagerProcess struct {
 	*Process
 	sdk.ServiceManager
 }
@@ -37,7 +37,7 @@ func ListServiceManagers(found []Candidate, goos, goarch string) (m ServiceManag
 }
 
 // LaunchServiceManager starts the service manager plugin with this name, such as systemd.
-func (c *Catalog) LaunchServiceManager(ctx context.Context, name string) (*Service, error) {
+func (c *Catalog) LaunchServiceManager(ctx context.Context, name string) (*ServiceManagerProcess, error) {
 	f, err := c.FindRunnable(sdk.KindService, name)
 	if err != nil {
 		return nil, err
@@ -45,13 +45,13 @@ func (c *Catalog) LaunchServiceManager(ctx context.Context, name string) (*Servi
 	return c.launchServiceManager(ctx, f)
 }
 
-func (c *Catalog) launchServiceManager(ctx context.Context, f Candidate) (*Service, error) {
+func (c *Catalog) launchServiceManager(ctx context.Context, f Candidate) (*ServiceManagerProcess, error) {
 	machines := sdk.NewMachines(f.LockEntry.Description)
 	p, err := c.launch(ctx, f, machines.Register)
 	if err != nil {
 		return nil, err
 	}
-	return &Service{p, sdk.RemoteService(p, machines)}, nil
+	return &ServiceManagerProcess{p, sdk.RemoteService(p, machines)}, nil
 }
 
 // Probe is a running probe plugin.

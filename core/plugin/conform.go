@@ -39,7 +39,7 @@ type TestHost struct {
 	Host sdk.Host
 	// PrepareTestService prepares the machine for a test service, and CleanUp removes everything that the test left behind. If
 	// both are nil, the test changes nothing on the machine.
-	PrepareTestService func(ctx context.Context, m *Service) (conformance.ServiceEnv, error)
+	PrepareTestService func(ctx context.Context, m *ServiceManagerProcess) (conformance.ServiceEnv, error)
 	CleanUp            func(ctx context.Context) error
 	// StartJumpHosts starts local jump hosts for the test. If it is nil, the checks that need jump hosts are skipped.
 	StartJumpHosts func() (JumpHosts, error)
@@ -244,7 +244,7 @@ func (d targetFillingDialer) Dial(ctx context.Context, t sdk.Target) (net.Conn, 
 }
 
 // removeTestService removes the test service, even if ctx was cancelled, for example by Ctrl-C.
-func removeTestService(ctx context.Context, s *Service, env conformance.ServiceEnv, clean func(context.Context) error) error {
+func removeTestService(ctx context.Context, s *ServiceManagerProcess, env conformance.ServiceEnv, clean func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
 	defer cancel()
 	var disable, reload error

@@ -33,7 +33,7 @@ type SearchDir struct {
 // Catalog is a set of plugin directories and lock files. The zero value has no plugins.
 type Catalog struct {
 	SearchDirs     []SearchDir // earlier directories take precedence
-	PersonLockFile string      // path of the person's plugins.lock, or "" if there is no such file
+	VendorLockFile string      // path of the lock file for vendors' plugins, or "" if there is no such file
 	InstallDir     string      // Install copies plugins to this directory
 	SocketBaseDir  string      // a private directory with a short path, for plugin sockets; defaults to a directory in /tmp
 	// VerifiedCopyDir is a directory in which verified copies of plugins are kept for later processes. Its parent must exist.
@@ -45,7 +45,7 @@ type Catalog struct {
 	PluginStderr io.Writer
 	Timeouts     Timeouts
 
-	isSystemWide bool // true if InstallDir and PersonLockFile are shared by all users
+	isSystemWide bool // true if InstallDir and VendorLockFile are shared by all users
 
 	sealedCopies sealedCopyCache
 	cacheMu      sync.Mutex // held while a copy in VerifiedCopyDir is checked or written
@@ -71,7 +71,7 @@ const CacheDirName = "verified-plugins"
 
 // WorkstationCatalog returns the catalog for fleet on a workstation.
 func WorkstationCatalog(e Environment) *Catalog {
-	c := &Catalog{PersonLockFile: filepath.Join(e.StateDir, lock.FileName), SocketBaseDir: e.SocketBaseDir}
+	c := &Catalog{VendorLockFile: filepath.Join(e.StateDir, lock.FileName), SocketBaseDir: e.SocketBaseDir}
 	if runtime.GOOS != "linux" { // only Linux has sealed copies, and macOS scans every new program
 		c.VerifiedCopyDir = filepath.Join(e.StateDir, CacheDirName)
 	}
@@ -115,7 +115,7 @@ func executableSearchDir(executable string) SearchDir {
 const (
 	StateTaken    = "taken"    // fleet runs this plugin when it needs one with this name
 	StateShadowed = "shadowed" // another plugin with the same name has precedence
-	StateRefused  = "refused"  // fleet never runs this plugin; the field Why gives the reason
+	StateRefused  = "refused"  // fleet never runs this plugin; the field StateReason gives the reason
 	StateIgnored  = "ignored"  // the file is not named fleet-KIND-NAME
 	StateAbsent   = "absent"   // the directory does not exist
 	StateSearched = "searched" // the directory was searched
@@ -131,7 +131,7 @@ type Candidate struct {
 	IsBundled   bool       // the plugin ships with fleet
 	LockEntry   lock.Entry // the entry for this file in plugins.lock; zero if there is none
 
-	code        string // error code if the file was refused
+	refusalCode string // error code if the file was refused
 	refusalHint string
 }
 
@@ -146,7 +146,7 @@ type SearchedPath struct {
 // Discover searches every directory without executing anything. If a lock file cannot be read, Discover returns
 // an error and marks the plugins that depend on that file as refused.
 func (c *Catalog) Discover() ([]Candidate, []SearchedPath, error) {
-	person, err := c.readPersonLock()
+	person, err := c.readVendorLock()
 	var found []Candidate
 	var tried []SearchedPath
 
@@ -166,7 +166,7 @@ func (c *Catalog) Discover() ([]Candidate, []SearchedPath, error) {
 		own, vendors := lock.Lock{}, person
 		if d.IsBundled {
 			var ownErr, systemErr error
-			vendors, systemErr = mergeVendorsLock(person, d.Path)
+			vendors, systemErr = mergeSystemLock(person, d.Path)
 			own, ownErr = lock.Read(filepath.Join(d.Path, lock.FileName))
 			err = errors.Join(err, ownErr, systemErr)
 		}
@@ -204,18 +204,18 @@ func (c *Catalog) Discover() ([]Candidate, []SearchedPath, error) {
 	return found, tried, err
 }
 
-func (c *Catalog) readPersonLock() (lock.Lock, error) {
-	if c.PersonLockFile == "" {
+func (c *Catalog) readVendorLock() (lock.Lock, error) {
+	if c.VendorLockFile == "" {
 		return lock.Lock{Schema: lock.Schema}, nil
 	}
-	return readTrustedLock(c.PersonLockFile)
+	return readTrustedLock(c.VendorLockFile)
 }
 
 // acceptOrRefuse decides whether fleet accepts a file as a plugin. It does not open the file.
 func (c *Catalog) acceptOrRefuse(f Candidate, own, person lock.Lock) Candidate {
 	base := filepath.Base(f.Path)
 	refuse := func(code, why, hint string) Candidate {
-		f.State, f.StateReason, f.code, f.refusalHint = StateRefused, why, code, hint
+		f.State, f.StateReason, f.refusalCode, f.refusalHint = StateRefused, why, code, hint
 		return f
 	}
 
@@ -389,7 +389,7 @@ func (c *Catalog) FindRunnable(kind sdk.Kind, name string) (Candidate, error) {
 		if lockErr != nil && refused.LockEntry.FileName == "" {
 			why, hint = "a lock file cannot be read: "+lockErr.Error(), "repair or remove the lock file, then install the plugin again"
 		}
-		return Candidate{}, c.pluginError(refused.code, refused.Path, refused.LockEntry.Description.Version, "is not allowed to run: %s", why).WithHint("%s", hint)
+		return Candidate{}, c.pluginError(refused.refusalCode, refused.Path, refused.LockEntry.Description.Version, "is not allowed to run: %s", why).WithHint("%s", hint)
 	}
 
 	var dirs []string

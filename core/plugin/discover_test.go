@@ -118,7 +118,7 @@ func TestPluginBelowWritableDirectoryIsRefused(t *testing.T) { // R40
 func TestUnlockedPluginDoesNotRun(t *testing.T) { // R40
 	c, d := home(t)
 	path := withBad(t, c, "fine")
-	if err := os.Remove(c.PersonLockFile); err != nil {
+	if err := os.Remove(c.VendorLockFile); err != nil {
 		t.Fatal(err)
 	}
 
@@ -149,13 +149,13 @@ func TestUnsupportedProtocolErrorSaysWhatToUpgrade(t *testing.T) { // R41
 	} {
 		c, _ := home(t)
 		path := withBad(t, c, "fine")
-		l, err := lock.Read(c.PersonLockFile)
+		l, err := lock.Read(c.VendorLockFile)
 		if err != nil {
 			t.Fatal(err)
 		}
 
 		l.Plugins[0].Description.Protocols = []string{v.speaks}
-		if err := lock.Write(c.PersonLockFile, l); err != nil {
+		if err := lock.Write(c.VendorLockFile, l); err != nil {
 			t.Fatal(err)
 		}
 
@@ -170,9 +170,9 @@ func TestUnsupportedProtocolErrorSaysWhatToUpgrade(t *testing.T) { // R41
 
 func TestPluginsOfUnsafeOrTruncatedLockAreRefused(t *testing.T) { // R40
 	for name, spoil := range map[string]func(c *plugin.Catalog) error{
-		"writable": func(c *plugin.Catalog) error { return os.Chmod(c.PersonLockFile, 0o666) },
+		"writable": func(c *plugin.Catalog) error { return os.Chmod(c.VendorLockFile, 0o666) },
 		"truncated": func(c *plugin.Catalog) error {
-			return os.Truncate(c.PersonLockFile, 100)
+			return os.Truncate(c.VendorLockFile, 100)
 		},
 	} {
 		c, _ := home(t)

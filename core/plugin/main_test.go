@@ -85,7 +85,7 @@ func catalogIn(d string) *plugin.Catalog {
 			{Path: filepath.Join(d, "mine"), OriginLabel: "test"},
 			{Path: filepath.Join(d, "own"), OriginLabel: "test", IsBundled: true},
 		},
-		PersonLockFile: filepath.Join(d, "state", lock.FileName),
+		VendorLockFile: filepath.Join(d, "state", lock.FileName),
 		InstallDir:     filepath.Join(d, "mine"),
 		SocketBaseDir:  filepath.Join(d, "run"),
 		FleetVersion:   "9.9.9",
@@ -122,7 +122,7 @@ func withBad(t testing.TB, c *plugin.Catalog, way string) string {
 	}
 
 	sum := sha(b)
-	if err := lock.Write(c.PersonLockFile, lock.Lock{Plugins: []lock.Entry{{FileName: file, SHA256: sum, Description: sdk.Description{
+	if err := lock.Write(c.VendorLockFile, lock.Lock{Plugins: []lock.Entry{{FileName: file, SHA256: sum, Description: sdk.Description{
 		Schema: sdk.SchemaDescription, Kind: sdk.KindProbe, Name: "bad-" + way, Version: "6.6.6", Protocols: []string{"fleet.probe.v1"},
 	}}}}); err != nil {
 		t.Fatal(err)

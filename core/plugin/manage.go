@@ -169,7 +169,7 @@ func (c *Catalog) runDescribeCommand(ctx context.Context, path string, img *exec
 	cmd.Args = []string{file, "describe"}
 	cmd.Dir, cmd.Env = "/", allowlistedEnv()
 
-	p, err := newProcess(file, cmd)
+	p, err := newChildProcess(file, cmd)
 	if err != nil {
 		return sdk.Description{}, err
 	}
@@ -181,7 +181,7 @@ func (c *Catalog) runDescribeCommand(ctx context.Context, path string, img *exec
 
 	words := &tailBuffer{maxBytes: 8 << 10}
 	drained := make(chan struct{})
-	go func() { // this goroutine ends when process.reapAndKillGroup closes the pipe, after the plugin has exited
+	go func() { // this goroutine ends when childProcess.reapAndKillGroup closes the pipe, after the plugin has exited
 		defer close(drained)
 		_, _ = io.Copy(words, p.Stderr())
 	}()
@@ -241,7 +241,7 @@ func (p *childProcess) waitExitOrCancel(ctx context.Context) {
 // refuses a plugin that has the same name as one of fleet's own. Further paths are the same plugin for other platforms,
 // in any order. They replace all builds that were installed before.
 func (c *Catalog) Install(ctx context.Context, path string, more ...string) (PluginDoc, error) {
-	if c.InstallDir == "" || c.PersonLockFile == "" {
+	if c.InstallDir == "" || c.VendorLockFile == "" {
 		return PluginDoc{}, errors.New("cannot install a plugin: HOME is not set")
 	}
 
@@ -261,7 +261,7 @@ func (c *Catalog) Install(ctx context.Context, path string, more ...string) (Plu
 	if err := c.makeInstallDir(c.InstallDir); err != nil {
 		return PluginDoc{}, fmt.Errorf("cannot create the plugin directory: %w", err)
 	}
-	if err := os.MkdirAll(filepath.Dir(c.PersonLockFile), 0o700); err != nil {
+	if err := os.MkdirAll(filepath.Dir(c.VendorLockFile), 0o700); err != nil {
 		return PluginDoc{}, fmt.Errorf("cannot create the state directory: %w", err)
 	}
 
@@ -336,7 +336,7 @@ func readPluginFile(path string) ([]byte, error) {
 // Uninstall deletes a vendor's plugin from the person's plugin directory and from plugins.lock. It accepts the
 // same names as LookupByAnyName.
 func (c *Catalog) Uninstall(what string) error {
-	l, err := c.readPersonLock()
+	l, err := c.readVendorLock()
 	if err != nil {
 		return err
 	}
@@ -379,33 +379,33 @@ func (c *Catalog) Uninstall(what string) error {
 // updateLockFile changes the person's plugins.lock. It holds a file lock, so that two processes
 // cannot overwrite each other's change.
 func (c *Catalog) updateLockFile(change func(lock.Lock) lock.Lock) error {
-	guard := c.PersonLockFile + ".lock"
+	guard := c.VendorLockFile + ".lock"
 	if c.isSystemWide {
 		guard = "/var/run/fleet-plugins.lock" // a file that only root can open and that a reboot removes
 	}
 
 	f, err := os.OpenFile(guard, os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
-		return fmt.Errorf("cannot change %s: %w", c.PersonLockFile, err)
+		return fmt.Errorf("cannot change %s: %w", c.VendorLockFile, err)
 	}
 	defer f.Close()
 
 	if err := filelock.WaitLock(context.Background(), f, 10*time.Second, 20*time.Millisecond); err != nil {
-		return fmt.Errorf("cannot change %s: %w", c.PersonLockFile, err)
+		return fmt.Errorf("cannot change %s: %w", c.VendorLockFile, err)
 	}
 
-	l, err := c.readPersonLock()
+	l, err := c.readVendorLock()
 	if err != nil {
 		return err
 	}
 
 	if l = change(l); c.isSystemWide && len(l.Plugins) == 0 { // uninstalling a vendor's package must leave nothing behind
 		defer os.Remove(c.InstallDir) // fails harmlessly if the directory is not empty, as during a concurrent Install
-		return durable.Remove(c.PersonLockFile)
+		return durable.Remove(c.VendorLockFile)
 	}
 
-	if err := lock.Write(c.PersonLockFile, l); err != nil {
-		return fmt.Errorf("cannot write %s: %w", c.PersonLockFile, err)
+	if err := lock.Write(c.VendorLockFile, l); err != nil {
+		return fmt.Errorf("cannot write %s: %w", c.VendorLockFile, err)
 	}
 
 	return nil

@@ -49,21 +49,21 @@ type worker struct {
 	idleTimer *time.Timer
 }
 
-// SharedService is one user's access to a service manager plugin.
-type SharedService struct {
+// SharedServiceManager is one user's access to a service manager plugin.
+type SharedServiceManager struct {
 	sdk.ServiceManager
 	worker  *worker
 	release func() error
 }
 
 // Description returns the plugin's description from the lock file.
-func (s *SharedService) Description() sdk.Description { return s.worker.process.Description() }
+func (s *SharedServiceManager) Description() sdk.Description { return s.worker.process.Description() }
 
 // Close gives the plugin back to its pool.
-func (s *SharedService) Close() error { return s.release() }
+func (s *SharedServiceManager) Close() error { return s.release() }
 
 // AcquireServiceManager returns the service manager plugin with this name, such as systemd.
-func (p *Pool) AcquireServiceManager(ctx context.Context, name string) (*SharedService, error) {
+func (p *Pool) AcquireServiceManager(ctx context.Context, name string) (*SharedServiceManager, error) {
 	f, err := p.Catalog.FindRunnable(sdk.KindService, name)
 	if err != nil {
 		return nil, err
@@ -80,7 +80,7 @@ func (p *Pool) AcquireServiceManager(ctx context.Context, name string) (*SharedS
 		return nil, err
 	}
 
-	return &SharedService{w.serviceManager, w, sync.OnceValue(w.release)}, nil
+	return &SharedServiceManager{w.serviceManager, w, sync.OnceValue(w.release)}, nil
 }
 
 // acquireWorker returns a running process and counts the caller as its user. If there is none, it calls start().

@@ -76,7 +76,7 @@ func (w *worker) hangUpConnection(id string) error {
 	w.sharedTransportHosts.byConnection.Delete(id)
 	ctx, cancel := context.WithTimeout(context.Background(), w.process.catalog.Timeouts.withDefaults().StopGrace)
 	defer cancel()
-	err := sdk.RemoteHangUp(ctx, w.process.conn, id)
+	err := sdk.RemoteHangUp(ctx, w.process.pluginConn, id)
 	if err != nil {
 		w.stopAcceptingUsers()
 	}

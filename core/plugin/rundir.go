@@ -78,14 +78,14 @@ func (d *runDir) remove() error {
 	return errors.Join(rmtree.Remove(d.path), d.lockFile.Close())
 }
 
-// FitsSocketPathLimit reports whether a path is short enough for Catalog.SocketBaseDir.
-func FitsSocketPathLimit(dir string) bool { return dir != "" && len(dir) <= maxSocketBaseLen }
+// FitsSocketBaseLimit reports whether a path is short enough for Catalog.SocketBaseDir.
+func FitsSocketBaseLimit(dir string) bool { return dir != "" && len(dir) <= maxSocketBaseLen }
 
 // ensureSocketBaseDir returns a private base directory with a short path, and creates it if
 // necessary.
 func (c *Catalog) ensureSocketBaseDir() (string, error) {
 	base := c.SocketBaseDir
-	if !FitsSocketPathLimit(base) {
+	if !FitsSocketBaseLimit(base) {
 		base = filepath.Join("/tmp", "fleet-"+strconv.Itoa(os.Geteuid()))
 	}
 

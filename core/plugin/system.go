@@ -20,11 +20,11 @@ const vendorsLock = "vendors.lock"
 // catalog needs no home directory, because package manager scripts may run without one.
 func SystemWideCatalog(executable, dir string) *Catalog {
 	return &Catalog{SearchDirs: []SearchDir{executableSearchDir(executable), {Path: dir, OriginLabel: "system", IsBundled: true}},
-		InstallDir: dir, PersonLockFile: filepath.Join(dir, vendorsLock), isSystemWide: true}
+		InstallDir: dir, VendorLockFile: filepath.Join(dir, vendorsLock), isSystemWide: true}
 }
 
-// mergeVendorsLock returns the person's lock plus the entries of the vendors.lock file in dir.
-func mergeVendorsLock(person lock.Lock, dir string) (lock.Lock, error) {
+// mergeSystemLock returns the person's lock plus the entries of the vendors.lock file in dir.
+func mergeSystemLock(person lock.Lock, dir string) (lock.Lock, error) {
 	system, err := readTrustedLock(filepath.Join(dir, vendorsLock))
 	for _, e := range system.Plugins {
 		person = person.With(e)

@@ -211,7 +211,7 @@ func (c *Catalog) hashWithStampCache(path, want, record string) (string, error) 
 	sum, err := copyHashed(io.Discard, f)
 	if err == nil && sum == want && record != "" {
 		_ = os.WriteFile(record, []byte(now), 0o600) // a missing or partial record only costs another hash
-		c.sweepCache()
+		c.removeStaleCopies()
 	}
 
 	return sum, err
@@ -220,8 +220,8 @@ func (c *Catalog) hashWithStampCache(path, want, record string) (string, error) 
 // abandonedCopyAge is the age at which a temporary copy counts as abandoned.
 const abandonedCopyAge = time.Hour
 
-// sweepCache removes the abandoned files in VerifiedCopyDir, and those of plugins that no lock file lists.
-func (c *Catalog) sweepCache() {
+// removeStaleCopies removes the abandoned files in VerifiedCopyDir, and those of plugins that no lock file lists.
+func (c *Catalog) removeStaleCopies() {
 	found, _, err := c.Discover()
 	if err != nil {
 		return

@@ -88,7 +88,7 @@ func TestKeptCopyServesLaterProcesses(t *testing.T) { // R40
 	later := func() *plugin.Catalog {
 		return &plugin.Catalog{
 			SearchDirs:      first.SearchDirs,
-			PersonLockFile:  first.PersonLockFile,
+			VendorLockFile:  first.VendorLockFile,
 			SocketBaseDir:   first.SocketBaseDir,
 			FleetVersion:    first.FleetVersion,
 			Timeouts:        first.Timeouts,

@@ -8,8 +8,8 @@ import (
 // privateKeyMarkers occur in private keys: PEM, PEM and OpenSSH's format in base64, PuTTY and age.
 var privateKeyMarkers = []string{"-----BEGIN", "LS0tLS1CRUdJT", "b3BlbnNzaC1rZXk", "PuTTY-User-Key-File", "AGE-SECRET-KEY-"}
 
-// AppearsIn reports whether a text contains a private key, or a secret from New. Such a text must not be printed.
-func AppearsIn(text string) bool {
+// ContainsKeyOrToken reports whether a text contains a private key, or a secret from New. Such a text must not be printed.
+func ContainsKeyOrToken(text string) bool {
 	for _, mark := range privateKeyMarkers {
 		if strings.Contains(text, mark) {
 			return true

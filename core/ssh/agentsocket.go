@@ -89,7 +89,7 @@ func (a *AgentdDialer) dial(ctx context.Context, socket string) (net.Conn, error
 
 		// The refusal does not say whether the socket is missing or the server forbids such
 		// channels. So check on the machine whether the socket exists.
-		if err := a.checkSocketExists(ctx, socket); err != nil {
+		if err := a.diagnoseRefusedSocket(ctx, socket); err != nil {
 			return nil, err
 		}
 
@@ -176,9 +176,9 @@ func (a *AgentdDialer) UsesBridge() bool {
 	return a.useBridge
 }
 
-// checkSocketExists is called after the server has refused a channel to the socket. It returns nil if the
+// diagnoseRefusedSocket is called after the server has refused a channel to the socket. It returns nil if the
 // socket exists, and otherwise an error that says what is wrong.
-func (a *AgentdDialer) checkSocketExists(ctx context.Context, socket string) error {
+func (a *AgentdDialer) diagnoseRefusedSocket(ctx context.Context, socket string) error {
 	r, err := a.conn.Run(ctx, hostshell.Script{
 		Args: []string{a.dirs.Data, path.Join(a.dirs.Runtime, socket), agentpath.TmpRuntimeDirPrefix, "refused"},
 		Body: checkSocketScript,

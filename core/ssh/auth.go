@@ -42,7 +42,7 @@ type loginKeyLoader struct {
 	isJumpHost     bool   // the destination is a jump host
 	agentWaiter    sshAgentWaiter
 
-	connMu       sync.Mutex // protects conn and closed; never held during a wait for the ssh-agent
+	connMu       sync.Mutex // protects sshAgentConn and closed; never held during a wait for the ssh-agent
 	sshAgentConn net.Conn
 	closed       bool
 
@@ -132,7 +132,7 @@ func (a *loginKeyLoader) signersInOfferOrder() ([]ssh.Signer, error) {
 
 	now := time.Now()
 	out = moveExpiredCertsLast(out, now)[:min(len(out), maxOfferedKeys)]
-	out = moveExpiredCertsLast(a.filterAllowed(a.withCertificates(out, agentKeys)), now)
+	out = moveExpiredCertsLast(a.filterAllowed(a.mergeCertsIntoOffers(out, agentKeys)), now)
 	for _, f := range a.config.IdentityFiles {
 		if cert, ok := a.readPublicKeyOrCert(f).(*ssh.Certificate); ok && findSigner(out, cert) == nil {
 			a.recordSkippedKey("the certificate %s has no usable private key: name the key with IdentityFile, or load it into ssh-agent", f)
@@ -197,7 +197,7 @@ func (a *loginKeyLoader) listAgentKeys() ([]ssh.Signer, error) {
 	return keys, err
 }
 
-// setSessionBinding names the session for which the ssh-agent is asked to sign. It must be called before signers.
+// setSessionBinding names the session for which the ssh-agent is asked to sign. It must be called before signersInOfferOrder.
 func (a *loginKeyLoader) setSessionBinding(binding []byte) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

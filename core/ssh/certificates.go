@@ -29,12 +29,12 @@ func CertificateExpiry(key ssh.PublicKey) time.Time {
 	return time.Unix(int64(cert.ValidBefore), 0)
 }
 
-// withCertificates adds the certificates from files to keys, and decides when each certificate is offered.
+// mergeCertsIntoOffers adds the certificates from files to keys, and decides when each certificate is offered.
 //
 // Each offer counts toward the server's MaxAuthTries, and fleet orders plain keys differently from ssh. A certificate
 // therefore passes a key only if that key is still offered no later than ssh offers it. The target has two exceptions,
 // on which working logins may depend: certificate files come first, and an RSA certificate keeps its place.
-func (a *loginKeyLoader) withCertificates(keys, agentKeys []ssh.Signer) []ssh.Signer {
+func (a *loginKeyLoader) mergeCertsIntoOffers(keys, agentKeys []ssh.Signer) []ssh.Signer {
 	files := a.config.CertificateFiles
 	if len(files) == 0 {
 		for _, f := range a.config.IdentityFiles {

@@ -217,7 +217,7 @@ func dial(ctx context.Context, p DialParams) (*Conn, error) {
 	timed := &rttConn{Conn: identified}
 	raw = timed
 	err = c.handshake(ctx, raw, conf)
-	err = proxyLoginOf(c.rawStream).finish(err)
+	err = promptRelayOf(c.rawStream).finish(err)
 	banner.End(err != nil && ctx.Err() == nil)
 	if err != nil {
 		raw.Close()
@@ -341,7 +341,7 @@ func (c *Conn) handshake(ctx context.Context, raw net.Conn, conf *ssh.ClientConf
 
 // loginTimeLeft returns what remains of a time limit after the waits that do not count toward it.
 func (c *Conn) loginTimeLeft(limit time.Duration) time.Duration {
-	left := proxyLoginOf(c.rawStream).timeLeftAfterPrompts(limit)
+	left := promptRelayOf(c.rawStream).timeLeftAfterPrompts(limit)
 	if c.peer == nil {
 		return left
 	}

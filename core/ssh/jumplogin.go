@@ -17,9 +17,9 @@ import (
 	"fleet.example/fleet/core/ssh/sshconfig"
 )
 
-// jumpLogin is everything that decides how fleet reaches a jump host, logs in there and recognizes it. Connections share
+// jumpLoginInputs is everything that decides how fleet reaches a jump host, logs in there and recognizes it. Connections share
 // a login only if all of it is equal, so that no connection uses a login that it could not have made itself.
-type jumpLogin struct {
+type jumpLoginInputs struct {
 	Before     string // the digest of the previous jump host's login
 	Config     *sshconfig.Config
 	Environ    []string // of the ProxyCommand
@@ -28,7 +28,7 @@ type jumpLogin struct {
 	Algorithms []string
 }
 
-func (l jumpLogin) digest() (string, error) {
+func (l jumpLoginInputs) digest() (string, error) {
 	h := sha256.New()
 	err := json.NewEncoder(h).Encode(l)
 	return hex.EncodeToString(h.Sum(nil)), err
@@ -40,8 +40,8 @@ func (h *transportHost) computeHopDigests() error {
 	var before hop
 	for _, one := range h.jumpHosts {
 		algorithms, _ := one.peer.HostKeyAlgorithms() // the transport gets the error when it asks for them
-		login := jumpLogin{Before: before.sharedLoginDigest, Config: one.conf, Environ: chain.ProxyEnviron, Dir: chain.ProxyDir, Pins: one.peer.pins, Algorithms: algorithms}
-		account := jumpLogin{Before: before.refusalCacheKey, Config: one.conf}
+		login := jumpLoginInputs{Before: before.sharedLoginDigest, Config: one.conf, Environ: chain.ProxyEnviron, Dir: chain.ProxyDir, Pins: one.peer.pins, Algorithms: algorithms}
+		account := jumpLoginInputs{Before: before.refusalCacheKey, Config: one.conf}
 		var loginErr, accountErr error
 		one.sharedLoginDigest, loginErr = login.digest()
 		one.refusalCacheKey, accountErr = account.digest()

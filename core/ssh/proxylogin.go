@@ -32,12 +32,12 @@ const (
 	maxQuestions = 16
 )
 
-// proxyLogin decides which of a proxy command's questions the user is asked during one dial.
+// proxyPromptRelay decides which of a proxy command's questions the user is asked during one dial.
 //
 // A wrong answer must count as one failed login for the whole command. From a server's first question until the dial
 // ends, the login therefore holds the command's turn, and the questions of other logins wait. A repeated question means
 // that the answer was rejected. After that, or after an unanswered question, the command avoids the bastion.
-type proxyLogin struct {
+type proxyPromptRelay struct {
 	route              *Route
 	closeAskpassSocket func() // closes the socket; nil without one
 
@@ -67,12 +67,12 @@ func bastionRefusalKey(command string) string {
 
 func questionRefusalKey(q askpass.Question) string { return "question " + q.Prompt }
 
-func (l *proxyLogin) bastionRefusalKey() string {
+func (l *proxyPromptRelay) bastionRefusalKey() string {
 	return bastionRefusalKey(l.route.Chain.FirstHop().ProxyCommand)
 }
 
-// checkNotRefused returns an error if the command has given up on the bastion or question with this key.
-func (l *proxyLogin) checkNotRefused(key string) error {
+// cachedRefusalError returns an error if the command has given up on the bastion or question with this key.
+func (l *proxyPromptRelay) cachedRefusalError(key string) error {
 	last := l.route.LoginRefusals.find(key)
 	if last == nil {
 		return nil
@@ -81,7 +81,7 @@ func (l *proxyLogin) checkNotRefused(key string) error {
 }
 
 // startAskpassServer makes the target's proxy command, if any, send its questions to a socket in dir. The caller must call finish.
-func (l *proxyLogin) startAskpassServer(dir string, target *sdk.Target) (err error) {
+func (l *proxyPromptRelay) startAskpassServer(dir string, target *sdk.Target) (err error) {
 	prompts := l.route.ProxyPrompts
 	if target.Proxy.Command == "" || prompts.AskpassProgram == "" || dir == "" {
 		return nil
@@ -96,7 +96,7 @@ func (l *proxyLogin) startAskpassServer(dir string, target *sdk.Target) (err err
 	return err
 }
 
-func (l *proxyLogin) answerQuestion(ctx context.Context, q askpass.Question) (answer askpass.Answer, err error) {
+func (l *proxyPromptRelay) answerQuestion(ctx context.Context, q askpass.Question) (answer askpass.Answer, err error) {
 	l.addOpenQuestions(1)
 	defer l.addOpenQuestions(-1)
 	if !q.IsFromServer() {
@@ -111,12 +111,12 @@ func (l *proxyLogin) answerQuestion(ctx context.Context, q askpass.Question) (an
 		}
 	}
 
-	if err := l.checkNotRefused(questionRefusalKey(q)); err != nil {
+	if err := l.cachedRefusalError(questionRefusalKey(q)); err != nil {
 		l.questionErr = err
 		return nil, err
 	}
 	if slices.Contains(l.answeredQuestions, q) || len(l.answeredQuestions) >= maxQuestions {
-		return nil, l.recordFailedQuestion(q, answerRejectedText)
+		return nil, l.failLoginAtQuestion(q, answerRejectedText)
 	}
 
 	answer, err = l.askUser(ctx, q)
@@ -124,9 +124,9 @@ func (l *proxyLogin) answerQuestion(ctx context.Context, q askpass.Question) (an
 	case errors.Is(err, askpass.ErrNoUser) && q.AcceptsEmptyAnswer():
 		answer = askpass.Answer{}
 	case errors.Is(err, askpass.ErrNoUser):
-		return nil, l.recordFailedQuestion(q, "but fleet cannot prompt here; no answer was sent")
+		return nil, l.failLoginAtQuestion(q, "but fleet cannot prompt here; no answer was sent")
 	case err != nil:
-		return nil, l.recordFailedQuestion(q, "but fleet got no answer; nothing was sent")
+		return nil, l.failLoginAtQuestion(q, "but fleet got no answer; nothing was sent")
 	}
 	l.answeredQuestions = append(l.answeredQuestions, q)
 	return answer, nil
@@ -134,22 +134,22 @@ func (l *proxyLogin) answerQuestion(ctx context.Context, q askpass.Question) (an
 
 const answerRejectedText = "and rejected the answer; fleet does not retry, to avoid locking your account"
 
-func (l *proxyLogin) askUser(ctx context.Context, q askpass.Question) (askpass.Answer, error) {
+func (l *proxyPromptRelay) askUser(ctx context.Context, q askpass.Question) (askpass.Answer, error) {
 	if l.route.ProxyPrompts.Ask == nil {
 		return nil, askpass.ErrNoUser
 	}
 	return l.route.ProxyPrompts.Ask(ctx, q)
 }
 
-// recordFailedQuestion records that the login ended at a question. The caller holds l.askMu.
-func (l *proxyLogin) recordFailedQuestion(q askpass.Question, why string) error {
+// failLoginAtQuestion records that the login ended at a question. The caller holds l.askMu.
+func (l *proxyPromptRelay) failLoginAtQuestion(q askpass.Question, why string) error {
 	l.questionErr = fault.New(fault.Unreachable, wire.CodeAuthFailed, "the bastion asked %q, %s", strings.TrimSpace(q.Prompt), why).
 		WithHint("%s", controlMasterHint("BASTION"))
 	l.route.LoginRefusals.remember(questionRefusalKey(q), l.questionErr, proxyRefusalTTL)
 	return l.questionErr
 }
 
-func (l *proxyLogin) addOpenQuestions(change int) {
+func (l *proxyPromptRelay) addOpenQuestions(change int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.openQuestions += change
@@ -157,7 +157,7 @@ func (l *proxyLogin) addOpenQuestions(change int) {
 }
 
 // timeLeftAfterPrompts returns what remains of a time limit that starts again after each question. l can be nil.
-func (l *proxyLogin) timeLeftAfterPrompts(limit time.Duration) time.Duration {
+func (l *proxyPromptRelay) timeLeftAfterPrompts(limit time.Duration) time.Duration {
 	if l == nil {
 		return 0
 	}
@@ -171,26 +171,26 @@ func (l *proxyLogin) timeLeftAfterPrompts(limit time.Duration) time.Duration {
 }
 
 // scanForDenial looks for a refusal in the proxy command's output, because a server need not repeat its question.
-func (l *proxyLogin) scanForDenial(text string) {
+func (l *proxyPromptRelay) scanForDenial(text string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.sawPermissionDenied = l.sawPermissionDenied || strings.Contains(text, "Permission denied (") || strings.Contains(text, sshlogin.TooMany)
 }
 
-func (l *proxyLogin) wasDenied() bool {
+func (l *proxyPromptRelay) wasDenied() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.sawPermissionDenied
 }
 
-func (l *proxyLogin) stopAskpassServer() {
+func (l *proxyPromptRelay) stopAskpassServer() {
 	if l.closeAskpassSocket != nil {
 		l.closeAskpassSocket()
 	}
 }
 
 // finish stops relaying questions. It returns the dial's error, or a better one if a question was the cause. l can be nil.
-func (l *proxyLogin) finish(dialErr error) error {
+func (l *proxyPromptRelay) finish(dialErr error) error {
 	if l == nil {
 		return dialErr
 	}
@@ -206,7 +206,7 @@ func (l *proxyLogin) finish(dialErr error) error {
 	}
 
 	if l.questionErr == nil && len(l.answeredQuestions) > 0 && l.wasDenied() {
-		l.recordFailedQuestion(l.answeredQuestions[0], answerRejectedText)
+		l.failLoginAtQuestion(l.answeredQuestions[0], answerRejectedText)
 	}
 	if l.questionErr == nil {
 		return dialErr

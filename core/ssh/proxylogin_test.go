@@ -44,7 +44,7 @@ func TestScriptPressesEnterOnlyOnRequest(t *testing.T) { // R32
 		{"password", "dana@gate's password: ", false},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			login, q := &proxyLogin{route: &Route{}}, askpass.Question{Prompt: tt.prompt}
+			login, q := &proxyPromptRelay{route: &Route{}}, askpass.Question{Prompt: tt.prompt}
 			if _, err := login.answerQuestion(t.Context(), q); (err == nil) != tt.want {
 				t.Errorf("got error %v, want answered = %v", err, tt.want)
 			}
@@ -78,7 +78,7 @@ func TestSecondProxyLoginWaitsForOutcomeOfFirst(t *testing.T) { // R32
 					return nil, nil
 				}
 
-				first, second := &proxyLogin{route: route}, &proxyLogin{route: route}
+				first, second := &proxyPromptRelay{route: route}, &proxyPromptRelay{route: route}
 				first.answerQuestion(t.Context(), code)
 				go second.answerQuestion(t.Context(), code)
 				time.Sleep(2 * dialTimeout)
@@ -93,7 +93,7 @@ func TestSecondProxyLoginWaitsForOutcomeOfFirst(t *testing.T) { // R32
 				first.finish(tt.dialErr)
 				synctest.Wait()
 
-				avoided := second.checkNotRefused(second.bastionRefusalKey()) != nil
+				avoided := second.cachedRefusalError(second.bastionRefusalKey()) != nil
 				if asks != tt.wantAsks || avoided != (tt.wantAsks == 1) {
 					t.Errorf("got %d questions and avoided = %v, want %d questions", asks, avoided, tt.wantAsks)
 				}

@@ -54,7 +54,7 @@ type Route struct {
 	ProxyPrompts ProxyPrompts
 	// StartTransport returns a transport plugin by name, for one connection.
 	StartTransport func(ctx context.Context, name string, th sdk.TransportHost) (Transport, error)
-	// Notef receives verbose (-v) messages. Output receives the standard error of helper programs such as a
+	// Notef receives verbose (-v) messages. ProxyOutput receives the standard error of helper programs such as a
 	// ProxyCommand, which is shown even without -v.
 	Notef       func(format string, args ...any)
 	ProxyOutput io.Writer
@@ -147,7 +147,7 @@ func (r *Route) Dial(ctx context.Context) (net.Conn, error) {
 		target.Jumps[i].Login = one.sharedLoginDigest
 	}
 
-	if err := h.proxyLogin.checkNotRefused(h.proxyLogin.bastionRefusalKey()); err != nil {
+	if err := h.promptRelay.cachedRefusalError(h.promptRelay.bastionRefusalKey()); err != nil {
 		return nil, err
 	}
 
@@ -157,7 +157,7 @@ func (r *Route) Dial(ctx context.Context) (net.Conn, error) {
 	}
 
 	h.socketDir = t.SocketDir()
-	if err := h.proxyLogin.startAskpassServer(h.socketDir, &target); err != nil {
+	if err := h.promptRelay.startAskpassServer(h.socketDir, &target); err != nil {
 		return nil, errors.Join(err, t.Close())
 	}
 
@@ -167,7 +167,7 @@ func (r *Route) Dial(ctx context.Context) (net.Conn, error) {
 		err = h.explainDialError(ctx, err)
 	}
 	if err != nil || detached {
-		err = h.proxyLogin.finish(err)
+		err = h.promptRelay.finish(err)
 		// A detached connection works without the plugin, so release the plugin now.
 		if closeErr := t.Close(); closeErr != nil {
 			r.Notef("cannot stop the transport plugin: %v", closeErr)
@@ -188,10 +188,10 @@ type pluginConn struct {
 	ioFailed      atomic.Bool // a read or a write has failed
 }
 
-// proxyLoginOf returns the login of the proxy command under a stream, or nil.
-func proxyLoginOf(stream net.Conn) *proxyLogin {
+// promptRelayOf returns the prompt relay of the proxy command under a stream, or nil.
+func promptRelayOf(stream net.Conn) *proxyPromptRelay {
 	if s, ok := stream.(*pluginConn); ok {
-		return s.transportHost.proxyLogin
+		return s.transportHost.promptRelay
 	}
 	return nil
 }
@@ -257,7 +257,7 @@ func (s *pluginConn) Close() error {
 	var err error
 	s.closeOnce.Do(func() {
 		close(s.closed)
-		s.transportHost.proxyLogin.stopAskpassServer() // dial ends the login, because only it knows the outcome
+		s.transportHost.promptRelay.stopAskpassServer() // dial ends the login, because only it knows the outcome
 		err = s.Conn.Close()
 		if closeErr := s.transport.Close(); closeErr != nil {
 			s.transportHost.route.Notef("cannot stop the transport plugin: %v", closeErr)

@@ -332,7 +332,7 @@ func (a *AgentdDialer) dialThroughSudo(ctx context.Context, socket string) (net.
 		if ended := a.conn.sudoRevokedError(err); ended != nil {
 			return nil, ended
 		}
-		return nil, cmp.Or(a.checkSocketExists(ctx, socket), a.agentDownError())
+		return nil, cmp.Or(a.diagnoseRefusedSocket(ctx, socket), a.agentDownError())
 	}
 	return conn, err
 }

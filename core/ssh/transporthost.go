@@ -21,11 +21,11 @@ import (
 // transportHost handles a transport plugin's callbacks for one connection: requests such as host key checks
 // while dialing, and status reports afterwards.
 type transportHost struct {
-	route      *Route
-	proxyLogin *proxyLogin
-	socketDir  string // the directory for the ssh-agent sockets
-	hopByID    map[string]*hop
-	jumpHosts  []*hop
+	route       *Route
+	promptRelay *proxyPromptRelay
+	socketDir   string // the directory for the ssh-agent sockets
+	hopByID     map[string]*hop
+	jumpHosts   []*hop
 
 	verifyMu sync.Mutex // held while a key is checked, so that a person is asked about one key at a time
 
@@ -73,7 +73,7 @@ func (h *hop) acceptedHostKey() ssh.PublicKey {
 }
 
 func newTransportHost(r *Route) (*transportHost, error) {
-	h := &transportHost{route: r, proxyLogin: &proxyLogin{route: r}, hopByID: map[string]*hop{}, lossReported: make(chan struct{})}
+	h := &transportHost{route: r, promptRelay: &proxyPromptRelay{route: r}, hopByID: map[string]*hop{}, lossReported: make(chan struct{})}
 	hostKeyIDs := HostKeyIDs(r.Chain)
 	for i, c := range r.Chain.Jumps {
 		p, err := newPeer(c, hostKeyIDs[i], r.Pins, false, r.sshAgentQueues, r.Notef)
@@ -267,7 +267,7 @@ func (h *transportHost) AgentSocket(_ context.Context, id string) (string, error
 func (h *transportHost) Progress(_ context.Context, message string) { h.route.Notef("%s", message) }
 
 func (h *transportHost) Output(_ context.Context, data []byte) {
-	h.proxyLogin.scanForDenial(string(data))
+	h.promptRelay.scanForDenial(string(data))
 	if h.route.ProxyOutput != nil {
 		h.mu.Lock()
 		defer h.mu.Unlock()

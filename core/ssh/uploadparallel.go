@@ -57,7 +57,7 @@ func (c *Conn) planUpload(r io.Reader, size int64) uploadPlan {
 // uploadParallel splits a file into parts and writes them to the same remote file, one channel per part. If
 // the server refuses some channels, the remaining parts are sent afterwards over a channel that did open.
 func (c *Conn) uploadParallel(ctx context.Context, w uploadPlan, path string, r io.ReaderAt, size int64, progress func(int64)) (err error) {
-	tell := sumProgress(progress)
+	tell := newProgressAggregator(progress)
 	blocks := (size + UploadBlockSize - 1) / UploadBlockSize
 	start := func(part int) int64 { return min(size, blocks*int64(part)/int64(w.channels)*UploadBlockSize) }
 
@@ -174,9 +174,9 @@ type noSFTPError struct{ err error }
 
 func (e *noSFTPError) Error() string { return e.err.Error() }
 
-// sumProgress adds up the progress of several senders. The returned function creates the
+// newProgressAggregator adds up the progress of several senders. The returned function creates the
 // progress function for one sender.
-func sumProgress(progress func(int64)) func() func(int64) {
+func newProgressAggregator(progress func(int64)) func() func(int64) {
 	var mu sync.Mutex
 	var total int64
 	return func() func(int64) {

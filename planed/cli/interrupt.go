@@ -18,10 +18,10 @@ import (
 // cancels its context. Neither further signals nor a closed terminal or pipe can cut its cleanup short. If the change then
 // fails, the error reports the interrupt, with the given hint.
 func runWithGracefulStop(ctx context.Context, c *command.Call, hint string, change func(context.Context) error) error {
-	defer c.Signals(make(chan os.Signal, 1), syscall.SIGPIPE)()
+	defer c.NotifySignals(make(chan os.Signal, 1), syscall.SIGPIPE)()
 	signals := make(chan os.Signal, 1)
 	unlessIgnored := slices.DeleteFunc([]os.Signal{syscall.SIGINT, syscall.SIGHUP}, signal.Ignored) // as under nohup
-	defer c.Signals(signals, append(unlessIgnored, syscall.SIGTERM)...)()
+	defer c.NotifySignals(signals, append(unlessIgnored, syscall.SIGTERM)...)()
 
 	var watching sync.WaitGroup
 	defer watching.Wait()

@@ -21,7 +21,7 @@ import (
 func strictSchemas(t *testing.T) map[string]*jsonschema.Schema {
 	all := map[string]*jsonschema.Schema{}
 	for _, schema := range helpcodes.Schemas() {
-		page, err := helpcodes.SchemaTopic().EntryPage(schema.Name)
+		page, err := helpcodes.SchemaTopic().SubtopicPage(schema.Name)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -29,7 +29,7 @@ func TestGeneratedCommandReferenceIsCurrent(t *testing.T) {
 			}
 		})
 		for _, topic := range app.HelpTopics {
-			if topic.EntryPage == nil { // the codes have their own page, and the schemas are too long
+			if topic.SubtopicPage == nil { // the codes have their own page, and the schemas are too long
 				section("###", app.Name+" help "+topic.Name, helpOf(t, app, "help", topic.Name))
 			}
 		}

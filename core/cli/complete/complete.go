@@ -76,7 +76,7 @@ func fetchCompletions(
 	ask func(*planeclient.Client, context.Context, string) (wire.Words, error),
 	prefix string,
 ) ([]string, error) {
-	_, client, err := c.Factory.ConnectWithoutPrompt()
+	_, client, err := c.Factory.ConnectPlaneWithoutPrompt()
 	if err != nil {
 		return nil, err
 	}

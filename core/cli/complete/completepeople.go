@@ -21,7 +21,7 @@ func takesPersonName(command string) bool {
 // withPlaneClient calls "ask" with a plane client and the short timeout for completion. It does nothing if the user is not
 // logged in.
 func withPlaneClient(ctx context.Context, c *factory.Call, ask func(context.Context, *localstate.Plane, *planeclient.Client)) {
-	p, client, err := c.Factory.ConnectWithoutPrompt()
+	p, client, err := c.Factory.ConnectPlaneWithoutPrompt()
 	if err != nil {
 		return
 	}

@@ -96,7 +96,7 @@ func rejectSelectorSources(c *command.Call) error {
 // runFetchCommandLine returns the fleet run command that downloads the sources from the selected machines.
 func runFetchCommandLine(c *command.Call, sources []string, dir string) string {
 	changes := []command.RerunChange{
-		fanout.AsRunCommand(),
+		fanout.AsFleetRun(),
 		command.WithArgs("without SRC and DST", nil),
 		command.WithoutFlags(command.Flags{inPlaceFlag(new(bool)), recursiveFlag(new(bool))}.Names()...),
 	}

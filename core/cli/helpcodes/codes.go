@@ -28,8 +28,8 @@ func CodeTopic() command.Topic {
 		Text: `fleet help code CODE explains a code and what to do about it. fleet help code lists all codes.
 Codes never change, but their messages can. A code that contains a dot, such as acme.licence,
 comes from a vendor's plugin.`,
-		IndexRows: func() [][2]string { return namesAndSummaries(codeTable) },
-		EntryPage: explainCode,
+		IndexRows:    func() [][2]string { return namesAndSummaries(codeTable) },
+		SubtopicPage: explainCode,
 	}
 }
 

@@ -53,8 +53,8 @@ func SchemaTopic() command.Topic {
 NAME is the value of the document's "schema" field, such as fleet.machine/v1, or just the middle
 part, such as machine. Later versions may add fields, but never rename a field or change its
 type. With --jsonl, list commands print one item per line.`,
-		IndexRows: func() [][2]string { return namesAndSummaries(schemaTable) },
-		EntryPage: renderJSONSchema,
+		IndexRows:    func() [][2]string { return namesAndSummaries(schemaTable) },
+		SubtopicPage: renderJSONSchema,
 	}
 }
 

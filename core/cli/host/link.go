@@ -106,7 +106,7 @@ func connectionsByOtherRoutes(ctx context.Context, c *factory.Call, l localstate
 		return nil
 	}
 
-	a, err := s.CallWithoutUpgrade(ctx, mux.Hello{Op: mux.OpStatus})
+	a, err := s.CallWithoutReplacingMux(ctx, mux.Hello{Op: mux.OpStatus})
 	if err != nil {
 		return nil
 	}

@@ -138,7 +138,7 @@ func (opts *installOptions) run(ctx context.Context, e *installenv.Env, c *facto
 	if opts.hostsFile != "" || len(c.Args) > 1 {
 		return opts.installMany(ctx, e, request)
 	}
-	if c.ListsSingleMachine() && opts.onInstallResult == nil {
+	if c.PrintsOneMachineAsList() && opts.onInstallResult == nil {
 		return opts.installOneWithListOutput(ctx, e, request)
 	}
 

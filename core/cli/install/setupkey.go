@@ -65,7 +65,7 @@ func (s *setup) chooseTeamKey(ctx context.Context, account *ssh.Conn, isRerun bo
 
 	s.key.overridesSavedChoice = s.teamKeyFile != "" && earlier != ""
 	s.key.identityAgentAdvice = identityAgentAdvice(account.Config)
-	s.key.differsFromHostLogin = chooser.AcceptedFingerprint() != "" && chooser.AcceptedFingerprint() != s.key.Fingerprint
+	s.key.differsFromHostLogin = chooser.HostAcceptedFingerprint() != "" && chooser.HostAcceptedFingerprint() != s.key.Fingerprint
 	return nil
 }
 
@@ -83,7 +83,7 @@ func (s *setup) promptForTeamKey(ctx context.Context, chooser *keyring.FirstKeyC
 		return usualErr
 	}
 
-	accepted := chooser.AcceptedFingerprint()
+	accepted := chooser.HostAcceptedFingerprint()
 	lacksAccepted := accepted != "" && accepted != options[0].Fingerprint
 	if len(options) == 1 && usualErr == nil && !lacksAccepted {
 		return nil
@@ -131,10 +131,10 @@ func (s *setup) explainKeyError(err error, chooser *keyring.FirstKeyChooser, hos
 	}
 
 	advice := "specify a personal, permanent key with --key FILE"
-	if options, _ := chooser.UsableKeys(); len(options) > 0 && options[0].Fingerprint == chooser.AcceptedFingerprint() {
+	if options, _ := chooser.UsableKeys(); len(options) > 0 && options[0].Fingerprint == chooser.HostAcceptedFingerprint() {
 		advice = "if the key that the host accepted is personal and permanent, run: " +
 			s.call.RerunCommand(command.WithFlagValue("key", options[0].FlagValue()))
-	} else if chooser.AcceptedFingerprint() != "" {
+	} else if chooser.HostAcceptedFingerprint() != "" {
 		advice += "\n" + identityAgentAdvice(host)
 	}
 	return f.WithHint("%s", strings.TrimSpace(f.Hint+"\n"+advice))

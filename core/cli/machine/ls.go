@@ -156,8 +156,8 @@ func runLs(ctx context.Context, c *factory.Call, opts lsOptions) error {
 		return err
 	}
 
-	if opts.wantsAnsibleInventory() && c.Factory.NeedsNameSync(plane) { // an inventory uses the signed names
-		c.Factory.SyncNames(plane, nil)
+	if opts.wantsAnsibleInventory() && c.Factory.NeedsMachineNameSync(plane) { // an inventory uses the signed names
+		c.Factory.SyncMachineNames(plane, nil)
 		if plane, err = c.Factory.Plane(); err != nil {
 			return err
 		}

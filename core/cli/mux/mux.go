@@ -37,8 +37,8 @@ func askMux(ctx context.Context, c *factory.Call, op string) (*wire.MuxStatus, e
 		return none, err
 	}
 
-	// Use CallWithoutUpgrade, because Call would replace a server that runs an older version.
-	a, err := s.CallWithoutUpgrade(ctx, mux.Hello{Op: op})
+	// Use CallWithoutReplacingMux, because Call would replace a server that runs an older version.
+	a, err := s.CallWithoutReplacingMux(ctx, mux.Hello{Op: op})
 	if err != nil {
 		return nil, err
 	}

@@ -37,7 +37,7 @@ func (r *commandRunner) run(ctx context.Context, c *server.Call) int {
 	}
 	std := command.IO{Stdin: c.Input(), Stdout: c.Writer(frontend.Stdout), Stderr: c.Writer(frontend.Notice), Getenv: c.Getenv, NotifySignals: c.Notify, Dir: c.WorkDir}
 	std.HasControllingTerminal = func() bool { return c.ClientStreams()&frontend.HasTerminal != 0 }
-	std.RelaysTerminal = c.ClientStreams()&frontend.StdinTerminal != 0
+	std.StdinRelaysTerminal = c.ClientStreams()&frontend.StdinTerminal != 0
 	return r.runForClient(r.planeConns.NewContext(ctx), c, sshconfig.UserEnv{Environ: c.Environ, Dir: c.WorkDir}, c.Args, std)
 }
 

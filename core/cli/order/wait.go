@@ -24,7 +24,7 @@ type waitOptions struct {
 
 func waitCommand() *command.Command {
 	opts := new(waitOptions)
-	return &command.Command{Name: "wait", ArgsUsage: "ORDER", Summary: "wait for an order or a batch to finish", MinArgs: 1, MaxArgs: 1, FailureExit: fault.ExecFailure,
+	return &command.Command{Name: "wait", ArgsUsage: "ORDER", Summary: "wait for an order or a batch to finish", MinArgs: 1, MaxArgs: 1, FailureExitOverride: fault.ExecFailure,
 		Help: `For a single order, fleet exits with the command's exit code, or with 255 if the command did not
 run.
 

@@ -147,7 +147,7 @@ func (opts *LoginOptions) chooseNewTeamDir(ctx context.Context, c *factory.Call,
 		return "", nil
 	}
 
-	if _, client, err := c.Factory.ConnectWithoutPrompt(); err == nil && team.MachinesHaveTeam(ctx, client) {
+	if _, client, err := c.Factory.ConnectPlaneWithoutPrompt(); err == nil && team.MachinesHaveTeam(ctx, client) {
 		c.Notef("The machines already belong to a team. If you are its only administrator, run: fleet team recover")
 		return "", nil
 	}

@@ -29,7 +29,7 @@ func (opts *LoginOptions) FetchTeamDirectory(ctx context.Context, c *factory.Cal
 	}
 	defer done()
 	s := team.Deps{Printer: c, Dirs: c.Factory.Dirs, SigningKey: borrowedSigningKey{signer, c.Call}, DepotClient: c.Factory.DepotClient}
-	return keyring.WithTriedKey(team.FetchInvitedTeam(ctx, s, opts.invite, dir), signer.PublicKey(), opts.invite.SSHKeyFingerprints)
+	return keyring.AddTriedKeyToError(team.FetchInvitedTeam(ctx, s, opts.invite, dir), signer.PublicKey(), opts.invite.SSHKeyFingerprints)
 }
 
 // borrowedSigningKey is a team.SigningKey for a key that is already open. The code that opened the key closes it.

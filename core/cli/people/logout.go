@@ -65,6 +65,6 @@ func closeSharedConnections(ctx context.Context, c *factory.Call, plane string) 
 		return err
 	}
 
-	_, err = s.CallWithoutUpgrade(ctx, mux.Hello{Op: mux.OpForget, PlaneURL: plane})
+	_, err = s.CallWithoutReplacingMux(ctx, mux.Hello{Op: mux.OpForget, PlaneURL: plane})
 	return err
 }

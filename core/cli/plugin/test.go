@@ -130,7 +130,7 @@ func testOverSSH(ctx context.Context, e *installenv.Env, path string, o install.
 
 	return e.PluginCatalog.RunConformanceTests(ctx, path, plugin.TestHost{
 		Name: o.Host, Host: t.Host(), StartJumpHosts: startTestJumpHosts, ProxyCommand: relayProxyCommand, TransportOptions: options,
-		PrepareTestService: func(ctx context.Context, m *plugin.Service) (env conformance.ServiceEnv, err error) {
+		PrepareTestService: func(ctx context.Context, m *plugin.ServiceManagerProcess) (env conformance.ServiceEnv, err error) {
 			if err := t.ChooseScopeFor(ctx, m); err != nil {
 				return env, err
 			}

@@ -50,7 +50,7 @@ func (s *signedRotator) signStatement(ctx context.Context, r wire.MaterialRotati
 		return err
 	}
 
-	signature, err := keyring.SignStatement(s.call.Call, s.plane, s.opts.signKeyFile, b)
+	signature, err := keyring.SignPlaneStatement(s.call.Call, s.plane, s.opts.signKeyFile, b)
 	if f := fault.Of(err); f != nil {
 		return fault.New(f.ExitStatus, "not_signed", "the statement was not signed: %s", f.Msg).WithHint("%s", f.Hint)
 	}

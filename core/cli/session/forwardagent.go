@@ -87,7 +87,7 @@ func (p *agentAPIProxy) serve(ctx context.Context, l net.Listener) {
 	srv := &http.Server{ErrorLog: log.New(io.Discard, "", 0), BaseContext: func(net.Listener) context.Context { return ctx },
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			t, ok := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer ")
-			if secret.Match(secret.FromString(t).Digest(), p.callerTokenDigest) < 0 || !ok || !loopback.AdmitIfLocal(r) {
+			if secret.Match(secret.FromString(t).Digest(), p.callerTokenDigest) < 0 || !ok || !loopback.AdmitIfLocalNonBrowser(r) {
 				// The client gets this response only if an earlier request on the same connection had a valid token.
 				// Otherwise loopback.Conn replaces the response with loopback.RefusalResponse.
 				w.WriteHeader(http.StatusUnauthorized)

@@ -30,8 +30,8 @@ func shellCommand(via reach.Reach) *command.Command {
 		Summary:   "open a login shell; fleet ssh also runs commands, as ssh does",
 		Help:      "To detach, press Ctrl-\\ or close the window. The shell keeps running. To reattach, repeat the command with the same --name, or use fleet attach; see its help for details. Without a terminal, the shell reads commands from standard input. fleet exits with the shell's exit code.",
 		MinArgs:   1, MaxArgs: 1,
-		Positional:  []*string{&opts.machine},
-		FailureExit: fault.ExecFailure,
+		Positional:          []*string{&opts.machine},
+		FailureExitOverride: fault.ExecFailure,
 		Flags: command.Flags{
 			opts.sessionName.flag("reattach to your running session `NAME`, or start a shell with that name"),
 			opts.sshAgent.flag(),

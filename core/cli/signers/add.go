@@ -72,7 +72,7 @@ func (opts *addOptions) run(ctx context.Context, e *installenv.Env, c *factory.C
 		return err
 	}
 
-	if keys, err = opts.keyLimits.Apply(keys, time.Now()); err != nil {
+	if keys, err = opts.keyLimits.LimitKeys(keys, time.Now()); err != nil {
 		return err
 	}
 

@@ -203,7 +203,7 @@ func namesByFingerprint(ctx context.Context, c *factory.Call) map[string]string 
 		defer maps.Copy(names, plane.Team().NamesByFingerprint()) // the team's names are signed, so they win
 	}
 
-	_, client, err := c.Factory.ConnectWithoutPrompt()
+	_, client, err := c.Factory.ConnectPlaneWithoutPrompt()
 	if err != nil {
 		return names
 	}

@@ -43,7 +43,7 @@ func (opts *addOptions) keysWithAmendedLimits(c *factory.Call) ([]wire.Signer, e
 	}
 
 	for i := range keys {
-		if keys[i], err = opts.keyLimits.Amend(keys[i], time.Now()); err != nil {
+		if keys[i], err = opts.keyLimits.AmendKeyLimits(keys[i], time.Now()); err != nil {
 			return nil, fmt.Errorf("with --keep-limits: %w", err)
 		}
 	}

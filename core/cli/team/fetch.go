@@ -137,7 +137,7 @@ func warnOfFork(ctx context.Context, c *factory.Call, p *localstate.Plane) {
 	if p.Membership().SyncsThroughDepot() || !p.Team().Mode().HasChain() {
 		return
 	}
-	_, client, err := c.Factory.ConnectWithoutPrompt()
+	_, client, err := c.Factory.ConnectPlaneWithoutPrompt()
 	if err != nil {
 		client = nil // the member list can change without a login, and the depot answers without one
 	}

@@ -112,7 +112,7 @@ func fetchAdmittedKeys(ctx context.Context, c *factory.Call, p *localstate.Plane
 		return
 	}
 
-	_, client, err := c.Factory.ConnectWithoutPrompt()
+	_, client, err := c.Factory.ConnectPlaneWithoutPrompt()
 	if err != nil {
 		c.Notef("fleet: cannot get the encryption keys of admitted machines: %s", fault.Of(err).Msg)
 		return

@@ -20,16 +20,16 @@ import (
 
 // Options holds the flags with which fleet and agentd narrow the keys that they add.
 type Options struct {
-	ordersOnly         bool
-	allowedCommands    []string
-	allowedScriptFiles []string
-	allowSendingFiles  bool
-	allowedReleases    []string
-	until              string
-	untilSet           bool
-	allowedFetchDirs   []string
-	viewOnly           bool
-	allowPatches       bool
+	ordersOnly               bool
+	allowedCommands          []string
+	allowedScriptFiles       []string
+	allowSendingFiles        bool
+	allowedReleases          []string
+	until                    string
+	untilSet                 bool
+	allowedFetchDirs         []string
+	viewOnly                 bool
+	allowReadingReleaseFiles bool
 }
 
 // Flags returns the flags.
@@ -47,15 +47,15 @@ func (n *Options) Flags() command.Flags {
 // TeamFlags returns Flags, and those that only a team's list takes.
 func (n *Options) TeamFlags() command.Flags {
 	return n.Flags().With(
-		command.Bool(&n.allowPatches, "allow-patches", "let the keys read the files that others publish in their releases, to make patches from them"),
+		command.Bool(&n.allowReadingReleaseFiles, "allow-patches", "let the keys read the files that others publish in their releases, to make patches from them"),
 		command.Strings(&n.allowedFetchDirs, "allow-fetch", "let the keys fetch regular files under `DIR`; can be repeated"),
 		command.Bool(&n.viewOnly, "view", "let the keys read only state, not output"),
 	)
 }
 
-// Apply returns the keys with the rights that the flags give. It refuses a key whose line has limits too, if the two
+// LimitKeys returns the keys with the rights that the flags give. It refuses a key whose line has limits too, if the two
 // would have to be merged.
-func (n *Options) Apply(keys []wire.Signer, now time.Time) ([]wire.Signer, error) {
+func (n *Options) LimitKeys(keys []wire.Signer, now time.Time) ([]wire.Signer, error) {
 	flags, err := n.validatedLimits(now)
 	if err != nil {
 		return nil, err
@@ -79,7 +79,7 @@ func (n *Options) Apply(keys []wire.Signer, now time.Time) ([]wire.Signer, error
 
 // HasOnlyUntil reports whether --until is the only flag that was given.
 func (n *Options) HasOnlyUntil() bool {
-	hasSwitch := slices.Contains([]bool{n.ordersOnly, n.allowSendingFiles, n.viewOnly, n.allowPatches}, true)
+	hasSwitch := slices.Contains([]bool{n.ordersOnly, n.allowSendingFiles, n.viewOnly, n.allowReadingReleaseFiles}, true)
 	hasList := len(n.allowedCommands)+len(n.allowedScriptFiles)+len(n.allowedReleases)+len(n.allowedFetchDirs) > 0
 	return n.untilSet && !hasSwitch && !hasList
 }
@@ -134,8 +134,8 @@ func (n *Options) checkCombination(limits *wire.SignerLimits) error {
 	return nil
 }
 
-// Amend returns the key with the limits of the given flags. Each flag replaces its earlier values, and the other limits stay.
-func (n *Options) Amend(key wire.Signer, now time.Time) (wire.Signer, error) {
+// AmendKeyLimits returns the key with the limits of the given flags. Each flag replaces its earlier values, and the other limits stay.
+func (n *Options) AmendKeyLimits(key wire.Signer, now time.Time) (wire.Signer, error) {
 	given, err := n.parse(now)
 	if err != nil {
 		return key, err
@@ -150,7 +150,7 @@ func (n *Options) Amend(key wire.Signer, now time.Time) (wire.Signer, error) {
 	replaceIfGiven(&limits.AllowedCommands, given.AllowedCommands)
 	limits.AllowedScripts = signerfile.RunnableScripts(&limits)
 	replaceIfGiven(&limits.AllowedScripts, signerfile.RunnableScripts(given))
-	if n.allowPatches || signerfile.HasPatchRight(key) {
+	if n.allowReadingReleaseFiles || signerfile.HasPatchRight(key) {
 		limits.AllowedScripts = append(limits.AllowedScripts, signerfile.PatchRight)
 	}
 
@@ -203,7 +203,7 @@ func (n *Options) parse(now time.Time) (*wire.SignerLimits, error) {
 		limits.AllowedScripts = append(limits.AllowedScripts, script)
 	}
 
-	if n.allowPatches {
+	if n.allowReadingReleaseFiles {
 		limits.AllowedScripts = append(limits.AllowedScripts, signerfile.PatchRight)
 	}
 

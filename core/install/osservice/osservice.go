@@ -197,7 +197,7 @@ func newCatalog(program, data, version string, level hclog.Level, log io.Writer)
 
 // PluginSocketDir returns the directory for the sockets of plugins. Remove it after they have exited.
 func PluginSocketDir(data string) string {
-	if dir := filepath.Join(data, "plugin"); plugin.FitsSocketPathLimit(dir) {
+	if dir := filepath.Join(data, "plugin"); plugin.FitsSocketBaseLimit(dir) {
 		return dir
 	}
 	return "/tmp/fleet-register-" + strconv.Itoa(os.Geteuid())

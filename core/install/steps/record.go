@@ -98,7 +98,7 @@ func (inst *Installation) ResolveRuntimeDir() {
 	case inst.ServiceRecord != nil && inst.ServiceRecord.DataDir == inst.Dirs.Data && isRuntimeDirUsable(inst.ServiceRecord.RuntimeDir, inst.Facts):
 		inst.Dirs.Runtime = inst.ServiceRecord.RuntimeDir
 	case manager != "" && manager != osservice.Systemd:
-		inst.Dirs = inst.Dirs.WithoutUserManager(inst.Facts.UID)
+		inst.Dirs = inst.Dirs.WithRuntimeOutsideRunUser(inst.Facts.UID)
 	}
 }
 

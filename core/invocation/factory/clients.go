@@ -36,7 +36,7 @@ type planeKey struct {
 // ConnectPlane returns Plane and a client for it, which the caller does not close. The client presents the automation token, or
 // else the login session. A job logs in first. If the user typed the command, ConnectPlane offers to renew an expired login.
 func (f *Factory) ConnectPlane() (*localstate.Plane, *planeclient.Client, error) {
-	p, client, err := f.ConnectWithoutPrompt()
+	p, client, err := f.ConnectPlaneWithoutPrompt()
 	if fault.CodeOf(err) != wire.CodeLoginRequired {
 		f.SkipLoginOffer() // if the login expires later, the command may be using the terminal
 		return p, client, err
@@ -45,11 +45,11 @@ func (f *Factory) ConnectPlane() (*localstate.Plane, *planeclient.Client, error)
 	if f.offeredLoginErr != nil {
 		return nil, nil, f.offeredLoginErr
 	}
-	return f.ConnectWithoutPrompt()
+	return f.ConnectPlaneWithoutPrompt()
 }
 
-// ConnectWithoutPrompt is ConnectPlane without the offer, for callers that can do without the plane.
-func (f *Factory) ConnectWithoutPrompt() (*localstate.Plane, *planeclient.Client, error) {
+// ConnectPlaneWithoutPrompt is ConnectPlane without the offer, for callers that can do without the plane.
+func (f *Factory) ConnectPlaneWithoutPrompt() (*localstate.Plane, *planeclient.Client, error) {
 	p, err := f.Plane()
 	if err != nil {
 		return nil, nil, err
@@ -67,7 +67,7 @@ func (f *Factory) ConnectWithoutPrompt() (*localstate.Plane, *planeclient.Client
 
 	client := anonymous.WithToken(token)
 	if !f.Identity.HasAutomationToken() { // a token may belong to someone else than the login key
-		client.SetChangeSigner(f.changeSigner(p))
+		client.SetChangeSigner(f.accessChangeSigner(p))
 	}
 	if !f.Identity.HasAutomationToken() && p.Team() != nil && f.Identity.autoLoginKey(p) != nil {
 		client.SetLoginRenewal(&f.loginRenewal)
@@ -139,8 +139,8 @@ func (f *Factory) warnRootReplaced() {
 	})
 }
 
-// changeSigner signs changes of rights with the login key, when the plane asks for that.
-func (f *Factory) changeSigner(p *localstate.Plane) planeclient.SignFunc {
+// accessChangeSigner signs changes of rights with the login key, when the plane asks for that.
+func (f *Factory) accessChangeSigner(p *localstate.Plane) planeclient.SignFunc {
 	return func(_ context.Context, nonce string, change wire.AccessChange, touch bool) (string, error) {
 		if touch || strings.HasPrefix(p.Login().PublicKey(), "sk-") {
 			f.rootCall.Notef("touch your security key to sign this change")

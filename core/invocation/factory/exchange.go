@@ -19,10 +19,10 @@ import (
 // teamSyncState remembers how the command has exchanged the team's directory with the depot.
 type teamSyncState struct {
 	fetchRequested   atomic.Bool // FetchTeamOnce was called
-	syncedNames      atomic.Bool // SyncNames was called
+	syncedNames      atomic.Bool // SyncMachineNames was called
 	namesWereStale   atomic.Bool // the check was due when the command read the directory
 	warnedStaleNames atomic.Bool // the user knows that the names may be out of date
-	linkFailed       atomic.Bool
+	sshLinkFailed    atomic.Bool
 
 	mu                sync.Mutex
 	editedPlane       *localstate.Plane // whose directory the command may have changed
@@ -39,12 +39,12 @@ func (f *Factory) FetchTeamForJob(ctx context.Context) {
 		return
 	}
 
-	dir, err := f.namedTeamDir()
+	dir, err := f.explicitTeamDir()
 	if err != nil {
 		return
 	}
 
-	if v, _ := f.Dirs.CachedTeamView(dir); !f.isTeamUnverified(v) { // namedTeamDir has read the view
+	if v, _ := f.Dirs.CachedTeamView(dir); !f.isTeamUnverified(v) { // explicitTeamDir has read the view
 		return
 	}
 
@@ -54,7 +54,7 @@ func (f *Factory) FetchTeamForJob(ctx context.Context) {
 
 	public, err := s.SigningKey.PublicKey()
 	if err == nil {
-		err = keyring.WithTriedKey(team.FetchInvitedTeam(ctx, s, *job, dir), public, job.SSHKeyFingerprints)
+		err = keyring.AddTriedKeyToError(team.FetchInvitedTeam(ctx, s, *job, dir), public, job.SSHKeyFingerprints)
 	}
 	f.jobTeamFetchErr = err
 }
@@ -118,14 +118,14 @@ func (f *Factory) RefetchTeam(p *localstate.Plane) {
 	}
 }
 
-// checkListBeforeEdit implements team.Deps.BeforeEdit. If the plane is unreachable, it skips the check.
-func (f *Factory) checkListBeforeEdit(ctx context.Context, p *localstate.Plane) error {
+// checkMemberListBeforeEdit implements team.Deps.BeforeEdit. If the plane is unreachable, it skips the check.
+func (f *Factory) checkMemberListBeforeEdit(ctx context.Context, p *localstate.Plane) error {
 	f.markTeamEdited(p)
 	if !p.Membership().SyncsThroughDepot() || p.Team().Chain.ListWithheld { // the editor reports that
 		return nil
 	}
 
-	_, client, err := f.ConnectWithoutPrompt()
+	_, client, err := f.ConnectPlaneWithoutPrompt()
 	if err != nil {
 		return nil
 	}
@@ -200,20 +200,20 @@ func (f *Factory) AnnounceDepotMove(ctx context.Context, p *localstate.Plane, fr
 	}
 }
 
-// MarkLinkFailed records that a link failed, so that FetchAfterLinkFailure fetches. A command on several machines needs
+// MarkSSHLinkFailed records that a link failed, so that FetchTeamAfterLinkFailure fetches. A command on several machines needs
 // this, because its final error does not show the individual causes.
-func (f *Factory) MarkLinkFailed() { f.teamSync.linkFailed.Store(true) }
+func (f *Factory) MarkSSHLinkFailed() { f.teamSync.sshLinkFailed.Store(true) }
 
-// FetchAfterLinkFailure fetches the team's directory after a link failed, because a colleague may have changed the link or
+// FetchTeamAfterLinkFailure fetches the team's directory after a link failed, because a colleague may have changed the link or
 // its host key. If the machines changed, it suggests running the command again.
-func (f *Factory) FetchAfterLinkFailure(failure error) {
+func (f *Factory) FetchTeamAfterLinkFailure(failure error) {
 	cause := fault.Of(failure)
 	if cause == nil || f.teamSync.fetchRequested.Load() {
 		return
 	}
 
 	hostIsUnreachable := cause.ExitStatus == fault.Unreachable && !strings.HasPrefix(cause.Code, "plane_")
-	if !hostIsUnreachable && !strings.HasPrefix(cause.Code, "host_key") && !f.teamSync.linkFailed.Load() {
+	if !hostIsUnreachable && !strings.HasPrefix(cause.Code, "host_key") && !f.teamSync.sshLinkFailed.Load() {
 		return
 	}
 

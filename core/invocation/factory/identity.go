@@ -72,7 +72,7 @@ func (who Identity) signingKey(p *localstate.Plane, named string) *keyring.Sourc
 // depotPassKey returns the SSH key that requests a depot pass. It can differ from the login key, because a job without an
 // invitation needs the pass before it has logged in.
 func (who Identity) depotPassKey(p *localstate.Plane) *keyring.Source {
-	if who.flagKey == nil && who.envKey != nil && !hasFullLogin(p) {
+	if who.flagKey == nil && who.envKey != nil && !hasFullKeyLogin(p) {
 		return who.envKey
 	}
 	return who.signingKey(p, who.signKeyFlag)
@@ -83,7 +83,7 @@ func (who Identity) isLoggedInWithEnvKey(p *localstate.Plane) bool {
 	return who.envKey != nil && p.Login().KeyFingerprint() != "" && who.envKey.Fingerprint() == p.Login().KeyFingerprint()
 }
 
-func hasFullLogin(p *localstate.Plane) bool {
+func hasFullKeyLogin(p *localstate.Plane) bool {
 	return p.Login().KeyFingerprint() != "" && !p.Login().HasLimitedKey()
 }
 

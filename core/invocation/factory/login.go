@@ -95,7 +95,7 @@ func (f *Factory) autoLogIn(p *localstate.Plane, client *planeclient.Client) err
 	}
 	defer done()
 
-	if err := f.Identity.rejectMemberKey(p.Team(), ssh.FingerprintSHA256(key.PublicKey())); err != nil {
+	if err := f.Identity.rejectMemberKeyForJob(p.Team(), ssh.FingerprintSHA256(key.PublicKey())); err != nil {
 		return err
 	}
 	if err := logIn(f.rootCall.Call, p, client, key); err != nil || isUnnamed {
@@ -122,9 +122,9 @@ func (f *Factory) renewAutoLogin() (secret.Text, error) {
 	return p.Login().SessionToken()
 }
 
-// rejectMemberKey rejects a full member's key when a job's invitation is set, so that the job cannot act as that member by
+// rejectMemberKeyForJob rejects a full member's key when a job's invitation is set, so that the job cannot act as that member by
 // accident.
-func (who Identity) rejectMemberKey(v *teamdir.View, fingerprint string) error {
+func (who Identity) rejectMemberKeyForJob(v *teamdir.View, fingerprint string) error {
 	holder, key := v.KeyHolder(fingerprint)
 	switch {
 	case who.JobInvitation == nil, key == nil, key.Limited:
@@ -182,7 +182,7 @@ func logIn(c *command.Call, p *localstate.Plane, client *planeclient.Client, key
 
 	answer, err := client.Login(ctx, wire.LoginRequest{Nonce: challenge.Nonce, PlaneURL: p.URL(), PublicKey: public.PublicKey, Signature: string(signature)})
 	if err != nil {
-		return withRefusedKeyHint(fault.Of(keyring.WithTriedKey(err, key.PublicKey(), nil)), p, public.Fingerprint)
+		return withRefusedKeyHint(fault.Of(keyring.AddTriedKeyToError(err, key.PublicKey(), nil)), p, public.Fingerprint)
 	}
 
 	if err := p.Login().Save(ctx, p.URL(), p.RootsPEM(), public.Fingerprint, answer); err != nil {

@@ -47,7 +47,7 @@ func TestNameCheckDelaysCommandOnlyBriefly(t *testing.T) { // R56
 				}
 
 				began := time.Now()
-				err := awaitNameCheck(t.Context(), dial, func(ctx context.Context, responded func()) error {
+				err := syncNamesWhileDialing(t.Context(), dial, func(ctx context.Context, responded func()) error {
 					defer time.AfterFunc(c.responds, responded).Stop()
 					select {
 					case <-time.After(c.ends):

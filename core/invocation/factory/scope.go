@@ -31,14 +31,14 @@ func needsNoPlane(words []string) bool {
 
 func planeHintFlags(c *command.Call) []command.TypedFlag {
 	if f, hasFactory := c.Resources.(*Factory); hasFactory {
-		return (*f.hintFlags.Load())()
+		return (*f.planeFlagsForHints.Load())()
 	}
 	return planeFlags(c, cmdflags.GlobalsOf(c).Plane) // the command line is invalid
 }
 
 // setHintPlane records which plane the command uses. The flags are computed once, because a list can have a hint in each row.
 func (f *Factory) setHintPlane(plane string) {
-	f.hintFlags.Store(new(sync.OnceValue(func() []command.TypedFlag { return planeFlags(f.rootCall.Call, plane) })))
+	f.planeFlagsForHints.Store(new(sync.OnceValue(func() []command.TypedFlag { return planeFlags(f.rootCall.Call, plane) })))
 }
 
 // unknownPlane stands for a plane that fleet cannot name. A command with it fails, and so does not use the default.

@@ -32,8 +32,8 @@ func (f *Factory) BannerPolicy() sshconfig.BannerPolicy {
 	return sshconfig.BannersIfFailed
 }
 
-// MayShowMatchPrompt reports whether the last line of the terminal may be the prompt of a Match exec program.
-func (f *Factory) MayShowMatchPrompt() bool { return f.matchExecTerminal().MayBeAtPrompt() }
+// MayBeAtMatchExecPrompt reports whether the last line of the terminal may be the prompt of a Match exec program.
+func (f *Factory) MayBeAtMatchExecPrompt() bool { return f.matchExecTerminal().MayBeAtPrompt() }
 
 // AskpassSocket returns the socket at which the mux can put a proxy command's questions to the user, or "" if the
 // command cannot prompt. The socket exists until the command ends.
@@ -49,7 +49,7 @@ func (f *Factory) serveAskpass() (string, error) {
 	}
 
 	path := filepath.Join(dir, "ask-"+rand.Text()[:12])
-	stop, err := askpass.Serve(path, f.Prompter.AskProxyQuestion)
+	stop, err := askpass.Serve(path, f.Prompter.AskProxyCommandQuestion)
 	if err != nil {
 		return "", err
 	}

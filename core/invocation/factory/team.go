@@ -143,7 +143,7 @@ func (f *Factory) teamDeps(c *command.Call, p *localstate.Plane, key *keyring.So
 			return f.UpdateTeamSettings(p, v, change)
 		},
 		AcceptedCache: &f.teamViews.lastRead,
-		BeforeEdit:    func(ctx context.Context) error { return f.checkListBeforeEdit(ctx, p) },
+		BeforeEdit:    func(ctx context.Context) error { return f.checkMemberListBeforeEdit(ctx, p) },
 	}
 }
 

@@ -31,7 +31,7 @@ const (
 func HideJobSecrets(getenv func(string) string) func(string) string {
 	hidden := map[string]string{}
 	for _, variable := range []string{InviteVariable, KeyVariable} {
-		if command.IsSecretContent(os.Getenv(variable)) {
+		if command.IsSecretInsteadOfPath(os.Getenv(variable)) {
 			hidden[variable] = getenv(variable)
 			os.Setenv(variable, command.SecretPlaceholder)
 		}
@@ -57,7 +57,7 @@ func keyFromEnv(c *command.Call) *keyring.Source {
 	switch value := c.Getenv(KeyVariable); {
 	case value == "":
 		return nil
-	case command.IsSecretContent(value):
+	case command.IsSecretInsteadOfPath(value):
 		return keyring.NewContentSource(KeyVariable, func() ([]byte, error) { return decodeSecretVariable(KeyVariable, value) })
 	default:
 		return keyring.NewSource(KeyVariable, c.ResolvePath(value))
@@ -66,7 +66,7 @@ func keyFromEnv(c *command.Call) *keyring.Source {
 
 // describeInviteVariable returns a name for the value of InviteVariable that is safe to print.
 func describeInviteVariable(value string) string {
-	if command.IsSecretContent(value) {
+	if command.IsSecretInsteadOfPath(value) {
 		return "the content of " + InviteVariable
 	}
 	return InviteVariable + " (" + value + ")"
@@ -76,7 +76,7 @@ func readJobInvitation(value string) (_ *invitation.Invitation, err error) {
 	var text []byte
 	const asPerson = "to log in as a user, unset the variable and run"
 	logIn := remedy.Fix(asPerson, "login", "--invite-file", "FILE").WithPlaceholder()
-	if command.IsSecretContent(value) {
+	if command.IsSecretInsteadOfPath(value) {
 		text, err = decodeSecretVariable(InviteVariable, value)
 	} else {
 		text, err = localstate.ReadInvitation(value)

@@ -117,14 +117,14 @@ type muxRun struct {
 	stdin, stdout, stderr *os.File
 	raiseMaxProcs         func()
 
-	sessionID     string
-	machineID     string // empty until the mux has sent it
-	streamFlags   StreamFlags
-	begun         atomic.Bool
-	outputOffset  int64         // the offset of the next byte of the session's output
-	writeErrno    syscall.Errno // why writing the output failed, or 0
-	warnedOfInput bool          // see NoticeIfInput
-	pipeEnlarged  bool          // the pipe has been enlarged to pipeSize
+	sessionID            string
+	machineID            string // empty until the mux has sent it
+	streamFlags          StreamFlags
+	begun                atomic.Bool
+	outputOffset         int64         // the offset of the next byte of the session's output
+	writeErrno           syscall.Errno // why writing the output failed, or 0
+	warnedOfPendingInput bool          // see NoticeIfInput
+	pipeEnlarged         bool          // the pipe has been enlarged to pipeSize
 
 	inputMu        sync.Mutex // held while standard input is read
 	inputBytesRead int64      // how many bytes of standard input were read
@@ -270,7 +270,7 @@ func (a *muxRun) examineStreams() (s StreamFlags) {
 		s |= StdinPending
 	}
 
-	if stdin.IsUnreadFile(int(a.stdin.Fd())) {
+	if stdin.IsNonEmptyFileAtStart(int(a.stdin.Fd())) {
 		s |= StdinFile
 	}
 	if interrupt.HasTerminal() {
@@ -428,11 +428,11 @@ func (a *muxRun) readMachineID(n int64, buf []byte) error {
 
 // warnIfInputPending handles a NoticeIfInput frame of n bytes.
 func (a *muxRun) warnIfInputPending(n int64, buf []byte) error {
-	if a.warnedOfInput || stdin.Poll(int(a.stdin.Fd()), 0) != stdin.HasData {
+	if a.warnedOfPendingInput || stdin.Poll(int(a.stdin.Fd()), 0) != stdin.HasData {
 		_, err := io.CopyN(io.Discard, a.outputPipe, n)
 		return err
 	}
-	a.warnedOfInput = true
+	a.warnedOfPendingInput = true
 	return a.copyOutput(Notice, n, buf)
 }
 

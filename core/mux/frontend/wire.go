@@ -102,7 +102,7 @@ const (
 	StderrTerminal
 	StdinPending // standard input has data, or is an open pipe
 	HasTerminal  // fleet has a controlling terminal
-	StdinFile    // see stdin.IsUnreadFile
+	StdinFile    // see stdin.IsNonEmptyFileAtStart
 )
 
 // ClientStreams returns r.Streams.

@@ -32,7 +32,7 @@ func TestClientGetsNoOutdatedWarning(t *testing.T) {
 
 		for range 2 {
 			time.Sleep(2 * warningTTL)
-			g.refreshWarning(t.Context(), recheck)
+			g.recheckIfWarningStale(t.Context(), recheck)
 			if checks != 1 {
 				t.Errorf("%d checks, want one, and none without a warning", checks)
 			}
@@ -54,10 +54,10 @@ func TestNoWarningDuringFirstCheckIn(t *testing.T) { // R5
 
 func TestIdentityFromFirstCheckInIsCheckedAgain(t *testing.T) { // R5
 	synctest.Test(t, func(t *testing.T) {
-		g := &agentdState{server: new(Server), token: secret.FromString("token"), verifiedTooEarly: true, verifiedAt: time.Now()}
+		g := &agentdState{server: new(Server), token: secret.FromString("token"), verifiedBeforeFirstCheckIn: true, verifiedAt: time.Now()}
 		time.Sleep(2 * warningTTL)
 		checked := false
-		g.refreshWarning(t.Context(), func() { checked = true })
+		g.recheckIfWarningStale(t.Context(), func() { checked = true })
 		if !checked {
 			t.Error("a failure of the first check would go unmentioned")
 		}

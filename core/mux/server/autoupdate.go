@@ -48,7 +48,7 @@ func (g *agentdState) startAutoUpdate(version string) {
 
 		s.AutoUpdate(ctx, UpdateTarget{Hello: g.firstHello, Conn: g.conn, AgentVersion: version, ReportProgress: g.recordUpdateStatus,
 			AgentStatus: func(ctx context.Context) (*wire.AgentStatus, error) {
-				client := agentclient.New(internalDialer{g.socket, g})
+				client := agentclient.New(internalDialer{g.dialer, g})
 				defer client.Close()
 				return client.Status(ctx)
 			},
@@ -83,9 +83,9 @@ func (g *agentdState) recordUpdateStatus(u wire.MuxAgentUpdate, message string) 
 	}
 }
 
-// takeNoticeInto appends the pending message in g.pendingNotice to the warning. It clears that field, so that only one client
+// appendPendingNotice appends the pending message in g.pendingNotice to the warning. It clears that field, so that only one client
 // gets the message. The caller holds g.mu.
-func (g *agentdState) takeNoticeInto(warning string) string {
+func (g *agentdState) appendPendingNotice(warning string) string {
 	news := g.pendingNotice
 	g.pendingNotice = ""
 	switch {

@@ -103,7 +103,7 @@ func (s *Server) serveCall(ctx context.Context, h mux.Hello, conn net.Conn) {
 		cancel()
 	})
 
-	exit, ok := s.runRecovering(ctx, c)
+	exit, ok := s.runCommandCatchingPanic(ctx, c)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
@@ -113,9 +113,9 @@ func (s *Server) serveCall(ctx context.Context, h mux.Hello, conn net.Conn) {
 	}
 }
 
-// runRecovering calls Config.RunCommand, and returns ok=false if RunCommand panics. It logs the panic. The mux's other commands
+// runCommandCatchingPanic calls Config.RunCommand, and returns ok=false if RunCommand panics. It logs the panic. The mux's other commands
 // keep running, and fleet-host takes over the one that panicked.
-func (s *Server) runRecovering(ctx context.Context, c *Call) (exit int, ok bool) {
+func (s *Server) runCommandCatchingPanic(ctx context.Context, c *Call) (exit int, ok bool) {
 	defer func() {
 		value := recover()
 		if value != nil && s.PanicLog != nil {
@@ -313,8 +313,8 @@ func (c *Call) SendMachineID(id string) error {
 	return err
 }
 
-// NoticeIfInputWriter returns a writer for frames of the kind frontend.NoticeIfInput.
-func (c *Call) NoticeIfInputWriter() io.Writer { return c.Writer(frontend.NoticeIfInput) }
+// PendingInputNoticeWriter returns a writer for frames of the kind frontend.NoticeIfInput.
+func (c *Call) PendingInputNoticeWriter() io.Writer { return c.Writer(frontend.NoticeIfInput) }
 
 type frameWriter struct {
 	call      *Call

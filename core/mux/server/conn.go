@@ -46,8 +46,8 @@ type sharedConn struct {
 	backgroundTasks int // the number of background tasks that use the connection
 	agentdStates    map[agentdKey]*agentdState
 
-	traffic     trafficTracker
-	abandonedAt time.Time // see wire.SSHConnState
+	traffic             trafficTracker
+	silentConnDroppedAt time.Time // see wire.SSHConnState
 }
 
 // agentdKey distinguishes the agents that are reachable over the same SSH connection.
@@ -239,7 +239,7 @@ func CommandIDOf(ctx context.Context) string {
 
 // AskFuncOf returns the way to ask the user for whom Config.Dial was called with ctx, or nil.
 func AskFuncOf(ctx context.Context) askpass.AskFunc {
-	if a, ok := ctx.Value(requesterKey{}).(*requester); ok && a.hello.QuestionsSocket != "" {
+	if a, ok := ctx.Value(requesterKey{}).(*requester); ok && a.hello.ProxyQuestionsSocket != "" {
 		return a.askUser
 	}
 	return nil
@@ -311,7 +311,7 @@ func (s *Server) startDial(w *sharedConn, a *requester) *dialAttempt {
 
 		t.helperOutput.markConnected()
 		if w.liveConn() != nil { // the old connection is still silent (see watchForSilence)
-			w.abandonedAt = time.Now()
+			w.silentConnDroppedAt = time.Now()
 		}
 
 		w.closeInBackground()
@@ -338,7 +338,7 @@ func (w *sharedConn) closeInBackground() {
 	}
 
 	if conn != nil {
-		w.abandonedAt = cmp.Or(conn.KeepaliveTimedOutAt(), w.abandonedAt)
+		w.silentConnDroppedAt = cmp.Or(conn.KeepaliveTimedOutAt(), w.silentConnDroppedAt)
 		w.conn = nil
 		w.connDone = nil
 		w.stateChangedAt = time.Now()
@@ -378,8 +378,8 @@ func (s *Server) agentdStateFor(w *sharedConn, conn *ssh.Conn, h mux.Hello, note
 	g := w.agentdStates[k]
 	if g == nil || g.conn != conn {
 		g = &agentdState{server: s, conn: conn, machineID: h.MachineID, sharedConn: w, firstHello: h,
-			socket: ssh.NewAgentdDialer(conn, agentpath.Dirs{Data: h.DataDir, Runtime: h.RuntimeDir}, h.MachineID, note)}
-		g.socket.ClaimedPerson = h.ClaimedPerson
+			dialer: ssh.NewAgentdDialer(conn, agentpath.Dirs{Data: h.DataDir, Runtime: h.RuntimeDir}, h.MachineID, note)}
+		g.dialer.ClaimedPerson = h.ClaimedPerson
 		w.agentdStates[k] = g
 	}
 	return g

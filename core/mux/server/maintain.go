@@ -58,8 +58,8 @@ func (s *Server) maintain(ctx context.Context) {
 	}
 }
 
-// keepNamesFresh calls Config.RefreshNames until ctx ends.
-func (s *Server) keepNamesFresh(ctx context.Context) {
+// keepMachineNamesFresh calls Config.RefreshMachineNames until ctx ends.
+func (s *Server) keepMachineNamesFresh(ctx context.Context) {
 	tick := time.NewTicker(refreshInterval)
 	defer tick.Stop()
 
@@ -79,7 +79,7 @@ func (s *Server) keepNamesFresh(ctx context.Context) {
 		}
 
 		for plane := range s.connectedPlanes() {
-			if time.Since(failedAt[plane]) >= refreshRetryDelay && s.RefreshNames(ctx, plane) != nil {
+			if time.Since(failedAt[plane]) >= refreshRetryDelay && s.RefreshMachineNames(ctx, plane) != nil {
 				failedAt[plane] = time.Now()
 			}
 		}

@@ -60,11 +60,11 @@ func TestNamesAreRefreshedOnlyAfterCommand(t *testing.T) { // R56
 		open := &sharedConn{conn: new(ssh.Conn), agentdStates: map[agentdKey]*agentdState{{plane: "p"}: nil}}
 		s := &Server{conns: map[string]*sharedConn{"web": open}}
 		var refreshes atomic.Int64
-		s.RefreshNames = func(context.Context, string) error {
+		s.RefreshMachineNames = func(context.Context, string) error {
 			refreshes.Add(1)
 			return nil
 		}
-		go s.keepNamesFresh(t.Context())
+		go s.keepMachineNamesFresh(t.Context())
 
 		for _, step := range []struct {
 			name      string

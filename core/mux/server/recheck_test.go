@@ -94,7 +94,7 @@ func agentAt(t *testing.T, machine string) *agentdState {
 		t.Fatal(err)
 	}
 
-	g := &agentdState{server: new(Server), machineID: "m_1", conn: conn, socket: ssh.NewAgentdDialer(conn, agentpath.Dirs{Runtime: "/run"}, "", t.Logf)}
+	g := &agentdState{server: new(Server), machineID: "m_1", conn: conn, dialer: ssh.NewAgentdDialer(conn, agentpath.Dirs{Runtime: "/run"}, "", t.Logf)}
 	t.Cleanup(g.closeSpares)
 	t.Cleanup(g.server.wg.Wait)
 	return g

@@ -71,7 +71,7 @@ func (a *requester) askUser(ctx context.Context, q askpass.Question) (askpass.An
 	if done {
 		return nil, askpass.ErrNoUser
 	}
-	return askpass.AskOverSocket(ctx, a.hello.QuestionsSocket, q)
+	return askpass.AskOverSocket(ctx, a.hello.ProxyQuestionsSocket, q)
 }
 
 // awaitDial waits for a dial to finish. Meanwhile, it forwards the output from helpers such as a ProxyCommand.

@@ -75,9 +75,9 @@ type Config struct {
 	AutoUpdate func(ctx context.Context, m UpdateTarget)
 	// OnIdentityVerified is called in the background each time a machine's identity is verified (R5). It can be nil.
 	OnIdentityVerified func(h mux.Hello, id wire.Identity)
-	// RefreshNames is called in the background every refreshInterval, for each plane to whose machines a connection is
+	// RefreshMachineNames is called in the background every refreshInterval, for each plane to whose machines a connection is
 	// open. It can be nil.
-	RefreshNames func(ctx context.Context, plane string) error
+	RefreshMachineNames func(ctx context.Context, plane string) error
 	// OnDialResult is called with the result of every dial. It can be nil.
 	OnDialResult func(h mux.Hello, err error)
 
@@ -144,8 +144,8 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 	defer stop()
 
 	s.wg.Go(func() { s.maintain(ctx) })
-	if s.RefreshNames != nil {
-		s.wg.Go(func() { s.keepNamesFresh(ctx) })
+	if s.RefreshMachineNames != nil {
+		s.wg.Go(func() { s.keepMachineNamesFresh(ctx) })
 	}
 
 	slots := make(chan struct{}, maxClients)

@@ -23,7 +23,7 @@ type trafficTracker struct {
 // commandTraffic is one command's use of a connection.
 type commandTraffic struct {
 	streamCount int
-	asksToYield bool // the command asks whether to yield
+	pacesItself bool // the command asks whether to yield
 	periodStart time.Time
 	periodBytes int // moved since then
 	bulkUntil   time.Time
@@ -79,11 +79,11 @@ func (s *trafficTracker) shouldYield(asker string) bool {
 	var hasOther, hasBulk bool
 	for command, t := range s.commands {
 		if command == asker {
-			t.asksToYield = true
+			t.pacesItself = true
 			continue
 		}
 		hasOther = true
-		hasBulk = hasBulk || (!t.asksToYield && time.Now().Before(t.bulkUntil))
+		hasBulk = hasBulk || (!t.pacesItself && time.Now().Before(t.bulkUntil))
 	}
 
 	return hasOther && !hasBulk

@@ -24,11 +24,11 @@ const (
 // sparePool holds open, unused streams to an agent. With a spare stream, a call needs one
 // round trip instead of two.
 type sparePool struct {
-	mu           sync.Mutex
-	streams      []*spareStream
-	openingCount int
-	burstExtra   int // up to burstSpares
-	closed       bool
+	mu                  sync.Mutex
+	streams             []*spareStream
+	openingCount        int
+	extraSparesForBurst int // up to burstSpares
+	closed              bool
 }
 
 // spareStream is a stream to an agent that is opened ahead of need. A background read detects whether the agent
@@ -132,7 +132,7 @@ func (p *sparePool) take() net.Conn {
 	}
 
 	if p.openingCount > 0 {
-		p.burstExtra = min(p.burstExtra+1, burstSpares)
+		p.extraSparesForBurst = min(p.extraSparesForBurst+1, burstSpares)
 	}
 
 	return nil
@@ -145,7 +145,7 @@ func (p *sparePool) reserveMissing() int {
 	if p.closed {
 		return 0
 	}
-	n := max(0, maxSpares+p.burstExtra-len(p.streams)-p.openingCount)
+	n := max(0, maxSpares+p.extraSparesForBurst-len(p.streams)-p.openingCount)
 	p.openingCount += n
 	return n
 }
@@ -173,7 +173,7 @@ func (p *sparePool) closeStale() {
 		if s.isUsable() {
 			kept = append(kept, s)
 		} else {
-			p.burstExtra = 0
+			p.extraSparesForBurst = 0
 			s.Close()
 		}
 	}

@@ -29,8 +29,8 @@ import (
 	"fleet.example/fleet/plugins/sdk"
 )
 
-// Host implements sdk.Host for this machine. The Facts method returns HostFacts. Root and PathEnvOverride are for tests that
-// simulate a small machine in a directory: Root is prepended to every path, and PathEnvOverride replaces PATH.
+// Host implements sdk.Host for this machine. The Facts method returns HostFacts. FakeRoot and PathEnvOverride are for tests that
+// simulate a small machine in a directory: FakeRoot is prepended to every path, and PathEnvOverride replaces PATH.
 type Host struct {
 	HostFacts       sdk.Facts
 	FakeRoot        string

@@ -124,7 +124,7 @@ func TestQueriesReachNoTerminalThatKeepsItsKeys(t *testing.T) {
 func TestSignalFromTimeoutIsNoSecondInterrupt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var got chan<- os.Signal
-		c := &command.Call{Signals: func(to chan<- os.Signal, _ ...os.Signal) func() { got = to; return func() {} }}
+		c := &command.Call{NotifySignals: func(to chan<- os.Signal, _ ...os.Signal) func() { got = to; return func() {} }}
 		ctx, cancel := context.WithCancelCause(t.Context())
 		passed, stop := catchSignals(c, Options{ForwardSignals: true}, cancel)
 		defer stop()

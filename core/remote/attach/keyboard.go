@@ -90,12 +90,12 @@ const (
 // two tildes after Enter send one, as in ssh(1). Ctrl-C leaves while the connection is down, except during a stall. All other
 // input passes unchanged, and so does a bracketed paste.
 type keyFilter struct {
-	r                io.Reader
-	detachKey        ansi.Key
-	disconnect       context.CancelCauseFunc
-	offline          atomic.Bool
-	stallEndUnixNano atomic.Int64 // in Unix nanoseconds; see agentclient.Keyboard.OnStalled
-	enterPrompt      enterPrompt
+	r                     io.Reader
+	detachKey             ansi.Key
+	disconnect            context.CancelCauseFunc
+	offline               atomic.Bool
+	stallDeadlineUnixNano atomic.Int64 // in Unix nanoseconds; see agentclient.Keyboard.OnStalled
+	enterPrompt           enterPrompt
 
 	partialEscape    []byte // the incomplete escape sequence
 	escapeBytesSent  int    // how much of it an earlier Read has returned
@@ -109,15 +109,15 @@ type keyFilter struct {
 func (k *keyFilter) setConnected(connected bool) {
 	k.offline.Store(!connected)
 	if connected {
-		k.stallEndUnixNano.Store(0)
+		k.stallDeadlineUnixNano.Store(0)
 	}
 }
 
-func (k *keyFilter) setStallEnd(end time.Time) { k.stallEndUnixNano.Store(end.UnixNano()) }
+func (k *keyFilter) setStallDeadline(end time.Time) { k.stallDeadlineUnixNano.Store(end.UnixNano()) }
 
 // isDisconnected reports whether the session can no longer be expected to get the keys.
 func (k *keyFilter) isDisconnected() bool {
-	return k.offline.Load() && time.Now().UnixNano() >= k.stallEndUnixNano.Load()
+	return k.offline.Load() && time.Now().UnixNano() >= k.stallDeadlineUnixNano.Load()
 }
 
 func (k *keyFilter) Read(p []byte) (int, error) {

@@ -81,7 +81,7 @@ func TestCtrlCDuringStall(t *testing.T) { // R34
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			k := new(keyFilter)
-			k.setStallEnd(time.Now().Add(c.left))
+			k.setStallDeadline(time.Now().Add(c.left))
 			k.setConnected(c.recovered)
 			k.setConnected(false)
 

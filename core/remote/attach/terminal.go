@@ -35,8 +35,8 @@ func setUpTerminal(c *command.Call, at *agentclient.Attachment, detach DetachKey
 	}
 
 	c.OnForcedExit(func() { term.Restore(fd, state) })
-	if c.OnKeystrokeRelay != nil {
-		c.OnKeystrokeRelay()
+	if c.OnKeystrokeRelayStart != nil {
+		c.OnKeystrokeRelayStart()
 	}
 
 	winch := make(chan os.Signal, 1)
@@ -53,7 +53,7 @@ func setUpTerminal(c *command.Call, at *agentclient.Attachment, detach DetachKey
 	at.Resizes = sizes
 	input := &keyFilter{r: c.Stdin, detachKey: detach.ansiKey(), disconnect: cancel}
 	at.Stdin = input
-	at.Keyboard.OnStalled = input.setStallEnd
+	at.Keyboard.OnStalled = input.setStallDeadline
 	raw := false
 
 	at.OnConnectionChange = func(connected bool) {

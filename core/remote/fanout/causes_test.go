@@ -95,10 +95,10 @@ func (*wideTerminal) TerminalWidth() int { return 100 }
 
 func callOn(terminal io.Writer) *factory.Call {
 	return factory.CallOf(&command.Call{
-		Stdout:  command.NewText(terminal),
-		Stderr:  command.NewText(terminal),
-		Signals: command.OS().RelaySignals,
-		Getenv:  func(string) string { return "" },
+		Stdout:        command.NewText(terminal),
+		Stderr:        command.NewText(terminal),
+		NotifySignals: command.OS().RelaySignals,
+		Getenv:        func(string) string { return "" },
 	})
 }
 

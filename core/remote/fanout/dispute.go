@@ -13,7 +13,7 @@ import (
 	"fleet.example/fleet/core/workstation/lookup"
 )
 
-// FindUndisputedMachine is like lookup.AtPlane with abbreviations, but refuses a name that a link uses for another machine.
+// FindUndisputedMachine is like lookup.FindAtPlane with abbreviations, but refuses a name that a link uses for another machine.
 func FindUndisputedMachine(ctx context.Context, c *factory.Call, client *planeclient.Client, word string) (wire.Machine, error) {
 	m, err := lookup.FindAtPlane(ctx, client, word, false)
 	if err != nil {
@@ -39,7 +39,7 @@ func FindUndisputedMachine(ctx context.Context, c *factory.Call, client *planecl
 	return m, lookup.CheckNameAgainstLinks(ctx, p, client, word, m)
 }
 
-// checkRecordedNameDispute is lookup.CheckLinkName for a command that does not need the plane.
+// checkRecordedNameDispute is lookup.CheckLinkNameAtPlane for a command that does not need the plane.
 func checkRecordedNameDispute(ctx context.Context, c *factory.Call, l localstate.Link) error {
 	p, err := c.Factory.Plane()
 	if err != nil {

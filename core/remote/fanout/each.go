@@ -25,7 +25,7 @@ type Success struct {
 // successful results are instead passed to table() at the end.
 func (s *Selection) RunEach(ctx context.Context, c *factory.Call, machines []lookup.Machine, do MachineFunc, table func([]Success) error) error {
 	if s.Spec.QueuesTeamChanges {
-		c.AtEnd(c.Signals(make(chan os.Signal, 1), syscall.SIGPIPE)) // a closed output must not prevent the signature
+		c.AtEnd(c.NotifySignals(make(chan os.Signal, 1), syscall.SIGPIPE)) // a closed output must not prevent the signature
 	}
 
 	if s.DryRun && !s.Spec.HandlesDryRun {
@@ -201,7 +201,7 @@ func (s *Selection) runMany(ctx context.Context, c *factory.Call, machines []loo
 		return err
 	case ctx.Err() != nil && sum.OK < len(machines):
 		return ctx.Err()
-	case sum.Failed > 0 && !slices.ContainsFunc(report.Results(), s.isPartialFailure):
+	case sum.Failed > 0 && !slices.ContainsFunc(report.Results(), s.causesPartialExit):
 		return &command.SilentExit{Status: fault.NotYet}
 	case sum.Failed > 0:
 		return &command.SilentExit{Status: fault.Partial}
@@ -224,9 +224,9 @@ func indexesRelayedLast(machines []lookup.Machine) []int {
 	return append(first, last...)
 }
 
-// isPartialFailure reports whether a result makes the exit code fault.Partial. A time limit does not in strict mode, or if the
+// causesPartialExit reports whether a result makes the exit code fault.Partial. A time limit does not in strict mode, or if the
 // command waits for machines.
-func (s *Selection) isPartialFailure(r wire.Result) bool {
+func (s *Selection) causesPartialExit(r wire.Result) bool {
 	switch {
 	case r.OK, r.Status == wire.StatusNotBegun:
 		return false

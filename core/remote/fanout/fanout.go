@@ -78,7 +78,7 @@ type CommandSpec struct {
 	OutputIsFinite bool
 	// SummaryPrefix, if not empty, starts the summary. It says what succeeded or failed, where that is not obvious.
 	SummaryPrefix string
-	// HandlesDryRun means that the command implements --dry-run itself. Each and RunEachHost then call the MachineFunc in a
+	// HandlesDryRun means that the command implements --dry-run itself. RunEach and RunEachHost then call the MachineFunc in a
 	// dry run too, and that function must not change anything.
 	HandlesDryRun bool
 	// IsNotAttemptedError, if set, reports whether an error means that the work was not tried on a machine. The machine is reported as

@@ -42,7 +42,7 @@ func (p Pace) check(allAtOnce bool) error {
 	return nil
 }
 
-// options holds the values of Spec.Flags, except for the filter.
+// options holds the values of CommandSpec.Flags, except for the filter.
 type options struct {
 	all           bool
 	yes           bool
@@ -54,7 +54,7 @@ type options struct {
 // ManyMachinesTopic is the subject under which the help lists the flags that select machines and pace the work.
 const ManyMachinesTopic = "many machines"
 
-// Flags returns the flags of a command that can run on many machines. Parse reads them.
+// Flags returns the flags of a command that can run on many machines. ParseSelection reads them.
 func (s CommandSpec) Flags() command.Flags {
 	return FilterFlags().With(s.nonFilterFlags(new(options))...).InHelpSection(ManyMachinesTopic)
 }

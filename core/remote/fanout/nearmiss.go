@@ -30,7 +30,7 @@ type selectorCondition struct {
 
 func nameCondition(flag, word string) selectorCondition {
 	return selectorCondition{flag + command.Quote(word), wire.MachineFilter{Names: word}, func(m wire.Machine) string {
-		if nameset.NearlyMatches(word, m.Name) {
+		if nameset.MatchesIgnoringCaseAndPunct(word, m.Name) {
 			return m.Name
 		}
 		return ""
@@ -226,10 +226,10 @@ func (s *Selection) checkPatternsMatch(ctx context.Context, client *planeclient.
 // miss, and assumes a typo if the plane does not respond.
 func (s *Selection) reportUnusedExcept(ctx context.Context, c *factory.Call, pattern string, machines []lookup.Machine) error {
 	excepted := nameCondition("--except ", pattern)
-	i := slices.IndexFunc(machines, func(m lookup.Machine) bool { return nameset.NearlyMatches(pattern, m.Name) })
+	i := slices.IndexFunc(machines, func(m lookup.Machine) bool { return nameset.MatchesIgnoringCaseAndPunct(pattern, m.Name) })
 	isTypo := i >= 0
 	if isTypo {
-		if _, client, err := c.Factory.ConnectWithoutPrompt(); err == nil {
+		if _, client, err := c.Factory.ConnectPlaneWithoutPrompt(); err == nil {
 			matchesOthers, _ := excepted.matchesAnyMachine(ctx, client)
 			isTypo = !matchesOthers
 		}
@@ -250,7 +250,7 @@ const noMatchHint = "fleet ls lists the machines\nif no machine has to match, ad
 // NoMatchError returns the error of a command that needs at least one machine.
 func (s *Selection) NoMatchError(ctx context.Context, c *factory.Call) error {
 	noMatch := fault.New(fault.NotFound, wire.CodeNotFound, "the selector matches no machine")
-	if _, client, err := c.Factory.ConnectWithoutPrompt(); err == nil {
+	if _, client, err := c.Factory.ConnectPlaneWithoutPrompt(); err == nil {
 		if miss, _ := findNearMiss(ctx, client, labelAndFactConditions(s.filter, false), wire.MachineFilter{}); miss != nil { // it only improves the hint
 			return noMatch.WithHint("%s\nfleet ls lists the machines", miss.suggestion())
 		}

@@ -69,7 +69,7 @@ const codeNoDestination = "no_destination"
 func withoutSSHHint(c *command.Call, set string) string {
 	switch c.FullCommandName() {
 	case "exec":
-		return c.RerunCommand(ReplaceMachineSelection(set), command.WithoutFlags("reachable"), AsRunCommand())
+		return c.RerunCommand(ReplaceMachineSelection(set), command.WithoutFlags("reachable"), AsFleetRun())
 	case "logs":
 		return c.RerunCommand(ReplaceMachineSelection(set), command.WithoutFlags("reachable", "or-depot", "via-depot"), AsLogRequest(c))
 	}
@@ -87,8 +87,8 @@ func AsLogRequest(c *command.Call) command.RerunChange {
 	return command.CombineChanges(command.WithoutUnsupportedFlags(unsupported...), command.WithFlag("request"), command.WithFlag("wait"))
 }
 
-// AsRunCommand turns fleet exec or fleet cp into fleet run. All flags carry over, except those that are named here.
-func AsRunCommand() command.RerunChange {
+// AsFleetRun turns fleet exec or fleet cp into fleet run. All flags carry over, except those that are named here.
+func AsFleetRun() command.RerunChange {
 	return command.CombineChanges(
 		command.WithCommandName("run"),
 		command.WithoutFlags("or-depot", "via-depot", "detach-key"), // an order needs no connection
@@ -96,9 +96,9 @@ func AsRunCommand() command.RerunChange {
 	)
 }
 
-// RunCommandHint returns the fleet run command that does the work of command c on these machines, or else where to read
+// FleetRunHint returns the fleet run command that does the work of command c on these machines, or else where to read
 // about it.
-func RunCommandHint(c *command.Call, labels []string) string {
+func FleetRunHint(c *command.Call, labels []string) string {
 	instead := withoutSSHHint(c, strings.Join(nameset.FoldIntoRanges(labels), ","))
 	isCommand := strings.HasPrefix(instead, "fleet ") || strings.HasPrefix(instead, command.SameCommandPhrase)
 	if !isCommand || len(instead) > maxRepeatBytes {

@@ -49,7 +49,7 @@ type use struct {
 func (u *use) run(t *testing.T, line string) (out, errOut string, exit int) {
 	t.Helper()
 	app := &command.App{Name: "fleet", Commands: []*command.Command{{
-		Name: "do", ArgsUsage: "MACHINE", MaxArgs: -1, Flags: append(command.JSONFlags(true), u.spec.Flags()...), FailureExit: u.spec.FailureExitCode,
+		Name: "do", ArgsUsage: "MACHINE", MaxArgs: -1, Flags: append(command.JSONFlags(true), u.spec.Flags()...), FailureExitOverride: u.spec.FailureExitCode,
 		Run: factory.AdaptRun(func(ctx context.Context, c *factory.Call) error {
 			ctx, u.cancel = context.WithCancel(ctx)
 			defer u.cancel()

@@ -133,7 +133,7 @@ func (s CommandSpec) parseSelection(c *command.Call, args []string) (*Selection,
 
 	namesSeveral := len(args) > 1 || slices.ContainsFunc(args, IsMachineSet)
 	canDrop := len(sel.exceptNames) > 0 || o.onlyLinked || (o.ignoreMissing && s.Destructive)
-	sel.printsList = sel.usesSelector() || namesSeveral || canDrop || c.ListsSingleMachine()
+	sel.printsList = sel.usesSelector() || namesSeveral || canDrop || c.PrintsOneMachineAsList()
 	sel.strict = c.Strict
 	sel.IgnoreMissing = o.ignoreMissing
 	sel.HasYesFlag = o.yes
@@ -157,7 +157,7 @@ func (s CommandSpec) parseSelection(c *command.Call, args []string) (*Selection,
 }
 
 // ParseOptionalSelection is like ParseSelection, for a command that has no MACHINE argument. "set" is a part of an argument that names
-// several machines, or "". argsForMachineSet returns the arguments with another set in that place. ParseOptionalSelection returns nil if
+// several machines, or "". argsFor returns the arguments with another set in that place. ParseOptionalSelection returns nil if
 // the command line has no set, no selector and no --all.
 func (s CommandSpec) ParseOptionalSelection(c *command.Call, set string, argsFor func(set string) []string) (*Selection, error) {
 	if set == "" && c.FirstGivenFlag(SelectionFlags()) == "" {

@@ -15,8 +15,8 @@ func cancelOnSignal(parent context.Context, c *command.Call) (_ context.Context,
 	ctx, cancel := context.WithCancel(parent)
 	wake := make(chan os.Signal, 1)
 	signaled := signalContext{Context: ctx, cancel: cancel, caughtSignals: make(chan os.Signal, 1)}
-	stopWaking := c.Signals(wake, interrupt.Signals()...)
-	stopCatching := c.Signals(signaled.caughtSignals, interrupt.Signals()...)
+	stopWaking := c.NotifySignals(wake, interrupt.Signals()...)
+	stopCatching := c.NotifySignals(signaled.caughtSignals, interrupt.Signals()...)
 	var wg sync.WaitGroup
 
 	wg.Go(func() {

@@ -57,7 +57,7 @@ func TestTimeLimitIsBrokenOnlyByDefault(t *testing.T) {
 		"strict, the command said 8": {Selection{strict: true}, wire.Result{ExitCode: 8}, true},
 		"strict, unreachable":        {Selection{strict: true}, wire.Result{Error: &wire.CLIErrorDetail{ExitCode: fault.Unreachable}}, true},
 	} {
-		if got := tc.selection.isPartialFailure(tc.result); got != tc.want {
+		if got := tc.selection.causesPartialExit(tc.result); got != tc.want {
 			t.Errorf("%s: got %t", name, got)
 		}
 	}

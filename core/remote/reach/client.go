@@ -20,7 +20,7 @@ type MuxClient interface {
 	// SendMachineID passes the machine's ID to the client, before BeginSession.
 	SendMachineID(id string) error
 	// BeginSession is called just before the session starts. "input" says whether the command reads standard input.
-	// Begin returns the session's ID and context. If the client cannot write the output, the context is
+	// BeginSession returns the session's ID and context. If the client cannot write the output, the context is
 	// canceled with agentclient.ErrOutputWrite as its cause.
 	BeginSession(ctx context.Context, input bool) (session string, sessionCtx context.Context, err error)
 	// Stderr returns the writer for the session's standard error. fleet's own messages must go to
@@ -28,8 +28,8 @@ type MuxClient interface {
 	Stderr() io.Writer
 	// ClientStreams describes the streams of the client process.
 	ClientStreams() frontend.StreamFlags
-	// NoticeIfInputWriter returns a writer for a message that the client prints once, and only if its standard input has data.
-	NoticeIfInputWriter() io.Writer
+	// PendingInputNoticeWriter returns a writer for a message that the client prints once, and only if its standard input has data.
+	PendingInputNoticeWriter() io.Writer
 	// ReportOutputGap reports that n bytes of the session's output are missing.
 	ReportOutputGap(n int64)
 	// Flush sends the buffered output to the client.

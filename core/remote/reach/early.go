@@ -31,12 +31,12 @@ func (e *speculativeLink) matches(l *localstate.Link) bool {
 		slices.Equal(l.DestinationArgs(), e.link.DestinationArgs())
 }
 
-var errNeedsNameCheck = errors.New("the mux does not wait for the depot")
+var errNeedsNameSync = errors.New("the mux does not wait for the depot")
 
-// checkNameWhileDialing implements Reach.CheckNameWhileDialing.
-func (s *muxHandle) checkNameWhileDialing(ctx context.Context, c *factory.Call, word string) error {
+// syncNamesWhileDialing implements Reach.SyncNamesWhileDialing.
+func (s *muxHandle) syncNamesWhileDialing(ctx context.Context, c *factory.Call, word string) error {
 	p, err := c.Factory.Plane()
-	if err != nil || !c.Factory.NeedsNameSync(p) { // Find reports the errors that this function ignores
+	if err != nil || !c.Factory.NeedsMachineNameSync(p) { // Find reports the errors that this function ignores
 		return nil
 	}
 
@@ -45,7 +45,7 @@ func (s *muxHandle) checkNameWhileDialing(ctx context.Context, c *factory.Call, 
 		return nil
 	}
 	if s.muxClient != nil {
-		return errNeedsNameCheck
+		return errNeedsNameSync
 	}
 
 	mayRelay := p.Relays().Get(before.ID) != nil // for example because the host refuses the user's login
@@ -54,7 +54,7 @@ func (s *muxHandle) checkNameWhileDialing(ctx context.Context, c *factory.Call, 
 	}
 
 	early := &speculativeLink{link: *before.Link}
-	c.Factory.SyncNames(p, func() <-chan struct{} {
+	c.Factory.SyncMachineNames(p, func() <-chan struct{} {
 		if early.target, early.resolveErr = s.newLinkedTarget(ctx, c, before); early.resolveErr != nil {
 			failed := make(chan struct{})
 			close(failed)
@@ -110,7 +110,7 @@ func (t *linkedTarget) startSpeculativeDial(ctx context.Context) <-chan struct{}
 
 	h := t.helloTemplate
 	h.Op = mux.OpStream
-	go func() { // send or Close waits for this goroutine
+	go func() { // sendToMux or Close waits for this goroutine
 		defer close(e.done)
 		e.conn, e.muxAnswer, e.err = t.connector.Do(ctx, h, func() *sshconfig.Chain { return t.route })
 	}()

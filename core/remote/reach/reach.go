@@ -26,7 +26,7 @@ import (
 // OverLinks returns a Reach that connects to machines using the links stored on this computer.
 func OverLinks() Reach {
 	s := &muxHandle{newResolver: (*factory.Factory).SSHResolver}
-	return Reach{Find: fanout.ResolveMachine, CheckNameWhileDialing: s.checkNameWhileDialing, Open: s.openLink, OpenRelay: s.openRelay}
+	return Reach{Find: fanout.ResolveMachine, SyncNamesWhileDialing: s.syncNamesWhileDialing, Open: s.openLink, OpenRelay: s.openRelay}
 }
 
 // muxHandle is a reference-counted handle to the mux, shared by all of a command's targets.
@@ -173,18 +173,18 @@ func (s *muxHandle) newLinkedTarget(ctx context.Context, c *factory.Call, m look
 	}
 
 	hello := mux.Hello{
-		RouteKey:          key,
-		Host:              l.Host,
-		PlaneURL:          p.URL(),
-		MachineID:         l.MachineID,
-		DataDir:           l.DataDir,
-		RuntimeDir:        l.RuntimeDir,
-		ClaimedPerson:     p.Login().Person(),
-		Sudo:              l.UsesSudo(),
-		QuestionsSocket:   questions,
-		Banners:           c.Factory.BannerPolicy(),
-		UpdatesPolicy:     cmdflags.GlobalsOf(c.Call).UpdatePolicy,
-		ExtraArtifactsDir: c.Getenv("FLEET_ARTIFACT_DIR"),
+		RouteKey:             key,
+		Host:                 l.Host,
+		PlaneURL:             p.URL(),
+		MachineID:            l.MachineID,
+		DataDir:              l.DataDir,
+		RuntimeDir:           l.RuntimeDir,
+		ClaimedPerson:        p.Login().Person(),
+		Sudo:                 l.UsesSudo(),
+		ProxyQuestionsSocket: questions,
+		Banners:              c.Factory.BannerPolicy(),
+		UpdatesPolicy:        cmdflags.GlobalsOf(c.Call).UpdatePolicy,
+		ExtraArtifactsDir:    c.Getenv("FLEET_ARTIFACT_DIR"),
 	}
 	if sshconfig.IsOptionalConn(ctx) {
 		hello.Banners = sshconfig.BannersNever
@@ -266,7 +266,7 @@ func (t *linkedTarget) do(ctx context.Context, h mux.Hello) (net.Conn, *mux.Answ
 		return nil, nil, failure
 	}
 	if t.machineReached.Load() { // the terminal may belong to a session by now
-		h.QuestionsSocket = ""
+		h.ProxyQuestionsSocket = ""
 	}
 
 	conn, a, err := t.sendWithSudo(ctx, h)
@@ -336,7 +336,7 @@ func (t *linkedTarget) openStream(ctx context.Context, fresh bool) (net.Conn, se
 
 // Token gets an API token by opening a stream to the agent. The next Dial reuses that stream.
 func (t *linkedTarget) Token(ctx context.Context, renew bool) (secret.Text, error) {
-	if tok := t.spareSudoToken(); !renew && !tok.Empty() {
+	if tok := t.spareAgentTokenIfSudo(); !renew && !tok.Empty() {
 		return tok, nil
 	}
 
@@ -375,8 +375,8 @@ func (t *linkedTarget) Token(ctx context.Context, renew bool) (secret.Text, erro
 	return secret.FromString(a.AgentToken), nil
 }
 
-// spareSudoToken returns the token of an earlier call whose stream is still unused. Another request would waste that stream.
-func (t *linkedTarget) spareSudoToken() secret.Text {
+// spareAgentTokenIfSudo returns the token of an earlier call whose stream is still unused. Another request would waste that stream.
+func (t *linkedTarget) spareAgentTokenIfSudo() secret.Text {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.spareConn == nil || !t.helloTemplate.Sudo {
@@ -439,5 +439,5 @@ func ForMuxClient(client MuxClient, p sshconfig.UserEnv) Reach {
 		r.UserEnv = &p
 		return r
 	}}
-	return Reach{Find: fanout.ResolveMachine, CheckNameWhileDialing: s.checkNameWhileDialing, Open: s.openLink, OpenRelay: s.openRelay, MuxClient: client}
+	return Reach{Find: fanout.ResolveMachine, SyncNamesWhileDialing: s.syncNamesWhileDialing, Open: s.openLink, OpenRelay: s.openRelay, MuxClient: client}
 }

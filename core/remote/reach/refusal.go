@@ -15,7 +15,7 @@ func recordLinkOutcome(c *factory.Call, p *localstate.Plane, l localstate.Link, 
 		p.Links().ClearLoginRefusal(l)
 		return
 	}
-	c.Factory.MarkLinkFailed()
+	c.Factory.MarkSSHLinkFailed()
 	if wire.IsSSHOrSudoRefusal(fault.CodeOf(err)) {
 		p.Links().RecordLoginRefusal(l)
 	}

@@ -32,8 +32,8 @@ func SudoHostOf(c *factory.Call, route *sshconfig.Chain) (sudo.Host, error) {
 	return host, err
 }
 
-// SelectedSudoHosts returns the pinned hosts that the command reaches through sudo. Each machine reports its own errors later.
-func SelectedSudoHosts(ctx context.Context, c *factory.Call) (hosts []sudo.Host) {
+// SelectedPinnedSudoHosts returns the pinned hosts that the command reaches through sudo. Each machine reports its own errors later.
+func SelectedPinnedSudoHosts(ctx context.Context, c *factory.Call) (hosts []sudo.Host) {
 	resolver := c.Factory.SSHResolver()
 	for _, m := range fanout.SelectedMachines(ctx) {
 		if m.Link == nil || !m.Link.UsesSudo() {
@@ -56,7 +56,7 @@ func (t *linkedTarget) logInThroughSudo(ctx context.Context) {
 	t.mayPromptForSudo = true
 	_, err := t.Token(ctx, false)
 	t.mayPromptForSudo = false
-	if code := fault.CodeOf(err); code != "agent_down" && code != "stopped" { // Control needs no agent
+	if code := fault.CodeOf(err); code != "agent_down" && code != "stopped" { // StartOrStopAgent needs no agent
 		t.earlyLoginErr = err
 	}
 }
@@ -88,7 +88,7 @@ func (t *linkedTarget) sendWithSudo(ctx context.Context, h mux.Hello) (conn net.
 		ctx = sudo.WithoutPrompts(ctx)
 	}
 
-	all := func() []sudo.Host { return SelectedSudoHosts(ctx, t.call) }
+	all := func() []sudo.Host { return SelectedPinnedSudoHosts(ctx, t.call) }
 	err = t.call.Factory.SudoPassword.Authenticate(ctx, sudo.Request{Host: host, AllHosts: all, TryPassword: try})
 	return conn, a, err
 }

@@ -40,9 +40,9 @@ func AnnouncedRelayWait(t Target) bool {
 type Reach struct {
 	// Find resolves a MACHINE argument.
 	Find fanout.FindFunc
-	// CheckNameWhileDialing, if set, makes Find's check with the depot in advance, and connects meanwhile. Call it only if the command
+	// SyncNamesWhileDialing, if set, does Find's name sync with the depot in advance, and connects meanwhile. Call it only if the command
 	// is about to use the link of this one machine.
-	CheckNameWhileDialing func(ctx context.Context, c *factory.Call, word string) error
+	SyncNamesWhileDialing func(ctx context.Context, c *factory.Call, word string) error
 	// FindMany, if set, implements Select. It also decides which machines need a relay.
 	FindMany func(ctx context.Context, c *factory.Call, selection *fanout.Selection) ([]lookup.Machine, error)
 	// Open prepares the connection to the agent of one machine.

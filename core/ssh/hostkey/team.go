@@ -13,7 +13,7 @@ import (
 )
 
 // TeamPinsFile is the name of the file with a team's pins, in that team's directory of the state. It holds a list of
-// Entry. A member of the team has confirmed each key.
+// ServerPins. A member of the team has confirmed each key.
 const TeamPinsFile = "pins.json"
 
 func (s *Store) teamPinFiles() []string {

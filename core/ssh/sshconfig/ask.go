@@ -56,7 +56,7 @@ func (r Resolver) queryHost(ctx context.Context, host string, f Flags, show bool
 
 	if text, ok := r.Cache.get(seen.cacheKey); ok && seen.defaults != nil {
 		text, warnings, _ := strings.Cut(text, "\x00")
-		a := &queryResult{dump: parseDump(text), defaults: seen.defaults, originText: "from the cache", warnings: problemLines(warnings)}
+		a := &queryResult{dump: parseDump(text), defaults: seen.defaults, originText: "from the cache", warnings: nonDebugLines(warnings)}
 		a.dump.replaceValue("loglevel", seen.defaults.dump.firstValue("loglevel"))
 		return a, nil
 	}
@@ -96,10 +96,10 @@ func (r Resolver) queryHost(ctx context.Context, host string, f Flags, show bool
 		}
 	}
 
-	a := &queryResult{dump: parseDump(text), defaults: seen.defaults, originText: "from ssh -G", warnings: problemLines(errOut)}
+	a := &queryResult{dump: parseDump(text), defaults: seen.defaults, originText: "from ssh -G", warnings: nonDebugLines(errOut)}
 	if seen.cacheKey != "" {
 		a.dump.replaceValue("loglevel", seen.defaults.dump.firstValue("loglevel"))
-		seen.whyNotCacheable = r.cacheIfSafe(seen, r.hashCacheInputs(program, host, f), trace, a, text)
+		seen.whyNotCacheable = r.cacheOrExplainWhyNot(seen, r.hashCacheInputs(program, host, f), trace, a, text)
 	}
 
 	if r.Cache != nil && seen.whyNotCacheable != "" {
@@ -109,9 +109,9 @@ func (r Resolver) queryHost(ctx context.Context, host string, f Flags, show bool
 	return a, nil
 }
 
-// cacheIfSafe caches the output of ssh -G, provided that fleet can detect every change that would invalidate it.
+// cacheOrExplainWhyNot caches the output of ssh -G, provided that fleet can detect every change that would invalidate it.
 // Otherwise it returns the reason for not caching it.
-func (r Resolver) cacheIfSafe(before, after *cacheInputs, t *debugTrace, a *queryResult, text string) string {
+func (r Resolver) cacheOrExplainWhyNot(before, after *cacheInputs, t *debugTrace, a *queryResult, text string) string {
 	switch {
 	case after.cacheKey != before.cacheKey || !after.unchangedSince(before):
 		return "a configuration file changed while ssh ran"
@@ -210,7 +210,7 @@ func (r Resolver) runSSH(ctx context.Context, program string, args []string, hos
 	return sshInvocation{r.UserEnv, program, args, host}.run(ctx, queryTimeout, runInOwnProcessGroup)
 }
 
-// runSSHAtTerminal is like run, but uses the terminal if there is one.
+// runSSHAtTerminal is like runSSH, but uses the terminal if there is one.
 func (r Resolver) runSSHAtTerminal(ctx context.Context, program string, args []string, host string) (out, errOut string, err error) {
 	if terminal := r.Terminal(); terminal != nil {
 		return terminal.runSSH(ctx, sshInvocation{r.UserEnv, program, args, host})
@@ -287,7 +287,7 @@ func (q sshInvocation) run(ctx context.Context, limit time.Duration, run runner)
 // timeoutError returns the error for an ssh that did not finish, with the output of its Match exec programs.
 func timeoutError(host string, limit time.Duration, stderr string) error {
 	printed := ""
-	if text := strings.Join(problemLines(stderr), "; "); text != "" {
+	if text := strings.Join(nonDebugLines(stderr), "; "); text != "" {
 		printed = "; it printed: " + strings.ToValidUTF8(text[max(0, len(text)-maxQuotedBytes):], "")
 	}
 	return fault.New(fault.Failure, "ssh_config", "cannot resolve %s: ssh -G did not finish within %s%s", host, limit, printed).
@@ -300,7 +300,7 @@ const maxQuotedBytes = 2 << 10
 // errorFromStderr extracts the error message from ssh's standard error. ssh may print the message and its file
 // position on separate lines.
 func errorFromStderr(stderr, fallback string) string {
-	lines := problemLines(stderr)
+	lines := nonDebugLines(stderr)
 	switch n := len(lines); {
 	case n == 0:
 		return fallback

@@ -239,7 +239,7 @@ func TestFileChangedWhileSSHRanIsNotCached(t *testing.T) {
 
 	a := &queryResult{dump: parseDump("hostname box\ncanonicalizehostname false\n")}
 	good := debugTrace{filesRead: []string{f.ConfigFile}, unmatchedIncludes: []string{"~/.ssh/later"}, skippedExecs: 1}
-	if why := w.r.cacheIfSafe(before, read(), &good, a, ""); why != "" {
+	if why := w.r.cacheOrExplainWhyNot(before, read(), &good, a, ""); why != "" {
 		t.Fatalf(`keep: got %q, want ""`, why)
 	}
 
@@ -250,7 +250,7 @@ func TestFileChangedWhileSSHRanIsNotCached(t *testing.T) {
 
 	w.write("config", "User v\n")
 	w.write("config", string(was)) // restore the content, so that only the timestamps reveal the change
-	if why := w.r.cacheIfSafe(before, read(), &good, a, ""); !strings.Contains(why, "changed while ssh ran") {
+	if why := w.r.cacheOrExplainWhyNot(before, read(), &good, a, ""); !strings.Contains(why, "changed while ssh ran") {
 		t.Errorf(`keep: got %q, want text containing "changed while ssh ran"`, why)
 	}
 
@@ -266,7 +266,7 @@ func TestFileChangedWhileSSHRanIsNotCached(t *testing.T) {
 		bad := good
 		change(&bad)
 		now := read()
-		if why := w.r.cacheIfSafe(now, now, &bad, a, ""); why == "" {
+		if why := w.r.cacheOrExplainWhyNot(now, now, &bad, a, ""); why == "" {
 			t.Errorf("%s: the answer was cached", what)
 		}
 	}

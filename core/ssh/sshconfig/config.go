@@ -65,7 +65,7 @@ type Config struct {
 	dump            dump
 	defaultsDump    dump
 	expander        *expander
-	sshExpandsPaths bool // see defaults.sshExpandsPaths
+	sshExpandsPaths bool // see sshDefaults.sshExpandsPaths
 	originText      string
 	warnings        []string
 	expandErr       error // any errors from expanding option values
@@ -112,7 +112,7 @@ func configFromResult(alias string, a *queryResult, lookup func(string) (string,
 	}
 	c.ProxyPassesFD, c.TCPKeepAlive = v.isEnabled("proxyusefdpass"), !v.has("tcpkeepalive") || v.isEnabled("tcpkeepalive")
 	c.AddressFamily, c.BindAddress, c.BindInterface = strings.ToLower(v.firstValue("addressfamily")), v.valueUnlessNone("bindaddress"), v.valueUnlessNone("bindinterface")
-	c.KexAlgorithms = withMLKEM(c.configuredAlgorithms("kexalgorithms"), plain.firstValue("kexalgorithms"))
+	c.KexAlgorithms = withMLKEMIfNearDefaults(c.configuredAlgorithms("kexalgorithms"), plain.firstValue("kexalgorithms"))
 	c.Ciphers = c.configuredAlgorithms("ciphers")
 	c.MACs = c.configuredAlgorithms("macs")
 	limit, _, _ := strings.Cut(v.firstValue("rekeylimit"), " ")
@@ -327,10 +327,10 @@ func (c *Config) asDump() dump {
 	return parseDump(b.String())
 }
 
-// withMLKEM adds ML-KEM to a list that only adjusts the defaults of an ssh without it, as "KexAlgorithms -diffie-hellman-*"
+// withMLKEMIfNearDefaults adds ML-KEM to a list that only adjusts the defaults of an ssh without it, as "KexAlgorithms -diffie-hellman-*"
 // does. Such an ssh reaches a post-quantum server with sntrup761, which fleet lacks. ssh -G does not show how a list was
 // written, so a list counts as adjusted if it starts like the defaults.
-func withMLKEM(configured []string, defaults string) []string {
+func withMLKEMIfNearDefaults(configured []string, defaults string) []string {
 	const mlkem, sameStart = "mlkem768x25519-sha256", 3
 	if len(configured) < sameStart || strings.Contains(defaults, mlkem) {
 		return configured

@@ -13,7 +13,7 @@ func TestMLKEMIsOfferedUnlessPersonHasChosenList(t *testing.T) {
 		{"own list", "b,c,d", "a,b,c,d", "b,c,d"},
 		{"ML-KEM is removed", "a,b,c", "a,b,c," + mlkem + "d", "a,b,c"},
 	} {
-		if got := strings.Join(withMLKEM(strings.Split(c.configured, ","), c.defaults), ","); got != c.want {
+		if got := strings.Join(withMLKEMIfNearDefaults(strings.Split(c.configured, ","), c.defaults), ","); got != c.want {
 			t.Errorf("%s: got %s", c.name, got)
 		}
 	}

@@ -147,7 +147,7 @@ func (t *MatchExecTerminal) runOnUserTerminal(ctx context.Context, cmd *exec.Cmd
 	}
 
 	if wasKilled := cmd.ProcessState != nil && !cmd.ProcessState.Exited(); wasKilled {
-		modes.restore()
+		modes.restoreAndDiscardInput()
 	}
 	if err != nil && wasCanceledAsUnneeded(ctx) && t.mayBeAtPrompt.Load() { // the cursor may be behind a prompt
 		fmt.Fprintf(t.output, "\nfleet: stopped Match exec for %s, because the result arrived without SSH\n", printable.Line(host))

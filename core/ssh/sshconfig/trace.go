@@ -61,8 +61,8 @@ func isSSHVersionLine(text string) bool {
 	return strings.HasPrefix(text, "OpenSSH_") && strings.Contains(text, ", ")
 }
 
-// problemLines returns the lines of ssh's standard error that describe a problem.
-func problemLines(stderr string) []string {
+// nonDebugLines returns the lines of ssh's standard error that describe a problem.
+func nonDebugLines(stderr string) []string {
 	var lines []string
 	for line := range strings.Lines(stderr) {
 		line = strings.TrimSpace(line)

@@ -159,9 +159,9 @@ func Resolve(f Facts) (Dirs, error) {
 	return withUserRuntimeDir(d, f), nil
 }
 
-// WithoutUserManager returns the directories for a user-scope agent that runs outside systemd's user manager. Such
+// WithRuntimeOutsideRunUser returns the directories for a user-scope agent that runs outside systemd's user manager. Such
 // an agent cannot use /run/user/UID, which disappears when the user manager ends.
-func (d Dirs) WithoutUserManager(uid int) Dirs { return withUserRuntimeDir(d, Facts{UID: uid}) }
+func (d Dirs) WithRuntimeOutsideRunUser(uid int) Dirs { return withUserRuntimeDir(d, Facts{UID: uid}) }
 
 // FallbackWriteDir returns the directory to write files to when the data directory is full or read-only. Normally this is the
 // runtime directory. If the runtime directory is inside the data directory, FallbackWriteDir returns a path in /dev/shm or

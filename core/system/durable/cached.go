@@ -9,7 +9,7 @@ import (
 // CachedJSON reads a state file as ReadJSON does, and parses it again only after it has changed. The zero value is ready to
 // use, and is safe for concurrent use.
 //
-// fleet replaces a state file by renaming, which gives it another inode. Cached keeps the file that it has parsed open,
+// fleet replaces a state file by renaming, which gives it another inode. CachedJSON keeps the file that it has parsed open,
 // so that no later version can get the same inode number. The size and the time reveal an edit in place.
 type CachedJSON[T any] struct {
 	mu       sync.Mutex

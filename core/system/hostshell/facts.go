@@ -133,9 +133,9 @@ const (
 	CheckGitVersion       ExtraFact = "git"  // asks for the version of git
 )
 
-// CheckDirForRoot makes Conn.CollectFacts examine the absolute path dir instead of the account's data directory. The root account
+// BaseDirForRoot makes Conn.CollectFacts examine the absolute path dir instead of the account's data directory. The root account
 // will write to dir, so Facts.BaseUnwritable then reflects only the mount options, not the permissions.
-func CheckDirForRoot(dir string) ExtraFact { return ExtraFact(dir) }
+func BaseDirForRoot(dir string) ExtraFact { return ExtraFact(dir) }
 
 // CollectFacts reads the facts of a host with one script. "asks" adds the facts that take longer.
 func CollectFacts(ctx context.Context, host Runner, asks []ExtraFact) (*Facts, error) {

@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// Runner runs scripts on one host. Conn and Local implement it.
+// Runner runs scripts on one host. ssh.Conn and Local implement it.
 type Runner interface {
 	Run(ctx context.Context, s Script) (*Result, error)
 	RunReadOnly(ctx context.Context, s Script) (*Result, error)

@@ -14,7 +14,7 @@ type Script struct {
 	Args []string // $1, $2, …
 	// InlineStdin is the script's standard input, at most MaxInlineStdin bytes. The script starts only after the host has
 	// received all of it, so the script never sees truncated input. Use Stdin for secrets: with some shells,
-	// Input is visible to other accounts in the process list.
+	// InlineStdin is visible to other accounts in the process list.
 	InlineStdin []byte
 	Stdin       io.Reader // used instead of InlineStdin if it is not nil; has no length limit
 	// StdinSize is the length of Stdin in bytes. It is required if the server allows only one session at a

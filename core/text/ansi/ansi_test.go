@@ -25,7 +25,7 @@ func TestModesAreSetAndReset(t *testing.T) {
 		"margins and cursor":    {"^[1;9r^[5 q", "^[5 q", "^7^[r^8^[0 q^>^[m"},
 	} {
 		modes := scanned(strings.ReplaceAll(c.output, "^", "\x1b")).Modes
-		got := strings.ReplaceAll(string(modes.RestoreSequences())+" and "+string(modes.ResetSequences()), "\x1b", "^")
+		got := strings.ReplaceAll(string(modes.ApplySequences())+" and "+string(modes.ResetSequences()), "\x1b", "^")
 		if want := c.set + " and " + c.reset; got != want {
 			t.Errorf("%s: got %s, want %s", name, got, want)
 		}
@@ -105,7 +105,7 @@ func FuzzTracker(f *testing.F) {
 		}
 
 		modes.hasScrollRegion = false
-		if got := scanned(string(modes.RestoreSequences())).Modes; got != modes || len(split.sequence) > maxSequenceBytes {
+		if got := scanned(string(modes.ApplySequences())).Modes; got != modes || len(split.sequence) > maxSequenceBytes {
 			t.Errorf("got %+v, want %+v", got, modes)
 		}
 	})

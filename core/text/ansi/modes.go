@@ -86,13 +86,13 @@ func (m *Modes) setPrivateMode(mode int, on bool) {
 	}
 }
 
-// RestoreSequences returns the sequences that take a terminal from its defaults to these modes. It leaves out the scrolling region,
+// ApplySequences returns the sequences that take a terminal from its defaults to these modes. It leaves out the scrolling region,
 // which depends on the window's size.
-func (m Modes) RestoreSequences() []byte {
+func (m Modes) ApplySequences() []byte {
 	out := m.mainKittyKeyFlags.appendSet(nil)
 	out = appendPrivateMode(out, m.alternateScreenMode, true)
 	out = m.alternateKittyKeyFlags.appendSet(out)
-	out = m.appendToggles(out, true)
+	out = m.appendMouseAndToggleModes(out, true)
 	if m.modifyOtherKeys != 0 {
 		out = fmt.Appendf(out, "\x1b[>4;%dm", m.modifyOtherKeys)
 	}
@@ -120,7 +120,7 @@ func (m Modes) ResetSequences() []byte {
 	out := m.alternateKittyKeyFlags.appendReset(nil)
 	out = appendPrivateMode(out, m.alternateScreenMode, false)
 	out = m.mainKittyKeyFlags.appendReset(out)
-	out = m.appendToggles(out, false)
+	out = m.appendMouseAndToggleModes(out, false)
 	if m.hasScrollRegion {
 		out = append(out, ResetMargins...)
 	}
@@ -135,7 +135,7 @@ func (m Modes) ResetSequences() []byte {
 	return append(out, "\x1b>\x1b[m"...)
 }
 
-func (m Modes) appendToggles(out []byte, change bool) []byte {
+func (m Modes) appendMouseAndToggleModes(out []byte, change bool) []byte {
 	out = appendPrivateMode(out, m.mouseMode, change)
 	for i, mode := range toggleModes {
 		if m.differsFromDefault[i] {

@@ -77,7 +77,7 @@ func (s *Screen) render(mainRows int, withRegion bool) []byte {
 	out := s.appendRows(s.scrollbackText(), &s.main, 0, mainRows)
 	last := position{mainRows - 1, len(s.main.rows[mainRows-1].cells)}
 	out = s.appendCursorRestore(out, &s.main, last)
-	out = append(out, s.tracker.Modes.RestoreSequences()...)
+	out = append(out, s.tracker.Modes.ApplySequences()...)
 	if s.tracker.Modes.UsesAlternateScreen() {
 		for i, r := range s.alternate.rows {
 			out = appendCells(fmt.Appendf(out, "\x1b[%dH", i+1), r.cells)

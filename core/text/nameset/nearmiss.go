@@ -9,8 +9,8 @@ import (
 // A near miss is a word that was almost certainly meant for another one. Commands refuse to run because of it, so the rules are
 // narrow. In particular, a different number is never a near miss: db2 is not a typo for db1.
 
-// NearlyMatches reports whether a name or a pattern would match a name if case and punctuation did not count.
-func NearlyMatches(pattern, name string) bool {
+// MatchesIgnoringCaseAndPunct reports whether a name or a pattern would match a name if case and punctuation did not count.
+func MatchesIgnoringCaseAndPunct(pattern, name string) bool {
 	if !HasWildcard(pattern) {
 		return lowerLettersOf(pattern) == lowerLettersOf(name) && sameNumbers(pattern, name)
 	}
@@ -26,12 +26,12 @@ func NearlyMatches(pattern, name string) bool {
 	isSignificant := func(r rune) bool { return unicode.IsLetter(r) || unicode.IsDigit(r) || r == '*' || r == '?' }
 	// A star beside - or _ stands for a further part of the name, so ci-* is not meant for ci. db1.* may well be meant for db1.
 	filled := strings.NewReplacer("-*", "?*", "_*", "?*", "*-", "*?", "*_", "*?").Replace(pattern)
-	return Match(lowerAndFilter(filled, isSignificant), lowerAndFilter(name, isSignificant)) && !matchesPartialWord(pattern, name)
+	return Match(lowerAndFilter(filled, isSignificant), lowerAndFilter(name, isSignificant)) && !patternSplitsWord(pattern, name)
 }
 
-// matchesPartialWord reports whether a pattern such as old-* or *-old asks for a whole word that is only a part of a word in the name, as in
+// patternSplitsWord reports whether a pattern such as old-* or *-old asks for a whole word that is only a part of a word in the name, as in
 // oldenburg or harold.
-func matchesPartialWord(pattern, name string) bool {
+func patternSplitsWord(pattern, name string) bool {
 	words := wordsOf(name)
 	for part := range strings.SplitSeq(pattern, "*") {
 		letters := lowerLettersOf(part)

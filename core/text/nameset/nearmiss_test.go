@@ -10,7 +10,7 @@ func TestNearMissesAreNarrow(t *testing.T) {
 		isNear    func(typed, actual string) bool
 		near, far string // pairs of the form TYPED/ACTUAL
 	}{
-		"names": {NearlyMatches,
+		"names": {MatchesIgnoringCaseAndPunct,
 			"db-*/db1 DB*/db-1 db_?/db1 *.db/eu-db webprod*/web-prod-1 web-1-*/web1a db-1/db1 db01/db1 db-1*/db10 web-prod-*/webprod1 *-db-*/eu.db1 db1.*/db1 .*db1/db1",
 			"db-*/web1 db-2/db1 db-1/db10 web-1-*/web-10-a *-1/web-11 db1-2/db12 db/db1 test*/tst1 old-*/oldenburg *-old/harold *-db-*/feedback ci-*/ci *-ci/ci ci_*/CI *-ci-*/eu-ci web-1-*/web-1"},
 		"values": {IsSimilarLabelValue,

@@ -104,14 +104,14 @@ func checkNotNetworkAddress(word string) error {
 		return nil
 	}
 	problem := fmt.Sprintf("%q looks like a network address, which the plane does not store", word)
-	if other := suggestNonAddress(word); other != "" {
+	if other := suggestNonAddressName(word); other != "" {
 		problem += fmt.Sprintf("; if it is not an address, write it as %q", other)
 	}
 	return errors.New(problem)
 }
 
-// suggestNonAddress returns the word with an "r" after as few of its last separators as it takes, or "".
-func suggestNonAddress(word string) string {
+// suggestNonAddressName returns the word with an "r" after as few of its last separators as it takes, or "".
+func suggestNonAddressName(word string) string {
 	for i := len(word) - 1; i >= 0; i-- {
 		if !strings.ContainsRune(".-_", rune(word[i])) {
 			continue

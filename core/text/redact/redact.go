@@ -23,13 +23,13 @@ func Addresses(s string) string {
 	var b strings.Builder
 	b.Grow(len(s))
 	for i := 0; i < len(s); {
-		if !isTokenByte(s[i]) {
+		if !isAddressTokenByte(s[i]) {
 			b.WriteByte(s[i])
 			i++
 			continue
 		}
 		j := i
-		for j < len(s) && isTokenByte(s[j]) {
+		for j < len(s) && isAddressTokenByte(s[j]) {
 			j++
 		}
 		b.WriteString(scrubToken(s[i:j]))
@@ -45,8 +45,8 @@ func mayContainAddress(s string) bool {
 	return strings.Count(s, ".") >= 3 || strings.Count(s, ":") >= 2 || strings.Count(s, "-") >= 3 || strings.Count(s, "_") >= 3
 }
 
-// isTokenByte reports whether c can be part of an address, a port or a zone.
-func isTokenByte(c byte) bool {
+// isAddressTokenByte reports whether c can be part of an address, a port or a zone.
+func isAddressTokenByte(c byte) bool {
 	letter := (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z')
 	digit := c >= '0' && c <= '9'
 	separator := c == '.' || c == ':' || c == '%'

@@ -109,7 +109,7 @@ func whyNoRelay(machine lookup.Machine, presence string, isStored bool, planeErr
 
 // readPresence returns the presence of the machines by ID. After an error, some are missing.
 func readPresence(ctx context.Context, c *factory.Call, machines []*lookup.Machine) (map[string]string, error) {
-	_, client, err := c.Factory.ConnectWithoutPrompt()
+	_, client, err := c.Factory.ConnectPlaneWithoutPrompt()
 	if err != nil {
 		return nil, err
 	}
@@ -179,7 +179,7 @@ func confirmRelays(ctx context.Context, c *factory.Call, awaited []*lookup.Machi
 		skipAsUnlinked(c, awaited)
 	case askUser:
 		c.Notef("fleet: no link to %s; --reachable skips machines without a link", fanout.FoldedNamesWithCount(labels))
-		c.Notef("for many machines, an order is cheaper: %s", fanout.RunCommandHint(c.Call, labels))
+		c.Notef("for many machines, an order is cheaper: %s", fanout.FleetRunHint(c.Call, labels))
 		err := c.ConfirmIfInteractive(ctx, false, fmt.Sprintf("Open %d relayed connections through the depot? [y/N] ", len(awaited)))
 		if fault.CodeOf(err) == "not_confirmed" {
 			return fault.Of(err).WithHint("add --reachable to skip these machines, or --or-depot to connect without this question")

@@ -153,7 +153,7 @@ func (t *relayTarget) checkRelayEnded(ctx context.Context, first bool, fromDepot
 		return t.relayEndedError(errIdleOrExpired)
 	}
 
-	p, client, err := t.call.Factory.ConnectWithoutPrompt()
+	p, client, err := t.call.Factory.ConnectPlaneWithoutPrompt()
 	if needsLogin(err) && fault.CodeOf(fromDepot) == "depot_refused" {
 		return err
 	} else if err != nil {
@@ -227,7 +227,7 @@ func (t *relayTarget) awaitReasonToGiveUp(ctx context.Context, first bool) error
 
 // fetchRelayOrder reads the relay's order. It connects each time, because the person may have logged in meanwhile.
 func (t *relayTarget) fetchRelayOrder(ctx context.Context, timeout time.Duration) (wire.OrderRecord, error) {
-	p, client, err := t.call.Factory.ConnectWithoutPrompt()
+	p, client, err := t.call.Factory.ConnectPlaneWithoutPrompt()
 	if err != nil {
 		return wire.OrderRecord{}, err
 	}

@@ -56,7 +56,7 @@ func OfferToSignAllLabels(ctx context.Context, c *factory.Call, s team.Deps, may
 	}
 
 	var disputes []team.LabelDispute
-	_, client, err := c.Factory.ConnectWithoutPrompt()
+	_, client, err := c.Factory.ConnectPlaneWithoutPrompt()
 	if err == nil {
 		disputes, err = team.LabelDisputes(ctx, s.Plane, client)
 	}

@@ -50,7 +50,7 @@ type HalfCloseConn interface {
 	CloseWrite() error
 }
 
-// Conn is a client's connection to the server. Until AdmitIfLocal accepts one of its requests, Write replaces the
+// Conn is a client's connection to the server. Until AdmitIfLocalNonBrowser accepts one of its requests, Write replaces the
 // server's response with the fixed RefusalResponse text.
 type Conn struct {
 	HalfCloseConn
@@ -146,7 +146,7 @@ func (c *Conn) Read(p []byte) (int, error) {
 
 type connContextKey struct{}
 
-// ConfigureServer sets srv's timeouts and header limit. It also makes each request's Conn available to AdmitIfLocal,
+// ConfigureServer sets srv's timeouts and header limit. It also makes each request's Conn available to AdmitIfLocalNonBrowser,
 // through the request context.
 func ConfigureServer(srv *http.Server) {
 	srv.ReadHeaderTimeout, srv.IdleTimeout, srv.MaxHeaderBytes = HeaderTimeout, IdleTimeout, MaxHeaderBytes
@@ -159,11 +159,11 @@ func ConfigureServer(srv *http.Server) {
 	}
 }
 
-// AdmitIfLocal is called by the server for each request with a valid token. It accepts the request unless the request
+// AdmitIfLocalNonBrowser is called by the server for each request with a valid token. It accepts the request unless the request
 // comes from a browser or has a non-loopback Host header. After the first accepted request, the client gets
 // the responses of the server instead of RefusalResponse. If the connection is not a Conn, such as a UNIX socket,
-// Admit accepts every request.
-func AdmitIfLocal(r *http.Request) bool {
+// it accepts every request.
+func AdmitIfLocalNonBrowser(r *http.Request) bool {
 	c, ok := r.Context().Value(connContextKey{}).(*Conn)
 	if !ok {
 		return true
