@@ -30,7 +30,7 @@ func proxyCommand() *command.Command {
 		Sub: []*command.Command{
 			{Name: "show", Summary: "print the stored proxy, without its password", Flags: command.JSONFlags(false), Run: withDirs(showProxy)},
 			{Name: "set", Summary: "test a proxy, save it, and start using it immediately",
-				Flags: command.JSONFlags(false).With(set.proxy.Flags()...).With(proxyflag.ForceFlag(&set.skipTest), proxyflag.NextFlag(&set.storeAsNext)), Run: withDirs(set.run)},
+				Flags: command.JSONFlags(false).With(set.proxy.Flags()...).With(proxyflag.ForceFlag(&set.skipTest), proxyflag.NextAsFallbackFlag(&set.storeAsNext)), Run: withDirs(set.run)},
 			{Name: "detect", Summary: "save the proxy from this login's environment, unless a user chose another setting", Run: withDirs(detectAndStoreProxy)},
 		}}
 }

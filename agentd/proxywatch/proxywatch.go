@@ -108,13 +108,13 @@ func (w *Watcher) testAndFailOver(ctx context.Context) (again bool) {
 	}
 
 	err = w.ReachPlane(ctx, current)
-	isBroken := proxy.IsUnusable(err) || (err != nil && !usesProxy)
+	isBroken := proxy.IsDownOrRejectsLogin(err) || (err != nil && !usesProxy)
 	if isBroken && next != nil && w.adoptNextIfReachable(ctx, *next) {
 		err = nil
 		isBroken = false
 	}
 
-	rejected := proxy.RejectsCredentials(err) || (w.AreCredentialsRejected() && proxy.IsUnusable(err)) // a timeout proves nothing
+	rejected := proxy.RejectsCredentials(err) || (w.AreCredentialsRejected() && proxy.IsDownOrRejectsLogin(err)) // a timeout proves nothing
 	if w.credentialsRejected.Swap(rejected) != rejected {
 		w.OnRejectionChange()
 	}

@@ -18,8 +18,8 @@ type configOptions struct {
 	key string
 }
 
-// extraConfigFlags declares the configuration keys that are not global flags. factory.EffectiveSettings reads their values.
-func extraConfigFlags() command.Flags {
+// nonGlobalConfigFlags declares the configuration keys that are not global flags. factory.EffectiveSettings reads their values.
+func nonGlobalConfigFlags() command.Flags {
 	return command.Flags{command.Int(new(int), "parallel", fanout.DefaultParallel, ""), new(attach.DetachKey).Flag()}.Hidden()
 }
 
@@ -31,7 +31,7 @@ func configCommand() *command.Command {
 		Summary:   "show each setting and where its value comes from",
 		Help: `With KEY, fleet prints only the value. To change a setting, edit ~/.config/fleet/config.toml.
 fleet help environment lists the keys and variables. This command does not contact the plane.`,
-		Flags:      command.ListFlags().With(extraConfigFlags()...),
+		Flags:      command.ListFlags().With(nonGlobalConfigFlags()...),
 		MaxArgs:    1,
 		Positional: []*string{&opts.key},
 		Run:        factory.AdaptRun(func(_ context.Context, c *factory.Call) error { return runConfig(c, opts) }),
@@ -39,7 +39,7 @@ fleet help environment lists the keys and variables. This command does not conta
 }
 
 func runConfig(c *factory.Call, opts configOptions) error {
-	settings, err := factory.EffectiveSettings(c, extraConfigFlags()...)
+	settings, err := factory.EffectiveSettings(c, nonGlobalConfigFlags()...)
 	if err != nil {
 		return err
 	}

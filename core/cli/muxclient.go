@@ -30,7 +30,7 @@ func runInMux(ctx context.Context, client reach.MuxClient, p sshconfig.UserEnv, 
 // errDeclined tells the client to run the command itself. Its text is never shown.
 var errDeclined = errors.New("the mux does not run this command")
 
-// applyMuxRules wraps each command so that, inside the mux, it obeys its Mux field: whether the mux may run it, and at
+// applyMuxRules wraps each command so that, inside the mux, it obeys its MuxPolicy field: whether the mux may run it, and at
 // which point the mux takes over from the client.
 func applyMuxRules(client reach.MuxClient, commands []*command.Command) {
 	for _, cmd := range commands {

@@ -22,7 +22,7 @@ import (
 // witness returns a client that keeps its receipt in a file, as fleet does.
 func (p *plane) witness(session secret.Text, file string) *planeclient.Client {
 	p.t.Helper()
-	c, err := planeclient.New(planeclient.Options{URL: p.url, RootsPEM: p.roots, Token: session, Receipts: receipt.Open(file)})
+	c, err := planeclient.New(planeclient.Options{URL: p.url, RootsPEM: p.roots, Token: session, RollbackReceipts: receipt.Open(file)})
 	if err != nil {
 		p.t.Fatal(err)
 	}

@@ -82,7 +82,7 @@ stuck download, and cancels the proxy changes that are still waiting.
 
 ` + agentmaint.OrOrderHelp,
 		MaxArgs: -1,
-		Flags: slices.Concat(command.JSONFlags(true), opts.proxy.Flags().With(proxyflag.ForceFlag(&opts.ignoresFailedTest), proxyflag.NextFlag(&opts.setsNextProxy), repair),
+		Flags: slices.Concat(command.JSONFlags(true), opts.proxy.Flags().With(proxyflag.ForceFlag(&opts.ignoresFailedTest), proxyflag.NextAsFallbackFlag(&opts.setsNextProxy), repair),
 			proxySpec.Flags(), opts.orderFallback.Flags()),
 		Run: factory.AdaptRun(installenv.WithEnv(b, opts.run)),
 	}
@@ -150,15 +150,15 @@ func (p proxyCall) AsOrder(agent wire.MachineAgent) (agentmaint.Order, error) {
 	return order, agentmaint.RequireMaintenanceOrders(agent)
 }
 
-// Supersede implements agentmaint.Superseder.
-func (p proxyCall) Supersede(ctx context.Context, ordered []batch.Target) {
+// CancelEarlierOrders implements agentmaint.Superseder.
+func (p proxyCall) CancelEarlierOrders(ctx context.Context, ordered []batch.Target) {
 	var repaired []string
 	for _, m := range ordered {
 		if m.Err == nil {
 			repaired = append(repaired, m.ID)
 		}
 	}
-	p.canceller.cancelEarlier(ctx, repaired...)
+	p.canceller.cancelWaitingChanges(ctx, repaired...)
 }
 
 func (p proxyCall) OverSSH(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
@@ -171,6 +171,6 @@ func (p proxyCall) OverSSH(ctx context.Context, one *fanout.MachineCall) (fanout
 		return fanout.Outcome{}, errors.New("the machine did not send its proxy setting")
 	}
 
-	p.canceller.cancelEarlier(ctx, one.ID)
+	p.canceller.cancelWaitingChanges(ctx, one.ID)
 	return fanout.Outcome{JSONDocument: doc, Description: doc.Describe()}, nil
 }

@@ -49,8 +49,8 @@ func (r *proxyOrderCanceller) close() {
 	}
 }
 
-// cancelEarlier takes machine IDs. It does nothing if r is nil.
-func (r *proxyOrderCanceller) cancelEarlier(ctx context.Context, machines ...string) {
+// cancelWaitingChanges takes machine IDs. It does nothing if r is nil.
+func (r *proxyOrderCanceller) cancelWaitingChanges(ctx context.Context, machines ...string) {
 	if r == nil {
 		return
 	}

@@ -90,7 +90,7 @@ func (p *updatePlan) addScriptAndArtifact(order *agentmaint.Order, agent wire.Ma
 		return err
 	}
 
-	archive, err := p.ensureArchivePath(art)
+	archive, err := p.archivePathOrSave(art)
 	if err != nil {
 		return err
 	}
@@ -141,8 +141,8 @@ func (p *updatePlan) keptOrRemovedPlugins(agent wire.MachineAgent, art *artifact
 	return strings.Join(names, " ")
 }
 
-// ensureArchivePath returns the absolute path of an artifact's archive. It saves a composed artifact once.
-func (p *updatePlan) ensureArchivePath(art *artifact.Artifact) (string, error) {
+// archivePathOrSave returns the absolute path of an artifact's archive. It saves a composed artifact once.
+func (p *updatePlan) archivePathOrSave(art *artifact.Artifact) (string, error) {
 	if art.ArchivePath != "" {
 		return filepath.Abs(art.ArchivePath)
 	}

@@ -10,6 +10,6 @@ func Command(b installenv.Build) *command.Command {
 	return &command.Command{
 		Name:    "artifact",
 		Summary: "build, verify and trust the archives that are installed on machines",
-		Sub:     []*command.Command{buildCommand(b), bundleCommand(b), imagesCommand(), retireCommand(), verifyCommand(b), trustCommand(b)},
+		Sub:     []*command.Command{buildCommand(b), bundleCommand(b), imagesCommand(), retireCommand(), verifyCommand(b), trustSigningKeyCommand(b)},
 	}
 }

@@ -15,7 +15,7 @@ import (
 	"fleet.example/fleet/core/system/durable"
 )
 
-func trustCommand(b installenv.Build) *command.Command {
+func trustSigningKeyCommand(b installenv.Build) *command.Command {
 	return command.WithJSONDone(&command.Command{
 		Name:       "trust",
 		SkipsSetup: true,
@@ -23,11 +23,11 @@ func trustCommand(b installenv.Build) *command.Command {
 		Summary:    "trust artifacts signed with a key",
 		MinArgs:    1,
 		MaxArgs:    1,
-		Run:        factory.AdaptRun(installenv.WithEnv(b, runTrust)),
+		Run:        factory.AdaptRun(installenv.WithEnv(b, runTrustSigningKey)),
 	})
 }
 
-func runTrust(_ context.Context, e *installenv.Env, c *factory.Call) error {
+func runTrustSigningKey(_ context.Context, e *installenv.Env, c *factory.Call) error {
 	text, err := artifact.ReadFileLimited(c.Arg(0), keyring.MaxFile)
 	if err != nil {
 		return fmt.Errorf("cannot read the key: %w", err)

@@ -45,8 +45,8 @@ func completeBatchIDs(ctx context.Context, c *factory.Call) (found []command.Can
 	return found
 }
 
-// namesByFingerprint returns the names of the users at the plane and in the team, by the fingerprints of their keys.
-func namesByFingerprint(ctx context.Context, p *localstate.Plane, client *planeclient.Client) map[string]string {
+// personNamesByFingerprint returns the names of the users at the plane and in the team, by the fingerprints of their keys.
+func personNamesByFingerprint(ctx context.Context, p *localstate.Plane, client *planeclient.Client) map[string]string {
 	holders := map[string]string{}
 	list, _ := client.Persons(ctx)
 	for _, person := range list.Persons {
@@ -68,7 +68,7 @@ func namesByFingerprint(ctx context.Context, p *localstate.Plane, client *planec
 
 func completePeople(ctx context.Context, c *factory.Call) (found []command.Candidate) {
 	withPlaneClient(ctx, c, func(ctx context.Context, p *localstate.Plane, client *planeclient.Client) {
-		for _, name := range slices.Compact(slices.Sorted(maps.Values(namesByFingerprint(ctx, p, client)))) {
+		for _, name := range slices.Compact(slices.Sorted(maps.Values(personNamesByFingerprint(ctx, p, client)))) {
 			found = append(found, command.Candidate{Word: name})
 		}
 	})
@@ -79,7 +79,7 @@ func completePeople(ctx context.Context, c *factory.Call) (found []command.Candi
 // of the named machines, or else everybody's keys.
 func completeKeyFingerprints(ctx context.Context, c *factory.Call, name string) (found []command.Candidate) {
 	withPlaneClient(ctx, c, func(ctx context.Context, p *localstate.Plane, client *planeclient.Client) {
-		holders := namesByFingerprint(ctx, p, client)
+		holders := personNamesByFingerprint(ctx, p, client)
 		keys := slices.Sorted(maps.Keys(holders))
 		switch {
 		case takesPersonName(name):

@@ -50,8 +50,8 @@ func (m *depotMove) mayChangeTeamDepot() bool {
 	return own.Admin
 }
 
-// shareWithTeam saves the choice for the team, and tells both depots. teamautosave.WrapCommand retries and reports a failure.
-func (m *depotMove) shareWithTeam(ctx context.Context) {
+// saveChoiceForTeam saves the choice for the team, and tells both depots. teamautosave.WrapCommand retries and reports a failure.
+func (m *depotMove) saveChoiceForTeam(ctx context.Context) {
 	if m.plane.Team() == nil || teamautosave.SaveNow(ctx, m.call, m.plane) != nil {
 		return
 	}

@@ -22,9 +22,9 @@ type depotDoc struct {
 	ReaderPublicKey string `json:"reader"` // this workstation's public age key
 	// Uploads is set only by fleet depot use, for a bucket.
 	Uploads s3.UploadMethod `json:"uploads,omitempty"`
-	// Usage and KeptFiles are set only by fleet depot show, for a built-in depot that answers.
-	Usage     *depot.Usage `json:"usage,omitempty"`
-	KeptFiles []keptFiles  `json:"files,omitempty"`
+	// Usage and KeptUploadFiles are set only by fleet depot show, for a built-in depot that answers.
+	Usage           *depot.Usage `json:"usage,omitempty"`
+	KeptUploadFiles []keptFiles  `json:"files,omitempty"`
 }
 
 // keptFiles describes an upload from this workstation that the depot still has.
@@ -87,7 +87,7 @@ func (doc *depotDoc) freeFilesAndAddUsage(ctx context.Context, c *factory.Call) 
 		}
 		for _, u := range finder.Store.Uploads(d) {
 			if u.Files != nil {
-				doc.KeptFiles = append(doc.KeptFiles, keptFiles{u.BatchID, u.Files.SizeBytes, wire.Time{Time: u.URLsValidUntil}})
+				doc.KeptUploadFiles = append(doc.KeptUploadFiles, keptFiles{u.BatchID, u.Files.SizeBytes, wire.Time{Time: u.URLsValidUntil}})
 			}
 		}
 	}
@@ -132,7 +132,7 @@ func printDepot(c *factory.Call, doc depotDoc) error {
 		}
 	}
 
-	for _, f := range doc.KeptFiles {
+	for _, f := range doc.KeptUploadFiles {
 		c.Stdout.Printf("files   %s until %s, or until: %s\n",
 			printable.Size(f.SizeBytes), f.KeptUntil.DisplayLocal(), command.Quote("fleet", "order", "cancel", f.BatchID))
 	}

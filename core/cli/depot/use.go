@@ -146,7 +146,7 @@ func (opts *useOptions) switchAndMigrate(ctx context.Context, m *depotMove) erro
 	if err := saveDepotChoice(c, m.plane, m.to); err != nil {
 		return err
 	}
-	m.shareWithTeam(ctx)
+	m.saveChoiceForTeam(ctx)
 
 	if copies && copyErr == nil { // a colleague may have published meanwhile
 		copyErr = m.copyReleasesAndRecords(ctx)

@@ -130,13 +130,13 @@ func checkCopyArgs(src, dst copyArg, recursive bool) error {
 	case src.isLocal():
 		source, err := filecopy.OpenSource(filecopy.LocalFS{}, src.path, recursive)
 		if err != nil {
-			return classifyLocalError(err)
+			return withLocalExitStatus(err)
 		}
 		source.Close()
 	case dst.isLocal():
 		destination, err := filecopy.OpenDestination(filecopy.LocalFS{}, dst.path, src.base(), "")
 		if err != nil {
-			return classifyLocalError(err)
+			return withLocalExitStatus(err)
 		}
 		destination.Close()
 	}
@@ -154,9 +154,9 @@ func (p copyArg) checkSyntax() error {
 	return lookup.CheckNameOrID(p.machine)
 }
 
-// classifyLocalError gives an error about a local file the general exit code 1. Exit code 5 (not found) is reserved
+// withLocalExitStatus gives an error about a local file the general exit code 1. Exit code 5 (not found) is reserved
 // for things that are missing at the plane or on a machine.
-func classifyLocalError(err error) error {
+func withLocalExitStatus(err error) error {
 	final := permanentErrorOrNil(err)
 	if final == nil {
 		return err

@@ -95,7 +95,7 @@ func (opts *approveOptions) run(ctx context.Context, e *installenv.Env, c *facto
 	if err != nil {
 		return err
 	}
-	if opts.approvalCode == "" || normalizeRequestCode(opts.approvalCode) != "" {
+	if opts.approvalCode == "" || normalizeImageRequestCode(opts.approvalCode) != "" {
 		return opts.approveImageCopies(ctx, e, c.Call, labels)
 	}
 
@@ -117,7 +117,7 @@ func (opts *approveOptions) approveCode(ctx context.Context, plane keyring.Touch
 	c, p := plane.Call, plane.Plane
 	waits, err := plane.EnrollmentByCode(ctx, code.LookupPart)
 	if err != nil {
-		return withInterruptedHint(p, code, err)
+		return withInterruptedApprovalHint(p, code, err)
 	}
 
 	shared, err := openKeyExchange(p, code, waits)

@@ -39,7 +39,7 @@ func matchesApproval(b *localstate.Approval, name string, labels map[string]stri
 	recorded := maps.Clone(b.Labels)
 	maps.DeleteFunc(recorded, func(key, _ string) bool {
 		_, given := labels[key]
-		inherited := replace && (isTimingLabel(key) || slices.Contains(b.MovedLabelKeys, key))
+		inherited := replace && (isCheckInTimingLabel(key) || slices.Contains(b.MovedLabelKeys, key))
 		return inherited && !given
 	})
 	return name == b.MachineName && replace == (b.ReplacesMachineID != "") && maps.Equal(labels, recorded)

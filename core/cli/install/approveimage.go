@@ -33,8 +33,8 @@ const (
 	admitInterruptGrace = 5 * time.Second
 )
 
-// normalizeRequestCode returns the code of a join.ApprovalRequest in its normal form, or "" for another argument.
-func normalizeRequestCode(typed string) string {
+// normalizeImageRequestCode returns the code of a join.ApprovalRequest in its normal form, or "" for another argument.
+func normalizeImageRequestCode(typed string) string {
 	if letters, ok := wire.NormalizeCodeChars(typed); ok && len(letters) == join.RequestCodeLength {
 		return letters
 	}
@@ -117,7 +117,7 @@ func (opts *approveOptions) approveImageCopies(ctx context.Context, e *installen
 }
 
 func (a *imageApprovalRun) chooseByCode(ctx context.Context, waiting waitingCopies) error {
-	code := normalizeRequestCode(a.approvalCode)
+	code := normalizeImageRequestCode(a.approvalCode)
 	i := slices.IndexFunc(waiting.copies, func(one imageCopy) bool { return one.Code().LookupPart == code })
 	if i < 0 {
 		return fault.New(fault.NotFound, wire.CodeNotFound, "no machine started from an image is waiting for approval with this code").

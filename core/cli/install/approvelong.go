@@ -57,9 +57,9 @@ func (x longCodeExchange) savePendingApproval(p *localstate.Plane, code join.Cod
 	return p.Admissions().SavePendingApproval(code.LookupPart, localstate.Approval{MachineName: name, AudienceKey: x.audienceKey.String()})
 }
 
-// withInterruptedHint adds a hint if a code is no longer waiting because its approval was interrupted. The machine's ID
+// withInterruptedApprovalHint adds a hint if a code is no longer waiting because its approval was interrupted. The machine's ID
 // was in the lost response, so fleet cannot finish by itself; the hint gives the command that stores the saved key.
-func withInterruptedHint(p *localstate.Plane, code join.Code, err error) error {
+func withInterruptedApprovalHint(p *localstate.Plane, code join.Code, err error) error {
 	all, _ := p.Admissions().PendingApprovals() // they only improve the hint
 	begun := all[code.LookupPart]
 	if begun.AudienceKey == "" || fault.Of(err).ExitStatus != fault.NotFound {

@@ -23,7 +23,7 @@ func denyCommand(b installenv.Build) *command.Command {
 }
 
 func runDeny(ctx context.Context, e *installenv.Env, c *factory.Call) error {
-	if normalizeRequestCode(c.Arg(0)) != "" {
+	if normalizeImageRequestCode(c.Arg(0)) != "" {
 		return fault.Usagef("cannot deny a machine started from an image: it would request approval again").
 			WithHint("leave it waiting, or run: fleet image retire IMAGE")
 	}

@@ -40,16 +40,16 @@ const (
 // hostList collects the hosts of a file in any format. Its error lists all mistakes, so that a user can correct the
 // file in one go, and comes before any host is changed.
 type hostList struct {
-	baseOptions                    install.Options
-	hosts                          []install.Options
-	sourceDescription              string // where the hosts come from, for errors
-	parseErrors                    []string
-	unusableNames                  []string          // quoted; see nameOptionIfValid
-	positionByHost, positionByName map[string]string // where each host and each name was seen
+	baseOptions                        install.Options
+	hosts                              []install.Options
+	sourceDescription                  string // where the hosts come from, for errors
+	parseErrors                        []string
+	unusableNames                      []string          // quoted; see nameOptionIfValid
+	sourceLineByHost, sourceLineByName map[string]string // where each host and each name was seen
 }
 
 func newHostList(base install.Options) *hostList {
-	return &hostList{baseOptions: base, sourceDescription: "the hosts file", positionByHost: map[string]string{}, positionByName: map[string]string{}}
+	return &hostList{baseOptions: base, sourceDescription: "the hosts file", sourceLineByHost: map[string]string{}, sourceLineByName: map[string]string{}}
 }
 
 // addParseError records a mistake. "where" is a place such as "line 3".
@@ -138,7 +138,7 @@ func (l *hostList) addHost(where, host string, options []string, own sshconfig.F
 
 	if err := checkHost(host); err != nil {
 		l.addParseError(where, err)
-	} else if first := l.positionByHost[hostAndJumpName(o)]; first != "" {
+	} else if first := l.sourceLineByHost[hostAndJumpName(o)]; first != "" {
 		l.addParseError(where, fmt.Errorf("%s is a duplicate of %s", host, first))
 	}
 
@@ -156,12 +156,12 @@ func (l *hostList) addHost(where, host string, options []string, own sshconfig.F
 	if err := checkNameAndLabels(o.MachineName, o.Labels); err != nil {
 		l.addParseError(where, err)
 	}
-	if first := l.positionByName[o.MachineName]; o.MachineName != "" && first != "" {
+	if first := l.sourceLineByName[o.MachineName]; o.MachineName != "" && first != "" {
 		l.addParseError(where, fmt.Errorf("%s already uses the name %s", first, o.MachineName))
 	}
 
-	l.positionByHost[hostAndJumpName(o)] = where
-	l.positionByName[o.MachineName] = where
+	l.sourceLineByHost[hostAndJumpName(o)] = where
+	l.sourceLineByName[o.MachineName] = where
 	l.hosts = append(l.hosts, o)
 }
 

@@ -65,7 +65,7 @@ func readInventory(ctx context.Context, c *command.Call, base install.Options, f
 			WithHint("convert it on a host that has Ansible, and pass the result to fleet: ansible-inventory -i FILE --list >hosts.json")
 	}
 
-	text, err := runAnsible(ctx, c, inventoryExtensionEnv(file), program, "--list", "--inventory="+file)
+	text, err := runAnsible(ctx, c, uppercaseExtensionEnv(file), program, "--list", "--inventory="+file)
 	if err != nil {
 		return nil, fault.Usagef("ansible-inventory cannot read %s: %s", file, err)
 	}
@@ -82,9 +82,9 @@ func readInventory(ctx context.Context, c *command.Call, base install.Options, f
 	return parseInventory(c, base, text, parseAnsibleDefaults(settings))
 }
 
-// inventoryExtensionEnv returns the environment in which Ansible reads a file such as HOSTS.JSON. By default, it accepts these
+// uppercaseExtensionEnv returns the environment in which Ansible reads a file such as HOSTS.JSON. By default, it accepts these
 // extensions only in lower case.
-func inventoryExtensionEnv(file string) []string {
+func uppercaseExtensionEnv(file string) []string {
 	ext := filepath.Ext(file)
 	if lower := strings.ToLower(ext); lower != ext && slices.Contains([]string{".json", ".yaml", ".yml"}, lower) {
 		return []string{"ANSIBLE_INVENTORY_PLUGIN_EXTS=" + ext}

@@ -305,7 +305,7 @@ func (opts *installOptions) installOne(ctx context.Context, e *installenv.Env, c
 		}
 	}
 	if err != nil {
-		return withAdmitHint(err, doc, o.MachineName)
+		return withAdmitHintIfNoSSH(err, doc, o.MachineName)
 	}
 
 	if !c.WantsJSON() && !opts.quiet {
@@ -326,8 +326,8 @@ func (opts *installOptions) installOne(ctx context.Context, e *installenv.Env, c
 	return namesakes.resolveNameClashes(ctx, *doc.Machine, o, c.Notef)
 }
 
-// withAdmitHint points to fleet admit if an install found no SSH server. The name can be empty.
-func withAdmitHint(err error, doc *wire.InstallResult, name string) error {
+// withAdmitHintIfNoSSH points to fleet admit if an install found no SSH server. The name can be empty.
+func withAdmitHintIfNoSSH(err error, doc *wire.InstallResult, name string) error {
 	failedToConnect := len(doc.Steps) == 1 && fault.CodeOf(err) == "unreachable"
 	if !failedToConnect {
 		return err

@@ -117,7 +117,7 @@ func (r multiHostInstall) install(ctx context.Context, at *fanout.MachineCall, o
 	doc, err := in.Install(ctx, o)
 	what := fanout.Outcome{JSONDocument: doc}
 	if err != nil {
-		return what, withAdmitHint(err, doc, o.MachineName)
+		return what, withAdmitHintIfNoSSH(err, doc, o.MachineName)
 	}
 	defer func() { err = cmp.Or(err, checkSurvivesLogout(at.Call.Call, doc)) }()
 
@@ -148,7 +148,7 @@ func (r multiHostInstall) install(ctx context.Context, at *fanout.MachineCall, o
 func (r multiHostInstall) applyNameAndLabels(ctx context.Context, c *factory.Call, m *wire.Machine, o install.Options) (made []wire.FieldChange, _ error) {
 	name, labels := diffNameAndLabels(*m, o)
 	if name != nil {
-		if _, err := planeops.RenameAndRelabel(ctx, c, r.plane, r.client, *m, o.MachineName); err != nil {
+		if _, err := planeops.RenameWithPredecessors(ctx, c, r.plane, r.client, *m, o.MachineName); err != nil {
 			return nil, err
 		}
 		m.Name = o.MachineName

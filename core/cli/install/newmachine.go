@@ -89,7 +89,7 @@ func planNewMachine(ctx context.Context, plane keyring.TouchAdmitter, name strin
 		return newMachine{}, err
 	}
 
-	moved := slices.DeleteFunc(slices.Sorted(maps.Keys(inherited)), isTimingLabel)
+	moved := slices.DeleteFunc(slices.Sorted(maps.Keys(inherited)), isCheckInTimingLabel)
 	maps.Copy(inherited, labels)
 	return newMachine{name, inherited, taken[0].ID, moved, taken[0].Agent}, checkNameAndLabels(name, inherited)
 }
@@ -117,9 +117,9 @@ func findHalfReplaced(ctx context.Context, plane keyring.TouchAdmitter, name str
 	return found
 }
 
-// isTimingLabel reports whether a label controls a machine's check-in interval or allowed silence. A replaced machine keeps
+// isCheckInTimingLabel reports whether a label controls a machine's check-in interval or allowed silence. A replaced machine keeps
 // those labels, because it may still be running.
-func isTimingLabel(key string) bool {
+func isCheckInTimingLabel(key string) bool {
 	return key == naming.CheckInIntervalLabel || key == naming.SilenceLabel
 }
 
@@ -199,9 +199,9 @@ func (n newMachine) admitAndReplace(ctx context.Context, plane keyring.TouchAdmi
 
 	id, err := admit()
 	if err == nil {
-		n.stripReplacedLabels(ctx, plane)
+		n.removeOldMachineLabels(ctx, plane)
 		plane.Call.Notef("the old %s is now named %s; to delete it and its history, run: fleet delete %s", n.name, aside, n.replacedID)
-		n.warnOfLostKeyGrants(plane)
+		n.warnOfKeysLimitedToOld(plane)
 	} else if _, undoErr := planeops.Rename(context.WithoutCancel(ctx), plane.Plane, plane.Client, n.replacedID, n.name); undoErr != nil {
 		plane.Call.Notef("the old machine is now named %s; to undo that, run: fleet rename %s %s", aside, n.replacedID, n.name)
 	}
@@ -209,8 +209,8 @@ func (n newMachine) admitAndReplace(ctx context.Context, plane keyring.TouchAdmi
 	return id, err
 }
 
-// warnOfLostKeyGrants names the keys that --on has limited to the old machine. Their rights do not move to the new one.
-func (n newMachine) warnOfLostKeyGrants(plane keyring.TouchAdmitter) {
+// warnOfKeysLimitedToOld names the keys that --on has limited to the old machine. Their rights do not move to the new one.
+func (n newMachine) warnOfKeysLimitedToOld(plane keyring.TouchAdmitter) {
 	audienceKey, err := plane.Plane.MachineKeys().AudienceKey(n.replacedID)
 	if err != nil || audienceKey.Value == "" || plane.Plane.Team() == nil {
 		return
@@ -232,9 +232,9 @@ func (n newMachine) warnOfLostKeyGrants(plane keyring.TouchAdmitter) {
 	}
 }
 
-// stripReplacedLabels takes the old machine out of selections by label, and out of all releases. The new machine is admitted, so a
+// removeOldMachineLabels takes the old machine out of selections by label, and out of all releases. The new machine is admitted, so a
 // failure is only a warning.
-func (n newMachine) stripReplacedLabels(ctx context.Context, plane keyring.TouchAdmitter) {
+func (n newMachine) removeOldMachineLabels(ctx context.Context, plane keyring.TouchAdmitter) {
 	req := wire.LabelRequest{Set: map[string]string{naming.ReplacedByLabel: n.name}, RemoveKeys: n.movedLabelKeys}
 	changes := []string{naming.ReplacedByLabel + "=" + n.name}
 	for _, key := range n.movedLabelKeys {
@@ -272,7 +272,7 @@ func queueMemberListAndReleases(ctx context.Context, plane keyring.TouchAdmitter
 		catchUp.AddMachine(m.ID)
 	}
 
-	if err := teamcli.QueueSyncForApproved(ctx, factory.CallOf(plane.Call), plane.Plane, machines); err != nil {
+	if err := teamcli.QueueListsForNewMachines(ctx, factory.CallOf(plane.Call), plane.Plane, machines); err != nil {
 		plane.Call.Notef("%s; a machine may have only the member list from its bundle; once it is reachable, run: fleet team sync %s",
 			fault.Of(err).Msg, strings.Join(ids, " "))
 	}

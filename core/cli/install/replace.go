@@ -92,7 +92,7 @@ func (r machineReplacer) resolveNameClashes(ctx context.Context, m wire.Machine,
 		}
 
 		r.recordReleaseVerdicts(ctx)
-		r.catchUp.RecordReinstall(m.ID, old.Machine)
+		r.catchUp.RecordReplacedReleases(m.ID, old.Machine)
 		if o.Host != "" {
 			lostPlugins(old.Agent, artifact.ReportedContents(m.Agent)).warn(notef, m.Name)
 			if err := r.inheritLabels(ctx, m, old.Machine, o.Labels, notef); err != nil {

@@ -49,8 +49,8 @@ func (s *setup) chooseTeamKey(ctx context.Context, account *ssh.Conn, isRerun bo
 	defer chooser.Close()
 
 	named := cmp.Or(s.teamKeyFile, earlier)
-	s.key.source = keyring.NewSource("--key", named)
-	s.key.KeyOption, err = chooser.Resolve(s.key.source, known)
+	s.chosenTeamKey.source = keyring.NewSource("--key", named)
+	s.chosenTeamKey.KeyOption, err = chooser.Resolve(s.chosenTeamKey.source, known)
 	if errors.Is(err, keyring.ErrNoKey) { // the login creates one
 		err = nil
 	}
@@ -63,9 +63,9 @@ func (s *setup) chooseTeamKey(ctx context.Context, account *ssh.Conn, isRerun bo
 		return s.explainKeyError(err, chooser, account.Config)
 	}
 
-	s.key.overridesSavedChoice = s.teamKeyFile != "" && earlier != ""
-	s.key.identityAgentAdvice = identityAgentAdvice(account.Config)
-	s.key.differsFromHostLogin = chooser.HostAcceptedFingerprint() != "" && chooser.HostAcceptedFingerprint() != s.key.Fingerprint
+	s.chosenTeamKey.overridesSavedChoice = s.teamKeyFile != "" && earlier != ""
+	s.chosenTeamKey.identityAgentAdvice = identityAgentAdvice(account.Config)
+	s.chosenTeamKey.differsFromHostLogin = chooser.HostAcceptedFingerprint() != "" && chooser.HostAcceptedFingerprint() != s.chosenTeamKey.Fingerprint
 	return nil
 }
 
@@ -76,7 +76,7 @@ func (s *setup) promptForTeamKey(ctx context.Context, chooser *keyring.FirstKeyC
 	if err != nil {
 		return err
 	}
-	if usualErr == nil && s.key.Fingerprint == "" {
+	if usualErr == nil && s.chosenTeamKey.Fingerprint == "" {
 		options = append(options, keyring.KeyOption{})
 	}
 	if len(options) == 0 {
@@ -106,7 +106,7 @@ func (s *setup) promptForTeamKey(ctx context.Context, chooser *keyring.FirstKeyC
 	}
 
 	picked := options[number-1]
-	s.key = teamKey{KeyOption: picked, source: keyring.NewSource("--key", picked.FlagValue()), pickedAtPrompt: true}
+	s.chosenTeamKey = teamKey{KeyOption: picked, source: keyring.NewSource("--key", picked.FlagValue()), pickedAtPrompt: true}
 	return nil
 }
 
@@ -150,21 +150,21 @@ func identityAgentAdvice(host *sshconfig.Config) string {
 }
 
 func (s *setup) printTeamKey() {
-	s.notef("Your team's only key will be %s.", describeKey(s.key.KeyOption))
-	if s.key.differsFromHostLogin && !s.key.pickedAtPrompt && s.teamKeyFile == "" {
+	s.notef("Your team's only key will be %s.", describeKey(s.chosenTeamKey.KeyOption))
+	if s.chosenTeamKey.differsFromHostLogin && !s.chosenTeamKey.pickedAtPrompt && s.teamKeyFile == "" {
 		s.notef("The host accepted a different key. To choose the team's key, pass --key.")
-		if s.key.identityAgentAdvice != "" {
-			s.notef("Note: %s.", s.key.identityAgentAdvice)
+		if s.chosenTeamKey.identityAgentAdvice != "" {
+			s.notef("Note: %s.", s.chosenTeamKey.identityAgentAdvice)
 		}
 	}
 }
 
 // warnOfTemporaryKey warns before a key that may be gone tomorrow becomes the only key that machines accept.
 func (s *setup) warnOfTemporaryKey() {
-	if s.key.CertExpiry.IsZero() {
+	if s.chosenTeamKey.CertExpiry.IsZero() {
 		return
 	}
 
-	s.call.Notef("fleet: warning: the chosen key has a certificate that expires at %s", printable.LocalTime(s.key.CertExpiry))
+	s.call.Notef("fleet: warning: the chosen key has a certificate that expires at %s", printable.LocalTime(s.chosenTeamKey.CertExpiry))
 	s.call.Notef("If your next certificate comes with a new key, you lose access. Choose a permanent key with --key FILE, or after setup with: fleet team replace-key FILE")
 }

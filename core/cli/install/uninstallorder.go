@@ -28,11 +28,11 @@ func (u uninstall) AsOrder(wire.MachineAgent) (agentmaint.Order, error) {
 	return agentmaint.AgentdOrder("uninstall"), nil
 }
 
-// Finish deletes the records of the machines that their orders have uninstalled. It fails if a record stays
+// FinishAfterOrders deletes the records of the machines that their orders have uninstalled. It fails if a record stays
 // although the order has not failed. A machine removes its agent only after its order has ended, and that can fail.
 // fleet therefore also waits until the agent says that it is being uninstalled, because a deleted machine could not be
 // reached again.
-func (uninstall) Finish(ctx context.Context, o *batch.Client, ordered []batch.Target) error {
+func (uninstall) FinishAfterOrders(ctx context.Context, o *batch.Client, ordered []batch.Target) error {
 	end := time.Now().Add(uninstallTimeout)
 	explainWait := sync.OnceFunc(func() { o.Progress.Notef("waiting up to a minute for the agents to confirm the uninstall") })
 	var left []string

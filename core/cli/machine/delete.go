@@ -78,7 +78,7 @@ func runDelete(ctx context.Context, c *factory.Call) error {
 	}
 
 	if asks {
-		if err := confirmUnlinkedDeletes(ctx, c.Call, machines, rows, links); err != nil {
+		if err := confirmOnlineWithoutLink(ctx, c.Call, machines, rows, links); err != nil {
 			return err
 		}
 	}
@@ -134,9 +134,9 @@ func runDelete(ctx context.Context, c *factory.Call) error {
 	return cmp.Or(unlinkErr, deleteErr)
 }
 
-// confirmUnlinkedDeletes asks before present machines without a link are deleted, because somebody must go to them to
+// confirmOnlineWithoutLink asks before present machines without a link are deleted, because somebody must go to them to
 // bring them back.
-func confirmUnlinkedDeletes(ctx context.Context, c *command.Call, machines []lookup.Machine, rows map[string]wire.Machine, links map[string]localstate.Link) error {
+func confirmOnlineWithoutLink(ctx context.Context, c *command.Call, machines []lookup.Machine, rows map[string]wire.Machine, links map[string]localstate.Link) error {
 	var names []string
 	for _, m := range machines {
 		if _, linked := links[m.ID]; !linked && rows[m.ID].Presence == wire.Present {

@@ -85,7 +85,7 @@ func runLabel(ctx context.Context, c *factory.Call, via reach.Reach, catchUp *re
 	defer catchUp.QueueOrders(ctx, c, via)
 
 	labelErr := selection.RunEach(ctx, c, machines, l.labelOne, nil)
-	offerErr := teamautosave.OfferToSignLabels(ctx, c.Call, plane, l.labelDisputes, !selection.HasYesFlag)
+	offerErr := teamautosave.OfferToSignLabels(ctx, c.Call, plane, l.unsignedLabelDisputes, !selection.HasYesFlag)
 	return cmp.Or(labelErr, offerErr)
 }
 
@@ -107,8 +107,8 @@ type labelRun struct {
 	req     wire.LabelRequest
 	catchUp *releasecmd.CatchUp
 
-	mu            sync.Mutex
-	labelDisputes []team.LabelDispute // the other labels of the machines that get their first signed one
+	mu                    sync.Mutex
+	unsignedLabelDisputes []team.LabelDispute // the other labels of the machines that get their first signed one
 }
 
 // parseLabelRequest parses the arguments K=V and K-.
@@ -154,15 +154,15 @@ func parseLabelRequest(args []string) (wire.LabelRequest, error) {
 	return req, nil
 }
 
-// collectLabelDispute keeps the labels that a machine's first signed label would void.
-func (l *labelRun) collectLabelDispute(one *fanout.MachineCall, atPlane map[string]string) error {
+// collectUnsignedLabels keeps the labels that a machine's first signed label would void.
+func (l *labelRun) collectUnsignedLabels(one *fanout.MachineCall, atPlane map[string]string) error {
 	entry, err := l.plane.TeamEntries().Get(one.ID)
 	if err != nil || !l.plane.Team().Mode().HasChain() || len(entry.LabelsForPlane()) > 0 {
 		return err
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.labelDisputes = append(l.labelDisputes, team.NewLabelDispute(localstate.TeamEntry{ID: one.ID, Name: one.DisplayName(), Labels: l.req.Set}, atPlane))
+	l.unsignedLabelDisputes = append(l.unsignedLabelDisputes, team.NewLabelDispute(localstate.TeamEntry{ID: one.ID, Name: one.DisplayName(), Labels: l.req.Set}, atPlane))
 	return nil
 }
 
@@ -184,7 +184,7 @@ func (l *labelRun) labelOne(ctx context.Context, one *fanout.MachineCall) (fanou
 	if err := l.plane.TeamChangeQueue().QueueLabels(one.ID, l.req); err != nil {
 		return fanout.Outcome{}, err
 	}
-	if err := l.collectLabelDispute(one, m.Labels); err != nil {
+	if err := l.collectUnsignedLabels(one, m.Labels); err != nil {
 		return fanout.Outcome{}, err
 	}
 

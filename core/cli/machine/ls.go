@@ -220,7 +220,7 @@ func parseListFilter(c *command.Call, releases []string) (wire.MachineFilter, fa
 // printMachines prints a machine list page by page, as the pages arrive. The plane sorts by name. For any other order,
 // the machines first pass through a listSorter.
 func printMachines(ctx context.Context, c *command.Call, layout listLayout, source machineSource) error {
-	out := termtable.NewLongList(c, layout.sortedGrid)
+	out := termtable.NewLongList(c, layout.naturallySortedGrid)
 	sorter := &listSorter{key: layout.sortKey, tempDir: c.Getenv("TMPDIR")}
 	defer sorter.close()
 	add := out.Add
@@ -238,7 +238,7 @@ func printMachines(ctx context.Context, c *command.Call, layout listLayout, sour
 		for i := range page.Machines {
 			m := &page.Machines[i]
 			if refused != nil && m.Presence != wire.Present {
-				warnOfGateRefusals(c, refused)
+				warnOfWrongGateTokens(c, refused)
 				refused = nil
 			}
 			if c.JSONLines {
@@ -260,10 +260,10 @@ func printMachines(ctx context.Context, c *command.Call, layout listLayout, sour
 	return out.Finish(err, "no machines")
 }
 
-// warnOfGateRefusals reports how many requests the plane has refused because their gate token was wrong. This
+// warnOfWrongGateTokens reports how many requests the plane has refused because their gate token was wrong. This
 // explains why some running machines may be listed as absent. If all machines are present, those that were refused
 // have already fetched the current token.
-func warnOfGateRefusals(c *command.Call, g *wire.GateRefused) {
+func warnOfWrongGateTokens(c *command.Call, g *wire.GateRefused) {
 	c.Notef("%s refused because of a wrong gate token (counted since %s); machines with a wrong token are listed as absent",
 		phrase.CountWithNoun(int(g.Requests), "request was", "requests were"), g.Since.DisplayLocal())
 }

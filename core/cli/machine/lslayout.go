@@ -80,8 +80,8 @@ func sortByName(machines []wire.Machine) {
 	})
 }
 
-// sortedGrid is grid for a part of a list that is in the plane's order, which has web-10 before web-2.
-func (l listLayout) sortedGrid(machines []wire.Machine) *termtable.Grid {
+// naturallySortedGrid is grid for a part of a list that is in the plane's order, which has web-10 before web-2.
+func (l listLayout) naturallySortedGrid(machines []wire.Machine) *termtable.Grid {
 	if l.sortKey == nil {
 		sortByName(machines)
 	}

@@ -63,13 +63,13 @@ func (n *namedMachines) all(ctx context.Context) (list wire.Machines, err error)
 	names := n.args.NamesOrPrefixes
 	unique, _ := n.client.ResolveMachines(ctx, names[min(1, len(names)):])
 	for i, name := range names {
-		if m, ok := unique[name]; ok && i > 0 && isAcceptableMatch(ctx, name, m) {
+		if m, ok := unique[name]; ok && i > 0 && isExactOrPrefixAllowed(ctx, name, m) {
 			list.Machines = append(list.Machines, m)
 			continue
 		}
 
 		found, err := n.client.Machines(ctx, wire.MachineFilter{MatchNameOrID: name})
-		if len(found.Machines) > 0 && !isAcceptableMatch(ctx, name, found.Machines[0]) {
+		if len(found.Machines) > 0 && !isExactOrPrefixAllowed(ctx, name, found.Machines[0]) {
 			found = wire.Machines{}
 		}
 
@@ -98,8 +98,8 @@ func (n *namedMachines) all(ctx context.Context) (list wire.Machines, err error)
 	return list, nil
 }
 
-// isAcceptableMatch reports whether a machine that the plane has found for an argument counts. A prefix does not in strict mode.
-func isAcceptableMatch(ctx context.Context, word string, m wire.Machine) bool {
+// isExactOrPrefixAllowed reports whether a machine that the plane has found for an argument counts. A prefix does not in strict mode.
+func isExactOrPrefixAllowed(ctx context.Context, word string, m wire.Machine) bool {
 	return !lookup.RequiresExactMatch(ctx) || word == m.Name || word == m.ID
 }
 

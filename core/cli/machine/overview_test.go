@@ -27,7 +27,7 @@ func TestGreetingFitsOneScreenAndCutsNoWarning(t *testing.T) {
 }
 
 func TestStepOfAnotherPersonNamesThatPerson(t *testing.T) {
-	lines := describeItem(advice.Item{Problem: "1 behind: box", Steps: []remedy.Step{{Command: "fleet release sync", WhoToAsk: "dana"}}})
+	lines := indentedItemLines(advice.Item{Problem: "1 behind: box", Steps: []remedy.Step{{Command: "fleet release sync", WhoToAsk: "dana"}}})
 	if len(lines) != 2 || !strings.HasSuffix(lines[1], "dana: fleet release sync") {
 		t.Errorf(`describeItem: got %v, want 2 lines and lines[1] ending in "dana: fleet release sync"`, lines)
 	}

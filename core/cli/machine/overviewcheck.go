@@ -32,7 +32,7 @@ type nagiosResult struct {
 }
 
 func runNagiosCheck(ctx context.Context, c *factory.Call) error {
-	result, err := checkFleet(ctx, c)
+	result, err := evaluateNagiosCheck(ctx, c)
 	if err != nil {
 		result = nagiosResult{exitCode: checkUnknown, summary: err.Error()}
 		if fault.Of(err).ExitStatus == fault.Unreachable {
@@ -51,7 +51,7 @@ func runNagiosCheck(ctx context.Context, c *factory.Call) error {
 	return &command.SilentExit{Status: result.exitCode}
 }
 
-func checkFleet(ctx context.Context, c *factory.Call) (nagiosResult, error) {
+func evaluateNagiosCheck(ctx context.Context, c *factory.Call) (nagiosResult, error) {
 	if c.WantsJSON() { // the exit code of a usage error would mean CRITICAL
 		return nagiosResult{}, errors.New("--check prints text, so it does not work with --json")
 	}

@@ -59,7 +59,7 @@ func runRename(ctx context.Context, c *factory.Call, via reach.Reach, opts renam
 		return err
 	}
 	former := m.Name
-	m, err = planeops.RenameAndRelabel(ctx, c, plane, client, m, opts.newName)
+	m, err = planeops.RenameWithPredecessors(ctx, c, plane, client, m, opts.newName)
 	if err != nil {
 		return err
 	}

@@ -24,15 +24,15 @@ type RunForClient func(ctx context.Context, client reach.MuxClient, p sshconfig.
 
 // commandRunner runs command lines on behalf of the "fleet" launcher, using this process's connections.
 type commandRunner struct {
-	runForClient   RunForClient
-	socketPath     string   // path of the socket on which this process listens
-	outputSettings []string // this process's output-related settings; see outputSettings()
-	planeConns     planeclient.TransportPool
+	runForClient       RunForClient
+	socketPath         string   // path of the socket on which this process listens
+	outputAffectingEnv []string // this process's output-related settings; see outputAffectingEnv()
+	planeConns         planeclient.TransportPool
 }
 
 func (r *commandRunner) run(ctx context.Context, c *server.Call) int {
 	self, err := os.Executable()
-	if err != nil || clipath.MuxSocket(c.Getenv, filepath.Dir(r.socketPath), self) != r.socketPath || !slices.Equal(outputSettings(c.Environ), r.outputSettings) {
+	if err != nil || clipath.MuxSocket(c.Getenv, filepath.Dir(r.socketPath), self) != r.socketPath || !slices.Equal(outputAffectingEnv(c.Environ), r.outputAffectingEnv) {
 		return 0 // the command has not begun, so the client runs it itself and ignores this exit code
 	}
 	std := command.IO{Stdin: c.Input(), Stdout: c.Writer(frontend.Stdout), Stderr: c.Writer(frontend.Notice), Getenv: c.Getenv, NotifySignals: c.Notify, Dir: c.WorkDir}
@@ -41,10 +41,10 @@ func (r *commandRunner) run(ctx context.Context, c *server.Call) int {
 	return r.runForClient(r.planeConns.NewContext(ctx), c, sshconfig.UserEnv{Environ: c.Environ, Dir: c.WorkDir}, c.Args, std)
 }
 
-// outputSettings returns the process-wide settings that can affect a command's output: the environment variables that
+// outputAffectingEnv returns the process-wide settings that can affect a command's output: the environment variables that
 // libraries read directly, and the modification time of /etc/localtime. The mux runs a command for a client
 // only if these settings are the same for both processes.
-func outputSettings(environ []string) (out []string) {
+func outputAffectingEnv(environ []string) (out []string) {
 	for _, kv := range environ {
 		name, _, _ := strings.Cut(kv, "=")
 		switch {

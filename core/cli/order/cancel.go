@@ -73,7 +73,7 @@ func runCancel(ctx context.Context, c *factory.Call, via reach.Reach, opts *canc
 		return err
 	}
 	found.TreatAsBatch = opts.asBatch
-	defer freeCancelledFiles(ctx, o.Batches, found)
+	defer freeCancelledUploads(ctx, o.Batches, found)
 	if found.IsSingleOrder() && !opts.stopRunning {
 		if b := found.Batch; b != nil && b.Counts.All == 1 && b.EndedAt != nil && markVersionNotGood(ctx, c.Call, o.Batches, b, false) {
 			return printCancellation(c.Call, batch.NewCancellation(found, found), o.Finder)
@@ -108,7 +108,7 @@ func runCancel(ctx context.Context, c *factory.Call, via reach.Reach, opts *canc
 	return cancellation.CheckAllEnded(opts.stopRunning)
 }
 
-func freeCancelledFiles(ctx context.Context, client *batch.Client, found *batch.FoundOrders) {
+func freeCancelledUploads(ctx context.Context, client *batch.Client, found *batch.FoundOrders) {
 	freed, err := client.FreeCancelledUploads(ctx, found)
 	if err != nil {
 		client.Progress.Notef("fleet: the batch's files remain in the depot for now: %s", err)

@@ -12,8 +12,8 @@ import (
 
 // A retry runs the scripts that were signed. These hints are for the person who has changed a script instead.
 
-// printRerunForRemaining prints the typed fleet run again, for the machines that are left.
-func printRerunForRemaining(c *command.Call, selection *fanout.Selection, report *fanout.Reporter, batch string) {
+// printChangedScriptRerun prints the typed fleet run again, for the machines that are left.
+func printChangedScriptRerun(c *command.Call, selection *fanout.Selection, report *fanout.Reporter, batch string) {
 	isScript := func(f command.TypedFlag) bool { return slices.Contains([]string{"script", "verify", "undo"}, f.Name) }
 	left := unfinishedMachinesIfFailed(c, report)
 	if len(left) == 0 || !slices.ContainsFunc(c.TypedFlags(), isScript) {
@@ -21,7 +21,7 @@ func printRerunForRemaining(c *command.Call, selection *fanout.Selection, report
 	}
 
 	changes := []command.RerunChange{command.WithFlagValue("id", wire.NextCorrectionID(batch))}
-	if cancel := cancelCommandPrefix(report, batch); cancel != "" {
+	if cancel := cancelPrefixIfWaiting(report, batch); cancel != "" {
 		changes = append(changes, command.WithShellPrefix(strings.TrimSpace(cancel)))
 	}
 	line := selection.RerunCommandFor(c, left, changes...)
@@ -41,11 +41,11 @@ func printGenericRerunHint(c *command.Call, report *fanout.Reporter, batch strin
 	}
 	id := batch[strings.LastIndex(batch, ":")+1:] // without the submitter
 	start := command.Quote("fleet", "run", strings.Join(nameset.FoldIntoRanges(left), ","), "--id", wire.NextCorrectionID(id))
-	c.Notef("if you change the command or a script, run this with all the other original flags and arguments: %s%s", cancelCommandPrefix(report, batch), start)
+	c.Notef("if you change the command or a script, run this with all the other original flags and arguments: %s%s", cancelPrefixIfWaiting(report, batch), start)
 }
 
-// cancelCommandPrefix keeps the old script from the machines that still wait.
-func cancelCommandPrefix(report *fanout.Reporter, batch string) string {
+// cancelPrefixIfWaiting keeps the old script from the machines that still wait.
+func cancelPrefixIfWaiting(report *fanout.Reporter, batch string) string {
 	if len(report.Unsuccessful().WaitingWithReasons) == 0 {
 		return ""
 	}

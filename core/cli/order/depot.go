@@ -30,9 +30,9 @@ func (r outputReader) newOutputSource(finder *batch.Finder) follow.SSHOrDepotOut
 	return follow.SSHOrDepotOutput{Plane: finder.Verified, Links: links, Depot: links.Depot}
 }
 
-// tryPrintWithDepot prints the output of one order over SSH or from the depot. It reports whether it handled the order.
+// tryPrintViaSSHOrDepot prints the output of one order over SSH or from the depot. It reports whether it handled the order.
 // If not, it has printed no output, and the caller tries SSH with the full timeout.
-func (r outputReader) tryPrintWithDepot(ctx context.Context, c *factory.Call, finder *batch.Finder, o wire.OrderRecord) (handled bool, err error) {
+func (r outputReader) tryPrintViaSSHOrDepot(ctx context.Context, c *factory.Call, finder *batch.Finder, o wire.OrderRecord) (handled bool, err error) {
 	if r.depot == nil {
 		return false, nil
 	}
@@ -57,7 +57,7 @@ func (r outputReader) tryPrintWithDepot(ctx context.Context, c *factory.Call, fi
 	one.RawOut = writeDetector{one.RawOut, &printed}
 	one.RawErr = writeDetector{one.RawErr, &printed}
 
-	err = r.addOutputHint(outputs.Print(ctx, one, o.ID), one, o.ID)
+	err = r.explainOutputError(outputs.Print(ctx, one, o.ID), one, o.ID)
 	if err == nil && one.LostOutputBytes > 0 && !one.StdoutComplete && outputGapIsError(c.Call) {
 		return true, incompleteOutputError()
 	}
@@ -83,8 +83,8 @@ func (n writeDetector) Write(p []byte) (int, error) {
 	return n.Writer.Write(p)
 }
 
-// addOutputHint adds to an error what the person can do to get the output.
-func (r outputReader) addOutputHint(err error, one *fanout.MachineCall, order string) error {
+// explainOutputError adds to an error what the person can do to get the output.
+func (r outputReader) explainOutputError(err error, one *fanout.MachineCall, order string) error {
 	switch f := fault.Of(err); {
 	case err == nil:
 		return nil

@@ -11,7 +11,7 @@ import (
 
 func TestOutputNamesTheMissingAddress(t *testing.T) {
 	noLink := fault.New(fault.NotFound, "no_destination", "no SSH destination is known")
-	err := outputReader{depot: new(localstate.Depot)}.addOutputHint(noLink, new(fanout.MachineCall), "o_1")
+	err := outputReader{depot: new(localstate.Depot)}.explainOutputError(noLink, new(fanout.MachineCall), "o_1")
 	if hint := fault.Of(err).Hint; !strings.Contains(hint, "host audience") {
 		t.Errorf("the hint does not say how to get the address: %q", hint)
 	}

@@ -41,7 +41,7 @@ func (opts *runOptions) offerToFollowDuplicate(ctx context.Context, c *factory.C
 		defer printSaveFetchedHint(ctx, c.Call, client, duplicate.BatchName)
 	}
 
-	if opts.detach || (opts.submitOnly && !opts.wait) {
+	if opts.detach || (opts.isSubmitCommand && !opts.wait) {
 		_, err := c.Stdout.Println(duplicate.BatchName)
 		return false, err
 	}

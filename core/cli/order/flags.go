@@ -31,7 +31,7 @@ type orderOptions struct {
 	envAndInput             envAndInputOptions
 	commandTimeout          time.Duration
 	timeoutSet              bool
-	window                  orderspec.TimingFlags
+	timing                  orderspec.TimingFlags
 	pacing                  batchcmd.PacingOptions
 	phases                  phaseOptions
 	signKeyFile             string
@@ -59,7 +59,7 @@ func (o *orderOptions) flags(timeout time.Duration, timeoutUsage string) command
 		}.With(o.perMachineFiles.flags()...).InHelpSection("files"),
 		o.phases.flags().InHelpSection("verification"),
 		o.pacing.Flags().InHelpSection("pacing"),
-		batchcmd.WindowFlags(&o.window).With(
+		batchcmd.SchedulingFlags(&o.timing).With(
 			command.String(&o.replacesKey, "replaces", "", "cancel waiting orders that were submitted with the same --replaces `KEY`").TrackSet(&o.replacesSet),
 			command.Bool(&o.alone, "alone", "run only when nothing else is running on the machine"),
 			command.Bool(&o.repair, "repair", "start even while hung or --alone orders are running, or disk or memory is low"),
@@ -111,9 +111,9 @@ func (o *orderOptions) buildJob(c *command.Call, now time.Time) (batch.Job, erro
 		TimeoutS:  ceilSeconds(o.commandTimeout),
 	}}
 
-	job.ExpiryChosen = o.window.ExpiresSet
-	job.WindowChosen = o.window.DailyWindowSet
-	err := o.window.ParseInto(&job.Work, now)
+	job.ExpiryChosen = o.timing.ExpiresSet
+	job.WindowChosen = o.timing.DailyWindowSet
+	err := o.timing.ParseInto(&job.Work, now)
 	if err != nil {
 		return job, err
 	}
@@ -181,7 +181,7 @@ func (o *orderOptions) firstFlagNeedingBatches() string {
 		return "--file and --fetch"
 	case o.repair:
 		return "--repair"
-	case o.window.NotBeforeSet:
+	case o.timing.NotBeforeSet:
 		return "--not-before"
 	case o.pacing.HasLimits():
 		return "--canary, --parallel and --max-failed"

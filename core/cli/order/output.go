@@ -88,7 +88,7 @@ func (r outputReader) run(ctx context.Context, c *factory.Call, to string) error
 		return noOutputError(o)
 	}
 
-	if handled, err := r.tryPrintWithDepot(ctx, c, finder, o); handled {
+	if handled, err := r.tryPrintViaSSHOrDepot(ctx, c, finder, o); handled {
 		return err
 	}
 
@@ -129,13 +129,13 @@ func (r outputReader) printMachineOrder(ctx context.Context, c *factory.Call, re
 
 	switch {
 	case planeErr == nil:
-		if handled, err := r.tryPrintWithDepot(ctx, c, finder, o); handled {
+		if handled, err := r.tryPrintViaSSHOrDepot(ctx, c, finder, o); handled {
 			return err
 		}
 	case m.Link == nil && r.depot != nil:
 		return planeErr // fleet finds output in the depot only with the plane's record
 	default:
-		o.ID = latestSubmittedOrderID(c, ref)
+		o.ID = latestLocalOrderOfBatch(c, ref)
 	}
 
 	err = r.printOverSSH(ctx, c, m, o)
@@ -155,9 +155,9 @@ func findOrderWithTimeout(ctx context.Context, finder *batch.Finder, ref batch.O
 	return finder.FindOnMachine(ctx, ref)
 }
 
-// latestSubmittedOrderID returns the ID of the last order that this computer has submitted to a machine in a batch. Without
+// latestLocalOrderOfBatch returns the ID of the last order that this computer has submitted to a machine in a batch. Without
 // such an order, it returns the ID in the reference.
-func latestSubmittedOrderID(c *factory.Call, ref batch.OrderRef) string {
+func latestLocalOrderOfBatch(c *factory.Call, ref batch.OrderRef) string {
 	id := ref.ID
 	p, err := c.Factory.Plane()
 	if err != nil {
@@ -176,7 +176,7 @@ func (r outputReader) printOverSSH(ctx context.Context, c *factory.Call, m looku
 	one := fanout.NewMachineCall(c, m)
 	agent, err := r.via.OpenAgentFor(ctx, one)
 	if err != nil {
-		return r.addOutputHint(err, one, id)
+		return r.explainOutputError(err, one, id)
 	}
 	defer agent.Close()
 	session, err := follow.FindOrderSession(ctx, agent, id)
@@ -186,7 +186,7 @@ func (r outputReader) printOverSSH(ctx context.Context, c *factory.Call, m looku
 		session, err = follow.FindOrderSession(ctx, agent, id)
 	}
 	if err != nil {
-		return r.addOutputHint(err, one, id)
+		return r.explainOutputError(err, one, id)
 	}
 
 	whole := outputGapIsError(c.Call)
@@ -247,7 +247,7 @@ func (r outputReader) printForBatch(ctx context.Context, c *factory.Call, finder
 	printOne := func(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
 		err := outputs.Print(ctx, one, ids[one.ID])
 		outcome := fanout.Outcome{AlreadyPrinted: true, OutputMissing: follow.WithLostBytes(nil, one.LostOutputBytes)}
-		return outcome, r.addOutputHint(err, one, ids[one.ID])
+		return outcome, r.explainOutputError(err, one, ids[one.ID])
 	}
 
 	selection := fanout.CommandSpec{StreamsOutput: true, OutputIsFinite: true, SummaryPrefix: "reading the output"}.NewListSelection()

@@ -16,7 +16,7 @@ import (
 var orderSubmitSpec = fanout.CommandSpec{DryRunVerb: "submit the order", NeedsMatchIfStrict: true, StartsAllAtOnce: true, PacedByPlane: true}
 
 func submitCommand(via reach.Reach) *command.Command {
-	opts := &runOptions{submitOnly: true}
+	opts := &runOptions{isSubmitCommand: true}
 	return &command.Command{
 		Name:      "submit",
 		HelpGroup: command.AdvancedGroup,
@@ -83,10 +83,10 @@ func (opts *runOptions) withExecFailureExit(err error) error {
 	return f
 }
 
-// checkSubmitOnlyFlags rejects what only fleet order submit does not allow. "many" says that a selector chooses the machines.
-func (opts *runOptions) checkSubmitOnlyFlags(many bool) error {
+// checkSubmitCommandFlags rejects what only fleet order submit does not allow. "many" says that a selector chooses the machines.
+func (opts *runOptions) checkSubmitCommandFlags(many bool) error {
 	switch {
-	case !opts.submitOnly:
+	case !opts.isSubmitCommand:
 	case opts.timeoutSet && opts.commandTimeout == 0:
 		return fault.Usagef("--timeout must be at least 1s")
 	case !many && opts.pacing.MaxFailedGiven:

@@ -26,9 +26,9 @@ type submissionResults struct {
 	manyMachines     bool
 
 	// The following fields are set only with --wait.
-	finalRecordByMachine map[string]chan wire.OrderRecord // gets the last record, or is closed if fleet stops waiting
-	followErr            error                            // why fleet has stopped waiting; set before the channels are closed
-	anyOrderNotBegun     atomic.Bool
+	finalRecordByMachine   map[string]chan wire.OrderRecord // gets the last record, or is closed if fleet stops waiting
+	followErr              error                            // why fleet has stopped waiting; set before the channels are closed
+	anyCancelledByFailures atomic.Bool
 }
 
 // submitAndPrintResults submits a batch, and prints one result for each machine. With --wait, a result is the end of the order.
@@ -65,7 +65,7 @@ func (opts *runOptions) submitAndPrintResults(ctx context.Context, c *factory.Ca
 		return batch.InterruptedWaitError("batch", cmp.Or(orders[0].Batch, orders[0].ID))
 	case err != nil && s.manyMachines && ctx.Err() != nil:
 		return ctx.Err()
-	case err == nil && s.anyOrderNotBegun.Load(): // the failures are on machines of another submission to the batch
+	case err == nil && s.anyCancelledByFailures.Load(): // the failures are on machines of another submission to the batch
 		return &command.SilentExit{Status: fault.Partial}
 	}
 
@@ -146,7 +146,7 @@ func (s *submissionResults) awaitExit(ctx context.Context, o *wire.OrderRecord) 
 
 	*o = last
 	if err := batch.BatchFailedCancelError(last); err != nil && s.manyMachines {
-		s.anyOrderNotBegun.Store(true)
+		s.anyCancelledByFailures.Store(true)
 		return 0, err
 	}
 

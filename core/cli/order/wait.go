@@ -51,7 +51,7 @@ func (opts *waitOptions) run(ctx context.Context, c *factory.Call) error {
 		return err
 	}
 	if len(found.Orders) > 0 && found.Orders[0].Batch != "" {
-		defer tryFreeDepotFiles(ctx, c, finder, found.Orders[0].Batch)
+		defer tryFreeFinishedUploads(ctx, c, finder, found.Orders[0].Batch)
 	}
 
 	found.TreatAsBatch = opts.asBatch
@@ -126,9 +126,9 @@ func (opts *waitOptions) waitForOrder(ctx context.Context, c *command.Call, find
 	return err
 }
 
-// tryFreeDepotFiles frees the files of a batch in the built-in depot, if no order needs them. It does not open a bucket, which may
+// tryFreeFinishedUploads frees the files of a batch in the built-in depot, if no order needs them. It does not open a bucket, which may
 // need credentials.
-func tryFreeDepotFiles(ctx context.Context, c *factory.Call, finder *batch.Finder, id string) {
+func tryFreeFinishedUploads(ctx context.Context, c *factory.Call, finder *batch.Finder, id string) {
 	chosen, err := c.Factory.DepotLocation()
 	if err != nil || chosen == nil || chosen.Bucket != "" {
 		return

@@ -53,8 +53,8 @@ func createSSHKey(c *command.Call) (ssh.Signer, func(), error) {
 	return keyring.OpenLoginKey(c, "--key", file, nil)
 }
 
-// withSetupHint adds a hint to an error from logging in with the invitation from planed setup. "invited" can be nil.
-func (opts *LoginOptions) withSetupHint(err error, invited *invitation.Servers) error {
+// explainSetupInviteError adds a hint to an error from logging in with the invitation from planed setup. "invited" can be nil.
+func (opts *LoginOptions) explainSetupInviteError(err error, invited *invitation.Servers) error {
 	if invited == nil {
 		return err
 	}
@@ -121,7 +121,7 @@ func (opts *LoginOptions) useInvitedDepot(ctx context.Context, c *factory.Call, 
 	chosen, err := depotcli.SetUpFromInvitation(ctx, c, p, invited)
 	switch {
 	case err != nil:
-		return fmt.Errorf("you are logged in, but have no depot yet: %w", opts.withSetupHint(err, invited))
+		return fmt.Errorf("you are logged in, but have no depot yet: %w", opts.explainSetupInviteError(err, invited))
 	case c.WantsJSON():
 	case !chosen:
 		c.Notef("your team still uses its current depot; to switch, run: %s", command.Quote("fleet", "depot", "use", invited.DepotURL, "--pin", invited.DepotPin))

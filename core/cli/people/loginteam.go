@@ -121,9 +121,9 @@ func (opts *LoginOptions) joinTeam(ctx context.Context, c *factory.Call, url str
 	return nil
 }
 
-// hasBegunKeyReplacement reports whether an earlier, interrupted login already redeemed this fleet team replace-key
+// hasRedeemedKeyReplacement reports whether an earlier, interrupted login already redeemed this fleet team replace-key
 // invitation, so that only removing the old key remains.
-func hasBegunKeyReplacement(c *factory.Call, invite invitation.Invitation) bool {
+func hasRedeemedKeyReplacement(c *factory.Call, invite invitation.Invitation) bool {
 	if invite.ReplacedFingerprint == "" || invite.TeamDirectory == nil {
 		return false
 	}

@@ -88,7 +88,7 @@ func runPersonUnlock(ctx context.Context, c *factory.Call, opts personUnlockOpti
 		return err
 	}
 	if !c.WantsJSON() {
-		showRemainingKeys(c.Call, opts.name, before, change.RemovedKeys)
+		printKeysAfterUnlock(c.Call, opts.name, before, change.RemovedKeys)
 	}
 	return nil
 }
@@ -116,9 +116,9 @@ func personExists(ctx context.Context, p *planeclient.Client, name string) bool 
 // warns about such keys, because an attacker may have added them.
 const suspiciousKeyWindow = 24 * time.Hour
 
-// showRemainingKeys lists a user's remaining SSH keys after their account is unlocked. It also prints a removal
+// printKeysAfterUnlock lists a user's remaining SSH keys after their account is unlocked. It also prints a removal
 // command for each key that was added shortly before the account was locked.
-func showRemainingKeys(c *command.Call, name string, p wire.Person, removed []string) {
+func printKeysAfterUnlock(c *command.Call, name string, p wire.Person, removed []string) {
 	left := slices.DeleteFunc(slices.Clone(p.Keys), func(k wire.PersonKey) bool { return slices.Contains(removed, k.Fingerprint) })
 	if len(left) == 0 {
 		c.Notef("%s has no keys left; invite them again: fleet person add %s --out %s", name, name, team.UnusedInviteFileName(name))

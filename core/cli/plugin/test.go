@@ -99,7 +99,7 @@ func testLocally(ctx context.Context, e *installenv.Env, path string, options ma
 		return plugin.TestDoc{}, err
 	}
 	facts.Phase, facts.DataDir = sdk.PhaseUnconfirmed, facts.Home
-	return e.PluginCatalog.RunConformanceTests(ctx, path, plugin.TestHost{Host: &localhost.Host{HostFacts: facts}, StartJumpHosts: startTestJumpHosts, ProxyCommand: relayProxyCommand, TransportOptions: options})
+	return e.PluginCatalog.RunConformanceTests(ctx, path, plugin.TestHost{Host: &localhost.Host{HostFacts: facts}, StartJumpHosts: startTestJumpHosts, ProxyCommand: tcpRelayProxyCommand, TransportOptions: options})
 }
 
 // testOverSSH tests a plugin on a machine over SSH.
@@ -129,7 +129,7 @@ func testOverSSH(ctx context.Context, e *installenv.Env, path string, o install.
 	defer t.Close()
 
 	return e.PluginCatalog.RunConformanceTests(ctx, path, plugin.TestHost{
-		Name: o.Host, Host: t.Host(), StartJumpHosts: startTestJumpHosts, ProxyCommand: relayProxyCommand, TransportOptions: options,
+		Name: o.Host, Host: t.Host(), StartJumpHosts: startTestJumpHosts, ProxyCommand: tcpRelayProxyCommand, TransportOptions: options,
 		PrepareTestService: func(ctx context.Context, m *plugin.ServiceManagerProcess) (env conformance.ServiceEnv, err error) {
 			if err := t.ChooseScopeFor(ctx, m); err != nil {
 				return env, err
@@ -163,8 +163,8 @@ func startTestJumpHosts() (plugin.JumpHosts, error) {
 	return h, nil
 }
 
-// relayProxyCommand returns an SSH ProxyCommand that connects to the host and port through this program.
-func relayProxyCommand(host string, port int) string {
+// tcpRelayProxyCommand returns an SSH ProxyCommand that connects to the host and port through this program.
+func tcpRelayProxyCommand(host string, port int) string {
 	self, err := os.Executable()
 	if err != nil {
 		self = "fleet-host"

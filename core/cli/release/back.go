@@ -19,7 +19,7 @@ import (
 type backOptions struct {
 	releaseName, signKeyFile string
 	toVersion                string
-	window                   orderspec.TimingFlags
+	timing                   orderspec.TimingFlags
 	selectOptions
 	planOptions
 }
@@ -58,11 +58,11 @@ fleet follows the orders like fleet run, with the same output and exit codes.`,
 		Positional: []*string{&opts.releaseName},
 		Flags: command.JSONFlags(true).With(opts.flags()...).With(opts.planFlags()...).With(
 			command.String(&opts.toVersion, "to", "", "install this good `VERSION` on the selected machines, for example after a hotfix"),
-			windowFlag(&opts.window),
+			windowFlag(&opts.timing),
 			keyring.SignKeyFlag(&opts.signKeyFile),
 		),
 		Run: factory.AdaptRun(func(ctx context.Context, c *factory.Call) error {
-			if err := cmp.Or(fanout.CheckGroupFlag(c.Call, opts.GroupOutput), checkWindow(opts.window)); err != nil {
+			if err := cmp.Or(fanout.CheckGroupFlag(c.Call, opts.GroupOutput), checkWindow(opts.timing)); err != nil {
 				return err
 			}
 			return withReleases(ctx, c, via, opts.signKeyFile, c.Args[:1], func(o loadedReleases) error { return runRollback(ctx, c.Call, o, opts) })
@@ -92,8 +92,8 @@ func runRollback(ctx context.Context, c *command.Call, o loadedReleases, opts *b
 	}
 
 	o.client.Batches.DryRun = opts.dryRun
-	if pending := planner.PlanRollbackResend(r, typed, opts.toVersion); pending != nil && opts.window.DailyWindowSet {
-		plan, err := o.snapshot.PlanRollbackInNewWindow(ctx, r, pending, opts.window)
+	if pending := planner.PlanRollbackResend(r, typed, opts.toVersion); pending != nil && opts.timing.DailyWindowSet {
+		plan, err := o.snapshot.PlanRollbackInNewWindow(ctx, r, pending, opts.timing)
 		if err != nil {
 			return err
 		}
@@ -106,7 +106,7 @@ func runRollback(ctx context.Context, c *command.Call, o loadedReleases, opts *b
 		return err
 	}
 
-	plan, err := o.snapshot.PlanRollback(ctx, r, rollback, opts.window)
+	plan, err := o.snapshot.PlanRollback(ctx, r, rollback, opts.timing)
 	if err != nil {
 		return err
 	}

@@ -61,7 +61,7 @@ func runGet(ctx context.Context, c *command.Call, snapshot *release.Snapshot, r 
 		return err
 	}
 	if c.WantsJSON() {
-		return c.PrintJSON(newChangeDoc(mark))
+		return c.PrintJSON(newAffectedVersionDoc(mark))
 	}
 
 	_, err = c.Stdout.Printf("wrote %s to %s\n", mark, opts.outputDir)

@@ -10,6 +10,6 @@ func TestDocuments(t *testing.T) {
 	golden.Documents(t, map[string]any{
 		"releases": listDoc{Schema: schemaReleases},
 		"sync":     syncDoc{Schema: schemaSync},
-		"release":  changeDoc{Schema: schemaChange},
+		"release":  affectedVersionDoc{Schema: schemaChange},
 	})
 }

@@ -60,7 +60,7 @@ func runKeepHeldVersions(ctx context.Context, c *command.Call, snapshot *release
 		}
 
 		steps, err := snapshot.AcceptHeldOrUndecided(ctx, r)
-		releasecmd.PrintSyncResults(c, steps, releasecmd.SyncPrintOptions{ShowWithheldSecrets: true})
+		releasecmd.PrintSyncResults(c, steps, releasecmd.SyncPrintOptions{ListWithheldMachines: true})
 		if err != nil {
 			return err
 		}
@@ -72,7 +72,7 @@ func runKeepHeldVersions(ctx context.Context, c *command.Call, snapshot *release
 	}
 
 	if c.WantsJSON() {
-		return c.PrintJSON(newChangeDoc(r.LatestMark()))
+		return c.PrintJSON(newAffectedVersionDoc(r.LatestMark()))
 	}
 
 	_, err = c.Stdout.Printf("%s\n", result)

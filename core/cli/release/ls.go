@@ -54,7 +54,7 @@ each machine reported.`,
 		MaxArgs: -1,
 		Flags:   command.ListFlags(),
 		Run: factory.AdaptRun(func(ctx context.Context, c *factory.Call) error {
-			err := releasecmd.WithRetryingClient(c, via, "", func(client *batchcmd.Client) error {
+			err := releasecmd.WithTeamChangeRetry(c, via, "", func(client *batchcmd.Client) error {
 				snapshot, err := release.OpenForListing(ctx, client.Batches, c.Args...)
 				if err != nil {
 					return err

@@ -53,7 +53,7 @@ func (opts *planOptions) showAndApply(ctx context.Context, c *command.Call, o lo
 
 func printDryRun(c *command.Call, plan *release.Plan, head planSummary) error {
 	if c.WantsJSON() {
-		return c.PrintJSON(changeDoc{Schema: schemaChange, ReleaseMark: head.version, DryRun: true, Plan: plan.GroupOutcomesByEffect()})
+		return c.PrintJSON(affectedVersionDoc{Schema: schemaChange, ReleaseMark: head.version, DryRun: true, Plan: plan.GroupOutcomesByEffect()})
 	}
 	_, err := c.Stdout.Printf("%s\n", head.dryRunText)
 	return err

@@ -23,7 +23,7 @@ type promoteOptions struct {
 	nameAndVersion, signKeyFile string
 	sendEachToUnconfirmed       bool
 	pacing                      batchcmd.PacingOptions
-	window                      orderspec.TimingFlags
+	timing                      orderspec.TimingFlags
 	selectOptions
 	planOptions
 }
@@ -51,7 +51,7 @@ with the same output and exit codes.`,
 		MaxArgs:    -1,
 		Positional: []*string{&opts.nameAndVersion},
 		Flags: slices.Concat(command.JSONFlags(true), opts.flags(), opts.pacing.Flags().InHelpSection("pacing"),
-			batchcmd.WindowFlags(&opts.window).InHelpSection("scheduling"), opts.planFlags()).With(
+			batchcmd.SchedulingFlags(&opts.timing).InHelpSection("scheduling"), opts.planFlags()).With(
 			batchcmd.WithEachFlag(&opts.sendEachToUnconfirmed),
 			keyring.SignKeyFlag(&opts.signKeyFile),
 		),
@@ -88,7 +88,7 @@ func runPromote(ctx context.Context, c *command.Call, o loadedReleases, r *histo
 	}
 
 	o.client.Batches.DryRun = opts.dryRun
-	plan, err := o.snapshot.PlanPromote(ctx, r, promotion, planner.PromoteOptions{Pacing: opts.pacing.ForBatchSize, Timing: &opts.window, SendEachToUnjoined: opts.sendEachToUnconfirmed})
+	plan, err := o.snapshot.PlanPromote(ctx, r, promotion, planner.PromoteOptions{Pacing: opts.pacing.ForBatchSize, Timing: &opts.timing, SendEachToUnjoined: opts.sendEachToUnconfirmed})
 	if err != nil {
 		return err
 	}

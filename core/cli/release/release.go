@@ -64,7 +64,7 @@ type loadedReleases struct {
 
 // withReleases reads the releases with these names, or all, and calls use().
 func withReleases(ctx context.Context, c *factory.Call, via reach.Reach, signKey string, names []string, use func(loadedReleases) error) error {
-	return releasecmd.WithRetryingClient(c, via, signKey, func(client *batchcmd.Client) error {
+	return releasecmd.WithTeamChangeRetry(c, via, signKey, func(client *batchcmd.Client) error {
 		snapshot, err := release.Open(ctx, client.Batches, names...)
 		if err != nil {
 			return err

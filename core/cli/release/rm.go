@@ -20,16 +20,16 @@ import (
 
 const schemaChange = "fleet.release/v1"
 
-// changeDoc names the version that a command has worked on.
-type changeDoc struct {
+// affectedVersionDoc names the version that a command has worked on.
+type affectedVersionDoc struct {
 	Schema string `json:"schema"`
 	wire.ReleaseMark
 	DryRun bool             `json:"dry_run,omitempty"`
 	Plan   []planner.Change `json:"plan,omitempty"` // only in a dry run
 }
 
-func newChangeDoc(mark wire.ReleaseMark) changeDoc {
-	return changeDoc{Schema: schemaChange, ReleaseMark: mark}
+func newAffectedVersionDoc(mark wire.ReleaseMark) affectedVersionDoc {
+	return affectedVersionDoc{Schema: schemaChange, ReleaseMark: mark}
 }
 
 // removeOrKeepOptions holds the flags of fleet release rm and keep.
@@ -73,7 +73,7 @@ func runRemove(ctx context.Context, c *command.Call, snapshot *release.Snapshot,
 
 	sent, err := snapshot.Remove(ctx, r)
 	if err != nil && sent.BatchName != "" && c.WantsJSON() { // the removal is published
-		return cmp.Or(err, c.PrintJSON(newChangeDoc(sent.Version)))
+		return cmp.Or(err, c.PrintJSON(newAffectedVersionDoc(sent.Version)))
 	}
 	if err != nil {
 		return err
@@ -90,7 +90,7 @@ func runRemove(ctx context.Context, c *command.Call, snapshot *release.Snapshot,
 	}
 
 	if c.WantsJSON() {
-		err = c.PrintJSON(newChangeDoc(sent.Version))
+		err = c.PrintJSON(newAffectedVersionDoc(sent.Version))
 	} else {
 		_, err = c.Stdout.Printf("removed %s; %s an order to forget it\n", r.Name, phrase.CountWithNoun(notified, "machine has", "machines have"))
 	}

@@ -102,7 +102,7 @@ machine.`,
 				return err
 			}
 
-			return releasecmd.WithRetryingClient(c, via, opts.signKeyFile, func(client *batchcmd.Client) error { return runSync(ctx, c.Call, client, opts) })
+			return releasecmd.WithTeamChangeRetry(c, via, opts.signKeyFile, func(client *batchcmd.Client) error { return runSync(ctx, c.Call, client, opts) })
 		}),
 	}
 }
@@ -151,7 +151,7 @@ func runSync(ctx context.Context, c *command.Call, client *batchcmd.Client, opts
 	}
 
 	if !c.WantsJSON() {
-		releasecmd.PrintSyncResults(c, steps, releasecmd.SyncPrintOptions{DryRun: opts.dryRun, ShowWithheldSecrets: opts.dryRun || opts.perMachineDirSet || opts.ReinstallSelection != nil || c.Interactive()})
+		releasecmd.PrintSyncResults(c, steps, releasecmd.SyncPrintOptions{DryRun: opts.dryRun, ListWithheldMachines: opts.dryRun || opts.perMachineDirSet || opts.ReinstallSelection != nil || c.Interactive()})
 	} else if err := c.PrintJSON(syncDoc{schemaSync, opts.dryRun, steps, plans}); err != nil {
 		return err
 	}

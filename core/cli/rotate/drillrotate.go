@@ -65,7 +65,7 @@ func runDrillRotate(ctx context.Context, c *factory.Call, opts drillRotateOption
 	case len(r.MissedDrill) > 0:
 		count := phrase.CountWithNoun(len(r.MissedDrill), "machine or other client", "machines or other clients")
 		exit := fault.Partial
-		if !slices.ContainsFunc(r.MissedDrill, func(s wire.RotationStraggler) bool { return !isNotPresent(s) }) {
+		if !slices.ContainsFunc(r.MissedDrill, func(s wire.RotationStraggler) bool { return !isAbsentMachine(s) }) {
 			exit = fault.NotYet
 		}
 		if exit == fault.NotYet && opts.quiet {

@@ -65,7 +65,7 @@ func runGate(ctx context.Context, c *factory.Call, opts gateOptions) error {
 
 	files := warnOfOutdatedJoinFiles(ctx, c, plane, client, wire.MaterialGate, opts.rolloutOptions)
 	mover := &skippingRotator{call: c.Call, client: client, shouldSkip: func(s wire.RotationStraggler) bool {
-		return (opts.skipAbsent && isNotPresent(s)) || files.HasJoinToken(s.Machine)
+		return (opts.skipAbsent && isAbsentMachine(s)) || files.HasJoinToken(s.Machine)
 	}}
 	return runMaterialRotation(ctx, silenceIfQuiet(c, opts.quiet).Call, client, mover, opts.rolloutOptions)
 }
@@ -87,8 +87,8 @@ func (gateRotator) onPoll(context.Context, wire.MaterialRotation) {}
 
 func (gateRotator) updateLocalTrust(context.Context, wire.MaterialRotation) error { return nil }
 
-// isNotPresent reports whether a straggler is a machine that is not present.
-func isNotPresent(s wire.RotationStraggler) bool {
+// isAbsentMachine reports whether a straggler is a machine that is not present.
+func isAbsentMachine(s wire.RotationStraggler) bool {
 	return s.Machine != "" && s.Presence != wire.Present
 }
 

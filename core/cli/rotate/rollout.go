@@ -145,14 +145,14 @@ func runMaterialRotation(ctx context.Context, c *command.Call, client *planeclie
 		return err
 	}
 	if err := m.updateLocalTrust(context.WithoutCancel(ctx), r); err != nil {
-		return printStateAndFail(c, r, err)
+		return printJSONStateAndFail(c, r, err)
 	}
 	r, err = watchRotation(ctx, c, client, r, opts.timeout, m)
 	if err != nil {
 		return explainUnfinished(c, r, err)
 	}
 	if err := m.updateLocalTrust(ctx, r); err != nil {
-		return printStateAndFail(c, r, err)
+		return printJSONStateAndFail(c, r, err)
 	}
 	m.onPoll(ctx, r)
 
@@ -305,8 +305,8 @@ func watchRotation(
 	}
 }
 
-// printStateAndFail prints a rotation's last known state as JSON, and returns the error that ends the command (R59).
-func printStateAndFail(c *command.Call, r wire.MaterialRotation, err error) error {
+// printJSONStateAndFail prints a rotation's last known state as JSON, and returns the error that ends the command (R59).
+func printJSONStateAndFail(c *command.Call, r wire.MaterialRotation, err error) error {
 	if c.WantsJSON() {
 		c.PrintJSON(r) // a failed write must not hide err
 	}
@@ -316,7 +316,7 @@ func printStateAndFail(c *command.Call, r wire.MaterialRotation, err error) erro
 // explainUnfinished shows the state of a rotation that fleet has stopped watching because of err.
 func explainUnfinished(c *command.Call, r wire.MaterialRotation, err error) error {
 	if !errors.Is(err, errTimedOut) {
-		return printStateAndFail(c, r, err)
+		return printJSONStateAndFail(c, r, err)
 	}
 	if err := showRotation(c, r); err != nil {
 		return err

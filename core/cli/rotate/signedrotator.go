@@ -142,7 +142,7 @@ func (s *signedRotator) updateLocalTrust(ctx context.Context, r wire.MaterialRot
 
 func (s *signedRotator) updateTrustedRoots(ctx context.Context, plane *localstate.Plane, r wire.MaterialRotation) error {
 	if s.newURLOrRoot == wire.SystemRoots || plane.RootsPEM() == wire.SystemRoots || r.Value == wire.SystemRoots {
-		return s.updateRootsWithSystem(ctx, plane, r)
+		return s.switchToOrFromSystemRoots(ctx, plane, r)
 	}
 
 	if s.newURLOrRoot != "" {
@@ -158,9 +158,9 @@ func (s *signedRotator) updateTrustedRoots(ctx context.Context, plane *localstat
 	return plane.KeepOnlyRoots(ctx, r.Value)
 }
 
-// updateRootsWithSystem is updateTrustedRoots for a rotation to or from the operating system's roots. The plane serves both
+// switchToOrFromSystemRoots is updateTrustedRoots for a rotation to or from the operating system's roots. The plane serves both
 // certificates meanwhile, so fleet switches only when the rotation is done, and only to the value that the user named.
-func (s *signedRotator) updateRootsWithSystem(ctx context.Context, plane *localstate.Plane, r wire.MaterialRotation) error {
+func (s *signedRotator) switchToOrFromSystemRoots(ctx context.Context, plane *localstate.Plane, r wire.MaterialRotation) error {
 	switch {
 	case r.State != wire.RotationDone || matchesURLOrRoot(s.material, plane.RootsPEM(), r.Value):
 	case s.newURLOrRoot != "" && matchesURLOrRoot(s.material, r.Value, s.newURLOrRoot):

@@ -17,9 +17,9 @@ import (
 // input may be secret, so it is buffered in memory and not in a temporary file.
 const maxSharedInput = 64 << 20
 
-// readSharedInput reads the standard input that fleet sends to several machines. It reads everything before any
+// readStdinForAllMachines reads the standard input that fleet sends to several machines. It reads everything before any
 // command starts, so that no machine runs half a script.
-func readSharedInput(c *command.Call) ([]byte, error) {
+func readStdinForAllMachines(c *command.Call) ([]byte, error) {
 	if command.IsTerminal(c.Stdin) {
 		c.Notef("fleet: type the input for all machines, then press Ctrl-D")
 	}
@@ -36,8 +36,8 @@ func readSharedInput(c *command.Call) ([]byte, error) {
 	return input, nil
 }
 
-// sendScriptOnStdin makes the session read the script of --script from its standard input, so that it is in no list of processes.
-func (r *execRun) sendScriptOnStdin() (err error) {
+// prepareScriptAsStdin makes the session read the script of --script from its standard input, so that it is in no list of processes.
+func (r *execRun) prepareScriptAsStdin() (err error) {
 	if r.bufferedStdin, err = scriptfile.Read(r.call, r.opts.scriptFile); err != nil {
 		return err
 	}

@@ -127,9 +127,9 @@ func promptForSession(ctx context.Context, c *command.Call, running []wire.Sessi
 	}
 	defer release()
 
-	table := overviewGrid("#")
+	table := compactGrid("#")
 	for i, s := range running {
-		table.Add(append(termtable.PlainCells(strconv.Itoa(i+1)), overviewCells(s)...)...)
+		table.Add(append(termtable.PlainCells(strconv.Itoa(i+1)), compactCells(s)...)...)
 	}
 
 	out := termtable.ScreenOf(c)

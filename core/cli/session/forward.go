@@ -340,15 +340,15 @@ func (f *forwarder) reportProblem(err error) {
 // cancelWhenRemoteEnds stops forwarding when the session or the relay ends. If the machine is unreachable, it keeps waiting.
 func (f *forwarder) cancelWhenRemoteEnds(ctx context.Context, session string, end context.CancelCauseFunc) {
 	for backoff.Sleep(ctx, monitorInterval) {
-		if err := f.checkSessionAndRelay(ctx, session); err != nil {
+		if err := f.checkForwardMayContinue(ctx, session); err != nil {
 			end(err)
 			return
 		}
 	}
 }
 
-// checkSessionAndRelay asks the machine once, and returns an error if the forward has to end. The session can be "".
-func (f *forwarder) checkSessionAndRelay(ctx context.Context, session string) error {
+// checkForwardMayContinue asks the machine once, and returns an error if the forward has to end. The session can be "".
+func (f *forwarder) checkForwardMayContinue(ctx context.Context, session string) error {
 	var err error
 	if session == "" {
 		_, err = f.client.Identity(ctx)

@@ -178,7 +178,7 @@ func requestLogUpload(ctx context.Context, one *fanout.MachineCall, plane *plane
 	if !opts.waitForUpload {
 		m.Schema = wire.SchemaMachine
 		return fanout.Outcome{JSONDocument: m, Description: "requested", PrintText: func(c *command.Call) error {
-			c.Notef("%s: log requested; %s", one.DisplayName(), planeops.DescribeExpectedAnswer(m))
+			c.Notef("%s: log requested; %s", one.DisplayName(), planeops.DescribeWhenMachineAnswers(m))
 			c.Notef("to read the log, run fleet logs %s --uploaded", command.Quote(one.DisplayName()))
 			return nil
 		}}, nil
@@ -189,7 +189,7 @@ func requestLogUpload(ctx context.Context, one *fanout.MachineCall, plane *plane
 		return fanout.Outcome{}, err
 	}
 
-	return printLog(one, log, opts.tailLines)
+	return printUploadedLogTail(one, log, opts.tailLines)
 }
 
 // awaitLogUpload waits until the machine uploads its log. If somebody else requests the log in the meantime, the
@@ -244,7 +244,7 @@ func printUploadedLog(ctx context.Context, one *fanout.MachineCall, plane *plane
 			return fanout.Outcome{}, err
 		}
 		if m.Requests.Logs != nil {
-			f = fault.New(fault.NotYet, "not_yet", "%s has not uploaded its log yet: %s", one.DisplayName(), planeops.DescribeExpectedAnswer(m))
+			f = fault.New(fault.NotYet, "not_yet", "%s has not uploaded its log yet: %s", one.DisplayName(), planeops.DescribeWhenMachineAnswers(m))
 		}
 		err = f.WithHint("%s", one.RerunCommand(fanout.ReplaceMachineSelection(one.DisplayName()), command.WithoutFlags("uploaded"), fanout.AsLogRequest(one.Call.Call)))
 	}
@@ -254,17 +254,17 @@ func printUploadedLog(ctx context.Context, one *fanout.MachineCall, plane *plane
 
 	one.Notef("uploaded at %s", log.UploadedAt.DisplayLocal())
 	if m.Requests.Logs != nil {
-		one.Notef("a request for a newer log is pending; %s", planeops.DescribeExpectedAnswer(m))
+		one.Notef("a request for a newer log is pending; %s", planeops.DescribeWhenMachineAnswers(m))
 	}
 	if opts.linesSet {
-		return printLog(one, log, opts.tailLines)
+		return printUploadedLogTail(one, log, opts.tailLines)
 	}
 
-	return printLog(one, log, wire.MaxLogLines)
+	return printUploadedLogTail(one, log, wire.MaxLogLines)
 }
 
-// printLog prints the last n lines of an uploaded log. The upload can have more lines if somebody else requested it.
-func printLog(one *fanout.MachineCall, log wire.Log, n int) (fanout.Outcome, error) {
+// printUploadedLogTail prints the last n lines of an uploaded log. The upload can have more lines if somebody else requested it.
+func printUploadedLogTail(one *fanout.MachineCall, log wire.Log, n int) (fanout.Outcome, error) {
 	text := logtext.Tail([]byte(log.Text), n)
 	if log.Truncated && len(text) == len(log.Text) {
 		one.Notef("older lines are missing, because uploads are limited to %d KiB", wire.MaxLogBytes>>10)

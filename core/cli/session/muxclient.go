@@ -18,9 +18,9 @@ func (opts *execOptions) canRunInMux(c *command.Call) bool {
 	return fanout.NamesOneMachine(c) && !opts.allocatePTY && !opts.scriptSet && !c.JSONLines && opts.timeout == 0 && !opts.sessionName.set
 }
 
-// reportOutputToMuxClient lets the client of the mux count every byte of the session's output, including the missing ones. The
+// routeOutputViaMuxClient lets the client of the mux count every byte of the session's output, including the missing ones. The
 // client needs that offset to continue the command if the mux ends.
-func reportOutputToMuxClient(client reach.MuxClient, local *agentclient.Attachment) {
+func routeOutputViaMuxClient(client reach.MuxClient, local *agentclient.Attachment) {
 	local.Stderr = client.Stderr()
 	local.Flush = client.Flush
 	if noteSkip := local.OnOutputSkipped; noteSkip != nil {

@@ -101,7 +101,7 @@ func (r *remoteCommand) streamIO(ctx context.Context, local agentclient.Attachme
 		if sessionCtx, err = reach.BeginSession(ctx, r.muxClient, r.agent, &r.request); err != nil {
 			return nil, err
 		}
-		reportOutputToMuxClient(r.muxClient, &local)
+		routeOutputViaMuxClient(r.muxClient, &local)
 	}
 	stopSSHAgent, err := r.sshAgent.startForwarding(sessionCtx, r.agent, r.request.ID, r.request.Env)
 	if err != nil {

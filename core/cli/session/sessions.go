@@ -99,7 +99,7 @@ func runSessions(ctx context.Context, c *factory.Call, via reach.Reach, opts ses
 
 	table := func(done []fanout.Success) error { return opts.print(c.Call, done, true) }
 	if opts.showsCompactTable(c.Call) && !c.WantsJSON() && !selection.DryRun {
-		early := &incrementalOverview{table: overview{manyMachines: true}}
+		early := &incrementalCompactTable{table: compactTable{manyMachines: true}}
 		selection.OnSuccess = early.add
 		table = func([]fanout.Success) error { return early.finish(c.Call) }
 	}
@@ -151,7 +151,7 @@ func listSessions(ctx context.Context, one *fanout.MachineCall, via reach.Reach,
 // print prints a table with the sessions of one or many machines.
 func (opts *sessionsOptions) print(c *command.Call, done []fanout.Success, many bool) error {
 	if opts.showsCompactTable(c) {
-		table := overview{manyMachines: many}
+		table := compactTable{manyMachines: many}
 		defer table.printFooter(c)
 		return table.print(c, done)
 	}

@@ -13,18 +13,18 @@ import (
 // flushDelay is how long the table waits for more machines after one has responded.
 const flushDelay = time.Second
 
-// incrementalOverview prints the overview while slow machines are still being asked. Machines that respond together are
+// incrementalCompactTable prints the table while slow machines are still being asked. Machines that respond together are
 // sorted together. It is safe for concurrent use.
-type incrementalOverview struct {
+type incrementalCompactTable struct {
 	mu         sync.Mutex
-	table      overview
+	table      compactTable
 	unprinted  []fanout.Success
 	flushTimer *time.Timer
 	printErr   error
 }
 
 // add implements fanout.Selection.OnSuccess.
-func (e *incrementalOverview) add(c *command.Call, done fanout.Success) {
+func (e *incrementalCompactTable) add(c *command.Call, done fanout.Success) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.unprinted = append(e.unprinted, done)
@@ -39,7 +39,7 @@ func (e *incrementalOverview) add(c *command.Call, done fanout.Success) {
 }
 
 // flush prints the waiting machines. The caller holds the mutex.
-func (e *incrementalOverview) flush(c *command.Call) {
+func (e *incrementalCompactTable) flush(c *command.Call) {
 	slices.SortStableFunc(e.unprinted, func(a, b fanout.Success) int { return nameset.CompareNatural(a.Name, b.Name) })
 	if e.printErr == nil {
 		e.printErr = e.table.print(c, e.unprinted)
@@ -48,7 +48,7 @@ func (e *incrementalOverview) flush(c *command.Call) {
 }
 
 // finish prints the rest. A timer that has already fired then finds nothing to print.
-func (e *incrementalOverview) finish(c *command.Call) error {
+func (e *incrementalCompactTable) finish(c *command.Call) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.flushTimer != nil {

@@ -16,7 +16,7 @@ func TestOverviewDoesNotWaitForSlowMachine(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var out programs.Output
 		c := &command.Call{Stdout: command.NewText(&out), Stderr: command.NewText(&out), Getenv: func(string) string { return "" }}
-		early := &incrementalOverview{table: overview{manyMachines: true}}
+		early := &incrementalCompactTable{table: compactTable{manyMachines: true}}
 		responds := func(name string) {
 			var done fanout.Success
 			done.Name = name

@@ -86,15 +86,15 @@ func (opts *addOptions) run(ctx context.Context, e *installenv.Env, c *factory.C
 		return err
 	}
 
-	return opts.orderFallback.RunChange(ctx, c, sel, signersAddition{installer: installer, keys: keys, changeNumberFlag: agentmaint.NewChangeNumberFlag()})
+	return opts.orderFallback.RunChange(ctx, c, sel, signersAddition{installer: installer, keys: keys, changeTimestampFlag: agentmaint.NewChangeTimestampFlag()})
 }
 
 // signersAddition adds signers to machines. It formats the request so that an older agent refuses it rather than
 // ignoring a key's limits.
 type signersAddition struct {
-	installer        *install.Env
-	keys             []wire.Signer
-	changeNumberFlag string
+	installer           *install.Env
+	keys                []wire.Signer
+	changeTimestampFlag string
 }
 
 // agentdArgsAndInput returns the arguments and the input of agentd.
@@ -156,7 +156,7 @@ func (a signersAddition) addOverSSH(ctx context.Context, link localstate.Link) e
 
 func (a signersAddition) AsOrder(agent wire.MachineAgent) (agentmaint.Order, error) {
 	args, input := a.agentdArgsAndInput()
-	words := slices.Concat([]string{string(input)}, args, []string{a.changeNumberFlag})
+	words := slices.Concat([]string{string(input)}, args, []string{a.changeTimestampFlag})
 	order := agentmaint.ShellOrder(agentmaint.AddSignersScript, words...)
 	order.BatchKind = wire.KindSigners
 	return order, agentmaint.RequireMaintenanceOrders(agent)

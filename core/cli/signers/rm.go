@@ -59,22 +59,22 @@ func (opts *removeOptions) run(ctx context.Context, e *installenv.Env, c *factor
 		return err
 	}
 
-	removal := signersRemoval{installer: installer, fingerprints: opts.fingerprints, changeNumberFlag: agentmaint.NewChangeNumberFlag(), manyMachines: sel.PrintsList()}
+	removal := signersRemoval{installer: installer, fingerprints: opts.fingerprints, changeTimestampFlag: agentmaint.NewChangeTimestampFlag(), manyMachines: sel.PrintsList()}
 	return opts.orderFallback.RunChange(ctx, c, sel, removal)
 }
 
 // signersRemoval implements agentmaint.Change.
 type signersRemoval struct {
-	installer        *install.Env
-	fingerprints     []string
-	changeNumberFlag string
-	manyMachines     bool // the command line can select more than one machine
+	installer           *install.Env
+	fingerprints        []string
+	changeTimestampFlag string
+	manyMachines        bool // the command line can select more than one machine
 }
 
 // AsOrder returns the order that removes the keys from one machine. If the agent supports it, the order is a repair, so
 // that it does not wait behind orders signed with those keys. It succeeds even if the machine did not have a key.
 func (r signersRemoval) AsOrder(agent wire.MachineAgent) (agentmaint.Order, error) {
-	order := agentmaint.ShellOrder(install.RemoveSignersOrder, append([]string{r.changeNumberFlag}, r.fingerprints...)...)
+	order := agentmaint.ShellOrder(install.RemoveSignersOrder, append([]string{r.changeTimestampFlag}, r.fingerprints...)...)
 	order.BatchKind = wire.KindSigners
 	order.IsRepair = agentmaint.SupportsMaintenanceOrders(agent)
 	order.InTurn = false
@@ -85,7 +85,7 @@ func (r signersRemoval) AsOrder(agent wire.MachineAgent) (agentmaint.Order, erro
 // OverSSH removes the keys from one machine. If the command selects several machines, it is not a failure that one of
 // them did not have a key.
 func (r signersRemoval) OverSSH(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
-	err := r.installer.RemoveSigners(ctx, *one.Link, r.changeNumberFlag, r.fingerprints)
+	err := r.installer.RemoveSigners(ctx, *one.Link, r.changeTimestampFlag, r.fingerprints)
 	switch missing := agentmaint.CountMissingSigners(err); {
 	case err != nil && (missing == 0 || !r.manyMachines):
 		return fanout.Outcome{}, err

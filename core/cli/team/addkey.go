@@ -18,14 +18,14 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-type addKeyOptions struct {
+type addOwnKeyOptions struct {
 	keyFile    string
 	invitePath string
 	sync       syncOptions
 }
 
-func addKeyCommand(b installenv.Build) *command.Command {
-	opts := new(addKeyOptions)
+func addOwnKeyCommand(b installenv.Build) *command.Command {
+	opts := new(addOwnKeyOptions)
 	return &command.Command{
 		Name:      "add-key",
 		ArgsUsage: "FILE",
@@ -47,7 +47,7 @@ The exit codes are the same as for fleet team sync.`,
 	}
 }
 
-func (opts *addKeyOptions) run(ctx context.Context, e *installenv.Env, c *factory.Call) error {
+func (opts *addOwnKeyOptions) run(ctx context.Context, e *installenv.Env, c *factory.Call) error {
 	key, err := readOneKey(c.Call, opts.keyFile)
 	if err != nil {
 		return err
@@ -106,7 +106,7 @@ func checkWorkstationInvite(v *teamdir.View, path string) error {
 }
 
 // inviteWorkstation writes the invitation if --invite was given, and tells the user what to run on the new workstation.
-func (opts *addKeyOptions) inviteWorkstation(ctx context.Context, c *factory.Call, p *localstate.Plane, key wire.Signer) error {
+func (opts *addOwnKeyOptions) inviteWorkstation(ctx context.Context, c *factory.Call, p *localstate.Plane, key wire.Signer) error {
 	switch v := p.Team(); {
 	case opts.invitePath != "":
 		file := &invitationFile{path: opts.invitePath, member: v.SignerName(key.Fingerprint), invitedKeys: []wire.Signer{key}, signKey: opts.sync.OrderOptions.SignKeyFile}

@@ -83,7 +83,7 @@ func (opts *addOptions) limitToMachines(ctx context.Context, c *factory.Call, p 
 		return nil, err
 	}
 
-	fetchAdmittedKeys(ctx, c, p)
+	fetchAdmittedMachineKeys(ctx, c, p)
 	if err := team.SavePendingChanges(ctx, factory.TeamDeps(c, p, opts.sync.OrderOptions.SignKeyFile)); err != nil {
 		return nil, err
 	}

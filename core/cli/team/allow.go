@@ -15,12 +15,12 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-type allowOptions struct {
+type allowLinkProgramsOptions struct {
 	yes bool
 }
 
-func allowCommand() *command.Command {
-	opts := new(allowOptions)
+func allowLinkProgramsCommand() *command.Command {
+	opts := new(allowLinkProgramsOptions)
 	return &command.Command{
 		Name:      "allow",
 		ArgsUsage: "[MACHINE…]",
@@ -35,7 +35,7 @@ runs the agentd in that directory. Orders work without a link.`,
 	}
 }
 
-func (opts *allowOptions) run(ctx context.Context, c *factory.Call) error {
+func (opts *allowLinkProgramsOptions) run(ctx context.Context, c *factory.Call) error {
 	p, err := teamautosave.RequireTeamPlane(c)
 	if err != nil {
 		return err
@@ -82,7 +82,7 @@ func printLinkCommand(c *command.Call, machine, choices string) {
 	c.Notef("%s: %s", machine, printable.Verbatim(choices))
 }
 
-func (opts *allowOptions) confirm(ctx context.Context, c *command.Call) error {
+func (opts *allowLinkProgramsOptions) confirm(ctx context.Context, c *command.Call) error {
 	if opts.yes {
 		return nil
 	}

@@ -14,10 +14,10 @@ import (
 	"fleet.example/fleet/core/workstation/team"
 )
 
-// QueueSyncForApproved queues an order with the team's member lists for newly approved or admitted machines, because the list
+// QueueListsForNewMachines queues an order with the team's member lists for newly approved or admitted machines, because the list
 // in their bundle may be outdated (R49). The approval itself is too small to carry the lists. It does not wait for the
 // machines.
-func QueueSyncForApproved(ctx context.Context, c *factory.Call, p *localstate.Plane, machines []lookup.Machine) error {
+func QueueListsForNewMachines(ctx context.Context, c *factory.Call, p *localstate.Plane, machines []lookup.Machine) error {
 	inForce, err := p.MemberLists().DeliverableToMachines()
 	if inForce == nil || (len(inForce.Lists()) == 1 && inForce.CurrentList.UpgradesLegacyDigest == "" && len(inForce.AcceptedAdditions) == 0) {
 		return err // the team has only its first member list, which every bundle contains
@@ -28,7 +28,7 @@ func QueueSyncForApproved(ctx context.Context, c *factory.Call, p *localstate.Pl
 		return err
 	}
 
-	s := &syncRun{opts: new(syncOptions), plane: p, ListDelivery: team.ListDelivery{FullList: *list, ListChain: inForce}, changeNumberFlag: agentmaint.NewChangeNumberFlag()}
+	s := &syncRun{opts: new(syncOptions), plane: p, ListDelivery: team.ListDelivery{FullList: *list, ListChain: inForce}, signerChangeNumberFlag: agentmaint.NewChangeTimestampFlag()}
 	job := batch.Job{Machines: machines}
 	var agent wire.MachineAgent
 	if all := inForce.UpdateSince(""); all.FormattedSizeBound() > team.MaxListOnlyOrderBytes {

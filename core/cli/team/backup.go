@@ -9,12 +9,12 @@ import (
 	"fleet.example/fleet/core/workstation/team"
 )
 
-type backupOptions struct {
+type keyBackupOptions struct {
 	off bool
 }
 
-func backupCommand() *command.Command {
-	opts := new(backupOptions)
+func keyBackupCommand() *command.Command {
+	opts := new(keyBackupOptions)
 	return command.WithJSONDone(&command.Command{
 		Name:    "backup",
 		Summary: "back up the team's key in the depot, or turn that backup off",
@@ -35,7 +35,7 @@ add a second administrator instead.`,
 	})
 }
 
-func (opts *backupOptions) run(ctx context.Context, c *factory.Call) error {
+func (opts *keyBackupOptions) run(ctx context.Context, c *factory.Call) error {
 	p, err := teamautosave.RequireTeamPlane(c)
 	if err != nil {
 		return err

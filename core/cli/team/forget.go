@@ -21,7 +21,7 @@ import (
 type forgetOptions struct {
 	keepMachines          bool
 	discardPendingUploads bool
-	since                 string
+	dropReceivedSince     string
 }
 
 func forgetCommand() *command.Command {
@@ -44,7 +44,7 @@ everything that this workstation received after that time.`,
 		Flags: command.Flags{
 			command.Bool(&opts.keepMachines, "keep-machines", "keep the team's machines and depot for a new team"),
 			command.Bool(&opts.discardPendingUploads, "discard", "also discard changes that have not been uploaded to the depot"),
-			command.String(&opts.since, "since", "", "with --keep-machines, drop everything received since `TIME`: 2d, or 2026-01-31T08:00:00Z"),
+			command.String(&opts.dropReceivedSince, "since", "", "with --keep-machines, drop everything received since `TIME`: 2d, or 2026-01-31T08:00:00Z"),
 		},
 		Run: factory.AdaptRun(opts.run),
 	})
@@ -52,11 +52,11 @@ everything that this workstation received after that time.`,
 
 // run implements fleet team forget. It does not read the team's directory, which may be missing or invalid.
 func (opts *forgetOptions) run(ctx context.Context, c *factory.Call) error {
-	if opts.since != "" && !opts.keepMachines {
+	if opts.dropReceivedSince != "" && !opts.keepMachines {
 		return fault.Usagef("--since needs --keep-machines")
 	}
 
-	since, err := planeops.ParseSince(opts.since, time.Now())
+	since, err := planeops.ParseSince(opts.dropReceivedSince, time.Now())
 	if err != nil {
 		return err
 	}

@@ -32,7 +32,7 @@ type keyReplacement struct {
 	plane *localstate.Plane
 }
 
-// quietTeamDeps returns a team session that prints only warnings, because the usual messages about a removal would mislead
+// quietTeamDeps returns team dependencies that print only warnings, because the usual messages about a removal would mislead
 // when the member stays.
 func (r *keyReplacement) quietTeamDeps() team.Deps {
 	s := factory.TeamDeps(r.call, r.plane, "")

@@ -34,7 +34,7 @@ func TestBackupWithoutMachinesIsRiskIfOthersCanRemove(t *testing.T) { // R54
 				r := &serverReopening{call: factory.CallOf(call), plane: plane, loginOptions: &people.LoginOptions{TreatEmptyBackupAsRisk: isSetup},
 					restoreInfo: team.RestoreInfo{RepairingMember: "dana"}, machineWitnesses: team.Witnesses{EverCheckedInCount: c.machines}}
 
-				err := r.checkBackupHasMachines()
+				err := r.checkEmptyBackupRisk()
 				if (err != nil) != (c.isRisk && isSetup) || (said.Len() > 0) != (c.isRisk && !isSetup) {
 					t.Errorf("in fleet setup: %t; got the error %v and the warning %q", isSetup, err, &said)
 				}

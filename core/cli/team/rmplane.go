@@ -161,7 +161,7 @@ func (r *removeOptions) deleteUnusedAdmissions(ctx context.Context, c *command.C
 		return err
 	}
 
-	withdrawn := r.newMachineNotes(c, "revoked the unused admission for %s")
+	withdrawn := r.newMachineNotePrinter(c, "revoked the unused admission for %s")
 	defer withdrawn.flush()
 
 	for _, m := range unused {
@@ -186,7 +186,7 @@ func (r *removeOptions) deleteUnusedAdmissions(ctx context.Context, c *command.C
 // holds the entries from before the removal.
 func (r *removeOptions) resetPlaneLabels(ctx context.Context, c *factory.Call, p *localstate.Plane, before []localstate.TeamEntry) {
 	_, client, connectErr := c.Factory.ConnectPlane()
-	restored := r.newMachineNotes(c.Call, "restored the previous labels of %s at the plane")
+	restored := r.newMachineNotePrinter(c.Call, "restored the previous labels of %s at the plane")
 	defer restored.flush()
 
 	for _, was := range before {

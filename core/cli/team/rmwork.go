@@ -95,7 +95,7 @@ func (w *authoredWork) findVersions(ctx context.Context, client *batchcmd.Client
 	return nil
 }
 
-// cancelWaiting cancels the orders in w.waiting, and moves any that have just started to w.running. It cancels them one
+// cancelWaiting cancels the orders in w.waitingOrders, and moves any that have just started to w.runningOrders. It cancels them one
 // by one, because cancelling a whole batch would leave it undecided whether a release version is good.
 func (w *authoredWork) cancelWaiting(ctx context.Context, client *batchcmd.Client) error {
 	orders := w.waitingOrders
@@ -164,9 +164,9 @@ func (r *removeOptions) offerToAdoptVersions(ctx context.Context, c *factory.Cal
 		}
 	}
 
-	keep := r.keepReleases
+	keep := r.adoptGoodReleases
 	canAsk := c.Interactive() && !c.WantsJSON()
-	if len(good) > 0 && !r.keepReleasesSet && !r.Distrust && canAsk {
+	if len(good) > 0 && !r.adoptGoodReleasesSet && !r.Distrust && canAsk {
 		if keep, err = c.Confirm(ctx, "Keep "+strings.Join(good, ", ")+", with you as the author (yes/no)? "); err != nil {
 			return err
 		}

@@ -79,7 +79,7 @@ func (opts *saveOptions) save(ctx context.Context, c *factory.Call, p *localstat
 		return err
 	}
 
-	fetchAdmittedKeys(ctx, c, p)
+	fetchAdmittedMachineKeys(ctx, c, p)
 	if err := team.SavePendingChanges(ctx, factory.TeamDeps(c, p, opts.signKey)); err != nil {
 		return err
 	}
@@ -105,8 +105,8 @@ func (opts *saveOptions) confirmReSigningRemovals(ctx context.Context, c *comman
 	return false, nil
 }
 
-// fetchAdmittedKeys fetches the encryption keys of the machines that were admitted in advance and have since joined.
-func fetchAdmittedKeys(ctx context.Context, c *factory.Call, p *localstate.Plane) {
+// fetchAdmittedMachineKeys fetches the encryption keys of the machines that were admitted in advance and have since joined.
+func fetchAdmittedMachineKeys(ctx context.Context, c *factory.Call, p *localstate.Plane) {
 	ids := p.Admissions().MachinesAwaitingKey()
 	if len(ids) == 0 {
 		return

@@ -52,12 +52,12 @@ type teamDoc struct {
 	Machines       int                  `json:"machines"`
 	IgnoredFiles   []string             `json:"ignored,omitempty"`
 	UnsavedChanges int                  `json:"unsaved"`
-	// DirectoryInDepot is true if the depot distributes the directory. Unstored then counts the files that this workstation has
+	// DirectoryInDepot is true if the depot distributes the directory. UnstoredFiles then counts the files that this workstation has
 	// not uploaded yet.
-	DirectoryInDepot    bool     `json:"in_depot,omitempty"`
-	UnstoredFiles       int      `json:"unstored,omitempty"`
-	UnconfirmedLinks    []string `json:"unconfirmed,omitempty"` // the machines whose link waits for fleet team allow
-	UnconfirmedOwnNames []string `json:"own_names,omitempty"`   // the machines whose names no user has confirmed
+	DirectoryInDepot        bool     `json:"in_depot,omitempty"`
+	UnstoredFiles           int      `json:"unstored,omitempty"`
+	UnconfirmedLinkMachines []string `json:"unconfirmed,omitempty"` // the machines whose link waits for fleet team allow
+	UnconfirmedOwnNames     []string `json:"own_names,omitempty"`   // the machines whose names no user has confirmed
 	// Access is set only by fleet team status.
 	Access []team.Access `json:"access,omitempty"`
 	team.StaleAccess
@@ -93,7 +93,7 @@ func describeTeam(c *factory.Call, p *localstate.Plane) (teamDoc, error) {
 	doc.UnsavedChanges = len(unsaved)
 	waiting, err := team.LinksAwaitingApproval(c.Factory.Dirs, p)
 	for _, m := range waiting {
-		doc.UnconfirmedLinks = append(doc.UnconfirmedLinks, m.DisplayName())
+		doc.UnconfirmedLinkMachines = append(doc.UnconfirmedLinkMachines, m.DisplayName())
 	}
 
 	return doc, err
@@ -122,8 +122,8 @@ func (doc teamDoc) summary() string {
 }
 
 func (doc teamDoc) printUnconfirmedLinks(c *command.Call) {
-	if len(doc.UnconfirmedLinks) > 0 {
-		c.Notef("the links for %s run a program; to review and confirm it, run: fleet team allow", phrase.JoinNamesTruncated(doc.UnconfirmedLinks))
+	if len(doc.UnconfirmedLinkMachines) > 0 {
+		c.Notef("the links for %s run a program; to review and confirm it, run: fleet team allow", phrase.JoinNamesTruncated(doc.UnconfirmedLinkMachines))
 	}
 }
 
@@ -172,14 +172,14 @@ func (doc teamDoc) print(c *factory.Call, p *localstate.Plane) error {
 
 	for _, problem := range doc.IgnoredFiles {
 		c.Stdout.Printf("ignored: %s\n", problem)
-		if hint := teamdir.ProblemHint(problem); hint != "" && len(doc.ForkBranches) == 0 { // printChainAdvice explains a fork
+		if hint := teamdir.ProblemHint(problem); hint != "" && len(doc.ForkBranches) == 0 { // printForkAndKeyAdvice explains a fork
 			c.Stdout.Printf("  %s\n", hint)
 		}
 	}
 
 	switch {
 	case v.Mode().HasChain():
-		printChainAdvice(c, v, p.Login().HasLimitedKey())
+		printForkAndKeyAdvice(c, v, p.Login().HasLimitedKey())
 	case v.CheckoutBehind && localstate.Exists(v.Dir):
 		c.Stdout.Printf("Update your copy of the directory. If another administrator's member list won a merge, run fleet team forget, and join again.\n")
 	case !v.CheckoutBehind && len(doc.IgnoredFiles) > 0:

@@ -13,8 +13,8 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// printChainAdvice says what is left to do in the directory of a team with a chain.
-func printChainAdvice(c *factory.Call, v *teamdir.View, isLimited bool) {
+// printForkAndKeyAdvice says what is left to do in the directory of a team with a chain.
+func printForkAndKeyAdvice(c *factory.Call, v *teamdir.View, isLimited bool) {
 	for _, side := range v.Chain.OtherForkSides {
 		c.Stdout.Printf("fork: %s signed member list %d, which this workstation has not accepted (%s)\n", v.SignerName(side.Signer), side.HeadListNumber, side.HeadListPin)
 	}

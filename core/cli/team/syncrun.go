@@ -111,9 +111,9 @@ func (opts *syncOptions) Run(ctx context.Context, e *installenv.Env, p *localsta
 	return err
 }
 
-// withholdsAddition reports whether this run holds back a new member list or key because it has not been uploaded to
+// withholdsUnuploadedChange reports whether this run holds back a new member list or key because it has not been uploaded to
 // the depot yet.
-func (s *syncRun) withholdsAddition() bool {
+func (s *syncRun) withholdsUnuploadedChange() bool {
 	all, _ := s.plane.MemberLists().InForce() // newRun has reported the error
 	return all != nil && (all.CurrentList.Digest != s.ListChain.CurrentList.Digest || len(all.Keys) != len(s.ListChain.Keys))
 }
@@ -123,7 +123,7 @@ func (s *syncRun) warnOfPendingUpload() {
 	if !s.isConfirmed || !s.plane.Team().Mode().InDepot() {
 		return
 	}
-	if s.withholdsAddition() {
+	if s.withholdsUnuploadedChange() {
 		s.call.Notef("fleet: machines get new permissions only after the depot has stored them; when it is back, run: fleet team sync")
 	}
 	if team.IsListPendingUpload(s.call.Factory.Dirs, s.ListChain.CurrentList) {
@@ -146,7 +146,7 @@ func (opts *syncOptions) newRun(c *factory.Call, p *localstate.Plane) (*syncRun,
 	list := p.MemberLists().Flatten(inForce)
 	list.ReplaceOtherChain = opts.TakeOver
 	s := &syncRun{ListDelivery: team.ListDelivery{FullList: list, ListChain: inForce}, opts: opts, call: c, plane: p,
-		oldAuthorizedKeysSetting: list.SyncAuthorizedKeys, namesByFingerprint: p.Team().NamesByFingerprint(), changeNumberFlag: agentmaint.NewChangeNumberFlag()}
+		oldAuthorizedKeysSetting: list.SyncAuthorizedKeys, namesByFingerprint: p.Team().NamesByFingerprint(), signerChangeNumberFlag: agentmaint.NewChangeTimestampFlag()}
 	if opts.AuthorizedKeysSet {
 		s.FullList.SyncAuthorizedKeys = opts.SyncAuthorizedKeys
 	}
@@ -229,7 +229,7 @@ func (s *syncRun) needsListWithoutFiles(ctx context.Context, client *depot.Built
 		return false, nil
 	case team.IsListPendingUpload(s.call.Factory.Dirs, s.ListChain.CurrentList): // the command ends by saying what still waits
 		return err == nil && fault.CodeOf(s.call.Factory.RetryUploadTeam(ctx, s.plane)) == factory.CodeUnstored, nil
-	case s.withholdsAddition(): // the depot has already stored the list that the machines get
+	case s.withholdsUnuploadedChange(): // the depot has already stored the list that the machines get
 		return false, nil
 	case err != nil:
 		return false, err
@@ -252,7 +252,7 @@ type syncRun struct {
 	agents                   map[string]wire.MachineAgent // by ID
 	oldAuthorizedKeysSetting bool                         // the team's setting, before --authorized-keys
 	namesByFingerprint       map[string]string            // of users
-	changeNumberFlag         string
+	signerChangeNumberFlag   string
 	signerReports            map[string]wire.MachineSigners
 	isConfirmed              bool // the user has confirmed the change
 	depotErr                 error
@@ -319,7 +319,7 @@ func (s *syncRun) agentdArgs() []string {
 
 func (s *syncRun) takesOver(m lookup.Machine) bool { return s.opts.takeOverNamesByID[m.ID] != "" }
 
-// copyForMachine returns a copy of the run for one machine, with TakeOver set if that machine needs it.
+// copyForMachine returns a copy of the run for one machine, with ReplaceOtherChain set if that machine needs it.
 func (s *syncRun) copyForMachine(m lookup.Machine) *syncRun {
 	one := *s
 	one.FullList.ReplaceOtherChain = s.FullList.ReplaceOtherChain || s.takesOver(m)
@@ -376,9 +376,9 @@ func (s *syncRun) queryListDigest(ctx context.Context, link localstate.Link) (te
 	return teamlist.Digest(bytes.TrimSpace(out)), err
 }
 
-// Finish records the machines whose orders succeeded. That only affects how long a removal waits for their reports, so
+// FinishAfterOrders records the machines whose orders succeeded. That only affects how long a removal waits for their reports, so
 // it ignores errors from the plane.
-func (s *syncRun) Finish(ctx context.Context, client *batch.Client, ordered []batch.Target) error {
+func (s *syncRun) FinishAfterOrders(ctx context.Context, client *batch.Client, ordered []batch.Target) error {
 	machines := map[string]lookup.Machine{}
 	var filter wire.OrderFilter
 	for _, m := range ordered {
@@ -411,7 +411,7 @@ func (s *syncRun) syncOlderAgentOverSSH(ctx context.Context, link localstate.Lin
 	}
 
 	remove := func(fingerprints []string) error {
-		if err := s.installer.RemoveSigners(ctx, link, s.changeNumberFlag, fingerprints); agentmaint.CountMissingSigners(err) == 0 {
+		if err := s.installer.RemoveSigners(ctx, link, s.signerChangeNumberFlag, fingerprints); agentmaint.CountMissingSigners(err) == 0 {
 			return err
 		}
 		return nil
@@ -443,7 +443,7 @@ func (s *syncRun) orderWithList(text []byte) agentmaint.Order {
 	for piece := range slices.Chunk(text, maxArgBytes) {
 		pieces = append(pieces, string(piece))
 	}
-	args := slices.Concat(pieces, []string{"", strings.Join(s.agentdArgs(), " "), s.changeNumberFlag}, s.FullList.RemovedFingerprints)
+	args := slices.Concat(pieces, []string{"", strings.Join(s.agentdArgs(), " "), s.signerChangeNumberFlag}, s.FullList.RemovedFingerprints)
 	order := agentmaint.ShellOrder(install.SyncSignersOrder, args...)
 	order.BatchKind = wire.KindSigners
 	order.InTurn = false

@@ -20,9 +20,9 @@ An administrator signs the member list, and fleet team sync updates the machines
 match it.`,
 		ExternalMayReplace: true,
 		Sub: []*command.Command{
-			initCommand(), useCommand(), statusCommand(), addCommand(b), addKeyCommand(b), replaceKeyCommand(b), removeCommand(b),
-			syncCommand(b), mergeCommand(b), upgradeCommand(b), saveCommand(), allowCommand(), forgetCommand(),
-			backupCommand(), recoverCommand(),
+			initCommand(), useCommand(), statusCommand(), addCommand(b), addOwnKeyCommand(b), replaceKeyCommand(b), removeCommand(b),
+			syncCommand(b), mergeCommand(b), upgradeCommand(b), saveCommand(), allowLinkProgramsCommand(), forgetCommand(),
+			keyBackupCommand(), recoverCommand(),
 		},
 	}
 }

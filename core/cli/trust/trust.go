@@ -131,7 +131,7 @@ func trustHost(ctx context.Context, e *installenv.Env, h factory.HostArgument, b
 	}
 
 	if ok, err := hostkey.CheckPinned(hostKeyID, old, peer.HostKey); ok && err == nil {
-		return queueAndPrintPin(e, peer, "already pinned")
+		return shareAndPrintPin(e, peer, "already pinned")
 	}
 
 	seen := peer.SeenHostKey()
@@ -153,10 +153,10 @@ func trustHost(ctx context.Context, e *installenv.Env, h factory.HostArgument, b
 		return err
 	}
 
-	return queueAndPrintPin(e, peer, "pinned")
+	return shareAndPrintPin(e, peer, "pinned")
 }
 
-func queueAndPrintPin(e *installenv.Env, peer *ssh.Peer, what string) error {
+func shareAndPrintPin(e *installenv.Env, peer *ssh.Peer, what string) error {
 	if err := e.Call.Factory.QueueTeamChange(teamChangeForPin(peer.HostKeyID)); err != nil {
 		return err
 	}

@@ -136,7 +136,7 @@ func runCreate(ctx context.Context, c *factory.Call, via reach.Reach, opts creat
 		return err
 	}
 
-	request.RepoHostKeys = knownHostKeys(ctx, c.Getenv("HOME"), request.Repos)
+	request.RepoHostKeys = repoKeysFromKnownHosts(ctx, c.Getenv("HOME"), request.Repos)
 	workspace, err := agent.CreateWorkspace(ctx, *request)
 	if err != nil {
 		return err
@@ -166,7 +166,7 @@ func checkAgentSupports(ctx context.Context, agent *reach.Agent, req *wire.Works
 		return nil
 	}
 
-	isOld, err := lacksWorkspaceFeatures(ctx, agent)
+	isOld, err := hasOldWorkspaceSupport(ctx, agent)
 	switch {
 	case !isOld:
 		return err

@@ -12,9 +12,9 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// knownHostKeys returns the host keys of the repositories' SSH servers from the user's known_hosts. The machine needs
+// repoKeysFromKnownHosts returns the host keys of the repositories' SSH servers from the user's known_hosts. The machine needs
 // them because it may not know those servers, and nobody can answer ssh's prompt during the clone.
-func knownHostKeys(ctx context.Context, home string, repos []wire.WorkspaceRepo) (keys []wire.RepoHostKey) {
+func repoKeysFromKnownHosts(ctx context.Context, home string, repos []wire.WorkspaceRepo) (keys []wire.RepoHostKey) {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
 

@@ -133,7 +133,7 @@ func mayDiscardUnsaved(ctx context.Context, c *command.Call, agent *reach.Agent,
 	if !c.WantsJSON() && c.Interactive() {
 		return confirmUnsavedLoss(ctx, c, agent, opts)
 	}
-	if isOld, _ := lacksWorkspaceFeatures(ctx, agent); isOld { // the removal reports a failure
+	if isOld, _ := hasOldWorkspaceSupport(ctx, agent); isOld { // the removal reports a failure
 		warnOfOldAgent(agent, "to keep unpushed or uncommitted work")
 	}
 	return false, nil

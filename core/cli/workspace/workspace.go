@@ -44,8 +44,8 @@ func envFileFlag(variables *reach.EnvFlags) command.Flag {
 
 const sshAgentUsage = "let git and the scripts use your ssh-agent during this command"
 
-// lacksWorkspaceFeatures reports whether the agent neither keeps work nor knows bases, tags and #! lines.
-func lacksWorkspaceFeatures(ctx context.Context, agent *reach.Agent) (bool, error) {
+// hasOldWorkspaceSupport reports whether the agent neither keeps work nor knows bases, tags and #! lines.
+func hasOldWorkspaceSupport(ctx context.Context, agent *reach.Agent) (bool, error) {
 	list, err := agent.Workspaces(ctx)
 	return err == nil && list.KeptAfterRemoval == nil, err
 }

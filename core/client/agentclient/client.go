@@ -148,7 +148,7 @@ func (c *Client) request(ctx context.Context, method, path string, in any, upgra
 
 		c.hasResponded.Store(true)
 		if resp.StatusCode < 300 {
-			c.reportWarningHeader(resp)
+			c.reportLogoutWarning(resp)
 			return resp, nil
 		}
 
@@ -524,7 +524,7 @@ func (c *Client) openStream(ctx context.Context, method, path string, in any, fi
 	return &Stream{SessionID: resp.Header.Get(wire.HeaderSession), rw: rw, sentAttach: n > 0, Reader: frame.NewReader(rw)}, nil
 }
 
-func (c *Client) reportWarningHeader(resp *http.Response) {
+func (c *Client) reportLogoutWarning(resp *http.Response) {
 	text, _ := url.PathUnescape(resp.Header.Get(wire.HeaderLogoutWarning)) // "" if it is malformed
 	if text != "" && c.OnWarning != nil {
 		c.OnWarning(fault.FillMachineName(text, cmp.Or(c.QuotedMachineName, "MACHINE")))

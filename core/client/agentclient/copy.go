@@ -15,7 +15,7 @@ import (
 // Copy is one attempt to copy between this computer and a machine. Source is set if this
 // computer sends, and Destination if it receives. Run does not close them.
 type Copy struct {
-	// Request is the request to the agent. Run sets its SumAlgorithm, SkipExisting, SkipAnyTime, Compress, AllowRevise, Pace and Yield.
+	// Request is the request to the agent. Run sets its SumAlgorithm, SkipExisting, SkipAnyModTime, Compress, AllowRevise, AllowPacing and YieldFromStart.
 	Request     wire.TreeRequest
 	Source      *filecopy.Source
 	Destination *filecopy.Destination
@@ -54,7 +54,7 @@ func (c Copy) Run(ctx context.Context, client *Client) (o CopyOutcome, err error
 	req.AllowRevise = true
 	endpoints := []CopyEndpoint{{client, req.CopyID}}
 	req.AllowPacing = true
-	req.YieldFromStart = SharesConnection(ctx, endpoints)
+	req.YieldFromStart = OtherCommandSharesConn(ctx, endpoints)
 
 	conn, a, err := client.OpenTreeCopy(ctx, req)
 	if err != nil {
@@ -90,7 +90,7 @@ func (c Copy) Run(ctx context.Context, client *Client) (o CopyOutcome, err error
 	if c.Source != nil {
 		var s *filecopy.Sender
 		s = filecopy.NewSender(ctx, conn, c.Source, filecopy.SendOptions{Checksum: sum, OnProblem: c.OnProblem, OnProgress: c.OnProgress,
-			SkipExisting: a.Resumes || (a.SkipsExisting && a.DestinationExists), SendSampleHashes: a.AcceptsSamples, MaxQueuedTasks: a.Lookahead, NewCodec: c.NewCodec, Pacing: pacing,
+			SkipExisting: a.Resumes || (a.SkipsExisting && a.DestinationExists), SendSampleHashes: a.AcceptsSampleHashes, MaxQueuedTasks: a.LookaheadDirs, NewCodec: c.NewCodec, Pacing: pacing,
 			ReceiverAcceptsRevise: a.AcceptsRevisions, OnCheckpoint: c.OnCheckpoint, OnLanesWanted: addLanes(func(lane net.Conn) error { return s.AddLane(lane) })})
 		o.Result, err = s.Run()
 		return o, err
@@ -113,8 +113,8 @@ type CopyEndpoint struct {
 // sharingPollInterval is how often a copy asks the mux about other commands.
 const sharingPollInterval = 500 * time.Millisecond
 
-// SharesConnection reports whether another command uses the connection to either end of a copy.
-func SharesConnection(ctx context.Context, endpoints []CopyEndpoint) bool {
+// OtherCommandSharesConn reports whether another command uses the connection to either end of a copy.
+func OtherCommandSharesConn(ctx context.Context, endpoints []CopyEndpoint) bool {
 	shares := false
 	for _, p := range endpoints { // asking also tells the mux that this command can yield, so ask at both ends
 		shares = ConnStateOf(ctx, p.Client.dialer).SharedWithOthers || shares
@@ -122,10 +122,10 @@ func SharesConnection(ctx context.Context, endpoints []CopyEndpoint) bool {
 	return shares
 }
 
-// YieldWhileShared keeps pacing.Yields up to date until the context ends.
+// YieldWhileShared keeps pacing.ShouldYield up to date until the context ends.
 func YieldWhileShared(ctx context.Context, endpoints []CopyEndpoint, pacing *filecopy.Pacing) {
 	for backoff.Sleep(ctx, sharingPollInterval) {
-		pacing.ShouldYield.Store(SharesConnection(ctx, endpoints))
+		pacing.ShouldYield.Store(OtherCommandSharesConn(ctx, endpoints))
 	}
 }
 

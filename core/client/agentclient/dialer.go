@@ -32,16 +32,16 @@ func ConnStateOf(ctx context.Context, d Dialer) wire.SSHConnState {
 	return wire.SSHConnState{}
 }
 
-type spareConnKey struct{}
+type preopenedConnKey struct{}
 
-// allowSpareConn returns the context for a request that is safe to repeat. See AcceptsSpareConn.
-func allowSpareConn(ctx context.Context) context.Context {
-	return context.WithValue(ctx, spareConnKey{}, new(atomic.Bool))
+// allowPreopenedConn returns the context for a request that is safe to repeat. See AcceptsPreopenedConn.
+func allowPreopenedConn(ctx context.Context) context.Context {
+	return context.WithValue(ctx, preopenedConnKey{}, new(atomic.Bool))
 }
 
-// AcceptsSpareConn tells a Dialer whether it may return a connection that it has opened in advance, which saves a round trip. That
+// AcceptsPreopenedConn tells a Dialer whether it may return a connection that it has opened in advance, which saves a round trip. That
 // is so for the first attempt of DialRemote and Attach. If the connection turns out to be dead, the second attempt needs a new one.
-func AcceptsSpareConn(ctx context.Context) bool {
-	tried, isAllowed := ctx.Value(spareConnKey{}).(*atomic.Bool)
+func AcceptsPreopenedConn(ctx context.Context) bool {
+	tried, isAllowed := ctx.Value(preopenedConnKey{}).(*atomic.Bool)
 	return isAllowed && !tried.Swap(true)
 }

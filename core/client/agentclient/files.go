@@ -83,7 +83,7 @@ func (c *Client) ListDir(ctx context.Context, p string, each func(wire.FileInfo)
 	return fault.New(fault.Unreachable, "agent_unreachable", "the connection closed before the listing was complete")
 }
 
-// maxReadsWithoutProgress is how many consecutive attempts may return no new data before Read gives up.
+// maxReadsWithoutProgress is how many consecutive attempts may return no new data before ReadFile gives up.
 const maxReadsWithoutProgress = 5
 
 // ReadFile writes the content of a file to w, from the given offset on. It writes at most limit bytes,
@@ -117,7 +117,7 @@ func (c *Client) ReadFile(ctx context.Context, p string, from, limit int64, w io
 	}
 }
 
-// fileDownload holds the state of one Read call across reconnects.
+// fileDownload holds the state of one ReadFile call across reconnects.
 type fileDownload struct {
 	client    *Client
 	path      string
@@ -215,7 +215,7 @@ func (w *errTrackingWriter) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// WriteOptions holds the options of Write.
+// WriteOptions holds the options of WriteFile.
 type WriteOptions struct {
 	Mode          string // octal; if empty, an existing file keeps its mode and a new one gets the default
 	OnConflict    string // one of the wire.Conflict constants, or ""
@@ -266,7 +266,7 @@ func (c *Client) WriteFile(ctx context.Context, p string, how WriteOptions, r io
 }
 
 // checksumBody is a request body that is followed by its checksum. The response can arrive before the
-// whole body was read, so a lock protects err.
+// whole body was read, so a lock protects sourceErr.
 type checksumBody struct {
 	r       io.Reader
 	sum     hash.Hash

@@ -158,15 +158,15 @@ type inputBuffer struct {
 
 	sentOffset atomic.Int64 // the offset up to which the uplink has written
 
-	mu          sync.Mutex
-	windowBytes int   // limits len(buf)
-	skipBytes   int64 // bytes that fillFrom() must drop, because the session host already has them
-	baseOffset  int64 // offset of buf[0]
-	unacked     []byte
-	backing     []byte // empty; buf moves back to its start when it reaches the end
-	eof         bool
-	stopped     bool
-	changed     chan struct{} // closed and replaced after every change
+	mu                    sync.Mutex
+	windowBytes           int   // limits len(unacked)
+	alreadyDeliveredBytes int64 // bytes that fillFrom() must drop, because the session host already has them
+	baseOffset            int64 // offset of unacked[0]
+	unacked               []byte
+	backing               []byte // empty; unacked moves back to its start when it reaches the end
+	eof                   bool
+	stopped               bool
+	changed               chan struct{} // closed and replaced after every change
 	keyGuard
 }
 
@@ -215,8 +215,8 @@ func (b *inputBuffer) fillFrom(r io.Reader) {
 			return
 		}
 
-		skip := min(b.skipBytes, int64(n))
-		b.skipBytes -= skip
+		skip := min(b.alreadyDeliveredBytes, int64(n))
+		b.alreadyDeliveredBytes -= skip
 		input := p[skip:n]
 		if b.keyboard != nil {
 			input = b.filterAndRecordKeys(input)
@@ -240,7 +240,7 @@ func (b *inputBuffer) fillFrom(r io.Reader) {
 	}
 }
 
-// queue appends input to b.buf, and reuses the space of acknowledged input. The caller holds the mutex.
+// queue appends input to b.unacked, and reuses the space of acknowledged input. The caller holds the mutex.
 func (b *inputBuffer) queue(input []byte) {
 	if size := len(b.unacked) + len(input); size > cap(b.unacked) {
 		if cap(b.backing) < 2*size {
@@ -294,7 +294,7 @@ func (b *inputBuffer) acknowledge(offset int64) {
 		return
 	}
 
-	b.skipBytes += max(0, n-int64(len(b.unacked))) // bytes that an earlier process sent and that fillFrom() has yet to read
+	b.alreadyDeliveredBytes += max(0, n-int64(len(b.unacked))) // bytes that an earlier process sent and that fillFrom() has yet to read
 	n = min(n, int64(len(b.unacked)))
 	if b.keyboard != nil {
 		b.recentAckedInput = appendEchoHistory(b.recentAckedInput, b.unacked[:n])

@@ -34,9 +34,9 @@ type Keyboard struct {
 	// OnStalled, if set, is called before a silent connection is reported as lost. Keys still arrive if the silence ends by
 	// this wall-clock time.
 	OnStalled func(until time.Time)
-	// OnPendingCtrlC, if set, is called if the client leaves while a Ctrl-C is waiting for the connection. wasSent means
+	// OnLeaveWithPendingCtrlC, if set, is called if the client leaves while a Ctrl-C is waiting for the connection. wasSent means
 	// that one was sent before the stall was noticed, and may still arrive.
-	OnPendingCtrlC func(wasSent bool)
+	OnLeaveWithPendingCtrlC func(wasSent bool)
 }
 
 // endedConn holds the wall-clock times of a connection that has ended.
@@ -56,8 +56,8 @@ func (k *Keyboard) notifyStalled(silentSince time.Time) {
 	}
 }
 
-// recordIfAbandoned is called before and after a reconnect, which can either record the mux's answer or overwrite it.
-func (f *sessionFollower) recordIfAbandoned(ctx context.Context, d Dialer) {
+// recordIfMuxAbandoned is called before and after a reconnect, which can either record the mux's answer or overwrite it.
+func (f *sessionFollower) recordIfMuxAbandoned(ctx context.Context, d Dialer) {
 	if c := &f.previousConn; f.Keyboard != nil && !c.wasAbandonedByMux {
 		at := ConnStateOf(ctx, d).LastAbandonedAt
 		c.wasAbandonedByMux = at.After(c.startedAt) && !at.After(c.endedAt)
@@ -190,7 +190,7 @@ func (b *inputBuffer) setStalled(stalled bool) {
 
 // reportPendingCtrlC is called when the client leaves.
 func (b *inputBuffer) reportPendingCtrlC() {
-	if b.keyboard == nil || b.keyboard.OnPendingCtrlC == nil {
+	if b.keyboard == nil || b.keyboard.OnLeaveWithPendingCtrlC == nil {
 		return
 	}
 
@@ -202,7 +202,7 @@ func (b *inputBuffer) reportPendingCtrlC() {
 	b.mu.Unlock()
 
 	if isPending {
-		b.keyboard.OnPendingCtrlC(wasSent)
+		b.keyboard.OnLeaveWithPendingCtrlC(wasSent)
 	}
 }
 

@@ -13,7 +13,7 @@ import (
 // input.
 //
 // The syntax is that of ECMA-48. The queries are those in "XTerm Control Sequences". Control strings
-// have too many dialects to list their queries, so replay keeps only the strings that isSafeControlString accepts.
+// have too many dialects to list their queries, so replayFilter keeps only the strings that isSafeControlString accepts.
 type replayFilter struct {
 	partialSequence        []byte   // the incomplete escape sequence read so far, if any
 	deferredReportingModes []string // the entries of reportingModes that the replayed output has enabled

@@ -83,10 +83,10 @@ func (f *sessionFollower) awaitInterrupt(onItsWay, done <-chan struct{}) bool {
 	for {
 		var late <-chan time.Time
 		if f.pendingSignals.frames() != nil {
-			if f.signalReconnectDeadline.IsZero() {
-				f.signalReconnectDeadline = time.Now().Add(signalTimeout)
+			if f.pendingSignalDeadline.IsZero() {
+				f.pendingSignalDeadline = time.Now().Add(signalTimeout)
 			}
-			late = time.After(time.Until(f.signalReconnectDeadline))
+			late = time.After(time.Until(f.pendingSignalDeadline))
 		}
 
 		select {

@@ -21,9 +21,9 @@ type TreeCopyAnswer struct {
 	// SkipsExisting, Compresses, UsesPacing and AcceptsRevisions mean that the agent accepted the request's matching options.
 	SkipsExisting, Compresses, UsesPacing, AcceptsRevisions bool
 
-	DestinationExists bool // a receiving agent's destination exists
-	AcceptsSamples    bool // see wire.HeaderTreeSamples
-	Lookahead         int  // at most the request's; 0 from an older agent
+	DestinationExists   bool // a receiving agent's destination exists
+	AcceptsSampleHashes bool // see wire.HeaderTreeSamples
+	LookaheadDirs       int  // at most the request's; 0 from an older agent
 }
 
 // OpenTreeCopy opens a connection for a copy. ctx limits only the time to connect. Canceling it later does not
@@ -51,10 +51,10 @@ func (c *Client) OpenTreeCopy(ctx context.Context, req wire.TreeRequest) (net.Co
 	a.Compresses = req.Compress && resp.Header.Get(wire.HeaderTreeCompress) == "1"
 	a.UsesPacing = req.AllowPacing && resp.Header.Get(wire.HeaderTreePace) == "1"
 	a.AcceptsRevisions = req.AllowRevise && resp.Header.Get(wire.HeaderTreeRevise) == "1"
-	a.AcceptsSamples = resp.Header.Get(wire.HeaderTreeSamples) == "1"
+	a.AcceptsSampleHashes = resp.Header.Get(wire.HeaderTreeSamples) == "1"
 	a.DestinationExists = resp.Header.Get(wire.HeaderTreeExists) == "1"
 	if n, err := strconv.Atoi(resp.Header.Get(wire.HeaderTreeLookahead)); err == nil {
-		a.Lookahead = min(n, req.LookaheadDirs)
+		a.LookaheadDirs = min(n, req.LookaheadDirs)
 	}
 
 	return conn, a, nil

@@ -46,7 +46,7 @@ type stallDetector struct {
 	isWritingToTerminal bool      // a frame is being written to the terminal, which can block
 	lastActivityAt      time.Time // the last frame, key or heartbeat
 	silentSince         time.Time // when an answer became due; zero if none is
-	hasSlept            bool      // this computer has slept since the last frame
+	workstationSlept    bool      // this computer has slept since the last frame
 }
 
 // wallClock returns the time without its monotonic reading, which stops while the computer sleeps.
@@ -80,7 +80,7 @@ func (w *stallDetector) recordFrameReceived() {
 	w.state = keyAnswered
 	w.isWritingToTerminal = true
 	w.silentSince = time.Time{}
-	w.hasSlept = false
+	w.workstationSlept = false
 }
 
 // recordAwaitingFrame records that the client waits for the next frame.
@@ -101,7 +101,7 @@ func (w *stallDetector) startMeasuringSilence() {
 	}
 	now := wallClock()
 	if now.Sub(w.lastActivityAt) > sleptAfter {
-		w.hasSlept = true
+		w.workstationSlept = true
 		w.silentSince = w.lastActivityAt
 	} else if w.silentSince.IsZero() {
 		w.silentSince = now
@@ -133,7 +133,7 @@ func (w *stallDetector) recordKeystroke() error {
 	defer w.mu.Unlock()
 
 	w.startMeasuringSilence()
-	if w.hasSlept {
+	if w.workstationSlept {
 		return errSlept
 	}
 
@@ -156,7 +156,7 @@ func (w *stallDetector) endedConn() endedConn {
 	return endedConn{startedAt: w.startedAt, silentSince: w.silentSince, endedAt: wallClock()}
 }
 
-// escalationDue delivers when escalate must be called.
+// escalationDue delivers when probeOrReportLost must be called.
 func (w *stallDetector) escalationDue() <-chan time.Time {
 	if w == nil {
 		return nil

@@ -52,7 +52,7 @@ func TestLeavingReportsPendingCtrlC(t *testing.T) {
 	} {
 		var reported, wasSent bool
 		b := newInputBuffer()
-		b.keyboard = &Keyboard{OnPendingCtrlC: func(sent bool) { reported, wasSent = true, sent }}
+		b.keyboard = &Keyboard{OnLeaveWithPendingCtrlC: func(sent bool) { reported, wasSent = true, sent }}
 		b.unacked = []byte(c.sent + c.waiting)
 		b.sentOffset.Store(int64(len(c.sent)))
 		b.setStalled(c.stalled)

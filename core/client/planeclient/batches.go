@@ -158,7 +158,7 @@ func (c *Client) LookUpBatches(ctx context.Context, names []wire.BatchName) (map
 
 	found := map[wire.BatchName]*wire.Batch{}
 	for part := range slices.Chunk(names, wire.MaxBatchLookup) {
-		resp, err := c.openWithRelogin(ctx, "POST", wire.PathBatchLookup, wire.BatchLookup{Batches: part})
+		resp, err := c.sendWithRelogin(ctx, "POST", wire.PathBatchLookup, wire.BatchLookup{Batches: part})
 		if fault.CodeOf(err) == wire.CodeNotFound {
 			return nil, nil
 		}

@@ -15,12 +15,14 @@ import (
 // `touch` is true, the person must sign with a security key and touch it.
 type SignFunc func(ctx context.Context, nonce string, c wire.AccessChange, touch bool) (string, error)
 
-// SetChangeSigner sets the function that signs changes to access rights (R8). A client without this function can make
+// SetAccessChangeSigner sets the function that signs changes to access rights (R8). A client without this function can make
 // such changes only for ten minutes after a login.
-func (c *Client) SetChangeSigner(f SignFunc) { c.changeSigner = &changeSigner{sign: f} }
+func (c *Client) SetAccessChangeSigner(f SignFunc) {
+	c.accessChangeSigner = &accessChangeSigner{sign: f}
+}
 
-// changeSigner serializes signing, so that a person never gets two prompts at once to touch a security key.
-type changeSigner struct {
+// accessChangeSigner serializes signing, so that a person never gets two prompts at once to touch a security key.
+type accessChangeSigner struct {
 	sign SignFunc
 
 	mu            sync.Mutex
@@ -48,20 +50,20 @@ func (c *Client) doSigningIfRequired(ctx context.Context, method, path string, i
 
 	err := c.do(ctx, method, path, in, out)
 	var f *fault.Error
-	if c.changeSigner == nil || !errors.As(err, &f) || (f.Code != wire.CodeSignatureRequired && f.Code != wire.CodeTouchRequired) {
+	if c.accessChangeSigner == nil || !errors.As(err, &f) || (f.Code != wire.CodeSignatureRequired && f.Code != wire.CodeTouchRequired) {
 		return err
 	}
 
 	as := *c
-	if as.requestSignature, err = c.signChange(ctx, wire.NewAccessChange(method, path, body), path, f.Code == wire.CodeTouchRequired); err != nil {
+	if as.requestSignature, err = c.signAccessChange(ctx, wire.NewAccessChange(method, path, body), path, f.Code == wire.CodeTouchRequired); err != nil {
 		return err
 	}
 
 	return as.do(ctx, method, path, in, out)
 }
 
-func (c *Client) signChange(ctx context.Context, what wire.AccessChange, path string, touch bool) (string, error) {
-	s := c.changeSigner
+func (c *Client) signAccessChange(ctx context.Context, what wire.AccessChange, path string, touch bool) (string, error) {
+	s := c.accessChangeSigner
 	s.mu.Lock()
 	defer s.mu.Unlock()
 

@@ -40,7 +40,7 @@ func TestRefusedChangeIsSignedAndRepeated(t *testing.T) {
 		}
 
 		signed := 0
-		c.SetChangeSigner(func(_ context.Context, nonce string, ch wire.AccessChange, touch bool) (string, error) {
+		c.SetAccessChangeSigner(func(_ context.Context, nonce string, ch wire.AccessChange, touch bool) (string, error) {
 			signed++
 			if touch != (code == wire.CodeTouchRequired) {
 				t.Errorf("%s: the touch is %t", code, touch)

@@ -14,7 +14,7 @@
 //     the whole list at once, the list has a size limit too.
 //   - Every page of a list must make progress. For example, audit sequence numbers must increase.
 //
-// The package stores nothing, leaves signatures to its caller (SetChangeSigner), and does not import SSH.
+// The package stores nothing, leaves signatures to its caller (SetAccessChangeSigner), and does not import SSH.
 package planeclient
 
 import (
@@ -73,16 +73,16 @@ type Options struct {
 	Interactive bool
 	// OnTokenExpiring, if set, is called for each answer which says that the automation token expires soon.
 	OnTokenExpiring func(wire.Token)
-	// OnRootReplaced, if set, is called for each response which says that the automation token's job trusts a replaced root.
-	OnRootReplaced func()
-	GateToken      secret.Text // the gate token, sent when enrolling a machine; can be empty
+	// OnTrustsReplacedRoot, if set, is called for each response which says that the automation token's job trusts a replaced root.
+	OnTrustsReplacedRoot func()
+	GateToken            secret.Text // the gate token, sent when enrolling a machine; can be empty
 	// PoolContext optionally carries a shared connection pool (see TransportPool.NewContext). It is not used for
 	// cancellation.
 	PoolContext context.Context
 	// Proxy, if set, overrides HTTPS_PROXY and NO_PROXY. Do not use it with shared connections.
 	Proxy *proxy.Setting
-	// Receipts, if set, makes the client a witness of rollbacks. Close saves the latest receipt.
-	Receipts *receipt.Keeper
+	// RollbackReceipts, if set, makes the client a witness of rollbacks. Close saves the latest receipt.
+	RollbackReceipts *receipt.Keeper
 	// IsJoiningMachine is set by a machine that asks to join. It verifies the plane as its check-ins will: see package planecert. Do not
 	// use it with shared connections or with Client.WithURL.
 	IsJoiningMachine bool
@@ -97,16 +97,16 @@ type Client struct {
 	http              *http.Client
 	sharesTransport   bool // the HTTP transport is shared with other clients (see TransportPool)
 
-	interactive     bool
-	onTokenExpiring func(wire.Token) // can be nil
-	onRootReplaced  func()           // can be nil
-	rootsHeader     string           // the value of wire.HeaderRoots
+	interactive          bool
+	onTokenExpiring      func(wire.Token) // can be nil
+	onTrustsReplacedRoot func()           // can be nil
+	rootsHeader          string           // the value of wire.HeaderRoots
 
-	receipts     *receipt.Keeper // can be nil
-	loginRenewal *LoginRenewal   // can be nil
+	rollbackReceipts *receipt.Keeper // can be nil
+	loginRenewal     *LoginRenewal   // can be nil
 
-	changeSigner     *changeSigner // signs changes to access rights; nil unless SetChangeSigner was called
-	requestSignature string        // the signature for a single request; doSigningIfRequired() sets it on a copy of the client
+	accessChangeSigner *accessChangeSigner // signs changes to access rights; nil unless SetAccessChangeSigner was called
+	requestSignature   string              // the signature for a single request; doSigningIfRequired() sets it on a copy of the client
 }
 
 // New returns a client. It does not connect yet.
@@ -147,8 +147,8 @@ func New(o Options) (*Client, error) {
 		}, o.RootsPEM)
 	})
 
-	return &Client{url: u, token: o.Token, isAutomationToken: o.IsAutomationToken, gateToken: o.GateToken, sharesTransport: kept, receipts: o.Receipts,
-		interactive: o.Interactive, onTokenExpiring: o.OnTokenExpiring, onRootReplaced: o.OnRootReplaced, rootsHeader: strings.Join(cahint.ALPNForRoots(o.RootsPEM), " "),
+	return &Client{url: u, token: o.Token, isAutomationToken: o.IsAutomationToken, gateToken: o.GateToken, sharesTransport: kept, rollbackReceipts: o.RollbackReceipts,
+		interactive: o.Interactive, onTokenExpiring: o.OnTokenExpiring, onTrustsReplacedRoot: o.OnTrustsReplacedRoot, rootsHeader: strings.Join(cahint.ALPNForRoots(o.RootsPEM), " "),
 		http: &http.Client{
 			Transport:     t,
 			CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
@@ -180,7 +180,7 @@ func (c *Client) WithToken(token secret.Text) *Client {
 
 // Close closes idle connections, unless other clients use them too.
 func (c *Client) Close() {
-	c.receipts.Save()
+	c.rollbackReceipts.Save()
 	if !c.sharesTransport {
 		c.http.CloseIdleConnections()
 	}
@@ -190,7 +190,7 @@ func (c *Client) Close() {
 func (c *Client) do(ctx context.Context, method, path string, in, out any) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	resp, err := c.openWithRelogin(ctx, method, path, in)
+	resp, err := c.sendWithRelogin(ctx, method, path, in)
 	if err != nil {
 		return err
 	}
@@ -227,9 +227,9 @@ func request[T any](ctx context.Context, c *Client, method, path string, in any)
 	return answer, err
 }
 
-// openOnce sends a request and returns the successful response with an open body. The caller sets the
+// sendOnce sends a request and returns the successful response with an open body. The caller sets the
 // time limit through ctx.
-func (c *Client) openOnce(ctx context.Context, method, path string, in any) (*http.Response, error) {
+func (c *Client) sendOnce(ctx context.Context, method, path string, in any) (*http.Response, error) {
 	var body io.Reader
 	if in != nil {
 		b, err := json.Marshal(in)
@@ -271,13 +271,13 @@ func (c *Client) openOnce(ctx context.Context, method, path string, in any) (*ht
 		req.Header.Set("Authorization", "Bearer "+c.token.Reveal())
 	}
 
-	c.receipts.AddToRequest(req.Header)
+	c.rollbackReceipts.AddToRequest(req.Header)
 	resp, err := c.sendHedged(req)
 	if err != nil {
 		return nil, c.unreachableError(err)
 	}
 
-	c.receipts.UpdateFromResponse(resp.Header)
+	c.rollbackReceipts.UpdateFromResponse(resp.Header)
 	if isList && resp.Header.Get("Content-Encoding") == "gzip" {
 		resp.Header.Del("Content-Encoding")
 		resp.Body = &gzipBody{ReadCloser: resp.Body}
@@ -307,8 +307,8 @@ func (c *Client) checkResponse(resp *http.Response) error {
 		if token, ends := expiringToken(resp.Header); ends && c.isAutomationToken && c.onTokenExpiring != nil {
 			c.onTokenExpiring(token)
 		}
-		if resp.Header.Get(wire.HeaderRootReplaced) != "" && c.onRootReplaced != nil {
-			c.onRootReplaced()
+		if resp.Header.Get(wire.HeaderRootReplaced) != "" && c.onTrustsReplacedRoot != nil {
+			c.onTrustsReplacedRoot()
 		}
 		return nil
 	}

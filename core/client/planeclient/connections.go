@@ -70,7 +70,7 @@ func pooledTransport(ctx context.Context, url, roots string, create func() *http
 const hedgeDelay = time.Second
 
 // sendHedged sends a request. The network may have silently dropped a shared connection while it was idle. If a GET request
-// on a reused connection gets no response within hedgeDelay, send repeats it on a new connection, and returns
+// on a reused connection gets no response within hedgeDelay, sendHedged repeats it on a new connection, and returns
 // whichever response arrives first.
 func (c *Client) sendHedged(req *http.Request) (*http.Response, error) {
 	if !c.sharesTransport || req.Method != http.MethodGet {

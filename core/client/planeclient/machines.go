@@ -46,7 +46,7 @@ func (c *Client) Machine(ctx context.Context, id string) (wire.Machine, error) {
 func (c *Client) MachineAndPollInterval(ctx context.Context, id string) (m wire.Machine, pollInterval time.Duration, err error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	resp, err := c.openWithRelogin(ctx, "GET", machinePath(id), nil)
+	resp, err := c.sendWithRelogin(ctx, "GET", machinePath(id), nil)
 	if err == nil {
 		pollInterval, _ = time.ParseDuration(resp.Header.Get(wire.HeaderPolling) + "s")
 		err = c.decode(ctx, resp, maxResponseBytes, &m)

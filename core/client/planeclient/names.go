@@ -40,7 +40,7 @@ func (c *Client) ResolveMachines(ctx context.Context, words []string) (map[strin
 
 	found, memory := make(map[string]wire.Machine, len(words)), 0
 	for part := range slices.Chunk(words, wire.MaxResolveNames) {
-		resp, err := c.openWithRelogin(ctx, "POST", wire.PathResolve, wire.ResolveRequest{Words: part})
+		resp, err := c.sendWithRelogin(ctx, "POST", wire.PathResolve, wire.ResolveRequest{Words: part})
 		if err != nil {
 			return nil, err
 		}
@@ -93,7 +93,7 @@ func (c *Client) fetchReportedSigners(ctx context.Context, ids []string, query s
 	found := make(map[string]wire.MachineSigners, len(ids))
 	memory := 0
 	for part := range slices.Chunk(ids, wire.MaxResolveNames) {
-		resp, err := c.openWithRelogin(ctx, "POST", wire.PathResolve+query, wire.ResolveRequest{Words: part, IncludeSigners: true})
+		resp, err := c.sendWithRelogin(ctx, "POST", wire.PathResolve+query, wire.ResolveRequest{Words: part, IncludeSigners: true})
 		if err != nil {
 			return nil, err
 		}

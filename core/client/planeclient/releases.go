@@ -25,7 +25,7 @@ func (c *Client) Releases(ctx context.Context) (Unverified[wire.ReleaseReport], 
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 
-	resp, err := c.openWithRelogin(ctx, "GET", wire.PathReleases, nil)
+	resp, err := c.sendWithRelogin(ctx, "GET", wire.PathReleases, nil)
 	if err == nil {
 		clockErr := checkClockSkew(resp.Header, time.Now())
 		err = c.decode(ctx, resp, maxReleaseReportBytes, &report) // also with a wrong clock, because it closes the response
@@ -73,7 +73,7 @@ func (c *Client) DetectClockSkew(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 
-	resp, err := c.openWithRelogin(ctx, "GET", wire.PathVersion, nil)
+	resp, err := c.sendWithRelogin(ctx, "GET", wire.PathVersion, nil)
 	if invalid, is := errors.AsType[x509.CertificateInvalidError](err); is && invalid.Reason == x509.Expired {
 		return err
 	}

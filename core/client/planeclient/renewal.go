@@ -30,12 +30,12 @@ func (r *LoginRenewal) renew() {
 // SetLoginRenewal makes the client use r when the plane rejects its session. Call it before the first request.
 func (c *Client) SetLoginRenewal(r *LoginRenewal) { c.loginRenewal = r }
 
-// openWithRelogin is openOnce with the client's LoginRenewal. Repeating a request is safe, because the plane checks the session before it
-// acts. If the new login fails, open returns the first refusal.
-func (c *Client) openWithRelogin(ctx context.Context, method, path string, in any) (*http.Response, error) {
+// sendWithRelogin is sendOnce with the client's LoginRenewal. Repeating a request is safe, because the plane checks the session before it
+// acts. If the new login fails, it returns the first refusal.
+func (c *Client) sendWithRelogin(ctx context.Context, method, path string, in any) (*http.Response, error) {
 	r := c.loginRenewal
 	if r == nil || r.token.Load() == nil {
-		resp, err := c.openOnce(ctx, method, path, in)
+		resp, err := c.sendOnce(ctx, method, path, in)
 		if r == nil || fault.CodeOf(err) != wire.CodeLoginRequired {
 			return resp, err
 		}
@@ -45,5 +45,5 @@ func (c *Client) openWithRelogin(ctx context.Context, method, path string, in an
 			return nil, err
 		}
 	}
-	return c.WithToken(*r.token.Load()).openOnce(ctx, method, path, in)
+	return c.WithToken(*r.token.Load()).sendOnce(ctx, method, path, in)
 }

@@ -30,7 +30,7 @@ const (
 // `head`. The fields that hasRequiredFields() requires must precede the array. If the response is cut off, it returns
 // an error, but each() may already have been called.
 func fetchRows[T any](ctx context.Context, c *Client, path, field string, head any, each func(row T, size int) error) error {
-	resp, err := c.openWithRelogin(ctx, "GET", path, nil)
+	resp, err := c.sendWithRelogin(ctx, "GET", path, nil)
 	if err != nil {
 		return err
 	}

@@ -60,7 +60,7 @@ func ClearFallback(data string) error {
 	return durable.Remove(filepath.Join(data, fallbackSettingFile))
 }
 
-// PromoteFallback atomically makes s the current setting, unless it is no longer the next one.
+// PromoteFallback atomically makes s the current setting, unless it is no longer the fallback.
 func (s Setting) PromoteFallback(data string) error {
 	next, err := LoadFallback(data)
 	if err != nil {

@@ -26,7 +26,7 @@ func (s Setting) ConfigureTransport(t *http.Transport, planeRoots string) *http.
 
 	via, err := ParseURL(s.URL)
 	if err != nil {
-		t.DialContext = annotateDialErrors(t.DialContext, err)
+		t.DialContext = noteIgnoredProxy(t.DialContext, err)
 		return t
 	}
 
@@ -70,9 +70,9 @@ func (s Setting) ConfigureTransport(t *http.Transport, planeRoots string) *http.
 	return t
 }
 
-// annotateDialErrors wraps dial() for a direct connection that is made because the proxy's URL is invalid. It adds that
+// noteIgnoredProxy wraps dial() for a direct connection that is made because the proxy's URL is invalid. It adds that
 // reason to dial errors.
-func annotateDialErrors(dial dialFunc, why error) dialFunc {
+func noteIgnoredProxy(dial dialFunc, why error) dialFunc {
 	return func(ctx context.Context, network, addr string) (net.Conn, error) {
 		conn, err := dial(ctx, network, addr)
 		if err != nil {
@@ -180,8 +180,8 @@ type connectError struct {
 
 func (e connectError) Error() string { return "cannot connect to the proxy: " + e.why }
 
-// IsUnusable reports whether a result of AsProxyError says that the proxy is unreachable or rejects its credentials. It is
+// IsDownOrRejectsLogin reports whether a result of AsProxyError says that the proxy is unreachable or rejects its credentials. It is
 // false if an HTTP proxy works, but does not connect to the server.
-func IsUnusable(err error) bool {
+func IsDownOrRejectsLogin(err error) bool {
 	return RejectsCredentials(err) || errors.Is(err, errFirstByteTimeout) || errors.As(err, new(connectError))
 }

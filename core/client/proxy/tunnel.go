@@ -35,7 +35,7 @@ func (s Setting) TunnelDialer(dial dialFunc, planeRoots string) dialFunc {
 		}
 
 		request := requestSOCKS
-		if via.Scheme == "http" { // Apply presents an https:// proxy this way too
+		if via.Scheme == "http" { // ConfigureTransport presents an https:// proxy this way too
 			request = requestCONNECT
 		}
 

@@ -67,7 +67,7 @@ func (f *Factory) ConnectPlaneWithoutPrompt() (*localstate.Plane, *planeclient.C
 
 	client := anonymous.WithToken(token)
 	if !f.Identity.HasAutomationToken() { // a token may belong to someone else than the login key
-		client.SetChangeSigner(f.accessChangeSigner(p))
+		client.SetAccessChangeSigner(f.accessChangeSigner(p))
 	}
 	if !f.Identity.HasAutomationToken() && p.Team() != nil && f.Identity.autoLoginKey(p) != nil {
 		client.SetLoginRenewal(&f.loginRenewal)
@@ -95,14 +95,14 @@ func (f *Factory) cachedPlaneClient(at planeKey, receiptFile string) (*planeclie
 	}
 
 	client, err := planeclient.New(planeclient.Options{
-		URL:               at.url,
-		RootsPEM:          at.rootsOrPin,
-		IsAutomationToken: at.hasAutomationToken,
-		Interactive:       f.rootCall.Interactive(),
-		OnTokenExpiring:   f.warnTokenExpiring,
-		OnRootReplaced:    f.warnRootReplaced,
-		Receipts:          receipt.Open(receiptFile),
-		PoolContext:       f.rootCall.Context(),
+		URL:                  at.url,
+		RootsPEM:             at.rootsOrPin,
+		IsAutomationToken:    at.hasAutomationToken,
+		Interactive:          f.rootCall.Interactive(),
+		OnTokenExpiring:      f.warnTokenExpiring,
+		OnTrustsReplacedRoot: f.warnRootReplaced,
+		RollbackReceipts:     receipt.Open(receiptFile),
+		PoolContext:          f.rootCall.Context(),
 	})
 	if err == nil {
 		f.clients.planes[at] = client

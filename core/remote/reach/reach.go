@@ -244,7 +244,7 @@ type linkedTarget struct {
 	spareConn  net.Conn    // an unused stream that Token opened, kept for the next Dial
 	spareToken secret.Text // the token that came with that stream
 	// dialed is true after the first Dial. Later calls ask the mux for a new stream, because a stream that it
-	// opened in advance may be dead. See agentclient.AcceptsSpareConn for the exceptions.
+	// opened in advance may be dead. See agentclient.AcceptsPreopenedConn for the exceptions.
 	dialed bool
 	warned bool
 	// machineReached is true once a request has reached the machine.
@@ -311,7 +311,7 @@ func SetErrorExplainer(t Target, explain func(error) error) {
 func (t *linkedTarget) Dial(ctx context.Context) (net.Conn, error) {
 	t.mu.Lock()
 	conn := t.spareConn
-	fresh := !agentclient.AcceptsSpareConn(ctx) && t.dialed
+	fresh := !agentclient.AcceptsPreopenedConn(ctx) && t.dialed
 	t.spareConn = nil
 	t.dialed = true
 	t.mu.Unlock()

@@ -51,12 +51,12 @@ type Preparer interface {
 
 // Superseder is a Change that cancels earlier orders, once the plane has accepted its own.
 type Superseder interface {
-	Supersede(ctx context.Context, ordered []batch.Target)
+	CancelEarlierOrders(ctx context.Context, ordered []batch.Target)
 }
 
 // Finisher is a Change that has more to do after fleet has followed its orders.
 type Finisher interface {
-	Finish(ctx context.Context, client *batch.Client, ordered []batch.Target) error
+	FinishAfterOrders(ctx context.Context, client *batch.Client, ordered []batch.Target) error
 }
 
 // ParseSelection checks the flags, and returns the machines that the command line selects.
@@ -88,7 +88,7 @@ func (o *Options) RunChange(ctx context.Context, c *factory.Call, sel *fanout.Se
 		return err
 	}
 
-	if o.autoOrdersUnlinked(c.Call) && slices.ContainsFunc(machines, func(m lookup.Machine) bool { return m.Link == nil }) {
+	if o.ordersUnlinkedByDefault(c.Call) && slices.ContainsFunc(machines, func(m lookup.Machine) bool { return m.Link == nil }) {
 		r := &orderFallbackRun{opts: o, call: c, sel: sel, change: change, ordersOnlyUnlinked: true}
 		return r.run(ctx, func() ([]lookup.Machine, error) { return machines, nil })
 	}

@@ -14,9 +14,11 @@ import (
 	"fleet.example/fleet/core/workstation/localstate"
 )
 
-// NewChangeNumberFlag returns the --number flag, a timestamp that lets agentd order changes to its signers, so that a delayed
+// NewChangeTimestampFlag returns the --number flag, a timestamp that lets agentd order changes to its signers, so that a delayed
 // order cannot undo a later removal (R37).
-func NewChangeNumberFlag() string { return "--number=" + strconv.FormatInt(time.Now().UnixMilli(), 10) }
+func NewChangeTimestampFlag() string {
+	return "--number=" + strconv.FormatInt(time.Now().UnixMilli(), 10)
+}
 
 // AgentTooOld is tooold.Agent for a linked machine. Its hint has the ID, because the link's name can be outdated.
 func AgentTooOld(link localstate.Link, what string) error {

@@ -12,7 +12,7 @@ type supersedingChange struct {
 	superseded bool
 }
 
-func (c *supersedingChange) Supersede(context.Context, []batch.Target) { c.superseded = true }
+func (c *supersedingChange) CancelEarlierOrders(context.Context, []batch.Target) { c.superseded = true }
 
 func TestInterruptKeepsEarlierOrders(t *testing.T) {
 	interrupted, cancel := context.WithCancel(t.Context())

@@ -5,8 +5,8 @@ import (
 	"fleet.example/fleet/core/workstation/batch/orderspec"
 )
 
-// WindowFlags returns --window, --not-before and --expires.
-func WindowFlags(w *orderspec.TimingFlags) command.Flags {
+// SchedulingFlags returns --window, --not-before and --expires.
+func SchedulingFlags(w *orderspec.TimingFlags) command.Flags {
 	return command.Flags{
 		command.String(&w.DailyWindow, "window", "",
 			"start only during these `HOURS` in the machine's local time, such as 02:00-04:00 or 'sun 02:00-04:00', or \"any\"").TrackSet(&w.DailyWindowSet),

@@ -17,7 +17,7 @@ import (
 type DestinationOptions struct {
 	SSH                 sshconfig.Flags // with paths as they were typed
 	HostKeyFingerprints []string
-	trustedEvidence     string
+	hostKeyTrustSource  string
 }
 
 // Flags returns all flags.
@@ -30,7 +30,7 @@ func (d *DestinationOptions) SSHFlags() command.Flags { return cmdflags.SSHFlags
 func (d *DestinationOptions) HostKeyFlags() command.Flags {
 	return command.Flags{
 		command.Strings(&d.HostKeyFingerprints, "fingerprint", "confirm the host key `SHA256:…`, or HOP=SHA256:… for a jump host"),
-		command.Choice(&d.trustedEvidence, trustFlag, "", "accept `EVIDENCE` as confirmation of a host key: known_hosts, cert-authority or unchanged",
+		command.Choice(&d.hostKeyTrustSource, trustFlag, "", "accept `EVIDENCE` as confirmation of a host key: known_hosts, cert-authority or unchanged",
 			"known_hosts", "cert-authority", "unchanged"),
 	}.InHelpSection("SSH")
 }
@@ -57,7 +57,7 @@ func (d *DestinationOptions) HostKeyConfirmation(c *command.Call) (ssh.HostKeyOp
 	again := func(fingerprint string) string {
 		return c.RerunCommand(command.WithoutFlags(trustFlag), command.WithExtraFlagValue("fingerprint", fingerprint))
 	}
-	return ssh.HostKeyOptions{Fingerprints: fingerprints, TrustSource: d.trustedEvidence, CommandWithFingerprint: again}, err
+	return ssh.HostKeyOptions{Fingerprints: fingerprints, TrustSource: d.hostKeyTrustSource, CommandWithFingerprint: again}, err
 }
 
 // ResolveHostArg interprets a HOST argument, which can be the name of a machine.

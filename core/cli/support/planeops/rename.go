@@ -12,8 +12,8 @@ import (
 	"fleet.example/fleet/core/workstation/localstate"
 )
 
-// RenameAndRelabel renames a machine, and makes the releases of the devices that it has replaced follow it (R53).
-func RenameAndRelabel(
+// RenameWithPredecessors renames a machine, and makes the releases of the devices that it has replaced follow it (R53).
+func RenameWithPredecessors(
 	ctx context.Context, c *factory.Call, plane *localstate.Plane, client *planeclient.Client, m wire.Machine, name string,
 ) (wire.Machine, error) {
 	signed, err := plane.TeamEntries().Get(m.ID)
@@ -26,7 +26,7 @@ func RenameAndRelabel(
 		return m, err
 	}
 
-	if err := relabelDeletedMachines(c.Factory.Dirs, plane, signed, name); err != nil {
+	if err := relabelDeletedPredecessors(c.Factory.Dirs, plane, signed, name); err != nil {
 		return renamed, err
 	}
 
@@ -103,9 +103,9 @@ func relabelReplacedMachines(ctx context.Context, plane *localstate.Plane, clien
 	return nil
 }
 
-// relabelDeletedMachines keeps the releases of deleted machines with the machine that has taken their place, whose entry before the
+// relabelDeletedPredecessors keeps the releases of deleted machines with the machine that has taken their place, whose entry before the
 // rename is "former". A machine that chose its own name has taken nobody's place.
-func relabelDeletedMachines(dirs localstate.Dirs, plane *localstate.Plane, former localstate.TeamEntry, name string) error {
+func relabelDeletedPredecessors(dirs localstate.Dirs, plane *localstate.Plane, former localstate.TeamEntry, name string) error {
 	if !plane.Team().Mode().HasChain() || former.Name == "" || former.Name == name || former.HasSelfChosenName() {
 		return nil
 	}

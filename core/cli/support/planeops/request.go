@@ -30,8 +30,8 @@ func RequireRequestSupport(ctx context.Context, p *planeclient.Client, id, kind 
 		WithHint("fleet update %s", command.Quote(name))
 }
 
-// DescribeExpectedAnswer describes when the machine can be expected to answer a pending request.
-func DescribeExpectedAnswer(m wire.Machine) string {
+// DescribeWhenMachineAnswers describes when the machine can be expected to answer a pending request.
+func DescribeWhenMachineAnswers(m wire.Machine) string {
 	switch {
 	case m.Lifecycle.State == wire.LifecycleStopped:
 		return "the agent is " + phrase.Sanitize(phrase.DescribeLifecycle(m.Lifecycle)) + " and will respond when it is running again"
@@ -52,11 +52,11 @@ func AwaitAnswer(
 	fetch func(context.Context) (wire.Machine, error),
 ) error {
 	if m.Lifecycle.State != wire.LifecycleRunning {
-		o.Notef("waiting: %s", DescribeExpectedAnswer(m))
+		o.Notef("waiting: %s", DescribeWhenMachineAnswers(m))
 	}
 	m, err := PollUntil(ctx, m, answered, "done", limit, fetch)
 	if f := fault.Of(err); f != nil && f.ExitStatus == fault.NotYet {
-		return fault.New(f.ExitStatus, f.Code, "%[2]s did not respond within %[1]v: %[3]s", limit, o.DisplayName(), DescribeExpectedAnswer(m))
+		return fault.New(f.ExitStatus, f.Code, "%[2]s did not respond within %[1]v: %[3]s", limit, o.DisplayName(), DescribeWhenMachineAnswers(m))
 	}
 	return err
 }

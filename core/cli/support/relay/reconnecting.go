@@ -140,7 +140,7 @@ func (l *reconnectingTarget) startOrJoinRenewal(old *relayTarget) *renewal {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		if err != nil {
-			r.err = old.renewalError(err)
+			r.err = old.classifyRenewalError(err)
 			return
 		}
 
@@ -152,8 +152,8 @@ func (l *reconnectingTarget) startOrJoinRenewal(old *relayTarget) *renewal {
 	return r
 }
 
-// renewalError gives an error the code wire.CodeRelayEnded exactly if another attempt is in vain. Clients stop at that code.
-func (t *relayTarget) renewalError(err error) error {
+// classifyRenewalError gives an error the code wire.CodeRelayEnded exactly if another attempt is in vain. Clients stop at that code.
+func (t *relayTarget) classifyRenewalError(err error) error {
 	switch f := fault.Of(err); {
 	case isRelayExpired(err):
 		return fault.New(fault.Unreachable, wire.CodeNotAtDepot, "%s", f.Msg)

@@ -86,7 +86,7 @@ func TestRelayFlagFor(t *testing.T) {
 		"host_key_type":  "", // a relay must not hide a wrong host key
 		"agent_down":     "",
 	} {
-		if got := relayFlagForError(code); got != want {
+		if got := suggestedRelayFlag(code); got != want {
 			t.Errorf("hint for %s suggests %q, want %q", code, got, want)
 		}
 	}

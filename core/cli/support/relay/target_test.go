@@ -87,7 +87,7 @@ func TestRenewalStopsOnlyIfRetryingIsPointless(t *testing.T) {
 		{"login declined", errLoggedOut, wire.CodeRelayEnded},
 		{"forbidden", errForbidden, wire.CodeRelayEnded},
 	} {
-		if got := codeOf(old.renewalError(tc.err)); got != tc.want {
+		if got := codeOf(old.classifyRenewalError(tc.err)); got != tc.want {
 			t.Errorf("%s: code is %s, want %s", tc.name, got, tc.want)
 		}
 	}

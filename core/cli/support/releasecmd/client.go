@@ -13,10 +13,10 @@ import (
 // maxAttempts limits how often a command starts while colleagues keep changing the team.
 const maxAttempts = 4
 
-// WithRetryingClient calls use() with a client for orders. If use() fails because a colleague just changed the member list,
-// WithRetryingClient fetches the new list and calls use() again, so that the new list decides who may sign and decrypt.
+// WithTeamChangeRetry calls use() with a client for orders. If use() fails because a colleague just changed the member list,
+// WithTeamChangeRetry fetches the new list and calls use() again, so that the new list decides who may sign and decrypt.
 // Repeating is safe, because that failure happens while encrypting, before any order is submitted.
-func WithRetryingClient(c *factory.Call, via reach.Reach, signKey string, use func(*batchcmd.Client) error) error {
+func WithTeamChangeRetry(c *factory.Call, via reach.Reach, signKey string, use func(*batchcmd.Client) error) error {
 	for attempt := 1; ; attempt++ {
 		client, err := batchcmd.Open(c, via, signKey)
 		if err != nil {

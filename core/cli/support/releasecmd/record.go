@@ -26,7 +26,7 @@ func RecordVersionVerdicts(ctx context.Context, c *factory.Call, signKey string,
 		return
 	}
 
-	err = WithRetryingClient(c, reach.OverLinks(), signKey, func(client *batchcmd.Client) error {
+	err = WithTeamChangeRetry(c, reach.OverLinks(), signKey, func(client *batchcmd.Client) error {
 		reading, cancel := context.WithTimeout(ctx, readTimeout)
 		defer cancel()
 		snapshot, err := release.OpenIfAny(reading, client.Batches)

@@ -88,10 +88,10 @@ func ListIfAny(ctx context.Context, c *factory.Call, p *localstate.Plane) ([]pla
 	return release.ListIfAny(ctx, client.Batches)
 }
 
-// AcceptLostVersions lets the releases continue from what a restored depot has. A failure is only a warning: the restore must
+// AcceptLossAfterRestore lets the releases continue from what a restored depot has. A failure is only a warning: the restore must
 // finish anyway, and a release with a gap safely stays stopped.
-func AcceptLostVersions(ctx context.Context, c *factory.Call, signKey string, backupAt time.Time) {
-	err := WithRetryingClient(c, reach.OverLinks(), signKey, func(client *batchcmd.Client) error {
+func AcceptLossAfterRestore(ctx context.Context, c *factory.Call, signKey string, backupAt time.Time) {
+	err := WithTeamChangeRetry(c, reach.OverLinks(), signKey, func(client *batchcmd.Client) error {
 		snapshot, err := release.OpenIfAny(ctx, client.Batches)
 		if snapshot == nil {
 			return err

@@ -16,11 +16,11 @@ import (
 
 // Screen describes where a table is printed: the stream, its width, and whether it supports color.
 type Screen struct {
-	W        io.Writer
-	Width    int
-	Color    bool
-	NoHeader bool
-	Verbose  bool
+	W               io.Writer
+	Width           int
+	Color           bool
+	NoHeader        bool
+	ShowsAllColumns bool
 }
 
 // minTableWidth is the minimum screen width that tables are laid out for. On a narrower terminal, the lines wrap.
@@ -39,11 +39,11 @@ func ScreenOf(c *command.Call) Screen {
 	}
 
 	return Screen{
-		W:        out,
-		NoHeader: c.NoHeader,
-		Verbose:  cmdflags.GlobalsOf(c).Verbose,
-		Width:    max(width, minTableWidth),
-		Color:    c.Getenv("NO_COLOR") == "" && c.Getenv("TERM") != "dumb",
+		W:               out,
+		NoHeader:        c.NoHeader,
+		ShowsAllColumns: cmdflags.GlobalsOf(c).Verbose,
+		Width:           max(width, minTableWidth),
+		Color:           c.Getenv("NO_COLOR") == "" && c.Getenv("TERM") != "dumb",
 	}
 }
 
@@ -205,7 +205,7 @@ func (t *Grid) writeSplitIfWide(s Screen) (split bool, err error) {
 
 // OmitsColumns reports whether Write leaves out a column.
 func (t *Grid) OmitsColumns(s Screen) bool {
-	return len(t.OptionalColumns) > 0 && !s.Verbose && t.truncatedWidth(unlimitedWidth) > s.Width
+	return len(t.OptionalColumns) > 0 && !s.ShowsAllColumns && t.truncatedWidth(unlimitedWidth) > s.Width
 }
 
 // withoutColumn returns the table without one column.

@@ -52,7 +52,7 @@ func (l *LongList[T]) Add(row *T, memory int) (err error) {
 	l.rowCount++
 	switch {
 	case l.call.JSONLines:
-		err = l.appendScopedJSON(row)
+		err = l.appendJSONWithScopeFlags(row)
 	case l.json:
 		err = l.appendArrayElement(row)
 	default:
@@ -73,10 +73,10 @@ type machineRow struct {
 	wire.MachineRef
 }
 
-// appendScopedJSON appends a row and a line break to pendingJSON.
-func (l *LongList[T]) appendScopedJSON(row any) error {
+// appendJSONWithScopeFlags appends a row and a line break to pendingJSON.
+func (l *LongList[T]) appendJSONWithScopeFlags(row any) error {
 	start := l.pendingJSON.Len()
-	if err := l.appendUnscopedJSON(row); err != nil {
+	if err := l.appendRawJSON(row); err != nil {
 		return err
 	}
 
@@ -88,7 +88,7 @@ func (l *LongList[T]) appendScopedJSON(row any) error {
 	return nil
 }
 
-func (l *LongList[T]) appendUnscopedJSON(row any) error {
+func (l *LongList[T]) appendRawJSON(row any) error {
 	m, isMachine := row.(*wire.Machine)
 	if !isMachine {
 		return l.enc.Encode(row)
@@ -112,7 +112,7 @@ func (l *LongList[T]) appendArrayElement(row *T) error {
 	}
 
 	l.pendingJSON.WriteString("\n    ")
-	err := l.appendScopedJSON(row)
+	err := l.appendJSONWithScopeFlags(row)
 	l.pendingJSON.Truncate(l.pendingJSON.Len() - len("\n"))
 	return err
 }

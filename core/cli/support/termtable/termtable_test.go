@@ -102,7 +102,7 @@ func TestNarrowTerminalOmitsOptionalColumnsInSequence(t *testing.T) {
 	g := &termtable.Grid{Header: []string{"NAME", "KEY", "ROLE", "MAY"}, OptionalColumns: []int{1, 2}}
 	g.Add(termtable.PlainCells("dana", "SHA256:abcdef", "owner", "all")...)
 	for want, s := range map[string]termtable.Screen{
-		"NAME KEY ROLE MAY": {Width: 10, Verbose: true},
+		"NAME KEY ROLE MAY": {Width: 10, ShowsAllColumns: true},
 		"NAME ROLE MAY":     {Width: 20},
 		"NAME MAY":          {Width: 10},
 	} {

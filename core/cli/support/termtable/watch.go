@@ -11,7 +11,7 @@ import (
 )
 
 // PollAndDraw calls fetch() every WatchInterval and draws the result, until the context ends. If the plane stops answering,
-// Watch reports this once and tries again.
+// PollAndDraw reports this once and tries again.
 func PollAndDraw[T any](ctx context.Context, c *command.Call, fetch func(context.Context) (T, error), draw func(T) error) error {
 	list, err := fetch(ctx)
 	if err != nil {

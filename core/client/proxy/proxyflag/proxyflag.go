@@ -20,7 +20,7 @@ type Options struct {
 	urlSet, urlFileSet, noProxySet bool
 }
 
-// Flags returns the proxy flags. Read interprets them.
+// Flags returns the proxy flags. ParseChoice interprets them.
 func (o *Options) Flags() command.Flags {
 	return command.Flags{
 		command.String(&o.url, "proxy", "",
@@ -39,8 +39,8 @@ func ForceFlag(into *bool) command.Flag {
 	return command.Bool(into, "force", "store the setting even if the plane does not respond")
 }
 
-// NextFlag returns the --next flag.
-func NextFlag(into *bool) command.Flag {
+// NextAsFallbackFlag returns the --next flag.
+func NextAsFallbackFlag(into *bool) command.Flag {
 	return command.Bool(into, "next", "store the setting untested, and switch to it when the current one stops working")
 }
 

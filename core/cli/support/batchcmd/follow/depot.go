@@ -40,8 +40,8 @@ type DepotReader struct {
 	// LookupOneTimeKeys returns the one-time keys of a machine's admission, to which orders were addressed before it joined. The
 	// function can be nil.
 	LookupOneTimeKeys func(machine string) (join.PublicKeys, error)
-	// StoreAdmittedKeys stores the keys that an admitted machine has left at the plane. The function can be nil.
-	StoreAdmittedKeys func(ctx context.Context, machine string) error
+	// LearnKeysAfterJoin stores the keys that an admitted machine has left at the plane. The function can be nil.
+	LearnKeysAfterJoin func(ctx context.Context, machine string) error
 	// NonUploadingMachines has the IDs of the machines that are known to upload nothing.
 	NonUploadingMachines map[string]bool
 	// ExpectsUploads is true if the orders of all machines not in NonUploadingMachines are known to use this depot. fleet then waits for
@@ -57,7 +57,7 @@ func NewDepotReader(d *localstate.Depot, f *batch.Finder) *DepotReader {
 		return nil
 	}
 	return &DepotReader{Storage: d, DecryptionKey: d.DecryptionKey, MissingKeyAdvice: d.MissingTeamKeyHint, Plane: f.Verified, LookupAudienceKey: f.Plane.MachineKeys().AudienceKey, LookupSigningKey: f.Store.RequiredResultKey,
-		LookupOneTimeKeys: f.Plane.Admissions().OneTimeKeys, StoreAdmittedKeys: f.LearnKeyAfterJoin, NonUploadingMachines: map[string]bool{}}
+		LookupOneTimeKeys: f.Plane.Admissions().OneTimeKeys, LearnKeysAfterJoin: f.LearnKeyAfterJoin, NonUploadingMachines: map[string]bool{}}
 }
 
 const (
@@ -106,8 +106,8 @@ func (d *DepotReader) Reaches(m lookup.Machine) bool { return d.audienceKeyOf(m.
 // A slot's name depends on the plane only through the expiry time. If the plane lies about that, the slot is simply empty.
 func (d *DepotReader) UploadSlots(ctx context.Context, machine, id string, expiresAt time.Time) []depot.Slot {
 	// A job that is the first to use an admitted machine learns its key, but cannot record it for the team.
-	if known, _ := d.LookupAudienceKey(machine); known.Value == "" && d.StoreAdmittedKeys != nil {
-		_ = d.StoreAdmittedKeys(ctx, machine) // the one-time key's slot may still have the output
+	if known, _ := d.LookupAudienceKey(machine); known.Value == "" && d.LearnKeysAfterJoin != nil {
+		_ = d.LearnKeysAfterJoin(ctx, machine) // the one-time key's slot may still have the output
 	}
 
 	slots := []depot.Slot{depot.SlotOf(d.audienceKeyOf(machine).Audience, machine, id, expiresAt)}

@@ -50,9 +50,9 @@ type SSHAccess struct {
 	// Depot, if set before the first use, ends the wait for a Match exec program once it has the order's result.
 	Depot *DepotReader
 
-	via                reach.Reach
-	connectSlots       chan struct{} // limits the connections that are being opened
-	depotBeatMatchExec atomic.Bool   // the depot was faster than a Match exec program
+	via                   reach.Reach
+	connectSlots          chan struct{} // limits the connections that are being opened
+	depotWasFasterThanSSH atomic.Bool   // the depot was faster than a Match exec program
 
 	mu                sync.Mutex
 	lastAttemptFailed map[string]bool // the last attempt has failed
@@ -96,7 +96,7 @@ func (l *SSHAccess) connect(ctx context.Context, one *fanout.MachineCall) (agent
 		return nil, nil, ctx.Err()
 	}
 
-	if err = l.checkLoginNotRefused(one); err == nil {
+	if err = l.checkLoginWorthTrying(one); err == nil {
 		agent, err = l.via.OpenAgentFor(sudo.WithoutPrompts(ctx), one)
 	}
 	if err == nil {
@@ -128,8 +128,8 @@ func (l *SSHAccess) outputNeedsSSH(one *fanout.MachineCall) bool {
 	return l.IsOnlyOutputSource || l.NonUploadingMachines[one.ID]
 }
 
-// checkLoginNotRefused returns an error if SSH would probably refuse the login, and the order does not need SSH.
-func (l *SSHAccess) checkLoginNotRefused(one *fanout.MachineCall) error {
+// checkLoginWorthTrying returns an error if SSH would probably refuse the login, and the order does not need SSH.
+func (l *SSHAccess) checkLoginWorthTrying(one *fanout.MachineCall) error {
 	if one.Link == nil || (l.outputNeedsSSH(one) && !one.Link.UsesSudo()) { // each failed sudo can send mail to root
 		return nil
 	}

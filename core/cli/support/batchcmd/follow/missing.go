@@ -39,7 +39,7 @@ func (s *watchRun) warnOfUnreachableOutput(m batch.Target) {
 		advice = "; " + DepotHint.Sentence()
 	}
 	switch {
-	case s.Report.OmitsSuccesses(), !s.firstTimeFor("output stays"):
+	case s.Report.OmitsSuccesses(), !s.markNoteIfNew("output stays"):
 	case s.singleMachine:
 		s.notef("fleet: the output remains on %s, which is not reachable over SSH%s", m.DisplayName(), advice)
 	default:

@@ -30,7 +30,7 @@ func (l *SSHAccess) awaitOutputInDepot(ctx context.Context, machine, order strin
 	for backoff.Sleep(ctx, resultPollInterval) {
 		switch whole, err := l.Depot.hasWholeOutput(ctx, machine, order); {
 		case whole:
-			l.depotBeatMatchExec.Store(true)
+			l.depotWasFasterThanSSH.Store(true)
 			return true
 		case err == nil:
 			return false
@@ -42,7 +42,7 @@ func (l *SSHAccess) awaitOutputInDepot(ctx context.Context, machine, order strin
 // canSkipSSH reports whether the depot has the result, after it was faster than another machine's Match exec program.
 // Otherwise a batch would start and stop the program for each machine.
 func (l *SSHAccess) canSkipSSH(ctx context.Context, one *fanout.MachineCall, order string) bool {
-	if !l.depotBeatMatchExec.Load() {
+	if !l.depotWasFasterThanSSH.Load() {
 		return false
 	}
 

@@ -47,8 +47,8 @@ func TestMatchExecIsAbandonedOnlyForWholeResult(t *testing.T) {
 				if links.awaitOutputInDepot(ctx, "m", "o") {
 					got = time.Since(s.began)
 				}
-				if got != tt.want || links.depotBeatMatchExec.Load() != (tt.want != never) {
-					t.Errorf("got %v (abandoned = %v), want %v", got, links.depotBeatMatchExec.Load(), tt.want)
+				if got != tt.want || links.depotWasFasterThanSSH.Load() != (tt.want != never) {
+					t.Errorf("got %v (abandoned = %v), want %v", got, links.depotWasFasterThanSSH.Load(), tt.want)
 				}
 			})
 		})
@@ -78,7 +78,7 @@ func TestOutputTriesSSHAtMostOnce(t *testing.T) {
 					return nil, errors.New("refused")
 				}})
 				links.IsOnlyOutputSource = true // skips the lookup of earlier refusals
-				links.depotBeatMatchExec.Store(tt.abandoned)
+				links.depotWasFasterThanSSH.Store(tt.abandoned)
 
 				s := newShelf(t)
 				s.record.StartedAt = new(wire.Time)

@@ -55,7 +55,7 @@ func (s *watchRun) announcePhase(m *watchedOrder) {
 	if s.printsOutputOf(m) || s.json || s.Report.GroupsOutput() || wire.PhaseRank(phase) <= wire.PhaseRank(wire.PhaseScript) {
 		return
 	}
-	if s.firstTimeFor("phase " + m.ID + " " + phase) {
+	if s.markNoteIfNew("phase " + m.ID + " " + phase) {
 		s.notef("fleet: %s: phase %s", s.Report.MachineLabel(m.Machine), phase)
 	}
 }

@@ -37,7 +37,7 @@ func (s *watchRun) printDownloadProgress(m *watchedOrder) {
 
 	if len(s.targets) <= maxProgressMachines {
 		s.notef("fleet: %s: %s", name, description)
-	} else if s.firstTimeFor("download " + describeStuckDownload(d.StuckReason)) {
+	} else if s.markNoteIfNew("download " + describeStuckDownload(d.StuckReason)) {
 		s.notef("fleet: %s: %s; for the other machines, see fleet order ls --batch %s", name, description, command.Quote(s.BatchName))
 	}
 }
