@@ -62,7 +62,7 @@ func sampleOf(body []byte) []byte {
 	return sample
 }
 
-// deflateIfSmaller is like compress, without its shortcuts.
+// deflateIfSmaller is like compressIfWorthwhile, without its shortcuts.
 func deflateIfSmaller(w *flate.Writer, data []byte) []byte {
 	var out bytes.Buffer // a write to it cannot fail
 	w.Reset(&out)
@@ -74,7 +74,7 @@ func deflateIfSmaller(w *flate.Writer, data []byte) []byte {
 	return out.Bytes()
 }
 
-// decompress reverses compress. It refuses a body that would not fit into an object.
+// decompress reverses compressIfWorthwhile. It refuses a body that would not fit into an object.
 func decompress(compressed []byte) ([]byte, error) {
 	body, err := io.ReadAll(io.LimitReader(flate.NewReader(bytes.NewReader(compressed)), MaxObjectBytes+1))
 	if err != nil || len(body) > MaxObjectBytes {

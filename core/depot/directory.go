@@ -32,7 +32,7 @@ type DirectoryPack struct {
 	MemberLists  map[string][]byte `json:"lists,omitempty"`
 	KeyAdditions map[string][]byte `json:"additions,omitempty"`
 	SealedKeys   map[string][]byte `json:"halves,omitempty"`
-	// SealedFiles is such a map of all other files, encrypted for the public age key Key.
+	// SealedFiles is such a map of all other files, encrypted for the public age key RecipientKey.
 	SealedFiles  []byte `json:"sealed,omitempty"`
 	RecipientKey string `json:"key,omitempty"`
 }
@@ -45,8 +45,8 @@ type KeyEnvelope struct {
 	SealedTeamKeys []byte    `json:"sealed"`
 }
 
-// InvitationName returns what stands for the public age key of an invitation in a depot.
-func InvitationName(reader string) string { return hmacHex(reader, "invitation") }
+// HashedInvitationName returns what stands for the public age key of an invitation in a depot.
+func HashedInvitationName(reader string) string { return hmacHex(reader, "invitation") }
 
 // DirectoryDeposit adds to a directory. The depot takes all of it or answers with a conflict.
 type DirectoryDeposit struct {
@@ -59,8 +59,8 @@ type DirectoryDeposit struct {
 
 // DirectoryPage is the packs that follow a cursor. Nothing has verified it.
 type DirectoryPage struct {
-	ListDigest   string `json:"list"`          // the digest of the depot's list
-	DirectoryKey string `json:"key,omitempty"` // that list's key for the directory
+	ListDigest         string `json:"list"`          // the digest of the depot's list
+	DirectoryPublicKey string `json:"key,omitempty"` // that list's key for the directory
 
 	Packs  []json.RawMessage `json:"packs,omitempty"`
 	Cursor string            `json:"cursor"`
@@ -70,7 +70,7 @@ type DirectoryPage struct {
 
 	// SealedEnvelope is KeyEnvelope.SealedTeamKeys for the caller's key and invitation.
 	SealedEnvelope []byte `json:"envelope,omitempty"`
-	// CallerMayStore is true for a key with all rights. Served then has the invitations that need no envelope under Key.
+	// CallerMayStore is true for a key with all rights. ServedInvitations then lists those that need no envelope under DirectoryPublicKey.
 	CallerMayStore    bool     `json:"may_store,omitempty"`
 	ServedInvitations []string `json:"served,omitempty"`
 }
@@ -78,7 +78,7 @@ type DirectoryPage struct {
 // ErrDirectoriesUnsupported means that the built-in depot does not know PathDirectories.
 var ErrDirectoriesUnsupported = errors.New("depotd is too old to store a team directory; update the fleet-plane package on its host")
 
-// ReadDirectoryPage returns the next page of the directory of b.Pass. "invitation" is an InvitationName, or "".
+// ReadDirectoryPage returns the next page of the directory of b.Pass. "invitation" is a InvitationName, or "".
 func (b BuiltIn) ReadDirectoryPage(ctx context.Context, after, invitation string) (page DirectoryPage, err error) {
 	query := url.Values{"after": {after}, "invitation": {invitation}}
 	r := request{method: http.MethodGet, path: PathDirectories + b.Pass.Team + "?" + query.Encode(), maxResponseBytes: MaxDepositBytes + 2*DirectoryPageBytes, idleTimeout: ReserveTimeout}

@@ -43,8 +43,8 @@ type PortHistory struct {
 	lastConnectDuration atomic.Int64 // a time.Duration, including the TLS handshake
 }
 
-// stepTimeout returns how long to wait for a step that takes at most "usual" on a fast link.
-func (h *PortHistory) stepTimeout(usual time.Duration) time.Duration {
+// adaptTimeout returns how long to wait for a step that takes at most "usual" on a fast link.
+func (h *PortHistory) adaptTimeout(usual time.Duration) time.Duration {
 	return min(max(usual, 2*time.Duration(h.lastConnectDuration.Load())), connectTimeout)
 }
 
@@ -130,9 +130,9 @@ func (d *dualPortDialer) race(ctx context.Context, own, plane *portAttempt) *por
 	}
 
 	start(first, second)
-	result := awaitAttempt(ended, d.history.stepTimeout(portHeadStart))
+	result := awaitAttempt(ended, d.history.adaptTimeout(portHeadStart))
 	if result == nil && first.tcpOpenedAt.Load() != nil {
-		result = awaitAttempt(ended, d.history.stepTimeout(handshakeHeadStart))
+		result = awaitAttempt(ended, d.history.adaptTimeout(handshakeHeadStart))
 	}
 	if result != nil && result.err == nil {
 		return result
@@ -149,7 +149,7 @@ func (d *dualPortDialer) race(ctx context.Context, own, plane *portAttempt) *por
 		return result
 	}
 	if result == own && errors.Is(own.err, syscall.ECONNREFUSED) {
-		timeout := d.history.stepTimeout(timeoutAfterRefusal)
+		timeout := d.history.adaptTimeout(timeoutAfterRefusal)
 		giveUp := time.AfterFunc(timeout, func() {
 			if plane.tcpOpenedAt.Load() == nil {
 				d.history.lastConnectDuration.Store(int64(timeout)) // a firewall on a slow link refuses too, so wait longer next time
@@ -190,7 +190,7 @@ func (d *dualPortDialer) connect(ctx context.Context, a, rival *portAttempt) err
 	if rivalOpened != nil {
 		select {
 		case <-rival.failed:
-		case <-time.After(d.history.stepTimeout(handshakeHeadStart) - time.Since(*rivalOpened)):
+		case <-time.After(d.history.adaptTimeout(handshakeHeadStart) - time.Since(*rivalOpened)):
 		case <-ctx.Done():
 			raw.Close()
 			return ctx.Err()

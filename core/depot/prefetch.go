@@ -50,12 +50,12 @@ func newPrefetcher(c *Client) *prefetcher {
 func (p *prefetcher) isUseful() bool {
 	n := p.downloadedBytes.Load()
 	isFast := n >= minRateSampleBytes && float64(n) >= minPrefetchRate*time.Since(p.startedAt).Seconds()
-	return isFast && !p.disabled && !p.client.sharesPlanePort()
+	return isFast && !p.disabled && !p.client.usesPlanePort()
 }
 
-// sharesPlanePort reports whether the client reaches depotd on port 443, where the plane or nginx accepts a limited
+// usesPlanePort reports whether the client reaches depotd on port 443, where the plane or nginx accepts a limited
 // number of connections for both services.
-func (c *Client) sharesPlanePort() bool {
+func (c *Client) usesPlanePort() bool {
 	if c.portDialer != nil {
 		return c.portDialer.history.usedPlanePort.Load()
 	}

@@ -10,9 +10,9 @@ import (
 	"fleet.example/fleet/core/secret"
 )
 
-// RenewOrderFiles returns what an order in a new reservation must say about the files that UploadOrderFiles has uploaded, or ErrObjectNotFound. It
+// RenewOrderFileURLs returns what an order in a new reservation must say about the files that UploadOrderFiles has uploaded, or ErrObjectNotFound. It
 // uploads at most an index, because the URLs of a bucket end with their reservation.
-func RenewOrderFiles(ctx context.Context, storage Storage, reservation Reservation, route Route, files wire.OrderFiles) (*wire.OrderFiles, error) {
+func RenewOrderFileURLs(ctx context.Context, storage Storage, reservation Reservation, route Route, files wire.OrderFiles) (*wire.OrderFiles, error) {
 	key, err := ParseAgeKey(secret.FromString(files.DecryptionKey))
 	if err != nil {
 		return nil, err

@@ -52,7 +52,7 @@ func TestOnlySignedIndexIsOfferedAgain(t *testing.T) { // R52
 	server := httptest.NewTLSServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	defer server.Close()
 	for want, stored := range map[error][]byte{nil: signed, ErrWrongFiles: other} {
-		if _, err := RenewOrderFiles(t.Context(), fixedStorage{data: stored}, openReservation{server: server}, Route{}, files); !errors.Is(err, want) {
+		if _, err := RenewOrderFileURLs(t.Context(), fixedStorage{data: stored}, openReservation{server: server}, Route{}, files); !errors.Is(err, want) {
 			t.Errorf("got %v, want %v", err, want)
 		}
 	}

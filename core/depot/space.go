@@ -26,13 +26,13 @@ var ErrUsageUnsupported = errors.New("depotd is too old to delete files or repor
 type Usage struct {
 	SpaceUsage
 	// KeyShares has the limited keys of one team that can write. Released depots omit it.
-	KeyShares []KeyShare `json:"shares,omitempty"`
+	KeyShares []KeyQuotaUsage `json:"shares,omitempty"`
 	// LowOnInodes means that the disk will soon refuse new files, however many bytes it has left.
 	LowOnInodes bool `json:"low_on_inodes,omitempty"`
 }
 
-// KeyShare says how full the part of one limited key is.
-type KeyShare struct {
+// KeyQuotaUsage says how full the part of one limited key is.
+type KeyQuotaUsage struct {
 	KeyFingerprint string `json:"key"`            // its fingerprint
 	HolderName     string `json:"name,omitempty"` // of its holder; the depot leaves it empty
 	SpaceUsage
@@ -42,7 +42,7 @@ type KeyShare struct {
 }
 
 // UsageWithDiskLimit returns the share with the limit that applies to files. Output may exceed it.
-func (s KeyShare) UsageWithDiskLimit() SpaceUsage {
+func (s KeyQuotaUsage) UsageWithDiskLimit() SpaceUsage {
 	if s.DiskLimitBytes > 0 {
 		s.LimitBytes = s.DiskLimitBytes
 	}
@@ -72,7 +72,7 @@ func (s SpaceUsage) isInvalid() bool { return s.LimitBytes <= 0 || s.UsedBytes <
 // Usage asks the depot how full it is. "team" is the ID of the team whose shares it adds, or empty.
 func (b BuiltIn) Usage(ctx context.Context, team string) (u Usage, err error) {
 	text, err := b.doSpaceRequest(ctx, request{method: http.MethodGet, path: PathUsage + "?team=" + url.QueryEscape(team), maxResponseBytes: 1 << 20})
-	if err == nil && (json.Unmarshal(text, &u) != nil || u.isInvalid() || slices.ContainsFunc(u.KeyShares, KeyShare.isInvalid)) {
+	if err == nil && (json.Unmarshal(text, &u) != nil || u.isInvalid() || slices.ContainsFunc(u.KeyShares, KeyQuotaUsage.isInvalid)) {
 		err = errors.New("the depot's response does not include its usage")
 	}
 	return u, err

@@ -22,7 +22,7 @@ const (
 	repeatedChunkOffset = -1
 )
 
-// shiftedRange is a range of a file whose content was about `shift` bytes later in the file's old version.
+// shiftedRange is a range of a file whose content was about shiftToBase bytes later in the file's old version.
 type shiftedRange struct{ from, to, shiftToBase int64 }
 
 func (s shiftedRange) isNearShift(shift int64) bool {

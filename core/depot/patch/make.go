@@ -107,9 +107,9 @@ type patchWriter struct {
 	remainingPatchBudget int64 // how many more bytes the patch may have
 	encoder              *zstd.Encoder
 
-	copySteps, dictionaryWindows []span
-	windowBytes                  int64
-	literalBytes                 []byte
+	steps, dictionaryWindows []span
+	windowBytes              int64
+	literalBytes             []byte
 
 	baseBuf, targetBuf, dictionary []byte // buffers
 }
@@ -176,7 +176,7 @@ func readSpan(buffer []byte, archive io.ReaderAt, s span) ([]byte, error) {
 
 func (m *patchWriter) pieceHasRoom(newBytes int, window span) bool {
 	bytesFit := len(m.literalBytes)+newBytes <= maxLiteralBytes && m.windowBytes+window.Length <= maxDictionary
-	spansFit := len(m.copySteps)+maxLiteralBytes/blockSize <= maxSpans && len(m.dictionaryWindows) < maxSpans
+	spansFit := len(m.steps)+maxLiteralBytes/blockSize <= maxSpans && len(m.dictionaryWindows) < maxSpans
 	return bytesFit && spansFit
 }
 
@@ -195,8 +195,8 @@ func (m *patchWriter) diffBlocks(before, after []byte, offset int64) {
 }
 
 func (m *patchWriter) addStep(step span) {
-	if len(m.copySteps) > 0 {
-		last := &m.copySteps[len(m.copySteps)-1]
+	if len(m.steps) > 0 {
+		last := &m.steps[len(m.steps)-1]
 		bothNew := last.Offset == literalOffset && step.Offset == literalOffset
 		adjacent := last.Offset != literalOffset && last.end() == step.Offset
 		if bothNew || adjacent {
@@ -204,7 +204,7 @@ func (m *patchWriter) addStep(step span) {
 			return
 		}
 	}
-	m.copySteps = append(m.copySteps, step)
+	m.steps = append(m.steps, step)
 }
 
 func (m *patchWriter) writePiece() error {
@@ -214,8 +214,8 @@ func (m *patchWriter) writePiece() error {
 	}
 
 	var piece bytes.Buffer // a write to it cannot fail
-	binary.Write(&piece, binary.BigEndian, pieceHeader{uint32(len(m.copySteps)), uint32(len(m.dictionaryWindows)), uint32(len(frame))})
-	binary.Write(&piece, binary.BigEndian, slices.Concat(m.copySteps, m.dictionaryWindows))
+	binary.Write(&piece, binary.BigEndian, pieceHeader{uint32(len(m.steps)), uint32(len(m.dictionaryWindows)), uint32(len(frame))})
+	binary.Write(&piece, binary.BigEndian, slices.Concat(m.steps, m.dictionaryWindows))
 	piece.Write(frame)
 
 	m.remainingPatchBudget -= int64(piece.Len())
@@ -223,7 +223,7 @@ func (m *patchWriter) writePiece() error {
 		return ErrTooDifferent
 	}
 
-	m.copySteps = nil
+	m.steps = nil
 	m.dictionaryWindows = nil
 	m.windowBytes = 0
 	m.literalBytes = m.literalBytes[:0]

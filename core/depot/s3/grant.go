@@ -47,8 +47,8 @@ func (r *reservation) Grant(slot depot.Slot, streams ...string) (wire.DepotGrant
 	return r.postFormGrant(slot, time.Now())
 }
 
-// FallbackFormGrant returns a grant for an agent that does not know presigned PUT, if the bucket accepts one for a while.
-func FallbackFormGrant(reserved depot.Reservation, slot depot.Slot) (grant wire.DepotGrant, accepted bool) {
+// FormGrantForOldAgent returns a grant for an agent that does not know presigned PUT, if the bucket accepts one for a while.
+func FormGrantForOldAgent(reserved depot.Reservation, slot depot.Slot) (grant wire.DepotGrant, accepted bool) {
 	r, isBucket := reserved.(*reservation)
 	if !isBucket || r.bucket.UploadMethod == UploadByPut {
 		return grant, false

@@ -72,7 +72,7 @@ func Restore(archive io.Reader, dir string, invitation secret.Digest) error {
 
 	mark := restoremark.ForDataDir(dir)
 	r := &restorer{dir: dir, markState: restoremark.State{SecretDigest: invitation.Hex()}}
-	err = r.clearUnlessLive(mark)
+	err = r.clearUnlessOwnData(mark)
 	if err == nil {
 		err = tarfiles.Walk(archive, r.restoreFile)
 	}
@@ -100,7 +100,7 @@ func (r *restorer) hasFile(name string) bool {
 	return !errors.Is(err, fs.ErrNotExist)
 }
 
-func (r *restorer) clearUnlessLive(mark *restoremark.Mark) error {
+func (r *restorer) clearUnlessOwnData(mark *restoremark.Mark) error {
 	r.keepsExistingData = r.hasFile(shelvesDir) && !r.hasFile(unpackedMarker)
 	if r.keepsExistingData {
 		return nil

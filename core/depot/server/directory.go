@@ -72,15 +72,15 @@ func (s *Server) serveDirectoryPage(w http.ResponseWriter, r *http.Request) erro
 
 // newDirectoryPage returns a page without its packs, and the packs that the caller lacks. It sees no half of a deposit.
 func (s *Server) newDirectoryPage(r *http.Request) (page depot.DirectoryPage, packs []objectMeta, err error) {
-	s.signersMu.Lock()
-	defer s.signersMu.Unlock()
+	s.membershipMu.Lock()
+	defer s.membershipMu.Unlock()
 
 	team, key, err := s.authenticatePass(r)
 	if err != nil {
 		return page, nil, err
 	}
 
-	page = depot.DirectoryPage{ListDigest: string(team.CurrentList.Digest), DirectoryKey: team.CurrentList.DirectoryAgeKey, CallerMayStore: key.Kind() == wire.SignerFull}
+	page = depot.DirectoryPage{ListDigest: string(team.CurrentList.Digest), DirectoryPublicKey: team.CurrentList.DirectoryAgeKey, CallerMayStore: key.Kind() == wire.SignerFull}
 	packs = s.shelves.listAll(packsPrefix(team.shelfID), s.now())
 	after := r.URL.Query().Get("after")
 	known := slices.IndexFunc(packs, func(l objectMeta) bool { return l.baseName() == after })
@@ -91,7 +91,7 @@ func (s *Server) newDirectoryPage(r *http.Request) (page depot.DirectoryPage, pa
 
 	own := team.envelopePrefix(r.URL.Query().Get("invitation"), key.Fingerprint)
 	for _, l := range s.shelves.listAll(envelopesPrefix(team.shelfID), s.now()) {
-		if page.CallerMayStore && (l.baseName() == usedInvitationMark || strings.HasSuffix(l.Path, "."+page.DirectoryKey)) {
+		if page.CallerMayStore && (l.baseName() == usedInvitationMark || strings.HasSuffix(l.Path, "."+page.DirectoryPublicKey)) {
 			invitation, _, _ := strings.Cut(strings.TrimPrefix(l.Path, envelopesPrefix(team.shelfID)), "/")
 			page.ServedInvitations = append(page.ServedInvitations, invitation)
 		}
@@ -103,8 +103,8 @@ func (s *Server) newDirectoryPage(r *http.Request) (page depot.DirectoryPage, pa
 	return page, packs[known+1:], err
 }
 
-// storeDeposit stores the list last. After a crash before that, the members get the pack, and store its list again.
-func (s *Server) storeDeposit(w http.ResponseWriter, r *http.Request) error {
+// storeDirectoryDeposit stores the list last. After a crash before that, the members get the pack, and store its list again.
+func (s *Server) storeDirectoryDeposit(w http.ResponseWriter, r *http.Request) error {
 	if _, _, err := s.authorizeDirectoryWrite(r); err != nil {
 		return err
 	}
@@ -114,8 +114,8 @@ func (s *Server) storeDeposit(w http.ResponseWriter, r *http.Request) error {
 		return errNotValid
 	}
 
-	s.signersMu.Lock()
-	defer s.signersMu.Unlock()
+	s.membershipMu.Lock()
+	defer s.membershipMu.Unlock()
 
 	team, signer, err := s.authorizeDirectoryWrite(r) // the upload can have outlasted the key
 	if err != nil {
@@ -231,14 +231,14 @@ func (s *Server) replaceEnvelope(team *verifiedTeam, signer string, e depot.KeyE
 	return s.storeDirectoryObject(objectMeta{Path: prefix + team.CurrentList.DirectoryAgeKey, Until: e.Until, Signer: signer}, e.SealedTeamKeys)
 }
 
-func (s *Server) consumeInvitation(_ http.ResponseWriter, r *http.Request) error {
+func (s *Server) consumeInvitationEnvelopes(_ http.ResponseWriter, r *http.Request) error {
 	team, signer, err := s.authorizeDirectoryWrite(r)
 	if err != nil {
 		return err
 	}
 
-	s.signersMu.Lock()
-	defer s.signersMu.Unlock()
+	s.membershipMu.Lock()
+	defer s.membershipMu.Unlock()
 
 	own, found := s.shelves.firstWithPrefix(team.envelopePrefix(r.PathValue("name"), signer), s.now())
 	if !found {

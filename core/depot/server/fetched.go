@@ -21,7 +21,7 @@ const freedMarker = "freed"
 
 var errFreed = refusal{depot.StatusFreed, "the fetched files were deleted with fleet order free"}
 
-func (s *Server) deleteFetched(w http.ResponseWriter, r *http.Request) error {
+func (s *Server) deleteFetchedFiles(w http.ResponseWriter, r *http.Request) error {
 	slot := r.PathValue("slot")
 	if !isDigest(slot) {
 		return errNotValid
@@ -31,7 +31,7 @@ func (s *Server) deleteFetched(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 
-	freed, err := s.slotStore.freeFetched(slot, by)
+	freed, err := s.slotStore.freeFetchedFiles(slot, by)
 	if err != nil {
 		return err
 	}
@@ -42,8 +42,8 @@ func (s *Server) deleteFetched(w http.ResponseWriter, r *http.Request) error {
 	return nil
 }
 
-// freeFetched deletes a slot's fetched files, and returns their cost.
-func (s *slotStore) freeFetched(slot string, by removerKey) (freed int64, err error) {
+// freeFetchedFiles deletes a slot's fetched files, and returns their cost.
+func (s *slotStore) freeFetchedFiles(slot string, by removerKey) (freed int64, err error) {
 	defer s.lockSlot(slot)()
 
 	dir := filepath.Join(s.slotsDir, slot)

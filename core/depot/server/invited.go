@@ -109,8 +109,8 @@ func (s *Server) acceptInvitation(_ http.ResponseWriter, r *http.Request) error 
 }
 
 func (s *Server) storeInvitedKey(i invitation.DepotEntry, key ssh.PublicKey) error {
-	s.signersMu.Lock()
-	defer s.signersMu.Unlock()
+	s.membershipMu.Lock()
+	defer s.membershipMu.Unlock()
 
 	line := ssh.MarshalAuthorizedKey(key)
 	switch stored, err := artifact.ReadFileLimited(s.invitedKeyPath(i), maxKeyLine); {

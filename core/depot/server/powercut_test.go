@@ -98,7 +98,7 @@ func TestWholeOutputIsFlushedBeforeItsPartsAreRemoved(t *testing.T) { // R39
 		must(t, durable.WriteFile(upload, []byte("one two"), 0o600))
 
 		// With a file in place of this directory, the replacement stops where it would move the parts.
-		must(t, errors.Join(os.Remove(s.retiredParts.dir), os.WriteFile(s.retiredParts.dir, nil, 0o600)))
+		must(t, errors.Join(os.Remove(s.replacedParts.dir), os.WriteFile(s.replacedParts.dir, nil, 0o600)))
 		if s.replaceOutput(filepath.Dir(first.Name()), upload, depot.QuotaCost(7), time.Now(), removerKey{}) == nil {
 			t.Fatal("got no error, want an interrupted replacement")
 		}

@@ -193,8 +193,8 @@ func (s *Server) authenticatePass(r *http.Request) (*verifiedTeam, teamlist.Key,
 	return team, key, err
 }
 
-// ownerOfShelf returns the team that has a shelf, or nil unless the depot is that team's carrier.
-func (s *Server) ownerOfShelf(id string) (*verifiedTeam, error) {
+// carriedTeamOfShelf returns the team that has a shelf, or nil unless the depot is that team's carrier.
+func (s *Server) carriedTeamOfShelf(id string) (*verifiedTeam, error) {
 	teams, err := s.verifiedTeams()
 	for _, team := range teams {
 		if team.shelfID == id && team.CurrentList.DirectoryCarrier == teamlist.CarrierDepot {
@@ -211,7 +211,7 @@ func (s *Server) authorizeShelfRead(r *http.Request) error {
 		return errNotValid
 	}
 
-	team, err := s.ownerOfShelf(id)
+	team, err := s.carriedTeamOfShelf(id)
 	if err != nil {
 		return err
 	}
@@ -219,7 +219,7 @@ func (s *Server) authorizeShelfRead(r *http.Request) error {
 	path := id + "/" + r.PathValue("name")
 	first, hasDirectory := s.shelves.firstWithPrefix(packsPrefix(id), s.now())
 	switch {
-	case team == nil && !hasDirectory, hasDirectory && s.allowsTokenlessRead(path, first):
+	case team == nil && !hasDirectory, hasDirectory && s.allowsPreUpgradeRead(path, first):
 		return nil
 	case team == nil: // the depot's operator has removed the team
 		return errNoTeam
@@ -229,15 +229,15 @@ func (s *Server) authorizeShelfRead(r *http.Request) error {
 	return err
 }
 
-// allowsTokenlessRead reports whether an order from before the team's upgrade can still name an object, without a token.
-func (s *Server) allowsTokenlessRead(path string, firstPack objectMeta) bool {
+// allowsPreUpgradeRead reports whether an order from before the team's upgrade can still name an object, without a token.
+func (s *Server) allowsPreUpgradeRead(path string, firstPack objectMeta) bool {
 	l, _ := s.shelves.firstWithPrefix(path, s.now())
 	return l.Path == path && strings.Contains(path, "/"+depot.StreamFiles+".") && l.StoredAt.Before(firstPack.StoredAt) && s.now().Sub(firstPack.StoredAt) < depot.MaxReservationLifetime
 }
 
 // checkListDigest refuses an upload that names another list than the depot has (see depot.WithListDigest).
 func (s *Server) checkListDigest(r *http.Request) error {
-	team, err := s.ownerOfShelf(r.PathValue("id"))
+	team, err := s.carriedTeamOfShelf(r.PathValue("id"))
 	if list := r.URL.Query().Get("list"); team != nil && list != "" && list != string(team.CurrentList.Digest) {
 		return errListMismatch
 	}

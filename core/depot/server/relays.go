@@ -23,7 +23,7 @@ func (s *Server) serveRelay(w http.ResponseWriter, r *http.Request) error {
 		return refusal{http.StatusBadRequest, "the request is not valid"}
 	}
 
-	terms, err := s.authorizeToken(r, depot.RelayTokenScope(name, party))
+	terms, err := s.authorizeReservationToken(r, depot.RelayTokenScope(name, party))
 	if err == nil {
 		err = s.checkRestoreAccess(terms.SignerFingerprint)
 	}
@@ -64,9 +64,9 @@ func writeWithTimeout(conn net.Conn, data []byte) error {
 	return err
 }
 
-// cutRevokedRelays cuts the streams whose reservation has expired or whose key was removed. When the context ends, it cuts all
+// cutEndedRelaysLoop cuts the streams whose reservation has expired or whose key was removed. When the context ends, it cuts all
 // streams and waits for their requests.
-func (s *Server) cutRevokedRelays(ctx context.Context) {
+func (s *Server) cutEndedRelaysLoop(ctx context.Context) {
 	defer s.relayPlaces.close()
 	for {
 		select {

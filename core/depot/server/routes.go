@@ -56,7 +56,7 @@ func (s *Server) addRoutes(mux router) {
 	mux.Handle("POST "+depot.PathSigners, s.withErrorResponse(s.acceptInvitation))            // the holder of an invitation
 	mux.Handle("PUT "+depot.PathTeam, s.withErrorResponse(s.putMemberList))                   // a signer with all rights
 	mux.Handle("POST "+depot.PathTeam+"/{id}/chain", s.withErrorResponse(s.serveListChain))   // a signer with all rights in that team
-	mux.Handle("GET "+depot.PathTeam+"/{id}/list", s.withErrorResponse(s.getTeamState))       // everybody who knows the team's ID
+	mux.Handle("GET "+depot.PathTeam+"/{id}/list", s.withErrorResponse(s.getMemberListState)) // everybody who knows the team's ID
 	mux.Handle("GET "+depot.PathTeam+"/{id}", s.withErrorResponse(s.serveRemovedKeys))        // everybody who knows the team's ID
 	mux.Handle("PUT "+depot.PathObjects+"{name...}", s.withErrorResponse(s.putObject))        // the holder of the slot's token
 	mux.Handle("GET "+depot.PathObjects+"{name...}", s.withErrorResponse(s.getObject))        // everybody who knows the name
@@ -68,8 +68,8 @@ func (s *Server) addRoutes(mux router) {
 	mux.Handle("POST "+depot.PathRelays, s.withErrorResponse(s.grantReservation))             // a signer
 	mux.Handle("GET "+depot.PathRelays+"/{place}/{party}", s.withErrorResponse(s.serveRelay)) // the holder of the party's token
 
-	mux.Handle("POST "+depot.PathFetched, s.withErrorResponse(s.grantReservation))          // a signer
-	mux.Handle("DELETE "+depot.PathFetched+"/{slot}", s.withErrorResponse(s.deleteFetched)) // a signer; see checkRemover
+	mux.Handle("POST "+depot.PathFetched, s.withErrorResponse(s.grantReservation))               // a signer
+	mux.Handle("DELETE "+depot.PathFetched+"/{slot}", s.withErrorResponse(s.deleteFetchedFiles)) // a signer; see checkRemover
 
 	mux.Handle("GET "+depot.PathShelves+"{id}", s.withErrorResponse(s.listShelf))                       // see authorizeShelfRead
 	mux.Handle("GET "+depot.PathShelves+"{id}/{name...}", s.withErrorResponse(s.getFromShelf))          // the same
@@ -80,11 +80,11 @@ func (s *Server) addRoutes(mux router) {
 	mux.Handle("POST "+depot.PathShelfObjects+"{id}", s.withErrorResponse(s.readManyFromShelf))     // see authorizeShelfRead
 	mux.Handle("DELETE "+depot.PathShelfObjects+"{id}", s.withErrorResponse(s.deleteManyFromShelf)) // a signer of the depot or of that team
 
-	mux.Handle("POST "+depot.PathOwnTeams, s.withErrorResponse(s.listAdminTeams))                                     // a signer
-	mux.Handle("POST "+depot.PathDirectories+"{team}/pass", s.withErrorResponse(s.issuePass))                         // a present key of that team
-	mux.Handle("GET "+depot.PathDirectories+"{team}", s.withErrorResponse(s.serveDirectoryPage))                      // the holder of its pass
-	mux.Handle("POST "+depot.PathDirectories+"{team}", s.withErrorResponse(s.storeDeposit))                           // the same, with all rights
-	mux.Handle("DELETE "+depot.PathDirectories+"{team}/invitations/{name}", s.withErrorResponse(s.consumeInvitation)) // the same, if invited
+	mux.Handle("POST "+depot.PathOwnTeams, s.withErrorResponse(s.listAdminTeams))                                              // a signer
+	mux.Handle("POST "+depot.PathDirectories+"{team}/pass", s.withErrorResponse(s.issuePass))                                  // a present key of that team
+	mux.Handle("GET "+depot.PathDirectories+"{team}", s.withErrorResponse(s.serveDirectoryPage))                               // the holder of its pass
+	mux.Handle("POST "+depot.PathDirectories+"{team}", s.withErrorResponse(s.storeDirectoryDeposit))                           // the same, with all rights
+	mux.Handle("DELETE "+depot.PathDirectories+"{team}/invitations/{name}", s.withErrorResponse(s.consumeInvitationEnvelopes)) // the same, if invited
 
 	mux.Handle("POST "+depot.PathRestore, s.withErrorResponse(s.admitRestoringKey)) // the holder of the restore's invitation
 	mux.Handle("DELETE "+depot.PathRestore, s.withErrorResponse(s.finishRestore))   // the same
@@ -155,7 +155,7 @@ func (s *Server) putObject(w http.ResponseWriter, r *http.Request) error {
 		return errNoObject
 	}
 
-	terms, err := s.authorizeToken(r, name[1])
+	terms, err := s.authorizeReservationToken(r, name[1])
 	if err != nil {
 		return err
 	}
@@ -186,8 +186,8 @@ func (s *Server) refusalForPut(err error) error {
 	return err
 }
 
-// authorizeToken returns the terms on which a request may write to a slot.
-func (s *Server) authorizeToken(r *http.Request, slot string) (depot.ReservationTerms, error) {
+// authorizeReservationToken returns the terms on which a request may write to a slot.
+func (s *Server) authorizeReservationToken(r *http.Request, slot string) (depot.ReservationTerms, error) {
 	token := secret.FromString(strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer "))
 	terms, valid := depot.CheckToken(s.identity.reservationSecret, token, slot)
 	if !valid {

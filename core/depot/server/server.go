@@ -56,7 +56,7 @@ type Server struct {
 	unauthenticatedConns unauthenticatedConns
 	limitedKeyUsage      shareCounters
 
-	signersMu sync.Mutex
+	membershipMu sync.Mutex
 }
 
 // Open locks the depot's directory, and creates what is missing in it.
@@ -148,7 +148,7 @@ func (s *Server) Serve(ctx context.Context, listener net.Listener) error {
 	defer sweeping.Wait()
 	defer cancel()
 
-	sweeping.Go(func() { s.cutRevokedRelays(ctx) })
+	sweeping.Go(func() { s.cutEndedRelaysLoop(ctx) })
 	sweeping.Go(func() {
 		s.sweepUntilDone(ctx)
 		server.Close()
@@ -166,7 +166,7 @@ func (s *Server) Serve(ctx context.Context, listener net.Listener) error {
 func (s *Server) sweepUntilDone(ctx context.Context) {
 	for {
 		s.partialUploads.sweep()
-		s.slotStore.retiredParts.sweep(s.now())
+		s.slotStore.replacedParts.sweep(s.now())
 		if err := s.slotStore.emergencyReserve.restoreFiller(s.slotStore.statDisk().FreeBytes); err != nil {
 			s.log.Warn("cannot set space aside for a full disk", "error", err)
 		}

@@ -74,7 +74,7 @@ func (s *Server) getFromShelf(w http.ResponseWriter, r *http.Request) error {
 // authorizeShelfWrite returns the key on whose behalf a request writes to a shelf, and whether that key has all rights there.
 func (s *Server) authorizeShelfWrite(r *http.Request) (fingerprint string, full bool, err error) {
 	id := r.PathValue("id")
-	terms, err := s.authorizeToken(r, depot.ShelfTokenScope(id))
+	terms, err := s.authorizeReservationToken(r, depot.ShelfTokenScope(id))
 	if err == nil {
 		err = s.checkRestoreAccess(terms.SignerFingerprint)
 	}

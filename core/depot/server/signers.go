@@ -163,8 +163,8 @@ func (s *Server) verifySignature(keys []wire.Signer, namespace string, signed de
 
 var errSignature = refusal{http.StatusBadRequest, "the signature is not valid for this depot"}
 
-// verifyTeamRequest returns a request that a key with all rights has signed, and that key's fingerprint.
-func (s *Server) verifyTeamRequest(signed depot.SignedRequest) (request depot.MemberListRequest, signer string, err error) {
+// verifyMemberListRequest returns a request that a key with all rights has signed, and that key's fingerprint.
+func (s *Server) verifyMemberListRequest(signed depot.SignedRequest) (request depot.MemberListRequest, signer string, err error) {
 	keys, err := s.authorizedKeys()
 	if err != nil {
 		return request, "", err
@@ -210,8 +210,8 @@ func (s *Server) putMemberList(_ http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 
-	s.signersMu.Lock()
-	defer s.signersMu.Unlock()
+	s.membershipMu.Lock()
+	defer s.membershipMu.Unlock()
 
 	list, err := signerfile.ParseTeamList([]byte(request.ListText))
 	if err != nil || strings.HasPrefix(list.TeamID, ".") {
@@ -238,7 +238,7 @@ func (s *Server) putMemberList(_ http.ResponseWriter, r *http.Request) error {
 	return s.storeMemberList(got.TeamList, signer)
 }
 
-// storeMemberList puts a list into force. The caller holds signersMu.
+// storeMemberList puts a list into force. The caller holds membershipMu.
 func (s *Server) storeMemberList(list signerfile.TeamList, signer string) error {
 	text := list.Format()
 	if len(text) > signerfile.MaxTeamText { // readMemberLists could not read it
@@ -298,8 +298,8 @@ func (s *Server) evaluateSentList(signer string, sent signerfile.TeamList, lists
 	return got, nil
 }
 
-// getTeamState answers with the depot.TeamState of a team.
-func (s *Server) getTeamState(w http.ResponseWriter, r *http.Request) error {
+// getMemberListState answers with the depot.TeamState of a team.
+func (s *Server) getMemberListState(w http.ResponseWriter, r *http.Request) error {
 	lists, err := s.readMemberLists()
 	if err != nil {
 		return err

@@ -20,7 +20,7 @@ func (s *Server) getUsage(w http.ResponseWriter, r *http.Request) error {
 	return json.NewEncoder(w).Encode(usage)
 }
 
-func (s *Server) limitedKeyShares(team *verifiedTeam) (shares []depot.KeyShare, _ error) {
+func (s *Server) limitedKeyShares(team *verifiedTeam) (shares []depot.KeyQuotaUsage, _ error) {
 	keys, err := s.authorizedKeys()
 	for _, key := range team.Keys {
 		if !key.HasAllowlist() || key.IsViewOnly() || !isLimited(keys, key.Fingerprint) {
@@ -42,5 +42,5 @@ func (s *Server) deleteSlot(_ http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	// A slot ends with the reservation that created it. The delete token of a reservation that ends earlier removes nothing.
-	return s.slotStore.removeSlotIfExpired(slot, terms.ExpiresAt, by)
+	return s.slotStore.removeSlotIfExpiresBy(slot, terms.ExpiresAt, by)
 }

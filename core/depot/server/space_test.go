@@ -74,7 +74,7 @@ func TestWholeOutputReplacesItsPartsOnce(t *testing.T) {
 	if used := f.server.slotStore.usedBytes.Load(); used != depot.QuotaCost(0) {
 		t.Errorf("the output counts as %d bytes", used)
 	}
-	f.server.slotStore.retiredParts.sweep(time.Now().Add(2 * retiredPartRetention))
+	f.server.slotStore.replacedParts.sweep(time.Now().Add(2 * replacedPartRetention))
 	want(second, "")
 
 	must(t, f.put(reservation, second, "two"))

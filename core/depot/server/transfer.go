@@ -100,7 +100,7 @@ func (s *Server) authorizeSlotUpload(r *http.Request) (uploadDestination, error)
 	}
 
 	slot, object := name[1], name[2]
-	terms, err := s.authorizeToken(r, slot)
+	terms, err := s.authorizeReservationToken(r, slot)
 	return uploadDestination{
 		uploadKey:    uploadKeyFor(slot, object),
 		object:       object,

@@ -146,7 +146,7 @@ func (s *unauthenticatedConns) trackBody(r *http.Request, file *os.File) (_ io.W
 	}
 }
 
-// readVerifiedTeamRequest is verifyTeamRequest for the body of a request. The signature follows the text, so a large body waits on
+// readVerifiedTeamRequest is verifyMemberListRequest for the body of a request. The signature follows the text, so a large body waits on
 // the disk until it is complete.
 func (s *Server) readVerifiedTeamRequest(r *http.Request) (request depot.MemberListRequest, signer string, err error) {
 	body := io.LimitReader(r.Body, maxSignedRequestBytes)
@@ -179,7 +179,7 @@ func (s *Server) readVerifiedTeamRequest(r *http.Request) (request depot.MemberL
 		return request, "", errNotValid
 	}
 
-	if request, signer, err = s.verifyTeamRequest(signed); err != nil {
+	if request, signer, err = s.verifyMemberListRequest(signed); err != nil {
 		return request, "", err
 	}
 

@@ -9,8 +9,8 @@ import (
 func TestSmallShareNeedsAttentionOnceItRefusesFiles(t *testing.T) {
 	const mib = 1 << 20
 	for used, want := range map[int64]int{0: 0, 800: 0, 897: 1} {
-		share := depot.KeyShare{SpaceUsage: depot.SpaceUsage{UsedBytes: used * mib, LimitBytes: 2560 * mib, FilesLimitBytes: 900 * mib}, DiskLimitBytes: 1000 * mib}
-		f := Facts{DepotUsage: &depot.Usage{SpaceUsage: depot.SpaceUsage{UsedBytes: used * mib, LimitBytes: 2000 * mib}, KeyShares: []depot.KeyShare{share}}}
+		share := depot.KeyQuotaUsage{SpaceUsage: depot.SpaceUsage{UsedBytes: used * mib, LimitBytes: 2560 * mib, FilesLimitBytes: 900 * mib}, DiskLimitBytes: 1000 * mib}
+		f := Facts{DepotUsage: &depot.Usage{SpaceUsage: depot.SpaceUsage{UsedBytes: used * mib, LimitBytes: 2000 * mib}, KeyShares: []depot.KeyQuotaUsage{share}}}
 		if got := f.depotSpaceItems(); len(got) != want {
 			t.Errorf("%d MiB: got %+v, want %d items", used, got, want)
 		}

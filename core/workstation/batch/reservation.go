@@ -187,7 +187,7 @@ func (po *PendingOrder) outputUploadGrant(reservation depot.Reservation) (wire.D
 	o := po.content
 	slot := depot.SlotOf(o.Audience, o.Machine, o.ID, o.ExpiresAt.Time)
 	if po.s3PutUnsupportedErr != nil {
-		if grant, accepted := s3.FallbackFormGrant(reservation, slot); accepted {
+		if grant, accepted := s3.FormGrantForOldAgent(reservation, slot); accepted {
 			return grant, nil
 		}
 	}

@@ -105,7 +105,7 @@ func mayHaveReleases(ctx context.Context, client *batch.Client) bool {
 // depotUsage returns how full the depot is, and caches the result for the other releases. It does not reuse a result
 // that says the depot is crowded, because pruning one release may have freed enough space.
 func (s *Snapshot) depotUsage(ctx context.Context) *depot.Usage {
-	if s.cachedUsage == nil || s.cachedUsage.IsNearlyFull() || slices.ContainsFunc(s.cachedUsage.KeyShares, depot.KeyShare.IsNearlyFull) {
+	if s.cachedUsage == nil || s.cachedUsage.IsNearlyFull() || slices.ContainsFunc(s.cachedUsage.KeyShares, depot.KeyQuotaUsage.IsNearlyFull) {
 		s.cachedUsage = s.client.DepotUsage(ctx)
 	}
 	return s.cachedUsage

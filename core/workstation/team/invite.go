@@ -141,7 +141,7 @@ func RedeemInvitation(ctx context.Context, deps Deps, invited invitation.Invitat
 	}
 	defer m.Close()
 
-	if err := m.ConsumeInvitation(ctx, depot.InvitationName(m.InvitationKey.PublicKey())); err != nil {
+	if err := m.ConsumeInvitation(ctx, depot.HashedInvitationName(m.InvitationKey.PublicKey())); err != nil {
 		return wrapSyncError(err)
 	}
 

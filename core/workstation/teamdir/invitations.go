@@ -111,7 +111,7 @@ func (a *AcceptedState) JobInvitationAgeKey(fingerprint string, now time.Time) s
 // workstation does not have the team's current key.
 func (a *AcceptedState) sealMissingEnvelopes(ring *keyRing, served []string, now time.Time) (envelopes []depot.KeyEnvelope, _ error) {
 	for _, i := range a.validInvitations(now) {
-		name := depot.InvitationName(i.ReaderAgeKey)
+		name := depot.HashedInvitationName(i.ReaderAgeKey)
 		if slices.Contains(served, name) || ring.privateKeyFor(a.View.Chain.TeamPublicKey) == nil {
 			continue
 		}

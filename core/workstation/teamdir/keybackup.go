@@ -29,7 +29,7 @@ const kindKeyBackup = "key-backup"
 
 // KeyBackupEnvelopeName returns the name under which the depot stores a key backup. The depot treats a backup like an
 // invitation's depot.KeyEnvelope.
-func KeyBackupEnvelopeName() string { return depot.InvitationName(kindKeyBackup) }
+func KeyBackupEnvelopeName() string { return depot.HashedInvitationName(kindKeyBackup) }
 
 // CanSealFor reports whether age can encrypt for an SSH key. It can for Ed25519, and for RSA with 2,048 bits or more.
 func CanSealFor(key Key) bool {

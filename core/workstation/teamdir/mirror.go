@@ -123,7 +123,7 @@ func (m *Mirror) MayUpload() bool { return m.lastResponse.CallerMayStore }
 func (m *Mirror) readDepotPage(ctx context.Context, after string) (packs []json.RawMessage, err error) {
 	invitation := KeyBackupEnvelopeName()
 	if m.InvitationKey != nil {
-		invitation = depot.InvitationName(m.InvitationKey.PublicKey())
+		invitation = depot.HashedInvitationName(m.InvitationKey.PublicKey())
 	}
 	m.lastResponse, err = m.Remote.ReadDirectoryPage(ctx, after, invitation)
 	packs = m.lastResponse.Packs
@@ -219,7 +219,7 @@ func (m *Mirror) fetchOnce(ctx context.Context, l *syncLedger) (*keyRing, error)
 		}
 	}
 
-	if m.lastResponse.DirectoryKey != "" && ring.privateKeyFor(m.lastResponse.DirectoryKey) == nil {
+	if m.lastResponse.DirectoryPublicKey != "" && ring.privateKeyFor(m.lastResponse.DirectoryPublicKey) == nil {
 		return nil, ErrNoDirectoryKey
 	}
 

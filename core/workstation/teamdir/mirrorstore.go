@@ -108,7 +108,7 @@ func (m *Mirror) planDeposits(a *AcceptedState, l *syncLedger) ([]plannedDeposit
 	}
 
 	served := m.lastResponse.ServedInvitations
-	if m.lastResponse.DirectoryKey != own.CurrentList.DirectoryAgeKey {
+	if m.lastResponse.DirectoryPublicKey != own.CurrentList.DirectoryAgeKey {
 		served = nil
 	}
 

@@ -17,7 +17,7 @@ func (r *Release) IsLowOnSpace(usage *depot.Usage) bool {
 	if usage == nil {
 		return false
 	}
-	return usage.IsNearlyFull() || slices.ContainsFunc(usage.KeyShares, func(share depot.KeyShare) bool {
+	return usage.IsNearlyFull() || slices.ContainsFunc(usage.KeyShares, func(share depot.KeyQuotaUsage) bool {
 		return share.IsNearlyFull() && Find(r.Revisions, func(v *Revision) bool { return v.Signer == share.KeyFingerprint }) != nil
 	})
 }
