@@ -38,7 +38,7 @@ func (a *Agent) repairGuardAndService(ctx context.Context, retry bool) {
 		}
 	}
 
-	if err := crashguard.RepairScript(a.Dirs.Data); err != nil {
+	if err := crashguard.WriteScriptIfChanged(a.Dirs.Data); err != nil {
 		a.Log.Warn("cannot write the guard's script", "error", err)
 		return
 	}

@@ -82,7 +82,7 @@ func (e *enrollment) installedContents() artifact.Contents {
 func (e *enrollment) isBundleNewer(b *enroll.Bundle) bool {
 	has, offered := e.installedContents(), artifact.ReadContents(b.Dir)
 	if has.AgentVersion != offered.AgentVersion {
-		return artifact.Newer(offered.AgentVersion, has.AgentVersion)
+		return artifact.IsNewerVersion(offered.AgentVersion, has.AgentVersion)
 	}
 	return len(has.Changes(offered)) > 0 && has.CheckPluginsKept(offered, "", artifact.AllowedPluginLosses{}) == nil
 }
@@ -108,7 +108,7 @@ func (e *enrollment) updateIfOlder(ctx context.Context, b *enroll.Bundle) error 
 func (e *enrollment) installBundle(b *enroll.Bundle, admitted bool) error {
 	has := e.installedContents()
 	loss := has.CheckPluginsKept(artifact.ReadContents(b.Dir), "", artifact.AllowedPluginLosses{})
-	better := loss != nil || (len(has.Plugins) > 0 && artifact.Newer(has.AgentVersion, b.Version()))
+	better := loss != nil || (len(has.Plugins) > 0 && artifact.IsNewerVersion(has.AgentVersion, b.Version()))
 	if better && enroll.IsCurrentUnaltered(e.dirs.Data) {
 		return b.CopyToVersionDir(e.dirs.Data)
 	}
@@ -116,7 +116,7 @@ func (e *enrollment) installBundle(b *enroll.Bundle, admitted bool) error {
 		return loss
 	}
 
-	if admitted && artifact.Newer(enroll.CurrentVersion(e.dirs.Data), b.Version()) && enroll.IsCurrentSignedAndIntact(e.dirs.Data) {
+	if admitted && artifact.IsNewerVersion(enroll.CurrentVersion(e.dirs.Data), b.Version()) && enroll.IsCurrentSignedAndIntact(e.dirs.Data) {
 		return b.CopyToVersionDir(e.dirs.Data)
 	}
 

@@ -40,7 +40,7 @@ func dispatch(args []string, version string, stdout, stderr io.Writer) int {
 	}
 
 	if name == firstparty.Program && len(args) > 1 && args[1] == osservice.Verb {
-		return osservice.Main(args[2:], version, stdout, stderr)
+		return osservice.RegisterMain(args[2:], version, stdout, stderr)
 	}
 
 	if name == firstparty.Program && len(args) == 3 && args[1] == osservice.ImageVerb {
@@ -50,7 +50,7 @@ func dispatch(args []string, version string, stdout, stderr io.Writer) int {
 	}
 
 	if name == firstparty.Program && len(args) > 1 && args[1] == osservice.JoinVerb {
-		return osservice.JoinServiceMain(args[2:], version, stderr)
+		return osservice.FirstBootServiceMain(args[2:], version, stderr)
 	}
 	if name == firstparty.Program && len(args) > 1 && args[1] == steps.ServiceVerb {
 		return maintain.ServiceStepMain(args[2:], version, openAgentLog, stdout, stderr)

@@ -58,7 +58,7 @@ func (op *installer) admit(ctx context.Context) (bool, string, error) {
 	fromOtherPlane := was.MachineID != "" && was.PlaneURL != op.env.PlaneURL
 
 	hasOldRecord := err == nil && a.Status == wire.AdmitAlreadyActive && was.MachineID != a.Machine
-	if op.opts.ReplacePlane && fromOtherPlane && hasOldRecord {
+	if op.opts.MoveFromOtherPlane && fromOtherPlane && hasOldRecord {
 		if _, err := op.env.Plane.Delete(ctx, a.Machine); err != nil {
 			return false, "", err
 		}
@@ -124,7 +124,7 @@ func (op *installer) checkMayLeavePlane(ctx context.Context, was steps.Admission
 
 	state := fmt.Sprintf("%s is already admitted as %s at another plane, %s", op.opts.Host, was.MachineID, was.PlaneURL)
 	refusal := fault.New(fault.Refused, "credential_lives", "%s", state)
-	if !op.opts.ReplacePlane {
+	if !op.opts.MoveFromOtherPlane {
 		return refusal.WithHint("to move it to %s, run the same command with --replace", op.env.PlaneURL)
 	}
 	if op.env.ConfirmPlaneMove == nil {

@@ -58,7 +58,7 @@ func (e *Env) runAgentdScript(ctx context.Context, l sshlink.Link, open openFunc
 	defer disconnect()
 
 	if _, err := m.verifyIdentity(ctx); err != nil {
-		if (isFinalRefusal(err) && !steps.HasCode(err, "stopped")) || ctx.Err() != nil {
+		if (isMismatchRevokedOrStopped(err) && !steps.HasCode(err, "stopped")) || ctx.Err() != nil {
 			return nil, err
 		}
 		wouldLogInput := len(in) > 0 && steps.HasCode(err, tooold.CodeAgent) // sudo without the gateway

@@ -13,7 +13,7 @@ import (
 
 // ReasonToKeepAgent says why an install leaves a machine's agent as it is. It returns "" if the install replaces the agent.
 func ReasonToKeepAgent(has, offered artifact.Contents) string {
-	if artifact.Newer(has.AgentVersion, offered.AgentVersion) {
+	if artifact.IsNewerVersion(has.AgentVersion, offered.AgentVersion) {
 		return fmt.Sprintf("keeping agent %s because this workstation only has the older %s", has, offered.AgentVersion)
 	}
 	if err := has.CheckPluginsKept(offered, "", artifact.AllowedPluginLosses{}); err != nil {
@@ -26,7 +26,7 @@ func ReasonToKeepAgent(has, offered artifact.Contents) string {
 // disk nor is there already.
 func (op *installer) chooseArtifact(ctx context.Context, current steps.StoredVersion) (err error) {
 	inst := op.inst
-	if op.artifact, op.versionNote, err = op.pickOwnOrOffered(ctx, current); err != nil {
+	if op.artifact, op.artifactChoiceNote, err = op.pickInstalledOrOffered(ctx, current); err != nil {
 		return err
 	}
 
@@ -44,9 +44,9 @@ func (op *installer) chooseArtifact(ctx context.Context, current steps.StoredVer
 	return nil
 }
 
-// pickOwnOrOffered returns the machine's own artifact if that is newer or has more plugins, and else that of this computer. An
+// pickInstalledOrOffered returns the machine's own artifact if that is newer or has more plugins, and else that of this computer. An
 // older agent can replace a damaged one, but not at the cost of a plugin.
-func (op *installer) pickOwnOrOffered(ctx context.Context, current steps.StoredVersion) (_ *artifact.Artifact, note string, _ error) {
+func (op *installer) pickInstalledOrOffered(ctx context.Context, current steps.StoredVersion) (_ *artifact.Artifact, note string, _ error) {
 	inst := op.inst
 	recipe, err := op.env.ArtifactComposer.RecipeWithAllPlugins(inst.Facts.GOOS, inst.Facts.GOARCH)
 	if err != nil {

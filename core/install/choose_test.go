@@ -57,7 +57,7 @@ func TestInstallDowngradesOnlyDamagedAgent(t *testing.T) { // R4
 			t.Fatal(err)
 		}
 
-		art, _, err := op.pickOwnOrOffered(t.Context(), current)
+		art, _, err := op.pickInstalledOrOffered(t.Context(), current)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -91,8 +91,8 @@ func (c *ownedSSH) becomeRootIfNeeded(ctx context.Context) error {
 	return err
 }
 
-// writeSudoMarker tells the agent that people come through sudo. See agentpath.SudoAccessMarkerFile.
-func writeSudoMarker(ctx context.Context, inst *steps.Installation) error {
+// writeSudoAccessMarker tells the agent that people come through sudo. See agentpath.SudoAccessMarkerFile.
+func writeSudoAccessMarker(ctx context.Context, inst *steps.Installation) error {
 	if !inst.Conn.Destination().Sudo {
 		return nil
 	}

@@ -24,7 +24,7 @@ func (op *installer) deliverCredentialAndProxy(ctx context.Context) (bool, strin
 	if err := op.conn.StartSudoGateway(ctx, op.inst.Dirs); err != nil { // sudo must not log the secrets
 		return false, "", err
 	}
-	if err := writeSudoMarker(ctx, op.inst); err != nil {
+	if err := writeSudoAccessMarker(ctx, op.inst); err != nil {
 		return false, "", err
 	}
 
@@ -69,7 +69,7 @@ func (op *installer) deliverCredential(ctx context.Context) (bool, string, error
 
 	note = strings.Trim(note+"; "+more, "; ")
 	if op.newCredential.Empty() {
-		repaired, err := op.repairPlaneAddress(ctx)
+		repaired, err := op.repairPlaneURLAndRoots(ctx)
 		return repaired == "", strings.TrimSuffix(cmp.Or(repaired, "the machine has a working credential")+"; "+note, "; "), err
 	}
 
@@ -81,7 +81,7 @@ func (op *installer) deliverCredential(ctx context.Context) (bool, string, error
 	}
 
 	_, err = op.inst.RemoteShell.RunForOutput(ctx, false, hostshell.Script{
-		Args:      []string{op.inst.Dirs.Data, op.targetVersionID, fmt.Sprint(op.opts.ReplacePlane)},
+		Args:      []string{op.inst.Dirs.Data, op.targetVersionID, fmt.Sprint(op.opts.MoveFromOtherPlane)},
 		Stdin:     bytes.NewReader(doc),
 		StdinSize: int64(len(doc)),
 		Body:      `exec "$1/versions/$2/agentd" credential install --data "$1" --replace="$3"`,
@@ -96,9 +96,9 @@ func (op *installer) deliverCredential(ctx context.Context) (bool, string, error
 	return false, note, nil
 }
 
-// repairPlaneAddress gives an admitted machine the plane's URL and roots, if it cannot reach the plane with its own. It returns a
+// repairPlaneURLAndRoots gives an admitted machine the plane's URL and roots, if it cannot reach the plane with its own. It returns a
 // note if the machine has changed them.
-func (op *installer) repairPlaneAddress(ctx context.Context) (note string, err error) {
+func (op *installer) repairPlaneURLAndRoots(ctx context.Context) (note string, err error) {
 	doc, err := json.Marshal(wire.PlaneEndpoint{URL: op.env.PlaneURL, RootsPEM: op.env.PlaneRootsPEM})
 	if err != nil {
 		return "", err

@@ -49,8 +49,8 @@ type Env struct {
 	ssh.Connector
 	// BecomeRootWithPassword calls BecomeRoot with the person's password.
 	BecomeRootWithPassword func(ctx context.Context, c *ssh.Conn) error
-	// PrintSudoNotice prints a line about a sudo prompt that the user has not asked for. If it is nil, there is no such prompt.
-	PrintSudoNotice func(line string)
+	// PrintLingerSudoNotice prints a line about a sudo prompt that the user has not asked for. If it is nil, there is no such prompt.
+	PrintLingerSudoNotice func(line string)
 
 	ArtifactComposer *addplugins.Composer
 	// AllowedPluginLosses has the plugins that Update removes, or may downgrade.
@@ -61,11 +61,11 @@ type Env struct {
 
 	// AcceptLostWork lets Uninstall proceed even if the machine still has workspaces or running sessions.
 	AcceptLostWork bool
-	// RemoveColleagueKeys makes an uninstall remove the colleagues' keys from authorized_keys.
-	RemoveColleagueKeys bool
+	// RemoveColleagueSSHKeys makes an uninstall remove the colleagues' keys from authorized_keys.
+	RemoveColleagueSSHKeys bool
 
 	// ConfirmPlaneMove prints the given lines, the last of which is a yes/no question, and returns the person's answer.
-	// If ConfirmPlaneMove is nil, Options.ReplacePlane takes effect without confirmation.
+	// If ConfirmPlaneMove is nil, Options.MoveFromOtherPlane takes effect without confirmation.
 	ConfirmPlaneMove func(ctx context.Context, lines ...string) (bool, error)
 
 	// OnUploadProgress is called with the progress of an upload, in bytes.
@@ -86,8 +86,8 @@ type Options struct {
 	// CallerRenamesAndLabels means that the caller will apply MachineName and Labels itself if the machine is already
 	// admitted.
 	CallerRenamesAndLabels bool
-	// FromInventory means that Labels has all the groups of the host.
-	FromInventory bool
+	// LabelsFromInventory means that Labels has all the groups of the host.
+	LabelsFromInventory bool
 	// ReplacementSigners lists the public keys that the machine should trust as signers. The list replaces the
 	// machine's current signers. If it is empty, defaultSignerList chooses the default.
 	ReplacementSigners []wire.Signer
@@ -98,8 +98,8 @@ type Options struct {
 	RelaySetting string
 	// Proxy says how the machine reaches the plane.
 	Proxy proxy.Choice
-	// ReplacePlane allows moving a machine from another plane to this one.
-	ReplacePlane bool
+	// MoveFromOtherPlane allows moving a machine from another plane to this one.
+	MoveFromOtherPlane bool
 	// IgnoreMissingAgent lets UninstallHost succeed if the host has no agent. It then skips the step "find".
 	IgnoreMissingAgent bool
 	// UninstallOnlyID, if set, makes UninstallHost refuse the agent of any other machine.

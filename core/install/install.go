@@ -31,8 +31,8 @@ type installer struct {
 	inst            *steps.Installation
 	artifact        *artifact.Artifact
 	targetVersionID string // the version that agentd should run; the old one if the update is deferred (R4)
-	// versionNote is the value of wire.InstallArtifact.Note.
-	versionNote string
+	// artifactChoiceNote is the value of wire.InstallArtifact.Note.
+	artifactChoiceNote string
 
 	// Set by "admit".
 	admission     wire.AdmitAnswer
@@ -111,8 +111,8 @@ func (op *installer) cleanUpAfterFailure(ctx context.Context, step string, err e
 
 func (op *installer) upload(ctx context.Context) (bool, string, error) {
 	skipped, detail, err := op.inst.UploadIfMissing(ctx, op.artifact, op.runner.Result)
-	op.runner.Result.Artifact.Note = op.versionNote
-	return skipped, cmp.Or(op.versionNote, detail), err
+	op.runner.Result.Artifact.Note = op.artifactChoiceNote
+	return skipped, cmp.Or(op.artifactChoiceNote, detail), err
 }
 
 // unpackAndVerify unpacks the archive, and has the machine hash every file before the directory gets its final name
@@ -135,7 +135,7 @@ func (op *installer) unpackAndVerify(ctx context.Context) (bool, string, error) 
 	if op.inst.DiskState.CurrentVersion != "" {
 		err := op.inst.RequireIdle(ctx)
 		if steps.HasCode(err, wire.CodeDeferred) {
-			return true, op.keepFormerVersion(fault.Of(err)), nil
+			return true, op.deferVersionSwitch(fault.Of(err)), nil
 		}
 		op.needsTrial = err == nil && !op.inst.DiskState.HasStopLatch
 	}
@@ -150,9 +150,9 @@ func (op *installer) unpackAndVerify(ctx context.Context) (bool, string, error) 
 	return false, "signed by " + op.artifact.SignedBy, nil
 }
 
-// keepFormerVersion keeps the former version running, and returns a message that tells the
+// deferVersionSwitch keeps the former version running, and returns a message that tells the
 // person why.
-func (op *installer) keepFormerVersion(why *fault.Error) string {
+func (op *installer) deferVersionSwitch(why *fault.Error) string {
 	op.targetVersionID = op.inst.DiskState.CurrentVersion
 	op.rollbackVersionID = ""
 	op.needsTrial = false
@@ -180,7 +180,7 @@ func (op *installer) awaitCheckInAndCommit(ctx context.Context) (bool, string, e
 		op.inst.PruneVersions(ctx)
 	}
 
-	return false, "generation " + fmt.Sprint(id.CredentialGeneration) + op.inst.BackgroundBlockersNote(ctx) + op.inst.VolatileDiskNote(ctx), nil
+	return false, "generation " + fmt.Sprint(id.CredentialGeneration) + op.inst.BlockersNoteIfBackgrounded(ctx) + op.inst.VolatileDiskNote(ctx), nil
 }
 
 // verifyIdentityAndLink verifies the machine's identity, and then stores the link. The SSH account, the pinned host key and

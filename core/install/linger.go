@@ -22,7 +22,7 @@ func (op *installer) enableLingerAsRoot(ctx context.Context) {
 	prompted := false
 	env.BecomeRootWithPassword = func(ctx context.Context, c *ssh.Conn) error {
 		prompted = true
-		op.env.PrintSudoNotice("To keep the agent and its sessions running after you log out, fleet must enable lingering as root.")
+		op.env.PrintLingerSudoNotice("To keep the agent and its sessions running after you log out, fleet must enable lingering as root.")
 		return op.env.BecomeRootWithPassword(ctx, c)
 	}
 
@@ -39,7 +39,7 @@ func (op *installer) enableLingerAsRoot(ctx context.Context) {
 	switch {
 	case err == nil:
 	case prompted:
-		op.env.PrintSudoNotice("Cannot enable lingering: " + err.Error())
+		op.env.PrintLingerSudoNotice("Cannot enable lingering: " + err.Error())
 	default:
 		op.env.Verbosef("cannot enable lingering through sudo: %v", err)
 	}

@@ -36,7 +36,7 @@ func (e *Env) VerifyAndLink(ctx context.Context, machine, hostArg string, flags 
 		_, err = m.verifyIdentity(ctx)
 	}
 	if err == nil {
-		err = writeSudoMarker(ctx, m.inst)
+		err = writeSudoAccessMarker(ctx, m.inst)
 	}
 	if err != nil {
 		return sshlink.Link{}, err

@@ -137,9 +137,9 @@ func (m *linkedMachine) verifyIdentity(ctx context.Context) (id wire.Identity, e
 	return id, err
 }
 
-// isFinalRefusal reports whether err says that this is the wrong machine, that the machine was deleted, or that its
+// isMismatchRevokedOrStopped reports whether err says that this is the wrong machine, that the machine was deleted, or that its
 // agent was stopped on purpose.
-func isFinalRefusal(err error) bool {
+func isMismatchRevokedOrStopped(err error) bool {
 	switch fault.Of(err).Code {
 	case "account_mismatch", "row_mismatch", "stopped", wire.CodeRevoked:
 		return true
@@ -150,7 +150,7 @@ func isFinalRefusal(err error) bool {
 // mayRepairWhileDown reports whether an operation may repair the agent although verifyIdentity has failed with err. An agent that
 // a user stopped stays stopped (R29).
 func (m *linkedMachine) mayRepairWhileDown(ctx context.Context, err error) bool {
-	if isFinalRefusal(err) || m.inst.DiskState.HasStopLatch || ctx.Err() != nil {
+	if isMismatchRevokedOrStopped(err) || m.inst.DiskState.HasStopLatch || ctx.Err() != nil {
 		return false
 	}
 	return m.verifyIdentityOnDisk(ctx) == nil

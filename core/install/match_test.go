@@ -151,7 +151,7 @@ func TestWorkingCredentialIsReplacedOnlyOnRequest(t *testing.T) { // R6
 		"declined":     {true, true, false, "credential_lives"},
 	} {
 		op := installerOf(t, toAgent{})
-		op.opts.ReplacePlane = c.replace
+		op.opts.MoveFromOtherPlane = c.replace
 		op.env.ConfirmPlaneMove = func(context.Context, ...string) (bool, error) { return c.agrees, nil }
 		was := steps.Admission{MachineID: "m_2", PlaneURL: "https://other.example", CredentialWorked: c.proven}
 		if err := op.checkMayLeavePlane(t.Context(), was); fault.CodeOf(err) != c.want {

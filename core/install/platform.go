@@ -158,7 +158,7 @@ func (op *installer) chooseAndCheckScope(ctx context.Context, host *installation
 	}
 
 	if scope == agentpath.ScopeSystem {
-		if err := loadSystemDiskFacts(ctx, op.conn.Conn, host.facts); err != nil {
+		if err := useSystemDirDiskFacts(ctx, op.conn.Conn, host.facts); err != nil {
 			return nil, err
 		}
 	}

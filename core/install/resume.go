@@ -47,7 +47,7 @@ func (c *ownedSSH) SendArchive(ctx context.Context, data string, art *artifact.A
 	holder, lockErr := c.RunForOutput(ctx, hostshell.Script{Args: []string{path.Join(data, lock.File)}, Body: `cat "$1"`, MaxStdout: 4 << 10})
 
 	how, err = c.upload(ctx, to, f, size)
-	if lockErr != nil { // without the lock, nothing shows that resuming is safe; a Tryout has no lock file
+	if lockErr != nil { // without the lock, nothing shows that resuming is safe; a PluginTryout has no lock file
 		return how, err
 	}
 

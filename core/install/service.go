@@ -40,7 +40,7 @@ func (op *installer) registerAndStart(ctx context.Context) (bool, string, error)
 	}
 
 	renamed := s.Spec.Name != osservice.RecordedServiceName(inst.Dirs.Data, inst.ServiceRecord)
-	if op.env.PrintSudoNotice != nil {
+	if op.env.PrintLingerSudoNotice != nil {
 		s.EnableLingerAsRoot = op.enableLingerAsRoot
 	}
 
@@ -170,7 +170,7 @@ func (op *installer) startTrial(ctx context.Context, s *osservice.Service, renam
 	err = inst.StartTrial(ctx, op.targetVersionID, inst.RequireIdle)
 	if steps.HasCode(err, wire.CodeDeferred) {
 		inst.SetSkippedVersion(ctx, inst.DiskState.SkippedVersion)
-		return op.keepFormerVersion(fault.Of(err)), nil
+		return op.deferVersionSwitch(fault.Of(err)), nil
 	}
 
 	return "", err

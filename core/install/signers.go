@@ -55,7 +55,7 @@ func (op *installer) installSigners(ctx context.Context) (note string, err error
 		return op.addFirstSigner(ctx, keys)
 	}
 
-	narrowed := op.listSigners(ctx, agentpath.OrderSignersFile, agentpath.LimitedSignersFile)
+	narrowed := op.readSignerFiles(ctx, agentpath.OrderSignersFile, agentpath.LimitedSignersFile)
 	if len(narrowed) > 0 {
 		note = strings.TrimPrefix(note+"; removed the signers "+signerfile.ListFingerprints(narrowed), "; ")
 	}
@@ -102,7 +102,7 @@ func (op *installer) hasAcceptedList(ctx context.Context, list signerfile.TeamLi
 
 // addFirstSigner gives the person's key all rights on a machine without a full signer, unless somebody has narrowed it.
 func (op *installer) addFirstSigner(ctx context.Context, own []byte) (note string, err error) {
-	narrowed := op.listSigners(ctx, agentpath.OrderSignersFile, agentpath.LimitedSignersFile)
+	narrowed := op.readSignerFiles(ctx, agentpath.OrderSignersFile, agentpath.LimitedSignersFile)
 	if slices.ContainsFunc(narrowed, func(s wire.Signer) bool { return s.PublicKey == op.env.LoginPublicKey }) {
 		return "your key keeps its limits; to give it full access, use fleet signers add", nil
 	}
@@ -111,7 +111,7 @@ func (op *installer) addFirstSigner(ctx context.Context, own []byte) (note strin
 
 // replaceSigners makes the keys the machine's only signers.
 func (op *installer) replaceSigners(ctx context.Context, keys []wire.Signer) (note string, err error) {
-	have := op.listSigners(ctx, agentpath.SignersFile, agentpath.OrderSignersFile, agentpath.LimitedSignersFile)
+	have := op.readSignerFiles(ctx, agentpath.SignersFile, agentpath.OrderSignersFile, agentpath.LimitedSignersFile)
 	dropped := slices.DeleteFunc(have, func(s wire.Signer) bool {
 		_, stays := signerfile.Find(keys, s.Fingerprint)
 		return stays
@@ -150,9 +150,9 @@ func (op *installer) readDataFile(ctx context.Context, name string) ([]byte, err
 	return text, nil
 }
 
-// listSigners returns the keys in the machine's files with these names. It skips a damaged file, which an install must be
+// readSignerFiles returns the keys in the machine's files with these names. It skips a damaged file, which an install must be
 // able to replace.
-func (op *installer) listSigners(ctx context.Context, names ...string) (all []wire.Signer) {
+func (op *installer) readSignerFiles(ctx context.Context, names ...string) (all []wire.Signer) {
 	for _, name := range names {
 		text, _ := op.readDataFile(ctx, name)
 		keys, _, _ := signerfile.Parse(text)

@@ -12,9 +12,9 @@ import (
 	"fleet.example/fleet/plugins/sdk"
 )
 
-// loadSystemDiskFacts replaces the disk details in f, which describe the home directory, with those of the
+// useSystemDirDiskFacts replaces the disk details in f, which describe the home directory, with those of the
 // system-scope data directory.
-func loadSystemDiskFacts(ctx context.Context, conn *ssh.Conn, f *hostshell.Facts) error {
+func useSystemDirDiskFacts(ctx context.Context, conn *ssh.Conn, f *hostshell.Facts) error {
 	dirs, err := agentpath.Resolve(agentpath.Facts{Scope: agentpath.ScopeSystem, Account: f.User})
 	if err != nil {
 		return err
@@ -31,7 +31,7 @@ const execMount = `d=/var/lib/fleet-agent; mkdir -p $d && { grep -q "^$d " /etc/
 
 const ownAccountHint = "use --scope user, without --sudo, for an agent in your own account"
 
-// checkSystemMountFlags returns an error if the disk is mounted read-only or noexec. Call loadSystemDiskFacts first.
+// checkSystemMountFlags returns an error if the disk is mounted read-only or noexec. Call useSystemDirDiskFacts first.
 func checkSystemMountFlags(f *hostshell.Facts) error {
 	hint := "mount a file system with the options rw and exec at /var/lib/fleet-agent"
 	if !f.BaseUnwritable {

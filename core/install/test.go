@@ -69,7 +69,7 @@ func (e *Env) TestHost(ctx context.Context, hostArg string, flags sshconfig.Flag
 	t.testFapolicyd(ctx, conn, dirs)
 	t.runProbes(ctx, h, probes)
 	t.testArtifact(ctx, h, facts)
-	t.testForwarding(ctx, conn, dirs)
+	t.testSocketForwarding(ctx, conn, dirs)
 
 	doc.OK = true
 	var failed []string
@@ -184,7 +184,7 @@ func (t *hostTester) testPlatform(ctx context.Context, conn *ssh.Conn, scope str
 	f, err := conn.CollectFacts(ctx, asks...)
 	if err == nil && (scope == agentpath.ScopeSystem || (scope == "" && f.UID == 0)) {
 		scope = agentpath.ScopeSystem
-		err = loadSystemDiskFacts(ctx, conn, f)
+		err = useSystemDirDiskFacts(ctx, conn, f)
 	}
 	if err != nil {
 		t.addFailedStep("platform", begin, err)

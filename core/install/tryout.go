@@ -26,10 +26,10 @@ import (
 	"fleet.example/fleet/plugins/sdk"
 )
 
-// Tryout is a temporary installation for testing a service-manager plugin. Its
+// PluginTryout is a temporary installation for testing a service-manager plugin. Its
 // directories and its unit have a unique name, and its agentd has no credential and
 // contacts nobody. Clean removes everything.
-type Tryout struct {
+type PluginTryout struct {
 	env    *Env
 	runner *steps.StepRunner
 	conn   *ownedSSH
@@ -44,12 +44,12 @@ type Tryout struct {
 	createdDirs  []string // directories that WriteServiceFiles had to create
 }
 
-// NewTryout connects to a machine. As in an install, a person must confirm a new host key. Nothing is created on
+// NewPluginTryout connects to a machine. As in an install, a person must confirm a new host key. Nothing is created on
 // the machine until UploadAgent is called.
-func (e *Env) NewTryout(ctx context.Context, o Options) (*Tryout, error) {
+func (e *Env) NewPluginTryout(ctx context.Context, o Options) (*PluginTryout, error) {
 	var nonce [4]byte
 	rand.Read(nonce[:])
-	t := &Tryout{
+	t := &PluginTryout{
 		env:        e,
 		runner:     e.NewStepRunner(o.Host),
 		conn:       e.newOwnedSSH(o.Host, o.SSHFlags),
@@ -72,12 +72,12 @@ func (e *Env) NewTryout(ctx context.Context, o Options) (*Tryout, error) {
 }
 
 // Close ends the connection.
-func (t *Tryout) Close() { t.conn.close() }
+func (t *PluginTryout) Close() { t.conn.close() }
 
 // Host returns the remote host on which the plugin is tested.
-func (t *Tryout) Host() *hostshell.PluginHost { return t.inst.RemoteShell }
+func (t *PluginTryout) Host() *hostshell.PluginHost { return t.inst.RemoteShell }
 
-func (t *Tryout) preparePlatform(ctx context.Context, scope string) (bool, string, error) {
+func (t *PluginTryout) preparePlatform(ctx context.Context, scope string) (bool, string, error) {
 	facts, err := t.conn.CollectFacts(ctx)
 	if err != nil {
 		return false, "", err
@@ -95,7 +95,7 @@ func (t *Tryout) preparePlatform(ctx context.Context, scope string) (bool, strin
 	return false, facts.String(), t.useScope(ctx, facts, scope)
 }
 
-func (t *Tryout) useScope(ctx context.Context, facts *hostshell.Facts, scope string) error {
+func (t *PluginTryout) useScope(ctx context.Context, facts *hostshell.Facts, scope string) error {
 	sites, err := findInstallLocations(ctx, t.conn.Conn, facts, "")
 	if err != nil {
 		return err
@@ -107,7 +107,7 @@ func (t *Tryout) useScope(ctx context.Context, facts *hostshell.Facts, scope str
 
 // ChooseScopeFor runs the step "scope". If the person has chosen no scope, and the plugin offers the account only system
 // scope, the test uses that. Call Host again afterwards.
-func (t *Tryout) ChooseScopeFor(ctx context.Context, m osservice.ManagerPlugin) error {
+func (t *PluginTryout) ChooseScopeFor(ctx context.Context, m osservice.ManagerPlugin) error {
 	offers := func(ctx context.Context, scope sdk.Scope) bool {
 		h := t.inst.RemoteShell.ForPlugin(m.Description())
 		h.Phase = sdk.PhaseExamine
@@ -132,7 +132,7 @@ func (t *Tryout) ChooseScopeFor(ctx context.Context, m osservice.ManagerPlugin) 
 
 // dirsFor returns the directories of a tryout. Their names are short, because the length of a
 // socket's path is limited.
-func (t *Tryout) dirsFor(f *hostshell.Facts, scope string) agentpath.Dirs {
+func (t *PluginTryout) dirsFor(f *hostshell.Facts, scope string) agentpath.Dirs {
 	if scope == agentpath.ScopeSystem && f.GOOS == "darwin" { // a Mac has no /run
 		return agentpath.Dirs{Data: "/var/lib/" + t.uniqueName, Runtime: "/var/lib/" + t.uniqueName + "/" + t.uniqueName}
 	}
@@ -147,7 +147,7 @@ func (t *Tryout) dirsFor(f *hostshell.Facts, scope string) agentpath.Dirs {
 }
 
 // UploadAgent creates the directories, uploads agentd, and returns the service to test.
-func (t *Tryout) UploadAgent(ctx context.Context) (sdk.Spec, error) {
+func (t *PluginTryout) UploadAgent(ctx context.Context) (sdk.Spec, error) {
 	inst := t.inst
 	if err := checkPlatform(inst.Facts, inst.Scope); err != nil {
 		return sdk.Spec{}, err
@@ -188,7 +188,7 @@ func (t *Tryout) UploadAgent(ctx context.Context) (sdk.Spec, error) {
 }
 
 // WriteServiceFiles installs the plugin's service files on the machine, and records them so that Clean can remove them.
-func (t *Tryout) WriteServiceFiles(ctx context.Context, files []sdk.File) error {
+func (t *PluginTryout) WriteServiceFiles(ctx context.Context, files []sdk.File) error {
 	for _, f := range files {
 		root := f.Owner == "root" && t.inst.Facts.UID != 0
 		b, err := t.conn.RunForOutput(ctx, hostshell.Script{Args: []string{f.Path},
@@ -211,7 +211,7 @@ func (t *Tryout) WriteServiceFiles(ctx context.Context, files []sdk.File) error 
 }
 
 // RemoveServiceFiles removes the files that the plugin rendered.
-func (t *Tryout) RemoveServiceFiles(ctx context.Context, files []sdk.File) error {
+func (t *PluginTryout) RemoveServiceFiles(ctx context.Context, files []sdk.File) error {
 	for _, f := range files {
 		if err := t.inst.RemoteShell.Remove(ctx, f.Owner == "root" && t.inst.Facts.UID != 0, f.Path); err != nil {
 			return err
@@ -221,7 +221,7 @@ func (t *Tryout) RemoveServiceFiles(ctx context.Context, files []sdk.File) error
 }
 
 // SetStopLatch creates or removes the latch, the file that keeps the agent stopped.
-func (t *Tryout) SetStopLatch(ctx context.Context, on bool) error {
+func (t *PluginTryout) SetStopLatch(ctx context.Context, on bool) error {
 	body := `rm -f "$1"`
 	if on {
 		body = `umask 077; : > "$1"`
@@ -233,7 +233,7 @@ func (t *Tryout) SetStopLatch(ctx context.Context, on bool) error {
 // Clean removes everything that the tryout created. If any of the tryout's processes are still running, Clean
 // kills them and returns an error, because the plugin should have stopped them. It also returns an error for
 // each directory that the plugin has left, and removes those that have the tryout's name.
-func (t *Tryout) Clean(ctx context.Context) error {
+func (t *PluginTryout) Clean(ctx context.Context) error {
 	// The timeout allows for a service that is still shutting down.
 	ctx, cancel := context.WithTimeout(ctx, 45*time.Second)
 	defer cancel()
@@ -285,7 +285,7 @@ true`})
 
 // TestTransport tests a transport plugin. It opens two SSH connections to the machine through dial(), and sends data
 // over both at the same time.
-func (t *Tryout) TestTransport(ctx context.Context, dial func(ctx context.Context, target sdk.Target) (net.Conn, error)) error {
+func (t *PluginTryout) TestTransport(ctx context.Context, dial func(ctx context.Context, target sdk.Target) (net.Conn, error)) error {
 	over := t.env.Connector
 	over.StartTransport = func(context.Context, string, sdk.TransportHost) (ssh.Transport, error) {
 		return dialTransport(dial), nil

@@ -9,7 +9,7 @@ import (
 )
 
 func TestTryoutOnMacAvoidsRun(t *testing.T) {
-	dirs := (&Tryout{uniqueName: "fleet-try-01234567"}).dirsFor(&hostshell.Facts{GOOS: "darwin"}, agentpath.ScopeSystem)
+	dirs := (&PluginTryout{uniqueName: "fleet-try-01234567"}).dirsFor(&hostshell.Facts{GOOS: "darwin"}, agentpath.ScopeSystem)
 	if !strings.HasPrefix(dirs.Runtime, dirs.Data+"/") || len(dirs.Runtime) > agentpath.MaxRuntimeDirLen {
 		t.Errorf("want a short runtime directory in the data directory, got %+v", dirs)
 	}

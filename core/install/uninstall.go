@@ -62,7 +62,7 @@ func (op *uninstaller) removeAll(ctx context.Context) error {
 	}
 
 	unregister := func(ctx context.Context) (bool, string, error) {
-		return op.inst.UnregisterWithFallback(ctx, op.env.AcceptLostWork)
+		return op.inst.UnregisterOrSelfUninstall(ctx, op.env.AcceptLostWork)
 	}
 	if err := op.runner.RunStep(ctx, "service", unregister); err != nil {
 		return err
@@ -75,12 +75,12 @@ func (op *uninstaller) removeAll(ctx context.Context) error {
 		return steps.AddHint(err, "the service is already removed; to restore it, run: "+op.inst.InstallCommand())
 	}
 
-	if err := op.env.reportOrRemoveKeys(ctx, op.runner, op.inst.RemoteShell, op.inst.Facts.Home, op.link.UninstallCommand()); err != nil {
+	if err := op.env.reportOrRemoveSSHKeys(ctx, op.runner, op.inst.RemoteShell, op.inst.Facts.Home, op.link.UninstallCommand()); err != nil {
 		return err
 	}
 
 	if !op.env.AcceptLostWork {
-		if err := op.inst.RescueUnsavedWork(ctx, op.runner); err != nil {
+		if err := op.inst.KeepRemovedWorkspaceWork(ctx, op.runner); err != nil {
 			return err
 		}
 	}

@@ -51,7 +51,7 @@ func (e *Env) UninstallHost(ctx context.Context, o Options) (*wire.InstallResult
 		if o.Sudo {
 			again = again.WithSudo()
 		}
-		return e.reportOrRemoveKeys(ctx, p, hostshell.NewPluginHost(op.conn, op.facts), op.facts.Home, again.UninstallCommand())
+		return e.reportOrRemoveSSHKeys(ctx, p, hostshell.NewPluginHost(op.conn, op.facts), op.facts.Home, again.UninstallCommand())
 	}
 
 	if op.inst == nil {
@@ -64,7 +64,7 @@ func (e *Env) UninstallHost(ctx context.Context, o Options) (*wire.InstallResult
 		{Name: "delete", Do: op.deleteRecordAndLink},
 	})
 	if err == nil && !e.AcceptLostWork {
-		err = op.inst.RescueUnsavedWork(ctx, p)
+		err = op.inst.KeepRemovedWorkspaceWork(ctx, p)
 	}
 	if err == nil {
 		err = p.RunStep(ctx, "files", op.removeFiles)
@@ -121,7 +121,7 @@ func (op *hostUninstaller) checkNoWork(ctx context.Context) (bool, string, error
 }
 
 func (op *hostUninstaller) removeService(ctx context.Context) (bool, string, error) {
-	return op.inst.UnregisterWithFallback(ctx, op.env.AcceptLostWork)
+	return op.inst.UnregisterOrSelfUninstall(ctx, op.env.AcceptLostWork)
 }
 
 func (op *hostUninstaller) deleteRecordAndLink(ctx context.Context) (bool, string, error) {

@@ -19,12 +19,12 @@ import (
 // StepKeys is the step of an uninstall that finds colleagues' keys in authorized_keys. It exists only if there are some.
 const StepKeys = "keys"
 
-// reportOrRemoveKeys names or removes the colleagues' keys that fleet has written into the account's authorized_keys. The caller's
+// reportOrRemoveSSHKeys names or removes the colleagues' keys that fleet has written into the account's authorized_keys. The caller's
 // own keys stay, so that the caller can still log in. "again" is the uninstall at this host.
-func (e *Env) reportOrRemoveKeys(ctx context.Context, p *steps.StepRunner, host *hostshell.PluginHost, home string, again []string) error {
+func (e *Env) reportOrRemoveSSHKeys(ctx context.Context, p *steps.StepRunner, host *hostshell.PluginHost, home string, again []string) error {
 	file := path.Join(home, ".ssh/authorized_keys")
 	content, truncated, err := host.ReadFile(ctx, file, sdk.MaxRead)
-	if err != nil && e.RemoveColleagueKeys && !errors.Is(err, fs.ErrNotExist) {
+	if err != nil && e.RemoveColleagueSSHKeys && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 
@@ -37,7 +37,7 @@ func (e *Env) reportOrRemoveKeys(ctx context.Context, p *steps.StepRunner, host 
 	people := strings.Join(names, ", ")
 	return p.RunStep(ctx, StepKeys, func(ctx context.Context) (bool, string, error) {
 		switch {
-		case !e.RemoveColleagueKeys:
+		case !e.RemoveColleagueSSHKeys:
 			line := printable.ShellCommand(append(again, "--ignore-missing", "--remove-keys")...)
 			return true, file + " still contains the keys of " + people + "; to remove them: " + line, nil
 		case truncated:

@@ -54,7 +54,7 @@ func (e *Env) updateConnected(ctx context.Context, m *linkedMachine) (*wire.Inst
 
 	changed, err := update(m.runner, m.inst, art).Run(ctx)
 	if err != nil {
-		return doc, m.inst.WithOverwriteHint(ctx, m.runner, err)
+		return doc, m.inst.WithEditedServiceFileHint(ctx, m.runner, err)
 	}
 	if changed {
 		err = m.saveVersionInLink(ctx, art.ID)
@@ -86,7 +86,7 @@ func (e *Env) AutoUpdateOverConn(ctx context.Context, conn *ssh.Conn, l sshlink.
 	m := e.newLinkedMachine(l)
 	doc := m.runner.Result
 	doc.Artifact = &wire.InstallArtifact{Version: art.Manifest.Version, SHA256: art.ID}
-	if !artifact.Newer(art.Manifest.Version, runs) {
+	if !artifact.IsNewerVersion(art.Manifest.Version, runs) {
 		return doc, ErrNoNewerVersion
 	}
 
@@ -110,7 +110,7 @@ func (e *Env) AutoUpdateOverConn(ctx context.Context, conn *ssh.Conn, l sshlink.
 	// works.
 	case !id.ConfirmedRow.Fresh:
 		return doc, fault.New(fault.NotYet, wire.CodeDeferred, "the update is deferred because the machine cannot check in with the plane")
-	case !artifact.Newer(art.Manifest.Version, st.Version):
+	case !artifact.IsNewerVersion(art.Manifest.Version, st.Version):
 		return doc, ErrNoNewerVersion
 	case m.inst.DiskState.SkippedVersion == steps.SkippedUnreadable:
 		return doc, fault.New(fault.Refused, "held", "cannot read %s, which records the version that automatic updates must skip",

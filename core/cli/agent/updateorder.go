@@ -22,7 +22,7 @@ func (p *updatePlan) AsOrder(agent wire.MachineAgent) (agentmaint.Order, error) 
 	if err != nil {
 		return agentmaint.Order{}, err
 	}
-	if p.opts.overwriteServiceFiles && artifact.Newer(step.to.AgentVersion, agent.Version) { // the installed agent runs the order, and may not know the flag
+	if p.opts.overwriteServiceFiles && artifact.IsNewerVersion(step.to.AgentVersion, agent.Version) { // the installed agent runs the order, and may not know the flag
 		return agentmaint.Order{}, fault.New(fault.Refused, tooold.CodeAgent, "only an up-to-date agent can overwrite service files through an order").
 			WithHint("run the update without --overwrite-service-files first")
 	}
@@ -96,7 +96,7 @@ func (p *updatePlan) addScriptAndArtifact(order *agentmaint.Order, agent wire.Ma
 	}
 
 	manifest := strings.TrimSuffix(archive, ".tar.gz") + ".json"
-	args := []string{"--signed-by", string(p.composer.StockSigners.WithLocalKey(art).Format())}
+	args := []string{"--signed-by", string(p.composer.StockSigners.WithLocalSigningKey(art).Format())}
 	if !step.downgrades() {
 		args = append(args, "--no-downgrade")
 	}

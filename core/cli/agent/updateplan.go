@@ -26,7 +26,7 @@ type versionChange struct {
 }
 
 func (s versionChange) downgrades() bool {
-	return artifact.Newer(s.from.AgentVersion, s.to.AgentVersion)
+	return artifact.IsNewerVersion(s.from.AgentVersion, s.to.AgentVersion)
 }
 
 func (s versionChange) changes() []wire.FieldChange { return s.from.Changes(s.to.Contents) }
@@ -67,7 +67,7 @@ func (p *updatePlan) Plan(ctx context.Context, agents map[string]wire.MachineAge
 // mayHavePlugin reports whether an agent has the plugin, or does not report its plugins.
 func mayHavePlugin(agents map[string]wire.MachineAgent, plugin string) bool {
 	for _, agent := range agents {
-		if !reportsPlugins(agent) || artifact.ReportedContents(agent).HasPlugin(plugin) {
+		if !reportsPlugins(agent) || artifact.ContentsReportedByPlane(agent).HasPlugin(plugin) {
 			return true
 		}
 	}
@@ -85,7 +85,7 @@ func (p *updatePlan) versionChangeFor(agent wire.MachineAgent) (versionChange, e
 		return versionChange{}, err
 	}
 
-	from := artifact.ReportedContents(agent)
+	from := artifact.ContentsReportedByPlane(agent)
 	if err := from.CheckPluginsKept(to.Contents, agent.ServiceManager, p.opts.allowedPluginLosses); err != nil {
 		return versionChange{}, err
 	}

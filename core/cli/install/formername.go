@@ -22,7 +22,7 @@ func (opts *installOptions) confirmFormerName(
 	ctx context.Context, e *installenv.Env, p *localstate.Plane, client *planeclient.Client, o install.Options,
 ) (string, error) {
 	typedID := wire.IsMachineID(opts.host)
-	if !typedID && (!o.ReplacePlane || o.NameFromHost() != "") {
+	if !typedID && (!o.MoveFromOtherPlane || o.NameFromHost() != "") {
 		return "", nil
 	}
 

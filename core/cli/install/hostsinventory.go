@@ -290,7 +290,7 @@ func parseInventory(c *command.Call, base install.Options, text []byte, defaults
 
 	memberships := groupsOfHosts(groups)
 	depths := depthsOfGroups(groups)
-	base.FromInventory = true
+	base.LabelsFromInventory = true
 	list := newHostList(base)
 	var skipped, withOptions []string
 

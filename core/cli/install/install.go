@@ -148,15 +148,15 @@ func (opts *installOptions) run(ctx context.Context, e *installenv.Env, c *facto
 // installerOptions translates the options for the installer. It reads the files that they name.
 func (opts *installOptions) installerOptions(c *command.Call) (install.Options, error) {
 	o := install.Options{
-		Host:            opts.host,
-		SSHFlags:        opts.destination.SSH.WithAbsolutePaths(),
-		MachineName:     opts.nameAndLabels.name,
-		Scope:           opts.serviceScope,
-		ServiceManager:  opts.serviceManager,
-		AgentListenAddr: opts.agentListenAddr,
-		ReplacePlane:    opts.replace,
-		Sudo:            opts.sudo,
-		RelaySetting:    opts.relaysOnOrOff,
+		Host:               opts.host,
+		SSHFlags:           opts.destination.SSH.WithAbsolutePaths(),
+		MachineName:        opts.nameAndLabels.name,
+		Scope:              opts.serviceScope,
+		ServiceManager:     opts.serviceManager,
+		AgentListenAddr:    opts.agentListenAddr,
+		MoveFromOtherPlane: opts.replace,
+		Sudo:               opts.sudo,
+		RelaySetting:       opts.relaysOnOrOff,
 	}
 
 	var err error
@@ -286,7 +286,7 @@ func (opts *installOptions) installOne(ctx context.Context, e *installenv.Env, c
 		installer.AskHostKey = progress.HostKeyPrompt(c.Call)
 	}
 	if installer.AskHostKey != nil && !opts.yes {
-		installer.PrintSudoNotice = func(line string) {
+		installer.PrintLingerSudoNotice = func(line string) {
 			progress.Erase()
 			c.Notef("%s", line)
 		}

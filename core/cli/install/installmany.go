@@ -123,7 +123,7 @@ func (r multiHostInstall) install(ctx context.Context, at *fanout.MachineCall, o
 
 	m := doc.Machine
 	// If the hosts file renames m, --replace must not delete another machine that already has the new name.
-	o.ReplacePlane = o.ReplacePlane && (o.MachineName == "" || o.MachineName == m.Name)
+	o.MoveFromOtherPlane = o.MoveFromOtherPlane && (o.MachineName == "" || o.MachineName == m.Name)
 	what.Changes, err = r.applyNameAndLabels(ctx, at.Call, m, o)
 	what.DiscoveredMachine, what.Description = &lookup.Machine{ID: m.ID, Name: m.Name}, o.Host+"  "+m.Presence+describeChanges("; changed ", what.Changes)+describeKeptLabels(*m, o)
 	warnOfStaleGroupLabels(at, *m, o)
@@ -224,7 +224,7 @@ func (r multiHostInstall) plannedAgentChanges(at *fanout.MachineCall, agent wire
 		return nil
 	}
 
-	has := artifact.ReportedContents(agent)
+	has := artifact.ContentsReportedByPlane(agent)
 	if why := install.ReasonToKeepAgent(has, offered.Contents); why != "" {
 		at.Notef("%s", why)
 		return nil
@@ -294,7 +294,7 @@ func warnOfStaleGroupLabels(at *fanout.MachineCall, m wire.Machine, o install.Op
 			removals = append(removals, key+"-")
 		}
 	}
-	if len(groups) > 0 && o.FromInventory {
+	if len(groups) > 0 && o.LabelsFromInventory {
 		step := remedy.Fix("to remove those labels", append([]string{"label", m.Name}, removals...)...)
 		at.Notef("%s is no longer in these inventory groups: %s; %s", m.Name, strings.Join(groups, ", "), step.Sentence())
 	}

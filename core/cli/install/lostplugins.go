@@ -19,7 +19,7 @@ type pluginLoss struct {
 }
 
 func lostPlugins(old wire.MachineAgent, next artifact.Contents) (loss pluginLoss) {
-	missing := slices.DeleteFunc(artifact.ReportedContents(old).Plugins, func(p wire.MachinePlugin) bool { return next.HasPlugin(p.Name) })
+	missing := slices.DeleteFunc(artifact.ContentsReportedByPlane(old).Plugins, func(p wire.MachinePlugin) bool { return next.HasPlugin(p.Name) })
 	loss.missingPlugins = wire.FormatPlugins(missing)
 	if (artifact.Contents{Plugins: missing}).HasPlugin("service-" + old.ServiceManager) {
 		loss.missingServiceManager = old.ServiceManager
@@ -74,7 +74,7 @@ func artifactContentsFor(e *installenv.Env, agent wire.MachineAgent) artifact.Co
 
 // printReplacedPlugins is for approve, which cannot know the plugins of a machine that has not checked in.
 func (n newMachine) printReplacedPlugins(notef func(string, ...any)) {
-	if plugins := artifact.ReportedContents(n.replacedAgent).Plugins; len(plugins) > 0 {
+	if plugins := artifact.ContentsReportedByPlane(n.replacedAgent).Plugins; len(plugins) > 0 {
 		notef("the old %s had the plugins %s; once the new one has joined, check that it has them too: fleet show %s",
 			n.name, wire.FormatPlugins(plugins), command.Quote(n.name))
 	}

@@ -65,10 +65,10 @@ func newMachineReplacer(c *factory.Call, p *localstate.Plane, client *planeclien
 func (r machineReplacer) resolveNameClashes(ctx context.Context, m wire.Machine, o install.Options, notef func(string, ...any)) (err error) {
 	for _, old := range planeops.Namesakes(ctx, r.client, r.linksBeforeInstall, m.ID, m.Name) {
 		replace := r.isReinstall(old, m, o)
-		if !replace && o.ReplacePlane && o.Host != "" {
+		if !replace && o.MoveFromOtherPlane && o.Host != "" {
 			notef("%s", old.Advice())
 			r.printReplaceCommands(m, old.Machine, o, notef)
-			lostPlugins(old.Agent, artifact.ReportedContents(m.Agent)).warn(notef, m.ID)
+			lostPlugins(old.Agent, artifact.ContentsReportedByPlane(m.Agent)).warn(notef, m.ID)
 			continue
 		}
 
@@ -76,7 +76,7 @@ func (r machineReplacer) resolveNameClashes(ctx context.Context, m wire.Machine,
 			if replace, err = r.confirm(ctx, old.String()+".", "Delete that machine at the plane and replace it with the new one"); err != nil {
 				return err
 			}
-		} else if replace && !o.ReplacePlane {
+		} else if replace && !o.MoveFromOtherPlane {
 			notef("%s", old.String())
 			if o.Host != "" {
 				notef("%s", remedy.Remove("to delete it, and give the new machine its name and labels",
@@ -94,7 +94,7 @@ func (r machineReplacer) resolveNameClashes(ctx context.Context, m wire.Machine,
 		r.recordReleaseVerdicts(ctx)
 		r.catchUp.RecordReplacedReleases(m.ID, old.Machine)
 		if o.Host != "" {
-			lostPlugins(old.Agent, artifact.ReportedContents(m.Agent)).warn(notef, m.Name)
+			lostPlugins(old.Agent, artifact.ContentsReportedByPlane(m.Agent)).warn(notef, m.Name)
 			if err := r.inheritLabels(ctx, m, old.Machine, o.Labels, notef); err != nil {
 				return fmt.Errorf("%s is admitted, but fleet cannot give it the labels of %s: %w", m.ID, old.ID, err)
 			}

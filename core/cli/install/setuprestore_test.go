@@ -18,9 +18,9 @@ func TestRecoveryKeyAloneDoesNotChooseRoot(t *testing.T) { // R54
 		record planehost.SetupRecord
 		want   string
 	}{
-		{"this workstation set the plane up", planehost.SetupRecord{PlaneURL: plane.URL(), CAPin: keyPin, LoggedIn: true}, keyPin},
-		{"the key names another root", planehost.SetupRecord{PlaneURL: plane.URL(), CAPin: "sha256:bb", LoggedIn: true}, ""},
-		{"the key is another plane's", planehost.SetupRecord{PlaneURL: "https://other.example", CAPin: keyPin, LoggedIn: true}, ""},
+		{"this workstation set the plane up", planehost.SetupRecord{PlaneURL: plane.URL(), CAPin: keyPin, FirstLoginDone: true}, keyPin},
+		{"the key names another root", planehost.SetupRecord{PlaneURL: plane.URL(), CAPin: "sha256:bb", FirstLoginDone: true}, ""},
+		{"the key is another plane's", planehost.SetupRecord{PlaneURL: "https://other.example", CAPin: keyPin, FirstLoginDone: true}, ""},
 		{"an earlier attempt failed", planehost.SetupRecord{PlaneURL: plane.URL(), CAPin: keyPin}, ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {

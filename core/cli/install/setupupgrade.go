@@ -40,7 +40,7 @@ func (s *setup) upgradeIfAgreed(ctx context.Context, e *installenv.Env) error {
 		return err
 	case s.upgrade:
 		return s.upgradeServer(ctx, e, installed)
-	case err != nil, !artifact.Newer(s.call.Version, installed.PlanedVersion): // the rest of the setup does not need the version
+	case err != nil, !artifact.IsNewerVersion(s.call.Version, installed.PlanedVersion): // the rest of the setup does not need the version
 		return nil
 	}
 

@@ -96,13 +96,13 @@ func findMachineToMoveToRoot(o install.Options, user string, links []localstate.
 	}
 
 	switch {
-	case old >= 0 && o.ReplacePlane:
+	case old >= 0 && o.MoveFromOtherPlane:
 		return &personal[old], nil
 	case old >= 0:
 		return nil, fault.New(fault.Refused, wire.CodeConflict,
 			"host %s is already installed as machine %s under account %s", o.Host, personal[old].MachineName, personal[old].Account).
 			WithHint("add --replace to move it to root, or choose another name for the root agent")
-	case o.ReplacePlane && root < 0 && len(personal) > 0:
+	case o.MoveFromOtherPlane && root < 0 && len(personal) > 0:
 		return nil, fault.New(fault.Refused, wire.CodeConflict, "cannot determine which machine at %s to move to root", o.Host).
 			WithHint("specify the machine, for example with --name %s, or omit --replace", command.Quote(personal[0].MachineName))
 	}
@@ -112,7 +112,7 @@ func findMachineToMoveToRoot(o install.Options, user string, links []localstate.
 
 // shouldSendReleases reports whether the installed machine should get the team's releases immediately. A machine that moved
 // to root does not, because scripts written for a personal account would now run as root.
-func shouldSendReleases(o install.Options) bool { return !o.Sudo || !o.ReplacePlane }
+func shouldSendReleases(o install.Options) bool { return !o.Sudo || !o.MoveFromOtherPlane }
 
 // confirmRootSigners names the keys whose orders will run as root, and asks at a terminal. "keys" are those of --signers.
 func (opts *installOptions) confirmRootSigners(ctx context.Context, c *command.Call, p *localstate.Plane, keys []wire.Signer) error {

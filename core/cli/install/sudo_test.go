@@ -16,14 +16,14 @@ import (
 func TestWhichMachineMovesToRoot(t *testing.T) {
 	personal := []localstate.Link{{MachineName: "app", Account: "deploy"}, {MachineName: "web", Account: "dana"}}
 	root := []localstate.Link{localstate.Link{MachineName: "server", Account: "root"}.WithSudo()}
-	move := install.Options{Sudo: true, ReplacePlane: true}
+	move := install.Options{Sudo: true, MoveFromOtherPlane: true}
 	for name, c := range map[string]struct {
 		o          install.Options
 		links      []localstate.Link
 		user, want string
 	}{
 		"the person's own":        {move, personal, "dana", "web"},
-		"a colleague's, by name":  {install.Options{Sudo: true, ReplacePlane: true, MachineName: "web"}, personal, "mo", "web"},
+		"a colleague's, by name":  {install.Options{Sudo: true, MoveFromOtherPlane: true, MachineName: "web"}, personal, "mo", "web"},
 		"a colleague's, unnamed":  {move, personal, "mo", "conflict"},
 		"a repeat takes no other": {move, slices.Concat(personal, root), "dana", ""},
 		"without --replace":       {install.Options{Sudo: true}, personal, "dana", "conflict"},

@@ -127,7 +127,7 @@ func warnOfLeftovers(c *command.Call, doc *wire.InstallResult) {
 
 func (u uninstall) runSteps(ctx context.Context, in *install.Env, link localstate.Link) (*wire.InstallResult, error) {
 	in.AcceptLostWork = u.acceptLostWork
-	in.RemoveColleagueKeys = u.removeAuthorizedKeys
+	in.RemoveColleagueSSHKeys = u.removeAuthorizedKeys
 	return in.Uninstall(ctx, link)
 }
 
@@ -166,7 +166,7 @@ func (opts *uninstallOptions) uninstallHost(ctx context.Context, e *installenv.E
 	}
 
 	in.AcceptLostWork = opts.acceptLostWork
-	in.RemoveColleagueKeys = opts.removeAuthorizedKeys
+	in.RemoveColleagueSSHKeys = opts.removeAuthorizedKeys
 	progress := installenv.ShowProgress(c.Call, in)
 	o.IgnoreMissingAgent = fanout.HasIgnoreMissingFlag(c.Call)
 	if c.Interactive() && !c.WantsJSON() {

@@ -57,7 +57,7 @@ func (u *autoUpdater) updateWhenIdle(ctx context.Context, m server.UpdateTarget)
 	if d := m.Hello.ExtraArtifactsDir; d != "" {
 		dirs = append([]string{d}, dirs...)
 	}
-	if !artifact.HasNewer(dirs, m.AgentVersion) {
+	if !artifact.HasNewerVersion(dirs, m.AgentVersion) {
 		return
 	}
 
@@ -196,7 +196,7 @@ func newerStockArtifact(ctx context.Context, artifacts *addplugins.Composer, m s
 		return nil, err
 	}
 	a, err := artifacts.StockArtifact(facts.GOOS, facts.GOARCH)
-	if err == nil && !artifact.Newer(a.Manifest.Version, m.AgentVersion) {
+	if err == nil && !artifact.IsNewerVersion(a.Manifest.Version, m.AgentVersion) {
 		err = install.ErrNoNewerVersion
 	}
 	return a, err

@@ -122,7 +122,7 @@ func testOverSSH(ctx context.Context, e *installenv.Env, path string, o install.
 		in.AskHostKey = show.HostKeyPrompt(e.Call.Call)
 	}
 
-	t, err := in.NewTryout(ctx, o)
+	t, err := in.NewPluginTryout(ctx, o)
 	if err != nil {
 		return plugin.TestDoc{}, err
 	}

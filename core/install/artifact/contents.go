@@ -27,8 +27,8 @@ type Contents struct {
 // Contents returns the version and the plugins of the artifact.
 func (a *Artifact) Contents() Contents { return Contents{a.Manifest.Version, a.VendorPlugins} }
 
-// ReportedContents returns the contents that the plane reports for a machine.
-func ReportedContents(agent wire.MachineAgent) Contents {
+// ContentsReportedByPlane returns the contents that the plane reports for a machine.
+func ContentsReportedByPlane(agent wire.MachineAgent) Contents {
 	c := Contents{AgentVersion: printable.Line(agent.Version)}
 	for _, p := range agent.VendorPlugins {
 		p.Version = printable.Line(p.Version)
@@ -131,11 +131,11 @@ func (c Contents) Changes(next Contents) (changes []wire.FieldChange) {
 	return changes
 }
 
-// IsNewerPluginVersion is like Newer for the versions of a plugin, which can have any form. Other forms than MAJOR.MINOR.PATCH are
+// IsNewerPluginVersion is like IsNewerVersion for the versions of a plugin, which can have any form. Other forms than MAJOR.MINOR.PATCH are
 // compared as text in which numbers count by their value.
 func IsNewerPluginVersion(a, b string) bool {
 	if versionPattern().MatchString(a) && versionPattern().MatchString(b) {
-		return Newer(a, b)
+		return IsNewerVersion(a, b)
 	}
 	return nameset.CompareNatural(strings.TrimPrefix(a, "v"), strings.TrimPrefix(b, "v")) > 0
 }

@@ -15,9 +15,9 @@ var versionPattern = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`^v?(\d{1,9})\.(\d{1,9})\.(\d{1,9})(?:-(\d{1,9})-g[0-9a-f]+|-([0-9A-Za-z.-]+))?(?:\+[0-9A-Za-z.-]*)?$`)
 })
 
-// Newer reports whether version a is newer than version b. It returns false if the versions cannot be compared. In
+// IsNewerVersion reports whether version a is newer than version b. It returns false if the versions cannot be compared. In
 // that case, fleet updates only on request.
-func Newer(a, b string) bool {
+func IsNewerVersion(a, b string) bool {
 	x, y := versionPattern().FindStringSubmatch(strings.TrimSuffix(a, "-dirty")), versionPattern().FindStringSubmatch(strings.TrimSuffix(b, "-dirty"))
 	if x == nil || y == nil {
 		return false
@@ -79,10 +79,10 @@ func comparePrerelease(a, b string) int {
 
 func isNumber(s string) bool { return s != "" && strings.Trim(s, "0123456789") == "" }
 
-// HasNewer reports whether the directories contain an artifact, for any platform, that is newer than the given version.
+// HasNewerVersion reports whether the directories contain an artifact, for any platform, that is newer than the given version.
 // It does not verify signatures. If it returns false, there is no update, and fleet does not have to ask the machine
 // for its version.
-func HasNewer(dirs []string, version string) bool {
+func HasNewerVersion(dirs []string, version string) bool {
 	for _, p := range platforms {
 		goos, goarch, _ := strings.Cut(p, "/")
 		if FindNewerVersion(dirs, goos, goarch, version) != "" {
@@ -100,7 +100,7 @@ func FindNewerVersion(dirs []string, goos, goarch, version string) string {
 		if err != nil {
 			continue
 		}
-		if m, err := ParseManifest(b); err == nil && Newer(m.Version, version) {
+		if m, err := ParseManifest(b); err == nil && IsNewerVersion(m.Version, version) {
 			return m.Version
 		}
 	}

@@ -7,7 +7,7 @@ func TestNewerOrdersVersions(t *testing.T) { // R4
 		"1.0.0-2-gabc1234", "v1.0.0-10-g0123abc-dirty", "1.0.1", "1.2.0", "1.10.0", "2.0.0"}
 	for i, a := range inOrder {
 		for j, b := range inOrder {
-			if got := Newer(a, b); got != (i > j) {
+			if got := IsNewerVersion(a, b); got != (i > j) {
 				t.Errorf("Newer(%q, %q) = %v, want %v", a, b, got, i > j)
 			}
 		}
@@ -18,7 +18,7 @@ func TestNewerOrdersVersions(t *testing.T) { // R4
 		"99999999999999999999.0.0", "1.4.0 ", "1.4.0\n", "-1.4.0"}
 	for _, a := range same {
 		for _, b := range same {
-			if Newer(a, b) {
+			if IsNewerVersion(a, b) {
 				t.Errorf("Newer(%q, %q) = true, want false", a, b)
 			}
 		}
@@ -28,7 +28,7 @@ func TestNewerOrdersVersions(t *testing.T) { // R4
 func FuzzNewer(f *testing.F) {
 	f.Add("1.0.0-rc.1", "1.0.0-2-gabc")
 	f.Fuzz(func(t *testing.T, a, b string) {
-		if Newer(a, a) || Newer(a, b) && Newer(b, a) {
+		if IsNewerVersion(a, a) || IsNewerVersion(a, b) && IsNewerVersion(b, a) {
 			t.Errorf("Newer(%q, %q) and its reverse are both true", a, b)
 		}
 	})
@@ -40,7 +40,7 @@ func TestOffersOnlyNewerArtifacts(t *testing.T) {
 		t.Fatal(err)
 	}
 	for version, want := range map[string]bool{"0.9.0": true, "1.0.0": false, "1.0.1": false, "unknown": false} {
-		if got := HasNewer([]string{"/nonexistent", dir}, version); got != want {
+		if got := HasNewerVersion([]string{"/nonexistent", dir}, version); got != want {
 			t.Errorf("Offers(…, %q) = %v, want %v", version, got, want)
 		}
 	}

@@ -120,8 +120,8 @@ func (s Signers) Add(k ssh.PublicKey) Signers {
 	return append(s, k)
 }
 
-// WithLocalKey returns the keys that a machine needs for an artifact: s, and the person's key if this process has signed with it.
-func (s Signers) WithLocalKey(a *Artifact) Signers {
+// WithLocalSigningKey returns the keys that a machine needs for an artifact: s, and the person's key if this process has signed with it.
+func (s Signers) WithLocalSigningKey(a *Artifact) Signers {
 	if a.localSigningKey == nil {
 		return s
 	}

@@ -44,8 +44,8 @@ const (
 	RollbackLink = "guard.return"
 )
 
-// RepairScript writes the script unless the file already has this content.
-func RepairScript(data string) error {
+// WriteScriptIfChanged writes the script unless the file already has this content.
+func WriteScriptIfChanged(data string) error {
 	file := filepath.Join(data, agentpath.CrashGuardFile)
 	if have, err := durable.ReadPrivate(file, int64(len(Script))); err == nil && bytes.Equal(have, Script) {
 		return nil

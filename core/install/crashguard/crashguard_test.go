@@ -24,7 +24,7 @@ type machine struct {
 func newMachine(t *testing.T) *machine {
 	m := &machine{t: t, data: t.TempDir()}
 	m.check(os.Chmod(m.data, 0o700))
-	m.check(RepairScript(m.data))
+	m.check(WriteScriptIfChanged(m.data))
 	m.older = m.addVersion(agentpath.PreviousLink, "#!/bin/sh\necho older\n")
 	m.newer = m.addVersion(agentpath.CurrentLink, "#!/bin/sh\necho newer\n")
 	return m

@@ -97,7 +97,7 @@ func ServiceStepMain(args []string, version string, openLog func(data string) io
 
 func runServiceAction(ctx context.Context, step steps.LocalServiceStep, action string, req steps.ServiceRequest) (steps.ServiceOutcome, error) {
 	if action == "catch-up" {
-		if pending, err := step.LockIfPending(ctx); !pending {
+		if pending, err := step.LockIfFilesPending(ctx); !pending {
 			return steps.ServiceOutcome{}, err
 		}
 	}
@@ -112,9 +112,9 @@ func runServiceAction(ctx context.Context, step steps.LocalServiceStep, action s
 	case "apply":
 		return step.Apply(ctx, req)
 	case "undo-overwrite":
-		return steps.ServiceOutcome{}, step.UndoOverwrite(ctx)
+		return steps.ServiceOutcome{}, step.RestoreEditedFiles(ctx)
 	case "catch-up":
-		return step.ApplyPending(ctx)
+		return step.ApplyPendingFiles(ctx)
 	case "recover":
 		return steps.ServiceOutcome{}, step.UndoInterruptedChange(ctx)
 	}

@@ -16,8 +16,8 @@ func AlwaysSupportsBoot(manager string) bool {
 	return manager == "systemd" || manager == "openrc" || manager == "launchd"
 }
 
-// bootMarkerPath returns the marker's path within the data directory.
-func (s *Service) bootMarkerPath() string {
+// bootSupportMarkerPath returns the marker's path within the data directory.
+func (s *Service) bootSupportMarkerPath() string {
 	return path.Join(agentpath.ServiceDir, s.Manager.Description().Name+".boots")
 }
 
@@ -25,7 +25,7 @@ func (s *Service) supportsBoot(ctx context.Context) bool {
 	if AlwaysSupportsBoot(s.Manager.Description().Name) {
 		return true
 	}
-	marked, _ := sdk.Exists(ctx, s.Host, path.Join(s.Spec.DataDir, s.bootMarkerPath()))
+	marked, _ := sdk.Exists(ctx, s.Host, path.Join(s.Spec.DataDir, s.bootSupportMarkerPath()))
 	if marked && s.Manager.Description().Name == "plain" { // a lost or unreadable crontab is nobody's decision
 		r, err := s.Host.Run(ctx, sdk.Command{Argv: []string{"crontab", "-l"}})
 		return err == nil && r.Exit == 0
@@ -33,13 +33,13 @@ func (s *Service) supportsBoot(ctx context.Context) bool {
 	return marked
 }
 
-// WriteBootMarker writes the marker if the service starts at boot. After a failure, the next update tries again.
-func (s *Service) WriteBootMarker(ctx context.Context) {
+// MarkBootSupported writes the marker if the service starts at boot. After a failure, the next update tries again.
+func (s *Service) MarkBootSupported(ctx context.Context) {
 	if s.supportsBoot(ctx) {
 		return
 	}
 	if st, err := s.Manager.Status(ctx, s.Host, s.Spec); err == nil && st.AtBoot {
-		s.writeDataFile(ctx, s.bootMarkerPath(), []byte("yes\n"))
+		s.writeDataFile(ctx, s.bootSupportMarkerPath(), []byte("yes\n"))
 	}
 }
 

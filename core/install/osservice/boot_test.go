@@ -67,7 +67,7 @@ func TestDisabledNeedsMoreThanAtBoot(t *testing.T) { // R29
 		host := &oneFileHost{exit: c.crontabExit}
 		s := &Service{Host: host, WriteFile: host.write, Spec: sdk.Spec{DataDir: "/data"}}
 		s.Manager = reportingManager{name: c.manager, status: sdk.Status{AtBoot: c.wasAtBoot}}
-		s.WriteBootMarker(t.Context())
+		s.MarkBootSupported(t.Context())
 		s.Manager = reportingManager{name: c.manager, status: sdk.Status{State: c.state, AtBoot: c.atBoot}}
 		s.FilesState.FilesUnproven = c.unproven
 		if disabled, down := s.DisabledStatus(t.Context()); disabled != c.disabled || down != c.down {

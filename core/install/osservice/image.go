@@ -62,12 +62,12 @@ func writeImageServiceFiles(ctx context.Context, m sdk.ServiceManager) error {
 	return nil
 }
 
-// JoinVerb is the argument that makes fleet-plugins run JoinServiceMain.
+// JoinVerb is the argument that makes fleet-plugins run FirstBootServiceMain.
 const JoinVerb = "join-service"
 
-// JoinServiceMain manages the first-boot service of a disk image through a vendor's plugin, and returns an exit code. The
+// FirstBootServiceMain manages the first-boot service of a disk image through a vendor's plugin, and returns an exit code. The
 // arguments are an action (add, start or remove), the plugin's name and directory, and the directory of firstboot.sh.
-func JoinServiceMain(args []string, version string, stderr io.Writer) int {
+func FirstBootServiceMain(args []string, version string, stderr io.Writer) int {
 	if len(args) != 4 {
 		return fault.Usage
 	}
@@ -81,7 +81,7 @@ func JoinServiceMain(args []string, version string, stderr io.Writer) int {
 	m, err := LaunchFunc(PluginsIn(args[2], home, version, stderr))(ctx, args[1])
 	if err == nil {
 		defer m.Close()
-		err = manageJoinService(ctx, m, args[0], home)
+		err = manageFirstBootService(ctx, m, args[0], home)
 	}
 	if err != nil {
 		fmt.Fprintln(stderr, printable.Line(err.Error()))
@@ -91,7 +91,7 @@ func JoinServiceMain(args []string, version string, stderr io.Writer) int {
 	return fault.OK
 }
 
-func manageJoinService(ctx context.Context, m ManagerPlugin, action, home string) error {
+func manageFirstBootService(ctx context.Context, m ManagerPlugin, action, home string) error {
 	facts, err := localhost.GatherFacts()
 	if err != nil {
 		return err

@@ -54,9 +54,9 @@ type options struct {
 	checkOnly      bool
 }
 
-// Main runs the program and returns its exit code. It prints one
+// RegisterMain runs the program and returns its exit code. It prints one
 // wire.ServiceRegistration document.
-func Main(args []string, version string, stdout, stderr io.Writer) int {
+func RegisterMain(args []string, version string, stdout, stderr io.Writer) int {
 	stderr = printable.NewWriter(stderr) // escape control characters, because plugins can write part of the text
 	var o options
 	f := flag.NewFlagSet("register", flag.ContinueOnError)

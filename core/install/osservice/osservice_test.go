@@ -34,7 +34,7 @@ func TestErrorsCannotControlTerminal(t *testing.T) {
 		t.Fatal(err)
 	}
 	var out, errOut strings.Builder
-	exit := Main([]string{"--data", dir, "--runtime", dir, "--scope", "user"}, "1.0.0", &out, &errOut)
+	exit := RegisterMain([]string{"--data", dir, "--runtime", dir, "--scope", "user"}, "1.0.0", &out, &errOut)
 	if exit != 1 || !strings.Contains(errOut.String(), `\x1b[31m/service.json`) || strings.Contains(errOut.String(), "\x1b") {
 		t.Errorf("exit code %d, %q", exit, errOut.String())
 	}

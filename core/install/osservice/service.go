@@ -267,7 +267,7 @@ func (s *Service) Register(ctx context.Context, version string, before *wire.Ser
 		}
 	}
 
-	s.WriteBootMarker(ctx)
+	s.MarkBootSupported(ctx)
 	if s.Spec.Scope == sdk.ScopeUser {
 		s.enableLinger(ctx, &r)
 	}

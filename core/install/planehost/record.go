@@ -22,12 +22,12 @@ const recordsDir = "setups"
 
 // SetupRecord is what this computer knows about a setup that it has begun.
 type SetupRecord struct {
-	ID       string `json:"id"`
-	PlaneURL string `json:"url"`
-	DepotURL string `json:"depot_url"`
-	CAPin    string `json:"ca_pin"`    // "" until planed setup has succeeded, or a restore begins
-	KeysDir  string `json:"keys_dir"`  // "" until keys are about to move there
-	LoggedIn bool   `json:"logged_in"` // the login has its depot and its team, so planed setup never runs again
+	ID             string `json:"id"`
+	PlaneURL       string `json:"url"`
+	DepotURL       string `json:"depot_url"`
+	CAPin          string `json:"ca_pin"`    // "" until planed setup has succeeded, or a restore begins
+	KeysDir        string `json:"keys_dir"`  // "" until keys are about to move there
+	FirstLoginDone bool   `json:"logged_in"` // the login has its depot and its team, so planed setup never runs again
 }
 
 // LoadOrNewRecord returns the record of the host's plane, or a new one if the host has no plane. It refuses the plane of somebody else.
@@ -57,7 +57,7 @@ func (r *SetupRecord) matchesHost(s State) bool {
 	switch {
 	case r.ID == "":
 		return false
-	case r.LoggedIn: // the root may have been rotated since, and no step changes the plane any more
+	case r.FirstLoginDone: // the root may have been rotated since, and no step changes the plane any more
 		return true
 	case r.CAPin == "": // somebody may have run planed setup by hand meanwhile
 		return !s.RecoveryKeyMoved
@@ -102,7 +102,7 @@ func finishedSetups(stateDir string) (records []SetupRecord) {
 	entries, _ := os.ReadDir(filepath.Join(stateDir, recordsDir))
 	for _, entry := range entries {
 		var r SetupRecord
-		if err := durable.ReadJSON(filepath.Join(stateDir, recordsDir, entry.Name()), &r); err == nil && r.LoggedIn {
+		if err := durable.ReadJSON(filepath.Join(stateDir, recordsDir, entry.Name()), &r); err == nil && r.FirstLoginDone {
 			records = append(records, r)
 		}
 	}
@@ -142,8 +142,8 @@ func (r *SetupRecord) ReadSSHKeyChoice(stateDir string) (string, error) {
 	return choice.Key, err
 }
 
-// HasMovedKey reports whether a key has moved to KeysDir, so that the other one must follow it there.
-func (r *SetupRecord) HasMovedKey(s State) bool {
+// AnyKeyMovedToKeysDir reports whether a key has moved to KeysDir, so that the other one must follow it there.
+func (r *SetupRecord) AnyKeyMovedToKeysDir(s State) bool {
 	_, err := os.Stat(filepath.Join(r.KeysDir, rootKeyFile))
 	return r.KeysDir != "" && (s.RecoveryKeyMoved || err == nil)
 }

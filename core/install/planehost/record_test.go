@@ -13,7 +13,7 @@ func TestOnlyItsOwnPlaneIsContinued(t *testing.T) {
 	}{
 		"begun":            {SetupRecord{}, "id A\nplane p", true},
 		"started":          {SetupRecord{CAPin: "p"}, "id A\nplane p\nkey-has-left", true},
-		"rotated root":     {SetupRecord{CAPin: "p", LoggedIn: true}, "id A\nplane q", true},
+		"rotated root":     {SetupRecord{CAPin: "p", FirstLoginDone: true}, "id A\nplane q", true},
 		"made by hand":     {SetupRecord{}, "plane p", false},
 		"finished by hand": {SetupRecord{}, "id A\nplane p\nkey-has-left", false},
 		"replaced":         {SetupRecord{CAPin: "p"}, "id A\nplane q", false},

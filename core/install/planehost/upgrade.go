@@ -117,10 +117,10 @@ func (in InstalledPrograms) RunsVersion(version string) bool {
 func (in InstalledPrograms) CheckNotDowngrade(version string) error {
 	for _, installed := range []string{in.PlanedVersion, in.DepotdVersion} {
 		switch {
-		case artifact.Newer(installed, version):
+		case artifact.IsNewerVersion(installed, version):
 			return fault.New(fault.Refused, wire.CodeConflict, "the server runs %s, which is newer than %s; nothing was changed", installed, version).
 				WithHint("upgrade fleet on this workstation")
-		case installed != version && !artifact.Newer(version, installed):
+		case installed != version && !artifact.IsNewerVersion(version, installed):
 			return fault.New(fault.Refused, wire.CodeConflict,
 				"cannot tell whether %s is newer than the server's version %q; nothing was changed", version, installed).
 				WithHint("to install it anyway, copy planed and depotd to the server, and run there: sudo planed backup --server && sudo ./planed setup")

@@ -220,10 +220,10 @@ func (inst *Installation) restartAndWait(ctx context.Context, request func(conte
 // probeTimeout limits the wait for the agent's probes.
 const probeTimeout = 15 * time.Second
 
-// BackgroundBlockersNote returns a note that lists the agent's blockers. It returns "" unless the agent was started in
+// BlockersNoteIfBackgrounded returns a note that lists the agent's blockers. It returns "" unless the agent was started in
 // the background from the installer's SSH login. Logging out may kill such an agent before it can report its blockers
 // to the plane.
-func (inst *Installation) BackgroundBlockersNote(ctx context.Context) (note string) {
+func (inst *Installation) BlockersNoteIfBackgrounded(ctx context.Context) (note string) {
 	if inst.ServiceRecord == nil || !slices.Contains(inst.ServiceRecord.PersistenceNeeds, sdk.NeedBackground) {
 		return ""
 	}

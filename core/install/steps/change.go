@@ -89,7 +89,7 @@ func (c VersionChange) Undo(ctx context.Context, why error) error {
 	}
 
 	if c.FallbackVersion == "" {
-		c.restoreEdits(ctx)
+		c.restoreServiceFileEdits(ctx)
 		return why
 	}
 
@@ -101,7 +101,7 @@ func (c VersionChange) Undo(ctx context.Context, why error) error {
 			return false, "", err
 		}
 		if c.targetCheckedIn || HasCode(why, codeVersionEnded) {
-			c.Inst.recordRollback(ctx, c.TargetVersion, c.FallbackVersion)
+			c.Inst.recordCrashRollback(ctx, c.TargetVersion, c.FallbackVersion)
 		}
 
 		// SetCurrentVersion may have pointed the "previous" symlink at the failed version. Restore its old target, so that a
@@ -115,7 +115,7 @@ func (c VersionChange) Undo(ctx context.Context, why error) error {
 			return false, "", err
 		}
 
-		c.restoreEdits(ctx)
+		c.restoreServiceFileEdits(ctx)
 		if _, err := c.Inst.ApplyServiceFiles(ctx, ServiceRequest{VersionID: c.FallbackVersion}, c.TargetVersion); err != nil {
 			c.Inst.deps.warn("%v", err)
 		}

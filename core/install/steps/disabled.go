@@ -13,7 +13,7 @@ import (
 // refuseDisabledService returns an error if repairing an agent that does not respond would start a service that an administrator
 // turned off (R29).
 func (inst *Installation) refuseDisabledService(ctx context.Context) error {
-	if inst.ServiceRecord == nil || inst.hasUnfinishedChange(ctx) || inst.ensureManagerPlugin(ctx) != nil {
+	if inst.ServiceRecord == nil || inst.hasUnfinishedServiceChange(ctx) || inst.ensureManagerPlugin(ctx) != nil {
 		return nil
 	}
 	defer inst.CloseManagerPlugin() // the repair may change the details that the plugin needs
@@ -50,32 +50,32 @@ func (inst *Installation) maskedServiceFile(ctx context.Context) string {
 	return string(out)
 }
 
-// hasUnfinishedChange reports whether a change of the service files is unfinished.
-func (inst *Installation) hasUnfinishedChange(ctx context.Context) bool {
+// hasUnfinishedServiceChange reports whether a change of the service files is unfinished.
+func (inst *Installation) hasUnfinishedServiceChange(ctx context.Context) bool {
 	_, err := inst.RemoteShell.Stat(ctx, path.Join(inst.Dirs.Data, servicestate.JournalFile))
 	return err == nil
 }
 
-// recordBootSupport adds the marker of osservice.Service.WriteBootMarker, which released installs do not have.
+// recordBootSupport adds the marker of osservice.Service.MarkBootSupported, which released installs do not have.
 func (c *serviceChange) recordBootSupport(ctx context.Context) {
-	if osservice.AlwaysSupportsBoot(c.nextLayout.Record.Manager) {
+	if osservice.AlwaysSupportsBoot(c.nextConfig.Record.Manager) {
 		return
 	}
-	if s, err := c.launchServicePlugin(ctx, c.nextLayout); err == nil {
-		s.WriteBootMarker(ctx)
+	if s, err := c.launchServicePlugin(ctx, c.nextConfig); err == nil {
+		s.MarkBootSupported(ctx)
 		c.inst.deps.CloseManager(s.Manager)
 	}
 }
 
-// preserveDisabled marks the layouts, so that neither the change nor its undo enables a disabled service. Switching to
+// preserveDisabled marks the configs, so that neither the change nor its undo enables a disabled service. Switching to
 // another manager is an install, which does enable it.
 func (c *serviceChange) preserveDisabled(ctx context.Context) {
-	s, err := c.launchServicePlugin(ctx, c.oldLayout)
+	s, err := c.launchServicePlugin(ctx, c.oldConfig)
 	if err != nil {
 		return
 	}
 	defer c.inst.deps.CloseManager(s.Manager)
 	s.FilesState = c.priorState
-	c.oldLayout.DisabledAtBoot, _ = s.DisabledStatus(ctx)
-	c.nextLayout.DisabledAtBoot = c.oldLayout.DisabledAtBoot && !c.switchesManager()
+	c.oldConfig.DisabledAtBoot, _ = s.DisabledStatus(ctx)
+	c.nextConfig.DisabledAtBoot = c.oldConfig.DisabledAtBoot && !c.switchesManager()
 }

@@ -52,8 +52,8 @@ func TestNewServiceFilesKeepServiceDisabled(t *testing.T) { // R29
 		}
 
 		c.preserveDisabled(t.Context())
-		if c.nextLayout.DisabledAtBoot == enabled || c.oldLayout.DisabledAtBoot == enabled {
-			t.Errorf("enabled %t: disabled is %t after the change, and %t after its undo", enabled, c.nextLayout.DisabledAtBoot, c.oldLayout.DisabledAtBoot)
+		if c.nextConfig.DisabledAtBoot == enabled || c.oldConfig.DisabledAtBoot == enabled {
+			t.Errorf("enabled %t: disabled is %t after the change, and %t after its undo", enabled, c.nextConfig.DisabledAtBoot, c.oldConfig.DisabledAtBoot)
 		}
 	}
 }

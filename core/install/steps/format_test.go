@@ -8,5 +8,5 @@ import (
 
 // Other versions read these files on a machine.
 func TestFormatKeepsItsFields(t *testing.T) {
-	golden.Documents(t, map[string]any{"service-journal": journal{}, "root-copy": savedLayout{}})
+	golden.Documents(t, map[string]any{"service-journal": serviceJournal{}, "root-copy": savedServiceConfig{}})
 }

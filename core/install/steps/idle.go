@@ -17,7 +17,7 @@ func (inst *Installation) RequireIdle(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return inst.deferIfBusy(st)
+	return inst.deferralErrorIfBusy(st)
 }
 
 // requireIdleNoTransfers is stricter than RequireIdle: forwards and copies also count. It does not wait for session hosts
@@ -28,7 +28,7 @@ func (inst *Installation) requireIdleNoTransfers(ctx context.Context) error {
 		return err
 	}
 
-	if err := inst.deferIfBusy(st); err != nil {
+	if err := inst.deferralErrorIfBusy(st); err != nil {
 		return err
 	}
 
@@ -93,7 +93,7 @@ func (inst *Installation) awaitIdleExceptSessions(ctx context.Context, report fu
 	}
 }
 
-func (inst *Installation) deferIfBusy(st wire.AgentStatus) error {
+func (inst *Installation) deferralErrorIfBusy(st wire.AgentStatus) error {
 	switch {
 	case st.ActiveSessions > 0:
 		return fault.New(fault.NotYet, wire.CodeDeferred, "deferred while %s", describeRunningSessions(st.ActiveSessions)).

@@ -38,8 +38,8 @@ type Installation struct {
 	ManagerPlugin    osservice.ManagerPlugin // nil until a plugin is needed
 	managerDetection *sdk.Detection          // the result of the plugin's Detect; nil until Detect has run
 	serviceState     servicestate.State      // read together with the start of ManagerPlugin
-	// undoOverwrite returns to the edited service files that this operation replaced. It is nil if there are none.
-	undoOverwrite func(context.Context) error
+	// restoreEditedServiceFiles returns to the edited service files that this operation replaced. It is nil if there are none.
+	restoreEditedServiceFiles func(context.Context) error
 
 	MachineID        string // the machine ID; "" until the plane or the agent has named it
 	planeURL         string // for hints

@@ -29,8 +29,8 @@ for f in "$1"/workspaces/.records/*.kept "$to"/.records/*.kept; do
   [ ! -e "$d" ] || printf '%s\n' "$d"
 done`
 
-// RescueUnsavedWork keeps RemoveFiles from deleting the work that the agent has moved aside.
-func (inst *Installation) RescueUnsavedWork(ctx context.Context, p *StepRunner) error {
+// KeepRemovedWorkspaceWork keeps RemoveFiles from deleting the work that the agent has moved aside.
+func (inst *Installation) KeepRemovedWorkspaceWork(ctx context.Context, p *StepRunner) error {
 	out, err := inst.RemoteShell.RunForOutput(ctx, inst.Scope == agentpath.ScopeSystem, hostshell.Script{Args: []string{inst.Dirs.Data}, Body: keptWorkScript})
 	if err != nil && ctx.Err() != nil {
 		return ctx.Err()

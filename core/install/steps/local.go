@@ -148,12 +148,12 @@ func (l LocalMaintainer) updateLocked(ctx context.Context, p *StepRunner, inst *
 		return err
 	}
 
-	st, err := inst.checkLocalSwitch(ctx)
+	st, err := inst.checkLocalVersionSwitch(ctx)
 	switch {
 	case err != nil:
 	case st == nil:
 		_, err = NewAgentDownUpdate(p, inst, art).Run(ctx)
-	case l.NoDowngrade && artifact.Newer(st.Version, art.Manifest.Version):
+	case l.NoDowngrade && artifact.IsNewerVersion(st.Version, art.Manifest.Version):
 		err = fault.New(fault.Refused, "downgrade", "the agent keeps version %s, because %s is older", st.Version, art.Manifest.Version)
 	default:
 		_, err = NewRequestedUpdate(p, inst, art).Run(ctx)
@@ -162,9 +162,9 @@ func (l LocalMaintainer) updateLocked(ctx context.Context, p *StepRunner, inst *
 	return err
 }
 
-// checkLocalSwitch checks that a local installation can change its version. It returns the status of agentd, or nil if
+// checkLocalVersionSwitch checks that a local installation can change its version. It returns the status of agentd, or nil if
 // agentd is down.
-func (inst *Installation) checkLocalSwitch(ctx context.Context) (*wire.AgentStatus, error) {
+func (inst *Installation) checkLocalVersionSwitch(ctx context.Context) (*wire.AgentStatus, error) {
 	switch {
 	case inst.DiskState.HasStopLatch:
 		return nil, fault.New(fault.Refused, "stopped", "cannot update the agent because a user stopped it").
@@ -202,7 +202,7 @@ func (l LocalMaintainer) rollback(ctx context.Context, p *StepRunner) error {
 	}
 	defer inst.CloseManagerPlugin()
 
-	st, err := inst.checkLocalSwitch(ctx)
+	st, err := inst.checkLocalVersionSwitch(ctx)
 	if err != nil {
 		return err
 	}
@@ -252,7 +252,7 @@ func (l LocalMaintainer) uninstall(ctx context.Context, p *StepRunner, acceptLos
 	}
 
 	if !acceptLostWork {
-		if err := inst.RescueUnsavedWork(ctx, p); err != nil {
+		if err := inst.KeepRemovedWorkspaceWork(ctx, p); err != nil {
 			return err
 		}
 	}

@@ -102,7 +102,7 @@ func TestChangedServiceIsFlushed(t *testing.T) { // R6
 		service := &osservice.Service{Manager: linkingManager{link: link}, Host: inst.RemoteShell}
 
 		change := &serviceChange{inst: inst}
-		if err := change.enableAndRestart(t.Context(), service, serviceLayout{}); err != nil {
+		if err := change.enableAndRestart(t.Context(), service, serviceConfig{}); err != nil {
 			t.Fatal(err)
 		}
 		disk.Require(link)
@@ -125,7 +125,7 @@ func TestRemovalOfRecoveryServiceIsFlushed(t *testing.T) { // R6
 		change.launchPlugin = func(context.Context, string, string) (osservice.ManagerPlugin, error) {
 			return linkingManager{link: link}, nil
 		}
-		if err := change.removeRecoveryAndJournal(t.Context(), &journal{RecoveryLayout: &serviceLayout{}}); err != nil {
+		if err := change.removeRecoveryAndJournal(t.Context(), &serviceJournal{RecoveryConfig: &serviceConfig{}}); err != nil {
 			t.Fatal(err)
 		}
 

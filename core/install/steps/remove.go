@@ -114,7 +114,7 @@ func (inst *Installation) UnregisterService(ctx context.Context) (bool, string, 
 	if inst.ServiceRecord == nil {
 		return true, "no service is registered", nil
 	}
-	if err := inst.undoInterruptedChange(ctx); err != nil {
+	if err := inst.undoUnfinishedServiceChange(ctx); err != nil {
 		inst.deps.warn("%v", err)
 	}
 	if err := inst.ensureManagerPlugin(ctx); err != nil {
@@ -137,7 +137,7 @@ func (inst *Installation) UnregisterService(ctx context.Context) (bool, string, 
 	if err := inst.removeLimitsDropIn(ctx); err != nil {
 		return false, "", err
 	}
-	if err := inst.removeSavedLayouts(ctx); err != nil {
+	if err := inst.removeSavedServiceConfigs(ctx); err != nil {
 		return false, "", err
 	}
 
@@ -154,14 +154,14 @@ func (inst *Installation) UnregisterService(ctx context.Context) (bool, string, 
 	return false, rendered.Unit, osservice.SyncFileSystems(ctx, inst.RemoteShell)
 }
 
-// UnregisterWithFallback is like UnregisterService. If the workstation does not have the plugin, it lets the machine uninstall itself with
+// UnregisterOrSelfUninstall is like UnregisterService. If the workstation does not have the plugin, it lets the machine uninstall itself with
 // its own copy, unless root would have to act on what the account can write.
-func (inst *Installation) UnregisterWithFallback(ctx context.Context, acceptLostWork bool) (bool, string, error) {
+func (inst *Installation) UnregisterOrSelfUninstall(ctx context.Context, acceptLostWork bool) (bool, string, error) {
 	skipped, detail, err := inst.UnregisterService(ctx)
 	if !HasCode(err, plugin.CodeMissing) {
 		return skipped, detail, err
 	}
-	if inst.systemScopeLacksRoot() || inst.DiskState.CurrentVersion == "" {
+	if inst.isNonRootSystemScope() || inst.DiskState.CurrentVersion == "" {
 		return false, "", fault.Of(err).WithHint("get the plugin from its vendor, and run: fleet plugin install fleet-service-%s", inst.ServiceRecord.Manager)
 	}
 

@@ -123,7 +123,7 @@ func (inst *Installation) ApplyServiceFiles(ctx context.Context, req ServiceRequ
 
 	outcome, err := inst.runServiceStep(ctx, req.VersionID+" "+fallback, append(args, "apply", req.VersionID)...)
 	if len(outcome.EditBackups) > 0 {
-		inst.undoOverwrite = func(ctx context.Context) error {
+		inst.restoreEditedServiceFiles = func(ctx context.Context) error {
 			_, err := inst.runServiceStep(ctx, req.VersionID+" "+fallback, "undo-overwrite")
 			return err
 		}
@@ -155,7 +155,7 @@ func (inst *Installation) reloadServiceRecord(ctx context.Context) error {
 func (inst *Installation) applyFromWorkstation(
 	ctx context.Context, req ServiceRequest, onMachine ServiceOutcome, warning *wire.Blocker,
 ) (ServiceOutcome, error) {
-	if inst.systemScopeLacksRoot() && !inst.Facts.HasPasswordlessSudo {
+	if inst.isNonRootSystemScope() && !inst.Facts.HasPasswordlessSudo {
 		return onMachine, nil
 	}
 
@@ -163,7 +163,7 @@ func (inst *Installation) applyFromWorkstation(
 		return inst.deps.LaunchManager(ctx, name)
 	}
 	change := &serviceChange{inst: inst, req: req, launchPlugin: launch, possibleWriterVersions: []string{req.VersionID}, onWorkstation: true, uneditedHashes: onMachine.HashesKnownOurs}
-	if err := change.renderNextLayout(ctx); err != nil {
+	if err := change.renderNextConfig(ctx); err != nil {
 		if pluginUnavailable(err) {
 			return onMachine, nil
 		}
@@ -175,12 +175,12 @@ func (inst *Installation) applyFromWorkstation(
 	}
 
 	var err error
-	if change.savedLayouts, err = inst.readSavedLayouts(ctx); err != nil {
+	if change.savedConfigs, err = inst.readSavedServiceConfigs(ctx); err != nil {
 		return ServiceOutcome{}, err
 	}
 
 	otherPlugin := onMachine.WantedFiles != nil && !slices.Equal(onMachine.WantedFiles, change.renderedHashes)
-	if otherPlugin && !change.useSavedLayout(onMachine.WantedFiles) {
+	if otherPlugin && !change.useSavedConfig(onMachine.WantedFiles) {
 		return onMachine, nil
 	}
 
@@ -189,7 +189,7 @@ func (inst *Installation) applyFromWorkstation(
 		inst.logFailureOnMachine(ctx, err)
 	}
 	if len(outcome.EditBackups) > 0 { // from memory, because the account can write the backups
-		inst.undoOverwrite = change.restoreOldLayout
+		inst.restoreEditedServiceFiles = change.restoreOldConfig
 	}
 
 	return outcome, err
@@ -230,22 +230,22 @@ func (c VersionChange) applyServiceFiles(ctx context.Context, version, fallback 
 	return outcome.Applied, err
 }
 
-// restoreEdits undoes this change's overwrite, if there was one. If the agent was down, the edits may be the reason, so
+// restoreServiceFileEdits undoes this change's overwrite, if there was one. If the agent was down, the edits may be the reason, so
 // they stay in their backups.
-func (c VersionChange) restoreEdits(ctx context.Context) {
-	if c.Inst.undoOverwrite == nil || c.AgentDown {
+func (c VersionChange) restoreServiceFileEdits(ctx context.Context) {
+	if c.Inst.restoreEditedServiceFiles == nil || c.AgentDown {
 		return
 	}
 	err := c.Runner.RunStep(ctx, StepService, func(ctx context.Context) (bool, string, error) {
-		return false, "restored the edited service files", errors.Join(c.Inst.undoOverwrite(ctx), c.Inst.reloadServiceRecord(ctx))
+		return false, "restored the edited service files", errors.Join(c.Inst.restoreEditedServiceFiles(ctx), c.Inst.reloadServiceRecord(ctx))
 	})
 	if err != nil {
 		c.Inst.deps.warn("cannot restore the edited service files from %s: %v", path.Join(c.Inst.Dirs.Data, backupDir), err)
 	}
 }
 
-// WithOverwriteHint adds a hint to a failed update if the agent did not start, and one of its service files is edited.
-func (inst *Installation) WithOverwriteHint(ctx context.Context, p *StepRunner, failure error) error {
+// WithEditedServiceFileHint adds a hint to a failed update if the agent did not start, and one of its service files is edited.
+func (inst *Installation) WithEditedServiceFileHint(ctx context.Context, p *StepRunner, failure error) error {
 	isFailedStart := func(s wire.InstallStep) bool {
 		return s.Status == wire.StepFailed && (s.Name == stepRestart || s.Name == stepFirstCheckIn)
 	}
@@ -268,9 +268,9 @@ func (inst *Installation) WithOverwriteHint(ctx context.Context, p *StepRunner, 
 	return AddHint(failure, fault.FillMachineName(printable.Line(hint), inst.MachineID))
 }
 
-// undoInterruptedChange removes the recovery service that an interrupted step may have left.
-func (inst *Installation) undoInterruptedChange(ctx context.Context) error {
-	if !inst.hasUnfinishedChange(ctx) {
+// undoUnfinishedServiceChange removes the recovery service that an interrupted step may have left.
+func (inst *Installation) undoUnfinishedServiceChange(ctx context.Context) error {
+	if !inst.hasUnfinishedServiceChange(ctx) {
 		return nil
 	}
 	_, err := inst.runServiceStep(ctx, inst.DiskState.CurrentVersion+" "+inst.DiskState.previousVersion, "recover")

@@ -21,9 +21,9 @@ import (
 // changeTimeout limits one change of the files, including the restart and the check-in.
 const changeTimeout = 3 * time.Minute
 
-// run applies the layout that render has computed.
+// run applies the config that render has computed.
 func (c *serviceChange) run(ctx context.Context) (ServiceOutcome, error) {
-	applied := servicestate.State{AppliedVersionID: c.req.VersionID, WrittenFiles: c.renderedHashes, DetectionDetails: c.nextLayout.Spec.Details}
+	applied := servicestate.State{AppliedVersionID: c.req.VersionID, WrittenFiles: c.renderedHashes, DetectionDetails: c.nextConfig.Spec.Details}
 	if err := c.compareFiles(ctx); err != nil {
 		return ServiceOutcome{}, err
 	}
@@ -38,13 +38,13 @@ func (c *serviceChange) run(ctx context.Context) (ServiceOutcome, error) {
 
 	st, _ := c.inst.AgentStatus(ctx)
 	why := c.refusalReason(st.ActiveSessions)
-	if c.onWorkstation || !c.inst.systemScopeLacksRoot() {
+	if c.onWorkstation || !c.inst.isNonRootSystemScope() {
 		why = cmp.Or(c.unwritableWarning(ctx), why)
 	}
 
 	if why != nil {
 		why = c.warningUnlessMinor(why)
-		outcome := ServiceOutcome{OutdatedWarning: why, NeedsWorkstation: c.inst.systemScopeLacksRoot(), WantedFiles: applied.WrittenFiles, HashesKnownOurs: c.uneditedHashes}
+		outcome := ServiceOutcome{OutdatedWarning: why, NeedsWorkstation: c.inst.isNonRootSystemScope(), WantedFiles: applied.WrittenFiles, HashesKnownOurs: c.uneditedHashes}
 		return outcome, c.recordOldFilesKept(ctx, why)
 	}
 
@@ -53,9 +53,9 @@ func (c *serviceChange) run(ctx context.Context) (ServiceOutcome, error) {
 		return ServiceOutcome{}, err
 	}
 
-	var j *journal
+	var j *serviceJournal
 	if c.onWorkstation {
-		if err := c.saveOldLayout(ctx); err != nil {
+		if err := c.saveOldConfig(ctx); err != nil {
 			return ServiceOutcome{}, err
 		}
 	}
@@ -71,17 +71,17 @@ func (c *serviceChange) run(ctx context.Context) (ServiceOutcome, error) {
 		}
 	}
 
-	failure := c.tryNewLayout(ctx, applied)
+	failure := c.tryNextConfig(ctx, applied)
 	if failure == nil {
 		return ServiceOutcome{Applied: true, EditBackups: backups}, c.removeRecoveryAndJournal(ctx, j)
 	}
 
 	ctx = context.WithoutCancel(ctx)
-	if printed := c.captureStartScriptOutput(ctx); printed != "" {
+	if printed := c.rerunStartScriptForOutput(ctx); printed != "" {
 		failure = fmt.Errorf("%w\nthe start script prints: %s", failure, printed)
 	}
 
-	if err := c.restoreOldLayout(ctx); err != nil { // the journal stays, so the recovery service tries again
+	if err := c.restoreOldConfig(ctx); err != nil { // the journal stays, so the recovery service tries again
 		return ServiceOutcome{}, fmt.Errorf("the new service files do not work: %w\ncannot restore the old ones: %w", failure, err)
 	}
 
@@ -92,17 +92,17 @@ func (c *serviceChange) run(ctx context.Context) (ServiceOutcome, error) {
 // trialScript runs the start script $1 for two seconds, and prints the end of its output.
 const trialScript = `{ "$1" </dev/null 2>&1 & sleep 2; kill $! 2>/dev/null; } | tail -c 1000`
 
-// captureStartScriptOutput returns what a new start script prints before it redirects its output. Supervisors such as runit and
+// rerunStartScriptForOutput returns what a new start script prints before it redirects its output. Supervisors such as runit and
 // s6 keep no log of that. They are already running the script in a loop, so one more run does no harm.
-func (c *serviceChange) captureStartScriptOutput(ctx context.Context) string {
+func (c *serviceChange) rerunStartScriptForOutput(ctx context.Context) string {
 	if _, err := c.inst.AgentStatus(ctx); err == nil {
 		return ""
 	}
 
-	for _, f := range c.nextLayout.Files {
+	for _, f := range c.nextConfig.Files {
 		isScript := f.Mode&0o100 != 0 && bytes.HasPrefix(f.Content, []byte("#!/bin/sh\n"))
-		startsAgent := len(c.nextLayout.Files) == 1 || bytes.Contains(f.Content, []byte(c.nextLayout.Spec.Argv[0]))
-		takesVerbs := slices.Contains(c.nextLayout.Record.StartCommand, f.Path)
+		startsAgent := len(c.nextConfig.Files) == 1 || bytes.Contains(f.Content, []byte(c.nextConfig.Spec.Argv[0]))
+		takesVerbs := slices.Contains(c.nextConfig.Record.StartCommand, f.Path)
 		if isScript && startsAgent && !takesVerbs {
 			out, _ := c.inst.RemoteShell.RunForOutput(ctx, f.Owner == "root", hostshell.Script{Body: trialScript, Args: []string{f.Path}, Timeout: 10 * time.Second})
 			return string(bytes.TrimSpace(out))
@@ -122,7 +122,7 @@ func (c *serviceChange) warningUnlessMinor(why *wire.Blocker) *wire.Blocker {
 
 // recordOldFilesKept records why the old files stay. It puts back any that were moved away, so that the agent starts at the next boot.
 func (c *serviceChange) recordOldFilesKept(ctx context.Context, why *wire.Blocker) error {
-	if c.onWorkstation || !c.inst.systemScopeLacksRoot() {
+	if c.onWorkstation || !c.inst.isNonRootSystemScope() {
 		if err := c.writeFiles(ctx, c.missingFiles); err != nil {
 			c.inst.deps.warn("%v", err)
 		}
@@ -143,14 +143,14 @@ func (inst *Installation) writeServiceState(ctx context.Context, state servicest
 	return err
 }
 
-// tryNewLayout switches to the new layout, and returns nil once the agent has restarted and checked in.
-func (c *serviceChange) tryNewLayout(ctx context.Context, applied servicestate.State) error {
+// tryNextConfig switches to the new config, and returns nil once the agent has restarted and checked in.
+func (c *serviceChange) tryNextConfig(ctx context.Context, applied servicestate.State) error {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
 
 	// After an interruption, neither the old nor the new files may look edited.
 	both := c.priorState
-	both.WrittenFiles = slices.Concat(osservice.FileHashes(c.oldLayout.Files), c.priorState.WrittenFiles, applied.WrittenFiles)
+	both.WrittenFiles = slices.Concat(osservice.FileHashes(c.oldConfig.Files), c.priorState.WrittenFiles, applied.WrittenFiles)
 	both.FilesUnproven = true
 	both.OutdatedWarning = nil
 	if err := c.inst.writeServiceState(ctx, both); err != nil {
@@ -158,21 +158,21 @@ func (c *serviceChange) tryNewLayout(ctx context.Context, applied servicestate.S
 	}
 
 	before, _ := c.inst.AgentStatus(ctx)
-	startedAtBoot := c.startsAtBoot(ctx, c.oldLayout)
-	if err := c.unregisterIfReplaced(ctx, c.oldLayout, c.nextLayout); err != nil {
+	startedAtBoot := c.startsAtBoot(ctx, c.oldConfig)
+	if err := c.unregisterIfReplaced(ctx, c.oldConfig, c.nextConfig); err != nil {
 		return err
 	}
 
-	s, err := c.launchServicePlugin(ctx, c.nextLayout)
+	s, err := c.launchServicePlugin(ctx, c.nextConfig)
 	if err != nil {
 		return err
 	}
 	defer c.inst.deps.CloseManager(s.Manager)
 
-	if err := c.writeLayout(ctx, c.nextLayout, c.oldLayout); err != nil {
+	if err := c.writeConfig(ctx, c.nextConfig, c.oldConfig); err != nil {
 		return err
 	}
-	if err := c.enableAndRestart(ctx, s, c.nextLayout); err != nil {
+	if err := c.enableAndRestart(ctx, s, c.nextConfig); err != nil {
 		return err
 	}
 	if err := c.inst.awaitCheckInAfterRestart(ctx, before); err != nil {
@@ -192,25 +192,25 @@ func (c *serviceChange) tryNewLayout(ctx context.Context, applied servicestate.S
 	return c.inst.writeServiceState(ctx, applied)
 }
 
-// restoreOldLayout returns to the old layout. It fails only if the files cannot be written, because the new plugin may be too
+// restoreOldConfig returns to the old config. It fails only if the files cannot be written, because the new plugin may be too
 // broken to stop its service, and the old service may not have worked either.
-func (c *serviceChange) restoreOldLayout(ctx context.Context) error {
+func (c *serviceChange) restoreOldConfig(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
 
 	before, _ := c.inst.AgentStatus(ctx)
-	if err := c.unregisterIfReplaced(ctx, c.nextLayout, c.oldLayout); err != nil {
+	if err := c.unregisterIfReplaced(ctx, c.nextConfig, c.oldConfig); err != nil {
 		c.inst.deps.Verbosef("cannot remove the new service: %v", err)
 	}
 
-	if err := errors.Join(c.writeLayout(ctx, c.oldLayout, c.nextLayout), c.inst.writeServiceState(ctx, c.priorState)); err != nil {
+	if err := errors.Join(c.writeConfig(ctx, c.oldConfig, c.nextConfig), c.inst.writeServiceState(ctx, c.priorState)); err != nil {
 		return err
 	}
 
-	s, err := c.launchServicePlugin(ctx, c.oldLayout)
+	s, err := c.launchServicePlugin(ctx, c.oldConfig)
 	if err == nil {
 		defer c.inst.deps.CloseManager(s.Manager)
-		err = c.enableAndRestart(ctx, s, c.oldLayout)
+		err = c.enableAndRestart(ctx, s, c.oldConfig)
 	}
 	if err == nil {
 		err = c.inst.awaitCheckInAfterRestart(ctx, before)
@@ -222,7 +222,7 @@ func (c *serviceChange) restoreOldLayout(ctx context.Context) error {
 	return nil
 }
 
-func (c *serviceChange) startsAtBoot(ctx context.Context, l serviceLayout) bool {
+func (c *serviceChange) startsAtBoot(ctx context.Context, l serviceConfig) bool {
 	s, err := c.launchServicePlugin(ctx, l)
 	if err != nil {
 		return false
@@ -233,7 +233,7 @@ func (c *serviceChange) startsAtBoot(ctx context.Context, l serviceLayout) bool 
 }
 
 // unregisterIfReplaced unregisters the service `from`, unless `to` is the same service with other files.
-func (c *serviceChange) unregisterIfReplaced(ctx context.Context, from, to serviceLayout) error {
+func (c *serviceChange) unregisterIfReplaced(ctx context.Context, from, to serviceConfig) error {
 	sameUnit := from.Record.Manager == to.Record.Manager && from.Record.Unit == to.Record.Unit
 	if sameUnit && maps.Equal(from.Spec.Details, to.Spec.Details) {
 		return nil
@@ -241,7 +241,7 @@ func (c *serviceChange) unregisterIfReplaced(ctx context.Context, from, to servi
 	return c.unregister(ctx, from)
 }
 
-func (c *serviceChange) unregister(ctx context.Context, l serviceLayout) error {
+func (c *serviceChange) unregister(ctx context.Context, l serviceConfig) error {
 	s, err := c.launchServicePlugin(ctx, l)
 	if err != nil {
 		return err
@@ -282,8 +282,8 @@ func (c *serviceChange) writeFiles(ctx context.Context, files []sdk.File) error 
 	return nil
 }
 
-// writeLayout writes the files and the record of a layout, and removes the files that only `replaced` has.
-func (c *serviceChange) writeLayout(ctx context.Context, l, replaced serviceLayout) error {
+// writeConfig writes the files and the record of a config, and removes the files that only `replaced` has.
+func (c *serviceChange) writeConfig(ctx context.Context, l, replaced serviceConfig) error {
 	s := &osservice.Service{Spec: l.Spec, WriteFile: c.inst.writeServiceFile}
 	if err := errors.Join(s.WriteCrashGuard(ctx), c.writeFiles(ctx, l.Files), s.WriteRecord(ctx, l.Record)); err != nil {
 		return err
@@ -293,7 +293,7 @@ func (c *serviceChange) writeLayout(ctx context.Context, l, replaced serviceLayo
 }
 
 // enableAndRestart makes the service manager use the files on the disk, now and, unless l is disabled, at boot.
-func (c *serviceChange) enableAndRestart(ctx context.Context, s *osservice.Service, l serviceLayout) error {
+func (c *serviceChange) enableAndRestart(ctx context.Context, s *osservice.Service, l serviceConfig) error {
 	if err := s.Manager.Reload(ctx, s.Host, s.Spec); err != nil {
 		return err
 	}

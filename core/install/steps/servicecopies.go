@@ -22,12 +22,12 @@ const overwriteFile = backupDir + "/last-overwrite.json"
 
 // backUpEdits copies the edited files that the change will overwrite, and returns the paths of the copies.
 func (c *serviceChange) backUpEdits(ctx context.Context) (backups []string, err error) {
-	for i, f := range c.oldLayout.Files {
+	for i, f := range c.oldConfig.Files {
 		if !slices.Contains(c.editedPaths, f.Path) {
 			continue
 		}
 		if info, err := c.inst.RemoteShell.Stat(ctx, f.Path); err == nil { // an edit can add a password, which a restore must not expose
-			c.oldLayout.Files[i].Mode = f.Mode & info.Mode.Perm()
+			c.oldConfig.Files[i].Mode = f.Mode & info.Mode.Perm()
 		}
 
 		name := path.Base(f.Path) + "." + servicestate.HashFile(f.Path, f.Content).SHA256[:8]
@@ -42,7 +42,7 @@ func (c *serviceChange) backUpEdits(ctx context.Context) (backups []string, err 
 		return backups, nil
 	}
 
-	b, err := json.Marshal(journal{OldLayout: c.oldLayout, NextLayout: c.nextLayout, PriorState: c.priorState})
+	b, err := json.Marshal(serviceJournal{OldConfig: c.oldConfig, NextConfig: c.nextConfig, PriorState: c.priorState})
 	if err == nil {
 		_, err = c.inst.RemoteShell.WriteFile(ctx, path.Join(c.inst.Dirs.Data, overwriteFile), b, 0o600, false)
 	}
@@ -50,13 +50,13 @@ func (c *serviceChange) backUpEdits(ctx context.Context) (backups []string, err 
 	return backups, err
 }
 
-// UndoOverwrite returns to the files that the last overwrite replaced.
-func (s LocalServiceStep) UndoOverwrite(ctx context.Context) error {
+// RestoreEditedFiles returns to the files that the last overwrite replaced.
+func (s LocalServiceStep) RestoreEditedFiles(ctx context.Context) error {
 	c, err := s.newChange(ctx, ServiceRequest{})
 	if err != nil {
 		return err
 	}
-	if c.inst.systemScopeLacksRoot() { // the account can write the journal
+	if c.inst.isNonRootSystemScope() { // the account can write the journal
 		return errors.New("only root can change the service files")
 	}
 
@@ -65,93 +65,93 @@ func (s LocalServiceStep) UndoOverwrite(ctx context.Context) error {
 		return err
 	}
 
-	var j journal
+	var j serviceJournal
 	if err := json.Unmarshal(b, &j); err != nil {
 		return fmt.Errorf("%s is damaged: %w", overwriteFile, err)
 	}
 
-	c.oldLayout = j.OldLayout
-	c.nextLayout = j.NextLayout
+	c.oldConfig = j.OldConfig
+	c.nextConfig = j.NextConfig
 	c.priorState = j.PriorState
-	return c.restoreOldLayout(ctx)
+	return c.restoreOldConfig(ctx)
 }
 
-// savedLayoutDir holds a file for each non-root account whose system service was changed. It lists the last two layouts
+// savedConfigDir holds a file for each non-root account whose system service was changed. It lists the last two configs
 // that were replaced, the newest first. Only root can write it, so root may install its contents. What the account
 // reports only chooses among them.
-const savedLayoutDir = "/var/lib/fleet-agent-service"
+const savedConfigDir = "/var/lib/fleet-agent-service"
 
-// savedLayout is a layout that was in use, and the state that described it.
-type savedLayout struct {
-	Layout serviceLayout      `json:"Layout"`
+// savedServiceConfig is a config that was in use, and the state that described it.
+type savedServiceConfig struct {
+	Layout serviceConfig      `json:"Layout"`
 	State  servicestate.State `json:"State"`
 }
 
-func (inst *Installation) savedLayoutFile() string {
-	return fmt.Sprintf("%s/%d.json", savedLayoutDir, inst.Facts.UID)
+func (inst *Installation) savedServiceConfigFile() string {
+	return fmt.Sprintf("%s/%d.json", savedConfigDir, inst.Facts.UID)
 }
 
-// readSavedLayouts returns the copies that belong to the registered service. A damaged file counts as empty.
-func (inst *Installation) readSavedLayouts(ctx context.Context) ([]savedLayout, error) {
-	if !inst.systemScopeLacksRoot() {
+// readSavedServiceConfigs returns the copies that belong to the registered service. A damaged file counts as empty.
+func (inst *Installation) readSavedServiceConfigs(ctx context.Context) ([]savedServiceConfig, error) {
+	if !inst.isNonRootSystemScope() {
 		return nil, nil
 	}
 
-	script := hostshell.Script{Body: `[ ! -e "$1" ] || cat "$1"`, Args: []string{inst.savedLayoutFile()}, MaxStdout: maxJournal}
+	script := hostshell.Script{Body: `[ ! -e "$1" ] || cat "$1"`, Args: []string{inst.savedServiceConfigFile()}, MaxStdout: maxJournal}
 	b, err := inst.RemoteShell.RunForOutput(ctx, true, script)
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the previous service files: %w", err)
 	}
 
-	var copies []savedLayout
+	var copies []savedServiceConfig
 	if json.Unmarshal(b, &copies) != nil {
 		return nil, nil
 	}
 
-	return slices.DeleteFunc(copies, func(r savedLayout) bool {
+	return slices.DeleteFunc(copies, func(r savedServiceConfig) bool {
 		return r.Layout.Record.Manager != inst.ServiceRecord.Manager || r.Layout.Record.Unit != inst.ServiceRecord.Unit
 	}), nil
 }
 
-func (inst *Installation) removeSavedLayouts(ctx context.Context) error {
-	if !inst.systemScopeLacksRoot() {
+func (inst *Installation) removeSavedServiceConfigs(ctx context.Context) error {
+	if !inst.isNonRootSystemScope() {
 		return nil
 	}
-	return inst.removeAsRoot(ctx, inst.savedLayoutFile())
+	return inst.removeAsRoot(ctx, inst.savedServiceConfigFile())
 }
 
-// saveOldLayout stands in for the journal when the step runs on the workstation. It saves the old layout. If an
-// interruption left unproven files on the disk, it instead makes the last saved layout the one to restore.
-func (c *serviceChange) saveOldLayout(ctx context.Context) error {
-	if !c.inst.systemScopeLacksRoot() {
+// saveOldConfig stands in for the journal when the step runs on the workstation. It saves the old config. If an
+// interruption left unproven files on the disk, it instead makes the last saved config the one to restore.
+func (c *serviceChange) saveOldConfig(ctx context.Context) error {
+	if !c.inst.isNonRootSystemScope() {
 		return nil
 	}
 
 	if c.priorState.FilesUnproven {
-		if len(c.savedLayouts) > 0 && containsAll(c.priorState.WrittenFiles, osservice.FileHashes(c.savedLayouts[0].Layout.Files)) {
-			c.oldLayout = c.savedLayouts[0].Layout
-			c.priorState = c.savedLayouts[0].State
+		if len(c.savedConfigs) > 0 && containsAll(c.priorState.WrittenFiles, osservice.FileHashes(c.savedConfigs[0].Layout.Files)) {
+			c.oldConfig = c.savedConfigs[0].Layout
+			c.priorState = c.savedConfigs[0].State
 		}
 		return nil
 	}
 
-	others := slices.DeleteFunc(c.savedLayouts, func(r savedLayout) bool {
-		return r.hasExactlyFiles(osservice.FileHashes(c.oldLayout.Files)) || r.hasFilesBeforeEdits(c.priorState.WrittenFiles)
+	others := slices.DeleteFunc(c.savedConfigs, func(r savedServiceConfig) bool {
+		return r.hasExactlyFiles(osservice.FileHashes(c.oldConfig.Files)) || r.hasFilesBeforeEdits(c.priorState.WrittenFiles)
 	})
-	b, err := json.Marshal(append([]savedLayout{{c.oldLayout, c.priorState}}, others[:min(len(others), 1)]...))
+	b, err := json.Marshal(append([]savedServiceConfig{{c.oldConfig, c.priorState}}, others[:min(len(others), 1)]...))
 	if err == nil {
-		_, err = c.inst.RemoteShell.WriteFile(ctx, c.inst.savedLayoutFile(), b, 0o600, true)
+		_, err = c.inst.RemoteShell.WriteFile(ctx, c.inst.savedServiceConfigFile(), b, 0o600, true)
 	}
 
 	return err
 }
 
-func (r savedLayout) hasExactlyFiles(files []servicestate.FileHash) bool {
+func (r savedServiceConfig) hasExactlyFiles(files []servicestate.FileHash) bool {
 	return slices.Equal(osservice.FileHashes(r.Layout.Files), files)
 }
 
 // hasFilesBeforeEdits reports whether the copy has the given files, apart from an administrator's edits.
-func (r savedLayout) hasFilesBeforeEdits(files []servicestate.FileHash) bool {
+func (r savedServiceConfig) hasFilesBeforeEdits(files []servicestate.FileHash) bool {
 	return len(files) > 0 && slices.Equal(r.State.WrittenFiles, files)
 }
 
@@ -159,16 +159,16 @@ func containsAll(all, some []servicestate.FileHash) bool {
 	return !slices.ContainsFunc(some, func(w servicestate.FileHash) bool { return !slices.Contains(all, w) })
 }
 
-// useSavedLayout makes the saved layout with the given files the new one, and reports whether there is one. The
-// layout can contain edits, unless the user asked to overwrite them.
-func (c *serviceChange) useSavedLayout(files []servicestate.FileHash) bool {
-	i := slices.IndexFunc(c.savedLayouts, func(r savedLayout) bool {
+// useSavedConfig makes the saved config with the given files the new one, and reports whether there is one. The
+// config can contain edits, unless the user asked to overwrite them.
+func (c *serviceChange) useSavedConfig(files []servicestate.FileHash) bool {
+	i := slices.IndexFunc(c.savedConfigs, func(r savedServiceConfig) bool {
 		return r.hasExactlyFiles(files) || (r.hasFilesBeforeEdits(files) && !c.req.OverwriteEdits)
 	})
 	if i < 0 || c.switchesManager() {
 		return false
 	}
-	c.nextLayout = c.savedLayouts[i].Layout
+	c.nextConfig = c.savedConfigs[i].Layout
 	c.renderedHashes = files
 	return true
 }

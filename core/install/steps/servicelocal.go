@@ -66,7 +66,7 @@ func (s LocalServiceStep) Apply(ctx context.Context, req ServiceRequest) (Servic
 	}
 
 	var outcome ServiceOutcome
-	if err = c.renderNextLayout(ctx); err == nil {
+	if err = c.renderNextConfig(ctx); err == nil {
 		outcome, err = c.run(ctx)
 	}
 
@@ -90,10 +90,10 @@ func (s LocalServiceStep) UndoInterruptedChange(ctx context.Context) error {
 	return c.undoInterrupted(ctx)
 }
 
-// LockIfPending takes the install lock if the current version's files remain to be applied, and reports whether they do. That
+// LockIfFilesPending takes the install lock if the current version's files remain to be applied, and reports whether they do. That
 // is so if a released installer or the guard changed the version. It takes the lock only then, because an install
 // that finds it taken fails.
-func (s LocalServiceStep) LockIfPending(ctx context.Context) (bool, error) {
+func (s LocalServiceStep) LockIfFilesPending(ctx context.Context) (bool, error) {
 	c, err := s.newChange(ctx, ServiceRequest{VersionID: s.CurrentVersion()})
 	if err != nil {
 		return false, err
@@ -130,7 +130,7 @@ func (c *serviceChange) wouldChangeAnything(ctx context.Context) bool {
 		return true
 	}
 
-	err := c.renderNextLayout(ctx)
+	err := c.renderNextConfig(ctx)
 	if err == nil {
 		err = c.compareFiles(ctx)
 	}
@@ -146,9 +146,9 @@ func (c *serviceChange) wouldChangeAnything(ctx context.Context) bool {
 	return !warns || c.refusalReason(0) == nil
 }
 
-// ApplyPending applies the current version's files after LockIfPending. It records a failure, so that the restarted agent
+// ApplyPendingFiles applies the current version's files after LockIfFilesPending. It records a failure, so that the restarted agent
 // does not try again.
-func (s LocalServiceStep) ApplyPending(ctx context.Context) (ServiceOutcome, error) {
+func (s LocalServiceStep) ApplyPendingFiles(ctx context.Context) (ServiceOutcome, error) {
 	req := ServiceRequest{VersionID: s.CurrentVersion(), Unattended: true}
 	if err := s.UndoInterruptedChange(ctx); err != nil || !s.filesNeedApply() {
 		return ServiceOutcome{}, err

@@ -20,8 +20,8 @@ import (
 	"fleet.example/fleet/plugins/sdk"
 )
 
-// serviceLayout is one way to register a service: a plugin, and the files that it renders.
-type serviceLayout struct {
+// serviceConfig is one way to register a service: a plugin, and the files that it renders.
+type serviceConfig struct {
 	PluginVersionID string             `json:"Version"` // the version that has the plugin
 	Spec            sdk.Spec           `json:"Spec"`
 	Record          wire.ServiceRecord `json:"Record"`
@@ -38,16 +38,16 @@ type serviceChange struct {
 	possibleWriterVersions []string // the versions that may have written the old files; the last one is req.VersionID
 	onWorkstation          bool     // the step runs on the workstation, and must not trust the data directory
 	uneditedHashes         []servicestate.FileHash
-	savedLayouts           []savedLayout // only if the step runs on the workstation
+	savedConfigs           []savedServiceConfig // only if the step runs on the workstation
 
 	// Set by render.
 	priorState           servicestate.State
-	nextLayout           serviceLayout
+	nextConfig           serviceConfig
 	renderedHashes       []servicestate.FileHash // the files of next without any edits, so that those still count as edits
 	restartKeepsSessions bool
 
 	// Set by compareFiles.
-	oldLayout         serviceLayout
+	oldConfig         serviceConfig
 	oldRenderedFiles  []sdk.File // what the old plugin renders, if that is known
 	isMinorDifference bool       // the files differ, but not significantly
 	editedPaths       []string   // files that differ between the versions, and that an administrator changed
@@ -56,7 +56,7 @@ type serviceChange struct {
 	filesDiffer       bool
 }
 
-func (inst *Installation) systemScopeLacksRoot() bool {
+func (inst *Installation) isNonRootSystemScope() bool {
 	return inst.Scope == agentpath.ScopeSystem && inst.Facts.UID != 0
 }
 
@@ -69,8 +69,8 @@ func (c *serviceChange) switchesManager() bool {
 	return c.req.SwitchToManager != "" && c.req.SwitchToManager != c.inst.ServiceRecord.Manager
 }
 
-// launchServicePlugin starts the plugin of a layout. The caller must close the service's Manager.
-func (c *serviceChange) launchServicePlugin(ctx context.Context, l serviceLayout) (*osservice.Service, error) {
+// launchServicePlugin starts the plugin of a config. The caller must close the service's Manager.
+func (c *serviceChange) launchServicePlugin(ctx context.Context, l serviceConfig) (*osservice.Service, error) {
 	m, err := c.launchPlugin(ctx, l.PluginVersionID, l.Record.Manager)
 	if err != nil {
 		return nil, err
@@ -80,22 +80,22 @@ func (c *serviceChange) launchServicePlugin(ctx context.Context, l serviceLayout
 	return s, nil
 }
 
-// recordedLayout returns the registered service's layout for the plugin of a version, without its files.
-func (c *serviceChange) recordedLayout(version string) serviceLayout {
+// recordedConfig returns the registered service's config for the plugin of a version, without its files.
+func (c *serviceChange) recordedConfig(version string) serviceConfig {
 	spec := c.inst.serviceSpec()
 	spec.Details = c.priorState.DetectionDetails
-	return serviceLayout{PluginVersionID: version, Spec: spec, Record: *c.inst.ServiceRecord}
+	return serviceConfig{PluginVersionID: version, Spec: spec, Record: *c.inst.ServiceRecord}
 }
 
-// renderNextLayout computes the new layout.
-func (c *serviceChange) renderNextLayout(ctx context.Context) (err error) {
+// renderNextConfig computes the new config.
+func (c *serviceChange) renderNextConfig(ctx context.Context) (err error) {
 	if c.priorState, err = osservice.ReadState(ctx, c.inst.RemoteShell, c.inst.Dirs.Data); err != nil {
 		return err
 	}
 
-	c.nextLayout = c.recordedLayout(c.req.VersionID)
-	c.nextLayout.Record.Manager = cmp.Or(c.req.SwitchToManager, c.nextLayout.Record.Manager)
-	s, err := c.launchServicePlugin(ctx, c.nextLayout)
+	c.nextConfig = c.recordedConfig(c.req.VersionID)
+	c.nextConfig.Record.Manager = cmp.Or(c.req.SwitchToManager, c.nextConfig.Record.Manager)
+	s, err := c.launchServicePlugin(ctx, c.nextConfig)
 	if err != nil {
 		return err
 	}
@@ -119,20 +119,20 @@ func (c *serviceChange) renderNextLayout(ctx context.Context) (err error) {
 	found.Linger = found.Linger || (needsLinger && (!c.switchesManager() || strings.HasPrefix(s.Spec.RuntimeDir, "/run/user/")))
 	s.Spec.Details = found.Details
 	rendered, err := s.Render(ctx)
-	c.nextLayout = serviceLayout{PluginVersionID: c.req.VersionID, Spec: s.Spec, Record: osservice.NewRecord(s.Spec, s.Manager.Description(), found, rendered), Files: rendered.Files}
+	c.nextConfig = serviceConfig{PluginVersionID: c.req.VersionID, Spec: s.Spec, Record: osservice.NewRecord(s.Spec, s.Manager.Description(), found, rendered), Files: rendered.Files}
 	c.renderedHashes = osservice.FileHashes(rendered.Files)
 	c.restartKeepsSessions = found.SparesSessions
 	return err
 }
 
-// findOldLayout returns the layout of the plugin that wrote the old files. If that one is gone, it prefers the new plugin, because
+// findOldConfig returns the config of the plugin that wrote the old files. If that one is gone, it prefers the new plugin, because
 // any other may have been left for being broken.
 // It adds what each plugin renders to c.uneditedHashes, because released installs recorded no hashes.
-func (c *serviceChange) findOldLayout(ctx context.Context) (serviceLayout, error) {
-	var best *serviceLayout
+func (c *serviceChange) findOldConfig(ctx context.Context) (serviceConfig, error) {
+	var best *serviceConfig
 	var failure error
 	for _, version := range c.possibleWriterVersions {
-		l := c.recordedLayout(version)
+		l := c.recordedConfig(version)
 		s, err := c.launchServicePlugin(ctx, l)
 		if err != nil {
 			failure = err
@@ -161,13 +161,13 @@ func (c *serviceChange) findOldLayout(ctx context.Context) (serviceLayout, error
 	}
 
 	if best == nil {
-		return serviceLayout{}, failure
+		return serviceConfig{}, failure
 	}
 
 	return *best, nil
 }
 
-// compareFiles finds out whether the files differ. If so, it sets the old layout to what is on the disk.
+// compareFiles finds out whether the files differ. If so, it sets the old config to what is on the disk.
 func (c *serviceChange) compareFiles(ctx context.Context) (err error) {
 	onDisk := map[string][]byte{}
 	read := func(files []sdk.File) error {
@@ -181,30 +181,30 @@ func (c *serviceChange) compareFiles(ctx context.Context) (err error) {
 		return nil
 	}
 
-	if err := read(c.nextLayout.Files); err != nil {
+	if err := read(c.nextConfig.Files); err != nil {
 		return err
 	}
 
-	dropsFile := slices.ContainsFunc(c.priorState.WrittenFiles, func(w servicestate.FileHash) bool { return !hasPath(c.nextLayout.Files, w.Path) })
-	movesService := c.switchesManager() || c.nextLayout.Record.Unit != c.inst.ServiceRecord.Unit || c.detailsChanged()
+	dropsFile := slices.ContainsFunc(c.priorState.WrittenFiles, func(w servicestate.FileHash) bool { return !hasPath(c.nextConfig.Files, w.Path) })
+	movesService := c.switchesManager() || c.nextConfig.Record.Unit != c.inst.ServiceRecord.Unit || c.detectionDetailsChanged()
 	mustRestart := c.priorState.FilesUnproven || movesService || dropsFile
 
 	isStale := func(f sdk.File) bool { return !bytes.Equal(onDisk[f.Path], f.Content) }
-	if !mustRestart && !slices.ContainsFunc(c.nextLayout.Files, isStale) {
+	if !mustRestart && !slices.ContainsFunc(c.nextConfig.Files, isStale) {
 		return nil
 	}
 
-	if c.oldLayout, err = c.findOldLayout(ctx); err != nil {
+	if c.oldConfig, err = c.findOldConfig(ctx); err != nil {
 		return err
 	}
-	if err := read(c.oldLayout.Files); err != nil {
+	if err := read(c.oldConfig.Files); err != nil {
 		return err
 	}
 
 	history := fileHistory{lastWritten: c.priorState.WrittenFiles, uneditedHashes: c.uneditedHashes, oldRendered: c.oldRenderedFiles}
-	plan := planFiles(c.oldLayout.Files, c.nextLayout.Files, onDisk, history, c.req.OverwriteEdits)
-	c.oldLayout.Files = plan.oldFiles
-	c.nextLayout.Files = plan.nextFiles
+	plan := planFiles(c.oldConfig.Files, c.nextConfig.Files, onDisk, history, c.req.OverwriteEdits)
+	c.oldConfig.Files = plan.oldFiles
+	c.nextConfig.Files = plan.nextFiles
 	c.editedPaths = plan.editedPaths
 	c.hasOtherHostsFile = slices.ContainsFunc(c.editedPaths, func(path string) bool { return osservice.StartsOtherInstallation(onDisk[path], c.inst.Dirs.Data) })
 	c.missingFiles = slices.DeleteFunc(slices.Clone(plan.oldFiles), func(f sdk.File) bool { return len(onDisk[f.Path]) > 0 })
@@ -213,9 +213,9 @@ func (c *serviceChange) compareFiles(ctx context.Context) (err error) {
 	return nil
 }
 
-// detailsChanged reports whether Detect now finds something else, such as another service directory.
-func (c *serviceChange) detailsChanged() bool {
-	return len(c.priorState.DetectionDetails) > 0 && !maps.Equal(c.priorState.DetectionDetails, c.nextLayout.Spec.Details)
+// detectionDetailsChanged reports whether Detect now finds something else, such as another service directory.
+func (c *serviceChange) detectionDetailsChanged() bool {
+	return len(c.priorState.DetectionDetails) > 0 && !maps.Equal(c.priorState.DetectionDetails, c.nextConfig.Spec.Details)
 }
 
 // presumedContent stands in for a file that only root can read.
@@ -334,14 +334,14 @@ const (
 
 // refusalReason returns the reason why the files must not be changed, or nil.
 func (c *serviceChange) refusalReason(sessions int) *wire.Blocker {
-	needsRoot := slices.ContainsFunc(c.nextLayout.Files, func(f sdk.File) bool { return f.Owner == "root" && c.inst.Facts.UID != 0 })
+	needsRoot := slices.ContainsFunc(c.nextConfig.Files, func(f sdk.File) bool { return f.Owner == "root" && c.inst.Facts.UID != 0 })
 	switch {
-	case !c.onWorkstation && (needsRoot || c.inst.systemScopeLacksRoot()):
+	case !c.onWorkstation && (needsRoot || c.inst.isNonRootSystemScope()):
 		return outdatedWarning("only root can change them", fmt.Sprintf(updateWithSudo, c.inst.Facts.User))
-	case c.onWorkstation && !c.switchesManager() && c.oldLayout.Record.Unit != c.nextLayout.Record.Unit: // only the old plugin can stop the old service
+	case c.onWorkstation && !c.switchesManager() && c.oldConfig.Record.Unit != c.nextConfig.Record.Unit: // only the old plugin can stop the old service
 		return outdatedWarning("the plugin renames a system service", "to apply the new ones, run fleet uninstall MACHINE, and install again")
 	case !c.restartKeepsSessions && sessions > 0:
-		return outdatedWarning("a restart by "+c.nextLayout.Record.Manager+" would kill the running sessions", "when they have exited, "+updateOverSSH)
+		return outdatedWarning("a restart by "+c.nextConfig.Record.Manager+" would kill the running sessions", "when they have exited, "+updateOverSSH)
 	case c.hasOtherHostsFile:
 		return outdatedWarning("another host that shares the home directory wrote "+c.editedPaths[0], "to give this host its own service, run fleet install for it again")
 	case len(c.editedPaths) > 0 && !c.req.OverwriteEdits: // this comes last, because the flag overcomes none of the others
@@ -362,7 +362,7 @@ while [ -n "$d" ] && [ ! -e "$d" ]; do d=${d%/*}; done
 
 // unwritableWarning returns a warning if the new files cannot be written, as with a read-only /etc.
 func (c *serviceChange) unwritableWarning(ctx context.Context) *wire.Blocker {
-	for _, f := range c.nextLayout.Files {
+	for _, f := range c.nextConfig.Files {
 		out, _ := c.inst.RemoteShell.RunForOutput(ctx, f.Owner == "root" && c.onWorkstation, hostshell.Script{Body: unwritableScript, Args: []string{f.Path}})
 		if len(out) > 0 {
 			return outdatedWarning(f.Path+" cannot be written", "make its directory writable; then, "+updateOverSSH)

@@ -94,7 +94,7 @@ func TestLimitsOfServiceStep(t *testing.T) { // R4, R40
 		{name: "--overwrite-service-files", scope: agentpath.ScopeUser, uid: 7, edited: []string{"/unit"}, overwrite: true},
 	} {
 		change := &serviceChange{inst: &Installation{Scope: c.scope, Facts: &hostshell.Facts{UID: c.uid}}, onWorkstation: c.remote, restartKeepsSessions: !c.kills,
-			nextLayout: serviceLayout{Files: []sdk.File{{Owner: c.owner}}, Record: wire.ServiceRecord{Unit: c.unit}}}
+			nextConfig: serviceConfig{Files: []sdk.File{{Owner: c.owner}}, Record: wire.ServiceRecord{Unit: c.unit}}}
 		change.editedPaths, change.req.OverwriteEdits = c.edited, c.overwrite
 		if why := change.refusalReason(c.sessions); (why != nil) != c.keeps {
 			t.Errorf("%s: got %+v", c.name, why)
@@ -112,9 +112,9 @@ func TestRootCopyIsChosenByItsOriginalFiles(t *testing.T) { // R4
 		{name: "edited, and the user wants no edits", saved: "mine", wanted: "v1", overwrite: true},
 		{name: "another version", saved: "mine", wanted: "v0"},
 	} {
-		saved := savedLayout{serviceLayout{Files: unit(c.saved)}, servicestate.State{WrittenFiles: hashOf("v1")}}
-		change := &serviceChange{req: ServiceRequest{OverwriteEdits: c.overwrite}, savedLayouts: []savedLayout{saved}}
-		if used := change.useSavedLayout(hashOf(c.wanted)); used != c.used {
+		saved := savedServiceConfig{serviceConfig{Files: unit(c.saved)}, servicestate.State{WrittenFiles: hashOf("v1")}}
+		change := &serviceChange{req: ServiceRequest{OverwriteEdits: c.overwrite}, savedConfigs: []savedServiceConfig{saved}}
+		if used := change.useSavedConfig(hashOf(c.wanted)); used != c.used {
 			t.Errorf("%s: the copy is used: %v", c.name, used)
 		} else if used && !slices.Equal(change.renderedHashes, hashOf("v1")) {
 			t.Errorf("%s: want the hash of the original file, got %v", c.name, change.renderedHashes)

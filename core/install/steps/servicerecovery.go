@@ -24,13 +24,13 @@ const RecoveryStartedFile = "service.watching"
 // maxJournal limits the journal, in bytes.
 const maxJournal = 8 << 20
 
-// journal is the content of servicestate.JournalFile. It is written before the recovery service is registered, and
+// serviceJournal is the content of servicestate.JournalFile. It is written before the recovery service is registered, and
 // removed after that service, so whatever an interruption leaves can be found.
-type journal struct {
-	OldLayout      serviceLayout      `json:"Old"`
-	NextLayout     serviceLayout      `json:"Next"`
+type serviceJournal struct {
+	OldConfig      serviceConfig      `json:"Old"`
+	NextConfig     serviceConfig      `json:"Next"`
 	PriorState     servicestate.State `json:"State"`    // before the change
-	RecoveryLayout *serviceLayout     `json:"Recovery"` // nil if there is no recovery service
+	RecoveryConfig *serviceConfig     `json:"Recovery"` // nil if there is no recovery service
 	Changing       bool               `json:"Changing"` // the agent's service may be neither the old one nor a proven new one
 
 	recoveryErr error // why no recovery service is running, or nil
@@ -40,7 +40,7 @@ func (c *serviceChange) journalFile() string {
 	return path.Join(c.inst.Dirs.Data, servicestate.JournalFile)
 }
 
-func (c *serviceChange) writeJournal(j *journal) error {
+func (c *serviceChange) writeJournal(j *serviceJournal) error {
 	b, err := json.Marshal(j)
 	if err != nil {
 		return err
@@ -50,20 +50,20 @@ func (c *serviceChange) writeJournal(j *journal) error {
 
 // startRecoveryService writes the journal and starts the recovery service. Starting it now, and not only at the next boot,
 // proves that it works, and covers a step that is killed.
-func (c *serviceChange) startRecoveryService(ctx context.Context) (*journal, error) {
-	j := &journal{OldLayout: c.oldLayout, NextLayout: c.nextLayout, PriorState: c.priorState}
+func (c *serviceChange) startRecoveryService(ctx context.Context) (*serviceJournal, error) {
+	j := &serviceJournal{OldConfig: c.oldConfig, NextConfig: c.nextConfig, PriorState: c.priorState}
 	j.recoveryErr = c.registerRecoveryService(ctx, j)
 	j.Changing = j.recoveryErr == nil || !c.req.Unattended
 	return j, c.writeJournal(j)
 }
 
-func (c *serviceChange) registerRecoveryService(ctx context.Context, j *journal) error {
+func (c *serviceChange) registerRecoveryService(ctx context.Context, j *serviceJournal) error {
 	program, err := os.Executable()
 	if err != nil {
 		return err
 	}
 
-	l := c.oldLayout
+	l := c.oldConfig
 	l.DisabledAtBoot = false
 	l.Spec.Name = strings.Replace(l.Spec.Name, "agent", "recovery", 1)
 	l.Spec.Argv = []string{program, ServiceVerb, "--data", l.Spec.DataDir, "--runtime", l.Spec.RuntimeDir, "watch"}
@@ -82,14 +82,14 @@ func (c *serviceChange) registerRecoveryService(ctx context.Context, j *journal)
 	}
 
 	isShared := func(f sdk.File) bool {
-		return hasPath(c.oldLayout.Files, f.Path) || hasPath(c.nextLayout.Files, f.Path)
+		return hasPath(c.oldConfig.Files, f.Path) || hasPath(c.nextConfig.Files, f.Path)
 	}
-	if rendered.Unit == c.oldLayout.Record.Unit || slices.ContainsFunc(rendered.Files, isShared) {
+	if rendered.Unit == c.oldConfig.Record.Unit || slices.ContainsFunc(rendered.Files, isShared) {
 		return errors.New("the plugin ignores Spec.Name, so it cannot register a second service")
 	}
 
 	l.Files = rendered.Files
-	j.RecoveryLayout = &l
+	j.RecoveryConfig = &l
 	if err := c.writeJournal(j); err != nil {
 		return err
 	}
@@ -130,7 +130,7 @@ func awaitFile(ctx context.Context, file string) bool {
 }
 
 // removeRecoveryAndJournal marks a change as finished, and removes the recovery service. j can be nil.
-func (c *serviceChange) removeRecoveryAndJournal(ctx context.Context, j *journal) error {
+func (c *serviceChange) removeRecoveryAndJournal(ctx context.Context, j *serviceJournal) error {
 	if j == nil {
 		return nil
 	}
@@ -140,11 +140,11 @@ func (c *serviceChange) removeRecoveryAndJournal(ctx context.Context, j *journal
 		return err
 	}
 
-	if j.RecoveryLayout != nil {
-		if err := c.unregister(ctx, *j.RecoveryLayout); err != nil {
-			c.inst.deps.warn("cannot stop the service %s: %v", j.RecoveryLayout.Spec.Name, err)
+	if j.RecoveryConfig != nil {
+		if err := c.unregister(ctx, *j.RecoveryConfig); err != nil {
+			c.inst.deps.warn("cannot stop the service %s: %v", j.RecoveryConfig.Spec.Name, err)
 		}
-		if err := errors.Join(c.removeFiles(ctx, j.RecoveryLayout.Files), osservice.SyncFileSystems(ctx, c.inst.RemoteShell)); err != nil {
+		if err := errors.Join(c.removeFiles(ctx, j.RecoveryConfig.Files), osservice.SyncFileSystems(ctx, c.inst.RemoteShell)); err != nil {
 			return err
 		}
 	}
@@ -163,21 +163,21 @@ func (c *serviceChange) undoInterrupted(ctx context.Context) error {
 		return err
 	}
 
-	var j journal
-	if json.Unmarshal(b, &j) != nil || c.inst.systemScopeLacksRoot() { // the step writes no journal that would need root
+	var j serviceJournal
+	if json.Unmarshal(b, &j) != nil || c.inst.isNonRootSystemScope() { // the step writes no journal that would need root
 		return durable.Remove(c.journalFile())
 	}
 
 	if j.Changing {
-		undo := &serviceChange{inst: c.inst, launchPlugin: c.launchPlugin, oldLayout: j.OldLayout, nextLayout: j.NextLayout, priorState: j.PriorState}
+		undo := &serviceChange{inst: c.inst, launchPlugin: c.launchPlugin, oldConfig: j.OldConfig, nextConfig: j.NextConfig, priorState: j.PriorState}
 		// Files that cut the power or killed the step must not be tried in a loop.
-		undo.priorState.AppliedVersionID = j.NextLayout.PluginVersionID
+		undo.priorState.AppliedVersionID = j.NextConfig.PluginVersionID
 		undo.priorState.OutdatedWarning = outdatedWarning("their replacement was interrupted", "to try again, run: fleet restart MACHINE --or-order")
 		c.inst.deps.warn("restoring the old service files, because their replacement was interrupted")
-		if err := undo.restoreOldLayout(ctx); err != nil {
+		if err := undo.restoreOldConfig(ctx); err != nil {
 			return err
 		}
-		c.inst.SetServiceRecord(&j.OldLayout.Record)
+		c.inst.SetServiceRecord(&j.OldConfig.Record)
 	}
 
 	return c.removeRecoveryAndJournal(ctx, &j)

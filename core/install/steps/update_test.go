@@ -143,7 +143,7 @@ func TestOverwriteHintFollowsOnlyFailedStart(t *testing.T) {
 		failure := p.RunSimpleStep(t.Context(), c.failedStep, func(context.Context) error {
 			return fault.New(fault.Failure, fault.CodeFailure, "failed").WithHint("the real remedy")
 		})
-		hint := fault.Of(inst.WithOverwriteHint(t.Context(), p, failure)).Hint
+		hint := fault.Of(inst.WithEditedServiceFileHint(t.Context(), p, failure)).Hint
 		if !strings.HasPrefix(hint, "the real remedy") || strings.Contains(hint, "--overwrite-service-files") != c.suggests {
 			t.Errorf("%+v: got the hint %q", c, hint)
 		}

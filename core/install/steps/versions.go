@@ -57,8 +57,8 @@ flush .`})
 	return nil
 }
 
-// recordRollback makes the agent warn that the machine has left a version which did not keep running (see crashguard.LastRollback).
-func (inst *Installation) recordRollback(ctx context.Context, left, runs string) {
+// recordCrashRollback makes the agent warn that the machine has left a version which did not keep running (see crashguard.LastRollback).
+func (inst *Installation) recordCrashRollback(ctx context.Context, left, runs string) {
 	args := []string{inst.Dirs.Data, crashguard.FormatRollbackRecord(left, runs), crashguard.RollbackLink}
 	if _, err := inst.RemoteShell.RunForOutput(ctx, false, hostshell.Script{Args: args, Body: `cd "$1" && ln -sf "$2" "$3"`}); err != nil {
 		inst.deps.Verbosef("cannot record that the version failed: %v", err)

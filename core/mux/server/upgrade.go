@@ -12,9 +12,9 @@ func supersedes(client, running mux.Build) bool {
 	switch {
 	case client == running:
 		return false
-	case artifact.Newer(client.Version, running.Version):
+	case artifact.IsNewerVersion(client.Version, running.Version):
 		return true
-	case artifact.Newer(running.Version, client.Version):
+	case artifact.IsNewerVersion(running.Version, client.Version):
 		return false
 	}
 	return client.ProgramModTime > running.ProgramModTime
