@@ -73,7 +73,7 @@ func BuildSignerReport(data, home, machine string, signingKey func() *machinekey
 	logins, err := authorizedkeys.PresentFingerprints(authorizedkeys.Path(home), former)
 	kinds.Incomplete = kinds.Incomplete || err != nil || len(logins) > wire.MaxReportedSigners
 	kinds.TeamReport = &wire.TeamReport{TeamIdentity: string(inForce.CurrentList.FirstListDigest()), MemberListDigest: string(inForce.CurrentList.Digest), ListNumber: inForce.CurrentList.VersionNumber,
-		FormerKeyLogins: logins[:min(len(logins), wire.MaxReportedSigners)]}
+		FormerKeysWithLogins: logins[:min(len(logins), wire.MaxReportedSigners)]}
 	said := wire.MachineSigners{Incomplete: kinds.Incomplete, TeamReport: kinds.TeamReport}
 	for _, f := range fingerprints {
 		said.Signers = append(said.Signers, wire.ReportedSigner{Fingerprint: f, Kind: kinds.KindOf(f)})

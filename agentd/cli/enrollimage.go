@@ -65,7 +65,7 @@ func (e *enrollment) awaitImageApproval(
 		e.Notef("warning: this installation will be lost at the next reboot: %s", why)
 	}
 
-	e.Notef("asking for approval with the serial number %q and the code %s", r.SerialNumber, r.Code().RevealGrouped())
+	e.Notef("asking for approval with the serial number %q and the code %s", r.SerialNumber, r.FingerprintCode().RevealGrouped())
 	approved, err := device.Join(ctx, asking, r)
 	if errors.Is(err, enroll.ErrKeysTaken) {
 		return approved, fmt.Errorf("%w; this machine will try again with new keys", err)

@@ -33,7 +33,7 @@ func (e *enrollment) readSignersFromFlags(admitted bool) ([]wire.Signer, error) 
 		return nil, fmt.Errorf("cannot read the signers: %w", err)
 	}
 
-	withoutChain, _ := signerfile.CutChain(b)
+	withoutChain, _ := signerfile.CutChainUpdate(b)
 	keys, warnings, err := signerfile.ParseStrict(withoutChain)
 	if err != nil {
 		return nil, fault.Usagef("--%s: %s: %s", flag, file, err)
@@ -59,7 +59,7 @@ func (e *enrollment) readSignersFromFlags(admitted bool) ([]wire.Signer, error) 
 func (e *enrollment) writeSigners(ctx context.Context, keys []wire.Signer) error {
 	if keys == nil {
 		if have, err := signers.List(e.dirs.Data); err == nil && len(have) > 0 {
-			e.Notef("this machine keeps its signers (%s); to replace them, use --signers FILE", signerfile.ListFingerprints(have))
+			e.Notef("this machine keeps its signers (%s); to replace them, use --signers FILE", signerfile.DescribeFingerprints(have))
 			return nil
 		}
 		e.Notef("without --signers FILE, this machine will not accept orders or changes to the plane's URL or root certificate")
@@ -89,7 +89,7 @@ func (e *enrollment) replaceSigners(ctx context.Context, keys []wire.Signer) err
 	dropped, err := signers.ReplaceAll(e.dirs.Data, keys)
 	requestSignerReport(ctx, e.dirs)
 	if err == nil && len(dropped) > 0 {
-		e.Notef("removed the signers that are not in the new list: %s", signerfile.ListFingerprints(dropped))
+		e.Notef("removed the signers that are not in the new list: %s", signerfile.DescribeFingerprints(dropped))
 	}
 	return err
 }

@@ -136,7 +136,7 @@ func (s *Store) verifiedConfigFrom(p PlaneConfig, m *wire.Material) (PlaneConfig
 		return p, fmt.Errorf("cannot read the signers: %w", err)
 	}
 
-	signers, err := signerfile.PublicKeys(signerfile.OfKind(listed, wire.SignerFull))
+	signers, err := signerfile.ParsePublicKeys(signerfile.OfKind(listed, wire.SignerFull))
 	if err != nil {
 		return p, fmt.Errorf("cannot read the signers: %w", err)
 	}

@@ -159,7 +159,7 @@ func (g *Gate) decryptAndVerify(sealed []byte) (text, opened []byte, by wire.Sig
 func NewVerifier(signers func() ([]wire.Signer, error)) Verifier {
 	return func(namespace string, message, signature []byte) (wire.Signer, error) {
 		all, unreadable := signers()
-		keys, err := signerfile.PublicKeys(all)
+		keys, err := signerfile.ParsePublicKeys(all)
 		if err != nil {
 			return wire.Signer{}, waitingError(wire.OrderSignersUnreadable)
 		}

@@ -119,11 +119,11 @@ func (r *Runner) claim(ctx context.Context, p PlaneClient) error {
 
 	r.ordersMayBeWaiting.Store(false) // clear it before the request, so that a check-in can set it again during the request
 	request := wire.OrderClaim{
-		HaveClaimedOrders:    b.orderIDs,
-		BusyWorkspaceDigests: slices.Sorted(maps.Keys(b.busyWorkspaceDigests)),
-		MachineIdle:          b.orderCount == 0 && r.Sessions.IsIdle(),
-		StopReceipts:         r.takeStopReceipts(),
-		SupportsRecalls:      true,
+		HaveClaimedOrders:      b.orderIDs,
+		BusyWorkspaceDigests:   slices.Sorted(maps.Keys(b.busyWorkspaceDigests)),
+		MachineIdle:            b.orderCount == 0 && r.Sessions.IsIdle(),
+		StopReceipts:           r.takeStopReceipts(),
+		SupportsOutcomeRecalls: true,
 	}
 
 	holds := r.holdReason(b)
@@ -155,7 +155,7 @@ func (r *Runner) claim(ctx context.Context, p PlaneClient) error {
 	r.mu.Unlock()
 
 	r.verifyAndApplyStops(ctx, offer.Stops)
-	r.queueRecallAnswers(offer.Recalls)
+	r.queueRecallAnswers(offer.OutcomeRecalls)
 	if wire.IsOrderID(offer.OrderID) && r.startOrRefuseOffer(ctx, offer) && offer.MoreWaiting {
 		r.ordersMayBeWaiting.Store(true)
 	}

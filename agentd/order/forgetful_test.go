@@ -86,7 +86,7 @@ func TestForgetfulMachinePromisesNothingAcrossBoot(t *testing.T) {
 		b.r.DiskResetsOnReboot = func() bool { return true }
 		b.expect(b.hand("kernel", reboots), "kernel refused disk_forgets")
 		recall := wire.OrderRecall{ID: "old", SubmittedAt: wire.Time{Time: b.now}, ExpiresAt: wire.Time{Time: b.now.Add(time.Hour)}}
-		b.expect(b.offer(wire.OrderOffer{Recalls: []wire.OrderRecall{recall}}), "old refused journal_lost")
+		b.expect(b.offer(wire.OrderOffer{OutcomeRecalls: []wire.OrderRecall{recall}}), "old refused journal_lost")
 	})
 }
 

@@ -12,7 +12,7 @@ func TestMachineTellsRestoredPlaneWhatRan(t *testing.T) {
 		ask := func(id string) []string {
 			now := time.Now()
 			return b.offer(wire.OrderOffer{
-				Recalls: []wire.OrderRecall{{ID: id, SubmittedAt: wire.Time{Time: now}, ExpiresAt: wire.Time{Time: now.Add(time.Hour)}}},
+				OutcomeRecalls: []wire.OrderRecall{{ID: id, SubmittedAt: wire.Time{Time: now}, ExpiresAt: wire.Time{Time: now.Add(time.Hour)}}},
 			})
 		}
 

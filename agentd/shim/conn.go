@@ -213,7 +213,7 @@ func (c *conn) serveAttached(r *frame.Reader, a frame.AttachRequest) {
 	answer.InputWindowBytes = frame.MaxInputWindow
 	answer.WantsExitConfirmation = a.ConfirmsReceipt
 	answer.PlainText = a.WantPlainText
-	answer.TimesOutput = true
+	answer.LegacyTimesOutput = true
 	if a.TailOnly {
 		answer.AckEveryBytes = frame.MaxData
 	}

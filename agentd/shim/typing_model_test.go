@@ -374,7 +374,7 @@ func (m *typingRun) Token(context.Context, bool) (secret.Text, error) {
 func (m *typingRun) ConnState(context.Context) wire.SSHConnState {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return wire.SSHConnState{LastAbandonedAt: m.abandonedAt}
+	return wire.SSHConnState{SilentConnAbandonedAt: m.abandonedAt}
 }
 
 func (m *typingRun) Dial(context.Context) (net.Conn, error) {

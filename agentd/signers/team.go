@@ -52,7 +52,7 @@ func teamListChangeOf(data string, before *teamlist.Membership, got teamlist.Syn
 	}
 
 	have, _ := ListReadable(data) // SyncWithTeamList reports the error
-	for _, fingerprint := range before.KeysFromLimitedSigners {
+	for _, fingerprint := range before.RejectedLimitedAdditions {
 		if !hasKey(c.Signers, fingerprint) && !hasFullSigner(have, fingerprint) {
 			c.RemovedFingerprints = append(c.RemovedFingerprints, fingerprint)
 		}

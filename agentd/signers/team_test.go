@@ -46,7 +46,7 @@ func (m *teamMachine) accepts(want ...wire.Signer) {
 	m.t.Helper()
 	got, err := List(m.data)
 	if err != nil || !slices.EqualFunc(got, want, func(a, b wire.Signer) bool { return a.PublicKey == b.PublicKey }) {
-		m.t.Errorf("want %s, got %s: %v", signerfile.ListFingerprints(want), signerfile.ListFingerprints(got), err)
+		m.t.Errorf("want %s, got %s: %v", signerfile.DescribeFingerprints(want), signerfile.DescribeFingerprints(got), err)
 	}
 }
 

@@ -57,7 +57,7 @@ func (op *installer) installSigners(ctx context.Context) (note string, err error
 
 	narrowed := op.readSignerFiles(ctx, agentpath.OrderSignersFile, agentpath.LimitedSignersFile)
 	if len(narrowed) > 0 {
-		note = strings.TrimPrefix(note+"; removed the signers "+signerfile.ListFingerprints(narrowed), "; ")
+		note = strings.TrimPrefix(note+"; removed the signers "+signerfile.DescribeFingerprints(narrowed), "; ")
 	}
 
 	return note, op.writeSigners(ctx, keys, nil, nil)
@@ -119,7 +119,7 @@ func (op *installer) replaceSigners(ctx context.Context, keys []wire.Signer) (no
 
 	var notes []string
 	if len(dropped) > 0 {
-		notes = append(notes, "removed the signers that are not in the member list: "+signerfile.ListFingerprints(dropped))
+		notes = append(notes, "removed the signers that are not in the member list: "+signerfile.DescribeFingerprints(dropped))
 	}
 
 	full := signerfile.FormatWithoutLimits(signerfile.OfKind(keys, wire.SignerFull))
@@ -201,7 +201,7 @@ func defaultSignerList(have []byte, own string, admits bool) (keys []byte, note 
 		return nil, ""
 	}
 
-	whose := signerfile.ListFingerprints(list)
+	whose := signerfile.DescribeFingerprints(list)
 	if err != nil {
 		whose = err.Error()
 	}

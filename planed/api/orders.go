@@ -356,7 +356,7 @@ func (a *API) claimOrder(c *call) error {
 	}
 
 	c.needsLatestReceipt = did.NeedsFreshReceipt
-	out := wire.OrderOffer{MoreWaiting: did.HasMore, NextClaimS: did.NextPollIn.Seconds(), SupportsBatches: true, Stops: did.Stops, Recalls: did.Recalls}
+	out := wire.OrderOffer{MoreWaiting: did.HasMore, NextClaimS: did.NextPollIn.Seconds(), SupportsBatches: true, Stops: did.Stops, OutcomeRecalls: did.Recalls}
 	if did.Order == nil && len(did.Stops) == 0 {
 		a.metrics.orders.emptyClaims.Inc()
 	}

@@ -128,7 +128,7 @@ func (a *API) addMachineSessionCounts(ctx context.Context, _ machine.Requester, 
 	found, err := a.Store.FindMachines(ctx, selection, wire.MachineSortKey{}, wire.MaxMachineSessions)
 	for _, key := range found {
 		if row, err := a.Store.Machine(ctx, key.ID); err == nil { // it may have been deleted just now
-			doc.Sessions = append(doc.Sessions, wire.MachineSessions{Name: key.Name, ID: key.ID, Counts: wire.SessionCountsFromFacts(row.Reported.Facts)})
+			doc.SessionsNeedingUser = append(doc.SessionsNeedingUser, wire.MachineSessions{Name: key.Name, ID: key.ID, Counts: wire.SessionCountsFromFacts(row.Reported.Facts)})
 		}
 	}
 	return err

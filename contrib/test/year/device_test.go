@@ -226,7 +226,7 @@ func (d *device) askForApproval(ctx context.Context, client *plane.Client, reque
 	}
 
 	request.CredentialDigest = asking.Digest()
-	d.locked(func() { d.code = request.Code().RevealGrouped() })
+	d.locked(func() { d.code = request.FingerprintCode().RevealGrouped() })
 	approved, err := disk.Join(ctx, asking, request)
 	return approved.CredentialDocument(planeURL, d.image.plane.RootsPEM, nil), err
 }

@@ -123,7 +123,7 @@ func (opts *bundleOptions) run(ctx context.Context, e *installenv.Env, c *factor
 	m := b.Artifact.Manifest
 	doc := bundleDoc{schemaBundle, out, fmt.Sprintf("%x", sha256.Sum256(content)), m.Version, m.OS, m.Arch, b.PlaneURL, b.PlaneRootPin, opts.imageName}
 	return c.PrintResult(doc, nil, func() error {
-		c.Notef("agent    %s for %s/%s\nplane    %s\nsigners  %s", b.Artifact.Contents(), m.OS, m.Arch, b.PlaneURL, signerfile.ListFingerprints(b.OrderAndStatementSigners))
+		c.Notef("agent    %s for %s/%s\nplane    %s\nsigners  %s", b.Artifact.Contents(), m.OS, m.Arch, b.PlaneURL, signerfile.DescribeFingerprints(b.OrderAndStatementSigners))
 		if opts.imageName == "" {
 			c.Notef("Copy the file to the machine, verify its SHA-256 there, and run it with sh.")
 		} else {

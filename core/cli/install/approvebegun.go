@@ -22,7 +22,7 @@ import (
 func (w waitingCopies) attachPendingApprovals(begun map[string]localstate.Approval) {
 	for i := range w.copies {
 		one := &w.copies[i]
-		approval, found := begun[one.Code().LookupPart]
+		approval, found := begun[one.FingerprintCode().LookupPart]
 		if !found || one.imageRetired {
 			continue
 		}

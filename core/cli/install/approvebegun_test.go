@@ -18,7 +18,7 @@ func TestBegunApprovalEndsOnlyItsOwnHold(t *testing.T) { // R7
 	}{{"kiosk-1", 1, false}, {"kiosk-1", 2, true}, {"", 2, true}, {"kiosk-2", 1, true}} {
 		one := imageCopy{ApprovalRequest: join.ApprovalRequest{SerialNumber: "SN-1"}, heldReason: "held"}
 		w := waitingCopies{copies: []imageCopy{one}, teamMachineBySerial: map[string]string{"SN-1": test.holder}, countBySerial: map[string]int{"SN-1": test.claims}}
-		w.attachPendingApprovals(map[string]localstate.Approval{one.Code().LookupPart: {MachineName: "kiosk-1"}})
+		w.attachPendingApprovals(map[string]localstate.Approval{one.FingerprintCode().LookupPart: {MachineName: "kiosk-1"}})
 		if got := w.copies[0]; got.interruptedApproval == nil || (got.heldReason != "") != test.obstacle {
 			t.Errorf("%+v: the hold is %q", test, got.heldReason)
 		}
@@ -63,7 +63,7 @@ func TestApprovedCopyCannotTakeIDOfKnownMachine(t *testing.T) { // R7
 func TestCodeApprovesNoCopyOfRetiredImage(t *testing.T) { // R7
 	for retired, want := range map[bool]string{false: "", true: "image_retired"} {
 		one := imageCopy{imageRetired: retired, interruptedApproval: &localstate.Approval{MachineName: "kiosk"}} // resuming needs no plane
-		a := &imageApprovalRun{approveOptions: &approveOptions{approvalCode: one.Code().LookupPart}}
+		a := &imageApprovalRun{approveOptions: &approveOptions{approvalCode: one.FingerprintCode().LookupPart}}
 		a.nameAndLabels.name = "kiosk"
 		a.catchUp.SendEachToUnconfirmed = true
 

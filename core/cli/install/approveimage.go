@@ -118,7 +118,7 @@ func (opts *approveOptions) approveImageCopies(ctx context.Context, e *installen
 
 func (a *imageApprovalRun) chooseByCode(ctx context.Context, waiting waitingCopies) error {
 	code := normalizeImageRequestCode(a.approvalCode)
-	i := slices.IndexFunc(waiting.copies, func(one imageCopy) bool { return one.Code().LookupPart == code })
+	i := slices.IndexFunc(waiting.copies, func(one imageCopy) bool { return one.FingerprintCode().LookupPart == code })
 	if i < 0 {
 		return fault.New(fault.NotFound, wire.CodeNotFound, "no machine started from an image is waiting for approval with this code").
 			WithHint("fleet approve --waiting")
@@ -251,7 +251,7 @@ func (a *imageApprovalRun) confirm(ctx context.Context) error {
 		given := maps.Clone(one.labels)
 		delete(given, labelSerial)
 		delete(given, naming.UnconfirmedLabel)
-		c.Notef("  %s (%s)  as %s  %s", cmp.Or(one.SerialNumber, one.Code().RevealGrouped()), cmp.Or(one.HardwareModel, "unknown model"), one.describe(), phrase.FormatPairs(given))
+		c.Notef("  %s (%s)  as %s  %s", cmp.Or(one.SerialNumber, one.FingerprintCode().RevealGrouped()), cmp.Or(one.HardwareModel, "unknown model"), one.describe(), phrase.FormatPairs(given))
 	}
 
 	if !a.catchUp.SendEachToUnconfirmed {
@@ -288,7 +288,7 @@ func (a *imageApprovalRun) admitAll(ctx context.Context) (err error) {
 			break
 		}
 
-		codes = append(codes, one.Code().LookupPart)
+		codes = append(codes, one.FingerprintCode().LookupPart)
 		machines = append(machines, lookup.Machine{ID: id, Name: one.name})
 		a.resultDoc.Admitted = append(a.resultDoc.Admitted, approvalDoc{Machine: id, Name: one.name, Serial: one.SerialNumber, ReplacesID: one.replacedID,
 			MachineRef: wire.NewMachineRef(id, one.name)})
@@ -311,7 +311,7 @@ func (a *imageApprovalRun) admit(ctx context.Context, one chosenCopy) (string, e
 	}
 
 	p := a.admitter.Plane
-	code := one.Code().LookupPart
+	code := one.FingerprintCode().LookupPart
 	if err := p.Admissions().SavePendingApproval(code, localstate.Approval{
 		MachineName:       one.name,
 		SealedJoinRequest: one.sealedJoinRequest,

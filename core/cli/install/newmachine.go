@@ -164,7 +164,7 @@ func inheritedLabels(p *localstate.Plane, old wire.Machine, name string, notef f
 // signed that report, so it prints the versions for the user to see. At worst, a false report picks another good
 // version that already selects the new machine.
 func inheritFrozenVersions(labels map[string]string, old wire.Machine, notef func(string, ...any)) {
-	releasestate.SetFrozenVersionLabels(labels, old.Releases)
+	releasestate.InheritFrozenVersions(labels, old.Releases)
 	versions := map[string]string{}
 	for key, version := range labels {
 		if release, found := strings.CutPrefix(key, releasestate.FrozenAtPrefix); found {

@@ -135,7 +135,7 @@ func decryptJoinRequests(images []team.Image, entries []localstate.TeamEntry, re
 	}
 
 	slices.SortFunc(w.copies, func(a, b imageCopy) int {
-		return cmp.Or(nameset.CompareNatural(a.SerialNumber, b.SerialNumber), cmp.Compare(a.Code().LookupPart, b.Code().LookupPart))
+		return cmp.Or(nameset.CompareNatural(a.SerialNumber, b.SerialNumber), cmp.Compare(a.FingerprintCode().LookupPart, b.FingerprintCode().LookupPart))
 	})
 	return w, unknown
 }
@@ -157,7 +157,7 @@ type waitingCopyDoc struct {
 }
 
 func (one imageCopy) doc() waitingCopyDoc {
-	return waitingCopyDoc{one.Code().RevealGrouped(), one.SerialNumber, one.HardwareModel, one.imageName, one.heldReason}
+	return waitingCopyDoc{one.FingerprintCode().RevealGrouped(), one.SerialNumber, one.HardwareModel, one.imageName, one.heldReason}
 }
 
 func (w waitingCopies) show(c *command.Call) error {
@@ -172,7 +172,7 @@ func (w waitingCopies) show(c *command.Call) error {
 			state = termtable.Cell{Text: "held: " + one.heldReason, Shade: termtable.Bad}
 		}
 		doc.Waiting = append(doc.Waiting, one.doc())
-		grid.Add(append(termtable.PlainCells(one.Code().RevealGrouped(), cmp.Or(one.SerialNumber, "-"), cmp.Or(one.HardwareModel, "-"), one.imageName), state)...)
+		grid.Add(append(termtable.PlainCells(one.FingerprintCode().RevealGrouped(), cmp.Or(one.SerialNumber, "-"), cmp.Or(one.HardwareModel, "-"), one.imageName), state)...)
 	}
 
 	if c.WantsJSON() {
@@ -204,7 +204,7 @@ const maxHintedCopies = 3
 func (w waitingCopies) approveCommandHints(among []waitingCopyDoc) (lines []string) {
 	hasExample := false // the command is the same for all new machines
 	for _, one := range w.copies {
-		code := one.Code().RevealGrouped()
+		code := one.FingerprintCode().RevealGrouped()
 		if one.imageRetired || len(lines) == maxHintedCopies || !slices.ContainsFunc(among, func(d waitingCopyDoc) bool { return d.Code == code }) {
 			continue
 		}

@@ -167,7 +167,7 @@ func (a signersAddition) OverSSH(ctx context.Context, one *fanout.MachineCall) (
 		return fanout.Outcome{}, err
 	}
 	if len(a.keys) > 1 {
-		return fanout.Outcome{Description: "accepts the keys " + signerfile.ListFingerprints(a.keys)}, nil
+		return fanout.Outcome{Description: "accepts the keys " + signerfile.DescribeFingerprints(a.keys)}, nil
 	}
 	return fanout.Outcome{Description: "accepts the key (" + signerfile.DescribeRightsAndScope(a.keys[0]) + ")"}, nil
 }

@@ -61,7 +61,7 @@ func (f *listFetcher) printFetchError(party string, err error) {
 }
 
 func (f *listFetcher) isMissingList(d teamlist.Digest) bool {
-	return d.Valid() && !f.knownLists.HasList(d) && !slices.ContainsFunc(f.fetchedLists, func(file teamlist.SignedFile) bool { return file.TextDigest() == d })
+	return d.Valid() && !f.knownLists.IsCurrentOrAncestor(d) && !slices.ContainsFunc(f.fetchedLists, func(file teamlist.SignedFile) bool { return file.TextDigest() == d })
 }
 
 // collectUnknownLists collects the unknown member lists from a response of the depot or a machine.
@@ -71,7 +71,7 @@ func (f *listFetcher) collectUnknownLists(text []byte, err error) error {
 	}
 	update, err := teamlist.ParseUpdate(text)
 	for _, file := range update.Lists {
-		if !f.knownLists.HasList(file.TextDigest()) {
+		if !f.knownLists.IsCurrentOrAncestor(file.TextDigest()) {
 			f.fetchedLists = append(f.fetchedLists, file)
 		}
 	}

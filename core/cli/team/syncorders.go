@@ -88,7 +88,7 @@ func (s *syncRun) planOrders(jobs []batch.Job) (plan syncOrderPlan) {
 		byList := map[teamlist.Digest][]lookup.Machine{}
 		for _, m := range job.Machines {
 			known := s.reportedListDigest(m.ID)
-			if !s.ListChain.HasList(known) || !supportsListSteps(s.agents[m.ID]) {
+			if !s.ListChain.IsCurrentOrAncestor(known) || !supportsListSteps(s.agents[m.ID]) {
 				known = ""
 			}
 			byList[known] = append(byList[known], m)

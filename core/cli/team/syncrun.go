@@ -368,7 +368,7 @@ func (s *syncRun) queryListDigest(ctx context.Context, link localstate.Link) (te
 		return "", nil
 	}
 	out, err := s.installer.RunAgentd(ctx, link, nil, "signers", "pin")
-	if reported := s.reportedListDigest(link.MachineID); fault.CodeOf(err) == tooold.CodeAgent && s.ListChain.HasList(reported) {
+	if reported := s.reportedListDigest(link.MachineID); fault.CodeOf(err) == tooold.CodeAgent && s.ListChain.IsCurrentOrAncestor(reported) {
 		if texts := s.UpdateMessages(reported); len(texts) == 1 && len(texts[0]) <= signerfile.MaxSize {
 			return reported, nil
 		}

@@ -51,7 +51,7 @@ func (c Copy) Run(ctx context.Context, client *Client) (o CopyOutcome, err error
 	req.SkipExisting = c.Source != nil || c.Destination.MayHaveExistingFiles() // for a new destination, hashes would only cost round trips
 	req.SkipAnyModTime = c.Source != nil
 	req.Compress = c.NewCodec != nil
-	req.AllowRevise = true
+	req.AllowRevisedFileInfo = true
 	endpoints := []CopyEndpoint{{client, req.CopyID}}
 	req.AllowPacing = true
 	req.YieldFromStart = OtherCommandSharesConn(ctx, endpoints)

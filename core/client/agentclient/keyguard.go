@@ -59,7 +59,7 @@ func (k *Keyboard) notifyStalled(silentSince time.Time) {
 // recordIfMuxAbandoned is called before and after a reconnect, which can either record the mux's answer or overwrite it.
 func (f *sessionFollower) recordIfMuxAbandoned(ctx context.Context, d Dialer) {
 	if c := &f.previousConn; f.Keyboard != nil && !c.wasAbandonedByMux {
-		at := ConnStateOf(ctx, d).LastAbandonedAt
+		at := ConnStateOf(ctx, d).SilentConnAbandonedAt
 		c.wasAbandonedByMux = at.After(c.startedAt) && !at.After(c.endedAt)
 	}
 }

@@ -50,7 +50,7 @@ func (c *Client) OpenTreeCopy(ctx context.Context, req wire.TreeRequest) (net.Co
 	a.SkipsExisting = req.SkipExisting && resp.Header.Get(wire.HeaderTreeSkip) == "1"
 	a.Compresses = req.Compress && resp.Header.Get(wire.HeaderTreeCompress) == "1"
 	a.UsesPacing = req.AllowPacing && resp.Header.Get(wire.HeaderTreePace) == "1"
-	a.AcceptsRevisions = req.AllowRevise && resp.Header.Get(wire.HeaderTreeRevise) == "1"
+	a.AcceptsRevisions = req.AllowRevisedFileInfo && resp.Header.Get(wire.HeaderTreeRevise) == "1"
 	a.AcceptsSampleHashes = resp.Header.Get(wire.HeaderTreeSamples) == "1"
 	a.DestinationExists = resp.Header.Get(wire.HeaderTreeExists) == "1"
 	if n, err := strconv.Atoi(resp.Header.Get(wire.HeaderTreeLookahead)); err == nil {

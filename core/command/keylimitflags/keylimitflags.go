@@ -127,7 +127,7 @@ func (n *Options) checkCombination(limits *wire.SignerLimits) error {
 		return fault.Usagef("--allow-files needs --allow-script")
 	case len(limits.PublishableReleases) > 0 && !confines:
 		return fault.Usagef("--allow-release needs --allow-script or --allow")
-	case signerfile.HasPatchRight(wire.Signer{Limits: limits}) && !publishesFiles:
+	case signerfile.MayMakeReleasePatches(wire.Signer{Limits: limits}) && !publishesFiles:
 		return fault.Usagef("--allow-patches requires --allow-release and --allow-files")
 	}
 
@@ -150,7 +150,7 @@ func (n *Options) AmendKeyLimits(key wire.Signer, now time.Time) (wire.Signer, e
 	replaceIfGiven(&limits.AllowedCommands, given.AllowedCommands)
 	limits.AllowedScripts = signerfile.RunnableScripts(&limits)
 	replaceIfGiven(&limits.AllowedScripts, signerfile.RunnableScripts(given))
-	if n.allowReadingReleaseFiles || signerfile.HasPatchRight(key) {
+	if n.allowReadingReleaseFiles || signerfile.MayMakeReleasePatches(key) {
 		limits.AllowedScripts = append(limits.AllowedScripts, signerfile.PatchRight)
 	}
 

@@ -170,7 +170,7 @@ func (t *verifiedTeam) withDeposit(deposit depot.DirectoryDeposit) (*verifiedTea
 	switch {
 	case err != nil || next.CurrentList.Digest != update.HeadDigest || next.CurrentList.DirectoryCarrier != teamlist.CarrierDepot:
 	case len(pack.SealedFiles) > 0 && pack.RecipientKey != next.CurrentList.DirectoryAgeKey:
-	case slices.ContainsFunc(update.Lists, func(f teamlist.SignedFile) bool { return !next.HasList(f.TextDigest()) }):
+	case slices.ContainsFunc(update.Lists, func(f teamlist.SignedFile) bool { return !next.IsCurrentOrAncestor(f.TextDigest()) }):
 	default:
 		return &verifiedTeam{next, t.shelfID}, nil
 	}

@@ -141,7 +141,7 @@ func (s *Server) checkMaySendList(fingerprint, team string, lists []signerfile.T
 
 // verifySignature returns the fingerprint of the key that has signed a request.
 func (s *Server) verifySignature(keys []wire.Signer, namespace string, signed depot.SignedRequest) (string, error) {
-	public, err := signerfile.PublicKeys(keys)
+	public, err := signerfile.ParsePublicKeys(keys)
 	if err != nil {
 		return "", err
 	}

@@ -15,5 +15,5 @@ func (s *Server) connState(h mux.Hello) wire.SSHConnState {
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return wire.SSHConnState{SharedWithOthers: w.traffic.shouldYield(h.CommandID), LastAbandonedAt: w.silentConnDroppedAt}
+	return wire.SSHConnState{SharedWithOthers: w.traffic.shouldYield(h.CommandID), SilentConnAbandonedAt: w.silentConnDroppedAt}
 }

@@ -92,7 +92,7 @@ func (k Kind) Severity() string {
 func (k Kind) CountAffected(doc *wire.Overview, now time.Time) int {
 	switch {
 	case k.MachineConcern != nil:
-		return k.findConcern(doc).Count
+		return k.concernFromOverview(doc).Count
 	case k.countAffected != nil:
 		return k.countAffected(doc)
 	}
@@ -105,7 +105,7 @@ func (k Kind) FindProblems(doc *wire.Overview, now time.Time) []Problem {
 		return k.findProblems(doc, now)
 	}
 
-	c := k.findConcern(doc)
+	c := k.concernFromOverview(doc)
 	if k.MachineConcern == nil || c.Count == 0 {
 		return nil
 	}
@@ -122,7 +122,7 @@ func (k Kind) FindProblems(doc *wire.Overview, now time.Time) []Problem {
 	return singleProblem(fmt.Sprintf("%d %s: %s", c.Count, k.MachineConcern.PhraseAfterCount, strings.Join(names, ", ")))
 }
 
-func (k Kind) findConcern(doc *wire.Overview) wire.Concern {
+func (k Kind) concernFromOverview(doc *wire.Overview) wire.Concern {
 	for _, c := range doc.Concerns {
 		if c.Kind == k.Name {
 			return c

@@ -23,7 +23,7 @@ var Kinds = []Kind{
 	// This message arrives when the program works again, and tells people that they may have missed others.
 	{Name: "cannot_notify", Critical: true, NotifyDelay: time.Hour, findProblems: notifyFailureProblems},
 	{Name: "rotation_undone", findProblems: undoneRotationProblems},
-	{Name: "gate_reverted", findProblems: staleGateTokenProblems},
+	{Name: "gate_reverted", findProblems: revertedGateTokenProblems},
 	{Name: "expiring", NotifyMode: OwnEvents, countAffected: func(doc *wire.Overview) int { return len(doc.Expiring) }},
 	{Name: KeyExpiring, NotifyMode: StartOnly, findProblems: expiringKeyProblems},
 
@@ -54,7 +54,7 @@ var Kinds = []Kind{
 
 	{Name: "failed_orders", NotifyMode: OwnEvents, countAffected: func(doc *wire.Overview) int { return doc.FailedOrders }},
 	{Name: "paused", NotifyMode: OwnEvents, countAffected: func(doc *wire.Overview) int { return len(doc.PausedBatches) }},
-	{Name: "rotation", DescribedByClient: true, NotifyDelay: time.Hour, findProblems: waitingRotationProblems},
+	{Name: "rotation", DescribedByClient: true, NotifyDelay: time.Hour, findProblems: rotationStragglerProblems},
 	{Name: "gate_refused", DescribedByClient: true, NotifyDelay: 10 * time.Minute, findProblems: wrongGateTokenProblems},
 }
 
@@ -147,7 +147,7 @@ func undoneRotationProblems(doc *wire.Overview, _ time.Time) (all []Problem) {
 	return all
 }
 
-func staleGateTokenProblems(doc *wire.Overview, _ time.Time) []Problem {
+func revertedGateTokenProblems(doc *wire.Overview, _ time.Time) []Problem {
 	if !doc.GateFileReverted {
 		return nil
 	}
@@ -167,7 +167,7 @@ func expiringKeyProblems(doc *wire.Overview, _ time.Time) (all []Problem) {
 	return all
 }
 
-func waitingRotationProblems(doc *wire.Overview, _ time.Time) (all []Problem) {
+func rotationStragglerProblems(doc *wire.Overview, _ time.Time) (all []Problem) {
 	for _, material := range slices.Sorted(maps.Keys(doc.Stragglers)) {
 		if doc.Stragglers[material] > 0 {
 			all = append(all, Problem{DedupKey: material, Summary: "the " + material + " rotation waits for machines"})

@@ -85,8 +85,8 @@ type checkpointer struct {
 	onFailure      func(error)               // called if a background flush fails
 	unwrittenBytes func(fileSystemSet) int64 // see unwrittenBytes
 
-	entriesToFlush flushTracker
-	dirtyBytes     atomic.Int64 // bytes of finished files that were written, rather than skipped, since the last checkpoint
+	entriesToFlush       flushTracker
+	bytesSinceCheckpoint atomic.Int64 // bytes of finished files that were written, rather than skipped, since the last checkpoint
 
 	flushWG         sync.WaitGroup // waits for flushPending
 	writersIdle     chan struct{}  // closed by markIdleAndWait
@@ -100,8 +100,8 @@ type checkpointer struct {
 
 func newCheckpointer(dst *Destination, flushed func(Checkpoint), failed func(error)) *checkpointer {
 	c := &checkpointer{dst: dst, onFlushed: flushed, onFailure: failed, unwrittenBytes: unwrittenBytes, writersIdle: make(chan struct{})}
-	c.entriesToFlush.currentItem = newEntryBatch()
-	c.entriesToFlush.awaitingCheckpoint = newEntryBatch()
+	c.entriesToFlush.currentItem = newFlushSet()
+	c.entriesToFlush.awaitingCheckpoint = newFlushSet()
 	return c
 }
 
@@ -113,7 +113,7 @@ func (c *checkpointer) scheduleFlush(checkpoint Checkpoint, written fileSystemSe
 	c.entriesToFlush.finishItem()
 	c.pending.Checkpoint = checkpoint
 	c.pending.fileSystemsToFlush = written
-	c.pending.dirtyBytes += c.dirtyBytes.Swap(0)
+	c.pending.dirtyBytes += c.bytesSinceCheckpoint.Swap(0)
 
 	if !c.isFlushing {
 		c.isFlushing = true
@@ -152,9 +152,9 @@ func (c *checkpointer) markIdleAndWait() {
 	c.flushWG.Wait()
 }
 
-// flushRest flushes the entries that no checkpoint includes. Call it after markIdleAndWait.
-func (c *checkpointer) flushRest(written fileSystemSet) error {
-	return c.flushBatch(c.entriesToFlush.currentItem, written, c.dirtyBytes.Load())
+// flushUncheckpointed flushes the entries that no checkpoint includes. Call it after markIdleAndWait.
+func (c *checkpointer) flushUncheckpointed(written fileSystemSet) error {
+	return c.flushBatch(c.entriesToFlush.currentItem, written, c.bytesSinceCheckpoint.Load())
 }
 
 // recordFailure returns the error to report for a failed flush, and keeps the first one. Even for EROFS, its code is never one

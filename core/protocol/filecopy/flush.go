@@ -60,12 +60,12 @@ type flushTracker struct {
 // flushSet is a set of entries that are flushed together.
 type flushSet struct {
 	paths            map[string]bool // relative to Destination.parentDir
-	nestedEntryCount int             // how many of them are below the sources that the user named
+	nonTopLevelCount int             // how many of them are below the sources that the user named
 	// heldFiles keeps a group's files open, because a consumer may move them before they are flushed.
 	heldFiles map[string]*os.File
 }
 
-func newEntryBatch() flushSet {
+func newFlushSet() flushSet {
 	return flushSet{paths: map[string]bool{".": true}, heldFiles: map[string]*os.File{}}
 }
 
@@ -74,12 +74,12 @@ func (e *flushTracker) finishItem() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 
-	e.awaitingCheckpoint.nestedEntryCount += e.currentItem.nestedEntryCount
-	if e.awaitingCheckpoint.nestedEntryCount <= maxSmallTree {
+	e.awaitingCheckpoint.nonTopLevelCount += e.currentItem.nonTopLevelCount
+	if e.awaitingCheckpoint.nonTopLevelCount <= maxSmallTree {
 		maps.Copy(e.awaitingCheckpoint.paths, e.currentItem.paths)
 	}
 	maps.Copy(e.awaitingCheckpoint.heldFiles, e.currentItem.heldFiles)
-	e.currentItem = newEntryBatch()
+	e.currentItem = newFlushSet()
 }
 
 // takeFinished removes and returns the finished entries. The caller must release them.
@@ -88,7 +88,7 @@ func (e *flushTracker) takeFinished() flushSet {
 	defer e.mu.Unlock()
 
 	batch := e.awaitingCheckpoint
-	e.awaitingCheckpoint = newEntryBatch()
+	e.awaitingCheckpoint = newFlushSet()
 	return batch
 }
 
@@ -133,13 +133,13 @@ func (e *flushTracker) add(parent *incomingDir, name string) string {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 
-	if e.currentItem.nestedEntryCount > maxSmallTree {
+	if e.currentItem.nonTopLevelCount > maxSmallTree {
 		return ""
 	}
 
 	at := path.Join(parent.flushPath, name)
 	if !e.currentItem.paths[at] && !parent.holdsTopLevelItems {
-		e.currentItem.nestedEntryCount++
+		e.currentItem.nonTopLevelCount++
 	}
 	if !e.currentItem.paths[at] && parent.isGroupRoot() {
 		e.holdOpen(parent.fd, name)
@@ -151,7 +151,7 @@ func (e *flushTracker) add(parent *incomingDir, name string) string {
 // shouldFlushPerEntry reports whether to flush the entries rather than their file systems. Files that the user named never wait
 // for other programs.
 func (e *flushSet) shouldFlushPerEntry(unwritten func() int64) bool {
-	return e.nestedEntryCount == 0 || (e.nestedEntryCount <= maxSmallTree && unwritten() >= int64(e.nestedEntryCount)*flushCostBytes)
+	return e.nonTopLevelCount == 0 || (e.nonTopLevelCount <= maxSmallTree && unwritten() >= int64(e.nonTopLevelCount)*flushCostBytes)
 }
 
 // errCannotReopen means that an entry is unreadable, or that another program has moved it.
@@ -240,7 +240,7 @@ func (r *Receiver) flushToDisk() error {
 		return err
 	}
 
-	return r.checkpointer.flushRest(r.fileSystemsToFlush)
+	return r.checkpointer.flushUncheckpointed(r.fileSystemsToFlush)
 }
 
 // flushBatch writes entries to disk. The copy has written `dirtied` bytes to them.

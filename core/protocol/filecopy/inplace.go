@@ -63,8 +63,8 @@ func (f *incomingFile) openForOverwrite() error {
 	file, size, err := openInPlace(f.dir.fd, f.finalName)
 	f.file = file
 	f.inPlace = true
-	f.originalBlockCount = blockCount(size)
-	f.resumableBlocks = min(f.originalBlockCount, f.blockCount)
+	f.inPlaceOldBlocks = blockCount(size)
+	f.resumableBlocks = min(f.inPlaceOldBlocks, f.blockCount)
 	return err
 }
 

@@ -81,7 +81,7 @@ func (f *incomingFile) tryResumePartial(name string) bool {
 	return true
 }
 
-// dupLockFD sets f.lock, because commit closes f.file before the rename. After an error, f.file is closed.
+// dupLockFD sets f.lockFD, because commit closes f.file before the rename. After an error, f.file is closed.
 func (f *incomingFile) dupLockFD() error {
 	fd, err := unix.FcntlInt(f.file.Fd(), unix.F_DUPFD_CLOEXEC, 0)
 	if err != nil {

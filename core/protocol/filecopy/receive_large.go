@@ -36,7 +36,7 @@ type incomingFile struct {
 	lockFD               *os.File        // a second descriptor of a partial file, which keeps it locked until it is renamed or removed
 	blockCount           int64           // number of blocks
 	resumableBlocks      int64           // number of blocks already on disk from an earlier attempt
-	originalBlockCount   int64           // number of blocks of a file that is written in place, including those beyond its new size
+	inPlaceOldBlocks     int64           // number of blocks of a file that is written in place, including those beyond its new size
 	hashesSentUpTo       int64           // hashes were sent for all existing blocks below this index
 	firstUnfinishedBlock int64           // all blocks below this index are finished
 	outOfOrderRanges     map[int64]int64 // finished ranges beyond firstUnfinishedBlock: first block → count
@@ -57,7 +57,7 @@ func (r *Receiver) handleLargeAnnouncement(p []byte) error {
 
 	d, name, err := r.resolveParent(f.parentID, f.name)
 	if err == nil {
-		err = r.checkNonDirAllowed(d)
+		err = r.checkDestAcceptsFile(d)
 	}
 	if err != nil {
 		return err
@@ -110,7 +110,7 @@ func (r *Receiver) handleLargeAnnouncement(p []byte) error {
 }
 
 // blocksWithOldData returns how many blocks may contain earlier data, which a hole must overwrite.
-func (f *incomingFile) blocksWithOldData() int64 { return max(f.resumableBlocks, f.originalBlockCount) }
+func (f *incomingFile) blocksWithOldData() int64 { return max(f.resumableBlocks, f.inPlaceOldBlocks) }
 
 // sendVerdict answers a Large frame.
 func (r *Receiver) sendVerdict(id uint32, v byte, existingBlocks int64) error {
@@ -438,7 +438,7 @@ func (r *Receiver) handleEndOrDrop(t FrameType, p []byte) error {
 	f, err := r.fileByID(id)
 	r.mu.Unlock()
 	if err == nil {
-		err = r.awaitEarlierIfItem(f.dir)
+		err = r.awaitTurnIfGroupItem(f.dir)
 	}
 	if err != nil {
 		return err
@@ -488,7 +488,7 @@ func (r *Receiver) commitOrAbandon(f *incomingFile) error {
 		r.result.Files++
 		r.result.Bytes += f.size
 		r.result.KeptBytes += f.reusedBytes
-		r.checkpointer.dirtyBytes.Add(f.writtenBytes)
+		r.checkpointer.bytesSinceCheckpoint.Add(f.writtenBytes)
 	}
 	d := f.dir
 	ready := r.markEntryDone(d)

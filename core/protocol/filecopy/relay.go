@@ -81,7 +81,7 @@ func forwardFrames(from, to *lane, inspect func(FrameType, []byte) error) error 
 		}
 
 		if t == Turn {
-			to.unansweredTurns.Add(1)
+			to.unackedTurnFrames.Add(1)
 		}
 		if err := to.queueFrame(func(b []byte) []byte { return appendFrame(b, t, p) }); err != nil {
 			return err

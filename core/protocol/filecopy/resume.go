@@ -34,7 +34,7 @@ func (q hashQueryFrame) appendPayload(b []byte) []byte {
 	return append(appendU64(appendU64(appendU32(b, q.parentID), uint64(q.mtime)), uint64(q.size)), q.name...)
 }
 
-func parseQuery(f *fieldReader) (hashQueryFrame, error) {
+func parseHashQuery(f *fieldReader) (hashQueryFrame, error) {
 	q := hashQueryFrame{parentID: f.u32(), mtime: f.i64(), size: f.nonNegativeI64(), name: string(f.rest())}
 	return q, errors.Join(f.checkFullyRead(), checkEntryName(q.parentID, q.name))
 }
@@ -138,8 +138,8 @@ func (s *Sender) receiverHasSameContent(o *outgoingFile) bool {
 	return err == nil && versionOf(now) == versionOf(o.statBeforeRead)
 }
 
-// sendSameFrame tells the receiver that it already has a file that was not announced.
-func (s *Sender) sendSameFrame(q *sentHashQuery) error {
+// sendUnchangedFrame tells the receiver that it already has a file that was not announced.
+func (s *Sender) sendUnchangedFrame(q *sentHashQuery) error {
 	return s.mainLane.queueFrameCorked(func(b []byte) []byte { return appendFrame(b, Same, q.appendPayload([]byte{0})) })
 }
 
@@ -197,7 +197,7 @@ type receivedHashQuery struct {
 
 // parseAndResolveQuery reads the fields of a query, and finds its directory.
 func (r *Receiver) parseAndResolveQuery(f *fieldReader) (q receivedHashQuery, err error) {
-	if q.hashQueryFrame, err = parseQuery(f); err != nil {
+	if q.hashQueryFrame, err = parseHashQuery(f); err != nil {
 		return q, err
 	}
 	if q.parentID == 0 {
@@ -307,7 +307,7 @@ func (r *Receiver) handleUnchangedFile(p []byte) error {
 	if err != nil || q.parent.fd == nil {
 		return err
 	}
-	if err := r.awaitEarlierIfItem(q.parent); err != nil { // a marker may change only its time
+	if err := r.awaitTurnIfGroupItem(q.parent); err != nil { // a marker may change only its time
 		return err
 	}
 	if !wasAnnounced {

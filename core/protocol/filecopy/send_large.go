@@ -33,9 +33,9 @@ type outgoingFile struct {
 
 	// Sender.mu protects the fields below.
 	gotVerdict          bool   // the receiver has answered
-	receiverBlockCount  int64  // number of blocks that the receiver has from an earlier attempt
+	resumableBlocks     int64  // number of blocks that the receiver has from an earlier attempt
 	hashesRequestedUpTo int64  // end (exclusive) of the block range requested by the last Ask frame
-	firstHashedBlock    int64  // index of the first block whose hash is in receiverHashes
+	receiverHashesStart int64  // index of the first block whose hash is in receiverHashes
 	receiverHashes      []byte // hashes of the receiver's blocks, one after the other
 }
 
@@ -48,7 +48,7 @@ func (o *outgoingFile) release() {
 
 // send waits for the receiver's answer and sends the content.
 func (o *outgoingFile) send(s *Sender) error {
-	defer func() { <-s.announceSem }()
+	defer func() { <-s.announcedFileSlots }()
 	return s.sendAnnounced(o)
 }
 
@@ -82,7 +82,7 @@ func (s *Sender) sendAnnounced(o *outgoingFile) error {
 
 	// The file's turn begins after these waits, which can be long.
 	isSame := s.receiverHasSameContent(o)
-	if !isSame && o.receiverBlockCount > 0 {
+	if !isSame && o.resumableBlocks > 0 {
 		if err := s.fetchBlockHashes(s.ctx, o, 0); err != nil {
 			return err
 		}
@@ -99,7 +99,7 @@ func (s *Sender) sendAnnounced(o *outgoingFile) error {
 		err = s.sendBlocks(o)
 	}
 	if err == nil {
-		err = s.verifySourceConsistent(o)
+		err = s.verifyNotRewritten(o)
 	}
 	if err == nil {
 		return s.mainLane.queueFrame(func(b []byte) []byte { return appendIDFrame(b, End, o.id) })
@@ -112,7 +112,7 @@ func (s *Sender) sendAnnounced(o *outgoingFile) error {
 		return err
 	}
 
-	return s.reportSkipped(o.path, err)
+	return s.reportUnsendable(o.path, err)
 }
 
 // sendBlocks sends the blocks of a file over all lanes.
@@ -151,11 +151,11 @@ func (s *Sender) sendBlocks(o *outgoingFile) error {
 
 		for i := first; i < first+count; i++ {
 			j := outgoingBlock{index: i}
-			if i < o.receiverBlockCount {
+			if i < o.resumableBlocks {
 				if err := s.fetchBlockHashes(ctx, o, i); err != nil {
 					return err
 				}
-				copy(j.receiverHash[:], o.receiverHashes[(i-o.firstHashedBlock)*hashLen:])
+				copy(j.receiverHash[:], o.receiverHashes[(i-o.receiverHashesStart)*hashLen:])
 				j.hasReceiverHash = true
 			}
 
@@ -323,11 +323,11 @@ func (s *Sender) leastBusyLane() *lane {
 // that block's hash.
 func (s *Sender) fetchBlockHashes(ctx context.Context, o *outgoingFile, index int64) error {
 	s.mu.Lock()
-	if index < o.firstHashedBlock+int64(len(o.receiverHashes)/hashLen) && index >= o.firstHashedBlock && o.hashesRequestedUpTo > index {
+	if index < o.receiverHashesStart+int64(len(o.receiverHashes)/hashLen) && index >= o.receiverHashesStart && o.hashesRequestedUpTo > index {
 		s.mu.Unlock()
 		return nil
 	}
-	o.firstHashedBlock, o.receiverHashes, o.hashesRequestedUpTo = index, o.receiverHashes[:0], min(index+maxHashesPerAsk, o.receiverBlockCount)
+	o.receiverHashesStart, o.receiverHashes, o.hashesRequestedUpTo = index, o.receiverHashes[:0], min(index+maxHashesPerAsk, o.resumableBlocks)
 	s.mu.Unlock()
 
 	if err := s.mainLane.queueFrame(func(b []byte) []byte { return appendBlockRangeFrame(b, Ask, o.id, index, 0) }); err != nil {

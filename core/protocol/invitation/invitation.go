@@ -131,7 +131,7 @@ func Parse(text []byte) (i Invitation, err error) {
 		return Invitation{}, errors.New("its team pin is truncated or malformed")
 	}
 
-	if err := i.parseKeyAndDirectory(words); err != nil {
+	if err := i.parseAgeKeyAndTeamDir(words); err != nil {
 		return Invitation{}, err
 	}
 	if err := i.parseFingerprints(words); err != nil {
@@ -150,8 +150,8 @@ func Parse(text []byte) (i Invitation, err error) {
 
 var errMalformed = errors.New("it is truncated or malformed")
 
-// parseKeyAndDirectory sets PrivateAgeKey, Reusable and TeamDirectory. The team's pin follows them, so it shows that they are complete.
-func (i *Invitation) parseKeyAndDirectory(words []string) error {
+// parseAgeKeyAndTeamDir sets PrivateAgeKey, Reusable and TeamDirectory. The team's pin follows them, so it shows that they are complete.
+func (i *Invitation) parseAgeKeyAndTeamDir(words []string) error {
 	i.Reusable = slices.Contains(words, wordReusableKey)
 	if !i.Reusable && !slices.Contains(words, wordKey) {
 		return nil

@@ -57,7 +57,7 @@ type oneTimeKeysJSON struct {
 	SigningSeed   string `json:"seed"`
 }
 
-func (f oneTimeKeysJSON) keys() OneTimeKeys {
+func (f oneTimeKeysJSON) toOneTimeKeys() OneTimeKeys {
 	return OneTimeKeys{secret.FromString(f.Audience), secret.FromString(f.DecryptionKey), secret.FromString(f.SigningSeed)}
 }
 
@@ -91,7 +91,7 @@ func ParseAdmission(b []byte) (*Admission, error) {
 
 	return &Admission{
 		MachineID: f.MachineID, MachineName: f.MachineName, ExpiresAt: f.ExpiresAt.Time, Plane: f.Plane, JoinToken: f.Gate,
-		InitialCredential: secret.FromString(f.InitialCredential), AdmitterSSHKey: f.AdmitterSignerKey, SealSecret: secret.FromString(f.SealSecret), AdmitterAgeRecipient: f.AdmitterAgeRecipient, OneTimeKeys: f.OneTimeKeys.keys(),
+		InitialCredential: secret.FromString(f.InitialCredential), AdmitterSSHKey: f.AdmitterSignerKey, SealSecret: secret.FromString(f.SealSecret), AdmitterAgeRecipient: f.AdmitterAgeRecipient, OneTimeKeys: f.OneTimeKeys.toOneTimeKeys(),
 	}, nil
 }
 
@@ -113,7 +113,7 @@ func (f *admissionFile) malformedField() string {
 	//lint:ignore SA1019 released programs accept only X25519 keys
 	_, recipientErr := age.ParseX25519Recipient(f.AdmitterAgeRecipient)
 
-	_, oneTimeErr := f.OneTimeKeys.keys().Public()
+	_, oneTimeErr := f.OneTimeKeys.toOneTimeKeys().Public()
 	switch {
 	case !wire.IsMachineID(f.MachineID):
 		return "machine"

@@ -89,8 +89,8 @@ func (r ApprovalRequest) signedText() string {
 	return strings.Join([]string{r.InstallationDigest.Hex(), r.CredentialDigest.Hex(), r.PublicKeys.signedText(), r.SerialNumber, r.HardwareModel}, "\n")
 }
 
-// Code names the request on the machine's screen and in lists. It is a digest of the whole request, and no secret.
-func (r ApprovalRequest) Code() Code {
+// FingerprintCode names the request on the machine's screen and in lists. It is a digest of the whole request, and no secret.
+func (r ApprovalRequest) FingerprintCode() Code {
 	sum := sha256.Sum256([]byte(r.signedText()))
 	letters := sum[:RequestCodeLength]
 	for i, c := range letters {

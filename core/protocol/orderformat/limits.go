@@ -54,7 +54,7 @@ func CheckSignerLimits(s wire.Signer, o *wire.Order) error {
 		return errors.New("a limited key may not pass arguments to a script")
 	}
 
-	for _, script := range scriptsOf(o) {
+	for _, script := range mainAndPhaseScripts(o) {
 		if err := checkScriptAllowed(s.Limits, script, o.Release != nil); err != nil {
 			return err
 		}
@@ -155,8 +155,8 @@ func allowsCommand(limits *wire.SignerLimits, argv []wire.Exact) bool {
 	return slices.ContainsFunc(limits.AllowedCommands, func(allowed []string) bool { return slices.EqualFunc(allowed, argv, sameWord) })
 }
 
-// scriptsOf returns the script of the order, and those of its phases.
-func scriptsOf(o *wire.Order) []*wire.OrderScript {
+// mainAndPhaseScripts returns the script of the order, and those of its phases.
+func mainAndPhaseScripts(o *wire.Order) []*wire.OrderScript {
 	scripts := o.Phases.Scripts()
 	if len(o.Script) > 0 {
 		scripts = slices.Insert(scripts, 0, &wire.OrderScript{Name: o.Argv[0], Content: o.Script})
@@ -196,8 +196,8 @@ func checkSendFilesAllowed(limits *wire.SignerLimits, o *wire.Order) error {
 		return errors.New("a limited key may send files only with a script")
 	}
 
-	for _, script := range scriptsOf(o) {
-		if !hasKnownInterpreter(script.Content) {
+	for _, script := range mainAndPhaseScripts(o) {
+		if !hasSafeInterpreter(script.Content) {
 			return fmt.Errorf("a limited key may not send files with %.64q, because its interpreter could read settings from them; "+
 				"use a shell, Python, Perl, Ruby or Node.js script with an absolute path in its #! line", string(script.Name))
 		}
@@ -206,12 +206,12 @@ func checkSendFilesAllowed(limits *wire.SignerLimits, o *wire.Order) error {
 	return nil
 }
 
-// knownInterpreters read nothing from the working directory that wire.Order.GuardFiles lets through.
-var knownInterpreters = []string{"sh", "ash", "bash", "dash", "ksh", "zsh", "python", "perl", "ruby", "node"}
+// safeInterpreters read nothing from the working directory that wire.Order.GuardFiles lets through.
+var safeInterpreters = []string{"sh", "ash", "bash", "dash", "ksh", "zsh", "python", "perl", "ruby", "node"}
 
-// hasKnownInterpreter reports whether a script runs with sh, or its #! line names one of knownInterpreters by an absolute
+// hasSafeInterpreter reports whether a script runs with sh, or its #! line names one of safeInterpreters by an absolute
 // path or through env.
-func hasKnownInterpreter(script []byte) bool {
+func hasSafeInterpreter(script []byte) bool {
 	first, _, _ := bytes.Cut(script, []byte("\n"))
 	line, found := strings.CutPrefix(string(first), "#!")
 	words := strings.Fields(line)
@@ -222,5 +222,5 @@ func hasKnownInterpreter(script []byte) bool {
 	if path.Base(program) == "env" && path.IsAbs(program) && len(words) == 2 && !strings.Contains(words[1], "/") {
 		program = "/" + words[1]
 	}
-	return path.IsAbs(program) && slices.Contains(knownInterpreters, strings.TrimRight(path.Base(program), "0123456789."))
+	return path.IsAbs(program) && slices.Contains(safeInterpreters, strings.TrimRight(path.Base(program), "0123456789."))
 }

@@ -99,9 +99,9 @@ func (a AudienceKey) WithAnnouncedKey(announcement string) (AudienceKey, error) 
 	return next, nil
 }
 
-// AudienceKeyString returns the audience and key in an agent's identity as a string, or "" if the agent is too old to
+// AudienceKeyFromIdentity returns the audience and key in an agent's identity as a string, or "" if the agent is too old to
 // support orders.
-func AudienceKeyString(id wire.Identity) string {
+func AudienceKeyFromIdentity(id wire.Identity) string {
 	if id.OrderRecipientKey == "" {
 		return ""
 	}

@@ -43,7 +43,7 @@ func shortMAC(key []byte, message string) string {
 	return hex.EncodeToString(h.Sum(nil)[:ticketDigits/2])
 }
 
-func (t ResultTicket) voucherFor(key machinekey.Public) string {
+func (t ResultTicket) machineKeyMAC(key machinekey.Public) string {
 	if t.ChallengeSecret == "" {
 		return ""
 	}
@@ -66,7 +66,7 @@ func (r Result) SignProof(key *machinekey.Key, t ResultTicket) (wire.ResultProof
 	if err != nil {
 		return wire.ResultProof{}, err
 	}
-	return wire.ResultProof{OrderDigestPrefix: t.ContentDigest, Signature: base64.StdEncoding.EncodeToString(signature), KeyVoucher: t.voucherFor(key.Public()),
+	return wire.ResultProof{OrderDigestPrefix: t.ContentDigest, Signature: base64.StdEncoding.EncodeToString(signature), KeyVoucher: t.machineKeyMAC(key.Public()),
 		TeamRecordEvidence: t.EvidenceDigest}, nil
 }
 
@@ -80,7 +80,7 @@ func (r Result) SignedBy(key machinekey.Public, p wire.ResultProof) bool {
 func (t ResultTicket) VouchedMachineKey(p wire.ResultProof) machinekey.Public {
 	signature, _ := base64.StdEncoding.DecodeString(p.Signature) // UnverifiedSignerKey refuses what is left of a damaged one
 	key, err := machinekey.UnverifiedSignerKey(signature)
-	if err != nil || t.ChallengeSecret == "" || !hmac.Equal([]byte(t.voucherFor(key)), []byte(p.KeyVoucher)) {
+	if err != nil || t.ChallengeSecret == "" || !hmac.Equal([]byte(t.machineKeyMAC(key)), []byte(p.KeyVoucher)) {
 		return ""
 	}
 	return key

@@ -23,7 +23,7 @@ func (p PendingOrder) ConflictsWithMachine(name string, labels map[string]string
 	switch {
 	case p.SigningBasis == nil, p.Version.IsRemoval():
 		return false
-	case p.isForOtherMachine(name, labels):
+	case p.mismatchesEachEntry(name, labels):
 		return true
 	case p.IsReapply:
 		return false
@@ -36,7 +36,7 @@ func (p PendingOrder) ConflictsWithMachine(name string, labels map[string]string
 	return p.violatesFreeze(labels) || p.ignoresNewWindowLabel(labels)
 }
 
-func (p PendingOrder) isForOtherMachine(name string, labels map[string]string) bool {
+func (p PendingOrder) mismatchesEachEntry(name string, labels map[string]string) bool {
 	key, value, isLabel := strings.Cut(p.SigningBasis.EachEntryName, "=")
 	if isLabel {
 		own, has := labels[key]

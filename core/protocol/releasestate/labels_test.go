@@ -9,7 +9,7 @@ import (
 
 func TestReplacementInheritsOnlyFrozenVersions(t *testing.T) { // R53
 	labels := map[string]string{FreezeLabel: "till.vpn", FrozenAtPrefix + "vpn": "v1", FrozenAtPrefix + "base": "v1"}
-	SetFrozenVersionLabels(labels, []wire.MachineRelease{
+	InheritFrozenVersions(labels, []wire.MachineRelease{
 		{ReleaseMark: wire.ReleaseMark{Name: "till", Version: "1.2.3.4+b", Number: 1}},
 		{ReleaseMark: wire.ReleaseMark{Name: "base", Version: "v2", Number: 1}},
 	})

@@ -218,7 +218,7 @@ func DescribeRights(s wire.Signer) string {
 	if s.Limits.AllowFiles {
 		allowed = append(allowed, "with files")
 	}
-	if HasPatchRight(s) {
+	if MayMakeReleasePatches(s) {
 		allowed = append(allowed, "with patches")
 	}
 

@@ -11,8 +11,8 @@ import (
 // No script has its digest, so it grants nothing on a machine.
 var PatchRight = wire.AllowedScript{SHA256: noScript, Name: "allow:patches"}
 
-// HasPatchRight reports whether a limited key has PatchRight.
-func HasPatchRight(key wire.Signer) bool {
+// MayMakeReleasePatches reports whether a limited key has PatchRight.
+func MayMakeReleasePatches(key wire.Signer) bool {
 	return key.Limits != nil && slices.Contains(key.Limits.AllowedScripts, PatchRight)
 }
 

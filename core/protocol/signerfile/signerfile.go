@@ -169,8 +169,8 @@ func OfKind(keys []wire.Signer, kind wire.SignerKind) []wire.Signer {
 	return slices.DeleteFunc(slices.Clone(keys), func(s wire.Signer) bool { return s.Kind() != kind })
 }
 
-// PublicKeys returns the keys of the signers.
-func PublicKeys(signers []wire.Signer) ([]ssh.PublicKey, error) {
+// ParsePublicKeys returns the keys of the signers.
+func ParsePublicKeys(signers []wire.Signer) ([]ssh.PublicKey, error) {
 	var keys []ssh.PublicKey
 	for _, s := range signers {
 		key, _, _, _, err := ssh.ParseAuthorizedKey([]byte(s.PublicKey))
@@ -182,8 +182,8 @@ func PublicKeys(signers []wire.Signer) ([]ssh.PublicKey, error) {
 	return keys, nil
 }
 
-// ListFingerprints lists the fingerprints of the signers, and the kinds of the narrowed ones.
-func ListFingerprints(keys []wire.Signer) string {
+// DescribeFingerprints lists the fingerprints of the signers, and the kinds of the narrowed ones.
+func DescribeFingerprints(keys []wire.Signer) string {
 	names := make([]string, len(keys))
 	for i, s := range keys {
 		names[i] = s.Fingerprint

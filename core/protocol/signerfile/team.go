@@ -95,8 +95,8 @@ func (l TeamList) Format() []byte {
 // MaxTeamText is the maximum size of a team's list with its chain, in bytes. Older programs read only MaxSize.
 const MaxTeamText = 16 << 20
 
-// CutChain returns a text without the lines of TeamList.ChainUpdateText, and these lines.
-func CutChain(text []byte) (rest, chain []byte) {
+// CutChainUpdate returns a text without the lines of TeamList.ChainUpdateText, and these lines.
+func CutChainUpdate(text []byte) (rest, chain []byte) {
 	for line := range bytes.Lines(textfile.Decode(text)) {
 		if trimmed := bytes.TrimSpace(line); bytes.HasPrefix(trimmed, []byte(ChainLinePrefix)) {
 			chain = fmt.Appendf(chain, "%s\n", trimmed)
@@ -113,7 +113,7 @@ func ParseTeamList(text []byte) (l TeamList, err error) {
 		return l, fmt.Errorf("the team's list is too large (limit %d bytes)", MaxTeamText)
 	}
 
-	text, l.ChainUpdateText = CutChain(text)
+	text, l.ChainUpdateText = CutChainUpdate(text)
 	if l.Signers, _, err = ParseStrict(text); err != nil {
 		return l, err
 	}

@@ -70,16 +70,16 @@ var ErrAdditionRevoked = errors.New("its signer or its key was removed")
 
 // additionFilter judges files under one list (invariant 3).
 type additionFilter struct {
-	firstList              *SignedList
-	history                History // of the list in force
-	validKeys              []Key
-	accepted               []AcceptedAddition
-	keysFromLimitedSigners []string
+	firstList                *SignedList
+	history                  History // of the list in force
+	validKeys                []Key
+	accepted                 []AcceptedAddition
+	rejectedLimitedAdditions []string
 }
 
-// applyFiles applies the files that count, and returns an error or nil for each file. It goes through the keys that count,
+// acceptSignedAdditions applies the files that count, and returns an error or nil for each file. It goes through the keys that count,
 // so the result does not depend on the order of the files, and it parses no file from an unknown key.
-func (a *additionFilter) applyFiles(files []SignedFile) []error {
+func (a *additionFilter) acceptSignedAdditions(files []SignedFile) []error {
 	failures := make([]error, len(files))
 	bySigner := map[string][]int{}
 	seen := map[Digest]bool{}
@@ -146,8 +146,8 @@ func (a *additionFilter) checkAndAccept(added AcceptedAddition, signer Key) erro
 	case a.removedAfterList(signer.Fingerprint, under.Number):
 		return ErrAdditionRevoked
 	case signer.Kind() != wire.SignerFull:
-		if key, err := ParseSignerLine(added.AddedKey); err == nil && len(a.keysFromLimitedSigners) < maxAdditions {
-			a.keysFromLimitedSigners = append(a.keysFromLimitedSigners, key.Fingerprint)
+		if key, err := ParseSignerLine(added.AddedKey); err == nil && len(a.rejectedLimitedAdditions) < maxAdditions {
+			a.rejectedLimitedAdditions = append(a.rejectedLimitedAdditions, key.Fingerprint)
 		}
 		return ErrAdditionRevoked // the signer may have had all rights when it signed
 	case added.Kind == KindComputer:

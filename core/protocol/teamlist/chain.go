@@ -41,8 +41,8 @@ func (c *Chain) insertUnchecked(s *SignedList) {
 	}
 }
 
-// cloneWithLists returns a copy of the chain with the valid lists among the files.
-func (c *Chain) cloneWithLists(files []SignedFile) *Chain {
+// cloneAndAddValid returns a copy of the chain with the valid lists among the files.
+func (c *Chain) cloneAndAddValid(files []SignedFile) *Chain {
 	copied := &Chain{firstList: c.firstList, lists: maps.Clone(c.lists), everAdmins: maps.Clone(c.everAdmins), history: c.history}
 	copied.VerifyAndAdd(files) // a list that is not valid shows as a gap
 	return copied

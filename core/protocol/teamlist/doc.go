@@ -17,7 +17,7 @@
 //  7. No limit refuses a list that only removes or narrows.
 //
 // The chain cannot show that it has no later list. A party that has not heard of a removal believes the removed
-// administrator, and can end up on her branch of a fork. Merge joins the branches, if someone is an administrator of both.
+// administrator, and can end up on her branch of a fork. MergeFork joins the branches, if someone is an administrator of both.
 //
 // The package must not know where lists are stored, or how they travel. agentd links it, so it must stay small.
 package teamlist

@@ -57,7 +57,7 @@ func (h History) format() (text []byte) {
 	return text
 }
 
-func (h *History) parseSignedLine(line string) error {
+func (h *History) parseListsBySignerLine(line string) error {
 	signer, lists, _ := strings.Cut(line, " ")
 	if h.Lists == nil {
 		h.Lists = map[Digest]PastList{}

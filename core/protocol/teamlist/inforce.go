@@ -15,9 +15,9 @@ type Membership struct {
 	CurrentList       *SignedList
 	Keys              []Key // those of the list, and then the added ones
 	AcceptedAdditions []AcceptedAddition
-	// KeysFromLimitedSigners has the fingerprints of the keys whose addition a limited key has signed. Older agents have counted them.
-	KeysFromLimitedSigners []string
-	chain                  *Chain // it ends with CurrentList; its history has all lists, also those whose text it lacks
+	// RejectedLimitedAdditions has the fingerprints of the keys whose addition a limited key has signed. Older agents have counted them.
+	RejectedLimitedAdditions []string
+	chain                    *Chain // it ends with CurrentList; its history has all lists, also those whose text it lacks
 }
 
 // MembershipAt returns what is in force under one list of the chain, and an error or nil for each of the additions.
@@ -29,8 +29,8 @@ func (c *Chain) MembershipAt(head *SignedList, files []SignedFile) (*Membership,
 		own.insertUnchecked(s)
 	}
 	a := additionFilter{firstList: c.firstList, history: own.history, validKeys: head.Keys()}
-	failures := a.applyFiles(files)
-	return &Membership{CurrentList: head, Keys: a.validKeys, AcceptedAdditions: a.accepted, KeysFromLimitedSigners: a.keysFromLimitedSigners, chain: own}, failures
+	failures := a.acceptSignedAdditions(files)
+	return &Membership{CurrentList: head, Keys: a.validKeys, AcceptedAdditions: a.accepted, RejectedLimitedAdditions: a.rejectedLimitedAdditions, chain: own}, failures
 }
 
 // The reasons for which a party refuses an Update.
@@ -77,7 +77,7 @@ func (c *Chain) sshKeyMembershipAt(head *SignedList, files []SignedFile) *Member
 }
 
 // WithUpdate returns what the party holds after an update from anybody (invariant 2). An update that ends with an earlier list
-// is no error: only its additions count. HasList(u.HeadDigest) and CurrentList tell the two apart. Additions that do not count are dropped.
+// is no error: only its additions count. IsCurrentOrAncestor(u.HeadDigest) and CurrentList tell the two apart. Additions that do not count are dropped.
 // "staged" has the lists that steps have brought, and can be nil.
 func (h *Membership) WithUpdate(u Update, staged *StagedLists) (*Membership, error) {
 	if u.FirstListDigest != h.CurrentList.FirstListDigest() {
@@ -85,7 +85,7 @@ func (h *Membership) WithUpdate(u Update, staged *StagedLists) (*Membership, err
 	}
 
 	additions := slices.Concat(h.addedSSHKeyFiles(), u.Additions)
-	if h.HasList(u.HeadDigest) {
+	if h.IsCurrentOrAncestor(u.HeadDigest) {
 		return h.chain.sshKeyMembershipAt(h.CurrentList, additions), nil
 	}
 
@@ -108,7 +108,7 @@ func (h *Membership) WithUpdate(u Update, staged *StagedLists) (*Membership, err
 
 // extendedTo returns the chain with further lists, if the list "to" then is "from" or follows it.
 func (c *Chain) extendedTo(from *SignedList, to Digest, files []SignedFile) (*Chain, error) {
-	c = c.cloneWithLists(files)
+	c = c.cloneAndAddValid(files)
 	switch {
 	case c.List(to) == nil:
 		return nil, ErrGap
@@ -124,8 +124,8 @@ func (h *Membership) AtList(head *SignedList, additions []SignedFile) *Membershi
 	return withoutHistory.sshKeyMembershipAt(head, additions)
 }
 
-// HasList reports whether a list is the one in force, or one before it.
-func (h *Membership) HasList(d Digest) bool {
+// IsCurrentOrAncestor reports whether a list is the one in force, or one before it.
+func (h *Membership) IsCurrentOrAncestor(d Digest) bool {
 	_, known := h.chain.history.Lists[d]
 	return known
 }
@@ -140,7 +140,7 @@ func (h *Membership) Lists() []*SignedList { return h.chain.All() }
 func (h *Membership) ListSignersSince(before *Membership) []string {
 	signers := map[string]bool{}
 	for d, past := range h.chain.history.Lists {
-		if !before.HasList(d) {
+		if !before.IsCurrentOrAncestor(d) {
 			signers[past.SignerFingerprint] = true
 		}
 	}
@@ -158,7 +158,7 @@ func (h *Membership) addedSSHKeyFiles() (files []SignedFile) {
 
 // UpdateSince returns what a party lacks that holds the list "known". For "" and for an unknown list, that is everything.
 func (h *Membership) UpdateSince(known Digest) Update {
-	if !h.HasList(known) && len(h.chain.lists) < len(h.chain.history.Lists) {
+	if !h.IsCurrentOrAncestor(known) && len(h.chain.lists) < len(h.chain.history.Lists) {
 		return h.SnapshotUpdate(MaxUpdate)
 	}
 	lists := h.chain.filesWithParents(h.chain.ListsSince(known, h.CurrentList.Digest), known)
@@ -184,15 +184,15 @@ func (h *Membership) SnapshotUpdate(budget int) Update {
 // recentListBytes is how many bytes of earlier lists a party keeps of a long chain. fleet team merge can fetch these.
 const recentListBytes = 256 << 10
 
-// FitsInSignerFile reports whether all lists fit into a text that every program reads.
-func (h *Membership) FitsInSignerFile() bool {
+// ChainFitsSignerFile reports whether all lists fit into a text that every program reads.
+func (h *Membership) ChainFitsSignerFile() bool {
 	const flagLines = 64 // bytes
 	return h.UpdateSince("").FormattedSizeBound()+len(h.teamListWithoutChain().Format())+flagLines <= signerfile.MaxSize
 }
 
 // InitialUpdate returns the update for a party that may hold no list: all lists if they fit into one text, or else the pin.
 func (h *Membership) InitialUpdate() Update {
-	if h.FitsInSignerFile() {
+	if h.ChainFitsSignerFile() {
 		return h.UpdateSince("")
 	}
 	return h.SnapshotUpdate(recentListBytes)
@@ -215,7 +215,7 @@ func (h *Membership) TeamListWithUpdate(u Update) signerfile.TeamList {
 }
 
 func (h *Membership) teamListWithoutChain() signerfile.TeamList {
-	list := signerfile.TeamList{TeamID: h.CurrentList.TeamID, Version: h.CurrentList.VersionNumber, ReaddedFingerprints: h.CurrentList.ReturnedKeys, Signers: h.Signers()}
+	list := signerfile.TeamList{TeamID: h.CurrentList.TeamID, Version: h.CurrentList.VersionNumber, ReaddedFingerprints: h.CurrentList.ReturnedFingerprints, Signers: h.Signers()}
 	for _, f := range h.CurrentList.FormerKeys {
 		list.RemovedFingerprints = append(list.RemovedFingerprints, f.Fingerprint)
 	}

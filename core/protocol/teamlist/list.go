@@ -37,7 +37,7 @@ type List struct {
 	// DirectoryCarrier is empty until the team is upgraded. Machines and older depots skip it, and still follow the chain.
 	DirectoryCarrier Carrier `json:"carrier,omitempty"`
 	// DirectoryAgeKey is the public age key that seals the directory in the depot. Limited keys get its private
-	// key too. It is set with CarrierDepot, and changes together with Key.
+	// key too. It is set with CarrierDepot, and changes together with TeamAgeKey.
 	DirectoryAgeKey string `json:"directory_key,omitempty"`
 	Roster
 }
@@ -51,15 +51,15 @@ const (
 	CarrierDepot Carrier = "depot"
 )
 
-// IsTeamUpgraded reports whether older command lines refuse the team, so that it can use what they would misread.
-func (l *List) IsTeamUpgraded() bool { return l.DirectoryCarrier != "" }
+// RequiresNewerCLI reports whether older command lines refuse the team, so that it can use what they would misread.
+func (l *List) RequiresNewerCLI() bool { return l.DirectoryCarrier != "" }
 
 // Roster is the part of a list that an administrator edits.
 type Roster struct {
 	Members    []Member    `toml:"member" json:"members"`
 	FormerKeys []FormerKey `toml:"former,omitempty" json:"former,omitempty"`
-	// ReturnedKeys has the fingerprints of the keys that were removed, and were then added again.
-	ReturnedKeys []string `toml:"returned,omitempty" json:"returned,omitempty"`
+	// ReturnedFingerprints has the fingerprints of the keys that were removed, and were then added again.
+	ReturnedFingerprints []string `toml:"returned,omitempty" json:"returned,omitempty"`
 	// KeptOutsideKeys has the fingerprints of keys outside the team that an administrator has decided to leave where they are.
 	// That gives them no right.
 	KeptOutsideKeys []string `toml:"-" json:"kept,omitempty"`
@@ -83,7 +83,7 @@ type FormerKey struct {
 func (r Roster) Clone() Roster {
 	r.Members = slices.Clone(r.Members)
 	r.FormerKeys = slices.Clone(r.FormerKeys)
-	r.ReturnedKeys = slices.Clone(r.ReturnedKeys)
+	r.ReturnedFingerprints = slices.Clone(r.ReturnedFingerprints)
 	r.KeptOutsideKeys = slices.Clone(r.KeptOutsideKeys)
 	for i := range r.Members {
 		r.Members[i].Keys = slices.Clone(r.Members[i].Keys)
@@ -194,7 +194,7 @@ func (r *Roster) checkUsingCache(keys keyParseCache) error {
 		}
 	}
 
-	if slices.ContainsFunc(slices.Concat(r.ReturnedKeys, r.KeptOutsideKeys), func(f string) bool { return !wire.IsFingerprint(f) }) {
+	if slices.ContainsFunc(slices.Concat(r.ReturnedFingerprints, r.KeptOutsideKeys), func(f string) bool { return !wire.IsFingerprint(f) }) {
 		return errors.New("the member list contains a malformed fingerprint for a returned or kept key")
 	}
 	if !hasAdmin {

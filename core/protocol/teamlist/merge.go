@@ -182,11 +182,11 @@ func buildMergedRoster(merged map[string]keyStatus, base *SignedList, sides []*S
 		for _, key := range s.Keys() {
 			place(FormerKey{MemberName: key.Comment, Fingerprint: key.Fingerprint, RemovedAt: now})
 		}
-		r.ReturnedKeys = append(r.ReturnedKeys, s.ReturnedKeys...)
+		r.ReturnedFingerprints = append(r.ReturnedFingerprints, s.ReturnedFingerprints...)
 	}
 
-	slices.Sort(r.ReturnedKeys)
-	r.ReturnedKeys = slices.DeleteFunc(slices.Compact(r.ReturnedKeys), r.IsFormerKey)
+	slices.Sort(r.ReturnedFingerprints)
+	r.ReturnedFingerprints = slices.DeleteFunc(slices.Compact(r.ReturnedFingerprints), r.IsFormerKey)
 	r.KeptOutsideKeys = slices.DeleteFunc(slices.Clone(sides[0].KeptOutsideKeys), func(kept string) bool {
 		return slices.ContainsFunc(sides, func(s *SignedList) bool { return !slices.Contains(s.KeptOutsideKeys, kept) })
 	})

@@ -44,7 +44,7 @@ func TestMergeGivesNoContestedRight(t *testing.T) { // R46
 		"removal by removed key":     {remove(ada), remove(mo), "dana* mo"},
 	} {
 		accepted, side := next(base, dana, c.byDana), next(base, ada, c.byAda).CurrentList
-		chain := accepted.chain.cloneWithLists([]SignedFile{side.File})
+		chain := accepted.chain.cloneAndAddValid([]SignedFile{side.File})
 		for _, sides := range [][]*SignedList{{accepted.CurrentList, side}, {side, accepted.CurrentList}} {
 			if got := describe(chain.MergeFork(accepted.CurrentList, sides, time.Time{})); got != c.want {
 				t.Errorf("%s: got %q, want %q", name, got, c.want)

@@ -60,7 +60,7 @@ func TestFirstListMustBeValidAndSignedByItsAdministrator(t *testing.T) { // R46
 func TestNextListMustContinueChain(t *testing.T) { // R46
 	h := next(newTeam(), dana, func(r *Roster) { r.Member("ada").Admin = false })
 	list := next(h, dana, func(r *Roster) { r.Member("mo").Admin = true }).CurrentList.List
-	add := func(f SignedFile) error { return h.chain.cloneWithLists(nil).VerifyAndAdd([]SignedFile{f})[0] }
+	add := func(f SignedFile) error { return h.chain.cloneAndAddValid(nil).VerifyAndAdd([]SignedFile{f})[0] }
 	if err := add(signEdited(list, dana, unedited)); err != nil {
 		t.Fatal(err)
 	}
@@ -117,7 +117,7 @@ func TestOnlyForkByRemovedKeyIsVoid(t *testing.T) { // R46
 	accepted := next(base, dana, remove(ada))
 	for by, want := range map[person]bool{ada: true, dana: false} {
 		side := next(base, by, remove(mo)).CurrentList
-		if got := accepted.chain.cloneWithLists([]SignedFile{side.File}).IsForkByRemovedKeys(accepted.CurrentList, side); got != want {
+		if got := accepted.chain.cloneAndAddValid([]SignedFile{side.File}).IsForkByRemovedKeys(accepted.CurrentList, side); got != want {
 			t.Errorf("fork by %s: got void %t, want %t", by, got, want)
 		}
 	}

@@ -35,7 +35,7 @@ func (h *Membership) StepUpdates(known Digest, budget int) (steps []Update) {
 
 // UpdatesToSend returns the updates that a full signer sends, one after the other, to a party that holds the list "known".
 func (h *Membership) UpdatesToSend(known Digest) []Update {
-	if !h.HasList(known) {
+	if !h.IsCurrentOrAncestor(known) {
 		return []Update{h.InitialUpdate()}
 	}
 	if u := h.UpdateSince(known); u.FormattedSizeBound() <= directStepBytes {
@@ -48,7 +48,7 @@ func (h *Membership) UpdatesToSend(known Digest) []Update {
 type StagedLists struct {
 	goalHead     Digest      // the HeadDigest of the last step
 	furthestList *SignedList // the StepEndDigest of the furthest step
-	// chain has the history of "reached". It can also have the other side of a fork, which a later step joins.
+	// chain has the history of furthestList. It can also have the other side of a fork, which a later step joins.
 	chain *Chain
 }
 

@@ -155,7 +155,7 @@ func FuzzApply(f *testing.F) {
 		if staged, _ := inForce.StageStep(u, nil); staged != nil && !LoadStaged(staged.Format()).continuesFrom(inForce) {
 			t.Error("the staged lists do not continue the party's")
 		}
-		if got, err := inForce.WithUpdate(u, nil); err == nil && !got.HasList(inForce.CurrentList.Digest) {
+		if got, err := inForce.WithUpdate(u, nil); err == nil && !got.IsCurrentOrAncestor(inForce.CurrentList.Digest) {
 			t.Error("the party has left its list")
 		}
 	})

@@ -66,7 +66,7 @@ func changedKeys(before, after map[string]keyStatus) []string {
 
 // copyKeyStatus makes r say about a key what "from" says.
 func (r *Roster) copyKeyStatus(from *Roster, fingerprint string) {
-	wasRemoved := r.IsFormerKey(fingerprint) || slices.Contains(r.ReturnedKeys, fingerprint)
+	wasRemoved := r.IsFormerKey(fingerprint) || slices.Contains(r.ReturnedFingerprints, fingerprint)
 	r.eraseKey(fingerprint)
 	for _, f := range from.FormerKeys {
 		if f.Fingerprint == fingerprint {
@@ -86,7 +86,7 @@ func (r *Roster) copyKeyStatus(from *Roster, fingerprint string) {
 	m.Admin = from.Member(m.Name).Admin
 	m.Keys = append(m.Keys, key.SignerFileLine())
 	if wasRemoved {
-		r.ReturnedKeys = append(r.ReturnedKeys, fingerprint)
+		r.ReturnedFingerprints = append(r.ReturnedFingerprints, fingerprint)
 	}
 }
 
@@ -100,7 +100,7 @@ func (r *Roster) eraseKey(fingerprint string) {
 	}
 	r.Members = slices.DeleteFunc(r.Members, func(m Member) bool { return len(m.Keys) == 0 })
 	r.FormerKeys = slices.DeleteFunc(r.FormerKeys, func(f FormerKey) bool { return f.Fingerprint == fingerprint })
-	r.ReturnedKeys = slices.DeleteFunc(r.ReturnedKeys, func(key string) bool { return key == fingerprint })
+	r.ReturnedFingerprints = slices.DeleteFunc(r.ReturnedFingerprints, func(key string) bool { return key == fingerprint })
 }
 
 // MarkKeyRemoved makes a key a former one.
@@ -119,8 +119,8 @@ func (r *Roster) RecordKeyChangesSince(other *Roster, now time.Time) {
 		}
 	}
 	for _, f := range other.FormerKeys {
-		if ours[f.Fingerprint].isActive() && !slices.Contains(r.ReturnedKeys, f.Fingerprint) {
-			r.ReturnedKeys = append(r.ReturnedKeys, f.Fingerprint)
+		if ours[f.Fingerprint].isActive() && !slices.Contains(r.ReturnedFingerprints, f.Fingerprint) {
+			r.ReturnedFingerprints = append(r.ReturnedFingerprints, f.Fingerprint)
 		}
 	}
 }

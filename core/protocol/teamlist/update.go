@@ -118,7 +118,7 @@ func (u *Update) parseLine(word string, value []byte) (err error) {
 	case "step":
 		u.StepEndDigest = Digest(value)
 	case "signed":
-		err = u.History.parseSignedLine(string(value))
+		err = u.History.parseListsBySignerLine(string(value))
 	case "removed":
 		err = u.History.parseRemovedLine(string(value))
 	case "list":

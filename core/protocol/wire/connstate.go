@@ -6,6 +6,6 @@ import "time"
 type SSHConnState struct {
 	// SharedWithOthers is true while another command has a stream on the connection, unless one is a bulk transfer that does not yield.
 	SharedWithOthers bool `json:"shared,omitempty"`
-	// LastAbandonedAt is when the mux last closed an earlier connection only because it was silent.
-	LastAbandonedAt time.Time `json:"abandoned_at,omitzero"`
+	// SilentConnAbandonedAt is when the mux last closed an earlier connection only because it was silent.
+	SilentConnAbandonedAt time.Time `json:"abandoned_at,omitzero"`
 }

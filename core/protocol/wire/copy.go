@@ -47,7 +47,7 @@ const (
 	HeaderTreeSkip     = "Fleet-Tree-Skip"     // it accepts TreeRequest.SkipExisting
 	HeaderTreeCompress = "Fleet-Tree-Compress" // it accepts TreeRequest.Compress
 	HeaderTreePace     = "Fleet-Tree-Pace"     // it accepts TreeRequest.AllowPacing
-	HeaderTreeRevise   = "Fleet-Tree-Revise"   // it accepts TreeRequest.AllowRevise
+	HeaderTreeRevise   = "Fleet-Tree-Revise"   // it accepts TreeRequest.AllowRevisedFileInfo
 	HeaderTreeSamples  = "Fleet-Tree-Samples"  // it accepts TreeRequest.SkipAnyModTime, and queries with samples
 	HeaderTreeExists   = "Fleet-Tree-Exists"   // the destination exists, so there may be files to skip
 )
@@ -87,12 +87,12 @@ type TreeRequest struct {
 	SkipAnyModTime bool `json:"skip_any_time,omitempty"`
 	// LookaheadDirs is how many directories the client can keep open, so that the sender can ask about their files early.
 	LookaheadDirs int `json:"lookahead,omitempty"`
-	// AllowPacing lets the copy yield to other commands on its connection, if the agent confirms it with HeaderTreePace. Yield says that
+	// AllowPacing lets the copy yield to other commands on its connection, if the agent confirms it with HeaderTreePace. YieldFromStart says that
 	// it does so from the start.
 	AllowPacing    bool `json:"pace,omitempty"`
 	YieldFromStart bool `json:"yield,omitempty"`
-	// AllowRevise lets the sender announce a file again if it changes before its turn, if the agent confirms it with HeaderTreeRevise.
-	AllowRevise bool `json:"revise,omitempty"`
+	// AllowRevisedFileInfo lets the sender announce a file again if it changes before its turn, if the agent confirms it with HeaderTreeRevise.
+	AllowRevisedFileInfo bool `json:"revise,omitempty"`
 	// SumAlgorithm selects the checksum algorithm: TreeSumXXH64, or empty for SHA-256.
 	SumAlgorithm string `json:"sum,omitempty"`
 	// SourceGroup is required by TreeGrouped.

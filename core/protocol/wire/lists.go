@@ -140,8 +140,8 @@ type Overview struct {
 	UndoneRotations []string `json:"undone_rotations,omitempty"`
 	// StoreRollback is set while the store is known to be an earlier state of itself.
 	StoreRollback *Rollback `json:"rollback,omitempty"`
-	// Sessions lists up to MaxMachineSessions present machines with waiting or unread sessions. They are not a fault.
-	Sessions []MachineSessions `json:"sessions,omitempty"`
+	// SessionsNeedingUser lists up to MaxMachineSessions present machines with waiting or unread sessions. They are not a fault.
+	SessionsNeedingUser []MachineSessions `json:"sessions,omitempty"`
 }
 
 // ExpiringKey says when a key of a limited person ends.

@@ -4,7 +4,7 @@ package wire
 const SchemaMux = "fleet.mux/v1"
 
 // MuxStatus describes the mux: the process that keeps a person's SSH connections open for
-// all commands. The fields from PID to Since are left out if the mux is not running.
+// all commands. The fields from PID to RunningSince are left out if the mux is not running.
 type MuxStatus struct {
 	Schema       string          `json:"schema"`
 	Running      bool            `json:"running"`

@@ -334,8 +334,8 @@ type OrderClaim struct {
 	VendorHoldReason string `json:"vendor_holds,omitempty"`
 	// StopReceipts acknowledges the stops of the previous OrderOffer.
 	StopReceipts []StopReceipt `json:"stopped,omitempty"`
-	// SupportsRecalls is true if the agent answers OrderOffer.Recalls.
-	SupportsRecalls bool `json:"recalls,omitempty"`
+	// SupportsOutcomeRecalls is true if the agent answers OrderOffer.Recalls.
+	SupportsOutcomeRecalls bool `json:"recalls,omitempty"`
 	// TimeOfDayShiftS is how far the machine's time of day is ahead of the plane's time of day in UTC, in seconds. It includes the
 	// time zone and the error of the clock. With FeatureWeekdays, it also includes whole days, up to a week.
 	TimeOfDayShiftS int32 `json:"day_shift_s,omitempty"`
@@ -357,9 +357,9 @@ type OrderOffer struct {
 	// Stops are requests to end orders of this machine. An offer with stops has no order. The plane repeats each stop
 	// until OrderClaim.StopReceipts acknowledges it or the order ends.
 	Stops []SealedStop `json:"stops,omitempty"`
-	// Recalls asks what became of up to MaxRecalls orders. The machine answers each with an OrderReport. If it has no
+	// OutcomeRecalls asks what became of up to MaxRecalls orders. The machine answers each with an OrderReport. If it has no
 	// record of the order, the report is a refusal with OrderNotRun, or with OrderJournalLost if a record may be lost.
-	Recalls []OrderRecall `json:"recalls,omitempty"`
+	OutcomeRecalls []OrderRecall `json:"recalls,omitempty"`
 }
 
 // MaxRecalls limits OrderOffer.Recalls.
@@ -385,7 +385,7 @@ type OrderReport struct {
 	ClaimNumber int64  `json:"claim,omitempty"`
 	Code        string `json:"code,omitempty"` // why the order was refused, postponed or cut off; or OrderSurvivors
 	ExitCode    *int   `json:"exit,omitempty"` // the command's exit code; set only if State is OrderDone
-	// Phase, Warning and DownloadProgress are as in OrderRecord. Older planes ignore them. For a failure, Warning carries OrderRecord.VerifyFailureCause.
+	// Phase, the warning and DownloadProgress are as in OrderRecord. Older planes ignore them. For a failure, WarningOrCause carries OrderRecord.VerifyFailureCause.
 	// With a result, DownloadProgress carries OrderRecord.DownloadedTotal.
 	Phase            string         `json:"phase,omitempty"`
 	WarningOrCause   string         `json:"warning,omitempty"`

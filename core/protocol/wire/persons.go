@@ -53,8 +53,8 @@ type PersonKey struct {
 	AddedAt     Time   `json:"added_at"`
 	LastUsed    *Time  `json:"last_used"`
 	CanVouchAt  *Time  `json:"vouches_at,omitempty"` // when a newly added key becomes able to sign changes (ChangeSignature)
-	// AddedWithKeys has the fingerprints of the keys that have added this one, also indirectly.
-	AddedWithKeys []string `json:"added_with,omitempty"`
+	// AddedByKeys has the fingerprints of the keys that have added this one, also indirectly.
+	AddedByKeys []string `json:"added_with,omitempty"`
 }
 
 // PersonRequest is the body of POST /v1/persons: an owner invites a person.
@@ -149,7 +149,7 @@ type PersonChanged struct {
 	// StillSignerOn lists up to 1,000 machines that still accept orders signed with the person's keys, including
 	// keys that this change removed. Only `fleet signers rm` removes a key from a machine.
 	StillSignerOn     []SignerOn `json:"signer_on,omitempty"`
-	MoreSignerOnCount int        `json:"more_signer_on,omitempty"` // how many machines did not fit into SignerOn
+	MoreSignerOnCount int        `json:"more_signer_on,omitempty"` // how many machines did not fit into StillSignerOn
 }
 
 // SignerOn records that a machine accepts orders signed with one of the person's keys.

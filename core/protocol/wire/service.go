@@ -18,7 +18,7 @@ type ServiceRecord struct {
 
 	// StartCommand, StopCommand and RestartCommand are commands that the account runs without a shell, such as
 	// ["systemctl","--user","start","fleet-agent.service"]. A command is empty if the account may not perform
-	// that action. Start begins with "sudo", "-n" if it needs root.
+	// that action. StartCommand begins with "sudo", "-n" if it needs root.
 	StartCommand   []string `json:"start"`
 	StopCommand    []string `json:"stop,omitempty"`
 	RestartCommand []string `json:"restart,omitempty"`

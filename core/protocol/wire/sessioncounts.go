@@ -21,14 +21,14 @@ type SessionCounts struct {
 	FinishedUnread int `json:"unread"`  // finished, and nobody has read the output
 }
 
-// MachineSessions is an entry of Overview.Sessions.
+// MachineSessions is an entry of Overview.SessionsNeedingUser.
 type MachineSessions struct {
 	Name   string        `json:"name"`
 	ID     string        `json:"id"`
 	Counts SessionCounts `json:"counts"`
 }
 
-// MaxMachineSessions limits Overview.Sessions.
+// MaxMachineSessions limits Overview.SessionsNeedingUser.
 const MaxMachineSessions = 10
 
 // SessionCountsFromFacts reads the counts in a machine's facts. A missing or invalid count is 0.

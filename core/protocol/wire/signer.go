@@ -23,13 +23,13 @@ type Signer struct {
 	Limits *SignerLimits `json:"limits,omitempty"`
 }
 
-// SignerLimits says what a limited key may run, and for how long. At least one field is set. With only Until, the key
+// SignerLimits says what a limited key may run, and for how long. At least one field is set. With only ValidUntil, the key
 // may sign any order until its time runs out.
 type SignerLimits struct {
 	AllowedCommands [][]string      `json:"commands,omitempty"` // each is compared with the whole of Order.Argv
 	AllowedScripts  []AllowedScript `json:"scripts,omitempty"`
 	ValidUntil      Time            `json:"until,omitzero"` // from this time on, the machine starts no order of the key
-	// AllowFiles lets the key bring files to its scripts. Releases has the names of the releases that it may publish.
+	// AllowFiles lets the key bring files to its scripts. PublishableReleases has the names of the releases that it may publish.
 	AllowFiles          bool     `json:"files,omitempty"`
 	PublishableReleases []string `json:"releases,omitempty"`
 
@@ -159,9 +159,9 @@ type TeamReport struct {
 	TeamIdentity     string `json:"identity"` // the digest of the team's first list
 	MemberListDigest string `json:"list"`     // the digest of the list in force
 	ListNumber       int64  `json:"number"`
-	// FormerKeyLogins has the fingerprints of the former keys that are in the account's authorized_keys.
-	FormerKeyLogins []string `json:"logins,omitempty"`
-	Signature       []byte   `json:"signature,omitempty"` // of MachineSigners.TextToSign, by the machine's key
+	// FormerKeysWithLogins has the fingerprints of the former keys that are in the account's authorized_keys.
+	FormerKeysWithLogins []string `json:"logins,omitempty"`
+	Signature            []byte   `json:"signature,omitempty"` // of MachineSigners.TextToSign, by the machine's key
 }
 
 // WithinSizeLimits reports whether a report is small enough to be stored.
@@ -169,7 +169,7 @@ func (r *TeamReport) WithinSizeLimits() bool {
 	const maxDigest, maxSignature = 80, 256
 	isMalformed := func(s string) bool { return !IsFingerprint(s) }
 	return len(r.TeamIdentity) <= maxDigest && len(r.MemberListDigest) <= maxDigest && len(r.Signature) <= maxSignature &&
-		len(r.FormerKeyLogins) <= MaxReportedSigners && !slices.ContainsFunc(r.FormerKeyLogins, isMalformed)
+		len(r.FormerKeysWithLogins) <= MaxReportedSigners && !slices.ContainsFunc(r.FormerKeysWithLogins, isMalformed)
 }
 
 // AddExpiry records until when a key counts, unless the report is full. It skips the zero time, and a year that JSON
@@ -214,7 +214,7 @@ func (s MachineSigners) TextToSign() []byte {
 	for _, key := range s.Signers {
 		text = fmt.Appendf(text, "signer %q %q\n", key.Fingerprint, key.Kind)
 	}
-	for _, fingerprint := range s.TeamReport.FormerKeyLogins {
+	for _, fingerprint := range s.TeamReport.FormerKeysWithLogins {
 		text = fmt.Appendf(text, "login %q\n", fingerprint)
 	}
 	return text

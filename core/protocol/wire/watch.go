@@ -23,7 +23,7 @@ const (
 	WatchWritten    = "written"    // a file that was open for writing was closed
 	WatchAttributes = "attributes" // the mode, owner, times or number of links changed
 	WatchRemoved    = "removed"    // the file or directory was removed or moved elsewhere, with everything below it
-	WatchRenamed    = "renamed"    // a file or directory tree was moved to Path, replacing anything there; From is its old path
+	WatchRenamed    = "renamed"    // a file or directory tree was moved to Path, replacing anything there; FromPath is its old path
 	// WatchOverflow means that events were lost; see WatchEvent.Reason. The client must read everything again
 	// after the next WatchReady. A client that set the "initial" parameter must rebuild its file list from
 	// the WatchExists events that follow.

@@ -63,7 +63,7 @@ func (p *Plan) attachMemberLists(ctx context.Context, pending []*PendingOrder) e
 	updatesAgent := p.request.About != nil && p.request.About.Kind == wire.KindUpdate
 	for _, po := range pending {
 		var known teamlist.Digest
-		if report := reports[po.ID].TeamReport; report != nil && inForce.HasList(teamlist.Digest(report.MemberListDigest)) {
+		if report := reports[po.ID].TeamReport; report != nil && inForce.IsCurrentOrAncestor(teamlist.Digest(report.MemberListDigest)) {
 			known = teamlist.Digest(report.MemberListDigest)
 		}
 		if updates[known] == nil {

@@ -169,7 +169,7 @@ func (s MachineKeys) SaveReportedKeys(machine string, id wire.Identity) (Audienc
 		return known, err
 	}
 
-	value := orderformat.AudienceKeyString(id)
+	value := orderformat.AudienceKeyFromIdentity(id)
 	if value != "" || known.AgentVersion != id.AgentVersion {
 		known.Value, known.AgentVersion = value, id.AgentVersion
 	}

@@ -85,7 +85,7 @@ func (s MemberLists) lacksList(inForce *teamlist.Membership, digest string) bool
 	chain := s.plane.Team().Chain
 	list := teamlist.Digest(digest)
 	isSide := slices.ContainsFunc(chain.OtherForkSides, func(s teamdir.ForkBranch) bool { return s.HeadListPin == list })
-	return list.Valid() && list != chain.CurrentListPin && !inForce.HasList(list) && !isSide
+	return list.Valid() && list != chain.CurrentListPin && !inForce.IsCurrentOrAncestor(list) && !isSide
 }
 
 // CheckNoNewerListInTeam is CheckNoNewerList for all machines of the team.

@@ -19,7 +19,7 @@ func TestPlaneCannotAlterConfirmation(t *testing.T) { // R49
 
 	report := func(key *machinekey.Key) wire.MachineSigners {
 		s := wire.MachineSigners{Incomplete: true, Signers: []wire.ReportedSigner{{Fingerprint: "a", Kind: wire.SignerFull}, {Fingerprint: "b"}},
-			TeamReport: &wire.TeamReport{MemberListDigest: "old", FormerKeyLogins: []string{"c"}}}
+			TeamReport: &wire.TeamReport{MemberListDigest: "old", FormerKeysWithLogins: []string{"c"}}}
 		signature, err := key.Sign(machinekey.Signers, machine, s.TextToSign())
 		if err != nil {
 			t.Fatal(err)
@@ -41,7 +41,7 @@ func TestPlaneCannotAlterConfirmation(t *testing.T) { // R49
 		"another list":    func(s *wire.MachineSigners) { s.TeamReport.MemberListDigest = "new" },
 		"a hidden signer": func(s *wire.MachineSigners) { s.Signers = s.Signers[:1] },
 		"another kind":    func(s *wire.MachineSigners) { s.Signers[0].Kind = wire.SignerLimited },
-		"a hidden login":  func(s *wire.MachineSigners) { s.TeamReport.FormerKeyLogins = nil },
+		"a hidden login":  func(s *wire.MachineSigners) { s.TeamReport.FormerKeysWithLogins = nil },
 		"a complete list": func(s *wire.MachineSigners) { s.Incomplete = false },
 	} {
 		s := report(own)

@@ -69,7 +69,7 @@ func (s *sender) planPatchSources(r *history.Release, ready *preparedDelivery) p
 // suggestAllowPatches returns a note for a job that lacks --allow-patches, or nothing.
 func (s *sender) suggestAllowPatches(r *history.Release) []string {
 	own, err := s.shelf.SigningKey(r)
-	if err != nil || !own.HasAllowlist() || signerfile.HasPatchRight(own.Signer) {
+	if err != nil || !own.HasAllowlist() || signerfile.MayMakeReleasePatches(own.Signer) {
 		return nil
 	}
 	grant := printable.ShellCommand("fleet", "team", "add", own.Comment, "--keep-limits", "--allow-patches")

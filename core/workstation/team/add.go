@@ -37,8 +37,8 @@ func (a Addition) NextList(v *teamdir.View, keys []wire.Signer) (teamdir.List, e
 		if holder, _ := v.KeyHolder(key.Fingerprint); holder != nil && holder.Name != a.MemberName {
 			return list, fault.New(fault.Refused, wire.CodeConflict, "the key %s belongs to %s", key.Fingerprint, holder.Name)
 		}
-		if list.IsFormerKey(key.Fingerprint) && !slices.Contains(list.ReturnedKeys, key.Fingerprint) {
-			list.ReturnedKeys = append(list.ReturnedKeys, key.Fingerprint)
+		if list.IsFormerKey(key.Fingerprint) && !slices.Contains(list.ReturnedFingerprints, key.Fingerprint) {
+			list.ReturnedFingerprints = append(list.ReturnedFingerprints, key.Fingerprint)
 		}
 
 		list.FormerKeys = slices.DeleteFunc(list.FormerKeys, func(f teamlist.FormerKey) bool { return f.Fingerprint == key.Fingerprint })

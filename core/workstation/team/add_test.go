@@ -53,7 +53,7 @@ func TestAdditionOfKey(t *testing.T) { // R46
 		"another member's key": {"stu", wire.CodeConflict, 2, 1},
 	} {
 		list, err := Addition{MemberName: "mo"}.NextList(office(), []wire.Signer{signerOf(test.key)})
-		if fault.CodeOf(err) != test.code || len(list.Member("mo").Keys) != test.keys || len(list.ReturnedKeys) != test.returned {
+		if fault.CodeOf(err) != test.code || len(list.Member("mo").Keys) != test.keys || len(list.ReturnedFingerprints) != test.returned {
 			t.Errorf("%s: got %+v and %v", name, list, err)
 		}
 	}

@@ -57,7 +57,7 @@ func (c signerAudit) removalStatus(former teamlist.FormerKey) LingeringKey {
 				key.MaybeAcceptedBy = append(key.MaybeAcceptedBy, name)
 			}
 		case slices.Contains(c.listsInForce.CurrentList.KeptOutsideKeys, former.Fingerprint): // an administrator lets it stay in authorized_keys
-		case slices.Contains(report.TeamReport.FormerKeyLogins, former.Fingerprint):
+		case slices.Contains(report.TeamReport.FormerKeysWithLogins, former.Fingerprint):
 			key.MachinesWithLogins = append(key.MachinesWithLogins, name)
 		}
 	}
@@ -81,7 +81,7 @@ func (c signerAudit) pastRights(fingerprint string) (rights []wire.Signer) {
 // isReliableReport reports whether a machine's report can be relied on: it lists all signers, the machine signed it, and it
 // names a member list that this workstation knows.
 func (c signerAudit) isReliableReport(report wire.MachineSigners) bool {
-	return c.listsInForce != nil && !report.Incomplete && report.TeamReport != nil && c.listsInForce.HasList(teamlist.Digest(report.TeamReport.MemberListDigest))
+	return c.listsInForce != nil && !report.Incomplete && report.TeamReport != nil && c.listsInForce.IsCurrentOrAncestor(teamlist.Digest(report.TeamReport.MemberListDigest))
 }
 
 // neverHadAccess reports whether a removed key never had access to a machine, for example because --on excluded that
@@ -99,7 +99,7 @@ func neverHadAccess(rights []wire.Signer, address string, report wire.MachineSig
 	}
 	key := rights[0]
 	isKey := func(s wire.ReportedSigner) bool { return s.Fingerprint == key.Fingerprint }
-	return !slices.ContainsFunc(report.Signers, isKey) && !slices.Contains(report.TeamReport.FormerKeyLogins, key.Fingerprint)
+	return !slices.ContainsFunc(report.Signers, isKey) && !slices.Contains(report.TeamReport.FormerKeysWithLogins, key.Fingerprint)
 }
 
 // unexplainedKeys returns the machines' signers that the member list does not account for. A removed member may have added
@@ -142,7 +142,7 @@ func (c signerAudit) listAccountsFor(signer wire.ReportedSigner) bool {
 // machinesWithUnknownList returns the machines that report a member list that this workstation does not know.
 func (c signerAudit) machinesWithUnknownList() (machines []string) {
 	for id, name := range c.machineNamesByID {
-		if team := c.reportsByMachine[id].TeamReport; team != nil && c.listsInForce != nil && !c.listsInForce.HasList(teamlist.Digest(team.MemberListDigest)) {
+		if team := c.reportsByMachine[id].TeamReport; team != nil && c.listsInForce != nil && !c.listsInForce.IsCurrentOrAncestor(teamlist.Digest(team.MemberListDigest)) {
 			machines = append(machines, name)
 		}
 	}

@@ -38,7 +38,7 @@ func TestOnlyKeyThatNeverCountedNeedsNoConfirmation(t *testing.T) { // R49
 	} {
 		report := wire.MachineSigners{
 			Signers:    []wire.ReportedSigner{{Fingerprint: c.signer, Kind: wire.SignerLimited}},
-			TeamReport: &wire.TeamReport{FormerKeyLogins: c.logins},
+			TeamReport: &wire.TeamReport{FormerKeysWithLogins: c.logins},
 		}
 		if neverHadAccess(c.rights, c.address, report) != c.want {
 			t.Errorf("%s: want %t", name, c.want)
@@ -127,7 +127,7 @@ func TestMachineConfirmsRemoval(t *testing.T) { // R49
 		case "signer":
 			report.Signers = reportWith(test.key).Signers
 		case "login":
-			report.TeamReport.FormerKeyLogins = []string{fp(test.key)}
+			report.TeamReport.FormerKeysWithLogins = []string{fp(test.key)}
 		case "no lists":
 			c.listsInForce = nil
 		}

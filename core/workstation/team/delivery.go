@@ -26,7 +26,7 @@ type ListDelivery struct {
 
 // ExceedsOneMessage reports whether the chain of member lists is too long for one message.
 func (d ListDelivery) ExceedsOneMessage() bool {
-	return d.ListChain != nil && !d.ListChain.FitsInSignerFile()
+	return d.ListChain != nil && !d.ListChain.ChainFitsSignerFile()
 }
 
 func (d ListDelivery) encodeUpdate(u teamlist.Update) []byte {

@@ -236,7 +236,7 @@ func (m *mirror) mergeAndUpload(ctx context.Context, editor *Editor) (changed bo
 		return false, err
 	}
 
-	if editor.checkListUnambiguous() == nil && editor.Accepted.Chain.ListsToSend.HasList(m.DepotListDigest()) {
+	if editor.checkListUnambiguous() == nil && editor.Accepted.Chain.ListsToSend.IsCurrentOrAncestor(m.DepotListDigest()) {
 		if err := editor.addAndShareKeys(ctx, m.TeamKeysFromInvitation(editor.Accepted)); err != nil {
 			return false, err
 		}
@@ -298,7 +298,7 @@ func (m *mirror) sendMissingLists(ctx context.Context, editor *Editor) error {
 	}
 
 	atDepot := teamlist.Digest(state.ListDigest)
-	isUnknown := atDepot != "" && !own.HasList(atDepot)
+	isUnknown := atDepot != "" && !own.IsCurrentOrAncestor(atDepot)
 	if isUnknown || atDepot == own.CurrentList.Digest {
 		return teamdir.ErrUnacceptedDepotList
 	}

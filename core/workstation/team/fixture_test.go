@@ -44,9 +44,9 @@ func office() *teamdir.View {
 			{Name: "mo", Keys: []string{keyLineOf("mo", ""), keyLineOf("phone", onlyID)}},
 			{Name: "stu", Keys: []string{keyLineOf("stu", onlyID)}},
 		},
-		FormerKeys:      []teamlist.FormerKey{{MemberName: "ira", Fingerprint: fp("ira"), RemovedAt: time.Unix(100, 0)}},
-		ReturnedKeys:    []string{fp("stu")},
-		KeptOutsideKeys: []string{fp("kept")},
+		FormerKeys:           []teamlist.FormerKey{{MemberName: "ira", Fingerprint: fp("ira"), RemovedAt: time.Unix(100, 0)}},
+		ReturnedFingerprints: []string{fp("stu")},
+		KeptOutsideKeys:      []string{fp("kept")},
 	}
 
 	for _, m := range v.MemberList.Members {
@@ -78,7 +78,7 @@ func account(text string) wire.Person {
 		case word == "used":
 			person.Keys[len(person.Keys)-1].LastUsed = &wire.Time{}
 		case added:
-			person.Keys = append(person.Keys, wire.PersonKey{Fingerprint: fp(key), AddedWithKeys: []string{fp(origin)}})
+			person.Keys = append(person.Keys, wire.PersonKey{Fingerprint: fp(key), AddedByKeys: []string{fp(origin)}})
 		default:
 			person.Keys = append(person.Keys, wire.PersonKey{Fingerprint: fp(key)})
 		}

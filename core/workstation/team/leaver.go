@@ -76,7 +76,7 @@ func IsRevokedWith(v *teamdir.View, key wire.PersonKey, removed ...string) bool 
 	case member != nil, slices.Contains(v.MemberList.KeptOutsideKeys, key.Fingerprint): // the team has accepted this key separately
 		return false
 	}
-	return slices.ContainsFunc(key.AddedWithKeys, isRemoved) // an attacker may have added it with the removed key
+	return slices.ContainsFunc(key.AddedByKeys, isRemoved) // an attacker may have added it with the removed key
 }
 
 func isOnlyOwner(person wire.Person, all []wire.Person) bool {

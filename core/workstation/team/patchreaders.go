@@ -14,7 +14,7 @@ import (
 
 // mayReadReleaseFiles reports whether --allow-patches currently lets a key read the files of a release.
 func mayReadReleaseFiles(key teamlist.Key, release string, now time.Time) bool {
-	return signerfile.HasPatchRight(key.Signer) && key.MayPublish(release) && !key.Expired(now)
+	return signerfile.MayMakeReleasePatches(key.Signer) && key.MayPublish(release) && !key.Expired(now)
 }
 
 // PatchReaderAgeKeys returns the public age keys of the jobs that may read a release's files (R53). The team must have a chain.
@@ -51,5 +51,5 @@ func PatchReaderAgeKeys(dirs localstate.Dirs, v *teamdir.View, release string, n
 // allowsPatches reports whether a key has --allow-patches.
 func allowsPatches(key teamdir.Key) bool {
 	rights, _ := teamlist.ParseSignerLine(key.SignerLine) // teamdir has checked the line
-	return signerfile.HasPatchRight(rights)
+	return signerfile.MayMakeReleasePatches(rights)
 }

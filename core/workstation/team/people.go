@@ -47,7 +47,7 @@ func provablyOwnsKey(person wire.Person, member string, fingerprints []string) b
 			return false
 		case key.LastUsed != nil: // a login proves that the user has the private key
 			return true
-		case len(key.AddedWithKeys) == 0: // an owner or an invitation registered the key
+		case len(key.AddedByKeys) == 0: // an owner or an invitation registered the key
 			return true
 		}
 		return person.Name == member // the user added the key and never used it, so rely on the name
@@ -87,7 +87,7 @@ func planeUserOf(member teamdir.Person, persons []wire.Person) *wire.Person {
 func findForeignKey(person wire.Person, own []string) string {
 	isOwn := func(fingerprint string) bool { return slices.Contains(own, fingerprint) }
 	for _, key := range person.Keys {
-		if !isOwn(key.Fingerprint) && !slices.ContainsFunc(key.AddedWithKeys, isOwn) {
+		if !isOwn(key.Fingerprint) && !slices.ContainsFunc(key.AddedByKeys, isOwn) {
 			return key.Fingerprint
 		}
 	}
@@ -226,7 +226,7 @@ func (g *LoginGrant) planDropsAndUnlock(v *teamdir.View, person wire.Person) err
 	for _, key := range person.Keys {
 		_, listed := v.KeyHolder(key.Fingerprint)
 		isLimited := listed != nil && listed.Limited
-		hasReturned := slices.Contains(v.MemberList.ReturnedKeys, key.Fingerprint)
+		hasReturned := slices.Contains(v.MemberList.ReturnedFingerprints, key.Fingerprint)
 		switch {
 		case isLimited && hasFullRole: // the limited key would log in with the full role
 			g.KeysToDrop = append(g.KeysToDrop, key.Fingerprint)

@@ -38,7 +38,7 @@ func (r *Removal) NextList(v *teamdir.View, now time.Time) (list teamdir.List, k
 
 	list = v.MemberList.Clone()
 	member := list.Member(r.MemberName)
-	list.ReturnedKeys = slices.DeleteFunc(list.ReturnedKeys, func(fingerprint string) bool { return slices.Contains(keys, fingerprint) })
+	list.ReturnedFingerprints = slices.DeleteFunc(list.ReturnedFingerprints, func(fingerprint string) bool { return slices.Contains(keys, fingerprint) })
 	for _, fingerprint := range keys {
 		member.Keys = slices.DeleteFunc(member.Keys, matchesKeyLine(fingerprint))
 		list.FormerKeys = append(list.FormerKeys, teamlist.FormerKey{MemberName: r.MemberName, Fingerprint: fingerprint, RemovedAt: now.UTC().Truncate(time.Millisecond)})

@@ -65,9 +65,9 @@ func TestKeyAtPlaneGoesWithFormerKey(t *testing.T) { // R49
 		goes bool
 	}{
 		"the former key":         {wire.PersonKey{Fingerprint: "ira"}, true},
-		"a key that it added":    {wire.PersonKey{Fingerprint: "new", AddedWithKeys: []string{"ira"}}, true},
-		"a key of the team":      {wire.PersonKey{Fingerprint: "laptop", AddedWithKeys: []string{"ira"}}, false},
-		"a key that a list kept": {wire.PersonKey{Fingerprint: "kept", AddedWithKeys: []string{"ira"}}, false},
+		"a key that it added":    {wire.PersonKey{Fingerprint: "new", AddedByKeys: []string{"ira"}}, true},
+		"a key of the team":      {wire.PersonKey{Fingerprint: "laptop", AddedByKeys: []string{"ira"}}, false},
+		"a key that a list kept": {wire.PersonKey{Fingerprint: "kept", AddedByKeys: []string{"ira"}}, false},
 		"an unrelated key":       {wire.PersonKey{Fingerprint: "new"}, false},
 	} {
 		if got := IsRevokedWith(smallTeam(), test.key, "ira"); got != test.goes {

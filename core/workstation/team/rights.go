@@ -149,8 +149,8 @@ func workGain(before, after wire.Signer) RightsGain {
 }
 
 func patchGain(before, after wire.Signer) RightsGain {
-	couldRead := isFull(before) || signerfile.HasPatchRight(before)
-	if !couldRead && signerfile.HasPatchRight(after) {
+	couldRead := isFull(before) || signerfile.MayMakeReleasePatches(before)
+	if !couldRead && signerfile.MayMakeReleasePatches(after) {
 		return GainPatches
 	}
 	return ""

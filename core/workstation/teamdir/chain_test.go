@@ -270,7 +270,7 @@ func TestForkByRemovedAdministratorStopsNobody(t *testing.T) { // R46
 
 	dana.merge()
 	list := dana.accepted.View.MemberList
-	if _, stays := dana.gives(mo.person); !stays || !list.IsFormerKey(eve.fingerprint()) || !slices.Contains(list.ReturnedKeys, mo.fingerprint()) {
+	if _, stays := dana.gives(mo.person); !stays || !list.IsFormerKey(eve.fingerprint()) || !slices.Contains(list.ReturnedFingerprints, mo.fingerprint()) {
 		t.Errorf("the merge has made %+v", list)
 	}
 }

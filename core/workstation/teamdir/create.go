@@ -230,7 +230,7 @@ func (r *dirReader) findUpgradeList(lists []teamlist.SignedFile) (first *teamlis
 		}
 
 		forgotten := func(f teamlist.FormerKey) bool {
-			return !s.IsFormerKey(f.Fingerprint) && !slices.Contains(s.ReturnedKeys, f.Fingerprint)
+			return !s.IsFormerKey(f.Fingerprint) && !slices.Contains(s.ReturnedFingerprints, f.Fingerprint)
 		}
 		if s.UpgradesLegacyDigest != was.ListDigest && (s.VersionNumber <= was.MemberList.SequenceNumber+1 || slices.ContainsFunc(was.MemberList.FormerKeys, forgotten)) {
 			continue

@@ -82,7 +82,7 @@ func (a *AcceptedState) PlanDistrustSince(roster teamlist.Roster, arrivals *Acce
 		d.NextRoster = a.Chain.listChain.UndoSuspectChanges(head.Roster, a.Chain.listsInForce.Lists(), func(s *teamlist.SignedList) bool { return isStolen(s.SignerFingerprint) && isLate(s) })
 		for _, former := range head.FormerKeys {
 			key := former.Fingerprint
-			returns := slices.Contains(d.NextRoster.ReturnedKeys, key)
+			returns := slices.Contains(d.NextRoster.ReturnedFingerprints, key)
 			ownerLeaves := head.Member(former.MemberName) != nil && roster.Member(former.MemberName) == nil
 			signedLate := slices.ContainsFunc(late, func(c ListChange) bool { return c.Next.SignerFingerprint == key })
 			addedStolen := slices.ContainsFunc(late, func(c ListChange) bool { return c.Next.SignerFingerprint == key && c.addsKey(isStolen) })

@@ -92,7 +92,7 @@ func (m *Mirror) planDeposits(a *AcceptedState, l *syncLedger) ([]plannedDeposit
 	}
 
 	own, err := m.uploadableLists(a, l, files)
-	if err != nil || !own.HasList(m.DepotListDigest()) {
+	if err != nil || !own.IsCurrentOrAncestor(m.DepotListDigest()) {
 		maps.DeleteFunc(files, func(name string, _ teamlist.SignedFile) bool { return filepath.Dir(name) != PeopleDir })
 		return splitIntoDeposits(nil, files), ErrUnacceptedDepotList
 	}
@@ -147,7 +147,7 @@ func (m *Mirror) selectUploads(l *syncLedger, own *teamlist.Membership, files ma
 
 	for name, f := range files {
 		isStored := l.FileDigests[name] != "" && !l.LackingAtDepot[name]
-		if isStored || (filepath.Dir(name) == ListsDir && !own.HasList(f.TextDigest())) {
+		if isStored || (filepath.Dir(name) == ListsDir && !own.IsCurrentOrAncestor(f.TextDigest())) {
 			delete(files, name)
 			os.Remove(m.Outbox.path(name)) // on an error, the next command tries again
 		}

@@ -189,7 +189,7 @@ func (m *model) herStep() {
 func (m *model) isDone(list teamlist.Digest) bool {
 	return list != "" && slices.ContainsFunc(m.honest, func(c *computer) bool {
 		follows := func(d teamlist.Digest) bool {
-			return c.accepted.Chain.listsInForce.HasList(d) && c.accepted.Chain.listChain.IsSameOrDescendant(d, list)
+			return c.accepted.Chain.listsInForce.IsCurrentOrAncestor(d) && c.accepted.Chain.listChain.IsSameOrDescendant(d, list)
 		}
 		return !slices.ContainsFunc(m.confirmed, func(all []teamlist.Digest) bool { return !slices.ContainsFunc(all, follows) })
 	})

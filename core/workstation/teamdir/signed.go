@@ -214,7 +214,7 @@ func FormatKeyLine(key wire.Signer, person string) string {
 
 // FlatListForMachines returns the member list in the flat form that machines receive when the team has no chain.
 func FlatListForMachines(v *View) signerfile.TeamList {
-	list := signerfile.TeamList{TeamID: v.MemberList.TeamID, Version: v.MemberList.SequenceNumber, ReaddedFingerprints: v.MemberList.ReturnedKeys}
+	list := signerfile.TeamList{TeamID: v.MemberList.TeamID, Version: v.MemberList.SequenceNumber, ReaddedFingerprints: v.MemberList.ReturnedFingerprints}
 	list.SyncAuthorizedKeys = v.Settings != nil && v.Settings.SyncAuthorizedKeys
 	for _, f := range v.MemberList.FormerKeys {
 		list.RemovedFingerprints = append(list.RemovedFingerprints, f.Fingerprint)

@@ -55,7 +55,7 @@ func (t dirWriter) write(name string, f teamlist.SignedFile) error {
 }
 
 func (t dirWriter) writeList(s *teamlist.SignedList) error {
-	t.teamUpgraded = t.teamUpgraded || s.IsTeamUpgraded()
+	t.teamUpgraded = t.teamUpgraded || s.RequiresNewerCLI()
 	return t.write(chainListFileName(s), s.File)
 }
 

@@ -25,7 +25,7 @@ func (tm *team) join(c command) error {
 func (tm *team) swap(c command) error {
 	old := tm.machine(c.words[0])
 	labels := maps.Clone(old.Labels)
-	releasestate.SetFrozenVersionLabels(labels, old.Report.HasReleases)
+	releasestate.InheritFrozenVersions(labels, old.Report.HasReleases)
 	old.Labels = map[string]string{naming.ReplacedByLabel: old.Name}
 	old.Name = "old-" + old.ID
 	old.Report.Orders, old.Report.RepeatInstallOrders = nil, nil // broken hardware claims nothing
