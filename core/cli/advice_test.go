@@ -28,7 +28,7 @@ func everythingWrong(caller advice.Caller, host string) *advice.Facts {
 	m := wire.Machine{ID: troubledID, Name: "box", Owner: "dana", Presence: wire.Present}
 	m.Readiness.Blockers = []wire.Blocker{{Code: "disk_floor", Remedy: "fleet run MACHINE --repair -- rm big"}}
 
-	f := &advice.Facts{Now: time.Now(), Caller: caller, HasDepot: true, CanRelay: true, CopiesAwaitingApproval: 1,
+	f := &advice.Facts{Now: time.Now(), Caller: caller, HasDepot: true, CanRelay: true, MachinesAwaitingApproval: 1,
 		ProblemMachines: map[string]wire.Machine{"box": m, troubledID: m}, SSHHostByID: map[string]string{troubledID: host},
 		OpenOrdersByMachine: map[string][]wire.OrderRecord{troubledID: {{ID: "long", State: wire.OrderRunning}}},
 		DepotUsage:          &depot.Usage{SpaceUsage: depot.SpaceUsage{UsedBytes: 9, LimitBytes: 10}}, OutdatedImages: staleimages.Names{Images: names, Admissions: names},
@@ -59,7 +59,7 @@ func everythingWrong(caller advice.Caller, host string) *advice.Facts {
 	f.Team = &advice.Team{Forked: true, WorkstationsWithoutKey: 1, ExpiringKeys: []team.KeyExpiry{{MemberName: "stu", Until: wire.Time{Time: f.Now}}}}
 	f.Team.StaleAccess = team.StaleAccess{OtherSideMachines: names, IDsByContestedName: map[string][]string{"db": {troubledID, "m_new"}},
 		MachinesNotInTeam: box, OlderAgentMachines: names, IDsNotAtPlane: []string{troubledID}, ReadmittableIDs: []string{"m_forgottenaaaaaaa"}, RevivedMachineIDs: []string{troubledID},
-		FormerKeys:         []team.LingeringKey{{Person: "ira", Fingerprint: key, StillAcceptedBy: names, MachinesWithLogins: names, PlaneUser: "ira"}},
+		FormerKeys:         []team.LingeringKey{{Person: "ira", Fingerprint: key, StillAcceptedBy: names, MachinesWithSSHLogins: names, PlaneUser: "ira"}},
 		UnexplainedSigners: []team.UnexplainedSigner{{Fingerprint: key, Machines: names}},
 		LabelDisputes:      []team.LabelDispute{{MachineID: troubledID, MachineName: "box", PlaneLabels: map[string]string{"site": "moor"}}},
 	}

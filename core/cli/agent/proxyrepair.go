@@ -65,7 +65,7 @@ func (r *proxyOrderCanceller) cancelWaitingChanges(ctx context.Context, machines
 	if len(machines) == 1 {
 		filter.MachineID = machines[0]
 	}
-	err := r.client.Verified.EachOrder(ctx, filter, func(o wire.OrderRecord, _ int) error {
+	err := r.client.VerifyingClient.EachOrder(ctx, filter, func(o wire.OrderRecord, _ int) error {
 		isEarlierChange := o.Batch != r.repairBatchID && strings.HasPrefix(o.Batch, proxyBatchPrefix)
 		if isEarlierChange && slices.Contains(machines, o.Machine) {
 			r.cancel(ctx, o)

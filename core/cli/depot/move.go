@@ -37,7 +37,7 @@ func (m *depotMove) configuredDepot() (*depot.Location, error) {
 	if v := m.plane.Team(); v != nil && v.Settings != nil && v.Settings.Depot != nil {
 		return new(v.Settings.Depot.Location()), nil
 	}
-	return m.call.Factory.Dirs.ChosenDepot()
+	return m.call.Factory.Dirs.SavedDepotLocation()
 }
 
 // mayChangeTeamDepot is false for a member who can only follow an administrator's choice.

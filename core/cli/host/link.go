@@ -75,7 +75,7 @@ func (opts *linkOptions) run(ctx context.Context, e *installenv.Env, c *factory.
 
 	l, err := in.VerifyAndLink(ctx, m.ID, opts.host, opts.destination.SSH.WithAbsolutePaths(), opts.sudo || former.UsesSudo())
 	if err == nil && opts.skipTeamDirectory {
-		err = p.TeamChangeQueue().Remove(localstate.TeamChange{Kind: localstate.ChangeLink, Subject: m.ID})
+		err = p.TeamChangeQueue().Remove(localstate.TeamChange{Kind: localstate.ChangeLink, SubjectMachineOrHost: m.ID})
 	}
 	if err == nil && !opts.skipTeamDirectory && l.MachineName == opts.machine {
 		err = p.TeamChangeQueue().QueueName(m.ID, l.MachineName)

@@ -369,7 +369,7 @@ func checkAdmitAnswer(p *localstate.Plane, one chosenCopy, answer wire.AdmitAnsw
 			WithHint("either a colleague just approved it, or the image was copied from a machine that had already booted")
 	}
 	if known, err := p.MachineKeys().AudienceKey(answer.Machine); err == nil && one.interruptedApproval != nil && known.Value == one.AudienceKey.String() {
-		return p.TeamChangeQueue().Queue(localstate.TeamChange{Kind: localstate.ChangeAudienceKey, Subject: answer.Machine})
+		return p.TeamChangeQueue().Queue(localstate.TeamChange{Kind: localstate.ChangeAudienceKey, SubjectMachineOrHost: answer.Machine})
 	}
 	return checkNewMachineID(p, answer.Machine)
 }

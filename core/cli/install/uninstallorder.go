@@ -43,7 +43,7 @@ func (uninstall) FinishAfterOrders(ctx context.Context, o *batch.Client, ordered
 			continue
 		}
 
-		order, err := o.Verified.Order(ctx, m.ID, m.Order.ID)
+		order, err := o.VerifyingClient.Order(ctx, m.ID, m.Order.ID)
 		if err == nil && order.Failed() {
 			continue
 		}

@@ -293,5 +293,5 @@ func assignFreedName(p *localstate.Plane, deleted, next localstate.Link) error {
 	if isReinstall && old.Name == next.MachineName && !old.HasSelfChosenName() {
 		return p.TeamChangeQueue().QueueName(next.MachineID, next.MachineName)
 	}
-	return p.TeamChangeQueue().Queue(localstate.TeamChange{Kind: localstate.ChangeLink, Subject: next.MachineID})
+	return p.TeamChangeQueue().Queue(localstate.TeamChange{Kind: localstate.ChangeLink, SubjectMachineOrHost: next.MachineID})
 }

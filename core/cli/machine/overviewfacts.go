@@ -167,7 +167,7 @@ func (s *overviewReader) readProblemMachines(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, optionalPartTimeout)
 	defer cancel()
 
-	words := s.Team.MachinesToLookUp()
+	words := s.Team.ProblemMachineNamesAndIDs()
 	if names := s.OutdatedImages.Admissions; len(names) > 0 {
 		words = append(words, names[0])
 	}
@@ -194,7 +194,7 @@ func (s *overviewReader) readProblemMachines(ctx context.Context) {
 	}
 
 	s.ProblemMachines, _ = s.client.ResolveMachines(ctx, words)
-	for _, id := range s.OfflineWithRemovedKey() {
+	for _, id := range s.FirstOfflineWithRemovedKey() {
 		s.readOpenOrders(ctx, id, wire.OrderWaiting)
 	}
 }
@@ -250,7 +250,7 @@ func (s *overviewReader) readImagesAndApprovals(ctx context.Context) {
 	defer cancel()
 
 	s.PendingApprovals, _ = s.plane.Admissions().PendingApprovals() // fleet approve reports a damaged record
-	s.CopiesAwaitingApproval = team.CountImageJoinRequests(ctx, s.teamDeps(), s.client)
+	s.MachinesAwaitingApproval = team.CountImageJoinRequests(ctx, s.teamDeps(), s.client)
 	if s.Overview.Machines.NeverCheckedIn > 0 || team.HasImages(s.plane) {
 		files, err := staleimages.FindJoinFiles(ctx, s.teamDeps(), s.client)
 		if err != nil && (ctx.Err() != nil || fault.Of(err).ExitStatus == fault.Unreachable) { // not everybody may read them

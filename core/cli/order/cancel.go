@@ -152,7 +152,7 @@ func cancelWaitingOrder(ctx context.Context, c *factory.Call, via reach.Reach, f
 		return fault.New(fault.Refused, wire.CodeConflict, "cannot cancel the order %s, because it is already running", name).WithSteps(stop)
 	}
 
-	cancelled, err := finder.Verified.CancelOrder(ctx, o.Machine, o.ID)
+	cancelled, err := finder.VerifyingClient.CancelOrder(ctx, o.Machine, o.ID)
 	if batch.IsAlreadyClaimed(err) && o.State == wire.OrderClaimed {
 		return fault.Of(err).WithSteps(stop)
 	}
@@ -179,22 +179,22 @@ func printCancellation(c *command.Call, s *batch.Cancellation, finder *batch.Fin
 		}
 	}
 
-	for i, o := range s.Found.Orders {
+	for i, o := range s.OrdersAfterCancel.Orders {
 		if newer, has := latest[o.Machine]; has {
-			s.Found.Orders[i] = newer
+			s.OrdersAfterCancel.Orders[i] = newer
 		}
 	}
 
 	lines := s.ClaimedOrders
 	switch {
-	case c.WantsJSON() && s.Found.IsSingleOrder():
-		return printOrder(c, s.Found.Orders[0])
+	case c.WantsJSON() && s.OrdersAfterCancel.IsSingleOrder():
+		return printOrder(c, s.OrdersAfterCancel.Orders[0])
 	case c.WantsJSON():
-		return c.PrintJSON(finder.BatchSummary(s.Found))
-	case s.Found.IsSingleOrder():
-		lines = s.Found.Orders
+		return c.PrintJSON(finder.BatchSummary(s.OrdersAfterCancel))
+	case s.OrdersAfterCancel.IsSingleOrder():
+		lines = s.OrdersAfterCancel.Orders
 	default:
-		c.Stdout.Printf("%s  %s cancelled\n", s.Found.OrderArg, phrase.CountWithNoun(s.CancelledCount, "order", "orders"))
+		c.Stdout.Printf("%s  %s cancelled\n", s.OrdersAfterCancel.OrderArg, phrase.CountWithNoun(s.CancelledCount, "order", "orders"))
 	}
 
 	for _, o := range lines {

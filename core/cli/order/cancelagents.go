@@ -34,7 +34,7 @@ func stopClaimedOrders(ctx context.Context, c *factory.Call, via reach.Reach, cl
 	timeoutCtx, cancel := context.WithTimeout(ctx, stopTimeout)
 	var waking sync.WaitGroup
 	waking.Go(func() { wakeAgentsOverSSH(timeoutCtx, c, via, stopping) })
-	follower := follow.New(c.Call, client.Verified, s.ClaimedOrders)
+	follower := follow.New(c.Call, client.VerifyingClient, s.ClaimedOrders)
 	err = follower.PollUntil(timeoutCtx, func(o wire.OrderRecord) bool { return o.Silent || s.StopFailed(o) }, nil)
 	timedOut := timeoutCtx.Err() != nil
 	cancel()

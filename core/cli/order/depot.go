@@ -27,7 +27,7 @@ func (r outputReader) newOutputSource(finder *batch.Finder) follow.SSHOrDepotOut
 	links := follow.NewSSHAccess(r.via)
 	links.Depot = follow.NewDepotReader(r.depot, finder)
 	links.IsOnlyOutputSource = r.depot == nil
-	return follow.SSHOrDepotOutput{Plane: finder.Verified, Links: links, Depot: links.Depot}
+	return follow.SSHOrDepotOutput{Plane: finder.VerifyingClient, Links: links, Depot: links.Depot}
 }
 
 // tryPrintViaSSHOrDepot prints the output of one order over SSH or from the depot. It reports whether it handled the order.

@@ -139,14 +139,14 @@ func (o *orderOptions) buildJob(c *command.Call, now time.Time) (batch.Job, erro
 	if len(job.Work.Argv) == 0 {
 		job.Work.Argv = []wire.Exact{orderformat.NoCommand}
 	}
-	if job.Values, err = o.envAndInput.read(c); err != nil {
+	if job.SecretInputs, err = o.envAndInput.read(c); err != nil {
 		return job, err
 	}
-	if !o.scriptSet && len(c.RemoteCommand) > 0 && isWindowsShellScript(c.RemoteCommand, job.Values.Stdin) {
+	if !o.scriptSet && len(c.RemoteCommand) > 0 && isWindowsShellScript(c.RemoteCommand, job.SecretInputs.Stdin) {
 		warnOfWindowsScript(c)
 	}
 
-	err = o.phases.addToWork(c, &job.Work, job.Values.Stdin)
+	err = o.phases.addToWork(c, &job.Work, job.SecretInputs.Stdin)
 	return job, err
 }
 

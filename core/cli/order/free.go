@@ -65,7 +65,7 @@ func runFree(ctx context.Context, c *factory.Call, via reach.Reach, opts *freeOp
 		return err
 	}
 
-	remover, err := client.NewFetchedRemover(ctx)
+	remover, err := client.NewFetchedFilesRemover(ctx)
 	if err != nil {
 		return err
 	}

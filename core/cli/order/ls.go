@@ -270,7 +270,7 @@ func (l orderQuery) eachMatchingOrder(ctx context.Context, visit func(o wire.Ord
 		return visit(o, memory)
 	}
 
-	err := l.finder.Verified.EachOrder(ctx, l.filter, selected)
+	err := l.finder.VerifyingClient.EachOrder(ctx, l.filter, selected)
 	if err == nil || read > 0 || fault.Of(err).ExitStatus != fault.Usage {
 		return err
 	}
@@ -281,7 +281,7 @@ func (l orderQuery) eachMatchingOrder(ctx context.Context, visit func(o wire.Ord
 	older.BatchID = ""
 	older.OnlyFailed = false
 	older.OnlyUnresolved = false
-	return l.finder.Verified.EachOrder(ctx, older, selected)
+	return l.finder.VerifyingClient.EachOrder(ctx, older, selected)
 }
 
 func (l orderQuery) all(ctx context.Context) ([]wire.OrderRecord, error) {

@@ -164,7 +164,7 @@ func latestLocalOrderOfBatch(c *factory.Call, ref batch.OrderRef) string {
 		return id
 	}
 	for _, s := range batch.NewStore(p).IndexRecords().OfBatch(ref.ID) {
-		if slices.Contains(s.OrderedMachines, ref.Machine) && (ref.Submitter == "" || ref.Submitter == s.Submitter) {
+		if slices.Contains(s.OrderedMachineIDs, ref.Machine) && (ref.Submitter == "" || ref.Submitter == s.Submitter) {
 			id = s.OrderID
 		}
 	}
@@ -205,7 +205,7 @@ func startedOrders(c *command.Call, found *batch.FoundOrders) ([]wire.OrderRecor
 	started := slices.DeleteFunc(slices.Clone(found.Orders), func(o wire.OrderRecord) bool { return o.StartedAt == nil })
 	unsure := slices.DeleteFunc(slices.Clone(found.Orders), func(o wire.OrderRecord) bool { return o.StartedAt != nil || !o.OutcomeLostInRestore() })
 	if len(unsure) > 0 && len(started) == 0 {
-		return nil, batch.MayHaveRunError(unsure[0])
+		return nil, batch.LostInRestoreError(unsure[0])
 	}
 	if len(unsure) > 0 {
 		c.Notef("fleet: %s may have run; the plane was restored, and the machines have not reported the results yet",
@@ -263,7 +263,7 @@ func noOutputError(o wire.OrderRecord) error {
 		return fault.New(fault.NotYet, "not_yet", "the order %s has not started: it is %s", name, phrase.DescribeOrderState(o)).
 			WithSteps(remedy.Inspect("", "order", "wait", name))
 	case o.StartedAt == nil && o.OutcomeLostInRestore():
-		return batch.MayHaveRunError(o)
+		return batch.LostInRestoreError(o)
 	case o.StartedAt == nil:
 		return fault.New(fault.NotFound, wire.CodeNotFound, "the order %s did not run: it is %s", name, phrase.DescribeOrderState(o))
 	}

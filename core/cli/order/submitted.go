@@ -54,7 +54,7 @@ func (opts *runOptions) submitAndPrintResults(ctx context.Context, c *factory.Ca
 
 	if opts.wait && len(orders) > 0 {
 		defer client.TryFreeFinishedUploads(ctx, request.BatchID)
-		stop := s.followInBackground(ctx, follow.New(c.Call, client.Verified, orders))
+		stop := s.followInBackground(ctx, follow.New(c.Call, client.VerifyingClient, orders))
 		defer stop()
 	}
 
@@ -145,7 +145,7 @@ func (s *submissionResults) awaitExit(ctx context.Context, o *wire.OrderRecord) 
 	}
 
 	*o = last
-	if err := batch.BatchFailedCancelError(last); err != nil && s.manyMachines {
+	if err := batch.CancelledByFailuresError(last); err != nil && s.manyMachines {
 		s.anyCancelledByFailures.Store(true)
 		return 0, err
 	}

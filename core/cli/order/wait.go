@@ -67,7 +67,7 @@ func (opts *waitOptions) run(ctx context.Context, c *factory.Call) error {
 	report := follow.NewReport(c, follow.MachinesOf(targets), true, false)
 	watch := follow.Watch{
 		Report:            report,
-		Plane:             finder.Verified,
+		Plane:             finder.VerifyingClient,
 		CheckIns:          finder.Client,
 		BatchName:         found.OrderArg,
 		WaitsForStalled:   true,
@@ -98,7 +98,7 @@ func (opts *waitOptions) waitForOrder(ctx context.Context, c *command.Call, find
 		defer cancel()
 	}
 
-	follower := follow.New(c, finder.Verified, []wire.OrderRecord{o})
+	follower := follow.New(c, finder.VerifyingClient, []wire.OrderRecord{o})
 	err := follower.AwaitAllEnded(timeoutCtx, nil)
 	o = follower.OrderOfMachine(o.Machine)
 	switch {

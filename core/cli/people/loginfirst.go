@@ -106,7 +106,7 @@ func (opts *LoginOptions) setUpDepotAndTeam(ctx context.Context, c *factory.Call
 	}
 
 	c.Stdout.Printf("your team is in %s\n", dir)
-	if advice := team.SoleAdminAdvice(p.Team(), p.Login().KeyFingerprint()); advice != "" {
+	if advice := team.SecondAdminAdvice(p.Team(), p.Login().KeyFingerprint()); advice != "" {
 		c.Notef("Machines accept orders only from the team's keys. While you are the only member, keep a backup of your SSH key, %s and %s.", dir, state)
 		c.Notef("%s", advice)
 	}
@@ -117,7 +117,7 @@ func (opts *LoginOptions) setUpDepotAndTeam(ctx context.Context, c *factory.Call
 }
 
 func (opts *LoginOptions) useInvitedDepot(ctx context.Context, c *factory.Call, p *localstate.Plane, invited *invitation.Servers) error {
-	earlier, _ := c.Factory.Dirs.ChosenDepot() // the new choice replaces a damaged one
+	earlier, _ := c.Factory.Dirs.SavedDepotLocation() // the new choice replaces a damaged one
 	chosen, err := depotcli.SetUpFromInvitation(ctx, c, p, invited)
 	switch {
 	case err != nil:

@@ -98,8 +98,8 @@ func (opts *LoginOptions) joinTeam(ctx context.Context, c *factory.Call, url str
 
 	err = c.Factory.UpdateTeamSettings(p, v, func(choice *localstate.TeamSettings) {
 		choice.Dir = v.Dir
-		if file := opts.keySource(c).ReusablePath(); file != "" && len(choice.SSHArgs) == 0 {
-			choice.SSHArgs = sshconfig.Flags{IdentityFiles: []string{file}}.Args()
+		if file := opts.keySource(c).ReusablePath(); file != "" && len(choice.PersonalSSHArgs) == 0 {
+			choice.PersonalSSHArgs = sshconfig.Flags{IdentityFiles: []string{file}}.Args()
 		}
 	})
 	if err == nil && opts.invite.ReplacedFingerprint != "" {

@@ -83,7 +83,7 @@ func runPersonAdd(ctx context.Context, c *factory.Call, opts personAddOptions) e
 		c.Notef("This does not grant access to the team's machines. To grant it, run: fleet team add %s --key FILE --invite %s",
 			invited.Name, team.UnusedInviteFileName(invited.Name))
 	} else if v != nil {
-		c.Notef("and then, in a checkout of the team's directory:\n  fleet team use . %s", v.VerifyTeamFlag())
+		c.Notef("and then, in a checkout of the team's directory:\n  fleet team use . %s", v.TrustAnchorFlag())
 		if v.MemberList.Member(invited.Name) == nil {
 			c.Notef("%[1]s is not in the team yet. With %[1]s's public key in FILE, run: fleet team add %[1]s --key FILE", invited.Name)
 		}

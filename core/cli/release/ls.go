@@ -71,7 +71,7 @@ each machine reported.`,
 
 func runLs(ctx context.Context, c *command.Call, o loadedReleases) error {
 	list, err := o.snapshot.ListWithSyncObstacles(ctx)
-	o.snapshot.WarnOfUnsignedRingMatches(ctx, list)
+	o.snapshot.WarnPlaneOnlyRings(ctx, list)
 	switch {
 	case err != nil:
 		return err
@@ -175,7 +175,7 @@ func printAttention(c *command.Call, caller advice.Caller, r planner.Summary, wi
 		if v.Promoted {
 			what = "the promotion of " + r.Name + "=" + v.Version + " by " + v.SignedBy
 		}
-		if v.PublishedFor != nil && r.LatestGood != nil && v.PublishedFor.String() != r.SelectedFor.String() {
+		if v.PublishedFor != nil && r.LatestGood != nil && v.PublishedFor.String() != r.SelectionForLatestGood.String() {
 			what += " for " + v.PublishedFor.String()
 		}
 		lines = append(lines, phrase.Sanitize(what+" "+history.DescribeState(v.State)+nextStepHint(v)))

@@ -82,7 +82,7 @@ func runPromote(ctx context.Context, c *command.Call, o loadedReleases, r *histo
 	}
 
 	mark := promotion.Version.Mark()
-	if promotion.AlreadyCovered && !c.WantsJSON() {
+	if promotion.SelectionAlreadyCovered && !c.WantsJSON() {
 		c.Notef("%s already covers %s; fleet release sync queues any missing orders", mark, promotion.Selection)
 		return nil
 	}

@@ -32,7 +32,7 @@ func warnOfOutdatedJoinFiles(
 		c.Notef("fleet: warning: cannot determine which images and admissions contain the current %s: %s", materialDisplayName(kind), err)
 	}
 
-	ended := files.OutdatedByRotating(kind)
+	ended := files.WouldBeOutdatedBy(kind)
 	if len(ended.Images) > 0 {
 		c.Notef(
 			"fleet: warning: these images contain the current %s, and will stop working: %s\nafter the rotation, fleet prints the command to rebuild each one",

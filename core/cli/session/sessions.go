@@ -254,7 +254,7 @@ func unwrappedCommandLine(s wire.Session) string {
 		switch script, args := argv[2], argv[3:]; {
 		case script == loginShellScript && len(args) == 2:
 			text = args[1]
-		case batch.IsScriptWrapper(script) && len(args) > 0:
+		case batch.IsStdinScriptWrapper(script) && len(args) > 0:
 			text = command.Quote(args...)
 		case s.OrderID == "" || argv[0] != "/bin/sh":
 		case script == `echo "$0"`: // the agent's answer to a version that it has already

@@ -118,7 +118,7 @@ func (opts *addOwnKeyOptions) inviteWorkstation(ctx context.Context, c *factory.
 	case v.Mode().InDepot():
 		c.Notef("The new workstation needs an invitation: %s", c.RerunCommand(command.WithFlagValue("invite", team.UnusedInviteFileName("laptop"))))
 	default:
-		c.Notef("Commit the directory. On the new workstation, run this in a checkout:\n  fleet team use . %s", v.VerifyTeamFlag())
+		c.Notef("Commit the directory. On the new workstation, run this in a checkout:\n  fleet team use . %s", v.TrustAnchorFlag())
 	}
 
 	return nil

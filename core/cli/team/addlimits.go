@@ -65,7 +65,7 @@ func (opts *addOptions) checkLimits(p *localstate.Plane, keys []wire.Signer) err
 // job's invitation, so the job needs one.
 func (opts *addOptions) warnIfPatchesNeedInvite(c *factory.Call, accepted *teamdir.AcceptedState, keys []wire.Signer) {
 	isUninvited := func(key wire.Signer) bool {
-		return signerfile.MayMakeReleasePatches(key) && accepted.JobInvitationAgeKey(key.Fingerprint, time.Now()) == ""
+		return signerfile.MayMakeReleasePatches(key) && accepted.ReusableInvitationAgeKey(key.Fingerprint, time.Now()) == ""
 	}
 	if opts.invitePath == "" && slices.ContainsFunc(keys, isUninvited) {
 		c.Notef("fleet: warning: --allow-patches has no effect until %s gets a new invitation: %s", opts.MemberName, team.InviteCommand(opts.MemberName))

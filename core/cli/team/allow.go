@@ -68,7 +68,7 @@ func (opts *allowLinkProgramsOptions) run(ctx context.Context, c *factory.Call) 
 	}
 
 	err = c.Factory.UpdateTeamSettings(p, p.Team(), func(choice *localstate.TeamSettings) {
-		choice.AllowedLinkParts = append(choice.AllowedLinkParts, commands...)
+		choice.AllowedRiskyLinkParts = append(choice.AllowedRiskyLinkParts, commands...)
 	})
 	if err != nil {
 		return err

@@ -72,7 +72,7 @@ func (opts *initOptions) run(ctx context.Context, c *factory.Call) error {
 	}
 
 	return uploadAndPrintSummary(c, p, commitReminder(p.Team())+"To add a colleague, run: fleet team add NAME --key FILE --invite NAME.invite\n"+
-		team.SoleAdminAdvice(p.Team(), p.Login().KeyFingerprint()))
+		team.SecondAdminAdvice(p.Team(), p.Login().KeyFingerprint()))
 }
 
 func gitFlag(into *bool) command.Flag {

@@ -68,7 +68,7 @@ func (opts *recoverOptions) run(ctx context.Context, c *factory.Call) error {
 	err = f.UpdateTeamSettings(p, v, func(choice *localstate.TeamSettings) {
 		choice.Dir = v.Dir
 		if opts.keyFile != "" {
-			choice.SSHArgs = sshconfig.Flags{IdentityFiles: []string{opts.keyFile}}.WithAbsolutePaths().Args()
+			choice.PersonalSSHArgs = sshconfig.Flags{IdentityFiles: []string{opts.keyFile}}.WithAbsolutePaths().Args()
 		}
 	})
 	if err != nil {

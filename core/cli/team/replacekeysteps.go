@@ -224,7 +224,7 @@ func (r *keyReplacement) switchLogin(ctx context.Context, key string) (err error
 	}
 
 	addKey := func(choice *localstate.TeamSettings) {
-		choice.SSHArgs = localstate.ExtendIdentityFlags(choice.SSHArgs, file)
+		choice.PersonalSSHArgs = localstate.ExtendIdentityFlags(choice.PersonalSSHArgs, file)
 	}
 	if err := f.UpdateTeamSettings(r.plane, r.plane.Team(), addKey); err != nil {
 		return err

@@ -48,7 +48,7 @@ func TestRemovalWaitsForReportOfAuthorizedKeys(t *testing.T) { // R49
 	r := new(removeOptions)
 	r.Sync.recordDelivered(lookup.Machine{ID: "m_1", Name: "synced"})
 	for machine, want := range map[string]bool{"synced": true, "failed": false} {
-		staleAccess := team.StaleAccess{FormerKeys: []team.LingeringKey{{MachinesWithLogins: []string{machine}}}}
+		staleAccess := team.StaleAccess{FormerKeys: []team.LingeringKey{{MachinesWithSSHLogins: []string{machine}}}}
 		if got := r.expectsSignerReport(staleAccess); got != want {
 			t.Errorf("%s: want %t, got %t", machine, want, got)
 		}

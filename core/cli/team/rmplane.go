@@ -35,7 +35,7 @@ func (r *removeOptions) revokePlaneAccess(ctx context.Context, c *factory.Call, 
 
 	for _, person := range persons.Persons {
 		end := r.removePlaneKeys
-		if team.IsLeaver(p.Team(), r.MemberName, person) {
+		if team.IsDepartedMember(p.Team(), r.MemberName, person) {
 			end = r.lockPlaneUser
 		}
 		if err := end(ctx, c.Call, p, client, person); err != nil {
@@ -124,7 +124,7 @@ func (r *removeOptions) removePlaneKeys(ctx context.Context, c *command.Call, p 
 	if len(keys) > 0 && len(person.TokenNames) > 0 {
 		r.withTodoOutput(c).Notef("%s still has these tokens, which fleet token rm revokes: %s", person.Name, strings.Join(person.TokenNames, ", "))
 	}
-	if !team.MayBeLeaver(p.Team(), r.MemberName, person) {
+	if !team.MayBeDepartedMember(p.Team(), r.MemberName, person) {
 		return nil
 	}
 
@@ -247,6 +247,6 @@ func (r *removeOptions) expectsSignerReport(staleAccess team.StaleAccess) bool {
 		return r.Sync.wasDelivered(machine) && !slices.Contains(staleAccess.OlderAgentMachines, machine)
 	}
 	return slices.ContainsFunc(staleAccess.FormerKeys, func(key team.LingeringKey) bool {
-		return slices.ContainsFunc(slices.Concat(key.StillAcceptedBy, key.MachinesWithLogins), r.Sync.wasDelivered) || slices.ContainsFunc(key.MaybeAcceptedBy, canConfirm)
+		return slices.ContainsFunc(slices.Concat(key.StillAcceptedBy, key.MachinesWithSSHLogins), r.Sync.wasDelivered) || slices.ContainsFunc(key.MaybeAcceptedBy, canConfirm)
 	})
 }

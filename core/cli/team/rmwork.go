@@ -57,7 +57,7 @@ func (r *removeOptions) cancelAuthoredOrders(ctx context.Context, c *factory.Cal
 // order without a record counts if one of "persons" submitted it.
 func (w *authoredWork) findOrders(ctx context.Context, client *batchcmd.Client, records *batch.TeamRecords, keys, persons []string) error {
 	for _, state := range []string{wire.OrderWaiting, wire.OrderClaimed, wire.OrderRunning} {
-		orders, err := client.Verified.Orders(ctx, wire.OrderFilter{State: state})
+		orders, err := client.VerifyingClient.Orders(ctx, wire.OrderFilter{State: state})
 		if err != nil {
 			return err
 		}
@@ -107,7 +107,7 @@ func (w *authoredWork) cancelWaiting(ctx context.Context, client *batchcmd.Clien
 		}
 
 		seen[[2]string{o.Machine, o.ID}] = true
-		switch _, err := client.Verified.CancelOrder(ctx, o.Machine, o.ID); {
+		switch _, err := client.VerifyingClient.CancelOrder(ctx, o.Machine, o.ID); {
 		case fault.CodeOf(err) == wire.CodeConflict: // its machine has just taken it
 			w.runningOrders = append(w.runningOrders, o)
 		case err != nil:
@@ -136,11 +136,11 @@ func (w authoredWork) printSummary(c *command.Call, name string) {
 
 	for _, v := range w.releaseVersions {
 		c.Notef("%s=%s is held, because %s's key has %s", v.Version.Name, v.Version.Version, name, v.ContributionText)
-		if len(v.MachinesRunningCheck) > 0 {
-			c.Notef("  its health check stops on: %s", foldNames(v.MachinesRunningCheck))
+		if len(v.MachinesLosingCheck) > 0 {
+			c.Notef("  its health check stops on: %s", foldNames(v.MachinesLosingCheck))
 		}
-		if len(v.MachinesWithUnboundCheck) > 0 {
-			c.Notef("  its health check keeps running until the next version on these machines with older agents: %s", foldNames(v.MachinesWithUnboundCheck))
+		if len(v.MachinesKeepingCheck) > 0 {
+			c.Notef("  its health check keeps running until the next version on these machines with older agents: %s", foldNames(v.MachinesKeepingCheck))
 		}
 	}
 }

@@ -91,7 +91,7 @@ func (opts *saveOptions) save(ctx context.Context, c *factory.Call, p *localstat
 		return err
 	}
 
-	return team.SyncAllFiles(ctx, factory.TeamDeps(c, p, opts.signKey))
+	return team.ResyncAllFiles(ctx, factory.TeamDeps(c, p, opts.signKey))
 }
 
 func (opts *saveOptions) confirmReSigningRemovals(ctx context.Context, c *command.Call) (bool, error) {
@@ -107,7 +107,7 @@ func (opts *saveOptions) confirmReSigningRemovals(ctx context.Context, c *comman
 
 // fetchAdmittedMachineKeys fetches the encryption keys of the machines that were admitted in advance and have since joined.
 func fetchAdmittedMachineKeys(ctx context.Context, c *factory.Call, p *localstate.Plane) {
-	ids := p.Admissions().MachinesAwaitingKey()
+	ids := p.Admissions().MachinesWithUnknownKey()
 	if len(ids) == 0 {
 		return
 	}

@@ -23,8 +23,8 @@ func printStaleAccess(out *command.Text, staleAccess team.StaleAccess) {
 			out.Printf("%s's key %s may be accepted by (no report since its removal): %s\n", key.Person, key.Fingerprint, strings.Join(key.MaybeAcceptedBy, ", "))
 		}
 
-		if len(key.MachinesWithLogins) > 0 {
-			out.Printf("%s's key %s is in authorized_keys of: %s\n", key.Person, key.Fingerprint, strings.Join(key.MachinesWithLogins, ", "))
+		if len(key.MachinesWithSSHLogins) > 0 {
+			out.Printf("%s's key %s is in authorized_keys of: %s\n", key.Person, key.Fingerprint, strings.Join(key.MachinesWithSSHLogins, ", "))
 			out.Printf("  remove it with fleet team sync --authorized-keys, or keep it: fleet team sync --keep %s\n", key.Fingerprint)
 		}
 
@@ -95,7 +95,7 @@ func printUnenforcedLimits(out *command.Text, keys []team.UnappliedRestriction) 
 
 // findStaleAccess asks the plane and the built-in depot where removed keys still work.
 func findStaleAccess(ctx context.Context, c *factory.Call, p *localstate.Plane) (r team.StaleAccess, err error) {
-	if !team.MayHaveStaleAccess(p.Team()) {
+	if !team.NeedsStaleAccessCheck(p.Team()) {
 		return r, nil
 	}
 

@@ -163,7 +163,7 @@ func (doc teamDoc) print(c *factory.Call, p *localstate.Plane) error {
 	if doc.DirectoryInDepot {
 		c.Stdout.Printf("%s\nThe directory is stored in the depot. The team's pin is %s\n\n", doc.summary(), doc.ListPin)
 	} else {
-		c.Stdout.Printf("%s\nTo join from a new workstation, run in a checkout: fleet team use . %s\n\n", doc.summary(), v.VerifyTeamFlag())
+		c.Stdout.Printf("%s\nTo join from a new workstation, run in a checkout: fleet team use . %s\n\n", doc.summary(), v.TrustAnchorFlag())
 	}
 
 	if err := doc.printAccess(c.Call); err != nil {
@@ -201,7 +201,7 @@ func (doc teamDoc) print(c *factory.Call, p *localstate.Plane) error {
 		c.Stdout.Printf("%s\n", team.ConfirmNamesAdvice(doc.UnconfirmedOwnNames))
 	}
 
-	if advice := team.SoleAdminAdvice(v, p.Login().KeyFingerprint()); advice != "" {
+	if advice := team.SecondAdminAdvice(v, p.Login().KeyFingerprint()); advice != "" {
 		c.Stdout.Printf("%s\n", advice)
 	}
 

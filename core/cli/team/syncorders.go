@@ -37,7 +37,7 @@ func (s *syncRun) reportedListDigest(machine string) teamlist.Digest {
 // queue a step only prints a message, because the other machines must still get the list.
 func (s *syncRun) PrepareOrders(ctx context.Context, client *batchcmd.Client, jobs []batch.Job) []batch.Job {
 	jobs = s.splitTakeOvers(jobs)
-	if s.FitsOrder() {
+	if s.FullChainFitsOrder() {
 		return jobs
 	}
 
@@ -151,7 +151,7 @@ func listStepJob(index int, step teamlist.Update, machines []lookup.Machine) bat
 // submitJobs submits one batch, and does not wait for the machines.
 func submitJobs(ctx context.Context, client *batchcmd.Client, id string, jobs []batch.Job) error {
 	for i := range jobs {
-		jobs[i].FirstOrderID = id
+		jobs[i].FirstRoundOrderID = id
 	}
 	members, err := client.Submit(ctx, batch.Request{BatchID: id, About: &wire.BatchAbout{Kind: wire.KindSigners}, Jobs: jobs})
 	for _, m := range members {

@@ -392,7 +392,7 @@ func (s *syncRun) FinishAfterOrders(ctx context.Context, client *batch.Client, o
 		return nil
 	}
 
-	_ = client.Verified.EachOrder(ctx, filter, func(o wire.OrderRecord, _ int) error {
+	_ = client.VerifyingClient.EachOrder(ctx, filter, func(o wire.OrderRecord, _ int) error {
 		if m, isOrdered := machines[o.Machine]; isOrdered && o.Succeeded() {
 			s.opts.recordDelivered(m)
 		}

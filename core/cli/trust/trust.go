@@ -174,5 +174,5 @@ func shareAndPrintPin(e *installenv.Env, peer *ssh.Peer, what string) error {
 }
 
 func teamChangeForPin(hostKeyID hostkey.ServerID) localstate.TeamChange {
-	return localstate.TeamChange{Kind: localstate.ChangePin, Subject: hostKeyID.String()}
+	return localstate.TeamChange{Kind: localstate.ChangePin, SubjectMachineOrHost: hostKeyID.String()}
 }

@@ -78,7 +78,7 @@ func (f *Factory) ConnectPlaneWithoutPrompt() (*localstate.Plane, *planeclient.C
 
 // tokenlessPlaneClient returns the command's client, without a token.
 func (f *Factory) tokenlessPlaneClient(p *localstate.Plane) (*planeclient.Client, error) {
-	return f.cachedPlaneClient(planeKey{endpoint{p.URL(), p.RootsPEM()}, f.Identity.HasAutomationToken()}, p.ReceiptFile())
+	return f.cachedPlaneClient(planeKey{endpoint{p.URL(), p.RootsPEM()}, f.Identity.HasAutomationToken()}, p.StoreReceiptFile())
 }
 
 // AnonymousClient returns a client without a token, for a login or a plane that is not stored yet. The caller does not close it.

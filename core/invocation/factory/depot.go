@@ -22,7 +22,7 @@ func (f *Factory) DepotLocation() (*depot.Location, error) {
 			return new(s.Depot.Location()), nil
 		}
 	}
-	return f.Dirs.ChosenDepot()
+	return f.Dirs.SavedDepotLocation()
 }
 
 // OpenChosenDepot returns a connection to the chosen depot, or nil. Orders work without a depot, so a failure is only a note.

@@ -118,7 +118,7 @@ func (f *Factory) RefetchTeam(p *localstate.Plane) {
 	}
 }
 
-// checkMemberListBeforeEdit implements team.Deps.BeforeEdit. If the plane is unreachable, it skips the check.
+// checkMemberListBeforeEdit implements team.Deps.CheckBeforeSigning. If the plane is unreachable, it skips the check.
 func (f *Factory) checkMemberListBeforeEdit(ctx context.Context, p *localstate.Plane) error {
 	f.markTeamEdited(p)
 	if !p.Membership().SyncsThroughDepot() || p.Team().Chain.ListWithheld { // the editor reports that

@@ -63,7 +63,7 @@ func planeFlags(c *command.Call, plane string) (flags []command.TypedFlag) {
 		}
 	}
 
-	url, err := localstate.NormalizeURL(account.ExpandKnownHostToURL(plane))
+	url, err := localstate.NormalizeURL(account.PlaneURLForHost(plane))
 	if !account.KnowsOtherPlane(url) {
 		return nil
 	}

@@ -86,7 +86,7 @@ func noLinkLookupError(word string, p *localstate.Plane, err error) error {
 	f := fault.Of(err)
 	f = fault.New(fault.NotFound, "no_destination", "no SSH destination is known for %s: %w", printable.Line(word), f).
 		WithHint("%s", lookup.DidYouMean(word, names, f.Hint))
-	return lookup.WithPredecessorHint(p, word, f)
+	return lookup.WithReplacedMachineHint(p, word, f)
 }
 
 // unverifiedPrefixError returns the error for an abbreviated machine name that could not be checked with the plane.

@@ -57,7 +57,7 @@ func NoSSHDestinationError(c *factory.Call, m lookup.Machine) error {
 
 	f := fault.New(fault.NotFound, codeNoDestination, "no SSH destination is known for %s", m.DisplayName()).WithHint("%s", hint)
 	if err == nil && m.Unjoined {
-		return lookup.WithPredecessorHint(p, m.Name, f)
+		return lookup.WithReplacedMachineHint(p, m.Name, f)
 	}
 
 	return f

@@ -395,5 +395,5 @@ func (s *Selection) matchingMachines(
 		list, err := client.MachineNamesAndIDs(ctx, f)
 		return list, nil, err
 	}
-	return lookup.MatchesByEitherLabels(ctx, p, client, f)
+	return lookup.SelectComparingSignedLabels(ctx, p, client, f)
 }

@@ -34,26 +34,26 @@ type Facts struct {
 	ProblemMachines map[string]wire.Machine
 	SSHHostByID     map[string]string // the SSH destinations of those machines, by ID
 	// OpenOrdersByMachine holds the unfinished orders of a few stuck or absent machines, by machine ID, the latest first.
-	OpenOrdersByMachine    map[string][]wire.OrderRecord
-	RotationsByKind        map[string]wire.MaterialRotation // by the keys of Overview.Stragglers
-	Tokens                 []wire.Token
-	CanRelay               bool // a built-in depot reaches the machines without a link
-	HasDepot               bool
-	DepotUsage             *depot.Usage
-	Team                   *Team // nil without a team
-	TeamMissingLocally     bool  // the machines follow a team that this workstation does not have
-	Releases               []planner.Summary
-	ReleasesErr            error
-	OutdatedImages         staleimages.Names
-	OutdatedImageBuild     *localstate.ImageBuild // of the first outdated image, or nil
-	CopiesAwaitingApproval int
-	PendingApprovals       map[string]localstate.Approval // see localstate.Plane.PendingApprovals
+	OpenOrdersByMachine      map[string][]wire.OrderRecord
+	RotationsByKind          map[string]wire.MaterialRotation // by the keys of Overview.Stragglers
+	Tokens                   []wire.Token
+	CanRelay                 bool // a built-in depot reaches the machines without a link
+	HasDepot                 bool
+	DepotUsage               *depot.Usage
+	Team                     *Team // nil without a team
+	TeamMissingLocally       bool  // the machines follow a team that this workstation does not have
+	Releases                 []planner.Summary
+	ReleasesErr              error
+	OutdatedImages           staleimages.Names
+	OutdatedImageBuild       *localstate.ImageBuild // of the first outdated image, or nil
+	MachinesAwaitingApproval int
+	PendingApprovals         map[string]localstate.Approval // see localstate.Admissions.PendingApprovals
 }
 
 // Items returns what needs attention, causes before their effects. The result is never nil.
 func (f *Facts) Items() []Item {
 	items := []Item{}
-	for _, find := range []func() []Item{f.planeAndDepotItems, f.revivedMachineItems, f.teamItems, f.machineItems, f.allReleaseItems, f.orderItems, f.joinProblemItems, f.rotationItems} {
+	for _, find := range []func() []Item{f.planeAndDepotItems, f.deletedButRestoredItems, f.teamItems, f.machineItems, f.allReleaseItems, f.orderItems, f.joinProblemItems, f.rotationItems} {
 		items = append(items, find()...)
 	}
 	return items

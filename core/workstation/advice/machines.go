@@ -70,7 +70,7 @@ func (f *Facts) machineItems() (items []Item) {
 		kind := cmp.Or(alertkind.ByName(c.Kind).MachineConcern, &alertkind.MachineConcern{PhraseAfterCount: c.Kind}) // a newer plane can know more kinds
 		state := kind.PhraseAfterCount
 		if c.Kind == wire.ConcernHealth {
-			state = cmp.Or(f.describeStoppedChecks(c), state)
+			state = cmp.Or(f.describeStoppedHealthChecks(c), state)
 		}
 
 		names := firstFewNames(c.FirstMachines)
@@ -89,9 +89,9 @@ func (f *Facts) machineItems() (items []Item) {
 	return items
 }
 
-// describeStoppedChecks returns a description for the unhealthy machines if a health check has stopped on one of them, as
+// describeStoppedHealthChecks returns a description for the unhealthy machines if a health check has stopped on one of them, as
 // opposed to failing. Otherwise it returns "".
-func (f *Facts) describeStoppedChecks(c wire.Concern) string {
+func (f *Facts) describeStoppedHealthChecks(c wire.Concern) string {
 	var warnings, stopped int
 	for _, machine := range c.FirstMachines {
 		for _, b := range f.ProblemMachines[machine.ID].Readiness.Blockers {
@@ -170,7 +170,7 @@ func (f *Facts) absentSteps(m exampleMachine) (steps []remedy.Step) {
 	}
 
 	if phrase.UsedOutdatedCredential(m.Machine) { // a spent admission contains the first generation
-		steps = append(steps, readmitStep(m))
+		steps = append(steps, admitReplacementStep(m))
 	}
 
 	days := extraSilenceDays
@@ -186,7 +186,7 @@ func (f *Facts) absentSteps(m exampleMachine) (steps []remedy.Step) {
 		deleteStep(m.nameOrIDArg, m.idArg, m.managerToAsk))
 }
 
-func readmitStep(m exampleMachine) remedy.Step {
+func admitReplacementStep(m exampleMachine) remedy.Step {
 	return remedy.Remove("if you rebuilt this host", "admit", argOrMalformed(cmp.Or(m.Name, "NAME")), "--replace").PerformedBy(m.managerToAsk).
 		Destroying("the old machine's name and labels, which pass to the new admission")
 }
@@ -197,7 +197,7 @@ func (f *Facts) outdatedCredentialSteps(m exampleMachine) []remedy.Step {
 	return []remedy.Step{
 		remedy.Fix("if the rejected host is a copy, shut it down and start the original").PerformedBy(whoAtMachine),
 		remedy.Fix("if " + m.nameOrIDArg + "'s disk was rolled back, restore the newest copy of the agent's data directory").PerformedBy(whoAtMachine),
-		readmitStep(m),
+		admitReplacementStep(m),
 		remove}
 }
 

@@ -92,7 +92,7 @@ func (f *Facts) tokenRenewalSteps(name string) (steps []remedy.Step) {
 // joinProblemItems returns what keeps new machines from joining.
 func (f *Facts) joinProblemItems() (items []Item) {
 	who := f.Caller.fullMemberToAsk()
-	if n := f.CopiesAwaitingApproval; n > 0 {
+	if n := f.MachinesAwaitingApproval; n > 0 {
 		items = append(items, newItem("waiting_copies", phrase.CountWithNoun(n, "machine waits", "machines wait")+" for approval",
 			remedy.Fix("", "approve", "--waiting").PerformedBy(who)))
 	}

@@ -30,7 +30,7 @@ func (f *Facts) releaseItems(r planner.Summary) []Item {
 	if r.BlockingProblem != nil {
 		return []Item{f.blockedReleaseItem(r)}
 	}
-	return slices.Concat(f.ambiguousNameItems(r), f.staleEachFileItems(r), f.wrongVersionItems(r), f.unfinishedSyncItems(r), f.haltedVersionItems(r), f.untriedVersionItems(r), f.awaitingWindowItems(r))
+	return slices.Concat(f.ambiguousNameItems(r), f.staleEachFileItems(r), f.wrongVersionItems(r), f.unfinishedSyncItems(r), f.haltedVersionItems(r), f.stalledUnprovenVersionItems(r), f.awaitingWindowItems(r))
 }
 
 // ItemsForRelease returns the items of one release, with the same steps as the overview gives this caller.
@@ -55,9 +55,9 @@ func (f *Facts) ambiguousNameItems(r planner.Summary) (items []Item) {
 	return items
 }
 
-// untriedVersionItems returns an item for each unproven version that some machines are missing, and that no machine has an order
+// stalledUnprovenVersionItems returns an item for each unproven version that some machines are missing, and that no machine has an order
 // for. Such a version can never become good by itself.
-func (f *Facts) untriedVersionItems(r planner.Summary) (items []Item) {
+func (f *Facts) stalledUnprovenVersionItems(r planner.Summary) (items []Item) {
 	for _, ring := range r.Rings {
 		if ring.State != history.Unproven || ring.Counts.Behind == 0 || ring.HasOpenOrders {
 			continue

@@ -47,7 +47,7 @@ func (f *Finder) audienceKeyViaAdmission(ctx context.Context, m lookup.Machine, 
 		return known, err
 	}
 
-	oneTime, err := f.Plane.Admissions().OneTimeKeys(m.ID)
+	oneTime, err := f.Plane.Admissions().OneTimePublicKeys(m.ID)
 	if err != nil || (kept.SealSecret.Empty() && oneTime.SigningKey == "") {
 		return known, err
 	}
@@ -140,7 +140,7 @@ func (p *Plan) adjustForUnjoined(ctx context.Context) {
 // isNewRatherThanOld reports whether a machine that the plane reports as too old is really just new and has not checked in yet.
 // The evidence is that we have a one-time key or a signing key for it, which old agents do not support.
 func (c *Client) isNewRatherThanOld(ctx context.Context, machine string, audienceKey orderformat.AudienceKey) bool {
-	if oneTime, err := c.Plane.Admissions().OneTimeKeys(machine); err == nil && audienceKey == oneTime.AudienceKey {
+	if oneTime, err := c.Plane.Admissions().OneTimePublicKeys(machine); err == nil && audienceKey == oneTime.AudienceKey {
 		return true
 	}
 	if key, err := c.Plane.MachineKeys().SigningKey(machine); err != nil || key == "" {

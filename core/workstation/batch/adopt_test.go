@@ -43,7 +43,7 @@ func TestWhatRetryRepeatsForAnotherKey(t *testing.T) { // R52
 		"allowed script":        {limited(false, later), nil, "deploy.sh"},
 		"expired key":           {limited(false, noon), nil, ""},
 		"other script":          {limited(false, later), otherScript, ""},
-		"variables":             {limited(false, later), func(j *Job) { j.Values.Env = map[string]wire.Exact{"A": "b"} }, ""},
+		"variables":             {limited(false, later), func(j *Job) { j.SecretInputs.Env = map[string]wire.Exact{"A": "b"} }, ""},
 		"fetch":                 {limited(true, later), func(j *Job) { j.Work.FetchPaths = []wire.Exact{"/etc/shadow"} }, ""},
 		"files without a right": {limited(false, later), withFiles, ""},
 		"files":                 {limited(true, later), withFiles, "deploy.sh with guarded files"},
@@ -53,7 +53,7 @@ func TestWhatRetryRepeatsForAnotherKey(t *testing.T) { // R52
 			c.change(job)
 		}
 
-		err := signerRights{key: c.key, inTeamByID: map[string]bool{"box": true}}.checkAndApplyLimits(job, noon)
+		err := signerRights{key: c.key, isMachineInTeam: map[string]bool{"box": true}}.checkAndApplyLimits(job, noon)
 		got := ""
 		if err == nil {
 			got = string(job.Work.Argv[0])

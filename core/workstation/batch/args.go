@@ -51,7 +51,7 @@ func runFlagsOf(s *Submission) []string {
 
 	w.addFlagPerExactValue("--each", work.EachName)
 	w.addFlagPerExactValue("--fetch", work.FetchPaths...)
-	w.addFlagPerValue("--env", s.EnvVariables...)
+	w.addFlagPerValue("--env", s.VariableNames...)
 	w.addIf(len(s.InputDigest) > 0, "-i")
 	w.addFlagPerValue("--workspace", work.Workspace)
 	w.addFlagPerValue("--dir", work.Dir)

@@ -36,9 +36,9 @@ func (p *Plan) setAuthorEnvVar(pending []*PendingOrder) error {
 	for _, po := range pending {
 		if author := po.job.AuthorFingerprint; author != "" && author != own {
 			env := map[string]wire.Exact{}
-			maps.Copy(env, po.content.Env)
+			maps.Copy(env, po.plaintextOrder.Env)
 			env[wire.AuthorEnvVar] = wire.Exact(author)
-			po.content.Env = env
+			po.plaintextOrder.Env = env
 		}
 	}
 

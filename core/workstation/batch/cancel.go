@@ -17,16 +17,16 @@ import (
 // Cancellation tracks the progress of fleet order cancel. The plane can cancel orders that are still waiting. An order
 // that a machine has already claimed keeps running unless the machine receives a signed stop request.
 type Cancellation struct {
-	Found            *FoundOrders
-	CancelledCount   int                // the orders that this command has cancelled
-	ClaimedOrders    []wire.OrderRecord // the orders that machines had already claimed, in their latest state
-	StopErrByMachine map[string]error   // by machine ID, why no stop request was sent
+	OrdersAfterCancel *FoundOrders
+	CancelledCount    int                // the orders that this command has cancelled
+	ClaimedOrders     []wire.OrderRecord // the orders that machines had already claimed, in their latest state
+	StopErrByMachine  map[string]error   // by machine ID, why no stop request was sent
 }
 
 // NewCancellation compares the orders before and after CancelWaiting, to find which were cancelled and which are still
 // running.
 func NewCancellation(before, after *FoundOrders) *Cancellation {
-	s := &Cancellation{Found: after, StopErrByMachine: map[string]error{}}
+	s := &Cancellation{OrdersAfterCancel: after, StopErrByMachine: map[string]error{}}
 	hadEnded := map[string]bool{}
 	for _, o := range before.Orders {
 		hadEnded[o.Machine] = wire.IsEndedOrderState(o.State)
@@ -102,7 +102,7 @@ func (s *Cancellation) CheckAllEnded(stopped bool) error {
 		}
 	}
 
-	name := s.Found.OrderArg
+	name := s.OrdersAfterCancel.OrderArg
 	switch {
 	case open == 0:
 		return nil
@@ -151,7 +151,7 @@ func (f *Finder) CancelWaiting(ctx context.Context, found *FoundOrders) (*FoundO
 			continue
 		}
 		group.Go(func() error {
-			cancelled, err := f.Verified.CancelOrder(ctx, o.Machine, o.ID)
+			cancelled, err := f.VerifyingClient.CancelOrder(ctx, o.Machine, o.ID)
 			if err == nil {
 				cancelled.Argv = o.Argv
 				confirmed.Orders[i] = cancelled

@@ -17,10 +17,10 @@ type Duplicate struct {
 	SameFiles bool // its files are known to have the same content, so following it replaces the new batch
 }
 
-// RunningDuplicate returns an unfinished batch from this workstation with the same command, machines and pacing as a
+// FindPacedDuplicate returns an unfinished batch from this workstation with the same command, machines and pacing as a
 // paced request, or nil. The plane paces each batch separately, so the two together would exceed the pace. The request must have
-// one job. RunningDuplicate ignores errors, because submitting reports those that matter.
-func (f *Finder) RunningDuplicate(ctx context.Context, r Request) *Duplicate {
+// one job. FindPacedDuplicate ignores errors, because submitting reports those that matter.
+func (f *Finder) FindPacedDuplicate(ctx context.Context, r Request) *Duplicate {
 	job := &r.Jobs[0]
 	if r.Pacing == (wire.Pacing{}) || len(job.Machines) < 2 {
 		return nil
@@ -52,7 +52,7 @@ func (f *Finder) RunningDuplicate(ctx context.Context, r Request) *Duplicate {
 // hasSameCommandAndMachines reports whether the job has the command and the machines of an earlier submission.
 func (j *Job) hasSameCommandAndMachines(s *Submission) bool {
 	selected := map[string]bool{}
-	for _, id := range s.OrderedMachines {
+	for _, id := range s.OrderedMachineIDs {
 		selected[id] = true
 	}
 
@@ -66,7 +66,7 @@ func (j *Job) hasSameCommandAndMachines(s *Submission) bool {
 		}
 	}
 
-	return bytes.Equal(encodeForComparison(j.Work), encodeForComparison(s.Work)) && j.Values.CheckMatches(s) == nil
+	return bytes.Equal(encodeForComparison(j.Work), encodeForComparison(s.Work)) && j.SecretInputs.CheckMatches(s) == nil
 }
 
 // hasSameFiles reports whether the job's files are known to be unchanged. No record covers the content of per-machine files.
@@ -98,12 +98,12 @@ func (j *Job) sharesMachineWithOpenOrder(orders []wire.OrderRecord) bool {
 		selected[m.ID] = true
 	}
 
-	return slices.ContainsFunc(orders, func(o wire.OrderRecord) bool { return selected[o.Machine] && j.mayRunAlongside(o) })
+	return slices.ContainsFunc(orders, func(o wire.OrderRecord) bool { return selected[o.Machine] && j.mayOverlapInTime(o) })
 }
 
-// mayRunAlongside reports whether an earlier order can run at the same time as the job. An order for a machine that is away does not
+// mayOverlapInTime reports whether an earlier order can run at the same time as the job. An order for a machine that is away does not
 // count, or a nightly job would warn for as long as one laptop sleeps.
-func (j *Job) mayRunAlongside(o wire.OrderRecord) bool {
+func (j *Job) mayOverlapInTime(o wire.OrderRecord) bool {
 	if o.State != wire.OrderWaiting {
 		return !o.Silent && (!wire.IsEndedOrderState(o.State) || o.Awaits != "")
 	}

@@ -28,11 +28,11 @@ func TestJobRepeatsOnlyTheSameCommand(t *testing.T) {
 		"a changed script": {func(j *Job) { j.Work.Script = []byte("false") }, false},
 		"another window":   {func(j *Job) { j.Work.Window = "02:00-04:00" }, false},
 		"a new build":      {func(j *Job) { j.AttachFiles(build("v2")) }, false},
-		"a variable":       {func(j *Job) { j.Values.Env = map[string]wire.Exact{"V": "2"} }, false},
+		"a variable":       {func(j *Job) { j.SecretInputs.Env = map[string]wire.Exact{"V": "2"} }, false},
 	} {
 		job := Job{Work: orderspec.Work{Script: []byte("true")}, Machines: []lookup.Machine{{ID: "db1"}, {ID: "db2"}, {ID: "db3"}}}
 		job.AttachFiles(build("v1"))
-		earlier := Submission{Work: job.Work, OrderedMachines: []string{"db1", "db2"}, MissedMachines: []wire.MachineSortKey{{ID: "db3"}}}
+		earlier := Submission{Work: job.Work, OrderedMachineIDs: []string{"db1", "db2"}, MissedMachines: []wire.MachineSortKey{{ID: "db3"}}}
 		earlier.Work.FilesSHA256, _ = FilesDigest(job.Files)
 		c.change(&job)
 		if got := job.hasSameCommandAndMachines(&earlier) && job.hasSameFiles(&earlier); got != c.want {
@@ -61,7 +61,7 @@ func TestOnlyOrdersThatCanRunOverlap(t *testing.T) {
 		"a sleeping laptop":        {order: waits(wire.Absent)},
 	} {
 		job := Job{Work: orderspec.Work{Replaces: c.replaces}}
-		if got := job.mayRunAlongside(c.order); got != c.want {
+		if got := job.mayOverlapInTime(c.order); got != c.want {
 			t.Errorf("%s: got %t, want %t", name, got, c.want)
 		}
 	}

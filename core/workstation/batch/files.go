@@ -42,7 +42,7 @@ func (p *Plan) uploadOrReuseFiles(ctx context.Context, reservation depot.Reserva
 		return nil, err
 	}
 
-	earlier := p.reusableUploads(ctx, pending[0].content.ExpiresAt.Time)
+	earlier := p.reusableUploads(ctx, pending[0].plaintextOrder.ExpiresAt.Time)
 	if repeated || len(earlier) > 0 || job.Work.FilesSHA256 != "" {
 		digest, err := FilesDigest(job.Files)
 		if err != nil {
@@ -70,7 +70,7 @@ func (p *Plan) uploadOrReuseFiles(ctx context.Context, reservation depot.Reserva
 // planeHasAllOrders reports whether the plane already has every pending order.
 func (p *Plan) planeHasAllOrders(ctx context.Context, pending []*PendingOrder) (bool, error) {
 	has := map[string]bool{}
-	err := p.client.Verified.EachOrder(ctx, wire.OrderFilter{ID: pending[0].content.ID}, func(o wire.OrderRecord, _ int) error {
+	err := p.client.VerifyingClient.EachOrder(ctx, wire.OrderFilter{ID: pending[0].plaintextOrder.ID}, func(o wire.OrderRecord, _ int) error {
 		has[o.Machine] = true
 		return nil
 	})
@@ -81,7 +81,7 @@ func (p *Plan) planeHasAllOrders(ctx context.Context, pending []*PendingOrder) (
 // for an order that expires at the given time.
 func (p *Plan) reusableUploads(ctx context.Context, expires time.Time) []*Upload {
 	list := slices.DeleteFunc(p.client.Store.Uploads(p.client.Depot), func(u *Upload) bool {
-		return u.BatchID != p.request.BatchID || u.Files == nil || expires.After(latestOrderExpiry(u.URLsValidUntil, time.Now()))
+		return u.BatchID != p.request.BatchID || u.Files == nil || expires.After(maxExpiryForURLs(u.URLsValidUntil, time.Now()))
 	})
 	if len(list) == 0 {
 		return nil
@@ -119,7 +119,7 @@ func (r recordingReservation) Grant(slot depot.Slot, streams ...string) (wire.De
 
 func (p *Plan) uploadFiles(ctx context.Context, reservation depot.Reservation, job *Job) (*wire.OrderFiles, error) {
 	c := p.client
-	u := &Upload{BatchID: p.request.BatchID, Submitter: c.Plane.Login().Person(), DepotName: c.Depot.RecordID(), URLsValidUntil: reservation.Until()}
+	u := &Upload{BatchID: p.request.BatchID, Submitter: c.Plane.Login().Person(), DepotName: c.Depot.LocationID(), URLsValidUntil: reservation.Until()}
 	p.uploads = append(p.uploads, jobUpload{Upload: u, job: job, uploadedByThisPlan: true})
 
 	archive, done := StreamArchive(job.Files)
@@ -127,7 +127,7 @@ func (p *Plan) uploadFiles(ctx context.Context, reservation depot.Reservation, j
 
 	// Agents gained compression in the same version as releases, so that feature tells whether they can decompress.
 	tooOld := func(po *PendingOrder) bool { return po.LacksFeature(wire.FeatureReleases) }
-	compress := p.planeAcceptsAbout && !slices.ContainsFunc(p.Pending, tooOld)
+	compress := p.planeSupportsReleases && !slices.ContainsFunc(p.Pending, tooOld)
 	files, err := depot.UploadOrderFiles(ctx, recordingReservation{reservation, c.Store, u}, c.Depot.Route, archive, compress)
 	if err != nil {
 		return nil, fmt.Errorf("cannot upload the files: %w", err)

@@ -33,7 +33,9 @@ const freeTimeout = 10 * time.Second
 // FreeFinishedUploads deletes from the depot the files that this workstation uploaded for batches that will not need a retry. If
 // "only" is not empty, it considers only that batch.
 func (f *Finder) FreeFinishedUploads(ctx context.Context, d *localstate.Depot, only string) error {
-	finished := func(ctx context.Context, b wire.Batch) bool { return f.needsNoRetry(b) || f.isSuperseded(ctx, b, nil) }
+	finished := func(ctx context.Context, b wire.Batch) bool {
+		return f.needsNoRetry(b) || f.areAllFailuresObsolete(ctx, b, nil)
+	}
 	_, err := f.freeUploads(ctx, d, func(u *Upload) bool { return only == "" || u.BatchID == only }, finished)
 	return err
 }
@@ -58,7 +60,7 @@ func (f *Finder) FreeFinishedTeamUploads(ctx context.Context, d *localstate.Depo
 	for _, id := range shared.batchesWithStoredFiles(ctx, ids) {
 		batches, failure := f.Client.BatchesWithID(ctx, id)
 		for _, b := range batches {
-			if failure == nil && (f.needsNoRetry(b) || f.isSuperseded(ctx, b, shared)) {
+			if failure == nil && (f.needsNoRetry(b) || f.areAllFailuresObsolete(ctx, b, shared)) {
 				_, failure = f.freeTeamRecordedUploads(ctx, shared, b)
 			}
 		}
@@ -97,23 +99,23 @@ func (m *TeamRecords) batchesWithStoredFiles(ctx context.Context, batches []stri
 	return slices.DeleteFunc(stored, func(id string) bool { return !wire.IsOrderID(id) })
 }
 
-// isSuperseded reports whether a batch has ended and nobody would retry it, because each unsuccessful order was
+// areAllFailuresObsolete reports whether a batch has ended and nobody would retry it, because each unsuccessful order was
 // superseded by a later one (--replaces) or its machine was deleted. "shared" can be nil.
-func (f *Finder) isSuperseded(ctx context.Context, b wire.Batch, shared *TeamRecords) bool {
+func (f *Finder) areAllFailuresObsolete(ctx context.Context, b wire.Batch, shared *TeamRecords) bool {
 	if b.EndedAt == nil {
 		return false
 	}
-	orders, err := f.Verified.Orders(ctx, wire.OrderFilter{BatchID: b.ID, Submitter: b.Submitter})
+	orders, err := f.VerifyingClient.Orders(ctx, wire.OrderFilter{BatchID: b.ID, Submitter: b.Submitter})
 	mayBeRetried := func(o wire.OrderRecord) bool {
-		return !o.Succeeded() && o.Code != wire.OrderReplaced && o.Code != wire.OrderMachineDeleted && !shared.hasReplacingBatch(o)
+		return !o.Succeeded() && o.Code != wire.OrderReplaced && o.Code != wire.OrderMachineDeleted && !shared.hasLaterReplacingBatch(o)
 	}
 	return err == nil && len(orders) >= b.Size && !slices.ContainsFunc(orders, mayBeRetried)
 }
 
-// hasReplacingBatch reports whether the key that signed an order later sent the same machine another batch with the same
+// hasLaterReplacingBatch reports whether the key that signed an order later sent the same machine another batch with the same
 // --replaces value. This needs the team's records, because the plane marks only waiting orders as replaced, not failed
 // or expired ones.
-func (m *TeamRecords) hasReplacingBatch(o wire.OrderRecord) bool {
+func (m *TeamRecords) hasLaterReplacingBatch(o wire.OrderRecord) bool {
 	own := m.ofOrder(o)
 	if own == nil || own.Work.Replaces == "" {
 		return false
@@ -148,13 +150,13 @@ func (f *Finder) freeTeamRecordedUploads(ctx context.Context, shared *TeamRecord
 		return 0, nil
 	}
 
-	orders, err := f.Verified.Orders(ctx, wire.OrderFilter{BatchID: b.ID, Submitter: b.Submitter})
+	orders, err := f.VerifyingClient.Orders(ctx, wire.OrderFilter{BatchID: b.ID, Submitter: b.Submitter})
 	if err != nil || len(orders) < b.Size || slices.ContainsFunc(orders, func(o wire.OrderRecord) bool { return o.EndedAt == nil }) {
 		return 0, err
 	}
 
 	for _, m := range shared.ofOrders(orders) {
-		if !stored(m) || len(orders) < len(m.OrderedMachines) { // the caller may see only a part of the batch
+		if !stored(m) || len(orders) < len(m.OrderedMachineIDs) { // the caller may see only a part of the batch
 			continue
 		}
 		if err := builtIn.DeleteSlot(ctx, depot.DeleteToken{Slot: m.Upload.Slot, Token: secret.FromString(m.Upload.DeleteToken)}); err != nil {

@@ -43,7 +43,7 @@ func TestCancelFreesUploadOnlyAfterAllOrdersEnd(t *testing.T) { // R39
 			batch.Counts.All = c.orders
 			respondWith(b, batch)
 
-			upload := &Upload{BatchID: "b", Submitter: "dana", AcceptedMachinesCount: 2, DepotName: b.Depot.RecordID(),
+			upload := &Upload{BatchID: "b", Submitter: "dana", AcceptedMachinesCount: 2, DepotName: b.Depot.LocationID(),
 				URLsValidUntil: time.Now().Add(time.Hour), Slot: "slot", Files: new(wire.OrderFiles)}
 			if err := b.Store.saveUploadRecord(upload); err != nil {
 				t.Fatal(err)

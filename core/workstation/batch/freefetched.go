@@ -37,7 +37,7 @@ func (f *Finder) AllAttemptsIfFinished(ctx context.Context, found *FoundOrders) 
 	}
 
 	filter := wire.OrderFilter{Submitter: b.Submitter, SubmittedSince: b.SubmittedAt}
-	err := f.Verified.EachOrder(ctx, filter, func(o wire.OrderRecord, _ int) error {
+	err := f.VerifyingClient.EachOrder(ctx, filter, func(o wire.OrderRecord, _ int) error {
 		if o.Batch == b.ID && o.WasRetried {
 			attempts = append(attempts, o)
 		}
@@ -46,9 +46,9 @@ func (f *Finder) AllAttemptsIfFinished(ctx context.Context, found *FoundOrders) 
 	return attempts, err
 }
 
-// NewFetchedRemover asks the built-in depot for the right to delete fetched files. It signs a new request instead of
+// NewFetchedFilesRemover asks the built-in depot for the right to delete fetched files. It signs a new request instead of
 // using a stored delete token, so that it also works for a job that starts with an empty home directory.
-func (c *Client) NewFetchedRemover(ctx context.Context) (depot.FetchedFilesRemover, error) {
+func (c *Client) NewFetchedFilesRemover(ctx context.Context) (depot.FetchedFilesRemover, error) {
 	builtIn, isBuiltIn := c.Depot.BuiltIn()
 	if !isBuiltIn {
 		return depot.FetchedFilesRemover{}, fault.New(fault.Refused, "no_depot", "freeing fetched files requires the built-in depot").

@@ -11,7 +11,7 @@ import (
 	"fleet.example/fleet/core/text/printable"
 )
 
-// maxKeyExpiryReports limits how many machines' reports keyExpiry reads to find out when a key expires.
+// maxKeyExpiryReports limits how many machines' reports signingKeyExpiry reads to find out when a key expires.
 const maxKeyExpiryReports = 100
 
 // warnOfKeyExpiry warns if the signing key expires within two weeks or has already expired. An unattended job that does
@@ -27,7 +27,7 @@ func (c *Client) warnOfKeyExpiry(ctx context.Context, pending []*PendingOrder, n
 	}
 
 	fingerprint := ssh.FingerprintSHA256(key)
-	until, renew := c.keyExpiry(ctx, fingerprint, pending)
+	until, renew := c.signingKeyExpiry(ctx, fingerprint, pending)
 	if until.IsZero() || until.Sub(now) > wire.JobExpiryNotice {
 		return
 	}
@@ -37,10 +37,10 @@ func (c *Client) warnOfKeyExpiry(ctx context.Context, pending []*PendingOrder, n
 		fingerprint, printable.LocalTime(until), renew)
 }
 
-// keyExpiry returns when a key expires, and which command set that time. It uses the member list, or for a key outside the
+// signingKeyExpiry returns when a key expires, and which command set that time. It uses the member list, or for a key outside the
 // team, the earliest expiry that the machines report. The time is zero if the key never expires, or if fleet cannot
 // tell.
-func (c *Client) keyExpiry(ctx context.Context, fingerprint string, pending []*PendingOrder) (until time.Time, setBy string) {
+func (c *Client) signingKeyExpiry(ctx context.Context, fingerprint string, pending []*PendingOrder) (until time.Time, setBy string) {
 	if inForce, _ := c.Plane.MemberLists().InForce(); inForce != nil {
 		if key, found := teamlist.FindKey(inForce.Keys, fingerprint); found {
 			if key.Limits != nil {

@@ -42,7 +42,7 @@ func (p *Plan) attachMemberLists(ctx context.Context, pending []*PendingOrder) e
 	}
 
 	if slices.ContainsFunc(pending, p.needsLatestMemberList) {
-		if err := p.client.Plane.MemberLists().CheckDepotHidesNone(ctx, p.client.Client); err != nil {
+		if err := p.client.Plane.MemberLists().CheckNoListWithheld(ctx, p.client.Client); err != nil {
 			return err
 		}
 	}
@@ -83,7 +83,7 @@ func (p *Plan) attachMemberLists(ctx context.Context, pending []*PendingOrder) e
 // the author.
 func (p *Plan) needsLatestMemberList(po *PendingOrder) bool {
 	isOfColleague := po.job.AuthorFingerprint != "" && po.job.AuthorFingerprint != p.client.Plane.Login().KeyFingerprint()
-	return po.content.Release != nil || isOfColleague
+	return po.plaintextOrder.Release != nil || isOfColleague
 }
 
 // prependMemberLists prepends the member lists to an order's signature. If they would make the order too large, it drops the

@@ -13,9 +13,9 @@ import (
 type pendingRecord struct {
 	*LocalRecord
 	orders []*PendingOrder
-	// hasSameIDOrderByMachine holds the machines for which an earlier record already has an order with the same ID. The plane may keep
+	// hasEarlierSameID holds the machines for which an earlier record already has an order with the same ID. The plane may keep
 	// that earlier order, so this record claims such a machine only after the plane accepts the new one.
-	hasSameIDOrderByMachine map[string]bool
+	hasEarlierSameID map[string]bool
 }
 
 // writeLocalRecords writes each job's local record before the orders are sent, assuming that the plane will accept them all.
@@ -26,25 +26,25 @@ func (p *Plan) writeLocalRecords(now time.Time) []*pendingRecord {
 	var records []*pendingRecord
 	for i := range p.request.Jobs {
 		job := &p.request.Jobs[i]
-		r := &pendingRecord{hasSameIDOrderByMachine: map[string]bool{}, LocalRecord: &LocalRecord{Files: job.Files, Submission: Submission{
-			BatchID:     p.request.BatchID,
-			Submitter:   cmp.Or(p.request.RetriedBatchOwner, plane.Login().Person()),
-			SubmittedAt: now,
-			FirstOrder:  job.FirstOrderID,
-			OrderID:     orderspec.OrderIDForRound(job.FirstOrderID, p.request.RetryRound),
-			Filter:      job.Filter,
-			Work:        job.Work,
+		r := &pendingRecord{hasEarlierSameID: map[string]bool{}, LocalRecord: &LocalRecord{Files: job.Files, Submission: Submission{
+			BatchID:           p.request.BatchID,
+			Submitter:         cmp.Or(p.request.RetriedBatchOwner, plane.Login().Person()),
+			SubmittedAt:       now,
+			FirstRoundOrderID: job.FirstRoundOrderID,
+			OrderID:           orderspec.OrderIDForRound(job.FirstRoundOrderID, p.request.RetryRound),
+			Filter:            job.Filter,
+			Work:              job.Work,
 		}}}
 
-		job.Values.storeDigestsIn(&r.Submission)
+		job.SecretInputs.storeDigestsIn(&r.Submission)
 		r.orders = slices.DeleteFunc(slices.Clone(p.Pending), func(po *PendingOrder) bool { return po.job != job })
 		for _, s := range earlier.OfBatch(r.BatchID) {
-			for _, machine := range s.OrderedMachines {
-				r.hasSameIDOrderByMachine[machine] = r.hasSameIDOrderByMachine[machine] || s.OrderID == r.OrderID
+			for _, machine := range s.OrderedMachineIDs {
+				r.hasEarlierSameID[machine] = r.hasEarlierSameID[machine] || s.OrderID == r.OrderID
 			}
 		}
 
-		r.splitOrderedAndMissed(func(po *PendingOrder) bool { return po.Err == nil && !r.hasSameIDOrderByMachine[po.ID] })
+		r.splitOrderedAndMissed(func(po *PendingOrder) bool { return po.Err == nil && !r.hasEarlierSameID[po.ID] })
 		p.saveOrDeleteLocalRecord(r)
 		records = append(records, r)
 	}
@@ -57,26 +57,26 @@ func (p *Plan) correctLocalRecords(records []*pendingRecord) {
 	for _, r := range records {
 		before := r.Submission
 		r.splitOrderedAndMissed(func(po *PendingOrder) bool {
-			return po.PlaneRecord.ID != "" || (po.responseLost && !r.hasSameIDOrderByMachine[po.ID])
+			return po.PlaneRecord.ID != "" || (po.responseLost && !r.hasEarlierSameID[po.ID])
 		})
 		for _, po := range r.orders {
 			if po.PlaneRecord.ID != "" {
 				r.Submitter = po.PlaneRecord.Submitter // a token may act for another user than the one who logged in
 			}
 		}
-		if r.Submitter != before.Submitter || !slices.Equal(r.OrderedMachines, before.OrderedMachines) {
+		if r.Submitter != before.Submitter || !slices.Equal(r.OrderedMachineIDs, before.OrderedMachineIDs) {
 			p.saveOrDeleteLocalRecord(r)
 		}
 	}
 }
 
-// splitOrderedAndMissed sorts the record's machines into r.OrderedMachines, which have the order, and r.MissedMachines, which do not.
+// splitOrderedAndMissed sorts the record's machines into r.OrderedMachineIDs, which have the order, and r.MissedMachines, which do not.
 func (r *pendingRecord) splitOrderedAndMissed(hasOrder func(*PendingOrder) bool) {
-	r.OrderedMachines = nil
+	r.OrderedMachineIDs = nil
 	r.MissedMachines = nil
 	for _, po := range r.orders {
 		if hasOrder(po) {
-			r.OrderedMachines = append(r.OrderedMachines, po.ID)
+			r.OrderedMachineIDs = append(r.OrderedMachineIDs, po.ID)
 		} else {
 			r.MissedMachines = append(r.MissedMachines, wire.MachineSortKey{Name: po.Name, ID: po.ID})
 		}
@@ -86,7 +86,7 @@ func (r *pendingRecord) splitOrderedAndMissed(hasOrder func(*PendingOrder) bool)
 // saveOrDeleteLocalRecord writes a record, or removes it if it has no machine. A failure does not stop the submission.
 func (p *Plan) saveOrDeleteLocalRecord(r *pendingRecord) {
 	write := p.client.Store.saveRecord
-	if len(r.OrderedMachines) == 0 {
+	if len(r.OrderedMachineIDs) == 0 {
 		write = p.client.Store.deleteRecord
 	}
 	if err := write(r.LocalRecord); err != nil {

@@ -51,11 +51,11 @@ func ParseOrderRef(word string) (OrderRef, error) {
 
 // Finder finds the orders that an ORDER argument names.
 type Finder struct {
-	Plane    *localstate.Plane
-	Client   *planeclient.Client
-	Store    *Store
-	Verified VerifyingClient
-	Progress Printer
+	Plane           *localstate.Plane
+	Client          *planeclient.Client
+	Store           *Store
+	VerifyingClient VerifyingClient
+	Progress        Printer
 	// CachedCallerName caches the result of CallerName. A caller that already knows the name can set it to save a request.
 	CachedCallerName string
 }
@@ -63,7 +63,7 @@ type Finder struct {
 // NewFinder returns a Finder for a plane.
 func NewFinder(p *localstate.Plane, client *planeclient.Client, progress Printer) *Finder {
 	results := NewVerifyingClient(p, client)
-	return &Finder{Plane: p, Client: client, Store: results.store, Verified: results, Progress: progress}
+	return &Finder{Plane: p, Client: client, Store: results.store, VerifyingClient: results, Progress: progress}
 }
 
 // CallerName returns the user name under which the plane stores the caller's orders. For a token, that is the token's
@@ -140,11 +140,11 @@ func (f *Finder) findOnAllMachines(ctx context.Context, ref OrderRef) (*wire.Bat
 	}
 
 	if batch != nil {
-		orders, err := f.Verified.Orders(ctx, wire.OrderFilter{BatchID: batch.ID, Submitter: batch.Submitter})
+		orders, err := f.VerifyingClient.Orders(ctx, wire.OrderFilter{BatchID: batch.ID, Submitter: batch.Submitter})
 		return batch, orders, err
 	}
 
-	orders, err := f.Verified.Orders(ctx, wire.OrderFilter{ID: ref.ID, Submitter: ref.Submitter})
+	orders, err := f.VerifyingClient.Orders(ctx, wire.OrderFilter{ID: ref.ID, Submitter: ref.Submitter})
 	if err != nil {
 		return nil, nil, err
 	}
@@ -152,7 +152,7 @@ func (f *Finder) findOnAllMachines(ctx context.Context, ref OrderRef) (*wire.Bat
 		return nil, nil, fault.New(fault.NotFound, wire.CodeNotFound, "no order %q", ref.ID).WithSteps(remedy.Inspect("to list the orders", "order", "ls"))
 	}
 
-	orders, err = f.keepIntendedSubmitter(ctx, ref, orders)
+	orders, err = f.filterToIntendedSubmitter(ctx, ref, orders)
 	return nil, orders, err
 }
 
@@ -192,9 +192,9 @@ func (f *Finder) BatchOwner(ctx context.Context, ref OrderRef) (string, error) {
 	return batch.Submitter, nil
 }
 
-// keepIntendedSubmitter keeps only the orders from the user whom the reference means. Different users can submit orders with the
+// filterToIntendedSubmitter keeps only the orders from the user whom the reference means. Different users can submit orders with the
 // same ID.
-func (f *Finder) keepIntendedSubmitter(ctx context.Context, ref OrderRef, orders []wire.OrderRecord) ([]wire.OrderRecord, error) {
+func (f *Finder) filterToIntendedSubmitter(ctx context.Context, ref OrderRef, orders []wire.OrderRecord) ([]wire.OrderRecord, error) {
 	var submitters []string
 	for _, o := range orders {
 		submitters = append(submitters, o.Submitter)
@@ -242,7 +242,7 @@ func (f *Finder) FindOnMachine(ctx context.Context, ref OrderRef) (wire.OrderRec
 		}
 	}
 
-	exact, exactErr := f.Verified.Order(ctx, machine, ref.ID)
+	exact, exactErr := f.VerifyingClient.Order(ctx, machine, ref.ID)
 	if exactErr != nil && fault.Of(exactErr).ExitStatus != fault.NotFound {
 		return exact, exactErr
 	}
@@ -253,12 +253,12 @@ func (f *Finder) FindOnMachine(ctx context.Context, ref OrderRef) (wire.OrderRec
 		return exact, nil
 	}
 
-	current, err := f.Verified.Orders(ctx, wire.OrderFilter{MachineID: machine, BatchID: ref.ID, Submitter: ref.Submitter})
+	current, err := f.VerifyingClient.Orders(ctx, wire.OrderFilter{MachineID: machine, BatchID: ref.ID, Submitter: ref.Submitter})
 	if err != nil && fault.Of(err).ExitStatus != fault.Usage { // a plane without batches refuses the filter
 		return exact, err
 	}
 
-	current, err = f.keepIntendedSubmitter(ctx, ref, current)
+	current, err = f.filterToIntendedSubmitter(ctx, ref, current)
 	if err != nil || len(current) == 0 {
 		return exact, cmp.Or(err, exactErr)
 	}

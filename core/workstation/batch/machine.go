@@ -49,10 +49,10 @@ func resolveAtPlaneOrLocally(ctx context.Context, p *localstate.Plane, client *p
 	return lookup.Machine{ID: l.MachineID, Name: l.MachineName}, local
 }
 
-// FindMachine returns the machine that an argument names. Names come from the plane, so a compromised plane could
-// reassign a name to another machine. FindMachine therefore returns an error if this workstation knows the machine by
+// FindMachineCheckingName returns the machine that an argument names. Names come from the plane, so a compromised plane could
+// reassign a name to another machine. FindMachineCheckingName therefore returns an error if this workstation knows the machine by
 // another name.
-func (f *Finder) FindMachine(ctx context.Context, word string) (lookup.Machine, error) {
+func (f *Finder) FindMachineCheckingName(ctx context.Context, word string) (lookup.Machine, error) {
 	stored, err := lookup.FindLinkedOrRelayed(f.Plane, word)
 	if err != nil {
 		return lookup.Machine{}, err

@@ -21,7 +21,7 @@ func TestNameOnPlaneMustMatchWorkstation(t *testing.T) { // R37, R48
 		r.must(r.plane.MachineKeys().SaveAudienceKey(r.machine, localstate.AudienceKeyRecord{MachineName: known}))
 		listed := wire.Machines{Schema: wire.SchemaMachines, Machines: []wire.Machine{{ID: r.machine, Name: "web"}}}
 		c := &Client{Finder: &Finder{Plane: r.plane, Client: clientOfPlane(t, listed)}}
-		m, findErr := c.FindMachine(t.Context(), "web")
+		m, findErr := c.FindMachineCheckingName(t.Context(), "web")
 		_, eachErr := c.VerifiedEachReceiver(m, orderformat.AudienceKey{}, true)
 		if (findErr == nil) != want || (eachErr == nil) != want {
 			t.Errorf("known as %s: got %v for an order, %v for a per-machine file", known, findErr, eachErr)

@@ -97,9 +97,9 @@ func (j *Job) overridesLabelWindow() bool {
 	return j.Work.Release == nil && (j.WindowChosen || !j.Work.Window.IsZero())
 }
 
-// readWindowLabels reads each machine's fleet.window label where it applies. It leaves out a machine whose label is
+// applyWindowLabels reads each machine's fleet.window label where it applies. It leaves out a machine whose label is
 // invalid.
-func (p *Plan) readWindowLabels() error {
+func (p *Plan) applyWindowLabels() error {
 	for _, po := range p.Pending {
 		if po.SkipErr != nil || !po.job.windowLabelApplies(po.ID) {
 			continue
@@ -139,8 +139,8 @@ func (po *PendingOrder) Window() MachineWindow {
 // bucketURLLifetime is how long S3 accepts a signed URL.
 const bucketURLLifetime = 7 * 24 * time.Hour
 
-// failOrdersMissingWindow sets the error of each order that would expire before its window opens.
-func (p *Plan) failOrdersMissingWindow(now time.Time) {
+// failExpiringBeforeWindow sets the error of each order that would expire before its window opens.
+func (p *Plan) failExpiringBeforeWindow(now time.Time) {
 	for _, po := range withoutError(p.Pending) {
 		if po.Window().Window.IsZero() {
 			continue
@@ -151,7 +151,7 @@ func (p *Plan) failOrdersMissingWindow(now time.Time) {
 			continue
 		}
 		if _, builtIn := p.client.Depot.BuiltIn(); !builtIn {
-			po.Err = po.checkWindowOpensBefore(latestOrderExpiry(now.Add(bucketURLLifetime), now), now, submitLaterAdvice)
+			po.Err = po.checkWindowOpensBefore(maxExpiryForURLs(now.Add(bucketURLLifetime), now), now, submitLaterAdvice)
 		}
 	}
 }

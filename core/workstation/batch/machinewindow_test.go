@@ -49,7 +49,7 @@ func TestWindowMustOpenBeforeBucketURLsExpire(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			po := &PendingOrder{job: &Job{Work: test.work}, labelWindow: "sun 02:00-04:00", utcOffset: "+00:00"}
 			p := &Plan{Pending: []*PendingOrder{po}, client: &Client{Depot: test.depot}}
-			p.failOrdersMissingWindow(test.now)
+			p.failExpiringBeforeWindow(test.now)
 			switch f := fault.Of(po.Err); {
 			case test.hint == "" && f != nil:
 				t.Errorf("want an order, got %v", f)
@@ -66,7 +66,7 @@ func TestOlderProgramGetsNoOrderWithoutItsWindow(t *testing.T) {
 		labelled := &PendingOrder{job: new(Job), missingFeatures: lacks, labelWindow: window}
 		other := &PendingOrder{job: labelled.job, missingFeatures: lacks}
 		p := &Plan{Pending: []*PendingOrder{labelled, other}}
-		if err := checkAgentFeatures(p.Pending); err != nil || fault.CodeOf(labelled.SkipErr) != tooold.CodeAgent || other.SkipErr != nil {
+		if err := skipOrRefuseUnsupported(p.Pending); err != nil || fault.CodeOf(labelled.SkipErr) != tooold.CodeAgent || other.SkipErr != nil {
 			t.Errorf("an agent without %s: %v, %v and %v", feature, err, labelled.SkipErr, other.SkipErr)
 		}
 		if p.markMissingFeatures(planeclient.MissingFeatures{Plane: lacks}, false) == nil {

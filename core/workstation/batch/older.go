@@ -22,17 +22,17 @@ type featureNeed struct {
 	feature    string
 	flagsText  string // for the error
 	isNeededBy func(*orderspec.Work) bool
-	// skipsOldAgents says what happens if an agent is too old. If true, only that machine is skipped. If false, nothing is
+	// skipMachineIfUnsupported says what happens if an agent is too old. If true, only that machine is skipped. If false, nothing is
 	// submitted.
-	skipsOldAgents bool
+	skipMachineIfUnsupported bool
 }
 
 // featureNeeds lists the flags that need a newer agent or plane. The first unmet row determines the error message.
 var featureNeeds = []featureNeed{
 	// One old agent must not block a release for everyone. That machine can catch up after it is updated.
-	{feature: wire.FeatureReleases, flagsText: "releases", skipsOldAgents: true, isNeededBy: func(w *orderspec.Work) bool { return w.Release != nil }},
-	{feature: wire.FeatureWindows, flagsText: "--window or fleet.window", skipsOldAgents: true, isNeededBy: func(w *orderspec.Work) bool { return !w.Window.IsZero() }},
-	{feature: wire.FeatureWeekdays, flagsText: "a window with weekdays", skipsOldAgents: true, isNeededBy: func(w *orderspec.Work) bool { return w.Window.HasWeekdays() }},
+	{feature: wire.FeatureReleases, flagsText: "releases", skipMachineIfUnsupported: true, isNeededBy: func(w *orderspec.Work) bool { return w.Release != nil }},
+	{feature: wire.FeatureWindows, flagsText: "--window or fleet.window", skipMachineIfUnsupported: true, isNeededBy: func(w *orderspec.Work) bool { return !w.Window.IsZero() }},
+	{feature: wire.FeatureWeekdays, flagsText: "a window with weekdays", skipMachineIfUnsupported: true, isNeededBy: func(w *orderspec.Work) bool { return w.Window.HasWeekdays() }},
 	{feature: wire.FeatureReleases, flagsText: "--each", isNeededBy: func(w *orderspec.Work) bool { return w.EachName != "" || w.GuardFiles }},
 	{feature: wire.FeaturePhases, flagsText: "--verify, --within, --soak, --undo or --reboot", isNeededBy: func(w *orderspec.Work) bool { return w.Phases != nil }},
 }
@@ -74,7 +74,7 @@ func (p *Plan) fetchMissingFeatures(ctx context.Context) error {
 func (p *Plan) markMissingFeatures(older planeclient.MissingFeatures, olderPlane bool) error {
 	p.planePredatesBatches = olderPlane
 	planeLacks := func(feature string) bool { return olderPlane || older.Plane[feature] }
-	p.planeAcceptsAbout = !planeLacks(wire.FeatureReleases)
+	p.planeSupportsReleases = !planeLacks(wire.FeatureReleases)
 
 	for _, po := range p.Pending {
 		if need := po.firstMissingFeature(planeLacks); need != nil {
@@ -98,13 +98,13 @@ func (c *Client) planeTooOldError(needs string) error {
 		WithSteps(remedy.Fix("ask the plane's operator to update planed"))
 }
 
-// checkAgentFeatures returns an error that names the machines whose agents cannot understand their orders.
-func checkAgentFeatures(pending []*PendingOrder) error {
+// skipOrRefuseUnsupported returns an error that names the machines whose agents cannot understand their orders.
+func skipOrRefuseUnsupported(pending []*PendingOrder) error {
 	var names []string
 	var needs string
 	for _, po := range pending {
 		switch need := po.firstMissingFeature(func(feature string) bool { return po.missingFeatures[feature] }); {
-		case need != nil && need.skipsOldAgents:
+		case need != nil && need.skipMachineIfUnsupported:
 			po.SkipErr = tooold.Agent(po.DisplayName(), "for "+need.flagsText)
 		case need != nil:
 			names = append(names, po.DisplayName())
@@ -135,7 +135,7 @@ func (j *Job) flagsNeedingBatchSupport() string {
 		return "--repair"
 	case !j.Work.NotBefore.IsZero():
 		return "--not-before"
-	case len(j.Work.Script) > 0 && len(j.Values.Stdin) > 0:
+	case len(j.Work.Script) > 0 && len(j.SecretInputs.Stdin) > 0:
 		return "--script with -i"
 	}
 	return ""

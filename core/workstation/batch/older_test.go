@@ -36,7 +36,7 @@ func TestWhatOlderProgramsGet(t *testing.T) {
 		"script":                   {job: Job{Work: script}, older: noBatches, want: "wrapped"},
 		"script at older plane":    {job: Job{Work: script}, olderPlane: true, want: "wrapped"},
 		"command":                  {job: Job{Work: orderspec.Work{InTurn: true}}, older: noBatches, want: "command"},
-		"script with input":        {job: Job{Work: script, Values: SecretInputs{Stdin: []byte("x")}}, older: noBatches, want: tooold.CodeAgent},
+		"script with input":        {job: Job{Work: script, SecretInputs: SecretInputs{Stdin: []byte("x")}}, older: noBatches, want: tooold.CodeAgent},
 		"files":                    {job: Job{Work: orderspec.Work{Files: NewLocalFiles("/a").BaseNames()}}, older: noBatches, want: tooold.CodeAgent},
 		"repair":                   {job: Job{Work: orderspec.Work{IsRepair: true}}, older: noBatches, want: tooold.CodeAgent},
 		"window":                   {job: Job{Work: orderspec.Work{NotBefore: noon}}, older: noBatches, want: tooold.CodeAgent},
@@ -53,7 +53,7 @@ func TestWhatOlderProgramsGet(t *testing.T) {
 		plan := Plan{Pending: []*PendingOrder{po}}
 		err := plan.markMissingFeatures(c.older, c.olderPlane)
 		if err == nil {
-			err = checkAgentFeatures(plan.Pending)
+			err = skipOrRefuseUnsupported(plan.Pending)
 		}
 
 		o := buildOrder(po, 0, noon)

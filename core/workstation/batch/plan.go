@@ -38,10 +38,10 @@ type Request struct {
 // Job is one command and the machines that should run it. It is unrelated to a team's jobs, which are scripts with
 // their own key.
 type Job struct {
-	FirstOrderID string // see Submission
-	Work         orderspec.Work
-	Values       SecretInputs
-	Machines     []lookup.Machine
+	FirstRoundOrderID string // see Submission
+	Work              orderspec.Work
+	SecretInputs      SecretInputs
+	Machines          []lookup.Machine
 	// AuthorFingerprint is the fingerprint of the key that wrote the command. It can be empty if that is the key that signs the
 	// orders.
 	AuthorFingerprint string
@@ -100,7 +100,7 @@ type PendingOrder struct {
 	overridesLabelWindow bool // the job's window overrides the machine's fleet.window label
 	utcOffset            string
 	s3PutUnsupportedErr  error // why the machine cannot upload with presigned PUT, or nil
-	content              *wire.Order
+	plaintextOrder       *wire.Order
 	signed               signedText
 	memberLists          *teamlist.Update // nil unless the team has a chain
 	responseLost         bool             // the plane's response was lost, so it may have the order
@@ -111,17 +111,17 @@ type Plan struct {
 	// Pending has one element per machine, in request order. Prepare sets Err if it cannot create an order for the
 	// machine, for example without an encryption key. Send sets Err if submitting fails.
 	Pending []*PendingOrder
-	// WithheldFromSecrets holds the machines that were removed from Pending because they must not receive secrets yet (see
+	// SkippedToProtectSecrets holds the machines that were removed from Pending because they must not receive secrets yet (see
 	// attachPerMachineFiles).
-	WithheldFromSecrets []*PendingOrder
+	SkippedToProtectSecrets []*PendingOrder
 
-	client               *Client
-	request              Request
-	planePredatesBatches bool
-	planeAcceptsAbout    bool // the plane accepts wire.BatchSubmission.About
-	uploads              []jobUpload
-	teamRecordDrafts     []*recordDraft
-	outputDepotErr       error // why output cannot go to the depot; reported only if an order is accepted
+	client                *Client
+	request               Request
+	planePredatesBatches  bool
+	planeSupportsReleases bool // the plane accepts wire.BatchSubmission.About
+	uploads               []jobUpload
+	teamRecordDrafts      []*recordDraft
+	outputDepotErr        error // why output cannot go to the depot; reported only if an order is accepted
 }
 
 // Prepare looks up each machine's encryption key, agent features, window and per-machine file. It returns an error if
@@ -145,7 +145,7 @@ func (c *Client) Prepare(ctx context.Context, r Request) (*Plan, error) {
 		}
 	}
 
-	if err := p.readWindowLabels(); err != nil {
+	if err := p.applyWindowLabels(); err != nil {
 		return nil, err
 	}
 	if err := p.fetchMissingFeatures(ctx); err != nil {
@@ -158,14 +158,14 @@ func (c *Client) Prepare(ctx context.Context, r Request) (*Plan, error) {
 	if !p.planePredatesBatches {
 		p.adjustForUnjoined(ctx)
 	}
-	if err := checkAgentFeatures(p.Pending); err != nil {
+	if err := skipOrRefuseUnsupported(p.Pending); err != nil {
 		return nil, c.Plane.Membership().WithGitPullHint(fault.Of(err))
 	}
 	if err := c.findAudienceKeys(ctx, p.Pending); err != nil {
 		return nil, err
 	}
 
-	p.failOrdersMissingWindow(time.Now())
+	p.failExpiringBeforeWindow(time.Now())
 	p.attachPerMachineFiles()
 	p.printLabelWindows()
 	return p, nil
@@ -230,7 +230,7 @@ func (p *Plan) SignAndSubmit(ctx context.Context) error {
 	}
 
 	p.correctLocalRecords(records)
-	p.saveTickets(ready, now)
+	p.saveTicketsAndVerify(ready, now)
 	p.swapInLatestRetries(ctx, ready)
 	for _, po := range withoutError(ready) {
 		po.PlaneRecord.Argv = po.job.Work.Argv
@@ -256,7 +256,7 @@ func (p *Plan) swapInLatestRetries(ctx context.Context, pending []*PendingOrder)
 		return
 	}
 
-	current, err := p.client.Verified.Orders(ctx, filter)
+	current, err := p.client.VerifyingClient.Orders(ctx, filter)
 	if err != nil {
 		for _, po := range retried {
 			po.Err = fmt.Errorf("cannot read the retry of the order %s: %w", phrase.QualifiedOrderID(po.PlaneRecord), err)
@@ -285,7 +285,7 @@ func withoutError(pending []*PendingOrder) (ready []*PendingOrder) {
 func (p *Plan) checkWillRun(po *PendingOrder) error {
 	o := po.PlaneRecord
 	if o.OutcomeLostInRestore() {
-		return MayHaveRunError(o)
+		return LostInRestoreError(o)
 	}
 
 	dead := o.State == wire.OrderCancelled || o.State == wire.OrderExpired || o.State == wire.OrderRefused

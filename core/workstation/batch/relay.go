@@ -34,7 +34,7 @@ type RelayResult struct {
 // record of the batch, because these orders cannot be retried.
 func (c *Client) RequestRelays(ctx context.Context, builtIn depot.Location, machines []lookup.Machine) ([]RelayResult, error) {
 	id := wire.NewOrderID()
-	job := &Job{FirstOrderID: id, Work: orderspec.Work{Argv: []wire.Exact{wire.RelaySubcommand}, IsRepair: true, Lifetime: relayOrderLifetime}}
+	job := &Job{FirstRoundOrderID: id, Work: orderspec.Work{Argv: []wire.Exact{wire.RelaySubcommand}, IsRepair: true, Lifetime: relayOrderLifetime}}
 	plan := &Plan{client: c, request: Request{BatchID: id, About: &wire.BatchAbout{Kind: wire.KindRelay}}}
 	pending, err := plan.prepareRelayOrders(ctx, job, machines)
 	if err != nil {
@@ -73,7 +73,7 @@ func (p *Plan) prepareRelayOrders(ctx context.Context, job *Job, machines []look
 		return nil, err
 	}
 
-	p.planeAcceptsAbout = !older.Plane[wire.FeatureReleases]
+	p.planeSupportsReleases = !older.Plane[wire.FeatureReleases]
 	pending := make([]*PendingOrder, len(machines))
 	for i, m := range machines {
 		pending[i] = &PendingOrder{Machine: m, job: job}
@@ -108,7 +108,7 @@ func (c *Client) createAndSignRelayOrders(ctx context.Context, builtIn depot.Loc
 	now := time.Now().UTC().Truncate(time.Millisecond)
 	relays := map[*PendingOrder]*localstate.Relay{}
 	for _, po := range pending {
-		po.content = buildOrder(po, 0, now)
+		po.plaintextOrder = buildOrder(po, 0, now)
 		if relays[po], err = po.generateRelayKeys(reservation, c.Plane.Login().Person(), until); err != nil {
 			return nil, err
 		}
@@ -150,9 +150,9 @@ func (po *PendingOrder) generateRelayKeys(reservation depot.RelayReservation, pe
 	}
 
 	personPlace, machinePlace := reservation.NewPlace()
-	po.content.Relay = &wire.OrderRelay{Place: machinePlace, AuthorizedKey: strings.TrimSpace(string(ssh.MarshalAuthorizedKey(key))),
+	po.plaintextOrder.Relay = &wire.OrderRelay{Place: machinePlace, AuthorizedKey: strings.TrimSpace(string(ssh.MarshalAuthorizedKey(key))),
 		AuthoritySeed: certifier.Seed(), SigningPerson: person, Until: wire.HashedTime{Time: until}}
-	po.signed.text, err = po.content.TextToSign()
+	po.signed.text, err = po.plaintextOrder.TextToSign()
 	pass := wire.RelayClientPass{MachineName: po.DisplayName(), Place: personPlace, LoginKeySeed: private.Seed(), AuthorityPublicKey: authority}
-	return &localstate.Relay{Machine: po.ID, OrderID: po.content.ID, Until: until, Pass: pass}, err
+	return &localstate.Relay{Machine: po.ID, OrderID: po.plaintextOrder.ID, Until: until, Pass: pass}, err
 }

@@ -53,9 +53,9 @@ func (c *Client) requireDepotForFiles(jobs []Job) error {
 	return fault.New(fault.Refused, "no_depot", "--file and --fetch require a depot; nothing was submitted").WithSteps(remedy.Inspect("", "help", "depot"))
 }
 
-// addDepotURLs adds to each order the depot URLs for its output and files. If that fails and no order transfers files, it
+// uploadAndAddURLs adds to each order the depot URLs for its output and files. If that fails and no order transfers files, it
 // only saves the error for a later message, because the orders can run without the depot.
-func (p *Plan) addDepotURLs(ctx context.Context, pending []*PendingOrder) error {
+func (p *Plan) uploadAndAddURLs(ctx context.Context, pending []*PendingOrder) error {
 	c := p.client
 	if c.Depot == nil || len(pending) == 0 {
 		return nil
@@ -77,8 +77,10 @@ func (p *Plan) addDepotURLs(ctx context.Context, pending []*PendingOrder) error 
 
 func (p *Plan) reserveUploadAndGrant(ctx context.Context, pending []*PendingOrder, withFiles bool) error {
 	c := p.client
-	latest := slices.MaxFunc(pending, func(x, y *PendingOrder) int { return x.content.ExpiresAt.Compare(y.content.ExpiresAt.Time) })
-	wanted := latest.content.ExpiresAt.Time
+	latest := slices.MaxFunc(pending, func(x, y *PendingOrder) int {
+		return x.plaintextOrder.ExpiresAt.Compare(y.plaintextOrder.ExpiresAt.Time)
+	})
+	wanted := latest.plaintextOrder.ExpiresAt.Time
 	if err := c.Depot.DetectUploadMethod(ctx, c.Dirs, false); err != nil {
 		return err
 	}
@@ -99,11 +101,11 @@ func (p *Plan) reserveUploadAndGrant(ctx context.Context, pending []*PendingOrde
 		}
 	}
 
-	if end := latest.content.ExpiresAt; end.Before(wanted) && time.Until(end.Time) < 5*24*time.Hour {
+	if end := latest.plaintextOrder.ExpiresAt; end.Before(wanted) && time.Until(end.Time) < 5*24*time.Hour {
 		c.Progress.Notef("fleet: the orders will expire at %s, before the S3 credentials do", end.Local().Format(time.DateTime))
 	}
 
-	c.noteOutdatedMemberList(ctx, pending)
+	c.detectOutdatedMemberList(ctx, pending)
 	readers := c.outputRecipientKeys()
 	files := map[*Job]*wire.OrderFiles{}
 	for _, po := range pending {
@@ -116,7 +118,7 @@ func (p *Plan) reserveUploadAndGrant(ctx context.Context, pending []*PendingOrde
 		if err != nil {
 			return err
 		}
-		po.content.Depot = &wire.OrderDepot{DepotGrant: grant, Readers: readers, Files: files[po.job], Fetch: po.job.Work.FetchPaths}
+		po.plaintextOrder.Depot = &wire.OrderDepot{DepotGrant: grant, Readers: readers, Files: files[po.job], Fetch: po.job.Work.FetchPaths}
 	}
 
 	return nil
@@ -184,7 +186,7 @@ func (c *Client) filterUploadCapable(pending []*PendingOrder) (able []*PendingOr
 
 // outputUploadGrant returns the URLs that let the machine upload its order's output, and any fetched files.
 func (po *PendingOrder) outputUploadGrant(reservation depot.Reservation) (wire.DepotGrant, error) {
-	o := po.content
+	o := po.plaintextOrder
 	slot := depot.SlotOf(o.Audience, o.Machine, o.ID, o.ExpiresAt.Time)
 	if po.s3PutUnsupportedErr != nil {
 		if grant, accepted := s3.FormGrantForOldAgent(reservation, slot); accepted {
@@ -197,10 +199,10 @@ func (po *PendingOrder) outputUploadGrant(reservation depot.Reservation) (wire.D
 	return reservation.Grant(slot, depot.StreamOutput)
 }
 
-// noteOutdatedMemberList sets c.memberListOutdated if this workstation is missing a member list, so that the output is not encrypted
+// detectOutdatedMemberList sets c.memberListOutdated if this workstation is missing a member list, so that the output is not encrypted
 // for a team key that a removed member may know. The orders can still be sent, because each machine checks the signer
 // against its own member list.
-func (c *Client) noteOutdatedMemberList(ctx context.Context, pending []*PendingOrder) {
+func (c *Client) detectOutdatedMemberList(ctx context.Context, pending []*PendingOrder) {
 	// If it is unclear which member list is current (Chain.ListWithheld), attachMemberLists has already returned an error.
 	if v := c.Plane.Team(); c.memberListOutdated || !v.Mode().HasChain() || v.Chain.ListWithheld {
 		return
@@ -256,17 +258,17 @@ func (c *Client) outputRecipientKeys() []string {
 	return readers
 }
 
-// latestOrderExpiry returns the latest expiry time for an order whose depot URLs stop working at urlsEnd. It leaves time for
+// maxExpiryForURLs returns the latest expiry time for an order whose depot URLs stop working at urlsEnd. It leaves time for
 // transfers: one day, or a seventh of the URLs' remaining lifetime if that is less.
-func latestOrderExpiry(urlsEnd, now time.Time) time.Time {
+func maxExpiryForURLs(urlsEnd, now time.Time) time.Time {
 	return urlsEnd.Add(-min(24*time.Hour, urlsEnd.Sub(now)/7)).Truncate(time.Second)
 }
 
 // capExpiryToURLs makes sure that an order that transfers files expires before its depot URLs do. It shortens a default
 // expiry, but returns an error if the user chose the expiry.
 func (po *PendingOrder) capExpiryToURLs(urlsEnd time.Time) error {
-	o := po.content
-	latest := latestOrderExpiry(urlsEnd, time.Now())
+	o := po.plaintextOrder
+	latest := maxExpiryForURLs(urlsEnd, time.Now())
 	if !po.job.Work.SendsOrFetchesFiles() || !o.ExpiresAt.After(latest) {
 		return nil
 	}
@@ -281,5 +283,5 @@ func (po *PendingOrder) capExpiryToURLs(urlsEnd time.Time) error {
 // MayUploadOutput reports whether the machine may upload its output to the depot. If the plane already had the order, fleet
 // cannot tell and returns true.
 func (po *PendingOrder) MayUploadOutput() bool {
-	return po.AlreadySubmitted || (po.content != nil && po.content.Depot != nil)
+	return po.AlreadySubmitted || (po.plaintextOrder != nil && po.plaintextOrder.Depot != nil)
 }

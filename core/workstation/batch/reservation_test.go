@@ -36,9 +36,9 @@ func TestOrderWithFilesExpiresBeforeSessionToken(t *testing.T) {
 		chosen, refused bool
 	}{"default": {7 * 24 * time.Hour, false, false}, "early": {30 * time.Minute, true, false}, "late": {2 * time.Hour, true, true}} {
 		job := &Job{Work: orderspec.Work{Files: NewLocalFiles("/a").BaseNames()}, ExpiryChosen: c.chosen}
-		po := &PendingOrder{job: job, content: &wire.Order{ExpiresAt: wire.HashedTime{Time: time.Now().Add(c.lifetime)}}}
+		po := &PendingOrder{job: job, plaintextOrder: &wire.Order{ExpiresAt: wire.HashedTime{Time: time.Now().Add(c.lifetime)}}}
 		err := po.capExpiryToURLs(end)
-		margin := end.Sub(po.content.ExpiresAt.Time)
+		margin := end.Sub(po.plaintextOrder.ExpiresAt.Time)
 		if (err != nil) != c.refused || err == nil && (margin < 5*time.Minute || margin > 30*time.Minute) {
 			t.Errorf("%s: the order expires %v before the token, %v", name, margin, err)
 		}

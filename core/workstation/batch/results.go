@@ -75,7 +75,7 @@ func (r VerifyingClient) ReleaseReport(ctx context.Context) (wire.ReleaseReport,
 // verify checks an order's result, and fills in MachineID for JSON output.
 func (r VerifyingClient) verify(o *wire.OrderRecord) error {
 	o.MachineID = o.Machine
-	return r.store.interruptIfUnverified(o)
+	return r.store.markInterruptedIfUnverified(o)
 }
 
 func (r VerifyingClient) verifyAll(orders []wire.OrderRecord) error {

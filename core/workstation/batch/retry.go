@@ -20,7 +20,7 @@ import (
 type RetryOptions struct {
 	// AddNewMachines (--new) adds the machines that now match the batch's selector but are not in the batch yet.
 	AddNewMachines bool
-	Values         SecretInputs // must be those of the batch
+	SecretInputs   SecretInputs // must be those of the batch
 	Timing         orderspec.TimingFlags
 }
 
@@ -29,9 +29,9 @@ type Retry struct {
 	// Request has one job for each recorded command that the retry repeats. It has no jobs if there is nothing to
 	// retry.
 	Request Request
-	// SkippedMayHaveRun names, in sorted order, the machines that the retry skips because their orders may already have run (see
-	// MayHaveRunError).
-	SkippedMayHaveRun []string
+	// SkippedUnknownOutcome names, in sorted order, the machines that the retry skips because their orders may already have run (see
+	// LostInRestoreError).
+	SkippedUnknownOutcome []string
 	// NewMachineSelectors holds the selectors that were used to find new machines.
 	NewMachineSelectors []wire.MachineFilter
 }
@@ -76,7 +76,7 @@ func (c *Client) PlanRetry(ctx context.Context, named *RetryScope, opts RetryOpt
 		return nil, err
 	}
 	retry.Request.MachinesAlreadyInBatch = choice.machinesInBatch
-	retry.SkippedMayHaveRun = choice.skippedMayHaveRun
+	retry.SkippedUnknownOutcome = choice.skippedUnknownOutcome
 	now := time.Now()
 	for _, from := range all {
 		if len(choice.machinesBySource[from]) == 0 {
@@ -151,7 +151,7 @@ func (c *Client) teamRetrySources(ctx context.Context, whole *FoundOrders, known
 
 	var orders []wire.OrderRecord
 	for _, id := range slices.Compact(slices.Sorted(slices.Values(ids))) {
-		some, err := c.Verified.Orders(ctx, wire.OrderFilter{ID: id})
+		some, err := c.VerifyingClient.Orders(ctx, wire.OrderFilter{ID: id})
 		if err != nil {
 			return nil, err
 		}
@@ -190,9 +190,9 @@ func (c *Client) fetchMatchingMachines(ctx context.Context, records []*retrySour
 // buildRetryJob builds the job that runs a record's command again on these machines. A machine that had no order in that
 // record must also match the selector by the team's signed labels, not just the plane's.
 func (c *Client) buildRetryJob(from *retrySource, machines []wire.MachineSortKey, opts RetryOptions, now time.Time) (job Job, err error) {
-	job = Job{FirstOrderID: from.FirstOrder, Work: from.Work, Files: from.files, Values: opts.Values, ExpiryChosen: opts.Timing.ExpiresSet}
+	job = Job{FirstRoundOrderID: from.FirstRoundOrderID, Work: from.Work, Files: from.files, SecretInputs: opts.SecretInputs, ExpiryChosen: opts.Timing.ExpiresSet}
 	job.WindowChosen = opts.Timing.DailyWindowSet
-	if err := opts.Values.CheckMatches(from.Submission); err != nil {
+	if err := opts.SecretInputs.CheckMatches(from.Submission); err != nil {
 		return job, err
 	}
 
@@ -241,7 +241,7 @@ func (f *Finder) MachinesByLaterBatch(ctx context.Context, b *wire.Batch, retry 
 
 	later := map[string][]string{}
 	for _, filter := range filters {
-		err := f.Verified.EachOrder(ctx, filter, func(o wire.OrderRecord, _ int) error {
+		err := f.VerifyingClient.EachOrder(ctx, filter, func(o wire.OrderRecord, _ int) error {
 			own := o.Batch == b.ID && o.Submitter == b.Submitter
 			if unseen[o.Machine] && !own && !o.IsRelay && o.StartedAt != nil { // orders arrive newest first
 				delete(unseen, o.Machine)

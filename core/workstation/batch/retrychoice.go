@@ -63,11 +63,11 @@ func (n *RetryScope) ShouldRetry(o wire.OrderRecord) bool {
 
 func needsRetry(o wire.OrderRecord) bool {
 	return !o.WasRetried && o.Code != wire.OrderMachineDeleted &&
-		(o.Failed() || BatchFailedCancelError(o) != nil || o.OutcomeLostInRestore() || o.Code == wire.OrderNotRun)
+		(o.Failed() || CancelledByFailuresError(o) != nil || o.OutcomeLostInRestore() || o.Code == wire.OrderNotRun)
 }
 
-// SkipsCancelled reports whether a retry leaves out orders that a user has cancelled.
-func (n *RetryScope) SkipsCancelled() bool {
+// HasSkippedCancelledOrders reports whether a retry leaves out orders that a user has cancelled.
+func (n *RetryScope) HasSkippedCancelledOrders() bool {
 	return !n.WithCancelled && slices.ContainsFunc(n.Orders(), wasCancelledByUser)
 }
 
@@ -76,14 +76,14 @@ type retrySource struct {
 	*Submission
 	files             LocalFiles      // only a local record has them
 	teamRecord        *teamRecord     // nil for a local record
-	hasOrderByMachine map[string]bool // Submission.OrderedMachines
+	hasOrderByMachine map[string]bool // Submission.OrderedMachineIDs
 	// matchingMachines has the machines that match Submission.Filter now. It is empty unless the retry adds new machines.
 	matchingMachines []wire.MachineSortKey
 }
 
 func newRetrySource(s *Submission, files LocalFiles, team *teamRecord) *retrySource {
 	from := &retrySource{Submission: s, files: files, teamRecord: team, hasOrderByMachine: map[string]bool{}}
-	for _, id := range s.OrderedMachines {
+	for _, id := range s.OrderedMachineIDs {
 		from.hasOrderByMachine[id] = true
 	}
 	return from
@@ -131,9 +131,9 @@ func (s retrySources) ofOrder(o wire.OrderRecord) *retrySource {
 
 // retryChoice is the result of chooseRetryMachines.
 type retryChoice struct {
-	machinesBySource  map[*retrySource][]wire.MachineSortKey // sorted; no machine is there twice
-	machinesInBatch   map[string]bool                        // the machines that are in the batch
-	skippedMayHaveRun []string                               // the names of the machines on which the order may have run, sorted
+	machinesBySource      map[*retrySource][]wire.MachineSortKey // sorted; no machine is there twice
+	machinesInBatch       map[string]bool                        // the machines that are in the batch
+	skippedUnknownOutcome []string                               // the names of the machines on which the order may have run, sorted
 }
 
 // chooseRetryMachines picks the machines for the next round: those whose orders need a retry, those that were selected but
@@ -148,7 +148,7 @@ func chooseRetryMachines(n *RetryScope, records retrySources) (retryChoice, erro
 	isWhole := n.selected.Batch != nil
 	for _, o := range n.Orders() {
 		if o.OutcomeLostInRestore() && isWhole { // the user must retry such an order explicitly, as MACHINE/ID
-			choice.skippedMayHaveRun = append(choice.skippedMayHaveRun, phrase.MachineNameOrID(o.MachineName, o.Machine))
+			choice.skippedUnknownOutcome = append(choice.skippedUnknownOutcome, phrase.MachineNameOrID(o.MachineName, o.Machine))
 			continue
 		}
 
@@ -168,7 +168,7 @@ func chooseRetryMachines(n *RetryScope, records retrySources) (retryChoice, erro
 		slices.SortFunc(machines, wire.MachineSortKey.Compare)
 	}
 
-	slices.SortFunc(choice.skippedMayHaveRun, nameset.CompareNatural)
+	slices.SortFunc(choice.skippedUnknownOutcome, nameset.CompareNatural)
 	return choice, nil
 }
 

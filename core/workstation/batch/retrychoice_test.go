@@ -12,13 +12,13 @@ import (
 
 // localSource returns a local record with this name, for the orders "o" of these machines.
 func localSource(name string, machines ...string) *retrySource {
-	return newRetrySource(&Submission{FirstOrder: name, OrderID: "o", OrderedMachines: machines}, LocalFiles{}, nil)
+	return newRetrySource(&Submission{FirstRoundOrderID: name, OrderID: "o", OrderedMachineIDs: machines}, LocalFiles{}, nil)
 }
 
 // teamSource is like localSource, for a record that says that it was signed this long before noon.
 func teamSource(name string, age time.Duration, machine string) *retrySource {
 	m := &teamRecord{orderDigestByMachine: map[string]string{machine: "digest"}}
-	m.Submission = Submission{FirstOrder: name, OrderID: "o", SubmittedAt: noon.Add(-age), OrderedMachines: []string{machine}}
+	m.Submission = Submission{FirstRoundOrderID: name, OrderID: "o", SubmittedAt: noon.Add(-age), OrderedMachineIDs: []string{machine}}
 	return newRetrySource(&m.Submission, LocalFiles{}, m)
 }
 
@@ -32,11 +32,11 @@ func chosen(n *RetryScope, records retrySources) string {
 	var words []string
 	for from, machines := range choice.machinesBySource {
 		for _, m := range machines {
-			words = append(words, m.ID+"="+from.FirstOrder)
+			words = append(words, m.ID+"="+from.FirstRoundOrderID)
 		}
 	}
 
-	for _, name := range choice.skippedMayHaveRun {
+	for _, name := range choice.skippedUnknownOutcome {
 		words = append(words, "?"+name)
 	}
 

@@ -42,8 +42,8 @@ func (s signedText) textWithProof() []byte {
 func (p *Plan) signOrders(ctx context.Context, pending []*PendingOrder, now time.Time) error {
 	var together, alone []*PendingOrder
 	for _, po := range pending {
-		po.content = buildOrder(po, p.request.RetryRound, now)
-		if err := po.content.Check(); err != nil {
+		po.plaintextOrder = buildOrder(po, p.request.RetryRound, now)
+		if err := po.plaintextOrder.Check(); err != nil {
 			return fault.Usagef("%w", err)
 		}
 		if po.predatesBatches {
@@ -68,12 +68,12 @@ func (p *Plan) signOrders(ctx context.Context, pending []*PendingOrder, now time
 	}
 
 	c.warnOfKeyExpiry(ctx, pending, now)
-	if err := p.addDepotURLs(ctx, together); err != nil {
+	if err := p.uploadAndAddURLs(ctx, together); err != nil {
 		return err
 	}
 
 	for _, po := range pending {
-		if po.signed.text, err = po.content.TextToSign(); err != nil {
+		if po.signed.text, err = po.plaintextOrder.TextToSign(); err != nil {
 			return fault.Usagef("%w", err)
 		}
 	}

@@ -48,7 +48,7 @@ func (c *Client) requestStops(ctx context.Context, machines []lookup.Machine, or
 	}
 
 	for part := range slices.Chunk(ready, wire.MaxOrdersPerRequest) {
-		if err := c.sendStops(ctx, part, now); err != nil {
+		if err := c.submitSignedStops(ctx, part, now); err != nil {
 			for _, po := range part {
 				po.Err = err
 			}
@@ -89,7 +89,7 @@ func (c *Client) signStops(pending []*PendingOrder, now time.Time) error {
 	return c.signTogether(pending, "the request to stop the orders on", touch)
 }
 
-func (c *Client) sendStops(ctx context.Context, pending []*PendingOrder, now time.Time) error {
+func (c *Client) submitSignedStops(ctx context.Context, pending []*PendingOrder, now time.Time) error {
 	stops := make([]wire.SealedStop, len(pending))
 	for i, po := range pending {
 		var err error
@@ -98,7 +98,7 @@ func (c *Client) sendStops(ctx context.Context, pending []*PendingOrder, now tim
 		}
 	}
 
-	results, err := c.Verified.verifySubmitted(c.Client.SubmitOrderStops(ctx, stops))
+	results, err := c.VerifyingClient.verifySubmitted(c.Client.SubmitOrderStops(ctx, stops))
 	if err != nil {
 		return err
 	}

@@ -131,7 +131,7 @@ func (all *LocalRecords) OfBatch(batch string) []*LocalRecord {
 
 	slices.SortFunc(list, func(a, b *LocalRecord) int { return a.SubmittedAt.Compare(b.SubmittedAt) })
 	for _, s := range list {
-		for _, machine := range s.OrderedMachines {
+		for _, machine := range s.OrderedMachineIDs {
 			all.byOrder[submittedOrder{s.Submitter, machine, s.OrderID}] = s
 		}
 	}

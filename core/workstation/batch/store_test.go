@@ -25,13 +25,13 @@ func newStore(t *testing.T) *Store {
 
 func submissionOf(batch, machine string, argv []wire.Exact) *LocalRecord {
 	return &LocalRecord{Submission: Submission{
-		BatchID:         batch,
-		Submitter:       "dana",
-		SubmittedAt:     time.Now(),
-		FirstOrder:      batch,
-		OrderID:         batch,
-		OrderedMachines: []string{machine},
-		Work:            orderspec.Work{Argv: argv},
+		BatchID:           batch,
+		Submitter:         "dana",
+		SubmittedAt:       time.Now(),
+		FirstRoundOrderID: batch,
+		OrderID:           batch,
+		OrderedMachineIDs: []string{machine},
+		Work:              orderspec.Work{Argv: argv},
 	}}
 }
 

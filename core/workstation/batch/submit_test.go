@@ -133,7 +133,7 @@ func (b *bench) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 func (b *bench) submit(t *testing.T, script string) (*Plan, error) {
 	work := orderspec.Work{Argv: []wire.Exact{"up.sh"}, Script: []byte(script), InTurn: true, Lifetime: time.Hour}
-	plan, err := b.Prepare(t.Context(), Request{BatchID: "b", Jobs: []Job{{FirstOrderID: "b", Work: work, Machines: b.machines}}})
+	plan, err := b.Prepare(t.Context(), Request{BatchID: "b", Jobs: []Job{{FirstRoundOrderID: "b", Work: work, Machines: b.machines}}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -191,7 +191,7 @@ func TestLargeBatchIsSentInParts(t *testing.T) {
 				b.parts[0].Size != x.machines || b.largest > wire.MaxBatchRequestBytes {
 				t.Errorf("%d parts of at most %d bytes", len(b.parts), b.largest)
 			}
-			if records := b.Store.IndexRecords().OfBatch("b"); len(records) != 1 || len(records[0].OrderedMachines) != x.machines {
+			if records := b.Store.IndexRecords().OfBatch("b"); len(records) != 1 || len(records[0].OrderedMachineIDs) != x.machines {
 				t.Errorf("%d local records", len(records))
 			}
 		})
@@ -214,8 +214,8 @@ func TestSubmissionThatIsCutOffSaysHowToCompleteIt(t *testing.T) {
 	}
 
 	// The plane may have the second part, but not the third.
-	if record := b.Store.IndexRecords().OfBatch("b")[0]; len(record.OrderedMachines) != 2*accepted || len(record.MissedMachines) != 20-2*accepted {
-		t.Errorf("the record has %d machines and misses %d", len(record.OrderedMachines), len(record.MissedMachines))
+	if record := b.Store.IndexRecords().OfBatch("b")[0]; len(record.OrderedMachineIDs) != 2*accepted || len(record.MissedMachines) != 20-2*accepted {
+		t.Errorf("the record has %d machines and misses %d", len(record.OrderedMachineIDs), len(record.MissedMachines))
 	}
 }
 
@@ -251,7 +251,7 @@ func TestLongIDsStayValidAndDifferent(t *testing.T) {
 	long := strings.Repeat("x", 63)
 	seen := map[string]bool{}
 	for _, batch := range []string{"nightly", long + "a", long + "b"} {
-		for _, first := range []string{batch, orderspec.FirstOrderID(batch, "dana"), orderspec.FirstOrderID(batch, "mo")} {
+		for _, first := range []string{batch, orderspec.FirstRoundOrderID(batch, "dana"), orderspec.FirstRoundOrderID(batch, "mo")} {
 			for _, round := range []int{0, 1, 1000} {
 				id := orderspec.OrderIDForRound(first, round)
 				if !wire.IsOrderID(id) || seen[id] {
@@ -281,7 +281,7 @@ func TestRetryNeedsSameValues(t *testing.T) {
 		}
 	}
 
-	if printed := fmt.Sprintf("%s %+v", SecretInputs{env, input}, Job{Values: SecretInputs{env, input}}); strings.Contains(printed, "hushed") {
+	if printed := fmt.Sprintf("%s %+v", SecretInputs{env, input}, Job{SecretInputs: SecretInputs{env, input}}); strings.Contains(printed, "hushed") {
 		t.Errorf("the values are printed: %s", printed)
 	}
 }

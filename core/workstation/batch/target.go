@@ -24,17 +24,17 @@ type Target struct {
 	responseLost bool
 }
 
-// MayHaveRunError returns the error for an order whose outcome is unknown because the plane was restored from a backup.
-func MayHaveRunError(o wire.OrderRecord) error {
+// LostInRestoreError returns the error for an order whose outcome is unknown because the plane was restored from a backup.
+func LostInRestoreError(o wire.OrderRecord) error {
 	name := phrase.QualifiedOrderID(o)
 	return fault.New(fault.Failure, o.Code,
 		"order %s may have run: the plane was restored from a backup, and the machine has not reported the outcome yet", name).
 		WithSteps(remedy.Inspect("the plane will ask the machine at its next check-in; to see the result", "order", "show", name))
 }
 
-// BatchFailedCancelError returns an error if the plane cancelled the order because too many others in its batch failed, and nil
+// CancelledByFailuresError returns an error if the plane cancelled the order because too many others in its batch failed, and nil
 // otherwise.
-func BatchFailedCancelError(o wire.OrderRecord) error {
+func CancelledByFailuresError(o wire.OrderRecord) error {
 	if o.State != wire.OrderCancelled || o.Code != wire.OrderBatchFailed {
 		return nil
 	}

@@ -85,7 +85,7 @@ func TestOrderNamesMemberListAndAuthor(t *testing.T) { // R49, R51
 	po.ID = wire.NewMachineID()
 	po.audienceKey.Audience = "audience"
 	po.audienceKey.EncryptionKey = "key"
-	po.job.FirstOrderID = "one"
+	po.job.FirstRoundOrderID = "one"
 	po.job.Work = orderspec.Work{Argv: []wire.Exact{"true"}, Lifetime: time.Hour}
 	p.client.Depot = nil
 	if err := p.signOrders(t.Context(), []*PendingOrder{po}, noon); err != nil {
@@ -95,7 +95,7 @@ func TestOrderNamesMemberListAndAuthor(t *testing.T) { // R49, R51
 	if po.memberLists == nil || po.memberLists.HeadDigest != p.client.Plane.Team().Chain.CurrentListPin {
 		t.Errorf("got lists %v", po.memberLists)
 	}
-	if got := po.content.Env[wire.AuthorEnvVar]; got != "SHA256:colleague" {
+	if got := po.plaintextOrder.Env[wire.AuthorEnvVar]; got != "SHA256:colleague" {
 		t.Errorf("got author %q", got)
 	}
 }
@@ -140,7 +140,7 @@ func TestWithheldListStopsOnlyWorkOfOthers(t *testing.T) { // R46
 			"colleague's command": {author: "SHA256:colleague", want: refusal},
 			"release":             {release: new(wire.ReleaseMark), want: refusal},
 		} {
-			to := &PendingOrder{job: &Job{AuthorFingerprint: work.author}, content: &wire.Order{Release: work.release}}
+			to := &PendingOrder{job: &Job{AuthorFingerprint: work.author}, plaintextOrder: &wire.Order{Release: work.release}}
 			if err := (&Plan{client: c}).attachMemberLists(t.Context(), []*PendingOrder{to}); fault.CodeOf(err) != work.want {
 				t.Errorf("%s: got %v, want code %q", name, err, work.want)
 			}

@@ -35,7 +35,7 @@ import (
 type teamRecord struct {
 	Schema string `json:"schema"`
 	Team   string `json:"team"`
-	// In a stored record, Submission has no Submitter, OrderedMachines or MissedMachines. parseAndVerifyRecord derives the last two from
+	// In a stored record, Submission has no Submitter, OrderedMachineIDs or MissedMachines. parseAndVerifyRecord derives the last two from
 	// SelectedMachines.
 	Submission
 	ExpiresAt        time.Time         `json:"expires_at"`
@@ -46,10 +46,10 @@ type teamRecord struct {
 	AuthorFingerprint string `json:"author,omitempty"`
 
 	// The remaining fields are not stored. They are set when the record is read.
-	signerFingerprint    string            // the fingerprint of the signer
-	orderDigestByMachine map[string]string // by machine
-	expectedEvidence     string            // see orderformat.EvidenceDigest
-	mismatchReported     bool              // see warnOfFalseRecords
+	signerFingerprint      string            // the fingerprint of the signer
+	orderDigestByMachine   map[string]string // by machine
+	expectedEvidenceDigest string            // see orderformat.EvidenceDigest
+	mismatchReported       bool              // see warnOfFalseRecords
 }
 
 const schemaRecord = "fleet.batch-record/v1"
@@ -120,13 +120,13 @@ func parseAndVerifyRecord(v *teamdir.View, opened []byte) (*teamRecord, error) {
 		m.AuthorFingerprint = ""
 	}
 
-	m.expectedEvidence = orderformat.EvidenceDigest(message, key, m.sampleOrder())
-	m.OrderedMachines, m.MissedMachines = nil, nil
+	m.expectedEvidenceDigest = orderformat.EvidenceDigest(message, key, m.sampleOrder())
+	m.OrderedMachineIDs, m.MissedMachines = nil, nil
 	for _, selected := range m.SelectedMachines {
 		if selected.OrderDigest == "" {
 			m.MissedMachines = append(m.MissedMachines, selected.MachineSortKey)
 		} else {
-			m.OrderedMachines = append(m.OrderedMachines, selected.ID)
+			m.OrderedMachineIDs = append(m.OrderedMachineIDs, selected.ID)
 			m.orderDigestByMachine[selected.ID] = selected.OrderDigest
 		}
 	}
@@ -153,9 +153,9 @@ func RecordExpiry(v *teamdir.View, key *depot.AgeKey, item depot.ShelfItem, file
 // sampleOrder rebuilds an order from the record's command, so that it can be compared with the evidence that a machine
 // reports. Variable values and input are placeholders.
 func (m *teamRecord) sampleOrder() *wire.Order {
-	job := Job{Work: m.Work, Values: SecretInputs{Env: map[string]wire.Exact{}, Stdin: m.InputDigest}}
-	for _, name := range m.EnvVariables {
-		job.Values.Env[name] = ""
+	job := Job{Work: m.Work, SecretInputs: SecretInputs{Env: map[string]wire.Exact{}, Stdin: m.InputDigest}}
+	for _, name := range m.VariableNames {
+		job.SecretInputs.Env[name] = ""
 	}
 	return job.SampleOrder(m.SubmittedAt)
 }
@@ -163,7 +163,7 @@ func (m *teamRecord) sampleOrder() *wire.Order {
 // matchesOrderAndEvidence reports whether this is a true record of the order: it lists the order, and matches any evidence that the
 // machine reported.
 func (m *teamRecord) matchesOrderAndEvidence(o wire.OrderRecord) bool {
-	return m.listsOrder(o) && (o.ResultProof.TeamRecordEvidence == "" || o.ResultProof.TeamRecordEvidence == m.expectedEvidence)
+	return m.listsOrder(o) && (o.ResultProof.TeamRecordEvidence == "" || o.ResultProof.TeamRecordEvidence == m.expectedEvidenceDigest)
 }
 
 // listsOrder reports whether the record lists this order. Unlike matchesOrderAndEvidence, it does not check the machine's evidence.

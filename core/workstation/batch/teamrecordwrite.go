@@ -52,12 +52,14 @@ func (p *Plan) draftTeamRecords(now time.Time) error {
 
 	for i := range p.request.Jobs {
 		job := &p.request.Jobs[i]
-		first := slices.IndexFunc(p.Pending, func(po *PendingOrder) bool { return po.job == job && po.content != nil && po.content.Depot != nil })
+		first := slices.IndexFunc(p.Pending, func(po *PendingOrder) bool {
+			return po.job == job && po.plaintextOrder != nil && po.plaintextOrder.Depot != nil
+		})
 		if first < 0 {
 			continue
 		}
 
-		m, err := p.buildTeamRecord(job, p.Pending[first].content, now)
+		m, err := p.buildTeamRecord(job, p.Pending[first].plaintextOrder, now)
 		if err != nil {
 			return err
 		}
@@ -78,12 +80,12 @@ func (p *Plan) draftTeamRecords(now time.Time) error {
 
 func (p *Plan) buildTeamRecord(job *Job, sample *wire.Order, now time.Time) (*teamRecord, error) {
 	m := &teamRecord{Schema: schemaRecord, Team: string(p.client.Plane.Team().Chain.IdentityDigest), ExpiresAt: sample.ExpiresAt.Time, Upload: job.reusedTeamUpload}
-	m.Submission = Submission{BatchID: p.request.BatchID, SubmittedAt: now, FirstOrder: job.FirstOrderID, OrderID: sample.ID, Filter: job.Filter, Work: job.Work}
+	m.Submission = Submission{BatchID: p.request.BatchID, SubmittedAt: now, FirstRoundOrderID: job.FirstRoundOrderID, OrderID: sample.ID, Filter: job.Filter, Work: job.Work}
 	if p.client.Plane.Team().Mode().IsUpgraded() {
 		m.AuthorFingerprint = sample.AuthorFingerprint()
 	}
 
-	job.Values.storeDigestsIn(&m.Submission)
+	job.SecretInputs.storeDigestsIn(&m.Submission)
 	for _, sent := range p.uploads {
 		if sent.job == job {
 			m.Upload = &sharedUpload{Files: *sent.Files, URLsValidUntil: sent.URLsValidUntil, Slot: sent.Slot, DeleteToken: sent.DeleteToken}
@@ -96,8 +98,8 @@ func (p *Plan) buildTeamRecord(job *Job, sample *wire.Order, now time.Time) (*te
 		}
 
 		selected := selectedMachine{MachineSortKey: wire.MachineSortKey{Name: po.Name, ID: po.ID}}
-		if po.content != nil {
-			ticket, err := po.audienceKey.ResultTicket(po.content, nil)
+		if po.plaintextOrder != nil {
+			ticket, err := po.audienceKey.ResultTicket(po.plaintextOrder, nil)
 			if err != nil {
 				return nil, err
 			}
@@ -145,7 +147,7 @@ func (p *Plan) deleteUnusedTeamRecords(ctx context.Context) {
 	defer cancel()
 	for _, d := range p.teamRecordDrafts {
 		used := slices.ContainsFunc(p.Pending, func(po *PendingOrder) bool {
-			return po.job == d.job && po.content != nil && (po.responseLost || po.PlaneRecord.ExpiresAt.Equal(po.content.ExpiresAt.Time))
+			return po.job == d.job && po.plaintextOrder != nil && (po.responseLost || po.PlaneRecord.ExpiresAt.Equal(po.plaintextOrder.ExpiresAt.Time))
 		})
 		if d.uploaded && !used {
 			p.client.teamShelf().Delete(ctx, p.client.reservation, d.objectName) // on an error, the record stays until it expires

@@ -14,8 +14,8 @@ import (
 // buildOrder returns the order for one machine, in a form that its agent understands.
 func buildOrder(po *PendingOrder, round int, now time.Time) *wire.Order {
 	work := po.workWithLabelWindow()
-	o := work.BaseOrder(po.job.Values.Env, po.job.Values.Stdin, now)
-	o.ID = orderspec.OrderIDForRound(po.job.FirstOrderID, round)
+	o := work.BaseOrder(po.job.SecretInputs.Env, po.job.SecretInputs.Stdin, now)
+	o.ID = orderspec.OrderIDForRound(po.job.FirstRoundOrderID, round)
 	o.Machine = po.ID
 	o.Audience = po.audienceKey.Audience
 	o.Recipient = po.audienceKey.EncryptionKey
@@ -32,8 +32,8 @@ func buildOrder(po *PendingOrder, round int, now time.Time) *wire.Order {
 
 // SampleOrder returns a stand-in order for the job, for checking against a key's limits (see orderspec.Work.SampleOrder).
 func (j *Job) SampleOrder(now time.Time) *wire.Order {
-	o := j.Work.SampleOrder(j.Values.Env, j.Values.Stdin, now)
-	o.ID = j.FirstOrderID
+	o := j.Work.SampleOrder(j.SecretInputs.Env, j.SecretInputs.Stdin, now)
+	o.ID = j.FirstRoundOrderID
 	return o
 }
 
@@ -41,8 +41,8 @@ func (j *Job) SampleOrder(now time.Time) *wire.Order {
 // remove the file even if the command is terminated by a timeout.
 const scriptWrapper = `f=$(mktemp) || exit 126; trap 'rm -f "$f"' EXIT; trap 'exit 143' TERM; cat >"$f" || exit 126; %s "$f" "$@" </dev/null`
 
-// IsScriptWrapper reports whether a shell script is the one with which an older agent runs a --script.
-func IsScriptWrapper(script string) bool {
+// IsStdinScriptWrapper reports whether a shell script is the one with which an older agent runs a --script.
+func IsStdinScriptWrapper(script string) bool {
 	start, end, _ := strings.Cut(scriptWrapper, "%s")
 	return strings.HasPrefix(script, start) && strings.HasSuffix(script, end)
 }

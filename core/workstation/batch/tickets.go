@@ -125,7 +125,7 @@ func (s *Store) submittedAt(machine, batch, id string) (at time.Time) {
 	}
 
 	for _, r := range x.localRecords.OfBatch(cmp.Or(batch, id)) {
-		if r.OrderID == id && slices.Contains(r.OrderedMachines, machine) {
+		if r.OrderID == id && slices.Contains(r.OrderedMachineIDs, machine) {
 			at = r.SubmittedAt
 		}
 	}
@@ -133,18 +133,18 @@ func (s *Store) submittedAt(machine, batch, id string) (at time.Time) {
 	return at
 }
 
-// saveTickets stores a ticket for each order that the plane accepted or may have accepted. It then verifies any results
+// saveTicketsAndVerify stores a ticket for each order that the plane accepted or may have accepted. It then verifies any results
 // that the plane already returned, as happens on a resubmission. Failing to store tickets does not fail the submission.
-func (p *Plan) saveTickets(pending []*PendingOrder, now time.Time) {
+func (p *Plan) saveTicketsAndVerify(pending []*PendingOrder, now time.Time) {
 	store := p.client.Store
 	byOrder := map[string]*Tickets{}
 	for _, po := range pending {
-		id := po.content.ID
+		id := po.plaintextOrder.ID
 		if po.PlaneRecord.ID == "" && (!po.responseLost || store.hasTicket(po.ID, id)) {
 			continue
 		}
 
-		ticket, err := po.audienceKey.ResultTicket(po.content, po.signed.textWithProof())
+		ticket, err := po.audienceKey.ResultTicket(po.plaintextOrder, po.signed.textWithProof())
 		if err != nil {
 			po.Err = err
 			continue
@@ -166,6 +166,6 @@ func (p *Plan) saveTickets(pending []*PendingOrder, now time.Time) {
 	}
 
 	for _, po := range withoutError(pending) {
-		po.Err = store.interruptIfUnverified(&po.PlaneRecord)
+		po.Err = store.markInterruptedIfUnverified(&po.PlaneRecord)
 	}
 }

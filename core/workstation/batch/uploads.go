@@ -25,7 +25,7 @@ type Upload struct {
 	// accepted in one submission. The files are kept unless the plane shows at least that many orders.
 	Submitter             string    `json:"submitter,omitempty"`
 	AcceptedMachinesCount int       `json:"machines,omitempty"`
-	DepotName             string    `json:"depot"` // see localstate.Depot.RecordID
+	DepotName             string    `json:"depot"` // see localstate.Depot.LocationID
 	URLsValidUntil        time.Time `json:"until"` // when the URLs expire
 	// Slot and DeleteToken form the depot.DeleteToken that is needed to delete the files. They are empty for an S3 bucket.
 	Slot        string           `json:"slot,omitempty"`
@@ -63,7 +63,7 @@ func (s *Store) Uploads(d *localstate.Depot) (list []*Upload) {
 		case !strings.HasPrefix(u.recordFileName, uploadPrefix) || durable.ReadJSON(s.dirs.Uploads.Path(u.recordFileName), u) != nil:
 		case time.Now().After(u.URLsValidUntil):
 			s.deleteUploadRecord(u) // the next call tries again
-		case u.DepotName == d.RecordID():
+		case u.DepotName == d.LocationID():
 			list = append(list, u)
 		}
 	}

@@ -30,7 +30,7 @@ func (v SecretInputs) storeDigestsIn(s *Submission) {
 		return
 	}
 	s.Salt = []byte(rand.Text())
-	s.EnvVariables = slices.Sorted(maps.Keys(v.Env))
+	s.VariableNames = slices.Sorted(maps.Keys(v.Env))
 	s.VariablesDigest = orderspec.SlowDigest(s.Salt, v.encodeEnv())
 	s.InputDigest = orderspec.SlowDigest(s.Salt, v.Stdin)
 }
@@ -38,14 +38,14 @@ func (v SecretInputs) storeDigestsIn(s *Submission) {
 // CheckMatches returns a usage error unless these are the values of the recorded submission.
 func (v SecretInputs) CheckMatches(s *Submission) error {
 	var missing, added []string
-	for _, name := range s.EnvVariables {
+	for _, name := range s.VariableNames {
 		if _, given := v.Env[name]; !given {
 			missing = append(missing, name)
 		}
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(v.Env)) {
-		if !slices.Contains(s.EnvVariables, name) {
+		if !slices.Contains(s.VariableNames, name) {
 			added = append(added, name)
 		}
 	}

@@ -6,13 +6,13 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// interruptIfUnverified checks the machine's signature on an order that the plane reports as done (R48). If a signature is
-// required but missing or invalid, the plane may have made the result up, so interruptIfUnverified changes the order's state to
+// markInterruptedIfUnverified checks the machine's signature on an order that the plane reports as done (R48). If a signature is
+// required but missing or invalid, the plane may have made the result up, so markInterruptedIfUnverified changes the order's state to
 // interrupted.
 //
 // If this workstation submitted the order and does not know the machine's signing key yet, it first learns the key from
 // the result.
-func (s *Store) interruptIfUnverified(o *wire.OrderRecord) error {
+func (s *Store) markInterruptedIfUnverified(o *wire.OrderRecord) error {
 	if o.State != wire.OrderDone || o.Exit == nil {
 		return nil
 	}

@@ -47,7 +47,7 @@ func (r results) proof(key *machinekey.Key, id string, ticket orderformat.Result
 // believes reports whether the plane's claim of a success stands.
 func (r results) believes(id string, proof wire.ResultProof) bool {
 	o := wire.OrderRecord{Machine: r.machine, ID: id, Batch: "any", State: wire.OrderDone, Exit: new(0), ResultProof: proof}
-	r.must(r.interruptIfUnverified(&o))
+	r.must(r.markInterruptedIfUnverified(&o))
 	return o.Succeeded()
 }
 
@@ -131,12 +131,12 @@ func TestKeyBindsLaterOrdersUntilAgentStopsSigning(t *testing.T) { // R39
 
 	for order, from := range map[string]time.Duration{"earlier": -time.Hour, "later": time.Hour} {
 		s := &Submission{
-			BatchID:         order,
-			OrderID:         order,
-			FirstOrder:      order,
-			SubmittedAt:     time.Now().Add(from),
-			OrderedMachines: []string{machine},
-			Work:            orderspec.Work{Argv: []wire.Exact{"true"}},
+			BatchID:           order,
+			OrderID:           order,
+			FirstRoundOrderID: order,
+			SubmittedAt:       time.Now().Add(from),
+			OrderedMachineIDs: []string{machine},
+			Work:              orderspec.Work{Argv: []wire.Exact{"true"}},
 		}
 		if err := store.saveRecord(&LocalRecord{Submission: *s}); err != nil {
 			t.Fatal(err)

@@ -19,20 +19,20 @@ type Submission struct {
 	BatchID     string    `json:"batch"`
 	Submitter   string    `json:"submitter"`
 	SubmittedAt time.Time `json:"at"`
-	// FirstOrder is the ID of the orders in the first round of the batch, and OrderID is their ID in this submission.
-	FirstOrder string `json:"stem"`
-	OrderID    string `json:"order"`
-	// OrderedMachines holds the IDs of the machines whose orders the plane accepted, or may have accepted. MissedMachines lists the
+	// FirstRoundOrderID is the ID of the orders in the first round of the batch, and OrderID is their ID in this submission.
+	FirstRoundOrderID string `json:"stem"`
+	OrderID           string `json:"order"`
+	// OrderedMachineIDs holds the IDs of the machines whose orders the plane accepted, or may have accepted. MissedMachines lists the
 	// selected machines that got no order.
-	OrderedMachines []string              `json:"machines"`
-	MissedMachines  []wire.MachineSortKey `json:"missed,omitempty"`
+	OrderedMachineIDs []string              `json:"machines"`
+	MissedMachines    []wire.MachineSortKey `json:"missed,omitempty"`
 	// Filter selected the machines. It is empty for --all, and nil if the user named them.
 	Filter *wire.MachineFilter `json:"filter,omitempty"`
 	Work   orderspec.Work      `json:"work"`
 
-	// EnvVariables has the names of the variables, sorted. The digests cover their values and standard input, and are
+	// VariableNames has the names of the variables, sorted. The digests cover their values and standard input, and are
 	// empty if there are none.
-	EnvVariables    []string `json:"variables,omitempty"`
+	VariableNames   []string `json:"variables,omitempty"`
 	Salt            []byte   `json:"salt,omitempty"`
 	VariablesDigest []byte   `json:"variables_digest,omitempty"`
 	InputDigest     []byte   `json:"input_digest,omitempty"`

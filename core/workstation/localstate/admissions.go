@@ -40,9 +40,9 @@ func (s Admissions) Get(machine string) (Admission, error) {
 	return Admission{secret.FromString(f.Secret), secret.FromString(f.PrivateAgeKey)}, err
 }
 
-// MachinesAwaitingKey returns the IDs of the machines that this workstation or a colleague admitted in advance, and whose own
+// MachinesWithUnknownKey returns the IDs of the machines that this workstation or a colleague admitted in advance, and whose own
 // encryption key is not known here yet.
-func (s Admissions) MachinesAwaitingKey() []string {
+func (s Admissions) MachinesWithUnknownKey() []string {
 	var ids []string
 	shared, _ := s.plane.TeamEntries().appliedEntries() // a later key lookup reports the error
 	for id, m := range shared {
@@ -55,23 +55,23 @@ func (s Admissions) MachinesAwaitingKey() []string {
 	return slices.Compact(ids)
 }
 
-// AreSharedWithTeam reports whether admissions' public keys are shared with colleagues. That requires a team whose member lists
+// TeamSharesPublicKeys reports whether admissions' public keys are shared with colleagues. That requires a team whose member lists
 // form a chain.
-func (s Admissions) AreSharedWithTeam() bool { return Exists(s.plane.filePath(teamChainedFile)) }
+func (s Admissions) TeamSharesPublicKeys() bool { return Exists(s.plane.filePath(teamChainedFile)) }
 
 // QueueOneTimeKeysForTeam queues an admission's public one-time keys for the team, so that colleagues can send the machine
 // orders before it has joined.
 func (s Admissions) QueueOneTimeKeysForTeam(machine string, keys join.PublicKeys) error {
-	return s.plane.TeamChangeQueue().queueIfTeamHasChain(TeamChange{Kind: ChangeJoin, Subject: machine, Value: keys.AudienceKey.String(), JoinSigningKey: keys.SigningKey})
+	return s.plane.TeamChangeQueue().queueIfTeamHasChain(TeamChange{Kind: ChangeJoin, SubjectMachineOrHost: machine, Value: keys.AudienceKey.String(), JoinSigningKey: keys.SigningKey})
 }
 
-// OneTimeKeys returns the keys that this workstation or a colleague recorded with QueueOneTimeKeysForTeam, or the zero value.
-func (s Admissions) OneTimeKeys(machine string) (join.PublicKeys, error) {
+// OneTimePublicKeys returns the keys that this workstation or a colleague recorded with QueueOneTimeKeysForTeam, or the zero value.
+func (s Admissions) OneTimePublicKeys(machine string) (join.PublicKeys, error) {
 	shared, err := s.plane.TeamEntries().appliedEntries()
 	if err != nil {
 		return join.PublicKeys{}, err
 	}
-	change := TeamChange{Kind: ChangeJoin, Subject: machine, Value: shared[machine].JoinAudienceKey, JoinSigningKey: shared[machine].JoinSigningKey}
+	change := TeamChange{Kind: ChangeJoin, SubjectMachineOrHost: machine, Value: shared[machine].JoinAudienceKey, JoinSigningKey: shared[machine].JoinSigningKey}
 	if err := durable.ReadJSON(s.plane.filePath(teamPendingDir, change.fileName()), &change); err != nil || change.Value == "" {
 		return join.PublicKeys{}, err
 	}

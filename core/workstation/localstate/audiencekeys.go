@@ -57,7 +57,7 @@ func (s MachineKeys) AudienceKey(machine string) (a AudienceKeyRecord, err error
 // MachineName returns the name that the team or this workstation last gave a machine, or "". It does not look at links.
 func (s MachineKeys) MachineName(machine string) (string, error) {
 	entry, err := s.plane.TeamEntries().Get(machine)
-	if entry.Name != "" && !s.plane.TeamChangeQueue().Has(TeamChange{Kind: ChangeName, Subject: machine}) {
+	if entry.Name != "" && !s.plane.TeamChangeQueue().Has(TeamChange{Kind: ChangeName, SubjectMachineOrHost: machine}) {
 		return entry.Name, nil
 	}
 
@@ -138,7 +138,7 @@ func (s MachineKeys) SaveAudienceKey(machine string, a AudienceKeyRecord) error 
 	}
 
 	if a.Value != old.Value || a.MachineName != old.MachineName {
-		if err := s.plane.TeamChangeQueue().Queue(TeamChange{Kind: ChangeAudienceKey, Subject: machine}); err != nil {
+		if err := s.plane.TeamChangeQueue().Queue(TeamChange{Kind: ChangeAudienceKey, SubjectMachineOrHost: machine}); err != nil {
 			return err
 		}
 	}

@@ -13,7 +13,7 @@ import (
 const bucketFile = "depot-bucket.json"
 
 type uploadMethodCache struct {
-	DepotName string          `json:"depot"` // see Depot.RecordID
+	DepotName string          `json:"depot"` // see Depot.LocationID
 	Uploads   s3.UploadMethod `json:"uploads"`
 }
 
@@ -40,7 +40,7 @@ func (d *Depot) DetectUploadMethod(ctx context.Context, dirs Dirs, again bool) e
 	}
 
 	var known uploadMethodCache
-	if !again && durable.ReadJSON(path, &known) == nil && known.DepotName == d.RecordID() {
+	if !again && durable.ReadJSON(path, &known) == nil && known.DepotName == d.LocationID() {
 		bucket.UploadMethod = known.Uploads
 		return nil
 	}
@@ -51,6 +51,6 @@ func (d *Depot) DetectUploadMethod(ctx context.Context, dirs Dirs, again bool) e
 	}
 
 	bucket.UploadMethod = uploads
-	writeJSON(path, uploadMethodCache{d.RecordID(), uploads}) // after a failure, the next command asks the bucket again
+	writeJSON(path, uploadMethodCache{d.LocationID(), uploads}) // after a failure, the next command asks the bucket again
 	return nil
 }

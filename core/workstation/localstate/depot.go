@@ -31,8 +31,8 @@ func (d Dirs) stateFile(name string) (string, error) {
 	return filepath.Join(dir, name), err
 }
 
-// ChosenDepot returns the depot that the user has chosen, or nil.
-func (d Dirs) ChosenDepot() (*depot.Location, error) {
+// SavedDepotLocation returns the depot that the user has chosen, or nil.
+func (d Dirs) SavedDepotLocation() (*depot.Location, error) {
 	path, err := d.stateFile(depotFile)
 	if errors.Is(err, errNoState) {
 		return nil, nil
@@ -109,8 +109,8 @@ type Depot struct {
 	pass     *depot.Pass // nil without a team
 }
 
-// RecordID identifies the depot in local records.
-func (d *Depot) RecordID() string {
+// LocationID identifies the depot in local records.
+func (d *Depot) LocationID() string {
 	return strings.Join([]string{d.location.URL, d.location.Pin, d.location.Bucket, d.location.Prefix}, " ")
 }
 

@@ -53,9 +53,9 @@ func (d Dirs) KnowsOtherPlane(url string) bool {
 	})
 }
 
-// ExpandKnownHostToURL returns the URL of the only known plane with this host name, or with this host and port. It returns any
+// PlaneURLForHost returns the URL of the only known plane with this host name, or with this host and port. It returns any
 // other word unchanged.
-func (d Dirs) ExpandKnownHostToURL(word string) string {
+func (d Dirs) PlaneURLForHost(word string) string {
 	if word == "" || strings.Contains(word, "://") {
 		return word
 	}

@@ -28,7 +28,7 @@ func (s TeamChangeQueue) QueueLabels(machine string, req wire.LabelRequest) erro
 	signed := shared[machine].Labels
 	var changes []TeamChange
 	note := func(key, value string, set bool) {
-		change := TeamChange{Kind: ChangeLabel, Subject: machine, NameOrLabelKey: key, Value: value, On: set}
+		change := TeamChange{Kind: ChangeLabel, SubjectMachineOrHost: machine, NameOrLabelKey: key, Value: value, On: set}
 		if was, has := signed[key]; has != set || was != value || s.Has(change) {
 			changes = append(changes, change)
 		}

@@ -37,7 +37,7 @@ func (s Login) HasLimitedKey() bool {
 // Save stores a new login session. "key" is the fingerprint of the SSH key that logged in.
 func (s Login) Save(ctx context.Context, url, rootsPEM, key string, a wire.LoginAnswer) error {
 	err := s.plane.updateJSON(ctx, "plane.json", &s.plane.record, func() error {
-		if err := s.saveSessionForRevoking(); err != nil {
+		if err := s.retireCurrentSession(); err != nil {
 			return err
 		}
 		s.plane.record.URL = url

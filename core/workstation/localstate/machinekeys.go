@@ -67,7 +67,7 @@ func (s MachineKeys) ForgetSigningKey(machine string) error {
 }
 
 func (s MachineKeys) queueAndWriteSigningKey(machine string, key machinekey.Public) error {
-	if err := s.plane.TeamChangeQueue().queueIfTeamHasChain(TeamChange{Kind: ChangeKey, Subject: machine}); err != nil {
+	if err := s.plane.TeamChangeQueue().queueIfTeamHasChain(TeamChange{Kind: ChangeKey, SubjectMachineOrHost: machine}); err != nil {
 		return err
 	}
 	return s.writeSigningKey(machine, SigningKeyRecord{key, time.Now().Truncate(time.Millisecond)})

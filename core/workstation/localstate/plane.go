@@ -100,7 +100,7 @@ func (d Dirs) OpenPlane(url string) (*Plane, error) {
 		url = strings.TrimSpace(string(b))
 	}
 
-	url, err := NormalizeURL(d.ExpandKnownHostToURL(url))
+	url, err := NormalizeURL(d.PlaneURLForHost(url))
 	if err != nil {
 		if known := d.KnownPlanes(); len(known) > 0 {
 			err = fault.Of(err).WithHint("planes known to this workstation: %s", strings.Join(known, ", "))
@@ -175,8 +175,8 @@ func (p *Plane) copyFromOtherURLs(ctx context.Context, first bool) {
 // Dir returns the directory with this workstation's state for the plane.
 func (p *Plane) Dir() string { return p.dir }
 
-// ReceiptFile returns the path for package receipt, or "" if nothing can be stored.
-func (p *Plane) ReceiptFile() string { return p.filePath("receipt") }
+// StoreReceiptFile returns the path for package receipt, or "" if nothing can be stored.
+func (p *Plane) StoreReceiptFile() string { return p.filePath("receipt") }
 
 // filePath returns the path of one of the plane's files. Without a directory, it returns "", which names no file.
 func (p *Plane) filePath(names ...string) string {

@@ -100,9 +100,9 @@ func (s Login) writeRetiredSessions(all []retiredSession) error {
 	return durable.WriteFile(s.plane.filePath(retiredFile), []byte(b.String()), 0o600)
 }
 
-// saveSessionForRevoking copies the current session to retiredFile, and drops earlier ones that have expired. The caller holds
+// retireCurrentSession copies the current session to retiredFile, and drops earlier ones that have expired. The caller holds
 // the lock of plane.json.
-func (s Login) saveSessionForRevoking() error {
+func (s Login) retireCurrentSession() error {
 	earlier, err := s.readSessions(retiredFile)
 	if err != nil {
 		return err
@@ -118,7 +118,7 @@ func (s Login) saveSessionForRevoking() error {
 // state. Call RevokeOldSessions afterward to revoke the token at the plane.
 func (s Login) LogOutLocally(ctx context.Context) error {
 	return s.plane.updateJSON(ctx, "plane.json", &s.plane.record, func() error {
-		if err := s.saveSessionForRevoking(); err != nil {
+		if err := s.retireCurrentSession(); err != nil {
 			return err
 		}
 		for _, m := range s.plane.Relays().All() {

@@ -87,7 +87,7 @@ func (s TeamEntries) mergeIntoLocalState(ctx context.Context, choice TeamSetting
 	}
 
 	for _, change := range changes {
-		a.hasUnsavedChange[change.Subject] = a.hasUnsavedChange[change.Subject] || !slices.Contains([]string{ChangeAudienceKey, ChangeKey, ChangeLabel}, change.Kind)
+		a.hasUnsavedChange[change.SubjectMachineOrHost] = a.hasUnsavedChange[change.SubjectMachineOrHost] || !slices.Contains([]string{ChangeAudienceKey, ChangeKey, ChangeLabel}, change.Kind)
 	}
 
 	if err := s.plane.Links().saveFormerNames(machines); err != nil {
@@ -175,8 +175,8 @@ func (a *teamMerge) mergeLink(links map[string]Link, m teamdir.Machine, personal
 	}
 
 	host, flags := m.Link.Destination()
-	if len(a.settings.SSHArgs) > 0 {
-		personal = a.settings.SSHArgs
+	if len(a.settings.PersonalSSHArgs) > 0 {
+		personal = a.settings.PersonalSSHArgs
 	}
 
 	kept, _ := sshconfig.ParseFlags(personal) // fleet wrote these flags, so they parse
@@ -195,7 +195,7 @@ func (a *teamMerge) mergeLink(links map[string]Link, m teamdir.Machine, personal
 
 // isLinkApproved reports whether fleet may use a team link: either it needs no approval, or the user approved it.
 func (choice TeamSettings) isLinkApproved(l *teamdir.Link) bool {
-	return l.DescribeRiskyParts() == "" || slices.Contains(choice.AllowedLinkParts, l.DescribeRiskyParts())
+	return l.DescribeRiskyParts() == "" || slices.Contains(choice.AllowedRiskyLinkParts, l.DescribeRiskyParts())
 }
 
 // updateLocalAudienceKey updates this workstation's own record of a machine's name and encryption key when the team's entry
@@ -233,7 +233,7 @@ func (s TeamEntries) updateLocalAudienceKey(m teamdir.Machine, was appliedEntry,
 // MachineKeys.SigningKey falls back to the team's key.
 func (s TeamEntries) dropStaleSigningKey(m teamdir.Machine, was appliedEntry) error {
 	path := s.plane.filePath(signingKeyDir, m.ID)
-	if (m.SigningKey == was.SigningKey && !m.Deleted) || !Exists(path) || s.plane.TeamChangeQueue().Has(TeamChange{Kind: ChangeKey, Subject: m.ID}) {
+	if (m.SigningKey == was.SigningKey && !m.Deleted) || !Exists(path) || s.plane.TeamChangeQueue().Has(TeamChange{Kind: ChangeKey, SubjectMachineOrHost: m.ID}) {
 		return nil
 	}
 	return durable.Remove(path)

@@ -56,7 +56,7 @@ func TestOwnLinkStaysUntilTeamsLinkChanges(t *testing.T) {
 	p.link("my-alias", "-i", "/my/key", "-p", "2222")
 	p.wantAfter([]teamdir.Machine{entryAt("a")}, "my-alias", "-i", "/my/key", "-p", "2222")
 	p.wantAfter([]teamdir.Machine{entryAt("b")}, "my-alias", "-i", "/my/key", "-p", "2222") // the link is not saved yet
-	p.TeamChangeQueue().Remove(TeamChange{Kind: ChangeLink, Subject: teamMachineID})
+	p.TeamChangeQueue().Remove(TeamChange{Kind: ChangeLink, SubjectMachineOrHost: teamMachineID})
 	p.wantAfter([]teamdir.Machine{entryAt("b")}, "my-alias", "-i", "/my/key", "-p", "2222")
 	p.wantAfter([]teamdir.Machine{entryAt("c")}, "ops@c", "-i", "/my/key")
 }
@@ -80,7 +80,7 @@ func TestChangedProxyCommandNeedsNewConfirmation(t *testing.T) { // R46
 	entry := entryAt("a")
 	entry.Link.ProxyCommand = "relay 100%"
 
-	choice := TeamSettings{AllowedLinkParts: []string{"relay 100%"}}
+	choice := TeamSettings{AllowedRiskyLinkParts: []string{"relay 100%"}}
 	if err := p.TeamEntries().mergeIntoLocalState(t.Context(), choice, []teamdir.Machine{entry}); err != nil {
 		t.Fatal(err)
 	}
@@ -106,7 +106,7 @@ func TestTeamsTransportNeedsConfirmationOfItsOptions(t *testing.T) { // R46
 	entry.Link.TransportOptions = map[string]string{"proxy": "gate:1080"}
 	p.wantAfter([]teamdir.Machine{entry})
 
-	choice := TeamSettings{AllowedLinkParts: []string{entry.Link.DescribeLocalProgram()}}
+	choice := TeamSettings{AllowedRiskyLinkParts: []string{entry.Link.DescribeLocalProgram()}}
 	if err := p.TeamEntries().mergeIntoLocalState(t.Context(), choice, []teamdir.Machine{entry}); err != nil {
 		t.Fatal(err)
 	}
@@ -141,7 +141,7 @@ func TestLinkKeepsFormerNameUntilItIsTaken(t *testing.T) { // R56
 			entry := entryAt("a")
 			p.wantAfter([]teamdir.Machine{entry}, "ops@a")
 			if c.unsaved {
-				p.TeamChangeQueue().Queue(TeamChange{Kind: ChangeLink, Subject: teamMachineID})
+				p.TeamChangeQueue().Queue(TeamChange{Kind: ChangeLink, SubjectMachineOrHost: teamMachineID})
 			}
 
 			entry.Name = "shop"

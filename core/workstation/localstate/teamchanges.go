@@ -24,12 +24,12 @@ func (p *Plane) TeamChangeQueue() TeamChangeQueue { return TeamChangeQueue{p} }
 // can fail. So a command first queues the change, and team.SavePendingChanges removes it from the queue once it is signed
 // and written.
 type TeamChange struct {
-	Kind           string            `json:"kind"`
-	Subject        string            `json:"subject,omitempty"` // a machine's ID, or for ChangePin a host as fleet trust ls shows it
-	NameOrLabelKey string            `json:"name,omitempty"`    // the new name, for ChangeName; the key, for ChangeLabel
-	On             bool              `json:"on,omitempty"`      // the new value of teamdir.Settings.SyncAuthorizedKeys, for ChangeLogins; false if ChangeLabel removes
-	Value          string            `json:"value,omitempty"`   // for ChangeLabel; the one-time encryption key, for ChangeJoin
-	JoinSigningKey machinekey.Public `json:"key,omitempty"`     // for ChangeJoin
+	Kind                 string            `json:"kind"`
+	SubjectMachineOrHost string            `json:"subject,omitempty"` // a machine's ID, or for ChangePin a host as fleet trust ls shows it
+	NameOrLabelKey       string            `json:"name,omitempty"`    // the new name, for ChangeName; the key, for ChangeLabel
+	On                   bool              `json:"on,omitempty"`      // the new value of teamdir.Settings.SyncAuthorizedKeys, for ChangeLogins; false if ChangeLabel removes
+	Value                string            `json:"value,omitempty"`   // for ChangeLabel; the one-time encryption key, for ChangeJoin
+	JoinSigningKey       machinekey.Public `json:"key,omitempty"`     // for ChangeJoin
 }
 
 // Values of TeamChange.Kind.
@@ -48,7 +48,7 @@ const (
 )
 
 func (c TeamChange) fileName() string {
-	subject := c.Subject
+	subject := c.SubjectMachineOrHost
 	if c.Kind == ChangeLabel {
 		subject += " " + c.NameOrLabelKey
 	}
@@ -92,7 +92,7 @@ func (s TeamChangeQueue) queueIfTeamHasChain(changes ...TeamChange) error {
 func (s TeamChangeQueue) queueForMachines(kind string, ids []string) error {
 	changes := make([]TeamChange, len(ids))
 	for i, id := range ids {
-		changes[i] = TeamChange{Kind: kind, Subject: id}
+		changes[i] = TeamChange{Kind: kind, SubjectMachineOrHost: id}
 	}
 	return s.Queue(changes...)
 }
@@ -153,19 +153,19 @@ func (s TeamChangeQueue) UnsharedLinksAndKeys() ([]TeamChange, error) {
 	var changes []TeamChange
 	for _, l := range links {
 		if shared[l.MachineID].Link == nil {
-			changes = append(changes, TeamChange{Kind: ChangeLink, Subject: l.MachineID})
+			changes = append(changes, TeamChange{Kind: ChangeLink, SubjectMachineOrHost: l.MachineID})
 		}
 	}
 
 	for _, id := range s.plane.machineIDsInSubdir(audienceKeyDir) {
 		if shared[id].AudienceKey == "" {
-			changes = append(changes, TeamChange{Kind: ChangeAudienceKey, Subject: id})
+			changes = append(changes, TeamChange{Kind: ChangeAudienceKey, SubjectMachineOrHost: id})
 		}
 	}
 
 	for _, id := range s.plane.machineIDsInSubdir(signingKeyDir) {
 		if shared[id].SigningKey == "" && Exists(s.plane.filePath(teamChainedFile)) {
-			changes = append(changes, TeamChange{Kind: ChangeKey, Subject: id})
+			changes = append(changes, TeamChange{Kind: ChangeKey, SubjectMachineOrHost: id})
 		}
 	}
 
@@ -174,5 +174,5 @@ func (s TeamChangeQueue) UnsharedLinksAndKeys() ([]TeamChange, error) {
 
 // QueueName queues a machine's name for the team, after the user has set or confirmed it.
 func (s TeamChangeQueue) QueueName(machine, name string) error {
-	return s.Queue(TeamChange{Kind: ChangeName, Subject: machine, NameOrLabelKey: name})
+	return s.Queue(TeamChange{Kind: ChangeName, SubjectMachineOrHost: machine, NameOrLabelKey: name})
 }

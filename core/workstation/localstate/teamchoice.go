@@ -36,11 +36,11 @@ const (
 type TeamSettings struct {
 	TeamID string `json:"team,omitempty"` // the team's ID
 	Dir    string `json:"dir,omitempty"`  // empty if the directory was only given with --team
-	// SSHArgs are the user's own -i and -F for the team's links.
-	SSHArgs []string `json:"ssh_args,omitempty"`
-	// AllowedLinkParts holds the link commands and unusual directories that the user approved, as teamdir.Link.DescribeRiskyParts describes
+	// PersonalSSHArgs are the user's own -i and -F for the team's links.
+	PersonalSSHArgs []string `json:"ssh_args,omitempty"`
+	// AllowedRiskyLinkParts holds the link commands and unusual directories that the user approved, as teamdir.Link.DescribeRiskyParts describes
 	// them.
-	AllowedLinkParts []string `json:"allowed,omitempty"`
+	AllowedRiskyLinkParts []string `json:"allowed,omitempty"`
 	// UnconfirmedLinkIDs holds the IDs of the machines whose team link is waiting for the user's approval.
 	UnconfirmedLinkIDs []string `json:"unconfirmed,omitempty"`
 	// AppliedRevision is the teamdir.View.MachinesRevision that SetTeamAndMerge last copied into the local links and keys.
@@ -207,7 +207,7 @@ func (s Membership) saveEntryLocally(id string, m appliedEntry) error {
 
 	var labels []TeamChange
 	for name, value := range m.Labels {
-		if change := (TeamChange{Kind: ChangeLabel, Subject: id, NameOrLabelKey: name, Value: value, On: true}); !s.plane.TeamChangeQueue().Has(change) {
+		if change := (TeamChange{Kind: ChangeLabel, SubjectMachineOrHost: id, NameOrLabelKey: name, Value: value, On: true}); !s.plane.TeamChangeQueue().Has(change) {
 			labels = append(labels, change)
 		}
 	}

@@ -20,10 +20,10 @@ import (
 // PullStep is phrase.GitPullHint as a step.
 var PullStep = remedy.Fix(phrase.GitPullHint)
 
-// CheckDepotHidesNone returns an error if the depot seems to be withholding a member list, because one of the team's
+// CheckNoListWithheld returns an error if the depot seems to be withholding a member list, because one of the team's
 // machines reports a newer list than this workstation received. The missing list may remove a member, so the caller
 // must then not sign a release version or a colleague's work. It does nothing for a team that uses git.
-func (s MemberLists) CheckDepotHidesNone(ctx context.Context, client *planeclient.Client) error {
+func (s MemberLists) CheckNoListWithheld(ctx context.Context, client *planeclient.Client) error {
 	if !s.plane.Membership().SyncsThroughDepot() {
 		return nil
 	}
@@ -53,7 +53,7 @@ func (s MemberLists) CheckNoNewerList(ctx context.Context, client *planeclient.C
 		reports, _ = client.SignersWithNewerList(ctx, machines, v.MemberList.SequenceNumber)
 	}
 	asking.Wait()
-	if s.lacksList(inForce, atDepot.ListDigest) {
+	if s.isUnknownListDigest(inForce, atDepot.ListDigest) {
 		return s.newerListError("the depot")
 	}
 
@@ -74,14 +74,14 @@ func (s MemberLists) CheckNoNewerList(ctx context.Context, client *planeclient.C
 func (s MemberLists) MachineHasUnknownList(inForce *teamlist.Membership, machine string, report wire.MachineSigners) bool {
 	v := s.plane.Team()
 	onMachine := report.TeamReport
-	if onMachine == nil || onMachine.TeamIdentity != string(v.Chain.IdentityDigest) || !s.lacksList(inForce, onMachine.MemberListDigest) {
+	if onMachine == nil || onMachine.TeamIdentity != string(v.Chain.IdentityDigest) || !s.isUnknownListDigest(inForce, onMachine.MemberListDigest) {
 		return false
 	}
 	entry, _ := s.plane.TeamEntries().Get(machine)
-	return entry.ID != "" && s.isReportSigned(machine, report) && !s.plane.TeamChangeQueue().Has(TeamChange{Kind: ChangeDeleted, Subject: machine})
+	return entry.ID != "" && s.isReportSigned(machine, report) && !s.plane.TeamChangeQueue().Has(TeamChange{Kind: ChangeDeleted, SubjectMachineOrHost: machine})
 }
 
-func (s MemberLists) lacksList(inForce *teamlist.Membership, digest string) bool {
+func (s MemberLists) isUnknownListDigest(inForce *teamlist.Membership, digest string) bool {
 	chain := s.plane.Team().Chain
 	list := teamlist.Digest(digest)
 	isSide := slices.ContainsFunc(chain.OtherForkSides, func(s teamdir.ForkBranch) bool { return s.HeadListPin == list })
@@ -122,11 +122,11 @@ func (s MemberLists) newerListError(party string) *fault.Error {
 		WithSteps(PullStep).AddSteps(ifLost...)
 }
 
-// CheckNoKeyDropped returns an error if a newer member list is known to remove or restrict a key that FlatListForNewMachine would
+// CheckNoSignerRevoked returns an error if a newer member list is known to remove or restrict a key that FlatListForNewMachine would
 // give to a new machine (R46). It is for a team that uses git, whose checkout may be out of date.
 //
 // builtIn is nil if the team has no built-in depot, and client is nil without a login. If the depot is down, nothing is known.
-func (s MemberLists) CheckNoKeyDropped(ctx context.Context, client *planeclient.Client, builtIn *depot.BuiltIn) error {
+func (s MemberLists) CheckNoSignerRevoked(ctx context.Context, client *planeclient.Client, builtIn *depot.BuiltIn) error {
 	inForce, err := s.InForce()
 	if inForce == nil || s.plane.Membership().SyncsThroughDepot() {
 		return err
@@ -134,7 +134,7 @@ func (s MemberLists) CheckNoKeyDropped(ctx context.Context, client *planeclient.
 
 	v := s.plane.Team()
 	if builtIn != nil {
-		if state, err := builtIn.TeamState(ctx, v.MemberList.TeamID); err != nil || !s.lacksList(inForce, state.ListDigest) {
+		if state, err := builtIn.TeamState(ctx, v.MemberList.TeamID); err != nil || !s.isUnknownListDigest(inForce, state.ListDigest) {
 			return nil
 		}
 		former, _ := builtIn.FormerKeyFingerprints(ctx, v.MemberList.TeamID)

@@ -108,8 +108,8 @@ func (s TeamEntries) IDsWithName(name string) (ids []string, _ error) {
 	}
 
 	for _, id := range s.plane.team.idsByName[name] {
-		isRenamed := s.plane.TeamChangeQueue().Has(TeamChange{Kind: ChangeName, Subject: id})
-		if !isRenamed && !s.plane.TeamChangeQueue().Has(TeamChange{Kind: ChangeDeleted, Subject: id}) {
+		isRenamed := s.plane.TeamChangeQueue().Has(TeamChange{Kind: ChangeName, SubjectMachineOrHost: id})
+		if !isRenamed && !s.plane.TeamChangeQueue().Has(TeamChange{Kind: ChangeDeleted, SubjectMachineOrHost: id}) {
 			ids = append(ids, id)
 		}
 	}

@@ -65,7 +65,7 @@ func TestNothingIsEncryptedUnderOutdatedList(t *testing.T) { // R46
 			t.Fatal(err)
 		}
 
-		if err := p.MemberLists().CheckDepotHidesNone(t.Context(), client); fault.CodeOf(err) != want {
+		if err := p.MemberLists().CheckNoListWithheld(t.Context(), client); fault.CodeOf(err) != want {
 			t.Errorf("directory in the depot: got %v, want code %q", err, want)
 		}
 
@@ -137,7 +137,7 @@ func TestNewMachineGetsNoDroppedKey(t *testing.T) { // R46
 			p.team.view.MemberList.TeamID = "team"
 			p.team.entriesByID = map[string]appliedEntry{id: {SigningKey: key.Public()}}
 			p.team.memberListsInForce = inForce
-			if err := p.MemberLists().CheckNoKeyDropped(t.Context(), client, builtIn); (err != nil) != row.refuses {
+			if err := p.MemberLists().CheckNoSignerRevoked(t.Context(), client, builtIn); (err != nil) != row.refuses {
 				t.Errorf("got %v, want a refusal: %t", err, row.refuses)
 			}
 		})

@@ -28,7 +28,7 @@ func CheckNameAgainstLinks(ctx context.Context, p *localstate.Plane, client *pla
 	if !found {
 		return nil
 	}
-	return checkLinkAgainstPlane(ctx, p, client, l, m.ID)
+	return checkAndRecordDispute(ctx, p, client, l, m.ID)
 }
 
 // CheckLinkNameAtPlane returns an error if the plane uses a link's name for another machine. If the plane gives no clear
@@ -38,7 +38,7 @@ func CheckLinkNameAtPlane(ctx context.Context, p *localstate.Plane, client *plan
 	m, err := FindAtPlane(ctx, client, l.MachineName, true)
 	isConclusive := err == nil || fault.Of(err).ExitStatus == fault.NotFound || fault.Of(err).Code == "ambiguous"
 	if err == nil {
-		if err := checkLinkAgainstPlane(ctx, p, client, l, m.ID); err != nil {
+		if err := checkAndRecordDispute(ctx, p, client, l, m.ID); err != nil {
 			return err
 		}
 	}
@@ -54,9 +54,9 @@ func CheckLinkNameAtPlane(ctx context.Context, p *localstate.Plane, client *plan
 	return nameDisputeError(p, l.MachineName, d)
 }
 
-// checkLinkAgainstPlane checks a link against atPlane, the ID of the machine that has the link's name at the plane. If they differ
+// checkAndRecordDispute checks a link against atPlane, the ID of the machine that has the link's name at the plane. If they differ
 // and the linked machine still exists, it records the dispute and returns it as an error.
-func checkLinkAgainstPlane(ctx context.Context, p *localstate.Plane, client *planeclient.Client, l localstate.Link, atPlane string) error {
+func checkAndRecordDispute(ctx context.Context, p *localstate.Plane, client *planeclient.Client, l localstate.Link, atPlane string) error {
 	if atPlane == l.MachineID {
 		return nil
 	}

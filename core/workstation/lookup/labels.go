@@ -43,10 +43,10 @@ func formatLabel(labels map[string]string, key string) string {
 	return "no label " + key
 }
 
-// MatchesByEitherLabels returns the machines that match a filter by either copy of their labels, the plane's or the signed one.
+// SelectComparingSignedLabels returns the machines that match a filter by either copy of their labels, the plane's or the signed one.
 // If the copies differ in a label that the selector uses, leftOut holds an error under that machine's ID, and the
 // caller must skip it.
-func MatchesByEitherLabels(
+func SelectComparingSignedLabels(
 	ctx context.Context, p *localstate.Plane, client *planeclient.Client, f wire.MachineFilter,
 ) (list []wire.MachineSortKey, leftOut map[string]error, err error) {
 	signed, err := p.TeamEntries().SignedLabels()
@@ -100,7 +100,7 @@ func listsAllSignedMatches(
 	return err == nil && len(existing) == 0
 }
 
-// matchAndCompareLabels is MatchesByEitherLabels for the machines that the plane lists for f.
+// matchAndCompareLabels is SelectComparingSignedLabels for the machines that the plane lists for f.
 func matchAndCompareLabels(
 	ctx context.Context,
 	client *planeclient.Client,
@@ -130,11 +130,11 @@ func matchAndCompareLabels(
 	return list, leftOut, err
 }
 
-// maxMatches limits the result of MatchesByEitherLabels.
+// maxMatches limits the result of SelectComparingSignedLabels.
 const maxMatches = 1 << 20
 
 // SkipSignedLabelMismatches sets Machine.SkipErr on each machine whose signed labels do not match the selector. Use it for
-// machines that the plane selected earlier, without the check in MatchesByEitherLabels.
+// machines that the plane selected earlier, without the check in SelectComparingSignedLabels.
 func SkipSignedLabelMismatches(p *localstate.Plane, text string, machines []*Machine) error {
 	signed, err := p.TeamEntries().SignedLabels()
 	if err != nil || len(signed) == 0 {

@@ -74,7 +74,7 @@ func TestSelectionSkipsMachineWithDisputedLabel(t *testing.T) { // R48
 	} {
 		m := wire.Machine{ID: wire.NewMachineID(), Name: "web", Labels: map[string]string{"ring": c.atPlane, "unsigned": "yes"}}
 		p, client := planeWith(t, m, c.signed)
-		list, leftOut, err := MatchesByEitherLabels(t.Context(), p, client, wire.MachineFilter{LabelSelector: "ring=beta"})
+		list, leftOut, err := SelectComparingSignedLabels(t.Context(), p, client, wire.MachineFilter{LabelSelector: "ring=beta"})
 		if err != nil || len(list) != 1 || hasCode(leftOut[m.ID], "label_disputed") != c.disputed {
 			t.Errorf("%s: got %v, left out %v, error %v; want disputed %t", name, list, leftOut, err, c.disputed)
 		}

@@ -105,8 +105,8 @@ func replacedMachineNames(p *localstate.Plane, name string) (names []string) {
 	return slices.Compact(names)
 }
 
-// WithPredecessorHint extends an error about an unreachable machine, in case the user meant a machine that it replaced.
-func WithPredecessorHint(p *localstate.Plane, name string, f *fault.Error) *fault.Error {
+// WithReplacedMachineHint extends an error about an unreachable machine, in case the user meant a machine that it replaced.
+func WithReplacedMachineHint(p *localstate.Plane, name string, f *fault.Error) *fault.Error {
 	var hint strings.Builder
 	for _, old := range replacedMachineNames(p, name) {
 		fmt.Fprintf(&hint, "the old %s is now named %s\n", printable.Line(name), printable.Line(old))

@@ -139,7 +139,7 @@ func (s *Snapshot) abortVersion(ctx context.Context, r *history.Release, bad *hi
 
 // refreshMachineReports updates what the plane says about each machine.
 func (s *Snapshot) refreshMachineReports(ctx context.Context, r *history.Release) error {
-	report, err := s.client.Verified.ReleaseReport(ctx)
+	report, err := s.client.VerifyingClient.ReleaseReport(ctx)
 	if err != nil {
 		return err
 	}

@@ -30,7 +30,7 @@ func (s *Snapshot) AcceptLossSinceBackup(ctx context.Context, backupAt time.Time
 	accepted := false
 	for _, r := range s.releases {
 		switch missing := r.CheckNoBlockingGap(); {
-		case r.HasRings && r.CheckExists() == nil:
+		case r.TeamSupportsRings && r.CheckExists() == nil:
 			if err := s.acceptGapsFrom(ctx, r, backupAt.UnixMilli()); err != nil {
 				return err
 			}
@@ -50,7 +50,7 @@ func (s *Snapshot) AcceptLossSinceBackup(ctx context.Context, backupAt time.Time
 // acceptAllGaps closes all gaps of a release. It writes an index even if this workstation sees no gap, because a job may know a
 // lost revision that nobody else has seen.
 func (s *Snapshot) acceptAllGaps(ctx context.Context, r *history.Release) error {
-	if !r.HasRings {
+	if !r.TeamSupportsRings {
 		return fault.Of(r.RequireRingSupport("fleet release sync --accept-gap")).WithSteps(remedy.Fix(history.RepublishHint))
 	}
 	if r.CheckExists() != nil {
@@ -81,6 +81,6 @@ func (s *Snapshot) acceptGapsFrom(ctx context.Context, r *history.Release, from 
 	}
 
 	r.Indexes = append(r.Indexes, index)
-	r.Gaps = slices.DeleteFunc(r.Gaps, func(g history.Gap) bool { return r.IsExplainedByIndex(g.RevisionNumber) })
+	r.Gaps = slices.DeleteFunc(r.Gaps, func(g history.Gap) bool { return r.IndexExplainsAbsence(g.RevisionNumber) })
 	return nil
 }

@@ -11,7 +11,7 @@ import (
 
 func TestGapOfTeamWithoutRingsNeedsNewVersion(t *testing.T) { // R53
 	r := historytest.NewReleaseWithRings("v1 good role=kiosk old", "v2 good role=kiosk old")
-	r.HasRings = false
+	r.TeamSupportsRings = false
 	r.Gaps = []history.Gap{{RevisionNumber: 3}}
 	if hint := fault.Of(r.CheckNoBlockingGap()).Hint; strings.Contains(hint, r.AcceptGapStep().Command) {
 		t.Fatalf("the hint is %q", hint)

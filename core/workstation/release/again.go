@@ -29,7 +29,7 @@ func (s *Snapshot) prepareReinstall(ctx context.Context, r *history.Release, opt
 	}
 
 	if opts.EachDir != "" {
-		if err := s.replaceEntries(ctx, r, machines, *opts); err != nil {
+		if err := s.storeReplacementEntries(ctx, r, machines, *opts); err != nil {
 			return err
 		}
 	}
@@ -44,9 +44,9 @@ func (s *Snapshot) prepareReinstall(ctx context.Context, r *history.Release, opt
 	return nil
 }
 
-// replaceEntries stores new per-machine files for these machines. It records them as a revision of the release. If the
+// storeReplacementEntries stores new per-machine files for these machines. It records them as a revision of the release. If the
 // depot later hides them, fleet then sees a gap, instead of sending the old secrets again.
-func (s *Snapshot) replaceEntries(ctx context.Context, r *history.Release, machines []planner.MachineState, opts SyncOptions) error {
+func (s *Snapshot) storeReplacementEntries(ctx context.Context, r *history.Release, machines []planner.MachineState, opts SyncOptions) error {
 	sets := s.sender.entrySetReader(ctx, r)
 	archives := map[string][]byte{}
 	var changes planner.EntryChanges
@@ -65,7 +65,7 @@ func (s *Snapshot) replaceEntries(ctx context.Context, r *history.Release, machi
 			return fmt.Errorf("%s: %w", m.DisplayName(), err)
 		}
 
-		if changes.AddIfReplaced(r, sets, m, planner.NamedEntry{Name: name, Archive: archives[name]}) {
+		if changes.AddMachineEntryChange(r, sets, m, planner.NamedEntry{Name: name, Archive: archives[name]}) {
 			changed = append(changed, m.Name)
 		} else { // store it anyway, because the machine's file may differ from the depot's
 			same = append(same, m.Name)
@@ -98,7 +98,7 @@ func (s *Snapshot) replaceEntries(ctx context.Context, r *history.Release, machi
 
 // storeEntryRevision adds a revision that only replaces per-machine files. A dry run adds it in memory only.
 func (s *Snapshot) storeEntryRevision(ctx context.Context, r *history.Release, content planner.EntryReplacement) error {
-	revision, err := s.sender.newRevision(ctx, r, content.Template.Version, content.Body())
+	revision, err := s.sender.newRevision(ctx, r, content.SourceRevision.Version, content.Body())
 	if err != nil {
 		return err
 	}

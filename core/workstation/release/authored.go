@@ -27,7 +27,7 @@ func (s *Snapshot) AdoptGoodVersions(ctx context.Context, keys ...string) (steps
 		var done []SyncResult
 		err := cmp.Or(s.requireAdmin(r), r.CheckNoBlockingGap())
 		if err == nil {
-			done, err = s.signAgainAndSync(ctx, r, revisions, keys)
+			done, err = s.adoptRevisionsAndSync(ctx, r, revisions, keys)
 		}
 		steps = append(steps, done...)
 		failed = cmp.Or(failed, err)

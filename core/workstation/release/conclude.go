@@ -10,14 +10,14 @@ import (
 
 // Conclusion is the outcome of a version after its batch has finished.
 type Conclusion struct {
-	OutcomeText    string       // a sentence, which can be empty
-	RemovalResults []SyncResult // for the machines that have left the release
+	OutcomeText              string       // a sentence, which can be empty
+	UnselectedRemovalResults []SyncResult // for the machines that have left the release
 }
 
-// FinishAfterBatch runs after a version's batch. It reports the outcome, removes the release from machines that --only left
+// ConcludeAndPrune runs after a version's batch. It reports the outcome, removes the release from machines that --only left
 // out, stores the verdict and prunes old versions. It reads the release again first, because colleagues may have
 // changed it while the batch ran.
-func (s *Snapshot) FinishAfterBatch(ctx context.Context, sent SentBatch) (c Conclusion, _ error) {
+func (s *Snapshot) ConcludeAndPrune(ctx context.Context, sent SentBatch) (c Conclusion, _ error) {
 	mark := sent.Version
 	if s.Release(mark.Name).Revision(sent.revisionNumber) == nil {
 		return c, nil
@@ -40,7 +40,7 @@ func (s *Snapshot) FinishAfterBatch(ctx context.Context, sent SentBatch) (c Conc
 	}
 
 	if others := planner.MachinesDroppedByOnlyFlag(r, v); len(others) > 0 {
-		if c.RemovalResults, err = fresh.syncOne(ctx, r, SyncOptions{SyncRequest: planner.SyncRequest{OnlyMachines: others}}); err != nil {
+		if c.UnselectedRemovalResults, err = fresh.syncOne(ctx, r, SyncOptions{SyncRequest: planner.SyncRequest{OnlyMachines: others}}); err != nil {
 			return c, err
 		}
 	}

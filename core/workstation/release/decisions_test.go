@@ -101,7 +101,7 @@ func TestDryRunAssumesLabelsOnlyForItsMachines(t *testing.T) {
 		r := historytest.NewReleaseWithRings("v1 good role=kiosk")
 		signed := r.MachineNamed("stable").Labels
 		s, _ := snapshotOf(r)
-		s.PreviewLabelChange(map[string]bool{"stable": true}, c.change)
+		s.ApplyLabelsInMemory(map[string]bool{"stable": true}, c.change)
 		if got := fmt.Sprint(r.MachineNamed("stable").Labels); got != c.want {
 			t.Errorf("%s: the assumed labels are %s, want %s", name, got, c.want)
 		}

@@ -25,7 +25,7 @@ func (s *sender) eachSource(ctx context.Context, r *history.Release, v *history.
 	}
 
 	return func(to batch.EachReceiver) (each *wire.PerMachineFile, err error) {
-		if !r.HasRings {
+		if !r.TeamSupportsRings {
 			each, _, err = s.entrySetOf(r, v).SealedEntry(ctx, to)
 			return each, err
 		}
@@ -48,7 +48,7 @@ func (s *sender) eachSource(ctx context.Context, r *history.Release, v *history.
 		if m != nil && bases[m.ID] != nil {
 			bases[m.ID].EachEntryNumber = number
 			bases[m.ID].EachEntryName = m.Name
-			if orderspec.IsLabelEntry(chosen) {
+			if orderspec.IsLabelEntryName(chosen) {
 				bases[m.ID].EachEntryName = chosen
 			}
 		}
@@ -77,7 +77,7 @@ func (s storedSets) Entries(source *history.Revision) (map[string]history.Entry,
 
 // EncryptedForFunc implements planner.EntrySets.
 func (s storedSets) EncryptedForFunc(source *history.Revision, m *history.Machine) (func(string) bool, error) {
-	oneTime, err := s.sender.client.Plane.Admissions().OneTimeKeys(m.ID)
+	oneTime, err := s.sender.client.Plane.Admissions().OneTimePublicKeys(m.ID)
 	if err != nil {
 		return nil, err
 	}
@@ -118,9 +118,9 @@ func (s *sender) uploadNewEntries(ctx context.Context, r *history.Release) error
 	return nil
 }
 
-// encryptEntriesForJobs encrypts each machine's per-machine file for that machine in advance. A job cannot do that itself, so
+// storeCopiesForJobs encrypts each machine's per-machine file for that machine in advance. A job cannot do that itself, so
 // without these copies its next version would skip the machines.
-func (s *sender) encryptEntriesForJobs(ctx context.Context, r *history.Release, machines []planner.MachineState) error {
+func (s *sender) storeCopiesForJobs(ctx context.Context, r *history.Release, machines []planner.MachineState) error {
 	for _, next := range planner.NextJobVersionStandIns(r) {
 		if err := s.encryptEntries(ctx, s.eachSource(ctx, r, next, nil), machines); err != nil {
 			return err

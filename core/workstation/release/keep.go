@@ -80,13 +80,13 @@ func (s *Snapshot) AcceptHeldOrUndecided(ctx context.Context, r *history.Release
 			return nil, err
 		}
 	}
-	return s.signAgainAndSync(ctx, r, revisions, nil)
+	return s.adoptRevisionsAndSync(ctx, r, revisions, nil)
 }
 
-// signAgainAndSync signs these revisions again with the caller's key, wherever they depend on a key that has left the team or is
+// adoptRevisionsAndSync signs these revisions again with the caller's key, wherever they depend on a key that has left the team or is
 // in "leaving". That can affect a revision's verdict, its per-machine files and its own document. adopt then syncs the
 // release, to restart the health checks and replace the waiting orders.
-func (s *Snapshot) signAgainAndSync(ctx context.Context, r *history.Release, revisions []*history.Revision, leaving []string) ([]SyncResult, error) {
+func (s *Snapshot) adoptRevisionsAndSync(ctx context.Context, r *history.Release, revisions []*history.Revision, leaving []string) ([]SyncResult, error) {
 	kept := map[int64]bool{}
 	for _, v := range revisions {
 		changesAuthor := v.AuthorRightsErr != nil || v.IsSignedOrAuthoredBy(leaving)
@@ -163,7 +163,7 @@ func (s *Snapshot) signEntriesAgain(ctx context.Context, r *history.Release, v *
 // StoreCancelVerdict acts only on an undecided version.
 func (s *Snapshot) StoreCancelVerdict(ctx context.Context, live *wire.Batch, cancelled bool) (bool, error) {
 	r := s.Release(live.About.Release.Name)
-	v := history.Find(r.Versions(), func(v *history.Revision) bool { return v.BatchID() == live.ID && v.BatchSubmitter == live.Submitter })
+	v := history.Find(r.VersionsAndPromotions(), func(v *history.Revision) bool { return v.BatchID() == live.ID && v.BatchSubmitter == live.Submitter })
 	switch {
 	case v == nil, v.State == history.Failed:
 		return false, nil

@@ -15,25 +15,25 @@ import (
 	"fleet.example/fleet/core/workstation/release/storage"
 )
 
-// maxSkippedNames limits the names that WarnOfUnsignedMatches collects from the plane.
+// maxSkippedNames limits the names that WarnPlaneOnlyMatches collects from the plane.
 const maxSkippedNames = 100_000
 
 var errTooMany = errors.New("too many machines are left out")
 
-// WarnOfUnsignedMatches warns about machines that a release skips because they match the selection only by the plane's names and
+// WarnPlaneOnlyMatches warns about machines that a release skips because they match the selection only by the plane's names and
 // labels, not by the signed ones. It ignores errors. To save time, it asks the plane while meanwhile() runs, so
 // meanwhile() must not change the machines.
-func (s *Snapshot) WarnOfUnsignedMatches(ctx context.Context, name string, selection history.Selection, meanwhile func()) {
+func (s *Snapshot) WarnPlaneOnlyMatches(ctx context.Context, name string, selection history.Selection, meanwhile func()) {
 	var names []string
 	var asking sync.WaitGroup
-	asking.Go(func() { names = s.findUnsignedMatches(ctx, name, selection) })
+	asking.Go(func() { names = s.findPlaneOnlyMatches(ctx, name, selection) })
 	meanwhile()
 	asking.Wait()
-	s.printUnsignedMatches(name, names)
+	s.printPlaneOnlyMatches(name, names)
 }
 
-// findUnsignedMatches returns the names of the machines that WarnOfUnsignedMatches warns about. It is safe for concurrent use.
-func (s *Snapshot) findUnsignedMatches(ctx context.Context, name string, selection history.Selection) []string {
+// findPlaneOnlyMatches returns the names of the machines that WarnPlaneOnlyMatches warns about. It is safe for concurrent use.
+func (s *Snapshot) findPlaneOnlyMatches(ctx context.Context, name string, selection history.Selection) []string {
 	machines := s.Release(name).TeamMachines
 	chosen, _ := selection.Select(machines)
 	explained := map[string]bool{}
@@ -59,16 +59,16 @@ func (s *Snapshot) findUnsignedMatches(ctx context.Context, name string, selecti
 	return names
 }
 
-func (s *Snapshot) printUnsignedMatches(name string, names []string) {
+func (s *Snapshot) printPlaneOnlyMatches(name string, names []string) {
 	if len(names) > 0 {
 		s.client.Progress.Notef("fleet: %s skips %s, whose labels or names the team has not signed; %s, then see fleet team status",
 			name, phrase.JoinNamesTruncated(names), phrase.GitPullHint)
 	}
 }
 
-// WarnOfUnsignedRingMatches is WarnOfUnsignedMatches for every ring of the listed releases. It sends the requests to the plane
+// WarnPlaneOnlyRings is WarnPlaneOnlyMatches for every ring of the listed releases. It sends the requests to the plane
 // concurrently.
-func (s *Snapshot) WarnOfUnsignedRingMatches(ctx context.Context, list []planner.Summary) {
+func (s *Snapshot) WarnPlaneOnlyRings(ctx context.Context, list []planner.Summary) {
 	var questions errgroup.Group
 	questions.SetLimit(storage.MaxConcurrentRequests)
 	leftOut := make([][][]string, len(list)) // by release and ring
@@ -77,7 +77,7 @@ func (s *Snapshot) WarnOfUnsignedRingMatches(ctx context.Context, list []planner
 		leftOut[i] = make([][]string, len(rings))
 		for j, ring := range rings {
 			questions.Go(func() error {
-				leftOut[i][j] = s.findUnsignedMatches(ctx, sum.Name, ring)
+				leftOut[i][j] = s.findPlaneOnlyMatches(ctx, sum.Name, ring)
 				return nil
 			})
 		}
@@ -86,7 +86,7 @@ func (s *Snapshot) WarnOfUnsignedRingMatches(ctx context.Context, list []planner
 	questions.Wait()
 	for i, sum := range list {
 		for _, names := range leftOut[i] {
-			s.printUnsignedMatches(sum.Name, names)
+			s.printPlaneOnlyMatches(sum.Name, names)
 		}
 	}
 }

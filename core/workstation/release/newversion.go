@@ -80,12 +80,12 @@ func (s *sender) publish(ctx context.Context, r *history.Release, ready *prepare
 
 	v.CanaryCount = min(v.OpenedBody.Pacing.Canary, orders)
 	if err := s.uploadPartsAndSealBody(ctx, r, v, ready); err != nil {
-		s.deleteRefusedFiles(ctx, r, v, err)
+		s.deleteUploadIfConflict(ctx, r, v, err)
 		return SentBatch{}, fmt.Errorf("%w; nothing was published", err)
 	}
 
-	if err := s.retryIfDepotFull(ctx, r, v, func() error { return s.storeDocument(ctx, r, v) }); err != nil { // the depot may have stored it despite the error
-		s.deleteRefusedFiles(ctx, r, v, err)
+	if err := s.retryAfterFreeingSpace(ctx, r, v, func() error { return s.storeDocument(ctx, r, v) }); err != nil { // the depot may have stored it despite the error
+		s.deleteUploadIfConflict(ctx, r, v, err)
 		return SentBatch{}, fmt.Errorf("%w; no orders were submitted, so repeat the command", err)
 	}
 
@@ -102,7 +102,7 @@ func (s *sender) publish(ctx context.Context, r *history.Release, ready *prepare
 func (s *sender) uploadPartsAndSealBody(ctx context.Context, r *history.Release, v *history.Revision, ready *preparedDelivery) (err error) {
 	if v.FilesRevision == v.Number {
 		upload := func() error { return s.storeFiles(ctx, r, v, &ready.request.Jobs[0]) }
-		if err := s.retryIfDepotFull(ctx, r, v, upload); err != nil {
+		if err := s.retryAfterFreeingSpace(ctx, r, v, upload); err != nil {
 			return localstate.WrapDepotError(err)
 		}
 	}
@@ -191,9 +191,9 @@ func (s *sender) deleteFailedUpload(ctx context.Context, r *history.Release, fil
 	return nil
 }
 
-// deleteRefusedFiles deletes the files of a revision that the depot refused because the team changed during the upload. The
+// deleteUploadIfConflict deletes the files of a revision that the depot refused because the team changed during the upload. The
 // next attempt uploads them again anyway. If deleting fails, they stay until a later command prunes them.
-func (s *sender) deleteRefusedFiles(ctx context.Context, r *history.Release, v *history.Revision, cause error) {
+func (s *sender) deleteUploadIfConflict(ctx context.Context, r *history.Release, v *history.Revision, cause error) {
 	if !depot.HasStatus(cause, http.StatusConflict) {
 		return
 	}

@@ -60,14 +60,14 @@ func (s *sender) planPatchSources(r *history.Release, ready *preparedDelivery) p
 		plan.notes = planner.FullDownloadNotes(target.SizeBytes, useful, plan.installedFiles)
 	}
 	if len(plan.notes) > 0 && slices.ContainsFunc(plan.installedFiles, planner.InstalledFiles.HasUnreadableBase) {
-		plan.notes = append(plan.notes, s.suggestAllowPatches(r)...)
+		plan.notes = append(plan.notes, s.allowPatchesFlagHint(r)...)
 	}
 
 	return plan
 }
 
-// suggestAllowPatches returns a note for a job that lacks --allow-patches, or nothing.
-func (s *sender) suggestAllowPatches(r *history.Release) []string {
+// allowPatchesFlagHint returns a note for a job that lacks --allow-patches, or nothing.
+func (s *sender) allowPatchesFlagHint(r *history.Release) []string {
 	own, err := s.shelf.SigningKey(r)
 	if err != nil || !own.HasAllowlist() || signerfile.MayMakeReleasePatches(own.Signer) {
 		return nil
@@ -105,7 +105,7 @@ func (s *sender) findInstalledFiles(r *history.Release, d *planner.Delivery, ord
 	for _, po := range orders.Pending {
 		if number := installed[po.ID]; po.Err == nil {
 			oldAgent := po.LacksFeature(wire.FeatureWeekdays) // agents gained patches and weekday windows at the same time
-			found.installedFiles = append(found.installedFiles, planner.InstalledFiles{MachineName: po.DisplayName(), VersionNumber: number, ArchiveDigest: digests[number], AgentLacksPatches: oldAgent})
+			found.installedFiles = append(found.installedFiles, planner.InstalledFiles{MachineName: po.DisplayName(), VersionNumber: number, ArchiveDigest: digests[number], AgentLacksPatchSupport: oldAgent})
 		}
 	}
 

@@ -42,7 +42,7 @@ func (p *Plan) addBatchToPreview(r *history.Release, ready *preparedDelivery) {
 		}
 	}
 
-	for _, po := range ready.batchPlan.WithheldFromSecrets {
+	for _, po := range ready.batchPlan.SkippedToProtectSecrets {
 		p.AddOutcome(byID[po.ID], planner.Outcome{Effect: skippedEffect(po.Err)})
 	}
 

@@ -14,7 +14,7 @@ func (s *Snapshot) PlanPromote(ctx context.Context, r *history.Release, p planne
 		return nil, err
 	}
 
-	if p.AlreadyCovered {
+	if p.SelectionAlreadyCovered {
 		plan := emptyPlan(p.Version.Mark())
 		plan.AddUnselected(r)
 		return plan, nil

@@ -23,7 +23,7 @@ func (s *sender) planMissingOrders(ctx context.Context, r *history.Release, repe
 
 	plan := &Plan{Preview: planner.Preview{Version: repeat.Version.Mark()}}
 	plan.addBatchToPreview(r, ready)
-	plan.Warnings = append(plan.Warnings, repeat.WindowWarnings()...)
+	plan.Warnings = append(plan.Warnings, repeat.IgnoredWindowWarnings()...)
 	plan.apply = func(ctx context.Context) (SentBatch, error) { return s.sendRepetition(ctx, r, repeat, ready) }
 	return plan, nil
 }

@@ -72,7 +72,7 @@ func (s *sender) newRequest(ctx context.Context, r *history.Release, d *planner.
 		request.About.IsCatchUp = !v.IsRemoval()
 	}
 
-	if r.HasRings && r.PlaneSupportsRings {
+	if r.TeamSupportsRings && r.PlaneSupportsRings {
 		request.About.Ring = d.RingForPlane()
 	}
 
@@ -82,8 +82,8 @@ func (s *sender) newRequest(ctx context.Context, r *history.Release, d *planner.
 		}
 	}
 
-	job := batch.Job{Work: d.OrderBody.Work, Values: batch.SecretInputs{Env: d.OrderBody.Env, Stdin: d.OrderBody.Input}}
-	job.FirstOrderID = request.BatchID
+	job := batch.Job{Work: d.OrderBody.Work, SecretInputs: batch.SecretInputs{Env: d.OrderBody.Env, Stdin: d.OrderBody.Input}}
+	job.FirstRoundOrderID = request.BatchID
 	job.AuthorFingerprint = v.AuthorKey()
 	job.SendEachToUnjoined = d.SendEachToUnjoined
 	job.ExpiryChosen = d.ExpiryChosen
@@ -127,11 +127,11 @@ func (s *sender) targetExistingBatch(ctx context.Context, d *planner.Delivery, r
 	request.RetriedBatchOwner = live.Submitter
 	request.Pacing = live.Pacing
 	request.MachinesAlreadyInBatch = map[string]bool{}
-	err := s.client.Verified.EachOrder(ctx, wire.OrderFilter{BatchID: live.ID, Submitter: live.Submitter}, func(o wire.OrderRecord, _ int) error {
+	err := s.client.VerifyingClient.EachOrder(ctx, wire.OrderFilter{BatchID: live.ID, Submitter: live.Submitter}, func(o wire.OrderRecord, _ int) error {
 		request.MachinesAlreadyInBatch[o.Machine] = true
 		return nil
 	})
-	request.RetryRound = planner.RoundFor(live, request.MachinesAlreadyInBatch, d.Machines)
+	request.RetryRound = planner.BatchRoundForMachines(live, request.MachinesAlreadyInBatch, d.Machines)
 	return err
 }
 

@@ -22,7 +22,7 @@ type Snapshot struct {
 	releases           []*history.Release // the oldest release first
 	openedByName       bool               // the caller asked for these releases by name
 	cachedUsage        *depot.Usage       // see depotUsage
-	previewLabelChange *wire.LabelRequest // see PreviewLabelChange
+	previewLabelChange *wire.LabelRequest // see ApplyLabelsInMemory
 }
 
 // requireTeamAndDepot returns an error unless the user has a team and a depot that support releases.

@@ -9,8 +9,8 @@ import (
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
-// retryIfDepotFull runs a step of a publication. If the depot is full, it frees what nothing needs, and runs the step again.
-func (s *sender) retryIfDepotFull(ctx context.Context, r *history.Release, v *history.Revision, step func() error) error {
+// retryAfterFreeingSpace runs a step of a publication. If the depot is full, it frees what nothing needs, and runs the step again.
+func (s *sender) retryAfterFreeingSpace(ctx context.Context, r *history.Release, v *history.Revision, step func() error) error {
 	err := step()
 	if !depot.IsFull(err) {
 		return err

@@ -18,9 +18,9 @@ import (
 // SyncOptions has the options of Snapshot.Sync. With ReinstallSelection, EachDir or AcceptGap, the Snapshot must have one release.
 type SyncOptions struct {
 	planner.SyncRequest
-	EachDir    batch.EachDir // the --each directory, or ""; with ReinstallSelection, its files replace the machines' existing ones
-	AcceptGap  bool          // first accept the loss of the revisions that the depot lacks
-	ForcePrune bool          // prune old documents even though OnlyMachines is set
+	EachDir            batch.EachDir // the --each directory, or ""; with ReinstallSelection, its files replace the machines' existing ones
+	AcceptGap          bool          // first accept the loss of the revisions that the depot lacks
+	PruneOnPartialSync bool          // prune old documents even though OnlyMachines is set
 	// OnPreview is called with each release's plan before its orders are submitted. It can be nil.
 	OnPreview func(*planner.Preview)
 	// Confirm is called with reasons why a step may be a mistake, and returns an error to stop it. It can be nil unless
@@ -147,9 +147,9 @@ func (s SyncResult) HasFailed() bool {
 	return s.Error != nil || slices.ContainsFunc(s.MissedMachines, func(m planner.MissedMachine) bool { return m.Error.Code != orderspec.CodeWithheld })
 }
 
-// PreviewLabelChange applies a label change to the machines with these IDs in memory only, so that a dry run of fleet label
+// ApplyLabelsInMemory applies a label change to the machines with these IDs in memory only, so that a dry run of fleet label
 // can show its effect on releases.
-func (s *Snapshot) PreviewLabelChange(ids map[string]bool, change *wire.LabelRequest) {
+func (s *Snapshot) ApplyLabelsInMemory(ids map[string]bool, change *wire.LabelRequest) {
 	s.previewLabelChange = change
 	s.client.PreviewLabelsByMachine = map[string]map[string]string{}
 	for _, r := range s.releases {

@@ -30,7 +30,7 @@ func (s *Snapshot) syncOne(ctx context.Context, r *history.Release, opts SyncOpt
 	run.preview.Version.Name = r.Name
 	problem := run.makePlan(ctx)
 	if slices.Contains(opts.ChangedLabelKeys, releasestate.FreezeLabel) {
-		run.preview.Hints = append(run.preview.Hints, planner.RejoinRingSteps(r, run.syncPlan.Machines)...)
+		run.preview.Hints = append(run.preview.Hints, planner.RejoinAfterHotfixSteps(r, run.syncPlan.Machines)...)
 	}
 	if opts.OnPreview != nil {
 		opts.OnPreview(&run.preview.Preview)
@@ -39,7 +39,7 @@ func (s *Snapshot) syncOne(ctx context.Context, r *history.Release, opts SyncOpt
 	writes := problem == nil && !s.client.DryRun
 	hasMachines := len(run.syncPlan.Machines) > 0
 	if writes && hasMachines {
-		problem = s.sender.encryptEntriesForJobs(ctx, r, run.syncPlan.Machines)
+		problem = s.sender.storeCopiesForJobs(ctx, r, run.syncPlan.Machines)
 	}
 
 	steps, err := run.apply(ctx)
@@ -53,7 +53,7 @@ func (s *Snapshot) syncOne(ctx context.Context, r *history.Release, opts SyncOpt
 	case hasMachines: // a new machine often replaces a canary, whose result stops counting once it is deleted
 		err = s.shelf.StoreMissingVerdicts(ctx, r)
 	}
-	if opts.ForcePrune && err == nil {
+	if opts.PruneOnPartialSync && err == nil {
 		s.shelf.PruneIfDue(ctx, r)
 	}
 

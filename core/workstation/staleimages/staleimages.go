@@ -106,9 +106,9 @@ func (files JoinFiles) isOutdated(f joinFile) bool {
 	return false
 }
 
-// OutdatedByRotating returns the files that work now, but would become outdated by rotating this kind of shared setting, such as
+// WouldBeOutdatedBy returns the files that work now, but would become outdated by rotating this kind of shared setting, such as
 // wire.MaterialGate.
-func (files JoinFiles) OutdatedByRotating(kind string) Names {
+func (files JoinFiles) WouldBeOutdatedBy(kind string) Names {
 	return files.namesWhere(func(f joinFile) bool { return f.dependsOnSetting(kind) && !files.isOutdated(f) })
 }
 

@@ -29,7 +29,7 @@ func TestFilesEndWithWhatTheyDependOn(t *testing.T) { // R26
 		wire.MaterialURL:  "before {[new old rebuilt] [a b]}, after {[new old] [a b]}, next {[rebuilt] []}",
 	} {
 		after := JoinFiles{all, map[string]wire.Time{kind: day(2)}}
-		if got := fmt.Sprintf("before %v, after %v, next %v", JoinFiles{all: all}.OutdatedByRotating(kind), after.Outdated(), after.OutdatedByRotating(kind)); got != want {
+		if got := fmt.Sprintf("before %v, after %v, next %v", JoinFiles{all: all}.WouldBeOutdatedBy(kind), after.Outdated(), after.WouldBeOutdatedBy(kind)); got != want {
 			t.Errorf("%s: got %s, want %s", kind, got, want)
 		}
 	}

@@ -58,9 +58,9 @@ type PasswordKeeper struct {
 	// first use.
 	ApproveAllHosts bool
 
-	mu            sync.Mutex    // held during a question, and while an unproven password is tried
-	answersByHost map[Host]bool // the user's answers during this command
-	passwords     map[passwordGroup]*groupPassword
+	mu              sync.Mutex    // held during a question, and while an unproven password is tried
+	approvalsByHost map[Host]bool // the user's answers during this command
+	passwords       map[passwordGroup]*groupPassword
 	// lastDifferingPassword is the password of the most recent host that rejected its group's password. retryWithOtherPassword offers it as the
 	// default for the next such host.
 	lastDifferingPassword []byte
@@ -120,23 +120,23 @@ func (k *PasswordKeeper) requireHostApproval(ctx context.Context, r Request) err
 		return err
 	}
 
-	if yes, asked := k.answersByHost[Host{Login: r.Host.Login}]; asked {
-		k.answersByHost[r.Host] = yes
+	if yes, asked := k.approvalsByHost[Host{Login: r.Host.Login}]; asked {
+		k.approvalsByHost[r.Host] = yes
 	}
 
-	if _, asked := k.answersByHost[r.Host]; !asked {
+	if _, asked := k.approvalsByHost[r.Host]; !asked {
 		if err := k.askToApproveHosts(ctx, r, stored); err != nil {
 			return err
 		}
 	}
 
-	if !k.answersByHost[r.Host] {
+	if !k.approvalsByHost[r.Host] {
 		return fault.New(fault.Unreachable, wire.CodeSudoPassword, "you have not approved sending your sudo password to %s", r.Host.Login).
 			WithHint("run the command once in a terminal and answer yes")
 	}
 
 	return durable.UpdateJSON(ctx, file, &stored, func() error {
-		for host, yes := range k.answersByHost {
+		for host, yes := range k.approvalsByHost {
 			if yes && host.KeyFingerprint != "" && !slices.Contains(stored, host) {
 				stored = append(stored, host)
 			}
@@ -175,12 +175,12 @@ func (k *PasswordKeeper) askToApproveHosts(ctx context.Context, r Request, store
 		return err
 	}
 
-	if k.answersByHost == nil {
-		k.answersByHost = map[Host]bool{}
+	if k.approvalsByHost == nil {
+		k.approvalsByHost = map[Host]bool{}
 	}
 
 	for _, host := range hosts {
-		k.answersByHost[host] = yes
+		k.approvalsByHost[host] = yes
 	}
 
 	return nil

@@ -121,7 +121,7 @@ func accept(ctx context.Context, dirs localstate.Dirs, id, dir, pin string, outd
 		}
 
 		if chained {
-			if err := recordArrivals(state, &accepted, next); err != nil {
+			if err := updateAcceptanceLog(state, &accepted, next); err != nil {
 				return err
 			}
 		}
@@ -192,7 +192,7 @@ func writeDerivedState(dirs localstate.Dirs, state string, a *teamdir.AcceptedSt
 	}
 
 	if a.View.Mode().HasChain() {
-		if err := writeListsAndKeys(dirs, state, a); err != nil {
+		if err := cacheListsAndTeamKeys(dirs, state, a); err != nil {
 			return err
 		}
 	}
@@ -200,7 +200,7 @@ func writeDerivedState(dirs localstate.Dirs, state string, a *teamdir.AcceptedSt
 	return writeStateFile(state, localstate.TeamFileName(&a.View, localstate.TeamViewFile), view)
 }
 
-func writeListsAndKeys(dirs localstate.Dirs, state string, a *teamdir.AcceptedState) error {
+func cacheListsAndTeamKeys(dirs localstate.Dirs, state string, a *teamdir.AcceptedState) error {
 	if given := a.Chain.ListsToSend; given != nil {
 		if err := durable.WriteIfChanged(filepath.Join(state, localstate.TeamListsFile), given.UpdateSince("").Format(), 0o600); err != nil {
 			return err

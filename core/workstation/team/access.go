@@ -63,7 +63,7 @@ func ListAccess(v *teamdir.View, machines []teamdir.Machine, r AccessRecords, no
 	for _, member := range v.People {
 		for _, key := range SignersOf(member) {
 			a := accessOf(v, member, key)
-			a.setMachineScope(key, machines, r.OldAgentNamesByID)
+			a.fillMachineCoverage(key, machines, r.OldAgentNamesByID)
 			a.findUngrantedReplacements(key, machines)
 			a.setPlaneUser(r.Persons.Persons)
 			all = append(all, a)
@@ -81,7 +81,7 @@ func accessOf(v *teamdir.View, member teamdir.Person, key wire.Signer) Access {
 	return a
 }
 
-func (a *Access) setMachineScope(key wire.Signer, machines []teamdir.Machine, older map[string]string) {
+func (a *Access) fillMachineCoverage(key wire.Signer, machines []teamdir.Machine, older map[string]string) {
 	a.Everywhere = len(limitsOf(key).OnMachineTags) == 0
 	if !key.NeedsAccessFeature() || key.IsViewOnly() {
 		return
@@ -163,7 +163,7 @@ func signersBeyondList(v *teamdir.View, machines []teamdir.Machine, reports map[
 	for _, m := range machines {
 		for _, s := range reports[m.ID].Signers {
 			key, _ := teamlist.FindKey(listed, s.Fingerprint)
-			if holder, _ := v.KeyHolder(s.Fingerprint); holder != nil && !isWidened(key.Kind(), s.Kind) {
+			if holder, _ := v.KeyHolder(s.Fingerprint); holder != nil && !grantsMoreThanListed(key.Kind(), s.Kind) {
 				continue
 			}
 
@@ -187,8 +187,8 @@ func signersBeyondList(v *teamdir.View, machines []teamdir.Machine, reports map[
 	})
 }
 
-// isWidened reports whether a machine gives a key more rights than the member list does.
-func isWidened(listed, reported wire.SignerKind) bool {
+// grantsMoreThanListed reports whether a machine gives a key more rights than the member list does.
+func grantsMoreThanListed(listed, reported wire.SignerKind) bool {
 	narrowestFirst := []wire.SignerKind{wire.SignerLimited, wire.SignerOrdersOnly, wire.SignerFull}
 	return slices.Index(narrowestFirst, reported) > slices.Index(narrowestFirst, listed)
 }

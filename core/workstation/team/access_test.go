@@ -40,7 +40,7 @@ func TestMachinesOfKey(t *testing.T) {
 			Access{Machines: []string{"a"}, Selector: "site=moor", MatchesLackingAccess: []string{"b"}}},
 	} {
 		var got Access
-		got.setMachineScope(wire.Signer{Limits: test.limits}, machines, map[string]string{"b": "b"})
+		got.fillMachineCoverage(wire.Signer{Limits: test.limits}, machines, map[string]string{"b": "b"})
 		if !reflect.DeepEqual(got, test.want) {
 			t.Errorf("%s: got %+v", name, got)
 		}
@@ -70,7 +70,7 @@ func TestMachineWidensKey(t *testing.T) {
 	ascending := []wire.SignerKind{wire.SignerUnstated, wire.SignerLimited, wire.SignerOrdersOnly, wire.SignerFull}
 	for listed := 1; listed < len(ascending); listed++ {
 		for reported := range ascending {
-			if got := isWidened(ascending[listed], ascending[reported]); got != (reported > listed) {
+			if got := grantsMoreThanListed(ascending[listed], ascending[reported]); got != (reported > listed) {
 				t.Errorf("%s in the list, %s on the machine: got %t", ascending[listed], ascending[reported], got)
 			}
 		}

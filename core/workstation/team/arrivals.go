@@ -18,10 +18,10 @@ const arrivalsFile = "chain-arrivals.json"
 // damagedSuffix is appended to the name of an arrivalsFile that could not be read.
 const damagedSuffix = ".damaged"
 
-// readArrivals returns the record of when this workstation accepted each file in "a". If there is no record yet, it
+// loadOrStartAcceptanceLog returns the record of when this workstation accepted each file in "a". If there is no record yet, it
 // starts one that dates every file to when "a" was stored. It renames a damaged record and starts again rather than
 // failing, because the user may urgently need to remove a stolen key.
-func readArrivals(state string, a *teamdir.AcceptedState) (*teamdir.AcceptanceLog, error) {
+func loadOrStartAcceptanceLog(state string, a *teamdir.AcceptedState) (*teamdir.AcceptanceLog, error) {
 	arrivals := new(teamdir.AcceptanceLog)
 	path := filepath.Join(state, arrivalsFile)
 	if durable.ReadJSON(path, arrivals) != nil {
@@ -44,10 +44,10 @@ func readArrivals(state string, a *teamdir.AcceptedState) (*teamdir.AcceptanceLo
 	return arrivals, writeStateFile(state, arrivalsFile, arrivals)
 }
 
-// recordArrivals records which files change between "was" and "next". Call it before storing "next", because "was" may
+// updateAcceptanceLog records which files change between "was" and "next". Call it before storing "next", because "was" may
 // hold the only copy of the replaced files.
-func recordArrivals(state string, was, next *teamdir.AcceptedState) error {
-	arrivals, err := readArrivals(state, was)
+func updateAcceptanceLog(state string, was, next *teamdir.AcceptedState) error {
+	arrivals, err := loadOrStartAcceptanceLog(state, was)
 	if err != nil || !arrivals.Record(was, next, time.Now()) {
 		return err
 	}
@@ -74,7 +74,7 @@ func AcceptedStateAt(dirs localstate.Dirs, v *teamdir.View, t time.Time) (*teamd
 		return nil, errSinceWithoutChain()
 	}
 
-	arrivals, err := readArrivals(state, present)
+	arrivals, err := loadOrStartAcceptanceLog(state, present)
 	if err != nil {
 		return nil, err
 	}

@@ -19,14 +19,14 @@ type UnexplainedSigner struct {
 // signerAudit checks whether removed keys are really gone, by comparing the machines' signed reports with the team's
 // member lists (R49).
 type signerAudit struct {
-	listsInForce         *teamlist.Membership           // nil if it is unclear which member list is current
-	machineNamesByID     map[string]string              // by ID
-	outdatedAudienceKeys map[string]string              // order.AudienceKey strings by ID, only for machines without the latest member list
-	reportsByMachine     map[string]wire.MachineSigners // by ID; Team is nil unless the machine has signed it
+	listsInForce          *teamlist.Membership           // nil if it is unclear which member list is current
+	machineNamesByID      map[string]string              // by ID
+	audienceKeysOfLagging map[string]string              // order.AudienceKey strings by ID, only for machines without the latest member list
+	reportsByMachine      map[string]wire.MachineSigners // by ID; Team is nil unless the machine has signed it
 }
 
-// listRemoves reports whether the member list with this digest is in the team's chain and contains the given removal.
-func listRemoves(inForce *teamlist.Membership, digest string, former teamlist.FormerKey) bool {
+// listContainsRemoval reports whether the member list with this digest is in the team's chain and contains the given removal.
+func listContainsRemoval(inForce *teamlist.Membership, digest string, former teamlist.FormerKey) bool {
 	if inForce == nil {
 		return false
 	}
@@ -46,25 +46,25 @@ func (c signerAudit) removalStatus(former teamlist.FormerKey) LingeringKey {
 	for id, name := range c.machineNamesByID {
 		report := c.reportsByMachine[id]
 		isTrustworthy := c.isReliableReport(report)
-		hasRemoval := isTrustworthy && listRemoves(c.listsInForce, report.TeamReport.MemberListDigest, former)
+		hasRemoval := isTrustworthy && listContainsRemoval(c.listsInForce, report.TeamReport.MemberListDigest, former)
 		switch {
 		case slices.ContainsFunc(report.Signers, isKey):
 			key.StillAcceptedBy = append(key.StillAcceptedBy, name)
 		case !isTrustworthy: // the report may omit the key
 			key.MaybeAcceptedBy = append(key.MaybeAcceptedBy, name)
 		case !hasRemoval: // an earlier list could still give the machine the key
-			if !neverHadAccess(rights(), c.outdatedAudienceKeys[id], report) {
+			if !neverHadAccess(rights(), c.audienceKeysOfLagging[id], report) {
 				key.MaybeAcceptedBy = append(key.MaybeAcceptedBy, name)
 			}
 		case slices.Contains(c.listsInForce.CurrentList.KeptOutsideKeys, former.Fingerprint): // an administrator lets it stay in authorized_keys
 		case slices.Contains(report.TeamReport.FormerKeysWithLogins, former.Fingerprint):
-			key.MachinesWithLogins = append(key.MachinesWithLogins, name)
+			key.MachinesWithSSHLogins = append(key.MachinesWithSSHLogins, name)
 		}
 	}
 
 	slices.Sort(key.StillAcceptedBy)
 	slices.Sort(key.MaybeAcceptedBy)
-	slices.Sort(key.MachinesWithLogins)
+	slices.Sort(key.MachinesWithSSHLogins)
 	return key
 }
 
@@ -136,7 +136,7 @@ func (c signerAudit) listAccountsFor(signer wire.ReportedSigner) bool {
 	case slices.Contains(head.KeptOutsideKeys, signer.Fingerprint): // an administrator let the key stay, with fleet team sync --keep
 		return true
 	}
-	return isListed && !isWidened(key.Kind(), signer.Kind)
+	return isListed && !grantsMoreThanListed(key.Kind(), signer.Kind)
 }
 
 // machinesWithUnknownList returns the machines that report a member list that this workstation does not know.

@@ -134,7 +134,7 @@ func TestMachineConfirmsRemoval(t *testing.T) { // R49
 
 		c.reportsByMachine = map[string]wire.MachineSigners{"m": report}
 		key := c.removalStatus(former(test.key, 2))
-		got := strings.Repeat("still", len(key.StillAcceptedBy)) + strings.Repeat("maybe", len(key.MaybeAcceptedBy)) + strings.Repeat("login", len(key.MachinesWithLogins))
+		got := strings.Repeat("still", len(key.StillAcceptedBy)) + strings.Repeat("maybe", len(key.MaybeAcceptedBy)) + strings.Repeat("login", len(key.MachinesWithSSHLogins))
 		if got != test.want || (c.machinesWithUnknownList() != nil) != (test.list == "other") {
 			t.Errorf("%s: got %q, and %q on another side", name, got, c.machinesWithUnknownList())
 		}

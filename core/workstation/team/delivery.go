@@ -51,7 +51,7 @@ func (d ListDelivery) UpdateMessages(known teamlist.Digest) (texts [][]byte) {
 // chain does not fit, it returns a shortened form. "takesSteps" says whether the agent is new enough to start from the
 // current list without the full chain.
 func (d ListDelivery) InitialOrderText(takesSteps bool) []byte {
-	if d.FitsOrder() {
+	if d.FullChainFitsOrder() {
 		return d.FullList.Format()
 	}
 	if text := d.encodeUpdate(d.ListChain.SnapshotUpdate(0)); takesSteps && len(text) <= maxPinnedUpdateBytes {
@@ -60,8 +60,8 @@ func (d ListDelivery) InitialOrderText(takesSteps bool) []byte {
 	return d.encodeUpdate(d.ListChain.UpdateSince(d.ListChain.CurrentList.Digest)) // just the current list's digest; batch.attachMemberLists attaches the missing lists
 }
 
-// FitsOrder reports whether the whole chain of member lists fits in an order.
-func (d ListDelivery) FitsOrder() bool {
+// FullChainFitsOrder reports whether the whole chain of member lists fits in an order.
+func (d ListDelivery) FullChainFitsOrder() bool {
 	return d.ListChain == nil || len(d.FullList.Format()) <= maxOrderListBytes
 }
 

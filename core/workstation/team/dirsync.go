@@ -96,7 +96,7 @@ func SyncDirectory(ctx context.Context, deps Deps) error {
 
 	at := v.Settings.Depot.Location()
 	// If the user just ran fleet depot use, sync with the new depot, because the old one may no longer exist.
-	if chosen, _ := deps.Dirs.ChosenDepot(); chosen != nil && chosen.Bucket == "" && deps.Plane.TeamChangeQueue().Has(localstate.DepotChange) {
+	if chosen, _ := deps.Dirs.SavedDepotLocation(); chosen != nil && chosen.Bucket == "" && deps.Plane.TeamChangeQueue().Has(localstate.DepotChange) {
 		at = *chosen
 	}
 
@@ -108,9 +108,9 @@ func SyncDirectory(ctx context.Context, deps Deps) error {
 	return err
 }
 
-// SyncAllFiles is like SyncDirectory, but compares every file instead of only the new ones. It repairs a depot that has lost
+// ResyncAllFiles is like SyncDirectory, but compares every file instead of only the new ones. It repairs a depot that has lost
 // files.
-func SyncAllFiles(ctx context.Context, deps Deps) error {
+func ResyncAllFiles(ctx context.Context, deps Deps) error {
 	if !deps.Plane.Membership().SyncsThroughDepot() {
 		return nil
 	}
@@ -232,7 +232,7 @@ func (m *mirror) mergeAndUpload(ctx context.Context, editor *Editor) (changed bo
 		}
 	}
 
-	if err := m.adoptLateChanges(ctx, editor); err != nil {
+	if err := m.adoptRemovedKeyChanges(ctx, editor); err != nil {
 		return false, err
 	}
 
@@ -253,8 +253,8 @@ func (m *mirror) mergeAndUpload(ctx context.Context, editor *Editor) (changed bo
 	return changed, err
 }
 
-func (m *mirror) adoptLateChanges(ctx context.Context, editor *Editor) error {
-	adopted, err := m.AdoptLateChanges(editor.Writer)
+func (m *mirror) adoptRemovedKeyChanges(ctx context.Context, editor *Editor) error {
+	adopted, err := m.AdoptRemovedKeyChanges(editor.Writer)
 	if len(adopted) == 0 {
 		return err
 	}

@@ -32,7 +32,7 @@ func (r *Removal) confirmAndDistrust(ctx context.Context, editor *Editor, roster
 		kept = append(kept, fmt.Sprintf("list %d: %s", list.Next.VersionNumber, strings.Join(describeKeyChanges(&list.Previous.Roster, &list.Next.Roster), "; ")))
 	}
 
-	dropped, adopted := plan.DroppedDescriptions, plan.AdoptedDescriptions
+	dropped, adopted := plan.DroppedChangeLines, plan.KeptChangeLines
 	if deps.FollowUpPrinter != nil {
 		dropped = teamdir.FoldMachineLines(dropped)
 		adopted = teamdir.FoldMachineLines(adopted)
@@ -86,7 +86,7 @@ func (r *Removal) planDistrust(editor *Editor, roster teamlist.Roster) (*teamdir
 		return nil, err
 	}
 
-	arrivals, err := readArrivals(state, a)
+	arrivals, err := loadOrStartAcceptanceLog(state, a)
 	if err != nil {
 		return nil, err
 	}

@@ -44,7 +44,7 @@ type depotChoice struct {
 
 func (t *Editor) chooseTrustedDepot() (choice depotChoice, _ error) {
 	state, stateErr := t.deps.Dirs.TeamStateDir(t.Accepted.View.MemberList.TeamID)
-	own, ownErr := t.deps.Dirs.ChosenDepot()
+	own, ownErr := t.deps.Dirs.SavedDepotLocation()
 	if err := cmp.Or(stateErr, ownErr); err != nil {
 		return choice, err
 	}
@@ -79,7 +79,7 @@ func depotOf(v *teamdir.View) depot.Location {
 // oldestRememberedDepot returns the team's depot in the oldest state that this workstation remembers (see teamdir.AcceptanceLog),
 // and the time of that state. It returns zero values if that history is unusable.
 func (t *Editor) oldestRememberedDepot(state string) (none depot.Location, since time.Time) {
-	arrivals, err := readArrivals(state, t.Accepted)
+	arrivals, err := loadOrStartAcceptanceLog(state, t.Accepted)
 	if err != nil {
 		return none, since
 	}

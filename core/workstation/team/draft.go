@@ -71,10 +71,10 @@ func (d *draft) apply(ctx context.Context, change localstate.TeamChange) error {
 		d.settings.SyncAuthorizedKeys = change.On
 		return nil
 	case localstate.ChangePin:
-		return d.copyHostKeyPin(change.Subject)
+		return d.copyHostKeyPin(change.SubjectMachineOrHost)
 	}
 
-	id := change.Subject
+	id := change.SubjectMachineOrHost
 	if d.machinesByID[id] == nil {
 		d.machinesByID[id] = &teamdir.Machine{ID: id}
 	}
@@ -140,7 +140,7 @@ func (d *draft) copyLocalPlane(ctx context.Context) error {
 }
 
 func (d *draft) copyChosenDepot() error {
-	chosen, err := d.deps.Dirs.ChosenDepot()
+	chosen, err := d.deps.Dirs.SavedDepotLocation()
 	d.settings.Depot = (*teamdir.Depot)(chosen)
 	return err
 }

@@ -43,8 +43,8 @@ const editLockTimeout = 2 * time.Minute
 // OpenSigningEditor locks and reads the team's directory for editing. It fails unless the user's key belongs to a full member and it
 // is clear which member list is current.
 func OpenSigningEditor(ctx context.Context, deps Deps) (*Editor, error) {
-	if deps.BeforeEdit != nil {
-		if err := deps.BeforeEdit(ctx); err != nil {
+	if deps.CheckBeforeSigning != nil {
+		if err := deps.CheckBeforeSigning(ctx); err != nil {
 			return nil, err
 		}
 	}
@@ -80,7 +80,7 @@ func OpenEditor(ctx context.Context, deps Deps) (*Editor, error) {
 	}
 
 	if err = filelock.WaitLock(ctx, t.lock, editLockTimeout, 50*time.Millisecond); err == nil {
-		err = t.reread(ctx)
+		err = t.reloadAndApplyView(ctx)
 	}
 	if err != nil {
 		t.Close()
@@ -129,11 +129,11 @@ func (t *Editor) loadSigningMember() error {
 	return nil
 }
 
-// reread reads the directory again, including anything that the editor just wrote, and updates the local links to
+// reloadAndApplyView reads the directory again, including anything that the editor just wrote, and updates the local links to
 // match.
-func (t *Editor) reread(ctx context.Context) (err error) {
+func (t *Editor) reloadAndApplyView(ctx context.Context) (err error) {
 	dirs := t.deps.Dirs
-	if t.Accepted, err = t.deps.acceptCached(ctx); err != nil {
+	if t.Accepted, err = t.deps.acceptOrReuseState(ctx); err != nil {
 		return err
 	}
 
@@ -154,9 +154,9 @@ func (t *Editor) reread(ctx context.Context) (err error) {
 	return t.deps.ApplyView(&t.Accepted.View)
 }
 
-// acceptCached calls Accept for the plane's team, or reuses deps.AcceptedCache if the directory is unchanged. The caller holds the
+// acceptOrReuseState calls Accept for the plane's team, or reuses deps.AcceptedCache if the directory is unchanged. The caller holds the
 // editor's lock.
-func (deps Deps) acceptCached(ctx context.Context) (*teamdir.AcceptedState, error) {
+func (deps Deps) acceptOrReuseState(ctx context.Context) (*teamdir.AcceptedState, error) {
 	v := deps.Plane.Team()
 	lastRead := cmp.Or(deps.AcceptedCache, new(atomic.Pointer[teamdir.AcceptedState]))
 	if last := lastRead.Load(); last != nil && &last.View == v && v.Mode().InDepot() && v.DirStamp == teamdir.DirStamp(v.Dir) {
@@ -224,7 +224,7 @@ func (t *Editor) acceptWrittenList(ctx context.Context, replaced teamdir.ListRep
 	}
 
 	before := t.Accepted.View.MemberList
-	if err := t.reread(ctx); err != nil {
+	if err := t.reloadAndApplyView(ctx); err != nil {
 		return err
 	}
 
@@ -316,6 +316,6 @@ func (t *Editor) AddLists(ctx context.Context, files []teamlist.SignedFile) erro
 // rereadAfterWrite rereads the directory after a write. It does so even if the write failed, because some files may have
 // been written. It returns writeErr, or else the error from reading.
 func (t *Editor) rereadAfterWrite(ctx context.Context, writeErr error) error {
-	readErr := t.reread(ctx)
+	readErr := t.reloadAndApplyView(ctx)
 	return cmp.Or(writeErr, readErr)
 }

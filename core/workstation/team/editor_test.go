@@ -72,7 +72,7 @@ func TestOnlyEstablishedKeyOfOwnerReplacesKeys(t *testing.T) { // R8
 		wire.CodeForbidden: {wire.RoleMember, -time.Hour},
 	} {
 		key := wire.PersonKey{Fingerprint: fp("dana"), CanVouchAt: &wire.Time{Time: time.Now().Add(c.wait)}}
-		if err := checkMayChangeKeys(wire.Person{Role: c.role, Keys: []wire.PersonKey{key}}, key.Fingerprint); fault.CodeOf(err) != want {
+		if err := checkOwnerAndKeyAge(wire.Person{Role: c.role, Keys: []wire.PersonKey{key}}, key.Fingerprint); fault.CodeOf(err) != want {
 			t.Errorf("got %v, want code %q", err, want)
 		}
 	}

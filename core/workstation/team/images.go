@@ -128,7 +128,7 @@ func AddImage(ctx context.Context, deps Deps, name string, key join.ImageKey) er
 		return err
 	}
 
-	return editor.reread(ctx)
+	return editor.reloadAndApplyView(ctx)
 }
 
 // RetireImages retires every image with this name, and returns how many were not already retired.
@@ -157,5 +157,5 @@ func RetireImages(ctx context.Context, deps Deps, name string) (int, error) {
 		return 0, err
 	}
 
-	return len(images), editor.reread(ctx)
+	return len(images), editor.reloadAndApplyView(ctx)
 }

@@ -24,7 +24,7 @@ func Init(ctx context.Context, deps Deps, dir string) error {
 	if err != nil {
 		return err
 	}
-	return finishInit(ctx, deps, dir, string(pin))
+	return selectAndPopulateTeam(ctx, deps, dir, string(pin))
 }
 
 // InitOrResume is like Init, but is safe to repeat: it finishes an interrupted Init, and accepts a team that is
@@ -40,12 +40,12 @@ func InitOrResume(ctx context.Context, deps Deps, dir string) error {
 	if choice.Dir != dir && !wasInterrupted {
 		return Init(ctx, deps, dir)
 	}
-	return finishInit(ctx, deps, dir, deps.Plane.Login().KeyFingerprint())
+	return selectAndPopulateTeam(ctx, deps, dir, deps.Plane.Login().KeyFingerprint())
 }
 
-// finishInit selects the new team for this plane, and saves this workstation's machines and settings to its directory.
+// selectAndPopulateTeam selects the new team for this plane, and saves this workstation's machines and settings to its directory.
 // See Accept for "pin".
-func finishInit(ctx context.Context, deps Deps, dir, pin string) error {
+func selectAndPopulateTeam(ctx context.Context, deps Deps, dir, pin string) error {
 	if err := AcceptDir(ctx, deps.Dirs, dir, pin); err != nil {
 		return err
 	}
@@ -122,7 +122,7 @@ func writeFirstList(ctx context.Context, deps Deps, dir string) (teamlist.Digest
 		return "", err
 	}
 
-	chosen, err := deps.Dirs.ChosenDepot()
+	chosen, err := deps.Dirs.SavedDepotLocation()
 	if err != nil {
 		return "", err
 	}

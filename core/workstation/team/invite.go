@@ -58,7 +58,7 @@ func Invite(ctx context.Context, deps Deps, name string, fingerprints []string) 
 			return invited, err
 		}
 		invited.TeamDirectory = &invitation.TeamDirectory{TeamID: v.MemberList.TeamID, DepotURL: v.Settings.Depot.URL, DepotPin: v.Settings.Depot.Pin}
-	} else if !slices.ContainsFunc(keys, allowsPatches) { // with git, record the invitation only if PatchReaderAgeKeys will need its key
+	} else if !slices.ContainsFunc(keys, hasPatchReadRight) { // with git, record the invitation only if PatchReaderAgeKeys will need its key
 		return invited, nil
 	}
 
@@ -128,7 +128,7 @@ func RedeemInvitation(ctx context.Context, deps Deps, invited invitation.Invitat
 		return err
 	}
 
-	if err := joinAndCloseInvitation(ctx, deps, invited); err != nil {
+	if err := addWorkstationAndMarkUsed(ctx, deps, invited); err != nil {
 		return err
 	}
 	if err := SyncDirectory(ctx, deps); err != nil {
@@ -148,8 +148,8 @@ func RedeemInvitation(ctx context.Context, deps Deps, invited invitation.Invitat
 	return deps.Dirs.SaveInvitationKey(v.MemberList.TeamID, secret.Text{})
 }
 
-// joinAndCloseInvitation adds this workstation to the directory, and marks the invitation as used.
-func joinAndCloseInvitation(ctx context.Context, deps Deps, invited invitation.Invitation) error {
+// addWorkstationAndMarkUsed adds this workstation to the directory, and marks the invitation as used.
+func addWorkstationAndMarkUsed(ctx context.Context, deps Deps, invited invitation.Invitation) error {
 	key, err := localstate.KeyOfInvitation(invited)
 	if err != nil {
 		return err

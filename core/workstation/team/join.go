@@ -43,7 +43,7 @@ func CheckNoOtherTeam(computer localstate.Dirs, p *localstate.Plane, dir, id str
 func EarlierTeamSettings(dirs localstate.Dirs, v *teamdir.View) (choice localstate.TeamSettings) {
 	planes, _ := dirs.PlanesOfTeam(v.Dir, v) // on an error, the user just has to choose the settings again
 	for _, p := range planes {
-		if other, err := p.Membership().Settings(); err == nil && len(other.SSHArgs)+len(other.AllowedLinkParts) > 0 {
+		if other, err := p.Membership().Settings(); err == nil && len(other.PersonalSSHArgs)+len(other.AllowedRiskyLinkParts) > 0 {
 			choice = other
 		}
 	}
@@ -60,7 +60,7 @@ func AddThisWorkstation(ctx context.Context, deps Deps) error {
 
 	v := deps.Plane.Team()
 	has := func(person teamdir.Person) bool {
-		return slices.Contains(person.ReaderAgeKeys, key.PublicKey()) && v.ListsWorkstation(person.Name, key.PublicKey())
+		return slices.Contains(person.ReaderAgeKeys, key.PublicKey()) && v.PersonFileHasWorkstation(person.Name, key.PublicKey())
 	}
 	if slices.ContainsFunc(v.People, has) {
 		return nil
@@ -78,5 +78,5 @@ func AddThisWorkstation(ctx context.Context, deps Deps) error {
 
 	deps.remindToCommit("added this workstation to %s; commit the change so that it can read the output of your colleagues' orders",
 		filepath.Join(deps.Plane.Team().Dir, teamdir.PeopleDir))
-	return editor.reread(ctx)
+	return editor.reloadAndApplyView(ctx)
 }

@@ -154,7 +154,7 @@ func (m *mirror) putKeyBackups(ctx context.Context, deps Deps, contents map[stri
 		return err
 	}
 
-	page, err := m.ReadDirectoryPage(ctx, m.Cursor(), teamdir.KeyBackupEnvelopeName())
+	page, err := m.ReadDirectoryPage(ctx, m.DepotCursor(), teamdir.KeyBackupEnvelopeName())
 	if err != nil || bytes.Equal(page.SealedEnvelope, contents[deps.Plane.Login().KeyFingerprint()]) {
 		return err
 	}

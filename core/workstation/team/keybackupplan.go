@@ -73,7 +73,7 @@ func CheckKeyBackupEligible(v *teamdir.View, fingerprint string) error {
 		return fault.New(fault.Refused, CodeNoKeyBackup, "a key backup is available only to a team's sole administrator").WithSteps(askForInvitationStep())
 	case !v.Mode().InDepot():
 		needs = "a team whose directory is in the built-in depot"
-	case !teamdir.CanSealFor(*key):
+	case !teamdir.SupportsAgeEncryption(*key):
 		needs = "an Ed25519 or RSA key in a file"
 	default:
 		return nil
@@ -92,9 +92,9 @@ func askForInvitationStep() remedy.Step {
 	return remedy.Fix("to invite a new workstation", "team", "add", "NAME", "--invite", "FILE").PerformedBy("another administrator").WithPlaceholder()
 }
 
-// SoleAdminAdvice recommends a second administrator to a sole administrator who cannot have a key backup. It returns ""
+// SecondAdminAdvice recommends a second administrator to a sole administrator who cannot have a key backup. It returns ""
 // for everybody else.
-func SoleAdminAdvice(v *teamdir.View, fingerprint string) string {
+func SecondAdminAdvice(v *teamdir.View, fingerprint string) string {
 	if !IsSoleAdmin(v, fingerprint) {
 		return ""
 	}

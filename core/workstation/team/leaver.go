@@ -7,9 +7,9 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// leaverFacts holds the evidence for whether a user at the plane is the member being removed from the team. The plane's
+// departureFacts holds the evidence for whether a user at the plane is the member being removed from the team. The plane's
 // users and the team's members are separate records, and their names need not match.
-type leaverFacts struct {
+type departureFacts struct {
 	isStillMember       bool // the removal has taken only some of the member's keys
 	sameName            bool
 	planeUserLocked     bool
@@ -21,12 +21,12 @@ type leaverFacts struct {
 	losesAllKeys        bool // each key is a removed key, or was added with a removed key
 }
 
-func leaverFactsOf(v *teamdir.View, member string, person wire.Person) leaverFacts {
+func departureFactsOf(v *teamdir.View, member string, person wire.Person) departureFacts {
 	removed := (&Removal{MemberName: member}).AlreadyRemovedKeys(v)
 	stays := func(key wire.PersonKey) bool { return !IsRevokedWith(v, key, removed...) }
 	isKept := func(key wire.PersonKey) bool { return slices.Contains(v.MemberList.KeptOutsideKeys, key.Fingerprint) }
 
-	return leaverFacts{
+	return departureFacts{
 		isStillMember:       v.MemberList.Member(member) != nil,
 		sameName:            person.Name == member,
 		planeUserLocked:     person.Locked,
@@ -39,9 +39,9 @@ func leaverFactsOf(v *teamdir.View, member string, person wire.Person) leaverFac
 	}
 }
 
-// IsLeaver reports whether a user at the plane is the member who left the team, and so must be locked.
-func IsLeaver(v *teamdir.View, member string, person wire.Person) bool {
-	facts := leaverFactsOf(v, member, person)
+// IsDepartedMember reports whether a user at the plane is the member who left the team, and so must be locked.
+func IsDepartedMember(v *teamdir.View, member string, person wire.Person) bool {
+	facts := departureFactsOf(v, member, person)
 	switch {
 	case facts.isStillMember, facts.hasCurrentMemberKey: // a lock would shut out a present member
 		return false
@@ -51,10 +51,10 @@ func IsLeaver(v *teamdir.View, member string, person wire.Person) bool {
 	return facts.hasRemovedKey || facts.losesAllKeys
 }
 
-// MayBeLeaver reports whether a user at the plane might be the member who left, although IsLeaver could not establish
+// MayBeDepartedMember reports whether a user at the plane might be the member who left, although IsDepartedMember could not establish
 // it. An administrator must then decide.
-func MayBeLeaver(v *teamdir.View, member string, person wire.Person) bool {
-	facts := leaverFactsOf(v, member, person)
+func MayBeDepartedMember(v *teamdir.View, member string, person wire.Person) bool {
+	facts := departureFactsOf(v, member, person)
 	switch {
 	case facts.isStillMember: // nobody has left
 		return false

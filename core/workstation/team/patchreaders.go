@@ -40,7 +40,7 @@ func PatchReaderAgeKeys(dirs localstate.Dirs, v *teamdir.View, release string, n
 	}
 
 	for _, job := range jobs {
-		if reader := accepted.JobInvitationAgeKey(job.Fingerprint, now); reader != "" {
+		if reader := accepted.ReusableInvitationAgeKey(job.Fingerprint, now); reader != "" {
 			readers = append(readers, reader)
 		}
 	}
@@ -48,8 +48,8 @@ func PatchReaderAgeKeys(dirs localstate.Dirs, v *teamdir.View, release string, n
 	return readers, nil
 }
 
-// allowsPatches reports whether a key has --allow-patches.
-func allowsPatches(key teamdir.Key) bool {
+// hasPatchReadRight reports whether a key has --allow-patches.
+func hasPatchReadRight(key teamdir.Key) bool {
 	rights, _ := teamlist.ParseSignerLine(key.SignerLine) // teamdir has checked the line
 	return signerfile.MayMakeReleasePatches(rights)
 }

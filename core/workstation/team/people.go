@@ -118,7 +118,7 @@ func PlanLoginGrant(v *teamdir.View, machines []teamdir.Machine, name string, pe
 	g := LoginGrant{PlaneUser: name, Request: wire.AccessRequest{Role: role}}
 	for _, key := range keys {
 		if _, listed := v.KeyHolder(key.Fingerprint); listed.AddedWithFingerprint == "" { // fleet team add-key already registered the other keys with the plane
-			g.Request.Keys = append(g.Request.Keys, accessKeyOf(key, machines))
+			g.Request.Keys = append(g.Request.Keys, toPlaneAccessKey(key, machines))
 		}
 	}
 
@@ -177,7 +177,7 @@ func errNameTaken(name, role string) error {
 	return fault.New(fault.Refused, wire.CodeConflict, "the plane already has a user %s with different keys or tokens", name).WithSteps(steps...)
 }
 
-func accessKeyOf(key wire.Signer, machines []teamdir.Machine) wire.AccessKey {
+func toPlaneAccessKey(key wire.Signer, machines []teamdir.Machine) wire.AccessKey {
 	if key.Limits == nil {
 		return wire.AccessKey{PublicKey: key.PublicKey}
 	}

@@ -68,7 +68,7 @@ func TestReleasesOfKeyAtPlane(t *testing.T) { // R46
 		"one machine":         {wire.SignerLimits{PublishableReleases: till, OnMachineTags: here}, 1, 1},
 		"its machine is gone": {wire.SignerLimits{PublishableReleases: till, OnMachineTags: []string{"gone"}}, 0, 0},
 	} {
-		got := accessKeyOf(limitedTo(test.limits).Signer, []teamdir.Machine{{ID: "m", AudienceKey: "here"}})
+		got := toPlaneAccessKey(limitedTo(test.limits).Signer, []teamdir.Machine{{ID: "m", AudienceKey: "here"}})
 		if len(got.PublishableReleases) != test.releases || len(got.ReleaseMachineIDs) != test.machines {
 			t.Errorf("%s: got %+v", name, got)
 		}
@@ -90,9 +90,9 @@ func TestLeaverAtPlane(t *testing.T) { // R49
 		"still a member":                {"mo", "mo member", "no"},
 	} {
 		got := "no"
-		if person := account(test.atPlane); IsLeaver(office(), test.removed, person) {
+		if person := account(test.atPlane); IsDepartedMember(office(), test.removed, person) {
 			got = "yes"
-		} else if MayBeLeaver(office(), test.removed, person) {
+		} else if MayBeDepartedMember(office(), test.removed, person) {
 			got = "maybe"
 		}
 		if got != test.want {

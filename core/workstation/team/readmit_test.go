@@ -59,7 +59,7 @@ func TestOnlyEntrysOwnKeyIsReadmitted(t *testing.T) { // R57
 		{"namesake", func(r *Readmitter) { r.Entries = append(r.Entries, teamdir.Machine{ID: otherID, Name: "kiosk"}) }, "2 machines"},
 		{"deleted", func(r *Readmitter) { r.Entries[0].Deleted = true }, "was deleted"},
 		{"unsaved deletion", func(r *Readmitter) {
-			r.UnsavedChanges = []localstate.TeamChange{{Kind: localstate.ChangeDeleted, Subject: id}}
+			r.UnsavedChanges = []localstate.TeamChange{{Kind: localstate.ChangeDeleted, SubjectMachineOrHost: id}}
 		}, "unsaved"},
 		{"replaced", func(r *Readmitter) { r.Entries[0].Labels[naming.ReplacedByLabel] = "spare" }, "was replaced"},
 		{"half replaced", func(r *Readmitter) { r.Entries[0].Name = naming.ReplacedNamePrefix(id) + "kiosk" }, "was replaced"},

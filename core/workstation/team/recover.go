@@ -119,7 +119,7 @@ func (r *Recovery) DecryptAndFetchTeam(ctx context.Context, deps Deps, identity 
 // Join adds this workstation to the team's directory, and encrypts the team's private keys for it. The caller must then
 // upload the directory.
 func (r *Recovery) Join(ctx context.Context, deps Deps) error {
-	deps.BeforeEdit = nil // recovery must work even if the newest member list was lost with the old workstation
+	deps.CheckBeforeSigning = nil // recovery must work even if the newest member list was lost with the old workstation
 	if err := AddThisWorkstation(ctx, deps); err != nil {
 		return err
 	}

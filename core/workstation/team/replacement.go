@@ -92,7 +92,7 @@ func (r KeyReplacement) CheckPlaneAllows(ctx context.Context, deps Deps, client 
 		if person.Name != deps.Plane.Login().Person() {
 			continue
 		}
-		if err := checkMayChangeKeys(person, deps.Plane.Login().KeyFingerprint(), r.NewKey.Fingerprint); err != nil {
+		if err := checkOwnerAndKeyAge(person, deps.Plane.Login().KeyFingerprint(), r.NewKey.Fingerprint); err != nil {
 			return err
 		}
 	}
@@ -100,9 +100,9 @@ func (r KeyReplacement) CheckPlaneAllows(ctx context.Context, deps Deps, client 
 	return nil
 }
 
-// checkMayChangeKeys returns an error unless the plane will let the caller change keys while logged in with any of
+// checkOwnerAndKeyAge returns an error unless the plane will let the caller change keys while logged in with any of
 // "signers". The caller must be an owner, and none of those keys may have been added too recently (R8).
-func checkMayChangeKeys(caller wire.Person, signers ...string) error {
+func checkOwnerAndKeyAge(caller wire.Person, signers ...string) error {
 	if caller.Role != wire.RoleOwner {
 		return fault.New(fault.Refused, wire.CodeForbidden, "only an owner of the plane can replace a key").
 			WithSteps(remedy.Fix("", "person", "role", caller.Name, wire.RoleOwner).PerformedBy("an owner"))

@@ -189,7 +189,7 @@ func (u *planeRepair) repairLogin(ctx context.Context, member teamdir.Person, h 
 		return nil
 	}
 	if person != nil {
-		grant.Request = narrowAccessRequest(grant.Request, *person, h.promoted, u.mayAddKey)
+		grant.Request = preserveOwnerRestrictions(grant.Request, *person, h.promoted, u.mayRestoreKey)
 	}
 
 	if len(grant.Request.Keys) == 0 {
@@ -203,10 +203,10 @@ func (u *planeRepair) repairLogin(ctx context.Context, member teamdir.Person, h 
 	return u.registerAddedKeys(ctx, member, grant.PlaneUser)
 }
 
-// mayAddKey reports whether RepairRestoredPlane may add a member's key to the plane, because the key joined the team after the
+// mayRestoreKey reports whether RepairRestoredPlane may add a member's key to the plane, because the key joined the team after the
 // backup. If an older key is missing from the plane, someone removed it deliberately. The same may be true of any key
 // once the plane is back in use, so it then returns false.
-func (u *planeRepair) mayAddKey(fingerprint string) bool {
+func (u *planeRepair) mayRestoreKey(fingerprint string) bool {
 	return !u.PlaneInUse && !slices.Contains(u.ListsAndKeysInBackup, fingerprint)
 }
 
@@ -218,7 +218,7 @@ func (u *planeRepair) registerAddedKeys(ctx context.Context, member teamdir.Pers
 	}
 
 	for _, key := range member.Keys {
-		if key.AddedWithFingerprint == "" || key.Limited || hasLoginKey(person, key.Fingerprint) || !u.mayAddKey(key.Fingerprint) {
+		if key.AddedWithFingerprint == "" || key.Limited || hasLoginKey(person, key.Fingerprint) || !u.mayRestoreKey(key.Fingerprint) {
 			continue
 		}
 		signer, err := teamlist.ParseSignerLine(key.SignerLine)

@@ -29,7 +29,7 @@ func planRevocations(v *teamdir.View, person wire.Person, tokens []wire.Token) (
 
 	var former []string
 	for _, f := range v.MemberList.FormerKeys {
-		if IsLeaver(v, f.MemberName, person) {
+		if IsDepartedMember(v, f.MemberName, person) {
 			return revocations{lockUser: true}
 		}
 		former = append(former, f.Fingerprint)
@@ -105,10 +105,10 @@ func hasLoginKey(person wire.Person, fingerprint string) bool {
 	return slices.ContainsFunc(person.Keys, func(k wire.PersonKey) bool { return k.Fingerprint == fingerprint })
 }
 
-// narrowAccessRequest removes from an access request whatever would undo a decision that an owner made at the plane before the
+// preserveOwnerRestrictions removes from an access request whatever would undo a decision that an owner made at the plane before the
 // backup. If the owner lowered the member's role, the role stays low. If the owner removed one of the member's keys,
 // the key is not added again.
-func narrowAccessRequest(r wire.AccessRequest, person wire.Person, promoted bool, isNew func(fingerprint string) bool) wire.AccessRequest {
+func preserveOwnerRestrictions(r wire.AccessRequest, person wire.Person, promoted bool, isNew func(fingerprint string) bool) wire.AccessRequest {
 	switch {
 	case promoted: // the list has raised the role since the backup
 	case person.Role == wire.RoleLimited: // the member list set that role, so there is no owner's decision to preserve

@@ -101,7 +101,7 @@ func TestRestoreKeepsWhatOwnerHasNarrowed(t *testing.T) { // R54
 		for _, word := range []string{"mo", "new", "removed"} {
 			request.Keys = append(request.Keys, wire.AccessKey{PublicKey: keyLineOf(word, "")})
 		}
-		got := narrowAccessRequest(request, account("mo "+test.atPlane+" mo"), test.promoted, func(key string) bool { return key == fp("new") })
+		got := preserveOwnerRestrictions(request, account("mo "+test.atPlane+" mo"), test.promoted, func(key string) bool { return key == fp("new") })
 		if got.Role != test.want || len(got.Keys) != 2 {
 			t.Errorf("%+v: got %+v", test, got)
 		}

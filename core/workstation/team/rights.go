@@ -117,8 +117,8 @@ func limitsOf(key wire.Signer) wire.SignerLimits { return *cmp.Or(key.Limits, &w
 
 func gainsOver(before, after teamlist.Key) []RightsGain {
 	gains := []RightsGain{
-		workGain(before.Signer, after.Signer),
-		patchGain(before.Signer, after.Signer),
+		allowlistGain(before.Signer, after.Signer),
+		releaseReadGain(before.Signer, after.Signer),
 		machineGain(before.Signer, after.Signer),
 		expiryGain(before.ExpiresAt(), after.ExpiresAt()),
 		roleGain(before, after),
@@ -136,19 +136,19 @@ func roleGain(before, after teamlist.Key) RightsGain {
 	return ""
 }
 
-func workGain(before, after wire.Signer) RightsGain {
+func allowlistGain(before, after wire.Signer) RightsGain {
 	switch {
 	case !before.HasAllowlist(): // the key could already run anything
 		return ""
 	case !after.HasAllowlist():
 		return GainRunAnything
-	case !containsAll(allowedWork(before.Limits), allowedWork(after.Limits)):
+	case !containsAll(allowlistEntries(before.Limits), allowlistEntries(after.Limits)):
 		return GainNewWork
 	}
 	return ""
 }
 
-func patchGain(before, after wire.Signer) RightsGain {
+func releaseReadGain(before, after wire.Signer) RightsGain {
 	couldRead := isFull(before) || signerfile.MayMakeReleasePatches(before)
 	if !couldRead && signerfile.MayMakeReleasePatches(after) {
 		return GainPatches
@@ -156,8 +156,8 @@ func patchGain(before, after wire.Signer) RightsGain {
 	return ""
 }
 
-// allowedWork lists everything that the limits allow, as strings that can be compared between two keys.
-func allowedWork(limits *wire.SignerLimits) (work []string) {
+// allowlistEntries lists everything that the limits allow, as strings that can be compared between two keys.
+func allowlistEntries(limits *wire.SignerLimits) (work []string) {
 	for _, argv := range limits.AllowedCommands {
 		work = append(work, "command "+signerfile.FormatCommand(argv))
 	}

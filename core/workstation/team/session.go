@@ -38,9 +38,9 @@ type Deps struct {
 	// stored settings for the team.
 	ApplyView          func(*teamdir.View) error
 	UpdateTeamSettings func(v *teamdir.View, change func(*localstate.TeamSettings)) error
-	// BeforeEdit, if not nil, is called at the start of OpenSigningEditor. It returns an error if this workstation must not sign
+	// CheckBeforeSigning, if not nil, is called at the start of OpenSigningEditor. It returns an error if this workstation must not sign
 	// anything, for example because it has missed a member list.
-	BeforeEdit func(context.Context) error
+	CheckBeforeSigning func(context.Context) error
 	// AcceptedCache caches the directory for the editors of one command. It can be nil.
 	AcceptedCache *atomic.Pointer[teamdir.AcceptedState]
 	// PrefersGit makes a new or upgraded team share its directory through git instead of the depot.

@@ -114,8 +114,8 @@ func (b *memoryBudget) charge(f teamlist.SignedFile, signer string) error {
 	return nil
 }
 
-// hasFullKey returns a function that reports whether a fingerprint belongs to a full key in the roster.
-func hasFullKey(roster *teamlist.Roster) func(fingerprint string) bool {
+// fullKeyPredicate returns a function that reports whether a fingerprint belongs to a full key in the roster.
+func fullKeyPredicate(roster *teamlist.Roster) func(fingerprint string) bool {
 	keys := roster.Keys()
 	return func(fingerprint string) bool {
 		key, found := teamlist.FindKey(keys, fingerprint)
@@ -130,7 +130,7 @@ func (r *dirReader) readChainLists(was *View) namedFiles {
 	if was.ListDigest == "" {
 		roster = r.pinnedRoster(teamlist.Digest(was.TrustAnchor))
 	}
-	isFull := hasFullKey(roster)
+	isFull := fullKeyPredicate(roster)
 	isMember := func(fingerprint string) bool {
 		return isFull(fingerprint) || (was.ListDigest == "" && fingerprint == was.TrustAnchor)
 	}

@@ -61,7 +61,7 @@ func TestExhaustedBudgetBlocksNoRemoval(t *testing.T) { // R46
 		"a new computer":                       {&AcceptedState{}, []string{mo.fingerprint()}},
 		"accepted lists of a key without room": {before, []string{mo.fingerprint(), dana.fingerprint()}},
 	} {
-		budget := newMemoryBudget(0, roster, hasFullKey(roster))
+		budget := newMemoryBudget(0, roster, fullKeyPredicate(roster))
 		budget.fullKeyBytesLeft = 0
 		for _, key := range test.usedUp {
 			budget.reservedBytesByKey[key] = 0

@@ -162,8 +162,8 @@ func (r *dirReader) trustedStartList(lists []teamlist.SignedFile) *teamlist.Sign
 // this workstation accepted.
 var ErrOtherBranch = errors.New("the pin is on a different branch of the forked member list")
 
-// readChain reads a directory whose lists form a chain.
-func (r *dirReader) readChain(start *teamlist.SignedList, lists namedFiles) error {
+// verifyChainAndReadState reads a directory whose lists form a chain.
+func (r *dirReader) verifyChainAndReadState(start *teamlist.SignedList, lists namedFiles) error {
 	v := &r.nextState.View
 	chain, _ := chainOf(start.FirstListDigest(), r.previouslyAccepted(ListsDir).files)
 	if chain == nil {
@@ -214,7 +214,7 @@ func (r *dirReader) readChain(start *teamlist.SignedList, lists namedFiles) erro
 		r.markAccepted(chainListFileName(s), s.File, present)
 	}
 
-	additions := r.readAdditions(head)
+	additions := r.readAdditionsIntoPeople(head)
 	v.addMutualRemovalProblems(chain, head)
 	if given := chooseListToSend(chain, checkout, head); given != nil {
 		r.nextState.Chain.ListsToSend, _ = chain.MembershipAt(given, additions)
@@ -232,7 +232,7 @@ func (r *dirReader) readChain(start *teamlist.SignedList, lists namedFiles) erro
 }
 
 func chainListFileName(s *teamlist.SignedList) string {
-	return nameWithDigest(listFileName(s.VersionNumber), s.File)
+	return nameWithDigest(unchainedListPath(s.VersionNumber), s.File)
 }
 
 // newestUnforkedList follows the chain from "start" to the newest member list. If the chain forks, it stops at the last
@@ -301,10 +301,10 @@ func dropRevokedBranches(chain *teamlist.Chain, head *teamlist.SignedList, sides
 	return slices.DeleteFunc(slices.Clone(sides), func(s *teamlist.SignedList) bool { return chain.IsForkByRemovedKeys(head, s) })
 }
 
-// readAdditions reads the keys and workstations that members added for themselves, and fills in View.People. It returns
+// readAdditionsIntoPeople reads the keys and workstations that members added for themselves, and fills in View.People. It returns
 // the addition files that it found in the directory.
-func (r *dirReader) readAdditions(head *teamlist.SignedList) []teamlist.SignedFile {
-	found := r.readSignedFiles(PeopleDir, func(string) bool { return true }, newMemoryBudget(additionsBudget, &head.Roster, hasFullKey(&head.Roster)))
+func (r *dirReader) readAdditionsIntoPeople(head *teamlist.SignedList) []teamlist.SignedFile {
+	found := r.readSignedFiles(PeopleDir, func(string) bool { return true }, newMemoryBudget(additionsBudget, &head.Roster, fullKeyPredicate(&head.Roster)))
 	chain := r.nextState.Chain.listChain
 	inCheckout, failures := chain.MembershipAt(head, found.files)
 

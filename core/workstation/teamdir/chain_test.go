@@ -89,7 +89,7 @@ func TestPusherChangesNothingInChain(t *testing.T) { // R46
 		}, "is not allowed to add keys"},
 		"adds another team with the same people": {func(c *computer) {
 			other, _, _ := newTeam(c.t)
-			for _, name := range []string{listFileName(1), personFileName("dana")} {
+			for _, name := range []string{unchainedListPath(1), personFileName("dana")} {
 				must(c.t, os.Remove(filepath.Join(other.dir, name)))
 			}
 			must(c.t, os.RemoveAll(filepath.Join(other.dir, KeysDir)))
@@ -124,7 +124,7 @@ func TestDeepKeyCostsLittleMemory(t *testing.T) {
 	for _, signer := range []person{newPerson(t, "stranger"), mo.person} {
 		f, err := teamlist.Sign(deep, memoryKey{signer})
 		must(t, err)
-		for _, name := range []string{personFileName("mo"), machineFileName(db), listFileName(3), listFileName(3) + "-x"} {
+		for _, name := range []string{personFileName("mo"), machineFileName(db), unchainedListPath(3), unchainedListPath(3) + "-x"} {
 			must(t, errors.Join(writeFile(dana.dir, name, f), writeFile(released.dir, name, f)))
 		}
 

@@ -202,7 +202,7 @@ func writeNoticeForOldFleet(dir string) error {
 	}
 	nobody := teamlist.Member{Name: "nobody", Admin: true, Keys: []string{signerfile.FullAccessSigner(signer.PublicKey()).PublicKey}}
 	list := List{Header: Header{Kind: upgradeNotice, SequenceNumber: 1}, Roster: teamlist.Roster{Members: []teamlist.Member{nobody}}}
-	return signAndWrite(Writer{Accepted: &AcceptedState{View: View{Dir: dir}}, SigningKey: memoryKey{signer}}, listFileName(1), list)
+	return signAndWrite(Writer{Accepted: &AcceptedState{View: View{Dir: dir}}, SigningKey: memoryKey{signer}}, unchainedListPath(1), list)
 }
 
 // memoryKey signs with a private key in memory.

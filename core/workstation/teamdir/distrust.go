@@ -17,9 +17,9 @@ type DistrustPlan struct {
 	NextRoster teamlist.Roster
 	// KeptListChanges holds the member list changes that the stolen keys signed and that the plan keeps.
 	KeptListChanges []ListChange
-	// AdoptedDescriptions and DroppedDescriptions describe, for the user, the changes that the stolen keys signed or adopted. The plan keeps
-	// those in AdoptedDescriptions, and discards those in DroppedDescriptions.
-	AdoptedDescriptions, DroppedDescriptions []string
+	// KeptChangeLines and DroppedChangeLines describe, for the user, the changes that the stolen keys signed or adopted. The plan keeps
+	// those in KeptChangeLines, and discards those in DroppedChangeLines.
+	KeptChangeLines, DroppedChangeLines []string
 	// DepotSuspect is true if a stolen key signed or adopted the team's depot setting, so the depot may be the attacker's. The
 	// caller must decide whether to keep it. Only PlanDistrust sets this: PlanDistrustSince knows the time of the theft, and
 	// discards what the stolen keys signed after it.
@@ -39,7 +39,7 @@ type ListChange struct{ Previous, Next *teamlist.SignedList }
 func (a *AcceptedState) PlanDistrust(roster teamlist.Roster) *DistrustPlan {
 	d := &DistrustPlan{NextRoster: roster, stolenKeys: a.fullKeysRevokedBy(&roster)}
 	var adopted, dropped []partID
-	for _, p := range a.partsWhere(d.reliesOnStolenKey) {
+	for _, p := range a.partsLastSetBy(d.reliesOnStolenKey) {
 		switch p.partName {
 		case partDepot:
 			d.DepotSuspect = true
@@ -50,8 +50,8 @@ func (a *AcceptedState) PlanDistrust(roster teamlist.Roster) *DistrustPlan {
 		}
 	}
 
-	d.AdoptedDescriptions = a.describeParts(adopted)
-	d.DroppedDescriptions = a.describeParts(dropped)
+	d.KeptChangeLines = a.describeParts(adopted)
+	d.DroppedChangeLines = a.describeParts(dropped)
 	d.KeptListChanges = a.listChangesWhere(func(s *teamlist.SignedList) bool { return slices.Contains(d.stolenKeys, s.SignerFingerprint) })
 	return d
 }
@@ -119,8 +119,8 @@ func (a *AcceptedState) PlanDistrustSince(roster teamlist.Roster, arrivals *Acce
 		return nil, err
 	}
 
-	d.DroppedDescriptions = a.describeParts(a.partsWhere(isDropped))
-	d.AdoptedDescriptions = d.stateWithoutDropped.describeParts(d.stateWithoutDropped.partsWhere(d.reliesOnStolenKey))
+	d.DroppedChangeLines = a.describeParts(a.partsLastSetBy(isDropped))
+	d.KeptChangeLines = d.stateWithoutDropped.describeParts(d.stateWithoutDropped.partsLastSetBy(d.reliesOnStolenKey))
 	if len(hidden) == 0 {
 		return d, nil
 	}
@@ -138,13 +138,13 @@ func (a *AcceptedState) PlanDistrustSince(roster teamlist.Roster, arrivals *Acce
 // keys from the member list, so their changes are valid only because the attacker adopted them. The plan discards
 // everything that the attacker signed, so it must adopt those changes itself.
 func (d *DistrustPlan) adoptPreTheftChanges(before *AcceptedState, keys []string) {
-	parts := before.partsWhere(func(c acceptedChange) bool { return slices.Contains(keys, c.authorizedBy) })
+	parts := before.partsLastSetBy(func(c acceptedChange) bool { return slices.Contains(keys, c.authorizedBy) })
 	for _, p := range parts {
 		d.changesToAdopt = append(d.changesToAdopt, before.Chain.latestChangeByPart[p].Digest)
 	}
 	slices.Sort(d.changesToAdopt)
 	d.changesToAdopt = slices.Compact(d.changesToAdopt)
-	d.AdoptedDescriptions = append(d.AdoptedDescriptions, before.describeParts(parts)...)
+	d.KeptChangeLines = append(d.KeptChangeLines, before.describeParts(parts)...)
 }
 
 // addsKey reports whether the change adds a key for which "matches" returns true.
@@ -163,7 +163,7 @@ func (d *DistrustPlan) reliesOnStolenKey(c acceptedChange) bool {
 // fullKeysRevokedBy returns the full keys that lose the right to sign changes when "next" becomes the member list. That
 // includes keys that were added with one of them.
 func (a *AcceptedState) fullKeysRevokedBy(next *teamlist.Roster) (keys []string) {
-	isFull := hasFullKey(next)
+	isFull := fullKeyPredicate(next)
 	for _, key := range a.Chain.listsInForce.Keys {
 		staysAdded := key.AddedWith != "" && !slices.Contains(keys, key.AddedWith) && !next.IsFormerKey(key.Fingerprint)
 		stays := isFull(key.Fingerprint) || staysAdded

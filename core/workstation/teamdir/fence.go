@@ -19,25 +19,25 @@ const (
 	fencedSignature = "-----BEGIN SSH SIGNATURE OF AN UPGRADED TEAM-----\n"
 )
 
-// fencedName returns the name that a file has in the directory of an upgraded team.
-func fencedName(name string) string {
+// upgradedFileName returns the name that a file has in the directory of an upgraded team.
+func upgradedFileName(name string) string {
 	if filepath.Dir(name) != ListsDir {
 		return name
 	}
 	return name + fencedSuffix
 }
 
-// fenceFile returns the name and content under which an upgraded team stores a file. It changes only member lists, so that
+// toUpgradedFile returns the name and content under which an upgraded team stores a file. It changes only member lists, so that
 // an older fleet cannot read them.
-func fenceFile(name string, f teamlist.SignedFile) (string, []byte) {
+func toUpgradedFile(name string, f teamlist.SignedFile) (string, []byte) {
 	if filepath.Dir(name) == ListsDir {
 		f = bytes.Replace(f, []byte(signatureBegins), []byte(fencedSignature), 1)
 	}
-	return fencedName(name), f
+	return upgradedFileName(name), f
 }
 
-// unfenceFile restores the standard first line of a signature that fenceFile replaced.
-func unfenceFile(content []byte) teamlist.SignedFile {
+// restoreSignatureHeader restores the standard first line of a signature that toUpgradedFile replaced.
+func restoreSignatureHeader(content []byte) teamlist.SignedFile {
 	if !bytes.Contains(content, []byte(fencedSignature)) {
 		return content
 	}

@@ -94,8 +94,8 @@ func (a *AcceptedState) validInvitations(now time.Time) (open []Invitation) {
 	return open
 }
 
-// JobInvitationAgeKey returns the public age key of a limited key's current invitation, or "" if none is recorded.
-func (a *AcceptedState) JobInvitationAgeKey(fingerprint string, now time.Time) string {
+// ReusableInvitationAgeKey returns the public age key of a limited key's current invitation, or "" if none is recorded.
+func (a *AcceptedState) ReusableInvitationAgeKey(fingerprint string, now time.Time) string {
 	for _, i := range a.validInvitations(now) {
 		if i.ForFingerprint == fingerprint && i.isReusable() {
 			return i.ReaderAgeKey

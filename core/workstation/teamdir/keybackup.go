@@ -31,8 +31,8 @@ const kindKeyBackup = "key-backup"
 // invitation's depot.KeyEnvelope.
 func KeyBackupEnvelopeName() string { return depot.HashedInvitationName(kindKeyBackup) }
 
-// CanSealFor reports whether age can encrypt for an SSH key. It can for Ed25519, and for RSA with 2,048 bits or more.
-func CanSealFor(key Key) bool {
+// SupportsAgeEncryption reports whether age can encrypt for an SSH key. It can for Ed25519, and for RSA with 2,048 bits or more.
+func SupportsAgeEncryption(key Key) bool {
 	//lint:ignore SA1019 the backup must open with the SSH key alone
 	_, err := agessh.ParseRecipient(key.SignerLine)
 	return err == nil

@@ -47,7 +47,7 @@ type syncLedger struct {
 	// that the depot has since lost.
 	FileDigests    map[string]string `json:"files"`
 	LackingAtDepot map[string]bool   `json:"lacking"`
-	// SealedForKeyTag records, for each fetched change, the tag of the key that it was first encrypted for. selectUploads uses
+	// SealedForKeyTag records, for each fetched change, the tag of the key that it was first encrypted for. adjustUploadSet uses
 	// it to avoid uploading the change again under an older key.
 	SealedForKeyTag map[string]string `json:"sealed_for"`
 	// FetchedBytes is the size of all fetched files.
@@ -56,7 +56,7 @@ type syncLedger struct {
 	// those packs again once it has the private key.
 	SkippedPackKeys map[string]bool `json:"skipped"`
 	// LateFetchedFiles names the files that were fetched while this workstation still had files to upload. If one of those uploads
-	// removes a member, that member may have signed some of the fetched files in the meantime (see AdoptLateChanges).
+	// removes a member, that member may have signed some of the fetched files in the meantime (see AdoptRemovedKeyChanges).
 	LateFetchedFiles []string `json:"late,omitempty"`
 	// SettledStamp is the directory's DirStamp from the last time that it was in sync with the depot.
 	SettledStamp string `json:"settled"`
@@ -100,8 +100,8 @@ func (m *Mirror) saveLedger(l *syncLedger) error {
 // readIfMatchesLedger reads a file from the directory. It returns nil if the file is missing or does not match its digest in
 // the ledger.
 func (m *Mirror) readIfMatchesLedger(l *syncLedger, name string) teamlist.SignedFile {
-	f, err := readNormalizedFile(m.Dir, fencedName(name), maxChangeBytes)
-	if err != nil || digestOf(f) != l.FileDigests[name] {
+	f, err := readNormalizedFile(m.Dir, upgradedFileName(name), maxChangeBytes)
+	if err != nil || sha256Hex(f) != l.FileDigests[name] {
 		return nil
 	}
 	return f
@@ -110,8 +110,8 @@ func (m *Mirror) readIfMatchesLedger(l *syncLedger, name string) teamlist.Signed
 // DepotListDigest returns the digest of the depot's current member list, as of its last response.
 func (m *Mirror) DepotListDigest() teamlist.Digest { return teamlist.Digest(m.lastResponse.ListDigest) }
 
-// Cursor returns how far this workstation has read in the depot's sequence of uploads.
-func (m *Mirror) Cursor() string { return m.readLedger().DepotCursor }
+// DepotCursor returns how far this workstation has read in the depot's sequence of uploads.
+func (m *Mirror) DepotCursor() string { return m.readLedger().DepotCursor }
 
 // LastKeyEnvelope returns the encrypted keys from the depot's last response: those for m.InvitationKey, or the user's key backup
 // if m.InvitationKey is nil.
@@ -144,7 +144,7 @@ func (m *Mirror) IsInSync(ctx context.Context, v *View) (bool, error) {
 
 // IsBehind reports whether Fetch would download anything. It is as cheap as IsInSync.
 func (m *Mirror) IsBehind(ctx context.Context) (bool, error) {
-	packs, err := m.readDepotPage(ctx, m.Cursor())
+	packs, err := m.readDepotPage(ctx, m.DepotCursor())
 	return len(packs) > 0, err
 }
 
@@ -349,14 +349,14 @@ func (m *Mirror) writeFetchedFiles(l *syncLedger, files map[string]teamlist.Sign
 
 	for name, f := range files {
 		if l.FileDigests[name] == "" {
-			l.FileDigests[name] = digestOf(f)
+			l.FileDigests[name] = sha256Hex(f)
 			if ownChangeWaits {
 				l.LateFetchedFiles = append(l.LateFetchedFiles, name)
 			}
 			l.FetchedBytes += int64(len(f))
 		}
 
-		if l.FileDigests[name] != digestOf(f) {
+		if l.FileDigests[name] != sha256Hex(f) {
 			continue
 		}
 
@@ -375,7 +375,7 @@ func (m *Mirror) writeFetchedFiles(l *syncLedger, files map[string]teamlist.Sign
 	}
 
 	for _, name := range append(others, lists...) {
-		if err := m.writeFileUnsynced(fenceFile(name, files[name])); err != nil {
+		if err := m.writeFileNoFsync(toUpgradedFile(name, files[name])); err != nil {
 			return err
 		}
 	}
@@ -383,9 +383,9 @@ func (m *Mirror) writeFetchedFiles(l *syncLedger, files map[string]teamlist.Sign
 	return nil
 }
 
-// writeFileUnsynced writes a fetched file without fsync. If a crash loses the file, the next Fetch notices and downloads it
+// writeFileNoFsync writes a fetched file without fsync. If a crash loses the file, the next Fetch notices and downloads it
 // again.
-func (m *Mirror) writeFileUnsynced(name string, content []byte) error {
+func (m *Mirror) writeFileNoFsync(name string, content []byte) error {
 	path := filepath.Join(m.Dir, name)
 	if err := errors.Join(os.MkdirAll(m.Dir, 0o755), ensureSubdirectory(filepath.Dir(path))); err != nil {
 		return err

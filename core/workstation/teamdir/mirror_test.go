@@ -92,7 +92,7 @@ func TestRemovalAdoptsWhatDepotTookBefore(t *testing.T) { // R46
 	mo.edit(web, renaming("last-change"))
 	must(t, mo.exchange())
 	must(t, dana.mirror.Fetch(t.Context()))
-	_, err := dana.mirror.AdoptLateChanges(dana.writer())
+	_, err := dana.mirror.AdoptRemovedKeyChanges(dana.writer())
 	must(t, errors.Join(err, dana.exchange(), ada.exchange()))
 	if name := ada.accepted.Machines[web].Value.Name; name != "last-change" {
 		t.Errorf("the machine has the name %q", name)

@@ -37,19 +37,19 @@ func (m *Mirror) FindConcurrentListEdit(a *AcceptedState, now time.Time) *Concur
 	return race
 }
 
-// AdoptLateChanges adopts changes that a removed member uploaded just before the depot learned of the removal.
+// AdoptRemovedKeyChanges adopts changes that a removed member uploaded just before the depot learned of the removal.
 //
 // For example, Ira adds a machine while this workstation's list that removes her is still in the outbox. Her change was
-// legitimate, and may hold the only copy of that machine's encryption key. AdoptLateChanges returns the names of the adopted
+// legitimate, and may hold the only copy of that machine's encryption key. AdoptRemovedKeyChanges returns the names of the adopted
 // files. It adopts nothing from a distrusted key.
-func (m *Mirror) AdoptLateChanges(w Writer) (adopted []string, _ error) {
+func (m *Mirror) AdoptRemovedKeyChanges(w Writer) (adopted []string, _ error) {
 	a := w.Accepted
 	before := a.Chain.listsInForce.List(m.DepotListDigest())
 	if before == nil || !m.Outbox.HasList(a.Chain.listsInForce.CurrentList) {
 		return nil, nil
 	}
 
-	wasFull := hasFullKey(&before.Roster)
+	wasFull := fullKeyPredicate(&before.Roster)
 	adoption := change{Header: w.nextHeader()}
 	l := m.readLedger()
 	for _, name := range slices.Sorted(slices.Values(l.LateFetchedFiles)) {

@@ -101,7 +101,7 @@ func (m *Mirror) planDeposits(a *AcceptedState, l *syncLedger) ([]plannedDeposit
 		return nil, ErrForeignList
 	}
 
-	m.selectUploads(l, own, files)
+	m.adjustUploadSet(l, own, files)
 	deposits := splitIntoDeposits(own.CurrentList, files)
 	if len(deposits) > 1 && own.CurrentList.Digest != m.DepotListDigest() {
 		return nil, ErrDepotFarBehind
@@ -128,9 +128,9 @@ func (m *Mirror) planDeposits(a *AcceptedState, l *syncLedger) ([]plannedDeposit
 	return deposits, err
 }
 
-// selectUploads edits "files", which starts as the outbox's content, into the set to upload. It adds what the depot is
+// adjustUploadSet edits "files", which starts as the outbox's content, into the set to upload. It adds what the depot is
 // missing, and drops what the depot already has.
-func (m *Mirror) selectUploads(l *syncLedger, own *teamlist.Membership, files map[string]teamlist.SignedFile) {
+func (m *Mirror) adjustUploadSet(l *syncLedger, own *teamlist.Membership, files map[string]teamlist.SignedFile) {
 	// Upload a lost change again only if it arrived under a key that we know to be current or older. A dishonest depot
 	// could send us a newer change while hiding the member list that removed someone. Re-encrypting that change with
 	// our outdated key would reveal it to the removed member.
@@ -197,7 +197,7 @@ func (m *Mirror) sendDeposit(ctx context.Context, l *syncLedger, planned planned
 	}
 
 	for name, f := range planned.files {
-		l.FileDigests[name] = digestOf(f)
+		l.FileDigests[name] = sha256Hex(f)
 		delete(l.LackingAtDepot, name)
 	}
 
@@ -206,7 +206,7 @@ func (m *Mirror) sendDeposit(ctx context.Context, l *syncLedger, planned planned
 	}
 
 	for name := range planned.files {
-		os.Remove(m.Outbox.path(name)) // on an error, selectUploads removes it later
+		os.Remove(m.Outbox.path(name)) // on an error, adjustUploadSet removes it later
 	}
 
 	return nil

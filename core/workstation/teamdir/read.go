@@ -71,7 +71,7 @@ func readSkippingChanges(dir string, previous *AcceptedState, skips func(accepte
 
 	var err error
 	if start := r.trustedStartList(lists.files); start != nil {
-		err = r.readChain(start, lists)
+		err = r.verifyChainAndReadState(start, lists)
 	} else {
 		err = r.readUnchained(len(lists.files) > 0)
 	}
@@ -80,7 +80,7 @@ func readSkippingChanges(dir string, previous *AcceptedState, skips func(accepte
 	}
 
 	machines, err := json.Marshal(r.nextState.Machines)
-	r.nextState.View.MachinesRevision = digestOf(machines)
+	r.nextState.View.MachinesRevision = sha256Hex(machines)
 	return r.nextState, err
 }
 
@@ -187,5 +187,5 @@ func Identify(dir, pin string) (ClaimedTeam, error) {
 		return ClaimedTeam{}, ErrNoTeam
 	}
 
-	return ClaimedTeam{}, fmt.Errorf("%s: %w", listFileName(1), err)
+	return ClaimedTeam{}, fmt.Errorf("%s: %w", unchainedListPath(1), err)
 }

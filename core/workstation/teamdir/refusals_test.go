@@ -25,7 +25,7 @@ func TestUnchainedListMustFollowItsPredecessor(t *testing.T) { // R46
 		next.PreviousDigest = previous.digest
 		edit(&previous.List, &next)
 		dir := t.TempDir()
-		must(t, signAndWrite(Writer{Accepted: &AcceptedState{View: View{Dir: dir}}, SigningKey: memoryKey{dana}}, listFileName(2), next))
+		must(t, signAndWrite(Writer{Accepted: &AcceptedState{View: View{Dir: dir}}, SigningKey: memoryKey{dana}}, unchainedListPath(2), next))
 		if _, err := readNextUnchainedList(dir, previous); (err == nil) != (name == "valid") {
 			t.Errorf("%s: got %v", name, err)
 		}

@@ -65,7 +65,7 @@ func (r *dirReader) lapsedChanges(signed, counted []acceptedChange) (lapsed []ac
 // lapsedRemovalParts returns the removals that only this workstation still applies, because their signer left the team and
 // nobody adopted them.
 func (a *AcceptedState) lapsedRemovalParts() []partID {
-	return a.partsWhere(func(c acceptedChange) bool { return c.signerUnauthorized })
+	return a.partsLastSetBy(func(c acceptedChange) bool { return c.signerUnauthorized })
 }
 
 func (r *dirReader) reportLapsedRemovals() {
@@ -101,8 +101,8 @@ func (w Writer) SignLapsedRemovals() error {
 	return w.writeChange(c)
 }
 
-// partsWhere returns, sorted, the parts whose current value comes from a change for which "matches" returns true.
-func (a *AcceptedState) partsWhere(matches func(acceptedChange) bool) (parts []partID) {
+// partsLastSetBy returns, sorted, the parts whose current value comes from a change for which "matches" returns true.
+func (a *AcceptedState) partsLastSetBy(matches func(acceptedChange) bool) (parts []partID) {
 	for p, c := range a.Chain.latestChangeByPart {
 		if p.partName != partDistrusted && matches(c) {
 			parts = append(parts, p)
@@ -136,7 +136,7 @@ func (a *AcceptedState) describeParts(parts []partID) (lines []string) {
 	return lines
 }
 
-// FoldMachineLines shortens the lines of DistrustPlan.DroppedDescriptions or DistrustPlan.AdoptedDescriptions by merging machines with the same changes
+// FoldMachineLines shortens the lines of DistrustPlan.DroppedChangeLines or DistrustPlan.KeptChangeLines by merging machines with the same changes
 // into one line, such as "machine web[1-9]: address".
 func FoldMachineLines(lines []string) (folded []string) {
 	names := map[string][]string{} // by changes

@@ -95,7 +95,7 @@ func (w Writer) writeSuccessorList(roster teamlist.Roster, trust bool, previous 
 		nextState:     &AcceptedState{Chain: &AcceptedChain{SignedFilesByPath: map[string]teamlist.SignedFile{}, listChain: was.listChain}, LostFiles: map[string]bool{}},
 	}
 
-	r.readAdditions(head)
+	r.readAdditionsIntoPeople(head)
 	adoption, replaced := w.planAdoption(r, trust)
 	replaced.NewListDigest = head.Digest
 	if len(adoption.AdoptsDigests) > 0 {

@@ -24,7 +24,7 @@ import (
 const maxSealedKey = 4 << 10 // bytes
 
 // ageKeyTag returns the short hash that represents a public age key in file names.
-func ageKeyTag(public string) string { return digestOf([]byte(public))[:12] }
+func ageKeyTag(public string) string { return sha256Hex([]byte(public))[:12] }
 
 // sealedKeyFiles returns the files in keys/, grouped by the KEY-WORKSTATION prefix of their names.
 func sealedKeyFiles(dir string) map[string][]string {

@@ -48,9 +48,11 @@ type Signed[T document] struct {
 // signedBlock is a text and its signature.
 type signedBlock struct{ text, signature []byte }
 
-func (b signedBlock) digest() string { return digestOf(bytes.Join([][]byte{b.text, b.signature}, nil)) }
+func (b signedBlock) digest() string {
+	return sha256Hex(bytes.Join([][]byte{b.text, b.signature}, nil))
+}
 
-func digestOf(b []byte) string {
+func sha256Hex(b []byte) string {
 	sum := sha256.Sum256(b)
 	return hex.EncodeToString(sum[:])
 }
@@ -149,7 +151,7 @@ func normalizeText(content []byte) []byte {
 	if slices.ContainsFunc(content, func(b byte) bool { return b == 0 || b == '\r' || b >= utf8.RuneSelf }) { // decoding is slow
 		content = textfile.Decode(content)
 	}
-	return unfenceFile(slices.Concat(bytes.TrimSpace(content), []byte{'\n'}))
+	return restoreSignatureHeader(slices.Concat(bytes.TrimSpace(content), []byte{'\n'}))
 }
 
 // readSignedBlocks reads the signed blocks of a file in the old format, from before member lists formed a chain.

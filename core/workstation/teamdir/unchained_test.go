@@ -64,7 +64,7 @@ func newFixture(t testing.TB) *fixture {
 	admin := f.dana.member()
 	admin.Admin = true
 	first := List{Header: Header{Kind: KindList, TeamID: rand.Text(), SequenceNumber: 1}, Roster: teamlist.Roster{Members: []teamlist.Member{admin}}}
-	must(t, signAndWrite(Writer{Accepted: &AcceptedState{View: View{Dir: f.dir}}, SigningKey: memoryKey{f.dana}}, listFileName(1), first))
+	must(t, signAndWrite(Writer{Accepted: &AcceptedState{View: View{Dir: f.dir}}, SigningKey: memoryKey{f.dana}}, unchainedListPath(1), first))
 	f.accepted = InitialAcceptedState(f.dana.fingerprint())
 	f.read()
 	f.changeList(f.dana, true, func(l *List) { l.Members = append(l.Members, f.mo.member()) })
@@ -139,14 +139,14 @@ func TestSomebodyWhoCanPushChangesNothing(t *testing.T) { // R46
 		problem string
 	}{
 		"edits an entry": {func(f *fixture) { f.replace(machineFileName(web), "web.example", "evil.example") }, "modified after it was signed"},
-		"edits the list": {func(f *fixture) { f.replace(listFileName(2), `"mo"`, `"ma"`) }, "modified after it was signed"},
+		"edits the list": {func(f *fixture) { f.replace(unchainedListPath(2), `"mo"`, `"ma"`) }, "modified after it was signed"},
 		"signs an entry": {func(f *fixture) { must(f.t, f.as(f.stranger).writeMachine(machine(web, "evil.example"))) }, "is not authorized to sign"},
 		"signs settings": {func(f *fixture) {
 			must(f.t, f.as(f.stranger).writeSettings(Settings{PlaneURL: "https://evil.example"}))
 		}, "is not authorized to sign"},
 		"adds a key":     {func(f *fixture) { must(f.t, f.as(f.stranger).WriteKeyAddition("mo", KindKey, f.stranger.line())) }, "is not allowed to add keys"},
 		"copies a file":  {func(f *fixture) { os.WriteFile(f.path(machineFileName(web)), f.content(machineFileName(db)), 0o644) }, "it is the entry of"},
-		"changes a kind": {func(f *fixture) { os.WriteFile(f.path(machineFileName(web)), f.content(listFileName(2)), 0o644) }, "has the unexpected kind"},
+		"changes a kind": {func(f *fixture) { os.WriteFile(f.path(machineFileName(web)), f.content(unchainedListPath(2)), 0o644) }, "has the unexpected kind"},
 		"removes files":  {func(f *fixture) { os.RemoveAll(f.dir) }, "it is missing"},
 		"leaves a conflict": {func(f *fixture) {
 			f.replace(machineFileName(web), "kind =", "<<<<<<< HEAD\nkind =")
@@ -216,7 +216,7 @@ func TestEntriesOfPersonWhoLeaves(t *testing.T) { // R46
 func TestWithheldListShowsInLaterEntries(t *testing.T) {
 	f := newFixture(t)
 	f.changeList(f.dana, true, f.removeMo)
-	must(t, os.Remove(f.path(listFileName(3))))
+	must(t, os.Remove(f.path(unchainedListPath(3))))
 	f.accepted = InitialAcceptedState(f.dana.fingerprint())
 	f.wantProblem("signed under member list 3, which is missing")
 }
@@ -278,7 +278,7 @@ func TestAddedKeyAndComputerEndWithTheirSigner(t *testing.T) {
 
 func TestCheckoutWithOtherLineEndsIsValid(t *testing.T) {
 	f := newFixture(t)
-	for _, name := range []string{listFileName(1), listFileName(2), SettingsFile, machineFileName(web)} {
+	for _, name := range []string{unchainedListPath(1), unchainedListPath(2), SettingsFile, machineFileName(web)} {
 		f.replace(name, "\n", "\r\n")
 	}
 	f.accepted = InitialAcceptedState(f.dana.fingerprint())
@@ -326,8 +326,8 @@ func TestLinkKeepsWellFormedTransport(t *testing.T) {
 // FuzzRead signs the input, so that it reaches the decoder, and also uses it as it is.
 func FuzzRead(f *testing.F) {
 	start := newFixture(f)
-	files := []string{listFileName(3), SettingsFile, machineFileName(web), personFileName("mo")}
-	for _, name := range []string{listFileName(2), SettingsFile, machineFileName(web)} {
+	files := []string{unchainedListPath(3), SettingsFile, machineFileName(web), personFileName("mo")}
+	for _, name := range []string{unchainedListPath(2), SettingsFile, machineFileName(web)} {
 		text, _, _ := bytes.Cut(start.content(name), []byte(signatureBegins))
 		f.Add(text)
 		f.Add(start.content(name))

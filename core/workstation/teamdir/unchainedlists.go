@@ -10,7 +10,9 @@ import (
 	"fleet.example/fleet/core/protocol/teamlist"
 )
 
-func listFileName(number int64) string { return filepath.Join(ListsDir, fmt.Sprintf("%04d", number)) }
+func unchainedListPath(number int64) string {
+	return filepath.Join(ListsDir, fmt.Sprintf("%04d", number))
+}
 
 // unchainedList is a member list with its signer and digest. The next list refers to it by that digest.
 type unchainedList struct {
@@ -40,7 +42,7 @@ func readNextUnchainedList(dir string, previous *unchainedList) (*unchainedList,
 		number = previous.SequenceNumber + 1
 	}
 
-	b, err := readSignedBlock(dir, listFileName(number))
+	b, err := readSignedBlock(dir, unchainedListPath(number))
 	if err != nil {
 		return nil, err
 	}
@@ -50,7 +52,7 @@ func readNextUnchainedList(dir string, previous *unchainedList) (*unchainedList,
 		return nil, err
 	}
 
-	list := &unchainedList{List: signed.Value, signer: signed.SignerFingerprint, digest: digestOf(b.text)}
+	list := &unchainedList{List: signed.Value, signer: signed.SignerFingerprint, digest: sha256Hex(b.text)}
 	switch {
 	case list.SequenceNumber != number:
 		return nil, fmt.Errorf("it has the unexpected number %d", list.SequenceNumber)
@@ -60,10 +62,10 @@ func readNextUnchainedList(dir string, previous *unchainedList) (*unchainedList,
 		return nil, errors.New("it does not follow the previous member list")
 	}
 
-	return list, checkList(&list.List)
+	return list, checkUnchainedList(&list.List)
 }
 
-func checkList(list *List) error {
+func checkUnchainedList(list *List) error {
 	if err := checkHeader(list.Header, KindList, list.TeamID); err != nil {
 		return err
 	}
@@ -107,7 +109,7 @@ func (r *dirReader) verifyUnchainedLists() error {
 		reached = last.SequenceNumber
 	}
 	if !errors.Is(broken, fs.ErrNotExist) {
-		r.recordProblem(listFileName(reached+1), broken)
+		r.recordProblem(unchainedListPath(reached+1), broken)
 	}
 
 	v.CheckoutBehind = !confirmed
@@ -123,7 +125,7 @@ func (r *dirReader) verifyUnchainedLists() error {
 	case reached < accepted:
 		r.recordProblem(ListsDir, fmt.Errorf("it ends with member list %d, but this workstation has already accepted list %d", reached, accepted))
 	default:
-		r.recordProblem(listFileName(accepted), errors.New("this workstation has already accepted a different member list with this number"))
+		r.recordProblem(unchainedListPath(accepted), errors.New("this workstation has already accepted a different member list with this number"))
 	}
 
 	return nil

@@ -24,7 +24,7 @@ func (r *dirReader) readPeople() {
 	for _, m := range v.MemberList.Members {
 		person := Person{Name: m.Name, Admin: m.Admin}
 		for _, line := range m.Keys {
-			key, _ := ParseKey(line) // checkList has parsed it
+			key, _ := ParseKey(line) // checkUnchainedList has parsed it
 			person.Keys = append(person.Keys, key)
 		}
 		v.People = append(v.People, person)
@@ -56,7 +56,7 @@ func (r *dirReader) additionsOf(name string) []Signed[KeyAddition] {
 		}
 
 		signer, err := b.signer()
-		if err == nil && !r.isOrWasMemberKey(signer) && !slices.ContainsFunc(all, addsKey(signer)) {
+		if err == nil && !r.isOrWasMemberKey(signer) && !slices.ContainsFunc(all, matchesAddedKey(signer)) {
 			r.recordProblem(personFileName(name), fmt.Errorf("the signer %s is not allowed to add keys", signer))
 			continue
 		}
@@ -124,9 +124,9 @@ func (r *dirReader) applyAdditions(person *Person, additions []Signed[KeyAdditio
 	person.ReaderAgeKeys = person.ReaderAgeKeys[max(0, len(person.ReaderAgeKeys)-maxComputers):]
 }
 
-// ListsWorkstation reports whether the user's file in the directory still lists a workstation's public key. Person.ReaderAgeKeys
+// PersonFileHasWorkstation reports whether the user's file in the directory still lists a workstation's public key. Person.ReaderAgeKeys
 // alone cannot tell, because it also keeps accepted workstations that have since vanished from the file.
-func (v *View) ListsWorkstation(person, reader string) bool {
+func (v *View) PersonFileHasWorkstation(person, reader string) bool {
 	if v.Mode().HasChain() {
 		return true // with a chain, ReaderAgeKeys lists only workstations that are in the directory
 	}
@@ -134,8 +134,8 @@ func (v *View) ListsWorkstation(person, reader string) bool {
 	return slices.ContainsFunc(blocks, func(b signedBlock) bool { return bytes.Contains(b.text, []byte(reader)) })
 }
 
-// addsKey returns a function that reports whether an addition has the key with this fingerprint.
-func addsKey(fingerprint string) func(Signed[KeyAddition]) bool {
+// matchesAddedKey returns a function that reports whether an addition has the key with this fingerprint.
+func matchesAddedKey(fingerprint string) func(Signed[KeyAddition]) bool {
 	return func(a Signed[KeyAddition]) bool {
 		key, err := ParseKey(a.Value.Key)
 		return err == nil && key.Fingerprint == fingerprint

@@ -140,7 +140,7 @@ func (w Writer) replaceUnchainedList(roster teamlist.Roster, trust bool) (replac
 		return replaced, err
 	}
 
-	if err := signAndWrite(w, listFileName(list.SequenceNumber), list); err != nil {
+	if err := signAndWrite(w, unchainedListPath(list.SequenceNumber), list); err != nil {
 		return replaced, err
 	}
 

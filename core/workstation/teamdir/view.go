@@ -143,9 +143,9 @@ func DirStamp(dir string) string {
 	return hex.EncodeToString(h.Sum(nil))
 }
 
-// VerifyTeamFlag returns the flag and value that a new workstation must pass to verify this team, such as "--team-pin
+// TrustAnchorFlag returns the flag and value that a new workstation must pass to verify this team, such as "--team-pin
 // sha256:…".
-func (v *View) VerifyTeamFlag() string {
+func (v *View) TrustAnchorFlag() string {
 	if v.Mode().HasChain() {
 		return "--team-pin " + string(v.Chain.CurrentListPin)
 	}

@@ -49,7 +49,7 @@ func (t dirWriter) write(name string, f teamlist.SignedFile) error {
 		}
 	}
 	if t.teamUpgraded {
-		name, f = fenceFile(name, f)
+		name, f = toUpgradedFile(name, f)
 	}
 	return writeFile(t.dir, name, f)
 }
@@ -245,5 +245,5 @@ func ensureSubdirectory(path string) error {
 // nameWithDigest appends a short digest of the file to prefix. The digest includes the signature, because two members may
 // sign identical text.
 func nameWithDigest(prefix string, f teamlist.SignedFile) string {
-	return prefix + "-" + digestOf(f)[:12]
+	return prefix + "-" + sha256Hex(f)[:12]
 }

@@ -31,7 +31,7 @@ func (s linkStore) QueueFirstLabelsForTeam(machine string, labels map[string]str
 }
 
 func (s linkStore) QueueDeletionForTeam(machine string) error {
-	return s.plane.TeamChangeQueue().Queue(localstate.TeamChange{Kind: localstate.ChangeDeleted, Subject: machine})
+	return s.plane.TeamChangeQueue().Queue(localstate.TeamChange{Kind: localstate.ChangeDeleted, SubjectMachineOrHost: machine})
 }
 
 func (s linkStore) OwnKeyFingerprints() []string {

@@ -18,7 +18,7 @@ func TestRenameSignsOnlyReplacementThatTeamKnows(t *testing.T) { // R48
 	for signed, want := range map[string]bool{"web": true, "db": false} {
 		p := statetest.NewPlaneInTeam(t, replacedBy(signed))
 		err := relabelReplacedMachines(t.Context(), p, client, "web", "shop")
-		got := p.TeamChangeQueue().Has(localstate.TeamChange{Kind: localstate.ChangeLabel, Subject: id, NameOrLabelKey: naming.ReplacedByLabel})
+		got := p.TeamChangeQueue().Has(localstate.TeamChange{Kind: localstate.ChangeLabel, SubjectMachineOrHost: id, NameOrLabelKey: naming.ReplacedByLabel})
 		if err != nil || got != want {
 			t.Errorf("signed %s: got queued %t, error %v", signed, got, err)
 		}

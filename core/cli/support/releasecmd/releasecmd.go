@@ -65,8 +65,8 @@ func concludeRelease(ctx context.Context, c *command.Call, snapshot *release.Sna
 	if ctx.Err() != nil {
 		return
 	}
-	end, err := snapshot.FinishAfterBatch(ctx, sent)
-	PrintSyncResults(c, end.RemovalResults, SyncPrintOptions{})
+	end, err := snapshot.ConcludeAndPrune(ctx, sent)
+	PrintSyncResults(c, end.UnselectedRemovalResults, SyncPrintOptions{})
 	if err != nil && ctx.Err() == nil {
 		c.Notef("fleet: cannot update %s in the depot: %s; fleet release sync tries again", sent.Version.Name, err)
 	}

@@ -24,14 +24,14 @@ const (
 // CodeEntryAmbiguous is the error code for a machine whose labels match more than one per-machine file.
 const CodeEntryAmbiguous = "entry_ambiguous"
 
-// IsLabelEntry reports whether a per-machine file is named after a label, in the form KEY=VALUE.
-func IsLabelEntry(name string) bool {
+// IsLabelEntryName reports whether a per-machine file is named after a label, in the form KEY=VALUE.
+func IsLabelEntryName(name string) bool {
 	key, value, found := strings.Cut(name, "=")
 	return found && wire.CheckName(key) == nil && wire.CheckLabelValue(value) == nil
 }
 
 // IsEntryName reports whether a name is valid for a per-machine file: a machine's name or a label.
-func IsEntryName(name string) bool { return wire.CheckName(name) == nil || IsLabelEntry(name) }
+func IsEntryName(name string) bool { return wire.CheckName(name) == nil || IsLabelEntryName(name) }
 
 // ChoosePerMachineFile returns the name of the per-machine file that a machine gets. A file named after the machine wins.
 // Otherwise it picks the file named after one of the machine's labels, such as site=moor, and fails if several match.

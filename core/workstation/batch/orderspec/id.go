@@ -7,9 +7,9 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// FirstOrderID returns the order ID for the first round of a batch whose ID the user chose. It appends a hash of the
+// FirstRoundOrderID returns the order ID for the first round of a batch whose ID the user chose. It appends a hash of the
 // user's name, so that two users can send the same machine batches with the same ID.
-func FirstOrderID(batch, person string) string {
+func FirstRoundOrderID(batch, person string) string {
 	sum := sha256.Sum256([]byte(person))
 	return withSuffix(batch, fmt.Sprintf(".%x", sum[:3]))
 }

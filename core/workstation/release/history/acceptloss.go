@@ -75,7 +75,7 @@ func (r *Release) AcceptedLossRanges() (all []RevisionRange) {
 // IsLossAccepted reports whether a member has accepted the loss of the revision with this number.
 func (r *Release) IsLossAccepted(number int64) bool {
 	covers := func(s RevisionRange) bool { return s.First <= number && number <= s.Last }
-	return slices.ContainsFunc(r.AcceptedLossRanges(), covers) && r.IsExplainedByIndex(number) && r.Revision(number) == nil
+	return slices.ContainsFunc(r.AcceptedLossRanges(), covers) && r.IndexExplainsAbsence(number) && r.Revision(number) == nil
 }
 
 // HasAcceptedLossAfter reports whether an accepted loss covers any number later than v, so that a change made after v may be

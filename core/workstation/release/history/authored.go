@@ -11,13 +11,13 @@ import (
 // KeyDependency describes a version that depends on a given key, so that an administrator can see what removing the key
 // would affect.
 type KeyDependency struct {
-	Version                  wire.ReleaseMark
-	Good                     bool
-	Held                     bool               // it, or one of its promotions, is on hold now
-	ContributionText         string             // what the key did to the version, such as "published it"
-	MachinesRunningCheck     []string           // the names of the machines that run a check that the key wrote
-	MachinesWithUnboundCheck []string           // like MachinesRunningCheck, but these machines keep running the check after the key is removed
-	WaitingOrders            []wire.OrderRecord // the waiting orders for a version that the key wrote
+	Version              wire.ReleaseMark
+	Good                 bool
+	Held                 bool               // it, or one of its promotions, is on hold now
+	ContributionText     string             // what the key did to the version, such as "published it"
+	MachinesLosingCheck  []string           // the names of the machines that run a check that the key wrote
+	MachinesKeepingCheck []string           // like MachinesLosingCheck, but these machines keep running the check after the key is removed
+	WaitingOrders        []wire.OrderRecord // the waiting orders for a version that the key wrote
 }
 
 // DependsOnKeys reports whether a revision depends on one of these keys, so that removing them from the team would put it on
@@ -56,9 +56,9 @@ func (r *Release) AddChecksAndWaitingOrders(work *KeyDependency, v *Revision) {
 		switch has := m.InstalledVersion(r.Name); {
 		case has.Number != v.Number || !v.HasHealthCheck():
 		case has.CheckUnboundToAuthor || !m.Report.SupportsRings: // an agent that predates rings does not track who wrote a check
-			work.MachinesWithUnboundCheck = append(work.MachinesWithUnboundCheck, m.DisplayName())
+			work.MachinesKeepingCheck = append(work.MachinesKeepingCheck, m.DisplayName())
 		default:
-			work.MachinesRunningCheck = append(work.MachinesRunningCheck, m.DisplayName())
+			work.MachinesLosingCheck = append(work.MachinesLosingCheck, m.DisplayName())
 		}
 
 		for _, o := range m.WaitingOrders(r.Name) {
@@ -69,10 +69,10 @@ func (r *Release) AddChecksAndWaitingOrders(work *KeyDependency, v *Revision) {
 	}
 }
 
-// CouldAuthorEverRun reports whether the version's author was ever allowed to run its command, under the key's current limits
+// EverWithinAuthorLimits reports whether the version's author was ever allowed to run its command, under the key's current limits
 // or earlier ones. The depot cannot read a version, so a job can store one that exceeds its limits. An administrator
 // must not adopt such a version automatically, because machines would then run it.
-func (r *Release) CouldAuthorEverRun(v *Revision) bool {
+func (r *Release) EverWithinAuthorLimits(v *Revision) bool {
 	if v.OpenedBody == nil {
 		return false
 	}
@@ -86,7 +86,7 @@ func (r *Release) CouldAuthorEverRun(v *Revision) bool {
 // for it.
 func (r *Release) VersionsDependingOnKeys(keys []string) (list []KeyDependency) {
 	inForce := r.VersionsInForce()
-	for _, v := range r.Versions() {
+	for _, v := range r.VersionsAndPromotions() {
 		if v.PromotesNumber != 0 {
 			continue
 		}
@@ -107,7 +107,7 @@ func (r *Release) VersionsDependingOnKeys(keys []string) (list []KeyDependency) 
 			}
 		}
 
-		if (isNeeded && work.ContributionText != "") || len(work.MachinesRunningCheck)+len(work.MachinesWithUnboundCheck)+len(work.WaitingOrders) > 0 {
+		if (isNeeded && work.ContributionText != "") || len(work.MachinesLosingCheck)+len(work.MachinesKeepingCheck)+len(work.WaitingOrders) > 0 {
 			list = append(list, work)
 		}
 	}
@@ -119,5 +119,5 @@ func (r *Release) VersionsDependingOnKeys(keys []string) (list []KeyDependency) 
 // are in use (see RevisionsInUse), and depend on one of the keys. It skips a revision whose command its author was never allowed
 // to run.
 func (r *Release) AdoptableRevisions(keys []string) []*Revision {
-	return slices.DeleteFunc(r.RevisionsInUse(), func(v *Revision) bool { return !IsGood(v) || !r.DependsOnKeys(v, keys) || !r.CouldAuthorEverRun(v) })
+	return slices.DeleteFunc(r.RevisionsInUse(), func(v *Revision) bool { return !IsGood(v) || !r.DependsOnKeys(v, keys) || !r.EverWithinAuthorLimits(v) })
 }

@@ -14,7 +14,7 @@ func TestWorkThatReliesOnKey(t *testing.T) { // R53
 	question := func(r *history.Release) string {
 		var lines []string
 		for _, w := range r.VersionsDependingOnKeys([]string{"gone"}) {
-			lines = append(lines, fmt.Sprint(w.Version, " ", w.ContributionText, w.MachinesRunningCheck, w.MachinesWithUnboundCheck, len(w.WaitingOrders)))
+			lines = append(lines, fmt.Sprint(w.Version, " ", w.ContributionText, w.MachinesLosingCheck, w.MachinesKeepingCheck, len(w.WaitingOrders)))
 		}
 		return strings.Join(lines, "; ")
 	}

@@ -37,7 +37,7 @@ func (r *Release) ResolveNameClashes() {
 		}
 	}
 
-	versions := slices.DeleteFunc(r.Versions(), func(v *Revision) bool { return v.OpenedBody == nil })
+	versions := slices.DeleteFunc(r.VersionsAndPromotions(), func(v *Revision) bool { return v.OpenedBody == nil })
 	for _, v := range versions {
 		v.NameClashes = r.findNameClashes(v, named)
 	}
@@ -80,7 +80,7 @@ func (r *Release) findNameClashes(v *Revision, named map[string]*Machine) (clash
 			}
 			holder := named[name]
 			if holder == nil && j >= len(signed.Names) {
-				holder = named[r.laterExcludedName(v, name)]
+				holder = named[r.excludedMachineCurrentName(v, name)]
 			}
 			if holder != nil && holder.selectionName() != devices[j] {
 				words[j] = holder.Name
@@ -102,9 +102,9 @@ func (r *Release) findNameClashes(v *Revision, named map[string]*Machine) (clash
 	return clashes
 }
 
-// laterExcludedName returns the current name of the machine that a revision after v excluded under this name, or else the name
+// excludedMachineCurrentName returns the current name of the machine that a revision after v excluded under this name, or else the name
 // itself. Renaming that machine must not give it v.
-func (r *Release) laterExcludedName(v *Revision, name string) string {
+func (r *Release) excludedMachineCurrentName(v *Revision, name string) string {
 	for _, later := range r.Revisions {
 		if i := slices.Index(later.selectionBeforeRenames.Except, name); i >= 0 && later.Number > v.Number && later.OpenedBody != nil {
 			return later.Selection().Except[i]
@@ -145,7 +145,7 @@ func (s Selection) withNameAllowed(m *Machine, allowed bool) Selection {
 func (r *Release) selectsDespiteClash(m *Machine, v *Revision, c NameClash) bool {
 	has := m.InstalledVersion(r.Name).Number
 	if has == 0 && !m.hasSelfChosenName() { // a replacement stands for its predecessor
-		deleted := Machine{Report: wire.ReleaseMachine{HasReleases: r.ReleasesBeforeReinstall[m.ID]}}
+		deleted := Machine{Report: wire.ReleaseMachine{HasReleases: r.PredecessorReleasesByID[m.ID]}}
 		has = deleted.InstalledVersion(r.Name).Number
 		for _, old := range r.TeamMachines {
 			if old.Labels[naming.ReplacedByLabel] == m.Name {

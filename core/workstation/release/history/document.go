@@ -97,8 +97,8 @@ func (h Header) ObjectOf(file teamlist.SignedFile, signer string) Object {
 type VersionDoc struct {
 	Header
 	Version string `json:"version"` // empty if the release is removed
-	// FirstNumber is the number of the release's first version. fleet processes releases in that order, the oldest first.
-	FirstNumber int64 `json:"first"`
+	// FirstVersionNumber is the number of the release's first version. fleet processes releases in that order, the oldest first.
+	FirstVersionNumber int64 `json:"first"`
 	// BatchSubmitter is the user who owns the version's batch at the plane. Canary is how many machines must succeed before
 	// the version is good.
 	BatchSubmitter string `json:"submitter"`
@@ -144,13 +144,13 @@ type VersionDoc struct {
 	// ScopeDigest is an orderspec.SlowDigest of the selection, which Digest then omits. A job cannot read selections, but it
 	// can compare scopes to tell whether two versions are for the same ring.
 	ScopeDigest []byte `json:"scope,omitempty"`
-	// HotfixReplaces lists the revisions that frozen machines had before this hotfix. Its only purpose is to keep their files
+	// HotfixReplacesRevisions lists the revisions that frozen machines had before this hotfix. Its only purpose is to keep their files
 	// from being pruned, so that those machines can be rolled back.
-	HotfixReplaces []int64 `json:"replaces,omitempty"`
+	HotfixReplacesRevisions []int64 `json:"replaces,omitempty"`
 	// DeferredFrozenIDs has the IDs of the selected machines that got no order because they were frozen.
 	DeferredFrozenIDs []string `json:"deferred,omitempty"`
-	// FreezeOverrides lists the IDs of the frozen machines that got an order anyway, because the user selected them by name.
-	FreezeOverrides []string `json:"overrides,omitempty"`
+	// FreezeOverridesMachineIDs lists the IDs of the frozen machines that got an order anyway, because the user selected them by name.
+	FreezeOverridesMachineIDs []string `json:"overrides,omitempty"`
 
 	FullMemberFields
 }
@@ -168,10 +168,10 @@ type FullMemberFields struct {
 	// AuthorFingerprint is the key that wrote the version's command, if that is not the signer. For example, when a member rolls
 	// back to a job's version, the job stays the author, and its limits still apply.
 	AuthorFingerprint string `json:"author,omitempty"`
-	// ReachOfOriginalAuthor is the key that originally wrote the version's command, if an administrator has since become the author
+	// ReachLimitingAuthorKey is the key that originally wrote the version's command, if an administrator has since become the author
 	// with fleet release keep. If that key was restricted to some machines with --on, the version stays restricted to
 	// them.
-	ReachOfOriginalAuthor string `json:"reach,omitempty"`
+	ReachLimitingAuthorKey string `json:"reach,omitempty"`
 	// KeepsOnlySelected is set by --only: once the version is good, machines that it does not select leave the release.
 	KeepsOnlySelected bool `json:"only,omitempty"`
 	// AcceptedLostNumbers lists the revisions that were missing from the depot when the signer published this one with --accept-gap.
@@ -187,7 +187,7 @@ type FullMemberFields struct {
 	// CopiedFromSet is set with OnlyNewEntries if the per-machine files are not new secrets, but existing ones that were
 	// copied for machines whose name or labels changed. It is the number of the set that holds the originals.
 	CopiedFromSet int64 `json:"copied_from,omitempty"`
-	// OwnEntryFromSet is set with OnlyNewEntries. It saves, by machine ID, the result of Release.OldestOwnEntrySet from before this
+	// OwnEntryFromSet is set with OnlyNewEntries. It saves, by machine ID, the result of Release.OldestAllowedNamedSet from before this
 	// revision. That result depends on the set number that the machine reports, which changes once the machine installs
 	// these files.
 	OwnEntryFromSet map[string]int64 `json:"own_from,omitempty"`
@@ -217,9 +217,9 @@ type Body struct {
 	// MachineIDsByName maps each name in Machines to the ID that it had at signing, so that the version follows a machine
 	// that is renamed. Older programs ignore it.
 	MachineIDsByName map[string]string `json:"machine_ids,omitempty"`
-	// HasPlainEnv means that no variable came from --env-file. Older programs never set it, so fleet treats their
+	// HasOnlyPlainEnv means that no variable came from --env-file. Older programs never set it, so fleet treats their
 	// variables as secrets.
-	HasPlainEnv bool `json:"plain_env,omitempty"`
+	HasOnlyPlainEnv bool `json:"plain_env,omitempty"`
 }
 
 // Patches returns the patches in the order in which a machine tries them.
@@ -228,7 +228,7 @@ func (w *Body) Patches() []*depot.ShelfPatch {
 }
 
 // HasSecretEnv reports whether the variables may be secrets.
-func (w *Body) HasSecretEnv() bool { return len(w.Env) > 0 && !w.HasPlainEnv }
+func (w *Body) HasSecretEnv() bool { return len(w.Env) > 0 && !w.HasOnlyPlainEnv }
 
 // Format implements fmt.Formatter, so that the values cannot be printed by mistake.
 func (Body) Format(f fmt.State, _ rune) { fmt.Fprint(f, "[release]") }
@@ -323,7 +323,7 @@ func (w Body) Digest(v *Revision) ([]byte, error) {
 
 	w.Pacing, w.Files = wire.Pacing{}, nil
 	w.FirstPatch, w.MorePatches = nil, nil
-	w.HasPlainEnv = false
+	w.HasOnlyPlainEnv = false
 	w.MachineIDsByName = nil
 	w.Work.Release, w.Work.EachName = nil, ""
 	w.Work.GuardFiles = false

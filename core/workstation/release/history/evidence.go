@@ -41,12 +41,12 @@ func (all Results) Failures() int { return len(all) - all.Successes() }
 // Evidence is what fleet has learned about a version from the plane and from the publishing job's verdict. The last
 // four fields are set only if fleet had to read the batch's orders.
 type Evidence struct {
-	JobVerdictResults   Results     // the verified results in Revision.JobVerdict
-	Batch               *wire.Batch // nil if the plane does not have it
-	ProvingOrderCount   int         // how many orders could prove the version: see ProvingOrderIDs
-	SignedResults       Results     // the verified results of those orders
-	PlaneReportsSuccess bool        // the plane says that one of those orders has succeeded
-	PlaneReportsFailure bool        // the plane says that a machine has failed; the counts of a batch also include expired orders
+	JobVerdictResults      Results     // the verified results in Revision.JobVerdict
+	Batch                  *wire.Batch // nil if the plane does not have it
+	ProvingOrderCount      int         // how many orders could prove the version: see ProvingOrderIDs
+	SignedResults          Results     // the verified results of those orders
+	PlaneReportsAnySuccess bool        // the plane says that one of those orders has succeeded
+	PlaneReportsAnyFailure bool        // the plane says that a machine has failed; the counts of a batch also include expired orders
 }
 
 // NeedsProvingBatch reports whether the revision is published with a batch whose results decide if it is good. That is not so

@@ -22,11 +22,11 @@ type stateInputs struct {
 	verdictSignerStillFull bool   // the signer is still a full member
 
 	// These are only indications: no signed result or member's verdict confirms them.
-	planeLacksSuccesses bool   // the plane no longer has a successful result
-	endReportedUnsigned bool   // the plane, a job or a key that is now limited says that it failed or was cancelled
-	legacyJobEndState   string // Failed or Cancelled, if a job that records no results is the only witness; otherwise ""
-	endVerdictMissing   bool   // a later revision lists the version as ended, and the depot lacks that verdict
-	seemsOnceGood       bool   // a verdict, a later revision or the machines suggest that the version was good
+	planeLacksSuccesses     bool   // the plane no longer has a successful result
+	unconfirmedFailOrCancel bool   // the plane, a job or a key that is now limited says that it failed or was cancelled
+	legacyJobEndState       string // Failed or Cancelled, if a job that records no results is the only witness; otherwise ""
+	endVerdictMissing       bool   // a later revision lists the version as ended, and the depot lacks that verdict
+	seemsOnceGood           bool   // a verdict, a later revision or the machines suggest that the version was good
 }
 
 // wasEverGood reports whether the version was good at some time.
@@ -56,7 +56,7 @@ func (vf versionFacts) collect() stateInputs {
 
 	proved := f.wasEverGood()
 	f.machinesSignedFailure = vf.machinesSignedFailure(proved)
-	f.endReportedUnsigned = vf.endReportedUnsigned(proved)
+	f.unconfirmedFailOrCancel = vf.unconfirmedFailOrCancel(proved)
 	if proved {
 		f.endVerdictMissing = vf.endVerdictMissing()
 	} else {
@@ -132,7 +132,7 @@ func (vf versionFacts) planeReportsFailure(proved bool) bool {
 	case proved: // the plane may have forgotten the successes
 		return false
 	}
-	return vf.Batch.State == wire.BatchDone && vf.Batch.Counts.Succeeded == 0 && vf.PlaneReportsFailure
+	return vf.Batch.State == wire.BatchDone && vf.Batch.Counts.Succeeded == 0 && vf.PlaneReportsAnyFailure
 }
 
 // machinesSignedFailure reports whether the job or the plane says that the version failed, and results that machines signed
@@ -154,7 +154,7 @@ func (v *Revision) isFailedBy(signed Results, round int, proved bool) bool {
 	return v.FailureLimit() > 0 && signed.Failures() >= v.FailureLimit()
 }
 
-func (vf versionFacts) endReportedUnsigned(proved bool) bool {
+func (vf versionFacts) unconfirmedFailOrCancel(proved bool) bool {
 	endedByNarrowedKey := vf.revision.MemberVerdict.isFailedOrCancelled() && !vf.memberSignedFailOrCancel()
 	switch {
 	case endedByNarrowedKey && vf.revision.MemberVerdict.coversRound(vf.retryRound()):
@@ -218,7 +218,7 @@ func (vf versionFacts) seemsOnceGood() bool {
 	// After a retry, the plane no longer shows the earlier round's results. Members and jobs store a verdict before
 	// they retry, but a user with only a token cannot, so installed machines may be the only sign that it was good.
 	unrecordedRetry := vf.retryRound() > 0 && v.JobVerdict == nil
-	return unrecordedRetry && !vf.PlaneReportsSuccess && vf.installedCount() >= v.SuccessesNeeded()
+	return unrecordedRetry && !vf.PlaneReportsAnySuccess && vf.installedCount() >= v.SuccessesNeeded()
 }
 
 // installedCount counts the machines that have the version.

@@ -34,7 +34,7 @@ func (r *Release) IsInitialSetup(m *Machine) bool {
 
 	admitted := m.Report.AdmittedAt.Time
 	isNew := admitted.IsZero() || r.Rights.Now.Sub(admitted) < newMachineWindow
-	cameLater := r.Exists() && admitted.UnixMilli() > r.FirstNumber()
+	cameLater := r.Exists() && admitted.UnixMilli() > r.FirstVersionNumber()
 	if len(m.Report.HasReleases) == 0 { // a spare may be unused for months, and a new machine may be older than the release
 		return isNew || cameLater
 	}
@@ -78,12 +78,12 @@ func (r *Release) FrozenVersion(m *Machine) *Revision {
 			return releasestate.VersionLabelValue(v.Version) == name && IsGood(v) && v.Selects(m)
 		})
 	}
-	return r.GoodVersionOn(m)
+	return r.InstalledGoodRevision(m)
 }
 
-// GoodVersionOn returns the revision for InstalledOrFormerVersion. It returns nil if that version is not good, or is
+// InstalledGoodRevision returns the revision for InstalledOrFormerVersion. It returns nil if that version is not good, or is
 // below the release's OldestAssignableNumber.
-func (r *Release) GoodVersionOn(m *Machine) *Revision {
+func (r *Release) InstalledGoodRevision(m *Machine) *Revision {
 	number := r.InstalledOrFormerVersion(m).Number
 	installed := slices.DeleteFunc(slices.Clone(r.Revisions), func(v *Revision) bool { return v.Mark().Number != number || !IsGood(v) })
 	if len(installed) == 0 || number < r.OldestAssignableNumber() {
@@ -92,9 +92,9 @@ func (r *Release) GoodVersionOn(m *Machine) *Revision {
 	return cmp.Or(AssignableVersions(installed).Assign(m).Target, installed[0])
 }
 
-// FrozenVersionNumbers returns VersionDoc.HotfixReplaces for a new revision that goes to these machines: the versions at which any of
+// RevisionsHotfixReplaces returns VersionDoc.HotfixReplacesRevisions for a new revision that goes to these machines: the versions at which any of
 // them are frozen. A frozen machine skipped the versions in between, so nothing else records what to roll it back to.
-func (r *Release) FrozenVersionNumbers(machines []*Machine) (numbers []int64) {
+func (r *Release) RevisionsHotfixReplaces(machines []*Machine) (numbers []int64) {
 	for _, m := range machines {
 		installed := r.FrozenVersion(m)
 		if installed == nil {
@@ -102,7 +102,7 @@ func (r *Release) FrozenVersionNumbers(machines []*Machine) (numbers []int64) {
 		}
 		numbers = append(numbers, installed.Number)
 		for _, earlier := range r.replacedByHotfix(installed) {
-			if isHotfix := len(earlier.HotfixReplaces) > 0; !isHotfix { // a series of hotfixes keeps the version before the first one
+			if isHotfix := len(earlier.HotfixReplacesRevisions) > 0; !isHotfix { // a series of hotfixes keeps the version before the first one
 				numbers = append(numbers, earlier.Number)
 			}
 		}
@@ -112,9 +112,9 @@ func (r *Release) FrozenVersionNumbers(machines []*Machine) (numbers []int64) {
 	return slices.Compact(numbers)
 }
 
-// replacedByHotfix returns the revisions listed in a hotfix's HotfixReplaces, skipping any that the depot no longer has.
+// replacedByHotfix returns the revisions listed in a hotfix's HotfixReplacesRevisions, skipping any that the depot no longer has.
 func (r *Release) replacedByHotfix(hotfix *Revision) (list []*Revision) {
-	for _, number := range hotfix.HotfixReplaces {
+	for _, number := range hotfix.HotfixReplacesRevisions {
 		if v := r.Revision(number); v != nil {
 			list = append(list, v)
 		}

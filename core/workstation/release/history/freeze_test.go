@@ -14,7 +14,7 @@ func TestOnlyFirstSetUpIsExempt(t *testing.T) { // R53
 	ages := func(machineHours, releaseHours time.Duration) change {
 		return func(r *history.Release) {
 			stable(r).Report.AdmittedAt.Time = historytest.Now.Add(-machineHours * time.Hour)
-			r.LatestVersionChange().FirstNumber = historytest.Now.Add(-releaseHours * time.Hour).UnixMilli()
+			r.LatestVersionChange().FirstVersionNumber = historytest.Now.Add(-releaseHours * time.Hour).UnixMilli()
 		}
 	}
 

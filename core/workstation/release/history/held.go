@@ -74,7 +74,7 @@ func (r *Release) applyAuthorLimits(v *Revision) error {
 	if err := r.CheckMemberOnlyFeatures(v); err != nil {
 		return err
 	}
-	if err := v.OpenedBody.Work.CheckAndApplyLimits(r.Rights.withEarlierScripts(key.Signer), v.OpenedBody.Env, v.OpenedBody.Input, r.Rights.Now); err != nil {
+	if err := v.OpenedBody.Work.CheckAndApplyLimits(r.Rights.withEarlierScriptDigests(key.Signer), v.OpenedBody.Env, v.OpenedBody.Input, r.Rights.Now); err != nil {
 		return OnHoldError(v, "it exceeds the limits of %s: %s", key.Comment, err)
 	}
 	return nil
@@ -83,7 +83,7 @@ func (r *Release) applyAuthorLimits(v *Revision) error {
 // CheckMemberOnlyFeatures returns an error if a revision uses a feature that is reserved for full members, such as --only or a
 // promotion, and its signer is no longer a full member.
 func (r *Release) CheckMemberOnlyFeatures(v *Revision) error {
-	signsForAnother := v.AuthorFingerprint != "" || v.ReachOfOriginalAuthor != ""
+	signsForAnother := v.AuthorFingerprint != "" || v.ReachLimitingAuthorKey != ""
 	changesRings := v.KeepsOnlySelected || v.PromotesNumber != 0
 	needsMember := signsForAnother || changesRings || v.OnlyNewEntries
 	if needsMember && r.TrustOf(v.Signer) != TrustFull {

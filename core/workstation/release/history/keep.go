@@ -74,7 +74,7 @@ func (r *Release) VerdictToSignAgain(v *Revision, changesAuthor bool, leaving []
 func (r *Release) DocumentForNewAuthor(v *Revision) VersionDoc {
 	doc := v.VersionDoc
 	doc.AuthorFingerprint = ""
-	doc.ReachOfOriginalAuthor = v.OriginalAuthorKey()
+	doc.ReachLimitingAuthorKey = v.OriginalAuthorKey()
 	bringsFiles := v.FilesRevision != 0 || v.EntriesRevision != 0
 	doc.FilesGuarded = v.FilesGuarded || (bringsFiles && !r.Rights.HadFullAccess(v.AuthorKey()))
 	return doc

@@ -74,7 +74,7 @@ func (r *Release) FindGaps(mentions []VersionMention, report wire.ReleaseReport)
 	}
 
 	note := func(number int64, by string) {
-		if number > 0 && !known[number] && !r.IsExplainedByIndex(number) {
+		if number > 0 && !known[number] && !r.IndexExplainsAbsence(number) {
 			gaps = append(gaps, Gap{RevisionNumber: number, MentionedBy: by})
 		}
 		known[number] = true
@@ -129,9 +129,9 @@ func batchWithOpenOrders(report wire.ReleaseReport, mark wire.ReleaseMark) strin
 	return ""
 }
 
-// IsExplainedByIndex reports whether an index says that the revision was pruned or its loss accepted, so that its absence is
+// IndexExplainsAbsence reports whether an index says that the revision was pruned or its loss accepted, so that its absence is
 // not a gap.
-func (r *Release) IsExplainedByIndex(number int64) bool {
+func (r *Release) IndexExplainsAbsence(number int64) bool {
 	return slices.ContainsFunc(r.Indexes, func(index IndexDoc) bool {
 		return index.CoversFrom <= number && number <= index.Number && !slices.Contains(index.KeptRevisions, number)
 	})
@@ -181,7 +181,7 @@ func (r *Release) CheckNoLaterGap(v *Revision) error {
 		return nil
 	}
 	missing := r.GapError(r.Gaps[0])
-	if r.HasRings {
+	if r.TeamSupportsRings {
 		return missing
 	}
 	return missing.WithSteps(remedy.Fix("the lost version may have replaced the good version, so publish a new version"))
@@ -203,7 +203,7 @@ const RepublishHint = "to republish a lost version, a member with full access mu
 func (r *Release) GapError(g Gap) *fault.Error {
 	signed := time.UnixMilli(g.RevisionNumber).Format(time.DateTime)
 	steps := []remedy.Step{remedy.Fix(RepublishHint)}
-	if r.HasRings {
+	if r.TeamSupportsRings {
 		steps[0] = r.AcceptGapStep()
 	}
 	if g.batchWithOpenOrders != "" {
@@ -242,12 +242,12 @@ func (r *Release) WithAskMemberHint(missing error) error {
 	return fault.Of(missing).WithSteps(changedDepotStep, r.AcceptGapStep().PerformedBy("a member with full access ("+phrase.JoinNamesTruncated(members)+")"))
 }
 
-// NumberToRemember returns the revision number that this workstation should store as the latest that it has seen.
+// NextHighWaterMark returns the revision number that this workstation should store as the latest that it has seen.
 // "before" is the number that it stored last time, and the result is never lower.
 //
 // If the depot has lost revision "before", a member keeps that number until the loss is accepted, because it may be the
 // only evidence of the gap. A job cannot accept a loss, so it moves on as soon as the depot has a later revision.
-func (r *Release) NumberToRemember(before int64) int64 {
+func (r *Release) NextHighWaterMark(before int64) int64 {
 	isLost := slices.ContainsFunc(r.BlockingGaps(), func(g Gap) bool { return g.RevisionNumber == before })
 	isJob := slices.ContainsFunc(r.Revisions, func(v *Revision) bool { return errors.Is(v.UnreadableErr, ErrNoTeamKey) })
 	if isLost && !isJob {

@@ -117,9 +117,9 @@ func (r *Release) MachineNamed(name string) *Machine {
 	return nil
 }
 
-// WithOutdatedCancelled returns a copy of the machine as it would look after fleet cancelled the orders for which outdated() is
+// WithOutdatedOrdersCancelled returns a copy of the machine as it would look after fleet cancelled the orders for which outdated() is
 // true. The planner uses the copy to decide which new orders the machine will need.
-func (m *Machine) WithOutdatedCancelled(outdated func(wire.OrderRecord) bool) *Machine {
+func (m *Machine) WithOutdatedOrdersCancelled(outdated func(wire.OrderRecord) bool) *Machine {
 	cancel := func(orders []wire.OrderRecord) []wire.OrderRecord {
 		orders = slices.Clone(orders)
 		for i, o := range orders {

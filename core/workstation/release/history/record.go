@@ -54,11 +54,11 @@ func (v *Revision) hasJobVerdictWithResults() bool {
 // security key, so an upgraded team skips a revision if all of these hold: its job has already stored a verdict, it is
 // no longer in use (see RevisionsInUse), and it is either good or old enough to be pruned.
 func (r *Release) RevisionsNeedingVerdict() []*Revision {
-	if !r.HasRings {
+	if !r.TeamSupportsRings {
 		return r.RevisionsKeepingFiles(MinGoodKept)
 	}
 	inUse := r.RevisionsInUse()
-	return slices.DeleteFunc(r.Versions(), func(v *Revision) bool {
+	return slices.DeleteFunc(r.VersionsAndPromotions(), func(v *Revision) bool {
 		isOld := len(r.Revisions) > KeptRevisions && v.Number <= r.Revisions[KeptRevisions].Number
 		return (IsGood(v) || isOld) && v.hasJobVerdictWithResults() && !slices.Contains(inUse, v)
 	})

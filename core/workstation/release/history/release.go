@@ -16,25 +16,25 @@ import (
 
 // Release is everything that a command has read about one release. It is plain data: its methods do no I/O.
 type Release struct {
-	Name                  string
-	Revisions             []*Revision // the latest first
-	Indexes               []IndexDoc
-	AuthorizedObjects     []Object // from keys that have had the right to write them
-	UnauthorizedObjects   []Object // from all other keys
-	Gaps                  []Gap    // the latest first
-	HasRings              bool     // the team is upgraded
-	PlaneSupportsRings    bool     // see wire.FeatureRings
-	PlaneStoresOrderBasis bool     // see wire.FeatureBases
-	PlaneSupportsSwaps    bool     // see wire.FeatureSwaps
-	VersionsLeftFailing   []int64  // see wire.ReleaseReport
-	Rights                Rights
-	TeamMachines          []*Machine // all of the team, sorted by name
+	Name                       string
+	Revisions                  []*Revision // the latest first
+	Indexes                    []IndexDoc
+	AuthorizedObjects          []Object // from keys that have had the right to write them
+	UnauthorizedObjects        []Object // from all other keys
+	Gaps                       []Gap    // the latest first
+	TeamSupportsRings          bool     // the team is upgraded
+	PlaneSupportsRings         bool     // see wire.FeatureRings
+	PlaneStoresOrderBasis      bool     // see wire.FeatureBases
+	PlaneSupportsMachineSwaps  bool     // see wire.FeatureSwaps
+	VersionsAbandonedUnhealthy []int64  // see wire.ReleaseReport
+	Rights                     Rights
+	TeamMachines               []*Machine // all of the team, sorted by name
 	// SuccessorNameByID maps the ID of each machine that was deleted, or that the plane does not list, to the name that now stands
 	// for it: its replacement's name, or else its own last name. See renames.go.
 	SuccessorNameByID map[string]string
-	// ReleasesBeforeReinstall is set if this command just deleted a machine and installed a new one in its place. It maps the new
+	// PredecessorReleasesByID is set if this command just deleted a machine and installed a new one in its place. It maps the new
 	// machine's ID to the versions that the old one had.
-	ReleasesBeforeReinstall map[string][]wire.MachineRelease
+	PredecessorReleasesByID map[string][]wire.MachineRelease
 }
 
 // Revision is one signed change to a release: a version, a promotion, new per-machine files, or the release's removal.
@@ -80,7 +80,7 @@ func (v *Revision) OriginalAuthorKey() string {
 	if v.PromotedVersion != nil {
 		return v.PromotedVersion.OriginalAuthorKey()
 	}
-	return cmp.Or(v.ReachOfOriginalAuthor, v.AuthorKey())
+	return cmp.Or(v.ReachLimitingAuthorKey, v.AuthorKey())
 }
 
 // IsRemoval reports whether the revision removes its release.
@@ -121,12 +121,12 @@ func (r *Release) Exists() bool {
 	return r.LatestVersionChange() != nil && !r.LatestVersionChange().IsRemoval()
 }
 
-// FirstNumber returns VersionDoc.FirstNumber, or 0.
-func (r *Release) FirstNumber() int64 {
+// FirstVersionNumber returns VersionDoc.FirstVersionNumber, or 0.
+func (r *Release) FirstVersionNumber() int64 {
 	if r.LatestVersionChange() == nil {
 		return 0
 	}
-	return r.LatestVersionChange().FirstNumber
+	return r.LatestVersionChange().FirstVersionNumber
 }
 
 // Revision returns the revision with this number, or nil.
@@ -223,12 +223,12 @@ func (r *Release) NextNumber(now time.Time) int64 {
 	return number
 }
 
-// IsRollbackTo reports whether v is a rollback that put machines back on the same version as "other". v must have aborted a
+// IsAbortingRollbackTo reports whether v is a rollback that put machines back on the same version as "other". v must have aborted a
 // rollout (see FullMemberFields.AbortsNumber), and its own state must be Good.
 //
 // For example, v2 fails on a canary, and fleet release back publishes v1 again for just that machine. The rollback is a
 // new revision with its own number. So the canary and the other machines report different numbers, although all run v1.
-func (v *Revision) IsRollbackTo(other *Revision) bool {
+func (v *Revision) IsAbortingRollbackTo(other *Revision) bool {
 	return v.AbortsNumber != 0 && IsGood(v) && v.Version == other.Version
 }
 
@@ -252,7 +252,7 @@ func (r *Release) ErrNoVersion(version string) error {
 
 // LatestVersionNamed returns the latest version with this name since the release was last removed, or nil.
 func (r *Release) LatestVersionNamed(name string) *Revision {
-	return Find(r.Versions(), func(v *Revision) bool { return v.Version == name && v.PromotesNumber == 0 })
+	return Find(r.VersionsAndPromotions(), func(v *Revision) bool { return v.Version == name && v.PromotesNumber == 0 })
 }
 
 // AddObjects picks this release's objects from a listing of the depot. Those whose signers never had the right to write
@@ -301,9 +301,9 @@ func (r *Release) NewRevision(version, signer string, work *Body, now time.Time)
 	v.Header = Header{Kind: KindPrefix + KindVersion, Release: r.Name, Number: r.NextNumber(now)}
 	v.Version = version
 
-	v.FirstNumber = v.Number
+	v.FirstVersionNumber = v.Number
 	if r.Exists() {
-		v.FirstNumber = r.FirstNumber()
+		v.FirstVersionNumber = r.FirstVersionNumber()
 	}
 
 	if good := r.LastGood(); good != nil {
@@ -316,7 +316,7 @@ func (r *Release) NewRevision(version, signer string, work *Body, now time.Time)
 		}
 	}
 
-	if r.HasRings {
+	if r.TeamSupportsRings {
 		v.UsesRings = true
 		v.PreviousNumber = r.LastNumber()
 	}

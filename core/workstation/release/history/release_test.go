@@ -65,7 +65,7 @@ func TestRevisionOfOrder(t *testing.T) { // R53
 
 func TestKindsOfRollback(t *testing.T) { // R53
 	question := func(r *history.Release) []bool {
-		return []bool{r.LatestVersionChange().IsRollback(), r.LatestVersionChange().IsRollbackTo(r.Revision(1))}
+		return []bool{r.LatestVersionChange().IsRollback(), r.LatestVersionChange().IsAbortingRollbackTo(r.Revision(1))}
 	}
 	ask(t, "v1 good role=kiosk;v2 good role=kiosk;v1 good role=kiosk", question, map[string]row{
 		"a publication":           want("[false false]"),

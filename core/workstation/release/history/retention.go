@@ -22,9 +22,9 @@ func (r *Release) IsLowOnSpace(usage *depot.Usage) bool {
 	})
 }
 
-// installedRevisions returns the revisions that machines have installed or are frozen at. For each hotfix among them, it adds
+// installedOrFrozenRevisions returns the revisions that machines have installed or are frozen at. For each hotfix among them, it adds
 // the revisions that the hotfix replaced.
-func (r *Release) installedRevisions() (list []*Revision) {
+func (r *Release) installedOrFrozenRevisions() (list []*Revision) {
 	marks := map[int64]bool{}
 	frozen := map[*Revision]bool{} // a frozen machine may belong to its version only by a promotion
 	for _, m := range r.TeamMachines {
@@ -42,15 +42,15 @@ func (r *Release) installedRevisions() (list []*Revision) {
 	return list
 }
 
-// PlusInstalledRevisions returns "needed" plus the revisions from installedRevisions. The depot must keep their files too: the next
+// PlusInstalledRevisions returns "needed" plus the revisions from installedOrFrozenRevisions. The depot must keep their files too: the next
 // version's patch is made from the installed files, and rolling back a hotfix returns to the version that it replaced.
 // For a team that is not upgraded, or a removed release, it adds nothing.
 func (r *Release) PlusInstalledRevisions(needed []*Revision) []*Revision {
-	if !r.HasRings || !r.Exists() {
+	if !r.TeamSupportsRings || !r.Exists() {
 		return needed
 	}
 	numbers := map[int64]bool{}
-	for _, v := range slices.Concat(needed, r.installedRevisions()) {
+	for _, v := range slices.Concat(needed, r.installedOrFrozenRevisions()) {
 		numbers[v.Number] = true
 	}
 	return slices.DeleteFunc(slices.Clone(r.Revisions), func(v *Revision) bool { return !numbers[v.Number] })
@@ -72,7 +72,7 @@ const (
 // should have, are trying or may be downloading, and the rollback target of each ring and each machine. It also keeps
 // the latest good versions, up to the number in "good".
 func (r *Release) RevisionsKeepingFiles(good int) []*Revision {
-	versions, all := r.Versions(), r.AssignableVersions()
+	versions, all := r.VersionsAndPromotions(), r.AssignableVersions()
 	kept := map[*Revision]bool{r.LatestVersionChange(): true}
 	for _, v := range r.VersionsInForce() {
 		kept[v] = true
@@ -85,7 +85,7 @@ func (r *Release) RevisionsKeepingFiles(good int) []*Revision {
 	for _, m := range r.TeamMachines {
 		a := all.Assign(m)
 		kept[a.LatestSelecting] = true
-		if r.HasRings && a.Target != nil { // the machine may have come from another ring
+		if r.TeamSupportsRings && a.Target != nil { // the machine may have come from another ring
 			kept[Find(versions, func(earlier *Revision) bool { return a.Target.canRollBackTo(earlier) && earlier.Selects(m) })] = true
 		}
 		for _, o := range slices.Concat(m.Report.Orders, m.Report.RepeatInstallOrders) {
@@ -134,7 +134,7 @@ func (r *Release) EntrySetsToKeep(withFiles []*Revision) map[int64]bool {
 		}
 	}
 
-	if !r.HasRings || !r.Exists() {
+	if !r.TeamSupportsRings || !r.Exists() {
 		return sets
 	}
 
@@ -144,7 +144,7 @@ func (r *Release) EntrySetsToKeep(withFiles []*Revision) map[int64]bool {
 		}
 	}
 
-	for _, v := range r.installedRevisions() {
+	for _, v := range r.installedOrFrozenRevisions() {
 		if v.EntriesRevision != 0 { // leave "oldest" alone, or one dead machine would keep every later set in the depot
 			sets[v.EntriesRevision] = true
 		}
@@ -152,7 +152,7 @@ func (r *Release) EntrySetsToKeep(withFiles []*Revision) map[int64]bool {
 
 	oldestOfRing := oldest
 	rings := map[string]bool{}
-	for _, v := range r.Versions() { // each ring needs the set from its latest good --each
+	for _, v := range r.VersionsAndPromotions() { // each ring needs the set from its latest good --each
 		bringsSet := v.EntriesRevision != 0 && (v.EntriesRevision == v.Number || !v.UsesRings)
 		if IsGood(v) && bringsSet && !rings[r.ringKey(v)] {
 			rings[r.ringKey(v)] = true
@@ -291,7 +291,7 @@ func (r *Release) PlanPruning(good int, byMember bool) (p PrunePlan, allowed boo
 
 	p.KeepFiles = r.RevisionsKeepingFiles(good)
 	p.KeepDocuments = p.KeepFiles
-	if r.HasRings && r.Exists() {
+	if r.TeamSupportsRings && r.Exists() {
 		p.KeepDocuments = r.RevisionsKeepingDocuments(p.KeepFiles)
 		p.NeedsSignedIndex = byMember && len(r.Revisions)-len(p.KeepDocuments) >= RevisionsPerIndex
 		if !p.NeedsSignedIndex {
@@ -304,7 +304,7 @@ func (r *Release) PlanPruning(good int, byMember bool) (p PrunePlan, allowed boo
 
 // GoodVersionsToKeep returns how many good versions keep their files. The depot's usage can be nil.
 func (r *Release) GoodVersionsToKeep(usage *depot.Usage) int {
-	if r.HasRings && !r.IsLowOnSpace(usage) {
+	if r.TeamSupportsRings && !r.IsLowOnSpace(usage) {
 		return MaxGoodKept
 	}
 	return MinGoodKept
@@ -313,5 +313,5 @@ func (r *Release) GoodVersionsToKeep(usage *depot.Usage) int {
 // IsDueForPruning reports whether the release has so many revisions that it may be worth signing an index to prune
 // them.
 func (r *Release) IsDueForPruning() bool {
-	return r.HasRings && r.HasNoBlockingGap() && len(r.Revisions) >= KeptRevisions+RevisionsPerIndex
+	return r.TeamSupportsRings && r.HasNoBlockingGap() && len(r.Revisions) >= KeptRevisions+RevisionsPerIndex
 }

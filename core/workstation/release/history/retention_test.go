@@ -110,7 +110,7 @@ func TestHotfixKeepsVersionOfFrozenMachine(t *testing.T) { // R53
 	install := func(v *history.Revision) { m.Report.HasReleases = []wire.MachineRelease{{ReleaseMark: v.Mark()}} }
 	install(r.Revision(1))
 	for _, name := range []string{"fix1", "fix2", "fix3"} {
-		r.LatestVersionNamed(name).HotfixReplaces = r.FrozenVersionNumbers(r.TeamMachines)
+		r.LatestVersionNamed(name).HotfixReplacesRevisions = r.RevisionsHotfixReplaces(r.TeamMachines)
 		install(r.LatestVersionNamed(name))
 	}
 

@@ -116,9 +116,9 @@ func (t Rights) HadAccessToMachine(fingerprint, address string) bool {
 	return slices.ContainsFunc(t.pastRightsByKey[fingerprint], func(key wire.Signer) bool { return key.IsValidOnMachine(address) })
 }
 
-// withEarlierScripts returns the key with permission to also run the earlier contents of its allowed scripts.
+// withEarlierScriptDigests returns the key with permission to also run the earlier contents of its allowed scripts.
 // Otherwise, allowing a new deploy.sh would put every version that was published with the old one on hold.
-func (t Rights) withEarlierScripts(key wire.Signer) wire.Signer {
+func (t Rights) withEarlierScriptDigests(key wire.Signer) wire.Signer {
 	if !key.HasAllowlist() {
 		return key
 	}

@@ -121,7 +121,7 @@ func TestNarrowedKeyWasBothFullAndLimited(t *testing.T) { // R53
 func TestChangeThatNeedsMemberIsHeldAfterDemotion(t *testing.T) { // R53
 	for name, fields := range map[string]history.FullMemberFields{
 		"another author": {AuthorFingerprint: "job"},
-		"a kept version": {ReachOfOriginalAuthor: "job"},
+		"a kept version": {ReachLimitingAuthorKey: "job"},
 		"--only":         {KeepsOnlySelected: true},
 		"a promotion":    {PromotesNumber: 1},
 		"new entries":    {OnlyNewEntries: true},

@@ -12,10 +12,10 @@ import (
 
 // This file implements the main rule of releases: each machine should run the latest good version that selects it.
 
-// Versions returns the versions and promotions since the release was last removed, the latest Mark first. A version and
+// VersionsAndPromotions returns the versions and promotions since the release was last removed, the latest Mark first. A version and
 // its promotions share a Mark. Among those, the good ones come first, so that pilots keep their version if its
 // promotion fails.
-func (r *Release) Versions() (list []*Revision) {
+func (r *Release) VersionsAndPromotions() (list []*Revision) {
 	for _, v := range r.Revisions {
 		if v.IsRemoval() {
 			break
@@ -46,7 +46,7 @@ func (r *Release) retiresEarlierVersions(v *Revision) bool {
 		return true
 	case v.UsesRings: // the other rings keep their versions
 		return false
-	case !r.authorHasAllMachines(v): // a key with --on must not affect other machines
+	case !r.authorReachesAllMachines(v): // a key with --on must not affect other machines
 		return false
 	}
 
@@ -56,9 +56,9 @@ func (r *Release) retiresEarlierVersions(v *Revision) bool {
 	return !followsRings
 }
 
-// authorHasAllMachines reports whether the version's original author has access to all machines, instead of being limited by
+// authorReachesAllMachines reports whether the version's original author has access to all machines, instead of being limited by
 // --on.
-func (r *Release) authorHasAllMachines(v *Revision) bool {
+func (r *Release) authorReachesAllMachines(v *Revision) bool {
 	return r.Rights.HadAccessToMachine(v.OriginalAuthorKey(), "")
 }
 
@@ -74,10 +74,10 @@ func (r *Release) OldestAssignableNumber() int64 {
 // AssignableVersions lists the versions that machines can still be assigned, the latest first.
 type AssignableVersions []*Revision
 
-// AssignableVersions returns Versions without those below the OldestAssignableNumber.
+// AssignableVersions returns VersionsAndPromotions without those below the OldestAssignableNumber.
 func (r *Release) AssignableVersions() AssignableVersions {
 	floor := r.OldestAssignableNumber()
-	return slices.DeleteFunc(r.Versions(), func(v *Revision) bool { return v.Mark().Number < floor })
+	return slices.DeleteFunc(r.VersionsAndPromotions(), func(v *Revision) bool { return v.Mark().Number < floor })
 }
 
 // Assignment holds the versions that apply to one machine. Either can be nil.
@@ -128,7 +128,7 @@ func (r *Release) VersionsInForce() (list []*Revision) {
 		}
 
 		later.ringKeys[r.ringKey(v)] = true
-		if v.OpenedBody != nil && r.authorHasAllMachines(v) {
+		if v.OpenedBody != nil && r.authorReachesAllMachines(v) {
 			later.selections = append(later.selections, v.Selection().Alternatives()...)
 		}
 	}
@@ -152,7 +152,7 @@ func (r *Release) servesFutureMachines(v *Revision, later coverage) bool {
 		return false
 	case v.OpenedBody == nil: // a job cannot read selections, and can only compare their digests
 		return !replacedInRing
-	case !r.authorHasAllMachines(v) && replacedInRing: // the same key with --on has published again
+	case !r.authorReachesAllMachines(v) && replacedInRing: // the same key with --on has published again
 		return false
 	case v.Selection().IsCoveredBy(later.selections):
 		return false
@@ -166,7 +166,7 @@ func (r *Release) servesFutureMachines(v *Revision, later coverage) bool {
 // ringKey returns a string that is equal for two versions of the same ring, which normally means the same selection. A
 // key with --on reaches only some of the machines that it selects, so its versions form a ring of their own.
 func (r *Release) ringKey(v *Revision) string {
-	if r.authorHasAllMachines(v) {
+	if r.authorReachesAllMachines(v) {
 		return string(v.ScopeDigest)
 	}
 	return string(v.ScopeDigest) + v.OriginalAuthorKey()
@@ -179,7 +179,7 @@ func (v *Revision) Selection() Selection { return v.OpenedBody.Machines }
 // flag that needs them.
 func (r *Release) RequireRingSupport(what string) error {
 	switch {
-	case !r.HasRings:
+	case !r.TeamSupportsRings:
 		return fault.New(fault.Refused, "team_not_upgraded", "%s requires an upgraded team", what).WithSteps(remedy.Fix("", "team", "upgrade"))
 	case !r.PlaneSupportsRings:
 		return tooold.Plane("for " + what)

@@ -42,7 +42,7 @@ func TestOnlyWitnessRemembersLostRevision(t *testing.T) { // R53
 		latest.AcceptedLostNumbers = c.accepted
 		latest.UnreadableErr = c.unreadable
 		r.Gaps = []history.Gap{{RevisionNumber: 20}}
-		if got := r.NumberToRemember(20); got != c.want {
+		if got := r.NextHighWaterMark(20); got != c.want {
 			t.Errorf("%s: the computer remembers %d, want %d", name, got, c.want)
 		}
 	}
@@ -68,7 +68,7 @@ func TestPilotsEntriesStayInTheirRing(t *testing.T) { // R53
 
 func TestKeptVersionStaysOnMachinesOfItsAuthor(t *testing.T) { // R53
 	r := historytest.NewReleaseWithRings("v4 good role=kiosk", "v5 good role=kiosk")
-	r.LatestVersionChange().ReachOfOriginalAuthor = "job"
+	r.LatestVersionChange().ReachLimitingAuthorKey = "job"
 	historytest.SignLatestAsJob(r, historytest.LimitedKey("job", wire.SignerLimits{
 		AllowedCommands:     [][]string{{"deploy"}},
 		PublishableReleases: []string{"till"},

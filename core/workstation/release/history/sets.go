@@ -13,7 +13,7 @@ import (
 // yet.
 func (r *Release) EntrySourceRevisions(v *Revision, m *Machine) []*Revision {
 	sources := []*Revision{v}
-	if !r.HasRings {
+	if !r.TeamSupportsRings {
 		return sources
 	}
 
@@ -110,13 +110,13 @@ func (r *Release) coversRingOf(v, earlier *Revision) bool {
 	if r.ringKey(v) == r.ringKey(earlier) {
 		return true
 	}
-	return v.OpenedBody != nil && earlier.OpenedBody != nil && r.authorHasAllMachines(v) && earlier.Selection().IsCoveredBy(v.Selection().Alternatives())
+	return v.OpenedBody != nil && earlier.OpenedBody != nil && r.authorReachesAllMachines(v) && earlier.Selection().IsCoveredBy(v.Selection().Alternatives())
 }
 
-// OldestOwnEntrySet returns the number of the oldest set from which the machine may still get a file that is named after
+// OldestAllowedNamedSet returns the number of the oldest set from which the machine may still get a file that is named after
 // it, as opposed to one of its labels. Once a machine has installed a per-machine file from a good version, its older
 // files are obsolete and may be leaked secrets. It must not get them again, even if it leaves that version's ring.
-func (r *Release) OldestOwnEntrySet(m *Machine) (number int64) {
+func (r *Release) OldestAllowedNamedSet(m *Machine) (number int64) {
 	if held := r.Revision(m.InstalledVersion(r.Name).EachEntryNumber); held != nil && !held.OnlyNewEntries && IsGood(held) && r.CheckEntrySigners(held) == nil {
 		number = held.Number
 	}

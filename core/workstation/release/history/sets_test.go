@@ -28,7 +28,7 @@ func TestWhenLaterEachRetiresSet(t *testing.T) { // R53
 }
 
 func TestWhenOwnEntriesEnd(t *testing.T) { // R53
-	question := func(r *history.Release) int64 { return r.OldestOwnEntrySet(stable(r)) }
+	question := func(r *history.Release) int64 { return r.OldestAllowedNamedSet(stable(r)) }
 	ask(t, "v1 good role=kiosk each;v2 good role=kiosk each;v2 good role=kiosk entries", question, map[string]row{
 		"no entry":          want("0"),
 		"a good version":    want("2", has(2)),

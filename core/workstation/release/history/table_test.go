@@ -95,7 +95,7 @@ func gap(number int64) change {
 	return func(r *history.Release) { r.Gaps = []history.Gap{{RevisionNumber: number}} }
 }
 
-func oldTeam(r *history.Release) { r.HasRings = false }
+func oldTeam(r *history.Release) { r.TeamSupportsRings = false }
 
 func labelled(key, value string) change {
 	return func(r *history.Release) { stable(r).Labels[key] = value }

@@ -62,7 +62,7 @@ func decideState(f stateInputs) (state string, vouched bool) {
 		// 6. The version was never good, so believing the job cannot downgrade any machine.
 		return f.legacyJobEndState, false
 
-	case f.endReportedUnsigned:
+	case f.unconfirmedFailOrCancel:
 		// 7. No signature confirms the report. Believing it would let anyone with a token downgrade machines by
 		// cancelling a batch, but ignoring it could spread a bad version.
 		return Undecided, false
@@ -109,7 +109,7 @@ func (v *Revision) IsFailedOrCancelled() bool { return v.State == Failed || v.St
 func IsGood(v *Revision) bool { return v.State == Good }
 
 // LastGood returns the good version with the highest number, or nil.
-func (r *Release) LastGood() *Revision { return Find(r.Versions(), IsGood) }
+func (r *Release) LastGood() *Revision { return Find(r.VersionsAndPromotions(), IsGood) }
 
 // CanBeDeclaredGood reports whether a member may declare an undecided version good with fleet release keep. That is not allowed
 // if the version appears to have failed or been cancelled before its canaries succeeded.

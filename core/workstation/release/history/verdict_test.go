@@ -62,9 +62,9 @@ func TestOnlySignedResultsMakeVersionGood(t *testing.T) { // R53
 		"a token has cancelled it":  {"good member", history.Evidence{Batch: live(wire.BatchCancelled, 0, 2, 0)}, history.Undecided, ""},
 		"a member has cancelled it": {"cancelled member", history.Evidence{Batch: live(wire.BatchCancelled, 0, 2, 0)}, history.Cancelled, ""},
 		"all machines have failed": {"", history.Evidence{
-			Batch:               live(wire.BatchDone, 0, 0, 2),
-			PlaneReportsFailure: true,
-			SignedResults:       historytest.ResultsWithExitCodes(1),
+			Batch:                  live(wire.BatchDone, 0, 0, 2),
+			PlaneReportsAnyFailure: true,
+			SignedResults:          historytest.ResultsWithExitCodes(1),
 		}, history.Failed, ""},
 		"only a job says it is good":    {"good job", history.Evidence{}, history.Undecided, ""},
 		"only a job says it has failed": {"failed job", history.Evidence{}, history.Undecided, ""},

@@ -44,8 +44,8 @@ func planeHas(state string, round int, codes ...int) func(*trial) {
 		tr.found.Batch.Counts.Failed = signed.Failures()
 		tr.found.ProvingOrderCount = 5
 		tr.found.SignedResults = signed
-		tr.found.PlaneReportsSuccess = signed.Successes() > 0
-		tr.found.PlaneReportsFailure = signed.Failures() > 0
+		tr.found.PlaneReportsAnySuccess = signed.Successes() > 0
+		tr.found.PlaneReportsAnyFailure = signed.Failures() > 0
 	}
 }
 

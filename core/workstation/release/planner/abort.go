@@ -56,7 +56,7 @@ func canRollBackByAborting(r *history.Release, rollback Rollback) bool {
 	bad := rollback.From
 	mayHaveBeenGood := bad.CanariesSucceeded || bad.Batch == nil
 	switch {
-	case !r.HasRings, !r.PlaneSupportsRings, bad.OpenedBody == nil: // the rollback cannot select single machines
+	case !r.TeamSupportsRings, !r.PlaneSupportsRings, bad.OpenedBody == nil: // the rollback cannot select single machines
 		return false
 	case bad.TakesBackNumber != 0, bad.AbortsNumber != 0: // the command repeats an unfinished rollback
 		return false
@@ -71,18 +71,18 @@ func canRollBackByAborting(r *history.Release, rollback Rollback) bool {
 	return rollbackCoversRing(r, rollback)
 }
 
-// goesPastGoodVersion reports whether --to asks for more than undoing the bad version. For example, v3 failed and the
+// targetsDifferentGoodVersion reports whether --to asks for more than undoing the bad version. For example, v3 failed and the
 // machines would otherwise have v2, but the user asks for v1. Aborting v3 is then not enough, because the machines that
 // never started v3 need an order too.
-func goesPastGoodVersion(r *history.Release, rollback Rollback) bool {
-	others := candidatesWithout(r, rollback.From)
+func targetsDifferentGoodVersion(r *history.Release, rollback Rollback) bool {
+	others := assignableVersionsWithout(r, rollback.From)
 	return rollback.HasExplicitToVersion && slices.ContainsFunc(r.MachinesOf(rollback.Selection), func(m *history.Machine) bool {
 		target := others.Assign(m).Target
 		return target == nil || target.Version != rollback.To.Version
 	})
 }
 
-func candidatesWithout(r *history.Release, bad *history.Revision) history.AssignableVersions {
+func assignableVersionsWithout(r *history.Release, bad *history.Revision) history.AssignableVersions {
 	return slices.DeleteFunc(r.AssignableVersions(), func(v *history.Revision) bool { return v == bad })
 }
 
@@ -130,7 +130,7 @@ func needsRollback(r *history.Release, m *history.Machine, bad, target *history.
 // MachinesToRollBack returns the machines that need an order when a rollback aborts a rollout. It skips frozen machines, unless
 // the user selected them by name.
 func MachinesToRollBack(r *history.Release, rollback Rollback) []*history.Machine {
-	others := candidatesWithout(r, rollback.From)
+	others := assignableVersionsWithout(r, rollback.From)
 	return history.Filter(UnfrozenOrNamed(r, r.MachinesOf(rollback.Selection), rollback.TypedSelection), func(m *history.Machine) bool {
 		return needsRollback(r, m, rollback.From, others.Assign(m).Target)
 	})

@@ -100,7 +100,7 @@ func TestReinstallKeepsReleaseDespiteAmbiguousName(t *testing.T) { // R53
 	tm.play("own-id; publish v1 a; install; rename a x; join a")
 	had := tm.machine("x").Report.HasReleases
 	tm.play("delete x; join x")
-	tm.r.ReleasesBeforeReinstall = map[string][]wire.MachineRelease{tm.machine("x").ID: had}
+	tm.r.PredecessorReleasesByID = map[string][]wire.MachineRelease{tm.machine("x").ID: had}
 	tm.reread()
 	tm.play("sync; install")
 	if got := tm.machine("x").InstalledVersion("till").Version; got != "v1" {

@@ -53,7 +53,7 @@ func ChooseRollbackTo(r *history.Release, version string, typed history.Selectio
 	}
 
 	machines := r.MachinesOf(rollback.Selection)
-	rollback.To = history.Find(r.Versions(), func(v *history.Revision) bool {
+	rollback.To = history.Find(r.VersionsAndPromotions(), func(v *history.Revision) bool {
 		return v.Version == version && history.IsGood(v) && len(history.Filter(machines, v.Selects)) == len(machines)
 	})
 	if rollback.To == nil {
@@ -81,7 +81,7 @@ func chooseRollbackUnchecked(r *history.Release, typed *history.Selection) (Roll
 	}
 
 	var err error
-	hasRing := r.HasRings && rollback.From.OpenedBody != nil
+	hasRing := r.TeamSupportsRings && rollback.From.OpenedBody != nil
 	if typed != nil {
 		hasRing = true
 		rollback.TypedSelection = *typed
@@ -124,7 +124,7 @@ func defaultRollbackSelection(r *history.Release, v *history.Revision) history.S
 		switch {
 		case target == nil, target == v:
 			return false
-		case target.AbortsNumber == v.Number, target.IsRollbackTo(v): // the machine has only returned from an aborted version
+		case target.AbortsNumber == v.Number, target.IsAbortingRollbackTo(v): // the machine has only returned from an aborted version
 			return false
 		case target.Mark() == v.Mark():
 			return target.State != v.State
@@ -151,7 +151,7 @@ func resolveRollbackSelection(r *history.Release, typed history.Selection) (from
 	all := r.AssignableVersions()
 	machines := history.Filter(chosen, func(m *history.Machine) bool { return all.Assign(m).LatestSelecting != nil })
 	var parts []history.Selection
-	blamesTarget := isTargetVersionUnhealthy(r, machines)
+	blamesTarget := shouldRollBackTarget(r, machines)
 
 	rolledBack := slices.DeleteFunc(r.AssignableVersions(), func(v *history.Revision) bool { return !isAbortComplete(r, v) })
 	for _, m := range machines {
@@ -175,11 +175,11 @@ func resolveRollbackSelection(r *history.Release, typed history.Selection) (from
 			leaves = lostVersionPlaceholder(r, m)
 		}
 
-		if from != nil && leaves.IsRollbackTo(from) {
+		if from != nil && leaves.IsAbortingRollbackTo(from) {
 			continue
 		}
 
-		if from != nil && from.Mark() != leaves.Mark() && !from.IsRollbackTo(leaves) {
+		if from != nil && from.Mark() != leaves.Mark() && !from.IsAbortingRollbackTo(leaves) {
 			return nil, typed, fault.Usagef("the machines are at different versions: %s is at %s, and %s is at %s",
 				machines[0].DisplayName(), from.Version, m.DisplayName(), leaves.Version).
 				WithSteps(remedy.Inspect("select machines that have the same version; to see them", "release", "ls", r.Name))
@@ -229,7 +229,7 @@ func previousGoodVersion(r *history.Release, from *history.Revision, machines []
 
 	concerns := func(v *history.Revision) bool { return len(machines) == 0 || slices.ContainsFunc(machines, v.Selects) }
 	rollbacks := slices.DeleteFunc(slices.Clone(r.Revisions), func(v *history.Revision) bool { return v.TakesBackNumber == 0 })
-	earlier := slices.DeleteFunc(r.Versions(), func(v *history.Revision) bool {
+	earlier := slices.DeleteFunc(r.VersionsAndPromotions(), func(v *history.Revision) bool {
 		takenBack := history.Find(rollbacks, func(later *history.Revision) bool { return later.TakesBackNumber == v.Mark().Number && concerns(later) }) != nil
 		isEarlierGood := v.IsGoodOrUndecided() && v.Mark().Number < from.Mark().Number
 		isSameVersion := inForce && v.Version == from.Version

@@ -23,7 +23,7 @@ func (rollback Rollback) Method(r *history.Release) RollbackMethod {
 	switch {
 	case !canRollBackByAborting(r, rollback):
 		return MethodRepublish
-	case goesPastGoodVersion(r, rollback):
+	case targetsDifferentGoodVersion(r, rollback):
 		return MethodAbortAndRepublish
 	}
 	return MethodAbort
@@ -74,7 +74,7 @@ func (rollback Rollback) FillRevision(r *history.Release, v *history.Revision) *
 	v.MarkedAsRollback = true
 	v.FilesRevision = previous.FilesRevision
 	v.EntrySetID = previous.EntrySetID
-	v.ReachOfOriginalAuthor = cmp.Or(previous.PromotedVersion, previous).ReachOfOriginalAuthor
+	v.ReachLimitingAuthorKey = cmp.Or(previous.PromotedVersion, previous).ReachLimitingAuthorKey
 	if previous.AuthorKey() != v.Signer {
 		v.AuthorFingerprint = previous.AuthorKey()
 	}

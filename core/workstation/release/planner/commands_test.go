@@ -97,7 +97,7 @@ func (tm *team) publish(c command) error {
 	if earlier := draft.earlierPublication(r); earlier != nil && draft.repeats(r, earlier) {
 		repeat, err := PlanRepetition(r, earlier, draft, work, machines, r.Rights.Now)
 		if err == nil {
-			tm.logf("repeats %d, %d warnings", earlier.Number, len(repeat.WindowWarnings()))
+			tm.logf("repeats %d, %d warnings", earlier.Number, len(repeat.IgnoredWindowWarnings()))
 			tm.send(repeat.Delivery)
 		}
 		return err
@@ -122,7 +122,7 @@ func (tm *team) promote(c command) error {
 	}
 
 	p, err := ChoosePromotion(tm.r, c.words[0], typed)
-	if err != nil || p.AlreadyCovered {
+	if err != nil || p.SelectionAlreadyCovered {
 		return err
 	}
 	if p.ConfirmWarning != "" {
@@ -393,11 +393,11 @@ func (tm *team) changeMachines(c command) {
 			m.Report.SupportsRings = false
 		case "old-plane":
 			tm.r.PlaneSupportsRings, tm.r.PlaneStoresOrderBasis = false, false
-			tm.r.PlaneSupportsSwaps = false
+			tm.r.PlaneSupportsMachineSwaps = false
 		case "left-failing":
-			tm.r.VersionsLeftFailing = append(tm.r.VersionsLeftFailing, tm.revision(c.flags["version"]).Number)
+			tm.r.VersionsAbandonedUnhealthy = append(tm.r.VersionsAbandonedUnhealthy, tm.revision(c.flags["version"]).Number)
 		case "old-team":
-			tm.r.HasRings = false
+			tm.r.TeamSupportsRings = false
 		case "no-basis":
 			eachOrder(m, func(o *wire.OrderRecord) { o.ReleaseBasis = nil })
 		case "waits":

@@ -47,16 +47,16 @@ type Planner struct {
 	// the signed ones. It can be nil.
 	PlaneViewByMachine map[string]*history.Machine
 
-	release                   *history.Release
-	assignableVersions        history.AssignableVersions
-	membershipVersions        history.AssignableVersions           // nil if no machine may leave
-	healthByVersionNumber     map[int64]releasestate.VersionHealth // see healthByVersionNumber
-	predecessorVersionsByName map[string][]int64                   // see predecessorVersionsByName
+	release                    *history.Release
+	assignableVersions         history.AssignableVersions
+	versionsDecidingMembership history.AssignableVersions           // nil if no machine may leave
+	healthByVersionNumber      map[int64]releasestate.VersionHealth // see healthByVersionNumber
+	predecessorVersionsByName  map[string][]int64                   // see predecessorVersionsByName
 }
 
 // New returns the planner for a release, at the time at which the release was read.
 func New(r *history.Release, req SyncRequest) *Planner {
-	return &Planner{SyncRequest: req, release: r, assignableVersions: r.AssignableVersions(), membershipVersions: membershipVersions(r), healthByVersionNumber: healthByVersionNumber(r), predecessorVersionsByName: predecessorVersionsByName(r)}
+	return &Planner{SyncRequest: req, release: r, assignableVersions: r.AssignableVersions(), versionsDecidingMembership: versionsDecidingMembership(r), healthByVersionNumber: healthByVersionNumber(r), predecessorVersionsByName: predecessorVersionsByName(r)}
 }
 
 // Reason says why a machine gets an order, or why its order is cancelled. The package comment gives the rule for each
@@ -116,13 +116,13 @@ func (p *Planner) Decide(m *history.Machine) (decisions []Decision) {
 
 	cancelOutdated(m)
 	if len(cancelled) > 0 { // an order for an earlier version could now run, and may carry an outdated secret
-		cancelOutdated(m.WithOutdatedCancelled(func(o wire.OrderRecord) bool { return cancelled[o.ID] }))
+		cancelOutdated(m.WithOutdatedOrdersCancelled(func(o wire.OrderRecord) bool { return cancelled[o.ID] }))
 	}
 	if p.mustLeaveRelease(m) {
 		decisions = append(decisions, Decision{Action: ActionLeave, Reason: NotSelected})
 	}
 
-	m = m.WithOutdatedCancelled(func(o wire.OrderRecord) bool { return cancelled[o.ID] || p.shouldReplaceEndedOrder(o) })
+	m = m.WithOutdatedOrdersCancelled(func(o wire.OrderRecord) bool { return cancelled[o.ID] || p.shouldReplaceEndedOrder(o) })
 	if a := p.assignableVersions.Assign(m); a.LatestSelecting != nil {
 		decisions = append(decisions, p.missingOrders(stateOf(p.release, m, a))...)
 	}
@@ -136,7 +136,7 @@ func (p *Planner) missingOrders(m MachineState) (orders []Decision) {
 		orders = append(orders, Decision{Action: ActionInstall, Reason: Behind, Version: m.Target})
 	}
 
-	switch v := cmp.Or(m.installedTargetOrTrial(), p.versionWhileUpdateWaits(m)); {
+	switch v := cmp.Or(m.installedTargetOrTrial(), p.versionKeptWhileDelayed(m)); {
 	case v == nil:
 	case m.InstalledVersion.Number == 0: // v is its former version
 		if p.needsFormerVersionOrder(m, v) {
@@ -178,10 +178,10 @@ func (p *Planner) hotfixNeedingNewOrder(m MachineState) *history.Revision {
 	return nil
 }
 
-// versionWhileUpdateWaits returns the version that a machine keeps while its update is delayed, either by a window or because the
+// versionKeptWhileDelayed returns the version that a machine keeps while its update is delayed, either by a window or because the
 // new version is unhealthy. An urgent repair, such as a new secret, can then reinstall that version instead of waiting
 // for the update. It returns nil if no update is delayed, or if the installed version cannot be installed again.
-func (p *Planner) versionWhileUpdateWaits(m MachineState) *history.Revision {
+func (p *Planner) versionKeptWhileDelayed(m MachineState) *history.Revision {
 	isBehind := m.Target != nil && m.Target.OpenedBody != nil && p.release.InstalledOrFormerVersion(m.Machine).Number < m.Target.Mark().Number
 	if !isBehind || !m.Report.SupportsRings {
 		return nil
@@ -195,7 +195,7 @@ func (p *Planner) versionWhileUpdateWaits(m MachineState) *history.Revision {
 		return nil
 	}
 
-	v := p.release.GoodVersionOn(m.Machine)
+	v := p.release.InstalledGoodRevision(m.Machine)
 	if v == nil || !v.Selects(m.Machine) { // the version of a former ring must not get the new ring's secret
 		return nil
 	}

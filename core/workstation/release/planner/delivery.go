@@ -21,9 +21,9 @@ type Delivery struct {
 	// IsReinstall means that the machines already have this version, so the batch's results do not affect its state.
 	IsReinstall bool
 	// TypedSelection is the selection that the user typed. A machine that it lists by name gets its order even if it is frozen.
-	TypedSelection           history.Selection
-	reinstallSelection       *history.Selection // see SyncRequest.ReinstallSelection
-	inheritsVersionByMachine map[string]bool    // by ID; see Planner.inheritsVersionByMachine
+	TypedSelection        history.Selection
+	reinstallSelection    *history.Selection // see SyncRequest.ReinstallSelection
+	predecessorRanVersion map[string]bool    // by ID; see Planner.predecessorRanVersion
 
 	Options
 	FilesFromCommandLine bool // the command line has the files of the version
@@ -83,10 +83,10 @@ func (d *Delivery) dropPacingIfNoneJoined() {
 	}
 }
 
-// RoundFor returns the round in which to add orders for these machines to a batch. "targets" holds the IDs of the
+// BatchRoundForMachines returns the round in which to add orders for these machines to a batch. "targets" holds the IDs of the
 // machines already in it. If the batch is running and all the machines are new to it, they join the current round.
 // Otherwise a new round starts.
-func RoundFor(live *wire.Batch, targets map[string]bool, machines []*history.Machine) int {
+func BatchRoundForMachines(live *wire.Batch, targets map[string]bool, machines []*history.Machine) int {
 	if IsActiveOrPaused(live) && !slices.ContainsFunc(machines, func(m *history.Machine) bool { return targets[m.ID] }) {
 		return live.Round
 	}
@@ -114,8 +114,8 @@ type Options struct {
 	ExpiryChosen, WindowChosen, SendEachToUnjoined bool // see batch.Job
 }
 
-// ApplyOptions gives the orders the selection, the times and the options of a command line.
-func (d *Delivery) ApplyOptions(draft Publication, typed orderspec.Work) {
+// ApplyTimingAndOptions gives the orders the selection, the times and the options of a command line.
+func (d *Delivery) ApplyTimingAndOptions(draft Publication, typed orderspec.Work) {
 	d.OrderBody.Work.NotBefore = typed.NotBefore
 	d.OrderBody.Work.ValidUntil = typed.ValidUntil
 	d.OrderBody.Work.Lifetime = typed.Lifetime

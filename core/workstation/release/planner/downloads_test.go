@@ -12,7 +12,7 @@ import (
 func holdingsOf(letters string) (machines []InstalledFiles) {
 	for _, letter := range letters {
 		files := strings.ToLower(string(letter))
-		machines = append(machines, InstalledFiles{MachineName: files, VersionNumber: int64(letter), ArchiveDigest: strings.Trim(files, "-"), AgentLacksPatches: files != string(letter)})
+		machines = append(machines, InstalledFiles{MachineName: files, VersionNumber: int64(letter), ArchiveDigest: strings.Trim(files, "-"), AgentLacksPatchSupport: files != string(letter)})
 	}
 	return machines
 }

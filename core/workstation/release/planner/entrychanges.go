@@ -45,9 +45,9 @@ func (c *EntryChanges) AddIfChanged(r *history.Release, sets EntrySets, present,
 	}
 }
 
-// AddIfReplaced is AddIfChanged for --again --each. It reports whether the machine's per-machine file changes. A file named after
+// AddMachineEntryChange is AddIfChanged for --again --each. It reports whether the machine's per-machine file changes. A file named after
 // a label never replaces one named after the machine.
-func (c *EntryChanges) AddIfReplaced(r *history.Release, sets EntrySets, m MachineState, next NamedEntry) bool {
+func (c *EntryChanges) AddMachineEntryChange(r *history.Release, sets EntrySets, m MachineState, next NamedEntry) bool {
 	present, _ := entryOf(r, sets, m.Target, m.Machine) // a file that cannot be read counts as changed
 	if present.Name == m.Name && next.Name != m.Name {
 		return false
@@ -136,7 +136,7 @@ func CheckNoEntryChanged(r *history.Release, sets EntrySets, v *history.Revision
 	sync := []string{"release", "sync", r.Name, "--each", dir}
 	again := slices.Clone(sync)
 	selection := nameset.FoldIntoRanges(changed)
-	if i := slices.IndexFunc(changed, orderspec.IsLabelEntry); i >= 0 { // --again takes one selector; the next run names the rest
+	if i := slices.IndexFunc(changed, orderspec.IsLabelEntryName); i >= 0 { // --again takes one selector; the next run names the rest
 		selection = changed[i : i+1]
 	}
 
@@ -180,7 +180,7 @@ func VersionsToAddEntriesTo(r *history.Release) ([]*history.Revision, error) {
 // inherits the per-machine files of the latest version or of the latest good one, so there are up to two. A job cannot
 // encrypt those files for machines, so a member uses the stand-ins to do that in advance.
 func NextJobVersionStandIns(r *history.Release) (next []*history.Revision) {
-	for _, before := range slices.Compact([]*history.Revision{r.Versions()[0], r.LastGood()}) {
+	for _, before := range slices.Compact([]*history.Revision{r.VersionsAndPromotions()[0], r.LastGood()}) {
 		if before != nil && before.EntriesRevision != 0 && r.CheckEntrySigners(before) == nil {
 			next = append(next, &history.Revision{VersionDoc: history.VersionDoc{Header: history.Header{Number: r.LastNumber() + 1}, EntrySetID: before.EntrySetID}})
 		}

@@ -99,7 +99,7 @@ func (s entrySearch) query(source *history.Revision) EntryQuery {
 	if s.machine == nil || s.isSetObsolete(source) {
 		return EntryQuery{Name: s.entryName}
 	}
-	if s.release.OriginalEntrySet(source.EntriesRevision) < s.release.OldestOwnEntrySet(s.machine) {
+	if s.release.OriginalEntrySet(source.EntriesRevision) < s.release.OldestAllowedNamedSet(s.machine) {
 		return EntryQuery{Labels: s.machine.Labels}
 	}
 	return EntryQuery{s.entryName, s.machine.Labels}

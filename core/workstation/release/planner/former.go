@@ -29,7 +29,7 @@ func errDowngrade(r *history.Release, m MachineState) *fault.Error {
 }
 
 // needsFormerVersionOrder reports whether a device needs an order for its former version, so that its new per-machine file does not
-// wait for a delayed update. "kept" is the result of versionWhileUpdateWaits.
+// wait for a delayed update. "kept" is the result of versionKeptWhileDelayed.
 func (p *Planner) needsFormerVersionOrder(m MachineState, kept *history.Revision) bool {
 	last := m.LatestOrderFor(kept)
 	if releasestate.NeedsManualRetry(last) {

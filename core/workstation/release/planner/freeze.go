@@ -57,12 +57,12 @@ func (d *Delivery) RecordFrozenInRevision(r *history.Release, frozen []*history.
 		return errAllFrozen(v, frozen)
 	}
 	if d.ChangesVersion() {
-		v.HotfixReplaces = r.FrozenVersionNumbers(d.Machines)
+		v.HotfixReplacesRevisions = r.RevisionsHotfixReplaces(d.Machines)
 	}
 
 	for _, m := range d.Machines {
 		if d.breaksFreeze(r, m) {
-			v.FreezeOverrides = append(v.FreezeOverrides, m.ID)
+			v.FreezeOverridesMachineIDs = append(v.FreezeOverridesMachineIDs, m.ID)
 		}
 	}
 
@@ -150,13 +150,13 @@ func (p *Preview) AddOverrideWarnings(r *history.Release, d *Delivery) {
 
 	warning := fmt.Sprintf("warning: %s failed its health check, and no machine passes it", mark)
 	if held := names(func(m *history.Machine) bool {
-		return !d.isExemptFromHealthHold(m) && !d.inheritsVersionByMachine[m.ID]
+		return !d.isExemptFromHealthHold(m) && !d.predecessorRanVersion[m.ID]
 	}); held != "" && r.PlaneStoresOrderBasis {
 		warning += ", so the orders of " + held + " wait; to see what to do, run: fleet overview"
 	}
 
 	p.Warnings = append(p.Warnings, warning)
-	if heirs := names(func(m *history.Machine) bool { return d.inheritsVersionByMachine[m.ID] }); heirs != "" {
+	if heirs := names(func(m *history.Machine) bool { return d.predecessorRanVersion[m.ID] }); heirs != "" {
 		p.Warnings = append(p.Warnings, fmt.Sprintf("%s goes to %s despite its health check, because the replaced hardware ran it", mark, heirs))
 	}
 }
@@ -227,9 +227,9 @@ func frozenRollbackWarning(r *history.Release, plan *Preview) string {
 	return ""
 }
 
-// RejoinRingSteps returns hints for unfrozen machines that still run a hotfix: the commands that move them to the version
+// RejoinAfterHotfixSteps returns hints for unfrozen machines that still run a hotfix: the commands that move them to the version
 // that the rest of their ring has.
-func RejoinRingSteps(r *history.Release, machines []MachineState) (steps []remedy.Step) {
+func RejoinAfterHotfixSteps(r *history.Release, machines []MachineState) (steps []remedy.Step) {
 	type change struct{ from, to *history.Revision }
 	var changes []change
 	names := map[change][]string{}

@@ -111,7 +111,7 @@ func TestWaitingRollbackGetsAnotherWindow(t *testing.T) { // R53
 func TestHintEndsHotfix(t *testing.T) { // R53
 	question := func(tm *team) int {
 		machines, _ := MachineStates(tm.r)
-		return len(RejoinRingSteps(tm.r, machines))
+		return len(RejoinAfterHotfixSteps(tm.r, machines))
 	}
 	ask(t, "publish v1; install; publish fix a; install; ", question, stories{
 		"after the freeze":  {"", "1"},

@@ -19,7 +19,7 @@ import (
 // it from the orders that the plane is holding.
 func healthByVersionNumber(r *history.Release) map[int64]releasestate.VersionHealth {
 	all := map[int64]releasestate.VersionHealth{}
-	for _, number := range r.VersionsLeftFailing {
+	for _, number := range r.VersionsAbandonedUnhealthy {
 		all[number] = releasestate.VersionHealth{AbandonedWhileFailing: true}
 	}
 
@@ -65,7 +65,7 @@ func predecessorVersionsByName(r *history.Release) map[string][]int64 {
 // See wire.OrderBasis.InheritedVersion.
 func (p *Planner) replacesMachineThatRan(m *history.Machine, v *history.Revision) bool {
 	_, isUnconfirmed := m.Labels[naming.UnconfirmedLabel]
-	if !p.release.PlaneSupportsSwaps || isUnconfirmed || m.InstalledVersion(p.release.Name).Number != 0 {
+	if !p.release.PlaneSupportsMachineSwaps || isUnconfirmed || m.InstalledVersion(p.release.Name).Number != 0 {
 		return false
 	}
 	if v == nil || !history.IsGood(v) {
@@ -77,13 +77,13 @@ func (p *Planner) replacesMachineThatRan(m *history.Machine, v *history.Revision
 	}
 
 	ranVersion := func(has wire.MachineRelease) bool { return has.ReleaseMark == v.Mark() }
-	return slices.Contains(p.predecessorVersionsByName[m.Name], v.Mark().Number) || slices.ContainsFunc(p.release.ReleasesBeforeReinstall[m.ID], ranVersion)
+	return slices.Contains(p.predecessorVersionsByName[m.Name], v.Mark().Number) || slices.ContainsFunc(p.release.PredecessorReleasesByID[m.ID], ranVersion)
 }
 
-// isHeldDespiteExemption reports whether the plane is holding an order because its version is unhealthy, although the machine is
+// lacksReplacementExemption reports whether the plane is holding an order because its version is unhealthy, although the machine is
 // exempt as a replacement (see replacesMachineThatRan). The order lacks that exemption if it was signed before the machine was
 // confirmed, or by an older fleet. A sync then replaces the order.
-func (p *Planner) isHeldDespiteExemption(m *history.Machine, o wire.OrderRecord) bool {
+func (p *Planner) lacksReplacementExemption(m *history.Machine, o wire.OrderRecord) bool {
 	if !slices.Contains(o.WaitsFor, wire.OrderWaitsHealth) || (o.ReleaseBasis != nil && o.ReleaseBasis.InheritedVersion) {
 		return false
 	}
@@ -112,7 +112,7 @@ func findHaltedVersions(r *history.Release) (halts []HaltedVersion) {
 
 	for _, v := range r.Revisions {
 		if names := waiting[v]; names != nil {
-			halts = append(halts, HaltedVersion{v.Version, names, cmp.Or(rollbackHintFor(r, v), rollbackHintByName(r, names...)), r.HasRings && history.IsGood(v)})
+			halts = append(halts, HaltedVersion{v.Version, names, cmp.Or(rollbackHintFor(r, v), rollbackHintByName(r, names...)), r.TeamSupportsRings && history.IsGood(v)})
 		}
 	}
 

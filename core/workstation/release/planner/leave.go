@@ -9,15 +9,15 @@ import (
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
-// membershipVersions returns the versions that decide which machines belong to the release. A machine that none of them
+// versionsDecidingMembership returns the versions that decide which machines belong to the release. A machine that none of them
 // selects must leave it. If fleet cannot be sure of those versions, because the release has a gap or is unreadable, it
 // returns nil, and no machine leaves. The same applies to a team that is not upgraded.
-func membershipVersions(r *history.Release) history.AssignableVersions {
-	if !r.HasRings || !r.HasNoBlockingGap() || checkReadable(r.AssignableVersions()) != nil {
+func versionsDecidingMembership(r *history.Release) history.AssignableVersions {
+	if !r.TeamSupportsRings || !r.HasNoBlockingGap() || checkReadable(r.AssignableVersions()) != nil {
 		return nil
 	}
 	if floor := r.Revision(r.OldestAssignableNumber()); floor != nil && (!history.IsGood(floor) || r.TrustOf(floor.Signer) != history.TrustFull) {
-		return r.Versions() // ignore the floor, because only a current member's good revision may remove machines
+		return r.VersionsAndPromotions() // ignore the floor, because only a current member's good revision may remove machines
 	}
 	return r.AssignableVersions()
 }
@@ -25,18 +25,18 @@ func membershipVersions(r *history.Release) history.AssignableVersions {
 // knowsMembership reports whether fleet can be sure which versions select a machine. If not, it must not take the machine
 // out of the release.
 func (p *Planner) knowsMembership(m *history.Machine) bool {
-	if len(p.membershipVersions) == 0 || m.IsReplacedOrExpired() {
+	if len(p.versionsDecidingMembership) == 0 || m.IsReplacedOrExpired() {
 		return false
 	}
 	if other := p.PlaneViewByMachine[m.ID]; other != nil && p.assignableVersions.Assign(other) != p.assignableVersions.Assign(m) {
 		return false // a colleague may have changed its name or labels, and this workstation is out of date
 	}
-	known := cmp.Or(p.membershipVersions.Assign(m).Target, p.release.Revision(m.InstalledVersion(p.release.Name).Number)) // only a gap after this version matters
+	known := cmp.Or(p.versionsDecidingMembership.Assign(m).Target, p.release.Revision(m.InstalledVersion(p.release.Name).Number)) // only a gap after this version matters
 	return p.release.CheckNoLaterGap(known) == nil
 }
 
 func (p *Planner) belongsToRelease(m *history.Machine) bool {
-	return p.membershipVersions.Assign(m).LatestSelecting != nil
+	return p.versionsDecidingMembership.Assign(m).LatestSelecting != nil
 }
 
 // orderContradictsSelection reports whether a waiting order contradicts the current selections. Either it installs a version that no

@@ -15,10 +15,10 @@ import (
 // Summary is the state of one release, as fleet release ls --json prints it.
 type Summary struct {
 	Name string `json:"name"`
-	// Latest is the version that was published last. LatestGood is the latest good one, and SelectedFor has its machines.
-	Latest      *VersionSummary   `json:"latest"`
-	LatestGood  *VersionSummary   `json:"good"`
-	SelectedFor history.Selection `json:"for"`
+	// Latest is the version that was published last. LatestGood is the latest good one, and SelectionForLatestGood has its machines.
+	Latest                 *VersionSummary   `json:"latest"`
+	LatestGood             *VersionSummary   `json:"good"`
+	SelectionForLatestGood history.Selection `json:"for"`
 	// Rings has the versions that machines should have, the latest first. A machine counts for the first one that selects it.
 	Rings []Ring `json:"rings"`
 	// RinglessLostVersionCounts counts the machines that keep a lost version, and are in no ring.
@@ -166,7 +166,7 @@ func Summarize(r *history.Release) (Summary, error) {
 	}
 
 	for _, m := range ringlessOnLostVersions(r) {
-		described := describeLostVersionMachine(r, m)
+		described := summarizeLostVersionMachine(r, m)
 		sum.Counts.add(described.State)
 		sum.RinglessLostVersionCounts.add(described.State)
 		sum.Machines = append(sum.Machines, described)
@@ -192,10 +192,10 @@ func fillSummary(r *history.Release, sum *Summary) (problem error) {
 		return err
 	}
 
-	sum.Latest = describeVersion(r, r.LatestVersionChange())
-	sum.LatestGood = describeVersion(r, r.LastGood())
+	sum.Latest = summarizeVersion(r, r.LatestVersionChange())
+	sum.LatestGood = summarizeVersion(r, r.LastGood())
 	if selection := cmp.Or(sum.LatestGood, sum.Latest).PublishedFor; selection != nil {
-		sum.SelectedFor = *selection
+		sum.SelectionForLatestGood = *selection
 	}
 
 	if back, err := ChooseRollback(r, nil); err == nil {
@@ -256,7 +256,7 @@ func fillSummary(r *history.Release, sum *Summary) (problem error) {
 	for _, v := range r.AssignableVersions() {
 		if counts[v] != nil {
 			awaited := slices.ContainsFunc(r.TeamMachines, func(m *history.Machine) bool { return releasestate.IsOrderOpen(m.LatestOrderFor(v)) })
-			sum.Rings = append(sum.Rings, Ring{*describeVersion(r, v), *counts[v], awaited})
+			sum.Rings = append(sum.Rings, Ring{*summarizeVersion(r, v), *counts[v], awaited})
 			err := r.CheckNotHeldOrUndecided(v)
 			code := fault.CodeOf(err)
 			if (code == history.CodeHeld || code == history.CodeUndecided) && *counts[v] == (Counts{}) && v != r.LatestVersionChange() {
@@ -294,7 +294,7 @@ func (p *Planner) remedyFor(m MachineState) string {
 		return ""
 	case m.State == releasestate.Ahead && m.InstalledVersion.Version == m.Target.Version: // a former pilot that has gone back
 		return ""
-	case m.State == releasestate.Unhealthy && r.HasRings && m.Report.SupportsRings:
+	case m.State == releasestate.Unhealthy && r.TeamSupportsRings && m.Report.SupportsRings:
 		return RemedyAgain
 	case m.State == releasestate.Unhealthy:
 		return ""
@@ -308,7 +308,7 @@ func rollbackArgs(r *history.Release, machine string) []string {
 	if _, err := ChooseRollback(r, &history.Selection{Names: []string{machine}}); err == nil {
 		return []string{r.Name, machine}
 	}
-	if _, err := ChooseRollback(r, nil); err == nil && !r.HasRings {
+	if _, err := ChooseRollback(r, nil); err == nil && !r.TeamSupportsRings {
 		return []string{r.Name}
 	}
 	return nil
@@ -347,7 +347,7 @@ func (s MachineState) summary() MachineSummary {
 	return sum
 }
 
-func describeVersion(r *history.Release, v *history.Revision) *VersionSummary {
+func summarizeVersion(r *history.Release, v *history.Revision) *VersionSummary {
 	if v == nil {
 		return nil
 	}

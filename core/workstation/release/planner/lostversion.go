@@ -29,8 +29,8 @@ func ringlessOnLostVersions(r *history.Release) []*history.Machine {
 	})
 }
 
-// describeLostVersionMachine returns the summary of a machine from ringlessOnLostVersions.
-func describeLostVersionMachine(r *history.Release, m *history.Machine) MachineSummary {
+// summarizeLostVersionMachine returns the summary of a machine from ringlessOnLostVersions.
+func summarizeLostVersionMachine(r *history.Release, m *history.Machine) MachineSummary {
 	s := MachineState{Machine: m, InstalledVersion: m.InstalledVersion(r.Name), RunsLostVersion: true}
 	s.State = releasestate.Ahead
 	if s.InstalledVersion.Unhealthy || s.InstalledVersion.HealthCheckStopped {
@@ -118,7 +118,7 @@ func hasLostRollback(r *history.Release, m *history.Machine, target *history.Rev
 	if target == nil || target.TakesBackNumber != 0 || target.Version == name || !runsLostVersion(r, m, target) {
 		return false
 	}
-	return history.Find(r.Versions(), func(v *history.Revision) bool {
+	return history.Find(r.VersionsAndPromotions(), func(v *history.Revision) bool {
 		return v.Version == name && v.IsGoodOrUndecided() && v.Mark().Number < target.Mark().Number
 	}) != nil
 }

@@ -45,8 +45,8 @@ func MachineStates(r *history.Release) (machines []MachineState, _ error) {
 			continue
 		}
 		isTried := a.LatestSelecting.State == history.Unproven || noGood
-		awaitsFirst := isTried && (r.HasRings || a.LatestSelecting == r.LatestVersionChange())
-		hasBadVersion := r.HasRings && m.InstalledVersion(r.Name).Number != 0
+		awaitsFirst := isTried && (r.TeamSupportsRings || a.LatestSelecting == r.LatestVersionChange())
+		hasBadVersion := r.TeamSupportsRings && m.InstalledVersion(r.Name).Number != 0
 		if a.Target != nil || awaitsFirst || hasBadVersion {
 			machines = append(machines, stateOf(r, m, a))
 		}

@@ -27,14 +27,14 @@ func (m EntryMove) lacksNewEntry() bool { return m.FormerNameOrLabel != "" && m.
 
 // isRename reports whether the move was caused by a rename, and not by a label change.
 func (m EntryMove) isRename(machine *history.Machine) bool {
-	return m.FormerNameOrLabel != "" && (!orderspec.IsLabelEntry(m.FormerNameOrLabel) || machine.HasLabel(m.FormerNameOrLabel))
+	return m.FormerNameOrLabel != "" && (!orderspec.IsLabelEntryName(m.FormerNameOrLabel) || machine.HasLabel(m.FormerNameOrLabel))
 }
 
 // FindEntryMoves returns, by ID, the request's machines that no longer have the name or label for which they got their
 // per-machine file.
 func FindEntryMoves(r *history.Release, req SyncRequest, sets EntrySets) (map[string]EntryMove, error) {
 	moves := map[string]EntryMove{}
-	if !r.HasRings || !r.HasNoBlockingGap() {
+	if !r.TeamSupportsRings || !r.HasNoBlockingGap() {
 		return moves, nil
 	}
 
@@ -133,7 +133,7 @@ func staleEntryName(r *history.Release, sets EntrySets, v *history.Revision, m *
 		isCurrent := false
 		isPending := replaces && source.EntriesRevision > has.EachEntryNumber // not installed yet, so a matching file in this set will replace the old one
 		for name := range entries {
-			mayHave := !isNew || orderspec.IsLabelEntry(name) // saves trying each name for each new machine
+			mayHave := !isNew || orderspec.IsLabelEntryName(name) // saves trying each name for each new machine
 			if mayHave && isSealed(name) {
 				if isForOthers || !m.HasLabel(name) {
 					return name, nil
@@ -153,7 +153,7 @@ func staleEntryName(r *history.Release, sets EntrySets, v *history.Revision, m *
 
 // usesMachineNamedEntry reports whether an order's per-machine file was chosen by the machine's name, and not by a label.
 func usesMachineNamedEntry(o wire.OrderRecord) bool {
-	return o.ReleaseBasis != nil && o.ReleaseBasis.EachEntryName != "" && !orderspec.IsLabelEntry(o.ReleaseBasis.EachEntryName)
+	return o.ReleaseBasis != nil && o.ReleaseBasis.EachEntryName != "" && !orderspec.IsLabelEntryName(o.ReleaseBasis.EachEntryName)
 }
 
 // hasOrAwaitsEntrySet reports whether a machine has, or is waiting for, a per-machine file from the set with this number.
@@ -167,7 +167,7 @@ func hasOrAwaitsEntrySet(r *history.Release, m *history.Machine, number int64) b
 // EntryReplacement is the content of a revision that installs no new version, and only changes some machines' per-machine
 // files.
 type EntryReplacement struct {
-	Template       *history.Revision // supplies the version's name and the EachName
+	SourceRevision *history.Revision // supplies the version's name and the EachName
 	Machines       history.Selection
 	ArchivesByName map[string][]byte
 	CopiedFromSet  int64 // see history.FullMemberFields
@@ -184,10 +184,10 @@ func (p *Planner) ReplacementsForMoves() (copies []EntryReplacement) {
 		if entry.Name == "" || p.hasNameOrLabelDispute(m) {
 			continue
 		}
-		i := slices.IndexFunc(copies, func(c EntryReplacement) bool { return c.Template.EntrySetID == entry.Source.EntrySetID })
+		i := slices.IndexFunc(copies, func(c EntryReplacement) bool { return c.SourceRevision.EntrySetID == entry.Source.EntrySetID })
 		if i < 0 {
 			i = len(copies)
-			copies = append(copies, EntryReplacement{Template: entry.Source, ArchivesByName: map[string][]byte{}, CopiedFromSet: r.OriginalEntrySet(entry.Source.EntriesRevision)})
+			copies = append(copies, EntryReplacement{SourceRevision: entry.Source, ArchivesByName: map[string][]byte{}, CopiedFromSet: r.OriginalEntrySet(entry.Source.EntriesRevision)})
 		}
 		copies[i].Machines.Names = append(copies[i].Machines.Names, m.Name)
 		copies[i].ArchivesByName[entry.Name] = entry.Archive
@@ -208,10 +208,10 @@ func (c EntryReplacement) FillRevision(r *history.Release, v *history.Revision) 
 	v.OnlyNewEntries = true
 	v.CopiedFromSet = c.CopiedFromSet
 	v.State = history.Good
-	v.EntrySetID = history.EntrySetID{EntriesRevision: v.Number, EachName: c.Template.EachName, EntriesSignedBy: v.Signer}
+	v.EntrySetID = history.EntrySetID{EntriesRevision: v.Number, EachName: c.SourceRevision.EachName, EntriesSignedBy: v.Signer}
 	v.OwnEntryFromSet = map[string]int64{}
 	for _, m := range history.Filter(r.TeamMachines, v.Selects) {
-		v.OwnEntryFromSet[m.ID] = r.OldestOwnEntrySet(m)
+		v.OwnEntryFromSet[m.ID] = r.OldestAllowedNamedSet(m)
 	}
 }
 
@@ -221,7 +221,7 @@ func (c EntryReplacement) FillRevision(r *history.Release, v *history.Revision) 
 // machines that have the label now but that the user did not select. "partial" lists the labels for which such machines
 // keep the old file.
 func NewEntryReplacement(r *history.Release, machines []MachineState, archives map[string][]byte) (c EntryReplacement, partial []string) {
-	c = EntryReplacement{Template: machines[0].Target, ArchivesByName: archives}
+	c = EntryReplacement{SourceRevision: machines[0].Target, ArchivesByName: archives}
 	for _, m := range machines {
 		c.Machines.Names = append(c.Machines.Names, m.Name)
 	}
@@ -229,7 +229,7 @@ func NewEntryReplacement(r *history.Release, machines []MachineState, archives m
 	others := r.MachinesOf(history.Selection{Except: c.Machines.Names})
 	all := r.AssignableVersions()
 	for _, name := range slices.Sorted(maps.Keys(archives)) {
-		if !orderspec.IsLabelEntry(name) {
+		if !orderspec.IsLabelEntryName(name) {
 			continue
 		}
 

@@ -135,7 +135,7 @@ func TestAgainSaysWhoseEntryChanges(t *testing.T) { // R53
 		machines, _ := MachineStates(tm.r)
 		for _, name := range []string{"site=x", "c"} {
 			next := NamedEntry{Name: name, Archive: archivesOf("c:new")["c"]}
-			replaces = append(replaces, new(EntryChanges).AddIfReplaced(tm.r, tm, machines[2], next))
+			replaces = append(replaces, new(EntryChanges).AddMachineEntryChange(tm.r, tm, machines[2], next))
 		}
 		return replaces
 	}

@@ -43,7 +43,7 @@ func (p *Planner) whyOutdated(m *history.Machine, o wire.OrderRecord) Reason {
 		return OtherAuthor
 	case releasestate.IsHeldAsOutdated(o):
 		return HeldByPlane
-	case p.isHeldDespiteExemption(m, o):
+	case p.lacksReplacementExemption(m, o):
 		return Inherited
 	}
 
@@ -73,8 +73,8 @@ func overridesFreeze(v *history.Revision, m *history.Machine) bool {
 	if v == nil {
 		return false
 	}
-	byOlderProgram := v.FreezeOverrides == nil && len(v.HotfixReplaces) > 0
-	return slices.Contains(v.FreezeOverrides, m.ID) || (byOlderProgram && v.UserSelection().ListsByName(m))
+	byOlderProgram := v.FreezeOverridesMachineIDs == nil && len(v.HotfixReplacesRevisions) > 0
+	return slices.Contains(v.FreezeOverridesMachineIDs, m.ID) || (byOlderProgram && v.UserSelection().ListsByName(m))
 }
 
 func (p *Planner) orderHasStaleEntryName(m *history.Machine, o wire.OrderRecord) bool {
@@ -117,7 +117,7 @@ func (p *Planner) authorChangedSinceOrder(o wire.OrderRecord) bool {
 func (d *Delivery) OrderBasis(r *history.Release, m *history.Machine) *wire.OrderBasis {
 	return &wire.OrderBasis{
 		Urgent:           d.isExemptFromHealthHold(m),
-		InheritedVersion: d.inheritsVersionByMachine[m.ID],
+		InheritedVersion: d.predecessorRanVersion[m.ID],
 		IsHotfix:         d.breaksFreeze(r, m),
 		IsFirstSetUp:     r.IsInitialSetup(m),
 		WindowLabelValue: m.Labels[releasestate.WindowLabel],

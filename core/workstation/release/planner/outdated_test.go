@@ -67,10 +67,10 @@ func (ref *referee) trackHealth() map[int64]releasestate.VersionHealth {
 		health[has.Number] = releasestate.VersionHealth{AnyPassing: h.AnyPassing || !has.Unhealthy, AnyFailing: h.AnyFailing || has.Unhealthy}
 	}
 
-	ref.r.VersionsLeftFailing = nil
+	ref.r.VersionsAbandonedUnhealthy = nil
 	for number, left := range ref.leftFailing {
 		if left {
-			ref.r.VersionsLeftFailing = append(ref.r.VersionsLeftFailing, number)
+			ref.r.VersionsAbandonedUnhealthy = append(ref.r.VersionsAbandonedUnhealthy, number)
 		}
 		h := health[number]
 		h.AbandonedWhileFailing = left

@@ -121,7 +121,7 @@ func (p *Preview) AddUnchanged(selected []*history.Machine) {
 
 // AddUnselected adds the rest of the release's machines.
 func (p *Preview) AddUnselected(r *history.Release) {
-	for _, m := range p.MachinesWithoutOutcome(releaseMachines(r)) {
+	for _, m := range p.MachinesWithoutOutcome(machinesInRelease(r)) {
 		p.AddOutcome(m, Outcome{Effect: p.unchangedEffect(m), NotSelected: true})
 	}
 }
@@ -143,9 +143,9 @@ func (p *Preview) unchangedEffect(m *history.Machine) Effect {
 	}
 }
 
-// releaseMachines returns the machines that have the release installed or should have it. A job cannot read selections, so it
+// machinesInRelease returns the machines that have the release installed or should have it. A job cannot read selections, so it
 // gets only the former.
-func releaseMachines(r *history.Release) []*history.Machine {
+func machinesInRelease(r *history.Release) []*history.Machine {
 	all := r.AssignableVersions()
 	return history.Filter(r.TeamMachines, func(m *history.Machine) bool {
 		if m.InstalledVersion(r.Name).Version != "" {

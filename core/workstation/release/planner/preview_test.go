@@ -46,7 +46,7 @@ func TestSyncAccountsForMachine(t *testing.T) { // R53
 }
 
 func TestWhoBelongsToRelease(t *testing.T) { // R53
-	question := func(tm *team) string { return historytest.NamesOf(releaseMachines(tm.r)) }
+	question := func(tm *team) string { return historytest.NamesOf(machinesInRelease(tm.r)) }
 	ask(t, "publish v1 a b; install a; ", question, stories{
 		"for a member": {"", "a b"},
 		"for a job":    {"set 1 sealed", "a"},

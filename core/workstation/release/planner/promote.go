@@ -20,8 +20,8 @@ import (
 type Promotion struct {
 	Version   *history.Revision
 	Selection history.Selection
-	// AlreadyCovered means that the version already covers this selection, so there is nothing to do.
-	AlreadyCovered bool
+	// SelectionAlreadyCovered means that the version already covers this selection, so there is nothing to do.
+	SelectionAlreadyCovered bool
 
 	MachinesToOrder []*history.Machine // those that get an order
 	Warnings        []string
@@ -75,9 +75,9 @@ func ChoosePromotion(r *history.Release, version string, typed *history.Selectio
 	}
 
 	resolvesName := typed != nil && hasUnresolvedNameClash(r, v)
-	p.AlreadyCovered = p.Selection.IsCoveredBy(own) && !resolvesName
+	p.SelectionAlreadyCovered = p.Selection.IsCoveredBy(own) && !resolvesName
 	matches, err := p.Selection.Matcher()
-	if err != nil || p.AlreadyCovered {
+	if err != nil || p.SelectionAlreadyCovered {
 		return p, err
 	}
 
@@ -103,16 +103,16 @@ func ChoosePromotion(r *history.Release, version string, typed *history.Selectio
 	}
 
 	p.Warnings = warnings
-	if rings := describeRings(r, UnfrozenOrNamed(r, p.MachinesToOrder, p.TypedSelection)); typed == nil && len(rings) > 1 {
+	if rings := describeMachinesByTarget(r, UnfrozenOrNamed(r, p.MachinesToOrder, p.TypedSelection)); typed == nil && len(rings) > 1 {
 		p.ConfirmWarning = fmt.Sprintf("without a selection, %s would go to %d rings: %s", v.Mark(), len(rings), strings.Join(rings, "; "))
 	}
 
 	return p, nil
 }
 
-// describeRings groups machines by the version that they should have now, and returns a phrase such as "v4 on k1, k2"
+// describeMachinesByTarget groups machines by the version that they should have now, and returns a phrase such as "v4 on k1, k2"
 // for each group.
-func describeRings(r *history.Release, machines []*history.Machine) (rings []string) {
+func describeMachinesByTarget(r *history.Release, machines []*history.Machine) (rings []string) {
 	all := r.AssignableVersions()
 	// The machines that have returned from an aborted version still belong to their earlier ring.
 	published := slices.DeleteFunc(r.AssignableVersions(), func(v *history.Revision) bool { return v.AbortsNumber != 0 })

@@ -156,7 +156,7 @@ func (ref *referee) checkOrder(d *Delivery, m *history.Machine, o wire.OrderReco
 	}
 
 	ref.checkWindow(m, o)
-	isRollback := slices.ContainsFunc(ref.r.Versions(), func(v *history.Revision) bool {
+	isRollback := slices.ContainsFunc(ref.r.VersionsAndPromotions(), func(v *history.Revision) bool {
 		return v.Version == o.Release.Version && v.Number < o.Release.Number
 	})
 	if exempt := isRollback || ref.askedAgain[m.Name] || ref.named[m.Name+o.Release.Version]; d.ChangesVersion() && o.ReleaseBasis.Urgent != exempt {

@@ -31,7 +31,7 @@ const CodeVersionDiffers = "version_differs"
 // AddLeavingMachines adds the machines that will leave the release once the new version is good. Call it if the version retires
 // all earlier ones: with --only, or in a team that is not upgraded.
 func AddLeavingMachines(r *history.Release, plan *Preview, draft Publication) {
-	dropped := plan.MachinesWithoutOutcome(releaseMachines(r))
+	dropped := plan.MachinesWithoutOutcome(machinesInRelease(r))
 	if len(dropped) == 0 {
 		return
 	}
@@ -86,9 +86,9 @@ func inheritEntries(r *history.Release, v *history.Revision) error {
 		return nil
 	}
 
-	before := r.Versions()[0]
-	if r.HasRings { // the files of a failed or unproven version must not spread to other rings
-		before = cmp.Or(history.Find(r.Versions(), func(other *history.Revision) bool {
+	before := r.VersionsAndPromotions()[0]
+	if r.TeamSupportsRings { // the files of a failed or unproven version must not spread to other rings
+		before = cmp.Or(history.Find(r.VersionsAndPromotions(), func(other *history.Revision) bool {
 			return other.EntriesRevision != 0 && (other.State == history.Good || !other.UsesRings || bytes.Equal(other.ScopeDigest, v.ScopeDigest))
 		}), before)
 	}
@@ -120,7 +120,7 @@ func (draft Publication) FindRepeatedRevision(r *history.Release, work *history.
 // per-machine files are stored, and which gaps it accepts. It returns the orders to send.
 func (draft Publication) FillRevision(r *history.Release, v *history.Revision, machines []*history.Machine) (d *Delivery, err error) {
 	work := v.OpenedBody.Work
-	v.KeepsOnlySelected = draft.RemoveUnselected && r.HasRings
+	v.KeepsOnlySelected = draft.RemoveUnselected && r.TeamSupportsRings
 	for _, g := range r.BlockingGaps() {
 		v.AcceptedLostNumbers = append(v.AcceptedLostNumbers, g.RevisionNumber)
 	}
@@ -136,7 +136,7 @@ func (draft Publication) FillRevision(r *history.Release, v *history.Revision, m
 	}
 
 	d = NewDelivery(v, machines)
-	d.ApplyOptions(draft, work)
+	d.ApplyTimingAndOptions(draft, work)
 	d.FilesFromCommandLine = true
 	return d, cmp.Or(err, checkEntriesNotLost(r, v, machines))
 }
@@ -168,7 +168,7 @@ func (draft Publication) CheckGaps(r *history.Release, own teamlist.Key) error {
 	if missing != nil && draft.AcceptGap {
 		missing = history.RequireFullAccess(own, "--accept-gap")
 	}
-	if missing != nil && !history.HasFullAccess(own.Signer) && r.HasRings {
+	if missing != nil && !history.HasFullAccess(own.Signer) && r.TeamSupportsRings {
 		return r.WithAskMemberHint(missing)
 	}
 	return missing
@@ -194,7 +194,7 @@ func (draft Publication) CheckJobNotUndoingRollback(r *history.Release, own team
 // that the draft repeats.
 func (draft Publication) earlierPublication(r *history.Release) *history.Revision {
 	last := findPublication(r, draft.Version)
-	ofOtherRing := history.Find(r.Versions(), func(v *history.Revision) bool {
+	ofOtherRing := history.Find(r.VersionsAndPromotions(), func(v *history.Revision) bool {
 		return v.Version == draft.Version && v.PromotesNumber == 0 && !bytes.Equal(v.ScopeDigest, last.ScopeDigest) && draft.repeats(r, v)
 	})
 	return cmp.Or(ofOtherRing, last)

@@ -37,7 +37,7 @@ func TestRightsToPublish(t *testing.T) { // R53
 				tm.play("set 2 missing")
 			}
 
-			tm.r.HasRings = !test.noRings
+			tm.r.TeamSupportsRings = !test.noRings
 			key, _ := teamlist.FindKey(tm.r.Rights.CurrentKeys, test.key)
 			err := cmp.Or(test.draft.CheckMayUseOnlyFlag(key), test.draft.CheckGaps(tm.r, key))
 			got := cmp.Or(fault.Of(err), new(fault.Error))

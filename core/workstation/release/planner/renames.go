@@ -11,7 +11,7 @@ import (
 // lists the former name without the machine's ID, as older programs publish it.
 func isDroppedByRename(r *history.Release, m *history.Machine, former string) bool {
 	namesFormer := func(part history.Selection) bool { return slices.Contains(part.Names, former) }
-	return slices.ContainsFunc(r.Versions(), func(v *history.Revision) bool {
+	return slices.ContainsFunc(r.VersionsAndPromotions(), func(v *history.Revision) bool {
 		isInstalled := v.OpenedBody != nil && v.Mark().Number == m.InstalledVersion(r.Name).Number
 		return isInstalled && !v.Selects(m) && slices.ContainsFunc(v.Selection().Alternatives(), namesFormer)
 	})

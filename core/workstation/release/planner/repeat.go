@@ -29,7 +29,7 @@ func canReuseRevision(r *history.Release, v *history.Revision) bool {
 	if v == r.LatestVersionChange() {
 		return v.State == history.Good || v.Batch != nil
 	}
-	lastOfRing := history.Find(r.Versions(), func(other *history.Revision) bool {
+	lastOfRing := history.Find(r.VersionsAndPromotions(), func(other *history.Revision) bool {
 		return bytes.Equal(other.ScopeDigest, v.ScopeDigest) && !other.IsAborted()
 	})
 	leadsItsRing := v.UsesRings && v == lastOfRing
@@ -72,7 +72,7 @@ func PlanRepetition(
 		repeat.Delivery = newDeliveryInBatch(&v, lacking, v.Batch, now)
 	}
 
-	repeat.ApplyOptions(draft, work.Work)
+	repeat.ApplyTimingAndOptions(draft, work.Work)
 	repeat.FilesFromCommandLine = isJob
 	repeat.UsesJobsOwnFiles = isJob
 	if len(UnfrozenOrNamed(r, lacking, draft.Machines)) == 0 || !repeat.IsCatchUp { // a command can wait for only one batch
@@ -84,9 +84,9 @@ func PlanRepetition(
 	return repeat, nil
 }
 
-// WindowWarnings warns if --window has no effect on some machines, because their orders are already waiting with
+// IgnoredWindowWarnings warns if --window has no effect on some machines, because their orders are already waiting with
 // another window.
-func (repeat Repetition) WindowWarnings() []string {
+func (repeat Repetition) IgnoredWindowWarnings() []string {
 	v := repeat.Version
 	unchanged := history.Filter(repeat.MachinesWithOpenOrders, func(m *history.Machine) bool {
 		o := m.LatestOrderFor(v)

@@ -113,7 +113,7 @@ func TestOnlyNewMachinesJoinRunningRound(t *testing.T) {
 	}{{wire.BatchActive, "new", 1}, {wire.BatchPaused, "new", 1}, {wire.BatchActive, "member", 2}, {wire.BatchFailed, "new", 2}} {
 		r := historytest.NewRelease()
 		historytest.AddMachine(r, c.machine, 0)
-		if got := RoundFor(&wire.Batch{State: c.state, Round: 1}, map[string]bool{"member": true}, r.TeamMachines); got != c.want {
+		if got := BatchRoundForMachines(&wire.Batch{State: c.state, Round: 1}, map[string]bool{"member": true}, r.TeamMachines); got != c.want {
 			t.Errorf("%+v: got the round %d", c, got)
 		}
 	}

@@ -40,7 +40,7 @@ func rollbackHintFor(r *history.Release, v *history.Revision) *RollbackHint {
 	machines, _ = typed.Select(machines)
 
 	args := append([]string{r.Name}, typed.Args()...)
-	if !r.HasRings || !r.PlaneSupportsRings {
+	if !r.TeamSupportsRings || !r.PlaneSupportsRings {
 		typed = nil
 		args = args[:1]
 	}
@@ -102,10 +102,10 @@ func (s MachineState) isUnhealthyAtTarget() bool {
 	return s.failsHealthCheck() && s.Target != nil && s.InstalledVersion.Number == s.Target.Mark().Number
 }
 
-// isTargetVersionUnhealthy reports whether a user who rolls back these machines must mean their current good version, and not a
+// shouldRollBackTarget reports whether a user who rolls back these machines must mean their current good version, and not a
 // later version that failed. It assumes so if all of them run their good version, and its health check fails on at
 // least one.
-func isTargetVersionUnhealthy(r *history.Release, machines []*history.Machine) (fails bool) {
+func shouldRollBackTarget(r *history.Release, machines []*history.Machine) (fails bool) {
 	all := r.AssignableVersions()
 	for _, m := range machines {
 		s := stateOf(r, m, all.Assign(m))

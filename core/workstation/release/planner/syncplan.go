@@ -164,9 +164,9 @@ func (p *Planner) addDeliveries(plan *SyncPlan, batches map[batchKey][]*history.
 				d.SendEachToUnjoined = p.SendEachToUnjoined
 				d.TypedSelection = v.UserSelection() // Decide gives a frozen machine only its hotfix
 				d.reinstallSelection = p.ReinstallSelection
-				d.inheritsVersionByMachine = map[string]bool{}
+				d.predecessorRanVersion = map[string]bool{}
 				for _, m := range group {
-					d.inheritsVersionByMachine[m.ID] = kind == catchUpBatch && p.replacesMachineThatRan(m, v)
+					d.predecessorRanVersion[m.ID] = kind == catchUpBatch && p.replacesMachineThatRan(m, v)
 				}
 				plan.Deliveries = append(plan.Deliveries, d)
 			}

@@ -31,7 +31,7 @@ type team struct {
 }
 
 func newTeam() *team {
-	r := &history.Release{Name: "till", Rights: historytest.Rights, HasRings: true, PlaneSupportsRings: true, PlaneStoresOrderBasis: true, PlaneSupportsSwaps: true}
+	r := &history.Release{Name: "till", Rights: historytest.Rights, TeamSupportsRings: true, PlaneSupportsRings: true, PlaneStoresOrderBasis: true, PlaneSupportsMachineSwaps: true}
 	r.Rights.Now = time.UnixMilli(0)
 	tm := &team{r: r, entries: map[int64]map[string]history.Entry{}, sealed: map[string]bool{}, secrets: map[string]NamedEntry{}}
 	tm.installed = map[string]NamedEntry{}
@@ -112,7 +112,7 @@ func (tm *team) storeSet(v *history.Revision, archives map[string][]byte) {
 }
 
 func (tm *team) storeReplacement(c EntryReplacement) {
-	v := tm.newRevision(c.Template.Version, c.Body())
+	v := tm.newRevision(c.SourceRevision.Version, c.Body())
 	c.FillRevision(tm.r, v)
 	tm.storeSet(v, c.ArchivesByName)
 	tm.r.Revisions = slices.Insert(tm.r.Revisions, 0, v)
@@ -209,7 +209,7 @@ func eachOrder(m *history.Machine, change func(*wire.OrderRecord)) {
 
 func cancel(m *history.Machine, orders ...wire.OrderRecord) {
 	for _, o := range orders {
-		*m = *m.WithOutdatedCancelled(func(other wire.OrderRecord) bool { return other.ID == o.ID })
+		*m = *m.WithOutdatedOrdersCancelled(func(other wire.OrderRecord) bool { return other.ID == o.ID })
 	}
 }
 

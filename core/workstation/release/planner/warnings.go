@@ -37,7 +37,7 @@ func MissingWindowWarnings(r *history.Release, work orderspec.Work, machines []*
 // DowngradeWarnings warns if a plan replaces a version with one that was first published before it.
 func DowngradeWarnings(r *history.Release, p *Preview) (notes []string) {
 	firstPublished := map[string]int64{}
-	for _, v := range r.Versions() {
+	for _, v := range r.VersionsAndPromotions() {
 		firstPublished[v.Version] = v.Mark().Number
 	}
 	for _, change := range p.GroupOutcomesByEffect() {

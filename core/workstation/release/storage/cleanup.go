@@ -90,7 +90,7 @@ func (s *Shelf) writeIndex(ctx context.Context, r *history.Release, revisions []
 	for _, v := range revisions {
 		index.KeptRevisions = append(index.KeptRevisions, v.Number)
 		index.KeptRevisions = append(index.KeptRevisions, slices.DeleteFunc(slices.Clone(v.AcceptedLostNumbers),
-			r.IsExplainedByIndex)...) // keep these as gaps, so that a rollback cannot skip a lost version unnoticed
+			r.IndexExplainsAbsence)...) // keep these as gaps, so that a rollback cannot skip a lost version unnoticed
 	}
 	replaced = slices.DeleteFunc(r.ObjectsOf(history.KindIndex, 0), func(o history.Object) bool { return o.RevisionNumber >= index.Number })
 	return replaced, SignAndStoreDocument(ctx, s, r, index, "the index of "+r.Name)

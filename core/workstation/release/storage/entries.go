@@ -155,7 +155,7 @@ func (s *EntrySet) AddMissing(ctx context.Context, dir batch.EachDir) (changed m
 			continue
 		}
 
-		if orderspec.IsLabelEntry(name) { // without rings, a relabeled machine would not get its new file
+		if orderspec.IsLabelEntryName(name) { // without rings, a relabeled machine would not get its new file
 			if err := s.release.RequireRingSupport("the per-machine file " + name); err != nil {
 				return nil, err
 			}

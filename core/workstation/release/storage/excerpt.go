@@ -33,19 +33,19 @@ const excerptSuffix = ".excerpt"
 
 // excerpt records which revisions of a long release a listing can skip, and caches the documents of the others.
 type excerpt struct {
-	SkippedHeadNumber int64         `json:"head"`    // the excerpt skips the revisions up to this number,
-	KeptRevisions     []int64       `json:"kept"`    // except for these
-	MissingNumbers    []int64       `json:"missing"` // the result of unknownNumbersOnMachines for the whole release
-	ValidityDigest    string        `json:"digest"`  // see Shelf.excerptDigest
-	UsableRevisions   []int64       `json:"usable"`  // the kept revisions that were good and not held
-	Documents         documentCache `json:"documents"`
+	SkipThroughHeadNumber int64         `json:"head"`    // the excerpt skips the revisions up to this number,
+	KeptRevisions         []int64       `json:"kept"`    // except for these
+	MissingNumbers        []int64       `json:"missing"` // the result of unknownNumbersOnMachines for the whole release
+	ValidityDigest        string        `json:"digest"`  // see Shelf.excerptDigest
+	UsableGoodRevisions   []int64       `json:"usable"`  // the kept revisions that were good and not held
+	Documents             documentCache `json:"documents"`
 
 	skippedObjects []history.Object
 }
 
 func (e *excerpt) skips(o history.Object) bool {
 	isDocument := o.Kind == history.KindVersion || o.Kind == history.KindVerdict
-	return isDocument && o.RevisionNumber <= e.SkippedHeadNumber && !slices.Contains(e.KeptRevisions, o.RevisionNumber)
+	return isDocument && o.RevisionNumber <= e.SkipThroughHeadNumber && !slices.Contains(e.KeptRevisions, o.RevisionNumber)
 }
 
 func isGoodAndNotHeld(r *history.Release, v *history.Revision) bool {
@@ -71,7 +71,7 @@ func unknownNumbersOnMachines(r *history.Release) (numbers []int64) {
 // gap, a machine needs a skipped revision, or a kept version is no longer usable.
 func (e *excerpt) isValidFor(r *history.Release) bool {
 	needsMore := slices.ContainsFunc(unknownNumbersOnMachines(r), func(number int64) bool { return !slices.Contains(e.MissingNumbers, number) })
-	lostGood := slices.ContainsFunc(e.UsableRevisions, func(number int64) bool { return !isGoodAndNotHeld(r, r.Revision(number)) })
+	lostGood := slices.ContainsFunc(e.UsableGoodRevisions, func(number int64) bool { return !isGoodAndNotHeld(r, r.Revision(number)) })
 	return len(r.Gaps) == 0 && !needsMore && !lostGood
 }
 
@@ -169,11 +169,11 @@ func (s *Shelf) updateExcerpt(r *history.Release) {
 		return
 	}
 
-	e := &excerpt{SkippedHeadNumber: r.LastNumber(), MissingNumbers: unknownNumbersOnMachines(r), Documents: maps.Clone(s.cacheByRelease[r.Name])}
+	e := &excerpt{SkipThroughHeadNumber: r.LastNumber(), MissingNumbers: unknownNumbersOnMachines(r), Documents: maps.Clone(s.cacheByRelease[r.Name])}
 	for _, v := range stays.KeepDocuments {
 		e.KeptRevisions = append(e.KeptRevisions, v.Number)
 		if isGoodAndNotHeld(r, v) {
-			e.UsableRevisions = append(e.UsableRevisions, v.Number)
+			e.UsableGoodRevisions = append(e.UsableGoodRevisions, v.Number)
 		}
 	}
 

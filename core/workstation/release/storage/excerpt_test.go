@@ -42,7 +42,7 @@ func TestExcerptFitsOnlyWhileNothingNeedsOldVersions(t *testing.T) { // R53
 		r := historytest.NewReleaseWithRings("v1 good role=kiosk", "v2 good role=kiosk", "v3 unproven role=kiosk")
 		r.Revisions = r.Revisions[:2]
 		c.change(r)
-		e := excerpt{SkippedHeadNumber: 3, KeptRevisions: []int64{2, 3}, UsableRevisions: []int64{2}, MissingNumbers: []int64{longLost}}
+		e := excerpt{SkipThroughHeadNumber: 3, KeptRevisions: []int64{2, 3}, UsableGoodRevisions: []int64{2}, MissingNumbers: []int64{longLost}}
 		if got := e.isValidFor(r); got != c.want {
 			t.Errorf("%s: the excerpt fits: %v, want %v", name, got, c.want)
 		}

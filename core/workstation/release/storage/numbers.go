@@ -43,7 +43,7 @@ func writeSeenRevisions(client *batch.Client, releases []*history.Release) error
 	numbers := maps.Clone(before)
 	for _, r := range releases {
 		if r.LastNumber() != 0 {
-			numbers[r.Name] = r.NumberToRemember(numbers[r.Name])
+			numbers[r.Name] = r.NextHighWaterMark(numbers[r.Name])
 		}
 	}
 

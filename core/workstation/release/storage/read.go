@@ -30,7 +30,7 @@ func (s *Shelf) Read(ctx context.Context, names []string) ([]*history.Release, e
 		return nil, err
 	}
 
-	report, err := client.Verified.ReleaseReport(ctx)
+	report, err := client.VerifyingClient.ReleaseReport(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -60,12 +60,12 @@ func (s *Shelf) Read(ctx context.Context, names []string) ([]*history.Release, e
 	keys := history.NewRights(accepted.Keys, client.Plane.Team().MemberList.FormerKeys, history.AllKeysEverListed(accepted), now)
 	var releases []*history.Release
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
-		r := &history.Release{Name: name, TeamMachines: machines, Rights: keys, HasRings: client.Plane.Team().Mode().IsUpgraded(), PlaneSupportsRings: report.SupportsRings}
+		r := &history.Release{Name: name, TeamMachines: machines, Rights: keys, TeamSupportsRings: client.Plane.Team().Mode().IsUpgraded(), PlaneSupportsRings: report.SupportsRings}
 		r.PlaneStoresOrderBasis = report.SupportsOrderBases
-		r.PlaneSupportsSwaps = report.SupportsMachineSwaps
-		r.VersionsLeftFailing = report.VersionsLeftFailing[name]
+		r.PlaneSupportsMachineSwaps = report.SupportsMachineSwaps
+		r.VersionsAbandonedUnhealthy = report.VersionsLeftFailing[name]
 		r.SuccessorNameByID = absent
-		r.ReleasesBeforeReinstall = client.ReleasesBeforeReinstall
+		r.PredecessorReleasesByID = client.PredecessorReleasesByID
 		r.AddObjects(objects)
 		s.dropObjectsExcerptSkips(r)
 		releases = append(releases, r)
@@ -88,7 +88,7 @@ func (s *Shelf) Read(ctx context.Context, names []string) ([]*history.Release, e
 		r.ResolveNameClashes()
 	}
 
-	slices.SortStableFunc(releases, func(x, y *history.Release) int { return cmp.Compare(x.FirstNumber(), y.FirstNumber()) })
+	slices.SortStableFunc(releases, func(x, y *history.Release) int { return cmp.Compare(x.FirstVersionNumber(), y.FirstVersionNumber()) })
 	return releases, nil
 }
 

@@ -122,14 +122,14 @@ func (e *evidenceReader) collectEvidence(ctx context.Context, r *history.Release
 	}
 
 	proving := v.ProvingOrderIDs(live.Round)
-	err = e.client.Verified.EachOrder(ctx, wire.OrderFilter{BatchID: live.ID, Submitter: live.Submitter}, func(o wire.OrderRecord, _ int) error {
-		found.PlaneReportsFailure = found.PlaneReportsFailure || (o.Failed() && !releasestate.HasOrderExpired(&o))
+	err = e.client.VerifyingClient.EachOrder(ctx, wire.OrderFilter{BatchID: live.ID, Submitter: live.Submitter}, func(o wire.OrderRecord, _ int) error {
+		found.PlaneReportsAnyFailure = found.PlaneReportsAnyFailure || (o.Failed() && !releasestate.HasOrderExpired(&o))
 		if !slices.Contains(proving, o.ID) {
 			return nil
 		}
 
 		found.ProvingOrderCount++
-		found.PlaneReportsSuccess = found.PlaneReportsSuccess || o.Succeeded()
+		found.PlaneReportsAnySuccess = found.PlaneReportsAnySuccess || o.Succeeded()
 		hasProofs := found.SignedResults.Successes() >= v.SuccessesNeeded()+extraProofs
 		if hasProofs && live.State != wire.BatchFailed {
 			return errEnoughProofs

@@ -48,7 +48,7 @@ func readerOf(t *testing.T, entries string, o wire.OrderRecord) *evidenceReader 
 	}
 	t.Cleanup(func() { client.Close() })
 
-	finder := &batch.Finder{Plane: p, Client: client, Verified: batch.NewVerifyingClient(p, client)}
+	finder := &batch.Finder{Plane: p, Client: client, VerifyingClient: batch.NewVerifyingClient(p, client)}
 	return &evidenceReader{client: &batch.Client{Finder: finder}, isResultVerified: map[history.SignedResult]bool{}}
 }
 

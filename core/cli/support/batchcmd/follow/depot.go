@@ -56,8 +56,8 @@ func NewDepotReader(d *localstate.Depot, f *batch.Finder) *DepotReader {
 	if d == nil {
 		return nil
 	}
-	return &DepotReader{Storage: d, DecryptionKey: d.DecryptionKey, MissingKeyAdvice: d.MissingTeamKeyHint, Plane: f.Verified, LookupAudienceKey: f.Plane.MachineKeys().AudienceKey, LookupSigningKey: f.Store.RequiredResultKey,
-		LookupOneTimeKeys: f.Plane.Admissions().OneTimeKeys, LearnKeysAfterJoin: f.LearnKeyAfterJoin, NonUploadingMachines: map[string]bool{}}
+	return &DepotReader{Storage: d, DecryptionKey: d.DecryptionKey, MissingKeyAdvice: d.MissingTeamKeyHint, Plane: f.VerifyingClient, LookupAudienceKey: f.Plane.MachineKeys().AudienceKey, LookupSigningKey: f.Store.RequiredResultKey,
+		LookupOneTimeKeys: f.Plane.Admissions().OneTimePublicKeys, LearnKeysAfterJoin: f.LearnKeyAfterJoin, NonUploadingMachines: map[string]bool{}}
 }
 
 const (

@@ -20,7 +20,7 @@ func ExitCode(o wire.OrderRecord) (int, error) {
 		return *o.Exit, nil
 	}
 	if o.OutcomeLostInRestore() {
-		return 0, batch.MayHaveRunError(o)
+		return 0, batch.LostInRestoreError(o)
 	}
 	if o.Code == wire.OrderUnsigned {
 		return 0, unsignedResultError(o)
