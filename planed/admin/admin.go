@@ -37,7 +37,7 @@ type Status struct {
 	CertificateExpiresAt *wire.Time     `json:"certificate_expires_at"`
 	CheckInIntervalS     float64        `json:"interval_s"`
 	CheckInMinGapS       float64        `json:"min_gap_s"`
-	TestFloorS           float64        `json:"test_floor_s,omitempty"`
+	TestIntervalFloorS   float64        `json:"test_floor_s,omitempty"`
 	Machines             int            `json:"machines"`
 	MachineTombstones    int            `json:"tombstones"`
 	Persons              int            `json:"persons"`

@@ -78,8 +78,8 @@ type Config struct {
 	RestoreMark *restoremark.Mark
 	// RollbackDetector issues and judges receipts. It can be nil.
 	RollbackDetector *rollback.Detector
-	// AddHostOverview sets what only the process knows: Backup without its Overdue, LowDisk and CannotNotify. It can be nil.
-	AddHostOverview func(*wire.Overview)
+	// AddServerHealth sets what only the process knows: Backup without its Overdue, LowDisk and CannotNotify. It can be nil.
+	AddServerHealth func(*wire.Overview)
 }
 
 // API is the HTTP interface of the plane.
@@ -158,17 +158,17 @@ func (a *API) SweepExpired() {
 // call holds the state and buffers for one request. These structs are pooled, so a handler must not keep one
 // after returning.
 type call struct {
-	w                   http.ResponseWriter
-	r                   *http.Request
-	body                []byte
-	bodyFullyRead       bool // the body was read to its end
-	principal           store.Principal
-	credentialDigest    secret.Digest            // digest of the session or token
-	gateTokenUse        gatetoken.PresentedToken // the presented gate token
-	releaseSlots        func()                   // releases the request's concurrency slots; nil if it holds none
-	attributedToMachine bool                     // a known machine sent the request, so do not record an unknown caller with Store.RecordRetiringUseByPath
-	usedRetiringURL     bool                     // the request was sent to a plane URL that is being retired
-	isMachineClass      bool                     // the request was assigned to machineClass
+	w                     http.ResponseWriter
+	r                     *http.Request
+	body                  []byte
+	bodyFullyRead         bool // the body was read to its end
+	principal             store.Principal
+	credentialDigest      secret.Digest            // digest of the session or token
+	gateTokenUse          gatetoken.PresentedToken // the presented gate token
+	releaseSlots          func()                   // releases the request's concurrency slots; nil if it holds none
+	retiringUseAttributed bool                     // a known machine sent the request, so do not record an unknown caller with Store.RecordRetiringUseByPath
+	usedRetiringURL       bool                     // the request was sent to a plane URL that is being retired
+	isMachineClass        bool                     // the request was assigned to machineClass
 
 	receiptIssuer      *rollback.Detector // set if the caller's receipt was judged, so that it may get a new one
 	needsLatestReceipt bool               // the new receipt must cover the latest change
@@ -213,12 +213,12 @@ func (a *API) routeHandler(rt *Route) http.Handler {
 		a.checkRollbackReceipt(rt, c)
 
 		// Check the gate token and the host name before reading the body.
-		err := a.ensureFreshState(rt, c)
+		err := a.ensureReplicaCurrent(rt, c)
 		passed := true
 		if err == nil && rt.Caller.needsGateToken() && a.Gate != nil {
 			passed, err = a.passesGate(rt, c)
 		}
-		if err == nil && rt.Caller.needsGateToken() && (!passed || (a.RotatableURL != nil && !a.isAcceptedHost(c))) {
+		if err == nil && rt.Caller.needsGateToken() && (!passed || (a.RotatableURL != nil && !a.checkHostAndNoteRetiring(c))) {
 			counters.counterForStatus(http.StatusUnauthorized).Inc()
 			abandonBody(w, r)
 			writeError(w, http.StatusUnauthorized, errUnauthorized.detail)
@@ -240,7 +240,7 @@ func (a *API) routeHandler(rt *Route) http.Handler {
 			a.recordRetiringGateUse(rt, c)
 		}
 
-		if c.usedRetiringURL && !c.attributedToMachine {
+		if c.usedRetiringURL && !c.retiringUseAttributed {
 			a.Store.RecordRetiringUseByPath(wire.MaterialURL, rt.Path, a.Now())
 		}
 		if err == nil {
@@ -297,9 +297,9 @@ func (a *API) applyLimitsAndRun(rt *Route, c *call) error {
 	readingPosts := []string{wire.PathResolve, wire.PathEvents, wire.PathOrderSupport, wire.PathBatchLookup}
 	onlyReads := rt.Method == http.MethodGet || slices.Contains(readingPosts, rt.Path)
 	if !onlyReads && rt.Path != wire.PathLogout {
-		from := changeBuckets(c.credentialDigest, c.principal)
+		from := changeQuotaBuckets(c.credentialDigest, c.principal)
 		if rt.Path == wire.PathMachines || rt.Path == wire.PathEnrollmentApprove {
-			from = admissionBuckets(c.credentialDigest, c.principal)
+			from = admissionQuotaBuckets(c.credentialDigest, c.principal)
 		}
 
 		changes := quotaCostOfBody(c.body)
@@ -328,7 +328,7 @@ func (a *API) chargeQuota(changes int, from []quotaBucket) error {
 // ChargeAdmissionQuota charges one enrollment approval or denial to a browser session's quota. If the quota is exhausted,
 // it charges nothing and returns how long the person must wait.
 func (a *API) ChargeAdmissionQuota(session secret.Digest, who store.Principal) (wait time.Duration) {
-	return a.changeQuota.charge(1, a.Store.CountMachines(), admissionBuckets(session, who))
+	return a.changeQuota.charge(1, a.Store.CountMachines(), admissionQuotaBuckets(session, who))
 }
 
 func mayUseRoute(rt *Route, p store.Principal) bool {

@@ -21,7 +21,7 @@ const (
 	maxSupportBody = 64 * wire.MaxOrderSupportMachines
 )
 
-func checkBatch(s *wire.BatchSubmission) error {
+func checkBatchSubmission(s *wire.BatchSubmission) error {
 	numbers := []int{s.Size, s.RetryRound, s.Pacing.Canary, s.Pacing.Parallel, s.Pacing.MaxFailed}
 	switch {
 	case !wire.IsOrderID(s.BatchID):
@@ -43,11 +43,11 @@ func checkBatch(s *wire.BatchSubmission) error {
 
 // chargeExtraChanges charges the caller's quota for a request that makes n changes. applyLimitsAndRun has charged the first.
 func (a *API) chargeExtraChanges(c *call, n int) error {
-	return a.chargeQuota(n-1, changeBuckets(c.credentialDigest, c.principal))
+	return a.chargeQuota(n-1, changeQuotaBuckets(c.credentialDigest, c.principal))
 }
 
-// setPollIntervalHeader sets wire.HeaderPolling. The header only improves a message, so a failure omits it.
-func (a *API) setPollIntervalHeader(c *call, machine string) {
+// setFastPollHeader sets wire.HeaderPolling. The header only improves a message, so a failure omits it.
+func (a *API) setFastPollHeader(c *call, machine string) {
 	if c.r.Header.Get(wire.HeaderInteractive) == "" {
 		return
 	}
@@ -58,7 +58,7 @@ func (a *API) setPollIntervalHeader(c *call, machine string) {
 
 // submitBatch handles POST /v1/batches.
 func (a *API) submitBatch(c *call, s wire.BatchSubmission) error {
-	if err := checkBatch(&s); err != nil {
+	if err := checkBatchSubmission(&s); err != nil {
 		return err
 	}
 
@@ -266,8 +266,8 @@ func (a *API) submitOrderStops(c *call, s wire.StopSubmissions) error {
 	return c.respondOrFail(wire.StopsSubmitted{Results: results}, err)
 }
 
-// getOrderFeatureSupport handles POST /v1/orders/support.
-func (a *API) getOrderFeatureSupport(c *call, req wire.OrderSupportRequest) error {
+// getMachineOrderSupport handles POST /v1/orders/support.
+func (a *API) getMachineOrderSupport(c *call, req wire.OrderSupportRequest) error {
 	if len(req.MachineIDs) > wire.MaxOrderSupportMachines {
 		return badRequestf(`"machines" can have at most %d elements`, wire.MaxOrderSupportMachines)
 	}

@@ -54,7 +54,7 @@ func verifiedClientCert(s *tls.ConnectionState) *x509.Certificate {
 // handleCheckIn handles POST /v1/check, which makes up nearly all of the traffic. It skips decoding if the body is
 // unchanged since the machine's last check-in, and builds the answer without an encoder.
 func (a *API) handleCheckIn(c *call) error {
-	checkIn, err := readCheckIn(c)
+	checkIn, err := parseCheckInEnvelope(c)
 	if err != nil {
 		return err
 	}
@@ -75,7 +75,7 @@ func (a *API) handleCheckIn(c *call) error {
 		},
 	})
 
-	c.attributedToMachine = did.Validity == machinecred.Current || did.Validity == machinecred.Next || did.Validity == machinecred.Behind
+	c.retiringUseAttributed = did.Validity == machinecred.Current || did.Validity == machinecred.Next || did.Validity == machinecred.Behind
 	if err != nil {
 		if !errors.As(err, new(*store.RateLimitError)) {
 			a.metrics.checkInsFailed.Inc()
@@ -103,7 +103,7 @@ func (a *API) handleCheckIn(c *call) error {
 	did.HasOrders = did.HasOrders && a.shouldAnnounceOrder(c.ctx(), id, now)
 	interval := a.CheckInPolicy.CurrentInterval()
 	if did.OwnInterval != 0 {
-		interval = max(interval, a.clampCustomInterval(did.OwnInterval, by))
+		interval = max(interval, a.capIntervalForCertRenewal(did.OwnInterval, by))
 		a.OnCustomInterval(c.ctx(), interval)
 	}
 
@@ -150,8 +150,8 @@ func (a *API) handleCheckIn(c *call) error {
 	return nil
 }
 
-// clampCustomInterval limits the interval that a user set for a machine. A machine renews its certificate only after a check-in.
-func (a *API) clampCustomInterval(own machine.OwnInterval, by machine.PresentedCredential) time.Duration {
+// capIntervalForCertRenewal limits the interval that a user set for a machine. A machine renews its certificate only after a check-in.
+func (a *API) capIntervalForCertRenewal(own machine.OwnInterval, by machine.PresentedCredential) time.Duration {
 	if by.IsCertKey {
 		return min(own.Duration(), a.CertificateLifetime/4)
 	}
@@ -167,8 +167,8 @@ func (a *API) refuseAndNoteOutdated(c *call, s machinecred.Validity, id string) 
 	return credentialRefusal(s, id)
 }
 
-// readCheckIn reads what a check-in of either form says about itself.
-func readCheckIn(c *call) (machine.CheckIn, error) {
+// parseCheckInEnvelope reads what a check-in of either form says about itself.
+func parseCheckInEnvelope(c *call) (machine.CheckIn, error) {
 	marks := c.r.Header[wire.HeaderCheckIn]
 	if len(marks) == 0 {
 		if short, err := wire.ParseShortCheckIn(c.body); err == nil {

@@ -16,7 +16,7 @@ func (a *API) deleteMachines(c *call, req wire.DeletionsRequest) error {
 	}
 
 	unpaid := max(0, len(req.MachineIDs)-quotaCostOfBody(c.body))
-	if wait := a.changeQuota.charge(unpaid, a.Store.CountMachines(), changeBuckets(c.credentialDigest, c.principal)); wait > 0 {
+	if wait := a.changeQuota.charge(unpaid, a.Store.CountMachines(), changeQuotaBuckets(c.credentialDigest, c.principal)); wait > 0 {
 		return &rateLimitError{wait, "rate limit exceeded: too many changes from this login session, key or user"}
 	}
 

@@ -124,7 +124,7 @@ func (a *API) getEnrollmentByCode(c *call, req wire.CodeRequest) error {
 func (a *API) approveEnrollment(c *call, req wire.CodeRequest) error {
 	d, normal, _ := enroll.DigestCode(req.Code)
 	if req.MachineName != "" {
-		if err := checkName(req.MachineName); err != nil {
+		if err := checkMachineName(req.MachineName); err != nil {
 			return err
 		}
 	}

@@ -56,7 +56,7 @@ func (a *API) addExpiringCertsAndTokens(ctx context.Context, by machine.Requeste
 	return err
 }
 
-func (a *API) addExpiringKeys(ctx context.Context, by machine.Requester, doc *wire.Overview) (err error) {
+func (a *API) addExpiringLoginKeys(ctx context.Context, by machine.Requester, doc *wire.Overview) (err error) {
 	if by.ManagesAll() && !by.IsLimited {
 		doc.ExpiringKeys, err = a.Store.ExpiringKeys(ctx, a.Now())
 	}

@@ -38,7 +38,7 @@ func (a *API) passesGate(rt *Route, c *call) (ok bool, err error) {
 // recordRetiringGateUse updates the metrics when a request uses the old gate token during a rotation. It also records the
 // use in the store, unless the handler has already attributed it to a known machine.
 func (a *API) recordRetiringGateUse(rt *Route, c *call) {
-	if c.attributedToMachine {
+	if c.retiringUseAttributed {
 		a.metrics.retiringGateMachineUses.Inc()
 		return
 	}
@@ -55,13 +55,13 @@ func (a *API) attributeRetiringUse(c *call, id string, s machinecred.Validity) {
 	}
 	// Do not record a use of the retiring URL here. That is recorded when one of the machine's check-ins reports the
 	// URL.
-	c.attributedToMachine = true
+	c.retiringUseAttributed = true
 	if c.gateTokenUse.Retiring {
 		a.Store.RecordRetiringUse(wire.MaterialGate, id, a.Now())
 	}
 }
 
-func (a *API) currentGateToken() *wire.CredentialGate {
+func (a *API) targetGateToken() *wire.CredentialGate {
 	if a.Gate == nil {
 		return nil
 	}
@@ -132,7 +132,7 @@ func (a *API) currentMaterial(kind string) wire.Material {
 	m := wire.Material{Schema: wire.SchemaMaterial, Kind: kind}
 	if now := a.signedSettingTarget(kind); now != nil {
 		m.Version, m.Value, m.Signature = now.Version, now.Statement.Statement, now.Statement.Signature
-	} else if v := a.currentGateToken(); v != nil && kind == wire.MaterialGate {
+	} else if v := a.targetGateToken(); v != nil && kind == wire.MaterialGate {
 		m.Version, m.Value = v.Version, v.Value
 	}
 	return m

@@ -63,7 +63,7 @@ func (a *API) listImageJoinRequests(c *call) error {
 	if err != nil {
 		return err
 	}
-	answer := wire.ImageRequests{SealedIdentities: make([][]byte, len(requests)), IsGated: a.currentGateToken() != nil, AcceptsJoinTokens: a.Replica.PeersSupport(wire.FeatureJoinTokens)}
+	answer := wire.ImageRequests{SealedIdentities: make([][]byte, len(requests)), IsGated: a.targetGateToken() != nil, AcceptsJoinTokens: a.Replica.PeersSupport(wire.FeatureJoinTokens)}
 	for i, r := range requests {
 		answer.SealedIdentities[i] = r.SealedImageRequest
 	}

@@ -10,14 +10,14 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// selectAll returns a selection of all machines at the present time.
-func (a *API) selectAll() store.Selection {
+// allMachinesSelection returns a selection of all machines at the present time.
+func (a *API) allMachinesSelection() store.Selection {
 	return store.Selection{Policy: a.CheckInPolicy, Now: a.Now()}
 }
 
 // listMachines handles GET /v1/machines. wire.MachineFilter describes the query.
 func (a *API) listMachines(c *call) error {
-	f, err := parseMachineFilter(c.r.URL.Query(), a.selectAll())
+	f, err := parseMachineFilter(c.r.URL.Query(), a.allMachinesSelection())
 	if err != nil {
 		return badRequestf("%s", err)
 	}

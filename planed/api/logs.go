@@ -24,7 +24,7 @@ func (a *API) uploadLog(c *call) error {
 }
 
 func (a *API) storeUploadedLog(c *call) (wire.LogReceipt, error) {
-	from, q := a.newMachineRequest(c), c.r.URL.Query()
+	from, q := a.requestFromMachine(c), c.r.URL.Query()
 	if !a.Store.KnowsCredential(from.Machine, from.Presented) {
 		return wire.LogReceipt{}, errUnauthorized
 	}

@@ -39,7 +39,7 @@ func (a *API) getMachine(c *call) error {
 
 	m := a.machineView(r)
 	m.SealedAudienceKey = r.SealedAudienceKey()
-	a.setPollIntervalHeader(c, id)
+	a.setFastPollHeader(c, id)
 	return c.respond(m)
 }
 
@@ -67,7 +67,7 @@ func (a *API) admitMachine(c *call, req wire.AdmitRequest) error {
 	}
 
 	if req.MachineName != "" {
-		if err := checkName(req.MachineName); err != nil {
+		if err := checkMachineName(req.MachineName); err != nil {
 			return err
 		}
 	}
@@ -121,7 +121,7 @@ func (a *API) admitMachine(c *call, req wire.AdmitRequest) error {
 	answer := wire.AdmitAnswer{Machine: r.ID, CredentialGeneration: r.Credential.Generation, Status: admissionOutcomeName(did.Outcome), MachineName: r.Name, Owner: r.Owner}
 	answer.JoinTokenAccepted = !joinToken.IsZero() && did.Outcome == machinecred.AdmitNew
 	if !answer.JoinTokenAccepted {
-		answer.GateToken = a.currentGateToken()
+		answer.GateToken = a.targetGateToken()
 	}
 
 	return c.respond(answer)
@@ -140,7 +140,7 @@ func admissionOutcomeName(o machinecred.AdmitOutcome) string {
 	}
 }
 
-func checkName(name string) error {
+func checkMachineName(name string) error {
 	if err := naming.CheckName(name); err != nil {
 		return badRequestf("%s", err)
 	}
@@ -202,7 +202,7 @@ func (a *API) deleteMachine(c *call) error {
 }
 
 func (a *API) renameMachine(c *call, req wire.RenameRequest) error {
-	if err := checkName(req.Name); err != nil {
+	if err := checkMachineName(req.Name); err != nil {
 		return err
 	}
 	return a.editAndRespond(c, store.MachineChange{NewName: &req.Name})
@@ -229,8 +229,8 @@ const maxOlderThan = 100 * 365 * 24 * time.Hour
 // requestScopes maps each kind of request to the scope that a token needs for it.
 var requestScopes = map[string]string{wire.RequestLogs: wire.ScopeLogs, wire.RequestProbe: wire.ScopeLogs, wire.RequestRotate: wire.ScopeRotate}
 
-// queueMachineRequest handles POST /v1/machines/{id}/requests.
-func (a *API) queueMachineRequest(c *call, req wire.AskRequest) error {
+// requestMachineAction handles POST /v1/machines/{id}/requests.
+func (a *API) requestMachineAction(c *call, req wire.AskRequest) error {
 	scope, ok := requestScopes[req.Kind]
 	if !ok {
 		return badRequestf("kind must be probe, logs or rotate, not %.64q", req.Kind)

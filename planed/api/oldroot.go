@@ -10,8 +10,8 @@ import (
 // maxRootsHeader limits wire.HeaderRoots, in bytes. A client names at most four roots.
 const maxRootsHeader = 128
 
-// recordRootsAndWarn records which roots a job trusts. It warns the job only after a rotation, which could still be aborted.
-func (a *API) recordRootsAndWarn(c *call) {
+// recordTokenRootsAndWarn records which roots a job trusts. It warns the job only after a rotation, which could still be aborted.
+func (a *API) recordTokenRootsAndWarn(c *call) {
 	roots := c.r.Header.Get(wire.HeaderRoots)
 	if c.principal.Kind != "token" || a.TrustRoots == nil || len(roots) > maxRootsHeader {
 		return

@@ -318,8 +318,8 @@ func wrapOrderError(err error, machine, id string) error {
 	return r
 }
 
-// newMachineRequest identifies the machine that sent a request about its orders or its log.
-func (a *API) newMachineRequest(c *call) store.MachineRequest {
+// requestFromMachine identifies the machine that sent a request about its orders or its log.
+func (a *API) requestFromMachine(c *call) store.MachineRequest {
 	id, by := a.identifyMachine(c.r)
 	return store.MachineRequest{Machine: id, Presented: by, At: a.Now(), RateLimitInterval: a.CheckInPolicy.MinInterval(), CheckInInterval: a.CheckInPolicy.CurrentInterval()}
 }
@@ -340,11 +340,11 @@ func (a *API) claimOrder(c *call) error {
 		return badRequestf(`"stopped" can have at most %d elements`, wire.MaxStops)
 	}
 
-	if err := a.checkForRollback(c.ctx()); err != nil {
+	if err := a.checkReplicaForRollback(c.ctx()); err != nil {
 		return err
 	}
 
-	from := a.newMachineRequest(c)
+	from := a.requestFromMachine(c)
 	did, err := a.Store.ClaimOrder(c.ctx(), from, order.ClaimOf(&req))
 	if err != nil {
 		return err
@@ -410,7 +410,7 @@ func (a *API) applyReportAndRenew(c *call, r *wire.OrderReport) error {
 		return badRequestf("%.64q is not an order ID", id)
 	}
 
-	from := a.newMachineRequest(c)
+	from := a.requestFromMachine(c)
 	did, err := a.Store.ApplyOrderReport(c.ctx(), from, id, r)
 	if err != nil {
 		return err

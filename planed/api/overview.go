@@ -19,8 +19,8 @@ func (a *API) wholeOverview(ctx context.Context, by machine.Requester) (wire.Ove
 	return a.buildOverview(ctx, by, a.addMachineOverview, a.addFailedAndPausedBatches, a.addRotationOverview, a.addExpiringCertsAndTokens, a.addMachineSessionCounts)
 }
 
-// ServerOnlyOverview returns the part of the overview that is about the server itself, and about keys.
-func (a *API) ServerOnlyOverview(ctx context.Context, by machine.Requester) (wire.Overview, error) {
+// ServerAndKeysOverview returns the part of the overview that is about the server itself, and about keys.
+func (a *API) ServerAndKeysOverview(ctx context.Context, by machine.Requester) (wire.Overview, error) {
 	return a.buildOverview(ctx, by)
 }
 
@@ -32,15 +32,15 @@ func (a *API) NotifierOverview(ctx context.Context) (wire.Overview, error) {
 // buildOverview returns the facts about the server, with further parts.
 func (a *API) buildOverview(ctx context.Context, by machine.Requester, parts ...func(context.Context, machine.Requester, *wire.Overview) error) (wire.Overview, error) {
 	doc := wire.Overview{Schema: wire.SchemaOverview, GateRefused: a.recentGateRefusals(), CannotWriteStore: a.Store.Stats().WriteError != ""}
-	if a.AddHostOverview != nil {
-		a.AddHostOverview(&doc)
+	if a.AddServerHealth != nil {
+		a.AddServerHealth(&doc)
 	}
 
 	if b := doc.Backup; b != nil {
 		b.Overdue = b.At == nil || b.TakenBeforeRotation || a.Now().Sub(b.At.Time).Abs() > wire.BackupOverdueAfter
 	}
 
-	for _, add := range append(parts, a.addExpiringKeys, a.addRollbackStatus) {
+	for _, add := range append(parts, a.addExpiringLoginKeys, a.addRollbackStatus) {
 		if err := add(ctx, by, &doc); err != nil {
 			return doc, err
 		}
@@ -55,7 +55,7 @@ func (a *API) attentionFinder(by machine.Requester) attention.Finder {
 
 func (a *API) addMachineOverview(ctx context.Context, by machine.Requester, doc *wire.Overview) error {
 	finder := a.attentionFinder(by)
-	all := a.selectAll()
+	all := a.allMachinesSelection()
 	all.Now = finder.Now
 
 	stats, err := a.Store.MachineStats(ctx, all, "")
@@ -122,7 +122,7 @@ func (a *API) addRotationOverview(ctx context.Context, _ machine.Requester, doc 
 }
 
 func (a *API) addMachineSessionCounts(ctx context.Context, _ machine.Requester, doc *wire.Overview) error {
-	selection := a.selectAll()
+	selection := a.allMachinesSelection()
 	selection.Blocker = machine.SessionsIndexCode
 	selection.Presence = wire.Present
 	found, err := a.Store.FindMachines(ctx, selection, wire.MachineSortKey{}, wire.MaxMachineSessions)

@@ -181,16 +181,16 @@ func (a *API) changePerson(c *call, ch store.PersonChange, word string) error {
 		return c.respond(out)
 	}
 
-	err = a.reportRemainingAccess(c, name, did.DistrustedKeys, &out)
+	err = a.addOwnedAndSignerMachines(c, name, did.DistrustedKeys, &out)
 	return c.respondOrFail(out, err)
 }
 
 // maxSignerOn is the maximum length of PersonChanged.StillSignerOn.
 const maxSignerOn = 1000
 
-// reportRemainingAccess adds two facts to the response "out": how many machines a locked or removed person still owns, and
+// addOwnedAndSignerMachines adds two facts to the response "out": how many machines a locked or removed person still owns, and
 // which machines still accept orders signed with one of the given keys.
-func (a *API) reportRemainingAccess(c *call, person string, keys []string, out *wire.PersonChanged) error {
+func (a *API) addOwnedAndSignerMachines(c *call, person string, keys []string, out *wire.PersonChanged) error {
 	return a.Store.EachMachine(c.ctx(), func(r *machine.Row) error {
 		if r.Owner == person && (out.Change == wire.PersonLocked || out.Change == wire.PersonRemoved) {
 			out.StillOwnedMachines++

@@ -48,26 +48,26 @@ type quotaBucket struct {
 	fixedCapacity  bool // the capacity does not depend on the number of machines
 }
 
-// changeBuckets returns the rate-limit buckets for a change made with a session or token, smallest first.
-func changeBuckets(with secret.Digest, p store.Principal) []quotaBucket {
-	all := loginBuckets(p.LoginKeyFingerprint, p.Person)
+// changeQuotaBuckets returns the rate-limit buckets for a change made with a session or token, smallest first.
+func changeQuotaBuckets(with secret.Digest, p store.Principal) []quotaBucket {
+	all := loginQuotaBuckets(p.LoginKeyFingerprint, p.Person)
 	if p.LoginKeyFingerprint == "" {
 		all[0].name = "tokens of " + p.Person
 	}
 	return append([]quotaBucket{{name: string(with[:]), capacityFactor: 1}}, all...)
 }
 
-// admissionBuckets returns the rate-limit buckets for a request that can admit a machine.
-func admissionBuckets(with secret.Digest, p store.Principal) []quotaBucket {
-	all := changeBuckets(with, p)
+// admissionQuotaBuckets returns the rate-limit buckets for a request that can admit a machine.
+func admissionQuotaBuckets(with secret.Digest, p store.Principal) []quotaBucket {
+	all := changeQuotaBuckets(with, p)
 	for _, a := range all {
 		all = append(all, quotaBucket{"admissions of " + a.name, a.capacityFactor, true})
 	}
 	return all
 }
 
-// loginBuckets returns the rate-limit buckets for a login.
-func loginBuckets(key, person string) []quotaBucket {
+// loginQuotaBuckets returns the rate-limit buckets for a login.
+func loginQuotaBuckets(key, person string) []quotaBucket {
 	return []quotaBucket{{name: "key " + key, capacityFactor: 10}, {name: "person " + person, capacityFactor: 20}}
 }
 

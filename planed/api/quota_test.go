@@ -20,7 +20,7 @@ func TestSessionCanChangeEveryMachineButNotForever(t *testing.T) {
 	q := changeRateLimiter{now: func() time.Time { return now }}
 	const machines = 50_000
 	dana := store.Principal{Person: "dana", LoginKeyFingerprint: "SHA256:d"}
-	thief, person := changeBuckets(secret.New("fs_").Digest(), dana), changeBuckets(secret.New("fs_").Digest(), dana)
+	thief, person := changeQuotaBuckets(secret.New("fs_").Digest(), dana), changeQuotaBuckets(secret.New("fs_").Digest(), dana)
 	for i := range quotaPerMachine * machines {
 		if wait := q.charge(1, machines, thief); wait != 0 {
 			t.Fatalf("change %d must wait for %s", i, wait)
@@ -49,7 +49,7 @@ func TestSessionCanChangeEveryMachineButNotForever(t *testing.T) {
 func TestAdmissionsDoNotPayForThemselves(t *testing.T) {
 	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	q := changeRateLimiter{now: func() time.Time { return now }}
-	thief := admissionBuckets(secret.New("fs_").Digest(), store.Principal{Person: "dana", LoginKeyFingerprint: "SHA256:d"})
+	thief := admissionQuotaBuckets(secret.New("fs_").Digest(), store.Principal{Person: "dana", LoginKeyFingerprint: "SHA256:d"})
 
 	machines := 0
 	for ; q.charge(1, machines, thief) == 0; machines++ {
@@ -69,7 +69,7 @@ func TestAdmissionsDoNotPayForThemselves(t *testing.T) {
 func TestSessionCanDeleteAllMachinesAtOnce(t *testing.T) {
 	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	q := changeRateLimiter{now: func() time.Time { return now }}
-	from := changeBuckets(secret.New("fs_").Digest(), store.Principal{Person: "dana", LoginKeyFingerprint: "SHA256:d"})
+	from := changeQuotaBuckets(secret.New("fs_").Digest(), store.Principal{Person: "dana", LoginKeyFingerprint: "SHA256:d"})
 	for machines := 50_000; machines > 0; machines-- {
 		if wait := q.charge(1, machines, from); wait != 0 {
 			t.Fatalf("with %d machines left, the next deletion must wait for %s", machines, wait)
@@ -142,7 +142,7 @@ func TestNewSessionsDoNotBringUnlimitedChanges(t *testing.T) {
 func spend(t *testing.T, q *changeRateLimiter, key, person string) {
 	t.Helper()
 	for n := 0; ; n++ {
-		wait := q.charge(1, 1, changeBuckets(secret.New("").Digest(), store.Principal{LoginKeyFingerprint: key, Person: person}))
+		wait := q.charge(1, 1, changeQuotaBuckets(secret.New("").Digest(), store.Principal{LoginKeyFingerprint: key, Person: person}))
 		switch {
 		case wait > 0 && n > 9*minQuota:
 			return
@@ -154,7 +154,7 @@ func spend(t *testing.T, q *changeRateLimiter, key, person string) {
 
 func TestSessionWithoutCreditCanOnlyRead(t *testing.T) {
 	w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
-	w.api.changeQuota.refilledAtByBucket = map[string]time.Time{changeBuckets(secret.FromString(w.creds["member"]).Digest(), store.Principal{})[0].name: w.clock.Now().Add(24 * time.Hour)}
+	w.api.changeQuota.refilledAtByBucket = map[string]time.Time{changeQuotaBuckets(secret.FromString(w.creds["member"]).Digest(), store.Principal{})[0].name: w.clock.Now().Add(24 * time.Hour)}
 	old := w.creds["member"]
 	path := wire.PathMachines + "/" + w.mine
 	rename := func(who string) int {

@@ -35,8 +35,8 @@ func (c *call) setRollbackReceiptHeader() {
 	}
 }
 
-// checkForRollback keeps a replica from handing out an order in the second between a failover and its next synchronization.
-func (a *API) checkForRollback(ctx context.Context) error {
+// checkReplicaForRollback keeps a replica from handing out an order in the second between a failover and its next synchronization.
+func (a *API) checkReplicaForRollback(ctx context.Context) error {
 	if a.Replica == nil || a.RollbackDetector == nil {
 		return nil
 	}

@@ -74,7 +74,7 @@ func (a *API) authorizeUserOrToken(rt *Route, c *call) error {
 
 	c.credentialDigest = token.Digest()
 	p, err := a.Store.Principal(c.ctx(), c.credentialDigest, a.Now())
-	if err := a.checkCallerAfterRestore(rt, p); err != nil {
+	if err := a.refuseCallerWhileRestored(rt, p); err != nil {
 		return err
 	}
 
@@ -97,7 +97,7 @@ func (a *API) authorizeUserOrToken(rt *Route, c *call) error {
 
 	c.principal = p
 	a.setHeaderIfTokenExpiring(c)
-	a.recordRootsAndWarn(c)
+	a.recordTokenRootsAndWarn(c)
 	return nil
 }
 

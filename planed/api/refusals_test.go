@@ -268,7 +268,7 @@ func TestRefusedLoginLogsNoAddress(t *testing.T) { // R18
 func TestUserGetsDocumentedShareOfPlane(t *testing.T) { // R19
 	w := newWorld(t, machine.Policy{})
 	session, who := secret.New("fs_").Digest(), store.Principal{Person: "dana", LoginKeyFingerprint: "k"}
-	all := changeBuckets(session, who)
+	all := changeQuotaBuckets(session, who)
 	for _, c := range []struct {
 		of              quotaBucket
 		machines, burst int

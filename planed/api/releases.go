@@ -8,9 +8,9 @@ import (
 	"fleet.example/fleet/planed/order"
 )
 
-// listReleases handles GET /v1/releases. It reads the orders before the machines, so an order that succeeds in between shows
+// getReleaseReport handles GET /v1/releases. It reads the orders before the machines, so an order that succeeds in between shows
 // as its version.
-func (a *API) listReleases(c *call) error {
+func (a *API) getReleaseReport(c *call) error {
 	now, opened := a.Now(), a.Store.Epoch().StoreOpenedAt
 	found, err := a.Store.Releases(c.ctx(), c.requester(), now)
 	if err != nil {

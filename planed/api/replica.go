@@ -20,10 +20,10 @@ func isStoreUnavailable(err error) bool {
 		errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled)
 }
 
-// ensureFreshState returns an error if this replica's cached state is too stale to handle the request. If the cache
-// does not recognize the request's gate token or host name, ensureFreshState reloads it first, because another replica
+// ensureReplicaCurrent returns an error if this replica's cached state is too stale to handle the request. If the cache
+// does not recognize the request's gate token or host name, ensureReplicaCurrent reloads it first, because another replica
 // may have just started a rotation.
-func (a *API) ensureFreshState(rt *Route, c *call) error {
+func (a *API) ensureReplicaCurrent(rt *Route, c *call) error {
 	switch {
 	case a.Replica == nil:
 		return nil

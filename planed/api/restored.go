@@ -24,8 +24,8 @@ var closedWhileRestored = []string{
 	"GET " + wire.PathOverview, "POST " + wire.PathOrders, "POST " + wire.PathBatches, "POST " + wire.PathTokens, "POST " + wire.PathWebLinks,
 }
 
-// checkKeyAfterRestore refuses a key that a restored plane does not serve (R54).
-func (a *API) checkKeyAfterRestore(fingerprint string) error {
+// refuseKeyWhileRestored refuses a key that a restored plane does not serve (R54).
+func (a *API) refuseKeyWhileRestored(fingerprint string) error {
 	err := a.RestoreMark.CheckKeyAdmitted(fingerprint)
 	if errors.Is(err, restoremark.ErrRestored) {
 		return errRestored
@@ -33,12 +33,12 @@ func (a *API) checkKeyAfterRestore(fingerprint string) error {
 	return err
 }
 
-// checkCallerAfterRestore also refuses a caller whose session is unknown, so that nobody is told to log in again in vain.
-func (a *API) checkCallerAfterRestore(rt *Route, who store.Principal) error {
+// refuseCallerWhileRestored also refuses a caller whose session is unknown, so that nobody is told to log in again in vain.
+func (a *API) refuseCallerWhileRestored(rt *Route, who store.Principal) error {
 	if who.Kind != "person" || slices.Contains(closedWhileRestored, rt.Method+" "+rt.Path) {
-		return a.checkKeyAfterRestore("")
+		return a.refuseKeyWhileRestored("")
 	}
-	return a.checkKeyAfterRestore(who.LoginKeyFingerprint)
+	return a.refuseKeyWhileRestored(who.LoginKeyFingerprint)
 }
 
 // claimRestoredPlane handles POST /v1/restore.

@@ -53,7 +53,7 @@ func TestBackupIsOverdueAfterThreeDays(t *testing.T) {
 	w := newWorld(t, machine.Policy{ConfiguredInterval: time.Minute})
 	now := w.clock.Now()
 	for at, want := range map[time.Time]bool{now.Add(-72 * time.Hour): false, now.Add(-73 * time.Hour): true, {}: true, now.AddDate(1, 0, 0): true} {
-		w.api.AddHostOverview = func(doc *wire.Overview) { doc.Backup = &wire.BackupState{At: wire.TimeOrNil(at)} }
+		w.api.AddServerHealth = func(doc *wire.Overview) { doc.Backup = &wire.BackupState{At: wire.TimeOrNil(at)} }
 		if got := answer[wire.Overview](w, "owner", "GET", wire.PathOverview, nil).Backup; got.Overdue != want || (got.At == nil) != at.IsZero() {
 			t.Errorf("%s: got %+v", at, got)
 		}

@@ -120,7 +120,7 @@ func (a *API) parseRotationChange(c *call, kind string, req wire.RotationRequest
 	// Skip the versions that machines have already reported. Never skip the statement's own version, so that a report
 	// that arrived after the signing cannot invalidate the statement.
 	if signing != nil {
-		high, err := a.highestReportedVersion(c.ctx(), kind)
+		high, err := a.highestSettingVersionSeen(c.ctx(), kind)
 		if err != nil {
 			return nil, err
 		}
@@ -224,7 +224,7 @@ func (a *API) rotationView(ctx context.Context, e *rotation.Engine, s rotation.S
 	}
 
 	if e.SettingKind != wire.MaterialGate {
-		high, err := a.highestReportedVersion(ctx, e.SettingKind)
+		high, err := a.highestSettingVersionSeen(ctx, e.SettingKind)
 		if err != nil {
 			return doc, err
 		}

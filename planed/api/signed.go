@@ -64,8 +64,8 @@ func (a *API) signedSettingTarget(kind string) *signedconfig.Target {
 	return nil
 }
 
-// isAcceptedHost reports whether the request was sent to a URL that the plane accepts.
-func (a *API) isAcceptedHost(c *call) bool {
+// checkHostAndNoteRetiring reports whether the request was sent to a URL that the plane accepts.
+func (a *API) checkHostAndNoteRetiring(c *call) bool {
 	retiring, refused := a.RotatableURL.HostRetirementStatus(c.r.Host)
 	c.usedRetiringURL = retiring && !refused && c.r.Context().Value(selfTestKey{}) == nil
 	return !refused
@@ -110,7 +110,7 @@ func (a *API) verifyRotationStatement(c *call, kind string, req wire.RotationReq
 			return nil, err
 		}
 		if !s.Running() {
-			if err := a.checkRotationStatement(s, st); err != nil {
+			if err := a.checkNewURLOrRoots(s, st); err != nil {
 				return nil, conflictf("cannot use the signed statement: %s", err)
 			}
 		}
@@ -143,7 +143,7 @@ func (a *API) verifyRotationStatement(c *call, kind string, req wire.RotationReq
 	return &signing, err
 }
 
-func (a *API) checkRotationStatement(s rotation.State, st *wire.MaterialStatement) error {
+func (a *API) checkNewURLOrRoots(s rotation.State, st *wire.MaterialStatement) error {
 	if st.Kind == wire.MaterialURL {
 		return a.RotatableURL.CheckRotation(st)
 	}
@@ -154,10 +154,10 @@ func conflictf(format string, args ...any) error {
 	return &httpError{http.StatusConflict, wire.ErrorDetail{Code: wire.CodeConflict, Message: fmt.Sprintf(format, args...)}}
 }
 
-// highestReportedVersion returns the highest version of signed material that a machine has reported. A compromised machine
+// highestSettingVersionSeen returns the highest version of signed material that a machine has reported. A compromised machine
 // can report any version, so the result is capped below wire.MaxStatementVersion, which leaves room to sign the next
 // version.
-func (a *API) highestReportedVersion(ctx context.Context, kind string) (high int64, err error) {
+func (a *API) highestSettingVersionSeen(ctx context.Context, kind string) (high int64, err error) {
 	most := wire.MaxStatementVersion(a.Now()) - 1
 	_, err = a.Store.TallyMachinesByVersion(ctx, kind, func(version int64) bool {
 		high = max(high, min(version, most))

@@ -75,7 +75,7 @@ func TestTokenAsksOnlyWithinItsScope(t *testing.T) { // R8
 		for _, scope := range []string{wire.ScopeRead, wire.ScopeRotate, wire.ScopeLogs} {
 			c := &call{principal: store.Principal{Kind: "token", Scopes: []string{scope}}}
 			// The invalid line count stops a permitted request before it changes anything.
-			if err := w.api.queueMachineRequest(c, wire.AskRequest{Kind: kind, LogLines: -1}); errors.Is(err, errForbidden) == (scope == needed) {
+			if err := w.api.requestMachineAction(c, wire.AskRequest{Kind: kind, LogLines: -1}); errors.Is(err, errForbidden) == (scope == needed) {
 				t.Errorf("%s with scope %s: got %v", kind, scope, err)
 			}
 		}

@@ -41,7 +41,7 @@ type accountLimit struct {
 func (a *API) callerConcurrencyLimits(with secret.Digest, who store.Principal) []accountLimit {
 	var all []accountLimit
 	part := 64
-	for _, account := range changeBuckets(with, who) {
+	for _, account := range changeQuotaBuckets(with, who) {
 		all = append(all, accountLimit{account.name, max(1, a.MaxConcurrentPerClass/part)})
 		part /= 2
 	}

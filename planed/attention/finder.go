@@ -88,7 +88,7 @@ func (s Finder) findConcern(ctx context.Context, lists store.Lists, kind string,
 
 	excused := map[wire.MachineSortKey]bool{}
 	if kind == wire.ConcernSilent {
-		if err := s.addExcusedMachines(ctx, lists, sel, excused); err != nil {
+		if err := s.addWithinAllowedSilence(ctx, lists, sel, excused); err != nil {
 			return wire.Concern{}, err
 		}
 
@@ -110,8 +110,8 @@ func (s Finder) findConcern(ctx context.Context, lists store.Lists, kind string,
 	return concernOf(kind, first, count-len(excused), names), err
 }
 
-// addExcusedMachines adds the selected machines that are within their allowed silence to the set.
-func (s Finder) addExcusedMachines(ctx context.Context, lists store.Lists, sel store.Selection, set map[wire.MachineSortKey]bool) error {
+// addWithinAllowedSilence adds the selected machines that are within their allowed silence to the set.
+func (s Finder) addWithinAllowedSilence(ctx context.Context, lists store.Lists, sel store.Selection, set map[wire.MachineSortKey]bool) error {
 	const prefix = naming.SilenceLabel + "="
 	labels, err := lists.CompleteLabels(ctx, prefix, store.MaxGroups)
 	if err != nil {

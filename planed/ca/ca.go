@@ -211,8 +211,8 @@ func (s *Authority) ServerCertificate() (*tls.Certificate, error) {
 	return leaf, nil
 }
 
-// MatchesRootHint reports whether a client that sends this hint (cahint.ALPNForKeyID) can verify ServerCertificate.
-func (s *Authority) MatchesRootHint(hint string) bool {
+// VerifiableByHintedRoot reports whether a client that sends this hint (cahint.ALPNForKeyID) can verify ServerCertificate.
+func (s *Authority) VerifiableByHintedRoot(hint string) bool {
 	issuedByIt := func(c *x509.Certificate) bool { return cahint.ALPNForKeyID(c.AuthorityKeyId) == hint }
 	return hint == cahint.Any || issuedByIt(s.Intermediate) || slices.ContainsFunc(s.CrossSignedIntermediates, issuedByIt)
 }

@@ -71,8 +71,8 @@ func (r pacerState) presenceCutoff(f stepInputs) machine.PresenceAdjustment {
 	return machine.PresenceAdjustment{LastCheckInCutoff: f.policy.PresenceCutoff(f.now, f.epoch).UTC(), AdjustedAt: f.now}
 }
 
-// extendGrace merges c into r.OverloadGrace, the grace period during which machines are not marked absent.
-func (r *pacerState) extendGrace(c machine.PresenceAdjustment) {
+// extendOverloadGrace merges c into r.OverloadGrace, the grace period during which machines are not marked absent.
+func (r *pacerState) extendOverloadGrace(c machine.PresenceAdjustment) {
 	if r.OverloadGrace.AdjustedAt.IsZero() || c.LastCheckInCutoff.Before(r.OverloadGrace.LastCheckInCutoff) {
 		r.OverloadGrace.LastCheckInCutoff = c.LastCheckInCutoff
 	}
@@ -100,7 +100,7 @@ func (r pacerState) next(f stepInputs) pacerState {
 		}
 	}
 	if f.overloadedSinceStep && !f.noMachines {
-		r.extendGrace(r.presenceCutoff(f))
+		r.extendOverloadGrace(r.presenceCutoff(f))
 		r.OverloadGrace.LastCheckInCutoff = later(r.OverloadGrace.LastCheckInCutoff, f.now.Add(-r.DowntimeSinceGrace-maxGraceFactor*silence))
 	} else if f.now.Sub(r.OverloadGrace.AdjustedAt) > silence {
 		r.OverloadGrace, r.DowntimeSinceGrace = machine.PresenceAdjustment{}, 0

@@ -76,7 +76,7 @@ func signBackupCommand() *command.Command {
 }
 
 func runSignBackup(_ context.Context, c *command.Call) error {
-	dir, plane, err := openDataDir(c)
+	dir, plane, err := loadDataDirConfig(c)
 	if err != nil {
 		return err
 	}

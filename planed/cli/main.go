@@ -24,7 +24,7 @@ import (
 func Main(args []string, io command.IO, version string) int {
 	app := App(version)
 	app.LoadConfig = func() (map[string]string, error) { return loadSettings(io.Getenv, serveCommand(version).Flags.Names()) }
-	preserveFileOwner(app.Commands)
+	wrapToChownNewFiles(app.Commands)
 	whole := func() *command.App { return app }
 	app.Commands = append(app.Commands, command.ManPagesCommand(whole, "8"), command.HiddenCompleteCommand(whole, command.Completer{}))
 	exit := app.Main(args, io)
@@ -80,11 +80,11 @@ func App(version string) *command.App {
 	}
 }
 
-// preserveFileOwner wraps all commands so that new files in the data directory belong to the owner of the directory,
+// wrapToChownNewFiles wraps all commands so that new files in the data directory belong to the owner of the directory,
 // even if root runs the command.
-func preserveFileOwner(commands []*command.Command) {
+func wrapToChownNewFiles(commands []*command.Command) {
 	for _, k := range commands {
-		preserveFileOwner(k.Sub)
+		wrapToChownNewFiles(k.Sub)
 		run := k.Run
 		if run == nil {
 			continue
@@ -92,7 +92,7 @@ func preserveFileOwner(commands []*command.Command) {
 
 		k.Run = func(ctx context.Context, c *command.Call) error {
 			datadir.UndoFSGroupPermissions(dataFlagValue(c))
-			after := datadir.ChownNewFilesAfter(dataFlagValue(c))
+			after := datadir.PrepareChownOfNewFiles(dataFlagValue(c))
 			err := run(ctx, c)
 			if own := after(); err == nil && own != nil {
 				err = fmt.Errorf("cannot change the owner of a new file: %w", own)
@@ -136,8 +136,8 @@ func dataDir(c *command.Call) (string, error) {
 	return filepath.Abs(dir)
 }
 
-// openDataDir opens the data directory given by --data. This also works while the plane is running.
-func openDataDir(c *command.Call) (string, datadir.PlaneConfig, error) {
+// loadDataDirConfig opens the data directory given by --data. This also works while the plane is running.
+func loadDataDirConfig(c *command.Call) (string, datadir.PlaneConfig, error) {
 	dir, err := dataDir(c)
 	if err != nil {
 		return "", datadir.PlaneConfig{}, err

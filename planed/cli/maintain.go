@@ -26,7 +26,7 @@ import (
 // withMaintenance runs the maintenance task f. If planed is running, f works through its admin socket. Otherwise, f
 // works directly on the store.
 func withMaintenance(c *command.Call, f func(dir string, p datadir.PlaneConfig, m admin.Maintenance) error) error {
-	dir, p, err := openDataDir(c)
+	dir, p, err := loadDataDirConfig(c)
 	if err != nil {
 		return err
 	}
@@ -52,7 +52,7 @@ func statusCommand() *command.Command {
 		Name: "status", Summary: "show the status of the running plane",
 		Flags: append(command.JSONFlags(false), dataFlag()),
 		Run: func(ctx context.Context, c *command.Call) error {
-			dir, p, err := openDataDir(c)
+			dir, p, err := loadDataDirConfig(c)
 			if err != nil {
 				return err
 			}
@@ -96,8 +96,8 @@ func printStatus(out *command.Text, s admin.Status) error {
 	stored("machines", "%d, and %d deleted", s.Machines, s.MachineTombstones)
 	stored("principals", "users: %d, tokens: %d", s.Persons, s.Tokens)
 	line("interval", "%gs, minimum %gs", s.CheckInIntervalS, s.CheckInMinGapS)
-	if s.TestFloorS > 0 {
-		line("test_floor", "%gs: for test labs only", s.TestFloorS)
+	if s.TestIntervalFloorS > 0 {
+		line("test_floor", "%gs: for test labs only", s.TestIntervalFloorS)
 	}
 
 	line("connections", "%d open, at most %d stay open between requests", s.Connections, s.MaxKeepConnections)
@@ -292,12 +292,12 @@ store to a new database with planed migrate.`,
 			}
 
 			r, err := restore.Run(ctx, o)
-			return c.PrintResult(r, err, func() error { return printRestored(c.Stdout, r) })
+			return c.PrintResult(r, err, func() error { return printRestoreAndNextSteps(c.Stdout, r) })
 		},
 	}
 }
 
-func printRestored(out *command.Text, r *restore.Report) error {
+func printRestoreAndNextSteps(out *command.Text, r *restore.Report) error {
 	w, flush := out.Buffered()
 	line := func(k, format string, args ...any) { w.Printf("%-12s %s\n", k, fmt.Sprintf(format, args...)) }
 	printRestoreReport(r, line)

@@ -217,7 +217,7 @@ func TestStoppedPostgresPlaneCanBeMaintained(t *testing.T) {
 func TestServerRestoreCanGiveUpItsDatabase(t *testing.T) {
 	p := initPlane(t, filepath.Join(t.TempDir(), "plane"))
 	part := wantExit(t, 0, "", "save-part", "--data", p.dir)
-	if err := datadir.SetDSNFile(p.dir, filepath.Join(p.dir, "lost.dsn")); err != nil {
+	if err := datadir.SetDSNFilePath(p.dir, filepath.Join(p.dir, "lost.dsn")); err != nil {
 		t.Fatal(err)
 	}
 

@@ -28,7 +28,7 @@ func TestRootLeavesDataDirectoryToItsOwner(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	kept := filepath.Join(p.dir, "root.key") // this file already belongs to root, so ChownNewFilesAfter must not change its owner
+	kept := filepath.Join(p.dir, "root.key") // this file already belongs to root, so PrepareChownOfNewFiles must not change its owner
 	if err := os.Chown(kept, 0, 0); err != nil {
 		t.Fatal(err)
 	}

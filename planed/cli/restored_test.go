@@ -16,7 +16,7 @@ func TestRestoreShowsNoNegativeAge(t *testing.T) {
 	t.Parallel()
 	age := -time.Hour.Seconds() // the clock was set back after the backup
 	var out strings.Builder
-	if err := printRestored(command.NewText(&out), &restore.Report{BackupAt: wire.TimeOrNil(time.Now()), BackupAgeS: &age}); err != nil ||
+	if err := printRestoreAndNextSteps(command.NewText(&out), &restore.Report{BackupAt: wire.TimeOrNil(time.Now()), BackupAgeS: &age}); err != nil ||
 		strings.Contains(out.String(), "ago") {
 		t.Error(out.String(), err)
 	}

@@ -215,7 +215,7 @@ func serverOptions(c *command.Call, opts serveOptions, version string) (*server.
 	}
 
 	if o.MetricsListen != "" && !o.MetricsRemote {
-		if err := checkLoopback(o.MetricsListen); err != nil {
+		if err := checkMetricsLoopback(o.MetricsListen); err != nil {
 			return nil, err
 		}
 	}
@@ -279,7 +279,7 @@ func defaultListenAddr(plane string) string {
 	return net.JoinHostPort("", port)
 }
 
-func checkLoopback(addr string) error {
+func checkMetricsLoopback(addr string) error {
 	host, _, err := net.SplitHostPort(addr)
 	if err != nil {
 		return fault.Usagef("--metrics-listen: %s", err)
@@ -304,7 +304,7 @@ func runServe(ctx context.Context, o *server.Options) error {
 
 	if unlock, err := datadir.Lock(o.Dir); err == nil {
 		defer unlock()
-	} else if dsnFile, _ := datadir.DSNFile(o.Dir); dsnFile != "" { // only PostgreSQL needs this lock; bbolt locks its own file
+	} else if dsnFile, _ := datadir.DSNFilePath(o.Dir); dsnFile != "" { // only PostgreSQL needs this lock; bbolt locks its own file
 		return err
 	}
 	if o.DSNFile != "" {

@@ -110,16 +110,16 @@ func runSetup(ctx context.Context, c *command.Call, opts setupOptions) (err erro
 		return err
 	}
 
-	printURLWarnings(c, result.UnreachableURLErrors)
+	warnUnreachableURLs(c, result.UnreachableURLErrors)
 	if !c.WantsJSON() {
 		printNextSteps(c, result, opts.InviteFile)
 		return nil
 	}
 
-	return printPlaneJSON(c, result, opts.InviteFile)
+	return printSetupResultJSON(c, result, opts.InviteFile)
 }
 
-func printPlaneJSON(c *command.Call, result *setup.Result, inviteFile string) error {
+func printSetupResultJSON(c *command.Call, result *setup.Result, inviteFile string) error {
 	doc := wire.PlaneInitResult{Schema: wire.SchemaPlane, URL: result.Plane.URL, CAPin: result.Plane.CAPin}
 	if result.WroteInvitation {
 		doc.InviteFile = inviteFile
@@ -127,7 +127,7 @@ func printPlaneJSON(c *command.Call, result *setup.Result, inviteFile string) er
 	return c.PrintJSON(doc)
 }
 
-func printURLWarnings(c *command.Call, doubts []error) {
+func warnUnreachableURLs(c *command.Call, doubts []error) {
 	for _, doubt := range doubts {
 		c.Notef("planed: warning: %s", doubt)
 	}

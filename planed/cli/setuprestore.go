@@ -58,7 +58,7 @@ func runSetupRestore(ctx context.Context, c *command.Call, opts setupOptions) er
 	}
 
 	if c.WantsJSON() {
-		return printPlaneJSON(c, result, opts.InviteFile)
+		return printSetupResultJSON(c, result, opts.InviteFile)
 	}
 	if !result.WroteInvitation {
 		printRestoreReport(result.Restored, opts.ReportStep)
@@ -88,7 +88,7 @@ func runUnpack(c *command.Call, opts setupOptions) error {
 		return err
 	}
 	if c.WantsJSON() {
-		return printPlaneJSON(c, &setup.Result{Plane: plane}, "")
+		return printSetupResultJSON(c, &setup.Result{Plane: plane}, "")
 	}
 
 	dir := filepath.Join(opts.unpackDir, "plane")

@@ -397,7 +397,7 @@ func LoadAuthority(dir string, p PlaneConfig) (*ca.Authority, error) {
 		}
 	}
 
-	more, err := readExtraRoots(filepath.Join(dir, FileRoots))
+	more, err := readCertBundle(filepath.Join(dir, FileRoots))
 	if err != nil {
 		return nil, err
 	}
@@ -425,8 +425,8 @@ func LoadAuthority(dir string, p PlaneConfig) (*ca.Authority, error) {
 	return a, nil
 }
 
-// readExtraRoots reads the roots that are trusted in addition to the one in use.
-func readExtraRoots(file string) ([]*x509.Certificate, error) {
+// readCertBundle reads the roots that are trusted in addition to the one in use.
+func readCertBundle(file string) ([]*x509.Certificate, error) {
 	b, err := textfile.ReadDecoded(file, 1<<20)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil

@@ -18,7 +18,7 @@ const maxFormerRoots = 16
 
 // formerRootCrossCerts returns the certificates that former roots have issued for an intermediate, newest first.
 func formerRootCrossCerts(dir string) ([]*x509.Certificate, error) {
-	return readExtraRoots(filepath.Join(dir, fileFormerIntermediate))
+	return readCertBundle(filepath.Join(dir, fileFormerIntermediate))
 }
 
 // saveFormerRootCrossCert adds the intermediate's certificate from a root that the plane gives up, so that a machine which has only
@@ -37,28 +37,28 @@ func saveFormerRootCrossCert(dir string, issued *x509.Certificate) error {
 	return durable.WriteFile(filepath.Join(dir, fileFormerIntermediate), text, 0o644)
 }
 
-// PresentedCerts says which certificates a plane has presented when it last ran.
-type PresentedCerts string
+// PresentedCertSource says which certificates a plane has presented when it last ran.
+type PresentedCertSource string
 
 const (
-	PresentedUnknown PresentedCerts = ""     // the plane is new, or an older planed ran it
-	PresentedOwn     PresentedCerts = "own"  // that of its own CA
-	PresentedFile    PresentedCerts = "file" // that of --tls-cert, and no machine is known to have seen another one
-	PresentedBoth    PresentedCerts = "both" // that of --tls-cert, after machines had seen that of its own CA
+	PresentedUnknown PresentedCertSource = ""     // the plane is new, or an older planed ran it
+	PresentedOwn     PresentedCertSource = "own"  // that of its own CA
+	PresentedFile    PresentedCertSource = "file" // that of --tls-cert, and no machine is known to have seen another one
+	PresentedBoth    PresentedCertSource = "both" // that of --tls-cert, after machines had seen that of its own CA
 )
 
 const filePresented = "presented"
 
-// LastPresentedCerts returns what RecordPresentedCerts has written.
-func LastPresentedCerts(dir string) (PresentedCerts, error) {
+// LastPresentedCertSource returns what RecordPresentedCertSource has written.
+func LastPresentedCertSource(dir string) (PresentedCertSource, error) {
 	b, err := os.ReadFile(filepath.Join(dir, filePresented))
 	if errors.Is(err, fs.ErrNotExist) {
 		return PresentedUnknown, nil
 	}
-	return PresentedCerts(strings.TrimSpace(string(b))), err
+	return PresentedCertSource(strings.TrimSpace(string(b))), err
 }
 
-// RecordPresentedCerts records which certificates the plane presents.
-func RecordPresentedCerts(dir string, p PresentedCerts) error {
+// RecordPresentedCertSource records which certificates the plane presents.
+func RecordPresentedCertSource(dir string, p PresentedCertSource) error {
 	return durable.WriteFile(filepath.Join(dir, filePresented), []byte(p+"\n"), 0o644)
 }

@@ -9,10 +9,10 @@ import (
 	"syscall"
 )
 
-// ChownNewFilesAfter ensures that files created by the root user belong to the data directory's owner, because planed
-// runs as that account and must read them. Call ChownNewFilesAfter before running a command, and call the returned
+// PrepareChownOfNewFiles ensures that files created by the root user belong to the data directory's owner, because planed
+// runs as that account and must read them. Call PrepareChownOfNewFiles before running a command, and call the returned
 // function afterwards. Files that belonged to root before the command are left alone.
-func ChownNewFilesAfter(dir string) (after func() error) {
+func PrepareChownOfNewFiles(dir string) (after func() error) {
 	nothing := func() error { return nil }
 	st, err := os.Stat(dir)
 	if os.Geteuid() != 0 || dir == "" || err != nil {
@@ -49,7 +49,7 @@ func rootOwnedFiles(dir string) map[string]fs.FileInfo {
 }
 
 // isRootOwnedSingleLink reports whether a regular file belongs to root and has no other hard link. Without the link check, the
-// directory's owner could hard-link a system file into the directory and trick ChownNewFilesAfter into handing it over.
+// directory's owner could hard-link a system file into the directory and trick PrepareChownOfNewFiles into handing it over.
 func isRootOwnedSingleLink(st fs.FileInfo) bool {
 	sys, ok := st.Sys().(*syscall.Stat_t)
 	return ok && st.Mode().IsRegular() && sys.Uid == 0 && sys.Nlink == 1
@@ -67,7 +67,7 @@ func chownRootFile(path string, uid, gid int) error {
 	return f.Chown(uid, gid)
 }
 
-// RunAsDirOwner switches to the account that owns dir, if the process runs as root. Unlike ChownNewFilesAfter, it leaves
+// RunAsDirOwner switches to the account that owns dir, if the process runs as root. Unlike PrepareChownOfNewFiles, it leaves
 // no root-owned files behind if the process is killed. The process also gets the same access to files and
 // databases as the plane.
 func RunAsDirOwner(dir string) error {

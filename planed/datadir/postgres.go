@@ -32,8 +32,8 @@ type postgresFile struct {
 // URL and the root certificate can change.
 func (p PlaneConfig) StableID() string { return p.CreatedAt.String() }
 
-// DSNFile returns the path of the file with the plane's connection string, or "" if the store is in plane.db.
-func DSNFile(dir string) (string, error) {
+// DSNFilePath returns the path of the file with the plane's connection string, or "" if the store is in plane.db.
+func DSNFilePath(dir string) (string, error) {
 	path := filepath.Join(dir, filePostgres)
 	b, err := textfile.ReadDecoded(path, maxFile)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -50,14 +50,14 @@ func DSNFile(dir string) (string, error) {
 	return f.DSNFile, nil
 }
 
-// SetDSNFile records the path that DSNFile returns. It does not validate the file at that path.
-func SetDSNFile(dir, dsnFile string) error {
+// SetDSNFilePath records the path that DSNFile returns. It does not validate the file at that path.
+func SetDSNFilePath(dir, dsnFile string) error {
 	path := filepath.Join(dir, filePostgres)
 	if dsnFile == "" {
 		return durable.Remove(path)
 	}
 	abs, err := filepath.Abs(dsnFile)
-	if old, _ := DSNFile(dir); err != nil || old == abs {
+	if old, _ := DSNFilePath(dir); err != nil || old == abs {
 		return err
 	}
 	return durable.WriteFile(path, marshalIndented(postgresFile{abs}), 0o600)
@@ -69,7 +69,7 @@ func UsePostgres(dir, dsnFile string) error {
 		return err
 	}
 
-	if old, _ := DSNFile(dir); old == "" {
+	if old, _ := DSNFilePath(dir); old == "" {
 		path := filepath.Join(dir, FileStore)
 		switch token, err := bolt.ReadFenceToken(path); {
 		case errors.Is(err, fs.ErrNotExist):
@@ -88,7 +88,7 @@ func UsePostgres(dir, dsnFile string) error {
 		s.Close()
 	}
 
-	return SetDSNFile(dir, dsnFile)
+	return SetDSNFilePath(dir, dsnFile)
 }
 
 func openPostgres(dir, dsnFile string, opts postgres.Options) (store.Store, error) {
@@ -122,7 +122,7 @@ func openPostgres(dir, dsnFile string, opts postgres.Options) (store.Store, erro
 
 // ReloadDSN reads the connection string of the plane in dir again, and gives it to its store.
 func ReloadDSN(ctx context.Context, dir string, st *postgres.Store) error {
-	dsnFile, err := DSNFile(dir)
+	dsnFile, err := DSNFilePath(dir)
 	if err != nil {
 		return err
 	}
@@ -133,8 +133,8 @@ func ReloadDSN(ctx context.Context, dir string, st *postgres.Store) error {
 	return st.ReloadDBCredentials(ctx, dsn)
 }
 
-// ConnectPostgres returns a handle to the PostgreSQL database named in dsnFile, for use by the plane in dir.
-func ConnectPostgres(dir, dsnFile string) (*postgres.MigrationDB, error) {
+// ConnectMigrationDB returns a handle to the PostgreSQL database named in dsnFile, for use by the plane in dir.
+func ConnectMigrationDB(dir, dsnFile string) (*postgres.MigrationDB, error) {
 	p, err := LoadPlaneConfigWithHint(dir)
 	if err != nil {
 		return nil, err

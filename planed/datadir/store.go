@@ -34,7 +34,7 @@ func createStore(dir string) (store.Store, error) {
 // (bolt.Options.SkipLoadingMachines).
 func OpenStore(dir string, offline bool) (store.Store, error) {
 	clock := clockjump.Open(filepath.Join(dir, fileClock), estimateLastRun(dir))
-	if dsnFile, err := DSNFile(dir); err != nil {
+	if dsnFile, err := DSNFilePath(dir); err != nil {
 		return nil, err
 	} else if dsnFile != "" {
 		return openPostgres(dir, dsnFile, postgres.Options{Offline: offline, ClockJumpGuard: clock})

@@ -306,7 +306,7 @@ func (g *Gate) writeFiles(f FileTokens) error {
 	}
 	// A crash may have left a temporary copy of either file.
 	if err := errors.Join(durable.Remove(g.secondaryPath), durable.RemoveTempFilesOf(g.secondaryPath), durable.RemoveTempFilesOf(g.primaryPath)); err != nil {
-		return fmt.Errorf("cannot remove the retired gate token: %w", explainReadOnly(err))
+		return fmt.Errorf("cannot remove the retired gate token: %w", addReadOnlyFSHint(err))
 	}
 	return nil
 }
@@ -316,7 +316,7 @@ func writeToken(path string, t *token) error {
 		return nil
 	}
 	if err := durable.WriteFile(path, t.fileLine(), 0o600); err != nil {
-		return fmt.Errorf("cannot write the new gate token: %w", explainReadOnly(err))
+		return fmt.Errorf("cannot write the new gate token: %w", addReadOnlyFSHint(err))
 	}
 	return nil
 }
@@ -329,9 +329,9 @@ func (g *Gate) HoldsOnlyVersion(version int64) bool {
 	return h.primary != nil && h.primary.version == version && h.secondary == nil && !h.needsRewrite
 }
 
-// explainReadOnly adds a remedy to an EROFS error, which the sandbox of the systemd unit can cause. The remedy
+// addReadOnlyFSHint adds a remedy to an EROFS error, which the sandbox of the systemd unit can cause. The remedy
 // goes into the error text, because the rotation status cannot show a separate hint.
-func explainReadOnly(err error) error {
+func addReadOnlyFSHint(err error) error {
 	file, ok := errors.AsType[*fs.PathError](err)
 	if !ok || !errors.Is(file, syscall.EROFS) {
 		return err

@@ -60,8 +60,8 @@ func (f FileTokens) hasVersionNewerThan(s rotation.State) bool {
 	return slices.ContainsFunc(f.tokens(), func(t *token) bool { return t.version > s.HighestVersion })
 }
 
-// pickTokens picks the primary and secondary token for state s. ok is false if an accepted token is missing.
-func pickTokens(s rotation.State, tokens []*token) (f FileTokens, ok bool) {
+// tokensRequiredByState picks the primary and secondary token for state s. ok is false if an accepted token is missing.
+func tokensRequiredByState(s rotation.State, tokens []*token) (f FileTokens, ok bool) {
 	for _, h := range s.ValuesToKeep() {
 		i := slices.IndexFunc(tokens, func(t *token) bool { return t.versionDigest() == h })
 		switch {
@@ -85,7 +85,7 @@ func tokensToAdopt(s rotation.State, found FileTokens, pool []*token, edited boo
 		usable.secondary = nil
 	}
 
-	current, complete := pickTokens(s, pool)
+	current, complete := tokensRequiredByState(s, pool)
 	switch {
 	case found.primary.version > s.HighestVersion:
 		return usable
@@ -201,7 +201,7 @@ func (m SharedSetting) FetchRequiredValues(ctx context.Context, s rotation.State
 		return err
 	}
 
-	want, ok := pickTokens(s, pool)
+	want, ok := tokensRequiredByState(s, pool)
 	if !ok {
 		return errors.New("no replica has shared the current gate token")
 	}

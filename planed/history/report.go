@@ -48,7 +48,7 @@ func SnapshotOf(row *machine.Row) MachineSnapshot {
 
 // Differs reports whether the change to a later report is an event.
 func (r MachineSnapshot) Differs(later MachineSnapshot) bool {
-	return r.agentVersionChanged(later) || r.hasNewAgentFailure(later) || !maps.Equal(r.versionByRelease, later.versionByRelease) || !maps.Equal(r.problemDetailByKind, later.problemDetailByKind)
+	return r.agentVersionChanged(later) || r.hasNewAgentRollback(later) || !maps.Equal(r.versionByRelease, later.versionByRelease) || !maps.Equal(r.problemDetailByKind, later.problemDetailByKind)
 }
 
 // agentVersionChanged is false for a machine's first check-in.
@@ -56,7 +56,7 @@ func (r MachineSnapshot) agentVersionChanged(later MachineSnapshot) bool {
 	return r.agentVersion != "" && r.agentVersion != later.agentVersion
 }
 
-func (r MachineSnapshot) hasNewAgentFailure(later MachineSnapshot) bool {
+func (r MachineSnapshot) hasNewAgentRollback(later MachineSnapshot) bool {
 	return later.agentRollbackReason != "" && later.agentRollbackReason != r.agentRollbackReason
 }
 
@@ -79,9 +79,9 @@ func (l *Log) RecordFailedInstall(o *order.Order) {
 	l.add(Entry{Kind: wire.EventUpdateFailed, AtUnix: o.EndedAt.Unix(), Detail: what + ": " + cause})
 }
 
-// DropStalePeriods removes the open periods that the machine's report contradicts. An older planed has seen their end, so their length
+// DropContradictedPeriods removes the open periods that the machine's report contradicts. An older planed has seen their end, so their length
 // is unknown.
-func (l *Log) DropStalePeriods(present MachineSnapshot) {
+func (l *Log) DropContradictedPeriods(present MachineSnapshot) {
 	l.Entries = slices.DeleteFunc(l.Entries, func(e Entry) bool {
 		return e.PeriodOpen && e.Kind != wire.EventAbsent && present.problemDetailByKind[e.Kind] == ""
 	})
@@ -99,11 +99,11 @@ func (l *Log) OpenMissingPeriods(present MachineSnapshot, known time.Time) {
 // RecordSnapshotChanges adds the differences between two reports.
 func (l *Log) RecordSnapshotChanges(before, after MachineSnapshot, now time.Time) {
 	at := now.Unix()
-	l.DropStalePeriods(before)
+	l.DropContradictedPeriods(before)
 	if before.agentVersionChanged(after) {
 		l.add(Entry{Kind: wire.EventAgent, AtUnix: at, Detail: after.agentVersion + ", was " + before.agentVersion})
 	}
-	if before.hasNewAgentFailure(after) {
+	if before.hasNewAgentRollback(after) {
 		l.recordFailedAgentUpdate("agent: "+after.agentRollbackReason, at)
 	}
 

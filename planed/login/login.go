@@ -156,7 +156,7 @@ func (s *VerifiedSignature) NonceUseID() (id []byte, expires time.Time) {
 
 // VerifyLogin verifies the nonce and the signature of a login.
 func (v *Verifier) VerifyLogin(r wire.LoginRequest) (VerifiedSignature, error) {
-	pub, err := parseKey(r.PublicKey)
+	pub, err := parseAllowedKey(r.PublicKey)
 	if err != nil {
 		return VerifiedSignature{}, err
 	}
@@ -172,7 +172,7 @@ func (v *Verifier) VerifyLogin(r wire.LoginRequest) (VerifiedSignature, error) {
 // VerifyTouch verifies that a security key was touched for one admission. The signature covers
 // the subject and the user-presence bit, which the hardware of the key sets.
 func (v *Verifier) VerifyTouch(t wire.Touch, subject string) (VerifiedSignature, error) {
-	pub, err := parseKey(t.PublicKey)
+	pub, err := parseAllowedKey(t.PublicKey)
 	if err != nil {
 		return VerifiedSignature{}, err
 	}
@@ -197,7 +197,7 @@ func (v *Verifier) VerifyRightsChange(cs wire.ChangeSignature, c wire.AccessChan
 	if err != nil {
 		return VerifiedSignature{}, ErrSignature
 	}
-	pub, err := parseKey(string(ssh.MarshalAuthorizedKey(sig.PublicKey)))
+	pub, err := parseAllowedKey(string(ssh.MarshalAuthorizedKey(sig.PublicKey)))
 	if err != nil {
 		return VerifiedSignature{}, err
 	}
@@ -272,7 +272,7 @@ func VerifySignature(namespace, message, signature string) (fingerprint string, 
 		return "", err
 	}
 
-	pub, err := parseKey(string(ssh.MarshalAuthorizedKey(sig.PublicKey)))
+	pub, err := parseAllowedKey(string(ssh.MarshalAuthorizedKey(sig.PublicKey)))
 	if err != nil {
 		return "", err
 	}
@@ -295,7 +295,7 @@ func keyOf(pub ssh.PublicKey) Key {
 
 // ParseKey parses a public key. It returns an error if the key type is not allowed for logins.
 func ParseKey(authorized string) (Key, error) {
-	pub, err := parseKey(authorized)
+	pub, err := parseAllowedKey(authorized)
 	if err != nil {
 		return Key{}, err
 	}
@@ -377,9 +377,9 @@ func (v *Verifier) SweepExpiredNonces() {
 	}
 }
 
-// parseKey accepts ed25519, ECDSA and RSA keys, and ed25519 and ECDSA security
+// parseAllowedKey accepts ed25519, ECDSA and RSA keys, and ed25519 and ECDSA security
 // keys. It refuses short RSA keys and certificates.
-func parseKey(s string) (ssh.PublicKey, error) {
+func parseAllowedKey(s string) (ssh.PublicKey, error) {
 	if len(s) > maxKey {
 		return nil, ErrKey
 	}

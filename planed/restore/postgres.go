@@ -26,7 +26,7 @@ const (
 // retireDatabaseIfAny marks the plane's PostgreSQL database, if any, so that replicas stop using it. If marking fails, the
 // database may still be in use, so the restore continues only with --database-lost.
 func (o Options) retireDatabaseIfAny(ctx context.Context, r *Report) error {
-	dsnFile, err := datadir.DSNFile(o.Dir)
+	dsnFile, err := datadir.DSNFilePath(o.Dir)
 	if dsnFile == "" {
 		return err
 	}
@@ -47,13 +47,13 @@ func (o Options) retireDatabaseIfAny(ctx context.Context, r *Report) error {
 }
 
 func (o Options) copyAndRetireDatabase(ctx context.Context, dsnFile string, r *Report) error {
-	db, err := datadir.ConnectPostgres(o.Dir, dsnFile)
+	db, err := datadir.ConnectMigrationDB(o.Dir, dsnFile)
 	if err != nil {
 		return err
 	}
 	defer db.Close()
 
-	status, err := db.UpgradeSchemaAndStatus(ctx, false)
+	status, err := db.UpgradeSchemaAndGetStatus(ctx, false)
 	if err != nil || status.State == postgres.Left {
 		return err
 	} else if status.State == postgres.Empty {

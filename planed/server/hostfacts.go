@@ -17,7 +17,7 @@ const waitsForNotifier = "its notification program: "
 // waitsForGateSource is the entry of admin.Replica.WaitingFor for a reverted gate token file.
 const waitsForGateSource = "an update of the deployment that reverted its gate token file"
 
-// addHostFacts implements api.Config.AddHostOverview.
+// addHostFacts implements api.Config.AddServerHealth.
 func (s *Server) addHostFacts(doc *wire.Overview) {
 	doc.Backup = s.lastBackup()
 	doc.LowDisk = s.lowDisk()

@@ -29,10 +29,10 @@ var ErrPaused = errors.New("the plane is paused")
 // PauseForMigration implements admin.Service.
 func (s *Server) PauseForMigration(ctx context.Context, dsnFile string) error {
 	if dsnFile != "" { // test the connection here: this process may have different access than planed migrate
-		db, err := datadir.ConnectPostgres(s.opts.Dir, dsnFile)
+		db, err := datadir.ConnectMigrationDB(s.opts.Dir, dsnFile)
 		if err == nil {
 			defer db.Close()
-			_, err = db.UpgradeSchemaAndStatus(ctx, false)
+			_, err = db.UpgradeSchemaAndGetStatus(ctx, false)
 		}
 		if err != nil {
 			return fault.New(fault.Refused, wire.CodeConflict, "the running planed cannot use the database: %s", err).

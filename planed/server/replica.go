@@ -28,7 +28,7 @@ type replicaState struct {
 // openReplica syncs the data directory with the other replicas. It does nothing unless the store is PostgreSQL.
 func (s *Server) openReplica() error {
 	o, ctx := s.opts, context.Background()
-	if dsnFile, err := datadir.DSNFile(o.Dir); dsnFile == "" {
+	if dsnFile, err := datadir.DSNFilePath(o.Dir); dsnFile == "" {
 		return err
 	}
 

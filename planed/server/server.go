@@ -62,7 +62,7 @@ type Server struct {
 	authority        *authority
 	pagesCert        *fileCert // nil without --pages-tls-cert
 	expiryWatch      *expirywarn.Watch
-	presentedCerts   datadir.PresentedCerts
+	presentedCerts   datadir.PresentedCertSource
 	auditSink        *audit.Sink
 	rollbackDetector *rollback.Detector
 	notifier         *notify.Notifier // nil without --notify
@@ -212,16 +212,16 @@ func Start(o *Options) (_ *Server, err error) {
 			ReplicaReady:    ready,
 			ExpiryWatch:     s.expiryWatch,
 			ServerOverview: func(ctx context.Context, by machine.Requester) (wire.Overview, error) {
-				return s.api.ServerOnlyOverview(ctx, by)
+				return s.api.ServerAndKeysOverview(ctx, by)
 			},
-			ApprovalRateLimit: func(session secret.Digest, who store.Principal) time.Duration {
+			ChargeApprovalRateLimit: func(session secret.Digest, who store.Principal) time.Duration {
 				return s.api.ChargeAdmissionQuota(session, who)
 			},
 		}).Handlers(),
 		PagesURL:         o.PagesURL,
 		RestoreMark:      restoremark.ForDataDir(o.Dir),
 		RollbackDetector: s.rollbackDetector,
-		AddHostOverview:  s.addHostFacts,
+		AddServerHealth:  s.addHostFacts,
 		ExpiryWatch:      s.expiryWatch,
 		OnCheckInShed:    s.pacer.RecordOverload,
 		OnCustomInterval: extendIdleForInterval,

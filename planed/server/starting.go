@@ -61,7 +61,7 @@ func (s *Server) retryWhileBusy(ctx context.Context, step func(context.Context) 
 func StartWhenReady(ctx context.Context, o *Options) (*Server, error) {
 	for last := ""; ; {
 		s, err := Start(o)
-		if dsnFile, _ := datadir.DSNFile(o.Dir); dsnFile == "" ||
+		if dsnFile, _ := datadir.DSNFilePath(o.Dir); dsnFile == "" ||
 			(!errors.Is(err, store.ErrStorage) && !errors.Is(err, store.ErrBusy) && !errors.Is(err, store.ErrChanged)) {
 			return s, err
 		}

@@ -24,14 +24,14 @@ func (s *Server) wantsPlaneCACertificate(hello *tls.ClientHelloInfo) bool {
 	if compat.IsAgentWithoutRootHint(hello.SupportedProtos) {
 		return s.presentedCerts == datadir.PresentedBoth
 	}
-	return slices.ContainsFunc(hello.SupportedProtos, s.authority.Current().MatchesRootHint)
+	return slices.ContainsFunc(hello.SupportedProtos, s.authority.Current().VerifiableByHintedRoot)
 }
 
 // choosePresentedCerts compares the certificates with those of the plane's last run, and warns if machines may lack theirs.
 // Call it before openRotationEngines, which gives a new plane its first version of the roots.
 func (s *Server) choosePresentedCerts() error {
 	o, ctx := s.opts, context.Background()
-	last, err := datadir.LastPresentedCerts(o.Dir)
+	last, err := datadir.LastPresentedCertSource(o.Dir)
 	if err != nil {
 		return err
 	}
@@ -74,7 +74,7 @@ func (s *Server) choosePresentedCerts() error {
 		}
 	}
 
-	if err := datadir.RecordPresentedCerts(o.Dir, s.presentedCerts); err != nil {
+	if err := datadir.RecordPresentedCertSource(o.Dir, s.presentedCerts); err != nil {
 		o.Log.Error("cannot record which certificates the plane presents", "error", err.Error()) // a full disk must not prevent the start
 	}
 

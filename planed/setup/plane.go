@@ -46,7 +46,7 @@ func hasAnyoneLoggedIn(ctx context.Context) (bool, error) {
 	if !errors.Is(err, admin.ErrNotRunning) {
 		return false, err
 	}
-	defer datadir.ChownNewFilesAfter(PlaneDir)()
+	defer datadir.PrepareChownOfNewFiles(PlaneDir)()
 
 	store, err := datadir.OpenStore(PlaneDir, true)
 	if err != nil {
@@ -194,7 +194,7 @@ func (s *installer) changeUnusedPlaneURL(ctx context.Context) (err error) {
 		return err
 	}
 
-	restoreOwner := datadir.ChownNewFilesAfter(PlaneDir)
+	restoreOwner := datadir.PrepareChownOfNewFiles(PlaneDir)
 	s.plane, err = datadir.UpdatePlaneConfig(PlaneDir, func(p *datadir.PlaneConfig) {
 		p.URL = s.newLayout.planeURL
 		p.TrustDomain = ca.TrustDomain(s.newLayout.planeURL)

@@ -217,7 +217,7 @@ func (r *restoration) checkAuditFile(context.Context) error {
 
 // checkDSNFile refuses early, because the restore needs this file to retire the database, after it has stopped the services.
 func (r *restoration) checkDSNFile(context.Context) error {
-	file, _ := datadir.DSNFile(PlaneDir) // the restore reports a damaged record
+	file, _ := datadir.DSNFilePath(PlaneDir) // the restore reports a damaged record
 	if file == "" || r.hasUnusedPlane || r.AcceptLostDatabase || exists(file) {
 		return nil
 	}
@@ -337,7 +337,7 @@ func (r *restoration) adoptNewerURL(context.Context) (err error) {
 	if was == r.newLayout.planeURL {
 		return nil
 	}
-	restoreOwner := datadir.ChownNewFilesAfter(PlaneDir)
+	restoreOwner := datadir.PrepareChownOfNewFiles(PlaneDir)
 	r.plane, err = datadir.UpdatePlaneConfig(PlaneDir, func(p *datadir.PlaneConfig) {
 		p.URL = r.newLayout.planeURL
 		p.FormerURLs = slices.DeleteFunc(slices.Insert(p.FormerURLs, 0, was), func(url string) bool { return url == p.URL })

@@ -30,8 +30,8 @@ type dumpInventory struct {
 
 var tables = append([]kvstore.Table{kvstore.Machines, kvstore.Audit, kvstore.Requests, kvstore.Facts}, kvstore.Tables...)
 
-// resetAndWrap resets the inventory and wraps d, so that each dumped record is added to the inventory.
-func (v *dumpInventory) resetAndWrap(d kvstore.DumpFunc) kvstore.DumpFunc {
+// resetAndRecordDump resets the inventory and wraps d, so that each dumped record is added to the inventory.
+func (v *dumpInventory) resetAndRecordDump(d kvstore.DumpFunc) kvstore.DumpFunc {
 	*v = dumpInventory{map[kvstore.Table]int64{}, map[kvstore.Table]hash.Hash{}, audit.Genesis}
 	for _, table := range tables {
 		v.hashByTable[table] = sha256.New()
@@ -67,7 +67,7 @@ func (v *dumpInventory) add(item kvstore.DumpItem) error {
 // verifyCopy checks that the target store contains exactly the records that were read from the source.
 func (v *dumpInventory) verifyCopy(ctx context.Context, target kvstore.DumpFunc, r *Report) error {
 	var got dumpInventory
-	if err := got.resetAndWrap(target)(ctx, func(kvstore.DumpItem) error { return nil }); err != nil {
+	if err := got.resetAndRecordDump(target)(ctx, func(kvstore.DumpItem) error { return nil }); err != nil {
 		return err
 	}
 

@@ -83,7 +83,7 @@ func ToFile(ctx context.Context, o Options) (*Report, error) {
 }
 
 func runMigration(ctx context.Context, o Options, to string, f func(*migration, context.Context) error) (*Report, error) {
-	db, err := datadir.ConnectPostgres(o.DataDir, o.DSNFile)
+	db, err := datadir.ConnectMigrationDB(o.DataDir, o.DSNFile)
 	if err != nil {
 		return nil, err
 	}
@@ -96,7 +96,7 @@ func runMigration(ctx context.Context, o Options, to string, f func(*migration, 
 	defer unlock()
 
 	m := &migration{Options: o, db: db, boltPath: filepath.Join(o.DataDir, datadir.FileStore), report: Report{Schema: Schema, TargetStore: to, Tables: []TableCounts{}}}
-	if m.dbStatus, err = db.UpgradeSchemaAndStatus(ctx, to == "postgres"); errors.Is(err, postgres.ErrForeign) {
+	if m.dbStatus, err = db.UpgradeSchemaAndGetStatus(ctx, to == "postgres"); errors.Is(err, postgres.ErrForeign) {
 		return nil, refusalError("%s", err)
 	} else if err != nil {
 		return nil, err
@@ -161,7 +161,7 @@ func openBoltWithRetry(ctx context.Context, path string) (*bolt.Store, error) {
 }
 
 func (m *migration) toPostgres(ctx context.Context) error {
-	used, err := datadir.DSNFile(m.DataDir)
+	used, err := datadir.DSNFilePath(m.DataDir)
 	moved := refusalError("the plane in %s has already moved to another database", m.DataDir).
 		WithHint("first move it back with planed migrate --to %s; if that database is lost, see planed help restore", command.Quote(m.DataDir))
 	switch state := m.dbStatus.State; {
@@ -171,7 +171,7 @@ func (m *migration) toPostgres(ctx context.Context) error {
 		if same, err := m.hasSameDSN(used); !same && !errors.Is(err, fs.ErrNotExist) {
 			return cmp.Or[error](err, moved)
 		}
-		return datadir.SetDSNFile(m.DataDir, m.DSNFile) // already migrated; save the DSN file's path, which may have changed
+		return datadir.SetDSNFilePath(m.DataDir, m.DSNFile) // already migrated; save the DSN file's path, which may have changed
 	case state == postgres.Empty && used != "":
 		return moved
 	case state != postgres.Empty && state != postgres.Arriving:
@@ -195,7 +195,7 @@ func (m *migration) toPostgres(ctx context.Context) error {
 		var source dumpInventory
 		err = m.runSteps(
 			func() error { return m.setDBState(ctx, postgres.Arriving, token) },
-			func() error { return m.db.ReplaceWithDump(ctx, token, source.resetAndWrap(file.Dump)) },
+			func() error { return m.db.ReplaceWithDump(ctx, token, source.resetAndRecordDump(file.Dump)) },
 			func() error { return source.verifyCopy(ctx, m.db.Dump, &m.report) },
 			func() error { return file.SetFenceToken(token) })
 	} else if token != m.dbStatus.MigrationToken {
@@ -206,12 +206,12 @@ func (m *migration) toPostgres(ctx context.Context) error {
 	}
 
 	return m.runSteps(
-		func() error { return datadir.SetDSNFile(m.DataDir, m.DSNFile) },
+		func() error { return datadir.SetDSNFilePath(m.DataDir, m.DSNFile) },
 		func() error { return m.setDBState(ctx, postgres.Live, token) })
 }
 
 func (m *migration) toFile(ctx context.Context) error {
-	used, err := datadir.DSNFile(m.DataDir)
+	used, err := datadir.DSNFilePath(m.DataDir)
 	switch state := m.dbStatus.State; {
 	case err != nil:
 		return err
@@ -250,7 +250,7 @@ func (m *migration) toFile(ctx context.Context) error {
 		}
 	}
 
-	return m.runSteps(func() error { return m.unfenceBoltFile(ctx) }, func() error { return datadir.SetDSNFile(m.DataDir, "") })
+	return m.runSteps(func() error { return m.unfenceBoltFile(ctx) }, func() error { return datadir.SetDSNFilePath(m.DataDir, "") })
 }
 
 // copyToFencedFile copies the database into the bbolt file. The file is fenced (marked as unusable) until the migration
@@ -276,7 +276,7 @@ func (m *migration) copyToFencedFile(ctx context.Context, token string) error {
 	defer os.Remove(tmp.Name())
 
 	var source dumpInventory
-	if err := bolt.BuildFromDump(ctx, tmp.Name(), token, source.resetAndWrap(m.db.Dump)); err != nil {
+	if err := bolt.BuildFromDump(ctx, tmp.Name(), token, source.resetAndRecordDump(m.db.Dump)); err != nil {
 		return err
 	}
 

@@ -226,7 +226,7 @@ func TestMoveRefusesToLoseOrReviveData(t *testing.T) { // R23
 	newDatabase(t, &fenced)
 	refused(ToPostgres, fenced, "already moved")
 	err = datadir.UsePostgres(fenced.DataDir, fenced.DSNFile)
-	if used, _ := datadir.DSNFile(fenced.DataDir); err == nil || used != o.DSNFile {
+	if used, _ := datadir.DSNFilePath(fenced.DataDir); err == nil || used != o.DSNFile {
 		t.Fatalf("a wrong file was recorded: %s, %v", used, err)
 	}
 	clone := stale
@@ -236,7 +236,7 @@ func TestMoveRefusesToLoseOrReviveData(t *testing.T) { // R23
 	clone.DataDir = o.DataDir
 	refused(ToFile, clone, "not the one that the plane uses")
 	refused(ToPostgres, clone, "already moved")
-	must(t, datadir.SetDSNFile(fenced.DataDir, ""))
+	must(t, datadir.SetDSNFilePath(fenced.DataDir, ""))
 	refused(ToPostgres, fenced, "already moved")
 
 	must(t, sql(`UPDATE audit SET seq = 99 WHERE seq = 3`))
@@ -264,7 +264,7 @@ func TestFencedFileCanBeRestored(t *testing.T) {
 	// The last step of a restore clears the data directory's DSN file setting. The loop sets it again before the
 	// second restore, to simulate that the first one was killed before that step.
 	for range 2 {
-		must(t, datadir.SetDSNFile(o.DataDir, o.DSNFile))
+		must(t, datadir.SetDSNFilePath(o.DataDir, o.DSNFile))
 		_, err = restore.Run(t.Context(), restore.Options{Dir: o.DataDir, BackupFile: filepath.Join(o.DataDir, datadir.FileStore), SkipReplay: true, Now: time.Now})
 		must(t, err)
 	}

@@ -121,8 +121,8 @@ func (p *Pages) handleApproveOrDeny(w http.ResponseWriter, r *http.Request, v si
 		}
 	}
 
-	if p.ApprovalRateLimit != nil {
-		if wait := p.ApprovalRateLimit(v.sessionDigest, v.Principal); wait > 0 {
+	if p.ChargeApprovalRateLimit != nil {
+		if wait := p.ChargeApprovalRateLimit(v.sessionDigest, v.Principal); wait > 0 {
 			w.Header().Set("Retry-After", strconv.Itoa(int(wait/time.Second)+1))
 			p.render(w, http.StatusTooManyRequests, pageData{Title: "Approve a machine", Person: v.Person, Token: p.csrfToken(v), Form: "code", Bad: true,
 				Message: "You have made too many changes. Try again later."})

@@ -47,7 +47,7 @@ func (p *Pages) auditPageData(r *http.Request, _ signedInUser) (any, error) {
 		shown := shownAuditEntry{AuditEntry: e}
 		if id, ok := strings.CutPrefix(e.Subject, "machine:"); ok {
 			shown.Machine = id
-			_, shown.Name = p.machineAndName(r.Context(), id)
+			_, shown.Name = p.machineAndDisplayName(r.Context(), id)
 		}
 		out.Entries = append(out.Entries, shown)
 	}

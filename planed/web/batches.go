@@ -22,10 +22,10 @@ type shownBatch struct {
 }
 
 // Title returns what the pages call the batch.
-func (b shownBatch) Title() string { return titleOf(b.About.Title(), b.ID) }
+func (b shownBatch) Title() string { return batchOrOrderTitle(b.About.Title(), b.ID) }
 
-// titleOf returns what the pages call a batch or an order. Only its ID tells one run from another.
-func titleOf(kind, id string) string {
+// batchOrOrderTitle returns what the pages call a batch or an order. Only its ID tells one run from another.
+func batchOrOrderTitle(kind, id string) string {
 	switch {
 	case kind == "":
 		return id
@@ -70,7 +70,7 @@ func (p *Pages) shownBatchWithScope(ctx context.Context, b wire.Batch, v signedI
 	orders, _, err := p.Store.Orders(ctx, store.OrderFilter{Batch: b.ID, Submitter: b.Submitter, Limit: maxNames, Now: p.Now()}, v.requester())
 	var names []string
 	for _, o := range orders {
-		_, name := p.machineAndName(ctx, o.Machine)
+		_, name := p.machineAndDisplayName(ctx, o.Machine)
 		names = append(names, name)
 	}
 

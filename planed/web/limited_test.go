@@ -11,8 +11,8 @@ func TestLimitedKeyOpensOnlyStatusPages(t *testing.T) { // R46
 	limited := signedInUser{Principal: store.Principal{Role: wire.RoleLimited}}
 	member := signedInUser{Principal: store.Principal{Role: wire.RoleMember}}
 	for page, want := range map[string]bool{"/": true, "/machines/web": true, pathSignOut: true, "/audit": false, "/approve": false} {
-		if limited.mayOpen(page) != want || !member.mayOpen(page) {
-			t.Errorf("%s: got %t for a limited key, %t for a member", page, limited.mayOpen(page), member.mayOpen(page))
+		if limited.mayOpenPage(page) != want || !member.mayOpenPage(page) {
+			t.Errorf("%s: got %t for a limited key, %t for a member", page, limited.mayOpenPage(page), member.mayOpenPage(page))
 		}
 	}
 }

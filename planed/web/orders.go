@@ -21,7 +21,9 @@ type shownOrder struct {
 }
 
 // Title returns what the pages call the order.
-func (o shownOrder) Title() string { return titleOf(o.OrderRecord.Title(), cmp.Or(o.Batch, o.ID)) }
+func (o shownOrder) Title() string {
+	return batchOrOrderTitle(o.OrderRecord.Title(), cmp.Or(o.Batch, o.ID))
+}
 
 // TitleHasID reports whether the title already names the order's batch.
 func (o shownOrder) TitleHasID() bool { return strings.HasSuffix(o.Title(), o.Batch) }
@@ -62,15 +64,15 @@ func (p *Pages) findOrders(ctx context.Context, f store.OrderFilter, v signedInU
 
 func (p *Pages) toShownOrders(ctx context.Context, all []*order.Order, now time.Time) (shown []shownOrder) {
 	for _, o := range all {
-		m, name := p.machineAndName(ctx, o.Machine)
+		m, name := p.machineAndDisplayName(ctx, o.Machine)
 		shown = append(shown, shownOrder{o.View(m, name, now, p.Store.Epoch().StoreOpenedAt), o.Failed(now)})
 	}
 	return shown
 }
 
-// machineAndName returns a machine and its name. If the machine was deleted, it returns only the name. The name falls back
+// machineAndDisplayName returns a machine and its name. If the machine was deleted, it returns only the name. The name falls back
 // to the ID.
-func (p *Pages) machineAndName(ctx context.Context, id string) (*wire.Machine, string) {
+func (p *Pages) machineAndDisplayName(ctx context.Context, id string) (*wire.Machine, string) {
 	row, err := p.Store.Machine(ctx, id)
 	if gone, ok := errors.AsType[*store.MachineDeletedError](err); ok {
 		return nil, cmp.Or(gone.Deleted.Name, id)

@@ -46,7 +46,7 @@ type machineCard struct {
 	Machines    []wire.Machine
 }
 
-func (p *Pages) buildCard(ctx context.Context, title string, count int, sel store.Selection, query url.Values) (c machineCard, err error) {
+func (p *Pages) buildMachineCard(ctx context.Context, title string, count int, sel store.Selection, query url.Values) (c machineCard, err error) {
 	c = machineCard{Title: title, Link: "/machines?" + query.Encode(), Count: count}
 	c.Machines, _, err = p.findMachines(ctx, sel, wire.MachineSortKey{}, cardRows)
 	return c, err
@@ -227,7 +227,7 @@ func (p *Pages) labelGroupCards(ctx context.Context, stats store.MachineStats, k
 		if err != nil || count == 0 {
 			return err
 		}
-		c, err := p.buildCard(ctx, title, count, store.Selection{Labels: labels}, url.Values{"labels": {selector}})
+		c, err := p.buildMachineCard(ctx, title, count, store.Selection{Labels: labels}, url.Values{"labels": {selector}})
 		cards = append(cards, c)
 		return err
 	}

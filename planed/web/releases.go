@@ -21,14 +21,14 @@ type shownRelease struct {
 	releasestate.Release
 	Scope  string
 	All    int
-	Groups []standingGroup // one for each of the standings
+	Groups []releaseStateGroup // one for each of the standings
 
-	latestRing *shownRing
-	goodRings  []*shownRing // the latest first
+	latestRing *shownVersionRing
+	goodRings  []*shownVersionRing // the latest first
 }
 
-// shownRing is a version with its selection.
-type shownRing struct {
+// shownVersionRing is a version with its selection.
+type shownVersionRing struct {
 	wire.ReleaseMark
 	Scope string
 	Count int // of the machines that should have it
@@ -36,17 +36,17 @@ type shownRing struct {
 	selectsMachine func(*wire.Machine) bool
 }
 
-// standingGroup counts the machines with one standing, and has the first pageRows of them.
-type standingGroup struct {
+// releaseStateGroup counts the machines with one standing, and has the first pageRows of them.
+type releaseStateGroup struct {
 	Standing      string
 	Count, Absent int
 	Machines      []releaseMachine
 }
 
 // More returns how many machines the group does not name.
-func (g standingGroup) More() int { return g.Count - len(g.Machines) }
+func (g releaseStateGroup) More() int { return g.Count - len(g.Machines) }
 
-// releaseMachine is one machine of a standingGroup.
+// releaseMachine is one machine of a releaseStateGroup.
 type releaseMachine struct {
 	wire.MachineSortKey
 	Has    string // the version, or ""
@@ -77,13 +77,13 @@ func newShownRelease(r order.Release, closed bool) *shownRelease {
 	}
 
 	for _, state := range standings {
-		shown.Groups = append(shown.Groups, standingGroup{Standing: state})
+		shown.Groups = append(shown.Groups, releaseStateGroup{Standing: state})
 	}
 
 	return shown
 }
 
-func newShownRing(about wire.BatchAbout) *shownRing {
+func newShownRing(about wire.BatchAbout) *shownVersionRing {
 	var words []string
 	var tests []func(*wire.Machine) bool
 	for _, scope := range about.Scopes() {
@@ -95,14 +95,14 @@ func newShownRing(about wire.BatchAbout) *shownRing {
 		tests = append(tests, scopeMatcher(scope))
 	}
 
-	return &shownRing{ReleaseMark: *about.Release, Scope: strings.Join(words, " or "), selectsMachine: func(m *wire.Machine) bool {
+	return &shownVersionRing{ReleaseMark: *about.Release, Scope: strings.Join(words, " or "), selectsMachine: func(m *wire.Machine) bool {
 		return slices.ContainsFunc(tests, func(test func(*wire.Machine) bool) bool { return test(m) })
 	}}
 }
 
 // Rings returns the good versions that machines should have, unless that is only the last one.
-func (r *shownRelease) Rings() []*shownRing {
-	rings := slices.DeleteFunc(slices.Clone(r.goodRings), func(ring *shownRing) bool { return ring.Count == 0 && ring != r.goodRings[0] })
+func (r *shownRelease) Rings() []*shownVersionRing {
+	rings := slices.DeleteFunc(slices.Clone(r.goodRings), func(ring *shownVersionRing) bool { return ring.Count == 0 && ring != r.goodRings[0] })
 	if len(rings) < 2 {
 		return nil
 	}
@@ -139,13 +139,13 @@ func nameMatcher(words []string) func(*wire.Machine) bool {
 	}
 }
 
-// selectVersionsAndCount returns the versions that select a machine, and counts it for its ring.
-func (r *shownRelease) selectVersionsAndCount(m *wire.Machine) (versions releasestate.Release, belongs bool) {
+// assignToRing returns the versions that select a machine, and counts it for its ring.
+func (r *shownRelease) assignToRing(m *wire.Machine) (versions releasestate.Release, belongs bool) {
 	if _, replaced := m.Labels[naming.ReplacedByLabel]; replaced || (m.Admission != nil && m.Admission.Expired) {
 		return versions, false
 	}
 
-	if i := slices.IndexFunc(r.goodRings, func(ring *shownRing) bool { return ring.selectsMachine(m) }); i >= 0 {
+	if i := slices.IndexFunc(r.goodRings, func(ring *shownVersionRing) bool { return ring.selectsMachine(m) }); i >= 0 {
 		r.goodRings[i].Count++
 		versions = releasestate.Release{Latest: r.goodRings[i].ReleaseMark, LastGood: &r.goodRings[i].ReleaseMark}
 		belongs = true
@@ -161,7 +161,7 @@ func (r *shownRelease) selectVersionsAndCount(m *wire.Machine) (versions release
 
 // countMachine counts a machine with its wire.ReleaseMachine.Orders, if it belongs to the release.
 func (r *shownRelease) countMachine(m *wire.Machine, orders []wire.OrderRecord) {
-	versions, belongs := r.selectVersionsAndCount(m)
+	versions, belongs := r.assignToRing(m)
 	if !belongs {
 		return
 	}

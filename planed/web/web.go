@@ -92,9 +92,9 @@ type Config struct {
 	// If RequireKeyTouch is set, the pages refuse approvals, because a page cannot ask for the touch of a security key.
 	// The person is told to run fleet approve instead.
 	RequireKeyTouch bool
-	// ApprovalRateLimit applies the rate limit before each approval or denial. It returns how long the person must wait,
-	// or 0. If ApprovalRateLimit is nil, there is no limit.
-	ApprovalRateLimit func(session secret.Digest, who store.Principal) (wait time.Duration)
+	// ChargeApprovalRateLimit applies the rate limit before each approval or denial. It returns how long the person must wait,
+	// or 0. If ChargeApprovalRateLimit is nil, there is no limit.
+	ChargeApprovalRateLimit func(session secret.Digest, who store.Principal) (wait time.Duration)
 	// CSRFKey is the HMAC key for form tokens. All replicas share it. If it is nil, New generates a random key.
 	CSRFKey *[32]byte
 	// ReplicaReady reports whether this replica is up to date. It can be nil.
@@ -150,22 +150,22 @@ func New(c Config) *Pages {
 // limit.
 func (p *Pages) Handlers() map[string]http.Handler {
 	return map[string]http.Handler{
-		"GET " + wire.PathApprovePage:   p.withHeadersIfReady(p.requireSignIn(http.StatusOK, p.showApprovalCodeForm)),
-		"POST " + pathLook:              p.withHeadersIfReady(p.protectedFormHandler(p.handleCodeLookup)),
-		"POST " + pathDecide:            p.withHeadersIfReady(p.protectedFormHandler(p.handleApproveOrDeny)),
-		"GET " + wire.PathSignInPage:    p.withHeadersIfReady(p.showSignInButton),
-		"POST " + wire.PathSignInPage:   p.withHeadersIfReady(p.signIn),
-		"POST " + pathSignOut:           p.withHeadersIfReady(p.protectedFormHandler(p.signOut)),
-		"GET /{$}":                      p.withHeadersIfReady(p.readOnlyPageHandler("Overview", p.overviewData)),
-		"GET /machines":                 p.withHeadersIfReady(p.readOnlyPageHandler("Machines", p.machineListData)),
-		"GET /machines/{id}":            p.withHeadersIfReady(p.readOnlyPageHandler("Machine", p.machinePageData)),
-		"GET /orders":                   p.withHeadersIfReady(p.readOnlyPageHandler("Orders", p.orderListData)),
-		"GET /batches":                  p.withHeadersIfReady(p.readOnlyPageHandler("Batches", p.batchListData)),
-		"GET /batches/{submitter}/{id}": p.withHeadersIfReady(p.readOnlyPageHandler("Batch", p.batchPageData)),
-		"GET /releases":                 p.withHeadersIfReady(p.readOnlyPageHandler("Releases", p.releaseListData)),
-		"GET /audit":                    p.withHeadersIfReady(p.readOnlyPageHandler("Audit", p.auditPageData)),
-		"GET /persons":                  p.withHeadersIfReady(p.readOnlyPageHandler("Users", p.personListData)),
-		"GET " + pathStyle: p.withHeadersIfReady(func(w http.ResponseWriter, _ *http.Request) {
+		"GET " + wire.PathApprovePage:   p.withSecurityHeadersIfReady(p.requireSignIn(http.StatusOK, p.showApprovalCodeForm)),
+		"POST " + pathLook:              p.withSecurityHeadersIfReady(p.protectedFormHandler(p.handleCodeLookup)),
+		"POST " + pathDecide:            p.withSecurityHeadersIfReady(p.protectedFormHandler(p.handleApproveOrDeny)),
+		"GET " + wire.PathSignInPage:    p.withSecurityHeadersIfReady(p.showSignInButton),
+		"POST " + wire.PathSignInPage:   p.withSecurityHeadersIfReady(p.signIn),
+		"POST " + pathSignOut:           p.withSecurityHeadersIfReady(p.protectedFormHandler(p.signOut)),
+		"GET /{$}":                      p.withSecurityHeadersIfReady(p.readOnlyPageHandler("Overview", p.overviewData)),
+		"GET /machines":                 p.withSecurityHeadersIfReady(p.readOnlyPageHandler("Machines", p.machineListData)),
+		"GET /machines/{id}":            p.withSecurityHeadersIfReady(p.readOnlyPageHandler("Machine", p.machinePageData)),
+		"GET /orders":                   p.withSecurityHeadersIfReady(p.readOnlyPageHandler("Orders", p.orderListData)),
+		"GET /batches":                  p.withSecurityHeadersIfReady(p.readOnlyPageHandler("Batches", p.batchListData)),
+		"GET /batches/{submitter}/{id}": p.withSecurityHeadersIfReady(p.readOnlyPageHandler("Batch", p.batchPageData)),
+		"GET /releases":                 p.withSecurityHeadersIfReady(p.readOnlyPageHandler("Releases", p.releaseListData)),
+		"GET /audit":                    p.withSecurityHeadersIfReady(p.readOnlyPageHandler("Audit", p.auditPageData)),
+		"GET /persons":                  p.withSecurityHeadersIfReady(p.readOnlyPageHandler("Users", p.personListData)),
+		"GET " + pathStyle: p.withSecurityHeadersIfReady(func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Content-Type", "text/css; charset=utf-8")
 			w.Write(p.stylesheet)
 		}),
@@ -176,8 +176,8 @@ func (p *Pages) Handlers() map[string]http.Handler {
 // are sent to this plane, and nothing else.
 const contentSecurityPolicy = "default-src 'none'; style-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
 
-// withHeadersIfReady wraps f to set the common response headers.
-func (p *Pages) withHeadersIfReady(f http.HandlerFunc) http.Handler {
+// withSecurityHeadersIfReady wraps f to set the common response headers.
+func (p *Pages) withSecurityHeadersIfReady(f http.HandlerFunc) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		h := w.Header()
 		h.Set("Content-Security-Policy", contentSecurityPolicy)
@@ -245,8 +245,8 @@ func (v signedInUser) requester() machine.Requester {
 	return v.AsReadRequester(v.sessionDigest) // a limited person gets no page that changes anything
 }
 
-// mayOpen reports whether the user is not limited, or the page only shows states.
-func (v signedInUser) mayOpen(path string) bool {
+// mayOpenPage reports whether the user is not limited, or the page only shows states.
+func (v signedInUser) mayOpenPage(path string) bool {
 	section, _, _ := strings.Cut(strings.TrimPrefix(path, "/"), "/")
 	showsStates := slices.Contains([]string{"", "machines", "orders", "batches", "releases"}, section)
 	return v.Role != wire.RoleLimited || showsStates || path == pathSignOut
@@ -283,7 +283,7 @@ func (p *Pages) requireSignIn(status int, f func(http.ResponseWriter, *http.Requ
 			return
 		}
 
-		if !v.mayOpen(r.URL.Path) {
+		if !v.mayOpenPage(r.URL.Path) {
 			p.render(w, http.StatusForbidden, pageData{Title: "Not allowed", Person: v.Person, Token: p.csrfToken(v), Bad: true,
 				Message: "Your key is limited. It can open only the pages for machines, releases and batches."})
 			return
@@ -381,7 +381,7 @@ func (p *Pages) showSignInButton(w http.ResponseWriter, r *http.Request) {
 	link := r.URL.Query().Get("link")
 	owner, err := p.Store.SignInLinkOwner(r.Context(), secret.FromString(link).Digest(), p.Now())
 	if err != nil {
-		p.showLinkError(w, err)
+		p.showSignInLinkError(w, err)
 		return
 	}
 	var raw [32]byte
@@ -394,7 +394,7 @@ func (p *Pages) showSignInButton(w http.ResponseWriter, r *http.Request) {
 // signInFormLifetime is how long the button on the sign-in page works.
 const signInFormLifetime = 5 * time.Minute
 
-func (p *Pages) showLinkError(w http.ResponseWriter, err error) {
+func (p *Pages) showSignInLinkError(w http.ResponseWriter, err error) {
 	if !errors.Is(err, store.ErrNotFound) {
 		p.Log.Error("cannot sign in", "error", err.Error())
 		p.showUnavailable(w)
@@ -425,13 +425,13 @@ func (p *Pages) signIn(w http.ResponseWriter, r *http.Request) {
 	now := p.Now()
 	link := secret.FromString(r.PostFormValue("link")).Digest()
 	if _, err := p.Store.SignInLinkOwner(r.Context(), link, now); err != nil { // its key may have expired since the button was shown
-		p.showLinkError(w, err)
+		p.showSignInLinkError(w, err)
 		return
 	}
 
 	who, err := p.Store.RedeemSignInLink(r.Context(), link, session.Digest(), now, now.Add(SessionLifetime))
 	if err != nil {
-		p.showLinkError(w, err)
+		p.showSignInLinkError(w, err)
 		return
 	}
 

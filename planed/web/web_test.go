@@ -601,7 +601,7 @@ func TestPagesCannotApproveWithRequireTouch(t *testing.T) {
 func TestDecisionsOfBrowserSessionAreLimited(t *testing.T) {
 	s := newSite(t)
 	var asked string
-	s.pages.ApprovalRateLimit = func(_ secret.Digest, who store.Principal) time.Duration { asked = who.Person; return time.Second }
+	s.pages.ChargeApprovalRateLimit = func(_ secret.Digest, who store.Principal) time.Duration { asked = who.Person; return time.Second }
 	b := s.browser()
 	token, code := b.signIn("dana"), s.waiting(box)
 	a := b.do("POST", "/approve/decide", url.Values{"token": {token}, "code": {code}, "decision": {"approve"}})

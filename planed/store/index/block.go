@@ -18,12 +18,12 @@ type block struct {
 }
 
 type machineEntry struct {
-	machineSlot       uint32
-	nameEnd, termsEnd int32 // positions in block.packedNames and block.packedTerms
-	traits            machine.Traits
-	checkInInterval   machine.OwnInterval
-	hasBlockers       bool
-	machineID         [28]byte
+	machineSlot        uint32
+	nameEnd, termsEnd  int32 // positions in block.packedNames and block.packedTerms
+	traits             machine.Traits
+	ownCheckInInterval machine.OwnInterval
+	hasBlockers        bool
+	machineID          [28]byte
 }
 
 // startOffsets returns where the name and the terms of entry i start.

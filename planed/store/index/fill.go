@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// BulkLoad populates an empty index. The putAll function must call Put once per machine, and must not search. Fill
+// BulkLoad populates an empty index. The putAll function must call Put once per machine, and must not search. BulkLoad
 // sorts the entries afterwards, which is several times as fast as keeping them sorted.
 func (x *Index) BulkLoad(putAll func()) {
 	x.bulkLoading = true

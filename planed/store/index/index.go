@@ -31,7 +31,7 @@ type Index struct {
 	blocks      []*block
 	blockBySlot []*block // the block that holds each machine's entry, or nil; indexed by slot
 	terms       termDictionary
-	bulkLoading bool // Fill is running, so the entries are not sorted yet
+	bulkLoading bool // BulkLoad is running, so the entries are not sorted yet
 }
 
 // Put adds, updates or removes the index entry for r. slot is a small number that is unique to the machine.
@@ -52,7 +52,7 @@ func (x *Index) Put(r *machine.Row, slot uint32) {
 		i := slices.IndexFunc(b.entries, func(e machineEntry) bool { return e.machineSlot == slot })
 		x.terms.release(b.termsOf(i))
 		if r.Deleted == nil && string(b.name(i)) == r.Name && slices.Equal(b.termsOf(i), terms) {
-			b.entries[i].traits, b.entries[i].checkInInterval = r.Traits(), r.Reported.OwnInterval
+			b.entries[i].traits, b.entries[i].ownCheckInInterval = r.Traits(), r.Reported.OwnInterval
 			return
 		}
 		x.blockBySlot[slot] = nil
@@ -67,7 +67,7 @@ func (x *Index) Put(r *machine.Row, slot uint32) {
 }
 
 func (x *Index) insert(r *machine.Row, slot uint32, terms []termID) {
-	e := machineEntry{machineSlot: slot, traits: r.Traits(), checkInInterval: r.Reported.OwnInterval, hasBlockers: len(r.IndexedBlockerCodes()) > 0}
+	e := machineEntry{machineSlot: slot, traits: r.Traits(), ownCheckInInterval: r.Reported.OwnInterval, hasBlockers: len(r.IndexedBlockerCodes()) > 0}
 	copy(e.machineID[:], r.ID)
 	if x.bulkLoading {
 		x.append(e, r.Name, terms)

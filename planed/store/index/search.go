@@ -42,7 +42,7 @@ type search struct {
 
 	namePrefix                    string   // all selected names start with this text
 	requiredTerms, forbiddenTerms []termID // required and forbidden terms; valid only while the lock is held
-	statesComputed                bool     // whether prepare has set the fields below
+	statesComputed                bool     // whether precomputeStates has set the fields below
 	selectedStates                stateTable[bool]
 	presentSinceMicros, nowMicros int64 // a machine whose last check-in is between these times is present
 }
@@ -137,7 +137,7 @@ func (s *search) searchBlock(b *block, i int) bool {
 	}
 
 	for n, i := range candidates {
-		if p := s.presenceIndex(last[n], b.entries[i].checkInInterval); s.selectedStates[b.entries[i].traits][p] && !s.onMatch(b, i, p) {
+		if p := s.presenceIndex(last[n], b.entries[i].ownCheckInInterval); s.selectedStates[b.entries[i].traits][p] && !s.onMatch(b, i, p) {
 			return false
 		}
 	}

@@ -53,7 +53,7 @@ func (s *Core) setRoleAndKeys(t *tx, c store.PersonChange, out *store.PersonChan
 		return err
 	}
 
-	others, err := t.validateAndListOthers(c)
+	others, err := t.checkKeysAndListOmitted(c)
 	if err != nil {
 		return err
 	}
@@ -89,8 +89,8 @@ func (s *Core) setRoleAndKeys(t *tx, c store.PersonChange, out *store.PersonChan
 	return nil
 }
 
-// validateAndListOthers returns the fingerprints of the person's keys that the change does not name.
-func (t *tx) validateAndListOthers(c store.PersonChange) (others []string, err error) {
+// checkKeysAndListOmitted returns the fingerprints of the person's keys that the change does not name.
+func (t *tx) checkKeysAndListOmitted(c store.PersonChange) (others []string, err error) {
 	ownKeys, err := keysOf(t.Tx, c.PersonName)
 	if err != nil {
 		return nil, err

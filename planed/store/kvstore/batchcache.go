@@ -22,15 +22,15 @@ import (
 // batchCache.staleBatches names the batches that a transaction should update.
 type batchCache struct {
 	Reader
-	storeOpenedAt      time.Time                // see order.Order.IsSilent
-	onOrderChanged     func(*order.Order) error // takes note of an order that a planed without batches has changed
-	batches            map[uint64]*order.Batch  // nil for a batch that does not exist
-	inFlightReviewed   map[uint64]bool
-	dirtyBatches       map[uint64]bool
-	needsReconcile     map[uint64]bool // batches with an order that is unnoted, or that waits although the batch is closed
-	newlyFailed        []*order.Batch  // the batches that have failed in this operation
-	pendingAuditEvents []audit.Event   // from reconciling the batches
-	latestTimeSeen     time.Time       // the time of the operation, as far as a review or the end of an order has shown it
+	storeOpenedAt           time.Time                // see order.Order.IsSilent
+	onUnrecordedOrderChange func(*order.Order) error // takes note of an order that a planed without batches has changed
+	batches                 map[uint64]*order.Batch  // nil for a batch that does not exist
+	inFlightReviewed        map[uint64]bool
+	dirtyBatches            map[uint64]bool
+	needsReconcile          map[uint64]bool // batches with an order that is unnoted, or that waits although the batch is closed
+	newlyFailed             []*order.Batch  // the batches that have failed in this operation
+	pendingAuditEvents      []audit.Event   // from reconciling the batches
+	latestTimeSeen          time.Time       // the time of the operation, as far as a review or the end of an order has shown it
 
 	heldForHealth map[wire.ReleaseMark]bool // see isHeldForHealth
 	machineRows   map[string]*machine.Row   // see loadMachineRows
@@ -41,8 +41,8 @@ func (s *Core) newSnapshotBatchCache(t Reader) *batchCache {
 	b := &batchCache{Reader: t, storeOpenedAt: s.backend.Epoch().StoreOpenedAt, batches: map[uint64]*order.Batch{},
 		inFlightReviewed: map[uint64]bool{}, dirtyBatches: map[uint64]bool{}, needsReconcile: map[uint64]bool{}, heldForHealth: map[wire.ReleaseMark]bool{},
 		machineRows: map[string]*machine.Row{}}
-	b.onOrderChanged = func(o *order.Order) error {
-		_, err := b.recordOrderChange(o)
+	b.onUnrecordedOrderChange = func(o *order.Order) error {
+		_, err := b.applyOrderChangeToBatch(o)
 		return err
 	}
 	return b
@@ -52,7 +52,7 @@ func (s *Core) newSnapshotBatchCache(t Reader) *batchCache {
 func (s *Core) batchCacheOf(t *tx) *batchCache {
 	if t.batchCache == nil {
 		t.batchCache = s.newSnapshotBatchCache(t.Tx)
-		t.batchCache.onOrderChanged = func(o *order.Order) error { return s.putOrderStateChange(t, o) }
+		t.batchCache.onUnrecordedOrderChange = func(o *order.Order) error { return s.putOrderStateChange(t, o) }
 	}
 	return t.batchCache
 }
@@ -114,8 +114,8 @@ func currentBatchOrder(t Reader, batch uint64, machine string) (*order.Order, er
 	return o, err
 }
 
-// recordOrderChange tells an order's batch that the order has changed.
-func (b *batchCache) recordOrderChange(o *order.Order) ([]audit.Event, error) {
+// applyOrderChangeToBatch tells an order's batch that the order has changed.
+func (b *batchCache) applyOrderChangeToBatch(o *order.Order) ([]audit.Event, error) {
 	batch, err := b.byNumber(o.Extra.BatchNumber)
 	if batch == nil {
 		return nil, err
@@ -159,7 +159,7 @@ func (b *batchCache) reconcileInFlight(batch *order.Batch, now time.Time) error 
 	}
 
 	for _, o := range returned {
-		if err := b.onOrderChanged(o); err != nil {
+		if err := b.onUnrecordedOrderChange(o); err != nil {
 			return err
 		}
 	}
@@ -169,11 +169,11 @@ func (b *batchCache) reconcileInFlight(batch *order.Batch, now time.Time) error 
 		b.dirtyBatches[batch.FirstOrderNumber] = true
 	}
 
-	return b.refreshHolds(batch, now)
+	return b.refreshSlotHolds(batch, now)
 }
 
-// refreshHolds compares the holds of a batch with the rows of their machines.
-func (b *batchCache) refreshHolds(batch *order.Batch, now time.Time) error {
+// refreshSlotHolds compares the slot holds of a batch with the rows of their machines.
+func (b *batchCache) refreshSlotHolds(batch *order.Batch, now time.Time) error {
 	var machines []string
 	for _, h := range batch.SlotHolds {
 		machines = append(machines, h.Machine)
@@ -275,7 +275,7 @@ func (b *batchCache) loadMachineRows(machines ...string) error {
 
 // fillSilenceInputs fills in what order.Order.IsSilent needs.
 func (b *batchCache) fillSilenceInputs(orders []*order.Order, now time.Time) error {
-	if err := b.fillAwaitedReturns(orders); err != nil {
+	if err := b.fillAwaitedEvents(orders); err != nil {
 		return err
 	}
 
@@ -306,8 +306,8 @@ func (b *batchCache) fillSilenceInputs(orders []*order.Order, now time.Time) err
 	return nil
 }
 
-// fillAwaitedReturns sets Order.AwaitedEvent.
-func (b *batchCache) fillAwaitedReturns(orders []*order.Order) error {
+// fillAwaitedEvents sets Order.AwaitedEvent.
+func (b *batchCache) fillAwaitedEvents(orders []*order.Order) error {
 	expected := slices.DeleteFunc(slices.Clone(orders), func(o *order.Order) bool { return o.Extra.ReturnCondition == order.ReturnCondition{} })
 	rows, err := b.Machines(uniqueMachineIDs(expected))
 	for _, o := range expected {

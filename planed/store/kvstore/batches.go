@@ -69,7 +69,7 @@ func (s *Core) Batches(ctx context.Context, f store.BatchFilter, by machine.Requ
 		if found, err = findBatches(t, f, by); err != nil {
 			return nil, err
 		}
-		abouts, err = batchAbouts(t, found)
+		abouts, err = batchAboutsByNumber(t, found)
 		return found, err
 	})
 	if err != nil {
@@ -228,7 +228,7 @@ func (s *Core) reconcileBatch(ctx context.Context, number uint64, now time.Time)
 
 	for outdated || len(unnoted) > 0 {
 		group := unnoted[:min(cleanupGroupSize, len(unnoted))]
-		if err := s.update(ctx, func(t *tx) error { return s.syncOrdersToBatch(t, number, group, now) }); err != nil {
+		if err := s.update(ctx, func(t *tx) error { return s.applyMissedOrderChanges(t, number, group, now) }); err != nil {
 			return err
 		}
 		unnoted = unnoted[len(group):]
@@ -242,8 +242,8 @@ func (s *Core) reconcileBatch(ctx context.Context, number uint64, now time.Time)
 	return err
 }
 
-// syncOrdersToBatch reviews a batch, and tells it about those of the orders that it has missed.
-func (s *Core) syncOrdersToBatch(t *tx, batch uint64, numbers []uint64, now time.Time) error {
+// applyMissedOrderChanges reviews a batch, and tells it about those of the orders that it has missed.
+func (s *Core) applyMissedOrderChanges(t *tx, batch uint64, numbers []uint64, now time.Time) error {
 	b, err := s.batchCacheOf(t).byNumber(batch)
 	if b == nil {
 		return err
@@ -354,7 +354,7 @@ func (s *Core) CancelBatch(ctx context.Context, submitter, id string, by machine
 		if out.by, err = t.verifyCaller(by); err != nil {
 			return out, err
 		}
-		out.batch, err = s.closeBatchIfAllowed(t, submitter, id, out.by, now)
+		out.batch, err = s.closeBatchIfFullyVisible(t, submitter, id, out.by, now)
 		return out, err
 	})
 	if err != nil {
@@ -384,8 +384,8 @@ func (s *Core) CancelBatch(ctx context.Context, submitter, id string, by machine
 	return out, err
 }
 
-// closeBatchIfAllowed returns a batch, and closes it if the person may see all of it.
-func (s *Core) closeBatchIfAllowed(t *tx, submitter, id string, by machine.Requester, now time.Time) (*order.Batch, error) {
+// closeBatchIfFullyVisible returns a batch, and closes it if the person may see all of it.
+func (s *Core) closeBatchIfFullyVisible(t *tx, submitter, id string, by machine.Requester, now time.Time) (*order.Batch, error) {
 	b, err := s.batchCacheOf(t).byID(submitter, id)
 	switch {
 	case err != nil:

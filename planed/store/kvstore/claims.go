@@ -18,7 +18,7 @@ import (
 
 // ClaimOrder implements store.Orders.
 func (s *Core) ClaimOrder(ctx context.Context, req store.MachineRequest, c order.Claim) (store.OrderOffer, error) {
-	validity, unchanged, err := s.authenticateRead(ctx, req.Machine, req.Presented, req.At, req.RateLimitInterval)
+	validity, unchanged, err := s.authenticateAndChargeRead(ctx, req.Machine, req.Presented, req.At, req.RateLimitInterval)
 	if err != nil || !isCredentialAccepted(validity) {
 		return store.OrderOffer{CredentialValidity: validity}, err
 	}
@@ -300,7 +300,7 @@ func (t *tx) withholdReason(o *order.Order, r *machine.Row) (string, error) {
 	return revokedCredentialCode(t, o.Submitter, o.Extra)
 }
 
-// transactWithRefund is like transact, but refunds the request's rate-limit charge if run sets t.refund. It is safe to
+// transactWithRefund is like transact, but refunds the request's rate-limit charge if run sets t.shouldRefundRateLimit. It is safe to
 // refund requests that change an order's state: each order changes state only a few times, and quotas limit the
 // number of orders.
 func transactWithRefund[T any](ctx context.Context, s *Core, req store.MachineRequest, in func(context.Context, func(Tx) error) error,
@@ -330,7 +330,7 @@ func (s *Core) refundRateLimit(ctx context.Context, req store.MachineRequest, mi
 
 // ApplyOrderReport implements store.Orders.
 func (s *Core) ApplyOrderReport(ctx context.Context, req store.MachineRequest, id string, report *wire.OrderReport) (store.OrderReportResult, error) {
-	validity, _, err := s.authenticateRead(ctx, req.Machine, req.Presented, req.At, req.RateLimitInterval)
+	validity, _, err := s.authenticateAndChargeRead(ctx, req.Machine, req.Presented, req.At, req.RateLimitInterval)
 	if err != nil || !isCredentialAccepted(validity) {
 		return store.OrderReportResult{CredentialValidity: validity}, err
 	}
@@ -457,7 +457,7 @@ func (s *Core) applyOrderReport(t *tx, o *order.Order, report *wire.OrderReport,
 
 	err = errors.Join(err, s.putOrderStateChange(t, o, events...))
 	if err == nil && o.Extra.Release != nil && o.Succeeded() {
-		err = s.dropOutdatedOrders(t, o, report.Releases, now)
+		err = s.dropOutdatedReleaseOrders(t, o, report.Releases, now)
 	}
 
 	_, correction := wire.SplitCorrectionID(o.Extra.Batch)

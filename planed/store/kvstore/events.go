@@ -76,7 +76,7 @@ func (s *Core) RecordPresence(ctx context.Context, seen []history.PresenceObserv
 // RecordPlaneStart implements store.Events.
 func (s *Core) RecordPlaneStart(ctx context.Context, outage machine.Epoch, now time.Time) error {
 	return s.update(ctx, func(t *tx) error {
-		t.changeHistory(planeHistoryKey, func(log *history.Log) { log.RecordPlaneStart(outage, now) })
+		t.changeHistory(planeHistoryKey, func(log *history.Log) { log.RecordStartAndOutage(outage, now) })
 		return nil
 	})
 }
@@ -130,7 +130,7 @@ func (s *Core) Events(ctx context.Context, ids []string, since, now time.Time) (
 
 func appendMachineEvents(doc *wire.Events, r *machine.Row, log history.Log, since, now time.Time) {
 	present := history.SnapshotOf(r)
-	log.DropStalePeriods(present)
+	log.DropContradictedPeriods(present)
 	log.OpenMissingPeriods(present, r.LastCheckIn)
 	doc.Events = append(doc.Events, log.Events(wire.MachineSortKey{Name: r.Name, ID: r.ID}, since, now)...)
 	if log.DroppedThrough > max(0, since.Unix()) {

@@ -20,7 +20,7 @@ type Hot struct {
 	probeRequestedAt     int64
 	CredentialStagedAt   int64 // when the next generation was staged, or 0
 	oldSecretSeenAt      int64 // when a superseded secret was last presented
-	barredSecretSeenAt   int64 // when a secret was last presented in place of a required certificate
+	barredBearerSeenAt   int64 // when a secret was last presented in place of a required certificate
 	CertExpiresAt        int64 // when the latest certificate expires; 0 without mutual TLS
 	CheckInSequence      machine.CheckInSequence
 	cloneDetector        machine.CloneDetector
@@ -67,8 +67,8 @@ func (h *Hot) FillUnstoredFields(r *machine.Row) {
 	if h.oldSecretSeenAt != 0 {
 		r.StaleSecretSeenAt = time.UnixMilli(h.oldSecretSeenAt).UTC()
 	}
-	if h.barredSecretSeenAt != 0 {
-		r.BarredBearerSeenAt = time.UnixMilli(h.barredSecretSeenAt).UTC()
+	if h.barredBearerSeenAt != 0 {
+		r.BarredBearerSeenAt = time.UnixMilli(h.barredBearerSeenAt).UTC()
 	}
 }
 
@@ -111,7 +111,7 @@ func (h *Hot) TryFastCheckIn(c *store.CheckIn) (out store.CheckInResult, lazy La
 	plain := out.Validity == machinecred.Current && h.Credential.EverAccepted && !c.CloneDetected &&
 		h.hasReportedLifecycle && h.agentInstanceID == padInstanceID(c.Header.AgentRunID) && c.MatchesBody(h.checkInBodyDigest) && h.gateTokenVersion == c.GateTokenVersion
 	if c.IsShort && !plain {
-		// Leave h.clones as it is. Otherwise, the full check-in would look like a repetition and reveal no clone.
+		// Leave h.cloneDetector as it is. Otherwise, the full check-in would look like a repetition and reveal no clone.
 		out.NeedsFullCheckIn = true
 		return out, lazy, true, nil
 	}
@@ -137,7 +137,7 @@ func (h *Hot) recordRefusedCredential(validity machinecred.Validity, at time.Tim
 	case machinecred.Behind:
 		h.oldSecretSeenAt = unixMilli(at)
 	case machinecred.Barred:
-		h.barredSecretSeenAt = unixMilli(at)
+		h.barredBearerSeenAt = unixMilli(at)
 	}
 	// Record a deleted machine's check-in too, so that its tombstone does not expire while it still sends check-ins.
 	return LazyWrite{UpdatesLastCheckIn: validity == machinecred.Revoked}

@@ -146,7 +146,7 @@ func (s *Core) AuthorizeCertificate(ctx context.Context, c store.Certification) 
 }
 
 // updateCredential loads a machine's row, calls decide to update its credential, and writes the result. If the row does
-// not exist, it compares the proof with machinecred.UnknownRow, so that the response time does not reveal whether
+// not exist, it compares the credential with machinecred.UnknownRow, so that the response time does not reveal whether
 // the machine exists.
 func (s *Core) updateCredential(ctx context.Context, id string, by machine.PresentedCredential,
 	decide func(*tx, *machine.Row) (machine.RotationOutcome, []audit.Event, error)) (store.CertifyResult, error) {
@@ -313,7 +313,7 @@ func (s *Core) EditMachine(ctx context.Context, id string, ch store.MachineChang
 		name := r.Name
 		installation := r.InstallationDigest
 		versions := r.Reported.Releases
-		wasReplaced := hasReplacedLabel(r)
+		wasReplaced := hasReplacedByLabel(r)
 
 		events, err := ch.Apply(r)
 		if err != nil {
@@ -333,7 +333,7 @@ func (s *Core) EditMachine(ctx context.Context, id string, ch store.MachineChang
 
 		t.PutMachine(r)
 		t.retireNameIfLost(name, r)
-		if hasReplacedLabel(r) && !wasReplaced {
+		if hasReplacedByLabel(r) && !wasReplaced {
 			t.trackAbandonedFailing(versions, nil)
 		}
 

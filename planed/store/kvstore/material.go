@@ -33,7 +33,7 @@ type undoneRotationRecord struct {
 	HighestVersion int64       `json:"high"`
 	LiveVersions   []int64     `json:"live,omitempty"`
 	RetiredDigests []hexDigest `json:"retired,omitempty"`
-	Redone         bool        `json:"redone,omitempty"`
+	BeingRedone    bool        `json:"redone,omitempty"`
 }
 
 // signedStatementRecord is the stored form of a rotation.SignedStatement.
@@ -43,25 +43,25 @@ type signedStatementRecord struct {
 }
 
 type rotationRunRecord struct {
-	FromVersion     int64                 `json:"from"`
-	ToVersion       int64                 `json:"to"`
-	FromDigest      hexDigest             `json:"from_digest,omitzero"`
-	ToDigest        hexDigest             `json:"to_digest,omitzero"`
-	Step            string                `json:"step"`
-	RollingBack     bool                  `json:"back,omitempty"`
-	Aborted         bool                  `json:"aborted,omitempty"`
-	IsDrill         bool                  `json:"drill,omitempty"`
-	DrillUntil      time.Time             `json:"until,omitzero"`
-	StartedBy       string                `json:"by"`
-	StartedAt       time.Time             `json:"started_at"`
-	StepStartedAt   time.Time             `json:"step_at"`
-	ProvedAt        time.Time             `json:"proved_at,omitzero"`
-	EndedAt         time.Time             `json:"ended_at,omitzero"`
-	Outcome         string                `json:"outcome,omitempty"`
-	MachinesToLeave []string              `json:"leave,omitempty"`
-	MissedMachines  []string              `json:"missed,omitempty"`
-	FromSigned      signedStatementRecord `json:"from_signed,omitzero"`
-	ToSigned        signedStatementRecord `json:"to_signed,omitzero"`
+	FromVersion           int64                 `json:"from"`
+	ToVersion             int64                 `json:"to"`
+	FromDigest            hexDigest             `json:"from_digest,omitzero"`
+	ToDigest              hexDigest             `json:"to_digest,omitzero"`
+	Step                  string                `json:"step"`
+	RollingBack           bool                  `json:"back,omitempty"`
+	Aborted               bool                  `json:"aborted,omitempty"`
+	IsDrill               bool                  `json:"drill,omitempty"`
+	DrillUntil            time.Time             `json:"until,omitzero"`
+	StartedBy             string                `json:"by"`
+	StartedAt             time.Time             `json:"started_at"`
+	StepStartedAt         time.Time             `json:"step_at"`
+	RefusalProvedAt       time.Time             `json:"proved_at,omitzero"`
+	EndedAt               time.Time             `json:"ended_at,omitzero"`
+	Outcome               string                `json:"outcome,omitempty"`
+	MachinesToLeaveBehind []string              `json:"leave,omitempty"`
+	MachinesMissedByDrill []string              `json:"missed,omitempty"`
+	FromSigned            signedStatementRecord `json:"from_signed,omitzero"`
+	ToSigned              signedStatementRecord `json:"to_signed,omitzero"`
 }
 
 func encodeRotation(s *rotation.State) []byte {
@@ -70,12 +70,12 @@ func encodeRotation(s *rotation.State) []byte {
 	if r := s.Run; r != nil {
 		rec.Run = &rotationRunRecord{FromVersion: r.FromVersion, ToVersion: r.ToVersion, FromDigest: hexDigest(r.FromDigest), ToDigest: hexDigest(r.ToDigest), Step: r.Step,
 			RollingBack: r.RollingBack, Aborted: r.Aborted, IsDrill: r.Drill, DrillUntil: utc(r.DrillRollbackAt), StartedBy: r.StartedBy, StartedAt: utc(r.StartedAt), StepStartedAt: utc(r.StepStartedAt),
-			ProvedAt: utc(r.RefusalProvedAt), EndedAt: utc(r.EndedAt), Outcome: r.Outcome, MachinesToLeave: r.Excluded, MissedMachines: r.DrillStragglers,
+			RefusalProvedAt: utc(r.RefusalProvedAt), EndedAt: utc(r.EndedAt), Outcome: r.Outcome, MachinesToLeaveBehind: r.Excluded, MachinesMissedByDrill: r.DrillStragglers,
 			FromSigned: signedStatementRecord(r.FromSigned), ToSigned: signedStatementRecord(r.ToSigned)}
 	}
 
 	if u := s.UndoneByRestore; u != nil {
-		rec.UndoneByRestore = &undoneRotationRecord{HighestVersion: u.HighestVersion, LiveVersions: u.ValidVersions, Redone: u.RedoStarted}
+		rec.UndoneByRestore = &undoneRotationRecord{HighestVersion: u.HighestVersion, LiveVersions: u.ValidVersions, BeingRedone: u.RedoStarted}
 		for _, d := range u.RetiredDigests {
 			rec.UndoneByRestore.RetiredDigests = append(rec.UndoneByRestore.RetiredDigests, hexDigest(d))
 		}
@@ -108,12 +108,12 @@ func decodeRotation(kind string, b []byte) (rotation.State, error) {
 	if r := rec.Run; r != nil {
 		s.Run = &rotation.Run{FromVersion: r.FromVersion, ToVersion: r.ToVersion, FromDigest: secret.Digest(r.FromDigest), ToDigest: secret.Digest(r.ToDigest), Step: r.Step,
 			RollingBack: r.RollingBack, Aborted: r.Aborted, Drill: r.IsDrill, DrillRollbackAt: r.DrillUntil, StartedBy: r.StartedBy, StartedAt: r.StartedAt, StepStartedAt: r.StepStartedAt,
-			RefusalProvedAt: r.ProvedAt, EndedAt: r.EndedAt, Outcome: r.Outcome, Excluded: r.MachinesToLeave, DrillStragglers: r.MissedMachines,
+			RefusalProvedAt: r.RefusalProvedAt, EndedAt: r.EndedAt, Outcome: r.Outcome, Excluded: r.MachinesToLeaveBehind, DrillStragglers: r.MachinesMissedByDrill,
 			FromSigned: rotation.SignedStatement(r.FromSigned), ToSigned: rotation.SignedStatement(r.ToSigned)}
 	}
 
 	if u := rec.UndoneByRestore; u != nil {
-		s.UndoneByRestore = &rotation.UndoneRotations{HighestVersion: u.HighestVersion, ValidVersions: u.LiveVersions, RedoStarted: u.Redone}
+		s.UndoneByRestore = &rotation.UndoneRotations{HighestVersion: u.HighestVersion, ValidVersions: u.LiveVersions, RedoStarted: u.BeingRedone}
 		for _, d := range u.RetiredDigests {
 			s.UndoneByRestore.RetiredDigests = append(s.UndoneByRestore.RetiredDigests, secret.Digest(d))
 		}
@@ -175,7 +175,7 @@ func (s *Core) UpdateRotation(ctx context.Context, kind string, session secret.D
 func (s *Core) AuthenticateFetch(ctx context.Context, id string, presented machine.PresentedCredential, now time.Time, minInterval time.Duration) (machinecred.Validity, error) {
 	// Skip the transaction if the row would not change, that is, if the credential is wrong, or is current and
 	// has been used before. Anybody can send a wrong credential, so it must not cost a transaction.
-	if validity, done, err := s.authenticateRead(ctx, id, presented, now, minInterval); done || err != nil {
+	if validity, done, err := s.authenticateAndChargeRead(ctx, id, presented, now, minInterval); done || err != nil {
 		return validity, err
 	}
 	return updateMachineWithResult(ctx, s, func(t *tx) (machinecred.Validity, error) {
@@ -204,9 +204,9 @@ func (s *Core) verifyAndRecordUse(t *tx, id string, presented machine.PresentedC
 	return r, validity, t.AppendAudit(events...)
 }
 
-// authenticateRead verifies a machine's credential, and charges one read to the machine's rate limit. If done is
+// authenticateAndChargeRead verifies a machine's credential, and charges one read to the machine's rate limit. If done is
 // true, no transaction is needed: the credential was refused, or its use does not change the row.
-func (s *Core) authenticateRead(
+func (s *Core) authenticateAndChargeRead(
 	ctx context.Context, id string, presented machine.PresentedCredential, now time.Time, minInterval time.Duration,
 ) (validity machinecred.Validity, done bool, err error) {
 	validity, err = s.authenticateAndCharge(ctx, id, now, presented.Validity, func(h *Hot, validity machinecred.Validity) error {

@@ -13,9 +13,9 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// changeOrders applies a change to orders. If the change ends them, the caller must call refreshQueueSummary for their
+// changeAndPutOrders applies a change to orders. If the change ends them, the caller must call refreshQueueSummary for their
 // machines.
-func (s *Core) changeOrders(t *tx, all []order.QueueEntry, change func(*order.Order) []audit.Event) error {
+func (s *Core) changeAndPutOrders(t *tx, all []order.QueueEntry, change func(*order.Order) []audit.Event) error {
 	prefetchOrders(t, queueEntryOrderKeys(all))
 	for _, e := range all {
 		o, err := orderByNumberKey(t.Tx, SeqKey(e.OrderNumber))
@@ -37,7 +37,7 @@ func (s *Core) endMachineOrdersWhere(t *tx, machine string, is func(order.QueueE
 	if queue = slices.DeleteFunc(queue, func(e order.QueueEntry) bool { return !is(e) }); err != nil || len(queue) == 0 {
 		return 0, err
 	}
-	return len(queue), errors.Join(s.changeOrders(t, queue, end), s.refreshQueueSummary(t, machine))
+	return len(queue), errors.Join(s.changeAndPutOrders(t, queue, end), s.refreshQueueSummary(t, machine))
 }
 
 // endOrdersOfMachines is like endMachineOrdersWhere for several machines.
@@ -122,8 +122,8 @@ func (s *Core) endMatchingOrders(ctx context.Context, selects func(Reader) func(
 	return total, err
 }
 
-// staticSelector adapts a predicate for endMatchingOrders. Use it if the predicate does not depend on the store.
-func staticSelector(is func(order.QueueEntry) bool) func(Reader) func(order.QueueEntry) bool {
+// staticOrderFilter adapts a predicate for endMatchingOrders. Use it if the predicate does not depend on the store.
+func staticOrderFilter(is func(order.QueueEntry) bool) func(Reader) func(order.QueueEntry) bool {
 	return func(Reader) func(order.QueueEntry) bool { return is }
 }
 
@@ -180,12 +180,12 @@ func (s *Core) cancelOrTransferOrders(t *tx, r *machine.Row, ch store.MachineCha
 		return err
 	}
 
-	return s.changeOrders(t, queue, func(o *order.Order) []audit.Event {
+	return s.changeAndPutOrders(t, queue, func(o *order.Order) []audit.Event {
 		o.MachineOwner = r.Owner
 		o.Extra.OwnedAt = order.Later(ch.At, owner.CreatedAt)
 		if !ch.KeepOrdersOnTransfer {
 			o.Extra.DisownedByTransfer = true
-			t.Delete(sealedOrderTable(o), SeqKey(o.SeqNumber)) // a planed without batches does not read Disowned
+			t.Delete(sealedOrderTable(o), SeqKey(o.SeqNumber)) // a planed without batches does not read DisownedByTransfer
 		}
 		return nil
 	})

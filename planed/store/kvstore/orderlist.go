@@ -219,7 +219,7 @@ func (q *orderSearch) eachOrderBelowCursor(t Reader, f func(key, value []byte) e
 		return t.Scan(Orders, Range{ReverseBefore: SeqKey(before)}, f)
 	}
 
-	numbers, err := q.indexedNumbers(t)
+	numbers, err := q.orderNumbersFromIndex(t)
 	if err != nil {
 		return err
 	}
@@ -240,8 +240,8 @@ func (q *orderSearch) eachOrderBelowCursor(t Reader, f func(key, value []byte) e
 	return nil
 }
 
-// indexedNumbers returns the numbers of the orders of the filter's batch or machine, or of the failure candidates.
-func (q *orderSearch) indexedNumbers(t Reader) ([]uint64, error) {
+// orderNumbersFromIndex returns the numbers of the orders of the filter's batch or machine, or of the failure candidates.
+func (q *orderSearch) orderNumbersFromIndex(t Reader) ([]uint64, error) {
 	switch {
 	case q.usesFailureCandidates():
 		return slices.Clone(q.failureCandidates), nil
@@ -251,7 +251,7 @@ func (q *orderSearch) indexedNumbers(t Reader) ([]uint64, error) {
 		return indexNumbersWithPrefix(t, OrderIDs, []byte(q.Machine))
 	}
 
-	number := t.Get(OrderIDs, orderKey(q.Machine, q.ID))
+	number := t.Get(OrderIDs, orderIDKey(q.Machine, q.ID))
 	if number == nil {
 		return nil, nil
 	}

@@ -17,7 +17,7 @@ import (
 // expireAndPruneOrders ends waiting orders that have expired or must not be handed out. It also deletes the records of orders and
 // batches that ended long ago. If it fails, Stats shows the error, and expireAndPruneOrders runs again in an hour.
 func (s *Core) expireAndPruneOrders(ctx context.Context, now time.Time) {
-	s.endMatchingOrders(ctx, staticSelector(func(e order.QueueEntry) bool { return !e.Claimed && !now.Before(e.ExpiresAt) }),
+	s.endMatchingOrders(ctx, staticOrderFilter(func(e order.QueueEntry) bool { return !e.Claimed && !now.Before(e.ExpiresAt) }),
 		func(o *order.Order) []audit.Event { return o.Expire(now) })
 	s.endMatchingOrders(ctx, lockedSubmitterFilter, func(o *order.Order) []audit.Event { return o.EndWithoutReport(wire.OrderPersonLocked, "plane", now) })
 	s.cancelRevokedOrders(ctx, "", "plane", now)
@@ -147,7 +147,7 @@ func lockedSubmitterFilter(t Reader) func(order.QueueEntry) bool {
 // VoidUnfinishedOrders ends all unfinished orders of a restored store, because they may have been run or cancelled since
 // the backup. It returns how many it ended.
 func (s *Core) VoidUnfinishedOrders(ctx context.Context, actor string, now time.Time) (int, error) {
-	return s.endMatchingOrders(ctx, staticSelector(func(order.QueueEntry) bool { return true }),
+	return s.endMatchingOrders(ctx, staticOrderFilter(func(order.QueueEntry) bool { return true }),
 		func(o *order.Order) []audit.Event { return o.VoidForRestore(actor, now) })
 }
 
@@ -187,7 +187,7 @@ func (s *Core) dropOldEndedOrders(t *tx, now time.Time) (int, error) {
 
 	for _, o := range old {
 		t.Delete(Orders, SeqKey(o.SeqNumber))
-		t.Delete(OrderIDs, orderKey(o.Machine, o.ID))
+		t.Delete(OrderIDs, orderIDKey(o.Machine, o.ID))
 	}
 
 	return len(old), nil
@@ -207,7 +207,7 @@ func VerifyOrders(ctx context.Context, t Reader, say func(string, ...any)) error
 			return nil
 		}
 
-		if !bytes.Equal(t.Get(OrderIDs, orderKey(o.Machine, o.ID)), k) {
+		if !bytes.Equal(t.Get(OrderIDs, orderIDKey(o.Machine, o.ID)), k) {
 			say("the index entry for order %s on machine %s is missing or points to another order", o.ID, o.Machine)
 		}
 

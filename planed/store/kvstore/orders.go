@@ -35,7 +35,7 @@ func SummarizeQueue(queue []order.QueueEntry) (q QueueSummary) {
 	return q
 }
 
-func orderKey(machine, id string) []byte { return []byte(machine + id) } // unique, because all machine IDs have the same length
+func orderIDKey(machine, id string) []byte { return []byte(machine + id) } // unique, because all machine IDs have the same length
 
 func openOrderKey(machine string, number uint64) []byte {
 	return binary.BigEndian.AppendUint64([]byte(machine), number)
@@ -115,7 +115,7 @@ func prefetchIndexedOrders(t Reader, index Table, keys [][]byte) {
 
 // orderByID returns the order with this ID, or ErrNotFound.
 func orderByID(t Reader, machine, id string) (*order.Order, error) {
-	number := t.Get(OrderIDs, orderKey(machine, id))
+	number := t.Get(OrderIDs, orderIDKey(machine, id))
 	if !wire.IsMachineID(machine) || number == nil {
 		return nil, store.ErrNotFound
 	}
@@ -232,7 +232,7 @@ func (t *tx) putExtra(number uint64, extra order.Extra) {
 // putOrderStateChange writes an order whose state or owner has changed, and the events of that change. It tells the order's batch.
 // If the order has ended, putOrderStateChange deletes the encrypted text.
 func (s *Core) putOrderStateChange(t *tx, o *order.Order, events ...audit.Event) error {
-	ofBatch, err := s.batchCacheOf(t).recordOrderChange(o)
+	ofBatch, err := s.batchCacheOf(t).applyOrderChangeToBatch(o)
 	if err != nil {
 		return err
 	}
@@ -268,14 +268,14 @@ func (s *Core) putOrderStateChange(t *tx, o *order.Order, events ...audit.Event)
 	return t.AppendAudit(slices.Concat(events, ofBatch)...)
 }
 
-// withPersonCreatedAt returns the caller with CreatedAt filled in.
+// withPersonCreatedAt returns the caller with PersonCreatedAt filled in.
 func withPersonCreatedAt(t Reader, by machine.Requester) (machine.Requester, error) {
 	p, _, err := getRecord[personRecord](t, Persons, by.Person)
 	by.PersonCreatedAt = p.CreatedAt
 	return by, err
 }
 
-// verifyCaller checks that the caller's session or token is still valid, and fills in CreatedAt.
+// verifyCaller checks that the caller's session or token is still valid, and fills in PersonCreatedAt.
 func (t *tx) verifyCaller(by machine.Requester) (machine.Requester, error) {
 	if err := t.checkSessionValid(by.SessionDigest); err != nil {
 		return by, err

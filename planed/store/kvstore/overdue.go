@@ -28,7 +28,7 @@ func (s *Core) EachOverdueOrder(ctx context.Context, sel store.Selection, by mac
 			}
 			epoch := s.backend.Epoch()
 			maps.DeleteFunc(rows, func(_ string, r *machine.Row) bool { return !sel.Matches(r, epoch) })
-			overdue, err = s.overdueOn(t, slices.Collect(maps.Keys(rows)), by, sel.Now)
+			overdue, err = s.overdueOrdersOn(t, slices.Collect(maps.Keys(rows)), by, sel.Now)
 			return err
 		})
 		if err != nil {
@@ -61,7 +61,7 @@ func queuedMachines(t Reader) (machines []string, err error) {
 	return machines, err
 }
 
-func (s *Core) overdueOn(t Reader, machines []string, by machine.Requester, now time.Time) (overdue []*order.Order, err error) {
+func (s *Core) overdueOrdersOn(t Reader, machines []string, by machine.Requester, now time.Time) (overdue []*order.Order, err error) {
 	if by, err = withPersonCreatedAt(t, by); err != nil {
 		return nil, err
 	}

@@ -31,7 +31,7 @@ func (h *Hot) rowDerivedFields() [26]any {
 
 func (h *Hot) perRequestFields() [15]any {
 	l, s := h.cloneDetector.FieldPointers(), h.CheckInSequence.FieldPointers()
-	return [...]any{&h.oldSecretSeenAt, &h.barredSecretSeenAt, h.rateLimiter.FieldPointer(), h.logUploadLimiter.FieldPointer(), &h.cloneSuspected, s[0], s[1], s[2], l[0], l[1], l[2], l[3], l[4], l[5], l[6]}
+	return [...]any{&h.oldSecretSeenAt, &h.barredBearerSeenAt, h.rateLimiter.FieldPointer(), h.logUploadLimiter.FieldPointer(), &h.cloneSuspected, s[0], s[1], s[2], l[0], l[1], l[2], l[3], l[4], l[5], l[6]}
 }
 
 // PackRowSummary encodes the fields that UpdateFromRow sets.

@@ -113,7 +113,7 @@ func (s *Core) ChangePerson(ctx context.Context, c store.PersonChange) (store.Pe
 		// The lock or removal is committed, so ClaimOrder no longer hands out this person's orders. If
 		// cancelling them is interrupted, the store cancels the rest when the person is unlocked, or when the
 		// name is reused.
-		out.CancelledOrders, _ = s.endMatchingOrders(ctx, staticSelector(waitingOrderFilter(c.PersonName)), lockoutCanceller(c))
+		out.CancelledOrders, _ = s.endMatchingOrders(ctx, staticOrderFilter(waitingOrderFilter(c.PersonName)), lockoutCanceller(c))
 	}
 	if err == nil && (c.RemoveKey != "" || len(out.RevokedKeys)+len(out.RevokedTokens) > 0) {
 		out.CancelledOrders += s.cancelRevokedOrders(ctx, c.PersonName, c.By.AuditActor, c.At)

@@ -57,12 +57,12 @@ type credentialRecord struct {
 	NextStagedAt      time.Time   `json:"staged_at,omitzero"`
 	RevivedAt         time.Time   `json:"revived_at,omitzero"`
 
-	MTLSEnabled       bool      `json:"mtls,omitempty"`
-	TowardKind        uint8     `json:"toward,omitempty"` // machinecred.Kind
-	CertKeyDigest     hexDigest `json:"key,omitzero"`
-	NextCertKeyDigest hexDigest `json:"next_key,omitzero"`
-	PastCertKeyDigest hexDigest `json:"past_key,omitzero"`
-	CertifiedTo       time.Time `json:"certified_to,omitzero"`
+	MTLSEnabled         bool      `json:"mtls,omitempty"`
+	SwitchingTowardKind uint8     `json:"toward,omitempty"` // machinecred.Kind
+	CertKeyDigest       hexDigest `json:"key,omitzero"`
+	NextCertKeyDigest   hexDigest `json:"next_key,omitzero"`
+	PastCertKeyDigest   hexDigest `json:"past_key,omitzero"`
+	CertifiedTo         time.Time `json:"certified_to,omitzero"`
 }
 
 // EncodeMachine encodes a row for storage. A bbolt store passes the machine's slot as the index; other stores
@@ -75,7 +75,7 @@ func EncodeMachine(r *machine.Row, index uint32) []byte {
 		Credential: credentialRecord{
 			Generation: r.Credential.Generation, CurrentDigest: hexDigest(r.Credential.CurrentSecret),
 			NextDigest: hexDigest(r.Credential.StagedSecret), ProvenByUse: r.Credential.EverAccepted, IssuedAt: r.CredentialIssuedAt.UTC(), NextStagedAt: r.CredentialStagedAt.UTC(),
-			MTLSEnabled: k.Enabled, TowardKind: uint8(k.RequestedKind), CertKeyDigest: hexDigest(k.CurrentKey), NextCertKeyDigest: hexDigest(k.StagedKey), PastCertKeyDigest: hexDigest(k.PreviousKey),
+			MTLSEnabled: k.Enabled, SwitchingTowardKind: uint8(k.RequestedKind), CertKeyDigest: hexDigest(k.CurrentKey), NextCertKeyDigest: hexDigest(k.StagedKey), PastCertKeyDigest: hexDigest(k.PreviousKey),
 			CertifiedTo: r.CertExpiresAt.UTC(), RevivedAt: r.CredentialRevivedAt.UTC(),
 		},
 		Reported:        r.Reported,
@@ -109,7 +109,7 @@ func DecodeMachine(id string, b []byte) (*machine.Row, uint32, error) {
 		Credential: machinecred.Row{
 			Generation: rec.Credential.Generation, CurrentSecret: secret.Digest(rec.Credential.CurrentDigest),
 			StagedSecret: secret.Digest(rec.Credential.NextDigest), EverAccepted: rec.Credential.ProvenByUse,
-			MTLS: machinecred.MTLSState{Enabled: rec.Credential.MTLSEnabled, RequestedKind: machinecred.Kind(rec.Credential.TowardKind), CurrentKey: secret.Digest(rec.Credential.CertKeyDigest),
+			MTLS: machinecred.MTLSState{Enabled: rec.Credential.MTLSEnabled, RequestedKind: machinecred.Kind(rec.Credential.SwitchingTowardKind), CurrentKey: secret.Digest(rec.Credential.CertKeyDigest),
 				StagedKey: secret.Digest(rec.Credential.NextCertKeyDigest), PreviousKey: secret.Digest(rec.Credential.PastCertKeyDigest)},
 		},
 		CredentialIssuedAt: rec.Credential.IssuedAt, CredentialStagedAt: rec.Credential.NextStagedAt, CertExpiresAt: rec.Credential.CertifiedTo, CredentialRevivedAt: rec.Credential.RevivedAt,

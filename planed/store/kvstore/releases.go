@@ -40,7 +40,7 @@ func (t *tx) unindexReleaseOrder(number uint64, extra order.Extra) {
 	}
 }
 
-func batchAbouts(t Reader, batches []*order.Batch) (map[uint64]*wire.BatchAbout, error) {
+func batchAboutsByNumber(t Reader, batches []*order.Batch) (map[uint64]*wire.BatchAbout, error) {
 	var keys [][]byte
 	for _, b := range batches {
 		keys = append(keys, SeqKey(b.FirstOrderNumber))
@@ -198,15 +198,15 @@ func latestVersionOrderNumbers(t Reader) (map[uint64]bool, error) {
 // storeReleaseOrder writes the new order of a release, and cancels the orders that it replaces.
 func (n *submission) storeReleaseOrder(o *order.Order, events []audit.Event) error {
 	t := n.tx
-	if n.releaseSince == 0 {
+	if n.releaseSinceVersion == 0 {
 		r, _, err := getRecord[order.Release](t, Releases, o.Extra.Release.Name)
 		if err != nil {
 			return err
 		}
-		n.releaseSince = r.SinceVersion
+		n.releaseSinceVersion = r.SinceVersion
 	}
 
-	o.Extra.ReleaseSinceVersion = n.releaseSince
+	o.Extra.ReleaseSinceVersion = n.releaseSinceVersion
 	o.Extra.SubmitterRank = order.RankOf(n.requester, o)
 	onDisk := n.machineRows[o.Machine].VersionOnDisk(o.Extra.Release.Name)
 	o.Extra.MachineHadRelease = onDisk != 0
@@ -231,11 +231,11 @@ func (n *submission) storeReleaseOrder(o *order.Order, events []audit.Event) err
 	withdraw := func(old *order.Order) []audit.Event {
 		return old.EndAsCancelled(wire.OrderReplaced, n.requester.AuditActor, n.now)
 	}
-	return errors.Join(n.core.changeOrders(t, replaced, withdraw), n.core.refreshQueueSummary(t, o.Machine))
+	return errors.Join(n.core.changeAndPutOrders(t, replaced, withdraw), n.core.refreshQueueSummary(t, o.Machine))
 }
 
-// dropOutdatedOrders cancels and unlists the orders that the success of a release's order has outdated.
-func (s *Core) dropOutdatedOrders(t *tx, o *order.Order, reported []wire.MachineRelease, now time.Time) error {
+// dropOutdatedReleaseOrders cancels and unlists the orders that the success of a release's order has outdated.
+func (s *Core) dropOutdatedReleaseOrders(t *tx, o *order.Order, reported []wire.MachineRelease, now time.Time) error {
 	confirmed := o.IsVersionConfirmedBy(reported)
 	if !confirmed && (o.Extra.SubmitterRank == order.RankOther || !o.Extra.Release.IsRemoval()) {
 		t.unindexReleaseOrder(o.SeqNumber, o.Extra)

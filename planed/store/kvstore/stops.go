@@ -27,7 +27,7 @@ func (s *Core) StopOrders(ctx context.Context, stops []wire.SealedStop, by machi
 		var ids [][]byte
 		for _, stop := range stops {
 			machines = append(machines, stop.MachineID)
-			ids = append(ids, orderKey(stop.MachineID, stop.OrderID))
+			ids = append(ids, orderIDKey(stop.MachineID, stop.OrderID))
 		}
 
 		prefetchIndexedOrders(t, OrderIDs, ids)

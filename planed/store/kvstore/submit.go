@@ -39,7 +39,7 @@ type submission struct {
 	batch                       *order.Batch // its number is 0 until it has an order
 	tokenDigest, keyFingerprint string       // see order.Extra
 	lastOrderNumber             uint64       // the highest number of an order
-	releaseSince                int64        // see order.Release.SinceVersion; 0 until an order needs it
+	releaseSinceVersion         int64        // see order.Release.SinceVersion; 0 until an order needs it
 	machineRows                 map[string]*machine.Row
 }
 
@@ -129,7 +129,7 @@ func (n *submission) prefetch() (err error) {
 	var ids, current [][]byte
 	for _, o := range n.Orders {
 		machines = append(machines, o.MachineID)
-		ids = append(ids, orderKey(o.MachineID, o.ID))
+		ids = append(ids, orderIDKey(o.MachineID, o.ID))
 		current = append(current, batchOrderKey(n.batch.FirstOrderNumber, o.MachineID))
 	}
 
@@ -166,7 +166,7 @@ func (n *submission) addOrder(sub *wire.OrderSubmission) (store.OrderResult, err
 	}
 
 	if holder != nil {
-		yields, err := n.mustYieldID(holder, r)
+		yields, err := n.holderMustYieldID(holder, r)
 		same := holder.ContentDigest == sub.ContentDigest && holder.VisibleTo(n.requester)
 		switch {
 		case err != nil:
@@ -190,7 +190,7 @@ func (n *submission) addOrder(sub *wire.OrderSubmission) (store.OrderResult, err
 	o.AssignToSubmitter(n.batch.Submitter, n.requester)
 	o.Extra.SubmitterTokenDigest, o.Extra.SubmitterLoginKey = n.tokenDigest, n.keyFingerprint
 
-	err = n.checkLimitsAndEvict(o)
+	err = n.checkLimitsAndEndStale(o)
 	if errors.As(err, new(*order.QueueFullError)) {
 		return store.OrderResult{Err: err}, nil
 	}
@@ -215,8 +215,8 @@ func (n *submission) existingBatchOrder(machine string) (*order.Order, error) {
 	return currentBatchOrder(n.tx, n.batch.FirstOrderNumber, machine)
 }
 
-// mustYieldID reports whether an order gives up its ID to this submission.
-func (n *submission) mustYieldID(holder *order.Order, r *machine.Row) (bool, error) {
+// holderMustYieldID reports whether an order gives up its ID to this submission.
+func (n *submission) holderMustYieldID(holder *order.Order, r *machine.Row) (bool, error) {
 	if holder.SubmittedBy(n.requester) {
 		return false, nil
 	}
@@ -239,9 +239,9 @@ func (n *submission) isRoundClosed() bool {
 	return n.batch.ClosedState != "" && n.RetryRound <= n.batch.RetryRound
 }
 
-// checkLimitsAndEvict checks the limits for a new order. It then ends the machine's expired orders, and those that the new one
+// checkLimitsAndEndStale checks the limits for a new order. It then ends the machine's expired orders, and those that the new one
 // replaces.
-func (n *submission) checkLimitsAndEvict(o *order.Order) error {
+func (n *submission) checkLimitsAndEndStale(o *order.Order) error {
 	all, err := OpenOrdersOf(n.tx, o.Machine)
 	if err != nil {
 		return err
@@ -269,8 +269,8 @@ func (n *submission) checkLimitsAndEvict(o *order.Order) error {
 	}
 
 	return errors.Join(
-		n.core.changeOrders(n.tx, over, func(old *order.Order) []audit.Event { return old.Expire(n.now) }),
-		n.core.changeOrders(n.tx, replaced, func(old *order.Order) []audit.Event {
+		n.core.changeAndPutOrders(n.tx, over, func(old *order.Order) []audit.Event { return old.Expire(n.now) }),
+		n.core.changeAndPutOrders(n.tx, replaced, func(old *order.Order) []audit.Event {
 			return old.EndWithoutReport(wire.OrderReplaced, n.requester.AuditActor, n.now)
 		}))
 }
@@ -297,7 +297,7 @@ func (n *submission) freeOrderID(number uint64) error {
 	}
 	o.RenameToFreeID()
 	n.tx.putOrderAndExtra(o)
-	return n.tx.Put(OrderIDs, orderKey(o.Machine, o.ID), SeqKey(number))
+	return n.tx.Put(OrderIDs, orderIDKey(o.Machine, o.ID), SeqKey(number))
 }
 
 func (n *submission) markRetried(number uint64) error {
@@ -330,7 +330,7 @@ func (n *submission) storeNewOrder(o *order.Order, sealed []byte) error {
 	events := n.batch.Add(o, n.BatchSubmission, t.Get(BatchOrders, targetKey) != nil, n.requester)
 	events = append(events, o.SubmittedEvent(n.requester))
 	t.Put(BatchOrders, targetKey, number)
-	t.Put(OrderIDs, orderKey(o.Machine, o.ID), number)
+	t.Put(OrderIDs, orderIDKey(o.Machine, o.ID), number)
 	if n.batch.ClosedState == "" {
 		t.Put(sealedOrderTable(o), number, sealed)
 	} else {

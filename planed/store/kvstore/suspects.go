@@ -19,7 +19,7 @@ import (
 // begins again after an outage, and if its latest order is no longer the same.
 type failureCandidates struct {
 	mu             sync.Mutex
-	scannedThrough orderStamp // each order up to this one is cleared, deleted or in numbers
+	scannedThrough orderStamp // each order up to this one is cleared, deleted or in orderNumbers
 	orderNumbers   []uint64
 	storeOpenedAt  time.Time // see machine.Epoch
 }
@@ -33,8 +33,8 @@ type orderStamp struct {
 // scanTimeout limits one update of the failure candidates.
 const scanTimeout = 2 * time.Minute
 
-// cannotFail reports whether a record is deleted, or shows that its order has not gone wrong and never will.
-func cannotFail(key, record []byte) bool {
+// isDeletedOrCannotFail reports whether a record is deleted, or shows that its order has not gone wrong and never will.
+func isDeletedOrCannotFail(key, record []byte) bool {
 	if record == nil || isPlainSuccess(record) {
 		return true
 	}
@@ -45,8 +45,8 @@ func cannotFail(key, record []byte) bool {
 	return err == nil && o.EndedWithoutFailure()
 }
 
-// stampOf returns the zero value for a record that is missing or damaged.
-func stampOf(key, record []byte) orderStamp {
+// orderStampOf returns the zero value for a record that is missing or damaged.
+func orderStampOf(key, record []byte) orderStamp {
 	o, err := decodeOrder(key, record)
 	if err != nil {
 		return orderStamp{}
@@ -79,7 +79,7 @@ func (s *failureCandidates) refreshAndList(ctx context.Context, backend Backend,
 
 func (s *failureCandidates) resetIfStale(ctx context.Context, backend Backend) error {
 	key := SeqKey(s.scannedThrough.number)
-	stored, err := RunWithResult(ctx, backend.View, func(t Reader) (orderStamp, error) { return stampOf(key, t.Get(Orders, key)), nil })
+	stored, err := RunWithResult(ctx, backend.View, func(t Reader) (orderStamp, error) { return orderStampOf(key, t.Get(Orders, key)), nil })
 	if err != nil {
 		return err
 	}
@@ -97,7 +97,7 @@ func (s *failureCandidates) dropNonFailures(ctx context.Context, backend Backend
 		err := backend.View(ctx, func(t Reader) error {
 			t.PrefetchKeys(Orders, keys)
 			for _, key := range keys {
-				if !cannotFail(key, t.Get(Orders, key)) {
+				if !isDeletedOrCannotFail(key, t.Get(Orders, key)) {
 					kept = append(kept, binary.BigEndian.Uint64(key))
 				}
 			}
@@ -142,9 +142,9 @@ func (s *failureCandidateScan) scanNextChunk(t Reader) error {
 			return errStopScan
 		}
 		if s.beforeOrderNumber == math.MaxUint64 {
-			s.newestOrder = stampOf(k, v)
+			s.newestOrder = orderStampOf(k, v)
 		}
-		if !cannotFail(k, v) {
+		if !isDeletedOrCannotFail(k, v) {
 			s.candidateNumbers = append(s.candidateNumbers, number)
 		}
 

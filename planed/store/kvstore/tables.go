@@ -80,7 +80,7 @@ func eachRecord[R any](t Reader, table Table, f func(k string, r R) error) error
 	return eachRecordContaining(t, table, nil, f)
 }
 
-// eachRecordContaining is like each, but decodes only the records whose JSON contains the text.
+// eachRecordContaining is like eachRecord, but decodes only the records whose JSON contains the text.
 func eachRecordContaining[R any](t Reader, table Table, text []byte, f func(k string, r R) error) error {
 	return t.Scan(table, Range{ValueSubstringHint: text}, func(k, v []byte) error {
 		if !bytes.Contains(v, text) {

@@ -75,7 +75,7 @@ func (s *Core) ResolveRollback(ctx context.Context, epoch int64, actor string, n
 	}
 
 	isHeld := func(e order.QueueEntry) bool { return e.HeldByRollback(before.UnresolvedRollback.LastHeldOrder) }
-	orders, err := s.endMatchingOrders(ctx, staticSelector(isHeld), func(o *order.Order) []audit.Event { return o.VoidForRestore(actor, now) })
+	orders, err := s.endMatchingOrders(ctx, staticOrderFilter(isHeld), func(o *order.Order) []audit.Event { return o.VoidForRestore(actor, now) })
 	if err != nil {
 		return store.VoidedCounts{}, err
 	}

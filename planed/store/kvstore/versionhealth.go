@@ -123,7 +123,7 @@ func (b *batchCache) isHeldForHealth(mark wire.ReleaseMark) (held bool, err erro
 	return health.BlocksRollout(), err
 }
 
-func hasReplacedLabel(r *machine.Row) bool {
+func hasReplacedByLabel(r *machine.Row) bool {
 	_, replaced := r.Labels[naming.ReplacedByLabel]
 	return replaced
 }
@@ -150,7 +150,7 @@ func anyMachineReportsHealth(t Reader, mark wire.ReleaseMark, fails bool) (bool,
 
 		rows, err := t.Machines(ids)
 		for _, r := range rows {
-			if r.Deleted == nil && !hasReplacedLabel(r) && slices.ContainsFunc(r.Reported.Releases, agrees) {
+			if r.Deleted == nil && !hasReplacedByLabel(r) && slices.ContainsFunc(r.Reported.Releases, agrees) {
 				return true, nil
 			}
 		}

@@ -22,10 +22,10 @@ type backend struct{ *Store }
 
 // txChanges tracks what kvstore's operations have done in a transaction.
 type txChanges struct {
-	operationWrote    bool          // the current operation has written
-	lastReadMachine   storedMachine // set by the latest call to tx.Machine
-	pendingMachineRow *machine.Row  // the row to write at commit; used only when the ledger lock is not held
-	lazyWrites        []queuedLazyWrite
+	operationWrote     bool          // the current operation has written
+	lastReadMachine    storedMachine // set by the latest call to tx.Machine
+	machineRowToCommit *machine.Row  // the row to write at commit; used only when the ledger lock is not held
+	lazyWrites         []queuedLazyWrite
 }
 
 // queuedLazyWrite holds the arguments of a call to kvstore.Tx.WriteLazily.
@@ -68,9 +68,9 @@ func (b backend) UpdateMachine(ctx context.Context, f func(kvstore.Tx) error) er
 		}
 
 		written := true
-		if t.pendingMachineRow != nil {
+		if t.machineRowToCommit != nil {
 			t.queueTimeouts()
-			t.queueMachineUpdate(t.pendingMachineRow).Exec(func(tag pgconn.CommandTag) error {
+			t.queueMachineUpdate(t.machineRowToCommit).Exec(func(tag pgconn.CommandTag) error {
 				written = tag.RowsAffected() == 1
 				return nil
 			})
@@ -90,7 +90,7 @@ func (b backend) UpdateMachine(ctx context.Context, f func(kvstore.Tx) error) er
 	return err
 }
 
-// commitJobGroup runs a group of operations in one transaction. If an operation fails after writing, commit rolls back
+// commitJobGroup runs a group of operations in one transaction. If an operation fails after writing, it rolls back
 // and retries the group without that operation.
 func (s *Store) commitJobGroup(ctx context.Context, group []*job[func(*tx) error]) error {
 	var done *tx
@@ -119,7 +119,7 @@ func (s *Store) commitJobGroup(ctx context.Context, group []*job[func(*tx) error
 	return err
 }
 
-// runWithLedgerLock is like run, for a mode that takes the ledger lock. f can change t.plane.
+// runWithLedgerLock is like runTx, for a mode that takes the ledger lock. f can change t.planeRow.
 func (s *Store) runWithLedgerLock(ctx context.Context, m txMode, f func(*tx) error) error {
 	return s.runTx(ctx, m, func(t *tx) error {
 		if t.sendQueued() != nil {

@@ -31,10 +31,10 @@ type dbStatus struct {
 	presencePolicy                                 machine.Policy
 	isServing                                      func() bool // see SetServing; nil means always
 	planeRow                                       planeRow
-	auditChanged                                   chan struct{} // closed when plane.head changes
+	auditChanged                                   chan struct{} // closed when planeRow.auditHead changes
 	heartbeatResult, hotUpdateResult, commitResult attemptResult
 	cachedStats                                    store.Stats
-	dbSizeReadAt                                   time.Time // when stats.SizeBytes was read
+	dbSizeReadAt                                   time.Time // when cachedStats.SizeBytes was read
 }
 
 // attemptResult is the result of the most recent attempt to write a heartbeat, record check-ins or commit.
@@ -77,8 +77,8 @@ func (st *dbStatus) setPlaneRow(p planeRow) {
 // epochRow is the row of the "epoch" table.
 type epochRow struct{ beatDBClockMicros, lastAliveMicros, openedAtMicros, downSinceMicros int64 }
 
-// afterOutage returns a copy of e that records an outage ending now.
-func (e epochRow) afterOutage(now time.Time, silence time.Duration) epochRow {
+// withOutageEndingAt returns a copy of e that records an outage ending now.
+func (e epochRow) withOutageEndingAt(now time.Time, silence time.Duration) epochRow {
 	if up := e.lastAliveMicros - e.openedAtMicros; e.openedAtMicros != 0 && up < silence.Microseconds() {
 		// The plane was up too briefly for every machine to send a check-in, so merge this outage with the previous
 		// one.
@@ -125,7 +125,7 @@ func (s *Store) heartbeat(ctx context.Context) error {
 		e, clock := t.readEpoch()
 		now := s.opts.Now()
 		if e.isHeartbeatStale(clock) || jumped {
-			e = e.afterOutage(now, policy.AbsenceTimeout())
+			e = e.withOutageEndingAt(now, policy.AbsenceTimeout())
 		}
 
 		e.lastAliveMicros = unixMicros(now)
@@ -177,7 +177,7 @@ func (s *Store) Epoch() machine.Epoch {
 	defer st.Unlock()
 	e := st.epoch
 	if time.Since(st.lastHeartbeatOKAt) > outageThreshold || st.clockJumped(now) {
-		e = e.afterOutage(now, st.presencePolicy.AbsenceTimeout())
+		e = e.withOutageEndingAt(now, st.presencePolicy.AbsenceTimeout())
 	}
 	return machine.Epoch{StoreOpenedAt: timeFromMicros(e.openedAtMicros), DowntimeStartedAt: timeFromMicros(e.downSinceMicros)}
 }

@@ -50,8 +50,8 @@ func (c *operationCache) forTable(table kvstore.Table) *tableCache {
 	return c.tables[table]
 }
 
-// prefixSetsFor returns the key sets of the known prefixes of a key.
-func (r *tableCache) prefixSetsFor(key []byte) (sets []map[string]bool) {
+// loadedKeySetsCovering returns the key sets of the known prefixes of a key.
+func (r *tableCache) loadedKeySetsCovering(key []byte) (sets []map[string]bool) {
 	for n := 1; n <= len(key) && len(r.keysByLoadedPrefix) > 0; n++ {
 		if set := r.keysByLoadedPrefix[string(key[:n])]; set != nil {
 			sets = append(sets, set)
@@ -62,12 +62,12 @@ func (r *tableCache) prefixSetsFor(key []byte) (sets []map[string]bool) {
 
 func (r *tableCache) get(key []byte) (value []byte, known bool) {
 	value, known = r.values[string(key)]
-	return value, known || len(r.prefixSetsFor(key)) > 0
+	return value, known || len(r.loadedKeySetsCovering(key)) > 0
 }
 
 func (r *tableCache) set(key, value []byte) {
 	r.values[string(key)] = value
-	for _, set := range r.prefixSetsFor(key) {
+	for _, set := range r.loadedKeySetsCovering(key) {
 		set[string(key)] = true
 	}
 }

@@ -94,9 +94,9 @@ func (s *Store) runHotUpdates(ctx context.Context, group []*job[*hotUpdate]) err
 // hotRow holds one machine's state while tx.applyHotUpdates runs.
 type hotRow struct {
 	kvstore.Hot
-	turnCounter, heardAtMicros int64
-	storedPulse                []byte // the value read from the database; nil for an unknown machine
-	heardChanged               bool   // the time of the last check-in has changed
+	seenRevision, heardAtMicros int64
+	storedPulse                 []byte // the value read from the database; nil for an unknown machine
+	heardChanged                bool   // the time of the last check-in has changed
 }
 
 // disableSeqScan disables sequential scans. The server would otherwise choose one while the tables are small, and keep
@@ -122,7 +122,7 @@ func (t *tx) applyHotUpdates(group []*job[*hotUpdate]) (lost map[string]bool, er
 	err = t.query(`SELECT q.n, m.summary, m.announce, s.turn, s.heard, s.pulse FROM unnest($1::bytea[]) WITH ORDINALITY AS q (id, n),
 		LATERAL (SELECT summary, announce FROM machine WHERE id = q.id LIMIT 1) m,
 		LATERAL (SELECT turn, heard, pulse FROM seen WHERE id = q.id LIMIT 1) s`,
-		args{ids}, args{&n, &summary, &read.QueueSummary.AnnounceAtCheckIn, &read.turnCounter, &read.heardAtMicros, &read.storedPulse}, func() error {
+		args{ids}, args{&n, &summary, &read.QueueSummary.AnnounceAtCheckIn, &read.seenRevision, &read.heardAtMicros, &read.storedPulse}, func() error {
 			if read.Unpack(summary, read.storedPulse) == nil {
 				rows[n-1] = read
 			} else {
@@ -156,7 +156,7 @@ func (t *tx) writeChangedHotRows(ids [][]byte, rows []hotRow, lost map[string]bo
 	for i := range rows {
 		r := &rows[i]
 		if pulse := r.PackPulse(); r.storedPulse != nil && (r.heardChanged || !bytes.Equal(pulse, r.storedPulse)) {
-			changed, pulses, turns, times = append(changed, ids[i]), append(pulses, pulse), append(turns, r.turnCounter), append(times, r.heardAtMicros)
+			changed, pulses, turns, times = append(changed, ids[i]), append(pulses, pulse), append(turns, r.seenRevision), append(times, r.heardAtMicros)
 			lost[string(ids[i])] = true
 		}
 	}

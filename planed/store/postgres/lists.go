@@ -193,8 +193,8 @@ func (s *Store) CompleteLabels(ctx context.Context, prefix string, limit int) (w
 	return words, err
 }
 
-// queryIfHealthy runs a query for statistics. It fails immediately if the last heartbeat failed.
-func (s *Store) queryIfHealthy(sql string, in, out args, f func() error) error {
+// queryStatsIfHealthy runs a query for statistics. It fails immediately if the last heartbeat failed.
+func (s *Store) queryStatsIfHealthy(sql string, in, out args, f func() error) error {
 	if err := s.status.heartbeatErr(); err != nil {
 		return err
 	}
@@ -203,14 +203,14 @@ func (s *Store) queryIfHealthy(sql string, in, out args, f func() error) error {
 
 // CountUnfinishedOrders implements store.Orders. The result is zero while the database is unavailable.
 func (s *Store) CountUnfinishedOrders() (n store.OrderCounts) {
-	s.queryIfHealthy(`SELECT coalesce(sum(waiting), 0)::bigint, coalesce(sum(claimed), 0)::bigint, (SELECT coalesce(sum(size), 0)::bigint FROM held)
+	s.queryStatsIfHealthy(`SELECT coalesce(sum(waiting), 0)::bigint, coalesce(sum(claimed), 0)::bigint, (SELECT coalesce(sum(size), 0)::bigint FROM held)
 		FROM machine WHERE waiting + claimed > 0`, nil, args{&n.Waiting, &n.Claimed, &n.UnfinishedBytes}, nil)
 	return n
 }
 
 // CountPendingRotations implements store.Machines. The result is zero while the database is unavailable.
 func (s *Store) CountPendingRotations(p machine.Policy) (n store.RotationCounts) {
-	s.queryIfHealthy(`SELECT count(nullif(rotate_at, 0)), count(nullif(staged_at, 0)), count(*) FILTER (WHERE heard - coalesce(nullif(staged_at, 0), rotate_at) > $1)
+	s.queryStatsIfHealthy(`SELECT count(nullif(rotate_at, 0)), count(nullif(staged_at, 0)), count(*) FILTER (WHERE heard - coalesce(nullif(staged_at, 0), rotate_at) > $1)
 		FROM machine JOIN seen USING (id) WHERE rotate_at + staged_at <> 0`, args{p.AbsenceTimeout().Microseconds()}, args{&n.Requested, &n.Staged, &n.Stuck}, nil)
 	return n
 }
@@ -224,6 +224,6 @@ func (s *Store) CertificateLifetimes(now time.Time, bounds []time.Duration) (sto
 		sql += ", count(*) FILTER (WHERE certified_to <= " + q.intParam(unixMicros(now.Add(bound))) + ")"
 		out = append(out, &c.CumulativeCounts[i])
 	}
-	err := s.queryIfHealthy(sql+" FROM machine WHERE certified_to <> 0", q.params, out, nil)
+	err := s.queryStatsIfHealthy(sql+" FROM machine WHERE certified_to <> 0", q.params, out, nil)
 	return c, err
 }

@@ -83,7 +83,7 @@ func (t *tx) machinesWhere(where string, in ...any) (rows []*machine.Row, err er
 
 	sql, m := `SELECT m.id, m.record, m.summary, m.revision, m.waiting, m.claimed, s.pulse, s.heard`, &t.lastReadMachine
 	for _, kind := range kvstore.MaterialKinds {
-		sql += `, (SELECT ARRAY[n, at] FROM used WHERE kind = '` + kind + `' AND caller = false AND who = m.id AND round = ` + useRoundSQL("'"+kind+"'") + `)`
+		sql += `, (SELECT ARRAY[n, at] FROM used WHERE kind = '` + kind + `' AND caller = false AND who = m.id AND round = ` + retiringUseRoundSQL("'"+kind+"'") + `)`
 	}
 
 	out := args{&id, &record, &summary, &m.revision, &m.QueueSummary.Waiting, &m.QueueSummary.Claimed, &pulse, &heard, &uses[0], &uses[1], &uses[2]}
@@ -153,7 +153,7 @@ func (t *tx) PutMachine(r *machine.Row) {
 	if t.operationWrote = true; t.mode.takesLedgerLock {
 		t.queueMachineUpdate(r)
 	} else {
-		t.pendingMachineRow = r
+		t.machineRowToCommit = r
 	}
 }
 

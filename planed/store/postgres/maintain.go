@@ -27,7 +27,7 @@ func (s *Store) Stats() store.Stats {
 	n, sized := st.cachedStats, st.dbSizeReadAt
 	st.Unlock()
 
-	// These queries are quick, so they do not use Store.queryIfHealthy, which would make them wait behind slow list queries.
+	// These queries are quick, so they do not use Store.queryStatsIfHealthy, which would make them wait behind slow list queries.
 	ctx, err := context.Background(), st.heartbeatErr()
 	if err == nil {
 		err = s.query(ctx, `SELECT machines, tombstones, audit_bytes, audit_seq + 1 - (SELECT coalesce(min(seq), 1) FROM audit),

@@ -48,7 +48,7 @@ type MigrationStatus struct {
 
 var errOtherMove = errors.New("another planed migrate changed the database")
 
-// MigrationDB is a handle for packages storemove and restore. Unlike a Store, it works in any State.
+// MigrationDB is a handle for packages storemove and restore. Unlike a Store, it works in any MigrationState.
 type MigrationDB struct{ store *Store }
 
 // Connect prepares the connections to a plane's database. "origin" identifies the plane.
@@ -69,9 +69,9 @@ func (d *MigrationDB) Dump(ctx context.Context, f func(kvstore.DumpItem) error) 
 	return d.store.Dump(ctx, f)
 }
 
-// UpgradeSchemaAndStatus applies pending schema migrations and returns the status. In an empty database, it creates the tables
+// UpgradeSchemaAndGetStatus applies pending schema migrations and returns the status. In an empty database, it creates the tables
 // only if "create" is true.
-func (d *MigrationDB) UpgradeSchemaAndStatus(ctx context.Context, create bool) (MigrationStatus, error) {
+func (d *MigrationDB) UpgradeSchemaAndGetStatus(ctx context.Context, create bool) (MigrationStatus, error) {
 	if err := d.store.migrateSchema(ctx, create); errors.Is(err, ErrEmpty) {
 		return MigrationStatus{State: Empty}, nil
 	} else if err != nil {

@@ -51,7 +51,7 @@ type Store struct {
 	pool                 *pgxpool.Pool
 	checkInPool          *pgxpool.Pool // for check-ins and heartbeats, so that slow queries cannot make machines look absent
 	writerPool           *pgxpool.Pool // for changes under the ledger lock
-	ignoreMigrationState bool          // the store belongs to a MigrationDB, so it works in any State
+	ignoreMigrationState bool          // the store belongs to a MigrationDB, so it works in any MigrationState
 
 	reloadedCredentials atomic.Pointer[pgconn.Config] // set by ReloadDBCredentials
 
@@ -119,7 +119,7 @@ func Open(ctx context.Context, dsn secret.Text, opts Options) (*Store, error) {
 		return nil, err
 	}
 
-	if err := s.migrateAndVerify(ctx); err != nil {
+	if err := s.migrateAndCheckUsable(ctx); err != nil {
 		s.stopAndClosePools()
 		return nil, unwrapPermanent(err)
 	}
@@ -145,7 +145,7 @@ func Open(ctx context.Context, dsn secret.Text, opts Options) (*Store, error) {
 	return s, nil
 }
 
-func (s *Store) migrateAndVerify(ctx context.Context) error {
+func (s *Store) migrateAndCheckUsable(ctx context.Context) error {
 	if err := s.migrateSchema(ctx, s.opts.CreateIfEmpty); err != nil {
 		return err
 	}

@@ -79,7 +79,7 @@ func (s *Store) flushRetiringUses(ctx context.Context) (err error) {
 		if err == nil {
 			err = s.runTx(ctx, autocommitMode, func(t *tx) error {
 				for _, k := range part {
-					t.queueExec(`INSERT INTO used (kind, caller, who, n, at, round) VALUES ($1, $2, $3, $4, $5, `+useRoundSQL("$1")+`)
+					t.queueExec(`INSERT INTO used (kind, caller, who, n, at, round) VALUES ($1, $2, $3, $4, $5, `+retiringUseRoundSQL("$1")+`)
 						ON CONFLICT (kind, caller, who) DO UPDATE SET round = greatest(used.round, excluded.round),
 						n = excluded.n + CASE WHEN used.round < excluded.round THEN 0 ELSE used.n END,
 						at = greatest(excluded.at, CASE WHEN used.round < excluded.round THEN 0 ELSE used.at END)`,
@@ -106,9 +106,9 @@ func (t *tx) ResetRetiringUses(kind string) error {
 	return t.firstErr
 }
 
-// useRoundSQL returns an SQL expression for the current round number of a kind of material (see ResetRetiringUses). Queries
+// retiringUseRoundSQL returns an SQL expression for the current round number of a kind of material (see ResetRetiringUses). Queries
 // ignore rows from other rounds.
-func useRoundSQL(kind string) string {
+func retiringUseRoundSQL(kind string) string {
 	return `coalesce((SELECT n FROM counter WHERE name = 'round:' || ` + kind + `::text), 0)`
 }
 
@@ -133,7 +133,7 @@ func (s *Store) TallyMachinesByVersion(ctx context.Context, kind string, moved f
 	var machines int
 
 	err = s.querySlowScan(ctx, `SELECT `+settingVersionColumn(kind)+`, id = ANY($2), count(*), coalesce(sum(n), 0)::bigint, coalesce(max(at), 0)
-		FROM machine LEFT JOIN used ON kind = $1 AND caller = false AND who = id AND round = `+useRoundSQL("$1")+`
+		FROM machine LEFT JOIN used ON kind = $1 AND caller = false AND who = id AND round = `+retiringUseRoundSQL("$1")+`
 		WHERE deleted_at = 0 GROUP BY 1, 2`, args{kind, ids}, args{&version, &left, &machines, &count, &last}, func() error {
 		kvstore.AddToRotationTally(&n, machines, moved(version), machine.RetiringUses{Count: count, LastAt: timeFromMicros(last)}, func() bool { return left })
 		return nil
@@ -149,7 +149,7 @@ func (s *Store) RetiringUsesByPath(ctx context.Context, kind string) (all []rota
 	}
 	var path []byte
 	var n, last int64
-	err = s.query(ctx, `SELECT who, n, at FROM used WHERE kind = $1 AND caller = true AND round = `+useRoundSQL("$1")+` ORDER BY who`,
+	err = s.query(ctx, `SELECT who, n, at FROM used WHERE kind = $1 AND caller = true AND round = `+retiringUseRoundSQL("$1")+` ORDER BY who`,
 		args{kind}, args{&path, &n, &last}, func() error {
 			all = append(all, rotation.RetiringPathUsage{Path: string(path), Uses: n, LastUseAt: timeFromMicros(last)})
 			return nil

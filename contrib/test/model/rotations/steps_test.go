@@ -384,7 +384,7 @@ func (w *world) restore() {
 		w.tellf("the backup is restored on the same host")
 	}
 
-	w.check(datadir.SetDSNFile(p.dir, "")) // the database is lost
+	w.check(datadir.SetDSNFilePath(p.dir, "")) // the database is lost
 	w.check(removeIfPresent(filepath.Join(p.dir, datadir.FileStore)))
 	options.Dir = p.dir
 	report, err := restore.Run(w.t.Context(), options)
@@ -408,7 +408,7 @@ func (w *world) rollBack() {
 	} else {
 		w.tellf("the store is rolled back")
 	}
-	w.check(datadir.SetDSNFile(p.dir, ""))
+	w.check(datadir.SetDSNFilePath(p.dir, ""))
 	w.write(filepath.Join(p.dir, datadir.FileStore), p.backup.snapshot)
 	w.chooseStore()
 	w.startPlane()
