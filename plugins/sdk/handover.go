@@ -33,7 +33,7 @@ func handOverConn(ctx, lifetime context.Context, socket string, conn net.Conn) (
 		defer u.Close()
 		err := sendDescriptor(u, conn.(syscall.Conn))
 		if err == nil {
-			err = awaitHostClose(ctx, u)
+			err = awaitDescriptorReceipt(ctx, u)
 		}
 		if err != nil {
 			return false, fmt.Errorf("cannot pass the connection to fleet: %w", err)
@@ -62,10 +62,10 @@ func handOverConn(ctx, lifetime context.Context, socket string, conn net.Conn) (
 // receiptTimeout is how long the host can take to receive a file descriptor.
 const receiptTimeout = 30 * time.Second
 
-// awaitHostClose waits until the host closes u, which every host does after it has received the file descriptor. The
+// awaitDescriptorReceipt waits until the host closes u, which every host does after it has received the file descriptor. The
 // sender's descriptor must stay open until then: unp_gc in the kernel of macOS flushes a socket whose only reference
 // is a message in flight.
-func awaitHostClose(ctx context.Context, u *net.UnixConn) error {
+func awaitDescriptorReceipt(ctx context.Context, u *net.UnixConn) error {
 	if err := u.SetReadDeadline(time.Now().Add(receiptTimeout)); err != nil {
 		return err
 	}

@@ -75,8 +75,8 @@ func (s hostServer) Facts(ctx context.Context, r *hostv1.FactsRequest) (*hostv1.
 	return &hostv1.FactsResponse{Facts: factsToWire(f)}, ErrorToWire(err)
 }
 
-// getIfPathAbsolute returns the machine with this handle, or an error if the path p is not absolute.
-func (m *Machines) getIfPathAbsolute(handle, p string) (Host, error) {
+// checkPathAndGetHost returns the machine with this handle, or an error if the path p is not absolute.
+func (m *Machines) checkPathAndGetHost(handle, p string) (Host, error) {
 	if !path.IsAbs(p) {
 		return nil, ErrorToWire(fmt.Errorf("%w: path %q is not absolute", ErrInvalid, p))
 	}
@@ -84,7 +84,7 @@ func (m *Machines) getIfPathAbsolute(handle, p string) (Host, error) {
 }
 
 func (s hostServer) Statfs(ctx context.Context, r *hostv1.StatfsRequest) (*hostv1.StatfsResponse, error) {
-	h, err := s.machines.getIfPathAbsolute(r.GetMachine(), r.GetPath())
+	h, err := s.machines.checkPathAndGetHost(r.GetMachine(), r.GetPath())
 	if err != nil {
 		return nil, err
 	}
@@ -159,7 +159,7 @@ func truncate(b []byte, limit int) ([]byte, bool) {
 }
 
 func (s hostServer) ReadFile(ctx context.Context, r *hostv1.ReadFileRequest) (*hostv1.ReadFileResponse, error) {
-	h, err := s.machines.getIfPathAbsolute(r.GetMachine(), r.GetPath())
+	h, err := s.machines.checkPathAndGetHost(r.GetMachine(), r.GetPath())
 	if err != nil {
 		return nil, err
 	}
@@ -173,7 +173,7 @@ func (s hostServer) ReadFile(ctx context.Context, r *hostv1.ReadFileRequest) (*h
 }
 
 func (s hostServer) Stat(ctx context.Context, r *hostv1.StatRequest) (*hostv1.StatResponse, error) {
-	h, err := s.machines.getIfPathAbsolute(r.GetMachine(), r.GetPath())
+	h, err := s.machines.checkPathAndGetHost(r.GetMachine(), r.GetPath())
 	if err != nil {
 		return nil, err
 	}

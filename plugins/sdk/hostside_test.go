@@ -24,12 +24,12 @@ func TestHandleNeedsAbsolutePathAndEndsWithItsCall(t *testing.T) { // R40
 	m := NewMachines(Description{})
 	handle, back := m.addWithHandle(nil)
 	for path, want := range map[string]bool{"/etc": true, "etc": false} {
-		if _, err := m.getIfPathAbsolute(handle, path); (err == nil) != want {
+		if _, err := m.checkPathAndGetHost(handle, path); (err == nil) != want {
 			t.Errorf("%s: got %v", path, err)
 		}
 	}
 	back()
-	if _, err := m.getIfPathAbsolute(handle, "/etc"); err == nil {
+	if _, err := m.checkPathAndGetHost(handle, "/etc"); err == nil {
 		t.Error("the handle outlasts its call")
 	}
 }

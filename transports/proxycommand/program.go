@@ -34,7 +34,7 @@ type proxyProcess struct {
 }
 
 // spawn starts the command with the person's shell, as ssh does. The program's standard
-// input and output are one end of a socket pair. start returns the other end.
+// input and output are one end of a socket pair. spawn returns the other end.
 func (t *Transport) spawn(ctx context.Context, th sdk.TransportHost, proxy sdk.Proxy) (*proxyProcess, *net.UnixConn, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, nil, err

@@ -142,7 +142,7 @@ func start(t *testing.T, command string, timeout time.Duration) (*Transport, *pe
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
 
-	conn, err := tr.Start(ctx, p, "target", sdk.Target{
+	conn, err := tr.StartProxyCommand(ctx, p, "target", sdk.Target{
 		Proxy:          sdk.Proxy{Command: command, Environ: append(os.Environ(), "SHELL=/bin/sh")},
 		ConnectTimeout: timeout,
 	})
@@ -230,7 +230,7 @@ func TestCloseEndsProgram(t *testing.T) { // R41
 		default:
 		}
 
-		if _, err := tr.Start(t.Context(), p, "target", sdk.Target{Proxy: sdk.Proxy{Command: "cat"}}); err == nil {
+		if _, err := tr.StartProxyCommand(t.Context(), p, "target", sdk.Target{Proxy: sdk.Proxy{Command: "cat"}}); err == nil {
 			t.Error("a closed transport starts programs")
 		}
 	}
@@ -250,7 +250,7 @@ func TestProgramGetsShellDirectoryAndEnvironment(t *testing.T) {
 	tr := &Transport{}
 	defer tr.Close()
 
-	conn, err := tr.Start(t.Context(), newPerson(), "target", sdk.Target{Proxy: sdk.Proxy{Dir: dir, Environ: []string{"SHELL=" + shell, "WORD=a b"},
+	conn, err := tr.StartProxyCommand(t.Context(), newPerson(), "target", sdk.Target{Proxy: sdk.Proxy{Dir: dir, Environ: []string{"SHELL=" + shell, "WORD=a b"},
 		Command: `sh -c 'printf "%s|%s|%s\n" "$A_SHELL" "$WORD" "$(pwd)"; cat'`}})
 	if err != nil {
 		t.Fatal(err)
@@ -268,7 +268,7 @@ func TestProgramThatPassesNoConnectionCausesError(t *testing.T) {
 	tr := &Transport{}
 	defer tr.Close()
 	for what, command := range map[string]string{"nothing": "true", "text": "echo hello", "never": "sleep 60"} {
-		_, err := tr.Start(t.Context(), newPerson(), "target", sdk.Target{
+		_, err := tr.StartProxyCommand(t.Context(), newPerson(), "target", sdk.Target{
 			Proxy:          sdk.Proxy{Command: command, PassesDescriptor: true},
 			ConnectTimeout: 200 * time.Millisecond,
 		})
@@ -283,7 +283,7 @@ func TestProgramDiesWithPlugin(t *testing.T) { // R41
 	// The test starts itself in a child process, which acts as the plugin and starts a
 	// program. When the child process is killed, the program must end too.
 	if os.Getenv("PROXY_CHILD") != "" {
-		conn, err := (&Transport{}).Start(t.Context(), newPerson(), "target",
+		conn, err := (&Transport{}).StartProxyCommand(t.Context(), newPerson(), "target",
 			sdk.Target{Proxy: sdk.Proxy{Command: os.Getenv("PROXY_CHILD"), Environ: os.Environ()}})
 		if err != nil {
 			t.Fatal(err)

@@ -90,7 +90,7 @@ func (t *Transport) acquireLink(login string, parent *jumpHostLink) (l *jumpHost
 
 // markReady makes a new link available to the connections that wait for it.
 func (l *jumpHostLink) markReady() error {
-	go func() { // this goroutine ends with the connection, which link.close closes
+	go func() { // this goroutine ends with the connection, which jumpHostLink.close closes
 		l.endErr = l.client.Wait()
 		l.stopSharing()
 		close(l.sshEnded)
@@ -128,7 +128,7 @@ func (l *jumpHostLink) awaitLogin(ctx context.Context) (usable bool, err error) 
 	if l.client == nil {
 		return false, l.loginErr
 	}
-	if l.isAlive(ctx) {
+	if l.checkAlive(ctx) {
 		return true, nil
 	}
 	if ctx.Err() == nil {
@@ -138,11 +138,11 @@ func (l *jumpHostLink) awaitLogin(ctx context.Context) (usable bool, err error) 
 	return false, ctx.Err()
 }
 
-// isAlive reports whether the jump host still answers. A NAT can forget an idle connection without telling either end.
-func (l *jumpHostLink) isAlive(ctx context.Context) bool {
+// checkAlive reports whether the jump host still answers. A NAT can forget an idle connection without telling either end.
+func (l *jumpHostLink) checkAlive(ctx context.Context) bool {
 	lastReceived := l.lastReceivedNanos.Load()
 	if time.Since(time.Unix(0, lastReceived)).Abs() < freshWindow {
-		return !l.hasEnded()
+		return !l.hasSSHEnded()
 	}
 
 	answered := make(chan error, 1)
@@ -214,7 +214,7 @@ func (l *jumpHostLink) close() {
 		delete(l.transport.openLinks, l)
 		l.transport.mu.Unlock()
 		close(l.closed)
-		// Release the parent first, for the reason that stream.Close gives.
+		// Release the parent first, for the reason that targetStream.Close gives.
 		if l.previousLink != nil {
 			l.previousLink.release()
 		}
@@ -224,7 +224,7 @@ func (l *jumpHostLink) close() {
 	})
 }
 
-func (l *jumpHostLink) hasEnded() bool { return isClosed(l.sshEnded) }
+func (l *jumpHostLink) hasSSHEnded() bool { return isClosed(l.sshEnded) }
 
 func (l *jumpHostLink) isClosed() bool { return isClosed(l.closed) }
 

@@ -17,10 +17,10 @@ import (
 
 // login logs in to a hop over conn, and stores the hop's host key in l.
 func (r *route) login(ctx context.Context, hop sdk.Hop, l *jumpHostLink, conn net.Conn, algorithms []string) (client *ssh.Client, _ error) {
-	banner := &sshlogin.Banner{Server: userAtHostPort(hop), Show: func(text string) { r.host.Output(ctx, []byte(text)) }}
+	banner := &sshlogin.Banner{Server: userAtHostPort(hop), Show: func(text string) { r.transportHost.Output(ctx, []byte(text)) }}
 	defer func() { banner.End(client == nil && ctx.Err() == nil) }()
 
-	signer := &agentSigner{host: r.host, hopID: hop.ID}
+	signer := &agentSigner{transportHost: r.transportHost, hopID: hop.ID}
 	defer signer.close()
 
 	watched := &sshlogin.Conn{Conn: activityConn{conn, l}}
@@ -50,7 +50,7 @@ func (r *route) login(ctx context.Context, hop sdk.Hop, l *jumpHostLink, conn ne
 
 			// The host process may ask a person whether to accept the key, which takes time. This call is
 			// therefore limited by the overall dial timeout rather than by loginTimeout.
-			err := r.host.VerifyHostKey(ctx, hop.ID, accepted, hopAddress(hop))
+			err := r.transportHost.VerifyHostKey(ctx, hop.ID, accepted, hopAddress(hop))
 			l.hostKeyRefused.Store(err != nil)
 			return err
 		},
@@ -127,13 +127,13 @@ func unwrapOnce(err error) error {
 // agentSigner signs the login to one hop by using an ssh-agent. It connects to the agent lazily, after the host key
 // has been accepted.
 type agentSigner struct {
-	host         sdk.TransportHost
-	hopID        string
-	sshAgentConn net.Conn
+	transportHost sdk.TransportHost
+	hopID         string
+	sshAgentConn  net.Conn
 }
 
 func (s *agentSigner) dialAndListSigners(ctx context.Context, binding []byte) ([]ssh.Signer, error) {
-	path, err := s.host.AgentSocket(ctx, s.hopID)
+	path, err := s.transportHost.AgentSocket(ctx, s.hopID)
 	if err != nil || path == "" {
 		return nil, err
 	}

@@ -7,7 +7,7 @@
 // nothing else. All data to and from the target passes through the plugin. When the host process ends, the
 // plugin and all its connections end too.
 //
-// Connections share the login to a jump host if the host process gives their hops the same Hop.Login (see link).
+// Connections share the login to a jump host if the host process gives their hops the same Hop.Login (see jumpHostLink).
 //
 // The package knows nothing about keys or configuration files.
 package proxyjump
@@ -66,7 +66,7 @@ func (t *Transport) Dial(ctx context.Context, th sdk.TransportHost, target sdk.T
 		return nil, fmt.Errorf("%w: more than %d jump hosts", sdk.ErrInvalid, maxJumps)
 	}
 
-	r := &route{host: th, transport: t, target: target}
+	r := &route{transportHost: th, transport: t, target: target}
 	conn, at, err := r.dial(ctx)
 	if err != nil {
 		if hung := new(sshlogin.HungUp); errors.As(err, &hung) || errors.Is(err, io.EOF) {
@@ -105,7 +105,7 @@ func (r *route) dial(ctx context.Context) (net.Conn, sdk.Hop, error) {
 func (r *route) addLink(ctx context.Context, i int) (int, error) {
 	hop := r.target.Jumps[i]
 	for {
-		algorithms, err := r.host.HostKeyAlgorithms(ctx, hop.ID)
+		algorithms, err := r.transportHost.HostKeyAlgorithms(ctx, hop.ID)
 		if err != nil {
 			return i, err
 		}
@@ -121,7 +121,7 @@ func (r *route) addLink(ctx context.Context, i int) (int, error) {
 		usable, err := l.awaitLogin(ctx)
 		if usable {
 			r.links = append(r.links, l)
-			return i, r.host.VerifyHostKey(ctx, hop.ID, l.hostKey, hopAddress(hop))
+			return i, r.transportHost.VerifyHostKey(ctx, hop.ID, l.hostKey, hopAddress(hop))
 		}
 
 		l.release()
@@ -155,7 +155,7 @@ func (r *route) dialAndLogIn(ctx context.Context, i int, l *jumpHostLink, algori
 		hung := new(sshlogin.HungUp)
 		return errors.As(err, &hung) && (i > 0 || r.target.Proxy.Command == "")
 	}, func(err error) {
-		r.host.Progress(ctx, fmt.Sprintf("jump host %s: %v, trying again", userAtHostPort(hop), err))
+		r.transportHost.Progress(ctx, fmt.Sprintf("jump host %s: %v, trying again", userAtHostPort(hop), err))
 	})
 	if err == nil {
 		r.links = append(r.links, l)
@@ -179,9 +179,9 @@ func (r *route) dialHop(ctx context.Context, hop sdk.Hop, l *jumpHostLink) (net.
 	first := sdk.Target{Hop: hop, Proxy: r.target.Proxy, AddressFamily: r.target.AddressFamily,
 		BindAddress: r.target.BindAddress, ConnectTimeout: r.target.ConnectTimeout, HungUp: l.closed}
 	if first.Proxy.Command != "" {
-		return r.transport.proxyCommand.Start(ctx, proxyCommandHost{r.host, l}, hop.ID, first)
+		return r.transport.proxyCommand.StartProxyCommand(ctx, proxyCommandHost{r.transportHost, l}, hop.ID, first)
 	}
-	return direct.Transport{}.Dial(ctx, r.host, first)
+	return direct.Transport{}.Dial(ctx, r.transportHost, first)
 }
 
 const (

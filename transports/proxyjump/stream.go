@@ -14,13 +14,13 @@ import (
 	"fleet.example/fleet/plugins/sdk"
 )
 
-// route holds the links that lead to one target, one per jump host, in order. Only its Dial changes it.
+// route holds the links that lead to one target, one per jump host, in order. Only Transport.Dial changes it.
 type route struct {
-	host       sdk.TransportHost
-	transport  *Transport
-	target     sdk.Target
-	links      []*jumpHostLink
-	failedLink *jumpHostLink // a new link whose login has failed; other connections wait for it until the route is closed
+	transportHost sdk.TransportHost
+	transport     *Transport
+	target        sdk.Target
+	links         []*jumpHostLink
+	failedLink    *jumpHostLink // a new link whose login has failed; other connections wait for it until the route is closed
 
 	closed atomic.Bool
 }
@@ -67,7 +67,7 @@ func (r *route) firstLostHop() (sdk.Hop, string, bool) {
 	}
 
 	for i, l := range r.links {
-		if l.hasEnded() {
+		if l.hasSSHEnded() {
 			return r.target.Jumps[i], oneLine(l.lossReason()), !r.closed.Load()
 		}
 	}
@@ -88,7 +88,7 @@ func (s *targetStream) Read(b []byte) (int, error) {
 	if err != nil {
 		s.reportLossOnce.Do(func() {
 			if hop, why, lost := s.route.firstLostHop(); lost {
-				s.route.host.Lost(context.Background(), hop.ID, why)
+				s.route.transportHost.Lost(context.Background(), hop.ID, why)
 			}
 		})
 	}

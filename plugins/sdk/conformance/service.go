@@ -140,7 +140,7 @@ func Service(ctx context.Context, m sdk.ServiceManager, env ServiceEnv) []Check 
 		return expectPromptReturn("its context had ended", func() { _, _ = m.Status(ctx, env.Host, env.Spec) })
 	})
 
-	checkStartable(s, m, env)
+	checkStartAndArgv(s, m, env)
 	if !env.Live {
 		s.runCheck("a test service", func(context.Context) error { return skipError("the test may not change anything here") })
 		return s.results
@@ -227,7 +227,7 @@ func checkRendered(r sdk.Rendered, spec sdk.Spec) error {
 // checkLifecycle registers, starts, stops and removes the service.
 func checkLifecycle(s *suite, m sdk.ServiceManager, env ServiceEnv, found sdk.Detection) {
 	h := &auditingHost{Host: env.Host, pluginDesc: env.Description, phase: sdk.PhaseChange}
-	standIns := standIns{env.Spec}
+	standIns := fakeGuardAndSession{env.Spec}
 	spec := standIns.wrappedSpec()
 
 	is := func(ctx context.Context, want ...sdk.State) (sdk.Status, error) {

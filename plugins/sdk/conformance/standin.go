@@ -11,12 +11,12 @@ import (
 	"fleet.example/fleet/plugins/sdk"
 )
 
-// standIns replaces the guard and a session during the checks on a machine.
-type standIns struct {
+// fakeGuardAndSession replaces the guard and a session during the checks on a machine.
+type fakeGuardAndSession struct {
 	originalSpec sdk.Spec // the original spec
 }
 
-func (s standIns) pathOf(name string) string {
+func (s fakeGuardAndSession) pathOf(name string) string {
 	return path.Join(s.originalSpec.DataDir, "conformance-"+name)
 }
 
@@ -32,13 +32,13 @@ exec "$@"
 `
 
 // wrappedSpec returns the spec to register.
-func (s standIns) wrappedSpec() sdk.Spec {
+func (s fakeGuardAndSession) wrappedSpec() sdk.Spec {
 	spec := s.originalSpec
 	spec.Argv = append([]string{s.pathOf("wrapper")}, spec.Argv...)
 	return spec
 }
 
-func (s standIns) wrapperAndGuardFiles() []sdk.File {
+func (s fakeGuardAndSession) wrapperAndGuardFiles() []sdk.File {
 	const guard = `[ ! -O "$0" ] || echo "$1 own" >>"${0%/*}/conformance-guard"` + "\n"
 	return []sdk.File{
 		{Path: s.pathOf("wrapper"), Mode: 0o700, Owner: s.originalSpec.User, Content: []byte(wrapper)},
@@ -47,7 +47,7 @@ func (s standIns) wrapperAndGuardFiles() []sdk.File {
 }
 
 // checkGuardRan returns an error unless the guard ran before both starts so far.
-func (s standIns) checkGuardRan(ctx context.Context, h sdk.Host) error {
+func (s fakeGuardAndSession) checkGuardRan(ctx context.Context, h sdk.Host) error {
 	for { // a supervisor can report the service as running before its script has reached the guard
 		calls, _, _ := h.ReadFile(ctx, path.Join(path.Dir(s.originalSpec.GuardFile()), "conformance-guard"), 0)
 		if strings.Count(string(calls), "starting own\n") >= 2 {
@@ -60,7 +60,7 @@ func (s standIns) checkGuardRan(ctx context.Context, h sdk.Host) error {
 }
 
 // awaitFakeSession waits until the wrapper has started the stand-in for a session.
-func (s standIns) awaitFakeSession(ctx context.Context, h sdk.Host) error {
+func (s fakeGuardAndSession) awaitFakeSession(ctx context.Context, h sdk.Host) error {
 	for {
 		if pid, _, _ := h.ReadFile(ctx, s.pathOf("wrapper.pid"), 0); len(pid) > 0 {
 			return nil
@@ -73,7 +73,7 @@ func (s standIns) awaitFakeSession(ctx context.Context, h sdk.Host) error {
 
 // checkCrashRestart kills the agent, and returns an error unless the service manager starts it again. The service has started
 // twice so far. The process ID comes from the wrapper, because Status may report that of a supervisor.
-func (s standIns) checkCrashRestart(ctx context.Context, h sdk.Host, status func() sdk.Status) error {
+func (s fakeGuardAndSession) checkCrashRestart(ctx context.Context, h sdk.Host, status func() sdk.Status) error {
 	ctx, cancel := context.WithTimeout(ctx, respawnTimeout)
 	defer cancel()
 
@@ -108,7 +108,7 @@ func waitPollDelay(ctx context.Context) bool {
 }
 
 // checkAndKillSession kills the stand-in for a session, and returns an error if it was no longer running.
-func (s standIns) checkAndKillSession(ctx context.Context, h sdk.Host) error {
+func (s fakeGuardAndSession) checkAndKillSession(ctx context.Context, h sdk.Host) error {
 	const script = `pid=$(cat "$0") && state=$(cat "/proc/$pid/stat" 2>/dev/null || true) && case $state in *") Z "*) false ;; *) kill "$pid" ;; esac`
 	r, err := h.Run(ctx, sdk.Command{Argv: []string{"/bin/sh", "-c", script, s.pathOf("wrapper.pid")}})
 	if err == nil && r.Exit != 0 {

@@ -13,9 +13,9 @@ import (
 	"fleet.example/fleet/plugins/sdk"
 )
 
-// checkStartable checks for mistakes that would keep the plugin from starting a service on any machine. It does not
+// checkStartAndArgv checks for mistakes that would keep the plugin from starting a service on any machine. It does not
 // change the test machine.
-func checkStartable(s *suite, m sdk.ServiceManager, env ServiceEnv) {
+func checkStartAndArgv(s *suite, m sdk.ServiceManager, env ServiceEnv) {
 	s.runCheck("start and restart act on the machine and report a failure", func(ctx context.Context) error {
 		acts := func(name string, do func(context.Context, sdk.Host, sdk.Spec) error) error {
 			h := &auditingHost{Host: unreachableHost{env.Facts}, phase: sdk.PhaseChange}

@@ -59,9 +59,9 @@ func setCronMarker(ctx context.Context, h sdk.Host, s sdk.Spec, has bool) error 
 	return err
 }
 
-// mayHaveCronLine reports whether the crontab has the @reboot line. If the crontab cannot be read, it falls back to
+// hasCronLineOrMarker reports whether the crontab has the @reboot line. If the crontab cannot be read, it falls back to
 // the marker file at cronMarkerPath.
-func mayHaveCronLine(ctx context.Context, h sdk.Host, s sdk.Spec) (bool, error) {
+func hasCronLineOrMarker(ctx context.Context, h sdk.Host, s sdk.Spec) (bool, error) {
 	lines, err := readCrontab(ctx, h)
 	if errors.Is(err, sdk.ErrUnsupported) {
 		_, err = h.Stat(ctx, cronMarkerPath(s))

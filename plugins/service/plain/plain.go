@@ -237,7 +237,7 @@ func (Manager) Restart(ctx context.Context, h sdk.Host, s sdk.Spec) error {
 func (m Manager) Disable(ctx context.Context, h sdk.Host, s sdk.Spec) error {
 	err := setOwnCronLine(ctx, h, s, "")
 	if errors.Is(err, sdk.ErrUnsupported) {
-		if has, readErr := mayHaveCronLine(ctx, h, s); readErr == nil && !has {
+		if has, readErr := hasCronLineOrMarker(ctx, h, s); readErr == nil && !has {
 			err = nil
 		}
 	}

@@ -58,7 +58,7 @@ func (Manager) Render(_ context.Context, f sdk.Facts, s sdk.Spec) (sdk.Rendered,
 	line := func(format string, args ...any) { fmt.Fprintf(&b, format+"\n", args...) }
 	line("# Written by fleet. If you edit this file, updates leave it alone. To change a setting, prefer systemctl edit.")
 	line("[Unit]")
-	line("Description=fleet agent%s", descriptionSuffix(s))
+	line("Description=fleet agent%s", unitDescriptionSuffix(s))
 	line("Documentation=man:systemd.service(5)")
 	if s.Scope == sdk.ScopeSystem {
 		line("After=network.target")
@@ -139,15 +139,15 @@ func (Manager) Render(_ context.Context, f sdk.Facts, s sdk.Spec) (sdk.Rendered,
 	file.Content = []byte(b.String())
 	out.Files = []sdk.File{file}
 	if s.Scope == sdk.ScopeSystem {
-		out.Files = append(out.Files, presetFile(out.Unit))
+		out.Files = append(out.Files, enablePresetFile(out.Unit))
 	}
 
 	return out, nil
 }
 
-// presetFile keeps a unit enabled where the distribution has "disable *", which Fedora applies at each boot that finds no
+// enablePresetFile keeps a unit enabled where the distribution has "disable *", which Fedora applies at each boot that finds no
 // machine ID. See systemd.preset(5).
-func presetFile(unit string) sdk.File {
+func enablePresetFile(unit string) sdk.File {
 	return sdk.File{Path: "/etc/systemd/system-preset/00-" + strings.TrimSuffix(unit, ".service") + ".preset", Mode: 0o644, Owner: "root",
 		Content: []byte("enable " + unit + "\n")}
 }
@@ -169,7 +169,7 @@ func systemctlArgv(s sdk.Spec, verb string) []string {
 	return []string{"systemctl", verb, unitName(s)}
 }
 
-func descriptionSuffix(s sdk.Spec) string {
+func unitDescriptionSuffix(s sdk.Spec) string {
 	if s.Scope == sdk.ScopeSystem {
 		return " of " + escapeSpecifiers(s.User)
 	}
