@@ -27,7 +27,7 @@ func (a *Agent) setUpHealth() {
 		IsPaused:         a.stoppedByUser.Load,
 		OnBlockerChange: func() {
 			a.readinessProbes.RecheckAgentBlockers()
-			a.checkInSoon() // RecheckOwn compares only codes, and all checks have the same
+			a.checkInSoon() // RecheckAgentBlockers compares only codes, and all checks have the same
 		},
 		Log: a.Log,
 	}

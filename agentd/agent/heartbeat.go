@@ -31,7 +31,7 @@ type heartbeat struct {
 	onBeat        func()
 	onHung        func()
 
-	diskProbeDone chan struct{} // closed when the last call of touchDisk has returned; nil before the first call
+	diskProbeDone chan struct{} // closed when the last call of probeDisk has returned; nil before the first call
 }
 
 // startHeartbeat starts the heartbeat, and returns the channel for the main loop. stop() waits for the heartbeat's end.

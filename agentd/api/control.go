@@ -109,7 +109,7 @@ const maxTrialTimeout = time.Hour
 
 // serveUpdateTrial switches to another installed version. It refuses while sessions are running or workspaces are being
 // prepared (R4), because such work may have begun since the client last asked for the status. A rollback
-// request sets `BesideSessions` to switch anyway.
+// request sets `AllowBesideSessions` to switch anyway.
 func (s *Server) serveUpdateTrial(w http.ResponseWriter, r *http.Request) error {
 	var req wire.UpdateRequest
 	if err := decodeJSONBody(w, r, &req); err != nil {

@@ -61,7 +61,7 @@ func beginCopyActivity(ctx context.Context, log *activitylog.Recorder, req wire.
 func (c *copyActivity) ensureEntry(name string) *copyActivityEntry {
 	if c.openEntries[name] == nil {
 		a := newActivity(wire.ActivityCopy, c.direction, c.pathByItem[name])
-		a.SessionOrCopyID = "c_" + strings.TrimPrefix(wire.NewSessionID(), "s_") // all attempts of a copy have the same req.ID
+		a.SessionOrCopyID = "c_" + strings.TrimPrefix(wire.NewSessionID(), "s_") // all attempts of a copy have the same req.CopyID
 		c.recorder.Add(c.actorCtx, a)
 		c.openEntries[name] = &copyActivityEntry{activityID: a.SessionOrCopyID}
 	}

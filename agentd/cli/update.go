@@ -94,7 +94,7 @@ func (e *enrollment) updateIfOlder(ctx context.Context, b *enroll.Bundle) error 
 	}
 	err := e.updateToBundle(ctx, b)
 	if fault.CodeOf(err) == "stopped" && !stopfile.StopLatch(e.dirs).IsSet() {
-		return nil // the service is disabled: startService enables it, and reconcileRunningVersion then updates it
+		return nil // the service is disabled: registerAndAwaitCheckIn enables it, and reconcileRunningVersion then updates it
 	}
 	return err
 }

@@ -54,7 +54,7 @@ func (g *gateTokenState) tokenWithVersion(version int64) *wire.CredentialGate {
 	return nil
 }
 
-// selectToken selects v as the token to present. v must be g.loaded or g.next.
+// selectToken selects v as the token to present. v must be g.current or g.next.
 func (g *gateTokenState) selectToken(v *wire.CredentialGate) {
 	g.nextRefused, g.currentReaccepted = v != g.next, false
 }

@@ -15,7 +15,7 @@ import (
 )
 
 // GroupWatcher detects when the account's groups differ from those of this process. A running process keeps its
-// groups even after the account has left them. Groups is safe for concurrent use.
+// groups even after the account has left them. GroupWatcher is safe for concurrent use.
 type GroupWatcher struct {
 	AccountName string
 	// FromServiceManager is true if this process got its groups from a long-running service manager, whose own groups

@@ -137,7 +137,7 @@ type Runner struct {
 	pendingStops           map[JournalKey]pendingStop   // verified stops that are not carried out yet
 	stopReceipts           []wire.StopReceipt           // for the next claim
 	lastSentHoldReason     string                       // wire.OrderClaim.HoldReason of the last claim
-	lastSentTimeShift      time.Duration                // likewise for DayShiftS
+	lastSentTimeShift      time.Duration                // likewise for TimeOfDayShiftS
 	planeIgnoresHoldReason compat.HoldReasonIgnoredCache
 	checkInTimer           *time.Timer // calls RequestCheckIn; nil until the plane has asked for that
 	iterations             loopIterations

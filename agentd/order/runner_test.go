@@ -145,7 +145,7 @@ func TestRunnerRunsFourOrdersAtOnce(t *testing.T) { // R38
 }
 
 // The runner holds Runner.mu and Journal.mu while it writes to the journal, which can take a long time. OnCheckIn and
-// Pause must not wait for these locks.
+// PauseUntilCheckIn must not wait for these locks.
 func TestCheckInDoesNotWaitForJournal(t *testing.T) { // R17
 	w := newWorld(t, 0)
 	w.boot()

@@ -20,7 +20,7 @@ type Order struct {
 	// RunsAlone means that no other session is allowed to run at the same time.
 	RunsAlone bool
 	// Repair lets the session start beside an order that runs alone, and beyond the limit of sessions. It overrides
-	// RunsRunsAlone.
+	// RunsAlone.
 	Repair bool
 	// Script, if it is not empty, is run with its #! line, or else with sh. The request's Argv then holds the script's
 	// name and its arguments. The script is stored in the session's directory until the session ends.

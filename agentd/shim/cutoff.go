@@ -65,7 +65,7 @@ func ReadCutOff(dir string) string {
 // the session ran.
 const ShutdownFile = "shutdown"
 
-// endedByShutdown returns the value for exit.Shutdown. It needs ShutdownFile, because a stray SIGTERM to the session host must
+// endedByShutdown returns the value for exit.EndedByShutdown. It needs ShutdownFile, because a stray SIGTERM to the session host must
 // not turn a success into a failure. `cause` counts only if none is recorded, because a session host takes agentd's signal for a kill.
 func endedByShutdown(dir, cause string, exit frame.ExitStatus) bool {
 	if !HasMarker(dir, ShutdownFile) {

@@ -31,7 +31,7 @@ func (s *blockingWriter) spoolAndBroadcast(_ byte, framed []byte) error {
 	return nil
 }
 
-// A pump is not idle while it writes to a slow disk. After stop(), it still reads what is in the
+// A pump is not idle while it writes to a slow disk. After requestStop(), it still reads what is in the
 // pipe.
 func TestSlowDiskLosesNoOutput(t *testing.T) { // R34
 	r, w, err := os.Pipe()
@@ -71,7 +71,7 @@ func TestSlowDiskLosesNoOutput(t *testing.T) { // R34
 	}
 }
 
-// After stop(), a pump must still read everything that is in the pipe, even if a large pipe is full.
+// After requestStop(), a pump must still read everything that is in the pipe, even if a large pipe is full.
 func TestStopLeavesNothingInFullPipe(t *testing.T) { // R34
 	r, w, err := os.Pipe()
 	if err != nil {

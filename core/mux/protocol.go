@@ -68,7 +68,7 @@ type Hello struct {
 
 	// ClaimedPerson is the name that the command claims for the agent's activity record.
 	ClaimedPerson string `json:"person,omitempty"`
-	// Sudo asks for root's agent. Password follows in a second request if sudo needs it, and fleet-host does not keep it.
+	// Sudo asks for root's agent. SudoPassword follows in a second request if sudo needs it, and fleet-host does not keep it.
 	Sudo         bool               `json:"sudo,omitempty"`
 	SudoPassword *wire.SudoPassword `json:"password,omitempty"`
 
@@ -79,10 +79,10 @@ type Hello struct {
 	// HelperStderr, if set, replaces Options.Stderr for this request, so that the output appears under the right machine.
 	HelperStderr io.Writer `json:"-"`
 
-	// RelayPass replaces the SSH configuration if the machine is reached at a depot. Key is then the name of its place.
+	// RelayPass replaces the SSH configuration if the machine is reached at a depot. RouteKey is then the name of its place.
 	RelayPass *wire.RelayClientPass `json:"meeting,omitempty"`
 
-	// UpdatesPolicy is the value of --updates. Artifacts names an additional directory to search for artifacts.
+	// UpdatesPolicy is the value of --updates. ExtraArtifactsDir names an additional directory to search for artifacts.
 	UpdatesPolicy     string `json:"updates,omitempty"`
 	ExtraArtifactsDir string `json:"artifacts,omitempty"`
 }

@@ -140,7 +140,7 @@ func (c CommandRefusals) errorForHop(one *hop) error {
 	return fault.New(last.ExitStatus, last.Code, "%s was not retried after this error: %s", one, cause).WithHint("%s", last.Hint)
 }
 
-// awaitPromptTurn waits until no other login of the command has an answer that a server may still reject (see proxyLogin).
+// awaitPromptTurn waits until no other login of the command has an answer that a server may still reject (see proxyPromptRelay).
 func (c CommandRefusals) awaitPromptTurn(ctx context.Context) (end func(), err error) {
 	r := c.cache
 	if r == nil {

@@ -102,7 +102,7 @@ func (a *API) authorizeUserOrToken(rt *Route, c *call) error {
 }
 
 // readBody reads the body into c.body. Most bodies arrive together with the headers
-// and need one read. The others are registered in a.bodies until they are complete.
+// and need one read. The others are registered in a.incomingBodies until they are complete.
 func (a *API) readBody(c *call, limit int64) (err error) {
 	if c.r.ContentLength > limit {
 		return errTooLarge

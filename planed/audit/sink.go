@@ -99,7 +99,7 @@ func openFileSink(target string) (*Sink, error) {
 }
 
 // RequestReopen makes Run open the file again, as log rotation requires. The new file continues with the next entry.
-// Reopen does not block, and does nothing for other sinks.
+// RequestReopen does not block, and does nothing for other sinks.
 func (s *Sink) RequestReopen() {
 	select {
 	case s.reopenRequests <- struct{}{}:

@@ -75,7 +75,7 @@ func readRotationCerts(dir string) (next *x509.Certificate, cross []*x509.Certif
 	return next, append(cross, former...), nil
 }
 
-// CreateNextRoot creates the next root CA, without replacing the current one. It writes the key to keyFileContent with mode
+// CreateNextRoot creates the next root CA, without replacing the current one. It writes the key to keyFile with mode
 // 0600, and never overwrites an existing file.
 func CreateNextRoot(dir, keyFile string, now time.Time) (*x509.Certificate, error) {
 	p, err := LoadPlaneConfigWithHint(dir)

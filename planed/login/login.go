@@ -215,7 +215,7 @@ func (v *Verifier) knownURLOrDefault(dialled string) string {
 	return v.PlaneURL
 }
 
-// messagesForURLs calls "message" for each of the plane's AllPlaneURLs and returns the results.
+// messagesForURLs calls "message" for each of the plane's URLs and returns the results.
 func (v *Verifier) messagesForURLs(message func(url string) []byte) [][]byte {
 	urls := []string{v.PlaneURL}
 	if v.AllPlaneURLs != nil {

@@ -17,8 +17,8 @@ type Pace struct {
 	OverloadGrace PresenceAdjustment
 }
 
-// PresenceAdjustment holds the two times that define Pace.AlreadyAbsent or Pace.OverloadGrace. At is when the adjustment of presence was made.
-// Check is compared with a machine's last check-in, to decide whether the adjustment applies to that machine. The zero
+// PresenceAdjustment holds the two times that define Pace.AlreadyAbsent or Pace.OverloadGrace. AdjustedAt is when the adjustment of presence was made.
+// LastCheckInCutoff is compared with a machine's last check-in, to decide whether the adjustment applies to that machine. The zero
 // value has no effect.
 type PresenceAdjustment struct {
 	LastCheckInCutoff time.Time `json:"check"`

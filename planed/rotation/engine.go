@@ -319,7 +319,7 @@ func (e *Engine) advanceOnce(ctx context.Context) (s State, moved bool, err erro
 }
 
 // retireOldValue performs this replica's part of the final rotation step. It verifies that the retired value is
-// rejected, and erases that value once all replicas have verified the same. Apply must already have run.
+// rejected, and erases that value once all replicas have verified the same. ActivateVersions must already have run.
 func (e *Engine) retireOldValue(ctx context.Context, s State) error {
 	if !e.hasProvedRefusal(s) {
 		if err := e.Material.VerifyRefused(ctx, s.RetiringVersion()); err != nil {

@@ -18,7 +18,7 @@ type NotifyOptions struct {
 	Webhook       secret.Text // a URL
 	WebhookFormat string      // the script's NOTIFY_FORMAT, or "" to let it choose by the URL
 
-	MailTo, MailFrom string // From can be empty
+	MailTo, MailFrom string // MailFrom can be empty
 	SMTPURL          string // a URL
 	SMTPUser         string // if empty, the sender logs in
 	SMTPPassword     secret.Text

@@ -115,7 +115,7 @@ func UnpackBackup(o Options, from RestoreOptions, dir string) (datadir.PlaneConf
 	return r.manifest.Plane, durable.WriteFile(filepath.Join(dir, depotPart, "depot.lock"), nil, 0o600) // depotd knows its directory by this file
 }
 
-// openAndVerifyBackup verifies the backup. After a success, the caller must close r.file.
+// openAndVerifyBackup verifies the backup. After a success, the caller must close r.backupFile.
 func (r *restoration) openAndVerifyBackup(ctx context.Context) (err error) {
 	if r.recoveryKey, err = readRecoveryKey(r.RecoveryKeyPath); err != nil {
 		return err

@@ -67,7 +67,7 @@ type EnrollmentStatus struct {
 type Enrollments interface {
 	// AddEnrollmentRequest adds a request under the digest of its code. It returns ErrExists if the code is taken, or ErrEnrollmentsFull.
 	// The request replaces any pending one from the same installation, and can evict others if the table is full
-	// (see enroll.Table). Enroll does not wait for a disk write, because its callers are unauthenticated.
+	// (see enroll.Table). AddEnrollmentRequest does not wait for a disk write, because its callers are unauthenticated.
 	AddEnrollmentRequest(ctx context.Context, code secret.Digest, r enroll.Request) error
 	// LookUpCode finds a waiting machine by the code that a person entered. If the code matches no machine, the
 	// failure is counted in the same transaction and the answer is ErrNoCode. A person over the limit gets a

@@ -33,7 +33,7 @@ func describeKey(key keyring.KeyOption) string {
 	return key.String()
 }
 
-// chooseTeamKey sets s.key. Without a prompt, that is the key that fleet login would use.
+// chooseTeamKey sets s.chosenTeamKey. Without a prompt, that is the key that fleet login would use.
 func (s *setup) chooseTeamKey(ctx context.Context, account *ssh.Conn, isRerun bool) error {
 	earlier, err := s.savedProgress.ReadSSHKeyChoice(s.stateDir)
 	if err != nil {

@@ -55,7 +55,7 @@ type relayStream struct {
 	done    chan struct{}
 }
 
-// addStream counts a stream, unless that exceeds a limit. The caller must then call remove.
+// addStream counts a stream, unless that exceeds a limit. The caller must then call removeStream.
 func (p *relayPlaces) addStream(key placeKey, until time.Time, stream *relayStream) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -91,7 +91,7 @@ func (s *shelves) filePath(path string) string {
 	return filepath.Join(s.dir, fmt.Sprintf("%x", sha256.Sum256([]byte(path))))
 }
 
-// indexOf returns where a path is or belongs in s.objects. The caller holds the mutex.
+// indexOf returns where a path is or belongs in s.sortedObjects. The caller holds the mutex.
 func (s *shelves) indexOf(path string) (i int, found bool) {
 	return slices.BinarySearchFunc(s.sortedObjects, path, func(l objectMeta, path string) int { return strings.Compare(l.Path, path) })
 }

@@ -26,7 +26,7 @@ type partialUploads struct {
 	maxIdleBytes int64 // of the uploads that no request holds
 	now          func() time.Time
 
-	copyMu sync.Mutex // see spool
+	copyMu sync.Mutex // see spoolReader
 
 	mu    sync.Mutex
 	byKey map[string]*partialUpload

@@ -50,7 +50,7 @@ func (a *Artifact) unpackMatching(wanted func(name string) bool) (Build, error) 
 	return b, nil
 }
 
-// loadVendorPlugins sets a.Plugins. It unpacks the archive only if the manifest has a vendor's plugin.
+// loadVendorPlugins sets a.VendorPlugins. It unpacks the archive only if the manifest has a vendor's plugin.
 func (a *Artifact) loadVendorPlugins() error {
 	if len(ParseContents(a.ManifestBytes, nil).Plugins) == 0 {
 		return nil

@@ -89,7 +89,7 @@ type diskState struct {
 	HasStopLatch      bool
 	CurrentVersion    string // content hash of the current version, or ""
 	previousVersion   string // content hash of the previous version, or ""
-	SkippedVersion    string // content hash of a version that automatic updates must skip, `unreadable`, or ""
+	SkippedVersion    string // content hash of a version that automatic updates must skip, SkippedUnreadable, or ""
 }
 
 // SkippedUnreadable is the value of DiskState.SkippedVersion if agentpath.SkippedVersionFile exists but does not contain a valid version.

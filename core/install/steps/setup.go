@@ -25,7 +25,7 @@ type Deps struct {
 	AllowRunningSessions bool
 	// OverwriteServiceFiles lets an update replace service files that an administrator edited.
 	OverwriteServiceFiles bool
-	// OnStep is called after every step. Noticef is called with a message when the install
+	// OnStep is called after every step. Progressf is called with a message when the install
 	// starts to wait for something.
 	OnStep    func(wire.InstallStep)
 	Progressf func(format string, args ...any)

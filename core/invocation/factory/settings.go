@@ -10,7 +10,7 @@ import (
 )
 
 // EffectiveSettings returns the effective value of each global flag, and where that value was set. "further" lists
-// additional flags to include. Settings does not contact the plane.
+// additional flags to include. EffectiveSettings does not contact the plane.
 func EffectiveSettings(c *Call, further ...command.Flag) ([]wire.Setting, error) {
 	d := c.Factory.Dirs
 	_, files, err := localstate.LoadSettingsWithSources(d)

@@ -241,7 +241,7 @@ func (c *Call) Stderr() io.Writer { return c.Writer(frontend.Stderr) }
 // then left to fleet-host, which can show messages to the person while it connects.
 var errNotConnected = errors.New("there is no connection")
 
-// Do is the in-process equivalent of mux.Client.Do. h.Key must be the digest of the SSH configuration that
+// Do is the in-process equivalent of mux.Client.Do. h.RouteKey must be the digest of the SSH configuration that
 // "route" returns (see mux.RouteKeyOf).
 func (c *Call) Do(ctx context.Context, h mux.Hello, route mux.RouteFunc) (net.Conn, *mux.Answer, error) {
 	if h.Op == mux.OpState {

@@ -268,7 +268,7 @@ func (s *Server) isRetired() bool {
 	return s.retired
 }
 
-// stopAccepting removes the socket and stops accepting clients. If Config.RemoveSocket cannot remove the socket, retire
+// stopAccepting removes the socket and stops accepting clients. If Config.RemoveSocket cannot remove the socket, stopAccepting
 // returns false and changes nothing. Current clients are served until they disconnect. Connections that have
 // not been accepted yet are dropped, and those clients can safely retry with another server.
 func (s *Server) stopAccepting() bool {

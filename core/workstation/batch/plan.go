@@ -109,7 +109,7 @@ type PendingOrder struct {
 // Plan is a request that is ready to be signed.
 type Plan struct {
 	// Pending has one element per machine, in request order. Prepare sets Err if it cannot create an order for the
-	// machine, for example without an encryption key. Send sets Err if submitting fails.
+	// machine, for example without an encryption key. SignAndSubmit sets Err if submitting fails.
 	Pending []*PendingOrder
 	// SkippedToProtectSecrets holds the machines that were removed from Pending because they must not receive secrets yet (see
 	// attachPerMachineFiles).

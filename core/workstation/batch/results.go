@@ -12,7 +12,7 @@ import (
 // VerifyingClient reads orders from the plane, and verifies each result against its machine's signing key (R48).
 //
 // Package planeclient wraps orders in planeclient.Unverified, and only this file unwraps them, so no caller can skip
-// the check by accident. Results is safe for concurrent use.
+// the check by accident. VerifyingClient is safe for concurrent use.
 type VerifyingClient struct {
 	client *planeclient.Client
 	store  *Store

@@ -58,7 +58,7 @@ func (d Dirs) InvitationKey(team string) (*depot.AgeKey, error) {
 	return KeyOfInvitation(invitation.Invitation{PrivateAgeKey: secret.FromString(string(text))})
 }
 
-// KeyOfInvitation parses an invitation's Key.
+// KeyOfInvitation parses an invitation's PrivateAgeKey.
 func KeyOfInvitation(invited invitation.Invitation) (*depot.AgeKey, error) {
 	key, err := depot.ParseAgeKey(invited.PrivateAgeKey)
 	if err != nil {

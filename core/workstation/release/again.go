@@ -12,7 +12,7 @@ import (
 	"fleet.example/fleet/core/workstation/release/planner"
 )
 
-// prepareReinstall restricts a Sync to the machines of --again. With --each, it also stores their new per-machine files.
+// prepareReinstall restricts a sync to the machines of --again. With --each, it also stores their new per-machine files.
 func (s *Snapshot) prepareReinstall(ctx context.Context, r *history.Release, opts *SyncOptions) error {
 	machines, err := planner.ChooseReinstalls(r, *opts.ReinstallSelection, opts.EachDir != "")
 	if err != nil {

@@ -34,7 +34,7 @@ type Access struct {
 	// the machines that match it now but on which the key has no access.
 	Selector             string   `json:"selector,omitempty"`
 	MatchesLackingAccess []string `json:"lacking,omitempty"`
-	// UngrantedReplacements names the machines without the key that replaced one which --on named. Regrant is the command that
+	// UngrantedReplacements names the machines without the key that replaced one which --on named. RegrantCommand is the command that
 	// moves the access to them.
 	UngrantedReplacements []string `json:"-"`
 	RegrantCommand        string   `json:"-"`

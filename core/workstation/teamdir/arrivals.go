@@ -31,7 +31,7 @@ type AcceptanceLog struct {
 	Files         map[teamlist.Digest]AcceptanceRecord `json:"files"`
 }
 
-// AcceptanceRecord records when one file took effect (At). Once the file is replaced or dropped, InEffectUntil says when that happened,
+// AcceptanceRecord records when one file took effect (AcceptedAt). Once the file is replaced or dropped, InEffectUntil says when that happened,
 // and ReplacedFile keeps its content so that it can be restored.
 type AcceptanceRecord struct {
 	FileName      string              `json:"name"`
@@ -135,7 +135,7 @@ func (r *AcceptanceLog) filesInForceAt(a *AcceptedState, t time.Time) (map[strin
 }
 
 // stateFromFiles builds the state that a workstation would have if it had accepted exactly these files. Pass the result to
-// Read as "previous".
+// ReadAndVerify as "previous".
 func stateFromFiles(v View, files map[string]teamlist.SignedFile) *AcceptedState {
 	chain := &AcceptedChain{SignedFilesByPath: files, Changes: map[string]acceptedChange{}}
 	for name, f := range files {

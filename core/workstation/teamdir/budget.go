@@ -9,7 +9,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// The memory budgets, in bytes, for each kind of file during one ReadAndVerify (invariant 6). See type budget.
+// The memory budgets, in bytes, for each kind of file during one ReadAndVerify (invariant 6). See type memoryBudget.
 const (
 	// fullKeysBudget is the budget for all files signed by current full keys. It is far above teamlist.MaxTeamBytes because a team
 	// at that limit must still be able to remove every key, and each removal adds another member list.

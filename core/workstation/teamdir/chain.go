@@ -21,13 +21,13 @@ type AcceptedChain struct {
 	SignedFilesByPath map[string]teamlist.SignedFile `json:"files"`
 	// Changes holds the parsed form of the change files in SignedFilesByPath, by path.
 	Changes map[string]acceptedChange `json:"changes"`
-	// SupersededChanges names the change files that later changes have completely overwritten. Read skips them to save time.
-	// Read empties this map when the member list or a member's keys change, because the later changes may then be
+	// SupersededChanges names the change files that later changes have completely overwritten. ReadAndVerify skips them to save time.
+	// ReadAndVerify empties this map when the member list or a member's keys change, because the later changes may then be
 	// invalid.
 	SupersededChanges  map[string]bool `json:"superseded"`
 	LatestChangeHeader Header          `json:"latest"` // the newest header among all changes
 
-	// The remaining fields are not stored. Read computes them.
+	// The remaining fields are not stored. ReadAndVerify computes them.
 
 	// ListsToSend holds the member lists that this workstation sends to machines and the depot (see chooseListToSend). It is nil if
 	// ChainView.ListWithheld is true.

@@ -33,7 +33,7 @@ type change struct {
 	AdoptsDigests []teamlist.Digest `toml:"adopts,omitempty" json:"adopts,omitempty"`
 	Settings      *settingsChange   `toml:"settings,omitempty" json:"settings,omitempty"`
 	Machines      []machineChange   `toml:"machine,omitempty" json:"machines,omitempty"`
-	// Images is left out of the JSON state file, because older versions of fleet reject unknown fields there. Read
+	// Images is left out of the JSON state file, because older versions of fleet reject unknown fields there. ReadAndVerify
 	// parses it from the signed file each time.
 	Images []Image `toml:"image,omitempty" json:"-"`
 	// DistrustsKeys lists stolen keys. Deletions and label removals normally outlast their signer (see removals.go), but

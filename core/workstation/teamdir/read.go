@@ -56,7 +56,7 @@ type dirReader struct {
 }
 
 // ReadAndVerify verifies a team's directory against the previously accepted state, and returns the new state. It does not modify
-// "previous". An invalid file does not cause an error: Read skips it and lists it in View.Problems.
+// "previous". An invalid file does not cause an error: ReadAndVerify skips it and lists it in View.Problems.
 func ReadAndVerify(dir string, previous *AcceptedState) (*AcceptedState, error) {
 	return readSkippingChanges(dir, previous, nil)
 }

@@ -131,7 +131,7 @@ func DirStamp(dir string) string {
 
 	add(SettingsFile)
 	for _, sub := range []string{ListsDir, PeopleDir, MachinesDir, SettingsDir, KeysDir, ImagesDir} {
-		found, _ := listFileNames(dir, sub) // Read reports the error
+		found, _ := listFileNames(dir, sub) // ReadAndVerify reports the error
 		for _, name := range found {
 			add(filepath.Join(sub, name))
 			if strings.HasSuffix(name, fencedSuffix) { // an older fleet skips this file, so a view that it stored must not look current

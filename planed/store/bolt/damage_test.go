@@ -68,7 +68,7 @@ func tryFile(t *testing.T, file []byte) *store.SalvageableAudit {
 func TestDamageOfEachPage(t *testing.T) {
 	whole, last := sample(t)
 	const size = 4096       // the page size of the sample
-	saved := map[bool]int{} // number of salvaged logs, by the value of Remains.MayBeTruncated
+	saved := map[bool]int{} // number of salvaged logs, by the value of SalvageableAudit.MayBeTruncated
 	for at := 0; at < len(whole); at += size {
 		if tryFile(t, whole[:at]) == nil {
 			t.Errorf("the first %d bytes count as a store", at)

@@ -13,7 +13,7 @@
 // the file. Every few seconds, the store writes the changed pages together. 100,000
 // machines fill about 230 pages, no matter in which order they check in.
 //
-// Lists use an index in memory (package index), and searches of the audit log use auditTimes. Open builds both
+// Lists use an index in memory (package index), and searches of the audit log use auditTimeIndex. Open builds both
 // from the file. The file contains neither, so an older planed can still safely modify the file.
 //
 // Approval requests are kept in memory, too. Unauthenticated clients can send any number of them, so the store does not write

@@ -57,7 +57,7 @@ func (m *opener) findMany(ctx context.Context, c *factory.Call, selection *fanou
 	return machines, planRelays(ctx, c, unlinked, selection.DryRun)
 }
 
-// planRelays sets either Relayed or SkipErr for each machine. It asks the user before the command opens many relays.
+// planRelays sets either UsesRelay or SkipErr for each machine. It asks the user before the command opens many relays.
 func planRelays(ctx context.Context, c *factory.Call, machines []*lookup.Machine, dryRun bool) error {
 	p, err := c.Factory.Plane()
 	if err != nil {

@@ -18,7 +18,7 @@ const (
 	writeTimeout = 30 * time.Second
 )
 
-// RecordVersionVerdicts calls release.Snapshot.RecordVersionVerdicts if the team has releases. A failure is only a warning, because it must not
+// RecordVersionVerdicts calls release.Snapshot.RecordVerdicts if the team has releases. A failure is only a warning, because it must not
 // prevent the removal of a stolen machine or key.
 func RecordVersionVerdicts(ctx context.Context, c *factory.Call, signKey string, leaving ...string) {
 	p, err := c.Factory.Plane()

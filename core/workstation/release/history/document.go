@@ -99,7 +99,7 @@ type VersionDoc struct {
 	Version string `json:"version"` // empty if the release is removed
 	// FirstVersionNumber is the number of the release's first version. fleet processes releases in that order, the oldest first.
 	FirstVersionNumber int64 `json:"first"`
-	// BatchSubmitter is the user who owns the version's batch at the plane. Canary is how many machines must succeed before
+	// BatchSubmitter is the user who owns the version's batch at the plane. CanaryCount is how many machines must succeed before
 	// the version is good.
 	BatchSubmitter string `json:"submitter"`
 	CanaryCount    int    `json:"canary"`

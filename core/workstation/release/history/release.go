@@ -113,7 +113,7 @@ func Find(versions []*Revision, wanted func(*Revision) bool) *Revision {
 	return nil
 }
 
-// LatestMark returns the Mark of the latest version. Latest must not be nil.
+// LatestMark returns the Mark of the latest version. LatestVersionChange() must not be nil.
 func (r *Release) LatestMark() wire.ReleaseMark { return r.LatestVersionChange().Mark() }
 
 // Exists reports whether the release has a version, and is not removed.

@@ -23,7 +23,7 @@ import (
 type OutputSource interface {
 	// Reaches reports whether it is worth calling Print for the machine.
 	Reaches(m lookup.Machine) bool
-	// Print writes the output of an order that has started to one.Out and one.Err, until the command ends.
+	// Print writes the output of an order that has started to one.RawOut and one.RawErr, until the command ends.
 	Print(ctx context.Context, one *fanout.MachineCall, order string) error
 }
 

@@ -50,7 +50,7 @@ func (o SSHOrDepotOutput) Print(ctx context.Context, one *fanout.MachineCall, or
 	return nil
 }
 
-// countedStdout writes to MachineCall.Out, and adds to MachineCall.StdoutBytes.
+// countedStdout writes to MachineCall.RawOut, and adds to MachineCall.StdoutBytes.
 type countedStdout struct{ machineCall *fanout.MachineCall }
 
 func (c countedStdout) Write(p []byte) (int, error) {
