@@ -89,8 +89,8 @@ type Agent struct {
 	// PIDsToReap lists the PIDs that this process must reap. The caller of Run carries the list across a restart:
 	// it sets the field before Run and passes the final value to the restarted agentd.
 	PIDsToReap []int
-	// GroupsAtStart holds the group IDs that the account had when the process started (login.GroupWatcher.AccountGroupsAtStart). Like
-	// PIDsToReap, it is passed on to the restarted agentd.
+	// GroupsAtStart holds the group IDs that the account had when the process started
+	// (login.GroupWatcher.AccountGroupsAtStart). Like PIDsToReap, it is passed on to the restarted agentd.
 	GroupsAtStart []int
 	// HandoverSockets holds the listening sockets that stay open during a restart. The caller sets the field before Run
 	// and passes the final value to the restarted agentd.

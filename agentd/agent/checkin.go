@@ -140,7 +140,8 @@ func (a *Agent) onCheckInAccepted(answer *wire.CheckAnswer) {
 	}
 }
 
-// refreshStateAndCapacity returns the exact capacity of the machine, and refreshes the facts and the releases. It may block on disk I/O.
+// refreshStateAndCapacity returns the exact capacity of the machine, and refreshes the facts and the releases. It may block
+// on disk I/O.
 func (a *Agent) refreshStateAndCapacity() (wire.Capacity, error) {
 	a.resolveReleaseAttempts()
 	before := a.facts.Last()

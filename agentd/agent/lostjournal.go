@@ -45,8 +45,8 @@ func (a *Agent) detectLostJournal(recipient string, damaged bool) {
 	}
 }
 
-// repairJournalIfChanged calls repairJournal if the journal's file has changed. It costs an idle agent one system call. Only repairAndDetectBlockers
-// calls it, so calls do not overlap.
+// repairJournalIfChanged calls repairJournal if the journal's file has changed. It costs an idle agent one system call.
+// Only repairAndDetectBlockers calls it, so calls do not overlap.
 func (a *Agent) repairJournalIfChanged() {
 	now, err := os.Stat(filepath.Join(a.Dirs.Data, agentpath.OrderJournalFile))
 	was := a.lastIntactJournalStat

@@ -18,8 +18,8 @@ import (
 type oneTimeKeyFile struct {
 	AudienceKey string `json:"address"`
 	PrivateKey  string `json:"key"`
-	// OwnAudienceKey is the machine's audience and key when it joined. The key is void with any other, because a new journal or a copy of the
-	// disk would run the orders again.
+	// OwnAudienceKey is the machine's audience and key when it joined. The key is void with any other, because a new
+	// journal or a copy of the disk would run the orders again.
 	OwnAudienceKey string    `json:"own"`
 	Until          wire.Time `json:"until"` // by then, all orders from before the machine joined have expired
 }

@@ -153,8 +153,8 @@ func (s *orderSessions) startCommandSession(ctx context.Context, o *wire.Order, 
 	return toNotStartedError(err)
 }
 
-// skewAdjustedExpiry returns the expiry for the carrier, which compares it with both clocks. A clock that is ahead must not cut short
-// an order that only the plane's clock judges.
+// skewAdjustedExpiry returns the expiry for the carrier, which compares it with both clocks. A clock that is ahead must not
+// cut short an order that only the plane's clock judges.
 func (s *orderSessions) skewAdjustedExpiry(o *wire.Order, by wire.Signer) time.Time {
 	if order.UsesOnlyPlaneClock(o, by) {
 		return o.ExpiresAt.Add(max(0, time.Since(s.planeNow())))

@@ -23,8 +23,8 @@ import (
 // tell, because it remembers name servers, trust roots, the proxy and its credential. It therefore starts a process that
 // has only the service's environment, and reads everything else from the disk.
 
-// ReachVerb is the command of agentd that calls ReachWithStoredConfig. Its arguments are the data directory, and for a depot its URL,
-// its pin and depot.Route.ClockLag. It prints the reason for a failure to standard error.
+// ReachVerb is the command of agentd that calls ReachWithStoredConfig. Its arguments are the data directory, and for a
+// depot its URL, its pin and depot.Route.ClockLag. It prints the reason for a failure to standard error.
 const ReachVerb = "reach"
 
 const (

@@ -20,8 +20,8 @@ import (
 // releaseCheckTimeout is the time that a verification gives one try.
 const releaseCheckTimeout = time.Minute
 
-// releaseHealthChecks makes and runs the checks that stay after the orders of releases. Only its method loadIfAuthorValid reads a stored
-// check for running, so no check starts after its author has ended (R51).
+// releaseHealthChecks makes and runs the checks that stay after the orders of releases. Only its method loadIfAuthorValid
+// reads a stored check for running, so no check starts after its author has ended (R51).
 type releaseHealthChecks struct{ *Agent }
 
 // releaseCheckName has a slash, so that no file in the directory of the checks has the same name.

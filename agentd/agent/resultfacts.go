@@ -12,8 +12,8 @@ import (
 // factsTimeout is how long a result waits for the facts.
 const factsTimeout = 2 * time.Second
 
-// resultEnrichingClient is a connection that adds the machine's facts and releases to the result of each order, so that a person who has
-// seen the result also sees what the order has changed.
+// resultEnrichingClient is a connection that adds the machine's facts and releases to the result of each order, so that a
+// person who has seen the result also sees what the order has changed.
 type resultEnrichingClient struct {
 	order.PlaneClient
 	agent *Agent

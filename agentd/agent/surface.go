@@ -398,8 +398,9 @@ func (a *Agent) ReloadCredentialsAndProxy() {
 	}
 }
 
-// ReloadKeepingConnection rereads the signers and the next proxy setting, and then triggers a check-in. Unlike ReloadCredentialsAndProxy, it keeps the
-// connection to the plane, which a proxy with a new password would not let the agent reopen.
+// ReloadKeepingConnection rereads the signers and the next proxy setting, and then triggers a check-in. Unlike
+// ReloadCredentialsAndProxy, it keeps the connection to the plane, which a proxy with a new password would not let the
+// agent reopen.
 func (a *Agent) ReloadKeepingConnection() {
 	a.repairFiles()
 	a.proxyWatch.RetestNow()

@@ -79,8 +79,8 @@ func (a *Agent) wouldStayDownAfterReboot() bool {
 	return staysDownAfterReboot(blockers, a.serviceRecord.PersistenceNeeds, err == nil && string(boot) == hostshutdown.BootID())
 }
 
-// staysDownAfterReboot implements wouldStayDownAfterReboot. The probes do not know every way to start the agent, such as rc.local, so an
-// unattended start in this boot overrules their warning.
+// staysDownAfterReboot implements wouldStayDownAfterReboot. The probes do not know every way to start the agent, such as
+// rc.local, so an unattended start in this boot overrules their warning.
 func staysDownAfterReboot(blockers []wire.Blocker, needs []string, startedUnattended bool) bool {
 	has := func(code string) bool { return wire.FindBlocker(blockers, code) != nil }
 	// KillUserProcesses also causes login_bound_service, but it spares an agent that starts at boot.

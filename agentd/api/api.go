@@ -76,7 +76,8 @@ type Agent interface {
 	// VerifyReachable returns nil if the plane or the depot has answered a new process: see wire.PathOrderReach.
 	VerifyReachable(ctx context.Context, to wire.ReachabilityRequest) error
 	ReloadCredentialsAndProxy()
-	// ReloadKeepingConnection is like ReloadCredentialsAndProxy for changes that do not affect the connection to the plane, which stays open.
+	// ReloadKeepingConnection is like ReloadCredentialsAndProxy for changes that do not affect the connection to the plane,
+	// which stays open.
 	ReloadKeepingConnection()
 }
 

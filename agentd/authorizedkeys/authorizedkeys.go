@@ -34,8 +34,8 @@ const (
 // Path returns sshd's default file for an account.
 func Path(home string) string { return filepath.Join(home, ".ssh", "authorized_keys") }
 
-// SuppressBlockIfSudo returns the list for SyncTeamBlock. It asks for no new block if people reach the agent in "data" through sudo, because
-// the block would let them log in as root.
+// SuppressBlockIfSudo returns the list for SyncTeamBlock. It asks for no new block if people reach the agent in "data"
+// through sudo, because the block would let them log in as root.
 func SuppressBlockIfSudo(data string, list signerfile.TeamList) signerfile.TeamList {
 	if IsReachedViaSudo(data) {
 		list.SyncAuthorizedKeys = false

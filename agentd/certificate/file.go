@@ -30,7 +30,8 @@ type KeyPair struct {
 	// RotationRequestedAt is the timestamp of the rotation request for which this key was created, or zero if there was no
 	// request.
 	RotationRequestedAt time.Time
-	// MTLSListenerURL is the address of the mutual TLS listener. IssuingPlaneURL is the URL of the plane that issued the certificate.
+	// MTLSListenerURL is the address of the mutual TLS listener. IssuingPlaneURL is the URL of the plane that issued the
+	// certificate.
 	MTLSListenerURL, IssuingPlaneURL string
 	// IssuedAt and Expires are times on the plane's clock. Expires is at most maxLifetime after IssuedAt, even if
 	// the certificate is valid for longer.

@@ -92,9 +92,9 @@ func (l *Loop) handleCheckInFailure(cred credential.Credential, err error, now t
 			return noCredentialWait
 		}
 
-		// Schedule the check-in that confirms the deletion. It must come at least l.pacer.revokedConfirmDelay() after this answer. The
-		// caller measures the returned wait from the start of this check-in, so add the duration of this check-in. The
-		// duration is clamped, in case the clock was set during the check-in.
+		// Schedule the check-in that confirms the deletion. It must come at least l.pacer.revokedConfirmDelay() after this
+		// answer. The caller measures the returned wait from the start of this check-in, so add the duration of this
+		// check-in. The duration is clamped, in case the clock was set during the check-in.
 		return min(max(now.Sub(l.lastStartedAt), 0), l.pacer.revokedConfirmDelay()) + max(l.pacer.minInterval, l.pacer.revokedConfirmDelay()+l.pacer.revokedConfirmDelay()/20)
 	case r.Code == wire.CodeBehind:
 		l.firstRevokedAnswerAt = time.Time{}
@@ -148,8 +148,8 @@ func (l *Loop) recordClockOffset(at, now time.Time, took time.Duration) {
 		return
 	}
 
-	// Rate-limit the OnClockOffsetChange callback to one call per minSkewInterval. A skipped call leaves lastNotifiedOffset unchanged,
-	// so the next check-in tries again.
+	// Rate-limit the OnClockOffsetChange callback to one call per minSkewInterval. A skipped call leaves lastNotifiedOffset
+	// unchanged, so the next check-in tries again.
 	if since := elapsed - l.elapsedAtOffsetNotice; l.lastNotifiedOffset == 0 || l.clockWasSet || since < 0 || since >= minSkewInterval {
 		l.lastNotifiedOffset, l.elapsedAtOffsetNotice, l.clockWasSet = off, elapsed, false
 		l.OnClockOffsetChange()

@@ -28,8 +28,9 @@ func (l *Loop) NewDedicatedClient() (PlaneClient, credential.Credential, error) 
 	return c, cred, err
 }
 
-// SharedClient is like NewDedicatedClient, but returns the client that sends the check-ins, so that a short request pays for no handshake
-// (R45). That client opens a further connection for a check-in that would have to wait. The caller must not close it.
+// SharedClient is like NewDedicatedClient, but returns the client that sends the check-ins, so that a short request pays
+// for no handshake (R45). That client opens a further connection for a check-in that would have to wait. The caller must
+// not close it.
 func (l *Loop) SharedClient() (PlaneClient, credential.Credential, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -55,8 +56,8 @@ func (l *Loop) dialWithAcceptedAuth(p *credential.PlaneConfig, gate *wire.Creden
 	return l.Dial(*p, gate)
 }
 
-// VerifyReachable opens a new connection the way that the check-ins of a new agent would take. It returns nil after any answer, also a
-// refusal: the server has then shown the plane's certificate, so the way is open.
+// VerifyReachable opens a new connection the way that the check-ins of a new agent would take. It returns nil after any
+// answer, also a refusal: the server has then shown the plane's certificate, so the way is open.
 func VerifyReachable(ctx context.Context, store *credential.Store, certs *certificate.Store, via proxy.Setting) (err error) {
 	p, gate := store.PlaneAndGate()
 	if _, has := store.CredentialToPresent(); !has || p == nil {

@@ -329,8 +329,8 @@ func (l *Loop) resetClientAndDeletion() {
 	l.recheckDeletionAt = l.Now().Add(firstDeletionRecheck)
 }
 
-// advanceDeletionRecheck lets a deleted machine resume its check-ins at l.recheckDeletionAt, because the plane may have reported the
-// deletion by mistake. The check-ins stop again if the plane does not answer in time.
+// advanceDeletionRecheck lets a deleted machine resume its check-ins at l.recheckDeletionAt, because the plane may have
+// reported the deletion by mistake. The check-ins stop again if the plane does not answer in time.
 func (l *Loop) advanceDeletionRecheck() {
 	st, now := l.Credentials.Status(), l.Now()
 	l.mu.Lock()

@@ -102,8 +102,8 @@ func (l *Loop) applyPreviousPlaneStatement(ctx context.Context) (moved bool, err
 	return l.Credentials.ApplyPreviousPlaneStatement(ctx, each, l.testNewPlane)
 }
 
-// acceptedOrPresentedKey returns the certificate that the plane has last accepted, or else the one that the machine would present. It
-// returns nil if the machine uses its bearer token.
+// acceptedOrPresentedKey returns the certificate that the plane has last accepted, or else the one that the machine would
+// present. It returns nil if the machine uses its bearer token.
 func (l *Loop) acceptedOrPresentedKey() *certificate.KeyPair {
 	if h := l.acceptedKeyPair(); h != nil || l.MutualTLS == nil {
 		return h

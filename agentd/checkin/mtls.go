@@ -386,7 +386,8 @@ func (l *Loop) rotateOrRenewCredential(ctx context.Context, client PlaneClient, 
 }
 
 // rotateAfterBearerCheckIn runs after the plane has accepted a check-in with the bearer token. Any mutual TLS key is invalid
-// from then on, so rotateAfterBearerCheckIn retires it. If a person asked for mutual TLS, rotateAfterBearerCheckIn creates a new key.
+// from then on, so rotateAfterBearerCheckIn retires it. If a person asked for mutual TLS, rotateAfterBearerCheckIn creates
+// a new key.
 func (l *Loop) rotateAfterBearerCheckIn(ctx context.Context, client PlaneClient, req wire.Requests) (moved bool, err error) {
 	certs := l.MutualTLS.Certs
 	wantsMTLS := req.RotateRequestedAt != nil && req.RotateToKind == wire.KindMTLS

@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	// refusalsBeforeReadmit is the number of unauthorized check-ins after which the machine asks for readmission. After the first, it
-	// tries all its credentials, which is enough if it joined before the backup.
+	// refusalsBeforeReadmit is the number of unauthorized check-ins after which the machine asks for readmission. After the
+	// first, it tries all its credentials, which is enough if it joined before the backup.
 	refusalsBeforeReadmit = 2
 	// maxReadmitDelay limits how long a restart of the plane hides the request.
 	maxReadmitDelay = 10 * time.Minute

@@ -17,8 +17,8 @@ type bearerSwitchOffer struct {
 	requestedAt     time.Time
 }
 
-// switchToBearerIfOffered stages a new token through the main port, and makes the next check-in present it. If that check-in is lost, a later
-// renewal brings the request again.
+// switchToBearerIfOffered stages a new token through the main port, and makes the next check-in present it. If that
+// check-in is lost, a later renewal brings the request again.
 func (l *Loop) switchToBearerIfOffered(ctx context.Context, client PlaneClient) (moved bool, err error) {
 	r := l.MutualTLS
 	l.mu.Lock()

@@ -14,8 +14,8 @@ import (
 	"fleet.example/fleet/core/system/agentpath"
 )
 
-// actorContextAndRecorder returns the activity record, and a context with the person who runs this command. These commands write the
-// record themselves, because they also work while the agent does not run.
+// actorContextAndRecorder returns the activity record, and a context with the person who runs this command. These commands
+// write the record themselves, because they also work while the agent does not run.
 func actorContextAndRecorder(ctx context.Context, c *command.Call, d agentpath.Dirs) (context.Context, *activitylog.Recorder) {
 	var dir syscall.Stat_t
 	if syscall.Stat(d.Data, &dir) != nil || int(dir.Uid) != os.Geteuid() {

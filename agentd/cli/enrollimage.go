@@ -18,8 +18,8 @@ import (
 	"fleet.example/fleet/core/system/volatile"
 )
 
-// awaitImageApproval waits for approval as a copy of a disk image. The directory of --image belongs to the first-boot service, which
-// removes it when the machine has joined.
+// awaitImageApproval waits for approval as a copy of a disk image. The directory of --image belongs to the first-boot
+// service, which removes it when the machine has joined.
 func (e *enrollment) awaitImageApproval(
 	ctx context.Context, p enroll.ImagePlane, roots string, gate *wire.CredentialGate, installation secret.Text,
 ) (enroll.ApprovedMachine, error) {

@@ -80,7 +80,8 @@ func (opts *signersSyncOptions) run(ctx context.Context, c *command.Call) error 
 	return cmp.Or(err, errIfRemovalTemporary(ctx, d))
 }
 
-// signersValidFor leaves out the keys that are limited to other machines than the one with this audience and key, which can be unknown.
+// signersValidFor leaves out the keys that are limited to other machines than the one with this audience and key, which can
+// be unknown.
 func signersValidFor(address string, keys []wire.Signer) []wire.Signer {
 	return slices.DeleteFunc(keys, func(key wire.Signer) bool { return address != "" && !key.IsValidOnMachine(address) })
 }

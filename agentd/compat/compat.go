@@ -29,8 +29,8 @@ func ContinueThenKill(job StoppingSession, deadline time.Time) {
 	}
 }
 
-// HoldReasonIgnoredCache remembers that the plane ignores wire.OrderClaim.HoldReason. A machine that cannot start orders must not ask
-// such a plane, which would hand it one. The zero value assumes a plane that listens.
+// HoldReasonIgnoredCache remembers that the plane ignores wire.OrderClaim.HoldReason. A machine that cannot start orders
+// must not ask such a plane, which would hand it one. The zero value assumes a plane that listens.
 //
 // It serves the planed of 1edeeb83.
 type HoldReasonIgnoredCache struct{ expiresAt time.Time }

@@ -27,8 +27,9 @@ func (s *Store) AdvanceRotation(ctx context.Context, r Rotator, request *time.Ti
 	return s.rotateFrom(ctx, r, acc, request)
 }
 
-// RotateAfterCertRenewal is like AdvanceRotation, but follows a certificate renewal in which the plane accepted this generation. It stages a successor
-// even if that generation was created for the same request, because only an unused token can end mutual TLS.
+// RotateAfterCertRenewal is like AdvanceRotation, but follows a certificate renewal in which the plane accepted this
+// generation. It stages a successor even if that generation was created for the same request, because only an unused token
+// can end mutual TLS.
 func (s *Store) RotateAfterCertRenewal(ctx context.Context, r Rotator, generation int64, request time.Time) (moved bool, err error) {
 	s.mu.Lock()
 	var acc *Credential

@@ -71,7 +71,8 @@ func (w *Watcher) Warning() *wire.Blocker {
 // RecordResult records the result of a request to a depot.
 func (w *Watcher) RecordResult(at depot.Location, err error) { w.record(at, err, nil) }
 
-// SetDepotAndReprobe skips the current delay. Call it when new work needs the depot, because a user may just have fixed the network.
+// SetDepotAndReprobe skips the current delay. Call it when new work needs the depot, because a user may just have fixed the
+// network.
 func (w *Watcher) SetDepotAndReprobe(at depot.Location) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -22,8 +22,8 @@ import (
 const joinTimeout = 5 * time.Minute
 
 // JoinWithAdmission uses an admission file. It creates the machine's own secret, and stages it as generation 2 with the credential
-// from the file. That credential is never installed, and the first check-in makes it outdated. Until that check-in, JoinWithAdmission can
-// be repeated. Request.MachineReport and Request.ShowCode are not used.
+// from the file. That credential is never installed, and the first check-in makes it outdated. Until that check-in,
+// JoinWithAdmission can be repeated. Request.MachineReport and Request.ShowCode are not used.
 func JoinWithAdmission(ctx context.Context, p *plane.Client, file *join.Admission, r Request) (*wire.Credential, error) {
 	sealed, err := file.SealAudienceKey(r.AudienceKey)
 	if !file.OneTimeKeys.Empty() {

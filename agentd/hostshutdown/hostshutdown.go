@@ -162,7 +162,8 @@ func (m system) readFile(name string) string {
 // timedOutOutput takes the place of the output of a program that has not ended within commandTimeout.
 const timedOutOutput = "(timed out)"
 
-// commandOutput returns what a program prints, or timedOutOutput. It ignores the exit code, because systemctl fails in every state but one.
+// commandOutput returns what a program prints, or timedOutOutput. It ignores the exit code, because systemctl fails in
+// every state but one.
 func commandOutput(argv ...string) string {
 	ctx, cancel := context.WithTimeout(context.Background(), commandTimeout)
 	defer cancel()

@@ -82,9 +82,9 @@ func parseIDs(text string) (ids []int) {
 	return ids
 }
 
-// swapRecordedGroups returns the account's earlier groups, as recorded in g.RecordFile. It then updates the file to list the account's
-// current groups, and the recorded groups that this process still has. Errors are ignored, because the comparison
-// also works without the file, only less accurately.
+// swapRecordedGroups returns the account's earlier groups, as recorded in g.RecordFile. It then updates the file to list
+// the account's current groups, and the recorded groups that this process still has. Errors are ignored, because the
+// comparison also works without the file, only less accurately.
 func (g *GroupWatcher) swapRecordedGroups(own, now []int) []int {
 	if g.RecordFile == "" {
 		return nil

@@ -80,7 +80,8 @@ func CaptureFromParent(ctx context.Context, home string, shell int) *wire.SSHLog
 	return CaptureWithParentLimits(ctx, home, InitialEnviron(shell), shell)
 }
 
-// CaptureWithParentLimits is like Capture, but starts no process if it can read the limits of "shell", which has started this process.
+// CaptureWithParentLimits is like Capture, but starts no process if it can read the limits of "shell", which has started
+// this process.
 func CaptureWithParentLimits(ctx context.Context, home string, env []string, shell int) *wire.SSHLoginEnv {
 	return capture(home, env, inheritedLimitsFrom(ctx, shell))
 }

@@ -313,8 +313,8 @@ func (j *Journal) checkCanStartLocked(o *wire.Order, now Clocks) error {
 
 // RecordStart records that the order is about to start as a session. It fails if CheckCanStart rejects the order or the
 // journal cannot be written. After an error, the caller must not create the session. On a full disk, a repair uses the
-// reserve. If that is used up, or the disk is read-only, a repair is recorded only in memory until SaveIfChanged succeeds, and onDisk
-// is false. A relay leaves the reserve alone, because only its signer could use it a second time.
+// reserve. If that is used up, or the disk is read-only, a repair is recorded only in memory until SaveIfChanged succeeds,
+// and onDisk is false. A relay leaves the reserve alone, because only its signer could use it a second time.
 func (j *Journal) RecordStart(o *wire.Order, by Provenance, workspaceDigest, session string, now Clocks) (onDisk bool, err error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()

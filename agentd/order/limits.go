@@ -5,7 +5,8 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// applySignerLimits returns a NotStartedError unless the signer may give this order, and then applies orderformat.RewriteForLimitedKey.
+// applySignerLimits returns a NotStartedError unless the signer may give this order, and then applies
+// orderformat.RewriteForLimitedKey.
 func applySignerLimits(o *wire.Order, by wire.Signer) error {
 	if orderformat.CheckSignerLimits(by, o) != nil {
 		return refusedError(wire.OrderNotAllowed)

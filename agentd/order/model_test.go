@@ -218,8 +218,8 @@ func (w *world) signInBatch(text []byte) (sealed []byte) {
 
 func (w *world) IsIdle() bool { return true }
 
-// DecryptSignedText implements Opener. The test does not really encrypt orders: it wraps them in a sealedOrder, and DecryptSignedText succeeds
-// only if sealedOrder.For is the machine's current public key.
+// DecryptSignedText implements Opener. The test does not really encrypt orders: it wraps them in a sealedOrder, and
+// DecryptSignedText succeeds only if sealedOrder.For is the machine's current public key.
 func (w *world) DecryptSignedText(sealed []byte) (text, signature []byte, err error) {
 	var s sealedOrder
 	if json.Unmarshal(sealed, &s) != nil || s.For != w.r.Gate.AudienceKey.EncryptionKey {

@@ -77,8 +77,8 @@ func (f *FetchFence) resolveAndOpen(path string) (*os.File, error) {
 // maxSymlinks is how many symlinks Linux follows in one path.
 const maxSymlinks = 40
 
-// resolveTrustedSymlinks resolves an absolute path, but follows only the symlinks of root and of the agent's account. Another account
-// could otherwise replace an allowed directory with a symlink to any place.
+// resolveTrustedSymlinks resolves an absolute path, but follows only the symlinks of root and of the agent's account.
+// Another account could otherwise replace an allowed directory with a symlink to any place.
 func resolveTrustedSymlinks(path string) (string, error) {
 	resolved, symlinks := "/", 0
 	for path != "" {

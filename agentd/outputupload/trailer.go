@@ -7,8 +7,8 @@ import (
 	"fleet.example/fleet/core/depot"
 )
 
-// sendStdoutSizeTrailer sends depot.EncodeOutputTrailer for an output that is long enough to have gaps. It precedes the last part, so that a reader
-// never waits for it. After a failure, the reader assumes that standard output is incomplete.
+// sendStdoutSizeTrailer sends depot.EncodeOutputTrailer for an output that is long enough to have gaps. It precedes the
+// last part, so that a reader never waits for it. After a failure, the reader assumes that standard output is incomplete.
 func (j *job) sendStdoutSizeTrailer(ctx context.Context) {
 	t := &j.checkpoint
 	exit, err := shim.ReadExit(j.sessionDir)

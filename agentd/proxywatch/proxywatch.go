@@ -32,7 +32,8 @@ type Watcher struct {
 	CurrentSetting func() (_ proxy.Setting, usesProxy bool)
 	// ReachPlane opens a new connection to the plane. It must have its own deadline.
 	ReachPlane func(context.Context, proxy.Setting) error
-	// OnRejectionChange is called when the result of AreCredentialsRejected changes, and OnNextAdopted when the next setting has become the stored one.
+	// OnRejectionChange is called when the result of AreCredentialsRejected changes, and OnNextAdopted when the next
+	// setting has become the stored one.
 	OnRejectionChange, OnNextAdopted func()
 	Log                              hclog.Logger
 

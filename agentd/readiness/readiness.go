@@ -234,8 +234,8 @@ func (k *Keeper) RecheckAgentBlockers() {
 	k.mergeAndNotify()
 }
 
-// refreshAgentBlockers refreshes the blockers that agentd itself detects. It holds a lock while calling k.DetectAgentBlockers, so that an
-// older result never replaces a newer one.
+// refreshAgentBlockers refreshes the blockers that agentd itself detects. It holds a lock while calling
+// k.DetectAgentBlockers, so that an older result never replaces a newer one.
 func (k *Keeper) refreshAgentBlockers() {
 	k.agentBlockersMu.Lock()
 	defer k.agentBlockersMu.Unlock()

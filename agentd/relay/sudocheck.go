@@ -109,7 +109,8 @@ type accountState struct {
 	expires        time.Time // zero for never
 }
 
-// isAccountStillValid reports whether nobody has ended the account. The password of an account with only keys is locked from the start.
+// isAccountStillValid reports whether nobody has ended the account. The password of an account with only keys is locked
+// from the start.
 func isAccountStillValid(atLogin, current accountState, now time.Time) bool {
 	lockedSince := current.passwordLocked && !atLogin.passwordLocked
 	expired := !current.expires.IsZero() && !now.Before(current.expires)

@@ -35,8 +35,8 @@ const (
 
 // ArchiveCache keeps the archives of each release's current and previous version, as NAME/SHA256.
 //
-// It is only a cache. Nothing is flushed or locked, and failures are ignored, because OpenVerified verifies each archive. A crash or a
-// race between agentd and a carrier therefore costs at most a download.
+// It is only a cache. Nothing is flushed or locked, and failures are ignored, because OpenVerified verifies each archive. A
+// crash or a race between agentd and a carrier therefore costs at most a download.
 type ArchiveCache struct{ dir string }
 
 // ArchiveCacheIn returns the archives in a data directory.

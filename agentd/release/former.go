@@ -55,8 +55,8 @@ func RecordFormerMachine(data, machine string) error {
 	return durable.WriteFile(filepath.Join(data, formerFile), text, 0o600)
 }
 
-// ForgetFormerIDVersions forgets the versions that RecordFormerMachine has listed, if the device now has another ID. The next ResolveAttempts saves that.
-// It reports whether Current has changed.
+// ForgetFormerIDVersions forgets the versions that RecordFormerMachine has listed, if the device now has another ID. The
+// next ResolveAttempts saves that. It reports whether Current has changed.
 func (k *Keeper) ForgetFormerIDVersions(machine string) bool {
 	text, _ := durable.ReadPrivate(filepath.Join(filepath.Dir(k.StatePath), formerFile), maxFile) // most machines have no note
 	var note formerMachine

@@ -10,10 +10,10 @@
 //
 // # Crashes
 //
-// Everything but the checks and ArchiveCache is in one file, which is replaced as a whole. An attempt is in it, and its check on the disk,
-// before its session is created. The session keeps its own result, so whichever agentd finds an attempt asks the session
-// and resolves it. Resolving is one write. If that write fails, the memory is right, and ResolveAttempts tries again. A check is
-// removed only after a file that does not name it has been written.
+// Everything but the checks and ArchiveCache is in one file, which is replaced as a whole. An attempt is in it, and its
+// check on the disk, before its session is created. The session keeps its own result, so whichever agentd finds an attempt
+// asks the session and resolves it. Resolving is one write. If that write fails, the memory is right, and ResolveAttempts
+// tries again. A check is removed only after a file that does not name it has been written.
 package release
 
 import (

@@ -107,13 +107,14 @@ func WriteFile(path string, content []byte) error {
 	return retryWithSlots(filepath.Dir(path), write, func(slot string) bool { return writeViaSlot(slot, path, content) == nil })
 }
 
-// RetryFreeingSlots calls write(), and deletes a slot and calls it again for as long as it fails for a full disk. It is for changes that
-// WriteFile cannot make. Another program can take the space first.
+// RetryFreeingSlots calls write(), and deletes a slot and calls it again for as long as it fails for a full disk. It is for
+// changes that WriteFile cannot make. Another program can take the space first.
 func RetryFreeingSlots(data string, write func() error) error {
 	return retryWithSlots(data, write, func(string) bool { return false })
 }
 
-// retryWithSlots calls write() until the disk is not full. After each failure, use() gets a slot, and reports whether it has done the job.
+// retryWithSlots calls write() until the disk is not full. After each failure, use() gets a slot, and reports whether it
+// has done the job.
 func retryWithSlots(data string, write func() error, use func(slot string) bool) error {
 	err := write()
 	if !wire.IsDiskFull(err) {

@@ -27,7 +27,8 @@ func DirsWithLeftoverFiles(sessions string) (dirs []string) {
 	return dirs
 }
 
-// RemoveLeftovers tries again to remove the files in the directories that DirsWithLeftoverFiles returns. The error lists what remains.
+// RemoveLeftovers tries again to remove the files in the directories that DirsWithLeftoverFiles returns. The error lists
+// what remains.
 func RemoveLeftovers(sessions string) error {
 	var errs []error
 	for _, dir := range DirsWithLeftoverFiles(sessions) {

@@ -109,8 +109,8 @@ func (m *Manager) checkOrClaimExclusive(id string, o Order) error {
 	return nil
 }
 
-// restoreExclusiveOrRelay looks at a session that existed before this process started, and may still be running. It sets m.exclusiveOrder
-// if the session must run alone, and does not count a relay. The caller holds the mutex.
+// restoreExclusiveOrRelay looks at a session that existed before this process started, and may still be running. It sets
+// m.exclusiveOrder if the session must run alone, and does not count a relay. The caller holds the mutex.
 func (m *Manager) restoreExclusiveOrRelay(id string) {
 	if stateOf(m.dirOf(id)) == shim.StateGone {
 		return

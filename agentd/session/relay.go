@@ -44,8 +44,8 @@ func (m *Manager) relayFor(ctx context.Context, o Order) (*Relay, error) {
 
 func (r *record) isRelayProcess() bool { return r.Relay != nil && r.Relay.HolderSessionID == r.ID }
 
-// EndRevokedRelaySessions ends, in the background, the sessions that were started over a relay that a person has cancelled, or whose
-// signer is not trusted any more. The relay may have ended long ago. An open one first ends by itself, so that its
+// EndRevokedRelaySessions ends, in the background, the sessions that were started over a relay that a person has cancelled,
+// or whose signer is not trusted any more. The relay may have ended long ago. An open one first ends by itself, so that its
 // person learns why; call EndRevokedRelaySessions again then.
 func (m *Manager) EndRevokedRelaySessions(trusted func(signer string) bool) {
 	m.background.Go(func() {

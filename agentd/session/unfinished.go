@@ -47,8 +47,8 @@ func (m *Manager) UnfinishedIDs() (unfinished []string) {
 }
 
 // ContinueUnfinished takes care of the unfinished sessions of an earlier agentd. Call it once, before the first CreateForOrder.
-// recorded() reports whether Order.BeforeCreate has succeeded for a session. If not, the session has never started, and ContinueUnfinished
-// removes it. A session that has a phase continues in any case, because the record may be lost.
+// recorded() reports whether Order.BeforeCreate has succeeded for a session. If not, the session has never started, and
+// ContinueUnfinished removes it. A session that has a phase continues in any case, because the record may be lost.
 func (m *Manager) ContinueUnfinished(recorded func(id string) bool) {
 	for _, id := range m.UnfinishedIDs() {
 		if recorded(id) || shim.ReadPhase(m.dirOf(id)) != "" {
@@ -177,8 +177,8 @@ func (m *Manager) abandonUnfinished(id string, why error) {
 // requestCarrierStop passes a request to stop on to the carrier of an unfinished session. It returns false if the session is
 // not unfinished, and must be cut off like any other.
 //
-// A carrier that begins an ordinary command removes shim.SavedConfigFile and then looks for requests. requestCarrierStop does the same
-// in the opposite sequence, so one of the two sees the other.
+// A carrier that begins an ordinary command removes shim.SavedConfigFile and then looks for requests. requestCarrierStop
+// does the same in the opposite sequence, so one of the two sees the other.
 func (m *Manager) requestCarrierStop(id, cause string, at time.Time) (asked bool, err error) {
 	dir := m.dirOf(id)
 	if !shim.IsUnfinished(dir) {

@@ -6,9 +6,9 @@ import (
 )
 
 // This file applies only to sessions that run orders. Such a session gets its input from the order, not from a
-// client, and may have a time limit. The session host handles both (see job.waitWithTimeLimit), so they work even while agentd is down.
-// The command is also killed if the session host dies (see killGroupIfHostDies). Otherwise it could exceed its time limit, and run at
-// the same time as orders that must wait for it to end.
+// client, and may have a time limit. The session host handles both (see job.waitWithTimeLimit), so they work even while
+// agentd is down. The command is also killed if the session host dies (see killGroupIfHostDies). Otherwise it could exceed
+// its time limit, and run at the same time as orders that must wait for it to end.
 
 // queueWithEOF queues data for the command's standard input, followed by EOF.
 func (in *input) queueWithEOF(data []byte) {

@@ -98,8 +98,8 @@ func launchPlanFor(c *Config, found programLookup) placeholderPlan {
 // ErrFileSystemUnresponsive means that a command was cut off before it could start.
 var ErrFileSystemUnresponsive = errors.New("a file system that the order needs did not respond")
 
-// HungLookupExitCode returns the exit code of an order that ended with ErrFileSystemUnresponsive. A timeout then says nothing about the
-// order's script, and must not count against a release's version.
+// HungLookupExitCode returns the exit code of an order that ended with ErrFileSystemUnresponsive. A timeout then says
+// nothing about the order's script, and must not count against a release's version.
 func HungLookupExitCode(cause string) int {
 	if cause == wire.OrderTimedOut {
 		return wire.ExitNotRun

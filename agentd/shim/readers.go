@@ -13,10 +13,10 @@ import (
 //   - the first reader while it may reconnect, and
 //   - the first client, for reconnectWindow after the start.
 
-// firstPipeReader tracks the first client that is not a terminal, which must not miss any output. If it disconnects, the spool keeps
-// its unacknowledged output for reconnectWindow, regardless of other clients. During that time, another client
-// takes its role by attaching at or after the first reader's last acknowledged offset. A first reader that will
-// not reconnect acknowledges the largest possible offset before it disconnects, so that no output is kept for it.
+// firstPipeReader tracks the first client that is not a terminal, which must not miss any output. If it disconnects, the
+// spool keeps its unacknowledged output for reconnectWindow, regardless of other clients. During that time, another client
+// takes its role by attaching at or after the first reader's last acknowledged offset. A first reader that will not
+// reconnect acknowledges the largest possible offset before it disconnects, so that no output is kept for it.
 type firstPipeReader struct {
 	isSet          bool
 	clientID       string
@@ -76,8 +76,8 @@ func (s *session) expireFirstPipeReader() {
 	s.updateSpoolRetention()
 }
 
-// setMissedHeartbeat records whether the heartbeat of a client is missing. The connection stays open, because the client may only be
-// suspended.
+// setMissedHeartbeat records whether the heartbeat of a client is missing. The connection stays open, because the client
+// may only be suspended.
 func (c *conn) setMissedHeartbeat(silent bool) {
 	if c.attachRequest.ConfirmsReceipt && c.missedHeartbeat.Swap(silent) != silent {
 		c.session.updateSpoolRetention()

@@ -71,7 +71,8 @@ func (q *multiWindowQuery) appendBounded(list *[]*multiWindowQuery) {
 	*list = append((*list)[max(len(*list)+1-maxOwedReplies, 0):], q)
 }
 
-// useFallbackReply replaces the chosen window if it has not answered q. It resolves the earlier queries too, to keep the replies in order.
+// useFallbackReply replaces the chosen window if it has not answered q. It resolves the earlier queries too, to keep the
+// replies in order.
 func (q *multiWindowQuery) useFallbackReply() {
 	q.session.input.mu.Lock()
 	defer q.session.input.mu.Unlock()
@@ -139,7 +140,8 @@ func (f *duplicateReplyFilter) filter(input []byte) []byte {
 	return input
 }
 
-// matchPendingQuery resolves the oldest query that the start of the input answers. See ansi.TerminalQuery.MatchReply for the results.
+// matchPendingQuery resolves the oldest query that the start of the input answers. See ansi.TerminalQuery.MatchReply for
+// the results.
 func (f *duplicateReplyFilter) matchPendingQuery(input []byte) (_ *multiWindowQuery, size int, isCut bool) {
 	if input[0] != ansi.Escape {
 		return nil, 0, false

@@ -14,8 +14,8 @@ import (
 // While no user is attached, the session host stands in for the terminal: it reports that the window lost focus, and answers
 // the queries that programs wait for.
 //
-// The invariant: no query is answered twice. A client's terminal gets only the queries after conn.liveOutputStart, because the client
-// strips them from older output. That offset and the session host's decision are both taken under session.mu.
+// The invariant: no query is answered twice. A client's terminal gets only the queries after conn.liveOutputStart, because
+// the client strips them from older output. That offset and the session host's decision are both taken under session.mu.
 
 const (
 	// awayAfter is how long a client's heartbeat must be missing before its user counts as gone.

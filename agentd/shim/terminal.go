@@ -155,8 +155,8 @@ func (t *terminal) oldestTailCheckpoint() terminalCheckpoint {
 	return t.tailCheckpoints[0]
 }
 
-// recordTypingAndResize gives the terminal the size of the window in which a person types. Answers to queries do not count: all windows
-// send them, and a program may ask again after each change of the size.
+// recordTypingAndResize gives the terminal the size of the window in which a person types. Answers to queries do not count:
+// all windows send them, and a program may ask again after each change of the size.
 func (t *terminal) recordTypingAndResize(input []byte, window windowSize) {
 	if t == nil || !ansi.HasUserAction(input) {
 		return
@@ -192,8 +192,9 @@ func (t *terminal) resize(size windowSize) {
 	}
 }
 
-// forceProgramRedraw makes the program draw its screen again, by taking a row away for a moment. SIGWINCH alone is not enough, because
-// Node.js and others ignore it if the size is the same. Taking a column would make programs wrap their lines.
+// forceProgramRedraw makes the program draw its screen again, by taking a row away for a moment. SIGWINCH alone is not
+// enough, because Node.js and others ignore it if the size is the same. Taking a column would make programs wrap their
+// lines.
 func (t *terminal) forceProgramRedraw() {
 	if t == nil {
 		return

@@ -143,7 +143,8 @@ func ApplyDelivery(ctx context.Context, data string, d TeamListDelivery) (change
 	return true, errors.Join(d.UpdateAuthorizedKeys(logins), unrecorded, storeChain(data, before, got.Membership))
 }
 
-// membershipBeforeAndAfter returns what the machine holds, and what it would hold. The latter is nil if the delivery changes nothing.
+// membershipBeforeAndAfter returns what the machine holds, and what it would hold. The latter is nil if the delivery
+// changes nothing.
 func (d TeamListDelivery) membershipBeforeAndAfter(data string) (before *teamlist.Membership, got *teamlist.SyncResult, err error) {
 	records := readLastSeenLists(data)
 	var next *teamlist.Membership

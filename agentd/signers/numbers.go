@@ -83,8 +83,8 @@ func checkNotRemovedSince(data string, keys []wire.Signer, number ChangeNumber) 
 	return nil
 }
 
-// recordFutureDatedRemovals records a team's removals that lie in the future by the machine's clock, with the dates in the signed list. A
-// clock that is behind would date them too early, and so let a delayed order add the keys again.
+// recordFutureDatedRemovals records a team's removals that lie in the future by the machine's clock, with the dates in the
+// signed list. A clock that is behind would date them too early, and so let a delayed order add the keys again.
 func recordFutureDatedRemovals(data string, former []teamlist.FormerKey) error {
 	var fingerprints []string
 	latest := time.Time{}

@@ -18,8 +18,8 @@ const (
 	fullCommitDigits = 40
 )
 
-// checkOutOrCreateRef checks out what p.Branch names in the new clone at dir: a branch, or else a tag, a commit or another ref. Any other
-// name becomes a new branch. A note describes every result but an existing branch.
+// checkOutOrCreateRef checks out what p.Branch names in the new clone at dir: a branch, or else a tag, a commit or another
+// ref. Any other name becomes a new branch. A note describes every result but an existing branch.
 func (g *gitRunner) checkOutOrCreateRef(ctx context.Context, p wire.WorkspaceRepo, dir string) error {
 	if p.Branch == "" {
 		return nil
@@ -94,7 +94,8 @@ func (g *gitRunner) resolveBase(ctx context.Context, dir string) (string, error)
 	return commit, err
 }
 
-// resolveOrFetchCommit returns the commit that a name stands for. It returns "" if there is none, and the name is fit for a new branch.
+// resolveOrFetchCommit returns the commit that a name stands for. It returns "" if there is none, and the name is fit for a
+// new branch.
 func (g *gitRunner) resolveOrFetchCommit(ctx context.Context, dir, name string) (string, error) {
 	isHex := strings.Trim(name, "0123456789abcdefABCDEF") == ""
 	candidates := []string{remoteBranches + strings.TrimPrefix(name, "refs/heads/"), "refs/tags/" + name}

@@ -265,7 +265,8 @@ func (g *gitRunner) gitDirs(ctx context.Context, dir string) (own, shared string
 	return realPath(own), realPath(shared), nil
 }
 
-// recordClonedHeadAndTags writes the fetchedFile of a new clone and its submodules. After a failure, more commits count as unpushed.
+// recordClonedHeadAndTags writes the fetchedFile of a new clone and its submodules. After a failure, more commits count as
+// unpushed.
 func (g *gitRunner) recordClonedHeadAndTags(ctx context.Context, root string) {
 	var in treeContents
 	in.scan(ctx, filepath.Join(root, ".git", "modules"), true)

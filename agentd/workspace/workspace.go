@@ -94,7 +94,8 @@ type record struct {
 	CleanedForRemoval bool `json:"cleaned"`
 	// BaseRef is where new branches start.
 	BaseRef string `json:"base,omitempty"`
-	// InterpreterByFirstLine is true if a script's #! line comes before ScriptShell. Scripts that older agents have stored keep their shell.
+	// InterpreterByFirstLine is true if a script's #! line comes before ScriptShell. Scripts that older agents have stored
+	// keep their shell.
 	InterpreterByFirstLine bool `json:"by_first_line,omitempty"`
 }
 

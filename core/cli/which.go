@@ -60,8 +60,8 @@ var similarCommandNotes = map[string]string{
 	"update":    "Without SSH, use --or-order. Commands such as fleet shell have --or-depot.",
 }
 
-// addSimilarCommandNotes prepends each command's line from similarCommandNotes to its help text. "prefix" holds the names of the parent
-// commands.
+// addSimilarCommandNotes prepends each command's line from similarCommandNotes to its help text. "prefix" holds the names
+// of the parent commands.
 func addSimilarCommandNotes(prefix string, commands []*command.Command) {
 	for _, c := range commands {
 		name := prefix + c.Name

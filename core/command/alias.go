@@ -39,8 +39,9 @@ func (a *App) isValidCommandLine(line []string) bool {
 	return err == nil && inv.leaf != nil && (inv.leaf.MaxArgs < 0 || len(inv.args) <= inv.leaf.MaxArgs)
 }
 
-// parseOutputFormatFlag parses "-o json" or "--output jsonl" at the start of args as --json or --jsonl. It returns the number of words
-// consumed, which is 0 for any other flag, and for a command that uses -o for something else, such as an SSH option.
+// parseOutputFormatFlag parses "-o json" or "--output jsonl" at the start of args as --json or --jsonl. It returns the
+// number of words consumed, which is 0 for any other flag, and for a command that uses -o for something else, such as an
+// SSH option.
 func (inv *invocation) parseOutputFormatFlag(args []string) int {
 	if o := inv.acceptedFlags.lookup("o"); o != nil && o.name != "output" {
 		return 0

@@ -41,8 +41,8 @@ func (a *App) printBriefHelp(w io.Writer, inv *invocation) {
 	}
 }
 
-// briefFlagRows returns the syntax and a short description of the usual flags, the most usual first. Unless App.BriefHelpFlags has the
-// command, the flags of its examples come first.
+// briefFlagRows returns the syntax and a short description of the usual flags, the most usual first. Unless
+// App.BriefHelpFlags has the command, the flags of its examples come first.
 func (a *App) briefFlagRows(path []*Command, all Flags) (rows [][2]string) {
 	for _, usual := range a.BriefHelpFlags[fullName(path)] {
 		if i := slices.IndexFunc(all, func(f Flag) bool { return slices.Contains(f.names(), usual.Name) }); i >= 0 {

@@ -40,8 +40,8 @@ func (s scopedJSONWriter) Write(doc []byte) (int, error) {
 	return len(doc), nil
 }
 
-// AddScopeFlagsToJSON applies AddScopeFlags to the hints of an encoded document, and keeps all other bytes. If no hint changes, it returns
-// doc itself.
+// AddScopeFlagsToJSON applies AddScopeFlags to the hints of an encoded document, and keeps all other bytes. If no hint
+// changes, it returns doc itself.
 func (t *Text) AddScopeFlagsToJSON(doc []byte) []byte {
 	if t.hintScope == nil || !bytes.Contains(doc, []byte(t.hintScope.app.Name+" ")) || len(t.hintScope.flags()) == 0 {
 		return doc

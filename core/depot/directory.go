@@ -70,7 +70,8 @@ type DirectoryPage struct {
 
 	// SealedEnvelope is KeyEnvelope.SealedTeamKeys for the caller's key and invitation.
 	SealedEnvelope []byte `json:"envelope,omitempty"`
-	// CallerMayStore is true for a key with all rights. ServedInvitations then lists those that need no envelope under DirectoryPublicKey.
+	// CallerMayStore is true for a key with all rights. ServedInvitations then lists those that need no envelope under
+	// DirectoryPublicKey.
 	CallerMayStore    bool     `json:"may_store,omitempty"`
 	ServedInvitations []string `json:"served,omitempty"`
 }

@@ -78,8 +78,9 @@ func ParseOutputPart(body []byte) (OutputPart, error) {
 	return part, nil
 }
 
-// EncodeOutputTrailer returns the body of the optional object after an output's last part. It states the size of the standard output, so
-// that a reader can tell whether the gaps are only in standard error. Older readers stop at the last part.
+// EncodeOutputTrailer returns the body of the optional object after an output's last part. It states the size of the
+// standard output, so that a reader can tell whether the gaps are only in standard error. Older readers stop at the last
+// part.
 func EncodeOutputTrailer(stdoutBytes int64) []byte {
 	return binary.AppendUvarint(nil, uint64(stdoutBytes))
 }

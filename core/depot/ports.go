@@ -23,8 +23,8 @@ const (
 	planePort = "443"
 	// portHeadStart is the least time that one port gets to accept a connection before the other is tried too.
 	portHeadStart = 300 * time.Millisecond
-	// handshakeHeadStart is the least time that one port's TLS handshake gets before the other's begins. Some firewalls accept every
-	// connection and then drop its data.
+	// handshakeHeadStart is the least time that one port's TLS handshake gets before the other's begins. Some firewalls
+	// accept every connection and then drop its data.
 	handshakeHeadStart = 3 * time.Second
 	// timeoutAfterRefusal is how long port 443 gets to accept a connection once the depot's own port has refused one. The depot is
 	// probably down, and a host that drops port 443 must not delay that error for long.

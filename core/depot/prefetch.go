@@ -17,14 +17,16 @@ const (
 	// minPrefetchRate is the throughput, in bytes per second, from which round trips leave a link noticeably idle. A slower link
 	// gains nothing from more connections.
 	minPrefetchRate = 4 << 20
-	// minRateSampleBytes is how many bytes must have arrived before the throughput counts. A traffic shaper lets a short burst through.
+	// minRateSampleBytes is how many bytes must have arrived before the throughput counts. A traffic shaper lets a short
+	// burst through.
 	minRateSampleBytes = 512 << 10
 	// prefetchTimeout is twice the time that all concurrent downloads take at minPrefetchRate.
 	prefetchTimeout = 2 * maxParallelPrefetches * FilesPieceBytes / minPrefetchRate * time.Second
 )
 
 // prefetcher keeps a fast link busy by writing the files of later objects, as an earlier download could have. It cannot change
-// which bytes arrive: archiveDownloader.downloadObject verifies each file, and resumes or repeats it as usual. Only the downloader's goroutine calls it.
+// which bytes arrive: archiveDownloader.downloadObject verifies each file, and resumes or repeats it as usual. Only the
+// downloader's goroutine calls it.
 type prefetcher struct {
 	client    *Client
 	startedAt time.Time

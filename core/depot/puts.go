@@ -9,7 +9,8 @@ import (
 
 // A bucket without POST policies needs a presigned PUT for each object, so a stream has a fixed number of objects.
 const (
-	// MaxOutputPuts is the number of objects of StreamOutput. The last ReservedOutputPuts of them are kept for whole parts and for the end.
+	// MaxOutputPuts is the number of objects of StreamOutput. The last ReservedOutputPuts of them are kept for whole parts
+	// and for the end.
 	MaxOutputPuts      = 64
 	ReservedOutputPuts = 24
 	// S3SignatureParameter is the only parameter in which the URLs of a wire.DepotPuts differ.

@@ -15,7 +15,8 @@ import (
 )
 
 // A relay place joins the streams of two parties. Each party asks for an HTTP upgrade, and then sends nothing. The
-// depot sends RelayStillWaiting at intervals, and RelayJoined when the other party is there. All further bytes are the other party's.
+// depot sends RelayStillWaiting at intervals, and RelayJoined when the other party is there. All further bytes are the
+// other party's.
 const (
 	// PathRelays grants a reservation for relays (POST SignedRequest, as PathRooms, but also in a full depot). Followed by
 	// /PLACE/PARTY, it waits at a place (GET, with a bearer token and an upgrade to UpgradeRelay).

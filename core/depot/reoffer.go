@@ -10,8 +10,8 @@ import (
 	"fleet.example/fleet/core/secret"
 )
 
-// RenewOrderFileURLs returns what an order in a new reservation must say about the files that UploadOrderFiles has uploaded, or ErrObjectNotFound. It
-// uploads at most an index, because the URLs of a bucket end with their reservation.
+// RenewOrderFileURLs returns what an order in a new reservation must say about the files that UploadOrderFiles has
+// uploaded, or ErrObjectNotFound. It uploads at most an index, because the URLs of a bucket end with their reservation.
 func RenewOrderFileURLs(ctx context.Context, storage Storage, reservation Reservation, route Route, files wire.OrderFiles) (*wire.OrderFiles, error) {
 	key, err := ParseAgeKey(secret.FromString(files.DecryptionKey))
 	if err != nil {

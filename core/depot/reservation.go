@@ -47,8 +47,8 @@ type SignedRequest struct {
 	Signature  string          `json:"signature"`
 }
 
-// ReservationTerms are what a reservation allows. They are the readable part of each of its tokens, so the depot stores nothing about a
-// reservation.
+// ReservationTerms are what a reservation allows. They are the readable part of each of its tokens, so the depot stores
+// nothing about a reservation.
 type ReservationTerms struct {
 	ExpiresAt         time.Time
 	SlotLimitBytes    int64

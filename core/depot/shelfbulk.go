@@ -28,7 +28,8 @@ const (
 )
 
 // ReadMany calls visit() once for each named object that exists, in any sequence but never concurrently. A name that ends with
-// a slash stands for the objects directly below it, and only those are sure to have Size and StoredAt. The built-in depot needs one request.
+// a slash stands for the objects directly below it, and only those are sure to have Size and StoredAt. The built-in depot
+// needs one request.
 func ReadMany(ctx context.Context, shelf Shelf, names []string, visit func(ShelfItem, []byte)) error {
 	r := &bulkRead{visit: visit, visited: map[string]bool{}}
 	builtIn, isBuiltIn := shelf.(builtInShelf)

@@ -36,8 +36,8 @@ type KeyQuotaUsage struct {
 	KeyFingerprint string `json:"key"`            // its fingerprint
 	HolderName     string `json:"name,omitempty"` // of its holder; the depot leaves it empty
 	SpaceUsage
-	// DiskLimitBytes is set if the disk leaves less than LimitBytes for files. It is separate so that IsNearlyFull ignores it: on a small
-	// disk, a publisher keeps its spare versions until an upload is refused.
+	// DiskLimitBytes is set if the disk leaves less than LimitBytes for files. It is separate so that IsNearlyFull ignores
+	// it: on a small disk, a publisher keeps its spare versions until an upload is refused.
 	DiskLimitBytes int64 `json:"disk_limit_bytes,omitempty"`
 }
 

@@ -21,7 +21,8 @@ const (
 	HeaderUploadMAC = "Fleet-Upload"
 	HeaderOffset    = "Fleet-Offset"
 	TextStored      = "stored"
-	// HeaderParallelUploads, in the answer to GET, says that each object of StreamFiles is an upload of its own, which ends no other.
+	// HeaderParallelUploads, in the answer to GET, says that each object of StreamFiles is an upload of its own, which ends
+	// no other.
 	HeaderParallelUploads = "Fleet-Side-By-Side"
 )
 

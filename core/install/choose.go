@@ -44,8 +44,8 @@ func (op *installer) chooseArtifact(ctx context.Context, current steps.StoredVer
 	return nil
 }
 
-// pickInstalledOrOffered returns the machine's own artifact if that is newer or has more plugins, and else that of this computer. An
-// older agent can replace a damaged one, but not at the cost of a plugin.
+// pickInstalledOrOffered returns the machine's own artifact if that is newer or has more plugins, and else that of this
+// computer. An older agent can replace a damaged one, but not at the cost of a plugin.
 func (op *installer) pickInstalledOrOffered(ctx context.Context, current steps.StoredVersion) (_ *artifact.Artifact, note string, _ error) {
 	inst := op.inst
 	recipe, err := op.env.ArtifactComposer.RecipeWithAllPlugins(inst.Facts.GOOS, inst.Facts.GOARCH)

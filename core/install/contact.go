@@ -7,8 +7,8 @@ import (
 	"fleet.example/fleet/core/ssh"
 )
 
-// ConnectAndVerifyHost takes the first two steps of an install, and returns the connection, which the caller must close. It uses only the
-// options Host, SSHFlags, Sudo and HostKeyConfirmation.
+// ConnectAndVerifyHost takes the first two steps of an install, and returns the connection, which the caller must close. It
+// uses only the options Host, SSHFlags, Sudo and HostKeyConfirmation.
 func (e *Env) ConnectAndVerifyHost(ctx context.Context, o Options) (*ssh.Conn, error) {
 	p := e.NewStepRunner(o.Host)
 	conn := e.newOwnedSSH(o.Host, o.SSHFlags)

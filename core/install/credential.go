@@ -96,8 +96,8 @@ func (op *installer) deliverCredential(ctx context.Context) (bool, string, error
 	return false, note, nil
 }
 
-// repairPlaneURLAndRoots gives an admitted machine the plane's URL and roots, if it cannot reach the plane with its own. It returns a
-// note if the machine has changed them.
+// repairPlaneURLAndRoots gives an admitted machine the plane's URL and roots, if it cannot reach the plane with its own. It
+// returns a note if the machine has changed them.
 func (op *installer) repairPlaneURLAndRoots(ctx context.Context) (note string, err error) {
 	doc, err := json.Marshal(wire.PlaneEndpoint{URL: op.env.PlaneURL, RootsPEM: op.env.PlaneRootsPEM})
 	if err != nil {

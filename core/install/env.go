@@ -41,7 +41,8 @@ type Env struct {
 	PlaneRootsPEM string
 	// LoginPublicKey is the person's login key in authorized_keys format. It may be empty.
 	LoginPublicKey string
-	// TeamList returns the list of the person's team. It is nil without a team. A machine that an install admits gets these signers.
+	// TeamList returns the list of the person's team. It is nil without a team. A machine that an install admits gets these
+	// signers.
 	TeamList func() (*signerfile.TeamList, error)
 	// CheckTeamListFresh returns an error if that list is too old to give to a machine. It can be nil.
 	CheckTeamListFresh func(context.Context) error
@@ -49,7 +50,8 @@ type Env struct {
 	ssh.Connector
 	// BecomeRootWithPassword calls BecomeRoot with the person's password.
 	BecomeRootWithPassword func(ctx context.Context, c *ssh.Conn) error
-	// PrintLingerSudoNotice prints a line about a sudo prompt that the user has not asked for. If it is nil, there is no such prompt.
+	// PrintLingerSudoNotice prints a line about a sudo prompt that the user has not asked for. If it is nil, there is no
+	// such prompt.
 	PrintLingerSudoNotice func(line string)
 
 	ArtifactComposer *addplugins.Composer

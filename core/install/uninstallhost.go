@@ -29,7 +29,8 @@ type hostUninstaller struct {
 }
 
 // UninstallHost is like Uninstall, but takes an SSH destination. It needs neither a link nor a machine record,
-// so Env.Plane and Env.Links can be nil. It uses only the options Host, SSHFlags, Sudo, HostKeyConfirmation, Scope, UninstallOnlyID and IgnoreMissingAgent.
+// so Env.Plane and Env.Links can be nil. It uses only the options Host, SSHFlags, Sudo, HostKeyConfirmation, Scope,
+// UninstallOnlyID and IgnoreMissingAgent.
 func (e *Env) UninstallHost(ctx context.Context, o Options) (*wire.InstallResult, error) {
 	p := e.NewStepRunner(o.Host)
 	op := &hostUninstaller{env: e, conn: e.newOwnedSSH(o.Host, o.SSHFlags), onlyScope: o.Scope, ignoreMissing: o.IgnoreMissingAgent, requiredMachineID: o.UninstallOnlyID}

@@ -19,8 +19,8 @@ import (
 // StepKeys is the step of an uninstall that finds colleagues' keys in authorized_keys. It exists only if there are some.
 const StepKeys = "keys"
 
-// reportOrRemoveSSHKeys names or removes the colleagues' keys that fleet has written into the account's authorized_keys. The caller's
-// own keys stay, so that the caller can still log in. "again" is the uninstall at this host.
+// reportOrRemoveSSHKeys names or removes the colleagues' keys that fleet has written into the account's authorized_keys.
+// The caller's own keys stay, so that the caller can still log in. "again" is the uninstall at this host.
 func (e *Env) reportOrRemoveSSHKeys(ctx context.Context, p *steps.StepRunner, host *hostshell.PluginHost, home string, again []string) error {
 	file := path.Join(home, ".ssh/authorized_keys")
 	content, truncated, err := host.ReadFile(ctx, file, sdk.MaxRead)

@@ -127,7 +127,8 @@ func (s *Source) Fingerprint() string {
 	return ssh.FingerprintSHA256(public)
 }
 
-// fileOrAgentSigner parses the private key. For a public key, an encrypted key or a security key, it returns the key in the ssh-agent.
+// fileOrAgentSigner parses the private key. For a public key, an encrypted key or a security key, it returns the key in the
+// ssh-agent.
 func (s *Source) fileOrAgentSigner(agentKeys []candidate) (ssh.Signer, error) {
 	text, err := s.readKeyBytes()
 	if err != nil {

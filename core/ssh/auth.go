@@ -204,7 +204,8 @@ func (a *loginKeyLoader) setSessionBinding(binding []byte) {
 	a.sessionBinding = binding
 }
 
-// sendSessionBinding sends the binding to the ssh-agent. As in ssh, a refusal is no error, because many agents do not know the request.
+// sendSessionBinding sends the binding to the ssh-agent. As in ssh, a refusal is no error, because many agents do not know
+// the request.
 func (a *loginKeyLoader) sendSessionBinding(conn net.Conn) error {
 	if a.sessionBinding == nil {
 		return nil

@@ -87,7 +87,8 @@ func logInAtRelay(ctx context.Context, stream net.Conn, m *wire.RelayClientPass,
 	return c, nil
 }
 
-// isValidRelayHostKey reports whether a host key has a certificate of the relay's authority, and is the recorded key, if there is one.
+// isValidRelayHostKey reports whether a host key has a certificate of the relay's authority, and is the recorded key, if
+// there is one.
 func isValidRelayHostKey(key, authority ssh.PublicKey, recorded string) bool {
 	cert, isCert := key.(*ssh.Certificate)
 	if !isCert || cert.CertType != ssh.HostCert || !bytes.Equal(cert.SignatureKey.Marshal(), authority.Marshal()) {

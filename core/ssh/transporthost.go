@@ -43,7 +43,8 @@ type hop struct {
 	id   string
 	peer *Peer // nil for the target, because Conn handles that login itself
 	conf *sshconfig.Config
-	// sharedLoginDigest is sdk.Hop.Login. refusalCacheKey identifies the jump host in a RefusalCache, and does not depend on its pins.
+	// sharedLoginDigest is sdk.Hop.Login. refusalCacheKey identifies the jump host in a RefusalCache, and does not depend
+	// on its pins.
 	sharedLoginDigest, refusalCacheKey string
 
 	mu          sync.Mutex

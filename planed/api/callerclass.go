@@ -33,8 +33,8 @@ func (a *API) classOf(rt *Route, c *call) callerClass {
 	return personClass
 }
 
-// classConcurrencyLimit returns the limit on concurrent requests for a class. Machines get half of MaxConcurrentPerClass, so that they
-// cannot fill the store's write queue.
+// classConcurrencyLimit returns the limit on concurrent requests for a class. Machines get half of MaxConcurrentPerClass,
+// so that they cannot fill the store's write queue.
 func (a *API) classConcurrencyLimit(class callerClass) int64 {
 	if class == machineClass {
 		return int64(a.MaxConcurrentPerClass+1) / 2

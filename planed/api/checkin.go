@@ -150,7 +150,8 @@ func (a *API) handleCheckIn(c *call) error {
 	return nil
 }
 
-// capIntervalForCertRenewal limits the interval that a user set for a machine. A machine renews its certificate only after a check-in.
+// capIntervalForCertRenewal limits the interval that a user set for a machine. A machine renews its certificate only after
+// a check-in.
 func (a *API) capIntervalForCertRenewal(own machine.OwnInterval, by machine.PresentedCredential) time.Duration {
 	if by.IsCertKey {
 		return min(own.Duration(), a.CertificateLifetime/4)
@@ -158,8 +159,8 @@ func (a *API) capIntervalForCertRenewal(own machine.OwnInterval, by machine.Pres
 	return own.Duration()
 }
 
-// refuseAndNoteOutdated is like credentialRefusal, for the requests with which a rejected machine tries to return. It records an outdated
-// credential. If that fails, the machine's next request repeats it.
+// refuseAndNoteOutdated is like credentialRefusal, for the requests with which a rejected machine tries to return. It
+// records an outdated credential. If that fails, the machine's next request repeats it.
 func (a *API) refuseAndNoteOutdated(c *call, s machinecred.Validity, id string) error {
 	if s == machinecred.Behind || s == machinecred.Barred {
 		a.Store.RecordStaleCredential(c.ctx(), id, a.CheckInPolicy, a.Now())

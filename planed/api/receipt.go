@@ -20,8 +20,8 @@ func (a *API) checkRollbackReceipt(rt *Route, c *call) {
 	}
 }
 
-// setRollbackReceiptHeader must be called only for an authenticated caller. A user who changes something gets a receipt that covers the
-// change. Without a receipt, the caller keeps its previous one, so errors are ignored.
+// setRollbackReceiptHeader must be called only for an authenticated caller. A user who changes something gets a receipt
+// that covers the change. Without a receipt, the caller keeps its previous one, so errors are ignored.
 func (c *call) setRollbackReceiptHeader() {
 	if c.receiptIssuer == nil {
 		return

@@ -94,8 +94,8 @@ func (a *API) verifyTouchIfRequired(c *call, t *wire.Touch, subject string) (mac
 	return by, nil
 }
 
-// rightsChangeErrorDetail turns an error from package rightschange into a response. Released versions of fleet cannot sign changes, so the
-// hint suggests a new login: the signature of a recent login is accepted instead.
+// rightsChangeErrorDetail turns an error from package rightschange into a response. Released versions of fleet cannot sign
+// changes, so the hint suggests a new login: the signature of a recent login is accepted instead.
 func (a *API) rightsChangeErrorDetail(err error) (wire.ErrorDetail, bool) {
 	d := wire.ErrorDetail{Code: wire.CodeSignatureRequired, Message: err.Error(), Hint: "fleet login " + printable.ShellCommand(a.currentURL())}
 	young := (*rightschange.KeyTooNewError)(nil)

@@ -24,8 +24,8 @@ var IndexedConcernKinds = slices.DeleteFunc(slices.Clone(alertkind.Kinds), func(
 	return k.MachineConcern == nil || k.Name == wire.ConcernStuck
 })
 
-// CandidateSelection selects the machines that can have a concern of IndexedConcernKinds, unless RemainingAllowedAbsence or ShouldHaveRestarted excuses them. The caller sets the
-// policy and the time.
+// CandidateSelection selects the machines that can have a concern of IndexedConcernKinds, unless RemainingAllowedAbsence or
+// ShouldHaveRestarted excuses them. The caller sets the policy and the time.
 func CandidateSelection(kind string) store.Selection {
 	m := alertkind.ByName(kind).MachineConcern
 	return store.Selection{Presence: m.PresenceFilter, Lifecycle: m.LifecycleFilter, Readiness: m.ReadinessFilter, Blocker: m.BlockerFilter, CloneSuspected: m.OnlyClones}
@@ -37,8 +37,8 @@ func DiskIsLow(free, total, auditLog int64) bool {
 	return free < min(total/10, 1<<30)+2*auditLog
 }
 
-// RemainingAllowedAbsence returns how much longer a machine may stay absent before it needs attention. It ignores a bad value of the
-// label, which an older planed accepts.
+// RemainingAllowedAbsence returns how much longer a machine may stay absent before it needs attention. It ignores a bad
+// value of the label, which an older planed accepts.
 func RemainingAllowedAbsence(r *machine.Row, now time.Time) time.Duration {
 	allowed, _ := naming.AllowedSilence(r.Labels)
 	return max(0, allowed-max(0, now.Sub(r.LastCheckIn)))

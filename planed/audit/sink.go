@@ -117,7 +117,8 @@ func (s *Sink) reopenFile() error {
 	return nil
 }
 
-// LastEntryAtOpen returns the entry that ended the file when the sink was opened. Its Hash is empty if there is none. Call it before Run.
+// LastEntryAtOpen returns the entry that ended the file when the sink was opened. Its Hash is empty if there is none. Call
+// it before Run.
 func (s *Sink) LastEntryAtOpen() wire.AuditEntry { return s.lastCopied }
 
 // CopiedSeq is the number of the last entry that the sink has copied.
@@ -207,8 +208,8 @@ func (s *Sink) matchesLogChain(log wire.Audit) bool {
 	return len(log.Entries) == 0 || log.Entries[0].Seq > s.lastCopied.Seq+1 || log.Entries[0].PrevHash == s.lastCopied.Hash
 }
 
-// ResetAfterDivergence sets the file aside, so that Run copies the whole log to a new one. Other sinks continue with the entry at head.
-// It must not be called during Run.
+// ResetAfterDivergence sets the file aside, so that Run copies the whole log to a new one. Other sinks continue with the
+// entry at head. It must not be called during Run.
 func (s *Sink) ResetAfterDivergence(ctx context.Context, src Source, head wire.AuditHead) error {
 	if s.path == "" {
 		s.lastCopied = wire.AuditEntry{Seq: max(head.Seq, 1) - 1}

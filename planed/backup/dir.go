@@ -39,8 +39,8 @@ func FreeBytes(path string) (int64, error) {
 	return disk.FreeBytes, err
 }
 
-// WriteAndPrune stores what write() writes, removes old backups, and returns the new one's path. Everybody may read it, so that copying it
-// off the host needs no root.
+// WriteAndPrune stores what write() writes, removes old backups, and returns the new one's path. Everybody may read it, so
+// that copying it off the host needs no root.
 func (d Dir) WriteAndPrune(now time.Time, write func(io.Writer) error) (string, error) {
 	partial := filepath.Join(d.Path, partialFile)
 	if err := durable.Remove(partial); err != nil {
@@ -74,7 +74,8 @@ func (d Dir) WriteAndPrune(now time.Time, write func(io.Writer) error) (string, 
 	return path, d.prune()
 }
 
-// LatestName returns the name of the backup that LatestLink links to. It returns "" if LatestLink is missing, or is a person's own file.
+// LatestName returns the name of the backup that LatestLink links to. It returns "" if LatestLink is missing, or is a
+// person's own file.
 func (d Dir) LatestName() string {
 	latest, err := os.Stat(filepath.Join(d.Path, LatestLink))
 	if err != nil {
@@ -115,8 +116,8 @@ func (s minFreeSpaceWriter) Write(p []byte) (int, error) {
 	return s.file.Write(p)
 }
 
-// prune removes the oldest backups while there are more than MaxBackups, or while they take more of the disk than is free. It keeps the
-// latest one, whatever the clock has said.
+// prune removes the oldest backups while there are more than MaxBackups, or while they take more of the disk than is free.
+// It keeps the latest one, whatever the clock has said.
 func (d Dir) prune() error {
 	entries, err := os.ReadDir(d.Path)
 	if err != nil {

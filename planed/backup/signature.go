@@ -37,7 +37,8 @@ func SignDigest(authority *ca.Authority, digest string) ([]byte, error) {
 	return json.Marshal(signature{authority.Root.Raw, authority.Intermediate.Raw, string(sshsig.Armor(sig))})
 }
 
-// verifySignature verifies a signature, and returns the pin of its root. It ignores the certificates' times, so that an old backup opens.
+// verifySignature verifies a signature, and returns the pin of its root. It ignores the certificates' times, so that an old
+// backup opens.
 func verifySignature(text []byte, digest string) (pin string, err error) {
 	var s signature
 	if err := json.Unmarshal(text, &s); err != nil {

@@ -14,9 +14,9 @@ import (
 	"fleet.example/fleet/planed/setup"
 )
 
-// runWithGracefulStop runs a change that could leave the plane offline if the process died halfway. The first SIGINT, SIGTERM or SIGHUP
-// cancels its context. Neither further signals nor a closed terminal or pipe can cut its cleanup short. If the change then
-// fails, the error reports the interrupt, with the given hint.
+// runWithGracefulStop runs a change that could leave the plane offline if the process died halfway. The first SIGINT,
+// SIGTERM or SIGHUP cancels its context. Neither further signals nor a closed terminal or pipe can cut its cleanup short.
+// If the change then fails, the error reports the interrupt, with the given hint.
 func runWithGracefulStop(ctx context.Context, c *command.Call, hint string, change func(context.Context) error) error {
 	defer c.NotifySignals(make(chan os.Signal, 1), syscall.SIGPIPE)()
 	signals := make(chan os.Signal, 1)

@@ -69,8 +69,8 @@ type PlaneConfig struct {
 	TrustDomain string `json:"trust_domain,omitempty"`
 	// FormerURLs lists the plane's previous URLs, newest first. Some machines may still use them.
 	FormerURLs []string `json:"former,omitempty"`
-	// NotifyGroupDefault is the default of planed serve --notify-group. Planes that released versions created do not have it, because
-	// their program may expect one event for each machine.
+	// NotifyGroupDefault is the default of planed serve --notify-group. Planes that released versions created do not have
+	// it, because their program may expect one event for each machine.
 	NotifyGroupDefault bool `json:"notify_group,omitempty"`
 }
 

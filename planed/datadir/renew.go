@@ -97,8 +97,8 @@ func NextRootKey(ctx context.Context, dir string, next *x509.Certificate) crypto
 	return key
 }
 
-// CrossSignWithNextRoot has the next root certify the new intermediate too, so that its rotation can continue. Call it before Install,
-// and only if the old intermediate no longer works.
+// CrossSignWithNextRoot has the next root certify the new intermediate too, so that its rotation can continue. Call it
+// before Install, and only if the old intermediate no longer works.
 func (r *PendingIntermediate) CrossSignWithNextRoot(dir string, next *x509.Certificate, key crypto.Signer, now time.Time) error {
 	cross, err := ca.CrossSign(r.Certificate, next, key, now)
 	if err != nil {

@@ -110,7 +110,8 @@ func (l *Log) RecordPresence(p PresenceObservation) {
 	l.add(Entry{Kind: wire.EventAbsent, PeriodOpen: true, AtUnix: at, Detail: detail})
 }
 
-// RecordStartAndOutage notes that the plane records events, and the outage before that unless it is zero. It merges outages that overlap.
+// RecordStartAndOutage notes that the plane records events, and the outage before that unless it is zero. It merges outages
+// that overlap.
 func (l *Log) RecordStartAndOutage(outage machine.Epoch, now time.Time) {
 	l.RecordingBegan = cmp.Or(l.RecordingBegan, now.Unix())
 	if outage.DowntimeStartedAt.IsZero() {

@@ -79,8 +79,8 @@ func (l *Log) RecordFailedInstall(o *order.Order) {
 	l.add(Entry{Kind: wire.EventUpdateFailed, AtUnix: o.EndedAt.Unix(), Detail: what + ": " + cause})
 }
 
-// DropContradictedPeriods removes the open periods that the machine's report contradicts. An older planed has seen their end, so their length
-// is unknown.
+// DropContradictedPeriods removes the open periods that the machine's report contradicts. An older planed has seen their
+// end, so their length is unknown.
 func (l *Log) DropContradictedPeriods(present MachineSnapshot) {
 	l.Entries = slices.DeleteFunc(l.Entries, func(e Entry) bool {
 		return e.PeriodOpen && e.Kind != wire.EventAbsent && present.problemDetailByKind[e.Kind] == ""

@@ -13,9 +13,10 @@ import (
 // AdvanceAdmission is the state of a machine that a person admitted in advance. Stores persist it as JSON.
 //
 // The invariant: at most one installation ever checks in with an admission, and only before it expires. While the admission
-// is unused, the row accepts generation 1, which is in the file, for Row.JoinWithAdmission only. JoinWithAdmission stages a secret of the machine,
-// together with its installation and its sealed audience and key. A later JoinWithAdmission replaces all three, so a machine can start over
-// after a crash. The first use of the staged secret ends the admission, and makes generation 1 outdated.
+// is unused, the row accepts generation 1, which is in the file, for Row.JoinWithAdmission only. JoinWithAdmission stages a
+// secret of the machine, together with its installation and its sealed audience and key. A later JoinWithAdmission replaces
+// all three, so a machine can start over after a crash. The first use of the staged secret ends the admission, and makes
+// generation 1 outdated.
 //
 // The credential is not marked as proven before that. Stores therefore take every request to the row, and answer none
 // from their summary of it, which does not know the expiry.

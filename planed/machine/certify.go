@@ -87,8 +87,8 @@ func (r *Row) stageBearerSwitch(c CertRequest) (did RotationOutcome, ev []audit.
 	return RotationOutcome{PresentedValidity: validity, Staged: len(ev) > 0, RowChanged: true, BearerSwitchRequestedAt: asked}, ev, nil
 }
 
-// recordMTLSUnreachable records that the machine cannot reach the listener for mutual TLS. As with RecordStaleCredential, the blocker exists only
-// while the machine is absent, and the next accepted check-in erases the fact.
+// recordMTLSUnreachable records that the machine cannot reach the listener for mutual TLS. As with RecordStaleCredential,
+// the blocker exists only while the machine is absent, and the next accepted check-in erases the fact.
 func (r *Row) recordMTLSUnreachable(now time.Time) (changed bool) {
 	if !r.Credential.MTLS.Enabled || !r.Reported.NoMTLSSince.IsZero() {
 		return false

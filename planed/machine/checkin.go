@@ -27,10 +27,11 @@ type CheckIn struct {
 	BodyDigest [16]byte // digest of the exact bytes of the body
 	MarkToEcho [16]byte // the value that the plane's response asks the machine to echo (see CloneDetector)
 	At         time.Time
-	// IsShort is true for a wire.ShortCheckIn. Only the start of BodyDigest is then known, and only the start of MarkToEcho is sent.
+	// IsShort is true for a wire.ShortCheckIn. Only the start of BodyDigest is then known, and only the start of MarkToEcho
+	// is sent.
 	IsShort bool
-	// CloneDetected is true if two machines appear to share this identity (see CloneDetector). IsOutOfOrder is true if the check-in arrived
-	// after a newer one from the same agentd process (see CheckInSequence). The store sets both fields.
+	// CloneDetected is true if two machines appear to share this identity (see CloneDetector). IsOutOfOrder is true if the
+	// check-in arrived after a newer one from the same agentd process (see CheckInSequence). The store sets both fields.
 	CloneDetected, IsOutOfOrder bool
 	// GateTokenVersion is the version of the presented gate token, 0 for none. GateTokenRetiring is true if the
 	// plane will soon refuse this version.

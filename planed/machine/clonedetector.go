@@ -29,7 +29,8 @@ type CloneDetector struct {
 // single machine can cause two switches, if a check-in that was sent before a restart arrives after the restart.
 const cloneSwitches = 3
 
-// chain identifies a chain of check-ins (see CloneDetector) by its latest check-in. The zero value means that no check-in has arrived.
+// chain identifies a chain of check-ins (see CloneDetector) by its latest check-in. The zero value means that no check-in
+// has arrived.
 type chain struct{ instanceHash, issuedMark, echoedMark uint64 }
 
 func (c chain) isContinuedBy(run, echo uint64) bool {

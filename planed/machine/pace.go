@@ -8,18 +8,18 @@ type Pace struct {
 	CheckInInterval time.Duration // the interval that this plane sends to machines
 	LongestInterval time.Duration // the longest interval that a machine may still be using
 	// AlreadyAbsent prevents absent machines from appearing present again when the timeout (Policy.AbsenceTimeout) is raised.
-	// AlreadyAbsent.AdjustedAt is when the timeout was raised. Machines that last checked in before AlreadyAbsent.LastCheckInCutoff had already
-	// timed out.
+	// AlreadyAbsent.AdjustedAt is when the timeout was raised. Machines that last checked in before
+	// AlreadyAbsent.LastCheckInCutoff had already timed out.
 	AlreadyAbsent PresenceAdjustment
 	// OverloadGrace keeps machines present while an overloaded plane refuses their check-ins. It applies to machines that
-	// last checked in at or after OverloadGrace.LastCheckInCutoff. Their silence is measured from OverloadGrace.AdjustedAt, the time of the latest
-	// refusal.
+	// last checked in at or after OverloadGrace.LastCheckInCutoff. Their silence is measured from OverloadGrace.AdjustedAt,
+	// the time of the latest refusal.
 	OverloadGrace PresenceAdjustment
 }
 
-// PresenceAdjustment holds the two times that define Pace.AlreadyAbsent or Pace.OverloadGrace. AdjustedAt is when the adjustment of presence was made.
-// LastCheckInCutoff is compared with a machine's last check-in, to decide whether the adjustment applies to that machine. The zero
-// value has no effect.
+// PresenceAdjustment holds the two times that define Pace.AlreadyAbsent or Pace.OverloadGrace. AdjustedAt is when the
+// adjustment of presence was made. LastCheckInCutoff is compared with a machine's last check-in, to decide whether the
+// adjustment applies to that machine. The zero value has no effect.
 type PresenceAdjustment struct {
 	LastCheckInCutoff time.Time `json:"check"`
 	AdjustedAt        time.Time `json:"at"`

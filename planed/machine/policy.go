@@ -15,8 +15,8 @@ const IntervalFloor = 10 * time.Second
 type Policy struct {
 	ConfiguredInterval time.Duration // the configured interval; CurrentInterval returns the effective one
 	TestMinInterval    time.Duration // replaces IntervalFloor in test labs; otherwise zero
-	// TestMinAbsenceTimeout replaces the lower limit of AbsenceTimeout in test labs; otherwise zero. Machines of a lab check in often, but
-	// a busy computer can delay them for many intervals.
+	// TestMinAbsenceTimeout replaces the lower limit of AbsenceTimeout in test labs; otherwise zero. Machines of a lab
+	// check in often, but a busy computer can delay them for many intervals.
 	TestMinAbsenceTimeout time.Duration
 	// LivePace holds the current interval, and is shared by all copies of the policy. If LivePace is nil, the interval
 	// is fixed.

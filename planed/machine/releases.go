@@ -7,7 +7,8 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// sanitizeReleases makes the versions that a machine reported safe to store. It keeps valid ones up to the limit, one for each name.
+// sanitizeReleases makes the versions that a machine reported safe to store. It keeps valid ones up to the limit, one for
+// each name.
 func sanitizeReleases(reported []wire.MachineRelease) (kept []wire.MachineRelease) {
 	for _, r := range reported {
 		known := slices.ContainsFunc(kept, func(other wire.MachineRelease) bool { return other.Name == r.Name })

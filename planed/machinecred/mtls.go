@@ -78,10 +78,11 @@ func (r *Row) UsesRequestedKind() bool {
 // reverted or cloned disk from reviving an old key.
 var ErrSuperseded = errors.New("this key was replaced by a newer one")
 
-// AuthorizeCertificate judges a request for a certificate. All parameters are digests: "bearer" is the presented secret, "presentedKey" is
-// the key that authenticated the connection (zero without a client certificate), and "key" is the key to certify. The
-// caller must have checked that the machine holds the key to certify. If the request is accepted, AuthorizeCertificate records the
-// use of the secret, like RecordSecretUse, and stores the key if it is new. If the request is refused, nothing changes.
+// AuthorizeCertificate judges a request for a certificate. All parameters are digests: "bearer" is the presented secret,
+// "presentedKey" is the key that authenticated the connection (zero without a client certificate), and "key" is the key to
+// certify. The caller must have checked that the machine holds the key to certify. If the request is accepted,
+// AuthorizeCertificate records the use of the secret, like RecordSecretUse, and stores the key if it is new. If the request
+// is refused, nothing changes.
 func (r *Row) AuthorizeCertificate(bearer, presentedKey, key secret.Digest) (s Validity, changed bool, err error) {
 	s = r.classifyIgnoringMTLS(bearer)
 	if s != Current && s != Next {

@@ -38,7 +38,8 @@ func (t problem) messageTopic() problem {
 	return t
 }
 
-// selectionByProblem maps each kind of problem to the selection that finds the affected machines. Notifier.stuckMachines has the rest.
+// selectionByProblem maps each kind of problem to the selection that finds the affected machines. Notifier.stuckMachines
+// has the rest.
 var selectionByProblem = map[problem]store.Selection{
 	absent:        {Presence: wire.Absent},
 	blocked:       attention.CandidateSelection(wire.ConcernBlocked),

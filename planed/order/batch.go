@@ -20,15 +20,15 @@ var (
 )
 
 const (
-	// MaxSmallBatchSize is the size of the largest batch whose machines the plane tells to poll again after FastPollInterval, instead of
-	// waiting for their next check-in. This is called fast polling.
+	// MaxSmallBatchSize is the size of the largest batch whose machines the plane tells to poll again after
+	// FastPollInterval, instead of waiting for their next check-in. This is called fast polling.
 	MaxSmallBatchSize = 10
 	// FastPollInterval is how long a fast-polling machine waits between its claims.
 	FastPollInterval = wire.MinNextClaimS * time.Second
 	// FastPollWindow is how long the plane keeps a machine polling fast after it claimed or finished an order of a small batch.
 	FastPollWindow = 2 * time.Minute
-	// InteractivePollWindow replaces FastPollWindow after the order of a user at a terminal, who may read for a while before the next one.
-	// The machine's claims are then at most InteractivePollInterval apart.
+	// InteractivePollWindow replaces FastPollWindow after the order of a user at a terminal, who may read for a while
+	// before the next one. The machine's claims are then at most InteractivePollInterval apart.
 	InteractivePollWindow   = 10 * time.Minute
 	InteractivePollInterval = 5 * time.Second
 	// SlotPollWindow is how long a batch's waiting machines keep polling for a slot after the last one was taken.
@@ -80,8 +80,8 @@ type Batch struct {
 	Result     *BatchResult `json:"result,omitempty"` // nil while OpenOrders is not 0
 }
 
-// Slot is one unit of a paced batch's concurrency, taken by an order that its machine has claimed. For example, --parallel 10 allows
-// ten slots. The times are in Unix milliseconds.
+// Slot is one unit of a paced batch's concurrency, taken by an order that its machine has claimed. For example, --parallel
+// 10 allows ten slots. The times are in Unix milliseconds.
 type Slot struct {
 	OrderNumber  uint64 `json:"n"`
 	HeardAtMilli int64  `json:"heard"` // the machine was not silent at this time
@@ -203,8 +203,8 @@ func (b *Batch) slotIndex(number uint64) int {
 	return slices.IndexFunc(b.ClaimedOrders, func(p Slot) bool { return p.OrderNumber == number })
 }
 
-// RecordOrderChange updates the batch's counts and slots, and o.Extra.CountedAsOpen. Call it once after each change to an order's state or
-// owner.
+// RecordOrderChange updates the batch's counts and slots, and o.Extra.CountedAsOpen. Call it once after each change to an
+// order's state or owner.
 func (b *Batch) RecordOrderChange(o *Order, now time.Time) []audit.Event {
 	switch {
 	case o.Extra.CountedAsOpen && o.Ended():

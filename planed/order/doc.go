@@ -64,8 +64,9 @@
 //
 // # Running alongside a planed without holds
 //
-// Such a planed drops Batch.SlotHolds and Extra.ReturnCondition when it rewrites a record. A result is included in Batch.Succeeded or
-// Batch.Failed immediately, so the batch then continues as if the machine had returned, and no result is lost or counted twice.
+// Such a planed drops Batch.SlotHolds and Extra.ReturnCondition when it rewrites a record. A result is included in
+// Batch.Succeeded or Batch.Failed immediately, so the batch then continues as if the machine had returned, and no result is
+// lost or counted twice.
 //
 // # Asking for a slot
 //

@@ -36,7 +36,8 @@ type Extra struct {
 	ReleaseSinceVersion int64             `json:"release_since,omitempty"` // see Release.SinceVersion
 	SubmitterRank       SubmitterRank     `json:"rank,omitempty"`          // set only for a release
 	MachineHadRelease   bool              `json:"had_release,omitempty"`   // the machine had a version of the release at the submission
-	// RepeatsInstalledVersion means that the machine already had this version when the order was submitted, possibly under a former ID.
+	// RepeatsInstalledVersion means that the machine already had this version when the order was submitted, possibly under
+	// a former ID.
 	RepeatsInstalledVersion bool `json:"repeats,omitempty"`
 	// SignedBasis holds the facts that a release order was signed for. It is nil if an older fleet submitted the order, or an
 	// older planed rewrote it.
@@ -76,8 +77,8 @@ type Extra struct {
 	DownloadedTotal wire.OrderDownload `json:"downloaded,omitzero"` // likewise
 	FailureCause    string             `json:"cause,omitempty"`     // likewise
 
-	// NeedsDecisionIfVoided means that a user must retry or dismiss the order if it is IsVoidedByRestore. An older planed does not set it, so
-	// an upgrade raises no alarm about an earlier restore.
+	// NeedsDecisionIfVoided means that a user must retry or dismiss the order if it is IsVoidedByRestore. An older planed
+	// does not set it, so an upgrade raises no alarm about an earlier restore.
 	NeedsDecisionIfVoided bool `json:"needs_decision,omitempty"`
 	// FailureResolved means that a user has dismissed the failure, or that a later order has succeeded in its place. An older
 	// planed drops it if it rewrites the record, and the failure then needs attention again.

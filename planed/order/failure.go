@@ -25,8 +25,8 @@ func (o *Order) VoidForRestore(actor string, now time.Time) []audit.Event {
 	return o.EndWithoutReport(wire.OrderPlaneRestored, actor, now)
 }
 
-// IsVoidedByRestore reports whether a restore, or the recovery from a rollback, has cancelled the order. Only a user knows whether it
-// should still run.
+// IsVoidedByRestore reports whether a restore, or the recovery from a rollback, has cancelled the order. Only a user knows
+// whether it should still run.
 func (o *Order) IsVoidedByRestore() bool { return wire.IsVoidedByRestore(o.State, o.Code) }
 
 // EndedWithoutFailure reports whether the order has ended without a failure, and no late report can change that. It needs no Extra.

@@ -215,8 +215,8 @@ func (used *occupancy) blockLaterOrders(e *QueueEntry, c Claim, now time.Time) {
 	used.inTurnBlocked = true
 }
 
-// MayHaveOrderToAnnounce reports whether the plane must look at the machine's queue on each check-in, because there may be an order to
-// announce. It does not know which sessions are running.
+// MayHaveOrderToAnnounce reports whether the plane must look at the machine's queue on each check-in, because there may be
+// an order to announce. It does not know which sessions are running.
 //
 // It is always true if an order with Extra.NeedsBatchAwarePlane is waiting. The time or other machines decide when such an
 // order can start, and neither changes this machine's queue.
@@ -266,8 +266,8 @@ func NextPollDelay(queue []QueueEntry, now time.Time) time.Duration {
 	return wait
 }
 
-// ShouldFastPoll reports whether the machine should ask again after FastPollInterval, because an order of a small, fast batch waits only
-// for its pacing or for its turn.
+// ShouldFastPoll reports whether the machine should ask again after FastPollInterval, because an order of a small, fast
+// batch waits only for its pacing or for its turn.
 func ShouldFastPoll(queue []QueueEntry, c Claim, now time.Time) bool {
 	for i := range queue {
 		e := &queue[i]

@@ -235,7 +235,8 @@ func (o *Order) isOutcomeCertain() bool {
 	return o.Ended()
 }
 
-// MayHaveRunBeforeRestore reports whether only the machine knows what became of the order: see wire.OrderRecord.MayHaveRunBeforeRestore.
+// MayHaveRunBeforeRestore reports whether only the machine knows what became of the order: see
+// wire.OrderRecord.MayHaveRunBeforeRestore.
 func (o *Order) MayHaveRunBeforeRestore() bool { return o.Code == wire.OrderPlaneRestored }
 
 // ApplyReport applies a status report from the machine. It ignores duplicates. It also ignores a "not started"

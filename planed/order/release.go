@@ -211,8 +211,8 @@ func (e *QueueEntry) RespectsHealthHold() bool {
 	return e.isNonUrgentVersionChange() && !e.Extra.SignedBasis.InheritedVersion
 }
 
-// isNonUrgentVersionChange reports whether a waiting order changes its machine's version, and is not urgent. An order without a basis does
-// not count, because it may be a rollback.
+// isNonUrgentVersionChange reports whether a waiting order changes its machine's version, and is not urgent. An order
+// without a basis does not count, because it may be a rollback.
 func (e *QueueEntry) isNonUrgentVersionChange() bool {
 	t := &e.Extra
 	spreadsVersion := t.Release != nil && !t.Release.IsRemoval() && !t.RepeatsInstalledVersion

@@ -42,8 +42,8 @@ type ReturnCondition struct {
 // boot.
 func bootID(r *machine.Row) string { return cmp.Or(r.Reported.BootID, r.Reported.AgentInstance) }
 
-// SetReturnCondition sets o.Extra.ReturnCondition when the machine reports a result. b is nil if the order has no batch. Call it before
-// Batch.RecordOrderChange.
+// SetReturnCondition sets o.Extra.ReturnCondition when the machine reports a result. b is nil if the order has no batch.
+// Call it before Batch.RecordOrderChange.
 func (o *Order) SetReturnCondition(report *wire.OrderReport, r *machine.Row, b *Batch, minInterval time.Duration) {
 	o.Extra.ReturnCondition = ReturnCondition{}
 	if report.ShutdownPending {
@@ -79,7 +79,8 @@ type SlotHold struct {
 	Machine         string          `json:"machine"`
 	OrderEndedAt    time.Time       `json:"ended_at"`
 	ReturnCondition ReturnCondition `json:"return"`
-	// CountedAsSucceeded and CountedAsFailed say which count of the batch includes the result. Neither does if it is from an earlier round.
+	// CountedAsSucceeded and CountedAsFailed say which count of the batch includes the result. Neither does if it is from
+	// an earlier round.
 	CountedAsSucceeded bool  `json:"succeeded,omitempty"`
 	CountedAsFailed    bool  `json:"failed,omitempty"`
 	SilentAtMilli      int64 `json:"silent_at,omitempty"` // as in Slot

@@ -11,13 +11,13 @@ import (
 const (
 	// maxPollers limits Batch.PollersPerInterval, and therefore how often one batch's machines poll the plane.
 	maxPollers = 100
-	// waitersPerPoller is how many machines can be on the wait list for each poller. It keeps the longest wait under a minute, because an
-	// agent takes a longer wait to mean that it should stop polling.
+	// waitersPerPoller is how many machines can be on the wait list for each poller. It keeps the longest wait under a
+	// minute, because an agent takes a longer wait to mean that it should stop polling.
 	waitersPerPoller = 25
 )
 
-// PollersPerInterval returns how many of the batch's waiting machines should poll in each period of FastPollInterval: as many as the batch has
-// slots, but at least MaxSmallBatchSize and at most maxPollers.
+// PollersPerInterval returns how many of the batch's waiting machines should poll in each period of FastPollInterval: as
+// many as the batch has slots, but at least MaxSmallBatchSize and at most maxPollers.
 func (b *Batch) PollersPerInterval() int {
 	slots := b.Pacing.Parallel
 	if slots == 0 {
@@ -27,8 +27,9 @@ func (b *Batch) PollersPerInterval() int {
 }
 
 // WaitList spreads out the polling of machines that are waiting for a slot in a paced batch, so that the plane gets about
-// Batch.PollersPerInterval claims per FastPollInterval, however many machines wait. For example, with 10 pollers, the 100th machine on the list is
-// told to wait for 10 times FastPollInterval. A machine joins the list by polling, so an absent one delays nobody.
+// Batch.PollersPerInterval claims per FastPollInterval, however many machines wait. For example, with 10 pollers, the 100th
+// machine on the list is told to wait for 10 times FastPollInterval. A machine joins the list by polling, so an absent one
+// delays nobody.
 //
 // A position on the list is only advice on timing, and gives no right to a slot. Each replica keeps its own lists in
 // memory. The zero value is ready to use, and is safe for concurrent use.

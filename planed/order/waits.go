@@ -8,8 +8,8 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// MachineHoldReason returns the reason that the machine last gave for starting no orders (Claim.HoldReason). It is stored in the Extra
-// of the oldest waiting order, so that it disappears with the orders that it explains.
+// MachineHoldReason returns the reason that the machine last gave for starting no orders (Claim.HoldReason). It is stored
+// in the Extra of the oldest waiting order, so that it disappears with the orders that it explains.
 func MachineHoldReason(queue []QueueEntry) string {
 	for i := range queue {
 		if e := &queue[i]; !e.Claimed && e.Extra.MachineHoldsReason != "" {

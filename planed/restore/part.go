@@ -37,8 +37,8 @@ type Copier interface {
 	Backup(ctx context.Context, w io.Writer) error
 }
 
-// WritePlaneBackup writes the plane's part of a server's backup. It needs room for a copy of the store in dir, and must not run twice
-// at the same time.
+// WritePlaneBackup writes the plane's part of a server's backup. It needs room for a copy of the store in dir, and must not
+// run twice at the same time.
 func WritePlaneBackup(ctx context.Context, w io.Writer, dir string, store Copier, now time.Time) error {
 	saving := filepath.Join(dir, savingFile) // with a fixed name, killed runs leave at most one copy
 	file, err := os.OpenFile(saving, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
@@ -94,8 +94,8 @@ type PlaneRestoreOptions struct {
 	Now                func() time.Time
 }
 
-// RestorePlaneBackup restores what WritePlaneBackup has written. A directory that has a plane keeps its own keys, which are at least as new.
-// After an interruption, the plane must not start until RestorePlaneBackup has been repeated.
+// RestorePlaneBackup restores what WritePlaneBackup has written. A directory that has a plane keeps its own keys, which are
+// at least as new. After an interruption, the plane must not start until RestorePlaneBackup has been repeated.
 func RestorePlaneBackup(ctx context.Context, part io.Reader, o PlaneRestoreOptions) (*Report, error) {
 	unpacked := filepath.Join(o.Dir, unpackingDir)
 	release, err := lockUnpacking(ctx, o.Dir)

@@ -23,7 +23,8 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// RecoverySource says where RecoverRollback finds the lost changes. The zero value selects the logs that the audit sink has set aside.
+// RecoverySource says where RecoverRollback finds the lost changes. The zero value selects the logs that the audit sink has
+// set aside.
 type RecoverySource struct {
 	AuditLog     io.Reader // a copy of the audit log, or nil
 	AuditLogName string    // for errors
@@ -257,8 +258,8 @@ func repeatCancellation(ctx context.Context, st store.Orders, e wire.AuditEntry)
 	return err
 }
 
-// changesSinceRollback returns the changes that were made after the rollback. It leaves out those of an earlier replay, which have the
-// time of their lost entry.
+// changesSinceRollback returns the changes that were made after the rollback. It leaves out those of an earlier replay,
+// which have the time of their lost entry.
 func changesSinceRollback(ctx context.Context, st rollback.Log, lost []wire.AuditEntry) (map[changeKey]bool, error) {
 	type timedChange struct {
 		changeKey

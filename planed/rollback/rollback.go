@@ -98,8 +98,8 @@ type issuedReceipt struct {
 	storeReadAt time.Time
 }
 
-// CheckReceipt records a rollback if the text is an authentic receipt for a lost entry. It ignores any other text. After an error, the
-// witness must keep its receipt.
+// CheckReceipt records a rollback if the text is an authentic receipt for a lost entry. It ignores any other text. After an
+// error, the witness must keep its receipt.
 func (w *Detector) CheckReceipt(ctx context.Context, text, witness string) error {
 	r, ok := parseReceipt(w.ReceiptMACKey, text)
 	if !ok || w.wasChecked(text) {

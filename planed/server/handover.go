@@ -16,8 +16,8 @@ var errHandedOver = errors.New("handed over to the depot")
 
 var errHandoverFailed = errors.New("cannot hand the connection over to the depot")
 
-// routeClientHello is the tls.Config.GetConfigForClient hook of the public listener. It passes the depot's clients on to the depot, and
-// queues all others for a handshake.
+// routeClientHello is the tls.Config.GetConfigForClient hook of the public listener. It passes the depot's clients on to
+// the depot, and queues all others for a handshake.
 func (s *Server) routeClientHello(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 	d, ok := hello.Conn.(*guardedConn)
 	if !ok || !slices.Contains(hello.SupportedProtos, alpn.Depot) {

@@ -64,8 +64,8 @@ func (a auditSource) EntriesAfter(ctx context.Context, seq uint64) (wire.Audit, 
 	return doc, changed, err
 }
 
-// RenameDivergedSinkFile records the evidence before it renames the file, so that a crash loses neither. An entry's time serves as its
-// epoch, so a file from before a restore raises no alarm.
+// RenameDivergedSinkFile records the evidence before it renames the file, so that a crash loses neither. An entry's time
+// serves as its epoch, so a file from before a restore raises no alarm.
 func (a auditSource) RenameDivergedSinkFile(ctx context.Context, last wire.AuditEntry) error {
 	path, err := filepath.Abs(a.opts.AuditSinkPath)
 	if err != nil {

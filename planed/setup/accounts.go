@@ -47,8 +47,8 @@ func ownerOf(info os.FileInfo) *syscall.Credential {
 	return &syscall.Credential{Uid: st.Uid, Gid: st.Gid}
 }
 
-// withDepotdCommand gives use() a command of depotd, under the account that owns the depot's directory. systemd hides that directory
-// from its owner outside of the service, so the command gets it as an open file.
+// withDepotdCommand gives use() a command of depotd, under the account that owns the depot's directory. systemd hides that
+// directory from its owner outside of the service, so the command gets it as an open file.
 func withDepotdCommand(ctx context.Context, verb string, use func(*exec.Cmd) error) error {
 	dir, err := os.Open(depotDir)
 	if err != nil {

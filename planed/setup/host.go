@@ -70,8 +70,8 @@ func (u unit) enableAndStart(ctx context.Context) (started bool, err error) {
 	return true, u.systemctl(ctx, "restart")
 }
 
-// stopAndWriteIfChanged writes a file with settings of the unit. It stops the unit before a change, so that a unit which runs has read
-// the file, also after an interruption.
+// stopAndWriteIfChanged writes a file with settings of the unit. It stops the unit before a change, so that a unit which
+// runs has read the file, also after an interruption.
 func (u unit) stopAndWriteIfChanged(ctx context.Context, path, text string) error {
 	if old, err := readFileOrEmpty(path); err != nil || old == text {
 		return err
@@ -215,8 +215,8 @@ func isSELinuxEnforcing() bool {
 	return strings.TrimSpace(string(mode)) == "1"
 }
 
-// restoreSELinuxLabel gives a file the SELinux label that the policy lists for its path. A new file only inherits its directory's label,
-// with which systemd may not load a unit or start a program.
+// restoreSELinuxLabel gives a file the SELinux label that the policy lists for its path. A new file only inherits its
+// directory's label, with which systemd may not load a unit or start a program.
 func restoreSELinuxLabel(path string) {
 	if exists("/sys/fs/selinux/enforce") {
 		runProgram(context.Background(), "restorecon", path) // if this fails, the service's own error explains the problem

@@ -133,8 +133,8 @@ func findUsableInvitation(invited invitation.Invitation, signers string) (invita
 	return invitation.DepotEntry{}, false
 }
 
-// createInvitationAtServers creates a secret at each server. The plane drops the owner's earlier invitation. At the depot, the earlier
-// ones expire. Their lines stay if they can stand for somebody's key, which none does until the plane is used.
+// createInvitationAtServers creates a secret at each server. The plane drops the owner's earlier invitation. At the depot,
+// the earlier ones expire. Their lines stay if they can stand for somebody's key, which none does until the plane is used.
 func (s *installer) createInvitationAtServers(ctx context.Context, signers string, used bool) (i invitation.Invitation, atDepot invitation.DepotEntry, err error) {
 	i.Servers = &invitation.Servers{DepotSecret: secret.New("fd_")}
 	atDepot = invitation.DepotEntry{SecretDigest: i.Servers.DepotSecret.Digest(), ExpiresAt: time.Now().Add(datadir.InvitationLifetime)}

@@ -95,7 +95,8 @@ func (o planeOptions) filesInVariables() (paths []string) {
 	return paths
 }
 
-// systemdCredentialSources returns the paths in the lines KEY=ID[:PATH] of a unit. A relative path is below "dir". See systemd.exec(5).
+// systemdCredentialSources returns the paths in the lines KEY=ID[:PATH] of a unit. A relative path is below "dir". See
+// systemd.exec(5).
 func systemdCredentialSources(unitText, key, dir string) (paths []string) {
 	for line := range strings.Lines(unitText) {
 		name, value, _ := strings.Cut(line, "=")

@@ -208,8 +208,8 @@ func (s *installer) changeUnusedPlaneURL(ctx context.Context) (err error) {
 	return nil
 }
 
-// IsSetupManagedDir reports whether a data directory belongs to a server as Run leaves it. Released versions of Run leave no mark of their
-// own, so this looks for the depot's settings and both enabled services. The plane's account can call it.
+// IsSetupManagedDir reports whether a data directory belongs to a server as Run leaves it. Released versions of Run leave
+// no mark of their own, so this looks for the depot's settings and both enabled services. The plane's account can call it.
 func IsSetupManagedDir(dir string) bool {
 	const enabled = "/etc/systemd/system/multi-user.target.wants/"
 	return dir == PlaneDir && exists(depotSettingsFile) && exists(enabled+"planed.service") && exists(enabled+"depotd.service")

@@ -59,8 +59,8 @@ func (n *Target) VersionToFetch(has int64) (version int64, ok bool) {
 	return n.Version, true
 }
 
-// CheckInVersions returns the values for machine.CheckIn.RotationTargets and RollingBackVersions: the target version, and the lowest version
-// that the rotation is phasing out. Both are 0 if no version is being phased out.
+// CheckInVersions returns the values for machine.CheckIn.RotationTargets and RollingBackVersions: the target version, and
+// the lowest version that the rotation is phasing out. Both are 0 if no version is being phased out.
 func (n *Target) CheckInVersions() (wanted, rollingBack int64) {
 	if n == nil || !n.RetiresOtherVersion {
 		return 0, 0

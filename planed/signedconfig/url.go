@@ -146,8 +146,8 @@ func (u *URL) ReadLocalValues() (primary rotation.VersionDigest, secondary *rota
 	return primary, secondary, func() { u.SetPlaneConfig(p) }, nil
 }
 
-// PrepareVersion implements rotation.SharedSetting. There is nothing to create for a URL, so PrepareVersion just returns the version and
-// digest from the rotation's signed statement.
+// PrepareVersion implements rotation.SharedSetting. There is nothing to create for a URL, so PrepareVersion just returns
+// the version and digest from the rotation's signed statement.
 func (u *URL) PrepareVersion(version int64) (rotation.VersionDigest, error) {
 	return signedNewValue(u.Store, wire.MaterialURL, version)
 }

@@ -65,9 +65,10 @@ type EnrollmentStatus struct {
 
 // Enrollments is the part of a store that handles machines waiting for approval.
 type Enrollments interface {
-	// AddEnrollmentRequest adds a request under the digest of its code. It returns ErrExists if the code is taken, or ErrEnrollmentsFull.
-	// The request replaces any pending one from the same installation, and can evict others if the table is full
-	// (see enroll.Table). AddEnrollmentRequest does not wait for a disk write, because its callers are unauthenticated.
+	// AddEnrollmentRequest adds a request under the digest of its code. It returns ErrExists if the code is taken, or
+	// ErrEnrollmentsFull. The request replaces any pending one from the same installation, and can evict others if the
+	// table is full (see enroll.Table). AddEnrollmentRequest does not wait for a disk write, because its callers are
+	// unauthenticated.
 	AddEnrollmentRequest(ctx context.Context, code secret.Digest, r enroll.Request) error
 	// LookUpCode finds a waiting machine by the code that a person entered. If the code matches no machine, the
 	// failure is counted in the same transaction and the answer is ErrNoCode. A person over the limit gets a
@@ -79,7 +80,8 @@ type Enrollments interface {
 	// PollEnrollment returns the decision to the holder of the poll secret. An approval is returned only once. If the
 	// request was denied, has expired or is unknown, the error is ErrNotFound.
 	PollEnrollment(ctx context.Context, poll secret.Digest, now time.Time) (EnrollmentStatus, error)
-	// PendingImageRequests returns the requests with a SealedRequest that have not expired, without those that a person has admitted.
+	// PendingImageRequests returns the requests with a SealedRequest that have not expired, without those that a person has
+	// admitted.
 	PendingImageRequests(ctx context.Context, now time.Time) ([]enroll.Request, error)
 	// PendingReadmissions returns the Readmission of each request that has one and has not expired.
 	PendingReadmissions(ctx context.Context, now time.Time) ([]wire.Readmission, error)

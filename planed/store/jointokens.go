@@ -22,8 +22,9 @@ type JoinTokens interface {
 	AddImageToken(ctx context.Context, d secret.Digest, name, key string, by machine.Requester, now time.Time) error
 	// RevokeImageToken returns ErrNotFound for an unknown token. It needs the token's maker, or a person who manages all machines.
 	RevokeImageToken(ctx context.Context, d secret.Digest, by machine.Requester, now time.Time) error
-	// MachineForJoinToken returns the ID of the machine whose admission has the token, or "" for the token of an image. The error is
-	// ErrNotFound if the token is unknown or has ended. MachineForJoinToken only reads, because anybody can present a token.
+	// MachineForJoinToken returns the ID of the machine whose admission has the token, or "" for the token of an image. The
+	// error is ErrNotFound if the token is unknown or has ended. MachineForJoinToken only reads, because anybody can
+	// present a token.
 	MachineForJoinToken(ctx context.Context, d secret.Digest, now time.Time) (machine string, err error)
 	// JoinTokens lists the tokens that have not ended.
 	JoinTokens(ctx context.Context, now time.Time) (wire.JoinTokens, error)

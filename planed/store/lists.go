@@ -78,8 +78,9 @@ type MachineStats struct {
 	Counts
 	// MachinesByBlocker maps each blocker code, including warnings, to the number of machines that report it.
 	MachinesByBlocker map[string]int
-	// ByLabelValue has the counts for each value of the label passed to Lists.MachineStats. Ungrouped counts the machines that are in
-	// no group, because they lack the label or because their value did not fit within the limit of MaxGroups groups.
+	// ByLabelValue has the counts for each value of the label passed to Lists.MachineStats. Ungrouped counts the machines
+	// that are in no group, because they lack the label or because their value did not fit within the limit of MaxGroups
+	// groups.
 	ByLabelValue map[string]*Counts
 	Ungrouped    Counts
 }

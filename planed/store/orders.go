@@ -141,10 +141,11 @@ type Orders interface {
 	// submitting token or key was removed, and whether the machine has changed owners. In each case, it cancels the
 	// order and tries the next one. A claim that changes nothing needs no write transaction.
 	ClaimOrder(ctx context.Context, r MachineRequest, c order.Claim) (OrderOffer, error)
-	// OrderPollInterval returns how often a fast-polling machine asks for orders, and order.IdlePollInterval for any other. It only reads.
+	// OrderPollInterval returns how often a fast-polling machine asks for orders, and order.IdlePollInterval for any other.
+	// It only reads.
 	OrderPollInterval(ctx context.Context, machine string, now time.Time) (time.Duration, error)
-	// ShouldAnnounceOrder reports whether a check-in that has found CheckInResult.HasOrders should announce an order: a claim would get or change
-	// something, or the machine would be told to ask again within a minute. It only reads.
+	// ShouldAnnounceOrder reports whether a check-in that has found CheckInResult.HasOrders should announce an order: a
+	// claim would get or change something, or the machine would be told to ask again within a minute. It only reads.
 	ShouldAnnounceOrder(ctx context.Context, machine string, now time.Time) (bool, error)
 	// ApplyOrderReport applies a report. A nil report only confirms that the machine still holds the order.
 	ApplyOrderReport(ctx context.Context, r MachineRequest, id string, report *wire.OrderReport) (OrderReportResult, error)

@@ -148,7 +148,8 @@ func (p Principal) AsRequester(session secret.Digest) machine.Requester {
 	}
 }
 
-// AsReadRequester is like AsRequester, for a request that changes nothing. A limited person reads the states of all orders, as an operator does.
+// AsReadRequester is like AsRequester, for a request that changes nothing. A limited person reads the states of all orders,
+// as an operator does.
 func (p Principal) AsReadRequester(session secret.Digest) machine.Requester {
 	by := p.AsRequester(session)
 	by.IsOperator = by.IsOperator || by.IsLimited

@@ -26,9 +26,9 @@
 //
 // # Limits
 //
-// CheckIn, StageRotation, AuthorizeCertificate, AuthenticateFetch, ClaimOrder and ApplyOrderReport limit what one machine can make the plane write
-// or issue (machine.RateLimiter). Above the limit, they return a *RateLimitError. Only requests with an accepted
-// credential are charged, so nobody else can exhaust a machine's rate limit.
+// CheckIn, StageRotation, AuthorizeCertificate, AuthenticateFetch, ClaimOrder and ApplyOrderReport limit what one machine
+// can make the plane write or issue (machine.RateLimiter). Above the limit, they return a *RateLimitError. Only requests
+// with an accepted credential are charged, so nobody else can exhaust a machine's rate limit.
 package store
 
 import (
@@ -196,8 +196,8 @@ type RotationCounts struct {
 	Stuck     int // machines that keep sending check-ins but do not finish their rotation
 }
 
-// MachineChange is a person's change to one machine. Exactly one of NewName, Label, Request, ReviveCredential, TransferTo and Delete
-// is set.
+// MachineChange is a person's change to one machine. Exactly one of NewName, Label, Request, ReviveCredential, TransferTo
+// and Delete is set.
 type MachineChange struct {
 	By               machine.Requester
 	At               time.Time

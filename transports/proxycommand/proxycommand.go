@@ -35,8 +35,8 @@ func Describe(version string) sdk.Description {
 }
 
 const (
-	// firstOutputWait is how long StartProxyCommand waits for the program's first output. A failing program usually exits within this
-	// time. If the program works, the wait is usually short, because an SSH server sends its version at once.
+	// firstOutputWait is how long StartProxyCommand waits for the program's first output. A failing program usually exits
+	// within this time. If the program works, the wait is usually short, because an SSH server sends its version at once.
 	firstOutputWait = time.Second
 	// exitTimeout is how long to wait for a program to exit after it has closed its output.
 	exitTimeout = time.Second
@@ -69,8 +69,8 @@ func (t *Transport) Dial(ctx context.Context, th sdk.TransportHost, target sdk.T
 // ServesManyConnections makes Transport an sdk.SharedTransport.
 func (*Transport) ServesManyConnections() {}
 
-// StartProxyCommand starts the target's ProxyCommand, which connects to a hop. To catch a program that fails at once, it waits up to
-// one second for the program's first output. It does not consume that output. The program is ended when
+// StartProxyCommand starts the target's ProxyCommand, which connects to a hop. To catch a program that fails at once, it
+// waits up to one second for the program's first output. It does not consume that output. The program is ended when
 // target.HungUp is closed.
 func (t *Transport) StartProxyCommand(ctx context.Context, th sdk.TransportHost, hop string, target sdk.Target) (net.Conn, error) {
 	proxy, timeout := target.Proxy, target.ConnectTimeout

@@ -26,8 +26,8 @@ func (g *moveRun) switchedUnnoticed(b *box, p wire.PlaneEndpoint) bool {
 	return g.aborted[p.URLVersion] && g.row(b.id).MaterialVersions.URL < p.URLVersion
 }
 
-// returnsInTime ends the faults of a machine that an abort has cut off, and measures its outage. Unlike healAndConverge, it does not
-// restart an agent that runs, because a restart would end its backoff. It reports whether the machine was cut off.
+// returnsInTime ends the faults of a machine that an abort has cut off, and measures its outage. Unlike healAndConverge, it
+// does not restart an agent that runs, because a restart would end its backoff. It reports whether the machine was cut off.
 func (g *moveRun) returnsInTime(b *box) bool {
 	synctest.Wait()
 	p := g.planeOf(b.disk.images()[0])

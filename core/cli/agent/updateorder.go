@@ -46,8 +46,8 @@ func (p *updatePlan) AsOrder(agent wire.MachineAgent) (agentmaint.Order, error) 
 	return order, cmp.Or(agentmaint.RequireMaintenanceOrders(agent), p.checkNowFlagSupported(agent))
 }
 
-// checkNowFlagSupported returns an error if the user passed --now, and the plane or the agent cannot do that through an order. The plane
-// comes first, because an old one does not pass on the agent's feature.
+// checkNowFlagSupported returns an error if the user passed --now, and the plane or the agent cannot do that through an
+// order. The plane comes first, because an old one does not pass on the agent's feature.
 func (p *updatePlan) checkNowFlagSupported(agent wire.MachineAgent) error {
 	switch {
 	case p.planeNowFlagErr != nil:

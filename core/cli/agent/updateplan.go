@@ -74,7 +74,8 @@ func mayHavePlugin(agents map[string]wire.MachineAgent, plugin string) bool {
 	return false
 }
 
-// versionChangeFor returns the versions for a machine with this agent. If the error is nil, both are known, and the update is allowed.
+// versionChangeFor returns the versions for a machine with this agent. If the error is nil, both are known, and the update
+// is allowed.
 func (p *updatePlan) versionChangeFor(agent wire.MachineAgent) (versionChange, error) {
 	if !artifact.SupportedPlatform(agent.OS, agent.Arch) {
 		return versionChange{}, errNoPlatform

@@ -48,8 +48,8 @@ func longCodeUnsupported(code join.Code) error {
 		WithHint("approve with the short code, then record the encryption key that the machine prints: fleet approve %s", wire.FormatEnrollCode(code.LookupPart))
 }
 
-// savePendingApproval saves the machine's encryption key locally before the approval, because the plane discards it once the machine
-// is approved.
+// savePendingApproval saves the machine's encryption key locally before the approval, because the plane discards it once
+// the machine is approved.
 func (x longCodeExchange) savePendingApproval(p *localstate.Plane, code join.Code, name string) error {
 	if x.sealedLoginKey == nil {
 		return nil

@@ -207,8 +207,8 @@ func (v inventoryVariables) firstValue(names ...string) (string, error) {
 	return "", nil
 }
 
-// firstValueWithoutComment is like firstValue, for a value that cannot contain a comment. In a [GROUP:vars] section, Ansible makes the rest of the
-// line part of the value.
+// firstValueWithoutComment is like firstValue, for a value that cannot contain a comment. In a [GROUP:vars] section,
+// Ansible makes the rest of the line part of the value.
 func (v inventoryVariables) firstValueWithoutComment(names ...string) (string, error) {
 	text, err := v.firstValue(names...)
 	if trailingComment().MatchString(text) {

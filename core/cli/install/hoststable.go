@@ -20,7 +20,8 @@ import (
 
 // This file reads hosts from a CSV file with a header, as spreadsheets save it.
 
-// hostColumnForHeading returns what a heading means: host, address, user, port, name, fingerprint, sudo, label.KEY, or "" for another column.
+// hostColumnForHeading returns what a heading means: host, address, user, port, name, fingerprint, sudo, label.KEY, or ""
+// for another column.
 func hostColumnForHeading(heading string) string {
 	heading = strings.TrimSpace(strings.TrimPrefix(heading, "\ufeff")) // a joined export has a byte order mark of its own
 	switch lower := strings.ToLower(heading); {
@@ -41,8 +42,8 @@ func hostColumnForHeading(heading string) string {
 	return ""
 }
 
-// openHostsCSV returns a reader that has read the header, and the header. It skips titles. It chooses the separator, which depends on the
-// language of the spreadsheet. The header is nil if no separator gives a column for the host.
+// openHostsCSV returns a reader that has read the header, and the header. It skips titles. It chooses the separator, which
+// depends on the language of the spreadsheet. The header is nil if no separator gives a column for the host.
 func openHostsCSV(text []byte) (*csv.Reader, []string) {
 	for _, separator := range []rune{',', ';', '\t'} {
 		r := csv.NewReader(bytes.NewReader(text))
@@ -72,7 +73,8 @@ func openHostsCSV(text []byte) (*csv.Reader, []string) {
 	return nil, nil
 }
 
-// warnOfLabelColumnTypo warns of a heading such as label.fleet.frieze or LABEL.ROLE. Headings ignore case, but the keys of labels do not.
+// warnOfLabelColumnTypo warns of a heading such as label.fleet.frieze or LABEL.ROLE. Headings ignore case, but the keys of
+// labels do not.
 func warnOfLabelColumnTypo(column string, notef func(string, ...any)) {
 	key, isLabel := strings.CutPrefix(column, "label.")
 	if !isLabel {

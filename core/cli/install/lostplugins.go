@@ -62,7 +62,8 @@ func warnOfLostPlugins(e *installenv.Env, newMachines []newMachine) {
 	}
 }
 
-// artifactContentsFor returns what this workstation would install on the agent's platform. That is nothing if it cannot install there.
+// artifactContentsFor returns what this workstation would install on the agent's platform. That is nothing if it cannot
+// install there.
 func artifactContentsFor(e *installenv.Env, agent wire.MachineAgent) artifact.Contents {
 	artifacts, err := e.ArtifactComposer()
 	if err != nil || !slices.Contains(artifact.Architectures(agent.OS), agent.Arch) {

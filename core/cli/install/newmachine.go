@@ -232,8 +232,8 @@ func (n newMachine) warnOfKeysLimitedToOld(plane keyring.TouchAdmitter) {
 	}
 }
 
-// removeOldMachineLabels takes the old machine out of selections by label, and out of all releases. The new machine is admitted, so a
-// failure is only a warning.
+// removeOldMachineLabels takes the old machine out of selections by label, and out of all releases. The new machine is
+// admitted, so a failure is only a warning.
 func (n newMachine) removeOldMachineLabels(ctx context.Context, plane keyring.TouchAdmitter) {
 	req := wire.LabelRequest{Set: map[string]string{naming.ReplacedByLabel: n.name}, RemoveKeys: n.movedLabelKeys}
 	changes := []string{naming.ReplacedByLabel + "=" + n.name}
@@ -250,7 +250,8 @@ func (n newMachine) removeOldMachineLabels(ctx context.Context, plane keyring.To
 	}
 }
 
-// nameForReplacedMachine returns the name for a replaced machine. The name comes last, so that a pattern such as kiosk-* no longer matches.
+// nameForReplacedMachine returns the name for a replaced machine. The name comes last, so that a pattern such as kiosk-* no
+// longer matches.
 func nameForReplacedMachine(name, id string) string {
 	aside := naming.ReplacedNamePrefix(id) + name
 	if checkNameAndLabels(aside, nil) != nil {

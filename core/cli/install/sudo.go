@@ -71,8 +71,8 @@ func finalServerOf(route *sshconfig.Chain) hostkey.ServerID {
 	return ssh.HostKeyIDs(route)[len(route.Jumps)]
 }
 
-// findMachineToMoveToRoot returns the machine that an install moves to root, or nil. "links" lead to the same server, and "user" logs in
-// there. It returns an error if a forgotten flag would give the server a second machine.
+// findMachineToMoveToRoot returns the machine that an install moves to root, or nil. "links" lead to the same server, and
+// "user" logs in there. It returns an error if a forgotten flag would give the server a second machine.
 func findMachineToMoveToRoot(o install.Options, user string, links []localstate.Link) (*localstate.Link, error) {
 	root := slices.IndexFunc(links, localstate.Link.UsesSudo)
 	personal := slices.DeleteFunc(slices.Clone(links), func(l localstate.Link) bool { return l.Account == "root" })

@@ -119,7 +119,8 @@ func writeInventory(c *command.Call, machines []wire.Machine) error {
 	return flush()
 }
 
-// ansibleGroupsOf returns a group for each label. The label group.NAME=yes comes from an inventory, so it also gives the group NAME.
+// ansibleGroupsOf returns a group for each label. The label group.NAME=yes comes from an inventory, so it also gives the
+// group NAME.
 func ansibleGroupsOf(m wire.Machine) (groups []string) {
 	for key, value := range m.Labels {
 		groups = append(groups, ansibleGroupName(key, value))

@@ -98,7 +98,8 @@ func (n *namedMachines) all(ctx context.Context) (list wire.Machines, err error)
 	return list, nil
 }
 
-// isExactOrPrefixAllowed reports whether a machine that the plane has found for an argument counts. A prefix does not in strict mode.
+// isExactOrPrefixAllowed reports whether a machine that the plane has found for an argument counts. A prefix does not in
+// strict mode.
 func isExactOrPrefixAllowed(ctx context.Context, word string, m wire.Machine) bool {
 	return !lookup.RequiresExactMatch(ctx) || word == m.Name || word == m.ID
 }

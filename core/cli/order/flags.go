@@ -150,7 +150,8 @@ func (o *orderOptions) buildJob(c *command.Call, now time.Time) (batch.Job, erro
 	return job, err
 }
 
-// addFileAndFetchPaths stores the paths of --file and --fetch. A retry may run in another directory, so the local ones are absolute.
+// addFileAndFetchPaths stores the paths of --file and --fetch. A retry may run in another directory, so the local ones are
+// absolute.
 func (o *orderOptions) addFileAndFetchPaths(job *batch.Job) error {
 	var paths []string
 	for _, path := range o.sendPaths {

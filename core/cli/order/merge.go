@@ -10,8 +10,8 @@ import (
 	"path/filepath"
 )
 
-// moveWithoutOverwriting moves a file or a tree to a path that may exist. It replaces nothing and follows no link there. It returns the
-// paths that have other content already.
+// moveWithoutOverwriting moves a file or a tree to a path that may exist. It replaces nothing and follows no link there. It
+// returns the paths that have other content already.
 func moveWithoutOverwriting(from, to string) (differing []string, err error) {
 	have, err := os.Lstat(to)
 	if errors.Is(err, fs.ErrNotExist) {

@@ -12,7 +12,8 @@ import (
 	"fleet.example/fleet/core/workstation/batch"
 )
 
-// prepareAndConfirmBatch plans a batch outside a release. If the batch overrides a machine's window, it warns, and asks at a terminal.
+// prepareAndConfirmBatch plans a batch outside a release. If the batch overrides a machine's window, it warns, and asks at
+// a terminal.
 func prepareAndConfirmBatch(ctx context.Context, c *command.Call, client *batchcmd.Client, request batch.Request, yes bool) (*batch.Plan, error) {
 	plan, err := client.Prepare(ctx, request)
 	if err != nil {

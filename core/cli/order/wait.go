@@ -126,8 +126,8 @@ func (opts *waitOptions) waitForOrder(ctx context.Context, c *command.Call, find
 	return err
 }
 
-// tryFreeFinishedUploads frees the files of a batch in the built-in depot, if no order needs them. It does not open a bucket, which may
-// need credentials.
+// tryFreeFinishedUploads frees the files of a batch in the built-in depot, if no order needs them. It does not open a
+// bucket, which may need credentials.
 func tryFreeFinishedUploads(ctx context.Context, c *factory.Call, finder *batch.Finder, id string) {
 	chosen, err := c.Factory.DepotLocation()
 	if err != nil || chosen == nil || chosen.Bucket != "" {

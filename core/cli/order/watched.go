@@ -16,8 +16,8 @@ import (
 // dismissTimeout limits how long fleet run spends on dismissing failures.
 const dismissTimeout = 5 * time.Second
 
-// shouldAutoDismiss reports whether a user sees the results of a plain run as they arrive. Work with phases can leave a machine half
-// changed, and missing files are easy to overlook, so neither is plain.
+// shouldAutoDismiss reports whether a user sees the results of a plain run as they arrive. Work with phases can leave a
+// machine half changed, and missing files are easy to overlook, so neither is plain.
 func shouldAutoDismiss(c *factory.Call, work orderspec.Work, opts *runOptions) bool {
 	isPlain := work.Phases == nil && len(opts.fetchPaths) == 0
 	isJob := c.Strict || c.Factory.Identity.HasAutomationToken() || c.Factory.Identity.JobInvitation != nil

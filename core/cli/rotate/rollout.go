@@ -120,8 +120,8 @@ type rotator interface {
 	// prepareStart returns true if a rotation to the same value is already running.
 	prepareStart(ctx context.Context, current fetchRotation, req *wire.RotationRequest) (joins bool, err error)
 	prepareAbort(ctx context.Context, current fetchRotation, req *wire.RotationRequest) error
-	// updateLocalTrust updates what this workstation trusts. It is called when the plane has accepted the request, and again when the
-	// rotation has ended.
+	// updateLocalTrust updates what this workstation trusts. It is called when the plane has accepted the request, and
+	// again when the rotation has ended.
 	updateLocalTrust(ctx context.Context, r wire.MaterialRotation) error
 	// onPoll is called with the rotation's state every second, and once more after the rotation ends.
 	onPoll(ctx context.Context, r wire.MaterialRotation)

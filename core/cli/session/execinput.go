@@ -36,7 +36,8 @@ func readStdinForAllMachines(c *command.Call) ([]byte, error) {
 	return input, nil
 }
 
-// prepareScriptAsStdin makes the session read the script of --script from its standard input, so that it is in no list of processes.
+// prepareScriptAsStdin makes the session read the script of --script from its standard input, so that it is in no list of
+// processes.
 func (r *execRun) prepareScriptAsStdin() (err error) {
 	if r.bufferedStdin, err = scriptfile.Read(r.call, r.opts.scriptFile); err != nil {
 		return err

@@ -91,7 +91,8 @@ type loginShell struct {
 	hasTerminal bool
 }
 
-// reuseInterruptedWorkspace continues in the workspace of the previous session with the same name, if a reboot or a crash has ended it.
+// reuseInterruptedWorkspace continues in the workspace of the previous session with the same name, if a reboot or a crash
+// has ended it.
 func (s *loginShell) reuseInterruptedWorkspace(ctx context.Context, previous *wire.Session) {
 	wasInterrupted := previous.State == wire.SessionGone || previous.CutOffReason == wire.OrderShutDown
 	if !wasInterrupted || !s.hasTerminal {

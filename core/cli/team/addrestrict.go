@@ -203,8 +203,8 @@ func (r keyRestriction) syncMemberList(ctx context.Context) {
 	r.warnOfUnsentList()
 }
 
-// awaitAndReportUnrestricted says what access is left. It first waits for reports from the machines that just received the member list, so
-// that the next overview does not list them.
+// awaitAndReportUnrestricted says what access is left. It first waits for reports from the machines that just received the
+// member list, so that the next overview does not list them.
 func (r keyRestriction) awaitAndReportUnrestricted(ctx context.Context) {
 	isExpected := func(key team.UnappliedRestriction) bool {
 		return slices.ContainsFunc(key.UnrestrictedMachines, r.sync.wasDelivered)

@@ -16,8 +16,8 @@ import (
 	"fleet.example/fleet/core/workstation/team"
 )
 
-// maxMachinesQueried limits how many machines fetchMissingLists connects to. The plane reports which machines have other member lists,
-// and could name them all.
+// maxMachinesQueried limits how many machines fetchMissingLists connects to. The plane reports which machines have other
+// member lists, and could name them all.
 const maxMachinesQueried = 16
 
 // forkCheckTimeout is how long a silent depot or plane may delay a change to the member list.

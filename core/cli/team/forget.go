@@ -123,8 +123,8 @@ func (opts *forgetOptions) run(ctx context.Context, c *factory.Call) error {
 	return rmtree.Remove(state)
 }
 
-// rollBackLocalMachines resets each plane's local links and keys to the team's state at an earlier time, and returns the team's view
-// as of that time.
+// rollBackLocalMachines resets each plane's local links and keys to the team's state at an earlier time, and returns the
+// team's view as of that time.
 func rollBackLocalMachines(ctx context.Context, c *factory.Call, v *teamdir.View, planes []*localstate.Plane, to time.Time) (*teamdir.View, error) {
 	earlier, err := team.AcceptedStateAt(c.Factory.Dirs, v, to)
 	if err != nil {

@@ -151,8 +151,8 @@ func (r *keyReplacement) addNewKeyEverywhere(ctx context.Context) error {
 	return r.syncMachinesQuietly(ctx, new(syncOptions))
 }
 
-// syncMachinesQuietly sends the member list to all machines. It hides the per-machine output unless something fails, or a security key
-// needs prompts to touch it.
+// syncMachinesQuietly sends the member list to all machines. It hides the per-machine output unless something fails, or a
+// security key needs prompts to touch it.
 func (r *keyReplacement) syncMachinesQuietly(ctx context.Context, opts *syncOptions) error {
 	var output lockedBuffer
 	quiet := *r.call.Call

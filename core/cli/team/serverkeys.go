@@ -10,7 +10,8 @@ func isAdmin(v *teamdir.View, name string) bool {
 	return member != nil && member.Admin
 }
 
-// printServerKeysReminder reminds the user of the two keys that the team neither shares nor revokes, when an administrator comes or goes.
+// printServerKeysReminder reminds the user of the two keys that the team neither shares nor revokes, when an administrator
+// comes or goes.
 func printServerKeysReminder(c *command.Call, name string, isAdded bool) {
 	if isAdded {
 		c.Notef("To restore the server, %s also needs fleet-recovery.key and root.key. fleet does not share them, so use your password manager.", name)

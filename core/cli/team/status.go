@@ -52,8 +52,8 @@ type teamDoc struct {
 	Machines       int                  `json:"machines"`
 	IgnoredFiles   []string             `json:"ignored,omitempty"`
 	UnsavedChanges int                  `json:"unsaved"`
-	// DirectoryInDepot is true if the depot distributes the directory. UnstoredFiles then counts the files that this workstation has
-	// not uploaded yet.
+	// DirectoryInDepot is true if the depot distributes the directory. UnstoredFiles then counts the files that this
+	// workstation has not uploaded yet.
 	DirectoryInDepot        bool     `json:"in_depot,omitempty"`
 	UnstoredFiles           int      `json:"unstored,omitempty"`
 	UnconfirmedLinkMachines []string `json:"unconfirmed,omitempty"` // the machines whose link waits for fleet team allow

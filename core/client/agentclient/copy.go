@@ -15,7 +15,8 @@ import (
 // Copy is one attempt to copy between this computer and a machine. Source is set if this
 // computer sends, and Destination if it receives. Run does not close them.
 type Copy struct {
-	// Request is the request to the agent. Run sets its SumAlgorithm, SkipExisting, SkipAnyModTime, Compress, AllowRevisedFileInfo, AllowPacing and YieldFromStart.
+	// Request is the request to the agent. Run sets its SumAlgorithm, SkipExisting, SkipAnyModTime, Compress,
+	// AllowRevisedFileInfo, AllowPacing and YieldFromStart.
 	Request     wire.TreeRequest
 	Source      *filecopy.Source
 	Destination *filecopy.Destination

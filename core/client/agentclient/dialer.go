@@ -39,8 +39,9 @@ func allowPreopenedConn(ctx context.Context) context.Context {
 	return context.WithValue(ctx, preopenedConnKey{}, new(atomic.Bool))
 }
 
-// AcceptsPreopenedConn tells a Dialer whether it may return a connection that it has opened in advance, which saves a round trip. That
-// is so for the first attempt of DialRemote and Attach. If the connection turns out to be dead, the second attempt needs a new one.
+// AcceptsPreopenedConn tells a Dialer whether it may return a connection that it has opened in advance, which saves a round
+// trip. That is so for the first attempt of DialRemote and Attach. If the connection turns out to be dead, the second
+// attempt needs a new one.
 func AcceptsPreopenedConn(ctx context.Context) bool {
 	tried, isAllowed := ctx.Value(preopenedConnKey{}).(*atomic.Bool)
 	return isAllowed && !tried.Swap(true)

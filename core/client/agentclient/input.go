@@ -13,8 +13,8 @@ import (
 	"fleet.example/fleet/core/protocol/wire/frame"
 )
 
-// maxInputBatchBytes limits the input in one read or write, in bytes. A session host can leave a quarter of frame.DefaultInputWindow
-// unacknowledged, and a batch must fit beside that.
+// maxInputBatchBytes limits the input in one read or write, in bytes. A session host can leave a quarter of
+// frame.DefaultInputWindow unacknowledged, and a batch must fit beside that.
 const maxInputBatchBytes = frame.DefaultInputWindow / 2
 
 // uplink sends input, signals, terminal sizes and acknowledgements on one connection.

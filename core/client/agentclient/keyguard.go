@@ -159,8 +159,8 @@ func (b *inputBuffer) filterAndRecordKeys(input []byte) []byte {
 	return input
 }
 
-// shownOffsetWhenTyped returns how much output was shown when the input at an offset was typed, or is shown now if it is still to come.
-// The caller holds the mutex.
+// shownOffsetWhenTyped returns how much output was shown when the input at an offset was typed, or is shown now if it is
+// still to come. The caller holds the mutex.
 func (b *inputBuffer) shownOffsetWhenTyped(offset int64) int64 {
 	for _, view := range b.typingMarks {
 		if view.inputEndOffset > offset {

@@ -122,8 +122,8 @@ func (w *stallDetector) appendHeartbeat(buf []byte) []byte {
 
 var errSlept = errors.New("this computer was asleep")
 
-// recordKeystroke starts the wait for an answer. It returns errSlept if the key needs a new connection, which shows whether the user
-// missed output.
+// recordKeystroke starts the wait for an answer. It returns errSlept if the key needs a new connection, which shows whether
+// the user missed output.
 func (w *stallDetector) recordKeystroke() error {
 	if w == nil {
 		return nil

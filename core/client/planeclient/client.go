@@ -83,8 +83,8 @@ type Options struct {
 	Proxy *proxy.Setting
 	// RollbackReceipts, if set, makes the client a witness of rollbacks. Close saves the latest receipt.
 	RollbackReceipts *receipt.Keeper
-	// IsJoiningMachine is set by a machine that asks to join. It verifies the plane as its check-ins will: see package planecert. Do not
-	// use it with shared connections or with Client.WithURL.
+	// IsJoiningMachine is set by a machine that asks to join. It verifies the plane as its check-ins will: see package
+	// planecert. Do not use it with shared connections or with Client.WithURL.
 	IsJoiningMachine bool
 }
 

@@ -73,8 +73,8 @@ func (c *Client) ReportedSigners(ctx context.Context, ids []string) (map[string]
 	return c.fetchReportedSigners(ctx, ids, "")
 }
 
-// SignersWithNewerList is like ReportedSigners, but omits the machines whose list of members has at most this number. Older planes omit none.
-// The result can have further machines.
+// SignersWithNewerList is like ReportedSigners, but omits the machines whose list of members has at most this number. Older
+// planes omit none. The result can have further machines.
 func (c *Client) SignersWithNewerList(ctx context.Context, ids []string, number int64) (map[string]wire.MachineSigners, error) {
 	const maxNamedIDs = 100
 	query := "?list_above=" + strconv.FormatInt(number, 10)

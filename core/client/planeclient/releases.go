@@ -66,8 +66,8 @@ func checkClockSkew(h http.Header, now time.Time) error {
 // CodeClockWrong means that the clocks of this computer and the plane differ by more than maxClockSkew.
 const CodeClockWrong = "clock_wrong"
 
-// DetectClockSkew returns an error if the plane's time or the dates of its certificate contradict this computer's clock. It needs no
-// login, and returns nil if the plane does not answer.
+// DetectClockSkew returns an error if the plane's time or the dates of its certificate contradict this computer's clock. It
+// needs no login, and returns nil if the plane does not answer.
 func (c *Client) DetectClockSkew(ctx context.Context) error {
 	const timeout = 3 * time.Second
 	ctx, cancel := context.WithTimeout(ctx, timeout)

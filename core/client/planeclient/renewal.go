@@ -30,8 +30,8 @@ func (r *LoginRenewal) renew() {
 // SetLoginRenewal makes the client use r when the plane rejects its session. Call it before the first request.
 func (c *Client) SetLoginRenewal(r *LoginRenewal) { c.loginRenewal = r }
 
-// sendWithRelogin is sendOnce with the client's LoginRenewal. Repeating a request is safe, because the plane checks the session before it
-// acts. If the new login fails, it returns the first refusal.
+// sendWithRelogin is sendOnce with the client's LoginRenewal. Repeating a request is safe, because the plane checks the
+// session before it acts. If the new login fails, it returns the first refusal.
 func (c *Client) sendWithRelogin(ctx context.Context, method, path string, in any) (*http.Response, error) {
 	r := c.loginRenewal
 	if r == nil || r.token.Load() == nil {

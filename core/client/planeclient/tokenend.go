@@ -37,8 +37,8 @@ func SuccessorTokenName(t wire.Token) string {
 	return fmt.Sprintf("%.54s-%s", stem, t.ExpiresAt.UTC().Format("20060102"))
 }
 
-// TokenRenewalCommand replaces a token by one with the same scopes and at least the same lifetime. The successor needs another name,
-// because removing the old token would cancel its waiting orders.
+// TokenRenewalCommand replaces a token by one with the same scopes and at least the same lifetime. The successor needs
+// another name, because removing the old token would cancel its waiting orders.
 func TokenRenewalCommand(t wire.Token) string {
 	const day = 24 * time.Hour
 	name := SuccessorTokenName(t)

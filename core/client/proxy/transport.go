@@ -180,8 +180,8 @@ type connectError struct {
 
 func (e connectError) Error() string { return "cannot connect to the proxy: " + e.why }
 
-// IsDownOrRejectsLogin reports whether a result of AsProxyError says that the proxy is unreachable or rejects its credentials. It is
-// false if an HTTP proxy works, but does not connect to the server.
+// IsDownOrRejectsLogin reports whether a result of AsProxyError says that the proxy is unreachable or rejects its
+// credentials. It is false if an HTTP proxy works, but does not connect to the server.
 func IsDownOrRejectsLogin(err error) bool {
 	return RejectsCredentials(err) || errors.Is(err, errFirstByteTimeout) || errors.As(err, new(connectError))
 }

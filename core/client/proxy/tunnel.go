@@ -15,8 +15,8 @@ import (
 // maxConnectResponseBytes limits a proxy's response to CONNECT, in bytes.
 const maxConnectResponseBytes = 16 << 10
 
-// TunnelDialer is ConfigureTransport for a client that performs its own TLS handshakes. The returned function takes the same route as a transport
-// would, and fails with the same errors. Its context must have a deadline.
+// TunnelDialer is ConfigureTransport for a client that performs its own TLS handshakes. The returned function takes the
+// same route as a transport would, and fails with the same errors. Its context must have a deadline.
 func (s Setting) TunnelDialer(dial dialFunc, planeRoots string) dialFunc {
 	t := s.ConfigureTransport(&http.Transport{DialContext: dial}, planeRoots)
 	if t.Proxy == nil {

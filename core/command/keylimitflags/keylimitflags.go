@@ -84,7 +84,8 @@ func (n *Options) HasOnlyUntil() bool {
 	return n.untilSet && !hasSwitch && !hasList
 }
 
-// UpdateExpiringKeys returns those of the keys that have an end, with the end of --until. Their other limits stay. HasOnlyUntil must be true.
+// UpdateExpiringKeys returns those of the keys that have an end, with the end of --until. Their other limits stay.
+// HasOnlyUntil must be true.
 func (n *Options) UpdateExpiringKeys(keys []wire.Signer, now time.Time) (moved []wire.Signer, _ error) {
 	flags, err := n.validatedLimits(now)
 	if err != nil {
@@ -134,7 +135,8 @@ func (n *Options) checkCombination(limits *wire.SignerLimits) error {
 	return nil
 }
 
-// AmendKeyLimits returns the key with the limits of the given flags. Each flag replaces its earlier values, and the other limits stay.
+// AmendKeyLimits returns the key with the limits of the given flags. Each flag replaces its earlier values, and the other
+// limits stay.
 func (n *Options) AmendKeyLimits(key wire.Signer, now time.Time) (wire.Signer, error) {
 	given, err := n.parse(now)
 	if err != nil {

@@ -26,8 +26,8 @@ func (u UploadMethod) UsesPut() bool { return u == UploadByPut || u == UploadByP
 // probeFormAge is the age of the form with which ProbeUploadMethod stands in for a machine that was off for a weekend.
 const probeFormAge = 60 * time.Hour
 
-// ProbeUploadMethod finds out how machines can upload, and stores up to two small objects for that. It prefers forms, which limit the
-// size of an object. A failure that may pass is an error, and decides nothing.
+// ProbeUploadMethod finds out how machines can upload, and stores up to two small objects for that. It prefers forms, which
+// limit the size of an object. A failure that may pass is an error, and decides nothing.
 func (b *Bucket) ProbeUploadMethod(ctx context.Context) (UploadMethod, error) {
 	reserved, err := b.reserve(ctx, depot.ReserveOptions{Until: time.Now().Add(2 * time.Hour)})
 	if err != nil {

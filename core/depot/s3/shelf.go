@@ -263,8 +263,8 @@ func (s shelf) remove(ctx context.Context, name string) error {
 	return err
 }
 
-// removeSomeExpired removes some objects that have expired. It stops at the first failure, which leaves the rest to the next caller,
-// who may have the right to delete.
+// removeSomeExpired removes some objects that have expired. It stops at the first failure, which leaves the rest to the
+// next caller, who may have the right to delete.
 func (s shelf) removeSomeExpired(ctx context.Context) {
 	page, _ := s.listPage(ctx, url.Values{"prefix": {s.keyPrefix + expiryMarkerDir}, "max-keys": {strconv.Itoa(maxSweepPerPut)}})
 	now := time.Now().UTC().Format(expiryLayout)

@@ -210,7 +210,8 @@ func (s *Server) appendDirectoryPack(team *verifiedTeam, signer string, pack *de
 	return s.storeDirectoryObject(objectMeta{Path: fmt.Sprintf("%s%010d-%s", packsPrefix(team.shelfID), number+1, rand.Text()), Signer: signer}, text)
 }
 
-// storeDirectoryObject stores a part of a directory. It can use the last tenth of the depot, so that files do not hold a removal back.
+// storeDirectoryObject stores a part of a directory. It can use the last tenth of the depot, so that files do not hold a
+// removal back.
 func (s *Server) storeDirectoryObject(l objectMeta, content []byte) error {
 	l.Size = int64(len(content))
 	l.StoredAt = s.now().UTC()

@@ -14,8 +14,8 @@ import (
 // and invitations still refer to them.
 const formerListenVariable = "DEPOTD_FORMER_LISTEN"
 
-// listenOnAllAddresses returns one listener for the depot's address, its former addresses and the plane's port, so that they share a
-// connection limit. Only the first is required.
+// listenOnAllAddresses returns one listener for the depot's address, its former addresses and the plane's port, so that
+// they share a connection limit. Only the first is required.
 func listenOnAllAddresses(address string, getenv func(string) string, log *slog.Logger) (net.Listener, error) {
 	own, err := socket.ListenTCPClampMSS(address)
 	if err != nil {

@@ -19,7 +19,8 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// shelfPageSize is the number of names in one answer. With the longest names, it is still below the depot.MaxObjectBytes that clients read.
+// shelfPageSize is the number of names in one answer. With the longest names, it is still below the depot.MaxObjectBytes
+// that clients read.
 const shelfPageSize = 12_000
 
 // shelfPath returns the objectMeta.Path of the object that a request names.

@@ -26,9 +26,9 @@ const (
 	maxUnverifiedBytes = 2 * maxSignedRequestBytes
 )
 
-// unauthenticatedConns limits what callers cost until the depot knows them (R19). At each limit, the connection that has used it for
-// the longest time is closed. Refusing the newest one would let a few idle connections lock everybody out. The zero value
-// is ready, and is safe for concurrent use.
+// unauthenticatedConns limits what callers cost until the depot knows them (R19). At each limit, the connection that has
+// used it for the longest time is closed. Refusing the newest one would let a few idle connections lock everybody out. The
+// zero value is ready, and is safe for concurrent use.
 type unauthenticatedConns struct {
 	mu          sync.Mutex
 	graceTimers map[net.Conn]*time.Timer // the timer adds the connection to lingering
@@ -146,8 +146,8 @@ func (s *unauthenticatedConns) trackBody(r *http.Request, file *os.File) (_ io.W
 	}
 }
 
-// readVerifiedTeamRequest is verifyMemberListRequest for the body of a request. The signature follows the text, so a large body waits on
-// the disk until it is complete.
+// readVerifiedTeamRequest is verifyMemberListRequest for the body of a request. The signature follows the text, so a large
+// body waits on the disk until it is complete.
 func (s *Server) readVerifiedTeamRequest(r *http.Request) (request depot.MemberListRequest, signer string, err error) {
 	body := io.LimitReader(r.Body, maxSignedRequestBytes)
 	if r.ContentLength < 0 || r.ContentLength > maxReservationRequest {

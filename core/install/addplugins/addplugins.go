@@ -129,7 +129,8 @@ func (c *Composer) RecipeWithAllPlugins(goos, goarch string, except ...string) (
 	return r, nil
 }
 
-// RecipeWithExactPlugins returns the recipe with the given plugins and no others. It fails if this computer lacks one of these builds.
+// RecipeWithExactPlugins returns the recipe with the given plugins and no others. It fails if this computer lacks one of
+// these builds.
 func (c *Composer) RecipeWithExactPlugins(goos, goarch string, plugins []wire.MachinePlugin) (Recipe, error) {
 	r, err := c.newRecipe(goos, goarch)
 	if err != nil {

@@ -34,7 +34,8 @@ type Bundle struct {
 	OrderAndStatementSigners []wire.Signer // the keys whose orders and statements the machine accepts
 	// TeamList is the list that the signers come from, or nil.
 	TeamList *signerfile.TeamList
-	// ImageKey and GateTokenFile are the files with the key of a disk image and with its join token or the gate token. They can be empty.
+	// ImageKey and GateTokenFile are the files with the key of a disk image and with its join token or the gate token. They
+	// can be empty.
 	ImageKey, GateTokenFile []byte
 	// AdmissionFile is the admission file of the one machine that the bundle is for, or nil.
 	AdmissionFile []byte

@@ -131,8 +131,8 @@ func (c Contents) Changes(next Contents) (changes []wire.FieldChange) {
 	return changes
 }
 
-// IsNewerPluginVersion is like IsNewerVersion for the versions of a plugin, which can have any form. Other forms than MAJOR.MINOR.PATCH are
-// compared as text in which numbers count by their value.
+// IsNewerPluginVersion is like IsNewerVersion for the versions of a plugin, which can have any form. Other forms than
+// MAJOR.MINOR.PATCH are compared as text in which numbers count by their value.
 func IsNewerPluginVersion(a, b string) bool {
 	if versionPattern().MatchString(a) && versionPattern().MatchString(b) {
 		return IsNewerVersion(a, b)

@@ -69,8 +69,8 @@ func (s Signers) VerifyInNamespace(namespace string, message, armored []byte) (f
 	return "", fmt.Errorf("%w: %s", ErrUntrusted, ssh.FingerprintSHA256(sig.PublicKey))
 }
 
-// VerifyWithEmbeddedKey verifies a signature with the key that it names, and returns that key's fingerprint. The caller decides whether
-// the key counts.
+// VerifyWithEmbeddedKey verifies a signature with the key that it names, and returns that key's fingerprint. The caller
+// decides whether the key counts.
 func VerifyWithEmbeddedKey(namespace string, message, armored []byte) (fingerprint string, err error) {
 	sig, err := sshsig.Unarmor(armored)
 	if err != nil {
@@ -120,7 +120,8 @@ func (s Signers) Add(k ssh.PublicKey) Signers {
 	return append(s, k)
 }
 
-// WithLocalSigningKey returns the keys that a machine needs for an artifact: s, and the person's key if this process has signed with it.
+// WithLocalSigningKey returns the keys that a machine needs for an artifact: s, and the person's key if this process has
+// signed with it.
 func (s Signers) WithLocalSigningKey(a *Artifact) Signers {
 	if a.localSigningKey == nil {
 		return s

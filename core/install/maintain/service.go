@@ -146,8 +146,8 @@ func dropFleetVariables() {
 	}
 }
 
-// awaitStepThenRecover waits for the step to exit, and then starts the action "recover". A step that finishes stops this process first.
-// The action runs in a process of its own, because it removes this service.
+// awaitStepThenRecover waits for the step to exit, and then starts the action "recover". A step that finishes stops this
+// process first. The action runs in a process of its own, because it removes this service.
 func awaitStepThenRecover(step steps.LocalServiceStep, stderr io.Writer) int {
 	if socket := os.Getenv("NOTIFY_SOCKET"); socket != "" { // see sd_notify(3)
 		if conn, err := net.Dial("unixgram", socket); err == nil {

@@ -49,8 +49,8 @@ func (s *Service) Restart(ctx context.Context) error {
 	return s.wrapManagerError(ctx, "cannot restart the agent", s.runCapturingOutput(ctx, s.Manager.Restart))
 }
 
-// wrapManagerError turns a service manager error into the result of FailureWithLog. Other errors, such as a lost connection or a crashed
-// plugin, are returned unchanged.
+// wrapManagerError turns a service manager error into the result of FailureWithLog. Other errors, such as a lost connection
+// or a crashed plugin, are returned unchanged.
 func (s *Service) wrapManagerError(ctx context.Context, problem string, err error) error {
 	if err == nil || ctx.Err() != nil || errors.Is(err, sdk.ErrUnreachable) || errors.As(err, new(*fault.Error)) {
 		return err

@@ -30,7 +30,8 @@ type SetupRecord struct {
 	FirstLoginDone bool   `json:"logged_in"` // the login has its depot and its team, so planed setup never runs again
 }
 
-// LoadOrNewRecord returns the record of the host's plane, or a new one if the host has no plane. It refuses the plane of somebody else.
+// LoadOrNewRecord returns the record of the host's plane, or a new one if the host has no plane. It refuses the plane of
+// somebody else.
 func LoadOrNewRecord(stateDir string, s State) (*SetupRecord, error) {
 	r := new(SetupRecord)
 	if wire.CheckName(s.SetupID) == nil {

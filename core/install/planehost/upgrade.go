@@ -148,7 +148,8 @@ fi
 trap 'rm -f "$programs/planed" "$programs/depotd"; rmdir "$programs" 2>/dev/null || :' EXIT
 "$programs/planed" setup --json`
 
-// Upgrade installs the version that UploadPrograms has sent. If its services do not start, planed setup restores the previous programs.
+// Upgrade installs the version that UploadPrograms has sent. If its services do not start, planed setup restores the
+// previous programs.
 func (h Host) Upgrade(ctx context.Context, in InstalledPrograms, version string) error {
 	result, err := h.runAsRoot(ctx, upgradeScript, in.planedPath, in.PlanedVersion, version)
 	if err == nil && result.ExitCode != 0 {

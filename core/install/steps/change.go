@@ -34,7 +34,8 @@ func (inst *Installation) checkMaySwitchVersion(ctx context.Context, agentDown b
 	return inst.refuseVolatileDisk(ctx)
 }
 
-// restartAndAwaitCheckIn runs the steps "restart" and "first-check". If agentd answers, restartAgent() restarts it as the other version.
+// restartAndAwaitCheckIn runs the steps "restart" and "first-check". If agentd answers, restartAgent() restarts it as the
+// other version.
 func (c VersionChange) restartAndAwaitCheckIn(ctx context.Context, restartAgent func(context.Context) error) error {
 	begin := c.Inst.recentMachineTime()
 	if c.AgentDown && c.TargetVersion != "" { // the service files may be the reason; a failure shows again below

@@ -92,8 +92,8 @@ type diskState struct {
 	SkippedVersion    string // content hash of a version that automatic updates must skip, SkippedUnreadable, or ""
 }
 
-// SkippedUnreadable is the value of DiskState.SkippedVersion if agentpath.SkippedVersionFile exists but does not contain a valid version.
-// Automatic updates then skip every version.
+// SkippedUnreadable is the value of DiskState.SkippedVersion if agentpath.SkippedVersionFile exists but does not contain a
+// valid version. Automatic updates then skip every version.
 const SkippedUnreadable = "unreadable"
 
 // installationScript prints the installation ID and the state of the installation. If there is no ID, it

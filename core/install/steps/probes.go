@@ -99,7 +99,8 @@ func (b *probeBaseline) probesBrokenBy(next artifact.Contents, after wire.AgentS
 	return broken
 }
 
-// mayHaveFailedBefore reports whether a probe was failing, or the agent could not tell. Older agents do not name the probes that fail.
+// mayHaveFailedBefore reports whether a probe was failing, or the agent could not tell. Older agents do not name the probes
+// that fail.
 func (b *probeBaseline) mayHaveFailedBefore(probe string) bool {
 	if len(b.status.FailedProbes) > 0 {
 		return slices.Contains(b.status.FailedProbes, probe)

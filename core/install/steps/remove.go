@@ -36,9 +36,9 @@ func (inst *Installation) LockForRemoval(ctx context.Context) error {
 	return err
 }
 
-// checkFallbackScript is the start of a script. $1 is the data directory, and $3 is the directory from agentpath.Dirs.FallbackWriteDir.
-// Another account may have created that directory, so the script sets $3 to "" unless both directories have the same
-// owner.
+// checkFallbackScript is the start of a script. $1 is the data directory, and $3 is the directory from
+// agentpath.Dirs.FallbackWriteDir. Another account may have created that directory, so the script sets $3 to "" unless both
+// directories have the same owner.
 const checkFallbackScript = `
 owner() { ls -ldn -- "$1" 2>/dev/null | { read -r _ _ uid _; echo "$uid"; }; }
 [ -n "$3" ] && [ "$(owner "$3")" = "$(owner "$1/.")" ] || set -- "$1" "$2" ''`
@@ -154,8 +154,8 @@ func (inst *Installation) UnregisterService(ctx context.Context) (bool, string, 
 	return false, rendered.Unit, osservice.SyncFileSystems(ctx, inst.RemoteShell)
 }
 
-// UnregisterOrSelfUninstall is like UnregisterService. If the workstation does not have the plugin, it lets the machine uninstall itself with
-// its own copy, unless root would have to act on what the account can write.
+// UnregisterOrSelfUninstall is like UnregisterService. If the workstation does not have the plugin, it lets the machine
+// uninstall itself with its own copy, unless root would have to act on what the account can write.
 func (inst *Installation) UnregisterOrSelfUninstall(ctx context.Context, acceptLostWork bool) (bool, string, error) {
 	skipped, detail, err := inst.UnregisterService(ctx)
 	if !HasCode(err, plugin.CodeMissing) {

@@ -120,7 +120,8 @@ func (c *serviceChange) warningUnlessMinor(why *wire.Blocker) *wire.Blocker {
 	return why
 }
 
-// recordOldFilesKept records why the old files stay. It puts back any that were moved away, so that the agent starts at the next boot.
+// recordOldFilesKept records why the old files stay. It puts back any that were moved away, so that the agent starts at the
+// next boot.
 func (c *serviceChange) recordOldFilesKept(ctx context.Context, why *wire.Blocker) error {
 	if c.onWorkstation || !c.inst.isNonRootSystemScope() {
 		if err := c.writeFiles(ctx, c.missingFiles); err != nil {

@@ -57,7 +57,8 @@ flush .`})
 	return nil
 }
 
-// recordCrashRollback makes the agent warn that the machine has left a version which did not keep running (see crashguard.LastRollback).
+// recordCrashRollback makes the agent warn that the machine has left a version which did not keep running (see
+// crashguard.LastRollback).
 func (inst *Installation) recordCrashRollback(ctx context.Context, left, runs string) {
 	args := []string{inst.Dirs.Data, crashguard.FormatRollbackRecord(left, runs), crashguard.RollbackLink}
 	if _, err := inst.RemoteShell.RunForOutput(ctx, false, hostshell.Script{Args: args, Body: `cd "$1" && ln -sf "$2" "$3"`}); err != nil {

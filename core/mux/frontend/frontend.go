@@ -289,8 +289,8 @@ func (a *muxRun) sendFrame(kind byte, n int64, p []byte) error {
 	return err
 }
 
-// forwardSignals sends signals to the mux until the channel is closed. The mux applies the same interrupt.SignalPolicy. This function
-// exits this process if the mux takes too long to disconnect, or if the output stalls after the first signal.
+// forwardSignals sends signals to the mux until the channel is closed. The mux applies the same interrupt.SignalPolicy.
+// This function exits this process if the mux takes too long to disconnect, or if the output stalls after the first signal.
 func (a *muxRun) forwardSignals(signals <-chan os.Signal) {
 	done := make(chan struct{})
 	defer close(done)

@@ -25,8 +25,8 @@ type UpdateTarget struct {
 	HoldOpen func() (done func())
 }
 
-// startAutoUpdate starts Config.AutoUpdate in the background, once per connection, except at a relay. Serve waits for it to finish. The
-// caller holds g.mu.
+// startAutoUpdate starts Config.AutoUpdate in the background, once per connection, except at a relay. Serve waits for it to
+// finish. The caller holds g.mu.
 func (g *agentdState) startAutoUpdate(version string) {
 	s := g.server
 	if s.AutoUpdate == nil || g.autoUpdateStarted || g.firstHello.RelayPass != nil {

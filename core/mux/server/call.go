@@ -113,8 +113,8 @@ func (s *Server) serveCall(ctx context.Context, h mux.Hello, conn net.Conn) {
 	}
 }
 
-// runCommandCatchingPanic calls Config.RunCommand, and returns ok=false if RunCommand panics. It logs the panic. The mux's other commands
-// keep running, and fleet-host takes over the one that panicked.
+// runCommandCatchingPanic calls Config.RunCommand, and returns ok=false if RunCommand panics. It logs the panic. The mux's
+// other commands keep running, and fleet-host takes over the one that panicked.
 func (s *Server) runCommandCatchingPanic(ctx context.Context, c *Call) (exit int, ok bool) {
 	defer func() {
 		value := recover()

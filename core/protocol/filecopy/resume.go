@@ -113,8 +113,8 @@ func (s *Sender) awaitHash(q *sentHashQuery) []byte {
 	}
 }
 
-// receiverHasSameContent reports whether the receiver has a large file's content, and the file has not changed since it was announced.
-// Both sides hash at the same time.
+// receiverHasSameContent reports whether the receiver has a large file's content, and the file has not changed since it was
+// announced. Both sides hash at the same time.
 func (s *Sender) receiverHasSameContent(o *outgoingFile) bool {
 	if o.hashQuery == nil || o.pseudoFileContent != nil {
 		s.awaitHash(o.hashQuery)
@@ -341,7 +341,8 @@ func (r *Receiver) canJustUpdateMtime(old *unix.Stat_t) bool {
 	return r.opts.SkipIgnoresMtime && isOwner && !hasOtherLinks && !comparesBlocks && !isMostlyHoles
 }
 
-// updateSkippedMtime gives a skipped file the source's time. It leaves a file alone that another program has since removed or resized.
+// updateSkippedMtime gives a skipped file the source's time. It leaves a file alone that another program has since removed
+// or resized.
 func (r *Receiver) updateSkippedMtime(q receivedHashQuery) error {
 	old, _ := statReplaceable(q.parent.fd, q.name)
 	if old == nil || old.Size != q.size || mtimeOf(old) == q.mtime {

@@ -43,7 +43,8 @@ func ParseDepotEntries(text []byte) (found []DepotEntry) {
 	return found
 }
 
-// ExpireDepotEntries returns a depot's file of signers in which all invitations have expired. A key that has used one stays a signer.
+// ExpireDepotEntries returns a depot's file of signers in which all invitations have expired. A key that has used one stays
+// a signer.
 func ExpireDepotEntries(signers string) string {
 	var ended strings.Builder
 	for line := range strings.Lines(signers) {

@@ -32,14 +32,15 @@ type Invitation struct {
 	Servers *Servers
 	// ServerRestored is true, together with Servers, in the invitation of a server that was restored from a backup.
 	ServerRestored bool
-	// PrivateAgeKey is a private age key of this invitation alone. The keys of the team are sealed for it in the depot, and so is the
-	// output of a job.
+	// PrivateAgeKey is a private age key of this invitation alone. The keys of the team are sealed for it in the depot, and
+	// so is the output of a job.
 	PrivateAgeKey secret.Text
 	// TeamDirectory is set, together with PrivateAgeKey and TeamPin, if the depot keeps the team's directory.
 	TeamDirectory *TeamDirectory
 	// Reusable is true for the file of a limited key, which works again and again.
 	Reusable bool
-	// SSHKeyFingerprints has the fingerprints of the keys that the invitation is for. They only help to find the key: the servers decide.
+	// SSHKeyFingerprints has the fingerprints of the keys that the invitation is for. They only help to find the key: the
+	// servers decide.
 	SSHKeyFingerprints []string
 	// ReplacedFingerprint is the fingerprint of the person's key that the login removes from the team, or "".
 	ReplacedFingerprint string
@@ -150,7 +151,8 @@ func Parse(text []byte) (i Invitation, err error) {
 
 var errMalformed = errors.New("it is truncated or malformed")
 
-// parseAgeKeyAndTeamDir sets PrivateAgeKey, Reusable and TeamDirectory. The team's pin follows them, so it shows that they are complete.
+// parseAgeKeyAndTeamDir sets PrivateAgeKey, Reusable and TeamDirectory. The team's pin follows them, so it shows that they
+// are complete.
 func (i *Invitation) parseAgeKeyAndTeamDir(words []string) error {
 	i.Reusable = slices.Contains(words, wordReusableKey)
 	if !i.Reusable && !slices.Contains(words, wordKey) {

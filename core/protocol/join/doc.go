@@ -1,8 +1,8 @@
 // Package join lets a user and a machine without SSH exchange what orders need, through a plane that neither trusts.
 //
-// The user needs the machine's encryption key and audience (an orderformat.AudienceKey), and the machine needs the user's public key.
-// Both sides share a secret that the plane never sees. It travels in an admission file (Admission), or from the machine's
-// screen in the second part of a long code (Code).
+// The user needs the machine's encryption key and audience (an orderformat.AudienceKey), and the machine needs the user's
+// public key. Both sides share a secret that the plane never sees. It travels in an admission file (Admission), or from the
+// machine's screen in the second part of a long code (Code).
 //
 // # Invariant
 //

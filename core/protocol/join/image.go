@@ -69,8 +69,8 @@ type ApprovalRequest struct {
 	SerialNumber, HardwareModel string // results of SanitizeHardwareText; they can be empty
 }
 
-// InMemoryPrefix starts the HardwareModel of a machine whose data directory does not survive a boot. It is no field of its own, because
-// older command lines refuse a request with more fields.
+// InMemoryPrefix starts the HardwareModel of a machine whose data directory does not survive a boot. It is no field of its
+// own, because older command lines refuse a request with more fields.
 const InMemoryPrefix = "(in memory) "
 
 // SanitizeHardwareText returns a serial number or a model as an ApprovalRequest has it: printable ASCII, with single spaces.

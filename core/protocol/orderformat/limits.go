@@ -15,8 +15,8 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// CheckExpiryAndLimits returns nil if a key may sign the order at this time. Otherwise its error says what is outside the key's limits.
-// It does not change the order.
+// CheckExpiryAndLimits returns nil if a key may sign the order at this time. Otherwise its error says what is outside the
+// key's limits. It does not change the order.
 func CheckExpiryAndLimits(s wire.Signer, o *wire.Order, now time.Time) error {
 	if s.Expired(now) {
 		return fmt.Errorf("the key expired at %s", s.Limits.ValidUntil.DisplayLocal())
@@ -24,7 +24,8 @@ func CheckExpiryAndLimits(s wire.Signer, o *wire.Order, now time.Time) error {
 	return CheckSignerLimits(s, o)
 }
 
-// CheckSignerLimits is CheckExpiryAndLimits without the key's time limit. Neither judges the machine: see wire.Signer.IsValidOnMachine.
+// CheckSignerLimits is CheckExpiryAndLimits without the key's time limit. Neither judges the machine: see
+// wire.Signer.IsValidOnMachine.
 //
 // A key with a list of commands decides when an allowed command runs, for how long, and where its output goes. Nothing
 // else in the order reaches the command or another order, unless the limits say so. TestEveryOrderFieldIsJudged fails for a
@@ -67,8 +68,8 @@ func CheckSignerLimits(s wire.Signer, o *wire.Order) error {
 	return nil
 }
 
-// RewriteForLimitedKey changes what a key with a list of commands may set in an order, but must not choose freely. The order must pass
-// CheckSignerLimits. It changes the elements of Argv and the scripts of Phases in place.
+// RewriteForLimitedKey changes what a key with a list of commands may set in an order, but must not choose freely. The
+// order must pass CheckSignerLimits. It changes the elements of Argv and the scripts of Phases in place.
 func RewriteForLimitedKey(s wire.Signer, o *wire.Order) {
 	if !s.HasAllowlist() {
 		return

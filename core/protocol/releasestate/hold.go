@@ -54,9 +54,9 @@ func (p PendingOrder) ignoresNewWindowLabel(labels map[string]string) bool {
 	return labels[WindowLabel] != p.SigningBasis.WindowLabelValue && WindowDiffersFromLabel(labels, p.Window)
 }
 
-// PickOrderSelector returns PendingOrder.MatchedSelector: the first of a version's selectors that the labels match. If the version selects only
-// by label and none matches, the labels changed after signing, and the result holds the order. That does not apply to an
-// urgent order, which can be for a machine outside the selection.
+// PickOrderSelector returns PendingOrder.MatchedSelector: the first of a version's selectors that the labels match. If the
+// version selects only by label and none matches, the labels changed after signing, and the result holds the order. That
+// does not apply to an urgent order, which can be for a machine outside the selection.
 func PickOrderSelector(scopes []wire.ReleaseScope, labels map[string]string, isUrgent bool) string {
 	needsLabels := len(scopes) > 0 && !isUrgent
 	for _, scope := range scopes {

@@ -77,7 +77,8 @@ func VersionLabelValue(version string) string {
 	return strings.ReplaceAll(version[:min(len(version), longest)], "+", "_")
 }
 
-// InheritFrozenVersions changes the labels that a replacement inherits, so that it gets the versions at which the old machine is frozen.
+// InheritFrozenVersions changes the labels that a replacement inherits, so that it gets the versions at which the old
+// machine is frozen.
 func InheritFrozenVersions(labels map[string]string, old []wire.MachineRelease) {
 	for _, has := range old {
 		if has.Check() == nil {

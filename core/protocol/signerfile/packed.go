@@ -49,8 +49,8 @@ func packLimitsAsScriptName(limits *wire.SignerLimits) string {
 	return packedRightsPrefix + strings.Join(words, ",")
 }
 
-// unpackLimits adds the rights in a result of packLimitsAsScriptName. If it does not understand every item, it adds none and returns false,
-// because the unknown item could be a limit.
+// unpackLimits adds the rights in a result of packLimitsAsScriptName. If it does not understand every item, it adds none
+// and returns false, because the unknown item could be a limit.
 func unpackLimits(limits *wire.SignerLimits, name string) bool {
 	items, isPacked := strings.CutPrefix(name, packedRightsPrefix)
 	if !isPacked {

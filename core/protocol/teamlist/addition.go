@@ -77,8 +77,8 @@ type additionFilter struct {
 	rejectedLimitedAdditions []string
 }
 
-// acceptSignedAdditions applies the files that count, and returns an error or nil for each file. It goes through the keys that count,
-// so the result does not depend on the order of the files, and it parses no file from an unknown key.
+// acceptSignedAdditions applies the files that count, and returns an error or nil for each file. It goes through the keys
+// that count, so the result does not depend on the order of the files, and it parses no file from an unknown key.
 func (a *additionFilter) acceptSignedAdditions(files []SignedFile) []error {
 	failures := make([]error, len(files))
 	bySigner := map[string][]int{}

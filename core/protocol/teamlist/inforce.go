@@ -15,7 +15,8 @@ type Membership struct {
 	CurrentList       *SignedList
 	Keys              []Key // those of the list, and then the added ones
 	AcceptedAdditions []AcceptedAddition
-	// RejectedLimitedAdditions has the fingerprints of the keys whose addition a limited key has signed. Older agents have counted them.
+	// RejectedLimitedAdditions has the fingerprints of the keys whose addition a limited key has signed. Older agents have
+	// counted them.
 	RejectedLimitedAdditions []string
 	chain                    *Chain // it ends with CurrentList; its history has all lists, also those whose text it lacks
 }
@@ -77,8 +78,8 @@ func (c *Chain) sshKeyMembershipAt(head *SignedList, files []SignedFile) *Member
 }
 
 // WithUpdate returns what the party holds after an update from anybody (invariant 2). An update that ends with an earlier list
-// is no error: only its additions count. IsCurrentOrAncestor(u.HeadDigest) and CurrentList tell the two apart. Additions that do not count are dropped.
-// "staged" has the lists that steps have brought, and can be nil.
+// is no error: only its additions count. IsCurrentOrAncestor(u.HeadDigest) and CurrentList tell the two apart. Additions
+// that do not count are dropped. "staged" has the lists that steps have brought, and can be nil.
 func (h *Membership) WithUpdate(u Update, staged *StagedLists) (*Membership, error) {
 	if u.FirstListDigest != h.CurrentList.FirstListDigest() {
 		return nil, ErrOtherTeam

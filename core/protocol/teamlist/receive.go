@@ -19,8 +19,8 @@ type SyncResult struct {
 	Staged     *StagedLists
 }
 
-// VerifyReceivedList judges a list that a full signer has sent. "inForce" is nil if the party holds no chain, and "staged" if it has had
-// no step. "last" is the party's record for the list's team.
+// VerifyReceivedList judges a list that a full signer has sent. "inForce" is nil if the party holds no chain, and "staged"
+// if it has had no step. "last" is the party's record for the list's team.
 func VerifyReceivedList(inForce *Membership, staged *StagedLists, last signerfile.LastSeenList, sent signerfile.TeamList) (SyncResult, error) {
 	if sent.ChainUpdateText == nil {
 		if inForce != nil && !sent.ReplaceOtherChain {

@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// UndoSuspectChanges returns a roster without the changes that suspect lists have made. "lists" lead to that roster, each after those
-// that it follows. A list is also suspect if a suspect list has made its signer an administrator. If another list has
-// changed a key again, that change stays. A key that only suspect lists have named is in no part of the result.
+// UndoSuspectChanges returns a roster without the changes that suspect lists have made. "lists" lead to that roster, each
+// after those that it follows. A list is also suspect if a suspect list has made its signer an administrator. If another
+// list has changed a key again, that change stays. A key that only suspect lists have named is in no part of the result.
 func (c *Chain) UndoSuspectChanges(roster Roster, lists []*SignedList, suspect func(*SignedList) bool) Roster {
 	roster = roster.Clone()
 	earlier := map[string]*Roster{} // by fingerprint, the roster before the key's first suspect change
@@ -109,8 +109,8 @@ func (r *Roster) MarkKeyRemoved(key FormerKey) {
 	r.FormerKeys = append(r.FormerKeys, key)
 }
 
-// RecordKeyChangesSince prepares r for parties that hold "other". It names the keys that r lacks as former ones, and the former keys that
-// count in r as returned ones.
+// RecordKeyChangesSince prepares r for parties that hold "other". It names the keys that r lacks as former ones, and the
+// former keys that count in r as returned ones.
 func (r *Roster) RecordKeyChangesSince(other *Roster, now time.Time) {
 	ours := r.keyStatuses()
 	for _, key := range other.Keys() {

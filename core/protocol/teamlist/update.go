@@ -25,8 +25,8 @@ type Update struct {
 	Additions       []SignedFile
 	// History stands for the lists that a pinned update leaves out. Only a party that trusts the sender believes it.
 	History History
-	// StepEndDigest makes the update a step, and names the list up to which it leads. HeadDigest is the goal of all steps, so a program
-	// that knows no steps finds a gap, and grants nothing.
+	// StepEndDigest makes the update a step, and names the list up to which it leads. HeadDigest is the goal of all steps,
+	// so a program that knows no steps finds a gap, and grants nothing.
 	StepEndDigest Digest
 }
 

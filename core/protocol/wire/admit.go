@@ -48,7 +48,8 @@ type AdmitAnswer struct {
 	Owner                string `json:"owner"`
 	// GateToken is the gate token that the machine should use, if the plane has one.
 	GateToken *CredentialGate `json:"gate,omitempty"`
-	// JoinTokenAccepted means that the request's join token takes the place of GateToken. It is false while an older replica serves.
+	// JoinTokenAccepted means that the request's join token takes the place of GateToken. It is false while an older
+	// replica serves.
 	JoinTokenAccepted bool `json:"join_token,omitempty"`
 }
 

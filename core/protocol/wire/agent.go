@@ -88,7 +88,8 @@ type ConfirmedRecord struct {
 	ConfirmedAt Time    `json:"confirmed_at"`
 	AgeS        float64 `json:"age_s"` // the time since ConfirmedAt
 	Fresh       bool    `json:"fresh"` // AgeS is at most two check-in intervals plus 20 seconds
-	// FirstCheckInPending is true while the agent's first check-in since its start is under way. Fresh then says nothing about the plane.
+	// FirstCheckInPending is true while the agent's first check-in since its start is under way. Fresh then says nothing
+	// about the plane.
 	FirstCheckInPending bool `json:"first_check,omitempty"`
 }
 

@@ -56,8 +56,9 @@ type Pacing struct {
 // again changes nothing. A batch has one current order for each of its machines.
 type BatchSubmission struct {
 	BatchID string `json:"id"` // see IsOrderID; each person has IDs of their own
-	// OriginalSubmitter, if set, names the person whose existing batch gets the orders. The caller must manage all machines, and the
-	// plane must have FeatureSharedBatches. The orders have this Submitter, and the caller as their Actor.
+	// OriginalSubmitter, if set, names the person whose existing batch gets the orders. The caller must manage all
+	// machines, and the plane must have FeatureSharedBatches. The orders have this Submitter, and the caller as their
+	// Actor.
 	OriginalSubmitter string `json:"submitter,omitempty"`
 	Pacing            Pacing `json:"pacing,omitzero"`
 	// Size is the number of machines in the batch after all requests of this submission. The plane shows it if some

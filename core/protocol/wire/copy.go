@@ -73,8 +73,9 @@ type TreeRequest struct {
 	// answer, so that the files go to the same place.
 	PlaceAs   string `json:"as,omitempty"`
 	Recursive bool   `json:"recursive,omitempty"` // copies directories too
-	// LegacyTryAgain is how older clients mark a retry after a lost connection. Newer ones send Resume instead, because LegacyTryAgain makes an
-	// older agent skip files by their size and time alone. They add LegacyTryAgain only if the copy has created the whole destination.
+	// LegacyTryAgain is how older clients mark a retry after a lost connection. Newer ones send Resume instead, because
+	// LegacyTryAgain makes an older agent skip files by their size and time alone. They add LegacyTryAgain only if the copy
+	// has created the whole destination.
 	LegacyTryAgain bool `json:"again,omitempty"`
 	// Resume is true if an earlier attempt left this copy unfinished. Files that have arrived are then skipped by their
 	// checksums. Both sides must support that: see HeaderTreeResume.
@@ -83,15 +84,17 @@ type TreeRequest struct {
 	// effect only if the agent confirms it: see HeaderTreeSkip and HeaderTreeCompress.
 	SkipExisting bool `json:"skip,omitempty"`
 	Compress     bool `json:"compress,omitempty"`
-	// SkipAnyModTime asks a receiving agent to extend SkipExisting to files whose modification time differs. Older agents ignore it.
+	// SkipAnyModTime asks a receiving agent to extend SkipExisting to files whose modification time differs. Older agents
+	// ignore it.
 	SkipAnyModTime bool `json:"skip_any_time,omitempty"`
 	// LookaheadDirs is how many directories the client can keep open, so that the sender can ask about their files early.
 	LookaheadDirs int `json:"lookahead,omitempty"`
-	// AllowPacing lets the copy yield to other commands on its connection, if the agent confirms it with HeaderTreePace. YieldFromStart says that
-	// it does so from the start.
+	// AllowPacing lets the copy yield to other commands on its connection, if the agent confirms it with HeaderTreePace.
+	// YieldFromStart says that it does so from the start.
 	AllowPacing    bool `json:"pace,omitempty"`
 	YieldFromStart bool `json:"yield,omitempty"`
-	// AllowRevisedFileInfo lets the sender announce a file again if it changes before its turn, if the agent confirms it with HeaderTreeRevise.
+	// AllowRevisedFileInfo lets the sender announce a file again if it changes before its turn, if the agent confirms it
+	// with HeaderTreeRevise.
 	AllowRevisedFileInfo bool `json:"revise,omitempty"`
 	// SumAlgorithm selects the checksum algorithm: TreeSumXXH64, or empty for SHA-256.
 	SumAlgorithm string `json:"sum,omitempty"`

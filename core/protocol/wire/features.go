@@ -19,7 +19,8 @@ const (
 	FeatureRelays = "meetings"
 	// FeatureTeamChain means that an agent verifies the chain of a team's lists, and sends a TeamReport.
 	FeatureTeamChain = "team_chain"
-	// FeatureAccess means that an agent knows SignerLimits.OnMachineTags and FetchDirs, or that a plane knows AccessRequest and RoleLimited.
+	// FeatureAccess means that an agent knows SignerLimits.OnMachineTags and FetchDirs, or that a plane knows AccessRequest
+	// and RoleLimited.
 	FeatureAccess = "access"
 	// FeatureTeamSteps means that an agent takes a team's lists in steps, and starts from a pin.
 	FeatureTeamSteps = "team_steps"

@@ -36,6 +36,7 @@ type ImageToken struct {
 type JoinTokens struct {
 	Images              []ImageToken `json:"images"`
 	AdmissionMachineIDs []string     `json:"admissions"` // the IDs of the machines whose admission has a join token
-	// MaterialReplacedAt says for each kind of material when its present value took over. It omits a URL or root that never changed.
+	// MaterialReplacedAt says for each kind of material when its present value took over. It omits a URL or root that never
+	// changed.
 	MaterialReplacedAt map[string]Time `json:"replaced"`
 }

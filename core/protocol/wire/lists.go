@@ -226,8 +226,8 @@ func SimilarNames(word string, exists func(name string) bool) (names []string) {
 	return names
 }
 
-// IsResponseCompressible reports whether the plane may compress its answer to a request. These answers can be long, and have no secret, which
-// their compressed size could reveal.
+// IsResponseCompressible reports whether the plane may compress its answer to a request. These answers can be long, and
+// have no secret, which their compressed size could reveal.
 func IsResponseCompressible(method, path string) bool {
 	switch path {
 	case PathMachines, PathNames, PathLabels, PathOverview, PathOrders, PathBatches, PathReleases, PathAudit:

@@ -145,7 +145,8 @@ type Machines struct {
 	MoreMatches int `json:"more,omitempty"`
 	// SimilarNames suggests names if no machine matches MachineFilter.MatchNameOrID; see SimilarNames.
 	SimilarNames []string `json:"similar,omitempty"`
-	// NameRetired means that MachineFilter.MatchNameOrID is the name of a deleted or renamed machine, and so was not tried as a prefix.
+	// NameRetired means that MachineFilter.MatchNameOrID is the name of a deleted or renamed machine, and so was not tried
+	// as a prefix.
 	NameRetired bool `json:"retired,omitempty"`
 	// Paged means that Machines is one page of the list, sorted by name and ID.
 	Paged    bool      `json:"paged,omitempty"`

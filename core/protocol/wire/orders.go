@@ -251,7 +251,8 @@ type OrderRecord struct {
 	ArgvCut bool `json:"argv_cut,omitempty"`
 	// FetchPaths has the paths of --fetch. fleet fills it in for its table of orders.
 	FetchPaths []Exact `json:"-"`
-	// SignerName is the member who has signed the order, and TeamRecord is the team's record of it. fleet fills them in from the depot.
+	// SignerName is the member who has signed the order, and TeamRecord is the team's record of it. fleet fills them in
+	// from the depot.
 	SignerName string       `json:"signer,omitempty"`
 	TeamRecord *BatchRecord `json:"record,omitempty"`
 }
@@ -329,8 +330,9 @@ type OrderClaim struct {
 	// HoldReason is the reason why the machine cannot start an ordinary order now, or "". The plane shows it for the waiting
 	// orders, and hands out only an order with Order.Repair, if IsBypassedByRepair allows that.
 	HoldReason string `json:"holds,omitempty"`
-	// VendorHoldReason takes the place of HoldReason if the reason IsVendorBlockerCode. It is a separate field because a released plane would
-	// hold repairs for an unknown code. Such a plane ignores it, and the machine gives back what it cannot start.
+	// VendorHoldReason takes the place of HoldReason if the reason IsVendorBlockerCode. It is a separate field because a
+	// released plane would hold repairs for an unknown code. Such a plane ignores it, and the machine gives back what it
+	// cannot start.
 	VendorHoldReason string `json:"vendor_holds,omitempty"`
 	// StopReceipts acknowledges the stops of the previous OrderOffer.
 	StopReceipts []StopReceipt `json:"stopped,omitempty"`
@@ -350,9 +352,9 @@ type OrderOffer struct {
 	LeaseS          float64 `json:"lease_s,omitempty"` // see OrderLease
 	MoreWaiting     bool    `json:"more,omitempty"`    // more orders are waiting that can start now
 	NextClaimS      float64 `json:"next_s"`            // seconds to wait before asking again, unless a CheckAnswer announces an order sooner
-	// SupportsBatches is true if the plane knows batches, and therefore OrderClaim.HoldReason. The machine then follows a NextClaimS as
-	// low as MinNextClaimS, also after an offer without an order. If such an offer has a NextClaimS of a minute or more, the
-	// machine does not ask again by itself.
+	// SupportsBatches is true if the plane knows batches, and therefore OrderClaim.HoldReason. The machine then follows a
+	// NextClaimS as low as MinNextClaimS, also after an offer without an order. If such an offer has a NextClaimS of a
+	// minute or more, the machine does not ask again by itself.
 	SupportsBatches bool `json:"batches,omitempty"`
 	// Stops are requests to end orders of this machine. An offer with stops has no order. The plane repeats each stop
 	// until OrderClaim.StopReceipts acknowledges it or the order ends.
@@ -385,8 +387,9 @@ type OrderReport struct {
 	ClaimNumber int64  `json:"claim,omitempty"`
 	Code        string `json:"code,omitempty"` // why the order was refused, postponed or cut off; or OrderSurvivors
 	ExitCode    *int   `json:"exit,omitempty"` // the command's exit code; set only if State is OrderDone
-	// Phase, the warning and DownloadProgress are as in OrderRecord. Older planes ignore them. For a failure, WarningOrCause carries OrderRecord.VerifyFailureCause.
-	// With a result, DownloadProgress carries OrderRecord.DownloadedTotal.
+	// Phase, the warning and DownloadProgress are as in OrderRecord. Older planes ignore them. For a failure,
+	// WarningOrCause carries OrderRecord.VerifyFailureCause. With a result, DownloadProgress carries
+	// OrderRecord.DownloadedTotal.
 	Phase            string         `json:"phase,omitempty"`
 	WarningOrCause   string         `json:"warning,omitempty"`
 	DownloadProgress *OrderDownload `json:"download,omitempty"`
@@ -400,7 +403,8 @@ type OrderReport struct {
 	Releases []MachineRelease `json:"releases,omitzero"`
 }
 
-// MaxReportedFactsBytes is the longest JSON text of OrderReport.Facts and OrderReport.Releases together, in bytes. Planes refuse a report of more than 8 KiB.
+// MaxReportedFactsBytes is the longest JSON text of OrderReport.Facts and OrderReport.Releases together, in bytes. Planes
+// refuse a report of more than 8 KiB.
 const MaxReportedFactsBytes = 7 << 10
 
 // OrderLease is the plane's response when a machine renews its claim on an order or reports the order's state.

@@ -88,7 +88,8 @@ type ReachabilityRequest struct {
 	DepotPin string `json:"pin,omitempty"`
 }
 
-// HasUndoOrReboot reports whether the order has an undo or a reboot. The damage of such a change often shows only some seconds later.
+// HasUndoOrReboot reports whether the order has an undo or a reboot. The damage of such a change often shows only some
+// seconds later.
 func (p *OrderPhases) HasUndoOrReboot() bool { return p.Undo != nil || p.Reboot }
 
 // SoakDuration returns the length of the soak. The machine applies the default, so stored orders and releases get it too.

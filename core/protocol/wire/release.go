@@ -28,7 +28,8 @@ const OrderEachUnreadable = "each_unreadable"
 // OrderWaitsLaterRelease is a value of OrderRecord.WaitsFor: the order is kept in case that of a later version does not succeed.
 const OrderWaitsLaterRelease = "later_release"
 
-// OrderWaitsEarlierRelease is a value of OrderRecord.WaitsFor: the machine first installs an earlier release, whose time has not come.
+// OrderWaitsEarlierRelease is a value of OrderRecord.WaitsFor: the machine first installs an earlier release, whose time
+// has not come.
 const OrderWaitsEarlierRelease = "earlier_release"
 
 // ReleaseMark names one version of a release.
@@ -280,8 +281,8 @@ type ReleaseReport struct {
 	SupportsOrderBases bool `json:"bases,omitempty"`
 	// SupportsMachineSwaps means that the plane has FeatureSwaps.
 	SupportsMachineSwaps bool `json:"swaps,omitempty"`
-	// VersionsLeftFailing has, by release, the numbers of the versions that a machine gave up while their check was failing, and that no
-	// machine has passed since.
+	// VersionsLeftFailing has, by release, the numbers of the versions that a machine gave up while their check was
+	// failing, and that no machine has passed since.
 	VersionsLeftFailing map[string][]int64 `json:"left_failing,omitempty"`
 	// Machines has every machine, also those without a release.
 	Machines []ReleaseMachine `json:"machines"`

@@ -21,7 +21,8 @@ const (
 	// field and omit the header.
 	HeaderFirstBytes = "Fleet-First"
 
-	// HeaderLogoutWarning accompanies a new session that will not survive a logout. Its value is a percent-encoded line for the user.
+	// HeaderLogoutWarning accompanies a new session that will not survive a logout. Its value is a percent-encoded line for
+	// the user.
 	HeaderLogoutWarning = "Fleet-Warning"
 )
 

@@ -42,8 +42,9 @@ type SignerLimits struct {
 	ViewOnly       bool   `json:"view,omitempty"` // the key reads states at the plane, and signs nothing
 }
 
-// MachineTagFromAudience names a machine in SignerLimits.OnMachineTags, given its audience alone or with its encryption key. The plane chooses a
-// machine's ID and can change its labels, but has no part in the audience. The tag does not reveal the audience.
+// MachineTagFromAudience names a machine in SignerLimits.OnMachineTags, given its audience alone or with its encryption
+// key. The plane chooses a machine's ID and can change its labels, but has no part in the audience. The tag does not reveal
+// the audience.
 func MachineTagFromAudience(address string) string {
 	audience, _, _ := strings.Cut(address, ".")
 	sum := sha256.Sum256([]byte("fleet-machine-tag " + audience))
@@ -84,8 +85,8 @@ func (s Signer) Kind() SignerKind {
 	return SignerFull
 }
 
-// HasAllowlist reports whether the key may run only listed commands and scripts. A key that has AllowFiles or PublishableReleases and
-// neither of these may run nothing.
+// HasAllowlist reports whether the key may run only listed commands and scripts. A key that has AllowFiles or
+// PublishableReleases and neither of these may run nothing.
 func (s Signer) HasAllowlist() bool {
 	l := s.Limits
 	return l != nil && (len(l.AllowedCommands)+len(l.AllowedScripts)+len(l.PublishableReleases) > 0 || l.AllowFiles || s.NeedsAccessFeature())
@@ -97,7 +98,8 @@ func (s Signer) NeedsAccessFeature() bool {
 	return l != nil && (len(l.FetchDirs)+len(l.OnMachineTags) > 0 || l.ViewOnly)
 }
 
-// IsValidOnMachine reports whether the key has its rights on the machine with this audience, given alone or with the encryption key.
+// IsValidOnMachine reports whether the key has its rights on the machine with this audience, given alone or with the
+// encryption key.
 func (s Signer) IsValidOnMachine(address string) bool {
 	return s.Limits == nil || len(s.Limits.OnMachineTags) == 0 || slices.Contains(s.Limits.OnMachineTags, MachineTagFromAudience(address))
 }
@@ -208,7 +210,8 @@ type MachineSigners struct {
 	ValidUntilByKey map[string]Time `json:"until,omitempty"`
 }
 
-// TextToSign returns the text that the machine signs. It covers all of the report but CheckInAgeS and ValidUntilByKey. s.TeamReport must not be nil.
+// TextToSign returns the text that the machine signs. It covers all of the report but CheckInAgeS and ValidUntilByKey.
+// s.TeamReport must not be nil.
 func (s MachineSigners) TextToSign() []byte {
 	text := fmt.Appendf(nil, "team %q\nlist %q %d\nincomplete %t\n", s.TeamReport.TeamIdentity, s.TeamReport.MemberListDigest, s.TeamReport.ListNumber, s.Incomplete)
 	for _, key := range s.Signers {

@@ -171,8 +171,8 @@ type WorkspaceUsage struct {
 type Workspaces struct {
 	Schema     string      `json:"schema"`
 	Workspaces []Workspace `json:"workspaces"`
-	// KeptAfterRemoval is nil if the agent is too old to keep work. Such an agent also ignores WorkspaceRequest.BaseRef and the #! lines of
-	// scripts, and takes every WorkspaceRepo.Branch for a branch.
+	// KeptAfterRemoval is nil if the agent is too old to keep work. Such an agent also ignores WorkspaceRequest.BaseRef and
+	// the #! lines of scripts, and takes every WorkspaceRepo.Branch for a branch.
 	KeptAfterRemoval []KeptWorkspace `json:"kept,omitzero"`
 }
 

@@ -44,7 +44,8 @@ func WithSelectedMachines(ctx context.Context, machines []lookup.Machine) contex
 	return context.WithValue(ctx, selectedMachinesKey{}, machines)
 }
 
-// SelectedMachines returns the list of machines for which RunEach has called a MachineFunc with ctx. It is nil for a single machine.
+// SelectedMachines returns the list of machines for which RunEach has called a MachineFunc with ctx. It is nil for a single
+// machine.
 func SelectedMachines(ctx context.Context) []lookup.Machine {
 	machines, _ := ctx.Value(selectedMachinesKey{}).([]lookup.Machine)
 	return machines

@@ -45,12 +45,13 @@ type CommandSpec struct {
 	DryRunVerb string
 	// ReadOnly means that the command changes nothing.
 	ReadOnly bool
-	// NeedsMatchIfStrict means that the command does something each time that it runs, unlike one that lists or converges on a state.
-	// In strict mode, it then fails if no machine is selected. WaitsForMachines implies it.
+	// NeedsMatchIfStrict means that the command does something each time that it runs, unlike one that lists or converges
+	// on a state. In strict mode, it then fails if no machine is selected. WaitsForMachines implies it.
 	NeedsMatchIfStrict bool
 	// AllByDefault selects all machines if the command line selects none.
 	AllByDefault bool
-	// IsTrailingArg, if set, reports whether an argument ends the machines. It and the further arguments go to Selection.TrailingArgs.
+	// IsTrailingArg, if set, reports whether an argument ends the machines. It and the further arguments go to
+	// Selection.TrailingArgs.
 	IsTrailingArg func(arg string) bool
 	// NeedsSSHLink means that the command needs a link to the machine.
 	NeedsSSHLink bool
@@ -81,8 +82,8 @@ type CommandSpec struct {
 	// HandlesDryRun means that the command implements --dry-run itself. RunEach and RunEachHost then call the MachineFunc in a
 	// dry run too, and that function must not change anything.
 	HandlesDryRun bool
-	// IsNotAttemptedError, if set, reports whether an error means that the work was not tried on a machine. The machine is reported as
-	// failed, but is not a canary, and does not count toward --max-failed.
+	// IsNotAttemptedError, if set, reports whether an error means that the work was not tried on a machine. The machine is
+	// reported as failed, but is not a canary, and does not count toward --max-failed.
 	IsNotAttemptedError func(error) bool
 	// FailureExitCode, if not 0, replaces the exit code of failures, as in command.Command.
 	FailureExitCode int

@@ -173,7 +173,8 @@ func checkExceptTypos(ctx context.Context, c *command.Call, client *planeclient.
 	return checkNearMisses(ctx, c, client, conditions, f)
 }
 
-// checkSelectorTypos is CheckSelectorTypos, except for the patterns of --except, which reportUnusedExcept covers for named machines too.
+// checkSelectorTypos is CheckSelectorTypos, except for the patterns of --except, which reportUnusedExcept covers for named
+// machines too.
 func (s *Selection) checkSelectorTypos(ctx context.Context, c *command.Call, client *planeclient.Client, f wire.MachineFilter, found int) error {
 	if found == 0 && s.IgnoreMissing && s.Spec.Destructive { // an earlier run may have removed the last machine with a label
 		lenient := *c
@@ -192,8 +193,8 @@ func (s *Selection) checkSelectorTypos(ctx context.Context, c *command.Call, cli
 	return checkValueTypos(ctx, c, client, f, found, s.allowsUnmatched())
 }
 
-// allowsUnmatched reports whether --ignore-missing covers conditions that match nothing. It does not in a destructive command, where
-// an unknown label could widen the selection.
+// allowsUnmatched reports whether --ignore-missing covers conditions that match nothing. It does not in a destructive
+// command, where an unknown label could widen the selection.
 func (s *Selection) allowsUnmatched() bool { return s.IgnoreMissing && !s.Spec.Destructive }
 
 // checkPatternsMatch returns an error for a MACHINE pattern that matches nothing in the list.

@@ -156,9 +156,9 @@ func (s CommandSpec) parseSelection(c *command.Call, args []string) (*Selection,
 	return sel, cmp.Or(err, o.check(s.StartsAllAtOnce))
 }
 
-// ParseOptionalSelection is like ParseSelection, for a command that has no MACHINE argument. "set" is a part of an argument that names
-// several machines, or "". argsFor returns the arguments with another set in that place. ParseOptionalSelection returns nil if
-// the command line has no set, no selector and no --all.
+// ParseOptionalSelection is like ParseSelection, for a command that has no MACHINE argument. "set" is a part of an argument
+// that names several machines, or "". argsFor returns the arguments with another set in that place. ParseOptionalSelection
+// returns nil if the command line has no set, no selector and no --all.
 func (s CommandSpec) ParseOptionalSelection(c *command.Call, set string, argsFor func(set string) []string) (*Selection, error) {
 	if set == "" && c.FirstGivenFlag(SelectionFlags()) == "" {
 		if flag := c.FirstGivenFlag(s.nonFilterFlags(new(options))); flag != "" {
@@ -242,7 +242,8 @@ func (s *Selection) ResolveMachines(ctx context.Context, c *factory.Call, find F
 	return out, nil
 }
 
-// isMissingMachineError reports whether the plane has answered that a machine does not exist. An unreachable plane gives other codes.
+// isMissingMachineError reports whether the plane has answered that a machine does not exist. An unreachable plane gives
+// other codes.
 func isMissingMachineError(err error) bool {
 	code := fault.CodeOf(err)
 	return code == wire.CodeNotFound || code == wire.CodeDeleted

@@ -16,8 +16,8 @@ import (
 	"fleet.example/fleet/core/text/nameset"
 )
 
-// CheckSelectorTypos reports the labels, facts and releases of a filter that no machine has, and its near misses. A condition such as
-// name!=web-1 would otherwise silently select every machine. "found" is the number of selected machines.
+// CheckSelectorTypos reports the labels, facts and releases of a filter that no machine has, and its near misses. A
+// condition such as name!=web-1 would otherwise silently select every machine. "found" is the number of selected machines.
 //
 // An unknown label or fact is an error in strict mode, and otherwise a warning. --ignore-missing accepts it, unless it is a near
 // miss. An unknown release is always a warning, because it may be on its way.
@@ -68,7 +68,8 @@ func checkUnknownKeys(ctx context.Context, c *command.Call, client *planeclient.
 	return nil
 }
 
-// RequireKnownKeysIfStrict returns the error of CheckSelectorTypos for an unknown key, for a command that must fail before it knows its machines.
+// RequireKnownKeysIfStrict returns the error of CheckSelectorTypos for an unknown key, for a command that must fail before
+// it knows its machines.
 func RequireKnownKeysIfStrict(ctx context.Context, c *command.Call, client *planeclient.Client, f wire.MachineFilter) error {
 	if !c.Strict {
 		return nil

@@ -249,7 +249,8 @@ type linkedTarget struct {
 	warned bool
 	// machineReached is true once a request has reached the machine.
 	machineReached atomic.Bool
-	// earlyLoginErr is the error of ProbeLoginRefused or logInThroughSudo. The next request returns it, instead of waiting for the host again.
+	// earlyLoginErr is the error of ProbeLoginRefused or logInThroughSudo. The next request returns it, instead of waiting
+	// for the host again.
 	earlyLoginErr error
 }
 

@@ -21,8 +21,8 @@ func recordLinkOutcome(c *factory.Call, p *localstate.Plane, l localstate.Link, 
 	}
 }
 
-// ProbeLoginRefused connects the Target of a link before its first use, and reports whether SSH refuses the login. The first request
-// reports any other failure.
+// ProbeLoginRefused connects the Target of a link before its first use, and reports whether SSH refuses the login. The
+// first request reports any other failure.
 func ProbeLoginRefused(ctx context.Context, t Target) (refused bool) {
 	l, isLink := t.(*linkedTarget)
 	if !isLink {

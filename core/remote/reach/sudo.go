@@ -32,7 +32,8 @@ func SudoHostOf(c *factory.Call, route *sshconfig.Chain) (sudo.Host, error) {
 	return host, err
 }
 
-// SelectedPinnedSudoHosts returns the pinned hosts that the command reaches through sudo. Each machine reports its own errors later.
+// SelectedPinnedSudoHosts returns the pinned hosts that the command reaches through sudo. Each machine reports its own
+// errors later.
 func SelectedPinnedSudoHosts(ctx context.Context, c *factory.Call) (hosts []sudo.Host) {
 	resolver := c.Factory.SSHResolver()
 	for _, m := range fanout.SelectedMachines(ctx) {
@@ -51,7 +52,8 @@ func SelectedPinnedSudoHosts(ctx context.Context, c *factory.Call) (hosts []sudo
 	return hosts
 }
 
-// logInThroughSudo connects before the first use, because only now can the person be asked. Later the terminal may belong to a session.
+// logInThroughSudo connects before the first use, because only now can the person be asked. Later the terminal may belong
+// to a session.
 func (t *linkedTarget) logInThroughSudo(ctx context.Context) {
 	t.mayPromptForSudo = true
 	_, err := t.Token(ctx, false)
@@ -100,13 +102,14 @@ type sudoLoginTimeout struct {
 	timeoutErr error
 }
 
-// WithSudoLoginTimeout returns a context in which a login through sudo fails with err after that time. Other links connect at their first
-// request, which the caller can limit itself. Time at the password prompt does not count.
+// WithSudoLoginTimeout returns a context in which a login through sudo fails with err after that time. Other links connect
+// at their first request, which the caller can limit itself. Time at the password prompt does not count.
 func WithSudoLoginTimeout(ctx context.Context, timeout time.Duration, err error) context.Context {
 	return context.WithValue(ctx, sudoLoginTimeoutKey{}, sudoLoginTimeout{timeout, err})
 }
 
-// applySudoLoginTimeout applies WithSudoLoginTimeout to one attempt of logInThroughSudo. The caller passes the attempt's error through finish.
+// applySudoLoginTimeout applies WithSudoLoginTimeout to one attempt of logInThroughSudo. The caller passes the attempt's
+// error through finish.
 func (t *linkedTarget) applySudoLoginTimeout(ctx context.Context) (_ context.Context, finish func(error) error) {
 	limit, isLimited := ctx.Value(sudoLoginTimeoutKey{}).(sudoLoginTimeout)
 	if !isLimited || !t.mayPromptForSudo {

@@ -40,8 +40,8 @@ func AnnouncedRelayWait(t Target) bool {
 type Reach struct {
 	// Find resolves a MACHINE argument.
 	Find fanout.FindFunc
-	// SyncNamesWhileDialing, if set, does Find's name sync with the depot in advance, and connects meanwhile. Call it only if the command
-	// is about to use the link of this one machine.
+	// SyncNamesWhileDialing, if set, does Find's name sync with the depot in advance, and connects meanwhile. Call it only
+	// if the command is about to use the link of this one machine.
 	SyncNamesWhileDialing func(ctx context.Context, c *factory.Call, word string) error
 	// FindMany, if set, implements Select. It also decides which machines need a relay.
 	FindMany func(ctx context.Context, c *factory.Call, selection *fanout.Selection) ([]lookup.Machine, error)

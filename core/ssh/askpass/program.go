@@ -20,9 +20,9 @@ const socketEnvVar = "SSH_ASKPASS_FLEET_SOCKET"
 // dialogEnvVar names the user's own askpass program, if there is one.
 const dialogEnvVar = "SSH_ASKPASS_FLEET_DIALOG"
 
-// askpassPathMarker precedes the file name in SSH_ASKPASS. ssh passes no arguments but the prompt, and a proxy command may run fleet
-// itself, so only the spelling of the program's path tells the two uses apart. Unlike a link, it cannot be deleted
-// while an ssh still needs it.
+// askpassPathMarker precedes the file name in SSH_ASKPASS. ssh passes no arguments but the prompt, and a proxy command may
+// run fleet itself, so only the spelling of the program's path tells the two uses apart. Unlike a link, it cannot be
+// deleted while an ssh still needs it.
 const askpassPathMarker = "/./"
 
 // desktopDialogs lists where the builds of ssh look for a dialog if SSH_ASKPASS is not set.

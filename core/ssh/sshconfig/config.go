@@ -327,9 +327,9 @@ func (c *Config) asDump() dump {
 	return parseDump(b.String())
 }
 
-// withMLKEMIfNearDefaults adds ML-KEM to a list that only adjusts the defaults of an ssh without it, as "KexAlgorithms -diffie-hellman-*"
-// does. Such an ssh reaches a post-quantum server with sntrup761, which fleet lacks. ssh -G does not show how a list was
-// written, so a list counts as adjusted if it starts like the defaults.
+// withMLKEMIfNearDefaults adds ML-KEM to a list that only adjusts the defaults of an ssh without it, as "KexAlgorithms
+// -diffie-hellman-*" does. Such an ssh reaches a post-quantum server with sntrup761, which fleet lacks. ssh -G does not
+// show how a list was written, so a list counts as adjusted if it starts like the defaults.
 func withMLKEMIfNearDefaults(configured []string, defaults string) []string {
 	const mlkem, sameStart = "mlkem768x25519-sha256", 3
 	if len(configured) < sameStart || strings.Contains(defaults, mlkem) {

@@ -45,8 +45,8 @@ type MatchExecTerminal struct {
 	letOthersStart  func()
 }
 
-// NewMatchExecTerminal returns the MatchExecTerminal of a command that runs in the foreground. hold keeps the command's other prompts
-// and output off the screen.
+// NewMatchExecTerminal returns the MatchExecTerminal of a command that runs in the foreground. hold keeps the command's
+// other prompts and output off the screen.
 func NewMatchExecTerminal(output io.Writer, hold func(context.Context) (release func(), err error)) *MatchExecTerminal {
 	t := &MatchExecTerminal{output: output, suspendOtherOutput: hold, ttyLock: make(chan struct{}, 1), othersMayStart: make(chan struct{})}
 	t.letOthersStart = sync.OnceFunc(func() { close(t.othersMayStart) })

@@ -10,8 +10,9 @@ import (
 	"fleet.example/fleet/core/ssh/sshconfig"
 )
 
-// SudoServiceManagerPrefix precedes the service manager in a link that leads through sudo. Released programs reject a link without an
-// account and a state file with a new field, but store this value without using it. The mark so survives on their computers.
+// SudoServiceManagerPrefix precedes the service manager in a link that leads through sudo. Released programs reject a link
+// without an account and a state file with a new field, but store this value without using it. The mark so survives on
+// their computers.
 const SudoServiceManagerPrefix = "sudo:"
 
 // Link records a machine's SSH destination. Links are never sent to the plane.

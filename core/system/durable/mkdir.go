@@ -2,7 +2,8 @@ package durable
 
 import "io/fs"
 
-// MkdirKeepingSetgid calls mkdir to create a directory that should have the permissions perm. The caller then sets them if they differ.
+// MkdirKeepingSetgid calls mkdir to create a directory that should have the permissions perm. The caller then sets them if
+// they differ.
 //
 // Normally the directory starts with 0700. Below a setgid directory, it gets perm immediately, whatever the umask: chmod(2)
 // drops the inherited bit unless the account is in the group, and later files would get the wrong group.

@@ -18,7 +18,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// PersistentTmpfsSource is the source name of a tmpfs whose content something else keeps across boots: mount -t tmpfs fleet-lasting DIR.
+// PersistentTmpfsSource is the source name of a tmpfs whose content something else keeps across boots: mount -t tmpfs
+// fleet-lasting DIR.
 const PersistentTmpfsSource = "fleet-lasting"
 
 // Reason says why dir will lose its changes at the next boot. It returns "" if nothing shows that.

@@ -96,7 +96,8 @@ func nthField(list, separator string, n int) string {
 	return item
 }
 
-// HasUserAction reports whether a piece of input contains an action of a user. The terminal's reports and mouse movements do not count.
+// HasUserAction reports whether a piece of input contains an action of a user. The terminal's reports and mouse movements
+// do not count.
 func HasUserAction(input []byte) bool {
 	for len(input) > 0 {
 		if size := mouseMotionLen(input); size > 0 {

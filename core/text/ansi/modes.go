@@ -110,8 +110,8 @@ func (m Modes) ApplySequences() []byte {
 // ResetMargins makes the whole window scroll, and keeps the cursor in its place.
 const ResetMargins = "\x1b7\x1b[r\x1b8"
 
-// ResetSequences returns the sequences that take a terminal from these modes to its defaults, also for colors. It returns nothing if
-// no mode is changed.
+// ResetSequences returns the sequences that take a terminal from these modes to its defaults, also for colors. It returns
+// nothing if no mode is changed.
 func (m Modes) ResetSequences() []byte {
 	if m == (Modes{}) {
 		return nil

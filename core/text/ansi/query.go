@@ -7,8 +7,8 @@ import (
 	"strings"
 )
 
-// TerminalQuery is a request to which a terminal responds with input. Its value is the form of that reply, after the ESC. In a control
-// sequence, "*" stands for numeric parameters. For a control string, the value is only the beginning.
+// TerminalQuery is a request to which a terminal responds with input. Its value is the form of that reply, after the ESC.
+// In a control sequence, "*" stands for numeric parameters. For a control string, the value is only the beginning.
 type TerminalQuery string
 
 // The queries that programs commonly wait for.

@@ -20,8 +20,8 @@ func (s *Screen) RenderInline() []byte {
 	return s.render(s.main.rowsWithTextOrCursor(), s.tracker.Modes.UsesAlternateScreen())
 }
 
-// RenderFullWindow is like RenderInline, but also restores the position of each row, by scrolling the terminal's earlier text out of the
-// window. A program that addresses rows would otherwise draw over that text.
+// RenderFullWindow is like RenderInline, but also restores the position of each row, by scrolling the terminal's earlier
+// text out of the window. A program that addresses rows would otherwise draw over that text.
 func (s *Screen) RenderFullWindow() []byte { return s.render(s.rows, true) }
 
 // StyledText returns output that prints the scrollback and the screen in color, for a program that has exited. If the

@@ -1,8 +1,8 @@
 // Package ansi reads the escape sequences between a program and its terminal: modes, titles and alerts in the output,
 // and keys in the input. The sources are ECMA-48, "XTerm Control Sequences" and kitty's keyboard protocol.
 //
-// The invariant: after any output, Modes.ResetSequences takes a terminal to its default modes, and Modes.ApplySequences takes it back.
-// It does not matter how the output is split into writes, and a Tracker's memory is bounded.
+// The invariant: after any output, Modes.ResetSequences takes a terminal to its default modes, and Modes.ApplySequences
+// takes it back. It does not matter how the output is split into writes, and a Tracker's memory is bounded.
 //
 // A Tracker is cheap enough for live output. It knows neither the cursor's position nor the text; a Screen adds those.
 package ansi

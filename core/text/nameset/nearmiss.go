@@ -29,8 +29,8 @@ func MatchesIgnoringCaseAndPunct(pattern, name string) bool {
 	return Match(lowerAndFilter(filled, isSignificant), lowerAndFilter(name, isSignificant)) && !patternSplitsWord(pattern, name)
 }
 
-// patternSplitsWord reports whether a pattern such as old-* or *-old asks for a whole word that is only a part of a word in the name, as in
-// oldenburg or harold.
+// patternSplitsWord reports whether a pattern such as old-* or *-old asks for a whole word that is only a part of a word in
+// the name, as in oldenburg or harold.
 func patternSplitsWord(pattern, name string) bool {
 	words := wordsOf(name)
 	for part := range strings.SplitSeq(pattern, "*") {
@@ -55,8 +55,8 @@ func spelledByWords(words []string, letters string) bool {
 	return false
 }
 
-// IsSimilarLabelValue reports whether two label values differ only in case and punctuation, or one abbreviates the other, as prod and prd
-// abbreviate production.
+// IsSimilarLabelValue reports whether two label values differ only in case and punctuation, or one abbreviates the other,
+// as prod and prd abbreviate production.
 func IsSimilarLabelValue(a, b string) bool {
 	short, long := lowerLettersOf(a), lowerLettersOf(b)
 	if len(short) > len(long) {

@@ -61,8 +61,8 @@ func BlockerRemedy(b wire.Blocker, name string) string {
 	return fault.SuggestedBy("the machine", fault.ExplainHostPlaceholder(fault.FillMachineName(b.Remedy, printable.ShellCommand(name))))
 }
 
-// BlockerRemedyWithHost is like BlockerRemedy, for a caller that has looked up the machine's SSH destination. If there is none, it keeps
-// only the way without SSH.
+// BlockerRemedyWithHost is like BlockerRemedy, for a caller that has looked up the machine's SSH destination. If there is
+// none, it keeps only the way without SSH.
 func BlockerRemedyWithHost(b wire.Blocker, name, host string) string {
 	_, instead, hasOtherWay := strings.Cut(b.Remedy, "; without SSH")
 	switch {

@@ -10,7 +10,8 @@ import (
 )
 
 // Caller describes the permissions of the user or job that asks for advice. Its methods whose names end in
-// ToAsk return the Step.WhoToAsk for a command that needs the role in their name: "" if the caller can run it, and otherwise whom to ask.
+// ToAsk return the Step.WhoToAsk for a command that needs the role in their name: "" if the caller can run it, and
+// otherwise whom to ask.
 type Caller struct {
 	Name               string // at the plane
 	PlaneRole          string // at the plane; empty for a token
@@ -78,8 +79,8 @@ func (c Caller) fullMemberToAsk() string {
 	return ""
 }
 
-// machineManagerToAsk returns the Step.WhoToAsk for a command that changes a machine. "owner" is the machine's owner, or "" if that is
-// unknown.
+// machineManagerToAsk returns the Step.WhoToAsk for a command that changes a machine. "owner" is the machine's owner, or ""
+// if that is unknown.
 func (c Caller) machineManagerToAsk(owner string) string {
 	if c.PlaneRole == wire.RoleMember && c.Name != owner {
 		return cmp.Or(owner, "the machine's owner") + " or an operator of the plane"

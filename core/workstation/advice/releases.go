@@ -55,8 +55,8 @@ func (f *Facts) ambiguousNameItems(r planner.Summary) (items []Item) {
 	return items
 }
 
-// stalledUnprovenVersionItems returns an item for each unproven version that some machines are missing, and that no machine has an order
-// for. Such a version can never become good by itself.
+// stalledUnprovenVersionItems returns an item for each unproven version that some machines are missing, and that no machine
+// has an order for. Such a version can never become good by itself.
 func (f *Facts) stalledUnprovenVersionItems(r planner.Summary) (items []Item) {
 	for _, ring := range r.Rings {
 		if ring.State != history.Unproven || ring.Counts.Behind == 0 || ring.HasOpenOrders {

@@ -90,8 +90,8 @@ func encodeForComparison(w orderspec.Work) []byte {
 	return text
 }
 
-// sharesMachineWithOpenOrder reports whether one of the job's machines still has an unfinished order among these. Orders for other machines
-// do not count, so that a user can rerun a batch on the machines where it failed.
+// sharesMachineWithOpenOrder reports whether one of the job's machines still has an unfinished order among these. Orders
+// for other machines do not count, so that a user can rerun a batch on the machines where it failed.
 func (j *Job) sharesMachineWithOpenOrder(orders []wire.OrderRecord) bool {
 	selected := map[string]bool{}
 	for _, m := range j.Machines {
@@ -101,8 +101,8 @@ func (j *Job) sharesMachineWithOpenOrder(orders []wire.OrderRecord) bool {
 	return slices.ContainsFunc(orders, func(o wire.OrderRecord) bool { return selected[o.Machine] && j.mayOverlapInTime(o) })
 }
 
-// mayOverlapInTime reports whether an earlier order can run at the same time as the job. An order for a machine that is away does not
-// count, or a nightly job would warn for as long as one laptop sleeps.
+// mayOverlapInTime reports whether an earlier order can run at the same time as the job. An order for a machine that is
+// away does not count, or a nightly job would warn for as long as one laptop sleeps.
 func (j *Job) mayOverlapInTime(o wire.OrderRecord) bool {
 	if o.State != wire.OrderWaiting {
 		return !o.Silent && (!wire.IsEndedOrderState(o.State) || o.Awaits != "")

@@ -90,8 +90,8 @@ func (p *Plan) reusableUploads(ctx context.Context, expires time.Time) []*Upload
 	return slices.DeleteFunc(list, func(u *Upload) bool { return err != nil || u.Submitter != cmp.Or(who.ActsForPerson, who.Name) })
 }
 
-// setOrVerifyFilesDigest stores the digest of the files in "work". In a retry, "work" already has a digest, and setOrVerifyFilesDigest fails if
-// the files have changed since.
+// setOrVerifyFilesDigest stores the digest of the files in "work". In a retry, "work" already has a digest, and
+// setOrVerifyFilesDigest fails if the files have changed since.
 func setOrVerifyFilesDigest(work *orderspec.Work, digest string) error {
 	if work.FilesSHA256 != "" && work.FilesSHA256 != digest {
 		return fault.Usagef("the batch's files have changed").WithSteps(remedy.Fix("to send different files, submit a new batch"))

@@ -40,8 +40,8 @@ func (f *Finder) FreeFinishedUploads(ctx context.Context, d *localstate.Depot, o
 	return err
 }
 
-// FreeFinishedTeamUploads is like FreeFinishedUploads, but finds the files through the team's records, so it also covers uploads from other
-// workstations.
+// FreeFinishedTeamUploads is like FreeFinishedUploads, but finds the files through the team's records, so it also covers
+// uploads from other workstations.
 func (f *Finder) FreeFinishedTeamUploads(ctx context.Context, d *localstate.Depot) error {
 	shared := f.TeamRecords(d)
 	if _, builtIn := d.BuiltIn(); shared == nil || !builtIn {
@@ -206,14 +206,14 @@ func (c *Client) TryFreeFinishedUploads(ctx context.Context, only string) {
 	}
 }
 
-// FreeCancelledUploads deletes a batch's files from the depot after fleet order cancel, and returns the number of deleted uploads. All
-// the batch's orders must have ended, but they need not have succeeded.
+// FreeCancelledUploads deletes a batch's files from the depot after fleet order cancel, and returns the number of deleted
+// uploads. All the batch's orders must have ended, but they need not have succeeded.
 //
 // In a team with a chain, a colleague may still want to retry the batch. So cancelling a running batch keeps the files, and
 // cancelling it again after it has ended deletes them.
 //
-// If "found" is not a whole batch, FreeCancelledUploads only calls TryFreeFinishedUploads, which keeps files that a retry may need. It then returns
-// 0, even if files were deleted.
+// If "found" is not a whole batch, FreeCancelledUploads only calls TryFreeFinishedUploads, which keeps files that a retry
+// may need. It then returns 0, even if files were deleted.
 func (c *Client) FreeCancelledUploads(ctx context.Context, found *FoundOrders) (freed int, err error) {
 	if found.Batch != nil && found.Batch.EndedAt == nil && c.Plane.Team().Mode().HasChain() {
 		return 0, nil

@@ -70,7 +70,8 @@ func (p *Plan) correctLocalRecords(records []*pendingRecord) {
 	}
 }
 
-// splitOrderedAndMissed sorts the record's machines into r.OrderedMachineIDs, which have the order, and r.MissedMachines, which do not.
+// splitOrderedAndMissed sorts the record's machines into r.OrderedMachineIDs, which have the order, and r.MissedMachines,
+// which do not.
 func (r *pendingRecord) splitOrderedAndMissed(hasOrder func(*PendingOrder) bool) {
 	r.OrderedMachineIDs = nil
 	r.MissedMachines = nil

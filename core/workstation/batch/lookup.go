@@ -192,8 +192,8 @@ func (f *Finder) BatchOwner(ctx context.Context, ref OrderRef) (string, error) {
 	return batch.Submitter, nil
 }
 
-// filterToIntendedSubmitter keeps only the orders from the user whom the reference means. Different users can submit orders with the
-// same ID.
+// filterToIntendedSubmitter keeps only the orders from the user whom the reference means. Different users can submit orders
+// with the same ID.
 func (f *Finder) filterToIntendedSubmitter(ctx context.Context, ref OrderRef, orders []wire.OrderRecord) ([]wire.OrderRecord, error) {
 	var submitters []string
 	for _, o := range orders {

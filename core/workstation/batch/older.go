@@ -22,8 +22,8 @@ type featureNeed struct {
 	feature    string
 	flagsText  string // for the error
 	isNeededBy func(*orderspec.Work) bool
-	// skipMachineIfUnsupported says what happens if an agent is too old. If true, only that machine is skipped. If false, nothing is
-	// submitted.
+	// skipMachineIfUnsupported says what happens if an agent is too old. If true, only that machine is skipped. If false,
+	// nothing is submitted.
 	skipMachineIfUnsupported bool
 }
 

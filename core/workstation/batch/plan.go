@@ -28,8 +28,8 @@ type Request struct {
 	About             *wire.BatchAbout // can be nil
 	// MachinesAlreadyInBatch holds the IDs of the machines that the caller knows to be in the batch already.
 	MachinesAlreadyInBatch map[string]bool
-	// BatchSupportNeededFor is set if the request requires a plane that supports batches, and names the command or flag for the error
-	// message. If it is empty, an older plane gets the orders one by one.
+	// BatchSupportNeededFor is set if the request requires a plane that supports batches, and names the command or flag for
+	// the error message. If it is empty, an older plane gets the orders one by one.
 	BatchSupportNeededFor string
 	// Jobs has more than one element only in a retry of a batch with different commands. No machine is in two jobs.
 	Jobs []Job
@@ -48,7 +48,8 @@ type Job struct {
 	// RollsBackAgent is set if the order rolls the agent back. fleet must then not learn the machine's signing key from the
 	// result, because the older agent may not sign, and its results would look forged.
 	RollsBackAgent bool
-	// MemberListsOverride, if not nil, overrides which member lists the orders carry. Only orders that exist to deliver lists set it.
+	// MemberListsOverride, if not nil, overrides which member lists the orders carry. Only orders that exist to deliver
+	// lists set it.
 	MemberListsOverride *teamlist.Update
 	// ExpiryChosen is true if the user chose the expiry time, so that fleet must not shorten it silently.
 	ExpiryChosen bool
@@ -63,8 +64,8 @@ type Job struct {
 	// HasSecretEnv marks the variables as secret, so that unconfirmed machines get no order.
 	HasSecretEnv bool
 	Filter       *wire.MachineFilter // see Submission
-	// EachSource provides the per-machine files, and must be set if Work.EachName is. SendEachToUnjoined (--with-each) sends them even to
-	// machines that have not joined yet.
+	// EachSource provides the per-machine files, and must be set if Work.EachName is. SendEachToUnjoined (--with-each)
+	// sends them even to machines that have not joined yet.
 	EachSource         EachSource
 	SendEachToUnjoined bool
 	// If Work.Files is not empty, one of these must provide the content. Files holds local files to upload, and is set

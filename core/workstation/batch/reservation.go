@@ -199,9 +199,9 @@ func (po *PendingOrder) outputUploadGrant(reservation depot.Reservation) (wire.D
 	return reservation.Grant(slot, depot.StreamOutput)
 }
 
-// detectOutdatedMemberList sets c.memberListOutdated if this workstation is missing a member list, so that the output is not encrypted
-// for a team key that a removed member may know. The orders can still be sent, because each machine checks the signer
-// against its own member list.
+// detectOutdatedMemberList sets c.memberListOutdated if this workstation is missing a member list, so that the output is
+// not encrypted for a team key that a removed member may know. The orders can still be sent, because each machine checks
+// the signer against its own member list.
 func (c *Client) detectOutdatedMemberList(ctx context.Context, pending []*PendingOrder) {
 	// If it is unclear which member list is current (Chain.ListWithheld), attachMemberLists has already returned an error.
 	if v := c.Plane.Team(); c.memberListOutdated || !v.Mode().HasChain() || v.Chain.ListWithheld {

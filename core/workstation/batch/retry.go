@@ -29,8 +29,8 @@ type Retry struct {
 	// Request has one job for each recorded command that the retry repeats. It has no jobs if there is nothing to
 	// retry.
 	Request Request
-	// SkippedUnknownOutcome names, in sorted order, the machines that the retry skips because their orders may already have run (see
-	// LostInRestoreError).
+	// SkippedUnknownOutcome names, in sorted order, the machines that the retry skips because their orders may already have
+	// run (see LostInRestoreError).
 	SkippedUnknownOutcome []string
 	// NewMachineSelectors holds the selectors that were used to find new machines.
 	NewMachineSelectors []wire.MachineFilter

@@ -35,14 +35,14 @@ import (
 type teamRecord struct {
 	Schema string `json:"schema"`
 	Team   string `json:"team"`
-	// In a stored record, Submission has no Submitter, OrderedMachineIDs or MissedMachines. parseAndVerifyRecord derives the last two from
-	// SelectedMachines.
+	// In a stored record, Submission has no Submitter, OrderedMachineIDs or MissedMachines. parseAndVerifyRecord derives
+	// the last two from SelectedMachines.
 	Submission
 	ExpiresAt        time.Time         `json:"expires_at"`
 	SelectedMachines []selectedMachine `json:"selected"`
 	Upload           *sharedUpload     `json:"upload,omitempty"`
-	// AuthorFingerprint is the key that wrote the command, if another key signed it (see wire.Order.AuthorFingerprint). Only an upgraded team
-	// records it, because older versions of fleet reject unknown fields.
+	// AuthorFingerprint is the key that wrote the command, if another key signed it (see wire.Order.AuthorFingerprint).
+	// Only an upgraded team records it, because older versions of fleet reject unknown fields.
 	AuthorFingerprint string `json:"author,omitempty"`
 
 	// The remaining fields are not stored. They are set when the record is read.

@@ -171,8 +171,8 @@ func (m *TeamRecords) ofOrders(orders []wire.OrderRecord) (records []*teamRecord
 	return records
 }
 
-// FillSignerAndCommand fills in each order's Signer, and its Argv if that is missing, from the team's records. If the depot fails, it
-// prints a message, and later calls do nothing.
+// FillSignerAndCommand fills in each order's Signer, and its Argv if that is missing, from the team's records. If the depot
+// fails, it prints a message, and later calls do nothing.
 func (m *TeamRecords) FillSignerAndCommand(ctx context.Context, orders []wire.OrderRecord) {
 	if m == nil || m.readFailed {
 		return

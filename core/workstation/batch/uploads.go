@@ -21,8 +21,8 @@ const uploadPrefix = "upload."
 // Upload is the local record of the files that this workstation has put into a depot for a batch.
 type Upload struct {
 	BatchID string `json:"batch"`
-	// Submitter and AcceptedMachinesCount are set once the plane accepts orders that use the upload. The count is the largest number
-	// accepted in one submission. The files are kept unless the plane shows at least that many orders.
+	// Submitter and AcceptedMachinesCount are set once the plane accepts orders that use the upload. The count is the
+	// largest number accepted in one submission. The files are kept unless the plane shows at least that many orders.
 	Submitter             string    `json:"submitter,omitempty"`
 	AcceptedMachinesCount int       `json:"machines,omitempty"`
 	DepotName             string    `json:"depot"` // see localstate.Depot.LocationID

@@ -7,8 +7,8 @@ import (
 )
 
 // markInterruptedIfUnverified checks the machine's signature on an order that the plane reports as done (R48). If a signature is
-// required but missing or invalid, the plane may have made the result up, so markInterruptedIfUnverified changes the order's state to
-// interrupted.
+// required but missing or invalid, the plane may have made the result up, so markInterruptedIfUnverified changes the
+// order's state to interrupted.
 //
 // If this workstation submitted the order and does not know the machine's signing key yet, it first learns the key from
 // the result.

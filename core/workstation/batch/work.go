@@ -22,8 +22,8 @@ type Submission struct {
 	// FirstRoundOrderID is the ID of the orders in the first round of the batch, and OrderID is their ID in this submission.
 	FirstRoundOrderID string `json:"stem"`
 	OrderID           string `json:"order"`
-	// OrderedMachineIDs holds the IDs of the machines whose orders the plane accepted, or may have accepted. MissedMachines lists the
-	// selected machines that got no order.
+	// OrderedMachineIDs holds the IDs of the machines whose orders the plane accepted, or may have accepted. MissedMachines
+	// lists the selected machines that got no order.
 	OrderedMachineIDs []string              `json:"machines"`
 	MissedMachines    []wire.MachineSortKey `json:"missed,omitempty"`
 	// Filter selected the machines. It is empty for --all, and nil if the user named them.

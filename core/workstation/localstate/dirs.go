@@ -21,9 +21,9 @@ import (
 type Dirs struct {
 	Getenv func(string) string
 	UID    int
-	// JobInvitation is the invitation of the job that is running the command, or nil for a user. InvitationErr is set if the invitation
-	// could not be read. State then fails, because falling back to the account's state would let the job use its
-	// owner's login.
+	// JobInvitation is the invitation of the job that is running the command, or nil for a user. InvitationErr is set if
+	// the invitation could not be read. State then fails, because falling back to the account's state would let the job use
+	// its owner's login.
 	JobInvitation *invitation.Invitation
 	InvitationErr error
 }

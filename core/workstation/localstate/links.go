@@ -132,7 +132,8 @@ func (s Links) SaveAll(ctx context.Context, links []Link) error {
 	})
 }
 
-// ConnectAttempt is the outcome and time of an attempt to connect to a machine. It is stored in Link.LastResult and Link.LastResultAt.
+// ConnectAttempt is the outcome and time of an attempt to connect to a machine. It is stored in Link.LastResult and
+// Link.LastResultAt.
 type ConnectAttempt struct {
 	Result string
 	At     wire.TimeText

@@ -38,8 +38,8 @@ type TeamSettings struct {
 	Dir    string `json:"dir,omitempty"`  // empty if the directory was only given with --team
 	// PersonalSSHArgs are the user's own -i and -F for the team's links.
 	PersonalSSHArgs []string `json:"ssh_args,omitempty"`
-	// AllowedRiskyLinkParts holds the link commands and unusual directories that the user approved, as teamdir.Link.DescribeRiskyParts describes
-	// them.
+	// AllowedRiskyLinkParts holds the link commands and unusual directories that the user approved, as
+	// teamdir.Link.DescribeRiskyParts describes them.
 	AllowedRiskyLinkParts []string `json:"allowed,omitempty"`
 	// UnconfirmedLinkIDs holds the IDs of the machines whose team link is waiting for the user's approval.
 	UnconfirmedLinkIDs []string `json:"unconfirmed,omitempty"`

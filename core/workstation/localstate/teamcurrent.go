@@ -122,8 +122,9 @@ func (s MemberLists) newerListError(party string) *fault.Error {
 		WithSteps(PullStep).AddSteps(ifLost...)
 }
 
-// CheckNoSignerRevoked returns an error if a newer member list is known to remove or restrict a key that FlatListForNewMachine would
-// give to a new machine (R46). It is for a team that uses git, whose checkout may be out of date.
+// CheckNoSignerRevoked returns an error if a newer member list is known to remove or restrict a key that
+// FlatListForNewMachine would give to a new machine (R46). It is for a team that uses git, whose checkout may be out of
+// date.
 //
 // builtIn is nil if the team has no built-in depot, and client is nil without a login. If the depot is down, nothing is known.
 func (s MemberLists) CheckNoSignerRevoked(ctx context.Context, client *planeclient.Client, builtIn *depot.BuiltIn) error {

@@ -44,8 +44,8 @@ func (s TeamEntries) Get(machine string) (TeamEntry, error) {
 	return TeamEntry{machine, m.Name, m.Labels}, err
 }
 
-// SuccessorNamesByDeletedID returns, by the ID of each deleted machine, the name under which another machine takes its place: the name of its
-// replacement, or else its own last name. v is the plane's team.
+// SuccessorNamesByDeletedID returns, by the ID of each deleted machine, the name under which another machine takes its
+// place: the name of its replacement, or else its own last name. v is the plane's team.
 func (d Dirs) SuccessorNamesByDeletedID(v *teamdir.View) (map[string]string, error) {
 	machines, err := d.AcceptedTeamMachines(v)
 	names := map[string]string{}

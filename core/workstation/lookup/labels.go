@@ -43,9 +43,9 @@ func formatLabel(labels map[string]string, key string) string {
 	return "no label " + key
 }
 
-// SelectComparingSignedLabels returns the machines that match a filter by either copy of their labels, the plane's or the signed one.
-// If the copies differ in a label that the selector uses, leftOut holds an error under that machine's ID, and the
-// caller must skip it.
+// SelectComparingSignedLabels returns the machines that match a filter by either copy of their labels, the plane's or the
+// signed one. If the copies differ in a label that the selector uses, leftOut holds an error under that machine's ID, and
+// the caller must skip it.
 func SelectComparingSignedLabels(
 	ctx context.Context, p *localstate.Plane, client *planeclient.Client, f wire.MachineFilter,
 ) (list []wire.MachineSortKey, leftOut map[string]error, err error) {

@@ -51,7 +51,8 @@ func (s *Snapshot) planAbortingRollback(ctx context.Context, r *history.Release,
 	return plan.markNotBegunOnError(r.MachinesOf(rollback.Selection)), nil
 }
 
-// planAbortAndRepublish stops the bad version's rollout as planAbortingRollback does, but sends orders to all the selected machines.
+// planAbortAndRepublish stops the bad version's rollout as planAbortingRollback does, but sends orders to all the selected
+// machines.
 func (s *Snapshot) planAbortAndRepublish(ctx context.Context, r *history.Release, rollback planner.Rollback, window orderspec.TimingFlags) (*Plan, error) {
 	plan, err := s.planRepublish(ctx, r, rollback, window)
 	if err != nil {

@@ -72,7 +72,8 @@ func quoteCommand(w orderspec.Work) string {
 	return printable.ShellCommand(words...)
 }
 
-// AcceptHeldOrUndecided accepts the versions that DescribeHeldOrUndecided has described. It then restores their health checks and waiting orders.
+// AcceptHeldOrUndecided accepts the versions that DescribeHeldOrUndecided has described. It then restores their health
+// checks and waiting orders.
 func (s *Snapshot) AcceptHeldOrUndecided(ctx context.Context, r *history.Release) ([]SyncResult, error) {
 	revisions := r.HeldOrUndecided()
 	for _, v := range r.UndecidedToDeclareGood() {
@@ -83,9 +84,9 @@ func (s *Snapshot) AcceptHeldOrUndecided(ctx context.Context, r *history.Release
 	return s.adoptRevisionsAndSync(ctx, r, revisions, nil)
 }
 
-// adoptRevisionsAndSync signs these revisions again with the caller's key, wherever they depend on a key that has left the team or is
-// in "leaving". That can affect a revision's verdict, its per-machine files and its own document. adopt then syncs the
-// release, to restart the health checks and replace the waiting orders.
+// adoptRevisionsAndSync signs these revisions again with the caller's key, wherever they depend on a key that has left the
+// team or is in "leaving". That can affect a revision's verdict, its per-machine files and its own document. adopt then
+// syncs the release, to restart the health checks and replace the waiting orders.
 func (s *Snapshot) adoptRevisionsAndSync(ctx context.Context, r *history.Release, revisions []*history.Revision, leaving []string) ([]SyncResult, error) {
 	kept := map[int64]bool{}
 	for _, v := range revisions {

@@ -9,7 +9,8 @@ import (
 	"fleet.example/fleet/core/workstation/release/planner"
 )
 
-// ListIfAny is Snapshot.ListWithSyncObstacles for all releases. It returns nothing if the user has no releases or may not read them.
+// ListIfAny is Snapshot.ListWithSyncObstacles for all releases. It returns nothing if the user has no releases or may not
+// read them.
 func ListIfAny(ctx context.Context, client *batch.Client) (list []planner.Summary, err error) {
 	if !mayHaveReleases(ctx, client) {
 		return nil, nil

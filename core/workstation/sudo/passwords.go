@@ -39,8 +39,8 @@ func (h Host) id() string { return h.Login + " " + h.KeyFingerprint }
 
 func isWrongPassword(err error) bool { return fault.CodeOf(err) == wire.CodeSudoWrongPassword }
 
-// sendPassword tries the password of the host's group, asking the user for it if needed. Like all PasswordKeeper methods in this file,
-// it requires the caller to hold k.mu.
+// sendPassword tries the password of the host's group, asking the user for it if needed. Like all PasswordKeeper methods in
+// this file, it requires the caller to hold k.mu.
 func (k *PasswordKeeper) sendPassword(ctx context.Context, r Request) error {
 	p, err := k.groupPasswordOf(r.Host)
 	switch {

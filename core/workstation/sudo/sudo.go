@@ -61,8 +61,8 @@ type PasswordKeeper struct {
 	mu              sync.Mutex    // held during a question, and while an unproven password is tried
 	approvalsByHost map[Host]bool // the user's answers during this command
 	passwords       map[passwordGroup]*groupPassword
-	// lastDifferingPassword is the password of the most recent host that rejected its group's password. retryWithOtherPassword offers it as the
-	// default for the next such host.
+	// lastDifferingPassword is the password of the most recent host that rejected its group's password.
+	// retryWithOtherPassword offers it as the default for the next such host.
 	lastDifferingPassword []byte
 	lastDifferingLogin    string
 	promptErr             error // if set, prompting failed and is not tried again
@@ -79,7 +79,8 @@ type Request struct {
 
 type noPromptsKey struct{}
 
-// WithoutPrompts returns a context in which the PasswordKeeper never prompts. It still uses a password that the user already entered.
+// WithoutPrompts returns a context in which the PasswordKeeper never prompts. It still uses a password that the user
+// already entered.
 func WithoutPrompts(ctx context.Context) context.Context {
 	return context.WithValue(ctx, noPromptsKey{}, true)
 }

@@ -30,12 +30,12 @@ type Access struct {
 	// Machines names the machines that it has access to. A "person" or "token" has neither, because its access is to the plane.
 	Everywhere bool     `json:"everywhere"`
 	Machines   []string `json:"machines,omitempty"`
-	// Selector is the label selector that was given with --on. It was resolved when the key was added, so MatchesLackingAccess names
-	// the machines that match it now but on which the key has no access.
+	// Selector is the label selector that was given with --on. It was resolved when the key was added, so
+	// MatchesLackingAccess names the machines that match it now but on which the key has no access.
 	Selector             string   `json:"selector,omitempty"`
 	MatchesLackingAccess []string `json:"lacking,omitempty"`
-	// UngrantedReplacements names the machines without the key that replaced one which --on named. RegrantCommand is the command that
-	// moves the access to them.
+	// UngrantedReplacements names the machines without the key that replaced one which --on named. RegrantCommand is the
+	// command that moves the access to them.
 	UngrantedReplacements []string `json:"-"`
 	RegrantCommand        string   `json:"-"`
 	// OlderAgentMachines names the machines that refuse the key's orders because their agents are too old to enforce its

@@ -21,9 +21,9 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// draft is a working copy of the team's entries, to which SavePendingChanges applies this workstation's pending changes. Each change
-// touches only its own part of an entry. For example, renaming a machine does not also publish the user's personal link
-// to it.
+// draft is a working copy of the team's entries, to which SavePendingChanges applies this workstation's pending changes.
+// Each change touches only its own part of an entry. For example, renaming a machine does not also publish the user's
+// personal link to it.
 type draft struct {
 	deps         Deps
 	hostKeys     *hostkey.Store
@@ -31,8 +31,8 @@ type draft struct {
 	linksByID    map[string]localstate.Link
 	settings     teamdir.Settings
 	machinesByID map[string]*teamdir.Machine
-	// New names by machine ID. A user chose those in userChosenNames. Those in unconfirmedNames came from the machine or the plane, so
-	// they are marked as unconfirmed.
+	// New names by machine ID. A user chose those in userChosenNames. Those in unconfirmedNames came from the machine or
+	// the plane, so they are marked as unconfirmed.
 	userChosenNames, unconfirmedNames map[string]string
 	nameJustConfirmed                 map[string]bool // by machine ID; the user has just set or confirmed the name
 }
@@ -257,9 +257,9 @@ func toSharedLink(l localstate.Link, route *sshconfig.Chain, home string) (*team
 	return link, link.Check()
 }
 
-// formatJumpHost formats a jump host for ssh -J. It omits the account name if that is the user's own, so that each colleague logs in
-// under their own name. The user's own names are their local account and the argument "personal": the account that they log in to
-// before sudo, or "" if the link does not use sudo.
+// formatJumpHost formats a jump host for ssh -J. It omits the account name if that is the user's own, so that each
+// colleague logs in under their own name. The user's own names are their local account and the argument "personal": the
+// account that they log in to before sudo, or "" if the link does not use sudo.
 func formatJumpHost(hop *sshconfig.Config, personal string) string {
 	address := net.JoinHostPort(hop.HostName, strconv.Itoa(hop.Port))
 	if me, err := user.Current(); hop.User == personal || (err == nil && me.Username == hop.User) {

@@ -40,8 +40,8 @@ type Editor struct {
 // other command may be waiting for the user to touch a security key.
 const editLockTimeout = 2 * time.Minute
 
-// OpenSigningEditor locks and reads the team's directory for editing. It fails unless the user's key belongs to a full member and it
-// is clear which member list is current.
+// OpenSigningEditor locks and reads the team's directory for editing. It fails unless the user's key belongs to a full
+// member and it is clear which member list is current.
 func OpenSigningEditor(ctx context.Context, deps Deps) (*Editor, error) {
 	if deps.CheckBeforeSigning != nil {
 		if err := deps.CheckBeforeSigning(ctx); err != nil {
@@ -154,8 +154,8 @@ func (t *Editor) reloadAndApplyView(ctx context.Context) (err error) {
 	return t.deps.ApplyView(&t.Accepted.View)
 }
 
-// acceptOrReuseState calls Accept for the plane's team, or reuses deps.AcceptedCache if the directory is unchanged. The caller holds the
-// editor's lock.
+// acceptOrReuseState calls Accept for the plane's team, or reuses deps.AcceptedCache if the directory is unchanged. The
+// caller holds the editor's lock.
 func (deps Deps) acceptOrReuseState(ctx context.Context) (*teamdir.AcceptedState, error) {
 	v := deps.Plane.Team()
 	lastRead := cmp.Or(deps.AcceptedCache, new(atomic.Pointer[teamdir.AcceptedState]))

@@ -51,8 +51,8 @@ func IsDepartedMember(v *teamdir.View, member string, person wire.Person) bool {
 	return facts.hasRemovedKey || facts.losesAllKeys
 }
 
-// MayBeDepartedMember reports whether a user at the plane might be the member who left, although IsDepartedMember could not establish
-// it. An administrator must then decide.
+// MayBeDepartedMember reports whether a user at the plane might be the member who left, although IsDepartedMember could not
+// establish it. An administrator must then decide.
 func MayBeDepartedMember(v *teamdir.View, member string, person wire.Person) bool {
 	facts := departureFactsOf(v, member, person)
 	switch {

@@ -45,8 +45,9 @@ func supportsAccessRequests(ctx context.Context, client *planeclient.Client) (bo
 	return slices.Contains(version.Features, wire.FeatureAccess), err
 }
 
-// GrantPlaneAccess lets a member's keys log in to the plane. Normally it registers the keys directly and returns an empty secret. If
-// the plane is too old for that, or the team is not upgraded, a full member gets a plane invitation to redeem instead.
+// GrantPlaneAccess lets a member's keys log in to the plane. Normally it registers the keys directly and returns an empty
+// secret. If the plane is too old for that, or the team is not upgraded, a full member gets a plane invitation to redeem
+// instead.
 //
 // A member with only limited keys never gets a plane invitation, because it cannot carry the keys' limits. Such keys are
 // registered directly in any team, and GrantPlaneAccess fails if the plane is too old.

@@ -11,8 +11,8 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// DownloadChanges downloads colleagues' changes into the directory of v, which must be in the depot. Unlike SyncDirectory, it uploads
-// and accepts nothing: the next reader of the directory verifies the new files. It does not use deps.Plane.
+// DownloadChanges downloads colleagues' changes into the directory of v, which must be in the depot. Unlike SyncDirectory,
+// it uploads and accepts nothing: the next reader of the directory verifies the new files. It does not use deps.Plane.
 //
 // If the depot has changes, DownloadChanges calls onBehind before it downloads them.
 func DownloadChanges(ctx context.Context, deps Deps, v *teamdir.View, onBehind func()) error {
@@ -49,7 +49,8 @@ func hasUnsyncedDownloads(dirs localstate.Dirs, v *teamdir.View) bool {
 }
 
 // restorePreviousLinks gives the machines back the links that they had before, with their pins, and reports whether any differed.
-// DownloadChanges runs without being requested, so it must not take a working route from a job: the new one may need approval or another login.
+// DownloadChanges runs without being requested, so it must not take a working route from a job: the new one may need
+// approval or another login.
 func restorePreviousLinks(machines, before []teamdir.Machine) (kept bool) {
 	byID := map[string]teamdir.Machine{}
 	for _, m := range before {

@@ -20,8 +20,8 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// Recovery restores access to a team on a new workstation, using the key backup in the depot. Call FindKeyBackup, DecryptAndFetchTeam
-// and Join in that order; each is safe to repeat. Only Join needs deps.Plane.
+// Recovery restores access to a team on a new workstation, using the key backup in the depot. Call FindKeyBackup,
+// DecryptAndFetchTeam and Join in that order; each is safe to repeat. Only Join needs deps.Plane.
 type Recovery struct {
 	depotLocation depot.Location
 	backup        *teamdir.KeyBackup

@@ -34,8 +34,8 @@ type RestoreLeftovers struct {
 // RestoreInfo describes the backup from which a server was restored.
 type RestoreInfo struct {
 	BackupAt time.Time
-	// ListsAndKeysInBackup lists the member list digests and key fingerprints that the backup contained (depot.RestoreState.SavedListsAndKeys). If
-	// it is empty, every key in the team is treated as added after the backup.
+	// ListsAndKeysInBackup lists the member list digests and key fingerprints that the backup contained
+	// (depot.RestoreState.SavedListsAndKeys). If it is empty, every key in the team is treated as added after the backup.
 	ListsAndKeysInBackup []string
 	// PlaneInUse is true if the restored plane is already back in use. Users may have changed it since, so RepairRestoredPlane then
 	// revokes access but does not restore any.

@@ -105,9 +105,9 @@ func hasLoginKey(person wire.Person, fingerprint string) bool {
 	return slices.ContainsFunc(person.Keys, func(k wire.PersonKey) bool { return k.Fingerprint == fingerprint })
 }
 
-// preserveOwnerRestrictions removes from an access request whatever would undo a decision that an owner made at the plane before the
-// backup. If the owner lowered the member's role, the role stays low. If the owner removed one of the member's keys,
-// the key is not added again.
+// preserveOwnerRestrictions removes from an access request whatever would undo a decision that an owner made at the plane
+// before the backup. If the owner lowered the member's role, the role stays low. If the owner removed one of the member's
+// keys, the key is not added again.
 func preserveOwnerRestrictions(r wire.AccessRequest, person wire.Person, promoted bool, isNew func(fingerprint string) bool) wire.AccessRequest {
 	switch {
 	case promoted: // the list has raised the role since the backup

@@ -59,7 +59,8 @@ func ShareTeamKeys(ctx context.Context, deps Deps, again bool) error {
 	return editor.rereadAfterWrite(ctx, err)
 }
 
-// QueueUnsharedState queues, for SavePendingChanges, all the links, keys and settings that this workstation has and the team does not.
+// QueueUnsharedState queues, for SavePendingChanges, all the links, keys and settings that this workstation has and the
+// team does not.
 func QueueUnsharedState(p *localstate.Plane) error {
 	var changes []localstate.TeamChange
 	if p.Team().Settings == nil {
@@ -72,7 +73,8 @@ func QueueUnsharedState(p *localstate.Plane) error {
 	return p.TeamChangeQueue().Queue(append(changes, unshared...)...)
 }
 
-// SavePendingChanges signs this workstation's pending changes (localstate.TeamChangeQueue), and writes them to the team's directory.
+// SavePendingChanges signs this workstation's pending changes (localstate.TeamChangeQueue), and writes them to the team's
+// directory.
 func SavePendingChanges(ctx context.Context, deps Deps) error {
 	changes, err := deps.Plane.TeamChangeQueue().All()
 	if err != nil || len(changes) == 0 {

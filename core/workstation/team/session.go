@@ -34,12 +34,12 @@ type Deps struct {
 	SigningKey      SigningKey
 	// DepotClient returns the command's client for a built-in depot.
 	DepotClient func(depot.Location) *depot.Client
-	// ApplyView updates Plane's links and keys from a newly accepted view. UpdateTeamSettings does the same, and also edits the user's
-	// stored settings for the team.
+	// ApplyView updates Plane's links and keys from a newly accepted view. UpdateTeamSettings does the same, and also edits
+	// the user's stored settings for the team.
 	ApplyView          func(*teamdir.View) error
 	UpdateTeamSettings func(v *teamdir.View, change func(*localstate.TeamSettings)) error
-	// CheckBeforeSigning, if not nil, is called at the start of OpenSigningEditor. It returns an error if this workstation must not sign
-	// anything, for example because it has missed a member list.
+	// CheckBeforeSigning, if not nil, is called at the start of OpenSigningEditor. It returns an error if this workstation
+	// must not sign anything, for example because it has missed a member list.
 	CheckBeforeSigning func(context.Context) error
 	// AcceptedCache caches the directory for the editors of one command. It can be nil.
 	AcceptedCache *atomic.Pointer[teamdir.AcceptedState]

@@ -31,8 +31,8 @@ type AcceptanceLog struct {
 	Files         map[teamlist.Digest]AcceptanceRecord `json:"files"`
 }
 
-// AcceptanceRecord records when one file took effect (AcceptedAt). Once the file is replaced or dropped, InEffectUntil says when that happened,
-// and ReplacedFile keeps its content so that it can be restored.
+// AcceptanceRecord records when one file took effect (AcceptedAt). Once the file is replaced or dropped, InEffectUntil says
+// when that happened, and ReplacedFile keeps its content so that it can be restored.
 type AcceptanceRecord struct {
 	FileName      string              `json:"name"`
 	AcceptedAt    time.Time           `json:"at"`

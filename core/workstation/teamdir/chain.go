@@ -21,9 +21,9 @@ type AcceptedChain struct {
 	SignedFilesByPath map[string]teamlist.SignedFile `json:"files"`
 	// Changes holds the parsed form of the change files in SignedFilesByPath, by path.
 	Changes map[string]acceptedChange `json:"changes"`
-	// SupersededChanges names the change files that later changes have completely overwritten. ReadAndVerify skips them to save time.
-	// ReadAndVerify empties this map when the member list or a member's keys change, because the later changes may then be
-	// invalid.
+	// SupersededChanges names the change files that later changes have completely overwritten. ReadAndVerify skips them to
+	// save time. ReadAndVerify empties this map when the member list or a member's keys change, because the later changes
+	// may then be invalid.
 	SupersededChanges  map[string]bool `json:"superseded"`
 	LatestChangeHeader Header          `json:"latest"` // the newest header among all changes
 

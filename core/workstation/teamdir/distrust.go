@@ -17,8 +17,8 @@ type DistrustPlan struct {
 	NextRoster teamlist.Roster
 	// KeptListChanges holds the member list changes that the stolen keys signed and that the plan keeps.
 	KeptListChanges []ListChange
-	// KeptChangeLines and DroppedChangeLines describe, for the user, the changes that the stolen keys signed or adopted. The plan keeps
-	// those in KeptChangeLines, and discards those in DroppedChangeLines.
+	// KeptChangeLines and DroppedChangeLines describe, for the user, the changes that the stolen keys signed or adopted.
+	// The plan keeps those in KeptChangeLines, and discards those in DroppedChangeLines.
 	KeptChangeLines, DroppedChangeLines []string
 	// DepotSuspect is true if a stolen key signed or adopted the team's depot setting, so the depot may be the attacker's. The
 	// caller must decide whether to keep it. Only PlanDistrust sets this: PlanDistrustSince knows the time of the theft, and

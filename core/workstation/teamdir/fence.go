@@ -44,8 +44,8 @@ func restoreSignatureHeader(content []byte) teamlist.SignedFile {
 	return bytes.Replace(content, []byte(fencedSignature), []byte(signatureBegins), 1)
 }
 
-// HideListsFromOldFleet rewrites the member lists from before an upgrade so that an older fleet cannot read them. Otherwise that fleet
-// would keep using the outdated lists. It is safe to run again.
+// HideListsFromOldFleet rewrites the member lists from before an upgrade so that an older fleet cannot read them. Otherwise
+// that fleet would keep using the outdated lists. It is safe to run again.
 func HideListsFromOldFleet(dir string) error {
 	found, err := listFileNames(dir, ListsDir)
 	for _, name := range found {

@@ -84,9 +84,9 @@ func (l *Link) transport() sshconfig.Transport {
 	return sshconfig.Transport{Name: l.Transport, Options: l.TransportOptions}
 }
 
-// DescribeLocalProgram describes what the link would run on a user's workstation: its ProxyCommand, or its transport plugin with all
-// options. It is empty if the link runs nothing. Users approve this text, so two valid links produce the same text only
-// if they run the same thing.
+// DescribeLocalProgram describes what the link would run on a user's workstation: its ProxyCommand, or its transport plugin
+// with all options. It is empty if the link runs nothing. Users approve this text, so two valid links produce the same text
+// only if they run the same thing.
 func (l *Link) DescribeLocalProgram() string {
 	if l.Transport == "" {
 		return l.ProxyCommand

@@ -8,8 +8,8 @@ import (
 	"fleet.example/fleet/core/protocol/teamlist"
 )
 
-// ConcurrentListEdit describes two administrators changing the member list at the same time. Theirs reached the depot first, and Ours
-// is still in this workstation's outbox.
+// ConcurrentListEdit describes two administrators changing the member list at the same time. Theirs reached the depot
+// first, and Ours is still in this workstation's outbox.
 type ConcurrentListEdit struct {
 	Ours, Theirs *teamlist.SignedList
 	// ContestedMembers names the members whom both changes affect. If there are any, fleet does not merge the two lists
@@ -18,8 +18,8 @@ type ConcurrentListEdit struct {
 	MergedRoster     teamlist.Roster
 }
 
-// FindConcurrentListEdit returns the ConcurrentListEdit if this workstation's newest member list is still in the outbox, and the depot has
-// meanwhile accepted a different list that forks from it. Otherwise it returns nil.
+// FindConcurrentListEdit returns the ConcurrentListEdit if this workstation's newest member list is still in the outbox,
+// and the depot has meanwhile accepted a different list that forks from it. Otherwise it returns nil.
 func (m *Mirror) FindConcurrentListEdit(a *AcceptedState, now time.Time) *ConcurrentListEdit {
 	chain := a.Chain.listChain
 	ours := a.Chain.listsInForce.CurrentList

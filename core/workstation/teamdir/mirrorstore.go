@@ -57,8 +57,8 @@ func (m *Mirror) uploadableLists(a *AcceptedState, l *syncLedger, waiting map[st
 }
 
 // Upload uploads the files in the outbox, any files that the depot has lost, and the encrypted keys for invitations that
-// the depot is missing. It reports whether it sent anything. Call Fetch and then ReadAndVerify first, and pass ReadAndVerify's result as
-// "a".
+// the depot is missing. It reports whether it sent anything. Call Fetch and then ReadAndVerify first, and pass
+// ReadAndVerify's result as "a".
 func (m *Mirror) Upload(ctx context.Context, a *AcceptedState) (sent bool, err error) {
 	err = m.withLedger(ctx, func(l *syncLedger) error {
 		deposits, planErr := m.planDeposits(a, l)

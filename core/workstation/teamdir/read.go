@@ -33,8 +33,8 @@ type AcceptedState struct {
 	// from the entry's signer: a member who renames the machine re-signs the whole entry, but did not choose its link.
 	LinkSignersByMachine map[string]string `json:"link_signers,omitempty"`
 
-	// Chain is set if the team's member lists form a chain (see Mode). Additions, LatestHeaderByFile and LinkSignersByMachine are then
-	// unused.
+	// Chain is set if the team's member lists form a chain (see Mode). Additions, LatestHeaderByFile and
+	// LinkSignersByMachine are then unused.
 	Chain *AcceptedChain `json:"chain,omitempty"`
 }
 

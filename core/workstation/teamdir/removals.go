@@ -136,8 +136,8 @@ func (a *AcceptedState) describeParts(parts []partID) (lines []string) {
 	return lines
 }
 
-// FoldMachineLines shortens the lines of DistrustPlan.DroppedChangeLines or DistrustPlan.KeptChangeLines by merging machines with the same changes
-// into one line, such as "machine web[1-9]: address".
+// FoldMachineLines shortens the lines of DistrustPlan.DroppedChangeLines or DistrustPlan.KeptChangeLines by merging
+// machines with the same changes into one line, such as "machine web[1-9]: address".
 func FoldMachineLines(lines []string) (folded []string) {
 	names := map[string][]string{} // by changes
 	for _, line := range lines {

@@ -124,8 +124,9 @@ func (r *dirReader) applyAdditions(person *Person, additions []Signed[KeyAdditio
 	person.ReaderAgeKeys = person.ReaderAgeKeys[max(0, len(person.ReaderAgeKeys)-maxComputers):]
 }
 
-// PersonFileHasWorkstation reports whether the user's file in the directory still lists a workstation's public key. Person.ReaderAgeKeys
-// alone cannot tell, because it also keeps accepted workstations that have since vanished from the file.
+// PersonFileHasWorkstation reports whether the user's file in the directory still lists a workstation's public key.
+// Person.ReaderAgeKeys alone cannot tell, because it also keeps accepted workstations that have since vanished from the
+// file.
 func (v *View) PersonFileHasWorkstation(person, reader string) bool {
 	if v.Mode().HasChain() {
 		return true // with a chain, ReaderAgeKeys lists only workstations that are in the directory

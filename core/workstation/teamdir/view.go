@@ -35,8 +35,8 @@ type View struct {
 	MemberList List   `json:"list"`
 	ListDigest string `json:"list_digest"`
 	ListSigner string `json:"list_signer"` // the fingerprint of the key that signed MemberList
-	// TrustAnchor is what the user gave this workstation to confirm that the team is the right one. It is either the team's pin, which
-	// is the digest of a member list, or the fingerprint of an administrator's key.
+	// TrustAnchor is what the user gave this workstation to confirm that the team is the right one. It is either the team's
+	// pin, which is the digest of a member list, or the fingerprint of an administrator's key.
 	TrustAnchor string `json:"anchor"`
 	// CheckoutBehind is true if the directory no longer contains MemberList, for example after checking out an old commit. This
 	// workstation then signs no changes.

@@ -393,8 +393,8 @@ func (s *Store) flushLoop(ctx context.Context, opened time.Time) {
 	}
 }
 
-// processPauseThreshold returns how long the process must have stood still to count as paused. A stopped process, a frozen container
-// and a paused virtual machine hear no check-ins, although both clocks can keep running.
+// processPauseThreshold returns how long the process must have stood still to count as paused. A stopped process, a frozen
+// container and a paused virtual machine hear no check-ins, although both clocks can keep running.
 func (s *Store) processPauseThreshold() time.Duration {
 	return max(10*time.Second, 2*s.opts.FlushInterval)
 }

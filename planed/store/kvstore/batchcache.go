@@ -132,8 +132,8 @@ func (b *batchCache) applyOrderChangeToBatch(o *order.Order) ([]audit.Event, err
 	return events, nil
 }
 
-// reconcileInFlight compares the orders in flight with their records, and finds out which machines are silent. Batch.PacingHoldReason is
-// correct only afterwards.
+// reconcileInFlight compares the orders in flight with their records, and finds out which machines are silent.
+// Batch.PacingHoldReason is correct only afterwards.
 func (b *batchCache) reconcileInFlight(batch *order.Batch, now time.Time) error {
 	if b.inFlightReviewed[batch.FirstOrderNumber] {
 		return nil

@@ -92,8 +92,8 @@ func (s *Core) ShouldAnnounceOrder(ctx context.Context, machine string, now time
 	})
 }
 
-// shouldPollForSlot reports whether the machine should ask for a batch slot between its check-ins. A machine with an interval of its
-// own never does, because a person has chosen to spare its link.
+// shouldPollForSlot reports whether the machine should ask for a batch slot between its check-ins. A machine with an
+// interval of its own never does, because a person has chosen to spare its link.
 func shouldPollForSlot(t Reader, machine string, queue []order.QueueEntry, c order.Claim, now time.Time) (bool, error) {
 	if !order.ShouldPollForSlot(queue, c, now) {
 		return false, nil
@@ -300,8 +300,8 @@ func (t *tx) withholdReason(o *order.Order, r *machine.Row) (string, error) {
 	return revokedCredentialCode(t, o.Submitter, o.Extra)
 }
 
-// transactWithRefund is like transact, but refunds the request's rate-limit charge if run sets t.shouldRefundRateLimit. It is safe to
-// refund requests that change an order's state: each order changes state only a few times, and quotas limit the
+// transactWithRefund is like transact, but refunds the request's rate-limit charge if run sets t.shouldRefundRateLimit. It
+// is safe to refund requests that change an order's state: each order changes state only a few times, and quotas limit the
 // number of orders.
 func transactWithRefund[T any](ctx context.Context, s *Core, req store.MachineRequest, in func(context.Context, func(Tx) error) error,
 	run func(*tx) (T, error)) (T, error) {
@@ -317,7 +317,8 @@ func transactWithRefund[T any](ctx context.Context, s *Core, req store.MachineRe
 	return out, err
 }
 
-// refundRateLimit returns what a read costs a machine at this minimum interval. It ignores errors: a lost refund only delays the machine.
+// refundRateLimit returns what a read costs a machine at this minimum interval. It ignores errors: a lost refund only
+// delays the machine.
 func (s *Core) refundRateLimit(ctx context.Context, req store.MachineRequest, minInterval time.Duration) {
 	if minInterval <= 0 {
 		return

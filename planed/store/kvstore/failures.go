@@ -73,7 +73,8 @@ func latestAttempt(t Reader, o *order.Order) (*order.Order, error) {
 }
 
 // resolveSupersededFailures resolves the failed updates of an agent or a list that a later update has made good, and the failures
-// that a batch corrects (see wire.IsCorrectionOf). Any submitter can claim either, so a limited person's order resolves nothing of others.
+// that a batch corrects (see wire.IsCorrectionOf). Any submitter can claim either, so a limited person's order resolves
+// nothing of others.
 func (t *tx) resolveSupersededFailures(success *order.Order, now time.Time) error {
 	person, _, err := getRecord[personRecord](t, Persons, success.Extra.EffectivePerson(success.Submitter))
 	if err != nil {
@@ -99,8 +100,9 @@ func (t *tx) resolveSupersededFailures(success *order.Order, now time.Time) erro
 	return err
 }
 
-// resolveEarlierJobFailures resolves the failures of a recurring job on the machine where it has now succeeded. It stops at the job's
-// previous success, which has resolved the rest, so that a frequent job does not read its whole history each time.
+// resolveEarlierJobFailures resolves the failures of a recurring job on the machine where it has now succeeded. It stops at
+// the job's previous success, which has resolved the rest, so that a frequent job does not read its whole history each
+// time.
 func (t *tx) resolveEarlierJobFailures(success *order.Order, now time.Time) error {
 	numbers, err := indexNumbersWithPrefix(t, OrderIDs, []byte(success.Machine))
 	if err != nil {

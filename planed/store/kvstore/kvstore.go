@@ -82,8 +82,8 @@ type Tx interface {
 
 	// AddMachine writes the row of a new machine, and its record in Installations.
 	AddMachine(r *machine.Row)
-	// PutMachine, IsLateCheckIn and WriteLazily must be called for the row that Reader.Machine returned most recently. IsLateCheckIn
-	// reports whether a check-in arrived out of order (see machine.CheckInSequence).
+	// PutMachine, IsLateCheckIn and WriteLazily must be called for the row that Reader.Machine returned most recently.
+	// IsLateCheckIn reports whether a check-in arrived out of order (see machine.CheckInSequence).
 	PutMachine(r *machine.Row)
 	IsLateCheckIn(id string, mark wire.CheckInHeader) bool
 	WriteLazily(id string, lazy LazyWrite, at time.Time)

@@ -41,8 +41,8 @@ func (s *Core) reconcileOpenBatches(ctx context.Context, now time.Time) {
 	s.reconcileBatches(ctx, open, now)
 }
 
-// dropOrphanedExtras deletes the extra fields of the orders whose records are gone, and takes these orders out of their batches. It is
-// separate from dropOldEndedOrders because a planed without batches deletes records, too.
+// dropOrphanedExtras deletes the extra fields of the orders whose records are gone, and takes these orders out of their
+// batches. It is separate from dropOldEndedOrders because a planed without batches deletes records, too.
 func (s *Core) dropOrphanedExtras(ctx context.Context, now time.Time) {
 	orphans, _ := viewWithResult(ctx, s, func(t Reader) ([]uint64, error) { return orphanedExtras(t, now) })
 	for group := range slices.Chunk(orphans, cleanupGroupSize) {

@@ -41,8 +41,8 @@ func pollInterval(t Reader, machine string, now time.Time) time.Duration {
 	return interval
 }
 
-// fastPollInterval returns when a record from the table FastPolls lets the machine ask again, or order.IdlePollInterval if it is not in effect.
-// One that is too far ahead is not, because the clock was set back.
+// fastPollInterval returns when a record from the table FastPolls lets the machine ask again, or order.IdlePollInterval if
+// it is not in effect. One that is too far ahead is not, because the clock was set back.
 func fastPollInterval(key, value []byte, now time.Time) time.Duration {
 	if len(value) != 8 {
 		return order.IdlePollInterval

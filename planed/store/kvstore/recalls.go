@@ -11,8 +11,9 @@ import (
 // A restore ends every unfinished order, although some have run since the backup. The table Recalls lists them until
 // their machines have answered. A machine's check-ins announce its records there like waiting orders.
 
-// needsRecallRecord reports whether a rollback of the store would revive an ended order without its machine's knowledge. Such an order
-// is listed in Recalls too. That causes one claim, which drops the record and gives the machine a fresh receipt (R55).
+// needsRecallRecord reports whether a rollback of the store would revive an ended order without its machine's knowledge.
+// Such an order is listed in Recalls too. That causes one claim, which drops the record and gives the machine a fresh
+// receipt (R55).
 func needsRecallRecord(o *order.Order) bool {
 	return o.State == wire.OrderCancelled && o.Code != wire.OrderMachineDeleted && !o.Extra.OpensRelay
 }

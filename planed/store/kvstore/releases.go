@@ -108,7 +108,8 @@ func (t *tx) makeRoomForRelease(managed bool) (hasRoom bool, err error) {
 	return true, nil
 }
 
-// updateReleaseGoodVersions tells the release of a batch that is about to be written whether the batch is good, if that has changed.
+// updateReleaseGoodVersions tells the release of a batch that is about to be written whether the batch is good, if that has
+// changed.
 func (t *tx) updateReleaseGoodVersions(b *order.Batch) error {
 	good := b.VersionEstimate() == order.VersionGood
 	if good == b.ListedAsGood {

@@ -11,7 +11,8 @@ import (
 	"time"
 )
 
-// failureCandidates lets a search for failures skip the orders that can never be one. Only the first search after a start reads all orders.
+// failureCandidates lets a search for failures skip the orders that can never be one. Only the first search after a start
+// reads all orders.
 //
 // It is in memory, because older replicas write to the same store and would not maintain a table.
 // Writes of other replicas cannot make it wrong, because order numbers only grow, and a cleared order never changes its result.
@@ -54,7 +55,8 @@ func orderStampOf(key, record []byte) orderStamp {
 	return orderStamp{o.SeqNumber, o.SubmittedAt.UnixNano()}
 }
 
-// refreshAndList returns the numbers of all orders that may have gone wrong. With "recheck", it drops those that were cleared since.
+// refreshAndList returns the numbers of all orders that may have gone wrong. With "recheck", it drops those that were
+// cleared since.
 func (s *failureCandidates) refreshAndList(ctx context.Context, backend Backend, recheck bool) ([]uint64, error) {
 	// If the caller gives up during the first scan, the next caller must not have to begin again.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), scanTimeout)

@@ -57,7 +57,8 @@ const maxAbandonedFailing = 32
 // abandonedFailingKey cannot collide with a versionHealthPrefix, which has a number after the name.
 func abandonedFailingKey(release string) []byte { return []byte(release + "/left") }
 
-// abandonedFailingVersions returns the numbers of a release's versions with releasestate.VersionHealth.AbandonedWhileFailing, oldest first.
+// abandonedFailingVersions returns the numbers of a release's versions with
+// releasestate.VersionHealth.AbandonedWhileFailing, oldest first.
 func abandonedFailingVersions(t Reader, release string) (numbers []int64) {
 	for word := range strings.FieldsSeq(string(t.Get(VersionHealth, abandonedFailingKey(release)))) {
 		number, _ := strconv.ParseInt(word, 10, 64) // no version has the number 0
@@ -66,8 +67,8 @@ func abandonedFailingVersions(t Reader, release string) (numbers []int64) {
 	return numbers
 }
 
-// setAbandonedFailing updates releasestate.VersionHealth.AbandonedWhileFailing. It ignores releases that the plane does not know, so that
-// machines cannot fill the table.
+// setAbandonedFailing updates releasestate.VersionHealth.AbandonedWhileFailing. It ignores releases that the plane does not
+// know, so that machines cannot fill the table.
 func (t *tx) setAbandonedFailing(mark wire.ReleaseMark, left bool) {
 	numbers := abandonedFailingVersions(t.Tx, mark.Name)
 	switch i := slices.Index(numbers, mark.Number); {

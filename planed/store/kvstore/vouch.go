@@ -97,8 +97,8 @@ func (t *tx) appendAuditWithSigner(p rightschange.Proof, events ...audit.Event) 
 	return t.AppendAudit(events...)
 }
 
-// checkPersonChangeVouched is like checkKeyMayVouch, for a change to a person. Even if the plane requires security keys, a person who
-// has none yet can add one by signing with an ordinary key.
+// checkPersonChangeVouched is like checkKeyMayVouch, for a change to a person. Even if the plane requires security keys, a
+// person who has none yet can add one by signing with an ordinary key.
 func (t *tx) checkPersonChangeVouched(c store.PersonChange) error {
 	p := c.By.RightsProof
 	if p.NeedsTouch && c.AddKey != nil && c.By.Person == c.PersonName && isSecurityKey(*c.AddKey) {

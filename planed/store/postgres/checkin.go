@@ -52,7 +52,8 @@ func (s *Store) CheckIn(ctx context.Context, c store.CheckIn) (out store.CheckIn
 	return s.ApplyFullCheckIn(ctx, c, out)
 }
 
-// KnowsCredential implements store.Machines. If the database fails, KnowsCredential returns true, so that nobody is refused wrongly.
+// KnowsCredential implements store.Machines. If the database fails, KnowsCredential returns true, so that nobody is refused
+// wrongly.
 func (s *Store) KnowsCredential(id string, by machine.PresentedCredential) (known bool) {
 	err := backend{s}.UpdateHot(context.Background(), id, time.Time{}, func(h *kvstore.Hot) kvstore.LazyWrite {
 		known = by.Validity(&h.Credential) != machinecred.Unknown

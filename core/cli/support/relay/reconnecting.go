@@ -152,7 +152,8 @@ func (l *reconnectingTarget) startOrJoinRenewal(old *relayTarget) *renewal {
 	return r
 }
 
-// classifyRenewalError gives an error the code wire.CodeRelayEnded exactly if another attempt is in vain. Clients stop at that code.
+// classifyRenewalError gives an error the code wire.CodeRelayEnded exactly if another attempt is in vain. Clients stop at
+// that code.
 func (t *relayTarget) classifyRenewalError(err error) error {
 	switch f := fault.Of(err); {
 	case isRelayExpired(err):

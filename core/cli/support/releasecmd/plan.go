@@ -97,7 +97,8 @@ func DryRunError(plan *release.Plan) error {
 		WithSteps(fault.Of(failed[0].Err).Steps()...)
 }
 
-// ConfirmAndApply carries out a plan that ShowPlan has printed. At a terminal, it first asks about a doubtful plan, unless "yes" is set.
+// ConfirmAndApply carries out a plan that ShowPlan has printed. At a terminal, it first asks about a doubtful plan, unless
+// "yes" is set.
 func ConfirmAndApply(ctx context.Context, c *command.Call, plan *release.Plan, yes bool) (release.SentBatch, error) {
 	if len(plan.ConfirmWarnings) > 0 {
 		if err := c.ConfirmIfInteractive(ctx, yes, confirmQuestion); err != nil {

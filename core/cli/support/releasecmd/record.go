@@ -18,8 +18,8 @@ const (
 	writeTimeout = 30 * time.Second
 )
 
-// RecordVersionVerdicts calls release.Snapshot.RecordVerdicts if the team has releases. A failure is only a warning, because it must not
-// prevent the removal of a stolen machine or key.
+// RecordVersionVerdicts calls release.Snapshot.RecordVerdicts if the team has releases. A failure is only a warning,
+// because it must not prevent the removal of a stolen machine or key.
 func RecordVersionVerdicts(ctx context.Context, c *factory.Call, signKey string, leaving ...string) {
 	p, err := c.Factory.Plane()
 	if err != nil || !p.Team().Mode().HasChain() || p.Login().HasLimitedKey() {

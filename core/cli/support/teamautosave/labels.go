@@ -48,8 +48,8 @@ func OfferToSignLabels(ctx context.Context, c *command.Call, p *localstate.Plane
 	return nil
 }
 
-// OfferToSignAllLabels is OfferToSignLabels for all machines of a new or upgraded team, and saves the result. The team works without
-// the labels, so a plane that does not answer causes only a warning.
+// OfferToSignAllLabels is OfferToSignLabels for all machines of a new or upgraded team, and saves the result. The team
+// works without the labels, so a plane that does not answer causes only a warning.
 func OfferToSignAllLabels(ctx context.Context, c *factory.Call, s team.Deps, mayAsk bool) error {
 	if entries, err := s.Plane.TeamEntries().All(); len(entries) == 0 {
 		return err

@@ -25,7 +25,8 @@ func NewPlaneInTeam(t testing.TB, signed ...wire.Machine) *localstate.Plane {
 	return newPlaneInTeamAt(t, t.TempDir(), signed)
 }
 
-// NewPlaneInDepotTeam is like NewPlaneInTeam, for a workstation in the directory "home" that gets the team's directory from a depot.
+// NewPlaneInDepotTeam is like NewPlaneInTeam, for a workstation in the directory "home" that gets the team's directory from
+// a depot.
 func NewPlaneInDepotTeam(t testing.TB, home, depotURL string, signed ...wire.Machine) *localstate.Plane {
 	t.Helper()
 	p := newPlaneInTeamAt(t, home, signed)

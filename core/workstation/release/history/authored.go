@@ -26,8 +26,8 @@ func (r *Release) DependsOnKeys(v *Revision, keys []string) bool {
 	return r.DescribeContribution(v, keys) != ""
 }
 
-// DescribeContribution describes what these keys contributed to a revision, such as "promoted it", for KeyDependency.ContributionText. It returns "" if
-// the revision does not depend on them.
+// DescribeContribution describes what these keys contributed to a revision, such as "promoted it", for
+// KeyDependency.ContributionText. It returns "" if the revision does not depend on them.
 func (r *Release) DescribeContribution(v *Revision, keys []string) string {
 	addsEntries := func(o Object) bool {
 		return o.Kind == KindEntries && v.Uses(o) && slices.Contains(keys, r.Rights.ClaimedSignerOf(o))
@@ -80,10 +80,10 @@ func (r *Release) EverWithinAuthorLimits(v *Revision) bool {
 	return slices.ContainsFunc(r.Rights.pastRightsByKey[v.AuthorKey()], func(key wire.Signer) bool { return orderformat.CheckSignerLimits(key, sample) == nil })
 }
 
-// VersionsDependingOnKeys returns the versions that would be affected if the keys with these fingerprints left the team. There are two
-// kinds. A version that machines should have would be put on hold if it depends on one of the keys (see DescribeContribution). And
-// any version that one of the keys wrote is affected while machines still run its health check or have waiting orders
-// for it.
+// VersionsDependingOnKeys returns the versions that would be affected if the keys with these fingerprints left the team.
+// There are two kinds. A version that machines should have would be put on hold if it depends on one of the keys (see
+// DescribeContribution). And any version that one of the keys wrote is affected while machines still run its health check
+// or have waiting orders for it.
 func (r *Release) VersionsDependingOnKeys(keys []string) (list []KeyDependency) {
 	inForce := r.VersionsInForce()
 	for _, v := range r.VersionsAndPromotions() {

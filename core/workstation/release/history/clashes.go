@@ -102,8 +102,8 @@ func (r *Release) findNameClashes(v *Revision, named map[string]*Machine) (clash
 	return clashes
 }
 
-// excludedMachineCurrentName returns the current name of the machine that a revision after v excluded under this name, or else the name
-// itself. Renaming that machine must not give it v.
+// excludedMachineCurrentName returns the current name of the machine that a revision after v excluded under this name, or
+// else the name itself. Renaming that machine must not give it v.
 func (r *Release) excludedMachineCurrentName(v *Revision, name string) string {
 	for _, later := range r.Revisions {
 		if i := slices.Index(later.selectionBeforeRenames.Except, name); i >= 0 && later.Number > v.Number && later.OpenedBody != nil {

@@ -134,9 +134,9 @@ type VersionDoc struct {
 	// scripts run. Otherwise adopting a job's version would let the job's files run code that its key does not allow.
 	FilesGuarded bool `json:"guarded,omitempty"`
 
-	// UsesRings is set if the team was upgraded when the revision was signed, and then PreviousNumber and ScopeDigest are set too. With
-	// rings, a version affects only the machines that it selects, so one site can stay on v1 while another runs v2.
-	// Without rings, a good version replaces all earlier ones, and the machines that it does not select leave the
+	// UsesRings is set if the team was upgraded when the revision was signed, and then PreviousNumber and ScopeDigest are
+	// set too. With rings, a version affects only the machines that it selects, so one site can stay on v1 while another
+	// runs v2. Without rings, a good version replaces all earlier ones, and the machines that it does not select leave the
 	// release.
 	UsesRings bool `json:"rings,omitempty"`
 	// PreviousNumber is the number of the revision before this one, or 0.
@@ -144,12 +144,13 @@ type VersionDoc struct {
 	// ScopeDigest is an orderspec.SlowDigest of the selection, which Digest then omits. A job cannot read selections, but it
 	// can compare scopes to tell whether two versions are for the same ring.
 	ScopeDigest []byte `json:"scope,omitempty"`
-	// HotfixReplacesRevisions lists the revisions that frozen machines had before this hotfix. Its only purpose is to keep their files
-	// from being pruned, so that those machines can be rolled back.
+	// HotfixReplacesRevisions lists the revisions that frozen machines had before this hotfix. Its only purpose is to keep
+	// their files from being pruned, so that those machines can be rolled back.
 	HotfixReplacesRevisions []int64 `json:"replaces,omitempty"`
 	// DeferredFrozenIDs has the IDs of the selected machines that got no order because they were frozen.
 	DeferredFrozenIDs []string `json:"deferred,omitempty"`
-	// FreezeOverridesMachineIDs lists the IDs of the frozen machines that got an order anyway, because the user selected them by name.
+	// FreezeOverridesMachineIDs lists the IDs of the frozen machines that got an order anyway, because the user selected
+	// them by name.
 	FreezeOverridesMachineIDs []string `json:"overrides,omitempty"`
 
 	FullMemberFields
@@ -159,22 +160,23 @@ type VersionDoc struct {
 type FullMemberFields struct {
 	// TakesBackNumber is the number of the good version that this rollback moves machines away from, or 0.
 	TakesBackNumber int64 `json:"takes_back,omitempty"`
-	// AbortsNumber is the number of the revision whose unfinished or failed rollout this rollback stops, or 0. Such a rollback normally
-	// selects only the machines that need an order: mainly those that may have started installing that revision, or that lack the
-	// version to return to. See planner.MachinesToRollBack and planner.Rollback.LimitedTo.
+	// AbortsNumber is the number of the revision whose unfinished or failed rollout this rollback stops, or 0. Such a
+	// rollback normally selects only the machines that need an order: mainly those that may have started installing that
+	// revision, or that lack the version to return to. See planner.MachinesToRollBack and planner.Rollback.LimitedTo.
 	AbortsNumber int64 `json:"aborts,omitempty"`
 	// MarkedAsRollback is set by fleet release back. Older programs set only the two fields above, and not always.
 	MarkedAsRollback bool `json:"rollback,omitempty"`
 	// AuthorFingerprint is the key that wrote the version's command, if that is not the signer. For example, when a member rolls
 	// back to a job's version, the job stays the author, and its limits still apply.
 	AuthorFingerprint string `json:"author,omitempty"`
-	// ReachLimitingAuthorKey is the key that originally wrote the version's command, if an administrator has since become the author
-	// with fleet release keep. If that key was restricted to some machines with --on, the version stays restricted to
-	// them.
+	// ReachLimitingAuthorKey is the key that originally wrote the version's command, if an administrator has since become
+	// the author with fleet release keep. If that key was restricted to some machines with --on, the version stays
+	// restricted to them.
 	ReachLimitingAuthorKey string `json:"reach,omitempty"`
 	// KeepsOnlySelected is set by --only: once the version is good, machines that it does not select leave the release.
 	KeepsOnlySelected bool `json:"only,omitempty"`
-	// AcceptedLostNumbers lists the revisions that were missing from the depot when the signer published this one with --accept-gap.
+	// AcceptedLostNumbers lists the revisions that were missing from the depot when the signer published this one with
+	// --accept-gap.
 	AcceptedLostNumbers []int64 `json:"lost,omitempty"`
 	// PromotesNumber is set in a promotion. It is the number of the version that this revision extends to more machines.
 	PromotesNumber int64 `json:"promotes,omitempty"`
@@ -187,9 +189,9 @@ type FullMemberFields struct {
 	// CopiedFromSet is set with OnlyNewEntries if the per-machine files are not new secrets, but existing ones that were
 	// copied for machines whose name or labels changed. It is the number of the set that holds the originals.
 	CopiedFromSet int64 `json:"copied_from,omitempty"`
-	// OwnEntryFromSet is set with OnlyNewEntries. It saves, by machine ID, the result of Release.OldestAllowedNamedSet from before this
-	// revision. That result depends on the set number that the machine reports, which changes once the machine installs
-	// these files.
+	// OwnEntryFromSet is set with OnlyNewEntries. It saves, by machine ID, the result of Release.OldestAllowedNamedSet from
+	// before this revision. That result depends on the set number that the machine reports, which changes once the machine
+	// installs these files.
 	OwnEntryFromSet map[string]int64 `json:"own_from,omitempty"`
 }
 

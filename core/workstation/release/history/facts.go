@@ -193,9 +193,9 @@ func (vf versionFacts) endVerdictMissing() bool {
 	return false
 }
 
-// trustsEndedListOf reports whether to believe a revision that this key signed, when its EndedRevisions field says that vf.v failed or
-// was cancelled. A member may say that about any version, but a job only about its own. Otherwise a job could block
-// other users' versions.
+// trustsEndedListOf reports whether to believe a revision that this key signed, when its EndedRevisions field says that
+// vf.v failed or was cancelled. A member may say that about any version, but a job only about its own. Otherwise a job
+// could block other users' versions.
 func (vf versionFacts) trustsEndedListOf(signer string) bool {
 	isMember := vf.release.Rights.HadFullAccess(signer) && !vf.release.Rights.WasDemoted(signer)
 	return isMember || signer == vf.revision.Signer

@@ -11,7 +11,8 @@ import (
 // It counts as missing the release, so that it gets its new file. It does not count as empty: its freeze and its window
 // apply, and catching up does not downgrade it.
 
-// VersionFromFormerID returns the version of a release that the machine reports from its former ID. Its number is 0 if there is none.
+// VersionFromFormerID returns the version of a release that the machine reports from its former ID. Its number is 0 if
+// there is none.
 func (m *Machine) VersionFromFormerID(release string) wire.ReleaseMark {
 	for _, former := range m.Report.FormerReleases {
 		if former.Name == release && m.InstalledVersion(release).Number == 0 {
@@ -21,8 +22,9 @@ func (m *Machine) VersionFromFormerID(release string) wire.ReleaseMark {
 	return wire.ReleaseMark{}
 }
 
-// ApplicableFormerVersion is like Machine.VersionFromFormerID, but returns no version for a device that has a new job: it replaces a frozen
-// machine, it was reused, or its version is known not to select it any more, as after a move to another customer's ring.
+// ApplicableFormerVersion is like Machine.VersionFromFormerID, but returns no version for a device that has a new job: it
+// replaces a frozen machine, it was reused, or its version is known not to select it any more, as after a move to another
+// customer's ring.
 func (r *Release) ApplicableFormerVersion(m *Machine) wire.ReleaseMark {
 	former := m.VersionFromFormerID(r.Name)
 	if former.Number == 0 || m.replacesFrozenMachine() || r.isDeviceReused(m, former) {
@@ -65,7 +67,8 @@ func (r *Release) successorName(id string) (name string, found bool) {
 	return name, found
 }
 
-// InstalledOrFormerVersion returns the version whose software the machine runs: the installed one, or else its ApplicableFormerVersion.
+// InstalledOrFormerVersion returns the version whose software the machine runs: the installed one, or else its
+// ApplicableFormerVersion.
 func (r *Release) InstalledOrFormerVersion(m *Machine) wire.ReleaseMark {
 	return cmp.Or(m.InstalledVersion(r.Name).ReleaseMark, r.ApplicableFormerVersion(m))
 }

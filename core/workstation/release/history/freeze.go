@@ -92,8 +92,9 @@ func (r *Release) InstalledGoodRevision(m *Machine) *Revision {
 	return cmp.Or(AssignableVersions(installed).Assign(m).Target, installed[0])
 }
 
-// RevisionsHotfixReplaces returns VersionDoc.HotfixReplacesRevisions for a new revision that goes to these machines: the versions at which any of
-// them are frozen. A frozen machine skipped the versions in between, so nothing else records what to roll it back to.
+// RevisionsHotfixReplaces returns VersionDoc.HotfixReplacesRevisions for a new revision that goes to these machines: the
+// versions at which any of them are frozen. A frozen machine skipped the versions in between, so nothing else records what
+// to roll it back to.
 func (r *Release) RevisionsHotfixReplaces(machines []*Machine) (numbers []int64) {
 	for _, m := range machines {
 		installed := r.FrozenVersion(m)

@@ -44,7 +44,8 @@ func (v *Revision) IsSignedOrAuthoredBy(keys []string) bool {
 	return slices.Contains(keys, v.Signer) || slices.Contains(keys, v.AuthorFingerprint)
 }
 
-// UndecidedToDeclareGood returns the undecided revisions from HeldOrUndecided for which fleet release keep must sign a verdict of "good".
+// UndecidedToDeclareGood returns the undecided revisions from HeldOrUndecided for which fleet release keep must sign a
+// verdict of "good".
 func (r *Release) UndecidedToDeclareGood() []*Revision {
 	kept := r.HeldOrUndecided()
 	return slices.DeleteFunc(slices.Clone(kept), func(v *Revision) bool {

@@ -142,8 +142,8 @@ func (r *Release) hasUnknownSigner(number int64) bool {
 	return slices.ContainsFunc(r.UnauthorizedObjects, func(o Object) bool { return o.Kind == KindVersion && o.RevisionNumber == number })
 }
 
-// BlockingGaps returns the gaps that still block the release. It omits those below the OldestAssignableNumber, which no machine could need,
-// and those that a member accepted when publishing.
+// BlockingGaps returns the gaps that still block the release. It omits those below the OldestAssignableNumber, which no
+// machine could need, and those that a member accepted when publishing.
 func (r *Release) BlockingGaps() []Gap {
 	floor := r.OldestAssignableNumber()
 	return slices.DeleteFunc(slices.Clone(r.Gaps), func(g Gap) bool {
@@ -152,9 +152,9 @@ func (r *Release) BlockingGaps() []Gap {
 }
 
 // acceptsLoss reports whether v was published with --accept-gap, and thereby accepted the loss of the revision with
-// this number. That is so if v.AcceptedLostNumbers lists the number. A restore also loses revisions that v's publisher never saw, and
-// so could not list. If v has rings and lists any number between its predecessor and itself, it therefore accepts every
-// number in that range.
+// this number. That is so if v.AcceptedLostNumbers lists the number. A restore also loses revisions that v's publisher
+// never saw, and so could not list. If v has rings and lists any number between its predecessor and itself, it therefore
+// accepts every number in that range.
 func (v *Revision) acceptsLoss(number int64) bool {
 	isAtEnd := func(lost int64) bool { return v.PreviousNumber < lost && lost < v.Number }
 	return slices.Contains(v.AcceptedLostNumbers, number) || (v.UsesRings && isAtEnd(number) && slices.ContainsFunc(v.AcceptedLostNumbers, isAtEnd))

@@ -117,8 +117,8 @@ func (r *Release) MachineNamed(name string) *Machine {
 	return nil
 }
 
-// WithOutdatedOrdersCancelled returns a copy of the machine as it would look after fleet cancelled the orders for which outdated() is
-// true. The planner uses the copy to decide which new orders the machine will need.
+// WithOutdatedOrdersCancelled returns a copy of the machine as it would look after fleet cancelled the orders for which
+// outdated() is true. The planner uses the copy to decide which new orders the machine will need.
 func (m *Machine) WithOutdatedOrdersCancelled(outdated func(wire.OrderRecord) bool) *Machine {
 	cancel := func(orders []wire.OrderRecord) []wire.OrderRecord {
 		orders = slices.Clone(orders)

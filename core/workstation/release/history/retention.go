@@ -22,8 +22,8 @@ func (r *Release) IsLowOnSpace(usage *depot.Usage) bool {
 	})
 }
 
-// installedOrFrozenRevisions returns the revisions that machines have installed or are frozen at. For each hotfix among them, it adds
-// the revisions that the hotfix replaced.
+// installedOrFrozenRevisions returns the revisions that machines have installed or are frozen at. For each hotfix among
+// them, it adds the revisions that the hotfix replaced.
 func (r *Release) installedOrFrozenRevisions() (list []*Revision) {
 	marks := map[int64]bool{}
 	frozen := map[*Revision]bool{} // a frozen machine may belong to its version only by a promotion
@@ -42,9 +42,9 @@ func (r *Release) installedOrFrozenRevisions() (list []*Revision) {
 	return list
 }
 
-// PlusInstalledRevisions returns "needed" plus the revisions from installedOrFrozenRevisions. The depot must keep their files too: the next
-// version's patch is made from the installed files, and rolling back a hotfix returns to the version that it replaced.
-// For a team that is not upgraded, or a removed release, it adds nothing.
+// PlusInstalledRevisions returns "needed" plus the revisions from installedOrFrozenRevisions. The depot must keep their
+// files too: the next version's patch is made from the installed files, and rolling back a hotfix returns to the version
+// that it replaced. For a team that is not upgraded, or a removed release, it adds nothing.
 func (r *Release) PlusInstalledRevisions(needed []*Revision) []*Revision {
 	if !r.TeamSupportsRings || !r.Exists() {
 		return needed

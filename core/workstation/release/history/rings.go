@@ -12,8 +12,8 @@ import (
 
 // This file implements the main rule of releases: each machine should run the latest good version that selects it.
 
-// VersionsAndPromotions returns the versions and promotions since the release was last removed, the latest Mark first. A version and
-// its promotions share a Mark. Among those, the good ones come first, so that pilots keep their version if its
+// VersionsAndPromotions returns the versions and promotions since the release was last removed, the latest Mark first. A
+// version and its promotions share a Mark. Among those, the good ones come first, so that pilots keep their version if its
 // promotion fails.
 func (r *Release) VersionsAndPromotions() (list []*Revision) {
 	for _, v := range r.Revisions {
@@ -32,8 +32,8 @@ func (r *Release) VersionsAndPromotions() (list []*Revision) {
 	return list
 }
 
-// retiresEarlierVersions reports whether a revision retires all earlier versions, even for machines that it does not select. The revision
-// must be good, or undecided after its canaries succeeded. It must also be one of these:
+// retiresEarlierVersions reports whether a revision retires all earlier versions, even for machines that it does not
+// select. The revision must be good, or undecided after its canaries succeeded. It must also be one of these:
 //   - the removal of the release
 //   - a version published with --only
 //   - a version without rings, unless its author is limited by --on or an earlier revision uses rings

@@ -76,8 +76,8 @@ func (r *Release) OverridesEntries(source, v *Revision) bool {
 	return ownsSet && r.Rights.HadFullAccess(source.EntriesSignedBy) && source.suppliesEntries(v, wire.MachineRelease{})
 }
 
-// OriginalEntrySet returns the number of the set that a set was copied from (see FullMemberFields.CopiedFromSet), or "set" itself if
-// it is not a copy.
+// OriginalEntrySet returns the number of the set that a set was copied from (see FullMemberFields.CopiedFromSet), or "set"
+// itself if it is not a copy.
 func (r *Release) OriginalEntrySet(set int64) int64 {
 	if v := r.Revision(set); v != nil && v.CopiedFromSet != 0 {
 		return v.CopiedFromSet

@@ -104,9 +104,9 @@ func chooseRollbackUnchecked(r *history.Release, typed *history.Selection) (Roll
 	return rollback, err
 }
 
-// defaultRollbackSelection returns the machines to roll back when the user rolls back v, a version or promotion, without selecting any.
-// It starts from v's selection and, if v is good, those of the other good revisions with the same Mark. It then
-// excludes the machines that must keep what they have: those that should have a later version and, if v is a failed
+// defaultRollbackSelection returns the machines to roll back when the user rolls back v, a version or promotion, without
+// selecting any. It starts from v's selection and, if v is good, those of the other good revisions with the same Mark. It
+// then excludes the machines that must keep what they have: those that should have a later version and, if v is a failed
 // promotion, the pilots that had the version before it.
 func defaultRollbackSelection(r *history.Release, v *history.Revision) history.Selection {
 	all := r.AssignableVersions()
@@ -135,9 +135,9 @@ func defaultRollbackSelection(r *history.Release, v *history.Revision) history.S
 	return ring.Without(history.NamesOf(pilots))
 }
 
-// resolveRollbackSelection resolves the selection given to fleet release back. It returns the version to roll back, which must be the
-// same for all the machines. It also returns the selection restricted to the release's rings, so that a rollback never
-// adds a machine to the release.
+// resolveRollbackSelection resolves the selection given to fleet release back. It returns the version to roll back, which
+// must be the same for all the machines. It also returns the selection restricted to the release's rings, so that a
+// rollback never adds a machine to the release.
 func resolveRollbackSelection(r *history.Release, typed history.Selection) (from *history.Revision, _ history.Selection, _ error) {
 	if err := r.RequireRingSupport("a selection for fleet release back"); err != nil {
 		return nil, typed, err

@@ -43,8 +43,8 @@ type Planner struct {
 	SyncRequest
 	// EntryMovesByMachine is the result of FindEntryMoves. Without it, no machine counts as moved.
 	EntryMovesByMachine map[string]EntryMove
-	// PlaneViewByMachine holds, by ID, the machines from MachinesToCrossCheck with the plane's copy of their names and labels, to compare with
-	// the signed ones. It can be nil.
+	// PlaneViewByMachine holds, by ID, the machines from MachinesToCrossCheck with the plane's copy of their names and
+	// labels, to compare with the signed ones. It can be nil.
 	PlaneViewByMachine map[string]*history.Machine
 
 	release                    *history.Release

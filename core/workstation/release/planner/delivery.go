@@ -61,8 +61,8 @@ func newDeliveryInBatch(v *history.Revision, machines []*history.Machine, live *
 	return d
 }
 
-// newCheckOrLeaveDelivery returns a batch that installs nothing. Its orders tell machines to restart the health check of the version
-// with this mark or, if the mark has no version name, to leave the release.
+// newCheckOrLeaveDelivery returns a batch that installs nothing. Its orders tell machines to restart the health check of
+// the version with this mark or, if the mark has no version name, to leave the release.
 //
 // Every order needs a command, so "command" is a placeholder. A machine runs it when it leaves the release. For a
 // health check, it runs only if the plane lied and the machine does not have that version.

@@ -45,8 +45,8 @@ func (c *EntryChanges) AddIfChanged(r *history.Release, sets EntrySets, present,
 	}
 }
 
-// AddMachineEntryChange is AddIfChanged for --again --each. It reports whether the machine's per-machine file changes. A file named after
-// a label never replaces one named after the machine.
+// AddMachineEntryChange is AddIfChanged for --again --each. It reports whether the machine's per-machine file changes. A
+// file named after a label never replaces one named after the machine.
 func (c *EntryChanges) AddMachineEntryChange(r *history.Release, sets EntrySets, m MachineState, next NamedEntry) bool {
 	present, _ := entryOf(r, sets, m.Target, m.Machine) // a file that cannot be read counts as changed
 	if present.Name == m.Name && next.Name != m.Name {

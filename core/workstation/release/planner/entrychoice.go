@@ -19,9 +19,9 @@ type EntryQuery struct {
 	Labels map[string]string
 }
 
-// EntryLookupFunc is the callback with which FindEntrySetNumber looks for a per-machine file in the set of the revision "source". It
-// must return an error with orderspec.CodeNoEntry if no file matches. FindEntrySetNumber does not return the file itself, so the
-// callback must remember the last one that it found.
+// EntryLookupFunc is the callback with which FindEntrySetNumber looks for a per-machine file in the set of the revision
+// "source". It must return an error with orderspec.CodeNoEntry if no file matches. FindEntrySetNumber does not return the
+// file itself, so the callback must remember the last one that it found.
 type EntryLookupFunc func(source *history.Revision, q EntryQuery) error
 
 // setAction says how the search for a machine's per-machine file treats one set.

@@ -201,9 +201,9 @@ func (s MachineState) DisplayState() string {
 	return s.StateWhileFrozen(s.InstalledVersion)
 }
 
-// shouldRecordTakenBack reports whether to record rollback.From as taken back (see history.FullMemberFields.TakesBackNumber). It returns false
-// if all of the rollback's machines are frozen at other versions. They are not running rollback.From, so the rollback
-// says nothing against it.
+// shouldRecordTakenBack reports whether to record rollback.From as taken back (see
+// history.FullMemberFields.TakesBackNumber). It returns false if all of the rollback's machines are frozen at other
+// versions. They are not running rollback.From, so the rollback says nothing against it.
 func shouldRecordTakenBack(r *history.Release, rollback Rollback) bool {
 	machines := r.MachinesOf(rollback.Selection)
 	skipped := history.Filter(machines, func(m *history.Machine) bool {

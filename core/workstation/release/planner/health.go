@@ -91,7 +91,8 @@ func (p *Planner) lacksReplacementExemption(m *history.Machine, o wire.OrderReco
 	return p.replacesMachineThatRan(m, target) && target.Mark() == *o.Release
 }
 
-// HaltedVersion describes a version whose orders the plane is holding because it is unhealthy. See releasestate.VersionHealth.BlocksRollout.
+// HaltedVersion describes a version whose orders the plane is holding because it is unhealthy. See
+// releasestate.VersionHealth.BlocksRollout.
 type HaltedVersion struct {
 	Version           string
 	WaitingMachines   []string      // the names of the machines

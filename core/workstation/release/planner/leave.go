@@ -39,8 +39,8 @@ func (p *Planner) belongsToRelease(m *history.Machine) bool {
 	return p.versionsDecidingMembership.Assign(m).LatestSelecting != nil
 }
 
-// orderContradictsSelection reports whether a waiting order contradicts the current selections. Either it installs a version that no
-// longer selects the machine, or it removes the release from a machine that is selected again.
+// orderContradictsSelection reports whether a waiting order contradicts the current selections. Either it installs a
+// version that no longer selects the machine, or it removes the release from a machine that is selected again.
 func (p *Planner) orderContradictsSelection(m *history.Machine, o wire.OrderRecord) bool {
 	switch {
 	case !p.knowsMembership(m):

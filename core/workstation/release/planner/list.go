@@ -15,7 +15,8 @@ import (
 // Summary is the state of one release, as fleet release ls --json prints it.
 type Summary struct {
 	Name string `json:"name"`
-	// Latest is the version that was published last. LatestGood is the latest good one, and SelectionForLatestGood has its machines.
+	// Latest is the version that was published last. LatestGood is the latest good one, and SelectionForLatestGood has its
+	// machines.
 	Latest                 *VersionSummary   `json:"latest"`
 	LatestGood             *VersionSummary   `json:"good"`
 	SelectionForLatestGood history.Selection `json:"for"`

@@ -16,9 +16,9 @@ import (
 // Repetition is what fleet does if a user publishes the current version again, for example by rerunning a CI job.
 type Repetition struct {
 	*Delivery // for the machines that lack the version; there may be none
-	// MachinesWithOpenOrders lists the machines that already have an open order in the version's batch. The command waits for them too, or it
-	// would report success before they have run. It is empty if the missing orders form a batch of their own, because a
-	// command can wait for only one batch.
+	// MachinesWithOpenOrders lists the machines that already have an open order in the version's batch. The command waits
+	// for them too, or it would report success before they have run. It is empty if the missing orders form a batch of
+	// their own, because a command can wait for only one batch.
 	MachinesWithOpenOrders []*history.Machine
 }
 

@@ -57,9 +57,9 @@ func hasMachineWithoutVersion(r *history.Release, machines []*history.Machine) b
 	return slices.ContainsFunc(machines, func(m *history.Machine) bool { return m.InstalledVersion(r.Name).Number == 0 })
 }
 
-// withoutLostVersionMachines removes from a selection the machines that run a lost version newer than v (see runsLostVersion), because
-// they need a different rollback than v's machines. A machine stays selected if its lost version was itself a rollback
-// of v.
+// withoutLostVersionMachines removes from a selection the machines that run a lost version newer than v (see
+// runsLostVersion), because they need a different rollback than v's machines. A machine stays selected if its lost version
+// was itself a rollback of v.
 //
 // It excludes machines by ID rather than by name. If one of them is later reinstalled under the same name, the rollback
 // then covers the new machine, which would otherwise get v.
@@ -74,8 +74,8 @@ func withoutLostVersionMachines(r *history.Release, ring history.Selection, v *h
 	return ring.Without(keepers)
 }
 
-// commandLineSelection returns a selection of a ring's machines that can be written on a command line, for use in a hint. It prefers
-// labels to names, so that the command also applies to machines that join later.
+// commandLineSelection returns a selection of a ring's machines that can be written on a command line, for use in a hint.
+// It prefers labels to names, so that the command also applies to machines that join later.
 func commandLineSelection(r *history.Release, ring history.Selection, machines []*history.Machine) history.Selection {
 	for _, part := range ring.Alternatives() {
 		if chosen, _ := part.Select(machines); len(chosen) == len(machines) && part.Args() != nil {

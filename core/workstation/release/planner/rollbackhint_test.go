@@ -12,7 +12,8 @@ import (
 	"fleet.example/fleet/core/workstation/release/history/historytest"
 )
 
-// installedRelease is NewReleaseWithRings after each machine has installed its version. The check fails on the machines in "unhealthy".
+// installedRelease is NewReleaseWithRings after each machine has installed its version. The check fails on the machines in
+// "unhealthy".
 func installedRelease(revisions, unhealthy string) *history.Release {
 	r := historytest.NewReleaseWithRings(strings.Split(revisions, ";")...)
 	for _, m := range r.TeamMachines {

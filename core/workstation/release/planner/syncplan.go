@@ -204,8 +204,8 @@ func (plan SyncPlan) WindowFlagAppliesTo(d *Delivery) bool {
 	return d.reinstallSelection != nil && (!repairs || d.ExistingBatch == nil)
 }
 
-// WindowConfirmWarnings returns the Preview.ConfirmWarnings that the request's --window would cause, so that a command can ask the user
-// before it stores anything.
+// WindowConfirmWarnings returns the Preview.ConfirmWarnings that the request's --window would cause, so that a command can
+// ask the user before it stores anything.
 func (p *Planner) WindowConfirmWarnings() []string {
 	var preview Preview
 	plan, _ := p.PlanSync() // the real plan reports all errors

@@ -9,8 +9,8 @@ import (
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
-// StoreVerdictsAndPrune stores any missing verdicts, and then prunes the release. If the depot is too full for the verdicts, it prunes
-// first. "usage" can be nil.
+// StoreVerdictsAndPrune stores any missing verdicts, and then prunes the release. If the depot is too full for the
+// verdicts, it prunes first. "usage" can be nil.
 func (s *Shelf) StoreVerdictsAndPrune(ctx context.Context, r *history.Release, usage *depot.Usage) error {
 	if !r.HasNoBlockingGap() {
 		return nil

@@ -124,8 +124,8 @@ func (s *Shelf) ReadForListing(ctx context.Context, names []string) ([]*history.
 	return releases, err
 }
 
-// dropObjectsExcerptSkips loads a release's excerpt and, if its digest still matches, removes the skipped objects from r.AuthorizedObjects,
-// so that they are never opened.
+// dropObjectsExcerptSkips loads a release's excerpt and, if its digest still matches, removes the skipped objects from
+// r.AuthorizedObjects, so that they are never opened.
 func (s *Shelf) dropObjectsExcerptSkips(r *history.Release) {
 	if s.excerpts == nil {
 		return

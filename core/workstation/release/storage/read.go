@@ -128,8 +128,8 @@ func readMachines(p *localstate.Plane, report wire.ReleaseReport) (machines []*h
 	return slices.CompactFunc(machines, func(x, y *history.Machine) bool { return x.ID == y.ID }), nil
 }
 
-// successorNamesOfAbsent builds history.Release.SuccessorNameByID from the team's deleted machines, and those in the directory that the plane
-// did not list.
+// successorNamesOfAbsent builds history.Release.SuccessorNameByID from the team's deleted machines, and those in the
+// directory that the plane did not list.
 func successorNamesOfAbsent(client *batch.Client, listed []*history.Machine) (map[string]string, error) {
 	absent, deletedErr := client.Dirs.SuccessorNamesByDeletedID(client.Plane.Team())
 	entries, err := client.Plane.TeamEntries().All()

@@ -102,8 +102,8 @@ func (s *Shelf) NewHeader(kind, release string, number int64) history.Header {
 	return history.Header{Kind: history.KindPrefix + kind, Team: s.Team.Chain.IdentityDigest, Release: release, Number: number}
 }
 
-// SignAndStoreDocument signs a document, stores it in the depot, and adds it to r.AuthorizedObjects. "what" describes it in the prompt
-// to touch a security key.
+// SignAndStoreDocument signs a document, stores it in the depot, and adds it to r.AuthorizedObjects. "what" describes it in
+// the prompt to touch a security key.
 func SignAndStoreDocument[T history.Document](ctx context.Context, s *Shelf, r *history.Release, doc T, what string) error {
 	text, err := json.Marshal(doc)
 	if err != nil {

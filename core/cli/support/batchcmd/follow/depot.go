@@ -44,8 +44,8 @@ type DepotReader struct {
 	LearnKeysAfterJoin func(ctx context.Context, machine string) error
 	// NonUploadingMachines has the IDs of the machines that are known to upload nothing.
 	NonUploadingMachines map[string]bool
-	// ExpectsUploads is true if the orders of all machines not in NonUploadingMachines are known to use this depot. fleet then waits for
-	// their output for as long as they run.
+	// ExpectsUploads is true if the orders of all machines not in NonUploadingMachines are known to use this depot. fleet
+	// then waits for their output for as long as they run.
 	ExpectsUploads bool
 
 	warnFailureOnce sync.Once // the user was told that the depot fails

@@ -21,8 +21,8 @@ const (
 	reconnectsAfterEnd = 3
 )
 
-// printAcrossBoots is like Links.printOutputFrom. If SSH loses a machine whose order has phases, it keeps trying until the order has
-// ended or the machine is silent, because a reboot or an undo is likely to bring the machine back.
+// printAcrossBoots is like Links.printOutputFrom. If SSH loses a machine whose order has phases, it keeps trying until the
+// order has ended or the machine is silent, because a reboot or an undo is likely to bring the machine back.
 func (o SSHOrDepotOutput) printAcrossBoots(ctx context.Context, one *fanout.MachineCall, order string) error {
 	at, err := o.Links.printOutputFrom(ctx, one, order, 0)
 	hasPhases := false
@@ -60,8 +60,8 @@ func (s *watchRun) announcePhase(m *watchedOrder) {
 	}
 }
 
-// PrintWarningOrPhaseFailure prints what an order's exit code does not show: what happened to a failed change, such as being undone, or
-// a successful order's warning. It prints nothing for other orders.
+// PrintWarningOrPhaseFailure prints what an order's exit code does not show: what happened to a failed change, such as
+// being undone, or a successful order's warning. It prints nothing for other orders.
 func PrintWarningOrPhaseFailure(c *command.Call, o wire.OrderRecord) {
 	if o.Warning != "" && !c.WantsJSON() {
 		c.Notef("%s: %s", phrase.QualifiedOrderID(o), describeWarning(o.Warning))

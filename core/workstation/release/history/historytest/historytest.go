@@ -139,8 +139,8 @@ func NumberOf(v *history.Revision) int64 {
 	return v.Number
 }
 
-// NewReleaseWithRings builds a test release named "till" for an upgraded team. It has three machines with nothing installed: "stable",
-// "pilot" and "office".
+// NewReleaseWithRings builds a test release named "till" for an upgraded team. It has three machines with nothing
+// installed: "stable", "pilot" and "office".
 //
 // Each argument describes one revision, oldest first, and the revisions are numbered from 1. The form is "NAME STATE SELECTOR
 // [KIND]", as in "v1 good role=kiosk". KIND is one of:
