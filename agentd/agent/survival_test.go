@@ -19,7 +19,7 @@ func TestStaysDownAfterReboot(t *testing.T) {
 		{name: "started by rc.local", code: wire.CodeNotAtBoot, need: "crontab", unattended: true},
 	} {
 		if got := staysDownAfterReboot([]wire.Blocker{{Code: c.code}}, []string{c.need}, c.unattended); got != c.want {
-			t.Errorf("%s: staysDown = %v, want %v", c.name, got, c.want)
+			t.Errorf("%s: staysDownAfterReboot = %v, want %v", c.name, got, c.want)
 		}
 	}
 }

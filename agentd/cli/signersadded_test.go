@@ -12,6 +12,6 @@ func TestKeyForOtherMachinesIsNotCalledAdded(t *testing.T) {
 	}
 	got := signersValidFor("here", []wire.Signer{{Comment: "dana"}, {Comment: "stu", Limits: on("there")}, {Comment: "ira", Limits: on("here")}})
 	if len(got) != 2 || got[1].Comment != "ira" {
-		t.Errorf(`countingOn: got %v, want 2 entries and got[1].Comment = "ira"`, got)
+		t.Errorf(`signersValidFor: got %v, want 2 entries and got[1].Comment = "ira"`, got)
 	}
 }

@@ -112,11 +112,11 @@ func TestGateTokenIsReplacedAfterItsSuccessorWorks(t *testing.T) { // R26
 	s, fs, c, dir := gatedStore(t, gateOf(1))
 	g := &gatePlane{to: c.Secret.Digest(), gives: gateOf(2)}
 	if moved, err := s.AdvanceGateToken(t.Context(), g, c, 0); moved || err != nil || len(g.asked) != 0 {
-		t.Fatalf("AdvanceGate(g, c, 0): got moved %v, error %v, g.asked %v; want moved = false, no error and empty g.asked", moved, err, g.asked)
+		t.Fatalf("AdvanceGateToken(g, c, 0): got moved %v, error %v, g.asked %v; want moved = false, no error and empty g.asked", moved, err, g.asked)
 	}
 
 	if moved, err := s.AdvanceGateToken(t.Context(), g, c, 2); !moved || err != nil {
-		t.Fatalf("AdvanceGate(g, c, 2): got moved %v, error %v; want moved = true and no error", moved, err)
+		t.Fatalf("AdvanceGateToken(g, c, 2): got moved %v, error %v; want moved = true and no error", moved, err)
 	}
 
 	presents(t, s, 2)
@@ -129,12 +129,12 @@ func TestGateTokenIsReplacedAfterItsSuccessorWorks(t *testing.T) { // R26
 	presents(t, s, 2)
 	s.MarkGateAccepted(1) // the plane accepts the earlier version, which does not show that it accepts the new one
 	if _, err := s.AdvanceGateToken(t.Context(), g, c, 0); err != nil || versionIn(t, dir, GateFile) != 1 {
-		t.Fatalf("AdvanceGate(g, c, 0): got %v, want no error and version 1 on disk", err)
+		t.Fatalf("AdvanceGateToken(g, c, 0): got %v, want no error and version 1 on disk", err)
 	}
 
 	s.MarkGateAccepted(2)
 	if moved, err := s.AdvanceGateToken(t.Context(), g, c, 0); moved || err != nil {
-		t.Fatalf("AdvanceGate(g, c, 0): got moved %v, error %v; want moved = false and no error", moved, err)
+		t.Fatalf("AdvanceGateToken(g, c, 0): got moved %v, error %v; want moved = false and no error", moved, err)
 	}
 	if versionIn(t, dir, GateFile) != 2 || versionIn(t, dir, gateNextFile) != 0 {
 		t.Fatal("the old token still exists")
@@ -147,7 +147,7 @@ func TestFullDiskKeepsWorkingGateToken(t *testing.T) { // R21, R26
 	g := &gatePlane{to: c.Secret.Digest(), gives: gateOf(2)}
 	fs.full = true
 	if moved, err := s.AdvanceGateToken(t.Context(), g, c, 2); moved || err == nil {
-		t.Fatalf("AdvanceGate(g, c, 2): got moved %v, error %v; want moved = false and an error", moved, err)
+		t.Fatalf("AdvanceGateToken(g, c, 2): got moved %v, error %v; want moved = false and an error", moved, err)
 	}
 
 	presents(t, s, 1)
@@ -157,14 +157,14 @@ func TestFullDiskKeepsWorkingGateToken(t *testing.T) { // R21, R26
 
 	fs.full = false
 	if moved, err := s.AdvanceGateToken(t.Context(), g, c, 2); !moved || err != nil || s.Status().WriteProblem != "" {
-		t.Fatalf("AdvanceGate(g, c, 2): got moved %v, error %v, %v; want a move without an error or a problem", moved, err, s.Status())
+		t.Fatalf("AdvanceGateToken(g, c, 2): got moved %v, error %v, %v; want a move without an error or a problem", moved, err, s.Status())
 	}
 
 	// Promoting an accepted token needs no disk space.
 	fs.full = true
 	s.MarkGateAccepted(2)
 	if _, err := s.AdvanceGateToken(t.Context(), g, c, 0); err != nil || versionIn(t, dir, GateFile) != 2 {
-		t.Fatalf("AdvanceGate(g, c, 0): got %v, want no error and version 2 on disk", err)
+		t.Fatalf("AdvanceGateToken(g, c, 0): got %v, want no error and version 2 on disk", err)
 	}
 }
 
@@ -178,7 +178,7 @@ func TestWithdrawnGateTokenIsRemoved(t *testing.T) { // R26
 	}
 
 	if moved, err := s.AdvanceGateToken(t.Context(), g, c, 1); !moved || err != nil || len(g.asked) != 1 {
-		t.Fatalf("AdvanceGate(g, c, 1): got moved %v, error %v, g.asked %v; want moved = true, no error and 1 entry in g.asked", moved, err, g.asked)
+		t.Fatalf("AdvanceGateToken(g, c, 1): got moved %v, error %v, g.asked %v; want moved = true, no error and 1 entry in g.asked", moved, err, g.asked)
 	}
 
 	presents(t, s, 1)
@@ -188,7 +188,7 @@ func TestWithdrawnGateTokenIsRemoved(t *testing.T) { // R26
 
 	s.MarkGateAccepted(1)
 	if _, err := s.AdvanceGateToken(t.Context(), g, c, 0); err != nil || versionIn(t, dir, gateNextFile) != 0 || versionIn(t, dir, GateFile) != 1 {
-		t.Fatalf("AdvanceGate(g, c, 0): got %v, want no error, version 1 on disk and no staged token", err)
+		t.Fatalf("AdvanceGateToken(g, c, 0): got %v, want no error, version 1 on disk and no staged token", err)
 	}
 	presents(t, s, 1)
 }
@@ -201,7 +201,7 @@ func TestSeekGateFindsCurrentToken(t *testing.T) { // R26
 			s, _, c, dir := gatedStore(t, loaded)
 			g := &gatePlane{to: c.Secret.Digest(), gives: gateOf(5)}
 			if moved, err := s.RefetchGateToken(t.Context(), g); !moved || err != nil {
-				t.Fatalf("SeekGate: got moved %v, error %v; want moved = true and no error", moved, err)
+				t.Fatalf("RefetchGateToken: got moved %v, error %v; want moved = true and no error", moved, err)
 			}
 
 			presents(t, s, 5)
@@ -212,7 +212,7 @@ func TestSeekGateFindsCurrentToken(t *testing.T) { // R26
 			// The machine now has the current token, so the token cannot be the reason for a
 			// refusal.
 			if moved, err := s.RefetchGateToken(t.Context(), g); moved || err != nil {
-				t.Fatalf("SeekGate: got moved %v, error %v; want moved = false and no error", moved, err)
+				t.Fatalf("RefetchGateToken: got moved %v, error %v; want moved = false and no error", moved, err)
 			}
 		})
 	}
@@ -222,7 +222,7 @@ func TestSeekGateFindsCurrentToken(t *testing.T) { // R26
 	s, _, c, _ := gatedStore(t, gateOf(5))
 	g := &gatePlane{to: c.Secret.Digest(), gives: gateOf(5)}
 	if moved, err := s.RefetchGateToken(t.Context(), g); !moved || err != nil {
-		t.Fatalf("SeekGate: got moved %v, error %v; want moved = true and no error", moved, err)
+		t.Fatalf("RefetchGateToken: got moved %v, error %v; want moved = true and no error", moved, err)
 	}
 
 	if _, p := s.PlaneAndGate(); *p != *g.gives {
@@ -243,14 +243,14 @@ func TestUnansweredSeekTriesOtherToken(t *testing.T) { // R26
 
 	for _, want := range []int64{1, 2, 1} {
 		if moved, err := s.RefetchGateToken(t.Context(), &gatePlane{err: errors.New("no route")}); !moved || err == nil {
-			t.Fatalf("SeekGate: got moved %v, error %v; want moved = true and an error", moved, err)
+			t.Fatalf("RefetchGateToken: got moved %v, error %v; want moved = true and an error", moved, err)
 		}
 		presents(t, s, want)
 	}
 
 	// If the plane requires no gate token, the gate token cannot be the reason for the refusal.
 	if moved, err := s.RefetchGateToken(t.Context(), &gatePlane{to: c.Secret.Digest()}); moved || err != nil {
-		t.Fatalf("SeekGate: got moved %v, error %v; want moved = false and no error", moved, err)
+		t.Fatalf("RefetchGateToken: got moved %v, error %v; want moved = false and no error", moved, err)
 	}
 	presents(t, s, 1)
 }
@@ -260,7 +260,7 @@ func TestMalformedGateTokenIsRefused(t *testing.T) {
 	for _, value := range []string{"", "short", "with a blank in it, and long enough", "line\nbreaks-that-would-be-two-headers", strings.Repeat("x", 300)} {
 		g := &gatePlane{to: c.Secret.Digest(), gives: &wire.CredentialGate{Version: 2, Value: value}}
 		if moved, err := s.AdvanceGateToken(t.Context(), g, c, 2); moved || err == nil || value != "" && strings.Contains(err.Error(), value) {
-			t.Errorf("%q: AdvanceGate(g, c, 2): got moved %v, error %v; want no move and an error that does not reveal the token", value, moved, err)
+			t.Errorf("%q: AdvanceGateToken(g, c, 2): got moved %v, error %v; want no move and an error that does not reveal the token", value, moved, err)
 		}
 	}
 	if presents(t, s, 1); versionIn(t, dir, gateNextFile) != 0 {
@@ -282,7 +282,7 @@ func TestDamagedStagedGateTokenIsIgnored(t *testing.T) { // R26
 	s = Open(fs)
 	presents(t, s, 1)
 	if moved, err := s.AdvanceGateToken(t.Context(), g, c, 2); !moved || err != nil || versionIn(t, dir, gateNextFile) != 2 {
-		t.Fatalf("AdvanceGate(g, c, 2): got moved %v, error %v; want a move and version 2 staged", moved, err)
+		t.Fatalf("AdvanceGateToken(g, c, 2): got moved %v, error %v; want a move and version 2 staged", moved, err)
 	}
 }
 
@@ -345,7 +345,7 @@ func TestReloadReadsGateToken(t *testing.T) { // R26
 	}
 
 	if moved, err := s.RefetchGateToken(t.Context(), g); !moved || err != nil {
-		t.Fatalf("SeekGate: got moved %v, error %v; want moved = true and no error", moved, err)
+		t.Fatalf("RefetchGateToken: got moved %v, error %v; want moved = true and no error", moved, err)
 	}
 	presents(t, s, 3)
 }

@@ -15,7 +15,7 @@ func TestRootsThatWereMissedAtThePreviousURLAreAccepted(t *testing.T) { // R26
 
 	plane := statements{wire.MaterialURL: signed(t, dana, wire.NamespaceMaterial, movedTo(2, urlB, urlA))}
 	if moved, err := s.ApplyWantedStatement(t.Context(), plane, c, wants(wire.MaterialURL, 2), works); !moved {
-		t.Fatalf("AdvancePlane: got %v, want moved = true", err)
+		t.Fatalf("ApplyWantedStatement: got %v, want moved = true", err)
 	}
 
 	p, _ := s.PlaneAndGate()
@@ -30,7 +30,7 @@ func TestRootsThatWereMissedAtThePreviousURLAreAccepted(t *testing.T) { // R26
 		"a new URL for the previous plane": movedTo(3, urlC, urlA),
 	} {
 		if _, err := s.verifiedConfigFrom(*p, signed(t, dana, wire.NamespaceMaterial, st)); !errors.Is(err, errOtherPlane) {
-			t.Errorf("%s: apply: got %v, want errOther", name, err)
+			t.Errorf("%s: apply: got %v, want errOtherPlane", name, err)
 		}
 	}
 

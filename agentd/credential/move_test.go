@@ -154,7 +154,7 @@ func TestSignedStatementsChangePlane(t *testing.T) { // R26, R37
 	for _, kind := range []string{wire.MaterialURL, wire.MaterialTrust} {
 		moved, err := s.ApplyWantedStatement(t.Context(), plane, c, wants(kind, 2), works)
 		if !moved || err != nil {
-			t.Fatalf("AdvancePlane: got kind %v, moved %v, error %v; want moved = true and no error", kind, moved, err)
+			t.Fatalf("ApplyWantedStatement: got kind %v, moved %v, error %v; want moved = true and no error", kind, moved, err)
 		}
 	}
 
@@ -165,14 +165,14 @@ func TestSignedStatementsChangePlane(t *testing.T) { // R26, R37
 
 	// A version that the machine already has is not fetched again.
 	if moved, err := s.ApplyWantedStatement(t.Context(), statements{}, c, map[string]int64{wire.MaterialURL: 2, wire.MaterialTrust: 2}, nil); moved || err != nil {
-		t.Fatalf("AdvancePlane: got moved %v, error %v; want moved = false and no error", moved, err)
+		t.Fatalf("ApplyWantedStatement: got moved %v, error %v; want moved = false and no error", moved, err)
 	}
 
 	// If a newer statement names the URL that is already in use, the machine accepts the statement without testing
 	// the URL.
 	plane[wire.MaterialURL] = signed(t, dana, wire.NamespaceMaterial, movedTo(3, urlB, urlB))
 	if moved, err := s.ApplyWantedStatement(t.Context(), plane, c, wants(wire.MaterialURL, 3), nil); !moved || err != nil {
-		t.Fatalf("AdvancePlane: got moved %v, error %v; want moved = true and no error", moved, err)
+		t.Fatalf("ApplyWantedStatement: got moved %v, error %v; want moved = true and no error", moved, err)
 	}
 }
 
@@ -237,7 +237,7 @@ func TestInvalidStatementsChangeNothing(t *testing.T) { // R26, R37
 		c, _ := s.CredentialToPresent()
 		d.now[SignersFile].data = `command="id" ` + d.now[SignersFile].data
 		if moved, err := s.ApplyWantedStatement(t.Context(), statements{wire.MaterialURL: sign(good)}, c, wants(wire.MaterialURL, 2), works); moved || err == nil {
-			t.Fatalf("AdvancePlane: got moved %v, error %v; want moved = false and an error", moved, err)
+			t.Fatalf("ApplyWantedStatement: got moved %v, error %v; want moved = false and an error", moved, err)
 		}
 	})
 
@@ -247,7 +247,7 @@ func TestInvalidStatementsChangeNothing(t *testing.T) { // R26, R37
 		setSigners(d, gone)
 		if moved, err := s.ApplyWantedStatement(t.Context(), statements{wire.MaterialURL: sign(good)},
 			c, wants(wire.MaterialURL, 2), works); moved || !errors.Is(err, artifact.ErrUntrusted) {
-			t.Fatalf("AdvancePlane: got moved %v, error %v; want moved = false and artifact.ErrUntrusted", moved, err)
+			t.Fatalf("ApplyWantedStatement: got moved %v, error %v; want moved = false and artifact.ErrUntrusted", moved, err)
 		}
 		setSigners(d)
 		if moved, err := s.stageAndTestStatement(t.Context(), sign(good), works, currentPlane); moved || !errors.Is(err, errNoSigners) {
@@ -263,7 +263,7 @@ func TestInvalidStatementsChangeNothing(t *testing.T) { // R26, R37
 			}
 		}
 		if moved, err := s.stageAndTestStatement(t.Context(), sign(good), works, currentPlane); moved || !errors.Is(err, errStatementNotNewer) {
-			t.Fatalf("move: got moved %v, error %v; want moved = false and errOlder", moved, err)
+			t.Fatalf("move: got moved %v, error %v; want moved = false and errStatementNotNewer", moved, err)
 		}
 	})
 }
@@ -286,7 +286,7 @@ func TestUnreachableNewPlaneIsRolledBack(t *testing.T) { // R26
 			return dead
 		})
 		if moved || err != nil && !errors.Is(err, dead) || d.now[PlaneFile].data != before || d.now[nextPlaneFile] != nil {
-			t.Fatalf("AdvancePlane: got moved %v, error %v; want no move and unchanged plane files", moved, err)
+			t.Fatalf("ApplyWantedStatement: got moved %v, error %v; want no move and unchanged plane files", moved, err)
 		}
 	}
 
@@ -299,10 +299,10 @@ func TestUnreachableNewPlaneIsRolledBack(t *testing.T) { // R26
 
 	// When the plane no longer asks for a new version, no problem is reported.
 	if _, err := s.ApplyWantedStatement(t.Context(), plane, c, nil, works); err != nil || s.Status().StatementRejection != "" {
-		t.Fatalf("AdvancePlane: got error %v, %v; want no error and no refusal", err, s.Status())
+		t.Fatalf("ApplyWantedStatement: got error %v, %v; want no error and no refusal", err, s.Status())
 	}
 	if moved, err := s.ApplyWantedStatement(t.Context(), plane, c, wants(wire.MaterialURL, 2), works); !moved || err != nil {
-		t.Fatalf("AdvancePlane: got moved %v, error %v; want moved = true and no error", moved, err)
+		t.Fatalf("ApplyWantedStatement: got moved %v, error %v; want moved = true and no error", moved, err)
 	}
 
 	// The new plane does not answer any more, and the previous one distributes a newer statement.
@@ -317,13 +317,13 @@ func TestUnreachableNewPlaneIsRolledBack(t *testing.T) { // R26
 	}
 
 	if moved, err := s.ApplyNewerStatement(t.Context(), plane, works); !moved || err != nil {
-		t.Fatalf("SeekPlane: got moved %v, error %v; want moved = true and no error", moved, err)
+		t.Fatalf("ApplyNewerStatement: got moved %v, error %v; want moved = true and no error", moved, err)
 	}
 	if p, _ := s.PlaneAndGate(); *p != (PlaneConfig{urlA, "system", 3, 0}) {
 		t.Fatalf("Plane: got %+v, want the first URL with system roots at version 3", p)
 	}
 	if moved, err := s.ApplyNewerStatement(t.Context(), plane, works); moved || err != nil {
-		t.Fatalf("SeekPlane: got moved %v, error %v; want moved = false and no error", moved, err)
+		t.Fatalf("ApplyNewerStatement: got moved %v, error %v; want moved = false and no error", moved, err)
 	}
 }
 

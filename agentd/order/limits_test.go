@@ -67,7 +67,7 @@ func TestEveryOrderFieldIsJudged(t *testing.T) {
 	for _, document := range []reflect.Type{reflect.TypeFor[wire.Order](), reflect.TypeFor[wire.OrderDepot](), reflect.TypeFor[wire.OrderPhases]()} {
 		for i := range document.NumField() {
 			if name := document.Field(i).Name; !slices.Contains(judged, name) {
-				t.Errorf("decide in order.WithinLimits whether a limited key may set %s.%s", document.Name(), name)
+				t.Errorf("decide in orderformat/limits.go whether a limited key may set %s.%s", document.Name(), name)
 			}
 		}
 	}

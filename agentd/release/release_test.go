@@ -47,7 +47,7 @@ func TestConcurrentReleasesKeepTheirChecksUpToLimit(t *testing.T) { // R51
 	}
 	for _, v := range k.Current() {
 		if _, _, err := k.ReadHealthScript(v); err != nil {
-			t.Errorf("%s: ReadCheck failed: %v", v, err)
+			t.Errorf("%s: ReadHealthScript failed: %v", v, err)
 		}
 	}
 	if err := errors.Join(install(k, "app1", "v2", 2), install(k, "app0", "", 2), install(k, "more", "v1", 1)); err != nil {

@@ -177,7 +177,7 @@ func TestLateSessionHostKeepsItsSession(t *testing.T) { // R34
 	m := newManager(t, `dir=${c#*'"dir":"'}; dir=${dir%%'"'*}; exec 9>"$dir/lock"; flock 9; echo $$ >"$dir/pid"; printf '%s' -late >&3; exec sleep 1000 3>&-`)
 	req := wire.SessionRequest{ID: wire.NewSessionID(), Argv: []string{"true"}}
 	if _, err := m.Create(t.Context(), req); !errors.Is(err, ErrHostStateUnknown) {
-		t.Fatalf("Create: got %v, want ErrUnclear", err)
+		t.Fatalf("Create: got %v, want ErrHostStateUnknown", err)
 	}
 	t.Cleanup(func() {
 		b, _ := os.ReadFile(filepath.Join(m.SessionsDir, req.ID, "pid"))

@@ -24,7 +24,7 @@ func TestUnreadableRecordFailsWorkspaceCount(t *testing.T) { // R34
 
 	m.startingIDs = map[string]bool{id: true}
 	if n, err := m.CountRunningByWorkspace(); err != nil || n["w"] != 1 || n["other"] != 0 {
-		t.Fatalf("RunningIn: got %v, error %v; want one session in w and none in other", n, err)
+		t.Fatalf("CountRunningByWorkspace: got %v, error %v; want one session in w and none in other", n, err)
 	}
 
 	if err := os.WriteFile(filepath.Join(dir, recordFile), []byte("{"), 0o600); err != nil {

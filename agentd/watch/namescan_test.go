@@ -70,6 +70,6 @@ func TestNameScanRefusesWorkspaceScope(t *testing.T) { // R33
 	dir := t.TempDir()
 	var refused *wire.Refusal
 	if _, err := newFsnotifyScan(&Target{Path: dir}); !errors.As(err, &refused) || refused.Code != wire.CodeForbidden {
-		t.Fatalf("newNameScan: got %v, want a refusal as forbidden", err)
+		t.Fatalf("newFsnotifyScan: got %v, want a refusal as forbidden", err)
 	}
 }

@@ -117,14 +117,14 @@ func TestReaderResumesWatch(t *testing.T) { // R35
 	// replaces the old one.
 	three := again(Target{Path: dir}, token)
 	if _, err := two.r.Next(t.Context(), nil, 1); !errors.Is(err, errReaderReplaced) {
-		t.Errorf("Next(nil, 1): got %v, want errReplaced", err)
+		t.Errorf("Next(nil, 1): got %v, want errReaderReplaced", err)
 	}
 
 	two.r.Close()
 	three.want("created b/", "created c/", "created d/")
 	s.DisconnectReaders() // as agentd does when it exits
 	if _, err := three.r.Next(t.Context(), nil, 1); !errors.Is(err, errReaderReplaced) {
-		t.Errorf("Next(nil, 1): got %v, want errReplaced", err)
+		t.Errorf("Next(nil, 1): got %v, want errReaderReplaced", err)
 	}
 
 	last := again(Target{Path: dir}, token)
@@ -315,7 +315,7 @@ func TestNumberOfWatchesIsLimited(t *testing.T) {
 			b, err := f.r.Next(ctx, nil, 1)
 			cancel()
 			if err != nil && !errors.Is(err, errReaderReplaced) {
-				t.Fatalf("watch: got %v, want no error or errReplaced", err)
+				t.Fatalf("watch: got %v, want no error or errReaderReplaced", err)
 			}
 			if len(b) == 0 {
 				break

@@ -68,7 +68,7 @@ func TestOnlyPossiblePasswordsAreWithheld(t *testing.T) {
 	} {
 		t.Run(row.word, func(t *testing.T) {
 			if got := isSafeToPrint(nil, []string{row.word}); got != row.want {
-				t.Errorf("canPrint = %t, want %t", got, row.want)
+				t.Errorf("isSafeToPrint = %t, want %t", got, row.want)
 			}
 		})
 	}

@@ -199,7 +199,7 @@ func TestOnlyOwnPortReportsWrongPin(t *testing.T) {
 			h := newTwoPorts(t, own, "works", CertificateName)
 			h.pin = "sha256:other"
 			if _, err := h.ask(t, Route{}, h.dial); err == nil || errors.Is(err, ErrPinMismatch) != want {
-				t.Errorf("own port %s: got %v, want ErrPin to be %t", own, err, want)
+				t.Errorf("own port %s: got %v, want ErrPinMismatch to be %t", own, err, want)
 			}
 		})
 	}

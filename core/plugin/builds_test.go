@@ -37,7 +37,7 @@ func TestBuildsForOtherPlatforms(t *testing.T) { // R3
 
 	builds, _, err := c.VendorBuildsFor("linux", "arm")
 	if err != nil || len(builds) != 1 {
-		t.Fatalf(`BuildsFor("linux", "arm"): got builds %v, error %v; want 1 entry in builds and no error`, builds, err)
+		t.Fatalf(`VendorBuildsFor("linux", "arm"): got builds %v, error %v; want 1 entry in builds and no error`, builds, err)
 	}
 
 	if program, err := c.ReadVerifiedBuild(builds[0]); string(program) != armHeader {
@@ -97,7 +97,7 @@ func TestOldCopyThatHidesNewerPluginIsReported(t *testing.T) {
 
 		builds, warnings, err := catalog.VendorBuildsFor(runtime.GOOS, runtime.GOARCH)
 		if runtime.GOOS == "linux" && (err != nil || len(builds) != 1 || (len(warnings) == 1) != c.warns) {
-			t.Errorf("%s: BuildsFor: got builds %v, warnings %q, error %v; want one build, with a warning only if it hides a newer one",
+			t.Errorf("%s: VendorBuildsFor: got builds %v, warnings %q, error %v; want one build, with a warning only if it hides a newer one",
 				c.packaged, builds, warnings, err)
 		}
 	}

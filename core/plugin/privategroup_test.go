@@ -19,7 +19,7 @@ func TestGroupWithOtherMembersIsNotPrivate(t *testing.T) { // R40
 		{1000, 4242, false, "unknown"},
 	} {
 		if got := isOnlyGroupMember(passwd, group, v.uid, v.gid); got != v.want {
-			t.Errorf("%s: onlyMember: got %v, want %v", v.why, got, v.want)
+			t.Errorf("%s: isOnlyGroupMember: got %v, want %v", v.why, got, v.want)
 		}
 	}
 }

@@ -176,7 +176,7 @@ func TestConfigurationMustAllowPublicKeys(t *testing.T) {
 		"switched off":       {sshconfig.Config{NoPubkeyAuthentication: true}, false},
 	} {
 		if err := checkPubkeyAuthAllowed(&c.conf); (err == nil) != c.ok || err != nil && fault.Of(err).Hint == "" {
-			t.Errorf("%s: checkPublicKeyAllowed(&c.conf): got %v, want an error with a hint only if public keys are disabled", what, err)
+			t.Errorf("%s: checkPubkeyAuthAllowed(&c.conf): got %v, want an error with a hint only if public keys are disabled", what, err)
 		}
 	}
 }
@@ -196,7 +196,7 @@ func TestKeepaliveIsNeverSlowerThanDefault(t *testing.T) { // R32
 	} {
 		interval, timeout := keepaliveSettings(&sshconfig.Config{ServerAliveInterval: c.interval, ServerAliveCountMax: c.count})
 		if interval != c.wantInterval || timeout != c.wantTimeout {
-			t.Errorf("%s: keepaliveTimes: got every %s, patience %s; want every %v and patience %v", what, interval, timeout, c.wantInterval, c.wantTimeout)
+			t.Errorf("%s: keepaliveSettings: got every %s, patience %s; want every %v and patience %v", what, interval, timeout, c.wantInterval, c.wantTimeout)
 		}
 	}
 }
@@ -214,7 +214,7 @@ func TestCASignatureAlgorithmsAreEnforced(t *testing.T) {
 		"not in the list":  {[]string{ssh.KeyAlgoED25519}, ssh.KeyAlgoRSASHA256, false},
 	} {
 		if ok := isCASignatureAllowed(&sshconfig.Config{CASignatureAlgorithms: c.asked}, cert(c.format)); ok != c.ok {
-			t.Errorf("%s: signedAsAllowed: got %v, want %v", what, ok, c.ok)
+			t.Errorf("%s: isCASignatureAllowed: got %v, want %v", what, ok, c.ok)
 		}
 	}
 

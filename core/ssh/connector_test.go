@@ -129,6 +129,6 @@ func TestHostKeyTypeErrorNamesPinAndConfiguration(t *testing.T) { // R2
 
 	f = fault.Of(p.noCommonHostKeyTypeError("no common algorithm for host key; we offered: [ssh-ed25519]"))
 	if !strings.HasSuffix(f.Msg, "no longer has a host key of the pinned type ssh-ed25519: no common algorithm for host key; we offered: [ssh-ed25519]") {
-		t.Errorf("noCommonAlgorithm: got %+v, want a message that names the pinned type", f)
+		t.Errorf("noCommonHostKeyTypeError: got %+v, want a message that names the pinned type", f)
 	}
 }

@@ -483,7 +483,7 @@ func TestJumpHostBehindProxyCommand(t *testing.T) {
 
 	hostKeyIDs := fleetssh.HostKeyIDs(w.route.Chain)
 	if hostKeyIDs[0].JumpChain != "ProxyCommand" || hostKeyIDs[1].JumpChain != "ProxyCommand,"+hostKeyIDs[0].Name {
-		t.Errorf("PlacesOf: got %+v, want chains that start with ProxyCommand", hostKeyIDs)
+		t.Errorf("HostKeyIDs: got %+v, want chains that start with ProxyCommand", hostKeyIDs)
 	}
 }
 

@@ -77,7 +77,7 @@ func TestServerWithOneSessionIsSupported(t *testing.T) {
 		wg.Go(func() {
 			b, err := c.RunForOutput(t.Context(), hostshell.Script{Body: "sleep 0.02; echo $1", Args: []string{strconv.Itoa(i)}})
 			if err != nil || string(b) != fmt.Sprintln(i) {
-				t.Errorf("RunOK: got %q, error %v; want the number that was echoed", b, err)
+				t.Errorf("RunForOutput: got %q, error %v; want the number that was echoed", b, err)
 			}
 		})
 	}
@@ -199,7 +199,7 @@ func TestWhyRefusedFindsCause(t *testing.T) {
 				t.Fatal("the server did not refuse the channel")
 			}
 			if why, err := c.DiagnoseChannelRefusal(t.Context(), tc.path, err); why != tc.want || err != nil {
-				t.Errorf("WhyRefused: got why %s, error %v; want why %v and no error", why, err, tc.want)
+				t.Errorf("DiagnoseChannelRefusal: got why %s, error %v; want why %v and no error", why, err, tc.want)
 			}
 		})
 	}
@@ -234,7 +234,7 @@ func TestWhyRefusedFindsCause(t *testing.T) {
 			t.Fatalf("dial: got %v, want a refusal", err)
 		}
 		if why, err := c.DiagnoseChannelRefusal(t.Context(), path, err); why != fleetssh.RefusedExhausted || err != nil {
-			t.Errorf("WhyRefused: got why %s, error %v; want why %v and no error", why, err, fleetssh.RefusedExhausted)
+			t.Errorf("DiagnoseChannelRefusal: got why %s, error %v; want why %v and no error", why, err, fleetssh.RefusedExhausted)
 		}
 	})
 }

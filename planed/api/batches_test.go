@@ -59,7 +59,7 @@ func TestBatchIsSubmittedReadStoppedAndCancelled(t *testing.T) {
 
 	if offer := answer[wire.OrderOffer](w, "machine", "POST", wire.PathOrderClaim, wire.OrderClaim{}); offer.OrderID != "up" ||
 		!offer.SupportsBatches || offer.NextClaimS != wire.MinNextClaimS {
-		t.Errorf(`got offer %+v, want offer.ID = "up", offer.Batches = true and offer.NextS = wire.MinNextS`, offer)
+		t.Errorf(`got offer %+v, want offer.ID = "up", offer.Batches = true and offer.NextClaimS = wire.MinNextClaimS`, offer)
 	}
 
 	waiting := answer[wire.Orders](w, "member", "GET", wire.PathOrders+"?batch=up", nil).Orders
@@ -132,7 +132,7 @@ func TestBadBatchIsRefusedWhole(t *testing.T) {
 	}
 
 	if n := w.store.CountUnfinishedOrders(); n.Waiting != 0 {
-		t.Errorf("CountOrders: got %+v, want Waiting = 0", n)
+		t.Errorf("CountUnfinishedOrders: got %+v, want Waiting = 0", n)
 	}
 }
 

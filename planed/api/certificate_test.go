@@ -97,7 +97,7 @@ func TestMachineMovesOnlyToRequestedCredentialKind(t *testing.T) { // R16, R27
 
 	up := ask(wire.KindMTLS)
 	if up.Requests.RotateToKind == nil || *up.Requests.RotateToKind != wire.KindMTLS {
-		t.Errorf("ask(wire.KindMTLS): got %+v, want up.Requests.RotateKind set and *up.Requests.RotateKind = wire.KindMTLS", up.Requests)
+		t.Errorf("ask(wire.KindMTLS): got %+v, want up.Requests.RotateToKind set and *up.Requests.RotateToKind = wire.KindMTLS", up.Requests)
 	}
 
 	if again := ask(wire.KindMTLS); !again.Requests.Rotate.Equal(up.Requests.Rotate.Time) {
@@ -109,7 +109,7 @@ func TestMachineMovesOnlyToRequestedCredentialKind(t *testing.T) { // R16, R27
 
 	_, a := checkIn(`{"lifecycle":{"state":"running"},"name":"b"}`)
 	if a.Requests.RotateToKind != wire.KindMTLS || a.Requests.RotateRequestedAt == nil {
-		t.Fatalf("check: got %+v, want Requests.RotateKind = wire.KindMTLS and Requests.Rotate set", a.Requests)
+		t.Fatalf("check: got %+v, want Requests.RotateToKind = wire.KindMTLS and Requests.Rotate set", a.Requests)
 	}
 
 	echo, _ := json.Marshal(wire.CheckBody{Lifecycle: wire.Lifecycle{State: "running"}, EchoedRequests: wire.Requests{RotateRequestedAt: a.Requests.RotateRequestedAt}})

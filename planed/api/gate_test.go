@@ -279,7 +279,7 @@ func TestRotationWaitsForStragglersUntilExcluded(t *testing.T) { // R26
 	}
 
 	if doc = w.status(); doc.Version != 2 || doc.RefusalProvedAt == nil || len(doc.LeaveBehind) != 2 {
-		t.Fatalf("status: got %+v, want doc.Version = 2, doc.ProvedAt set and 2 entries in doc.Leave", doc)
+		t.Fatalf("status: got %+v, want doc.Version = 2, doc.RefusalProvedAt set and 2 entries in doc.Leave", doc)
 	}
 	if rec := w.through(old, w.creds["machine"], "4"); rec.Code != http.StatusUnauthorized {
 		t.Errorf("the retired token: %d", rec.Code)

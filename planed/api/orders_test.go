@@ -86,7 +86,7 @@ func TestOrderTravelsToMachineAndBack(t *testing.T) { // R36, R38, R39
 	offer = wire.OrderOffer{}
 	if code := w.as("machine", "POST", wire.PathOrderClaim, wire.OrderClaim{HaveClaimedOrders: []string{"one"}}, &offer); code != http.StatusOK ||
 		offer.OrderID != "" || offer.NextClaimS <= 0 {
-		t.Errorf("POST PathOrderClaim: got status %v, offer %v; want status 200, empty offer.ID and offer.NextS above 0", code, offer)
+		t.Errorf("POST PathOrderClaim: got status %v, offer %v; want status 200, empty offer.ID and offer.NextClaimS above 0", code, offer)
 	}
 
 	path := wire.PathOrders + "/" + w.id + "/one"

@@ -36,7 +36,7 @@ func TestMachineFromAdmissionToDeletion(t *testing.T) { // R5, R14, R23
 		t.Fatalf("Machine: got %+v, error %v; want a machine that has never checked in and accepts no work", m, err)
 	}
 	if a := b.mustCheckIn(dialIfRunning); a.MachineID != b.id || a.CredentialGeneration != 1 || a.IntervalS != 30 || a.MinGapS != 10 || a.EchoMark == "" || a.TestIntervalFloorS != 0 {
-		t.Fatalf("mustCheck(running): got %+v, want this machine at generation 1, with a mark and the default intervals", a)
+		t.Fatalf("mustCheckIn(running): got %+v, want this machine at generation 1, with a mark and the default intervals", a)
 	}
 	m, err := owner.Machine(ctx, b.id)
 	if err != nil || m.Presence != wire.Present || m.Lifecycle.State != wire.LifecycleRunning ||
@@ -66,7 +66,7 @@ func TestMachineFromAdmissionToDeletion(t *testing.T) { // R5, R14, R23
 	old := b.secret
 	b.secret = secret.New("fm_")
 	if a := b.admit(owner, ""); a.Status != wire.AdmitAlreadyActive {
-		t.Fatalf(`admit(owner, ""): got %+v, want Status = wire.AdmitLiving`, a)
+		t.Fatalf(`admit(owner, ""): got %+v, want Status = wire.AdmitAlreadyActive`, a)
 	}
 	if status, _, _ := b.checkIn(dialIfRunning); status != http.StatusUnauthorized {
 		t.Fatalf("a second credential was accepted: %d", status)
@@ -128,7 +128,7 @@ func TestAmbiguousNameCountsAllMachines(t *testing.T) {
 		_, err := lookup.FindAtPlane(t.Context(), owner, word, false)
 		if f := fault.Of(err); f == nil || f.Code != "ambiguous" ||
 			!strings.Contains(f.Msg, "matches 103 machines") || !strings.HasSuffix(f.Msg, ", and 3 more") {
-			t.Errorf("%s: AtPlane: got %v, want an ambiguity that counts 103 machines and omits 3", word, err)
+			t.Errorf("%s: PlaneViewByMachine: got %v, want an ambiguity that counts 103 machines and omits 3", word, err)
 		}
 	}
 }

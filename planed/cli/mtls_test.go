@@ -136,7 +136,7 @@ func TestForeignCertificatesAreRefused(t *testing.T) { // R13, R27
 		t.Errorf("request to PathLogout: got status %v, want status 404", status)
 	}
 	if status, words := m.over(m.cert, wire.PathCheckIn, dialIfRunning); status != http.StatusOK {
-		t.Errorf("request to PathCheck: got status %v, words %v; want status 200", status, words)
+		t.Errorf("request to PathCheckIn: got status %v, words %v; want status 200", status, words)
 	}
 }
 
@@ -195,7 +195,7 @@ func TestStolenBearerIsRefusedWithMutualTLS(t *testing.T) { // R22, R27
 		t.Errorf("certify(m.key, nil): got status %v, body %v; want status 200", status, body)
 	}
 	if status, body := m.over(m.cert, wire.PathCheckIn, dialIfRunning); status != http.StatusOK {
-		t.Errorf("request to PathCheck: got status %v, body %v; want status 200", status, body)
+		t.Errorf("request to PathCheckIn: got status %v, body %v; want status 200", status, body)
 	}
 
 	seen, err := c.Machine(t.Context(), m.id)
@@ -225,7 +225,7 @@ func TestReturnToBearerNeedsNewSecret(t *testing.T) { // R20, R27
 	p.kill()
 	p.start()
 	if status, body := m.over(m.cert, wire.PathCheckIn, dialIfRunning); status != http.StatusOK {
-		t.Fatalf("request to PathCheck: got status %v, body %v; want status 200", status, body)
+		t.Fatalf("request to PathCheckIn: got status %v, body %v; want status 200", status, body)
 	}
 
 	if status, _, _ := m.post(wire.PathCheckIn, m.secret, dialIfRunning); status != http.StatusUnauthorized {
@@ -234,11 +234,11 @@ func TestReturnToBearerNeedsNewSecret(t *testing.T) { // R20, R27
 
 	kept := m.with(m.cert)
 	if status, _, err := m.send(kept, wire.PathCheckIn, dialIfRunning, ""); status != http.StatusOK {
-		t.Fatalf("request to PathCheck: got status %v, error %v; want status 200", status, err)
+		t.Fatalf("request to PathCheckIn: got status %v, error %v; want status 200", status, err)
 	}
 
 	if status, body, _ := m.post(wire.PathCheckIn, next, dialIfRunning); status != http.StatusOK {
-		t.Fatalf("request to PathCheck: got status %d, body %s; want status 200", status, body)
+		t.Fatalf("request to PathCheckIn: got status %d, body %s; want status 200", status, body)
 	}
 	if status, out, _ := m.send(kept, wire.PathCheckIn, dialIfRunning, ""); status != http.StatusConflict {
 		t.Errorf("the old certificate gets %d %s on an open connection", status, out)
@@ -266,11 +266,11 @@ func TestReturnToBearerNeedsNewSecret(t *testing.T) { // R20, R27
 
 	m.mustCheckIn(dialIfRunning) // the bearer secret works until the certificate is used
 	if status, body := m.over(m.cert, wire.PathCheckIn, dialIfRunning); status != http.StatusOK {
-		t.Fatalf("request to PathCheck: got status %v, body %v; want status 200", status, body)
+		t.Fatalf("request to PathCheckIn: got status %v, body %v; want status 200", status, body)
 	}
 
 	if status, _, _ := m.post(wire.PathCheckIn, next, dialIfRunning); status != http.StatusUnauthorized {
-		t.Errorf("request to PathCheck: got status %v, want status 401", status)
+		t.Errorf("request to PathCheckIn: got status %v, want status 401", status)
 	}
 }
 
@@ -292,10 +292,10 @@ func TestNewKeyReplacesOldKeyWhenUsed(t *testing.T) { // R27
 	}
 
 	if status, body := m.over(fresh, wire.PathCheckIn, dialIfRunning); status != http.StatusOK {
-		t.Fatalf("request to PathCheck: got status %v, body %v; want status 200", status, body)
+		t.Fatalf("request to PathCheckIn: got status %v, body %v; want status 200", status, body)
 	}
 	if status, body := m.over(old, wire.PathCheckIn, dialIfRunning); status != http.StatusConflict || !strings.Contains(body, wire.CodeBehind) {
-		t.Errorf("request to PathCheck: got status %v, body %q; want status 409 and body containing wire.CodeBehind", status, body)
+		t.Errorf("request to PathCheckIn: got status %v, body %q; want status 409 and body containing wire.CodeBehind", status, body)
 	}
 
 	// A machine with a reverted or copied disk cannot get a certificate for the old
@@ -312,7 +312,7 @@ func TestDeletionEndsCertificateOnOpenConnection(t *testing.T) { // R23, R27
 	m := p.mtlsBox(c, mtls, "box")
 	kept := m.with(m.cert)
 	if status, _, err := m.send(kept, wire.PathCheckIn, dialIfRunning, ""); status != http.StatusOK {
-		t.Fatalf("request to PathCheck: got status %v, error %v; want status 200", status, err)
+		t.Fatalf("request to PathCheckIn: got status %v, error %v; want status 200", status, err)
 	}
 
 	if _, err := c.Delete(t.Context(), m.id); err != nil {
@@ -321,7 +321,7 @@ func TestDeletionEndsCertificateOnOpenConnection(t *testing.T) { // R23, R27
 
 	status, out, err := m.send(kept, wire.PathCheckIn, dialIfRunning, "")
 	if err != nil || status != http.StatusGone || !strings.Contains(string(out), m.id) {
-		t.Errorf("request to PathCheck: got status %d, stdout %s, error %v; want status 410, output containing %q and no error", status, out, err, m.id)
+		t.Errorf("request to PathCheckIn: got status %d, stdout %s, error %v; want status 410, output containing %q and no error", status, out, err, m.id)
 	}
 
 	if status, body := m.certify(m.key, nil); status != http.StatusGone {
@@ -341,7 +341,7 @@ func TestCertificateExpiresOnOpenConnection(t *testing.T) { // R27
 	kept := m.with(m.cert)
 	status, _, err := m.send(kept, wire.PathCheckIn, dialIfRunning, "")
 	if err != nil || status != http.StatusOK && status != http.StatusUnauthorized {
-		t.Fatalf("request to PathCheck: got status %v, error %v; want status 200 or 401", status, err)
+		t.Fatalf("request to PathCheckIn: got status %v, error %v; want status 200 or 401", status, err)
 	}
 
 	p.until("the certificate expires", func() bool {
@@ -471,7 +471,7 @@ func TestRenewIntermediateOfRunningPlane(t *testing.T) { // R27
 	old := m.cert
 	kept := m.with(old)
 	if status, _, err := m.send(kept, wire.PathCheckIn, dialIfRunning, ""); status != http.StatusOK {
-		t.Fatalf("request to PathCheck: got status %v, error %v; want status 200", status, err)
+		t.Fatalf("request to PathCheckIn: got status %v, error %v; want status 200", status, err)
 	}
 
 	before := p.presented()
@@ -504,7 +504,7 @@ func TestRenewIntermediateOfRunningPlane(t *testing.T) { // R27
 	}
 
 	if status, body := m.over(m.cert, wire.PathCheckIn, dialIfRunning); status != http.StatusOK {
-		t.Errorf("request to PathCheck: got status %v, body %v; want status 200", status, body)
+		t.Errorf("request to PathCheckIn: got status %v, body %v; want status 200", status, body)
 	}
 }
 
@@ -536,7 +536,7 @@ func TestMutualTLSNeedsListener(t *testing.T) {
 	b.admit(c, "box")
 	b.mustCheckIn(dialIfRunning)
 	if _, err := c.RequestCredentialRotation(t.Context(), b.id, 0, wire.KindMTLS); err == nil || !strings.Contains(err.Error(), "mutual TLS") {
-		t.Errorf(`AskToRotate(b.id, 0, wire.KindMTLS): got %v, want an error containing "mutual TLS"`, err)
+		t.Errorf(`RequestCredentialRotation(b.id, 0, wire.KindMTLS): got %v, want an error containing "mutual TLS"`, err)
 	}
 
 	status, out, err := b.post(wire.PathCertificate, b.secret, fmt.Sprintf(`{"csr":%q}`, csr(t, &x509.CertificateRequest{}, ecKey(t))))
@@ -562,7 +562,7 @@ func TestMachineReturnsWithExpiredCertificateAndOldGateToken(t *testing.T) { // 
 	p.flags = append(p.flags, "--gate-token-file", file)
 	p.start()
 	if status, _, err := m.post(wire.PathCheckIn, m.secret, dialIfRunning); err != nil || status != http.StatusUnauthorized {
-		t.Errorf("request to PathCheck: got status %v, error %v; want status 401 and no error", status, err)
+		t.Errorf("request to PathCheckIn: got status %v, error %v; want status 401 and no error", status, err)
 	}
 
 	if status, body := m.certify(m.key, nil); status != http.StatusOK {

@@ -183,7 +183,7 @@ func TestKilledPlaneKeepsAnsweredChanges(t *testing.T) { // R6, R20, R23
 			// replaces nothing.
 			if a, err := owner.Admit(t.Context(), wire.AdmitRequest{InstallationDigest: k.installation.Digest().Hex(),
 				CredentialDigest: secret.New("fm_").Digest().Hex()}); err != nil || a.Machine != k.id || a.Status != wire.AdmitAlreadyActive {
-				t.Fatalf("Admit: got %+v, error %v; want Machine = %v, Status = wire.AdmitLiving and no error", a, err, k.id)
+				t.Fatalf("Admit: got %+v, error %v; want Machine = %v, Status = wire.AdmitAlreadyActive and no error", a, err, k.id)
 			}
 		}
 

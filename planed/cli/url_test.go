@@ -120,7 +120,7 @@ func TestNextStatementIsAboveVersionsOfMachines(t *testing.T) { // R26
 		b.admit(c, name)
 		body := `{"lifecycle":{"state":"running","reason":null},"readiness":null,"have":{"url":` + have + `}}`
 		if status, _, err := b.post(wire.PathCheckIn, b.secret, body); err != nil || status != http.StatusOK {
-			t.Fatalf("request to PathCheck: got status %v, error %v; want status 200 and no error", status, err)
+			t.Fatalf("request to PathCheckIn: got status %v, error %v; want status 200 and no error", status, err)
 		}
 	}
 
@@ -144,7 +144,7 @@ func TestNextStatementIsAboveVersionsOfMachines(t *testing.T) { // R26
 
 	r, err := c.UpdateRotation(t.Context(), wire.MaterialURL, begins(t, key, wire.NamespaceMaterial, p.moves(41, to)))
 	if err != nil || r.ToVersion != 41 || r.NextVersion != 42 {
-		t.Fatalf("SteerRotation: got %+v, error %v; want To = 41, Next = 42 and no error", r, err)
+		t.Fatalf("UpdateRotation: got %+v, error %v; want To = 41, Next = 42 and no error", r, err)
 	}
 
 	// A machine can report any version, but fleet must still be able to sign the next one.

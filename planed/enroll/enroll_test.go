@@ -70,7 +70,7 @@ func TestNewCodeIsUniform(t *testing.T) {
 	for range n {
 		c := NewCode()
 		if got, ok := wire.NormalizeEnrollCode(c); !ok || got != c || seen[c] {
-			t.Fatalf("NormalCode: got %v, want a new code in normal form", c)
+			t.Fatalf("NormalizeEnrollCode: got %v, want a new code in normal form", c)
 		}
 		seen[c] = true
 		for _, r := range c {
@@ -96,7 +96,7 @@ func TestNormalFormOfTypedCode(t *testing.T) {
 		"ABCD-EFG": "", "ABCD-EFGHJ": "", "ABCD-EFGU": "", "ABCD.EFGH": "", "": "", "ÀBCDEFGH": "", strings.Repeat("-", 65): "", "--------": "",
 	} {
 		if got, ok := wire.NormalizeEnrollCode(typed); ok != (want != "") || ok && got != want {
-			t.Errorf("%q: NormalCode: got %q, %v; want the normal form of this case", typed, got, ok)
+			t.Errorf("%q: NormalizeEnrollCode: got %q, %v; want the normal form of this case", typed, got, ok)
 		}
 	}
 }
@@ -121,7 +121,7 @@ func FuzzNormalCode(f *testing.F) {
 			return
 		}
 		if len(c) != wire.CodeLength || strings.Trim(c, wire.CodeAlphabet) != "" {
-			t.Fatalf("%q: NormalCode: got %q, want a full-length code from the alphabet", s, c)
+			t.Fatalf("%q: NormalizeEnrollCode: got %q, want a full-length code from the alphabet", s, c)
 		}
 
 		for _, again := range []string{c, wire.FormatEnrollCode(c), strings.ToLower(wire.FormatEnrollCode(c))} {

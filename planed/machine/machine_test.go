@@ -204,7 +204,7 @@ func TestSuggestedNameIsCleanHostNameOrEmpty(t *testing.T) { // R14
 		"m_abcdefghijklmnopqrstuvwxyz": "",
 	} {
 		if got := nameFromHostname(in); got != want {
-			t.Errorf("suggestedName(%q) = %q, want %q", in, got, want)
+			t.Errorf("nameFromHostname(%q) = %q, want %q", in, got, want)
 		}
 	}
 }
@@ -265,7 +265,7 @@ func TestClockJumpOfPlaneKeepsPresence(t *testing.T) { // R9, R19
 func TestSmallClockCorrectionDoesNotCountAsRestart(t *testing.T) {
 	e := Epoch{StoreOpenedAt: t0}
 	if got := e.afterClockDrift(t0, time.Hour+5*time.Second, time.Hour); got != e {
-		t.Errorf("afterParts: got %+v, want %+v", got, e)
+		t.Errorf("afterClockDrift: got %+v, want %+v", got, e)
 	}
 	now := time.Now()
 	if got := e.AfterClockJump(now, now.Add(48*time.Hour)); got != e {

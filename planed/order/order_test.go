@@ -207,7 +207,7 @@ func TestCheckInAnnouncesOrdersThatCanStart(t *testing.T) {
 	}
 
 	if wait := NextPollDelay(queue("back", "plain"), now); wait != time.Second {
-		t.Errorf("RetryIn: got %v, want time.Second", wait)
+		t.Errorf("NextPollDelay: got %v, want time.Second", wait)
 	}
 }
 

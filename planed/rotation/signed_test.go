@@ -60,7 +60,7 @@ func TestStatementStartsOneRotation(t *testing.T) { // R26
 	}
 
 	if _, err := s.Start(StartRequest{SignedNewValue: &c}, t0); !errors.Is(err, ErrOtherRunning) {
-		t.Fatalf("Start: got %v, want ErrOther", err)
+		t.Fatalf("Start: got %v, want ErrOtherRunning", err)
 	}
 }
 
@@ -81,7 +81,7 @@ func TestAbortNeedsSignatureOnceMachinesMayHaveNewValue(t *testing.T) { // R26
 
 	elsewhere := says(3, "C")
 	if _, err := s.Abort("person:dana", &elsewhere, t0); !errors.Is(err, ErrOtherRunning) {
-		t.Fatalf("Abort: got %v, want ErrOther", err)
+		t.Fatalf("Abort: got %v, want ErrOtherRunning", err)
 	}
 
 	back := says(3, "A")

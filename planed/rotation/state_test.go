@@ -147,13 +147,13 @@ func TestSecondStartJoinsRotation(t *testing.T) { // R26
 	}
 
 	if _, err := s.Start(StartRequest{By: "person:mo", Drill: true}, t0); !errors.Is(err, ErrRunning) {
-		t.Fatalf("Start: got %v, want ErrRotation", err)
+		t.Fatalf("Start: got %v, want ErrRunning", err)
 	}
 	if _, err := at(t, wire.StepRoll, true).Start(StartRequest{By: "person:mo"}, t0); !errors.Is(err, ErrDrillRunning) {
-		t.Fatalf("Start: got %v, want ErrDrill", err)
+		t.Fatalf("Start: got %v, want ErrDrillRunning", err)
 	}
 	if _, err := (&State{}).Start(StartRequest{}, t0); !errors.Is(err, ErrNoGateToken) {
-		t.Fatalf("Start: got %v, want ErrNothing", err)
+		t.Fatalf("Start: got %v, want ErrNoGateToken", err)
 	}
 }
 
@@ -187,7 +187,7 @@ func TestAbortIsRefusedWhileNarrowing(t *testing.T) { // R26
 		t.Fatalf(`Abort("person:dana", nil, t0): got %v, want ErrNarrowing`, err)
 	}
 	if _, err := idle(t).Abort("person:dana", nil, t0); !errors.Is(err, ErrNotRunning) {
-		t.Fatalf(`Abort("person:dana", nil, t0): got %v, want ErrNone`, err)
+		t.Fatalf(`Abort("person:dana", nil, t0): got %v, want ErrNotRunning`, err)
 	}
 }
 
@@ -249,7 +249,7 @@ func TestLeaveExcludesMachinesAndPaths(t *testing.T) { // R26
 	}
 
 	if _, err := idle(t).Exclude("person:dana", []string{"m_c"}, t0); !errors.Is(err, ErrNotRunning) {
-		t.Fatalf("Leave: got %v, want ErrNone", err)
+		t.Fatalf("Leave: got %v, want ErrNotRunning", err)
 	}
 }
 

@@ -53,7 +53,7 @@ func TestReplayFindsRevivedValues(t *testing.T) { // R26
 		s.reconcileUndone()
 		redoes := test.revived && test.kind == wire.MaterialGate
 		if s.AcceptsRetiredValue() != test.revived || s.needsGateTokenRedo() != redoes || s.IsExcluded(wire.PathCheckIn) != redoes {
-			t.Errorf("%s: revived is %v, and needsRedo is %v", name, s.AcceptsRetiredValue(), s.needsGateTokenRedo())
+			t.Errorf("%s: revived is %v, and needsGateTokenRedo is %v", name, s.AcceptsRetiredValue(), s.needsGateTokenRedo())
 		}
 		if s.HighestVersion < 2 {
 			t.Errorf("%s: version 2 can be used again", name)

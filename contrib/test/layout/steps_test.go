@@ -24,9 +24,9 @@ func stepArgs(n ast.Node) (args []string) {
 
 	var words []ast.Expr
 	switch name := types.ExprString(call.Fun); {
-	case slices.Contains([]string{"remedy.Look", "remedy.Fix", "remedy.Accept", "remedy.Remove"}, name):
+	case slices.Contains([]string{"remedy.Inspect", "remedy.Fix", "remedy.Accept", "remedy.Remove"}, name):
 		words = call.Args[1:]
-	case strings.HasPrefix(name, "remedy.") && strings.HasSuffix(name, ".Then"):
+	case strings.HasPrefix(name, "remedy.") && strings.HasSuffix(name, ".ThenRun"):
 		words = call.Args
 	}
 

@@ -59,7 +59,7 @@ func testReleasedPlanedOpensStoreWithOrders(t *testing.T, release Release) {
 	}
 
 	if n, err := s.DismissFailedOrders(t.Context(), wire.Dismissal{All: true}, by, now); n != 1 || err != nil {
-		t.Fatalf("DismissOrders: got %v, error %v; want 1 order and no error", n, err)
+		t.Fatalf("DismissFailedOrders: got %v, error %v; want 1 order and no error", n, err)
 	}
 
 	paced := *sub

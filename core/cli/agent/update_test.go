@@ -31,7 +31,7 @@ func TestUpdateThatWaitsShowsEachStepOnce(t *testing.T) {
 		})
 
 		if want := []string{"connect ok", "idle waiting", "idle ok", "upload ok"}; err != nil || !slices.Equal(shown, want) {
-			t.Errorf("whenIdle: got error %v, shown %q; want shown %v and no error", err, shown, want)
+			t.Errorf("retryWhileDeferred: got error %v, shown %q; want shown %v and no error", err, shown, want)
 		}
 	})
 }

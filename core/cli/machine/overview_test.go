@@ -18,18 +18,18 @@ func TestGreetingFitsOneScreenAndCutsNoWarning(t *testing.T) {
 	text := strings.Join(lines, "\n")
 	if len(lines) > screenLines || !strings.HasSuffix(text, "6 more  fleet overview") ||
 		strings.Count(text, "fleet delete") != strings.Count(text, "its labels") {
-		t.Errorf("itemLines(items, true): got %q, want one screen with whole items and a count of 6 more", text)
+		t.Errorf("adviceLines(items, true): got %q, want one screen with whole items and a count of 6 more", text)
 	}
 
 	if all := adviceLines(items, false); len(all) != 3*len(items) {
-		t.Errorf("itemLines(items, false): got %v, want three lines for each item", all)
+		t.Errorf("adviceLines(items, false): got %v, want three lines for each item", all)
 	}
 }
 
 func TestStepOfAnotherPersonNamesThatPerson(t *testing.T) {
 	lines := indentedItemLines(advice.Item{Problem: "1 behind: box", Steps: []remedy.Step{{Command: "fleet release sync", WhoToAsk: "dana"}}})
 	if len(lines) != 2 || !strings.HasSuffix(lines[1], "dana: fleet release sync") {
-		t.Errorf(`describeItem: got %v, want 2 lines and lines[1] ending in "dana: fleet release sync"`, lines)
+		t.Errorf(`indentedItemLines: got %v, want 2 lines and lines[1] ending in "dana: fleet release sync"`, lines)
 	}
 }
 

@@ -34,19 +34,19 @@ func TestRepositoriesGetDirectories(t *testing.T) {
 	} {
 		got, err := parseRepoArgs(c.words, c.branch)
 		if err != nil || !cmp.Equal(got, c.want) {
-			t.Errorf("%q: workspaceRepos(c.words, c.branch): got %+v, error %v; want the repositories of this case", c.words, got, err)
+			t.Errorf("%q: parseRepoArgs(c.words, c.branch): got %+v, error %v; want the repositories of this case", c.words, got, err)
 		}
 	}
 
 	for _, words := range [][]string{{"u/a", "u/b", "v/b"}, {"#x"}, {""}} {
 		if got, err := parseRepoArgs(words, ""); err == nil {
-			t.Errorf(`%q: workspaceRepos(words, ""): got %+v, want an error`, words, got)
+			t.Errorf(`%q: parseRepoArgs(words, ""): got %+v, want an error`, words, got)
 		}
 	}
 
 	_, err := parseRepoArgs([]string{"https://s3cret@git.example/a.git#main"}, "")
 	if f := fault.Of(err); f == nil || f.ExitStatus != fault.Usage || strings.Contains(f.Msg, "s3cret") || !strings.Contains(f.Hint, "--env-file") {
-		t.Errorf(`workspaceRepos: got %+v, want a fault with exit fault.Usage, message without "s3cret" and hint containing "--env-file"`, f)
+		t.Errorf(`parseRepoArgs: got %+v, want a fault with exit fault.Usage, message without "s3cret" and hint containing "--env-file"`, f)
 	}
 
 	if _, err := parseRepoArgs(nil, "x"); err == nil {

@@ -149,7 +149,7 @@ func TestInterruptEndsPreparationOfWorkspace(t *testing.T) {
 	})
 	id, _, err := c.RunSession(t.Context(), wire.SessionRequest{Argv: []string{"true"}, Workspace: "task"}, Attachment{Signals: signals})
 	if id == "" || !errors.Is(err, ErrStartUnknown) {
-		t.Errorf("Run: got %q, error %v; want non-empty id and ErrUnknown", id, err)
+		t.Errorf("Run: got %q, error %v; want non-empty id and ErrStartUnknown", id, err)
 	}
 }
 
@@ -385,7 +385,7 @@ func (g *gathering) written() string {
 func TestFailedWriteIsReportedWithoutPath(t *testing.T) {
 	err := outputError(&fs.PathError{Op: "write", Path: "/dev/stdout", Err: syscall.ENOSPC})
 	if !errors.Is(err, ErrOutputWrite) || !errors.Is(err, syscall.ENOSPC) || err.Error() != "cannot write output: no space left on device" {
-		t.Errorf(`unwritten: got %v, want ErrOutput, syscall.ENOSPC and error "cannot write output: no space left on device"`, err)
+		t.Errorf(`unwritten: got %v, want ErrOutputWrite, syscall.ENOSPC and error "cannot write output: no space left on device"`, err)
 	}
 }
 

@@ -252,7 +252,7 @@ func TestSilentServerTimesOut(t *testing.T) {
 	}
 
 	if _, err = FetchPinnedRoot(ctx, "https://"+l.Addr().String(), "sha256:"+strings.Repeat("0", 64)); fault.Of(err).ExitStatus != fault.Unreachable {
-		t.Fatalf("VerifyPin: got %v, want exit fault.Unreachable", err)
+		t.Fatalf("FetchPinnedRoot: got %v, want exit fault.Unreachable", err)
 	}
 }
 
@@ -264,7 +264,7 @@ func TestVerifyPinAcceptsOnlyPinnedRoot(t *testing.T) {
 
 	roots, err := FetchPinnedRoot(t.Context(), url, ca.Pin(authority.Root))
 	if err != nil || roots != pemOf(authority.Root) {
-		t.Fatalf("VerifyPin: got roots %v, error %v; want the pinned root", roots, err)
+		t.Fatalf("FetchPinnedRoot: got roots %v, error %v; want the pinned root", roots, err)
 	}
 
 	c, err := New(Options{URL: url, RootsPEM: roots})
@@ -280,12 +280,12 @@ func TestVerifyPinAcceptsOnlyPinnedRoot(t *testing.T) {
 	other := sha256.Sum256([]byte("another"))
 	_, err = FetchPinnedRoot(t.Context(), url, fmt.Sprintf("sha256:%x", other))
 	if f := fault.Of(err); f == nil || f.Code != "plane_pin_mismatch" || f.ExitStatus != fault.Refused || !strings.Contains(f.Msg, ca.Pin(authority.Root)) {
-		t.Fatalf("VerifyPin: got %v, want plane_pin_mismatch naming the actual pin", err)
+		t.Fatalf("FetchPinnedRoot: got %v, want plane_pin_mismatch naming the actual pin", err)
 	}
 
 	for _, bad := range []string{"", "sha256:", "sha256:zz", "md5:00", strings.Repeat("0", 64)} {
 		if _, err = FetchPinnedRoot(t.Context(), url, bad); fault.Of(err).ExitStatus != fault.Usage {
-			t.Errorf("%q: VerifyPin: got %v, want exit fault.Usage", bad, err)
+			t.Errorf("%q: FetchPinnedRoot: got %v, want exit fault.Usage", bad, err)
 		}
 	}
 

@@ -99,7 +99,7 @@ func TestLongRowsAreRefused(t *testing.T) {
 
 func TestListThatNeedsTooMuchMemoryIsRefused(t *testing.T) {
 	if f := fault.Of(checkListMemory(maxListBytes+1, "use --since")); f == nil || f.Code != wire.CodeTooLarge || f.Hint != "use --since" {
-		t.Errorf(`checkMemory(maxKept + 1, "use --since"): got %+v, want a fault with code wire.CodeTooLarge and hint "use --since"`, f)
+		t.Errorf(`checkMemory(maxListBytes + 1, "use --since"): got %+v, want a fault with code wire.CodeTooLarge and hint "use --since"`, f)
 	}
 	if err := checkListMemory(maxListBytes, ""); err != nil {
 		t.Error(err)

@@ -22,7 +22,7 @@ func TestNoProxyList(t *testing.T) {
 	} {
 		setting := Setting{URL: secret.FromString("proxy:3128"), NoProxy: c.list}
 		if got := setting.IsUsedFor(c.target); got != c.wantProxy {
-			t.Errorf("NO_PROXY=%q: UsedFor(%s) = %v, want %v", c.list, c.target, got, c.wantProxy)
+			t.Errorf("NO_PROXY=%q: IsUsedFor(%s) = %v, want %v", c.list, c.target, got, c.wantProxy)
 		}
 	}
 }

@@ -37,7 +37,7 @@ func TestCheckPluginsKept(t *testing.T) { // R4
 	} {
 		err := with(c.from).CheckPluginsKept(with(c.to), c.manager, c.allowed)
 		if (fault.CodeOf(err) == CodePluginKept) != c.refused {
-			t.Errorf("%+v: CheckKept: got %v, want a refusal only for a kept plugin", c, err)
+			t.Errorf("%+v: CheckPluginsKept: got %v, want a refusal only for a kept plugin", c, err)
 		}
 	}
 }

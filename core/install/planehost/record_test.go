@@ -27,7 +27,7 @@ func TestOnlyItsOwnPlaneIsContinued(t *testing.T) {
 		}
 		state, _ := parseState(c.host)
 		if _, err := LoadOrNewRecord(dir, state); (err == nil) != c.own {
-			t.Errorf("%s: OpenRecord: got %v, want success only for the record's own plane", name, err)
+			t.Errorf("%s: LoadOrNewRecord: got %v, want success only for the record's own plane", name, err)
 		}
 	}
 }

@@ -257,7 +257,7 @@ func TestCommandIsRejoinedAtLastWrittenByte(t *testing.T) {
 			c.serve(h)
 		})
 		if got.done || !cmp.Equal(got.hostArgs, rejoined(c.at)) {
-			t.Errorf("%s: served: got got.done %v, got.goOn %q; want a rejoin at the last written byte", name, got.done, got.hostArgs)
+			t.Errorf("%s: served: got got.done %v, got.hostArgs %q; want a rejoin at the last written byte", name, got.done, got.hostArgs)
 		}
 	}
 }
@@ -329,7 +329,7 @@ func TestInputIsReadOnlyOnRequest(t *testing.T) {
 	state, file, _ := strings.Cut(strings.Join(c.hostArgs, " "), "0:0:5:")
 	fd, err := strconv.Atoi(strings.Fields(file)[0])
 	if c.done || err != nil || !strings.HasSuffix(state, "@") {
-		t.Fatalf(`served: got c.done %v, c.goOn %q; want c.done = false, no error and state ending in "@"`, c.done, c.hostArgs)
+		t.Fatalf(`served: got c.done %v, c.hostArgs %q; want c.done = false, no error and state ending in "@"`, c.done, c.hostArgs)
 	}
 
 	// fleet-host gets a file with the input, so that it can send the part that the session has not received.
@@ -460,7 +460,7 @@ func TestLastSignalIsRepeatedAfterRejoin(t *testing.T) {
 			c.after(h)
 		})
 		if got.done || !cmp.Equal(got.hostArgs, rejoined(c.at)) {
-			t.Errorf("%s: served: got got.done %v, got.goOn %q; want a rejoin at the last written byte", name, got.done, got.hostArgs)
+			t.Errorf("%s: served: got got.done %v, got.hostArgs %q; want a rejoin at the last written byte", name, got.done, got.hostArgs)
 		}
 	}
 }
@@ -495,7 +495,7 @@ func FuzzReadFrame(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		kind, n, err := ReadFrameHeader(bytes.NewReader(b))
 		if err == nil && (n < 0 || !bytes.HasPrefix(b, AppendFrameHeader(nil, kind, n))) {
-			t.Errorf("ReadFrame: got kind %q, %d; want an error or a frame that encodes to the input", kind, n)
+			t.Errorf("ReadFrameHeader: got kind %q, %d; want an error or a frame that encodes to the input", kind, n)
 		}
 	})
 }

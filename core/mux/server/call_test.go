@@ -265,7 +265,7 @@ func TestFailedWriteOfClientEndsContext(t *testing.T) {
 
 		<-sessionCtx.Done()
 		if err := context.Cause(sessionCtx); !errors.Is(err, agentclient.ErrOutputWrite) || !errors.Is(err, syscall.ENOSPC) || ctx.Err() != nil {
-			t.Errorf("Cause: got %v, want ErrOutput wrapping ENOSPC, with the parent context alive", err)
+			t.Errorf("Cause: got %v, want ErrOutputWrite wrapping ENOSPC, with the parent context alive", err)
 		}
 
 		if _, err := io.WriteString(c.Stderr(), "more"); !errors.Is(err, syscall.ENOSPC) {

@@ -248,7 +248,7 @@ func TestSpeechIsLimited(t *testing.T) {
 		t.Errorf("%d bytes", len(text))
 	}
 	if got := s.outputSinceConnected(); string(got) != "bc" {
-		t.Errorf(`afterDial: got %q, want "bc"`, got)
+		t.Errorf(`outputSinceConnected: got %q, want "bc"`, got)
 	}
 }
 

@@ -35,7 +35,7 @@ func FuzzSplitSelector(f *testing.F) {
 func TestBareKeySelectsMachinesThatHaveLabel(t *testing.T) {
 	plain, sets, err := SplitLabelSets("group.web,env=prod, !old")
 	if err != nil || plain != "env=prod" || len(sets) != 2 {
-		t.Fatalf(`SplitSelector("group.web,env=prod, !old"): got plain %q, sets %v, error %v; want plain "env=prod", 2 sets and no error`, plain, sets, err)
+		t.Fatalf(`SplitLabelSets("group.web,env=prod, !old"): got plain %q, sets %v, error %v; want plain "env=prod", 2 sets and no error`, plain, sets, err)
 	}
 	both := map[string]string{"group.web": "", "old": "yes"}
 	if !sets[0].Match(both) || sets[0].Match(nil) || sets[1].Match(both) || !sets[1].Match(nil) {

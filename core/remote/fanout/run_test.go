@@ -380,7 +380,7 @@ func TestHintQuotesNameOfMachine(t *testing.T) {
 	m := lookup.Machine{ID: "m_a", Name: "web; reboot"}
 	if f := fault.Of(NoSSHDestinationError(factory.CallOf(&command.Call{Getenv: func(string) string { return "" }}),
 		m)); f.Hint != "fleet host link 'web; reboot' HOST" {
-		t.Errorf(`NoDestination: got hint %q, want "fleet host link 'web; reboot' HOST"`, f.Hint)
+		t.Errorf(`NoSSHDestinationError: got hint %q, want "fleet host link 'web; reboot' HOST"`, f.Hint)
 	}
 }
 

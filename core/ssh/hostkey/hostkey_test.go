@@ -163,7 +163,7 @@ func TestRevokedKeysAndAuthoritiesAreRefused(t *testing.T) { // R2
 	}
 
 	if o := AlgorithmsForUnpinnedHost(nil, lines); o[0] != ssh.CertAlgoED25519v01 {
-		t.Errorf("AlgorithmsWithoutPin: got %v, want o[0] = %v", o, ssh.CertAlgoED25519v01)
+		t.Errorf("AlgorithmsForUnpinnedHost: got %v, want o[0] = %v", o, ssh.CertAlgoED25519v01)
 	}
 
 	for _, line := range []string{"@revoked * " + auth(host), "@revoked * " + auth(ca)} {
@@ -210,10 +210,10 @@ func TestAlgorithmsPreferKnownKeyTypes(t *testing.T) {
 	k, _ := newKey(t)
 	o := AlgorithmsForUnpinnedHost(nil, []KnownHostsLine{{Key: k}})
 	if o[0] != ssh.KeyAlgoED25519 || !slices.Contains(o, ssh.KeyAlgoRSASHA512) || slices.Contains(o, ssh.KeyAlgoRSA) {
-		t.Errorf("AlgorithmsWithoutPin: got %v, want ssh-ed25519 first, and RSA only with SHA-2", o)
+		t.Errorf("AlgorithmsForUnpinnedHost: got %v, want ssh-ed25519 first, and RSA only with SHA-2", o)
 	}
 	if o := AlgorithmsForUnpinnedHost([]string{"x"}, nil); !slices.Equal(o, []string{"x"}) {
-		t.Errorf(`AlgorithmsWithoutPin: got %v, want ["x"]`, o)
+		t.Errorf(`AlgorithmsForUnpinnedHost: got %v, want ["x"]`, o)
 	}
 }
 

@@ -140,7 +140,7 @@ func TestFingerprintAppliesToNamedHost(t *testing.T) { // R2
 		}
 		err = CheckFingerprintHops(f, [][]string{jump.HopNames, target.HopNames})
 		if (err == nil) != (want[0] || want[1]) {
-			t.Errorf("%s: CheckHops: got %v, want success only if the fingerprint matches a hop", arg, err)
+			t.Errorf("%s: CheckFingerprintHops: got %v, want success only if the fingerprint matches a hop", arg, err)
 		}
 	}
 

@@ -117,7 +117,7 @@ func TestAbsoluteChangesOnlyRelativeNames(t *testing.T) {
 func TestFlagsOfRefusesInvalidFlags(t *testing.T) {
 	for _, args := range [][]string{{"-p", "x"}, {"-p", "0"}, {"-p"}, {"-Z", "x"}, {"host"}} {
 		if f, err := ParseFlags(args); err == nil {
-			t.Errorf("%q: FlagsOf: got %+v, want an error", args, f)
+			t.Errorf("%q: ParseFlags: got %+v, want an error", args, f)
 		}
 	}
 }

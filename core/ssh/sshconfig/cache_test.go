@@ -281,7 +281,7 @@ func TestPipeIsNotOpened(t *testing.T) {
 	}
 	v := w.r.hashCacheInputs(mustSSH(t), "box", Flags{ConfigFile: pipe})
 	if v.cacheKey != "" || !strings.Contains(v.whyNotCacheable, "not a regular file") {
-		t.Errorf(`readInputs: got %q, want empty v.key and text containing "not a regular file"`, v.whyNotCacheable)
+		t.Errorf(`hashCacheInputs: got %q, want empty v.key and text containing "not a regular file"`, v.whyNotCacheable)
 	}
 }
 

@@ -132,7 +132,7 @@ func TestTimeOfRekeyLimitIsListedAsIgnored(t *testing.T) {
 	for value, want := range map[string]int{"1024 0": 0, "1024 3600": 1} {
 		c := &Config{dump: parseDump("rekeylimit " + value + "\n")}
 		if got := c.IgnoredOptions(); len(got) != want {
-			t.Errorf("%s: NotHonoured: got %v, want len(got) = %v", value, got, want)
+			t.Errorf("%s: IgnoredOptions: got %v, want len(got) = %v", value, got, want)
 		}
 	}
 }

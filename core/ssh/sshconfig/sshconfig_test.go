@@ -148,6 +148,6 @@ func TestFlagsRoundTrip(t *testing.T) {
 	f := Flags{ConfigFile: "c", IdentityFiles: []string{"a", "b"}, ProxyJump: "j", Port: 5, User: "u", Options: []string{"X=y"}}
 	back, err := ParseFlags(f.Args())
 	if err != nil || cmp.Diff(f, back) != "" {
-		t.Fatalf("FlagsOf: got back %v, error %v; want the same flags after a round trip", back, err)
+		t.Fatalf("ParseFlags: got back %v, error %v; want the same flags after a round trip", back, err)
 	}
 }

@@ -99,7 +99,7 @@ func TestJumpTokenByVersionOfSSH(t *testing.T) {
 
 	p.lastJumpHost = ""
 	if got := p.connectionHash(true); got != without {
-		t.Error("without a jump host, %C depends on jumpToken")
+		t.Error("without a jump host, %C depends on supportsJumpToken")
 	}
 }
 
@@ -232,7 +232,7 @@ func FuzzDump(f *testing.F) {
 			return
 		}
 		if c.Port < 1 || c.Port > 65535 || c.HostName == "" || c.User == "" || c.ConnectTimeout < 0 {
-			t.Fatalf("configOf: got %+v, want a valid port, host, user and timeout", c)
+			t.Fatalf("configFromResult: got %+v, want a valid port, host, user and timeout", c)
 		}
 
 		c.AsJSONObject()
@@ -248,7 +248,7 @@ func FuzzDefaults(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) {
 		d := parseDefaults(text)
 		if h := homeFromKnownHosts(d.dump.firstValue("userknownhostsfile")); h != "" && !strings.HasPrefix(h, "/") {
-			t.Fatalf("homeOf: got %q, want nothing or an absolute path", h)
+			t.Fatalf("homeFromKnownHosts: got %q, want nothing or an absolute path", h)
 		}
 		parseTrace(text)
 	})

@@ -74,7 +74,7 @@ func TestIsEnd(t *testing.T) {
 
 			_, err = NewBlockingFile(file).Read(make([]byte, 1))
 			if got := IsEndOfInput(err); got != c.want {
-				t.Errorf("IsEnd(%v) = %v, want %v", err, got, c.want)
+				t.Errorf("IsEndOfInput(%v) = %v, want %v", err, got, c.want)
 			}
 		})
 	}

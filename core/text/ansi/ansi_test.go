@@ -75,7 +75,7 @@ func TestWithoutKeys(t *testing.T) {
 		"\x1b]rm x\r\x1b_rm\x1b[1\x03": "\x03",
 	} {
 		if got := string(StripTypedKeys([]byte(input))); got != want {
-			t.Errorf("WithoutKeys(%q) = %q, want %q", input, got, want)
+			t.Errorf("StripTypedKeys(%q) = %q, want %q", input, got, want)
 		}
 	}
 }

@@ -27,7 +27,7 @@ func TestEveryFieldOfWorkReachesTheRecord(t *testing.T) {
 		work := usual
 		setExample(t, reflect.ValueOf(&work).Elem().FieldByIndex(field.Index))
 		if isShown := !reflect.DeepEqual(recordOf(work), recordOf(usual)); isShown != (notChosen[field.Name] == "") {
-			t.Errorf("%s is in the record: %v; add it to optionWords, or to notChosen", field.Name, isShown)
+			t.Errorf("%s is in the record: %v; add it to runFlagsOf, or to notChosen", field.Name, isShown)
 		}
 	}
 
@@ -37,7 +37,7 @@ func TestEveryFieldOfWorkReachesTheRecord(t *testing.T) {
 		work.Phases = &wire.OrderPhases{}
 		setExample(t, reflect.ValueOf(work.Phases).Elem().FieldByIndex(field.Index))
 		if reflect.DeepEqual(recordOf(work), recordOf(usual)) {
-			t.Errorf("Phases.%s is not in the record; add it to optionWords", field.Name)
+			t.Errorf("Phases.%s is not in the record; add it to runFlagsOf", field.Name)
 		}
 	}
 }
@@ -92,7 +92,7 @@ func TestEveryFilterFieldIsRecorded(t *testing.T) {
 			value.Set(reflect.ValueOf(new(false)))
 			want = "=false"
 		default:
-			t.Fatalf("teach this test and selectorWords the type of MachineFilter.%s", name)
+			t.Fatalf("teach this test and selectorArgs the type of MachineFilter.%s", name)
 		}
 
 		got := selectorArgs(&filter)

@@ -80,8 +80,8 @@ func TestWhatOlderProgramsGet(t *testing.T) {
 // An older agent rejects an order with an unknown field, so each new field of Work needs a row in featureNeeds.
 func TestFeatureNeedsCoverEveryFieldOfWork(t *testing.T) {
 	knownSinceBatches := []string{
-		"Argv", "Script", "Workspace", "Dir", "TimeoutS", "Replaces", "Alone", "InTurn", "Repair", "NotBefore",
-		"Files", "FilesSHA256", "Fetch", "Until", "Life",
+		"Argv", "Script", "Workspace", "Dir", "TimeoutS", "Replaces", "RunAlone", "InTurn", "IsRepair", "NotBefore",
+		"Files", "FilesSHA256", "FetchPaths", "ValidUntil", "Lifetime",
 	}
 
 	for field := range reflect.TypeFor[orderspec.Work]().Fields() {

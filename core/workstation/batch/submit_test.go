@@ -300,7 +300,7 @@ func TestWorkOfAnotherKeyReadsNoLocalFile(t *testing.T) { // R52, R53
 		}
 		// The plan has neither a plane nor a depot, so it cannot get as far as an upload.
 		if _, err := new(Plan).uploadOrReuseFiles(t.Context(), nil, job, nil); fault.CodeOf(err) != "files_gone" {
-			t.Errorf(`%s: filesFor(nil, job, nil): got %v, want code "files_gone"`, path, err)
+			t.Errorf(`%s: uploadOrReuseFiles(nil, job, nil): got %v, want code "files_gone"`, path, err)
 		}
 	}
 }

@@ -58,7 +58,7 @@ func TestTeamRecordNeedsKeyOfItsTeam(t *testing.T) { // R52
 		"other schema": {otherSchema, false}, "altered": {bytes.Replace(byPresent, []byte(`"true"`), []byte(`"halt"`), 1), false},
 	} {
 		if _, err := parseAndVerifyRecord(teamWith(present, former), c.file); (err == nil) != c.valid {
-			t.Errorf("%s: parseRecord: got %v, want an error only for an invalid record", name, err)
+			t.Errorf("%s: parseAndVerifyRecord: got %v, want an error only for an invalid record", name, err)
 		}
 	}
 }

@@ -221,7 +221,7 @@ func TestNormalURLRefusesOtherURLs(t *testing.T) {
 		"https://[::1]:8443":    "https://[::1]:8443",
 	} {
 		if got, err := NormalizeURL(in); err != nil || got != want {
-			t.Errorf("%s: NormalURL: got %s, error %v; want %v and no error", in, got, err, want)
+			t.Errorf("%s: NormalizeURL: got %s, error %v; want %v and no error", in, got, err, want)
 		}
 	}
 

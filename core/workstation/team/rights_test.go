@@ -50,7 +50,7 @@ func TestGainsOfMember(t *testing.T) { // R46
 		}
 
 		if got := change.RestrictsFullKey(); got != (name == "narrowed") {
-			t.Errorf("%s: LimitsFullKey is %t", name, got)
+			t.Errorf("%s: RestrictsFullKey is %t", name, got)
 		}
 
 		test.after.Fingerprint = "laptop"

@@ -43,7 +43,7 @@ func TestFilesStayInsideDirectory(t *testing.T) { // R46
 	f := teamlist.SignedFile("text")
 	for prefix, want := range map[string]bool{MachinesDir + "/a": true, MachinesDir + "/a/../../a": false, MachinesDir + "/.a": false, "../a": false} {
 		if got := nameMatchesContent(prefix+nameWithDigest("", f), f); got != want {
-			t.Errorf("isOwnName(%s): got %t, want %t", prefix, got, want)
+			t.Errorf("nameMatchesContent(%s): got %t, want %t", prefix, got, want)
 		}
 	}
 

@@ -118,7 +118,7 @@ func TestOrdersOfClosedBatchEndAfterCrash(t *testing.T) {
 			p.changeBatch(func(b *order.Batch) { b.ClosedState = wire.BatchFailed })
 			finish(p)
 			if n := p.CountUnfinishedOrders(); n.Waiting != 0 || n.Claimed != 1 {
-				t.Errorf("CountOrders: got %+v, want Waiting = 0 and Claimed = 1", n)
+				t.Errorf("CountUnfinishedOrders: got %+v, want Waiting = 0 and Claimed = 1", n)
 			}
 			p.verify()
 		})

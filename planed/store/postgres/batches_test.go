@@ -96,6 +96,6 @@ func TestReplicasShareBatchSlots(t *testing.T) {
 
 	claims.Wait()
 	if n := replicas[0].CountUnfinishedOrders(); n.Claimed != 3 {
-		t.Errorf("CountOrders: got %+v, want Claimed = 3", n)
+		t.Errorf("CountUnfinishedOrders: got %+v, want Claimed = 3", n)
 	}
 }

@@ -57,7 +57,7 @@ func auditPrune(t *testing.T, f Fixture) {
 		"a later entry":   {1, wire.AuditHead{Seq: 9999, Hash: last.Hash}},
 	} {
 		if n, err := prune(c.from, c.through); n != 0 || !errors.Is(err, store.ErrAuditCopyMismatch) {
-			t.Errorf("removal with a copy that has %s: %d entries removed, %v, want ErrAuditCopy", name, n, err)
+			t.Errorf("removal with a copy that has %s: %d entries removed, %v, want ErrAuditCopyMismatch", name, n, err)
 		}
 	}
 

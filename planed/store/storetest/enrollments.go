@@ -257,7 +257,7 @@ func guesses(t *testing.T, f Fixture) { // R7
 	_, lookErr := s.LookUpCode(ctx, real.digest(), Member, Base)
 	_, decideErr := s.DecideEnrollment(ctx, store.EnrollmentDecision{By: Member, At: Base, CodeDigest: real.digest(), Approve: true})
 	if !errors.As(lookErr, &blocked) || !errors.As(decideErr, &blocked) {
-		t.Fatal("correct code after too many wrong ones, want BlockedError:", lookErr, decideErr)
+		t.Fatal("correct code after too many wrong ones, want TooManyGuessesError:", lookErr, decideErr)
 	}
 
 	if _, err := s.LookUpCode(ctx, real.digest(), Other, Base); err != nil {

@@ -74,7 +74,7 @@ func selectionFollowsChanges(t *testing.T, f Fixture) {
 	check := func() {
 		for name, want := range map[string]bool{"old": true, "gone": true, "web": false, "web2": false, "new": false} {
 			if got, err := s.IsFormerMachineName(t.Context(), name); got != want || err != nil {
-				t.Errorf("IsRetired(%q) = %t, %v, want %t", name, got, err, want)
+				t.Errorf("IsFormerMachineName(%q) = %t, %v, want %t", name, got, err, want)
 			}
 		}
 

@@ -131,12 +131,12 @@ func personChanges(t *testing.T, f Fixture) { // R8
 
 	l, _ = login("SHA256:m", secret.Text{}, Base)
 	if _, err := s.Login(ctx, l); !errors.Is(err, store.ErrLoginRefused) {
-		t.Fatal("login of a locked person, want ErrRefused:", err)
+		t.Fatal("login of a locked person, want ErrLoginRefused:", err)
 	}
 
 	l, _ = login("SHA256:e", made, Base)
 	if _, err := s.Login(ctx, l); !errors.Is(err, store.ErrLoginRefused) {
-		t.Fatal("login with an invitation from a locked person, want ErrRefused:", err)
+		t.Fatal("login with an invitation from a locked person, want ErrLoginRefused:", err)
 	}
 
 	if err := s.Invite(ctx, store.Invitation{
@@ -189,7 +189,7 @@ func personChanges(t *testing.T, f Fixture) { // R8
 
 	l, _ = login("SHA256:m", secret.Text{}, Base)
 	if _, err := s.Login(ctx, l); !errors.Is(err, store.ErrLoginRefused) {
-		t.Fatal("login of a locked person after a crash, want ErrRefused:", err)
+		t.Fatal("login of a locked person after a crash, want ErrLoginRefused:", err)
 	}
 
 	all, _, err := s.Persons(ctx, Base)
@@ -238,7 +238,7 @@ func personChanges(t *testing.T, f Fixture) { // R8
 
 	l, _ = login("SHA256:m", secret.Text{}, Base)
 	if _, err := s.Login(ctx, l); !errors.Is(err, store.ErrLoginRefused) {
-		t.Fatal("login of a removed person, want ErrRefused:", err)
+		t.Fatal("login of a removed person, want ErrLoginRefused:", err)
 	}
 
 	for _, c := range []store.PersonChange{{Lock: true}, {Unlock: true}, {Remove: true}, {AddKey: second}, {RemoveKey: "SHA256:m"}} {

@@ -75,7 +75,7 @@ func cancelledOrderCausesOneClaim(t *testing.T, f Fixture) { // R45, R55
 			t.Errorf("a check-in announces a claim: %t, want %t", got, want)
 		}
 		if offer := r.offer(b, order.Claim{MachineIdle: true, SupportsRecall: true}); offer.NeedsFreshReceipt != want || len(offer.Recalls) > 0 {
-			t.Errorf("a claim gets %+v, want NeedsReceipt %t and no question", offer, want)
+			t.Errorf("a claim gets %+v, want NeedsFreshReceipt %t and no question", offer, want)
 		}
 	}
 

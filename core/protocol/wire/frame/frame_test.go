@@ -38,7 +38,7 @@ func TestReaderReturnsAppendedFrames(t *testing.T) { // R34
 		t.Fatalf("ParseOffset: got off %v, error %v; want off 12 and no error", off, err)
 	}
 	if from, to, err := ParseLostRange(next(Lost)); err != nil || from != 3 || to != 9 {
-		t.Fatalf("ParseLost: got from %v, %v, error %v; want from 3, to 9 and no error", from, to, err)
+		t.Fatalf("ParseLostRange: got from %v, %v, error %v; want from 3, to 9 and no error", from, to, err)
 	}
 
 	if rows, cols, err := ParseResize(next(Resize)); err != nil || rows != 24 || cols != 80 {

@@ -39,7 +39,7 @@ func TestGapOfAnotherRingDoesNotChangeOutcome(t *testing.T) {
 		r.Gaps = []history.Gap{{RevisionNumber: 2}}
 		r.Revision(3).AcceptedLostNumbers = []int64{2}
 		if after := r.DescribeOutcome(r.LatestMark(), r.LatestVersionChange()); (after != before) != isConcerned {
-			t.Errorf("%s: FateOf: got %s, want a change only if the gap concerns this machine", ring, after)
+			t.Errorf("%s: DescribeOutcome: got %s, want a change only if the gap concerns this machine", ring, after)
 		}
 	}
 }
