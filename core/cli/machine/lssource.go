@@ -118,7 +118,7 @@ func (n *namedMachines) eachPage(ctx context.Context, f func(wire.Machines, int)
 	return f(list, 0) // the whole list is in memory already
 }
 
-// nameCheckingSource shows each page of a source to a NameCheck.
+// nameCheckingSource shows each page of a source to a NameDisputeCheck.
 type nameCheckingSource struct {
 	machineSource
 	nameCheck    *fanout.NameDisputeCheck
