@@ -100,7 +100,7 @@ func TestEveryFilterFieldIsRecorded(t *testing.T) {
 			t.Errorf("MachineFilter.%s should appear in the record, but the words are %q", name, got)
 		}
 
-		if selectsAll := name == "Except"; slices.Contains(got, "--all") != selectsAll {
+		if selectsAll := name == "ExceptNames"; slices.Contains(got, "--all") != selectsAll {
 			t.Errorf("with only MachineFilter.%s, the words %q should contain --all: %v", name, got, selectsAll)
 		}
 	}
