@@ -140,6 +140,35 @@ func TestProgramIsStoppedTenSecondsAfterItsLastPassword(t *testing.T) {
 	})
 }
 
+func TestTimeInSuspensionIsNoPauseBetweenPasswords(t *testing.T) {
+	_, tty, withEcho := openTerminal(t, false)
+	withoutEcho := withEcho
+	withoutEcho.Lflag &^= unix.ECHO
+
+	synctest.Test(t, func(t *testing.T) {
+		w := newTermModeWatcher(t.Context(), tty)
+		for _, step := range []struct {
+			name  string
+			modes unix.Termios
+			after time.Duration
+			waits bool
+		}{
+			{"the prompt", withoutEcho, 0, true},
+			{"fg, after the shell turned echo on", withEcho, time.Minute, true},
+			{"typing", withEcho, 9 * time.Second, true},
+			{"a hang", withEcho, 2 * time.Second, false},
+		} {
+			if err := unix.IoctlSetTermios(int(tty.Fd()), ioctlFlushSetTermios, &step.modes); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(step.after)
+			if got := w.mayBeTypingPassword(); got != step.waits {
+				t.Errorf("%s: got waits = %t, want %t", step.name, got, step.waits)
+			}
+		}
+	})
+}
+
 func TestBackgroundCommandWaitsForNoPassword(t *testing.T) {
 	if os.Getenv("TEST_AS_JOB") != "" {
 		w := &termModeWatcher{fd: int(os.Stdout.Fd())}
