@@ -8,6 +8,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"runtime"
 	"strings"
 	"syscall"
 	"testing"
@@ -202,6 +203,29 @@ func TestSecondInterruptEndsTheProcess(t *testing.T) {
 
 	if s, ok := c.ProcessState.Sys().(syscall.WaitStatus); !ok || s.Signal() != syscall.SIGINT {
 		t.Errorf("process: got %v, want it killed by SIGINT", c.ProcessState)
+	}
+}
+
+func TestDuplicateSIGTERMLetsCommandFinish(t *testing.T) { // R59
+	const program = "FLEET_TEST_TERMINATED_TWICE"
+	if os.Getenv(program) != "" {
+		a := &App{Name: "x", CancelOnSignal: true, Commands: []*Command{{Name: "save", Run: func(ctx context.Context, c *Call) error {
+			syscall.Kill(os.Getpid(), syscall.SIGTERM)
+			<-ctx.Done()
+			for range 20 { // the handler would be removed just after the context ends
+				runtime.Gosched()
+				syscall.Kill(os.Getpid(), syscall.SIGTERM)
+			}
+			c.Stdout.Println("saved")
+			return ctx.Err()
+		}}}}
+		os.Exit(a.Main([]string{"x", "save"}, IO{Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr, Getenv: os.Getenv}))
+	}
+
+	c := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$")
+	c.Env = append(os.Environ(), program+"=1")
+	if out, err := c.Output(); string(out) != "saved\n" {
+		t.Errorf("got the output %q and the error %v, want the command's last line", out, err)
 	}
 }
 
