@@ -14,7 +14,7 @@ import (
 )
 
 var (
-	holdsCode = regexp.MustCompile(`^([cC]ode|[bB]locker|OrderWaits)([A-Z]|$)|[a-z]Code$`)
+	holdsCode = regexp.MustCompile(`^([cC]ode|[bB]locker|OrderWaits)([A-Z]|$)|[a-z]Code$|^Order(TaskLimit|WindowMissed)$`)
 	isCode    = regexp.MustCompile(`^[a-z][a-z0-9_]*[a-z0-9]$`)
 )
 
