@@ -25,6 +25,12 @@ func (f *Factory) DepotLocation() (*depot.Location, error) {
 	return f.Dirs.SavedDepotLocation()
 }
 
+// HasChosenDepot reports whether the team or the user has chosen a depot, even if fleet cannot use it now.
+func (f *Factory) HasChosenDepot() bool {
+	location, err := f.DepotLocation()
+	return err != nil || location != nil
+}
+
 // OpenChosenDepot returns a connection to the chosen depot, or nil. Orders work without a depot, so a failure is only a note.
 func (f *Factory) OpenChosenDepot() (d *localstate.Depot) {
 	location, err := f.DepotLocation()
