@@ -2,7 +2,6 @@ package relay
 
 import (
 	"runtime"
-	"runtime/debug"
 	"slices"
 
 	"golang.org/x/crypto/ssh"
@@ -23,6 +22,3 @@ func ciphersFor(hasAES bool) []string {
 	}
 	return all
 }
-
-// raiseGCThreshold lets the heap grow to 16 MiB instead of 4, because x/crypto/ssh allocates memory for each packet.
-func raiseGCThreshold() { debug.SetGCPercent(400) }
