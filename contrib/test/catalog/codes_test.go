@@ -105,7 +105,7 @@ func TestEveryCodeIsInTheTable(t *testing.T) {
 
 		// This fails if a renamed identifier no longer matches holdsCode, and would hide new codes too.
 		if _, isFound := missing[code.Name]; !isFound {
-			t.Errorf("no identifier that matches holdsCode gets the code %s", code.Name)
+			t.Errorf("code %s is not assigned to any identifier that matches holdsCode", code.Name)
 		}
 		delete(missing, code.Name)
 	}

@@ -140,7 +140,7 @@ func TestProgramIsStoppedTenSecondsAfterItsLastPassword(t *testing.T) {
 	})
 }
 
-func TestTimeInSuspensionIsNoPauseBetweenPasswords(t *testing.T) {
+func TestSuspendedTimeDoesNotCountAsPause(t *testing.T) {
 	_, tty, withEcho := openTerminal(t, false)
 	withoutEcho := withEcho
 	withoutEcho.Lflag &^= unix.ECHO
