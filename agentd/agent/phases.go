@@ -17,7 +17,7 @@ import (
 // versionQueryTimeout is how long another version of agentd may take to say whether it knows phases.
 const versionQueryTimeout = 10 * time.Second
 
-// resumeInterruptedOrders lets the orders go on that a boot has interrupted. It needs neither the plane nor a probe.
+// resumeInterruptedOrders resumes the orders that a reboot interrupted. It needs neither the plane nor a probe.
 func (a *Agent) resumeInterruptedOrders(j *order.Journal) {
 	running := map[string]bool{}
 	for _, e := range j.RunningOrUnconfirmed() {

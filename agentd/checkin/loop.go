@@ -223,7 +223,7 @@ func (l *Loop) ClockOffset() *time.Duration {
 }
 
 // PlaneNow returns the present by the plane's clock. "known" is false before the first answer. Unlike the machine's time plus
-// ClockOffset, the result stays right when somebody sets the machine's clock.
+// ClockOffset, the result stays correct if the machine's clock is set.
 func (l *Loop) PlaneNow() (now time.Time, known bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -103,7 +103,7 @@ func (e *enrollment) updateIfOlder(ctx context.Context, b *enroll.Bundle) error 
 // newer, intact version keeps that version and its artifact signers, because an old bundle may contain outdated
 // keys.
 //
-// A person has signed a version with plugins, and a colleague's bundle lacks that key. Bundle.Install would replace such a
+// A user signed a version with plugins, and that key is missing from a colleague's bundle. Bundle.Install would replace such a
 // version as untrusted, so here it only needs to be unaltered (R4).
 func (e *enrollment) installBundle(b *enroll.Bundle, admitted bool) error {
 	has := e.installedContents()

@@ -18,7 +18,7 @@ func (r *Runner) diskResetsOnReboot() bool {
 	return r.DiskResetsOnReboot != nil && r.DiskResetsOnReboot()
 }
 
-// checkDiskSurvivesReboot returns a NotStartedError if the order must go on after a boot that will erase it.
+// checkDiskSurvivesReboot returns a NotStartedError if the order must continue after a reboot that will erase it.
 func (r *Runner) checkDiskSurvivesReboot(o *wire.Order) error {
 	if o.Phases != nil && o.Phases.Reboot && r.diskResetsOnReboot() {
 		return refusedError(wire.CodeDiskForgets)

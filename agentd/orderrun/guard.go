@@ -55,7 +55,7 @@ func checkLimitedKeyFiles(dir string) error {
 	})
 }
 
-// symlinkMayEscapeRoot reports whether a symlink leaves the root, or can do so once a script has created what it lacks.
+// symlinkMayEscapeRoot reports whether a symlink leaves the root, or can do so once a script creates the missing path.
 func symlinkMayEscapeRoot(root *os.Root, symlink string) bool {
 	_, err := root.Stat(symlink)
 	if !errors.Is(err, fs.ErrNotExist) {

@@ -330,7 +330,7 @@ func stepError(what string, r shim.Result) error {
 	return fmt.Errorf("%s exited with %d", what, r.ExitCode)
 }
 
-// enterRebootOrVerify goes on after a script or an undo that has succeeded. `reboot` is the phase in which it waits for a boot.
+// enterRebootOrVerify continues after a successful script or undo. `reboot` is the phase in which it waits for a boot.
 func (c *phaseRunner) enterRebootOrVerify(reboot string) {
 	if c.phases.Reboot || c.machine.shutdownPending() {
 		c.enterPhase(reboot)

@@ -13,7 +13,7 @@ import (
 	"fleet.example/fleet/core/system/durable"
 )
 
-// An unfinished session (see shim.IsUnfinished) runs as far as every caller can tell, also while it has no session host.
+// An unfinished session (see shim.IsUnfinished) appears to be running to every caller, even while it has no session host.
 // The Manager gives it a new one, which appends to the same output.
 
 const (
