@@ -10,7 +10,6 @@ import (
 
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/localstate"
@@ -154,13 +153,12 @@ func (m *mirror) putKeyBackups(ctx context.Context, deps Deps, contents map[stri
 		return err
 	}
 
-	page, err := m.ReadDirectoryPage(ctx, m.DepotCursor(), teamdir.KeyBackupEnvelopeName())
-	if err != nil || bytes.Equal(page.SealedEnvelope, contents[deps.Plane.Login().KeyFingerprint()]) {
-		return err
-	}
-
-	if err := m.Pass.SaveToken(secret.Text{}); err != nil { // the stored pass may belong to another key
-		return err
+	for range 2 {
+		page, err := m.ReadDirectoryPage(ctx, m.DepotCursor(), teamdir.KeyBackupEnvelopeName())
+		if err != nil || bytes.Equal(page.SealedEnvelope, contents[deps.Plane.Login().KeyFingerprint()]) {
+			return err
+		}
+		m.Pass.RenewsBeforeUse = true // the depot returns the backup of the pass's key, which may be from an earlier login
 	}
 
 	return errors.New("the depot did not return the data that this workstation uploaded")
