@@ -249,7 +249,7 @@ func (t *Editor) acceptWrittenList(ctx context.Context, replaced teamdir.ListRep
 	}
 
 	if v := &t.Accepted.View; v.Mode().HasChain() {
-		printWhoNeedsNewPin(t.deps.followUpPrinter(), &before, v)
+		printWhoNeedsNewPin(t.deps.followUpPrinter(), &before, v, t.signingMember.Name)
 	}
 
 	return nil
@@ -279,7 +279,7 @@ func machineNames(machines []teamdir.Machine) []string {
 // printWhoNeedsNewPin tells the user who needs the new pin after an administrator's key was removed or demoted. A fresh
 // workstation or job that starts from an older pin still sees that key as an administrator, and would accept a member
 // list forged with it.
-func printWhoNeedsNewPin(s Printer, before *teamdir.List, v *teamdir.View) {
+func printWhoNeedsNewPin(s Printer, before *teamdir.List, v *teamdir.View, self string) {
 	keys := v.MemberList.Keys()
 	deposed := func(was teamlist.Key) bool {
 		now, _ := teamlist.FindKey(keys, was.Fingerprint)
@@ -292,7 +292,7 @@ func printWhoNeedsNewPin(s Printer, before *teamdir.List, v *teamdir.View) {
 	s.Notef("Earlier pins still trust the former administrator's key. The new pin is %s", v.Chain.CurrentListPin)
 	for _, person := range v.People {
 		switch {
-		case len(person.ReaderAgeKeys) > 0:
+		case len(person.ReaderAgeKeys) > 0, person.Name == self:
 		case slices.ContainsFunc(person.Keys, func(k teamdir.Key) bool { return k.Limited }):
 			s.Notef("  %s has an earlier pin in an invitation or in FLEET_TEAM_PIN; for a new invitation: %s", person.Name, InviteCommand(person.Name))
 		case v.Mode().InDepot():
