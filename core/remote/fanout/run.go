@@ -13,6 +13,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/text/phrase"
 )
 
 // run is the work of one command on several machines. Its pacer starts the work, and its report prints the results.
@@ -137,7 +138,7 @@ func (r *run) reportNotBegun(i int) {
 func (r *run) notBegunError() error {
 	why := "interrupted"
 	if failures := r.report.Counts().Failed; failures > 0 && (r.selection.CanaryCount > 0 || (r.selection.MaxFailed > 0 && failures >= r.selection.MaxFailed)) {
-		why = fmt.Sprintf("%d machines failed", failures)
+		why = phrase.CountWithNoun(failures, "machine", "machines") + " failed"
 	}
 	return fault.New(fault.NotYet, wire.StatusNotBegun, "not begun: %s", why)
 }
