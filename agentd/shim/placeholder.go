@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"os/exec"
 	"os/signal"
 	"path/filepath"
 	"syscall"
@@ -35,6 +36,7 @@ type placeholderPlan struct {
 	WorkDir     wire.Exact        `json:"dir"`
 	Path        wire.Exact        `json:"path"`
 	Argv        byteStrings       `json:"argv"`
+	Env         byteStrings       `json:"env"`
 	FailureExit *wire.SessionExit `json:"failure,omitempty"`
 }
 
@@ -53,6 +55,7 @@ func startPlaceholder(c *Config, pending <-chan programLookup) (*command, error)
 
 	atRoot := *c
 	atRoot.Cwd = "/"
+	atRoot.Env = byteStrings{} // the placeholder's Go runtime must not act on the command's variables, such as GODEBUG
 	argv := []string{self, placeholderArg}
 	if c.CarrierPath != "" {
 		argv = append(argv, c.SessionDir)
@@ -68,7 +71,7 @@ func startPlaceholder(c *Config, pending <-chan programLookup) (*command, error)
 	go func(c Config) { // if this hangs, the session host exits after the session
 		defer ours.Close()
 		json.NewEncoder(ours).Encode(awaitPlan(&c, pending)) // ignore the error: a signal may have ended the placeholder
-	}(Config{SessionDir: c.SessionDir, Cwd: c.Cwd, CarrierPath: c.CarrierPath, TimeoutS: c.TimeoutS})
+	}(Config{SessionDir: c.SessionDir, Cwd: c.Cwd, Env: c.Env, CarrierPath: c.CarrierPath, TimeoutS: c.TimeoutS})
 	return cmd, nil
 }
 
@@ -92,7 +95,8 @@ func launchPlanFor(c *Config, found programLookup) placeholderPlan {
 	if found.err != nil {
 		return placeholderPlan{FailureExit: new(startFailureExit(found.err))}
 	}
-	return placeholderPlan{WorkDir: wire.Exact(c.Cwd), Path: wire.Exact(found.path), Argv: found.argv}
+	env := (&exec.Cmd{Env: c.Env}).Environ() // the last value of a variable wins, as without a placeholder
+	return placeholderPlan{WorkDir: wire.Exact(c.Cwd), Path: wire.Exact(found.path), Argv: found.argv, Env: env}
 }
 
 // ErrFileSystemUnresponsive means that a command was cut off before it could start.
@@ -169,5 +173,5 @@ func (p placeholderPlan) execute() error {
 	if err := os.Chdir(string(p.WorkDir)); err != nil {
 		return err
 	}
-	return StartLikeShell(string(p.Path), p.Argv, Exec)
+	return StartLikeShell(string(p.Path), p.Argv, func(path string, argv []string) error { return syscall.Exec(path, argv, p.Env) })
 }

@@ -109,6 +109,7 @@ func (s share) startsCommandsLate() {
 	}{
 		{[]string{"exec", "--dir", "/mnt/share/app", "box", "--", "./job", "a b"}, 0, "a b in /mnt/share/app"},
 		{[]string{"run", "--dir", "/mnt/share/app", "box", "--file", file, "--", "./job", "a b"}, 0, "a b in /mnt/share/app"},
+		{[]string{"exec", "--dir", "/mnt/share/app", "--env", "GOMEMLIMIT=2G", "box", "--", "printenv", "GOMEMLIMIT"}, 0, "2G"}, // invalid for Go
 		{[]string{"exec", "box", "--", "/mnt/share/typo"}, 127, "/mnt/share/typo"},
 	} {
 		s.hang()
