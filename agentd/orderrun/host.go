@@ -205,9 +205,8 @@ func (h *carrier) stepCommand(step string) (*exec.Cmd, error) {
 }
 
 func (h *carrier) runStepWithOutput(ctx context.Context, name string, limit time.Duration, stdout, stderr io.Writer) shim.Result {
-	began := time.Now()
 	var cmd *exec.Cmd
-	err := runUnlessHung(ctx, limit, func() (err error) {
+	err := lookUpStep(ctx, name, limit, func() (err error) {
 		if cmd, err = h.stepCommand(name); err == nil {
 			shim.AwaitFileSystems(cmd)
 		}
@@ -233,9 +232,7 @@ func (h *carrier) runStepWithOutput(ctx context.Context, name string, limit time
 	}
 
 	step := h.shimStep(name)
-	if limit > 0 {
-		step.Timeout = max(limit-time.Since(began), time.Millisecond)
-	}
+	step.Timeout = limit
 	return step.Run(ctx, h.shimPath, cmd)
 }
 
