@@ -181,6 +181,39 @@ func TestTooManyChecksCauseAWarning(t *testing.T) {
 		if b := m.Blockers(); len(b) != 1 || !strings.Contains(b[0].Detail, "too many") || m.runs.Load() != maxChecks {
 			t.Errorf("%d runs, and %+v", m.runs.Load(), b)
 		}
+
+		for range 2 {
+			m.RunNow(t.Context())
+		}
+		if changes := m.changes.Load(); changes != 1 {
+			t.Errorf("the warnings changed %d times, want once", changes)
+		}
+
+		if err := os.Remove(filepath.Join(m.Dir, "0")); err != nil {
+			t.Fatal(err)
+		}
+		m.after(checkInterval)
+	})
+}
+
+func TestOnlyProgramsCountTowardTheLimit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newMachine(t, "program=ok")
+		links := map[string]string{"a-directory": "/", "a-text": "/etc/passwd", "z-text": "/etc/passwd"}
+		for i := range maxChecks - 1 {
+			links[fmt.Sprint("link", i)] = "program"
+		}
+		for name, target := range links {
+			if err := os.Symlink(target, filepath.Join(m.Dir, name)); err != nil {
+				t.Fatal(err)
+			}
+		}
+
+		m.runs.Store(0)
+		m.after(checkInterval)
+		if runs, changes := m.runs.Load(), m.changes.Load(); runs != maxChecks || changes != 0 {
+			t.Errorf("got %d runs and %d changes of the warnings, want %d and none", runs, changes, maxChecks)
+		}
 	})
 }
 
