@@ -83,6 +83,11 @@ func (n writeDetector) Write(p []byte) (int, error) {
 	return n.Writer.Write(p)
 }
 
+// readStoredOutputStep returns a hint with a new order, which prints an earlier order's output from the machine's disk.
+func readStoredOutputStep(label, machine, order string) remedy.Step {
+	return remedy.Inspect(label, "run", machine, "--", "sh", "-c", `"$FLEET_AGENTD" output `+order)
+}
+
 // explainOutputError adds to an error what the person can do to get the output.
 func (r outputReader) explainOutputError(err error, one *fanout.MachineCall, order string) error {
 	switch f := fault.Of(err); {
@@ -92,7 +97,7 @@ func (r outputReader) explainOutputError(err error, one *fanout.MachineCall, ord
 		return fault.New(fault.NotFound, "not_uploaded", "cannot get all of the output: %w", err).
 			WithSteps(
 				remedy.Fix("machines retry a failed upload for about a week"),
-				remedy.Inspect("to read the output stored on the machine", "run", one.DisplayName(), "--", "sh", "-c", `"$FLEET_AGENTD" output `+order),
+				readStoredOutputStep("to read the output stored on the machine", one.DisplayName(), order),
 			)
 	case r.depot != nil && f.Code == "no_destination":
 		return f.AddSteps(remedy.Inspect("the depot works only if this workstation has the machine's encryption key", "help", "host", "audience"))
