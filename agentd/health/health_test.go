@@ -171,6 +171,18 @@ func TestOtherFilesAreSkippedWithAReason(t *testing.T) {
 	})
 }
 
+func TestRestartKeepsWarningOfTooManyChecks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var checks []string
+		for i := range maxChecks + 1 {
+			checks = append(checks, fmt.Sprint(i, "=slow"))
+		}
+		if b := newMachine(t, checks...).Blockers(); len(b) != 1 || !strings.Contains(b[0].Detail, "too many") {
+			t.Errorf("got %+v while the first check runs, want the warning", b)
+		}
+	})
+}
+
 func TestTooManyChecksCauseAWarning(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var checks []string
@@ -181,18 +193,6 @@ func TestTooManyChecksCauseAWarning(t *testing.T) {
 		if b := m.Blockers(); len(b) != 1 || !strings.Contains(b[0].Detail, "too many") || m.runs.Load() != maxChecks {
 			t.Errorf("%d runs, and %+v", m.runs.Load(), b)
 		}
-
-		for range 2 {
-			m.RunNow(t.Context())
-		}
-		if changes := m.changes.Load(); changes != 1 {
-			t.Errorf("the warnings changed %d times, want once", changes)
-		}
-
-		if err := os.Remove(filepath.Join(m.Dir, "0")); err != nil {
-			t.Fatal(err)
-		}
-		m.after(checkInterval)
 	})
 }
 
@@ -214,6 +214,19 @@ func TestOnlyProgramsCountTowardTheLimit(t *testing.T) {
 		if runs, changes := m.runs.Load(), m.changes.Load(); runs != maxChecks || changes != 0 {
 			t.Errorf("got %d runs and %d changes of the warnings, want %d and none", runs, changes, maxChecks)
 		}
+
+		m.write("surplus", "ok")
+		for range 3 {
+			m.RunNow(t.Context())
+		}
+		if runs, changes := m.runs.Load(), m.changes.Load(); runs != 4*maxChecks || changes != 1 || len(m.Blockers()) != 1 {
+			t.Errorf("got %d runs and %d changes of the warnings, want %d and one lasting warning", runs, changes, 4*maxChecks)
+		}
+
+		if err := os.Remove(filepath.Join(m.Dir, "link0")); err != nil {
+			t.Fatal(err)
+		}
+		m.after(checkInterval)
 	})
 }
 
