@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -226,6 +227,53 @@ func TestDuplicateSIGTERMLetsCommandFinish(t *testing.T) { // R59
 	c.Env = append(os.Environ(), program+"=1")
 	if out, err := c.Output(); string(out) != "saved\n" {
 		t.Errorf("got the output %q and the error %v, want the command's last line", out, err)
+	}
+}
+
+func TestInterruptIsReportedWhateverTheReaderDoes(t *testing.T) { // R59
+	const program = "FLEET_TEST_LAST_DOCUMENT"
+	if os.Getenv(program) != "" {
+		a := &App{Name: "x", CancelOnSignal: true, Commands: []*Command{{Name: "run", Run: func(ctx context.Context, c *Call) error {
+			syscall.Kill(os.Getpid(), syscall.SIGTERM)
+			<-ctx.Done()
+			c.OnForcedExit(func() { c.Notef("the batch continues") })
+			c.Stdout.Raw().Write(make([]byte, 2<<20))
+			return errors.New("the batch continues")
+		}}}}
+		os.Exit(a.Main([]string{"x", "run"}, OS()))
+	}
+
+	for _, row := range []struct {
+		name                       string
+		readerExits, stderrIsPiped bool
+	}{
+		{name: "the reader has exited", readerExits: true},
+		{name: "the reader is stalled"},
+		{name: "the reader of both streams is stalled", stderrIsPiped: true},
+	} {
+		reader, writer, err := os.Pipe()
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer reader.Close()
+		defer writer.Close()
+		if row.readerExits {
+			reader.Close()
+		}
+
+		var stderr strings.Builder
+		c := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$")
+		c.Env = append(os.Environ(), program+"=1")
+		c.Stdout = writer
+		c.Stderr = &stderr
+		if row.stderrIsPiped {
+			c.Stderr = writer
+		}
+
+		err = c.Run()
+		if c.ProcessState.ExitCode() != 130 || (!row.stderrIsPiped && !strings.Contains(stderr.String(), "the batch continues")) {
+			t.Errorf("%s: got %v and %q, want exit code 130 and the message", row.name, err, &stderr)
+		}
 	}
 }
 
