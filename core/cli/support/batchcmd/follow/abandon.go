@@ -3,6 +3,7 @@ package follow
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
@@ -37,18 +38,19 @@ func (s *watchRun) reportAbandoned(cause error) error {
 		return cause
 	}
 
+	name := ""
+	if slices.ContainsFunc(s.targets, func(m *watchedOrder) bool { return m.MayBeSubmitted() }) {
+		name = s.BatchName
+		s.Report.NameBatchAtForcedExit(name)
+	}
+
 	for len(s.taskResults) > 0 {
 		if t := <-s.taskResults; t.err == nil && !t.isPickUp {
 			s.applyTaskResult(t)
 		}
 	}
 
-	name := ""
 	for _, m := range s.targets {
-		if m.MayBeSubmitted() {
-			name = s.BatchName
-		}
-
 		isUnsent := !m.MayBeSubmitted() && errors.Is(m.Err, context.Canceled) // the report calls it not begun
 		if m.resultReported || isUnsent {
 			continue
