@@ -102,16 +102,24 @@ func TestInterruptNamesOnlySubmittedBatch(t *testing.T) { // R59
 	}
 }
 
-func TestJSONWatchReportsOutageOfPlane(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		f := newFakeFleet(present(1)...)
-		f.down = true
-		var notes bytes.Buffer
-		c := &command.Call{Stdout: command.NewText(io.Discard), Stderr: command.NewText(&notes)}
-		c.JSON = true
+func TestJSONWatchReportsOutageOfPlaneUnlessQuiet(t *testing.T) {
+	for _, quiet := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			f := newFakeFleet(present(1)...)
+			f.down = true
+			var notes bytes.Buffer
+			c := &command.Call{Stdout: command.NewText(io.Discard), Stderr: command.NewText(&notes), Getenv: func(string) string { return "" }}
+			c.JSON = true
 
-		if err := New(c, f, f.orders).pollOnce(t.Context()); err != nil || !strings.Contains(notes.String(), "trying again") {
-			t.Errorf("got %q, error %v; want a note", &notes, err)
-		}
-	})
+			targets := []batch.Target{{Machine: lookup.Machine{ID: f.orders[0].Machine}, Order: f.orders[0]}}
+			w := Watch{Plane: f, Report: NewReport(factory.CallOf(c), MachinesOf(targets), true, false)}
+			if quiet {
+				w.Report.SetQuiet()
+			}
+
+			if err := w.newRun(targets).follower.pollOnce(t.Context()); err != nil || strings.Contains(notes.String(), "trying again") == quiet {
+				t.Errorf("quiet %t: got %q, error %v; want a note unless quiet", quiet, &notes, err)
+			}
+		})
+	}
 }
