@@ -33,10 +33,13 @@ func (c customer) types(account, script string) {
 	c.t.Log(c.sh(c.office, account, customerShell+script))
 }
 
-// section returns the scripts of sectionRuns as one, with flags in place of a reader's answers.
-func (c customer) section(heading string) string {
+// follows has dana type each script of sectionRuns, with flags in place of a reader's answers.
+func (c customer) follows(heading string) {
+	c.t.Helper()
 	answers := strings.NewReplacer("fleet install", "fleet install --fingerprint "+c.fingerprint(c.site), "sudo apt", "# sudo apt")
-	return answers.Replace(strings.Join(c.sectionRuns(c.guide, heading), "\n")) + "\n"
+	for _, script := range c.sectionRuns(c.guide, heading) {
+		c.types("dana", answers.Replace(script))
+	}
 }
 
 func newCustomer(t *testing.T) customer {
@@ -77,7 +80,8 @@ func (c customer) getsPlugins() {
 	root, _ := filepath.Abs("../../..")
 	offline := strings.NewReplacer("/src/fleet", `"$root"`, "go mod init", `cp "$root"/go.* . && go mod edit -module`, "go mod tidy", "",
 		"fleet plugin", `env -i HOME="$PWD" "$bin/fleet" plugin`)
-	c.sys("sh", "-ec", `cd "$0"; root=$1 bin=$2; export GOPROXY=off`+"\n"+offline.Replace(c.section("Copy a template"))+`
+	build := offline.Replace(strings.Join(c.sectionRuns(c.guide, "Copy a template"), "\n"))
+	c.sys("sh", "-ec", `cd "$0"; root=$1 bin=$2; export GOPROXY=off`+"\n"+build+`
 sed -i s/1.0.0/1.1.0/ fleet-probe-acme/main.go
 CGO_ENABLED=0 go build -trimpath -ldflags=-s -o newer/ ./fleet-probe-acme
 cp -r acme newer "$3/opt/"`, c.t.TempDir(), root, bin, c.office.Root())
@@ -119,7 +123,8 @@ func TestPluginGuideWorks(t *testing.T) { // R3, R4, R40
 	t.Parallel()
 	c := newCustomer(t)
 	c.getsPlugins()
-	c.types("dana", c.section("Put plugins on machines")+`fleet admit spare --out adm
+	c.follows("Put plugins on machines")
+	c.types("dana", `fleet admit spare --out adm
 fleet admit spare kiosk --out adm --skip-existing
 fleet admit spare kiosk --out adm --skip-existing
 fleet delete spare`)
@@ -133,7 +138,7 @@ fleet delete spare`)
 
 	c.upgradesFleet("900.0.0")
 	c.colleagueUpdatesAutomatically()
-	c.types("dana", c.section("Upgrade fleet or a plugin"))
+	c.follows("Upgrade fleet or a plugin")
 	c.bothHave("900.0.0", "1.0.0")
 	c.onlyFlagsDowngradeAndRemove()
 
@@ -182,8 +187,9 @@ exits 9 fleet update box
 exits 9 fleet update kiosk --or-order --json; grep plugin_kept said
 fleet update --all --or-order --downgrade-plugin probe-acme`)
 	c.bothHave("900.0.0", "1.0.0")
-	c.types("dana", "exits 9 fleet update box --remove-plugin service-acme\n"+c.section("Remove a plugin")+
-		"has box 'plugins: +service-acme'; has kiosk 'plugins: +service-acme'")
+	c.types("dana", "exits 9 fleet update box --remove-plugin service-acme")
+	c.follows("Remove a plugin")
+	c.types("dana", "has box 'plugins: +service-acme'; has kiosk 'plugins: +service-acme'")
 	c.nothing(c.site, "root", "ls /home/*/.local/share/fleet-agent/*/current/ | grep probe-acme")
 }
 
