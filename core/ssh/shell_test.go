@@ -51,9 +51,10 @@ func TestLostConnectionLeavesFilesWhole(t *testing.T) {
 	dir := t.TempDir()
 	file := filepath.Join(dir, "file")
 	body := scriptWithStdin(hostshell.Script{InlineStdin: []byte(content), Body: hostshell.ReplaceFileScript})
-	text, _, _ := frameScript(body, []string{file, "0600", "077"})
+	sh := &shell{mark: newRandomMarker()}
+	text, _ := sh.frameScript(body+reportStatus(newRandomMarker()), []string{file, "0600", "077"})
 
-	shell := fmt.Sprintf(shellCommand, newRandomMarker(), "")
+	shell := fmt.Sprintf(shellCommand, sh.mark, "")
 	for _, old := range []string{"", "old", content} {
 		check := func(when, want string) {
 			t.Helper()
@@ -102,3 +103,38 @@ func TestLostConnectionLeavesFilesWhole(t *testing.T) {
 		check("without a reader", content)
 	}
 }
+
+// The data here even has the shell's mark, or is left over by a script that is not the last one.
+func TestShellNeverRunsData(t *testing.T) { // R60
+	sh := &shell{mark: newRandomMarker()}
+	const command = "echo ran"
+	framed, _ := sh.frameScript(command, nil)
+
+	for _, c := range []struct {
+		name, data string
+		start      func() error
+	}{
+		{"after a stream", framed, func() error { return sh.startLastScript("true", nil) }},
+		{"after a stream that failed", framed, func() error { return sh.startLastScript("exec /nonexistent", nil) }},
+		{"only a length", "8\n" + command, func() error { return sh.submit("true", nil) }},
+		{"another mark", "8 " + newRandomMarker() + "\n" + command, func() error { return sh.submit("true", nil) }},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			var sent nopCloser
+			sh.stdin = &sent
+			sh.stdout = bufio.NewReader(strings.NewReader(""))
+			c.start() // fails only because no shell responds
+
+			cmd := exec.Command("sh", "-c", fmt.Sprintf(shellCommand, sh.mark, ""))
+			cmd.Stdin = strings.NewReader(sent.String() + c.data)
+			out, _ := cmd.Output()
+			if lines := strings.Fields(string(out)); len(lines) != 2 {
+				t.Errorf("the shell printed %q, want only its own mark and the start mark of one script", lines)
+			}
+		})
+	}
+}
+
+type nopCloser struct{ strings.Builder }
+
+func (*nopCloser) Close() error { return nil }
