@@ -2,6 +2,7 @@ package wire
 
 import (
 	"encoding/json"
+	"errors"
 	"strings"
 	"testing"
 	"time"
@@ -48,6 +49,23 @@ func TestOrderRequiresTargetAndExpiry(t *testing.T) { // R37, R50
 		}
 		if _, err := ParseOrder(text); err == nil {
 			t.Errorf("%s: accepted", name)
+		}
+	}
+}
+
+func TestOrderRejectsTextThatJSONWouldChange(t *testing.T) {
+	for name, change := range map[string]func(*Order, string){
+		"directory":     func(o *Order, text string) { o.Dir = text },
+		"workspace":     func(o *Order, text string) { o.Workspace = text },
+		"variable name": func(o *Order, text string) { o.Env = map[string]Exact{text: "\xe9"} },
+	} {
+		for text, want := range map[string]error{"café": nil, "caf\xe9": errOrderEncoding} {
+			o := relayOrder()
+			o.Relay = nil
+			change(o, text)
+			if err := o.Check(); !errors.Is(err, want) {
+				t.Errorf("%s %q: got %v, want %v", name, text, err, want)
+			}
 		}
 	}
 }
