@@ -41,6 +41,10 @@ func TestColleaguesSSHCausesNoProblem(t *testing.T) { // R2, R50
 	relay := mo.atTerminal("exec", "web", "--", "id")
 	w.screen(&relay.screen, "SSH refused your login")
 	w.screen(&relay.screen, "(dana)")
+	direct := mo.atTerminal("exec", "web", "--or-depot=false", "--", "id")
+	if exit := <-direct.exit; exit != 255 || strings.Contains(direct.screen.String(), "through the depot instead") {
+		t.Errorf("--or-depot=false did not retry SSH: exit %d: %s", exit, direct.screen.String())
+	}
 	if table := w.must("fleet", "sessions", "web", "--since", "1h"); !regexp.MustCompile(` mo +session .* id\n`).MatchString(table) {
 		t.Errorf("the record lacks the person of the meeting:\n%s", table)
 	}
@@ -89,6 +93,6 @@ func (w *world) movesLinkUnderColleague(h *lab.Host, colleague *world) {
 	w.must("fleet", slices.Concat([]string{"host", "link", "web"}, way)...)
 	w.sh(h, "root", "systemctl stop ssh; mkdir -p /run/sshd") // the other sshd needs that directory too
 	command := []string{"--no-mux", "exec", "-l", "role=web", "--", "true"}
-	colleague.fails(3, "may work if you run it again", command...)
+	colleague.fails(3, "if fleet could not connect to one, try again", command...)
 	colleague.must("fleet", command...)
 }
