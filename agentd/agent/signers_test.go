@@ -119,7 +119,8 @@ func TestMachineSignsItsListTogetherWithItsSigners(t *testing.T) { // R49
 	a, first := agentInTeam(t)
 	key, _ := machinekey.Derive(secret.FromString("seed"), "one")
 	id := wire.NewMachineID()
-	fingerprints, kinds, err := BuildSignerReport(a.Dirs.Data, t.TempDir(), id, func() *machinekey.Key { return key })
+	noLogins := func([]string) ([]string, error) { return nil, nil }
+	fingerprints, kinds, err := BuildSignerReport(a.Dirs.Data, id, func() *machinekey.Key { return key }, noLogins)
 	if err != nil || len(fingerprints) != 1 || kinds.TeamReport.MemberListDigest != string(first.Digest) {
 		t.Fatalf("got %v, %+v, error %v", fingerprints, kinds, err)
 	}

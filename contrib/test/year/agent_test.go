@@ -134,7 +134,8 @@ func (b *boot) checkInBody() wire.CheckBody {
 func (b *boot) readSigners() {
 	b.readingSigners.Lock()
 	defer b.readingSigners.Unlock()
-	fingerprints, kinds, err := agent.BuildSignerReport(b.data, filepath.Dir(b.data), b.store.MachineID(), b.runner.SigningKey)
+	findLogins := func([]string) ([]string, error) { return nil, nil }
+	fingerprints, kinds, err := agent.BuildSignerReport(b.data, b.store.MachineID(), b.runner.SigningKey, findLogins)
 	b.noteProblem(err)
 	b.signers.Store(&wire.CheckBody{SignerFingerprints: fingerprints, SignerKinds: kinds})
 	b.reportSoon()
