@@ -43,6 +43,7 @@ printf '#!/mnt/share/app/sh\n' >/srv/needs-share; chmod 755 /srv/store/app/* /sr
 	t.Run("setgid", func(t *testing.T) { share{w.as(t), h}.passesGroupOn() })
 	t.Run("slow", func(t *testing.T) { share{w.as(t), h}.startsCommandsLate() })
 	t.Run("dead", func(t *testing.T) { share{w.as(t), h}.endsCommands() })
+	t.Run("dead workspace", func(t *testing.T) { share{w.as(t), h}.endsOrdersInWorkspace() })
 }
 
 func (s share) hang()   { s.sh(s.h, "root", "systemctl kill -s STOP share") }
@@ -194,6 +195,21 @@ ln -s /mnt/share/app/job a-shared; printf '#!/bin/sh\ntouch ~/checked\n' >b-loca
 	s.must("fleet", "probe", "box") // it does not wait long for the first check-in
 	s.nothing(s.h, "dana", "[ -e checked ] || echo the local check has not run")
 	s.must("fleet", "wait", "box", "--for", "ready", "--timeout", longTimeout)
+}
+
+func (s share) endsOrdersInWorkspace() {
+	s.must("fleet", "workspace", "create", "box", "app", "--root", "/mnt/share/work")
+	s.hang()
+	defer s.resume()
+
+	if r := s.run("fleet", "run", "box", "-w", "app", "--timeout", "1s", "--", "true"); !strings.Contains(r.err, wire.CodeWorkspaceFailed) {
+		s.t.Errorf("want the order to be refused at its limit, got %s", r)
+	}
+
+	s.must("fleet", "run", "box", "--detach", "--id", "stuck", "-w", "app", "--", "true")
+	s.awaitOrderLine("stuck", wire.OrderClaimed)
+	s.must("fleet", "order", "cancel", "--running", "stuck")
+	s.must("fleet", "run", "box", "--", "true") // it waits behind the cancelled order
 }
 
 func (s share) awaitOrderLine(id, state string) {
