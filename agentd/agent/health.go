@@ -44,7 +44,7 @@ func (a *Agent) runHealthCheck(ctx context.Context, path string) health.Outcome 
 
 // healthCheckEnviron returns the variables that every order gets.
 func (a *Agent) healthCheckEnviron(ctx context.Context) []string {
-	kept, _ := login.Load(a.Dirs.Data) // orders log this error
+	kept, _ := login.LoadForCommand(a.Dirs.Data) // orders log this error
 	env := login.MergeEnviron(login.NewContext(ctx, kept), a.Account.SessionEnviron(a.Getenv))
 	return append(env, session.DataDirEnv(a.Dirs.Data)...)
 }

@@ -2,11 +2,13 @@ package agent
 
 import (
 	"context"
+	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -14,6 +16,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"fleet.example/fleet/agentd/login"
 	"fleet.example/fleet/agentd/order"
 	"fleet.example/fleet/agentd/orderrun"
 	"fleet.example/fleet/agentd/outputupload"
@@ -42,11 +45,13 @@ func readJSON[T shim.Config | carriedFetch](t *testing.T, file string) (value T)
 	return value
 }
 
+// saveConfig is a session host that only saves its configuration.
+const saveConfig = "#!/bin/sh\nread -r line; printf %s \"$line\" >\"$0.json\"\n"
+
 func TestRelayLastsAtMostEightHours(t *testing.T) { // R50
 	for asked, want := range map[time.Duration]time.Duration{7 * time.Hour: 7 * time.Hour, 9 * time.Hour: 8 * time.Hour} {
 		s := sessionsWithoutHost(t)
 		s.sessions.ShimPath = filepath.Join(s.dataDir, "host")
-		const saveConfig = "#!/bin/sh\nread -r line; printf %s \"$line\" >\"$0.json\"\n"
 		if err := errors.Join(ensureSigningKey(s.dataDir), os.WriteFile(s.sessions.ShimPath, []byte(saveConfig), 0o700)); err != nil {
 			t.Fatal(err)
 		}
@@ -59,6 +64,26 @@ func TestRelayLastsAtMostEightHours(t *testing.T) { // R50
 		if err := json.Unmarshal(config.FixedInput, &plan); err != nil || plan.Lifetime != want || config.TimeoutS != want.Seconds()+60 {
 			t.Errorf("asked for %v: got %v, a timeout of %v s, error %v", asked, plan.Lifetime, config.TimeoutS, err)
 		}
+	}
+}
+
+func TestOrderGetsReplacementForMissingTempDirOfLogin(t *testing.T) {
+	s := sessionsWithoutHost(t)
+	s.sessions.ShimPath = filepath.Join(s.dataDir, "host")
+	gone := "/tmp/" + rand.Text()
+	stored := &wire.SSHLoginEnv{Env: []wire.Bytes{wire.Bytes("TMPDIR=" + gone), wire.Bytes("TEMP=" + gone)}}
+	if err := errors.Join(login.Save(s.dataDir, stored), os.WriteFile(s.sessions.ShimPath, []byte(saveConfig), 0o700)); err != nil {
+		t.Fatal(err)
+	}
+
+	o := &wire.Order{Argv: []wire.Exact{"true"}, Env: map[string]wire.Exact{"TEMP": wire.Exact(gone)}}
+	t.Log(s.startByKind(t.Context(), o, wire.NewSessionID(), func() error { return nil }))
+	env := readJSON[shim.Config](t, s.sessions.ShimPath+".json").Env
+
+	replaced := login.EnsureTempDir("TMPDIR=" + gone)
+	defer os.Remove(strings.TrimPrefix(replaced, "TMPDIR="))
+	if !slices.Contains(env, replaced) || !slices.Contains(env, "TEMP="+gone) {
+		t.Errorf("got %q, want %s and the order's own TEMP", env, replaced)
 	}
 }
 

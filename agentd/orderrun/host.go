@@ -15,6 +15,7 @@ import (
 
 	"fleet.example/fleet/agentd/clock"
 	"fleet.example/fleet/agentd/hostshutdown"
+	"fleet.example/fleet/agentd/login"
 	"fleet.example/fleet/agentd/shim"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/durable"
@@ -220,6 +221,7 @@ func (h *carrier) runStepWithOutput(ctx context.Context, name string, limit time
 		return shim.Result{ExitCode: (&startError{err}).exitCode(), StartFailed: true}
 	}
 
+	h.ensureTempDirs(cmd.Env)
 	if name == wire.PhaseUndoVerify {
 		cmd.Env = append(cmd.Env, undoneVariable)
 	}
@@ -234,6 +236,16 @@ func (h *carrier) runStepWithOutput(ctx context.Context, name string, limit time
 	step := h.shimStep(name)
 	step.Timeout = limit
 	return step.Run(ctx, h.shimPath, cmd)
+}
+
+// ensureTempDirs replaces the login's temporary directories in env if they are gone, as after a reboot. It leaves alone
+// a directory that the order has chosen.
+func (h *carrier) ensureTempDirs(env []string) {
+	for i, kv := range env {
+		if slices.Contains(h.plan.LoginTempDirs, wire.Exact(kv)) {
+			env[i] = login.EnsureTempDir(kv)
+		}
+	}
 }
 
 func (h *carrier) reachDepot(ctx context.Context) error {

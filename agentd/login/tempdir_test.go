@@ -1,0 +1,73 @@
+package login
+
+import (
+	"crypto/rand"
+	"os"
+	"strings"
+	"testing"
+)
+
+// replacementFor returns the directory that EnsureTempDir chooses, which the test must expect to be a new one.
+func replacementFor(t *testing.T, name, dir string) string {
+	t.Helper()
+	got := strings.TrimPrefix(EnsureTempDir(name+"="+dir), name+"=")
+	if !strings.HasPrefix(got, replacementPrefix) {
+		t.Fatalf("%s=%s became %q, want a replacement", name, dir, got)
+	}
+	t.Cleanup(func() { os.Remove(got) })
+
+	if info, err := os.Lstat(got); err != nil || info.Mode() != os.ModeDir|0o700 {
+		t.Errorf("%s is not a private directory: %v, %v", got, info, err)
+	}
+	return got
+}
+
+func TestOnlyMissingVolatileTempDirIsReplaced(t *testing.T) {
+	existing, err := os.MkdirTemp("/tmp", "login")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer os.Remove(existing)
+
+	gone := "/" + rand.Text()
+	for _, kv := range []string{
+		"TMPDIR=" + existing, "TMPDIR=/tmp", "TMPDIR=/tmp/", "TMPDIR=", "TMPDIR=tmp" + gone,
+		"TMPDIR=/scratch" + gone, "TMPDIR=/tmpfs" + gone, "TMPDIR=/tmp/.." + gone, "CACHE=/tmp" + gone,
+	} {
+		if got := EnsureTempDir(kv); got != kv {
+			t.Errorf("%s became %s", kv, got)
+		}
+	}
+
+	replacementFor(t, "TMPDIR", "/tmp/user"+gone)
+	replacementFor(t, "TMP", "/run/user"+gone)
+	replacementFor(t, "TEMP", "/dev/shm"+gone)
+}
+
+func TestReplacementIsReusedAndRestored(t *testing.T) {
+	gone := "/tmp/" + rand.Text()
+	first := replacementFor(t, "TMPDIR", gone)
+	if again := replacementFor(t, "TMP", gone); again != first {
+		t.Errorf("got %s and then %s, want one directory", first, again)
+	}
+
+	os.Remove(first)
+	if afterReboot := replacementFor(t, "TMPDIR", first); afterReboot != first {
+		t.Errorf("got %s after a reboot, want %s", afterReboot, first)
+	}
+}
+
+func TestReplacementNeverFollowsPlantedLink(t *testing.T) {
+	gone := "/tmp/" + rand.Text()
+	planted := replacementFor(t, "TMPDIR", gone)
+	os.Remove(planted)
+	if err := os.Symlink(t.TempDir(), planted); err != nil {
+		t.Fatal(err)
+	}
+
+	for _, dir := range []string{gone, planted} {
+		if got := replacementFor(t, "TMPDIR", dir); got == planted {
+			t.Errorf("%s became the link %s", dir, got)
+		}
+	}
+}
