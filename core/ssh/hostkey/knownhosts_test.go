@@ -1,6 +1,9 @@
 package hostkey
 
 import (
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	cryptorand "crypto/rand"
 	"fmt"
 	"math/rand/v2"
 	"os/exec"
@@ -10,6 +13,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"golang.org/x/crypto/ssh"
 )
 
 var foundAt = regexp.MustCompile(`(?m)^# Host .* found: line (\d+)`)
@@ -153,4 +158,45 @@ func TestFingerprintAppliesToNamedHost(t *testing.T) { // R2
 	if want := fmt.Sprintf("--fingerprint bastion=%s", Describe(k)[len("ssh-ed25519 "):]); jump.FingerprintFlag() != want {
 		t.Errorf("got %v, want %v", jump.FingerprintFlag(), want)
 	}
+}
+
+func TestLineWithoutPortNeverOverridesKeyOfPort(t *testing.T) { // R2
+	const name = "[box]:2222"
+	presented, _ := newKey(t)
+	sameType, _ := newKey(t)
+	for _, own := range []ssh.PublicKey{sameType, newECDSAKey(t)} {
+		lines := linesFor(t, knownFile(t, "box "+auth(presented), name+" "+auth(own)), name)
+		evidence, err := FindEvidence(lines, name, presented, time.Now())
+		if err != nil || slices.ContainsFunc(evidence, func(e Evidence) bool { return e.Kind != EvidenceDifferentKey }) {
+			t.Errorf("%s: got %v and %v, want no line that confirms the key", own.Type(), evidence, err)
+		}
+		if got := AlgorithmsForUnpinnedHost(nil, lines)[0]; got != own.Type() {
+			t.Errorf("the first algorithm is %s, want %s", got, own.Type())
+		}
+	}
+
+	lines := linesFor(t, knownFile(t, name+" "+auth(presented), "@revoked box "+auth(presented)), name)
+	if _, err := FindEvidence(lines, name, presented, time.Now()); err == nil {
+		t.Error("a line with the port overrides a revocation")
+	}
+}
+
+func TestOrderOfLinesDoesNotChooseKeyType(t *testing.T) {
+	current, _ := newKey(t)
+	if got := AlgorithmsForUnpinnedHost(nil, []KnownHostsLine{{Key: newECDSAKey(t)}, {Key: current}})[0]; got != current.Type() {
+		t.Errorf("the first algorithm is %s, want %s as in ssh", got, current.Type())
+	}
+}
+
+func newECDSAKey(t *testing.T) ssh.PublicKey {
+	t.Helper()
+	private, err := ecdsa.GenerateKey(elliptic.P256(), cryptorand.Reader)
+	if err != nil {
+		t.Fatal(err)
+	}
+	key, err := ssh.NewPublicKey(private.Public())
+	if err != nil {
+		t.Fatal(err)
+	}
+	return key
 }
