@@ -2,6 +2,7 @@ package ssh_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -11,6 +12,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"golang.org/x/crypto/ssh"
@@ -500,5 +502,35 @@ func TestCanceledDialLeavesNothing(t *testing.T) {
 	time.AfterFunc(50*time.Millisecond, cancel)
 	if _, err := w.route.Dial(ctx); err == nil {
 		t.Error("Dial succeeded, but nobody answers at the port")
+	}
+}
+
+// lateTransport stands for a direct transport whose lookup is slow, and whose host is then silent.
+type lateTransport struct{ lookup time.Duration }
+
+func (l lateTransport) Dial(ctx context.Context, _ sdk.TransportHost, t sdk.Target) (net.Conn, error) {
+	select {
+	case <-time.After(l.lookup + t.ConnectTimeout):
+		return nil, context.DeadlineExceeded
+	case <-ctx.Done():
+		return nil, errors.New("the lookup used up the time for connecting")
+	}
+}
+
+func TestConnectTimeoutStartsAfterLookup(t *testing.T) {
+	for configured, want := range map[time.Duration]string{0: "no connection within 20s", time.Second: "no connection within 1s"} {
+		synctest.Test(t, func(t *testing.T) {
+			route := fleetssh.Route{
+				Chain: &sshconfig.Chain{Target: &sshconfig.Config{HostName: "box", Port: 22, ConnectTimeout: configured}},
+				StartTransport: func(context.Context, string, sdk.TransportHost) (fleetssh.Transport, error) {
+					return here{Transport: lateTransport{15 * time.Second}}, nil
+				},
+			}
+			ctx, cancel := context.WithTimeout(t.Context(), route.DialTimeout())
+			defer cancel()
+			if _, err := route.Dial(ctx); fmt.Sprint(err) != want {
+				t.Errorf("ConnectTimeout %v: got %v, want %q", configured, err, want)
+			}
+		})
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"syscall"
 	"time"
 
+	"fleet.example/fleet/core/client/dialer"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/alpn"
@@ -176,17 +177,21 @@ func tryListen(addr string) error {
 // checkServerPin returns an error unless the server at an address presents a certificate with this pin for the URL's host. It
 // sends no request. A plane presents its root.
 func checkServerPin(ctx context.Context, addr, url, pin string, moreProtocols ...string) error {
-	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
-	defer cancel()
-
-	protocols := append([]string{alpn.HTTP, alpn.User, cahint.Any}, moreProtocols...)
-	dialer := tls.Dialer{Config: &tls.Config{ServerName: hostOf(url), InsecureSkipVerify: true, NextProtos: protocols}}
-	conn, err := dialer.DialContext(ctx, "tcp", addr)
+	raw, err := dialer.FromContextOr(&net.Dialer{Timeout: connectTimeout})(ctx, "tcp", addr)
 	if err != nil {
 		return err
 	}
+
+	protocols := append([]string{alpn.HTTP, alpn.User, cahint.Any}, moreProtocols...)
+	conn := tls.Client(raw, &tls.Config{ServerName: hostOf(url), InsecureSkipVerify: true, NextProtos: protocols})
 	defer conn.Close()
-	for _, certificate := range conn.(*tls.Conn).ConnectionState().PeerCertificates {
+	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
+	defer cancel()
+	if err := conn.HandshakeContext(ctx); err != nil {
+		return err
+	}
+
+	for _, certificate := range conn.ConnectionState().PeerCertificates {
 		if ca.Pin(certificate) == pin {
 			return nil
 		}

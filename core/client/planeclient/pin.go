@@ -71,7 +71,7 @@ func fetchPinnedRoot(ctx context.Context, plane, pin string, via proxy.Setting, 
 		return "", err
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, 2*connectTimeout)
+	ctx, cancel := context.WithTimeout(ctx, dialer.LookupTimeout+2*connectTimeout)
 	defer cancel()
 
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, plane+wire.PathHealthz, nil)

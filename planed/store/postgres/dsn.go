@@ -9,6 +9,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"fleet.example/fleet/core/client/dialer"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/core/text/textfile"
@@ -106,5 +107,6 @@ func parseDSN(dsn secret.Text) (*pgxpool.Config, error) {
 			"the connection string is not valid; expected postgres://USER:PASSWORD@HOST:PORT/DATABASE, with special characters percent-encoded")
 	}
 
+	c.ConnConfig.LookupFunc = dialer.LookupHost
 	return c, nil
 }
