@@ -50,7 +50,7 @@ fleet workspace rm and fleet kill. With --accept-lost-work, fleet deletes the wo
 everything in them, including unpushed commits, without running cleanup scripts. It keeps the
 files of workspaces created with --root. Commands in running sessions continue, but you can no
 longer attach to them. Without that flag, unsaved work from removed workspaces stays on the
-machine.
+machine, as do files beside them.
 
 ` + agentmaint.OrOrderHelp,
 		MaxArgs: -1,
