@@ -7,7 +7,10 @@ import (
 	"fleet.example/fleet/core/cli/support/agentmaint"
 	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/install"
+	"fleet.example/fleet/core/install/steps"
 	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/remote/fanout"
@@ -53,7 +56,20 @@ func (opts *rollbackOptions) run(ctx context.Context, e *installenv.Env, c *fact
 type rollbackChange struct{ installer *agentmaint.Installer }
 
 func (r rollbackChange) OverSSH(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
-	return r.installer.RunOnMachine(ctx, one, "rolled back", rollBack)
+	outcome, err := r.installer.RunOnMachine(ctx, one, "rolled back", rollBack)
+	return warnAgainstSecondRollback(one.DisplayName(), outcome, err)
+}
+
+// warnAgainstSecondRollback replaces the advice for a failure after which the machine may have switched versions.
+func warnAgainstSecondRollback(machine string, outcome fanout.Outcome, err error) (fanout.Outcome, error) {
+	doc, _ := outcome.JSONDocument.(*wire.InstallResult)
+	if err == nil || !steps.RollbackMayHaveSwitched(doc, err) {
+		return outcome, err
+	}
+
+	outcome.UnsafeToRepeat = true
+	const text = "the machine may have rolled back, and a second rollback would undo that; to see its version"
+	return outcome, fault.Of(err).WithSteps(remedy.Inspect(text, "show", machine))
 }
 
 func rollBack(ctx context.Context, in *install.Env, link localstate.Link) (*wire.InstallResult, error) {
@@ -66,5 +82,6 @@ func (rollbackChange) AsOrder(agent wire.MachineAgent) (agentmaint.Order, error)
 	order := agentmaint.AgentdOrder("rollback")
 	order.Replaces = "fleet-rollback"
 	order.MayDowngradeAgent = true
+	order.IsRollback = true
 	return order, agentmaint.RequireMaintenanceOrders(agent)
 }

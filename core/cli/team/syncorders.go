@@ -153,7 +153,8 @@ func submitJobs(ctx context.Context, client *batchcmd.Client, id string, jobs []
 	for i := range jobs {
 		jobs[i].FirstRoundOrderID = id
 	}
-	members, err := client.Submit(ctx, batch.Request{BatchID: id, About: &wire.BatchAbout{Kind: wire.KindSigners}, Jobs: jobs})
+	request := batch.Request{BatchID: id, About: &wire.BatchAbout{Kind: wire.KindSigners}, Jobs: jobs, InspectBeforeRepeat: true}
+	members, err := client.Submit(ctx, request)
 	for _, m := range members {
 		if err == nil {
 			err = m.Err

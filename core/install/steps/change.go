@@ -26,6 +26,9 @@ const (
 	stepFirstCheckIn = "first-check"
 )
 
+// codeRolledBack means that a change failed, and that the machine is back on the version that it had before.
+const codeRolledBack = "rolled_back"
+
 // checkMaySwitchVersion returns an error if an update or rollback must leave the machine alone.
 func (inst *Installation) checkMaySwitchVersion(ctx context.Context, agentDown bool) error {
 	if agentDown {
@@ -141,7 +144,7 @@ func (c VersionChange) Undo(ctx context.Context, why error) error {
 		return fmt.Errorf("%w; rollback to the previous version failed: %w", why, err)
 	}
 
-	return fault.New(fault.Failure, "rolled_back", "the new version failed, so the machine was rolled back to the previous version: %w", why)
+	return fault.New(fault.Failure, codeRolledBack, "the new version failed, so the machine was rolled back to the previous version: %w", why)
 }
 
 // recentMachineTime returns a moment shortly before the present on the machine's clock, whose offset is known only roughly.

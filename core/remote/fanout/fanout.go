@@ -137,6 +137,8 @@ type Outcome struct {
 	OutputMissing *wire.MissingOutput
 	// DiscoveredMachine identifies the machine if its ID only became known during the command, as in an install.
 	DiscoveredMachine *lookup.Machine
+	// UnsafeToRepeat leaves a failed machine out of the suggested retry, because a second run could reverse the first.
+	UnsafeToRepeat bool
 	// AlreadyPrinted means that the MachineFunc has already printed the result.
 	AlreadyPrinted bool
 	// PrintText prints the result of a single machine as text. If it is nil, fleet prints the name and Description on

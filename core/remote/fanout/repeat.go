@@ -40,7 +40,8 @@ func (s *Selection) printRetryHint(c *command.Call, unfinished UnsuccessfulMachi
 		more = append(more, command.WithFlag(orOrderFlag))
 	}
 
-	line := s.RerunCommandFor(c, slices.Concat(unfinished.Failed, unfinished.NotBegun), more...)
+	isUnsafe := func(label string) bool { return slices.Contains(unfinished.UnsafeToRepeat, label) }
+	line := s.RerunCommandFor(c, slices.DeleteFunc(slices.Concat(unfinished.Failed, unfinished.NotBegun), isUnsafe), more...)
 	if line == "" || s.DryRun {
 		return
 	}

@@ -405,3 +405,15 @@ func TestLinkedMachinesDoNotWaitForRelayedOnes(t *testing.T) {
 		t.Errorf("want a sorted dry run that includes relayed machines, got exit %d:\n%s%s", exit, out, errOut)
 	}
 }
+
+func TestRetryHintOmitsMachinesThatAreUnsafeToRepeat(t *testing.T) {
+	u := &use{machines: machines(3), do: func(_ context.Context, o *MachineCall) (Outcome, error) {
+		return Outcome{UnsafeToRepeat: o.Name == "box-0"}, errors.New("cut off")
+	}}
+	if _, errOut, _ := u.run(t, "--all --parallel 1 --max-failed 2"); !strings.Contains(errOut, "these machines: fleet do 'box-[1-2]' ") {
+		t.Errorf("want a retry without box-0, got:\n%s", errOut)
+	}
+	if _, errOut, _ := (&use{machines: machines(1), do: u.do}).run(t, "--all"); strings.Contains(errOut, "retry") {
+		t.Errorf("want no retry, got:\n%s", errOut)
+	}
+}

@@ -2,6 +2,7 @@ package batch
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"encoding/pem"
 	"errors"
@@ -216,6 +217,24 @@ func TestSubmissionThatIsCutOffSaysHowToCompleteIt(t *testing.T) {
 	// The plane may have the second part, but not the third.
 	if record := b.Store.IndexRecords().OfBatch("b")[0]; len(record.OrderedMachineIDs) != 2*accepted || len(record.MissedMachines) != 20-2*accepted {
 		t.Errorf("the record has %d machines and misses %d", len(record.OrderedMachineIDs), len(record.MissedMachines))
+	}
+}
+
+func TestLostResponseSuggestsRepeatOnlyIfThatIsSafe(t *testing.T) {
+	release := &wire.BatchAbout{Release: &wire.ReleaseMark{Name: "app"}}
+	for _, c := range []struct {
+		name    string
+		request Request
+		want    string
+	}{
+		{"a release", Request{About: release}, "repeat the command"},
+		{"its rollback", Request{BatchID: "b", About: release, InspectBeforeRepeat: true}, "fleet order show b"},
+		{"an agent's rollback", Request{BatchID: "b", InspectBeforeRepeat: true}, "fleet order show b"},
+	} {
+		hint := fault.Of((&Plan{request: c.request}).withLostResponseHint(context.Canceled)).Hint
+		if !strings.Contains(hint, c.want) || strings.Contains(hint, "repeat") == c.request.InspectBeforeRepeat {
+			t.Errorf("%s: got the hint %q, want %q", c.name, hint, c.want)
+		}
 	}
 }
 

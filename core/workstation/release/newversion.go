@@ -90,7 +90,11 @@ func (s *sender) publish(ctx context.Context, r *history.Release, ready *prepare
 	}
 
 	sent, err := s.submit(ctx, ready)
-	if err != nil && !v.IsRemoval() {
+	switch {
+	case err == nil, v.IsRemoval():
+	case v.IsRollback(): // once it has succeeded on a machine, the same command goes back further
+		s.client.Progress.Notef("fleet: the depot has %s, but its orders may be missing; to see what is left to do, run: fleet overview", v.Mark())
+	default:
 		s.client.Progress.Notef("fleet: the depot has %s, but its orders may be missing; to submit them, repeat the command", v.Mark())
 	}
 
