@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 	"strings"
+	"time"
 
 	"fleet.example/fleet/core/protocol/releasestate"
 	"fleet.example/fleet/core/protocol/wire"
@@ -75,6 +76,12 @@ func (m *Machine) hasSelfChosenName() bool {
 // IsAdmissionExpired reports whether the machine's admission has expired unused.
 func (m *Machine) IsAdmissionExpired() bool {
 	return m.Report.Admission != nil && m.Report.Admission.Expired
+}
+
+// HasUnknownVersions reports whether the machine was admitted again after a restore, and has not checked in since. Unlike
+// a new machine, it may already have its versions, or later ones.
+func (m *Machine) HasUnknownVersions() bool {
+	return m.Report.Presence == wire.Never && m.Report.AdmittedAt.Equal(time.Unix(0, 0))
 }
 
 // InstalledVersion returns the machine's version of a release. Its number is 0 if there is none.

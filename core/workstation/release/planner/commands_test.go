@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/releasestate"
@@ -380,6 +381,12 @@ func (tm *team) changeMachines(c command) {
 			}
 		case "readmit":
 			m.Report = wire.ReleaseMachine{SupportsRings: true, FormerReleases: m.Report.HasReleases}
+		case "recreate": // after a restore, before the machine's first check-in
+			m.Report = wire.ReleaseMachine{Presence: wire.Never, AdmittedAt: wire.Time{Time: time.Unix(0, 0)}}
+		case "never-seen":
+			m.Report = wire.ReleaseMachine{Presence: wire.Never, AdmittedAt: wire.Time{Time: tm.r.Rights.Now.Add(time.Second)}}
+		case "check-in":
+			m.Report.Presence = wire.Present
 		case "stop-check":
 			m.Report.HasReleases[0].HealthCheckStopped = true
 		case "other-release":

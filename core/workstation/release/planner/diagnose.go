@@ -47,6 +47,7 @@ func AddSyncObstacles(r *history.Release, sets EntrySets, sum *Summary) {
 
 		needsFrozenVersion := r.InheritedFrozenVersion(m.Machine) != "" || (m.frozen && r.ApplicableFormerVersion(m.Machine).Number != 0)
 		switch {
+		case m.HasUnknownVersions():
 		case p.wouldDowngrade(m):
 			shown.SyncObstacle = errDowngrade(r, m)
 			shown.Why = "ran the later version " + phrase.Sanitize(r.ApplicableFormerVersion(m.Machine).Version) + " under its former ID"

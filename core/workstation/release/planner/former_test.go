@@ -41,3 +41,12 @@ func TestRestoreWithPromotionDowngradesNoReadmittedDevice(t *testing.T) { // R53
 		"an earlier version is promoted": {"publish v3 a; install; readmit a; set 3 lost; promote v2", "c v2 key"},
 	}.check(t, "publish v1 --each=site=x:key; install; publish v2 b; install; ")
 }
+
+func TestRecreatedMachineIsNotBehindUntilItChecksIn(t *testing.T) { // R57
+	stories{
+		"it gets no order":       {"recreate a; sync", ""},
+		"not even with --failed": {"recreate a; sync --failed", ""},
+		"until it checks in":     {"recreate a; check-in a; sync", "a v1"},
+		"a new machine gets one": {"never-seen a; sync", "a v1"},
+	}.check(t, "publish v1; install; ")
+}

@@ -127,6 +127,8 @@ type MachineSummary struct {
 	SyncObstacle *fault.Error `json:"-"`
 	// FailsHealthCheck means that the health check of the installed version is failing, whatever State says.
 	FailsHealthCheck bool `json:"-"`
+	// HasUnknownVersions means that State is only a guess; see history.Machine.HasUnknownVersions.
+	HasUnknownVersions bool `json:"-"`
 	// OrderAwaitingWindow is the machine's pending order, if it is waiting for its window.
 	OrderAwaitingWindow *wire.OrderRecord `json:"-"`
 	// RollbackHint is the command that rolls back the version whose health check fails on the machine. It is nil if the check
@@ -147,7 +149,7 @@ const (
 // MachinesBehindWithoutOrder returns the names of the machines that are missing their good version, and have no pending order.
 func (s Summary) MachinesBehindWithoutOrder() (names []string) {
 	for _, m := range s.Machines {
-		if m.TargetVersion != "" && m.State == releasestate.Behind && !m.OrderOnItsWay {
+		if m.TargetVersion != "" && m.State == releasestate.Behind && !m.OrderOnItsWay && !m.HasUnknownVersions {
 			names = append(names, m.Name)
 		}
 	}
@@ -230,6 +232,7 @@ func fillSummary(r *history.Release, sum *Summary) (problem error) {
 		sum.Counts.add(m.DisplayState())
 		described := m.summary()
 		described.RemedyKind = p.remedyFor(m)
+		described.HasUnknownVersions = m.HasUnknownVersions()
 		described.PromotionMayBeLost = promotionMayBeLost(r, m)
 		if m.RunsLostVersion && wouldLackLostEntry(r, m.Machine, m.Target) && !described.OrderOnItsWay {
 			sum.MachinesWithLostEntry = append(sum.MachinesWithLostEntry, m.DisplayName())

@@ -78,6 +78,8 @@ func stateOf(r *history.Release, m *history.Machine, a history.Assignment) Machi
 		s.NeedsNewTrialOrder = false
 	}
 
+	s.NeedsLastGood = s.NeedsLastGood && !m.HasUnknownVersions()
+
 	installed := r.Revision(has.Number)
 	repeat := m.OpenOrFailedReinstall(r.Name)
 	switch {
@@ -131,6 +133,8 @@ func (s MachineState) installedTargetOrTrial() *history.Revision {
 	return nil
 }
 
+const awaitsFirstCheckIn = "has not checked in since it was admitted again"
+
 // explain describes the reason for a state in a few words.
 func (s MachineState) explain() string {
 	switch {
@@ -138,6 +142,8 @@ func (s MachineState) explain() string {
 		return fmt.Sprintf("%s ended with exit code %d", phrase.Sanitize(s.OpenOrFailedOrder.Release.Version), *s.OpenOrFailedOrder.Exit)
 	case s.OpenOrFailedOrder != nil:
 		return phrase.Sanitize(s.OpenOrFailedOrder.Release.Version) + " " + phrase.DescribeOrderState(*s.OpenOrFailedOrder)
+	case s.HasUnknownVersions():
+		return awaitsFirstCheckIn
 	case s.DisplayState() == releasestate.Frozen:
 		return ""
 	case s.State == releasestate.Failed:

@@ -61,6 +61,7 @@ func TestWhoLacksOrder(t *testing.T) { // R53
 	ask(t, "publish v1; ", question, stories{
 		"no good version":  {"expired", "[]"},
 		"an expired order": {"install a; expired b", "[b]"},
+		"admitted again":   {"install; recreate b", "[]"},
 	})
 }
 

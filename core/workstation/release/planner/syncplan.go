@@ -253,6 +253,8 @@ func (p *Planner) whySkipped(m MachineState) Effect {
 	switch {
 	case len(p.missingOrders(m)) > 0:
 		return Effect{Action: ActionSkip, Reason: "an error prevents creating its order"}
+	case m.HasUnknownVersions():
+		return Effect{Action: ActionSkip, Reason: awaitsFirstCheckIn}
 	case p.wouldDowngrade(m):
 		return Effect{Action: ActionSkip, Reason: "ran a later version under its former ID"}
 	case p.EntryMovesByMachine[m.ID].FormerEntryInstalled:
