@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -30,11 +31,16 @@ type joinPlane struct {
 	mux   *http.ServeMux
 	home  string
 	state *localstate.Plane
+
+	machines atomic.Pointer[[]wire.Machine] // the answer to every list
 }
 
 func newJoinPlane(t *testing.T) *joinPlane {
 	p := &joinPlane{t: t, mux: http.NewServeMux(), home: port.SocketDir(t)}
-	p.answer("GET "+wire.PathMachines, http.StatusOK, wire.Machines{Schema: wire.SchemaMachines})
+	p.machines.Store(new([]wire.Machine))
+	p.mux.HandleFunc("GET "+wire.PathMachines, func(w http.ResponseWriter, _ *http.Request) {
+		clitest.AnswerJSON(w, wire.Machines{Schema: wire.SchemaMachines, Machines: *p.machines.Load()})
+	})
 	srv := httptest.NewTLSServer(p.mux)
 	t.Cleanup(srv.Close)
 
@@ -145,4 +151,34 @@ func TestApproveRefusesUnclearCommandLines(t *testing.T) {
 	p.fleet(2, "cannot read --from", "approve", "--from", filepath.Join(p.home, "missing.csv"))
 	p.fleet(5, "requires a team", "approve", "--waiting")
 	p.fleet(2, "would request approval again", "deny", "ABCD-EFGH-ABCD-EFGH-AB")
+}
+
+func TestSkipExistingRefusesNameThatInterruptedRunLeftWithoutFile(t *testing.T) {
+	p := newJoinPlane(t)
+	id := wire.NewMachineID()
+	p.mux.HandleFunc("POST "+wire.PathMachines, func(http.ResponseWriter, *http.Request) {
+		p.machines.Store(&[]wire.Machine{{ID: id, Name: "app", Admission: &wire.MachineAdmission{}}})
+		panic(http.ErrAbortHandler) // the response is lost
+	})
+
+	admit := []string{"admit", "app", "--out", p.home, "--skip-existing"}
+	p.fleet(7, "", admit...)
+	p.fleet(9, "fleet delete "+id, admit...)
+
+	if err := os.Remove(filepath.Join(p.home, ".app.admission.pending")); err != nil {
+		t.Fatal(err)
+	}
+	p.fleet(0, "their files are not here: app", admit...)
+}
+
+func TestTokenThatExistsNamesTheWayOut(t *testing.T) {
+	p := newJoinPlane(t)
+	p.answer("POST "+wire.PathTokens, http.StatusConflict, wire.Error{Error: wire.ErrorDetail{Code: wire.CodeConflict}})
+	p.fleet(9, "fleet token rm ci", "token", "add", "ci", "--scope", "read", "--expires", "1d", "--out", filepath.Join(p.home, "token"))
+}
+
+func TestOverviewOfDeadServerPointsToRestore(t *testing.T) {
+	p := newJoinPlane(t)
+	p.mux.HandleFunc("/", func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) })
+	p.fleet(7, "fleet help restore", "overview")
 }
