@@ -122,7 +122,7 @@ func TestFirstBackupBringsTeamBack(t *testing.T) {
 	mo.fails(9, "server_restored", "login", "--json")
 	dana.fails(9, "unfinished restore", setup()...)
 	dana.fails(9, "another backup was already restored", setup("--restore", cut)...)
-	dana.shows("--new-recovery-key\nThe server is back", setup("--restore", first, "--accept-risk", "absent-machines")...)
+	dana.shows("mutual TLS\n--new-recovery-key\nNotifications are off\nThe server is back", setup("--restore", first, "--accept-risk", "absent-machines")...)
 	w.nothing(server, "root", findSecrets)
 
 	ira.fails(4, "", "login")
@@ -329,6 +329,7 @@ func TestRestoreFromBeforeMoves(t *testing.T) {
 		dana.shows("", "rotate", "ca", "--to", regexp.MustCompile(`sha256:\w+`).FindString(said))
 	}
 	rotateRoot()
+	dana.shows("first.backup has the plane's former root", "overview")
 
 	for range 2 {
 		w.sh(server, "root", loseServer)
@@ -339,4 +340,28 @@ func TestRestoreFromBeforeMoves(t *testing.T) {
 		rotateRoot()
 		dana.shows("dana", "run", "till", "--", "id", "-un")
 	}
+}
+
+// TestRestoreReplacesMachineLostWithServer accepts the risk, because the wait for that machine takes two minutes.
+func TestRestoreReplacesMachineLostWithServer(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	server := w.freshServer(lab.HostSpec{})
+	w.allowSudo(server)
+	dana := w.newComputer("dana")
+	setup := w.setupLine(server, "--name", "box")
+	dana.must("fleet", setup...)
+	dana.must("fleet", "label", "box", "role=dev")
+	backup := w.saveScript("latest.backup", w.sh(server, "root", `cat "$(planed backup --server)"`))
+
+	w.sh(server, "dana", dataGlob+"/current/agentd stop")
+	w.sh(server, "root", loseServer+"; rm -rf ~dana/.local/share/fleet-agent ~dana/.config/systemd/user")
+	r := dana.run("fleet", append(setup, "--restore", backup, "--accept-risk", "absent-machines")...)
+	if r.exit != 0 || strings.Contains(r.err, "team sync") {
+		t.Fatalf("want a restore without a warning about fleet team sync, got %s", r)
+	}
+	if got := dana.must("fleet", "ls", "-o", "name", "--no-header"); got != "box\n" {
+		t.Errorf("got the machines %q, want one box", got)
+	}
+	dana.shows("dana", "exec", "-l", "role=dev", "--", "id", "-un")
 }

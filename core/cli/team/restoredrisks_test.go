@@ -1,12 +1,18 @@
 package team
 
 import (
+	"context"
+	"encoding/json"
+	"errors"
+	"net/http"
 	"strings"
 	"testing"
+	"time"
 
 	"fleet.example/fleet/core/cli/people"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/invocation/factory"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/localstate/statetest"
 	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/teamdir"
@@ -38,6 +44,65 @@ func TestBackupWithoutMachinesIsRiskIfOthersCanRemove(t *testing.T) { // R54
 				if (err != nil) != (c.isRisk && isSetup) || (said.Len() > 0) != (c.isRisk && !isSetup) {
 					t.Errorf("in fleet setup: %t; got the error %v and the warning %q", isSetup, err, &said)
 				}
+			}
+		})
+	}
+}
+
+// cancelOnWrite ends a wait as soon as it is announced.
+type cancelOnWrite context.CancelFunc
+
+func (cancel cancelOnWrite) Write(text []byte) (int, error) {
+	cancel()
+	return len(text), nil
+}
+
+func TestMachineOnServerIsLostOnlyAfterTheWait(t *testing.T) { // R54
+	const silent, back = 600.0, 1.0 // seconds since the last check-in
+	state := wire.RestoreState{Restored: true, RestoreAgeS: 60, BackupAt: wire.Time{Time: time.Now().Add(-silent * time.Second)}}
+	box, kiosk := wire.Machine{ID: wire.NewMachineID(), Name: "box"}, wire.Machine{ID: wire.NewMachineID(), Name: "kiosk"}
+	for _, c := range []struct {
+		name          string
+		ages          []float64 // of box, which is on the server, and kiosk
+		wait          time.Duration
+		lost, awaited string
+		witnesses     int
+	}{
+		{name: "during the wait", ages: []float64{silent}, wait: time.Hour, awaited: "box", witnesses: 1},
+		{name: "during the wait, with another back", ages: []float64{silent, back}, wait: time.Hour, awaited: "box", witnesses: 2},
+		{name: "after the wait", ages: []float64{silent}, lost: "box"},
+		{name: "it survived", ages: []float64{back}, witnesses: 1},
+		{name: "another is back", ages: []float64{silent, back}, lost: "box", witnesses: 1},
+		{name: "another is silent", ages: []float64{silent, silent}, lost: "box", awaited: "kiosk", witnesses: 1},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			machines := []wire.Machine{box, kiosk}[:len(c.ages)]
+			reports := wire.Resolved{Schema: wire.SchemaResolved}
+			for i, m := range machines {
+				reports.Found = append(reports.Found, wire.ResolvedWord{Word: m.ID, Machine: m, Signers: &wire.MachineSigners{CheckInAgeS: &c.ages[i]}})
+			}
+
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			call := &command.Call{Stderr: command.NewText(cancelOnWrite(cancel)), Getenv: func(string) string { return "" }}
+			r := &serverReopening{call: factory.CallOf(call), syncOpts: new(syncOptions), plane: statetest.NewPlaneInTeam(t, machines...),
+				checkInDeadline: time.Now().Add(c.wait), loginOptions: &people.LoginOptions{MachinesOnServer: []string{box.ID}}}
+			r.plane.Team().Chain = nil // the test needs no signed member lists
+			client := statetest.ClientWithHandler(t, func(w http.ResponseWriter, _ *http.Request) { json.NewEncoder(w).Encode(reports) })
+			if err := r.awaitMachineReports(ctx, client, state); errors.Is(err, context.Canceled) != (c.wait > 0) {
+				t.Fatalf("got %v, want a wait of %v", err, c.wait)
+			}
+
+			w := r.machineWitnesses
+			if strings.Join(w.PresumedLost, " ") != c.lost || strings.Join(w.SilentSinceRestore, " ") != c.awaited || w.EverCheckedInCount != c.witnesses {
+				t.Errorf("got %+v, want %+v", w, c)
+			}
+
+			var said strings.Builder
+			call.Stderr = command.NewText(&said)
+			r.warnOfLostMachines()
+			if strings.Contains(said.String(), "box") != (c.lost != "") {
+				t.Errorf("got the warning %q", &said)
 			}
 		})
 	}

@@ -44,6 +44,8 @@ type syncOptions struct {
 
 	// takeOverNamesByID holds the names, by ID, of the machines to treat as if --take-over were given.
 	takeOverNamesByID map[string]string
+	// mayBeLostIDs holds the machines whose link may lead to a new, empty host. They get an order if SSH fails in any way.
+	mayBeLostIDs []string
 	// isConfirmed skips the preview and the prompt, because the user has already confirmed the change. The preview could
 	// also mislead here, since the machines' last reports may predate the previous change.
 	isConfirmed bool
@@ -330,6 +332,8 @@ func (s *syncRun) OverSSH(ctx context.Context, o *fanout.MachineCall) (fanout.Ou
 	outcome, err := s.copyForMachine(o.Machine).syncOverLink(ctx, *o.Link)
 	if err == nil {
 		s.opts.recordDelivered(o.Machine)
+	} else if slices.Contains(s.opts.mayBeLostIDs, o.ID) {
+		err = fault.New(fault.Unreachable, fault.CodeOf(err), "%w", err)
 	}
 	return outcome, err
 }
