@@ -57,8 +57,8 @@ func isVolatileTempDir(kv string) bool {
 }
 
 // EnsureTempDir returns a variable of a stored login, as K=V. If it names a temporary directory that a reboot or a logout
-// has deleted, the result names a private replacement. The value is never empty or /tmp itself, because scripts run
-// rm -rf "$TMPDIR"/*.
+// has deleted, the result names a private replacement. The value is never empty or /tmp itself, because scripts
+// delete "$TMPDIR"/*.
 //
 // Commands share the replacement as they shared the original, so a health check does not leave a directory behind every
 // minute. The original is not created again, because its parent may have to belong to root.
