@@ -1,0 +1,70 @@
+//go:build integration
+
+package e2e
+
+import (
+	"crypto/rand"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"regexp"
+	"testing"
+
+	"github.com/creack/pty"
+
+	"fleet.example/fleet/contrib/test/lab/wan"
+)
+
+// The built program wraps its streams, which tests that run a command in-process do not.
+func TestTransfersShowProgressBars(t *testing.T) {
+	t.Parallel()
+	w, h := newWorldWithSharedHost(t)
+	w.env = append(w.env, "TERM=xterm")
+	proxy := w.proxyTo(h)
+	_, port, _ := net.SplitHostPort(proxy.Addr())
+
+	incompressible := make([]byte, 16<<20)
+	rand.Read(incompressible)
+	if err := os.WriteFile(w.dir+"/large", incompressible, 0o600); err != nil {
+		t.Fatal(err)
+	}
+
+	w.showsBar(proxy, `uploading +\[=*>? *\]`,
+		"install", "dana@"+w.lab.PlaneAddr(), "-p", port, "-i", w.lab.KeyPath(), "--name", "box", "--fingerprint", w.fingerprint(h))
+	w.showsBar(proxy, `\[=*>? *\] .* / 16.0 MiB`, "cp", w.dir+"/large", "box:")
+}
+
+// w.showsBar runs fleet at a terminal, and keeps the link slow until the terminal shows the bar.
+func (w *world) showsBar(link *wan.Proxy, bar string, args ...string) {
+	w.t.Helper()
+	master, tty, err := pty.Open()
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	defer master.Close()
+	defer tty.Close()
+	if err := pty.Setsize(tty, &pty.Winsize{Rows: 24, Cols: 100}); err != nil {
+		w.t.Fatal(err)
+	}
+
+	var screen lockedBuffer
+	go io.Copy(&screen, master) // this goroutine ends when master is closed
+	link.SetProfile(wan.Profile{UpBytes: 512 << 10})
+	c := w.cmd(w.t.Context(), "fleet", args...)
+	c.Stdout, c.Stderr = tty, tty
+	if err := c.Start(); err != nil {
+		w.t.Fatal(err)
+	}
+
+	w.poll("the progress bar of fleet "+args[0], func() error {
+		if !regexp.MustCompile(bar).MatchString(screen.String()) {
+			return fmt.Errorf("%q", screen.String())
+		}
+		return nil
+	})
+	link.SetProfile(wan.Profile{})
+	if err := c.Wait(); err != nil {
+		w.t.Fatalf("fleet %s: %v: %q", args[0], err, screen.String())
+	}
+}
