@@ -9,6 +9,7 @@ import (
 	"net"
 	"os"
 	"regexp"
+	"slices"
 	"testing"
 
 	"github.com/creack/pty"
@@ -20,7 +21,8 @@ import (
 func TestTransfersShowProgressBars(t *testing.T) {
 	t.Parallel()
 	w, h := newWorldWithSharedHost(t)
-	w.env = append(w.env, "TERM=xterm")
+	w.env = slices.DeleteFunc(w.env, func(v string) bool { return v == "FLEET_NO_INPUT=1" })
+	w.env = append(w.env, "TERM=xterm", "FLEET_SIGN_KEY="+w.lab.KeyPath()) // a user without a team can have the key set too
 	proxy := w.proxyTo(h)
 	_, port, _ := net.SplitHostPort(proxy.Addr())
 
@@ -52,7 +54,7 @@ func (w *world) showsBar(link *wan.Proxy, bar string, args ...string) {
 	go io.Copy(&screen, master) // this goroutine ends when master is closed
 	link.SetProfile(wan.Profile{UpBytes: 512 << 10})
 	c := w.cmd(w.t.Context(), "fleet", args...)
-	c.Stdout, c.Stderr = tty, tty
+	c.Stdin, c.Stdout, c.Stderr = tty, tty, tty
 	if err := c.Start(); err != nil {
 		w.t.Fatal(err)
 	}

@@ -61,7 +61,7 @@ func (who Identity) autoLoginKey(p *localstate.Plane) *keyring.Source {
 		return who.JobKey()
 	case login.HasLimitedKey():
 		return cmp.Or(who.envKey, keyring.NewSource(KeyVariable, ""))
-	case who.envKey == nil:
+	case who.envKey == nil, p.Team() == nil: // without a team, the variable only signs
 		return nil
 	case login.KeyFingerprint() == "", p.Team().MemberList.IsFormerKey(login.KeyFingerprint()): // there is no member's login to overwrite
 		return who.envKey
