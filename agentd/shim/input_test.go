@@ -3,6 +3,7 @@ package shim
 import (
 	"bytes"
 	"net"
+	"strconv"
 	"sync"
 	"testing"
 	"time"
@@ -176,5 +177,45 @@ func TestPipedInputKeepsOrderAndOwner(t *testing.T) {
 	in.run()
 	if w.b.String() != string(want) {
 		t.Errorf("got %d bytes that differ from the %d that were sent", w.b.Len(), len(want))
+	}
+}
+
+func TestInputIsUnfinishedOnlyWithoutSender(t *testing.T) { // R34
+	type sender struct{ left, silent, ended bool }
+	for _, c := range []struct {
+		name     string
+		terminal bool
+		senders  []sender
+		want     bool
+	}{
+		{name: "no sender yet"},
+		{name: "connected", senders: []sender{{}}},
+		{name: "left", senders: []sender{{left: true}}, want: true},
+		{name: "asleep", senders: []sender{{silent: true}}, want: true},
+		{name: "ended its input and left", senders: []sender{{ended: true, left: true}}},
+		{name: "another sender took over", senders: []sender{{left: true}, {}}},
+		{name: "detached from a terminal", terminal: true, senders: []sender{{left: true}}},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			in := newInput(&recordingWriter{}, c.terminal)
+			for i, s := range c.senders {
+				conn := newTestConn()
+				conn.missedHeartbeat.Store(s.silent)
+				w, _, err := in.claimWriter(strconv.Itoa(i), conn)
+				if err == nil {
+					err = in.enqueue(w, conn, 0, []byte("half"), s.ended)
+				}
+				if err != nil {
+					t.Fatal(err)
+				}
+				if s.left {
+					in.releaseWriter(w, conn)
+				}
+			}
+
+			if got := in.isUnfinished(); got != c.want {
+				t.Errorf("got %t, want %t", got, c.want)
+			}
+		})
 	}
 }
