@@ -29,9 +29,15 @@ import (
 // startMux makes the world's commands share connections, and starts the mux.
 func (w *world) startMux() {
 	w.t.Helper()
+	w.startMuxIn(w.dir + "/run")
+}
+
+// startMuxIn is like startMux, with the mux's socket in a new directory.
+func (w *world) startMuxIn(dir string) {
+	w.t.Helper()
 	w.env = append(slices.DeleteFunc(slices.Clone(w.env), func(v string) bool { return v == "FLEET_NO_MUX=1" }),
-		"XDG_RUNTIME_DIR="+w.dir+"/run")
-	if err := os.Mkdir(w.dir+"/run", 0o700); err != nil {
+		"XDG_RUNTIME_DIR="+dir)
+	if err := os.Mkdir(dir, 0o700); err != nil {
 		w.t.Fatal(err)
 	}
 
