@@ -20,7 +20,7 @@ func TestForwardReachesHostThatOnlyGetentKnows(t *testing.T) {
 	}
 	t.Setenv("PATH", dir)
 
-	to := fmt.Sprint("printer.onion:", listener.Addr().(*net.TCPAddr).Port) // Go sends no query for this domain (RFC 7686)
+	to := fmt.Sprint("a..b:", listener.Addr().(*net.TCPAddr).Port) // Go sends no query for an invalid name
 	conn, err := dialForwardTarget(t.Context(), nil, "", to)
 	if err != nil {
 		t.Fatal(err)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io/fs"
 	"net"
+	"os"
 	"testing"
 	"time"
 
@@ -65,4 +66,25 @@ func TestBindAddressAndFamilyAreUsed(t *testing.T) {
 	if host, _, _ := net.SplitHostPort(conn.LocalAddr().String()); host != "127.0.0.2" {
 		t.Errorf("connected from %s", host)
 	}
+}
+
+func TestReachesHostThatOnlyGetentKnows(t *testing.T) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+
+	dir := t.TempDir()
+	if err := os.WriteFile(dir+"/getent", []byte("#!/bin/sh\necho 127.0.0.1 STREAM\n"), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv("PATH", dir)
+
+	hop := sdk.Hop{Host: "a..b", Port: l.Addr().(*net.TCPAddr).Port} // Go sends no query for an invalid name
+	conn, err := Transport{}.Dial(t.Context(), sdk.NoTransportHost{}, sdk.Target{Hop: hop})
+	if err != nil {
+		t.Fatal(err)
+	}
+	conn.Close()
 }

@@ -59,14 +59,18 @@ func (w *world) showsBar(link *wan.Proxy, bar string, args ...string) {
 		w.t.Fatal(err)
 	}
 
+	exit := make(chan error, 1)
+	go func() { exit <- c.Wait() }() // the test's context ends the command at the latest
+	shown := regexp.MustCompile(bar)
 	w.poll("the progress bar of fleet "+args[0], func() error {
-		if !regexp.MustCompile(bar).MatchString(screen.String()) {
+		if len(exit) == 0 && !shown.MatchString(screen.String()) {
 			return fmt.Errorf("%q", screen.String())
 		}
 		return nil
 	})
+
 	link.SetProfile(wan.Profile{})
-	if err := c.Wait(); err != nil {
-		w.t.Fatalf("fleet %s: %v: %q", args[0], err, screen.String())
+	if err := <-exit; err != nil || !shown.MatchString(screen.String()) {
+		w.t.Fatalf("fleet %s: want a bar and no error, got %v and %q", args[0], err, screen.String())
 	}
 }

@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"fleet.example/fleet/core/secret"
 )
 
 const someDSN = "postgres://fleet:S3kret@127.0.0.1:1/fleet"
@@ -61,4 +63,20 @@ func FuzzExtractDSN(f *testing.F) {
 			t.Errorf("extractDSN(file): got %q, error %v; want no comment in the DSN and no printed password", dsn.Reveal(), err)
 		}
 	})
+}
+
+func TestDatabaseHostIsAlsoFoundByGetent(t *testing.T) {
+	dir := t.TempDir()
+	if err := os.WriteFile(dir+"/getent", []byte("#!/bin/sh\necho 127.0.0.1 STREAM\n"), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv("PATH", dir)
+
+	c, err := parseDSN(secret.FromString(someDSN))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got, err := c.ConnConfig.LookupFunc(t.Context(), "a..b"); len(got) != 1 { // Go sends no query for an invalid name
+		t.Errorf("got %v and %v, want getent's address", got, err)
+	}
 }
