@@ -37,6 +37,7 @@ func (f *WrittenFiles) Add(path string) {
 // AddCopyEnd records that a copy has ended now.
 func (r *Recorder) AddCopyEnd(id string, succeeded bool, written *WrittenFiles) {
 	if r != nil {
-		r.appendActivity(wire.Activity{SessionOrCopyID: id, EndedAt: wire.Time{Time: time.Now()}, Result: ResultText(succeeded), WrittenFiles: written.paths, MoreFilesCount: written.omittedCount})
+		r.appendActivity(wire.Activity{SessionOrCopyID: id, EndedAt: wire.Time{Time: time.Now()},
+			Result: ResultText(succeeded), WrittenFiles: written.paths, MoreFilesCount: written.omittedCount})
 	}
 }

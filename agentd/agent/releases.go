@@ -130,8 +130,10 @@ func BuildReleaseReport(releases *release.Keeper, checks *health.Keeper) []wire.
 	}
 	reported := []wire.MachineRelease{}
 	for _, v := range current {
-		reported = append(reported, wire.MachineRelease{ReleaseMark: v.ReleaseMark, Unhealthy: v.CheckedByScript && checks.IsFailingRepeatedly(releaseCheckName(v)),
-			EachEntryNumber: v.EntryNumber, HealthCheckStopped: checks.IsCheckStopped(releaseCheckName(v)), CheckUnboundToAuthor: v.CheckedByScript && !v.CheckBoundToAuthor})
+		reported = append(reported, wire.MachineRelease{ReleaseMark: v.ReleaseMark,
+			Unhealthy:       v.CheckedByScript && checks.IsFailingRepeatedly(releaseCheckName(v)),
+			EachEntryNumber: v.EntryNumber, HealthCheckStopped: checks.IsCheckStopped(releaseCheckName(v)),
+			CheckUnboundToAuthor: v.CheckedByScript && !v.CheckBoundToAuthor})
 	}
 	return reported
 }

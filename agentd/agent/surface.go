@@ -179,7 +179,9 @@ func (a *Agent) Identity() wire.Identity {
 		OrderAudience: OrderAudience(a.Dirs.Data), OrderRecipientKey: a.orderEncryptionKey(), AgentVersion: a.Version}
 	id.SigningKey = a.publicSigningKey() // after the recipient, which is known only once the key is
 	if st.LastAcceptance != nil {
-		row := &wire.ConfirmedRecord{MachineID: st.LastAcceptance.MachineID, ConfirmedAt: wire.Time{Time: st.LastAcceptance.ConfirmedAt}, AgeS: time.Since(st.LastAcceptance.ConfirmedAt).Seconds()}
+		row := &wire.ConfirmedRecord{MachineID: st.LastAcceptance.MachineID,
+			ConfirmedAt: wire.Time{Time: st.LastAcceptance.ConfirmedAt},
+			AgeS:        time.Since(st.LastAcceptance.ConfirmedAt).Seconds()}
 		row.FirstCheckInPending = !a.stoppedByUser.Load() // the socket can open before the loop exists
 		if l := a.checkInLoop.Load(); l != nil {
 			row.FirstCheckInPending = l.IsFirstCheckInPending() // before Fresh, because the check-in can end in between

@@ -50,7 +50,8 @@ func (s *Server) mintToken(w http.ResponseWriter, r *http.Request) error {
 		return newStatusError(http.StatusServiceUnavailable, wire.CodeBusy, "the agent is restarting because the account's groups have changed")
 	}
 
-	grant := token.Grant{Workspace: req.OnlyWorkspace, LoginEnv: req.LoginEnv, RelaySessionID: r.Header.Get(wire.HeaderRelay), MintedBy: s.actorForNewToken(r, req.By)}
+	grant := token.Grant{Workspace: req.OnlyWorkspace, LoginEnv: req.LoginEnv,
+		RelaySessionID: r.Header.Get(wire.HeaderRelay), MintedBy: s.actorForNewToken(r, req.By)}
 	if grant.RelaySessionID != "" { // a relay has no SSH login, so it gets the one that orders have
 		grant.LoginEnv, _ = login.LoadForCommand(s.Sessions.Dirs().Data) // the start of the relay has logged the error
 	}

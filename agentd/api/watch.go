@@ -29,7 +29,8 @@ func (s *Server) streamFileChanges(w http.ResponseWriter, r *http.Request) error
 		return err
 	}
 
-	reader, err := s.Watches.Open(watch.Target{Dir: target.Dir, Path: target.DirPath, OnlyEntryName: target.EntryName, MayOpenByPath: !f.IsConfined(), TokenWorkspace: workspaceScopeOf(r),
+	reader, err := s.Watches.Open(watch.Target{Dir: target.Dir, Path: target.DirPath, OnlyEntryName: target.EntryName,
+		MayOpenByPath: !f.IsConfined(), TokenWorkspace: workspaceScopeOf(r),
 		Shallow: q.Has("shallow"), ReportExisting: q.Has("initial")}, q.Get("from"))
 	if err != nil {
 		return err

@@ -88,7 +88,8 @@ func encode(h *KeyPair) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	f := keyFile{Schema: fileSchema, MachineID: h.MachineID, AnswersRotationAt: h.RotationRequestedAt, Chain: h.chainPEM, ListenerURL: h.MTLSListenerURL, IssuingPlane: h.IssuingPlaneURL,
+	f := keyFile{Schema: fileSchema, MachineID: h.MachineID, AnswersRotationAt: h.RotationRequestedAt,
+		Chain: h.chainPEM, ListenerURL: h.MTLSListenerURL, IssuingPlane: h.IssuingPlaneURL,
 		IssuedAt: h.IssuedAt, Expires: h.Expires, PrivateKeyPEM: string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}))}
 	f.Sum = f.computeSum()
 	b, err := json.Marshal(f)
@@ -126,7 +127,8 @@ func decode(b []byte) (*KeyPair, error) {
 
 	// An older agentd may have stored a certificate that fails the current validation. In that case, keep only
 	// the key, so that the machine requests a new certificate.
-	if n, err := h.withCertificate(wire.CertificateAnswer{MachineID: f.MachineID, ChainPEM: f.Chain, MTLSURL: f.ListenerURL, IssuedAt: f.IssuedAt}, f.IssuingPlane); err == nil {
+	if n, err := h.withCertificate(wire.CertificateAnswer{MachineID: f.MachineID, ChainPEM: f.Chain,
+		MTLSURL: f.ListenerURL, IssuedAt: f.IssuedAt}, f.IssuingPlane); err == nil {
 		return n, nil
 	}
 

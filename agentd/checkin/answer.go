@@ -95,7 +95,8 @@ func (l *Loop) handleCheckInFailure(cred credential.Credential, err error, now t
 		// Schedule the check-in that confirms the deletion. It must come at least l.pacer.revokedConfirmDelay() after this
 		// answer. The caller measures the returned wait from the start of this check-in, so add the duration of this
 		// check-in. The duration is clamped, in case the clock was set during the check-in.
-		return min(max(now.Sub(l.lastStartedAt), 0), l.pacer.revokedConfirmDelay()) + max(l.pacer.minInterval, l.pacer.revokedConfirmDelay()+l.pacer.revokedConfirmDelay()/20)
+		return min(max(now.Sub(l.lastStartedAt), 0), l.pacer.revokedConfirmDelay()) +
+			max(l.pacer.minInterval, l.pacer.revokedConfirmDelay()+l.pacer.revokedConfirmDelay()/20)
 	case r.Code == wire.CodeBehind:
 		l.firstRevokedAnswerAt = time.Time{}
 		l.Credentials.MarkRefused(cred, r.Code)
@@ -169,7 +170,8 @@ func (l *Loop) recordCheckInResult(err error, now time.Time, wait time.Duration)
 	first := l.lastResult.At.IsZero()
 	changed := message != l.lastResult.Error
 	l.elapsedAtLastCheckIn = l.Clock.Elapsed()
-	l.lastResult = wire.LastCheckIn{At: wire.Time{Time: now}, OK: err == nil, Error: message, NextInS: wait.Seconds(), IntervalS: l.pacer.interval.Seconds(), URL: l.lastCheckInURL}
+	l.lastResult = wire.LastCheckIn{At: wire.Time{Time: now}, OK: err == nil, Error: message,
+		NextInS: wait.Seconds(), IntervalS: l.pacer.interval.Seconds(), URL: l.lastCheckInURL}
 
 	switch {
 	case err != nil && changed:

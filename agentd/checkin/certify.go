@@ -204,7 +204,8 @@ func (l *Loop) obtainCertificateAt(ctx context.Context, through PlaneClient, cre
 	l.mu.Unlock()
 
 	p, _ := l.Credentials.PlaneAndGate()
-	if used := trustedListenerURL(a.MTLSURL, &credential.PlaneConfig{URL: at}, p, l.Credentials.PreviousPlane()); !strings.EqualFold(wire.URLHostname(used), wire.URLHostname(a.MTLSURL)) {
+	used := trustedListenerURL(a.MTLSURL, &credential.PlaneConfig{URL: at}, p, l.Credentials.PreviousPlane())
+	if !strings.EqualFold(wire.URLHostname(used), wire.URLHostname(a.MTLSURL)) {
 		l.Log.Warn("the host in the mutual TLS URL is not a known host of the plane; using the host of the plane's main URL instead", "used", used)
 	}
 

@@ -51,7 +51,8 @@ func (l *Loop) mtlsClientOr(bearer PlaneClient) PlaneClient {
 
 func (l *Loop) dialWithAcceptedAuth(p *credential.PlaneConfig, gate *wire.CredentialGate) (PlaneClient, error) {
 	if cert := l.acceptedKeyPair(); cert != nil {
-		return l.MutualTLS.Dial(*p, gate, trustedListenerURL(cert.MTLSListenerURL, p, l.Credentials.PreviousPlane()), func() *tls.Certificate { return cert.TLSCert })
+		return l.MutualTLS.Dial(*p, gate, trustedListenerURL(cert.MTLSListenerURL, p, l.Credentials.PreviousPlane()),
+			func() *tls.Certificate { return cert.TLSCert })
 	}
 	return l.Dial(*p, gate)
 }
@@ -66,7 +67,8 @@ func VerifyReachable(ctx context.Context, store *credential.Store, certs *certif
 
 	var client *plane.Client
 	if cert := certs.CurrentKey(); cert != nil && cert.TLSCert != nil {
-		client, err = plane.NewMutual(*p, gate, via, trustedListenerURL(cert.MTLSListenerURL, p, store.PreviousPlane()), func() *tls.Certificate { return cert.TLSCert })
+		client, err = plane.NewMutual(*p, gate, via,
+			trustedListenerURL(cert.MTLSListenerURL, p, store.PreviousPlane()), func() *tls.Certificate { return cert.TLSCert })
 	} else {
 		client, err = plane.New(*p, gate, via)
 	}

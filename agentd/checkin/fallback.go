@@ -35,7 +35,8 @@ func (l *Loop) newMultiAuthFetcher(p *credential.PlaneConfig, bearer PlaneClient
 			continue
 		}
 		seen = append(seen, key)
-		client, err := r.Dial(*p, nil, trustedListenerURL(key.MTLSListenerURL, p, l.Credentials.PreviousPlane()), func() *tls.Certificate { return key.TLSCert })
+		client, err := r.Dial(*p, nil, trustedListenerURL(key.MTLSListenerURL, p, l.Credentials.PreviousPlane()),
+			func() *tls.Certificate { return key.TLSCert })
 		if err == nil {
 			f.mtlsClients = append(f.mtlsClients, client)
 		}

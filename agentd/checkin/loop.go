@@ -421,7 +421,9 @@ func (l *Loop) checkIn(ctx context.Context, a checkInAuth) {
 		l.recordAcceptedAnswer(answer, now, time.Since(began))
 
 		l.mu.Lock()
-		l.acceptedCredential, l.wantGateVersion, l.wantSettingVersions, l.mustRefetchGateToken, l.gateFetchSawDeletion = a.bearer, answer.WantMaterialVersions[wire.MaterialGate], answer.WantMaterialVersions, false, false
+		l.acceptedCredential = a.bearer
+		l.wantGateVersion, l.wantSettingVersions = answer.WantMaterialVersions[wire.MaterialGate], answer.WantMaterialVersions
+		l.mustRefetchGateToken, l.gateFetchSawDeletion = false, false
 		l.readmission = readmissionBackoff{}
 		l.acceptedAfterDeletion = l.acceptedAfterDeletion || l.Credentials.Status().Revoked
 		l.mu.Unlock()

@@ -420,7 +420,9 @@ func (l *Loop) rotateAfterBearerCheckIn(ctx context.Context, client PlaneClient,
 
 // rotateAfterMTLSCheckIn runs after the plane has accepted a check-in that presented a certificate. It continues any
 // rotation of the key or the bearer token.
-func (l *Loop) rotateAfterMTLSCheckIn(ctx context.Context, client, mutual PlaneClient, keyPair *certificate.KeyPair, req wire.Requests) (moved bool, err error) {
+func (l *Loop) rotateAfterMTLSCheckIn(
+	ctx context.Context, client, mutual PlaneClient, keyPair *certificate.KeyPair, req wire.Requests,
+) (moved bool, err error) {
 	certs := l.MutualTLS.Certs
 	if keyPair.HasSameKey(certs.StagedKey()) {
 		if err := certs.PromoteNext(); err != nil {

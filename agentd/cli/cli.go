@@ -40,7 +40,8 @@ func App(version string) *command.App {
 			stopCommand(version), startCommand(version), statusCommand(version),
 			probeCommand(), healthCommand(), cleanCommand(), logsCommand(), outputCommand(),
 			sessionsCommand(), restartCommand(), rollbackCommand(),
-			updateCommand(), uninstallCommand(), versionCommand(version), orderCarrierCommand(), reachCommand(), updateMonitorCommand(), finishUninstallCommand(),
+			updateCommand(), uninstallCommand(), versionCommand(version),
+			orderCarrierCommand(), reachCommand(), updateMonitorCommand(), finishUninstallCommand(),
 		},
 	}
 }

@@ -43,14 +43,16 @@ func (e *enrollment) awaitApproval(ctx context.Context, roots string, request en
 	host, _ := os.Hostname()
 	request.AudienceKey, _ = e.orderAudienceKey() // a machine with a damaged journal of orders can still join with a short code
 	request.ShowCode = e.printApprovalCode
-	request.MachineReport = wire.EnrollReport{Host: host, Account: e.account.Name, OS: runtime.GOOS, Arch: runtime.GOARCH, Version: e.version, Scope: e.serviceScope}
+	request.MachineReport = wire.EnrollReport{Host: host, Account: e.account.Name,
+		OS: runtime.GOOS, Arch: runtime.GOARCH, Version: e.version, Scope: e.serviceScope}
 
 	got, err := enroll.AwaitApproval(ctx, client, request)
 	if err != nil {
 		return admissionResult{}, err
 	}
 
-	return admissionResult{credential: got.CredentialDocument(e.planeURL, roots, gate), machineName: got.MachineName, owner: got.Owner, admitterKey: got.ApproverKey}, nil
+	return admissionResult{credential: got.CredentialDocument(e.planeURL, roots, gate),
+		machineName: got.MachineName, owner: got.Owner, admitterKey: got.ApproverKey}, nil
 }
 
 // printApprovalCode prints the approval code and the URL. The URL omits the approval code, so a photo of the QR image does

@@ -30,7 +30,9 @@ func proxyCommand() *command.Command {
 		Sub: []*command.Command{
 			{Name: "show", Summary: "print the stored proxy, without its password", Flags: command.JSONFlags(false), Run: withDirs(showProxy)},
 			{Name: "set", Summary: "test a proxy, save it, and start using it immediately",
-				Flags: command.JSONFlags(false).With(set.proxy.Flags()...).With(proxyflag.ForceFlag(&set.skipTest), proxyflag.NextAsFallbackFlag(&set.storeAsNext)), Run: withDirs(set.run)},
+				Flags: command.JSONFlags(false).With(set.proxy.Flags()...).
+					With(proxyflag.ForceFlag(&set.skipTest), proxyflag.NextAsFallbackFlag(&set.storeAsNext)),
+				Run: withDirs(set.run)},
 			{Name: "detect", Summary: "save the proxy from this login's environment, unless a user chose another setting", Run: withDirs(detectAndStoreProxy)},
 		}}
 }
@@ -55,7 +57,8 @@ func proxyDoc(s *proxy.Setting, d agentpath.Dirs) wire.ProxySetting {
 		return wire.ProxySetting{Schema: wire.SchemaProxy}
 	}
 	p, _ := credential.Open(credential.Dir(d.Data)).PlaneAndGate()
-	return wire.ProxySetting{Schema: wire.SchemaProxy, IsStored: true, URL: s.URLWithoutCredentials(), NoProxy: s.NoProxy, UsedForPlane: s.URLWithoutCredentials() != "" && (p == nil || s.IsUsedFor(p.URL))}
+	return wire.ProxySetting{Schema: wire.SchemaProxy, IsStored: true, URL: s.URLWithoutCredentials(), NoProxy: s.NoProxy,
+		UsedForPlane: s.URLWithoutCredentials() != "" && (p == nil || s.IsUsedFor(p.URL))}
 }
 
 func (opts *proxySetOptions) run(ctx context.Context, c *command.Call, d agentpath.Dirs) error {

@@ -105,7 +105,8 @@ func runAgent(ctx context.Context, c *command.Call, opts runOptions, version str
 
 	log := hclog.New(&hclog.LoggerOptions{Name: "agentd", Level: hclog.Info, Output: printable.NewWriter(lines)})
 	a := &agent.Agent{Dirs: d, Version: ownArtifactVersion(version), Log: log, LogFile: file, Account: acct, Getenv: c.Getenv, Umask: umask,
-		PIDsToReap: parsePIDs(c.Getenv(childrenEnv)), HandoverSockets: agent.InheritedSockets(c.Getenv(socketsEnv)), LoopbackAddr: opts.loopbackAddr, FilesRepairedAtStart: repair.Repaired}
+		PIDsToReap: parsePIDs(c.Getenv(childrenEnv)), HandoverSockets: agent.InheritedSockets(c.Getenv(socketsEnv)),
+		LoopbackAddr: opts.loopbackAddr, FilesRepairedAtStart: repair.Repaired}
 	json.Unmarshal([]byte(c.Getenv(groupsEnv)), &a.GroupsAtStart) // fails harmlessly on the first start, when the variable is unset
 	os.Unsetenv(groupsEnv)
 	os.Unsetenv(childrenEnv)

@@ -41,7 +41,8 @@ func runSessions(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
 				exit = strconv.Itoa(s.Exit.Code)
 			}
 			started := s.StartedAt.Local().Format(time.DateTime)
-			fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\t%s\n", s.ID, dashIfEmpty(printable.Line(s.OrderID)), started, s.State, dashIfEmpty(exit), printable.Line(s.Argv0))
+			fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\t%s\n",
+				s.ID, dashIfEmpty(printable.Line(s.OrderID)), started, s.State, dashIfEmpty(exit), printable.Line(s.Argv0))
 		}
 
 		return table.Flush()

@@ -58,7 +58,8 @@ func (opts *updateOptions) run(ctx context.Context, c *command.Call, d agentpath
 	}
 	args := append(opts.allowedPluginLosses.UpdateFlags(), "--artifact-signers", filepath.Join(d.Data, enroll.ArtifactSignersFile),
 		"--overwrite-service-files="+strconv.FormatBool(opts.overwriteServiceFiles),
-		"--signed-by", opts.artifactSigningKey, "--no-downgrade="+strconv.FormatBool(opts.noDowngrade), "--stay-up", opts.requiredUptime.String(), "update", c.Arg(0))
+		"--signed-by", opts.artifactSigningKey, "--no-downgrade="+strconv.FormatBool(opts.noDowngrade),
+		"--stay-up", opts.requiredUptime.String(), "update", c.Arg(0))
 	if opts.skipSessionWait {
 		args = slices.Insert(args, 0, "--now")
 	}
@@ -158,7 +159,8 @@ func (e *enrollment) updateToBundle(ctx context.Context, b *enroll.Bundle) error
 
 	dir := artifact.VersionDir(e.dirs.Data, b.ArtifactID)
 	switchVersion := func() error {
-		_, err := runMaintenanceHelperIn(ctx, e.Call, e.dirs, dir, "--artifact-signers", e.artifactSignersPath(), "switch", filepath.Join(dir, artifact.ManifestFile))
+		_, err := runMaintenanceHelperIn(ctx, e.Call, e.dirs, dir, "--artifact-signers", e.artifactSignersPath(),
+			"switch", filepath.Join(dir, artifact.ManifestFile))
 		return err
 	}
 

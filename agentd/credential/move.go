@@ -397,7 +397,9 @@ func (s *Store) stageStatement(m *wire.Material) (loaded, next PlaneConfig, err 
 
 // testAndCommitStatement tests the configuration from the staged statement. It commits the change if the test succeeds, and
 // discards it otherwise.
-func (s *Store) testAndCommitStatement(ctx context.Context, loaded, next PlaneConfig, m *wire.Material, try PlaneTester, from statementSource) (moved bool, err error) {
+func (s *Store) testAndCommitStatement(
+	ctx context.Context, loaded, next PlaneConfig, m *wire.Material, try PlaneTester, from statementSource,
+) (moved bool, err error) {
 	if next.URL != loaded.URL || next.RootsPEM != loaded.RootsPEM {
 		if err := try(ctx, next, m); err != nil {
 			if ctx.Err() != nil {

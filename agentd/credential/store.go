@@ -480,7 +480,8 @@ func (s *Store) Status() Status {
 // needsSaving reports whether r is worth a write, if the disk has the record "saved".
 func (r *Acceptance) needsSaving(saved Acceptance) bool {
 	sameCredential := saved.MachineID == r.MachineID && saved.CredentialGeneration == r.CredentialGeneration && saved.CertKeyID == r.CertKeyID
-	return !sameCredential || saved.NoLab != r.NoLab || saved.isAcceptedForDay() != r.isAcceptedForDay() || r.ConfirmedAt.Sub(saved.ConfirmedAt) >= acceptanceSaveInterval
+	return !sameCredential || saved.NoLab != r.NoLab || saved.isAcceptedForDay() != r.isAcceptedForDay() ||
+		r.ConfirmedAt.Sub(saved.ConfirmedAt) >= acceptanceSaveInterval
 }
 
 // saveAcceptanceIfDue writes the machine record that the plane confirmed, if the one on disk is different or

@@ -61,7 +61,8 @@ type ApprovedMachine struct {
 // expired.
 func AwaitApproval(ctx context.Context, p planeclient.Enroller, r Request) (ApprovedMachine, error) {
 	cred := secret.New("fm_")
-	request := planeclient.ApprovalRequest{InstallationDigest: r.InstallationID.Digest(), CredentialDigest: cred.Digest(), Report: r.MachineReport, OnNotice: r.Noticef}
+	request := planeclient.ApprovalRequest{InstallationDigest: r.InstallationID.Digest(), CredentialDigest: cred.Digest(),
+		Report: r.MachineReport, OnNotice: r.Noticef}
 	code := join.NewCode()
 	if r.AudienceKey != (orderformat.AudienceKey{}) {
 		sealed, err := code.SealAudienceKey(r.AudienceKey)

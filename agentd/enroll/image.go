@@ -109,7 +109,8 @@ func (c ImageEnrollment) awaitApproval(ctx context.Context, asking secret.Text, 
 	}
 
 	for end := time.Now().Add(imageRequestTimeout); time.Now().Before(end); {
-		got, err = c.Plane.RequestImageEnrollment(ctx, asking, wire.ImageRequest{InstallationDigest: r.InstallationDigest.Hex(), SealedIdentity: sealed, CanMakeNewKeys: true})
+		got, err = c.Plane.RequestImageEnrollment(ctx, asking,
+			wire.ImageRequest{InstallationDigest: r.InstallationDigest.Hex(), SealedIdentity: sealed, CanMakeNewKeys: true})
 		switch {
 		case err != nil:
 			return got, err

@@ -178,7 +178,8 @@ func (m *Manager) Get(ctx context.Context, id string) (*wire.Session, error) {
 func (m *Manager) describe(ctx context.Context, r *record) *wire.Session {
 	dir := m.dirOf(r.ID)
 	s := &wire.Session{Schema: wire.SchemaSession, ID: r.ID, Machine: m.MachineID(), Hostname: m.Hostname, Workspace: r.Workspace,
-		StartedBy: r.StartedBy, OrderID: r.OrderID, Argv0: r.Argv0, Argv: r.Argv, ArgvCut: r.ArgvCut, StartedAt: r.StartedAt, PTY: r.PTY, State: wire.SessionRunning}
+		StartedBy: r.StartedBy, OrderID: r.OrderID, Argv0: r.Argv0, Argv: r.Argv, ArgvCut: r.ArgvCut,
+		StartedAt: r.StartedAt, PTY: r.PTY, State: wire.SessionRunning}
 	s.Name = r.Name
 	s.HangUpOnDisconnect = r.HangUpOnDisconnect
 	if r.Relay != nil {

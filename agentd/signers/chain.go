@@ -200,7 +200,8 @@ func (d TeamListDelivery) membershipBeforeAndAfter(data string) (before *teamlis
 		if !inTeam || list.CheckNotOlderThan(last) != nil {
 			return nil, nil, nil
 		}
-	} else if last.VersionNumber > list.Version || (next.CurrentList.Digest == before.CurrentList.Digest && slices.EqualFunc(before.Keys, next.Keys, sameKeyAndRights)) {
+	} else if last.VersionNumber > list.Version ||
+		(next.CurrentList.Digest == before.CurrentList.Digest && slices.EqualFunc(before.Keys, next.Keys, sameKeyAndRights)) {
 		return nil, nil, nil
 	}
 

@@ -32,7 +32,8 @@ type TeamListChange struct {
 // AuthorizedKeysList returns the list for authorized_keys, where an administrator can keep a former key.
 func (c TeamListChange) AuthorizedKeysList() signerfile.TeamList {
 	list := c.TeamList
-	list.RemovedFingerprints = slices.DeleteFunc(slices.Clone(list.RemovedFingerprints), func(f string) bool { return slices.Contains(c.keptAuthorizedKeys, f) })
+	list.RemovedFingerprints = slices.DeleteFunc(slices.Clone(list.RemovedFingerprints),
+		func(f string) bool { return slices.Contains(c.keptAuthorizedKeys, f) })
 	return list
 }
 

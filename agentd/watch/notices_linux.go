@@ -251,7 +251,8 @@ func (l *inotifyScan) handleRenamed(n *dirNode, name string, to *dirNode, toName
 	var err error
 	switch {
 	case seen && seenTo:
-		err = l.report(wire.WatchEvent{Event: wire.WatchRenamed, FromPath: wire.Bytes(n.entryPath(name)), Path: wire.Bytes(to.entryPath(toName)), IsDirectory: dir})
+		err = l.report(wire.WatchEvent{Event: wire.WatchRenamed,
+			FromPath: wire.Bytes(n.entryPath(name)), Path: wire.Bytes(to.entryPath(toName)), IsDirectory: dir})
 	case seen:
 		err = l.reportEntry(wire.WatchRemoved, n, name, dir)
 	case seenTo:

@@ -109,7 +109,8 @@ func (a *API) handleCheckIn(c *call) error {
 
 	if checkIn.IsShort && !a.needsFullAnswer(c, &did) {
 		pace := wire.ShortIntervalFields(interval, a.CheckInPolicy.MinInterval(), a.CheckInPolicy.TestMinInterval)
-		writeShortAnswer(c, wire.ShortCheckInAnswer{MachineID: id, CredentialGeneration: did.CredentialGeneration, EchoMark: checkIn.MarkToEchoBytes(), PlaneTime: now, IntervalFields: pace})
+		writeShortAnswer(c, wire.ShortCheckInAnswer{MachineID: id, CredentialGeneration: did.CredentialGeneration,
+			EchoMark: checkIn.MarkToEchoBytes(), PlaneTime: now, IntervalFields: pace})
 		return nil
 	}
 
@@ -191,7 +192,8 @@ func parseCheckInEnvelope(c *call) (machine.CheckIn, error) {
 
 // needsFullAnswer reports whether the answer to a check-in has anything that a wire.ShortCheckInAnswer cannot hold.
 func (a *API) needsFullAnswer(c *call, did *store.CheckInResult) bool {
-	return did.HasOrders || did.DiskForgot || did.PendingRequests != (machine.PendingRequests{}) || len(a.appendVersionsToFetch(c.checkInAnswerBuf[:0], c.gateTokenUse.Version, did.ReportedMaterialVersions)) > 0
+	return did.HasOrders || did.DiskForgot || did.PendingRequests != (machine.PendingRequests{}) ||
+		len(a.appendVersionsToFetch(c.checkInAnswerBuf[:0], c.gateTokenUse.Version, did.ReportedMaterialVersions)) > 0
 }
 
 func writeShortAnswer(c *call, answer wire.ShortCheckInAnswer) {
@@ -310,7 +312,8 @@ func (a *API) stageCredentialRotation(c *call) error {
 
 	id, by := a.identifyMachine(c.r)
 	did, err := a.Store.StageRotation(c.ctx(), store.CredentialRotation{
-		Machine: id, Presented: by, NewGeneration: req.NewGeneration, NewSecretDigest: digest, Join: join, At: a.Now(), RateLimitInterval: a.CheckInPolicy.MinInterval(),
+		Machine: id, Presented: by, NewGeneration: req.NewGeneration, NewSecretDigest: digest, Join: join,
+		At: a.Now(), RateLimitInterval: a.CheckInPolicy.MinInterval(),
 	})
 	if did.PresentedValidity == machinecred.Next {
 		a.metrics.credRotationsConfirmed.Inc()

@@ -32,7 +32,8 @@ func (a *API) requestEnrollment(c *call) error {
 	}
 
 	now := a.Now()
-	r := enroll.Request{Report: enroll.SanitizeReport(req.Report), SealedAudienceKey: req.SealedAudienceKey, RequestedAt: now, ExpiresAt: now.Add(enroll.RequestLifetime),
+	r := enroll.Request{Report: enroll.SanitizeReport(req.Report), SealedAudienceKey: req.SealedAudienceKey,
+		RequestedAt: now, ExpiresAt: now.Add(enroll.RequestLifetime),
 		SourceNetwork: a.loginLimiter.NetworkDigest(c.r.RemoteAddr)}
 
 	var err error
@@ -62,8 +63,9 @@ func (a *API) requestEnrollment(c *call) error {
 		return err
 	}
 
-	return c.respond(wire.EnrollAnswer{Code: wire.FormatEnrollCode(code), ApprovalURL: a.currentURL() + wire.PathApprovePage, KeepsAudienceKey: len(r.SealedAudienceKey) > 0,
-		ExpiresAt: wire.Time{Time: r.ExpiresAt}, ExpiresS: enroll.RequestLifetime.Seconds(), PollIntervalS: enroll.PollInterval.Seconds()})
+	return c.respond(wire.EnrollAnswer{Code: wire.FormatEnrollCode(code), ApprovalURL: a.currentURL() + wire.PathApprovePage,
+		KeepsAudienceKey: len(r.SealedAudienceKey) > 0, ExpiresAt: wire.Time{Time: r.ExpiresAt},
+		ExpiresS: enroll.RequestLifetime.Seconds(), PollIntervalS: enroll.PollInterval.Seconds()})
 }
 
 // pollEnrollment handles POST /v1/enroll/poll. It returns the same 401 whether the enrollment is expired, denied, already
@@ -84,7 +86,8 @@ func (a *API) pollEnrollment(c *call) error {
 		return c.respond(wire.EnrollPollAnswer{Status: wire.EnrollWaiting, PollIntervalS: enroll.PollInterval.Seconds()})
 	}
 
-	return c.respond(wire.EnrollPollAnswer{Status: wire.EnrollApproved, MachineID: p.Machine, CredentialGeneration: p.CredentialGeneration, MachineName: p.MachineName, Owner: p.Owner,
+	return c.respond(wire.EnrollPollAnswer{Status: wire.EnrollApproved, MachineID: p.Machine,
+		CredentialGeneration: p.CredentialGeneration, MachineName: p.MachineName, Owner: p.Owner,
 		SealedSignerKey: p.SealedSigner})
 }
 
@@ -141,7 +144,8 @@ func (a *API) approveEnrollment(c *call, req wire.CodeRequest) error {
 		return err
 	}
 
-	return a.decideEnrollment(c, store.EnrollmentDecision{By: by, CodeDigest: d, Approve: true, MachineName: req.MachineName, Labels: req.Labels, SealedSigner: req.SealedSignerKey})
+	return a.decideEnrollment(c, store.EnrollmentDecision{By: by, CodeDigest: d, Approve: true,
+		MachineName: req.MachineName, Labels: req.Labels, SealedSigner: req.SealedSignerKey})
 }
 
 // denyEnrollment handles POST /v1/enrollments/deny.

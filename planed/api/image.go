@@ -39,7 +39,8 @@ func (a *API) requestImageEnrollment(c *call) error {
 
 	now := a.Now()
 	unknown := secret.New("").Digest() // no code and no poll secret finds the request
-	r := enroll.Request{InstallationDigest: installation, CredentialDigest: credential.Digest(), PollSecretDigest: unknown, SealedImageRequest: req.SealedIdentity,
+	r := enroll.Request{InstallationDigest: installation, CredentialDigest: credential.Digest(),
+		PollSecretDigest: unknown, SealedImageRequest: req.SealedIdentity,
 		RequestedAt: now, ExpiresAt: now.Add(enroll.ImageRequestLifetime), SourceNetwork: a.loginLimiter.NetworkDigest(c.r.RemoteAddr)}
 	if m.Machine != "" {
 		// The earlier request would be listed again after the machine's first rotation. An expired one replaces it.
@@ -47,7 +48,8 @@ func (a *API) requestImageEnrollment(c *call) error {
 		if err := a.Store.AddEnrollmentRequest(c.ctx(), unknown, r); err != nil && !errors.Is(err, store.ErrEnrollmentsFull) {
 			return err
 		}
-		return c.respond(wire.EnrollPollAnswer{Status: wire.EnrollApproved, MachineID: m.Machine, CredentialGeneration: m.CredentialGeneration, MachineName: m.MachineName, Owner: m.Owner})
+		return c.respond(wire.EnrollPollAnswer{Status: wire.EnrollApproved, MachineID: m.Machine,
+			CredentialGeneration: m.CredentialGeneration, MachineName: m.MachineName, Owner: m.Owner})
 	}
 
 	if err := a.Store.AddEnrollmentRequest(c.ctx(), unknown, r); err != nil {
@@ -63,7 +65,8 @@ func (a *API) listImageJoinRequests(c *call) error {
 	if err != nil {
 		return err
 	}
-	answer := wire.ImageRequests{SealedIdentities: make([][]byte, len(requests)), IsGated: a.targetGateToken() != nil, AcceptsJoinTokens: a.Replica.PeersSupport(wire.FeatureJoinTokens)}
+	answer := wire.ImageRequests{SealedIdentities: make([][]byte, len(requests)),
+		IsGated: a.targetGateToken() != nil, AcceptsJoinTokens: a.Replica.PeersSupport(wire.FeatureJoinTokens)}
 	for i, r := range requests {
 		answer.SealedIdentities[i] = r.SealedImageRequest
 	}

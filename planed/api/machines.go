@@ -118,7 +118,8 @@ func (a *API) admitMachine(c *call, req wire.AdmitRequest) error {
 	}
 
 	r := did.Row
-	answer := wire.AdmitAnswer{Machine: r.ID, CredentialGeneration: r.Credential.Generation, Status: admissionOutcomeName(did.Outcome), MachineName: r.Name, Owner: r.Owner}
+	answer := wire.AdmitAnswer{Machine: r.ID, CredentialGeneration: r.Credential.Generation,
+		Status: admissionOutcomeName(did.Outcome), MachineName: r.Name, Owner: r.Owner}
 	answer.JoinTokenAccepted = !joinToken.IsZero() && did.Outcome == machinecred.AdmitNew
 	if !answer.JoinTokenAccepted {
 		answer.GateToken = a.targetGateToken()
@@ -265,6 +266,7 @@ func (a *API) requestMachineAction(c *call, req wire.AskRequest) error {
 	}
 
 	return a.editAndRespond(c, store.MachineChange{
-		Request: &machine.Request{Kind: req.Kind, LogLines: req.LogLines, RotateIfOlderThan: time.Duration(older * float64(time.Second)), TargetCredentialKind: kind},
+		Request: &machine.Request{Kind: req.Kind, LogLines: req.LogLines,
+			RotateIfOlderThan: time.Duration(older * float64(time.Second)), TargetCredentialKind: kind},
 	})
 }

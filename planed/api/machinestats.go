@@ -49,7 +49,9 @@ func (c *machineStatsCollector) Collect(ch chan<- prometheus.Metric) {
 		return
 	}
 
-	codes := slices.SortedFunc(maps.Keys(n.MachinesByBlocker), func(a, b string) int { return cmp.Or(n.MachinesByBlocker[b]-n.MachinesByBlocker[a], cmp.Compare(a, b)) })
+	codes := slices.SortedFunc(maps.Keys(n.MachinesByBlocker), func(a, b string) int {
+		return cmp.Or(n.MachinesByBlocker[b]-n.MachinesByBlocker[a], cmp.Compare(a, b))
+	})
 	for _, rare := range codes[min(len(codes), maxBlockerSeries):] {
 		delete(n.MachinesByBlocker, rare)
 	}

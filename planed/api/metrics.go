@@ -109,7 +109,8 @@ func newMetrics(st store.Store, p machine.Policy, certificateLifetime time.Durat
 	m.logUploads.stored, m.logUploads.ignored, m.logUploads.refused = uploads.WithLabelValues(
 		"stored"), uploads.WithLabelValues("ignored"), uploads.WithLabelValues("refused")
 	m.registry.MustRegister(orders, uploads, &openOrdersCollector{st}, checkIns, m.checkInsFailed, rotations, certificates, &credRotationsCollector{st, p},
-		&certExpiryCollector{st, certificateLifetime, now}, &machineStatsCollector{st, p, now}, m.requestsShed, m.requests, m.refusalsByCode, skew, m.gateRefused, retiring,
+		&certExpiryCollector{st, certificateLifetime, now}, &machineStatsCollector{st, p, now},
+		m.requestsShed, m.requests, m.refusalsByCode, skew, m.gateRefused, retiring,
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), &storeStatsCollector{st, now})
 	return m
 }

@@ -60,7 +60,9 @@ func (a *API) resolveMachineArg(c *call, f machineFilter, doc *wire.Machines) er
 // findByName finds the machines with the given name. If there are none and orPrefix is true, it searches by prefix
 // instead. A retired name is never a prefix, because a job that still uses it would act on another machine. On return,
 // sel contains the name or prefix filter of the last search.
-func (a *API) findByName(ctx context.Context, sel *store.Selection, word string, orPrefix bool, limit int) (keys []wire.MachineSortKey, retired bool, err error) {
+func (a *API) findByName(
+	ctx context.Context, sel *store.Selection, word string, orPrefix bool, limit int,
+) (keys []wire.MachineSortKey, retired bool, err error) {
 	sel.Name = word
 	keys, err = a.Store.FindMachines(ctx, *sel, wire.MachineSortKey{}, limit)
 	if err != nil || len(keys) > 0 || !orPrefix {

@@ -321,7 +321,8 @@ func wrapOrderError(err error, machine, id string) error {
 // requestFromMachine identifies the machine that sent a request about its orders or its log.
 func (a *API) requestFromMachine(c *call) store.MachineRequest {
 	id, by := a.identifyMachine(c.r)
-	return store.MachineRequest{Machine: id, Presented: by, At: a.Now(), RateLimitInterval: a.CheckInPolicy.MinInterval(), CheckInInterval: a.CheckInPolicy.CurrentInterval()}
+	return store.MachineRequest{Machine: id, Presented: by, At: a.Now(),
+		RateLimitInterval: a.CheckInPolicy.MinInterval(), CheckInInterval: a.CheckInPolicy.CurrentInterval()}
 }
 
 // maxClaimListLen is the maximum length of OrderClaim.HaveClaimedOrders, and also of OrderClaim.BusyWorkspaceDigests.

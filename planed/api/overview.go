@@ -16,7 +16,8 @@ func (a *API) getOverview(c *call) error {
 }
 
 func (a *API) wholeOverview(ctx context.Context, by machine.Requester) (wire.Overview, error) {
-	return a.buildOverview(ctx, by, a.addMachineOverview, a.addFailedAndPausedBatches, a.addRotationOverview, a.addExpiringCertsAndTokens, a.addMachineSessionCounts)
+	return a.buildOverview(ctx, by, a.addMachineOverview, a.addFailedAndPausedBatches,
+		a.addRotationOverview, a.addExpiringCertsAndTokens, a.addMachineSessionCounts)
 }
 
 // ServerAndKeysOverview returns the part of the overview that is about the server itself, and about keys.
@@ -30,7 +31,9 @@ func (a *API) NotifierOverview(ctx context.Context) (wire.Overview, error) {
 }
 
 // buildOverview returns the facts about the server, with further parts.
-func (a *API) buildOverview(ctx context.Context, by machine.Requester, parts ...func(context.Context, machine.Requester, *wire.Overview) error) (wire.Overview, error) {
+func (a *API) buildOverview(
+	ctx context.Context, by machine.Requester, parts ...func(context.Context, machine.Requester, *wire.Overview) error,
+) (wire.Overview, error) {
 	doc := wire.Overview{Schema: wire.SchemaOverview, GateRefused: a.recentGateRefusals(), CannotWriteStore: a.Store.Stats().WriteError != ""}
 	if a.AddServerHealth != nil {
 		a.AddServerHealth(&doc)
@@ -128,7 +131,8 @@ func (a *API) addMachineSessionCounts(ctx context.Context, _ machine.Requester, 
 	found, err := a.Store.FindMachines(ctx, selection, wire.MachineSortKey{}, wire.MaxMachineSessions)
 	for _, key := range found {
 		if row, err := a.Store.Machine(ctx, key.ID); err == nil { // it may have been deleted just now
-			doc.SessionsNeedingUser = append(doc.SessionsNeedingUser, wire.MachineSessions{Name: key.Name, ID: key.ID, Counts: wire.SessionCountsFromFacts(row.Reported.Facts)})
+			doc.SessionsNeedingUser = append(doc.SessionsNeedingUser,
+				wire.MachineSessions{Name: key.Name, ID: key.ID, Counts: wire.SessionCountsFromFacts(row.Reported.Facts)})
 		}
 	}
 	return err

@@ -27,7 +27,8 @@ func (c *call) personView(p store.PersonInfo) wire.Person {
 	for _, k := range p.Keys {
 		kind, _, _ := strings.Cut(k.Key, " ")
 		v.Keys = append(v.Keys, wire.PersonKey{Fingerprint: k.Fingerprint, Type: kind,
-			AddedAt: wire.Time{Time: k.AddedAt}, LastUsed: wire.TimeOrNil(k.LastLoginAt), CanVouchAt: wire.TimeOrNil(k.CanAuthorizeAt), AddedByKeys: k.AddedByKeys})
+			AddedAt: wire.Time{Time: k.AddedAt}, LastUsed: wire.TimeOrNil(k.LastLoginAt),
+			CanVouchAt: wire.TimeOrNil(k.CanAuthorizeAt), AddedByKeys: k.AddedByKeys})
 	}
 
 	return v

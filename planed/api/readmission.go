@@ -75,7 +75,8 @@ func (a *API) listReadmissions(c *call) error {
 		return errForbidden
 	}
 	requests, err := a.Store.PendingReadmissions(c.ctx(), a.Now())
-	return c.respondOrFail(wire.Readmissions{Requests: append([]wire.Readmission{}, requests...), QueueCrowded: len(requests) >= enroll.PendingAfterEviction}, err)
+	return c.respondOrFail(wire.Readmissions{Requests: append([]wire.Readmission{}, requests...),
+		QueueCrowded: len(requests) >= enroll.PendingAfterEviction}, err)
 }
 
 // parseFormerIdentity validates f, which can be nil. If the plane no longer has mutual TLS, the machine gets its bearer token back.

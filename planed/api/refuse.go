@@ -39,8 +39,9 @@ var (
 	// errUnauthorized is the answer to every caller without a valid credential. It
 	// reveals neither why the request was refused nor which machines or people
 	// exist (R22).
-	errUnauthorized  = &httpError{http.StatusUnauthorized, wire.ErrorDetail{Code: wire.CodeUnauthorized}}
-	errForbidden     = &httpError{http.StatusForbidden, wire.ErrorDetail{Code: wire.CodeForbidden, Message: "this request is not allowed with your role or token"}}
+	errUnauthorized = &httpError{http.StatusUnauthorized, wire.ErrorDetail{Code: wire.CodeUnauthorized}}
+	errForbidden    = &httpError{http.StatusForbidden,
+		wire.ErrorDetail{Code: wire.CodeForbidden, Message: "this request is not allowed with your role or token"}}
 	errTouchRequired = &httpError{http.StatusForbidden, wire.ErrorDetail{Code: wire.CodeTouchRequired,
 		Message: "this plane requires a touch of your security key to admit a machine",
 		Hint:    "create a key with ssh-keygen -t ed25519-sk, register it with fleet person key add, and load it into ssh-agent; the new key can admit machines one hour after you register it"}}
@@ -68,7 +69,8 @@ func (a *API) errorResponse(err error) (int, wire.ErrorDetail) {
 		return http.StatusNotFound, detail(wire.CodeNotFound)
 	case errors.Is(err, machine.ErrNotYours):
 		return http.StatusForbidden, detail(wire.CodeForbidden)
-	case errors.Is(err, rotation.ErrNotRunning), errors.Is(err, rotation.ErrNarrowing), errors.Is(err, rotation.ErrNoGateToken), errors.Is(err, rotation.ErrTooManyExcluded),
+	case errors.Is(err, rotation.ErrNotRunning), errors.Is(err, rotation.ErrNarrowing),
+		errors.Is(err, rotation.ErrNoGateToken), errors.Is(err, rotation.ErrTooManyExcluded),
 		errors.Is(err, rotation.ErrOtherRunning), errors.Is(err, rotation.ErrUnsigned), errors.As(err, new(*rotation.VersionError)),
 		errors.Is(err, store.ErrKeyTaken), errors.Is(err, store.ErrTooManyKeys), errors.Is(err, store.ErrExists), errors.Is(err, machine.ErrOtherRecord),
 		errors.Is(err, machine.ErrAlreadyJoined),

@@ -204,7 +204,8 @@ func (a *API) rotationView(ctx context.Context, e *rotation.Engine, s rotation.S
 	}
 
 	doc.MachineCounts = wire.RotationMachines{All: tally.Total, Moved: tally.OnTargetVersion, LeftBehind: tally.Excluded}
-	f := rotation.Facts{MachinesBehind: tally.Behind, LastRetiringUseAt: tally.LastRetiringUseAt, UsesTrackedSince: a.Store.UsesTrackedSince(), QuietPeriod: e.QuietPeriod()}
+	f := rotation.Facts{MachinesBehind: tally.Behind, LastRetiringUseAt: tally.LastRetiringUseAt,
+		UsesTrackedSince: a.Store.UsesTrackedSince(), QuietPeriod: e.QuietPeriod()}
 	doc.OldVersionUses = wire.RotationUses{Count: tally.RetiringUses, NeededFlatS: e.QuietPeriod().Seconds()}
 	for _, c := range callers {
 		doc.OldVersionUses.Count += c.Uses
@@ -236,8 +237,11 @@ func (a *API) rotationView(ctx context.Context, e *rotation.Engine, s rotation.S
 		return doc, nil
 	}
 
-	doc.State, doc.FromVersion, doc.ToVersion, doc.StartedBy, doc.Drill, doc.RollingBack = r.Outcome, r.FromVersion, r.ToVersion, r.StartedBy, r.Drill, r.RollingBack
-	doc.StartedAt, doc.StepStartedAt, doc.RefusalProvedAt, doc.EndedAt = wire.TimeOrNil(r.StartedAt), wire.TimeOrNil(r.StepStartedAt), wire.TimeOrNil(r.RefusalProvedAt), wire.TimeOrNil(r.EndedAt)
+	doc.State, doc.StartedBy = r.Outcome, r.StartedBy
+	doc.FromVersion, doc.ToVersion = r.FromVersion, r.ToVersion
+	doc.Drill, doc.RollingBack = r.Drill, r.RollingBack
+	doc.StartedAt, doc.StepStartedAt = wire.TimeOrNil(r.StartedAt), wire.TimeOrNil(r.StepStartedAt)
+	doc.RefusalProvedAt, doc.EndedAt = wire.TimeOrNil(r.RefusalProvedAt), wire.TimeOrNil(r.EndedAt)
 	doc.LeaveBehind = append(doc.LeaveBehind, r.Excluded...)
 	if !s.Running() {
 		return doc, a.addDrillStragglers(ctx, &doc, r.DrillStragglers)
@@ -254,7 +258,8 @@ func (a *API) rotationView(ctx context.Context, e *rotation.Engine, s rotation.S
 
 	for _, c := range callers {
 		if c.LastUseAt.After(recent) {
-			doc.Stragglers = append(doc.Stragglers, wire.RotationStraggler{Endpoint: c.Path, OldVersionUses: c.Uses, LastUsed: wire.TimeOrNil(c.LastUseAt), LeftBehind: s.IsExcluded(c.Path)})
+			doc.Stragglers = append(doc.Stragglers, wire.RotationStraggler{Endpoint: c.Path, OldVersionUses: c.Uses,
+				LastUsed: wire.TimeOrNil(c.LastUseAt), LeftBehind: s.IsExcluded(c.Path)})
 		}
 	}
 

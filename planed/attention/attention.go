@@ -28,7 +28,8 @@ var IndexedConcernKinds = slices.DeleteFunc(slices.Clone(alertkind.Kinds), func(
 // ShouldHaveRestarted excuses them. The caller sets the policy and the time.
 func CandidateSelection(kind string) store.Selection {
 	m := alertkind.ByName(kind).MachineConcern
-	return store.Selection{Presence: m.PresenceFilter, Lifecycle: m.LifecycleFilter, Readiness: m.ReadinessFilter, Blocker: m.BlockerFilter, CloneSuspected: m.OnlyClones}
+	return store.Selection{Presence: m.PresenceFilter, Lifecycle: m.LifecycleFilter, Readiness: m.ReadinessFilter,
+		Blocker: m.BlockerFilter, CloneSuspected: m.OnlyClones}
 }
 
 // DiskIsLow reports whether the store's disk needs attention. All sizes are in bytes. The warning comes while there is still room

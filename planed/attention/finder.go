@@ -76,7 +76,8 @@ func (s Finder) findConcern(ctx context.Context, lists store.Lists, kind string,
 	sel := s.withPolicyAndTime(CandidateSelection(kind))
 	if kind == wire.ConcernDown {
 		down, err := machinesWhere(ctx, lists, sel, func(r *machine.Row) bool {
-			return ShouldHaveRestarted(r.Reported.StopReason) && RemainingAllowedAbsence(r, s.Now) == 0 && r.Reported.CredentialBehindSince.IsZero() && r.Reported.NoMTLSSince.IsZero()
+			return ShouldHaveRestarted(r.Reported.StopReason) && RemainingAllowedAbsence(r, s.Now) == 0 &&
+				r.Reported.CredentialBehindSince.IsZero() && r.Reported.NoMTLSSince.IsZero()
 		})
 		return concernOf(kind, down, len(down), names), err
 	}

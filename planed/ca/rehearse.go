@@ -99,7 +99,8 @@ func (s *Authority) RehearseRootRotation(now time.Time) error {
 		return err
 	}
 
-	next := &Authority{Root: root, Intermediate: inter, IntermediateKey: key, PlaneURL: s.PlaneURL, Now: s.Now, TrustDomain: s.TrustDomain, ExtraRoots: s.TrustedRoots()}
+	next := &Authority{Root: root, Intermediate: inter, IntermediateKey: key, PlaneURL: s.PlaneURL, Now: s.Now,
+		TrustDomain: s.TrustDomain, ExtraRoots: s.TrustedRoots()}
 	for _, side := range []*Authority{s, next} {
 		if err := side.SelfTest(now, next.TrustedRoots()...); err != nil {
 			return fmt.Errorf("cannot verify certificates while both roots are trusted: %w", err)

@@ -50,7 +50,8 @@ const (
 )
 
 // ReplicaSharedFiles are the files that are identical on all replicas of a plane. Root keys are never shared.
-var ReplicaSharedFiles = []string{FilePlane, FileRootCert, fileIntermediate, fileIntermediateKey, FileRoots, fileNextRoot, fileNextIntermediate, fileFormerIntermediate}
+var ReplicaSharedFiles = []string{FilePlane, FileRootCert, fileIntermediate, fileIntermediateKey,
+	FileRoots, fileNextRoot, fileNextIntermediate, fileFormerIntermediate}
 
 // InvitationLifetime is how long an owner's invitation is valid.
 const InvitationLifetime = 7 * 24 * time.Hour
@@ -284,7 +285,8 @@ func loadOrCreateRoot(dir, keyFile string, now time.Time) (*x509.Certificate, *e
 func InviteOwner(ctx context.Context, st store.Principals, dir, owner, actor string, alone bool, now time.Time) (file string, err error) {
 	inv := secret.New("fi_")
 	err = st.Invite(ctx, store.Invitation{
-		InvitedBy: actor, Digest: inv.Digest(), InvitedPerson: owner, Role: wire.RoleOwner, At: now, ExpiresAt: now.Add(InvitationLifetime), LockOutOtherOwners: alone,
+		InvitedBy: actor, Digest: inv.Digest(), InvitedPerson: owner, Role: wire.RoleOwner,
+		At: now, ExpiresAt: now.Add(InvitationLifetime), LockOutOtherOwners: alone,
 	})
 	if err != nil {
 		return "", err

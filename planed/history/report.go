@@ -48,7 +48,8 @@ func SnapshotOf(row *machine.Row) MachineSnapshot {
 
 // Differs reports whether the change to a later report is an event.
 func (r MachineSnapshot) Differs(later MachineSnapshot) bool {
-	return r.agentVersionChanged(later) || r.hasNewAgentRollback(later) || !maps.Equal(r.versionByRelease, later.versionByRelease) || !maps.Equal(r.problemDetailByKind, later.problemDetailByKind)
+	return r.agentVersionChanged(later) || r.hasNewAgentRollback(later) ||
+		!maps.Equal(r.versionByRelease, later.versionByRelease) || !maps.Equal(r.problemDetailByKind, later.problemDetailByKind)
 }
 
 // agentVersionChanged is false for a machine's first check-in.

@@ -182,7 +182,8 @@ func (v *Verifier) VerifyTouch(t wire.Touch, subject string) (VerifiedSignature,
 		return VerifiedSignature{}, err
 	}
 
-	s, err := v.verify(t.Nonce, pub, sig, wire.NamespaceAdmit, v.messagesForURLs(func(url string) []byte { return wire.AdmitTextToSign(t.Nonce, url, subject) })...)
+	s, err := v.verify(t.Nonce, pub, sig, wire.NamespaceAdmit,
+		v.messagesForURLs(func(url string) []byte { return wire.AdmitTextToSign(t.Nonce, url, subject) })...)
 	if err == nil && !s.SecurityKeyTouched {
 		err = ErrNoTouch
 	}
@@ -201,7 +202,8 @@ func (v *Verifier) VerifyRightsChange(cs wire.ChangeSignature, c wire.AccessChan
 	if err != nil {
 		return VerifiedSignature{}, err
 	}
-	s, err := v.verify(cs.Nonce, pub, sig, wire.NamespaceChange, v.messagesForURLs(func(url string) []byte { return wire.ChangeTextToSign(cs.Nonce, url, c) })...)
+	s, err := v.verify(cs.Nonce, pub, sig, wire.NamespaceChange,
+		v.messagesForURLs(func(url string) []byte { return wire.ChangeTextToSign(cs.Nonce, url, c) })...)
 	s.requestPath = path
 	return s, err
 }

@@ -54,7 +54,9 @@ type JoinRequest struct {
 var ErrOtherRecord = errors.New("this installation is already admitted as another machine")
 
 // JoinWithAdmission is like StageRotation, for the first request of a machine whose admission is unused.
-func (r *Row) JoinWithAdmission(by PresentedCredential, generation int64, digest secret.Digest, j JoinRequest, now time.Time) (did RotationOutcome, ev []audit.Event, err error) {
+func (r *Row) JoinWithAdmission(
+	by PresentedCredential, generation int64, digest secret.Digest, j JoinRequest, now time.Time,
+) (did RotationOutcome, ev []audit.Event, err error) {
 	if by.Validity(&r.Credential) != machinecred.Current || r.AdvanceAdmission.isExpired(now) {
 		return RotationOutcome{PresentedValidity: machinecred.Unknown}, nil, nil
 	}

@@ -151,7 +151,8 @@ func (r *Row) copyReport(c CheckIn, b *wire.CheckBody) {
 	}
 
 	t.BootID, t.Proxy = SanitizeShortText(b.BootID), b.UsesProxy
-	t.Version, t.OS, t.Arch, t.CheckURL = SanitizeShortText(b.AgentVersion), SanitizeShortText(b.OS), SanitizeShortText(b.Arch), sanitizeText(b.CheckInURL, c.IsPlaneURL)
+	t.OS, t.Arch = SanitizeShortText(b.OS), SanitizeShortText(b.Arch)
+	t.Version, t.CheckURL = SanitizeShortText(b.AgentVersion), sanitizeText(b.CheckInURL, c.IsPlaneURL)
 	if b.InstallScope != "" {
 		t.Scope = SanitizeShortText(b.InstallScope)
 	}
@@ -238,7 +239,8 @@ func sanitizeBlockers(old, found []wire.Blocker, now time.Time, ownURL func(stri
 
 	set := make([]wire.Blocker, 0, len(found))
 	for _, f := range found {
-		b := wire.Blocker{Code: SanitizeCode(f.Code), Severity: f.Severity, Detail: sanitizeText(f.Detail, ownURL), Remedy: sanitizeText(f.Remedy, ownURL), Since: wire.TimeOrNil(now)}
+		b := wire.Blocker{Code: SanitizeCode(f.Code), Severity: f.Severity,
+			Detail: sanitizeText(f.Detail, ownURL), Remedy: sanitizeText(f.Remedy, ownURL), Since: wire.TimeOrNil(now)}
 		if b.Severity != wire.SeverityWarn {
 			b.Severity = wire.SeverityBlock
 		}

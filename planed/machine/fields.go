@@ -3,7 +3,8 @@ package machine
 // FieldPointers returns pointers to all fields of d, so that a database store can save and load them. Do not reorder
 // the pointers: their order is part of the storage format.
 func (d *CloneDetector) FieldPointers() [7]any {
-	return [...]any{&d.latestChain.instanceHash, &d.latestChain.issuedMark, &d.latestChain.echoedMark, &d.previousChain.instanceHash, &d.previousChain.issuedMark, &d.previousChain.echoedMark, &d.chainSwitches}
+	return [...]any{&d.latestChain.instanceHash, &d.latestChain.issuedMark, &d.latestChain.echoedMark,
+		&d.previousChain.instanceHash, &d.previousChain.issuedMark, &d.previousChain.echoedMark, &d.chainSwitches}
 }
 
 // FieldPointers returns pointers to all fields of s. See CloneDetector.FieldPointers.

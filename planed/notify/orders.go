@@ -43,7 +43,8 @@ func (n *Notifier) collectEndedOrders(ctx context.Context) error {
 
 		for _, e := range log.Entries {
 			if e.Action == "order.end" {
-				n.state.UnreportedOrders = append(n.state.UnreportedOrders, endedOrder{Machine: strings.TrimPrefix(e.Subject, "machine:"), ID: e.Detail["order"]})
+				n.state.UnreportedOrders = append(n.state.UnreportedOrders,
+					endedOrder{Machine: strings.TrimPrefix(e.Subject, "machine:"), ID: e.Detail["order"]})
 			}
 			n.state.LastAuditSeq, n.stateDirty = e.Seq, true
 		}

@@ -39,7 +39,8 @@ func (n *Notifier) reportDatabaseOutage(ctx context.Context) (isDown bool) {
 		o.pendingChange = &pendingEvent{noticedAt: now, notBefore: now.Add(delay)}
 	}
 
-	doc := &wire.Notification{Schema: wire.SchemaNotification, Event: wire.NotifyProblem, NoticedAt: wire.Time{Time: o.pendingChange.noticedAt}, PlaneURL: n.PlaneURL(),
+	doc := &wire.Notification{Schema: wire.SchemaNotification, Event: wire.NotifyProblem,
+		NoticedAt: wire.Time{Time: o.pendingChange.noticedAt}, PlaneURL: n.PlaneURL(),
 		ProblemKind: outageKind, Summary: "a replica of the plane cannot use its database, and rejects all machines and users"}
 	if !isDown {
 		doc.Event, doc.Summary = wire.NotifyResolved, "resolved: "+doc.Summary

@@ -71,7 +71,8 @@ type Order struct {
 
 // New returns a new order. The store must set its number.
 func New(s *wire.OrderSubmission, by machine.Requester, owner string, now time.Time) *Order {
-	extra := Extra{Machine: s.MachineID, RunsInTurn: s.InTurn, Repair: s.Repair, OpensRelay: s.IsRelay, NotBefore: s.NotBefore.UTC(), SubmitterNamedAt: Later(now, by.PersonCreatedAt)}
+	extra := Extra{Machine: s.MachineID, RunsInTurn: s.InTurn, Repair: s.Repair, OpensRelay: s.IsRelay,
+		NotBefore: s.NotBefore.UTC(), SubmitterNamedAt: Later(now, by.PersonCreatedAt)}
 	extra.Window.Daily = s.Window
 	extra.SignedBasis = s.ReleaseBasis
 	extra.NeedsBatchAwarePlane = s.InTurn || s.Repair || !s.NotBefore.IsZero() || !s.Window.IsZero()

@@ -56,7 +56,8 @@ func digestOf(s string) (d Digest) {
 
 // QueueEntry returns the order's entry in the queue of its machine.
 func (o *Order) QueueEntry() QueueEntry {
-	return QueueEntry{OrderNumber: o.SeqNumber, ID: o.ID, Submitter: o.Submitter, Claimed: o.State != wire.OrderWaiting, RunsAlone: o.RunsAlone, Size: o.SealedSize,
+	return QueueEntry{OrderNumber: o.SeqNumber, ID: o.ID, Submitter: o.Submitter,
+		Claimed: o.State != wire.OrderWaiting, RunsAlone: o.RunsAlone, Size: o.SealedSize,
 		ExpiresAt: o.ExpiresAt, RetryAt: o.RetryAt, WorkspaceDigest: digestOf(o.WorkspaceDigest), ReplacesKeyDigest: digestOf(o.ReplacesKeyDigest),
 		HiddenFromOldPlane: o.Extra.NeedsBatchAwarePlane, Extra: o.Extra}
 }

@@ -97,7 +97,8 @@ func isOlderCopy(local, current []byte) bool {
 		return err == nil && a.NotBefore.Before(b.NotBefore)
 	}
 	var a, b datadir.PlaneConfig
-	return json.Unmarshal(local, &a) == nil && json.Unmarshal(current, &b) == nil && slices.Contains(b.FormerURLs, a.URL) && !slices.Contains(a.FormerURLs, b.URL)
+	return json.Unmarshal(local, &a) == nil && json.Unmarshal(current, &b) == nil &&
+		slices.Contains(b.FormerURLs, a.URL) && !slices.Contains(a.FormerURLs, b.URL)
 }
 
 // Pull updates the local files if another replica has published a change.

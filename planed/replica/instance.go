@@ -142,7 +142,8 @@ func (m *Instance) exchangeReports(ctx context.Context, state string) error {
 
 	me := m.ownReport(state)
 	mine := store.SharedRecord{Name: prefixReplica + me.Name, Revision: revisions[me.Name], Expires: me.ReportedAt.Add(reportTTL)}
-	hasDuplicate := !m.lastReportAt.Load().IsZero() && slices.ContainsFunc(all, func(r admin.Replica) bool { return r.Name == me.Name && processID(r) != processID(me) })
+	hasDuplicate := !m.lastReportAt.Load().IsZero() &&
+		slices.ContainsFunc(all, func(r admin.Replica) bool { return r.Name == me.Name && processID(r) != processID(me) })
 	others := slices.DeleteFunc(all, func(r admin.Replica) bool { return r.Name == me.Name })
 
 	m.mu.Lock()

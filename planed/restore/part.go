@@ -113,7 +113,8 @@ func RestorePlaneBackup(ctx context.Context, part io.Reader, o PlaneRestoreOptio
 		return nil, fmt.Errorf("cannot unpack the plane: %w", err)
 	}
 
-	run := Options{Dir: o.Dir, BackupFile: filepath.Join(unpacked, PartStore), SkipReplay: o.AuditLogToReplay == nil, AcceptLostDatabase: o.AcceptLostDatabase, Now: o.Now}
+	run := Options{Dir: o.Dir, BackupFile: filepath.Join(unpacked, PartStore),
+		SkipReplay: o.AuditLogToReplay == nil, AcceptLostDatabase: o.AcceptLostDatabase, Now: o.Now}
 	if o.AuditLogToReplay != nil {
 		run.AuditFile = filepath.Join(unpacked, "audit.log")
 		if err := tarfiles.WriteFileDurably(run.AuditFile, o.AuditLogToReplay); err != nil {

@@ -90,7 +90,8 @@ func newReplay(st replayStore, r *Report) *replay {
 		LostMachines:    []LostMachine{},
 		NotApplied:      []NotApplied{},
 	}
-	return &replay{st: st, report: r.Replayed, machines: map[string]*machineOutcome{}, rotationByKind: map[string]*rotation.State{}, removedPersons: map[string]bool{},
+	return &replay{st: st, report: r.Replayed, machines: map[string]*machineOutcome{},
+		rotationByKind: map[string]*rotation.State{}, removedPersons: map[string]bool{},
 		unfinishedOrders: map[string]*UnfinishedOrder{}}
 }
 

@@ -312,7 +312,8 @@ func (e *Engine) advanceOnce(ctx context.Context) (s State, moved bool, err erro
 
 	moved = !s.Running() || s.Run.Step != step || s.Run.RollingBack != back || !s.Run.RefusalProvedAt.Equal(proved)
 	if moved {
-		e.Log.Info("rotation", "kind", e.SettingKind, "step", s.Run.Step, "back", s.Run.RollingBack, "from", s.Run.FromVersion, "to", s.Run.ToVersion, "ended", s.Run.Outcome)
+		e.Log.Info("rotation", "kind", e.SettingKind, "step", s.Run.Step, "back", s.Run.RollingBack,
+			"from", s.Run.FromVersion, "to", s.Run.ToVersion, "ended", s.Run.Outcome)
 	}
 
 	return s, moved, nil

@@ -116,7 +116,8 @@ func (s *State) WaitsFor(f Facts, now time.Time) string {
 		return "machines to use the new version"
 	}
 
-	return "the old version to be unused for " + f.QuietPeriod.String() + "; it has been unused for " + max(0, now.Sub(s.UnusedSince(f))).Round(time.Second).String()
+	return "the old version to be unused for " + f.QuietPeriod.String() +
+		"; it has been unused for " + max(0, now.Sub(s.UnusedSince(f))).Round(time.Second).String()
 }
 
 // RecordReplicas fills in the facts about replicas from the reports of the live replicas.
@@ -126,7 +127,9 @@ func (f *Facts) RecordReplicas(run *Run, replicas []ReplicaReport) {
 		ready := slices.Contains(r.AcceptedVersions, run.FromVersion) && slices.Contains(r.AcceptedVersions, run.ToVersion)
 		narrows := r.RunStartedAt.Equal(run.StartedAt) && r.Step == wire.StepNarrow
 		proved, erased := narrows && r.ProvedRefusal, narrows && r.ErasedOldValue
-		f.ReplicasAcceptBoth, f.AllProvedRefusal, f.AllErasedOldValue = f.ReplicasAcceptBoth && ready, f.AllProvedRefusal && proved, f.AllErasedOldValue && erased
+		f.ReplicasAcceptBoth = f.ReplicasAcceptBoth && ready
+		f.AllProvedRefusal = f.AllProvedRefusal && proved
+		f.AllErasedOldValue = f.AllErasedOldValue && erased
 		done := ready
 		if run.Step == wire.StepNarrow {
 			done = proved && (erased || run.RefusalProvedAt.IsZero())

@@ -330,7 +330,8 @@ func (s *State) Start(b StartRequest, now time.Time) ([]audit.Event, error) {
 			return nil, ErrDrillRunning
 		case !s.Run.Drill && b.Drill:
 			return nil, ErrRunning
-		case b.SignedNewValue != nil && (s.Run.RollingBack || (b.SignedNewValue.SignedStatement != s.Run.ToSigned && b.SignedNewValue.Digest != s.Run.ToDigest)):
+		case b.SignedNewValue != nil && (s.Run.RollingBack ||
+			(b.SignedNewValue.SignedStatement != s.Run.ToSigned && b.SignedNewValue.Digest != s.Run.ToDigest)):
 			return nil, ErrOtherRunning
 		}
 		return nil, nil
@@ -343,7 +344,8 @@ func (s *State) Start(b StartRequest, now time.Time) ([]audit.Event, error) {
 		return nil, &VersionError{b.SignedNewValue.Version, s.HighestVersion + 1}
 	}
 
-	r := &Run{FromVersion: s.CurrentVersion, FromDigest: s.Digest, FromSigned: s.CurrentStatement, Step: wire.StepWiden, Drill: b.Drill, StartedBy: b.By, StartedAt: now, StepStartedAt: now}
+	r := &Run{FromVersion: s.CurrentVersion, FromDigest: s.Digest, FromSigned: s.CurrentStatement,
+		Step: wire.StepWiden, Drill: b.Drill, StartedBy: b.By, StartedAt: now, StepStartedAt: now}
 	switch {
 	case b.Drill && s.SecondaryVersion != 0:
 		return nil, ErrRunning // a manual rotation is running

@@ -28,7 +28,8 @@ func (s *Server) Status(ctx context.Context) (admin.Status, error) {
 	out := admin.Status{
 		Schema: admin.SchemaStatus, URL: s.urlSetting.Advertised(), Version: o.Version, PID: os.Getpid(),
 		StartedAt:        wire.Time{Time: s.startedAt},
-		CheckInIntervalS: o.Policy.CurrentInterval().Seconds(), CheckInMinGapS: o.Policy.MinInterval().Seconds(), TestIntervalFloorS: o.Policy.TestMinInterval.Seconds(),
+		CheckInIntervalS: o.Policy.CurrentInterval().Seconds(),
+		CheckInMinGapS:   o.Policy.MinInterval().Seconds(), TestIntervalFloorS: o.Policy.TestMinInterval.Seconds(),
 		Machines: st.Machines, MachineTombstones: st.Tombstones, Persons: st.Persons, Tokens: st.Tokens,
 		Connections: s.openConns.Load(), MaxKeepConnections: o.MaxKeepAliveConns,
 		StoreBytes: st.SizeBytes, StoreQueuedOps: st.QueuedWrites, StoreWriteError: st.WriteError, StoreFlushedAt: wire.TimeOrNil(st.LastFlush),

@@ -21,7 +21,8 @@ import (
 func (s *Server) openPacer() {
 	o := s.opts
 	o.Policy.LivePace = new(atomic.Pointer[machine.Pace])
-	s.pacer = &checkinterval.Pacer{Policy: o.Policy, TargetCheckInsPerSec: o.TargetCheckInRate, MaxInterval: wire.MaxCheckInInterval, Fleet: s.store, Now: time.Now, Log: o.Log,
+	s.pacer = &checkinterval.Pacer{Policy: o.Policy, TargetCheckInsPerSec: o.TargetCheckInRate, MaxInterval: wire.MaxCheckInInterval,
+		Fleet: s.store, Now: time.Now, Log: o.Log,
 		UpdateStoredState: checkinterval.FileUpdater(filepath.Join(o.Dir, datadir.FilePace))}
 	if s.replica != nil {
 		s.pacer.UpdateStoredState = sharedPacerUpdate(s.replica.Shared, s.pacer.UpdateStoredState)

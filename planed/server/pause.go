@@ -84,7 +84,8 @@ func (s *Server) serveWhilePaused() {
 			config = s.mtlsConfig()
 		}
 
-		srv := &http.Server{Handler: http.HandlerFunc(handlePaused), MaxHeaderBytes: maxHeaderBytes, ErrorLog: s.publicServer.ErrorLog, ConnState: s.trackConnState,
+		srv := &http.Server{Handler: http.HandlerFunc(handlePaused), MaxHeaderBytes: maxHeaderBytes,
+			ErrorLog: s.publicServer.ErrorLog, ConnState: s.trackConnState,
 			Protocols: http1Only(), TLSConfig: config}
 		o.listenersKeptInPause[addr], servers = l, append(servers, srv)
 		wg.Go(func() { srv.ServeTLS(s.guard.wrapListener(l), "", "") })

@@ -108,10 +108,12 @@ func (s *Server) catchUp(ctx context.Context) error {
 func (s *Server) replicaReport() admin.Replica {
 	o := s.opts
 	given := map[bool]string{true: "set", false: "not set"}
-	r := admin.Replica{Name: o.ReplicaName, Version: o.Version, StartedAt: wire.Time{Time: s.startedAt}, AcceptsVersions: map[string][]int64{}, WaitingFor: []string{},
+	r := admin.Replica{Name: o.ReplicaName, Version: o.Version, StartedAt: wire.Time{Time: s.startedAt},
+		AcceptsVersions: map[string][]int64{}, WaitingFor: []string{},
 		ServeSettings: map[string]string{
-			"check-interval": o.Policy.ConfiguredInterval.String(), "test-floor": o.Policy.TestMinInterval.String(), "certificate-life": o.CertificateLifetime.String(),
-			"mtls-url": cmp.Or(o.MTLSURL, given[false]), "gate-token-file": given[o.GateTokenFile != ""], "tls-cert": given[o.CertFile != ""],
+			"check-interval": o.Policy.ConfiguredInterval.String(), "test-floor": o.Policy.TestMinInterval.String(),
+			"certificate-life": o.CertificateLifetime.String(), "mtls-url": cmp.Or(o.MTLSURL, given[false]),
+			"gate-token-file": given[o.GateTokenFile != ""], "tls-cert": given[o.CertFile != ""],
 			"check-rate": fmt.Sprint(o.TargetCheckInRate), "require-touch": given[o.RequireTouch], "notify": given[o.NotifyProgram != ""],
 		}}
 

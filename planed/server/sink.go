@@ -74,7 +74,8 @@ func (a auditSource) RenameDivergedSinkFile(ctx context.Context, last wire.Audit
 
 	aside := restore.NextNumberedPath(path + ".before-restore")
 	if isOwn := !last.At.Before(a.opts.Plane.CreatedAt.Time); isOwn { // an earlier plane on this host may have left the file
-		if err := a.rollbackDetector.RecordEvidence(ctx, store.RollbackEvidence{Epoch: last.At.UnixMilli(), LostEntrySeq: last.Seq, Witness: "audit sink", LogPath: aside}); err != nil {
+		if err := a.rollbackDetector.RecordEvidence(ctx, store.RollbackEvidence{Epoch: last.At.UnixMilli(),
+			LostEntrySeq: last.Seq, Witness: "audit sink", LogPath: aside}); err != nil {
 			return err
 		}
 	}

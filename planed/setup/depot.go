@@ -74,7 +74,8 @@ func (s *installer) startDepot(ctx context.Context) error {
 
 	former := strings.Join(formerDepotAddrs(settings, s.oldLayout, s.newLayout), ",")
 	settings = withEnvFileValue(settings, formerListen, former)
-	if listen := s.newLayout.listenAddrs()[depotUnit]; listen != s.oldLayout.listenAddrs()[depotUnit] || s.newLayout.sharesPort() { // else the person's address stays
+	// An address that the user chose stays, unless the layout's address changes or the port is shared.
+	if listen := s.newLayout.listenAddrs()[depotUnit]; listen != s.oldLayout.listenAddrs()[depotUnit] || s.newLayout.sharesPort() {
 		settings = withEnvFileValue(settings, "LISTEN", listen)
 	}
 	if s.oldLayout.depotURL != s.newLayout.depotURL {

@@ -112,7 +112,8 @@ func (s *installer) issueInvitationIfNeeded(ctx context.Context) (bool, error) {
 }
 
 func (s *installer) writeInvitationFile(atPlane, atDepot secret.Text) error {
-	servers := &invitation.Servers{PlaneURL: s.newLayout.planeURL, PlaneCAPin: s.plane.CAPin, DepotURL: s.newLayout.depotURL, DepotPin: s.depotPin, DepotSecret: atDepot}
+	servers := &invitation.Servers{PlaneURL: s.newLayout.planeURL, PlaneCAPin: s.plane.CAPin,
+		DepotURL: s.newLayout.depotURL, DepotPin: s.depotPin, DepotSecret: atDepot}
 	text := invitation.Invitation{PlaneSecret: atPlane, Servers: servers, ServerRestored: isLockedAfterRestore()}.Format()
 	if err := durable.WriteFile(s.InviteFile, []byte(text.Reveal()+"\n"), 0o600); err != nil {
 		return fmt.Errorf("cannot write the invitation: %w", err)
@@ -135,7 +136,9 @@ func findUsableInvitation(invited invitation.Invitation, signers string) (invita
 
 // createInvitationAtServers creates a secret at each server. The plane drops the owner's earlier invitation. At the depot,
 // the earlier ones expire. Their lines stay if they can stand for somebody's key, which none does until the plane is used.
-func (s *installer) createInvitationAtServers(ctx context.Context, signers string, used bool) (i invitation.Invitation, atDepot invitation.DepotEntry, err error) {
+func (s *installer) createInvitationAtServers(
+	ctx context.Context, signers string, used bool,
+) (i invitation.Invitation, atDepot invitation.DepotEntry, err error) {
 	i.Servers = &invitation.Servers{DepotSecret: secret.New("fd_")}
 	atDepot = invitation.DepotEntry{SecretDigest: i.Servers.DepotSecret.Digest(), ExpiresAt: time.Now().Add(datadir.InvitationLifetime)}
 	plane, err := admin.Dial(PlaneDir, datadir.FileSocket)

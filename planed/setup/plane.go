@@ -181,7 +181,8 @@ func (s *installer) startPlane(ctx context.Context) error {
 		return err
 	}
 
-	s.ReportStep("plane", "%s at %s, as the service planed with the account %s", describeStarted(started), s.newLayout.planeURL, planeUnit.property(ctx, "User"))
+	s.ReportStep("plane", "%s at %s, as the service planed with the account %s",
+		describeStarted(started), s.newLayout.planeURL, planeUnit.property(ctx, "User"))
 	return nil
 }
 

@@ -85,7 +85,8 @@ func Run(ctx context.Context, o Options) (*Result, error) {
 		return s.setUpReplica(ctx)
 	}
 
-	err = runSteps(ctx, s.checkNoUnfinishedRestore, s.loadOldAndNewLayout, s.checkUnits, s.checkURLChangeAllowed, s.checkPorts, s.checkInvitePath, s.checkRecoveryKeyPath, s.checkNotifyPrerequisites,
+	err = runSteps(ctx, s.checkNoUnfinishedRestore, s.loadOldAndNewLayout, s.checkUnits, s.checkURLChangeAllowed,
+		s.checkPorts, s.checkInvitePath, s.checkRecoveryKeyPath, s.checkNotifyPrerequisites,
 		s.withRollback(s.installPrograms, s.createPlane, s.stopUsingNginx, s.ensureAuditSink, s.startPlane, s.startDepot, s.startNginx),
 		s.withRollback(s.configureNotifier))
 	if err != nil {
@@ -140,7 +141,8 @@ func (s *installer) probeAndBuildResult(ctx context.Context) *Result {
 	if exists(s.RecoveryKeyPath) {
 		result.RecoveryKeyPath = s.RecoveryKeyPath
 	}
-	result.LatestBackupSCPPath = net.JoinHostPort(hostOf(s.newLayout.planeURL), filepath.Join(BackupDir, backup.LatestLink)) // scp also needs brackets around IPv6
+	// scp also needs brackets around an IPv6 address.
+	result.LatestBackupSCPPath = net.JoinHostPort(hostOf(s.newLayout.planeURL), filepath.Join(BackupDir, backup.LatestLink))
 	return result
 }
 

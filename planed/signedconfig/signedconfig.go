@@ -114,7 +114,9 @@ func digestOf(st *wire.MaterialStatement) (secret.Digest, error) {
 // primaryAndSecondary returns the primary and secondary values in the plane's data directory, with the version numbers that
 // s assigns to them. "value" is the digest of the active value. "has" reports whether the value with a given
 // digest is available locally.
-func primaryAndSecondary(s rotation.State, value secret.Digest, has func(secret.Digest) bool) (primary rotation.VersionDigest, secondary *rotation.VersionDigest) {
+func primaryAndSecondary(
+	s rotation.State, value secret.Digest, has func(secret.Digest) bool,
+) (primary rotation.VersionDigest, secondary *rotation.VersionDigest) {
 	known := func(d secret.Digest) int64 {
 		if r := s.Run; s.Running() && d == r.FromDigest {
 			return r.FromVersion

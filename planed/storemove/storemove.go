@@ -95,7 +95,8 @@ func runMigration(ctx context.Context, o Options, to string, f func(*migration, 
 	}
 	defer unlock()
 
-	m := &migration{Options: o, db: db, boltPath: filepath.Join(o.DataDir, datadir.FileStore), report: Report{Schema: Schema, TargetStore: to, Tables: []TableCounts{}}}
+	m := &migration{Options: o, db: db, boltPath: filepath.Join(o.DataDir, datadir.FileStore),
+		report: Report{Schema: Schema, TargetStore: to, Tables: []TableCounts{}}}
 	if m.dbStatus, err = db.UpgradeSchemaAndGetStatus(ctx, to == "postgres"); errors.Is(err, postgres.ErrForeign) {
 		return nil, refusalError("%s", err)
 	} else if err != nil {

@@ -49,7 +49,8 @@ func (p *Pages) orderListData(r *http.Request, v signedInUser) (any, error) {
 		return nil, err
 	}
 
-	if out.Orders, n, err = p.findOrders(r.Context(), store.OrderFilter{Machine: out.Machine, Unresolved: out.Failed, BeforeNumber: n, Limit: pageRows}, v); n != 0 {
+	if out.Orders, n, err = p.findOrders(r.Context(), store.OrderFilter{Machine: out.Machine,
+		Unresolved: out.Failed, BeforeNumber: n, Limit: pageRows}, v); n != 0 {
 		out.Next = nextPageQuery(r, "before", strconv.FormatUint(n, 10))
 	}
 

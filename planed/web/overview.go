@@ -177,7 +177,8 @@ func (p *Pages) addAttentionCards(ctx context.Context, out *overviewPage, finder
 			out.Stuck = concern.FirstMachines
 			continue
 		}
-		c := machineCard{Title: alertkind.ByName(concern.Kind).MachineConcern.Title, Link: "/machines?state=" + stateFilterKey(concern.Kind), Count: concern.Count}
+		c := machineCard{Title: alertkind.ByName(concern.Kind).MachineConcern.Title,
+			Link: "/machines?state=" + stateFilterKey(concern.Kind), Count: concern.Count}
 		if c.Machines, err = p.readMachines(ctx, store.Selection{}, concern.FirstMachines); err != nil {
 			return err
 		}

@@ -87,7 +87,8 @@ func newShownRing(about wire.BatchAbout) *shownVersionRing {
 	var words []string
 	var tests []func(*wire.Machine) bool
 	for _, scope := range about.Scopes() {
-		text := describeSelection(&wire.BatchAbout{LabelSelector: scope.LabelSelector, MachineNames: scope.Names, All: scope.LabelSelector == "" && len(scope.Names) == 0})
+		text := describeSelection(&wire.BatchAbout{LabelSelector: scope.LabelSelector, MachineNames: scope.Names,
+			All: scope.LabelSelector == "" && len(scope.Names) == 0})
 		if len(scope.Except) > 0 {
 			text += " except " + abbreviateNames(scope.Except, len(scope.Except))
 		}

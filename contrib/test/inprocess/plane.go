@@ -98,7 +98,8 @@ func NewPlane(t *testing.T) *Plane {
 		var req wire.PersonRequest
 		json.NewDecoder(r.Body).Decode(&req)
 		p.did("person %s %s", req.Name, req.Role)
-		clitest.AnswerJSON(w, wire.PersonInvited{Name: req.Name, Role: req.Role, InvitationSecret: "fi_thesecret", ExpiresAt: *clitest.At("2026-01-02T00:00:00Z")})
+		clitest.AnswerJSON(w, wire.PersonInvited{Name: req.Name, Role: req.Role,
+			InvitationSecret: "fi_thesecret", ExpiresAt: *clitest.At("2026-01-02T00:00:00Z")})
 	})
 
 	// Answer 404, like an older plane that does not have this endpoint.

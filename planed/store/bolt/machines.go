@@ -64,7 +64,9 @@ func (s *Store) KnowsCredential(id string, by machine.PresentedCredential) bool 
 // fillFromMemory fills in the fields of r that are kept in memory instead of in the stored record.
 func (s *Store) fillFromMemory(r *machine.Row, index uint32) {
 	r.LastCheckIn = s.lastCheckIn(index)
-	r.RetiringGateUses, r.RetiringURLUses, r.RetiringTrustUses = s.retiringUses[0].usesForSlot(index), s.retiringUses[1].usesForSlot(index), s.retiringUses[2].usesForSlot(index)
+	r.RetiringGateUses = s.retiringUses[0].usesForSlot(index)
+	r.RetiringURLUses = s.retiringUses[1].usesForSlot(index)
+	r.RetiringTrustUses = s.retiringUses[2].usesForSlot(index)
 	sh, h := s.lockHotRow(r.ID)
 	defer sh.mu.Unlock()
 	if h != nil {

@@ -80,7 +80,8 @@ func (s *Store) Dump(ctx context.Context, f func(kvstore.DumpItem) error) error 
 					if err != nil {
 						return err
 					}
-					item.Value, item.LastCheckInMicros = kvstore.EncodeMachine(r, 0), int64(uint64At(seen.Get(pageKey(int(slot/timesPerPage))), int(slot%timesPerPage)))
+					item.Value = kvstore.EncodeMachine(r, 0)
+					item.LastCheckInMicros = int64(uint64At(seen.Get(pageKey(int(slot/timesPerPage))), int(slot%timesPerPage)))
 				}
 
 				if err := ctx.Err(); err != nil {

@@ -181,7 +181,8 @@ func (s *Store) tryCommit(batch []*op, answers []error, failed []bool) (again bo
 		return false, storageError(err)
 	}
 
-	t := &tx{Tx: raw, s: s, auditHead: s.auditHead, auditTimes: s.auditTimes, nextSlot: s.nextRowSlot, freeSlots: s.freeRowSlots, auditEntries: s.auditEntries.Load(), auditBytes: s.auditBytes.Load()}
+	t := &tx{Tx: raw, s: s, auditHead: s.auditHead, auditTimes: s.auditTimes, nextSlot: s.nextRowSlot,
+		freeSlots: s.freeRowSlots, auditEntries: s.auditEntries.Load(), auditBytes: s.auditBytes.Load()}
 	for i, o := range batch {
 		if failed[i] {
 			continue

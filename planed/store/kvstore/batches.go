@@ -286,7 +286,9 @@ func (s *Core) cancelClosedBatchOrders(ctx context.Context, number uint64, now t
 
 // endWaitingBatchOrders calls "end" for each waiting order of a batch, in several small transactions. The function returns no
 // events for an order that it leaves alone. endWaitingBatchOrders returns how many orders it has ended.
-func (s *Core) endWaitingBatchOrders(ctx context.Context, batch uint64, now time.Time, end func(*order.Batch, *order.Order) []audit.Event) (total int, err error) {
+func (s *Core) endWaitingBatchOrders(
+	ctx context.Context, batch uint64, now time.Time, end func(*order.Batch, *order.Order) []audit.Event,
+) (total int, err error) {
 	waiting, err := viewWithResult(ctx, s, func(t Reader) ([]*order.Order, error) { return currentBatchOrders(t, batch) })
 	waiting = slices.DeleteFunc(waiting, func(o *order.Order) bool { return o.State != wire.OrderWaiting })
 	for group := range slices.Chunk(waiting, cleanupGroupSize) {
@@ -299,7 +301,9 @@ func (s *Core) endWaitingBatchOrders(ctx context.Context, batch uint64, now time
 	return total, err
 }
 
-func (s *Core) endWaitingOrderGroup(t *tx, batch uint64, group []*order.Order, now time.Time, end func(*order.Batch, *order.Order) []audit.Event) (ended int, err error) {
+func (s *Core) endWaitingOrderGroup(
+	t *tx, batch uint64, group []*order.Order, now time.Time, end func(*order.Batch, *order.Order) []audit.Event,
+) (ended int, err error) {
 	b, err := s.batchCacheOf(t).byNumber(batch)
 	if b == nil {
 		return 0, err

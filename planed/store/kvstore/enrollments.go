@@ -47,7 +47,8 @@ func DecodeEnrollRequest(key, value []byte) (*enroll.PendingRequest, error) {
 		return nil, fmt.Errorf("cannot read a request for approval: %s", err)
 	}
 	return &enroll.PendingRequest{CodeDigest: code, LastPollAt: r.RequestedAt, Request: enroll.Request{InstallationDigest: secret.Digest(r.InstallationDigest),
-		CredentialDigest: secret.Digest(r.CredentialDigest), PollSecretDigest: secret.Digest(r.PollSecretDigest), Report: r.Report, SealedAudienceKey: r.SealedAudienceKey,
+		CredentialDigest: secret.Digest(r.CredentialDigest), PollSecretDigest: secret.Digest(r.PollSecretDigest),
+		Report: r.Report, SealedAudienceKey: r.SealedAudienceKey,
 		SealedImageRequest: r.SealedRequest, Readmission: r.Readmission, RequestedAt: r.RequestedAt, ExpiresAt: r.ExpiresAt}}, nil
 }
 
@@ -136,7 +137,8 @@ func (s *Core) DecideEnrollment(ctx context.Context, d store.EnrollmentDecision)
 			return o, t.AppendAudit(audit.Event{At: d.At, Actor: d.By.AuditActor, Action: "enroll.deny", Subject: "enrollment", Detail: detail})
 		}
 
-		did, err := s.admit(t, machine.Admission{By: d.By, Installation: r.InstallationDigest, CredentialDigest: r.CredentialDigest, Name: d.MachineName, Labels: d.Labels,
+		did, err := s.admit(t, machine.Admission{By: d.By, Installation: r.InstallationDigest,
+			CredentialDigest: r.CredentialDigest, Name: d.MachineName, Labels: d.Labels,
 			InstallScope: r.Report.Scope, ServiceManager: r.Report.ServiceManager}, d.At)
 		if err != nil {
 			return o, err
@@ -176,7 +178,8 @@ func (s *Core) TakeApproval(ctx context.Context, poll secret.Digest, now time.Ti
 		if !ok || !now.Before(r.ExpiresAt) {
 			return store.EnrollmentStatus{}, cmp.Or(err, store.ErrNotFound)
 		}
-		return store.EnrollmentStatus{Machine: r.MachineID, CredentialGeneration: r.CredentialGeneration, MachineName: r.MachineName, Owner: r.Owner, SealedSigner: r.SealedSigner}, nil
+		return store.EnrollmentStatus{Machine: r.MachineID, CredentialGeneration: r.CredentialGeneration,
+			MachineName: r.MachineName, Owner: r.Owner, SealedSigner: r.SealedSigner}, nil
 	}
 
 	// Read first, so that unauthenticated callers cannot keep the writer busy.

@@ -109,7 +109,8 @@ func (h *Hot) TryFastCheckIn(c *store.CheckIn) (out store.CheckInResult, lazy La
 	clones := h.cloneDetector
 	c.CloneDetected = clones.Observe(c.Header.AgentRunID, c.Header.LastMark, c.MarkToEchoBytes()) && !h.cloneSuspected
 	plain := out.Validity == machinecred.Current && h.Credential.EverAccepted && !c.CloneDetected &&
-		h.hasReportedLifecycle && h.agentInstanceID == padInstanceID(c.Header.AgentRunID) && c.MatchesBody(h.checkInBodyDigest) && h.gateTokenVersion == c.GateTokenVersion
+		h.hasReportedLifecycle && h.agentInstanceID == padInstanceID(c.Header.AgentRunID) &&
+		c.MatchesBody(h.checkInBodyDigest) && h.gateTokenVersion == c.GateTokenVersion
 	if c.IsShort && !plain {
 		// Leave h.cloneDetector as it is. Otherwise, the full check-in would look like a repetition and reveal no clone.
 		out.NeedsFullCheckIn = true

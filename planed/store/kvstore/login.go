@@ -128,7 +128,8 @@ func (s *Core) Login(ctx context.Context, l store.Login) (store.Person, error) {
 		for _, d := range drop {
 			t.Delete(Sessions, []byte(d))
 		}
-		rec := sessionRecord{Person: name, KeyFingerprint: l.Fingerprint, SecurityKeyTouched: l.SecurityKeyTouched, CreatedAt: l.At.UTC(), ExpiresAt: l.ExpiresAt.UTC()}
+		rec := sessionRecord{Person: name, KeyFingerprint: l.Fingerprint, SecurityKeyTouched: l.SecurityKeyTouched,
+			CreatedAt: l.At.UTC(), ExpiresAt: l.ExpiresAt.UTC()}
 		t.Put(Sessions, []byte(l.NewSessionDigest.Hex()), mustJSON(rec))
 		out = person.toPerson(name)
 		if !e.personExists { // a removed person with the same name may have left orders behind

@@ -36,8 +36,10 @@ func (s *Core) ApplyFullCheckIn(ctx context.Context, c store.CheckIn, screened s
 		before := history.SnapshotOf(r)
 		versions := r.Reported.Releases
 		outcome := r.RecordCheckIn(checkIn, body)
-		did = store.CheckInResult{Validity: outcome.Validity, CredentialGeneration: r.Credential.Generation, PendingRequests: r.PendingRequests, TargetCredentialKind: r.Credential.MTLS.RequestedKind,
-			ReportedMaterialVersions: r.MaterialVersions, HasOrders: screened.HasOrders, OwnInterval: r.Reported.OwnInterval, DiskForgot: r.Reported.DiskForgotWrites}
+		did = store.CheckInResult{Validity: outcome.Validity, CredentialGeneration: r.Credential.Generation,
+			PendingRequests: r.PendingRequests, TargetCredentialKind: r.Credential.MTLS.RequestedKind,
+			ReportedMaterialVersions: r.MaterialVersions, HasOrders: screened.HasOrders,
+			OwnInterval: r.Reported.OwnInterval, DiskForgot: r.Reported.DiskForgotWrites}
 		if !isCredentialAccepted(outcome.Validity) {
 			return did, nil
 		}

@@ -65,12 +65,16 @@ type rotationRunRecord struct {
 }
 
 func encodeRotation(s *rotation.State) []byte {
-	rec := rotationRecord{Version: s.CurrentVersion, Digest: hexDigest(s.Digest), SecondaryVersion: s.SecondaryVersion, SecondaryDigest: hexDigest(s.SecondaryDigest), HighestVersion: s.HighestVersion,
+	rec := rotationRecord{Version: s.CurrentVersion, Digest: hexDigest(s.Digest),
+		SecondaryVersion: s.SecondaryVersion, SecondaryDigest: hexDigest(s.SecondaryDigest), HighestVersion: s.HighestVersion,
 		SignedStatement: signedStatementRecord(s.CurrentStatement)}
 	if r := s.Run; r != nil {
-		rec.Run = &rotationRunRecord{FromVersion: r.FromVersion, ToVersion: r.ToVersion, FromDigest: hexDigest(r.FromDigest), ToDigest: hexDigest(r.ToDigest), Step: r.Step,
-			RollingBack: r.RollingBack, Aborted: r.Aborted, IsDrill: r.Drill, DrillUntil: utc(r.DrillRollbackAt), StartedBy: r.StartedBy, StartedAt: utc(r.StartedAt), StepStartedAt: utc(r.StepStartedAt),
-			RefusalProvedAt: utc(r.RefusalProvedAt), EndedAt: utc(r.EndedAt), Outcome: r.Outcome, MachinesToLeaveBehind: r.Excluded, MachinesMissedByDrill: r.DrillStragglers,
+		rec.Run = &rotationRunRecord{FromVersion: r.FromVersion, ToVersion: r.ToVersion,
+			FromDigest: hexDigest(r.FromDigest), ToDigest: hexDigest(r.ToDigest), Step: r.Step,
+			RollingBack: r.RollingBack, Aborted: r.Aborted, IsDrill: r.Drill, DrillUntil: utc(r.DrillRollbackAt),
+			StartedBy: r.StartedBy, StartedAt: utc(r.StartedAt), StepStartedAt: utc(r.StepStartedAt),
+			RefusalProvedAt: utc(r.RefusalProvedAt), EndedAt: utc(r.EndedAt), Outcome: r.Outcome,
+			MachinesToLeaveBehind: r.Excluded, MachinesMissedByDrill: r.DrillStragglers,
 			FromSigned: signedStatementRecord(r.FromSigned), ToSigned: signedStatementRecord(r.ToSigned)}
 	}
 
@@ -104,11 +108,15 @@ func decodeRotation(kind string, b []byte) (rotation.State, error) {
 	}
 
 	s.CurrentVersion, s.Digest, s.HighestVersion = rec.Version, secret.Digest(rec.Digest), rec.HighestVersion
-	s.SecondaryVersion, s.SecondaryDigest, s.CurrentStatement = rec.SecondaryVersion, secret.Digest(rec.SecondaryDigest), rotation.SignedStatement(rec.SignedStatement)
+	s.SecondaryVersion, s.SecondaryDigest = rec.SecondaryVersion, secret.Digest(rec.SecondaryDigest)
+	s.CurrentStatement = rotation.SignedStatement(rec.SignedStatement)
 	if r := rec.Run; r != nil {
-		s.Run = &rotation.Run{FromVersion: r.FromVersion, ToVersion: r.ToVersion, FromDigest: secret.Digest(r.FromDigest), ToDigest: secret.Digest(r.ToDigest), Step: r.Step,
-			RollingBack: r.RollingBack, Aborted: r.Aborted, Drill: r.IsDrill, DrillRollbackAt: r.DrillUntil, StartedBy: r.StartedBy, StartedAt: r.StartedAt, StepStartedAt: r.StepStartedAt,
-			RefusalProvedAt: r.RefusalProvedAt, EndedAt: r.EndedAt, Outcome: r.Outcome, Excluded: r.MachinesToLeaveBehind, DrillStragglers: r.MachinesMissedByDrill,
+		s.Run = &rotation.Run{FromVersion: r.FromVersion, ToVersion: r.ToVersion,
+			FromDigest: secret.Digest(r.FromDigest), ToDigest: secret.Digest(r.ToDigest), Step: r.Step,
+			RollingBack: r.RollingBack, Aborted: r.Aborted, Drill: r.IsDrill, DrillRollbackAt: r.DrillUntil,
+			StartedBy: r.StartedBy, StartedAt: r.StartedAt, StepStartedAt: r.StepStartedAt,
+			RefusalProvedAt: r.RefusalProvedAt, EndedAt: r.EndedAt, Outcome: r.Outcome,
+			Excluded: r.MachinesToLeaveBehind, DrillStragglers: r.MachinesMissedByDrill,
 			FromSigned: rotation.SignedStatement(r.FromSigned), ToSigned: rotation.SignedStatement(r.ToSigned)}
 	}
 
@@ -172,7 +180,9 @@ func (s *Core) UpdateRotation(ctx context.Context, kind string, session secret.D
 }
 
 // AuthenticateFetch verifies the credential of a machine that fetches material.
-func (s *Core) AuthenticateFetch(ctx context.Context, id string, presented machine.PresentedCredential, now time.Time, minInterval time.Duration) (machinecred.Validity, error) {
+func (s *Core) AuthenticateFetch(
+	ctx context.Context, id string, presented machine.PresentedCredential, now time.Time, minInterval time.Duration,
+) (machinecred.Validity, error) {
 	// Skip the transaction if the row would not change, that is, if the credential is wrong, or is current and
 	// has been used before. Anybody can send a wrong credential, so it must not cost a transaction.
 	if validity, done, err := s.authenticateAndChargeRead(ctx, id, presented, now, minInterval); done || err != nil {

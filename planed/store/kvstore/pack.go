@@ -25,13 +25,15 @@ func (h *Hot) rowDerivedFields() [26]any {
 	c, k := &h.Credential, &h.Credential.MTLS
 	return [...]any{&c.Generation, &c.CurrentSecret, &c.StagedSecret, &c.SupersededSecrets[0], &c.SupersededSecrets[1], &c.EverAccepted, &c.Deleted,
 		&k.Enabled, (*uint8)(&k.RequestedKind), &k.CurrentKey, &k.StagedKey, &k.PreviousKey, &h.checkInBodyDigest, (*secret.Digest)(&h.agentInstanceID),
-		&h.logsRequestedAt, &h.RotateRequestedAt, &h.probeRequestedAt, &h.CredentialStagedAt, &h.CertExpiresAt, &h.gateTokenVersion, &h.urlVersion, &h.trustRootsVersion, &h.requestedLogLines, &h.hasReportedLifecycle, &h.cloneSuspected,
+		&h.logsRequestedAt, &h.RotateRequestedAt, &h.probeRequestedAt, &h.CredentialStagedAt, &h.CertExpiresAt,
+		&h.gateTokenVersion, &h.urlVersion, &h.trustRootsVersion, &h.requestedLogLines, &h.hasReportedLifecycle, &h.cloneSuspected,
 		(*uint8)(&h.ownCheckInInterval)}
 }
 
 func (h *Hot) perRequestFields() [15]any {
 	l, s := h.cloneDetector.FieldPointers(), h.CheckInSequence.FieldPointers()
-	return [...]any{&h.oldSecretSeenAt, &h.barredBearerSeenAt, h.rateLimiter.FieldPointer(), h.logUploadLimiter.FieldPointer(), &h.cloneSuspected, s[0], s[1], s[2], l[0], l[1], l[2], l[3], l[4], l[5], l[6]}
+	return [...]any{&h.oldSecretSeenAt, &h.barredBearerSeenAt, h.rateLimiter.FieldPointer(), h.logUploadLimiter.FieldPointer(), &h.cloneSuspected,
+		s[0], s[1], s[2], l[0], l[1], l[2], l[3], l[4], l[5], l[6]}
 }
 
 // PackRowSummary encodes the fields that UpdateFromRow sets.

@@ -74,12 +74,15 @@ func EncodeMachine(r *machine.Row, index uint32) []byte {
 		AdmittedAt: r.AdmittedAt.UTC(), AdvanceAdmission: r.AdvanceAdmission, InstallationDigest: hexDigest(r.InstallationDigest),
 		Credential: credentialRecord{
 			Generation: r.Credential.Generation, CurrentDigest: hexDigest(r.Credential.CurrentSecret),
-			NextDigest: hexDigest(r.Credential.StagedSecret), ProvenByUse: r.Credential.EverAccepted, IssuedAt: r.CredentialIssuedAt.UTC(), NextStagedAt: r.CredentialStagedAt.UTC(),
-			MTLSEnabled: k.Enabled, SwitchingTowardKind: uint8(k.RequestedKind), CertKeyDigest: hexDigest(k.CurrentKey), NextCertKeyDigest: hexDigest(k.StagedKey), PastCertKeyDigest: hexDigest(k.PreviousKey),
+			NextDigest: hexDigest(r.Credential.StagedSecret), ProvenByUse: r.Credential.EverAccepted,
+			IssuedAt: r.CredentialIssuedAt.UTC(), NextStagedAt: r.CredentialStagedAt.UTC(),
+			MTLSEnabled: k.Enabled, SwitchingTowardKind: uint8(k.RequestedKind),
+			CertKeyDigest: hexDigest(k.CurrentKey), NextCertKeyDigest: hexDigest(k.StagedKey), PastCertKeyDigest: hexDigest(k.PreviousKey),
 			CertifiedTo: r.CertExpiresAt.UTC(), RevivedAt: r.CredentialRevivedAt.UTC(),
 		},
 		Reported:        r.Reported,
-		LogsRequestedAt: r.PendingRequests.LogsRequestedAt, RotateRequestedAt: r.PendingRequests.RotateRequestedAt, ProbeRequestedAt: r.PendingRequests.ProbeRequestedAt, RequestedLogLines: r.PendingRequests.LogLines,
+		LogsRequestedAt: r.PendingRequests.LogsRequestedAt, RotateRequestedAt: r.PendingRequests.RotateRequestedAt,
+		ProbeRequestedAt: r.PendingRequests.ProbeRequestedAt, RequestedLogLines: r.PendingRequests.LogLines,
 		CloneSuspected: r.CloneSuspected, GateTokenVersion: r.GateTokenVersion, HeldSettingVersions: r.MaterialVersions,
 	}
 
@@ -109,13 +112,16 @@ func DecodeMachine(id string, b []byte) (*machine.Row, uint32, error) {
 		Credential: machinecred.Row{
 			Generation: rec.Credential.Generation, CurrentSecret: secret.Digest(rec.Credential.CurrentDigest),
 			StagedSecret: secret.Digest(rec.Credential.NextDigest), EverAccepted: rec.Credential.ProvenByUse,
-			MTLS: machinecred.MTLSState{Enabled: rec.Credential.MTLSEnabled, RequestedKind: machinecred.Kind(rec.Credential.SwitchingTowardKind), CurrentKey: secret.Digest(rec.Credential.CertKeyDigest),
-				StagedKey: secret.Digest(rec.Credential.NextCertKeyDigest), PreviousKey: secret.Digest(rec.Credential.PastCertKeyDigest)},
+			MTLS: machinecred.MTLSState{Enabled: rec.Credential.MTLSEnabled, RequestedKind: machinecred.Kind(rec.Credential.SwitchingTowardKind),
+				CurrentKey: secret.Digest(rec.Credential.CertKeyDigest), StagedKey: secret.Digest(rec.Credential.NextCertKeyDigest),
+				PreviousKey: secret.Digest(rec.Credential.PastCertKeyDigest)},
 		},
-		CredentialIssuedAt: rec.Credential.IssuedAt, CredentialStagedAt: rec.Credential.NextStagedAt, CertExpiresAt: rec.Credential.CertifiedTo, CredentialRevivedAt: rec.Credential.RevivedAt,
-		Reported:        rec.Reported,
-		PendingRequests: machine.PendingRequests{LogsRequestedAt: rec.LogsRequestedAt, RotateRequestedAt: rec.RotateRequestedAt, ProbeRequestedAt: rec.ProbeRequestedAt, LogLines: rec.RequestedLogLines},
-		CloneSuspected:  rec.CloneSuspected, GateTokenVersion: rec.GateTokenVersion, MaterialVersions: rec.HeldSettingVersions,
+		CredentialIssuedAt: rec.Credential.IssuedAt, CredentialStagedAt: rec.Credential.NextStagedAt,
+		CertExpiresAt: rec.Credential.CertifiedTo, CredentialRevivedAt: rec.Credential.RevivedAt,
+		Reported: rec.Reported,
+		PendingRequests: machine.PendingRequests{LogsRequestedAt: rec.LogsRequestedAt, RotateRequestedAt: rec.RotateRequestedAt,
+			ProbeRequestedAt: rec.ProbeRequestedAt, LogLines: rec.RequestedLogLines},
+		CloneSuspected: rec.CloneSuspected, GateTokenVersion: rec.GateTokenVersion, MaterialVersions: rec.HeldSettingVersions,
 	}
 	// Old records lack NextStagedAt. Use IssuedAt instead, which is the earliest time at which the next secret can
 	// have been staged.

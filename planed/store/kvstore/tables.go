@@ -45,7 +45,7 @@ const (
 	// A planed without releases neither reads nor changes these.
 	BatchAbouts   Table = "batch_about"   // number of the batch → wire.BatchAbout
 	Releases      Table = "release"       // name → order.Release
-	ReleaseOrders Table = "release_order" // machine ID, name, "/" and number of a version that is not installed → number of its latest order; see releaseOrderKey
+	ReleaseOrders Table = "release_order" // machine and version that it has not installed (see releaseOrderKey) → number of its latest order
 
 	// A planed without join tokens neither reads nor changes these.
 	JoinTokens   Table = "join_token"  // digest → joinTokenRecord

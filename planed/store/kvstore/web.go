@@ -73,7 +73,8 @@ func sessionPrincipal(t Reader, d secret.Digest, kind string, now time.Time) (st
 		return store.Principal{}, cmp.Or(err, store.ErrNotFound)
 	}
 
-	return withKeyLimits(t, store.Principal{Kind: "person", Name: r.Person, Person: r.Person, Role: p.Role, LoginKeyFingerprint: r.KeyFingerprint, ExpiresAt: r.ExpiresAt}, now)
+	return withKeyLimits(t, store.Principal{Kind: "person", Name: r.Person, Person: r.Person, Role: p.Role,
+		LoginKeyFingerprint: r.KeyFingerprint, ExpiresAt: r.ExpiresAt}, now)
 }
 
 // SignInLinkOwner returns the name of the person who created a sign-in link.
@@ -121,13 +122,16 @@ func (s *Core) RedeemSignInLink(ctx context.Context, link, session secret.Digest
 		}
 
 		out = p.toPerson(r.Person)
-		drop, err := t.sessionsToEvict(r.Person, maxSessions, func(o sessionRecord) bool { return o.Kind == kindWeb && o.ParentLoginDigest == r.ParentLoginDigest })
+		drop, err := t.sessionsToEvict(r.Person, maxSessions, func(o sessionRecord) bool {
+			return o.Kind == kindWeb && o.ParentLoginDigest == r.ParentLoginDigest
+		})
 		if err != nil {
 			return err
 		}
 
 		drop = append(drop, link.Hex())
-		rec := sessionRecord{Person: r.Person, KeyFingerprint: r.KeyFingerprint, Kind: kindWeb, ParentLoginDigest: r.ParentLoginDigest, CreatedAt: now.UTC(), ExpiresAt: expires.UTC()}
+		rec := sessionRecord{Person: r.Person, KeyFingerprint: r.KeyFingerprint, Kind: kindWeb, ParentLoginDigest: r.ParentLoginDigest,
+			CreatedAt: now.UTC(), ExpiresAt: expires.UTC()}
 		if err := s.replaceSessions(t, drop, session, rec); err != nil {
 			return err
 		}

@@ -206,10 +206,11 @@ func (t *tx) Scan(table kvstore.Table, r kvstore.Range, f func(key, value []byte
 		var page [][2][]byte
 		var key, value []byte
 		err := t.query(`SELECT key, value FROM record WHERE kind = $1 AND key >= $2 AND key < $3 AND position($4::bytea IN value) > 0
-			ORDER BY key `+direction+` LIMIT `+strconv.Itoa(perPage), args{table, from, to, emptyIfNil(r.ValueSubstringHint)}, args{&key, &value}, func() error {
-			page = append(page, [2][]byte{key, value})
-			return nil
-		})
+			ORDER BY key `+direction+` LIMIT `+strconv.Itoa(perPage),
+			args{table, from, to, emptyIfNil(r.ValueSubstringHint)}, args{&key, &value}, func() error {
+				page = append(page, [2][]byte{key, value})
+				return nil
+			})
 
 		for i := 0; err == nil && i < len(page); i++ {
 			err = f(page[i][0], page[i][1])

@@ -113,7 +113,8 @@ func (s *Store) heartbeat(ctx context.Context) error {
 	st.Lock()
 	policy, jumped := st.presencePolicy, st.clockJumped(s.opts.Now())
 	deaf := st.hotUpdateResult.recentErr() != nil || (st.isServing != nil && !st.isServing())
-	blocked := slices.ContainsFunc([]attemptResult{st.heartbeatResult, st.hotUpdateResult, st.commitResult}, func(o attemptResult) bool { return hasSQLState(o.recentErr(), "57014") })
+	blocked := slices.ContainsFunc([]attemptResult{st.heartbeatResult, st.hotUpdateResult, st.commitResult},
+		func(o attemptResult) bool { return hasSQLState(o.recentErr(), "57014") })
 	st.Unlock()
 
 	if blocked { // a statement ran out of time

@@ -189,7 +189,8 @@ func (s *Store) rejectStandby(ctx context.Context, c *pgconn.PgConn) error {
 // statement before the replica's own timeout expires, and end the transaction if the replica hangs.
 func (t *tx) queueTimeouts() {
 	t.queueExec(`SELECT set_config('statement_timeout', $1, true), set_config('idle_in_transaction_session_timeout', $2, true)`,
-		strconv.FormatInt((t.mode.roundTripTimeout-time.Second).Milliseconds(), 10), strconv.FormatInt(cmp.Or(t.mode.idleTimeout, 2*time.Second).Milliseconds(), 10))
+		strconv.FormatInt((t.mode.roundTripTimeout-time.Second).Milliseconds(), 10),
+		strconv.FormatInt(cmp.Or(t.mode.idleTimeout, 2*time.Second).Milliseconds(), 10))
 }
 
 // queuePlaneCheck queues the guard statements that run before any other statement. They fail if this planed is not allowed
@@ -209,7 +210,8 @@ func (t *tx) queuePlaneCheck() {
 		var oldest int
 		var origin string
 		var outdated bool
-		err := row.Scan(&oldest, &p.State, &origin, &p.MigrationToken, &p.auditHead.Seq, &p.auditHead.Hash, &p.auditBytes, &p.machineCount, &p.tombstoneCount, &outdated)
+		err := row.Scan(&oldest, &p.State, &origin, &p.MigrationToken, &p.auditHead.Seq, &p.auditHead.Hash,
+			&p.auditBytes, &p.machineCount, &p.tombstoneCount, &outdated)
 		p.auditHead = cmp.Or(p.auditHead, audit.Genesis)
 
 		switch {

@@ -219,7 +219,8 @@ func (s *Store) CountPendingRotations(p machine.Policy) (n store.RotationCounts)
 func (s *Store) CertificateLifetimes(now time.Time, bounds []time.Duration) (store.CertificateHistogram, error) {
 	c := store.CertificateHistogram{CumulativeCounts: make([]uint64, len(bounds))}
 	var q selectionSQLBuilder
-	sql, out := "SELECT count(*), coalesce(sum(greatest(0, certified_to - "+q.intParam(unixMicros(now))+")), 0)::float8 / 1e6", args{&c.Machines, &c.TotalSecondsLeft}
+	sql := "SELECT count(*), coalesce(sum(greatest(0, certified_to - " + q.intParam(unixMicros(now)) + ")), 0)::float8 / 1e6"
+	out := args{&c.Machines, &c.TotalSecondsLeft}
 	for i, bound := range bounds {
 		sql += ", count(*) FILTER (WHERE certified_to <= " + q.intParam(unixMicros(now.Add(bound))) + ")"
 		out = append(out, &c.CumulativeCounts[i])

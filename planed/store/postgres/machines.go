@@ -58,8 +58,10 @@ func machineInsertArgs(r *machine.Row) args {
 		deleted = unixMicros(r.Deleted.At)
 	}
 
-	return args{[]byte(r.ID), h.PackRowSummary(), []byte(r.Name), []byte(r.Owner), []byte(r.Reported.Version), labels, slices.CompactFunc(blockers, bytes.Equal),
-		int64(r.Traits()), deleted, r.GateTokenVersion, r.MaterialVersions.URL, r.MaterialVersions.Trust, h.RotateRequestedAt * 1000, h.CredentialStagedAt * 1000, h.CertExpiresAt * 1000, kvstore.EncodeMachine(r, 0)}
+	return args{[]byte(r.ID), h.PackRowSummary(), []byte(r.Name), []byte(r.Owner), []byte(r.Reported.Version),
+		labels, slices.CompactFunc(blockers, bytes.Equal),
+		int64(r.Traits()), deleted, r.GateTokenVersion, r.MaterialVersions.URL, r.MaterialVersions.Trust,
+		h.RotateRequestedAt * 1000, h.CredentialStagedAt * 1000, h.CertExpiresAt * 1000, kvstore.EncodeMachine(r, 0)}
 }
 
 // seenInsertArgs returns the values to insert into seenTable for a new machine.
@@ -83,7 +85,8 @@ func (t *tx) machinesWhere(where string, in ...any) (rows []*machine.Row, err er
 
 	sql, m := `SELECT m.id, m.record, m.summary, m.revision, m.waiting, m.claimed, s.pulse, s.heard`, &t.lastReadMachine
 	for _, kind := range kvstore.MaterialKinds {
-		sql += `, (SELECT ARRAY[n, at] FROM used WHERE kind = '` + kind + `' AND caller = false AND who = m.id AND round = ` + retiringUseRoundSQL("'"+kind+"'") + `)`
+		sql += `, (SELECT ARRAY[n, at] FROM used WHERE kind = '` + kind + `' AND caller = false AND who = m.id AND round = ` +
+			retiringUseRoundSQL("'"+kind+"'") + `)`
 	}
 
 	out := args{&id, &record, &summary, &m.revision, &m.QueueSummary.Waiting, &m.QueueSummary.Claimed, &pulse, &heard, &uses[0], &uses[1], &uses[2]}

@@ -146,7 +146,9 @@ func (d *MigrationDB) ReplaceWithDump(ctx context.Context, token string, from kv
 
 	for _, table := range []insertTable{machineTable, seenTable, auditTable, recordTable} {
 		// Ignore the error: the database soon collects the statistics by itself.
-		d.store.runTx(ctx, txMode{roundTripTimeout: loadMode.roundTripTimeout, skipPlaneCheck: true}, func(t *tx) error { return t.queueExec(`ANALYZE ` + table.name) })
+		d.store.runTx(ctx, txMode{roundTripTimeout: loadMode.roundTripTimeout, skipPlaneCheck: true}, func(t *tx) error {
+			return t.queueExec(`ANALYZE ` + table.name)
+		})
 	}
 
 	return nil

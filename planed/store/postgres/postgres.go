@@ -129,8 +129,10 @@ func Open(ctx context.Context, dsn secret.Text, opts Options) (*Store, error) {
 	gatherDelay := cmp.Or(opts.gatherDelay, 20*time.Millisecond)
 	s.hotUpdates = startJobQueue(work, &s.workers, queueOptions{maxQueued: 8192, maxGroup: 256, gatherDelay: gatherDelay}, s.runHotUpdates)
 	s.ledgerUpdates = startJobQueue(work, &s.workers, queueOptions{maxQueued: 1024, maxGroup: 32}, s.commitJobGroup)
-	s.enrollRequestQueue = startJobQueue(work, &s.workers, queueOptions{maxQueued: 256, maxGroup: 8, gatherDelay: gatherDelay, alwaysDelay: true}, s.insertEnrollRequests)
-	s.readmissionQueue = startJobQueue(work, &s.workers, queueOptions{maxQueued: 256, maxGroup: 8, gatherDelay: 2 * gatherDelay, alwaysDelay: true}, s.insertEnrollRequests)
+	s.enrollRequestQueue = startJobQueue(work, &s.workers,
+		queueOptions{maxQueued: 256, maxGroup: 8, gatherDelay: gatherDelay, alwaysDelay: true}, s.insertEnrollRequests)
+	s.readmissionQueue = startJobQueue(work, &s.workers,
+		queueOptions{maxQueued: 256, maxGroup: 8, gatherDelay: 2 * gatherDelay, alwaysDelay: true}, s.insertEnrollRequests)
 	s.networkPseudonyms.reset()
 	s.runPeriodically(work, enroll.RequestLifetime, s.networkPseudonyms.reset)
 	if !opts.Offline {

@@ -27,7 +27,8 @@ func requestInsertArgs(w *enroll.PendingRequest) args {
 	if w.Readmission != nil {
 		installation = readmissionPrefix + installation
 	}
-	return args{[]byte(w.CodeDigest.Hex()), []byte(installation), []byte(w.PollSecretDigest.Hex()), w.SourceNetwork[:], unixMicros(w.LastPollAt), unixMicros(w.ExpiresAt),
+	return args{[]byte(w.CodeDigest.Hex()), []byte(installation), []byte(w.PollSecretDigest.Hex()), w.SourceNetwork[:],
+		unixMicros(w.LastPollAt), unixMicros(w.ExpiresAt),
 		kvstore.EncodeEnrollRequest(w.Request)}
 }
 
@@ -119,7 +120,8 @@ func (t *tx) evictEnrollRequests(w *enroll.PendingRequest) int64 {
 	const queue = `SELECT code, network, heard, expires, looked FROM request WHERE ` + isReadmission + ` = $1 ORDER BY code`
 	t.query(queue, args{w.Readmission != nil}, args{&code, &network, &heard, &expires, &looked}, func() error {
 		d, err := secret.ParseDigest(string(code))
-		old := &enroll.PendingRequest{CodeDigest: d, LastPollAt: timeFromMicros(heard), ViewedByUser: looked, Request: enroll.Request{InstallationDigest: d, PollSecretDigest: d, ExpiresAt: timeFromMicros(expires)}}
+		old := &enroll.PendingRequest{CodeDigest: d, LastPollAt: timeFromMicros(heard), ViewedByUser: looked,
+			Request: enroll.Request{InstallationDigest: d, PollSecretDigest: d, ExpiresAt: timeFromMicros(expires)}}
 		copy(old.SourceNetwork[:], network)
 		table.Add(old)
 		codes = append(codes, d)

@@ -49,7 +49,8 @@ func (s *Store) migrateSchema(ctx context.Context, create bool) error {
 		}
 
 		tried = has
-		last = s.runTx(ctx, txMode{beginSQL: beginWrite, roundTripTimeout: 10 * time.Minute, idleTimeout: roundTripTimeout, skipPlaneCheck: true}, func(t *tx) error {
+		last = s.runTx(ctx, txMode{beginSQL: beginWrite, roundTripTimeout: 10 * time.Minute,
+			idleTimeout: roundTripTimeout, skipPlaneCheck: true}, func(t *tx) error {
 			// Use a short timeout, because all check-ins are blocked while a migration waits for a table lock.
 			if has > 0 {
 				t.queueExec(`SELECT set_config('lock_timeout', '3000', true)`)

@@ -33,7 +33,8 @@ type joiner struct {
 func newJoiner(address string) joiner { return joiner{secret.New(""), secret.New("fm_"), address} }
 
 func (j joiner) try(t *testing.T, s store.Store, b *Box, at time.Time) (machine.RotationOutcome, error) {
-	return s.StageRotation(t.Context(), store.CredentialRotation{Machine: b.ID, Presented: machine.Bearer(b.Secret.Digest()), NewGeneration: 2, NewSecretDigest: j.own.Digest(), At: at,
+	return s.StageRotation(t.Context(), store.CredentialRotation{Machine: b.ID, Presented: machine.Bearer(b.Secret.Digest()),
+		NewGeneration: 2, NewSecretDigest: j.own.Digest(), At: at,
 		Join: &machine.JoinRequest{Installation: j.installation.Digest(), SealedAudienceKey: []byte(j.address)}})
 }
 
@@ -82,7 +83,8 @@ func admissionWorksOnce(t *testing.T, f Fixture) { // R7
 	}
 
 	// The record belongs to the installation that has joined.
-	again, err := s.Admit(t.Context(), machine.Admission{By: Owner, Installation: second.installation.Digest(), CredentialDigest: secret.New("").Digest()}, Base)
+	again, err := s.Admit(t.Context(), machine.Admission{By: Owner, Installation: second.installation.Digest(),
+		CredentialDigest: secret.New("").Digest()}, Base)
 	if err != nil || again.Outcome != machinecred.AdmitInUse || again.Row.ID != b.ID {
 		t.Fatalf("%+v, %v", again, err)
 	}

@@ -18,7 +18,8 @@ import (
 func credentialKinds(t *testing.T, fx Fixture) { // R23, R27
 	ctx := t.Context()
 	s := fx.Open(t)
-	a, err := s.Admit(ctx, machine.Admission{By: Owner, Installation: secret.New("").Digest(), CredentialDigest: secret.FromString("fm_1").Digest(), Name: "box"}, Base)
+	a, err := s.Admit(ctx, machine.Admission{By: Owner, Installation: secret.New("").Digest(),
+		CredentialDigest: secret.FromString("fm_1").Digest(), Name: "box"}, Base)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -47,8 +48,9 @@ func credentialKinds(t *testing.T, fx Fixture) { // R23, R27
 	certify := func(bearer, presented, key secret.Digest) machinecred.Validity {
 		t.Helper()
 		did, err := s.AuthorizeCertificate(ctx, store.Certification{
-			Machine:     id,
-			CertRequest: machine.CertRequest{BearerDigest: bearer, ClientCertKeyDigest: presented, NewKeyDigest: key, CertExpiresAt: Base.Add(8 * time.Hour), At: Base},
+			Machine: id,
+			CertRequest: machine.CertRequest{BearerDigest: bearer, ClientCertKeyDigest: presented, NewKeyDigest: key,
+				CertExpiresAt: Base.Add(8 * time.Hour), At: Base},
 		})
 		if err != nil && !errors.Is(err, machinecred.ErrSuperseded) {
 			t.Fatal(err)
@@ -58,7 +60,8 @@ func credentialKinds(t *testing.T, fx Fixture) { // R23, R27
 
 	ask := func(r machinecred.Kind) {
 		t.Helper()
-		if _, err := s.EditMachine(ctx, id, store.MachineChange{By: Owner, At: Base, Request: &machine.Request{Kind: "rotate", TargetCredentialKind: r}}); err != nil {
+		if _, err := s.EditMachine(ctx, id, store.MachineChange{By: Owner, At: Base,
+			Request: &machine.Request{Kind: "rotate", TargetCredentialKind: r}}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -79,7 +82,8 @@ func credentialKinds(t *testing.T, fx Fixture) { // R23, R27
 	is("the bearer", checkIn(machine.Bearer(one)), machinecred.Current)
 	is("a first key that no person asked for", certify(one, secret.Digest{}, key), machinecred.Barred)
 	is("an unknown machine", func() machinecred.Validity {
-		did, err := s.AuthorizeCertificate(ctx, store.Certification{Machine: "m_aaaaaaaaaaaaaaaaaaaaaaaaaa", CertRequest: machine.CertRequest{BearerDigest: one, NewKeyDigest: key}})
+		did, err := s.AuthorizeCertificate(ctx, store.Certification{Machine: "m_aaaaaaaaaaaaaaaaaaaaaaaaaa",
+			CertRequest: machine.CertRequest{BearerDigest: one, NewKeyDigest: key}})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -120,7 +124,8 @@ func credentialKinds(t *testing.T, fx Fixture) { // R23, R27
 		t.Error(did, err)
 	}
 
-	if did, err := s.StageRotation(ctx, store.CredentialRotation{Machine: id, Presented: cert, NewGeneration: 2, NewSecretDigest: two, At: Base}); err != nil || !did.Staged {
+	if did, err := s.StageRotation(ctx, store.CredentialRotation{Machine: id, Presented: cert,
+		NewGeneration: 2, NewSecretDigest: two, At: Base}); err != nil || !did.Staged {
 		t.Error(did, err)
 	}
 

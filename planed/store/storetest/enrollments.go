@@ -350,7 +350,8 @@ func floods(t *testing.T, f Fixture) { // R7
 		t.Errorf("%d requests are pending after a restart, %d were pending before", after, before)
 	}
 
-	if d, err := s.DecideEnrollment(t.Context(), store.EnrollmentDecision{By: Member, At: Base, CodeDigest: machines[0].digest(), Approve: true}); err != nil || d.Row == nil {
+	if d, err := s.DecideEnrollment(t.Context(), store.EnrollmentDecision{By: Member, At: Base,
+		CodeDigest: machines[0].digest(), Approve: true}); err != nil || d.Row == nil {
 		t.Errorf("%+v, %v", d, err)
 	}
 }
@@ -364,7 +365,8 @@ func imageRequests(t *testing.T, f Fixture) { // R7
 	a := newApplicant()
 	for range 2 {
 		unknown := secret.New("").Digest()
-		r := enroll.Request{InstallationDigest: a.installation.Digest(), CredentialDigest: a.cred.Digest(), PollSecretDigest: unknown, SealedImageRequest: []byte("sealed"),
+		r := enroll.Request{InstallationDigest: a.installation.Digest(), CredentialDigest: a.cred.Digest(),
+			PollSecretDigest: unknown, SealedImageRequest: []byte("sealed"),
 			RequestedAt: Base, ExpiresAt: Base.Add(enroll.ImageRequestLifetime)}
 		if err := s.AddEnrollmentRequest(ctx, unknown, r); err != nil {
 			t.Fatal(err)

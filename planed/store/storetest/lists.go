@@ -107,7 +107,8 @@ func selectionFollowsChanges(t *testing.T, f Fixture) {
 
 		c, err := s.MachineStats(t.Context(), store.Selection{Now: now}, "env")
 		if err != nil || c.Counts != (store.Counts{All: 5, Present: 3, Absent: 1, NeverCheckedIn: 1, Silent: 1, Blocked: 1, Accepting: 2}) ||
-			len(c.ByLabelValue) != 2 || c.ByLabelValue["prod"].Blocked != 1 || c.ByLabelValue["test"].Silent != 1 || c.Ungrouped.All != 2 || c.MachinesByBlocker["disk_floor"] != 1 {
+			len(c.ByLabelValue) != 2 || c.ByLabelValue["prod"].Blocked != 1 || c.ByLabelValue["test"].Silent != 1 ||
+			c.Ungrouped.All != 2 || c.MachinesByBlocker["disk_floor"] != 1 {
 			t.Errorf("%+v, %v", c, err)
 		}
 

@@ -92,12 +92,14 @@ func gateUses(t *testing.T, f Fixture) { // R26
 	look := func(s store.Store) {
 		t.Helper()
 		got, err := s.TallyMachinesByVersion(t.Context(), wire.MaterialGate, holding(2), nil)
-		if want := (engine.Tally{Total: 2, OnTargetVersion: 1, Behind: 1, RetiringUses: 5, LastRetiringUseAt: Base.Add(7 * time.Second)}); err != nil || got != want {
+		if want := (engine.Tally{Total: 2, OnTargetVersion: 1, Behind: 1,
+			RetiringUses: 5, LastRetiringUseAt: Base.Add(7 * time.Second)}); err != nil || got != want {
 			t.Errorf("tally %+v, want %+v", got, want)
 		}
 
 		got, err = s.TallyMachinesByVersion(t.Context(), wire.MaterialGate, holding(2), []string{behind.ID})
-		if want := (engine.Tally{Total: 2, OnTargetVersion: 1, Excluded: 1, RetiringUses: 5, LastRetiringUseAt: Base.Add(2 * time.Second)}); err != nil || got != want {
+		if want := (engine.Tally{Total: 2, OnTargetVersion: 1, Excluded: 1,
+			RetiringUses: 5, LastRetiringUseAt: Base.Add(2 * time.Second)}); err != nil || got != want {
 			t.Errorf("tally with an excluded machine %+v, want %+v", got, want)
 		}
 
@@ -136,7 +138,8 @@ func gateUses(t *testing.T, f Fixture) { // R26
 
 	// Aborting changes which version is retiring, so the use count restarts at zero.
 	steer(t, s, func(st *engine.State) ([]audit.Event, error) { return st.Abort(Owner.AuditActor, nil, Base) })
-	if got, err := s.TallyMachinesByVersion(t.Context(), wire.MaterialGate, holding(1), nil); err != nil || got.RetiringUses != 0 || got.Behind != 2 || !got.LastRetiringUseAt.IsZero() {
+	if got, err := s.TallyMachinesByVersion(t.Context(), wire.MaterialGate, holding(1), nil); err != nil ||
+		got.RetiringUses != 0 || got.Behind != 2 || !got.LastRetiringUseAt.IsZero() {
 		t.Errorf("after the abort: %+v", got)
 	}
 
@@ -145,7 +148,8 @@ func gateUses(t *testing.T, f Fixture) { // R26
 	}
 
 	s.RecordRetiringUse(wire.MaterialGate, behind.ID, Base)
-	if got, err := s.TallyMachinesByVersion(t.Context(), wire.MaterialGate, holding(1), nil); err != nil || got.RetiringUses != 1 || !got.LastRetiringUseAt.Equal(Base) {
+	if got, err := s.TallyMachinesByVersion(t.Context(), wire.MaterialGate, holding(1), nil); err != nil ||
+		got.RetiringUses != 1 || !got.LastRetiringUseAt.Equal(Base) {
 		t.Errorf("after one new use: %+v, %v", got, err)
 	}
 	s.Close()

@@ -177,7 +177,8 @@ func ordersNeedCredential(t *testing.T, f Fixture) { // R13, R20
 	}
 
 	b.Secret = next
-	if did, err := s.ClaimOrder(t.Context(), b.request(Base), order.Claim{MachineIdle: true}); err != nil || did.CredentialValidity != machinecred.Next || did.Order == nil {
+	if did, err := s.ClaimOrder(t.Context(), b.request(Base), order.Claim{MachineIdle: true}); err != nil ||
+		did.CredentialValidity != machinecred.Next || did.Order == nil {
 		t.Error(did, err)
 	}
 
@@ -192,7 +193,8 @@ func sameOrderIsSubmittedOnce(t *testing.T, f Fixture) { // R38
 
 	b := newBox(t, s, Owner)
 	first := submit(t, s, b, "a", Member, nil)
-	sub := &wire.OrderSubmission{MachineID: b.ID, ID: "a", ContentDigest: first.ContentDigest, ExpiresAt: wire.Time{Time: Base.Add(2 * time.Hour)}, SealedOrder: []byte("later")}
+	sub := &wire.OrderSubmission{MachineID: b.ID, ID: "a", ContentDigest: first.ContentDigest,
+		ExpiresAt: wire.Time{Time: Base.Add(2 * time.Hour)}, SealedOrder: []byte("later")}
 	o, created, err := s.SubmitOrder(t.Context(), sub, Member, Base.Add(time.Minute))
 	if err != nil || created || o.SeqNumber != first.SeqNumber || !o.ExpiresAt.Equal(first.ExpiresAt) {
 		t.Error(o, created, err)

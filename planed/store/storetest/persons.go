@@ -71,7 +71,8 @@ func personChanges(t *testing.T, f Fixture) { // R8
 		t.Fatal(err)
 	}
 
-	box, err := s.Admit(ctx, machine.Admission{By: Member, Installation: secret.New("").Digest(), CredentialDigest: secret.New("fm_").Digest(), Name: "box"}, Base)
+	box, err := s.Admit(ctx, machine.Admission{By: Member, Installation: secret.New("").Digest(),
+		CredentialDigest: secret.New("fm_").Digest(), Name: "box"}, Base)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -229,7 +230,8 @@ func personChanges(t *testing.T, f Fixture) { // R8
 		t.Fatal("transfer by a person who does not own the machine, want ErrNotYours:", err)
 	}
 
-	if r, err := s.EditMachine(ctx, box.Row.ID, store.MachineChange{By: Member, At: Base, TransferTo: &to}); err != nil || r.Owner != "dana" || r.Name != "box" {
+	if r, err := s.EditMachine(ctx, box.Row.ID, store.MachineChange{By: Member, At: Base, TransferTo: &to}); err != nil ||
+		r.Owner != "dana" || r.Name != "box" {
 		t.Fatal(r, err)
 	}
 	if _, err := s.ChangePerson(ctx, change(store.PersonChange{Remove: true}, "mo")); err != nil {

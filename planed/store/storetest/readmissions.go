@@ -107,7 +107,8 @@ func recreation(t *testing.T, f Fixture) { // R57
 	}
 
 	r, err := s.Machine(ctx, unused.ID)
-	if err != nil || r.AdvanceAdmission.IsUnused() || r.Credential.ClassifySecret(unused.Credential.CurrentSecret) != machinecred.Unknown || r.Labels["site"] != "north" {
+	if err != nil || r.AdvanceAdmission.IsUnused() ||
+		r.Credential.ClassifySecret(unused.Credential.CurrentSecret) != machinecred.Unknown || r.Labels["site"] != "north" {
 		t.Errorf("want the admission spent, got %+v, %v", r, err)
 	}
 	if problems, err := s.Verify(ctx); err != nil || len(problems) > 0 {

@@ -20,7 +20,8 @@ func rotation(t *testing.T, f Fixture) { // R20
 	one, two := b.Secret, secret.New("fm_")
 	b.send(t, s, one, Base)
 	rotate := func(by secret.Text, gen int64, d secret.Digest) (machinecred.Validity, error) {
-		did, err := s.StageRotation(t.Context(), store.CredentialRotation{Machine: b.ID, Presented: machine.Bearer(by.Digest()), NewGeneration: gen, NewSecretDigest: d, At: Base})
+		did, err := s.StageRotation(t.Context(), store.CredentialRotation{Machine: b.ID, Presented: machine.Bearer(by.Digest()),
+			NewGeneration: gen, NewSecretDigest: d, At: Base})
 		return did.PresentedValidity, err
 	}
 
@@ -65,7 +66,8 @@ func rotation(t *testing.T, f Fixture) { // R20
 		t.Fatal(st, err)
 	}
 
-	if r := row(t, s, b.ID); r.Credential.Generation != 3 || r.Credential.StagedSecret.IsZero() || !r.CredentialStagedAt.Equal(Base) || !r.StaleSecretSeenAt.Equal(Base) {
+	if r := row(t, s, b.ID); r.Credential.Generation != 3 || r.Credential.StagedSecret.IsZero() ||
+		!r.CredentialStagedAt.Equal(Base) || !r.StaleSecretSeenAt.Equal(Base) {
 		t.Fatalf("%+v", r)
 	}
 }
@@ -145,7 +147,8 @@ func rotationsUnderWay(t *testing.T, f Fixture) { // R16, R20
 	c := newBox(t, s, Owner)
 	c.send(t, s, c.Secret, Base)
 
-	r, err := s.EditMachine(t.Context(), c.ID, store.MachineChange{By: Owner, At: Base.Add(-time.Hour), Request: &machine.Request{Kind: "rotate", RotateIfOlderThan: time.Hour}})
+	r, err := s.EditMachine(t.Context(), c.ID, store.MachineChange{By: Owner, At: Base.Add(-time.Hour),
+		Request: &machine.Request{Kind: "rotate", RotateIfOlderThan: time.Hour}})
 	if err != nil || r.PendingRequests.RotateRequestedAt.IsZero() {
 		t.Fatal("after the clock was set back, the machine was not asked to rotate:", r, err)
 	}
@@ -165,7 +168,8 @@ func askedAtOnce(t *testing.T, f Fixture) { // R16
 	var all sync.WaitGroup
 	for i := range many {
 		all.Go(func() {
-			r, err := s.EditMachine(t.Context(), b.ID, store.MachineChange{By: Owner, At: Base.Add(time.Duration(i+1) * time.Second), Request: &machine.Request{Kind: "rotate"}})
+			r, err := s.EditMachine(t.Context(), b.ID, store.MachineChange{By: Owner, At: Base.Add(time.Duration(i+1) * time.Second),
+				Request: &machine.Request{Kind: "rotate"}})
 			if err != nil {
 				t.Error(err)
 				return

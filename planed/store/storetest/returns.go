@@ -34,7 +34,8 @@ func (r *rollout) ends(b *Box, code int, shutdown bool) {
 	r.Helper()
 	req := b.request(r.now)
 	req.RateLimitInterval = machine.IntervalFloor
-	if _, err := r.s.ApplyOrderReport(r.Context(), req, "up", &wire.OrderReport{State: wire.OrderDone, ExitCode: &code, ShutdownPending: shutdown}); err != nil {
+	if _, err := r.s.ApplyOrderReport(r.Context(), req, "up",
+		&wire.OrderReport{State: wire.OrderDone, ExitCode: &code, ShutdownPending: shutdown}); err != nil {
 		r.Fatal(err)
 	}
 }

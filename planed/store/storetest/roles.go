@@ -167,7 +167,8 @@ func expiringKeys(t *testing.T, f Fixture) {
 	defer s.Close()
 
 	until := Base.AddDate(0, 0, 20)
-	_, err := s.ChangePerson(t.Context(), store.PersonChange{By: machine.Requester{AuditActor: "local:restore", HasOwnerRole: true}, At: Base, PersonName: "ci", Role: wire.RoleLimited,
+	_, err := s.ChangePerson(t.Context(), store.PersonChange{By: machine.Requester{AuditActor: "local:restore", HasOwnerRole: true},
+		At: Base, PersonName: "ci", Role: wire.RoleLimited,
 		AccessKeys: []store.AccessKey{{Fingerprint: "SHA256:ends", Key: "a", Until: until}, {Fingerprint: "SHA256:stays", Key: "b"}}})
 	if err != nil {
 		t.Fatal(err)

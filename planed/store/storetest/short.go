@@ -17,7 +17,8 @@ func shortCheckIns(t *testing.T, f Fixture) { // R45
 
 	send := func(start []byte, at time.Time) store.CheckInResult {
 		b.Seq++
-		c := machine.CheckIn{Presented: machine.Bearer(b.Secret.Digest()), Header: wire.CheckInHeader{AgentRunID: b.Instance, Seq: b.Seq}, At: at, IsShort: true}
+		c := machine.CheckIn{Presented: machine.Bearer(b.Secret.Digest()),
+			Header: wire.CheckInHeader{AgentRunID: b.Instance, Seq: b.Seq}, At: at, IsShort: true}
 		copy(c.BodyDigest[:], start)
 		out, err := s.CheckIn(t.Context(), store.CheckIn{Machine: b.ID, CheckIn: c})
 		if err != nil {

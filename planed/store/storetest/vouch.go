@@ -41,7 +41,8 @@ func rights(t testing.TB, s store.Store, by machine.Requester, at time.Time) map
 		"lock a person":   person("mo", store.PersonChange{Lock: true}),
 		"unlock a person": person("mo", store.PersonChange{Unlock: true}),
 		"remove a person": person("ola", store.PersonChange{Remove: true}),
-		"invite": s.Invite(ctx, store.Invitation{InvitedBy: by.AuditActor, InviterSession: by.SessionDigest, Proof: by.RightsProof, Digest: secret.New("fi_").Digest(),
+		"invite": s.Invite(ctx, store.Invitation{InvitedBy: by.AuditActor, InviterSession: by.SessionDigest,
+			Proof: by.RightsProof, Digest: secret.New("fi_").Digest(),
 			InvitedPerson: "eve", Role: wire.RoleOwner, At: at, ExpiresAt: at.Add(time.Hour)}),
 		"create a token": s.CreateToken(ctx, store.Token{
 			Name:      name,
@@ -62,13 +63,15 @@ func changesNeedAKey(t *testing.T, fresh func(*testing.T) Fixture) {
 		after time.Duration // time since the login
 		want  error         // nil if the change must succeed
 	}{
-		"a recent login":                {rightschange.Proof{}, time.Minute, nil},
-		"an older login":                {rightschange.Proof{}, rightschange.RecentLoginWindow, rightschange.ErrUnsigned},
-		"a signature":                   {rightschange.Proof{SignerFingerprint: "SHA256:d"}, rightschange.RecentLoginWindow, nil},
-		"another person's signature":    {rightschange.Proof{SignerFingerprint: "SHA256:m"}, time.Minute, rightschange.ErrUnsigned},
-		"an unknown key's signature":    {rightschange.Proof{SignerFingerprint: "SHA256:x"}, time.Minute, rightschange.ErrUnsigned},
-		"no touch, but one is required": {rightschange.Proof{SignerFingerprint: "SHA256:d", NeedsTouch: true}, rightschange.RecentLoginWindow, rightschange.ErrTouchRequired},
-		"a touch, and one is required":  {rightschange.Proof{SignerFingerprint: "SHA256:d", Touched: true, NeedsTouch: true}, rightschange.RecentLoginWindow, nil},
+		"a recent login":             {rightschange.Proof{}, time.Minute, nil},
+		"an older login":             {rightschange.Proof{}, rightschange.RecentLoginWindow, rightschange.ErrUnsigned},
+		"a signature":                {rightschange.Proof{SignerFingerprint: "SHA256:d"}, rightschange.RecentLoginWindow, nil},
+		"another person's signature": {rightschange.Proof{SignerFingerprint: "SHA256:m"}, time.Minute, rightschange.ErrUnsigned},
+		"an unknown key's signature": {rightschange.Proof{SignerFingerprint: "SHA256:x"}, time.Minute, rightschange.ErrUnsigned},
+		"no touch, but one is required": {rightschange.Proof{SignerFingerprint: "SHA256:d", NeedsTouch: true},
+			rightschange.RecentLoginWindow, rightschange.ErrTouchRequired},
+		"a touch, and one is required": {rightschange.Proof{SignerFingerprint: "SHA256:d", Touched: true, NeedsTouch: true},
+			rightschange.RecentLoginWindow, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := fresh(t).Open(t)
