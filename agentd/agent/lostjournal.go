@@ -12,7 +12,7 @@ import (
 )
 
 // A new journal of orders has a new key, so the machine refuses all orders until people know that key. It announces the
-// key in a blocker, in a form that the plane cannot forge (order.AudienceKey.RenewalAnnouncement).
+// key in a blocker, in a form that the plane cannot forge (orderformat.AudienceKey.RenewalAnnouncement).
 
 // journalPublicKeyRecord is the content of the file that shows whether the journal was replaced.
 type journalPublicKeyRecord struct {

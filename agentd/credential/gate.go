@@ -31,9 +31,9 @@ type MaterialFetcher interface {
 type gateTokenState struct {
 	current           *wire.CredentialGate // the most recently accepted or installed token
 	next              *wire.CredentialGate // a fetched token that the plane has not accepted yet
-	nextRefused       bool                 // the plane refused `next`, so the machine presents `loaded`
+	nextRefused       bool                 // the plane refused `next`, so the machine presents `current`
 	nextAccepted      bool                 // the plane accepted `next`
-	currentReaccepted bool                 // the plane accepted `loaded` after refusing `next`
+	currentReaccepted bool                 // the plane accepted `current` after refusing `next`
 	writeProblem      string               // why the last write failed
 }
 

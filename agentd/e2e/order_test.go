@@ -140,7 +140,7 @@ func (m *machine) signed(p *orderPlane, a orderformat.AudienceKey, key ssh.Signe
 func (m *machine) sealed(a orderformat.AudienceKey, o *wire.Order, text, signature []byte) wire.OrderOffer {
 	m.t.Helper()
 	to := *o
-	to.Audience, to.Recipient = a.Audience, a.EncryptionKey // otherwise, Submission refuses an order that names another address
+	to.Audience, to.Recipient = a.Audience, a.EncryptionKey // otherwise, SealOrder refuses an order that names another encryption key
 	s, err := a.SealOrder(&to, text, signature)
 	if err != nil {
 		m.t.Fatal(err)

@@ -39,7 +39,7 @@ func (w *writeOp) mergeJSON(st fs.FileInfo) error {
 	}
 
 	sent := source.Bytes()
-	w.request.ExpectedSum = nil // w.receive has verified the checksum, which would not match the merged content
+	w.request.ExpectedSum = nil // w.receiveAndVerify has verified the checksum, which would not match the merged content
 	for range maxMergeAttempts {
 		content := sent
 		if st != nil {

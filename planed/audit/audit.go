@@ -39,7 +39,7 @@ func NextEntry(head wire.AuditHead, e Event) wire.AuditEntry {
 		PrevHash: head.Hash,
 	}
 
-	entry.Hash, _ = entry.ComputeHash() // this fails only if Prev is not a hash, which cannot happen here
+	entry.Hash, _ = entry.ComputeHash() // this fails only if PrevHash is not a hash, which cannot happen here
 	return entry
 }
 

@@ -61,7 +61,7 @@ func VerifyCopy(r io.Reader, want func(wire.AuditEntry) bool) (c VerifiedRange, 
 			return errStopReading
 		}
 		if c.FirstSeq == 0 {
-			if c.FirstSeq = e.Seq; e.Seq > 1 { // the log was pruned before it was copied, so start the chain at this entry's Prev
+			if c.FirstSeq = e.Seq; e.Seq > 1 { // the log was pruned before it was copied, so start the chain at this entry's PrevHash
 				head = wire.AuditHead{Seq: e.Seq - 1, Hash: e.PrevHash}
 			}
 		}

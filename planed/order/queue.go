@@ -32,7 +32,7 @@ type QueueEntry struct {
 	HoldReason         string          // see Batch.PacingHoldReason
 	BatchClosed        bool            // the batch is closed
 	InSmallBatch       bool            // see Batch.IsSmall
-	BatchFreesSlotSoon bool            // see Batch.BatchFreesSlotSoon
+	BatchFreesSlotSoon bool            // see Batch.FreesSlotSoon
 	BatchPollers       int             // see Batch.PollersPerInterval
 	VersionEstimate    VersionEstimate // see Batch.VersionEstimate
 	VersionUnhealthy   bool            // the order RespectsHealthHold, and releasestate.VersionHealth holds its version

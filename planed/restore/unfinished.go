@@ -19,7 +19,7 @@ type UnfinishedOrder struct {
 	Claimed     bool   `json:"claimed"` // the machine received it, so it may have run
 }
 
-// trackUnfinishedOrder updates p.unfinished for an audit entry about a machine.
+// trackUnfinishedOrder updates p.unfinishedOrders for an audit entry about a machine.
 func (p *replay) trackUnfinishedOrder(e wire.AuditEntry, machine string) {
 	key := subjectWithOrderID(e)
 	switch {

@@ -273,7 +273,7 @@ func guesses(t *testing.T, f Fixture) { // R7
 	join(t, s, "dana", wire.RoleOwner, "SHA256:d")
 	join(t, s, Member.Person, wire.RoleMember, "SHA256:m")
 
-	// A sole owner cannot be locked, so an unlock with Since must also work for a person who is not locked.
+	// A sole owner cannot be locked, so an unlock with RevokeAddedSince must also work for a person who is not locked.
 	for _, unlock := range [][]store.PersonChange{{{Lock: true}, {Unlock: true}}, {{Unlock: true, RevokeAddedSince: Base.Add(time.Hour)}}} {
 		for _, c := range unlock {
 			if _, err := s.ChangePerson(ctx, change(c, Member.Person)); err != nil {
