@@ -10,7 +10,7 @@ func FuzzPasswd(f *testing.F) {
 	f.Add(":::::::", 0)
 	f.Fuzz(func(t *testing.T, text string, uid int) {
 		if a, ok := parsePasswd(strings.NewReader(text), uid); ok && (a.UID != uid || a.Home == "" || a.Shell == "") {
-			t.Errorf("parse: got %+v, want the requested UID with a home and a shell", a)
+			t.Errorf("parsePasswd: got %+v, want the requested UID with a home and a shell", a)
 		}
 	})
 }

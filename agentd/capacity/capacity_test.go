@@ -64,7 +64,7 @@ func TestLastDoesNotWaitForMeasurement(t *testing.T) { // R17
 	r, _ := reader(&wire.Capacity{CPUs: 2})
 	r.Measure = func() (wire.Capacity, error) { return *r.LastRounded(), nil } // deadlocks if LastRounded waits for the measurement
 	if r.MeasureNow(); r.LastRounded().CPUs != 2 {
-		t.Fatalf("Last: got %v, want 2 CPUs", r.LastRounded())
+		t.Fatalf("LastRounded: got %v, want 2 CPUs", r.LastRounded())
 	}
 }
 
@@ -82,12 +82,12 @@ func TestReaderRestsAfterWorkHasEnded(t *testing.T) {
 		sessions.Store(1)
 		r.WorkStarted()
 		if time.Sleep(busyInterval + 1); r.LastRounded().Sessions != 1 {
-			t.Fatalf("Last: got %v, want 1 session", r.LastRounded())
+			t.Fatalf("LastRounded: got %v, want 1 session", r.LastRounded())
 		}
 
 		sessions.Store(0)
 		if time.Sleep(time.Hour); r.LastRounded().Sessions != 0 || reads.Load() != 3 {
-			t.Fatalf("Last after the work ended: got %v, %v; want no sessions and 3 reads", r.LastRounded(), reads.Load())
+			t.Fatalf("LastRounded after the work ended: got %v, %v; want no sessions and 3 reads", r.LastRounded(), reads.Load())
 		}
 	})
 }

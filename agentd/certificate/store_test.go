@@ -211,7 +211,7 @@ func TestNextKeyIsNeverReplaced(t *testing.T) { // R20
 	}
 	again, err := d.open().EnsureStagedKey(time.Now().Add(time.Hour))
 	if err != nil || !again.HasSameKey(first) || !again.RotationRequestedAt.Equal(first.RotationRequestedAt) {
-		t.Errorf("the second Stage returned %+v (error: %v), want the key and the request time of the first", again, err)
+		t.Errorf("the second EnsureStagedKey returned %+v (error: %v), want the key and the request time of the first", again, err)
 	}
 }
 
@@ -230,19 +230,19 @@ func TestFullDiskKeepsKeyAndCertificate(t *testing.T) { // R21
 
 	d.full = true
 	if _, err := s.EnsureStagedKey(now); err == nil || s.Status().WriteProblem == "" || s.StagedKey() != nil {
-		t.Errorf("Stage on a full disk: got error %v, %v; want an error, a reported problem and nothing staged", err, s.Status())
+		t.Errorf("EnsureStagedKey on a full disk: got error %v, %v; want an error, a reported problem and nothing staged", err, s.Status())
 	}
 
 	if _, err := s.SaveCertificate(s.CurrentKey(), a.answer(t, h, now.Add(time.Hour), time.Hour), "https://plane.example"); err == nil {
 		t.Error("a certificate that is not on disk is used")
 	}
 	if c := s.CurrentKey(); !c.HasSameKey(h) || !c.Expires.Equal(now.Add(time.Hour)) {
-		t.Errorf("Current: got %+v, want the same credential, expiring in an hour", c)
+		t.Errorf("CurrentKey: got %+v, want the same credential, expiring in an hour", c)
 	}
 
 	d.full = false
 	if _, err := s.EnsureStagedKey(now); err != nil || s.Status().WriteProblem != "" {
-		t.Errorf("Stage: got error %v, %v; want no error and no problem", err, s.Status())
+		t.Errorf("EnsureStagedKey: got error %v, %v; want no error and no problem", err, s.Status())
 	}
 }
 
@@ -294,7 +294,7 @@ func TestOddTimesOfCertificateCauseNoCrash(t *testing.T) {
 	answer := a.answer(t, h, now, century)
 	answer.IssuedAt = now.In(time.FixedZone("", 24*60*60))
 	if _, err := s.SaveCertificate(h, answer, "https://plane.example"); err != nil || !d.open().StagedKey().IssuedAt.Equal(now) {
-		t.Errorf("Certified: got %v, want no error and a certificate issued now", err)
+		t.Errorf("SaveCertificate: got %v, want no error and a certificate issued now", err)
 	}
 
 	// Package x509 writes only UTC, so replace the expiry by hand. The machine does not verify the signature.
@@ -358,7 +358,7 @@ func TestStoredCertificateOfHostilePlaneIsReplaced(t *testing.T) { // R27
 		d.files[CurrentFile] = b
 		s := d.open()
 		if n := s.CurrentKey(); !n.HasSameKey(h) || !s.NeedsRenewal(n, now, "https://plane.example") || len(s.Status().DamagedFiles) > 0 {
-			t.Errorf("%s: Current: got %+v, %+v; want the same credential, due for renewal and undamaged", name, n, s.Status())
+			t.Errorf("%s: CurrentKey: got %+v, %+v; want the same credential, due for renewal and undamaged", name, n, s.Status())
 		}
 	}
 }

@@ -18,7 +18,7 @@ func TestFurtherConnectionPresentsAcceptedCredential(t *testing.T) { // R27
 			}
 
 			if _, err := c.CheckIn(t.Context(), cred, wire.CheckInHeader{}, nil); err != nil {
-				t.Errorf("%s: Check failed: %v", kind, err)
+				t.Errorf("%s: CheckIn failed: %v", kind, err)
 			}
 
 			c.Close()

@@ -337,7 +337,7 @@ func TestLastCheckInHasOwnDeadlineAndIgnoresFloor(t *testing.T) { // R10, R11
 
 		last := p.bodies[len(p.bodies)-1].Lifecycle
 		if last.State != wire.ReportedStopping || last.StopReason == nil || *last.StopReason != wire.ReasonSignal {
-			t.Errorf("got last %+v, want last.State = wire.ReportedStopping, last.Reason set and *last.Reason = wire.ReasonSignal", last)
+			t.Errorf("got last %+v, want last.State = wire.ReportedStopping, last.StopReason set and *last.StopReason = wire.ReasonSignal", last)
 		}
 	})
 }

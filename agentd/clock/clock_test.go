@@ -52,7 +52,7 @@ func TestSleepAndClockStepAreDistinguished(t *testing.T) { // R27
 	} {
 		v.move()
 		if got := w.Poll(); got != v.want {
-			t.Errorf("%s: Look: got %+v, want %+v", v.name, got, v.want)
+			t.Errorf("%s: Poll: got %+v, want %+v", v.name, got, v.want)
 		} else if got.IsSignificant() != (v.want != Change{}) {
 			t.Errorf("%s matters: %t", v.name, got.IsSignificant())
 		}

@@ -341,7 +341,7 @@ func TestReloadReadsGateToken(t *testing.T) { // R26
 	s.Reload()
 	presents(t, s, 0)
 	if st := s.Status(); len(st.DamagedFiles) != 1 {
-		t.Errorf("Status: got %+v, want 1 entry in st.Damaged", st)
+		t.Errorf("Status: got %+v, want 1 entry in st.DamagedFiles", st)
 	}
 
 	if moved, err := s.RefetchGateToken(t.Context(), g); !moved || err != nil {

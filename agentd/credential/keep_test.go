@@ -102,7 +102,7 @@ func TestUnreadableFileKeepsCredentialInMemory(t *testing.T) { // R21
 
 	plane, gate := s.PlaneAndGate()
 	if plane == nil || gate == nil {
-		t.Fatalf("Plane: got plane %v, gate %v, %v; want plane set and gate set", plane, gate, s.Status().DamagedFiles)
+		t.Fatalf("PlaneAndGate: got plane %v, gate %v, %v; want plane set and gate set", plane, gate, s.Status().DamagedFiles)
 	}
 
 	for _, err := range []error{syscall.EMFILE, syscall.EIO, syscall.EACCES} {
@@ -126,7 +126,7 @@ func TestUnreadableFileKeepsCredentialInMemory(t *testing.T) { // R21
 	d.unread = nil
 	once(t, s, p, nil)
 	if st := s.Status(); len(st.DamagedFiles) != 0 || st.State != wire.CredentialOK {
-		t.Fatalf("Status: got %+v, want empty st.Damaged and st.State = wire.CredentialOK", st)
+		t.Fatalf("Status: got %+v, want empty st.DamagedFiles and st.State = wire.CredentialOK", st)
 	}
 }
 
@@ -163,7 +163,7 @@ func TestDeletedCredentialIsWrittenBack(t *testing.T) { // R21
 
 			d.full = false
 			if _, err := s.AdvanceRotation(context.Background(), p, nil); err != nil || s.Status().WriteProblem != "" {
-				t.Fatalf("Advance: got name %v, what %v, error %v, %v; want no error and no problem", name, what, err, s.Status())
+				t.Fatalf("AdvanceRotation: got name %v, what %v, error %v, %v; want no error and no problem", name, what, err, s.Status())
 			}
 
 			if got := onDisk(t, d, CurrentFile); !got.equal(&c) || got.Generation != want {
@@ -192,7 +192,7 @@ func TestDeletedStagedSecretIsRestored(t *testing.T) { // R21
 	d.now[NextFile].data = "torn"
 	s.MarkAccepted(c, time.Now())
 	if moved, err := s.AdvanceRotation(context.Background(), p, &asked); !moved || err != nil {
-		t.Fatalf("Advance: got moved %v, error %v; want moved = true and no error", moved, err)
+		t.Fatalf("AdvanceRotation: got moved %v, error %v; want moved = true and no error", moved, err)
 	}
 
 	if got := onDisk(t, d, NextFile); first == nil || !got.equal(first) || p.next != first.Secret.Digest() {

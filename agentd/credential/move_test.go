@@ -136,7 +136,7 @@ func TestNewMachineDropsRetiredRoot(t *testing.T) { // R26
 	s, _ := movable(t, dana)
 	installed := PlaneConfig{URL: urlB, RootsPEM: retired + current}
 	if p, err := s.verifiedConfigFrom(installed, signed(t, dana, wire.NamespaceMaterial, trusting(2, current, urlA))); err != nil || p.RootsPEM != current {
-		t.Errorf("apply: got %+v, error %v; want RootsPEM = %v and no error", p, err, current)
+		t.Errorf("verifiedConfigFrom: got %+v, error %v; want RootsPEM = %v and no error", p, err, current)
 	}
 	if _, err := s.verifiedConfigFrom(installed, signed(t, dana, wire.NamespaceMaterial, trusting(2, current+rootPEM(t, true), urlA))); err != errOtherPlane {
 		t.Errorf("a statement for another URL adds a root: %v", err)
@@ -251,7 +251,7 @@ func TestInvalidStatementsChangeNothing(t *testing.T) { // R26, R37
 		}
 		setSigners(d)
 		if moved, err := s.stageAndTestStatement(t.Context(), sign(good), works, currentPlane); moved || !errors.Is(err, errNoSigners) {
-			t.Fatalf("move: got moved %v, error %v; want moved = false and errNoSigners", moved, err)
+			t.Fatalf("stageAndTestStatement: got moved %v, error %v; want moved = false and errNoSigners", moved, err)
 		}
 	})
 
@@ -259,11 +259,11 @@ func TestInvalidStatementsChangeNothing(t *testing.T) { // R26, R37
 		s, _ := movable(t, dana)
 		for _, st := range []wire.MaterialStatement{good, movedTo(3, urlA, urlA, urlB)} {
 			if moved, err := s.stageAndTestStatement(t.Context(), sign(st), works, currentPlane); !moved || err != nil {
-				t.Fatalf("move: got moved %v, error %v; want moved = true and no error", moved, err)
+				t.Fatalf("stageAndTestStatement: got moved %v, error %v; want moved = true and no error", moved, err)
 			}
 		}
 		if moved, err := s.stageAndTestStatement(t.Context(), sign(good), works, currentPlane); moved || !errors.Is(err, errStatementNotNewer) {
-			t.Fatalf("move: got moved %v, error %v; want moved = false and errStatementNotNewer", moved, err)
+			t.Fatalf("stageAndTestStatement: got moved %v, error %v; want moved = false and errStatementNotNewer", moved, err)
 		}
 	})
 }
@@ -320,7 +320,7 @@ func TestUnreachableNewPlaneIsRolledBack(t *testing.T) { // R26
 		t.Fatalf("ApplyNewerStatement: got moved %v, error %v; want moved = true and no error", moved, err)
 	}
 	if p, _ := s.PlaneAndGate(); *p != (PlaneConfig{urlA, "system", 3, 0}) {
-		t.Fatalf("Plane: got %+v, want the first URL with system roots at version 3", p)
+		t.Fatalf("PlaneAndGate: got %+v, want the first URL with system roots at version 3", p)
 	}
 	if moved, err := s.ApplyNewerStatement(t.Context(), plane, works); moved || err != nil {
 		t.Fatalf("ApplyNewerStatement: got moved %v, error %v; want moved = false and no error", moved, err)
@@ -343,7 +343,7 @@ func TestTrustInPreviousPlaneEndsWithSystemRoots(t *testing.T) { // R26
 			}
 
 			if moved, err := s.stageAndTestStatement(t.Context(), signed(t, dana, wire.NamespaceMaterial, movedTo(2, urlB, urlA)), works, currentPlane); !moved || err != nil {
-				t.Fatalf("move: got moved %v, error %v; want moved = true and no error", moved, err)
+				t.Fatalf("stageAndTestStatement: got moved %v, error %v; want moved = true and no error", moved, err)
 			}
 
 			time.Sleep(30*24*time.Hour - time.Minute)
@@ -368,7 +368,7 @@ func TestTrustInReplacedRootEnds(t *testing.T) { // R26
 		s, d := movable(t, dana)
 		for i, root := range roots {
 			if moved, err := s.stageAndTestStatement(t.Context(), signed(t, dana, wire.NamespaceMaterial, trusting(int64(2+i), root, urlA)), works, currentPlane); !moved || err != nil {
-				t.Fatalf("move: got moved %v, error %v; want moved = true and no error", moved, err)
+				t.Fatalf("stageAndTestStatement: got moved %v, error %v; want moved = true and no error", moved, err)
 			}
 		}
 

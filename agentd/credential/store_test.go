@@ -421,7 +421,7 @@ func TestFullDiskKeepsCredentialAndReportsProblem(t *testing.T) { // R21
 	d.full = false
 	s.MarkAccepted(c, time.Now())
 	if moved, err := s.AdvanceRotation(context.Background(), p, nil); err != nil || !moved || s.Status().WriteProblem != "" {
-		t.Fatalf("Advance: got moved %v, error %v, %v; want a move without an error or a problem", moved, err, s.Status())
+		t.Fatalf("AdvanceRotation: got moved %v, error %v, %v; want a move without an error or a problem", moved, err, s.Status())
 	}
 }
 

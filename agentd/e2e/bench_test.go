@@ -119,7 +119,7 @@ func BenchmarkExecTrue(b *testing.B) {
 		began := time.Now()
 		_, exit, err := c.RunSession(b.Context(), wire.SessionRequest{Argv: []string{"true"}}, agentclient.Attachment{})
 		if err != nil || exit.Code != 0 {
-			b.Fatalf("Run: got exit %+v, error %v; want exit code 0 and no error", exit, err)
+			b.Fatalf("RunSession: got exit %+v, error %v; want exit code 0 and no error", exit, err)
 		}
 		took = append(took, float64(time.Since(began).Microseconds())/1000)
 	}
@@ -144,7 +144,7 @@ func BenchmarkLogin(b *testing.B) {
 
 	run := func(c *agentclient.Client) {
 		if _, exit, err := c.RunSession(b.Context(), wire.SessionRequest{Argv: []string{"true"}}, agentclient.Attachment{}); err != nil || exit.Code != 0 {
-			b.Fatalf("Run: got exit %+v, error %v; want exit code 0 and no error", exit, err)
+			b.Fatalf("RunSession: got exit %+v, error %v; want exit code 0 and no error", exit, err)
 		}
 	}
 
@@ -198,7 +198,7 @@ func BenchmarkStreamOutput(b *testing.B) {
 			Argv: []string{"head", "-c", strconv.Itoa(size), "/dev/zero"},
 		}, agentclient.Attachment{Stdout: &out})
 		if err != nil || exit.Code != 0 || out != size {
-			b.Fatalf("Run: got exit %+v, error %v, output %v; want exit code 0, output %v and no error", exit, err, out, size)
+			b.Fatalf("RunSession: got exit %+v, error %v, output %v; want exit code 0, output %v and no error", exit, err, out, size)
 		}
 	}
 }

@@ -126,7 +126,7 @@ func TestOutputLargerThanDiskArrivesWithoutLoss(t *testing.T) { // R34
 	// The output is larger than the disk, and smaller than the spool's limit.
 	_, exit, err := m.client().RunSession(ctx(t), wire.SessionRequest{Argv: []string{"seq", "1", "2000000"}}, agentclient.Attachment{Stdout: got})
 	if err != nil || exit.Code != 0 {
-		t.Fatalf("Run: got exit %+v, error %v; want exit code 0 and no error", exit, err)
+		t.Fatalf("RunSession: got exit %+v, error %v; want exit code 0 and no error", exit, err)
 	}
 
 	var want bytes.Buffer
@@ -201,7 +201,7 @@ func TestWriteToFullDiskKeepsOldFile(t *testing.T) {
 
 	_, err := m.client().WriteFile(ctx(t), file, agentclient.WriteOptions{}, strings.NewReader(strings.Repeat("new", 1<<20)))
 	if f := fault.Of(err); err == nil || f.Code != wire.CodeDiskFull {
-		t.Errorf("Write: got %v, want an error with code wire.CodeDiskFull", err)
+		t.Errorf("WriteFile: got %v, want an error with code wire.CodeDiskFull", err)
 	}
 
 	if got := read(t, file); got != "old" {

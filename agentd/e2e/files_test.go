@@ -179,7 +179,7 @@ func TestReadContinuesAfterLostConnections(t *testing.T) {
 		return len(p), os.WriteFile(file, []byte("another"), 0o600)
 	}))
 	if f := fault.Of(err); f.Code != wire.CodeChanged {
-		t.Errorf("Read: got %v, want code wire.CodeChanged", err)
+		t.Errorf("ReadFile: got %v, want code wire.CodeChanged", err)
 	}
 }
 
@@ -202,7 +202,7 @@ func TestInterruptedWriteKeepsOldFile(t *testing.T) {
 	broken := errors.New("input failed")
 	if _, err := c.WriteFile(ctx(t), file, agentclient.WriteOptions{}, io.MultiReader(strings.NewReader(strings.Repeat("new", 100_000)),
 		readerFunc(func([]byte) (int, error) { return 0, broken }))); !errors.Is(err, broken) {
-		t.Errorf("Write: got %v, want error %v", err, broken)
+		t.Errorf("WriteFile: got %v, want error %v", err, broken)
 	}
 
 	m.waitFor("the temporary file to be removed", func() bool { l, _ := filepath.Glob(m.root + "/.fleet-tmp-*"); return len(l) == 0 })

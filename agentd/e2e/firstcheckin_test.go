@@ -31,6 +31,6 @@ func TestIdentitySaysThatFirstCheckInIsUnderWay(t *testing.T) { // R5
 	m.waitForStatus("the end of the check", func(s wire.AgentStatus) bool { return s.LastCheckIn != nil })
 	id, err = client.Identity(ctx(t))
 	if err != nil || id.ConfirmedRow.FirstCheckInPending {
-		t.Errorf("Identity: got %+v, error %v; want id.Row.FirstCheckInPending = false and no error", id, err)
+		t.Errorf("Identity: got %+v, error %v; want id.ConfirmedRow.FirstCheckInPending = false and no error", id, err)
 	}
 }

@@ -85,7 +85,7 @@ func TestForwardPassesHalfClose(t *testing.T) {
 	for _, to := range targets {
 		conn, err := c.DialRemote(ctx(t), to)
 		if err != nil {
-			t.Fatalf("Forward failed: %v, %v", to, err)
+			t.Fatalf("DialRemote failed: %v, %v", to, err)
 		}
 
 		content := make([]byte, 300_000)
@@ -118,7 +118,7 @@ func TestManyConcurrentForwards(t *testing.T) {
 	for i := range conns {
 		conn, err := c.DialRemote(ctx(t), to)
 		if err != nil {
-			t.Fatalf("Forward failed: %v, %v", i, err)
+			t.Fatalf("DialRemote failed: %v, %v", i, err)
 		}
 		defer conn.Close()
 		conns[i] = conn
@@ -173,7 +173,7 @@ func TestForwardEndsWithItsSession(t *testing.T) {
 
 	var doc wire.PortForward
 	if err := json.NewDecoder(r).Decode(&doc); err != nil || doc.ListenPort == 0 {
-		t.Fatalf("Decode: got doc %+v, error %v; want doc.Port other than 0 and no error", doc, err)
+		t.Fatalf("Decode: got doc %+v, error %v; want doc.ListenPort other than 0 and no error", doc, err)
 	}
 
 	go io.Copy(io.Discard, r) // this goroutine ends when the command exits

@@ -66,7 +66,7 @@ func TestUnusualCommandsEndNormally(t *testing.T) { // R34
 			_, exit, err := c.RunSession(ctx(t), wire.SessionRequest{Argv: []string{"sh", "-c", x.script}, Env: x.env},
 				agentclient.Attachment{Stdin: x.stdin, Stdout: &out})
 			if err != nil || exit.Code != x.code || exit.SessionHostGone || out.String() != x.out {
-				t.Errorf("Run: got exit %+v, error %v, output %.100q; want the exit code and output of this case", exit, err, out.String())
+				t.Errorf("RunSession: got exit %+v, error %v, output %.100q; want the exit code and output of this case", exit, err, out.String())
 			}
 		})
 	}
@@ -179,7 +179,7 @@ func TestBackgroundProcessDoesNotKeepSessionOpen(t *testing.T) { // R34
 		defer syscall.Kill(pid, syscall.SIGKILL)
 	}
 	if err != nil || exit.Code != 3 || exit.SessionHostGone {
-		t.Errorf("got exit %+v, error %v; want exit code 3, exit.Gone = false and no error", exit, err)
+		t.Errorf("got exit %+v, error %v; want exit code 3, exit.SessionHostGone = false and no error", exit, err)
 	}
 }
 

@@ -53,7 +53,7 @@ func TestRepeatedRequestJoinsSessionBeingPrepared(t *testing.T) { // R34
 		go func() {
 			id, exit, err := m.client().RunSession(ctx(t), req, agentclient.Attachment{})
 			if err != nil || id != req.ID {
-				t.Errorf("Run: got %q, error %v; want id %v and no error", id, err, req.ID)
+				t.Errorf("RunSession: got %q, error %v; want id %v and no error", id, err, req.ID)
 				exits <- -1
 				return
 			}

@@ -92,7 +92,7 @@ func TestApprovalIsCollectedWithPollSecret(t *testing.T) { // R7
 		}
 
 		if doc := a.CredentialDocument("https://plane", "system", nil); doc.Secret != a.Secret.Reveal() || doc.MachineID != id || doc.Generation != 1 {
-			t.Errorf("Document: got %+v, want the approved machine and secret at generation 1", doc.MachineID)
+			t.Errorf("CredentialDocument: got %+v, want the approved machine and secret at generation 1", doc.MachineID)
 		}
 	})
 }
@@ -320,7 +320,7 @@ func TestInstallationIDIsNeverReplaced(t *testing.T) { // R6
 
 	b, err := EnsureInstallationID(data)
 	if err != nil || a.Digest() != b.Digest() || len(a.Reveal()) != 32 {
-		t.Fatalf("Installation: got %v, want the same 32-character ID as before", err)
+		t.Fatalf("EnsureInstallationID: got %v, want the same 32-character ID as before", err)
 	}
 
 	if err := os.WriteFile(filepath.Join(data, agentpath.InstallationFile), []byte("torn"), 0o600); err != nil {

@@ -347,7 +347,7 @@ func TestUnchangedDetectsChange(t *testing.T) {
 
 	writeFile(t, dir+"/x", "more content", 0o644)
 	if err := f.CheckUnchanged(file, i); code(err) != wire.CodeChanged {
-		t.Errorf("Unchanged: got %v, want code wire.CodeChanged", err)
+		t.Errorf("CheckUnchanged: got %v, want code wire.CodeChanged", err)
 	}
 }
 

@@ -38,7 +38,7 @@ func TestNewParentsArePrivateIfFileIs(t *testing.T) {
 				return err
 			}
 			if write(false) == nil {
-				t.Error("the write succeeded without Parents")
+				t.Error("the write succeeded without MakeParents")
 			}
 
 			checkEntries(t, dir)

@@ -108,7 +108,7 @@ func TestFullJournalForgetsExpiredOrdersOnly(t *testing.T) {
 
 	o := w.newOrder("new", 3*24*time.Hour)
 	if got := code(j.CheckCanStart(o, at(w.now))); got != wire.OrderJournalFull {
-		t.Errorf("Check: got %q, want wire.OrderJournalFull", got)
+		t.Errorf("CheckCanStart: got %q, want wire.OrderJournalFull", got)
 	}
 
 	now := w.now.Add(2 * 24 * time.Hour)

@@ -242,7 +242,7 @@ func TestRecordKeepsRecordsTogether(t *testing.T) { // R34
 			}
 			for range 2000 {
 				if n, _, err := s.Append(stream, recs[:]...); n != together || err != nil {
-					t.Errorf("Record: got %v, error %v; want all records written together", n, err)
+					t.Errorf("Append: got %v, error %v; want all records written together", n, err)
 				}
 			}
 		})
@@ -375,7 +375,7 @@ func TestRecordDoesNotWaitAfterDirectoryIsRemoved(t *testing.T) { // as after an
 
 	const all = MaxRecord + 3*MinLimit
 	if st := s.State(); st.EndOffset != all || st.LostBytes == 0 {
-		t.Errorf("State: got %+v, want st.End = %v and st.Lost other than 0", st, all)
+		t.Errorf("State: got %+v, want st.EndOffset = %v and st.LostBytes other than 0", st, all)
 	}
 
 	if out, lost := readAll(t, s.Cursor(0), MaxRecord); len(out) != all || lost != all {
@@ -432,7 +432,7 @@ func TestSpoolOpensAfterCrashAtAnyByte(t *testing.T) { // R34
 	s := create(t, MinLimit, false)
 	recs := [][]byte{[]byte("\x00\x00\x00\x00\x00one"), []byte("\x00\x00\x00\x00\x00second"), []byte("\x00\x00\x00\x00\x00third one")}
 	if n, _, err := s.Append(Stdout, recs...); n != len(recs) || err != nil {
-		t.Fatalf("Record: got %v, error %v; want all records written", n, err)
+		t.Fatalf("Append: got %v, error %v; want all records written", n, err)
 	}
 
 	size := s.segs[0].fileSize

@@ -146,7 +146,7 @@ func TestRequestWithUnusableTimeIsIgnored(t *testing.T) { // R16
 	}
 	a, err := connect(t, p).CheckIn(t.Context(), cred(doc), mark, []byte("{}"))
 	if err != nil || a.Requests != (wire.Requests{}) {
-		t.Errorf("Check: got %+v, error %v; want no requests and no error", a, err)
+		t.Errorf("CheckIn: got %+v, error %v; want no requests and no error", a, err)
 	}
 }
 

@@ -19,6 +19,6 @@ func TestTokenIsNotSentToAnotherAccount(t *testing.T) {
 	path := filepath.Join(dir, "s")
 	foreign.Listen(t, path)
 	if _, err := dialAndGreet(t.Context(), &record{HostSocket: path, HostToken: "t"}); !errors.Is(err, socket.ErrForeignOwner) {
-		t.Errorf("hello: got %v, want socket.ErrForeign", err)
+		t.Errorf("dialAndGreet: got %v, want socket.ErrForeignOwner", err)
 	}
 }

@@ -64,7 +64,7 @@ func TestRunningSessionsAreFoundAfterFailedListing(t *testing.T) { // R34
 	}
 
 	if n := m.RunningCount(); n != 0 {
-		t.Fatalf("Running: got %v, want 0", n)
+		t.Fatalf("RunningCount: got %v, want 0", n)
 	}
 
 	dir := filepath.Join(m.SessionsDir, wire.NewSessionID())
@@ -144,7 +144,7 @@ func TestConcurrentRequestsForOneIDStartOneSession(t *testing.T) { // R34
 	}
 
 	if f := m.UnusableBlocker(); f != nil {
-		t.Errorf("Unusable: got %+v, want nil", f)
+		t.Errorf("UnusableBlocker: got %+v, want nil", f)
 	}
 }
 
@@ -158,7 +158,7 @@ func TestFailedStartLeavesNoFiles(t *testing.T) { // R30
 			t.Fatal("the session host reported an error:", err)
 		}
 		if left, err := os.ReadDir(m.SessionsDir); len(left) > 0 || err != nil {
-			t.Fatalf("os.ReadDir(m.Dir): got left %v, error %v; want empty left and no error", left, err)
+			t.Fatalf("os.ReadDir(m.SessionsDir): got left %v, error %v; want empty left and no error", left, err)
 		}
 	}
 

@@ -266,7 +266,7 @@ func TestSessionEndsAfterDirectoryIsRemoved(t *testing.T) {
 		var exit frame.ExitStatus
 		if kind == frame.Exit {
 			if err := frame.ParseJSON(p, &exit); err != nil || exit.Code != 3 || exit.OutputEndOffset != 4_000_000 {
-				t.Errorf("ParseJSON: got exit %+v, error %v; want exit code 3, exit.End = 4_000_000 and no error", exit, err)
+				t.Errorf("ParseJSON: got exit %+v, error %v; want exit code 3, exit.OutputEndOffset = 4_000_000 and no error", exit, err)
 			}
 			break
 		}

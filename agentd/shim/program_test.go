@@ -38,7 +38,7 @@ func TestExecutableFilesStartAsInAShell(t *testing.T) {
 				t.Fatalf("exit record: got record %s, error %v; want valid JSON", record, err)
 			}
 			if exit.Code != c.code || !strings.Contains(exit.StartError, c.cause) {
-				t.Errorf("got record %s, want exit code %v and exit.Error containing %q", record, c.code, c.cause)
+				t.Errorf("got record %s, want exit code %v and exit.StartError containing %q", record, c.code, c.cause)
 			}
 		})
 	}

@@ -101,6 +101,6 @@ func TestReplaceNamesDroppedKeys(t *testing.T) {
 	dropped, err := ReplaceAll(data, nil)
 	all, listErr := List(data)
 	if err != nil || listErr != nil || len(dropped) != 1 || len(all) > 0 {
-		t.Errorf("Replace: got dropped %v, error %v, all %v, error %v; want no error, 1 entry in dropped and empty all", dropped, err, all, listErr)
+		t.Errorf("ReplaceAll: got dropped %v, error %v, all %v, error %v; want no error, 1 entry in dropped and empty all", dropped, err, all, listErr)
 	}
 }

@@ -195,7 +195,7 @@ func TestRepeatedUnsentChangesAreMerged(t *testing.T) {
 	say(wire.WatchCreated, "a")
 	say(wire.WatchCreated, "a")
 	if len(e.encodedEvents) != 5 {
-		t.Fatalf("e.lines = %q, want 5 entries", e.encodedEvents)
+		t.Fatalf("e.encodedEvents = %q, want 5 entries", e.encodedEvents)
 	}
 
 	reader, _ := e.attach(0)
@@ -203,7 +203,7 @@ func TestRepeatedUnsentChangesAreMerged(t *testing.T) {
 	e.take(t.Context(), reader, nil, 1<<20)
 	say(wire.WatchModified, "a") // not merged with the equal event before it, because a reader has already taken that event
 	if len(e.encodedEvents) != 7 {
-		t.Errorf("e.lines = %q, want 7 entries", e.encodedEvents)
+		t.Errorf("e.encodedEvents = %q, want 7 entries", e.encodedEvents)
 	}
 }
 

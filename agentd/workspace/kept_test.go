@@ -77,14 +77,14 @@ func TestInterruptedRemovalStillListsTheWork(t *testing.T) {
 
 	kept := w.ListKept()
 	if len(kept) != 2 {
-		t.Fatalf("Kept: got %+v, want 2 entries", kept)
+		t.Fatalf("ListKept: got %+v, want 2 entries", kept)
 	}
 
 	if _, err := w.Create(t.Context(), wire.WorkspaceRequest{Name: "b", RootDir: kept[0].Path}); code(err) != wire.CodeConflict {
 		t.Errorf("a workspace inside kept work: %v", err)
 	}
 	if err := w.DeleteKept(kept[0].Name); err != nil || mayExist(kept[0].Path) || !mayExist(kept[1].Path+"/notes") {
-		t.Errorf("Free(kept[0].Name): got error %v, %+v; want only the first kept directory removed", err, w.ListKept())
+		t.Errorf("DeleteKept(kept[0].Name): got error %v, %+v; want only the first kept directory removed", err, w.ListKept())
 	}
 }
 

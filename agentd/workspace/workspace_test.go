@@ -394,7 +394,7 @@ func TestFIFOInCheckoutDoesNotBlock(t *testing.T) {
 			t.Error(err)
 		}
 	case <-time.After(time.Minute):
-		t.Fatal("Enter is blocked by a FIFO")
+		t.Fatal("LockAndPrepare is blocked by a FIFO")
 	}
 
 	w.sh("cd " + path + "/.git && mv config aside && mkfifo config")

@@ -36,7 +36,7 @@ func (w *world) checkInAsNewAgent(blockers string) {
 	w.t.Helper()
 	body := `{"name":"web","lifecycle":{"state":"running"},"answers":["batches"],"readiness":{"blockers":[` + blockers + `]}}`
 	if rec := w.checkIn(w.id, w.key, "instance=a; seq="+strconv.FormatInt(w.clock.Now().Unix(), 10), body); rec.Code != http.StatusOK {
-		w.t.Fatalf("check: got status %v, body %v; want status 200", rec.Code, rec.Body)
+		w.t.Fatalf("checkIn: got status %v, body %v; want status 200", rec.Code, rec.Body)
 	}
 }
 
@@ -87,7 +87,7 @@ func TestBatchIsSubmittedReadStoppedAndCancelled(t *testing.T) {
 	}
 	results = answer[wire.StopsSubmitted](w, "owner", "POST", wire.PathOrderStops, stops).Results
 	if results[0].Error.Code != wire.CodeNotFound || results[1].Order.StopStatus != wire.StopSent {
-		t.Errorf("got %+v, %+v; want results[0].Error.Code = wire.CodeNotFound and results[1].Order.Stop = wire.StopSent", results[0].Error, results[1].Order)
+		t.Errorf("got %+v, %+v; want results[0].Error.Code = wire.CodeNotFound and results[1].Order.StopStatus = wire.StopSent", results[0].Error, results[1].Order)
 	}
 
 	if offer := answer[wire.OrderOffer](w, "machine", "POST", wire.PathOrderClaim, wire.OrderClaim{HaveClaimedOrders: []string{"up"}}); len(offer.Stops) != 1 {
@@ -178,7 +178,7 @@ func TestRemovingTokenCountsItsOrders(t *testing.T) {
 	w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
 	answer[wire.BatchSubmitted](w, "token:order", "POST", wire.PathBatches, w.batchFor("up", w.id, w.mine))
 	if did := answer[wire.TokenDeleted](w, "owner", "DELETE", wire.PathTokens+"/order", nil); did.CancelledOrders != 2 {
-		t.Errorf("did = %+v, want did.Orders = 2", did)
+		t.Errorf("did = %+v, want did.CancelledOrders = 2", did)
 	}
 }
 

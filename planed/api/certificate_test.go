@@ -109,7 +109,7 @@ func TestMachineMovesOnlyToRequestedCredentialKind(t *testing.T) { // R16, R27
 
 	_, a := checkIn(`{"lifecycle":{"state":"running"},"name":"b"}`)
 	if a.Requests.RotateToKind != wire.KindMTLS || a.Requests.RotateRequestedAt == nil {
-		t.Fatalf("check: got %+v, want Requests.RotateToKind = wire.KindMTLS and Requests.Rotate set", a.Requests)
+		t.Fatalf("checkIn: got %+v, want Requests.RotateToKind = wire.KindMTLS and Requests.RotateRequestedAt set", a.Requests)
 	}
 
 	echo, _ := json.Marshal(wire.CheckBody{Lifecycle: wire.Lifecycle{State: "running"}, EchoedRequests: wire.Requests{RotateRequestedAt: a.Requests.RotateRequestedAt}})
@@ -128,7 +128,7 @@ func TestMachineMovesOnlyToRequestedCredentialKind(t *testing.T) { // R16, R27
 
 	row, err := w.store.Machine(t.Context(), w.id)
 	if err != nil || !row.Credential.MTLS.StagedKey.IsZero() || row.Credential.MTLS.Enabled {
-		t.Errorf("Machine: got row.Credential.Keys %+v, error %v; want no staged key and no mutual TLS", row.Credential.MTLS, err)
+		t.Errorf("Machine: got row.Credential.MTLS %+v, error %v; want no staged key and no mutual TLS", row.Credential.MTLS, err)
 	}
 
 	if code := certify(); code != http.StatusUnauthorized {
@@ -163,7 +163,7 @@ func TestMetricsCountCertificatesByExpiry(t *testing.T) {
 		Machine:     w.id,
 		CertRequest: machine.CertRequest{BearerDigest: w.key.Digest(), NewKeyDigest: key, CertExpiresAt: w.clock.Now().Add(90 * time.Minute), At: w.clock.Now()},
 	}); err != nil || did.PresentedValidity != machinecred.Current {
-		t.Fatalf("Certify: got did %v, error %v; want did.Standing = %v and no error", did, err, machinecred.Current)
+		t.Fatalf("AuthorizeCertificate: got did %v, error %v; want did.PresentedValidity = %v and no error", did, err, machinecred.Current)
 	}
 
 	if did, err := w.store.CheckIn(t.Context(), store.CheckIn{
@@ -172,7 +172,7 @@ func TestMetricsCountCertificatesByExpiry(t *testing.T) {
 			Header: wire.CheckInHeader{AgentRunID: "a", Seq: 1}},
 		DecodeBody: func() (*wire.CheckBody, error) { return &wire.CheckBody{}, nil },
 	}); err != nil || did.Validity != machinecred.Next {
-		t.Fatalf("Check: got did %v, error %v; want did.Standing = %v and no error", did, err, machinecred.Next)
+		t.Fatalf("CheckIn: got did %v, error %v; want did.Validity = %v and no error", did, err, machinecred.Next)
 	}
 
 	rec := w.metrics()

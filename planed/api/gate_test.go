@@ -260,7 +260,7 @@ func TestRotationWaitsForStragglersUntilExcluded(t *testing.T) { // R26
 	}
 
 	if doc = w.rotation(wire.RotationLeave, mine); doc.MachineCounts.LeftBehind != 1 || !doc.Stragglers[0].LeftBehind {
-		t.Fatalf("rotation(wire.RotationLeave, mine): got %+v, want doc.Machines.Left = 1 and doc.Stragglers[0].Left = true", doc)
+		t.Fatalf("rotation(wire.RotationLeave, mine): got %+v, want doc.MachineCounts.LeftBehind = 1 and doc.Stragglers[0].LeftBehind = true", doc)
 	}
 
 	for range 3 { // the unknown caller continues to use the old token
@@ -279,7 +279,7 @@ func TestRotationWaitsForStragglersUntilExcluded(t *testing.T) { // R26
 	}
 
 	if doc = w.status(); doc.Version != 2 || doc.RefusalProvedAt == nil || len(doc.LeaveBehind) != 2 {
-		t.Fatalf("status: got %+v, want doc.Version = 2, doc.RefusalProvedAt set and 2 entries in doc.Leave", doc)
+		t.Fatalf("status: got %+v, want doc.Version = 2, doc.RefusalProvedAt set and 2 entries in doc.LeaveBehind", doc)
 	}
 	if rec := w.through(old, w.creds["machine"], "4"); rec.Code != http.StatusUnauthorized {
 		t.Errorf("the retired token: %d", rec.Code)

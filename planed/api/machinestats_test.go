@@ -16,7 +16,7 @@ func TestMetricsCountMachinesByPresenceStateAndBlocker(t *testing.T) {
 		for range machines {
 			id, key := w.admit("owner")
 			if rec := w.checkIn(id, key, "instance=a; seq=1", body); rec.Code != http.StatusOK {
-				t.Fatalf("check: got status %v, body %v; want status 200", rec.Code, rec.Body)
+				t.Fatalf("checkIn: got status %v, body %v; want status 200", rec.Code, rec.Body)
 			}
 		}
 	}

@@ -46,7 +46,7 @@ func TestOrderTravelsToMachineAndBack(t *testing.T) { // R36, R38, R39
 	announced := func() bool {
 		rec := w.checkIn(w.id, w.key, "instance=a; seq=1", `{"lifecycle":{"state":"running"}}`)
 		if rec.Code != http.StatusOK {
-			t.Fatalf("check: got status %v, body %v; want status 200", rec.Code, rec.Body)
+			t.Fatalf("checkIn: got status %v, body %v; want status 200", rec.Code, rec.Body)
 		}
 		return strings.Contains(rec.Body.String(), `"orders_waiting":true`)
 	}
@@ -86,7 +86,7 @@ func TestOrderTravelsToMachineAndBack(t *testing.T) { // R36, R38, R39
 	offer = wire.OrderOffer{}
 	if code := w.as("machine", "POST", wire.PathOrderClaim, wire.OrderClaim{HaveClaimedOrders: []string{"one"}}, &offer); code != http.StatusOK ||
 		offer.OrderID != "" || offer.NextClaimS <= 0 {
-		t.Errorf("POST PathOrderClaim: got status %v, offer %v; want status 200, empty offer.ID and offer.NextClaimS above 0", code, offer)
+		t.Errorf("POST PathOrderClaim: got status %v, offer %v; want status 200, empty offer.OrderID and offer.NextClaimS above 0", code, offer)
 	}
 
 	path := wire.PathOrders + "/" + w.id + "/one"
@@ -174,7 +174,7 @@ func TestLockNamesMachinesThatAcceptTheKey(t *testing.T) { // R37
 	must(t, err)
 	if rec := w.checkIn(w.id, w.key, "instance=a; seq=1",
 		`{"lifecycle":{"state":"running"},"signers":["`+key+`","SHA256:x","nonsense"]}`); rec.Code != http.StatusOK {
-		t.Fatalf("check: got status %v, body %v; want status 200", rec.Code, rec.Body)
+		t.Fatalf("checkIn: got status %v, body %v; want status 200", rec.Code, rec.Body)
 	}
 
 	if got := w.row(w.id).Reported.Signers; !slices.Equal(got, []string{key}) {

@@ -76,12 +76,12 @@ func TestLargeCheckInOfDeletedMachineIsAnsweredWithRevoked(t *testing.T) {
 	w := newWorld(t, machine.Policy{ConfiguredInterval: 30 * time.Second})
 	body := `{"lifecycle":{"state":"running"},"boot":"` + strings.Repeat("x", 2*authFirstBodyBytes) + `"}`
 	if rec := w.checkIn(w.id, w.key, "instance=a; seq=1", body); rec.Code != http.StatusOK {
-		t.Fatalf("check: got status %d, body %s; want status 200", rec.Code, rec.Body)
+		t.Fatalf("checkIn: got status %d, body %s; want status 200", rec.Code, rec.Body)
 	}
 	_, err := w.store.EditMachine(t.Context(), w.id, store.MachineChange{By: machine.Requester{AuditActor: "person:owner", HasOwnerRole: true}, At: w.clock.Now(), Delete: true})
 	must(t, err)
 	if rec := w.checkIn(w.id, w.key, "instance=a; seq=2", body); rec.Code != http.StatusGone {
-		t.Errorf("check: got status %d, body %s; want status 410", rec.Code, rec.Body)
+		t.Errorf("checkIn: got status %d, body %s; want status 410", rec.Code, rec.Body)
 	}
 }
 

@@ -68,7 +68,7 @@ func TestMachineRotatesCredentialOnRequest(t *testing.T) { // R16, R20
 	}
 
 	if rec := w.checkIn(w.id, w.key, "instance=a; seq=2", `{}`); !strings.Contains(rec.Body.String(), `"rotate":"`+value+`"`) {
-		t.Fatalf("check: got %v, want the rotation request in the response", rec.Body)
+		t.Fatalf("checkIn: got %v, want the rotation request in the response", rec.Body)
 	}
 
 	next := secret.New("fm_")

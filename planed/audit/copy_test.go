@@ -28,12 +28,12 @@ func TestReadCopyVerifiesTheChain(t *testing.T) {
 	}
 	c, err := VerifyCopy(strings.NewReader(strings.Join(lines, "\n")), before(5))
 	if err != nil || c.FirstSeq != 1 || c.Last != heads[3] {
-		t.Errorf("ReadCopy: got %+v, error %v; want entries from 1 up to the expected head", c, err)
+		t.Errorf("VerifyCopy: got %+v, error %v; want entries from 1 up to the expected head", c, err)
 	}
 
 	c, err = VerifyCopy(strings.NewReader(strings.Join(lines[2:], "\n")), before(99))
 	if err != nil || c.FirstSeq != 3 || c.Last != heads[5] {
-		t.Errorf("ReadCopy: got %+v, error %v; want entries from 3 up to the expected head", c, err)
+		t.Errorf("VerifyCopy: got %+v, error %v; want entries from 3 up to the expected head", c, err)
 	}
 
 	for name, bad := range map[string]string{
@@ -56,7 +56,7 @@ func FuzzReadCopy(f *testing.F) {
 	f.Fuzz(func(t *testing.T, s string) {
 		c, err := VerifyCopy(strings.NewReader(s), func(wire.AuditEntry) bool { return true })
 		if err == nil && c.Last.Seq < c.FirstSeq {
-			t.Errorf("ReadCopy: got %+v, want an error or a range in order", c)
+			t.Errorf("VerifyCopy: got %+v, want an error or a range in order", c)
 		}
 	})
 }

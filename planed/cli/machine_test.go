@@ -88,7 +88,7 @@ func TestMachineFromAdmissionToDeletion(t *testing.T) { // R5, R14, R23
 		t.Fatalf(`Delete: got %+v, error %v; want Name = "web-1" and no error`, d, err)
 	}
 	if status, _, e := b.checkIn(dialIfRunning); status != http.StatusGone || e.Error.Code != wire.CodeRevoked || e.Error.Machine != b.id {
-		t.Fatalf("check(running): got status %v, %+v; want status 410, Error.Code = wire.CodeRevoked and Error.Machine = %v", status, e, b.id)
+		t.Fatalf("checkIn: got status %v, %+v; want status 410, Error.Code = wire.CodeRevoked and Error.Machine = %v", status, e, b.id)
 	}
 
 	_, err = owner.Machine(ctx, b.id)

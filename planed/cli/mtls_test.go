@@ -123,7 +123,7 @@ func TestForeignCertificatesAreRefused(t *testing.T) { // R13, R27
 
 	var a wire.CheckAnswer
 	if err := json.NewDecoder(resp.Body).Decode(&a); err != nil || a.MachineID != m.id {
-		t.Errorf("Decode: got %+v, error %v; want Machine = %v and no error", a, err, m.id)
+		t.Errorf("Decode: got %+v, error %v; want MachineID = %v and no error", a, err, m.id)
 	}
 
 	resp.Body.Close()

@@ -58,7 +58,7 @@ func (p *plane) mtlsBox(c *planeclient.Client, mtls, name string) *mtlsBox {
 		p.t.Fatalf("certify: %d %s", status, body)
 	}
 	if status, body := m.over(m.cert, wire.PathCheckIn, dialIfRunning); status != http.StatusOK {
-		p.t.Fatalf("check: %d %s", status, body)
+		p.t.Fatalf("check-in: %d %s", status, body)
 	}
 
 	return m

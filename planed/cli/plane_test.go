@@ -334,7 +334,7 @@ func (b *box) mustCheckIn(body string) wire.CheckAnswer {
 	b.p.t.Helper()
 	status, a, e := b.checkIn(body)
 	if status != http.StatusOK {
-		b.p.t.Fatalf("check: %d %+v", status, e)
+		b.p.t.Fatalf("checkIn: %d %+v", status, e)
 	}
 	return a
 }

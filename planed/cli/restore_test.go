@@ -165,14 +165,14 @@ func restoreAndReplay(t *testing.T, p *plane) {
 	}
 
 	if status, _, _ := boxes["rotated"].checkIn(dialIfRunning); status != http.StatusUnauthorized {
-		t.Errorf("check(running): got status %v, want status 401", status)
+		t.Errorf("checkIn: got status %v, want status 401", status)
 	}
 
 	boxes["rotated"].secret = before // the machine tries its previous secret
 	boxes["rotated"].mustCheckIn(dialIfRunning)
 	for _, b := range []*box{boxes["twice"], late} {
 		if status, _, _ := b.checkIn(dialIfRunning); status != http.StatusUnauthorized {
-			t.Errorf("check(running): got status %v, want status 401", status)
+			t.Errorf("checkIn: got status %v, want status 401", status)
 		}
 	}
 

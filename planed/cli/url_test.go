@@ -144,7 +144,7 @@ func TestNextStatementIsAboveVersionsOfMachines(t *testing.T) { // R26
 
 	r, err := c.UpdateRotation(t.Context(), wire.MaterialURL, begins(t, key, wire.NamespaceMaterial, p.moves(41, to)))
 	if err != nil || r.ToVersion != 41 || r.NextVersion != 42 {
-		t.Fatalf("UpdateRotation: got %+v, error %v; want To = 41, Next = 42 and no error", r, err)
+		t.Fatalf("UpdateRotation: got %+v, error %v; want ToVersion = 41, NextVersion = 42 and no error", r, err)
 	}
 
 	// A machine can report any version, but fleet must still be able to sign the next one.
@@ -211,7 +211,7 @@ func TestURLRotationSurvivesKillAtEveryStep(t *testing.T) { // R26
 	}
 
 	if status, a := checkIn(old, 0); status != http.StatusOK || len(a.WantMaterialVersions) != 0 {
-		t.Fatalf("check(old, 0): got status %v, %+v; want status 200 and empty Want", status, a)
+		t.Fatalf("checkIn(old, 0): got status %v, %+v; want status 200 and empty WantMaterialVersions", status, a)
 	}
 
 	req := begins(t, key, wire.NamespaceMaterial, p.moves(2, to))
@@ -221,7 +221,7 @@ func TestURLRotationSurvivesKillAtEveryStep(t *testing.T) { // R26
 
 	again()
 	if r := state(); r.Step != wire.StepWiden || !strings.Contains(r.WaitingFor, to) {
-		t.Fatalf("state: got %+v, want Step = wire.StepWiden and Waiting containing %q", r, to)
+		t.Fatalf("state: got %+v, want Step = wire.StepWiden and WaitingFor containing %q", r, to)
 	}
 
 	if _, a := checkIn(old, 0); a.WantMaterialVersions[wire.MaterialURL] != 0 {
@@ -238,14 +238,14 @@ func TestURLRotationSurvivesKillAtEveryStep(t *testing.T) { // R26
 
 	again()
 	if status, a := checkIn(old, 0); status != http.StatusOK || a.WantMaterialVersions[wire.MaterialURL] != 2 {
-		t.Fatalf("check(old, 0): got status %v, %+v; want status 200 and a.Want[wire.MaterialURL] = 2", status, a)
+		t.Fatalf("checkIn(old, 0): got status %v, %+v; want status 200 and a.WantMaterialVersions[wire.MaterialURL] = 2", status, a)
 	}
 
 	if r := state(); len(r.Stragglers) != 1 || r.Stragglers[0].Name != "box" || r.Stragglers[0].Version != 0 {
 		t.Fatalf(`state: got %+v, want 1 entry in Stragglers, r.Stragglers[0].Name = "box" and r.Stragglers[0].Version = 0`, r)
 	}
 	if status, a := checkIn(to, 2); status != http.StatusOK || a.WantMaterialVersions[wire.MaterialURL] != 0 {
-		t.Fatalf("check(to, 2): got status %v, %+v; want status 200 and a.Want[wire.MaterialURL] = 0", status, a)
+		t.Fatalf("checkIn(to, 2): got status %v, %+v; want status 200 and a.WantMaterialVersions[wire.MaterialURL] = 0", status, a)
 	}
 
 	p.until("the step is prove", func() bool { checkIn(to, 2); return state().Step != wire.StepRoll })
@@ -253,13 +253,13 @@ func TestURLRotationSurvivesKillAtEveryStep(t *testing.T) { // R26
 	p.until("the rotation is done", func() bool { checkIn(to, 2); return state().State == wire.RotationDone })
 	again()
 	if r := state(); r.Version != 2 || r.Value != to || len(r.PlaneURLs) != 2 {
-		t.Fatalf("state: got %+v, want Version = 2, Value = %v and 2 Planes", r, to)
+		t.Fatalf("state: got %+v, want Version = 2, Value = %v and 2 PlaneURLs", r, to)
 	}
 
 	// A machine that slept through the rotation is refused at the old URL, but can still fetch the new URL from
 	// there.
 	if status, _ := checkIn(old, 0); status != http.StatusUnauthorized {
-		t.Fatalf("check(old, 0): got status %v, want status 401", status)
+		t.Fatalf("checkIn(old, 0): got status %v, want status 401", status)
 	}
 
 	m, want := b.material(old, wire.MaterialURL, 0)

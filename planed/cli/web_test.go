@@ -37,7 +37,7 @@ func TestPersonApprovesMachineOnWebPage(t *testing.T) { // R7
 
 	l, err := owner.CreateSignInLink(t.Context())
 	if err != nil || !strings.HasPrefix(l.SignInURL, p.url+wire.PathSignInPage+"?link=fl_") {
-		t.Fatalf("WebLink: got URL %q, error %v; want a sign-in link at the plane", l.SignInURL, err)
+		t.Fatalf("CreateSignInLink: got URL %q, error %v; want a sign-in link at the plane", l.SignInURL, err)
 	}
 
 	pool := x509.NewCertPool()

@@ -121,7 +121,7 @@ func TestEmptyOrEqualSecondaryCountsAsNone(t *testing.T) { // R26
 
 			primary, secondary := f.VersionDigests()
 			if secondary != nil || primary.Version != 1 || primary.Digest != secret.FromString(oldValue).Digest() {
-				t.Fatalf("Holdings: got primary %+v, secondary %+v; want only the primary token at version 1", primary, secondary)
+				t.Fatalf("VersionDigests: got primary %+v, secondary %+v; want only the primary token at version 1", primary, secondary)
 			}
 		})
 	}
@@ -262,7 +262,7 @@ func TestEraseLeavesOneVersion(t *testing.T) { // R26
 
 		tok, err := readToken(p)
 		if err != nil || tok.version != keep || !g.HoldsOnlyVersion(keep) {
-			t.Fatalf("read(p): got tok %+v, error %v; want only the kept version", tok, err)
+			t.Fatalf("readToken(p): got tok %+v, error %v; want only the kept version", tok, err)
 		}
 
 		if _, err := os.Stat(s); !os.IsNotExist(err) {
@@ -288,7 +288,7 @@ func TestProveFailsDuringOutage(t *testing.T) { // R26
 	} {
 		m := SharedSetting{Gate: g, TestTokenRefused: func(_ context.Context, v string) (bool, error) { return test.refuses[v], test.err }}
 		if err := m.VerifyRefused(t.Context(), 1); (err == nil) != test.good {
-			t.Errorf("%s: Prove(1): got %v, want an error only during an outage", name, err)
+			t.Errorf("%s: VerifyRefused(1): got %v, want an error only during an outage", name, err)
 		}
 	}
 }

@@ -102,7 +102,7 @@ func TestVerifyAcceptsAllSupportedKeyTypes(t *testing.T) { // R37
 	for name, key := range keys(t) {
 		got, err := v.VerifyLogin(request(t, key, v.NewChallenge().Nonce, plane, wire.NamespaceLogin))
 		if err != nil || got.Fingerprint != ssh.FingerprintSHA256(key.PublicKey()) {
-			t.Errorf("%s: Verify: got %v, want the signer's fingerprint", name, err)
+			t.Errorf("%s: VerifyLogin: got %v, want the signer's fingerprint", name, err)
 		}
 	}
 }
@@ -169,7 +169,7 @@ func TestUsedNoncesAreCountedPerKey(t *testing.T) {
 	for i := range max(maxUsedNonces, 100_000) { // one signature can transfer 100,000 machines, and each of them uses the nonce once
 		busy.requestPath = fmt.Sprint(i)
 		if err := v.UseNonce(busy); err != nil {
-			t.Fatalf("Use failed: %v, %v", i, err)
+			t.Fatalf("UseNonce failed: %v, %v", i, err)
 		}
 	}
 
@@ -201,7 +201,7 @@ func TestShortRSAIsRefused(t *testing.T) {
 	}
 	v, _ := newVerifier()
 	if _, err := v.VerifyLogin(request(t, signerOf(t, rs), v.NewChallenge().Nonce, plane, wire.NamespaceLogin)); !errors.Is(err, ErrKey) {
-		t.Fatalf("Verify: got %v, want ErrKey", err)
+		t.Fatalf("VerifyLogin: got %v, want ErrKey", err)
 	}
 }
 

@@ -38,7 +38,7 @@ func TestCustomFactsDoNotCrowdOutBuiltInOnes(t *testing.T) {
 		reported[fmt.Sprint("a", i)] = "x"
 	}
 	if got := sanitizeFacts(reported); len(got) != wire.MaxCustomFacts+1 || got[wire.FactKernel] == "" {
-		t.Errorf("facts(reported): got %v, want the kernel and a full set of custom facts", got)
+		t.Errorf("sanitizeFacts(reported): got %v, want the kernel and a full set of custom facts", got)
 	}
 }
 

@@ -116,7 +116,7 @@ func TestLifecycleIsStoppedOnlyAfterCheckInThatSaysSo(t *testing.T) { // R12
 	stop.Lifecycle.StopReason = &odd
 	hear(t, r, d, 4, t0.Add(50*time.Hour), stop)
 	if r.Reported.StopReason != wire.ReasonSignal {
-		t.Errorf("Reported.Reason = %v, want wire.ReasonSignal", r.Reported.StopReason)
+		t.Errorf("Reported.StopReason = %v, want wire.ReasonSignal", r.Reported.StopReason)
 	}
 }
 
@@ -269,6 +269,6 @@ func TestSmallClockCorrectionDoesNotCountAsRestart(t *testing.T) {
 	}
 	now := time.Now()
 	if got := e.AfterClockJump(now, now.Add(48*time.Hour)); got != e {
-		t.Errorf("After: got %+v, want %+v", got, e)
+		t.Errorf("AfterClockJump: got %+v, want %+v", got, e)
 	}
 }

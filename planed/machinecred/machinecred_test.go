@@ -171,7 +171,7 @@ func TestRowMatchesModel(t *testing.T) { // R20
 				s := secret.New("fm_")
 				changed, err := row.StageSecret(int64(current+1), s.Digest())
 				if !changed || err != nil {
-					t.Fatalf("Rotate: got changed %v, error %v; want changed = true and no error", changed, err)
+					t.Fatalf("StageSecret: got changed %v, error %v; want changed = true and no error", changed, err)
 				}
 
 				if staged {
@@ -183,10 +183,10 @@ func TestRowMatchesModel(t *testing.T) { // R20
 			"rotate wrong": func(t *rapid.T) {
 				gen := rapid.SampledFrom([]int{-1, 0, current, current + 2, current + 7}).Draw(t, "generation")
 				if _, err := row.StageSecret(int64(gen), secret.New("").Digest()); err != ErrGeneration {
-					t.Fatalf("Rotate: got %v, want %v", err, ErrGeneration)
+					t.Fatalf("StageSecret: got %v, want %v", err, ErrGeneration)
 				}
 				if _, err := row.StageSecret(int64(current+1), secret.Digest{}); err != ErrNoDigest {
-					t.Fatalf("Rotate: got %v, want %v", err, ErrNoDigest)
+					t.Fatalf("StageSecret: got %v, want %v", err, ErrNoDigest)
 				}
 			},
 			"use": func(t *rapid.T) {
@@ -226,27 +226,27 @@ func TestAdmitKeepsProvenCredential(t *testing.T) { // R6, R23
 	a, b, c := secret.New("fm_").Digest(), secret.New("fm_").Digest(), secret.New("fm_").Digest()
 	row := NewRow(a)
 	if got := row.Readmit(a); got != AdmitUnchanged {
-		t.Errorf("Admit: got %v, want %v", got, AdmitUnchanged)
+		t.Errorf("Readmit: got %v, want %v", got, AdmitUnchanged)
 	}
 
 	if got := row.Readmit(b); got != AdmitReplaced || row.ClassifySecret(a) != Unknown || row.ClassifySecret(b) != Current || row.Generation != 1 {
-		t.Errorf("Admit: got %v, row %v; want the credential replaced at generation 1", got, row)
+		t.Errorf("Readmit: got %v, row %v; want the credential replaced at generation 1", got, row)
 	}
 
 	row.RecordSecretUse(b)
 	if got := row.Readmit(c); got != AdmitInUse || row.ClassifySecret(c) != Unknown {
-		t.Errorf("Admit: got %v, row %v; want the proven credential kept", got, row)
+		t.Errorf("Readmit: got %v, row %v; want the proven credential kept", got, row)
 	}
 
 	if got := row.Readmit(b); got != AdmitUnchanged {
-		t.Errorf("Admit: got %v, want %v", got, AdmitUnchanged)
+		t.Errorf("Readmit: got %v, want %v", got, AdmitUnchanged)
 	}
 }
 
 func TestNobodyAcceptsNoSecret(t *testing.T) { // R24
 	for _, d := range []secret.Digest{{}, (secret.Text{}).Digest(), secret.New("fm_").Digest()} {
 		if st := UnknownRow.ClassifySecret(d); st != Unknown {
-			t.Errorf("%v: Judge: got %d, want %v", d, st, Unknown)
+			t.Errorf("%v: ClassifySecret: got %d, want %v", d, st, Unknown)
 		}
 	}
 }

@@ -202,7 +202,7 @@ func TestCheckInAnnouncesOrdersThatCanStart(t *testing.T) {
 		"claimed,plain": true,
 	} {
 		if got := MayHaveOrderToAnnounce(queue(strings.Split(words, ",")...)); got != want {
-			t.Errorf("%s: Waiting: got %v, want %v", words, got, want)
+			t.Errorf("%s: MayHaveOrderToAnnounce: got %v, want %v", words, got, want)
 		}
 	}
 

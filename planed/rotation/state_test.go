@@ -23,7 +23,7 @@ func idle(t *testing.T) *State {
 	t.Helper()
 	s := &State{Kind: wire.MaterialGate}
 	if ev, err := s.AdoptLocalValues(one, nil, t0); err != nil || len(ev) != 1 {
-		t.Fatalf("Adopt(one, nil, t0): got %v, error %v; want 1 entry in ev and no error", ev, err)
+		t.Fatalf("AdoptLocalValues(one, nil, t0): got %v, error %v; want 1 entry in ev and no error", ev, err)
 	}
 	return s
 }
@@ -176,12 +176,12 @@ func TestAbortIsRefusedWhileNarrowing(t *testing.T) { // R26
 
 	s.Advance(Facts{AllProvedRefusal: true}, t0)
 	if s.Advance(Facts{AllErasedOldValue: true}, t0); s.Run.Outcome != wire.RotationAborted || s.CurrentVersion != 1 {
-		t.Fatalf("got Run %+v, want Run.Outcome = wire.RotationAborted and Version = 1", s.Run)
+		t.Fatalf("got Run %+v, want Run.Outcome = wire.RotationAborted and CurrentVersion = 1", s.Run)
 	}
 
 	// The version number is never used again.
 	if s.Start(StartRequest{}, t0); s.Run.ToVersion != 3 {
-		t.Fatalf("Run = %+v, want Run.To = 3", s.Run)
+		t.Fatalf("Run = %+v, want Run.ToVersion = 3", s.Run)
 	}
 	if _, err := at(t, wire.StepNarrow, false).Abort("person:dana", nil, t0); !errors.Is(err, ErrNarrowing) {
 		t.Fatalf(`Abort("person:dana", nil, t0): got %v, want ErrNarrowing`, err)
@@ -209,7 +209,7 @@ func TestDrillGoesBack(t *testing.T) { // R26
 	// Even if all machines have the new value, the drill returns to the old value instead of narrowing.
 	s = at(t, wire.StepProve, true)
 	if _, ok := s.Advance(Facts{QuietPeriod: flat}, t0.Add(10*flat)); !ok || !s.Run.RollingBack || len(s.Run.DrillStragglers) != 0 {
-		t.Fatalf("Advance: got %+v, want ok = true, Run.Back = true and empty Run.Missed", s.Run)
+		t.Fatalf("Advance: got %+v, want ok = true, Run.RollingBack = true and empty Run.DrillStragglers", s.Run)
 	}
 
 	s.Advance(Facts{QuietPeriod: flat}, t0.Add(10*flat))
@@ -224,11 +224,11 @@ func TestLeaveExcludesMachinesAndPaths(t *testing.T) { // R26
 	s := at(t, wire.StepRoll, false)
 	ev, err := s.Exclude("person:dana", []string{"m_a", "m_a", "/v1/enroll"}, t0)
 	if err != nil || len(ev) != 2 || !s.IsExcluded("m_a") || !s.IsExcluded("/v1/enroll") || s.IsExcluded("m_b") {
-		t.Fatalf("Leave: got %v, error %v; want two events, with only m_a and /v1/enroll excluded", ev, err)
+		t.Fatalf("Exclude: got %v, error %v; want two events, with only m_a and /v1/enroll excluded", ev, err)
 	}
 
 	if ev, err := s.Exclude("person:dana", []string{"m_a"}, t0); err != nil || len(ev) != 0 {
-		t.Fatalf("Leave: got %v, error %v; want empty ev and no error", ev, err)
+		t.Fatalf("Exclude: got %v, error %v; want empty ev and no error", ev, err)
 	}
 	if _, err := s.Exclude("person:dana", make([]string, 0), t0); err != nil {
 		t.Fatal(err)
@@ -245,11 +245,11 @@ func TestLeaveExcludesMachinesAndPaths(t *testing.T) { // R26
 
 	s.Run.Step = wire.StepNarrow
 	if _, err := s.Exclude("person:dana", []string{"m_c"}, t0); !errors.Is(err, ErrNarrowing) {
-		t.Fatalf("Leave: got %v, want ErrNarrowing", err)
+		t.Fatalf("Exclude: got %v, want ErrNarrowing", err)
 	}
 
 	if _, err := idle(t).Exclude("person:dana", []string{"m_c"}, t0); !errors.Is(err, ErrNotRunning) {
-		t.Fatalf("Leave: got %v, want ErrNotRunning", err)
+		t.Fatalf("Exclude: got %v, want ErrNotRunning", err)
 	}
 }
 
@@ -291,7 +291,7 @@ func TestAdoptRefusesRetiredVersions(t *testing.T) { // R26
 		_, err := test.s.AdoptLocalValues(test.primary, test.secondary, t0)
 		var retired *RetiredError
 		if errors.As(err, &retired) != test.retired || (err != nil) != test.retired {
-			t.Errorf("%s: Adopt: got %v, want an error only for a retired version", name, err)
+			t.Errorf("%s: AdoptLocalValues: got %v, want an error only for a retired version", name, err)
 		}
 		if test.s.CurrentVersion != test.version || test.s.Running() != test.running {
 			t.Errorf("%s: version %d, running %v", name, test.s.CurrentVersion, test.s.Running())

@@ -47,7 +47,7 @@ func TestReplayFindsRevivedValues(t *testing.T) { // R26
 		}
 
 		if _, err := s.AdoptLocalValues(test.files, nil, time.Now()); err != nil {
-			t.Fatalf("%s: Adopt failed: %v", name, err)
+			t.Fatalf("%s: AdoptLocalValues failed: %v", name, err)
 		}
 
 		s.reconcileUndone()

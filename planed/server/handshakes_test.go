@@ -46,7 +46,7 @@ func TestHandshakesOfMachinesDoNotDelayPeople(t *testing.T) { // R19
 
 		want(10, 5)
 		if _, err := h.admit(greeted(t, g, "http/1.1")); err != nil || len(h.peopleLimiter.slots) != 1 {
-			t.Fatalf("admit: got %v, want 1 entry in h.people.turns and no error", err)
+			t.Fatalf("admit: got %v, want 1 entry in h.peopleLimiter.slots and no error", err)
 		}
 
 		go (<-admitted).Write([]byte("blocks"))

@@ -90,7 +90,7 @@ func TestURLRotationSurvivesRestartAtEveryStep(t *testing.T) { // R26
 		}
 
 		if v := u.ActivateVersions(st.s); !slices.Equal(v, []int64{1}) {
-			t.Fatalf("Apply: got %v, want [1]", v)
+			t.Fatalf("ActivateVersions: got %v, want [1]", v)
 		}
 		if _, err := st.s.Start(rotation.StartRequest{SignedNewValue: statement(t, 2, urlB)}, t0); err != nil {
 			t.Fatal(err)
@@ -99,7 +99,7 @@ func TestURLRotationSurvivesRestartAtEveryStep(t *testing.T) { // R26
 		u = start(t, dir, st)
 		h, err := u.PrepareVersion(2)
 		if err != nil || st.s.RecordNewDigest(h) != nil {
-			t.Fatalf("Make(2): got %v, want the new value made and recorded", err)
+			t.Fatalf("PrepareVersion(2): got %v, want the new value made and recorded", err)
 		}
 
 		u = start(t, dir, st)
@@ -107,11 +107,11 @@ func TestURLRotationSurvivesRestartAtEveryStep(t *testing.T) { // R26
 			t.Fatal("the new URL is reported as ready before an owner reached it", v)
 		}
 		if u.RecordOwnerReachedHost("c.example") || !u.RecordOwnerReachedHost("B.example:8443") || u.RecordOwnerReachedHost("b.example:8443") {
-			t.Fatal("Heard must report only the first request to the new URL")
+			t.Fatal("RecordOwnerReachedHost must report only the first request to the new URL")
 		}
 
 		if v := u.ActivateVersions(st.s); !slices.Equal(v, []int64{1, 2}) {
-			t.Fatalf("Apply: got %v, want [1 2]", v)
+			t.Fatalf("ActivateVersions: got %v, want [1 2]", v)
 		}
 
 		st.s.Run.Step = wire.StepRoll
@@ -120,7 +120,7 @@ func TestURLRotationSurvivesRestartAtEveryStep(t *testing.T) { // R26
 		judge("a.example:443", true, false)
 		judge("b.example:8443", false, false)
 		if v, ok := u.Target().VersionToFetch(0); !ok || v != 2 || u.Advertised() != urlB {
-			t.Fatalf("Want(0): got %v, %v; want version 2 at the new URL", v, u.Advertised())
+			t.Fatalf("VersionToFetch(0): got %v, %v; want version 2 at the new URL", v, u.Advertised())
 		}
 
 		from, to, version := "a.example", "b.example:8443", int64(2)
@@ -176,7 +176,7 @@ func TestURLRotationSurvivesRestartAtEveryStep(t *testing.T) { // R26
 
 		p, err := datadir.LoadPlaneConfig(dir)
 		if err != nil || "https://"+to != p.URL || u.Advertised() != p.URL || !slices.Equal(p.FormerURLs, []string{"https://" + from}) {
-			t.Fatalf("Load: got %+v, error %v; want the new URL, with the old one as its only former URL", p, err)
+			t.Fatalf("LoadPlaneConfig: got %+v, error %v; want the new URL, with the old one as its only former URL", p, err)
 		}
 
 		if v, ok := u.Target().VersionToFetch(1); !ok || v != version {
@@ -197,7 +197,7 @@ func TestProveFailsDuringOutage(t *testing.T) { // R26
 
 	h, err := u.PrepareVersion(2)
 	if err != nil || st.s.RecordNewDigest(h) != nil {
-		t.Fatalf("Make(2): got %v, want the new value made and recorded", err)
+		t.Fatalf("PrepareVersion(2): got %v, want the new value made and recorded", err)
 	}
 
 	st.s.Run.Step = wire.StepNarrow

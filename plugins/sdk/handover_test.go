@@ -28,7 +28,7 @@ func TestConnectionWithoutDescriptorIsCopied(t *testing.T) {
 
 	detached, err := handOverConn(ctx, ctx, socket, plugins)
 	if err != nil || detached {
-		t.Fatalf("handOver(socket, plugins): got detached %v, error %v; want detached = false and no error", detached, err)
+		t.Fatalf("handOverConn(socket, plugins): got detached %v, error %v; want detached = false and no error", detached, err)
 	}
 
 	host, err := l.Accept()

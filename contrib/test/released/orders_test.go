@@ -86,7 +86,7 @@ func testReleasedPlanedOpensStoreWithOrders(t *testing.T, release Release) {
 	}
 
 	if found, err := s.Releases(t.Context(), by, now); err != nil || len(found.Releases) != 1 || len(found.LatestOrders) != 1 {
-		t.Errorf("Releases: got found %v, error %v; want 1 entry in found.Releases, 1 entry in found.Orders and no error", found, err)
+		t.Errorf("Releases: got found %v, error %v; want 1 entry in found.Releases, 1 entry in found.LatestOrders and no error", found, err)
 	}
 	if problems, err := s.Verify(t.Context()); err != nil || len(problems) > 0 {
 		t.Errorf("Verify: got problems %v, error %v; want no problems and no error", problems, err)

@@ -21,7 +21,7 @@ func TestSigners(t *testing.T) {
 			t.Errorf("ParseSigners: got name %v, keys %v, error %v; want 1 entry in keys", name, keys, err)
 		}
 		if keys, _, err := signerfile.ParseStrict([]byte(form)); len(keys) != 1 {
-			t.Errorf("Read: got name %v, keys %v, error %v; want 1 entry in keys", name, keys, err)
+			t.Errorf("ParseStrict: got name %v, keys %v, error %v; want 1 entry in keys", name, keys, err)
 		}
 	}
 }
@@ -37,7 +37,7 @@ func TestRevocationInFirstLineOfKnownHosts(t *testing.T) {
 func TestToken(t *testing.T) {
 	Files(t, "ft_secret\n", func(t *testing.T, path string) {
 		if token, err := localstate.ReadTokenFile(path); token.Reveal() != "ft_secret" {
-			t.Errorf("TokenFile: got %q, error %v; want the token in the file", token.Reveal(), err)
+			t.Errorf("ReadTokenFile: got %q, error %v; want the token in the file", token.Reveal(), err)
 		}
 	})
 }
@@ -50,7 +50,7 @@ func TestAuditLogIsReadAndNeverCut(t *testing.T) {
 		b, _ := os.ReadFile(path)
 		n := 0
 		if err := audit.ReadCopy(bytes.NewReader(b), func(wire.AuditEntry) error { n++; return nil }); err != nil || n != 2 {
-			t.Errorf("Read: got %v, error %v; want 2 entries and no error", n, err)
+			t.Errorf("ReadCopy: got %v, error %v; want 2 entries and no error", n, err)
 		}
 	})
 }

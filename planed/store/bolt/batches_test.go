@@ -177,7 +177,7 @@ func TestRestoredBackupEndsBatch(t *testing.T) { // R38
 
 	p.reopen(Options{Offline: true, AllowBackup: true})
 	if v, err := p.ConvertToLive(t.Context(), "local:restore", storetest.Base); err != nil || v.Orders != 3 {
-		t.Fatalf("Unmark: got %+v, error %v; want Orders = 3 and no error", v, err)
+		t.Fatalf("ConvertToLive: got %+v, error %v; want Orders = 3 and no error", v, err)
 	}
 
 	if b, err := p.Batch(t.Context(), "dana", "up", storetest.Owner, storetest.Base); err != nil || b.EndedAt == nil || p.gets(1, storetest.Base) {

@@ -229,7 +229,7 @@ func TestPlainCheckInWritesNothing(t *testing.T) { // R17
 		c.Header.AgentRunID, c.Header.Seq = "a", seq
 		c.DecodeBody = func() (*wire.CheckBody, error) { decoded++; return &b, nil }
 		if out, err := s.CheckIn(t.Context(), c); err != nil || out.Validity != machinecred.Current {
-			t.Fatalf("Check: got output %v, error %v; want out.Standing = %v and no error", out, err, machinecred.Current)
+			t.Fatalf("CheckIn: got output %v, error %v; want out.Validity = %v and no error", out, err, machinecred.Current)
 		}
 	}
 
@@ -274,7 +274,7 @@ func TestPlainCheckInAllocatesNothing(t *testing.T) {
 		c, err := s.CheckIn(t.Context(), store.CheckIn{Machine: did.Row.ID, DecodeBody: decode,
 			CheckIn: machine.CheckIn{Presented: machine.Bearer(cred.Digest()), Header: wire.CheckInHeader{AgentRunID: "a", Seq: seq}, At: storetest.Base}})
 		if err != nil || c.Validity != machinecred.Current {
-			t.Fatalf("Check: got Standing %v, error %v; want Standing = %v and no error", c.Validity, err, machinecred.Current)
+			t.Fatalf("CheckIn: got Validity %v, error %v; want Validity = %v and no error", c.Validity, err, machinecred.Current)
 		}
 	}
 

@@ -58,7 +58,7 @@ func tryFile(t *testing.T, file []byte) *store.SalvageableAudit {
 	r, err := SalvageAuditLog(path, &log)
 	copied, copyErr := audit.VerifyCopy(&log, func(wire.AuditEntry) bool { return true })
 	if err != nil || copyErr != nil || copied.FirstSeq != r.FirstEntry || copied.Last.Seq != r.LastEntry {
-		t.Fatalf("Salvage: got %+v, copied %v, error %v, error %v; want no error, copied.First = %v and copied.Last.Seq = %v",
+		t.Fatalf("SalvageAuditLog: got %+v, copied %v, error %v, error %v; want no error, copied.FirstSeq = %v and copied.Last.Seq = %v",
 			r, copied, err, copyErr, r.FirstEntry, r.LastEntry)
 	}
 

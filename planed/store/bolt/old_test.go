@@ -89,7 +89,7 @@ func TestFormat1StoreIsUpgraded(t *testing.T) {
 
 	by := machine.Requester{AuditActor: "person:dana", Person: "dana", HasOwnerRole: true, SessionDigest: secret.FromString("fs_dana").Digest()}
 	if did, err := s.ChangePerson(ctx, store.PersonChange{By: by, At: now, PersonName: "mo", Lock: true}); err != nil || did.EndedSessions != 1 || len(did.RevokedTokens) != 1 {
-		t.Fatalf("ChangePerson: got did %v, error %v; want did.Sessions = 1, 1 entry in did.Tokens and no error", did, err)
+		t.Fatalf("ChangePerson: got did %v, error %v; want did.EndedSessions = 1, 1 entry in did.RevokedTokens and no error", did, err)
 	}
 
 	if problems, err := s.Verify(ctx); err != nil || len(problems) > 0 {
@@ -161,7 +161,7 @@ func TestFormat2StoreSupportsRotation(t *testing.T) { // R26
 
 	tally, _ := s.TallyMachinesByVersion(t.Context(), wire.MaterialGate, func(v int64) bool { return v == 2 }, nil)
 	if tally.OnTargetVersion != 0 || tally.Behind != tally.Total || tally.Total < 2 {
-		t.Fatalf("Tally: got %+v, want tally.Moved = 0, tally.Behind = %v and tally.All at least 2", tally, tally.Total)
+		t.Fatalf("TallyMachinesByVersion: got %+v, want tally.OnTargetVersion = 0, tally.Behind = %v and tally.Total at least 2", tally, tally.Total)
 	}
 
 	if problems, err := s.Verify(ctx); err != nil || len(problems) > 0 {
@@ -204,7 +204,7 @@ func TestFormat4RecordKeepsReports(t *testing.T) {
 		ProbedAt: at(12, 0),
 	}
 	if !reflect.DeepEqual(r.Reported, want) || r.MaterialVersions != (machine.MaterialVersions{URL: 2, Trust: 1}) {
-		t.Errorf("decoded record: got Told %+v, Versions %+v; want the stored report, with URL version 2 and trust version 1", r.Reported, r.MaterialVersions)
+		t.Errorf("decoded record: got Reported %+v, MaterialVersions %+v; want the stored report, with URL version 2 and trust version 1", r.Reported, r.MaterialVersions)
 	}
 }
 

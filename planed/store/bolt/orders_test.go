@@ -34,7 +34,7 @@ func TestRestoredBackupCancelsOrders(t *testing.T) { // R38
 
 	s = open(t, path, Options{Offline: true, AllowBackup: true, Now: clock})
 	if v, err := s.ConvertToLive(t.Context(), "local:restore", storetest.Base); err != nil || v.Orders != 2 {
-		t.Fatalf("Unmark: got %+v, error %v; want Orders = 2 and no error", v, err)
+		t.Fatalf("ConvertToLive: got %+v, error %v; want Orders = 2 and no error", v, err)
 	}
 
 	all, _, err := s.Orders(t.Context(), store.OrderFilter{Limit: 9, Now: storetest.Base}, storetest.Owner)
@@ -153,7 +153,7 @@ func TestMachineRunsManyShortOrders(t *testing.T) {
 		}
 		for _, r := range []wire.OrderReport{{State: wire.OrderRunning}, {State: wire.OrderDone, ExitCode: &exit}} {
 			if _, err := s.ApplyOrderReport(t.Context(), b, did.Order.ID, &r); err != nil {
-				t.Fatalf("ReportOrder failed: %v, %v", i, err)
+				t.Fatalf("ApplyOrderReport failed: %v, %v", i, err)
 			}
 		}
 	}

@@ -307,7 +307,7 @@ func TestCallerThatGivesUpClosesNoOtherConnection(t *testing.T) {
 	defer cancel()
 
 	if err := s.querySlowScan(ctx, `SELECT pg_sleep(20)`, nil, nil, nil); !unavailable(err) {
-		t.Fatalf("scan: got %v, want an unavailable store", err)
+		t.Fatalf("querySlowScan: got %v, want an unavailable store", err)
 	}
 	if process() != before {
 		t.Error("the connection for checks was replaced")

@@ -206,7 +206,7 @@ func removedKeysStayAway(t *testing.T, f Fixture) {
 		t.Fatal(err)
 	}
 	if _, err := do(5, store.PersonChange{Unlock: true, RevokeAddedSince: at(2), KeepKeys: []string{"SHA256:mien"}}); !errors.As(err, new(*store.NoKeyError)) {
-		t.Fatal("unlock with an unknown fingerprint in Keep: want NoKeyError, got", err)
+		t.Fatal("unlock with an unknown fingerprint in KeepKeys: want NoKeyError, got", err)
 	}
 
 	did, err := do(5, store.PersonChange{Unlock: true, RevokeAddedSince: at(2), KeepKeys: []string{"SHA256:mine"}})
