@@ -93,6 +93,7 @@ func TestRemovalIsUnconfirmedUntilSlowWriteEnds(t *testing.T) { // R49
 
 		s.deliver("ira")
 		time.Sleep(s.delay) // the first write was dropped, and the second is under way
+		synctest.Wait()
 		s.deliver("mo")
 		for range 1000 {
 			if s.read() == nil {
