@@ -46,7 +46,8 @@ func (b BuiltIn) requestReservation(ctx context.Context, path string, need Reser
 		}
 	}
 
-	text, err := json.Marshal(ReservationRequest{DepotPin: b.pin, SignedAt: time.Now().UTC(), Until: need.Until.UTC(), SlotLimitBytes: need.SlotLimitBytes, Urgent: need.UseEmergencySpace})
+	text, err := json.Marshal(ReservationRequest{DepotPin: b.pin, SignedAt: time.Now().UTC(), Until: need.Until.UTC(),
+		SlotLimitBytes: need.SlotLimitBytes, Urgent: need.UseEmergencySpace})
 	if err != nil {
 		return SignedReservation{}, err
 	}
@@ -152,7 +153,8 @@ type builtInReservation struct {
 func (r *builtInReservation) Until() time.Time { return r.expiresAt }
 
 func (r *builtInReservation) Grant(slot Slot, _ ...string) (wire.DepotGrant, error) {
-	return wire.DepotGrant{URL: r.client.url, Pin: r.client.pin, Token: r.signed.SlotWriteToken(slot).Reveal(), ValidUntil: wire.HashedTime{Time: r.expiresAt}}, nil
+	return wire.DepotGrant{URL: r.client.url, Pin: r.client.pin, Token: r.signed.SlotWriteToken(slot).Reveal(),
+		ValidUntil: wire.HashedTime{Time: r.expiresAt}}, nil
 }
 
 func (r *builtInReservation) ObjectURL(o Object) (string, error) { return PathObjects + o.Name(), nil }

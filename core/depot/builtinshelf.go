@@ -61,7 +61,8 @@ func WithListDigest(shelf Shelf, list string) Shelf {
 func (s builtInShelf) List(ctx context.Context, prefix string) (items []ShelfItem, err error) {
 	query := url.Values{"prefix": {prefix}}
 	for {
-		text, err := s.pass.do(ctx, s.client, request{method: http.MethodGet, path: PathShelves + s.id + "?" + query.Encode(), maxResponseBytes: MaxObjectBytes})
+		text, err := s.pass.do(ctx, s.client, request{method: http.MethodGet, path: PathShelves + s.id + "?" + query.Encode(),
+			maxResponseBytes: MaxObjectBytes})
 		if isNotFound(err) {
 			return nil, ErrShelfUnsupported
 		}
@@ -153,7 +154,8 @@ func (s builtInShelf) Delete(ctx context.Context, reservation Reservation, name 
 		return err
 	}
 	header := http.Header{"Authorization": {"Bearer " + token}}
-	_, err = s.client.do(ctx, request{method: http.MethodDelete, path: PathShelves + s.id + "/" + name, header: header, maxResponseBytes: maxShortResponseBytes})
+	_, err = s.client.do(ctx, request{method: http.MethodDelete, path: PathShelves + s.id + "/" + name,
+		header: header, maxResponseBytes: maxShortResponseBytes})
 	if isNotFound(err) {
 		return ErrShelfUnsupported
 	}

@@ -82,7 +82,8 @@ var ErrDirectoriesUnsupported = errors.New("depotd is too old to store a team di
 // ReadDirectoryPage returns the next page of the directory of b.Pass. "invitation" is a InvitationName, or "".
 func (b BuiltIn) ReadDirectoryPage(ctx context.Context, after, invitation string) (page DirectoryPage, err error) {
 	query := url.Values{"after": {after}, "invitation": {invitation}}
-	r := request{method: http.MethodGet, path: PathDirectories + b.Pass.Team + "?" + query.Encode(), maxResponseBytes: MaxDepositBytes + 2*DirectoryPageBytes, idleTimeout: ReserveTimeout}
+	r := request{method: http.MethodGet, path: PathDirectories + b.Pass.Team + "?" + query.Encode(),
+		maxResponseBytes: MaxDepositBytes + 2*DirectoryPageBytes, idleTimeout: ReserveTimeout}
 	text, err := b.Pass.do(ctx, b.Client, r)
 	switch {
 	case isNotFound(err):
@@ -99,13 +100,15 @@ func (b BuiltIn) AddToDirectory(ctx context.Context, deposit DirectoryDeposit) e
 	if err != nil {
 		return err
 	}
-	_, err = b.Pass.do(ctx, b.Client, request{method: http.MethodPost, path: PathDirectories + b.Pass.Team, bodyParts: [][]byte{body}, maxResponseBytes: maxShortResponseBytes})
+	_, err = b.Pass.do(ctx, b.Client, request{method: http.MethodPost, path: PathDirectories + b.Pass.Team,
+		bodyParts: [][]byte{body}, maxResponseBytes: maxShortResponseBytes})
 	return err
 }
 
 // ConsumeInvitation makes the depot drop the envelopes of an invitation, and take no further ones. It can be repeated.
 func (b BuiltIn) ConsumeInvitation(ctx context.Context, name string) error {
-	_, err := b.Pass.do(ctx, b.Client, request{method: http.MethodDelete, path: PathDirectories + b.Pass.Team + "/invitations/" + name, maxResponseBytes: maxShortResponseBytes})
+	_, err := b.Pass.do(ctx, b.Client, request{method: http.MethodDelete, path: PathDirectories + b.Pass.Team + "/invitations/" + name,
+		maxResponseBytes: maxShortResponseBytes})
 	return err
 }
 
@@ -122,7 +125,8 @@ func (b BuiltIn) AdministeredTeams(ctx context.Context, sign func(message []byte
 	if err != nil {
 		return nil, err
 	}
-	text, err := b.do(ctx, request{method: http.MethodPost, path: PathOwnTeams, bodyParts: [][]byte{body}, maxResponseBytes: maxShortResponseBytes, idleTimeout: ReserveTimeout})
+	text, err := b.do(ctx, request{method: http.MethodPost, path: PathOwnTeams, bodyParts: [][]byte{body},
+		maxResponseBytes: maxShortResponseBytes, idleTimeout: ReserveTimeout})
 	if isNotFound(err) {
 		return nil, ErrOwnTeamsUnsupported
 	}

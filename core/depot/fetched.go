@@ -43,7 +43,8 @@ func (r FetchedFilesRemover) Remove(ctx context.Context, slot Slot) (freedBytes 
 	defer cancel()
 
 	header := http.Header{"Authorization": {"Bearer " + r.reservation.tokenForScope(DeleteTokenScope(slot.name)).Reveal()}}
-	text, err := r.client.do(ctx, request{method: http.MethodDelete, path: PathFetched + "/" + slot.name, header: header, maxResponseBytes: maxShortResponseBytes})
+	text, err := r.client.do(ctx, request{method: http.MethodDelete, path: PathFetched + "/" + slot.name,
+		header: header, maxResponseBytes: maxShortResponseBytes})
 	if err != nil {
 		return 0, err
 	}

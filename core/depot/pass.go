@@ -102,7 +102,8 @@ func (p *Pass) renew(ctx context.Context, c *Client) error {
 		return err
 	}
 
-	token, err := c.do(ctx, request{method: http.MethodPost, path: PathDirectories + p.Team + "/pass", bodyParts: [][]byte{body}, maxResponseBytes: maxShortResponseBytes})
+	token, err := c.do(ctx, request{method: http.MethodPost, path: PathDirectories + p.Team + "/pass",
+		bodyParts: [][]byte{body}, maxResponseBytes: maxShortResponseBytes})
 	if err != nil {
 		return err
 	}

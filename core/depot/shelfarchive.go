@@ -56,7 +56,8 @@ func UploadArchive(ctx context.Context, shelf Shelf, reservation Reservation, pr
 			return uploads.Wait()
 		}
 
-		data, err := Object{slot, StreamFiles, number}.Seal(MarkAcceptsCompression([]string{key.PublicKey()}), piece, last) // every program that knows releases can read it
+		// Every program that knows releases can read it.
+		data, err := Object{slot, StreamFiles, number}.Seal(MarkAcceptsCompression([]string{key.PublicKey()}), piece, last)
 		if err != nil {
 			return err
 		}

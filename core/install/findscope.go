@@ -47,7 +47,8 @@ func findScope(ctx context.Context, c *ssh.Conn, dirsByScope map[string]agentpat
 }
 
 func listInstalled(ctx context.Context, c *ssh.Conn, dirsByScope map[string]agentpath.Dirs) ([]foundInstallation, error) {
-	b, err := c.RunForOutput(ctx, hostshell.Script{Args: []string{dirsByScope[agentpath.ScopeSystem].Data, dirsByScope[agentpath.ScopeUser].Data}, Body: locateScript})
+	b, err := c.RunForOutput(ctx,
+		hostshell.Script{Args: []string{dirsByScope[agentpath.ScopeSystem].Data, dirsByScope[agentpath.ScopeUser].Data}, Body: locateScript})
 	return parseInstalled(string(b)), err
 }
 

@@ -55,7 +55,8 @@ func hostKeyToWire(m hostkey.SeenKey) *wire.HostKey {
 	k := hostkey.UnwrapCertificate(m.Key)
 	d := &wire.HostKey{Type: k.Type(), Fingerprint: gossh.FingerprintSHA256(k), KnownHostsEvidence: []wire.KnownHostsLine{}}
 	for _, e := range m.KnownHostsEvidence {
-		d.KnownHostsEvidence = append(d.KnownHostsEvidence, wire.KnownHostsLine{Kind: e.Kind, File: e.File, Line: e.Line, ExpectedFingerprint: e.ExpectedFingerprint})
+		d.KnownHostsEvidence = append(d.KnownHostsEvidence,
+			wire.KnownHostsLine{Kind: e.Kind, File: e.File, Line: e.Line, ExpectedFingerprint: e.ExpectedFingerprint})
 	}
 	return d
 }

@@ -37,7 +37,8 @@ done`
 
 // checkUserServiceWritable returns an error if the account cannot write the user-scope service files. It changes
 // nothing, so it can run before the host key is confirmed (R2).
-func checkUserServiceWritable(ctx context.Context, conn *ssh.Conn, h *hostshell.PluginHost, m osservice.ManagerPlugin, dirs agentpath.Dirs, details map[string]string) error {
+func checkUserServiceWritable(ctx context.Context, conn *ssh.Conn, h *hostshell.PluginHost, m osservice.ManagerPlugin,
+	dirs agentpath.Dirs, details map[string]string) error {
 	facts, err := h.Facts(ctx)
 	if err != nil || h.Scope != sdk.ScopeUser {
 		return err

@@ -51,7 +51,8 @@ func checkSystemMountFlags(f *hostshell.Facts) error {
 
 // checkSystemServiceWritable returns an error if root cannot write the system-scope service files. It changes nothing,
 // so it may run before the host key is confirmed (R2).
-func checkSystemServiceWritable(ctx context.Context, conn *ssh.Conn, h *hostshell.PluginHost, m osservice.ManagerPlugin, dirs agentpath.Dirs, details map[string]string) error {
+func checkSystemServiceWritable(ctx context.Context, conn *ssh.Conn, h *hostshell.PluginHost, m osservice.ManagerPlugin,
+	dirs agentpath.Dirs, details map[string]string) error {
 	facts, err := h.Facts(ctx)
 	if err != nil || h.Scope != sdk.ScopeSystem {
 		return err

@@ -53,7 +53,8 @@ func (t *Transport) Dial(ctx context.Context, target sdk.Target) (conn net.Conn,
 		}
 		return nil, false, err
 	case r.err != nil:
-		return nil, false, t.catalog.pluginError(CodeGarbled, t.candidate.Path, t.candidate.LockEntry.Description.Version, "did not pass the connection to fleet: %s", r.err).
+		return nil, false, t.catalog.pluginError(CodeGarbled, t.candidate.Path, t.candidate.LockEntry.Description.Version,
+			"did not pass the connection to fleet: %s", r.err).
 			WithHint("upgrade the plugin, or report the problem to its vendor")
 	}
 

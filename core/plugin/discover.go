@@ -94,7 +94,8 @@ func WorkstationCatalog(e Environment) *Catalog {
 		c.SearchDirs = append(c.SearchDirs, SearchDir{Path: c.InstallDir, OriginLabel: source})
 	}
 
-	c.SearchDirs = append(c.SearchDirs, executableSearchDir(e.FleetExecutable), SearchDir{Path: clipath.SystemRoot + SystemDir, OriginLabel: "system", IsBundled: true})
+	c.SearchDirs = append(c.SearchDirs, executableSearchDir(e.FleetExecutable),
+		SearchDir{Path: clipath.SystemRoot + SystemDir, OriginLabel: "system", IsBundled: true})
 	return c
 }
 
@@ -182,7 +183,8 @@ func (c *Catalog) Discover() ([]Candidate, []SearchedPath, error) {
 				// The executable's directory also holds unrelated programs, so report a file there only if its name
 				// starts with "fleet-".
 				if !d.IsBundled || strings.HasPrefix(e.Name(), "fleet-") {
-					tried = append(tried, SearchedPath{Path: p, Source: d.OriginLabel, State: StateIgnored, Why: "the name does not have the form fleet-KIND-NAME"})
+					tried = append(tried, SearchedPath{Path: p, Source: d.OriginLabel, State: StateIgnored,
+						Why: "the name does not have the form fleet-KIND-NAME"})
 				}
 				continue
 			}
@@ -389,7 +391,8 @@ func (c *Catalog) FindRunnable(kind sdk.Kind, name string) (Candidate, error) {
 		if lockErr != nil && refused.LockEntry.FileName == "" {
 			why, hint = "a lock file cannot be read: "+lockErr.Error(), "repair or remove the lock file, then install the plugin again"
 		}
-		return Candidate{}, c.pluginError(refused.refusalCode, refused.Path, refused.LockEntry.Description.Version, "is not allowed to run: %s", why).WithHint("%s", hint)
+		return Candidate{}, c.pluginError(refused.refusalCode, refused.Path, refused.LockEntry.Description.Version,
+			"is not allowed to run: %s", why).WithHint("%s", hint)
 	}
 
 	var dirs []string

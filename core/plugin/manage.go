@@ -213,7 +213,8 @@ func (c *Catalog) runDescribeCommand(ctx context.Context, path string, img *exec
 		return sdk.Description{}, c.pluginError(CodeSlow, path, "", "did not print its description within %s", allowed).
 			WithHint("check that the file is a fleet plugin")
 	case p.waitErr != nil && len(text) <= sdk.MaxDescription:
-		return sdk.Description{}, c.pluginError(CodeCrashed, path, "", "did not print its description (%s); %s", p.describeExit(), describeLastStderr(words.String())).
+		return sdk.Description{}, c.pluginError(CodeCrashed, path, "",
+			"did not print its description (%s); %s", p.describeExit(), describeLastStderr(words.String())).
 			WithHint("check that the file is a fleet plugin; if it is, it might need a newer SDK")
 	}
 

@@ -29,7 +29,8 @@ func setAlgorithms(conf *ssh.ClientConfig, c *sshconfig.Config) error {
 		to          *[]string
 	}{
 		// curve25519-sha256@libssh.org is the older name of curve25519-sha256.
-		{"KexAlgorithms", c.KexAlgorithms, sortKexByPreference(good.KeyExchanges), append(weak.KeyExchanges, "curve25519-sha256@libssh.org"), &conf.KeyExchanges},
+		{"KexAlgorithms", c.KexAlgorithms, sortKexByPreference(good.KeyExchanges),
+			append(weak.KeyExchanges, "curve25519-sha256@libssh.org"), &conf.KeyExchanges},
 		{"Ciphers", c.Ciphers, good.Ciphers, weak.Ciphers, &conf.Ciphers},
 		{"MACs", c.MACs, good.MACs, weak.MACs, &conf.MACs},
 	} {

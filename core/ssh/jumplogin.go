@@ -40,7 +40,8 @@ func (h *transportHost) computeHopDigests() error {
 	var before hop
 	for _, one := range h.jumpHosts {
 		algorithms, _ := one.peer.HostKeyAlgorithms() // the transport gets the error when it asks for them
-		login := jumpLoginInputs{Before: before.sharedLoginDigest, Config: one.conf, Environ: chain.ProxyEnviron, Dir: chain.ProxyDir, Pins: one.peer.pins, Algorithms: algorithms}
+		login := jumpLoginInputs{Before: before.sharedLoginDigest, Config: one.conf, Environ: chain.ProxyEnviron,
+			Dir: chain.ProxyDir, Pins: one.peer.pins, Algorithms: algorithms}
 		account := jumpLoginInputs{Before: before.refusalCacheKey, Config: one.conf}
 		var loginErr, accountErr error
 		one.sharedLoginDigest, loginErr = login.digest()

@@ -37,7 +37,8 @@ type Peer struct {
 }
 
 // newPeer loads a server's known_hosts lines and, unless ignorePins is set, its pins.
-func newPeer(c *sshconfig.Config, hostKeyID hostkey.ServerID, store *hostkey.Store, ignorePins bool, agents *SSHAgentQueues, notef func(string, ...any)) (*Peer, error) {
+func newPeer(c *sshconfig.Config, hostKeyID hostkey.ServerID, store *hostkey.Store, ignorePins bool,
+	agents *SSHAgentQueues, notef func(string, ...any)) (*Peer, error) {
 	p := &Peer{Config: c, HostKeyID: hostKeyID, pinStore: store, keyLoader: &loginKeyLoader{config: c, notef: notef}}
 	p.keyLoader.agentWaiter.queue = agents.forSocket(c.IdentityAgent)
 	if err := checkPubkeyAuthAllowed(c); err != nil {
@@ -67,7 +68,8 @@ func (p *Peer) HostKeyAlgorithms() ([]string, error) {
 	if p.Config.HostKeyAlgorithms != nil {
 		good, weak := ssh.SupportedAlgorithms(), ssh.InsecureAlgorithms()
 		var err error
-		if configured, err = filterSupported(p.Config, "HostKeyAlgorithms", p.Config.HostKeyAlgorithms, slices.Concat(good.HostKeys, weak.HostKeys)); err != nil {
+		if configured, err = filterSupported(p.Config, "HostKeyAlgorithms", p.Config.HostKeyAlgorithms,
+			slices.Concat(good.HostKeys, weak.HostKeys)); err != nil {
 			return nil, err
 		}
 	}
@@ -193,7 +195,8 @@ func (p *Peer) Close() { p.keyLoader.close() }
 // SeenHostKey returns the key that CheckHostKey was called with.
 func (p *Peer) SeenHostKey() hostkey.SeenKey {
 	return hostkey.SeenKey{HostKeyID: p.HostKeyID, Key: p.HostKey, KnownHostsEvidence: p.KnownHostsEvidence, KnownHostsFiles: p.Config.KnownHostsFiles(),
-		DisplayAddress: p.Config.String(), HopNames: fingerprintHopNames(p.Config), IsJumpHost: p.IsJumpHost, TrustCommandArgs: p.TrustCommandArgs, PinnedOnOtherRoute: p.isPinnedOnOtherRoute()}
+		DisplayAddress: p.Config.String(), HopNames: fingerprintHopNames(p.Config), IsJumpHost: p.IsJumpHost,
+		TrustCommandArgs: p.TrustCommandArgs, PinnedOnOtherRoute: p.isPinnedOnOtherRoute()}
 }
 
 func (p *Peer) isPinnedOnOtherRoute() bool {

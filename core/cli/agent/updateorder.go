@@ -22,7 +22,8 @@ func (p *updatePlan) AsOrder(agent wire.MachineAgent) (agentmaint.Order, error) 
 	if err != nil {
 		return agentmaint.Order{}, err
 	}
-	if p.opts.overwriteServiceFiles && artifact.IsNewerVersion(step.to.AgentVersion, agent.Version) { // the installed agent runs the order, and may not know the flag
+	if p.opts.overwriteServiceFiles && artifact.IsNewerVersion(step.to.AgentVersion, agent.Version) {
+		// The installed agent runs the order, and may not know the flag.
 		return agentmaint.Order{}, fault.New(fault.Refused, tooold.CodeAgent, "only an up-to-date agent can overwrite service files through an order").
 			WithHint("run the update without --overwrite-service-files first")
 	}

@@ -170,7 +170,8 @@ func runsOnMachines(d sdk.Description) bool { return d.Kind != sdk.KindTransport
 
 // writePluginLockAndLinks creates symbolic links and a lock file for the first-party plugins in dir. It then adds the vendor
 // plugins to the lock file. It returns the symbolic links as a map from name to target.
-func writePluginLockAndLinks(ctx context.Context, dir, version, platform string, vendors []string, files map[string][]byte, describe describeFunc) (map[string]string, error) {
+func writePluginLockAndLinks(ctx context.Context, dir, version, platform string, vendors []string,
+	files map[string][]byte, describe describeFunc) (map[string]string, error) {
 	own := slices.DeleteFunc(firstparty.Descriptions(version), func(d sdk.Description) bool { return !runsOnMachines(d) })
 	if err := lock.LinkAndLockPlugins(dir, firstparty.Program, own); err != nil {
 		return nil, err

@@ -102,7 +102,8 @@ func (opts *bundleOptions) run(ctx context.Context, e *installenv.Env, c *factor
 		if err := addImageSecretsAndRecord(ctx, c, p, opts.imageName, &b); err != nil {
 			return err
 		}
-		if err := p.Admissions().SaveImageBuild(opts.imageName, localstate.ImageBuild{OS: opts.goos, Arch: opts.goarch, OutFileName: filepath.Base(out)}); err != nil {
+		build := localstate.ImageBuild{OS: opts.goos, Arch: opts.goarch, OutFileName: filepath.Base(out)}
+		if err := p.Admissions().SaveImageBuild(opts.imageName, build); err != nil {
 			return err
 		}
 	}
@@ -123,7 +124,8 @@ func (opts *bundleOptions) run(ctx context.Context, e *installenv.Env, c *factor
 	m := b.Artifact.Manifest
 	doc := bundleDoc{schemaBundle, out, fmt.Sprintf("%x", sha256.Sum256(content)), m.Version, m.OS, m.Arch, b.PlaneURL, b.PlaneRootPin, opts.imageName}
 	return c.PrintResult(doc, nil, func() error {
-		c.Notef("agent    %s for %s/%s\nplane    %s\nsigners  %s", b.Artifact.Contents(), m.OS, m.Arch, b.PlaneURL, signerfile.DescribeFingerprints(b.OrderAndStatementSigners))
+		c.Notef("agent    %s for %s/%s\nplane    %s\nsigners  %s",
+			b.Artifact.Contents(), m.OS, m.Arch, b.PlaneURL, signerfile.DescribeFingerprints(b.OrderAndStatementSigners))
 		if opts.imageName == "" {
 			c.Notef("Copy the file to the machine, verify its SHA-256 there, and run it with sh.")
 		} else {

@@ -79,7 +79,8 @@ func registerImageJoinToken(ctx context.Context, client *planeclient.Client, nam
 // applies. fetchGateTokenFile therefore admits a dummy machine with a credential that nobody has, and deletes it again.
 func fetchGateTokenFile(ctx context.Context, plane keyring.TouchAdmitter) ([]byte, error) {
 	unknown := secret.New("").Digest().Hex()
-	answer, err := plane.Admit(ctx, wire.AdmitRequest{InstallationDigest: unknown, CredentialDigest: unknown, MachineName: "gate-token-for-image", AdmissionExpiresS: 1})
+	answer, err := plane.Admit(ctx, wire.AdmitRequest{InstallationDigest: unknown, CredentialDigest: unknown,
+		MachineName: "gate-token-for-image", AdmissionExpiresS: 1})
 	if err != nil {
 		return nil, err
 	}

@@ -192,7 +192,8 @@ func testDepot(ctx context.Context, c *factory.Call, d *localstate.Depot, key ba
 	}
 
 	// Ask for two hours, so that the reservation is still in the future if this clock is an hour behind the depot's.
-	reservation, err := batch.ReserveDepotStorage(ctx, batchcmd.NewStderrPrinter(c.Call), d, key, depot.ReserveOptions{Until: time.Now().Add(2 * time.Hour), SlotLimitBytes: depot.MaxObjectBytes})
+	reservation, err := batch.ReserveDepotStorage(ctx, batchcmd.NewStderrPrinter(c.Call), d, key,
+		depot.ReserveOptions{Until: time.Now().Add(2 * time.Hour), SlotLimitBytes: depot.MaxObjectBytes})
 	if err != nil {
 		return err
 	}

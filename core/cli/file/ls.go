@@ -85,7 +85,8 @@ func runLs(ctx context.Context, c *factory.Call, via reach.Reach, opts lsOptions
 		slices.SortFunc(list.unprinted, func(a, b wire.FileInfo) int { return strings.Compare(string(a.Name), string(b.Name)) })
 	}
 	if c.JSON {
-		return c.PrintJSON(agent.MachineCall.WithIDAndName(wire.DirListing{Schema: wire.SchemaFiles, Machine: agent.MachineCall.ID, Path: info.Path, Files: list.unprinted}))
+		return c.PrintJSON(agent.MachineCall.WithIDAndName(wire.DirListing{Schema: wire.SchemaFiles, Machine: agent.MachineCall.ID,
+			Path: info.Path, Files: list.unprinted}))
 	}
 	return printFiles(c.Call, list.unprinted)
 }

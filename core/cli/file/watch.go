@@ -66,7 +66,8 @@ func runWatch(ctx context.Context, c *factory.Call, via reach.Reach, opts watchO
 	defer agent.Close()
 
 	printer := eventPrinter{agent.MachineCall}
-	watching := agentclient.WatchOptions{Path: path, Shallow: opts.shallow, ReportExisting: opts.reportExisting, ResumeToken: opts.resumeToken, OnNotice: printer.printNote}
+	watching := agentclient.WatchOptions{Path: path, Shallow: opts.shallow, ReportExisting: opts.reportExisting,
+		ResumeToken: opts.resumeToken, OnNotice: printer.printNote}
 	err = agent.Watch(ctx, watching, printer.print)
 	return quietOnClosedPipe(err)
 }

@@ -149,7 +149,8 @@ func (opts *approveOptions) approveCode(ctx context.Context, plane keyring.Touch
 
 	var did wire.Enrolled
 	_, err = n.admitAndReplace(ctx, plane, func() (string, error) {
-		did, err = sendApproval(ctx, plane, wire.CodeRequest{Code: code.LookupPart, MachineName: n.name, Labels: n.labels, SealedSignerKey: shared.sealedLoginKey})
+		did, err = sendApproval(ctx, plane,
+			wire.CodeRequest{Code: code.LookupPart, MachineName: n.name, Labels: n.labels, SealedSignerKey: shared.sealedLoginKey})
 		return did.Machine, err
 	})
 	if compat.IsUnknownFieldError(err, "sealed_signer") {

@@ -210,7 +210,8 @@ func (a *imageApprovalRun) addChosenCopy(ctx context.Context, one imageCopy, nam
 
 	if b := one.interruptedApproval; b != nil {
 		if matchesApproval(b, name, labels, a.replace) { // skip the name check, because the interrupted run may have admitted it
-			a.chosenCopies = append(a.chosenCopies, chosenCopy{one, newMachine{name: b.MachineName, labels: b.Labels, replacedID: b.ReplacesMachineID, movedLabelKeys: b.MovedLabelKeys}})
+			a.chosenCopies = append(a.chosenCopies, chosenCopy{one,
+				newMachine{name: b.MachineName, labels: b.Labels, replacedID: b.ReplacesMachineID, movedLabelKeys: b.MovedLabelKeys}})
 			return nil
 		}
 		if err := a.checkNotAdmitted(ctx, b); err != nil {
@@ -251,7 +252,8 @@ func (a *imageApprovalRun) confirm(ctx context.Context) error {
 		given := maps.Clone(one.labels)
 		delete(given, labelSerial)
 		delete(given, naming.UnconfirmedLabel)
-		c.Notef("  %s (%s)  as %s  %s", cmp.Or(one.SerialNumber, one.FingerprintCode().RevealGrouped()), cmp.Or(one.HardwareModel, "unknown model"), one.describe(), phrase.FormatPairs(given))
+		c.Notef("  %s (%s)  as %s  %s", cmp.Or(one.SerialNumber, one.FingerprintCode().RevealGrouped()),
+			cmp.Or(one.HardwareModel, "unknown model"), one.describe(), phrase.FormatPairs(given))
 	}
 
 	if !a.catchUp.SendEachToUnconfirmed {

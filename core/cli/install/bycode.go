@@ -59,24 +59,25 @@ func (b *approvalCodeAdmitter) Admit(ctx context.Context, r wire.AdmitRequest) (
 	}
 
 	approve := "fleet approve "
-	b.approvalAnswer, err = planeclient.EnrollAndAwaitApproval(ctx, b.client, planeclient.ApprovalRequest{InstallationDigest: installation, CredentialDigest: credential, Report: b.enrollReport,
-		ShowCode: func(a wire.EnrollAnswer) {
-			b.clearProgress()
-			args := []string{a.Code}
-			if r.MachineName != "" {
-				args = append(args, "--name", r.MachineName)
-			}
+	b.approvalAnswer, err = planeclient.EnrollAndAwaitApproval(ctx, b.client,
+		planeclient.ApprovalRequest{InstallationDigest: installation, CredentialDigest: credential, Report: b.enrollReport,
+			ShowCode: func(a wire.EnrollAnswer) {
+				b.clearProgress()
+				args := []string{a.Code}
+				if r.MachineName != "" {
+					args = append(args, "--name", r.MachineName)
+				}
 
-			for _, k := range slices.Sorted(maps.Keys(r.Labels)) {
-				args = append(args, "--label", k+"="+r.Labels[k])
-			}
+				for _, k := range slices.Sorted(maps.Keys(r.Labels)) {
+					args = append(args, "--label", k+"="+r.Labels[k])
+				}
 
-			b.call.Notef("You are not logged in. A logged-in user must approve the machine, and will become its owner.")
-			b.call.Notef("open  %s", a.ApprovalURL)
-			b.call.Notef("code  %s   (or: %s%s)", a.Code, approve, strings.Join(args, " "))
-			b.call.Notef("The code is valid for %d minutes. Waiting …", int(a.ExpiresS/60))
-		},
-		OnNotice: func(format string, args ...any) { b.clearProgress(); b.call.Notef(format, args...) }})
+				b.call.Notef("You are not logged in. A logged-in user must approve the machine, and will become its owner.")
+				b.call.Notef("open  %s", a.ApprovalURL)
+				b.call.Notef("code  %s   (or: %s%s)", a.Code, approve, strings.Join(args, " "))
+				b.call.Notef("The code is valid for %d minutes. Waiting …", int(a.ExpiresS/60))
+			},
+			OnNotice: func(format string, args ...any) { b.clearProgress(); b.call.Notef(format, args...) }})
 	if errors.Is(err, planeclient.ErrGateTokenRequired) {
 		return wire.AdmitAnswer{}, fault.New(fault.NeedPerson, wire.CodeLoginRequired, "the plane accepts approval requests only with a gate token").
 			WithHint("log in with fleet login %s, or copy an artifact to the machine and run agentd enroll --gate-token-file FILE there",
@@ -86,7 +87,8 @@ func (b *approvalCodeAdmitter) Admit(ctx context.Context, r wire.AdmitRequest) (
 		return wire.AdmitAnswer{}, err
 	}
 
-	return wire.AdmitAnswer{Machine: b.approvalAnswer.MachineID, CredentialGeneration: b.approvalAnswer.CredentialGeneration, Status: wire.AdmitNew, MachineName: b.approvalAnswer.MachineName, Owner: b.approvalAnswer.Owner}, nil
+	return wire.AdmitAnswer{Machine: b.approvalAnswer.MachineID, CredentialGeneration: b.approvalAnswer.CredentialGeneration,
+		Status: wire.AdmitNew, MachineName: b.approvalAnswer.MachineName, Owner: b.approvalAnswer.Owner}, nil
 }
 
 // Machine builds a machine record from the approval response, because fetching the real record would need a
@@ -95,7 +97,8 @@ func (b *approvalCodeAdmitter) Machine(_ context.Context, id string) (wire.Machi
 	if id != b.approvalAnswer.MachineID || id == "" {
 		return wire.Machine{}, fault.New(fault.NeedPerson, wire.CodeLoginRequired, "not logged in").WithHint("fleet login %s", command.Quote(b.client.URL()))
 	}
-	return wire.Machine{Schema: wire.SchemaMachine, ID: id, Name: b.approvalAnswer.MachineName, Owner: b.approvalAnswer.Owner, Labels: map[string]string{}, Presence: wire.Present}, nil
+	return wire.Machine{Schema: wire.SchemaMachine, ID: id, Name: b.approvalAnswer.MachineName, Owner: b.approvalAnswer.Owner,
+		Labels: map[string]string{}, Presence: wire.Present}, nil
 }
 
 // Delete always fails, because deleting a machine needs a login session.

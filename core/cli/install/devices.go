@@ -111,7 +111,8 @@ func parseDevices(text []byte, notef func(string, ...any)) ([]deviceRow, error) 
 		}
 
 		repeatsHeader := slices.EqualFunc(columns, cells, func(column, cell string) bool { return column == deviceColumnForHeading(cell) })
-		if first := strings.TrimPrefix(cells[0], "\ufeff"); repeatsHeader || isCommentRow(first, cells[1:]) || strings.TrimSpace(strings.Join(cells, "")) == "" {
+		if first := strings.TrimPrefix(cells[0], "\ufeff"); repeatsHeader || isCommentRow(first, cells[1:]) ||
+			strings.TrimSpace(strings.Join(cells, "")) == "" {
 			continue
 		}
 

@@ -48,7 +48,8 @@ func (opts *installOptions) confirmFormerName(
 }
 
 // stoppedMachineAtHost returns the only machine that has a link to the install's server and account, if it no longer runs.
-func stoppedMachineAtHost(ctx context.Context, e *installenv.Env, p *localstate.Plane, client *planeclient.Client, o install.Options) (old wire.Machine, found bool) {
+func stoppedMachineAtHost(ctx context.Context, e *installenv.Env, p *localstate.Plane, client *planeclient.Client,
+	o install.Options) (old wire.Machine, found bool) {
 	route, err := e.SSHResolver.ResolveChain(ctx, o.Host, o.SSHFlags)
 	if err != nil { // the install reports it
 		return old, false

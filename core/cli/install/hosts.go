@@ -365,7 +365,8 @@ func readHosts(ctx context.Context, c *command.Call, o install.Options, file str
 	switch {
 	case file != "-" && isProgram(file, saved):
 		return nil, fault.Usagef("the hosts file is a program, and fleet does not run it").
-			WithHint("%s", c.RerunCommand(command.WithShellPrefix(command.Quote("ansible-inventory", "-i", file, "--list")+" |"), command.WithFlagValue("hosts", "-")))
+			WithHint("%s", c.RerunCommand(command.WithShellPrefix(command.Quote("ansible-inventory", "-i", file, "--list")+" |"),
+				command.WithFlagValue("hosts", "-")))
 	case isStaticJSONInventory(text):
 		return readInventory(ctx, c, o, file)
 	case bytes.HasPrefix(bytes.TrimSpace(text), []byte("{")):

@@ -96,16 +96,17 @@ func (opts *installOptions) installMany(ctx context.Context, e *installenv.Env, 
 // installOneWithListOutput is installOne with the output and the exit codes of installMany.
 func (opts *installOptions) installOneWithListOutput(ctx context.Context, e *installenv.Env, o install.Options) error {
 	host := []lookup.Machine{{Name: o.Host}}
-	return opts.fanoutSpec().RunEachHost(ctx, e.Call.Call, opts.fanoutPace, host, func(ctx context.Context, at *fanout.MachineCall) (what fanout.Outcome, err error) {
-		opts.onInstallResult = func(doc *wire.InstallResult) {
-			what.JSONDocument = doc
-			if doc != nil && doc.Machine != nil {
-				what.DiscoveredMachine = &lookup.Machine{ID: doc.Machine.ID, Name: doc.Machine.Name}
+	return opts.fanoutSpec().RunEachHost(ctx, e.Call.Call, opts.fanoutPace, host,
+		func(ctx context.Context, at *fanout.MachineCall) (what fanout.Outcome, err error) {
+			opts.onInstallResult = func(doc *wire.InstallResult) {
+				what.JSONDocument = doc
+				if doc != nil && doc.Machine != nil {
+					what.DiscoveredMachine = &lookup.Machine{ID: doc.Machine.ID, Name: doc.Machine.Name}
+				}
 			}
-		}
-		err = opts.installOne(ctx, e, at.Call, o)
-		return what, err
-	})
+			err = opts.installOne(ctx, e, at.Call, o)
+			return what, err
+		})
 }
 
 func (r multiHostInstall) install(ctx context.Context, at *fanout.MachineCall, o install.Options) (_ fanout.Outcome, err error) {
@@ -125,7 +126,8 @@ func (r multiHostInstall) install(ctx context.Context, at *fanout.MachineCall, o
 	// If the hosts file renames m, --replace must not delete another machine that already has the new name.
 	o.MoveFromOtherPlane = o.MoveFromOtherPlane && (o.MachineName == "" || o.MachineName == m.Name)
 	what.Changes, err = r.applyNameAndLabels(ctx, at.Call, m, o)
-	what.DiscoveredMachine, what.Description = &lookup.Machine{ID: m.ID, Name: m.Name}, o.Host+"  "+m.Presence+describeChanges("; changed ", what.Changes)+describeKeptLabels(*m, o)
+	what.DiscoveredMachine = &lookup.Machine{ID: m.ID, Name: m.Name}
+	what.Description = o.Host + "  " + m.Presence + describeChanges("; changed ", what.Changes) + describeKeptLabels(*m, o)
 	warnOfStaleGroupLabels(at, *m, o)
 	if note := doc.Artifact.Note; note != "" {
 		what.Description += "; " + note

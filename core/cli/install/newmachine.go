@@ -66,7 +66,8 @@ func planNewMachine(ctx context.Context, plane keyring.TouchAdmitter, name strin
 			WithHint("its admission is unused; if the file is lost, add --replace to keep its labels, or revoke it and start over: fleet delete %s",
 				command.Quote(taken[0].ID))
 	case !replace:
-		return newMachine{}, fault.New(fault.Refused, localstate.CodeNameTaken, "%s", taken[0]).WithHint("choose another name, or use --replace for new hardware")
+		return newMachine{}, fault.New(fault.Refused, localstate.CodeNameTaken, "%s", taken[0]).
+			WithHint("choose another name, or use --replace for new hardware")
 	case len(taken) > 1:
 		return newMachine{}, fault.New(fault.Refused, "ambiguous", "%d machines are named %s", len(taken), name).WithHint("first rename or delete all but one")
 	case len(taken) == 0:

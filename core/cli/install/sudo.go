@@ -22,7 +22,8 @@ import (
 // prepareSudoInstall prepares an install with --sudo before any connection is made. It returns the machines that will move from a
 // personal account to root, keyed by hostAndJumpName. It finds them in the local links rather than on the host, where any
 // account could plant misleading files.
-func (opts *installOptions) prepareSudoInstall(ctx context.Context, e *installenv.Env, p *localstate.Plane, hosts []install.Options) (map[string]localstate.Link, error) {
+func (opts *installOptions) prepareSudoInstall(ctx context.Context, e *installenv.Env, p *localstate.Plane,
+	hosts []install.Options) (map[string]localstate.Link, error) {
 	links := planeops.LinksOrNil(p)
 	usesSudo := slices.ContainsFunc(hosts, func(o install.Options) bool { return o.Sudo })
 	if !usesSudo && !slices.ContainsFunc(links, localstate.Link.UsesSudo) {
@@ -63,7 +64,8 @@ func (opts *installOptions) prepareSudoInstall(ctx context.Context, e *installen
 		return nil, nil
 	}
 
-	e.Call.Factory.SudoPassword.ApproveAllHosts = opts.yes && !wire.IsMachineID(opts.host) // --yes does not cover a stored link, which a colleague could have changed
+	// --yes does not cover a stored link, which a colleague could have changed.
+	e.Call.Factory.SudoPassword.ApproveAllHosts = opts.yes && !wire.IsMachineID(opts.host)
 	return moves, opts.confirmRootSigners(ctx, e.Call.Call, p, hosts[0].ReplacementSigners)
 }
 

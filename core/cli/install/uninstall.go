@@ -98,7 +98,8 @@ func (opts *uninstallOptions) run(ctx context.Context, e *installenv.Env, c *fac
 		return err
 	}
 
-	return opts.orderFallback.RunChange(ctx, c, sel, uninstall{installer: installer, acceptLostWork: opts.acceptLostWork, removeAuthorizedKeys: opts.removeAuthorizedKeys})
+	return opts.orderFallback.RunChange(ctx, c, sel,
+		uninstall{installer: installer, acceptLostWork: opts.acceptLostWork, removeAuthorizedKeys: opts.removeAuthorizedKeys})
 }
 
 // uninstall implements agentmaint.Change and agentmaint.Finisher.
@@ -143,7 +144,8 @@ func (opts *uninstallOptions) uninstallHost(ctx context.Context, e *installenv.E
 			"uninstalling by SSH destination takes a single HOST, and cannot be combined with a selector, --canary, --parallel, --max-failed or --dry-run")
 	}
 
-	o := install.Options{Host: strings.TrimSpace(c.Arg(0)), SSHFlags: opts.destination.SSH.WithAbsolutePaths(), Scope: opts.serviceScope, UninstallOnlyID: opts.requiredMachineID, Sudo: opts.sudo}
+	o := install.Options{Host: strings.TrimSpace(c.Arg(0)), SSHFlags: opts.destination.SSH.WithAbsolutePaths(),
+		Scope: opts.serviceScope, UninstallOnlyID: opts.requiredMachineID, Sudo: opts.sudo}
 	var err error
 	if o.HostKeyConfirmation, err = opts.destination.HostKeyConfirmation(c.Call); err != nil {
 		return err

@@ -172,7 +172,8 @@ func (w waitingCopies) show(c *command.Call) error {
 			state = termtable.Cell{Text: "held: " + one.heldReason, Shade: termtable.Bad}
 		}
 		doc.Waiting = append(doc.Waiting, one.doc())
-		grid.Add(append(termtable.PlainCells(one.FingerprintCode().RevealGrouped(), cmp.Or(one.SerialNumber, "-"), cmp.Or(one.HardwareModel, "-"), one.imageName), state)...)
+		grid.Add(append(termtable.PlainCells(one.FingerprintCode().RevealGrouped(),
+			cmp.Or(one.SerialNumber, "-"), cmp.Or(one.HardwareModel, "-"), one.imageName), state)...)
 	}
 
 	if c.WantsJSON() {

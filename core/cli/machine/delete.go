@@ -136,7 +136,8 @@ func runDelete(ctx context.Context, c *factory.Call) error {
 
 // confirmOnlineWithoutLink asks before present machines without a link are deleted, because somebody must go to them to
 // bring them back.
-func confirmOnlineWithoutLink(ctx context.Context, c *command.Call, machines []lookup.Machine, rows map[string]wire.Machine, links map[string]localstate.Link) error {
+func confirmOnlineWithoutLink(ctx context.Context, c *command.Call, machines []lookup.Machine,
+	rows map[string]wire.Machine, links map[string]localstate.Link) error {
 	var names []string
 	for _, m := range machines {
 		if _, linked := links[m.ID]; !linked && rows[m.ID].Presence == wire.Present {

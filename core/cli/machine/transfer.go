@@ -74,7 +74,8 @@ func runTransfer(ctx context.Context, c *factory.Call, opts transferOptions) err
 	}, nil)
 }
 
-func transferOne(ctx context.Context, client *planeclient.Client, links []localstate.Link, one *fanout.MachineCall, opts transferOptions) (fanout.Outcome, error) {
+func transferOne(ctx context.Context, client *planeclient.Client, links []localstate.Link,
+	one *fanout.MachineCall, opts transferOptions) (fanout.Outcome, error) {
 	m, err := client.TransferMachine(ctx, one.ID, wire.TransferRequest{ToOwner: opts.newOwner, KeepWaitingOrders: opts.keepOrders})
 	if fault.CodeOf(err) == wire.CodeForbidden {
 		m, err = acceptIfAlreadyTransferred(ctx, client, one.ID, opts.newOwner, err)

@@ -72,7 +72,8 @@ func (u *autoUpdater) updateWhenIdle(ctx context.Context, m server.UpdateTarget)
 		if when == cmdflags.UpdatesNotice {
 			if a, err := newerStockArtifact(ctx, u.newArtifactComposer(in, m, dirs), m); err == nil {
 				up.State, up.ToVersion = wire.UpdateAvailable, a.Manifest.Version
-				m.ReportProgress(up, fmt.Sprintf("%s runs %s; fleet update %s installs %s", name, m.AgentVersion, command.Quote(link.MachineName), up.ToVersion))
+				m.ReportProgress(up,
+					fmt.Sprintf("%s runs %s; fleet update %s installs %s", name, m.AgentVersion, command.Quote(link.MachineName), up.ToVersion))
 			}
 			return
 		}

@@ -32,10 +32,12 @@ type commandRunner struct {
 
 func (r *commandRunner) run(ctx context.Context, c *server.Call) int {
 	self, err := os.Executable()
-	if err != nil || clipath.MuxSocket(c.Getenv, filepath.Dir(r.socketPath), self) != r.socketPath || !slices.Equal(outputAffectingEnv(c.Environ), r.outputAffectingEnv) {
+	if err != nil || clipath.MuxSocket(c.Getenv, filepath.Dir(r.socketPath), self) != r.socketPath ||
+		!slices.Equal(outputAffectingEnv(c.Environ), r.outputAffectingEnv) {
 		return 0 // the command has not begun, so the client runs it itself and ignores this exit code
 	}
-	std := command.IO{Stdin: c.Input(), Stdout: c.Writer(frontend.Stdout), Stderr: c.Writer(frontend.Notice), Getenv: c.Getenv, NotifySignals: c.Notify, Dir: c.WorkDir}
+	std := command.IO{Stdin: c.Input(), Stdout: c.Writer(frontend.Stdout), Stderr: c.Writer(frontend.Notice),
+		Getenv: c.Getenv, NotifySignals: c.Notify, Dir: c.WorkDir}
 	std.HasControllingTerminal = func() bool { return c.ClientStreams()&frontend.HasTerminal != 0 }
 	std.StdinRelaysTerminal = c.ClientStreams()&frontend.StdinTerminal != 0
 	return r.runForClient(r.planeConns.NewContext(ctx), c, sshconfig.UserEnv{Environ: c.Environ, Dir: c.WorkDir}, c.Args, std)

@@ -13,7 +13,8 @@ import (
 
 // offerToFollowDuplicate warns that an identical batch is unfinished. For a typed command, it then offers to follow that batch. It
 // reports whether the caller should submit the new batch anyway.
-func (opts *runOptions) offerToFollowDuplicate(ctx context.Context, c *factory.Call, client *batchcmd.Client, duplicate *batch.Duplicate) (submit bool, err error) {
+func (opts *runOptions) offerToFollowDuplicate(ctx context.Context, c *factory.Call, client *batchcmd.Client,
+	duplicate *batch.Duplicate) (submit bool, err error) {
 	c.Notef("fleet: warning: batch %s has the same command and is not finished; a second batch would be paced separately", duplicate.BatchName)
 	if opts.yes || c.PromptsDisabled() || c.WantsJSON() {
 		return true, nil

@@ -69,7 +69,8 @@ func runFree(ctx context.Context, c *factory.Call, via reach.Reach, opts *freeOp
 	if err != nil {
 		return err
 	}
-	f := freeFetchedRun{remover: remover, depotReader: follow.NewDepotReader(client.Depot, client.Finder), startedOrdersByMachine: map[string][]wire.OrderRecord{}}
+	f := freeFetchedRun{remover: remover, depotReader: follow.NewDepotReader(client.Depot, client.Finder),
+		startedOrdersByMachine: map[string][]wire.OrderRecord{}}
 	for _, o := range attempts {
 		if o.StartedAt != nil {
 			f.startedOrdersByMachine[o.Machine] = append(f.startedOrdersByMachine[o.Machine], o)

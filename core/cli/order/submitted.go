@@ -32,7 +32,8 @@ type submissionResults struct {
 }
 
 // submitAndPrintResults submits a batch, and prints one result for each machine. With --wait, a result is the end of the order.
-func (opts *runOptions) submitAndPrintResults(ctx context.Context, c *factory.Call, client *batchcmd.Client, selection *fanout.Selection, request batch.Request) error {
+func (opts *runOptions) submitAndPrintResults(ctx context.Context, c *factory.Call, client *batchcmd.Client,
+	selection *fanout.Selection, request batch.Request) error {
 	plan, err := prepareAndConfirmBatch(ctx, c.Call, client, request, opts.yes)
 	if err != nil {
 		return err

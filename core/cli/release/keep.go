@@ -33,7 +33,9 @@ If you do not trust the version, use fleet release back instead.`,
 		Positional: []*string{&opts.releaseName},
 		Flags:      opts.flags(),
 		Run: factory.AdaptRun(func(ctx context.Context, c *factory.Call) error {
-			return withReleases(ctx, c, via, opts.signKeyFile, c.Args, func(o loadedReleases) error { return runKeepHeldVersions(ctx, c.Call, o.snapshot, opts) })
+			return withReleases(ctx, c, via, opts.signKeyFile, c.Args, func(o loadedReleases) error {
+				return runKeepHeldVersions(ctx, c.Call, o.snapshot, opts)
+			})
 		}),
 	}
 }

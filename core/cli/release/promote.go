@@ -88,7 +88,8 @@ func runPromote(ctx context.Context, c *command.Call, o loadedReleases, r *histo
 	}
 
 	o.client.Batches.DryRun = opts.dryRun
-	plan, err := o.snapshot.PlanPromote(ctx, r, promotion, planner.PromoteOptions{Pacing: opts.pacing.ForBatchSize, Timing: &opts.timing, SendEachToUnjoined: opts.sendEachToUnconfirmed})
+	plan, err := o.snapshot.PlanPromote(ctx, r, promotion,
+		planner.PromoteOptions{Pacing: opts.pacing.ForBatchSize, Timing: &opts.timing, SendEachToUnjoined: opts.sendEachToUnconfirmed})
 	if err != nil {
 		return err
 	}

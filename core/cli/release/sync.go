@@ -151,7 +151,8 @@ func runSync(ctx context.Context, c *command.Call, client *batchcmd.Client, opts
 	}
 
 	if !c.WantsJSON() {
-		releasecmd.PrintSyncResults(c, steps, releasecmd.SyncPrintOptions{DryRun: opts.dryRun, ListWithheldMachines: opts.dryRun || opts.perMachineDirSet || opts.ReinstallSelection != nil || c.Interactive()})
+		releasecmd.PrintSyncResults(c, steps, releasecmd.SyncPrintOptions{DryRun: opts.dryRun,
+			ListWithheldMachines: opts.dryRun || opts.perMachineDirSet || opts.ReinstallSelection != nil || c.Interactive()})
 	} else if err := c.PrintJSON(syncDoc{schemaSync, opts.dryRun, steps, plans}); err != nil {
 		return err
 	}

@@ -41,7 +41,8 @@ func parseReverse(word string) (reverseSpec, error) {
 	if port, err := strconv.ParseUint(s.localTarget, 10, 16); (err != nil || port == 0) && !strings.HasPrefix(s.localTarget, "/") {
 		return bad("TARGET must be a port from 1 to 65535, or the absolute path of a UNIX socket on this workstation")
 	}
-	if colon := strings.LastIndexByte(s.remoteListenAddr, ':'); colon >= 0 && isLocalHost(s.remoteListenAddr[colon+1:]) && !strings.HasPrefix(s.localTarget, "/") {
+	if colon := strings.LastIndexByte(s.remoteListenAddr, ':'); colon >= 0 && isLocalHost(s.remoteListenAddr[colon+1:]) &&
+		!strings.HasPrefix(s.localTarget, "/") {
 		s.remoteListenAddr = s.remoteListenAddr[:colon] // as in ssh -R
 	}
 
@@ -116,7 +117,8 @@ func (f *forwarder) startReverse(ctx context.Context, s reverseSpec, machine str
 
 	f.wg.Go(func() { end(l.Serve(ctx, notice, arrived)) })
 	at, _ := netip.ParseAddrPort(l.Address) // for a UNIX socket, parsing fails and the port stays 0
-	doc := wire.PortForward{Schema: wire.SchemaForward, Machine: machine, ListenAddr: l.Address, ListenPort: int(at.Port()), Target: s.localTarget, Reverse: true}
+	doc := wire.PortForward{Schema: wire.SchemaForward, Machine: machine, ListenAddr: l.Address, ListenPort: int(at.Port()),
+		Target: s.localTarget, Reverse: true}
 	return f.call.PrintResult(phrase.WithMachineRef(machine, f.machineName, doc), nil, func() error {
 		_, err := f.call.Stdout.Printf("%s:%s -> %s\n", f.machineName, l.Address, s.localTarget)
 		return err

@@ -246,7 +246,8 @@ func printUploadedLog(ctx context.Context, one *fanout.MachineCall, plane *plane
 		if m.Requests.Logs != nil {
 			f = fault.New(fault.NotYet, "not_yet", "%s has not uploaded its log yet: %s", one.DisplayName(), planeops.DescribeWhenMachineAnswers(m))
 		}
-		err = f.WithHint("%s", one.RerunCommand(fanout.ReplaceMachineSelection(one.DisplayName()), command.WithoutFlags("uploaded"), fanout.AsLogRequest(one.Call.Call)))
+		err = f.WithHint("%s", one.RerunCommand(fanout.ReplaceMachineSelection(one.DisplayName()),
+			command.WithoutFlags("uploaded"), fanout.AsLogRequest(one.Call.Call)))
 	}
 	if err != nil {
 		return fanout.Outcome{}, err

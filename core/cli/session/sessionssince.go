@@ -71,7 +71,8 @@ func listActivities(ctx context.Context, one *fanout.MachineCall, via reach.Reac
 
 // printActivities prints one table, and says if a record does not cover the whole time.
 func printActivities(c *command.Call, done []fanout.Success, since time.Time) error {
-	g := &termtable.Grid{Header: []string{"NAME", "TIME", "PERSON", "KIND", "ID", "RESULT", "COMMAND"}, TruncatableColumns: []int{0, 2, 6}, OptionalColumns: []int{4}}
+	g := &termtable.Grid{Header: []string{"NAME", "TIME", "PERSON", "KIND", "ID", "RESULT", "COMMAND"},
+		TruncatableColumns: []int{0, 2, 6}, OptionalColumns: []int{4}}
 	shortest := ""
 	for _, d := range done {
 		list, ok := d.JSONDocument.(*wire.Activities)

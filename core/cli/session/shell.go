@@ -77,7 +77,8 @@ func startOrReattach(ctx context.Context, c *command.Call, agent *reach.Agent, o
 		return attachTo(ctx, agent, namesake, attachOptions{sshAgent: opts.sshAgent, detachKey: opts.detachKey})
 	}
 
-	streams := attach.Options{SessionID: &shell.sessionID, ForwardInput: true, HasPTY: shell.hasTerminal, ForwardSignals: true, ForwardsSSHAgent: opts.sshAgent.forward}
+	streams := attach.Options{SessionID: &shell.sessionID, ForwardInput: true, HasPTY: shell.hasTerminal,
+		ForwardSignals: true, ForwardsSSHAgent: opts.sshAgent.forward}
 	streams.SessionName = opts.sessionName.value
 	streams.DetachKey = opts.detachKey
 	return attach.Run(ctx, agent, streams, shell.streamIO)

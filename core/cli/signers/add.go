@@ -86,7 +86,8 @@ func (opts *addOptions) run(ctx context.Context, e *installenv.Env, c *factory.C
 		return err
 	}
 
-	return opts.orderFallback.RunChange(ctx, c, sel, signersAddition{installer: installer, keys: keys, changeTimestampFlag: agentmaint.NewChangeTimestampFlag()})
+	return opts.orderFallback.RunChange(ctx, c, sel,
+		signersAddition{installer: installer, keys: keys, changeTimestampFlag: agentmaint.NewChangeTimestampFlag()})
 }
 
 // signersAddition adds signers to machines. It formats the request so that an older agent refuses it rather than

@@ -170,7 +170,8 @@ func (l signersLister) fromPlane(id string) (signersDoc, error) {
 		return signersDoc{}, fault.New(fault.NotFound, wire.CodeNotFound, "the plane does not know the machine %s", id)
 	}
 
-	doc := signersDoc{Schema: wire.SchemaSigners, Signers: []listedSigner{}, ReportedByPlane: true, ReportAgeS: report.CheckInAgeS, Incomplete: report.Incomplete}
+	doc := signersDoc{Schema: wire.SchemaSigners, Signers: []listedSigner{}, ReportedByPlane: true,
+		ReportAgeS: report.CheckInAgeS, Incomplete: report.Incomplete}
 	for _, s := range report.Signers {
 		narrowed := s.Kind == wire.SignerOrdersOnly || s.Kind == wire.SignerLimited
 		doc.Signers = append(doc.Signers, listedSigner{Signer: wire.Signer{Fingerprint: s.Fingerprint, OrdersOnly: narrowed}, Kind: s.Kind})

@@ -59,7 +59,8 @@ func (opts *removeOptions) run(ctx context.Context, e *installenv.Env, c *factor
 		return err
 	}
 
-	removal := signersRemoval{installer: installer, fingerprints: opts.fingerprints, changeTimestampFlag: agentmaint.NewChangeTimestampFlag(), manyMachines: sel.PrintsList()}
+	removal := signersRemoval{installer: installer, fingerprints: opts.fingerprints,
+		changeTimestampFlag: agentmaint.NewChangeTimestampFlag(), manyMachines: sel.PrintsList()}
 	return opts.orderFallback.RunChange(ctx, c, sel, removal)
 }
 

@@ -109,7 +109,8 @@ func checkWorkstationInvite(v *teamdir.View, path string) error {
 func (opts *addOwnKeyOptions) inviteWorkstation(ctx context.Context, c *factory.Call, p *localstate.Plane, key wire.Signer) error {
 	switch v := p.Team(); {
 	case opts.invitePath != "":
-		file := &invitationFile{path: opts.invitePath, member: v.SignerName(key.Fingerprint), invitedKeys: []wire.Signer{key}, signKey: opts.sync.OrderOptions.SignKeyFile}
+		file := &invitationFile{path: opts.invitePath, member: v.SignerName(key.Fingerprint),
+			invitedKeys: []wire.Signer{key}, signKey: opts.sync.OrderOptions.SignKeyFile}
 		if err := file.recordAndWrite(ctx, c, p, secret.Text{}); err != nil {
 			return err
 		}

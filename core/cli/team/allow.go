@@ -87,7 +87,8 @@ func (opts *allowLinkProgramsOptions) confirm(ctx context.Context, c *command.Ca
 		return nil
 	}
 	if !c.Interactive() {
-		return fault.Usagef("cannot prompt for confirmation").WithSteps(withRerunCommand(remedy.Fix("to allow these commands"), c.RerunCommand(command.WithFlag("yes"))))
+		return fault.Usagef("cannot prompt for confirmation").
+			WithSteps(withRerunCommand(remedy.Fix("to allow these commands"), c.RerunCommand(command.WithFlag("yes"))))
 	}
 	agreed, err := c.Confirm(ctx, "Run these programs when you connect (yes/no)? ")
 	if err != nil || agreed {

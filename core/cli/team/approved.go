@@ -28,7 +28,8 @@ func QueueListsForNewMachines(ctx context.Context, c *factory.Call, p *localstat
 		return err
 	}
 
-	s := &syncRun{opts: new(syncOptions), plane: p, ListDelivery: team.ListDelivery{FullList: *list, ListChain: inForce}, signerChangeNumberFlag: agentmaint.NewChangeTimestampFlag()}
+	s := &syncRun{opts: new(syncOptions), plane: p, ListDelivery: team.ListDelivery{FullList: *list, ListChain: inForce},
+		signerChangeNumberFlag: agentmaint.NewChangeTimestampFlag()}
 	job := batch.Job{Machines: machines}
 	var agent wire.MachineAgent
 	if all := inForce.UpdateSince(""); all.FormattedSizeBound() > team.MaxListOnlyOrderBytes {

@@ -61,7 +61,8 @@ func (f *listFetcher) printFetchError(party string, err error) {
 }
 
 func (f *listFetcher) isMissingList(d teamlist.Digest) bool {
-	return d.Valid() && !f.knownLists.IsCurrentOrAncestor(d) && !slices.ContainsFunc(f.fetchedLists, func(file teamlist.SignedFile) bool { return file.TextDigest() == d })
+	return d.Valid() && !f.knownLists.IsCurrentOrAncestor(d) &&
+		!slices.ContainsFunc(f.fetchedLists, func(file teamlist.SignedFile) bool { return file.TextDigest() == d })
 }
 
 // collectUnknownLists collects the unknown member lists from a response of the depot or a machine.
@@ -122,7 +123,8 @@ func (f *listFetcher) fromMachines(ctx context.Context) error {
 	asked := 0
 	for _, link := range links {
 		report := reports[link.MachineID].TeamReport
-		if asked < maxMachinesQueried && report != nil && report.TeamIdentity == string(f.knownLists.CurrentList.FirstListDigest()) && f.isMissingList(teamlist.Digest(report.MemberListDigest)) {
+		if asked < maxMachinesQueried && report != nil && report.TeamIdentity == string(f.knownLists.CurrentList.FirstListDigest()) &&
+			f.isMissingList(teamlist.Digest(report.MemberListDigest)) {
 			asked++
 			f.printFetchError(link.MachineName, f.collectUnknownLists(installer.RunAgentd(ctx, link, nil, "signers", "show")))
 		}

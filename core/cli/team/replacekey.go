@@ -117,7 +117,8 @@ func (opts *replaceKeyOptions) plan(c *factory.Call) (*keyReplacement, error) {
 		return nil, err
 	}
 
-	byAdmin := remedy.Fix("with the new public key", "team", "replace-key", "FILE", "--old", r.OldFingerprint, "--invite", team.UnusedInviteFileName(r.Member)).WithPlaceholder()
+	byAdmin := remedy.Fix("with the new public key",
+		"team", "replace-key", "FILE", "--old", r.OldFingerprint, "--invite", team.UnusedInviteFileName(r.Member)).WithPlaceholder()
 	if own, _ := teamlist.FindKey(v.MemberList.Keys(), p.Login().KeyFingerprint()); !own.Admin {
 		return nil, fault.New(fault.Refused, "not_an_admin", "only an administrator can remove a key from the member list").
 			WithSteps(byAdmin.PerformedBy("an administrator"))

@@ -247,6 +247,7 @@ func (r *removeOptions) expectsSignerReport(staleAccess team.StaleAccess) bool {
 		return r.Sync.wasDelivered(machine) && !slices.Contains(staleAccess.OlderAgentMachines, machine)
 	}
 	return slices.ContainsFunc(staleAccess.FormerKeys, func(key team.LingeringKey) bool {
-		return slices.ContainsFunc(slices.Concat(key.StillAcceptedBy, key.MachinesWithSSHLogins), r.Sync.wasDelivered) || slices.ContainsFunc(key.MaybeAcceptedBy, canConfirm)
+		return slices.ContainsFunc(slices.Concat(key.StillAcceptedBy, key.MachinesWithSSHLogins), r.Sync.wasDelivered) ||
+			slices.ContainsFunc(key.MaybeAcceptedBy, canConfirm)
 	})
 }

@@ -65,7 +65,8 @@ type teamDoc struct {
 
 func describeTeam(c *factory.Call, p *localstate.Plane) (teamDoc, error) {
 	v := p.Team()
-	doc := teamDoc{Schema: schemaTeam, Dir: v.Dir, PlaneURL: p.URL(), ListNumber: v.MemberList.SequenceNumber, AdminFingerprint: v.ListSigner, People: v.People, IgnoredFiles: v.Problems}
+	doc := teamDoc{Schema: schemaTeam, Dir: v.Dir, PlaneURL: p.URL(), ListNumber: v.MemberList.SequenceNumber,
+		AdminFingerprint: v.ListSigner, People: v.People, IgnoredFiles: v.Problems}
 	if v.Mode().HasChain() {
 		doc.ListPin = v.Chain.CurrentListPin
 		doc.ForkBranches = v.Chain.OtherForkSides
@@ -190,7 +191,8 @@ func (doc teamDoc) print(c *factory.Call, p *localstate.Plane) error {
 		c.Stdout.Printf("Machines do not verify this team's member lists. An administrator can enable that with: fleet team upgrade\n")
 	}
 	if doc.UnstoredFiles > 0 {
-		c.Stdout.Printf("%s to be uploaded to the depot; every command retries\n", phrase.CountWithNoun(doc.UnstoredFiles, "file is waiting", "files are waiting"))
+		c.Stdout.Printf("%s to be uploaded to the depot; every command retries\n",
+			phrase.CountWithNoun(doc.UnstoredFiles, "file is waiting", "files are waiting"))
 	}
 	if doc.UnsavedChanges > 0 {
 		c.Stdout.Printf("%s not saved; run: fleet team save\n", phrase.CountWithNoun(doc.UnsavedChanges, "change is", "changes are"))

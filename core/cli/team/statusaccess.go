@@ -50,7 +50,8 @@ func (doc teamDoc) printAccess(c *command.Call) error {
 		if !a.InMemberList {
 			role, count = "unlisted "+a.Role, "-"
 		}
-		g.Add(termtable.PlainCells(cmp.Or(a.HolderName, "-"), role, count, cmp.Or(a.KeyFingerprint, "-"), planeRoleCell(a), machinesCell(a), untilCell(a), a.MayDo)...)
+		g.Add(termtable.PlainCells(cmp.Or(a.HolderName, "-"), role, count, cmp.Or(a.KeyFingerprint, "-"),
+			planeRoleCell(a), machinesCell(a), untilCell(a), a.MayDo)...)
 	}
 
 	if err := g.Write(termtable.ScreenOf(c)); err != nil {

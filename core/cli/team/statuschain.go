@@ -27,7 +27,8 @@ func printForkAndKeyAdvice(c *factory.Call, v *teamdir.View, isLimited bool) {
 	case len(v.MutualRemovals()) > 0:
 		c.Stdout.Printf("Two administrators removed each other; %s.\n", team.MutualRemovalAdvice)
 		c.Stdout.Printf("An administrator of both sides can then merge them with: fleet team merge\n")
-	case len(v.Chain.OtherForkSides) > 0 && !v.Chain.ListWithheld && !slices.ContainsFunc(v.Chain.OtherForkSides, func(s teamdir.ForkBranch) bool { return !v.MemberList.IsFormerKey(s.Signer) }):
+	case len(v.Chain.OtherForkSides) > 0 && !v.Chain.ListWithheld &&
+		!slices.ContainsFunc(v.Chain.OtherForkSides, func(s teamdir.ForkBranch) bool { return !v.MemberList.IsFormerKey(s.Signer) }):
 		c.Stdout.Printf("Lists signed by a removed key do not count, so delete its files from members/. If a machine or a colleague follows that side, run: fleet team merge\n")
 	case len(v.Chain.OtherForkSides) > 0:
 		c.Stdout.Printf("An administrator of both sides can merge them with: fleet team merge\n")

@@ -122,7 +122,8 @@ func withBusySessionsHint(ctx context.Context, agent *reach.Agent, workspace str
 		return err
 	}
 
-	return fault.Of(err).WithHint("%s shows the sessions; to stop them:\n%s", command.Quote("fleet", "sessions", agent.MachineCall.DisplayName()), strings.Join(kills, "\n"))
+	return fault.Of(err).WithHint("%s shows the sessions; to stop them:\n%s",
+		command.Quote("fleet", "sessions", agent.MachineCall.DisplayName()), strings.Join(kills, "\n"))
 }
 
 // mayDiscardUnsaved reports whether the user accepts the loss of unsaved work. It returns an error if the workspace is to stay.

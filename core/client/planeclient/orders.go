@@ -98,9 +98,11 @@ func (c *Client) EachOrder(ctx context.Context, f wire.OrderFilter, each func(o 
 	}
 }
 
-func (c *Client) fetchOrdersPage(ctx context.Context, f wire.OrderFilter, each func(o Unverified[wire.OrderRecord], memory int) error) (next string, err error) {
+func (c *Client) fetchOrdersPage(ctx context.Context, f wire.OrderFilter,
+	each func(o Unverified[wire.OrderRecord], memory int) error) (next string, err error) {
 	q := url.Values{}
-	for k, v := range map[string]string{"machine": f.MachineID, "id": f.ID, "state": f.State, "submitter": f.Submitter, "batch": f.BatchID, "after": f.AfterCursor} {
+	for k, v := range map[string]string{"machine": f.MachineID, "id": f.ID, "state": f.State,
+		"submitter": f.Submitter, "batch": f.BatchID, "after": f.AfterCursor} {
 		if v != "" {
 			q.Set(k, v)
 		}

@@ -38,7 +38,8 @@ func (c *Client) UnlockPerson(ctx context.Context, name string) (wire.PersonChan
 // UnlockAndRemoveNewKeys unlocks a person and removes the keys that were added since the given time, except those
 // whose fingerprints are in `keep`.
 func (c *Client) UnlockAndRemoveNewKeys(ctx context.Context, name string, since time.Time, keep []string) (wire.PersonChanged, error) {
-	return requestSigned[wire.PersonChanged](ctx, c, "POST", personPath(name)+"/unlock-since", wire.UnlockRequest{RemoveKeysSince: wire.Time{Time: since}, KeepKeys: keep})
+	return requestSigned[wire.PersonChanged](ctx, c, "POST", personPath(name)+"/unlock-since",
+		wire.UnlockRequest{RemoveKeysSince: wire.Time{Time: since}, KeepKeys: keep})
 }
 
 // SetRole gives a person another role.

@@ -44,5 +44,6 @@ func TokenRenewalCommand(t wire.Token) string {
 	name := SuccessorTokenName(t)
 	const minDays = 30 // a shorter lifetime would soon cause the next warning
 	days := max(minDays, int(t.ExpiresAt.Sub(t.CreatedAt.Time).Round(day)/day))
-	return printable.ShellCommand("fleet", "token", "add", name, "--scope", strings.Join(t.Scopes, ","), "--expires", fmt.Sprint(days, "d"), "--out", name+".token")
+	return printable.ShellCommand("fleet", "token", "add", name, "--scope", strings.Join(t.Scopes, ","),
+		"--expires", fmt.Sprint(days, "d"), "--out", name+".token")
 }

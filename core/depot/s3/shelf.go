@@ -82,7 +82,8 @@ func (s shelf) presignKeyOrBucket(method, key string, query url.Values) (string,
 	if err != nil {
 		return "", err
 	}
-	signed := signer.PreSignV4(*request, b.keys.accessKeyID, b.keys.secret.Reveal(), b.keys.sessionToken.Reveal(), b.location.Region, int64(time.Hour.Seconds()))
+	signed := signer.PreSignV4(*request, b.keys.accessKeyID, b.keys.secret.Reveal(), b.keys.sessionToken.Reveal(),
+		b.location.Region, int64(time.Hour.Seconds()))
 	return signed.URL.RequestURI(), nil
 }
 

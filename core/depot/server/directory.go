@@ -80,7 +80,8 @@ func (s *Server) newDirectoryPage(r *http.Request) (page depot.DirectoryPage, pa
 		return page, nil, err
 	}
 
-	page = depot.DirectoryPage{ListDigest: string(team.CurrentList.Digest), DirectoryPublicKey: team.CurrentList.DirectoryAgeKey, CallerMayStore: key.Kind() == wire.SignerFull}
+	page = depot.DirectoryPage{ListDigest: string(team.CurrentList.Digest), DirectoryPublicKey: team.CurrentList.DirectoryAgeKey,
+		CallerMayStore: key.Kind() == wire.SignerFull}
 	packs = s.shelves.listAll(packsPrefix(team.shelfID), s.now())
 	after := r.URL.Query().Get("after")
 	known := slices.IndexFunc(packs, func(l objectMeta) bool { return l.baseName() == after })
@@ -161,7 +162,8 @@ func (t *verifiedTeam) withDeposit(deposit depot.DirectoryDeposit) (*verifiedTea
 		pack = *deposit.Pack
 	}
 
-	update := teamlist.Update{FirstListDigest: t.CurrentList.FirstListDigest(), HeadDigest: teamlist.Digest(deposit.ListDigest), Lists: toListFiles(pack.MemberLists), Additions: toListFiles(pack.KeyAdditions)}
+	update := teamlist.Update{FirstListDigest: t.CurrentList.FirstListDigest(), HeadDigest: teamlist.Digest(deposit.ListDigest),
+		Lists: toListFiles(pack.MemberLists), Additions: toListFiles(pack.KeyAdditions)}
 	if deposit.ListDigest == "" && len(pack.SealedKeys)+len(pack.SealedFiles)+len(deposit.Envelopes) == 0 {
 		update.HeadDigest = t.CurrentList.Digest
 	}

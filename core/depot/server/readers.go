@@ -123,7 +123,8 @@ func (s *Server) issuePass(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 
-	reservation := depot.NewSignedReservation(s.identity.reservationSecret, depot.ReservationTerms{ExpiresAt: s.now().Add(depot.PassLifetime), SignerFingerprint: signer})
+	reservation := depot.NewSignedReservation(s.identity.reservationSecret,
+		depot.ReservationTerms{ExpiresAt: s.now().Add(depot.PassLifetime), SignerFingerprint: signer})
 	io.WriteString(w, reservation.PassToken(team.CurrentList.TeamID).Reveal())
 	return nil
 }
@@ -232,7 +233,8 @@ func (s *Server) authorizeShelfRead(r *http.Request) error {
 // allowsPreUpgradeRead reports whether an order from before the team's upgrade can still name an object, without a token.
 func (s *Server) allowsPreUpgradeRead(path string, firstPack objectMeta) bool {
 	l, _ := s.shelves.firstWithPrefix(path, s.now())
-	return l.Path == path && strings.Contains(path, "/"+depot.StreamFiles+".") && l.StoredAt.Before(firstPack.StoredAt) && s.now().Sub(firstPack.StoredAt) < depot.MaxReservationLifetime
+	return l.Path == path && strings.Contains(path, "/"+depot.StreamFiles+".") && l.StoredAt.Before(firstPack.StoredAt) &&
+		s.now().Sub(firstPack.StoredAt) < depot.MaxReservationLifetime
 }
 
 // checkListDigest refuses an upload that names another list than the depot has (see depot.WithListDigest).

@@ -152,7 +152,8 @@ func run(ctx context.Context, o options, version string, stderr io.Writer) (wire
 	defer m.Close()
 
 	h.HostFacts.ServiceManager = m.Description().Name
-	s := &Service{Manager: m, Detection: &found, Host: h, Spec: AgentSpec(o.dirs, o.scope, h.HostFacts.User), WriteFile: replaceFileIfChanged, FilesState: servicestate.Read(o.dirs.Data)}
+	s := &Service{Manager: m, Detection: &found, Host: h, Spec: AgentSpec(o.dirs, o.scope, h.HostFacts.User),
+		WriteFile: replaceFileIfChanged, FilesState: servicestate.Read(o.dirs.Data)}
 	s.Spec.Details = found.Details
 	if s.FilesState.DetectionDetails != nil && !switches {
 		s.Spec.Details = s.FilesState.DetectionDetails
@@ -206,7 +207,8 @@ func PluginSocketDir(data string) string {
 // registerAndStart registers the service and starts it, unless a person stopped it.
 func registerAndStart(ctx context.Context, s *Service, version string, before *wire.ServiceRecord) (wire.ServiceRegistration, error) {
 	r, err := s.Register(ctx, version, before)
-	doc := wire.ServiceRegistration{Schema: wire.SchemaRegistered, Manager: r.Record.Manager, Unit: r.Record.Unit, Caveats: r.Caveats, StopsAtLogout: r.LingerBlocker}
+	doc := wire.ServiceRegistration{Schema: wire.SchemaRegistered, Manager: r.Record.Manager, Unit: r.Record.Unit,
+		Caveats: r.Caveats, StopsAtLogout: r.LingerBlocker}
 	if err != nil {
 		return doc, err
 	}

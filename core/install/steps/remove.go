@@ -76,7 +76,8 @@ echo "$w $s"`
 // RequireNoWork returns an error if an uninstall would delete somebody's work. `machine` is for the hint.
 // The session with the ID ownSession does not count.
 func (inst *Installation) RequireNoWork(ctx context.Context, machine, ownSession string) error {
-	b, err := inst.RemoteShell.RunForOutput(ctx, false, hostshell.Script{Args: []string{inst.Dirs.Data, ownSession, inst.Dirs.FallbackWriteDir(inst.Facts.GOOS)}, Body: countWorkScript})
+	b, err := inst.RemoteShell.RunForOutput(ctx, false,
+		hostshell.Script{Args: []string{inst.Dirs.Data, ownSession, inst.Dirs.FallbackWriteDir(inst.Facts.GOOS)}, Body: countWorkScript})
 	if err != nil {
 		return fmt.Errorf("cannot check for workspaces and sessions: %w", err)
 	}
@@ -189,7 +190,8 @@ func (inst *Installation) RemoveFiles(ctx context.Context) (bool, string, error)
 		inst.Dirs.Runtime = inst.Dirs.Data
 	}
 
-	s := hostshell.Script{Args: []string{inst.Dirs.Data, inst.Dirs.Runtime, fallback}, Body: checkFallbackScript + flushFunction + rmtree.RemoveTreeShellFunc + `
+	s := hostshell.Script{Args: []string{inst.Dirs.Data, inst.Dirs.Runtime, fallback},
+		Body: checkFallbackScript + flushFunction + rmtree.RemoveTreeShellFunc + `
 case $1 in */fleet-agent/?*) ;; *) echo "refusing to remove $1" >&2; exit 1;; esac
 # The data directory may be a mount point itself. Its contents are the agent's all the same.
 [ -L "$1" ] || remove_tree "$1"/* "$1"/.[!.]* 2>/dev/null

@@ -162,7 +162,8 @@ func (inst *Installation) applyFromWorkstation(
 	launch := func(ctx context.Context, _, name string) (osservice.ManagerPlugin, error) {
 		return inst.deps.LaunchManager(ctx, name)
 	}
-	change := &serviceChange{inst: inst, req: req, launchPlugin: launch, possibleWriterVersions: []string{req.VersionID}, onWorkstation: true, uneditedHashes: onMachine.HashesKnownOurs}
+	change := &serviceChange{inst: inst, req: req, launchPlugin: launch, possibleWriterVersions: []string{req.VersionID},
+		onWorkstation: true, uneditedHashes: onMachine.HashesKnownOurs}
 	if err := change.renderNextConfig(ctx); err != nil {
 		if pluginUnavailable(err) {
 			return onMachine, nil

@@ -44,7 +44,8 @@ func (c *serviceChange) run(ctx context.Context) (ServiceOutcome, error) {
 
 	if why != nil {
 		why = c.warningUnlessMinor(why)
-		outcome := ServiceOutcome{OutdatedWarning: why, NeedsWorkstation: c.inst.isNonRootSystemScope(), WantedFiles: applied.WrittenFiles, HashesKnownOurs: c.uneditedHashes}
+		outcome := ServiceOutcome{OutdatedWarning: why, NeedsWorkstation: c.inst.isNonRootSystemScope(),
+			WantedFiles: applied.WrittenFiles, HashesKnownOurs: c.uneditedHashes}
 		return outcome, c.recordOldFilesKept(ctx, why)
 	}
 
@@ -104,7 +105,8 @@ func (c *serviceChange) rerunStartScriptForOutput(ctx context.Context) string {
 		startsAgent := len(c.nextConfig.Files) == 1 || bytes.Contains(f.Content, []byte(c.nextConfig.Spec.Argv[0]))
 		takesVerbs := slices.Contains(c.nextConfig.Record.StartCommand, f.Path)
 		if isScript && startsAgent && !takesVerbs {
-			out, _ := c.inst.RemoteShell.RunForOutput(ctx, f.Owner == "root", hostshell.Script{Body: trialScript, Args: []string{f.Path}, Timeout: 10 * time.Second})
+			out, _ := c.inst.RemoteShell.RunForOutput(ctx, f.Owner == "root",
+				hostshell.Script{Body: trialScript, Args: []string{f.Path}, Timeout: 10 * time.Second})
 			return string(bytes.TrimSpace(out))
 		}
 	}

@@ -119,7 +119,8 @@ func (c *serviceChange) renderNextConfig(ctx context.Context) (err error) {
 	found.Linger = found.Linger || (needsLinger && (!c.switchesManager() || strings.HasPrefix(s.Spec.RuntimeDir, "/run/user/")))
 	s.Spec.Details = found.Details
 	rendered, err := s.Render(ctx)
-	c.nextConfig = serviceConfig{PluginVersionID: c.req.VersionID, Spec: s.Spec, Record: osservice.NewRecord(s.Spec, s.Manager.Description(), found, rendered), Files: rendered.Files}
+	c.nextConfig = serviceConfig{PluginVersionID: c.req.VersionID, Spec: s.Spec,
+		Record: osservice.NewRecord(s.Spec, s.Manager.Description(), found, rendered), Files: rendered.Files}
 	c.renderedHashes = osservice.FileHashes(rendered.Files)
 	c.restartKeepsSessions = found.SparesSessions
 	return err
@@ -206,7 +207,9 @@ func (c *serviceChange) compareFiles(ctx context.Context) (err error) {
 	c.oldConfig.Files = plan.oldFiles
 	c.nextConfig.Files = plan.nextFiles
 	c.editedPaths = plan.editedPaths
-	c.hasOtherHostsFile = slices.ContainsFunc(c.editedPaths, func(path string) bool { return osservice.StartsOtherInstallation(onDisk[path], c.inst.Dirs.Data) })
+	c.hasOtherHostsFile = slices.ContainsFunc(c.editedPaths, func(path string) bool {
+		return osservice.StartsOtherInstallation(onDisk[path], c.inst.Dirs.Data)
+	})
 	c.missingFiles = slices.DeleteFunc(slices.Clone(plan.oldFiles), func(f sdk.File) bool { return len(onDisk[f.Path]) > 0 })
 	c.filesDiffer = mustRestart || plan.differs
 	c.isMinorDifference = !mustRestart && !plan.isSignificant

@@ -40,7 +40,8 @@ flush .`})
 
 // isCurrent reports whether the `current` symlink points at the given version now.
 func (inst *Installation) isCurrent(ctx context.Context, id string) bool {
-	_, err := inst.RemoteShell.RunForOutput(ctx, false, hostshell.Script{Args: []string{inst.Dirs.Data, id}, Body: `[ "$(readlink "$1/current")" = "versions/$2" ]`})
+	_, err := inst.RemoteShell.RunForOutput(ctx, false,
+		hostshell.Script{Args: []string{inst.Dirs.Data, id}, Body: `[ "$(readlink "$1/current")" = "versions/$2" ]`})
 	return err == nil
 }
 

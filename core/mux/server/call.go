@@ -87,7 +87,8 @@ func (s *Server) serveCall(ctx context.Context, h mux.Hello, conn net.Conn) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
-	c := &Call{Request: req, commandID: rand.Text(), server: s, ctx: ctx, conn: conn, outputPipe: pipe, clientReady: make(chan struct{}), clientGone: make(chan struct{}),
+	c := &Call{Request: req, commandID: rand.Text(), server: s, ctx: ctx, conn: conn, outputPipe: pipe,
+		clientReady: make(chan struct{}), clientGone: make(chan struct{}),
 		input: make(chan []byte, 1), reusableInputBuf: make(chan []byte, 1), outputFrame: make([]byte, frameHeadroom, frameHeadroom+4096)}
 	end := context.AfterFunc(ctx, func() { pipe.Close() }) // unblocks a write if the client has stopped reading
 	defer end()

@@ -54,7 +54,8 @@ type MachineConcern struct {
 
 // LsFilterFlags returns the flags of fleet ls that list the machines, or nil.
 func (m *MachineConcern) LsFilterFlags() []string {
-	for _, flag := range [][]string{{"--lifecycle", m.LifecycleFilter}, {"--presence", m.PresenceFilter}, {"--readiness", m.ReadinessFilter}, {"--blocker", m.BlockerFilter}} {
+	for _, flag := range [][]string{{"--lifecycle", m.LifecycleFilter}, {"--presence", m.PresenceFilter},
+		{"--readiness", m.ReadinessFilter}, {"--blocker", m.BlockerFilter}} {
 		if flag[1] != "" {
 			return flag
 		}

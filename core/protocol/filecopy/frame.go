@@ -395,7 +395,8 @@ func parseSmallFileFrame(p []byte) (s smallFileFrame, err error) {
 
 func parseLargeFileFrame(p []byte) (l largeFileFrame, err error) {
 	f := fieldReader{unread: p}
-	l = largeFileFrame{id: f.u32(), parentID: f.u32(), mode: f.u32() & 0o777, mtime: f.i64(), size: f.nonNegativeI64(), sparse: f.u8() != 0, name: string(f.rest())}
+	l = largeFileFrame{id: f.u32(), parentID: f.u32(), mode: f.u32() & 0o777, mtime: f.i64(),
+		size: f.nonNegativeI64(), sparse: f.u8() != 0, name: string(f.rest())}
 	if l.size > maxSize {
 		return l, malformedf("file of %d bytes is too long", l.size)
 	}

@@ -65,7 +65,8 @@ func (f oneTimeKeysJSON) toOneTimeKeys() OneTimeKeys {
 func (a *Admission) Encode() ([]byte, error) {
 	b, err := json.Marshal(admissionFile{
 		Schema: schemaAdmission, MachineID: a.MachineID, MachineName: a.MachineName, ExpiresAt: wire.Time{Time: a.ExpiresAt}, Plane: a.Plane, Gate: a.JoinToken,
-		InitialCredential: a.InitialCredential.Reveal(), AdmitterSignerKey: a.AdmitterSSHKey, SealSecret: a.SealSecret.Reveal(), AdmitterAgeRecipient: a.AdmitterAgeRecipient,
+		InitialCredential: a.InitialCredential.Reveal(), AdmitterSignerKey: a.AdmitterSSHKey,
+		SealSecret: a.SealSecret.Reveal(), AdmitterAgeRecipient: a.AdmitterAgeRecipient,
 		OneTimeKeys: oneTimeKeysJSON{a.OneTimeKeys.Audience.Reveal(), a.OneTimeKeys.DecryptionKey.Reveal(), a.OneTimeKeys.SigningSeed.Reveal()},
 	})
 	return append(b, '\n'), err
@@ -91,7 +92,9 @@ func ParseAdmission(b []byte) (*Admission, error) {
 
 	return &Admission{
 		MachineID: f.MachineID, MachineName: f.MachineName, ExpiresAt: f.ExpiresAt.Time, Plane: f.Plane, JoinToken: f.Gate,
-		InitialCredential: secret.FromString(f.InitialCredential), AdmitterSSHKey: f.AdmitterSignerKey, SealSecret: secret.FromString(f.SealSecret), AdmitterAgeRecipient: f.AdmitterAgeRecipient, OneTimeKeys: f.OneTimeKeys.toOneTimeKeys(),
+		InitialCredential: secret.FromString(f.InitialCredential), AdmitterSSHKey: f.AdmitterSignerKey,
+		SealSecret: secret.FromString(f.SealSecret), AdmitterAgeRecipient: f.AdmitterAgeRecipient,
+		OneTimeKeys: f.OneTimeKeys.toOneTimeKeys(),
 	}, nil
 }
 

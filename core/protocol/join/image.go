@@ -123,7 +123,8 @@ func (i ImageVerifier) OpenAndVerifyRequest(sealed []byte) (ApprovalRequest, err
 	installation, installationErr := secret.ParseDigest(lines[0])
 	credential, credentialErr := secret.ParseDigest(lines[1])
 	audienceKey, addressErr := orderformat.ParseAudienceKey(lines[2])
-	r := ApprovalRequest{installation, credential, PublicKeys{audienceKey, machinekey.Public(lines[3])}, SanitizeHardwareText(lines[4]), SanitizeHardwareText(lines[5])}
+	r := ApprovalRequest{installation, credential, PublicKeys{audienceKey, machinekey.Public(lines[3])},
+		SanitizeHardwareText(lines[4]), SanitizeHardwareText(lines[5])}
 	_, keyErr := r.SigningKey.ParseSSHKey()
 
 	signature, signatureErr := hex.DecodeString(lines[6])

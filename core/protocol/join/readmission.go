@@ -9,7 +9,8 @@ import (
 
 // readmissionStatement is the statement that a machine signs. The signature also covers the machine's ID.
 func readmissionStatement(planeURL string, r wire.Readmission) []byte {
-	return fmt.Appendf(nil, "%q\n%d\n%q\n%q\n%q\n%d", planeURL, r.CredentialGeneration, r.CredentialDigest, r.InstallationDigest, r.MTLSKeyDigest, r.ExpiresAt.Unix())
+	return fmt.Appendf(nil, "%q\n%d\n%q\n%q\n%q\n%d",
+		planeURL, r.CredentialGeneration, r.CredentialDigest, r.InstallationDigest, r.MTLSKeyDigest, r.ExpiresAt.Unix())
 }
 
 // SignReadmission returns the value for r.Signature (R57).

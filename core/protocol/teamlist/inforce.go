@@ -31,7 +31,8 @@ func (c *Chain) MembershipAt(head *SignedList, files []SignedFile) (*Membership,
 	}
 	a := additionFilter{firstList: c.firstList, history: own.history, validKeys: head.Keys()}
 	failures := a.acceptSignedAdditions(files)
-	return &Membership{CurrentList: head, Keys: a.validKeys, AcceptedAdditions: a.accepted, RejectedLimitedAdditions: a.rejectedLimitedAdditions, chain: own}, failures
+	return &Membership{CurrentList: head, Keys: a.validKeys, AcceptedAdditions: a.accepted,
+		RejectedLimitedAdditions: a.rejectedLimitedAdditions, chain: own}, failures
 }
 
 // The reasons for which a party refuses an Update.
@@ -216,7 +217,8 @@ func (h *Membership) TeamListWithUpdate(u Update) signerfile.TeamList {
 }
 
 func (h *Membership) teamListWithoutChain() signerfile.TeamList {
-	list := signerfile.TeamList{TeamID: h.CurrentList.TeamID, Version: h.CurrentList.VersionNumber, ReaddedFingerprints: h.CurrentList.ReturnedFingerprints, Signers: h.Signers()}
+	list := signerfile.TeamList{TeamID: h.CurrentList.TeamID, Version: h.CurrentList.VersionNumber,
+		ReaddedFingerprints: h.CurrentList.ReturnedFingerprints, Signers: h.Signers()}
 	for _, f := range h.CurrentList.FormerKeys {
 		list.RemovedFingerprints = append(list.RemovedFingerprints, f.Fingerprint)
 	}

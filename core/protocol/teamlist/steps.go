@@ -18,7 +18,8 @@ func (h *Membership) StepUpdates(known Digest, budget int) (steps []Update) {
 			count++
 		}
 
-		step := Update{FirstListDigest: h.CurrentList.FirstListDigest(), HeadDigest: h.CurrentList.Digest, Lists: h.chain.filesWithParents(lacking[:count], reached)}
+		step := Update{FirstListDigest: h.CurrentList.FirstListDigest(), HeadDigest: h.CurrentList.Digest,
+			Lists: h.chain.filesWithParents(lacking[:count], reached)}
 		for _, s := range lacking[:count] {
 			if slices.Contains(s.PreviousDigests, reached) {
 				reached = s.Digest
@@ -101,7 +102,8 @@ func (s *StagedLists) Format() []byte {
 		delete(otherSide, d)
 	}
 	lists := append([]SignedFile{s.chain.firstList.File, s.furthestList.File}, s.chain.filesWithParents(sortedLists(otherSide), s.furthestList.Digest)...)
-	return Update{FirstListDigest: s.chain.firstList.Digest, HeadDigest: s.goalHead, StepEndDigest: s.furthestList.Digest, History: s.chain.history, Lists: lists}.Format()
+	return Update{FirstListDigest: s.chain.firstList.Digest, HeadDigest: s.goalHead, StepEndDigest: s.furthestList.Digest,
+		History: s.chain.history, Lists: lists}.Format()
 }
 
 // LoadStaged opens the staged lists that a party has stored. It returns nil for a damaged text, because the steps can be

@@ -222,9 +222,10 @@ type Requests struct {
 
 // CheckAnswer is the plane's response to POST /v1/check.
 type CheckAnswer struct {
-	MachineID            string           `json:"machine"`
-	CredentialGeneration int64            `json:"generation"`               // the credential generation that authenticated this check-in
-	IntervalS            float64          `json:"interval_s"`               // the interval at which the machine should send check-ins; at most MaxCheckInInterval
+	MachineID            string `json:"machine"`
+	CredentialGeneration int64  `json:"generation"` // the credential generation that authenticated this check-in
+	// IntervalS is the interval at which the machine should send check-ins. It is at most MaxCheckInInterval.
+	IntervalS            float64          `json:"interval_s"`
 	MinGapS              float64          `json:"min_gap_s"`                // the minimum time between two check-ins
 	TestIntervalFloorS   float64          `json:"test_floor_s,omitempty"`   // in test labs only: allows less than 10 seconds between check-ins
 	EchoMark             string           `json:"mark"`                     // the machine echoes this value in its next CheckInHeader.LastMark
@@ -232,6 +233,9 @@ type CheckAnswer struct {
 	Requests             Requests         `json:"requests,omitzero"`        // the requests that the machine has yet to answer
 	WantMaterialVersions map[string]int64 `json:"want,omitempty"`           // the material versions that the machine should fetch, by kind
 	OrdersWaiting        bool             `json:"orders_waiting,omitempty"` // tells the machine to try to claim a waiting order
-	DiskForgotBoot       bool             `json:"disk_forgot,omitempty"`    // this boot and the one before it have reported the same CheckBody.BootCount; not repeated in every answer
-	SupportsShortForm    bool             `json:"short,omitempty"`          // the plane knows the short form; set only if the check-in said that the machine does
+	// DiskForgotBoot is true if this boot and the one before it reported the same CheckBody.BootCount. It is not
+	// repeated in every answer.
+	DiskForgotBoot bool `json:"disk_forgot,omitempty"`
+	// SupportsShortForm is true if the plane knows the short form. It is set only if the check-in said that the machine does.
+	SupportsShortForm bool `json:"short,omitempty"`
 }

@@ -213,7 +213,8 @@ type MachineSigners struct {
 // TextToSign returns the text that the machine signs. It covers all of the report but CheckInAgeS and ValidUntilByKey.
 // s.TeamReport must not be nil.
 func (s MachineSigners) TextToSign() []byte {
-	text := fmt.Appendf(nil, "team %q\nlist %q %d\nincomplete %t\n", s.TeamReport.TeamIdentity, s.TeamReport.MemberListDigest, s.TeamReport.ListNumber, s.Incomplete)
+	text := fmt.Appendf(nil, "team %q\nlist %q %d\nincomplete %t\n",
+		s.TeamReport.TeamIdentity, s.TeamReport.MemberListDigest, s.TeamReport.ListNumber, s.Incomplete)
 	for _, key := range s.Signers {
 		text = fmt.Appendf(text, "signer %q %q\n", key.Fingerprint, key.Kind)
 	}

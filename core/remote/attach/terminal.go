@@ -83,7 +83,8 @@ const redrawDelay = 200 * time.Millisecond
 
 // forwardWindowSizes sends the window's size after each change, until done is closed. For a redraw, it takes a row away for a
 // moment, as the session host does after a reconnect.
-func forwardWindowSizes(size func() agentclient.TerminalSize, changes <-chan os.Signal, redraws <-chan struct{}, sizes chan<- agentclient.TerminalSize, done <-chan struct{}) {
+func forwardWindowSizes(size func() agentclient.TerminalSize, changes <-chan os.Signal, redraws <-chan struct{},
+	sizes chan<- agentclient.TerminalSize, done <-chan struct{}) {
 	var restore <-chan time.Time
 	for {
 		shrinks := false

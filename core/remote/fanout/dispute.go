@@ -70,7 +70,8 @@ type NameDisputeCheck struct {
 
 // NewNameDisputeCheck returns a NameDisputeCheck for the plane's links.
 func NewNameDisputeCheck(p *localstate.Plane) *NameDisputeCheck {
-	n := &NameDisputeCheck{planeState: p, idByLinkName: map[string]string{}, linkNameByID: map[string]string{}, renamedAtPlane: map[string]bool{}, rivalIDByName: map[string]string{}}
+	n := &NameDisputeCheck{planeState: p, idByLinkName: map[string]string{}, linkNameByID: map[string]string{},
+		renamedAtPlane: map[string]bool{}, rivalIDByName: map[string]string{}}
 	links, _ := p.Links().All() // unreadable links lead no command anywhere
 	for _, l := range links {
 		n.idByLinkName[l.MachineName] = l.MachineID

@@ -111,7 +111,8 @@ func configFromResult(alias string, a *queryResult, lookup func(string) (string,
 		c.ProxyCommand = expanded("proxycommand", p)
 	}
 	c.ProxyPassesFD, c.TCPKeepAlive = v.isEnabled("proxyusefdpass"), !v.has("tcpkeepalive") || v.isEnabled("tcpkeepalive")
-	c.AddressFamily, c.BindAddress, c.BindInterface = strings.ToLower(v.firstValue("addressfamily")), v.valueUnlessNone("bindaddress"), v.valueUnlessNone("bindinterface")
+	c.AddressFamily = strings.ToLower(v.firstValue("addressfamily"))
+	c.BindAddress, c.BindInterface = v.valueUnlessNone("bindaddress"), v.valueUnlessNone("bindinterface")
 	c.KexAlgorithms = withMLKEMIfNearDefaults(c.configuredAlgorithms("kexalgorithms"), plain.firstValue("kexalgorithms"))
 	c.Ciphers = c.configuredAlgorithms("ciphers")
 	c.MACs = c.configuredAlgorithms("macs")

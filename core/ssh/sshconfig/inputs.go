@@ -220,7 +220,8 @@ func (v *cacheInputs) hashArgsAndConfig(r Resolver, host string, f Flags) error 
 		}
 	}
 
-	v.expander = &expander{alias: host, hostName: host, remoteUser: cmp.Or(f.User, name), port: cmp.Or(f.Port, 22), lastJumpHost: f.ProxyJump, localUser: name, home: home,
+	v.expander = &expander{alias: host, hostName: host, remoteUser: cmp.Or(f.User, name), port: cmp.Or(f.Port, 22),
+		lastJumpHost: f.ProxyJump, localUser: name, home: home,
 		localHost: localHost(), lookupEnv: func(name string) (string, bool) { return lookupVariable(v.environ, name) }, supportsJumpToken: true}
 	v.addToDigest(host, home, v.systemConfigDir)
 	v.addToDigest(f.Args()...)

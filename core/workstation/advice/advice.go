@@ -53,7 +53,8 @@ type Facts struct {
 // Items returns what needs attention, causes before their effects. The result is never nil.
 func (f *Facts) Items() []Item {
 	items := []Item{}
-	for _, find := range []func() []Item{f.planeAndDepotItems, f.deletedButRestoredItems, f.teamItems, f.machineItems, f.allReleaseItems, f.orderItems, f.joinProblemItems, f.rotationItems} {
+	for _, find := range []func() []Item{f.planeAndDepotItems, f.deletedButRestoredItems, f.teamItems, f.machineItems,
+		f.allReleaseItems, f.orderItems, f.joinProblemItems, f.rotationItems} {
 		items = append(items, find()...)
 	}
 	return items

@@ -40,7 +40,8 @@ type exampleMachine struct {
 }
 
 func (f *Facts) exampleMachineFor(machine wire.MachineSortKey) exampleMachine {
-	m := exampleMachine{Machine: f.ProblemMachines[machine.ID], nameOrIDArg: argOrMalformed(machine.ID), idArg: argOrMalformed(machine.ID), sshHost: f.SSHHostByID[machine.ID]}
+	m := exampleMachine{Machine: f.ProblemMachines[machine.ID], nameOrIDArg: argOrMalformed(machine.ID),
+		idArg: argOrMalformed(machine.ID), sshHost: f.SSHHostByID[machine.ID]}
 	if f.ProblemMachines[machine.Name].ID == machine.ID {
 		m.nameOrIDArg = argOrMalformed(machine.Name)
 	}
@@ -217,13 +218,15 @@ func (f *Facts) revivedCredentialSteps(m exampleMachine) []remedy.Step {
 	case m.CloneSuspected:
 		return append(f.clonedSteps(m), remove)
 	case isPresent:
-		return []remedy.Step{remedy.Fix("this takes a day if the backup is several rotations old", "rotate", m.nameOrIDArg, "--wait").PerformedBy(m.managerToAsk)}
+		return []remedy.Step{remedy.Fix("this takes a day if the backup is several rotations old", "rotate", m.nameOrIDArg, "--wait").
+			PerformedBy(m.managerToAsk)}
 	}
 	return []remedy.Step{remedy.Fix("start " + m.nameOrIDArg + "; its credential is rotated when it checks in").PerformedBy(whoAtMachine), remove}
 }
 
 func (f *Facts) neverCheckedInSteps(m exampleMachine) []remedy.Step {
-	remove := remedy.Remove("if "+m.nameOrIDArg+" will not join", "delete", m.idArg).PerformedBy(m.managerToAsk).Destroying("its labels, waiting orders and permission to join")
+	remove := remedy.Remove("if "+m.nameOrIDArg+" will not join", "delete", m.idArg).PerformedBy(m.managerToAsk).
+		Destroying("its labels, waiting orders and permission to join")
 	_, isReplaced := m.Labels[naming.ReplacedByLabel]
 	switch {
 	case isReplaced:
@@ -235,7 +238,8 @@ func (f *Facts) neverCheckedInSteps(m exampleMachine) []remedy.Step {
 			remove,
 		}
 	case m.Admission != nil:
-		return []remedy.Step{remedy.Fix("use its admission file to join it before " + printable.LocalTime(m.Admission.ExpiresAt.Time)).PerformedBy(whoAtMachine), remove}
+		return []remedy.Step{remedy.Fix("use its admission file to join it before " + printable.LocalTime(m.Admission.ExpiresAt.Time)).
+			PerformedBy(whoAtMachine), remove}
 	case m.sshHost != "":
 		return []remedy.Step{remedy.Fix("to finish the installation", "install", m.sshHost).PerformedBy(m.managerToAsk), remove}
 	}
@@ -342,9 +346,11 @@ func (f *Facts) unhealthyReleaseSteps(r planner.Summary, in planner.MachineSumma
 	case in.RunsLostVersion:
 		steps = append(steps, remedy.Fix(lost+"; publish it again, or a new version").PerformedBy(member))
 	case in.HealthCheckStopped:
-		return append(steps, remedy.Fix("the health check for "+r.Name+" has stopped; to start it", "release", "sync", r.Name).PerformedBy(m.managerToAsk)), true
+		return append(steps,
+			remedy.Fix("the health check for "+r.Name+" has stopped; to start it", "release", "sync", r.Name).PerformedBy(m.managerToAsk)), true
 	case in.RemedyKind == planner.RemedyAgain:
-		steps = append(steps, remedy.Fix("to install "+r.Name+" once more", "release", "sync", r.Name, "--again", argOrMalformed(in.Name)).PerformedBy(m.managerToAsk))
+		steps = append(steps, remedy.Fix("to install "+r.Name+" once more", "release", "sync", r.Name, "--again", argOrMalformed(in.Name)).
+			PerformedBy(m.managerToAsk))
 	}
 
 	if in.RollbackHint != nil {
@@ -375,7 +381,8 @@ func (f *Facts) stuckOrderSteps(m exampleMachine) []remedy.Step {
 				PerformedBy(m.managerToAsk).Destroying("any unfinished work running on "+m.nameOrIDArg))
 		case o.State != wire.OrderWaiting:
 			return append(steps, remedy.Fix("wait for "+o.ID+", which is still running"),
-				remedy.Remove("if it hangs", "order", "cancel", m.nameOrIDArg+"/"+argOrMalformed(o.ID), "--running").PerformedBy(m.managerToAsk).Destroying("that order's unfinished work"))
+				remedy.Remove("if it hangs", "order", "cancel", m.nameOrIDArg+"/"+argOrMalformed(o.ID), "--running").
+					PerformedBy(m.managerToAsk).Destroying("that order's unfinished work"))
 		case slices.Contains(o.WaitsFor, wire.OrderWindowMissed):
 			missed = cmp.Or(missed, &o)
 		case oldest == nil && !slices.Contains(o.WaitsFor, wire.OrderNotBefore):
@@ -392,5 +399,6 @@ func (f *Facts) stuckOrderSteps(m exampleMachine) []remedy.Step {
 		steps = append(steps, phrase.WaitReasonStep(*oldest, argOrMalformed(reason), m.nameOrIDArg).PerformedBy(m.managerToAsk))
 	}
 
-	return append(steps, remedy.Remove("if it is no longer needed", "order", "cancel", m.nameOrIDArg+"/"+argOrMalformed(oldest.ID)).PerformedBy(m.managerToAsk).Destroying("that order"))
+	return append(steps, remedy.Remove("if it is no longer needed", "order", "cancel", m.nameOrIDArg+"/"+argOrMalformed(oldest.ID)).
+		PerformedBy(m.managerToAsk).Destroying("that order"))
 }

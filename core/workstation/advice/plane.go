@@ -103,7 +103,8 @@ func (f *Facts) joinProblemItems() (items []Item) {
 		if was := f.OutdatedImageBuild; was != nil {
 			build = remedy.Fix("", "image", "build", name, "--os", was.OS, "--arch", was.Arch, "--out", was.OutFileName)
 		}
-		items = append(items, newItem("outdated_image", phrase.CountWithNoun(len(names), "outdated image", "outdated images")+": "+summarizeNames(names, len(names)),
+		items = append(items, newItem("outdated_image",
+			phrase.CountWithNoun(len(names), "outdated image", "outdated images")+": "+summarizeNames(names, len(names)),
 			build.PerformedBy(who),
 			remedy.Remove("if the image is no longer in use", "image", "retire", name).PerformedBy(who).
 				Destroying("the ability to join for copies of the image that have not joined yet")))
@@ -159,7 +160,8 @@ func (f *Facts) rotationItem(kind string, behind int) Item {
 		return it
 	}
 
-	leave := remedy.Accept("to finish without "+summarizeNames(it.Machines, len(ids)), appendSafeArgs(ids, "rotate", verb, "--leave")...).PerformedBy(f.Caller.planeOwnerToAsk())
+	leave := remedy.Accept("to finish without "+summarizeNames(it.Machines, len(ids)), appendSafeArgs(ids, "rotate", verb, "--leave")...).
+		PerformedBy(f.Caller.planeOwnerToAsk())
 	if kind != wire.MaterialGate {
 		leave.Effect = remedy.Removes
 		leave.Destroys = "their ability to reconnect once the plane drops its old URL or root certificate"

@@ -30,7 +30,8 @@ func (f *Facts) releaseItems(r planner.Summary) []Item {
 	if r.BlockingProblem != nil {
 		return []Item{f.blockedReleaseItem(r)}
 	}
-	return slices.Concat(f.ambiguousNameItems(r), f.staleEachFileItems(r), f.wrongVersionItems(r), f.unfinishedSyncItems(r), f.haltedVersionItems(r), f.stalledUnprovenVersionItems(r), f.awaitingWindowItems(r))
+	return slices.Concat(f.ambiguousNameItems(r), f.staleEachFileItems(r), f.wrongVersionItems(r), f.unfinishedSyncItems(r),
+		f.haltedVersionItems(r), f.stalledUnprovenVersionItems(r), f.awaitingWindowItems(r))
 }
 
 // ItemsForRelease returns the items of one release, with the same steps as the overview gives this caller.
@@ -64,9 +65,11 @@ func (f *Facts) stalledUnprovenVersionItems(r planner.Summary) (items []Item) {
 		}
 		it := newItem("release_behind", "no machine has an order for "+r.Name+"="+ring.Version)
 		if submitter, id, hasBatch := strings.Cut(ring.Batch, ":"); hasBatch {
-			it.Steps = append(it.Steps, remedy.Fix("to try it on these machines", "order", "retry", batchArg(submitter, id), "--new").PerformedBy(f.Caller.fullMemberToAsk()))
+			it.Steps = append(it.Steps, remedy.Fix("to try it on these machines", "order", "retry", batchArg(submitter, id), "--new").
+				PerformedBy(f.Caller.fullMemberToAsk()))
 		}
-		it.Steps = append(it.Steps, remedy.Fix("to prove "+r.Name+"="+ring.Version+", publish it again with the same fleet run").PerformedBy(f.Caller.fullMemberToAsk()))
+		it.Steps = append(it.Steps, remedy.Fix("to prove "+r.Name+"="+ring.Version+", publish it again with the same fleet run").
+			PerformedBy(f.Caller.fullMemberToAsk()))
 		items = append(items, it)
 	}
 
@@ -159,7 +162,8 @@ func (f *Facts) depotErrorItem(kind, what string, err error, again ...string) It
 	cause := fault.Of(err)
 	it := newItem(kind, what+": "+cause.Msg)
 	if cause.ExitStatus == fault.Unreachable || cause.Hint == "" {
-		it.Steps = append(it.Steps, remedy.Step{Effect: remedy.Fixes, Text: "if a built-in depot is down", Command: "systemctl restart depotd", WhoToAsk: whoAtDepot})
+		it.Steps = append(it.Steps, remedy.Step{Effect: remedy.Fixes, Text: "if a built-in depot is down",
+			Command: "systemctl restart depotd", WhoToAsk: whoAtDepot})
 	}
 	it.Steps = append(it.Steps, f.Caller.assignPerformers(cause.Steps(), "")...)
 	it.Steps = append(it.Steps, remedy.Inspect("to try again", again...))
@@ -167,7 +171,8 @@ func (f *Facts) depotErrorItem(kind, what string, err error, again ...string) It
 }
 
 func (f *Facts) blockedReleaseItem(r planner.Summary) Item {
-	it := newItem("release_stopped", "no machine catches up with "+r.Name, remedy.Inspect("", "release", "ls", r.Name), remedy.Inspect(r.BlockingProblem.Message))
+	it := newItem("release_stopped", "no machine catches up with "+r.Name,
+		remedy.Inspect("", "release", "ls", r.Name), remedy.Inspect(r.BlockingProblem.Message))
 	who := f.Caller.fullMemberToAsk()
 	if r.BlockingProblem.Code == history.CodeHeld {
 		it.Steps = append(it.Steps, remedy.Fix("if you trust that version", "release", "keep", r.Name).PerformedBy(f.Caller.adminToAsk()))
@@ -250,7 +255,8 @@ func (f *Facts) wrongVersionItems(r planner.Summary) (items []Item) {
 		}
 		steps := []remedy.Step{show}
 		if i := slices.IndexFunc(r.Machines, func(m planner.MachineSummary) bool { return m.PromotionMayBeLost }); i >= 0 {
-			steps = append(steps, remedy.Fix("if the depot has lost the promotion", "release", "promote", r.Name+"="+r.Machines[i].InstalledVersion).PerformedBy(who))
+			steps = append(steps, remedy.Fix("if the depot has lost the promotion",
+				"release", "promote", r.Name+"="+r.Machines[i].InstalledVersion).PerformedBy(who))
 		}
 		items = append(items, machinesItem("release_ahead", "not at the good version of "+r.Name, names, append(steps, back.PerformedBy(who))...))
 	}
@@ -270,10 +276,12 @@ func (f *Facts) cannotSyncItem(name string, machines []planner.MachineSummary) I
 	m, who := machines[0], f.Caller.fullMemberToAsk()
 	switch m.SyncObstacle.Code {
 	case orderspec.CodeWithheld:
-		it.Steps = []remedy.Step{remedy.Fix("if "+m.Name+" is yours and may receive its secrets", "label", argOrMalformed(m.Name), naming.UnconfirmedLabel+"-").PerformedBy(who),
+		it.Steps = []remedy.Step{remedy.Fix("if "+m.Name+" is yours and may receive its secrets",
+			"label", argOrMalformed(m.Name), naming.UnconfirmedLabel+"-").PerformedBy(who),
 			remedy.Remove("if it is not yours", "delete", argOrMalformed(m.ID)).PerformedBy(who).Destroying("its labels and its access")}
 	case orderspec.CodeNoEntry:
-		it.Steps = []remedy.Step{remedy.Fix(m.SyncObstacle.Msg + "; run fleet release sync " + name + " with --each and the directory that contains them").PerformedBy(who)}
+		it.Steps = []remedy.Step{remedy.Fix(m.SyncObstacle.Msg + "; run fleet release sync " + name +
+			" with --each and the directory that contains them").PerformedBy(who)}
 	default:
 		steps := m.SyncObstacle.Steps()
 		if len(steps) == 0 {

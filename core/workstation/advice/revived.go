@@ -8,7 +8,8 @@ import "fleet.example/fleet/core/fault/remedy"
 func (f *Facts) deletedButRestoredItems() (items []Item) {
 	if f.Team != nil && len(f.Team.RevivedMachineIDs) > 0 {
 		items = append(items, machinesItem("revived", "deleted in the team, but not at the plane", f.Team.RevivedMachineIDs,
-			remedy.Remove("", "delete", argOrMalformed(f.Team.RevivedMachineIDs[0])).PerformedBy(f.Caller.fullMemberToAsk()).Destroying("its credential and its waiting orders")))
+			remedy.Remove("", "delete", argOrMalformed(f.Team.RevivedMachineIDs[0])).PerformedBy(f.Caller.fullMemberToAsk()).
+				Destroying("its credential and its waiting orders")))
 	}
 	return items
 }

@@ -42,7 +42,8 @@ func (f *Finder) FindPacedDuplicate(ctx context.Context, r Request) *Duplicate {
 		name := b.Submitter + ":" + b.ID
 		found, err := f.Find(ctx, name)
 		if err == nil && job.sharesMachineWithOpenOrder(found.Orders) {
-			return &Duplicate{BatchName: name, SameFiles: slices.ContainsFunc(records.OfBatch(b.ID), func(s *LocalRecord) bool { return job.hasSameFiles(&s.Submission) })}
+			return &Duplicate{BatchName: name,
+				SameFiles: slices.ContainsFunc(records.OfBatch(b.ID), func(s *LocalRecord) bool { return job.hasSameFiles(&s.Submission) })}
 		}
 	}
 

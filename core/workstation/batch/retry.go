@@ -190,7 +190,8 @@ func (c *Client) fetchMatchingMachines(ctx context.Context, records []*retrySour
 // buildRetryJob builds the job that runs a record's command again on these machines. A machine that had no order in that
 // record must also match the selector by the team's signed labels, not just the plane's.
 func (c *Client) buildRetryJob(from *retrySource, machines []wire.MachineSortKey, opts RetryOptions, now time.Time) (job Job, err error) {
-	job = Job{FirstRoundOrderID: from.FirstRoundOrderID, Work: from.Work, Files: from.files, SecretInputs: opts.SecretInputs, ExpiryChosen: opts.Timing.ExpiresSet}
+	job = Job{FirstRoundOrderID: from.FirstRoundOrderID, Work: from.Work, Files: from.files,
+		SecretInputs: opts.SecretInputs, ExpiryChosen: opts.Timing.ExpiresSet}
 	job.WindowChosen = opts.Timing.DailyWindowSet
 	if err := opts.SecretInputs.CheckMatches(from.Submission); err != nil {
 		return job, err

@@ -198,5 +198,6 @@ func (choice *retryChoice) addNewMachines(records []*retrySource, withMissed boo
 
 func errNotRecorded(b *wire.Batch, what string) error {
 	return fault.New(fault.NotFound, "no_record", "this workstation has no saved command for %s", what).
-		WithSteps(remedy.Fix("on the workstation that submitted it at "+b.SubmittedAt.DisplayLocal()+", which keeps the command for 30 days", "order", "retry", b.ID))
+		WithSteps(remedy.Fix("on the workstation that submitted it at "+b.SubmittedAt.DisplayLocal()+", which keeps the command for 30 days",
+			"order", "retry", b.ID))
 }

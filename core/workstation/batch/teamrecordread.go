@@ -45,7 +45,8 @@ func (f *Finder) TeamRecords(d *localstate.Depot) *TeamRecords {
 	if !f.Plane.Team().Mode().HasChain() || d == nil {
 		return nil
 	}
-	return &TeamRecords{progress: f.Progress, team: f.Plane.Team(), depot: d, recordsByDir: map[string][]*teamRecord{}, loadedBytesByLimitedKey: map[string]int{}}
+	return &TeamRecords{progress: f.Progress, team: f.Plane.Team(), depot: d,
+		recordsByDir: map[string][]*teamRecord{}, loadedBytesByLimitedKey: map[string]int{}}
 }
 
 // Close closes the connections to the depot.

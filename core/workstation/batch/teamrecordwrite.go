@@ -79,8 +79,10 @@ func (p *Plan) draftTeamRecords(now time.Time) error {
 }
 
 func (p *Plan) buildTeamRecord(job *Job, sample *wire.Order, now time.Time) (*teamRecord, error) {
-	m := &teamRecord{Schema: schemaRecord, Team: string(p.client.Plane.Team().Chain.IdentityDigest), ExpiresAt: sample.ExpiresAt.Time, Upload: job.reusedTeamUpload}
-	m.Submission = Submission{BatchID: p.request.BatchID, SubmittedAt: now, FirstRoundOrderID: job.FirstRoundOrderID, OrderID: sample.ID, Filter: job.Filter, Work: job.Work}
+	m := &teamRecord{Schema: schemaRecord, Team: string(p.client.Plane.Team().Chain.IdentityDigest),
+		ExpiresAt: sample.ExpiresAt.Time, Upload: job.reusedTeamUpload}
+	m.Submission = Submission{BatchID: p.request.BatchID, SubmittedAt: now, FirstRoundOrderID: job.FirstRoundOrderID,
+		OrderID: sample.ID, Filter: job.Filter, Work: job.Work}
 	if p.client.Plane.Team().Mode().IsUpgraded() {
 		m.AuthorFingerprint = sample.AuthorFingerprint()
 	}

@@ -62,7 +62,8 @@ func (s Admissions) TeamSharesPublicKeys() bool { return Exists(s.plane.filePath
 // QueueOneTimeKeysForTeam queues an admission's public one-time keys for the team, so that colleagues can send the machine
 // orders before it has joined.
 func (s Admissions) QueueOneTimeKeysForTeam(machine string, keys join.PublicKeys) error {
-	return s.plane.TeamChangeQueue().queueIfTeamHasChain(TeamChange{Kind: ChangeJoin, SubjectMachineOrHost: machine, Value: keys.AudienceKey.String(), JoinSigningKey: keys.SigningKey})
+	return s.plane.TeamChangeQueue().queueIfTeamHasChain(TeamChange{Kind: ChangeJoin, SubjectMachineOrHost: machine,
+		Value: keys.AudienceKey.String(), JoinSigningKey: keys.SigningKey})
 }
 
 // OneTimePublicKeys returns the keys that this workstation or a colleague recorded with QueueOneTimeKeysForTeam, or the zero value.
@@ -71,7 +72,8 @@ func (s Admissions) OneTimePublicKeys(machine string) (join.PublicKeys, error) {
 	if err != nil {
 		return join.PublicKeys{}, err
 	}
-	change := TeamChange{Kind: ChangeJoin, SubjectMachineOrHost: machine, Value: shared[machine].JoinAudienceKey, JoinSigningKey: shared[machine].JoinSigningKey}
+	change := TeamChange{Kind: ChangeJoin, SubjectMachineOrHost: machine,
+		Value: shared[machine].JoinAudienceKey, JoinSigningKey: shared[machine].JoinSigningKey}
 	if err := durable.ReadJSON(s.plane.filePath(teamPendingDir, change.fileName()), &change); err != nil || change.Value == "" {
 		return join.PublicKeys{}, err
 	}

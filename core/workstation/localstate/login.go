@@ -94,7 +94,8 @@ func (s Login) SetKeyFile(path string) error {
 // to log in.
 func (s Login) SessionToken() (secret.Text, error) {
 	need := func(format string) error {
-		return fault.New(fault.NeedPerson, wire.CodeLoginRequired, format, s.plane.record.URL).WithHint("fleet login %s", printable.ShellCommand(s.plane.record.URL))
+		return fault.New(fault.NeedPerson, wire.CodeLoginRequired, format, s.plane.record.URL).
+			WithHint("fleet login %s", printable.ShellCommand(s.plane.record.URL))
 	}
 
 	b, err := durable.ReadPrivate(s.plane.filePath("session"), 4096)

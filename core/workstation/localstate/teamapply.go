@@ -87,7 +87,8 @@ func (s TeamEntries) mergeIntoLocalState(ctx context.Context, choice TeamSetting
 	}
 
 	for _, change := range changes {
-		a.hasUnsavedChange[change.SubjectMachineOrHost] = a.hasUnsavedChange[change.SubjectMachineOrHost] || !slices.Contains([]string{ChangeAudienceKey, ChangeKey, ChangeLabel}, change.Kind)
+		a.hasUnsavedChange[change.SubjectMachineOrHost] = a.hasUnsavedChange[change.SubjectMachineOrHost] ||
+			!slices.Contains([]string{ChangeAudienceKey, ChangeKey, ChangeLabel}, change.Kind)
 	}
 
 	if err := s.plane.Links().saveFormerNames(machines); err != nil {
@@ -121,7 +122,8 @@ func (a *teamMerge) mergeLinks(links map[string]Link, machines []teamdir.Machine
 			continue
 		}
 
-		shared := appliedEntry{Name: m.Name, AudienceKey: m.AudienceKey, SigningKey: m.SigningKey, Labels: m.Labels, Link: m.Link, PersonalSSHArgs: a.entriesBefore[m.ID].PersonalSSHArgs}
+		shared := appliedEntry{Name: m.Name, AudienceKey: m.AudienceKey, SigningKey: m.SigningKey, Labels: m.Labels, Link: m.Link,
+			PersonalSSHArgs: a.entriesBefore[m.ID].PersonalSSHArgs}
 		shared.JoinAudienceKey = m.JoinAudienceKey
 		shared.JoinSigningKey = m.JoinSigningKey
 
@@ -233,7 +235,8 @@ func (s TeamEntries) updateLocalAudienceKey(m teamdir.Machine, was appliedEntry,
 // MachineKeys.SigningKey falls back to the team's key.
 func (s TeamEntries) dropStaleSigningKey(m teamdir.Machine, was appliedEntry) error {
 	path := s.plane.filePath(signingKeyDir, m.ID)
-	if (m.SigningKey == was.SigningKey && !m.Deleted) || !Exists(path) || s.plane.TeamChangeQueue().Has(TeamChange{Kind: ChangeKey, SubjectMachineOrHost: m.ID}) {
+	if (m.SigningKey == was.SigningKey && !m.Deleted) || !Exists(path) ||
+		s.plane.TeamChangeQueue().Has(TeamChange{Kind: ChangeKey, SubjectMachineOrHost: m.ID}) {
 		return nil
 	}
 	return durable.Remove(path)

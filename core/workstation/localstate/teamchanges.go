@@ -24,12 +24,13 @@ func (p *Plane) TeamChangeQueue() TeamChangeQueue { return TeamChangeQueue{p} }
 // can fail. So a command first queues the change, and team.SavePendingChanges removes it from the queue once it is signed
 // and written.
 type TeamChange struct {
-	Kind                 string            `json:"kind"`
-	SubjectMachineOrHost string            `json:"subject,omitempty"` // a machine's ID, or for ChangePin a host as fleet trust ls shows it
-	NameOrLabelKey       string            `json:"name,omitempty"`    // the new name, for ChangeName; the key, for ChangeLabel
-	On                   bool              `json:"on,omitempty"`      // the new value of teamdir.Settings.SyncAuthorizedKeys, for ChangeLogins; false if ChangeLabel removes
-	Value                string            `json:"value,omitempty"`   // for ChangeLabel; the one-time encryption key, for ChangeJoin
-	JoinSigningKey       machinekey.Public `json:"key,omitempty"`     // for ChangeJoin
+	Kind                 string `json:"kind"`
+	SubjectMachineOrHost string `json:"subject,omitempty"` // a machine's ID, or for ChangePin a host as fleet trust ls shows it
+	NameOrLabelKey       string `json:"name,omitempty"`    // the new name, for ChangeName; the key, for ChangeLabel
+	// On is the new value of teamdir.Settings.SyncAuthorizedKeys, for ChangeLogins. It is false if ChangeLabel removes the label.
+	On             bool              `json:"on,omitempty"`
+	Value          string            `json:"value,omitempty"` // for ChangeLabel; the one-time encryption key, for ChangeJoin
+	JoinSigningKey machinekey.Public `json:"key,omitempty"`   // for ChangeJoin
 }
 
 // Values of TeamChange.Kind.

@@ -65,7 +65,8 @@ func (s *Snapshot) acceptAllGaps(ctx context.Context, r *history.Release) error 
 
 // acceptGapsFrom closes the gaps whose numbers are at least "from".
 func (s *Snapshot) acceptGapsFrom(ctx context.Context, r *history.Release, from int64) error {
-	if err := cmp.Or(s.shelf.RequireFullKey(r, "--accept-gap"), s.shelf.CheckMemberListCurrent(ctx)); err != nil { // an outdated member list can also cause a gap
+	// An outdated member list can also cause a gap.
+	if err := cmp.Or(s.shelf.RequireFullKey(r, "--accept-gap"), s.shelf.CheckMemberListCurrent(ctx)); err != nil {
 		return err
 	}
 

@@ -84,7 +84,8 @@ func (s *sender) publish(ctx context.Context, r *history.Release, ready *prepare
 		return SentBatch{}, fmt.Errorf("%w; nothing was published", err)
 	}
 
-	if err := s.retryAfterFreeingSpace(ctx, r, v, func() error { return s.storeDocument(ctx, r, v) }); err != nil { // the depot may have stored it despite the error
+	if err := s.retryAfterFreeingSpace(ctx, r, v, func() error { return s.storeDocument(ctx, r, v) }); err != nil {
+		// The depot may have stored it despite the error.
 		s.deleteUploadIfConflict(ctx, r, v, err)
 		return SentBatch{}, fmt.Errorf("%w; no orders were submitted, so repeat the command", err)
 	}

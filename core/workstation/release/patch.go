@@ -105,7 +105,8 @@ func (s *sender) findInstalledFiles(r *history.Release, d *planner.Delivery, ord
 	for _, po := range orders.Pending {
 		if number := installed[po.ID]; po.Err == nil {
 			oldAgent := po.LacksFeature(wire.FeatureWeekdays) // agents gained patches and weekday windows at the same time
-			found.installedFiles = append(found.installedFiles, planner.InstalledFiles{MachineName: po.DisplayName(), VersionNumber: number, ArchiveDigest: digests[number], AgentLacksPatchSupport: oldAgent})
+			found.installedFiles = append(found.installedFiles, planner.InstalledFiles{MachineName: po.DisplayName(), VersionNumber: number,
+				ArchiveDigest: digests[number], AgentLacksPatchSupport: oldAgent})
 		}
 	}
 
@@ -173,7 +174,8 @@ func (s *sender) reuseFilesFunc(r *history.Release, ready *preparedDelivery) fun
 //
 // The new patches do not use history.FilesObjectPrefix. A job would take such objects for its own version's files and try to
 // prune them, which the depot would refuse.
-func (s *sender) makeMissingPatches(ctx context.Context, r *history.Release, ready *preparedDelivery, files *depot.ShelfArchive, until time.Time) []*depot.ShelfPatch {
+func (s *sender) makeMissingPatches(ctx context.Context, r *history.Release, ready *preparedDelivery,
+	files *depot.ShelfArchive, until time.Time) []*depot.ShelfPatch {
 	if s.client.UrgentDepotUse {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, rollbackPatchTimeout)

@@ -35,7 +35,8 @@ func (s *Snapshot) PlanPromote(ctx context.Context, r *history.Release, p planne
 		return nil, err
 	}
 
-	plan.Warnings = slices.Concat(plan.Warnings, p.Warnings, planner.DowngradeWarnings(r, &plan.Preview), planner.MissingWindowWarnings(r, work.Work, p.MachinesToOrder))
+	plan.Warnings = slices.Concat(plan.Warnings, p.Warnings,
+		planner.DowngradeWarnings(r, &plan.Preview), planner.MissingWindowWarnings(r, work.Work, p.MachinesToOrder))
 	plan.AddConfirmWarning(p.ConfirmWarning)
 	plan.AddUnselected(r)
 	return plan, nil

@@ -66,7 +66,8 @@ func (s *sender) withLinks(machines []*history.Machine) ([]lookup.Machine, error
 // newRequest converts a delivery to a batch.Request, which contains exactly one batch.Job.
 func (s *sender) newRequest(ctx context.Context, r *history.Release, d *planner.Delivery) (request batch.Request, err error) {
 	v := d.Version
-	request = batch.Request{BatchID: v.BatchID(), Pacing: d.OrderBody.Pacing, About: d.OrderBody.Machines.BatchAbout(v.Mark()), BatchSupportNeededFor: "releases"}
+	request = batch.Request{BatchID: v.BatchID(), Pacing: d.OrderBody.Pacing,
+		About: d.OrderBody.Machines.BatchAbout(v.Mark()), BatchSupportNeededFor: "releases"}
 	request.InspectBeforeRepeat = v.IsRollback()
 	if d.IsCatchUp {
 		request.BatchID += "-" + strings.ToLower(rand.Text()[:4])
@@ -191,7 +192,8 @@ func (s *sender) storeAndSubmit(ctx context.Context, r *history.Release, ready *
 func (s *sender) submit(ctx context.Context, ready *preparedDelivery) (SentBatch, error) {
 	v, request := ready.Version, ready.request
 	sent := SentBatch{Version: v.Mark(), BatchName: request.BatchID, revisionNumber: v.Number}
-	if person, _ := s.client.CallerName(ctx); request.RetriedBatchOwner != "" && request.RetriedBatchOwner != person { // if Person fails, the form with the submitter still works
+	// If Person fails, the form with the submitter still works.
+	if person, _ := s.client.CallerName(ctx); request.RetriedBatchOwner != "" && request.RetriedBatchOwner != person {
 		sent.BatchName = request.RetriedBatchOwner + ":" + sent.BatchName
 	}
 	var err error

@@ -134,7 +134,8 @@ func (s *Snapshot) addEntriesToVersions(ctx context.Context, r *history.Release,
 
 func (s *SyncResult) addOrder(po *batch.PendingOrder) {
 	if po.Err != nil {
-		s.MissedMachines = append(s.MissedMachines, planner.MissedMachine{Machine: po.DisplayName(), Error: planner.ErrorDetailOf(po.Err), MachineRef: wire.NewMachineRef(po.ID, po.Name)})
+		s.MissedMachines = append(s.MissedMachines, planner.MissedMachine{Machine: po.DisplayName(),
+			Error: planner.ErrorDetailOf(po.Err), MachineRef: wire.NewMachineRef(po.ID, po.Name)})
 		return
 	}
 	s.OrderedMachines = append(s.OrderedMachines, po.DisplayName())

@@ -80,7 +80,8 @@ func (s *syncRun) makePlan(ctx context.Context) (problem error) {
 	defer p.CompletePreview(&s.preview.Preview, s.syncPlan)
 
 	for _, c := range s.syncPlan.Cancellations {
-		s.preview.AddOutcome(c.Machine, planner.Outcome{Effect: planner.Effect{Action: c.Action, ToVersion: c.OrderToCancel.Release.Version, Reason: string(c.Reason)}})
+		s.preview.AddOutcome(c.Machine,
+			planner.Outcome{Effect: planner.Effect{Action: c.Action, ToVersion: c.OrderToCancel.Release.Version, Reason: string(c.Reason)}})
 	}
 
 	if moveErr != nil { // the cancellations above still apply, so that no order delivers an old secret
@@ -175,7 +176,8 @@ func (s *syncRun) apply(ctx context.Context) (steps []SyncResult, _ error) {
 		steps = append(steps, SyncResult{Release: r.Name, OrderedMachines: []string{}, CancelledMachines: slices.Compact(cancelled)})
 	}
 	if len(s.syncPlan.MissedMachines) > 0 {
-		steps = append(steps, SyncResult{Release: r.Name, Version: r.LatestVersionChange().Version, OrderedMachines: []string{}, MissedMachines: s.syncPlan.MissedMachines})
+		steps = append(steps, SyncResult{Release: r.Name, Version: r.LatestVersionChange().Version,
+			OrderedMachines: []string{}, MissedMachines: s.syncPlan.MissedMachines})
 	}
 
 	for _, ready := range s.batches {
@@ -194,7 +196,8 @@ func (s *syncRun) apply(ctx context.Context) (steps []SyncResult, _ error) {
 
 // submit sends one batch, and says which machines it has reached.
 func (s *syncRun) submit(ctx context.Context, ready *preparedDelivery) (SyncResult, error) {
-	step := SyncResult{Release: s.release.Name, Version: ready.Version.Version, OrderedMachines: []string{}, HealthCheckOnly: ready.Action() == planner.ActionRenewCheck}
+	step := SyncResult{Release: s.release.Name, Version: ready.Version.Version, OrderedMachines: []string{},
+		HealthCheckOnly: ready.Action() == planner.ActionRenewCheck}
 	if !s.client.DryRun {
 		if err := s.sender.storeVerdictAndEntries(ctx, s.release, ready); err != nil {
 			return step, err

@@ -73,7 +73,8 @@ func unusedAdmissions(ctx context.Context, client *planeclient.Client, withToken
 	for _, m := range list.Machines {
 		if m.Admission != nil && !m.Admission.Expired && m.Credential.IssuedAt != nil {
 			_, joinToken := slices.BinarySearch(withToken, m.ID)
-			found = append(found, joinFile{name: phrase.MachineNameOrID(m.Name, m.ID), machineID: m.ID, createdAt: m.Credential.IssuedAt.Time, hasJoinToken: joinToken})
+			found = append(found, joinFile{name: phrase.MachineNameOrID(m.Name, m.ID), machineID: m.ID,
+				createdAt: m.Credential.IssuedAt.Time, hasJoinToken: joinToken})
 		}
 	}
 	return found, err

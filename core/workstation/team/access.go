@@ -74,7 +74,8 @@ func ListAccess(v *teamdir.View, machines []teamdir.Machine, r AccessRecords, no
 
 func accessOf(v *teamdir.View, member teamdir.Person, key wire.Signer) Access {
 	_, listed := v.KeyHolder(key.Fingerprint)
-	a := Access{HolderName: member.Name, Role: roleOf(member, *listed), InMemberList: true, KeyFingerprint: key.Fingerprint, MayDo: "run anything", Until: wire.Time{Time: key.ExpiresAt()}}
+	a := Access{HolderName: member.Name, Role: roleOf(member, *listed), InMemberList: true,
+		KeyFingerprint: key.Fingerprint, MayDo: "run anything", Until: wire.Time{Time: key.ExpiresAt()}}
 	if key.HasAllowlist() {
 		a.MayDo = signerfile.DescribeRights(key)
 	}
@@ -207,7 +208,8 @@ func unlistedPlaneAccess(v *teamdir.View, r AccessRecords, now time.Time) (all [
 	for _, p := range r.Persons.Persons {
 		for _, key := range p.Keys {
 			if holder, _ := v.KeyHolder(key.Fingerprint); holder == nil && !p.Locked {
-				all = append(all, Access{HolderName: p.Name, Role: "person", KeyFingerprint: key.Fingerprint, MayDo: "log in", PlanePerson: p.Name, PlaneRole: p.Role})
+				all = append(all, Access{HolderName: p.Name, Role: "person", KeyFingerprint: key.Fingerprint,
+					MayDo: "log in", PlanePerson: p.Name, PlaneRole: p.Role})
 			}
 		}
 	}
@@ -218,7 +220,8 @@ func unlistedPlaneAccess(v *teamdir.View, r AccessRecords, now time.Time) (all [
 
 	for _, t := range r.Tokens {
 		if now.Before(t.ExpiresAt.Time) {
-			all = append(all, Access{HolderName: "token:" + t.Name, Role: "token", MayDo: strings.Join(t.Scopes, ", "), Until: t.ExpiresAt, PlanePerson: t.Owner})
+			all = append(all, Access{HolderName: "token:" + t.Name, Role: "token", MayDo: strings.Join(t.Scopes, ", "),
+				Until: t.ExpiresAt, PlanePerson: t.Owner})
 		}
 	}
 

@@ -107,7 +107,8 @@ func CheckListSize(size teamlist.Size, was, next *teamlist.Roster) (warning stri
 	}
 
 	usage := fmt.Sprintf("%d member lists (limit %d) totaling %.1f MiB (limit %d MiB), and its members take up %d KiB (limit %d KiB)",
-		size.ListCount, teamlist.MaxTeamLists, float64(size.AllListsBytes)/(1<<20), teamlist.MaxTeamBytes>>20, size.RosterBytes>>10, teamlist.MaxRosterBytes>>10)
+		size.ListCount, teamlist.MaxTeamLists, float64(size.AllListsBytes)/(1<<20), teamlist.MaxTeamBytes>>20,
+		size.RosterBytes>>10, teamlist.MaxRosterBytes>>10)
 	if size.PercentOfNearestLimit() <= 100 {
 		return "the team has " + usage + "; once a limit is reached, you can only remove or restrict keys", nil
 	}

@@ -81,7 +81,8 @@ func (c signerAudit) pastRights(fingerprint string) (rights []wire.Signer) {
 // isReliableReport reports whether a machine's report can be relied on: it lists all signers, the machine signed it, and it
 // names a member list that this workstation knows.
 func (c signerAudit) isReliableReport(report wire.MachineSigners) bool {
-	return c.listsInForce != nil && !report.Incomplete && report.TeamReport != nil && c.listsInForce.IsCurrentOrAncestor(teamlist.Digest(report.TeamReport.MemberListDigest))
+	return c.listsInForce != nil && !report.Incomplete && report.TeamReport != nil &&
+		c.listsInForce.IsCurrentOrAncestor(teamlist.Digest(report.TeamReport.MemberListDigest))
 }
 
 // neverHadAccess reports whether a removed key never had access to a machine, for example because --on excluded that
@@ -142,7 +143,8 @@ func (c signerAudit) listAccountsFor(signer wire.ReportedSigner) bool {
 // machinesWithUnknownList returns the machines that report a member list that this workstation does not know.
 func (c signerAudit) machinesWithUnknownList() (machines []string) {
 	for id, name := range c.machineNamesByID {
-		if team := c.reportsByMachine[id].TeamReport; team != nil && c.listsInForce != nil && !c.listsInForce.IsCurrentOrAncestor(teamlist.Digest(team.MemberListDigest)) {
+		if team := c.reportsByMachine[id].TeamReport; team != nil && c.listsInForce != nil &&
+			!c.listsInForce.IsCurrentOrAncestor(teamlist.Digest(team.MemberListDigest)) {
 			machines = append(machines, name)
 		}
 	}

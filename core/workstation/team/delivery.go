@@ -57,7 +57,8 @@ func (d ListDelivery) InitialOrderText(takesSteps bool) []byte {
 	if text := d.encodeUpdate(d.ListChain.SnapshotUpdate(0)); takesSteps && len(text) <= maxPinnedUpdateBytes {
 		return text
 	}
-	return d.encodeUpdate(d.ListChain.UpdateSince(d.ListChain.CurrentList.Digest)) // just the current list's digest; batch.attachMemberLists attaches the missing lists
+	// Send just the current list's digest; batch.attachMemberLists attaches the missing lists.
+	return d.encodeUpdate(d.ListChain.UpdateSince(d.ListChain.CurrentList.Digest))
 }
 
 // FullChainFitsOrder reports whether the whole chain of member lists fits in an order.

@@ -101,7 +101,8 @@ func SyncDirectory(ctx context.Context, deps Deps) error {
 	}
 
 	err := SyncDirectoryAt(ctx, deps, at)
-	if now := deps.Plane.Team(); now.Mode().InDepot() && *now.Settings.Depot != *v.Settings.Depot { // the exchange showed that the team has moved to another depot
+	if now := deps.Plane.Team(); now.Mode().InDepot() && *now.Settings.Depot != *v.Settings.Depot {
+		// The exchange showed that the team has moved to another depot.
 		return SyncDirectoryAt(ctx, deps, now.Settings.Depot.Location())
 	}
 

@@ -179,7 +179,8 @@ func (t *Editor) RequireAdmin() error {
 	case roleOf(t.signingMember, *key) != RoleAdmin:
 		return fault.New(fault.Refused, "not_an_admin",
 			"your key %s cannot change the member list because it is limited or was added with fleet team add-key", t.signerFingerprint).
-			WithSteps(remedy.Fix("using an administrator's key from the member list, run", "team", "add", t.signingMember.Name, "--key", "FILE").WithPlaceholder())
+			WithSteps(remedy.Fix("using an administrator's key from the member list, run",
+				"team", "add", t.signingMember.Name, "--key", "FILE").WithPlaceholder())
 	}
 	return nil
 }

@@ -146,7 +146,8 @@ func (m *mirror) clearKeyBackups(ctx context.Context, deps Deps, mark string) er
 func (m *mirror) putKeyBackups(ctx context.Context, deps Deps, contents map[string][]byte) error {
 	deposit := depot.DirectoryDeposit{ListDigest: string(deps.Plane.Team().Chain.CurrentListPin)}
 	for fingerprint, content := range contents {
-		deposit.Envelopes = append(deposit.Envelopes, depot.KeyEnvelope{InvitationName: teamdir.KeyBackupEnvelopeName(), ForFingerprint: fingerprint, SealedTeamKeys: content})
+		deposit.Envelopes = append(deposit.Envelopes, depot.KeyEnvelope{InvitationName: teamdir.KeyBackupEnvelopeName(),
+			ForFingerprint: fingerprint, SealedTeamKeys: content})
 	}
 
 	if err := m.AddToDirectory(ctx, deposit); err != nil {

@@ -182,7 +182,8 @@ func toPlaneAccessKey(key wire.Signer, machines []teamdir.Machine) wire.AccessKe
 		return wire.AccessKey{PublicKey: key.PublicKey}
 	}
 
-	access := wire.AccessKey{PublicKey: key.PublicKey, ValidUntil: key.Limits.ValidUntil, ViewOnly: key.Limits.ViewOnly, PublishableReleases: key.Limits.PublishableReleases}
+	access := wire.AccessKey{PublicKey: key.PublicKey, ValidUntil: key.Limits.ValidUntil, ViewOnly: key.Limits.ViewOnly,
+		PublishableReleases: key.Limits.PublishableReleases}
 	if len(access.PublishableReleases) == 0 || len(key.Limits.OnMachineTags) == 0 {
 		return access
 	}

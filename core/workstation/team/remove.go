@@ -41,7 +41,8 @@ func (r *Removal) NextList(v *teamdir.View, now time.Time) (list teamdir.List, k
 	list.ReturnedFingerprints = slices.DeleteFunc(list.ReturnedFingerprints, func(fingerprint string) bool { return slices.Contains(keys, fingerprint) })
 	for _, fingerprint := range keys {
 		member.Keys = slices.DeleteFunc(member.Keys, matchesKeyLine(fingerprint))
-		list.FormerKeys = append(list.FormerKeys, teamlist.FormerKey{MemberName: r.MemberName, Fingerprint: fingerprint, RemovedAt: now.UTC().Truncate(time.Millisecond)})
+		list.FormerKeys = append(list.FormerKeys, teamlist.FormerKey{MemberName: r.MemberName, Fingerprint: fingerprint,
+			RemovedAt: now.UTC().Truncate(time.Millisecond)})
 	}
 
 	list.Members = slices.DeleteFunc(list.Members, func(m teamlist.Member) bool { return len(m.Keys) == 0 })

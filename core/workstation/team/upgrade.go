@@ -85,7 +85,8 @@ func printUpgradePreview(s Printer, a *teamdir.AcceptedState) {
 		}
 	}
 
-	s.Notef("  the plane %s (%s), signed by %s", v.Settings.PlaneURL, v.Settings.PlaneCAPin, cmp.Or(v.SignerName(a.Settings.SignerFingerprint), "an administrator"))
+	s.Notef("  the plane %s (%s), signed by %s", v.Settings.PlaneURL, v.Settings.PlaneCAPin,
+		cmp.Or(v.SignerName(a.Settings.SignerFingerprint), "an administrator"))
 	if depot := v.Settings.Depot; depot != nil {
 		s.Notef("  the depot %s (%s)", depot.URL, cmp.Or(depot.Bucket, depot.Pin))
 	}

@@ -252,7 +252,8 @@ func (v *View) setCurrentList(head *teamlist.SignedList, chain *teamlist.Chain) 
 	v.Chain = &ChainView{IdentityDigest: head.FirstListDigest(), CurrentListPin: head.Digest, TeamPublicKey: head.TeamAgeKey, Carrier: head.DirectoryCarrier}
 	for _, s := range chain.Heads() {
 		if s.Digest != head.Digest {
-			v.Chain.OtherForkSides = append(v.Chain.OtherForkSides, ForkBranch{HeadListPin: s.Digest, HeadListNumber: s.VersionNumber, Signer: s.SignerFingerprint})
+			v.Chain.OtherForkSides = append(v.Chain.OtherForkSides,
+				ForkBranch{HeadListPin: s.Digest, HeadListNumber: s.VersionNumber, Signer: s.SignerFingerprint})
 		}
 	}
 }
@@ -349,10 +350,12 @@ func peopleOf(inForce, inCheckout *teamlist.Membership) (people []Person) {
 			}
 		}
 
-		added := slices.SortedStableFunc(slices.Values(inCheckout.AcceptedAdditions), func(a, b teamlist.AcceptedAddition) int { return a.SignedAt.Compare(b.SignedAt) })
+		added := slices.SortedStableFunc(slices.Values(inCheckout.AcceptedAdditions),
+			func(a, b teamlist.AcceptedAddition) int { return a.SignedAt.Compare(b.SignedAt) })
 		for _, a := range added {
 			signer, _ := teamlist.FindKey(inCheckout.Keys, a.SignerFingerprint)
-			if a.Kind == teamlist.KindComputer && signer.Comment == m.Name && signer.Kind() == wire.SignerFull && !slices.Contains(person.ReaderAgeKeys, a.AddedKey) {
+			if a.Kind == teamlist.KindComputer && signer.Comment == m.Name && signer.Kind() == wire.SignerFull &&
+				!slices.Contains(person.ReaderAgeKeys, a.AddedKey) {
 				person.ReaderAgeKeys = append(person.ReaderAgeKeys, a.AddedKey)
 			}
 		}

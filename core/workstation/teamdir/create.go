@@ -114,7 +114,8 @@ func (w Writer) convertToChain(carrier teamlist.Carrier) error {
 	}
 
 	for i, a := range was.KeyAdditions {
-		list.LegacyAdditions = append(list.LegacyAdditions, teamlist.KeyAddition{Kind: a.Value.Kind, SignerFingerprint: a.SignerFingerprint, SignedAt: time.Unix(int64(i), 0).UTC(), AddedKey: a.Value.Key})
+		list.LegacyAdditions = append(list.LegacyAdditions, teamlist.KeyAddition{Kind: a.Value.Kind, SignerFingerprint: a.SignerFingerprint,
+			SignedAt: time.Unix(int64(i), 0).UTC(), AddedKey: a.Value.Key})
 	}
 
 	first, err := teamlist.SignList(list, w.SigningKey)
@@ -232,7 +233,8 @@ func (r *dirReader) findUpgradeList(lists []teamlist.SignedFile) (first *teamlis
 		forgotten := func(f teamlist.FormerKey) bool {
 			return !s.IsFormerKey(f.Fingerprint) && !slices.Contains(s.ReturnedFingerprints, f.Fingerprint)
 		}
-		if s.UpgradesLegacyDigest != was.ListDigest && (s.VersionNumber <= was.MemberList.SequenceNumber+1 || slices.ContainsFunc(was.MemberList.FormerKeys, forgotten)) {
+		if s.UpgradesLegacyDigest != was.ListDigest &&
+			(s.VersionNumber <= was.MemberList.SequenceNumber+1 || slices.ContainsFunc(was.MemberList.FormerKeys, forgotten)) {
 			continue
 		}
 		if first != nil && first.Digest != s.Digest {

@@ -71,7 +71,8 @@ func (w Writer) AddImage(name, by string, image join.ImageVerifier, now time.Tim
 	if err != nil {
 		return err
 	}
-	record := Image{SigningKey: image.PublicSigningKey, Name: name, MadeAt: now.UTC().Truncate(time.Second), MadeBy: by, SealedSecret: base64.StdEncoding.EncodeToString(sealed)}
+	record := Image{SigningKey: image.PublicSigningKey, Name: name, MadeAt: now.UTC().Truncate(time.Second),
+		MadeBy: by, SealedSecret: base64.StdEncoding.EncodeToString(sealed)}
 	return w.writeChange(change{Header: w.nextHeader(), Images: []Image{record}})
 }
 

@@ -64,7 +64,8 @@ func SealAndSignKeyBackup(v *View, teamKeys []*depot.AgeKey, key teamlist.Signin
 		return nil, err
 	}
 
-	text, err := json.Marshal(KeyBackup{Kind: kindKeyBackup, Team: v.MemberList.TeamID, ListPin: v.Chain.CurrentListPin, TeamPublicKey: v.Chain.TeamPublicKey, SealedTeamKeys: sealed.Bytes()})
+	text, err := json.Marshal(KeyBackup{Kind: kindKeyBackup, Team: v.MemberList.TeamID, ListPin: v.Chain.CurrentListPin,
+		TeamPublicKey: v.Chain.TeamPublicKey, SealedTeamKeys: sealed.Bytes()})
 	if err != nil {
 		return nil, err
 	}

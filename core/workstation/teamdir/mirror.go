@@ -84,7 +84,8 @@ func (m *Mirror) readLedger() *syncLedger {
 	err := durable.ReadJSON(m.LedgerPath, l)
 	incomplete := l.FileDigests == nil || l.LackingAtDepot == nil || l.SkippedPackKeys == nil || l.SealedForKeyTag == nil
 	if err != nil || incomplete {
-		return &syncLedger{FileDigests: map[string]string{}, LackingAtDepot: map[string]bool{}, SkippedPackKeys: map[string]bool{}, SealedForKeyTag: map[string]string{}}
+		return &syncLedger{FileDigests: map[string]string{}, LackingAtDepot: map[string]bool{},
+			SkippedPackKeys: map[string]bool{}, SealedForKeyTag: map[string]string{}}
 	}
 	return l
 }

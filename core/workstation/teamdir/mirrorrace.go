@@ -24,11 +24,13 @@ func (m *Mirror) FindConcurrentListEdit(a *AcceptedState, now time.Time) *Concur
 	chain := a.Chain.listChain
 	ours := a.Chain.listsInForce.CurrentList
 	theirs := chain.List(m.DepotListDigest())
-	if !m.Outbox.HasList(ours) || theirs == nil || chain.IsSameOrDescendant(ours.Digest, theirs.Digest) || chain.IsSameOrDescendant(theirs.Digest, ours.Digest) {
+	if !m.Outbox.HasList(ours) || theirs == nil ||
+		chain.IsSameOrDescendant(ours.Digest, theirs.Digest) || chain.IsSameOrDescendant(theirs.Digest, ours.Digest) {
 		return nil
 	}
 
-	race := &ConcurrentListEdit{Ours: ours, Theirs: theirs, ContestedMembers: chain.ContestedMembers(ours, theirs), MergedRoster: chain.MergeFork(ours, []*teamlist.SignedList{ours, theirs}, now)}
+	race := &ConcurrentListEdit{Ours: ours, Theirs: theirs, ContestedMembers: chain.ContestedMembers(ours, theirs),
+		MergedRoster: chain.MergeFork(ours, []*teamlist.SignedList{ours, theirs}, now)}
 	if chain.IsForkByRemovedKeys(ours, theirs) && chain.CommonAncestor(ours, theirs).
 		GrantsNoMoreThan(&theirs.Roster) { // a key that we removed wrote their list, and it revokes nothing, so merging is safe
 		race.ContestedMembers = nil

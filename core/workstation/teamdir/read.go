@@ -63,7 +63,8 @@ func ReadAndVerify(dir string, previous *AcceptedState) (*AcceptedState, error) 
 
 func readSkippingChanges(dir string, previous *AcceptedState, skips func(acceptedChange) bool) (*AcceptedState, error) {
 	was := previous.View
-	view := View{Dir: dir, DirStamp: DirStamp(dir), TrustAnchor: was.TrustAnchor, MemberList: was.MemberList, ListDigest: was.ListDigest, ListSigner: was.ListSigner}
+	view := View{Dir: dir, DirStamp: DirStamp(dir), TrustAnchor: was.TrustAnchor, MemberList: was.MemberList,
+		ListDigest: was.ListDigest, ListSigner: was.ListSigner}
 	next := &AcceptedState{View: view, Machines: map[string]Signed[Machine]{}, LatestHeaderByFile: map[string]Header{},
 		LostFiles: map[string]bool{}, LinkSignersByMachine: map[string]string{}}
 	r := &dirReader{dir: dir, previousState: previous, nextState: next, shouldSkipChange: skips}

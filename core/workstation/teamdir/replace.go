@@ -92,7 +92,8 @@ func (w Writer) writeSuccessorList(roster teamlist.Roster, trust bool, previous 
 	r := &dirReader{
 		dir:           dir,
 		previousState: w.Accepted,
-		nextState:     &AcceptedState{Chain: &AcceptedChain{SignedFilesByPath: map[string]teamlist.SignedFile{}, listChain: was.listChain}, LostFiles: map[string]bool{}},
+		nextState: &AcceptedState{Chain: &AcceptedChain{SignedFilesByPath: map[string]teamlist.SignedFile{}, listChain: was.listChain},
+			LostFiles: map[string]bool{}},
 	}
 
 	r.readAdditionsIntoPeople(head)

@@ -13,7 +13,8 @@ func (e *Env) ArtifactComposer() (*addplugins.Composer, error) {
 	if err != nil {
 		return nil, err
 	}
-	e.cachedComposer.CompareAndSwap(nil, &addplugins.Composer{StockDirs: e.ArtifactDirs(), StockSigners: signers, PluginCatalog: e.PluginCatalog, SigningKey: e.openArtifactSigningKey, Notef: e.Call.Notef})
+	e.cachedComposer.CompareAndSwap(nil, &addplugins.Composer{StockDirs: e.ArtifactDirs(), StockSigners: signers,
+		PluginCatalog: e.PluginCatalog, SigningKey: e.openArtifactSigningKey, Notef: e.Call.Notef})
 	return e.cachedComposer.Load(), nil
 }
 

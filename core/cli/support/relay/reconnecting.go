@@ -158,7 +158,8 @@ func (t *relayTarget) classifyRenewalError(err error) error {
 	switch f := fault.Of(err); {
 	case isRelayExpired(err):
 		return fault.New(fault.Unreachable, wire.CodeNotAtDepot, "%s", f.Msg)
-	case !isRelayEnded(err) && (f.ExitStatus == fault.Refused || f.ExitStatus == fault.NeedPerson || f.ExitStatus == fault.NotFound || f.ExitStatus == fault.Usage):
+	case !isRelayEnded(err) && (f.ExitStatus == fault.Refused || f.ExitStatus == fault.NeedPerson ||
+		f.ExitStatus == fault.NotFound || f.ExitStatus == fault.Usage):
 		return t.relayEndedError(errors.New(f.Msg)).WithHint("%s", f.Hint)
 	}
 	return err

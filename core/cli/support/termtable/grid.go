@@ -221,7 +221,8 @@ func (t *Grid) withoutColumn(column int) *Grid {
 		return left
 	}
 
-	rest := &Grid{Header: slices.Concat(t.Header[:column], t.Header[column+1:]), TruncatableColumns: renumber(t.TruncatableColumns), TruncateFirst: renumber(t.TruncateFirst), OptionalColumns: renumber(t.OptionalColumns)}
+	rest := &Grid{Header: slices.Concat(t.Header[:column], t.Header[column+1:]), TruncatableColumns: renumber(t.TruncatableColumns),
+		TruncateFirst: renumber(t.TruncateFirst), OptionalColumns: renumber(t.OptionalColumns)}
 	for _, row := range t.Rows {
 		rest.Rows = append(rest.Rows, slices.Concat(row[:column], row[column+1:]))
 	}

@@ -94,7 +94,8 @@ func (r *Release) findNameClashes(v *Revision, named map[string]*Machine) (clash
 		}
 		for _, j := range taken {
 			if machines := Filter([]*Machine{named[words[j]], named[devices[j]]}, differs); len(machines) > 0 {
-				clashes = append(clashes, NameClash{Name: words[j], FormerHolderName: devices[j], AffectedMachines: machines, SelectionByName: byName, SelectionByDevice: byDevice})
+				clashes = append(clashes, NameClash{Name: words[j], FormerHolderName: devices[j], AffectedMachines: machines,
+					SelectionByName: byName, SelectionByDevice: byDevice})
 			}
 		}
 	}

@@ -149,7 +149,8 @@ func (s Selection) Args() (words []string) {
 
 // BatchAbout describes a batch with this selection to the plane.
 func (s Selection) BatchAbout(mark wire.ReleaseMark) *wire.BatchAbout {
-	return &wire.BatchAbout{Kind: wire.KindRelease, Release: &mark, LabelSelector: s.LabelSelector, MachineNames: s.Names, All: s.LabelSelector == "" && len(s.Names) == 0}
+	return &wire.BatchAbout{Kind: wire.KindRelease, Release: &mark, LabelSelector: s.LabelSelector,
+		MachineNames: s.Names, All: s.LabelSelector == "" && len(s.Names) == 0}
 }
 
 // PlaneFilter returns the selection as a filter for the plane, as stored in the team's record of a batch. It ignores Or.

@@ -56,7 +56,9 @@ type Planner struct {
 
 // New returns the planner for a release, at the time at which the release was read.
 func New(r *history.Release, req SyncRequest) *Planner {
-	return &Planner{SyncRequest: req, release: r, assignableVersions: r.AssignableVersions(), versionsDecidingMembership: versionsDecidingMembership(r), healthByVersionNumber: healthByVersionNumber(r), predecessorVersionsByName: predecessorVersionsByName(r)}
+	return &Planner{SyncRequest: req, release: r, assignableVersions: r.AssignableVersions(),
+		versionsDecidingMembership: versionsDecidingMembership(r), healthByVersionNumber: healthByVersionNumber(r),
+		predecessorVersionsByName: predecessorVersionsByName(r)}
 }
 
 // Reason says why a machine gets an order, or why its order is cancelled. The package comment gives the rule for each
@@ -226,7 +228,8 @@ func (p *Planner) decideRepair(m MachineState, installed *history.Revision) (Act
 		return ActionInstall, ReplacedEntry
 	case mayRepair && m.InstalledVersion.HealthCheckStopped:
 		return ActionRenewCheck, CheckStopped
-	case p.AdoptedVersions[m.InstalledVersion.Number] && installed.HasHealthCheck() && m.Report.SupportsRings: // an older agent does not track who wrote a check
+	case p.AdoptedVersions[m.InstalledVersion.Number] && installed.HasHealthCheck() && m.Report.SupportsRings:
+		// An older agent does not track who wrote a check.
 		return ActionRenewCheck, OtherAuthor
 	}
 

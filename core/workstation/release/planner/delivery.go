@@ -67,7 +67,8 @@ func newDeliveryInBatch(v *history.Revision, machines []*history.Machine, live *
 // Every order needs a command, so "command" is a placeholder. A machine runs it when it leaves the release. For a
 // health check, it runs only if the plane lied and the machine does not have that version.
 func newCheckOrLeaveDelivery(mark wire.ReleaseMark, author, command string, machines []*history.Machine, now time.Time) *Delivery {
-	v := &history.Revision{Signer: author, OpenedBody: &history.Body{Work: orderspec.Work{Argv: []wire.Exact{wire.Exact(command)}, InTurn: true, Release: &mark}}}
+	v := &history.Revision{Signer: author,
+		OpenedBody: &history.Body{Work: orderspec.Work{Argv: []wire.Exact{wire.Exact(command)}, InTurn: true, Release: &mark}}}
 	v.Header = history.Header{Release: mark.Name, Number: mark.Number}
 	v.Version = mark.Version
 	d := newCatchUpDelivery(v, machines, now)

@@ -56,7 +56,8 @@ func AddSyncObstacles(r *history.Release, sets EntrySets, sum *Summary) {
 		case isTooOldForNewEntry(r, m) && !shown.OrderOnItsWay:
 			shown.SyncObstacle = fault.Of(tooold.Agent(m.DisplayName(), "to get the per-machine file for its new label or name"))
 		case m.Target == nil, m.Target.OpenedBody == nil, shown.RemedyKind == RemedyEach:
-		case shown.RemedyKind == RemedySync, shown.RemedyKind == RemedyFailed, r.HasAcceptedLossAfter(m.Target): // a restore can lose a per-machine file that was added later
+		case shown.RemedyKind == RemedySync, shown.RemedyKind == RemedyFailed, r.HasAcceptedLossAfter(m.Target):
+			// A restore can lose a per-machine file that was added later.
 			shown.SyncObstacle = fault.Of(syncObstacle(r, sets, m))
 		}
 	}

@@ -160,7 +160,8 @@ func VersionsToAddEntriesTo(r *history.Release) ([]*history.Revision, error) {
 
 	// Skip held versions. They get no orders anyway, and one in another ring must not block adding files to the rest.
 	usable := slices.DeleteFunc(r.VersionsInForce(), func(v *history.Revision) bool { return r.CheckNotHeld(v) != nil })
-	versions := slices.DeleteFunc(append([]*history.Revision{r.LatestVersionChange()}, usable...), func(v *history.Revision) bool { return v.EntriesRevision == 0 })
+	versions := slices.DeleteFunc(append([]*history.Revision{r.LatestVersionChange()}, usable...),
+		func(v *history.Revision) bool { return v.EntriesRevision == 0 })
 	if len(versions) == 0 {
 		return nil, ErrNoEntries(r.LatestVersionChange())
 	}
@@ -182,7 +183,8 @@ func VersionsToAddEntriesTo(r *history.Release) ([]*history.Revision, error) {
 func NextJobVersionStandIns(r *history.Release) (next []*history.Revision) {
 	for _, before := range slices.Compact([]*history.Revision{r.VersionsAndPromotions()[0], r.LastGood()}) {
 		if before != nil && before.EntriesRevision != 0 && r.CheckEntrySigners(before) == nil {
-			next = append(next, &history.Revision{VersionDoc: history.VersionDoc{Header: history.Header{Number: r.LastNumber() + 1}, EntrySetID: before.EntrySetID}})
+			next = append(next,
+				&history.Revision{VersionDoc: history.VersionDoc{Header: history.Header{Number: r.LastNumber() + 1}, EntrySetID: before.EntrySetID}})
 		}
 	}
 	return next

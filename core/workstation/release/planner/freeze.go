@@ -163,7 +163,8 @@ func (p *Preview) AddOverrideWarnings(r *history.Release, d *Delivery) {
 
 // SkippedAsFrozenEffect returns the preview's entry for a machine that gets no order because it is frozen.
 func SkippedAsFrozenEffect(m *history.Machine, release string) Effect {
-	version := cmp.Or(m.InstalledVersion(release).Version, m.Labels[releasestate.FrozenAtPrefix+release], phrase.Sanitize(m.VersionFromFormerID(release).Version), "no version")
+	version := cmp.Or(m.InstalledVersion(release).Version, m.Labels[releasestate.FrozenAtPrefix+release],
+		phrase.Sanitize(m.VersionFromFormerID(release).Version), "no version")
 	return Effect{Action: ActionSkip, Reason: "frozen at " + version}
 }
 
@@ -173,7 +174,8 @@ func errAllFrozen(v *history.Revision, machines []*history.Machine) error {
 		v.Mark(), phrase.JoinNamesTruncated(history.NamesOf(machines))).
 		WithSteps(
 			remedy.Fix("to override the freeze once, specify the machines by name"),
-			remedy.Fix("to unfreeze", slices.Concat([]string{"label"}, nameset.FoldIntoRanges(history.NamesOf(machines)), []string{releasestate.FreezeLabel + "-"})...),
+			remedy.Fix("to unfreeze", slices.Concat([]string{"label"}, nameset.FoldIntoRanges(history.NamesOf(machines)),
+				[]string{releasestate.FreezeLabel + "-"})...),
 		)
 }
 
@@ -248,7 +250,8 @@ func RejoinAfterHotfixSteps(r *history.Release, machines []MachineState) (steps 
 
 	for _, c := range changes {
 		text := fmt.Sprintf("%s stays on %s until the next version; to switch to the same version as the other machines", c.from.Mark(), phrase.JoinNamesTruncated(names[c]))
-		steps = append(steps, remedy.Fix(text, slices.Concat([]string{"release", "back", r.Name}, nameset.FoldIntoRanges(names[c]), []string{"--to", c.to.Version})...))
+		steps = append(steps, remedy.Fix(text,
+			slices.Concat([]string{"release", "back", r.Name}, nameset.FoldIntoRanges(names[c]), []string{"--to", c.to.Version})...))
 	}
 
 	return steps

@@ -113,7 +113,8 @@ func findHaltedVersions(r *history.Release) (halts []HaltedVersion) {
 
 	for _, v := range r.Revisions {
 		if names := waiting[v]; names != nil {
-			halts = append(halts, HaltedVersion{v.Version, names, cmp.Or(rollbackHintFor(r, v), rollbackHintByName(r, names...)), r.TeamSupportsRings && history.IsGood(v)})
+			halts = append(halts, HaltedVersion{v.Version, names,
+				cmp.Or(rollbackHintFor(r, v), rollbackHintByName(r, names...)), r.TeamSupportsRings && history.IsGood(v)})
 		}
 	}
 

@@ -31,7 +31,8 @@ func (p *Planner) knowsMembership(m *history.Machine) bool {
 	if other := p.PlaneViewByMachine[m.ID]; other != nil && p.assignableVersions.Assign(other) != p.assignableVersions.Assign(m) {
 		return false // a colleague may have changed its name or labels, and this workstation is out of date
 	}
-	known := cmp.Or(p.versionsDecidingMembership.Assign(m).Target, p.release.Revision(m.InstalledVersion(p.release.Name).Number)) // only a gap after this version matters
+	// Only a gap after this version matters.
+	known := cmp.Or(p.versionsDecidingMembership.Assign(m).Target, p.release.Revision(m.InstalledVersion(p.release.Name).Number))
 	return p.release.CheckNoLaterGap(known) == nil
 }
 

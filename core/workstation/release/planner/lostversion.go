@@ -101,7 +101,8 @@ func promotionMayBeLost(r *history.Release, m MachineState) bool {
 		return false
 	}
 	isLater := func(s history.RevisionRange) bool { return s.First > v.Number }
-	return slices.ContainsFunc(r.AcceptedLossRanges(), isLater) && v == r.LatestVersionNamed(v.Version) && v.TakesBackNumber == 0 && checkPromotable(r, v) == nil
+	return slices.ContainsFunc(r.AcceptedLossRanges(), isLater) && v == r.LatestVersionNamed(v.Version) &&
+		v.TakesBackNumber == 0 && checkPromotable(r, v) == nil
 }
 
 // lostVersionPlaceholder returns a placeholder for a machine's lost version, from which a rollback can start.
@@ -165,7 +166,8 @@ func rollbackHintByName(r *history.Release, names ...string) *RollbackHint {
 	if err != nil {
 		return nil
 	}
-	return &RollbackHint{From: rollback.From.Version, To: rollback.To.Version, Machines: rollback.Selection.Names, Args: append([]string{r.Name}, rollback.Selection.Names...),
+	return &RollbackHint{From: rollback.From.Version, To: rollback.To.Version, Machines: rollback.Selection.Names,
+		Args:                     append([]string{r.Name}, rollback.Selection.Names...),
 		hasMachineWithoutVersion: hasMachineWithoutVersion(r, r.MachinesOf(rollback.Selection))}
 }
 

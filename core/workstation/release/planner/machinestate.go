@@ -118,7 +118,8 @@ func checkReadable(versions history.AssignableVersions) error {
 // missedRolloutWhileFrozen reports whether the machine was frozen when its latest version was published, and so still has no order
 // in that version's unfinished rollout.
 func (s MachineState) missedRolloutWhileFrozen() bool {
-	return s.LatestSelecting.State == history.Unproven && slices.Contains(s.LatestSelecting.DeferredFrozenIDs, s.ID) && s.LacksVersionAndOrder(s.LatestSelecting) && s.LatestOrderFor(s.LatestSelecting) == nil
+	return s.LatestSelecting.State == history.Unproven && slices.Contains(s.LatestSelecting.DeferredFrozenIDs, s.ID) &&
+		s.LacksVersionAndOrder(s.LatestSelecting) && s.LatestOrderFor(s.LatestSelecting) == nil
 }
 
 // installedTargetOrTrial returns the machine's installed version if that is its target, or the unproven version that it is trying.

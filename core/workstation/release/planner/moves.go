@@ -187,7 +187,8 @@ func (p *Planner) ReplacementsForMoves() (copies []EntryReplacement) {
 		i := slices.IndexFunc(copies, func(c EntryReplacement) bool { return c.SourceRevision.EntrySetID == entry.Source.EntrySetID })
 		if i < 0 {
 			i = len(copies)
-			copies = append(copies, EntryReplacement{SourceRevision: entry.Source, ArchivesByName: map[string][]byte{}, CopiedFromSet: r.OriginalEntrySet(entry.Source.EntriesRevision)})
+			copies = append(copies, EntryReplacement{SourceRevision: entry.Source, ArchivesByName: map[string][]byte{},
+				CopiedFromSet: r.OriginalEntrySet(entry.Source.EntriesRevision)})
 		}
 		copies[i].Machines.Names = append(copies[i].Machines.Names, m.Name)
 		copies[i].ArchivesByName[entry.Name] = entry.Archive
@@ -254,7 +255,8 @@ func NewEntryReplacement(r *history.Release, machines []MachineState, archives m
 func needsReplacementEntry(r *history.Release, m *history.Machine) bool {
 	has := m.InstalledVersion(r.Name)
 	installed := r.Revision(has.Number)
-	return m.Report.SupportsRings && installed != nil && installed.EntriesRevision != 0 && wasEntryReplaced(r, m, max(has.EachEntryNumber, installed.EntriesRevision))
+	return m.Report.SupportsRings && installed != nil && installed.EntriesRevision != 0 &&
+		wasEntryReplaced(r, m, max(has.EachEntryNumber, installed.EntriesRevision))
 }
 
 // wasEntryReplaced reports whether a member has replaced the per-machine file that a machine got from the set with this

@@ -131,7 +131,8 @@ func (d *Delivery) OrderBasis(r *history.Release, m *history.Machine) *wire.Orde
 func (p *Planner) MachinesToCrossCheck() []*history.Machine {
 	return history.Filter(p.release.TeamMachines, func(m *history.Machine) bool {
 		outdated := func(o wire.OrderRecord) bool { return p.whyOutdated(m, o) != "" }
-		return p.AppliesTo(m) && (p.EntryMovesByMachine[m.ID].FormerNameOrLabel != "" || p.mustLeaveRelease(m) || slices.ContainsFunc(m.WaitingOrders(p.release.Name), outdated))
+		return p.AppliesTo(m) && (p.EntryMovesByMachine[m.ID].FormerNameOrLabel != "" || p.mustLeaveRelease(m) ||
+			slices.ContainsFunc(m.WaitingOrders(p.release.Name), outdated))
 	})
 }
 

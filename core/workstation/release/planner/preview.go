@@ -79,7 +79,8 @@ func (p *Preview) GroupOutcomesByEffect() []Change {
 	}
 
 	slices.SortStableFunc(changes, func(x, y Change) int {
-		return cmp.Or(cmp.Compare(slices.Index(actionOrder, x.Action), slices.Index(actionOrder, y.Action)), nameset.CompareNatural(y.FromVersion, x.FromVersion))
+		return cmp.Or(cmp.Compare(slices.Index(actionOrder, x.Action), slices.Index(actionOrder, y.Action)),
+			nameset.CompareNatural(y.FromVersion, x.FromVersion))
 	})
 	return changes
 }

@@ -81,7 +81,8 @@ func (p *Planner) PlanSync() (plan SyncPlan, _ error) {
 				leaving[number] = append(leaving[number], m)
 			case d.batchKey().kind == repairBatch && !m.Report.SupportsRings:
 				plan.addMissed(m, tooold.Agent(m.DisplayName(), "for --again"))
-			case d.batchKey().kind == repairBatch && p.EntryMovesByMachine[m.ID].lacksNewEntry(): // it has no current file, and a repair could send it an obsolete one
+			case d.batchKey().kind == repairBatch && p.EntryMovesByMachine[m.ID].lacksNewEntry():
+				// It has no current file, and a repair could send it an obsolete one.
 				plan.addMissed(m, errNoCurrentEntry(r, m.DisplayName()))
 			default:
 				batches[d.batchKey()] = append(batches[d.batchKey()], m)
@@ -114,7 +115,8 @@ func (p *Planner) PlanSync() (plan SyncPlan, _ error) {
 	// An order to leave the release carries the number of the installed version, not a new one, so that the machine can
 	// accept that version again if it rejoins.
 	for _, number := range slices.Sorted(maps.Keys(leaving)) {
-		plan.Deliveries = append(plan.Deliveries, newCheckOrLeaveDelivery(wire.ReleaseMark{Name: r.Name, Number: number}, "", "true", leaving[number], r.Rights.Now))
+		plan.Deliveries = append(plan.Deliveries,
+			newCheckOrLeaveDelivery(wire.ReleaseMark{Name: r.Name, Number: number}, "", "true", leaving[number], r.Rights.Now))
 	}
 
 	err = p.addDeliveries(&plan, batches)
@@ -223,7 +225,8 @@ func (p *Planner) WindowConfirmWarnings() []string {
 func (p *Planner) CompletePreview(preview *Preview, plan SyncPlan) {
 	for _, v := range findUnsentRevisions(p.release, plan.Machines) {
 		if v.RepeatArgs != nil {
-			preview.Hints = append(preview.Hints, remedy.Fix("no machine has an order for "+p.release.Name+"="+v.Version+"; to repeat the command", v.RepeatArgs...))
+			preview.Hints = append(preview.Hints,
+				remedy.Fix("no machine has an order for "+p.release.Name+"="+v.Version+"; to repeat the command", v.RepeatArgs...))
 		}
 	}
 

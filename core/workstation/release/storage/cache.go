@@ -135,7 +135,8 @@ func (s *Shelf) downloadEach(ctx context.Context, objects []history.Object, acce
 
 // parseCachedDocuments returns the parsed documents for objects that loadDocuments has read. It remembers them in "parsed", so
 // that each is parsed only once.
-func parseCachedDocuments[T history.Document](s *Shelf, objects []history.Object, parsed map[history.Object]history.SignedDoc[T]) (docs []history.SignedDoc[T]) {
+func parseCachedDocuments[T history.Document](s *Shelf, objects []history.Object,
+	parsed map[history.Object]history.SignedDoc[T]) (docs []history.SignedDoc[T]) {
 	for _, o := range objects {
 		cached, exists := s.cacheByRelease[o.Release][o.Name]
 		if !exists || cached.Signer == "" {

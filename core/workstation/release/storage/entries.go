@@ -39,7 +39,8 @@ type EntrySet struct {
 
 // NewEntrySet returns a handle to a set. It reads nothing yet.
 func NewEntrySet(s *Shelf, r *history.Release, id history.EntrySetID, now time.Time) *EntrySet {
-	return &EntrySet{shelf: s, release: r, now: now, EntrySetID: id, EntriesToUpload: map[string]history.Entry{}, copiesToUpload: map[string]*wire.PerMachineFile{}}
+	return &EntrySet{shelf: s, release: r, now: now, EntrySetID: id,
+		EntriesToUpload: map[string]history.Entry{}, copiesToUpload: map[string]*wire.PerMachineFile{}}
 }
 
 // copyTag returns the key under which a machine's copy of a per-machine file is stored. It is a hash, so it reveals

@@ -60,7 +60,8 @@ func (s *Shelf) Read(ctx context.Context, names []string) ([]*history.Release, e
 	keys := history.NewRights(accepted.Keys, client.Plane.Team().MemberList.FormerKeys, history.AllKeysEverListed(accepted), now)
 	var releases []*history.Release
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
-		r := &history.Release{Name: name, TeamMachines: machines, Rights: keys, TeamSupportsRings: client.Plane.Team().Mode().IsUpgraded(), PlaneSupportsRings: report.SupportsRings}
+		r := &history.Release{Name: name, TeamMachines: machines, Rights: keys,
+			TeamSupportsRings: client.Plane.Team().Mode().IsUpgraded(), PlaneSupportsRings: report.SupportsRings}
 		r.PlaneStoresOrderBasis = report.SupportsOrderBases
 		r.PlaneSupportsMachineSwaps = report.SupportsMachineSwaps
 		r.VersionsAbandonedUnhealthy = report.VersionsLeftFailing[name]

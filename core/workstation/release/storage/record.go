@@ -28,7 +28,8 @@ func (s *Shelf) StoreVerdictIfNeeded(ctx context.Context, r *history.Release, v 
 	if err != nil || !r.ShouldKeyStoreVerdict(v, own.Fingerprint) {
 		return err
 	}
-	return s.SignAndStoreVerdict(ctx, r, v, history.VerdictDoc{State: v.State, AbortedByRollback: v.IsAborted(), Results: v.SignedResults[:min(len(v.SignedResults), history.MaxResults)]})
+	return s.SignAndStoreVerdict(ctx, r, v, history.VerdictDoc{State: v.State, AbortedByRollback: v.IsAborted(),
+		Results: v.SignedResults[:min(len(v.SignedResults), history.MaxResults)]})
 }
 
 // SignAndStoreVerdict fills in a verdict's header, time and round, and then signs and stores it. It also updates v's state.
