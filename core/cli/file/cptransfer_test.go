@@ -90,14 +90,14 @@ func TestReplacedDestinationIsRecognized(t *testing.T) {
 	}
 }
 
-// After Again, older agents skip files by their size and time.
+// With LegacyTryAgain, older agents skip files by their size and time.
 func TestRetryAsksForHashes(t *testing.T) {
 	if request := new(transfer).receiverRequest(true); request.LegacyTryAgain || !request.Resume {
 		t.Errorf("want Resume without Again, got %+v", request)
 	}
 }
 
-// Without Again, agents that cannot resume leave the directories of an earlier attempt unfinished.
+// Without LegacyTryAgain, agents that cannot resume leave the directories of an earlier attempt unfinished.
 func TestRetryIntoNewTreeFinishesDirectories(t *testing.T) {
 	copying := &transfer{createsNewTree: true}
 	if request := copying.receiverRequest(true); !request.LegacyTryAgain || !request.Resume {

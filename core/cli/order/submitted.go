@@ -59,7 +59,7 @@ func (opts *runOptions) submitAndPrintResults(ctx context.Context, c *factory.Ca
 		defer stop()
 	}
 
-	// After an interrupt, Each would call the remaining machines not begun, although their orders are at the plane.
+	// After an interrupt, RunEach would report the remaining machines as not begun, although their orders are at the plane.
 	err = selection.RunEach(context.WithoutCancel(ctx), c, machines, s.machineOutcome, nil)
 	switch {
 	case err != nil && s.manyMachines && ctx.Err() != nil && len(orders) > 0:

@@ -46,7 +46,7 @@ type MachineGroupCounts struct {
 	Counts    []MachineGroupCount `json:"counts"` // the largest group comes first
 }
 
-// MachineGroupCount is a group of machines that have the same values in the columns of MachineGroupMachineGroupCounts.ByColumns.
+// MachineGroupCount is a group of machines that have the same values in the columns of MachineGroupCounts.ByColumns.
 type MachineGroupCount struct {
 	ValuesByColumn map[string]string `json:"values"` // by column; a column in which the machines have no value is omitted
 	Machines       int               `json:"machines"`

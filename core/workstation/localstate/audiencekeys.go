@@ -66,7 +66,7 @@ func (s MachineKeys) MachineName(machine string) (string, error) {
 }
 
 // FindKnownMachine looks up a machine by its exact name or ID, among those that have a local AudienceKey record or a team
-// entry. It sets only the Machine and MachineName fields of the result.
+// entry. It sets only the MachineID and MachineName fields of the result.
 func (s MachineKeys) FindKnownMachine(word string) (l Link, found bool, err error) {
 	x := &s.plane.knownMachines
 	x.mu.Lock()

@@ -105,7 +105,7 @@ func (s Links) Get(machine string) (l Link, found bool, err error) {
 	return l, found, err
 }
 
-// Save adds or replaces the link of l.Machine. It removes any other link that points to the same host
+// Save adds or replaces the link of l.MachineID. It removes any other link that points to the same host
 // and data directory, because a directory holds only one machine.
 func (s Links) Save(ctx context.Context, l Link) error { return s.SaveAll(ctx, []Link{l}) }
 

@@ -192,7 +192,7 @@ func (s *sender) storeAndSubmit(ctx context.Context, r *history.Release, ready *
 func (s *sender) submit(ctx context.Context, ready *preparedDelivery) (SentBatch, error) {
 	v, request := ready.Version, ready.request
 	sent := SentBatch{Version: v.Mark(), BatchName: request.BatchID, revisionNumber: v.Number}
-	// If Person fails, the form with the submitter still works.
+	// If CallerName fails, the form with the submitter still works.
 	if person, _ := s.client.CallerName(ctx); request.RetriedBatchOwner != "" && request.RetriedBatchOwner != person {
 		sent.BatchName = request.RetriedBatchOwner + ":" + sent.BatchName
 	}

@@ -91,7 +91,7 @@ func activeImages(recorded []team.Image, tokens []wire.ImageToken) []joinFile {
 		case image.Retired:
 			delete(byKey, key)
 		case !byKey[key].hasJoinToken:
-			byKey[key] = joinFile{name: image.Name, createdAt: image.MadeAt.Add(time.Second)} // round up, because Made is truncated to seconds
+			byKey[key] = joinFile{name: image.Name, createdAt: image.MadeAt.Add(time.Second)} // round up, because MadeAt is truncated to seconds
 		}
 	}
 

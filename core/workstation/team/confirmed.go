@@ -21,7 +21,7 @@ type UnexplainedSigner struct {
 type signerAudit struct {
 	listsInForce          *teamlist.Membership           // nil if it is unclear which member list is current
 	machineNamesByID      map[string]string              // by ID
-	audienceKeysOfLagging map[string]string              // order.AudienceKey strings by ID, only for machines without the latest member list
+	audienceKeysOfLagging map[string]string              // orderformat.AudienceKey strings by ID, only for machines without the latest member list
 	reportsByMachine      map[string]wire.MachineSigners // by ID; Team is nil unless the machine has signed it
 }
 

@@ -80,7 +80,7 @@ func (c *machineCache) fetchAll(ctx context.Context) (map[string]wire.Machine, e
 		return byID, err
 	}
 
-	// Older planes do not support Resolve, so list the machines instead. Filter only by label, because the
+	// Older planes do not support ResolveMachines, so list the machines instead. Filter only by label, because the
 	// other selectors depend on machine state, which changes while fleet waits.
 	list, err := c.client.Machines(ctx, wire.MachineFilter{LabelSelector: c.fallbackSelector})
 	byID = make(map[string]wire.Machine, len(list.Machines))

@@ -23,7 +23,7 @@ type Delivery struct {
 	// TypedSelection is the selection that the user typed. A machine that it lists by name gets its order even if it is frozen.
 	TypedSelection        history.Selection
 	reinstallSelection    *history.Selection // see SyncRequest.ReinstallSelection
-	predecessorRanVersion map[string]bool    // by ID; see Planner.predecessorRanVersion
+	predecessorRanVersion map[string]bool    // by ID; see Planner.replacesMachineThatRan
 
 	Options
 	FilesFromCommandLine bool // the command line has the files of the version

@@ -21,7 +21,7 @@ const (
 	reconnectsAfterEnd = 3
 )
 
-// printAcrossBoots is like Links.printOutputFrom. If SSH loses a machine whose order has phases, it keeps trying until the
+// printAcrossBoots is like SSHAccess.printOutputFrom. If SSH loses a machine whose order has phases, it keeps trying until the
 // order has ended or the machine is silent, because a reboot or an undo is likely to bring the machine back.
 func (o SSHOrDepotOutput) printAcrossBoots(ctx context.Context, one *fanout.MachineCall, order string) error {
 	at, err := o.Links.printOutputFrom(ctx, one, order, 0)
