@@ -27,6 +27,6 @@ func TestFleetHostOfAnotherAccountIsRefused(t *testing.T) {
 	}
 
 	if _, err := ConnectIfRunning(t.Context(), o); !errors.Is(err, socket.ErrForeignOwner) {
-		t.Errorf("Running: %v", err)
+		t.Errorf("ConnectIfRunning: %v", err)
 	}
 }

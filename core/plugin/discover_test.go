@@ -327,7 +327,7 @@ func TestBadPluginsFailConformanceChecks(t *testing.T) {
 	for _, way := range []string{"crash", "call-crash", "call-unlisted", "call-undescribed"} {
 		doc, err := c.RunConformanceTests(timeoutContext(t, time.Minute), withBad(t, c, way), plugin.TestHost{Host: here(t)})
 		if err != nil || doc.OK {
-			t.Errorf("%s: Test: got doc %+v, error %v; want doc.OK = false and no error", way, doc, err)
+			t.Errorf("%s: RunConformanceTests: got doc %+v, error %v; want doc.OK = false and no error", way, doc, err)
 		}
 	}
 	nothingLeft(t, d)

@@ -157,7 +157,7 @@ func TestKeysAreOfferedAsConfigured(t *testing.T) {
 	} {
 		s, why := restrictSignerAlgorithms(c.key, &sshconfig.Config{PubkeyAcceptedAlgorithms: c.asked, RequiredRSASize: c.bits})
 		if (s != nil) != c.taken || (why == "") != c.taken {
-			t.Errorf("%s: signerFor: got %v, why %q; want either a signer or a reason, as this case requires", what, s, why)
+			t.Errorf("%s: restrictSignerAlgorithms: got %v, why %q; want either a signer or a reason, as this case requires", what, s, why)
 		}
 		if m, ok := s.(ssh.MultiAlgorithmSigner); c.algos != nil && (!ok || !slices.Equal(m.Algorithms(), c.algos)) {
 			t.Errorf("%s: signer: got %v, want the configured algorithms", what, s)

@@ -95,7 +95,7 @@ func TestOnlyProbesRunBeforeConfirmation(t *testing.T) { // R2
 
 	f, err := c.CollectFacts(t.Context())
 	if err != nil || f.GOOS != runtime.GOOS || f.UID != os.Getuid() || f.CheckSupported() != nil {
-		t.Fatalf("Facts: got %+v, error %v; want this system and UID, and a supported host", f, err)
+		t.Fatalf("CollectFacts: got %+v, error %v; want this system and UID, and a supported host", f, err)
 	}
 
 	target := filepath.Join(t.TempDir(), "x")

@@ -93,7 +93,7 @@ func TestReplacedDestinationIsRecognized(t *testing.T) {
 // With LegacyTryAgain, older agents skip files by their size and time.
 func TestRetryAsksForHashes(t *testing.T) {
 	if request := new(transfer).receiverRequest(true); request.LegacyTryAgain || !request.Resume {
-		t.Errorf("want Resume without Again, got %+v", request)
+		t.Errorf("want Resume without LegacyTryAgain, got %+v", request)
 	}
 }
 
@@ -101,9 +101,9 @@ func TestRetryAsksForHashes(t *testing.T) {
 func TestRetryIntoNewTreeFinishesDirectories(t *testing.T) {
 	copying := &transfer{createsNewTree: true}
 	if request := copying.receiverRequest(true); !request.LegacyTryAgain || !request.Resume {
-		t.Errorf("want Resume and Again in a retry, got %+v", request)
+		t.Errorf("want Resume and LegacyTryAgain in a retry, got %+v", request)
 	}
 	if request := copying.receiverRequest(false); request.LegacyTryAgain || request.Resume {
-		t.Errorf("want neither Resume nor Again in the first attempt, got %+v", request)
+		t.Errorf("want neither Resume nor LegacyTryAgain in the first attempt, got %+v", request)
 	}
 }

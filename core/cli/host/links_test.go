@@ -55,7 +55,7 @@ func TestExportedLinksCanBeImported(t *testing.T) {
 
 	link.LastResult, link.LastResultAt = "", ""
 	if links, _ := b.State().Links().All(); len(links) != 1 || links[0].Host != link.Host || links[0].LastResult != "" {
-		t.Errorf("All: got %v, want 1 entry, links[0].Host = %v and empty links[0].Last", links, link.Host)
+		t.Errorf("All: got %v, want 1 entry, links[0].Host = %v and empty links[0].LastResult", links, link.Host)
 	}
 
 	if _, errOut, _ := b.RunWithInput(doc, "host", "import"); !strings.Contains(errOut, "0 links imported, 1 already existed") {

@@ -55,7 +55,7 @@ func TestDeleteManyPrintsResultsAndSummary(t *testing.T) {
 		if r.OK {
 			ok++
 		} else if failed++; r.Machine != clitest.IDNew || r.ExitCode != fault.Refused || r.Error.Code != wire.CodeForbidden {
-			t.Errorf("got %+v, want Machine = %v, Exit = fault.Refused and Error.Code = wire.CodeForbidden", r, clitest.IDNew)
+			t.Errorf("got %+v, want Machine = %v, ExitCode = fault.Refused and Error.Code = wire.CodeForbidden", r, clitest.IDNew)
 		}
 	}
 

@@ -36,7 +36,7 @@ func TestLongListIsSortedThroughFile(t *testing.T) {
 	})
 
 	if files, _ := os.ReadDir(s.tempDir); err != nil || count != n || s.spillFileSize == 0 || len(files) > 0 {
-		t.Errorf("each: got error %v, count %v, s.written %v, files %v; want every machine, sorted through a file that is then removed",
+		t.Errorf("eachSorted: got error %v, count %v, s.spillFileSize %v, files %v; want every machine, sorted through a file that is then removed",
 			err, count, s.spillFileSize, files)
 	}
 }

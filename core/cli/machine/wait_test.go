@@ -29,13 +29,13 @@ func TestWaitAsksAtGrowingIntervals(t *testing.T) {
 
 		got, err := planeops.PollUntil(t.Context(), m, statePredicates["present"], "present", 0, fetch)
 		if err != nil || got.Presence != wire.Present || asked > 40 {
-			t.Errorf("Until: got %+v, error %v, asked %v; want Presence = wire.Present, asked at most 40 and no error", got, err, asked)
+			t.Errorf("PollUntil: got %+v, error %v, asked %v; want Presence = wire.Present, asked at most 40 and no error", got, err, asked)
 		}
 
 		start = time.Now()
 		_, err = planeops.PollUntil(t.Context(), m, statePredicates["stopped"], "stopped", 30*time.Second, fetch)
 		if f := fault.Of(err); f == nil || f.ExitStatus != fault.NotYet || time.Since(start) != 30*time.Second {
-			t.Errorf("Until: got error %v, %v; want a timeout after 30s", err, time.Since(start))
+			t.Errorf("PollUntil: got error %v, %v; want a timeout after 30s", err, time.Since(start))
 		}
 
 		// Simulate an interrupt: end the context with the cause context.Canceled. await must not report this as a
@@ -44,14 +44,14 @@ func TestWaitAsksAtGrowingIntervals(t *testing.T) {
 		defer cancel()
 
 		if _, err = planeops.PollUntil(ctx, m, statePredicates["stopped"], "stopped", time.Hour, fetch); fault.Of(err).ExitStatus == fault.NotYet {
-			t.Errorf("Until: got %v, want exit other than fault.NotYet", err)
+			t.Errorf("PollUntil: got %v, want exit other than fault.NotYet", err)
 		}
 
 		gone := func(context.Context) (wire.Machine, error) {
 			return m, fault.New(fault.NotFound, wire.CodeDeleted, "deleted")
 		}
 		if _, err = planeops.PollUntil(t.Context(), m, statePredicates["present"], "present", time.Hour, gone); fault.Of(err).ExitStatus != fault.NotFound {
-			t.Errorf("Until: got %v, want exit fault.NotFound", err)
+			t.Errorf("PollUntil: got %v, want exit fault.NotFound", err)
 		}
 	})
 }

@@ -122,7 +122,7 @@ func TestRunRepeatsRequestWithSameIDAfterLostAnswer(t *testing.T) { // R34
 
 	got, exit, err := c.RunSession(t.Context(), wire.SessionRequest{Argv: []string{"true"}}, Attachment{})
 	if err != nil || got != id || exit == nil || exit.Code != 7 {
-		t.Errorf("Run: got %q, exit %+v, error %v; want the same ID and exit code 7", got, exit, err)
+		t.Errorf("RunSession: got %q, exit %+v, error %v; want the same ID and exit code 7", got, exit, err)
 	}
 }
 
@@ -136,7 +136,7 @@ func TestRunReturnsNoIDAfterRefusal(t *testing.T) {
 	})
 	id, exit, err := c.RunSession(t.Context(), wire.SessionRequest{Argv: []string{"true"}}, Attachment{})
 	if f := fault.Of(err); id != "" || exit != nil || f == nil || f.Code != wire.CodeDraining {
-		t.Errorf("Run: got %q, exit %+v, error %v; want no ID, no exit and a refusal as draining", id, exit, err)
+		t.Errorf("RunSession: got %q, exit %+v, error %v; want no ID, no exit and a refusal as draining", id, exit, err)
 	}
 }
 
@@ -149,7 +149,7 @@ func TestInterruptEndsPreparationOfWorkspace(t *testing.T) {
 	})
 	id, _, err := c.RunSession(t.Context(), wire.SessionRequest{Argv: []string{"true"}, Workspace: "task"}, Attachment{Signals: signals})
 	if id == "" || !errors.Is(err, ErrStartUnknown) {
-		t.Errorf("Run: got %q, error %v; want non-empty id and ErrStartUnknown", id, err)
+		t.Errorf("RunSession: got %q, error %v; want non-empty id and ErrStartUnknown", id, err)
 	}
 }
 
@@ -193,7 +193,7 @@ func TestRunFailsIfInputOfFormerProcessWasLost(t *testing.T) { // R34
 	})
 	_, _, err := c.RunSession(t.Context(), wire.SessionRequest{}, Attachment{Stdin: new(bytes.Buffer), InheritedInputBytes: 5})
 	if f := fault.Of(err); f == nil || f.Code != CodeInputLost {
-		t.Errorf("Run: got %v, want a fault with code %v", err, CodeInputLost)
+		t.Errorf("RunSession: got %v, want a fault with code %v", err, CodeInputLost)
 	}
 }
 
@@ -246,7 +246,7 @@ func TestRunReturnsIDIfSessionMayExist(t *testing.T) {
 		_, c := newAgent(t, func(int, net.Conn, *http.Request) {})
 		id, _, err := c.RunSession(t.Context(), wire.SessionRequest{Argv: []string{"true"}}, Attachment{QuotedMachineName: "box", ReconnectTimeout: 200 * time.Millisecond})
 		if f := fault.Of(err); !wire.IsSessionID(id) || f == nil || f.Code != "connection_lost" || !strings.HasSuffix(f.Hint, "fleet sessions box") {
-			t.Errorf("Run: got %q, error %v; want a session ID and connection_lost with a hint to list sessions", id, err)
+			t.Errorf("RunSession: got %q, error %v; want a session ID and connection_lost with a hint to list sessions", id, err)
 		}
 	})
 }

@@ -28,7 +28,7 @@ func TestResolveRefusesAnotherMachine(t *testing.T) {
 		doc := fmt.Sprintf(`{"schema":%q,"found":[{"word":%q,"machine":{"id":%q,"name":"web"}}]}`, wire.SchemaResolved, word, oneID)
 		c := &Client{url: "https://plane", http: &http.Client{Transport: answering(doc)}}
 		if _, err := c.ResolveMachines(t.Context(), []string{word}); (err == nil) != ok {
-			t.Errorf("%s: Resolve: got %v, want an error only for another machine", word, err)
+			t.Errorf("%s: ResolveMachines: got %v, want an error only for another machine", word, err)
 		}
 	}
 }

@@ -50,7 +50,7 @@ func TestBuildsAreReproducible(t *testing.T) {
 
 	id2, err2 := sample(b).PackSignAndWrite(k)
 	if err := errors.Join(err1, err2); err != nil || id1 != id2 {
-		t.Fatalf("Write: got id1 %v, error %v; want id1 %v and no error", id1, err, id2)
+		t.Fatalf("PackSignAndWrite: got id1 %v, error %v; want id1 %v and no error", id1, err, id2)
 	}
 
 	for _, end := range []string{".json", ".tar.gz", ".json.sig"} {

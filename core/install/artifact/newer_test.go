@@ -8,7 +8,7 @@ func TestNewerOrdersVersions(t *testing.T) { // R4
 	for i, a := range inOrder {
 		for j, b := range inOrder {
 			if got := IsNewerVersion(a, b); got != (i > j) {
-				t.Errorf("Newer(%q, %q) = %v, want %v", a, b, got, i > j)
+				t.Errorf("IsNewerVersion(%q, %q) = %v, want %v", a, b, got, i > j)
 			}
 		}
 	}
@@ -19,7 +19,7 @@ func TestNewerOrdersVersions(t *testing.T) { // R4
 	for _, a := range same {
 		for _, b := range same {
 			if IsNewerVersion(a, b) {
-				t.Errorf("Newer(%q, %q) = true, want false", a, b)
+				t.Errorf("IsNewerVersion(%q, %q) = true, want false", a, b)
 			}
 		}
 	}
@@ -29,7 +29,7 @@ func FuzzNewer(f *testing.F) {
 	f.Add("1.0.0-rc.1", "1.0.0-2-gabc")
 	f.Fuzz(func(t *testing.T, a, b string) {
 		if IsNewerVersion(a, a) || IsNewerVersion(a, b) && IsNewerVersion(b, a) {
-			t.Errorf("Newer(%q, %q) and its reverse are both true", a, b)
+			t.Errorf("IsNewerVersion(%q, %q) and its reverse are both true", a, b)
 		}
 	})
 }
@@ -41,7 +41,7 @@ func TestOffersOnlyNewerArtifacts(t *testing.T) {
 	}
 	for version, want := range map[string]bool{"0.9.0": true, "1.0.0": false, "1.0.1": false, "unknown": false} {
 		if got := HasNewerVersion([]string{"/nonexistent", dir}, version); got != want {
-			t.Errorf("Offers(…, %q) = %v, want %v", version, got, want)
+			t.Errorf("HasNewerVersion(…, %q) = %v, want %v", version, got, want)
 		}
 	}
 }

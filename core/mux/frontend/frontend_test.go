@@ -469,7 +469,7 @@ func TestOnlyExecIsRejoined(t *testing.T) {
 	for _, line := range []string{"fleet", "fleet ls", "fleet cp -- a box:b", "fleet exec"} {
 		a := muxRun{args: strings.Fields(line)}
 		if got := a.rejoinArgs(); !cmp.Equal(got, a.args) {
-			t.Errorf("rejoin: got %q, want the arguments of this case", got)
+			t.Errorf("rejoinArgs: got %q, want the arguments of this case", got)
 		}
 	}
 }

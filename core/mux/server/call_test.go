@@ -142,7 +142,7 @@ func TestCallWritesOutputInOrder(t *testing.T) {
 		}
 
 		if session, _, err := c.BeginSession(ctx, false); err != nil || session != "s_abcdefghij" || !c.Begun() {
-			t.Errorf("Begin: got session %q, error %v; want the client's session ID and a begun call", session, err)
+			t.Errorf("BeginSession: got session %q, error %v; want the client's session ID and a begun call", session, err)
 		}
 
 		out := c.Writer(frontend.Stdout)

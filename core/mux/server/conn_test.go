@@ -83,7 +83,7 @@ func ask(t *testing.T, c net.Conn, needed bool) {
 
 	var a mux.Answer
 	if err := mux.ReadMessage(c, &a); err != nil || !a.NeedsRoute {
-		t.Fatalf("ReadMessage: got %+v, error %v; want Need = true and no error", a, err)
+		t.Fatalf("ReadMessage: got %+v, error %v; want NeedsRoute = true and no error", a, err)
 	}
 
 	if err := mux.WriteMessage(c, route); err != nil {
@@ -188,7 +188,7 @@ func TestAllWaitingClientsGetOutputOfDial(t *testing.T) { // R32
 				return text + a.Error.Message
 			}
 			if a.HelperOutput == nil {
-				t.Fatalf("got %+v, want Said set", a)
+				t.Fatalf("got %+v, want HelperOutput set", a)
 			}
 			text += string(a.HelperOutput)
 		}
@@ -279,7 +279,7 @@ func TestServerSurvivesLackOfDescriptors(t *testing.T) {
 
 	var a mux.Answer
 	if err := mux.ReadMessage(c, &a); err != nil || a.MuxStatus == nil {
-		t.Errorf("ReadMessage: got %+v, error %v; want Mux set and no error", a, err)
+		t.Errorf("ReadMessage: got %+v, error %v; want MuxStatus set and no error", a, err)
 	}
 }
 

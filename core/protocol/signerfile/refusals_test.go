@@ -34,7 +34,7 @@ func TestFetchDirectoryIsCleanAndEndsAtSlash(t *testing.T) { // R37
 	}
 	for file, want := range map[string]bool{"/srv": true, "/srv/a": true, "/srv2": false, "/": false} {
 		if got := IsAtOrBelow(file, "/srv"); got != want {
-			t.Errorf("IsBelow(%q): got %t, want %t", file, got, want)
+			t.Errorf("IsAtOrBelow(%q): got %t, want %t", file, got, want)
 		}
 	}
 }

@@ -28,7 +28,7 @@ func TestOptionsNarrowKey(t *testing.T) { // R37
 	} {
 		keys, warnings, err := ParseStrict([]byte(options + " " + key + " ci\n"))
 		if err != nil || len(warnings) > 0 || DescribeRightsAndScope(keys[0]) != want || keys[0].Comment != "ci" {
-			t.Errorf("%s: Read: got keys %+v, warnings %q, error %v; want the described key with comment ci and no warnings", options, keys, warnings, err)
+			t.Errorf("%s: ParseStrict: got keys %+v, warnings %q, error %v; want the described key with comment ci and no warnings", options, keys, warnings, err)
 		}
 	}
 }
@@ -37,7 +37,7 @@ func TestLimitThatCannotBeReadRefusesList(t *testing.T) {
 	for _, options := range []string{`command=""`, `command=id`, `command`,
 		`command="echo 'a"`, `expiry-time="soon"`, `expiry-time="00010101Z"`, `script="abc x"`} {
 		if keys, _, err := ParseStrict([]byte(options + " " + key)); err == nil {
-			t.Errorf("%s: Read: got %+v, want an error", options, keys)
+			t.Errorf("%s: ParseStrict: got %+v, want an error", options, keys)
 		}
 	}
 	if keys, _, err := ParseStrict([]byte(`command="id" ` + key + "\n" + key)); err == nil {
@@ -48,7 +48,7 @@ func TestLimitThatCannotBeReadRefusesList(t *testing.T) {
 func TestIgnoredOptionsCauseWarning(t *testing.T) {
 	_, warnings, err := ParseStrict([]byte("# team\n" + `from="10.0.0.1",verify-required ` + key))
 	if err != nil || len(warnings) != 1 || !strings.Contains(warnings[0], `line 2: machines ignore "from", "verify-required"`) {
-		t.Errorf("Read: got warnings %v, error %v; want one warning that names the ignored options on line 2", warnings, err)
+		t.Errorf("ParseStrict: got warnings %v, error %v; want one warning that names the ignored options on line 2", warnings, err)
 	}
 }
 

@@ -112,7 +112,7 @@ func TestPartyAcceptsOnlyDescendant(t *testing.T) { // R46
 	} {
 		got, err := inForce.WithUpdate(must(ParseUpdate(test.update.Format())), nil)
 		if !errors.Is(err, test.err) || err == nil && got.CurrentList.Digest != test.head.CurrentList.Digest {
-			t.Errorf("%s: Apply: got %v, want the error or head of this case", name, err)
+			t.Errorf("%s: WithUpdate: got %v, want the error or head of this case", name, err)
 		}
 	}
 }

@@ -19,7 +19,7 @@ func TestAuditHashIsFixed(t *testing.T) {
 	}
 
 	if sum, ok := e.ComputeHash(); !ok || sum != "acdb4286c4a147b1f030037a4be670aa03fa788263155acae7fee3d596d0af03" {
-		t.Errorf("Sum: got sum %s, %t; want the fixed hash", sum, ok)
+		t.Errorf("ComputeHash: got sum %s, %t; want the fixed hash", sum, ok)
 	}
 
 	for _, prev := range []string{"", "zz", AuditGenesis[2:], AuditGenesis + "00"} {

@@ -21,7 +21,7 @@ func TestNormalizePlaneURL(t *testing.T) { // R37
 	} {
 		got, err := NormalizePlaneURL(in)
 		if got != want || (err == nil) != (want != "") {
-			t.Errorf("PlaneURL(%q) = %q, %v", in, got, err)
+			t.Errorf("NormalizePlaneURL(%q) = %q, %v", in, got, err)
 		}
 	}
 }

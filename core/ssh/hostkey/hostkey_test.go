@@ -48,7 +48,7 @@ func TestPinsBelongToOneServer(t *testing.T) { // R2
 	}
 
 	if ok, err := CheckPinned(hostKeyID, pins, a); !ok || err != nil {
-		t.Fatalf("Check: got %v, error %v; want ok = true and no error", ok, err)
+		t.Fatalf("CheckPinned: got %v, error %v; want ok = true and no error", ok, err)
 	}
 
 	_, err = CheckPinned(hostKeyID, pins, b)
@@ -61,7 +61,7 @@ func TestPinsBelongToOneServer(t *testing.T) { // R2
 		t.Fatal("a pin of one chain also applies to another:", pins, err)
 	}
 	if got := AlgorithmsOfPins(pins); !slices.Equal(got, []string{ssh.KeyAlgoED25519}) {
-		t.Fatalf("Algorithms: got %v, want only ssh-ed25519", got)
+		t.Fatalf("AlgorithmsOfPins: got %v, want only ssh-ed25519", got)
 	}
 	if err := s.Remove(t.Context(), other); fault.Of(err).ExitStatus != fault.NotFound {
 		t.Fatalf("Remove: got %v, want exit fault.NotFound", err)

@@ -104,7 +104,7 @@ func TestAbsoluteChangesOnlyRelativeNames(t *testing.T) {
 	a := f.WithAbsolutePaths()
 	want := strings.Join([]string{dir + "/k", "/abs", "~/k", "%d/k", "${X}/k", "none"}, " ")
 	if a.ConfigFile != dir+"/c" || strings.Join(a.IdentityFiles, " ") != want || a.ProxyJump != "j" || f.IdentityFiles[0] != "k" {
-		t.Errorf("Absolute: got %+v, want absolute file names, with the jump host and the original unchanged", a)
+		t.Errorf("WithAbsolutePaths: got %+v, want absolute file names, with the jump host and the original unchanged", a)
 	}
 
 	for _, name := range []string{"", "none", "NONE"} {

@@ -234,7 +234,7 @@ func TestFileChangedWhileSSHRanIsNotCached(t *testing.T) {
 
 	before := read()
 	if before.cacheKey == "" {
-		t.Fatalf("read: got %v, want non-empty before.key", before.whyNotCacheable)
+		t.Fatalf("read: got %v, want non-empty before.cacheKey", before.whyNotCacheable)
 	}
 
 	a := &queryResult{dump: parseDump("hostname box\ncanonicalizehostname false\n")}

@@ -27,7 +27,7 @@ func TestDialPrivateRefusesSocketOfAnotherAccount(t *testing.T) {
 	path := filepath.Join(privateDirOwner(t), "s")
 	l := foreign.Listen(t, path)
 	if c, err := socket.DialPrivate(t.Context(), path); !errors.Is(err, socket.ErrForeignOwner) {
-		t.Fatalf("DialPrivate: got %v, error %v; want socket.ErrForeign", c, err)
+		t.Fatalf("DialPrivate: got %v, error %v; want socket.ErrForeignOwner", c, err)
 	}
 
 	c, err := l.Accept()

@@ -47,12 +47,12 @@ func TestCopyIsExactForAllReadSizes(t *testing.T) {
 func TestCopyReturnsReadAndWriteErrors(t *testing.T) {
 	broken := errors.New("broken")
 	if n, err := socket.CopyAdaptive(struct{ io.Writer }{io.Discard}, &lumps{all: make([]byte, 100), sizes: []int{100}, end: broken}); n != 100 || err != broken {
-		t.Errorf("Copy: got %d, error %v; want 100 bytes and the underlying error", n, err)
+		t.Errorf("CopyAdaptive: got %d, error %v; want 100 bytes and the underlying error", n, err)
 	}
 	_, w := io.Pipe()
 	w.CloseWithError(io.EOF)
 	if n, err := socket.CopyAdaptive(struct{ io.Writer }{w}, &lumps{all: make([]byte, 100), sizes: []int{100}, end: io.EOF}); n != 0 || err == nil {
-		t.Errorf("Copy: got %d, error %v; want 0 bytes and an error", n, err)
+		t.Errorf("CopyAdaptive: got %d, error %v; want 0 bytes and an error", n, err)
 	}
 }
 

@@ -11,7 +11,7 @@ func TestNamesSortNaturally(t *testing.T) {
 	for i, a := range want {
 		for j, b := range want {
 			if got := CompareNatural(a, b); (got < 0) != (i < j) || (got == 0) != (i == j) {
-				t.Errorf("Compare(%q, %q) is %d", a, b, got)
+				t.Errorf("CompareNatural(%q, %q) is %d", a, b, got)
 			}
 		}
 	}

@@ -33,7 +33,7 @@ func TestDamagedUTF16IsRefused(t *testing.T) {
 			t.Errorf("%q: io.ReadAll: got %v, want ErrEncoding", in, err)
 		}
 		if CheckEncoding(string(Decode([]byte(in)))) == nil {
-			t.Errorf("Check accepts %q", in)
+			t.Errorf("CheckEncoding accepts %q", in)
 		}
 	}
 }

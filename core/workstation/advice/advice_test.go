@@ -74,7 +74,7 @@ func TestStepsFitTheMachine(t *testing.T) {
 func TestNamesFromThePlaneCannotChangeACommand(t *testing.T) {
 	for name, want := range map[string]string{"db-1": "db-1", "--all": "(malformed)", "db; reboot": "(malformed)", "*": "(malformed)"} {
 		if got := argOrMalformed(name); got != want {
-			t.Errorf("word(%q) = %q, want %q", name, got, want)
+			t.Errorf("argOrMalformed(%q) = %q, want %q", name, got, want)
 		}
 	}
 }

@@ -48,7 +48,7 @@ func TestSessionIsPrivateAndExpires(t *testing.T) {
 	}
 
 	if tok, err := p.Login().SessionToken(); err != nil || tok.Reveal() != "fs_abc" {
-		t.Fatalf("Session: got %v, want the stored token", err)
+		t.Fatalf("SessionToken: got %v, want the stored token", err)
 	}
 
 	p = login(t, d, "https://a.example", time.Now().Add(-time.Second))
@@ -62,7 +62,7 @@ func TestSessionIsPrivateAndExpires(t *testing.T) {
 	}
 
 	if _, err := p.Login().SessionToken(); fault.Of(err).ExitStatus != fault.NeedPerson {
-		t.Fatalf("Session: got %v, want exit fault.NeedPerson", err)
+		t.Fatalf("SessionToken: got %v, want exit fault.NeedPerson", err)
 	}
 	if err := os.Chmod(filepath.Join(p.dir, "plane.json"), 0o644); err != nil {
 		t.Fatal(err)

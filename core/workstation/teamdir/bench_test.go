@@ -22,7 +22,7 @@ func BenchmarkReadAfterPull(b *testing.B) {
 			for b.Loop() {
 				got, err := ReadAndVerify(dana.dir, previous)
 				if err != nil || len(got.Machines) < 1000 {
-					b.Fatalf("Read: got %v, want at least 1000 machines", err)
+					b.Fatalf("ReadAndVerify: got %v, want at least 1000 machines", err)
 				}
 			}
 		})

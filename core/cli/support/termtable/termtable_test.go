@@ -58,7 +58,7 @@ func FuzzCleanAndFit(f *testing.F) {
 
 		got := printable.EscapeAndTruncate(s, n)
 		if utf8.RuneCountInString(got) > n || !utf8.ValidString(got) {
-			t.Errorf("Fit: got %q, want valid UTF-8 within the width", got)
+			t.Errorf("EscapeAndTruncate: got %q, want valid UTF-8 within the width", got)
 		}
 
 		for _, r := range got {

@@ -20,7 +20,7 @@ func TestNotBeforeHasThreeForms(t *testing.T) {
 		var w Work
 		err := window(text, "").ParseInto(&w, noon)
 		if err != nil || w.NotBefore.Sub(noon) != 10*time.Hour || w.Lifetime != 10*time.Hour+DefaultExpiry {
-			t.Errorf("%q: Apply: got %+v, error %v; want a start in 10 hours with the usual expiry after it", text, w, err)
+			t.Errorf("%q: ParseInto: got %+v, error %v; want a start in 10 hours with the usual expiry after it", text, w, err)
 		}
 	}
 }
@@ -36,7 +36,7 @@ func TestImpossibleWindowIsRefused(t *testing.T) {
 	} {
 		f := fault.Of(o.ParseInto(new(Work), noon))
 		if f == nil || f.ExitStatus != fault.Usage || !strings.Contains(f.Msg+f.Hint, want) {
-			t.Errorf("%+v: Apply: got %v, want a fault with exit fault.Usage and f.Msg + f.Hint containing %q", o, f, want)
+			t.Errorf("%+v: ParseInto: got %v, want a fault with exit fault.Usage and f.Msg + f.Hint containing %q", o, f, want)
 		}
 	}
 }
@@ -46,7 +46,7 @@ func TestOpenWindowStartsAtOnce(t *testing.T) {
 		var w Work
 		err := o.ParseInto(&w, noon)
 		if err != nil || !w.NotBefore.IsZero() {
-			t.Errorf("%+v: Apply: got %+v, error %v; want an immediate start", o, w, err)
+			t.Errorf("%+v: ParseInto: got %+v, error %v; want an immediate start", o, w, err)
 		}
 	}
 }
