@@ -44,7 +44,7 @@ type syncOptions struct {
 
 	// takeOverNamesByID holds the names, by ID, of the machines to treat as if --take-over were given.
 	takeOverNamesByID map[string]string
-	// mayBeLostIDs holds the machines whose link may lead to a new, empty host. They get an order if SSH fails in any way.
+	// mayBeLostIDs holds the machines whose link may lead to a new, empty host. They get an order if SSH fails.
 	mayBeLostIDs []string
 	// isConfirmed skips the preview and the prompt, because the user has already confirmed the change. The preview could
 	// also mislead here, since the machines' last reports may predate the previous change.
@@ -334,9 +334,18 @@ func (s *syncRun) OverSSH(ctx context.Context, o *fanout.MachineCall) (fanout.Ou
 	if err == nil {
 		s.opts.recordDelivered(o.Machine)
 	} else if slices.Contains(s.opts.mayBeLostIDs, o.ID) {
-		err = fault.New(fault.Unreachable, fault.CodeOf(err), "%w", err)
+		err = unreachableUnlessListRefused(err)
 	}
 	return outcome, err
+}
+
+// unreachableUnlessListRefused keeps a machine's refusal of the member list, because it may prove a missed removal.
+func unreachableUnlessListRefused(err error) error {
+	code := fault.CodeOf(err)
+	if code == "team_list_older" || code == "team_list_foreign" {
+		return err
+	}
+	return fault.New(fault.Unreachable, code, "%w", err)
 }
 
 func (s *syncRun) syncOverLink(ctx context.Context, link localstate.Link) (fanout.Outcome, error) {
