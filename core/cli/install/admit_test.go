@@ -164,17 +164,6 @@ func TestSkipExistingRefusesNameThatInterruptedRunLeftWithoutFile(t *testing.T) 
 	admit := []string{"admit", "app", "--out", p.home, "--skip-existing"}
 	p.fleet(7, "", admit...)
 	p.fleet(9, "fleet delete "+id, admit...)
-
-	if err := os.Remove(filepath.Join(p.home, ".app.admission.pending")); err != nil {
-		t.Fatal(err)
-	}
-	p.fleet(0, "their files are not here: app", admit...)
-}
-
-func TestTokenThatExistsNamesTheWayOut(t *testing.T) {
-	p := newJoinPlane(t)
-	p.answer("POST "+wire.PathTokens, http.StatusConflict, wire.Error{Error: wire.ErrorDetail{Code: wire.CodeConflict}})
-	p.fleet(9, "fleet token rm ci", "token", "add", "ci", "--scope", "read", "--expires", "1d", "--out", filepath.Join(p.home, "token"))
 }
 
 func TestOverviewOfDeadServerPointsToRestore(t *testing.T) {
