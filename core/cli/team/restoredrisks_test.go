@@ -11,6 +11,7 @@ import (
 
 	"fleet.example/fleet/core/cli/people"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/localstate/statetest"
@@ -65,12 +66,16 @@ func TestMachineOnServerIsLostOnlyAfterTheWait(t *testing.T) { // R54
 		name          string
 		ages          []float64 // of box, which is on the server, and kiosk
 		wait          time.Duration
+		onlyName      string // replaces the link to box
 		lost, awaited string
 		witnesses     int
 	}{
 		{name: "during the wait", ages: []float64{silent}, wait: time.Hour, awaited: "box", witnesses: 1},
 		{name: "during the wait, with another back", ages: []float64{silent, back}, wait: time.Hour, awaited: "box", witnesses: 2},
 		{name: "after the wait", ages: []float64{silent}, lost: "box"},
+		{name: "named, during the wait", ages: []float64{silent}, onlyName: "box", wait: time.Hour, awaited: "box", witnesses: 1},
+		{name: "named, after the wait", ages: []float64{silent}, onlyName: "box", lost: "box"},
+		{name: "named by a former name", ages: []float64{silent}, onlyName: "former", awaited: "box", witnesses: 1},
 		{name: "it survived", ages: []float64{back}, witnesses: 1},
 		{name: "another is back", ages: []float64{silent, back}, lost: "box", witnesses: 1},
 		{name: "another is silent", ages: []float64{silent, silent}, lost: "box", awaited: "kiosk", witnesses: 1},
@@ -87,6 +92,9 @@ func TestMachineOnServerIsLostOnlyAfterTheWait(t *testing.T) { // R54
 			call := &command.Call{Stderr: command.NewText(cancelOnWrite(cancel)), Getenv: func(string) string { return "" }}
 			r := &serverReopening{call: factory.CallOf(call), syncOpts: new(syncOptions), plane: statetest.NewPlaneInTeam(t, machines...),
 				checkInDeadline: time.Now().Add(c.wait), loginOptions: &people.LoginOptions{MachinesOnServer: []string{box.ID}}}
+			if c.onlyName != "" {
+				r.loginOptions = &people.LoginOptions{MachineNameOnServer: c.onlyName}
+			}
 			r.plane.Team().Chain = nil // the test needs no signed member lists
 			client := statetest.ClientWithHandler(t, func(w http.ResponseWriter, _ *http.Request) { json.NewEncoder(w).Encode(reports) })
 			if err := r.awaitMachineReports(ctx, client, state); errors.Is(err, context.Canceled) != (c.wait > 0) {
@@ -98,6 +106,10 @@ func TestMachineOnServerIsLostOnlyAfterTheWait(t *testing.T) { // R54
 				t.Errorf("got %+v, want %+v", w, c)
 			}
 
+			if ids := r.loginOptions.MachinesOnServer; c.onlyName != "" && (len(ids) > 0) != (c.lost != "") {
+				t.Errorf("the restore may replace %q, want %q", ids, c.lost)
+			}
+
 			var said strings.Builder
 			call.Stderr = command.NewText(&said)
 			r.warnOfLostMachines()
@@ -105,5 +117,14 @@ func TestMachineOnServerIsLostOnlyAfterTheWait(t *testing.T) { // R54
 				t.Errorf("got the warning %q", &said)
 			}
 		})
+	}
+}
+
+func TestMachineOnServerThatRefusesListIsNotUnreachable(t *testing.T) { // R54
+	for code, want := range map[string]bool{"team_list_older": false, "team_list_foreign": false, "not_installed": true} {
+		err := unreachableUnlessListRefused(fault.New(fault.Refused, code, "refused"))
+		if got := fault.Of(err).ExitStatus == fault.Unreachable; got != want {
+			t.Errorf("%s: got unreachable %t, want %t", code, got, want)
+		}
 	}
 }
