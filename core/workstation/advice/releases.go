@@ -60,7 +60,7 @@ func (f *Facts) ambiguousNameItems(r planner.Summary) (items []Item) {
 // has an order for. Such a version can never become good by itself.
 func (f *Facts) stalledUnprovenVersionItems(r planner.Summary) (items []Item) {
 	for _, ring := range r.Rings {
-		if ring.State != history.Unproven || ring.Counts.Behind == 0 || ring.HasOpenOrders {
+		if !ring.IsStalled {
 			continue
 		}
 		it := newItem("release_behind", "no machine has an order for "+r.Name+"="+ring.Version)

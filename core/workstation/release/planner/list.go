@@ -56,8 +56,8 @@ type Summary struct {
 type Ring struct {
 	VersionSummary
 	Counts Counts `json:"counts"`
-	// HasOpenOrders means that a machine has an open order for this version.
-	HasOpenOrders bool `json:"-"`
+	// IsStalled means that the version is unproven, that a machine is known to lack it, and that none has an order for it.
+	IsStalled bool `json:"-"`
 }
 
 // VersionSummary describes a version.
@@ -220,6 +220,7 @@ func fillSummary(r *history.Release, sum *Summary) (problem error) {
 		counts[v] = new(Counts)
 	}
 
+	isLacked := map[*history.Revision]bool{}
 	backHints := map[*history.Revision]*RollbackHint{}
 	for _, m := range machines {
 		ring := cmp.Or(m.Target, m.LatestSelecting)
@@ -229,6 +230,7 @@ func fillSummary(r *history.Release, sum *Summary) (problem error) {
 
 		problem = cmp.Or(problem, r.CheckNoLaterGap(ring))
 		counts[ring].add(m.DisplayState())
+		isLacked[ring] = isLacked[ring] || (m.DisplayState() == releasestate.Behind && !m.HasUnknownVersions())
 		sum.Counts.add(m.DisplayState())
 		described := m.summary()
 		described.RemedyKind = p.remedyFor(m)
@@ -260,7 +262,8 @@ func fillSummary(r *history.Release, sum *Summary) (problem error) {
 	for _, v := range r.AssignableVersions() {
 		if counts[v] != nil {
 			awaited := slices.ContainsFunc(r.TeamMachines, func(m *history.Machine) bool { return releasestate.IsOrderOpen(m.LatestOrderFor(v)) })
-			sum.Rings = append(sum.Rings, Ring{*summarizeVersion(r, v), *counts[v], awaited})
+			isStalled := v.State == history.Unproven && isLacked[v] && !awaited
+			sum.Rings = append(sum.Rings, Ring{*summarizeVersion(r, v), *counts[v], isStalled})
 			err := r.CheckNotHeldOrUndecided(v)
 			code := fault.CodeOf(err)
 			if (code == history.CodeHeld || code == history.CodeUndecided) && *counts[v] == (Counts{}) && v != r.LatestVersionChange() {

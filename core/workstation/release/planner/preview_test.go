@@ -65,6 +65,19 @@ func TestWhoLacksOrder(t *testing.T) { // R53
 	})
 }
 
+func TestUnprovenVersionStallsOnlyOnMachineKnownToLackIt(t *testing.T) { // R57
+	question := func(tm *team) bool {
+		sum, _ := Summarize(tm.r)
+		return sum.Rings[0].IsStalled
+	}
+	ask(t, "publish v1 a; ", question, stories{
+		"an order waits":     {"", "false"},
+		"a new machine":      {"never-seen a", "true"},
+		"admitted again":     {"recreate a", "false"},
+		"after its check-in": {"recreate a; check-in a", "true"},
+	})
+}
+
 func TestOnlyDisplacesOtherMachines(t *testing.T) { // R53
 	question := func(tm *team) int { return len(MachinesDroppedByOnlyFlag(tm.r, tm.r.Revision(2))) }
 	ask(t, "publish v1; install; ", question, stories{
