@@ -49,6 +49,7 @@ func (opts *rollbackOptions) run(ctx context.Context, e *installenv.Env, c *fact
 	if err != nil {
 		return err
 	}
+	opts.orderFallback.BatchID = wire.NewRollbackBatchID()
 	return opts.orderFallback.RunChange(ctx, c, sel, rollbackChange{installer})
 }
 
@@ -82,6 +83,5 @@ func (rollbackChange) AsOrder(agent wire.MachineAgent) (agentmaint.Order, error)
 	order := agentmaint.AgentdOrder("rollback")
 	order.Replaces = "fleet-rollback"
 	order.MayDowngradeAgent = true
-	order.IsRollback = true
 	return order, agentmaint.RequireMaintenanceOrders(agent)
 }

@@ -20,8 +20,6 @@ type Order struct {
 	SkipReason string           // why the machine needs no order; ignored if Work must replace a waiting order
 	// MayDowngradeAgent is set if the order may leave the machine with an older agent that does not sign its results.
 	MayDowngradeAgent bool
-	// IsRollback means that running the order a second time reverses it.
-	IsRollback bool
 	// CompleteBeforeSubmit, if set, adds the parts that take time or need a key. It is called only for an order that is submitted.
 	CompleteBeforeSubmit func(*Order) error
 }
