@@ -3,7 +3,9 @@
 package e2e
 
 import (
+	"context"
 	"fmt"
+	"net"
 	"os/exec"
 	"path/filepath"
 	"regexp"
@@ -11,6 +13,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"fleet.example/fleet/contrib/test/lab"
 	"fleet.example/fleet/contrib/test/released"
@@ -143,6 +146,7 @@ func (team sudoTeam) secondWorks() {
 	mo.fails(3, "", "exec", "db", "--env", "SECRET=in-variable", "--", "sh", "-c", "exit 3", "in-argument")
 	mo.must("fleet", "cp", mo.saveScript("motd", "hello\n"), "db:/etc/motd")
 	mo.sh(team.db, "root", "grep -qx hello /etc/motd")
+	team.forwards()
 	mo.must("fleet", "stop", "web")
 	mo.must("fleet", "start", "web")
 
@@ -155,6 +159,30 @@ func (team sudoTeam) secondWorks() {
 	mo.sys("tar", "-xzf", bin+"/artifacts/fleet-agent-linux-"+runtime.GOARCH+".tar.gz", "-C", mo.dir, "agentd")
 	mo.with(mo.otherArtifact("v2-next", mo.dir+"/agentd"), func() { mo.must("fleet", "update", "--all") })
 	mo.runs("db", "v2-next")
+}
+
+func (team sudoTeam) forwards() {
+	ctx, stop := context.WithCancel(team.t.Context())
+	forward := team.mo.cmd(ctx, "fleet", "forward", "db", "0:/run/fleet-agent/root/agent.sock")
+	var printed lockedBuffer
+	forward.Stdout, forward.Stderr = &printed, &printed
+	if err := forward.Start(); err != nil {
+		team.t.Fatal(err)
+	}
+	defer forward.Wait()
+	defer stop()
+
+	team.poll("an answer through the forward", func() error {
+		conn, err := net.Dial("tcp", regexp.MustCompile(`127\.0\.0\.1:\d+`).FindString(printed.String()))
+		if err != nil {
+			return err
+		}
+		defer conn.Close()
+		conn.SetDeadline(time.Now().Add(pollLimit))
+		fmt.Fprint(conn, "GET / HTTP/1.0\r\n\r\n")
+		_, err = conn.Read(make([]byte, 1))
+		return err
+	})
 }
 
 func (team sudoTeam) secondListsActivity() {
