@@ -66,6 +66,9 @@ var forwardEndings = []struct {
 		reset(f.target)
 		return writeUntilEnded(f.client)
 	}},
+	{name: "client dies while both directions are full", want: "the connection ended", play: func(f forwarded) string {
+		return dieUnderEcho(f.client, f.target)
+	}},
 }
 
 const (
@@ -162,17 +165,35 @@ func sendAndHalfClose(from, to *net.TCPConn) string {
 	return readToEnd(to)
 }
 
-// fill repeats the payload until a write blocks for a moment, and returns the number of bytes.
+// fill repeats the payload until a write makes no progress, and returns the number of bytes. On a busy computer, that can
+// happen before the route is full, which makes a scene easier but never fails it.
 func fill(c *net.TCPConn) (sent int) {
+	defer c.SetWriteDeadline(time.Now().Add(pollLimit))
 	c.SetWriteBuffer(64 << 10)
 	for {
-		c.SetWriteDeadline(time.Now().Add(100 * time.Millisecond))
-		n, err := io.WriteString(c, payload[sent%len(payload):])
-		sent += n
-		if err != nil {
+		c.SetWriteDeadline(time.Now().Add(150 * time.Millisecond))
+		n, _ := io.WriteString(c, payload[sent%len(payload):])
+		if n == 0 {
 			return sent
 		}
+		sent += n
 	}
+}
+
+// dieUnderEcho resets a connection whose peer is an echo server that is blocked in a write.
+func dieUnderEcho(dying, echo *net.TCPConn) string {
+	ended := make(chan error, 1)
+	go func() { // this goroutine ends with the connection's deadline
+		_, err := io.Copy(struct{ io.Writer }{echo}, echo)
+		ended <- err
+	}()
+
+	fill(dying)
+	reset(dying)
+	if errors.Is(<-ended, os.ErrDeadlineExceeded) {
+		return "the connection stayed open"
+	}
+	return "the connection ended"
 }
 
 // closeBeforeSlowReader closes the sender while every buffer on the route is full. The reader has closed its own direction, so

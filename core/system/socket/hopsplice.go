@@ -26,6 +26,8 @@ type HopSplice struct {
 	Hop, Far io.ReadWriter
 	HopGone  <-chan struct{} // optional; reports that the hop is gone where a probe cannot tell
 	FarLost  <-chan struct{} // optional; closed when Far can receive nothing more
+	// NoDrainTimeout is for the command itself. As long as it runs, a slow Far gets all that a finished hop has left behind.
+	NoDrainTimeout bool
 }
 
 // Run copies in both directions, and returns the error of the copy to the hop. The caller must close both streams
@@ -33,9 +35,14 @@ type HopSplice struct {
 func (s HopSplice) Run() error {
 	fromHop := make(chan struct{})
 	go func() {
-		defer close(fromHop)
-		CopyAdaptive(s.Far, s.Hop) // if Far stops reading, its response must still arrive
+		_, err := CopyAdaptive(s.Far, s.Hop)
 		closeWrite(s.Far)
+		close(fromHop)
+
+		// If Far has stopped reading, its response must still arrive, and the peer may read it only after its own write.
+		if err != nil {
+			io.Copy(io.Discard, s.Hop)
+		}
 	}()
 
 	toHop := make(chan error, 1)
@@ -60,9 +67,13 @@ func (s HopSplice) Run() error {
 		}
 	}
 
+	var overdue <-chan time.Time
+	if !s.NoDrainTimeout {
+		overdue = time.After(drainTimeout)
+	}
 	select {
 	case <-fromHop:
-	case <-time.After(drainTimeout):
+	case <-overdue:
 	}
 	return err
 }

@@ -45,7 +45,7 @@ type runningSplice struct {
 	ended            chan struct{}
 }
 
-func startSplice(t *testing.T) *runningSplice {
+func startSplice(t *testing.T, noDrainTimeout bool) *runningSplice {
 	sockets, err := syscall.Socketpair(syscall.AF_UNIX, syscall.SOCK_STREAM, 0)
 	if err != nil {
 		t.Fatal(err)
@@ -62,7 +62,9 @@ func startSplice(t *testing.T) *runningSplice {
 	s.far, far = newPipe(t)
 	go func() {
 		defer close(s.ended)
-		socket.HopSplice{Hop: probedEnd{hop, probed}, Far: far, HopGone: s.hopGone, FarLost: s.farLost}.Run()
+		socket.HopSplice{
+			Hop: probedEnd{hop, probed}, Far: far, HopGone: s.hopGone, FarLost: s.farLost, NoDrainTimeout: noDrainTimeout,
+		}.Run()
 	}()
 	return s
 }
@@ -78,10 +80,11 @@ func (s *runningSplice) closeHop() {
 func TestHopSpliceEndsWithItsHop(t *testing.T) { // R60
 	const never = time.Hour
 	for _, c := range []struct {
-		name      string
-		linuxOnly bool
-		steps     func(*runningSplice)
-		want      time.Duration
+		name           string
+		linuxOnly      bool
+		noDrainTimeout bool
+		steps          func(*runningSplice)
+		want           time.Duration
 	}{
 		{name: "hop half-closes", want: never, steps: func(s *runningSplice) {
 			s.hop.CloseWrite()
@@ -111,6 +114,10 @@ func TestHopSpliceEndsWithItsHop(t *testing.T) { // R60
 			s.stallUpload()
 			s.closeHop()
 		}},
+		{name: "hop closes, and the command still runs", noDrainTimeout: true, want: never, steps: func(s *runningSplice) {
+			s.stallUpload()
+			s.closeHop()
+		}},
 		{name: "hop only stops reading", linuxOnly: true, want: 32 * time.Second, steps: func(s *runningSplice) {
 			s.stallUpload()
 			syscall.Shutdown(s.hopSocket, syscall.SHUT_RD)
@@ -125,7 +132,7 @@ func TestHopSpliceEndsWithItsHop(t *testing.T) { // R60
 		}
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				s := startSplice(t)
+				s := startSplice(t, c.noDrainTimeout)
 				start := time.Now()
 				c.steps(s)
 				select {
@@ -147,10 +154,11 @@ func TestHopSpliceEndsWithItsHop(t *testing.T) { // R60
 // A server can reject an upload with a response, and close before it has read everything.
 func TestHopSpliceDeliversResponseAfterFailedUpload(t *testing.T) { // R60
 	synctest.Test(t, func(t *testing.T) {
-		s := startSplice(t)
+		s := startSplice(t, false)
 		s.far.PipeReader.Close()
-		s.stallUpload()
-		synctest.Wait()
+		for range 3 { // the client reads only after its upload
+			s.stallUpload()
+		}
 
 		go func() {
 			io.WriteString(s.far, "too large")
