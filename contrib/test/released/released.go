@@ -37,6 +37,7 @@ var All = []Release{
 	{Commit: "63276ca7dd365a8dfae4889e41a55f93de7c53c3", Version: "0.1.0-2994-g63276ca7d"},
 	{Commit: "1580ed5894b2ae54fa4da5a257ecd1e7bd02ec21", Version: "0.1.0-3115-g1580ed589"},
 	{Commit: "9467dc212c22ba800f5d317ea3de8001e04a7172", Version: "0.1.0-3281-g9467dc212"},
+	{Commit: "31ac9a2bad75fe17e0ebee18e38b71e4ab230ad8", Version: "0.1.0-3466-g31ac9a2ba"},
 }
 
 var (
@@ -66,6 +67,8 @@ var (
 	Twelfth = All[11]
 	// Thirteenth adds readmission requests.
 	Thirteenth = All[12]
+	// Fourteenth adds first backups and restore marks.
+	Fourteenth = All[13]
 	// Latest is the release from which most people upgrade.
 	Latest = All[len(All)-1]
 )
