@@ -66,9 +66,6 @@ var forwardEndings = []struct {
 		reset(f.target)
 		return writeUntilEnded(f.client)
 	}},
-	{name: "client dies while both directions are full", want: "the connection ended", play: func(f forwarded) string {
-		return dieUnderEcho(f.client, f.target)
-	}},
 }
 
 const (
@@ -88,7 +85,15 @@ func forwardScenes() (scenes []scene) {
 			play: func(s *stage, line string) string { return end.play(s.reverse(line)) },
 		})
 	}
-	return scenes
+
+	// OpenSSH keeps such a connection open until the target closes it, which a test cannot wait for.
+	return append(scenes, scene{
+		name: "forward/client dies while both directions are full", fleet: forwardLine, want: "the connection ended",
+		play: func(s *stage, line string) string {
+			f := s.forward(line)
+			return dieUnderEcho(f.client, f.target)
+		},
+	})
 }
 
 // listenPort finds the port in what fleet forward, ssh -L and ssh -R print.
