@@ -219,9 +219,10 @@ func closeBeforeSlowReader(sender, reader *net.TCPConn) string {
 	return "everything"
 }
 
+// writeUntilEnded sends scripts that a shell on the route would run. Each has 16 bytes, so that no buffer cuts one in two.
 func writeUntilEnded(c net.Conn) string {
-	for {
-		if _, err := io.WriteString(c, payload); errors.Is(err, os.ErrDeadlineExceeded) {
+	for scripts := strings.Repeat("13\ntouch ~/ran  ", 4096); ; {
+		if _, err := io.WriteString(c, scripts); errors.Is(err, os.ErrDeadlineExceeded) {
 			return "the connection stayed open"
 		} else if err != nil {
 			return "the connection ended"
