@@ -36,7 +36,7 @@ func sessionsWithoutHost(t *testing.T) *orderSessions {
 		depotRoute: func() depot.Route { return depot.Route{} }, planeNow: func() time.Time { return time.Unix(1e9, 0) }}
 }
 
-func readJSON[T shim.Config | carriedFetch](t *testing.T, file string) (value T) {
+func readJSON[T shim.Config | carriedFetch | carriedTempDirs](t *testing.T, file string) (value T) {
 	t.Helper()
 	text, err := os.ReadFile(file)
 	if err := errors.Join(err, json.Unmarshal(text, &value)); err != nil {
@@ -85,6 +85,22 @@ func TestOrderGetsReplacementForMissingTempDirOfLogin(t *testing.T) {
 	if !slices.Contains(env, replaced) || !slices.Contains(env, "TEMP="+gone) {
 		t.Errorf("got %q, want %s and the order's own TEMP", env, replaced)
 	}
+
+	// The carrier repeats the check before each step.
+	o, id := &wire.Order{Argv: o.Argv, Repair: true, Phases: &wire.OrderPhases{}}, wire.NewSessionID()
+	var plan carriedTempDirs
+	err := s.startByKind(t.Context(), o, id, func() error {
+		plan = readJSON[carriedTempDirs](t, filepath.Join(s.sessions.SessionsDir, id, shim.CarryFile))
+		return errors.ErrUnsupported
+	})
+	if !slices.Contains(plan.Variables, replaced) {
+		t.Errorf("got %q in the plan and error %v, want %s", plan.Variables, err, replaced)
+	}
+}
+
+// carriedTempDirs is the part of the carrier's plan that names the login's temporary directories.
+type carriedTempDirs struct {
+	Variables []string `json:"temp_dirs"`
 }
 
 // oneOrder offers an unencrypted order to a runner, and records the context in which it starts.

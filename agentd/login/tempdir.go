@@ -3,14 +3,14 @@ package login
 import (
 	"context"
 	"crypto/sha256"
-	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
+
+	"golang.org/x/sys/unix"
 
 	"fleet.example/fleet/core/protocol/wire"
 )
@@ -56,9 +56,9 @@ func isVolatileTempDir(kv string) bool {
 	return slices.Contains(tempDirVariables, name) && slices.ContainsFunc(volatileDirs, isBelow)
 }
 
-// EnsureTempDir returns a variable of a stored login, as K=V. If it names a temporary directory that a reboot or a logout
-// has deleted, the result names a private replacement. The value is never empty or /tmp itself, because scripts
-// delete "$TMPDIR"/*.
+// EnsureTempDir returns a variable of a stored login, as K=V. If it names a temporary directory that is gone or
+// unusable, as after a reboot or a logout, the result names a private replacement. The value is never empty or /tmp
+// itself, because scripts delete "$TMPDIR"/*.
 //
 // Commands share the replacement as they shared the original, so a health check does not leave a directory behind every
 // minute. The original is not created again, because its parent may have to belong to root.
@@ -69,7 +69,7 @@ func EnsureTempDir(kv string) string {
 
 	name, dir, _ := strings.Cut(kv, "=")
 	if !strings.HasPrefix(dir, replacementPrefix) {
-		if _, err := os.Stat(dir); !errors.Is(err, fs.ErrNotExist) {
+		if unix.Access(dir, unix.W_OK|unix.X_OK) == nil {
 			return kv
 		}
 		sum := sha256.Sum256([]byte(dir))
@@ -81,8 +81,12 @@ func EnsureTempDir(kv string) string {
 		return name + "=" + dir
 	}
 
-	// Another account may have taken the name.
-	if dir, err := os.MkdirTemp(filepath.Split(replacementPrefix)); err == nil {
+	// Another account may have taken the name, but cannot predict a suffix.
+	earlier, _ := filepath.Glob(dir + "-*")
+	if i := slices.IndexFunc(earlier, isOwnDir); i >= 0 {
+		return name + "=" + earlier[i]
+	}
+	if dir, err := os.MkdirTemp(filepath.Split(dir + "-")); err == nil {
 		return name + "=" + dir
 	}
 	return kv

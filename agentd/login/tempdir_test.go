@@ -22,7 +22,7 @@ func replacementFor(t *testing.T, name, dir string) string {
 	return got
 }
 
-func TestOnlyMissingVolatileTempDirIsReplaced(t *testing.T) {
+func TestOnlyVolatileTempDirIsReplaced(t *testing.T) {
 	existing, err := os.MkdirTemp("/tmp", "login")
 	if err != nil {
 		t.Fatal(err)
@@ -65,9 +65,25 @@ func TestReplacementNeverFollowsPlantedLink(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	for _, dir := range []string{gone, planted} {
-		if got := replacementFor(t, "TMPDIR", dir); got == planted {
-			t.Errorf("%s became the link %s", dir, got)
+	first := replacementFor(t, "TMPDIR", gone)
+	for _, dir := range []string{gone, planted, first} {
+		if got := replacementFor(t, "TMPDIR", dir); got == planted || got != first {
+			t.Errorf("%s became %s, want the same directory each time, and not the link", dir, got)
 		}
 	}
+}
+
+func TestUnusableTempDirIsReplaced(t *testing.T) {
+	replacementFor(t, "TMPDIR", "/tmp/"+strings.Repeat("x", 300)) // fails for root too, and not with ENOENT
+	if os.Geteuid() == 0 {
+		return
+	}
+
+	locked := "/tmp/" + rand.Text()
+	if err := os.Mkdir(locked, 0); err != nil {
+		t.Fatal(err)
+	}
+	defer os.Remove(locked)
+	replacementFor(t, "TMPDIR", locked)
+	replacementFor(t, "TMPDIR", locked+"/below")
 }
