@@ -6,15 +6,12 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
-	"syscall"
 	"testing"
 	"time"
 
 	"filippo.io/age"
 	"golang.org/x/crypto/ssh"
 
-	"fleet.example/fleet/agentd/authorizedkeys"
-	"fleet.example/fleet/agentd/credential"
 	"fleet.example/fleet/agentd/order"
 	"fleet.example/fleet/agentd/release"
 	"fleet.example/fleet/agentd/signers"
@@ -118,31 +115,11 @@ func TestOrderIsRejectedIfItsMemberListIsMissing(t *testing.T) { // R49
 	}
 }
 
-func TestHungAuthorizedKeysMakesReportIncomplete(t *testing.T) { // R43, R49
-	t.Parallel()
-	a, _ := agentInTeam(t)
-	a.Account.Home = t.TempDir()
-	path := authorizedkeys.Path(a.Account.Home)
-	if err := errors.Join(os.Mkdir(filepath.Dir(path), 0o700), syscall.Mkfifo(path, 0o600)); err != nil { // opening it hangs
-		t.Fatal(err)
-	}
-	a.credentials = credential.Open(credential.Dir(a.Dirs.Data))
-	a.authorizedKeys = a.newAuthorizedKeysKeeper(t.Context())
-
-	if err := a.refreshSignerReport(); err != nil || !a.signerReport.Load().kinds.Incomplete {
-		t.Errorf("got %+v and error %v, want an incomplete report", a.signerReport.Load().kinds, err)
-	}
-	if err := os.WriteFile(path, nil, 0o600); err != nil { // ends the read
-		t.Error(err)
-	}
-}
-
 func TestMachineSignsItsListTogetherWithItsSigners(t *testing.T) { // R49
 	a, first := agentInTeam(t)
 	key, _ := machinekey.Derive(secret.FromString("seed"), "one")
 	id := wire.NewMachineID()
-	noLogins := func([]string) ([]string, error) { return nil, nil }
-	fingerprints, kinds, err := BuildSignerReport(a.Dirs.Data, id, func() *machinekey.Key { return key }, noLogins)
+	fingerprints, kinds, err := BuildSignerReport(a.Dirs.Data, t.TempDir(), id, func() *machinekey.Key { return key })
 	if err != nil || len(fingerprints) != 1 || kinds.TeamReport.MemberListDigest != string(first.Digest) {
 		t.Fatalf("got %v, %+v, error %v", fingerprints, kinds, err)
 	}

@@ -9,7 +9,7 @@ import (
 func TestNewSSHDirectoryIsFlushed(t *testing.T) {
 	flushtest.Run(t, func(disk *flushtest.Disk) {
 		path := Path(disk.Watch(t.TempDir()))
-		if err := write(path, "keys\n", func() bool { return true }); err != nil {
+		if err := write(path, "keys\n"); err != nil {
 			t.Fatal(err)
 		}
 		disk.Require(path)

@@ -134,44 +134,13 @@ func ApplyDelivery(ctx context.Context, data string, d TeamListDelivery) (change
 		return true, err
 	}
 
-	logins, err := acceptedLogins(data, change)
-	if err != nil {
+	logins := change.AuthorizedKeysList()
+	if have, err = List(data); err != nil {
 		return true, err
 	}
 
+	logins.Signers = slices.DeleteFunc(slices.Clone(logins.Signers), func(key wire.Signer) bool { return !hasFullSigner(have, key.Fingerprint) })
 	return true, errors.Join(d.UpdateAuthorizedKeys(logins), unrecorded, storeChain(data, before, got.Membership))
-}
-
-// acceptedLogins returns the list for authorized_keys, without the keys that are not full signers of this machine.
-func acceptedLogins(data string, change TeamListChange) (signerfile.TeamList, error) {
-	have, err := List(data)
-	logins := change.AuthorizedKeysList()
-	isRejected := func(key wire.Signer) bool { return !hasFullSigner(have, key.Fingerprint) }
-	logins.Signers = slices.DeleteFunc(slices.Clone(logins.Signers), isRejected)
-	return logins, err
-}
-
-// CurrentAuthorizedKeysList returns what the machine's member list asks of authorized_keys. It also removes those of
-// the given keys that are not in the team. It waits for a change that is in progress.
-func CurrentAuthorizedKeysList(ctx context.Context, data string, removed []string) (signerfile.TeamList, error) {
-	unlock, err := lockTeam(ctx, data)
-	if err != nil {
-		return signerfile.TeamList{}, err
-	}
-	defer unlock()
-
-	inForce := ReadTeamChain(data)
-	if inForce == nil {
-		return signerfile.TeamList{}, errors.New("the machine has no member list")
-	}
-
-	list := inForce.TeamListWithUpdate(inForce.UpdateSince(inForce.CurrentList.Digest))
-	for _, fingerprint := range removed {
-		if !hasKey(list.Signers, fingerprint) {
-			list.RemovedFingerprints = append(list.RemovedFingerprints, fingerprint)
-		}
-	}
-	return acceptedLogins(data, teamListChangeOf(data, nil, teamlist.SyncResult{Membership: inForce, TeamList: list}))
 }
 
 // membershipBeforeAndAfter returns what the machine holds, and what it would hold. The latter is nil if the delivery

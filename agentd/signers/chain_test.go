@@ -266,18 +266,3 @@ func TestKeyThatOlderAgentTookFromLimitedKeyEnds(t *testing.T) { // R46
 	m.gets(c.edit(dana, removing(mo)).inForce().UpdateSince(""), false, nil)
 	m.accepts(dana.key(), ada.key())
 }
-
-func TestLateWriteOfAuthorizedKeysFollowsListInForce(t *testing.T) { // R49
-	first := newCheckout()
-	m := newChainMachine(t, first)
-	m.gets(first.edit(dana, removing(mo)).inForce().InitialUpdate(), true, nil)
-
-	missed := []string{ada.key().Fingerprint, thief.key().Fingerprint} // ada is in the team now
-	list := must(CurrentAuthorizedKeysList(t.Context(), m.data, missed))
-	if want := []string{mo.key().Fingerprint, thief.key().Fingerprint}; !slices.Equal(list.RemovedFingerprints, want) {
-		t.Errorf("got the former keys %q, want %q", list.RemovedFingerprints, want)
-	}
-	if len(list.Signers) != 2 || hasKey(list.Signers, mo.key().Fingerprint) {
-		t.Errorf("got the keys %v, want those of dana and ada", list.Signers)
-	}
-}

@@ -134,8 +134,7 @@ func (b *boot) checkInBody() wire.CheckBody {
 func (b *boot) readSigners() {
 	b.readingSigners.Lock()
 	defer b.readingSigners.Unlock()
-	findLogins := func([]string) ([]string, error) { return nil, nil }
-	fingerprints, kinds, err := agent.BuildSignerReport(b.data, b.store.MachineID(), b.runner.SigningKey, findLogins)
+	fingerprints, kinds, err := agent.BuildSignerReport(b.data, filepath.Dir(b.data), b.store.MachineID(), b.runner.SigningKey)
 	b.noteProblem(err)
 	b.signers.Store(&wire.CheckBody{SignerFingerprints: fingerprints, SignerKinds: kinds})
 	b.reportSoon()
