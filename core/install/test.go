@@ -27,7 +27,9 @@ type ProbeRunner func(ctx context.Context, h *hostshell.PluginHost) (map[string]
 
 // TestHost checks whether an install would succeed. It changes nothing and pins nothing. Before the host key is
 // confirmed, it runs only fleet's built-in probes and the commands that plugins have declared in advance (R2).
-func (e *Env) TestHost(ctx context.Context, hostArg string, flags sshconfig.Flags, by ssh.HostKeyOptions, scope string, probes ProbeRunner) (*wire.InstallTestResult, error) {
+func (e *Env) TestHost(
+	ctx context.Context, hostArg string, flags sshconfig.Flags, by ssh.HostKeyOptions, scope string, probes ProbeRunner,
+) (*wire.InstallTestResult, error) {
 	doc := &wire.InstallTestResult{Schema: wire.SchemaTest, SSHHost: hostArg, Steps: []wire.InstallStep{}}
 	own := *e
 	t := &hostTester{Env: &own, result: doc, jumpKeyCheckStart: time.Now()}
@@ -282,7 +284,8 @@ func (t *hostTester) testServiceManagers(ctx context.Context, conn *ssh.Conn, h 
 
 func (t *hostTester) testLinger(ctx context.Context, m osservice.ManagerPlugin, h *hostshell.PluginHost) {
 	begin := time.Now()
-	l, err := m.Linger(ctx, h.ForPlugin(m.Description()), osservice.AgentSpec(agentpath.Dirs{Data: h.DataDir, Runtime: h.DataDir}, string(h.Scope), t.account), false)
+	l, err := m.Linger(ctx, h.ForPlugin(m.Description()),
+		osservice.AgentSpec(agentpath.Dirs{Data: h.DataDir, Runtime: h.DataDir}, string(h.Scope), t.account), false)
 	switch {
 	case errors.Is(err, sdk.ErrUnsupported):
 	case err != nil:

@@ -33,7 +33,8 @@ type hostUninstaller struct {
 // UninstallOnlyID and IgnoreMissingAgent.
 func (e *Env) UninstallHost(ctx context.Context, o Options) (*wire.InstallResult, error) {
 	p := e.NewStepRunner(o.Host)
-	op := &hostUninstaller{env: e, conn: e.newOwnedSSH(o.Host, o.SSHFlags), onlyScope: o.Scope, ignoreMissing: o.IgnoreMissingAgent, requiredMachineID: o.UninstallOnlyID}
+	op := &hostUninstaller{env: e, conn: e.newOwnedSSH(o.Host, o.SSHFlags), onlyScope: o.Scope,
+		ignoreMissing: o.IgnoreMissingAgent, requiredMachineID: o.UninstallOnlyID}
 	op.conn.sudo = o.Sudo
 	defer op.close()
 

@@ -256,7 +256,8 @@ func (h *transportHost) AgentSocket(_ context.Context, id string) (string, error
 			}
 			return signers, nil
 		}
-		if one.sshAgent, err = hopagent.Listen(path, hopagent.Hop{User: one.conf.User, Keys: keys, AcceptedHostKey: one.acceptedHostKey, OnSessionBind: one.peer.keyLoader.setSessionBinding,
+		if one.sshAgent, err = hopagent.Listen(path, hopagent.Hop{User: one.conf.User, Keys: keys,
+			AcceptedHostKey: one.acceptedHostKey, OnSessionBind: one.peer.keyLoader.setSessionBinding,
 			OnRequestRefused: func(err error) { h.route.Notef("ssh-agent for %s: %v", one.conf, err) }}); err != nil {
 			return "", err
 		}

@@ -36,7 +36,8 @@ func newListLayout(c *factory.Call, opts lsOptions) (listLayout, error) {
 		c.NoHeader = true // a loop would take the header for a machine
 	}
 
-	layout := listLayout{sortKey: sortKeys[opts.sortBy], wide: opts.wide(), showLabels: opts.showLabels, columns: columns, atTerminal: command.IsTerminal(c.Stdout)}
+	layout := listLayout{sortKey: sortKeys[opts.sortBy], wide: opts.wide(), showLabels: opts.showLabels,
+		columns: columns, atTerminal: command.IsTerminal(c.Stdout)}
 	layout.loadLinksByMachine = sync.OnceValues(func() (map[string]localstate.Link, error) { return linksByMachine(c) })
 	if !layout.wide {
 		return layout, nil
@@ -112,7 +113,8 @@ func (l listLayout) grid(machines []wire.Machine) *termtable.Grid {
 	} else if l.atTerminal {
 		extend(releaseAndLabelCells, "RELEASES", "LABELS")
 		g.TruncateFirst = []int{len(g.Header) - 1, len(g.Header) - 2}
-		g.OptionalColumns = slices.DeleteFunc([]int{len(g.Header) - 2, slices.Index(g.Header, "OWNER")}, func(column int) bool { return isColumnWorthShowing(g, column) })
+		g.OptionalColumns = slices.DeleteFunc([]int{len(g.Header) - 2, slices.Index(g.Header, "OWNER")},
+			func(column int) bool { return isColumnWorthShowing(g, column) })
 	}
 
 	if hasDuplicateNames(machines) {
@@ -147,7 +149,8 @@ func machineGrid(machines []wire.Machine) *termtable.Grid {
 			termtable.Cell{Text: phrase.MachineNameOrID(m.Name, m.ID)},
 			termtable.Cell{Text: m.Presence, Shade: termtable.ShadeOfState(m.Presence)},
 			termtable.Cell{Text: phrase.AgeFromSeconds(m.LastCheckAgeS)},
-			termtable.Cell{Text: cmp.Or(phrase.DescribeAdmission(m.Admission), phrase.DescribeLifecycle(m.Lifecycle)), Shade: termtable.ShadeOfState(m.Lifecycle.State)},
+			termtable.Cell{Text: cmp.Or(phrase.DescribeAdmission(m.Admission), phrase.DescribeLifecycle(m.Lifecycle)),
+				Shade: termtable.ShadeOfState(m.Lifecycle.State)},
 			readinessCell(m),
 			termtable.Cell{Text: m.Owner},
 		)

@@ -217,7 +217,8 @@ func startedOrders(c *command.Call, found *batch.FoundOrders) ([]wire.OrderRecor
 		c.Notef("fleet: %s not started", phrase.CountWithNoun(skipped, "order has", "orders have"))
 	case len(started) > 0:
 	case slices.ContainsFunc(found.Orders, func(o wire.OrderRecord) bool { return !wire.IsEndedOrderState(o.State) }):
-		return nil, fault.New(fault.NotYet, "not_yet", "no order in batch %s has started", found.OrderArg).WithSteps(remedy.Inspect("", "order", "wait", found.OrderArg))
+		return nil, fault.New(fault.NotYet, "not_yet", "no order in batch %s has started", found.OrderArg).
+			WithSteps(remedy.Inspect("", "order", "wait", found.OrderArg))
 	default:
 		return nil, fault.New(fault.NotFound, wire.CodeNotFound, "no order in batch %s has run", found.OrderArg)
 	}

@@ -24,7 +24,8 @@ type waitOptions struct {
 
 func waitCommand() *command.Command {
 	opts := new(waitOptions)
-	return &command.Command{Name: "wait", ArgsUsage: "ORDER", Summary: "wait for an order or a batch to finish", MinArgs: 1, MaxArgs: 1, FailureExitOverride: fault.ExecFailure,
+	return &command.Command{Name: "wait", ArgsUsage: "ORDER", Summary: "wait for an order or a batch to finish",
+		MinArgs: 1, MaxArgs: 1, FailureExitOverride: fault.ExecFailure,
 		Help: `For a single order, fleet exits with the command's exit code, or with 255 if the command did not
 run.
 
@@ -106,7 +107,8 @@ func (opts *waitOptions) waitForOrder(ctx context.Context, c *command.Call, find
 	case ctx.Err() != nil:
 		return batch.InterruptedWaitError("order", phrase.QualifiedOrderID(o))
 	case timeoutCtx.Err() != nil:
-		return fault.New(fault.NotYet, "not_yet", "the order %s did not finish within %v: it is %s", phrase.QualifiedOrderID(o), opts.timeout, phrase.DescribeOrderState(o))
+		return fault.New(fault.NotYet, "not_yet", "the order %s did not finish within %v: it is %s",
+			phrase.QualifiedOrderID(o), opts.timeout, phrase.DescribeOrderState(o))
 	default:
 		return err
 	}

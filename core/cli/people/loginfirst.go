@@ -60,7 +60,8 @@ func (opts *LoginOptions) explainSetupInviteError(err error, invited *invitation
 	}
 
 	f := fault.Of(localstate.WrapDepotError(err))
-	renew := "for a new invitation, run on the server: " + cmp.Or(opts.newInvitationCommand, command.Quote("planed", "setup", "--url", invited.PlaneURL, "--new-invitation"))
+	renew := "for a new invitation, run on the server: " +
+		cmp.Or(opts.newInvitationCommand, command.Quote("planed", "setup", "--url", invited.PlaneURL, "--new-invitation"))
 	switch {
 	case f.Code == wire.CodeUnauthorized:
 		return f.WithHint("the invitation has expired, was used with another key, or was replaced\n%s", renew)

@@ -99,7 +99,8 @@ func testLocally(ctx context.Context, e *installenv.Env, path string, options ma
 		return plugin.TestDoc{}, err
 	}
 	facts.Phase, facts.DataDir = sdk.PhaseUnconfirmed, facts.Home
-	return e.PluginCatalog.RunConformanceTests(ctx, path, plugin.TestHost{Host: &localhost.Host{HostFacts: facts}, StartJumpHosts: startTestJumpHosts, ProxyCommand: tcpRelayProxyCommand, TransportOptions: options})
+	return e.PluginCatalog.RunConformanceTests(ctx, path, plugin.TestHost{Host: &localhost.Host{HostFacts: facts},
+		StartJumpHosts: startTestJumpHosts, ProxyCommand: tcpRelayProxyCommand, TransportOptions: options})
 }
 
 // testOverSSH tests a plugin on a machine over SSH.

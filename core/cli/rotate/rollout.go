@@ -209,7 +209,9 @@ func skippedIDsBySelector(ctx context.Context, client *planeclient.Client, selec
 }
 
 // startOrAbortRotation aborts, starts or joins a rotation, as the options ask, and returns its state.
-func startOrAbortRotation(ctx context.Context, client *planeclient.Client, m rotator, opts rolloutOptions, leave []string) (r wire.MaterialRotation, err error) {
+func startOrAbortRotation(
+	ctx context.Context, client *planeclient.Client, m rotator, opts rolloutOptions, leave []string,
+) (r wire.MaterialRotation, err error) {
 	kind := m.materialKind()
 	current := func() (wire.MaterialRotation, error) { return client.MaterialRotation(ctx, kind) }
 	req := wire.RotationRequest{LeaveBehind: leave}

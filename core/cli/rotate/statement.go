@@ -93,7 +93,8 @@ func (s *signedRotator) checkPlaneSuppliedFields(st *wire.MaterialStatement, now
 	}
 
 	if len(unknown) > 0 {
-		return fault.New(fault.Refused, "plane_url_unknown", "the plane reports URLs that fleet does not know: %s", phrase.Sanitize(strings.Join(unknown, ", "))).
+		return fault.New(fault.Refused, "plane_url_unknown", "the plane reports URLs that fleet does not know: %s",
+			phrase.Sanitize(strings.Join(unknown, ", "))).
 			WithHint("if they all belong to your plane, run %s", s.call.RerunCommand(also...))
 	}
 

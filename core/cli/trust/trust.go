@@ -166,7 +166,8 @@ func shareAndPrintPin(e *installenv.Env, peer *ssh.Peer, what string) error {
 		if err != nil {
 			return err
 		}
-		return e.Call.PrintJSON(trustDoc{wire.SchemaTrust, []hostkey.ServerPins{{Name: peer.HostKeyID.Name, JumpChain: peer.HostKeyID.JumpChain, PinnedKeys: pins}}})
+		return e.Call.PrintJSON(trustDoc{wire.SchemaTrust,
+			[]hostkey.ServerPins{{Name: peer.HostKeyID.Name, JumpChain: peer.HostKeyID.JumpChain, PinnedKeys: pins}}})
 	}
 
 	e.Call.Stdout.Printf("%s: %s %s\n", what, peer.HostKeyID, hostkey.Describe(peer.HostKey))

@@ -147,8 +147,10 @@ func New(o Options) (*Client, error) {
 		}, o.RootsPEM)
 	})
 
-	return &Client{url: u, token: o.Token, isAutomationToken: o.IsAutomationToken, gateToken: o.GateToken, sharesTransport: kept, rollbackReceipts: o.RollbackReceipts,
-		interactive: o.Interactive, onTokenExpiring: o.OnTokenExpiring, onTrustsReplacedRoot: o.OnTrustsReplacedRoot, rootsHeader: strings.Join(cahint.ALPNForRoots(o.RootsPEM), " "),
+	return &Client{url: u, token: o.Token, isAutomationToken: o.IsAutomationToken, gateToken: o.GateToken,
+		sharesTransport: kept, rollbackReceipts: o.RollbackReceipts,
+		interactive: o.Interactive, onTokenExpiring: o.OnTokenExpiring, onTrustsReplacedRoot: o.OnTrustsReplacedRoot,
+		rootsHeader: strings.Join(cahint.ALPNForRoots(o.RootsPEM), " "),
 		http: &http.Client{
 			Transport:     t,
 			CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },

@@ -185,7 +185,9 @@ func machineQueries(f wire.MachineFilter) (basic, full url.Values) {
 // fetchMachinePage sends one request. If an older plane answers with a list that exceeds maxSortBytes, fetchMachinePage splits
 // the list into batches, returns the last batch and passes the earlier ones to overflow(). If overflow is nil,
 // the response must fit within maxPageBytes.
-func (c *Client) fetchMachinePage(ctx context.Context, f wire.MachineFilter, q url.Values, limit time.Duration, overflow func(*machinePage) error) *machinePage {
+func (c *Client) fetchMachinePage(
+	ctx context.Context, f wire.MachineFilter, q url.Values, limit time.Duration, overflow func(*machinePage) error,
+) *machinePage {
 	local, err := newLocalFilter(f)
 	if err != nil {
 		return &machinePage{err: err}

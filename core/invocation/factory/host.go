@@ -95,7 +95,8 @@ func WithMachineNameHint(c *Call, word string, err error) error {
 
 	for _, name := range command.Nearest(word, names) {
 		l := links[slices.Index(names, name)]
-		return fault.Of(err).WithHint("did you mean the machine %s at %s? If so, use its ID: %s", command.Quote(l.MachineName), command.Quote(l.Host), l.MachineID)
+		return fault.Of(err).WithHint("did you mean the machine %s at %s? If so, use its ID: %s",
+			command.Quote(l.MachineName), command.Quote(l.Host), l.MachineID)
 	}
 
 	return err

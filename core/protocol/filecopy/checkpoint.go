@@ -61,7 +61,8 @@ func (c Checkpoint) framePayload() []byte {
 
 func parseCheckpoint(p []byte) (c Checkpoint, err error) {
 	f := fieldReader{unread: p}
-	c.Totals = Result{Files: f.nonNegativeI64(), Directories: f.nonNegativeI64(), Links: f.nonNegativeI64(), Bytes: f.nonNegativeI64(), KeptBytes: f.nonNegativeI64()}
+	c.Totals = Result{Files: f.nonNegativeI64(), Directories: f.nonNegativeI64(), Links: f.nonNegativeI64(),
+		Bytes: f.nonNegativeI64(), KeptBytes: f.nonNegativeI64()}
 	c.ProblemCount = f.nonNegativeI64()
 	c.NextItem = string(f.rest())
 	if err := f.checkFullyRead(); err != nil {

@@ -66,7 +66,8 @@ func (r Result) SignProof(key *machinekey.Key, t ResultTicket) (wire.ResultProof
 	if err != nil {
 		return wire.ResultProof{}, err
 	}
-	return wire.ResultProof{OrderDigestPrefix: t.ContentDigest, Signature: base64.StdEncoding.EncodeToString(signature), KeyVoucher: t.machineKeyMAC(key.Public()),
+	return wire.ResultProof{OrderDigestPrefix: t.ContentDigest, Signature: base64.StdEncoding.EncodeToString(signature),
+		KeyVoucher:         t.machineKeyMAC(key.Public()),
 		TeamRecordEvidence: t.EvidenceDigest}, nil
 }
 

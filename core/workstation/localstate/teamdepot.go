@@ -117,7 +117,8 @@ func (d *Depot) loadTeamKeysAndPass(dirs Dirs, v *teamdir.View, signPass func(me
 
 	d.DecryptionKey = d.DecryptionKey.WithFallbacks(teamKeys)
 	if invited != nil &&
-		!slices.Contains(v.WorkstationAgeKeys(), d.DecryptionKey.PublicKey()) { // prefer the invitation's key, the only one that the job's next container will still have
+		!slices.Contains(v.WorkstationAgeKeys(), d.DecryptionKey.PublicKey()) {
+		// prefer the invitation's key, the only one that the job's next container will still have
 		d.DecryptionKey = invited.WithFallbacks([]*depot.AgeKey{d.DecryptionKey})
 	}
 

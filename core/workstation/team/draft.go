@@ -206,7 +206,8 @@ func (d *draft) copyLinkAndPins(ctx context.Context, m *teamdir.Machine, l local
 		if err := cmp.Or(ownErr, teamsErr); err != nil {
 			return err
 		}
-		m.HostKeyPins = append(m.HostKeyPins, teamdir.HostKeyPin{Host: hostKeyID.Name, ViaJumpHosts: hostKeyID.JumpChain, Key: firstPinKeyLine(append(own, teams...))})
+		m.HostKeyPins = append(m.HostKeyPins,
+			teamdir.HostKeyPin{Host: hostKeyID.Name, ViaJumpHosts: hostKeyID.JumpChain, Key: firstPinKeyLine(append(own, teams...))})
 	}
 
 	return nil

@@ -93,7 +93,8 @@ func queueInitialUpload(ctx context.Context, deps Deps) error {
 
 func checkCanCreateTeam(deps Deps, dir string) error {
 	if wire.CheckName(deps.Plane.Login().Person()) != nil {
-		return fault.New(fault.NeedPerson, wire.CodeLoginRequired, "only a logged-in user can create a team").WithSteps(remedy.Fix("", "login", deps.Plane.URL()))
+		return fault.New(fault.NeedPerson, wire.CodeLoginRequired, "only a logged-in user can create a team").
+			WithSteps(remedy.Fix("", "login", deps.Plane.URL()))
 	}
 	if _, err := teamdir.Identify(dir, ""); !errors.Is(err, teamdir.ErrNoTeam) {
 		if BelongsToOtherPlane(deps.Dirs, deps.Plane, dir) {

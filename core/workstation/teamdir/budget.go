@@ -52,7 +52,8 @@ type memoryBudget struct {
 }
 
 func newMemoryBudget(others int, roster *teamlist.Roster, isMember func(fingerprint string) bool) *memoryBudget {
-	b := &memoryBudget{isFullKey: isMember, reservedBytesByKey: map[string]int{}, fullKeyBytesLeft: fullKeysBudget, formerKeyBytesLeft: others, unknownKeyBytesLeft: others,
+	b := &memoryBudget{isFullKey: isMember, reservedBytesByKey: map[string]int{},
+		fullKeyBytesLeft: fullKeysBudget, formerKeyBytesLeft: others, unknownKeyBytesLeft: others,
 		alreadyAccepted: map[teamlist.Digest]teamlist.SignedFile{}, seen: map[signedTextID]bool{}}
 	var full []teamlist.Key
 

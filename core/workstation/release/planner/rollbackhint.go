@@ -50,7 +50,8 @@ func rollbackHintFor(r *history.Release, v *history.Revision) *RollbackHint {
 		return nil
 	}
 
-	return &RollbackHint{From: v.Version, To: rollback.To.Version, Machines: history.NamesOf(machines), Args: args, hasMachineWithoutVersion: hasMachineWithoutVersion(r, machines)}
+	return &RollbackHint{From: v.Version, To: rollback.To.Version, Machines: history.NamesOf(machines), Args: args,
+		hasMachineWithoutVersion: hasMachineWithoutVersion(r, machines)}
 }
 
 func hasMachineWithoutVersion(r *history.Release, machines []*history.Machine) bool {

@@ -34,7 +34,8 @@ func AddEntrySets(r *history.Release, usual string, signers map[int64]string) {
 			v.EntriesSignedBy = usual
 			continue
 		}
-		r.AuthorizedObjects = append(r.AuthorizedObjects, history.Object{Kind: history.KindEntries, RevisionNumber: v.EntriesRevision, SignerTag: history.SignerTag(v.EntriesSignedBy)})
+		r.AuthorizedObjects = append(r.AuthorizedObjects,
+			history.Object{Kind: history.KindEntries, RevisionNumber: v.EntriesRevision, SignerTag: history.SignerTag(v.EntriesSignedBy)})
 	}
 }
 
@@ -51,7 +52,8 @@ var Rights = history.NewRights([]teamlist.Key{
 	LimitedKey("expired", wire.SignerLimits{ValidUntil: wire.Time{Time: Now}}),
 	LimitedKey("moved", wire.SignerLimits{AllowedCommands: [][]string{{"deploy"}}, PublishableReleases: []string{"site"}}),
 	LimitedKey("demoted", wire.SignerLimits{AllowedCommands: [][]string{{"deploy"}}, PublishableReleases: []string{"till"}}),
-	LimitedKey("local", wire.SignerLimits{AllowedCommands: [][]string{{"deploy"}}, PublishableReleases: []string{"till"}, AllowFiles: true, OnMachineTags: []string{wire.MachineTagFromAudience("another")}}),
+	LimitedKey("local", wire.SignerLimits{AllowedCommands: [][]string{{"deploy"}}, PublishableReleases: []string{"till"},
+		AllowFiles: true, OnMachineTags: []string{wire.MachineTagFromAudience("another")}}),
 	LimitedKey("other-uploader", wire.SignerLimits{AllowedCommands: [][]string{{"deploy"}}, PublishableReleases: []string{"site"}, AllowFiles: true}),
 	{Signer: wire.Signer{Fingerprint: "promoted"}},
 }, []teamlist.FormerKey{{MemberName: "gone", Fingerprint: "gone"}}, []teamlist.Key{
