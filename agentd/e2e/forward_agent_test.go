@@ -153,8 +153,12 @@ func TestForwardToAgentNeedsCallersToken(t *testing.T) { // R24, R31
 		t.Fatal("the forward is still running after its session has ended")
 	}
 
-	if c, err := net.Dial("tcp", doc.ListenAddr); err == nil {
-		c.Close()
-		t.Error("the port is still open")
-	}
+	// The command runs in this process, so another test's child holds its listener between fork and exec.
+	m.waitFor("the port to close", func() bool {
+		c, err := net.Dial("tcp", doc.ListenAddr)
+		if err == nil {
+			c.Close()
+		}
+		return err != nil
+	})
 }

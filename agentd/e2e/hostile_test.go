@@ -100,8 +100,9 @@ func TestHostilePlaneCannotRedirectCheckIns(t *testing.T) { // R27
 	p.Unlock()
 
 	m.start()
+	m.waitFor("two check-ins at the other port", func() bool { return checkIns.Load() > 1 }) // before the status is read
 	s := m.waitForStatus("checks over mutual TLS", func(s wire.AgentStatus) bool {
-		return checkIns.Load() > 1 && s.CredentialKind == wire.KindMTLS && s.LastCheckIn != nil && s.LastCheckIn.OK
+		return s.CredentialKind == wire.KindMTLS && s.LastCheckIn != nil && s.LastCheckIn.OK
 	})
 	if s.LastCheckIn.URL != mutual.URL || s.CertExpiresAt == nil || s.CertExpiresAt.After(now.Add(49*time.Hour)) {
 		t.Errorf("checks go to %s until %v, want %s for two days at most", s.LastCheckIn.URL, s.CertExpiresAt, mutual.URL)
