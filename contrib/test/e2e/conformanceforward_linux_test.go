@@ -85,15 +85,17 @@ func forwardScenes() (scenes []scene) {
 			play: func(s *stage, line string) string { return end.play(s.reverse(line)) },
 		})
 	}
+	return scenes
+}
 
-	// OpenSSH keeps such a connection open until the target closes it, which a test cannot wait for.
-	return append(scenes, scene{
-		name: "forward/client dies while both directions are full", fleet: forwardLine, want: "the connection ended",
-		play: func(s *stage, line string) string {
-			f := s.forward(line)
-			return dieUnderEcho(f.client, f.target)
-		},
-	})
+// fullForwardScene can wait 30 seconds for a forward's last bytes, so it plays beside the other scenes. OpenSSH keeps such a
+// connection open until the target closes it, which a test cannot wait for.
+var fullForwardScene = scene{
+	name: "forward/client dies while both directions are full", fleet: forwardLine, want: "the connection ended",
+	play: func(s *stage, line string) string {
+		f := s.forward(line)
+		return dieUnderEcho(f.client, f.target)
+	},
 }
 
 // listenPort finds the port in what fleet forward, ssh -L and ssh -R print.
