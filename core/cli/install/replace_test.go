@@ -22,7 +22,7 @@ func TestRestoreReplacesOnlyMachineOfLostHost(t *testing.T) { // R54
 	for _, c := range []struct {
 		name               string
 		server             *restoredServer
-		silence            time.Duration // 0 if the backup lacks the machine
+		silence            time.Duration // 0 if the machine is not in the backup
 		replaces, hasHints bool
 	}{
 		{"lost", onServer, time.Hour, true, false},
