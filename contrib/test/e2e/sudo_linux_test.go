@@ -113,8 +113,11 @@ func (team sudoTeam) firstInstallsAndLeaves() {
 func (team sudoTeam) secondConfirmsHosts() {
 	mo := team.mo.withAskpass(sudoPassword)
 	run := func() { mo.shows("[] root", "run", "web", "--", "sh", "-c", `echo "[$SUDO_USER] $USER"`) }
-	// A run gives up a slow SSH connection before it has reached sudo.
+	// A run gives up a slow SSH connection at any point, even in the moments in which sudo cannot be killed.
+	// TestSudoPasswordDoesNoHarm covers such an attempt, so this log starts with the one that reaches the prompt.
 	mo.poll("a run that sudo refuses", func() error {
+		mo.nothing(team.web, "root", "pgrep -af '^sshd: mo|^sudo .*fleet-'")
+		mo.sh(team.web, "root", ": >/var/log/sudo.log")
 		run()
 		return exec.Command("sh", "-c", `find "$0" -path '*/refused-logins/*' | grep -q .`, mo.dir+"/mo").Run()
 	})

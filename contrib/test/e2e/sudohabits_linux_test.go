@@ -5,6 +5,7 @@ package e2e
 import (
 	"errors"
 	"fmt"
+	"os"
 	"regexp"
 	"strings"
 	"testing"
@@ -12,10 +13,13 @@ import (
 	"fleet.example/fleet/contrib/test/lab"
 )
 
-// watchfulSudo makes sudo count failures with pam_faillock, and keeps its mails.
+// watchfulSudo makes sudo count failures with pam_faillock, and keeps its mails. While /run/slow exists, sudo waits
+// before its prompt, as it does for a slow directory server.
 const watchfulSudo = `mkdir -p /run/faillock; : >/var/tmp/mails
 printf '#!/bin/sh\ncat >>/var/tmp/mails\n' >/opt/mailer; chmod 755 /opt/mailer
+printf '#!/bin/sh\nwhile [ -e /run/slow ]; do sleep 0.1; done\n' >/opt/lookup; chmod 755 /opt/lookup
 cat >/etc/pam.d/sudo <<END
+auth optional pam_exec.so quiet /opt/lookup
 auth requisite pam_faillock.so preauth
 auth [success=1 default=bad] pam_unix.so
 auth [default=die] pam_faillock.so authfail
@@ -43,6 +47,7 @@ func TestSudoPasswordDoesNoHarm(t *testing.T) {
 	}
 
 	s.pipelineTakesTurns()
+	s.interruptBeforePromptDoesNotCount()
 	s.typingErrorCountsOnce()
 	s.reinstallHintKeepsMachine()
 	s.otherPasswordIsRemembered()
@@ -78,6 +83,27 @@ func (s passwordServers) pipelineTakesTurns() {
 	s.screen(&at.screen, " echo ")
 	if screen := at.screen.String(); strings.Contains(screen, sudoPassword) {
 		s.t.Errorf("the password is on the screen: %s", screen)
+	}
+}
+
+func (s passwordServers) interruptBeforePromptDoesNotCount() {
+	s.sh(s.web, "root", "touch /run/slow")
+	c := s.cmd(s.t.Context(), "fleet", "exec", "web1", "--", "true")
+	var said lockedBuffer
+	c.Stderr = &said
+	if err := c.Start(); err != nil {
+		s.t.Fatal(err)
+	}
+
+	s.nothing(s.web, "root", "pgrep -x lookup >/dev/null || echo sudo has not started")
+	c.Process.Signal(os.Interrupt)
+	s.interrupted("exec before sudo's prompt", c, said.String, "")
+	s.nothing(s.web, "root", "pgrep -af '^sshd: mo'")
+
+	s.sh(s.web, "root", "rm /run/slow")
+	s.nothing(s.web, "root", "pgrep -x sudo")
+	if tally := s.sh(s.web, "root", "faillock --user mo"); strings.Contains(tally+"\n", " V\n") {
+		s.t.Errorf("want no failure:\n%s", tally)
 	}
 }
 
