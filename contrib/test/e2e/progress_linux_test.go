@@ -35,6 +35,14 @@ func TestTransfersShowProgressBars(t *testing.T) {
 	w.showsBar(proxy, `uploading +\[=*>? *\]`,
 		"install", "dana@"+w.lab.PlaneAddr(), "-p", port, "-i", w.lab.KeyPath(), "--name", "box", "--fingerprint", w.fingerprint(h))
 	w.showsBar(proxy, `\[=*>? *\] .* / 16.0 MiB`, "cp", w.dir+"/large", "box:")
+
+	// As with scp, a background job draws nothing. Its first frame would stop it.
+	proxy.SetProfile(wan.Profile{UpBytes: 8 << 20})
+	job := w.inShell().programAtTerminal("setsid", "--wait", "--ctty", "bash", "-mc",
+		`stty tostop cols 100 rows 24; fleet cp "$0" box:second & wait $!`, w.dir+"/large")
+	if exit := <-job.exit; exit != 0 {
+		t.Errorf("a copy in the background: want exit 0, got %d and %q", exit, job.screen.String())
+	}
 }
 
 // w.showsBar runs fleet at a terminal, and keeps the link slow until the terminal shows the bar.
