@@ -28,6 +28,7 @@ func TestRestoreReplacesOnlyMachineOfLostHost(t *testing.T) { // R54
 		{"lost", onServer, time.Hour, true, false},
 		{"lost, and not in the backup", onServer, 0, true, false},
 		{"it survived", onServer, time.Second, false, true},
+		{"it survived, and has a link", onServer, time.Second, false, true},
 		{"offline elsewhere", elsewhere, time.Hour, false, true},
 		{"elsewhere, and not in the backup", elsewhere, 0, false, true},
 		{"install --replace, and not at the plane", nil, 0, false, false},
@@ -52,7 +53,7 @@ func TestRestoreReplacesOnlyMachineOfLostHost(t *testing.T) { // R54
 				replaces = true
 				return false, nil
 			}
-			if c.server == nil {
+			if c.server == nil || strings.HasSuffix(c.name, "has a link") {
 				r.linksBeforeInstall = []localstate.Link{{MachineID: old.ID, MachineName: "box", Host: "server"}}
 			}
 
