@@ -106,13 +106,14 @@ func TestDialFindsWhatTheSystemFinds(t *testing.T) {
 		name, host, network  string
 		dns, dnsIPv4, getent reply
 		want                 string // an address, or the end of an error
-		took                 time.Duration
+		timeout, took        time.Duration
 		processes            int32
 	}{
 		{name: "DNS", dns: reply{2*s - 1, "10.0.0.1"}, want: "10.0.0.1", took: 2*s - 1},
 		{name: "refused", dns: reply{0, "10.0.0.2"}, getent: reply{0, "10.0.0.1"}, want: "connection refused"},
 		{name: "only getent knows it", getent: reply{0, "10.0.0.1"}, want: "10.0.0.1", processes: 1},
 		{name: "getent is slow", getent: reply{17 * s, "10.0.0.1"}, want: "10.0.0.1", took: 17 * s, processes: 1},
+		{name: "long ConnectTimeout", dns: reply{25 * s, "10.0.0.1"}, timeout: 60 * s, want: "10.0.0.1", took: 25 * s, processes: 1},
 		{name: "unknown", want: "no such host", processes: 1},
 		{name: "unknown, getent hangs", getent: hangs, want: "no such host", took: LookupTimeout, processes: 1},
 		{name: "dead DNS", dns: hangs, dnsIPv4: hangs, getent: hangs, want: "i/o timeout", took: LookupTimeout, processes: 1},
@@ -141,7 +142,7 @@ func TestDialFindsWhatTheSystemFinds(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { // this also fails if a goroutine stays behind
 				n := &fakeNetwork{dns: c.dns, dnsIPv4: c.dnsIPv4, getent: c.getent}
 				began := time.Now()
-				conn, err := n.resolver().dial(t.Context(), cmp.Or(c.network, "tcp"), cmp.Or(c.host, "box.test"), 10*s, n.connect)
+				conn, err := n.resolver().dial(t.Context(), cmp.Or(c.network, "tcp"), cmp.Or(c.host, "box.test"), cmp.Or(c.timeout, 10*s), n.connect)
 				got := fmt.Sprint(err)
 				if err == nil {
 					got = conn.(fakeConn).ip.String()

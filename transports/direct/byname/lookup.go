@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	// LookupTimeout limits a lookup. It leaves time for two name servers that do not respond.
+	// LookupTimeout limits a lookup, unless the timeout for connecting is longer. It leaves time for two name servers that do not respond.
 	LookupTimeout = 18 * time.Second
 	// slowLookup is how long the first source runs alone.
 	slowLookup = 2 * time.Second
@@ -39,7 +39,7 @@ func LookupHost(ctx context.Context, host string) (all []string, err error) {
 		return []string{host}, nil
 	}
 
-	err = systemResolver().lookup(ctx, "ip", host, func(addrs []netip.Addr) {
+	err = systemResolver().lookup(ctx, "ip", host, LookupTimeout, func(addrs []netip.Addr) {
 		for _, ip := range addrs {
 			all = append(all, ip.String())
 		}
@@ -55,8 +55,8 @@ type answer struct {
 }
 
 // lookup passes each address to found once, as soon as it is known. It returns an error if there is none.
-func (r resolver) lookup(ctx context.Context, family, host string, found func([]netip.Addr)) error {
-	ctx, cancel := context.WithTimeout(ctx, LookupTimeout)
+func (r resolver) lookup(ctx context.Context, family, host string, limit time.Duration, found func([]netip.Addr)) error {
+	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 
 	askGo := func() answer {
