@@ -342,7 +342,7 @@ func TestRestoreFromBeforeMoves(t *testing.T) {
 	}
 }
 
-// TestRestoreReplacesMachineLostWithServer accepts the risk, because the wait for that machine takes two minutes.
+// TestRestoreReplacesMachineLostWithServer takes the restore's whole wait, because only silence shows that the machine is lost.
 func TestRestoreReplacesMachineLostWithServer(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
@@ -356,7 +356,7 @@ func TestRestoreReplacesMachineLostWithServer(t *testing.T) {
 
 	w.sh(server, "dana", dataGlob+"/current/agentd stop")
 	w.sh(server, "root", loseServer+"; rm -rf ~dana/.local/share/fleet-agent ~dana/.config/systemd/user")
-	r := dana.run("fleet", append(setup, "--restore", backup, "--accept-risk", "absent-machines")...)
+	r := dana.run("fleet", append(setup, "--restore", backup)...)
 	if r.exit != 0 || strings.Contains(r.err, "team sync") {
 		t.Fatalf("want a restore without a warning about fleet team sync, got %s", r)
 	}
