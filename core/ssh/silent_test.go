@@ -140,3 +140,39 @@ func TestKeepaliveEndsWithConnection(t *testing.T) {
 		t.Error("a connection that the server has closed answers a keepalive")
 	}
 }
+
+// A mux that exits cancels its requests and closes its connections at once, so either can come first.
+func TestAbandonedSudoIsKilled(t *testing.T) { // R5
+	for name, abandon := range map[string]func(*fleetssh.Conn, context.CancelFunc){
+		"request cancelled": func(_ *fleetssh.Conn, cancel context.CancelFunc) { cancel() },
+		"connection closed": func(c *fleetssh.Conn, _ context.CancelFunc) { c.Close() },
+	} {
+		t.Run(name, func(t *testing.T) {
+			sessions := make(chan (<-chan *ssh.Request), 1)
+			c, hangUp := silent(t, func(c ssh.NewChannel) {
+				_, requests, _ := c.Accept()
+				sessions <- requests
+			})
+
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			ended := make(chan error, 1)
+			go func() { ended <- c.BecomeRoot(ctx, nil) }()
+
+			requests := <-sessions
+			if r := <-requests; r == nil || r.Type != "exec" {
+				t.Fatalf("got the request %v, want exec", r)
+			}
+
+			abandon(c, cancel)
+			if r := <-requests; r == nil || r.Type != "signal" || !strings.HasSuffix(string(r.Payload), "KILL") {
+				t.Errorf("got the request %v, want the signal KILL", r)
+			}
+
+			hangUp()
+			if err := <-ended; err == nil {
+				t.Error("an abandoned BecomeRoot succeeded")
+			}
+		})
+	}
+}
