@@ -36,7 +36,8 @@ func TestRestoreReplacesOnlyMachineOfLostHost(t *testing.T) { // R54
 		t.Run(c.name, func(t *testing.T) {
 			atPlane := old
 			atPlane.Presence, atPlane.Lifecycle.LastSaidState = wire.Present, new(wire.ReportedRunning)
-			atPlane.LastCheck = &wire.Time{Time: time.Now().Add(-c.silence)}
+			atPlane.LastCheck = &wire.Time{Time: time.Now().Add(-c.silence - time.Hour)} // the plane's clock is behind
+			atPlane.LastCheckAgeS = new(c.silence.Seconds())
 			client := statetest.ClientWithHandler(t, func(w http.ResponseWriter, r *http.Request) {
 				if c.silence > 0 && r.URL.Path == wire.PathMachines {
 					json.NewEncoder(w).Encode(wire.Machines{Schema: wire.SchemaMachines, Machines: []wire.Machine{atPlane}})
