@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/contrib/test/lab"
+	"fleet.example/fleet/contrib/test/tier"
 )
 
 const (
@@ -372,6 +373,7 @@ func TestEqualDevicesBecomeTwoMachines(t *testing.T) { // R7
 }
 
 func TestImageWithOpenRC(t *testing.T) { // R7, R29
+	tier.BeforeRelease(t)
 	t.Parallel()
 	needs(t, "busybox")
 	if _, err := os.Stat(unpackedOpenRC); err != nil {

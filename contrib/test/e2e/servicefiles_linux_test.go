@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"fleet.example/fleet/contrib/test/lab"
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -139,6 +140,7 @@ chroot /mnt sh /opt/fleet-join.sh --at-boot --service-manager runit --serial-com
 
 // The service belongs to root and the agent does not, so the workstation's plugin changes the files through sudo.
 func TestRunitTemplateOverSSH(t *testing.T) { // R4, R29, R40
+	tier.BeforeRelease(t)
 	t.Parallel()
 	w := newWorld(t)
 	h := w.runitHost()

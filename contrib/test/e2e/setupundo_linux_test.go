@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"fleet.example/fleet/contrib/test/lab"
+	"fleet.example/fleet/contrib/test/tier"
 )
 
 // failingSystemctl fails the call whose number is in /run/countdown. It counts only calls that change something.
@@ -23,6 +24,7 @@ exit 1
 
 // TestFailedSetupLeavesServerRunning moves a server behind nginx and back, and fails each step of both moves in turn.
 func TestFailedSetupLeavesServerRunning(t *testing.T) {
+	tier.BeforeRelease(t)
 	t.Parallel()
 	if _, err := os.Stat("/etc/nginx/modules-enabled/50-mod-stream.conf"); err != nil {
 		t.Skip("nginx with libnginx-mod-stream is not installed")
