@@ -32,8 +32,8 @@ func NeedLinux(t testing.TB) {
 	}
 }
 
-// BeforeRelease leaves a test or a subtest to make test-releases. It is for the expensive variants of a test, of which
-// make test-all runs another.
+// BeforeRelease leaves a test or a subtest to make test-releases. Use it for an expensive test of a feature that a
+// cheaper test in make test-all also exercises.
 func BeforeRelease(t testing.TB) {
 	t.Helper()
 	if !IsBeforeRelease() {
