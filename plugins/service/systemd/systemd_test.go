@@ -267,6 +267,8 @@ func TestParseStatus(t *testing.T) {
 		{"LoadState=loaded\nActiveState=failed\nSubState=failed\nExecMainCode=2\nExecMainStatus=9\n",
 			sdk.Status{State: sdk.StateFailed, LastExit: exit(137)}},
 		{"LoadState=loaded\nActiveState=inactive\nSubState=dead\nConditionResult=no\n", sdk.Status{State: sdk.StateStopped}},
+		{"LoadState=loaded\nActiveState=deactivating\nSubState=stop-post\nResult=success\n", sdk.Status{State: sdk.StateStopped}},
+		{"LoadState=loaded\nActiveState=deactivating\nSubState=stop-post\nResult=exit-code\n", sdk.Status{State: sdk.StateStarting}},
 		{"LoadState=not-found\nActiveState=inactive\n", sdk.Status{State: sdk.StateAbsent}},
 		{"LoadState=masked\nActiveState=inactive\n", sdk.Status{State: sdk.StateAbsent}},
 		{"", sdk.Status{State: sdk.StateUnknown}},
