@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/contrib/test/lab"
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -86,6 +87,7 @@ func (w *world) installLockIsFree(h *lab.Host, account string) {
 }
 
 func TestInterruptedInstallCanBeRepeated(t *testing.T) { // R6
+	tier.BeforeRelease(t)
 	t.Parallel()
 	w := newWorld(t)
 	h := w.host(lab.HostSpec{Accounts: []lab.Account{{Name: "dana"}, {Name: "eve"}, {Name: "finn"}, {Name: "gus"}}})

@@ -31,6 +31,7 @@ const killRounds = 20
 // uninstalled. Its credential works, its files are complete and its reported states are
 // right. Every change that the plane confirmed is still there.
 func TestKilledAtRandom(t *testing.T) { // R6, R12, R20, R21, R23
+	tier.BeforeRelease(t)
 	t.Parallel()
 	rounds := killRounds
 	if s := os.Getenv("FLEET_KILL_ROUNDS"); s != "" {

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"fleet.example/fleet/contrib/test/lab"
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -70,6 +71,7 @@ func TestGuideWithoutSSHWorks(t *testing.T) { // R4, R39
 
 // The machine "near" has SSH. The link of "far" leads to a host whose sshd is down.
 func TestUpkeepUsesSSHOrElseAnOrder(t *testing.T) { // R4, R37
+	tier.BeforeRelease(t)
 	t.Parallel()
 	w := newWorld(t)
 	near, far := w.host(lab.HostSpec{}), w.host(lab.HostSpec{Name: "far"})

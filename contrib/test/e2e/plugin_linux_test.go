@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"fleet.example/fleet/contrib/test/lab"
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/plugin"
 )
 
@@ -41,6 +42,7 @@ systemctl --no-legend --plain list-units --all '*fleet''-try*'; ps -A -o args= |
 }
 
 func TestPluginTestOnHost(t *testing.T) { // R40, R41
+	tier.BeforeRelease(t)
 	t.Parallel()
 	w := newWorld(t)
 	h := w.host(lab.HostSpec{})

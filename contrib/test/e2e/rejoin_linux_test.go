@@ -6,11 +6,13 @@ import (
 	"testing"
 
 	"fleet.example/fleet/contrib/test/lab"
+	"fleet.example/fleet/contrib/test/tier"
 )
 
 // TestJoinOnHostWithHistory enrolls and installs where an earlier plane, installation or
 // administrator has left something behind.
 func TestJoinOnHostWithHistory(t *testing.T) { // R6, R29
+	tier.BeforeRelease(t)
 	t.Parallel()
 	w := newWorld(t)
 	h := w.host(lab.HostSpec{Accounts: []lab.Account{{Name: "dana"}, {Name: "erin"}}})

@@ -12,11 +12,13 @@ import (
 
 	"fleet.example/fleet/contrib/test/lab"
 	"fleet.example/fleet/contrib/test/released"
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/workstation/release/planner"
 )
 
 // TestPilotsPromotionAndNewSecret has the pilot kiosk-1, the laptop kiosk-2, and kiosk-3, which is flashed during the pilot.
 func TestPilotsPromotionAndNewSecret(t *testing.T) { // R51, R53
+	tier.BeforeRelease(t)
 	t.Parallel()
 	w := newWorld(t)
 	use, _ := w.startDepot()

@@ -68,6 +68,7 @@ func (w *world) powerCycle(h *lab.Host) {
 
 // An appliance without SSH joins from an image, and gets each version of its service by order.
 func TestVendorShipsVersionsByOrder(t *testing.T) { // R4, R7, R29
+	tier.BeforeRelease(t)
 	t.Parallel()
 	w := imageWorld{world: newWorld(t)}
 	h := w.runitHost()

@@ -228,6 +228,7 @@ func (w *world) checkFirstBackupRenewal(server *lab.Host, first string) {
 
 // TestGitTeamRestoresServerOverSSH restores from a workstation that did not set the server up (R46, R54, R57).
 func TestGitTeamRestoresServerOverSSH(t *testing.T) {
+	tier.BeforeRelease(t)
 	t.Parallel()
 	w := newWorld(t)
 	shop := w.host(lab.HostSpec{Name: "shop"})
