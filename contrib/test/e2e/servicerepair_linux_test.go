@@ -85,7 +85,7 @@ sed -i "s|\"written\": \[|\"unproven\": true, & {\"path\": \"$unit\", \"sha256\"
 				{"unit removed", stop + "rm $unit; ctl daemon-reload"},
 				{"program removed", stop + "rm $data/current/agentd"},
 				{"interrupted change", "ctl disable --now $name; " + spoil + unproven},
-				{"bad edit", stop + spoil},
+				{"bad edit", "ctl enable $name; " + stop + spoil}, // in system scope, the last repair has kept the service disabled
 			} {
 				w.onService(h, s, state.script)
 				w.followHints(state.name, "exec", "box", "--", "true")
