@@ -126,16 +126,7 @@ func (a *agent) submit(id string) *job {
 func (a *agent) submitChanged(id string, change func(*wire.Order)) *job {
 	w, t := a.w, a.w.t
 	t.Helper()
-	audienceKey, err := orderformat.ParseAudienceKey(strings.TrimSpace(w.must(w.agentd, "id", "--audience", "--data", a.data, "--runtime", a.run)))
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	key, err := artifact.LoadSignKey(w.key)
-	if err != nil {
-		t.Fatal(err)
-	}
-
+	audienceKey := a.audienceKey()
 	machine := w.show(a.name).ID
 	j := &job{w: w, path: wire.PathOrders + "/" + machine + "/" + id, file: w.root + "/" + a.name + "/" + id}
 
@@ -151,27 +142,53 @@ func (a *agent) submitChanged(id string, change func(*wire.Order)) *job {
 		t.Fatal(err)
 	}
 
-	signature, err := artifact.Sign(text, key, wire.NamespaceOrder)
+	s, err := audienceKey.SealOrder(o, text, w.sign(text))
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	s, err := audienceKey.SealOrder(o, text, signature)
-	if err != nil {
-		t.Fatal(err)
+	batch := wire.BatchSubmission{BatchID: id, Orders: []wire.OrderSubmission{*s}}
+	if o.Release != nil {
+		batch.About = &wire.BatchAbout{Kind: wire.KindRelease, All: true, Release: o.Release}
 	}
 
-	if o.Release == nil {
-		_, err = w.ask("POST", wire.PathOrders, s)
+	if o.Release != nil || o.Repair { // the plane accepts these only in a batch
+		_, err = w.ask("POST", wire.PathBatches, batch)
 	} else {
-		about := &wire.BatchAbout{Kind: wire.KindRelease, All: true, Release: o.Release}
-		_, err = w.ask("POST", wire.PathBatches, wire.BatchSubmission{BatchID: id, About: about, Orders: []wire.OrderSubmission{*s}})
+		_, err = w.ask("POST", wire.PathOrders, s)
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
 
 	return j
+}
+
+// audienceKey returns the key to which the machine's orders and stops are encrypted.
+func (a *agent) audienceKey() orderformat.AudienceKey {
+	a.w.t.Helper()
+	out := a.w.must(a.w.agentd, "id", "--audience", "--data", a.data, "--runtime", a.run)
+	key, err := orderformat.ParseAudienceKey(strings.TrimSpace(out))
+	if err != nil {
+		a.w.t.Fatal(err)
+	}
+	return key
+}
+
+// sign returns the user's signature for an order or a stop.
+func (w *world) sign(text []byte) []byte {
+	w.t.Helper()
+	key, err := artifact.LoadSignKey(w.key)
+	if err != nil {
+		w.t.Fatal(err)
+	}
+
+	signature, err := artifact.Sign(text, key, wire.NamespaceOrder)
+	if err != nil {
+		w.t.Fatal(err)
+	}
+
+	return signature
 }
 
 // reaches waits until the plane shows the order in the given state.

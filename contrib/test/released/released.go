@@ -79,6 +79,11 @@ func Since(oldest Release) []Release { return All[slices.Index(All, oldest):] }
 // Before returns the releases that are older than `oldest`, and so lack its features.
 func Before(oldest Release) []Release { return All[:slices.Index(All, oldest)] }
 
+// Between returns the releases from oldest to newest, including both.
+func Between(oldest, newest Release) []Release {
+	return All[slices.Index(All, oldest) : slices.Index(All, newest)+1]
+}
+
 // Each runs test as a subtest for each of the releases.
 func Each(t *testing.T, releases []Release, test func(t *testing.T, release Release)) {
 	for _, release := range releases {
