@@ -88,6 +88,42 @@ func TestOnlyVersionThatPassedItsTrialLeavesWarning(t *testing.T) { // R4
 	}
 }
 
+// agentInUse is an agent that gained work while the new version was unpacked. Like agentd, it restarts despite forwards and copies.
+type agentInUse struct {
+	agentWithoutCheckIn
+	status wire.AgentStatus
+}
+
+func (a agentInUse) Status(context.Context) (wire.AgentStatus, error) { return a.status, nil }
+
+func TestAutomaticUpdateSparesTransferThatBeganDuringUnpacking(t *testing.T) { // R4
+	for _, c := range []struct {
+		name     string
+		status   wire.AgentStatus
+		restarts bool
+	}{
+		{"forward", wire.AgentStatus{ActiveForwards: 1}, false},
+		{"copy", wire.AgentStatus{ActiveCopies: 1}, false},
+		{"idle", wire.AgentStatus{}, true},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			env := &Deps{OnStep: func(wire.InstallStep) {}, Progressf: func(string, ...any) {}, Verbosef: t.Logf}
+			inst := withTwoVersions(t, env)
+			restarted := false
+			trial := func() error {
+				restarted = true
+				return errors.New("the trial has begun")
+			}
+
+			inst.Conn = toAgent{Connection: inst.Conn, agent: agentInUse{agentWithoutCheckIn{trial: trial}, c.status}}
+			err := NewAutomaticUpdate(env.NewStepRunner(""), inst, &artifact.Artifact{ID: "new"}).startTrial(t.Context())
+			if restarted != c.restarts || HasCode(err, wire.CodeDeferred) == c.restarts {
+				t.Errorf("%s: got restarted=%t, error %v; want restarted=%t", c.name, restarted, err, c.restarts)
+			}
+		})
+	}
+}
+
 func TestRepairReturnsOnlyFromUnprovenVersion(t *testing.T) { // R4
 	for _, c := range []struct{ name, skipped, want string }{
 		{"the repair was interrupted before", "new", "old"},
