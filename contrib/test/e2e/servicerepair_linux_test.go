@@ -9,7 +9,6 @@ import (
 
 	"fleet.example/fleet/contrib/test/lab"
 	"fleet.example/fleet/contrib/test/released"
-	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -131,7 +130,6 @@ sed -i 's|^Type=notify|&\nEnvironment=PROXY=secret|' $unit; chmod 600 $unit; ctl
 }
 
 func TestFailedCanaryRestoresOverwrittenEdit(t *testing.T) { // R4
-	tier.BeforeRelease(t)
 	t.Parallel()
 	for _, c := range []struct {
 		name       string
