@@ -3,6 +3,7 @@
 package clitest
 
 import (
+	"bytes"
 	"crypto/ed25519"
 	"crypto/rand"
 	"crypto/tls"
@@ -179,6 +180,13 @@ func (f *faultyPlane) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		case <-time.After(300 * time.Millisecond): // some requests outlast an interrupt on purpose
 		}
 	}
+
+	// net/http closes the request's body when the response begins. If the proxy is still reading it, the response is cut off.
+	body, err := io.ReadAll(r.Body)
+	if err != nil {
+		panic(http.ErrAbortHandler)
+	}
+	r.Body = io.NopCloser(bytes.NewReader(body))
 
 	r.Header.Set(wire.HeaderGate, f.gate)
 	f.proxy.ServeHTTP(w, r)
