@@ -4,6 +4,7 @@ package moving_test
 
 import (
 	"context"
+	"errors"
 	"net"
 	"os"
 	"strings"
@@ -46,7 +47,16 @@ func testReleasedAgentRunsRepairBesidePendingStop(t *testing.T, release released
 func (a *agent) occupyWorkspace(name string) {
 	t := a.w.t
 	t.Helper()
-	token := a.w.must(a.w.agentd, "token", "--data", a.data, "--runtime", a.run)
+	var token string
+	a.w.poll("the agent's socket", func() error { // a restarted agent is still present at the plane
+		out, errOut, exit := a.w.run("", a.w.agentd, "token", "--data", a.data, "--runtime", a.run)
+		if exit != 0 {
+			return errors.New(errOut)
+		}
+		token = out
+		return nil
+	})
+
 	client := agentclient.New(socketDialer{path: a.run + "/agent.sock", token: secret.FromString(strings.TrimSpace(token))})
 	t.Cleanup(client.Close)
 
