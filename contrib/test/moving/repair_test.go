@@ -48,7 +48,7 @@ func (a *agent) occupyWorkspace(name string) {
 	t := a.w.t
 	t.Helper()
 	var token string
-	a.w.poll("the agent's socket", func() error { // a restarted agent is still present at the plane
+	a.w.poll("the agent's socket", func() error { // the plane reports a restarted agent as present before it listens
 		out, errOut, exit := a.w.run("", a.w.agentd, "token", "--data", a.data, "--runtime", a.run)
 		if exit != 0 {
 			return errors.New(errOut)
