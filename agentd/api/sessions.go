@@ -19,6 +19,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/protocol/wire/frame"
 	"fleet.example/fleet/core/system/backoff"
+	"fleet.example/fleet/core/system/socket"
 )
 
 func (s *Server) listSessions(w http.ResponseWriter, r *http.Request) error {
@@ -363,7 +364,7 @@ func proxySession(client, host net.Conn, answer []byte) {
 	sent := make(chan struct{})
 	go func() {
 		defer close(sent)
-		defer halfClose(host)
+		defer socket.CloseWrite(host) // tells the session host that the client has disconnected
 		io.Copy(host, rawConn(client))
 	}()
 
@@ -391,13 +392,4 @@ func lingeringClose(client net.Conn) {
 			return
 		}
 	}
-}
-
-// halfClose tells the session host that the client has disconnected.
-func halfClose(host net.Conn) {
-	if h, ok := host.(interface{ CloseWrite() error }); ok {
-		h.CloseWrite()
-		return
-	}
-	host.Close()
 }

@@ -21,6 +21,7 @@ import (
 	"fleet.example/fleet/core/mux"
 	"fleet.example/fleet/core/mux/frontend"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/socket"
 )
 
 const (
@@ -286,7 +287,7 @@ type inProcessStream struct {
 }
 
 // CloseWrite shuts down the sending side of the stream.
-func (o *inProcessStream) CloseWrite() error { return closeWrite(o.Conn) }
+func (o *inProcessStream) CloseWrite() error { return socket.CloseWrite(o.Conn) }
 
 func (o *inProcessStream) Close() error {
 	defer o.releaseConn()

@@ -101,15 +101,7 @@ func (s *spareStream) WriteTo(w io.Writer) (int64, error) {
 }
 
 // CloseWrite shuts down the sending side of the stream.
-func (s *spareStream) CloseWrite() error { return closeWrite(s.Conn) }
-
-// closeWrite half-closes c. If c does not support that, it closes c completely.
-func closeWrite(c net.Conn) error {
-	if h, ok := c.(interface{ CloseWrite() error }); ok {
-		return h.CloseWrite()
-	}
-	return c.Close()
-}
+func (s *spareStream) CloseWrite() error { return socket.CloseWrite(s.Conn) }
 
 // isUsable reports whether the stream can still be used: it is not too old, and the agent has neither
 // closed it nor sent anything.

@@ -147,4 +147,4 @@ func (s *silenceWatchedStream) WriteTo(w io.Writer) (int64, error) {
 }
 
 // CloseWrite shuts down the sending side of the stream.
-func (s *silenceWatchedStream) CloseWrite() error { return closeWrite(s.Conn) }
+func (s *silenceWatchedStream) CloseWrite() error { return socket.CloseWrite(s.Conn) }

@@ -36,7 +36,7 @@ func (s HopSplice) Run() error {
 	fromHop := make(chan struct{})
 	go func() {
 		_, err := CopyAdaptive(s.Far, s.Hop)
-		closeWrite(s.Far)
+		CloseWrite(s.Far)
 		close(fromHop)
 
 		// If Far has stopped reading, its response must still arrive, and the peer may read it only after its own write.
@@ -57,7 +57,7 @@ func (s HopSplice) Run() error {
 	}
 
 	if !gone {
-		closeWrite(s.Hop) // the hop looks gone from here on, so it cannot be probed any more
+		CloseWrite(s.Hop) // the hop looks gone from here on, so it cannot be probed any more
 		select {
 		case <-fromHop:
 			return nil
