@@ -77,6 +77,11 @@ func (p *agentAPIProxy) serve(ctx context.Context, l net.Listener) {
 			r.Out.Host = ""
 			r.Out.Header.Del("Authorization")
 			r.Out.Trailer = r.In.Trailer // net/http fills this map after it has read the body
+
+			// net/http closes the body when the response begins. A read past its end would then fail, and cut off the response.
+			if r.In.ContentLength > 0 {
+				r.Out.Body = io.NopCloser(io.LimitReader(r.Out.Body, r.In.ContentLength))
+			}
 		},
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
 			w.Header().Set("Content-Type", "application/json")
