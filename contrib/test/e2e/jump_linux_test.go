@@ -318,6 +318,10 @@ func (w *world) agent(name string, keys ...string) string {
 	return socket
 }
 
+// bashProxy is a bash script for use as a ProxyCommand. It discards its stderr after connecting, because cat and kill can
+// fail if the connection closes before SIGHUP arrives, and fleet would print their errors.
+const bashProxy = `exec 3<>/dev/tcp/%h/%p 2>/dev/null; cat <&0 >&3 & cat <&3; kill $!`
+
 // TestInstallThroughProxyCommand reaches a hidden host through ProxyCommand.
 func TestInstallThroughProxyCommand(t *testing.T) { // R2, R41
 	t.Parallel()

@@ -231,7 +231,7 @@ func (w *namesWorld) execsWithState(label, prepare string) {
 
 // relinks gives db a link that colleagues must approve. Only a full sync takes their previous link away.
 func (w *namesWorld) relinks() {
-	way := append(w.dest(w.host, "fourth"), "-o", "ProxyCommand=bash -c 'exec 3<>/dev/tcp/%h/%p; cat <&0 >&3 & cat <&3; kill $!'")
+	way := append(w.dest(w.host, "fourth"), "-o", "ProxyCommand=bash -c '"+bashProxy+"'")
 	w.must("fleet", append([]string{"trust", "--fingerprint", w.fingerprint(w.host)}, way...)...)
 	w.must("fleet", append([]string{"host", "link", "db"}, way...)...)
 	w.wantAccount("after a new link", "fourth")

@@ -230,7 +230,7 @@ func (team *teamOfThree) changesReachColleagues() {
 	dana.must("fleet", "exec", "www", "--", "true")
 
 	// A colleague's ProxyCommand runs only after a confirmation.
-	proxy := fmt.Sprintf("ProxyCommand=bash -c 'touch %s/proxy-ran; exec 3<>/dev/tcp/%%h/%%p; cat <&0 >&3 & cat <&3; kill $!'", dana.dir)
+	proxy := fmt.Sprintf("ProxyCommand=bash -c 'touch %s/proxy-ran; %s'", dana.dir, bashProxy)
 	ira.must("fleet", "trust", "dana@"+team.web.Addr(), "-o", proxy, "--fingerprint", fingerprint)
 	ira.must("fleet", "host", "link", "www", "dana@"+team.web.Addr(), "-o", proxy, "-i", ira.key)
 	ira.push()
