@@ -105,7 +105,7 @@ func TestFirstBackupBringsTeamBack(t *testing.T) {
 	dana.must("fleet", "overview")
 
 	// The stolen device is offline, so it never learns of its deletion.
-	const stolenAgent = "$(pgrep -u sam -x agentd)"
+	const stolenAgent = "$(pgrep -o -u sam -x agentd)"
 	w.sh(shop, "root", "kill -STOP "+stolenAgent)
 	mo.must("fleet", "delete", "stolen")
 	mo.run("fleet", "team", "rm", "ira") // its exit code depends on the time of the next check-in
