@@ -29,8 +29,8 @@ func TestScriptsAndVariablesAsPeopleSaveThem(t *testing.T) {
 		}
 
 		if out, errOut, _ := m.fleet(saved.Forms("A=é\nexport\tB='2' #\n")[name], "exec",
-			"box", "--env-file", "-", "-w", workspace, "--", "cat", "build/out"); out != "é|'2' #\n" {
-			t.Errorf(`%s: fleet exec box --env-file -: got stdout %q, stderr %s; want stdout "é|'2' #\n"`, name, out, errOut)
+			"box", "--env-file", "-", "-w", workspace, "--", "cat", "build/out"); out != "é|2\n" {
+			t.Errorf(`%s: fleet exec box --env-file -: got stdout %q, stderr %s; want stdout "é|2\n"`, name, out, errOut)
 		}
 	}
 

@@ -14,11 +14,11 @@ import (
 
 func TestParseEnv(t *testing.T) {
 	env := map[string]string{"A": "before", "Z": "z"}
-	if err := parseEnv(strings.NewReader("# a comment\n\nA=1\r\n B =a=b \nC="), "f", env); err != nil {
+	if err := parseEnv(strings.NewReader("# a comment\n\nA=1\r\n B =a=b\nC="), "f", env); err != nil {
 		t.Fatal(err)
 	}
 
-	if want := map[string]string{"A": "1", "B": "a=b ", "C": "", "Z": "z"}; !maps.Equal(env, want) {
+	if want := map[string]string{"A": "1", "B": "a=b", "C": "", "Z": "z"}; !maps.Equal(env, want) {
 		t.Errorf("env mismatch (-want +got):\n%s", cmp.Diff(want, env))
 	}
 
@@ -30,14 +30,44 @@ func TestParseEnv(t *testing.T) {
 	}
 }
 
+func TestEnvValueLosesOnlyItsOwnQuotes(t *testing.T) {
+	for text, want := range map[string]string{
+		`"s3cret"`: "s3cret", `'s3cret'`: "s3cret", `""`: "", `" a #b "  `: " a #b ", `'a$b\n"' # "why"`: `a$b\n"`, `"it's"	#`: "it's",
+		`a$b#c`: `a$b#c`, `{"k": "v"}`: `{"k": "v"}`, `"x" and "y"`: `"x" and "y"`, `#fff`: "#fff", `"`: `"`, `C:\dir`: `C:\dir`,
+		"'caf\xe9'": "caf\xe9",
+	} {
+		env := map[string]string{}
+		if err := parseEnv(strings.NewReader("export A="+text+"\r\n"), "f", env); err != nil || env["A"] != want {
+			t.Errorf("%s: got %q and %v, want %q", text, env["A"], err, want)
+		}
+	}
+}
+
+func TestAmbiguousEnvValueIsRefused(t *testing.T) {
+	for _, text := range []string{
+		"s3cret ", "s3cret\t", ` "s3cret"`, "s3cret # why", "s3cret\t#", `"s3cret$x"`, `"s3cret\n"`, `"s3cret\""`, `"s3cret\"`, "\"`s3cret`\"", `"s3cret"#x`,
+	} {
+		f := fault.Of(parseEnv(strings.NewReader("A=1\nB="+text), "f", map[string]string{}))
+		if f == nil || f.ExitStatus != fault.Usage || !strings.HasPrefix(f.Msg, "f: line 2: ") || strings.Contains(f.Msg, "s3cret") {
+			t.Errorf("%s: got %v, want a usage error that names the line but not the value", text, f)
+		}
+
+		env := map[string]string{}
+		if err := parseEnv(strings.NewReader("B='"+text+"'"), "f", env); err != nil || env["B"] != text {
+			t.Errorf("%s in single quotes, as the hint says: got %q and %v", text, env["B"], err)
+		}
+	}
+}
+
 // FuzzEnv checks that parseEnv returns the same variables if they are written to a file and read
 // again. Its errors must not contain the text of a line, because the values can be secret.
 func FuzzEnv(f *testing.F) {
-	for _, s := range []string{"", "A=1", "A=1\r\n#x\nB=", " A = b=c \n", "x", "=", "A=\xff\x00", "A=1\r\r\n", "\ufeffA=1"} {
+	for _, s := range []string{"", "A=1", "A=1\r\n#x\nB=", " A = b=c \n", "x", "=", "A=\xff\x00", "A=1\r\r\n", "\ufeffA=1", `A="'x'" #`, `A="\""`} {
 		f.Add(s)
 	}
 
-	refusal := regexp.MustCompile(`^file: line \d+( is not K=V|: the text is neither UTF-8 nor UTF-16; save the file as UTF-8)$`)
+	refusal := regexp.MustCompile(`^file: line \d+( is not K=V|: the text is neither UTF-8 nor UTF-16; save the file as UTF-8|` +
+		`: (a backslash, \$ or . inside double quotes|a [a-z #]+ unquoted value) is ambiguous|: the # after the closing [a-z ]+)$`)
 	f.Fuzz(func(t *testing.T, text string) {
 		env := map[string]string{}
 		if err := parseEnv(strings.NewReader(text), "file", env); err != nil {
@@ -49,7 +79,11 @@ func FuzzEnv(f *testing.F) {
 
 		var b strings.Builder
 		for k, v := range env {
-			fmt.Fprintf(&b, "\n %s=%s\r\n", k, v)
+			if strings.Contains(v, "'") { // single quotes cannot hold it
+				delete(env, k)
+				continue
+			}
+			fmt.Fprintf(&b, "\n %s='%s'\r\n", k, v)
 		}
 
 		again := map[string]string{}
