@@ -41,6 +41,7 @@ printf '#!/mnt/share/app/sh\n' >/srv/needs-share; chmod 755 /srv/store/app/* /sr
 
 	t.Run("no modes", func(t *testing.T) { share{w.as(t), h}.takesCopies() })
 	t.Run("setgid", func(t *testing.T) { share{w.as(t), h}.passesGroupOn() })
+	t.Run("umask and ACL", func(t *testing.T) { share{w.as(t), h}.restrictsNewModes() })
 	t.Run("slow", func(t *testing.T) { share{w.as(t), h}.startsCommandsLate() })
 	t.Run("dead", func(t *testing.T) { share{w.as(t), h}.endsCommands() })
 	t.Run("dead workspace", func(t *testing.T) { share{w.as(t), h}.endsOrdersInWorkspace() })
@@ -91,7 +92,7 @@ func (s share) takesCopies() {
 func (s share) passesGroupOn() {
 	s.sh(s.h, "root", "install -d -o dana -g www-data -m 2750 /srv/www")
 	site := s.source("site", 0o770, 0o640)
-	s.must("fleet", "cp", "-r", site, "box:/srv/www/")
+	s.must("fleet", "cp", "-rp", site, "box:/srv/www/")
 
 	s.check(os.WriteFile(site+"/sub/second-deploy", nil, 0o640))
 	s.must("fleet", "cp", "-r", site, "box:/srv/www/")
@@ -99,6 +100,28 @@ func (s share) passesGroupOn() {
 
 	s.wantOnHost("root", "find /srv/www ! -group www-data -o -type d ! -perm -2000", "")
 	s.wantOnHost("root", "cd /srv/www; stat -c %a site/sub site/large site/sub/second-deploy", "2770 640 640")
+}
+
+func (s share) restrictsNewModes() {
+	s.sh(s.h, "root", "install -d -o dana /srv/plain; install -d -o dana -g www-data -m 2775 /srv/reports; setfacl -d -m g::r-x,o::--- /srv/reports")
+	open := s.source("open", 0o777, 0o777)
+	for _, dir := range []string{"box:/srv/plain/", "box:/srv/reports/"} {
+		s.must("fleet", "cp", "-r", open, dir)
+		s.must("fleet", "file", "write", dir+"made/file")
+	}
+
+	const modes = "stat -c %a open/sub open/sub/small open/large made made/file"
+	s.wantOnHost("root", "find /srv/plain -mindepth 1 -perm -002", "")
+	s.wantOnHost("root", "cd /srv/reports; "+modes+"; find . ! -group www-data", "2750 750 750 2750 640")
+
+	for flag, want := range map[string]string{"-r": "700\n", "-rp": "750\n"} {
+		const script = `umask 077; "$0" cp "$1" box:/srv/reports/open "$2" && stat -c %a "$2/large"`
+		download := exec.CommandContext(s.t.Context(), "sh", "-c", script, s.bin+"/fleet", flag, s.dir+"/download"+flag)
+		download.Env = s.env
+		if out, err := download.CombinedOutput(); string(out) != want {
+			s.t.Errorf("cp %s under umask 077: got %q and %v, want the mode %s", flag, out, err, want)
+		}
+	}
 }
 
 func (s share) startsCommandsLate() {

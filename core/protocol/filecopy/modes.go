@@ -32,9 +32,18 @@ func chmodOrActualMode(fd int, mode uint32) (fixed *uint32, err error) {
 	return new(permOf(&st)), err
 }
 
-// setNewEntryMode sets the mode of a file or directory that replaces nothing.
-func setNewEntryMode(fd int, mode uint32) error {
-	fixed, err := chmodOrActualMode(fd, mode)
+// creationMask returns the permissions that new entries of dir do not get.
+func (r *Receiver) creationMask(dir *os.File) uint32 {
+	if r.opts.Umask == nil {
+		return 0
+	}
+	return uint32(durable.CreationMask(dir, *r.opts.Umask))
+}
+
+// setNewEntryMode gives a file or directory that replaces nothing its source's mode, without the bits in mask. Like scp, it accepts a
+// file system that ignores the mask.
+func setNewEntryMode(fd int, mode, mask uint32) error {
+	fixed, err := chmodOrActualMode(fd, mode&^mask)
 	if fixed == nil {
 		return err
 	}
@@ -62,10 +71,10 @@ func setMtimeIfSupported(dir *os.File, name string, mtime int64) error {
 }
 
 // setDirModeKeepSetgid sets the mode of a new directory. It keeps the setgid bit, which the directory inherits from its parent.
-func setDirModeKeepSetgid(fd *os.File, mode uint32) error {
+func setDirModeKeepSetgid(fd *os.File, mode, mask uint32) error {
 	st, err := statFile(fd)
-	if err != nil || permOf(st)&^unix.S_ISGID == mode { // even a chmod that changes nothing can drop the bit: see durable.MkdirKeepingSetgid
+	if err != nil || permOf(st)&^unix.S_ISGID == mode&^mask { // even a chmod that changes nothing can drop the bit: see durable.MkdirKeepingSetgid
 		return err
 	}
-	return setNewEntryMode(int(fd.Fd()), mode|permOf(st)&unix.S_ISGID)
+	return setNewEntryMode(int(fd.Fd()), mode|permOf(st)&unix.S_ISGID, mask)
 }

@@ -96,6 +96,8 @@ type TreeRequest struct {
 	// AllowRevisedFileInfo lets the sender announce a file again if it changes before its turn, if the agent confirms it
 	// with HeaderTreeRevise.
 	AllowRevisedFileInfo bool `json:"revise,omitempty"`
+	// ApplyUmask makes a receiving agent restrict the modes of new entries by the login's umask, or by their directory's default ACL.
+	ApplyUmask bool `json:"apply_umask,omitempty"`
 	// SumAlgorithm selects the checksum algorithm: TreeSumXXH64, or empty for SHA-256.
 	SumAlgorithm string `json:"sum,omitempty"`
 	// SourceGroup is required by TreeGrouped.
