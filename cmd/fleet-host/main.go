@@ -23,6 +23,7 @@ func main() {
 	widen := time.AfterFunc(20*time.Millisecond, maxprocs.UseAll)
 	std := command.OS()
 	std.HasControllingTerminal = interrupt.HasTerminal
+	std.KeepsInterruptIgnored = true
 	std.OnKeystrokeRelayStart = func() { // with more processors, each keystroke would wake a second thread
 		widen.Stop()
 		maxprocs.UseOne()

@@ -83,6 +83,10 @@ func TestOneSignalEndsWaitForInput(t *testing.T) {
 		if shown := typeIntoScript(t, w, `"$0" exec `+how+` box -- sh -c 'echo ready; exec sleep 20'; echo NEXT`, "\x03"); strings.Contains(shown, "NEXT") {
 			t.Errorf("%s: the script continues after Ctrl-C: %q", how, shown)
 		}
+		protected := `trap '' INT; "$0" exec ` + how + ` box -- sh -c 'echo ready; sleep 1; echo finished'`
+		if shown := typeIntoScript(t, w, protected, "\x03"); !strings.Contains(shown, "finished") {
+			t.Errorf("%s: an ignored Ctrl-C ended the command: %q", how, shown)
+		}
 	}
 	for _, x := range []struct{ script, keys, want string }{
 		{`"$0" exec -t box -- sh -c 'printf "\033[?1049;1000hready"; exec sleep 20'`, "~.", "ready\x1b[?1049l\x1b[?1000l"},

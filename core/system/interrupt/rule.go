@@ -16,6 +16,17 @@ func Signals() []os.Signal {
 	return all
 }
 
+// UnlessIgnored returns the signals without SIGINT if this process inherited it as ignored. A script ignores SIGINT to protect a
+// step from Ctrl-C, and a shell does so for a background job. Catching the signal would undo that.
+func UnlessIgnored(signals ...os.Signal) (caught []os.Signal) {
+	for _, sig := range signals {
+		if sig != syscall.SIGINT || !signal.Ignored(sig) {
+			caught = append(caught, sig)
+		}
+	}
+	return caught
+}
+
 // DuplicateSignalWindow is the time in which the same signal counts only once. timeout(1) signals both the process and its
 // process group, so fleet receives two signals for a single interrupt.
 const DuplicateSignalWindow = 100 * time.Millisecond

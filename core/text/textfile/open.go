@@ -9,6 +9,7 @@ import (
 	"syscall"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/system/interrupt"
 )
 
 // OpenInterruptible opens a user-supplied path. Opening or reading a FIFO or terminal can block forever, so for these files
@@ -17,7 +18,7 @@ func OpenInterruptible(path string) (io.ReadCloser, error) {
 	if st, err := os.Stat(path); err != nil || st.Mode().IsRegular() {
 		return os.Open(path)
 	}
-	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
+	ctx, stop := signal.NotifyContext(context.Background(), interrupt.UnlessIgnored(syscall.SIGINT, syscall.SIGTERM)...)
 	f, err := callWithContext(ctx, func() (*os.File, error) { return os.Open(path) })
 	if err != nil {
 		stop()
