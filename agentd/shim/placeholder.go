@@ -25,6 +25,10 @@ const (
 	placeholderArg = "--placeholder"
 	// placeholderFD is the pipe on which a placeholder reads its placeholderPlan.
 	placeholderFD = 3
+	// placeholderReportFD is the pipe on which a placeholder says why the command cannot start. A successful exec closes it.
+	placeholderReportFD = 4
+	// maxStartErrorBytes limits that report.
+	maxStartErrorBytes = 16 << 10
 	// placeholderDelay is how long a lookup can take without a placeholder. It is no deadline: automounts and sleeping disks are slow.
 	placeholderDelay = time.Second
 	// stopPollInterval is how often the session host checks whether an order was cancelled before its carrier could start.
@@ -38,6 +42,52 @@ type placeholderPlan struct {
 	Argv        byteStrings       `json:"argv"`
 	Env         byteStrings       `json:"env"`
 	FailureExit *wire.SessionExit `json:"failure,omitempty"`
+	// ReportsFailure sends the reason for a failure to the session host. Otherwise it becomes output, as an order needs.
+	ReportsFailure bool `json:"report,omitempty"`
+}
+
+// lateStart is what a placeholder has reported. A nil *lateStart stands for a command that needed no placeholder.
+type lateStart struct {
+	reported   chan struct{} // closed when the placeholder has become the command, or has exited
+	startError string        // set before `reported` is closed
+}
+
+// readLateStart reads and closes a placeholder's report. Its goroutine ends with the placeholder.
+func readLateStart(report *os.File) *lateStart {
+	l := &lateStart{reported: make(chan struct{})}
+	go func() {
+		defer close(l.reported)
+		defer report.Close()
+		reason, _ := io.ReadAll(io.LimitReader(report, maxStartErrorBytes))
+		l.startError = string(reason)
+	}()
+	return l
+}
+
+// isPending reports whether the command has not started. It stays true after a failure, which only the exit record tells.
+func (l *lateStart) isPending() bool {
+	if l == nil {
+		return false
+	}
+	select {
+	case <-l.reported:
+		return l.startError != ""
+	default:
+		return true
+	}
+}
+
+// failure returns why the command did not start, or "". Call it after the job has ended.
+func (l *lateStart) failure() string {
+	if l == nil {
+		return ""
+	}
+	select {
+	case <-l.reported:
+		return l.startError
+	case <-time.After(maxAfterExit): // a placeholder that hangs in the kernel keeps its pipe
+		return ""
+	}
 }
 
 // startPlaceholder starts the process of a command whose lookup is still pending.
@@ -53,6 +103,14 @@ func startPlaceholder(c *Config, pending <-chan programLookup) (*command, error)
 	}
 	defer theirs.Close()
 
+	report, theirReport, err := os.Pipe()
+	if err != nil {
+		ours.Close()
+		return nil, err
+	}
+	defer theirReport.Close()
+	late := readLateStart(report)
+
 	atRoot := *c
 	atRoot.Cwd = "/"
 	atRoot.Env = byteStrings{} // the placeholder's Go runtime must not act on the command's variables, such as GODEBUG
@@ -61,17 +119,19 @@ func startPlaceholder(c *Config, pending <-chan programLookup) (*command, error)
 		argv = append(argv, c.SessionDir)
 	}
 
-	cmd, err := launchInCgroup(&atRoot, self, argv, theirs)
+	cmd, err := launchInCgroup(&atRoot, self, argv, theirs, theirReport)
 	if err != nil {
 		ours.Close()
 		return nil, err
 	}
-	cmd.usedPlaceholder = true
+	cmd.lateStart = late
 
 	go func(c Config) { // if this hangs, the session host exits after the session
 		defer ours.Close()
-		json.NewEncoder(ours).Encode(awaitPlan(&c, pending)) // ignore the error: a signal may have ended the placeholder
-	}(Config{SessionDir: c.SessionDir, Cwd: c.Cwd, Env: c.Env, CarrierPath: c.CarrierPath, TimeoutS: c.TimeoutS})
+		plan := awaitPlan(&c, pending)
+		plan.ReportsFailure = !c.TiedToHost
+		json.NewEncoder(ours).Encode(plan) // ignore the error: a signal may have ended the placeholder
+	}(Config{SessionDir: c.SessionDir, Cwd: c.Cwd, Env: c.Env, CarrierPath: c.CarrierPath, TimeoutS: c.TimeoutS, TiedToHost: c.TiedToHost})
 	return cmd, nil
 }
 
@@ -140,6 +200,7 @@ func placeholderMain(args []string) (exit int) {
 		recordStopOnInterrupt(args[0])
 	}
 
+	syscall.CloseOnExec(placeholderReportFD)
 	pipe := os.NewFile(placeholderFD, "plan")
 	var plan placeholderPlan
 	err := json.NewDecoder(io.LimitReader(pipe, maxConfig)).Decode(&plan)
@@ -152,7 +213,11 @@ func placeholderMain(args []string) (exit int) {
 		plan.FailureExit = new(startFailureExit(plan.execute()))
 	}
 
-	fmt.Fprintln(os.Stderr, "fleet:", plan.FailureExit.StartError)
+	if plan.ReportsFailure {
+		os.NewFile(placeholderReportFD, "report").WriteString(plan.FailureExit.StartError)
+	} else {
+		fmt.Fprintln(os.Stderr, "fleet:", plan.FailureExit.StartError)
+	}
 	return plan.FailureExit.Code
 }
 

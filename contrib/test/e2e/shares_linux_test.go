@@ -135,6 +135,8 @@ func (s share) startsCommandsLate() {
 		{[]string{"run", "--dir", "/mnt/share/app", "box", "--file", file, "--", "./job", "a b"}, 0, "a b in /mnt/share/app"},
 		{[]string{"exec", "--dir", "/mnt/share/app", "--env", "GOMEMLIMIT=2G", "box", "--", "printenv", "GOMEMLIMIT"}, 0, "2G"}, // invalid for Go
 		{[]string{"exec", "box", "--", "/mnt/share/typo"}, 127, "/mnt/share/typo"},
+		{[]string{"exec", "--detach", "box", "--", "/mnt/share/typo"}, 127, "/mnt/share/typo"},
+		{[]string{"exec", "--detach", "box", "--", "/mnt/share/app/job"}, 0, "s_"},
 	} {
 		s.hang()
 		fleet, output := s.startHung(c.args...)
