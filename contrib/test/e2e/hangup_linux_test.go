@@ -59,6 +59,11 @@ sed -i '1i account required pam_exec.so /srv/hold login' /etc/pam.d/sshd`)
 				if fleet.Wait() == nil {
 					t.Errorf("fleet reports success: %s", output)
 				}
+				_, retry, _ := strings.Cut(output.String(), "to retry")
+				isStillRunning := c.during == "command" && sig == syscall.SIGHUP
+				if isStillRunning && !strings.Contains(c.line, "--json") && (!strings.Contains(retry, " db2 ") || strings.Contains(retry, "db1")) {
+					t.Errorf("want a retry on db2 alone: %s", output)
+				}
 				p.wantStarted(1)
 			})
 		}

@@ -137,7 +137,8 @@ type Outcome struct {
 	OutputMissing *wire.MissingOutput
 	// DiscoveredMachine identifies the machine if its ID only became known during the command, as in an install.
 	DiscoveredMachine *lookup.Machine
-	// UnsafeToRepeat leaves a failed machine out of the suggested retry, because a second run could reverse the first.
+	// UnsafeToRepeat leaves a failed machine out of the suggested retry, because a second run could reverse the first, or run
+	// beside it.
 	UnsafeToRepeat bool
 	// AlreadyPrinted means that the MachineFunc has already printed the result.
 	AlreadyPrinted bool
