@@ -49,8 +49,10 @@ fleet refuses to uninstall a machine that has workspaces or running sessions. Re
 fleet workspace rm and fleet kill. With --accept-lost-work, fleet deletes the workspaces and
 everything in them, including unpushed commits, without running cleanup scripts. It keeps the
 files of workspaces created with --root. Commands in running sessions continue, but you can no
-longer attach to them. Without that flag, unsaved work from removed workspaces stays on the
-machine, as do files beside them.
+longer attach to them. The flag also deletes your files beside a workspace, and unsaved work from
+removed workspaces. Without it, both stay on the machine.
+
+fleet asks before it chooses an order by itself, because reinstalling needs access to the machine.
 
 ` + agentmaint.OrOrderHelp,
 		MaxArgs: -1,

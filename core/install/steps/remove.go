@@ -49,6 +49,7 @@ owner() { ls -ldn -- "$1" 2>/dev/null | { read -r _ _ uid _; echo "$uid"; }; }
 // The exit record is written shortly after the client sees the session end, so the script waits up to five
 // seconds for that record. An unreadable directory is an error. A session with an unreadable lock file is
 // assumed to be running. The session that holds a relay is no work, unlike the sessions that were started over it.
+// The following lines name the user's entries in the directory of workspaces.
 const countWorkScript = checkFallbackScript + `
 lives() {
   grep -qs agentd-shim "/proc/$1/cmdline" || ps -o args= -p "$1" 2>/dev/null | grep -q agentd-shim
@@ -71,7 +72,8 @@ for try in 1 2 3 4 5; do
   [ "$s" != 0 ] && [ "$w" = 0 ] && [ "$try" != 5 ] || break
   sleep 1
 done
-echo "$w $s"`
+echo "$w $s"
+ls -A "$1/workspaces" 2>/dev/null | grep -vxe '\.records' -e 'lost+found' -e '\..*\.clone-[0-9]*' || true`
 
 // RequireNoWork returns an error if an uninstall would delete somebody's work. `machine` is for the hint.
 // The session with the ID ownSession does not count.
@@ -106,7 +108,13 @@ func (inst *Installation) RequireNoWork(ctx context.Context, machine, ownSession
 		return nil
 	}
 
-	return fault.New(fault.Refused, "work_left", "%s", strings.Join(work, ", and ")).
+	message := strings.Join(work, ", and ")
+	if _, entries, _ := strings.Cut(strings.TrimSpace(string(b)), "\n"); entries != "" {
+		message += fmt.Sprintf("; --accept-lost-work would delete everything in %s: %s",
+			path.Join(inst.Dirs.Data, "workspaces"), strings.ReplaceAll(entries, "\n", ", "))
+	}
+
+	return fault.New(fault.Refused, "work_left", "%s", message).
 		WithHint("%s; to uninstall anyway, use --accept-lost-work", strings.Join(hints, "; "))
 }
 

@@ -89,6 +89,9 @@ func (o *Options) RunChange(ctx context.Context, c *factory.Call, sel *fanout.Se
 	}
 
 	if o.ordersUnlinkedByDefault(c.Call) && slices.ContainsFunc(machines, func(m lookup.Machine) bool { return m.Link == nil }) {
+		if err := confirmDestructiveOrders(ctx, c.Call, sel, machines); err != nil {
+			return err
+		}
 		r := &orderFallbackRun{opts: o, call: c, sel: sel, change: change, ordersOnlyUnlinked: true}
 		return r.run(ctx, func() ([]lookup.Machine, error) { return machines, nil })
 	}
@@ -150,4 +153,22 @@ func agentsOf(rows map[string]wire.Machine) map[string]wire.MachineAgent {
 		agents[id] = m.Agent
 	}
 	return agents
+}
+
+// confirmDestructiveOrders asks before a command removes agents with orders that the user did not ask for. fleet cannot undo that
+// without SSH.
+func confirmDestructiveOrders(ctx context.Context, c *command.Call, sel *fanout.Selection, machines []lookup.Machine) error {
+	if !sel.Spec.Destructive || sel.DryRun || sel.HasYesFlag {
+		return nil
+	}
+
+	var unlinked []string
+	for _, m := range machines {
+		if m.Link == nil {
+			unlinked = append(unlinked, m.DisplayName())
+		}
+	}
+
+	c.Notef("fleet has no SSH link to %s. Installing the agent again may need a visit to the machine.", fanout.FoldedNamesWithCount(unlinked))
+	return c.ConfirmIfInteractive(ctx, false, "Uninstall by order (yes/no)? ")
 }
