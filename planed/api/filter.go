@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/url"
@@ -18,6 +19,7 @@ type machineFilter struct {
 	nameOrIDMatch string
 	limit         int // page size, or 0 for the whole list
 	after         wire.MachineSortKey
+	renamedAfter  uint64 // see wire.Machines.RenamedAfter; 0 if not given
 }
 
 // bindBoundedQuery copies each parameter to its field. An unknown parameter is an error, because ignoring
@@ -39,10 +41,11 @@ func bindBoundedQuery(q url.Values, fields map[string]*string) error {
 // parseMachineFilter adds the conditions of a query to sel.
 func parseMachineFilter(q url.Values, sel store.Selection) (machineFilter, error) {
 	f := machineFilter{Selection: sel}
-	var selector, accepting, limit, after string
+	var selector, accepting, limit, after, renamedAfter string
 	err := bindBoundedQuery(q, map[string]*string{
 		"match": &f.nameOrIDMatch, "selector": &selector, "presence": &f.Presence, "lifecycle": &f.Lifecycle, "readiness": &f.Readiness,
 		"blocker": &f.Blocker, "agent_version": &f.AgentVersion, "owner": &f.Owner, "accepting": &accepting, "limit": &limit, "after": &after,
+		"renamed_after": &renamedAfter,
 	})
 	if err != nil {
 		return f, err
@@ -50,6 +53,10 @@ func parseMachineFilter(q url.Values, sel store.Selection) (machineFilter, error
 
 	if accepting != "" {
 		f.AcceptsWork = new(accepting == "true")
+	}
+
+	if f.renamedAfter, err = strconv.ParseUint(cmp.Or(renamedAfter, "0"), 10, 63); err != nil {
+		return f, errors.New(`"renamed_after" must be the value of that field from the previous page`)
 	}
 
 	f.Labels, err = wire.ParseSelector(selector)

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"context"
 	"errors"
 	"slices"
 	"strings"
@@ -41,12 +42,24 @@ var errPageFull = errors.New("the page is full")
 
 // writeMachinePage sends one page of machines, sorted by name.
 func (a *API) writeMachinePage(c *call, f machineFilter, head wire.Machines) error {
+	// This order of reads leaves no gap: a rename that FindMachines does not see is after auditHead, and one that it sees is in `renamed`.
+	auditHead, err := a.Store.AuditHead(c.ctx())
+	if err != nil {
+		return err
+	}
+
 	keys, err := a.Store.FindMachines(c.ctx(), f.Selection, f.after, f.limit+1)
 	if err != nil {
 		return err
 	}
 
+	renamed, err := a.machinesRenamedAfter(c.ctx(), f.renamedAfter)
+	if err != nil {
+		return err
+	}
+
 	head.Paged = true
+	head.RenamedAfter = auditHead.Seq
 	epoch := a.Store.Epoch()
 	return a.streamWithArrayWriter(c, head, func(l *arrayWriter) error {
 		end := min(len(keys), f.limit)
@@ -67,8 +80,41 @@ func (a *API) writeMachinePage(c *call, f machineFilter, head wire.Machines) err
 			l.nextCursor = keys[max(1, end)-1].String()
 		}
 
-		return nil
+		return a.Store.ReadMachines(c.ctx(), f.Selection, renamed, func(r *machine.Row) error {
+			if f.after.Compare(wire.MachineSortKey{Name: r.Name, ID: r.ID}) < 0 { // it is on this page or a later one
+				return nil
+			}
+			m = r.View(a.CheckInPolicy, epoch, f.Now)
+			return l.add(&m)
+		})
 	})
+}
+
+// maxChangesBetweenPages limits how many audit entries one request searches for renames.
+const maxChangesBetweenPages = 100_000
+
+// machinesRenamedAfter returns the IDs of the machines that were renamed after an audit entry, or nothing if seq is 0.
+func (a *API) machinesRenamedAfter(ctx context.Context, seq uint64) (renamed []wire.MachineSortKey, err error) {
+	for next, hasMore := seq, seq > 0; hasMore; {
+		log, err := a.Store.Audit(ctx, store.AuditFilter{AfterSeq: next, Limit: wire.MaxPageSize})
+		if err != nil {
+			return nil, err
+		}
+
+		for _, e := range log.Entries {
+			next = e.Seq
+			if e.Action == machine.ActionRename {
+				renamed = append(renamed, wire.MachineSortKey{ID: strings.TrimPrefix(e.Subject, "machine:")})
+			}
+		}
+		if log.Head.Seq > seq+maxChangesBetweenPages || len(renamed) > wire.MaxPageSize {
+			return nil, conflictf("too much has changed since the previous page of machines; list them again")
+		}
+		hasMore = len(log.Entries) == wire.MaxPageSize
+	}
+
+	slices.SortFunc(renamed, compareByID)
+	return slices.Compact(renamed), nil
 }
 
 // maxSortedIDs is the maximum number of machine IDs that one request may sort in memory.

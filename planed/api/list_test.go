@@ -182,3 +182,22 @@ func TestMemberDeletesOnlyOwnOfManyMachines(t *testing.T) { // R8, R23
 	}
 	t.Error("the quota does not count each machine")
 }
+
+func TestPageCatchesUpOnMachineThatWasRenamedToEarlierPage(t *testing.T) {
+	w := listWorld(t, 8, nil)
+	first := fetch[wire.Machines](w, "GET", "/v1/machines?limit=5", "")
+	for from, to := range map[string]string{"web-007": "a-007", "web-006": "z-006"} {
+		id := fetch[wire.Machines](w, "GET", "/v1/machines?match="+from, "").Machines[0].ID
+		if rec := w.do("POST", "/v1/machines/"+id+"/rename", w.creds["owner"], `{"name":"`+to+`"}`); rec.Code != http.StatusOK {
+			t.Fatalf("cannot rename %s: %s", from, rec.Body)
+		}
+	}
+
+	var names []string
+	for _, m := range fetch[wire.Machines](w, "GET", fmt.Sprintf("/v1/machines?limit=5&after=%s&renamed_after=%d", first.Next, first.RenamedAfter), "").Machines {
+		names = append(names, m.Name)
+	}
+	if want := []string{"web-003", "web-004", "web-005", "z-006", "a-007"}; !slices.Equal(names, want) {
+		t.Errorf("got the second page %q, want %q", names, want)
+	}
+}

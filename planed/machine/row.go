@@ -314,6 +314,9 @@ func (r *Row) applyAdmission(a Admission) {
 	}
 }
 
+// ActionRename is the audit log's action for Rename.
+const ActionRename = "machine.rename"
+
 // Rename sets the name that a person chose.
 func (r *Row) Rename(by Requester, name string, now time.Time) ([]audit.Event, error) {
 	if err := r.checkManagedBy(by); err != nil {
@@ -324,7 +327,7 @@ func (r *Row) Rename(by Requester, name string, now time.Time) ([]audit.Event, e
 	}
 	old := r.Name
 	r.Name, r.NamedBy = name, NamedByPerson
-	return r.singleEvent(now, by.AuditActor, "machine.rename", map[string]string{"from": old, "to": name}), nil
+	return r.singleEvent(now, by.AuditActor, ActionRename, map[string]string{"from": old, "to": name}), nil
 }
 
 // UpdateLabels sets and removes labels.

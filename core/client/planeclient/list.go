@@ -71,7 +71,7 @@ func (c *Client) EachMachine(ctx context.Context, f wire.MachineFilter, each fun
 }
 
 // EachMachinePage passes the selected machines to each() one page at a time, sorted by name and ID. There is always at
-// least one page. A machine that is renamed during the listing can appear twice or not at all. `memory` is the
+// least one page. A machine that is renamed during the listing appears once, but possibly on a later page. `memory` is the
 // page's approximate size in bytes.
 //
 // Older planes neither paginate nor sort by name. EachMachinePage then sorts the machines itself, in batches of about
@@ -94,6 +94,17 @@ type machinePage struct {
 	memoryBytes   int // approximate size of the page in memory, in bytes
 	fetchDuration time.Duration
 	err           error
+}
+
+// dropListed removes the machines whose IDs are in `listed`, and adds the others to it unless this is the last page.
+func (p *machinePage) dropListed(listed map[string]bool) {
+	p.Machines.Machines = slices.DeleteFunc(p.Machines.Machines, func(m wire.Machine) bool {
+		wasListed := listed[m.ID]
+		if p.Next != "" {
+			listed[strings.Clone(m.ID)] = true // without the clone, the key would keep the whole JSON row in memory
+		}
+		return wasListed
+	})
 }
 
 // eachMachinePage fetches the next page while each() handles the current one. Time spent in each(), for example while it
@@ -128,8 +139,12 @@ func (c *Client) eachMachinePage(ctx context.Context, f wire.MachineFilter, each
 	}
 
 	var after wire.MachineSortKey
+	listed := map[string]bool{}
 	for left := listTimeout; page.err == nil; ahead.Wait() {
 		current := page
+		renamedAfter := current.RenamedAfter
+		current.RenamedAfter = 0
+		current.dropListed(listed)
 		if current.Next == "" {
 			return each(current)
 		}
@@ -141,6 +156,9 @@ func (c *Client) eachMachinePage(ctx context.Context, f wire.MachineFilter, each
 
 		after, left = next, left-current.fetchDuration
 		full.Set("after", current.Next)
+		if renamedAfter > 0 {
+			full.Set("renamed_after", strconv.FormatUint(renamedAfter, 10))
+		}
 		ahead.Go(func() { page = c.fetchMachinePage(ctx, f, full, left, nil) })
 		if err := each(current); err != nil {
 			return err

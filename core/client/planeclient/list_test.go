@@ -68,3 +68,27 @@ func TestDeleterReportsEachMachine(t *testing.T) {
 		t.Errorf("Delete: got %v, want an error with exit fault.Refused", err)
 	}
 }
+
+func TestMachineThatIsRenamedBetweenPagesIsListedOnce(t *testing.T) {
+	c := client(t, func(w http.ResponseWriter, r *http.Request) {
+		row := func(id, name string) wire.Machine {
+			return wire.Machine{ID: id, Name: name, Presence: wire.Present, Lifecycle: wire.MachineLifecycle{State: wire.LifecycleRunning}}
+		}
+
+		page := wire.Machines{Schema: wire.SchemaMachines, Paged: true, RenamedAfter: 7, Machines: []wire.Machine{row(oneID, "b")}, Next: "b/" + oneID}
+		if r.URL.Query().Has("after") {
+			page.Next = ""
+			page.Machines = []wire.Machine{row(oneID, "z")}
+		}
+		if r.URL.Query().Get("renamed_after") == "7" {
+			page.Machines = append(page.Machines, row(otherID, "a"))
+		}
+		w.Header().Set("Content-Type", "application/json")
+		json.NewEncoder(w).Encode(page)
+	})
+
+	list, err := c.Machines(t.Context(), wire.MachineFilter{})
+	if err != nil || len(list.Machines) != 2 || list.Machines[0].Name != "a" || list.Machines[1].Name != "b" || list.RenamedAfter != 0 {
+		t.Errorf("got %+v and %v, want the machines a and b", list, err)
+	}
+}

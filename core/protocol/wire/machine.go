@@ -149,8 +149,11 @@ type Machines struct {
 	// as a prefix.
 	NameRetired bool `json:"retired,omitempty"`
 	// Paged means that Machines is one page of the list, sorted by name and ID.
-	Paged    bool      `json:"paged,omitempty"`
-	Machines []Machine `json:"machines"`
+	Paged bool `json:"paged,omitempty"`
+	// RenamedAfter is the value to pass as the "renamed_after" query parameter for the next page. That page then ends with the
+	// machines that a rename has moved to earlier pages meanwhile. The client must drop those that it already has.
+	RenamedAfter uint64    `json:"renamed_after,omitempty"`
+	Machines     []Machine `json:"machines"`
 	// Next is the value to pass as the "after" query parameter for the next page. It is empty on the last
 	// page.
 	Next string `json:"next,omitempty"`
