@@ -83,6 +83,7 @@ func TestNameMeansItsNewMachine(t *testing.T) { // R56
 			}
 
 			w.stopDepot()
+			w.refusesMovedNameWithoutDepot()
 			w.stopPlane()
 			for _, u := range w.users {
 				u.ageNames()
@@ -207,6 +208,27 @@ func (w *namesWorld) reconnectsAfter(move func()) {
 	}
 }
 
+// refusesMovedNameWithoutDepot gives the name db to a new machine, and then back.
+func (w *namesWorld) refusesMovedNameWithoutDepot() {
+	w.must("fleet", "rename", "db", "retired")
+	w.must("fleet", "admit", "db", "--out", w.t.TempDir())
+	colleagues := w.users[2:]
+	for _, u := range colleagues {
+		u.ageNames()
+		for range 2 { // the second command does not try the depot
+			u.fails(255, "cannot reach the depot to confirm that the name has moved", "exec", "-n", "--or-depot", "db", "--", "whoami")
+		}
+	}
+
+	w.must("fleet", "rename", "db", "spare")
+	w.must("fleet", "rename", "retired", "db")
+	for _, u := range colleagues {
+		if r := u.run("fleet", "exec", "-n", "--or-depot", "db", "--", "whoami"); w.overSSH && r.out != "fourth\n" {
+			w.t.Errorf("%s after the name moved back: got %s, want the same machine as before", u.name, r)
+		}
+	}
+}
+
 // These scripts change the state directory, $dir, in a mount namespace.
 const (
 	readOnlyState = `mount --bind -o ro "$dir" "$dir"`
@@ -290,7 +312,7 @@ func (u nameUser) ageNames() {
 	for _, file := range u.teamState("name-check-*.passed") {
 		os.Chtimes(file, then, then)
 	}
-	for _, file := range u.teamState("name-check-*.failed") {
+	for _, file := range append(u.teamState("name-check-*.failed"), u.teamState("name-check-*.plane/*")...) {
 		os.Remove(file)
 	}
 }

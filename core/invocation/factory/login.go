@@ -33,7 +33,7 @@ func (f *Factory) planeToken(p *localstate.Plane, client *planeclient.Client) (s
 	}
 
 	if p.Team() != nil {
-		f.autoLoginOnce.Do(func() { f.autoLoginErr = f.autoLogIn(p, client) })
+		f.autoLoginOnce.Do(func() { f.autoLoginErr = f.autoLogIn(f.rootCall.Call, p, client) })
 		if f.autoLoginErr != nil {
 			return secret.Text{}, f.autoLoginErr
 		}
@@ -75,7 +75,7 @@ func (who Identity) autoLoginKey(p *localstate.Plane) *keyring.Source {
 }
 
 // autoLogIn logs in automatically if autoLoginKey returns a key and there is no session with enough time left.
-func (f *Factory) autoLogIn(p *localstate.Plane, client *planeclient.Client) error {
+func (f *Factory) autoLogIn(c *command.Call, p *localstate.Plane, client *planeclient.Client) error {
 	source := f.Identity.autoLoginKey(p)
 	if source == nil {
 		f.warnIgnoredJobKey(p)
@@ -84,12 +84,12 @@ func (f *Factory) autoLogIn(p *localstate.Plane, client *planeclient.Client) err
 
 	isUnnamed := f.Identity.envKey == nil && source != f.Identity.flagKey
 	if isUnnamed || source.Fingerprint() == p.Login().KeyFingerprint() {
-		if lasts, err := hasFreshSession(f.rootCall.Call, p, client); lasts || err != nil {
+		if lasts, err := hasFreshSession(c, p, client); lasts || err != nil {
 			return err
 		}
 	}
 
-	key, done, err := source.Open(f.rootCall.Call, p)
+	key, done, err := source.Open(c, p)
 	if err != nil {
 		return err
 	}
@@ -98,7 +98,7 @@ func (f *Factory) autoLogIn(p *localstate.Plane, client *planeclient.Client) err
 	if err := f.Identity.rejectMemberKeyForJob(p.Team(), ssh.FingerprintSHA256(key.PublicKey())); err != nil {
 		return err
 	}
-	if err := logIn(f.rootCall.Call, p, client, key); err != nil || isUnnamed {
+	if err := logIn(c, p, client, key); err != nil || isUnnamed {
 		return err
 	}
 
@@ -116,7 +116,7 @@ func (f *Factory) renewAutoLogin() (secret.Text, error) {
 		return secret.Text{}, err
 	}
 
-	if err := f.autoLogIn(p, client); err != nil {
+	if err := f.autoLogIn(f.rootCall.Call, p, client); err != nil {
 		return secret.Text{}, err
 	}
 	return p.Login().SessionToken()

@@ -159,7 +159,7 @@ func machineWithLocalLink(p *localstate.Plane, word string, m wire.Machine) (loo
 // made one.
 func findStoredOrFetchTeam(f *factory.Factory, word string) (*localstate.Plane, lookup.Machine, error) {
 	p, m, err := f.FindStoredMachine(word)
-	if p == nil || m.Link != nil || !p.Team().Mode().InDepot() {
+	if p == nil || m.Link != nil || (m.ID != "" && err != nil) || !p.Team().Mode().InDepot() {
 		return p, m, err
 	}
 	f.FetchTeamOnce()

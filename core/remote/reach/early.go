@@ -54,7 +54,7 @@ func (s *muxHandle) syncNamesWhileDialing(ctx context.Context, c *factory.Call, 
 	}
 
 	early := &speculativeLink{link: *before.Link}
-	c.Factory.SyncMachineNames(p, func() <-chan struct{} {
+	c.Factory.SyncMachineNames(p, factory.StoredName{Name: word, Machine: before}, func() <-chan struct{} {
 		if early.target, early.resolveErr = s.newLinkedTarget(ctx, c, before); early.resolveErr != nil {
 			failed := make(chan struct{})
 			close(failed)

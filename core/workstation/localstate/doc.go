@@ -38,7 +38,7 @@
 //     approved, and which links came from the team.
 //   - `planes/ID/team-pending/`: changes that are not in the team's directory yet.
 //   - `teams/ID/`: what this workstation has accepted from a team's directory, and the team's private keys.
-//   - `teams/ID/name-check-*`: when the depot last confirmed the team's directory, or failed to.
+//   - `teams/ID/name-check-*`: when the depot last confirmed the team's directory, or failed to, and when the plane confirmed a name instead.
 //   - `pins.json`: confirmed host keys.
 //   - `depot-bucket.json`: whether the bucket takes uploads by POST or PUT.
 //   - `planes/ID/meetings/`: the depot location and login key of each open relayed connection.

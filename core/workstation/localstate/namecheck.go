@@ -22,7 +22,10 @@ const (
 // TeamRefreshTimes records when this workstation last asked the depot for changes to the team's directory. The times are the
 // modification times of two empty files. Losing one only costs a request, so they are not flushed, and errors are
 // ignored.
-type TeamRefreshTimes struct{ successStampFile, failureStampFile string }
+type TeamRefreshTimes struct {
+	successStampFile, failureStampFile string
+	planeStampDir                      string // has such a file for each name that the plane confirmed while the depot was down
+}
 
 // TeamRefreshTimes returns the record for a team whose directory is in the depot. Each depot has its own, because a depot that
 // the team has left never reports another change.
@@ -34,7 +37,7 @@ func (d Dirs) TeamRefreshTimes(v *teamdir.View) TeamRefreshTimes {
 
 	sum := sha256.Sum256([]byte(v.Settings.Depot.URL))
 	prefix := filepath.Join(teams, v.MemberList.TeamID, "name-check-"+hex.EncodeToString(sum[:8]))
-	return TeamRefreshTimes{successStampFile: prefix + ".passed", failureStampFile: prefix + ".failed"}
+	return TeamRefreshTimes{successStampFile: prefix + ".passed", failureStampFile: prefix + ".failed", planeStampDir: prefix + ".plane"}
 }
 
 // IsDue reports whether a command must ask the depot before it relies on a name. With read-only state, it could store
@@ -52,6 +55,31 @@ func (c TeamRefreshTimes) RecordSuccess(at time.Time) {
 
 // RecordFailure records that a command has given up on the check.
 func (c TeamRefreshTimes) RecordFailure(at time.Time) { touch(c.failureStampFile, at) }
+
+// planeFailureStamp cannot be a machine's ID.
+const planeFailureStamp = "failed"
+
+// IsDepotDown reports whether a check has failed recently, and none has succeeded since.
+func (c TeamRefreshTimes) IsDepotDown() bool {
+	return touchedWithin(c.failureStampFile, nameCheckRetryDelay)
+}
+
+// IsDueAtPlane reports whether a command must ask the plane about a machine's name if the depot does not respond.
+func (c TeamRefreshTimes) IsDueAtPlane(machineID string) bool {
+	return !touchedWithin(filepath.Join(c.planeStampDir, machineID), NameCacheTTL) &&
+		!touchedWithin(filepath.Join(c.planeStampDir, planeFailureStamp), nameCheckRetryDelay)
+}
+
+// RecordPlaneAnswer records that the plane has not given a machine's name to another machine.
+func (c TeamRefreshTimes) RecordPlaneAnswer(machineID string, at time.Time) {
+	os.Mkdir(c.planeStampDir, 0o700)
+	touch(filepath.Join(c.planeStampDir, machineID), at)
+}
+
+// RecordPlaneFailure records that a command has given up on the plane too.
+func (c TeamRefreshTimes) RecordPlaneFailure(at time.Time) {
+	c.RecordPlaneAnswer(planeFailureStamp, at)
+}
 
 func touchedWithin(path string, limit time.Duration) bool {
 	info, err := os.Stat(path)

@@ -16,7 +16,7 @@ import (
 //
 // The invariant: fleet never uses a name that it knows to be disputed. A command that contacts the plane anyway
 // compares the two, and records any dispute. A command that needs only SSH asks the plane only if a dispute is
-// recorded. An ID always works.
+// recorded, or if the team's depot is down. An ID always works.
 
 // CheckNameAgainstLinks returns an error if the plane resolved "word" to m by name, but a link uses that name for another
 // machine.
@@ -36,7 +36,7 @@ func CheckNameAgainstLinks(ctx context.Context, p *localstate.Plane, client *pla
 // no conflict, that record is cleared.
 func CheckLinkNameAtPlane(ctx context.Context, p *localstate.Plane, client *planeclient.Client, l localstate.Link) error {
 	m, err := FindAtPlane(ctx, client, l.MachineName, true)
-	isConclusive := err == nil || fault.Of(err).ExitStatus == fault.NotFound || fault.Of(err).Code == "ambiguous"
+	isConclusive := isConclusiveLookup(err)
 	if err == nil {
 		if err := checkAndRecordDispute(ctx, p, client, l, m.ID); err != nil {
 			return err
@@ -98,4 +98,25 @@ func CheckRecordedDispute(p *localstate.Plane, l localstate.Link) error {
 		return nameDisputeError(p, l.MachineName, d)
 	}
 	return nil
+}
+
+// CheckNameHasNotMoved asks the plane whether another machine has taken m's name, and records that as a dispute. It never returns
+// the other machine, because the plane must not redirect a command (R56). isConclusive is false if the plane gave no answer.
+func CheckNameHasNotMoved(ctx context.Context, p *localstate.Plane, client *planeclient.Client, name string, m Machine) (isConclusive bool, err error) {
+	atPlane, err := FindAtPlane(ctx, client, name, true)
+	if err != nil {
+		return isConclusiveLookup(err), nil
+	}
+	if atPlane.ID == m.ID {
+		return true, nil
+	}
+
+	d := localstate.NameDispute{LinkedMachineID: m.ID, MachineIDAtPlane: atPlane.ID}
+	p.Links().UpdateNameDisputes(ctx, map[string]localstate.NameDispute{name: d}) // the command stops, even if the state is read-only
+	return true, nameDisputeError(p, name, d).WithHint("fleet cannot reach the depot to confirm that the name has moved; until it can, use the machine's ID")
+}
+
+// isConclusiveLookup reports whether the result of FindAtPlane is an answer from the plane.
+func isConclusiveLookup(err error) bool {
+	return err == nil || fault.Of(err).ExitStatus == fault.NotFound || fault.Of(err).Code == "ambiguous"
 }
