@@ -54,7 +54,7 @@ func TestSelectionAsksBeforeOpeningManyRelays(t *testing.T) {
 		{"exec --all --except pi-1 -- uptime", "", false, fault.Partial, "to connect through the depot; --reachable"},
 		{"exec --all --dry-run -- uptime", "", false, fault.Partial, "11 ok, 1 failed"},
 		{"exec --all --json -- uptime", "", false, fault.Partial, "add --or-depot"},
-		{"exec --all --reachable -- uptime", "", false, 0, "skipped machines without a link"},
+		{"exec --all --reachable --ignore-missing -- uptime", "", false, 0, "skipped machines without a link"},
 		{"exec --all --or-depot=false -- uptime", "", false, fault.Partial, "no SSH destination"},
 	} {
 		var screen strings.Builder

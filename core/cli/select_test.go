@@ -37,9 +37,8 @@ func TestLinkedMachineNeedsNoPlane(t *testing.T) {
 	}
 }
 
-// An exact name takes precedence over a prefix, whether the name is stored in a link or at the plane. If the plane
-// does not answer, fleet refuses a prefix, because the plane might know a machine with exactly that name.
-func TestExactNameWinsOverPrefix(t *testing.T) {
+// A name never reaches a machine with a longer name, whether that is stored in a link or at the plane.
+func TestNamesAreExact(t *testing.T) {
 	a := inprocess.NewAgents(t)
 	for _, m := range []string{"web-10", "web-11"} {
 		if err := a.State().Links().Save(t.Context(), localstate.Link{
@@ -77,8 +76,8 @@ func TestExactNameWinsOverPrefix(t *testing.T) {
 		{"stop web-1", fault.NotFound, "no SSH destination is known for web-1\n"},
 		{"stop db-90", 0, ""},
 		{"stop web-10", 0, ""},
-		{"stop web", fault.Usage, "matches 3 machines"},
-		{"stop db", 0, "db matches db-90"}, // no machine has exactly this name, so fleet accepts a unique prefix
+		{"stop web", fault.NotFound, "did you mean web-1 or web-2?"},
+		{"stop db", fault.NotFound, "did you mean db-9?"},
 	} {
 		a.Opened = nil
 		_, errOut, exit := a.Run(strings.Fields(x.line)...)
@@ -89,7 +88,7 @@ func TestExactNameWinsOverPrefix(t *testing.T) {
 
 	a.Server.Close()
 	a.Opened = nil
-	if _, errOut, exit := a.Run("stop", "db"); exit != fault.Unreachable || a.Opened != nil || !strings.Contains(errOut, `"db" may be short for db-90`) {
+	if _, errOut, exit := a.Run("stop", "db"); exit != fault.NotFound || a.Opened != nil || !strings.Contains(errOut, "did you mean db-90?") {
 		t.Errorf("exit %d, opened %v: %s", exit, a.Opened, errOut)
 	}
 

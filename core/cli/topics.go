@@ -34,48 +34,51 @@ own failures. Usage errors still return 2.
 
 fleet run, and order wait for a batch, return 3 if some machines failed, and 8 if none failed
 but some are still waiting. If there is only one machine and it ran the command, fleet run
-returns the command's exit code, except that 8 becomes 3 if a selector chose the machine. See
-also fleet help strict.
+returns the command's exit code, except that 8 becomes 3. See also fleet help strict.
 
 With --json or --jsonl, an error is one fleet.error/v1 document on standard error. It
 contains the exit code, and a code that fleet help code explains.`},
-	{Name: "strict", Summary: "the rules for scripts and jobs", Text: `
-Set FLEET_STRICT=1 in every script, or pass --strict. Programs named fleet-NAME inherit it.
+	{Name: "strict", Summary: "safeguards, and the output formats for scripts", Text: `
+These safeguards always apply:
 
-  - Machine names must be exact.
-  - A label or fact key that no machine has is an error.
+  - A label or fact key that no machine has is an error. A list fails only if
+    the key is in an exclusion, or if fleet can suggest a similar one.
   - An exclusion that matches no machine is an error if a selected machine
     nearly matches it, as db1 does 'db-*', or env=prod does env!=production.
-    A different number is never a near miss, and ls only warns.
+    A different number is never a near miss. Outside of lists, a pattern in
+    --except must match some machine.
   - An empty selection fails in commands that act or wait, such as exec, run,
-    cp and wait. Lists, and commands that converge on a state, succeed.
-  - --ignore-missing accepts unknown keys and empty selections, except for
-    near misses.
+    cp, drain and wait. Lists, and commands that converge on a state, succeed.
+  - Piped input is an error without -i or -n. A closed, empty pipe is fine.
+  - Output that is cut, or that is saved with gaps, fails the command.
+  - An install fails if the agent would not survive a logout.
+
+--ignore-missing accepts unknown keys, unused patterns and empty selections, except for near
+misses. --strict=false waives all of these safeguards for one command.
+
+--strict, or FLEET_STRICT=1, selects formats that are easier to parse. Programs named fleet-NAME
+inherit it.
+
   - With --json or --jsonl, the document and exit code are the same for one
     machine as for many.
   - Output in JSON is always a string. If it is not UTF-8, a _b64 field
     contains the exact bytes.
-  - Piped input is an error without -i or -n. A closed, empty pipe is fine.
   - A timeout exits with 8 unless something else failed. An order that its
     machine kills at --timeout counts as failed.
-  - A successful --detach reports "ok": true, and ls -o name prints no header.
-  - An install fails if the agent would not survive a logout.`},
+  - ls -o name prints no header.`},
 	helpcodes.CodeTopic(),
 	helpcodes.SchemaTopic(),
 	{Name: "selectors", Summary: "how to name one machine, or select many", IndexRows: selectorFlagIndex, Text: `
-MACHINE is an exact ID, an exact name, or a unique prefix of either. If several machines match,
-the command fails and lists them. delete, uninstall and host unlink cannot be undone, so they do
-not accept prefixes. A prefix never ends in the middle of a number, so db1 does not match db10.
-The name of a deleted or renamed machine is never treated as a prefix, and strict mode does not
-accept prefixes at all.
+MACHINE is a full name, an ID, or a unique prefix of an ID. Names are never abbreviated, so db
+does not match db-prod. delete, uninstall and host unlink cannot be undone, so they do not accept
+ID prefixes either.
 
-Commands that connect to a machine search this workstation's links first, then ask the plane. An
-exact match always wins over a prefix. Resolving a prefix therefore requires the plane; the full
-name or ID of a linked machine does not.
+Commands that connect to a machine search this workstation's links first, then ask the plane.
+The name or ID of a linked machine therefore works without the plane.
 
 If the usage says MACHINE…|SELECTOR, you can name several machines. Quote ranges and patterns:
 
-  web-1 db-1      each is an ID, a name or a prefix
+  web-1 db-1      each is a name or an ID
   'web-[1-3,5]'   exact names; commas also separate names
   'web-*'         a pattern, with * and ?; it needs the plane
   -               the names on standard input, for example from fleet ls -o name
@@ -99,13 +102,12 @@ pass. --all selects every machine. fleet queries the plane once, at the start.
                   finishes, and the other machines count as not begun
 
 For run and order submit, the plane enforces --parallel and --max-failed, and --parallel has no
-default: see fleet help rollouts. For run, a selector that matches no machine is an error without
---ignore-missing.
+default: see fleet help rollouts. fleet help strict lists the selections that fleet refuses.
 
 fleet reports one result per machine. Failures with the same cause share a message, and the
 summary includes the command to retry the machines that failed or were not started. The exit
-code is 3 if some machines failed, and 0 if none was selected. With --jsonl, each result is
-printed on one line as soon as it is available:
+code is 3 if some machines failed. With --jsonl, each result is printed on one line as soon as
+it is available:
 {"machine","name","ok","exit","error","document"}. "document" is what --json prints for one
 machine. The last line is {"schema":"fleet.summary/v1","ok":N,"failed":N}, with "not_begun" if
 that is not 0. --json prints one fleet.results/v1 document, sorted by name.

@@ -11,7 +11,8 @@ import (
 // Rollback returns to the version before the last update. Unlike Update, it does not wait for sessions to end,
 // because the current version may be broken and sessions survive the restart (R34). If agentd does not answer,
 // Rollback identifies the machine by its credential file, and restarts agentd through the service manager.
-func (e *Env) Rollback(ctx context.Context, l sshlink.Link) (*wire.InstallResult, error) {
+// For "forward", see steps.RollBack.
+func (e *Env) Rollback(ctx context.Context, l sshlink.Link, forward bool) (*wire.InstallResult, error) {
 	m := e.newLinkedMachine(l)
 	doc := m.runner.Result
 	disconnect, err := m.connect(ctx, openToChange)
@@ -28,11 +29,7 @@ func (e *Env) Rollback(ctx context.Context, l sshlink.Link) (*wire.InstallResult
 		change.AgentDown = true
 	}
 
-	if m.inst.IsOnTrial(ctx) {
-		return doc, steps.AbortTrial(ctx, change)
-	}
-
-	id, err := steps.RollBackToPrevious(ctx, change)
+	id, err := steps.RollBack(ctx, change, forward)
 	if err != nil {
 		return doc, err
 	}

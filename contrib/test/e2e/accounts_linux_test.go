@@ -89,7 +89,7 @@ install -d -o root -m 755 /home/kim/.config`)
 	w.sh(h, "root", `mkdir -p /etc/systemd/logind.conf.d
 printf '[Login]\nKillUserProcesses = yes\n' >/etc/systemd/logind.conf.d/strict.conf
 systemctl restart systemd-logind`)
-	w.fails(0, "blocked by login_bound_service", w.installArgs(h, kim, "plain", "--service-manager", "plain")...)
+	w.fails(9, "blocked by login_bound_service", w.installArgs(h, kim, "plain", "--service-manager", "plain")...)
 	probe := func() string {
 		out, err := exec.CommandContext(t.Context(), "ssh", "-F", config, "-o", "StrictHostKeyChecking=no",
 			"-o", "UserKnownHostsFile=/dev/null", kim+"@"+h.Addr(),

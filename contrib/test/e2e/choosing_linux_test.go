@@ -75,8 +75,8 @@ func (w *world) checkChoosing() {
 		}
 	}
 	for selector, want := range map[string]string{"rak=a": "did you mean rack", "name!=web-2": "--except"} {
-		if r := w.run("fleet", "ls", "-l", selector); !strings.Contains(r.err, "no machine has the label") || !strings.Contains(r.err, want) {
-			w.t.Errorf("%s: want a warning with %q, got %s", selector, want, r)
+		if r := w.run("fleet", "ls", "-l", selector); r.exit != 5 || !strings.Contains(r.err, "no machine has the label") || !strings.Contains(r.err, want) {
+			w.t.Errorf("%s: want an error with %q, got %s", selector, want, r)
 		}
 	}
 

@@ -41,9 +41,9 @@ func (w *world) followsDailyGuides(h *lab.Host, names []string) {
 
 // savesDumpWithGap reads an order's output after the machine has deleted its start (R39).
 func (w *world) savesDumpWithGap() {
-	const run = "fleet --strict run -n box --id dump -- head -c 70000000 /dev/zero"
+	const run = "fleet run -n box --id dump -- head -c 70000000 /dev/zero"
 	noisy := func(id, script string) string {
-		run := "fleet --strict run -n box --id " + id + " -- sh -c 'noise() { head -c 70000000 /dev/zero >&2; }; " + script + "' 2>/dev/null"
+		run := "fleet run -n box --id " + id + " -- sh -c 'noise() { head -c 70000000 /dev/zero >&2; }; " + script + "' 2>/dev/null"
 		return run + " >/dev/null || exit 99; " + run + " >dump && cat dump"
 	}
 
@@ -56,7 +56,7 @@ func (w *world) savesDumpWithGap() {
 		{run + " >dump", 1, "the command itself ran"},
 		{noisy("end", "noise; echo data"), 0, "data"},
 		{noisy("start", "echo data; noise"), 1, ""},
-		{"fleet --strict order output dump >dump", 1, "--fetch"},
+		{"fleet order output dump >dump", 1, "--fetch"},
 		{"fleet order output dump --json | jq -c '.results[].output_missing'", 0, "lost_bytes"},
 	} {
 		if r := w.runScript(c.script); r.exit != c.exit || !strings.Contains(r.out+r.err, c.want) {

@@ -204,7 +204,7 @@ func TestJobsOutliveRollbacks(t *testing.T) { // R4, R34
 		before.must("fleet", "kill", "box", inCgroup.ID)
 		w.waitForSleeps(h, 1001, 0)
 
-		w.must("fleet", "rollback", "box")
+		w.must("fleet", "rollback", "box", "--forward")
 		w.must("fleet", "kill", "box", onOldHost.ID)
 		if s := w.waitForEnd(onOldHost.ID); s.Exit.Code != 0 || s.CutOffReason != wire.OrderKilled {
 			t.Errorf("want the exit code 0 and the cause, got %+v", s)

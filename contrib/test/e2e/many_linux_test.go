@@ -163,8 +163,8 @@ func TestCommandsOnManyMachines(t *testing.T) {
 		w.fails(2, "-t works with a single machine only", "exec", "--all", "-t", "--", "cat")
 		w.fails(2, "runs until it is interrupted", "logs", "--all", "-f", "--parallel", "1")
 		w.fails(2, "needs --yes", "uninstall", "--all")
-		w.fails(5, "does not accept an abbreviated name", "uninstall", "box-")
-		w.fails(2, "ambiguous", "stop", "box", "--json")
+		w.fails(5, "did you mean box-1 or box-2?", "uninstall", "box-")
+		w.fails(5, "did you mean", "stop", "box", "--json")
 	})
 
 	t.Run("stop, start, restart, drain", func(t *testing.T) {
@@ -277,8 +277,8 @@ func TestCommandsOnManyMachines(t *testing.T) {
 		}
 
 		w.must("fleet", "rename", "box", "box-2")
-		w.fails(255, "was deleted or renamed", "exec", "box", "--", "true") // a retired name is never a prefix
-		w.must("fleet", "exec", "bo", "--", "true")
+		w.fails(255, "was deleted or renamed", "exec", "box", "--", "true")
+		w.fails(255, "did you mean box-1", "exec", "bo", "--", "true")
 
 		r = w.fails(3, "", "uninstall", "--all", "--yes", "--jsonl")
 		if m := parseMany(t, r.out); m.sum.OK != 1 || m.results["box-2"].Error.Code != "no_destination" || m.results["box-2"].ExitCode != 5 {

@@ -113,8 +113,10 @@ func TestUpkeepUsesSSHOrElseAnOrder(t *testing.T) { // R4, R37
 	}
 	atFar.gets("older.sh", w.repacked("899.0.0"))
 	atFar.types(`$agentd update --no-downgrade --signed-by '`+w.readFile("artifact-key.pub")+`' older.sh`, 9, "keeps version 900.0.0")
-	w.fails(0, "1 ok", "rollback", "far", "--or-order")
-	w.runs("far", was)
+	for range 2 {
+		w.fails(0, "1 ok", "rollback", "far", "--or-order")
+		w.runs("far", was)
+	}
 	t.Run("asleep", func(t *testing.T) { w.as(t).repeatsUpkeepWhileAway(far, broken, was) })
 
 	started := func() string { return atFar.types("$agentd status --json | grep started_at", 0, "started_at") }
@@ -156,8 +158,8 @@ func (w *world) repeatsUpkeepWhileAway(far *lab.Host, broken signedBuild, versio
 
 	w.runs("far", version)
 	whileAway(func() {
-		w.fails(8, "1 waiting", "rollback", "far", "--or-order")
-		w.fails(8, "1 waiting", "rollback", "far", "--or-order")
+		w.fails(8, "1 waiting", "rollback", "far", "--forward", "--or-order")
+		w.fails(8, "1 waiting", "rollback", "far", "--forward", "--or-order")
 	})
 	w.runs("far", "900.0.0")
 }

@@ -35,8 +35,8 @@ func TestMinimalServer(t *testing.T) {
 func (w *world) checkLingering(h *lab.Host) {
 	const fix = "sudo loginctl enable-linger mo"
 	install := append([]string{"install", "--name", "box", "--fingerprint", w.fingerprint(h)}, w.dest(h, "mo")...)
-	if r := w.run("fleet", install...); r.exit != 0 || !strings.HasSuffix(r.err, fix+"\n") {
-		w.t.Errorf("want an install that ends with the fix, got %s", r)
+	if r := w.run("fleet", install...); r.exit != 9 || !strings.HasSuffix(r.err, fix+"\n") {
+		w.t.Errorf("want a failed install that ends with the fix, got %s", r)
 	}
 	w.fails(0, fix, "exec", "box", "--detach", "--", "true")
 	w.fails(0, fix, "exec", "box", "--", "true")

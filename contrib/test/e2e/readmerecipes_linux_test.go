@@ -85,7 +85,7 @@ func (r *guideReader) adoptsOutsidersMachine(box *lab.Host) {
 	r.carry("person.invite", r.laptop, r.laptop, "mo")
 	pin := regexp.MustCompile(`sha256:[0-9a-f]+`).FindString(said)
 	r.wants("mo", "fleet login https://fleet.example.org --invite-file person.invite --ca-pin "+pin)
-	r.wants("mo", "fleet --strict install --hosts hosts.txt --trust known_hosts", "outside the team")
+	r.wants("mo", "fleet install --hosts hosts.txt --trust known_hosts", "outside the team")
 	r.wants("mo", "fleet admit private --out private; fleet delete private", "outside the team")
 
 	r.wants("dana", "! fleet run web -- true", "fleet trust USER@HOST", "fleet host link web USER@HOST", "fleet team sync web")

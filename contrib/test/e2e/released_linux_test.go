@@ -141,7 +141,7 @@ func testReleasedProgramsAndDataWork(t *testing.T, release released.Release) {
 	} else {
 		now.must("fleet", "shell", "box", "--name", "api")
 	}
-	now.must("fleet", "rollback", "box")
+	now.must("fleet", "rollback", "box", "--forward")
 	shell = now.typing("attach", "box", id[:9])
 	shell.shows("id=") // fleet discards keys that are typed before it shows the old output
 	shell.answers("back", "got-back")

@@ -126,17 +126,11 @@ func (w *world) checkUnsentInput() {
 	w.shell(`echo a | fleet exec -n web1 -- true 2>&1; true | fleet exec web1 -- true 2>&1; echo true | fleet exec web1 --script - 2>&1
 printf 'web1\nweb2\n' >names; while read name; do fleet exec $name -- id -un 2>&1; done <names`, "dana\nerin\n")
 
-	shell := w.typingInto(exec.CommandContext(w.t.Context(), "bash", "--norc", "-i"))
-	shell.answers(`echo a | fleet exec --all -- touch started; echo typed=$?`, "without your input? [y/N]")
-	shell.answers("n", "typed=255")
-	shell.answers(`sh -c 'echo a | fleet exec --all -- test ! -e started; echo script=$?'`, "script=0")
-
-	shell = w.typingInto(exec.CommandContext(w.t.Context(), "bash", "--norc", "-i"))
-	shell.answers(`cd `+w.dir+`; cat names | while read name; do fleet exec $name -- true; done; echo piped=$?`, "piped=0")
-	shell.answers(`while read name; do fleet exec $name -- true; done <names; echo loop=$?`, "loop=0")
-	shell.answers(`fleet exec web1 -- tee started <names; echo one=$?`, "without your input? [y/N]")
-	shell.answers("n", "one=255")
-	shell.answers(`sh -c 'fleet exec web1 -- test ! -e started <names; echo script=$?'`, "script=0")
+	shell := w.typingInto(exec.CommandContext(w.t.Context(), "bash", "--norc", "-i")) // a terminal changes nothing
+	shell.answers(`echo a | fleet exec --all -- touch started; echo typed=$?`, "typed=2")
+	shell.answers(`cd `+w.dir+`; while read name; do fleet exec $name -- true; done <names; echo loop=$?`, "loop=0")
+	shell.answers(`fleet exec web1 -- tee started <names; echo one=$?`, "one=2")
+	shell.answers(`fleet exec web1 -- test ! -e started; echo untouched=$?`, "untouched=0")
 }
 
 func (w *world) checkInputAndCopies() {

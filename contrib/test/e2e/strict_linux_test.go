@@ -14,7 +14,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// openPipe starts a script as a CI runner does: standard input is a pipe that stays open and empty.
+// openPipe makes a named pipe, which stays open and empty, the standard input of a script.
 const openPipe = `fifo=$(mktemp -u); mkfifo "$fifo"; exec <>"$fifo"; rm "$fifo"` + "\n"
 
 // runScript runs a script in the world's directory.
@@ -37,9 +37,9 @@ func (w *world) runsCIRecipes() {
 	for _, job := range jobs {
 		line := regexp.MustCompile(`rm -rf .*fleet run .*`).FindString(job)
 		once := line + "\ngrep -x today fetched/moor/today.csv\necho yesterday >fetched/moor/today.csv\n"
-		r := w.runScript(openPipe + "export FLEET_STRICT=1\n" + once + once)
-		if r.exit != 0 || !strings.Contains(job, "FLEET_STRICT: 1") {
-			w.t.Errorf(`%s: runScript: got %s, want exit 0 and job containing "FLEET_STRICT: 1"`, job, r)
+		r := w.runScript(openPipe + once + once)
+		if r.exit != 0 {
+			w.t.Errorf("%s: got %s, want exit 0", job, r)
 		}
 	}
 }
@@ -51,7 +51,6 @@ func TestStrictModeOnHost(t *testing.T) {
 	w.install(h, "dana", "box")
 	w.startMux()
 	w.must("fleet", "exec", "box", "--", "true") // the mux runs commands only over an open connection
-	w.env = append(slices.Clone(w.env), "FLEET_STRICT=1")
 
 	t.Run("the mux refuses unsent input", func(t *testing.T) {
 		r := w.runScript(openPipe + "fleet exec box -- touch emptied")
@@ -63,6 +62,7 @@ func TestStrictModeOnHost(t *testing.T) {
 		}
 	})
 
+	w.env = append(slices.Clone(w.env), "FLEET_STRICT=1")
 	t.Run("unusual streams lose nothing", func(t *testing.T) {
 		unusualStreamsLoseNothing(t, w, "--no-mux")
 		unusualStreamsLoseNothing(t, w, "--no-mux=false")
@@ -124,15 +124,11 @@ func TestStrictModeOnHost(t *testing.T) {
 		monitor.env = append(monitor.env, "FLEET_PLANE="+w.url, "FLEET_CA_PIN="+w.pin, "FLEET_TOKEN_FILE="+w.dir+"/monitor.token")
 
 		w.poll("the machine to report its team", func() error {
-			if r := monitor.run("fleet", "overview", "--check", "--strict=false"); !strings.Contains(r.out, "UNKNOWN - this computer lacks") {
+			if r := monitor.run("fleet", "overview", "--check"); !strings.Contains(r.out, "FLEET OK - nothing needs attention; a token cannot check") {
 				return errors.New(r.String())
 			}
 			return nil
 		})
-
-		if out := monitor.must("fleet", "overview", "--check"); !strings.Contains(out, "FLEET OK - nothing needs attention; a token cannot check") {
-			t.Errorf("got %s", out)
-		}
 	})
 
 	t.Run("an agent that stops at logout fails the install", func(t *testing.T) {
@@ -140,6 +136,7 @@ func TestStrictModeOnHost(t *testing.T) {
 systemctl try-restart polkit 2>/dev/null || true`)
 		install := w.installArgs(h, "erin", "fragile")
 		w.fails(9, "enable-linger erin", install...)
+		w.fails(0, "enable-linger erin", append(install, "--strict=false")...)
 		r := w.fails(3, "", append(install, "--json")...)
 		var doc wire.Results
 		if err := json.Unmarshal([]byte(r.out), &doc); err != nil || len(doc.Results) != 1 || doc.Results[0].Error.Code != wire.CodeLingerDisabled {

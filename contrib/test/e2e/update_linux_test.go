@@ -130,6 +130,21 @@ func TestUpdateAndRollback(t *testing.T) { // R3, R4, R29, R34
 		t.Errorf("after the rollback the session's output is %q", got)
 	}
 
+	// A second rollback changes nothing, and so does a second --forward.
+	w.fails(0, "already rolled back", "rollback", "box")
+	w.runs("box", was)
+	for range 2 {
+		var forward wire.InstallResult
+		if err := json.Unmarshal([]byte(w.must("fleet", "rollback", "box", "--forward", "--json")), &forward); err != nil {
+			t.Fatal(err)
+		}
+		if !strings.Contains(fmt.Sprint(forward.Steps), "v2-next") || forward.Artifact.Version != "v2-next" {
+			t.Errorf("the result does not name the version: %+v, %+v", forward.Steps, forward.Artifact)
+		}
+	}
+	w.runs("box", "v2-next")
+	w.must("fleet", "rollback", "box")
+
 	// If the new version never sends a check-in, the machine returns to the former version. Later
 	// rollbacks do not select the failed version.
 	w.with(bad, func() { w.fails(1, "was rolled back to the previous version", "update", "box") })
@@ -140,14 +155,8 @@ func TestUpdateAndRollback(t *testing.T) { // R3, R4, R29, R34
 	if p := w.sh(h, "dana", "readlink "+dataGlob+"/current "+dataGlob+"/previous"); strings.Contains(p, bad.id) {
 		t.Errorf("a link still names the broken version:\n%s", p)
 	}
-	var back wire.InstallResult
-	if err := json.Unmarshal([]byte(w.must("fleet", "rollback", "box", "--json")), &back); err != nil {
-		t.Fatal(err)
-	}
-	if !strings.Contains(fmt.Sprint(back.Steps), "v2-next") || back.Artifact.Version != "v2-next" {
-		t.Errorf("the rollback does not name the version: %+v, %+v", back.Steps, back.Artifact)
-	}
-	w.runs("box", "v2-next")
+	w.fails(9, "no former version", "rollback", "box") // nor the version that an earlier rollback has left
+	w.with(next, func() { w.must("fleet", "update", "box") })
 	w.must("fleet", "update", "box")
 	w.runs("box", was)
 
@@ -254,6 +263,7 @@ func TestMachineRecoversFromInterruptedUpdate(t *testing.T) { // R4, R29
 	// the former version at once with `fleet rollback`.
 	w.with(mute, func() { cutOff(tried, w.installArgs(h, "dana", "box")...) })
 	w.must("fleet", "rollback", "box")
+	w.fails(0, "already rolled back", "rollback", "box")
 	if tried() == nil || current() != former {
 		t.Errorf("after a rollback the new version still runs, or current names %s, not %s", current(), former)
 	}

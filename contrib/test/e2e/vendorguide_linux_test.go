@@ -206,10 +206,9 @@ exits 9 fleet install finn@box.example.net --token-file job.token; grep 'fleet h
 	c.types("root", "cd /home/dana; install -o script -m 600 installer.* signers.pub /home/script/")
 	c.types("script", "echo finn@box.example.net name=web fingerprint="+c.fingerprint(c.site)+` >hosts.txt
 fleet artifact trust /opt/artifact-key.pub
-export FLEET_STRICT=1
 fleet login https://fleet.example.org --ca-pin $(cat /opt/pin) --key installer.key --invite-file installer.invite
 `+repeated)
-	c.types("script", "export FLEET_STRICT=1\n"+repeated)
+	c.types("script", repeated)
 	c.types("root", "dpkg -i dist/fleet_*.deb")
 	c.types("script", `exits 0 fleet install --hosts hosts.txt --dry-run; grep -F 900.0.0 said
 fleet install --hosts hosts.txt

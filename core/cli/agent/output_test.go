@@ -16,7 +16,7 @@ func TestOutputWithAgentsMatchesGoldenFiles(t *testing.T) {
 	inprocess.GoldenWithAgents(t, map[string]string{
 		"agent-stop":             "stop web-1",
 		"agent-stop-json":        "stop web-1 --json",
-		"agent-stop-down":        "stop db",
+		"agent-stop-down":        "stop db-9",
 		"agent-stop-many":        "stop --all",
 		"agent-stop-many-json":   "stop -l env=prod --json",
 		"agent-start-many-jsonl": "start --all --jsonl --parallel 1",

@@ -22,7 +22,7 @@ type probeOptions struct {
 	timeout      time.Duration
 }
 
-var probeSpec = fanout.CommandSpec{DryRunVerb: "probe", ReadOnly: true, WaitsForMachines: true}
+var probeSpec = fanout.CommandSpec{DryRunVerb: "probe", ReadOnly: true, WaitsForMachines: true, NeedsMatch: true}
 
 func probeCommand(via reach.Reach) *command.Command {
 	var opts probeOptions

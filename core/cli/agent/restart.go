@@ -20,7 +20,7 @@ type restartOptions struct {
 	via           reach.Reach
 }
 
-var restartSpec = fanout.CommandSpec{DryRunVerb: "restart", NeedsMatchIfStrict: true, NeedsSSHLink: true}
+var restartSpec = fanout.CommandSpec{DryRunVerb: "restart", NeedsMatch: true, NeedsSSHLink: true}
 
 func restartCommand(via reach.Reach) *command.Command {
 	opts := &restartOptions{via: via, orderFallback: agentmaint.Options{FindMachine: via.Find, SkipsUnjoined: true}}

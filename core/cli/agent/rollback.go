@@ -7,20 +7,18 @@ import (
 	"fleet.example/fleet/core/cli/support/agentmaint"
 	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/install"
-	"fleet.example/fleet/core/install/steps"
 	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/remote/fanout"
 	"fleet.example/fleet/core/workstation/localstate"
 )
 
-var rollbackSpec = fanout.CommandSpec{DryRunVerb: "roll back", NeedsMatchIfStrict: true, NeedsSSHLink: true}
+var rollbackSpec = fanout.CommandSpec{DryRunVerb: "roll back", NeedsMatch: true, NeedsSSHLink: true}
 
 type rollbackOptions struct {
 	orderFallback agentmaint.Options
+	forward       bool
 }
 
 func rollbackCommand(b installenv.Build) *command.Command {
@@ -30,13 +28,19 @@ func rollbackCommand(b installenv.Build) *command.Command {
 		ArgsUsage: "MACHINE…|SELECTOR",
 		Summary:   "roll machines back to their previous agent version",
 		Help: `Running sessions continue. If the previous version does not check in, the machine automatically
-returns to the current one. A second rollback undoes the first, so in a script that may be
-rerun, select the machines with --agent-version and the version you are rolling back from.
+returns to the current one. A second rollback changes nothing, so you can repeat the command.
+
+fleet update goes forward again. So does --forward, which needs no download because the machine
+still has the version that it left.
 
 ` + agentmaint.OrOrderHelp,
 		MaxArgs: -1,
-		Flags:   slices.Concat(command.JSONFlags(true), rollbackSpec.Flags(), opts.orderFallback.Flags()),
-		Run:     factory.AdaptRun(installenv.WithEnv(b, opts.run)),
+		Flags: slices.Concat(
+			command.JSONFlags(true).With(command.Bool(&opts.forward, "forward", "undo a rollback, without a download")),
+			rollbackSpec.Flags(),
+			opts.orderFallback.Flags(),
+		),
+		Run: factory.AdaptRun(installenv.WithEnv(b, opts.run)),
 	}
 }
 
@@ -45,42 +49,44 @@ func (opts *rollbackOptions) run(ctx context.Context, e *installenv.Env, c *fact
 	if err != nil {
 		return err
 	}
+	if opts.forward {
+		sel.Spec.DryRunVerb = "undo its rollback"
+	}
+	if filter := sel.Filter(); filter != nil && filter.AgentVersion != "" { // an earlier run may have left no such machine
+		sel.Spec.NeedsMatch = false
+	}
+
 	installer, err := opts.orderFallback.NewInstaller(e, sel)
 	if err != nil {
 		return err
 	}
-	opts.orderFallback.BatchID = wire.NewRollbackBatchID()
-	return opts.orderFallback.RunChange(ctx, c, sel, rollbackChange{installer})
+	return opts.orderFallback.RunChange(ctx, c, sel, rollbackChange{installer, opts.forward})
 }
 
 // rollbackChange implements agentmaint.Change.
-type rollbackChange struct{ installer *agentmaint.Installer }
+type rollbackChange struct {
+	installer *agentmaint.Installer
+	forward   bool
+}
 
 func (r rollbackChange) OverSSH(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
-	outcome, err := r.installer.RunOnMachine(ctx, one, "rolled back", rollBack)
-	return warnAgainstSecondRollback(one.DisplayName(), outcome, err)
+	done := "rolled back"
+	if r.forward {
+		done = "went forward"
+	}
+	return r.installer.RunOnMachine(ctx, one, done, func(ctx context.Context, in *install.Env, link localstate.Link) (*wire.InstallResult, error) {
+		return in.Rollback(ctx, link, r.forward)
+	})
 }
 
-// warnAgainstSecondRollback replaces the advice for a failure after which the machine may have switched versions.
-func warnAgainstSecondRollback(machine string, outcome fanout.Outcome, err error) (fanout.Outcome, error) {
-	doc, _ := outcome.JSONDocument.(*wire.InstallResult)
-	if err == nil || !steps.RollbackMayHaveSwitched(doc, err) {
-		return outcome, err
+// AsOrder returns the rollback as an order. It replaces any rollback that is still waiting.
+func (r rollbackChange) AsOrder(agent wire.MachineAgent) (agentmaint.Order, error) {
+	args := []string{"rollback"}
+	if r.forward {
+		args = append(args, "--forward")
 	}
 
-	outcome.UnsafeToRepeat = true
-	const text = "the machine may have rolled back, and a second rollback would undo that; to see its version"
-	return outcome, fault.Of(err).WithSteps(remedy.Inspect(text, "show", machine))
-}
-
-func rollBack(ctx context.Context, in *install.Env, link localstate.Link) (*wire.InstallResult, error) {
-	return in.Rollback(ctx, link)
-}
-
-// AsOrder returns the rollback as an order. It replaces any rollback that is still waiting, because running both would
-// undo the first.
-func (rollbackChange) AsOrder(agent wire.MachineAgent) (agentmaint.Order, error) {
-	order := agentmaint.AgentdOrder("rollback")
+	order := agentmaint.ShellOrder(agentmaint.RollbackScript, args...)
 	order.Replaces = "fleet-rollback"
 	order.MayDowngradeAgent = true
 	return order, agentmaint.RequireMaintenanceOrders(agent)

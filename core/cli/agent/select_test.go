@@ -101,12 +101,12 @@ func TestSSHCommandsSelectMachines(t *testing.T) {
 		{"update box-a -l env=prod", fault.Usage, "not both"},
 		{"rollback --all --yes", fault.Usage, "unknown flag --yes"},
 		{"rollback --all --parallel 0", fault.Usage, "--parallel must be at least 1"},
-		{"rollback box --dry-run", fault.Usage, `"box" matches 2 machines`},
+		{"rollback box --dry-run", fault.NotFound, "did you mean box-a or box-b or box-c?"},
 		{"update box-c", fault.NotFound, "no SSH destination is known for box-c"},
 		{"update box-x", fault.NotFound, `no machine "box-x"`},
 		{"uninstall --all", fault.Usage, "needs --yes"},
 		{"uninstall -l env=prod", fault.Usage, "needs --yes"},
-		{"uninstall box-", fault.NotFound, "does not accept an abbreviated name"},
+		{"uninstall box-", fault.NotFound, "did you mean box-"},
 		{"uninstall box-a box-x", fault.NotFound, `no machine "box-x"`},
 	} {
 		out, errOut, exit := run(strings.Fields(x.line)...)

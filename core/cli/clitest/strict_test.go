@@ -38,6 +38,7 @@ var strictCommands = map[string]struct {
 	"rotate":       {needsOne: true},
 	"restart":      {rest: "--or-order", needsOne: true},
 	"rollback":     {needsOne: true},
+	"drain":        {needsOne: true},
 
 	"release back":    {byScript: true},
 	"release promote": {byScript: true},
@@ -49,7 +50,6 @@ var strictCommands = map[string]struct {
 	"transfer":    {rest: "--to dana"},
 	"start":       {},
 	"stop":        {},
-	"drain":       {},
 	"undrain":     {},
 	"proxy set":   {rest: "--proxy off"},
 	"signers add": {rest: "--key admin.key.pub"},

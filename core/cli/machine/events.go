@@ -82,7 +82,7 @@ func runEvents(ctx context.Context, c *factory.Call, opts eventsOptions) error {
 		return err
 	}
 
-	if err := fanout.CheckSelectorTypos(ctx, c.Call, client, filter, len(ids)); err != nil {
+	if err := fanout.CheckListSelector(ctx, c.Call, client, filter, len(ids)); err != nil {
 		return err
 	}
 

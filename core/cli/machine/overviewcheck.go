@@ -72,7 +72,7 @@ func evaluateNagiosCheck(ctx context.Context, c *factory.Call) (nagiosResult, er
 		return worstResult(items), nil
 	case s.depotUsageMissing:
 		return nagiosResult{}, errors.New("the depot has not said how full it is")
-	case s.TeamMissingLocally && c.Strict && c.Factory.Identity.HasAutomationToken():
+	case s.TeamMissingLocally && c.Factory.Identity.HasAutomationToken():
 		return nagiosResult{checkOK, "nothing needs attention; a token cannot check the team's members, releases and depot", items}, nil
 	case s.TeamMissingLocally:
 		return nagiosResult{}, errors.New("this computer lacks the machines' team, so it cannot check members and releases")

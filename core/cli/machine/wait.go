@@ -22,7 +22,7 @@ type waitOptions struct {
 	timeout     time.Duration
 }
 
-var waitSpec = fanout.CommandSpec{DryRunVerb: "wait for it", ReadOnly: true, StartsAllAtOnce: true, WaitsForMachines: true}
+var waitSpec = fanout.CommandSpec{DryRunVerb: "wait for it", ReadOnly: true, StartsAllAtOnce: true, WaitsForMachines: true, NeedsMatch: true}
 
 func waitCommand() *command.Command {
 	var opts waitOptions

@@ -9,7 +9,7 @@ import (
 	"fleet.example/fleet/core/command"
 )
 
-func TestGapFailsOnlyStrictOutputToOwnFile(t *testing.T) { // R39
+func TestGapFailsOnlyOutputThatIsData(t *testing.T) { // R39
 	dir := t.TempDir()
 	dump, dumpErr := os.Create(filepath.Join(dir, "dump"))
 	reopened, reopenErr := os.Create(filepath.Join(dir, "dump"))
@@ -24,21 +24,22 @@ func TestGapFailsOnlyStrictOutputToOwnFile(t *testing.T) { // R39
 	}
 
 	for _, c := range []struct {
-		name               string
-		stdout, stderr     *os.File
-		strict, json, want bool
+		name                  string
+		stdout, stderr        *os.File
+		unchecked, json, want bool
 	}{
-		{name: "a file", stdout: dump, stderr: pipe, strict: true, want: true},
-		{name: "a file and a log", stdout: dump, stderr: log, strict: true, want: true},
-		{name: "both streams in one file", stdout: dump, stderr: reopened, strict: true},
-		{name: "a pipe", stdout: pipe, stderr: log, strict: true},
-		{name: "discarded", stdout: null, stderr: log, strict: true},
-		{name: "JSON", stdout: dump, stderr: log, strict: true, json: true},
-		{name: "not strict", stdout: dump, stderr: log},
+		{name: "a file", stdout: dump, stderr: pipe, want: true},
+		{name: "a file and a log", stdout: dump, stderr: log, want: true},
+		{name: "both streams in one file", stdout: dump, stderr: reopened},
+		{name: "a pipe", stdout: pipe, stderr: log, want: true},
+		{name: "both streams in one pipe", stdout: pipe, stderr: pipe},
+		{name: "discarded", stdout: null, stderr: log},
+		{name: "JSON", stdout: dump, stderr: log, json: true},
+		{name: "--strict=false", stdout: dump, stderr: log, unchecked: true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			call := &command.Call{Stdout: command.NewText(c.stdout), Stderr: command.NewText(c.stderr)}
-			call.Strict = c.strict
+			call.Unchecked = c.unchecked
 			call.JSONLines = c.json
 			if got := outputGapIsError(call); got != c.want {
 				t.Errorf("got %v, want %v", got, c.want)

@@ -312,7 +312,7 @@ func selectedMachineIDs(ctx context.Context, c *command.Call, client *planeclien
 
 	machines, err := client.MachineNamesAndIDs(ctx, f)
 	if err == nil {
-		err = fanout.CheckSelectorTypos(ctx, c, client, f, len(machines))
+		err = fanout.CheckListSelector(ctx, c, client, f, len(machines))
 	}
 
 	ids := map[string]bool{}

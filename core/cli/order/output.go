@@ -27,8 +27,8 @@ func outputCommand(via reach.Reach) *command.Command {
 	return &command.Command{Name: "output", ArgsUsage: "ORDER", Summary: "print the output of an order or a batch", MinArgs: 1, MaxArgs: 1,
 		Help: `fleet reads the output from the machine over SSH, or otherwise from the depot (fleet help
 depot). If the command is still running, fleet follows its output until it exits. Interrupting
-fleet does not stop the order. In strict mode, a gap in the output is an error if you redirect
-one order's output, without standard error, to a file.
+fleet does not stop the order. A gap in the output is an error if you redirect the output,
+without standard error, to a file or a pipe.
 
 For a batch, each line starts with the machine's name, and orders that have not started are
 skipped. The exit code is 3 if fleet cannot get the output from some machines. --json and
@@ -248,6 +248,9 @@ func (r outputReader) printForBatch(ctx context.Context, c *factory.Call, finder
 	printOne := func(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
 		err := outputs.Print(ctx, one, ids[one.ID])
 		outcome := fanout.Outcome{AlreadyPrinted: true, OutputMissing: follow.WithLostBytes(nil, one.LostOutputBytes)}
+		if err == nil && one.LostOutputBytes > 0 && !one.StdoutComplete && outputGapIsError(c.Call) {
+			return outcome, incompleteOutputError()
+		}
 		return outcome, r.explainOutputError(err, one, ids[one.ID])
 	}
 

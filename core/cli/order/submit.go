@@ -13,7 +13,7 @@ import (
 	"fleet.example/fleet/core/remote/reach"
 )
 
-var orderSubmitSpec = fanout.CommandSpec{DryRunVerb: "submit the order", NeedsMatchIfStrict: true, StartsAllAtOnce: true, PacedByPlane: true}
+var orderSubmitSpec = fanout.CommandSpec{DryRunVerb: "submit the order", NeedsMatch: true, StartsAllAtOnce: true, PacedByPlane: true}
 
 func submitCommand(via reach.Reach) *command.Command {
 	opts := &runOptions{isSubmitCommand: true}

@@ -28,7 +28,7 @@ func (o *selectOptions) flags() command.Flags {
 	}
 }
 
-// checkedSelection is like parseSelection, but also checks for typos. In strict mode, it rejects a label key that no machine
+// checkedSelection is like parseSelection, but also checks for typos. It rejects a label key that no machine
 // has, and a mistyped exclusion.
 func (o *selectOptions) checkedSelection(ctx context.Context, c *command.Call, client *batchcmd.Client) (*history.Selection, error) {
 	s, err := o.parseSelection(c.Args[1:])

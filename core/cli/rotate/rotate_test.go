@@ -59,8 +59,8 @@ func TestRotateReportsReasonForDelay(t *testing.T) {
 func TestSecondRotateJoinsFirst(t *testing.T) {
 	p := inprocess.NewPlane(t)
 	for range 2 {
-		if out, errOut, exit := p.Run("rotate", "web-w", "--json"); exit != 0 || !strings.Contains(out, `"requested_at": "2026-01-02T03:04:05`) {
-			t.Fatalf(`rotate web-w --json: got stdout %q, stderr %q, exit %v; want exit 0 and stdout containing '"requested_at": "2026-01-02T03:04:05'`,
+		if out, errOut, exit := p.Run("rotate", "m_abbb", "--json"); exit != 0 || !strings.Contains(out, `"requested_at": "2026-01-02T03:04:05`) {
+			t.Fatalf(`rotate m_abbb --json: got stdout %q, stderr %q, exit %v; want exit 0 and stdout containing '"requested_at": "2026-01-02T03:04:05'`,
 				out, errOut, exit)
 		}
 	}

@@ -137,7 +137,7 @@ func escapedLogWriter(one *fanout.MachineCall) io.Writer {
 func runLogsViaPlane(ctx context.Context, c *factory.Call, opts logsOptions) error {
 	spec := fanout.CommandSpec{DryRunVerb: "show its uploaded log", ReadOnly: true, StreamsOutput: true}
 	if opts.requestUpload {
-		spec = fanout.CommandSpec{DryRunVerb: "ask for its log", StreamsOutput: opts.waitForUpload, WaitsForMachines: true}
+		spec = fanout.CommandSpec{DryRunVerb: "ask for its log", StreamsOutput: opts.waitForUpload, WaitsForMachines: true, NeedsMatch: true}
 	}
 
 	selection, err := spec.ParseSelection(c.Call)

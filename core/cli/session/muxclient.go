@@ -15,7 +15,8 @@ func (opts *execOptions) canRunInMux(c *command.Call) bool {
 			return false
 		}
 	}
-	return fanout.NamesOneMachine(c) && !opts.allocatePTY && !opts.scriptSet && !c.JSONLines && opts.timeout == 0 && !opts.sessionName.set
+	collectsOutput := c.JSONLines || (c.JSON && !opts.detach)
+	return fanout.NamesOneMachine(c) && !opts.allocatePTY && !opts.scriptSet && !collectsOutput && opts.timeout == 0 && !opts.sessionName.set
 }
 
 // routeOutputViaMuxClient lets the client of the mux count every byte of the session's output, including the missing ones. The

@@ -110,8 +110,10 @@ func (c VersionChange) Undo(ctx context.Context, why error) error {
 
 		// SetCurrentVersion may have pointed the "previous" symlink at the failed version. Restore its old target, so that a
 		// later rollback does not return to the failed version. If that target is now current, there is no previous version.
+		// Nor is there one if the machine has rolled back from it, because this failure has replaced the record of that.
 		previous := c.Inst.DiskState.previousVersion
-		if previous == c.FallbackVersion {
+		wasLeft := previous == c.Inst.DiskState.SkippedVersion && previous != c.TargetVersion
+		if previous == c.FallbackVersion || wasLeft {
 			previous = ""
 		}
 

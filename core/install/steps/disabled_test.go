@@ -38,7 +38,7 @@ func TestDisabledServiceIsNotRepaired(t *testing.T) { // R4, R29
 
 		inst.ManagerPlugin = stoppedService{enabled: enabled}
 		change := VersionChange{Runner: op.runner, Inst: inst, AgentDown: true}
-		if _, err := RollBackToPrevious(t.Context(), change); HasCode(err, "stopped") == enabled {
+		if _, err := RollBack(t.Context(), change, false); HasCode(err, "stopped") == enabled {
 			t.Errorf("rollback, enabled %t: got %v", enabled, err)
 		}
 	}

@@ -21,7 +21,7 @@ func TestRollbackNamesChangedPlugins(t *testing.T) { // R4
 		{with("probe-acme", "1"), with("probe-acme", "1"), ""},
 		{with("probe-acme", "2"), with("probe-acme", "1"), "replaced probe-acme 2 with probe-acme 1;"},
 		{with("probe-acme", "1"), with("probe-gpu", "1"), "removed probe-acme 1; added probe-gpu 1;"},
-		{with("service-acme", "1"), artifact.Contents{}, "removed service-acme 1, which manages the agent's service; to undo it, run: fleet rollback " + machine},
+		{with("service-acme", "1"), artifact.Contents{}, "removed service-acme 1, which manages the agent's service; to undo it, run: fleet rollback --forward " + machine},
 	} {
 		said := ""
 		env := &Deps{Warnf: func(format string, args ...any) { said += fmt.Sprintf(format, args...) }}

@@ -32,8 +32,6 @@ const (
 	Notice = 'n' // length of the message that follows, which fleet prints on standard error
 	Gap    = 'g' // number of bytes of output that are missing because the machine deleted or skipped them
 	Exit   = 'x' // the exit code
-	// NoticeIfInput is like Notice, but fleet prints the message only if input waits on its standard input, and only once.
-	NoticeIfInput = 'w'
 	// Machine is followed by the ID of the session's machine. The integer is its length.
 	Machine = 'm'
 )
@@ -102,7 +100,6 @@ const (
 	StderrTerminal
 	StdinPending // standard input has data, or is an open pipe
 	HasTerminal  // fleet has a controlling terminal
-	StdinFile    // see stdin.IsNonEmptyFileAtStart
 )
 
 // ClientStreams returns r.Streams.

@@ -315,9 +315,6 @@ func (c *Call) SendMachineID(id string) error {
 	return err
 }
 
-// PendingInputNoticeWriter returns a writer for frames of the kind frontend.NoticeIfInput.
-func (c *Call) PendingInputNoticeWriter() io.Writer { return c.Writer(frontend.NoticeIfInput) }
-
 type frameWriter struct {
 	call      *Call
 	frameKind byte
@@ -377,7 +374,7 @@ func (c *Call) bufferOutput(kind byte, p []byte) error {
 		p = p[n:]
 	}
 
-	if kind == frontend.Notice || kind == frontend.NoticeIfInput {
+	if kind == frontend.Notice {
 		return c.flush()
 	}
 

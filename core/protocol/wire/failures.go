@@ -49,12 +49,3 @@ func NewTeamSyncBatchID() string { return teamSyncPrefix + strings.TrimPrefix(Ne
 func IsTeamSyncBatch(kind, id string) bool {
 	return kind == KindSigners && strings.HasPrefix(id, teamSyncPrefix)
 }
-
-// rollbackPrefix starts the ID of a batch that rolls agents back. Running one of its orders twice undoes the rollback.
-const rollbackPrefix = "o_rollback_"
-
-// NewRollbackBatchID returns a random ID for such a batch.
-func NewRollbackBatchID() string { return rollbackPrefix + strings.TrimPrefix(NewOrderID(), "o_") }
-
-// IsRollbackBatch reports whether the batch with this ID rolls agents back.
-func IsRollbackBatch(id string) bool { return strings.HasPrefix(id, rollbackPrefix) }

@@ -17,9 +17,10 @@
 // If the argument names a single machine, there is no list of results: the command prints the
 // document of that machine and returns its error.
 //
-// Strict mode is implemented here, so that no command needs a branch for it. A selection must have known keys, and must
-// not be empty if the command acts or waits. JSON is always a list of results, with output as strings. If only time
-// limits have failed, the exit code is fault.NotYet.
+// A selection must have known keys, and must not be empty if the command acts or waits. Only --strict=false waives that.
+//
+// Strict mode is implemented here, so that no command needs a branch for it. JSON is then always a list of results, with
+// output as strings. If only time limits have failed, the exit code is fault.NotYet.
 //
 // The package uses planes and links. It does not know how to connect to a machine, or what a
 // command does there.
@@ -45,9 +46,9 @@ type CommandSpec struct {
 	DryRunVerb string
 	// ReadOnly means that the command changes nothing.
 	ReadOnly bool
-	// NeedsMatchIfStrict means that the command does something each time that it runs, unlike one that lists or converges
-	// on a state. In strict mode, it then fails if no machine is selected. WaitsForMachines implies it.
-	NeedsMatchIfStrict bool
+	// NeedsMatch means that the command fails if no machine is selected. A command that acts or waits sets it, unlike
+	// one that lists machines or converges on a state.
+	NeedsMatch bool
 	// AllByDefault selects all machines if the command line selects none.
 	AllByDefault bool
 	// IsTrailingArg, if set, reports whether an argument ends the machines. It and the further arguments go to
@@ -137,8 +138,7 @@ type Outcome struct {
 	OutputMissing *wire.MissingOutput
 	// DiscoveredMachine identifies the machine if its ID only became known during the command, as in an install.
 	DiscoveredMachine *lookup.Machine
-	// UnsafeToRepeat leaves a failed machine out of the suggested retry, because a second run could reverse the first, or run
-	// beside it.
+	// UnsafeToRepeat leaves a failed machine out of the suggested retry, because a second run could run beside the first.
 	UnsafeToRepeat bool
 	// AlreadyPrinted means that the MachineFunc has already printed the result.
 	AlreadyPrinted bool

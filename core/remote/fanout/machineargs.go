@@ -32,8 +32,8 @@ func NamesOneMachine(c *command.Call) bool {
 
 // MachineArgs holds the MACHINE arguments, grouped by how they find machines.
 type MachineArgs struct {
-	NamesOrPrefixes []string // an ID, a name or a prefix
-	ExactNames      []string // an ID or a name, from a range or a list; web-[1-2] must never mean web-10
+	NamesOrPrefixes []string // a name, an ID or an ID prefix
+	ExactNames      []string // an ID or a name, from a range or a list
 	Patterns        []string
 	FromStdin       bool // standard input has more words
 }

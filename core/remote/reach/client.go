@@ -28,8 +28,6 @@ type MuxClient interface {
 	Stderr() io.Writer
 	// ClientStreams describes the streams of the client process.
 	ClientStreams() frontend.StreamFlags
-	// PendingInputNoticeWriter returns a writer for a message that the client prints once, and only if its standard input has data.
-	PendingInputNoticeWriter() io.Writer
 	// ReportOutputGap reports that n bytes of the session's output are missing.
 	ReportOutputGap(n int64)
 	// Flush sends the buffered output to the client.

@@ -108,9 +108,6 @@ func (f *Facts) failedBatchSteps(b wire.FailedBatch) []remedy.Step {
 		return []remedy.Step{show}
 	case wire.IsTeamSyncBatch(b.Kind, b.ID) && f.Team != nil: // a retry would send an outdated member list
 		return []remedy.Step{show, remedy.Fix("after fixing the cause", "team", "sync").PerformedBy(f.Caller.fullMemberToAsk())}
-	case wire.IsRollbackBatch(b.ID):
-		show.Text += "; a retry could undo the rollback"
-		return []remedy.Step{show}
 	case f.Now.Sub(b.EndedAt.Time) > retryWindow:
 		show.Text += ", too old to retry"
 		return []remedy.Step{show}

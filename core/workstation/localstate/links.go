@@ -186,7 +186,7 @@ func (s Links) Remove(ctx context.Context, machines ...string) error {
 	})
 }
 
-// FindLink looks up a link by machine ID or name. Unless "exact" is set, a unique prefix also matches. If
+// FindLink looks up a link by machine ID or name. Unless "exact" is set, a unique ID prefix also matches. If
 // several links match, FindLink returns a usage error.
 func FindLink(links []Link, machine string, exact bool) (l Link, found bool, err error) {
 	matches := []func(*Link) bool{

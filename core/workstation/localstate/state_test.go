@@ -167,16 +167,16 @@ func TestLinkReplacesLinkToSameDirectory(t *testing.T) {
 	}
 }
 
-func TestFindLinkMatchesIDNameOrPrefix(t *testing.T) {
+func TestFindLinkMatchesNameIDOrIDPrefix(t *testing.T) {
 	links := []Link{{MachineID: "m_aaa", MachineName: "web"}, {MachineID: "m_aab", MachineName: "web-1"}, {MachineID: "m_b", MachineName: "db"}, {MachineID: "m_c", MachineName: "db"}}
-	for arg, want := range map[string]string{"m_aaa": "m_aaa", "web": "m_aaa", "web-": "m_aab", "m_b": "m_b", "nope": ""} {
+	for arg, want := range map[string]string{"m_aaa": "m_aaa", "web": "m_aaa", "web-": "", "m_b": "m_b", "nope": ""} {
 		l, found, err := FindLink(links, arg, false)
 		if err != nil || l.MachineID != want || found != (want != "") {
 			t.Errorf("FindLink for %s: %v, found %v, %v; want machine %q", arg, l, found, err, want)
 		}
 	}
 
-	for _, arg := range []string{"db", "m_aa", "we"} {
+	for _, arg := range []string{"db", "m_aa"} {
 		if _, _, err := FindLink(links, arg, false); fault.Of(err) == nil || fault.Of(err).ExitStatus != fault.Usage {
 			t.Errorf("%s: err = %v, want ambiguous", arg, err)
 		}

@@ -18,6 +18,27 @@ watches || "$FLEET_AGENTD" update "$@" || exit
 watches || exit 0
 exec "$FLEET_AGENTD" update --stay-up "$period" "$@"`
 
+// RollbackScript runs agentd with the arguments "rollback" and optionally "--forward". A rollback leaves an older agent, which
+// may swap its two versions each time. For such an agent, the script applies the rule of steps.RollBack.
+const RollbackScript = `if "$FLEET_AGENTD" help rollback | grep -q -e --forward; then exec "$FLEET_AGENTD" "$@"; fi
+data=${FLEET_AGENTD%/current/agentd}
+previous=$(readlink "$data/previous"); previous=${previous##*/}
+rolled_back() { [ -n "$previous" ] && [ "$(cat "$data/held" 2>/dev/null)" = "$previous" ]; }
+if [ -n "$previous" ] && "$FLEET_AGENTD" status --json | grep -q "\"artifact\": *\"$previous\""; then
+  echo "the machine is still switching versions; try again in a minute" >&2; exit 1
+fi
+previous=$(readlink "$data/previous"); previous=${previous##*/}
+if [ "${2-}" = --forward ]; then
+  rolled_back || { echo "has no rollback to undo"; exit 0; }
+  "$FLEET_AGENTD" rollback && rm -f "$data/held"
+  exit
+fi
+rolled_back && { echo "already rolled back"; exit 0; }
+"$FLEET_AGENTD" rollback && exit
+code=$?
+rolled_back && rm -f "$data/held"
+exit $code`
+
 // RequireKnownPluginsScript precedes the update of an agent that does not guard its plugins itself. It fails if the machine has a
 // vendor's plugin that is not one of the words in $1.
 const RequireKnownPluginsScript = `known=$1; shift
@@ -49,7 +70,7 @@ func ShortenMaintenanceScript(argv []string) []string {
 	call := func(verbs string, args []string) []string { return append(strings.Fields("agentd "+verbs), args...) }
 	args := argv[4:]
 	switch argv[2] {
-	case AgentdScript:
+	case AgentdScript, RollbackScript:
 		return call("", args)
 	case AddSignersScript: // the keys are the input, and a reader needs them most
 		return call("", slices.Concat(args[1:], args[:1]))

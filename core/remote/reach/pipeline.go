@@ -1,0 +1,58 @@
+package reach
+
+import (
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+)
+
+// isFedByPipeline reports whether another command of a shell's pipeline writes to a pipe, as opposed to a program that
+// started this process. A shell closes both ends of the pipe, whereas a CI runner keeps the writing end.
+//
+// Without /proc, as on macOS, every pipe counts, because refusing an idle pipe is safer than dropping input.
+func isFedByPipeline(input *os.File) bool {
+	if info, err := input.Stat(); err == nil && info.Mode()&fs.ModeSocket != 0 {
+		return false
+	}
+	pipe, err := os.Readlink(fmt.Sprint("/proc/self/fd/", input.Fd()))
+	if err != nil || !strings.HasPrefix(pipe, "pipe:") { // somebody made a named pipe in order to write to it
+		return true
+	}
+
+	for pid := strconv.Itoa(os.Getppid()); ; pid = parentOf(pid) {
+		reads, writes, err := pipeEndsOf(pid, pipe)
+		if writes || err != nil { // sshd hides its descriptors, and a container's runtime has no PID here
+			return false
+		}
+		if !reads {
+			return true
+		}
+	}
+}
+
+// pipeEndsOf reports which ends of a pipe a process has open. "pipe" is the target of its links in /proc.
+func pipeEndsOf(pid, pipe string) (reads, writes bool, err error) {
+	dir := "/proc/" + pid + "/fd"
+	entries, err := os.ReadDir(dir)
+	for _, entry := range entries {
+		if target, _ := os.Readlink(filepath.Join(dir, entry.Name())); target != pipe {
+			continue
+		}
+		if link, err := entry.Info(); err == nil { // the link's mode is the descriptor's access mode
+			reads = reads || link.Mode()&0o400 != 0
+			writes = writes || link.Mode()&0o200 != 0
+		}
+	}
+	return reads, writes, err
+}
+
+// parentOf returns the ID of a process's parent, or "" if the process has exited.
+func parentOf(pid string) string {
+	status, _ := os.ReadFile("/proc/" + pid + "/status")
+	_, rest, _ := strings.Cut(string(status), "\nPPid:\t")
+	parent, _, _ := strings.Cut(rest, "\n")
+	return parent
+}
