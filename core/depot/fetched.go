@@ -10,9 +10,10 @@ import (
 
 // PathFetched is like PathRooms (POST), but works when the depot is full. Followed by a slash and a slot's name, it
 // deletes that slot's stream StreamFetched (DELETE, with the token for the slot's DeleteTokenScope), and returns the freed bytes.
+// The same request to PathOutputs also deletes the slot's output.
 const PathFetched = "/v1/fetched"
 
-// StatusFreed is the response to reading or writing fetched files that a user has freed. Machines do not retry after it.
+// StatusFreed is the response to reading or writing results that a user has freed. Machines do not retry after it.
 const StatusFreed = http.StatusGone
 
 // removeTimeout allows for deleting MaxStoredArchiveBytes bytes from a slow disk.
@@ -21,7 +22,10 @@ const removeTimeout = time.Minute
 // ErrCannotFreeFetched means that the built-in depot does not know PathFetched.
 var ErrCannotFreeFetched = errors.New("depotd is too old to free fetched files; upgrade the server with fleet setup --upgrade, or its fleet-plane package")
 
-// FetchedFilesRemover deletes fetched files from the built-in depot. It is safe for concurrent use.
+// ErrCannotFreeOutput means that the built-in depot cannot delete output.
+var ErrCannotFreeOutput = errors.New("depotd is too old to free output; upgrade the server with fleet setup --upgrade, or its fleet-plane package")
+
+// FetchedFilesRemover deletes fetched files and output from the built-in depot. It is safe for concurrent use.
 type FetchedFilesRemover struct {
 	client      *Client
 	reservation SignedReservation
@@ -39,11 +43,24 @@ func (b BuiltIn) NewFetchedFilesRemover(ctx context.Context, need ReserveOptions
 
 // Remove deletes a slot's fetched files, and keeps its output. It is safe to repeat.
 func (r FetchedFilesRemover) Remove(ctx context.Context, slot Slot) (freedBytes int64, err error) {
+	return r.remove(ctx, PathFetched+"/", slot)
+}
+
+// RemoveWithOutput deletes a slot's fetched files and its output. It is safe to repeat.
+func (r FetchedFilesRemover) RemoveWithOutput(ctx context.Context, slot Slot) (freedBytes int64, err error) {
+	freedBytes, err = r.remove(ctx, PathOutputs, slot)
+	if isNotFound(err) || HasStatus(err, http.StatusMethodNotAllowed) {
+		err = ErrCannotFreeOutput
+	}
+	return freedBytes, err
+}
+
+func (r FetchedFilesRemover) remove(ctx context.Context, pathPrefix string, slot Slot) (freedBytes int64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, removeTimeout)
 	defer cancel()
 
 	header := http.Header{"Authorization": {"Bearer " + r.reservation.tokenForScope(DeleteTokenScope(slot.name)).Reveal()}}
-	text, err := r.client.do(ctx, request{method: http.MethodDelete, path: PathFetched + "/" + slot.name,
+	text, err := r.client.do(ctx, request{method: http.MethodDelete, path: pathPrefix + slot.name,
 		header: header, maxResponseBytes: maxShortResponseBytes})
 	if err != nil {
 		return 0, err

@@ -122,6 +122,8 @@ func (w *world) collectsEachDaysFile(h *lab.Host) {
 
 	pull.fails(3, "files were deleted", "order", "output", "data-1", "--to", w.dir+"/again")
 	pull.says("no fetched files", "order", "free", "data-late")
+	pull.says("freed", "order", "free", "data-late", "--output")
+	pull.says("no fetched files or output", "order", "free", "data-late", "--output")
 
 	// A night on which the plane was down leaves a pending day without a batch. A successful night prints nothing.
 	w.sh(h, "root", "cd /srv/data; for day in outage next quiet; do echo day $day >$day.csv; done; chmod a+r *.csv")

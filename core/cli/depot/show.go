@@ -42,8 +42,8 @@ func showCommand() *command.Command {
 		Summary: "show the current depot, its usage, and this workstation's public key",
 		Help: `For the built-in depot, fleet first frees the files of batches that do not need a retry. It then
 shows how much space each limited key uses, and lists this workstation's remaining uploads. To
-free the files of a failed batch, use fleet order cancel. To free files from --fetch, use fleet
-order free.
+free the files of a failed batch, use fleet order cancel. To free output, or files from --fetch,
+use fleet order free.
 
 The exit code is 5 if no depot is configured, but 0 if the depot does not respond. To test the
 depot, run fleet depot use again.`,

@@ -20,6 +20,7 @@ import (
 type freeOptions struct {
 	orderRef    string
 	signKeyFile string
+	withOutput  bool
 }
 
 func freeCommand(via reach.Reach) *command.Command {
@@ -27,11 +28,11 @@ func freeCommand(via reach.Reach) *command.Command {
 	return &command.Command{
 		Name:      "free",
 		ArgsUsage: "ORDER",
-		Summary:   "delete a finished batch's fetched files from the depot",
+		Summary:   "delete a finished batch's fetched files or output from the depot",
 		Help: `Files from fleet run --fetch stay in the built-in depot for about two weeks, even after you save
 them. This command deletes them now, including those of retried attempts. Save them first with
---to, because fleet does not check that you did. Results and output remain, as do files whose
-upload has not started yet.
+--to, because fleet does not check that you did. Results remain, as does anything whose upload
+has not started yet. Output remains too, unless you add --output.
 
 A limited key can free only its own batches. fleet order ls lists the batches.
 
@@ -40,8 +41,11 @@ code is 8. Use MACHINE/ID to free only one finished order.`,
 		MinArgs:    1,
 		MaxArgs:    1,
 		Positional: []*string{&opts.orderRef},
-		Flags:      command.JSONFlags(true).With(keyring.SignKeyFlag(&opts.signKeyFile)),
-		Run:        factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return runFree(ctx, c, via, opts) }),
+		Flags: command.JSONFlags(true).With(
+			command.Bool(&opts.withOutput, "output", "also delete the output from the depot"),
+			keyring.SignKeyFlag(&opts.signKeyFile),
+		),
+		Run: factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return runFree(ctx, c, via, opts) }),
 	}
 }
 
@@ -69,7 +73,7 @@ func runFree(ctx context.Context, c *factory.Call, via reach.Reach, opts *freeOp
 	if err != nil {
 		return err
 	}
-	f := freeFetchedRun{remover: remover, depotReader: follow.NewDepotReader(client.Depot, client.Finder),
+	f := freeFetchedRun{remover: remover, withOutput: opts.withOutput, depotReader: follow.NewDepotReader(client.Depot, client.Finder),
 		startedOrdersByMachine: map[string][]wire.OrderRecord{}}
 	for _, o := range attempts {
 		if o.StartedAt != nil {
@@ -82,6 +86,7 @@ func runFree(ctx context.Context, c *factory.Call, via reach.Reach, opts *freeOp
 // freeFetchedRun is the state of one fleet order free.
 type freeFetchedRun struct {
 	remover                depot.FetchedFilesRemover
+	withOutput             bool
 	depotReader            *follow.DepotReader
 	startedOrdersByMachine map[string][]wire.OrderRecord // the orders that started, by machine ID
 }
@@ -93,10 +98,15 @@ func (f freeFetchedRun) deleteFetchedFiles(ctx context.Context, one *fanout.Mach
 			"cannot locate the fetched files without the machine's encryption key, so they remain until they expire")
 	}
 
+	remove, nothingFreed := f.remover.Remove, "no fetched files in the depot; to free output, add --output"
+	if f.withOutput {
+		remove, nothingFreed = f.remover.RemoveWithOutput, "no fetched files or output in the depot"
+	}
+
 	var total int64
 	for _, o := range attempts {
 		for _, slot := range f.depotReader.UploadSlots(ctx, one.ID, o.ID, o.ExpiresAt.Time) {
-			freed, err := f.remover.Remove(ctx, slot)
+			freed, err := remove(ctx, slot)
 			if err != nil {
 				return fanout.Outcome{}, localstate.WrapDepotError(err)
 			}
@@ -105,7 +115,7 @@ func (f freeFetchedRun) deleteFetchedFiles(ctx context.Context, one *fanout.Mach
 	}
 
 	if total == 0 {
-		return fanout.Outcome{Description: "no fetched files in the depot"}, nil
+		return fanout.Outcome{Description: nothingFreed}, nil
 	}
 	return fanout.Outcome{Description: fmt.Sprintf("freed %d bytes", total)}, nil
 }

@@ -98,3 +98,45 @@ func TestWhoMayFreeFetchedFiles(t *testing.T) { // R52
 		})
 	}
 }
+
+func TestFreeingOutputEmptiesSlot(t *testing.T) { // R39, R52
+	f := newFixture(t)
+	member := newSigner(t)
+	job := newSigner(t)
+	f.sendNewTeam(member, job)
+	output, fetched := f.putOrder(f.reserveAs(member))
+	other, _ := f.putOrder(f.reserveAs(member))
+	usedBefore := f.server.slotStore.usedBytes.Load()
+	free := func(by ssh.Signer) (int64, error) {
+		remover, err := f.NewFetchedFilesRemover(t.Context(), need(by, wire.NamespaceRoom, time.Hour, 0))
+		must(t, err)
+		return remover.RemoveWithOutput(t.Context(), output.Slot)
+	}
+
+	_, err := free(job)
+	wantStatus(t, err, http.StatusForbidden)
+
+	f.server.slotStore.usedBytes.Add(f.config.LimitBytes) // the depot is full
+	cost := 2 * depot.QuotaCost(0)
+	for _, want := range []int64{cost, 0} {
+		if got, err := free(member); got != want || err != nil {
+			t.Errorf("freed %d bytes (%v), want %d", got, err, want)
+		}
+	}
+
+	f.stop()
+	f.start()
+	if got, want := f.server.slotStore.usedBytes.Load(), usedBefore-cost; got != want {
+		t.Errorf("the depot uses %d bytes, want %d", got, want)
+	}
+	for _, object := range []depot.Object{output, fetched} {
+		_, err := f.Get(t.Context(), object)
+		wantStatus(t, err, depot.StatusFreed)
+
+		object.SequenceNumber++
+		wantStatus(t, f.put(f.reserveAs(member), object, "a late piece"), depot.StatusFreed)
+	}
+	if got, err := f.Get(t.Context(), other); string(got) != "output" {
+		t.Errorf("got %q (%v), want the other order's output", got, err)
+	}
+}
