@@ -55,7 +55,7 @@ groups:
     rules:
       # This covers every kind of problem without a rule of its own. The metric has the label severity.
       - alert: FleetNeedsAttention
-        expr: max by (kind, severity) (fleet_problems{kind!~"silent|blocked|expiring|cannot_write|gate_refused|rotation"}) > 0
+        expr: max by (kind, severity) (fleet_problems{kind!~"silent|blocked|expiring|cannot_write|database_unavailable|gate_refused|rotation"}) > 0
         for: 10m
         annotations:
           summary: "Something of the kind {{ $labels.kind }} needs attention."

@@ -42,17 +42,22 @@ func (a *API) StartFailingHealthz() { a.healthState.draining.Store(true) }
 
 // checkReadyToServe returns nil if this process can serve requests. Otherwise, the error gives the reason.
 func (a *API) checkReadyToServe() error {
-	h := &a.healthState
-	if h.draining.Load() {
+	if a.healthState.draining.Load() {
 		return errDraining
-	}
-	if a.Replica != nil && !a.Replica.Ready() {
-		return errReplicaCutOff
 	}
 	if a.ExpiryWatch.IsChainExpired(a.Now()) {
 		return errCertExpired
 	}
+	return a.checkDatabase()
+}
 
+// checkDatabase returns nil if this process can use its store.
+func (a *API) checkDatabase() error {
+	if a.Replica != nil && !a.Replica.Ready() {
+		return errReplicaCutOff
+	}
+
+	h := &a.healthState
 	h.mu.Lock()
 	defer h.mu.Unlock()
 

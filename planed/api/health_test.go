@@ -50,5 +50,16 @@ func TestHealthFollowsDatabase(t *testing.T) {
 		if !strings.Contains(rec.Body.String(), "\nfleet_healthy "+step.metric) {
 			t.Errorf("step %d: want fleet_healthy %s, got %.300s", i, step.metric, rec.Body)
 		}
+
+		metrics, isDown := rec.Body.String(), step.err != nil
+		if got := strings.Contains(metrics, `fleet_problems{kind="database_unavailable",severity="critical"} 1`); got != isDown {
+			t.Errorf("step %d: reports database_unavailable: got %v, want %v", i, got, isDown)
+		}
+		for _, series := range []string{`fleet_problems{kind="silent"`, "\nfleet_orders{", "\nfleet_rotations_pending{"} {
+			if got := strings.Contains(metrics, series); got == isDown {
+				t.Errorf("step %d: reports %q: got %v, want %v", i, series, got, !isDown)
+			}
+		}
+		db.pings = i + 1 // a scrape pings too
 	}
 }

@@ -176,6 +176,13 @@ type orderCounters struct {
 
 func (c orderCounters) countReportedState(state string) { c.vec.WithLabelValues(state).Inc() }
 
+// isReachable reports whether the store's counts can be believed. In an outage they are zero, so their series are omitted.
+func isReachable(st store.Store) bool {
+	ctx, cancel := context.WithTimeout(context.Background(), pingTimeout)
+	defer cancel()
+	return st.Ping(ctx) == nil
+}
+
 // openOrdersCollector collects metrics on unfinished orders.
 type openOrdersCollector struct{ store store.Store }
 
@@ -191,6 +198,9 @@ func (*openOrdersCollector) Describe(ch chan<- *prometheus.Desc) {
 }
 
 func (c *openOrdersCollector) Collect(ch chan<- prometheus.Metric) {
+	if !isReachable(c.store) {
+		return
+	}
 	n := c.store.CountUnfinishedOrders()
 	ch <- prometheus.MustNewConstMetric(openOrdersDesc, prometheus.GaugeValue, float64(n.Waiting), wire.OrderWaiting)
 	ch <- prometheus.MustNewConstMetric(openOrdersDesc, prometheus.GaugeValue, float64(n.Claimed), wire.OrderClaimed)
@@ -211,6 +221,9 @@ var pendingRotationsDesc = prometheus.NewDesc("fleet_rotations_pending",
 func (*credRotationsCollector) Describe(ch chan<- *prometheus.Desc) { ch <- pendingRotationsDesc }
 
 func (c *credRotationsCollector) Collect(ch chan<- prometheus.Metric) {
+	if !isReachable(c.store) {
+		return
+	}
 	n := c.store.CountPendingRotations(c.policy)
 	for state, count := range map[string]int{"requested": n.Requested, "staged": n.Staged, "stuck": n.Stuck} {
 		ch <- prometheus.MustNewConstMetric(pendingRotationsDesc, prometheus.GaugeValue, float64(count), state)

@@ -15,7 +15,8 @@ import (
 var problemsDesc = prometheus.NewDesc("fleet_problems", "Machines, orders and other items that need attention, as in fleet overview.",
 	[]string{"kind", "severity"}, nil)
 
-// problemGauges is a Prometheus collector with one series for each row of alertkind.Kinds.
+// problemGauges is a Prometheus collector with one series for each row of alertkind.Kinds, and one for
+// alertkind.DatabaseUnavailable.
 type problemGauges struct {
 	api *API
 
@@ -27,13 +28,22 @@ type problemGauges struct {
 func (*problemGauges) Describe(ch chan<- *prometheus.Desc) { ch <- problemsDesc }
 
 func (g *problemGauges) Collect(ch chan<- prometheus.Metric) {
-	doc, err := g.cachedOverview()
-	if err != nil { // the other metrics must still arrive, and they show that the store fails
+	report := func(kind alertkind.Kind, count int) {
+		ch <- prometheus.MustNewConstMetric(problemsDesc, prometheus.GaugeValue, float64(count), kind.Name, kind.Severity())
+	}
+
+	if g.api.checkDatabase() != nil { // the other kinds are unknown now, and a zero would resolve their alerts
+		report(alertkind.DatabaseUnavailable, 1)
 		return
 	}
+	report(alertkind.DatabaseUnavailable, 0)
+
+	doc, err := g.cachedOverview()
 	for _, kind := range alertkind.Kinds {
 		count := kind.CountAffected(&doc, g.api.Now())
-		ch <- prometheus.MustNewConstMetric(problemsDesc, prometheus.GaugeValue, float64(count), kind.Name, kind.Severity())
+		if err == nil || count > 0 { // an incomplete overview still has the facts about the server, such as cannot_write
+			report(kind, count)
+		}
 	}
 }
 

@@ -4,13 +4,13 @@ import (
 	"context"
 	"time"
 
+	"fleet.example/fleet/core/protocol/alertkind"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
 // The leader's lease and the saved state are in the database, so its outage is reported from memory. The last leader reports it
 // first. The other replicas cannot know whether it did, and follow much later.
 const (
-	outageKind           = "database_unavailable"
 	leaderOutageRounds   = 6  // rounds; a failover usually takes less
 	followerOutageRounds = 90 // rounds
 )
@@ -41,7 +41,7 @@ func (n *Notifier) reportDatabaseOutage(ctx context.Context) (isDown bool) {
 
 	doc := &wire.Notification{Schema: wire.SchemaNotification, Event: wire.NotifyProblem,
 		NoticedAt: wire.Time{Time: o.pendingChange.noticedAt}, PlaneURL: n.PlaneURL(),
-		ProblemKind: outageKind, Summary: "a replica of the plane cannot use its database, and rejects all machines and users"}
+		ProblemKind: alertkind.DatabaseUnavailable.Name, Summary: "a replica of the plane cannot use its database, and rejects all machines and users"}
 	if !isDown {
 		doc.Event, doc.Summary = wire.NotifyResolved, "resolved: "+doc.Summary
 	}

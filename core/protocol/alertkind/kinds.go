@@ -14,6 +14,9 @@ import (
 // KeyExpiring names the kind for wire.Overview.ExpiringKeys.
 const KeyExpiring = "key_ends"
 
+// DatabaseUnavailable is not in Kinds, because a plane cannot compute an overview without its database.
+var DatabaseUnavailable = Kind{Name: "database_unavailable", Critical: true}
+
 // Kinds lists all kinds, causes before their effects. Nobody may change it.
 var Kinds = []Kind{
 	{Name: "cannot_write", Critical: true, findProblems: writeFailureProblems},

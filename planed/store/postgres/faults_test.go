@@ -313,3 +313,16 @@ func TestCallerThatGivesUpClosesNoOtherConnection(t *testing.T) {
 		t.Error("the connection for checks was replaced")
 	}
 }
+
+func TestStatsKeepMachineCountInOutage(t *testing.T) {
+	db := pgtest.NewServer(t, pgtest.Options{})
+	s := open(t, db.DSN(db.Server.Addr), Options{})
+	admit(t, s, 1)
+	s.Stats()
+	admit(t, s, 1)
+
+	db.Server.Kill()
+	if got := s.Stats(); got.Machines != 2 || got.WriteError == "" {
+		t.Errorf("Stats() = %+v, want 2 machines and an error", got)
+	}
+}

@@ -29,6 +29,7 @@ func (s *Store) Stats() store.Stats {
 
 	// These queries are quick, so they do not use Store.queryStatsIfHealthy, which would make them wait behind slow list queries.
 	ctx, err := context.Background(), st.heartbeatErr()
+	lastKnown := n
 	if err == nil {
 		err = s.query(ctx, `SELECT machines, tombstones, audit_bytes, audit_seq + 1 - (SELECT coalesce(min(seq), 1) FROM audit),
 			(SELECT count(*) FROM record WHERE kind = $1), (SELECT count(*) FROM record WHERE kind = $2) FROM plane`,
@@ -42,6 +43,10 @@ func (s *Store) Stats() store.Stats {
 	st.Lock()
 	defer st.Unlock()
 
+	if err != nil { // an outage must not look like an empty fleet
+		n = lastKnown
+		n.Machines = int(st.planeRow.machineCount)
+	}
 	st.cachedStats, st.dbSizeReadAt = n, sized
 	n.QueuedWrites, n.LastFlush = len(s.ledgerUpdates.jobs), timeFromMicros(st.epoch.lastAliveMicros)
 	if err := cmp.Or(err, st.hotUpdateResult.recentErr(), st.commitResult.recentErr()); err != nil {
