@@ -71,7 +71,7 @@ func (p *joinPlane) answer(pattern string, status int, document any) {
 }
 
 // fleet runs a command, which must end with this exit code and print these words.
-func (p *joinPlane) fleet(exit int, words string, args ...string) {
+func (p *joinPlane) fleet(exit int, words string, args ...string) string {
 	p.t.Helper()
 	var out bytes.Buffer
 	got := cli.Main(append([]string{"fleet"}, args...), command.IO{
@@ -83,6 +83,7 @@ func (p *joinPlane) fleet(exit int, words string, args ...string) {
 	if got != exit || !strings.Contains(out.String(), words) {
 		p.t.Errorf("%v: want exit %d and %q, got %d: %s", args, exit, words, got, &out)
 	}
+	return out.String()
 }
 
 func TestAdmitRefusesBadInput(t *testing.T) {
@@ -170,4 +171,29 @@ func TestOverviewOfDeadServerPointsToRestore(t *testing.T) {
 	p := newJoinPlane(t)
 	p.mux.HandleFunc("/", func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) })
 	p.fleet(7, "fleet help restore", "overview")
+}
+
+func TestOverviewSuggestsRestoreOnlyIfNoPlaneAnswers(t *testing.T) {
+	for _, c := range []struct {
+		name, contentType, body string
+		wantRestore             bool
+	}{
+		{"the plane has no database", "application/json", `{"error":{"code":"unavailable","message":"no database"}}`, false},
+		{"a load balancer has no healthy plane", "text/html", "<h1>503</h1>", true},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			p := newJoinPlane(t)
+			p.mux.HandleFunc("/", func(w http.ResponseWriter, _ *http.Request) {
+				w.Header().Set("Content-Type", c.contentType)
+				w.WriteHeader(http.StatusServiceUnavailable)
+				w.Write([]byte(c.body))
+			})
+
+			said := p.fleet(7, "", "overview")
+			before, _, hasRestore := strings.Cut(said, "fleet help restore")
+			if hasRestore != c.wantRestore || (hasRestore && !strings.Contains(before, "planed status")) {
+				t.Errorf("got %q, want a restore: %v, and only after planed status", said, c.wantRestore)
+			}
+		})
+	}
 }

@@ -360,6 +360,12 @@ func isJSON(r *http.Response) bool {
 // codeUnreachable is the error code for a request that got no complete response.
 const codeUnreachable = "plane_unreachable"
 
+// IsUnanswered reports whether an error means that no plane responded, rather than that the plane refused the request.
+func IsUnanswered(err error) bool {
+	code := fault.CodeOf(err)
+	return code == codeUnreachable || code == "plane_untrusted" || code == "not_a_plane"
+}
+
 // unreachableError returns the error for a request that got no complete response. Its text contains the
 // cause.
 func (c *Client) unreachableError(err error) error {
