@@ -154,8 +154,8 @@ type Gate struct {
 	mu     sync.Mutex
 	loaded FileTokens
 
-	accepted        atomic.Pointer[acceptedTokens]
-	filesRevertedAt atomic.Pointer[time.Time] // when the files last contained a retired token, or nil
+	accepted   atomic.Pointer[acceptedTokens]
+	lastRevert atomic.Pointer[fileRevert] // nil if the files were correct at the last reload
 	// Refusals counts requests with a missing or wrong token. It helps to diagnose machines that appear absent.
 	Refusals RefusalCounter
 }
@@ -221,10 +221,23 @@ func (g *Gate) loadedTokens() FileTokens {
 // likely to revert it again.
 const revertWarningWindow = 24 * time.Hour
 
-// FilesRecentlyReverted reports whether a retired token was recently written to the files. A reload with correct files resets it.
+// fileRevert records that the files contained a retired token.
+type fileRevert struct {
+	at             time.Time
+	highestVersion int64 // of the tokens that existed then
+}
+
+// FilesRecentlyReverted reports whether a retired token was recently written to the files. A reload with correct files resets
+// it. So does replacing every token of that time, which another replica may have done.
 func (g *Gate) FilesRecentlyReverted() bool {
-	at := g.filesRevertedAt.Load()
-	return at != nil && time.Since(*at) < revertWarningWindow
+	revert := g.lastRevert.Load()
+	if revert == nil || time.Since(revert.at) >= revertWarningWindow {
+		return false
+	}
+
+	accepted := g.accepted.Load().versions
+	isReplaced := accepted[0] > revert.highestVersion && (accepted[1] == 0 || accepted[1] > revert.highestVersion)
+	return !isReplaced
 }
 
 // ActivateVersions updates the set of accepted tokens and returns their versions. A token is accepted if it is in a token

@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/hashicorp/go-hclog"
+
 	"fleet.example/fleet/contrib/test/golden"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/planed/rotation"
@@ -419,4 +421,30 @@ func FuzzPoolFile(f *testing.F) {
 			}
 		}
 	})
+}
+
+func TestRevertWarningEndsWhenAnotherReplicaReplacesToken(t *testing.T) {
+	retired, current, next := &token{1, secret.New(prefix)}, &token{10, secret.New(prefix)}, &token{20, secret.New(prefix)}
+	m := SharedSetting{Gate: New(paths(t)), Log: hclog.NewNullLogger()}
+	before := rotation.State{CurrentVersion: 10, Digest: current.value.Digest(), HighestVersion: 10}
+	m.warnFilesReverted(before, FileTokens{primary: retired})
+
+	for _, step := range []struct {
+		name   string
+		state  rotation.State
+		tokens FileTokens
+		want   bool
+	}{
+		{"the token is unchanged", before, FileTokens{primary: current}, true},
+		{"both tokens are valid", rotation.State{CurrentVersion: 20, Digest: next.value.Digest(), SecondaryVersion: 10,
+			SecondaryDigest: current.value.Digest(), HighestVersion: 20}, FileTokens{primary: next, secondary: current}, true},
+		{"only the new token is valid", rotation.State{CurrentVersion: 20, Digest: next.value.Digest(), HighestVersion: 20},
+			FileTokens{primary: next}, false},
+	} {
+		m.SetLoadedTokens(step.tokens)
+		m.ActivateVersions(step.state)
+		if got := m.FilesRecentlyReverted(); got != step.want {
+			t.Errorf("%s: FilesRecentlyReverted() = %v, want %v", step.name, got, step.want)
+		}
+	}
 }

@@ -135,7 +135,7 @@ func (m SharedSetting) ReadLocalValues() (primary rotation.VersionDigest, second
 			found.primary.version, m.primaryPath, s.HighestVersion+1)
 	}
 
-	m.filesRevertedAt.Store(nil)
+	m.lastRevert.Store(nil)
 	if edited && (found.hasRetiredToken(s) || found.hasOnlyOldToken(s)) {
 		m.warnFilesReverted(s, found)
 	} else if !use.hasSameTokens(found) {
@@ -168,7 +168,7 @@ func (m SharedSetting) warnFilesReverted(s rotation.State, found FileTokens) {
 		}
 		m.Log.Warn(message, "file", m.primaryPath, "found", found.primary.version, "current", s.TargetVersion(), "next_free_version", s.HighestVersion+1)
 	}
-	m.filesRevertedAt.Store(new(time.Now()))
+	m.lastRevert.Store(&fileRevert{at: time.Now(), highestVersion: s.HighestVersion})
 }
 
 // PrepareVersion implements rotation.SharedSetting. It prefers a token that an operator has put into the files. All replicas
