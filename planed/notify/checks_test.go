@@ -1,8 +1,12 @@
 package notify
 
 import (
+	"fmt"
+	"strings"
 	"testing"
 	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 func TestEachNewlyFailingCheckIsReportedOnce(t *testing.T) {
@@ -33,4 +37,21 @@ func TestEachNewlyFailingCheckIsReportedOnce(t *testing.T) {
 		p.locked(func() { p.offline = false })
 		p.expect(time.Hour, another)
 	})
+}
+
+func TestSummaryOfManyChecksFitsDiscord(t *testing.T) {
+	checks := reportedChecks{}
+	for i := range 64 {
+		checks[fmt.Sprintf("the health check release/%0100d fails", i)] = time.Time{}
+	}
+	why := cause{newFailingCheck, true, checks.names()}
+	single := wire.Notification{Machine: wire.Machine{Name: strings.Repeat("n", 253)}}
+	setEventAndSummary(&single, why)
+	_, group := why.groupEventAndPhrase()
+
+	for _, summary := range []string{single.Summary, group + strings.Repeat(single.Machine.Name+", ", 3)} {
+		if len(summary) > 1900 || strings.Count(summary, "release/") != 9 || !strings.Contains(summary, " and 55 more") {
+			t.Errorf("got %d bytes, want at most 1900 that name 9 checks and count 55: %s", len(summary), summary)
+		}
+	}
 }

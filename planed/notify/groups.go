@@ -190,7 +190,7 @@ func (n *Notifier) queueGroup(ctx context.Context, why cause, g *conditionGroup,
 func (why cause) groupEventAndPhrase() (event, predicate string) {
 	detail := ""
 	if why.detail != "" {
-		detail = " (" + why.detail + ")"
+		detail = " (" + shortenList(why.detail) + ")"
 	}
 
 	switch {
@@ -213,6 +213,19 @@ func (why cause) groupEventAndPhrase() (event, predicate string) {
 	}
 
 	return wire.NotifyManyRecovered, "no longer have the warning " + selectionByProblem[why.kind].Blocker
+}
+
+// maxListBytes limits a list in a summary. With the names of a few machines, the summary then stays well below the 2,000
+// characters that Discord accepts.
+const maxListBytes = 1000
+
+// shortenList shortens a list whose items are separated by ", ", and counts those that it leaves out.
+func shortenList(list string) string {
+	if len(list) <= maxListBytes {
+		return list
+	}
+	end := max(strings.LastIndex(list[:maxListBytes], ", "), 0)
+	return fmt.Sprintf("%s and %d more", list[:end], strings.Count(list[end:], ", "))
 }
 
 // sampleNames names a few of a group's machines, and counts the rest.

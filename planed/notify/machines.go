@@ -302,15 +302,15 @@ func setEventAndSummary(doc *wire.Notification, why cause) {
 	case kind == absent:
 		doc.Event, doc.Summary = wire.NotifyReturned, name+" has returned"
 	case kind == blocked && begins:
-		doc.Event, doc.Summary = wire.NotifyBlocked, name+" is blocked: "+why.detail
+		doc.Event, doc.Summary = wire.NotifyBlocked, name+" is blocked: "+shortenList(why.detail)
 	case kind == newFailingCheck:
-		doc.Event, doc.Summary = wire.NotifyWarning, strings.TrimSuffix(name+" has another warning "+wire.CodeHealthFailing+": "+why.detail, ": ")
+		doc.Event, doc.Summary = wire.NotifyWarning, strings.TrimSuffix(name+" has another warning "+wire.CodeHealthFailing+": "+shortenList(why.detail), ": ")
 	case kind == blocked:
 		doc.Event, doc.Summary = wire.NotifyUnblocked, name+" is no longer blocked"
 	case selectionByProblem[kind].Blocker != "" && begins:
 		doc.Event, doc.Summary = wire.NotifyWarning, name+" has the warning "+selectionByProblem[kind].Blocker
 		if failing := failingReleases(m.Releases); kind == unhealthy && failing != "" {
-			doc.Summary += ": " + failing
+			doc.Summary += ": " + shortenList(failing)
 		}
 	case selectionByProblem[kind].Blocker != "":
 		doc.Event, doc.Summary = wire.NotifyRecovered, name+" no longer has the warning "+selectionByProblem[kind].Blocker
