@@ -28,7 +28,11 @@ func ReadCopy(r io.Reader, f func(wire.AuditEntry) error) error {
 
 		var e wire.AuditEntry
 		if err := json.Unmarshal(line, &e); err != nil || e.Seq == 0 {
-			if n > 1 && !lines.Scan() {
+			isLast := !lines.Scan()
+			if lines.Err() != nil {
+				return lines.Err()
+			}
+			if n > 1 && isLast {
 				return fmt.Errorf(
 					"line %d is not an audit entry; it is the last line, so a crash may have truncated it: delete it and redo the change that it recorded", n)
 			}

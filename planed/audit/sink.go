@@ -1,13 +1,9 @@
 package audit
 
 import (
-	"bufio"
-	"bytes"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
-	"io"
 	"log/syslog"
 	"os"
 	"sync"
@@ -30,7 +26,8 @@ type Source interface {
 // Sink copies the audit log to a file or to syslog, as one line of JSON per entry.
 // It reads the entries from the store in the background, so a slow or full sink never delays a change;
 // it catches up later. After a restart, copying to a file resumes after the file's last entry. Syslog and
-// standard output cannot be read back, so they receive only new entries.
+// standard output cannot be read back, so they receive only new entries. A file is rotated and compressed
+// (see rotated.go).
 type Sink struct {
 	lastCopied wire.AuditEntry // the last entry that was copied; only its Seq is certain to be set
 	path       string          // empty unless the sink is a file
@@ -39,8 +36,9 @@ type Sink struct {
 
 	needsReopen bool // the file may have been renamed, and is not open again yet
 
-	copiedSeq      atomic.Uint64
-	reopenRequests chan struct{} // nil unless the sink is a file
+	copiedSeq        atomic.Uint64
+	reopenRequests   chan struct{} // nil unless the sink is a file
+	compressRequests chan struct{} // the same
 
 	mu  sync.Mutex
 	err error
@@ -66,36 +64,36 @@ func OpenSink(target string, head wire.AuditHead) (*Sink, error) {
 		return &Sink{lastCopied: wire.AuditEntry{Seq: head.Seq}, write: func(b []byte) error { _, err := w.Write(b); return err }, close: w.Close}, nil
 	}
 
-	return openFileSink(target)
+	s := &Sink{path: target, reopenRequests: make(chan struct{}, 1), compressRequests: make(chan struct{}, 1)}
+	file, last, err := openSinkFile(target, s.requestCompression)
+	if err != nil {
+		return nil, err
+	}
+	s.lastCopied = last
+	s.write, s.close = file.writeLine, file.close
+	return s, nil
 }
 
-func openFileSink(target string) (*Sink, error) {
-	if st, err := os.Stat(target); err == nil && !st.Mode().IsRegular() {
-		return nil, fmt.Errorf("cannot open the audit sink: %s is not a regular file", target)
+func (s *Sink) requestCompression() {
+	select {
+	case s.compressRequests <- struct{}{}:
+	default:
 	}
+}
 
-	f, err := os.OpenFile(target, os.O_RDWR|os.O_CREATE|os.O_APPEND, 0o600)
-	if err != nil {
-		return nil, fmt.Errorf("cannot open the audit sink: %w", err)
-	}
+// compressRetryInterval is how often a sink retries the rotated files that it could not compress.
+const compressRetryInterval = 10 * time.Minute
 
-	last, end, err := trimToLastEntry(f)
-	if err != nil {
-		f.Close()
-		return nil, fmt.Errorf("cannot read the audit sink %s: %w", target, err)
-	}
-
-	return &Sink{lastCopied: last, path: target, reopenRequests: make(chan struct{}, 1), close: f.Close, write: func(b []byte) error {
-		n, err := f.Write(b)
-		if err != nil && n > 0 { // the disk is full, and only the beginning of the line was written
-			if cut := f.Truncate(end); cut != nil {
-				return errors.Join(err, cut)
-			}
-			n = 0
+// compressLoop has its own goroutine, because a file from before planed rotated it can have gigabytes.
+func (s *Sink) compressLoop(ctx context.Context) {
+	for ctx.Err() == nil {
+		compressRotated(ctx, resolveLinks(s.path))
+		select {
+		case <-ctx.Done():
+		case <-s.compressRequests:
+		case <-time.After(compressRetryInterval):
 		}
-		end += int64(n)
-		return err
-	}}, nil
+	}
 }
 
 // RequestReopen makes Run open the file again, as log rotation requires. The new file continues with the next entry.
@@ -108,12 +106,12 @@ func (s *Sink) RequestReopen() {
 }
 
 func (s *Sink) reopenFile() error {
-	next, err := openFileSink(s.path)
+	next, _, err := openSinkFile(s.path, s.requestCompression)
 	if err != nil {
 		return err
 	}
 	s.close()
-	s.write, s.close = next.write, next.close
+	s.write, s.close = next.writeLine, next.close
 	return nil
 }
 
@@ -127,43 +125,18 @@ func (s *Sink) CopiedSeq() uint64 { return s.copiedSeq.Load() }
 // Close closes the sink. It is needed only if Run was never called.
 func (s *Sink) Close() error { return s.close() }
 
-// trimToLastEntry finds the last complete entry of the file and removes any incomplete line that a crash or a
-// full disk left after it. end is the new size of the file.
-func trimToLastEntry(f *os.File) (last wire.AuditEntry, end int64, err error) {
-	r := bufio.NewReaderSize(f, 64<<10)
-	for {
-		line, err := r.ReadBytes('\n')
-		if errors.Is(err, io.EOF) {
-			if bytes.ContainsRune(line, '\r') { // do not truncate: with CR line endings, this "line" may be the whole log
-				return last, 0, errors.New("its lines end with CR instead of LF")
-			}
-			break
-		}
-		if err != nil {
-			return last, 0, err
-		}
-
-		var e struct {
-			Seq  uint64          `json:"seq"`
-			At   wire.HashedTime `json:"at"`
-			Hash string          `json:"hash"`
-		}
-
-		if err := json.Unmarshal(bytes.TrimSpace(line), &e); err != nil {
-			return last, 0, fmt.Errorf("a line of the file is not an audit entry: %s", err)
-		}
-		last, end = wire.AuditEntry{Seq: e.Seq, At: e.At, Hash: e.Hash}, end+int64(len(line))
-	}
-
-	return last, end, f.Truncate(end)
-}
-
 // retryDelay is the time between an error and the next attempt to write.
 const retryDelay = 5 * time.Second
 
 // Run copies entries until ctx ends, then closes the sink.
 func (s *Sink) Run(ctx context.Context, src Source) {
 	defer s.Close()
+	var compressor sync.WaitGroup
+	defer compressor.Wait()
+	if s.path != "" {
+		compressor.Go(func() { s.compressLoop(ctx) })
+	}
+
 	s.copiedSeq.Store(s.lastCopied.Seq)
 	for {
 		log, more, err := src.EntriesAfter(ctx, s.lastCopied.Seq)

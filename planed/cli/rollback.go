@@ -4,13 +4,13 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"os"
 	"slices"
 	"strings"
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/planed/admin"
+	"fleet.example/fleet/planed/audit"
 	"fleet.example/fleet/planed/datadir"
 	"fleet.example/fleet/planed/restore"
 )
@@ -48,7 +48,7 @@ func runRecoverRollback(ctx context.Context, c *command.Call, opts rollbackOptio
 		if opts.acceptLostDeletions {
 			return fault.Usagef("cannot use --replay-audit with --accept-lost-deletions")
 		}
-		file, err := os.Open(opts.replayAuditFile)
+		file, err := audit.OpenCopy(opts.replayAuditFile)
 		if err != nil {
 			return fmt.Errorf("cannot read the audit log: %w", err)
 		}

@@ -8,7 +8,6 @@ import (
 	"io"
 	"io/fs"
 	"maps"
-	"os"
 	"slices"
 	"sort"
 	"strings"
@@ -115,7 +114,7 @@ func (from RecoverySource) lostEntries(ctx context.Context, st rollback.Log, pre
 	var all []wire.AuditEntry
 	seen := map[string]bool{} // replicas on one host have copies of the same entries
 	for _, path := range preserved {
-		file, err := os.Open(path)
+		file, err := audit.OpenCopy(path)
 		if errors.Is(err, fs.ErrNotExist) {
 			continue
 		}

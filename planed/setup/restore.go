@@ -19,6 +19,7 @@ import (
 	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/core/system/tarfiles"
 	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/planed/audit"
 	"fleet.example/fleet/planed/backup"
 	"fleet.example/fleet/planed/datadir"
 	"fleet.example/fleet/planed/restore"
@@ -297,6 +298,30 @@ func (r *restoration) pipePartToCommand(cmd *exec.Cmd, part string, opensWith se
 	return runWithInput(cmd, func(w io.Writer) error { return r.archive.WriteDirAsTar(w, part) })
 }
 
+// joinAuditFiles returns an unnamed file with a copy of the audit log and its rotated files, which the plane's account may be
+// unable to open. Through a pipe, a read error would look like the end of the log.
+func joinAuditFiles(path string) (*os.File, error) {
+	log, err := audit.OpenCopy(path)
+	if err != nil {
+		return nil, err
+	}
+	defer log.Close()
+
+	joined, err := os.CreateTemp(filepath.Dir(PlaneDir), ".fleet-audit-*") // /tmp can be in memory
+	if err != nil {
+		return nil, err
+	}
+	os.Remove(joined.Name())
+
+	_, copyErr := io.Copy(joined, log)
+	_, seekErr := joined.Seek(0, io.SeekStart)
+	if err := cmp.Or(copyErr, seekErr); err != nil {
+		joined.Close()
+		return nil, err
+	}
+	return joined, nil
+}
+
 func (r *restoration) restorePlane(ctx context.Context) error {
 	account, err := r.ensurePlaneAccount(ctx)
 	if err != nil {
@@ -305,12 +330,12 @@ func (r *restoration) restorePlane(ctx context.Context) error {
 
 	cmd := commandAs(ctx, account, planeUnit.programPath(ctx), "restore-part", "--data", PlaneDir)
 	if r.AuditFile != "" {
-		audit, err := os.Open(r.AuditFile)
+		log, err := joinAuditFiles(r.AuditFile)
 		if err != nil {
-			return err
+			return fmt.Errorf("cannot read the audit log: %w", err)
 		}
-		defer audit.Close()
-		cmd.ExtraFiles = []*os.File{audit}
+		defer log.Close()
+		cmd.ExtraFiles = []*os.File{log}
 		cmd.Args = append(cmd.Args, "--replay-audit")
 	}
 
