@@ -163,7 +163,12 @@ func createNextFile(path string, previous fs.FileInfo, line []byte) (*os.File, e
 
 // copyAccess leaves the file private if it cannot set the group.
 func copyAccess(f *os.File, from fs.FileInfo) {
-	if st, ok := from.Sys().(*syscall.Stat_t); ok && f.Chown(-1, int(st.Gid)) == nil {
+	own, err := f.Stat()
+	if err != nil {
+		return
+	}
+	group := from.Sys().(*syscall.Stat_t).Gid
+	if group == own.Sys().(*syscall.Stat_t).Gid || f.Chown(-1, int(group)) == nil { // planed's unit forbids every chown
 		f.Chmod(from.Mode().Perm())
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"strconv"
 	"time"
 
@@ -33,7 +32,9 @@ func auditCommand() *command.Command {
 				Name: "export", ArgsUsage: "FILE", Summary: "write all entries of the audit log to FILE", MinArgs: 1, MaxArgs: 1,
 				Help: "FILE must not exist yet. It is created with mode 0600 and contains one JSON entry per line, like\n" +
 					"the file written by serve --audit-sink. The hash chain is verified. If the store is damaged,\n" +
-					"the newest entries that form a valid chain are exported.",
+					"the newest entries that form a valid chain are exported.\n\n" +
+					"A FILE that ends in .gz is compressed. Such a file can be written to the plane's disk even when\n" +
+					"that is full, because the plane keeps space for it.",
 				Flags: append(command.JSONFlags(false), dataFlag()),
 				Run: func(ctx context.Context, c *command.Call) error {
 					err := withMaintenance(c, func(_ string, _ datadir.PlaneConfig, m admin.Maintenance) error {
@@ -49,6 +50,7 @@ func auditCommand() *command.Command {
 				Name: "prune", Summary: "remove old entries that were exported",
 				Help: `This removes entries older than --before, provided that --exported contains all of them with a
 valid hash chain. Use a file written by planed audit export or serve --audit-sink, and keep it.
+The sink's rotated files count too, so keep those as well.
 
 The log records the removal, and the rest of the chain can still be verified. Users who have
 not verified the removed entries must run fleet audit verify --reset once, so ask them to
@@ -65,28 +67,6 @@ the freed space is reused.`,
 	}
 }
 
-// exportAndVerifyAudit calls export() to write the log to a new file, verifies this file and prints the result.
-func exportAndVerifyAudit(c *command.Call, export func(io.Writer) error) error {
-	file := c.Arg(0)
-	x := admin.AuditExported{Schema: admin.SchemaExported, File: file}
-	err := createNewFileAtomically(file, "export the audit log", func(f *os.File) error {
-		if err := export(f); err != nil {
-			return err
-		}
-		if _, err := f.Seek(0, io.SeekStart); err != nil {
-			return err
-		}
-		c, err := audit.VerifyCopy(f, func(wire.AuditEntry) bool { return true })
-		x.FirstSeq, x.Head = c.FirstSeq, c.Last
-		return err
-	})
-
-	return c.PrintResult(x, err, func() error {
-		_, err := c.Stdout.Printf("wrote the audit entries %d to %d to %s\n", x.FirstSeq, x.Head.Seq, x.File)
-		return err
-	})
-}
-
 func pruneAudit(ctx context.Context, c *command.Call, opts pruneOptions) error {
 	file := opts.exportedFile
 	if file == "" || opts.beforeSeqOrTime == "" {
@@ -99,7 +79,7 @@ func pruneAudit(ctx context.Context, c *command.Call, opts pruneOptions) error {
 	}
 
 	return withMaintenance(c, func(_ string, _ datadir.PlaneConfig, m admin.Maintenance) error {
-		f, err := os.Open(file)
+		f, err := audit.OpenCopy(file)
 		if err != nil {
 			return fmt.Errorf("cannot read the exported audit log: %w", err)
 		}

@@ -47,6 +47,7 @@ const (
 	FileEdition         = "edition.json" // records which version of the shared files this replica has
 	FileGatePool        = "gate.pool"    // the gate tokens in use; replicas keep them in their database
 	FileSocket          = "admin.sock"
+	FileExportReserve   = "export.reserve" // disk space for planed audit export
 )
 
 // ReplicaSharedFiles are the files that are identical on all replicas of a plane. Root keys are never shared.

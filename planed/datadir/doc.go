@@ -25,6 +25,7 @@
 //     agents that have pinned the root cannot connect until you start once without it.
 //   - `owner.invite`: invitation of an owner. It works once, for seven days. `planed recover-owner` writes a new one.
 //   - `plane.db.before-restore`: the store that the last restore replaced.
+//   - `export.reserve`: holds the disk space for a compressed `planed audit export`. If it is lost, the plane makes another.
 //   - `backup.json`: the time of the last nightly backup. Without it, fleet does not warn of an old backup.
 //   - `restored.json`: keeps users out of a restored plane (package restoremark).
 //   - `postgres.json`: the path of the file with the connection string, while the store is in PostgreSQL. If it is

@@ -37,10 +37,15 @@ func OpenStore(dir string, offline bool) (store.Store, error) {
 	if dsnFile, err := DSNFilePath(dir); err != nil {
 		return nil, err
 	} else if dsnFile != "" {
+		os.Remove(filepath.Join(dir, FileExportReserve)) // from before planed migrate
 		return openPostgres(dir, dsnFile, postgres.Options{Offline: offline, ClockJumpGuard: clock})
 	}
 
-	s, err := openStore(filepath.Join(dir, FileStore), bolt.Options{Offline: offline, SkipLoadingMachines: offline, ClockJumpGuard: clock})
+	opts := bolt.Options{Offline: offline, SkipLoadingMachines: offline, ClockJumpGuard: clock}
+	if !offline {
+		opts.ExportReservePath = filepath.Join(dir, FileExportReserve)
+	}
+	s, err := openStore(filepath.Join(dir, FileStore), opts)
 	if errors.As(err, new(*store.DamagedError)) {
 		return nil, fault.New(fault.Failure, fault.CodeFailure, "cannot open the store: %w", err).
 			WithHint("run planed check --data %s to see what can be recovered, then restore the store from a backup", command.Quote(dir))

@@ -96,7 +96,11 @@ func New(s *wire.OrderSubmission, by machine.Requester, owner string, now time.T
 
 // SubmittedEvent returns the audit event for a new order.
 func (o *Order) SubmittedEvent(by machine.Requester) audit.Event {
-	return o.event(o.SubmittedAt, by.AuditActor, "order.submit", "")
+	e := o.event(o.SubmittedAt, by.AuditActor, "order.submit", "")
+	if o.Extra.Kind == wire.KindSigners { // a store on a full disk still takes these
+		e.Detail["kind"] = wire.KindSigners
+	}
+	return e
 }
 
 func (o *Order) event(now time.Time, actor, action, code string) audit.Event {

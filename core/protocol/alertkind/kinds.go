@@ -102,7 +102,7 @@ func lowDiskProblems(doc *wire.Overview, now time.Time) []Problem {
 		return singleProblem("the server's disk is running out of inodes", PlaneHostStep(remedy.Fixes, "delete files or enlarge the disk", ""))
 	}
 
-	export := "/var/lib/fleet/audit-" + now.UTC().Format("20060102-1504") + ".jsonl"
+	export := "/var/lib/fleet/audit-" + now.UTC().Format("20060102-1504") + ".jsonl.gz"
 	before := now.UTC().AddDate(0, 0, -30).Format(time.DateOnly)
 	prune := fmt.Sprintf("%[1]saudit export %[2]s && %[1]saudit prune --before %[3]s --exported %[2]s", RunAsPlanePrefix, export, before)
 	return singleProblem("the server's disk has only "+printable.Size(disk.FreeBytes)+" free",

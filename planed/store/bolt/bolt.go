@@ -77,6 +77,9 @@ type Options struct {
 	// SkipLoadingMachines skips loading the machines into memory, so that a store of any size can be verified, copied or
 	// restored. Requests from machines and the store.Lists methods then behave as if the store were empty.
 	SkipLoadingMachines bool
+	// ExportReservePath makes the store keep disk space for removals (see reserve.go). It names the file that holds the space for
+	// an export of the audit log.
+	ExportReservePath string
 }
 
 // Store is a store.Store in one bbolt file.
@@ -103,6 +106,7 @@ type Store struct {
 	auditHead    wire.AuditHead
 	nextRowSlot  uint32
 	freeRowSlots []uint32
+	reserve      *diskReserve
 
 	// checkInPages is copy-on-write: only the writer replaces it, and check-ins read it
 	// without a lock.
@@ -126,8 +130,9 @@ type Store struct {
 	auditEntries, auditBytes     atomic.Int64 // number of audit entries, and their total size in bytes
 	status                       struct {
 		sync.Mutex
-		writeError string
-		lastFlush  time.Time
+		writeError   string
+		reserveError string // why ordinary changes are refused
+		lastFlush    time.Time
 	}
 }
 
@@ -198,6 +203,13 @@ func Open(path string, opts Options) (*Store, error) {
 	if err := s.load(rows); err != nil {
 		db.Close()
 		return nil, &store.DamagedError{Path: path, Problem: err.Error()}
+	}
+
+	if opts.ExportReservePath != "" {
+		if s.reserve, err = openDiskReserve(path, opts.ExportReservePath); err != nil {
+			db.Close()
+			return nil, err
+		}
 	}
 
 	s.epochs.updatedAt = opts.Now()
@@ -502,6 +514,7 @@ func (s *Store) Close() error {
 	s.queueMu.Unlock()
 
 	<-s.writerDone
+	s.reserve.close()
 	return errors.Join(flushErr, s.db.Close())
 }
 

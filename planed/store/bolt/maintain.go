@@ -1,6 +1,7 @@
 package bolt
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -22,7 +23,7 @@ func (s *Store) Stats() store.Stats {
 		return nil
 	})
 	s.status.Lock()
-	st.WriteError, st.LastFlush = s.status.writeError, s.status.lastFlush
+	st.WriteError, st.LastFlush = cmp.Or(s.status.writeError, s.status.reserveError), s.status.lastFlush
 	s.status.Unlock()
 	return st
 }

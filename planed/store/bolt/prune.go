@@ -59,6 +59,7 @@ func (s *Store) PruneAudit(ctx context.Context, p store.AuditPrune) (removed uin
 
 // pruneAudit removes the entries with sequence numbers in the range [from, to].
 func (t *tx) pruneAudit(from, to uint64) error {
+	t.opPriority.removes = true
 	entries := t.Bucket(bucketAudit)
 	last, err := kvstore.DecodeAuditEntry(entries.Get(kvstore.SeqKey(to)))
 	if err != nil {

@@ -34,12 +34,13 @@ type op struct {
 type tx struct {
 	*bbolt.Tx
 	s               *Store
-	lastReadRowSlot uint32   // index of the row that tx.Machine returned most recently
-	currentOpWrote  bool     // whether the current operation has written
-	opWriteErr      error    // the current operation's first write error
-	afterCommit     []func() // update the in-memory state after the commit
-	onRollback      []func() // restore the in-memory state if the commit fails
-	dirty           bool     // whether any operation in the transaction has written
+	lastReadRowSlot uint32     // index of the row that tx.Machine returned most recently
+	currentOpWrote  bool       // whether the current operation has written
+	opPriority      opPriority // of the current operation
+	opWriteErr      error      // the current operation's first write error
+	afterCommit     []func()   // update the in-memory state after the commit
+	onRollback      []func()   // restore the in-memory state if the commit fails
+	dirty           bool       // whether any operation in the transaction has written
 	auditHead       wire.AuditHead
 	auditTimes      *auditTimeIndex
 	nextSlot        uint32   // lowest row index that has never been used
@@ -82,6 +83,7 @@ func (t *tx) AppendAudit(events ...audit.Event) error {
 	// Entries are only appended, so pages can be filled completely.
 	t.Bucket(bucketAudit).FillPercent = 1
 	for _, e := range events {
+		t.opPriority.add(e)
 		entry := audit.NextEntry(t.auditHead, e)
 		v := kvstore.EncodeAuditEntry(entry)
 		t.put(bucketAudit, kvstore.SeqKey(entry.Seq), v)
@@ -181,6 +183,7 @@ func (s *Store) tryCommit(batch []*op, answers []error, failed []bool) (again bo
 		return false, storageError(err)
 	}
 
+	s.refillReserve(raw)
 	t := &tx{Tx: raw, s: s, auditHead: s.auditHead, auditTimes: s.auditTimes, nextSlot: s.nextRowSlot,
 		freeSlots: s.freeRowSlots, auditEntries: s.auditEntries.Load(), auditBytes: s.auditBytes.Load()}
 	for i, o := range batch {
@@ -189,8 +192,12 @@ func (s *Store) tryCommit(batch []*op, answers []error, failed []bool) (again bo
 		}
 
 		t.currentOpWrote, t.opWriteErr = false, nil
+		t.opPriority = opPriority{}
 		if answers[i] = o.run(t); answers[i] == nil {
 			answers[i] = t.opWriteErr
+		}
+		if answers[i] == nil && t.currentOpWrote {
+			answers[i] = s.reserve.admit(t.opPriority.value())
 		}
 
 		if answers[i] != nil && t.currentOpWrote {
@@ -230,6 +237,20 @@ func (s *Store) tryCommit(batch []*op, answers []error, failed []bool) (again bo
 	}
 
 	return false, nil
+}
+
+func (s *Store) refillReserve(t *bbolt.Tx) {
+	if s.reserve == nil {
+		return
+	}
+	shortage := s.reserve.refill(t.Size(), int64(s.db.Stats().FreeAlloc), s.auditBytes.Load())
+
+	s.status.Lock()
+	defer s.status.Unlock()
+	s.status.reserveError = ""
+	if shortage != nil {
+		s.status.reserveError = shortage.Error()
+	}
 }
 
 func (t *tx) rollback() {
