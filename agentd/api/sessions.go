@@ -296,7 +296,7 @@ func (s *Server) upgradeToStream(w http.ResponseWriter, request *http.Request, i
 	switch {
 	case err != nil:
 	case host == nil:
-		err = s.Sessions.Replay(nc, frame.NewReader(bytes.NewReader(read)), id)
+		err = s.Sessions.Replay(nc, frame.NewReader(io.MultiReader(bytes.NewReader(read), nc)), id)
 		lingeringClose(nc)
 	case answer != nil:
 		proxySession(nc, host.Conn, answer)

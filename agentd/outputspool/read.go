@@ -90,6 +90,16 @@ func (s *Reader) State() State {
 	return st
 }
 
+// Forget deletes all output, the oldest first, so that a crash leaves no gap.
+func (s *Reader) Forget() error {
+	for _, g := range s.segs {
+		if err := os.Remove(segmentPath(s.dir, g.startOffset)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // Cursor returns a cursor that starts at the given output offset.
 func (s *Reader) Cursor(from int64) *Cursor {
 	path := func(start int64) string { return segmentPath(s.dir, start) }

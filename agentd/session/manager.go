@@ -83,6 +83,7 @@ type Manager struct {
 	shimBaseline      shimBaseline
 	hosts             hostPool
 	maybeAliveIDs     map[string]struct{} // the IDs of the sessions that may still be running
+	inMemoryIDs       map[string]struct{} // those whose output is in memory; see allotMemory
 	preexistingLoaded bool                // true once maybeAliveIDs includes the sessions from before agentd started
 	exclusiveOrder    *exclusiveOrder     // the session of an order that excludes all other sessions, or nil
 	hostPIDs          unreapedHosts

@@ -8,6 +8,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire/frame"
@@ -135,11 +136,20 @@ type gapReporter struct {
 
 	deletedBytes atomic.Int64 // deleted bytes that make the command fail
 	skippedBytes atomic.Int64
+	isForgotten  atomic.Bool // see agentclient.Attachment.OnOutputForgotten
 }
+
+// KeepOutputHint is the remedy for agentclient.ErrOutputForgotten.
+const KeepOutputHint = "to keep a command's output on the machine, start it with --name"
 
 // onLost implements agentclient.Attachment.OnOutputLost.
 func (g *gapReporter) onLost(from, to int64) {
-	g.agent.MachineCall.Notef("fleet: %d bytes of output are missing, because the machine deleted them", to-from)
+	if g.isForgotten.Load() {
+		g.agent.MachineCall.Notef("fleet: %d bytes of output are missing, because %s", to-from, agentclient.ErrOutputForgotten)
+		g.agent.MachineCall.Notef("hint: %s", KeepOutputHint)
+	} else {
+		g.agent.MachineCall.Notef("fleet: %d bytes of output are missing, because the machine deleted them", to-from)
+	}
 	if from > 0 || !g.options.FromOldestOutput {
 		g.deletedBytes.Add(to - from)
 	}
