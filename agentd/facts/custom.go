@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -13,6 +14,7 @@ import (
 	"syscall"
 	"unicode/utf8"
 
+	"fleet.example/fleet/agentd/deadshare"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/textfile"
 )
@@ -22,22 +24,39 @@ const (
 	maxFileSize = 16 << 10
 )
 
-// readCustom returns the facts in the files of dir, and says what it ignored. If several lines set one fact, the
+// customReader reads the custom facts. A file on a dead share keeps its last content, so that a file server's restart does
+// not change which machines a fact selects. The zero value is ready.
+type customReader struct {
+	lastTexts map[string]string // by file name
+}
+
+// read returns the facts in the files of dir, and says what it ignored. If several lines set one fact, the
 // last line of the last file wins. Hidden files and the backups of editors do not count.
-func readCustom(dir string) (facts map[string]string, ignored []string) {
+func (r *customReader) read(dir string) (facts map[string]string, ignored []string) {
 	facts = map[string]string{}
-	names, err := listFiles(dir)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	names, err := deadshare.Read(dir, listFiles)
+	if errors.Is(err, deadshare.ErrHung) {
+		names = slices.Sorted(maps.Keys(r.lastTexts))
+		ignored = append(ignored, fmt.Sprintf("new files in %q: %v", dir, err))
+	} else if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return facts, []string{err.Error()}
 	}
 
+	earlier := r.lastTexts
+	r.lastTexts = map[string]string{}
 	for _, name := range names {
 		if strings.HasPrefix(name, ".") || textfile.IsBackupOrDisabledName(name) {
 			continue
 		}
+
 		path := filepath.Join(dir, name)
-		text, err := readSmallFile(path)
+		text, err := deadshare.Read(path, readSmallFile)
+		if errors.Is(err, deadshare.ErrHung) {
+			ignored = append(ignored, fmt.Sprintf("changes to %q: %v", path, err))
+			text, err = earlier[name], nil
+		}
 		if err == nil {
+			r.lastTexts[name] = text
 			err = addFacts(facts, string(textfile.Decode([]byte(text))))
 		}
 		if err != nil {

@@ -37,6 +37,7 @@ type Collector struct {
 	refreshing atomic.Bool // a Collect call started by CollectWithTimeout is still running
 
 	mu                 sync.Mutex // held during Collect
+	custom             customReader
 	reportedBootTime   time.Time
 	lastIgnoredReasons []string // what the last Collect ignored, so that the log says it once
 }
@@ -76,7 +77,7 @@ func (r *Collector) Collect() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	facts, ignored := readCustom(r.CustomDir)
+	facts, ignored := r.custom.read(r.CustomDir)
 	if !slices.Equal(ignored, r.lastIgnoredReasons) {
 		for _, why := range ignored {
 			r.Log.Warn("ignoring facts", "why", why)

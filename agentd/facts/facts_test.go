@@ -8,11 +8,13 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 	"unicode/utf8"
 
 	"github.com/hashicorp/go-hclog"
 
+	"fleet.example/fleet/agentd/deadshare"
 	"fleet.example/fleet/contrib/test/saved"
 	"fleet.example/fleet/core/protocol/wire"
 )
@@ -44,7 +46,7 @@ func TestBadLinesAndFilesHideNoOtherFact(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	got, ignored := readCustom(dir)
+	got, ignored := new(customReader).read(dir)
 	if want := map[string]string{"app": "1.2, beta", "site": "new"}; !maps.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
@@ -116,9 +118,35 @@ func TestFactsAsPeopleSaveThem(t *testing.T) {
 		if err := os.WriteFile(filepath.Join(dir, "exported"), []byte(form), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		facts, ignored := readCustom(dir)
+		facts, ignored := new(customReader).read(dir)
 		if facts["site"] != "north" || facts["rack"] != "7" || len(ignored) > 0 {
 			t.Errorf("%s: %v, ignored: %v", name, facts, ignored)
 		}
 	}
+}
+
+func TestDeadShareFreezesOnlyItsOwnFacts(t *testing.T) { // R44
+	dir := t.TempDir()
+	write(t, dir+"/role", "role=standby")
+	write(t, dir+"/site", "rack=7")
+	synctest.Test(t, func(t *testing.T) {
+		var r customReader
+		r.read(dir)
+
+		returned := make(chan struct{})
+		deadshare.Read(dir+"/site", func(string) (struct{}, error) { return <-returned, nil })
+		write(t, dir+"/role", "role=primary")
+		write(t, dir+"/site", "rack=8")
+		for range 2 {
+			if got, ignored := r.read(dir); got["role"] != "primary" || got["rack"] != "7" || len(ignored) != 1 {
+				t.Errorf("got %v and the warnings %q, want the new role, the last rack and one warning", got, ignored)
+			}
+		}
+
+		close(returned)
+		synctest.Wait()
+		if got, ignored := r.read(dir); got["rack"] != "8" || len(ignored) != 0 {
+			t.Errorf("after the share returned: got %v and the warnings %q", got, ignored)
+		}
+	})
 }
