@@ -70,7 +70,7 @@ func TestRelayLastsAtMostEightHours(t *testing.T) { // R50
 func TestOrderGetsReplacementForMissingTempDirOfLogin(t *testing.T) {
 	s := sessionsWithoutHost(t)
 	s.sessions.ShimPath = filepath.Join(s.dataDir, "host")
-	gone := "/tmp/" + rand.Text()
+	gone := "/tmp/" + rand.Text() + "/1000"
 	stored := &wire.SSHLoginEnv{Env: []wire.Bytes{wire.Bytes("TMPDIR=" + gone), wire.Bytes("TEMP=" + gone)}}
 	if err := errors.Join(login.Save(s.dataDir, stored), os.WriteFile(s.sessions.ShimPath, []byte(saveConfig), 0o700)); err != nil {
 		t.Fatal(err)

@@ -15,8 +15,8 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// replacementPrefix begins the path of every directory that replaces a missing one.
-const replacementPrefix = "/tmp/fleet-tmp-"
+// replacementPrefix begins the name of every directory that replaces a missing one.
+const replacementPrefix = "fleet-tmp-"
 
 var (
 	tempDirVariables = []string{"TMPDIR", "TMP", "TEMP"}
@@ -56,34 +56,35 @@ func isVolatileTempDir(kv string) bool {
 	return slices.Contains(tempDirVariables, name) && slices.ContainsFunc(volatileDirs, isBelow)
 }
 
-// EnsureTempDir returns a variable of a stored login, as K=V. If it names a temporary directory that is gone or
-// unusable, as after a reboot or a logout, the result names a private replacement. The value is never empty or /tmp
-// itself, because scripts delete "$TMPDIR"/*.
+// EnsureTempDir returns a variable of a stored login, as K=V. If it names a temporary directory that is gone, as after a
+// reboot or a logout, EnsureTempDir creates that directory again. It does not create the parent, which may have to belong to
+// root. If the directory stays unusable, the result names a private replacement. The value is never empty or /tmp itself,
+// because scripts delete "$TMPDIR"/*.
 //
 // Commands share the replacement as they shared the original, so a health check does not leave a directory behind every
-// minute. The original is not created again, because its parent may have to belong to root.
+// minute.
 func EnsureTempDir(kv string) string {
 	if !isVolatileTempDir(kv) {
 		return kv
 	}
 
 	name, dir, _ := strings.Cut(kv, "=")
-	if !strings.HasPrefix(dir, replacementPrefix) {
-		if unix.Access(dir, unix.W_OK|unix.X_OK) == nil {
+	if !strings.HasPrefix(filepath.Base(dir), replacementPrefix) {
+		os.Mkdir(dir, 0o700) // the next line judges the result
+		if isWritable(dir) {
 			return kv
 		}
-		sum := sha256.Sum256([]byte(dir))
-		dir = fmt.Sprintf("%s%d-%x", replacementPrefix, os.Geteuid(), sum[:4])
+		dir = replacementPath(dir)
 	}
 
-	os.Mkdir(dir, 0o700) // the next line judges the result
-	if isOwnDir(dir) {
+	os.Mkdir(dir, 0o700) // likewise
+	if reclaim(dir) {
 		return name + "=" + dir
 	}
 
 	// Another account may have taken the name, but cannot predict a suffix.
 	earlier, _ := filepath.Glob(dir + "-*")
-	if i := slices.IndexFunc(earlier, isOwnDir); i >= 0 {
+	if i := slices.IndexFunc(earlier, reclaim); i >= 0 {
 		return name + "=" + earlier[i]
 	}
 	if dir, err := os.MkdirTemp(filepath.Split(dir + "-")); err == nil {
@@ -92,7 +93,27 @@ func EnsureTempDir(kv string) string {
 	return kv
 }
 
-func isOwnDir(dir string) bool {
+// replacementPath returns the path of a directory's replacement. Files that were meant for /dev/shm stay off the disk.
+func replacementPath(original string) string {
+	parent := "/tmp"
+	if strings.HasPrefix(filepath.Clean(original), "/dev/shm/") && isWritable("/dev/shm") {
+		parent = "/dev/shm"
+	}
+	sum := sha256.Sum256([]byte(original))
+	return fmt.Sprintf("%s/%s%d-%x", parent, replacementPrefix, os.Geteuid(), sum[:4])
+}
+
+func isWritable(dir string) bool { return unix.Access(dir, unix.W_OK|unix.X_OK) == nil }
+
+// reclaim reports whether dir is a usable directory of this account. It first restores access, which an earlier command may
+// have removed with chmod.
+func reclaim(dir string) bool {
 	info, err := os.Lstat(dir)
-	return err == nil && info.IsDir() && int(info.Sys().(*syscall.Stat_t).Uid) == os.Geteuid()
+	if err != nil || !info.IsDir() || int(info.Sys().(*syscall.Stat_t).Uid) != os.Geteuid() {
+		return false
+	}
+	if info.Mode().Perm()&0o700 != 0o700 {
+		os.Chmod(dir, 0o700) // the next line judges the result
+	}
+	return isWritable(dir)
 }

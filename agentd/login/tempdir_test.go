@@ -11,7 +11,7 @@ import (
 func replacementFor(t *testing.T, name, dir string) string {
 	t.Helper()
 	got := strings.TrimPrefix(EnsureTempDir(name+"="+dir), name+"=")
-	if !strings.HasPrefix(got, replacementPrefix) {
+	if !strings.Contains(got, "/"+replacementPrefix) {
 		t.Fatalf("%s=%s became %q, want a replacement", name, dir, got)
 	}
 	t.Cleanup(func() { os.Remove(got) })
@@ -39,13 +39,32 @@ func TestOnlyVolatileTempDirIsReplaced(t *testing.T) {
 		}
 	}
 
-	replacementFor(t, "TMPDIR", "/tmp/user"+gone)
-	replacementFor(t, "TMP", "/run/user"+gone)
-	replacementFor(t, "TEMP", "/dev/shm"+gone)
+	replacementFor(t, "TMPDIR", "/tmp"+gone+"/1000")
+	replacementFor(t, "TMP", "/run/user"+gone+"/tmp")
+	if got := replacementFor(t, "TEMP", "/dev/shm"+gone+"/tmp"); isWritable("/dev/shm") && !strings.HasPrefix(got, "/dev/shm/") {
+		t.Errorf("got %s, want a directory in /dev/shm", got)
+	}
+}
+
+func TestDeletedTempDirIsCreatedAgain(t *testing.T) {
+	gone := "/tmp/" + rand.Text()
+	defer os.Remove(gone)
+	got := EnsureTempDir("TMPDIR=" + gone)
+	if info, err := os.Lstat(gone); got != "TMPDIR="+gone || err != nil || info.Mode() != os.ModeDir|0o700 {
+		t.Errorf("got %s, %v and error %v; want the original as a private directory", got, info, err)
+	}
+}
+
+func TestLockedReplacementIsOpenedAgain(t *testing.T) {
+	gone := "/tmp/" + rand.Text() + "/1000"
+	if err := os.Chmod(replacementFor(t, "TMPDIR", gone), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	replacementFor(t, "TMPDIR", gone)
 }
 
 func TestReplacementIsReusedAndRestored(t *testing.T) {
-	gone := "/tmp/" + rand.Text()
+	gone := "/tmp/" + rand.Text() + "/1000"
 	first := replacementFor(t, "TMPDIR", gone)
 	if again := replacementFor(t, "TMP", gone); again != first {
 		t.Errorf("got %s and then %s, want one directory", first, again)
@@ -58,7 +77,7 @@ func TestReplacementIsReusedAndRestored(t *testing.T) {
 }
 
 func TestReplacementNeverFollowsPlantedLink(t *testing.T) {
-	gone := "/tmp/" + rand.Text()
+	gone := "/tmp/" + rand.Text() + "/1000"
 	planted := replacementFor(t, "TMPDIR", gone)
 	os.Remove(planted)
 	if err := os.Symlink(t.TempDir(), planted); err != nil {
