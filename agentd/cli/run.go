@@ -56,6 +56,11 @@ func runAgent(ctx context.Context, c *command.Call, opts runOptions, version str
 		}
 	}
 
+	// After a restart in place, this process has sockets and children that it cannot pass on.
+	if os.Getpid() == 1 && c.Getenv(groupsEnv) == "" {
+		return runAsInit()
+	}
+
 	umask := syscall.Umask(0o077)
 	d, acct, err := findDirs(ctx, c)
 	if d.Data == "" {

@@ -57,6 +57,7 @@ type machine struct {
 	env       []string
 	log       *programs.Output
 	cmd       *exec.Cmd
+	runAttr   *syscall.SysProcAttr // for agentd run
 }
 
 func newMachine(t testing.TB) *machine {
@@ -206,6 +207,7 @@ func (m *machine) launch() {
 	cmd := exec.Command(m.data+"/current/agentd", "run", "--data", m.data, "--runtime", m.run)
 	cmd.Env = m.env
 	cmd.Stderr = m.log
+	cmd.SysProcAttr = m.runAttr
 	if err := cmd.Start(); err != nil {
 		m.t.Fatal(err)
 	}
