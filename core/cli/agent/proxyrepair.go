@@ -3,7 +3,6 @@ package agent
 import (
 	"context"
 	"slices"
-	"strings"
 	"sync"
 
 	"fleet.example/fleet/core/cli/support/batchcmd"
@@ -12,14 +11,11 @@ import (
 	"fleet.example/fleet/core/remote/reach"
 )
 
-// proxyBatchPrefix lets a repair recognize earlier proxy changes. A wire.Order.Replaces tag would also make ordinary changes
-// cancel each other, although the orders between them may need the first one.
-const proxyBatchPrefix = "o_proxy_"
-
-func newProxyBatchID() string { return proxyBatchPrefix + strings.TrimPrefix(wire.NewOrderID(), "o_") }
-
 // proxyOrderCanceller cancels the waiting proxy changes that would otherwise run after a repair, and undo it. Its failures are only
 // warnings, because a repair over SSH does not need the plane. It is safe for concurrent use.
+//
+// It recognizes the changes by their batch IDs. A wire.Order.Replaces tag would also make ordinary changes cancel each other,
+// although the orders between them may need the first one.
 type proxyOrderCanceller struct {
 	call          *factory.Call
 	repairBatchID string // the ID of the repair's own orders
@@ -66,7 +62,7 @@ func (r *proxyOrderCanceller) cancelWaitingChanges(ctx context.Context, machines
 		filter.MachineID = machines[0]
 	}
 	err := r.client.VerifyingClient.EachOrder(ctx, filter, func(o wire.OrderRecord, _ int) error {
-		isEarlierChange := o.Batch != r.repairBatchID && strings.HasPrefix(o.Batch, proxyBatchPrefix)
+		isEarlierChange := o.Batch != r.repairBatchID && wire.IsProxyChangeBatch(o.Batch)
 		if isEarlierChange && slices.Contains(machines, o.Machine) {
 			r.cancel(ctx, o)
 		}

@@ -39,6 +39,17 @@ type FailedBatch struct {
 	EndedAt          Time             `json:"ended_at"`              // of the latest failure
 }
 
+// proxyChangePrefix starts the ID of a batch that changes machines' proxy. Other upkeep has the same kind.
+const proxyChangePrefix = "o_proxy_"
+
+// NewProxyChangeBatchID returns a random ID for such a batch.
+func NewProxyChangeBatchID() string {
+	return proxyChangePrefix + strings.TrimPrefix(NewOrderID(), "o_")
+}
+
+// IsProxyChangeBatch reports whether the batch with this ID changes machines' proxy.
+func IsProxyChangeBatch(id string) bool { return strings.HasPrefix(id, proxyChangePrefix) }
+
 // teamSyncPrefix starts the ID of a batch that brings the team's whole list. Other changes of signers have the same kind.
 const teamSyncPrefix = "o_team_"
 
