@@ -6,6 +6,9 @@ import (
 	"fleet.example/fleet/agentd/order"
 )
 
+// farOffClock is the difference from the plane's clock above which the overview names the machine.
+const farOffClock = 10 * time.Minute
+
 // planeTime returns the present by the plane's clock, if the plane has answered.
 func (a *Agent) planeTime() (now time.Time, known bool) {
 	if l := a.checkInLoop.Load(); l != nil {

@@ -19,6 +19,13 @@ func TestBothClocksJudgeOrder(t *testing.T) { // R37, R43
 	expired, fromFuture := shifted(-2*time.Hour), shifted(2*time.Hour)
 	due := func(o *wire.Order) { o.NotBefore = o.SignedAt }
 	early := func(o *wire.Order) { o.NotBefore.Time = o.SignedAt.Add(30 * time.Minute) }
+	window := func(from, to time.Duration) func(*wire.Order) {
+		return func(o *wire.Order) {
+			signed := o.SignedAt.UTC()
+			o.Window = wire.DailyWindow(signed.Add(from).Format("15:04") + "-" + signed.Add(to).Format("15:04"))
+		}
+	}
+	open, later := window(-10*time.Minute, 10*time.Minute), window(30*time.Minute, 50*time.Minute)
 	expiredRepair := func(o *wire.Order) {
 		expired(o)
 		repair(o)
@@ -41,6 +48,10 @@ func TestBothClocksJudgeOrder(t *testing.T) { // R37, R43
 		"due only at the machine":         {machine: 40 * time.Minute, order: early, want: "waiting not_before"},
 		"soon due at the machine":         {machine: -90 * time.Second, order: due, want: "waiting not_before"},
 		"never due at the machine":        {machine: -decades, order: due, want: "waiting clock_skew"},
+		"window open by both":             {machine: 5 * time.Minute, order: open, want: "running"},
+		"window open only at the machine": {machine: 40 * time.Minute, order: later, want: "waiting clock_skew"},
+		"window open only at the plane":   {plane: 40 * time.Minute, order: later, want: "waiting clock_skew"},
+		"window soon open by both":        {machine: 31 * time.Minute, plane: 28 * time.Minute, order: later, want: "waiting outside_window"},
 		"from the plane's future":         {machine: 2 * time.Hour, order: fromFuture, want: "refused signed_ahead"},
 		"plane prolongs the key":          {plane: -30 * time.Minute, keyEndsIn: -time.Minute, order: ordinary, want: "waiting clock_skew"},
 		"slow clock prolongs the key":     {machine: -decades, keyEndsIn: -time.Minute, order: ordinary, want: "refused signer_expired"},

@@ -14,12 +14,17 @@ func (r *Runner) localNow() time.Time {
 	return r.Now().In(r.Zone())
 }
 
-// checkWindow returns a NotStartedError outside the order's window.
+// checkWindow returns a NotStartedError unless the order's window is open by both clocks (R37).
 func (r *Runner) checkWindow(o *wire.Order) error {
-	if o.Window.IsOpen(r.localNow()) {
+	now, zone := r.clocks(), r.localNow().Location()
+	byMachine, byPlane := o.Window.OpensIn(now.Machine.In(zone)), o.Window.OpensIn(now.Plane.In(zone))
+	switch wait := max(byMachine, byPlane); {
+	case wait == 0:
 		return nil
+	case min(byMachine, byPlane) > 0, wait <= wire.ClockSkewRetryDelay, now.withinSkewThreshold():
+		return waitingError(wire.OrderOutsideWindow)
 	}
-	return waitingError(wire.OrderOutsideWindow)
+	return waitingError(wire.CodeClockSkew)
 }
 
 // localTimeShift returns the value for wire.OrderClaim.TimeOfDayShiftS, and whether the last claim had another one. It ignores a

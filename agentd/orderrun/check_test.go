@@ -58,6 +58,13 @@ func TestCommandWaitsForNextWindow(t *testing.T) {
 		})
 	}
 
+	onKiosk(t, "by the plane's clock too", func(t *testing.T, k *kiosk) {
+		k.window, k.lag = "00:30-02:30", -time.Hour
+		k.startBy = k.began.Add(48 * time.Hour)
+		k.script = failsIf(func() bool { return k.age().Truncate(time.Minute) != 30*time.Minute })
+		k.expect(t, "0", "script verify")
+	})
+
 	onKiosk(t, "and ends with its key", func(t *testing.T, k *kiosk) {
 		k.window = "00:00-00:30"
 		k.startBy = k.began.Add(48 * time.Hour)

@@ -10,15 +10,20 @@ import (
 // firstCheckInTimeout is how long the carrier waits for agentd's first check-in after a boot.
 const firstCheckInTimeout = clock.MaxSyncWait + 10*time.Second
 
-// clockLagBehindPlane implements machine. It is 0 if agentd does not run, or does not reach the plane.
+// clockLagBehindPlane returns how far the machine's clock is behind the plane's, or 0 if it is not.
 func (h *carrier) clockLagBehindPlane(ctx context.Context) time.Duration {
+	return max(0, h.planeClockOffset(ctx))
+}
+
+// planeClockOffset implements machine. It is 0 if agentd does not run, or does not reach the plane.
+func (h *carrier) planeClockOffset(ctx context.Context) time.Duration {
 	ctx, cancel := context.WithTimeout(ctx, firstCheckInTimeout)
 	defer cancel()
 	for {
 		s, err := h.AgentStatus(ctx)
 		switch {
 		case err == nil && s.PlaneTime != nil:
-			return max(0, time.Until(s.PlaneTime.Time))
+			return time.Until(s.PlaneTime.Time)
 		case err != nil, s.LastCheckIn != nil, s.StopLatched, sleep(ctx, time.Second) != nil:
 			return 0
 		}
@@ -27,7 +32,7 @@ func (h *carrier) clockLagBehindPlane(ctx context.Context) time.Duration {
 
 // startDeadline returns the time on the machine's clock at which either clock reaches c.startBy (R37).
 func (c *phaseRunner) startDeadline(ctx context.Context) time.Time {
-	return c.startBy.Add(-c.machine.clockLagBehindPlane(ctx))
+	return c.startBy.Add(-max(0, c.machine.planeClockOffset(ctx)))
 }
 
 // windowGrace is how long after the end of its window an order that has started in time can still begin its command.
@@ -37,13 +42,21 @@ const windowGrace = 5 * time.Minute
 func (h *carrier) zone() *time.Location { return clock.CurrentZone() }
 
 // awaitWindow waits for the next window if the download, or a time without power, has outlasted the one in which the
-// order has started. Giving up would lose the download, so a slow connection would never get the files.
+// order has started. Giving up would lose the download, so a slow connection would never get the files. The window
+// must be open by both clocks (R37).
 func (c *phaseRunner) awaitWindow(ctx context.Context) {
-	open := func() bool {
-		now := time.Now().In(c.machine.zone())
-		return c.window.IsOpen(now) || c.window.IsOpen(now.Add(-windowGrace))
+	openAt := func(t time.Time) bool {
+		t = t.In(c.machine.zone())
+		return c.window.IsOpen(t) || c.window.IsOpen(t.Add(-windowGrace))
 	}
-	if open() {
+	open := func() bool {
+		if !openAt(time.Now()) {
+			return false
+		}
+		offset := c.machine.planeClockOffset(ctx) // this can wait
+		return openAt(time.Now().Add(offset))
+	}
+	if c.window.IsZero() || open() {
 		return
 	}
 

@@ -48,8 +48,8 @@ type machine interface {
 	isBooting() bool
 	shutdownPending() bool
 	shutdownUnderway() bool
-	// clockLagBehindPlane returns how far the machine's clock is behind the plane's, or 0 if it is not.
-	clockLagBehindPlane(ctx context.Context) time.Duration
+	// planeClockOffset returns the plane's clock minus the machine's.
+	planeClockOffset(ctx context.Context) time.Duration
 	zone() *time.Location
 	// isSignerOrAuthorRejected reports whether the machine no longer accepts the signer or the author of the order.
 	isSignerOrAuthorRejected(ctx context.Context) bool

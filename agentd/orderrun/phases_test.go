@@ -232,7 +232,7 @@ func (k *kiosk) shutdownUnderway() bool {
 	return !k.goesDownAt.IsZero() && !time.Now().Before(k.goesDownAt)
 }
 
-func (k *kiosk) clockLagBehindPlane(context.Context) time.Duration { return k.lag }
+func (k *kiosk) planeClockOffset(context.Context) time.Duration { return k.lag }
 
 func (k *kiosk) zone() *time.Location { return time.FixedZone("", 3600) }
 

@@ -269,6 +269,7 @@ func (o *Order) ApplyReport(r *wire.OrderReport, now time.Time) (changed bool, e
 		o.Extra.Window = o.Extra.Window.withMissRecorded(o.RequeueBlocker != "", now)
 		if r.Code == wire.CodeClockSkew {
 			o.RetryAt = now.UTC().Add(wire.ClockSkewRetryDelay)
+			o.Extra.Window = o.Extra.Window.withSkewUntil(o.RetryAt)
 		}
 
 		return true, nil

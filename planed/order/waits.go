@@ -192,6 +192,9 @@ func (o *Order) machineWaitReasons(m *wire.Machine, now time.Time) (codes []stri
 			if holds && b.Severity == wire.SeverityBlock && reasonBlocksOrder(b.Code, o.Extra) {
 				add(b.Code)
 			}
+			if b.Code == wire.CodeClockFarOff && !o.Extra.Window.Daily.IsZero() {
+				add(wire.CodeClockSkew)
+			}
 		}
 	}
 

@@ -22,6 +22,9 @@ type Window struct {
 	// MissedAtUnix is the end of an opening in which the machine was busy or blocked, in Unix seconds, or 0. Until that time, it is
 	// cleared if the machine becomes free. An older planed drops it.
 	MissedAtUnix int64 `json:"missed_at,omitempty"`
+	// SkewedUntilUnix is the time, in Unix seconds, until which the window counts as closed because the machine's clocks
+	// disagree about it. An older planed drops it.
+	SkewedUntilUnix int64 `json:"skewed_until,omitempty"`
 }
 
 // isOpeningUnknown reports whether there is a window, and the plane cannot tell when it opens.
@@ -32,12 +35,24 @@ func (w Window) opensIn(now time.Time) time.Duration {
 	if w.isOpeningUnknown() {
 		return IdlePollInterval
 	}
-	return w.Daily.OpensIn(w.machineTime(now))
+	opens := w.Daily.OpensIn(w.machineTime(now))
+	if w.SkewedUntilUnix != 0 {
+		return max(opens, time.Unix(w.SkewedUntilUnix, 0).Sub(now))
+	}
+	return opens
 }
 
 // machineTime returns what the machine's clock shows at a time.
 func (w Window) machineTime(at time.Time) time.Time {
 	return at.UTC().Add(time.Duration(w.LocalTimeShiftS) * time.Second)
+}
+
+// withSkewUntil returns the window after the machine has given its order back for a wrong clock. The order then blocks no other.
+func (w Window) withSkewUntil(retryAt time.Time) Window {
+	if !w.Daily.IsZero() {
+		w.SkewedUntilUnix = retryAt.Unix()
+	}
+	return w
 }
 
 // withShiftFromClaim returns the window updated with the machine's local time from a claim.

@@ -1,6 +1,7 @@
 package order
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -172,6 +173,34 @@ func TestRepairPassesLaterVersionOnlyUntilThatIsDue(t *testing.T) { // R51
 		}
 		if got != c.want {
 			t.Errorf("%s: the machine gets the order %q, want %q", name, got, c.want)
+		}
+	}
+}
+
+func TestWindowOfWrongClockBlocksNoOtherOrder(t *testing.T) { // R37
+	o := Order{State: wire.OrderClaimed, Extra: Extra{RunsInTurn: true, Window: Window{Daily: "02:00-04:00", ShiftKnown: true}}}
+	three := time.Date(2027, 1, 1, 3, 0, 0, 0, time.UTC)
+	o.ApplyReport(&wire.OrderReport{State: wire.OrderWaiting, Code: wire.CodeClockSkew}, three)
+
+	expires := three.Add(time.Hour)
+	q := []QueueEntry{
+		{OrderNumber: 1, ID: "windowed", ExpiresAt: expires, RetryAt: o.RetryAt, Extra: o.Extra},
+		{OrderNumber: 2, ID: "later", ExpiresAt: expires, Extra: Extra{RunsInTurn: true}},
+	}
+	for after, want := range map[time.Duration]int{time.Minute: 1, wire.ClockSkewRetryDelay: 0} {
+		if got := NextToDeliver(q, Claim{MachineIdle: true}, three.Add(after)); got != want {
+			t.Errorf("after %v: got entry %d, want %d", after, got, want)
+		}
+	}
+}
+
+func TestWindowShowsClockThatIsFarOff(t *testing.T) { // R37
+	m := &wire.Machine{Presence: wire.Present}
+	m.Readiness.Blockers = []wire.Blocker{{Code: wire.CodeClockFarOff, Severity: wire.SeverityWarn}}
+	for daily, want := range map[wire.DailyWindow]bool{"02:00-04:00": true, "": false} {
+		o := Order{State: wire.OrderWaiting, Extra: Extra{Window: Window{Daily: daily}}}
+		if got := o.machineWaitReasons(m, now); slices.Contains(got, wire.CodeClockSkew) != want {
+			t.Errorf("window %q: got the reasons %v, want clock_skew: %t", daily, got, want)
 		}
 	}
 }

@@ -55,6 +55,8 @@ var Kinds = []Kind{
 		MachineConcern: &MachineConcern{Title: "Failing health checks", PhraseAfterCount: "failing a health check", BlockerFilter: wire.CodeHealthFailing}},
 	{Name: wire.ConcernDepot, NotifyMode: OwnEvents,
 		MachineConcern: &MachineConcern{Title: "Depot unreachable", PhraseAfterCount: "unable to reach the depot", BlockerFilter: wire.CodeDepotBlocked}},
+	{Name: wire.ConcernClock, NotifyDelay: time.Hour,
+		MachineConcern: &MachineConcern{Title: "Wrong clocks", PhraseAfterCount: "with a clock more than ten minutes off", BlockerFilter: wire.CodeClockFarOff}},
 	{Name: wire.ConcernNever, NotifyDelay: time.Hour,
 		MachineConcern: &MachineConcern{Title: "Never checked in", PhraseAfterCount: "never checked", PresenceFilter: wire.Never}},
 	{Name: wire.ConcernStuck, NotifyMode: OwnEvents,

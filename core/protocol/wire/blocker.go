@@ -11,6 +11,7 @@ const (
 	CodeVersionFailed = "version_failed" // the machine has returned to the previous version of its agent
 	CodeHealthFailing = "health_failing" // one of the machine's own health checks fails
 	CodeDepotBlocked  = "depot_blocked"  // the machine checks in, but cannot reach the depot
+	CodeClockFarOff   = "clock_far_off"  // the machine's clock is more than ten minutes off
 )
 
 // Codes of the blockers that a logout or a reboot makes serious. CodeNotAtBoot is also the code with which a machine

@@ -177,6 +177,7 @@ const (
 	ConcernVersion = CodeVersionFailed
 	ConcernHealth  = CodeHealthFailing
 	ConcernDepot   = CodeDepotBlocked
+	ConcernClock   = CodeClockFarOff
 	ConcernNever   = "never"
 	ConcernStuck   = "stuck" // see Overview.StuckOrderMachines
 )

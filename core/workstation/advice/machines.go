@@ -63,6 +63,7 @@ var stepsByConcernKind = map[string]func(*Facts, exampleMachine) []remedy.Step{
 	wire.ConcernVersion: (*Facts).failedUpdateSteps,
 	wire.ConcernHealth:  (*Facts).unhealthySteps,
 	wire.ConcernDepot:   (*Facts).depotUnreachableSteps,
+	wire.ConcernClock:   (*Facts).wrongClockSteps,
 	wire.ConcernStuck:   (*Facts).stuckOrderSteps,
 }
 
@@ -367,6 +368,11 @@ func (f *Facts) depotUnreachableSteps(m exampleMachine) []remedy.Step {
 	return []remedy.Step{remedy.Inspect("for the cause, such as a rejected proxy password", "show", m.nameOrIDArg),
 		remedy.Fix("if a firewall or proxy blocks the depot, allow its host and port").PerformedBy("the administrator of " + m.nameOrIDArg + "'s network"),
 		remedy.Fix("after that, to clear the warning immediately", "run", m.nameOrIDArg, "--", "echo", "ok").PerformedBy(m.managerToAsk)}
+}
+
+func (f *Facts) wrongClockSteps(m exampleMachine) []remedy.Step {
+	return []remedy.Step{remedy.Inspect("for the command that sets its clock", "show", m.nameOrIDArg),
+		remedy.Fix("set the clock, or the server's clock if all machines are listed").PerformedBy(m.managerToAsk)}
 }
 
 func (f *Facts) stuckOrderSteps(m exampleMachine) []remedy.Step {
