@@ -47,7 +47,7 @@ func (a *Agent) setUpProxyWatch() {
 		if a.stoppedByUser.Load() {
 			return errors.New("the agent is stopped")
 		}
-		return checkin.VerifyReachable(ctx, a.credentials, a.certs, via)
+		return checkin.VerifyReachable(ctx, a.credentials, a.certs, via, a.knownPlaneTime)
 	}
 	w.Init()
 }

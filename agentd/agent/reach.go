@@ -12,8 +12,10 @@ import (
 
 	"fleet.example/fleet/agentd/certificate"
 	"fleet.example/fleet/agentd/checkin"
+	"fleet.example/fleet/agentd/clock"
 	"fleet.example/fleet/agentd/credential"
 	"fleet.example/fleet/agentd/installation"
+	"fleet.example/fleet/agentd/planetime"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/agentpath"
@@ -95,7 +97,8 @@ func ReachWithStoredConfig(ctx context.Context, data string, to wire.Reachabilit
 	via := newProxySource(data).Current()
 	store := credential.Open(credential.Dir(data))
 	if to.DepotURL == "" {
-		return checkin.VerifyReachable(ctx, store, certificate.Open(credential.Dir(data), store.MachineID), via)
+		certs := certificate.Open(credential.Dir(data), store.MachineID)
+		return checkin.VerifyReachable(ctx, store, certs, via, planetime.Open(data, clock.SystemSource()))
 	}
 	return reachDepot(ctx, depot.Location{URL: to.DepotURL, Pin: to.DepotPin}, routeToDepot(store, via, func() time.Duration { return clockLag }))
 }

@@ -8,6 +8,7 @@ import (
 	"fleet.example/fleet/agentd/certificate"
 	"fleet.example/fleet/agentd/credential"
 	"fleet.example/fleet/agentd/plane"
+	"fleet.example/fleet/agentd/planetime"
 	"fleet.example/fleet/core/client/proxy"
 	"fleet.example/fleet/core/protocol/wire"
 )
@@ -59,7 +60,7 @@ func (l *Loop) dialWithAcceptedAuth(p *credential.PlaneConfig, gate *wire.Creden
 
 // VerifyReachable opens a new connection the way that the check-ins of a new agent would take. It returns nil after any
 // answer, also a refusal: the server has then shown the plane's certificate, so the way is open.
-func VerifyReachable(ctx context.Context, store *credential.Store, certs *certificate.Store, via proxy.Setting) (err error) {
+func VerifyReachable(ctx context.Context, store *credential.Store, certs *certificate.Store, via proxy.Setting, known *planetime.Keeper) (err error) {
 	p, gate := store.PlaneAndGate()
 	if _, has := store.CredentialToPresent(); !has || p == nil {
 		return errors.New("this machine has no usable credential")
@@ -77,6 +78,7 @@ func VerifyReachable(ctx context.Context, store *credential.Store, certs *certif
 	}
 	defer client.Close()
 
+	client.PlaneTime = known
 	err = client.CheckConnection(ctx)
 	if _, answered := errors.AsType[*plane.Refusal](err); answered {
 		return nil

@@ -25,7 +25,7 @@
 // After a sleep or a clock step, it closes its connection. It checks in as soon as the clock is
 // synchronized, waiting at most clock.MaxSyncWait (R27).
 //
-// If the plane's certificate is not valid by this machine's clock, the only effect
+// If the plane's certificate is not valid by this machine's clock, and package planecert finds no excuse, the only effect
 // is the blocker `clock_skew`. The loop keeps trying, and it checks in
 // immediately after the clock was corrected.
 //
@@ -48,8 +48,9 @@
 //   - `machine`, `generation`, `mark` (check-in): which of the machine's own credentials is current. The machine
 //     refuses an answer for another machine. It never deletes the credential that works because of an answer.
 //   - `plane_time` (check-in): the warning `clock_skew`, whether a certificate needs to be renewed, and one of the two
-//     clocks that judge an order (see package order). The machine never sets its clock by
-//     it. A wrong time can make the machine run its probes, but at most once a minute. Each new
+//     clocks that judge an order (see package order). It also dates the second try for an expired certificate, within the
+//     limit in package planetime. The machine never sets its clock by it.
+//     A wrong time can make the machine run its probes, but at most once a minute. Each new
 //     certificate brings the plane's time again.
 //   - `requests.rotate`, `rotate_kind` (check-in): when the credential is rotated, and its kind. At most one rotation
 //     per check-in. It replaces files and adds none.

@@ -90,3 +90,26 @@ func TestInvalidCertificateTimeKeepsCredential(t *testing.T) { // R22
 		t.Errorf("%v, running %t, %d requests", err, m.running(), len(p.Seen()))
 	}
 }
+
+// The machine comes back from a reboot with a clock that is a month ahead, so the plane's certificate seems to have expired.
+func TestClockThatJumpedAheadStillChecksIn(t *testing.T) { // R27, R43
+	t.Parallel()
+	const month = 30 * 24 * time.Hour
+	p, doc := fakeplane.StartWithOwnCA(t, -month)
+	m := newMachine(t)
+	m.install(doc)
+	stored := time.Now().Add(-2*month).UTC().Format(time.RFC3339) + "\n"
+	if err := os.WriteFile(m.data+"/plane-time", []byte(stored), 0o600); err != nil {
+		t.Fatal(err)
+	}
+
+	m.start()
+	p.Await(t, "the warning clock_far_off", func(s seen) bool {
+		return isCheckIn(s) && s.Body.Readiness != nil && wire.FindBlocker(s.Body.Readiness.Blockers, wire.CodeClockFarOff) != nil
+	})
+	m.waitFor("the plane's time in the file", func() bool {
+		text, _ := os.ReadFile(m.data + "/plane-time")
+		at, _ := time.Parse(time.RFC3339, strings.TrimSpace(string(text)))
+		return (time.Since(at) - month).Abs() < time.Hour
+	})
+}

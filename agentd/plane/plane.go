@@ -28,6 +28,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/agentd/credential"
+	"fleet.example/fleet/agentd/planetime"
 	"fleet.example/fleet/core/client/dialer"
 	"fleet.example/fleet/core/client/planecert"
 	"fleet.example/fleet/core/client/proxy"
@@ -59,15 +60,18 @@ type Client struct {
 	// RollbackReceipts, if set before the first request, makes the machine a witness of rollbacks. Every request presents the
 	// receipt, except a short check-in on an open connection (R45).
 	RollbackReceipts *receipt.Keeper
+	// PlaneTime, if set before the first request, excuses a clock that is ahead. See package planecert.
+	PlaneTime *planetime.Keeper
 }
 
 // New returns a client that presents bearer tokens and trusts only p's roots.
 func New(p credential.PlaneConfig, gate *wire.CredentialGate, via proxy.Setting) (*Client, error) {
-	tr, err := newTransport(p, via)
+	c := NewWithTransport(nil, p, gate)
+	tr, err := c.newTransport(p, via)
 	if err != nil {
 		return nil, err
 	}
-	c := NewWithTransport(tr, p, gate)
+	c.http.Transport = tr
 	c.roots = tr.TLSClientConfig.RootCAs
 	return c, nil
 }
@@ -77,16 +81,17 @@ func New(p credential.PlaneConfig, gate *wire.CredentialGate, via proxy.Setting)
 // certificate is not used again.
 func NewMutual(p credential.PlaneConfig, gate *wire.CredentialGate, via proxy.Setting, url string, source func() *tls.Certificate) (*Client, error) {
 	p.URL = url
-	tr, err := newTransport(p, via)
+	c := NewWithTransport(nil, p, gate)
+	tr, err := c.newTransport(p, via)
 	if err != nil {
 		return nil, err
 	}
-	c := NewWithTransport(&mutualTransport{template: tr, getCertificate: source}, p, gate)
+	c.http.Transport = &mutualTransport{template: tr, getCertificate: source}
 	c.usesMutualTLS, c.roots = true, tr.TLSClientConfig.RootCAs
 	return c, nil
 }
 
-func newTransport(p credential.PlaneConfig, via proxy.Setting) (*http.Transport, error) {
+func (c *Client) newTransport(p credential.PlaneConfig, via proxy.Setting) (*http.Transport, error) {
 	var roots *x509.CertPool // nil means the system's roots
 	if p.RootsPEM != wire.SystemRoots {
 		roots = x509.NewCertPool()
@@ -97,7 +102,7 @@ func newTransport(p credential.PlaneConfig, via proxy.Setting) (*http.Transport,
 
 	return via.ConfigureTransport(&http.Transport{
 		DialContext:            dial,
-		TLSClientConfig:        planecert.Config(p.URL, p.RootsPEM, roots),
+		TLSClientConfig:        planecert.ConfigWithKnownTime(p.URL, p.RootsPEM, roots, func() time.Time { return c.PlaneTime.Estimate() }),
 		TLSHandshakeTimeout:    connectTimeout,
 		ResponseHeaderTimeout:  responseTimeout,
 		MaxIdleConns:           2,

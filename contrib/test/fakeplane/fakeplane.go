@@ -25,6 +25,7 @@ import (
 	"testing"
 	"time"
 
+	"fleet.example/fleet/core/protocol/cahint"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 )
@@ -78,10 +79,21 @@ func Start(t testing.TB) (*Plane, wire.Credential) { return StartAt(t, 0) }
 // plane's certificate begins three days before the plane's current time.
 func StartAt(t testing.TB, ahead time.Duration) (*Plane, wire.Credential) {
 	t.Helper()
+	return start(t, ahead, "test root")
+}
+
+// StartWithOwnCA is like StartAt, but the root looks like one that a plane has created, which excuses a wrong clock.
+func StartWithOwnCA(t testing.TB, ahead time.Duration) (*Plane, wire.Credential) {
+	t.Helper()
+	return start(t, ahead, cahint.PlaneRootNamePrefix+"1")
+}
+
+func start(t testing.TB, ahead time.Duration, rootName string) (*Plane, wire.Credential) {
+	t.Helper()
 	p := &Plane{ahead: ahead, Machine: wire.NewMachineID(), Generation: 1, IntervalS: 1, TestFloorS: 0.1}
 	first := secret.New("fm_")
 	p.Current = first.Digest()
-	root, cert := certificate(t, time.Now().Add(ahead))
+	root, cert := certificate(t, time.Now().Add(ahead), rootName)
 	p.Roots = root
 	p.server = httptest.NewUnstartedServer(http.HandlerFunc(p.serve))
 	p.server.TLS = &tls.Config{Certificates: []tls.Certificate{cert}, MinVersion: tls.VersionTLS13}
@@ -104,14 +116,14 @@ func (p *Plane) Addr() string { return p.server.Listener.Addr().String() }
 // CloseConnections closes every connection, as a restart of the plane would.
 func (p *Plane) CloseConnections() { p.server.CloseClientConnections() }
 
-func certificate(t testing.TB, now time.Time) (rootPEM string, leaf tls.Certificate) {
+func certificate(t testing.TB, now time.Time, rootName string) (rootPEM string, leaf tls.Certificate) {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	root := &x509.Certificate{SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "test root"},
+	root := &x509.Certificate{SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: rootName},
 		NotBefore: now.Add(-72 * time.Hour), NotAfter: now.Add(14 * 24 * time.Hour), IsCA: true, BasicConstraintsValid: true,
 		KeyUsage: x509.KeyUsageCertSign}
 	der, err := x509.CreateCertificate(rand.Reader, root, root, &key.PublicKey, key)

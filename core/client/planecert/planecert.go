@@ -1,5 +1,5 @@
 // Package planecert verifies the plane's certificate for a machine, when it joins and when it checks in. It does so as
-// crypto/tls does, with two exceptions.
+// crypto/tls does, with three exceptions.
 //
 // # A clock that is behind
 //
@@ -10,11 +10,18 @@
 //     wrong clock, and says nothing about the server.
 //   - The machine would accept the same certificate if its clock were set forward. An attacker who answers its NTP
 //     requests can already do that, so the exception gives them nothing new.
-//   - A certificate that has expired by the machine's clock is still refused.
 //
 // The price is that a machine without the time cannot tell that a stolen key of the plane has expired. Only a rotation
 // of the root takes that key's power away. Public roots get no exception, because domains change hands, and their
 // former owners keep expired certificates.
+//
+// # A clock that is ahead
+//
+// A weak battery can move a clock weeks ahead, and the repair that would set it arrives through the plane. If the certificate has
+// expired by the machine's clock, it is verified again for a time that the plane's clock is known to have reached (see
+// ConfigWithKnownTime), and again only with a root of the plane's own CA. This second try rejects nothing that the first accepts.
+//
+// The price is that a stolen key still convinces a machine that has been switched off since before that key expired.
 //
 // # New roots of the system
 //
@@ -42,6 +49,12 @@ import (
 // Config returns the configuration for connections to the plane at url. `roots` has the certificates of rootsPEM. If it is
 // nil, the system's roots are trusted.
 func Config(url, rootsPEM string, roots *x509.CertPool) *tls.Config {
+	return ConfigWithKnownTime(url, rootsPEM, roots, func() time.Time { return time.Time{} })
+}
+
+// ConfigWithKnownTime is like Config, but also excuses a clock that is ahead. knownTime() returns a time that the plane's clock
+// has reached, or the zero time.
+func ConfigWithKnownTime(url, rootsPEM string, roots *x509.CertPool, knownTime func() time.Time) *tls.Config {
 	host := wire.URLHostname(url)
 	return &tls.Config{
 		MinVersion:         tls.VersionTLS13,
@@ -49,7 +62,7 @@ func Config(url, rootsPEM string, roots *x509.CertPool) *tls.Config {
 		RootCAs:            roots,
 		InsecureSkipVerify: true, // VerifyConnection takes the place of the default verification
 		VerifyConnection: func(state tls.ConnectionState) error {
-			if err := Verify(state.PeerCertificates, host, roots, time.Now()); err != nil {
+			if err := verify(state.PeerCertificates, host, roots, time.Now(), knownTime()); err != nil {
 				return &tls.CertificateVerificationError{UnverifiedCertificates: state.PeerCertificates, Err: err}
 			}
 			return nil
@@ -59,6 +72,10 @@ func Config(url, rootsPEM string, roots *x509.CertPool) *tls.Config {
 
 // Verify returns nil if the chain, which begins with the server's certificate, is valid for the host.
 func Verify(chain []*x509.Certificate, host string, roots *x509.CertPool, now time.Time) error {
+	return verify(chain, host, roots, now, time.Time{})
+}
+
+func verify(chain []*x509.Certificate, host string, roots *x509.CertPool, now, known time.Time) error {
 	if len(chain) == 0 || host == "" { // without a host, Verify would accept any name
 		return errors.New("the server has no certificate, or the plane's URL has no host")
 	}
@@ -73,9 +90,11 @@ func Verify(chain []*x509.Certificate, host string, roots *x509.CertPool, now ti
 	switch {
 	case err == nil:
 	case roots != nil && now.Before(leaf.NotBefore):
-		opts.CurrentTime = leaf.NotBefore
-		paths, _ := leaf.Verify(opts)
-		if slices.ContainsFunc(paths, func(path []*x509.Certificate) bool { return cahint.IsPlaneCreatedRoot(path[len(path)-1]) }) {
+		if isValidUnderOwnRoot(leaf, opts, now) {
+			return nil
+		}
+	case roots != nil && !known.IsZero() && now.After(leaf.NotAfter):
+		if isValidUnderOwnRoot(leaf, opts, known) {
 			return nil
 		}
 	case roots == nil && runtime.GOOS == "linux" && errors.As(err, new(x509.UnknownAuthorityError)):
@@ -84,6 +103,16 @@ func Verify(chain []*x509.Certificate, host string, roots *x509.CertPool, now ti
 	}
 
 	return err
+}
+
+// isValidUnderOwnRoot reports whether the plane's own CA vouches for the leaf at a time, or later when it becomes valid.
+func isValidUnderOwnRoot(leaf *x509.Certificate, opts x509.VerifyOptions, at time.Time) bool {
+	opts.CurrentTime = at
+	if at.Before(leaf.NotBefore) {
+		opts.CurrentTime = leaf.NotBefore
+	}
+	paths, _ := leaf.Verify(opts)
+	return slices.ContainsFunc(paths, func(path []*x509.Certificate) bool { return cahint.IsPlaneCreatedRoot(path[len(path)-1]) })
 }
 
 // maxRootsFileBytes limits a file of the system's roots, in bytes.

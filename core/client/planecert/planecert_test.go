@@ -55,3 +55,33 @@ func TestOnlyThePlanesOwnRootExcusesAClockThatIsBehind(t *testing.T) { // R27
 		}
 	}
 }
+
+func TestKnownTimeExcusesAClockThatIsAhead(t *testing.T) { // R27
+	own, ownRoots := selfSigned(t, cahint.PlaneRootNamePrefix+"1")
+	stranger, _ := selfSigned(t, cahint.PlaneRootNamePrefix+"1")
+	public, publicRoots := selfSigned(t, "public")
+	now := time.Now()
+	ahead := now.AddDate(0, 1, 0)
+
+	for _, c := range []struct {
+		name       string
+		chain      []*x509.Certificate
+		roots      *x509.CertPool
+		own, known time.Time
+		accepted   bool
+	}{
+		{"valid at the known time", own, ownRoots, ahead, now, true},
+		{"issued after the known time", own, ownRoots, ahead, now.AddDate(0, -1, 0), true},
+		{"the known time is wrong", own, ownRoots, now, ahead, true},
+		{"expired at the known time", own, ownRoots, ahead, now.Add(2 * time.Hour), false},
+		{"no known time", own, ownRoots, ahead, time.Time{}, false},
+		{"another key", stranger, ownRoots, ahead, now, false},
+		{"a pinned public root", public, publicRoots, ahead, now, false},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			if err := verify(c.chain, "plane.example", c.roots, c.own, c.known); (err == nil) != c.accepted {
+				t.Errorf("got error %v, want accepted %t", err, c.accepted)
+			}
+		})
+	}
+}
