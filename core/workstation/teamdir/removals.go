@@ -89,16 +89,21 @@ func (w Writer) SignLapsedRemovals() error {
 		return nil
 	}
 
-	c := change{Header: w.nextHeader()}
+	c := w.Accepted.changeRepeatingRemovals(parts)
+	c.Header = w.nextHeader()
+	return w.writeChange(c)
+}
+
+// changeRepeatingRemovals returns a change, without a header, that makes the same removals as the parts.
+func (a *AcceptedState) changeRepeatingRemovals(parts []partID) (c change) {
 	for _, p := range parts {
 		if p.partName == partRetired {
-			c.Images = append(c.Images, w.Accepted.Chain.Images[machinekey.Public(p.subject)])
+			c.Images = append(c.Images, a.Chain.Images[machinekey.Public(p.subject)])
 			continue
 		}
 		c.Machines = append(c.Machines, machineChange{ChangedParts: []string{p.partName}, Machine: Machine{ID: p.subject, Deleted: p.partName == partDeleted}})
 	}
-
-	return w.writeChange(c)
+	return c
 }
 
 // partsLastSetBy returns, sorted, the parts whose current value comes from a change for which "matches" returns true.
