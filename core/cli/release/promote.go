@@ -43,6 +43,7 @@ fleet asks for confirmation on a terminal and warns in a script.
 A promotion has its own pacing, and uses the version's window unless you pass --window. If the
 promotion fails, the version stays good for its pilots. fleet refuses to promote a version whose
 health check is failing on all of its pilots, or was failing on the last pilot that had it.
+It also refuses machines that the version's author has no access to because of --on.
 
 This command requires an upgraded team and a member with full access. A job should instead
 publish the version again with more machines selected. fleet follows the orders like fleet run,
