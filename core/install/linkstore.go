@@ -13,9 +13,8 @@ type LinkStore interface {
 	Save(context.Context, sshlink.Link) error
 	Update(ctx context.Context, machine string, change func(*sshlink.Link)) error
 
-	// LearnAudienceKey stores what orders for the machine need. ForgetSigningKey removes its signing key, and Forget everything.
+	// LearnAudienceKey stores what orders for the machine need. Forget removes it.
 	LearnAudienceKey(machine string, id wire.Identity) error
-	ForgetSigningKey(machine string) error
 	Forget(ctx context.Context, machines ...string) error
 
 	// QueueFirstLabelsForTeam and QueueDeletionForTeam note a change for the team's directory.

@@ -34,9 +34,5 @@ func (e *Env) Rollback(ctx context.Context, l sshlink.Link, forward bool) (*wire
 		return doc, err
 	}
 
-	if err := e.Links.ForgetSigningKey(l.MachineID); err != nil { // the next connection shows whether that version signs
-		return doc, err
-	}
-
 	return doc, m.saveVersionInLink(ctx, id)
 }

@@ -88,6 +88,5 @@ func (r rollbackChange) AsOrder(agent wire.MachineAgent) (agentmaint.Order, erro
 
 	order := agentmaint.ShellOrder(agentmaint.RollbackScript, args...)
 	order.Replaces = "fleet-rollback"
-	order.MayDowngradeAgent = true
 	return order, agentmaint.RequireMaintenanceOrders(agent)
 }

@@ -150,9 +150,6 @@ func (p *Plan) saveTicketsAndVerify(pending []*PendingOrder, now time.Time) {
 			continue
 		}
 
-		if po.job.RollsBackAgent {
-			ticket.ChallengeSecret = ""
-		}
 		if byOrder[id] == nil {
 			byOrder[id] = &Tickets{OrderID: id, SubmittedAt: now, Machines: map[string]orderformat.ResultTicket{}}
 		}

@@ -48,7 +48,7 @@ func (s *Store) markInterruptedIfUnverified(o *wire.OrderRecord) error {
 // learnSigningKey stores a machine's signing key from a result, if none is known yet. The result proves that the key is the
 // machine's by answering a challenge that only the machine could decrypt.
 //
-// fleet forgets a key when it rolls an agent back, because the older agent may not sign its results. learnSigningKey therefore
+// fleet host audience forgets a key, because an older agent may not sign its results. learnSigningKey therefore
 // ignores orders from before that time, which would bring the key back.
 func (s *Store) learnSigningKey(o *wire.OrderRecord, tickets []datedTicket) error {
 	if o.ResultProof.KeyVoucher == "" || len(tickets) == 0 {

@@ -106,7 +106,7 @@ func TestResultTeachesKeyOnlyWithChallenge(t *testing.T) { // R48
 	r.wantKey(r.key.Public())
 
 	r.must(r.plane.MachineKeys().ForgetSigningKey(r.machine))
-	r.believes("a", genuine) // it is from before the rollback
+	r.believes("a", genuine) // it is from before the key was forgotten
 	r.wantKey("")
 	r.believes("b", r.proof(r.key, "b", r.submit("b", time.Hour), 0))
 	r.wantKey(r.key.Public())

@@ -18,8 +18,6 @@ type Order struct {
 	LocalFiles batch.LocalFiles // in the place of Work.Files
 	Stdin      []byte           // the standard input
 	SkipReason string           // why the machine needs no order; ignored if Work must replace a waiting order
-	// MayDowngradeAgent is set if the order may leave the machine with an older agent that does not sign its results.
-	MayDowngradeAgent bool
 	// CompleteBeforeSubmit, if set, adds the parts that take time or need a key. It is called only for an order that is submitted.
 	CompleteBeforeSubmit func(*Order) error
 }

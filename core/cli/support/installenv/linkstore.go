@@ -18,10 +18,6 @@ func (s linkStore) LearnAudienceKey(machine string, id wire.Identity) error {
 	return err
 }
 
-func (s linkStore) ForgetSigningKey(machine string) error {
-	return s.plane.MachineKeys().ForgetSigningKey(machine)
-}
-
 func (s linkStore) Forget(ctx context.Context, machines ...string) error {
 	return s.plane.MachineKeys().ForgetDeletedMachines(ctx, machines...)
 }
