@@ -76,20 +76,18 @@ func TestLimitedKeyRemovesOnlyWhatItStored(t *testing.T) { // R39
 	}
 
 	for _, c := range []struct {
-		name                     string
-		creator, laterWriter, by ssh.Signer
-		want                     bool
+		name        string
+		creator, by ssh.Signer
+		want        bool
 	}{
-		{"a job, in its own slot", job, job, job, true},
-		{"a job, in its own slot that a member wrote to", job, member, job, true},
-		{"a member, in a job's slot", job, job, member, true},
-		{"a job, in a member's slot", member, member, job, false},
-		{"a job, in a member's slot that it wrote to", member, job, job, false},
+		{"a job, in its own slot", job, job, true},
+		{"a member, in a job's slot", job, member, true},
+		{"a job, in a member's slot", member, job, false},
 	} {
 		for name, remove := range removals {
 			t.Run(c.name+"/"+name, func(t *testing.T) {
 				output, fetched := f.putOrder(f.reserveAs(c.creator))
-				reservation := f.reserveAs(c.laterWriter)
+				reservation := f.reserveAs(c.creator)
 				for number := range 3 { // the first exists already
 					must(t, f.put(reservation, depot.Object{Slot: output.Slot, Stream: depot.StreamOutput, SequenceNumber: number}, "more"))
 				}
@@ -108,6 +106,30 @@ func TestLimitedKeyRemovesOnlyWhatItStored(t *testing.T) { // R39
 			})
 		}
 	}
+
+	t.Run("a job, in a member's upload", func(t *testing.T) {
+		upload := depot.Object{Slot: depot.RandomSlot(), Stream: depot.StreamFiles}
+		must(t, f.put(f.reserveAs(member), upload, "files"))
+		wantStatus(t, removals["delete the slot"](job, upload.Slot), http.StatusForbidden)
+	})
+
+	t.Run("a job that writes first", func(t *testing.T) {
+		for _, content := range []string{"output", strings.Repeat("resumable", 200_000)} {
+			output := depot.Object{Slot: depot.RandomSlot(), Stream: depot.StreamOutput}
+			must(t, f.put(f.reserveAs(job), output, "forged"))
+			must(t, f.put(f.reserveAs(member), output, content))
+
+			next := output
+			next.SequenceNumber++
+			wantStatus(t, f.put(f.reserveAs(job), next, "forged"), http.StatusForbidden)
+			for _, remove := range removals {
+				wantStatus(t, remove(job, output.Slot), http.StatusForbidden)
+			}
+			if text, err := f.Get(t.Context(), output); string(text) != content {
+				t.Errorf("got %.20q and %v, want the machine's output", text, err)
+			}
+		}
+	})
 
 	t.Run("a job, in a slot that is gone", func(t *testing.T) {
 		must(t, removals["delete the slot"](job, depot.RandomSlot()))

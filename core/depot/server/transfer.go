@@ -101,6 +101,9 @@ func (s *Server) authorizeSlotUpload(r *http.Request) (uploadDestination, error)
 
 	slot, object := name[1], name[2]
 	terms, err := s.authorizeReservationToken(r, slot)
+	if err == nil {
+		err = s.claimSlotForUpload(slot, object, terms.SignerFingerprint)
+	}
 	return uploadDestination{
 		uploadKey:    uploadKeyFor(slot, object),
 		object:       object,
