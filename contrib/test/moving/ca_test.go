@@ -195,3 +195,41 @@ func TestCARotation(t *testing.T) { // R26, R27
 
 	w.must("fleet", "login", w.url, "--ca-pin", pin, "--key", w.key)
 }
+
+// The plane finishes a rotation after fleet rotate ca has given up. The team's directory must get the new root.
+func TestLateCARotationReachesTeam(t *testing.T) { // R26
+	t.Parallel()
+	for _, repair := range []string{"by the next command", "by repeating the command"} {
+		t.Run(repair, func(t *testing.T) {
+			t.Parallel()
+			w := newWorld(t)
+			asleep := w.agent("asleep", readFile(t, w.data+"/root.pem"))
+			asleep.takes(w.key)
+			w.must("fleet", "team", "init", "--git", w.root+"/team")
+			asleep.stop()
+
+			pin := w.newRoot()
+			root := readFile(t, w.data+"/root.next.pem")
+			w.fails(8, "asleep", "rotate", "ca", "--to", pin, "--key", w.key, "--timeout", "3s")
+			if repair == "by repeating the command" { // as after an earlier release of fleet
+				w.must("/bin/sh", "-c", `find "$HOME" -name rotations.json -print -delete | grep .`)
+			}
+
+			asleep.start()
+			w.poll("the rotation to finish", func() error {
+				if r := w.rotation("ca"); r.State != wire.RotationDone {
+					return errorf("step %s", r.Step)
+				}
+				return nil
+			})
+			if repair == "by repeating the command" {
+				w.must("fleet", "rotate", "ca", "--to", pin)
+			}
+
+			w.run("", "fleet", "team", "status")
+			w.fleetTrusts(root)
+			w.must("/bin/sh", "-c", `grep -rq "$1" "$2"`, "sh", pin, w.root+"/team/settings")
+			w.fails(9, "already", "rotate", "ca", "--to", pin)
+		})
+	}
+}

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"fleet.example/fleet/contrib/test/inprocess"
 	"fleet.example/fleet/core/protocol/wire"
@@ -94,5 +95,50 @@ func TestFleetUsesOnlyNamedURL(t *testing.T) { // R26
 	_, errOut, exit = p.Run("rotate", "url", "--resume", "--leave", "web-1")
 	if url := p.State().URL(); exit != 0 || url != other.URL {
 		t.Errorf("rotate url --resume --leave: got exit %v, url %v, stderr %q; want exit 0 and url %v", exit, url, errOut, other.URL)
+	}
+}
+
+func TestLaterCommandFinishesRotationToTypedURLOnly(t *testing.T) { // R26
+	const typed = "https://127.0.0.1:1"
+	for _, c := range []struct {
+		name, state, value string
+		age                time.Duration
+		moves              bool
+		requests           int32 // of three commands
+	}{
+		{name: "finished", state: wire.RotationDone, value: typed, moves: true, requests: 1},
+		{name: "the plane names another URL", state: wire.RotationDone, value: "https://127.0.0.1:2", requests: 1},
+		{name: "aborted", state: wire.RotationAborted, requests: 1},
+		{name: "abandoned", state: wire.RotationRunning, age: 24 * time.Hour, requests: 1},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			p := inprocess.NewPlane(t)
+			r := inprocess.SampleRotation()
+			r.Kind, r.Step, r.Value, r.ToValue = wire.MaterialURL, wire.StepRoll, p.URL, typed
+			var requests atomic.Int32
+			p.Rotates = func(string) wire.MaterialRotation {
+				requests.Add(1)
+				return r
+			}
+			if _, errOut, exit := p.Run("rotate", "url", "--to", typed, "--timeout", "1ns"); exit != 8 {
+				t.Fatalf("got exit %d, want 8: %s", exit, errOut)
+			}
+
+			all, _ := p.State().PendingRotations()
+			pending := all[wire.MaterialURL]
+			pending.BegunAt = pending.BegunAt.Add(-c.age)
+			if err := p.State().SetPendingRotation(t.Context(), wire.MaterialURL, pending); err != nil {
+				t.Fatal(err)
+			}
+
+			r.State, r.Value = c.state, c.value
+			requests.Store(0)
+			for range 3 {
+				p.Run("token", "ls")
+			}
+			if url := p.State().URL(); (url == typed) != c.moves || (!c.moves && url != p.URL) || requests.Load() != c.requests {
+				t.Errorf("got the URL %s after %d requests, want %+v", url, requests.Load(), c)
+			}
+		})
 	}
 }

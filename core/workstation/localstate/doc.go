@@ -24,6 +24,7 @@
 //   - `planes/ID/login-key`: path of the key file of the last login.
 //   - `planes/ID/replaced-key`: the old and new key of an unfinished `fleet team replace-key`.
 //   - `planes/ID/urls.json`: the plane's URLs that the user typed or signed.
+//   - `planes/ID/rotations.json`: the URL and root rotations that fleet stopped watching.
 //   - `planes/ID/links.json`: SSH destinations of machines.
 //   - `planes/ID/refused-logins/`: when each machine last refused this workstation's SSH login.
 //   - `planes/ID/admissions/`: for each machine admitted in advance, the secrets that decrypt the encryption key that it
