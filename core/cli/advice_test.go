@@ -215,6 +215,33 @@ func TestAbsentMachineWithRemovedKeyHasWayOut(t *testing.T) {
 	}
 }
 
+func TestReturningMachineDropsKeyOnlyWithQueuedList(t *testing.T) {
+	now := time.Now()
+	sync := func(expires time.Time) []wire.OrderRecord {
+		return []wire.OrderRecord{{ID: wire.NewTeamSyncBatchID(), State: wire.OrderWaiting, ExpiresAt: wire.Time{Time: expires}}}
+	}
+	for _, c := range []struct {
+		name   string
+		orders []wire.OrderRecord
+		drops  bool
+	}{
+		{"queued", sync(now.Add(time.Hour)), true},
+		{"about to be reported as expired", sync(now.Add(-time.Second)), false},
+		{"expired", nil, false},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			f := &advice.Facts{Caller: adviceAdmin, Team: new(advice.Team), Now: now,
+				ProblemMachines:     map[string]wire.Machine{"box": {ID: troubledID, Name: "box", Presence: wire.Absent}},
+				OpenOrdersByMachine: map[string][]wire.OrderRecord{troubledID: c.orders}}
+			f.Team.FormerKeys = []team.LingeringKey{{MaybeAcceptedBy: []string{"box"}}}
+			text := fmt.Sprint(f.Items()[0].Steps)
+			if strings.Contains(text, "it drops the key") != c.drops || strings.Contains(text, "fleet team sync") == c.drops {
+				t.Errorf("got %s", text)
+			}
+		})
+	}
+}
+
 func TestRetryIsOfferedToThoseWhoCanDoIt(t *testing.T) {
 	member := adviceAdmin
 	member.LimitedUsers = []string{"pull"}

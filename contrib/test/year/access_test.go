@@ -146,7 +146,7 @@ func TestSyncHasConditionIfManyMachinesAreAway(t *testing.T) {
 			w.switchOff(m)
 		}
 		w.remove(mo)
-		w.exits(0, dana, "fleet", "unless you already did so after the removal: fleet team sync")
+		w.exits(0, dana, "fleet", "unless the new member list is still queued for them: fleet team sync")
 		w.wakeAll()
 	})
 }

@@ -109,8 +109,16 @@ func describeRights(key teamlist.Key, machines []teamdir.Machine) string {
 }
 
 // confirmWidening asks for confirmation if the command gives an existing member more rights. That is often an accident,
-// because limits that are not repeated on the command line are dropped.
+// because limits that are not repeated on the command line are dropped. It also names the work that the
+// member loses for the same reason.
 func (opts *addOptions) confirmWidening(ctx context.Context, c *command.Call, change team.RightsChange) error {
+	question := "Give " + opts.MemberName + " these wider permissions (yes/no)? "
+	if lost := change.LostWork(); len(lost) > 0 {
+		c.Notef("fleet: warning: this command no longer allows %s: %s", opts.MemberName, strings.Join(lost, "; "))
+		c.Notef("  a flag such as --allow-script replaces all of its earlier values, so repeat those that you want to keep")
+		question = "Replace " + opts.MemberName + "'s permissions (yes/no)? "
+	}
+
 	gains := change.Gains()
 	if len(gains) == 0 {
 		return nil
@@ -126,5 +134,5 @@ func (opts *addOptions) confirmWidening(ctx context.Context, c *command.Call, ch
 		c.Notef("  without --keep-limits, any limit that you do not specify again is removed")
 	}
 
-	return c.ConfirmIfInteractive(ctx, opts.yes, "Give "+opts.MemberName+" these wider permissions (yes/no)? ")
+	return c.ConfirmIfInteractive(ctx, opts.yes, question)
 }

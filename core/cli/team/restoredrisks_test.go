@@ -128,3 +128,16 @@ func TestMachineOnServerThatRefusesListIsNotUnreachable(t *testing.T) { // R54
 		}
 	}
 }
+
+func TestWaitNamesFlagOnceOnlyParkedMachinesAreMissing(t *testing.T) { // R54
+	spare := wire.Machine{ID: wire.NewMachineID(), Name: "spare", Labels: map[string]string{"fleet.silence": "forever"}}
+	plane := statetest.NewPlaneInTeam(t, spare, wire.Machine{ID: wire.NewMachineID(), Name: "kiosk"})
+	for missing, want := range map[string]bool{"spare": true, "kiosk spare": false} {
+		var said strings.Builder
+		call := &command.Call{Stderr: command.NewText(&said), Getenv: func(string) string { return "" }}
+		r := &serverReopening{call: factory.CallOf(call), plane: plane, machineWitnesses: team.Witnesses{SilentSinceRestore: strings.Fields(missing)}}
+		if r.explainWaitForParkedMachines() != want || strings.Contains(said.String(), "--accept-risk absent-machines") != want {
+			t.Errorf("with %s missing, got %q", missing, &said)
+		}
+	}
+}

@@ -102,6 +102,30 @@ func (c RightsChange) gainsOf(key teamlist.Key) []RightsGain {
 	return slices.MinFunc(comparisons, func(a, b []RightsGain) int { return cmp.Compare(len(a), len(b)) })
 }
 
+// LostWork returns the commands, scripts, releases and directories that drop out of a limited key's allowlist. A script whose
+// content changes under the same name is not lost.
+func (c RightsChange) LostWork() (lost []string) {
+	byName := func(key teamlist.Key) []string {
+		limits := limitsOf(key.Signer)
+		limits.AllowedScripts = signerfile.RunnableScripts(&limits)
+		for i, script := range limits.AllowedScripts {
+			limits.AllowedScripts[i].SHA256 = script.Name
+		}
+		return allowlistEntries(&limits)
+	}
+
+	for _, key := range c.KeysAfter {
+		earlier, listed := teamlist.FindKey(c.KeysBefore, key.Fingerprint)
+		if listed && key.HasAllowlist() {
+			remaining := byName(key)
+			lost = append(lost, slices.DeleteFunc(byName(earlier), func(work string) bool { return slices.Contains(remaining, work) })...)
+		}
+	}
+
+	slices.Sort(lost)
+	return slices.Compact(lost)
+}
+
 // RestrictsFullKey reports whether the change turns a full key into a limited one.
 func (c RightsChange) RestrictsFullKey() bool {
 	return slices.ContainsFunc(c.KeysBefore, func(earlier teamlist.Key) bool {
