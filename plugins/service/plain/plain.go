@@ -25,6 +25,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"fleet.example/fleet/plugins/crontab"
 	"fleet.example/fleet/plugins/sdk"
 )
 
@@ -64,7 +65,7 @@ func (Manager) Detect(ctx context.Context, h sdk.Host) (sdk.Detection, error) {
 		d.Scopes = append(d.Scopes, sdk.ScopeSystem)
 	}
 
-	switch _, err := readCrontab(ctx, h); {
+	switch _, err := crontab.Read(ctx, h); {
 	case err == nil:
 		d.Reason = "a shell script runs the agent, and crontab starts it after a reboot"
 	case errors.Is(err, sdk.ErrUnsupported):
@@ -204,7 +205,7 @@ func (Manager) Enable(ctx context.Context, h sdk.Host, s sdk.Spec) error {
 	if err != nil {
 		return fmt.Errorf("%w: %w", sdk.ErrUnsupported, err)
 	}
-	if err := setOwnCronLine(ctx, h, s, line); err != nil {
+	if err := crontab.SetLine(ctx, h, cronLineTag(s), line); err != nil {
 		return err
 	}
 	return setCronMarker(ctx, h, s, true)
@@ -235,7 +236,7 @@ func (Manager) Restart(ctx context.Context, h sdk.Host, s sdk.Spec) error {
 // Disable removes the @reboot line and stops the service. If the crontab cannot be edited, Disable returns that error
 // only if the line may still be there.
 func (m Manager) Disable(ctx context.Context, h sdk.Host, s sdk.Spec) error {
-	err := setOwnCronLine(ctx, h, s, "")
+	err := crontab.SetLine(ctx, h, cronLineTag(s), "")
 	if errors.Is(err, sdk.ErrUnsupported) {
 		if has, readErr := hasCronLineOrMarker(ctx, h, s); readErr == nil && !has {
 			err = nil
@@ -249,7 +250,7 @@ func (m Manager) Disable(ctx context.Context, h sdk.Host, s sdk.Spec) error {
 
 // hasCronLine reports whether the crontab contains the @reboot line.
 func hasCronLine(ctx context.Context, h sdk.Host, s sdk.Spec) (bool, error) {
-	lines, err := readCrontab(ctx, h)
+	lines, err := crontab.Read(ctx, h)
 	if errors.Is(err, sdk.ErrUnsupported) {
 		return false, nil
 	}

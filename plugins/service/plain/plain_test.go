@@ -21,9 +21,9 @@ import (
 	"fleet.example/fleet/plugins/sdk/conformance"
 )
 
-// crontab simulates the program crontab. It stores the lines in a file and prints the same
+// fakeCrontab simulates the program crontab. It stores the lines in a file and prints the same
 // messages as the real program.
-const crontab = `tab=$(dirname "$0")/../state/crontab
+const fakeCrontab = `tab=$(dirname "$0")/../state/crontab
 case $1 in
 -l) [ -f "$tab" ] || { echo "no crontab for $USER" >&2; exit 1; }; cat "$tab" ;;
 -r) rm "$tab" ;;
@@ -33,7 +33,7 @@ esac
 
 func newWorld(t testing.TB, data string) *world.World {
 	w := world.New(t, data)
-	w.Bin("crontab", crontab)
+	w.Bin("crontab", fakeCrontab)
 	t.Cleanup(func() { // stop the agent if a failed test left it running
 		if _, err := os.Stat(supervisorScriptPath(w.Spec())); err == nil {
 			_ = Manager{}.Stop(context.Background(), w.Host, w.Spec())
