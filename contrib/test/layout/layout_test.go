@@ -96,7 +96,7 @@ var rules = []rule{
 	{from: []string{"planed"}, may: []string{"planed", "core"}, why: "agentd and planed share only the wire types"},
 	{
 		from: []string{"core"},
-		may:  []string{"core", "plugins/sdk", "plugins/firstparty", "transports/direct"},
+		may:  []string{"core", "plugins/sdk", "plugins/firstparty", "plugins/crontab", "plugins/logind", "transports/direct"},
 		why:  "core is below agentd and planed, and starts plugins as programs",
 	},
 	{

@@ -272,6 +272,12 @@ func (s *Service) Register(ctx context.Context, version string, before *wire.Ser
 		s.enableLinger(ctx, &r)
 	}
 
+	if added, err := AddReviveLine(ctx, s.Host, &r.Record); err != nil {
+		r.Caveats = append(r.Caveats, "cannot add the crontab line that restarts the agent: "+err.Error())
+	} else if added {
+		r.Caveats = append(r.Caveats, ReviveNote)
+	}
+
 	return r, nil
 }
 

@@ -143,6 +143,9 @@ func (inst *Installation) UnregisterService(ctx context.Context) (bool, string, 
 	if err := s.Manager.Disable(ctx, s.Host, s.Spec); err != nil {
 		return false, "", err
 	}
+	if err := osservice.RemoveReviveLine(ctx, inst.RemoteShell, inst.ServiceRecord); err != nil {
+		return false, "", err
+	}
 	if err := inst.removeLimitsDropIn(ctx); err != nil {
 		return false, "", err
 	}

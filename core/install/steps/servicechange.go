@@ -29,6 +29,10 @@ func (c *serviceChange) run(ctx context.Context) (ServiceOutcome, error) {
 	}
 
 	c.recordBootSupport(ctx)
+	if _, err := osservice.AddReviveLine(ctx, c.inst.RemoteShell, &c.nextConfig.Record); err != nil {
+		c.inst.deps.warn("cannot add the crontab line that restarts the agent: %v", err)
+	}
+
 	if !c.filesDiffer {
 		if err := c.inst.writeServiceState(ctx, applied); err != nil { // for example, on a full disk
 			c.inst.deps.Verbosef("%v", err)

@@ -1,0 +1,82 @@
+package osservice
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path"
+	"strings"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/agentpath"
+	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/plugins/crontab"
+	"fleet.example/fleet/plugins/sdk"
+)
+
+// Two ordinary events leave a systemd user unit down until the account's next login or longer. A memory shortage kills the account's
+// service manager, which nothing starts again. And a manager that starts before the home directory is mounted never reads the unit.
+// cron is the only program outside the manager that can repair both without root.
+//
+// The invariant: the crontab line overrides no decision. It acts only while the account lingers and the unit is enabled, and only on a
+// manager that has failed or has never tried to start the unit. fleet adds the line once, so deleting it is a decision too.
+
+// reviveScript takes the account's name and ID, and the unit. Enabling lingering again starts the manager.
+const reviveScript = `test -e /var/lib/systemd/linger/$1 -a -L "$HOME"/.config/systemd/user/default.target.wants/$3 || exit; ` +
+	`systemctl -q is-failed user@$2.service && exec loginctl enable-linger $2; export XDG_RUNTIME_DIR=/run/user/$2; ` +
+	`test "$(systemctl --user show --value -p ConditionTimestampMonotonic $3)" = 0 && systemctl --user daemon-reload && systemctl --user start $3`
+
+// reviveMarkerFile is in agentpath.ServiceDir. It exists once the line has been added.
+const reviveMarkerFile = "revive.added"
+
+// ReviveNote tells the user what AddReviveLine has done.
+const ReviveNote = "added a crontab line that restarts the agent if the account's service manager dies"
+
+func reviveTag(rec *wire.ServiceRecord) string { return " # fleet:revive:" + rec.Unit }
+
+func isSystemdUserUnit(rec *wire.ServiceRecord) bool {
+	return rec.Manager == Systemd && rec.InstallScope == agentpath.ScopeUser
+}
+
+// AddReviveLine adds the crontab line for a systemd user unit, unless it was added before. The agent works without the line, so an
+// account that cannot have a crontab is no error.
+func AddReviveLine(ctx context.Context, h sdk.Host, rec *wire.ServiceRecord) (added bool, err error) {
+	needsQuotes := func(word string) bool { return printable.ShellCommand(word) != word || strings.Contains(word, "%") }
+	if !isSystemdUserUnit(rec) || needsQuotes(rec.Account) || needsQuotes(rec.Unit) {
+		return false, nil
+	}
+
+	marker := path.Join(rec.DataDir, agentpath.ServiceDir, reviveMarkerFile)
+	if wasAdded, err := sdk.Exists(ctx, h, marker); wasAdded || err != nil {
+		return false, err
+	}
+
+	facts, err := h.Facts(ctx)
+	if err != nil {
+		return false, err
+	}
+
+	// The script has its own shell, because a crontab can set SHELL.
+	line := fmt.Sprintf("*/5 * * * * /bin/sh -c 'exec >/dev/null 2>&1; %s' sh %s %d %s", reviveScript, rec.Account, facts.UID, rec.Unit)
+	if err := crontab.SetLine(ctx, h, reviveTag(rec), line+reviveTag(rec)); err != nil {
+		return false, ignoreUnsupported(err)
+	}
+
+	_, err = h.Run(ctx, sdk.Command{Argv: []string{"/bin/sh", "-c", `umask 077 && mkdir -p "${1%/*}" && : >"$1"`, "sh", marker}})
+	return true, err
+}
+
+// RemoveReviveLine undoes AddReviveLine. A line that stays behind does nothing, because the unit is no longer enabled.
+func RemoveReviveLine(ctx context.Context, h sdk.Host, rec *wire.ServiceRecord) error {
+	if !isSystemdUserUnit(rec) {
+		return nil
+	}
+	return ignoreUnsupported(crontab.SetLine(ctx, h, reviveTag(rec), ""))
+}
+
+func ignoreUnsupported(err error) error {
+	if errors.Is(err, sdk.ErrUnsupported) {
+		return nil
+	}
+	return err
+}
