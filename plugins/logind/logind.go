@@ -1,14 +1,16 @@
 // Package logind escapes account names as systemd-logind does, and builds the commands that change logind's
-// settings for one account. The commands can be pasted into a shell, even for an account name like DOMAIN\name.
+// settings for one account. It also knows which accounts must not linger. The commands can be pasted into a shell, even for an account name like DOMAIN\name.
 //
 // The package must not know which plugin uses it.
 package logind
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"io/fs"
+	"slices"
 	"strings"
 	"unicode"
 
@@ -45,6 +47,43 @@ func Lingers(ctx context.Context, h sdk.Host, account string) (bool, error) {
 	}
 	return err == nil, err
 }
+
+// FileSystemTypeCommand prints the types of the file systems that hold dir, the topmost last. HomeNeedsLogin runs it.
+func FileSystemTypeCommand(dir string) []string {
+	return []string{"findmnt", "-rno", "FSTYPE", "-T", dir}
+}
+
+// AttributesCommand prints the attributes of dir, where E stands for fscrypt. HomeNeedsLogin runs it.
+func AttributesCommand(dir string) []string { return []string{"lsattr", "-d", dir} }
+
+// HomeNeedsLogin reports whether only a login unlocks the account's home directory: with eCryptfs, gocryptfs and its relatives,
+// fscrypt or systemd-homed. Such an account must not linger. Its service manager would start at boot without the account's units,
+// and a later login would not start them either. An unknown mount does not count, because a machine that wrongly waits for a login is lost.
+func HomeNeedsLogin(ctx context.Context, h sdk.Host) bool {
+	f, err := h.Facts(ctx)
+	if err != nil {
+		return false
+	}
+
+	words := func(argv []string) []string {
+		r, _ := h.Run(ctx, sdk.Command{Argv: argv})
+		return strings.Fields(string(r.Stdout))
+	}
+
+	stacked := words(FileSystemTypeCommand(f.Home + "/."))
+	if len(stacked) > 0 && slices.Contains([]string{"ecryptfs", "fuse.gocryptfs", "fuse.encfs", "fuse.cryfs"}, stacked[len(stacked)-1]) {
+		return true
+	}
+	if attributes := words(AttributesCommand(f.Home + "/.")); len(attributes) > 0 && strings.Contains(attributes[0], "E") {
+		return true
+	}
+
+	userRecord, _, _ := h.ReadFile(ctx, f.Home+"/.identity", 0)
+	return bytes.Contains(userRecord, []byte(`"userName"`))
+}
+
+// LockedHomeDetail says when the agent of such an account runs.
+const LockedHomeDetail = "the home directory is encrypted until a login, so the agent runs only while the account is logged in"
 
 // EnableLingerCommand returns the command that enables lingering.
 func EnableLingerCommand(account string) string {

@@ -16,6 +16,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/backoff"
+	"fleet.example/fleet/plugins/logind"
 	"fleet.example/fleet/plugins/sdk"
 )
 
@@ -284,7 +285,15 @@ func (s *Service) Register(ctx context.Context, version string, before *wire.Ser
 // enableLinger enables systemd lingering if the service needs it to keep running after logout. On failure, it adds
 // a warning to r.
 func (s *Service) enableLinger(ctx context.Context, r *Registration) {
-	l, err := s.Manager.Linger(ctx, s.Host, s.Spec, true)
+	l, err := s.Manager.Linger(ctx, s.Host, s.Spec, false)
+	if err == nil && !l.Enabled && logind.HomeNeedsLogin(ctx, s.Host) {
+		r.Caveats = append(r.Caveats, logind.LockedHomeDetail)
+		return
+	}
+
+	if err == nil && !l.Enabled {
+		l, err = s.Manager.Linger(ctx, s.Host, s.Spec, true)
+	}
 	if err == nil && !l.Enabled && s.TrySudo != nil {
 		var can bool
 		can, err = s.TrySudo(ctx)

@@ -52,8 +52,9 @@ const repairHint = "; without SSH: fleet run MACHINE --repair -- "
 func Describe(version string) sdk.Description {
 	return sdk.Description{
 		Name: "host", Version: version, Targets: []string{"linux", "darwin"},
-		Summary:  "checks the service, disk, memory, clock and credential",
-		Commands: [][]string{{"sysctl", "-n", "kern.memorystatus_level"}, {"sysctl", "-n", "hw.memsize"}, {"crontab", "-l"}, killSettingsCommand},
+		Summary: "checks the service, disk, memory, clock and credential",
+		Commands: [][]string{{"sysctl", "-n", "kern.memorystatus_level"}, {"sysctl", "-n", "hw.memsize"}, {"crontab", "-l"}, killSettingsCommand,
+			logind.FileSystemTypeCommand("/*"), logind.AttributesCommand("/*")},
 	}
 }
 
@@ -135,6 +136,10 @@ func checkLinger(ctx context.Context, h sdk.Host, f sdk.Facts) ([]sdk.Finding, e
 	on, err := logind.Lingers(ctx, h, f.User)
 	if err != nil || on {
 		return nil, err
+	}
+	if logind.HomeNeedsLogin(ctx, h) {
+		return []sdk.Finding{{Code: LingerDisabled, Severity: sdk.SeverityWarn, Detail: logind.LockedHomeDetail,
+			Remedy: "to run it without a login, install it with --scope system or in another account"}}, nil
 	}
 	return []sdk.Finding{{
 		Code: LingerDisabled, Severity: sdk.SeverityBlock,
