@@ -67,7 +67,11 @@ done`
 // UnitDataDirShellFunc defines the shell function unit_data, which reads the systemd unit file $1 and prints the agent's
 // data directory.
 const UnitDataDirShellFunc = `
-unit_data() { [ -r "$1" ] && sed -n 's/%%/%/g; s|^ConditionPathExists=!\(.*\)/` + StopLatchFile + `$|\1|p' "$1"; }
+unit_data() {
+  [ -r "$1" ] || return
+  ! grep -q '^ConditionPathExists=!%h/.*/` + StopLatchFile + `$' "$1" || printf %s "${1%/.config/systemd/user/*}"
+  sed -n 's/=!%h/=!/; s/%%/%/g; s|^ConditionPathExists=!\(.*\)/` + StopLatchFile + `$|\1|p' "$1"
+}
 `
 
 // HomeSurveyScript is SurveyScript with the home directory as an additional first argument. It also finds an

@@ -56,6 +56,7 @@ func (Manager) Render(_ context.Context, f sdk.Facts, s sdk.Spec) (sdk.Rendered,
 
 	var b strings.Builder
 	line := func(format string, args ...any) { fmt.Fprintf(&b, format+"\n", args...) }
+	relocate := homeRelocator(f, s)
 	line("# Written by fleet. If you edit this file, updates leave it alone. To change a setting, prefer systemctl edit.")
 	line("[Unit]")
 	line("Description=fleet agent%s", unitDescriptionSuffix(s))
@@ -64,7 +65,7 @@ func (Manager) Render(_ context.Context, f sdk.Facts, s sdk.Spec) (sdk.Rendered,
 		line("After=network.target")
 	}
 
-	line("ConditionPathExists=!%s", escapeSpecifiers(s.Latch))
+	line("ConditionPathExists=!%s", relocate(escapeSpecifiers(s.Latch)))
 	// Every host that shares the home directory starts this unit. On a host of another architecture, the agent cannot
 	// even start, so it has no way to prevent systemd from restarting it forever. The unit therefore starts only if
 	// the architecture matches or the home directory is not marked as shared. The "|" means that one of these
@@ -73,7 +74,7 @@ func (Manager) Render(_ context.Context, f sdk.Facts, s sdk.Spec) (sdk.Rendered,
 		for _, kernel := range kernels {
 			line("ConditionArchitecture=|%s", kernel)
 		}
-		line("ConditionPathExists=|!%s", escapeSpecifiers(s.SharedHomeFile()))
+		line("ConditionPathExists=|!%s", relocate(escapeSpecifiers(s.SharedHomeFile())))
 	}
 
 	line("StartLimitIntervalSec=0")
@@ -82,10 +83,10 @@ func (Manager) Render(_ context.Context, f sdk.Facts, s sdk.Spec) (sdk.Rendered,
 	line("Type=notify")
 	line("NotifyAccess=main")
 	if s.Scope == sdk.ScopeSystem && !envMayFork(f) {
-		line("ExecStart=%s", execStartLine(wrapInEnv(s.Argv)))
+		line("ExecStart=%s", execStartLine(wrapInEnv(s.Argv), relocate))
 		line("SyslogIdentifier=%s", quoteUnitWord(path.Base(s.Argv[0])))
 	} else {
-		line("ExecStart=%s", execStartLine(s.Argv))
+		line("ExecStart=%s", execStartLine(s.Argv, relocate))
 	}
 
 	// The "-" makes systemd ignore a guard that fails. Each ${…} is one argument, even if it is empty.
@@ -94,8 +95,8 @@ func (Manager) Render(_ context.Context, f sdk.Facts, s sdk.Spec) (sdk.Rendered,
 		guard = wrapInEnv(guard)
 	}
 
-	line("ExecStartPre=-%s starting", execStartLine(guard))
-	line("ExecStopPost=-%s ended ${EXIT_STATUS} ${SERVICE_RESULT}", execStartLine(guard))
+	line("ExecStartPre=-%s starting", execStartLine(guard, relocate))
+	line("ExecStopPost=-%s ended ${EXIT_STATUS} ${SERVICE_RESULT}", execStartLine(guard, relocate))
 	line("WatchdogSec=%d", watchdogSeconds)
 	line("Restart=always")
 	line("RestartSec=2")
@@ -269,7 +270,7 @@ func quoteArgument(s string) string {
 // execStartLine returns the command line for ExecStart. If the program's path contains a quote, backslash or dollar
 // sign, the command runs it through a shell. This is necessary because systemd 252 rejects quotes in that path,
 // and does not unescape $$ there.
-func execStartLine(argv []string) string {
+func execStartLine(argv []string, relocate func(string) string) string {
 	words := make([]string, 0, len(argv)+3)
 	if strings.ContainsAny(argv[0], `"'$\`) {
 		words = append(words, "/bin/sh", "-c", `"exec \"$$0\" \"$$@\""`, quoteArgument(argv[0]))
@@ -279,7 +280,25 @@ func execStartLine(argv []string) string {
 	for _, a := range argv[1:] {
 		words = append(words, quoteArgument(a))
 	}
+	for i, word := range words {
+		words[i] = relocate(word)
+	}
 	return strings.Join(words, " ")
+}
+
+// homeRelocator returns a function that replaces the home directory at the start of an escaped word by %h, so that a user unit
+// survives a move of the home. In a system unit, %h is root's home. A home with special characters stays as it is, because systemd
+// would interpret them after it has expanded %h.
+func homeRelocator(f sdk.Facts, s sdk.Spec) func(word string) string {
+	isRelocatable := s.Scope == sdk.ScopeUser && len(f.Home) > 1 && !strings.ContainsAny(f.Home, `"'$\%`)
+	return func(word string) string {
+		for _, quote := range []string{"", `"`} {
+			if rest, isInHome := strings.CutPrefix(word, quote+f.Home+"/"); isInHome && isRelocatable {
+				return quote + "%h/" + rest
+			}
+		}
+		return word
+	}
 }
 
 // wrapInEnv wraps argv in env(1), which executes the program without forking.

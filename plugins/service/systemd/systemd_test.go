@@ -210,7 +210,7 @@ func TestSystemdAcceptsUnit(t *testing.T) {
 					cmd.Args = slices.Insert(cmd.Args, 1, "--user")
 				}
 
-				cmd.Env = append(os.Environ(), "XDG_RUNTIME_DIR="+w.Dir)
+				cmd.Env = append(os.Environ(), "XDG_RUNTIME_DIR="+w.Dir, "HOME="+w.Host.HostFacts.Home)
 				out, err := cmd.CombinedOutput()
 				// If systemd cannot find the program or ignores a line, the output
 				// contains the name of the unit file.
