@@ -53,7 +53,8 @@ func (s *Server) mintToken(w http.ResponseWriter, r *http.Request) error {
 	grant := token.Grant{Workspace: req.OnlyWorkspace, LoginEnv: req.LoginEnv,
 		RelaySessionID: r.Header.Get(wire.HeaderRelay), MintedBy: s.actorForNewToken(r, req.By)}
 	if grant.RelaySessionID != "" { // a relay has no SSH login, so it gets the one that orders have
-		grant.LoginEnv, _ = login.LoadForCommand(s.Sessions.Dirs().Data) // the start of the relay has logged the error
+		saved, _ := login.LoadForCommand(s.Sessions.Dirs().Data) // the start of the relay has logged the error
+		grant.LoginEnv = login.WithCurrentShell(r.Context(), saved)
 	}
 
 	t, until := s.Tokens.Mint(time.Duration(req.LifetimeS*float64(time.Second)), grant)
