@@ -210,8 +210,9 @@ func (w *namesWorld) reconnectsAfter(move func()) {
 
 // refusesMovedNameWithoutDepot gives the name db to a new machine, and then back.
 func (w *namesWorld) refusesMovedNameWithoutDepot() {
-	w.must("fleet", "rename", "db", "retired")
-	w.must("fleet", "admit", "db", "--out", w.t.TempDir())
+	withoutDepot := func(args ...string) { w.fails(8, "not yet shared with your team", args...) }
+	withoutDepot("rename", "db", "retired")
+	withoutDepot("admit", "db", "--out", w.t.TempDir())
 	colleagues := w.users[2:]
 	for _, u := range colleagues {
 		u.ageNames()
@@ -220,8 +221,8 @@ func (w *namesWorld) refusesMovedNameWithoutDepot() {
 		}
 	}
 
-	w.must("fleet", "rename", "db", "spare")
-	w.must("fleet", "rename", "retired", "db")
+	withoutDepot("rename", "db", "spare")
+	withoutDepot("rename", "retired", "db")
 	for _, u := range colleagues {
 		if r := u.run("fleet", "exec", "-n", "--or-depot", "db", "--", "whoami"); w.overSSH && r.out != "fourth\n" {
 			w.t.Errorf("%s after the name moved back: got %s, want the same machine as before", u.name, r)

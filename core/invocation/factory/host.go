@@ -38,7 +38,7 @@ func ResolveHostArgument(ctx context.Context, c *Call, word string, flags sshcon
 	}
 
 	stored, ambiguous := lookup.FindLinkedOrRelayed(p, word)
-	if stored.Link != nil && c.Factory.NeedsMachineNameSync(p) {
+	if stored.Link != nil && p.Membership().SyncsThroughDepot() {
 		_, stored, ambiguous = c.Factory.FindStoredMachine(word)
 	}
 	if ambiguous != nil && fault.CodeOf(ambiguous) != "ambiguous" {
