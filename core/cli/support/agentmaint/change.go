@@ -169,6 +169,12 @@ func confirmDestructiveOrders(ctx context.Context, c *command.Call, sel *fanout.
 		}
 	}
 
-	c.Notef("fleet has no SSH link to %s. Installing the agent again may need a visit to the machine.", fanout.FoldedNamesWithCount(unlinked))
+	names := fanout.FoldedNamesWithCount(unlinked)
+	if c.WantsJSON() {
+		return fault.New(fault.Refused, "not_confirmed", "cannot prompt to confirm an order for %s; nothing was changed", names).
+			WithHint("%s", c.RerunCommand(command.WithFlag("or-order")))
+	}
+
+	c.Notef("fleet has no SSH link to %s. Installing the agent again may need a visit to the machine.", names)
 	return c.ConfirmIfInteractive(ctx, false, "Uninstall by order (yes/no)? ")
 }
