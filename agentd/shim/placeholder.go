@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"os/signal"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"time"
 
@@ -25,8 +26,10 @@ const (
 	placeholderArg = "--placeholder"
 	// placeholderFD is the pipe on which a placeholder reads its placeholderPlan.
 	placeholderFD = 3
-	// placeholderReportFD is the pipe on which a placeholder says why the command cannot start. A successful exec closes it.
+	// placeholderReportFD is the pipe on which a placeholder writes execMark just before it executes the command, and then any
+	// reason why the command cannot start. A successful exec closes the pipe.
 	placeholderReportFD = 4
+	execMark            = "+"
 	// maxStartErrorBytes limits that report.
 	maxStartErrorBytes = 16 << 10
 	// placeholderDelay is how long a lookup can take without a placeholder. It is no deadline: automounts and sleeping disks are slow.
@@ -53,13 +56,16 @@ type lateStart struct {
 }
 
 // readLateStart reads and closes a placeholder's report. Its goroutine ends with the placeholder.
-func readLateStart(report *os.File) *lateStart {
+func readLateStart(report *os.File, isOrder bool) *lateStart {
 	l := &lateStart{reported: make(chan struct{})}
 	go func() {
 		defer close(l.reported)
 		defer report.Close()
 		reason, _ := io.ReadAll(io.LimitReader(report, maxStartErrorBytes))
-		l.startError = string(reason)
+		l.startError = strings.TrimPrefix(string(reason), execMark)
+		if len(reason) == 0 && !isOrder {
+			l.startError = "the command was stopped before it could start"
+		}
 	}()
 	return l
 }
@@ -109,7 +115,7 @@ func startPlaceholder(c *Config, pending <-chan programLookup) (*command, error)
 		return nil, err
 	}
 	defer theirReport.Close()
-	late := readLateStart(report)
+	late := readLateStart(report, c.TiedToHost)
 
 	atRoot := *c
 	atRoot.Cwd = "/"
@@ -201,6 +207,7 @@ func placeholderMain(args []string) (exit int) {
 	}
 
 	syscall.CloseOnExec(placeholderReportFD)
+	report := os.NewFile(placeholderReportFD, "report")
 	pipe := os.NewFile(placeholderFD, "plan")
 	var plan placeholderPlan
 	err := json.NewDecoder(io.LimitReader(pipe, maxConfig)).Decode(&plan)
@@ -210,11 +217,12 @@ func placeholderMain(args []string) (exit int) {
 	case err != nil:
 		plan.FailureExit = new(startFailureExit(fmt.Errorf("the session host exited before the command could start: %w", err)))
 	case plan.FailureExit == nil:
+		report.WriteString(execMark)
 		plan.FailureExit = new(startFailureExit(plan.execute()))
 	}
 
 	if plan.ReportsFailure {
-		os.NewFile(placeholderReportFD, "report").WriteString(plan.FailureExit.StartError)
+		report.WriteString(plan.FailureExit.StartError)
 	} else {
 		fmt.Fprintln(os.Stderr, "fleet:", plan.FailureExit.StartError)
 	}

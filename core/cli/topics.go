@@ -105,7 +105,8 @@ For run and order submit, the plane enforces --parallel and --max-failed, and --
 default: see fleet help rollouts. fleet help strict lists the selections that fleet refuses.
 
 fleet reports one result per machine. Failures with the same cause share a message, and the
-summary includes the command to retry the machines that failed or were not started. The exit
+summary includes the command to retry the machines that failed or were not started, except those
+on which it may still be running. The exit
 code is 3 if some machines failed. With --jsonl, each result is printed on one line as soon as
 it is available:
 {"machine","name","ok","exit","error","document"}. "document" is what --json prints for one
