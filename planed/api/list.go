@@ -103,7 +103,7 @@ func (a *API) machinesRenamedAfter(ctx context.Context, seq uint64) (renamed []w
 
 		for _, e := range log.Entries {
 			next = e.Seq
-			if e.Action == machine.ActionRename {
+			if e.Action == machine.ActionRename || e.Action == machine.ActionReadmit {
 				renamed = append(renamed, wire.MachineSortKey{ID: strings.TrimPrefix(e.Subject, "machine:")})
 			}
 		}

@@ -294,7 +294,7 @@ func (r *Row) Readmit(a Admission, now time.Time) (machinecred.AdmitOutcome, []a
 
 	r.CredentialIssuedAt, r.CredentialStagedAt, r.CloneSuspected = now, time.Time{}, false
 	r.applyAdmission(a)
-	return outcome, r.singleEvent(now, a.By.AuditActor, "machine.readmit", map[string]string{"owner": r.Owner, "name": r.Name}), nil
+	return outcome, r.singleEvent(now, a.By.AuditActor, ActionReadmit, map[string]string{"owner": r.Owner, "name": r.Name}), nil
 }
 
 func (r *Row) applyAdmission(a Admission) {
@@ -314,8 +314,11 @@ func (r *Row) applyAdmission(a Admission) {
 	}
 }
 
-// ActionRename is the audit log's action for Rename.
-const ActionRename = "machine.rename"
+// These actions in the audit log can change the name of a machine that has one.
+const (
+	ActionRename  = "machine.rename"
+	ActionReadmit = "machine.readmit"
+)
 
 // Rename sets the name that a person chose.
 func (r *Row) Rename(by Requester, name string, now time.Time) ([]audit.Event, error) {

@@ -159,7 +159,13 @@ func (c *Client) eachMachinePage(ctx context.Context, f wire.MachineFilter, each
 		if renamedAfter > 0 {
 			full.Set("renamed_after", strconv.FormatUint(renamedAfter, 10))
 		}
-		ahead.Go(func() { page = c.fetchMachinePage(ctx, f, full, left, nil) })
+		ahead.Go(func() {
+			page = c.fetchMachinePage(ctx, f, full, left, nil)
+			if e := fault.Of(page.err); e != nil && e.ExitStatus == fault.Usage && full.Has("renamed_after") {
+				full.Del("renamed_after") // during an upgrade, a replica of the previous release refuses the parameter
+				page = c.fetchMachinePage(ctx, f, full, left, nil)
+			}
+		})
 		if err := each(current); err != nil {
 			return err
 		}
