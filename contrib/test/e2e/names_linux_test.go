@@ -213,11 +213,13 @@ func (w *namesWorld) refusesMovedNameWithoutDepot() {
 	withoutDepot := func(args ...string) { w.fails(8, "not yet shared with your team", args...) }
 	withoutDepot("rename", "db", "retired")
 	withoutDepot("admit", "db", "--out", w.t.TempDir())
-	colleagues := w.users[2:]
+	colleagues := slices.DeleteFunc(slices.Clone(w.users), func(u nameUser) bool {
+		return u.isOwner || (u.isJob && w.overSSH) // such a job has no login, so it cannot ask the plane
+	})
 	for _, u := range colleagues {
 		u.ageNames()
 		for range 2 { // the second command does not try the depot
-			u.fails(255, "cannot reach the depot to confirm that the name has moved", "exec", "-n", "--or-depot", "db", "--", "whoami")
+			u.fails(2, "cannot reach the depot to confirm that the name has moved", "exec", "-n", "--or-depot", "db", "--", "whoami")
 		}
 	}
 

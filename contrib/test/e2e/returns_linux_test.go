@@ -42,30 +42,27 @@ const (
 )
 
 // runCronLine runs the command of dana's crontab outside any login, as cron does.
-func (u userUnit) runCronLine() {
-	u.sh(u.h, "root", `crontab -l -u dana | cut -d' ' -f6- >/run/line; chmod 644 /run/line; systemd-run -q --wait --uid dana sh /run/line || true`)
-}
+const runCronLine = `crontab -l -u dana | cut -d' ' -f6- >/run/line; chmod 644 /run/line; systemd-run -q --wait --uid dana sh /run/line || true`
 
 func (u userUnit) returnsAfterKill() {
 	u.nothing(u.h, "root", "loginctl --no-legend list-sessions")
 	u.sh(u.h, "root", "systemctl kill --kill-who=main -s KILL user@2001")
 	u.nothing(u.h, "root", agentIsGone+"; systemctl -q is-failed user@2001 || echo not failed")
-	u.runCronLine()
-	u.nothing(u.h, "root", agentRuns)
+	u.nothing(u.h, "root", runCronLine+"; "+agentRuns) // logind ignores the request for ten seconds after a logout
 }
 
 func (u userUnit) startsAfterLateMount() {
 	u.sh(u.h, "root", stopManager)
 	u.nothing(u.h, "root", agentIsGone)
 	u.sh(u.h, "root", "mount -t tmpfs -o mode=555 none /home/dana; systemctl start user@2001; umount -l /home/dana")
-	u.runCronLine()
+	u.sh(u.h, "root", runCronLine)
 	u.nothing(u.h, "root", agentRuns)
 }
 
 func (u userUnit) staysStopped() {
 	const systemctl = "XDG_RUNTIME_DIR=/run/user/2001 systemctl --user "
 	u.sh(u.h, "dana", systemctl+"stop fleet-agent")
-	u.runCronLine()
+	u.sh(u.h, "root", runCronLine)
 	if state := u.sh(u.h, "dana", systemctl+"is-active fleet-agent || true"); strings.TrimSpace(state) != "inactive" {
 		u.t.Errorf("the crontab line left a stopped unit %s", state)
 	}

@@ -124,6 +124,9 @@ func TestUnitKeepsSessionsAndRespectsLatch(t *testing.T) { // R29, R34
 			"ExecStart=" + map[sdk.Scope]string{sdk.ScopeSystem: "/usr/bin/env "}[scope] + strings.Join(s.Argv, " "),
 			"WatchdogSec=180", "ExecStartPre=-" + guard + " starting", "ExecStopPost=-" + guard + " ended ${EXIT_STATUS} ${SERVICE_RESULT}",
 		} {
+			if scope == sdk.ScopeUser { // in a system unit, %h would be root's home
+				line = strings.ReplaceAll(line, "/home/dana/", "%h/")
+			}
 			if !strings.Contains(unit, "\n"+line+"\n") {
 				t.Errorf("%s: no line %q in\n%s", scope, line, unit)
 			}
