@@ -98,7 +98,7 @@ func runFetchCommandLine(c *command.Call, sources []string, dir string) string {
 	changes := []command.RerunChange{
 		fanout.AsFleetRun(),
 		command.WithArgs("without SRC and DST", nil),
-		command.WithoutFlags(command.Flags{inPlaceFlag(new(bool)), recursiveFlag(new(bool))}.Names()...),
+		command.WithoutFlags(command.Flags{inPlaceFlag(new(bool)), recursiveFlag(new(bool)), preserveFlag(new(bool))}.Names()...),
 	}
 	for _, word := range sources {
 		changes = append(changes, command.WithExtraFlagValue("fetch", cmp.Or(word[1:], ".")))
