@@ -10,6 +10,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"os/exec"
+	"strings"
 	"testing"
 
 	"github.com/creack/pty"
@@ -61,6 +62,7 @@ func TestSessionCanBeLeftAndResumed(t *testing.T) { // R34, R50
 	run("screen", devBox.showsSameScreenAsTmux)
 	run("transcript", devBox.showsTranscript)
 	run("detached queries", devBox.standsInForTerminal)
+	run("forgotten output", devBox.forgetsOutputOfProgram)
 	run("piped keys", devBox.takesPipedKeys)
 	run("redirected output", devBox.keepsKeysFromRedirectedAttach)
 	run("blind keys", devBox.discardsBlindKeys)
@@ -220,4 +222,17 @@ func (b devBox) reportsGapToPipe() {
 	b.fails(0, "bytes of output are missing", "attach", "box", id)
 	b.fails(255, "bytes of output are missing; the command", "attach", "box", id, "--from", "0")
 	b.typing("attach", "box", id).ends("fleet: skipped 48")
+}
+
+// forgetsOutputOfProgram runs through the mux, which does not wait for the machine to close the stream.
+func (b devBox) forgetsOutputOfProgram() {
+	id := strings.TrimSpace(b.must("fleet", "exec", "box", "--", "printenv", "FLEET_SESSION"))
+	b.poll("the exit record", func() error {
+		_, err := b.h.Exec(b.t.Context(), "dana", "sh", "-c", "test -e "+dataGlob+"/sessions/"+id+"/exit")
+		return err
+	})
+	b.nothing(b.h, "dana", "find "+dataGlob+"/sessions/"+id+"/spool -type f")
+
+	b.fails(0, "does not keep output that a program has read", "attach", "box", id)
+	b.fails(255, "start it with --name", "attach", "--text", "box", id)
 }

@@ -15,6 +15,7 @@ import (
 	"testing"
 
 	"fleet.example/fleet/contrib/test/lab"
+	"fleet.example/fleet/contrib/test/released"
 	"fleet.example/fleet/contrib/test/tier"
 )
 
@@ -48,6 +49,8 @@ func TestPowerCutLosesNothingThatWasReported(t *testing.T) { // R6
 		p.afterRotation()
 		p.afterSigners()
 		p.afterOrder()
+		p.afterOrdersInLargeJournal()
+		p.thawsDisk()
 		p.afterCopies()
 		p.afterStop()
 		p.afterEnroll()
@@ -184,6 +187,60 @@ func (p outages) afterOrder() {
 	if runs := p.sh(p.h, "dana", "cat /var/tmp/runs"); runs != "ran\n" {
 		p.t.Errorf("want one run of the order, got %q", runs)
 	}
+}
+
+// addRememberedOrders is a script that adds 2,000 finished orders to the journal of a stopped agent.
+const addRememberedOrders = `cd ` + dataGlob + `
+now=$(date -u +%FT%TZ)
+{
+	sed 's/,"sum":.*/,"orders":{/' orders
+	seq -s , -f '"m_aaaaaaaaaaaaaaaaaaaaaaaaaa/o_%g":{"state":"done","confirmed":true,"signed_at":"'$now'","expires_at":"'$now'"}' 2000
+	echo '}}'
+} >large
+cat large >orders; rm large; sync -f .`
+
+// afterOrdersInLargeJournal cuts the power after orders that only the journal's slots record. The previous release must
+// then find them too (R38).
+func (p outages) afterOrdersInLargeJournal() {
+	p.must("fleet", "stop", "box")
+	p.sh(p.h, "dana", addRememberedOrders)
+	p.must("fleet", "start", "box")
+	p.must("fleet", "order", "submit", "box", "--wait", "--", "true") // this one creates the slots
+	p.must("fleet", "order", "submit", "box", "--id", "slotted", "--wait", "--", "sh", "-c", "echo ran >>/var/tmp/slotted")
+	p.cut("box")
+
+	journalHas := func(p outages, pattern string) {
+		p.t.Helper()
+		p.nothing(p.h, "dana", "grep -q '"+pattern+"' "+dataGlob+"/orders || echo 'the journal has no "+pattern+"'")
+	}
+	journalHas(p, `base_sum.*/slotted`)
+	p.must("fleet", "order", "submit", "box", "--wait", "--", "true")
+
+	p.t.Run("previous release", func(t *testing.T) {
+		p := outages{p.as(t), p.h}
+		p.with(p.otherArtifact("9.0.1", released.Latest.Need(t).Agentd()), func() { p.must("fleet", "update", "box") })
+		p.must("fleet", "order", "submit", "box", "--wait", "--", "true")
+		journalHas(p, `/slotted.*,.sum.:`) // it has rewritten the journal, with the same key
+		p.must("fleet", "rollback", "box")
+		p.runs("box", "9.0.0")
+	})
+
+	if runs := p.sh(p.h, "dana", "cat /var/tmp/slotted"); runs != "ran\n" {
+		p.t.Errorf("want one run of the order, got %q", runs)
+	}
+}
+
+// thawsDisk freezes the agent's disk with one command and thaws it with another, as a snapshot script does (R34). It is here
+// because only these hosts have disks of their own.
+func (p outages) thawsDisk() {
+	p.sh(p.h, "root", "findmnt -n -o SOURCE -M /home | grep -q ^/dev/loop")
+	defer p.sh(p.h, "root", "fsfreeze -u /home 2>/dev/null; true")
+
+	p.must("fleet", "exec", "box", "--", "sudo", "fsfreeze", "-f", "/home")
+	if out := p.must("fleet", "exec", "box", "--", "echo", "frozen"); out != "frozen\n" {
+		p.t.Errorf("got the output %q from a frozen disk", out)
+	}
+	p.must("fleet", "exec", "box", "--", "sudo", "fsfreeze", "-u", "/home")
 }
 
 // afterCopies copies a tree and a single file, which are flushed in different ways.
