@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"fleet.example/fleet/core/cli/support/autobackup"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/invocation/factory"
@@ -20,7 +21,7 @@ type configOptions struct {
 
 // nonGlobalConfigFlags declares the configuration keys that are not global flags. factory.EffectiveSettings reads their values.
 func nonGlobalConfigFlags() command.Flags {
-	return command.Flags{command.Int(new(int), "parallel", fanout.DefaultParallel, ""), new(attach.DetachKey).Flag()}.Hidden()
+	return command.Flags{command.Int(new(int), "parallel", fanout.DefaultParallel, ""), new(attach.DetachKey).Flag(), autobackup.OffSetting()}.Hidden()
 }
 
 func configCommand() *command.Command {

@@ -35,7 +35,6 @@ var guessedCommandHints = map[string]remedy.Step{
 	"cancel":           remedy.Fix("to cancel the waiting orders of a rollout", "order", "cancel", "ID").WithPlaceholder(),
 	"inventory":        remedy.Inspect("to print an inventory for Ansible", "ls", "-o", "ansible"),
 	"rm":               remedy.Inspect("fleet uninstall removes a machine's agent, and fleet delete only revokes the machine; see", "help", "uninstall"),
-	"backup":           remedy.Inspect("to back up the server, run sudo planed backup --server there; for the team's key, see", "help", "team", "backup"),
 	"exec --sudo":      remedy.Fix("to run a command as root", "exec", "-t", "MACHINE", "--", "sudo", "CMD").WithPlaceholder(),
 	"run --sudo":       remedy.Fix("if sudo needs no password there", "run", "MACHINE", "--", "sudo", "CMD").WithPlaceholder(),
 	"release rollback": remedy.Inspect("to roll a release back, see", "help", "release", "back"),

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"io/fs"
+	"os"
 	"path/filepath"
 	"slices"
 	"time"
@@ -13,6 +14,12 @@ import (
 )
 
 const fileLastBackup = "backup.json"
+
+// FileBackupRequest is the file that the plane writes to get a backup. It cannot start one itself, because that takes root.
+const FileBackupRequest = "backup.request"
+
+// backupRetryInterval is how often the plane repeats a request that had no effect.
+const backupRetryInterval = time.Hour
 
 // BackupFiles are the files that a server's backup has beside the store. A root key is never among them.
 var BackupFiles = slices.Concat(ReplicaSharedFiles, []string{filePresented, FilePace, FileNotified, FileReplicaKey})
@@ -42,4 +49,23 @@ func LastBackup(dir string) (last BackupRecord, isOn bool) {
 		last.PredatesRotation = now.URL != last.URL || now.CAPin != last.CAPin
 	}
 	return last, true
+}
+
+// RequestBackupIfRotated writes FileBackupRequest if the last backup has a former URL or root.
+func RequestBackupIfRotated(dir string) error {
+	if last, _ := LastBackup(dir); !last.PredatesRotation {
+		return nil
+	}
+	plane, err := LoadPlaneConfig(dir)
+	if err != nil {
+		return err
+	}
+
+	path := filepath.Join(dir, FileBackupRequest)
+	request := plane.URL + " " + plane.CAPin + "\n"
+	previous, _ := os.ReadFile(path) // an unreadable request is replaced
+	if info, err := os.Stat(path); err == nil && string(previous) == request && time.Since(info.ModTime()).Abs() < backupRetryInterval {
+		return nil
+	}
+	return durable.WriteFile(path, []byte(request), 0o600)
 }

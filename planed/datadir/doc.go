@@ -27,6 +27,7 @@
 //   - `plane.db.before-restore`: the store that the last restore replaced.
 //   - `export.reserve`: holds the disk space for a compressed `planed audit export`. If it is lost, the plane makes another.
 //   - `backup.json`: the time of the last nightly backup. Without it, fleet does not warn of an old backup.
+//   - `backup.request`: written after a new URL or root, which makes systemd start a backup.
 //   - `restored.json`: keeps users out of a restored plane (package restoremark).
 //   - `postgres.json`: the path of the file with the connection string, while the store is in PostgreSQL. If it is
 //     lost, start with `--postgres-dsn-file`.

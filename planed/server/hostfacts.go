@@ -31,6 +31,9 @@ func (s *Server) lastBackup() *wire.BackupState {
 	if !isOn && !s.opts.ExpectsBackups {
 		return nil
 	}
+	if last.PredatesRotation {
+		s.requestBackupAfterRotation()
+	}
 	return &wire.BackupState{At: wire.TimeOrNil(last.At), TakenBeforeRotation: last.PredatesRotation}
 }
 

@@ -36,7 +36,7 @@ type hostFile struct {
 // settingsFiles returns the paths of the files that only root chooses. Some may not exist.
 func settingsFiles(ctx context.Context) []string {
 	paths := []string{depotSettingsFile, depotSignersFile}
-	for _, name := range []string{"planed.service", "depotd.service", backupService, string(backupTimer)} {
+	for _, name := range []string{"planed.service", "depotd.service", backupService, string(backupTimer), string(backupTrigger)} {
 		dropIns, _ := filepath.Glob("/etc/systemd/system/" + name + ".d/*.conf") // the pattern is valid
 		paths = slices.Concat(paths, dropIns, []string{"/etc/systemd/system/" + name})
 	}

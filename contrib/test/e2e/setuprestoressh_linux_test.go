@@ -72,7 +72,7 @@ func TestFirstBackupBringsTeamBack(t *testing.T) {
 	dana, mo, ira := w.newComputer("dana"), w.newComputer("mo"), w.newComputer("ira")
 	setup := func(more ...string) []string { return w.setupLine(server, more...) }
 
-	dana.shows("you must visit every device\nfirst.backup\nscp dana@"+server.Addr(), setup()...)
+	dana.shows("you must visit every device\nfirst.backup\nfleet help backup", setup()...)
 	found, _ := filepath.Glob(w.dir + "/dana/fleet-keys/*/first.backup")
 	if len(found) != 1 {
 		t.Fatalf("got the backups %v, want one", found)
@@ -330,7 +330,6 @@ func TestRestoreFromBeforeMoves(t *testing.T) {
 		dana.shows("", "rotate", "ca", "--to", regexp.MustCompile(`sha256:\w+`).FindString(said))
 	}
 	rotateRoot()
-	dana.shows("first.backup has the plane's former root", "overview")
 
 	for range 2 {
 		w.sh(server, "root", loseServer)

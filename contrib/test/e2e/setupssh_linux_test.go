@@ -118,7 +118,7 @@ func TestSetupOverSSHContinuesAfterEachStep(t *testing.T) {
 	agreed := w.answerSetup("yes", h, append(login, "--url", url+":9443")...)
 	agreed.shows("your team is in")
 	agreed.shows("The server is ready")
-	agreed.shows("latest.backup new.backup")
+	agreed.shows("fleet help backup")
 	agreed.ends("--webhook-file")
 	if err := agreed.cmd.Wait(); err != nil {
 		w.t.Fatal(err)

@@ -104,7 +104,7 @@ var exemptCommands = map[string][]string{
 		"person key rm", "token add", "token rm", "mux start", "mux stop",
 	},
 	"has no document that could describe half of its work": {
-		"setup", "login", "logs", "shell", "attach", "rsh", "forward", "workspace create", "release keep", "image build",
+		"setup", "backup", "login", "logs", "shell", "attach", "rsh", "forward", "workspace create", "release keep", "image build",
 		"image retire", "team init", "team use", "team add", "team add-key", "team replace-key", "team rm", "team merge",
 		"team upgrade", "team save", "team allow", "team forget", "team backup", "team recover", "plugin install",
 		"plugin rm", "plugin test", "plugin relay", "trust", "trust rm", "host link", "host audience", "host unlink",

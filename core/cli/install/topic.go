@@ -36,7 +36,8 @@ Point the server's name at a new host. On an administrator's workstation, run:
   fleet setup USER@HOST --restore FILE   with the latest backup
   fleet admit --again                    for machines newer than the backup
 
-If you have no backup, restore first.backup, which is beside the keys in ~/fleet-keys.
+The workstation that ran fleet setup has latest.backup beside the keys in ~/fleet-keys. If the
+server was broken into or damaged, choose one of the earlier backups there.
 
 The guide docs/guides/backup.md has the details, and the steps to take if those keys are stolen.
 Packages install it under /usr/share/doc/fleet.`}

@@ -1,10 +1,12 @@
 package rotate
 
 import (
+	"cmp"
 	"context"
 	"net"
 	"strconv"
 
+	"fleet.example/fleet/core/cli/support/autobackup"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
@@ -64,6 +66,7 @@ func runURL(ctx context.Context, c *factory.Call, opts signedRotationOptions) er
 		return err
 	}
 
+	autobackup.CopyAfterRotation(ctx, quiet, cmp.Or(mover.movedToURL, formerURL))
 	if moved := depotURLAfterMove(location, formerURL, mover.movedToURL); moved != "" {
 		c.Notef("the depot is still at %s; before you retire that name, move the depot too:", location.URL)
 		c.Notef("  1. on the server: %s", command.Quote("sudo", "planed", "setup", "--depot-url", moved))

@@ -82,7 +82,7 @@ func (r *SetupRecord) Save(stateDir string) error {
 // root may have changed since, so it first returns those with a matching pin, and then those with a matching URL.
 func FindKeysDirs(stateDir, url string, isItsPin func(string) bool) []string {
 	var byPin, byURL []string
-	for _, r := range finishedSetups(stateDir) {
+	for _, r := range FinishedSetups(stateDir) {
 		switch {
 		case isItsPin(r.CAPin):
 			byPin = append(byPin, r.KeysDir)
@@ -95,11 +95,12 @@ func FindKeysDirs(stateDir, url string, isItsPin func(string) bool) []string {
 
 // WasSetUpHere reports whether this workstation has set up or restored a plane with this URL and pin.
 func WasSetUpHere(stateDir, url, pin string) bool {
-	return slices.ContainsFunc(finishedSetups(stateDir), func(r SetupRecord) bool { return r.PlaneURL == url && r.CAPin == pin })
+	return slices.ContainsFunc(FinishedSetups(stateDir), func(r SetupRecord) bool { return r.PlaneURL == url && r.CAPin == pin })
 }
 
-// finishedSetups skips unreadable records, because flags can supply what they contain.
-func finishedSetups(stateDir string) (records []SetupRecord) {
+// FinishedSetups returns the setups and restores that this workstation has completed.
+// It skips unreadable records, because flags can supply what they contain.
+func FinishedSetups(stateDir string) (records []SetupRecord) {
 	entries, _ := os.ReadDir(filepath.Join(stateDir, recordsDir))
 	for _, entry := range entries {
 		var r SetupRecord

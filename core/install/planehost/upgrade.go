@@ -132,11 +132,17 @@ func (in InstalledPrograms) CheckNotDowngrade(version string) error {
 
 // BackUpOnHost writes a backup with the installed programs, and returns its path on the host.
 func (h Host) BackUpOnHost(ctx context.Context, in InstalledPrograms) (string, error) {
-	path, err := hostshell.StdoutOrError(h.runAsRoot(ctx, `enter; "$1" backup --server`, in.planedPath))
+	path, err := h.RunNightlyBackup(ctx, in.planedPath)
 	if err != nil {
 		return "", fmt.Errorf("cannot back up the server, so it was not upgraded: %w", err)
 	}
-	return strings.TrimSpace(string(path)), nil
+	return path, nil
+}
+
+// RunNightlyBackup makes the server's next backup now, and returns its path on the host.
+func (h Host) RunNightlyBackup(ctx context.Context, planed string) (string, error) {
+	path, err := hostshell.StdoutOrError(h.runAsRoot(ctx, `enter; "$1" backup --server`, planed))
+	return strings.TrimSpace(string(path)), err
 }
 
 // upgradeScript runs the uploaded planed, if the installed one ($1) is still version $2 and the uploaded one is still $3.

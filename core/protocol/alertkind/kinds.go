@@ -124,6 +124,7 @@ func overdueBackupProblems(doc *wire.Overview, _ time.Time) []Problem {
 	switch {
 	case last.TakenBeforeRotation:
 		p.Summary = "the server's last backup lacks its new URL or root"
+		p.ExtraNotifyDelay = 10 * time.Minute // the server is making a new one
 	case last.At == nil:
 		p.Summary = "the server has no backup"
 		p.ExtraNotifyDelay = 10 * time.Minute // planed setup may be writing the first one

@@ -35,6 +35,8 @@ func TestDocumentsKeepTheirFields(t *testing.T) {
 		"machine":           wire.Machine{Schema: wire.SchemaMachine},
 		"dismissed":         wire.Dismissed{Schema: wire.SchemaDismissed},
 		"events":            wire.Events{Schema: wire.SchemaEvents},
+		"backup":            wire.BackupCopy{Schema: wire.SchemaBackupCopy},
+		"backup-piece":      wire.BackupPiece{Schema: wire.SchemaBackupPiece},
 		"overview":          wire.Overview{Schema: wire.SchemaOverview},
 		"notification":      wire.Notification{Schema: wire.SchemaNotification},
 		"words":             wire.Words{Schema: wire.SchemaWords},

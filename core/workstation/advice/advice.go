@@ -40,8 +40,9 @@ type Facts struct {
 	CanRelay                 bool // a built-in depot reaches the machines without a link
 	HasDepot                 bool
 	DepotUsage               *depot.Usage
-	Team                     *Team // nil without a team
-	TeamMissingLocally       bool  // the machines follow a team that this workstation does not have
+	BackupCopy               *BackupCopy // nil unless this workstation has the server's keys
+	Team                     *Team       // nil without a team
+	TeamMissingLocally       bool        // the machines follow a team that this workstation does not have
 	Releases                 []planner.Summary
 	ReleasesErr              error
 	OutdatedImages           staleimages.Names

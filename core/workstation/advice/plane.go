@@ -38,6 +38,7 @@ func (f *Facts) planeAndDepotItems() (items []Item) {
 	}
 
 	items = append(items, f.genericAlertItems()...)
+	items = append(items, f.backupCopyItems()...)
 	items = append(items, f.depotSpaceItems()...)
 	var tokens []Item // they come last, because every machine depends on a certificate
 	for _, e := range f.Overview.Expiring {

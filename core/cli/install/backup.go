@@ -1,0 +1,101 @@
+package install
+
+import (
+	"context"
+
+	"fleet.example/fleet/core/cli/support/autobackup"
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install/backupcopy"
+	"fleet.example/fleet/core/invocation/factory"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/inheritedfd"
+	"fleet.example/fleet/core/text/phrase"
+	"fleet.example/fleet/core/workstation/localstate"
+)
+
+func backupCommand() *command.Command {
+	var inBackground bool
+	return &command.Command{
+		Name:    "backup",
+		Summary: "copy the server's latest backup to this workstation now",
+		Help: `The workstation that ran fleet setup keeps the server's nightly backup as latest.backup, beside
+the keys in ~/fleet-keys. fleet updates it in the background when you use other commands, and
+also keeps a copy that is at least a week old.
+
+Run this command from cron if you use fleet rarely. It renews an expired login with your SSH key,
+resumes an interrupted download, and prints the copy's path. You must be an owner of the plane.
+
+To turn the automatic copy off, set no_backup_copy = true in ~/.config/fleet/config.toml.
+To make a new backup first, run sudo planed backup --server on the server. For the team's key,
+see fleet help team backup.`,
+		Flags:      command.JSONFlags(false).With(command.Bool(&inBackground, autobackup.BackgroundFlag, "").Hidden()),
+		SkipsSetup: true,
+		Run: factory.AdaptRun(func(ctx context.Context, c *factory.Call) error {
+			if inBackground {
+				return runBackupInBackground(ctx, c)
+			}
+			return runBackup(ctx, c)
+		}),
+	}
+}
+
+func runBackup(ctx context.Context, c *factory.Call) error {
+	plane, client, err := connectRenewingLogin(c.Factory)
+	if err != nil {
+		return err
+	}
+	keeper := autobackup.Find(c, plane)
+	if keeper == nil {
+		return fault.New(fault.NotFound, wire.CodeNotFound, "this workstation has no directory with the keys of %s", plane.URL()).
+			WithHint("run this command on the workstation that ran fleet setup, or copy /var/backups/fleet-server/latest.backup from the server with scp")
+	}
+
+	latest, err := keeper.Dir.Fetch(ctx, client, backupcopy.Options{Notef: c.Notef})
+	if err != nil {
+		return err
+	}
+	if keeper.PredatesRotation(latest) {
+		return fault.New(fault.NotYet, "not_yet", "the server's latest backup has the plane's former URL or root").
+			WithHint("to make a new one, run on the server: sudo planed setup")
+	}
+
+	doc := wire.BackupCopy{Schema: wire.SchemaBackupCopy, Path: latest.Path, Bytes: latest.Bytes, TakenAt: wire.Time{Time: latest.TakenAt}}
+	return c.PrintResult(doc, nil, func() error {
+		_, err := c.Stdout.Printf("%s has the backup from %s (%s)\n", doc.Path, doc.TakenAt.DisplayLocal(), phrase.BinarySize(doc.Bytes))
+		return err
+	})
+}
+
+// connectRenewingLogin does not ask, because a login expires between two runs of a cron job.
+func connectRenewingLogin(f *factory.Factory) (*localstate.Plane, *planeclient.Client, error) {
+	if p, err := f.Plane(); err == nil && p.Login().SessionSeemsExpired() && f.CanRenewLogin() {
+		if err := f.RenewLogin(); err != nil {
+			return nil, nil, err
+		}
+	}
+	return f.ConnectPlaneWithoutPrompt()
+}
+
+// runBackupInBackground uses only the stored session, so that it never asks for a key, or undoes a logout.
+func runBackupInBackground(ctx context.Context, c *factory.Call) error {
+	inheritedfd.Close() // this process outlives the job that started it
+	plane, err := c.Factory.Dirs.OpenPlane(c.Factory.PlaneSelection().URL)
+	if err != nil {
+		return err
+	}
+	token, err := plane.Login().SessionToken()
+	if err != nil {
+		return err
+	}
+	client, err := c.Factory.AnonymousClient(plane.URL(), plane.RootsPEM())
+	if err != nil {
+		return err
+	}
+
+	if keeper := autobackup.Find(c, plane); keeper != nil {
+		_, err = keeper.Dir.Fetch(ctx, client.WithToken(token), backupcopy.Options{Automatic: true, Notef: c.Notef})
+	}
+	return err
+}

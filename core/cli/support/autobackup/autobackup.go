@@ -1,0 +1,181 @@
+// Package autobackup keeps the workstation's copy of the server's backup current, without being asked.
+//
+// The invariant: no command waits more than two seconds for a copy, or fails because of one. A separate process makes the copy. It
+// outlives the command, never prompts or logs in, and prints nothing. The overview reports what has not arrived.
+//
+// Package backupcopy decides what happens to the files.
+package autobackup
+
+import (
+	"context"
+	"os/exec"
+	"slices"
+	"syscall"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/install/backupcopy"
+	"fleet.example/fleet/core/invocation/factory"
+	"fleet.example/fleet/core/mux"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/advice"
+	"fleet.example/fleet/core/workstation/localstate"
+)
+
+const (
+	// BackgroundFlag makes fleet backup the process that this package starts.
+	BackgroundFlag = "background"
+	// offFlag is the key no_backup_copy of config.toml.
+	offFlag = "no-backup-copy"
+
+	foregroundTimeout = 2 * time.Second
+	// checkInterval is how often ordinary commands look for a new backup.
+	checkInterval = time.Hour
+	// retryInterval replaces checkInterval while a download is unfinished, or the copy predates a rotation.
+	retryInterval = time.Minute
+)
+
+// OffSetting declares the setting that turns the automatic copy off, for fleet config.
+func OffSetting() command.Flag { return command.Bool(new(bool), offFlag, "") }
+
+// Keeper looks after the copy of one plane's backup. A nil Keeper does nothing.
+type Keeper struct {
+	Dir   backupcopy.Dir
+	call  *factory.Call
+	plane *localstate.Plane
+	urls  []string
+}
+
+// Find returns nil unless this workstation has the plane's keys.
+func Find(c *factory.Call, p *localstate.Plane) *Keeper {
+	stateDir, err := c.Factory.Dirs.State()
+	if err != nil {
+		return nil
+	}
+	urls, _ := p.URLs() // it always has the current one
+	dir := backupcopy.Find(stateDir, urls.Known, p.RootsMatchPin)
+	if dir == "" {
+		return nil
+	}
+	return &Keeper{Dir: dir, call: c, plane: p, urls: urls.Known}
+}
+
+func (k *Keeper) isOff() bool {
+	settings, err := localstate.LoadSettings(k.call.Factory.Dirs)
+	return err != nil || settings[offFlag] == "true"
+}
+
+// mayCopy leaves out tokens and jobs, which the server would refuse.
+func (k *Keeper) mayCopy() bool {
+	if k == nil {
+		return false
+	}
+	who := k.call.Factory.Identity
+	return !who.HasAutomationToken() && who.JobInvitation == nil && !k.isOff()
+}
+
+// PredatesRotation reports whether a copy has a URL or root that the machines have left.
+func (k *Keeper) PredatesRotation(c backupcopy.Copy) bool {
+	hasFormerURL := c.PlaneURL != k.plane.URL() && slices.Contains(k.urls, c.PlaneURL)
+	hasFormerRoot := c.CAPin != "" && k.plane.RootsPEM() != wire.SystemRoots && !k.plane.RootsMatchPin(c.CAPin)
+	return hasFormerURL || hasFormerRoot
+}
+
+// start returns a channel that is closed when the process has ended, or could not start.
+func (k *Keeper) start() <-chan struct{} {
+	ended := make(chan struct{})
+	program, err := mux.FleetHostPath()
+	cmd := exec.Command(program, "backup", "--"+BackgroundFlag, "--plane", k.plane.URL())
+	cmd.Dir = "/"                                        // so that it does not keep the current directory in use
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // so that it outlives this terminal
+	if err != nil || cmd.Start() != nil {
+		close(ended)
+		return ended
+	}
+
+	go func() { // it ends with that process, or with this one
+		defer close(ended)
+		cmd.Wait()
+	}()
+	return ended
+}
+
+// copyBriefly reports whether the copy continues in the background.
+func (k *Keeper) copyBriefly(ctx context.Context) (continues bool) {
+	k.Dir.ClaimAttempt(0, time.Now())
+	select {
+	case <-k.start():
+		return false
+	case <-ctx.Done():
+	case <-time.After(foregroundTimeout):
+	}
+	return true
+}
+
+// CopyIfNew copies the backup that the overview describes, unless this workstation has it.
+func (k *Keeper) CopyIfNew(ctx context.Context, server *wire.BackupState) {
+	if k.mayCopy() && server != nil && server.At != nil && (server.TakenBeforeRotation || !k.Dir.HasBackupAt(server.At)) {
+		k.copyBriefly(ctx)
+	}
+}
+
+// Facts describes the newest copy for the overview. It returns nil for a nil Keeper.
+func (k *Keeper) Facts(server *wire.BackupState) *advice.BackupCopy {
+	if k == nil {
+		return nil
+	}
+
+	facts := &advice.BackupCopy{Dir: string(k.Dir), IsAutomatic: !k.isOff()}
+	if newest, found := k.Dir.Newest(); found {
+		facts.Path = newest.Path
+		facts.TakenAt = newest.TakenAt
+		facts.PredatesRotation = k.PredatesRotation(newest)
+	}
+	facts.HasServersLatest = server != nil && k.Dir.HasBackupAt(server.At)
+	return facts
+}
+
+// CopyAfterRotation copies the backup that has the plane's new URL or root. It warns unless that has arrived.
+func CopyAfterRotation(ctx context.Context, c *factory.Call, planeURL string) {
+	p, err := c.Factory.Dirs.OpenPlane(planeURL) // the rotation has changed what the command read before
+	if err != nil {
+		return
+	}
+
+	k := Find(c, p)
+	if k == nil {
+		return
+	}
+	continues := k.mayCopy() && k.copyBriefly(ctx)
+
+	newest, found := k.Dir.Newest()
+	switch {
+	case !found || !k.PredatesRotation(newest) || c.WantsJSON():
+	case continues:
+		c.Notef("fleet: copying the server's new backup to %s in the background; to wait for it, run: fleet backup", k.Dir)
+	default:
+		c.Notef("fleet: warning: %s has the plane's former URL or root, so restoring it would strand your machines", newest.Path)
+		c.Notef("hint: to copy a new backup, run: fleet backup")
+	}
+}
+
+// CopyIfDue follows a successful command, and starts a copy without waiting for it. It does nothing unless the command has
+// connected to a plane.
+func CopyIfDue(c *factory.Call) {
+	p := c.Factory.ConnectedPlane()
+	if p == nil {
+		return
+	}
+	k := Find(c, p)
+	if !k.mayCopy() {
+		return
+	}
+
+	interval := checkInterval
+	if newest, _ := k.Dir.Newest(); k.Dir.IsIncomplete() || k.PredatesRotation(newest) {
+		interval = retryInterval
+	}
+	if k.Dir.ClaimAttempt(interval, time.Now()) {
+		k.start()
+	}
+}

@@ -1,0 +1,199 @@
+package backupcopy
+
+import (
+	"encoding/json"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/install/planehost"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/durable"
+)
+
+const (
+	// LatestFile is the name of the newest copy.
+	LatestFile  = "latest.backup"
+	stateFile   = LatestFile + ".json"
+	partialFile = ".backup.partial"
+	lockFile    = ".backup.lock"
+
+	earlierLayout = "fetched-20060102T150405Z.backup"
+	keptLayout    = "kept-20060102T150405Z.backup"
+
+	// Week is the age from which a copy is outdated as the newest one, and safe from the server as an earlier one.
+	Week = 7 * 24 * time.Hour
+)
+
+// Dir is the directory of a server's keys.
+type Dir string
+
+// Find returns the directory in which this workstation's setup of a plane has put its keys, or "". urls has the plane's current
+// and former URLs. A matching pin comes first, because an earlier plane can have had the same URL.
+func Find(stateDir string, urls []string, isItsPin func(string) bool) Dir {
+	var byURL Dir
+	for _, setup := range planehost.FinishedSetups(stateDir) {
+		d := Dir(setup.KeysDir)
+		if info, err := os.Stat(setup.KeysDir); err != nil || !info.IsDir() {
+			continue
+		}
+
+		newest, hasBackup := d.Newest()
+		switch {
+		case isItsPin(setup.CAPin), hasBackup && isItsPin(newest.CAPin):
+			return d
+		case slices.Contains(urls, setup.PlaneURL), hasBackup && slices.Contains(urls, newest.PlaneURL):
+			if previous, _ := byURL.Newest(); byURL == "" || newest.TakenAt.After(previous.TakenAt) {
+				byURL = d
+			}
+		}
+	}
+	return byURL
+}
+
+func (d Dir) path(name string) string { return filepath.Join(string(d), name) }
+
+// state is the content of stateFile.
+type state struct {
+	Latest  *wire.BackupFile `json:"latest,omitempty"`
+	Partial *wire.BackupFile `json:"partial,omitempty"`
+	// RejectedVersion names a backup that was unusable, so that it is not downloaded again and again.
+	RejectedVersion string `json:"rejected,omitempty"`
+}
+
+// readState treats a damaged file as empty, which only costs a download.
+func (d Dir) readState() (s state) {
+	if d == "" || durable.ReadJSON(d.path(stateFile), &s) != nil {
+		return state{}
+	}
+	return s
+}
+
+func (d Dir) writeState(s state) error {
+	text, err := json.Marshal(s)
+	if err != nil {
+		return err
+	}
+	return durable.WriteFile(d.path(stateFile), text, 0o600)
+}
+
+// Copy is a backup on this workstation.
+type Copy struct {
+	Path     string
+	Bytes    int64
+	TakenAt  time.Time // never later than the download, whatever the server has said
+	PlaneURL string
+	CAPin    string
+	source   wire.BackupFile // empty for first.backup
+}
+
+// IsOfBackupAt reports whether the copy has the backup that the server recorded at this time.
+func (c Copy) IsOfBackupAt(at *wire.Time) bool {
+	return at != nil && c.source.Version != "" && c.source.TakenAt.Equal(at.Time)
+}
+
+// latest returns false if LatestFile is missing, or is not the file that was downloaded.
+func (d Dir) latest() (Copy, bool) {
+	source := d.readState().Latest
+	info, err := os.Stat(d.path(LatestFile))
+	if source == nil || err != nil || info.Size() != source.Bytes {
+		return Copy{}, false
+	}
+
+	c := Copy{Path: d.path(LatestFile), Bytes: source.Bytes, TakenAt: source.TakenAt.Time,
+		PlaneURL: source.PlaneURL, CAPin: source.CAPin, source: *source}
+	if c.TakenAt.After(info.ModTime()) {
+		c.TakenAt = info.ModTime()
+	}
+	return c, true
+}
+
+// Newest returns the latest copy, or first.backup if that is newer. It returns false if the directory has neither.
+func (d Dir) Newest() (Copy, bool) {
+	if d == "" {
+		return Copy{}, false
+	}
+
+	latest, hasLatest := d.latest()
+	first, hasFirst := planehost.FindFirstBackup(string(d))
+	if !hasFirst || (hasLatest && !first.SavedAt.After(latest.TakenAt)) {
+		return latest, hasLatest
+	}
+	return Copy{Path: first.Path, Bytes: first.Bytes, TakenAt: first.SavedAt, PlaneURL: first.PlaneURL, CAPin: first.CAPin}, true
+}
+
+// HasBackupAt reports whether the directory has the backup that the server recorded at this time.
+func (d Dir) HasBackupAt(at *wire.Time) bool {
+	latest, _ := d.latest()
+	return latest.IsOfBackupAt(at)
+}
+
+// IsIncomplete reports whether a download has not finished.
+func (d Dir) IsIncomplete() bool { return d.readState().Partial != nil }
+
+// ClaimAttempt reports whether the last attempt is at least this long ago. If so, it records a new one.
+func (d Dir) ClaimAttempt(interval time.Duration, now time.Time) bool {
+	if info, err := os.Stat(d.path(lockFile)); err == nil && now.Sub(info.ModTime()).Abs() < interval {
+		return false
+	}
+	lock, err := d.openLock()
+	if err != nil {
+		return false
+	}
+	defer lock.Close()
+	return os.Chtimes(lock.Name(), now, now) == nil
+}
+
+func (d Dir) openLock() (*os.File, error) {
+	return os.OpenFile(d.path(lockFile), os.O_RDWR|os.O_CREATE, 0o600)
+}
+
+// replaceLatest makes the finished download the newest copy. isOwn says whether this package wrote the current one.
+func (d Dir) replaceLatest(isOwn bool, now time.Time) error {
+	if err := os.Chtimes(d.path(partialFile), now, now); err != nil {
+		return err
+	}
+
+	previous, err := os.Lstat(d.path(LatestFile))
+	if err == nil {
+		layout := keptLayout
+		if isOwn {
+			layout = earlierLayout
+		}
+		err = os.Rename(d.path(LatestFile), d.path(previous.ModTime().UTC().Format(layout)))
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+
+	return durable.Rename(d.path(partialFile), d.path(LatestFile))
+}
+
+// pruneEarlier keeps the newest copy that is a week old, and the one that will be next.
+func (d Dir) pruneEarlier(now time.Time) error {
+	entries, err := os.ReadDir(string(d)) // the names sort by time
+	if err != nil {
+		return err
+	}
+
+	var names []string
+	weekOld := 0
+	for _, entry := range entries {
+		if fetchedAt, err := time.Parse(earlierLayout, entry.Name()); err == nil {
+			names = append(names, entry.Name())
+			if now.Sub(fetchedAt) >= Week {
+				weekOld++
+			}
+		}
+	}
+
+	for i, name := range names {
+		if i != weekOld-1 && i != weekOld {
+			err = errors.Join(err, os.Remove(d.path(name)))
+		}
+	}
+	return err
+}
