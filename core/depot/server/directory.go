@@ -217,7 +217,10 @@ func (s *Server) appendDirectoryPack(team *verifiedTeam, signer string, pack *de
 func (s *Server) storeDirectoryObject(l objectMeta, content []byte) error {
 	l.Size = int64(len(content))
 	l.StoredAt = s.now().UTC()
-	return s.refusalForPut(s.shelves.putWithinQuota(quota{s.slotStore.limitBytes, errMaxGiB}, l, bytes.NewReader(content)))
+	put := func() error {
+		return s.shelves.putWithinQuota(quota{s.slotStore.limitBytes, errMaxGiB}, l, bytes.NewReader(content))
+	}
+	return s.refusalForPut(s.slotStore.emergencyReserve.retryOnFullDisk(put))
 }
 
 func (s *Server) replaceEnvelope(team *verifiedTeam, signer string, e depot.KeyEnvelope) error {
