@@ -25,7 +25,7 @@
 //   - `orders.note`: the public key of the journal, which shows when the journal was lost.
 //   - `disk-reserve/`: about 1 MiB, with which a full disk still records a repair and the removal of a key.
 //   - `boots`: the number of boots, which shows the plane a disk that forgets.
-//   - `plane-time`: the plane's time, saved once a day, for a machine whose clock jumps ahead.
+//   - `plane-time`: the plane's time, normally saved once a day, for a machine whose clock jumps ahead.
 //   - `unattended`: the ID of the last boot that started the agent without a user.
 //   - `*.copy`: checked copies of small files.
 //   - `installation`: the secret ID of this installation.

@@ -2,7 +2,8 @@
 // can still verify the plane's certificate (R27, package planecert).
 //
 // The estimate is the last time from the plane, plus the time that the agent has seen pass. It misses the time without a
-// running agent, and up to a day at each restart, because the file is written once a day.
+// running agent, and at each restart the time since the last write. The file is written once a day. While the estimate is
+// over a day behind the machine's clock, it is written hourly and at the exit, so that short runs add up.
 //
 // The invariant: an answer never moves the estimate back to before the machine's own clock. A thief of the plane's TLS key
 // therefore cannot keep a machine at a time at which the key is valid, and a machine still recovers from a plane whose clock
@@ -24,6 +25,8 @@ import (
 const (
 	fileName     = "plane-time" // one time in RFC 3339 format
 	saveInterval = 24 * time.Hour
+	// laggingSaveInterval applies while the machine's clock is more than saveInterval ahead of the estimate.
+	laggingSaveInterval = time.Hour
 )
 
 // Keeper holds the estimate. It is safe for concurrent use. A nil Keeper knows nothing.
@@ -91,15 +94,24 @@ func (k *Keeper) Record(answer time.Time) {
 	k.known, k.knownAt = answer, k.elapsed()
 }
 
-// SaveIfDue writes the estimate if it is a day away from the stored one.
-func (k *Keeper) SaveIfDue() {
+// SaveIfDue writes the estimate if the stored one is outdated.
+func (k *Keeper) SaveIfDue() { k.save(laggingSaveInterval) }
+
+// SaveBeforeExit is like SaveIfDue, but keeps even a short run of a machine whose clock is ahead.
+func (k *Keeper) SaveBeforeExit() { k.save(time.Minute) }
+
+func (k *Keeper) save(intervalIfLagging time.Duration) {
 	if k == nil {
 		return
 	}
 
 	k.mu.Lock()
 	now := k.estimateLocked()
-	isDue := now.Sub(k.saved).Abs() >= saveInterval
+	interval := saveInterval
+	if k.clock.Read().Wall.Sub(now) > saveInterval {
+		interval = intervalIfLagging
+	}
+	isDue := now.Sub(k.saved).Abs() >= interval
 	if isDue {
 		k.saved = now
 	}

@@ -39,11 +39,13 @@ func TestEstimateOutlastsClockJumpAndReboot(t *testing.T) { // R27
 
 	k.Record(start)
 	k.SaveIfDue()
-	d.Wall = d.Wall.Add(30 * day)
 	d.wait(time.Hour)
 	k.SaveIfDue()
-	wantEstimate(t, k, "after the jump", start.Add(time.Hour))
+	k.SaveBeforeExit()
 	wantEstimate(t, d.open(data), "in the file, within a day", start)
+
+	d.Wall = d.Wall.Add(30 * day)
+	wantEstimate(t, k, "after the jump", start.Add(time.Hour))
 
 	d.wait(2 * day)
 	k.SaveIfDue()
@@ -64,4 +66,33 @@ func TestAnswerCannotHoldTimeBack(t *testing.T) { // R27
 	k.Record(d.Wall.Add(365 * day))
 	k.Record(d.Wall)
 	wantEstimate(t, k, "after the plane's clock was corrected", d.Wall)
+}
+
+// A thief answers with the same old time, and the machine is switched off every night.
+func TestShortRunsAddUp(t *testing.T) { // R27
+	for name, c := range map[string]struct {
+		run time.Duration
+		end func(*Keeper)
+	}{
+		"power cut":  {10 * time.Hour, (*Keeper).SaveIfDue},
+		"clean exit": {30 * time.Minute, (*Keeper).SaveBeforeExit},
+	} {
+		t.Run(name, func(t *testing.T) {
+			data := t.TempDir()
+			d := &device{clock.Reading{Wall: start, SinceBoot: time.Hour}}
+			k := d.open(data)
+			k.Record(start)
+			k.SaveIfDue()
+
+			const nights = 30
+			for range nights {
+				d.wait(2 * day)
+				k := d.open(data)
+				d.wait(c.run)
+				k.Record(start)
+				c.end(k)
+			}
+			wantEstimate(t, d.open(data), "after all runs", start.Add(nights*c.run))
+		})
+	}
 }

@@ -134,13 +134,8 @@ func ApplyDelivery(ctx context.Context, data string, d TeamListDelivery) (change
 		return true, err
 	}
 
-	logins := change.AuthorizedKeysList()
-	if have, err = List(data); err != nil {
-		return true, err
-	}
-
-	logins.Signers = slices.DeleteFunc(slices.Clone(logins.Signers), func(key wire.Signer) bool { return !hasFullSigner(have, key.Fingerprint) })
-	return true, errors.Join(d.UpdateAuthorizedKeys(logins), unrecorded, storeChain(data, before, got.Membership))
+	loginsErr := updateLogins(data, change.AuthorizedKeysList(), d.UpdateAuthorizedKeys)
+	return true, errors.Join(loginsErr, unrecorded, storeChain(data, before, got.Membership))
 }
 
 // membershipBeforeAndAfter returns what the machine holds, and what it would hold. The latter is nil if the delivery
