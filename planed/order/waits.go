@@ -192,7 +192,7 @@ func (o *Order) machineWaitReasons(m *wire.Machine, now time.Time) (codes []stri
 			if holds && b.Severity == wire.SeverityBlock && reasonBlocksOrder(b.Code, o.Extra) {
 				add(b.Code)
 			}
-			if b.Code == wire.CodeClockFarOff && !o.Extra.Window.Daily.IsZero() {
+			if b.Code == wire.CodeClockFarOff && o.Extra.Window.clocksDisagree(m.Facts[wire.FactUTCOffset], now) {
 				add(wire.CodeClockSkew)
 			}
 		}

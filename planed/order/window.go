@@ -47,6 +47,16 @@ func (w Window) machineTime(at time.Time) time.Time {
 	return at.UTC().Add(time.Duration(w.LocalTimeShiftS) * time.Second)
 }
 
+// clocksDisagree reports whether the window is open by only one of the two clocks. utcOffset is the machine's wire.FactUTCOffset.
+func (w Window) clocksDisagree(utcOffset string, now time.Time) bool {
+	zone, err := time.Parse(wire.UTCOffsetLayout, utcOffset)
+	if err != nil || !w.ShiftKnown {
+		return false
+	}
+	_, seconds := zone.Zone()
+	return w.Daily.IsOpen(w.machineTime(now)) != w.Daily.IsOpen(now.UTC().Add(time.Duration(seconds)*time.Second))
+}
+
 // withSkewUntil returns the window after the machine has given its order back for a wrong clock. The order then blocks no other.
 func (w Window) withSkewUntil(retryAt time.Time) Window {
 	if !w.Daily.IsZero() {

@@ -194,13 +194,15 @@ func TestWindowOfWrongClockBlocksNoOtherOrder(t *testing.T) { // R37
 	}
 }
 
-func TestWindowShowsClockThatIsFarOff(t *testing.T) { // R37
-	m := &wire.Machine{Presence: wire.Present}
+// The machine's zone is an hour ahead of UTC, and its clock another hour.
+func TestWindowShowsClockSkewWhileClocksDisagree(t *testing.T) { // R37
+	m := &wire.Machine{Presence: wire.Present, Facts: map[string]string{wire.FactUTCOffset: "+01:00"}}
 	m.Readiness.Blockers = []wire.Blocker{{Code: wire.CodeClockFarOff, Severity: wire.SeverityWarn}}
-	for daily, want := range map[wire.DailyWindow]bool{"02:00-04:00": true, "": false} {
-		o := Order{State: wire.OrderWaiting, Extra: Extra{Window: Window{Daily: daily}}}
-		if got := o.machineWaitReasons(m, now); slices.Contains(got, wire.CodeClockSkew) != want {
-			t.Errorf("window %q: got the reasons %v, want clock_skew: %t", daily, got, want)
+	o := Order{State: wire.OrderWaiting, Extra: Extra{Window: Window{Daily: "02:00-04:00", ShiftKnown: true, LocalTimeShiftS: 7200}}}
+	for hour, want := range []bool{true, false, true, false} {
+		got := o.machineWaitReasons(m, time.Date(2027, 1, 1, hour, 30, 0, 0, time.UTC))
+		if slices.Contains(got, wire.CodeClockSkew) != want {
+			t.Errorf("at %d:30 UTC: got the reasons %v, want clock_skew: %t", hour, got, want)
 		}
 	}
 }
