@@ -131,6 +131,7 @@ func TestInterruptDoesNotWaitForBacklog(t *testing.T) { // R34
 		skips             bool
 	}{
 		{"killed", "trap - INT; kill -INT $$", true},
+		{"fails", "exit 1", true},
 		{"succeeds", "exit 0", false},
 	} {
 		t.Run(c.name, func(t *testing.T) {

@@ -228,7 +228,8 @@ func applyInfo(s *wire.Session, info *frame.InfoAnswer) {
 	}
 }
 
-// RunningCount returns the number of sessions whose session host is or may be alive. It leaves out relays.
+// RunningCount returns the number of sessions whose session host is or may be alive. It leaves out relays, and
+// sessions that only deliver the rest of their output.
 func (m *Manager) RunningCount() int { return m.countRunning(nil) }
 
 // countRunning is like the RunningCount method, but skips the IDs in `starting`. Once a session host has exited, its
@@ -244,7 +245,9 @@ func (m *Manager) countRunning(starting map[string]bool) int {
 		switch {
 		case starting[id]:
 		case stateOf(m.dirOf(id)) != shim.StateGone:
-			n++
+			if !shim.HasMarker(m.dirOf(id), shim.DeliveringFile) {
+				n++
+			}
 		default:
 			m.mu.Lock()
 			if !m.startingIDs[id] {
