@@ -25,8 +25,8 @@
 // After a sleep or a clock step, it closes its connection. It checks in as soon as the clock is
 // synchronized, waiting at most clock.MaxSyncWait (R27).
 //
-// If the plane's certificate is not valid by this machine's clock, and package planecert finds no excuse, the only effect
-// is the blocker `clock_skew`. The loop keeps trying, and it checks in
+// If the plane's certificate is not valid by this machine's clock, and package planecert does not tolerate that, the only
+// effect is the blocker `clock_skew`. The loop keeps trying, and it checks in
 // immediately after the clock was corrected.
 //
 // # Mutual TLS

@@ -60,7 +60,7 @@ type Client struct {
 	// RollbackReceipts, if set before the first request, makes the machine a witness of rollbacks. Every request presents the
 	// receipt, except a short check-in on an open connection (R45).
 	RollbackReceipts *receipt.Keeper
-	// PlaneTime, if set before the first request, excuses a clock that is ahead. See package planecert.
+	// PlaneTime, if set before the first request, makes the client tolerate a clock that is ahead. See package planecert.
 	PlaneTime *planetime.Keeper
 }
 

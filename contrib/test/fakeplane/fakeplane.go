@@ -82,7 +82,7 @@ func StartAt(t testing.TB, ahead time.Duration) (*Plane, wire.Credential) {
 	return start(t, ahead, "test root")
 }
 
-// StartWithOwnCA is like StartAt, but the root looks like one that a plane has created, which excuses a wrong clock.
+// StartWithOwnCA is like StartAt, but the root looks like one that a plane has created, so agents tolerate a wrong clock.
 func StartWithOwnCA(t testing.TB, ahead time.Duration) (*Plane, wire.Credential) {
 	t.Helper()
 	return start(t, ahead, cahint.PlaneRootNamePrefix+"1")

@@ -52,7 +52,7 @@ func Config(url, rootsPEM string, roots *x509.CertPool) *tls.Config {
 	return ConfigWithKnownTime(url, rootsPEM, roots, func() time.Time { return time.Time{} })
 }
 
-// ConfigWithKnownTime is like Config, but also excuses a clock that is ahead. knownTime() returns a time that the plane's clock
+// ConfigWithKnownTime is like Config, but also tolerates a clock that is ahead. knownTime() returns a time that the plane's clock
 // has reached, or the zero time.
 func ConfigWithKnownTime(url, rootsPEM string, roots *x509.CertPool, knownTime func() time.Time) *tls.Config {
 	host := wire.URLHostname(url)

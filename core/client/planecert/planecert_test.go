@@ -56,7 +56,7 @@ func TestOnlyThePlanesOwnRootExcusesAClockThatIsBehind(t *testing.T) { // R27
 	}
 }
 
-func TestKnownTimeExcusesAClockThatIsAhead(t *testing.T) { // R27
+func TestKnownTimeToleratesClockThatIsAhead(t *testing.T) { // R27
 	own, ownRoots := selfSigned(t, cahint.PlaneRootNamePrefix+"1")
 	stranger, _ := selfSigned(t, cahint.PlaneRootNamePrefix+"1")
 	public, publicRoots := selfSigned(t, "public")
