@@ -193,3 +193,29 @@ func TestDirLimitsItsUseOfTheDisk(t *testing.T) {
 		expect(c.count, "1")
 	}
 }
+
+func TestBurstOfBackupsKeepsEarlierNights(t *testing.T) { // R61
+	d := Dir{Path: t.TempDir(), FreeBytes: func(string) (int64, error) { return 1 << 40, nil }}
+	add := func(day, minute int) string {
+		return must(d.WriteAndPrune(time.Date(2026, 1, day, 3, minute, 0, 0, time.UTC), func(io.Writer) error { return nil }))
+	}
+
+	var nights []string
+	for day := range MaxBackups {
+		nights = append(nights, add(day+1, 0))
+	}
+	for minute := range 3 * MaxBackups {
+		add(MaxBackups, minute+1)
+	}
+
+	for _, night := range nights {
+		must(os.Stat(night))
+	}
+	if got := must(filepath.Glob(d.Path + "/server-*")); len(got) != 2*MaxBackups {
+		t.Errorf("got %d backups, want %d", len(got), 2*MaxBackups)
+	}
+	add(2*MaxBackups, 0)
+	if _, err := os.Stat(nights[0]); err == nil {
+		t.Error("the oldest night is still there")
+	}
+}

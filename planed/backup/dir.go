@@ -2,12 +2,14 @@ package backup
 
 import (
 	"bufio"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"syscall"
 	"time"
 
@@ -18,7 +20,7 @@ import (
 const (
 	// LatestLink is the name of a hard link to the newest backup in a Dir. Of a symbolic link, rsync -a would copy only the link.
 	LatestLink = "latest.backup"
-	// MaxBackups is the number of backups in a Dir: a week of nights.
+	// MaxBackups is the usual number of backups in a Dir: a week of nights.
 	MaxBackups = 7
 	// minFreeBytes stay free on the disk, so that a backup does not stop the plane.
 	minFreeBytes = 128 << 20
@@ -116,8 +118,8 @@ func (s minFreeSpaceWriter) Write(p []byte) (int, error) {
 	return s.file.Write(p)
 }
 
-// prune removes the oldest backups while there are more than MaxBackups, or while they take more of the disk than is free.
-// It keeps the latest one, whatever the clock has said.
+// prune keeps the newest MaxBackups backups, and the first one of as many days, because the plane can request any number of
+// them. While they take more of the disk than is free, it removes the oldest. It keeps the latest one, whatever the clock has said.
 func (d Dir) prune() error {
 	entries, err := os.ReadDir(d.Path)
 	if err != nil {
@@ -134,19 +136,40 @@ func (d Dir) prune() error {
 		}
 	}
 
+	firstOfDay := map[string]string{}
+	for _, b := range backups {
+		firstOfDay[dayOf(b)] = cmp.Or(firstOfDay[dayOf(b)], b.Name())
+	}
+
 	latest := d.LatestName() // without the link, the last name stays
-	count := len(backups)
+	count, unvisited := len(backups), len(backups)
 	for _, old := range slices.DeleteFunc(backups, func(b os.FileInfo) bool { return b.Name() == latest }) {
 		free, err := d.FreeBytes(d.Path)
-		if err != nil || count == 1 || (count <= MaxBackups && total <= free) {
+		if err != nil || count == 1 {
 			return err
 		}
+
+		isRecent := unvisited <= MaxBackups
+		isDaily := firstOfDay[dayOf(old)] == old.Name() && len(firstOfDay) <= MaxBackups
+		unvisited--
+		if (isRecent || isDaily) && total <= free {
+			continue
+		}
+
 		if err := durable.Remove(filepath.Join(d.Path, old.Name())); err != nil {
 			return err
+		}
+		if firstOfDay[dayOf(old)] == old.Name() {
+			delete(firstOfDay, dayOf(old))
 		}
 		count--
 		total -= old.Size()
 	}
 
 	return nil
+}
+
+func dayOf(backup os.FileInfo) string {
+	day, _, _ := strings.Cut(backup.Name(), "T")
+	return day
 }

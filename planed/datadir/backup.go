@@ -63,9 +63,21 @@ func RequestBackupIfRotated(dir string) error {
 
 	path := filepath.Join(dir, FileBackupRequest)
 	request := plane.URL + " " + plane.CAPin + "\n"
-	previous, _ := os.ReadFile(path) // an unreadable request is replaced
-	if info, err := os.Stat(path); err == nil && string(previous) == request && time.Since(info.ModTime()).Abs() < backupRetryInterval {
+	if previous, _ := os.ReadFile(path); string(previous) == request && isRequestPending(dir) {
 		return nil
 	}
 	return durable.WriteFile(path, []byte(request), 0o600)
+}
+
+// isRequestPending is false once a backup has ended since the request, because systemd ignores a request during a backup.
+func isRequestPending(dir string) bool {
+	request, requestErr := os.Stat(filepath.Join(dir, FileBackupRequest))
+	record, recordErr := os.Stat(filepath.Join(dir, fileLastBackup))
+	if requestErr != nil || recordErr != nil {
+		return false
+	}
+
+	const exitTime = 5 * time.Second // a backup runs a moment longer than it takes to write its record
+	wasIgnored := record.ModTime().After(request.ModTime()) && time.Since(record.ModTime()) > exitTime
+	return !wasIgnored && time.Since(request.ModTime()).Abs() < backupRetryInterval
 }

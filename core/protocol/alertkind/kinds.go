@@ -123,7 +123,7 @@ func overdueBackupProblems(doc *wire.Overview, _ time.Time) []Problem {
 	p := Problem{RemedySteps: []remedy.Step{PlaneHostStep(remedy.Fixes, "to back up now and every night", "sudo planed setup")}}
 	switch {
 	case last.TakenBeforeRotation:
-		p.Summary = "the server's last backup lacks its new URL or root"
+		p.Summary = "the server's last backup predates its new URL or root"
 		p.ExtraNotifyDelay = 10 * time.Minute // the server is making a new one
 	case last.At == nil:
 		p.Summary = "the server has no backup"
