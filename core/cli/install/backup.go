@@ -7,7 +7,6 @@ import (
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/install/backupcopy"
 	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/inheritedfd"
@@ -52,7 +51,7 @@ func runBackup(ctx context.Context, c *factory.Call) error {
 			WithHint("run this command on the workstation that ran fleet setup, or copy /var/backups/fleet-server/latest.backup from the server with scp")
 	}
 
-	latest, err := keeper.Dir.Fetch(ctx, client, backupcopy.Options{Notef: c.Notef})
+	latest, err := keeper.Fetch(ctx, client, false)
 	if err != nil {
 		return err
 	}
@@ -63,7 +62,7 @@ func runBackup(ctx context.Context, c *factory.Call) error {
 
 	doc := wire.BackupCopy{Schema: wire.SchemaBackupCopy, Path: latest.Path, Bytes: latest.Bytes, TakenAt: wire.Time{Time: latest.TakenAt}}
 	return c.PrintResult(doc, nil, func() error {
-		_, err := c.Stdout.Printf("%s has the backup from %s (%s)\n", doc.Path, doc.TakenAt.DisplayLocal(), phrase.BinarySize(doc.Bytes))
+		_, err := c.Stdout.Printf("%s: backup from %s (%s)\n", doc.Path, doc.TakenAt.DisplayLocal(), phrase.BinarySize(doc.Bytes))
 		return err
 	})
 }
@@ -95,7 +94,7 @@ func runBackupInBackground(ctx context.Context, c *factory.Call) error {
 	}
 
 	if keeper := autobackup.Find(c, plane); keeper != nil {
-		_, err = keeper.Dir.Fetch(ctx, client.WithToken(token), backupcopy.Options{Automatic: true, Notef: c.Notef})
+		_, err = keeper.Fetch(ctx, client.WithToken(token), true)
 	}
 	return err
 }

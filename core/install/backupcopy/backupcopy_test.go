@@ -29,6 +29,7 @@ type fakeServer struct {
 	t         *testing.T
 	dir       Dir
 	key       recoverykey.Key
+	pin       string // of the current root
 	latest    wire.BackupPiece
 	byVersion map[string][]byte
 	pieces    int // how many it has sent
@@ -66,7 +67,8 @@ func (s *fakeServer) encrypt(recipient string) []byte {
 func (s *fakeServer) offer(content []byte) []byte {
 	version := fmt.Sprint(len(s.byVersion) + 1)
 	s.byVersion[version] = content
-	s.latest = wire.BackupPiece{Latest: &wire.BackupFile{Version: version, Bytes: int64(len(content)), TakenAt: wire.Time{Time: time.Now()}}}
+	s.latest = wire.BackupPiece{Latest: &wire.BackupFile{Version: version, CAPin: s.pin,
+		Bytes: int64(len(content)), TakenAt: wire.Time{Time: time.Now()}}}
 	return content
 }
 
@@ -91,7 +93,7 @@ func (s *fakeServer) BackupPiece(_ context.Context, version string, offset int64
 }
 
 func (s *fakeServer) fetch() error {
-	_, err := s.dir.Fetch(s.t.Context(), s, Options{Automatic: true, Notef: s.t.Logf})
+	_, err := s.dir.Fetch(s.t.Context(), s, Options{Automatic: true, PredatesRotation: func(_, pin string) bool { return pin != s.pin }, Notef: s.t.Logf})
 	return err
 }
 
@@ -190,7 +192,8 @@ func TestUnusableBackupReplacesNothing(t *testing.T) { // R61
 func TestCopyNeedsNoKeyAndKeepsUsersFile(t *testing.T) { // R61
 	s := newServer(t)
 	own := []byte("the user's own download")
-	must(t, errors.Join(os.Remove(s.dir.path("fleet-recovery.key")), os.WriteFile(s.dir.path(LatestFile), own, 0o600)))
+	s.backUp()
+	must(t, errors.Join(os.Remove(s.dir.path("fleet-recovery.key")), s.fetch(), os.WriteFile(s.dir.path(LatestFile), own, 0o600)))
 	for range 4 {
 		latest := s.backUp()
 		must(t, s.fetch())
@@ -225,19 +228,52 @@ func TestServerCannotReplaceWeekOldCopy(t *testing.T) { // R61
 	})
 }
 
+func TestServerCannotReplaceFirstCopyAfterRotation(t *testing.T) { // R61
+	synctest.Test(t, func(t *testing.T) {
+		s := newServer(t)
+		night := func() []byte {
+			time.Sleep(24 * time.Hour)
+			content := s.backUp()
+			must(t, s.fetch())
+			return content
+		}
+		for range 10 {
+			night()
+		}
+
+		s.pin = "rotated"
+		first := night()
+		for day := range 7 {
+			night()
+			if !s.hasCopy(first) || len(s.backups()) > 4 {
+				t.Fatalf("day %d: got %d copies, want at most 4 with the first since the rotation", day, len(s.backups()))
+			}
+		}
+		for range 14 {
+			night()
+		}
+		if s.hasCopy(first) {
+			t.Error("the first copy since the rotation is never removed")
+		}
+	})
+}
+
 func TestFindPrefersMatchingRoot(t *testing.T) {
 	const url = "https://a.example"
-	state, earlier, current := t.TempDir(), t.TempDir(), t.TempDir()
+	stateDir, earlier, current := t.TempDir(), t.TempDir(), t.TempDir()
 	for _, r := range []planehost.SetupRecord{
 		{ID: "a", PlaneURL: url, CAPin: "earlier", KeysDir: earlier},
 		{ID: "b", PlaneURL: url, CAPin: "current", KeysDir: current},
-		{ID: "c", PlaneURL: "https://gone.example", CAPin: "gone", KeysDir: filepath.Join(state, "gone")},
+		{ID: "c", PlaneURL: "https://gone.example", CAPin: "gone", KeysDir: filepath.Join(stateDir, "gone")},
 	} {
 		r.FirstLoginDone = true
-		must(t, r.Save(state))
+		must(t, r.Save(stateDir))
 	}
 	first := filepath.Join(current, planehost.FirstBackupFile)
 	must(t, errors.Join(os.WriteFile(first, nil, 0o600), os.WriteFile(first+".json", []byte(`{"ca_pin":"current"}`), 0o600)))
+
+	must(t, os.WriteFile(Dir(earlier).path(LatestFile), nil, 0o600))
+	must(t, Dir(earlier).writeState(state{Latest: &wire.BackupFile{CAPin: "claimed"}}))
 
 	for _, c := range []struct {
 		name, pin string
@@ -246,10 +282,11 @@ func TestFindPrefersMatchingRoot(t *testing.T) {
 	}{
 		{"the same root", "earlier", []string{url}, earlier},
 		{"a new root and URL", "rotated", []string{"https://new.example", url}, current},
+		{"a root that only a server has named", "claimed", nil, ""},
 		{"another plane", "other", []string{"https://b.example"}, ""},
 		{"a directory that was removed", "gone", nil, ""},
 	} {
-		if got := Find(state, c.urls, func(pin string) bool { return pin == c.pin }); got != Dir(c.want) {
+		if got := Find(stateDir, c.urls, func(pin string) bool { return pin == c.pin }); got != Dir(c.want) {
 			t.Errorf("%s: got %q, want %q", c.name, got, c.want)
 		}
 	}

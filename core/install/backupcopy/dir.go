@@ -1,6 +1,7 @@
 package backupcopy
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"io/fs"
@@ -32,7 +33,8 @@ const (
 type Dir string
 
 // Find returns the directory in which this workstation's setup of a plane has put its keys, or "". urls has the plane's current
-// and former URLs. A matching pin comes first, because an earlier plane can have had the same URL.
+// and former URLs. A matching pin comes first, because an earlier plane can have had the same URL. What a server says about
+// its backups does not count, or one server could claim another's directory.
 func Find(stateDir string, urls []string, isItsPin func(string) bool) Dir {
 	var byURL Dir
 	for _, setup := range planehost.FinishedSetups(stateDir) {
@@ -41,11 +43,11 @@ func Find(stateDir string, urls []string, isItsPin func(string) bool) Dir {
 			continue
 		}
 
-		newest, hasBackup := d.Newest()
 		switch {
-		case isItsPin(setup.CAPin), hasBackup && isItsPin(newest.CAPin):
+		case isItsPin(setup.CAPin):
 			return d
-		case slices.Contains(urls, setup.PlaneURL), hasBackup && slices.Contains(urls, newest.PlaneURL):
+		case slices.Contains(urls, setup.PlaneURL):
+			newest, _ := d.Newest()
 			if previous, _ := byURL.Newest(); byURL == "" || newest.TakenAt.After(previous.TakenAt) {
 				byURL = d
 			}
@@ -62,6 +64,8 @@ type state struct {
 	Partial *wire.BackupFile `json:"partial,omitempty"`
 	// RejectedVersion names a backup that was unusable, so that it is not downloaded again and again.
 	RejectedVersion string `json:"rejected,omitempty"`
+	// FirstUsable is the oldest copy with the plane's current URL and root. Its Version is the name of its file.
+	FirstUsable *wire.BackupFile `json:"first_usable,omitempty"`
 }
 
 // readState treats a damaged file as empty, which only costs a download.
@@ -151,29 +155,52 @@ func (d Dir) openLock() (*os.File, error) {
 	return os.OpenFile(d.path(lockFile), os.O_RDWR|os.O_CREATE, 0o600)
 }
 
-// replaceLatest makes the finished download the newest copy. isOwn says whether this package wrote the current one.
-func (d Dir) replaceLatest(isOwn bool, now time.Time) error {
+// replaceLatest makes the finished download the newest copy.
+func (d Dir) replaceLatest(source wire.BackupFile, predatesRotation func(url, pin string) bool, now time.Time) error {
 	if err := os.Chtimes(d.path(partialFile), now, now); err != nil {
 		return err
 	}
 
-	previous, err := os.Lstat(d.path(LatestFile))
-	if err == nil {
-		layout := keptLayout
-		if isOwn {
-			layout = earlierLayout
-		}
-		err = os.Rename(d.path(LatestFile), d.path(previous.ModTime().UTC().Format(layout)))
+	previous, isOwn := d.latest()
+	name, err := d.setLatestAside(isOwn, source.Bytes)
+	if err != nil {
+		return err
 	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := durable.Rename(d.path(partialFile), d.path(LatestFile)); err != nil {
 		return err
 	}
 
-	return durable.Rename(d.path(partialFile), d.path(LatestFile))
+	first := d.readState().FirstUsable
+	if isOwn && (first == nil || predatesRotation(first.PlaneURL, first.CAPin)) {
+		first = &wire.BackupFile{Version: name, PlaneURL: previous.PlaneURL, CAPin: previous.CAPin}
+	}
+	if err := d.writeState(state{Latest: &source, FirstUsable: first}); err != nil {
+		return err
+	}
+	return d.pruneEarlier(cmp.Or(first, &wire.BackupFile{}).Version, now)
 }
 
-// pruneEarlier keeps the newest copy that is a week old, and the one that will be next.
-func (d Dir) pruneEarlier(now time.Time) error {
+// setLatestAside returns the file's new name. The user's own download of the new backup, which has newBytes, is not kept forever.
+func (d Dir) setLatestAside(isOwn bool, newBytes int64) (string, error) {
+	info, err := os.Lstat(d.path(LatestFile))
+	if errors.Is(err, fs.ErrNotExist) {
+		return "", nil
+	}
+	if err != nil {
+		return "", err
+	}
+
+	layout := keptLayout
+	if isOwn || info.Size() == newBytes {
+		layout = earlierLayout
+	}
+	name := info.ModTime().UTC().Format(layout)
+	return name, os.Rename(d.path(LatestFile), d.path(name))
+}
+
+// pruneEarlier keeps the newest copy that is a week old, and the one that will be next. A rotation makes those useless, so it
+// also keeps firstUsable until a later copy is a week old.
+func (d Dir) pruneEarlier(firstUsable string, now time.Time) error {
 	entries, err := os.ReadDir(string(d)) // the names sort by time
 	if err != nil {
 		return err
@@ -191,7 +218,8 @@ func (d Dir) pruneEarlier(now time.Time) error {
 	}
 
 	for i, name := range names {
-		if i != weekOld-1 && i != weekOld {
+		isNeeded := i == weekOld-1 || i == weekOld || (name == firstUsable && i > weekOld)
+		if !isNeeded {
 			err = errors.Join(err, os.Remove(d.path(name)))
 		}
 	}

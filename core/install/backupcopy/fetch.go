@@ -49,6 +49,8 @@ type Options struct {
 	// Automatic means that nobody has asked for this copy. Fetch then leaves the work to a download that is already running, and
 	// does not retry an unusable backup.
 	Automatic bool
+	// PredatesRotation reports whether this workstation knows that the plane has left a URL or root.
+	PredatesRotation func(url, pin string) bool
 	// Notef says what Fetch is waiting for.
 	Notef func(format string, args ...any)
 }
@@ -59,7 +61,7 @@ var (
 	errOtherKey = errors.New("it is encrypted for another recovery key")
 )
 
-var errNoSpace = errors.New("the disk must have twice that much free")
+var errNoSpace = errors.New("not enough free space; twice that size is required")
 
 var errBackupGone = fault.New(fault.NotFound, wire.CodeNotFound, "the server removed the backup during its download").
 	WithHint("run the command again")
@@ -83,7 +85,7 @@ func (d Dir) Fetch(ctx context.Context, server Server, opts Options) (Copy, erro
 	// An earlier backup is finished first, or a slow link would start over every night. After a rotation, it is of no use.
 	begun := d.readState().Partial
 	if begun != nil && begun.Version != wanted.Version && begun.PlaneURL == wanted.PlaneURL && begun.CAPin == wanted.CAPin {
-		if err := d.fetchOne(ctx, server, *begun); err != nil && d.IsIncomplete() {
+		if err := d.fetchOne(ctx, server, *begun, opts); err != nil && d.IsIncomplete() {
 			return Copy{}, err
 		}
 	}
@@ -91,7 +93,7 @@ func (d Dir) Fetch(ctx context.Context, server Server, opts Options) (Copy, erro
 	if opts.Automatic && d.readState().RejectedVersion == wanted.Version {
 		return Copy{}, errDamaged
 	}
-	if err := d.fetchOne(ctx, server, wanted); err != nil {
+	if err := d.fetchOne(ctx, server, wanted, opts); err != nil {
 		return Copy{}, err
 	}
 
@@ -157,13 +159,13 @@ func askReplicas(server Server, ask func() (wire.BackupPiece, error)) (answer wi
 }
 
 // fetchOne makes a backup the newest copy. If it fails, the state has a partial download only if that can be resumed.
-func (d Dir) fetchOne(ctx context.Context, server Server, source wire.BackupFile) error {
+func (d Dir) fetchOne(ctx context.Context, server Server, source wire.BackupFile, opts Options) error {
 	s := d.readState()
 	if latest, ok := d.latest(); ok && latest.source.Version == source.Version {
 		if *s.Latest == source && s.Partial == nil {
 			return nil
 		}
-		return cmp.Or(durable.Remove(d.path(partialFile)), d.writeState(state{Latest: &source}))
+		return cmp.Or(durable.Remove(d.path(partialFile)), d.writeState(state{Latest: &source, FirstUsable: s.FirstUsable}))
 	}
 
 	isResumed := s.Partial != nil && s.Partial.Version == source.Version
@@ -186,11 +188,7 @@ func (d Dir) fetchOne(ctx context.Context, server Server, source wire.BackupFile
 		return err
 	}
 
-	now := time.Now()
-	if err := d.replaceLatest(s.Latest != nil, now); err != nil {
-		return err
-	}
-	return cmp.Or(d.writeState(state{Latest: &source}), d.pruneEarlier(now))
+	return d.replaceLatest(source, opts.PredatesRotation, time.Now())
 }
 
 func (d Dir) explainRejection(err error) error {
@@ -198,7 +196,8 @@ func (d Dir) explainRejection(err error) error {
 	switch {
 	case errors.Is(err, errOtherKey):
 		return fault.New(fault.Refused, planehost.CodeOtherKey, format, err).
-			WithHint("save the server's current recovery key as fleet-recovery.key in %s", d)
+			WithHint("if you replaced that key, save the new one as fleet-recovery.key in %s, but rename the old one first: it opens the earlier copies\n"+
+				"otherwise the server may be compromised", d)
 	case errors.Is(err, errDamaged):
 		return fault.New(fault.Refused, "backup_unusable", format, err).WithHint("to make a new one, run on the server: sudo planed backup --server")
 	}

@@ -75,10 +75,17 @@ func (k *Keeper) mayCopy() bool {
 }
 
 // PredatesRotation reports whether a copy has a URL or root that the machines have left.
-func (k *Keeper) PredatesRotation(c backupcopy.Copy) bool {
-	hasFormerURL := c.PlaneURL != k.plane.URL() && slices.Contains(k.urls, c.PlaneURL)
-	hasFormerRoot := c.CAPin != "" && k.plane.RootsPEM() != wire.SystemRoots && !k.plane.RootsMatchPin(c.CAPin)
-	return hasFormerURL || hasFormerRoot
+func (k *Keeper) PredatesRotation(c backupcopy.Copy) bool { return k.hasLeft(c.PlaneURL, c.CAPin) }
+
+func (k *Keeper) hasLeft(url, pin string) bool {
+	isFormerURL := url != k.plane.URL() && slices.Contains(k.urls, url)
+	isFormerRoot := pin != "" && k.plane.RootsPEM() != wire.SystemRoots && !k.plane.RootsMatchPin(pin)
+	return isFormerURL || isFormerRoot
+}
+
+// Fetch copies the server's latest backup in this process. See backupcopy.Options for isAutomatic.
+func (k *Keeper) Fetch(ctx context.Context, server backupcopy.Server, isAutomatic bool) (backupcopy.Copy, error) {
+	return k.Dir.Fetch(ctx, server, backupcopy.Options{Automatic: isAutomatic, PredatesRotation: k.hasLeft, Notef: k.call.Notef})
 }
 
 // start returns a channel that is closed when the process has ended, or could not start.
