@@ -21,6 +21,8 @@ type Event struct {
 	Action  string
 	Subject string
 	Detail  map[string]string
+	// IsOwnerLogin is not recorded. A store on a full disk prefers such an event, because every removal can need one.
+	IsOwnerLogin bool
 }
 
 // Genesis is the head of an empty chain.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"slices"
+	"strings"
 	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
@@ -97,7 +98,7 @@ func New(s *wire.OrderSubmission, by machine.Requester, owner string, now time.T
 // SubmittedEvent returns the audit event for a new order.
 func (o *Order) SubmittedEvent(by machine.Requester) audit.Event {
 	e := o.event(o.SubmittedAt, by.AuditActor, "order.submit", "")
-	if o.Extra.Kind == wire.KindSigners { // a store on a full disk still takes these
+	if o.Extra.Kind == wire.KindSigners && !by.IsLimited && strings.HasPrefix(by.AuditActor, "person:") { // a store on a full disk still takes these
 		e.Detail["kind"] = wire.KindSigners
 	}
 	return e

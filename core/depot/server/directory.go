@@ -202,25 +202,26 @@ func (s *Server) appendDirectoryPack(team *verifiedTeam, signer string, pack *de
 	}
 
 	limit := int64(depot.MaxDirectoryBytes)
-	if !team.CurrentList.IsAdmin(signer) { // a member cannot use up the space for her own removal
+	isAdmin := team.CurrentList.IsAdmin(signer)
+	if !isAdmin { // a member cannot use up the space for her own removal
 		limit -= limit / 4
 	}
 	if total > limit || len(text) > depot.MaxDepositBytes {
 		return refusal{http.StatusRequestEntityTooLarge, fmt.Sprintf("the team's directory is too large (limit %d MiB)", limit>>20)}
 	}
 
-	return s.storeDirectoryObject(objectMeta{Path: fmt.Sprintf("%s%010d-%s", packsPrefix(team.shelfID), number+1, rand.Text()), Signer: signer}, text)
+	return s.storeDirectoryObject(objectMeta{Path: fmt.Sprintf("%s%010d-%s", packsPrefix(team.shelfID), number+1, rand.Text()), Signer: signer}, text, isAdmin)
 }
 
 // storeDirectoryObject stores a part of a directory. It can use the last tenth of the depot, so that files do not hold a
 // removal back.
-func (s *Server) storeDirectoryObject(l objectMeta, content []byte) error {
+func (s *Server) storeDirectoryObject(l objectMeta, content []byte, byAdmin bool) error {
 	l.Size = int64(len(content))
 	l.StoredAt = s.now().UTC()
 	put := func() error {
 		return s.shelves.putWithinQuota(quota{s.slotStore.limitBytes, errMaxGiB}, l, bytes.NewReader(content))
 	}
-	return s.refusalForPut(s.slotStore.emergencyReserve.retryOnFullDisk(put))
+	return s.refusalForPut(s.slotStore.emergencyReserve.retryOnFullDisk(len(content), byAdmin, put))
 }
 
 func (s *Server) replaceEnvelope(team *verifiedTeam, signer string, e depot.KeyEnvelope) error {
@@ -234,7 +235,8 @@ func (s *Server) replaceEnvelope(team *verifiedTeam, signer string, e depot.KeyE
 	if err := s.removeShelfObjects(s.shelves.listAll(prefix, s.now())); err != nil {
 		return err
 	}
-	return s.storeDirectoryObject(objectMeta{Path: prefix + team.CurrentList.DirectoryAgeKey, Until: e.Until, Signer: signer}, e.SealedTeamKeys)
+	meta := objectMeta{Path: prefix + team.CurrentList.DirectoryAgeKey, Until: e.Until, Signer: signer}
+	return s.storeDirectoryObject(meta, e.SealedTeamKeys, team.CurrentList.IsAdmin(signer))
 }
 
 func (s *Server) consumeInvitationEnvelopes(_ http.ResponseWriter, r *http.Request) error {
@@ -252,7 +254,7 @@ func (s *Server) consumeInvitationEnvelopes(_ http.ResponseWriter, r *http.Reque
 	}
 
 	prefix := strings.TrimSuffix(own.Path, own.baseName())
-	if err := s.storeDirectoryObject(objectMeta{Path: prefix + usedInvitationMark, Until: own.Until, Signer: signer}, nil); err != nil {
+	if err := s.storeDirectoryObject(objectMeta{Path: prefix + usedInvitationMark, Until: own.Until, Signer: signer}, nil, false); err != nil {
 		return err
 	}
 

@@ -113,7 +113,7 @@ func TestPassRequiresFreshRequestByCurrentKey(t *testing.T) { // R46
 func TestOnlyCurrentKeysReadTeamStorage(t *testing.T) { // R46
 	f := newStoredTeam(t)
 	shelf := depot.ShelfID(string(f.first.Digest))
-	must(t, f.server.storeDirectoryObject(objectMeta{Path: shelf + "/object"}, []byte("x")))
+	must(t, f.server.storeDirectoryObject(objectMeta{Path: shelf + "/object"}, []byte("x"), true))
 	reads := func(status int, pass string) {
 		t.Helper()
 		f.expect(status, "GET", f.directory(), pass, nil)

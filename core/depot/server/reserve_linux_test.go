@@ -1,6 +1,7 @@
 package server
 
 import (
+	"fmt"
 	"os"
 	"syscall"
 	"testing"
@@ -28,6 +29,12 @@ func TestTeamCanChangeOnFullDisk(t *testing.T) { // R23
 		fill()
 		f.sendNewTeam(newSigner(t), newSigner(t))
 	}
+
+	pack := make([]byte, 100<<10)
+	for i := 0; err == nil; i++ {
+		fill()
+		err = f.server.storeDirectoryObject(objectMeta{Path: fmt.Sprint("team/member-", i)}, pack, false)
+	}
 	fill()
-	must(t, f.server.storeDirectoryObject(objectMeta{Path: "team/pack"}, make([]byte, 100<<10)))
+	must(t, f.server.storeDirectoryObject(objectMeta{Path: "team/admin"}, pack, true))
 }

@@ -184,7 +184,7 @@ func (f *Facts) depotSpaceItems() (items []Item) {
 		if len(f.Releases) > 0 {
 			it.Steps = append(it.Steps, remedy.Fix("to delete unneeded versions", "release", "sync").PerformedBy(f.Caller.fullMemberToAsk()))
 		}
-		it.Steps = append(it.Steps, remedy.Inspect("fleet order free deletes fetched files, and with --output also output; see", "help", "order", "free"))
+		it.Steps = append(it.Steps, remedy.Inspect("fleet order free deletes fetched files, and --output deletes output too; see", "help", "order", "free"))
 		it.Steps = append(it.Steps, remedy.Fix(lastResort).PerformedBy(whoAtDepot))
 		items = append(items, it)
 	}

@@ -1,9 +1,9 @@
 package bolt
 
 import (
-	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"strings"
 	"syscall"
 
@@ -39,6 +39,7 @@ const (
 	bookkeeping priority = 1 // what machines report, and whatever the audit log does not record
 	// supporting operations come before or after a removal. Unlike removals, they can be repeated without end.
 	supporting priority = 2
+	ownerLogin priority = 3 // out of reach of a user who is about to be removed
 	removal    priority = 4
 )
 
@@ -50,6 +51,12 @@ func priorityOfEvent(e audit.Event) priority {
 	case "machine.transfer", "machine.request", "machine.signers", "enroll.deny",
 		"order.claim", "order.stop", "order.end", "batch.cancel", "batch.end", "batch.fail":
 		return supporting
+	case "person.login":
+		if e.IsOwnerLogin {
+			return ownerLogin
+		}
+	case "person.web_link", "person.web_login", "person.wrong_code":
+		return bookkeeping
 	case "order.submit":
 		if e.Detail["kind"] == wire.KindSigners { // it takes a key off a machine
 			return supporting
@@ -99,8 +106,7 @@ type diskReserve struct {
 	spareBytes   int64 // how much the store can write without new blocks
 	shortage     error // why spareBytes is below targetBytes, or nil
 
-	exportPath  string
-	exportBytes int64 // allocated for that file
+	exportPath string
 }
 
 func openDiskReserve(storePath, exportPath string) (*diskReserve, error) {
@@ -140,7 +146,7 @@ func (r *diskReserve) refill(pagesEnd, freeBytes, auditBytes int64) error {
 		r.shortage = fmt.Errorf("%w; the store keeps its remaining space for removals", err)
 	}
 	if err == nil {
-		r.growExportFile(auditBytes / exportCompression)
+		r.resizeExportFile(auditBytes / exportCompression)
 	}
 	return r.shortage
 }
@@ -153,16 +159,19 @@ func (r *diskReserve) admit(p priority) error {
 	return r.shortage
 }
 
-// growExportFile keeps the blocks in which planed audit export writes a compressed log on a full disk. It never takes more than
+// resizeExportFile keeps the blocks in which planed audit export writes a compressed log on a full disk. It never takes more than
 // half of the free space, so that an upgrade does not fill the disk of a plane with a long history.
-func (r *diskReserve) growExportFile(needed int64) {
-	if needed < minExportReserve {
+func (r *diskReserve) resizeExportFile(needed int64) {
+	size := needed + minExportReserve
+	allocated := allocatedBytes(r.exportPath)
+	if allocated > 2*size { // the log was pruned
+		os.Remove(r.exportPath)
+		allocated = 0
+	}
+	if needed < minExportReserve || needed <= allocated {
 		return
 	}
-	if _, err := os.Lstat(r.exportPath); errors.Is(err, os.ErrNotExist) { // an export has used it
-		r.exportBytes = 0
-	}
-	if needed <= r.exportBytes {
+	if disk, _ := diskspace.Of(filepath.Dir(r.exportPath)); disk.FreeBytesBelow(2 * (size - allocated)) {
 		return
 	}
 
@@ -171,16 +180,11 @@ func (r *diskReserve) growExportFile(needed int64) {
 		return
 	}
 	defer file.Close()
-
-	size := needed + minExportReserve
-	disk, _ := diskspace.Of(r.exportPath)
-	if !disk.FreeBytesBelow(2*(size-allocatedBytes(file))) && preallocate(file, 0, size) == nil {
-		r.exportBytes = size
-	}
+	preallocate(file, 0, size) // the next transaction tries again
 }
 
-func allocatedBytes(file *os.File) int64 {
+func allocatedBytes(path string) int64 {
 	var st syscall.Stat_t
-	syscall.Fstat(int(file.Fd()), &st) // after an error, nothing counts as allocated
+	syscall.Lstat(path, &st) // a missing file has no blocks
 	return st.Blocks * 512
 }

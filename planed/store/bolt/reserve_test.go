@@ -19,6 +19,7 @@ func TestReserveIsUsedByImportance(t *testing.T) { // R23
 		{"an order that replaces another", []audit.Event{{Action: "order.end"}, {Action: "order.submit"}}, 100},
 		{"check-in times", nil, 75},
 		{"a login", []audit.Event{{Action: "person.login"}}, 50},
+		{"an owner's login", []audit.Event{{Action: "person.login", IsOwnerLogin: true}}, 25},
 		{"a new member list", []audit.Event{memberList}, 50},
 		{"a rotation of the gate token", []audit.Event{{Action: "rotation.start"}}, 50},
 		{"a deletion that ends orders", []audit.Event{{Action: "order.end"}, {Action: "machine.delete"}}, 0},

@@ -96,6 +96,7 @@ func (s *Core) Login(ctx context.Context, l store.Login) (store.Person, error) {
 		}
 
 		event("person.login", map[string]string{"key": l.Fingerprint})
+		events[len(events)-1].IsOwnerLogin = person.Role == wire.RoleOwner
 		drop, err := t.sessionsToEvict(name, maxSessions, func(r sessionRecord) bool { return r.Kind == "" && r.KeyFingerprint == l.Fingerprint })
 		if err != nil {
 			return err
