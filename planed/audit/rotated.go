@@ -110,7 +110,9 @@ func compressFile(ctx context.Context, path string) error {
 	defer temp.Close()
 
 	defer context.AfterFunc(ctx, func() { plain.Close() })()
-	copyAccess(temp, info)
+	if err := copyAccess(plain, temp); err != nil {
+		return err
+	}
 	compressed := gzip.NewWriter(temp)
 	if _, err := io.Copy(compressed, plain); err != nil {
 		return err

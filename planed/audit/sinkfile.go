@@ -110,7 +110,7 @@ func (f *sinkFile) rotateAndWrite(line []byte) error {
 	if err != nil {
 		return err
 	}
-	next, err := createNextFile(nextFilePath(f.path), info, line)
+	next, err := createNextFile(nextFilePath(f.path), f.file, line)
 	if err != nil {
 		return err
 	}
@@ -144,15 +144,15 @@ func (f *sinkFile) rotatedPath() (string, error) {
 	return f.path + rotatedSuffix(first.Seq, HeadAt(last)), nil
 }
 
-// createNextFile keeps the previous file's mode and group, through which a log shipper may have access.
-func createNextFile(path string, previous fs.FileInfo, line []byte) (*os.File, error) {
+func createNextFile(path string, previous *os.File, line []byte) (*os.File, error) {
 	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_EXCL|os.O_APPEND, 0o600)
 	if err != nil {
 		return nil, err
 	}
 
-	copyAccess(f, previous)
-	_, err = f.Write(line)
+	if err = copyAccess(previous, f); err == nil {
+		_, err = f.Write(line)
+	}
 	if err = cmp.Or(err, f.Sync()); err != nil {
 		f.Close()
 		os.Remove(path)
@@ -161,16 +161,24 @@ func createNextFile(path string, previous fs.FileInfo, line []byte) (*os.File, e
 	return f, nil
 }
 
-// copyAccess leaves the file private if it cannot set the group.
-func copyAccess(f *os.File, from fs.FileInfo) {
-	own, err := f.Stat()
-	if err != nil {
-		return
+// copyAccess copies a file's group, mode and ACL. A log shipper may depend on them, so it fails if a group would lose access.
+func copyAccess(from, to *os.File) error {
+	want, wantErr := from.Stat()
+	got, gotErr := to.Stat()
+	if err := cmp.Or(wantErr, gotErr); err != nil {
+		return err
 	}
-	group := from.Sys().(*syscall.Stat_t).Gid
-	if group == own.Sys().(*syscall.Stat_t).Gid || f.Chown(-1, int(group)) == nil { // planed's unit forbids every chown
-		f.Chmod(from.Mode().Perm())
+
+	group := want.Sys().(*syscall.Stat_t).Gid
+	groupHasAccess := want.Mode()&0o070 != 0
+	if groupHasAccess && group != got.Sys().(*syscall.Stat_t).Gid { // planed's unit forbids even a chown that changes nothing
+		if err := to.Chown(-1, int(group)); err != nil {
+			return err
+		}
 	}
+
+	durable.CopyXattrs(from, to)
+	return durable.ChmodIfSupported(to, want.Mode().Perm())
 }
 
 func (f *sinkFile) swapFiles(rotated, next string) error {
