@@ -297,3 +297,14 @@ func TestOtherProblemDoesNotHideThatReleaseIsHeld(t *testing.T) {
 		t.Error(text)
 	}
 }
+
+func TestRetryIsNotOfferedForOlderRollback(t *testing.T) {
+	for id, offered := range map[string]bool{wire.NewOrderID(): true, "o_rollback_abc": false} {
+		f := advice.Facts{Caller: adviceAdmin, Team: new(advice.Team), HasDepot: true}
+		failed := wire.FailedBatch{Submitter: "mo", ID: id, Kind: wire.KindUpkeep, Count: 1}
+		f.Overview = wire.Overview{FailedOrders: 1, FailedBatches: []wire.FailedBatch{failed}}
+		if text := fmt.Sprint(f.Items()); strings.Contains(text, "order retry") != offered || !strings.Contains(text, "order show") {
+			t.Errorf("%s: %s", id, text)
+		}
+	}
+}

@@ -155,8 +155,9 @@ func TestUpdateAndRollback(t *testing.T) { // R3, R4, R29, R34
 	if p := w.sh(h, "dana", "readlink "+dataGlob+"/current "+dataGlob+"/previous"); strings.Contains(p, bad.id) {
 		t.Errorf("a link still names the broken version:\n%s", p)
 	}
-	w.fails(9, "no former version", "rollback", "box") // nor the version that an earlier rollback has left
-	w.with(next, func() { w.must("fleet", "update", "box") })
+	w.fails(0, "already rolled back", "rollback", "box") // nor the version that an earlier rollback has left
+	w.must("fleet", "rollback", "box", "--forward")
+	w.runs("box", "v2-next")
 	w.must("fleet", "update", "box")
 	w.runs("box", was)
 

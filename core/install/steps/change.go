@@ -18,6 +18,7 @@ type VersionChange struct {
 	AgentDown       bool // agentd does not answer, so the service manager has to restart it
 	// targetCheckedIn means that the new version has completed a check-in, so any failure is that it did not keep running.
 	targetCheckedIn bool
+	isRollback      bool
 }
 
 // The steps that start the agent.
@@ -100,7 +101,11 @@ func (c VersionChange) Undo(ctx context.Context, why error) error {
 	begin := c.Inst.recentMachineTime()
 	err := c.Runner.RunStep(ctx, "rollback", func(ctx context.Context) (bool, string, error) {
 		// Record the failed version first, so that no automatic update installs it again.
-		c.Inst.SetSkippedVersion(ctx, c.TargetVersion)
+		skipped := c.TargetVersion
+		if c.isRollback { // a skipped previous version would pass for a finished rollback
+			skipped = c.Inst.DiskState.SkippedVersion
+		}
+		c.Inst.SetSkippedVersion(ctx, skipped)
 		if err := c.Inst.SetCurrentVersion(ctx, c.FallbackVersion); err != nil {
 			return false, "", err
 		}
@@ -110,10 +115,8 @@ func (c VersionChange) Undo(ctx context.Context, why error) error {
 
 		// SetCurrentVersion may have pointed the "previous" symlink at the failed version. Restore its old target, so that a
 		// later rollback does not return to the failed version. If that target is now current, there is no previous version.
-		// Nor is there one if the machine has rolled back from it, because this failure has replaced the record of that.
 		previous := c.Inst.DiskState.previousVersion
-		wasLeft := previous == c.Inst.DiskState.SkippedVersion && previous != c.TargetVersion
-		if previous == c.FallbackVersion || wasLeft {
+		if previous == c.FallbackVersion {
 			previous = ""
 		}
 

@@ -60,3 +60,7 @@ func NewTeamSyncBatchID() string { return teamSyncPrefix + strings.TrimPrefix(Ne
 func IsTeamSyncBatch(kind, id string) bool {
 	return kind == KindSigners && strings.HasPrefix(id, teamSyncPrefix)
 }
+
+// IsUnguardedRollbackBatch reports whether fleet 0.1.0-3559 or older submitted this batch to roll agents back. Running one of its
+// orders twice undoes the rollback.
+func IsUnguardedRollbackBatch(id string) bool { return strings.HasPrefix(id, "o_rollback_") }

@@ -108,6 +108,9 @@ func (f *Facts) failedBatchSteps(b wire.FailedBatch) []remedy.Step {
 		return []remedy.Step{show}
 	case wire.IsTeamSyncBatch(b.Kind, b.ID) && f.Team != nil: // a retry would send an outdated member list
 		return []remedy.Step{show, remedy.Fix("after fixing the cause", "team", "sync").PerformedBy(f.Caller.fullMemberToAsk())}
+	case wire.IsUnguardedRollbackBatch(b.ID):
+		show.Text += "; a retry could undo the rollback, so use fleet rollback instead"
+		return []remedy.Step{show}
 	case f.Now.Sub(b.EndedAt.Time) > retryWindow:
 		show.Text += ", too old to retry"
 		return []remedy.Step{show}

@@ -39,6 +39,7 @@ func TestRollbackScriptIsRepeatableOnOlderAgent(t *testing.T) {
 		{"rollback", "trial", "bad"},
 		{"rollback", "", "good"},
 		{"rollback", "", "good"},
+		{"rollback", "held", "good"}, // a failed update has replaced the file
 		{"rollback --forward", "fails", "good"},
 		{"rollback", "", "good"},
 		{"rollback --forward", "", "bad"},
@@ -57,7 +58,7 @@ func TestRollbackScriptIsRepeatableOnOlderAgent(t *testing.T) {
 		}
 
 		current, _ := os.Readlink(filepath.Join(data, "current"))
-		if filepath.Base(current) != step.want || (err != nil) != (step.obstacle != "") {
+		if filepath.Base(current) != step.want || (err != nil) != (step.obstacle != "" && step.obstacle != "held") {
 			t.Fatalf("step %d, %+v: got %s, %v: %s", i, step, current, err, out)
 		}
 	}

@@ -21,22 +21,23 @@ exec "$FLEET_AGENTD" update --stay-up "$period" "$@"`
 // RollbackScript runs agentd with the arguments "rollback" and optionally "--forward". A rollback leaves an older agent, which
 // may swap its two versions each time. For such an agent, the script applies the rule of steps.RollBack.
 const RollbackScript = `if "$FLEET_AGENTD" help rollback | grep -q -e --forward; then exec "$FLEET_AGENTD" "$@"; fi
-data=${FLEET_AGENTD%/current/agentd}
-previous=$(readlink "$data/previous"); previous=${previous##*/}
-rolled_back() { [ -n "$previous" ] && [ "$(cat "$data/held" 2>/dev/null)" = "$previous" ]; }
-if [ -n "$previous" ] && "$FLEET_AGENTD" status --json | grep -q "\"artifact\": *\"$previous\""; then
+cd "${FLEET_AGENTD%/current/agentd}" || exit
+version() { target=$(readlink "$1") && echo "${target##*/}"; }
+is_held() { [ -L previous ] && [ "$(cat held 2>/dev/null)" = "$(version previous)" ]; }
+rolled_back() { is_held || [ "$(cat rolled-back 2>/dev/null)" = "$(version previous) $(version current)" ]; }
+if [ -L previous ] && "$FLEET_AGENTD" status --json | grep -q "\"artifact\": *\"$(version previous)\""; then
   echo "the machine is still switching versions; try again in a minute" >&2; exit 1
 fi
-previous=$(readlink "$data/previous"); previous=${previous##*/}
 if [ "${2-}" = --forward ]; then
   rolled_back || { echo "has no rollback to undo"; exit 0; }
-  "$FLEET_AGENTD" rollback && rm -f "$data/held"
+  "$FLEET_AGENTD" rollback && rm -f held
   exit
 fi
-rolled_back && { echo "already rolled back"; exit 0; }
+rolled_back && { echo "already rolled back (--forward undoes that)"; exit 0; }
+(umask 077; echo "$(version current) $(version previous)" >rolled-back)
 "$FLEET_AGENTD" rollback && exit
 code=$?
-rolled_back && rm -f "$data/held"
+is_held && rm -f held
 exit $code`
 
 // RequireKnownPluginsScript precedes the update of an agent that does not guard its plugins itself. It fails if the machine has a
