@@ -251,9 +251,8 @@ func runEnroll(ctx context.Context, c *command.Call, opts enrollOptions, version
 	}
 
 	stops := e.ensureLingering(ctx)
-	defer e.warnOfLogout(stops) // it must be the last thing on the screen
 	e.resultDoc.Changed = machine == "" || e.snapshotInstall(ctx) != before
-	return e.printResult(machine != "")
+	return cmp.Or(e.printResult(machine != ""), logoutError(stops))
 }
 
 // saveRelaySetting stores --meetings.

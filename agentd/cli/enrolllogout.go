@@ -68,13 +68,14 @@ func (e *enrollment) ensureLingering(ctx context.Context) *wire.Blocker {
 	return cmp.Or(wire.FindBlocker(st.Blockers, wire.CodeLingerDisabled), wire.FindBlocker(st.Blockers, wire.CodeLoginBound))
 }
 
-// warnOfLogout prints a result of ensureLingering, which can be nil.
-func (e *enrollment) warnOfLogout(b *wire.Blocker) {
+// logoutError returns the error for a result of ensureLingering, which can be nil.
+func logoutError(b *wire.Blocker) error {
 	if b == nil {
-		return
+		return nil
 	}
-	e.Notef("warning: %s", b.Detail)
-	if b.Remedy != "" {
-		e.Notef("To fix this, run: %s", fault.ExplainHostPlaceholder(b.Remedy))
+	err := fault.New(fault.Refused, b.Code, "the agent is installed, but will not survive a logout: %s", b.Detail)
+	if b.Remedy == "" {
+		return err
 	}
+	return err.WithHint("To fix this, run: %s", fault.ExplainHostPlaceholder(b.Remedy))
 }

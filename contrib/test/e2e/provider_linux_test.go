@@ -63,8 +63,8 @@ func (w *world) checkJoinLingers(h *lab.Host) {
 	w.sh(h, "root", "rm /var/lib/systemd/linger/mo")
 
 	join := []string{"exec", "box", "--", "sh", "-c", "sh fleet-join.sh 2>&1"}
-	if said := w.must("fleet", join...); !strings.HasSuffix(said, "To fix this, run: sudo loginctl enable-linger mo\n") {
-		w.t.Errorf("want output that ends with the fix, got\n%s", said)
+	if r := w.run("fleet", join...); r.exit != 9 || !strings.HasSuffix(r.out, "To fix this, run: sudo loginctl enable-linger mo\n") {
+		w.t.Errorf("want a failure that ends with the fix, got %s", r)
 	}
 
 	w.sh(h, "root", "echo 'mo ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/mo")
