@@ -50,7 +50,8 @@ These safeguards always apply:
   - An empty selection fails in commands that act or wait, such as exec, run,
     cp, drain and wait. Lists, and commands that converge on a state, succeed.
   - Piped input is an error without -i or -n. A closed, empty pipe is fine.
-  - Output that is cut, or that is saved with gaps, fails the command.
+  - Output that is cut, or that is saved with gaps, fails the command. In
+    JSON, a gap shows as "output_missing" instead.
   - An install fails if the agent would not survive a logout.
 
 --ignore-missing accepts unknown keys, unused patterns and empty selections, except for near

@@ -69,7 +69,7 @@ func (w *world) checkChoosing() {
 	w.must("fleet", "label", "web-2", "rack=a")
 	w.must("fleet", "label", "web-10", "rack=b")
 	for _, choice := range [][]string{{"web-*", "--except", "web-10"}, {"-l", "rack in (a,c)"}, {"-"}} {
-		r := w.input("web-2\n", "fleet", slices.Concat([]string{"exec"}, choice, []string{"--", "id", "-un"})...)
+		r := w.input("web-2\n", "fleet", slices.Concat([]string{"exec", "-n"}, choice, []string{"--", "id", "-un"})...)
 		if r.exit != 0 || r.out != "web-2: dana\n" {
 			w.t.Errorf("%q: want only web-2, got %s", choice, r)
 		}

@@ -52,8 +52,8 @@ func TestFactsSayWhatRunsWhere(t *testing.T) { // R18, R44
 	prints(`(?s)"values": \{\s*"fact.app": "2.1, beta"\s*\},\s*"machines": 1,\s*"present": 1`, "ls", "--count-by", "fact.app", "--json")
 
 	w.fails(2, `unknown column "kernel"`, "ls", "-o", "name,kernel")
-	for fact, warns := range map[string]bool{"kernel!=1": false, "kernal!=1": true, "kernel=1": false} {
-		if r := w.run("fleet", "ls", "--fact", fact); strings.Contains(r.err, "warning") != warns {
+	for fact, fails := range map[string]bool{"kernel!=1": false, "kernal!=1": true, "kernel=1": false} {
+		if r := w.run("fleet", "ls", "--fact", fact); (r.exit != 0) != fails || strings.Contains(r.err, "did you mean") != fails {
 			t.Errorf("--fact %s: %s", fact, r.err)
 		}
 	}

@@ -29,7 +29,7 @@ func NewMachineRef(id, name string) MachineRef { return MachineRef{id, name} }
 const (
 	StatusDryRun   = "dry_run"   // skipped because of --dry-run
 	StatusNotBegun = "not_begun" // skipped because of --max-failed or an interrupt; neither OK nor failed
-	StatusWaiting  = "waiting"   // the order has not ended; neither OK nor failed, except after --detach in strict mode
+	StatusWaiting  = "waiting"   // the order has not ended; neither OK nor failed, except after --detach
 )
 
 // Result is the result of a command on one of several machines. With --jsonl, each

@@ -89,14 +89,14 @@ func noLinkLookupError(word string, p *localstate.Plane, err error) error {
 	return lookup.WithReplacedMachineHint(p, word, f)
 }
 
-// unverifiedPrefixError returns the error for an abbreviated machine name that could not be checked with the plane.
+// unverifiedPrefixError returns the error for an ID prefix that could not be checked with the plane.
 func unverifiedPrefixError(word string, l localstate.Link, several, err error) error {
 	if several != nil {
 		return several
 	}
 	f := fault.Of(err)
-	return fault.New(f.ExitStatus, f.Code, "%[1]q may be short for %[2]s, but fleet cannot ask the plane whether another machine is named %[1]q: %[3]s",
-		word, lookup.FromLink(l).DisplayName(), f.Msg).WithHint("use the full name: %s", lookup.FromLink(l).DisplayName())
+	return fault.New(f.ExitStatus, f.Code, "%[1]q starts the ID of %[2]s, but fleet cannot ask the plane whether another machine is named %[1]q: %[3]s",
+		word, lookup.FromLink(l).DisplayName(), f.Msg).WithHint("use the name: %s", lookup.FromLink(l).DisplayName())
 }
 
 // ResolveMachineExactly is like ResolveMachine, but for commands that cannot be undone. It requires a full name or ID. Names are

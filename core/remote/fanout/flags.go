@@ -90,7 +90,7 @@ func (s CommandSpec) nonFilterFlags(o *options) command.Flags {
 func IgnoreMissingFlag() command.Flags { return ignoreMissingFlag(new(bool)) }
 
 func ignoreMissingFlag(into *bool) command.Flags {
-	return command.Flags{command.Bool(into, "ignore-missing", "accept an empty selection, and labels that no machine has")}.ListedInTopic()
+	return command.Flags{command.Bool(into, "ignore-missing", "accept an empty selection, and labels and --except patterns that match nothing")}.ListedInTopic()
 }
 
 // HasIgnoreMissingFlag reports whether the command line has --ignore-missing.
