@@ -113,12 +113,12 @@ func (p Programs) Agentd() string { return filepath.Join(p.AgentDir, "agentd") }
 // Need returns the programs of the release, and builds them if this computer has not done so yet. It skips the test
 // outside the integration suite, and if the history of this clone does not contain the release.
 //
-// Only make test-releases builds the releases between the oldest and the latest. Other runs check those against the
-// fixtures in testdata, so that a new release adds no time to CI.
+// CI builds the oldest release, the oldest that has orders, and the latest. Only make test-releases builds the others. Other
+// runs check those against the fixtures in testdata, so that a new release adds no time to CI.
 func (r Release) Need(t testing.TB) Programs {
 	t.Helper()
 	tier.Slow(t)
-	if r != First && r != Latest {
+	if r != First && r != Second && r != Latest {
 		tier.BeforeRelease(t)
 	}
 
