@@ -24,28 +24,32 @@ type Account struct {
 	Shell string
 }
 
-// Current returns the account that this process runs as. It tries /etc/passwd, then getent (which also covers
-// directory services such as LDAP), and finally the environment. In the last case, on macOS, it gets the shell
-// from dscl.
-func Current(ctx context.Context) Account {
+// Lookup finds the account that this process runs as in /etc/passwd, or else with getent, which also covers directory services
+// such as LDAP. ctx must have a deadline.
+func Lookup(ctx context.Context) (a Account, found bool) {
 	uid := os.Getuid()
 	if f, err := os.Open("/etc/passwd"); err == nil {
-		a, ok := parsePasswd(f, uid)
+		a, found = parsePasswd(f, uid)
 		f.Close()
-		if ok {
-			return a
+		if found {
+			return a, true
 		}
 	}
 
+	out, _ := exec.CommandContext(ctx, "getent", "passwd", strconv.Itoa(uid)).Output()
+	return parsePasswd(bytes.NewReader(out), uid)
+}
+
+// Current is like Lookup, but falls back on the environment. In that case, on macOS, it gets the shell from dscl.
+func Current(ctx context.Context) Account {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 
-	if out, err := exec.CommandContext(ctx, "getent", "passwd", strconv.Itoa(uid)).Output(); err == nil {
-		if a, ok := parsePasswd(bytes.NewReader(out), uid); ok {
-			return a
-		}
+	if a, found := Lookup(ctx); found {
+		return a
 	}
 
+	uid := os.Getuid()
 	a := Account{Name: os.Getenv("USER"), UID: uid, Home: os.Getenv("HOME"), Shell: os.Getenv("SHELL")}
 	if a.Name == "" {
 		a.Name = os.Getenv("LOGNAME")

@@ -65,7 +65,9 @@ func (e *enrollment) ensureLingering(ctx context.Context) *wire.Blocker {
 
 	var st wire.AgentStatus
 	newMintClient(e.dirs.Runtime).call(ctx, "POST", wire.PathProbe, nil, &st) // after a failure, fleet still shows the blocker
-	return cmp.Or(wire.FindBlocker(st.Blockers, wire.CodeLingerDisabled), wire.FindBlocker(st.Blockers, wire.CodeLoginBound))
+	// An account whose home is encrypted until a login only gets a warning.
+	blocking := slices.DeleteFunc(st.Blockers, func(b wire.Blocker) bool { return b.Severity == wire.SeverityWarn })
+	return cmp.Or(wire.FindBlocker(blocking, wire.CodeLingerDisabled), wire.FindBlocker(blocking, wire.CodeLoginBound))
 }
 
 // logoutError returns the error for a result of ensureLingering, which can be nil.

@@ -19,6 +19,7 @@ import (
 	"fleet.example/fleet/core/ssh/sshconfig"
 	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/hostshell"
+	"fleet.example/fleet/plugins/logind"
 	"fleet.example/fleet/plugins/sdk"
 )
 
@@ -292,6 +293,8 @@ func (t *hostTester) testLinger(ctx context.Context, m osservice.ManagerPlugin, 
 		t.addStep("linger", wire.StepWarn, begin, "cannot check whether lingering is enabled: "+err.Error(), "")
 	case l.Enabled:
 		t.addStep("linger", wire.StepOK, begin, "on", "")
+	case logind.HomeNeedsLogin(ctx, h):
+		t.addStep("linger", wire.StepWarn, begin, logind.LockedHomeDetail, "")
 	default:
 		t.addStep("linger", wire.StepOK, begin, "off; fleet install turns it on if the account has permission", "")
 	}

@@ -5,12 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"path"
+	"slices"
 	"strings"
 
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/plugins/crontab"
+	"fleet.example/fleet/plugins/logind"
 	"fleet.example/fleet/plugins/sdk"
 )
 
@@ -32,23 +34,25 @@ const reviveMarkerFile = "revive.added"
 // ReviveNote tells the user what AddReviveLine has done.
 const ReviveNote = "added a crontab line that restarts the agent if the account's service manager dies"
 
-func reviveTag(rec *wire.ServiceRecord) string { return " # fleet:revive:" + rec.Unit }
-
-func isSystemdUserUnit(rec *wire.ServiceRecord) bool {
-	return rec.Manager == Systemd && rec.InstallScope == agentpath.ScopeUser
-}
+// reviveTag stays the same if the service gets another manager or name.
+func reviveTag(rec *wire.ServiceRecord) string { return " # fleet:revive:" + path.Base(rec.DataDir) }
 
 // AddReviveLine adds the crontab line for a systemd user unit, unless it was added before. The agent works without the line, so an
 // account that cannot have a crontab is no error.
 func AddReviveLine(ctx context.Context, h sdk.Host, rec *wire.ServiceRecord) (added bool, err error) {
 	needsQuotes := func(word string) bool { return printable.ShellCommand(word) != word || strings.Contains(word, "%") }
-	if !isSystemdUserUnit(rec) || needsQuotes(rec.Account) || needsQuotes(rec.Unit) {
+	isUserUnit := rec.Manager == Systemd && rec.InstallScope == agentpath.ScopeUser
+	if !isUserUnit || slices.ContainsFunc([]string{rec.Account, rec.Unit, path.Base(rec.DataDir)}, needsQuotes) {
 		return false, nil
 	}
 
 	marker := path.Join(rec.DataDir, agentpath.ServiceDir, reviveMarkerFile)
 	if wasAdded, err := sdk.Exists(ctx, h, marker); wasAdded || err != nil {
 		return false, err
+	}
+
+	if lingers, _ := logind.Lingers(ctx, h, rec.Account); !lingers && logind.HomeNeedsLogin(ctx, h) {
+		return false, nil
 	}
 
 	facts, err := h.Facts(ctx)
@@ -62,13 +66,16 @@ func AddReviveLine(ctx context.Context, h sdk.Host, rec *wire.ServiceRecord) (ad
 		return false, ignoreUnsupported(err)
 	}
 
-	_, err = h.Run(ctx, sdk.Command{Argv: []string{"/bin/sh", "-c", `umask 077 && mkdir -p "${1%/*}" && : >"$1"`, "sh", marker}})
+	r, err := h.Run(ctx, sdk.Command{Argv: []string{"/bin/sh", "-c", `umask 077 && mkdir -p "${1%/*}" && : >"$1"`, "sh", marker}})
+	if err == nil && r.Exit != 0 {
+		err = fmt.Errorf("cannot create %s: %s", marker, crontab.DescribeFailure(r))
+	}
 	return true, err
 }
 
 // RemoveReviveLine undoes AddReviveLine. A line that stays behind does nothing, because the unit is no longer enabled.
 func RemoveReviveLine(ctx context.Context, h sdk.Host, rec *wire.ServiceRecord) error {
-	if !isSystemdUserUnit(rec) {
+	if rec.InstallScope != agentpath.ScopeUser {
 		return nil
 	}
 	return ignoreUnsupported(crontab.SetLine(ctx, h, reviveTag(rec), ""))

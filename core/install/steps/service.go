@@ -64,6 +64,7 @@ type ServiceOutcome struct {
 	Applied         bool          `json:"applied,omitempty"`  // the agent restarted under new files
 	OutdatedWarning *wire.Blocker `json:"outdated,omitempty"` // why the old files stay
 	EditBackups     []string      `json:"backups,omitempty"`  // the copies of the edited files that were overwritten
+	AddedReviveLine bool          `json:"added_revive_line,omitempty"`
 	// NeedsWorkstation means that the machine may not or cannot run the plugin for this change.
 	NeedsWorkstation bool                    `json:"needs_workstation,omitempty"`
 	WantedFiles      []servicestate.FileHash `json:"wanted,omitempty"` // the version's files, if the machine has the plugin
@@ -122,6 +123,9 @@ func (inst *Installation) ApplyServiceFiles(ctx context.Context, req ServiceRequ
 	}
 
 	outcome, err := inst.runServiceStep(ctx, req.VersionID+" "+fallback, append(args, "apply", req.VersionID)...)
+	if outcome.AddedReviveLine {
+		inst.deps.warn("%s", osservice.ReviveNote)
+	}
 	if len(outcome.EditBackups) > 0 {
 		inst.restoreEditedServiceFiles = func(ctx context.Context) error {
 			_, err := inst.runServiceStep(ctx, req.VersionID+" "+fallback, "undo-overwrite")

@@ -23,16 +23,24 @@ const changeTimeout = 3 * time.Minute
 
 // run applies the config that render has computed.
 func (c *serviceChange) run(ctx context.Context) (ServiceOutcome, error) {
-	applied := servicestate.State{AppliedVersionID: c.req.VersionID, WrittenFiles: c.renderedHashes, DetectionDetails: c.nextConfig.Spec.Details}
 	if err := c.compareFiles(ctx); err != nil {
 		return ServiceOutcome{}, err
 	}
 
 	c.recordBootSupport(ctx)
-	if _, err := osservice.AddReviveLine(ctx, c.inst.RemoteShell, &c.nextConfig.Record); err != nil {
+	added, err := osservice.AddReviveLine(ctx, c.inst.RemoteShell, &c.nextConfig.Record)
+	if err != nil {
 		c.inst.deps.warn("cannot add the crontab line that restarts the agent: %v", err)
 	}
 
+	outcome, err := c.applyFiles(ctx)
+	outcome.AddedReviveLine = added
+	return outcome, err
+}
+
+// applyFiles replaces the files that compareFiles found to differ.
+func (c *serviceChange) applyFiles(ctx context.Context) (ServiceOutcome, error) {
+	applied := servicestate.State{AppliedVersionID: c.req.VersionID, WrittenFiles: c.renderedHashes, DetectionDetails: c.nextConfig.Spec.Details}
 	if !c.filesDiffer {
 		if err := c.inst.writeServiceState(ctx, applied); err != nil { // for example, on a full disk
 			c.inst.deps.Verbosef("%v", err)

@@ -202,7 +202,8 @@ func (c *serviceChange) compareFiles(ctx context.Context) (err error) {
 		return err
 	}
 
-	history := fileHistory{lastWritten: c.priorState.WrittenFiles, uneditedHashes: c.uneditedHashes, oldRendered: c.oldRenderedFiles}
+	history := fileHistory{lastWritten: c.priorState.WrittenFiles, uneditedHashes: c.uneditedHashes, oldRendered: c.oldRenderedFiles,
+		home: c.inst.Facts.Home}
 	plan := planFiles(c.oldConfig.Files, c.nextConfig.Files, onDisk, history, c.req.OverwriteEdits)
 	c.oldConfig.Files = plan.oldFiles
 	c.nextConfig.Files = plan.nextFiles
@@ -246,23 +247,24 @@ type fileHistory struct {
 	lastWritten    []servicestate.FileHash // what fleet last wrote
 	uneditedHashes []servicestate.FileHash // what else it may have written
 	oldRendered    []sdk.File              // what the old plugin renders
+	home           string                  // the account's home directory
 }
 
 // matchesEditBase reports whether f is, in its significant content, the file that an administrator's edit started from.
 func (h fileHistory) matchesEditBase(f sdk.File) bool {
 	isSame := func(b sdk.File) bool {
-		return b.Path == f.Path && significantContent(b.Content) == significantContent(f.Content)
+		return b.Path == f.Path && h.significantContent(b.Content) == h.significantContent(f.Content)
 	}
 	return slices.Contains(h.lastWritten, servicestate.HashFile(f.Path, f.Content)) || slices.ContainsFunc(h.oldRendered, isSame)
 }
 
-// significantContent returns a service file without fleet's header and the task limit. The agent works without either, so a
-// machine that cannot get a change to them does not warn.
-func significantContent(content []byte) string {
+// significantContent returns a service file without fleet's header and the task limit, and with systemd's %h expanded. The agent
+// works either way, so a machine that cannot get a change to them does not warn.
+func (h fileHistory) significantContent(content []byte) string {
 	var b strings.Builder
 	for line := range strings.Lines(string(content)) {
 		if !strings.HasPrefix(line, "# Written by fleet.") && !strings.HasPrefix(line, "TasksMax=") {
-			b.WriteString(line)
+			b.WriteString(strings.ReplaceAll(line, "%h/", h.home+"/"))
 		}
 	}
 	return b.String()
@@ -284,7 +286,7 @@ func planFiles(old, next []sdk.File, onDisk map[string][]byte, h fileHistory, ov
 			untouched[f.Path] = true
 		case !isEdited(f.Path):
 			p.differs = true
-			p.isSignificant = p.isSignificant || significantContent(onDisk[f.Path]) != significantContent(f.Content)
+			p.isSignificant = p.isSignificant || h.significantContent(onDisk[f.Path]) != h.significantContent(f.Content)
 		case h.matchesEditBase(f) && !overwrite:
 			untouched[f.Path] = true
 			f.Content = nil

@@ -51,7 +51,7 @@ func TestEditedServiceFileIsNeverReplaced(t *testing.T) { // R4
 }
 
 func TestOnlyEssentialChangesMatter(t *testing.T) { // R4
-	const v1, tuned = "# Written by fleet. Old.\nv1\n", "# Written by fleet. New.\nv1\nTasksMax=90%\n"
+	const v1, tuned = "# Written by fleet. Old.\n/home/a/v1\n", "# Written by fleet. New.\n%h/v1\nTasksMax=90%\n"
 	for _, c := range []struct {
 		name, onDisk, next                  string // a released install wrote v1, and recorded no hash
 		overwrite, differs, matters, edited bool
@@ -65,7 +65,7 @@ func TestOnlyEssentialChangesMatter(t *testing.T) { // R4
 		{name: "overwritten", onDisk: "mine", next: v1, overwrite: true, differs: true, matters: true, edited: true},
 		{name: "nothing to overwrite", onDisk: v1, next: v1, overwrite: true},
 	} {
-		history := fileHistory{uneditedHashes: hashOf(v1), oldRendered: unit(v1)}
+		history := fileHistory{uneditedHashes: hashOf(v1), oldRendered: unit(v1), home: "/home/a"}
 		p := planFiles(unit(v1), unit(c.next), map[string][]byte{"/unit": []byte(c.onDisk)}, history, c.overwrite)
 		if p.differs != c.differs || p.isSignificant != c.matters || (len(p.editedPaths) > 0) != c.edited {
 			t.Errorf("got %+v, want %+v", p, c)
