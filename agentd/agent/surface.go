@@ -173,7 +173,7 @@ func (a *Agent) awaitSocketFileRemoval(ctx context.Context) {
 // Identity returns the response to GET /v1/identity.
 func (a *Agent) Identity() wire.Identity {
 	st := a.credentials.Status()
-	id := wire.Identity{Schema: wire.SchemaIdentity, ForwardsToHosts: true,
+	id := wire.Identity{Schema: wire.SchemaIdentity, ForwardsToHosts: true, Level: wire.CurrentLevel,
 		MachineID: st.MachineID, OSAccount: a.Account.Name, UID: a.Account.UID,
 		Hostname: a.hostname, PlaneURL: st.PlaneURL, CredentialState: st.State, CredentialGeneration: st.Generation,
 		OrderAudience: OrderAudience(a.Dirs.Data), OrderRecipientKey: a.orderEncryptionKey(), AgentVersion: a.Version}

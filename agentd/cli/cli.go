@@ -111,7 +111,7 @@ func versionCommand(version string) *command.Command {
 	return &command.Command{Name: "version", Summary: "print the version", Flags: command.JSONFlags(false),
 		Run: func(_ context.Context, c *command.Call) error {
 			if c.WantsJSON() {
-				return c.PrintJSON(wire.Version{Schema: wire.SchemaVersion, Version: version, Features: wire.AgentFeatures})
+				return c.PrintJSON(wire.Version{Schema: wire.SchemaVersion, Version: version, Level: wire.CurrentLevel, Features: wire.AgentFeatures})
 			}
 			c.Stdout.Printf("agentd %s\n", version)
 			return nil

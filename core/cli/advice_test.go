@@ -44,7 +44,7 @@ func everythingWrong(caller advice.Caller, host string) *advice.Facts {
 	}
 
 	for _, kind := range []string{wire.ConcernSilent, wire.ConcernDown, wire.ConcernNever, wire.ConcernBlocked, wire.ConcernClone,
-		wire.ConcernVersion, wire.ConcernHealth, wire.ConcernDepot, wire.ConcernClock, wire.ConcernStuck,
+		wire.ConcernVersion, wire.ConcernHealth, wire.ConcernDepot, wire.ConcernClock, wire.ConcernOldAgent, wire.ConcernStuck,
 		wire.ConcernBehind, wire.ConcernMTLS, wire.ConcernRevived} {
 		f.Overview.Concerns = append(f.Overview.Concerns, wire.Concern{Kind: kind, Count: 1, FirstMachines: box})
 	}

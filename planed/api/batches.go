@@ -291,6 +291,9 @@ func (a *API) getMachineOrderSupport(c *call, req wire.OrderSupportRequest) erro
 				offset := r.Reported.Facts[wire.FactUTCOffset]
 				out.MachinesByUTCOffset[offset] = append(out.MachinesByUTCOffset[offset], id)
 			}
+			if r := rows[id]; r != nil && r.Reported.IsTooOld() {
+				out.TooOldMachines = append(out.TooOldMachines, id)
+			}
 			for _, feature := range wire.OrderFeatures {
 				if r := rows[id]; r == nil || !slices.Contains(r.Reported.FeatureAnswers, feature) {
 					lacking[feature] = append(lacking[feature], id)

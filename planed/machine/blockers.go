@@ -28,6 +28,11 @@ func (r *Row) allBlockers() []wire.Blocker {
 			Remedy: "run fleet rotate MACHINE --wait"})
 	}
 
+	if r.Reported.IsTooOld() {
+		all = append(all, wire.Blocker{Code: wire.ConcernOldAgent, Severity: wire.SeverityWarn,
+			Detail: "the agent is too old for most commands", Remedy: "run fleet update MACHINE --or-order"})
+	}
+
 	return all
 }
 

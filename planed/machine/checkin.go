@@ -126,7 +126,7 @@ func (r *Row) RecordCheckIn(c CheckIn, body *wire.CheckBody) CheckInOutcome {
 // bodyFormat is mixed into every BodyDigest. Increment it whenever Row.copyReport starts to read another field.
 // Otherwise, an updated plane would skip a body that it had seen before the update, and miss that field.
 // A new feature of agents changes the value by itself.
-var bodyFormat = byte(16 + len(wire.AgentFeatures))
+var bodyFormat = byte(17 + len(wire.AgentFeatures))
 
 func (r *Row) copyReport(c CheckIn, b *wire.CheckBody) {
 	t, now := &r.Reported, c.At.UTC()
@@ -161,6 +161,7 @@ func (r *Row) copyReport(c CheckIn, b *wire.CheckBody) {
 	}
 
 	t.Capacity, t.FeatureAnswers = validCapacity(b.Capacity), supportedFeatures(b.FeatureAnswers)
+	t.Level = max(b.Level, wire.LevelUnstated)
 	t.recordSigners(b)
 	t.Releases = sanitizeReleases(b.Releases)
 	t.FormerReleases = sanitizeReleases(b.FormerReleases)

@@ -110,6 +110,7 @@ func NewPlane(t *testing.T) *Plane {
 	p.rotations(mux)
 
 	p.Server = httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set(wire.HeaderLevel, wire.CurrentLevel.String())
 		if r.Header.Get("Authorization") != "Bearer fs_session" {
 			p.say(w, http.StatusUnauthorized, wire.ErrorDetail{Code: wire.CodeUnauthorized})
 			return

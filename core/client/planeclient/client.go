@@ -19,6 +19,7 @@ package planeclient
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -102,6 +103,7 @@ type Client struct {
 	onTrustsReplacedRoot func()           // can be nil
 	rootsHeader          string           // the value of wire.HeaderRoots
 
+	levelGate        *levelGate      // can be nil
 	rollbackReceipts *receipt.Keeper // can be nil
 	loginRenewal     *LoginRenewal   // can be nil
 
@@ -148,7 +150,7 @@ func New(o Options) (*Client, error) {
 	})
 
 	return &Client{url: u, token: o.Token, isAutomationToken: o.IsAutomationToken, gateToken: o.GateToken,
-		sharesTransport: kept, rollbackReceipts: o.RollbackReceipts,
+		sharesTransport: kept, levelGate: new(levelGate), rollbackReceipts: o.RollbackReceipts,
 		interactive: o.Interactive, onTokenExpiring: o.OnTokenExpiring, onTrustsReplacedRoot: o.OnTrustsReplacedRoot,
 		rootsHeader: strings.Join(cahint.ALPNForRoots(o.RootsPEM), " "),
 		http: &http.Client{
@@ -247,6 +249,7 @@ func (c *Client) sendOnce(ctx context.Context, method, path string, in any) (*ht
 	}
 
 	req.Header.Set("Accept", "application/json")
+	req.Header.Set(wire.HeaderLevel, wire.CurrentLevel.String())
 	req.Header.Set("Accept-Encoding", "identity")
 	isList := wire.IsResponseCompressible(method, req.URL.Path)
 	if isList {
@@ -285,7 +288,7 @@ func (c *Client) sendOnce(ctx context.Context, method, path string, in any) (*ht
 		resp.Body = &gzipBody{ReadCloser: resp.Body}
 	}
 
-	if err := c.checkResponse(resp); err != nil {
+	if err := cmp.Or(c.requireSupportedPlane(ctx, resp, method, path), c.checkResponse(resp)); err != nil {
 		resp.Body.Close()
 		return nil, err
 	}

@@ -30,8 +30,13 @@ func fakePlane(t *testing.T, h http.HandlerFunc) (url string, authority *ca.Auth
 }
 
 // fakePlaneAt is like fakePlane, but issues the certificates at the given time.
-func fakePlaneAt(t *testing.T, now time.Time, h http.HandlerFunc) (url string, authority *ca.Authority) {
+func fakePlaneAt(t *testing.T, now time.Time, respond http.HandlerFunc) (url string, authority *ca.Authority) {
 	t.Helper()
+	h := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set(wire.HeaderLevel, wire.CurrentLevel.String())
+		respond(w, r)
+	})
+
 	key, err := ca.NewKey()
 	if err != nil {
 		t.Fatal(err)

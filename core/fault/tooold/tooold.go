@@ -30,3 +30,14 @@ func Plane(what string) *fault.Error {
 	return fault.New(fault.Refused, CodePlane, "the plane is too old %s", what).
 		WithHint("ask the plane's operator to update planed on all replicas: install the new version, and run systemctl restart planed")
 }
+
+// UnsupportedAgent returns the error for a machine whose agent gets only what an upgrade needs (see wire.IsAgentTooOld).
+func UnsupportedAgent(machine string) *fault.Error {
+	return Agent(machine, "for this command").WithHint("fleet update %s --or-order", printable.ShellCommand(machine))
+}
+
+// Server returns the error for a planed or depotd that is older than the previous release. `name` says which one.
+func Server(name, version string) *fault.Error {
+	return fault.New(fault.Refused, CodePlane, "%s has version %s, which is too old for this fleet", name, printable.Line(version)).
+		WithHint("upgrade the server: fleet setup USER@HOST --upgrade")
+}

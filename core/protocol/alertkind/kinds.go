@@ -58,6 +58,8 @@ var Kinds = []Kind{
 	{Name: wire.ConcernClock, NotifyDelay: time.Hour,
 		MachineConcern: &MachineConcern{Title: "Wrong clocks", PhraseAfterCount: "with a clock more than ten minutes off",
 			BlockerFilter: wire.CodeClockFarOff}},
+	{Name: wire.ConcernOldAgent, NotifyDelay: time.Hour,
+		MachineConcern: &MachineConcern{Title: "Old agents", PhraseAfterCount: "with an agent that is too old", BlockerFilter: wire.ConcernOldAgent}},
 	{Name: wire.ConcernNever, NotifyDelay: time.Hour,
 		MachineConcern: &MachineConcern{Title: "Never checked in", PhraseAfterCount: "never checked", PresenceFilter: wire.Never}},
 	{Name: wire.ConcernStuck, NotifyMode: OwnEvents,

@@ -78,6 +78,7 @@ type Identity struct {
 	// OrderRecipientKey is not, the agent signs nothing.
 	SigningKey   string `json:"signing_key,omitempty"`
 	AgentVersion string `json:"version"` // the version of agentd
+	Level        Level  `json:"level,omitempty"`
 	// ForwardsToHosts means that PathForward accepts a target of the form HOST:PORT.
 	ForwardsToHosts bool `json:"forwards_to_hosts,omitempty"`
 }

@@ -197,6 +197,8 @@ type OrderSupportRequest struct {
 
 // OrderSupport answers an OrderSupportRequest.
 type OrderSupport struct {
+	// TooOldMachines lists the machines for which MachineAgent.IsTooOld is true. A plane without a Level omits it.
+	TooOldMachines []string `json:"too_old,omitempty"`
 	// OlderAgentMachines lists the machines whose agents have not reported FeatureBatches, and those that the plane does not know.
 	OlderAgentMachines []string `json:"older"`
 	// WithoutPhases does the same for FeaturePhases. It is null if the plane does not know that feature.

@@ -160,6 +160,7 @@ type CheckBody struct {
 	// SignerKinds is omitted only by older agents.
 	SignerKinds *SignerKinds `json:"signer_kinds,omitempty"`
 	Capacity    *Capacity    `json:"capacity,omitempty"` // omitted until the first measurement
+	Level       Level        `json:"level,omitempty"`
 	// FeatureAnswers is the AgentFeatures of the agent's version.
 	FeatureAnswers []string `json:"answers,omitempty"`
 	// UsesProxy is true if the machine reaches the plane through a proxy. The proxy's address is never sent

@@ -114,7 +114,11 @@ type MachineAgent struct {
 	Proxy          bool     `json:"proxy,omitempty"`   // the machine reaches the plane through a proxy
 	// VendorPlugins has the plugins of vendors. Only an agent with FeaturePlugins reports them.
 	VendorPlugins []MachinePlugin `json:"plugins,omitempty"`
+	Level         Level           `json:"level,omitempty"`
 }
+
+// IsTooOld is IsAgentTooOld for this agent.
+func (a *MachineAgent) IsTooOld() bool { return IsAgentTooOld(a.Level, a.Version) }
 
 // MachineOrders counts the machine's orders by state.
 type MachineOrders struct {

@@ -93,6 +93,9 @@ func (b jsonBuffer) agent(a *MachineAgent) jsonBuffer {
 	if len(a.VendorPlugins) > 0 {
 		b = jsonArray(b.raw(`,"plugins":`), a.VendorPlugins, jsonBuffer.plugin)
 	}
+	if a.Level != LevelUnstated {
+		b = b.raw(`,"level":`).raw(a.Level.String())
+	}
 
 	return b.raw("}")
 }

@@ -13,7 +13,8 @@ const SchemaVersion = "fleet.version/v1"
 type Version struct {
 	Schema  string `json:"schema"`
 	Version string `json:"version"`
-	// Features is the PlaneFeatures or AgentFeatures of the program. Released programs omit it.
+	Level   Level  `json:"level,omitempty"`
+	// Features is the PlaneFeatures or AgentFeatures of the program.
 	Features []string `json:"features,omitempty"`
 }
 

@@ -52,19 +52,20 @@ func (f *Facts) exampleMachineFor(machine wire.MachineSortKey) exampleMachine {
 // stepsByConcernKind maps each kind of problem to the function that returns the steps for one machine. Other kinds get only
 // the command that lists their machines.
 var stepsByConcernKind = map[string]func(*Facts, exampleMachine) []remedy.Step{
-	wire.ConcernBehind:  (*Facts).outdatedCredentialSteps,
-	wire.ConcernMTLS:    (*Facts).mtlsUnreachableSteps,
-	wire.ConcernRevived: (*Facts).revivedCredentialSteps,
-	wire.ConcernSilent:  (*Facts).absentSteps,
-	wire.ConcernDown:    (*Facts).absentSteps,
-	wire.ConcernNever:   (*Facts).neverCheckedInSteps,
-	wire.ConcernBlocked: (*Facts).blockedSteps,
-	wire.ConcernClone:   (*Facts).clonedSteps,
-	wire.ConcernVersion: (*Facts).failedUpdateSteps,
-	wire.ConcernHealth:  (*Facts).unhealthySteps,
-	wire.ConcernDepot:   (*Facts).depotUnreachableSteps,
-	wire.ConcernClock:   (*Facts).wrongClockSteps,
-	wire.ConcernStuck:   (*Facts).stuckOrderSteps,
+	wire.ConcernBehind:   (*Facts).outdatedCredentialSteps,
+	wire.ConcernMTLS:     (*Facts).mtlsUnreachableSteps,
+	wire.ConcernRevived:  (*Facts).revivedCredentialSteps,
+	wire.ConcernSilent:   (*Facts).absentSteps,
+	wire.ConcernDown:     (*Facts).absentSteps,
+	wire.ConcernNever:    (*Facts).neverCheckedInSteps,
+	wire.ConcernBlocked:  (*Facts).blockedSteps,
+	wire.ConcernClone:    (*Facts).clonedSteps,
+	wire.ConcernVersion:  (*Facts).failedUpdateSteps,
+	wire.ConcernHealth:   (*Facts).unhealthySteps,
+	wire.ConcernDepot:    (*Facts).depotUnreachableSteps,
+	wire.ConcernOldAgent: (*Facts).oldAgentSteps,
+	wire.ConcernClock:    (*Facts).wrongClockSteps,
+	wire.ConcernStuck:    (*Facts).stuckOrderSteps,
 }
 
 func (f *Facts) machineItems() (items []Item) {
@@ -368,6 +369,10 @@ func (f *Facts) depotUnreachableSteps(m exampleMachine) []remedy.Step {
 	return []remedy.Step{remedy.Inspect("for the cause, such as a rejected proxy password", "show", m.nameOrIDArg),
 		remedy.Fix("if a firewall or proxy blocks the depot, allow its host and port").PerformedBy("the administrator of " + m.nameOrIDArg + "'s network"),
 		remedy.Fix("after that, to clear the warning immediately", "run", m.nameOrIDArg, "--", "echo", "ok").PerformedBy(m.managerToAsk)}
+}
+
+func (f *Facts) oldAgentSteps(m exampleMachine) []remedy.Step {
+	return []remedy.Step{remedy.Fix("", "update", m.nameOrIDArg, "--or-order").PerformedBy(m.managerToAsk)}
 }
 
 func (f *Facts) wrongClockSteps(m exampleMachine) []remedy.Step {

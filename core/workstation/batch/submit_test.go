@@ -102,6 +102,7 @@ func newBench(t *testing.T, machines int) *bench {
 
 func (b *bench) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "application/json")
+	w.Header().Set(wire.HeaderLevel, wire.CurrentLevel.String())
 	if b.get != nil && r.Method == http.MethodGet {
 		b.get(w, r)
 		return
