@@ -173,24 +173,6 @@ func (o *orderOptions) addFileAndFetchPaths(job *batch.Job) error {
 	return nil
 }
 
-// firstFlagNeedingBatches returns the first given flag that a plane without batches cannot serve, or "".
-func (o *orderOptions) firstFlagNeedingBatches() string {
-	switch {
-	case o.scriptSet:
-		return "--script"
-	case len(o.sendPaths) > 0 || len(o.fetchPaths) > 0:
-		return "--file and --fetch"
-	case o.repair:
-		return "--repair"
-	case o.timing.NotBeforeSet:
-		return "--not-before"
-	case o.pacing.HasLimits():
-		return "--canary, --parallel and --max-failed"
-	}
-
-	return ""
-}
-
 // envAndInputOptions holds the flags for batch.SecretInputs.
 type envAndInputOptions struct {
 	variables reach.EnvFlags

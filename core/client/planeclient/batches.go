@@ -10,64 +10,49 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// CodeNoBatches is the code of the error for a plane that is too old for batches.
-const CodeNoBatches = "no_batches"
-
-// explainBatchesUnsupported replaces the "not found" error of a path that every plane with batches has.
-func (c *Client) explainBatchesUnsupported(err error) error {
-	if err == nil || fault.Of(err).Code != wire.CodeNotFound {
-		return err
-	}
-	return fault.New(fault.Refused, CodeNoBatches, "the plane %s is too old to support batches", c.url).WithHint("ask the plane's operator to update planed")
-}
-
 func batchPath(submitter, id string) string {
 	return wire.PathBatches + "/" + url.PathEscape(submitter) + "/" + url.PathEscape(id)
 }
 
-// MissingFeatures says which of the wire.OrderFeatures the programs lack.
-type MissingFeatures struct {
-	Plane  MissingFeatureSet
-	Agents map[string]MissingFeatureSet // by machine ID
-	// UTCOffsets has the wire.FactUTCOffset of the machines that report it, by ID.
-	UTCOffsets map[string]string
+// AgentSupport is what the plane says about a machine's agent. The fields after IsTooOld serve only the upgrade of such an agent.
+// They are all true for a machine that has never checked in.
+type AgentSupport struct {
+	UTCOffset string // wire.FactUTCOffset, or ""
+	IsTooOld  bool   // see wire.IsAgentTooOld
+
+	PredatesBatches, LacksDepotPuts, LacksCompression bool
 }
 
-// MissingFeatureSet is the set of the features that one program lacks.
-type MissingFeatureSet map[string]bool
+// AgentSupport describes the agents of these machines, by ID.
+func (c *Client) AgentSupport(ctx context.Context, machines []string) (map[string]AgentSupport, error) {
+	agents := map[string]AgentSupport{}
+	mark := func(ids []string, change func(*AgentSupport)) {
+		for _, id := range ids {
+			agent := agents[id]
+			change(&agent)
+			agents[id] = agent
+		}
+	}
 
-// MissingFeatures returns what the plane and the agents of these machines lack.
-func (c *Client) MissingFeatures(ctx context.Context, machines []string) (MissingFeatures, error) {
-	older := MissingFeatures{Plane: MissingFeatureSet{}, Agents: map[string]MissingFeatureSet{}, UTCOffsets: map[string]string{}}
 	for part := range slices.Chunk(machines, wire.MaxOrderSupportMachines) {
 		answer, err := request[wire.OrderSupport](ctx, c, "POST", wire.PathOrderSupport, wire.OrderSupportRequest{MachineIDs: part})
 		if err != nil {
-			return MissingFeatures{}, c.explainBatchesUnsupported(err)
+			return nil, err
 		}
-		older.add(answer)
-	}
-	return older, nil
-}
 
-func (o MissingFeatures) add(answer wire.OrderSupport) {
-	for offset, machines := range answer.MachinesByUTCOffset {
-		for _, id := range machines {
-			o.UTCOffsets[id] = offset
+		for offset, ids := range answer.MachinesByUTCOffset {
+			mark(ids, func(a *AgentSupport) { a.UTCOffset = offset })
 		}
+		mark(answer.OlderAgentMachines, func(a *AgentSupport) { a.PredatesBatches = true })
+		mark(answer.WithoutDepotPuts, func(a *AgentSupport) { a.LacksDepotPuts = true })
+		mark(answer.WithoutReleases, func(a *AgentSupport) { a.LacksCompression = true }) // both came in the same version
+
+		// The previous release's plane names no old agents, but the newest feature that it reports reveals most of them.
+		mark(answer.WithoutFeature[wire.FeatureWeekdays], func(a *AgentSupport) { a.IsTooOld = a.IsTooOld || !a.PredatesBatches })
+		mark(answer.TooOldMachines, func(a *AgentSupport) { a.IsTooOld = true })
 	}
 
-	for _, feature := range wire.OrderFeatures {
-		machines, known := answer.MachinesWithout(feature)
-		if !known {
-			o.Plane[feature] = true
-		}
-		for _, id := range machines {
-			if o.Agents[id] == nil {
-				o.Agents[id] = MissingFeatureSet{}
-			}
-			o.Agents[id][feature] = true
-		}
-	}
+	return agents, nil
 }
 
 // SubmitBatch sends one part of a batch, and returns one result for each of its orders. It retries once if no answer
@@ -78,7 +63,7 @@ func (c *Client) SubmitBatch(ctx context.Context, s *wire.BatchSubmission) (Unve
 		answer, err = request[wire.BatchSubmitted](ctx, c, "POST", wire.PathBatches, s)
 	}
 	if err != nil {
-		return Unverified[[]wire.OrderResult]{}, c.explainBatchesUnsupported(err)
+		return Unverified[[]wire.OrderResult]{}, err
 	}
 	return Unverified[[]wire.OrderResult]{answer.Results}, c.checkResultsMatchOrders(answer.Results,
 		len(s.Orders), func(i int) (string, string) { return s.Orders[i].MachineID, s.Orders[i].ID })
@@ -88,7 +73,7 @@ func (c *Client) SubmitBatch(ctx context.Context, s *wire.BatchSubmission) (Unve
 func (c *Client) SubmitOrderStops(ctx context.Context, stops []wire.SealedStop) (Unverified[[]wire.OrderResult], error) {
 	answer, err := request[wire.StopsSubmitted](ctx, c, "POST", wire.PathOrderStops, wire.StopSubmissions{Stops: stops})
 	if err != nil {
-		return Unverified[[]wire.OrderResult]{}, c.explainBatchesUnsupported(err)
+		return Unverified[[]wire.OrderResult]{}, err
 	}
 	return Unverified[[]wire.OrderResult]{answer.Results}, c.checkResultsMatchOrders(answer.Results, len(stops), func(i int) (string, string) {
 		return stops[i].MachineID, stops[i].OrderID
@@ -142,7 +127,7 @@ func (c *Client) BatchesWithID(ctx context.Context, id string) ([]wire.Batch, er
 		path += "?" + url.Values{"id": {id}}.Encode()
 	}
 	answer, err := request[wire.Batches](ctx, c, "GET", path, nil)
-	return answer.Batches, c.explainBatchesUnsupported(err)
+	return answer.Batches, err
 }
 
 // Batch returns one batch.
@@ -150,8 +135,7 @@ func (c *Client) Batch(ctx context.Context, submitter, id string) (wire.Batch, e
 	return request[wire.Batch](ctx, c, "GET", batchPath(submitter, id), nil)
 }
 
-// LookUpBatches is Batch for many names at once. The result has nil for a batch that the plane lacks. It is empty if the plane
-// is too old for the request.
+// LookUpBatches is Batch for many names at once. The result has nil for a batch that the plane lacks.
 func (c *Client) LookUpBatches(ctx context.Context, names []wire.BatchName) (map[wire.BatchName]*wire.Batch, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -159,9 +143,6 @@ func (c *Client) LookUpBatches(ctx context.Context, names []wire.BatchName) (map
 	found := map[wire.BatchName]*wire.Batch{}
 	for part := range slices.Chunk(names, wire.MaxBatchLookup) {
 		resp, err := c.sendWithRelogin(ctx, "POST", wire.PathBatchLookup, wire.BatchLookup{Batches: part})
-		if fault.CodeOf(err) == wire.CodeNotFound {
-			return nil, nil
-		}
 		if err != nil {
 			return nil, err
 		}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 
+	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/fault/tooold"
@@ -112,16 +113,14 @@ func (f *Finder) audienceKeyViaAdmission(ctx context.Context, m lookup.Machine, 
 func (p *Plan) adjustForUnjoined(ctx context.Context) {
 	var unused []string
 	remaining := slices.DeleteFunc(slices.Clone(p.Pending), func(po *PendingOrder) bool {
-		if !po.predatesBatches || po.Link != nil {
+		if !po.agent.PredatesBatches || po.Link != nil {
 			return false
 		}
 
 		audienceKey, err := p.client.findAudienceKey(ctx, po.Machine) // findAudienceKeys reports the errors
 		notJoined := fault.CodeOf(err) == codeNotJoined
 		if notJoined || (err == nil && p.client.isNewRatherThanOld(ctx, po.ID, audienceKey)) {
-			po.predatesBatches = false
-			po.missingFeatures = nil
-			po.s3PutUnsupportedErr = nil
+			po.agent = planeclient.AgentSupport{}
 		}
 
 		leftOut := notJoined && (po.job.Filter != nil || po.job.Work.Release != nil)

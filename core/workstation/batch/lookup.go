@@ -159,7 +159,7 @@ func (f *Finder) findOnAllMachines(ctx context.Context, ref OrderRef) (*wire.Bat
 // FindBatch returns the batch that a reference names, or nil if there is none.
 func (f *Finder) FindBatch(ctx context.Context, ref OrderRef) (*wire.Batch, error) {
 	batches, err := f.Client.BatchesWithID(ctx, ref.ID)
-	if err != nil && fault.Of(err).Code != planeclient.CodeNoBatches {
+	if err != nil {
 		return nil, err
 	}
 

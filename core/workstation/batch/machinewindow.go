@@ -133,7 +133,7 @@ func (po *PendingOrder) workWithLabelWindow() orderspec.Work {
 
 // Window returns the window of the machine's order.
 func (po *PendingOrder) Window() MachineWindow {
-	return MachineWindow{po.workWithLabelWindow().Window, po.utcOffset}
+	return MachineWindow{po.workWithLabelWindow().Window, po.agent.UTCOffset}
 }
 
 // bucketURLLifetime is how long S3 accepts a signed URL.

@@ -8,7 +8,6 @@ import (
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/localstate"
@@ -47,7 +46,7 @@ func TestWindowMustOpenBeforeBucketURLsExpire(t *testing.T) {
 		"an earlier expiry":   {bucket, orderspec.Work{Files: files, Lifetime: time.Hour}, monday, "a later --expires"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			po := &PendingOrder{job: &Job{Work: test.work}, labelWindow: "sun 02:00-04:00", utcOffset: "+00:00"}
+			po := &PendingOrder{job: &Job{Work: test.work}, labelWindow: "sun 02:00-04:00", agent: planeclient.AgentSupport{UTCOffset: "+00:00"}}
 			p := &Plan{Pending: []*PendingOrder{po}, client: &Client{Depot: test.depot}}
 			p.failExpiringBeforeWindow(test.now)
 			switch f := fault.Of(po.Err); {
@@ -60,17 +59,10 @@ func TestWindowMustOpenBeforeBucketURLsExpire(t *testing.T) {
 	}
 }
 
-func TestOlderProgramGetsNoOrderWithoutItsWindow(t *testing.T) {
-	for feature, window := range map[string]wire.DailyWindow{wire.FeatureWindows: "02:00-04:00", wire.FeatureWeekdays: "sun"} {
-		lacks := planeclient.MissingFeatureSet{feature: true}
-		labelled := &PendingOrder{job: new(Job), missingFeatures: lacks, labelWindow: window}
-		other := &PendingOrder{job: labelled.job, missingFeatures: lacks}
-		p := &Plan{Pending: []*PendingOrder{labelled, other}}
-		if err := skipOrRefuseUnsupported(p.Pending); err != nil || fault.CodeOf(labelled.SkipErr) != tooold.CodeAgent || other.SkipErr != nil {
-			t.Errorf("an agent without %s: %v, %v and %v", feature, err, labelled.SkipErr, other.SkipErr)
-		}
-		if p.markMissingFeatures(planeclient.MissingFeatures{Plane: lacks}, false) == nil {
-			t.Errorf("a plane without %s gets the orders", feature)
-		}
+func TestOldAgentGetsNoOrderWithoutItsWindow(t *testing.T) {
+	labelled := &PendingOrder{job: new(Job), agent: planeclient.AgentSupport{IsTooOld: true}, labelWindow: "02:00-04:00"}
+	other := &PendingOrder{job: labelled.job, agent: labelled.agent}
+	if labelled.isSupported() || !other.isSupported() {
+		t.Errorf("got an order for the labelled machine: %t, and for the other: %t", labelled.isSupported(), other.isSupported())
 	}
 }

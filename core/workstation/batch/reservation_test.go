@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/depot/s3"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/tooold"
@@ -17,7 +18,7 @@ func TestOlderAgentGetsNoPresignedPuts(t *testing.T) {
 	b := newBench(t, 2)
 	b.Depot = &localstate.Depot{Storage: &s3.Bucket{UploadMethod: s3.UploadByPut}}
 	job := new(Job)
-	pending := []*PendingOrder{{Machine: b.machines[0], job: job}, {Machine: b.machines[1], job: job, s3PutUnsupportedErr: tooold.Agent("box1", putsRequiredText)}}
+	pending := []*PendingOrder{{Machine: b.machines[0], job: job}, {Machine: b.machines[1], job: job, agent: planeclient.AgentSupport{LacksDepotPuts: true}}}
 	if able, err := b.filterUploadCapable(pending); err != nil || len(able) != 1 ||
 		able[0] != pending[0] || !strings.Contains(b.notes.String(), "box1 is too old") {
 		t.Errorf("want one machine and a note, got %d, %v, %q", len(able), err, &b.notes)

@@ -8,7 +8,6 @@ import (
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
-	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/text/phrase"
@@ -44,14 +43,14 @@ func (c *Client) PlanRetry(ctx context.Context, named *RetryScope, opts RetryOpt
 		return nil, err
 	}
 
-	retry := &Retry{Request: Request{BatchID: b.ID, RetryRound: b.Round + 1, Pacing: b.Pacing, BatchSupportNeededFor: "fleet order retry"}}
+	retry := &Retry{Request: Request{BatchID: b.ID, RetryRound: b.Round + 1, Pacing: b.Pacing}}
 	shared := c.TeamRecords(c.Depot)
 	var records retrySources
 	if person == b.Submitter {
 		records.local = c.localRetrySources(b)
 	} else {
 		retry.Request.RetriedBatchOwner = b.Submitter
-		if err := c.checkCanRetryForColleague(ctx, b, shared); err != nil {
+		if err := checkCanRetryForColleague(b, shared); err != nil {
 			return nil, err
 		}
 	}
@@ -107,8 +106,8 @@ func (c *Client) localRetrySources(b *wire.Batch) (local []*retrySource) {
 }
 
 // checkCanRetryForColleague returns an error unless it is possible to retry another user's batch. That requires a team with
-// records in a depot, and a plane that supports it.
-func (c *Client) checkCanRetryForColleague(ctx context.Context, b *wire.Batch, shared *TeamRecords) error {
+// records in a depot.
+func checkCanRetryForColleague(b *wire.Batch, shared *TeamRecords) error {
 	if shared == nil {
 		return fault.New(fault.Refused, wire.CodeForbidden, "only %s can retry the batch %s", b.Submitter, b.ID).
 			WithSteps(
@@ -116,13 +115,7 @@ func (c *Client) checkCanRetryForColleague(ctx context.Context, b *wire.Batch, s
 				remedy.Fix("in a team with a depot, any member with full access can retry it"),
 			)
 	}
-
-	version, err := c.Client.Version(ctx)
-	if err == nil && !slices.Contains(version.Features, wire.FeatureSharedBatches) {
-		return tooold.Plane("to retry another user's batch")
-	}
-
-	return err
+	return nil
 }
 
 // teamRetrySources returns the team's records that match an order in any round of the batch. It does not contact the depot

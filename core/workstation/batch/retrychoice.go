@@ -5,7 +5,6 @@ import (
 	"maps"
 	"slices"
 
-	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
@@ -44,7 +43,7 @@ func (f *Finder) FindRetryScope(ctx context.Context, word string) (*RetryScope, 
 	}
 
 	if whole.Batch == nil {
-		return nil, fault.New(fault.Refused, planeclient.CodeNoBatches,
+		return nil, fault.New(fault.Refused, "no_batches",
 			"cannot retry %s because the plane did not support batches when it was submitted", word).
 			WithSteps(remedy.Fix("submit the command again with a different --id"))
 	}

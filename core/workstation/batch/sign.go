@@ -46,7 +46,7 @@ func (p *Plan) signOrders(ctx context.Context, pending []*PendingOrder, now time
 		if err := po.plaintextOrder.Check(); err != nil {
 			return fault.Usagef("%w", err)
 		}
-		if po.predatesBatches {
+		if po.agent.PredatesBatches {
 			alone = append(alone, po)
 		} else {
 			together = append(together, po)

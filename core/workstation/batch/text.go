@@ -19,9 +19,9 @@ func buildOrder(po *PendingOrder, round int, now time.Time) *wire.Order {
 	o.Machine = po.ID
 	o.Audience = po.audienceKey.Audience
 	o.Recipient = po.audienceKey.EncryptionKey
-	o.InTurn = work.InTurn && !po.predatesBatches // an older agent does not know the field, so only the plane enforces the sequence
+	o.InTurn = work.InTurn && !po.agent.PredatesBatches // an older agent does not know the field, so only the plane enforces the sequence
 	o.Each = po.perMachineFile
-	if po.predatesBatches && len(o.Script) > 0 {
+	if po.agent.PredatesBatches && len(o.Script) > 0 {
 		o.Argv = StdinScriptCommand(work.Script, work.Argv)
 		o.Input = work.Script
 		o.Script = nil

@@ -104,9 +104,8 @@ func (s *sender) findInstalledFiles(r *history.Release, d *planner.Delivery, ord
 
 	for _, po := range orders.Pending {
 		if number := installed[po.ID]; po.Err == nil {
-			oldAgent := po.LacksFeature(wire.FeatureWeekdays) // agents gained patches and weekday windows at the same time
 			found.installedFiles = append(found.installedFiles, planner.InstalledFiles{MachineName: po.DisplayName(), VersionNumber: number,
-				ArchiveDigest: digests[number], AgentLacksPatchSupport: oldAgent})
+				ArchiveDigest: digests[number]})
 		}
 	}
 

@@ -67,7 +67,7 @@ func (s *sender) withLinks(machines []*history.Machine) ([]lookup.Machine, error
 func (s *sender) newRequest(ctx context.Context, r *history.Release, d *planner.Delivery) (request batch.Request, err error) {
 	v := d.Version
 	request = batch.Request{BatchID: v.BatchID(), Pacing: d.OrderBody.Pacing,
-		About: d.OrderBody.Machines.BatchAbout(v.Mark()), BatchSupportNeededFor: "releases"}
+		About: d.OrderBody.Machines.BatchAbout(v.Mark())}
 	request.InspectBeforeRepeat = v.IsRollback()
 	if d.IsCatchUp {
 		request.BatchID += "-" + strings.ToLower(rand.Text()[:4])

@@ -22,13 +22,12 @@ type InstalledFiles struct {
 	MachineName   string
 	VersionNumber int64 // of the installed version, or 0
 	// ArchiveDigest is the digest of that version's archive. It is empty if the command cannot read it.
-	ArchiveDigest          string
-	AgentLacksPatchSupport bool // it applies no patches
+	ArchiveDigest string
 }
 
 // HasUnreadableBase reports whether the machine could use a patch, if only the command could read its installed files.
 func (m InstalledFiles) HasUnreadableBase() bool {
-	return m.VersionNumber != 0 && m.ArchiveDigest == "" && !m.AgentLacksPatchSupport
+	return m.VersionNumber != 0 && m.ArchiveDigest == ""
 }
 
 // ChoosePatchBases chooses the archives to make patches from: up to maxPatchBases of those that the most machines have, preferring
@@ -38,7 +37,7 @@ func ChoosePatchBases(covered []string, machines []InstalledFiles) []string {
 	counts := map[string]int{}
 	latest := map[string]int64{}
 	for _, m := range machines {
-		if m.ArchiveDigest != "" && !slices.Contains(covered, m.ArchiveDigest) && !m.AgentLacksPatchSupport {
+		if m.ArchiveDigest != "" && !slices.Contains(covered, m.ArchiveDigest) {
 			counts[m.ArchiveDigest]++
 			latest[m.ArchiveDigest] = max(latest[m.ArchiveDigest], m.VersionNumber)
 		}
@@ -71,7 +70,7 @@ func SortPatches(patches []*depot.ShelfPatch, bases []string) {
 func WantsBaselessPatch(target *depot.ShelfArchive, bases []string, machines []InstalledFiles) bool {
 	const least = 1 << 20
 	useful := append([]string{target.ArchiveSHA256}, bases...)
-	gains := func(m InstalledFiles) bool { return !m.AgentLacksPatchSupport && m.whyFullDownload(useful) != "" }
+	gains := func(m InstalledFiles) bool { return m.whyFullDownload(useful) != "" }
 	return target.StoredBytes >= least && target.StoredBytes < target.SizeBytes/2 && slices.ContainsFunc(machines, gains)
 }
 
@@ -81,8 +80,6 @@ func (m InstalledFiles) whyFullDownload(useful []string) string {
 	switch {
 	case m.VersionNumber == 0:
 		return "no earlier version is installed"
-	case m.AgentLacksPatchSupport:
-		return "the agent is too old for patches"
 	case m.HasUnreadableBase():
 		return "this key cannot read the files of the installed version"
 	case !slices.Contains(useful, m.ArchiveDigest):

@@ -8,17 +8,17 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// holdingsOf has a machine for each letter, which names its files. "-" has none, and a capital has an old agent.
+// holdingsOf has a machine for each letter, which names its files. "-" has none.
 func holdingsOf(letters string) (machines []InstalledFiles) {
 	for _, letter := range letters {
-		files := strings.ToLower(string(letter))
-		machines = append(machines, InstalledFiles{MachineName: files, VersionNumber: int64(letter), ArchiveDigest: strings.Trim(files, "-"), AgentLacksPatchSupport: files != string(letter)})
+		files := string(letter)
+		machines = append(machines, InstalledFiles{MachineName: files, VersionNumber: int64(letter), ArchiveDigest: strings.Trim(files, "-")})
 	}
 	return machines
 }
 
 func TestBasesOfPatches(t *testing.T) { // R53
-	for machines, want := range map[string]string{"": "", "-t": "", "A": "", "aab": "ab", "ab": "ba", "aabcd": "adc", "ppabc": "cba"} {
+	for machines, want := range map[string]string{"": "", "-t": "", "aab": "ab", "ab": "ba", "aabcd": "adc", "ppabc": "cba"} {
 		if got := strings.Join(ChoosePatchBases([]string{"t", "p"}, holdingsOf(machines)), ""); got != want {
 			t.Errorf("%s: got %q, want %q", machines, got, want)
 		}
@@ -26,15 +26,14 @@ func TestBasesOfPatches(t *testing.T) { // R53
 }
 
 func TestPlanNamesWholeDownloads(t *testing.T) {
-	machines := append(holdingsOf("abcA-"), InstalledFiles{MachineName: "new"})
+	machines := append(holdingsOf("abc-"), InstalledFiles{MachineName: "new"})
 	notes := FullDownloadNotes(MinPatchableSize, []string{"a"}, machines)
 	ends := []string{
 		"no earlier version is installed: new",
-		"too old for patches: a",
 		"no patch from the installed version: b,c",
 		"files of the installed version: -",
 	}
-	if len(notes) != len(ends) || !strings.HasPrefix(notes[2], "2 machines download the whole version (65.5 kB") {
+	if len(notes) != len(ends) || !strings.HasPrefix(notes[1], "2 machines download the whole version (65.5 kB") {
 		t.Fatalf("got %q", notes)
 	}
 
@@ -54,7 +53,7 @@ func TestWhenVersionGetsPatchFromNothing(t *testing.T) {
 		storedMiB int64
 		machines  string
 		want      bool
-	}{{1, "ab", true}, {1, "-", true}, {1, "at", false}, {1, "B", false}, {0, "b", false}, {5, "b", false}} {
+	}{{1, "ab", true}, {1, "-", true}, {1, "at", false}, {0, "b", false}, {5, "b", false}} {
 		target := &depot.ShelfArchive{OrderFiles: wire.OrderFiles{ArchiveSHA256: "t", SizeBytes: 10 << 20}, StoredBytes: c.storedMiB << 20}
 		if got := WantsBaselessPatch(target, []string{"a"}, holdingsOf(c.machines)); got != c.want {
 			t.Errorf("%+v: got %v", c, got)
