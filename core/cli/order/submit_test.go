@@ -46,7 +46,7 @@ type orderWorld struct {
 	env      map[string]string
 	keyFile  string
 	audience string
-	batches  http.Handler // the routes for batches; without them, the plane is a released one
+	batches  http.Handler // the routes for batches; without them, the plane only stores orders, and its agents predate batches
 	noRead   bool         // the token has only the scope "order"
 }
 
@@ -83,27 +83,19 @@ func newOrderWorld(t *testing.T) *orderWorld {
 		answer(out, wire.Machine{Schema: wire.SchemaMachine, ID: w.laptop.ID, Name: "laptop", Agent: wire.MachineAgent{Version: "1.0.0"}})
 	})
 
-	mux.HandleFunc("POST "+wire.PathOrders, func(out http.ResponseWriter, r *http.Request) {
-		var s wire.OrderSubmission
-		if err := json.NewDecoder(r.Body).Decode(&s); err != nil {
-			t.Error(err)
-		}
-
+	store := func(s wire.OrderSubmission) wire.OrderResult {
 		w.mu.Lock()
 		defer w.mu.Unlock()
 
-		if i := slices.IndexFunc(w.got, func(have wire.OrderSubmission) bool {
-			return have.MachineID == s.MachineID && have.ID == s.ID
-		}); i >= 0 && w.got[i].ContentDigest != s.ContentDigest {
-			out.Header().Set("Content-Type", "application/json")
-			out.WriteHeader(http.StatusConflict)
-			json.NewEncoder(out).Encode(wire.Error{Error: wire.ErrorDetail{Code: wire.CodeConflict}})
-			return
+		if slices.ContainsFunc(w.got, func(have wire.OrderSubmission) bool {
+			return have.MachineID == s.MachineID && have.ID == s.ID && have.ContentDigest != s.ContentDigest
+		}) {
+			return wire.OrderResult{Error: &wire.ErrorDetail{Code: wire.CodeConflict}}
 		}
 
 		w.got = append(w.got, s)
-		answer(out, wire.OrderRecord{ID: s.ID, Machine: s.MachineID, Submitter: "dana", State: wire.OrderWaiting})
-	})
+		return wire.OrderResult{Order: &wire.OrderRecord{ID: s.ID, Machine: s.MachineID, Submitter: "dana", State: wire.OrderWaiting}}
+	}
 
 	mux.HandleFunc("GET "+wire.PathOrders+"/{machine}/{id}", func(out http.ResponseWriter, r *http.Request) {
 		exit := 7
@@ -119,11 +111,24 @@ func newOrderWorld(t *testing.T) *orderWorld {
 	})
 
 	mux.HandleFunc("/", func(out http.ResponseWriter, r *http.Request) {
-		if w.batches == nil {
+		switch {
+		case w.batches != nil:
+			w.batches.ServeHTTP(out, r)
+		case r.URL.Path == wire.PathOrderSupport:
+			answer(out, wire.OrderSupport{OlderAgentMachines: []string{w.laptop.ID, w.server.ID}})
+		case r.URL.Path == wire.PathBatches && r.Method == http.MethodPost:
+			var s wire.BatchSubmission
+			var submitted wire.BatchSubmitted
+			if err := json.NewDecoder(r.Body).Decode(&s); err != nil {
+				t.Error(err)
+			}
+			for _, o := range s.Orders {
+				submitted.Results = append(submitted.Results, store(o))
+			}
+			answer(out, submitted)
+		default:
 			refuse(out, http.StatusNotFound, wire.CodeNotFound)
-			return
 		}
-		w.batches.ServeHTTP(out, r)
 	})
 
 	srv := httptest.NewTLSServer(mux)
@@ -303,7 +308,7 @@ func TestWaitReturnsExitCodeOfCommand(t *testing.T) {
 func TestOldAgentWithoutLinkIsNamed(t *testing.T) {
 	w := newOrderWorld(t)
 	if _, errOut, exit := w.run("", "order", "submit", "laptop", "--", "true"); exit != fault.Refused ||
-		!strings.Contains(errOut, "laptop (version 1.0.0) or the plane is too old") {
+		!strings.Contains(errOut, "laptop (version 1.0.0) is too old to support orders") {
 		t.Errorf("exit %d: %s", exit, errOut)
 	}
 }
