@@ -16,13 +16,12 @@ import (
 func Forms(text string) map[string]string {
 	windows := strings.ReplaceAll(text, "\n", "\r\n")
 	return map[string]string{
-		"LF":                    text,
-		"CR LF":                 windows,
-		"CR":                    strings.ReplaceAll(text, "\n", "\r"),
-		"UTF-8 with mark":       "\ufeff" + windows,
-		"UTF-16LE":              wide(binary.LittleEndian, "\ufeff"+windows),
-		"UTF-16BE":              wide(binary.BigEndian, "\ufeff"+text),
-		"UTF-16LE without mark": wide(binary.LittleEndian, text),
+		"LF":              text,
+		"CR LF":           windows,
+		"CR":              strings.ReplaceAll(text, "\n", "\r"),
+		"UTF-8 with mark": "\ufeff" + windows,
+		"UTF-16LE":        wide(binary.LittleEndian, "\ufeff"+windows),
+		"UTF-16BE":        wide(binary.BigEndian, "\ufeff"+text),
 	}
 }
 

@@ -4,7 +4,7 @@
 // The invariant: files that look the same in an editor give the same bytes, in UTF-8 with LF line
 // ends. A file that has this form already stays unchanged, and lines keep their numbers.
 //
-//   - UTF-16 is recognized by its byte order mark, or by two ASCII characters at the start.
+//   - UTF-16 is recognized by its byte order mark. Without one, or if it is damaged, it is refused.
 //   - A byte order mark is removed from the start of every line, because users join files with cat.
 //   - CR LF ends a line. A lone CR ends a line only if the file's first line also ends with a lone CR.
 //     Otherwise it is kept as data, because a script may contain a literal CR.
@@ -72,7 +72,7 @@ func CheckEncoding(text string) error {
 }
 
 // NewReader returns a reader that decodes text in constant memory. The reader delivers each line as soon as its
-// LF arrives. It returns ErrEncoding for damaged UTF-16.
+// LF arrives. It returns ErrEncoding for UTF-16 that is damaged or has no byte order mark.
 func NewReader(saved io.Reader) io.Reader {
 	return &normalizingReader{in: bufio.NewReader(&stickyErrReader{src: saved})}
 }

@@ -14,12 +14,15 @@ import (
 
 func TestDecode(t *testing.T) {
 	for in, want := range map[string]string{
-		"":                       "",
-		"\xff\xfe":               "",
-		"\ufeffa\n\ufeffb\ufeff": "a\nb\ufeff",
-		"a\ntr -d '\r'\r\n":      "a\ntr -d '\r'\n",
-		"a\r\rb\nc\r\n":          "a\n\nb\nc\n",
-		"caf\xe9\n":              "caf\xe9\n",
+		"":                                 "",
+		"\xff\xfe":                         "",
+		"\ufeffa\n\ufeffb\ufeff":           "a\nb\ufeff",
+		"a\ntr -d '\r'\r\n":                "a\ntr -d '\r'\n",
+		"a\r\rb\nc\r\n":                    "a\n\nb\nc\n",
+		"\xff\xfea\x00\n\x00\xff\xfeb\x00": "a\nb",
+		"\xff\xfe\xfd\xff":                 "\ufffd",
+		"\ufeffcaf\xe9":                    "caf\xe9",
+		"caf\xe9\n":                        "caf\xe9\n",
 	} {
 		if got := string(Decode([]byte(in))); got != want {
 			t.Errorf("%q became %q, want %q", in, got, want)
@@ -27,8 +30,9 @@ func TestDecode(t *testing.T) {
 	}
 }
 
-func TestDamagedUTF16IsRefused(t *testing.T) {
-	for _, in := range []string{"\xff\xfea\x00b", "\xff\xfe\x00\xd8", "\xff\xfe\x00\xd8a\x00", "a\x00b\x00c"} {
+func TestDamagedOrUnmarkedUTF16IsRefused(t *testing.T) {
+	for _, in := range []string{"\xff\xfea\x00b", "\xff\xfe\x00\xd8", "\xff\xfe\x00\xd8a\x00", "\xfe\xff\xdc\x00\x00a",
+		"a\x00b\x00", "\x00a\x00b"} {
 		if _, err := io.ReadAll(NewReader(strings.NewReader(in))); !errors.Is(err, ErrEncoding) {
 			t.Errorf("%q: io.ReadAll: got %v, want ErrEncoding", in, err)
 		}

@@ -2,71 +2,42 @@ package textfile
 
 import (
 	"bufio"
-	"encoding/binary"
-	"io"
-	"unicode/utf16"
-	"unicode/utf8"
+	"bytes"
+
+	"golang.org/x/text/encoding"
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 )
 
-// asUTF8 returns a reader that converts the input if it is UTF-16 (RFC 2781). Other input is returned
-// unchanged.
+// asUTF8 returns a reader that converts the input if it starts with a UTF-16 byte order mark. Other input is returned
+// unchanged, except for UTF-16 without a mark: a parser that skips malformed lines would take it for an empty file.
 func asUTF8(in *bufio.Reader) *bufio.Reader {
-	for _, order := range []binary.ByteOrder{binary.LittleEndian, binary.BigEndian} {
-		unit := func(i int) uint16 {
-			b, err := in.Peek(2*i + 2)
-			if err != nil {
-				return 0
-			}
-			return order.Uint16(b[2*i:])
-		}
-		ascii := func(i int) bool { return unit(i) > 0 && unit(i) < utf8.RuneSelf }
-		if unit(0) == 0xfeff || (ascii(0) && ascii(1)) {
-			return bufio.NewReader(&stickyErrReader{src: &utf16Reader{in: in, order: order}})
-		}
+	start, _ := in.Peek(2)
+	switch {
+	case string(start) == "\xff\xfe":
+		return fromUTF16(in, unicode.LittleEndian)
+	case string(start) == "\xfe\xff":
+		return fromUTF16(in, unicode.BigEndian)
+	case len(start) == 2 && bytes.Count(start, []byte{0}) == 1:
+		return bufio.NewReader(&stickyErrReader{err: ErrEncoding})
 	}
-
 	return in
 }
 
-type utf16Reader struct {
-	in      io.Reader
-	order   binary.ByteOrder
-	buf     [utf8.UTFMax]byte
-	pending []byte // the unread part of the last character
+func fromUTF16(in *bufio.Reader, order unicode.Endianness) *bufio.Reader {
+	return bufio.NewReader(transform.NewReader(in, losslessDecoder{Encoding: unicode.UTF16(order, unicode.IgnoreBOM)}))
 }
 
-func (u *utf16Reader) Read(p []byte) (int, error) {
-	if len(u.pending) == 0 {
-		c, err := u.readCodeUnit()
-		if err != nil {
-			return 0, err
-		}
-
-		if utf16.IsSurrogate(c) {
-			low, err := u.readCodeUnit()
-			if err != nil && err != io.EOF {
-				return 0, err
-			}
-			if c = utf16.DecodeRune(c, low); c == utf8.RuneError {
-				return 0, ErrEncoding
-			}
-		}
-
-		u.pending = utf8.AppendRune(u.buf[:0], c)
-	}
-
-	n := copy(p, u.pending)
-	u.pending = u.pending[n:]
-	return n, nil
+// losslessDecoder returns ErrEncoding for damaged input, which x/text would silently replace with U+FFFD.
+type losslessDecoder struct {
+	encoding.Encoding
+	transform.NopResetter
 }
 
-func (u *utf16Reader) readCodeUnit() (rune, error) {
-	_, err := io.ReadFull(u.in, u.buf[:2])
-	if err == io.ErrUnexpectedEOF {
-		err = ErrEncoding
+func (d losslessDecoder) Transform(dst, src []byte, atEOF bool) (nDst, nSrc int, err error) {
+	nDst, nSrc, err = d.NewDecoder().Transform(dst, src, atEOF)
+	if original, _ := d.NewEncoder().Bytes(dst[:nDst]); !bytes.Equal(original, src[:nSrc]) {
+		return 0, 0, ErrEncoding
 	}
-	if err != nil {
-		return 0, err
-	}
-	return rune(u.order.Uint16(u.buf[:2])), nil
+	return nDst, nSrc, err
 }
