@@ -82,7 +82,7 @@ func testLongListsWorkAcrossVersions(t *testing.T, release Release) {
 		}
 
 		want(1, fmt.Sprint(machines, " never checked"), fleet, "overview") // a bare fleet gives the plane only three seconds
-		want(11, "web-", fleet, "ls web-500 web-6000")
+		want(11, "web-", fleet, "ls web-500? web-6000")
 		want(1, "web-6000", oldFleet, "show web-6000")
 
 		// In each round, the plane must list the machines that were renamed and labeled in the earlier rounds.
