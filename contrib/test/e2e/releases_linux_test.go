@@ -136,7 +136,7 @@ func (s *shops) types(on *world, heading string, exit int) (said string) {
 		if exit == 0 { // a good version must not fail because the computer is busy, and needs no soak
 			typed = strings.ReplaceAll(typed, "--within 30s", "--soak 0 --within "+longTimeout)
 		}
-		r := system.run("sh", "-euc", "cd "+s.dir+"\n"+openPipe+tolerant+typed)
+		r := system.run("sh", "-euc", "cd "+s.dir+"\n"+tolerant+typed)
 		if r.exit != exit {
 			s.t.Fatalf("%s, run %d: want exit %d: %s", heading, i+1, exit, r)
 		}
