@@ -163,7 +163,7 @@ func (c *computer) collects(days string) {
 	c.t.Log(c.runScript(openPipe + "for day in " + days + "; do sh collect.sh $day || true; done"))
 }
 
-func TestReleasedProgramsRunNothingForNewKindsOfKeys(t *testing.T) { // R7, R37
+func TestOldAgentRunsNothingForNewKindsOfKeys(t *testing.T) { // R7, R37
 	t.Parallel()
 	lab.Need(t)
 	w := newWorld(t)
@@ -171,7 +171,7 @@ func TestReleasedProgramsRunNothingForNewKindsOfKeys(t *testing.T) { // R7, R37
 	old := w.withPrograms(released.Fourth.Need(t).Bin)
 	old.install(w.host(lab.HostSpec{}), "dana", "web")
 
-	use, _ := old.startDepot()
+	use, _ := w.startDepot()
 	w.must("fleet", use...)
 	w.must("fleet", "team", "init", "--git", w.dir+"/team")
 
@@ -183,11 +183,8 @@ func TestReleasedProgramsRunNothingForNewKindsOfKeys(t *testing.T) { // R7, R37
 
 	w.must("fleet", "team", "sync")
 	for _, key := range keys {
-		w.fails(3, "not_allowed", "run", "web", "--sign-key", key, "--", "true")
-		w.fails(3, "not_allowed", "run", "web", "--sign-key", key, "--fetch", "/etc/passwd")
-		if r := old.run("fleet", "team", "add", "eve", "--key", key+".pub", "--sign-key", key); r.exit == 0 {
-			t.Errorf("the released fleet lets a limited key change the team: %s", r)
-		}
+		w.fails(255, "not_allowed", "order", "submit", "web", "--wait", "--sign-key", key, "--", "true")
+		w.fails(255, "not_allowed", "order", "submit", "web", "--wait", "--sign-key", key, "--fetch", "/etc/passwd")
 	}
 
 	(&computer{world: w}).says("fleet update --or-order web", "team", "status")

@@ -8,13 +8,13 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 
 	"fleet.example/fleet/contrib/test/badlink"
 	"fleet.example/fleet/contrib/test/lab"
 	"fleet.example/fleet/contrib/test/released"
+	"fleet.example/fleet/contrib/test/tier"
 )
 
 // depotBehindLink starts the built-in depot, and chooses it with the address of a link.
@@ -118,14 +118,13 @@ func TestLargeFilesSurviveResetsAndRestart(t *testing.T) { // R39
 
 // The plane and the depot are released ones throughout.
 func TestTransfersBesideReleasedPrograms(t *testing.T) { // R42
+	tier.BeforeRelease(t)
 	t.Parallel()
 	lab.Need(t)
-	before := newWorldOf(t, released.Third.Need(t).Bin)
+	before := newWorldOf(t, released.Latest.Need(t).Bin)
 	before.env = append(before.env, "FLEET_UPDATES=never")
 	before.install(before.host(lab.HostSpec{}), "dana", "box")
-	now := *before
-	now.bin = bin
-	now.env = append(slices.Clone(before.env), "PATH="+bin+":/usr/bin:/bin:/usr/sbin:/sbin")
+	now := before.withPrograms(bin)
 	before.must("fleet", "wait", "box", "--for", "ready", "--timeout", longTimeout)
 
 	use, _ := before.startDepot()
@@ -140,9 +139,9 @@ func TestTransfersBesideReleasedPrograms(t *testing.T) { // R42
 		w.wantFile(id+"/box/data", content)
 	}
 
-	roundTrip(&now, "released-agent")
+	roundTrip(now, "released-agent")
 	now.must("fleet", "update", "box")
 	now.must("fleet", "wait", "box", "--for", "ready", "--timeout", longTimeout)
-	roundTrip(&now, "compressed")
+	roundTrip(now, "new-agent")
 	roundTrip(before, "released-fleet")
 }

@@ -180,7 +180,8 @@ func TestJobEndsWithoutCgroup(t *testing.T) { // R34
 	}
 }
 
-// A rollback does not wait for sessions, so each agent meets a session host of the other version.
+// A rollback does not wait for sessions, so each agent meets a session host of the other version. Only the released
+// fleet starts a session on an agent that is too old.
 func TestJobsOutliveRollbacks(t *testing.T) { // R4, R34
 	t.Parallel()
 	released.Each(t, released.All, func(t *testing.T, release released.Release) {
@@ -190,9 +191,7 @@ func TestJobsOutliveRollbacks(t *testing.T) { // R4, R34
 		before.env = append(before.env, "FLEET_UPDATES=never")
 		h := before.host(lab.HostSpec{})
 		before.install(h, "dana", "box")
-		w := *before
-		w.bin = bin
-		w.env = append(append([]string(nil), before.env...), "PATH="+bin+":/usr/bin:/bin:/usr/sbin:/sbin")
+		w := before.upgradePlane()
 		w.must("fleet", "update", "box")
 		inCgroup := w.detach("box", scattered(1001))
 		w.waitForSleeps(h, 1001, 4)

@@ -12,28 +12,28 @@ import (
 
 	"fleet.example/fleet/contrib/test/lab"
 	"fleet.example/fleet/contrib/test/released"
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
 // TestFailingVersionIsLeft starts with services that the second release has registered, so it also shows how they get
 // the guard.
 func TestFailingVersionIsLeft(t *testing.T) { // R4, R29
+	tier.BeforeRelease(t)
 	t.Parallel()
 	lab.Need(t)
 	before := newWorldOf(t, released.Second.Need(t).Bin)
 	h := before.host(lab.HostSpec{Accounts: []lab.Account{{Name: "dana"}, {Name: "erin"}}})
 	oldest := before.install(h, "dana", "box").Artifact.Version
 	before.install(h, "erin", "by-cron", "--service-manager", "plain")
-	now := *before
-	now.bin = bin
-	now.env = append(slices.Clone(before.env), "PATH="+bin+":/usr/bin:/bin:/usr/sbin:/sbin")
+	now := before.upgradePlane()
 	agentd := now.agentdVersion("9.0.0")
 	good := now.otherArtifact("9.0.0", agentd)
 	bad := now.otherArtifact("9.1.0", agentd)
-	box := guarded{&now, h, "dana", "box"}
+	box := guarded{now, h, "dana", "box"}
 
-	t.Log("the released fleet updates, and the new agent adds the guard")
-	before.with(good, func() { before.must("fleet", "update", "box") })
+	t.Log("the update adds the guard")
+	box.update(good)
 	box.awaitUnit("ExecStartPre", func(value string) bool { return strings.Contains(value, "/guard") })
 	now.nothing(h, "dana", "ls "+dataGlob+"/service-change.json 2>/dev/null; pgrep -u dana -a fleet-plugins")
 	box.crashUntil(oldest)
@@ -72,7 +72,7 @@ func TestFailingVersionIsLeft(t *testing.T) { // R4, R29
 	box.awaitAgent(hung)
 
 	t.Log("plain gets the guard with an update")
-	byCron := guarded{&now, h, "erin", "by-cron"}
+	byCron := guarded{now, h, "erin", "by-cron"}
 	byCron.update(good, bad)
 	byCron.replaceProgram(": >new && chmod 755 new")
 	now.runs("by-cron", "9.0.0")

@@ -99,8 +99,7 @@ func TestReleasedInstallationsInSharedHomeAreSeparated(t *testing.T) { // R6
 
 	before.install(h1, "dana", "one")
 	before.install(h2, "dana", "two")
-	w := *before
-	w.bin = bin
+	w := before.upgradePlane()
 	w.must("fleet", "update", "two")
 	w.install(h1, "dana", "one")
 	w.must("fleet", "uninstall", "two")

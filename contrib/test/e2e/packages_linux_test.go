@@ -136,7 +136,7 @@ systemctl reenable planed`)
 
 	s.as("dana", `export FLEET_UPDATES=never
 fleet mux start # a command at a terminal does this by itself, which ends the released fleet-host
-fleet exec box -- true`)
+fleet exec box -- true 2>&1 | grep 'fleet update'`)
 	if shown := s.as("dana", "fleet show box --json"); !strings.Contains(shown, released.First.Name()) {
 		s.t.Fatalf("want the released agent at the new plane, got %s", shown)
 	}

@@ -283,22 +283,16 @@ func TestDownloadIsNoPartOfCommand(t *testing.T) { // R39
 	}
 }
 
-func TestPhasesBesideReleasedPrograms(t *testing.T) { // R42, R47
+func TestOldAgentNeverMeetsPhases(t *testing.T) { // R42, R47
 	t.Parallel()
 	lab.Need(t)
 	before := newWorldOf(t, released.Third.Need(t).Bin)
 	before.env = append(before.env, "FLEET_UPDATES=never")
 	h := before.host(lab.HostSpec{})
 	before.install(h, "dana", "box")
-	now := *before
-	now.bin = bin
-	now.env = append(slices.Clone(before.env), "PATH="+bin+":/usr/bin:/bin:/usr/sbin:/sbin")
-	now.fails(9, "the plane is too old for --verify", "run", "box", "--soak", "1s", "--", "true")
-	before.stopPlane()
-	now.startPlane()
-	t.Cleanup(now.stopPlane)
+	now := before.upgradePlane()
 	now.awaitCheckIn("box")
-	now.fails(9, "--reboot requires a newer agent on box", "run", "box", "--soak", "1s", "--", "true")
+	now.fails(9, "fleet update box --or-order", "run", "box", "--soak", "1s", "--", "true")
 	now.must("fleet", "update", "box")
 	now.must("fleet", "wait", "box", "--for", "ready", "--timeout", longTimeout)
 
@@ -307,19 +301,11 @@ func TestPhasesBesideReleasedPrograms(t *testing.T) { // R42, R47
 	now.must("fleet", "run", "box", "--id", "change", "--detach", "--undo", back, "--", "sh", "-c", "until [ -e go ]; do sleep 0.1; done; exit 7")
 	now.awaitPhase("change", wire.PhaseScript)
 	now.fails(9, "a multi-phase order is still in progress", "rollback", "box")
-
-	t.Log("the released plane and client take an undone order for a failure")
-	now.stopPlane()
-	before.startPlane()
 	now.sh(h, "dana", "touch go")
-	before.fails(7, "", "order", "wait", "change", "--timeout", longTimeout)
-	before.wantSequence(before.must("fleet", "order", "ls", "--failed"), "done (undone)")
-	before.fails(5, "does not have the command", "order", "retry", "change") // it would lose the undo
-	before.stopPlane()
-	now.startPlane()
+	now.fails(7, "", "order", "wait", "change", "--timeout", longTimeout)
 
 	t.Log("a script can update the agent")
-	console{&now, h, "dana", dataGlob}.gets("next.sh", now.repacked("900.0.0"))
+	console{now, h, "dana", dataGlob}.gets("next.sh", now.repacked("900.0.0"))
 	update := now.saveScript("update.sh", `"$FLEET_AGENTD" update --signed-by "$1" next.sh`)
 	now.awaitCheckIn("box")
 	now.must("fleet", "run", "box", "--script", update, "--undo", back, "--soak", "1s", "--", now.readFile("artifact-key.pub"))

@@ -14,10 +14,32 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// TestReleasedProgramsAndDataWork starts the released plane and the released agent, and a
-// session that keeps running. It then replaces the plane and later the agent by the programs of
-// this tree. After each step, the released fleet and the new fleet must both work with the same
-// state files.
+// withPrograms returns the same computer and plane with the programs in another directory.
+func (w *world) withPrograms(binDir string) *world {
+	other := *w
+	other.bin = binDir
+	other.env = append(slices.Clone(w.env), "PATH="+binDir+":/usr/bin:/bin:/usr/sbin:/sbin")
+	return &other
+}
+
+// upgradePlane replaces a released plane, and returns the same computer with the programs of this tree.
+func (w *world) upgradePlane() *world {
+	w.t.Helper()
+	w.stopPlane()
+	now := w.withPrograms(bin)
+	now.startPlane()
+	w.t.Cleanup(now.stopPlane)
+	return now
+}
+
+// currentVersion returns the version of the programs of this tree.
+func (w *world) currentVersion() string {
+	return strings.Fields(w.withPrograms(bin).must("planed", "version"))[1]
+}
+
+// TestReleasedProgramsAndDataWork lets a release install its agent, create a workspace and start a session. It then replaces
+// the plane and later the agent, and rolls the agent back. After each step, every supported fleet must work with the same state
+// files, unless the agent is too old.
 func TestReleasedProgramsAndDataWork(t *testing.T) { // R4, R34
 	t.Parallel()
 	released.Each(t, released.All, testReleasedProgramsAndDataWork)
@@ -27,20 +49,21 @@ func testReleasedProgramsAndDataWork(t *testing.T, release released.Release) {
 	t.Parallel()
 	lab.Need(t)
 	before := newWorldOf(t, release.Need(t).Bin)
+	before.env = append(before.env, "FLEET_UPDATES=never")
 	h := before.host(lab.HostSpec{})
 	before.install(h, "dana", "box", "--label", "env=prod")
 	before.must("fleet", "wait", "box", "--for", "ready", "--timeout", longTimeout)
 	session := before.detach("box", "echo first; while [ ! -e go ]; do sleep 0.05; done; echo last; exit 3")
 	before.must("fleet", "workspace", "create", "box", "work")
 
-	now := *before
-	now.bin = bin
-	now.env = append(append([]string(nil), before.env...), "PATH="+bin+":/usr/bin:/bin:/usr/sbin:/sbin",
-		"FLEET_UPDATES=never") // if a variable is set twice, the last value counts
+	fleets := map[string]*world{"the new fleet": before.withPrograms(bin)}
+	if release == released.Latest {
+		fleets["the released fleet"] = before
+	}
 
-	both := func(when string) {
+	works := func(when string) {
 		t.Helper()
-		for name, w := range map[string]*world{"the released fleet": before, "the new fleet": &now} {
+		for name, w := range fleets {
 			w.poll("a present machine with its label", func() error {
 				if m := w.show("box"); m.Presence != wire.Present || m.Labels["env"] != "prod" {
 					return fmt.Errorf("%s, %s: got %+v", when, name, m)
@@ -70,51 +93,43 @@ func testReleasedProgramsAndDataWork(t *testing.T, release released.Release) {
 				t.Errorf("%s, %s: the session is not listed: %s", when, name, out)
 			}
 
-			if release != released.First { // the first release has no orders
-				w.must("fleet", "order", "submit", "box", "--wait", "--", "true")
-			}
+			w.must("fleet", "order", "submit", "box", "--wait", "--sign-key", w.lab.KeyPath(), "--", "true")
 			w.must("fleet", "audit", "verify")
 		}
 	}
 
-	before.env = append(before.env, "FLEET_UPDATES=never")
-	both("with the released plane and agent")
-
-	if release == released.First {
-		now.checkNewCommandsWithOldAgent(h)
+	if release == released.Latest {
+		works("with the released plane and agent")
 	}
-
-	if release == released.Third {
-		use, _ := before.startDepot()
-		now.must("fleet", use...)
-		now.fails(255, "plane is too old for relayed connections", "exec", "box", "--via-depot", "--", "true")
-	}
-
-	before.stopPlane()
-	now.startPlane()
-	t.Cleanup(now.stopPlane)
-	both("with the new plane")
-	if release == released.Third {
-		now.fails(255, "fleet update box --or-order", "exec", "box", "--via-depot", "--", "true")
+	now := before.upgradePlane()
+	if !release.IsAgentTooOld() {
+		works("with the new plane")
 	}
 
 	now.fails(8, "session", "update", "box") // the running session defers the update
 	now.sh(h, "dana", "touch go")
-	if r := now.run("fleet", "attach", "box", session.ID); r.exit != 3 || r.out != "first\nlast\n" {
-		t.Errorf("the new fleet attached to a session of the released agent: %s", r)
+	attaches := func() {
+		t.Helper()
+		if r := now.run("fleet", "attach", "box", session.ID, "--from", "0"); r.exit != 3 || r.out != "first\nlast\n" {
+			t.Errorf("the new fleet attached to a session of the released agent: %s", r)
+		}
 	}
-
-	now.must("fleet", "update", "box")
-	both("with the new agent")
-	if release == released.Third {
-		now.fails(255, "depot is too old to support relayed connections", "exec", "box", "--via-depot", "--", "true")
-		now.must("fleet", "depot", "forget")
+	if !release.IsAgentTooOld() {
+		attaches()
 	}
+	now.must("fleet", "update", "box", "--wait")
+	attaches()
+	works("with the new agent")
 
-	before.must("fleet", "rotate", "box", "--wait")
+	now.must("fleet", "rotate", "box", "--wait")
 	job := now.addLimitedKey()
-	before.must("fleet", "rollback", "box")
-	both("with the released agent again")
+	now.must("fleet", "rollback", "box")
+	now.runs("box", release.Version)
+	if release.IsAgentTooOld() {
+		now.fails(255, "fleet update", "exec", "box", "--", "true")
+	} else {
+		works("with the released agent again")
+	}
 
 	switch release {
 	case released.First:
@@ -130,15 +145,13 @@ func testReleasedProgramsAndDataWork(t *testing.T, release released.Release) {
 	}
 
 	// A rollback does not wait for sessions. The new agent therefore has to work with the
-	// session host of the released version, which runs this session.
+	// session host of the released version, which runs this session. Only the released fleet can start it on every agent.
 	running := before.detach("box", "while [ ! -e more ]; do sleep 0.05; done; echo done")
 	shell := before.typing("exec", "-t", "box", "--", "sh", "-c", "echo id=$FLEET_SESSION.; read word; echo got-$word")
 	shell.shows(".\r\n")
 	shell.cmd.Process.Kill()
 	_, id, _ := strings.Cut(shell.screen.String(), "id=")
-	if slices.Contains(released.Before(released.Seventh), release) {
-		now.fails(255, "too old", "shell", "box", "--name", "api")
-	} else {
+	if !release.IsAgentTooOld() {
 		now.must("fleet", "shell", "box", "--name", "api")
 	}
 	now.must("fleet", "rollback", "box", "--forward")
@@ -151,7 +164,7 @@ func testReleasedProgramsAndDataWork(t *testing.T, release released.Release) {
 	}
 
 	var all wire.Machines
-	if err := json.Unmarshal([]byte(before.must("fleet", "ls", "--json")), &all); err != nil || len(all.Machines) != 1 {
+	if err := json.Unmarshal([]byte(now.must("fleet", "ls", "--json")), &all); err != nil || len(all.Machines) != 1 {
 		t.Errorf("want one machine, got %+v, %v", all, err)
 	}
 	now.must("fleet", "uninstall", "box", "--accept-lost-work")

@@ -6,7 +6,6 @@ import (
 	"crypto/rand"
 	"fmt"
 	"runtime"
-	"slices"
 	"strings"
 	"testing"
 
@@ -23,7 +22,7 @@ type upgrade struct {
 }
 
 // TestDataOfReleaseOpensWhole lets a release write batches, a team's directory, a depot, admission files and a bundle.
-// The programs of this tree go on with all of them, and the release then goes on with what these have written.
+// The programs of this tree go on with all of them, and the latest release then goes on with what these have written.
 func TestDataOfReleaseOpensWhole(t *testing.T) { // R7, R39, R42, R46
 	t.Parallel()
 	released.Each(t, released.Since(released.Third), func(t *testing.T, release released.Release) {
@@ -31,10 +30,8 @@ func TestDataOfReleaseOpensWhole(t *testing.T) { // R7, R39, R42, R46
 		lab.Need(t)
 		before := newWorldOf(t, release.Need(t).Bin)
 		before.env = append(before.env, "FLEET_UPDATES=never")
-		now := *before
-		now.bin = bin
-		now.env = append(slices.Clone(before.env), "PATH="+bin+":/usr/bin:/bin:/usr/sbin:/sbin")
-		u := &upgrade{before: before, now: &now}
+		now := before.withPrograms(bin)
+		u := &upgrade{before: before, now: now}
 		u.h = before.host(lab.HostSpec{Accounts: []lab.Account{{Name: "dana"}, {Name: "erin"}}})
 		before.install(u.h, "dana", "web")
 		before.install(u.h, "erin", "laptop")
@@ -47,15 +44,17 @@ func TestDataOfReleaseOpensWhole(t *testing.T) { // R7, R39, R42, R46
 		before.must("fleet", "artifact", "bundle", "--arch", runtime.GOARCH, "--out", before.dir+"/fleet-join.sh")
 
 		u.begins(before, "up")
-		u.change(before, &now)
-		u.finishes(&now, "up")
+		u.change(before, now)
+		u.finishes(now, "up")
 		u.joins("up")
 
-		u.begins(&now, "down")
 		now.must("fleet", "artifact", "bundle", "--arch", runtime.GOARCH, "--out", now.dir+"/new.sh")
-		u.change(&now, before)
-		u.finishes(before, "down")
-		u.joins("down")
+		if release == released.Latest {
+			u.begins(now, "down")
+			u.change(now, before)
+			u.finishes(before, "down")
+			u.joins("down")
+		}
 		u.root("new.sh").types("$agentd update new.sh", 0, "")
 	})
 }
@@ -123,7 +122,7 @@ func (u *upgrade) joins(id string) {
 	root := u.root("fleet-join.sh", id+".admission")
 	root.types(`[ ! -x "$agentd" ] || $agentd uninstall`, 0, "")
 	root.types("sh fleet-join.sh --admission "+id+".admission", 0, "running and checked in")
-	u.now.must("fleet", "run", id, "--", "true")
+	u.now.must("fleet", "order", "submit", id, "--wait", "--", "true")
 }
 
 // root copies files from the workstation to root's console.

@@ -41,10 +41,15 @@ func TestServerBackupOfReleaseOpensWhole(t *testing.T) { // R53, R54
 		w.setup(server, 0, "", "--restore latest.backup --accept-lost-deletions")
 		now := before.withPrograms(bin)
 		now.must("fleet", "login")
+		if release.IsAgentTooOld() {
+			now.must("fleet", "update", "--all")
+		}
 		mo := now.newAdministrator(server, "mo") // this computer has only what the backup had
 		mo.shows("v1\nv2\nring=beta", "release", "ls", "prices")
 		mo.must("fleet", "release", "promote", "prices=v2", "-l", "role=kiosk")
 		w.nothing(kiosk, "dana", "grep -qs 'tea 3' ~/prices.txt || echo not promoted")
-		before.shows("v2", "release", "ls", "prices")
+		if release == released.Latest {
+			before.shows("v2", "release", "ls", "prices")
+		}
 	})
 }

@@ -4,7 +4,6 @@ package e2e
 
 import (
 	"runtime"
-	"slices"
 	"strings"
 	"testing"
 
@@ -14,8 +13,8 @@ import (
 )
 
 // TestTeamWorksAcrossVersions lets a release write a chain of lists, an invitation, an image, a release and the record
-// of a batch, and start an order with phases. The programs of this tree go on with all of them, beside the released
-// agent and client. Then the versions change places.
+// of a batch, and start an order with phases. The programs of this tree go on with all of them. They do so beside the
+// latest release's client, and also change places with that release.
 func TestTeamWorksAcrossVersions(t *testing.T) { // R7, R47, R49, R51, R52, R53
 	t.Parallel()
 	released.Each(t, released.Since(released.Fourth), func(t *testing.T, release released.Release) {
@@ -23,15 +22,18 @@ func TestTeamWorksAcrossVersions(t *testing.T) { // R7, R47, R49, R51, R52, R53
 		lab.Need(t)
 		old := release.Need(t).Bin
 		t.Run("up", func(t *testing.T) { testTeamChangesPrograms(t, old, bin, release) })
-		t.Run("down", func(t *testing.T) { testTeamChangesPrograms(t, bin, release.Need(t).Bin, release) })
+		if release == released.Latest {
+			t.Run("down", func(t *testing.T) { testTeamChangesPrograms(t, bin, old, release) })
+		}
 	})
 }
 
-// changingTeam has the machine web and an image. Both keep the agent of `before`.
+// changingTeam has the machine web and an image. Both keep the agent of `before`, unless it is too old.
 type changingTeam struct {
 	*upgrade
-	image *lab.Host
-	old   *world // starts the team, because it refuses one that this tree has started
+	release released.Release
+	image   *lab.Host
+	old     *world // starts the team, because it refuses one that this tree has started
 }
 
 func testTeamChangesPrograms(t *testing.T, from, to string, release released.Release) {
@@ -39,7 +41,7 @@ func testTeamChangesPrograms(t *testing.T, from, to string, release released.Rel
 	old := release.Need(t).Bin
 	before := newWorldOf(t, from)
 	before.env = append(before.env, "FLEET_UPDATES=never")
-	team := changingTeam{upgrade: &upgrade{before: before, now: before.withPrograms(to)}, old: before.withPrograms(old)}
+	team := changingTeam{upgrade: &upgrade{before: before, now: before.withPrograms(to)}, old: before.withPrograms(old), release: release}
 	mo := team.now.newComputer("mo")
 
 	team.writesEverything(mo)
@@ -50,10 +52,11 @@ func testTeamChangesPrograms(t *testing.T, from, to string, release released.Rel
 	}
 	team.now.must("fleet", "team", "save") // hands the team's key to mo
 	team.endsOrderWithPhases(mo)
+	team.updatesOldAgent(team.now, "web")
 	team.retriesFromRecord(mo)
 	team.admitsCopy(mo)
 	team.publishes(mo.world, "v2")
-	team.publishes(before, "v3")
+	team.publishes(team.firstMember(), "v3")
 	mo.must("fleet", "release", "back", "till")
 	team.awaitVersion("v2", team.h, team.image)
 	team.removesColleague()
@@ -62,12 +65,23 @@ func testTeamChangesPrograms(t *testing.T, from, to string, release released.Rel
 	}
 }
 
-// withPrograms returns the same computer and plane with the programs in another directory.
-func (w *world) withPrograms(binDir string) *world {
-	other := *w
-	other.bin = binDir
-	other.env = append(slices.Clone(w.env), "PATH="+binDir+":/usr/bin:/bin:/usr/sbin:/sbin")
-	return &other
+// firstMember returns the first member's computer, which keeps its fleet if that may be used beside the other version.
+func (team *changingTeam) firstMember() *world {
+	if team.release == released.Latest {
+		return team.before
+	}
+	return team.now
+}
+
+// updatesOldAgent updates a machine if the release's agent is too old, and reports whether it was.
+func (team *changingTeam) updatesOldAgent(on *world, machine string) bool {
+	if !team.release.IsAgentTooOld() {
+		return false
+	}
+	on.awaitCheckIn(machine)
+	on.must("fleet", "update", machine, "--or-order")
+	on.runs(machine, on.currentVersion())
+	return true
 }
 
 func (team *changingTeam) writesEverything(mo *computer) {
@@ -137,6 +151,9 @@ func (team *changingTeam) admitsCopy(mo *computer) {
 	w.boot(team.image)
 	w.awaitWaiting("SN-1")
 	w.approves("--from", w.file("devices.csv", "serial,name,label.role\nSN-1,copy,kiosk\n"))
+	if team.updatesOldAgent(mo.world, "copy") {
+		mo.must("fleet", "release", "sync", "till")
+	}
 	team.awaitVersion("v1", team.image)
 	w.awaitSigner(team.image, "mo")
 }
@@ -148,10 +165,10 @@ func (team *changingTeam) removesColleague() {
 	key := strings.Fields(w.readFile("mo/.ssh/id_ed25519.pub"))[1]
 	w.nothing(team.h, "dana", "grep -F '"+key+"' "+dataGlob+"/signers")
 	w.nothing(team.image, "root", "grep -F '"+key+"' "+rootDataDir+"/signers")
-	team.before.must("fleet", "run", "--all", "--", "true")
+	team.firstMember().must("fleet", "run", "--all", "--", "true")
 }
 
-// leavesGit upgrades the team. The released agents follow its lists, and the released client refuses it on each kind of computer.
+// leavesGit upgrades the team. The released client refuses it on each kind of computer.
 func (team *changingTeam) leavesGit() {
 	w := team.now
 	dir := w.dir + "/team"

@@ -130,6 +130,7 @@ func TestVersionsThatReleaseHasEndedStayEnded(t *testing.T) { // R53
 
 		w := u.now
 		u.change(before, w)
+		w.must("fleet", "update", "web")
 		w.must("fleet", "team", "upgrade", "--yes")
 		w.must("fleet", "admit", "stable", "--label", "role=kiosk", "--out", w.dir+"/admissions")
 		w.must("fleet", "admit", "pilot", "--label", "ring=beta", "--out", w.dir+"/admissions")
@@ -143,6 +144,5 @@ func TestVersionsThatReleaseHasEndedStayEnded(t *testing.T) { // R53
 			t.Errorf("want %q, got %q and %v", want, got, till.BlockingProblem)
 		}
 		w.fails(9, "version_not_good", "release", "promote", "till=v1", "--json")
-		w.fails(3, "too old", "release", "sync", "till", "--again", "web")
 	})
 }

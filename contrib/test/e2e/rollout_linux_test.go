@@ -235,18 +235,3 @@ func (w *world) checkReverseForward(h *lab.Host) {
 	c.Wait()
 	w.nothing(h, "dana", "ls /tmp/licence.sock 2>/dev/null; ss -Hltn | grep -e :7000 -e "+doc.ListenAddr)
 }
-
-// w.checkNewCommandsWithOldAgent runs new commands of fleet against the released agent. It needs a machine named
-// "box" that runs that agent and has a workspace named "work".
-func (w *world) checkNewCommandsWithOldAgent(h *lab.Host) {
-	w.shell(`echo A >a; echo B >b; fleet cp --all -w work a b : >&2; fleet file cat -w work box:a; fleet rsh -w work box 'cat <b'
-fleet exec -i --all -- cat <a`, "A\nB\nbox: A\n")
-	w.fails(9, "too old for a reverse forward", "forward", "--reverse", "box", "0:"+w.dir+"/none.sock")
-	w.fails(9, "too old to forward to another host", "forward", "box", "0:plane:80")
-	w.fails(0, "too old to report size", "workspace", "ls", "--all")
-	w.input(slowPrepare, "fleet", "workspace", "create", "box", "slow", "--prepare", "-")
-	a := w.atTerminal("exec", "-w", "slow", "box", "--", "echo", "running")
-	w.screen(&a.screen, "too old to show")
-	w.sh(h, "dana", "touch ~/prepared")
-	w.screen(&a.screen, "running")
-}

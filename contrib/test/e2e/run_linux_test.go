@@ -11,7 +11,6 @@ import (
 	"testing"
 
 	"fleet.example/fleet/contrib/test/lab"
-	"fleet.example/fleet/contrib/test/released"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -105,34 +104,4 @@ func TestRunChangesMachinesInSteps(t *testing.T) {
 			t.Errorf("want a stopped order, got %q", out)
 		}
 	})
-}
-
-func TestRunWorksWithReleasedPrograms(t *testing.T) {
-	t.Parallel()
-	lab.Need(t)
-	before := newWorldOf(t, released.Second.Need(t).Bin)
-	h := before.host(lab.HostSpec{})
-	before.install(h, "dana", "box")
-	now := *before
-	now.bin = bin
-	now.env = append(append([]string(nil), before.env...), "PATH="+bin+":/usr/bin:/bin:/usr/sbin:/sbin", "FLEET_UPDATES=never")
-
-	now.fails(9, "too old for fleet run", "run", "box", "--", "true")
-	now.fails(9, "too old for --canary", "order", "submit", "--all", "--max-failed", "1", "--", "true")
-	now.fails(3, "exit status 1", "order", "submit", "--all", "--id", "plain", "--wait", "--", "false")
-	if out := now.must("fleet", "order", "ls", "--failed", "--batch", "plain"); !strings.Contains(out, " false\n") {
-		t.Errorf("want the failed order with its command, got %q", out)
-	}
-
-	before.stopPlane()
-	now.startPlane()
-	t.Cleanup(now.stopPlane)
-	now.awaitCheckIn("box")
-	use, _ := now.startDepot() // a released agent would refuse an order that names it
-	now.must("fleet", use...)
-	now.fails(9, "--fetch requires a newer agent on box", "run", "box", "--fetch", "log", "--", "true")
-	if r := now.run("fleet", "run", "box", "--script", now.saveScript("hungry.sh", hungryScript), "--", "a b"); r.exit != 9 || r.out != "ran with a b\n" {
-		t.Errorf("want the whole script on the released agent, got %s", r)
-	}
-	now.fails(9, "--repair requires a newer agent on box", "run", "box", "--repair", "--", "true")
 }

@@ -188,11 +188,12 @@ func TestTaskLimitReachesReleasedAgents(t *testing.T) { // R4
 			} else {
 				before.install(h, "dana", "box", "--scope", s.scope)
 			}
-			before.withoutSSH("box")
+			before.must("fleet", "order", "submit", "box", "--wait", "--", "true") // records its address
+			before.must("fleet", "host", "unlink", "box")
 			before.sh(h, "root", "rm /etc/sudoers.d/dana")
-			w := *before
-			w.bin = bin
-			w.env = append(append([]string(nil), before.env...), "PATH="+bin+":/usr/bin:/bin:/usr/sbin:/sbin")
+			w := before.upgradePlane()
+			use, _ := w.startDepot()
+			w.must("fleet", use...)
 
 			if r := w.run("fleet", "update", "box", "--or-order"); r.exit != 0 || strings.Contains(r.err, "warn") {
 				t.Fatalf("want an update without a warning, got %s", r)

@@ -38,10 +38,7 @@ func testNoUpgradeNeedsSiteVisit(t *testing.T, release released.Release) {
 		before.sh(h, "root", "systemctl disable --now ssh")
 	}
 
-	before.stopPlane()
-	w := before.withPrograms(bin)
-	w.startPlane()
-	t.Cleanup(w.stopPlane)
+	w := before.upgradePlane()
 	if hasOrders {
 		use, _ := w.startDepot()
 		w.must("fleet", use...)
@@ -52,7 +49,7 @@ func testNoUpgradeNeedsSiteVisit(t *testing.T, release released.Release) {
 	countKey := "grep -cF '" + strings.Fields(public)[1] + "' " + dataGlob + "/signers"
 	atBox.types(countKey, 0, "1")
 	fingerprint := strings.Fields(w.runScript("ssh-keygen -lf " + key + ".pub").out)[1]
-	version := strings.Fields(w.must("planed", "version"))[1]
+	version := w.currentVersion()
 	if !hasOrders { // its agent cannot change its signers either
 		w.must("fleet", "update", "box")
 	}

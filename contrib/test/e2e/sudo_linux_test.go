@@ -258,7 +258,8 @@ func TestMachineMovesFromPersonalAccountToRoot(t *testing.T) { // R5, R6
 func TestReleasedProgramsMeetLinkThroughSudo(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	old := w.withPrograms(released.Fifth.Need(t).Bin)
+	withoutGateway := w.withPrograms(released.Fifth.Need(t).Bin)
+	old := w.withPrograms(released.Latest.Need(t).Bin)
 	mo := old.newComputer("mo")
 	h := w.sudoHost(lab.HostSpec{}, "use_pty")
 	use, _ := w.startDepot()
@@ -275,7 +276,7 @@ func TestReleasedProgramsMeetLinkThroughSudo(t *testing.T) {
 
 	// Root's agent is now a released one, which has no gateway.
 	w.must("fleet", "uninstall", "web")
-	old.must("fleet", "artifact", "bundle", "--arch", runtime.GOARCH, "--out", w.dir+"/fleet-join.sh")
+	withoutGateway.must("fleet", "artifact", "bundle", "--arch", runtime.GOARCH, "--out", w.dir+"/fleet-join.sh")
 	w.must("fleet", "admit", "cloud", "--out", w.dir+"/admissions")
 	for _, file := range []string{"fleet-join.sh", "admissions/cloud.admission"} {
 		if err := h.Put("root", w.dir+"/"+file, "/opt/"+filepath.Base(file), 0o600); err != nil {

@@ -42,11 +42,11 @@ func TestReleasedTeamIsUpgraded(t *testing.T) { // R46, R49
 
 		oldAda.pull()
 		oldAda.fails(9, "update fleet on this computer", "team", "add", "dana", "--admin=false")
+		dana.must("fleet", "update", "web")
 		ada.prints("dana", "exec", "web", "--", "id", "-un")
 		if s := ada.status(); s.Pin != dana.status().Pin || len(s.Ignored) > 0 {
 			t.Errorf("the colleague has not followed the upgrade: %+v", s)
 		}
-		dana.must("fleet", "update", "web")
 		dana.joinsForkWith(ada, h)
 	})
 }

@@ -46,6 +46,7 @@ func TestEachMachineGetsItsOwnPatch(t *testing.T) { // R53
 	}
 }
 
+// An update by order is such a file, so it must reach the agents that are too old for fleet run.
 func TestFilesAreCompressedForAgentsThatCanReadThem(t *testing.T) {
 	t.Parallel()
 	released.Each(t, released.Since(released.Third), func(t *testing.T, release released.Release) {
@@ -56,9 +57,10 @@ func TestFilesAreCompressedForAgentsThatCanReadThem(t *testing.T) {
 		const size = 5_000_000
 		writeText(t, w.root+"/app", strings.Repeat("text\n", size/5))
 
-		const sizes = `grep -c text "$FLEET_FILES/app"; cat "$0"/slots/*/files.* | wc -c`
+		const sizes = `exec >"$1"; grep -c text "$FLEET_FILES/app"; cat "$0"/slots/*/files.* | wc -c`
 		var lines, stored int
-		fmt.Sscan(w.must("fleet", "run", "box", "--file", w.root+"/app", "--", "sh", "-c", sizes, w.root+"/depot"), &lines, &stored)
+		w.must("fleet", "order", "submit", "box", "--wait", "--file", w.root+"/app", "--", "sh", "-c", sizes, w.root+"/depot", w.root+"/sizes")
+		fmt.Sscan(readFile(t, w.root+"/sizes"), &lines, &stored)
 		if isPlain := stored > size; lines != size/5 || stored == 0 || isPlain != (release == released.Third) {
 			t.Errorf("%d lines have travelled as %d bytes", lines, stored)
 		}

@@ -20,8 +20,8 @@ import (
 	"fleet.example/fleet/core/system/agentpath"
 )
 
-// TestMTLSWorksWithReleasedPrograms changes a machine to mutual TLS and back, once with the released
-// plane and the new agent, and once with the new plane and the released agent.
+// TestMTLSWorksWithReleasedPrograms changes a machine to mutual TLS and back, with the new plane and each released
+// agent, and with the latest release's plane and the new agent.
 func TestMTLSWorksWithReleasedPrograms(t *testing.T) { // R27
 	t.Parallel()
 	released.Each(t, released.All, testMTLSWorksWithReleasedPrograms)
@@ -36,6 +36,9 @@ func testMTLSWorksWithReleasedPrograms(t *testing.T, release released.Release) {
 		},
 		"released agent": func(t *testing.T, flags ...string) *world { return newWorldOf(t, "planed", old.Agentd(), flags...) },
 	} {
+		if name == "released plane" && release != released.Latest {
+			continue
+		}
 		t.Run(name, func(t *testing.T) {
 			w := w(t, "--mtls-listen", freeAddr(t))
 			w.agent("box", readFile(t, w.data+"/root.pem"))
@@ -64,17 +67,17 @@ func TestOrdersSurviveChangeOfVersion(t *testing.T) { // R38
 }
 
 func testOrdersSurviveChangeOfVersion(t *testing.T, release released.Release) {
-	old := release.Need(t)
-	oldAgent, newAgent := withoutBlockers(t, old.AgentDir), withoutBlockers(t, bin)
-	w := newWorldOf(t, old.Planed(), oldAgent)
+	oldAgent, newAgent := withoutBlockers(t, release.Need(t).AgentDir), withoutBlockers(t, bin)
+	oldPlane := released.Latest.Need(t).Planed()
+	w := newWorldOf(t, oldPlane, oldAgent)
 	a := w.agentForOrders("box")
 
 	var ids []string
 	for _, step := range []struct{ name, planed, agentd string }{
 		{"upgrade-plane", "planed", oldAgent},
 		{"upgrade-agent", "planed", newAgent},
-		{"roll-back-plane", old.Planed(), newAgent},
-		{"roll-back-agent", old.Planed(), oldAgent},
+		{"roll-back-plane", oldPlane, newAgent},
+		{"roll-back-agent", oldPlane, oldAgent},
 	} {
 		t.Log(step.name)
 		finished := a.submit(step.name + "-finished")
@@ -136,8 +139,8 @@ func versionWithEntry(t *testing.T, number int64) func(*wire.Order) {
 
 func TestVersionOutlastsRollbackOfAgentAndPlane(t *testing.T) { // R51
 	t.Parallel()
-	old := released.Third.Need(t)
-	oldAgent, newAgent := withoutBlockers(t, old.AgentDir), withoutBlockers(t, bin)
+	oldAgent, newAgent := withoutBlockers(t, released.Third.Need(t).AgentDir), withoutBlockers(t, bin)
+	old := released.Latest.Need(t)
 	w := newWorldOf(t, "planed", newAgent)
 	a := w.agentForOrders("box")
 	restartAgent := func(agentd string) {
@@ -183,9 +186,6 @@ func TestVersionOutlastsRollbackOfAgentAndPlane(t *testing.T) { // R51
 	plain := a.submit("plain")
 	plain.finish()
 	plain.ranOnce()
-	if _, said, _ := w.run("", "fleet", "ls", "--release", "till"); !strings.Contains(said, "too old for releases") {
-		t.Errorf("fleet ls --release says %q", said)
-	}
 	restartPlane("planed")
 	w.poll("the version", hasFirstVersion)
 	w.must("planed", "check", "--data", w.data)

@@ -27,7 +27,7 @@ const (
 // BenchmarkIdleTraffic counts the IP bytes that idle machines send and receive at the default interval. One iteration
 // is one check-in of each machine. The mean includes the check-ins whose body changed, so it needs an idle computer.
 func BenchmarkIdleTraffic(b *testing.B) {
-	old := released.Second.Need(b)
+	old := released.Latest.Need(b)
 	agentd := withoutBlockers(b, bin)
 	meters := map[string]*meter{}
 	for name, w := range map[string]*world{
@@ -118,7 +118,7 @@ func TestIdleCheckInFitsBudget(t *testing.T) { // R45
 
 func TestShortCheckInsSurviveRollbackOfPlane(t *testing.T) { // R45
 	t.Parallel()
-	old := released.Second.Need(t)
+	old := released.Latest.Need(t)
 	w := newWorldOf(t, old.Planed(), withoutBlockers(t, bin))
 	w.agent("box", readFile(t, w.data+"/root.pem"))
 	w.planed = "planed"

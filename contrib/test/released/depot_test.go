@@ -53,11 +53,7 @@ func withDepot(t *testing.T, dir string, use func(depot.BuiltIn) error) {
 }
 
 func TestReleasedDepotKeepsShelfAndInvitation(t *testing.T) { // R52
-	Each(t, Since(Third), testReleasedDepotKeepsShelfAndInvitation)
-}
-
-func testReleasedDepotKeepsShelfAndInvitation(t *testing.T, release Release) {
-	depotd := filepath.Join(release.Need(t).Bin, "depotd")
+	depotd := filepath.Join(Latest.Need(t).Bin, "depotd")
 	dir := t.TempDir()
 	_, private, _ := ed25519.GenerateKey(nil)
 	key, err := ssh.NewSignerFromKey(private)

@@ -46,11 +46,7 @@ func (w *workstation) admitMany(n int) {
 // three limits: the size of a page, the number of rows that fleet aligns together, and the memory that --sort uses
 // before it spills to a file.
 func TestLongListsWorkAcrossVersions(t *testing.T) {
-	Each(t, All, testLongListsWorkAcrossVersions)
-}
-
-func testLongListsWorkAcrossVersions(t *testing.T, release Release) {
-	old, now := release.Need(t).Bin, current(t)
+	old, now := Latest.Need(t).Bin, current(t)
 	w, plane, _ := newWorkstation(t, old)
 	fleet, oldFleet := filepath.Join(now, "fleet"), filepath.Join(old, "fleet")
 	w.must(oldFleet, "login", w.url, "--ca-pin", plane.CAPin, "--invite-file", plane.InviteFile)

@@ -11,11 +11,7 @@ import (
 // TestReleasedProgramsGiveOperatorNoMore lets an operator use a released fleet, first with a plane of this version, and
 // then with a released plane on the same store.
 func TestReleasedProgramsGiveOperatorNoMore(t *testing.T) { // R8
-	Each(t, All, testReleasedProgramsGiveOperatorNoMore)
-}
-
-func testReleasedProgramsGiveOperatorNoMore(t *testing.T, release Release) {
-	old, now := release.Need(t), current(t)
+	old, now := Latest.Need(t), current(t)
 	dana, plane, _ := newWorkstation(t, now)
 	fleet, invitation := filepath.Join(now, "fleet"), filepath.Join(dana.home, "ola.invite")
 	dana.must(fleet, "login", dana.url, "--ca-pin", plane.CAPin, "--invite-file", plane.InviteFile)

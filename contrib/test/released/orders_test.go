@@ -15,14 +15,10 @@ import (
 	"fleet.example/fleet/planed/store/bolt"
 )
 
-// After a rollback, a released planed opens a store that contains orders, even if it does not support them. These
-// orders must still be waiting after the released planed has used the store.
+// After a rollback, a released planed opens a store that contains orders. These must still be waiting
+// after the released planed has used the store.
 func TestReleasedPlanedOpensStoreWithOrders(t *testing.T) {
-	Each(t, All, testReleasedPlanedOpensStoreWithOrders)
-}
-
-func testReleasedPlanedOpensStoreWithOrders(t *testing.T, release Release) {
-	planed, data := release.Need(t).Planed(), filepath.Join(t.TempDir(), "data")
+	planed, data := Latest.Need(t).Planed(), filepath.Join(t.TempDir(), "data")
 	run := func(args ...string) {
 		t.Helper()
 		if out, err := exec.CommandContext(t.Context(), planed, append(args, "--data", data)...).CombinedOutput(); err != nil {

@@ -1,5 +1,5 @@
-// Package released builds the programs of the released versions. Tests use them to show that later versions work
-// with these programs and with their data. It knows nothing of what the programs do.
+// Package released builds the programs of the released versions. Tests use them to show that the current programs open
+// every release's data, can update every release's agent, and work beside the latest release.
 //
 // A new release is one more line in All.
 package released
@@ -70,9 +70,12 @@ var (
 	Thirteenth = All[12]
 	// Fourteenth adds first backups and restore marks.
 	Fourteenth = All[13]
-	// Latest is the release from which most people upgrade.
+	// Latest is the only release whose fleet, planed and depotd must work beside the current ones.
 	Latest = All[len(All)-1]
 )
+
+// IsAgentTooOld reports whether the release's agent gets only what an upgrade needs.
+func (r Release) IsAgentTooOld() bool { return slices.Contains(Before(Fourteenth), r) }
 
 // Since returns oldest and all later releases. Tests use it for a feature that the earlier releases lack.
 func Since(oldest Release) []Release { return All[slices.Index(All, oldest):] }

@@ -105,7 +105,7 @@ func current(t *testing.T) string {
 // surface is what scripts can use of one version's programs.
 type surface struct {
 	Pages  map[string]map[string]page // by program and command
-	Fields []string                   // SCHEMA.PATH TYPE, for versions that print their schemas
+	Fields []string                   // SCHEMA.PATH TYPE
 }
 
 func surfaceOf(t *testing.T, bin, agentd string) surface {
@@ -187,25 +187,23 @@ func recordedSurface(t *testing.T, release Release) (s surface) {
 	return s
 }
 
-// TestCommandsAndFlagsStay checks that every released command, flag and JSON field still exists, because scripts use them.
+// TestCommandsAndFlagsStay checks that every command, flag and JSON field of the latest release still exists, because scripts use them.
 func TestCommandsAndFlagsStay(t *testing.T) {
 	now := surfaceOf(t, current(t), filepath.Join(programs.Dir(t, "agentd"), "agentd"))
-	Each(t, All, func(t *testing.T, release Release) {
-		old := recordedSurface(t, release)
-		if release == Latest && len(old.Fields) < 1000 {
-			t.Errorf("the fixture has only %d JSON fields", len(old.Fields))
-		}
+	old := recordedSurface(t, Latest)
+	if len(old.Fields) < 1000 {
+		t.Errorf("the fixture has only %d JSON fields", len(old.Fields))
+	}
 
-		for _, field := range old.Fields {
-			if _, found := slices.BinarySearch(now.Fields, field); !found {
-				t.Errorf("a JSON field is gone or has another type: %s", field)
-			}
+	for _, field := range old.Fields {
+		if _, found := slices.BinarySearch(now.Fields, field); !found {
+			t.Errorf("a JSON field is gone or has another type: %s", field)
 		}
+	}
 
-		for program, before := range old.Pages {
-			checkPagesStay(t, program, before, now.Pages[program])
-		}
-	})
+	for program, before := range old.Pages {
+		checkPagesStay(t, program, before, now.Pages[program])
+	}
 }
 
 func checkPagesStay(t *testing.T, program string, before, after map[string]page) {

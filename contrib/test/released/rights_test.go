@@ -165,26 +165,9 @@ func newWorkstation(t *testing.T, programs string) (w *workstation, plane wire.P
 	return w, plane, key
 }
 
-// TestFirstReleaseRefusesUnlockSince checks that fleet does not use --since with the plane of the
-// first release. That plane would ignore the option and keep the keys that --since must remove.
-func TestFirstReleaseRefusesUnlockSince(t *testing.T) {
-	old, now := First.Need(t).Bin, current(t)
-	w, plane, key := newWorkstation(t, old)
-	fleet := filepath.Join(now, "fleet")
-	w.must(fleet, "login", w.url, "--ca-pin", plane.CAPin, "--invite-file", plane.InviteFile)
-	if out, exit := w.run(fleet, "person", "unlock", "dana", "--since", "1h"); exit != 9 || !strings.Contains(out, "too old for --since") {
-		t.Errorf("exit %d: %s", exit, out)
-	}
-	if out := w.must(fleet, "person", "unlock", "dana"); !strings.Contains(out, key) {
-		t.Errorf("the keys are not listed: %s", out)
-	}
-	w.must(fleet, "token", "add", "ci", "--scope", "read", "--expires", "1h", "--out", filepath.Join(w.home, "ci.token"))
-}
-
-// TestChangesOfRightsWorkWithReleasedFleet changes who can log in to a plane of this version.
-// Right after a login, the fleet of the first release can do this. An hour after the login, it
-// tells the person to log in again. The new fleet signs the change instead and needs no new login.
-func TestChangesOfRightsWorkWithReleasedFleet(t *testing.T) { // R8
+// TestUnsignedChangesOfRightsNeedFreshLogin changes who can log in. The first release's fleet stands for a client that
+// does not sign, which can do this only right after a login. The new fleet signs the change and needs no new login.
+func TestUnsignedChangesOfRightsNeedFreshLogin(t *testing.T) { // R8
 	old, now := First.Need(t).Bin, current(t)
 	w, plane, key := newWorkstation(t, now)
 	other := filepath.Join(w.home, "other")
@@ -233,14 +216,12 @@ func TestChangesOfRightsWorkWithReleasedFleet(t *testing.T) { // R8
 // TestSignedChangesWorkAcrossVersions changes who can log in an hour after the login, so fleet must sign the change.
 // The plane of each version must accept the signature of the other version's fleet.
 func TestSignedChangesWorkAcrossVersions(t *testing.T) { // R8
-	Each(t, Since(Second), func(t *testing.T, release Release) {
-		old, now := release.Need(t).Bin, current(t)
-		for planeDir, fleetDir := range map[string]string{old: now, now: old} {
-			w, plane, key := newWorkstation(t, planeDir)
-			fleet := filepath.Join(fleetDir, "fleet")
-			w.must(fleet, "login", w.url, "--ca-pin", plane.CAPin, "--invite-file", plane.InviteFile)
-			w.age(key)
-			w.must(fleet, "person", "add", "mo", "--out", filepath.Join(w.home, "mo.invite"))
-		}
-	})
+	old, now := Latest.Need(t).Bin, current(t)
+	for planeDir, fleetDir := range map[string]string{old: now, now: old} {
+		w, plane, key := newWorkstation(t, planeDir)
+		fleet := filepath.Join(fleetDir, "fleet")
+		w.must(fleet, "login", w.url, "--ca-pin", plane.CAPin, "--invite-file", plane.InviteFile)
+		w.age(key)
+		w.must(fleet, "person", "add", "mo", "--out", filepath.Join(w.home, "mo.invite"))
+	}
 }

@@ -3,14 +3,13 @@
 package replicas
 
 import (
-	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
 	"fleet.example/fleet/contrib/test/pgtest"
 	"fleet.example/fleet/contrib/test/released"
-	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 )
@@ -19,13 +18,7 @@ import (
 // run and people log in. Both versions serve side by side on the database that the release has created.
 func TestRollingUpgradeFromRelease(t *testing.T) { // R23, R38
 	slow(t)
-	released.Each(t, released.Since(released.Second), testRollingUpgradeFromRelease)
-}
-
-func testRollingUpgradeFromRelease(t *testing.T, release released.Release) {
-	if release != released.Second && release != released.Latest { // Second has the first schema
-		tier.BeforeRelease(t)
-	}
+	release := released.Latest
 	old, now := release.Need(t).Planed(), bin+"/planed"
 	w := newWorldOf(t, old, pgtest.NewDatabase(t), longIntervalFlag)
 	tr := w.startTraffic()
@@ -51,29 +44,32 @@ func testRollingUpgradeFromRelease(t *testing.T, release released.Release) {
 	tr.finish()
 }
 
-func TestSignaturesOfResultsWaitForLastReplica(t *testing.T) { // R48
+// TestDatabaseOfReleaseOpens upgrades all replicas at once, because only the latest release may serve beside this one.
+func TestDatabaseOfReleaseOpens(t *testing.T) { // R23
 	slow(t)
-	release := released.Third.Need(t)
-	w := newWorldOf(t, release.Planed(), pgtest.NewDatabase(t), longIntervalFlag)
-	m := w.admit("direct")
-	w.a.replace(bin + "/planed")
-	w.a.shows("b: serving, version " + released.Third.Version)
-	w.expect(200, w.a.url, m.checkIn())
-	if w.a.showsProofs(m, "mixed") {
-		t.Error("a computer would refuse the results that the released replicas take")
-	}
+	released.Each(t, released.Between(released.Second, released.Fourteenth), func(t *testing.T, release released.Release) {
+		w := newWorldOf(t, release.Need(t).Planed(), pgtest.NewDatabase(t), longIntervalFlag)
+		m := w.admit("direct")
+		w.order(m, "before", 0)
+		for _, r := range w.all {
+			r.end(syscall.SIGTERM)
+		}
 
-	w.b.replace(bin + "/planed")
-	w.c.replace(bin + "/planed")
-	w.a.shows("b: serving, version dev", "c: serving, version dev")
-	if !w.a.showsProofs(m, "updated") {
-		t.Error("the updated plane drops the signatures of results")
-	}
+		for _, r := range w.all {
+			r.replace(bin + "/planed")
+			w.expect(200, r.url, m.checkIn())
+		}
+		if o := get[wire.OrderRecord](w, w.a.url, w.owner.asks("GET "+wire.PathOrders+"/"+m.id+"/before", nil)); !o.Succeeded() {
+			t.Errorf("the release's order is %+v", o)
+		}
+		w.order(m, "after", 0)
+		w.must("planed", "check", "--data", w.a.dir)
+	})
 }
 
-// showsProofs runs an order, and reports whether the replica passes its signature on. The features must say the same.
-func (r *replica) showsProofs(m *machine, id string) bool {
-	w := r.w
+// passesSignatureOn runs an order at the replica, which must show the result's signature.
+func (r *replica) passesSignatureOn(m *machine) {
+	w, id := r.w, "signed-at-"+r.name
 	w.expect(200, r.url, w.owner.asks("POST "+wire.PathOrders, wire.OrderSubmission{MachineID: m.id, ID: id, ContentDigest: secret.FromString(id).Digest().Hex(),
 		ExpiresAt: wire.Time{Time: time.Now().Add(time.Hour)}, SealedOrder: []byte("age-encryption.org/v1\n" + id)}))
 	w.expect(200, r.url, m.asks("POST "+wire.PathOrderClaim, wire.OrderClaim{}))
@@ -81,10 +77,7 @@ func (r *replica) showsProofs(m *machine, id string) bool {
 	w.expect(200, r.url, m.asks("POST "+wire.PathOrders+"/"+id+"/state", report))
 
 	orders := w.expect(200, r.url, w.owner.asks("GET "+wire.PathOrders+"?machine="+m.id, nil))
-	passed := strings.Contains(string(orders.body), report.ResultProof.Signature)
-	if features := get[wire.Version](w, r.url, w.owner.asks("GET "+wire.PathVersion, nil)).Features; slices.Contains(features, wire.FeatureProofs) != passed {
-		w.t.Errorf("the replica passes signatures on: %v, and has the features %q", passed, features)
+	if !strings.Contains(string(orders.body), report.ResultProof.Signature) {
+		w.t.Errorf("the replica %s drops the signatures of results", r.name)
 	}
-
-	return passed
 }
