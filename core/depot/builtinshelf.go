@@ -1,8 +1,8 @@
 package depot
 
 import (
-	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"net/http"
 	"net/url"
@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/text/quickjson"
 )
 
 // The HTTP paths of the built-in depot's shelves. A request that writes has the bearer token for ShelfTokenScope.
@@ -71,7 +70,7 @@ func (s builtInShelf) List(ctx context.Context, prefix string) (items []ShelfIte
 		}
 
 		var page ShelfPage
-		if quickjson.Decode(bytes.TrimSpace(text), &page) != nil || (page.More && len(page.Items) == 0) {
+		if json.Unmarshal(text, &page) != nil || (page.More && len(page.Items) == 0) {
 			return nil, ErrBadListing
 		}
 

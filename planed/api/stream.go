@@ -24,9 +24,9 @@ func (l *arrayWriter) add(v any) error {
 	if l.elementBuf.Reset(); l.bytesWritten > 0 {
 		l.elementBuf.WriteByte(',')
 	}
-	if m, ok := v.(*wire.Machine); ok {
-		l.elementBuf.Write(m.AppendJSON(l.elementBuf.AvailableBuffer()))
-	} else if err := l.enc.Encode(v); err != nil {
+	_, isMachine := v.(*wire.Machine)
+	l.enc.SetEscapeHTML(!isMachine) // escapes would inflate facts and blockers
+	if err := l.enc.Encode(v); err != nil {
 		return err
 	}
 	n, err := l.out.Write(bytes.TrimSuffix(l.elementBuf.Bytes(), []byte("\n")))

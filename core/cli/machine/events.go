@@ -6,7 +6,6 @@ import (
 	"maps"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"fleet.example/fleet/core/cli/support/planeops"
@@ -74,8 +73,8 @@ func runEvents(ctx context.Context, c *factory.Call, opts eventsOptions) error {
 	var ids []string
 	names := map[string]bool{}
 	err = eachListed(ctx, sourceOf(client, filter, words), func(m *wire.Machine) error {
-		ids = append(ids, strings.Clone(m.ID)) // the ID must not keep the whole page in memory
-		names[strings.Clone(m.Name)] = true
+		ids = append(ids, m.ID)
+		names[m.Name] = true
 		return nil
 	})
 	if err != nil {
@@ -153,7 +152,7 @@ func addReplacedMachines(ctx context.Context, client *planeclient.Client, ids []
 	replaced := filteredMachines{client, wire.MachineFilter{LabelSelector: selector, ExceptNames: except}}
 	err := eachListed(ctx, replaced, func(m *wire.Machine) error {
 		if names[m.Labels[naming.ReplacedByLabel]] && !slices.Contains(ids, m.ID) {
-			ids = append(ids, strings.Clone(m.ID))
+			ids = append(ids, m.ID)
 		}
 		return nil
 	})

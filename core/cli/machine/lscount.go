@@ -6,7 +6,6 @@ import (
 	"maps"
 	"slices"
 	"strconv"
-	"strings"
 
 	"fleet.example/fleet/core/cli/support/termtable"
 	"fleet.example/fleet/core/command"
@@ -50,7 +49,7 @@ func (mc *machineCounter) add(m *wire.Machine) error {
 		value := c.value(m)
 		key = strconv.AppendQuote(key, value)
 		if value != "" {
-			values[c.name] = strings.Clone(value) // the copy does not keep the whole JSON row in memory
+			values[c.name] = value
 		}
 	}
 

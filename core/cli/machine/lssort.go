@@ -3,6 +3,7 @@ package machine
 import (
 	"bytes"
 	"cmp"
+	"encoding/json"
 	"fmt"
 	"math"
 	"os"
@@ -11,7 +12,6 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
-	"fleet.example/fleet/core/text/quickjson"
 )
 
 // sortKey computes the number by which a machine is sorted. The highest number comes first.
@@ -78,7 +78,11 @@ func (s *listSorter) add(m *wire.Machine) error {
 			WithHint("select fewer machines, for example with --selector")
 	}
 
-	b := m.AppendJSON(s.unspilledJSON.AvailableBuffer())
+	b, err := json.Marshal(m)
+	if err != nil {
+		return err
+	}
+
 	s.rowIndex = append(s.rowIndex, sortedRow{s.key(m), start, start + int64(len(b))})
 	s.unspilledJSON.Write(b)
 	if s.unspilledJSON.Len() < maxSortMemory {
@@ -114,7 +118,6 @@ func (s *listSorter) eachSorted(f func(m *wire.Machine, size int) error) error {
 	slices.SortFunc(s.rowIndex, func(a, b sortedRow) int {
 		return cmp.Or(cmp.Compare(b.key, a.key), cmp.Compare(a.startOffset, b.startOffset))
 	})
-	var m wire.Machine
 	for _, row := range s.rowIndex {
 		b := make([]byte, row.endOffset-row.startOffset)
 		if row.startOffset >= s.spillFileSize {
@@ -123,7 +126,8 @@ func (s *listSorter) eachSorted(f func(m *wire.Machine, size int) error) error {
 			return fmt.Errorf("cannot sort the list: %w", err)
 		}
 
-		if err := quickjson.Decode(b, &m); err != nil {
+		var m wire.Machine
+		if err := json.Unmarshal(b, &m); err != nil {
 			return err
 		}
 		if err := f(&m, len(b)); err != nil {

@@ -37,8 +37,8 @@ func (c *Client) MachineNamesAndIDs(ctx context.Context, f wire.MachineFilter) (
 	_, err = c.EachMachine(ctx, f, func(m wire.Machine, _ int) error {
 		memory += 128 + len(m.Name)
 		all = append(all, wire.MachineSortKey{
-			Name: strings.Clone(m.Name),
-			ID:   strings.Clone(m.ID),
+			Name: m.Name,
+			ID:   m.ID,
 		}) // clone the strings, so that they do not keep the whole JSON row in memory
 		return checkListMemory(memory, selectFewerHint)
 	})
@@ -101,7 +101,7 @@ func (p *machinePage) dropListed(listed map[string]bool) {
 	p.Machines.Machines = slices.DeleteFunc(p.Machines.Machines, func(m wire.Machine) bool {
 		wasListed := listed[m.ID]
 		if p.Next != "" {
-			listed[strings.Clone(m.ID)] = true // without the clone, the key would keep the whole JSON row in memory
+			listed[m.ID] = true
 		}
 		return wasListed
 	})

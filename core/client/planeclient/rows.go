@@ -12,7 +12,6 @@ import (
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/text/quickjson"
 )
 
 const (
@@ -92,7 +91,8 @@ func decodeNext[T any](in *jsonScanner, v *T) error {
 	if err != nil {
 		return err
 	}
-	return quickjson.Decode(text, v)
+	*v = *new(T) // the caller may still hold the maps and slices of the previous row
+	return json.Unmarshal(text, v)
 }
 
 // readFieldName reads a JSON object key and the colon after it.

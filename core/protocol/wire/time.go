@@ -36,15 +36,12 @@ func (t Time) String() string { return t.UTC().Format(shortLayout) }
 
 // MarshalJSON implements json.Marshaler.
 func (t Time) MarshalJSON() ([]byte, error) {
-	return t.appendJSON(make([]byte, 0, len(timeLayout)+2)), nil
-}
-
-func (t Time) appendJSON(b []byte) []byte {
 	// This function writes the same text as formatting with timeLayout. It is much faster, because package time has a
 	// fast path for RFC3339.
-	b = t.UTC().AppendFormat(append(b, '"'), time.RFC3339)
+	b := append(make([]byte, 0, len(timeLayout)+2), '"')
+	b = t.UTC().AppendFormat(b, time.RFC3339)
 	ms := t.Nanosecond() / 1e6
-	return append(b[:len(b)-len("Z")], '.', byte('0'+ms/100), byte('0'+ms/10%10), byte('0'+ms%10), 'Z', '"')
+	return append(b[:len(b)-len("Z")], '.', byte('0'+ms/100), byte('0'+ms/10%10), byte('0'+ms%10), 'Z', '"'), nil
 }
 
 // UnmarshalJSON accepts any RFC 3339 time, and null.

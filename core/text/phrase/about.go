@@ -42,11 +42,11 @@ func (a machineDoc) MarshalJSON() ([]byte, error) {
 	if err := encoder.Encode(a.doc); err != nil {
 		return nil, fmt.Errorf("cannot encode the document: %w", err)
 	}
-	return AppendMachineRef(bytes.TrimSpace(text.Bytes()), a.ref), nil
+	return appendMachineRef(bytes.TrimSpace(text.Bytes()), a.ref), nil
 }
 
-// AppendMachineRef adds the fields of ref to a JSON object that has a field already. It leaves null as it is.
-func AppendMachineRef(object []byte, ref wire.MachineRef) []byte {
+// appendMachineRef adds the fields of ref to a JSON object that has a field already. It leaves null as it is.
+func appendMachineRef(object []byte, ref wire.MachineRef) []byte {
 	open, isObject := bytes.CutSuffix(object, []byte("}"))
 	if !isObject {
 		return object

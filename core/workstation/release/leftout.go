@@ -3,7 +3,6 @@ package release
 import (
 	"context"
 	"errors"
-	"strings"
 	"sync"
 
 	"golang.org/x/sync/errgroup"
@@ -48,7 +47,7 @@ func (s *Snapshot) findPlaneOnlyMatches(ctx context.Context, name string, select
 	var names []string
 	_, _ = s.client.Client.EachMachine(ctx, *selection.PlaneFilter(), func(m wire.Machine, _ int) error {
 		if !explained[m.ID] && m.Admission == nil { // an unused admission is not a machine yet
-			names = append(names, strings.Clone(phrase.MachineNameOrID(m.Name, m.ID)))
+			names = append(names, phrase.MachineNameOrID(m.Name, m.ID))
 		}
 		if len(names) == maxSkippedNames {
 			return errTooMany

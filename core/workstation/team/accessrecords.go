@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"slices"
-	"strings"
 
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/protocol/wire"
@@ -36,7 +35,7 @@ func MachinesLackingFeature(ctx context.Context, client *planeclient.Client, fea
 	names := map[string]string{}
 	_, err := client.EachMachine(ctx, wire.MachineFilter{}, func(m wire.Machine, _ int) error {
 		if m.Presence != wire.Never && !slices.Contains(m.Agent.FeatureAnswers, feature) {
-			names[strings.Clone(m.ID)] = strings.Clone(cmp.Or(m.Name, m.ID))
+			names[m.ID] = cmp.Or(m.Name, m.ID)
 		}
 		return nil
 	})

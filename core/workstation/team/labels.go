@@ -5,7 +5,6 @@ import (
 	"context"
 	"maps"
 	"slices"
-	"strings"
 
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/protocol/wire"
@@ -27,7 +26,7 @@ func NewLabelDispute(entry localstate.TeamEntry, atPlane map[string]string) Labe
 	maps.Copy(d.EntryLabels, entry.LabelsForPlane())
 	for key, value := range atPlane {
 		if wire.CheckName(key) == nil && wire.CheckLabelValue(value) == nil { // the user may be asked to sign these
-			d.PlaneLabels[strings.Clone(key)] = strings.Clone(value)
+			d.PlaneLabels[key] = value
 		}
 	}
 	return d

@@ -140,7 +140,7 @@ func MachinesHaveTeam(ctx context.Context, client *planeclient.Client) bool {
 
 	_, _ = client.EachMachine(ctx, wire.MachineFilter{}, func(m wire.Machine, _ int) error { // after an error, use the machines read so far
 		if m.Presence != wire.Never {
-			ids = append(ids, strings.Clone(m.ID))
+			ids = append(ids, m.ID)
 		}
 		if len(ids) == sample {
 			return enough

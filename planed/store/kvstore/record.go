@@ -7,7 +7,6 @@ import (
 
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/text/quickjson"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/machinecred"
 )
@@ -102,7 +101,7 @@ func EncodeMachine(r *machine.Row, index uint32) []byte {
 // DecodeMachine reads what EncodeMachine wrote.
 func DecodeMachine(id string, b []byte) (*machine.Row, uint32, error) {
 	var rec machineRecord
-	if err := quickjson.Decode(b, &rec); err != nil {
+	if err := json.Unmarshal(b, &rec); err != nil {
 		return nil, 0, fmt.Errorf("cannot read the record of %s: %s", id, err)
 	}
 
@@ -154,7 +153,7 @@ func mustJSON(v any) []byte {
 // DecodeAuditEntry decodes a stored audit entry.
 func DecodeAuditEntry(b []byte) (wire.AuditEntry, error) {
 	var e wire.AuditEntry
-	if err := quickjson.Decode(b, &e); err != nil {
+	if err := json.Unmarshal(b, &e); err != nil {
 		return e, fmt.Errorf("cannot read an audit entry: %s", err)
 	}
 	return e, nil

@@ -6,7 +6,6 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/text/phrase"
 )
 
 // A long table is aligned and printed in batches. A batch ends after maxBufferedRows rows, or when its rows need
@@ -89,16 +88,10 @@ func (l *LongList[T]) appendJSONWithScopeFlags(row any) error {
 }
 
 func (l *LongList[T]) appendRawJSON(row any) error {
-	m, isMachine := row.(*wire.Machine)
-	if !isMachine {
-		return l.enc.Encode(row)
+	if m, isMachine := row.(*wire.Machine); isMachine {
+		row = machineRow{m, wire.NewMachineRef(m.ID, m.Name)}
 	}
-	ref := wire.NewMachineRef(m.ID, m.Name)
-	if l.json {
-		return l.enc.Encode(machineRow{m, ref})
-	}
-	l.pendingJSON.Write(phrase.AppendMachineRef(m.AppendJSON(l.pendingJSON.AvailableBuffer()), ref))
-	return l.pendingJSON.WriteByte('\n')
+	return l.enc.Encode(row)
 }
 
 func (l *LongList[T]) appendArrayElement(row *T) error {
