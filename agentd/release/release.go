@@ -318,7 +318,7 @@ func (k *Keeper) pruneOldRemovalRecords() {
 }
 
 func (k *Keeper) save() error {
-	text, _ := json.Marshal(k.state) // never fails: it has only numbers and strings
+	text, _ := durable.MarshalUpdate(k.StatePath, k.state) // never fails: it has only numbers and strings
 	if err := durable.WriteFile(k.StatePath, text, 0o600); err != nil {
 		return fmt.Errorf("cannot write the record of releases: %w", err)
 	}

@@ -73,7 +73,7 @@ func (m *Manager) countNewNotices(current []string) uint64 {
 	}
 
 	n.CountedSessions = current
-	content, _ := json.Marshal(n) // it contains only numbers and strings
+	content, _ := durable.MarshalUpdate(path, n) // it contains only numbers and strings
 	if err := durable.WriteFile(path, content, 0o600); err != nil {
 		m.Log.Warn("cannot record which sessions were reported; a restart may repeat a notification", "error", err)
 	}

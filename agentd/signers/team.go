@@ -2,7 +2,6 @@ package signers
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -125,11 +124,12 @@ func readLastSeenLists(data string) (records map[string]signerfile.LastSeenList)
 func recordLastSeenList(data string, list signerfile.TeamList) error {
 	records := readLastSeenLists(data)
 	records[list.TeamID] = list.AsLastSeen()
-	text, err := json.Marshal(records)
+	path := filepath.Join(data, agentpath.TeamListNumberFile)
+	text, err := durable.MarshalUpdate(path, records)
 	if err != nil {
 		return err
 	}
-	return reserve.WriteFile(filepath.Join(data, agentpath.TeamListNumberFile), text)
+	return reserve.WriteFile(path, text)
 }
 
 // SyncWithTeamList gives the team's keys their rights, and removes its former keys. With "exact", it removes all other keys too.

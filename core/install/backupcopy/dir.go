@@ -2,7 +2,6 @@ package backupcopy
 
 import (
 	"cmp"
-	"encoding/json"
 	"errors"
 	"io/fs"
 	"os"
@@ -77,7 +76,7 @@ func (d Dir) readState() (s state) {
 }
 
 func (d Dir) writeState(s state) error {
-	text, err := json.Marshal(s)
+	text, err := durable.MarshalUpdate(d.path(stateFile), s)
 	if err != nil {
 		return err
 	}

@@ -68,14 +68,15 @@ func (r *SetupRecord) matchesHost(s State) bool {
 
 // Save stores the record.
 func (r *SetupRecord) Save(stateDir string) error {
-	text, err := json.Marshal(r)
+	path := filepath.Join(stateDir, recordsDir, r.ID+".json")
+	text, err := durable.MarshalUpdate(path, r)
 	if err != nil {
 		return err
 	}
 	if err := os.MkdirAll(filepath.Join(stateDir, recordsDir), 0o700); err != nil {
 		return err
 	}
-	return cmp.Or(durable.SyncDir(stateDir), durable.WriteFile(filepath.Join(stateDir, recordsDir, r.ID+".json"), text, 0o600))
+	return cmp.Or(durable.SyncDir(stateDir), durable.WriteFile(path, text, 0o600))
 }
 
 // FindKeysDirs returns the directories in which this workstation's setups of a plane have kept its keys. The plane's URL or its

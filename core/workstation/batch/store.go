@@ -124,7 +124,8 @@ func (all *LocalRecords) OfBatch(batch string) []*LocalRecord {
 	var list []*LocalRecord
 	for _, name := range all.filesByBatch[batch] {
 		var s storedRecord
-		if durable.ReadJSON(all.store.dirs.Records.Path(name), &s) == nil && s.BatchID == batch && len(s.Work.Argv) > 0 {
+		// A retry must not lose an option that this fleet does not know.
+		if durable.ReadJSONStrict(all.store.dirs.Records.Path(name), &s) == nil && s.BatchID == batch && len(s.Work.Argv) > 0 {
 			list = append(list, s.toLocalRecord(name))
 		}
 	}

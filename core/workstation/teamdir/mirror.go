@@ -91,7 +91,7 @@ func (m *Mirror) readLedger() *syncLedger {
 }
 
 func (m *Mirror) saveLedger(l *syncLedger) error {
-	text, err := json.Marshal(l)
+	text, err := durable.MarshalUpdate(m.LedgerPath, l)
 	if err != nil {
 		return err
 	}

@@ -1,7 +1,6 @@
 package storage
 
 import (
-	"encoding/json"
 	"maps"
 	"path/filepath"
 
@@ -51,6 +50,6 @@ func writeSeenRevisions(client *batch.Client, releases []*history.Release) error
 		return nil
 	}
 
-	text, _ := json.Marshal(numbers) // cannot fail
+	text, _ := durable.MarshalUpdate(path, numbers) // cannot fail
 	return durable.WriteFile(path, text, 0o600)
 }
