@@ -20,6 +20,7 @@ func TestInvalidCopyRequestsAreRefused(t *testing.T) {
 	tok, _ := s.Tokens.Mint(time.Minute, token.Grant{})
 
 	id := strings.Repeat("0a", 16)
+	valid := `"id":"` + id + `","sum":"xxh64","revise":true`
 	for _, x := range []struct {
 		upgrade, body string
 		status        int
@@ -31,12 +32,14 @@ func TestInvalidCopyRequestsAreRefused(t *testing.T) {
 		{wire.UpgradeTree, `{"op":"send","id":"../` + id[3:] + `"}`, http.StatusBadRequest},
 		{wire.UpgradeTree, `{"op":"take","id":"` + id + `"}`, http.StatusBadRequest},
 		{wire.UpgradeTree, `{"op":"lane","id":"` + id + `"}`, http.StatusNotFound},
-		{wire.UpgradeTree, `{"op":"send","id":"` + id + `","path":"none"}`, http.StatusNotFound},
-		{wire.UpgradeTree, `{"op":"send","id":"` + id + `","path":"."}`, http.StatusConflict}, // a directory cannot be sent if the request is not recursive
-		{wire.UpgradeTree, `{"op":"send","id":"` + id + `","path":"/dev/null"}`, http.StatusConflict},
-		{wire.UpgradeTree, `{"op":"send","id":"` + id + `","path":"a\u0000b"}`, http.StatusBadRequest},
-		{wire.UpgradeTree, `{"op":"receive","id":"` + id + `","path":"none/x","base":"x"}`, http.StatusNotFound},
-		{wire.UpgradeTree, `{"op":"receive","id":"` + id + `","path":".","base":"a/b"}`, http.StatusBadRequest},
+		{wire.UpgradeTree, `{"op":"send","id":"` + id + `","path":"none","revise":true}`, http.StatusBadRequest},
+		{wire.UpgradeTree, `{"op":"send","id":"` + id + `","path":"none","sum":"xxh64"}`, http.StatusBadRequest},
+		{wire.UpgradeTree, `{"op":"send",` + valid + `,"path":"none"}`, http.StatusNotFound},
+		{wire.UpgradeTree, `{"op":"send",` + valid + `,"path":"."}`, http.StatusConflict}, // a directory cannot be sent if the request is not recursive
+		{wire.UpgradeTree, `{"op":"send",` + valid + `,"path":"/dev/null"}`, http.StatusConflict},
+		{wire.UpgradeTree, `{"op":"send",` + valid + `,"path":"a\u0000b"}`, http.StatusBadRequest},
+		{wire.UpgradeTree, `{"op":"receive",` + valid + `,"path":"none/x","base":"x"}`, http.StatusNotFound},
+		{wire.UpgradeTree, `{"op":"receive",` + valid + `,"path":".","base":"a/b"}`, http.StatusBadRequest},
 	} {
 		r := httptest.NewRequest("POST", wire.PathTree, strings.NewReader(x.body))
 		r.Header.Set("Authorization", "Bearer "+tok.Reveal())

@@ -162,7 +162,6 @@ func (l *modelLink) passRequest(from *bufio.Reader) (op string, err error) {
 	var request wire.TreeRequest
 	l.must(json.NewDecoder(r.Body).Decode(&request))
 	request.Compress = false
-	request.AllowRevisedFileInfo = request.AllowRevisedFileInfo && !l.oldReceiver
 	op = request.Op
 	if request.SourceGroup != nil {
 		op = request.SourceGroup.Op

@@ -90,20 +90,10 @@ func TestReplacedDestinationIsRecognized(t *testing.T) {
 	}
 }
 
-// With LegacyTryAgain, older agents skip files by their size and time.
 func TestRetryAsksForHashes(t *testing.T) {
-	if request := new(transfer).receiverRequest(true); request.LegacyTryAgain || !request.Resume {
-		t.Errorf("want Resume without LegacyTryAgain, got %+v", request)
-	}
-}
-
-// Without LegacyTryAgain, agents that cannot resume leave the directories of an earlier attempt unfinished.
-func TestRetryIntoNewTreeFinishesDirectories(t *testing.T) {
-	copying := &transfer{createsNewTree: true}
-	if request := copying.receiverRequest(true); !request.LegacyTryAgain || !request.Resume {
-		t.Errorf("want Resume and LegacyTryAgain in a retry, got %+v", request)
-	}
-	if request := copying.receiverRequest(false); request.LegacyTryAgain || request.Resume {
-		t.Errorf("want neither Resume nor LegacyTryAgain in the first attempt, got %+v", request)
+	for _, isRetry := range []bool{false, true} {
+		if request := new(transfer).receiverRequest(isRetry); request.Resume != isRetry {
+			t.Errorf("got %+v, want Resume to be %t", request, isRetry)
+		}
 	}
 }

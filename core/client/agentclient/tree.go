@@ -16,19 +16,17 @@ import (
 // TreeCopyAnswer is the agent's answer to a wire.TreeRequest.
 type TreeCopyAnswer struct {
 	Placement         string // where a receiving agent puts the copy: wire.TreeInside or wire.TreeNamed; empty if the agent sends
-	ChecksumAlgorithm string // the agent's checksum algorithm, as in wire.TreeRequest
-	Resumes           bool   // the request has asked to resume, and the agent supports that
-	// SkipsExisting, Compresses, UsesPacing and AcceptsRevisions mean that the agent accepted the request's matching options.
-	SkipsExisting, Compresses, UsesPacing, AcceptsRevisions bool
-
-	DestinationExists   bool // a receiving agent's destination exists
-	AcceptsSampleHashes bool // see wire.HeaderTreeSamples
-	LookaheadDirs       int  // at most the request's; 0 from an older agent
+	Compresses        bool
+	DestinationExists bool // a receiving agent's destination exists
+	LookaheadDirs     int  // at most the request's
 }
 
 // OpenTreeCopy opens a connection for a copy. ctx limits only the time to connect. Canceling it later does not
-// close the returned connection.
+// close the returned connection. It sets the request's SumAlgorithm and AllowRevisedFileInfo.
 func (c *Client) OpenTreeCopy(ctx context.Context, req wire.TreeRequest) (net.Conn, TreeCopyAnswer, error) {
+	req.SumAlgorithm = wire.TreeSumXXH64
+	req.AllowRevisedFileInfo = true
+
 	var a TreeCopyAnswer
 	resp, err := c.upgrade(ctx, http.MethodPost, wire.PathTree, req, upgradeRequest{protocol: wire.UpgradeTree})
 	if err != nil {
@@ -45,13 +43,8 @@ func (c *Client) OpenTreeCopy(ctx context.Context, req wire.TreeRequest) (net.Co
 		socket.GrowSendBuffer(r.Conn)
 	}
 
-	a.Placement, a.ChecksumAlgorithm = resp.Header.Get(wire.HeaderTreeAs), resp.Header.Get(wire.HeaderTreeSum)
-	a.Resumes = req.Resume && resp.Header.Get(wire.HeaderTreeResume) == "1"
-	a.SkipsExisting = req.SkipExisting && resp.Header.Get(wire.HeaderTreeSkip) == "1"
+	a.Placement = resp.Header.Get(wire.HeaderTreeAs)
 	a.Compresses = req.Compress && resp.Header.Get(wire.HeaderTreeCompress) == "1"
-	a.UsesPacing = req.AllowPacing && resp.Header.Get(wire.HeaderTreePace) == "1"
-	a.AcceptsRevisions = req.AllowRevisedFileInfo && resp.Header.Get(wire.HeaderTreeRevise) == "1"
-	a.AcceptsSampleHashes = resp.Header.Get(wire.HeaderTreeSamples) == "1"
 	a.DestinationExists = resp.Header.Get(wire.HeaderTreeExists) == "1"
 	if n, err := strconv.Atoi(resp.Header.Get(wire.HeaderTreeLookahead)); err == nil {
 		a.LookaheadDirs = min(n, req.LookaheadDirs)

@@ -12,8 +12,7 @@ import (
 
 // FrameType is the first byte of a frame. It is followed by the length of the payload (four bytes, at most
 // MaxPayload) and the payload. All numbers are big-endian. Times are in Unix nanoseconds. Modes have the
-// nine permission bits of chmod(2). A "sum" is a 32-byte checksum. Both sides agree on its algorithm before
-// the copy starts (see ChecksumAlgorithm).
+// nine permission bits of chmod(2). A "sum" is a 32-byte checksum (see checksumOf).
 type FrameType byte
 
 // The sender sends these frames. Directories and large files are numbered separately, each starting at 1, in
@@ -65,7 +64,6 @@ const (
 // A Go frame contains one of these verdicts.
 const (
 	VerdictSend    = 0 // send the content
-	VerdictExists  = 1 // the file is already there; only older receivers send this, and only after wire.TreeRequest.LegacyTryAgain
 	VerdictRefused = 2 // the file cannot be copied; a ProblemReport frame contains the reason
 )
 

@@ -163,7 +163,7 @@ func TestCutCopyOverOlderVersionEndsEqual(t *testing.T) {
 		defer clean()
 
 		sizes := rapid.SliceOfN(rapid.SampledFrom([]int{0, 20, MaxSmall + 1, BlockSize + 1}), 1, 6).Draw(rt, "sizes")
-		a := attempt{from: dir + "/from", to: dir + "/to", as: wire.TreeNamed, sum: XXH64, inPlace: rapid.Bool().Draw(rt, "in place")}
+		a := attempt{from: dir + "/from", to: dir + "/to", as: wire.TreeNamed, inPlace: rapid.Bool().Draw(rt, "in place")}
 		buildFixedTimes(rt, a.to, sizes)
 		buildFixedTimes(rt, a.from, sizes)
 		log := bytes.Repeat([]byte("line\n"), minPartialSize/3)
@@ -203,7 +203,7 @@ func TestCutCopyOverOlderVersionEndsEqual(t *testing.T) {
 // interruptLog leaves a partial file for a log, and returns its path.
 func interruptLog(t *testing.T) (a attempt, partial string) {
 	dir := t.TempDir()
-	a = attempt{from: dir + "/from", to: dir + "/to", plain: true, sum: XXH64, cut: 3 << 20}
+	a = attempt{from: dir + "/from", to: dir + "/to", plain: true, cut: 3 << 20}
 	write(t, a.from, strings.Repeat("a", 4<<20), 0o600)
 	a.run(t)
 	left, _ := filepath.Glob(dir + "/" + tempPrefix + "*")

@@ -1,14 +1,13 @@
 package filecopy
 
 import (
-	"crypto/sha256"
 	"encoding/binary"
 
 	"github.com/cespare/xxhash/v2"
 )
 
-// ChecksumAlgorithm selects the checksum that the sender adds to content. The receiver verifies it before
-// it writes anything.
+// checksumOf returns the XXH64 checksum that the sender adds to content, padded with zeros to hashLen. The receiver
+// verifies it before it writes anything.
 //
 // The checksum protects against accidents only: a bug or a memory fault, or a piece that is missing, repeated
 // or misplaced. It does not protect against attackers. The connection authenticates every byte, and a malicious
@@ -18,18 +17,7 @@ import (
 //
 // Blocks that an earlier attempt left on disk are always compared by SHA-256, because no
 // later check would notice if two different blocks were taken as equal.
-type ChecksumAlgorithm bool
-
-const (
-	SHA256 ChecksumAlgorithm = false // every agent supports it
-	XXH64  ChecksumAlgorithm = true
-)
-
-// compute returns the checksum of content, padded with zeros to hashLen.
-func (s ChecksumAlgorithm) compute(content []byte) (h [hashLen]byte) {
-	if s == XXH64 {
-		binary.BigEndian.PutUint64(h[:], xxhash.Sum64(content))
-		return h
-	}
-	return sha256.Sum256(content)
+func checksumOf(content []byte) (h [hashLen]byte) {
+	binary.BigEndian.PutUint64(h[:], xxhash.Sum64(content))
+	return h
 }

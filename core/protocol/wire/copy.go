@@ -12,12 +12,11 @@ const (
 	TreeSend    = "send"
 	TreeReceive = "receive"
 	TreeLane    = "lane" // adds a connection to a copy that already runs
-	// TreeReceiveInPlace is like TreeReceive, but writes into existing files. Older agents refuse it.
+	// TreeReceiveInPlace is like TreeReceive, but writes into existing files.
 	TreeReceiveInPlace = "receive-in-place"
-	// TreeGrouped copies the sources in TreeRequest.SourceGroup. Older agents refuse it.
+	// TreeGrouped copies the sources in TreeRequest.SourceGroup.
 	TreeGrouped = "group"
-	// TreeSendInTurn is TreeSend for TreeGroup.Op. Agents up to 1580ed589 refuse it, because they can cut a source to the size
-	// that it had before its turn.
+	// TreeSendInTurn is TreeSend for TreeGroup.Op.
 	TreeSendInTurn = "send-in-turn"
 	// TreeCheckpoint ends the current attempt to receive a group, and asks how far it got. See HeaderTreeCheckpoint.
 	TreeCheckpoint = "checkpoint"
@@ -32,17 +31,17 @@ const (
 	HeaderTreeAs = "Fleet-Tree-As"
 )
 
-// TreeSumXXH64 requests XXH64 checksums instead of SHA-256. Each is sent as eight big-endian bytes, followed
-// by 24 zero bytes. An agent that supports XXH64 sets HeaderTreeSum in its answer; other agents use SHA-256.
+// TreeSumXXH64 names XXH64 checksums. Each is sent as eight big-endian bytes, followed
+// by 24 zero bytes. The agent repeats it in HeaderTreeSum, which the previous release's fleet reads.
 const (
 	TreeSumXXH64  = "xxh64"
 	HeaderTreeSum = "Fleet-Tree-Sum"
 )
 
-// HeaderTreeResume is "1" in the answer of an agent that supports TreeRequest.Resume.
+// HeaderTreeResume is always "1". Only the previous release's fleet reads it.
 const HeaderTreeResume = "Fleet-Tree-Resume"
 
-// An agent sets these headers to "1" in its response.
+// An agent sets these headers to "1" in its response. Only the previous release's fleet reads Skip, Pace, Revise and Samples.
 const (
 	HeaderTreeSkip     = "Fleet-Tree-Skip"     // it accepts TreeRequest.SkipExisting
 	HeaderTreeCompress = "Fleet-Tree-Compress" // it accepts TreeRequest.Compress
@@ -73,32 +72,26 @@ type TreeRequest struct {
 	// answer, so that the files go to the same place.
 	PlaceAs   string `json:"as,omitempty"`
 	Recursive bool   `json:"recursive,omitempty"` // copies directories too
-	// LegacyTryAgain is how older clients mark a retry after a lost connection. Newer ones send Resume instead, because
-	// LegacyTryAgain makes an older agent skip files by their size and time alone. They add LegacyTryAgain only if the copy
-	// has created the whole destination.
-	LegacyTryAgain bool `json:"again,omitempty"`
 	// Resume is true if an earlier attempt left this copy unfinished. Files that have arrived are then skipped by their
-	// checksums. Both sides must support that: see HeaderTreeResume.
+	// checksums.
 	Resume bool `json:"resume,omitempty"`
-	// SkipExisting leaves out files that the destination already has. Compress lets both sides compress with Zstandard. Each takes
-	// effect only if the agent confirms it: see HeaderTreeSkip and HeaderTreeCompress.
+	// SkipExisting leaves out files that the destination already has. Compress lets both sides compress with Zstandard.
+	// It takes effect only if the agent confirms it with HeaderTreeCompress.
 	SkipExisting bool `json:"skip,omitempty"`
 	Compress     bool `json:"compress,omitempty"`
-	// SkipAnyModTime asks a receiving agent to extend SkipExisting to files whose modification time differs. Older agents
-	// ignore it.
+	// SkipAnyModTime asks a receiving agent to extend SkipExisting to files whose modification time differs.
 	SkipAnyModTime bool `json:"skip_any_time,omitempty"`
 	// LookaheadDirs is how many directories the client can keep open, so that the sender can ask about their files early.
 	LookaheadDirs int `json:"lookahead,omitempty"`
-	// AllowPacing lets the copy yield to other commands on its connection, if the agent confirms it with HeaderTreePace.
+	// AllowPacing lets the copy yield to other commands on its connection.
 	// YieldFromStart says that it does so from the start.
 	AllowPacing    bool `json:"pace,omitempty"`
 	YieldFromStart bool `json:"yield,omitempty"`
-	// AllowRevisedFileInfo lets the sender announce a file again if it changes before its turn, if the agent confirms it
-	// with HeaderTreeRevise.
+	// AllowRevisedFileInfo lets the sender announce a file again if it changes before its turn. It is required.
 	AllowRevisedFileInfo bool `json:"revise,omitempty"`
 	// ApplyUmask makes a receiving agent restrict the modes of new entries by the login's umask, or by their directory's default ACL.
 	ApplyUmask bool `json:"apply_umask,omitempty"`
-	// SumAlgorithm selects the checksum algorithm: TreeSumXXH64, or empty for SHA-256.
+	// SumAlgorithm must be TreeSumXXH64.
 	SumAlgorithm string `json:"sum,omitempty"`
 	// SourceGroup is required by TreeGrouped.
 	SourceGroup *TreeGroup `json:"group,omitempty"`
