@@ -14,9 +14,8 @@ func listCommand(b installenv.Build) *command.Command {
 	return &command.Command{
 		Name:    "ls",
 		Summary: "list the pinned host keys",
-		// Older versions accepted and ignored the hidden flags, so they must not become errors.
-		Flags: command.ListFlags().With(new(installenv.DestinationOptions).Flags().Hidden()...),
-		Run:   factory.AdaptRun(installenv.WithEnv(b, runList)),
+		Flags:   command.ListFlags(),
+		Run:     factory.AdaptRun(installenv.WithEnv(b, runList)),
 	}
 }
 

@@ -32,9 +32,8 @@ different key, fleet removes only yours, and the team's pin applies from then on
 		MinArgs:    1,
 		MaxArgs:    1,
 		Positional: []*string{&opts.host},
-		// Older versions accepted and ignored the hidden flags, so they must not become errors.
-		Flags: slices.Concat(command.JSONFlags(false), opts.destination.SSHFlags(), opts.destination.HostKeyFlags().Hidden()),
-		Run:   factory.AdaptRun(installenv.WithEnv(b, opts.run)),
+		Flags:      slices.Concat(command.JSONFlags(false), opts.destination.SSHFlags()),
+		Run:        factory.AdaptRun(installenv.WithEnv(b, opts.run)),
 	}
 }
 

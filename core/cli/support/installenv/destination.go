@@ -21,13 +21,13 @@ type DestinationOptions struct {
 }
 
 // Flags returns all flags.
-func (d *DestinationOptions) Flags() command.Flags { return d.SSHFlags().With(d.HostKeyFlags()...) }
+func (d *DestinationOptions) Flags() command.Flags { return d.SSHFlags().With(d.hostKeyFlags()...) }
 
 // SSHFlags returns the flags that ssh has too.
 func (d *DestinationOptions) SSHFlags() command.Flags { return cmdflags.SSHFlags(&d.SSH) }
 
-// HostKeyFlags returns the flags that confirm host keys without a prompt.
-func (d *DestinationOptions) HostKeyFlags() command.Flags {
+// hostKeyFlags returns the flags that confirm host keys without a prompt.
+func (d *DestinationOptions) hostKeyFlags() command.Flags {
 	return command.Flags{
 		command.Strings(&d.HostKeyFingerprints, "fingerprint", "confirm the host key `SHA256:…`, or HOP=SHA256:… for a jump host"),
 		command.Choice(&d.hostKeyTrustSource, trustFlag, "", "accept `EVIDENCE` as confirmation of a host key: known_hosts, cert-authority or unchanged",
