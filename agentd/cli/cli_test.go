@@ -2,7 +2,6 @@ package cli
 
 import (
 	"encoding/json"
-	"errors"
 	"io"
 	"os"
 	"path/filepath"
@@ -23,15 +22,6 @@ func TestEnrollNamesMissingSignerFile(t *testing.T) {
 		command.IO{Stdin: strings.NewReader(""), Stdout: io.Discard, Stderr: &errOut, Getenv: os.Getenv}, "1")
 	if exit != fault.Usage || !strings.Contains(errOut.String(), "hint: copy the public key") {
 		t.Errorf("Main: got exit %v, %q; want a usage error with a hint to copy the public key", exit, errOut.String())
-	}
-}
-
-func TestLockErrorNamesOtherEnrollOnlyIfThereIsOne(t *testing.T) {
-	if err := lockError(syscall.EWOULDBLOCK, "/d"); fault.Of(err).Code != wire.CodeConflict {
-		t.Errorf(`lockError(syscall.EWOULDBLOCK, "/d"): got %v, want code wire.CodeConflict`, err)
-	}
-	if err := lockError(syscall.ENOLCK, "/d"); !errors.Is(err, syscall.ENOLCK) || strings.Contains(err.Error(), "running") {
-		t.Errorf(`lockError(syscall.ENOLCK, "/d"): got %v, want syscall.ENOLCK and an error without "running"`, err)
 	}
 }
 

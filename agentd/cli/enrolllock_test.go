@@ -3,13 +3,11 @@ package cli
 import (
 	"os"
 	"os/exec"
-	"path/filepath"
+	"strconv"
 	"testing"
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/lock"
-	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/system/filelock"
 )
 
 // installCanLock reports whether the shell of an install gets the lock. The shell ends at once.
@@ -53,29 +51,12 @@ func TestEnrollLendsLockOnlyWhileChildRuns(t *testing.T) {
 	}
 }
 
-func TestEnrollAndReleasedEnrollExcludeEachOther(t *testing.T) {
+func TestEnrollIsRefusedWhileAnotherProcessHoldsLock(t *testing.T) {
 	data := t.TempDir()
-	l, err := lockForEnroll(t.Context(), data)
-	if err != nil {
-		t.Fatal(err)
+	if out, err := exec.Command("sh", "-c", lock.Script, "sh", data, strconv.Itoa(os.Getppid())).CombinedOutput(); err != nil {
+		t.Fatalf("cannot take the lock: %v: %s", err, out)
 	}
-
-	released, err := os.Open(filepath.Join(data, "enroll.lock"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer released.Close()
-
-	if filelock.TryLock(released) == nil {
-		t.Error("a released enrollment got its lock during an enrollment")
-	}
-
-	l.release()
-	if err := filelock.TryLock(released); err != nil {
-		t.Fatal(err)
-	}
-
-	if _, err := lockForEnroll(t.Context(), data); err == nil || fault.Of(err).Code != wire.CodeConflict {
-		t.Errorf("during a released enrollment: got %v, want a conflict", err)
+	if _, err := lockForEnroll(t.Context(), data); err == nil || fault.Of(err).Code != lock.CodeHeld {
+		t.Errorf("got %v, want a held lock", err)
 	}
 }

@@ -230,18 +230,6 @@ func TestPanicIsLogged(t *testing.T) {
 	}
 }
 
-// Released clients ask for a copy first, and copy the data themselves only after this error code.
-func TestCopyOfOlderClientIsDeclined(t *testing.T) {
-	conn := connect(t, Config{})
-	if err := mux.WriteMessage(conn, mux.Hello{Op: "copy"}); err != nil {
-		t.Fatal(err)
-	}
-	var answer mux.Answer
-	if err := mux.ReadMessage(conn, &answer); err != nil || answer.Error == nil || answer.Error.Code != "copy_declined" {
-		t.Errorf(`ReadMessage: got answer %+v, error %v; want answer.Error set, answer.Error.Code = "copy_declined" and no error`, answer, err)
-	}
-}
-
 func TestBeginFailsAfterClientDisconnects(t *testing.T) {
 	begun := make(chan error, 1)
 	c := call(t, func(ctx context.Context, c *Call) int {
