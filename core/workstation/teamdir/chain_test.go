@@ -89,9 +89,7 @@ func TestPusherChangesNothingInChain(t *testing.T) { // R46
 		}, "is not allowed to add keys"},
 		"adds another team with the same people": {func(c *computer) {
 			other, _, _ := newTeam(c.t)
-			for _, name := range []string{unchainedListPath(1), personFileName("dana")} {
-				must(c.t, os.Remove(filepath.Join(other.dir, name)))
-			}
+			must(c.t, os.Remove(filepath.Join(other.dir, personFileName("dana"))))
 			must(c.t, os.RemoveAll(filepath.Join(other.dir, KeysDir)))
 			c.pull(other)
 		}, "another team"},
@@ -373,8 +371,8 @@ func TestUpgradeKeepsEntriesAndOrigins(t *testing.T) {
 	if _, stays := dana.gives(laptop); stays {
 		t.Error("the added key outlasts the key that added it")
 	}
-	if _, err := readNextUnchainedList(f.dir, nil); err == nil || !strings.Contains(err.Error(), "update fleet") {
-		t.Errorf("a released fleet says: %v", err)
+	if _, err := readNextUnchainedList(f.dir, nil); err == nil {
+		t.Error("the first list in the old format is still there")
 	}
 }
 

@@ -1,7 +1,6 @@
 package teamdir
 
 import (
-	"crypto/ed25519"
 	"crypto/rand"
 	"errors"
 	"fmt"
@@ -11,10 +10,6 @@ import (
 	"slices"
 	"time"
 
-	"golang.org/x/crypto/ssh"
-
-	"fleet.example/fleet/core/install/artifact"
-	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/system/durable"
 )
@@ -66,7 +61,7 @@ func Create(dir string, admin teamlist.Member, computer string, carrier teamlist
 		return "", err
 	}
 
-	return first.Digest, writeNoticeForOldFleet(dir)
+	return first.Digest, nil
 }
 
 // Upgrade writes the member list that marks the team as upgraded. That list names the carrier, which distributes the
@@ -142,8 +137,7 @@ func (w Writer) convertToChain(carrier teamlist.Carrier) error {
 	return w.dirWriter().writeList(first)
 }
 
-// RemoveOldFormatFiles deletes the old-format files after an upgrade, and leaves a notice that tells users of an older fleet
-// to update. It is safe to run again.
+// RemoveOldFormatFiles deletes the old-format files after an upgrade. It is safe to run again.
 func RemoveOldFormatFiles(dir string) error {
 	released := []string{SettingsFile}
 	for _, sub := range []string{ListsDir, PeopleDir, MachinesDir} {
@@ -169,11 +163,7 @@ func RemoveOldFormatFiles(dir string) error {
 		}
 	}
 
-	if err := writeFile(dir, "README", []byte(readme)); err != nil {
-		return err
-	}
-
-	return writeNoticeForOldFleet(dir)
+	return writeFile(dir, "README", []byte(readme))
 }
 
 // isOldFormat reports whether a file is in the old format, which teams used before member lists formed a chain.
@@ -183,36 +173,6 @@ func isOldFormat(dir, name string) bool {
 		start := fmt.Sprintf("kind = %q\n", kind)
 		return len(f) > len(start) && string(f[:len(start)]) == start
 	})
-}
-
-// upgradeNotice is a message for users of a fleet that is too old to read the directory. writeNoticeForOldFleet puts it in a member
-// list's "kind" field, because the old program quotes an unknown kind in its error.
-const upgradeNotice = "that needs a newer fleet; update fleet on this computer"
-
-// writeNoticeForOldFleet writes a dummy member list containing the notice, under the file name that an older fleet reads first.
-// That program checks that the list is signed by one of its own administrators, so writeNoticeForOldFleet invents an administrator
-// with a throwaway key.
-func writeNoticeForOldFleet(dir string) error {
-	_, private, err := ed25519.GenerateKey(nil)
-	if err != nil {
-		return err
-	}
-	signer, err := ssh.NewSignerFromKey(private)
-	if err != nil {
-		return err
-	}
-	nobody := teamlist.Member{Name: "nobody", Admin: true, Keys: []string{signerfile.FullAccessSigner(signer.PublicKey()).PublicKey}}
-	list := List{Header: Header{Kind: upgradeNotice, SequenceNumber: 1}, Roster: teamlist.Roster{Members: []teamlist.Member{nobody}}}
-	return signAndWrite(Writer{Accepted: &AcceptedState{View: View{Dir: dir}}, SigningKey: memoryKey{signer}}, unchainedListPath(1), list)
-}
-
-// memoryKey signs with a private key in memory.
-type memoryKey struct{ signer ssh.Signer }
-
-func (k memoryKey) PublicKey() (ssh.PublicKey, error) { return k.signer.PublicKey(), nil }
-
-func (k memoryKey) Sign(message []byte, namespace string) ([]byte, error) {
-	return artifact.Sign(message, k.signer, namespace)
 }
 
 // findUpgradeList handles a workstation that accepted a team in the old format, which an administrator has since upgraded. It
