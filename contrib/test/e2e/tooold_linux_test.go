@@ -44,8 +44,8 @@ func testOldAgentIsListedAndUpdated(t *testing.T, release released.Release) {
 		"order submit box --window 00:00-23:59 -- touch ran",
 	} {
 		r := w.run("fleet", strings.Fields(line)...)
-		if r.exit == 0 || strings.Count(r.err, "too old") != 1 || !strings.Contains(r.err, hint) {
-			t.Errorf("fleet %s: want one error with the hint %q, got %s", line, hint, r)
+		if r.exit == 0 || strings.Count(r.err, "too old") != 1 || !strings.HasSuffix(r.err, hint+"\n") {
+			t.Errorf("fleet %s: want one error that ends with the hint %q, got %s", line, hint, r)
 		}
 	}
 
