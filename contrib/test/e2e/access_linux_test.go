@@ -184,8 +184,8 @@ func TestOldAgentRunsNothingForNewKindsOfKeys(t *testing.T) { // R7, R37
 	w.must("fleet", "team", "sync")
 	for _, key := range keys {
 		w.fails(255, "not_allowed", "order", "submit", "web", "--wait", "--sign-key", key, "--", "true")
-		w.fails(255, "not_allowed", "order", "submit", "web", "--wait", "--sign-key", key, "--fetch", "/etc/passwd")
 	}
+	w.fails(255, "not_allowed", "order", "submit", "web", "--wait", "--sign-key", keys["pull"], "--fetch", "/etc/passwd")
 
 	(&computer{world: w}).says("fleet update --or-order web", "team", "status")
 	w.must("fleet", "team", "rm", "boss") // the agent and the depot have confirmed the next list

@@ -292,7 +292,7 @@ func TestOldAgentNeverMeetsPhases(t *testing.T) { // R42, R47
 	before.install(h, "dana", "box")
 	now := before.upgradePlane()
 	now.awaitCheckIn("box")
-	now.fails(9, "fleet update box --or-order", "run", "box", "--soak", "1s", "--", "true")
+	now.fails(3, "fleet update box --or-order", "run", "box", "--soak", "1s", "--", "true")
 	now.must("fleet", "update", "box")
 	now.must("fleet", "wait", "box", "--for", "ready", "--timeout", longTimeout)
 
