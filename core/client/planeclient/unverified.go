@@ -17,6 +17,7 @@ func clearLocalFields(o *wire.OrderRecord) {
 	}
 	o.Argv = nil
 	o.ArgvCut = false
+	o.Unverified = false
 	o.SignerName = ""
 	o.TeamRecord = nil
 }

@@ -30,6 +30,7 @@ type Purpose string
 // The statements of a machine.
 const (
 	Result      Purpose = "fleet-machine-result@v1"      // how an order has ended
+	Evidence    Purpose = "fleet-machine-evidence@v1"    // which work an order had
 	Object      Purpose = "fleet-machine-object@v1"      // a piece of output or of fetched files
 	AudienceKey Purpose = "fleet-machine-address@v1"     // a renewed encryption key
 	Keys        Purpose = "fleet-machine-keys@v1"        // the machine's own keys, signed with the one-time key of its admission

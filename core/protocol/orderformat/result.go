@@ -66,9 +66,24 @@ func (r Result) SignProof(key *machinekey.Key, t ResultTicket) (wire.ResultProof
 	if err != nil {
 		return wire.ResultProof{}, err
 	}
-	return wire.ResultProof{OrderDigestPrefix: t.ContentDigest, Signature: base64.StdEncoding.EncodeToString(signature),
-		KeyVoucher:         t.machineKeyMAC(key.Public()),
-		TeamRecordEvidence: t.EvidenceDigest}, nil
+
+	proof := wire.ResultProof{OrderDigestPrefix: t.ContentDigest, Signature: base64.StdEncoding.EncodeToString(signature),
+		KeyVoucher: t.machineKeyMAC(key.Public()), TeamRecordEvidence: t.EvidenceDigest}
+	if t.EvidenceDigest != "" {
+		signature, err = key.SignRaw(machinekey.Evidence, r.MachineID, r.evidenceStatement(proof))
+		proof.EvidenceSignature = base64.StdEncoding.EncodeToString(signature)
+	}
+	return proof, err
+}
+
+func (r Result) evidenceStatement(p wire.ResultProof) []byte {
+	return fmt.Appendf(nil, "order %q\ndigest %q\nevidence %q\n", r.OrderID, p.OrderDigestPrefix, p.TeamRecordEvidence)
+}
+
+// EvidenceSignedBy reports whether the key has signed the proof's evidence for the team's record (R52).
+func (r Result) EvidenceSignedBy(key machinekey.Public, p wire.ResultProof) bool {
+	signature, err := base64.StdEncoding.DecodeString(p.EvidenceSignature)
+	return err == nil && key.VerifyRaw(machinekey.Evidence, r.MachineID, r.evidenceStatement(p), signature) == nil
 }
 
 // SignedBy reports whether the key has signed the result, for an order with the digest in the proof.

@@ -157,6 +157,8 @@ type BatchRecord struct {
 	// SelectorFlags has the flags that chose the machines. It is empty if they were named.
 	SelectorFlags []string         `json:"selector,omitempty"`
 	Scripts       []RecordedScript `json:"scripts,omitempty"`
+	// Unconfirmed counts the orders that are done, but whose machines have not signed that they ran this work.
+	Unconfirmed int `json:"unconfirmed,omitempty"`
 }
 
 // RecordedScript is a script of a BatchRecord.

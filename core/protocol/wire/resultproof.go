@@ -7,8 +7,10 @@ type ResultProof struct {
 	// KeyVoucher shows the order's submitter that the signing key is the machine's. It is empty for an order that has a
 	// signature of its own.
 	KeyVoucher string `json:"voucher,omitempty"`
-	// TeamRecordEvidence binds the team's record to the order. It is empty with an older agent or plane.
+	// TeamRecordEvidence binds the team's record to the order.
 	TeamRecordEvidence string `json:"evidence,omitempty"`
+	// EvidenceSignature covers TeamRecordEvidence, in base64. An agent or plane below LevelStated omits it.
+	EvidenceSignature string `json:"evidence_signature,omitempty"`
 }
 
 // maxResultProof limits the fields of a ResultProof together, in bytes.
@@ -16,7 +18,7 @@ const maxResultProof = 512
 
 // WithinSizeLimit reports whether the proof is small enough for a plane to keep.
 func (p ResultProof) WithinSizeLimit() bool {
-	return len(p.OrderDigestPrefix)+len(p.Signature)+len(p.KeyVoucher)+len(p.TeamRecordEvidence) <= maxResultProof
+	return len(p.OrderDigestPrefix)+len(p.Signature)+len(p.KeyVoucher)+len(p.TeamRecordEvidence)+len(p.EvidenceSignature) <= maxResultProof
 }
 
 // OrderUnsigned is the code of an order that the plane calls done, without the signature that its machine must give.

@@ -44,6 +44,9 @@ func DescribeOrderState(o wire.OrderRecord) string {
 	if o.Awaits != "" {
 		why = append(why, "awaits "+o.Awaits)
 	}
+	if o.Unverified {
+		why = append(why, "unverified")
+	}
 	if len(why) == 0 {
 		return o.State
 	}

@@ -12,6 +12,7 @@ import (
 
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/orderformat"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/teamdir"
@@ -31,6 +32,7 @@ const (
 type TeamRecords struct {
 	progress                Printer
 	team                    *teamdir.View
+	machineKeys             localstate.MachineKeys
 	depot                   *localstate.Depot
 	recordsByDir            map[string][]*teamRecord // by teamRecordShelfDir, the oldest first
 	loadedBytesByLimitedKey map[string]int           // bytes by signer; see maxLimitedKeyBytes
@@ -45,7 +47,7 @@ func (f *Finder) TeamRecords(d *localstate.Depot) *TeamRecords {
 	if !f.Plane.Team().Mode().HasChain() || d == nil {
 		return nil
 	}
-	return &TeamRecords{progress: f.Progress, team: f.Plane.Team(), depot: d,
+	return &TeamRecords{progress: f.Progress, team: f.Plane.Team(), machineKeys: f.Plane.MachineKeys(), depot: d,
 		recordsByDir: map[string][]*teamRecord{}, loadedBytesByLimitedKey: map[string]int{}}
 }
 
@@ -231,12 +233,25 @@ func (m *TeamRecords) signerName(of *teamRecord) (name string, removed bool) {
 
 // DisplayRecords returns the team's records for these orders, for display. Call FillSignerAndCommand with the orders first.
 func (m *TeamRecords) DisplayRecords(orders []wire.OrderRecord) (records []wire.BatchRecord) {
+	unconfirmed := map[*teamRecord]int{}
+	for _, o := range orders {
+		if found := m.ofOrder(o); found != nil && o.State == wire.OrderDone && !m.isEvidenceSigned(o) {
+			unconfirmed[found]++
+		}
+	}
+
 	for _, found := range m.ofOrders(orders) {
 		r := found.toBatchRecord()
+		r.Unconfirmed = unconfirmed[found]
 		r.SignerName, r.KeyRemoved = m.signerName(found)
 		records = append(records, r)
 	}
 	return records
+}
+
+func (m *TeamRecords) isEvidenceSigned(o wire.OrderRecord) bool {
+	key, _ := m.machineKeys.SigningKey(o.Machine) // an unknown key verifies nothing
+	return orderformat.Result{MachineID: o.Machine, OrderID: o.ID}.EvidenceSignedBy(key, o.ResultProof)
 }
 
 // toBatchRecord converts the record for display. The caller fills in the signer's name.

@@ -8,7 +8,7 @@ import (
 
 // markInterruptedIfUnverified checks the machine's signature on an order that the plane reports as done (R48). If a signature is
 // required but missing or invalid, the plane may have made the result up, so markInterruptedIfUnverified changes the
-// order's state to interrupted.
+// order's state to interrupted. If none is required, it marks such a result as unverified.
 //
 // If this workstation submitted the order and does not know the machine's signing key yet, it first learns the key from
 // the result.
@@ -22,20 +22,19 @@ func (s *Store) markInterruptedIfUnverified(o *wire.OrderRecord) error {
 		return err
 	}
 
-	key, err := s.RequiredResultKey(o.Machine, o.Batch, o.ID)
-	if err != nil || key == "" {
+	key, err := s.plane.MachineKeys().SigningKey(o.Machine)
+	if err != nil {
 		return err
 	}
 
-	signed := orderformat.Result{MachineID: o.Machine, OrderID: o.ID, ExitStatus: *o.Exit}.SignedBy(key, o.ResultProof)
-	if signed {
-		s.plane.MachineKeys().MarkPlaneForwardsProofs() // ignore a write error, which must not hide a valid result
+	sameCommand := len(tickets) == 0 || tickets[0].ContentDigest == o.ResultProof.OrderDigestPrefix
+	if sameCommand && (orderformat.Result{MachineID: o.Machine, OrderID: o.ID, ExitStatus: *o.Exit}).SignedBy(key, o.ResultProof) {
+		return nil
 	}
 
-	sameCommand := len(tickets) == 0 || tickets[0].ContentDigest == o.ResultProof.OrderDigestPrefix
-	oldPlane := o.ResultProof == wire.ResultProof{} && !s.plane.MachineKeys().PlaneForwardsProofs()
-	if (signed && sameCommand) || oldPlane {
-		return nil
+	if required, err := s.RequiredResultKey(o.Machine, o.Batch, o.ID); err != nil || required == "" {
+		o.Unverified = true
+		return err
 	}
 
 	o.State = wire.OrderInterrupted
@@ -62,9 +61,6 @@ func (s *Store) learnSigningKey(o *wire.OrderRecord, tickets []datedTicket) erro
 
 	for _, t := range tickets {
 		if key := t.VouchedMachineKey(o.ResultProof); key != "" && t.submittedAt.After(record.KnownSince) {
-			if err := s.plane.MachineKeys().MarkPlaneForwardsProofs(); err != nil {
-				return err
-			}
 			return s.plane.MachineKeys().SaveSigningKey(o.Machine, key)
 		}
 	}

@@ -1,6 +1,7 @@
 package batch
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -63,8 +64,8 @@ func TestOnlySignedResultIsSuccess(t *testing.T) { // R48
 	r.must(r.plane.MachineKeys().SaveSigningKey(r.machine, r.key.Public()))
 	r.submit("earlier", -time.Hour)
 	ticket := r.submit("a.1", time.Hour)
-	if !r.believes("a.1", wire.ResultProof{}) {
-		t.Error("a plane that has never passed on a signature does not work")
+	if r.believes("a.1", wire.ResultProof{}) {
+		t.Error("a plane that has never passed on a signature can fake a success")
 	}
 	if !r.believes("a.1", r.proof(r.key, "a.1", ticket, 0)) || !r.believes("colleague", r.proof(r.key, "colleague", ticket, 0)) {
 		t.Error("a signed result is refused")
@@ -89,6 +90,46 @@ func TestOnlySignedResultIsSuccess(t *testing.T) { // R48
 
 	if r.believes("colleague", wire.ResultProof{}) {
 		t.Error("a colleague's unsigned result is a success")
+	}
+}
+
+func TestResultThatNeedsNoSignatureIsUnverified(t *testing.T) { // R48
+	r := newResults(t)
+	ticket := r.submit("a", -time.Hour)
+	isUnverified := func(proof wire.ResultProof) bool {
+		o := wire.OrderRecord{Machine: r.machine, ID: "a", Batch: "any", State: wire.OrderDone, Exit: new(0), ResultProof: proof}
+		r.must(r.markInterruptedIfUnverified(&o))
+		return o.Succeeded() && o.Unverified
+	}
+
+	forged := r.proof(r.other, "a", orderformat.ResultTicket{ContentDigest: ticket.ContentDigest}, 0)
+	if !isUnverified(wire.ResultProof{}) || !isUnverified(forged) {
+		t.Error("without a key, a result counts as verified")
+	}
+	if isUnverified(r.proof(r.key, "a", ticket, 0)) {
+		t.Error("a signed result is unverified")
+	}
+	if !isUnverified(wire.ResultProof{}) {
+		t.Error("an unsigned result from before the key counts as verified")
+	}
+}
+
+func TestOnlyMachineConfirmsRecord(t *testing.T) { // R52
+	r := newResults(t)
+	ticket := orderformat.ResultTicket{ContentDigest: strings.Repeat("d", 32), ChallengeSecret: "c", EvidenceDigest: strings.Repeat("e", 32)}
+	genuine := r.proof(r.key, "a", ticket, 0)
+	result := orderformat.Result{MachineID: r.machine, OrderID: "a"}
+	if !result.EvidenceSignedBy(r.key.Public(), genuine) || !genuine.WithinSizeLimit() {
+		t.Fatalf("the machine's proof is refused: %+v", genuine)
+	}
+
+	changed, stripped := genuine, genuine
+	changed.TeamRecordEvidence, stripped.EvidenceSignature = strings.Repeat("f", 32), ""
+	for name, proof := range map[string]wire.ResultProof{"other evidence": changed, "no signature": stripped,
+		"another key": r.proof(r.other, "a", ticket, 0), "another order": r.proof(r.key, "b", ticket, 0)} {
+		if result.EvidenceSignedBy(r.key.Public(), proof) {
+			t.Errorf("a proof with %s confirms the record", name)
+		}
 	}
 }
 

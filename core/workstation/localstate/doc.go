@@ -31,7 +31,7 @@
 //     sends when it joins. They are deleted once that key is known.
 //   - `planes/ID/approvals/`: the keys of machines whose approval is in progress.
 //   - `planes/ID/addresses/`: each machine's encryption key and audience.
-//   - `planes/ID/machine-keys/`, `order-tickets/`, `passes-proofs`: what fleet needs to verify machines' signatures.
+//   - `planes/ID/machine-keys/`, `order-tickets/`: what fleet needs to verify machines' signatures.
 //   - `planes/ID/uploads/`: what fleet needs to decrypt and delete the files that this workstation uploaded to a depot.
 //   - `planes/ID/orders/`: commands, scripts and selectors of the orders that this workstation submitted in the last 30
 //     days. Package batch defines these files, and those of tickets and uploads.

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"slices"
 	"strings"
 	"time"
 
@@ -47,10 +46,6 @@ func (s Login) Save(ctx context.Context, url, rootsPEM, key string, a wire.Login
 		s.plane.record.SessionExpires = a.ExpiresAt.String()
 		return durable.WriteFile(s.plane.filePath("session"), []byte(a.SessionToken+"\n"), 0o600)
 	})
-	if err == nil && slices.Contains(a.PlaneFeatures, wire.FeatureProofs) {
-		return s.plane.MachineKeys().MarkPlaneForwardsProofs()
-	}
-
 	return err
 }
 

@@ -83,12 +83,6 @@ func (s MachineKeys) writeSigningKey(machine string, record SigningKeyRecord) er
 
 // copySigningKeys copies the keys from another Plane's state, without overwriting existing ones.
 func (s MachineKeys) copySigningKeys(from *Plane) error {
-	if Exists(from.filePath(proofsFile)) {
-		if err := s.MarkPlaneForwardsProofs(); err != nil {
-			return err
-		}
-	}
-
 	for _, machine := range from.machineIDsInSubdir(signingKeyDir) {
 		if Exists(s.plane.filePath(signingKeyDir, machine)) {
 			continue
@@ -103,23 +97,4 @@ func (s MachineKeys) copySigningKeys(from *Plane) error {
 	}
 
 	return nil
-}
-
-// proofsFile exists once the plane is known to forward machines' signatures on results. Older planes drop them, so
-// fleet must tolerate unsigned results from those. No response from the plane removes the file, so a compromised plane
-// cannot disable the check by pretending to be old.
-const proofsFile = "passes-proofs"
-
-// MarkPlaneForwardsProofs records that the plane forwards machines' signatures on results.
-func (s MachineKeys) MarkPlaneForwardsProofs() error {
-	if s.plane.noStateErr != nil || Exists(s.plane.filePath(proofsFile)) {
-		return nil
-	}
-	return durable.WriteFile(s.plane.filePath(proofsFile), nil, 0o600)
-}
-
-// PlaneForwardsProofs reports whether the plane should be forwarding machines' signatures on results, so that a missing one
-// is suspicious. It is always true for a team with a chain, which requires a plane that is new enough.
-func (s MachineKeys) PlaneForwardsProofs() bool {
-	return Exists(s.plane.filePath(proofsFile)) || Exists(s.plane.filePath(teamChainedFile))
 }

@@ -41,12 +41,12 @@ func TestStateIsKeptAfterPlaneMoves(t *testing.T) {
 			}
 
 			key, _ := machinekey.Derive(secret.FromString("seed"), "one")
-			if err := errors.Join(a.MachineKeys().writeSigningKey(id, SigningKeyRecord{Key: key.Public()}), a.MachineKeys().MarkPlaneForwardsProofs()); err != nil {
+			if err := a.MachineKeys().writeSigningKey(id, SigningKeyRecord{Key: key.Public()}); err != nil {
 				t.Fatal(err)
 			}
 
 			b := move(a, "https://b.example")
-			if got, err := b.MachineKeys().SigningKey(id); got != key.Public() || !b.MachineKeys().PlaneForwardsProofs() {
+			if got, err := b.MachineKeys().SigningKey(id); got != key.Public() {
 				t.Errorf("unsigned results are accepted at the new URL: the signing key is %q, %v", got, err)
 			}
 

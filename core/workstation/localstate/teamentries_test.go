@@ -1,7 +1,6 @@
 package localstate
 
 import (
-	"os"
 	"testing"
 
 	"fleet.example/fleet/core/fault"
@@ -33,18 +32,6 @@ func TestMachineIDCannotNameAnotherFile(t *testing.T) { // R48
 			if (err == nil) != want {
 				t.Errorf("%s(%s): got %v", name, id, err)
 			}
-		}
-	}
-}
-
-func TestChainedTeamExpectsSignedResults(t *testing.T) { // R48
-	for file, want := range map[string]bool{"other": false, proofsFile: true, teamChainedFile: true} {
-		p := &Plane{dir: t.TempDir()}
-		if err := os.WriteFile(p.filePath(file), nil, 0o600); err != nil {
-			t.Fatal(err)
-		}
-		if got := p.MachineKeys().PlaneForwardsProofs(); got != want {
-			t.Errorf("with the file %s: got %t, want %t", file, got, want)
 		}
 	}
 }

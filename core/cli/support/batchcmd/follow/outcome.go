@@ -41,7 +41,7 @@ func unsignedResultError(o wire.OrderRecord) error {
 	return fault.New(fault.Failure, o.Code, "the plane reports that the order %s is done, but the machine did not sign that result", phrase.QualifiedOrderID(o)).
 		WithSteps(
 			localstate.PullStep,
-			remedy.Fix("the plane may be compromised, or one of its replicas is too old for signed results: ask its operator to update planed"),
+			remedy.Fix("the plane may be compromised"),
 			remedy.Inspect("if the agent was rolled back or reinstalled, connect to it once", "sessions", name),
 			remedy.Fix("without SSH: run agentd id --audience on the machine, then pass its output as ADDRESS", "host", "audience", name, "ADDRESS").
 				WithPlaceholder(),
